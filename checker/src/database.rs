@@ -58,20 +58,42 @@ impl Database {
         Ok(match login.engine {
             Engine::Postgres => {
                 let mut config = tokio_postgres::Config::new();
-                let config = config.host(host).port(to.port()).user(user).password(password).dbname(database);
+                let config = config
+                    .host(host)
+                    .port(to.port())
+                    .user(user)
+                    .password(password)
+                    .dbname(database);
                 let (client, connection) = config.connect(NoTls).await.map_err(trouble)?;
                 tokio::spawn(connection);
                 Database::Postgres(client)
             }
             Engine::Mysql => {
-                let options = MySqlConnectOptions::new().host(&host).port(to.port()).username(user).password(password).database(database);
-                Database::Mysql(options.ssl_mode(MySqlSslMode::Preferred).connect().await.map_err(trouble)?)
+                let options = MySqlConnectOptions::new()
+                    .host(&host)
+                    .port(to.port())
+                    .username(user)
+                    .password(password)
+                    .database(database);
+                Database::Mysql(
+                    options.ssl_mode(MySqlSslMode::Preferred).connect().await.map_err(trouble)?,
+                )
             }
             Engine::Redis => {
-                let config = redis::AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
+                let config = redis::AsyncConnectionConfig::new()
+                    .set_response_timeout(None)
+                    .set_connection_timeout(None);
                 let client = redis::Client::open((host, to.port())).map_err(trouble)?;
-                let mut connection = client.get_multiplexed_async_connection_with_config(&config).await.map_err(trouble)?;
-                redis::cmd("AUTH").arg(user).arg(password).exec_async(&mut connection).await.map_err(trouble)?;
+                let mut connection = client
+                    .get_multiplexed_async_connection_with_config(&config)
+                    .await
+                    .map_err(trouble)?;
+                redis::cmd("AUTH")
+                    .arg(user)
+                    .arg(password)
+                    .exec_async(&mut connection)
+                    .await
+                    .map_err(trouble)?;
                 Database::Redis(connection)
             }
         })
@@ -86,15 +108,29 @@ impl Database {
                     ..trouble(e)
                 };
                 let first = |message: &SimpleQueryMessage| match message {
-                    SimpleQueryMessage::Row(row) => row.try_get(0).map(|text| text.map(String::from)).map_err(trouble).transpose(),
+                    SimpleQueryMessage::Row(row) => row
+                        .try_get(0)
+                        .map(|text| text.map(String::from))
+                        .map_err(trouble)
+                        .transpose(),
                     _ => None,
                 };
-                client.simple_query(&text).await.map_err(refusal)?.iter().filter_map(first).collect()
+                client
+                    .simple_query(&text)
+                    .await
+                    .map_err(refusal)?
+                    .iter()
+                    .filter_map(first)
+                    .collect()
             }
             Database::Mysql(connection) => {
-                let number = |e: &sqlx::Error| Some(e.as_database_error()?.try_downcast_ref::<MySqlDatabaseError>()?.number());
-                let refusal = |e: sqlx::Error| Trouble { is_refusal: number(&e) == Some(1290), ..trouble(e) };
-                let rows = raw_sql(AssertSqlSafe(text)).fetch_all(connection).await.map_err(refusal)?;
+                let number = |e: &sqlx::Error| {
+                    Some(e.as_database_error()?.try_downcast_ref::<MySqlDatabaseError>()?.number())
+                };
+                let refusal =
+                    |e: sqlx::Error| Trouble { is_refusal: number(&e) == Some(1290), ..trouble(e) };
+                let rows =
+                    raw_sql(AssertSqlSafe(text)).fetch_all(connection).await.map_err(refusal)?;
                 rows.iter().map(|row| row.try_get_unchecked(0).map_err(trouble)).collect()
             }
             Database::Redis(_) => Ok(vec![]),
@@ -114,12 +150,23 @@ impl Database {
 
     /// Also says whether the connection can be used again.
     pub(crate) async fn write(&mut self, run: u64, client: u64, number: u64) -> (Outcome, bool) {
-        let insert = format!("INSERT INTO checker_log_{run} (client, number) VALUES ({client}, {number})");
-        let who = if matches!(self, Database::Mysql(_)) { "SELECT concat(@@GLOBAL.server_id)" } else { "SHOW cluster_name" };
+        let insert =
+            format!("INSERT INTO checker_log_{run} (client, number) VALUES ({client}, {number})");
+        let who = if matches!(self, Database::Mysql(_)) {
+            "SELECT concat(@@GLOBAL.server_id)"
+        } else {
+            "SHOW cluster_name"
+        };
         let answer = match self {
             Database::Redis(connection) => {
                 let mut command = redis::cmd("EVAL");
-                command.arg(SCRIPT).arg(2).arg(&keys(run)).arg(client).arg(number).arg(u8::from(is_transfer(number)));
+                command
+                    .arg(SCRIPT)
+                    .arg(2)
+                    .arg(&keys(run))
+                    .arg(client)
+                    .arg(number)
+                    .arg(u8::from(is_transfer(number)));
                 let refusal = |e: redis::RedisError| Trouble {
                     is_refusal: matches!(e.code(), Some("READONLY" | "LOADING" | "MISCONF")),
                     ..trouble(e)
@@ -127,10 +174,19 @@ impl Database {
                 command.query_async(connection).await.map(|node| vec![node]).map_err(refusal)
             }
             _ if is_transfer(number) => {
-                let pay = |id, amount| format!("UPDATE checker_accounts_{run} SET balance = balance + {amount} WHERE id = {id}");
-                for statement in [format!("BEGIN; {insert}"), pay(2 * client, -1), pay(2 * client + 1, 1)] {
+                let pay = |id, amount| {
+                    format!(
+                        "UPDATE checker_accounts_{run} SET balance = balance + {amount} WHERE id = {id}"
+                    )
+                };
+                for statement in
+                    [format!("BEGIN; {insert}"), pay(2 * client, -1), pay(2 * client + 1, 1)]
+                {
                     if let Err(e) = self.sql(statement).await {
-                        return (Outcome::Failed(e.text), e.is_refusal && self.sql("ROLLBACK".into()).await.is_ok());
+                        return (
+                            Outcome::Failed(e.text),
+                            e.is_refusal && self.sql("ROLLBACK".into()).await.is_ok(),
+                        );
                     }
                 }
                 self.sql(format!("{who}; COMMIT")).await
@@ -139,7 +195,9 @@ impl Database {
         };
         match answer {
             Ok(mut node) => (Outcome::Acknowledged(node.pop().unwrap_or_default()), true),
-            Err(e) if e.is_refusal => (Outcome::Failed(e.text), self.sql("ROLLBACK".into()).await.is_ok()),
+            Err(e) if e.is_refusal => {
+                (Outcome::Failed(e.text), self.sql("ROLLBACK".into()).await.is_ok())
+            }
             Err(e) => (Outcome::Unknown(e.text), false),
         }
     }
@@ -149,13 +207,21 @@ impl Database {
             Database::Redis(connection) => {
                 let [log, accounts] = keys(run);
                 let mut both = redis::pipe();
-                let (log, accounts): (_, Vec<(String, String)>) =
-                    both.lrange(log, 0, -1).hgetall(accounts).query_async(connection).await.map_err(trouble)?;
+                let (log, accounts): (_, Vec<(String, String)>) = both
+                    .lrange(log, 0, -1)
+                    .hgetall(accounts)
+                    .query_async(connection)
+                    .await
+                    .map_err(trouble)?;
                 (log, accounts.iter().map(|(id, balance)| format!("{id} {balance}")).collect())
             }
             _ => (
-                self.sql(format!("SELECT concat(client, ' ', number) FROM checker_log_{run} ORDER BY place")).await?,
-                self.sql(format!("SELECT concat(id, ' ', balance) FROM checker_accounts_{run}")).await?,
+                self.sql(format!(
+                    "SELECT concat(client, ' ', number) FROM checker_log_{run} ORDER BY place"
+                ))
+                .await?,
+                self.sql(format!("SELECT concat(id, ' ', balance) FROM checker_accounts_{run}"))
+                    .await?,
             ),
         };
         Ok(Contents {
@@ -170,6 +236,7 @@ fn keys(run: u64) -> [String; 2] {
 }
 
 fn pair<T: std::str::FromStr>(text: impl AsRef<str>) -> Result<(u64, T), Trouble> {
-    let read = text.as_ref().split_once(' ').and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
+    let read =
+        text.as_ref().split_once(' ').and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
     read.ok_or_else(|| trouble(format!("the checker did not write {:?}", text.as_ref())))
 }

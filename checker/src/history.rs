@@ -1,4 +1,5 @@
-//! The writes and faults of a run, and the nodes' final contents. Times are microseconds since the machine started.
+//! The writes and faults of a run, and the nodes' final contents. Times are microseconds since the
+//! machine started.
 
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;

@@ -9,7 +9,8 @@ use std::{
 
 /// With fewer acknowledged writes, a run proves nothing.
 const FEWEST_WRITES: usize = 50;
-/// In `async` mode, Mainstay reports that writes after the primary's last sign of life may be missing. That is at most so old.
+/// In `async` mode, Mainstay reports that writes after the primary's last sign of life may be
+/// missing. That is at most so old.
 const ASYNC_WINDOW: u64 = 2_000_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -55,7 +56,8 @@ pub struct Report {
     pub unknown: usize,
     /// Acknowledged and missing, whether the promise allows it or not.
     pub lost: usize,
-    /// For each fault: the longest time until the next fault in which no endpoint acknowledged a write that was kept.
+    /// For each fault: the longest time until the next fault in which no endpoint acknowledged a
+    /// write that was kept.
     pub seconds_without_writes: Vec<(String, f64)>,
 }
 
@@ -73,21 +75,40 @@ fn acknowledged(history: &History) -> impl Iterator<Item = (&Write, &str)> {
 }
 
 /// `replicas` were read when they had caught up.
-pub fn judge(history: &History, promise: Promise, primary: &Contents, replicas: &[Contents]) -> Report {
+pub fn judge(
+    history: &History,
+    promise: Promise,
+    primary: &Contents,
+    replicas: &[Contents],
+) -> Report {
     let present: HashSet<_> = primary.log.iter().copied().collect();
     let differs = replicas.iter().enumerate().filter(|(_, replica)| *replica != primary);
-    let differs = differs.map(|(n, replica)| format!("node {n} has {} writes, the primary {}", replica.log.len(), primary.log.len()));
-    let mut found = [losses(history, promise, &present), surplus(history, primary), two_primaries(history), torn(primary)].concat();
+    let differs = differs.map(|(n, replica)| {
+        format!("node {n} has {} writes, the primary {}", replica.log.len(), primary.log.len())
+    });
+    let mut found = [
+        losses(history, promise, &present),
+        surplus(history, primary),
+        two_primaries(history),
+        torn(primary),
+    ]
+    .concat();
     found.extend(differs.map(|case| (Violation::ReplicaDiffers, case)));
     let mut violations = BTreeMap::<_, (usize, String)>::new();
-    found.into_iter().for_each(|(violation, case)| violations.entry(violation).or_insert((0, case)).0 += 1);
-    let count = |is: fn(&Outcome) -> bool| history.writes.iter().filter(|write| !write.is_direct && is(&write.outcome)).count();
+    found
+        .into_iter()
+        .for_each(|(violation, case)| violations.entry(violation).or_insert((0, case)).0 += 1);
+    let count = |is: fn(&Outcome) -> bool| {
+        history.writes.iter().filter(|write| !write.is_direct && is(&write.outcome)).count()
+    };
     let acked = acknowledged(history).count();
     let unknown = count(|outcome| matches!(outcome, Outcome::Unknown(_)));
     Report {
         verdict: match violations.is_empty() {
             false => Verdict::Fail,
-            true if acked < FEWEST_WRITES || unknown * 20 > acked + unknown => Verdict::Inconclusive,
+            true if acked < FEWEST_WRITES || unknown * 20 > acked + unknown => {
+                Verdict::Inconclusive
+            }
             true => Verdict::Pass,
         },
         violations,
@@ -108,17 +129,27 @@ fn periods(history: &History) -> impl Iterator<Item = std::ops::Range<u64>> {
 fn losses(history: &History, promise: Promise, present: &HashSet<(u64, u64)>) -> Found {
     let is_allowed = |(lost, node): &(&Write, &str)| {
         periods(history).any(|period| {
-            let later = || acknowledged(history).filter(|(write, _)| write.invoked > lost.completed && write.completed < period.end);
-            let is_last = || !later().any(|(write, by)| by == *node && present.contains(&id(write)));
-            lost.completed + ASYNC_WINDOW >= period.start && later().any(|(_, by)| by != *node) && is_last()
+            let later = || {
+                acknowledged(history).filter(|(write, _)| {
+                    write.invoked > lost.completed && write.completed < period.end
+                })
+            };
+            let is_last =
+                || !later().any(|(write, by)| by == *node && present.contains(&id(write)));
+            lost.completed + ASYNC_WINDOW >= period.start
+                && later().any(|(_, by)| by != *node)
+                && is_last()
         })
     };
     let lost = acknowledged(history).filter(|(write, _)| !present.contains(&id(write)));
-    lost.filter(|lost| promise == Promise::Sync || !is_allowed(lost)).map(|(write, _)| (Violation::Lost, format!("{write:?}"))).collect()
+    lost.filter(|lost| promise == Promise::Sync || !is_allowed(lost))
+        .map(|(write, _)| (Violation::Lost, format!("{write:?}")))
+        .collect()
 }
 
 fn surplus(history: &History, primary: &Contents) -> Found {
-    let outcomes: HashMap<_, _> = history.writes.iter().map(|write| (id(write), &write.outcome)).collect();
+    let outcomes: HashMap<_, _> =
+        history.writes.iter().map(|write| (id(write), &write.outcome)).collect();
     let mut seen = HashSet::new();
     let mut last = HashMap::new();
     let mut one = |&(client, number): &(u64, u64)| match outcomes.get(&(client, number)) {
@@ -127,13 +158,19 @@ fn surplus(history: &History, primary: &Contents) -> Found {
         Some(Outcome::Failed(_)) => Some(Violation::FailedButApplied),
         // It may have been executed after the client gave up.
         Some(Outcome::Unknown(_)) => None,
-        Some(Outcome::Acknowledged(_)) => last.insert(client, number).filter(|last| *last > number).map(|_| Violation::Reordered),
+        Some(Outcome::Acknowledged(_)) => {
+            last.insert(client, number).filter(|last| *last > number).map(|_| Violation::Reordered)
+        }
     };
-    primary.log.iter().filter_map(|entry| Some((one(entry)?, format!("write {} of client {}", entry.1, entry.0)))).collect()
+    primary
+        .log
+        .iter()
+        .filter_map(|entry| Some((one(entry)?, format!("write {} of client {}", entry.1, entry.0))))
+        .collect()
 }
 
-/// A server must not acknowledge a write that was sent after its successor had acknowledged one. It may return only after a
-/// further fault.
+/// A server must not acknowledge a write that was sent after its successor had acknowledged one. It
+/// may return only after a further fault.
 fn two_primaries(history: &History) -> Found {
     let mut found = vec![];
     let mut faults = history.faults.iter().peekable();
@@ -143,9 +180,12 @@ fn two_primaries(history: &History) -> Found {
         while faults.next_if(|fault| fault.at < write.invoked).is_some() {
             primaries.drain(..primaries.len().saturating_sub(1));
         }
-        match primaries.iter().position(|(known, _)| *known == node).map(|at| primaries.get(at + 1)) {
+        match primaries.iter().position(|(known, _)| *known == node).map(|at| primaries.get(at + 1))
+        {
             None => primaries.push((node, write.completed)),
-            Some(Some((next, since))) if write.invoked > *since => found.push((Violation::TwoPrimaries, format!("{write:?} after {next}"))),
+            Some(Some((next, since))) if write.invoked > *since => {
+                found.push((Violation::TwoPrimaries, format!("{write:?} after {next}")))
+            }
             Some(_) => {}
         }
     }
@@ -158,16 +198,25 @@ fn torn(primary: &Contents) -> Found {
         *expected.entry(2 * client).or_default() -= 1;
         *expected.entry(2 * client + 1).or_default() += 1;
     }
-    let balances = |id: &u64| (*id, [&primary.accounts, &expected].map(|accounts| accounts.get(id).copied().unwrap_or(0)));
-    let wrong = expected.keys().chain(primary.accounts.keys()).map(balances).filter(|(_, [has, should])| has != should);
-    let case = |(id, [has, should]): (u64, [i64; 2])| (Violation::TornTransaction, format!("account {id} has {has}, not {should}"));
+    let balances = |id: &u64| {
+        (*id, [&primary.accounts, &expected].map(|accounts| accounts.get(id).copied().unwrap_or(0)))
+    };
+    let wrong = expected
+        .keys()
+        .chain(primary.accounts.keys())
+        .map(balances)
+        .filter(|(_, [has, should])| has != should);
+    let case = |(id, [has, should]): (u64, [i64; 2])| {
+        (Violation::TornTransaction, format!("account {id} has {has}, not {should}"))
+    };
     wrong.collect::<BTreeMap<_, _>>().into_iter().map(case).collect()
 }
 
 fn gaps(history: &History, present: &HashSet<(u64, u64)>) -> Vec<(String, f64)> {
     let longest = |period: std::ops::Range<u64>| {
-        let times =
-            acknowledged(history).filter(|(write, _)| !write.is_direct && present.contains(&id(write))).map(|(write, _)| write.completed);
+        let times = acknowledged(history)
+            .filter(|(write, _)| !write.is_direct && present.contains(&id(write)))
+            .map(|(write, _)| write.completed);
         let mut last = period.start;
         let mut longest = 0;
         for time in times.chain([history.ended]).filter(|time| *time >= period.start) {
@@ -177,15 +226,27 @@ fn gaps(history: &History, present: &HashSet<(u64, u64)>) -> Vec<(String, f64)> 
         }
         longest as f64 / 1e6
     };
-    history.faults.iter().zip(periods(history)).map(|(fault, period)| (fault.what.clone(), longest(period))).collect()
+    history
+        .faults
+        .iter()
+        .zip(periods(history))
+        .map(|(fault, period)| (fault.what.clone(), longest(period)))
+        .collect()
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { verdict, acknowledged, lost, failed, unknown, .. } = self;
-        write!(f, "{verdict:?}: {acknowledged} acknowledged, {lost} lost, {failed} failed, {unknown} unknown")?;
-        self.seconds_without_writes.iter().try_for_each(|(fault, seconds)| write!(f, "; {fault}: {seconds:.1} s without writes"))?;
-        self.violations.iter().try_for_each(|(violation, (count, case))| write!(f, "\n  {violation:?} ({count}): {case}"))
+        write!(
+            f,
+            "{verdict:?}: {acknowledged} acknowledged, {lost} lost, {failed} failed, {unknown} unknown"
+        )?;
+        self.seconds_without_writes.iter().try_for_each(|(fault, seconds)| {
+            write!(f, "; {fault}: {seconds:.1} s without writes")
+        })?;
+        self.violations.iter().try_for_each(|(violation, (count, case))| {
+            write!(f, "\n  {violation:?} ({count}): {case}")
+        })
     }
 }
 
@@ -196,7 +257,8 @@ mod tests {
 
     const SECOND: u64 = 1_000_000;
 
-    /// Ten writes a second: `a` has the first hundred, a fault follows, and after five seconds `b` goes on.
+    /// Ten writes a second: `a` has the first hundred, a fault follows, and after five seconds `b`
+    /// goes on.
     fn good() -> (History, Contents) {
         let write = |number: u64| {
             let invoked = number * SECOND / 10 + if number < 100 { 0 } else { 5 * SECOND };
@@ -206,7 +268,14 @@ mod tests {
                 101 => Outcome::Unknown("reset".into()),
                 _ => Outcome::Acknowledged("b".into()),
             };
-            Write { client: 0, number, is_direct: false, invoked, completed: invoked + 1000, outcome }
+            Write {
+                client: 0,
+                number,
+                is_direct: false,
+                invoked,
+                completed: invoked + 1000,
+                outcome,
+            }
         };
         let faults = vec![Fault { what: "power cut".into(), at: 10 * SECOND }];
         let log = (0..200).filter(|number| *number != 100).map(|number| (0, number)).collect();
@@ -238,7 +307,11 @@ mod tests {
             (Sync, |_, c| c.log.push((7, 4)), &[Phantom]),
             (Sync, |_, c| c.log.push((0, 100)), &[FailedButApplied]),
             (Sync, |_, c| c.log.swap(4, 5), &[Reordered]),
-            (Sync, |h, _| h.writes[150].outcome = Outcome::Acknowledged("a".into()), &[TwoPrimaries]),
+            (
+                Sync,
+                |h, _| h.writes[150].outcome = Outcome::Acknowledged("a".into()),
+                &[TwoPrimaries],
+            ),
             (Sync, |_, c| _ = c.accounts.insert(1, 49), &[TornTransaction]),
         ];
         for (row, (promise, mutate, expected)) in rows.iter().enumerate() {
@@ -246,7 +319,10 @@ mod tests {
             mutate(&mut history, &mut contents);
             let report = judge(&history, *promise, &contents, std::slice::from_ref(&contents));
             assert_eq!(Vec::from_iter(report.violations.into_keys()), *expected, "row {row}");
-            assert_eq!(report.verdict, if expected.is_empty() { Verdict::Pass } else { Verdict::Fail });
+            assert_eq!(
+                report.verdict,
+                if expected.is_empty() { Verdict::Pass } else { Verdict::Fail }
+            );
         }
     }
 
@@ -257,8 +333,13 @@ mod tests {
         let report = judge(&history, Promise::Sync, &contents, &[short]);
         assert!(report.violations.contains_key(&Violation::ReplicaDiffers));
         assert_eq!(report.seconds_without_writes, [("power cut".into(), 5.201)]);
-        history.writes[..20].iter_mut().for_each(|write| write.outcome = Outcome::Unknown("no answer".into()));
+        history.writes[..20]
+            .iter_mut()
+            .for_each(|write| write.outcome = Outcome::Unknown("no answer".into()));
         assert_eq!(judge(&history, Promise::Sync, &contents, &[]).verdict, Verdict::Inconclusive);
-        assert_eq!(judge(&History::default(), Promise::Sync, &Contents::default(), &[]).verdict, Verdict::Inconclusive);
+        assert_eq!(
+            judge(&History::default(), Promise::Sync, &Contents::default(), &[]).verdict,
+            Verdict::Inconclusive
+        );
     }
 }

@@ -1,7 +1,8 @@
-//! The durability checker: writes to a cluster while faults happen, and judges what the cluster kept.
+//! The durability checker: writes to a cluster while faults happen, and judges what the cluster
+//! kept.
 //!
-//! It uses no code of Mainstay, only the engines' client libraries. All clients run on one machine, so one clock orders their
-//! writes.
+//! It uses no code of Mainstay, only the engines' client libraries. All clients run on one machine,
+//! so one clock orders their writes.
 
 mod database;
 mod history;

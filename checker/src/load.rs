@@ -39,15 +39,32 @@ pub struct Load {
 }
 
 impl Load {
-    /// One client for each endpoint, and one for each node: a second primary can hide behind a correct endpoint.
-    pub fn start(login: &Login, endpoints: &[Place], nodes: &[Place], pause: Duration) -> Result<Load, String> {
+    /// One client for each endpoint, and one for each node: a second primary can hide behind a
+    /// correct endpoint.
+    pub fn start(
+        login: &Login,
+        endpoints: &[Place],
+        nodes: &[Place],
+        pause: Duration,
+    ) -> Result<Load, String> {
         let run = SystemTime::UNIX_EPOCH.elapsed().map_err(|e| e.to_string())?.as_micros() as u64;
         let first = endpoints.first().ok_or("there is no endpoint")?;
         let count = (endpoints.len() + nodes.len()) as u64;
-        once(login, first, async |database| database.prepare(run, count).await.map_err(|e| e.text))?;
-        let shared = Arc::new(Shared { history: Mutex::new(History { run, ..History::default() }), ..Shared::default() });
+        once(login, first, async |database| {
+            database.prepare(run, count).await.map_err(|e| e.text)
+        })?;
+        let shared = Arc::new(Shared {
+            history: Mutex::new(History { run, ..History::default() }),
+            ..Shared::default()
+        });
         let start = |(id, place): (usize, &Place)| {
-            let client = Client { id: id as u64, is_direct: id >= endpoints.len(), login: login.clone(), place: place.clone(), pause };
+            let client = Client {
+                id: id as u64,
+                is_direct: id >= endpoints.len(),
+                login: login.clone(),
+                place: place.clone(),
+                pause,
+            };
             let shared = shared.clone();
             std::thread::spawn(move || from(&client.place, client.write(run, &shared)))
         };
@@ -65,7 +82,10 @@ impl Load {
         let began = now();
         let known = self.shared.history().writes.len();
         while now() < began + within.as_micros() as u64 {
-            for write in self.shared.history().writes[known..].iter().filter(|write| write.invoked > began && !write.is_direct) {
+            for write in self.shared.history().writes[known..]
+                .iter()
+                .filter(|write| write.invoked > began && !write.is_direct)
+            {
                 if let Outcome::Acknowledged(node) = &write.outcome {
                     return Some(node.clone());
                 }
@@ -78,7 +98,9 @@ impl Load {
     pub fn stop(mut self) -> Result<History, String> {
         self.shared.is_over.store(true, Relaxed);
         let ended = now();
-        self.clients.drain(..).try_for_each(|client| client.join().map_err(|_| "a client panicked")?)?;
+        self.clients
+            .drain(..)
+            .try_for_each(|client| client.join().map_err(|_| "a client panicked")?)?;
         Ok(History { ended, ..std::mem::take(&mut *self.shared.history()) })
     }
 }
@@ -110,15 +132,27 @@ impl Client {
                 Err(why) => Outcome::Failed(why),
                 Ok(mut database) => {
                     let written = timeout(PATIENCE, database.write(run, self.id, number)).await;
-                    let (outcome, is_usable) = written.unwrap_or((Outcome::Unknown("no answer".into()), false));
+                    let (outcome, is_usable) =
+                        written.unwrap_or((Outcome::Unknown("no answer".into()), false));
                     connection = is_usable.then_some(database);
                     outcome
                 }
             };
-            let pause = if matches!(outcome, Outcome::Acknowledged(_)) { self.pause } else { AFTER_FAILURE };
+            let pause = if matches!(outcome, Outcome::Acknowledged(_)) {
+                self.pause
+            } else {
+                AFTER_FAILURE
+            };
             {
                 let mut history = shared.history();
-                history.writes.push(Write { client: self.id, number, is_direct: self.is_direct, invoked, completed: now(), outcome });
+                history.writes.push(Write {
+                    client: self.id,
+                    number,
+                    is_direct: self.is_direct,
+                    invoked,
+                    completed: now(),
+                    outcome,
+                });
             }
             sleep(pause).await;
         }
@@ -138,16 +172,32 @@ pub fn read(login: &Login, place: &Place, history: &History) -> Result<Contents,
     once(login, place, async |database| database.read(history.run).await.map_err(|e| e.text))
 }
 
-fn once<T: Send>(login: &Login, place: &Place, work: impl AsyncFnOnce(&mut Database) -> Result<T, String> + Send) -> Result<T, String> {
-    let all = async move || timeout(4 * PATIENCE, work(&mut connect(login, place).await?)).await.map_err(|_| "no answer")?;
-    std::thread::scope(|scope| scope.spawn(move || from(place, all())).join().map_err(|_| "a client panicked")?)?
+fn once<T: Send>(
+    login: &Login,
+    place: &Place,
+    work: impl AsyncFnOnce(&mut Database) -> Result<T, String> + Send,
+) -> Result<T, String> {
+    let all = async move || {
+        timeout(4 * PATIENCE, work(&mut connect(login, place).await?))
+            .await
+            .map_err(|_| "no answer")?
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(move || from(place, all())).join().map_err(|_| "a client panicked")?
+    })?
 }
 
 /// The thread stays in the namespace of the place.
 fn from<T>(place: &Place, work: impl Future<Output = T>) -> Result<T, String> {
     if let Some(path) = &place.namespace {
-        let enter = |file: File| Ok(move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?);
+        let enter = |file: File| {
+            Ok(move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?)
+        };
         File::open(path).and_then(enter).map_err(|e| format!("{}: {e}", path.display()))?;
     }
-    Ok(tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?.block_on(work))
+    Ok(tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|e| e.to_string())?
+        .block_on(work))
 }

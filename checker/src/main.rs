@@ -4,8 +4,9 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 /// Writes to a cluster until its input ends, then judges what the cluster kept.
 ///
-/// Type a line before each fault that you cause. Heal the cluster before you end the input with Ctrl-D. The password is read from
-/// CHECKER_PASSWORD. The tables or keys that begin with `checker` stay in the database.
+/// Type a line before each fault that you cause. Heal the cluster before you end the input with
+/// Ctrl-D. The password is read from CHECKER_PASSWORD. The tables or keys that begin with `checker`
+/// stay in the database.
 ///
 /// Exit codes: 0 pass, 1 fail, 2 could not check, 3 inconclusive.
 #[derive(Parser)]
@@ -33,20 +34,23 @@ struct Args {
 }
 
 fn place(text: &str) -> Result<Place, std::net::AddrParseError> {
-    let (address, namespace) = text.split_once('@').map_or((text, None), |(address, file)| (address, Some(file.into())));
+    let (address, namespace) =
+        text.split_once('@').map_or((text, None), |(address, file)| (address, Some(file.into())));
     Ok(Place { address: address.parse()?, namespace })
 }
 
 fn check(args: Args) -> Result<Verdict, String> {
     let password = std::env::var("CHECKER_PASSWORD").map_err(|_| "set CHECKER_PASSWORD")?;
     let login = Login { engine: args.engine, user: args.user, password, database: args.database };
-    let load = Load::start(&login, &args.endpoint, &args.node, Duration::from_millis(args.pause_ms))?;
+    let load =
+        Load::start(&login, &args.endpoint, &args.node, Duration::from_millis(args.pause_ms))?;
     eprintln!("writing; type a line before each fault, and Ctrl-D at the end");
     std::io::stdin().lines().map_while(Result::ok).for_each(|fault| load.note_fault(&fault));
     let history = load.stop()?;
     // For the replicas to catch up.
     std::thread::sleep(Duration::from_secs(2));
-    let nodes = args.node.iter().map(|node| read(&login, node, &history)).collect::<Result<Vec<_>, _>>()?;
+    let nodes =
+        args.node.iter().map(|node| read(&login, node, &history)).collect::<Result<Vec<_>, _>>()?;
     let report = judge(&history, args.promise, &read(&login, &args.endpoint[0], &history)?, &nodes);
     println!("{report}");
     if let Some(file) = args.save {
@@ -57,10 +61,12 @@ fn check(args: Args) -> Result<Verdict, String> {
 }
 
 fn main() -> ExitCode {
-    ExitCode::from(match check(Args::parse()).inspect_err(|why| eprintln!("could not check: {why}")) {
-        Ok(Verdict::Pass) => 0,
-        Ok(Verdict::Fail) => 1,
-        Err(_) => 2,
-        Ok(Verdict::Inconclusive) => 3,
-    })
+    ExitCode::from(
+        match check(Args::parse()).inspect_err(|why| eprintln!("could not check: {why}")) {
+            Ok(Verdict::Pass) => 0,
+            Ok(Verdict::Fail) => 1,
+            Err(_) => 2,
+            Ok(Verdict::Inconclusive) => 3,
+        },
+    )
 }

@@ -1,6 +1,10 @@
-//! Finds the dashboard, which `make web` builds beforehand. `cargo install --git` does not run `make`, so a release build without the
-//! dashboard builds it here, in a copy of the sources, if npm is installed. Otherwise the binary serves a notice instead.
-#![allow(clippy::disallowed_methods, reason = "no runtime starts programs while the program is built")]
+//! Finds the dashboard, which `make web` builds beforehand. `cargo install --git` does not run
+//! `make`, so a release build without the dashboard builds it here, in a copy of the sources, if
+//! npm is installed. Otherwise the binary serves a notice instead.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "no runtime starts programs while the program is built"
+)]
 
 use std::{
     fs, io,
@@ -26,7 +30,11 @@ fn main() {
 fn from_here(path: &Path) -> String {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let up = "../".repeat(here.components().count() - 1);
-    let path = if path.starts_with(here) { path.into() } else { here.join(up).join(path.strip_prefix("/").unwrap_or(path)) };
+    let path = if path.starts_with(here) {
+        path.into()
+    } else {
+        here.join(up).join(path.strip_prefix("/").unwrap_or(path))
+    };
     path.display().to_string()
 }
 
@@ -34,7 +42,9 @@ fn build(root: &Path) -> Option<PathBuf> {
     let copy = PathBuf::from(std::env::var_os("OUT_DIR")?).join("dashboard");
     let made = made(root, &copy);
     if let Err(why) = &made {
-        println!("cargo::warning=this binary has no dashboard: {why}; install Node 20.19 or later and npm, then install it again");
+        println!(
+            "cargo::warning=this binary has no dashboard: {why}; install Node 20.19 or later and npm, then install it again"
+        );
     }
     made.ok()
 }
@@ -45,9 +55,16 @@ fn made(root: &Path, copy: &Path) -> io::Result<PathBuf> {
     fs::copy(root.join("openapi.json"), copy.join("openapi.json"))?;
     for args in [&["ci"][..], &["--prefix", "gen", "ci"], &["run", "gen"], &["run", "build"]] {
         let mut npm = Command::new("npm");
-        let out = npm.args(args).current_dir(&web).stdin(Stdio::null()).output().map_err(|e| io::Error::other(format!("npm: {e}")))?;
+        let out = npm
+            .args(args)
+            .current_dir(&web)
+            .stdin(Stdio::null())
+            .output()
+            .map_err(|e| io::Error::other(format!("npm: {e}")))?;
         if !out.status.success() {
-            let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).trim().replace('\n', " ");
+            let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat())
+                .trim()
+                .replace('\n', " ");
             return Err(io::Error::other(format!("npm {} failed: {said}", args.join(" "))));
         }
     }

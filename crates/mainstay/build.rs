@@ -1,9 +1,14 @@
-//! Finds the commit for `--version`. No other crate knows it, so a new commit recompiles only this one.
-#![allow(clippy::disallowed_methods, reason = "no runtime starts programs while the program is built")]
+//! Finds the commit for `--version`. No other crate knows it, so a new commit recompiles only this
+//! one.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "no runtime starts programs while the program is built"
+)]
 
 use std::{path::Path, process::Command};
 
-/// Naming the repository keeps git from finding another one above an unpacked source archive. In a worktree it is a file.
+/// Naming the repository keeps git from finding another one above an unpacked source archive. In a
+/// worktree it is a file.
 const REPOSITORY: &str = "../../.git";
 
 fn main() {
@@ -19,7 +24,9 @@ fn checked_out_commit() -> Option<String> {
     // A packed branch has no file until its next commit, which the reflog records.
     for name in ["HEAD", "logs/HEAD", "reftable"].into_iter().chain(branch.as_deref()) {
         // Cargo would run this script in every build if a path were missing.
-        if let Some(path) = git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists()) {
+        if let Some(path) =
+            git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists())
+        {
             println!("cargo::rerun-if-changed={path}");
         }
     }

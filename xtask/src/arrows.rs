@@ -13,7 +13,10 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("engines/postgres", &["checksums", "drivers", "engine-support", "model"]),
         ("engines/mysql", &["checksums", "drivers", "engine-support", "model"]),
         ("engines/redis", &["checksums", "drivers", "engine-support", "model"]),
-        ("engines", &["checksums", "drivers", "engine-support", "model", "mysql", "postgres", "redis"]),
+        (
+            "engines",
+            &["checksums", "drivers", "engine-support", "model", "mysql", "postgres", "redis"],
+        ),
         ("builds", &["drivers", "https", "model"]),
         ("runtimes", &["drivers", "model"]),
         ("https", &[]),
@@ -33,7 +36,10 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
         ("control", &["identity", "plan", "store", "operations", "rpc", "drivers", "model"]),
         ("api-types", &["model"]),
         ("client", &["api-types", "model"]),
-        ("api", &["control", "identity", "api-types", "store", "operations", "rpc", "drivers", "model"]),
+        (
+            "api",
+            &["control", "identity", "api-types", "store", "operations", "rpc", "drivers", "model"],
+        ),
         (
             "mainstay",
             &[
@@ -58,19 +64,36 @@ fn allowed() -> BTreeMap<&'static str, &'static [&'static str]> {
             ],
         ),
         ("testkit", &["model", "builds", "drivers"]),
-        ("world", &["model", "drivers", "operations", "store", "control", "agent", "rpc", "testkit"]),
+        (
+            "world",
+            &["model", "drivers", "operations", "store", "control", "agent", "rpc", "testkit"],
+        ),
     ])
 }
 
 pub fn check(root: &Path) -> Vec<String> {
     let allowed = allowed();
     let mut faults = Vec::new();
-    let Ok(entries) = std::fs::read_dir(root.join("crates")) else { return vec!["crates/ cannot be read".into()] };
-    for entry in entries.chain(std::fs::read_dir(root.join("crates/engines")).into_iter().flatten()).flatten() {
-        let name = entry.path().strip_prefix(root.join("crates")).unwrap_or(Path::new("")).to_string_lossy().into_owned();
-        let Ok(manifest) = std::fs::read_to_string(entry.path().join("Cargo.toml")) else { continue };
+    let Ok(entries) = std::fs::read_dir(root.join("crates")) else {
+        return vec!["crates/ cannot be read".into()];
+    };
+    for entry in entries
+        .chain(std::fs::read_dir(root.join("crates/engines")).into_iter().flatten())
+        .flatten()
+    {
+        let name = entry
+            .path()
+            .strip_prefix(root.join("crates"))
+            .unwrap_or(Path::new(""))
+            .to_string_lossy()
+            .into_owned();
+        let Ok(manifest) = std::fs::read_to_string(entry.path().join("Cargo.toml")) else {
+            continue;
+        };
         match allowed.get(name.as_str()) {
-            None => faults.push(format!("crates/{name}: a crate without arrows; name them in xtask/src/arrows.rs")),
+            None => faults.push(format!(
+                "crates/{name}: a crate without arrows; name them in xtask/src/arrows.rs"
+            )),
             Some(may) => faults.extend(breaches(&name, &manifest, may)),
         }
     }
@@ -85,7 +108,8 @@ fn breaches(name: &str, manifest: &str, may: &[&str]) -> Vec<String> {
             section = line.trim();
         }
         let Some(rest) = line.strip_prefix("mainstay-") else { continue };
-        let dependency: String = rest.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
+        let dependency: String =
+            rest.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
         let normal = section == "[dependencies]";
         if normal && dependency == "testkit" && name != "world" {
             faults.push(format!("crates/{name}: testkit is a dev-dependency only"));
@@ -103,6 +127,9 @@ mod tests {
     #[test]
     fn a_forbidden_arrow_is_found_and_a_dev_dependency_is_not() {
         let manifest = "[dependencies]\nmainstay-model.workspace = true\nmainstay-store = {}\n[dev-dependencies]\nmainstay-testkit = {}\n";
-        assert_eq!(breaches("drivers", manifest, &["model"]), vec!["crates/drivers: may not depend on store"]);
+        assert_eq!(
+            breaches("drivers", manifest, &["model"]),
+            vec!["crates/drivers: may not depend on store"]
+        );
     }
 }

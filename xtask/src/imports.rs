@@ -6,7 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Crates without an import cycle, and their layers. A layer may use those before it.
 const ROOMS: &[(&str, &[&str])] = &[
     ("control", &["app", "state", "ops", "requests", "start", "tasks"]),
-    ("gateway", &["system", "certificates", "transport", "routing", "sessions", "endpoints", "control"]),
+    (
+        "gateway",
+        &["system", "certificates", "transport", "routing", "sessions", "endpoints", "control"],
+    ),
     ("agent", &[]),
     ("api", &[]),
     ("builds", &[]),
@@ -49,8 +52,10 @@ fn faults_in(room: &str, folder: &str, layers: &[&str], files: &[File]) -> Vec<S
     let src = format!("{room}/src/");
     let start = format!("{src}{folder}");
     let files = files.iter().filter(|f| f.path.starts_with(&start));
-    let modules: BTreeMap<Module, Paths> = files.filter_map(|f| Some((module(f.path.strip_prefix(&src)?), Paths::read(f)))).collect();
-    let imports: BTreeMap<&Module, BTreeSet<&Module>> = modules.keys().map(|m| (m, imported(m, &modules))).collect();
+    let modules: BTreeMap<Module, Paths> =
+        files.filter_map(|f| Some((module(f.path.strip_prefix(&src)?), Paths::read(f)))).collect();
+    let imports: BTreeMap<&Module, BTreeSet<&Module>> =
+        modules.keys().map(|m| (m, imported(m, &modules))).collect();
     let mut faults = Vec::new();
     if let Some(cycle) = cycle(&imports) {
         faults.push(format!("crates/{src}: import cycle: {}", cycle.join(" -> ")));
@@ -58,7 +63,11 @@ fn faults_in(room: &str, folder: &str, layers: &[&str], files: &[File]) -> Vec<S
     let layer = |m: &Module| layers.iter().position(|l| m.first().is_some_and(|first| first == l));
     for (from, to) in imports.iter().flat_map(|(from, to)| to.iter().map(move |to| (from, to))) {
         if layer(from) < layer(to) && layer(from).is_some() {
-            faults.push(format!("crates/{src}{}.rs: uses {}, which is a layer above it", from.join("/"), to.join("::")));
+            faults.push(format!(
+                "crates/{src}{}.rs: uses {}, which is a layer above it",
+                from.join("/"),
+                to.join("::")
+            ));
         }
     }
     faults
@@ -72,11 +81,13 @@ fn module(path: &str) -> Module {
 /// The files that one uses. A file that only re-exports its children does not use them.
 fn imported<'a>(of: &Module, modules: &'a BTreeMap<Module, Paths>) -> BTreeSet<&'a Module> {
     let written = &modules[of].used;
-    let direct: Vec<Module> = written.iter().filter_map(|path| absolute(of, path, modules)).collect();
+    let direct: Vec<Module> =
+        written.iter().filter_map(|path| absolute(of, path, modules)).collect();
     // After `use crate::ops::backups`, the path `backups::copy::run` names a file in that folder.
     let through_use = written.iter().filter_map(|path| {
         let (first, rest) = path.split_first()?;
-        let folder = direct.iter().find(|used| used.last() == Some(first) && modules.contains_key(*used))?;
+        let folder =
+            direct.iter().find(|used| used.last() == Some(first) && modules.contains_key(*used))?;
         absolute(of, path, modules).is_none().then(|| [folder, rest].concat())
     });
     let all = direct.iter().cloned().chain(through_use);
@@ -112,7 +123,8 @@ fn paths(text: &str, reexported: bool) -> Vec<Vec<String>> {
     let mut rest = text;
     while let Some(start) = rest.find(|c: char| c.is_alphanumeric() || c == '_') {
         rest = &rest[start..];
-        let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').unwrap_or(rest.len());
+        let end =
+            rest.find(|c: char| !c.is_alphanumeric() && c != '_' && c != ':').unwrap_or(rest.len());
         let (word, after) = rest.split_at(end);
         rest = after;
         let public = word == "pub";
@@ -133,7 +145,8 @@ fn without_comments_and_strings(text: &str) -> String {
     let mut code = String::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
-        let after = |start: usize, end: &str| rest[start..].split_once(end).map_or("", |(_, after)| after);
+        let after =
+            |start: usize, end: &str| rest[start..].split_once(end).map_or("", |(_, after)| after);
         rest = match rest.as_bytes() {
             [b'/', b'/', ..] => after(2, "\n"),
             [b'r', b'#', b'"', ..] => after(3, "\"#"),
@@ -167,7 +180,8 @@ fn unfold(before: &[String], tree: &str, found: &mut Vec<Vec<String>>) {
         None => (tree, None),
     };
     let name = |part: &str| part.split(" as ").next().unwrap_or_default().trim().to_string();
-    let parts = head.split("::").map(name).filter(|p| !p.is_empty() && (p != "self" || before.is_empty()));
+    let parts =
+        head.split("::").map(name).filter(|p| !p.is_empty() && (p != "self" || before.is_empty()));
     let path: Vec<String> = before.iter().cloned().chain(parts).collect();
     let Some(inner) = inner else {
         found.push(path);
@@ -188,7 +202,11 @@ fn unfold(before: &[String], tree: &str, found: &mut Vec<Vec<String>>) {
 fn cycle(imports: &BTreeMap<&Module, BTreeSet<&Module>>) -> Option<Vec<String>> {
     let mut left = imports.clone();
     loop {
-        let done: BTreeSet<&Module> = left.iter().filter(|(_, uses)| uses.iter().all(|u| !left.contains_key(u))).map(|(m, _)| *m).collect();
+        let done: BTreeSet<&Module> = left
+            .iter()
+            .filter(|(_, uses)| uses.iter().all(|u| !left.contains_key(u)))
+            .map(|(m, _)| *m)
+            .collect();
         if done.is_empty() {
             break;
         }
@@ -210,15 +228,27 @@ mod tests {
     use super::*;
 
     fn faults(files: &[(&str, &str)]) -> Vec<String> {
-        let file =
-            |(path, text): &(&str, &str)| File { path: format!("control/src/{path}"), lines: text.lines().map(String::from).collect() };
+        let file = |(path, text): &(&str, &str)| File {
+            path: format!("control/src/{path}"),
+            lines: text.lines().map(String::from).collect(),
+        };
         check(&files.iter().map(file).collect::<Vec<_>>())
     }
 
     #[test]
     fn a_cycle_is_found_however_it_is_written() {
-        for back in ["use crate::ops::{x::{self, Y}};", "use super::x::Y;", "fn f() { crate::ops::x::f() }", "use super::{z, x};"] {
-            let found = faults(&[("lib.rs", ""), ("ops/mod.rs", ""), ("ops/x.rs", "use crate::ops::y;"), ("ops/y.rs", back)]);
+        for back in [
+            "use crate::ops::{x::{self, Y}};",
+            "use super::x::Y;",
+            "fn f() { crate::ops::x::f() }",
+            "use super::{z, x};",
+        ] {
+            let found = faults(&[
+                ("lib.rs", ""),
+                ("ops/mod.rs", ""),
+                ("ops/x.rs", "use crate::ops::y;"),
+                ("ops/y.rs", back),
+            ]);
             assert_eq!(found.len(), 1, "{back}: {found:?}");
             assert!(found[0].contains("ops::x -> ops::y -> ops::x"), "{found:?}");
         }
@@ -229,10 +259,19 @@ mod tests {
         let lib = ("lib.rs", "pub mod requests;\npub use requests::App;");
         let facade = ("ops/mod.rs", "pub mod x;\npub use x::{Y, z};");
         assert_eq!(
-            faults(&[lib, ("requests.rs", "use crate::ops::Y;"), facade, ("ops/x.rs", "use super::W; // crate::requests")]),
+            faults(&[
+                lib,
+                ("requests.rs", "use crate::ops::Y;"),
+                facade,
+                ("ops/x.rs", "use super::W; // crate::requests")
+            ]),
             Vec::<String>::new()
         );
-        let found = faults(&[lib, ("requests.rs", "use crate::ops;"), ("ops/mod.rs", "use crate::{App, other};")]);
+        let found = faults(&[
+            lib,
+            ("requests.rs", "use crate::ops;"),
+            ("ops/mod.rs", "use crate::{App, other};"),
+        ]);
         assert!(found.iter().any(|f| f.contains("import cycle")), "{found:?}");
     }
 
@@ -258,22 +297,50 @@ mod tests {
             let cycle = "crates/control/src/: import cycle: ops::backups::copy -> ops::hosts::add -> ops::backups::copy";
             assert_eq!(with(back), [cycle], "{back}");
         }
-        let found = faults(&[("ops/backups/copy.rs", "use crate::requests::backups::list;"), ("requests/backups/list.rs", "")]);
-        assert_eq!(found, ["crates/control/src/ops/backups/copy.rs: uses requests::backups::list, which is a layer above it"]);
+        let found = faults(&[
+            ("ops/backups/copy.rs", "use crate::requests::backups::list;"),
+            ("requests/backups/list.rs", ""),
+        ]);
+        assert_eq!(
+            found,
+            [
+                "crates/control/src/ops/backups/copy.rs: uses requests::backups::list, which is a layer above it"
+            ]
+        );
     }
 
     #[test]
     fn the_gateway_has_layers_of_its_own() {
-        let file = |path: &str, line: &str| File { path: format!("gateway/src/{path}"), lines: vec![line.into()] };
-        let found = check(&[file("transport/tls.rs", "use crate::sessions::pump;"), file("sessions/pump.rs", "")]);
-        assert_eq!(found, ["crates/gateway/src/transport/tls.rs: uses sessions::pump, which is a layer above it"]);
+        let file = |path: &str, line: &str| File {
+            path: format!("gateway/src/{path}"),
+            lines: vec![line.into()],
+        };
+        let found = check(&[
+            file("transport/tls.rs", "use crate::sessions::pump;"),
+            file("sessions/pump.rs", ""),
+        ]);
+        assert_eq!(
+            found,
+            ["crates/gateway/src/transport/tls.rs: uses sessions::pump, which is a layer above it"]
+        );
     }
 
     #[test]
     fn a_folder_is_checked_without_the_rest_of_its_crate() {
-        let file = |path: &str, line: &str| File { path: format!("mainstay/src/{path}"), lines: vec![line.into()] };
-        let pair = |folder: &str| [file(&format!("{folder}/a.rs"), "use super::b;"), file(&format!("{folder}/b.rs"), "use super::a;")];
-        assert_eq!(check(&pair("cli")), ["crates/mainstay/src/: import cycle: cli::a -> cli::b -> cli::a"]);
+        let file = |path: &str, line: &str| File {
+            path: format!("mainstay/src/{path}"),
+            lines: vec![line.into()],
+        };
+        let pair = |folder: &str| {
+            [
+                file(&format!("{folder}/a.rs"), "use super::b;"),
+                file(&format!("{folder}/b.rs"), "use super::a;"),
+            ]
+        };
+        assert_eq!(
+            check(&pair("cli")),
+            ["crates/mainstay/src/: import cycle: cli::a -> cli::b -> cli::a"]
+        );
         assert_eq!(check(&pair("process")), Vec::<String>::new());
     }
 
@@ -285,6 +352,9 @@ mod tests {
             ("ops/y.rs", "let a = \"crate::tasks::x\";"),
             ("tasks/x.rs", ""),
         ]);
-        assert_eq!(found, ["crates/control/src/state/x.rs: uses ops::y, which is a layer above it"]);
+        assert_eq!(
+            found,
+            ["crates/control/src/state/x.rs: uses ops::y, which is a layer above it"]
+        );
     }
 }

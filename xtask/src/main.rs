@@ -1,5 +1,6 @@
-//! Structure checks that the compiler does not make: dependencies, restricted APIs and file lengths. Run them with
-//! `cargo run -p xtask -- check`, which takes seconds and has no dependencies.
+//! Structure checks that the compiler does not make: dependencies, restricted APIs and file
+//! lengths. Run them with `cargo run -p xtask -- check`, which takes seconds and has no
+//! dependencies.
 
 mod arrows;
 mod imports;

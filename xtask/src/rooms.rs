@@ -1,4 +1,5 @@
-//! Checks that restricted code (SQL queries, spawning processes, engine names and more) appears only where it is allowed.
+//! Checks that restricted code (SQL queries, spawning processes, engine names and more) appears
+//! only where it is allowed.
 
 use crate::source::File;
 
@@ -10,8 +11,16 @@ struct Rule {
 }
 
 const RULES: &[Rule] = &[
-    Rule { word: "sqlx::query", home: &["store", "operations"], why: "only the store and the journal speak SQL" },
-    Rule { word: "StatusCode", home: &["api", "client", "engines/src/http.rs"], why: "only the API speaks HTTP statuses" },
+    Rule {
+        word: "sqlx::query",
+        home: &["store", "operations"],
+        why: "only the store and the journal speak SQL",
+    },
+    Rule {
+        word: "StatusCode",
+        home: &["api", "client", "engines/src/http.rs"],
+        why: "only the API speaks HTTP statuses",
+    },
     Rule {
         word: "std::env::",
         home: &["mainstay", "testkit", "world", "api/build.rs"],
@@ -70,7 +79,8 @@ const RULES: &[Rule] = &[
 const PURE: &[&str] = &["model/src/", "coordination/src/lead", "plan/src/"];
 const IMPURE: &[&str] = &["async fn", ".await", "std::fs", "std::net::Tcp", "tokio::"];
 
-/// rustc compiles each free `pub async fn` and all that it calls into the unit tests too. In these crates that would be everything.
+/// rustc compiles each free `pub async fn` and all that it calls into the unit tests too. In these
+/// crates that would be everything.
 const NO_PUBLIC_ASYNC: &[&str] = &["api/src/", "mainstay/src/"];
 
 /// Engines are named in their own room alone, so that forms, help and tests enumerate the list.
@@ -94,9 +104,16 @@ const ENGINES: &[&str] = &[
 /// The store's own database is PostgreSQL or SQLite, whatever engines there are.
 const MAY_NAME_ENGINES: &[&str] = &["engines", "mainstay/src/demo", "store/src/open.rs"];
 
-/// Verbs that delete or overwrite a node's data. In the control plane, only the module that asks the guard may build them.
-const DESTRUCTIVE: &[&str] =
-    &["DropBeside {", "RemoveNode { node", "RestoreReplica {", "RewindNode {", "Basis::Overwrite", "SwapBack { plan, label: String"];
+/// Verbs that delete or overwrite a node's data. In the control plane, only the module that asks
+/// the guard may build them.
+const DESTRUCTIVE: &[&str] = &[
+    "DropBeside {",
+    "RemoveNode { node",
+    "RestoreReplica {",
+    "RewindNode {",
+    "Basis::Overwrite",
+    "SwapBack { plan, label: String",
+];
 const GUARD: &str = "control/src/state/nodes/destroy.rs";
 
 pub fn check(files: &[File]) -> Vec<String> {
@@ -104,21 +121,29 @@ pub fn check(files: &[File]) -> Vec<String> {
 }
 
 fn faults_in(file: &File) -> Vec<String> {
-    let at_home = |homes: &[&str]| homes.iter().any(|h| file.room() == *h || file.path.starts_with(h));
+    let at_home =
+        |homes: &[&str]| homes.iter().any(|h| file.room() == *h || file.path.starts_with(h));
     let pure = PURE.iter().any(|p| file.path.starts_with(p));
     let mut faults = Vec::new();
     for (line, code) in file.code() {
-        let mut say = |what: &str, why: &str| faults.push(format!("crates/{}:{line}: {what}: {why}", file.path));
+        let mut say = |what: &str, why: &str| {
+            faults.push(format!("crates/{}:{line}: {what}: {why}", file.path))
+        };
         for rule in RULES.iter().filter(|r| code.contains(r.word) && !at_home(r.home)) {
             say(rule.word, rule.why);
         }
         for word in IMPURE.iter().filter(|w| pure && code.contains(**w)) {
             say(word, "this room is pure: no async, clock or I/O");
         }
-        if code.starts_with("pub async fn") && NO_PUBLIC_ASYNC.iter().any(|p| file.path.starts_with(p)) {
+        if code.starts_with("pub async fn")
+            && NO_PUBLIC_ASYNC.iter().any(|p| file.path.starts_with(p))
+        {
             say("pub async fn", "write pub(crate), or the unit tests take much longer to compile");
         }
-        for verb in DESTRUCTIVE.iter().filter(|verb| code.contains(**verb) && file.room() == "control" && file.path != GUARD) {
+        for verb in DESTRUCTIVE
+            .iter()
+            .filter(|verb| code.contains(**verb) && file.room() == "control" && file.path != GUARD)
+        {
             say(verb, "only state/nodes/destroy.rs deletes or overwrites data");
         }
         for name in ENGINES.iter().filter(|n| code.contains(**n) && !at_home(MAY_NAME_ENGINES)) {
@@ -139,7 +164,10 @@ mod tests {
     #[test]
     fn only_the_guard_sends_destructive_verbs() {
         let line = "act(cx, RemoveNode { node }).await";
-        assert_eq!([GUARD, "control/src/ops/x.rs"].map(|path| faults_in(&file(path, line)).len()), [0, 1]);
+        assert_eq!(
+            [GUARD, "control/src/ops/x.rs"].map(|path| faults_in(&file(path, line)).len()),
+            [0, 1]
+        );
     }
 
     #[test]
@@ -158,9 +186,11 @@ mod tests {
 
     #[test]
     fn comments_and_home_rooms_are_fine() {
-        for (path, line) in
-            [("control/src/a.rs", "// sqlx::query"), ("store/src/a.rs", "sqlx::query(x)"), ("engines/src/x.rs", "\"postgres\"")]
-        {
+        for (path, line) in [
+            ("control/src/a.rs", "// sqlx::query"),
+            ("store/src/a.rs", "sqlx::query(x)"),
+            ("engines/src/x.rs", "\"postgres\""),
+        ] {
             assert_eq!(check(&[file(path, line)]), Vec::<String>::new());
         }
     }

@@ -37,7 +37,8 @@ pub fn read(dir: &Path) -> Vec<File> {
         .filter_map(|p| {
             let text = std::fs::read_to_string(p).ok()?;
             let path = p.strip_prefix(dir).ok()?.to_string_lossy().into_owned();
-            let lines = text.lines().take_while(|l| l.trim() != "#[cfg(test)]").map(String::from).collect();
+            let lines =
+                text.lines().take_while(|l| l.trim() != "#[cfg(test)]").map(String::from).collect();
             Some(File { path, lines })
         })
         .collect()

@@ -28,7 +28,9 @@ use mainstay_drivers::{
     runtime::{InstanceState, Runtime},
     storage::Storages,
 };
-use mainstay_model::{ClusterId, NodeId, Result, Seal, Time, build::Build, fleet::FarNode, kernel::KernelReport};
+use mainstay_model::{
+    ClusterId, NodeId, Result, Seal, Time, build::Build, fleet::FarNode, kernel::KernelReport,
+};
 use mainstay_rpc::Out;
 use parking_lot::Mutex;
 use std::{
@@ -57,7 +59,8 @@ pub struct Parts {
     pub endpoint: Arc<dyn Endpoint>,
     /// Encrypts the passwords in the agent's own files.
     pub sealer: Arc<dyn Seal>,
-    /// `/run/mainstay`, or a directory below `$XDG_RUNTIME_DIR`. Must be short and is empty after a reboot.
+    /// `/run/mainstay`, or a directory below `$XDG_RUNTIME_DIR`. Must be short and is empty after a
+    /// reboot.
     pub sockets_root: PathBuf,
     /// Directories of unpacked packages to search for engines too.
     pub engine_dirs: Vec<PathBuf>,
@@ -66,7 +69,8 @@ pub struct Parts {
     pub engine_user: Option<String>,
     pub clock: fn() -> Time,
     pub version: String,
-    /// A starting server that makes no progress for this long hangs. The usual value is [`Parts::STALL`].
+    /// A starting server that makes no progress for this long hangs. The usual value is
+    /// [`Parts::STALL`].
     pub stall: std::time::Duration,
 }
 
@@ -85,7 +89,8 @@ pub struct Agent {
     pub(crate) spools: spool::Spools,
     pub(crate) installed: InstalledEngines,
     pub(crate) installs: Installs,
-    /// Builds that backups list and that the channel has confirmed, until the control plane has stored them.
+    /// Builds that backups list and that the channel has confirmed, until the control plane has
+    /// stored them.
     pub(crate) builds_of_backups: Mutex<Vec<Build>>,
     pub(crate) locks: Locks,
     pub(crate) barriers: Barriers,
@@ -120,14 +125,18 @@ pub struct Adopted {
 }
 
 impl Agent {
-    /// Opens the data directory: reads the records, creates the installation's identity if necessary, and removes what
-    /// a crash left behind.
+    /// Opens the data directory: reads the records, creates the installation's identity if
+    /// necessary, and removes what a crash left behind.
     pub async fn open(parts: Parts) -> Result<Arc<Agent>> {
         let own = parts.data_dir.join("agent");
         files::own_dir(&parts.data_dir, 0o711)?;
         files::own_dir(&own, 0o700)?;
         let installation = Installation::open(&own.join("installation.json"))?;
-        let volumes = Volumes::open(parts.data_dir.clone(), parts.sockets_root.clone(), installation.id.clone())?;
+        let volumes = Volumes::open(
+            parts.data_dir.clone(),
+            parts.sockets_root.clone(),
+            installation.id.clone(),
+        )?;
         let agent = Agent {
             installation,
             volumes,
@@ -175,7 +184,12 @@ impl Agent {
         let mut found = vec![];
         for record in self.registry.all() {
             let state = self.parts.runtime.inspect(&registry::served(&record.plan.id)).await?.state;
-            found.push(Adopted { node: record.plan.id, name: record.plan.name, wanted: record.wanted, state });
+            found.push(Adopted {
+                node: record.plan.id,
+                name: record.plan.name,
+                wanted: record.wanted,
+                state,
+            });
         }
         Ok(found)
     }

@@ -29,12 +29,19 @@ impl Performer for Agent {
             self.calls.note();
         }
         let done = perform(self, &call, &act).await.map_err(|e| text::fit(e, &call.arguments));
-        // Limits are asked for every few seconds, and the cluster itself shows that its host cannot set them.
+        // Limits are asked for every few seconds, and the cluster itself shows that its host cannot
+        // set them.
         if let Err(e) = &done
             && e.code != mainstay_model::ErrorCode::NoCgroups
         {
             let inside = e.inside.as_deref().unwrap_or_default();
-            tracing::warn!(verb = call.verb, operation = call.operation, generation = call.generation, inside, "a verb failed: {e}");
+            tracing::warn!(
+                verb = call.verb,
+                operation = call.operation,
+                generation = call.generation,
+                inside,
+                "a verb failed: {e}"
+            );
         }
         done
     }
@@ -50,13 +57,25 @@ impl Agent {
     }
 
     /// What a host does for another one. The caller has checked who that is.
-    pub async fn perform_for(&self, host: &HostId, call: Call, progress: Progress, out: Out) -> Result<String> {
+    pub async fn perform_for(
+        &self,
+        host: &HostId,
+        call: Call,
+        progress: Progress,
+        out: Out,
+    ) -> Result<String> {
         let act = Act { generation: 0, progress, out };
         match call.verb.as_str() {
             verb if verbs::peers::OF_EVERY_HOST.contains(&verb) => perform(self, &call, &act).await,
-            _ if self.first_host.get().is_some() => Err(Error::forbidden("other hosts are not allowed to do that")),
-            UseRepository::NAME => reply::<UseRepository>(Box::pin(self.use_repository(host, call.read()?, &act)).await),
-            ProvideBuild::NAME => reply::<ProvideBuild>(Box::pin(self.provide_build(call.read()?, &act)).await),
+            _ if self.first_host.get().is_some() => {
+                Err(Error::forbidden("other hosts are not allowed to do that"))
+            }
+            UseRepository::NAME => reply::<UseRepository>(
+                Box::pin(self.use_repository(host, call.read()?, &act)).await,
+            ),
+            ProvideBuild::NAME => {
+                reply::<ProvideBuild>(Box::pin(self.provide_build(call.read()?, &act)).await)
+            }
             SendPackage::NAME => reply::<SendPackage>(self.send_package(call.read()?, &act).await),
             Meet::NAME => reply::<Meet>(self.meet_for_member(call.read()?, &act).await),
             _ => Err(Error::forbidden("other hosts are not allowed to do that")),
@@ -64,8 +83,9 @@ impl Agent {
     }
 }
 
-/// Boxes the work, as every call would otherwise be as large as the largest one. It has a function of its own, because an unoptimised
-/// build would reserve stack for the work of all verbs in the caller.
+/// Boxes the work, as every call would otherwise be as large as the largest one. It has a function
+/// of its own, because an unoptimised build would reserve stack for the work of all verbs in the
+/// caller.
 fn begin<V: Verb, F: Future>(call: &Call, method: impl FnOnce(V) -> F) -> Result<Pin<Box<F>>> {
     Ok(Box::pin(method(call.read()?)))
 }

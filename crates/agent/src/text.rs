@@ -1,5 +1,5 @@
-//! Cleans the output of engines: a log line may contain terminal commands, and a database error may quote a statement
-//! with a password.
+//! Cleans the output of engines: a log line may contain terminal commands, and a database error may
+//! quote a statement with a password.
 
 use mainstay_model::Error;
 use serde_json::Value;
@@ -53,7 +53,8 @@ fn reorders(c: char) -> bool {
 }
 
 /// Fields of a verb's arguments that contain secrets.
-const SECRET_FIELDS: [&str; 7] = ["password", "admin", "replication", "own", "recovery", "secret", "key"];
+const SECRET_FIELDS: [&str; 7] =
+    ["password", "admin", "replication", "own", "recovery", "secret", "key"];
 
 /// Cleans an error for the reply, and removes all secrets of the call from it.
 pub(crate) fn fit(mut error: Error, arguments: &str) -> Error {
@@ -74,7 +75,9 @@ fn collect<'a>(value: &'a Value, secret: bool, found: &mut Vec<&'a str>) {
         // Shorter ones are not generated passwords, and hiding them would make the text unreadable.
         Value::String(s) if secret && s.len() >= 6 => found.push(s),
         Value::Array(items) => items.iter().for_each(|v| collect(v, secret, found)),
-        Value::Object(fields) => fields.iter().for_each(|(k, v)| collect(v, SECRET_FIELDS.contains(&k.as_str()), found)),
+        Value::Object(fields) => {
+            fields.iter().for_each(|(k, v)| collect(v, SECRET_FIELDS.contains(&k.as_str()), found))
+        }
         _ => {}
     }
 }
@@ -83,7 +86,10 @@ fn collect<'a>(value: &'a Value, secret: bool, found: &mut Vec<&'a str>) {
 mod tests {
     use super::*;
     use mainstay_drivers::storage::RepositoryKeys;
-    use {mainstay_model::Secret, mainstay_model::credentials::Accounts, mainstay_model::credentials::Credentials};
+    use {
+        mainstay_model::Secret, mainstay_model::credentials::Accounts,
+        mainstay_model::credentials::Credentials,
+    };
 
     #[test]
     fn terminal_commands_and_control_bytes_are_gone() {
@@ -94,9 +100,21 @@ mod tests {
 
     #[test]
     fn every_secret_of_a_call_is_taken_out_of_its_error() {
-        let user = Credentials { user: "app".into(), password: Secret::new("user-secret"), database: None };
-        let accounts = Accounts { user, admin: Secret::new("admin-secret"), replication: Secret::new("link-secret"), users: vec![] };
-        let keys = RepositoryKeys { own: Secret::new("own-secret"), recovery: vec![Secret::new("recovery-secret")] };
+        let user = Credentials {
+            user: "app".into(),
+            password: Secret::new("user-secret"),
+            database: None,
+        };
+        let accounts = Accounts {
+            user,
+            admin: Secret::new("admin-secret"),
+            replication: Secret::new("link-secret"),
+            users: vec![],
+        };
+        let keys = RepositoryKeys {
+            own: Secret::new("own-secret"),
+            recovery: vec![Secret::new("recovery-secret")],
+        };
         let arguments =
             serde_json::json!({"plan": {"accounts": accounts}, "repository": {"keys": keys, "storage": {"secret": "storage-secret"}}})
                 .to_string();

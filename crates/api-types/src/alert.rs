@@ -14,8 +14,8 @@ pub struct Alert {
     pub kind: AlertKind,
     /// `open` while the problem exists, `cleared` after the problem is resolved.
     pub state: String,
-    /// Type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `coordination`, `certificate`,
-    /// `storage`, `schedule`, `group` or `notifier`.
+    /// Type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `host`,
+    /// `coordination`, `certificate`, `storage`, `schedule`, `group` or `notifier`.
     pub object_kind: String,
     /// ID of the affected object.
     pub object: String,
@@ -31,12 +31,14 @@ pub struct Alert {
     /// When a user acknowledged the alert. `null` if it is not acknowledged.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub acknowledged_at: Option<Time>,
-    /// User or token that acknowledged the alert, such as `user:ada`. `null` if it is not acknowledged.
+    /// User or token that acknowledged the alert, such as `user:ada`. `null` if it is not
+    /// acknowledged.
     pub acknowledged_by: Option<String>,
     /// When the problem was resolved. `null` while the alert is open.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub cleared_at: Option<Time>,
-    /// Next steps, if the alert is open and about the health of a cluster. A page of alerts has them for its first 20 clusters.
+    /// Next steps, if the alert is open and about the health of a cluster. A page of alerts has
+    /// them for its first 20 clusters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remedies: Vec<crate::Remedy>,
 }
@@ -69,8 +71,8 @@ pub struct Thresholds {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PatchThresholds {
-    /// New values by threshold name, such as `{"disk_percent": 85}`. `null` removes the value, so that the project's
-    /// value or the default applies again.
+    /// New values by threshold name, such as `{"disk_percent": 85}`. `null` removes the value, so
+    /// that the project's value or the default applies again.
     #[serde(default)]
     pub thresholds: BTreeMap<String, Option<u64>>,
 }

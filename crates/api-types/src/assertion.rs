@@ -4,17 +4,18 @@ use mainstay_model::backup::Check;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A query that every restore test of the cluster runs on the restored data, and the expected result. The query runs as the cluster's
-/// database user.
+/// A query that every restore test of the cluster runs on the restored data, and the expected
+/// result. The query runs as the cluster's database user.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Assertion {
     /// Name of the assertion, unique in the cluster.
     pub name: String,
-    /// One read-only query or command. The field `form` of the assertion list describes what the engine accepts.
+    /// One read-only query or command. The field `form` of the assertion list describes what the
+    /// engine accepts.
     pub query: String,
-    /// Expected result: `equals TEXT`, `at least NUMBER`, `at most NUMBER`, `matches REGULAR EXPRESSION` or
-    /// `not empty`.
+    /// Expected result: `equals TEXT`, `at least NUMBER`, `at most NUMBER`,
+    /// `matches REGULAR EXPRESSION` or `not empty`.
     pub expect: String,
 }
 

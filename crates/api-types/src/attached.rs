@@ -13,8 +13,8 @@ pub struct AttachCluster {
     pub name: String,
     /// An engine with the capability `attached`, as listed by `GET /engines`.
     pub engine: String,
-    /// Addresses and directories of the cluster; see `parameters` of the engine. Settings of an attached cluster that are not named stay
-    /// as they are. An empty value removes a setting.
+    /// Addresses and directories of the cluster; see `parameters` of the engine. Settings of an
+    /// attached cluster that are not named stay as they are. An empty value removes a setting.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
     /// User name for the cluster's search server. Default: no login, or the current one.
@@ -23,7 +23,8 @@ pub struct AttachCluster {
     /// Password of that user. It is stored encrypted and never shown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
-    /// First backup schedule of a newly attached cluster. Default: every day at 03:00, in the cluster's storages.
+    /// First backup schedule of a newly attached cluster. Default: every day at 03:00, in the
+    /// cluster's storages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<crate::SetSchedule>,
 }

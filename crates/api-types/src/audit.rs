@@ -14,7 +14,8 @@ pub struct AuditEntry {
     /// When the request was handled.
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
-    /// Who sent the request: `user:NAME`, `token:NAME`, `system` for Mainstay itself, or `anonymous`.
+    /// Who sent the request: `user:NAME`, `token:NAME`, `system` for Mainstay itself, or
+    /// `anonymous`.
     pub actor: String,
     /// What was requested: the operation ID of the API route, such as `createCluster`.
     pub action: String,
@@ -32,7 +33,8 @@ pub struct AuditEntry {
     pub from: Option<String>,
     /// Error message, request body and started operation as text. Secrets are left out.
     pub detail: String,
-    /// Fields that the request set, with their values. Empty if no field was set. Secrets are left out.
+    /// Fields that the request set, with their values. Empty if no field was set. Secrets are left
+    /// out.
     #[serde(default)]
     #[schema(value_type = Object)]
     pub changes: BTreeMap<String, Value>,

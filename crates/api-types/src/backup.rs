@@ -20,37 +20,42 @@ pub struct Backup {
     pub cluster_id: String,
     /// Why the backup was made, such as `manual` or `scheduled`.
     pub kind: BackupKind,
-    /// ID of the schedule that made the backup. If a `scheduled` backup has none, Mainstay made it for the reason in `description`.
+    /// ID of the schedule that made the backup. If a `scheduled` backup has none, Mainstay made it
+    /// for the reason in `description`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// How the backup was started and where it is stored, such as `Manual local` or `Automated external (S3)`.
+    /// How the backup was started and where it is stored, such as `Manual local` or
+    /// `Automated external (S3)`.
     pub method: String,
     /// Status of the backup, such as `completed`.
     pub status: BackupStatus,
     /// Whether the backup was cancelled. Its `status` is then `failed`.
     #[serde(default)]
     pub cancelled: bool,
-    /// Verification level of the backup: `none`, `verified`, `drilled` (a restore test passed) or `suspicious`.
+    /// Verification level of the backup: `none`, `verified`, `drilled` (a restore test passed) or
+    /// `suspicious`.
     pub proof: Proof,
     /// Description given when the backup was created.
     pub description: String,
     /// When the backup was started.
     #[schema(value_type = String, format = DateTime)]
     pub created_at: Time,
-    /// Point in time of the data in the backup. `null` until the time is known. This time can be later than `created_at`, because a backup
-    /// takes time and restarts after an interruption.
+    /// Point in time of the data in the backup. `null` until the time is known. This time can be
+    /// later than `created_at`, because a backup takes time and restarts after an interruption.
     #[schema(value_type = Option<String>, format = DateTime)]
     #[serde(default)]
     pub data_as_of: Option<Time>,
     /// When the backup ended. `null` while it is running.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub finished_at: Option<Time>,
-    /// Time after which the retention policy can delete the backup. `null` if there is no fixed date.
+    /// Time after which the retention policy can delete the backup. `null` if there is no fixed
+    /// date.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub expires_at: Option<Time>,
     /// The retention rule or setting that keeps the backup, as text.
     pub keep_reason: String,
-    /// Time until which the deletion of the backup can be undone. `null` if the backup is not being deleted.
+    /// Time until which the deletion of the backup can be undone. `null` if the backup is not being
+    /// deleted.
     #[schema(value_type = Option<String>, format = DateTime)]
     #[serde(default)]
     pub deleting_until: Option<Time>,
@@ -58,19 +63,23 @@ pub struct Backup {
     pub engine: String,
     /// Version of the database server that the backup was made from.
     pub engine_version: String,
-    /// ID of the build of that server, as `build` of the cluster. `null` for a package of the machine.
+    /// ID of the build of that server, as `build` of the cluster. `null` for a package of the
+    /// machine.
     #[serde(default)]
     pub engine_build: Option<String>,
-    /// What the backup contains, for engines whose backups differ in that, such as `definitions, no messages`. Otherwise `null`.
+    /// What the backup contains, for engines whose backups differ in that, such as
+    /// `definitions, no messages`. Otherwise `null`.
     #[serde(default)]
     pub contents: Option<String>,
-    /// Tables whose rows the backup lacks, as text, such as `rows of unlogged tables: shop.public.carts`. Absent if none are known.
+    /// Tables whose rows the backup lacks, as text, such as
+    /// `rows of unlogged tables: shop.public.carts`. Absent if none are known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub left_out: Option<String>,
     /// Number of shards in the backup. Absent if the cluster was not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
-    /// Position in the engine's log that the backup restores to: an LSN or a replication offset. `null` if unknown.
+    /// Position in the engine's log that the backup restores to: an LSN or a replication offset.
+    /// `null` if unknown.
     pub position: Option<String>,
     /// Size of the data in bytes, before compression and deduplication. `null` if unknown.
     pub data_bytes: Option<u64>,
@@ -95,25 +104,30 @@ pub struct BackupCopy {
     pub storage: String,
     /// Status of the copy. `expired` means that the copy was removed by its retention policy.
     pub status: BackupStatus,
-    /// Bytes that the copy added to the storage, after compression and deduplication. `null` if unknown.
+    /// Bytes that the copy added to the storage, after compression and deduplication. `null` if
+    /// unknown.
     pub added_bytes: Option<u64>,
     /// When the copy was last read back and verified. `null` if it was not verified.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub verified_at: Option<Time>,
     /// Why the copy failed. `null` if it succeeded.
     pub error: Option<String>,
-    /// ID of the snapshot in the repository, as `restic` expects it. `null` if the copy does not exist.
+    /// ID of the snapshot in the repository, as `restic` expects it. `null` if the copy does not
+    /// exist.
     pub snapshot: Option<String>,
     /// Time until which object lock protects the copy from deletion. `null` if it is not locked.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub locked_until: Option<Time>,
-    /// Why the copy is not locked although its storage supports object lock. `null` if there was no error.
+    /// Why the copy is not locked although its storage supports object lock. `null` if there was no
+    /// error.
     pub lock_error: Option<String>,
-    /// Time after which Mainstay deletes this copy, even if the backup is still kept. `null` if the copy is kept as long as the backup.
+    /// Time after which Mainstay deletes this copy, even if the backup is still kept. `null` if the
+    /// copy is kept as long as the backup.
     #[schema(value_type = Option<String>, format = DateTime)]
     #[serde(default)]
     pub expires_at: Option<Time>,
-    /// Time until which the removal of the copy can be undone. `null` if the copy is not being removed.
+    /// Time until which the removal of the copy can be undone. `null` if the copy is not being
+    /// removed.
     #[schema(value_type = Option<String>, format = DateTime)]
     #[serde(default)]
     pub deleting_until: Option<Time>,
@@ -129,23 +143,25 @@ pub struct CreateBackup {
     /// Description of the backup, at most 500 characters.
     #[serde(default)]
     pub description: String,
-    /// Days to keep the backup. Default: the backup policy's rule for manual backups, which is 7 days unless changed.
-    /// Cannot be combined with `keep`.
+    /// Days to keep the backup. Default: the backup policy's rule for manual backups, which is 7
+    /// days unless changed. Cannot be combined with `keep`.
     #[serde(default)]
     pub retention_days: Option<i64>,
     /// Keep the backup until a user deletes it. Cannot be combined with `retention_days`.
     #[serde(default)]
     pub keep: bool,
-    /// Names or IDs of the backup storages that get a copy. Default for a cluster: `local`. Default for a group: the storages of the
-    /// group's schedules, otherwise the storages of each member's schedules.
+    /// Names or IDs of the backup storages that get a copy. Default for a cluster: `local`. Default
+    /// for a group: the storages of the group's schedules, otherwise the storages of each member's
+    /// schedules.
     #[serde(default)]
     pub storages: Vec<String>,
-    /// Store copies in at least two regions. If `storages` is empty, Mainstay selects two storages with different
-    /// region labels.
+    /// Store copies in at least two regions. If `storages` is empty, Mainstay selects two storages
+    /// with different region labels.
     #[serde(default)]
     pub dual_region: bool,
-    /// Days to keep the copies in individual storages, by storage name or ID, such as `{"local": 7}`. Must be shorter
-    /// than the retention of the backup, and at least one storage must keep its copy as long as the backup.
+    /// Days to keep the copies in individual storages, by storage name or ID, such as
+    /// `{"local": 7}`. Must be shorter than the retention of the backup, and at least one storage
+    /// must keep its copy as long as the backup.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_retention: BTreeMap<String, i64>,
 }
@@ -186,15 +202,15 @@ pub struct CopyCommands {
 pub struct BackupPolicy {
     /// Name of the cluster.
     pub cluster: String,
-    /// Number of most recent completed manual backups to keep. `null` if each manual backup is kept for 7 days instead. Backups with their
-    /// own retention are not affected.
+    /// Number of most recent completed manual backups to keep. `null` if each manual backup is kept
+    /// for 7 days instead. Backups with their own retention are not affected.
     pub manual_keep_last: Option<u32>,
     /// Whether manual backups are limited to one per hour.
     pub manual_limit: bool,
     /// Number of most recent good backups that are never deleted by a policy.
     pub min_keep: u32,
-    /// Node that backups are read from. Group backups, and backups made before a restore, a promotion or a deletion, are always read from
-    /// the primary.
+    /// Node that backups are read from. Group backups, and backups made before a restore, a
+    /// promotion or a deletion, are always read from the primary.
     pub from: ReadFrom,
 }
 
@@ -202,13 +218,15 @@ pub struct BackupPolicy {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetBackupPolicy {
-    /// Number of most recent completed manual backups to keep, 1 to 1000. Default: each manual backup is kept for 7 days instead.
+    /// Number of most recent completed manual backups to keep, 1 to 1000. Default: each manual
+    /// backup is kept for 7 days instead.
     #[serde(default)]
     pub manual_keep_last: Option<u32>,
     /// Limit manual backups to one per hour.
     #[serde(default)]
     pub manual_limit: bool,
-    /// Number of most recent good backups that are never deleted by a policy, 1 to 1000. Default: 2.
+    /// Number of most recent good backups that are never deleted by a policy, 1 to 1000. Default:
+    /// 2.
     #[serde(default)]
     pub min_keep: Option<u32>,
     /// Which node to read backups from. Default: a replica that is in sync.
@@ -224,7 +242,8 @@ pub struct SetBackupPolicy {
 pub struct Announced {
     /// Name of the cluster.
     pub cluster: String,
-    /// Number of backups marked for deletion. Each deletion can be undone until the backup's `deleting_until`.
+    /// Number of backups marked for deletion. Each deletion can be undone until the backup's
+    /// `deleting_until`.
     pub backups: u64,
     /// Number of copies that are marked for deletion while their backups are kept.
     #[serde(default)]

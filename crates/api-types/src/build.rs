@@ -25,10 +25,12 @@ pub struct BuildOnHosts {
     pub disk_bytes: u64,
     /// Whether the build is installed on the first host.
     pub installed: bool,
-    /// ID of the newest known build that replaces this one: a later patch release, or the same version with newer libraries.
+    /// ID of the newest known build that replaces this one: a later patch release, or the same
+    /// version with newer libraries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_by: Option<String>,
-    /// Vulnerabilities and other serious faults that Mainstay knows of, one sentence each. An empty list does not mean that there are none.
+    /// Vulnerabilities and other serious faults that Mainstay knows of, one sentence each. An empty
+    /// list does not mean that there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advisories: Vec<String>,
     /// Names of the hosts that have installed the build.
@@ -39,8 +41,19 @@ pub struct BuildOnHosts {
 
 impl BuildOnHosts {
     pub fn new(build: EngineBuild, hosts: Vec<String>, unknown_hosts: Vec<String>) -> BuildOnHosts {
-        let EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, replaced_by, advisories } =
-            build;
+        let EngineBuild {
+            id,
+            name,
+            title,
+            version,
+            extensions,
+            license,
+            download_bytes,
+            disk_bytes,
+            installed,
+            replaced_by,
+            advisories,
+        } = build;
         BuildOnHosts {
             id,
             name,
@@ -73,7 +86,19 @@ impl BuildOnHosts {
             advisories,
             ..
         } = self.clone();
-        EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, replaced_by, advisories }
+        EngineBuild {
+            id,
+            name,
+            title,
+            version,
+            extensions,
+            license,
+            download_bytes,
+            disk_bytes,
+            installed,
+            replaced_by,
+            advisories,
+        }
     }
 }
 
@@ -81,7 +106,8 @@ impl BuildOnHosts {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct InstallEngines {
-    /// Each is the ID of a build, or `NAME`, `NAME@VERSION` or `NAME@VERSION+EXTENSION` for the newest build that matches.
+    /// Each is the ID of a build, or `NAME`, `NAME@VERSION` or `NAME@VERSION+EXTENSION` for the
+    /// newest build that matches.
     pub engines: Vec<String>,
     /// Hosts to install on, besides the first host. Other hosts get a build when a node needs it.
     #[serde(default)]
@@ -97,7 +123,8 @@ pub struct UpdateEngines {
     pub engine: Option<String>,
 }
 
-/// `intact`: the files are as they were installed. `changed`: they are not. `unknown`: they could not be checked.
+/// `intact`: the files are as they were installed. `changed`: they are not. `unknown`: they could
+/// not be checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BuildState {

@@ -23,22 +23,26 @@ pub struct Cluster {
     pub engine: String,
     /// Version of the database engine.
     pub version: String,
-    /// ID of the build that the cluster runs on. If it needs several, such as Kafka and Java, their IDs are joined by `+`. `null` if it
-    /// runs on packages of the machine.
+    /// ID of the build that the cluster runs on. If it needs several, such as Kafka and Java, their
+    /// IDs are joined by `+`. `null` if it runs on packages of the machine.
     #[serde(default)]
     pub build: Option<String>,
-    /// `single` (one node), `primary-replica`, `multi-primary` (all nodes accept writes) or `sharded`.
+    /// `single` (one node), `primary-replica`, `multi-primary` (all nodes accept writes) or
+    /// `sharded`.
     pub mode: Mode,
-    /// What people call the mode: `cluster` in place of `multi-primary` for engines with the capability `quorum`.
+    /// What people call the mode: `cluster` in place of `multi-primary` for engines with the
+    /// capability `quorum`.
     #[serde(default)]
     pub mode_label: String,
     /// Shards of the cluster. Absent if it is not sharded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<crate::Shard>,
-    /// Whether the cluster, as it runs now, continues by itself if any one host is lost. `host_failover` says why.
+    /// Whether the cluster, as it runs now, continues by itself if any one host is lost.
+    /// `host_failover` says why.
     #[serde(default)]
     pub survives_host_loss: bool,
-    /// Name of the plan that sets the size of the nodes, or `custom`. `null` if nodes share the whole machine.
+    /// Name of the plan that sets the size of the nodes, or `custom`. `null` if nodes share the
+    /// whole machine.
     #[serde(default)]
     pub plan: Option<String>,
     /// Size of the nodes. Absent if nodes share the whole machine.
@@ -53,10 +57,12 @@ pub struct Cluster {
     /// What happened in the last maintenance window. Absent if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_maintenance: Option<crate::LastMaintenance>,
-    /// Updates that are known to wait. New builds are known only after a search, so an empty list does not mean that there are none.
+    /// Updates that are known to wait. New builds are known only after a search, so an empty list
+    /// does not mean that there are none.
     #[serde(default)]
     pub pending_updates: Vec<PendingUpdate>,
-    /// Day after which the makers of the engine publish no fixes for this version, such as `2029-11-08`. `null` if unknown.
+    /// Day after which the makers of the engine publish no fixes for this version, such as
+    /// `2029-11-08`. `null` if unknown.
     #[serde(default)]
     pub end_of_life: Option<String>,
     /// ID of the cluster that this one is a staging copy of. Absent if it is no copy.
@@ -67,9 +73,11 @@ pub struct Cluster {
     pub copy: Option<crate::ClusterCopy>,
     /// Current status of the cluster, such as `running`.
     pub status: ClusterStatus,
-    /// Why the cluster has this status and what to do about it. `null` if the status needs no explanation.
+    /// Why the cluster has this status and what to do about it. `null` if the status needs no
+    /// explanation.
     pub status_reason: Option<String>,
-    /// Whether the cluster runs without Mainstay, which only backs it up. It has no nodes, and `endpoints` has its own address.
+    /// Whether the cluster runs without Mainstay, which only backs it up. It has no nodes, and
+    /// `endpoints` has its own address.
     #[serde(default)]
     pub attached: bool,
     /// Nodes of the cluster.
@@ -88,7 +96,8 @@ pub struct Cluster {
     pub endpoints: Endpoints,
     /// IP addresses and networks that can connect. Empty if every address can connect.
     pub allow_list: Vec<AllowEntry>,
-    /// Whether the cluster is set to refuse clients without TLS. `GET /clusters/{id}/tls` says whether every host does.
+    /// Whether the cluster is set to refuse clients without TLS. `GET /clusters/{id}/tls` says
+    /// whether every host does.
     #[serde(default)]
     pub require_tls: bool,
     /// When the cluster was created.
@@ -97,8 +106,9 @@ pub struct Cluster {
     /// When the cluster was deleted. `null` if it is not deleted.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub deleted_at: Option<Time>,
-    /// When a deleted cluster is removed from the recycle bin and can no longer be restored. `null` if the cluster is not deleted, stays in
-    /// the recycle bin without a time limit, or has no backups left.
+    /// When a deleted cluster is removed from the recycle bin and can no longer be restored. `null`
+    /// if the cluster is not deleted, stays in the recycle bin without a time limit, or has no
+    /// backups left.
     #[schema(value_type = Option<String>, format = DateTime)]
     #[serde(default)]
     pub deleted_until: Option<Time>,
@@ -113,22 +123,26 @@ pub struct Cluster {
     /// Names of the storages that backups and the WAL archive use unless they name others.
     #[serde(default)]
     pub storages: Vec<String>,
-    /// Point-in-time recovery (PITR) of the cluster. `null` if PITR is off and no recovery window remains.
+    /// Point-in-time recovery (PITR) of the cluster. `null` if PITR is off and no recovery window
+    /// remains.
     #[serde(default)]
     pub point_in_time: Option<crate::PointInTime>,
-    /// Version before the last upgrade. `undo-upgrade` returns to this version. `null` if there is no previous version.
+    /// Version before the last upgrade. `undo-upgrade` returns to this version. `null` if there is
+    /// no previous version.
     #[serde(default)]
     pub previous_version: Option<PreviousVersion>,
     /// Warnings about the cluster, one sentence each.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// `warnings` without those about schedules, shared hosts and the allow-list, which `GET /doctor` reports.
+    /// `warnings` without those about schedules, shared hosts and the allow-list, which
+    /// `GET /doctor` reports.
     #[serde(default)]
     pub notes: Vec<String>,
     /// Open alerts of the cluster, newest first.
     #[serde(default)]
     pub alerts: Vec<crate::Alert>,
-    /// Next steps, with those that lose nothing first. Absent in lists, and if the cluster is healthy.
+    /// Next steps, with those that lose nothing first. Absent in lists, and if the cluster is
+    /// healthy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remedies: Vec<crate::Remedy>,
 }
@@ -149,14 +163,14 @@ pub struct PreviousVersion {
 /// Addresses that clients connect to. They stay the same when another node becomes the primary.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Endpoints {
-    /// Endpoint for reads and writes. Connections go to the primary. In the mode `multi-primary`, they go to one node, and to another node
-    /// if that node stops responding.
+    /// Endpoint for reads and writes. Connections go to the primary. In the mode `multi-primary`,
+    /// they go to one node, and to another node if that node stops responding.
     pub read_write: Endpoint,
-    /// Endpoint for reads. Connections go to the replicas. In the mode `multi-primary`, they go to the other nodes, which also accept
-    /// writes. `null` if there are no such nodes.
+    /// Endpoint for reads. Connections go to the replicas. In the mode `multi-primary`, they go to
+    /// the other nodes, which also accept writes. `null` if there are no such nodes.
     pub read_only: Option<Endpoint>,
-    /// One endpoint for each node, for engines whose clients connect to every node. Clients learn them through `read_write` and must be
-    /// able to reach them. Absent for other engines.
+    /// One endpoint for each node, for engines whose clients connect to every node. Clients learn
+    /// them through `read_write` and must be able to reach them. Absent for other engines.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<Endpoint>,
 }
@@ -168,7 +182,8 @@ pub struct Endpoint {
     pub host: String,
     /// TCP port.
     pub port: u16,
-    /// Connection URL without user and password. It asks for TLS if the cluster requires that, and always for MySQL.
+    /// Connection URL without user and password. It asks for TLS if the cluster requires that, and
+    /// always for MySQL.
     pub url: String,
 }
 
@@ -187,13 +202,14 @@ pub struct Recoverability {
     pub last_drill_at: Option<Time>,
     /// Duration of the last successful restore test in seconds. `null` if none succeeded.
     pub last_drill_seconds: Option<f64>,
-    /// What the latest good backup contains, for engines whose backups differ in that. Otherwise `null`.
+    /// What the latest good backup contains, for engines whose backups differ in that. Otherwise
+    /// `null`.
     #[serde(default)]
     pub contents: Option<String>,
     /// Summary in one sentence.
     pub sentence: String,
-    /// Whether the backups follow the 3-2-1 rule (three copies, two kinds of storage, one off-site) and what is
-    /// missing.
+    /// Whether the backups follow the 3-2-1 rule (three copies, two kinds of storage, one off-site)
+    /// and what is missing.
     #[serde(default)]
     pub three_two_one: String,
 }
@@ -206,45 +222,49 @@ pub struct CreateCluster {
     pub name: String,
     /// Database engine, as listed by `GET /engines`, optionally followed by `@` and a version.
     pub engine: String,
-    /// Version of the engine. Default: the newest installed version. Extensions or the ID of a build may follow, as in `18+postgis`.
+    /// Version of the engine. Default: the newest installed version. Extensions or the ID of a
+    /// build may follow, as in `18+postgis`.
     #[serde(default)]
     pub version: Option<String>,
-    /// Whether to install a build of the engine if no installed version matches. Without it, the request fails and `install` of the error
-    /// names the build.
+    /// Whether to install a build of the engine if no installed version matches. Without it, the
+    /// request fails and `install` of the error names the build.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub install: bool,
-    /// `single` (one node), `primary-replica` or `multi-primary` (all nodes accept writes; see `multi_primary_notes` of the
-    /// engine). Default: `primary-replica` if `replicas` is greater than 0, otherwise `single`.
+    /// `single` (one node), `primary-replica` or `multi-primary` (all nodes accept writes; see
+    /// `multi_primary_notes` of the engine). Default: `primary-replica` if `replicas` is greater
+    /// than 0, otherwise `single`.
     #[serde(default)]
     pub mode: Option<Mode>,
-    /// Number of nodes in addition to the first node, 0 to 7. Default: 1 in the mode `primary-replica`, 2 in the mode `multi-primary`,
-    /// otherwise 0.
+    /// Number of nodes in addition to the first node, 0 to 7. Default: 1 in the mode
+    /// `primary-replica`, 2 in the mode `multi-primary`, otherwise 0.
     #[serde(default)]
     pub replicas: Option<u32>,
-    /// Number of shards, 1 to 32, for engines with the capability `shards`. `replicas` is then the number for each shard (default: 1),
-    /// and `hosts` are those that the nodes are spread over. Default: no shards.
+    /// Number of shards, 1 to 32, for engines with the capability `shards`. `replicas` is then the
+    /// number for each shard (default: 1), and `hosts` are those that the nodes are spread over.
+    /// Default: no shards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
     /// Promote a replica automatically if the primary fails. Default: `true`.
     #[serde(default)]
     pub auto_failover: Option<bool>,
-    /// Plan that sets the size of each node, as listed by `GET /plans`. The node's memory and connection limits are set to match the plan.
-    /// Default: nodes share the whole machine.
+    /// Plan that sets the size of each node, as listed by `GET /plans`. The node's memory and
+    /// connection limits are set to match the plan. Default: nodes share the whole machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<String>,
-    /// Sort order of text: a language such as `de` or `en-US`, `und` for a language-independent order, or `C` for byte
-    /// order. Only for engines with the capability `locale`.
+    /// Sort order of text: a language such as `de` or `en-US`, `und` for a language-independent
+    /// order, or `C` for byte order. Only for engines with the capability `locale`.
     #[serde(default)]
     pub locale: Option<String>,
-    /// Names of the hosts for the nodes: one for all nodes, or one for each, the primary first. Default: the nodes are spread over
-    /// hosts and regions.
+    /// Names of the hosts for the nodes: one for all nodes, or one for each, the primary first.
+    /// Default: the nodes are spread over hosts and regions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
-    /// Machines to rent, one for each node, in place of `hosts` and `plan`. Default: the nodes run on existing hosts.
+    /// Machines to rent, one for each node, in place of `hosts` and `plan`. Default: the nodes run
+    /// on existing hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machines: Option<crate::MachineOrder>,
-    /// Engine parameters by name, such as `{"max_connections": "200"}`. `GET /engines/{name}` lists the parameters. Default: values that
-    /// suit the machine.
+    /// Engine parameters by name, such as `{"max_connections": "200"}`. `GET /engines/{name}` lists
+    /// the parameters. Default: values that suit the machine.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
     /// IP addresses and networks that can connect. Default: every address can connect.
@@ -256,15 +276,17 @@ pub struct CreateCluster {
     /// Maintenance window of the cluster, and what happens in it. Default: no window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_window: Option<crate::SetMaintenanceWindow>,
-    /// First backup schedule of the cluster. Default: every day at 03:00, backups kept for 7 days, in the storage
-    /// `local`. The storages do not have to be reachable.
+    /// First backup schedule of the cluster. Default: every day at 03:00, backups kept for 7 days,
+    /// in the storage `local`. The storages do not have to be reachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<crate::SetSchedule>,
-    /// Point-in-time recovery (PITR) of the cluster. Default: off. If `storages` is empty, the WAL archive goes to the
-    /// storages of `schedule`. Only for engines with the capability `point_in_time`.
+    /// Point-in-time recovery (PITR) of the cluster. Default: off. If `storages` is empty, the WAL
+    /// archive goes to the storages of `schedule`. Only for engines with the capability
+    /// `point_in_time`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point_in_time: Option<crate::SetPointInTime>,
-    /// Storages that backups and the WAL archive use unless they name others. Default: `local` and the project's off-site storage.
+    /// Storages that backups and the WAL archive use unless they name others. Default: `local` and
+    /// the project's off-site storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storages: Option<Vec<String>>,
 }
@@ -273,7 +295,8 @@ pub struct CreateCluster {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteCluster {
-    /// Do not make a final backup. Existing backups are kept as long as the cluster is in the recycle bin.
+    /// Do not make a final backup. Existing backups are kept as long as the cluster is in the
+    /// recycle bin.
     #[serde(default)]
     pub skip_final_backup: bool,
     /// Also delete the existing backups. The final backup is kept.
@@ -282,8 +305,8 @@ pub struct DeleteCluster {
     /// Keep the existing backups without a time limit. Requires `skip_final_backup`.
     #[serde(default)]
     pub keep_backups: bool,
-    /// Afterwards, destroy the cluster's rented machines that hold nothing else. Only for administrators. Default: they stay, and are
-    /// paid for.
+    /// Afterwards, destroy the cluster's rented machines that hold nothing else. Only for
+    /// administrators. Default: they stay, and are paid for.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub destroy: bool,
     /// Permanently delete a cluster that is in the recycle bin, with all its backups.
@@ -298,7 +321,8 @@ pub struct DeleteCluster {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UndeleteCluster {
-    /// New name of the cluster. Default: its previous name. Required if another cluster has that name now.
+    /// New name of the cluster. Default: its previous name. Required if another cluster has that
+    /// name now.
     #[serde(default)]
     pub r#as: Option<String>,
 }
@@ -313,16 +337,19 @@ pub struct PatchCluster {
     /// Promote a replica automatically if the primary fails.
     #[serde(default)]
     pub auto_failover: Option<bool>,
-    /// When writes are acknowledged if replicas are on other hosts. `sync` and `strict` need an engine with the capability `synchronous`.
+    /// When writes are acknowledged if replicas are on other hosts. `sync` and `strict` need an
+    /// engine with the capability `synchronous`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<mainstay_model::leader::Replication>,
-    /// For a cluster copy: when its data is refreshed from the newest backup: `hourly`, `daily`, `weekly`, days and times, or `off`.
+    /// For a cluster copy: when its data is refreshed from the newest backup: `hourly`, `daily`,
+    /// `weekly`, days and times, or `off`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refresh: Option<String>,
     /// For a cluster copy: the time from now after which it is deleted, such as `2d`, or `never`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
-    /// Storages that backups and the WAL archive use by default. Schedules and a WAL archive that had the same storages follow.
+    /// Storages that backups and the WAL archive use by default. Schedules and a WAL archive that
+    /// had the same storages follow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storages: Option<Vec<String>>,
 }
@@ -331,7 +358,8 @@ pub struct PatchCluster {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AllowListEntry {
-    /// IPv4 or IPv6 address, or a network in CIDR notation, such as `10.0.0.0/8`. A list of them becomes several entries.
+    /// IPv4 or IPv6 address, or a network in CIDR notation, such as `10.0.0.0/8`. A list of them
+    /// becomes several entries.
     pub cidr: String,
     /// Note about this entry, at most 200 characters.
     #[serde(default)]
@@ -342,7 +370,8 @@ pub struct AllowListEntry {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetAllowList {
-    /// IP addresses and networks that can connect, at most 1000. An empty list lets every address connect.
+    /// IP addresses and networks that can connect, at most 1000. An empty list lets every address
+    /// connect.
     pub allow_list: Vec<AllowListEntry>,
 }
 
@@ -359,7 +388,8 @@ pub struct AllowList {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PatchSettings {
-    /// New values by parameter name, such as `{"max_connections": "200"}`. `null` resets a parameter to its default.
+    /// New values by parameter name, such as `{"max_connections": "200"}`. `null` resets a
+    /// parameter to its default.
     #[serde(default)]
     pub settings: BTreeMap<String, Option<String>>,
     /// Also apply the values recommended for this machine, except for parameters in `settings`.
@@ -371,7 +401,8 @@ pub struct PatchSettings {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateExtension {
-    /// Name of the extension, as listed by `GET /clusters/{id}/extensions`. `pgvector` is read as `vector`.
+    /// Name of the extension, as listed by `GET /clusters/{id}/extensions`. `pgvector` is read as
+    /// `vector`.
     pub name: String,
     /// Name of the database. Default: the cluster's database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -415,22 +446,23 @@ pub struct Credentials {
     pub host: String,
     /// TCP port of the read-write endpoint.
     pub port: u16,
-    /// Connection URL with user and password. If the cluster requires TLS, every URL here has the form of `tls_url`. Otherwise that
-    /// of MySQL encrypts without verifying the server.
+    /// Connection URL with user and password. If the cluster requires TLS, every URL here has the
+    /// form of `tls_url`. Otherwise that of MySQL encrypts without verifying the server.
     pub url: String,
     /// Connection URL through the connection pooler. Absent if pooling is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pooled_url: Option<String>,
-    /// Connection URL with TLS. The client needs the CA certificate (`GET /ca-certificate`) in the file `ca.pem`; for MySQL and
-    /// MariaDB, the URL contains it, as mysql2 and Knex read it. Absent if the endpoint does not offer TLS.
+    /// Connection URL with TLS. The client needs the CA certificate (`GET /ca-certificate`) in the
+    /// file `ca.pem`; for MySQL and MariaDB, the URL contains it, as mysql2 and Knex read it.
+    /// Absent if the endpoint does not offer TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_url: Option<String>,
-    /// The endpoint on each host, as `address:port`. Left out if Mainstay has one host, or the endpoint is a loopback address, which is
-    /// the same on all hosts.
+    /// The endpoint on each host, as `address:port`. Left out if Mainstay has one host, or the
+    /// endpoint is a loopback address, which is the same on all hosts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
-    /// Connection URL that names all `addresses`, for libpq and clients that read URLs as it does. Absent for engines whose clients
-    /// accept only one host in a URL.
+    /// Connection URL that names all `addresses`, for libpq and clients that read URLs as it does.
+    /// Absent for engines whose clients accept only one host in a URL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub all_hosts_url: Option<String>,
     /// What clients of this engine need besides the URL. Absent if the URL is enough.
@@ -445,8 +477,8 @@ pub struct Resync {
     /// Names or IDs of the replicas. An empty list means all replicas.
     #[serde(default)]
     pub nodes: Vec<String>,
-    /// Whether a fenced former primary copies only what differs, where that is possible. An empty `nodes` then means the fenced
-    /// nodes, if there are any.
+    /// Whether a fenced former primary copies only what differs, where that is possible. An empty
+    /// `nodes` then means the fenced nodes, if there are any.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rewind: bool,
     /// Name of the cluster, as confirmation. Required unless `dry_run` is set.
@@ -458,20 +490,23 @@ pub struct Resync {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UpgradeCluster {
-    /// Version of the engine, in full or only the major version, such as `17`. Default: the newest installed minor version.
+    /// Version of the engine, in full or only the major version, such as `17`. Default: the newest
+    /// installed minor version.
     #[serde(default)]
     pub to: Option<String>,
     /// Only test the upgrade with the newest backup. The cluster is not changed.
     #[serde(default)]
     pub rehearse_only: bool,
-    /// Maintenance window in which clients may be interrupted, such as `sun 03:00-05:00`. The upgrade is tested now and starts in the next
-    /// window. Default: the upgrade starts immediately after the test.
+    /// Maintenance window in which clients may be interrupted, such as `sun 03:00-05:00`. The
+    /// upgrade is tested now and starts in the next window. Default: the upgrade starts immediately
+    /// after the test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<String>,
     /// Time zone of `window`, such as `Europe/Berlin`. Default: the server's time zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
-    /// Name of the cluster, as confirmation. Required to upgrade to another major version, unless `dry_run` is set.
+    /// Name of the cluster, as confirmation. Required to upgrade to another major version, unless
+    /// `dry_run` is set.
     #[serde(default)]
     pub confirm: Option<String>,
 }
@@ -486,7 +521,8 @@ pub struct Project {
     /// When the project was created.
     #[schema(value_type = String, format = DateTime)]
     pub created_at: Time,
-    /// Whether the recovery key was exported. Without the key, backups cannot be read if Mainstay is lost.
+    /// Whether the recovery key was exported. Without the key, backups cannot be read if Mainstay
+    /// is lost.
     pub recovery_key_exported: bool,
 }
 

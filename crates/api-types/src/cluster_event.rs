@@ -17,12 +17,14 @@ pub struct ClusterEvent {
     /// When the event happened.
     #[schema(value_type = String, format = DateTime)]
     pub at: Time,
-    /// Type of the event: `operation`, `alert`, or `node` for a database server that crashed and restarted, or that was killed.
+    /// Type of the event: `operation`, `alert`, or `node` for a database server that crashed and
+    /// restarted, or that was killed.
     pub noun: String,
-    /// Kind of the operation or alert, such as `restore_in_place` or `disk_full`. `crash` or `kill` for a node.
+    /// Kind of the operation or alert, such as `restore_in_place` or `disk_full`. `crash` or `kill`
+    /// for a node.
     pub kind: String,
-    /// Status of the operation. For an alert: `open`, `raised` (start of an alert that is cleared now) or `cleared`.
-    /// For a crash: `recovered`. For a kill: `killed`.
+    /// Status of the operation. For an alert: `open`, `raised` (start of an alert that is cleared
+    /// now) or `cleared`. For a crash: `recovered`. For a kill: `killed`.
     pub status: String,
     /// Duration of a finished operation in seconds. `null` for other events.
     pub seconds: Option<f64>,

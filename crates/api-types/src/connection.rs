@@ -1,7 +1,9 @@
 //! Required TLS, and the log of connections.
 
 use mainstay_model::Time;
-pub use mainstay_model::connection::{ConnectionOutcome, EndpointKind, PlainTextClient, SessionClient};
+pub use mainstay_model::connection::{
+    ConnectionOutcome, EndpointKind, PlainTextClient, SessionClient,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -22,7 +24,8 @@ pub struct ClusterTls {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetTls {
-    /// `true` refuses clients without TLS, and closes their open connections. `false` lets each client choose.
+    /// `true` refuses clients without TLS, and closes their open connections. `false` lets each
+    /// client choose.
     pub require_tls: bool,
 }
 

@@ -10,25 +10,29 @@ use utoipa::ToSchema;
 pub struct CopyCluster {
     /// Name of the new cluster.
     pub name: String,
-    /// Whether to copy the present data instead of the newest backup, now and at each refresh. A backup is made first, and is kept for
-    /// one day. Default: `false`.
+    /// Whether to copy the present data instead of the newest backup, now and at each refresh. A
+    /// backup is made first, and is kept for one day. Default: `false`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub latest: bool,
-    /// SQL that changes the copied data, for example to remove personal data. The script runs before clients can connect, and again after
-    /// each refresh. If the script fails, the data is not used.
+    /// SQL that changes the copied data, for example to remove personal data. The script runs
+    /// before clients can connect, and again after each refresh. If the script fails, the data is
+    /// not used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub script: Option<String>,
-    /// Databases to keep beside the cluster's own. With `script`, all others are left out, as they may have data that it does not change.
+    /// Databases to keep beside the cluster's own. With `script`, all others are left out, as they
+    /// may have data that it does not change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_databases: Vec<String>,
-    /// When the copy is refreshed: `hourly`, `daily`, `weekly`, or days and times such as `mon-fri 06:00`. Default: only on request.
+    /// When the copy is refreshed: `hourly`, `daily`, `weekly`, or days and times such as
+    /// `mon-fri 06:00`. Default: only on request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refresh: Option<String>,
     /// Name of the copy's plan, as listed by `GET /plans`. Default: the plan of the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<String>,
-    /// Time after which the copy is deleted without a final backup, such as `12h` or `2d`. With it, the request can be repeated: the
-    /// existing copy is kept for at least this long again. Default: never, or the longest time that a limited token allows.
+    /// Time after which the copy is deleted without a final backup, such as `12h` or `2d`. With it,
+    /// the request can be repeated: the existing copy is kept for at least this long again.
+    /// Default: never, or the longest time that a limited token allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
 }
@@ -45,31 +49,38 @@ pub struct ClusterCopy {
     /// When the data is replaced next. `null` if the copy is refreshed only on request.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub next_refresh_at: Option<Time>,
-    /// When the copy is deleted, unless it has termination protection. `null` if it does not expire.
+    /// When the copy is deleted, unless it has termination protection. `null` if it does not
+    /// expire.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub expires_at: Option<Time>,
-    /// Name of the limited token that created the copy, and that can read and delete it. `null` if there is none.
+    /// Name of the limited token that created the copy, and that can read and delete it. `null` if
+    /// there is none.
     pub token: Option<String>,
 }
 
-/// Limits of a token that can only create, read and delete masked copies of one cluster. They cannot be changed.
+/// Limits of a token that can only create, read and delete masked copies of one cluster. They
+/// cannot be changed.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CopyLimits {
     /// Name or ID of the cluster that the token can copy.
     pub cluster: String,
-    /// SQL that masks each copy before clients can connect. The token can read whatever the script leaves in the databases where it runs.
+    /// SQL that masks each copy before clients can connect. The token can read whatever the script
+    /// leaves in the databases where it runs.
     pub script: String,
-    /// Text that the names of the copies must begin with. Default: the name of the cluster, followed by `-pr-`.
+    /// Text that the names of the copies must begin with. Default: the name of the cluster,
+    /// followed by `-pr-`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefix: Option<String>,
     /// Name of the plan of all copies. Default: the token can choose any plan.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<String>,
-    /// Whether the copies get the present data. Each then starts a backup of the cluster. Default: they get the newest backup.
+    /// Whether the copies get the present data. Each then starts a backup of the cluster. Default:
+    /// they get the newest backup.
     #[serde(default)]
     pub latest: bool,
-    /// Longest expiry that the token can ask for, which is also the default of its copies. Default: `7d`.
+    /// Longest expiry that the token can ask for, which is also the default of its copies. Default:
+    /// `7d`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_expires: Option<String>,
     /// Number of copies that the token can have at a time, 1 to 1000. Default: 20.

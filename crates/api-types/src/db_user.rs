@@ -12,16 +12,20 @@ pub struct CreateDbUser {
     pub name: String,
     /// What the user may do.
     pub access: DbAccess,
-    /// For SQL engines: databases to limit the user to. Default: all databases, including later ones.
+    /// For SQL engines: databases to limit the user to. Default: all databases, including later
+    /// ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub databases: Vec<String>,
-    /// For Redis and Valkey: patterns of the keys and channels to limit the user to, such as `session:*`. Default: all keys.
+    /// For Redis and Valkey: patterns of the keys and channels to limit the user to, such as
+    /// `session:*`. Default: all keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keys: Vec<String>,
-    /// For SQL engines: the most connections that the user may have to each node. Default: no limit.
+    /// For SQL engines: the most connections that the user may have to each node. Default: no
+    /// limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection_limit: Option<u32>,
-    /// For PostgreSQL and MariaDB: statements that run longer than this many milliseconds are cancelled. Default: no timeout.
+    /// For PostgreSQL and MariaDB: statements that run longer than this many milliseconds are
+    /// cancelled. Default: no timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statement_timeout_ms: Option<u32>,
 }
@@ -33,16 +37,20 @@ pub struct PatchDbUser {
     /// What the user may do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<DbAccess>,
-    /// For SQL engines: databases to limit the user to. Empty means all databases, including later ones.
+    /// For SQL engines: databases to limit the user to. Empty means all databases, including later
+    /// ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub databases: Option<Vec<String>>,
-    /// For Redis and Valkey: patterns of the keys and channels to limit the user to. Empty means all keys.
+    /// For Redis and Valkey: patterns of the keys and channels to limit the user to. Empty means
+    /// all keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<Vec<String>>,
-    /// For SQL engines: the most connections that the user may have to each node. 0 removes the limit.
+    /// For SQL engines: the most connections that the user may have to each node. 0 removes the
+    /// limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection_limit: Option<u32>,
-    /// For PostgreSQL and MariaDB: statements that run longer than this many milliseconds are cancelled. 0 removes the timeout.
+    /// For PostgreSQL and MariaDB: statements that run longer than this many milliseconds are
+    /// cancelled. 0 removes the timeout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statement_timeout_ms: Option<u32>,
 }

@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 /// A disk that holds clusters or backup storages of the project.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Disk {
-    /// Mount point. For a host other than the first, the name of the host and a colon come before it.
+    /// Mount point. For a host other than the first, the name of the host and a colon come before
+    /// it.
     pub path: String,
     /// Size of the disk in bytes.
     pub total_bytes: u64,
@@ -15,16 +16,18 @@ pub struct Disk {
     pub free_bytes: u64,
     /// Used space in percent.
     pub used_percent: f64,
-    /// Days until the disk is full at the current rate of growth. `null` if usage is not growing or the rate is
-    /// unknown.
+    /// Days until the disk is full at the current rate of growth. `null` if usage is not growing or
+    /// the rate is unknown.
     pub days_to_full: Option<f64>,
-    /// Space in bytes that Mainstay reserves for use when the disk is full. Not included in `free_bytes`.
+    /// Space in bytes that Mainstay reserves for use when the disk is full. Not included in
+    /// `free_bytes`.
     pub reserve_bytes: u64,
     /// Names of the clusters on this disk.
     pub clusters: Vec<String>,
     /// Names of the backup storages on this disk.
     pub storages: Vec<String>,
-    /// What the clusters keep on this disk besides their databases, largest first. `null` if the host does not tell.
+    /// What the clusters keep on this disk besides their databases, largest first. `null` if the
+    /// host does not tell.
     #[serde(default)]
     pub uses: Option<Vec<DiskUse>>,
 }
@@ -40,7 +43,8 @@ pub struct DiskUse {
     pub kind: DiskUseKind,
     /// Size in bytes.
     pub bytes: u64,
-    /// The command that frees the space. `null` if there is none, or if it would free next to nothing.
+    /// The command that frees the space. `null` if there is none, or if it would free next to
+    /// nothing.
     pub command: Option<String>,
 }
 
@@ -48,7 +52,8 @@ pub struct DiskUse {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FreeDiskSpace {
-    /// Also delete the data that restores, upgrades and failovers have replaced. They cannot be undone after that.
+    /// Also delete the data that restores, upgrades and failovers have replaced. They cannot be
+    /// undone after that.
     #[serde(default)]
     pub replaced_data: bool,
     /// Name of the cluster, as confirmation. Required with `replaced_data`.

@@ -9,13 +9,15 @@ use utoipa::ToSchema;
 pub struct DoctorReport {
     /// Whether there are no findings, or only accepted ones.
     pub ready: bool,
-    /// Whether hosts and the installation itself were checked too. They are checked only for administrators.
+    /// Whether hosts and the installation itself were checked too. They are checked only for
+    /// administrators.
     pub includes_installation: bool,
     /// Open findings first, then checks that could not be made, then accepted findings.
     pub findings: Vec<Finding>,
 }
 
-/// State of a finding: `open`; `unknown` (the check could not be made); `accepted` (a user decided to leave it as it is).
+/// State of a finding: `open`; `unknown` (the check could not be made); `accepted` (a user decided
+/// to leave it as it is).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingState {
@@ -52,7 +54,8 @@ pub struct FindingObject {
     pub project: Option<String>,
     /// What was found on this object, or why it could not be checked.
     pub detail: String,
-    /// Command for the next step. Words in capitals are placeholders. For a host, a command of the operating system runs on that host.
+    /// Command for the next step. Words in capitals are placeholders. For a host, a command of the
+    /// operating system runs on that host.
     pub command: Option<String>,
     /// Who accepted the finding. `null` unless it is accepted.
     pub accepted: Option<FindingAcceptance>,
@@ -76,7 +79,8 @@ pub struct FindingAcceptance {
 pub struct AcceptFinding {
     /// Code of the finding.
     pub code: String,
-    /// Name or ID of the cluster or host. Leave it out for a finding of the project or the installation.
+    /// Name or ID of the cluster or host. Leave it out for a finding of the project or the
+    /// installation.
     #[serde(default)]
     pub name: Option<String>,
     /// Why the finding is accepted: one line of at most 500 characters.
@@ -90,7 +94,8 @@ pub struct AcceptFinding {
 pub struct ReopenFinding {
     /// Code of the finding.
     pub code: String,
-    /// Name or ID of the cluster or host. Leave it out for a finding of the project or the installation.
+    /// Name or ID of the cluster or host. Leave it out for a finding of the project or the
+    /// installation.
     #[serde(default)]
     pub name: Option<String>,
 }

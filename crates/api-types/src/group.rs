@@ -37,7 +37,8 @@ pub struct CreateGroup {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PatchGroup {
-    /// Names or IDs of all member clusters, 2 to 8. The change takes effect with the next backup of the group.
+    /// Names or IDs of all member clusters, 2 to 8. The change takes effect with the next backup of
+    /// the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<String>>,
 }
@@ -49,7 +50,8 @@ pub struct GroupBackup {
     pub id: String,
     /// Name of the group.
     pub group: String,
-    /// `completed` if all parts are completed. `partial` if all parts can be restored but a copy is missing.
+    /// `completed` if all parts are completed. `partial` if all parts can be restored but a copy is
+    /// missing.
     pub status: GroupBackupStatus,
     /// Whether the group backup was cancelled. Its `status` is then `failed`.
     #[serde(default)]
@@ -93,7 +95,8 @@ pub struct RestoreGroup {
     /// Replace the data of all members.
     #[serde(default)]
     pub in_place: bool,
-    /// Restore to new clusters. Each is named after the member, followed by this suffix, such as `-test`.
+    /// Restore to new clusters. Each is named after the member, followed by this suffix, such as
+    /// `-test`.
     #[serde(default)]
     pub new_suffix: Option<String>,
     /// Name of the group, as confirmation. Required with `in_place`.

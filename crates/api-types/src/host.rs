@@ -23,15 +23,18 @@ pub struct Host {
     pub standby: bool,
     /// Whether the host gets no new nodes.
     pub drained: bool,
-    /// IP address at which other hosts reach it. `null` if Mainstay was never started with `--host-address`.
+    /// IP address at which other hosts reach it. `null` if Mainstay was never started with
+    /// `--host-address`.
     pub address: Option<String>,
     /// IP address on which the host listens. `null` if that is `address`.
     #[serde(default)]
     pub listen_address: Option<String>,
-    /// Whether other machines can reach the endpoints that new clusters get on this host. `mainstay up --endpoint-address` decides that.
+    /// Whether other machines can reach the endpoints that new clusters get on this host.
+    /// `mainstay up --endpoint-address` decides that.
     #[serde(default)]
     pub has_network_endpoints: bool,
-    /// SSH login with which Mainstay upgrades the host, such as `root@192.0.2.7`. `null` if it has none.
+    /// SSH login with which Mainstay upgrades the host, such as `root@192.0.2.7`. `null` if it has
+    /// none.
     #[serde(default)]
     pub ssh: Option<String>,
     /// The machine that Mainstay rents for the host. `null` for a machine of yours.
@@ -47,7 +50,8 @@ pub struct Host {
     pub engines: BTreeMap<String, Vec<String>>,
     /// Version of Mainstay on the host. `null` if the host has not answered yet.
     pub version: Option<String>,
-    /// Version of the protocol between hosts that the host speaks. `null` if the host has not answered yet.
+    /// Version of the protocol between hosts that the host speaks. `null` if the host has not
+    /// answered yet.
     #[serde(default)]
     pub protocol: Option<u32>,
     /// Whether gateways of other versions still run on the host. `null` if that is unknown.
@@ -60,7 +64,8 @@ pub struct Host {
     /// Time when the host last answered. `null` if it has not answered since Mainstay was started.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub answered_at: Option<Time>,
-    /// Time when the certificate of the host expires; it is renewed 60 days before. `null` for the first host.
+    /// Time when the certificate of the host expires; it is renewed 60 days before. `null` for the
+    /// first host.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub certificate_until: Option<Time>,
     /// Time when the host was added.
@@ -140,7 +145,8 @@ pub struct ChangeHost {
     /// Whether the host gets no new nodes. Its current nodes stay.
     #[serde(default)]
     pub drained: Option<bool>,
-    /// Whether the host becomes the first host if that one fails. It then has the keys to all secrets and backups.
+    /// Whether the host becomes the first host if that one fails. It then has the keys to all
+    /// secrets and backups.
     #[serde(default)]
     pub standby: Option<bool>,
     /// SSH login for upgrades, or its new host key. It is tried before it is saved.
@@ -148,7 +154,8 @@ pub struct ChangeHost {
     pub ssh: Option<crate::SshAccess>,
 }
 
-/// Result of starting to drain a host. The host is empty when all operations have succeeded and `refused` is empty.
+/// Result of starting to drain a host. The host is empty when all operations have succeeded and
+/// `refused` is empty.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct HostDrain {
     /// What was started, one entry for each cluster.
@@ -187,9 +194,11 @@ pub struct HostReplacement {
     pub moves: Vec<HostMove>,
     /// What is left to do, one sentence for each cluster or node.
     pub refused: Vec<String>,
-    /// Whether the old host was removed. A host that answers is only drained; remove it when the operations have succeeded.
+    /// Whether the old host was removed. A host that answers is only drained; remove it when the
+    /// operations have succeeded.
     pub removed: bool,
-    /// Why the machine may still accept Mainstay's SSH key, and how to remove the key by hand. Absent if there is nothing to do.
+    /// Why the machine may still accept Mainstay's SSH key, and how to remove the key by hand.
+    /// Absent if there is nothing to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssh_key_left: Option<String>,
 }
@@ -201,10 +210,12 @@ pub struct RemoveHost {
     /// Name of the host, as confirmation.
     #[serde(default)]
     pub confirm: Option<String>,
-    /// Whether the machine is gone for good. Required if the host has nodes; their data is given up. Default: `false`.
+    /// Whether the machine is gone for good. Required if the host has nodes; their data is given
+    /// up. Default: `false`.
     #[serde(default)]
     pub gone: bool,
-    /// Whether the machine that Mainstay rents for the host is destroyed. Default: `false`; it is then still paid for.
+    /// Whether the machine that Mainstay rents for the host is destroyed. Default: `false`; it is
+    /// then still paid for.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub destroy: bool,
 }
@@ -214,7 +225,8 @@ pub struct RemoveHost {
 pub struct HostRemoved {
     /// What to do about each node that was on the host, one sentence each.
     pub lost: Vec<String>,
-    /// Why the machine may still accept Mainstay's SSH key, and how to remove the key by hand. Absent if there is nothing to do.
+    /// Why the machine may still accept Mainstay's SSH key, and how to remove the key by hand.
+    /// Absent if there is nothing to do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ssh_key_left: Option<String>,
     /// Operation that destroys the machine. `null` without `destroy`.
@@ -226,7 +238,8 @@ pub struct HostRemoved {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PlaceNode {
-    /// Name of the host. Default: a host that has no node of the cluster, in another region if possible.
+    /// Name of the host. Default: a host that has no node of the cluster, in another region if
+    /// possible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
 }
@@ -240,16 +253,19 @@ pub struct Coordination {
     pub sentence: String,
     /// Members of etcd: three, none, or those of an external etcd.
     pub members: Vec<EtcdMember>,
-    /// How long the host of a primary may be silent before the primary stops serving and a replica takes over, in seconds.
+    /// How long the host of a primary may be silent before the primary stops serving and a replica
+    /// takes over, in seconds.
     #[serde(default)]
     pub lease_seconds: f64,
 }
 
-/// Changes to failover between hosts. All hosts must answer. Databases keep running; for a few seconds there is no automatic failover.
+/// Changes to failover between hosts. All hosts must answer. Databases keep running; for a few
+/// seconds there is no automatic failover.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ChangeCoordination {
-    /// New lease in seconds, from 4.5 (the default) to 60. A longer lease tolerates longer stalls, and makes every failover slower.
+    /// New lease in seconds, from 4.5 (the default) to 60. A longer lease tolerates longer stalls,
+    /// and makes every failover slower.
     pub lease_seconds: f64,
 }
 
@@ -265,11 +281,14 @@ pub struct EtcdMember {
 /// What happens to a cluster if the host of its primary is lost now.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct HostFailover {
-    /// Whether a replica would take over automatically, or in the mode `multi-primary` a majority would continue.
+    /// Whether a replica would take over automatically, or in the mode `multi-primary` a majority
+    /// would continue.
     pub ready: bool,
-    /// When writes are to be acknowledged. Without meaning in the mode `multi-primary`, where the engine decides that.
+    /// When writes are to be acknowledged. Without meaning in the mode `multi-primary`, where the
+    /// engine decides that.
     pub replication: mainstay_model::leader::Replication,
-    /// When they are acknowledged now: `async` while the primary waits for no replica. `null` if that is unknown.
+    /// When they are acknowledged now: `async` while the primary waits for no replica. `null` if
+    /// that is unknown.
     #[serde(default)]
     pub replication_in_force: Option<mainstay_model::leader::Replication>,
     /// What would happen, or why no replica would take over.

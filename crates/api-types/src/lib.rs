@@ -1,9 +1,11 @@
-//! Routes, requests and responses of the REST API, shared by server, client and the OpenAPI document. Scripts rely on the field
-//! names: fields are added, never renamed or removed.
+//! Routes, requests and responses of the REST API, shared by server, client and the OpenAPI
+//! document. Scripts rely on the field names: fields are added, never renamed or removed.
 //!
-//! The doc comments are the descriptions in the OpenAPI document. Each must be understandable on its own.
+//! The doc comments are the descriptions in the OpenAPI document. Each must be understandable on
+//! its own.
 //!
-//! Times are RFC 3339 in UTC, sizes are in bytes and durations in seconds. Requests with unknown fields are refused.
+//! Times are RFC 3339 in UTC, sizes are in bytes and durations in seconds. Requests with unknown
+//! fields are refused.
 
 pub mod alert;
 pub mod assertion;
@@ -122,11 +124,13 @@ pub struct Plan {
     pub steps: Vec<PlannedStep>,
     /// Risks to consider before running the request, one sentence each.
     pub warnings: Vec<String>,
-    /// Expected impact. Only the relevant keys are present: `connections_cut`, `bytes_to_copy`, `replicas_left`, `backups_left`,
-    /// `backups_removed`, `slots_to_move`, `keys_to_move` (an estimate), `primaries_without_room`, `bytes_lost` and `seconds_unseen`.
-    /// `bytes_lost` is how far the replica is behind the last known position of the
-    /// primary. `seconds_unseen` is the time since Mainstay last reached the primary; writes during that time are not included in
-    /// `bytes_lost`. In a planned promotion, `connections_cut` is an upper limit. A value is `null` if it is unknown.
+    /// Expected impact. Only the relevant keys are present: `connections_cut`, `bytes_to_copy`,
+    /// `replicas_left`, `backups_left`, `backups_removed`, `slots_to_move`, `keys_to_move` (an
+    /// estimate), `primaries_without_room`, `bytes_lost` and `seconds_unseen`. `bytes_lost` is how
+    /// far the replica is behind the last known position of the primary. `seconds_unseen` is the
+    /// time since Mainstay last reached the primary; writes during that time are not included in
+    /// `bytes_lost`. In a planned promotion, `connections_cut` is an upper limit. A value is `null`
+    /// if it is unknown.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub numbers: BTreeMap<String, Option<u64>>,
 }
@@ -146,7 +150,8 @@ pub struct PlannedStep {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Confirm {
-    /// Name of the object, as confirmation. For a backup, use its ID. Required by requests that delete or replace data.
+    /// Name of the object, as confirmation. For a backup, use its ID. Required by requests that
+    /// delete or replace data.
     #[serde(default)]
     pub confirm: Option<String>,
 }

@@ -4,8 +4,8 @@ use mainstay_model::Time;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Point-in-time recovery (PITR) of a cluster: whether its WAL archive is kept and which points in time can be
-/// restored.
+/// Point-in-time recovery (PITR) of a cluster: whether its WAL archive is kept and which points in
+/// time can be restored.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct PointInTime {
     /// Whether PITR is on.
@@ -22,7 +22,8 @@ pub struct PointInTime {
     pub gaps: Vec<Gap>,
     /// Backup storages that hold the WAL archive.
     pub storages: Vec<LogStorage>,
-    /// Why the most recent points in time cannot be restored yet, and when they will become available. `null` if they can be restored.
+    /// Why the most recent points in time cannot be restored yet, and when they will become
+    /// available. `null` if they can be restored.
     #[serde(default)]
     pub waiting: Option<String>,
     /// Why WAL archiving is not working now. `null` if it works.
@@ -47,7 +48,8 @@ pub struct Gap {
 pub struct LogStorage {
     /// Name of the backup storage.
     pub storage: String,
-    /// Time up to which the WAL archive is complete in this storage. `null` if nothing is stored yet.
+    /// Time up to which the WAL archive is complete in this storage. `null` if nothing is stored
+    /// yet.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub to: Option<Time>,
     /// Why archiving to this storage is not working now. `null` if it works.
@@ -70,10 +72,12 @@ pub struct LogBreak {
 pub struct SetPointInTime {
     /// Turn PITR on or off.
     pub on: bool,
-    /// Names or IDs of the backup storages for the WAL archive. Default: the current storages, or `local` if PITR was off.
+    /// Names or IDs of the backup storages for the WAL archive. Default: the current storages, or
+    /// `local` if PITR was off.
     #[serde(default)]
     pub storages: Vec<String>,
-    /// Minimum length of the recovery window in days, 1 to 3650. Default: the current value, or 7 if PITR was off.
+    /// Minimum length of the recovery window in days, 1 to 3650. Default: the current value, or 7
+    /// if PITR was off.
     #[serde(default)]
     pub keep_days: Option<i64>,
 }

@@ -4,18 +4,21 @@ use mainstay_model::{Time, maintenance::MaintenanceResult};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The time in which Mainstay restarts a cluster's nodes by itself. Settings that wait for a restart are always applied in it.
+/// The time in which Mainstay restarts a cluster's nodes by itself. Settings that wait for a
+/// restart are always applied in it.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct MaintenanceWindow {
     /// Days and time of the window, such as `sun 03:00-05:00`.
     pub window: String,
     /// Time zone of the window, such as `Europe/Berlin`.
     pub time_zone: String,
-    /// Whether patch releases and replaced packages are applied in the window. The major version never changes.
+    /// Whether patch releases and replaced packages are applied in the window. The major version
+    /// never changes.
     pub auto_upgrade: bool,
     /// Whether the nodes restart once a week, even if no update waits.
     pub weekly_restart: bool,
-    /// When the next window begins. It is in the past while a window is open and its work is not finished. `null` if unknown.
+    /// When the next window begins. It is in the past while a window is open and its work is not
+    /// finished. `null` if unknown.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub next_begins_at: Option<Time>,
     /// When that window ends. `null` if unknown.
@@ -39,15 +42,17 @@ pub struct LastMaintenance {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetMaintenanceWindow {
-    /// Days and time of the window, such as `sun 03:00-05:00`, or `off` for no window. It must last at least 30 minutes. Default for a
-    /// cluster without a window, if another field needs one: `sun 03:00-05:00`.
+    /// Days and time of the window, such as `sun 03:00-05:00`, or `off` for no window. It must last
+    /// at least 30 minutes. Default for a cluster without a window, if another field needs one:
+    /// `sun 03:00-05:00`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<String>,
-    /// Time zone of the window, such as `Europe/Berlin`. Default for a new window: the time zone of the Mainstay server.
+    /// Time zone of the window, such as `Europe/Berlin`. Default for a new window: the time zone of
+    /// the Mainstay server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
-    /// Apply patch releases and replaced packages in the window. Only for engines with the capability `auto_upgrade`. Default for a new
-    /// window: `false`.
+    /// Apply patch releases and replaced packages in the window. Only for engines with the
+    /// capability `auto_upgrade`. Default for a new window: `false`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_upgrade: Option<bool>,
     /// Restart the nodes once a week in the window. Default for a new window: `false`.

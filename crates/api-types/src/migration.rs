@@ -16,14 +16,16 @@ pub struct MigrationRequest {
     /// Database to copy. If omitted, the dump that was uploaded for the cluster is loaded.
     #[serde(default)]
     pub source: Option<MigrationSource>,
-    /// Whether to continue even if the tools on this host have known vulnerabilities that a malicious source could exploit.
+    /// Whether to continue even if the tools on this host have known vulnerabilities that a
+    /// malicious source could exploit.
     #[serde(default)]
     pub trust_source: bool,
-    /// `live` (applications keep writing during the copy) or `once`. Default: `live` if the source supports it.
+    /// `live` (applications keep writing during the copy) or `once`. Default: `live` if the source
+    /// supports it.
     #[serde(default)]
     pub method: Option<MigrationMethod>,
-    /// Whether a live migration cuts over to the cluster automatically, as soon as possible. Otherwise the migration waits for
-    /// `POST /clusters/{id}/cutover`.
+    /// Whether a live migration cuts over to the cluster automatically, as soon as possible.
+    /// Otherwise the migration waits for `POST /clusters/{id}/cutover`.
     #[serde(default)]
     pub cut_over: bool,
 }
@@ -52,8 +54,8 @@ pub struct MigrationSource {
     /// CA certificates in PEM format to trust instead of the system's CA certificates.
     #[serde(default)]
     pub ca: Option<String>,
-    /// Maximum size in bytes of the WAL that a PostgreSQL source keeps for a live migration. Above it the migration fails, so
-    /// that the disk of the source does not fill up. Default: 50 GiB.
+    /// Maximum size in bytes of the WAL that a PostgreSQL source keeps for a live migration. Above
+    /// it the migration fails, so that the disk of the source does not fill up. Default: 50 GiB.
     #[serde(default)]
     pub max_retained_bytes: Option<u64>,
 }

@@ -16,7 +16,8 @@ pub struct RemoveNode {
     /// Name of the node, as confirmation. Required unless `dry_run` is set.
     #[serde(default)]
     pub confirm: Option<String>,
-    /// Afterwards, remove its host and destroy that host's rented machine, which must hold nothing else. Only for administrators.
+    /// Afterwards, remove its host and destroy that host's rented machine, which must hold nothing
+    /// else. Only for administrators.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub destroy: bool,
     /// Remove the node although it may have writes that no other node has.
@@ -52,7 +53,8 @@ pub struct Node {
     pub address: String,
     /// TCP port that the database server listens on.
     pub port: u16,
-    /// Replication lag in bytes; where `lag_unit` is another, a measure that grows with the lag. `null` if unknown.
+    /// Replication lag in bytes; where `lag_unit` is another, a measure that grows with the lag.
+    /// `null` if unknown.
     pub lag_bytes: Option<u64>,
     /// Replication lag in `lag_unit`. `null` if unknown.
     #[serde(default)]
@@ -66,7 +68,8 @@ pub struct Node {
     pub position: Option<String>,
     /// Number of client connections. `null` if unknown.
     pub connections: Option<u64>,
-    /// What the node can use up, and how much of it is used. A limit that is not measured at the moment is left out.
+    /// What the node can use up, and how much of it is used. A limit that is not measured at the
+    /// moment is left out.
     #[serde(default)]
     pub limits: Vec<NodeLimit>,
     /// When the node was created.
@@ -84,8 +87,9 @@ pub struct PromoteNode {
     /// Name of the node, as confirmation. Required unless `dry_run` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirm: Option<String>,
-    /// Promote the replica even if the primary does not respond or recent writes may be lost. The dry run reports the known data loss. The
-    /// old primary is fenced and must be rebuilt with a resync. No effect if no data can be lost.
+    /// Promote the replica even if the primary does not respond or recent writes may be lost. The
+    /// dry run reports the known data loss. The old primary is fenced and must be rebuilt with a
+    /// resync. No effect if no data can be lost.
     #[serde(default)]
     pub allow_data_loss: bool,
 }
@@ -144,16 +148,20 @@ pub struct NodeCurves {
     pub name: String,
     /// `primary` or `replica`.
     pub role: NodeRole,
-    /// Values by metric: `cpu_percent`, `memory_percent`, `memory_bytes`, `disk_percent`, `connections`,
-    /// `disk_read_bytes_per_second`, `disk_written_bytes_per_second`, `lag_bytes`, `lag_seconds`, `host_cpu_percent`,
-    /// `host_memory_percent`, `network_received_bytes_per_second`, `network_sent_bytes_per_second`, `operations_per_second`,
-    /// `cache_hit_percent`, `evictions_per_second` and `data_bytes`. Each list has one value for each entry of `times`; `null` means
-    /// unknown. Percentages of CPU, memory and disk refer to the whole machine.
+    /// Values by metric: `cpu_percent`, `memory_percent`, `memory_bytes`, `disk_percent`,
+    /// `connections`, `disk_read_bytes_per_second`, `disk_written_bytes_per_second`, `lag_bytes`,
+    /// `lag_seconds`, `host_cpu_percent`, `host_memory_percent`,
+    /// `network_received_bytes_per_second`, `network_sent_bytes_per_second`,
+    /// `operations_per_second`, `cache_hit_percent`, `evictions_per_second` and `data_bytes`. Each
+    /// list has one value for each entry of `times`; `null` means unknown. Percentages of CPU,
+    /// memory and disk refer to the whole machine.
     pub series: BTreeMap<String, Vec<Option<f64>>>,
-    /// Maximum values by metric. Only for ranges of a day or more, for which `series` contains averages.
+    /// Maximum values by metric. Only for ranges of a day or more, for which `series` contains
+    /// averages.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub maxima: BTreeMap<String, Vec<Option<f64>>>,
-    /// Days until the disk is full at the growth rate of the last hour. `null` if usage is not growing or the rate is unknown.
+    /// Days until the disk is full at the growth rate of the last hour. `null` if usage is not
+    /// growing or the rate is unknown.
     pub days_to_full: Option<f64>,
 }
 
@@ -167,7 +175,8 @@ pub struct Logs {
     /// Latest entries that match, oldest first.
     #[serde(default)]
     pub entries: Vec<mainstay_model::server_log::LogEntry>,
-    /// Number of entries that match in the whole log. If it is higher than the number of `entries`, older ones were left out.
+    /// Number of entries that match in the whole log. If it is higher than the number of `entries`,
+    /// older ones were left out.
     #[serde(default)]
     pub matches: u64,
     /// Send this as `cursor` to get the entries that were written since.

@@ -11,11 +11,13 @@ pub struct Notifier {
     pub id: String,
     /// Name of the notification channel.
     pub name: String,
-    /// `email`, `webhook`, or the chat service that a webhook posts to: `slack`, `discord`, `teams` or `ntfy`.
+    /// `email`, `webhook`, or the chat service that a webhook posts to: `slack`, `discord`, `teams`
+    /// or `ntfy`.
     pub kind: String,
     /// Where notifications are sent, without secrets.
     pub target: String,
-    /// Events that are sent, such as `backup_failed`. `all` includes event types added in future versions.
+    /// Events that are sent, such as `backup_failed`. `all` includes event types added in future
+    /// versions.
     pub events: Vec<String>,
     /// Whether new notifications are sent.
     pub enabled: bool,
@@ -58,19 +60,22 @@ pub struct Undelivered {
     pub error: Option<String>,
 }
 
-/// A new notification channel. `email` requires `smtp`, `from` and `to`; `webhook` requires `url` and `secret`;
-/// the chat services require `url`.
+/// A new notification channel. `email` requires `smtp`, `from` and `to`; `webhook` requires `url`
+/// and `secret`; the chat services require `url`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddNotifier {
     /// Name of the notification channel.
     pub name: String,
-    /// `email`, `webhook`, or the chat service that a webhook posts to: `slack`, `discord`, `teams` or `ntfy`.
+    /// `email`, `webhook`, or the chat service that a webhook posts to: `slack`, `discord`, `teams`
+    /// or `ntfy`.
     pub kind: String,
-    /// URL that notifications are posted to, `http://` or `https://`. For `ntfy`, it ends with the topic. Not for `email`.
+    /// URL that notifications are posted to, `http://` or `https://`. For `ntfy`, it ends with the
+    /// topic. Not for `email`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// For `webhook`: secret for signing notifications, 16 to 256 bytes. For `ntfy`: optional access token. It is never returned.
+    /// For `webhook`: secret for signing notifications, 16 to 256 bytes. For `ntfy`: optional
+    /// access token. It is never returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
     /// For `email`: mail server as `smtps://host[:port]`, or `smtp://host[:port]` for STARTTLS.
@@ -91,14 +96,15 @@ pub struct AddNotifier {
     /// CA certificates in PEM format to trust in addition to the system's CA certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// Events to send, such as `backup_failed`. `all` includes event types added in future versions. Default: `problems`, which is
-    /// everything that needs attention, and the end of alerts.
+    /// Events to send, such as `backup_failed`. `all` includes event types added in future
+    /// versions. Default: `problems`, which is everything that needs attention, and the end of
+    /// alerts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub events: Option<Vec<String>>,
 }
 
-/// Options of a notification channel to change. Options that are not given keep their value. To change a mail server or
-/// the recipients, add a new notification channel.
+/// Options of a notification channel to change. Options that are not given keep their value. To
+/// change a mail server or the recipients, add a new notification channel.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PatchNotifier {
@@ -108,10 +114,12 @@ pub struct PatchNotifier {
     /// Enable or disable the notification channel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    /// New URL that notifications are posted to. Not for `email`. If the channel has a secret, `secret` is required with it.
+    /// New URL that notifications are posted to. Not for `email`. If the channel has a secret,
+    /// `secret` is required with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
-    /// For `webhook`: new secret for signing notifications, 16 to 256 bytes. For `ntfy`: new access token.
+    /// For `webhook`: new secret for signing notifications, 16 to 256 bytes. For `ntfy`: new access
+    /// token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
     /// For `email`: new password for the mail server.

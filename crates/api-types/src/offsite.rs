@@ -4,8 +4,8 @@ use mainstay_model::Time;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The restore point that survives the loss of this machine. It is computed from completed copies and archived WAL in off-site storages
-/// that a saved kit can reach.
+/// The restore point that survives the loss of this machine. It is computed from completed copies
+/// and archived WAL in off-site storages that a saved kit can reach.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct OffsiteRestorePoint {
     /// Time up to which the data comes back. `null` if no data comes back.
@@ -13,8 +13,8 @@ pub struct OffsiteRestorePoint {
     pub to: Option<Time>,
     /// Name of the storage that has the backup. `null` if no data comes back.
     pub storage: Option<String>,
-    /// Why no data comes back: `no_storage`, `no_backup`, `kit_not_saved`, `own_backup_missing` or `storage_unreachable`. Otherwise
-    /// `null`.
+    /// Why no data comes back: `no_storage`, `no_backup`, `kit_not_saved`, `own_backup_missing` or
+    /// `storage_unreachable`. Otherwise `null`.
     pub obstacle: Option<String>,
     /// Summary in one sentence.
     pub sentence: String,

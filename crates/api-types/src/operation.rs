@@ -34,7 +34,8 @@ pub struct Operation {
     pub finished_at: Option<Time>,
     /// Why the operation failed. `null` if there was no error.
     pub error: Option<OperationError>,
-    /// What failed and why, as one sentence for people. Absent unless the operation has failed or is stuck.
+    /// What failed and why, as one sentence for people. Absent unless the operation has failed or
+    /// is stuck.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
     /// Steps of the operation, in order.
@@ -48,7 +49,8 @@ pub struct Operation {
     /// The object that the operation creates. Only in the response that starts the operation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<ObjectRef>,
-    /// Next steps for its cluster, if the operation is stuck or has just failed. Absent in lists, and if there are none.
+    /// Next steps for its cluster, if the operation is stuck or has just failed. Absent in lists,
+    /// and if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remedies: Vec<crate::Remedy>,
 }
@@ -56,7 +58,9 @@ pub struct Operation {
 impl Operation {
     /// The `output` of an operation that has succeeded, as one of the types in [`crate::output`].
     pub fn result<T: DeserializeOwned>(&self) -> mainstay_model::Result<T> {
-        T::deserialize(&self.output).map_err(|e| Error::internal(format!("cannot read the result of operation {}: {e}", self.id)))
+        T::deserialize(&self.output).map_err(|e| {
+            Error::internal(format!("cannot read the result of operation {}: {e}", self.id))
+        })
     }
 }
 
@@ -76,7 +80,8 @@ pub struct Step {
     pub name: String,
     /// Description of the step.
     pub title: String,
-    /// `pending`, `running`, `done`, `failed`, `undoing` (being rolled back), `undone` or `skipped`.
+    /// `pending`, `running`, `done`, `failed`, `undoing` (being rolled back), `undone` or
+    /// `skipped`.
     pub status: String,
     /// When the step started. `null` if it has not started.
     #[schema(value_type = Option<String>, format = DateTime)]
@@ -95,13 +100,14 @@ pub struct OperationError {
     pub code: String,
     /// Error message.
     pub message: String,
-    /// Category of the error, such as `unavailable` or `no_space`. It determines the exit code of the CLI.
+    /// Category of the error, such as `unavailable` or `no_space`. It determines the exit code of
+    /// the CLI.
     #[schema(value_type = String)]
     pub kind: mainstay_model::Kind,
 }
 
-/// Status of an operation: `queued`; `running`; `unwinding` (being rolled back); `succeeded`; `failed`; `stuck` (needs
-/// a decision: retry, skip or abandon); `cancelled`.
+/// Status of an operation: `queued`; `running`; `unwinding` (being rolled back); `succeeded`;
+/// `failed`; `stuck` (needs a decision: retry, skip or abandon); `cancelled`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationStatus {

@@ -35,7 +35,8 @@ pub struct Me {
     pub roles: Vec<ProjectRole>,
     /// Preferences that the dashboard stores for the user. Empty for a token.
     pub preferences: Map<String, Value>,
-    /// Current session. `null` for a token, and after a link whose user must still sign in with a second factor.
+    /// Current session. `null` for a token, and after a link whose user must still sign in with a
+    /// second factor.
     pub session: Option<Session>,
     /// IP address that the request came from.
     pub address: String,
@@ -138,7 +139,8 @@ pub struct LinkShown {
     pub role: Option<Role>,
     /// E-mail address that the link is for. `null` for the first administrator.
     pub email: Option<String>,
-    /// Whether a user with this e-mail address exists. That user accepts the link with their current password and omits `name`.
+    /// Whether a user with this e-mail address exists. That user accepts the link with their
+    /// current password and omits `name`.
     pub known: bool,
 }
 
@@ -154,7 +156,8 @@ pub struct AcceptLink {
     /// E-mail address of the new user. Only for the first administrator.
     #[serde(default)]
     pub email: Option<String>,
-    /// New password, 12 to 1024 characters. For an existing user who accepts an invitation: the current password.
+    /// New password, 12 to 1024 characters. For an existing user who accepts an invitation: the
+    /// current password.
     pub password: String,
 }
 
@@ -230,13 +233,15 @@ pub struct Member {
     pub email: String,
     /// Role of the user in the project: the higher of `direct_role` and `sso_role`.
     pub role: Role,
-    /// Role that was given by an invitation or by hand. `null` if the user is a member only through a group.
+    /// Role that was given by an invitation or by hand. `null` if the user is a member only through
+    /// a group.
     #[serde(default)]
     pub direct_role: Option<Role>,
     /// Role that the user's groups at the identity provider give. `null` if they give none.
     #[serde(default)]
     pub sso_role: Option<Role>,
-    /// Whether the user is an administrator of the whole installation, with full access regardless of the role.
+    /// Whether the user is an administrator of the whole installation, with full access regardless
+    /// of the role.
     pub administrator: bool,
     /// Whether the user is disabled and cannot sign in.
     pub disabled: bool,

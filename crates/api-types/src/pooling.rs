@@ -25,7 +25,8 @@ pub struct SetPooling {
     /// For how long a client keeps a server connection. `null` turns pooling off.
     #[serde(default)]
     pub mode: Option<PoolMode>,
-    /// Most server connections for each user and database, on each host. Default: the current size, or 20.
+    /// Most server connections for each user and database, on each host. Default: the current size,
+    /// or 20.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 1000)]
     pub size: Option<u32>,

@@ -27,7 +27,8 @@ pub struct Problem {
     /// Allowed values for `field`, if the request must be repeated with one of these values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub choices: Vec<String>,
-    /// What to install before the request is repeated. Absent if no engine is missing, or Mainstay cannot install it.
+    /// What to install before the request is repeated. Absent if no engine is missing, or Mainstay
+    /// cannot install it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub install: Option<crate::InstallOffer>,
     /// Next steps, if the request was refused because its cluster is not healthy. Otherwise absent.

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// An account at a provider, in which Mainstay rents machines. Providers are shared by all projects.
+/// An account at a provider, in which Mainstay rents machines. Providers are shared by all
+/// projects.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Provider {
     /// ID of the provider.
@@ -15,7 +16,8 @@ pub struct Provider {
     pub name: String,
     /// Type of the provider.
     pub kind: String,
-    /// Whether this type was tested only against its published API description, and not with a real account.
+    /// Whether this type was tested only against its published API description, and not with a real
+    /// account.
     pub experimental: bool,
     /// URL of the API. `null` for the provider's own.
     pub endpoint: Option<String>,
@@ -42,7 +44,8 @@ pub struct AddProvider {
     pub name: String,
     /// Type of the provider.
     pub kind: String,
-    /// API token with read and write access, for `hetzner` and `digitalocean`. It is stored encrypted and never shown.
+    /// API token with read and write access, for `hetzner` and `digitalocean`. It is stored
+    /// encrypted and never shown.
     #[serde(default)]
     #[schema(value_type = Option<String>)]
     pub token: Option<Secret>,
@@ -100,8 +103,8 @@ pub struct RemoveProvider {
     /// Name of the provider, as confirmation.
     #[serde(default)]
     pub confirm: Option<String>,
-    /// Whether to remove it although it has machines. They keep running and costing money, and their firewall is no longer updated.
-    /// Default: `false`.
+    /// Whether to remove it although it has machines. They keep running and costing money, and
+    /// their firewall is no longer updated. Default: `false`.
     #[serde(default)]
     pub keep_machines: bool,
 }
@@ -176,7 +179,8 @@ pub struct MachineOrder {
     pub region: String,
     /// Plan, as listed by `GET /providers/{id}/plans`.
     pub plan: String,
-    /// Monthly price of one machine as you saw it. The request fails with 412 if the price is another one now. Default: any price.
+    /// Monthly price of one machine as you saw it. The request fails with 412 if the price is
+    /// another one now. Default: any price.
     #[serde(default)]
     pub price_per_month: Option<f64>,
     /// Whether etcd, which failover between hosts needs, is not installed. Default: `false`.
@@ -184,15 +188,16 @@ pub struct MachineOrder {
     pub no_etcd: bool,
 }
 
-/// How Mainstay reaches a machine over SSH. It signs in with its own key. A key or password that is given here is used once, to add
-/// Mainstay's key to the user's `authorized_keys`, and is not stored.
+/// How Mainstay reaches a machine over SSH. It signs in with its own key. A key or password that is
+/// given here is used once, to add Mainstay's key to the user's `authorized_keys`, and is not
+/// stored.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SshAccess {
     /// `USER@HOST` or `USER@HOST:PORT`. The user is root, or can use `sudo` without a password.
     pub login: String,
-    /// Fingerprint of the machine's host key, such as `SHA256:…`. Without it, the request fails with the code `host_key_unknown`, and
-    /// `choices` has the fingerprint that the machine shows.
+    /// Fingerprint of the machine's host key, such as `SHA256:…`. Without it, the request fails
+    /// with the code `host_key_unknown`, and `choices` has the fingerprint that the machine shows.
     #[serde(default)]
     pub fingerprint: Option<String>,
     /// Private key without a passphrase. Default: none.
@@ -217,8 +222,9 @@ pub struct AddHost {
     /// The machine to rent. Default: none, with `ssh`.
     #[serde(default)]
     pub machine: Option<MachineOrder>,
-    /// With `ssh`: IP address at which other hosts reach the machine. It need not be on an interface there. Default: the address of `ssh`
-    /// if both it and the first host's are public, otherwise the address from which the machine reaches the first host.
+    /// With `ssh`: IP address at which other hosts reach the machine. It need not be on an
+    /// interface there. Default: the address of `ssh` if both it and the first host's are public,
+    /// otherwise the address from which the machine reaches the first host.
     #[serde(default)]
     pub address: Option<String>,
     /// With `ssh`: region of the host. Default: none.
@@ -227,7 +233,8 @@ pub struct AddHost {
     /// Labels of the host. Default: none.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Whether etcd, which failover between hosts needs, is not installed on this host and the first one. Default: `false`.
+    /// Whether etcd, which failover between hosts needs, is not installed on this host and the
+    /// first one. Default: `false`.
     #[serde(default)]
     pub no_etcd: bool,
 }

@@ -12,12 +12,14 @@ pub struct LookForBackups {
     /// Name or ID of a backup storage of the project.
     #[serde(default)]
     pub storage: Option<String>,
-    /// Location of a backup storage that is not part of the project. Same fields as for adding a storage.
+    /// Location of a backup storage that is not part of the project. Same fields as for adding a
+    /// storage.
     #[serde(default)]
     pub place: Option<AddStorage>,
     /// Recovery key: the content of the recovery key file.
     pub key: String,
-    /// For `s3` with versioning or object lock: read the bucket as it was at this time, such as `2026-11-30T14:05:00Z`.
+    /// For `s3` with versioning or object lock: read the bucket as it was at this time, such as
+    /// `2026-11-30T14:05:00Z`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<String>,
 }
@@ -29,7 +31,8 @@ pub struct LookForDeletions {
     /// Name or ID of a backup storage of the project.
     #[serde(default)]
     pub storage: Option<String>,
-    /// Location of a backup storage that is not part of the project. Same fields as for adding a storage.
+    /// Location of a backup storage that is not part of the project. Same fields as for adding a
+    /// storage.
     #[serde(default)]
     pub place: Option<AddStorage>,
 }
@@ -58,25 +61,28 @@ pub struct Recover {
     /// Name or ID of a backup storage of the project.
     #[serde(default)]
     pub storage: Option<String>,
-    /// Location of a backup storage that is not part of the project. The storage is added to the project under its `name`.
+    /// Location of a backup storage that is not part of the project. The storage is added to the
+    /// project under its `name`.
     #[serde(default)]
     pub place: Option<AddStorage>,
     /// Recovery key: the content of the recovery key file.
     pub key: String,
     /// Name of the cluster, or its ID if the storage holds several clusters of that name.
     pub cluster: String,
-    /// ID of the backup. Default: the latest complete backup. If that backup looks suspicious and there is another backup, the request
-    /// fails with 409 `choose_backup` and lists both backups in `choices`.
+    /// ID of the backup. Default: the latest complete backup. If that backup looks suspicious and
+    /// there is another backup, the request fails with 409 `choose_backup` and lists both backups
+    /// in `choices`.
     #[serde(default)]
     pub backup: Option<String>,
     /// Name of the new cluster. Default: name of the backed-up cluster.
     #[serde(default, rename = "as")]
     pub name: Option<String>,
-    /// Whether a new cluster may get an installed version that reads the backup, if the build that made the backup is not installed.
+    /// Whether a new cluster may get an installed version that reads the backup, if the build that
+    /// made the backup is not installed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub use_installed: bool,
-    /// For `s3` with versioning or object lock: read the bucket as it was at this time, such as `2026-11-30T14:05:00Z`. The bucket is added to the
-    /// project as a read-only storage.
+    /// For `s3` with versioning or object lock: read the bucket as it was at this time, such as
+    /// `2026-11-30T14:05:00Z`. The bucket is added to the project as a read-only storage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<String>,
 }
@@ -88,11 +94,13 @@ pub struct WhatIsThere {
     pub items: Vec<Found>,
 }
 
-/// A backup repository found in a backup storage. Its details come from the repository itself and are not verified.
+/// A backup repository found in a backup storage. Its details come from the repository itself and
+/// are not verified.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Found {
-    /// What the repository contains: `cluster`, `control_plane` (Mainstay's own data), or `nothing` if no backup can be
-    /// read. Repositories for the control-plane key are `control_plane` even if the given key does not open them.
+    /// What the repository contains: `cluster`, `control_plane` (Mainstay's own data), or `nothing`
+    /// if no backup can be read. Repositories for the control-plane key are `control_plane` even if
+    /// the given key does not open them.
     pub holds: String,
     /// Name of the cluster. `null` if unknown.
     pub cluster: Option<String>,
@@ -100,8 +108,8 @@ pub struct Found {
     pub cluster_id: String,
     /// ID of the project that the backups belonged to. It may be a project of another installation.
     pub project_id: String,
-    /// Sequence number of this repository among the cluster's repositories, starting at 1. Each change of the encryption key starts a new
-    /// repository.
+    /// Sequence number of this repository among the cluster's repositories, starting at 1. Each
+    /// change of the encryption key starts a new repository.
     pub edition: u32,
     /// Database engine. `null` if unknown.
     pub engine: Option<String>,
@@ -109,7 +117,8 @@ pub struct Found {
     pub engine_version: Option<String>,
     /// Whether the recovery key opens the repository.
     pub opens: bool,
-    /// Whether opening failed for another reason than the key, which `error` gives. `opens` is then `false`, but the key may be right.
+    /// Whether opening failed for another reason than the key, which `error` gives. `opens` is then
+    /// `false`, but the key may be right.
     #[serde(default)]
     pub unchecked: bool,
     /// Why the repository cannot be read. `null` if the repository is readable.
@@ -141,8 +150,8 @@ pub struct FoundBackup {
     pub snapshot: String,
     /// Why the backup cannot be used. `null` if the backup is usable.
     pub error: Option<String>,
-    /// Why the backup is suspicious and must be selected explicitly: it is much smaller than earlier backups, or a restore test failed.
-    /// Absent if it is not suspicious.
+    /// Why the backup is suspicious and must be selected explicitly: it is much smaller than
+    /// earlier backups, or a restore test failed. Absent if it is not suspicious.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<String>,
 }
@@ -159,7 +168,8 @@ pub struct ControlPlaneBackup {
     pub snapshot: Option<String>,
     /// Size of the latest backup in bytes. `null` if there is none.
     pub data_bytes: Option<u64>,
-    /// Whether the latest backup is overdue: older than 25 hours, or older than one hour if Mainstay's data has changed since that backup.
+    /// Whether the latest backup is overdue: older than 25 hours, or older than one hour if
+    /// Mainstay's data has changed since that backup.
     pub late: bool,
     /// When a backup was last attempted. `null` if there was no attempt.
     #[schema(value_type = Option<String>, format = DateTime)]
@@ -173,7 +183,8 @@ pub struct ControlPlaneBackup {
 pub struct ControlPlaneBackups {
     /// One entry for each backup storage.
     pub items: Vec<ControlPlaneBackup>,
-    /// When an administrator saved the control-plane kit, whose key opens these backups. `null` if nobody has saved the current key.
+    /// When an administrator saved the control-plane kit, whose key opens these backups. `null` if
+    /// nobody has saved the current key.
     #[serde(default)]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub key_saved_at: Option<Time>,
@@ -213,8 +224,8 @@ pub struct RecoveryKeyMade {
 pub struct RecoveryKeys {
     /// Names of the recovery keys.
     pub items: Vec<NamedKey>,
-    /// Whether the last key change was applied to all backup repositories. If not, new keys may not work everywhere yet, and removed keys
-    /// may still work.
+    /// Whether the last key change was applied to all backup repositories. If not, new keys may not
+    /// work everywhere yet, and removed keys may still work.
     pub in_place: bool,
     /// Last test of the recovery keys on the latest backup. `null` if they were not tested.
     pub check: Option<RecoveryCheck>,
@@ -245,9 +256,9 @@ pub struct RecoveryCheck {
 /// Format of a recovery kit. The number changes with the structure.
 pub const KIT_FORMAT: &str = "mainstay-recovery-kit/1";
 
-/// Everything that is needed to recover a project after losing Mainstay. It opens every backup of the project and
-/// contains the credentials of every backup storage: keep it secret. The control-plane kit has the same form, and opens Mainstay's own
-/// backups instead.
+/// Everything that is needed to recover a project after losing Mainstay. It opens every backup of
+/// the project and contains the credentials of every backup storage: keep it secret. The
+/// control-plane kit has the same form, and opens Mainstay's own backups instead.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct RecoveryKit {
     /// Format of the recovery kit: `mainstay-recovery-kit/1`.

@@ -4,14 +4,16 @@ pub use mainstay_model::rehearsal::{Rehearsal, RehearsalResult, Rehearsals, Rehe
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// When Mainstay rehearses the disaster recovery. Each rehearsal reads the newest backup of every cluster from an off-site storage.
+/// When Mainstay rehearses the disaster recovery. Each rehearsal reads the newest backup of every
+/// cluster from an off-site storage.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetRehearsalSchedule {
     /// Days between two rehearsals, 1 to 366. `null` ends the schedule.
     #[serde(default)]
     pub every_days: Option<u32>,
-    /// Time of the first rehearsal, in RFC 3339 format. Later ones begin at the same time of day. Default: now.
+    /// Time of the first rehearsal, in RFC 3339 format. Later ones begin at the same time of day.
+    /// Default: now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_at: Option<String>,
 }

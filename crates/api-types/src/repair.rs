@@ -27,7 +27,8 @@ pub struct PerformRemedy {
     /// Target of the remedy.
     #[serde(default)]
     pub target: Option<String>,
-    /// The loss that you accept. The request fails with `remedy_changed` if the remedy would lose more now.
+    /// The loss that you accept. The request fails with `remedy_changed` if the remedy would lose
+    /// more now.
     pub loss: RemedyLoss,
     /// With the loss `after`: writes up to this time must be kept.
     #[serde(default)]
@@ -37,6 +38,11 @@ pub struct PerformRemedy {
 
 impl From<&Remedy> for PerformRemedy {
     fn from(remedy: &Remedy) -> Self {
-        PerformRemedy { action: remedy.action, target: remedy.target.clone(), loss: remedy.loss, loses_after: remedy.loses_after }
+        PerformRemedy {
+            action: remedy.action,
+            target: remedy.target.clone(),
+            loss: remedy.loss,
+            loses_after: remedy.loses_after,
+        }
     }
 }

@@ -36,7 +36,8 @@ pub struct RawRequest {
     pub if_match: Option<String>,
 }
 
-/// A request with the reply `R`. If it starts an operation, `O` is the operation's result. [`crate::routes`] makes requests.
+/// A request with the reply `R`. If it starts an operation, `O` is the operation's result.
+/// [`crate::routes`] makes requests.
 pub struct Request<R, O = ()> {
     raw: RawRequest,
     types: PhantomData<fn(R) -> O>,
@@ -53,7 +54,16 @@ pub enum ConsoleSocket {}
 
 impl<R, O> Request<R, O> {
     pub(crate) fn new(method: Method, path: String) -> Self {
-        Request { raw: RawRequest { method, path, query: vec![], body: serde_json::json!({}), if_match: None }, types: PhantomData }
+        Request {
+            raw: RawRequest {
+                method,
+                path,
+                query: vec![],
+                body: serde_json::json!({}),
+                if_match: None,
+            },
+            types: PhantomData,
+        }
     }
 
     pub(crate) fn with_body<B: Serialize>(mut self, body: &B) -> Self {

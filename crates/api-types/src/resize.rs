@@ -4,7 +4,8 @@ use mainstay_model::{Time, size_plan::SizePlan};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The size of a node: either a plan, or amounts. An amount that is left out is that of the cluster's nodes now.
+/// The size of a node: either a plan, or amounts. An amount that is left out is that of the
+/// cluster's nodes now.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NodeSize {
@@ -26,7 +27,8 @@ pub struct NodeSize {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddNode {
-    /// Name of the host. Default: a host that has no node of the cluster, in another region if possible.
+    /// Name of the host. Default: a host that has no node of the cluster, in another region if
+    /// possible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
     /// Number of the shard that gets the replica. Default: the shard with the fewest nodes.
@@ -35,7 +37,8 @@ pub struct AddNode {
     /// Size of the node. Default: the size of the cluster's nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<NodeSize>,
-    /// Machine to rent for the node, in place of `host` and `size`. Default: the node runs on an existing host.
+    /// Machine to rent for the node, in place of `host` and `size`. Default: the node runs on an
+    /// existing host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<crate::MachineOrder>,
 }
@@ -46,7 +49,8 @@ pub struct AddNode {
 pub struct PlanMaintenance {
     /// Days and time of the window, such as `sun 03:00-05:00`.
     pub window: String,
-    /// Time zone of the window, such as `Europe/Berlin`. Default: the time zone of the Mainstay server.
+    /// Time zone of the window, such as `Europe/Berlin`. Default: the time zone of the Mainstay
+    /// server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// New size of the nodes; requires the role `admin`. Without it, the cluster is restarted.

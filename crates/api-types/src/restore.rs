@@ -29,13 +29,15 @@ pub struct Restore {
     pub previous_data_until: Option<Time>,
     /// ID of the backup that was made of the previous data. `null` if there is none.
     pub safety_backup: Option<String>,
-    /// Point in time that the data was restored to. `null` if the backup was restored without point-in-time recovery.
+    /// Point in time that the data was restored to. `null` if the backup was restored without
+    /// point-in-time recovery.
     #[schema(value_type = Option<String>, format = DateTime)]
     #[serde(default)]
     pub until: Option<Time>,
     /// Why the restore failed. `null` if there was no error.
     pub error: Option<String>,
-    /// Counts that differ from those of the backup and were accepted with `accept_differences`. Absent if there are none.
+    /// Counts that differ from those of the backup and were accepted with `accept_differences`.
+    /// Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differences: Vec<String>,
     /// ID of the delta restore that this restore undoes. Absent if it is not an undo.
@@ -47,14 +49,16 @@ pub struct Restore {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// ID of the backup, or `latest` for the newest good backup of `from_cluster`. Default: the latest backup before `until`.
+    /// ID of the backup, or `latest` for the newest good backup of `from_cluster`. Default: the
+    /// latest backup before `until`.
     #[serde(default)]
     pub backup: Option<String>,
     /// Point in time to restore to: RFC 3339, or local time with a time zone name, such as
     /// `2026-11-30 14:05:00 Europe/Berlin`.
     #[serde(default)]
     pub until: Option<String>,
-    /// Name or ID of the cluster whose data is restored. Not needed with a backup's ID. Default: the cluster in `to`.
+    /// Name or ID of the cluster whose data is restored. Not needed with a backup's ID. Default:
+    /// the cluster in `to`.
     #[serde(default)]
     pub from_cluster: Option<String>,
     /// Name or ID of an existing cluster. Its data is replaced.
@@ -69,43 +73,51 @@ pub struct RestoreRequest {
     /// Name of the cluster in `to`, as confirmation. Required if its data is replaced.
     #[serde(default)]
     pub confirm: Option<String>,
-    /// Whether to use the data although counts of tables, rows or keys differ from those that the backup recorded. All other checks
-    /// must pass. The restore lists the differences.
+    /// Whether to use the data although counts of tables, rows or keys differ from those that the
+    /// backup recorded. All other checks must pass. The restore lists the differences.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_differences: bool,
-    /// Whether a new cluster may get an installed version that reads the backup, if the build that made the backup is not installed.
+    /// Whether a new cluster may get an installed version that reads the backup, if the build that
+    /// made the backup is not installed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub use_installed: bool,
-    /// Number of shards of the cluster in `new`; 0 for a cluster without shards. Default: as many as the backup has.
+    /// Number of shards of the cluster in `new`; 0 for a cluster without shards. Default: as many
+    /// as the backup has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u32>,
-    /// Whether to overwrite the files of the cluster in `to` where they differ from the backup. This needs no space for a second copy,
-    /// but the outage is longer, and an undo restores the safety backup.
+    /// Whether to overwrite the files of the cluster in `to` where they differ from the backup.
+    /// This needs no space for a second copy, but the outage is longer, and an undo restores the
+    /// safety backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub delta: bool,
-    /// Whether a restore with `delta` makes no safety backup. The current data is then lost, and the restore cannot be undone.
+    /// Whether a restore with `delta` makes no safety backup. The current data is then lost, and
+    /// the restore cannot be undone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_safety_backup: bool,
 }
 
-/// One table, one database, or some keys, to copy from a backup to a running cluster. Give `backup`, `until` or both.
+/// One table, one database, or some keys, to copy from a backup to a running cluster. Give
+/// `backup`, `until` or both.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExtractRequest {
-    /// ID of the backup, or `latest` for the newest good backup of `from_cluster`. Default: the latest backup before `until`.
+    /// ID of the backup, or `latest` for the newest good backup of `from_cluster`. Default: the
+    /// latest backup before `until`.
     #[serde(default)]
     pub backup: Option<String>,
     /// Point in time to copy from: RFC 3339, or local time with a time zone name, such as
     /// `2026-11-30 14:05:00 Europe/Berlin`.
     #[serde(default)]
     pub until: Option<String>,
-    /// Name or ID of the cluster to copy from. Not needed with a backup's ID. Default: the cluster in `to`.
+    /// Name or ID of the cluster to copy from. Not needed with a backup's ID. Default: the cluster
+    /// in `to`.
     #[serde(default)]
     pub from_cluster: Option<String>,
     /// Name or ID of the backup storage to read from. Default: selected automatically.
     #[serde(default)]
     pub storage: Option<String>,
-    /// Name of the table, with or without its schema, or a pattern of keys such as `session:*`. Default: the whole database.
+    /// Name of the table, with or without its schema, or a pattern of keys such as `session:*`.
+    /// Default: the whole database.
     #[serde(default)]
     pub name: Option<String>,
     /// Name of the database. Default: the cluster's database.
@@ -128,7 +140,8 @@ pub struct ExtractRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OpenBackup {
-    /// ID of the backup, or `latest` for the newest good backup of `from_cluster`. Default: the latest backup before `until`.
+    /// ID of the backup, or `latest` for the newest good backup of `from_cluster`. Default: the
+    /// latest backup before `until`.
     #[serde(default)]
     pub backup: Option<String>,
     /// Point in time to open: RFC 3339, or local time with a time zone name.
@@ -140,7 +153,8 @@ pub struct OpenBackup {
     /// Name or ID of the backup storage to read from. Default: selected automatically.
     #[serde(default)]
     pub storage: Option<String>,
-    /// Opens the backup only to download this table. If possible, the files of other tables are not restored, and queries are refused.
+    /// Opens the backup only to download this table. If possible, the files of other tables are not
+    /// restored, and queries are refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table: Option<String>,
     /// Database that contains `table`. Default: the cluster's database.
@@ -177,8 +191,8 @@ pub struct RestorePlan {
     pub storage: String,
     /// Name of the cluster that the data is restored to.
     pub target: String,
-    /// `new_cluster`, `in_place` (replace the data of the backed-up cluster) or `other_cluster` (replace the data of
-    /// another cluster).
+    /// `new_cluster`, `in_place` (replace the data of the backed-up cluster) or `other_cluster`
+    /// (replace the data of another cluster).
     pub action: String,
     /// Database engine.
     pub engine: String,
@@ -191,9 +205,11 @@ pub struct RestorePlan {
     /// Point in time of the restored data.
     #[schema(value_type = String, format = DateTime)]
     pub recovery_point: Time,
-    /// Position in the engine's log that the backup restores to: an LSN or a replication offset. `null` if unknown.
+    /// Position in the engine's log that the backup restores to: an LSN or a replication offset.
+    /// `null` if unknown.
     pub position: Option<String>,
-    /// Point in time to restore to. `null` if the backup is restored without point-in-time recovery.
+    /// Point in time to restore to. `null` if the backup is restored without point-in-time
+    /// recovery.
     #[schema(value_type = Option<String>, format = DateTime)]
     #[serde(default)]
     pub until: Option<Time>,
@@ -208,7 +224,8 @@ pub struct RestorePlan {
     /// Periods within the recovery window that cannot be restored.
     #[serde(default)]
     pub gaps: Vec<crate::Gap>,
-    /// Disk space needed in addition to the current data, in bytes. It can be 0 for a delta restore.
+    /// Disk space needed in addition to the current data, in bytes. It can be 0 for a delta
+    /// restore.
     pub space_needed_bytes: u64,
     /// Risks to consider before the restore, one sentence each.
     pub warnings: Vec<String>,

@@ -1,4 +1,5 @@
-//! One function for each row of the table of routes. It takes the path parameters and the body, and returns the request.
+//! One function for each row of the table of routes. It takes the path parameters and the body, and
+//! returns the request.
 
 pub mod parameters;
 mod sign_in;

@@ -26,7 +26,8 @@ pub struct Schedule {
     pub enabled: bool,
     /// Days of the week on which backups run.
     pub days: Vec<Weekday>,
-    /// Hours (0 to 23) of the backups that start exactly on the hour. For all start times, including 02:30 and the like, see `times`.
+    /// Hours (0 to 23) of the backups that start exactly on the hour. For all start times,
+    /// including 02:30 and the like, see `times`.
     pub hours: Vec<u8>,
     /// Times of day at which backups run, in the schedule's time zone.
     #[serde(default)]
@@ -42,7 +43,8 @@ pub struct Schedule {
     pub retention: Retention,
     /// Names of the backup storages that get a copy.
     pub storages: Vec<String>,
-    /// Days to keep the copies in individual storages, by storage name. Other copies are kept as long as their backup.
+    /// Days to keep the copies in individual storages, by storage name. Other copies are kept as
+    /// long as their backup.
     #[serde(default)]
     pub copy_retention: BTreeMap<String, i64>,
     /// What happens if the previous backup is still running: `skip` or `queue` the run.
@@ -77,35 +79,37 @@ pub struct ScheduleRun {
     pub backup_status: Option<BackupStatus>,
 }
 
-/// A new schedule, or changes to the schedule of that name. Options that are not given keep their value. Defaults for a
-/// new schedule: every day at 03:00, backups kept for 7 days, in the cluster's storages.
+/// A new schedule, or changes to the schedule of that name. Options that are not given keep their
+/// value. Defaults for a new schedule: every day at 03:00, backups kept for 7 days, in the
+/// cluster's storages.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetSchedule {
     /// Name of the schedule. Default: `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Days of the week on which backups run. Cannot be combined with `every_day`. An item can also name several days, such as
-    /// `mon-fri` or `weekdays`.
+    /// Days of the week on which backups run. Cannot be combined with `every_day`. An item can also
+    /// name several days, such as `mon-fri` or `weekdays`.
     #[serde(default, deserialize_with = "read_days", skip_serializing_if = "Option::is_none")]
     pub days: Option<Vec<Weekday>>,
     /// Run on all days of the week.
     #[serde(default)]
     pub every_day: bool,
-    /// Hours of the day at which backups run on the hour, 0 to 23. Cannot be combined with `times` or `every_hour`. If the hours are the
-    /// same as in the existing schedule, the schedule's `times` do not change.
+    /// Hours of the day at which backups run on the hour, 0 to 23. Cannot be combined with `times`
+    /// or `every_hour`. If the hours are the same as in the existing schedule, the schedule's
+    /// `times` do not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hours: Option<Vec<u8>>,
-    /// Times of day at which backups run. Cannot be combined with `hours` or `every_hour`. An item can also name several times, such
-    /// as `9-17`.
+    /// Times of day at which backups run. Cannot be combined with `hours` or `every_hour`. An item
+    /// can also name several times, such as `9-17`.
     #[serde(default, deserialize_with = "read_times", skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Vec<String>>, example = json!(["03:30", "15:00"]))]
     pub times: Option<Vec<TimeOfDay>>,
     /// Run every hour. Cannot be combined with `hours` or `times`.
     #[serde(default)]
     pub every_hour: bool,
-    /// Time zone, as in the IANA database, such as `Europe/Berlin`. Default for a new schedule: time zone of the
-    /// server.
+    /// Time zone, as in the IANA database, such as `Europe/Berlin`. Default for a new schedule:
+    /// time zone of the server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// How long to keep backups. Cannot be combined with `retention_days` or `keep_last`.
@@ -114,19 +118,20 @@ pub struct SetSchedule {
     /// Days to keep backups. Other retention rules of the schedule do not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_days: Option<i64>,
-    /// Number of most recent backups to keep, regardless of age. Other retention rules of the schedule do not change.
+    /// Number of most recent backups to keep, regardless of age. Other retention rules of the
+    /// schedule do not change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep_last: Option<u32>,
     /// Names or IDs of the backup storages that get a copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storages: Option<Vec<String>>,
-    /// Days to keep the copies in individual storages, by storage name or ID, such as `{"local": 7}`. Replaces the
-    /// existing values. Copies are never kept longer than their backup, and at least one storage must keep them as long
-    /// as the backup.
+    /// Days to keep the copies in individual storages, by storage name or ID, such as
+    /// `{"local": 7}`. Replaces the existing values. Copies are never kept longer than their
+    /// backup, and at least one storage must keep them as long as the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy_retention: Option<BTreeMap<String, i64>>,
-    /// What to do if the previous backup is still running: `skip` or `queue` the run. Default for a new schedule:
-    /// `skip`.
+    /// What to do if the previous backup is still running: `skip` or `queue` the run. Default for a
+    /// new schedule: `skip`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Overlap>,
 }
@@ -162,7 +167,9 @@ impl TryFrom<String> for Times {
     }
 }
 
-fn read_times<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<TimeOfDay>>, D::Error> {
+fn read_times<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<TimeOfDay>>, D::Error> {
     let items = Option::<Vec<Times>>::deserialize(deserializer)?;
     Ok(items.map(|items| items.into_iter().flat_map(|item| item.0).collect()))
 }
@@ -206,7 +213,10 @@ mod tests {
 
     #[test]
     fn days_and_times_take_the_formats_of_the_command_line() {
-        let read: SetSchedule = serde_json::from_value(json!({ "days": ["weekdays", "Sunday"], "times": ["9-10", "3:30 PM"] })).unwrap();
+        let read: SetSchedule = serde_json::from_value(
+            json!({ "days": ["weekdays", "Sunday"], "times": ["9-10", "3:30 PM"] }),
+        )
+        .unwrap();
         assert_eq!(json!(read.days), json!(["mon", "tue", "wed", "thu", "fri", "sun"]));
         assert_eq!(json!(read.times), json!(["09:00", "10:00", "15:30"]));
     }

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A shard: a part of a cluster's keys, with a primary and replicas of its own. What its primary reports is `null` while that does not
-/// answer.
+/// A shard: a part of a cluster's keys, with a primary and replicas of its own. What its primary
+/// reports is `null` while that does not answer.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Shard {
     /// Number of the shard.
@@ -29,9 +29,11 @@ pub struct Shard {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetShards {
-    /// Number of shards, 1 to 32. The present number balances the slots, and finishes an interrupted move.
+    /// Number of shards, 1 to 32. The present number balances the slots, and finishes an
+    /// interrupted move.
     pub shards: u32,
-    /// Name of the cluster, as confirmation. Required if the cluster has no shards yet, unless `dry_run` is set.
+    /// Name of the cluster, as confirmation. Required if the cluster has no shards yet, unless
+    /// `dry_run` is set.
     #[serde(default)]
     pub confirm: Option<String>,
 }

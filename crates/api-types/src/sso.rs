@@ -30,7 +30,8 @@ pub struct SsoProvider {
     pub scopes: Vec<String>,
     /// Claim that lists the groups of a person.
     pub groups_claim: String,
-    /// CA certificates in PEM format that are trusted in addition to those of the system. `null` if there are none.
+    /// CA certificates in PEM format that are trusted in addition to those of the system. `null` if
+    /// there are none.
     pub ca: Option<String>,
 }
 
@@ -47,18 +48,21 @@ pub struct SetSso {
     /// ID of Mainstay's client at the provider. Required the first time.
     #[serde(default)]
     pub client_id: Option<String>,
-    /// Secret of the client. Required with a new issuer or client ID. It is stored encrypted and never shown.
+    /// Secret of the client. Required with a new issuer or client ID. It is stored encrypted and
+    /// never shown.
     #[serde(default)]
     #[schema(value_type = Option<String>)]
     pub client_secret: Option<Secret>,
-    /// Scopes to request in addition to `openid`. An empty list chooses the default: `profile` and `email`, and `groups` and
-    /// `offline_access` if the provider offers them.
+    /// Scopes to request in addition to `openid`. An empty list chooses the default: `profile` and
+    /// `email`, and `groups` and `offline_access` if the provider offers them.
     #[serde(default)]
     pub scopes: Option<Vec<String>>,
-    /// Claim that lists the groups of a person, or a path to it such as `realm_access.roles`. Default: `groups`.
+    /// Claim that lists the groups of a person, or a path to it such as `realm_access.roles`.
+    /// Default: `groups`.
     #[serde(default)]
     pub groups_claim: Option<String>,
-    /// CA certificates in PEM format to trust in addition to those of the system. An empty text removes them.
+    /// CA certificates in PEM format to trust in addition to those of the system. An empty text
+    /// removes them.
     #[serde(default)]
     pub ca: Option<String>,
 }
@@ -67,7 +71,8 @@ pub struct SetSso {
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RequireSso {
-    /// `true` refuses passwords, and signs out all users who are not linked to the identity provider.
+    /// `true` refuses passwords, and signs out all users who are not linked to the identity
+    /// provider.
     pub required: bool,
 }
 
@@ -114,13 +119,16 @@ pub struct SsoAccount {
     pub subject: String,
     /// Groups of the person, as the provider last named them.
     pub groups: Vec<String>,
-    /// When the provider last confirmed the person. `null` if the account is suspended until the next sign-in.
+    /// When the provider last confirmed the person. `null` if the account is suspended until the
+    /// next sign-in.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub confirmed_at: Option<Time>,
-    /// When the user's sessions and API tokens stop working without a new confirmation. `null` if they have stopped.
+    /// When the user's sessions and API tokens stop working without a new confirmation. `null` if
+    /// they have stopped.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub access_until: Option<Time>,
-    /// Why the last check did not confirm the person. `null` if no check has failed since the last confirmation.
+    /// Why the last check did not confirm the person. `null` if no check has failed since the last
+    /// confirmation.
     pub problem: Option<String>,
 }
 
@@ -165,7 +173,8 @@ pub struct LinkSso {
 /// Where the browser goes next.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct SsoRedirect {
-    /// After the start of a sign-in, the URL of the identity provider. After its end, the path of a page of the dashboard.
+    /// After the start of a sign-in, the URL of the identity provider. After its end, the path of a
+    /// page of the dashboard.
     pub location: String,
 }
 

@@ -11,7 +11,8 @@ pub struct Token {
     pub id: String,
     /// Name of the token.
     pub name: String,
-    /// Role of the token in its project. A token with `copies` has no rights from it, and ends when its creator no longer has this role.
+    /// Role of the token in its project. A token with `copies` has no rights from it, and ends when
+    /// its creator no longer has this role.
     pub role: Role,
     /// Limits of a token that works only on masked copies of one cluster. Absent for other tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,8 +66,8 @@ pub struct TokenCreated {
     pub id: String,
     /// Value of the token, to send as `Authorization: Bearer TOKEN`.
     pub token: String,
-    /// Names of the copies that an earlier token with this name made with another script. The new token cannot see or delete them.
-    /// Absent if there are none.
+    /// Names of the copies that an earlier token with this name made with another script. The new
+    /// token cannot see or delete them. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copies_left_behind: Vec<String>,
 }

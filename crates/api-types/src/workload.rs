@@ -11,7 +11,8 @@ use utoipa::ToSchema;
 /// The client sessions of a cluster.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct DbSessions {
-    /// Sessions of each node, at most 500 per node. Those that block others come first, idle ones last.
+    /// Sessions of each node, at most 500 per node. Those that block others come first, idle ones
+    /// last.
     pub sessions: Vec<DbSession>,
     /// Prepared transactions, oldest first, at most 100 per primary. They have no session.
     #[serde(default)]
@@ -25,14 +26,15 @@ pub struct DbSessions {
 pub struct TopQueries {
     /// At most 50 queries, by total time.
     pub queries: Vec<QueryStats>,
-    /// Start of the period that the figures cover. They are recorded in steps of five minutes, so it can be before the requested start.
-    /// `null` if nothing was recorded.
+    /// Start of the period that the figures cover. They are recorded in steps of five minutes, so
+    /// it can be before the requested start. `null` if nothing was recorded.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub since: Option<Time>,
     /// End of the period that the figures cover. `null` if nothing was recorded.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub until: Option<Time>,
-    /// The setting that turns recording on after a restart, as `NAME=VALUE`. `null` if queries are recorded.
+    /// The setting that turns recording on after a restart, as `NAME=VALUE`. `null` if queries are
+    /// recorded.
     pub needs_setting: Option<String>,
     /// Nodes that did not answer, one sentence each.
     pub warnings: Vec<String>,

@@ -1,9 +1,10 @@
-//! Benchmark of the control plane with very many backups: fills a store with `EACH` backups of `CLUSTERS` clusters and
-//! measures API requests and background tasks.
+//! Benchmark of the control plane with very many backups: fills a store with `EACH` backups of
+//! `CLUSTERS` clusters and measures API requests and background tasks.
 //!
-//! `cargo run --release -p mainstay-api --example catalogue [-- CLUSTERS EACH [STORE-URL]]`; see
-//! `bench/catalogue.sh`. No databases run: only the store, the API and the tasks are measured. The store is created in a
-//! temporary directory, or is the given PostgreSQL database.
+//! `cargo run --release -p mainstay-api --example catalogue [-- CLUSTERS EACH
+//! [STORE-URL]]`; see `bench/catalogue.sh`. No databases run: only the store, the API and the tasks
+//! are measured. The store is created in a temporary directory, or is the given PostgreSQL
+//! database.
 use mainstay_control::{
     App, Options, Parts, plan,
     requests::{
@@ -101,7 +102,13 @@ fn cluster(app: &App, storage: &StorageRow, n: i64) -> Result<Cluster> {
 }
 
 /// One backup per day, the latest an hour old. Some failed, some are manual.
-fn backup(cluster: &Cluster, schedule: &Schedule, storage: &StorageRow, created_at: Time, n: i64) -> Backup {
+fn backup(
+    cluster: &Cluster,
+    schedule: &Schedule,
+    storage: &StorageRow,
+    created_at: Time,
+    n: i64,
+) -> Backup {
     let failed = n % 97 == 13;
     let status = if failed { BackupStatus::Failed } else { BackupStatus::Completed };
     let by_hand = n % 31 == 7;
@@ -110,7 +117,8 @@ fn backup(cluster: &Cluster, schedule: &Schedule, storage: &StorageRow, created_
         storage_name: storage.name.to_string(),
         kind: storage.kind.clone(),
         status,
-        snapshot: (!failed).then(|| "5f2a0c9e7d1b4f6a8c3e5d7b9a1f2c4e6d8b0a2c4e6f8d0b2a4c6e8f0a1b3c5d".into()),
+        snapshot: (!failed)
+            .then(|| "5f2a0c9e7d1b4f6a8c3e5d7b9a1f2c4e6d8b0a2c4e6f8d0b2a4c6e8f0a1b3c5d".into()),
         added_bytes: Some(12_345_678),
         verified_at: (!failed).then_some(created_at),
         error: failed.then(|| "it does not answer".into()),
@@ -140,7 +148,12 @@ fn backup(cluster: &Cluster, schedule: &Schedule, storage: &StorageRow, created_
         pinned: false,
         deleting: None,
         data_bytes: Some(1 << 30),
-        facts: Some(Facts { engine: "memo".into(), engine_version: "1".into(), history: "7341".into(), ..Facts::default() }),
+        facts: Some(Facts {
+            engine: "memo".into(),
+            engine_version: "1".into(),
+            history: "7341".into(),
+            ..Facts::default()
+        }),
         checks: vec![Check::new("read_back", !failed, "1073741824 bytes read back and good")],
         drill: None,
         error: failed.then(|| "local: it does not answer".into()),
@@ -148,7 +161,8 @@ fn backup(cluster: &Cluster, schedule: &Schedule, storage: &StorageRow, created_
     }
 }
 
-/// Creates every cluster with its backups, its schedule (next due at 03:00) and a retention run an hour ago.
+/// Creates every cluster with its backups, its schedule (next due at 03:00) and a retention run an
+/// hour ago.
 async fn fill(app: &App, scale: &Scale) -> Result<()> {
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let storage = storages::resolve(app, &project, storages::DEFAULT).await?;
@@ -162,9 +176,15 @@ async fn fill(app: &App, scale: &Scale) -> Result<()> {
         store::schedules::insert(&mut tx, &schedule).await?;
         for n in 0..scale.each {
             let created_at = app.now().plus_seconds(-3600 - DAY * n);
-            store::backups::insert(&mut tx, &backup(&cluster, &schedule, &storage, created_at, n)).await?;
+            store::backups::insert(&mut tx, &backup(&cluster, &schedule, &storage, created_at, n))
+                .await?;
         }
-        store::retention::put_notes(&mut tx, &cluster.id, &Notes { at: app.now(), warnings: vec![] }).await?;
+        store::retention::put_notes(
+            &mut tx,
+            &cluster.id,
+            &Notes { at: app.now(), warnings: vec![] },
+        )
+        .await?;
         store::commit(tx).await?;
     }
     Ok(())
@@ -174,7 +194,12 @@ fn rules() -> plan::backups::schedule::Rules {
     plan::backups::schedule::Rules { catch_up_seconds: 6 * 3600, jitter_seconds: 30 }
 }
 
-fn schedule(app: &App, cluster: &Cluster, storage: &StorageRow, timing: &Timing) -> Result<Schedule> {
+fn schedule(
+    app: &App,
+    cluster: &Cluster,
+    storage: &StorageRow,
+    timing: &Timing,
+) -> Result<Schedule> {
     Ok(Schedule {
         id: Default::default(),
         project: cluster.project.clone(),
@@ -197,7 +222,11 @@ fn told(what: &str, mut took: Vec<Duration>) {
     took.sort();
     let median = took[took.len() / 2];
     let worst = took[took.len() - 1];
-    println!("{what:<58} {:>9.1} ms   (slowest {:.1})", median.as_secs_f64() * 1e3, worst.as_secs_f64() * 1e3);
+    println!(
+        "{what:<58} {:>9.1} ms   (slowest {:.1})",
+        median.as_secs_f64() * 1e3,
+        worst.as_secs_f64() * 1e3
+    );
 }
 
 async fn timed<T>(what: &str, rounds: usize, mut work: impl AsyncFnMut() -> T) -> T {
@@ -220,7 +249,13 @@ struct Served {
 
 impl Served {
     async fn get(&self, path: &str) -> serde_json::Value {
-        let answer = self.http.get(format!("{}/api/v1{path}", self.url)).bearer_auth(&self.token).send().await.expect("an answer");
+        let answer = self
+            .http
+            .get(format!("{}/api/v1{path}", self.url))
+            .bearer_auth(&self.token)
+            .send()
+            .await
+            .expect("an answer");
         assert_eq!(answer.status(), 200, "{path}");
         answer.json().await.expect("JSON")
     }
@@ -242,8 +277,10 @@ fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let mut out = String::new();
     for chunk in bytes.chunks(3) {
-        let number = (0..3).fold(0u32, |n, i| n << 8 | u32::from(chunk.get(i).copied().unwrap_or(0)));
-        (0..=chunk.len()).for_each(|i| out.push(DIGITS[(number >> (18 - 6 * i)) as usize & 63] as char));
+        let number =
+            (0..3).fold(0u32, |n, i| n << 8 | u32::from(chunk.get(i).copied().unwrap_or(0)));
+        (0..=chunk.len())
+            .for_each(|i| out.push(DIGITS[(number >> (18 - 6 * i)) as usize & 63] as char));
     }
     out
 }
@@ -255,7 +292,10 @@ async fn lists(served: &Served, cursor: &str) {
         ("failed backups", "/backups?limit=100&status=failed".into()),
         ("completed manual backups", "/backups?limit=100&kind=manual&status=completed".into()),
         ("backups being deleted (none)", "/backups?limit=100&status=deleting".into()),
-        ("backups of one cluster with the reason to keep them", "/backups?limit=100&cluster=shop-7".into()),
+        (
+            "backups of one cluster with the reason to keep them",
+            "/backups?limit=100&cluster=shop-7".into(),
+        ),
         ("clusters, first page of 100", "/clusters?limit=100".into()),
         ("one cluster's schedules", "/schedules?cluster=shop-7".into()),
     ];
@@ -265,10 +305,16 @@ async fn lists(served: &Served, cursor: &str) {
 }
 
 async fn standing_tasks(app: &App) {
-    timed("overdue backups of all clusters", 5, async || overdue::all(app).await.expect("a look")).await;
-    timed("retention: hourly run for all clusters", 5, async || expire::all(app).await.expect("a look")).await;
+    timed("overdue backups of all clusters", 5, async || overdue::all(app).await.expect("a look"))
+        .await;
+    timed("retention: hourly run for all clusters", 5, async || {
+        expire::all(app).await.expect("a look")
+    })
+    .await;
     timed("retention: plan for every backup", 2, async || {
-        let clusters = store::clusters::all_alive(&mut app.store.read().await.expect("the store")).await.expect("clusters");
+        let clusters = store::clusters::all_alive(&mut app.store.read().await.expect("the store"))
+            .await
+            .expect("clusters");
         for cluster in &clusters {
             retention::due(app, &cluster.id).await.expect("a plan");
         }
@@ -278,7 +324,10 @@ async fn standing_tasks(app: &App) {
         let _ = restore_tests::once(app).await; // without an agent it ends at the check for free space
     })
     .await;
-    timed("schedules: check when nothing is due", ROUNDS, async || tasks::backups::schedule::tick(app).await.expect("a look")).await;
+    timed("schedules: check when nothing is due", ROUNDS, async || {
+        tasks::backups::schedule::tick(app).await.expect("a look")
+    })
+    .await;
 }
 
 /// All schedules are due in the same minute, each at its own second of the first thirty.
@@ -298,7 +347,8 @@ async fn three_o_clock(app: &App, clock: &Hand, scale: &Scale) {
         (seconds, slowest) = (seconds + took, slowest.max(took));
     }
     let mut conn = app.store.read().await.expect("the store");
-    let running = store::backups::BackupFilter { status: Some(BackupStatus::Running), ..Default::default() };
+    let running =
+        store::backups::BackupFilter { status: Some(BackupStatus::Running), ..Default::default() };
     let mut paging = store::Paging::new(Some(500), None).expect("a page");
     let mut begun = 0;
     loop {
@@ -319,24 +369,46 @@ async fn three_o_clock(app: &App, clock: &Hand, scale: &Scale) {
 #[tokio::main]
 async fn main() {
     let mut args = std::env::args().skip(1);
-    let number = |arg: Option<String>, default: i64| arg.map_or(default, |a| a.parse().expect("a number"));
+    let number =
+        |arg: Option<String>, default: i64| arg.map_or(default, |a| a.parse().expect("a number"));
     let scale = Scale { clusters: number(args.next(), 10_000), each: number(args.next(), 100) };
     let dir = tempfile::tempdir().expect("a directory");
-    let url = args.next().unwrap_or_else(|| store::sqlite_url(&dir.path().join("db")).expect("a path"));
-    let clock = Arc::new(Hand(AtomicI64::new(Time::parse("2026-11-30T12:00:00Z").expect("a time").micros())));
+    let url =
+        args.next().unwrap_or_else(|| store::sqlite_url(&dir.path().join("db")).expect("a path"));
+    let clock = Arc::new(Hand(AtomicI64::new(
+        Time::parse("2026-11-30T12:00:00Z").expect("a time").micros(),
+    )));
     let app = open(&url, dir.path(), &clock).await.expect("a store");
-    let token = tokens::ensure_administrator(&app, None).await.expect("a token").expect("a new store").reveal().to_string();
+    let token = tokens::ensure_administrator(&app, None)
+        .await
+        .expect("a token")
+        .expect("a new store")
+        .reveal()
+        .to_string();
     let begun = Instant::now();
     fill(&app, &scale).await.expect("it is filled");
-    println!("{} backups of {} clusters, created in {:.0} s", scale.clusters * scale.each, scale.clusters, begun.elapsed().as_secs_f64());
+    println!(
+        "{} backups of {} clusters, created in {:.0} s",
+        scale.clusters * scale.each,
+        scale.clusters,
+        begun.elapsed().as_secs_f64()
+    );
     expire::all(&app).await.expect("a first look"); // the first run does not trust the clock
     app.store.close().await;
 
-    let app = timed("opening the store and the journal", 1, async || open(&url, dir.path(), &clock).await.expect("a store")).await;
+    let app = timed("opening the store and the journal", 1, async || {
+        open(&url, dir.path(), &clock).await.expect("a store")
+    })
+    .await;
     let stop = CancellationToken::new();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let at = format!("http://{}", listener.local_addr().expect("an address"));
-    tokio::spawn(mainstay_api::serve(listener, app.clone(), mainstay_api::Options::default(), stop.clone()));
+    tokio::spawn(mainstay_api::serve(
+        listener,
+        app.clone(),
+        mainstay_api::Options::default(),
+        stop.clone(),
+    ));
     let served = Served { url: at, token, http: reqwest::Client::new() };
     let cursor = near_the_end(&app, &scale).await;
     lists(&served, &cursor).await;

@@ -1,4 +1,5 @@
-//! Audit log: every request that changes something, also a refused one, is recorded before the response is sent.
+//! Audit log: every request that changes something, also a refused one, is recorded before the
+//! response is sent.
 
 use crate::{Endpoint, problem, shared};
 use axum::{extract::Request, response::Response};
@@ -6,7 +7,9 @@ use mainstay_control::{
     Actor, App,
     requests::{clusters, hosts::disks, people::second_factors::Proof},
 };
-use mainstay_model::{AuditEntry, AuditId, AuditResult, Error, Kind, Result, error::shown, project::Project};
+use mainstay_model::{
+    AuditEntry, AuditId, AuditResult, Error, Kind, Result, error::shown, project::Project,
+};
 use serde_json::{Value, json};
 use std::{
     net::IpAddr,
@@ -53,7 +56,18 @@ impl<'a> Act<'a> {
         let (kind, named) = named(endpoint.path, path);
         let object = Arc::default();
         let became = Arc::default();
-        Act { endpoint, peer, actor: None, project: None, object, became, is_dry_run: false, asked: Value::Null, kind, named }
+        Act {
+            endpoint,
+            peer,
+            actor: None,
+            project: None,
+            object,
+            became,
+            is_dry_run: false,
+            asked: Value::Null,
+            kind,
+            named,
+        }
     }
 
     /// The first name in the path.
@@ -84,7 +98,12 @@ pub(crate) async fn write(app: &App, act: &Act<'_>, outcome: Outcome) -> Result<
     let entry = AuditEntry {
         id: AuditId::new(),
         at: app.now(),
-        actor: act.actor.as_ref().map(|a| &a.name).or(act.became.get()).map_or("anonymous".into(), Clone::clone),
+        actor: act
+            .actor
+            .as_ref()
+            .map(|a| &a.name)
+            .or(act.became.get())
+            .map_or("anonymous".into(), Clone::clone),
         action: act.endpoint.id.clone(),
         project: act.project.as_ref().map(|p| p.id.clone()),
         object_kind: kind,
@@ -96,14 +115,22 @@ pub(crate) async fn write(app: &App, act: &Act<'_>, outcome: Outcome) -> Result<
     };
     match append(app, &entry).await {
         // Only known users may use up the reserved disk space.
-        Err(e) if e.kind == Kind::NoSpace && act.actor.is_some() && disks::release_for_request(app).await => append(app, &entry).await,
+        Err(e)
+            if e.kind == Kind::NoSpace
+                && act.actor.is_some()
+                && disks::release_for_request(app).await =>
+        {
+            append(app, &entry).await
+        }
         done => done,
     }
 }
 
 /// A request that was refused for its host name or origin, before routing and authentication.
 pub fn turned_away(app: &App, request: &Request, peer: IpAddr, why: &Error) -> AuditEntry {
-    let header = |name: &str| request.headers().get(name).map(|v| shown(&String::from_utf8_lossy(v.as_bytes())));
+    let header = |name: &str| {
+        request.headers().get(name).map(|v| shown(&String::from_utf8_lossy(v.as_bytes())))
+    };
     let path = without_token(&shown(request.uri().path()));
     let detail = json!({
         "code": why.code, "message": why.message, "method": request.method().as_str(), "path": path,
@@ -130,7 +157,8 @@ pub(crate) async fn append(app: &App, entry: &AuditEntry) -> Result<()> {
     mainstay_store::commit(tx).await
 }
 
-/// A request may be refused before its object is looked up. Its entry should still be listed with the cluster's others.
+/// A request may be refused before its object is looked up. Its entry should still be listed with
+/// the cluster's others.
 async fn known(app: &App, act: &Act<'_>) -> Option<Object> {
     if let Some(object) = act.object.get() {
         return Some(object.clone());
@@ -141,7 +169,12 @@ async fn known(app: &App, act: &Act<'_>) -> Option<Object> {
         return None;
     }
     let cluster = clusters::resolve(app, &project.id, name).await.ok()?;
-    Some(Object { kind: "cluster", id: cluster.id.to_string(), name: cluster.name.to_string(), cluster: None })
+    Some(Object {
+        kind: "cluster",
+        id: cluster.id.to_string(),
+        name: cluster.name.to_string(),
+        cluster: None,
+    })
 }
 
 fn detail(act: &Act<'_>, response: &Response) -> Value {
@@ -158,8 +191,12 @@ fn detail(act: &Act<'_>, response: &Response) -> Value {
         put("code", json!(e.code));
         put("message", json!(e.message));
     }
-    let placeholders = act.endpoint.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
-    placeholders.zip(&act.named).skip(1).for_each(|(placeholder, name)| put(placeholder, json!(name)));
+    let placeholders =
+        act.endpoint.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+    placeholders
+        .zip(&act.named)
+        .skip(1)
+        .for_each(|(placeholder, name)| put(placeholder, json!(name)));
     put("cluster", json!(act.object.get().and_then(|o| o.cluster.as_deref())));
     put("asked", act.asked.clone());
     if let Some(proof) = response.extensions().get::<Proof>() {
@@ -199,7 +236,10 @@ fn decoded(segment: &str) -> String {
     let mut bytes = Vec::with_capacity(segment.len());
     let mut rest = segment.as_bytes();
     while let [first, tail @ ..] = rest {
-        let escaped = (*first == b'%').then(|| tail.get(..2)).flatten().and_then(|h| hex::decode_to_array::<_, 1>(h).ok());
+        let escaped = (*first == b'%')
+            .then(|| tail.get(..2))
+            .flatten()
+            .and_then(|h| hex::decode_to_array::<_, 1>(h).ok());
         match escaped {
             Some(byte) => {
                 bytes.extend(byte);
@@ -216,7 +256,11 @@ fn decoded(segment: &str) -> String {
 
 /// Hides tokens that were sent in place of an ID.
 fn without_token(text: &str) -> String {
-    if ["mst_", "mss_", "msl_", "msc_", "msd_"].iter().any(|prefix| text.contains(prefix)) { "(a token)".into() } else { text.into() }
+    if ["mst_", "mss_", "msl_", "msc_", "msd_"].iter().any(|prefix| text.contains(prefix)) {
+        "(a token)".into()
+    } else {
+        text.into()
+    }
 }
 
 #[cfg(test)]
@@ -226,10 +270,14 @@ mod tests {
     #[test]
     fn the_object_is_what_the_path_names() {
         let of = |template, path| named(template, path);
-        let node = of("/clusters/{id}/nodes/{node}/promote", "/api/v1/clusters/shop/nodes/shop-2/promote");
+        let node =
+            of("/clusters/{id}/nodes/{node}/promote", "/api/v1/clusters/shop/nodes/shop-2/promote");
         assert_eq!(node, ("cluster".into(), vec!["shop".into(), "shop-2".into()]));
         assert_eq!(of("/clusters", "/api/v1/clusters"), ("cluster".into(), vec![]));
-        assert_eq!(of("/storages/{id}", "/api/v1/storages/a%20b%"), ("storage".into(), vec!["a b%".into()]));
+        assert_eq!(
+            of("/storages/{id}", "/api/v1/storages/a%20b%"),
+            ("storage".into(), vec!["a b%".into()])
+        );
         assert_eq!(of("/tokens/{id}", "/api/v1/tokens/mst_secret").1, ["(a token)"]);
     }
 }

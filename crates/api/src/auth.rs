@@ -1,6 +1,9 @@
 //! Authentication and authorization.
 
-use crate::{Need, audit::Object, cookies, hosts::is_handshake, problem::Answer, rate::counted, shared::Shared};
+use crate::{
+    Need, audit::Object, cookies, hosts::is_handshake, problem::Answer, rate::counted,
+    shared::Shared,
+};
 use axum::http::{HeaderMap, Method, header};
 use mainstay_control::{
     Actor, App, app,
@@ -32,14 +35,21 @@ impl Caller {
         self.require(Role::Operator).is_err()
     }
 
-    /// Sets the object for the audit log. The first call wins: an action on a node is recorded for its cluster.
+    /// Sets the object for the audit log. The first call wins: an action on a node is recorded for
+    /// its cluster.
     pub fn on(&self, kind: &'static str, id: &str, name: &str) {
         let _ = self.object.set(Object { kind, id: id.into(), name: name.into(), cluster: None });
     }
 
-    /// The same for an object that belongs to a cluster, so that the entry is listed with the cluster's.
+    /// The same for an object that belongs to a cluster, so that the entry is listed with the
+    /// cluster's.
     pub fn on_part(&self, cluster: &ClusterId, kind: &'static str, id: &str, name: &str) {
-        let _ = self.object.set(Object { kind, id: id.into(), name: name.into(), cluster: Some(cluster.to_string()) });
+        let _ = self.object.set(Object {
+            kind,
+            id: id.into(),
+            name: name.into(),
+            cluster: Some(cluster.to_string()),
+        });
     }
 }
 
@@ -61,7 +71,11 @@ impl Visitor {
     /// The signed-in user. Fails for an API token.
     pub fn person(&self) -> Answer<&app::Person> {
         let why = "an API token has no profile, password or sessions; sign in as a user with `mainstay login`, or in the dashboard";
-        Ok(self.known()?.person.as_deref().ok_or_else(|| Error::conflict(ErrorCode::NoProfile, why))?)
+        Ok(self
+            .known()?
+            .person
+            .as_deref()
+            .ok_or_else(|| Error::conflict(ErrorCode::NoProfile, why))?)
     }
 
     pub fn on(&self, kind: &'static str, id: &str, name: &str) {
@@ -79,19 +93,30 @@ pub fn permitted(actor: &Actor, need: Need) -> Result<()> {
         Need::Role(role) => format!("the role {}", role.as_str()),
         _ => "an administrator of the installation".into(),
     };
-    if may { Ok(()) } else { Err(Error::forbidden(format!("this requires {what}; your role is {}", actor.role.as_str()))) }
+    if may {
+        Ok(())
+    } else {
+        Err(Error::forbidden(format!("this requires {what}; your role is {}", actor.role.as_str())))
+    }
 }
 
-/// A valid token is always accepted, regardless of failed attempts from the same address: several clients can share an
-/// address, and a token cannot be guessed.
-pub(crate) async fn authenticated(shared: &Shared, method: &Method, headers: &HeaderMap, peer: IpAddr) -> Result<Actor> {
+/// A valid token is always accepted, regardless of failed attempts from the same address: several
+/// clients can share an address, and a token cannot be guessed.
+pub(crate) async fn authenticated(
+    shared: &Shared,
+    method: &Method,
+    headers: &HeaderMap,
+    peer: IpAddr,
+) -> Result<Actor> {
     match actor(shared, method, headers, peer).await {
         Ok(actor) => {
             shared.touched.note(&shared.app, &actor);
             Ok(actor)
         }
         // A missing token does not count as a failed attempt.
-        Err(e) if e.kind == Kind::Unauthenticated && headers.contains_key(header::AUTHORIZATION) => {
+        Err(e)
+            if e.kind == Kind::Unauthenticated && headers.contains_key(header::AUTHORIZATION) =>
+        {
             match shared.failures.note(counted(peer)) {
                 Some(wait) => Err(too_many(wait)),
                 None => Err(e),
@@ -112,18 +137,28 @@ pub fn too_many_openings(wait: u64) -> Error {
 }
 
 fn unknown() -> Error {
-    Error::new(Kind::Unauthenticated, ErrorCode::Unauthenticated, "sign in, or send an API token as `Authorization: Bearer …`")
+    Error::new(
+        Kind::Unauthenticated,
+        ErrorCode::Unauthenticated,
+        "sign in, or send an API token as `Authorization: Bearer …`",
+    )
 }
 
 /// A token takes precedence over a cookie, which browsers send automatically.
-async fn actor(shared: &Shared, method: &Method, headers: &HeaderMap, peer: IpAddr) -> Result<Actor> {
+async fn actor(
+    shared: &Shared,
+    method: &Method,
+    headers: &HeaderMap,
+    peer: IpAddr,
+) -> Result<Actor> {
     let Some(sent) = headers.get(header::AUTHORIZATION) else {
         let secret = cookies::session(headers, shared.secure).ok_or_else(unknown)?;
         let actor = people::authenticate(&shared.app, secret.reveal(), Some(peer)).await?;
         no_forgery(method, headers)?;
         return Ok(actor);
     };
-    let (scheme, token) = sent.to_str().ok().and_then(|text| text.split_once(' ')).ok_or_else(unknown)?;
+    let (scheme, token) =
+        sent.to_str().ok().and_then(|text| text.split_once(' ')).ok_or_else(unknown)?;
     if !scheme.eq_ignore_ascii_case("bearer") || token.is_empty() || token.len() > 256 {
         return Err(unknown());
     }
@@ -133,17 +168,23 @@ async fn actor(shared: &Shared, method: &Method, headers: &HeaderMap, peer: IpAd
     tokens::authenticate(&shared.app, token, Some(peer)).await
 }
 
-/// CSRF protection: a change with a session cookie needs a header that only our own page can send. A WebSocket
-/// handshake cannot have such a header, but browsers send its origin, which [`crate::hosts`] has checked before.
+/// CSRF protection: a change with a session cookie needs a header that only our own page can send.
+/// A WebSocket handshake cannot have such a header, but browsers send its origin, which
+/// [`crate::hosts`] has checked before.
 pub fn no_forgery(method: &Method, headers: &HeaderMap) -> Result<()> {
     if is_handshake(headers) {
         let why = "opening a console with a session requires the header Origin";
-        return if headers.contains_key(header::ORIGIN) { Ok(()) } else { Err(Error::forbidden(why).with_code(ErrorCode::Csrf)) };
+        return if headers.contains_key(header::ORIGIN) {
+            Ok(())
+        } else {
+            Err(Error::forbidden(why).with_code(ErrorCode::Csrf))
+        };
     }
     if matches!(*method, Method::GET | Method::HEAD) || headers.contains_key(cookies::CSRF) {
         return Ok(());
     }
-    Err(Error::forbidden(format!("a change with a session requires the header {}", cookies::CSRF)).with_code(ErrorCode::Csrf))
+    Err(Error::forbidden(format!("a change with a session requires the header {}", cookies::CSRF))
+        .with_code(ErrorCode::Csrf))
 }
 
 /// The project of a request. A project that the caller cannot access is reported as not found.
@@ -165,7 +206,10 @@ async fn of_person(app: &App, person: &app::Person) -> Result<String> {
     }
     let first = person.memberships.first().map(|(project, _)| project.to_string());
     first.ok_or_else(|| {
-        Error::forbidden("you are not a member of any project; ask a project owner for an invitation").with_code(ErrorCode::NoProject)
+        Error::forbidden(
+            "you are not a member of any project; ask a project owner for an invitation",
+        )
+        .with_code(ErrorCode::NoProject)
     })
 }
 

@@ -37,7 +37,10 @@ pub fn nothing(headers: &HeaderMap, bytes: &Bytes) -> Result<()> {
     is_json(headers)?;
     match parse::<Value>(bytes)? {
         Value::Null => Ok(()),
-        Value::Object(fields) => fields.keys().next().map_or(Ok(()), |field| Err(unknown(field, "no fields are allowed here"))),
+        Value::Object(fields) => fields
+            .keys()
+            .next()
+            .map_or(Ok(()), |field| Err(unknown(field, "no fields are allowed here"))),
         _ => Err(Error::invalid("body", "no request body is allowed here")),
     }
 }
@@ -47,12 +50,22 @@ fn is_json(headers: &HeaderMap) -> Result<()> {
     if kind.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case("application/json") {
         return Ok(());
     }
-    Err(Error::new(Kind::Invalid, ErrorCode::UnsupportedMediaType, "send the request body as application/json"))
+    Err(Error::new(
+        Kind::Invalid,
+        ErrorCode::UnsupportedMediaType,
+        "send the request body as application/json",
+    ))
 }
 
 pub(crate) async fn read(content: Body) -> Result<Bytes> {
-    let too_large =
-        |e| Error::new(Kind::TooLarge, ErrorCode::TooLarge, format!("the request body is larger than {MAX_BODY} bytes")).with_inside(e);
+    let too_large = |e| {
+        Error::new(
+            Kind::TooLarge,
+            ErrorCode::TooLarge,
+            format!("the request body is larger than {MAX_BODY} bytes"),
+        )
+        .with_inside(e)
+    };
     to_bytes(content, MAX_BODY).await.map_err(too_large)
 }
 
@@ -68,7 +81,10 @@ fn hide(value: &mut Value) {
         Value::Object(fields) => {
             for (name, inner) in fields {
                 let name = name.to_ascii_lowercase();
-                match name == "script" || ["password", "secret", "token", "key", "credential", "url"].iter().any(|word| name.contains(word))
+                match name == "script"
+                    || ["password", "secret", "token", "key", "credential", "url"]
+                        .iter()
+                        .any(|word| name.contains(word))
                 {
                     true => *inner = Value::from("(hidden)"),
                     false => hide(inner),
@@ -80,8 +96,8 @@ fn hide(value: &mut Value) {
     }
 }
 
-/// Syntax errors and invalid fields have different codes. Values are not repeated in the message, as they may be
-/// secrets in the wrong field.
+/// Syntax errors and invalid fields have different codes. Values are not repeated in the message,
+/// as they may be secrets in the wrong field.
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let mut json = serde_json::Deserializer::from_slice(bytes);
     let value = serde_path_to_error::deserialize(&mut json).map_err(|e| {
@@ -102,7 +118,8 @@ fn explain(path: &str, message: &str) -> Error {
     let quoted = message.split('`').nth(1).unwrap_or_default();
     let expected = message.rsplit_once("expected ").map(|(_, e)| e);
     if message.starts_with("unknown field") {
-        let known = expected.map_or("no fields are allowed here".into(), |e| format!("expected {e}"));
+        let known =
+            expected.map_or("no fields are allowed here".into(), |e| format!("expected {e}"));
         return unknown(&joined(path, quoted), &known);
     }
     if message.starts_with("missing field") {
@@ -112,15 +129,20 @@ fn explain(path: &str, message: &str) -> Error {
         return Error::invalid(&joined(path, quoted), "this field is given twice");
     }
     let field = if path == "." { "body" } else { path };
-    Error::invalid(field, expected.map_or_else(|| "invalid value".into(), |e| format!("expected {}", in_words(e))))
+    Error::invalid(
+        field,
+        expected.map_or_else(|| "invalid value".into(), |e| format!("expected {}", in_words(e))),
+    )
 }
 
 fn unknown(field: &str, known: &str) -> Error {
     let field = mainstay_model::error::shown(field);
-    Error::invalid(&field, format!("unknown field \"{field}\": {known}")).with_code(ErrorCode::UnknownField)
+    Error::invalid(&field, format!("unknown field \"{field}\": {known}"))
+        .with_code(ErrorCode::UnknownField)
 }
 
-/// Full path of a field. Some errors are reported for the field, some for the object that contains it.
+/// Full path of a field. Some errors are reported for the field, some for the object that contains
+/// it.
 fn joined(path: &str, field: &str) -> String {
     match path {
         "." => field.into(),
@@ -154,7 +176,8 @@ const SWITCHES: [&str; 4] = ["dry_run", "deleted", "active", "refused"];
 impl Query {
     pub fn read(uri: &Uri) -> Result<Self> {
         let read = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(uri);
-        read.map(|axum::extract::Query(pairs)| Query(pairs)).map_err(|_| Error::malformed("the query string is invalid"))
+        read.map(|axum::extract::Query(pairs)| Query(pairs))
+            .map_err(|_| Error::malformed("the query string is invalid"))
     }
 
     /// Unknown parameters are refused: a misspelled `dry_run` must not change anything.
@@ -162,8 +185,11 @@ impl Query {
         for (i, (name, value)) in self.0.iter().enumerate() {
             let shown = mainstay_model::error::shown(name);
             if !endpoint.takes(name) {
-                let known: Vec<&str> = std::iter::once("project").chain(endpoint.query.iter().map(|(n, _)| *n)).collect();
-                let why = format!("unknown parameter \"{shown}\"; allowed are {}", known.join(", "));
+                let known: Vec<&str> = std::iter::once("project")
+                    .chain(endpoint.query.iter().map(|(n, _)| *n))
+                    .collect();
+                let why =
+                    format!("unknown parameter \"{shown}\"; allowed are {}", known.join(", "));
                 return Err(Error::invalid(&shown, why).with_code(ErrorCode::UnknownParameter));
             }
             if self.0[..i].iter().any(|(other, _)| other == name) {
@@ -191,7 +217,10 @@ impl Query {
 
     pub fn time(&self, name: &str, now: Time) -> Result<Option<Time>> {
         let read = |text: &str| moment::parse(text, now, None).map(|at| at.timestamp().into());
-        self.get(name).map(read).transpose().map_err(|e| e.with_field(name).with_code(ErrorCode::InvalidField))
+        self.get(name)
+            .map(read)
+            .transpose()
+            .map_err(|e| e.with_field(name).with_code(ErrorCode::InvalidField))
     }
 
     /// An enum value, in the same form as in JSON.
@@ -217,7 +246,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Query {
 mod tests {
     use super::*;
     use {crate::endpoint::Method, crate::endpoint::VIEWER};
-    use {mainstay_api_types::CreateBackup, mainstay_api_types::CreateCluster, mainstay_api_types::SetAllowList};
+    use {
+        mainstay_api_types::CreateBackup, mainstay_api_types::CreateCluster,
+        mainstay_api_types::SetAllowList,
+    };
 
     fn refused<T: DeserializeOwned>(body: &str) -> Error {
         parse::<T>(body.as_bytes()).err().unwrap_or_else(|| panic!("taken: {body}"))
@@ -225,7 +257,14 @@ mod tests {
 
     #[test]
     fn syntax_is_malformed() {
-        for body in ["{", r#"{"name":"a","engine":"e"}{}"#, "{\"name\":\"a\"", "nul", "\u{0}", "{\"name\":\"\u{1}\"}"] {
+        for body in [
+            "{",
+            r#"{"name":"a","engine":"e"}{}"#,
+            "{\"name\":\"a\"",
+            "nul",
+            "\u{0}",
+            "{\"name\":\"\u{1}\"}",
+        ] {
             assert_eq!(refused::<CreateCluster>(body).kind, Kind::Malformed, "{body:?}");
         }
         assert_eq!(refused::<Value>(&"[".repeat(10_000)).kind, Kind::Malformed);
@@ -248,16 +287,27 @@ mod tests {
         ];
         for (body, code, field) in rows {
             let e = refused::<CreateCluster>(body);
-            assert_eq!((e.kind, e.code.as_str(), e.field.as_deref()), (Kind::Invalid, code, Some(field)), "{body}: {e}");
+            assert_eq!(
+                (e.kind, e.code.as_str(), e.field.as_deref()),
+                (Kind::Invalid, code, Some(field)),
+                "{body}: {e}"
+            );
         }
-        let e = refused::<SetAllowList>(r#"{"allow_list":[{"cidr":"::1"},{"cidr":"::1","port":1}]}"#);
-        assert_eq!((e.code.as_str(), e.field.as_deref()), ("unknown_field", Some("allow_list[1].port")));
+        let e =
+            refused::<SetAllowList>(r#"{"allow_list":[{"cidr":"::1"},{"cidr":"::1","port":1}]}"#);
+        assert_eq!(
+            (e.code.as_str(), e.field.as_deref()),
+            ("unknown_field", Some("allow_list[1].port"))
+        );
         assert_eq!(refused::<CreateBackup>(r#"{"keep":"yes"}"#).message, "expected true or false");
     }
 
     #[test]
     fn what_was_sent_is_not_quoted_back() {
-        for body in [r#"{"name":"a","engine":"e","replicas":"hunter2"}"#, r#"{"name":"a","engine":"e","mode":"hunter2"}"#] {
+        for body in [
+            r#"{"name":"a","engine":"e","replicas":"hunter2"}"#,
+            r#"{"name":"a","engine":"e","mode":"hunter2"}"#,
+        ] {
             let e = refused::<CreateCluster>(body);
             assert!(!format!("{e:?}").contains("hunter2"), "{e:?}");
         }
@@ -265,18 +315,30 @@ mod tests {
 
     #[test]
     fn secrets_are_left_out_of_the_audit() {
-        let body = Bytes::from_static(br#"{"name":"a","secret_key":"hunter2","list":[{"password":{"x":"hunter2"}}]}"#);
-        assert_eq!(shown(&body), serde_json::json!({ "name": "a", "secret_key": "(hidden)", "list": [{ "password": "(hidden)" }] }));
+        let body = Bytes::from_static(
+            br#"{"name":"a","secret_key":"hunter2","list":[{"password":{"x":"hunter2"}}]}"#,
+        );
+        assert_eq!(
+            shown(&body),
+            serde_json::json!({ "name": "a", "secret_key": "(hidden)", "list": [{ "password": "(hidden)" }] })
+        );
         assert_eq!(shown(&Bytes::from_static(b"{")), Value::Null);
     }
 
     #[test]
     fn only_parameters_that_are_taken_are_taken() {
-        let list = Endpoint::new(Method::Get, "/x", "x", "", VIEWER).query(&[("limit", ""), ("dry_run", "")]);
-        let check = |query: &str| Query::read(&format!("/x?{query}").parse().unwrap()).unwrap().check(&list);
+        let list = Endpoint::new(Method::Get, "/x", "x", "", VIEWER)
+            .query(&[("limit", ""), ("dry_run", "")]);
+        let check = |query: &str| {
+            Query::read(&format!("/x?{query}").parse().unwrap()).unwrap().check(&list)
+        };
         assert!(check("limit=3&project=a&dry_run=true").is_ok());
-        for (query, field) in [("dryrun=true", "dryrun"), ("dry_run=yes", "dry_run"), ("dry_run", "dry_run"), ("limit=1&limit=2", "limit")]
-        {
+        for (query, field) in [
+            ("dryrun=true", "dryrun"),
+            ("dry_run=yes", "dry_run"),
+            ("dry_run", "dry_run"),
+            ("limit=1&limit=2", "limit"),
+        ] {
             assert_eq!(check(query).unwrap_err().field.as_deref(), Some(field), "{query}");
         }
     }

@@ -3,11 +3,12 @@
 use axum::http::{HeaderMap, HeaderValue, header};
 use mainstay_model::Secret;
 
-/// Header that our page sends with each change. A page of another site cannot send it: custom headers need CORS
-/// permission, which is never given.
+/// Header that our page sends with each change. A page of another site cannot send it: custom
+/// headers need CORS permission, which is never given.
 pub const CSRF: &str = "x-mainstay-csrf";
 
-/// The prefix binds the cookie to HTTPS and to this host, so that no other service of the domain can replace it.
+/// The prefix binds the cookie to HTTPS and to this host, so that no other service of the domain
+/// can replace it.
 fn name(secure: bool) -> &'static str {
     if secure { "__Host-mainstay" } else { "mainstay_session" }
 }
@@ -27,7 +28,8 @@ pub fn pending_sso(headers: &HeaderMap, secure: bool) -> Option<Secret> {
 
 fn read(headers: &HeaderMap, name: &str, most_bytes: usize) -> Option<Secret> {
     let texts = headers.get_all(header::COOKIE).into_iter().filter_map(|v| v.to_str().ok());
-    let mut pairs = texts.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    let mut pairs =
+        texts.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
     let (_, value) = pairs.find(|(key, _)| *key == name)?;
     (!value.is_empty() && value.len() <= most_bytes).then(|| Secret::new(value))
 }
@@ -70,9 +72,15 @@ mod tests {
     #[test]
     fn a_script_never_sees_it_and_no_other_site_sends_it() {
         let plain = begun(&Secret::new("x"), 60, false);
-        assert_eq!(plain.to_str().unwrap(), "mainstay_session=x; Path=/; HttpOnly; SameSite=Strict; Max-Age=60");
+        assert_eq!(
+            plain.to_str().unwrap(),
+            "mainstay_session=x; Path=/; HttpOnly; SameSite=Strict; Max-Age=60"
+        );
         let secure = begun(&Secret::new("x"), 60, true);
-        assert_eq!(secure.to_str().unwrap(), "__Host-mainstay=x; Path=/; HttpOnly; SameSite=Strict; Max-Age=60; Secure");
+        assert_eq!(
+            secure.to_str().unwrap(),
+            "__Host-mainstay=x; Path=/; HttpOnly; SameSite=Strict; Max-Age=60; Secure"
+        );
         assert!(ended(true).to_str().unwrap().contains("Max-Age=0"));
     }
 }

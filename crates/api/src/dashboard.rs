@@ -29,11 +29,12 @@ const INDEX: &str = "index.html";
 const NOT_BUILT: &str = include_str!("dashboard/not-built.html");
 
 /// Paths of the dashboard's pages. The dashboard handles the paths below a project itself.
-const PAGES: [&str; 8] = ["/", "/sign-in", "/sign-in/sso", "/welcome", "/me", "/users", "/sso", "/cli-login"];
+const PAGES: [&str; 8] =
+    ["/", "/sign-in", "/sign-in/sso", "/welcome", "/me", "/users", "/sso", "/cli-login"];
 const BELOW: &str = "/p/";
 
-/// Serves all paths outside the API: a file of the dashboard, or its page. For an unknown path, browsers get the page
-/// with status 404, and programs an error.
+/// Serves all paths outside the API: a file of the dashboard, or its page. For an unknown path,
+/// browsers get the page with status 404, and programs an error.
 pub fn router() -> Router<Shared> {
     Router::new().fallback(page)
 }
@@ -50,19 +51,25 @@ async fn page(method: Method, uri: Uri, headers: HeaderMap) -> Response {
         // A missing file must not be answered with the page.
         None if name.rsplit('/').next().is_some_and(|last| last.contains('.')) => missing(),
         None if is_page(path) => index(&headers),
-        None if says(&headers, header::ACCEPT, "text/html") => (StatusCode::NOT_FOUND, index(&HeaderMap::new())).into_response(),
+        None if says(&headers, header::ACCEPT, "text/html") => {
+            (StatusCode::NOT_FOUND, index(&HeaderMap::new())).into_response()
+        }
         None => missing(),
     }
 }
 
 fn is_page(path: &str) -> bool {
-    !path.contains("//") && (path.starts_with(BELOW) || PAGES.contains(&path) || PAGES.contains(&path.trim_end_matches('/')))
+    !path.contains("//")
+        && (path.starts_with(BELOW)
+            || PAGES.contains(&path)
+            || PAGES.contains(&path.trim_end_matches('/')))
 }
 
 fn index(asked: &HeaderMap) -> Response {
     match Files::get(INDEX) {
         Some(file) => served(INDEX, &file, asked),
-        None => (StatusCode::OK, [(header::CONTENT_TYPE, "text/html; charset=utf-8")], NOT_BUILT).into_response(),
+        None => (StatusCode::OK, [(header::CONTENT_TYPE, "text/html; charset=utf-8")], NOT_BUILT)
+            .into_response(),
     }
 }
 
@@ -71,7 +78,12 @@ fn says(asked: &HeaderMap, name: header::HeaderName, what: &str) -> bool {
 }
 
 fn missing() -> Response {
-    Fault(Error::new(Kind::NotFound, ErrorCode::NoSuchRoute, "this route does not exist; see /api/docs")).into_response()
+    Fault(Error::new(
+        Kind::NotFound,
+        ErrorCode::NoSuchRoute,
+        "this route does not exist; see /api/docs",
+    ))
+    .into_response()
 }
 
 fn served(name: &str, file: &EmbeddedFile, asked: &HeaderMap) -> Response {
@@ -132,7 +144,8 @@ fn zipped_of(tag: &str, data: &[u8]) -> Arc<Vec<u8>> {
         return zipped.clone();
     }
     let mut encoder = GzEncoder::new(Vec::with_capacity(data.len() / 3), Compression::default());
-    let zipped = encoder.write_all(data).and_then(|()| encoder.finish()).map(Arc::new).unwrap_or_default();
+    let zipped =
+        encoder.write_all(data).and_then(|()| encoder.finish()).map(Arc::new).unwrap_or_default();
     known.insert(tag.into(), zipped.clone());
     zipped
 }
@@ -150,7 +163,10 @@ mod tests {
         for ok in ["/", "/sign-in", "/p/default/clusters/shop", "/welcome"] {
             let answer = get(ok).await;
             assert_eq!(answer.status(), 200, "{ok}");
-            assert!(answer.headers()[header::CONTENT_TYPE].to_str().unwrap().starts_with("text/html"), "{ok}");
+            assert!(
+                answer.headers()[header::CONTENT_TYPE].to_str().unwrap().starts_with("text/html"),
+                "{ok}"
+            );
         }
         for none in [
             "/api",
@@ -169,22 +185,35 @@ mod tests {
         ] {
             assert_eq!(get(none).await.status(), 404, "{none}");
         }
-        let browser = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("text/html,*/*"))]);
+        let browser =
+            HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static("text/html,*/*"))]);
         let mistyped = page(Method::GET, Uri::from_static("/nothing"), browser).await;
         assert_eq!(
-            (mistyped.status().as_u16(), mistyped.headers()[header::CONTENT_TYPE].to_str().unwrap()),
+            (
+                mistyped.status().as_u16(),
+                mistyped.headers()[header::CONTENT_TYPE].to_str().unwrap()
+            ),
             (404, "text/html; charset=utf-8")
         );
-        assert_eq!(page(Method::POST, Uri::from_static("/sign-in"), HeaderMap::new()).await.status(), 404);
+        assert_eq!(
+            page(Method::POST, Uri::from_static("/sign-in"), HeaderMap::new()).await.status(),
+            404
+        );
     }
 
     /// The top-level paths in the router of the dashboard.
     #[tokio::test]
     async fn every_address_of_the_page_is_served() {
         let router = include_str!("../../../web/src/router.tsx");
-        let top = |route: &&str| ["root", "shell"].iter().any(|parent| route.contains(&format!("getParentRoute: () => {parent},")));
-        let path = |route: &str| Some(route.split_once("path: '")?.1.split_once('\'')?.0.replace('$', ""));
-        let paths: Vec<String> = router.split("createRoute({").skip(1).filter(top).filter_map(path).collect();
+        let top = |route: &&str| {
+            ["root", "shell"]
+                .iter()
+                .any(|parent| route.contains(&format!("getParentRoute: () => {parent},")))
+        };
+        let path =
+            |route: &str| Some(route.split_once("path: '")?.1.split_once('\'')?.0.replace('$', ""));
+        let paths: Vec<String> =
+            router.split("createRoute({").skip(1).filter(top).filter_map(path).collect();
         assert!(paths.len() >= 5, "{paths:?}");
         for path in paths {
             assert_eq!(get(&path).await.status(), 200, "{path}");
@@ -205,7 +234,8 @@ mod tests {
         let data = "main ".repeat(1000).into_bytes();
         let zipped = zipped_of("\"x\"", &data);
         let mut out = Vec::new();
-        std::io::Read::read_to_end(&mut flate2::read::GzDecoder::new(zipped.as_slice()), &mut out).unwrap();
+        std::io::Read::read_to_end(&mut flate2::read::GzDecoder::new(zipped.as_slice()), &mut out)
+            .unwrap();
         assert!(zipped.len() < 200);
         assert!(out == data);
     }

@@ -12,7 +12,8 @@ use crate::{
 use axum::{Router, body::Bytes, http::header, routing::get};
 use std::sync::LazyLock;
 use utoipa::openapi::{
-    ComponentsBuilder, ContentBuilder, HttpMethod, Info, OpenApi, OpenApiBuilder, PathItem, Paths, Ref, RefOr, Required, ResponseBuilder,
+    ComponentsBuilder, ContentBuilder, HttpMethod, Info, OpenApi, OpenApiBuilder, PathItem, Paths,
+    Ref, RefOr, Required, ResponseBuilder,
     path::{OperationBuilder, Parameter, ParameterBuilder, ParameterIn},
     request_body::RequestBodyBuilder,
     schema::{ObjectBuilder, Type},
@@ -20,7 +21,8 @@ use utoipa::openapi::{
 };
 
 /// Built once: it does not change while the process runs.
-static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| serde_json::to_vec(&document(&routes::all())).unwrap_or_default().into());
+static DOCUMENT: LazyLock<Bytes> =
+    LazyLock::new(|| serde_json::to_vec(&document(&routes::all())).unwrap_or_default().into());
 
 const JSON: &str = "application/json";
 const HTML: &str = "text/html; charset=utf-8";
@@ -28,9 +30,14 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
 pub fn router() -> Router<Shared> {
-    let file = |kind: &'static str, text: &'static str| get(async move || ([(header::CONTENT_TYPE, kind)], text));
+    let file = |kind: &'static str, text: &'static str| {
+        get(async move || ([(header::CONTENT_TYPE, kind)], text))
+    };
     Router::new()
-        .route("/api/v1/openapi.json", get(async || ([(header::CONTENT_TYPE, "application/json")], DOCUMENT.clone())))
+        .route(
+            "/api/v1/openapi.json",
+            get(async || ([(header::CONTENT_TYPE, "application/json")], DOCUMENT.clone())),
+        )
         .route("/api/docs", file(HTML, include_str!("docs/page.html")))
         .route("/api/docs/page.js", file(SCRIPT, include_str!("docs/page.js")))
         .route("/api/docs/page.css", file(STYLE, include_str!("docs/page.css")))
@@ -38,13 +45,16 @@ pub fn router() -> Router<Shared> {
 
 pub fn document(nouns: &[Noun]) -> OpenApi {
     let mut paths = Paths::new();
-    let mut components = ComponentsBuilder::new().security_scheme("token", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)));
+    let mut components = ComponentsBuilder::new()
+        .security_scheme("token", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)));
     let mut schemas = std::collections::BTreeMap::new();
     for noun in nouns {
         for e in &noun.endpoints {
             let item = PathItem::new(method(e.method), operation(noun.name, e));
             match paths.paths.entry(format!("{BASE}{}", e.path)) {
-                std::collections::btree_map::Entry::Occupied(mut o) => o.get_mut().merge_operations(item),
+                std::collections::btree_map::Entry::Occupied(mut o) => {
+                    o.get_mut().merge_operations(item)
+                }
                 std::collections::btree_map::Entry::Vacant(v) => drop(v.insert(item)),
             }
             schemas.extend(e.schemas.clone());
@@ -77,16 +87,26 @@ const REPLACING: [&str; 2] = ["restoreGroup", "runRestore"];
 
 fn operation(noun: &str, e: &Endpoint) -> utoipa::openapi::path::Operation {
     let need = match e.need {
-        Need::Role(r) if REPLACING.contains(&e.id.as_str()) => format!("Requires the role `{}`, or `admin` to replace data.", r.as_str()),
+        Need::Role(r) if REPLACING.contains(&e.id.as_str()) => {
+            format!("Requires the role `{}`, or `admin` to replace data.", r.as_str())
+        }
         Need::Role(r) => format!("Requires the role `{}`.", r.as_str()),
         Need::Administrator => "Requires an administrator of the installation.".into(),
         Need::Known => "Requires a signed-in user or an API token.".into(),
         Need::Open => "Requires no authentication, but the header `x-mainstay-csrf`.".into(),
     };
-    let limited = if e.allows_copy_tokens { " A token that is limited to copies can also use it, within its limits." } else { "" };
-    let description = format!("{} {need}{limited}", descriptions::of(&e.id)).trim_start().to_string();
-    let mut op =
-        OperationBuilder::new().operation_id(Some(e.id.as_str())).tag(noun).summary(Some(e.summary)).description(Some(description));
+    let limited = if e.allows_copy_tokens {
+        " A token that is limited to copies can also use it, within its limits."
+    } else {
+        ""
+    };
+    let description =
+        format!("{} {need}{limited}", descriptions::of(&e.id)).trim_start().to_string();
+    let mut op = OperationBuilder::new()
+        .operation_id(Some(e.id.as_str()))
+        .tag(noun)
+        .summary(Some(e.summary))
+        .description(Some(description));
     op = op.security(SecurityRequirement::new("token", Vec::<String>::new()));
     for name in e.path.split('/').filter_map(|s| s.strip_prefix('{')?.strip_suffix('}')) {
         op = op.parameter(parameter(name, ParameterIn::Path, "ID or name."));
@@ -111,7 +131,9 @@ fn operation(noun: &str, e: &Endpoint) -> utoipa::openapi::path::Operation {
     }
     if let Some(body) = &e.body {
         let content = ContentBuilder::new().schema(Some(body.clone())).build();
-        op = op.request_body(Some(RequestBodyBuilder::new().content("application/json", content).build()));
+        op = op.request_body(Some(
+            RequestBodyBuilder::new().content("application/json", content).build(),
+        ));
     }
     let mut reply = ResponseBuilder::new().description("Success");
     if let Some(schema) = &e.reply {
@@ -119,22 +141,45 @@ fn operation(noun: &str, e: &Endpoint) -> utoipa::openapi::path::Operation {
     }
     if e.reply.is_none() && e.media != JSON {
         for media in e.media.split(", ") {
-            let text = ObjectBuilder::new().schema_type(if media == JSON { Type::Array } else { Type::String });
+            let text = ObjectBuilder::new().schema_type(if media == JSON {
+                Type::Array
+            } else {
+                Type::String
+            });
             reply = reply.content(media, ContentBuilder::new().schema(Some(text.build())).build());
         }
     }
     if e.takes("dry_run") {
         let plan = ContentBuilder::new().schema(Some(Ref::from_schema_name("Plan"))).build();
-        op = op.response("200", ResponseBuilder::new().description("Plan of the dry run").content("application/json", plan).build());
+        op = op.response(
+            "200",
+            ResponseBuilder::new()
+                .description("Plan of the dry run")
+                .content("application/json", plan)
+                .build(),
+        );
     }
-    let problem = ContentBuilder::new().schema(Some(RefOr::Ref(Ref::from_schema_name("Problem")))).build();
+    let problem =
+        ContentBuilder::new().schema(Some(RefOr::Ref(Ref::from_schema_name("Problem")))).build();
     op.response(e.status.to_string(), reply.build())
-        .response("default", ResponseBuilder::new().description("Error").content("application/problem+json", problem).build())
+        .response(
+            "default",
+            ResponseBuilder::new()
+                .description("Error")
+                .content("application/problem+json", problem)
+                .build(),
+        )
         .build()
 }
 
 fn parameter(name: &str, place: ParameterIn, description: &str) -> Parameter {
     let required = if place == ParameterIn::Path { Required::True } else { Required::False };
     let schema = ObjectBuilder::new().schema_type(Type::String).pattern(bounds::of_parameter(name));
-    ParameterBuilder::new().name(name).parameter_in(place).required(required).description(Some(description)).schema(Some(schema)).build()
+    ParameterBuilder::new()
+        .name(name)
+        .parameter_in(place)
+        .required(required)
+        .description(Some(description))
+        .schema(Some(schema))
+        .build()
 }

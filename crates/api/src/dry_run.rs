@@ -1,4 +1,5 @@
-//! A dry run is refused whenever the request itself would be: its handler also runs without `dry_run`, up to its first effect.
+//! A dry run is refused whenever the request itself would be: its handler also runs without
+//! `dry_run`, up to its first effect.
 
 use crate::{Endpoint, problem};
 use axum::{
@@ -12,7 +13,12 @@ use mainstay_api_types::Plan;
 use mainstay_model::{Error, ErrorCode, Kind, Result};
 use mainstay_store::dry_run::until_effect;
 
-pub(crate) async fn answer<F>(endpoint: &Endpoint, mut parts: Parts, body: Bytes, handler: impl Fn(Request) -> F) -> Result<Response>
+pub(crate) async fn answer<F>(
+    endpoint: &Endpoint,
+    mut parts: Parts,
+    body: Bytes,
+    handler: impl Fn(Request) -> F,
+) -> Result<Response>
 where
     F: Future<Output = Response>,
 {
@@ -24,19 +30,33 @@ where
         return Ok(plan);
     }
     let others = parts.uri.query().unwrap_or_default().split('&').filter(|pair| !is_dry_run(pair));
-    parts.uri = format!("{}?{}", parts.uri.path(), others.collect::<Vec<_>>().join("&")).parse().map_err(Error::internal)?;
+    parts.uri = format!("{}?{}", parts.uri.path(), others.collect::<Vec<_>>().join("&"))
+        .parse()
+        .map_err(Error::internal)?;
     let real = until_effect(handler(Request::from_parts(parts, Body::from(body)))).await;
-    let is_refusal = |e: &Error| e.kind != Kind::PreconditionRequired && !(endpoint.has_plan && e.code == ErrorCode::OperationInProgress);
+    let is_refusal = |e: &Error| {
+        e.kind != Kind::PreconditionRequired
+            && !(endpoint.has_plan && e.code == ErrorCode::OperationInProgress)
+    };
     // A plan has its own warning about another operation, which may be over when the request comes.
     Ok(real.filter(|response| problem::fault(response).is_some_and(is_refusal)).unwrap_or(plan))
 }
 
 fn is_dry_run(pair: &str) -> bool {
     let uri = format!("/?{pair}").parse();
-    uri.is_ok_and(|uri| crate::body::Query::read(&uri).is_ok_and(|query| query.get("dry_run").is_some()))
+    uri.is_ok_and(|uri| {
+        crate::body::Query::read(&uri).is_ok_and(|query| query.get("dry_run").is_some())
+    })
 }
 
 fn immediate(endpoint: &Endpoint) -> Response {
     let summary = vec![endpoint.summary.into()];
-    Json(Plan { kind: "immediate".into(), summary, steps: vec![], warnings: vec![], numbers: Default::default() }).into_response()
+    Json(Plan {
+        kind: "immediate".into(),
+        summary,
+        steps: vec![],
+        warnings: vec![],
+        numbers: Default::default(),
+    })
+    .into_response()
 }

@@ -55,13 +55,16 @@ pub struct Endpoint {
     pub media: &'static str,
     /// Description of `If-Match`, if the route accepts it.
     pub precondition: Option<&'static str>,
-    /// Whether requests are recorded in the audit log. Reads are recorded only if they return secrets.
+    /// Whether requests are recorded in the audit log. Reads are recorded only if they return
+    /// secrets.
     pub audited: bool,
-    /// Whether the request body is left out of the audit log, as users may enter a password in the wrong field.
+    /// Whether the request body is left out of the audit log, as users may enter a password in the
+    /// wrong field.
     pub discreet: bool,
     /// Whether the handler answers a dry run with a plan of its own.
     pub has_plan: bool,
-    /// Whether a token that is limited to copies can use the route. The handler then has to keep it to its own copies.
+    /// Whether a token that is limited to copies can use the route. The handler then has to keep it
+    /// to its own copies.
     pub allows_copy_tokens: bool,
     pub schemas: Vec<(String, RefOr<Schema>)>,
 }
@@ -77,7 +80,13 @@ fn camel_case(name: &str) -> String {
 }
 
 impl Endpoint {
-    pub fn new(method: Method, path: &'static str, name: &str, summary: &'static str, need: Need) -> Self {
+    pub fn new(
+        method: Method,
+        path: &'static str,
+        name: &str,
+        summary: &'static str,
+        need: Need,
+    ) -> Self {
         let row = Endpoint {
             method,
             path,
@@ -113,7 +122,12 @@ impl Endpoint {
     }
     /// The response opens a WebSocket to a console.
     pub fn console(self) -> Self {
-        Endpoint { status: 101, ..self.reply::<mainstay_api_types::ConsoleSaid>().note::<mainstay_api_types::ConsoleAsked>() }
+        Endpoint {
+            status: 101,
+            ..self
+                .reply::<mainstay_api_types::ConsoleSaid>()
+                .note::<mainstay_api_types::ConsoleAsked>()
+        }
     }
     pub fn file(self) -> Self {
         self.media("application/octet-stream")
@@ -129,10 +143,18 @@ impl Endpoint {
         Endpoint { status: 202, ..self.reply::<mainstay_api_types::Operation>() }
     }
     pub fn list<T: ToSchema>(mut self) -> Self {
-        let next = ObjectBuilder::new().schema_type(SchemaType::from_iter([Type::String, Type::Null]));
-        let next = next.description(Some("Cursor of the next page, to send as `cursor`. `null` on the last page."));
-        let items = ArrayBuilder::new().items(named::<T>()).description(Some("Objects on this page."));
-        let list = ObjectBuilder::new().property("items", items).property("next", next).required("items").required("next");
+        let next =
+            ObjectBuilder::new().schema_type(SchemaType::from_iter([Type::String, Type::Null]));
+        let next = next.description(Some(
+            "Cursor of the next page, to send as `cursor`. `null` on the last page.",
+        ));
+        let items =
+            ArrayBuilder::new().items(named::<T>()).description(Some("Objects on this page."));
+        let list = ObjectBuilder::new()
+            .property("items", items)
+            .property("next", next)
+            .required("items")
+            .required("next");
         self.reply = Some(list.into());
         self.query(&[
             ("limit", "Maximum number of objects on a page, 1 to 500. Default: 100."),
@@ -152,9 +174,11 @@ impl Endpoint {
     pub fn dry(self) -> Self {
         Endpoint { has_plan: true, ..self.checked() }
     }
-    /// Accepts `?dry_run=true` for a handler that knows nothing of it. Its first effect must be a commit or a verb of an agent.
+    /// Accepts `?dry_run=true` for a handler that knows nothing of it. Its first effect must be a
+    /// commit or a verb of an agent.
     pub fn checked(self) -> Self {
-        self.query(&[("dry_run", "`true` returns the plan with status 200 and changes nothing.")]).note::<mainstay_api_types::Plan>()
+        self.query(&[("dry_run", "`true` returns the plan with status 200 and changes nothing.")])
+            .note::<mainstay_api_types::Plan>()
     }
     /// Accepts `If-Match` with the ETag of the object.
     pub fn guarded(self) -> Self {

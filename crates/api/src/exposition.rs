@@ -1,8 +1,11 @@
-//! `GET /metrics`: metrics for monitoring, in the text format of Prometheus, or in OpenMetrics if the request accepts it.
+//! `GET /metrics`: metrics for monitoring, in the text format of Prometheus, or in OpenMetrics if
+//! the request accepts it.
 //!
-//! A token sees its own projects. Requests from this machine need no token, unless they may come through a proxy.
+//! A token sees its own projects. Requests from this machine need no token, unless they may come
+//! through a proxy.
 //!
-//! A released series keeps its name and its labels: another label would start a new series, and break the joins in users' queries.
+//! A released series keeps its name and its labels: another label would start a new series, and
+//! break the joins in users' queries.
 
 mod databases;
 mod families;
@@ -34,7 +37,10 @@ pub(crate) async fn show(
     headers: HeaderMap,
 ) -> Answer<impl IntoResponse> {
     let mut found = projects::list(&s.app).await?;
-    if headers.contains_key(header::AUTHORIZATION) || !peer.ip().to_canonical().is_loopback() || s.hosts.may_be_forwarded(&headers) {
+    if headers.contains_key(header::AUTHORIZATION)
+        || !peer.ip().to_canonical().is_loopback()
+        || s.hosts.may_be_forwarded(&headers)
+    {
         let actor = auth::authenticated(&s, &method, &headers, peer.ip()).await?;
         if let Some(scope) = &actor.copies {
             return Err(scope.refusal().into());
@@ -42,12 +48,18 @@ pub(crate) async fn show(
         found.retain(|project| actor.sees(&project.id));
     }
     let mut families = Families::default();
-    families.set("info", "Version of Mainstay", &vec![("version", env!("CARGO_PKG_VERSION").to_string())], 1.0);
+    families.set(
+        "info",
+        "Version of Mainstay",
+        &vec![("version", env!("CARGO_PKG_VERSION").to_string())],
+        1.0,
+    );
     of_tasks(&s, &mut families);
     for project in &found {
         of_project(&s, project, &mut families).await?;
     }
-    let mut accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let mut accepted =
+        headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let is_openmetrics = accepted.any(|media| media.contains("application/openmetrics-text"));
     let media = if is_openmetrics { MEDIA } else { PLAIN_MEDIA };
     Ok(([(header::CONTENT_TYPE, media)], families.encode(is_openmetrics)?))
@@ -56,8 +68,18 @@ pub(crate) async fn show(
 fn of_tasks(s: &Shared, families: &mut Families) {
     for (task, result) in s.app.tasks.all() {
         let labels = vec![("task", task.to_string())];
-        families.set("task_crashes", "How often the background task crashed since Mainstay started", &labels, result.panics as f64);
-        families.set_counter("task_panics", "Crashes of the background task", &labels, result.panics);
+        families.set(
+            "task_crashes",
+            "How often the background task crashed since Mainstay started",
+            &labels,
+            result.panics as f64,
+        );
+        families.set_counter(
+            "task_panics",
+            "Crashes of the background task",
+            &labels,
+            result.panics,
+        );
         if let Some((at, succeeded)) = result.last_run {
             families.set(
                 "task_last_run_successful",
@@ -66,7 +88,12 @@ fn of_tasks(s: &Shared, families: &mut Families) {
                 f64::from(succeeded),
             );
             let help = "When the last run of the background task ended, as a Unix timestamp";
-            families.set("task_last_run_timestamp_seconds", help, &labels, at.micros() as f64 / 1e6);
+            families.set(
+                "task_last_run_timestamp_seconds",
+                help,
+                &labels,
+                at.micros() as f64 / 1e6,
+            );
         }
     }
 }
@@ -80,8 +107,11 @@ async fn of_project(s: &Shared, project: &Project, families: &mut Families) -> R
         databases::add_cluster(s, &view, &hosts, families).await?;
     }
     let storages = store::storages::list(&mut *s.app.store.read().await?, &project.id).await?;
-    for storage in mainstay_control::requests::storages::health::with_uploads(&s.app, storages).await? {
-        let labels = [own(), vec![("storage", storage.name.to_string()), ("kind", storage.kind)]].concat();
+    for storage in
+        mainstay_control::requests::storages::health::with_uploads(&s.app, storages).await?
+    {
+        let labels =
+            [own(), vec![("storage", storage.name.to_string()), ("kind", storage.kind)]].concat();
         if let Some(check) = storage.last_check {
             families.set(
                 "storage_healthy",
@@ -92,17 +122,36 @@ async fn of_project(s: &Shared, project: &Project, families: &mut Families) -> R
         }
     }
     let mut conn = s.app.store.read().await?;
-    let open = AlertFilter { project: Some(project.id.clone()), open: Some(true), ..AlertFilter::default() };
+    let open = AlertFilter {
+        project: Some(project.id.clone()),
+        open: Some(true),
+        ..AlertFilter::default()
+    };
     for alert in store::alerts::list(&mut conn, &open, &paging).await?.items {
         let c = alert.condition;
-        let labels = [own(), vec![("kind", c.kind.as_str().to_string()), ("object", c.object_name)]].concat();
+        let labels =
+            [own(), vec![("kind", c.kind.as_str().to_string()), ("object", c.object_name)]]
+                .concat();
         families.set("alert", "Open alerts", &labels, 1.0);
-        let labels = [labels, vec![("cluster", c.cluster_name.unwrap_or_default()), ("id", alert.id.to_string())]].concat();
+        let labels = [
+            labels,
+            vec![("cluster", c.cluster_name.unwrap_or_default()), ("id", alert.id.to_string())],
+        ]
+        .concat();
         let help = "When the open alert was raised, as a Unix timestamp";
-        families.set("alert_raised_timestamp_seconds", help, &labels, alert.raised_at.micros() as f64 / 1e6);
+        families.set(
+            "alert_raised_timestamp_seconds",
+            help,
+            &labels,
+            alert.raised_at.micros() as f64 / 1e6,
+        );
     }
     drop(conn);
-    let stuck = Filter { project: Some(project.id.to_string()), status: Some(Status::Stuck), ..Filter::default() };
+    let stuck = Filter {
+        project: Some(project.id.to_string()),
+        status: Some(Status::Stuck),
+        ..Filter::default()
+    };
     let stuck = s.app.runner.list(stuck, None, ALL as usize).await?.items.len();
     families.set("operations_stuck", "Stuck operations that need a decision", &own(), stuck as f64);
     Ok(())
@@ -111,7 +160,12 @@ async fn of_project(s: &Shared, project: &Project, families: &mut Families) -> R
 fn of_cluster(s: &Shared, own: &Labels, view: &ClusterView, families: &mut Families) {
     let cluster = [own.clone(), vec![("cluster", view.cluster.name.to_string())]].concat();
     let serves = matches!(view.status, ClusterStatus::Running | ClusterStatus::Degraded);
-    families.set("cluster_up", "Whether the cluster accepts client connections", &cluster, f64::from(serves));
+    families.set(
+        "cluster_up",
+        "Whether the cluster accepts client connections",
+        &cluster,
+        f64::from(serves),
+    );
     let recoverable_to = view.recoverability.to.map_or(0.0, |to| to.micros() as f64 / 1e6);
     let help = "Latest point in time that the cluster can be restored to, as a Unix timestamp; 0 if there is none";
     families.set("cluster_recoverable_to_timestamp_seconds", help, &cluster, recoverable_to);
@@ -120,17 +174,34 @@ fn of_cluster(s: &Shared, own: &Labels, view: &ClusterView, families: &mut Famil
     families.set("cluster_offsite_restore_point_timestamp_seconds", help, &cluster, offsite_to);
     for node in &view.nodes {
         let role = if node.role == NodeRole::Primary { "primary" } else { "replica" };
-        let labels = [cluster.clone(), vec![("node", node.node.name.clone()), ("role", role.into())]].concat();
-        families.set("node_up", "Whether the database server of the node accepts connections", &labels, f64::from(node.observed.serves()));
+        let labels =
+            [cluster.clone(), vec![("node", node.node.name.clone()), ("role", role.into())]]
+                .concat();
+        families.set(
+            "node_up",
+            "Whether the database server of the node accepts connections",
+            &labels,
+            f64::from(node.observed.serves()),
+        );
         for gauge in crate::limit_gauges::of_node(node) {
-            families.set(gauge.name, gauge.help, &[cluster.clone(), gauge.labels].concat(), gauge.value);
+            families.set(
+                gauge.name,
+                gauge.help,
+                &[cluster.clone(), gauge.labels].concat(),
+                gauge.value,
+            );
         }
         for (series, value) in s.app.measures.newest(&node.node.id, s.app.now()) {
             let (name, value) = match series.strip_suffix("_percent") {
                 Some(part) => (format!("node_{part}_ratio"), value / 100.0),
                 None => (format!("node_{series}"), value),
             };
-            families.set(&name, "Last measured value; ratios of CPU, memory and disk refer to the whole machine", &labels, value);
+            families.set(
+                &name,
+                "Last measured value; ratios of CPU, memory and disk refer to the whole machine",
+                &labels,
+                value,
+            );
         }
     }
 }

@@ -1,10 +1,12 @@
 //! The event stream: `GET /events`.
 //!
-//! One task per process reads new change notes from the store and changed operations, renders each changed object once
-//! in the format of its own route, and sends it to all clients that follow the project. The cost of a change does not
-//! depend on the number of clients. Without clients, the task is idle.
+//! One task per process reads new change notes from the store and changed operations, renders each
+//! changed object once in the format of its own route, and sends it to all clients that follow the
+//! project. The cost of a change does not depend on the number of clients. Without clients, the
+//! task is idle.
 //!
-//! A client that is too slow, or that reconnects too late, gets `reset` and must reload all objects.
+//! A client that is too slow, or that reconnects too late, gets `reset` and must reload all
+//! objects.
 
 pub mod follow;
 pub mod objects;
@@ -96,16 +98,22 @@ impl Feed {
     pub fn subscribe(&self, project: &ProjectId, last: Option<&str>) -> Subscription {
         let mut state = self.state.lock();
         let channel = state.channels.entry(project.clone()).or_default();
-        let last = last.map(|id| id.split_once('-').filter(|(run, _)| *run == self.run).and_then(|(_, seq)| seq.parse::<u64>().ok()));
+        let last = last.map(|id| {
+            id.split_once('-')
+                .filter(|(run, _)| *run == self.run)
+                .and_then(|(_, seq)| seq.parse::<u64>().ok())
+        });
         let first = channel.kept.front().and_then(|t| t.seq).unwrap_or(channel.next);
         let (missed, is_reset) = match last {
             None => (vec![], false),
-            Some(Some(seq)) if seq + 1 >= first && seq < channel.next => {
-                (channel.kept.iter().filter(|t| t.seq.is_some_and(|s| s > seq)).cloned().collect(), false)
-            }
+            Some(Some(seq)) if seq + 1 >= first && seq < channel.next => (
+                channel.kept.iter().filter(|t| t.seq.is_some_and(|s| s > seq)).cloned().collect(),
+                false,
+            ),
             Some(_) => (vec![], true),
         };
-        let subscription = Subscription { missed, is_reset, at: channel.next - 1, live: channel.live.subscribe() };
+        let subscription =
+            Subscription { missed, is_reset, at: channel.next - 1, live: channel.live.subscribe() };
         drop(state);
         self.heard.notify_one();
         subscription
@@ -206,7 +214,11 @@ mod tests {
         feed.remove("backup", "bk_1", &project);
         assert_eq!(live.try_recv().unwrap().seq, Some(1));
         let back = feed.subscribe(&project, Some(&feed.id(2)));
-        assert_eq!((seqs(&back.missed), back.is_reset, back.at), (vec![3, 4], false, 4), "a change that is none was told");
+        assert_eq!(
+            (seqs(&back.missed), back.is_reset, back.at),
+            (vec![3, 4], false, 4),
+            "a change that is none was told"
+        );
         assert!(feed.subscribe(&project, Some(&feed.id(4))).missed.is_empty());
         for strange in ["", "x-1", "other-3", &feed.id(99)] {
             assert!(feed.subscribe(&project, Some(strange)).is_reset, "{strange}");
@@ -216,7 +228,10 @@ mod tests {
         }
         assert!(feed.subscribe(&project, Some(&feed.id(1))).is_reset, "too long ago");
         feed.forget();
-        assert!(feed.subscribe(&project, Some(&feed.id(KEPT as u64 + 4))).is_reset, "no client was connected in between");
+        assert!(
+            feed.subscribe(&project, Some(&feed.id(KEPT as u64 + 4))).is_reset,
+            "no client was connected in between"
+        );
     }
 
     #[test]
@@ -231,7 +246,9 @@ mod tests {
 
     #[test]
     fn a_look_that_saw_the_same_is_no_change() {
-        let seen = |at: &str, lag: u64| hash(&json!({ "nodes": [{ "observed_at": at, "lag_bytes": lag }] }));
+        let seen = |at: &str, lag: u64| {
+            hash(&json!({ "nodes": [{ "observed_at": at, "lag_bytes": lag }] }))
+        };
         assert_eq!(seen("1", 0), seen("2", 0));
         assert_ne!(seen("1", 0), seen("1", 7));
     }

@@ -1,4 +1,5 @@
-//! Checks of every request (host, origin, authentication, permissions, idempotency) and common response headers.
+//! Checks of every request (host, origin, authentication, permissions, idempotency) and common
+//! response headers.
 
 use crate::{
     Endpoint, Need,
@@ -54,7 +55,8 @@ struct Guarded {
 
 pub fn router(shared: Shared) -> Router {
     let endpoints = routes::all().into_iter().flat_map(|noun| noun.endpoints);
-    let table = Table(endpoints.map(|e| ((e.http_method(), format!("{BASE}{}", e.path)), e)).collect());
+    let table =
+        Table(endpoints.map(|e| ((e.http_method(), format!("{BASE}{}", e.path)), e)).collect());
     let guarded = Guarded { shared: shared.clone(), table: Arc::new(table) };
     let api = routes::router().route_layer(from_fn_with_state(guarded, guard));
     Router::new()
@@ -65,13 +67,18 @@ pub fn router(shared: Shared) -> Router {
         .route("/readyz", get(ready))
         .merge(dashboard::router())
         .method_not_allowed_fallback(async || {
-            problem::Fault(Error::new(Kind::Invalid, ErrorCode::MethodNotAllowed, "this route does not support the method; see /api/docs"))
+            problem::Fault(Error::new(
+                Kind::Invalid,
+                ErrorCode::MethodNotAllowed,
+                "this route does not support the method; see /api/docs",
+            ))
         })
         .layer(from_fn_with_state(shared.clone(), outermost))
         .with_state(shared)
 }
 
-/// Ready when operations of the previous process are resumed and both the store and the agent respond.
+/// Ready when operations of the previous process are resumed and both the store and the agent
+/// respond.
 async fn ready(State(shared): State<Shared>) -> problem::Answer<&'static str> {
     shared.app.leadership.require().map_err(|e| Error::unavailable(e.code, e.message))?;
     if !shared.app.runner.has_recovered() {
@@ -87,7 +94,10 @@ async fn ready(State(shared): State<Shared>) -> problem::Answer<&'static str> {
 
 const FIXED: [(&str, &str); 5] = [
     ("x-content-type-options", "nosniff"),
-    ("content-security-policy", "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'"),
+    (
+        "content-security-policy",
+        "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'",
+    ),
     ("cross-origin-opener-policy", "same-origin"),
     ("referrer-policy", "no-referrer"),
     ("cross-origin-resource-policy", "same-origin"),
@@ -117,24 +127,35 @@ async fn outermost(State(shared): State<Shared>, request: Request, next: Next) -
     response
 }
 
-/// Refused before authentication. Recorded like every refused request, but only the first ones of a flood.
+/// Refused before authentication. Recorded like every refused request, but only the first ones of a
+/// flood.
 async fn turned_away(shared: &Shared, entry: Option<AuditEntry>, e: Error) -> Response {
     let Some(entry) = entry else { return carried(e) };
     match audit::append(&shared.app, &entry).await {
         Ok(()) => carried(e),
-        Err(unwritten) => carried(unwritten.context("the refusal could not be written to the audit log")),
+        Err(unwritten) => {
+            carried(unwritten.context("the refusal could not be written to the audit log"))
+        }
     }
 }
 
 fn peer_of(request: &Request) -> IpAddr {
-    request.extensions().get::<ConnectInfo<Peer>>().map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |c| c.0.0.ip())
+    request
+        .extensions()
+        .get::<ConnectInfo<Peer>>()
+        .map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |c| c.0.0.ip())
 }
 
 // ---- every route of the API ----
 
-/// Runs in a separate task, so that a client that disconnects leaves neither a missing audit log entry nor an
-/// idempotency key in progress.
-async fn guard(State(g): State<Guarded>, matched: MatchedPath, request: Request, next: Next) -> Response {
+/// Runs in a separate task, so that a client that disconnects leaves neither a missing audit log
+/// entry nor an idempotency key in progress.
+async fn guard(
+    State(g): State<Guarded>,
+    matched: MatchedPath,
+    request: Request,
+    next: Next,
+) -> Response {
     let work = async move {
         let endpoint = match g.table.row(request.method(), matched.as_str()) {
             Ok(endpoint) => endpoint,
@@ -142,7 +163,9 @@ async fn guard(State(g): State<Guarded>, matched: MatchedPath, request: Request,
         };
         guarded(&g.shared, endpoint, request, next).await
     };
-    tokio::spawn(work).await.unwrap_or_else(|e| carried(Error::internal(format!("a handler did not end well: {e}"))))
+    tokio::spawn(work)
+        .await
+        .unwrap_or_else(|e| carried(Error::internal(format!("a handler did not end well: {e}"))))
 }
 
 async fn guarded(shared: &Shared, endpoint: &Endpoint, request: Request, next: Next) -> Response {
@@ -153,7 +176,8 @@ async fn guarded(shared: &Shared, endpoint: &Endpoint, request: Request, next: N
     let response = crate::remedies::add_to_refusal(&shared.app, &act, response).await;
     let response = standing::while_allowed(&shared.app, &act, response);
     let planned = act.is_dry_run && response.status().is_success();
-    // Unauthenticated clients cannot fill the audit log: only the first requests of a flood are recorded.
+    // Unauthenticated clients cannot fill the audit log: only the first requests of a flood are
+    // recorded.
     let is_stranger = act.actor.is_none() && act.became.get().is_none();
     let unheard = endpoint.audited && is_stranger && shared.strangers.note(counted(peer)).is_some();
     if !endpoint.audited || planned || unheard {
@@ -167,7 +191,13 @@ async fn guarded(shared: &Shared, endpoint: &Endpoint, request: Request, next: N
 }
 
 /// Adds what becomes known to `act`, so that a refusal is recorded with it.
-async fn admit(shared: &Shared, act: &mut Act<'_>, mut parts: Parts, content: Body, next: Next) -> Result<Response> {
+async fn admit(
+    shared: &Shared,
+    act: &mut Act<'_>,
+    mut parts: Parts,
+    content: Body,
+    next: Next,
+) -> Result<Response> {
     let endpoint = act.endpoint;
     let actor = match endpoint.need {
         Need::Open => {
@@ -180,17 +210,27 @@ async fn admit(shared: &Shared, act: &mut Act<'_>, mut parts: Parts, content: Bo
     let query = Query::read(&parts.uri)?;
     act.is_dry_run = query.is_true("dry_run");
     let caller = match actor.clone() {
-        Some(actor) if !matches!(endpoint.need, Need::Known) => Some(caller(shared, act, actor, &query).await?),
+        Some(actor) if !matches!(endpoint.need, Need::Known) => {
+            Some(caller(shared, act, actor, &query).await?)
+        }
         _ => None,
     };
-    if let Some(scope) = actor.as_ref().and_then(|actor| actor.copies.as_deref()).filter(|_| !endpoint.allows_copy_tokens) {
+    if let Some(scope) = actor
+        .as_ref()
+        .and_then(|actor| actor.copies.as_deref())
+        .filter(|_| !endpoint.allows_copy_tokens)
+    {
         return Err(scope.refusal());
     }
     if !is_served_when_replaced(endpoint) {
         shared.app.leadership.require()?;
     }
     query.check(endpoint)?;
-    let bytes = if endpoint.method == endpoint::Method::Get { Default::default() } else { body::read(content).await? };
+    let bytes = if endpoint.method == endpoint::Method::Get {
+        Default::default()
+    } else {
+        body::read(content).await?
+    };
     if endpoint.body.is_none() {
         body::nothing(&parts.headers, &bytes)?;
     }
@@ -201,7 +241,12 @@ async fn admit(shared: &Shared, act: &mut Act<'_>, mut parts: Parts, content: Bo
         Some(actor) if parts.method == Method::POST => idempotency::key(&parts, &bytes, actor)?,
         _ => None,
     };
-    parts.extensions.insert(Visitor { actor, peer: act.peer, object: act.object.clone(), became: act.became.clone() });
+    parts.extensions.insert(Visitor {
+        actor,
+        peer: act.peer,
+        object: act.object.clone(),
+        became: act.became.clone(),
+    });
     if let Some(caller) = caller {
         parts.extensions.insert(caller);
     }
@@ -227,13 +272,19 @@ fn is_served_when_replaced(endpoint: &Endpoint) -> bool {
 }
 
 /// The caller in the project of the request, if permitted.
-async fn caller(shared: &Shared, act: &mut Act<'_>, mut actor: Actor, query: &Query) -> Result<Caller> {
+async fn caller(
+    shared: &Shared,
+    act: &mut Act<'_>,
+    mut actor: Actor,
+    query: &Query,
+) -> Result<Caller> {
     // Routes below `/projects/{id}` have the project in their path.
     let in_path = act.endpoint.path.starts_with("/projects/{id}").then(|| act.named()).flatten();
-    let own = match act.endpoint.path.starts_with("/operations/{id}") && query.get("project").is_none() {
-        true => project_of_operation(shared, act, &actor).await,
-        false => None,
-    };
+    let own =
+        match act.endpoint.path.starts_with("/operations/{id}") && query.get("project").is_none() {
+            true => project_of_operation(shared, act, &actor).await,
+            false => None,
+        };
     let named = in_path.as_deref().or(query.get("project")).or(own.as_deref());
     let project = auth::project(&shared.app, &actor, named).await?;
     actor.role = actor.role_in(&project.id).unwrap_or(actor.role);
@@ -245,7 +296,8 @@ async fn caller(shared: &Shared, act: &mut Act<'_>, mut actor: Actor, query: &Qu
     Ok(Caller { actor, project, object: act.object.clone() })
 }
 
-/// An operation can be requested by its ID alone, without its project. `None` if the caller cannot access it.
+/// An operation can be requested by its ID alone, without its project. `None` if the caller cannot
+/// access it.
 async fn project_of_operation(shared: &Shared, act: &Act<'_>, actor: &Actor) -> Option<String> {
     let id = OperationId::parse(&act.named()?)?;
     let project = shared.app.runner.get(&id).await.ok()?.project?;
@@ -268,10 +320,18 @@ mod tests {
 
     #[test]
     fn what_has_no_row_is_nobodys() {
-        let table = Table(routes::all().into_iter().flat_map(|n| n.endpoints).map(|e| ((e.http_method(), e.path.into()), e)).collect());
+        let table = Table(
+            routes::all()
+                .into_iter()
+                .flat_map(|n| n.endpoints)
+                .map(|e| ((e.http_method(), e.path.into()), e))
+                .collect(),
+        );
         assert!(table.row(&Method::GET, "/clusters").is_ok());
         assert!(table.row(&Method::HEAD, "/clusters").is_ok());
-        for (method, path) in [(Method::GET, "/nothing"), (Method::PUT, "/clusters"), (Method::GET, "/clusters/abc")] {
+        for (method, path) in
+            [(Method::GET, "/nothing"), (Method::PUT, "/clusters"), (Method::GET, "/clusters/abc")]
+        {
             assert_eq!(table.row(&method, path).err().map(|e| e.kind), Some(Kind::Forbidden));
         }
     }

@@ -36,7 +36,12 @@ pub fn key(parts: &Parts, body: &Bytes, actor: &Actor) -> Result<Option<Key>> {
         return Err(Error::invalid("Idempotency-Key", "1 to 200 visible ASCII characters"));
     }
     let person = actor.person.as_ref().map(|p| p.user_id().to_string());
-    let actor = actor.token.as_ref().map(ToString::to_string).or(person).unwrap_or_else(|| actor.name.clone());
+    let actor = actor
+        .token
+        .as_ref()
+        .map(ToString::to_string)
+        .or(person)
+        .unwrap_or_else(|| actor.name.clone());
     Ok(Some(Key { key: text.into(), actor, fingerprint: fingerprint(parts, body) }))
 }
 
@@ -55,13 +60,21 @@ impl Key {
     /// The stored response, or `None` if the request must be executed.
     pub async fn begin(&self, app: &App) -> Result<Option<Response>> {
         let mut tx = app.store.begin_write().await?;
-        let begin = store::idempotency::begin(&mut tx, &self.key, &self.actor, &self.fingerprint, app.now()).await?;
+        let begin = store::idempotency::begin(
+            &mut tx,
+            &self.key,
+            &self.actor,
+            &self.fingerprint,
+            app.now(),
+        )
+        .await?;
         store::commit(tx).await?;
         match begin {
             Begin::New => Ok(None),
             Begin::Replay { status, body } => {
                 let plain = app.store.sealer().open(&self.actor, &self.key, &body)?;
-                let kept = serde_json::from_slice(&plain).map_err(|e| Error::internal(format!("a kept answer does not read: {e}")))?;
+                let kept = serde_json::from_slice(&plain)
+                    .map_err(|e| Error::internal(format!("a kept answer does not read: {e}")))?;
                 Ok(Some(replay(status, kept)))
             }
             Begin::InProgress => Err(Error::conflict(
@@ -70,13 +83,14 @@ impl Key {
             )),
             Begin::Mismatch => {
                 let why = "this key was used for another request; use a new key";
-                Err(Error::invalid("Idempotency-Key", why).with_code(ErrorCode::IdempotencyMismatch))
+                Err(Error::invalid("Idempotency-Key", why)
+                    .with_code(ErrorCode::IdempotencyMismatch))
             }
         }
     }
 
-    /// Stores the response encrypted, as it may contain a token. A refused or failed request changed nothing, so its
-    /// key can be used again.
+    /// Stores the response encrypted, as it may contain a token. A refused or failed request
+    /// changed nothing, so its key can be used again.
     pub async fn finish(&self, app: &App, response: Response) -> Result<Response> {
         if !response.status().is_success() {
             let mut tx = app.store.begin_write().await?;
@@ -87,20 +101,34 @@ impl Key {
         let (parts, body) = response.into_parts();
         let bytes = to_bytes(body, MAX_ANSWER).await.map_err(Error::internal)?;
         let kept = Kept {
-            location: parts.headers.get(header::LOCATION).and_then(|v| v.to_str().ok()).map(String::from),
+            location: parts
+                .headers
+                .get(header::LOCATION)
+                .and_then(|v| v.to_str().ok())
+                .map(String::from),
             body: String::from_utf8_lossy(&bytes).into_owned(),
         };
         let plain = serde_json::to_vec(&kept).map_err(Error::internal)?;
         let sealed = app.store.sealer().seal(&self.actor, &self.key, &plain)?;
         let mut tx = app.store.begin_write().await?;
-        store::idempotency::finish(&mut tx, &self.key, &self.actor, i64::from(parts.status.as_u16()), &sealed).await?;
+        store::idempotency::finish(
+            &mut tx,
+            &self.key,
+            &self.actor,
+            i64::from(parts.status.as_u16()),
+            &sealed,
+        )
+        .await?;
         store::commit(tx).await?;
         Ok(Response::from_parts(parts, Body::from(bytes)))
     }
 }
 
 fn replay(status: i64, kept: Kept) -> Response {
-    let status = u16::try_from(status).ok().and_then(|s| StatusCode::from_u16(s).ok()).unwrap_or(StatusCode::OK);
+    let status = u16::try_from(status)
+        .ok()
+        .and_then(|s| StatusCode::from_u16(s).ok())
+        .unwrap_or(StatusCode::OK);
     let mut response = (status, kept.body).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));

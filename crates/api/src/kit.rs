@@ -52,7 +52,8 @@ fn read_me() -> Vec<String> {
 /// The storage in the format for adding it again.
 fn storage(row: &StorageRow, spec: &StorageSpec) -> dto::AddStorage {
     // Earlier versions refuse a kit with fields that they do not know, so the default is left out.
-    let default_budget = limits::default_read_budget(row.offsite.unwrap_or_else(|| place::is_remote(&spec.place)));
+    let default_budget =
+        limits::default_read_budget(row.offsite.unwrap_or_else(|| place::is_remote(&spec.place)));
     let base = dto::AddStorage {
         name: row.name.to_string(),
         kind: row.kind.clone(),
@@ -64,7 +65,9 @@ fn storage(row: &StorageRow, spec: &StorageSpec) -> dto::AddStorage {
         ..Default::default()
     };
     match spec.place.clone() {
-        Place::Local { path } | Place::Snapshot { path } => dto::AddStorage { path: Some(path.to_string_lossy().into_owned()), ..base },
+        Place::Local { path } | Place::Snapshot { path } => {
+            dto::AddStorage { path: Some(path.to_string_lossy().into_owned()), ..base }
+        }
         Place::S3(p) => dto::AddStorage {
             endpoint: Some(p.endpoint),
             bucket: Some(p.bucket),
@@ -84,10 +87,19 @@ fn storage(row: &StorageRow, spec: &StorageSpec) -> dto::AddStorage {
             path: Some(p.path),
             host_key: Some(p.host_key),
             ssh_key: spec.secret.clone().filter(|s| !s.reveal().starts_with(PASSWORD)),
-            password: spec.secret.as_ref().and_then(|s| s.reveal().strip_prefix(PASSWORD)).map(Secret::new),
+            password: spec
+                .secret
+                .as_ref()
+                .and_then(|s| s.reveal().strip_prefix(PASSWORD))
+                .map(Secret::new),
             ..base
         },
-        Place::Borg(p) => dto::AddStorage { repository: Some(p.repository), host_key: p.host_key, ssh_key: spec.secret.clone(), ..base },
+        Place::Borg(p) => dto::AddStorage {
+            repository: Some(p.repository),
+            host_key: p.host_key,
+            ssh_key: spec.secret.clone(),
+            ..base
+        },
     }
 }
 
@@ -104,14 +116,27 @@ fn borg_key(k: recovery_kit::BorgKey) -> dto::KitBorgKey {
         Ok(text) => (Some(text.reveal().to_string()), None),
         Err(e) => (None, Some(e.message)),
     };
-    dto::KitBorgKey { storage: k.storage, repository: k.repository, passphrase: k.passphrase.reveal().into(), key_export, error }
+    dto::KitBorgKey {
+        storage: k.storage,
+        repository: k.repository,
+        passphrase: k.passphrase.reveal().into(),
+        key_export,
+        error,
+    }
 }
 
 fn by_hand(h: recovery_kit::ByHand) -> dto::KitCommands {
     let copies = h.copies.into_iter().map(commands).collect();
     let engine = Some(h.engine);
     let engine_version = Some(h.engine_version);
-    dto::KitCommands { cluster: h.cluster.to_string(), backup: h.backup.to_string(), engine, engine_version, made_at: h.made_at, copies }
+    dto::KitCommands {
+        cluster: h.cluster.to_string(),
+        backup: h.backup.to_string(),
+        engine,
+        engine_version,
+        made_at: h.made_at,
+        copies,
+    }
 }
 
 pub fn commands(c: backups::ByHand) -> dto::CopyCommands {
@@ -126,7 +151,10 @@ pub fn commands(c: backups::ByHand) -> dto::CopyCommands {
 mod tests {
     use super::*;
     use {mainstay_drivers::storage::BorgPlace, mainstay_drivers::storage::SftpPlace};
-    use {mainstay_model::Name, mainstay_model::ProjectId, mainstay_model::StorageId, mainstay_model::Time};
+    use {
+        mainstay_model::Name, mainstay_model::ProjectId, mainstay_model::StorageId,
+        mainstay_model::Time,
+    };
 
     /// Storages in a recovery kit can be added again and have the same location.
     #[test]
@@ -141,10 +169,22 @@ mod tests {
             ca: Some("PEM".into()),
             as_of: None,
         };
-        let sftp = SftpPlace { host: "h".into(), port: 2222, user: "u".into(), path: "/p".into(), host_key: "ssh-ed25519 AAAA".into() };
+        let sftp = SftpPlace {
+            host: "h".into(),
+            port: 2222,
+            user: "u".into(),
+            path: "/p".into(),
+            host_key: "ssh-ed25519 AAAA".into(),
+        };
         let borg = BorgPlace { repository: "/srv/borg".into(), host_key: None };
-        for place in [Place::Local { path: "/x".into() }, Place::S3(s3), Place::Sftp(sftp), Place::Borg(borg)] {
-            let secret = (!matches!(place, Place::Local { .. })).then(|| Secret::new("logs in\nwith a token"));
+        for place in [
+            Place::Local { path: "/x".into() },
+            Place::S3(s3),
+            Place::Sftp(sftp),
+            Place::Borg(borg),
+        ] {
+            let secret = (!matches!(place, Place::Local { .. }))
+                .then(|| Secret::new("logs in\nwith a token"));
             let row = StorageRow {
                 id: StorageId::new(),
                 project: ProjectId::new(),
@@ -168,8 +208,15 @@ mod tests {
                 edition: 1,
                 holds_backups: false,
             };
-            let back = crate::new_storage(serde_json::from_value(serde_json::to_value(storage(&row, &spec)).unwrap()).unwrap()).unwrap();
-            assert_eq!((back.place, back.secret, back.region.as_deref()), (place, secret, Some("here")));
+            let back = crate::new_storage(
+                serde_json::from_value(serde_json::to_value(storage(&row, &spec)).unwrap())
+                    .unwrap(),
+            )
+            .unwrap();
+            assert_eq!(
+                (back.place, back.secret, back.region.as_deref()),
+                (place, secret, Some("here"))
+            );
             assert_eq!((back.offsite, back.limits.read_budget), (Some(true), None));
         }
     }

@@ -1,8 +1,9 @@
-//! The REST API: parses and authorizes requests, calls `control` and formats the responses. No other crate handles HTTP
-//! requests.
+//! The REST API: parses and authorizes requests, calls `control` and formats the responses. No
+//! other crate handles HTTP requests.
 //!
-//! Every route is defined once, in the table of `mainstay_api_types::routes`, with its method, path, permissions, request and
-//! response. The router, the authorization and the OpenAPI document are built from that table.
+//! Every route is defined once, in the table of `mainstay_api_types::routes`, with its method,
+//! path, permissions, request and response. The router, the authorization and the OpenAPI document
+//! are built from that table.
 
 mod audit;
 mod auth;
@@ -67,7 +68,12 @@ pub fn openapi() -> utoipa::openapi::OpenApi {
 }
 
 /// `listen` is the address that the API is served at. It is an allowed host.
-pub fn router(app: Arc<App>, options: &Options, listen: Option<SocketAddr>, shutdown: CancellationToken) -> Router {
+pub fn router(
+    app: Arc<App>,
+    options: &Options,
+    listen: Option<SocketAddr>,
+    shutdown: CancellationToken,
+) -> Router {
     let shared = Shared {
         app,
         shutdown,
@@ -78,7 +84,8 @@ pub fn router(app: Arc<App>, options: &Options, listen: Option<SocketAddr>, shut
         tries_for: Arc::new(Rate::new(TRIES_FOR)),
         sso_requests: Arc::new(Rate::new(SSO_REQUESTS)),
         openings: Arc::new(Rate::new(OPENINGS)),
-        secure: options.tls.is_some() || options.public_url.as_ref().is_some_and(|url| url.starts_with("https://")),
+        secure: options.tls.is_some()
+            || options.public_url.as_ref().is_some_and(|url| url.starts_with("https://")),
         touched: Arc::default(),
         feed: Arc::default(),
     };
@@ -90,8 +97,8 @@ pub fn router(app: Arc<App>, options: &Options, listen: Option<SocketAddr>, shut
 const FAILURES: u32 = 30;
 /// Wrong passwords per address and minute.
 const TRIES: u32 = 20;
-/// Wrong passwords per user name and minute, from all addresses. The limit is higher than that of an address, so that
-/// one attacker cannot lock out a user.
+/// Wrong passwords per user name and minute, from all addresses. The limit is higher than that of
+/// an address, so that one attacker cannot lock out a user.
 const TRIES_FOR: u32 = 200;
 
 /// Steps of single sign-on per address and minute. Each makes Mainstay call the identity provider.
@@ -104,12 +111,22 @@ const OPENINGS: u32 = 30;
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Serves until `shutdown`, which also ends event streams.
-pub fn serve(listener: TcpListener, app: Arc<App>, options: Options, shutdown: CancellationToken) -> BoxFuture<'static, Result<()>> {
+pub fn serve(
+    listener: TcpListener,
+    app: Arc<App>,
+    options: Options,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, Result<()>> {
     // A `pub async fn` would be compiled into the unit tests too, with every handler.
     Box::pin(serve_until(listener, app, options, shutdown))
 }
 
-async fn serve_until(listener: TcpListener, app: Arc<App>, options: Options, shutdown: CancellationToken) -> Result<()> {
+async fn serve_until(
+    listener: TcpListener,
+    app: Arc<App>,
+    options: Options,
+    shutdown: CancellationToken,
+) -> Result<()> {
     {
         let mut tx = app.store.begin_write().await?;
         mainstay_store::idempotency::abandon_all(&mut tx).await?;
@@ -133,7 +150,8 @@ where
 {
     let service = router.into_make_service_with_connect_info::<tls::Peer>();
     let late = shutdown.clone();
-    let served = axum::serve(listener, service).with_graceful_shutdown(async move { shutdown.cancelled().await });
+    let served = axum::serve(listener, service)
+        .with_graceful_shutdown(async move { shutdown.cancelled().await });
     tokio::select! {
         served = async { served.await } => served.map_err(|e| Error::failed(ErrorCode::Serve, format!("the API stopped serving: {e}"))),
         () = async { late.cancelled().await; tokio::time::sleep(LINGER).await } => Ok(()),

@@ -11,13 +11,20 @@ pub(crate) struct LimitGauge {
     pub value: f64,
 }
 
-/// The memory of a cache that evicts is left out, as it is meant to be full and must not match an alert rule.
+/// The memory of a cache that evicts is left out, as it is meant to be full and must not match an
+/// alert rule.
 pub(crate) fn of_node(view: &NodeView) -> Vec<LimitGauge> {
     let mut all = vec![];
     for limit in view.limits.iter().filter(|limit| limit.effect != LimitEffect::Evicts) {
-        let labels = vec![("node", view.node.name.clone()), ("limit", limit.name.as_str().to_string())];
+        let labels =
+            vec![("node", view.node.name.clone()), ("limit", limit.name.as_str().to_string())];
         let help = "How much of a limit the node uses; bytes for memory and disk";
-        all.push(LimitGauge { name: "limit_used", help, labels: labels.clone(), value: limit.used as f64 });
+        all.push(LimitGauge {
+            name: "limit_used",
+            help,
+            labels: labels.clone(),
+            value: limit.used as f64,
+        });
         let help = "The limit at which the node refuses connections or writes";
         all.push(LimitGauge { name: "limit_max", help, labels, value: limit.max as f64 });
     }

@@ -1,5 +1,6 @@
-//! Redacts responses for tokens that are limited to copies of a cluster. Messages from engines, agents and storages can quote rows that are
-//! not masked yet, or name other objects, so such a token gets none of these messages.
+//! Redacts responses for tokens that are limited to copies of a cluster. Messages from engines,
+//! agents and storages can quote rows that are not masked yet, or name other objects, so such a
+//! token gets none of these messages.
 
 use crate::problem::{self, Fault};
 use axum::response::{IntoResponse, Response};
@@ -23,11 +24,17 @@ const OWN_CONFLICTS: [ErrorCode; 8] = [
 fn redact_error(error: &Error, details_in: &str) -> Error {
     let what = match &error.code {
         ErrorCode::ScriptFailed => "the masking script failed",
-        ErrorCode::OperationInProgress | ErrorCode::ClusterChanged => "another operation is running, so try again later",
+        ErrorCode::OperationInProgress | ErrorCode::ClusterChanged => {
+            "another operation is running, so try again later"
+        }
         ErrorCode::DoesNotFit => "the plan is too small for this copy",
         _ => "the reason is hidden from a limited token",
     };
-    Error::new(error.kind, error.code.clone(), format!("{what}; an admin of the project finds the details in {details_in}"))
+    Error::new(
+        error.kind,
+        error.code.clone(),
+        format!("{what}; an admin of the project finds the details in {details_in}"),
+    )
 }
 
 /// Call it after the audit log has got the whole reason.
@@ -35,13 +42,21 @@ pub fn redact_refusal(actor: Option<&Actor>, response: Response) -> Response {
     let is_limited = actor.is_some_and(|actor| actor.copies.is_some());
     let Some(error) = problem::fault(&response).filter(|_| is_limited) else { return response };
     let is_about_request = match error.kind {
-        Kind::Malformed | Kind::Forbidden | Kind::NotFound | Kind::Stale | Kind::PreconditionRequired | Kind::TooLarge | Kind::Internal => {
-            true
-        }
+        Kind::Malformed
+        | Kind::Forbidden
+        | Kind::NotFound
+        | Kind::Stale
+        | Kind::PreconditionRequired
+        | Kind::TooLarge
+        | Kind::Internal => true,
         Kind::Invalid => error.code != ErrorCode::DoesNotFit,
         _ => OWN_CONFLICTS.contains(&error.code),
     };
-    if is_about_request { response } else { Fault(redact_error(error, "the audit log").with_inside(error)).into_response() }
+    if is_about_request {
+        response
+    } else {
+        Fault(redact_error(error, "the audit log").with_inside(error)).into_response()
+    }
 }
 
 /// Other callers get the operation unchanged.
@@ -49,7 +64,9 @@ pub fn redact_operation(actor: &Actor, mut view: View) -> View {
     if actor.copies.is_none() {
         return view;
     }
-    for error in view.steps.iter_mut().filter_map(|step| step.error.as_mut()).chain(view.error.as_mut()) {
+    for error in
+        view.steps.iter_mut().filter_map(|step| step.error.as_mut()).chain(view.error.as_mut())
+    {
         *error = redact_error(error, "the list of operations");
     }
     let step = view.steps.iter().find(|step| Some(&step.name) == view.step.as_ref());

@@ -52,10 +52,15 @@ fn of_kind(kind: Kind) -> StatusCode {
     }
 }
 
-/// The final response: errors of handlers and of the framework become a problem document with the request ID.
+/// The final response: errors of handlers and of the framework become a problem document with the
+/// request ID.
 pub fn told(mut response: Response, request_id: &str) -> Response {
     if let Some(Carried(error)) = response.extensions_mut().remove::<Carried>() {
-        let remedies = response.extensions_mut().remove::<Offered>().map(|offered| offered.0).unwrap_or_default();
+        let remedies = response
+            .extensions_mut()
+            .remove::<Offered>()
+            .map(|offered| offered.0)
+            .unwrap_or_default();
         let mut problem = answer(&error, remedies, request_id);
         let allow = response.headers_mut().remove(header::ALLOW);
         problem.headers_mut().extend(allow.map(|a| (header::ALLOW, a)));
@@ -79,7 +84,12 @@ fn refused_by_framework(status: StatusCode) -> Error {
 fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
     let status = status(error);
     if status.is_server_error() {
-        tracing::error!(request_id, code = error.code.as_str(), inside = error.inside, "a request failed: {error}");
+        tracing::error!(
+            request_id,
+            code = error.code.as_str(),
+            inside = error.inside,
+            "a request failed: {error}"
+        );
     }
     // That message already says what to do about the operation.
     let advice = remedy::advice(&remedies).filter(|_| error.code != ErrorCode::OperationInProgress);
@@ -87,7 +97,10 @@ fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
         r#type: format!("about:blank#{}", error.code),
         title: status.canonical_reason().unwrap_or("Error").into(),
         status: status.as_u16(),
-        detail: plain(&advice.map_or_else(|| error.message.clone(), |advice| format!("{}; {advice}", error.message))),
+        detail: plain(&advice.map_or_else(
+            || error.message.clone(),
+            |advice| format!("{}; {advice}", error.message),
+        )),
         code: error.code.to_string(),
         request_id: request_id.into(),
         field: error.field.as_deref().map(plain),
@@ -101,9 +114,15 @@ fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
     match status {
-        StatusCode::TOO_MANY_REQUESTS => drop(headers.insert(header::RETRY_AFTER, error.retry_after.unwrap_or(60).into())),
-        StatusCode::SERVICE_UNAVAILABLE => drop(headers.insert(header::RETRY_AFTER, error.retry_after.unwrap_or(5).into())),
-        StatusCode::UNAUTHORIZED => drop(headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"))),
+        StatusCode::TOO_MANY_REQUESTS => {
+            drop(headers.insert(header::RETRY_AFTER, error.retry_after.unwrap_or(60).into()))
+        }
+        StatusCode::SERVICE_UNAVAILABLE => {
+            drop(headers.insert(header::RETRY_AFTER, error.retry_after.unwrap_or(5).into()))
+        }
+        StatusCode::UNAUTHORIZED => {
+            drop(headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer")))
+        }
         _ => {}
     }
     response
@@ -111,7 +130,9 @@ fn answer(error: &Error, remedies: Vec<Remedy>, request_id: &str) -> Response {
 
 /// Messages may contain text from clients. Control characters are replaced.
 fn plain(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() && c != '\n' || is_steering(c) { '\u{fffd}' } else { c }).collect()
+    text.chars()
+        .map(|c| if c.is_control() && c != '\n' || is_steering(c) { '\u{fffd}' } else { c })
+        .collect()
 }
 
 /// Characters that change the text direction.

@@ -29,7 +29,10 @@ impl<K: Eq + Hash + Clone> Rate<K> {
             seen.retain(|_, (_, since)| since.elapsed() < WINDOW);
             // If the table is full, the key with the fewest requests is removed for a new one.
             if seen.len() >= REMEMBERED
-                && let Some(least) = seen.iter().min_by_key(|(_, (count, since))| (*count, *since)).map(|(who, _)| who.clone())
+                && let Some(least) = seen
+                    .iter()
+                    .min_by_key(|(_, (count, since))| (*count, *since))
+                    .map(|(who, _)| who.clone())
             {
                 seen.remove(&least);
             }

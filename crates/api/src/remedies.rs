@@ -1,4 +1,5 @@
-//! Adds remedies to responses that are about something else. They are left out if they cannot be computed, and for limited tokens.
+//! Adds remedies to responses that are about something else. They are left out if they cannot be
+//! computed, and for limited tokens.
 
 use crate::{audit::Act, problem};
 use axum::response::Response;
@@ -17,10 +18,16 @@ use std::collections::BTreeMap;
 
 /// A page of alerts has the remedies of so many clusters at most.
 const CLUSTERS_PER_PAGE: usize = 20;
-/// The remedies are those of the present, so an operation has them only for so many seconds after its failure.
+/// The remedies are those of the present, so an operation has them only for so many seconds after
+/// its failure.
 const RECENT_SECONDS: f64 = 300.0;
 
-const ALERTS: [AlertKind; 4] = [AlertKind::NodeDown, AlertKind::PrimaryLost, AlertKind::OperationStuck, AlertKind::ReplicationLag];
+const ALERTS: [AlertKind; 4] = [
+    AlertKind::NodeDown,
+    AlertKind::PrimaryLost,
+    AlertKind::OperationStuck,
+    AlertKind::ReplicationLag,
+];
 
 /// Refusals that are about the health of the cluster.
 const REFUSALS: [ErrorCode; 17] = [
@@ -48,9 +55,13 @@ pub(crate) async fn of_view(app: &App, actor: &Actor, view: &ClusterView) -> Vec
 }
 
 pub(crate) async fn add_to_refusal(app: &App, act: &Act<'_>, mut response: Response) -> Response {
-    let is_about_health = problem::fault(&response).is_some_and(|error| REFUSALS.contains(&error.code));
+    let is_about_health =
+        problem::fault(&response).is_some_and(|error| REFUSALS.contains(&error.code));
     let is_allowed = act.actor.as_ref().is_some_and(|actor| actor.copies.is_none());
-    let cluster = act.object.get().and_then(|object| ClusterId::parse(object.cluster.as_ref().unwrap_or(&object.id)));
+    let cluster = act
+        .object
+        .get()
+        .and_then(|object| ClusterId::parse(object.cluster.as_ref().unwrap_or(&object.id)));
     if let Some(cluster) = cluster.filter(|_| is_about_health && is_allowed) {
         response.extensions_mut().insert(problem::Offered(of_cluster(app, &cluster).await));
     }
@@ -58,19 +69,33 @@ pub(crate) async fn add_to_refusal(app: &App, act: &Act<'_>, mut response: Respo
 }
 
 pub(crate) async fn of_operation(app: &App, actor: &Actor, operation: &View) -> Vec<Remedy> {
-    let is_recent = operation.finished_at.is_some_and(|at| app.now().seconds_since(at) < RECENT_SECONDS);
-    let has_failed = operation.status == Status::Stuck || operation.status == Status::Failed && is_recent;
-    let Some(id) = operation.cluster_key.as_deref().and_then(ClusterId::parse).filter(|_| has_failed && actor.copies.is_none()) else {
+    let is_recent =
+        operation.finished_at.is_some_and(|at| app.now().seconds_since(at) < RECENT_SECONDS);
+    let has_failed =
+        operation.status == Status::Stuck || operation.status == Status::Failed && is_recent;
+    let Some(id) = operation
+        .cluster_key
+        .as_deref()
+        .and_then(ClusterId::parse)
+        .filter(|_| has_failed && actor.copies.is_none())
+    else {
         return vec![];
     };
-    let found = async { remedies::find(app, &clusters::show(app, &clusters::get(app, &id).await?).await?).await };
+    let found = async {
+        remedies::find(app, &clusters::show(app, &clusters::get(app, &id).await?).await?).await
+    };
     or_none(Box::pin(found).await)
 }
 
 /// Converts alerts, and gives the open ones about a cluster's health its remedies.
 pub(crate) async fn with_alerts(app: &App, alerts: Vec<Alert>) -> Vec<dto::Alert> {
-    let subject =
-        |alert: &Alert| alert.condition.cluster.clone().filter(|_| alert.cleared_at.is_none() && is_about_health(alert.condition.kind));
+    let subject = |alert: &Alert| {
+        alert
+            .condition
+            .cluster
+            .clone()
+            .filter(|_| alert.cleared_at.is_none() && is_about_health(alert.condition.kind))
+    };
     let mut ids: Vec<ClusterId> = vec![];
     for id in alerts.iter().filter_map(subject) {
         if ids.len() < CLUSTERS_PER_PAGE && !ids.contains(&id) {
@@ -80,7 +105,8 @@ pub(crate) async fn with_alerts(app: &App, alerts: Vec<Alert>) -> Vec<dto::Alert
     let found = join_all(ids.iter().map(|id| of_cluster(app, id))).await;
     let by_cluster: BTreeMap<_, _> = ids.into_iter().zip(found).collect();
     let convert = |alert: Alert| {
-        let remedies = subject(&alert).and_then(|id| by_cluster.get(&id).cloned()).unwrap_or_default();
+        let remedies =
+            subject(&alert).and_then(|id| by_cluster.get(&id).cloned()).unwrap_or_default();
         dto::Alert { remedies, ..crate::views::alert(alert) }
     };
     alerts.into_iter().map(convert).collect()
@@ -92,10 +118,15 @@ pub fn is_about_health(kind: AlertKind) -> bool {
 
 /// By the latest probes.
 async fn of_cluster(app: &App, id: &ClusterId) -> Vec<Remedy> {
-    let found = async { remedies::find(app, &clusters::as_last_seen(app, clusters::get(app, id).await?).await?).await };
+    let found = async {
+        remedies::find(app, &clusters::as_last_seen(app, clusters::get(app, id).await?).await?)
+            .await
+    };
     or_none(Box::pin(found).await)
 }
 
 fn or_none(found: Result<Vec<Remedy>>) -> Vec<Remedy> {
-    found.inspect_err(|e| tracing::warn!("the remedies of a cluster could not be computed: {e}")).unwrap_or_default()
+    found
+        .inspect_err(|e| tracing::warn!("the remedies of a cluster could not be computed: {e}"))
+        .unwrap_or_default()
 }

@@ -30,17 +30,21 @@ impl Listener {
     }
 }
 
-/// Returns complete responses unchanged. Others are aborted when the session, token or role of the caller ends, so that
-/// a partial download is not mistaken for a complete one. Event streams are closed normally, as browsers would report
-/// an error.
+/// Returns complete responses unchanged. Others are aborted when the session, token or role of the
+/// caller ends, so that a partial download is not mistaken for a complete one. Event streams are
+/// closed normally, as browsers would report an error.
 pub fn while_allowed(app: &Arc<App>, act: &Act<'_>, response: Response) -> Response {
     let (Some(actor), Some(project)) = (&act.actor, &act.project) else { return response };
     if response.body().size_hint().exact().is_some() {
         return response;
     }
-    let are_events = response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
+    let are_events = response
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
     let role = if let Need::Role(role) = act.endpoint.need { role } else { Role::Owner };
-    let listener = Listener { app: app.clone(), actor: actor.clone(), project: project.id.clone(), role };
+    let listener =
+        Listener { app: app.clone(), actor: actor.clone(), project: project.id.clone(), role };
     let mut looks = interval(LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     looks.reset();

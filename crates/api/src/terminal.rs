@@ -1,8 +1,8 @@
 //! Connects a client (browser or CLI) to the console of a node through the agent.
 //!
-//! The console is closed when the session, token, role or membership that it was opened with ends. This is checked
-//! before each line, and every two seconds. Input is not stored: the audit log has the user, the address, the duration
-//! and the number of statements.
+//! The console is closed when the session, token, role or membership that it was opened with ends.
+//! This is checked before each line, and every two seconds. Input is not stored: the audit log has
+//! the user, the address, the duration and the number of statements.
 
 use crate::{audit, auth::Caller};
 use axum::extract::ws::{CloseFrame, Message, WebSocket};
@@ -61,7 +61,16 @@ pub(crate) async fn hold(mut held: Held, mut socket: WebSocket) {
         () = shutdown.cancelled() => ConsoleEnded::new(ErrorCode::ServerStops, "Mainstay is stopping; the databases keep running"),
     };
     let Held { app, caller, cluster, peer, terminal, .. } = held;
-    let entry = entry(&app, &caller, &cluster, peer, &terminal.opened.node, begun.elapsed(), counted.statements, &ended);
+    let entry = entry(
+        &app,
+        &caller,
+        &cluster,
+        peer,
+        &terminal.opened.node,
+        begun.elapsed(),
+        counted.statements,
+        &ended,
+    );
     // The engine's session ends first, so that nothing is running any more when the client is told.
     drop(terminal);
     if let Err(e) = audit::append(&app, &entry).await {
@@ -184,7 +193,10 @@ async fn serve(held: &mut Held, socket: &mut WebSocket, counted: &mut Counted) -
 }
 
 fn not_allowed() -> ConsoleEnded {
-    ConsoleEnded::new(ErrorCode::NotAllowed, "the session, API token or role that the console was opened with has ended")
+    ConsoleEnded::new(
+        ErrorCode::NotAllowed,
+        "the session, API token or role that the console was opened with has ended",
+    )
 }
 
 async fn may(held: &mut Held) -> Result<bool, Error> {
@@ -195,8 +207,13 @@ async fn send(socket: &mut WebSocket, said: &ConsoleSaid) -> Result<(), ConsoleE
     send_within(socket, said, PATIENCE).await
 }
 
-async fn send_within(socket: &mut WebSocket, said: &ConsoleSaid, patience: Duration) -> Result<(), ConsoleEnded> {
-    let text = serde_json::to_string(said).map_err(|_| ConsoleEnded::new(ErrorCode::Failed, "a response could not be written"))?;
+async fn send_within(
+    socket: &mut WebSocket,
+    said: &ConsoleSaid,
+    patience: Duration,
+) -> Result<(), ConsoleEnded> {
+    let text = serde_json::to_string(said)
+        .map_err(|_| ConsoleEnded::new(ErrorCode::Failed, "a response could not be written"))?;
     match timeout(patience, socket.send(Message::Text(text.into()))).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(gone()),
@@ -215,19 +232,32 @@ async fn told(
     let text = match message {
         Some(Ok(Message::Text(text))) => text,
         Some(Ok(Message::Ping(_) | Message::Pong(_))) => return Ok(()),
-        Some(Ok(Message::Binary(_))) => return send(socket, &ConsoleSaid::refused("send messages as JSON in text frames")).await,
+        Some(Ok(Message::Binary(_))) => {
+            return send(socket, &ConsoleSaid::refused("send messages as JSON in text frames"))
+                .await;
+        }
         Some(Ok(Message::Close(_))) | None => return Err(gone()),
         Some(Err(e)) => {
-            let large = e.to_string().to_lowercase().contains("too long") || e.to_string().to_lowercase().contains("capacity");
+            let large = e.to_string().to_lowercase().contains("too long")
+                || e.to_string().to_lowercase().contains("capacity");
             return Err(if large {
-                ConsoleEnded::new(ErrorCode::TooLarge, "a message was larger than the limit for statements")
+                ConsoleEnded::new(
+                    ErrorCode::TooLarge,
+                    "a message was larger than the limit for statements",
+                )
             } else {
                 gone()
             });
         }
     };
     let Ok(asked) = serde_json::from_str::<ConsoleAsked>(&text) else {
-        return send(socket, &ConsoleSaid::refused("expected {\"type\": \"line\", \"text\": …} or {\"type\": \"cancel\"}")).await;
+        return send(
+            socket,
+            &ConsoleSaid::refused(
+                "expected {\"type\": \"line\", \"text\": …} or {\"type\": \"cancel\"}",
+            ),
+        )
+        .await;
     };
     match asked {
         ConsoleAsked::Cancel => {
@@ -246,7 +276,15 @@ async fn told(
             match may(held).await {
                 Ok(true) => {}
                 Ok(false) => return Err(not_allowed()),
-                Err(_) => return send(socket, &ConsoleSaid::refused("your permissions could not be checked; enter the line again")).await,
+                Err(_) => {
+                    return send(
+                        socket,
+                        &ConsoleSaid::refused(
+                            "your permissions could not be checked; enter the line again",
+                        ),
+                    )
+                    .await;
+                }
             }
             match held.terminal.line.tell(text).await {
                 Ok(()) => Ok(()),

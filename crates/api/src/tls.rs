@@ -16,7 +16,8 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 const HANDSHAKE: Duration = Duration::from_secs(10);
 const AT_ONCE: usize = 256;
-/// The ALPN protocol with which a CA checks the name. Such a connection ends with its handshake (RFC 8737).
+/// The ALPN protocol with which a CA checks the name. Such a connection ends with its handshake
+/// (RFC 8737).
 const ACME_CHALLENGE: &[u8] = b"acme-tls/1";
 
 pub struct Tls {
@@ -40,7 +41,11 @@ impl Drop for Tls {
     }
 }
 
-async fn accept(mut listener: TcpListener, acceptor: TlsAcceptor, ready: mpsc::Sender<(TlsStream<TcpStream>, SocketAddr)>) {
+async fn accept(
+    mut listener: TcpListener,
+    acceptor: TlsAcceptor,
+    ready: mpsc::Sender<(TlsStream<TcpStream>, SocketAddr)>,
+) {
     let turns = Arc::new(Semaphore::new(AT_ONCE));
     loop {
         let Ok(turn) = turns.clone().acquire_owned().await else { return };

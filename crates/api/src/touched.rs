@@ -5,8 +5,8 @@ use mainstay_model::{Result, Time};
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc};
 
-/// When the use of each token and session was last recorded. Once a minute is enough, so that reads do not cause
-/// writes.
+/// When the use of each token and session was last recorded. Once a minute is enough, so that reads
+/// do not cause writes.
 #[derive(Default)]
 pub struct Touched(Mutex<HashMap<String, Time>>);
 

@@ -84,7 +84,10 @@ fn copy(c: mainstay_model::backup::Copy, why: &BTreeMap<StorageId, String>) -> d
 fn method(kind: BackupKind, copies: &[mainstay_model::backup::Copy]) -> String {
     let by = match kind {
         BackupKind::Manual => "Manual",
-        BackupKind::Scheduled | BackupKind::Promotion | BackupKind::Final | BackupKind::PreRestore => "Automated",
+        BackupKind::Scheduled
+        | BackupKind::Promotion
+        | BackupKind::Final
+        | BackupKind::PreRestore => "Automated",
     };
     let into = |kind: &str| match kind {
         "snapshot" => "snapshot",
@@ -158,7 +161,10 @@ pub fn restore(r: Restore) -> dto::Restore {
 }
 
 pub fn plan(p: Planned) -> dto::RestorePlan {
-    let action = serde_json::to_value(p.plan.action).ok().and_then(|v| v.as_str().map(String::from)).unwrap_or_default();
+    let action = serde_json::to_value(p.plan.action)
+        .ok()
+        .and_then(|v| v.as_str().map(String::from))
+        .unwrap_or_default();
     dto::RestorePlan {
         hash: p.hash,
         backup: p.plan.backup.to_string(),
@@ -195,7 +201,11 @@ pub fn operation(v: View) -> dto::Operation {
         requested_by: v.requested_by,
         created_at: v.created_at,
         finished_at: v.finished_at,
-        error: v.error.map(|e| dto::OperationError { code: e.code.to_string(), message: e.message, kind: e.kind }),
+        error: v.error.map(|e| dto::OperationError {
+            code: e.code.to_string(),
+            message: e.message,
+            kind: e.kind,
+        }),
         steps: v.steps.into_iter().map(step).collect(),
         parent: v.parent.map(|p| p.to_string()),
         output: v.output,
@@ -206,7 +216,10 @@ pub fn operation(v: View) -> dto::Operation {
 }
 
 fn step(s: mainstay_operations::StepView) -> dto::Step {
-    let status = serde_json::to_value(s.status).ok().and_then(|v| v.as_str().map(String::from)).unwrap_or_default();
+    let status = serde_json::to_value(s.status)
+        .ok()
+        .and_then(|v| v.as_str().map(String::from))
+        .unwrap_or_default();
     dto::Step {
         name: s.name,
         title: s.title,
@@ -274,10 +287,15 @@ pub fn token(row: TokenRow, projects: &[Project]) -> dto::Token {
             prefix: Some(scope.prefix),
             plan: scope.plan,
             latest: scope.latest,
-            max_expires: Some(mainstay_model::amount::write_duration(scope.lifetime_seconds.unsigned_abs() * 1000)),
+            max_expires: Some(mainstay_model::amount::write_duration(
+                scope.lifetime_seconds.unsigned_abs() * 1000,
+            )),
             max_copies: Some(scope.max_copies),
         }),
-        project_name: projects.iter().find(|p| Some(&p.id) == row.project.as_ref()).map(|p| p.name.to_string()),
+        project_name: projects
+            .iter()
+            .find(|p| Some(&p.id) == row.project.as_ref())
+            .map(|p| p.name.to_string()),
         project: row.project.map(|p| p.to_string()),
         administrator: row.is_administrator,
         created_at: row.created_at,
@@ -288,7 +306,12 @@ pub fn token(row: TokenRow, projects: &[Project]) -> dto::Token {
 }
 
 pub fn project(p: Project, recovery_key_exported: bool) -> dto::Project {
-    dto::Project { id: p.id.to_string(), name: p.name.to_string(), created_at: p.created_at, recovery_key_exported }
+    dto::Project {
+        id: p.id.to_string(),
+        name: p.name.to_string(),
+        created_at: p.created_at,
+        recovery_key_exported,
+    }
 }
 
 pub fn audit(e: AuditEntry) -> dto::AuditEntry {
@@ -304,14 +327,18 @@ pub fn audit(e: AuditEntry) -> dto::AuditEntry {
         result: e.result.as_str().into(),
         from: e.from,
         detail: in_words(&e.detail),
-        changes: e.detail["asked"].as_object().map(|asked| asked.clone().into_iter().collect()).unwrap_or_default(),
+        changes: e.detail["asked"]
+            .as_object()
+            .map(|asked| asked.clone().into_iter().collect())
+            .unwrap_or_default(),
     }
 }
 
 /// The details of an audit log entry as text, such as `operation op_…; asked {"replicas":1}`.
 fn in_words(detail: &serde_json::Value) -> String {
     let Some(parts) = detail.as_object() else { return String::new() };
-    let part = |(name, value): (&String, &serde_json::Value)| match (name.as_str(), value.as_str()) {
+    let part = |(name, value): (&String, &serde_json::Value)| match (name.as_str(), value.as_str())
+    {
         // The name of the object already says this.
         ("code" | "cluster", _) => None,
         ("message", Some(text)) => Some(text.to_string()),
@@ -319,7 +346,8 @@ fn in_words(detail: &serde_json::Value) -> String {
         (_, None) => Some(format!("{name} {value}")),
     };
     // The error message comes first, as it is most important.
-    let (messages, others): (Vec<_>, Vec<_>) = parts.iter().partition(|(name, _)| *name == "message");
+    let (messages, others): (Vec<_>, Vec<_>) =
+        parts.iter().partition(|(name, _)| *name == "message");
     messages.into_iter().chain(others).filter_map(part).collect::<Vec<_>>().join("; ")
 }
 

@@ -19,9 +19,19 @@ fn finish<T>(future: impl Future<Output = T>) -> T {
 
 #[async_trait]
 trait Text: Send + Sync {
-    async fn holders(self: Arc<Self>, _: Arc<()>, unused: (Arc<()>, u8), watched: &Arc<()>) -> usize;
+    async fn holders(
+        self: Arc<Self>,
+        _: Arc<()>,
+        unused: (Arc<()>, u8),
+        watched: &Arc<()>,
+    ) -> usize;
 
-    async fn collect(&mut self, words: &[&str], last: Option<&str>, keep: Box<dyn Fn(&str) -> bool + Send + '_>) -> &str;
+    async fn collect(
+        &mut self,
+        words: &[&str],
+        last: Option<&str>,
+        keep: Box<dyn Fn(&str) -> bool + Send + '_>,
+    ) -> &str;
 
     async fn parse(&self, mut text: String) -> Result<Box<dyn Display>, ParseIntError> {
         if text.is_empty() {
@@ -40,11 +50,21 @@ struct Words {
 
 #[async_trait]
 impl Text for Words {
-    async fn holders(self: Arc<Self>, _: Arc<()>, (_, _number): (Arc<()>, u8), watched: &Arc<()>) -> usize {
+    async fn holders(
+        self: Arc<Self>,
+        _: Arc<()>,
+        (_, _number): (Arc<()>, u8),
+        watched: &Arc<()>,
+    ) -> usize {
         Arc::strong_count(watched)
     }
 
-    async fn collect(&mut self, words: &[&str], last: Option<&str>, keep: Box<dyn Fn(&str) -> bool + Send + '_>) -> &str {
+    async fn collect(
+        &mut self,
+        words: &[&str],
+        last: Option<&str>,
+        keep: Box<dyn Fn(&str) -> bool + Send + '_>,
+    ) -> &str {
         self.text.extend(words.iter().copied().chain(last).filter(|word| keep(word)));
         &self.text
     }
@@ -65,13 +85,21 @@ fn nothing_runs_before_the_first_poll_and_borrows_can_differ() {
     let mut words = Words::default();
     let unwanted = String::from("b");
     drop(words.collect(&["x"], None, Box::new(|_| true)));
-    assert_eq!(finish(words.collect(&["a", &unwanted], Some("c"), Box::new(|word| word != unwanted))), "ac");
+    assert_eq!(
+        finish(words.collect(&["a", &unwanted], Some("c"), Box::new(|word| word != unwanted))),
+        "ac"
+    );
 }
 
 #[test]
 fn results_are_coerced_at_every_exit() {
-    let parse = |text: &str| finish(Words::default().parse(text.into())).map(|shown| shown.to_string()).ok();
-    assert_eq!([parse(""), parse("7"), parse("x")], [Some("nothing".into()), Some("70".into()), None]);
+    let parse = |text: &str| {
+        finish(Words::default().parse(text.into())).map(|shown| shown.to_string()).ok()
+    };
+    assert_eq!(
+        [parse(""), parse("7"), parse("x")],
+        [Some("nothing".into()), Some("70".into()), None]
+    );
 }
 
 #[test]

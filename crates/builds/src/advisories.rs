@@ -18,7 +18,13 @@ pub(crate) fn about(build: &Build, advisories: &[Advisory]) -> Vec<String> {
     let packages = releases(build);
     let applies = |advisory: &&Advisory| {
         let version = packages.get(advisory.package.as_str()).map(|release| release.version);
-        version.is_some_and(|version| order(version, &advisory.from).is_ge() && order(version, &advisory.fixed).is_lt())
+        version.is_some_and(|version| {
+            order(version, &advisory.from).is_ge() && order(version, &advisory.fixed).is_lt()
+        })
     };
-    advisories.iter().filter(applies).map(|advisory| format!("{} (fixed in {})", advisory.text, advisory.fixed)).collect()
+    advisories
+        .iter()
+        .filter(applies)
+        .map(|advisory| format!("{} (fixed in {})", advisory.text, advisory.fixed))
+        .collect()
 }

@@ -4,9 +4,10 @@ use crate::cache::at;
 use mainstay_model::Result;
 use std::{fs, io::ErrorKind, path::Path};
 
-/// A server before version 18 reads control files from nowhere else. This script only declares types and functions in C, so owners
-/// may run it.
-const AMENDMENTS: [(&str, &str); 1] = [("usr/share/extension/vector.control", "\ntrusted = true\n")];
+/// A server before version 18 reads control files from nowhere else. This script only declares
+/// types and functions in C, so owners may run it.
+const AMENDMENTS: [(&str, &str); 1] =
+    [("usr/share/extension/vector.control", "\ntrusted = true\n")];
 
 /// The files below `home` that lack their line, each with its new content.
 pub(crate) fn missing(home: &Path) -> Result<Vec<(&'static str, String)>> {

@@ -1,6 +1,8 @@
-//! Files that bring builds to a machine without internet: bundles, and the archives of engines' makers.
+//! Files that bring builds to a machine without internet: bundles, and the archives of engines'
+//! makers.
 //!
-//! A bundle is a tar file with the entries of its builds first, and then each package under its SHA-256.
+//! A bundle is a tar file with the entries of its builds first, and then each package under its
+//! SHA-256.
 
 use crate::{
     cache::{Cache, each_chunk},
@@ -40,7 +42,11 @@ pub fn write_bundle(builds: &[Build], cache: &Cache, to: impl Write) -> Result<(
 }
 
 fn packages(builds: &[Build]) -> BTreeMap<&str, &Package> {
-    builds.iter().flat_map(|build| &build.files).map(|package| (package.sha256.as_str(), package)).collect()
+    builds
+        .iter()
+        .flat_map(|build| &build.files)
+        .map(|package| (package.sha256.as_str(), package))
+        .collect()
 }
 
 /// Takes the builds of a bundle or an archive into the cache. `file` may be moved there.
@@ -64,11 +70,18 @@ pub fn import(file: &Path, engines: &[Info], cache: &Cache) -> Result<Vec<Build>
     builds.iter().try_for_each(|build| cache.remember(build)).map(|()| builds)
 }
 
-fn import_packages(mut builds: Vec<Build>, entries: tar::Entries<'_, impl Read>, cache: &Cache) -> Result<Vec<Build>> {
+fn import_packages(
+    mut builds: Vec<Build>,
+    entries: tar::Entries<'_, impl Read>,
+    cache: &Cache,
+) -> Result<Vec<Build>> {
     let other = builds.first().map_or("no".into(), |build| build.arch.clone());
     builds.retain(|build| build.arch == ARCH);
     if builds.is_empty() {
-        return Err(Error::invalid("from", format!("the bundle is for {other} processors; make one with `--arch {ARCH}`")));
+        return Err(Error::invalid(
+            "from",
+            format!("the bundle is for {other} processors; make one with `--arch {ARCH}`"),
+        ));
     }
     let mut wanted = packages(&builds);
     let mut received = vec![];
@@ -83,14 +96,19 @@ fn import_packages(mut builds: Vec<Build>, entries: tar::Entries<'_, impl Read>,
     if let Some(package) = wanted.values().next() {
         return Err(unreadable(format!("{} is missing", package.path)));
     }
-    received.into_iter().try_for_each(|(file, package)| file.finish(package).map_err(|e| unreadable(e.message)))?;
+    received
+        .into_iter()
+        .try_for_each(|(file, package)| file.finish(package).map_err(|e| unreadable(e.message)))?;
     Ok(builds)
 }
 
 fn import_archive(file: &Path, folder: &str, engines: &[Info], cache: &Cache) -> Result<Build> {
     let read = |info: &Info| {
         let rest = folder.strip_prefix(info.archive?.folder)?;
-        let version = rest.split(|c: char| !c.is_ascii_digit() && c != '.').next().filter(|version| version.contains('.'))?;
+        let version = rest
+            .split(|c: char| !c.is_ascii_digit() && c != '.')
+            .next()
+            .filter(|version| version.contains('.'))?;
         Some((info.clone(), info.archive?, version.to_string()))
     };
     let (info, archive, version) = engines.iter().find_map(read).ok_or_else(|| unknown(engines))?;
@@ -111,8 +129,11 @@ fn import_archive(file: &Path, folder: &str, engines: &[Info], cache: &Cache) ->
 }
 
 fn unknown(engines: &[Info]) -> Error {
-    let titles: Vec<&str> = engines.iter().filter(|info| info.archive.is_some()).map(|info| info.title).collect();
-    let sentence =
-        format!("the file is neither a bundle of `mainstay engine bundle` nor the .tar.gz of a release of {}", titles.join(", "));
+    let titles: Vec<&str> =
+        engines.iter().filter(|info| info.archive.is_some()).map(|info| info.title).collect();
+    let sentence = format!(
+        "the file is neither a bundle of `mainstay engine bundle` nor the .tar.gz of a release of {}",
+        titles.join(", ")
+    );
     Error::invalid("from", sentence)
 }

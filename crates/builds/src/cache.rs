@@ -1,4 +1,5 @@
-//! The files of builds, each named by its SHA-256, and the entries of the builds that they belong to.
+//! The files of builds, each named by its SHA-256, and the entries of the builds that they belong
+//! to.
 
 use crate::catalogue::{self, is_sha256};
 use mainstay_model::{
@@ -38,11 +39,17 @@ impl Cache {
     }
 
     pub(crate) fn create(&self) -> Result<()> {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0).map_err(|e| at(&self.0, e))
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)
+            .map_err(|e| at(&self.0, e))
     }
 
     pub fn open(&self, sha256: &str) -> Result<File> {
-        let path = Some(self.0.join(sha256)).filter(|_| is_sha256(sha256)).ok_or_else(|| Error::not_found("file", sha256))?;
+        let path = Some(self.0.join(sha256))
+            .filter(|_| is_sha256(sha256))
+            .ok_or_else(|| Error::not_found("file", sha256))?;
         File::open(&path).map_err(|e| at(&path, e))
     }
 
@@ -54,10 +61,13 @@ impl Cache {
         self.missing(build).iter().map(|file| file.size).sum()
     }
 
-    /// Deletes the build's files that no longer have their checksums, so that they count as missing.
+    /// Deletes the build's files that no longer have their checksums, so that they count as
+    /// missing.
     pub fn drop_damaged(&self, build: &Build) -> Result<()> {
         for file in &build.files {
-            if File::open(self.0.join(&file.sha256)).is_ok_and(|found| sha256(found).ok().as_ref() != Some(&file.sha256)) {
+            if File::open(self.0.join(&file.sha256))
+                .is_ok_and(|found| sha256(found).ok().as_ref() != Some(&file.sha256))
+            {
                 fs::remove_file(self.0.join(&file.sha256))?;
             }
         }
@@ -72,7 +82,11 @@ impl Cache {
 
     /// Moves a file of the same file system in.
     pub(crate) fn adopt(&self, file: &Path, name: &str) -> Result<Package> {
-        let package = Package { path: name.into(), size: file.metadata()?.len(), sha256: sha256(File::open(file)?)? };
+        let package = Package {
+            path: name.into(),
+            size: file.metadata()?.len(),
+            sha256: sha256(File::open(file)?)?,
+        };
         self.create()?;
         fs::rename(file, self.0.join(&package.sha256))?;
         Ok(package)
@@ -87,13 +101,20 @@ impl Cache {
     }
 
     pub fn entries(&self) -> Vec<Build> {
-        let files = self.names().into_iter().filter(|name| name.ends_with(".json")).filter_map(|name| fs::read(self.0.join(name)).ok());
+        let files = self
+            .names()
+            .into_iter()
+            .filter(|name| name.ends_with(".json"))
+            .filter_map(|name| fs::read(self.0.join(name)).ok());
         files.filter_map(|json| catalogue::read(&json).ok()).flatten().collect()
     }
 
     /// The builds that were found in the channel, whether they are installed or not.
     pub fn found(&self) -> Vec<Build> {
-        fs::read(self.0.join(FOUND)).ok().and_then(|json| catalogue::read(&json).ok()).unwrap_or_default()
+        fs::read(self.0.join(FOUND))
+            .ok()
+            .and_then(|json| catalogue::read(&json).ok())
+            .unwrap_or_default()
     }
 
     /// The file is not synced: the control plane has the list too, and sets it regularly.
@@ -108,9 +129,19 @@ impl Cache {
 
     /// Deletes the entry, and its files that no other entry has.
     pub fn forget(&self, build: &Build) -> Result<()> {
-        let kept: Vec<Package> = self.entries().into_iter().filter(|other| other.id != build.id).flat_map(|other| other.files).collect();
-        let unused = build.files.iter().filter(|file| kept.iter().all(|other| other.sha256 != file.sha256));
-        for path in unused.map(|file| self.0.join(&file.sha256)).chain([self.entry(build)]).filter(|path| path.exists()) {
+        let kept: Vec<Package> = self
+            .entries()
+            .into_iter()
+            .filter(|other| other.id != build.id)
+            .flat_map(|other| other.files)
+            .collect();
+        let unused =
+            build.files.iter().filter(|file| kept.iter().all(|other| other.sha256 != file.sha256));
+        for path in unused
+            .map(|file| self.0.join(&file.sha256))
+            .chain([self.entry(build)])
+            .filter(|path| path.exists())
+        {
             fs::remove_file(&path).map_err(|e| at(&path, e))?;
         }
         Ok(())
@@ -118,13 +149,22 @@ impl Cache {
 
     /// Deletes what a killed process left.
     pub(crate) fn sweep(&self) {
-        self.names().iter().filter(|name| name.starts_with(PARTIAL)).for_each(|name| drop(fs::remove_file(self.0.join(name))));
+        self.names()
+            .iter()
+            .filter(|name| name.starts_with(PARTIAL))
+            .for_each(|name| drop(fs::remove_file(self.0.join(name))));
     }
 
     /// Where an upload is collected. It is deleted at the next start.
     pub fn upload(&self, name: &str) -> Result<PathBuf> {
-        if name.is_empty() || name.len() > 64 || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)) {
-            return Err(Error::invalid("id", "the ID of an upload has 1 to 64 letters, digits, - and _"));
+        if name.is_empty()
+            || name.len() > 64
+            || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
+        {
+            return Err(Error::invalid(
+                "id",
+                "the ID of an upload has 1 to 64 letters, digits, - and _",
+            ));
         }
         self.create().map(|()| self.0.join(format!("{PARTIAL}upload-{name}")))
     }
@@ -134,8 +174,12 @@ impl Cache {
     }
 
     fn names(&self) -> Vec<String> {
-        let mut names: Vec<_> =
-            fs::read_dir(&self.0).into_iter().flatten().flatten().filter_map(|e| e.file_name().into_string().ok()).collect();
+        let mut names: Vec<_> = fs::read_dir(&self.0)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|e| e.file_name().into_string().ok())
+            .collect();
         names.sort();
         names
     }
@@ -160,9 +204,15 @@ impl Incoming {
     /// The file is not synced: it is checked again before each use.
     pub fn finish(self, package: &Package) -> Result<()> {
         if hex::encode(self.hash.finalize()) != package.sha256 {
-            return Err(Error::integrity(format!("{} does not have the checksum that its build lists", package.path)));
+            return Err(Error::integrity(format!(
+                "{} does not have the checksum that its build lists",
+                package.path
+            )));
         }
-        self.file.persist(self.cache.0.join(&package.sha256)).map(drop).map_err(|e| at(&self.cache.0, e.error))
+        self.file
+            .persist(self.cache.0.join(&package.sha256))
+            .map(drop)
+            .map_err(|e| at(&self.cache.0, e.error))
     }
 }
 
@@ -175,7 +225,10 @@ pub(crate) fn sha256(from: impl Read) -> io::Result<String> {
     Ok(hex::encode(hash.finalize()))
 }
 
-pub(crate) fn each_chunk<E: From<io::Error>>(mut from: impl Read, mut take: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+pub(crate) fn each_chunk<E: From<io::Error>>(
+    mut from: impl Read,
+    mut take: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
     let mut buffer = vec![0; 128 << 10];
     while let read @ 1.. = from.read(&mut buffer)? {
         take(&buffer[..read])?;

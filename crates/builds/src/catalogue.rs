@@ -1,4 +1,5 @@
-//! Reads and validates the catalogue entries of builds. Their names become paths, so every entry is validated here before it is used.
+//! Reads and validates the catalogue entries of builds. Their names become paths, so every entry is
+//! validated here before it is used.
 
 use crate::{
     advisories::{self, Advisory},
@@ -33,9 +34,19 @@ impl Catalogue {
     }
 
     /// The build as users see it among the `known` ones.
-    pub fn entry(&self, build: &Build, known: &[Build], installed: bool, download_bytes: u64) -> EngineBuild {
+    pub fn entry(
+        &self,
+        build: &Build,
+        known: &[Build],
+        installed: bool,
+        download_bytes: u64,
+    ) -> EngineBuild {
         let replaced_by = self.recipes.replacement(build, known).map(|next| next.id.clone());
-        EngineBuild { replaced_by, advisories: advisories::about(build, &self.advisories), ..build.entry(installed, download_bytes) }
+        EngineBuild {
+            replaced_by,
+            advisories: advisories::about(build, &self.advisories),
+            ..build.entry(installed, download_bytes)
+        }
     }
 
     /// Adds the entries of a JSON list that are not there yet.
@@ -51,7 +62,8 @@ impl Catalogue {
 
 pub(crate) fn read(json: &[u8]) -> Result<Vec<Build>> {
     let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-    let builds: Vec<Build> = serde_json::from_slice(json).map_err(|e| Error::invalid("catalogue", format!("not a list of builds: {e}")))?;
+    let builds: Vec<Build> = serde_json::from_slice(json)
+        .map_err(|e| Error::invalid("catalogue", format!("not a list of builds: {e}")))?;
     builds.into_iter().map(checked).collect()
 }
 
@@ -59,21 +71,44 @@ pub(crate) fn read(json: &[u8]) -> Result<Vec<Build>> {
 pub(crate) fn checked(build: Build) -> Result<Build> {
     let is_word = |text: &str| {
         let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"._-".contains(&b);
-        text.len() <= 40 && text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.bytes().all(is_allowed)
+        text.len() <= 40
+            && text.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && text.bytes().all(is_allowed)
     };
-    let is_below = |path: &str| path.split('/').all(|part| !["", ".", ".."].contains(&part) && !part.contains(['?', '#', '%', '\\']));
-    let fault = if ![&build.name, &build.version, &build.arch].into_iter().chain(&build.extensions).all(|text| is_word(text)) {
+    let is_below = |path: &str| {
+        path.split('/')
+            .all(|part| !["", ".", ".."].contains(&part) && !part.contains(['?', '#', '%', '\\']))
+    };
+    let fault = if ![&build.name, &build.version, &build.arch]
+        .into_iter()
+        .chain(&build.extensions)
+        .all(|text| is_word(text))
+    {
         "name, version, architecture and extensions must be single words"
     } else if build.files.is_empty() || !build.files.iter().all(|file| is_sha256(&file.sha256)) {
         "every file needs its SHA-256"
-    } else if !build.files.iter().map(|file| &file.path).chain(build.check.first()).all(|path| is_below(path)) {
+    } else if !build
+        .files
+        .iter()
+        .map(|file| &file.path)
+        .chain(build.check.first())
+        .all(|path| is_below(path))
+    {
         "a path leaves its directory"
     } else {
         let files: String = build.files.iter().map(|file| format!("{}\n", file.sha256)).collect();
-        let hash = hex::encode(Sha256::digest(format!("{} {}\n{files}", build.name, build.version)));
+        let hash =
+            hex::encode(Sha256::digest(format!("{} {}\n{files}", build.name, build.version)));
         return Ok(Build { id: hash[..ID_LENGTH].into(), ..build });
     };
-    Err(Error::invalid("catalogue", format!("the entry of {} {} is invalid: {fault}", shown(&build.name), shown(&build.version))))
+    Err(Error::invalid(
+        "catalogue",
+        format!(
+            "the entry of {} {} is invalid: {fault}",
+            shown(&build.name),
+            shown(&build.version)
+        ),
+    ))
 }
 
 pub(crate) fn is_sha256(text: &str) -> bool {

@@ -17,17 +17,29 @@ pub(crate) fn unpack(package: File, tree: &mut Tree<'_>, home: &Path) -> Result<
     tree.unpack(member(&mut zip, "pkg-")?, &|path| Ok(Some(Path::new(PREFIX).join(path))))?;
     let prefix = home.join(PREFIX);
     for entry in paths.paths {
-        let Some(found) = entry.prefix_placeholder.filter(|found| !found.placeholder.is_empty()) else { continue };
+        let Some(found) = entry.prefix_placeholder.filter(|found| !found.placeholder.is_empty())
+        else {
+            continue;
+        };
         let old = found.placeholder.as_bytes();
         let new = prefix.as_os_str().as_bytes();
-        tree.rewrite(&Path::new(PREFIX).join(inside(&entry.relative_path)?), |content| match found.file_mode {
-            FileMode::Text => Ok(replace(&content, old, new)),
-            FileMode::Binary if new.len() <= old.len() => Ok(replace_in_c_strings(content, old, new)),
-            FileMode::Binary => {
-                let sentence = format!("the path {} is longer than {} bytes; use a shorter data directory", prefix.display(), old.len());
-                Err(Error::conflict(ErrorCode::BuildUnsupported, sentence))
-            }
-        })?;
+        tree.rewrite(
+            &Path::new(PREFIX).join(inside(&entry.relative_path)?),
+            |content| match found.file_mode {
+                FileMode::Text => Ok(replace(&content, old, new)),
+                FileMode::Binary if new.len() <= old.len() => {
+                    Ok(replace_in_c_strings(content, old, new))
+                }
+                FileMode::Binary => {
+                    let sentence = format!(
+                        "the path {} is longer than {} bytes; use a shorter data directory",
+                        prefix.display(),
+                        old.len()
+                    );
+                    Err(Error::conflict(ErrorCode::BuildUnsupported, sentence))
+                }
+            },
+        )?;
     }
     Ok(())
 }
@@ -41,13 +53,17 @@ pub(crate) fn has_install_script(package: File) -> Result<bool> {
 
 fn is_install_script(path: &str) -> bool {
     path.starts_with("bin/.")
-        && ["-pre-link.sh", "-post-link.sh", "-pre-unlink.sh", "-post-unlink.sh"].iter().any(|end| path.ends_with(end))
+        && ["-pre-link.sh", "-post-link.sh", "-pre-unlink.sh", "-post-unlink.sh"]
+            .iter()
+            .any(|end| path.ends_with(end))
 }
 
 fn member<'a>(zip: &'a mut ZipArchive<File>, start: &str) -> Result<impl Read + 'a> {
     let is_wanted = |name: &str| name.starts_with(start) && name.ends_with(".tar.zst");
-    let index =
-        (0..zip.len()).find(|index| zip.by_index_raw(*index).is_ok_and(|file| is_wanted(&String::from_utf8_lossy(file.name_raw()))));
+    let index = (0..zip.len()).find(|index| {
+        zip.by_index_raw(*index)
+            .is_ok_and(|file| is_wanted(&String::from_utf8_lossy(file.name_raw())))
+    });
     let index = index.ok_or_else(|| unreadable(format!("no {start}*.tar.zst")))?;
     Ok(zstd::Decoder::new(zip.by_index(index).map_err(unreadable)?)?)
 }
@@ -93,8 +109,15 @@ mod tests {
 
     #[test]
     fn a_binary_keeps_its_length_and_offsets() {
-        let replaced = replace_in_c_strings(b"a\0x=/old_/lib:/old_/bin\0next\0/old_".to_vec(), b"/old_", b"/n");
+        let replaced = replace_in_c_strings(
+            b"a\0x=/old_/lib:/old_/bin\0next\0/old_".to_vec(),
+            b"/old_",
+            b"/n",
+        );
         assert_eq!(replaced, b"a\0x=/n/lib:/n/bin\0\0\0\0\0\0\0next\0/n\0\0\0");
-        assert_eq!(replace(b"#!/old_/bin/x /old_", b"/old_", b"/much/longer"), b"#!/much/longer/bin/x /much/longer");
+        assert_eq!(
+            replace(b"#!/old_/bin/x /old_", b"/old_", b"/much/longer"),
+            b"#!/much/longer/bin/x /much/longer"
+        );
     }
 }

@@ -20,20 +20,30 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 const ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Brings the build's missing files into the cache. Proxy variables and the machine's CA certificates apply.
-pub async fn download(build: &Build, cache: &Cache, mirror: Option<&Mirror>, progress: &Progress) -> Result<()> {
+/// Brings the build's missing files into the cache. Proxy variables and the machine's CA
+/// certificates apply.
+pub async fn download(
+    build: &Build,
+    cache: &Cache,
+    mirror: Option<&Mirror>,
+    progress: &Progress,
+) -> Result<()> {
     let missing = cache.missing(build);
     if missing.is_empty() {
         return Ok(());
     }
     if build.is_archive {
-        let sentence = format!("the archive of {} is no longer there; run `mainstay engine install --from FILE` with it", build.label());
+        let sentence = format!(
+            "the archive of {} is no longer there; run `mainstay engine install --from FILE` with it",
+            build.label()
+        );
         return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence));
     }
     progress.say(&format!("downloading {}", build.label()));
     progress.total(cache.missing_bytes(build));
     let source = Source::new(mirror, progress)?;
-    let downloads: Vec<_> = missing.into_iter().map(|package| source.fetch(package, cache)).collect();
+    let downloads: Vec<_> =
+        missing.into_iter().map(|package| source.fetch(package, cache)).collect();
     let from = source.origin();
     let done = stream::iter(downloads).buffer_unordered(AT_ONCE).try_collect().await;
     done.map_err(|e: Error| match e.code {
@@ -46,7 +56,10 @@ pub async fn download(build: &Build, cache: &Cache, mirror: Option<&Mirror>, pro
 }
 
 fn client() -> Result<Client> {
-    let builder = Client::builder().connect_timeout(CONNECT_TIMEOUT).read_timeout(READ_TIMEOUT).user_agent("mainstay");
+    let builder = Client::builder()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .read_timeout(READ_TIMEOUT)
+        .user_agent("mainstay");
     mainstay_https::trust(builder, []).build().map_err(|e| failed(&e.without_url()))
 }
 
@@ -67,7 +80,11 @@ impl<'a> Source<'a> {
     }
 
     pub fn refuse_cancelled(&self) -> Result<()> {
-        if self.progress.is_cancelled() { Err(Error::conflict(ErrorCode::Cancelled, "the download was cancelled")) } else { Ok(()) }
+        if self.progress.is_cancelled() {
+            Err(Error::conflict(ErrorCode::Cancelled, "the download was cancelled"))
+        } else {
+            Ok(())
+        }
     }
 
     async fn fetch(&self, package: &Package, cache: &Cache) -> Result<()> {
@@ -105,11 +122,17 @@ impl<'a> Source<'a> {
             file.write(&chunk[skipped as usize..])?;
             self.progress.add(chunk.len() as u64 - skipped);
             if file.size() > package.size {
-                return Err(Error::integrity(format!("{} is larger than its build lists", package.path)));
+                return Err(Error::integrity(format!(
+                    "{} is larger than its build lists",
+                    package.path
+                )));
             }
         }
         match file.size() < package.size {
-            true => Err(Error::unavailable(ErrorCode::DownloadFailed, format!("{} ends before its end", package.path))),
+            true => Err(Error::unavailable(
+                ErrorCode::DownloadFailed,
+                format!("{} ends before its end", package.path),
+            )),
             false => Ok(()),
         }
     }
@@ -118,7 +141,8 @@ impl<'a> Source<'a> {
         let mut status = 0;
         for channel in &self.channels {
             let request = self.client.get(format!("{channel}{path}"));
-            let request = if from == 0 { request } else { request.header(RANGE, format!("bytes={from}-")) };
+            let request =
+                if from == 0 { request } else { request.header(RANGE, format!("bytes={from}-")) };
             let response = request.send().await.map_err(|e| failed(&e.without_url()))?;
             status = response.status().as_u16();
             match status {

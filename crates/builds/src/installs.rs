@@ -1,4 +1,5 @@
-//! The directory of installed builds. Each has a folder `NAME-VERSION-ID`, which counts only once its marker was written.
+//! The directory of installed builds. Each has a folder `NAME-VERSION-ID`, which counts only once
+//! its marker was written.
 
 use crate::{
     amendments,
@@ -22,7 +23,11 @@ const MARKER: &str = ".installed";
 const CACHE: &str = ".cache";
 /// An install must not take the last space from the databases on the same disk.
 const KEPT_FREE: u64 = 64 << 20;
-const LOADER: &str = if cfg!(target_arch = "aarch64") { "/lib/ld-linux-aarch64.so.1" } else { "/lib64/ld-linux-x86-64.so.2" };
+const LOADER: &str = if cfg!(target_arch = "aarch64") {
+    "/lib/ld-linux-aarch64.so.1"
+} else {
+    "/lib64/ld-linux-x86-64.so.2"
+};
 
 #[derive(Debug, Clone)]
 pub struct Installs {
@@ -31,7 +36,8 @@ pub struct Installs {
 }
 
 impl Installs {
-    /// Deletes what an interrupted install or removal left. The directory is created by the first install.
+    /// Deletes what an interrupted install or removal left. The directory is created by the first
+    /// install.
     pub fn open(dir: PathBuf) -> Installs {
         let installs = Installs { cache: Installs::cache_in(&dir), dir };
         installs.cache.sweep();
@@ -67,8 +73,12 @@ impl Installs {
     pub fn admit(&self, build: &Build) -> Result<()> {
         refuse_unsupported(build, &self.dir)?;
         self.cache.create()?;
-        fs::set_permissions(&self.dir, fs::Permissions::from_mode(0o755)).map_err(|e| at(&self.dir, e))?;
-        self.require_space(&build.label(), self.cache.missing_bytes(build).saturating_add(build.disk_bytes))?;
+        fs::set_permissions(&self.dir, fs::Permissions::from_mode(0o755))
+            .map_err(|e| at(&self.dir, e))?;
+        self.require_space(
+            &build.label(),
+            self.cache.missing_bytes(build).saturating_add(build.disk_bytes),
+        )?;
         self.cache.remember(build)
     }
 
@@ -82,12 +92,22 @@ impl Installs {
         }
         let dir = self.dir.display();
         let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-        let sentence = format!("{what} needs {} MiB in {dir}, but only {} MiB are free; free some space", mib(needed), mib(free));
+        let sentence = format!(
+            "{what} needs {} MiB in {dir}, but only {} MiB are free; free some space",
+            mib(needed),
+            mib(free)
+        );
         Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence))
     }
 
-    /// Puts the files in place of those that may be there, without the marker. The cache must have all packages.
-    pub fn unpack(&self, build: &Build, archive: Option<&Archive>, progress: &Progress) -> Result<()> {
+    /// Puts the files in place of those that may be there, without the marker. The cache must have
+    /// all packages.
+    pub fn unpack(
+        &self,
+        build: &Build,
+        archive: Option<&Archive>,
+        progress: &Progress,
+    ) -> Result<()> {
         unpack_to(build, archive, &self.cache, &self.home(build), progress)
     }
 
@@ -124,21 +144,36 @@ impl Installs {
 
 /// An error if the build's programs would not start from `dir` on this machine.
 pub fn refuse_unsupported(build: &Build, dir: &Path) -> Result<()> {
-    let is_noexec = dir.ancestors().find_map(|dir| statvfs(dir).ok()).is_some_and(|disk| disk.f_flag.contains(StatVfsMountFlags::NOEXEC));
+    let is_noexec = dir
+        .ancestors()
+        .find_map(|dir| statvfs(dir).ok())
+        .is_some_and(|disk| disk.f_flag.contains(StatVfsMountFlags::NOEXEC));
     let why = if build.arch != ARCH {
         format!("it is for {} processors, and this host has {ARCH}", build.arch)
     } else if !Path::new(LOADER).exists() {
         "it needs the GNU C library, which this host does not have; use the packages of your distribution".into()
     } else if is_noexec {
-        format!("{0} is on a file system that is mounted with noexec; mount it without, or mount another one at {0}", dir.display())
+        format!(
+            "{0} is on a file system that is mounted with noexec; mount it without, or mount another one at {0}",
+            dir.display()
+        )
     } else {
         return Ok(());
     };
-    Err(Error::conflict(ErrorCode::BuildUnsupported, format!("{} cannot be installed: {why}", build.label())))
+    Err(Error::conflict(
+        ErrorCode::BuildUnsupported,
+        format!("{} cannot be installed: {why}", build.label()),
+    ))
 }
 
 /// Unpacks beside `home`, which is replaced only when all files are there.
-pub fn unpack_to(build: &Build, archive: Option<&Archive>, cache: &Cache, home: &Path, progress: &Progress) -> Result<()> {
+pub fn unpack_to(
+    build: &Build,
+    archive: Option<&Archive>,
+    cache: &Cache,
+    home: &Path,
+    progress: &Progress,
+) -> Result<()> {
     progress.say(&format!("unpacking {}", build.label()));
     progress.total(build.disk_bytes);
     let new = beside(home);
@@ -157,10 +192,17 @@ pub fn unpack_to(build: &Build, archive: Option<&Archive>, cache: &Cache, home: 
             amendments::replace(&new, path, content.as_bytes())?;
         }
         // Servers that run keep the files that they have open.
-        let flags = if home.exists() { rustix::fs::RenameFlags::EXCHANGE } else { rustix::fs::RenameFlags::empty() };
-        Ok(rustix::fs::renameat_with(rustix::fs::CWD, &new, rustix::fs::CWD, home, flags).map_err(std::io::Error::from)?)
+        let flags = if home.exists() {
+            rustix::fs::RenameFlags::EXCHANGE
+        } else {
+            rustix::fs::RenameFlags::empty()
+        };
+        Ok(rustix::fs::renameat_with(rustix::fs::CWD, &new, rustix::fs::CWD, home, flags)
+            .map_err(std::io::Error::from)?)
     };
-    let unpacked = unpack().map_err(|e: Error| e.context(format!("cannot unpack {} to {}", build.label(), home.display())));
+    let unpacked = unpack().map_err(|e: Error| {
+        e.context(format!("cannot unpack {} to {}", build.label(), home.display()))
+    });
     unpacked.and(remove_tree(&new))
 }
 
@@ -176,11 +218,15 @@ fn place(archive: &Archive, path: &Path) -> Result<Option<PathBuf>> {
         return Err(unsafe_entry(path, "is outside of the release's folder"));
     }
     let rest = parts.as_path();
-    Ok((!archive.unused.iter().any(|unused| rest.starts_with(unused))).then(|| Path::new(archive.home).join(rest)))
+    Ok((!archive.unused.iter().any(|unused| rest.starts_with(unused)))
+        .then(|| Path::new(archive.home).join(rest)))
 }
 
 fn beside(home: &Path) -> PathBuf {
-    home.with_file_name(format!(".{}.partial", home.file_name().unwrap_or_default().to_string_lossy()))
+    home.with_file_name(format!(
+        ".{}.partial",
+        home.file_name().unwrap_or_default().to_string_lossy()
+    ))
 }
 
 fn remove_tree(path: &Path) -> Result<()> {

@@ -1,4 +1,5 @@
-//! Builds of engines on one machine: the catalogue, updates, downloads, bundles, and the directories that builds are unpacked to.
+//! Builds of engines on one machine: the catalogue, updates, downloads, bundles, and the
+//! directories that builds are unpacked to.
 //!
 //! Nothing here runs a program, and callers do not work on one directory at the same time.
 

@@ -18,7 +18,8 @@ const FILE: &str = ".files.json";
 type Manifest = BTreeMap<String, String>;
 
 pub(crate) fn write(dir: &Path) -> Result<()> {
-    fs::write(dir.join(FILE), serde_json::to_vec(&scan(dir)?).map_err(Error::internal)?).map_err(|e| at(dir, e))
+    fs::write(dir.join(FILE), serde_json::to_vec(&scan(dir)?).map_err(Error::internal)?)
+        .map_err(|e| at(dir, e))
 }
 
 /// One sentence for each path that differs.
@@ -34,15 +35,24 @@ pub(crate) fn differences(dir: &Path) -> Result<Vec<String>> {
         (None, Some(_)) => Some(format!("{path} was added")),
         (was, is) => (was != is).then(|| format!("{path} was changed")),
     };
-    Ok(BTreeSet::from_iter(listed.keys().chain(found.keys())).into_iter().filter_map(differs).collect())
+    Ok(BTreeSet::from_iter(listed.keys().chain(found.keys()))
+        .into_iter()
+        .filter_map(differs)
+        .collect())
 }
 
-/// For a build that an earlier version has installed. A file that somebody has changed stays as it is, and is still reported.
+/// For a build that an earlier version has installed. A file that somebody has changed stays as it
+/// is, and is still reported.
 pub(crate) fn amend(dir: &Path) -> Result<()> {
     for (name, content) in amendments::missing(dir)? {
         let path = dir.join(name);
-        let described = || path.symlink_metadata().and_then(|found| describe(&path, &found)).map_err(|e| at(&path, e));
-        let mut listed: Manifest = serde_json::from_slice(&fs::read(dir.join(FILE))?).map_err(Error::internal)?;
+        let described = || {
+            path.symlink_metadata()
+                .and_then(|found| describe(&path, &found))
+                .map_err(|e| at(&path, e))
+        };
+        let mut listed: Manifest =
+            serde_json::from_slice(&fs::read(dir.join(FILE))?).map_err(Error::internal)?;
         if listed.get(name) == Some(&described()?) {
             amendments::replace(dir, name, content.as_bytes())?;
             listed.insert(name.into(), described()?);
@@ -87,5 +97,9 @@ pub(crate) fn make_readable(path: &Path) -> std::io::Result<()> {
     if !found.is_symlink() && mode != wanted {
         fs::set_permissions(path, fs::Permissions::from_mode(wanted))?;
     }
-    if found.is_dir() { fs::read_dir(path)?.try_for_each(|entry| make_readable(&entry?.path())) } else { Ok(()) }
+    if found.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| make_readable(&entry?.path()))
+    } else {
+        Ok(())
+    }
 }

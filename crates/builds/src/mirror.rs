@@ -6,7 +6,8 @@ use std::{fmt, str::FromStr};
 
 const CHANNEL: &str = "conda-forge";
 
-/// The address of a copy of the channel, or of a server that has the channel below its name. It may hold a password.
+/// The address of a copy of the channel, or of a server that has the channel below its name. It may
+/// hold a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Mirror(Url);
 
@@ -15,8 +16,13 @@ impl FromStr for Mirror {
 
     fn from_str(text: &str) -> Result<Mirror, String> {
         let url = Url::parse(&format!("{}/", text.trim().trim_end_matches('/'))).ok();
-        let url = url.filter(|url| ["http", "https"].contains(&url.scheme()) && url.query().is_none() && url.fragment().is_none());
-        url.map(Mirror).ok_or_else(|| "must be a URL such as https://mirror.example.com/conda-forge".into())
+        let url = url.filter(|url| {
+            ["http", "https"].contains(&url.scheme())
+                && url.query().is_none()
+                && url.fragment().is_none()
+        });
+        url.map(Mirror)
+            .ok_or_else(|| "must be a URL such as https://mirror.example.com/conda-forge".into())
     }
 }
 
@@ -46,15 +52,33 @@ mod tests {
 
     #[test]
     fn a_mirror_is_the_channel_or_has_it() {
-        let urls = |text: &str| channel_urls(Some(&text.parse().unwrap())).iter().map(Url::to_string).collect::<Vec<_>>();
-        assert_eq!(urls(" https://m.example/a/conda-forge// "), ["https://m.example/a/conda-forge/"]);
-        assert_eq!(urls("http://m.example/a"), ["http://m.example/a/conda-forge/", "http://m.example/a/"]);
+        let urls = |text: &str| {
+            channel_urls(Some(&text.parse().unwrap()))
+                .iter()
+                .map(Url::to_string)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            urls(" https://m.example/a/conda-forge// "),
+            ["https://m.example/a/conda-forge/"]
+        );
+        assert_eq!(
+            urls("http://m.example/a"),
+            ["http://m.example/a/conda-forge/", "http://m.example/a/"]
+        );
         assert!(channel_urls(None)[0].path().ends_with("/conda-forge/"));
-        assert!(["m.example", "ftp://m.example", "", "http://m.example/?a"].iter().all(|text| text.parse::<Mirror>().is_err()));
+        assert!(
+            ["m.example", "ftp://m.example", "", "http://m.example/?a"]
+                .iter()
+                .all(|text| text.parse::<Mirror>().is_err())
+        );
     }
 
     #[test]
     fn its_password_is_not_shown() {
-        assert_eq!(format!("{:?}", "https://ann:secret@m.example/t/token".parse::<Mirror>().unwrap()), "https://m.example");
+        assert_eq!(
+            format!("{:?}", "https://ann:secret@m.example/t/token".parse::<Mirror>().unwrap()),
+            "https://m.example"
+        );
     }
 }

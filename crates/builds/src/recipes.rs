@@ -1,5 +1,5 @@
-//! The packages that make up each build, and the rules for which newer ones may replace them. `scripts/catalogue.py` reads the same
-//! recipes.
+//! The packages that make up each build, and the rules for which newer ones may replace them.
+//! `scripts/catalogue.py` reads the same recipes.
 
 use crate::releases::{Release, releases, series};
 use mainstay_model::build::{Build, Wanted, order};
@@ -19,7 +19,8 @@ pub struct Recipes {
 pub(crate) struct Recipe {
     pub name: String,
     pub title: String,
-    /// The first one is `NAME=VERSION` of the engine's own package, which gives the build its version and licence.
+    /// The first one is `NAME=VERSION` of the engine's own package, which gives the build its
+    /// version and licence.
     pub specs: Vec<String>,
     pub check: Vec<String>,
     pub extensions: Vec<String>,
@@ -27,7 +28,9 @@ pub(crate) struct Recipe {
 
 /// The name in a requirement such as `openssl >=3.5`.
 pub(crate) fn name_in(spec: &str) -> &str {
-    spec.split(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c)).next().unwrap_or_default()
+    spec.split(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c))
+        .next()
+        .unwrap_or_default()
 }
 
 impl Recipe {
@@ -41,9 +44,16 @@ impl Recipe {
     }
 
     fn makes(&self, build: &Build) -> bool {
-        let version = self.specs.first().and_then(|spec| spec.split_once('=')).map_or("", |(_, version)| version);
-        let is_same = self.name == build.name && self.extensions == build.extensions && !build.is_archive;
-        is_same && Wanted::parse(version).has_version(&build.version) && releases(build).contains_key(self.package())
+        let version = self
+            .specs
+            .first()
+            .and_then(|spec| spec.split_once('='))
+            .map_or("", |(_, version)| version);
+        let is_same =
+            self.name == build.name && self.extensions == build.extensions && !build.is_archive;
+        is_same
+            && Wanted::parse(version).has_version(&build.version)
+            && releases(build).contains_key(self.package())
     }
 }
 
@@ -69,31 +79,44 @@ impl Recipes {
             Ordering::Equal => !self.base(next).is_some_and(|next| next.is_replaced_by(best)),
             other => other.is_gt(),
         };
-        builds.iter().filter(|other| base.is_replaced_by(other)).reduce(|best, next| if is_later(next, best) { next } else { best })
+        builds
+            .iter()
+            .filter(|other| base.is_replaced_by(other))
+            .reduce(|best, next| if is_later(next, best) { next } else { best })
     }
 }
 
 impl Base<'_> {
-    /// Whether a later build may have this package. Those that the recipe names keep their major version: another ICU sorts text in
-    /// another order, and another major version of an extension may not read its data.
+    /// Whether a later build may have this package. Those that the recipe names keep their major
+    /// version: another ICU sorts text in another order, and another major version of an extension
+    /// may not read its data.
     pub fn admits(&self, release: &Release<'_>) -> bool {
         let Some(own) = self.packages.get(release.name) else { return !release.is_prerelease() };
-        let changes_major = release.major() != own.major() && self.recipe.names().any(|name| name == release.name);
-        release == own || !changes_major && !release.is_prerelease() && release.order(own).is_some_and(Ordering::is_ge)
+        let changes_major =
+            release.major() != own.major() && self.recipe.names().any(|name| name == release.name);
+        release == own
+            || !changes_major
+                && !release.is_prerelease()
+                && release.order(own).is_some_and(Ordering::is_ge)
     }
 
     pub fn is_patch(&self, version: &str) -> bool {
-        version.bytes().all(|b| b.is_ascii_digit() || b == b'.') && series(version) == series(&self.build.version)
+        version.bytes().all(|b| b.is_ascii_digit() || b == b'.')
+            && series(version) == series(&self.build.version)
     }
 
     /// No package of `other` is older, and at least one is newer.
     pub fn is_replaced_by(&self, other: &Build) -> bool {
         let own = self.build;
-        if (&other.name, &other.arch, &other.extensions) != (&own.name, &own.arch, &own.extensions) || !self.is_patch(&other.version) {
+        if (&other.name, &other.arch, &other.extensions) != (&own.name, &own.arch, &own.extensions)
+            || !self.is_patch(&other.version)
+        {
             return false;
         }
         let theirs = releases(other);
-        let is_newer = |new: &Release<'_>| self.packages.get(new.name).is_some_and(|own| new.order(own) == Some(Ordering::Greater));
+        let is_newer = |new: &Release<'_>| {
+            self.packages.get(new.name).is_some_and(|own| new.order(own) == Some(Ordering::Greater))
+        };
         theirs.values().all(|release| self.admits(release)) && theirs.values().any(is_newer)
     }
 }

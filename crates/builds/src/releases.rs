@@ -29,7 +29,9 @@ impl<'a> Release<'a> {
     pub fn order(&self, other: &Release<'_>) -> Option<Ordering> {
         let versions = match self.version == other.version {
             true => Ordering::Equal,
-            false => self.version.parse::<Version>().ok()?.cmp(&other.version.parse::<Version>().ok()?),
+            false => {
+                self.version.parse::<Version>().ok()?.cmp(&other.version.parse::<Version>().ok()?)
+            }
         };
         Some(versions.then(self.build_number().cmp(&other.build_number())))
     }
@@ -42,14 +44,25 @@ impl<'a> Release<'a> {
     /// A letter at the end does not make one: time zones have the version `2026c`.
     pub fn is_prerelease(&self) -> bool {
         let version = self.version.to_ascii_lowercase();
-        let has_word = ["alpha", "beta", "dev", "pre", "rc", "snapshot"].iter().any(|word| version.contains(word));
-        has_word || version.as_bytes().windows(2).any(|pair| b"ab".contains(&pair[0]) && pair[1].is_ascii_digit())
+        let has_word = ["alpha", "beta", "dev", "pre", "rc", "snapshot"]
+            .iter()
+            .any(|word| version.contains(word));
+        has_word
+            || version
+                .as_bytes()
+                .windows(2)
+                .any(|pair| b"ab".contains(&pair[0]) && pair[1].is_ascii_digit())
     }
 }
 
 /// The build's packages by their names.
 pub(crate) fn releases(build: &Build) -> BTreeMap<&str, Release<'_>> {
-    build.files.iter().filter_map(|file| Release::parse(&file.path)).map(|release| (release.name, release)).collect()
+    build
+        .files
+        .iter()
+        .filter_map(|file| Release::parse(&file.path))
+        .map(|release| (release.name, release))
+        .collect()
 }
 
 /// The numbers that a patch release keeps: 18 of 18.6, and 9.1 of 9.1.0.
@@ -71,15 +84,29 @@ mod tests {
             ("mutex-4.5-20_gnu.conda", "mutex-4.5-3_gnu.conda", Ordering::Greater),
             ("text-78.3-py310h1_2.conda", "text-78.3-py313h2_2.conda", Ordering::Equal),
         ] {
-            assert_eq!(Release::parse(a).unwrap().order(&Release::parse(b).unwrap()), Some(order), "{a}");
+            assert_eq!(
+                Release::parse(a).unwrap().order(&Release::parse(b).unwrap()),
+                Some(order),
+                "{a}"
+            );
         }
         assert_eq!(Release::parse("packages.conda"), None);
     }
 
     #[test]
     fn prereleases_are_recognised() {
-        for (version, expected) in [("19.0rc1", true), ("3.7.0b2", true), ("1.0.dev0", true), ("2026b", false), ("1.1.1w", false)] {
-            assert_eq!(Release { name: "a", version, build: "0" }.is_prerelease(), expected, "{version}");
+        for (version, expected) in [
+            ("19.0rc1", true),
+            ("3.7.0b2", true),
+            ("1.0.dev0", true),
+            ("2026b", false),
+            ("1.1.1w", false),
+        ] {
+            assert_eq!(
+                Release { name: "a", version, build: "0" }.is_prerelease(),
+                expected,
+                "{version}"
+            );
         }
     }
 }

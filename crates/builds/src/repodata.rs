@@ -1,5 +1,5 @@
-//! The channel's index. It has hundreds of megabytes, so it stays compressed in files without a name, and each reading parses only
-//! the records whose file names are wanted.
+//! The channel's index. It has hundreds of megabytes, so it stays compressed in files without a
+//! name, and each reading parses only the records whose file names are wanted.
 
 use crate::{
     download::{Source, failed},
@@ -25,7 +25,8 @@ const MAX_RECORD: usize = 256 << 10;
 const MAX_FILE_NAME: usize = 512;
 /// How many records one reading may keep.
 pub(crate) const MAX_RECORDS: usize = 50_000;
-/// How the key of a record ends. Quotes inside of JSON strings are escaped, so this is always the end of a string.
+/// How the key of a record ends. Quotes inside of JSON strings are escaped, so this is always the
+/// end of a string.
 const KEY_END: &str = ".conda\"";
 
 /// Says which packages a reading keeps.
@@ -35,7 +36,11 @@ pub(crate) type Filter<'a> = &'a dyn Fn(&Release<'_>) -> bool;
 pub(crate) struct Repodata(Vec<(&'static str, File)>);
 
 impl Repodata {
-    pub async fn download(source: &Source<'_>, arch: &str, installs: &Installs) -> Result<Repodata> {
+    pub async fn download(
+        source: &Source<'_>,
+        arch: &str,
+        installs: &Installs,
+    ) -> Result<Repodata> {
         installs.cache.create()?;
         let mut files = vec![];
         for folder in [if arch == "arm64" { "linux-aarch64" } else { "linux-64" }, "noarch"] {
@@ -62,16 +67,27 @@ impl Repodata {
             let json = zstd::Decoder::new(file)?;
             scan(json, is_wanted, &mut |name, value| {
                 records.extend(record(folder, name, value));
-                if records.len() > MAX_RECORDS { Err(format!("more than {MAX_RECORDS} of its packages match")) } else { Ok(()) }
+                if records.len() > MAX_RECORDS {
+                    Err(format!("more than {MAX_RECORDS} of its packages match"))
+                } else {
+                    Ok(())
+                }
             })
-            .map_err(|why| Error::integrity(format!("the channel's index of {folder} is invalid: {why}")))?;
+            .map_err(|why| {
+                Error::integrity(format!("the channel's index of {folder} is invalid: {why}"))
+            })?;
         }
         Ok(records)
     }
 }
 
 /// Some mirrors have only the plain index, which is compressed here.
-async fn download(source: &Source<'_>, folder: &str, file: &File, installs: &Installs) -> Result<()> {
+async fn download(
+    source: &Source<'_>,
+    folder: &str,
+    file: &File,
+    installs: &Installs,
+) -> Result<()> {
     let path = format!("{folder}/repodata.json");
     match source.request(&format!("{path}.zst"), 0).await {
         Ok(response) => copy(source, response, file, installs).await,
@@ -85,7 +101,12 @@ async fn download(source: &Source<'_>, folder: &str, file: &File, installs: &Ins
     }
 }
 
-async fn copy(source: &Source<'_>, mut response: reqwest::Response, mut to: impl Write, installs: &Installs) -> Result<()> {
+async fn copy(
+    source: &Source<'_>,
+    mut response: reqwest::Response,
+    mut to: impl Write,
+    installs: &Installs,
+) -> Result<()> {
     let mut size = 0;
     let mut checked = 0;
     while let Some(chunk) = response.chunk().await.map_err(|e| failed(&e.without_url()))? {
@@ -113,14 +134,23 @@ fn scan(json: impl Read, is_wanted: Filter<'_>, take: Take<'_>) -> Result<(), St
     let mut start = 0;
     loop {
         let is_first = buffer.is_empty();
-        let is_last = json.by_ref().take(CHUNK as u64).read_to_end(&mut buffer).map_err(|e| e.to_string())? < CHUNK;
-        if is_first && !buffer.trim_ascii_start().starts_with(b"{") || is_last && !buffer.trim_ascii_end().ends_with(b"}") {
+        let is_last =
+            json.by_ref().take(CHUNK as u64).read_to_end(&mut buffer).map_err(|e| e.to_string())?
+                < CHUNK;
+        if is_first && !buffer.trim_ascii_start().starts_with(b"{")
+            || is_last && !buffer.trim_ascii_end().ends_with(b"}")
+        {
             return Err("it is not a complete JSON object".into());
         }
         let end = if is_last { buffer.len() } else { buffer.len() - MAX_RECORD };
-        for at in memmem::find_iter(&buffer[start..], KEY_END).map(|at| start + at).take_while(|at| *at < end) {
+        for at in memmem::find_iter(&buffer[start..], KEY_END)
+            .map(|at| start + at)
+            .take_while(|at| *at < end)
+        {
             let (before, after) = buffer.split_at(at + KEY_END.len());
-            let Some(name) = last_string(before).filter(|name| Release::parse(name).is_some_and(|release| is_wanted(&release))) else {
+            let Some(name) = last_string(before)
+                .filter(|name| Release::parse(name).is_some_and(|release| is_wanted(&release)))
+            else {
                 continue;
             };
             // The list of removed packages has names without a record.
@@ -149,7 +179,8 @@ fn record(folder: &str, file: &str, value: Value) -> Option<RepoDataRecord> {
     let release = Release::parse(file)?;
     let is_plain = file.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-+!".contains(&b));
     let is_usable = |record: &PackageRecord| {
-        let is_as_named = record.name.as_normalized() == release.name && record.version.as_str() == release.version;
+        let is_as_named = record.name.as_normalized() == release.name
+            && record.version.as_str() == release.version;
         is_plain && is_as_named && record.sha256.is_some() && record.size.is_some()
     };
     let Some(found) = serde_json::from_value::<PackageRecord>(value).ok().filter(is_usable) else {
@@ -185,7 +216,9 @@ mod tests {
             for before in [0, 8, 14, 16, 20, 40] {
                 let first = " ".repeat(border - before);
                 let second = " ".repeat(MAX_RECORD * 2);
-                let json = format!(r#"{{{first}{record}, "b-1-0.conda": {{}}, {second}"removed": ["a-2-0.conda"]}}"#);
+                let json = format!(
+                    r#"{{{first}{record}, "b-1-0.conda": {{}}, {second}"removed": ["a-2-0.conda"]}}"#
+                );
                 assert_eq!(names(&json).unwrap(), ["a-1-0.conda"], "{before} before {border}");
             }
         }
@@ -193,7 +226,12 @@ mod tests {
 
     #[test]
     fn what_is_no_index_is_refused() {
-        for json in ["", "<html>Sign in</html>", r#"{"packages.conda": {"a-1-0.conda": {"name""#, r#"{"a-1-0.conda": {name}}"#] {
+        for json in [
+            "",
+            "<html>Sign in</html>",
+            r#"{"packages.conda": {"a-1-0.conda": {"name""#,
+            r#"{"a-1-0.conda": {name}}"#,
+        ] {
             assert!(names(json).is_err(), "{json}");
         }
     }

@@ -13,7 +13,8 @@ use mainstay_model::{
     error::shown,
 };
 use rattler_conda_types::{
-    GenericVirtualPackage, MatchSpec, PackageName, ParseMatchSpecOptions, RepoDataRecord, Version, package::BuildString,
+    GenericVirtualPackage, MatchSpec, PackageName, ParseMatchSpecOptions, RepoDataRecord, Version,
+    package::BuildString,
 };
 use rattler_solve::{SolverImpl, SolverTask, resolvo::Solver};
 use std::{collections::BTreeSet, time::Duration};
@@ -24,10 +25,17 @@ const MAX_READINGS: usize = 20;
 const OLDEST_KERNEL: &str = "4.18";
 const MAX_REASON_CHARS: usize = 400;
 
-/// The newest patch release that has a solution, with the newest libraries. The sentence is about a newer one that has none.
-pub(crate) fn newest(base: &Base<'_>, repodata: &Repodata) -> Result<(SearchOutcome, Option<String>)> {
+/// The newest patch release that has a solution, with the newest libraries. The sentence is about a
+/// newer one that has none.
+pub(crate) fn newest(
+    base: &Base<'_>,
+    repodata: &Repodata,
+) -> Result<(SearchOutcome, Option<String>)> {
     let records = reachable(base, repodata)?;
-    let own = records.iter().map(|record| &record.package_record).filter(|own| own.name.as_normalized() == base.recipe.package());
+    let own = records
+        .iter()
+        .map(|record| &record.package_record)
+        .filter(|own| own.name.as_normalized() == base.recipe.package());
     let mut versions: Vec<String> = own.map(|own| own.version.as_str().into_owned()).collect();
     versions.sort_by(|a, b| order(b, a));
     versions.dedup();
@@ -37,34 +45,51 @@ pub(crate) fn newest(base: &Base<'_>, repodata: &Repodata) -> Result<(SearchOutc
             Ok(build) if base.is_replaced_by(&build) => return Ok((found(base, build), held_back)),
             Ok(_) => return Ok((SearchOutcome::Current, held_back)),
             Err(e) => {
-                held_back.get_or_insert(format!("the channel has version {version}, but {}", e.message));
+                held_back
+                    .get_or_insert(format!("the channel has version {version}, but {}", e.message));
             }
         }
     }
-    let missing = || format!("the channel lists neither version {} nor a later patch release", base.build.version);
+    let missing = || {
+        format!(
+            "the channel lists neither version {} nor a later patch release",
+            base.build.version
+        )
+    };
     Ok((SearchOutcome::Failed { why: held_back.unwrap_or_else(missing) }, None))
 }
 
 fn found(base: &Base<'_>, build: Build) -> SearchOutcome {
     let change = |new: &Release<'_>| match base.packages.get(new.name) {
         Some(own) if own == new => None,
-        Some(own) if own.version == new.version => Some(format!("a rebuild of {} {}", new.name, new.version)),
+        Some(own) if own.version == new.version => {
+            Some(format!("a rebuild of {} {}", new.name, new.version))
+        }
         _ => Some(format!("{} {}", new.name, new.version)),
     };
     let changes = releases(&build).values().filter_map(change).collect();
     SearchOutcome::Found { build: Box::new(build), changes }
 }
 
-/// The records that a successor of the build may have. Beginning with all of its own packages saves most readings.
+/// The records that a successor of the build may have. Beginning with all of its own packages saves
+/// most readings.
 fn reachable(base: &Base<'_>, repodata: &Repodata) -> Result<Vec<RepoDataRecord>> {
-    let mut next: BTreeSet<String> = base.packages.keys().copied().chain(base.recipe.names()).map(String::from).collect();
+    let mut next: BTreeSet<String> =
+        base.packages.keys().copied().chain(base.recipe.names()).map(String::from).collect();
     let mut seen = next.clone();
     let mut records = vec![];
     for _ in 0..MAX_READINGS {
-        let is_patch = |release: &Release<'_>| release.name != base.recipe.package() || base.is_patch(release.version);
-        let read = repodata.records(&|release| next.contains(release.name) && is_patch(release) && base.admits(release))?;
+        let is_patch = |release: &Release<'_>| {
+            release.name != base.recipe.package() || base.is_patch(release.version)
+        };
+        let read = repodata.records(&|release| {
+            next.contains(release.name) && is_patch(release) && base.admits(release)
+        })?;
         let read = usable(base, read);
-        let needed = read.iter().flat_map(|record| &record.package_record.depends).map(|spec| name_in(spec).to_string());
+        let needed = read
+            .iter()
+            .flat_map(|record| &record.package_record.depends)
+            .map(|spec| name_in(spec).to_string());
         // Names with two underscores stand for the machine, as `__glibc` does.
         next = needed.filter(|name| !name.starts_with("__") && seen.insert(name.clone())).collect();
         records.extend(read);
@@ -75,37 +100,58 @@ fn reachable(base: &Base<'_>, repodata: &Repodata) -> Result<Vec<RepoDataRecord>
             break;
         }
     }
-    Err(Error::integrity(format!("the channel's index lists too many dependencies of {}", base.build.label())))
+    Err(Error::integrity(format!(
+        "the channel's index lists too many dependencies of {}",
+        base.build.label()
+    )))
 }
 
 /// Without packages that Python has to install, and without dependencies on unused ones.
 fn usable(base: &Base<'_>, mut records: Vec<RepoDataRecord>) -> Vec<RepoDataRecord> {
     records.retain(|record| !record.package_record.noarch.is_python());
     for record in &mut records {
-        record.package_record.depends.retain(|spec| !base.recipes.unused.iter().any(|start| spec.starts_with(start.as_str())));
+        record.package_record.depends.retain(|spec| {
+            !base.recipes.unused.iter().any(|start| spec.starts_with(start.as_str()))
+        });
     }
     records
 }
 
-/// Whether a backup's list is worth a download of the index: it has what the recipe names, and nothing older than `base` has.
+/// Whether a backup's list is worth a download of the index: it has what the recipe names, and
+/// nothing older than `base` has.
 pub(crate) fn may_list(base: &Base<'_>, paths: &[String]) -> bool {
-    let Some(listed) = paths.iter().map(|path| Release::parse(path)).collect::<Option<Vec<_>>>() else { return false };
-    base.recipe.names().all(|name| listed.iter().any(|release| release.name == name)) && listed.iter().all(|release| base.admits(release))
+    let Some(listed) = paths.iter().map(|path| Release::parse(path)).collect::<Option<Vec<_>>>()
+    else {
+        return false;
+    };
+    base.recipe.names().all(|name| listed.iter().any(|release| release.name == name))
+        && listed.iter().all(|release| base.admits(release))
 }
 
-/// The build of exactly these packages. They are not solved again, because the channel edits the dependencies of published packages.
-/// Each must have a name that `base` has, or be needed by such a package, so that a backup cannot add other software.
+/// The build of exactly these packages. They are not solved again, because the channel edits the
+/// dependencies of published packages. Each must have a name that `base` has, or be needed by such
+/// a package, so that a backup cannot add other software.
 pub(crate) fn listed(base: &Base<'_>, paths: &[String], repodata: &Repodata) -> Result<Build> {
     let wanted: Vec<Release<'_>> = paths.iter().filter_map(|path| Release::parse(path)).collect();
-    let mut records = usable(base, repodata.records(&|release| wanted.iter().any(|one| one == release))?);
+    let mut records =
+        usable(base, repodata.records(&|release| wanted.iter().any(|one| one == release))?);
     records.retain(|record| paths.contains(&path_of(record)));
-    if let Some(path) = paths.iter().find(|path| records.iter().all(|record| path_of(record) != **path)) {
+    if let Some(path) =
+        paths.iter().find(|path| records.iter().all(|record| path_of(record) != **path))
+    {
         return Err(refusal(format!("the channel does not list {}", shown(path))));
     }
-    let version = wanted.iter().find(|release| release.name == base.recipe.package()).map_or("", |release| release.version);
+    let version = wanted
+        .iter()
+        .find(|release| release.name == base.recipe.package())
+        .map_or("", |release| release.version);
     let mut unused = needed_names(base, &records);
     match wanted.iter().find(|release| !unused.remove(release.name)) {
-        Some(release) => Err(refusal(format!("it lists a package {} that {} does not need", shown(release.name), base.recipe.title))),
+        Some(release) => Err(refusal(format!(
+            "it lists a package {} that {} does not need",
+            shown(release.name),
+            base.recipe.title
+        ))),
         None => build_of(base, records, version),
     }
 }
@@ -116,7 +162,10 @@ fn needed_names(base: &Base<'_>, records: &[RepoDataRecord]) -> BTreeSet<String>
     let mut next: Vec<&str> = base.packages.keys().copied().chain(base.recipe.names()).collect();
     while let Some(name) = next.pop() {
         if needed.insert(name.to_string()) {
-            let own = records.iter().map(|record| &record.package_record).filter(|own| own.name.as_normalized() == name);
+            let own = records
+                .iter()
+                .map(|record| &record.package_record)
+                .filter(|own| own.name.as_normalized() == name);
             next.extend(own.flat_map(|own| &own.depends).map(|spec| name_in(spec)));
         }
     }
@@ -134,14 +183,27 @@ fn path_of(record: &RepoDataRecord) -> String {
 /// Solves the recipe with this version of the engine.
 fn solve(base: &Base<'_>, records: &[RepoDataRecord], version: &str) -> Result<Build> {
     let exact = format!("{} =={version}", base.recipe.package());
-    let parse = |spec: &String| MatchSpec::from_str(spec, ParseMatchSpecOptions::lenient()).map_err(|e| refusal(e.to_string()));
+    let parse = |spec: &String| {
+        MatchSpec::from_str(spec, ParseMatchSpecOptions::lenient())
+            .map_err(|e| refusal(e.to_string()))
+    };
     let specs = base.recipe.specs.iter().chain([&exact]).map(parse).collect::<Result<Vec<_>>>()?;
-    let machine = [("__glibc", base.recipes.glibc.as_str()), ("__linux", OLDEST_KERNEL), ("__unix", "0")];
+    let machine =
+        [("__glibc", base.recipes.glibc.as_str()), ("__linux", OLDEST_KERNEL), ("__unix", "0")];
     let virtual_packages = machine.into_iter().map(virtual_package).collect::<Result<Vec<_>>>()?;
-    let task = SolverTask { specs, virtual_packages, timeout: Some(TIMEOUT), ..SolverTask::from_iter([records]) };
+    let task = SolverTask {
+        specs,
+        virtual_packages,
+        timeout: Some(TIMEOUT),
+        ..SolverTask::from_iter([records])
+    };
     let solved = Solver.solve(task).map_err(|e| {
         let reason = e.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
-        let reason: String = reason.chars().filter(|c| c.is_ascii_graphic() || *c == ' ').take(MAX_REASON_CHARS).collect();
+        let reason: String = reason
+            .chars()
+            .filter(|c| c.is_ascii_graphic() || *c == ' ')
+            .take(MAX_REASON_CHARS)
+            .collect();
         refusal(format!("its packages do not fit together ({reason})"))
     })?;
     build_of(base, solved.records, version)
@@ -149,7 +211,11 @@ fn solve(base: &Base<'_>, records: &[RepoDataRecord], version: &str) -> Result<B
 
 fn virtual_package((name, version): (&str, &str)) -> Result<GenericVirtualPackage> {
     let version = version.parse::<Version>().map_err(Error::internal)?;
-    Ok(GenericVirtualPackage { name: PackageName::new_unchecked(name), version, build_string: BuildString::new_unchecked("0") })
+    Ok(GenericVirtualPackage {
+        name: PackageName::new_unchecked(name),
+        version,
+        build_string: BuildString::new_unchecked("0"),
+    })
 }
 
 /// The files have the order of `scripts/catalogue.py`, so that the same packages give the same ID.
@@ -161,7 +227,10 @@ fn build_of(base: &Base<'_>, mut records: Vec<RepoDataRecord>, version: &str) ->
         sha256: record.package_record.sha256.as_ref().map(hex::encode).unwrap_or_default(),
     };
     let files: Vec<Package> = records.iter().map(package).collect();
-    let own = records.iter().map(|record| &record.package_record).find(|own| own.name.as_normalized() == base.recipe.package());
+    let own = records
+        .iter()
+        .map(|record| &record.package_record)
+        .find(|own| own.name.as_normalized() == base.recipe.package());
     // The index does not have the size of unpacked files.
     let bytes = |files: &[Package]| files.iter().map(|file| file.size as f64).sum::<f64>().max(1.0);
     catalogue::checked(Build {
@@ -172,7 +241,8 @@ fn build_of(base: &Base<'_>, mut records: Vec<RepoDataRecord>, version: &str) ->
         arch: base.build.arch.clone(),
         extensions: base.recipe.extensions.clone(),
         license: own.and_then(|own| own.license.as_deref()).map(shown).unwrap_or_default(),
-        disk_bytes: (base.build.disk_bytes as f64 * bytes(&files) / bytes(&base.build.files)) as u64,
+        disk_bytes: (base.build.disk_bytes as f64 * bytes(&files) / bytes(&base.build.files))
+            as u64,
         check: base.recipe.check.clone(),
         is_archive: false,
         files,
@@ -186,7 +256,12 @@ mod tests {
     use serde_json::{Map, Value, json};
 
     /// Each is a file name, and then what it depends on.
-    const FIRST: [&str; 4] = ["icu-78.1-h_0", "memo-18.4-h_0,icu,ssl >=3,__glibc >=2.17,font-a", "ssl-3.5-h_1", "vector-0.8-h_0,memo"];
+    const FIRST: [&str; 4] = [
+        "icu-78.1-h_0",
+        "memo-18.4-h_0,icu,ssl >=3,__glibc >=2.17,font-a",
+        "ssl-3.5-h_1",
+        "vector-0.8-h_0,memo",
+    ];
 
     fn file(line: &str) -> String {
         format!("{}.conda", line.split(',').next().unwrap())
@@ -212,10 +287,12 @@ mod tests {
     }
 
     fn first() -> (Recipes, Build) {
-        let recipe =
-            json!({ "name": "memo", "title": "Memo", "specs": ["memo=18", "icu", "vector"], "check": ["usr/bin/memo"], "extensions": [] });
+        let recipe = json!({ "name": "memo", "title": "Memo", "specs": ["memo=18", "icu", "vector"], "check": ["usr/bin/memo"], "extensions": [] });
         let recipes = json!({ "glibc": "2.34", "unused": ["font-"], "recipes": [recipe] });
-        let files: Vec<Value> = paths(&FIRST).iter().map(|path| json!({ "path": path, "size": 1, "sha256": "" })).collect();
+        let files: Vec<Value> = paths(&FIRST)
+            .iter()
+            .map(|path| json!({ "path": path, "size": 1, "sha256": "" }))
+            .collect();
         let build = json!({ "name": "memo", "title": "Memo", "version": "18.4", "arch": "amd64", "disk_bytes": 8, "files": files });
         (serde_json::from_value(recipes).unwrap(), serde_json::from_value(build).unwrap())
     }
@@ -225,30 +302,48 @@ mod tests {
         let (recipes, build) = first();
         for (more, expected, is_held_back) in [
             (&[][..], "", false),
-            (&["memo-18.5-h_0,ssl", "memo-18.10-h_0,ssl", "memo-19.0-h_0,ssl"], "memo 18.10", false),
+            (
+                &["memo-18.5-h_0,ssl", "memo-18.10-h_0,ssl", "memo-19.0-h_0,ssl"],
+                "memo 18.10",
+                false,
+            ),
             (&["memo-18.5rc1-h_0,ssl", "ssl-3.6.0b1-h_0"], "", false),
-            (&["ssl-3.6-h_0", "icu-78.3-h_0", "icu-80.1-h_0", "vector-1.0-h_0"], "icu 78.3, ssl 3.6", false),
+            (
+                &["ssl-3.6-h_0", "icu-78.3-h_0", "icu-80.1-h_0", "vector-1.0-h_0"],
+                "icu 78.3, ssl 3.6",
+                false,
+            ),
             (&["ssl-3.5-h_2"], "a rebuild of ssl 3.5", false),
             (&["ssl-3.5-g_1", "ssl-3.5-h_0"], "", false),
-            (&["memo-18.5-h_0,zip", "zip-1.0-h_0,tiny", "tiny-2.0-h_0", "other-1.0-h_0"], "memo 18.5, tiny 2.0, zip 1.0", false),
+            (
+                &["memo-18.5-h_0,zip", "zip-1.0-h_0,tiny", "tiny-2.0-h_0", "other-1.0-h_0"],
+                "memo 18.5, tiny 2.0, zip 1.0",
+                false,
+            ),
             (&["memo-18.5-h_0,ssl <3.5", "ssl-3.4-h_0"], "", true),
             (&["memo-18.6-h_0,icu >=80", "icu-80.1-h_0", "memo-18.5-h_0,ssl"], "memo 18.5", true),
             (&["memo-18.5-h_0,__glibc >=2.39"], "", true),
         ] {
-            let (outcome, held_back) = newest(&recipes.base(&build).unwrap(), &channel(more)).unwrap();
+            let (outcome, held_back) =
+                newest(&recipes.base(&build).unwrap(), &channel(more)).unwrap();
             let changes = match outcome {
                 SearchOutcome::Found { changes, .. } => changes.join(", "),
                 SearchOutcome::Current => String::new(),
                 other => panic!("{other:?} with {more:?}"),
             };
-            assert_eq!((changes.as_str(), held_back.is_some()), (expected, is_held_back), "{more:?}");
+            assert_eq!(
+                (changes.as_str(), held_back.is_some()),
+                (expected, is_held_back),
+                "{more:?}"
+            );
         }
     }
 
     #[test]
     fn an_index_without_the_engine_is_a_failure() {
         let (recipes, build) = first();
-        let (outcome, _) = newest(&recipes.base(&build).unwrap(), &Repodata::of_json(b"{}")).unwrap();
+        let (outcome, _) =
+            newest(&recipes.base(&build).unwrap(), &Repodata::of_json(b"{}")).unwrap();
         assert!(matches!(outcome, SearchOutcome::Failed { .. }), "{outcome:?}");
     }
 
@@ -257,10 +352,19 @@ mod tests {
         let (recipes, build) = first();
         let base = recipes.base(&build).unwrap();
         let published = channel(&["memo-18.5-h_0,ssl,zip", "zip-1.0-h_0"]);
-        let (SearchOutcome::Found { build: found, .. }, _) = newest(&base, &published).unwrap() else { panic!("nothing was found") };
+        let (SearchOutcome::Found { build: found, .. }, _) = newest(&base, &published).unwrap()
+        else {
+            panic!("nothing was found")
+        };
         let paths: Vec<String> = found.files.iter().map(|file| file.path.clone()).collect();
-        for edited in ["memo-18.5-h_0,zip", "memo-18.5-h_0,ssl <3.5,zip", "memo-18.5-h_0,ssl,zip,other"] {
-            assert_eq!(listed(&base, &paths, &channel(&[edited, "zip-1.0-h_0"])).unwrap(), *found, "{edited}");
+        for edited in
+            ["memo-18.5-h_0,zip", "memo-18.5-h_0,ssl <3.5,zip", "memo-18.5-h_0,ssl,zip,other"]
+        {
+            assert_eq!(
+                listed(&base, &paths, &channel(&[edited, "zip-1.0-h_0"])).unwrap(),
+                *found,
+                "{edited}"
+            );
         }
     }
 
@@ -270,8 +374,13 @@ mod tests {
         let base = recipes.base(&build).unwrap();
         let channel = channel(&["memo-18.5-h_0,ssl", "ssl-3.4-h_0", "shell-1.0-h_0"]);
         let good = ["icu-78.1-h_0", "memo-18.5-h_0", "ssl-3.5-h_1", "vector-0.8-h_0"];
-        let resolve = |paths: &[String]| if may_list(&base, paths) { listed(&base, paths, &channel).ok() } else { None };
-        let (SearchOutcome::Found { build: found, .. }, _) = newest(&base, &channel).unwrap() else { panic!("nothing was found") };
+        let resolve = |paths: &[String]| {
+            if may_list(&base, paths) { listed(&base, paths, &channel).ok() } else { None }
+        };
+        let (SearchOutcome::Found { build: found, .. }, _) = newest(&base, &channel).unwrap()
+        else {
+            panic!("nothing was found")
+        };
         assert_eq!(resolve(&paths(&good)), Some(*found));
         for (at, path) in [
             (4, "linux-64/shell-1.0-h_0.conda"),

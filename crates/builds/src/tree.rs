@@ -1,6 +1,7 @@
 //! Unpacks tar archives into a directory that no entry can leave.
 //!
-//! Files belong to this process and are writable only by it, whatever owners and modes the archive has.
+//! Files belong to this process and are writable only by it, whatever owners and modes the archive
+//! has.
 
 use cap_std::{
     ambient_authority,
@@ -50,7 +51,13 @@ impl<'a> Tree<'a> {
         io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop).map_err(unreadable)
     }
 
-    fn entry(&mut self, entry: &mut tar::Entry<'_, impl Read>, name: &Path, path: &Path, place: Place<'_>) -> Result<()> {
+    fn entry(
+        &mut self,
+        entry: &mut tar::Entry<'_, impl Read>,
+        name: &Path,
+        path: &Path,
+        place: Place<'_>,
+    ) -> Result<()> {
         let kind = entry.header().entry_type();
         let mode = entry.header().mode().map_err(unreadable)?;
         if kind == EntryType::Directory {
@@ -62,22 +69,32 @@ impl<'a> Tree<'a> {
         let target = entry.link_name().map_err(unreadable)?.unwrap_or_default().into_owned();
         match kind {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                let mut file = self.dir.open_with(path, OpenOptions::new().write(true).create_new(true))?;
+                let mut file =
+                    self.dir.open_with(path, OpenOptions::new().write(true).create_new(true))?;
                 let written = crate::cache::each_chunk(Checked(entry), |chunk| {
                     self.progress.add(chunk.len() as u64);
                     io::Write::write_all(&mut file, chunk)
                 });
-                written.map_err(|e| if e.kind() == io::ErrorKind::InvalidData { unreadable(e) } else { e.into() })?;
-                Ok(file.set_permissions(Permissions::from_mode(if mode & 0o111 == 0 { 0o644 } else { 0o755 }))?)
+                written.map_err(|e| {
+                    if e.kind() == io::ErrorKind::InvalidData { unreadable(e) } else { e.into() }
+                })?;
+                Ok(file.set_permissions(Permissions::from_mode(if mode & 0o111 == 0 {
+                    0o644
+                } else {
+                    0o755
+                }))?)
             }
             EntryType::Symlink if stays_inside(path, &target) => {
                 self.links.push(path.into());
                 Ok(self.dir.symlink(target, path)?)
             }
             EntryType::Link => {
-                let is_file = |source: &PathBuf| self.dir.symlink_metadata(source).is_ok_and(|found| found.is_file());
-                let source =
-                    place(&inside(&target)?)?.filter(is_file).ok_or_else(|| unsafe_entry(name, "is a hard link to no file of it"))?;
+                let is_file = |source: &PathBuf| {
+                    self.dir.symlink_metadata(source).is_ok_and(|found| found.is_file())
+                };
+                let source = place(&inside(&target)?)?
+                    .filter(is_file)
+                    .ok_or_else(|| unsafe_entry(name, "is a hard link to no file of it"))?;
                 Ok(self.dir.hard_link(source, &self.dir, path)?)
             }
             EntryType::Symlink => Err(unsafe_entry(name, "is a link that leaves its directory")),
@@ -103,17 +120,28 @@ impl<'a> Tree<'a> {
     }
 
     /// Changes the content of a file. Anything else at that path stays.
-    pub fn rewrite(&self, path: &Path, change: impl FnOnce(Vec<u8>) -> Result<Vec<u8>>) -> Result<()> {
+    pub fn rewrite(
+        &self,
+        path: &Path,
+        change: impl FnOnce(Vec<u8>) -> Result<Vec<u8>>,
+    ) -> Result<()> {
         match self.dir.symlink_metadata(path) {
-            Ok(found) if found.is_file() => Ok(self.dir.write(path, change(self.dir.read(path)?)?)?),
+            Ok(found) if found.is_file() => {
+                Ok(self.dir.write(path, change(self.dir.read(path)?)?)?)
+            }
             _ => Ok(()),
         }
     }
 
     /// Links that each stay inside may leave it together.
     pub fn finish(self) -> Result<()> {
-        let leaves = |link: &&PathBuf| self.dir.metadata(link).is_err_and(|e| e.kind() == io::ErrorKind::PermissionDenied);
-        self.links.iter().find(leaves).map_or(Ok(()), |link| Err(unsafe_entry(link, "is a link that leaves its directory")))
+        let leaves = |link: &&PathBuf| {
+            self.dir.metadata(link).is_err_and(|e| e.kind() == io::ErrorKind::PermissionDenied)
+        };
+        self.links
+            .iter()
+            .find(leaves)
+            .map_or(Ok(()), |link| Err(unsafe_entry(link, "is a link that leaves its directory")))
     }
 }
 
@@ -132,7 +160,12 @@ pub(crate) fn decompressed(file: File) -> Result<Box<dyn Read>> {
     Ok(match file.fill_buf()? {
         [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(file)),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => Box::new(zstd::Decoder::with_buffer(file)?),
-        [b'P', b'K', 3, 4, ..] => return Err(Error::invalid("from", "this is a .zip file; use the .tar.gz of the same release")),
+        [b'P', b'K', 3, 4, ..] => {
+            return Err(Error::invalid(
+                "from",
+                "this is a .zip file; use the .tar.gz of the same release",
+            ));
+        }
         _ => Box::new(file),
     })
 }
@@ -157,7 +190,11 @@ fn stays_inside(link: &Path, target: &Path) -> bool {
 }
 
 pub(crate) fn unsafe_entry(path: &Path, why: &str) -> Error {
-    Error::new(Kind::Invalid, ErrorCode::UnsafeArchive, format!("the archive is refused: {} {why}", shown(&path.to_string_lossy())))
+    Error::new(
+        Kind::Invalid,
+        ErrorCode::UnsafeArchive,
+        format!("the archive is refused: {} {why}", shown(&path.to_string_lossy())),
+    )
 }
 
 pub(crate) fn unreadable(e: impl std::fmt::Display) -> Error {

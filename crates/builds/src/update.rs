@@ -1,4 +1,5 @@
-//! Searches the package channel for builds that are in no catalogue: updates of known builds, and the build that a backup lists.
+//! Searches the package channel for builds that are in no catalogue: updates of known builds, and
+//! the build that a backup lists.
 
 use crate::{
     catalogue::{ARCH, Catalogue},
@@ -19,7 +20,8 @@ use std::{sync::Arc, time::Duration};
 const INDEX_TIMEOUT: Duration = Duration::from_secs(1800);
 const MAX_LISTED: usize = 500;
 
-/// The channel of a catalogue. Its files pass through the cache of `installs`, and nothing stays there.
+/// The channel of a catalogue. Its files pass through the cache of `installs`, and nothing stays
+/// there.
 pub struct Channel<'a> {
     catalogue: &'a Catalogue,
     installs: &'a Installs,
@@ -27,17 +29,30 @@ pub struct Channel<'a> {
 }
 
 impl<'a> Channel<'a> {
-    pub fn new(catalogue: &'a Catalogue, installs: &'a Installs, progress: &'a Progress) -> Result<Channel<'a>> {
-        Ok(Channel { catalogue, installs, source: Source::new(catalogue.mirror.as_ref(), progress)? })
+    pub fn new(
+        catalogue: &'a Catalogue,
+        installs: &'a Installs,
+        progress: &'a Progress,
+    ) -> Result<Channel<'a>> {
+        Ok(Channel {
+            catalogue,
+            installs,
+            source: Source::new(catalogue.mirror.as_ref(), progress)?,
+        })
     }
 
-    /// One result for each of the builds, which are for one processor. With `checks_packages`, a build counts as found only after its
-    /// new packages were downloaded and checked.
-    pub async fn search(&self, builds: &[Build], checks_packages: bool) -> Result<Vec<BuildSearch>> {
-        let repodata = match builds.iter().find(|build| self.catalogue.recipes.base(build).is_some()) {
-            Some(build) => Some(Arc::new(self.index(&build.arch).await?)),
-            None => None,
-        };
+    /// One result for each of the builds, which are for one processor. With `checks_packages`, a
+    /// build counts as found only after its new packages were downloaded and checked.
+    pub async fn search(
+        &self,
+        builds: &[Build],
+        checks_packages: bool,
+    ) -> Result<Vec<BuildSearch>> {
+        let repodata =
+            match builds.iter().find(|build| self.catalogue.recipes.base(build).is_some()) {
+                Some(build) => Some(Arc::new(self.index(&build.arch).await?)),
+                None => None,
+            };
         let mut searches = vec![];
         for old in builds {
             self.source.refuse_cancelled()?;
@@ -63,32 +78,51 @@ impl<'a> Channel<'a> {
         Ok(searches)
     }
 
-    /// The build with this ID, of the packages at `paths`. Both come from a backup and are not trusted: checksums are those of the
-    /// channel, and all else follows from a recipe.
+    /// The build with this ID, of the packages at `paths`. Both come from a backup and are not
+    /// trusted: checksums are those of the channel, and all else follows from a recipe.
     pub async fn resolve(&self, id: &str, paths: &[String]) -> Result<Build> {
         let recipes = self.catalogue.recipes.clone();
         let fits = |build: &&Build| {
-            build.arch == ARCH && paths.len() <= MAX_LISTED && recipes.base(build).is_some_and(|base| solve::may_list(&base, paths))
+            build.arch == ARCH
+                && paths.len() <= MAX_LISTED
+                && recipes.base(build).is_some_and(|base| solve::may_list(&base, paths))
         };
-        let Some(floor) = self.catalogue.builds.iter().filter(fits).max_by_key(|build| build.extensions.len()).cloned() else {
-            return Err(refusal("its packages are not an update of any build that this version of Mainstay has for this processor"));
+        let Some(floor) = self
+            .catalogue
+            .builds
+            .iter()
+            .filter(fits)
+            .max_by_key(|build| build.extensions.len())
+            .cloned()
+        else {
+            return Err(refusal(
+                "its packages are not an update of any build that this version of Mainstay has for this processor",
+            ));
         };
         let repodata = self.index(ARCH).await?;
         let paths = paths.to_vec();
         let solving = blocking(move || {
-            let base = recipes.base(&floor).ok_or_else(|| Error::internal("the build has no recipe"))?;
+            let base =
+                recipes.base(&floor).ok_or_else(|| Error::internal("the build has no recipe"))?;
             solve::listed(&base, &paths, &repodata)
         });
         match solving.await? {
             build if build.id == id => Ok(build),
-            _ => Err(Error::integrity("the channel lists other checksums for its packages than they had when the backup was made")),
+            _ => Err(Error::integrity(
+                "the channel lists other checksums for its packages than they had when the backup was made",
+            )),
         }
     }
 
     async fn index(&self, arch: &str) -> Result<Repodata> {
         self.source.progress.say("downloading the channel's index");
-        let download = tokio::time::timeout(INDEX_TIMEOUT, Repodata::download(&self.source, arch, self.installs)).await;
-        let late = || Error::failed(ErrorCode::DownloadFailed, "the download took more than 30 minutes");
+        let download = tokio::time::timeout(
+            INDEX_TIMEOUT,
+            Repodata::download(&self.source, arch, self.installs),
+        )
+        .await;
+        let late =
+            || Error::failed(ErrorCode::DownloadFailed, "the download took more than 30 minutes");
         download.unwrap_or_else(|_| Err(late())).map_err(|e| self.unreadable(e))
     }
 
@@ -99,24 +133,38 @@ impl<'a> Channel<'a> {
             ErrorCode::Integrity => e,
             _ => return e,
         };
-        e.context(format!("cannot read the channel at {}", self.source.origin()))
-            .with_hint("check the network and the proxy variables of Mainstay, and its --engine-mirror")
+        e.context(format!("cannot read the channel at {}", self.source.origin())).with_hint(
+            "check the network and the proxy variables of Mainstay, and its --engine-mirror",
+        )
     }
 
     async fn check_packages(&self, new: &Build, old: &Build) -> Result<()> {
         for package in new.files.iter().filter(|package| !old.files.contains(package)) {
             self.installs.require_space(&package.path, package.size)?;
             let file = self.source.receive(package, &self.installs.cache).await?;
-            let wrong = || Error::integrity(format!("{} does not have the checksum that the channel lists", package.path));
+            let wrong = || {
+                Error::integrity(format!(
+                    "{} does not have the checksum that the channel lists",
+                    package.path
+                ))
+            };
             let file = file.into_file(&package.sha256).ok_or_else(wrong)?;
-            if blocking(move || conda::has_install_script(file)).await.map_err(|e| e.context(&package.path))? {
-                return Err(refusal(format!("{} has an install script, which Mainstay does not run", package.path)));
+            if blocking(move || conda::has_install_script(file))
+                .await
+                .map_err(|e| e.context(&package.path))?
+            {
+                return Err(refusal(format!(
+                    "{} has an install script, which Mainstay does not run",
+                    package.path
+                )));
             }
         }
         Ok(())
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(Error::internal)?
 }

@@ -3,11 +3,14 @@
 use mainstay_builds::{Catalogue, Installs, download, import};
 use mainstay_drivers::{engine::Info, install::Archive, progress::Progress};
 use mainstay_model::{ErrorCode, Result, build::Build};
-use mainstay_testkit::builds::{Fault, Item, Item::*, Mirror, PLACEHOLDER, build, bundle, cached, package, tar};
+use mainstay_testkit::builds::{
+    Fault, Item, Item::*, Mirror, PLACEHOLDER, build, bundle, cached, package, tar,
+};
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 use tempfile::TempDir;
 
-const ARCHIVE: Archive = Archive { folder: "memo-v", home: "opt/memo", unused: &["tests"], ..Archive::DEFAULT };
+const ARCHIVE: Archive =
+    Archive { folder: "memo-v", home: "opt/memo", unused: &["tests"], ..Archive::DEFAULT };
 
 fn open() -> (TempDir, Installs) {
     let dir = tempfile::tempdir().unwrap();
@@ -22,8 +25,11 @@ fn install(installs: &Installs, build: &Build) -> Result<()> {
 }
 
 fn names(dir: &Path) -> Vec<String> {
-    let mut names: Vec<_> =
-        fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    let mut names: Vec<_> = fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect();
     names.sort();
     names
 }
@@ -40,7 +46,11 @@ fn tool() -> Vec<u8> {
 fn imported(installs: &Installs, file: &[u8]) -> Result<Vec<Build>> {
     let upload = installs.cache.upload("a").unwrap();
     fs::write(&upload, file).unwrap();
-    let builds = import(&upload, &[Info { name: "memo", title: "Memo", archive: Some(ARCHIVE), ..Info::DEFAULT }], &installs.cache);
+    let builds = import(
+        &upload,
+        &[Info { name: "memo", title: "Memo", archive: Some(ARCHIVE), ..Info::DEFAULT }],
+        &installs.cache,
+    );
     let _ = fs::remove_file(upload);
     builds
 }
@@ -52,7 +62,10 @@ fn a_build_knows_its_directory_and_has_no_special_rights() {
     install(&installs, &build).unwrap();
     let usr = installs.home(&build).join("usr");
     assert_eq!(fs::read_to_string(usr.join("etc/home")).unwrap(), usr.to_str().unwrap());
-    assert_eq!([fs::read(usr.join("lib/tool")).unwrap(), fs::read(usr.join("bin/same")).unwrap()], [b"program"; 2]);
+    assert_eq!(
+        [fs::read(usr.join("lib/tool")).unwrap(), fs::read(usr.join("bin/same")).unwrap()],
+        [b"program"; 2]
+    );
     assert_eq!(usr.join("bin/tool").metadata().unwrap().permissions().mode() & 0o7777, 0o755);
     assert!(installs.has(&build));
 
@@ -60,7 +73,9 @@ fn a_build_knows_its_directory_and_has_no_special_rights() {
     let moved = Installs::open(dir.path().join("moved"));
     assert!(!moved.has(&build));
     install(&moved, &build).unwrap();
-    assert!(fs::read_to_string(moved.home(&build).join("usr/etc/home")).unwrap().contains("/moved/"));
+    assert!(
+        fs::read_to_string(moved.home(&build).join("usr/etc/home")).unwrap().contains("/moved/")
+    );
 }
 
 #[test]
@@ -73,7 +88,12 @@ fn every_change_is_found_and_repaired() {
     fs::write(usr.join("lib/new.so"), "x").unwrap();
     fs::remove_file(usr.join("bin/same")).unwrap();
     fs::set_permissions(usr.join("bin/tool"), fs::Permissions::from_mode(0o777)).unwrap();
-    let expected = ["usr/bin/same is missing", "usr/bin/tool was changed", "usr/etc/home was changed", "usr/lib/new.so was added"];
+    let expected = [
+        "usr/bin/same is missing",
+        "usr/bin/tool was changed",
+        "usr/etc/home was changed",
+        "usr/lib/new.so was added",
+    ];
     assert_eq!(installs.differences(&build).unwrap(), expected);
     install(&installs, &build).unwrap();
     assert_eq!(installs.differences(&build).unwrap(), [""; 0]);
@@ -126,7 +146,10 @@ fn an_entry_cannot_name_another_directory() {
     ] {
         let mut bad = good.clone();
         *bad.pointer_mut(pointer).unwrap() = value.into();
-        assert!(Catalogue::default().add(format!("[{bad}]").as_bytes()).is_err(), "{pointer} {value}");
+        assert!(
+            Catalogue::default().add(format!("[{bad}]").as_bytes()).is_err(),
+            "{pointer} {value}"
+        );
     }
 }
 
@@ -153,11 +176,16 @@ async fn a_cut_download_goes_on() {
 async fn a_failed_download_says_why_and_leaves_nothing() {
     let cases = [
         (Fault::WrongByte, ErrorCode::Integrity, "checksum"),
-        (Fault::CutWithoutRanges, ErrorCode::DownloadFailed, "cannot download Tool 1.0 from http://127.0.0.1"),
+        (
+            Fault::CutWithoutRanges,
+            ErrorCode::DownloadFailed,
+            "cannot download Tool 1.0 from http://127.0.0.1",
+        ),
         (Fault::Status(404), ErrorCode::DownloadFailed, "404 for noarch/tool.conda"),
         (Fault::Status(503), ErrorCode::DownloadFailed, "503"),
     ];
-    let outcomes = futures::future::join_all(cases.iter().map(|(fault, ..)| downloaded(*fault))).await;
+    let outcomes =
+        futures::future::join_all(cases.iter().map(|(fault, ..)| downloaded(*fault))).await;
     for ((fault, code, text), (done, _)) in cases.into_iter().zip(outcomes) {
         let e = done.unwrap_err();
         assert!(e.code == code, "{fault:?}: {e}");
@@ -171,10 +199,15 @@ async fn a_failed_download_says_why_and_leaves_nothing() {
 fn a_bundle_is_taken_whole_or_not_at_all() {
     let bundle = bundle(&tool());
     let package = tool();
-    let end = bundle.windows(package.len()).position(|window| window == package).unwrap() + package.len();
+    let end =
+        bundle.windows(package.len()).position(|window| window == package).unwrap() + package.len();
     let mut flipped = bundle.clone();
     flipped[end - 1] ^= 1;
-    for broken in (0..end).step_by(61).map(|length| &bundle[..length]).chain([&flipped[..], b"<html>Not found</html>"]) {
+    for broken in (0..end)
+        .step_by(61)
+        .map(|length| &bundle[..length])
+        .chain([&flipped[..], b"<html>Not found</html>"])
+    {
         let (_dir, installs) = open();
         assert!(imported(&installs, broken).is_err(), "{} bytes", broken.len());
         assert_eq!(names(installs.cache.dir()), [""; 0], "{} bytes", broken.len());
@@ -189,15 +222,24 @@ fn a_bundle_is_taken_whole_or_not_at_all() {
 #[test]
 fn an_archive_is_known_by_its_folder() {
     let (_dir, installs) = open();
-    let items =
-        [File("./._memo-v3.5.21-linux", b""), File("./memo-v3.5.21-linux/bin/memo", b"x"), File("memo-v3.5.21-linux/tests/big", b"x")];
+    let items = [
+        File("./._memo-v3.5.21-linux", b""),
+        File("./memo-v3.5.21-linux/bin/memo", b"x"),
+        File("memo-v3.5.21-linux/tests/big", b"x"),
+    ];
     let build = imported(&installs, &tar(&items)).unwrap().remove(0);
     assert_eq!((build.name.as_str(), build.version.as_str()), ("memo", "3.5.21"));
     install(&installs, &build).unwrap();
     assert_eq!(names(&installs.home(&build).join("opt/memo")), ["bin"]);
 
-    assert!(imported(&installs, &tar(&[File("other-1.0/a", b"x")])).unwrap_err().message.ends_with("a release of Memo"));
+    assert!(
+        imported(&installs, &tar(&[File("other-1.0/a", b"x")]))
+            .unwrap_err()
+            .message
+            .ends_with("a release of Memo")
+    );
     assert!(imported(&installs, &package(&[])).unwrap_err().message.contains(".tar.gz"));
-    let cut = imported(&installs, &tar(&[File("memo-v1.0/a", &[1; 9000])])[..5000]).unwrap().remove(0);
+    let cut =
+        imported(&installs, &tar(&[File("memo-v1.0/a", &[1; 9000])])[..5000]).unwrap().remove(0);
     assert!(install(&installs, &cut).unwrap_err().message.contains("incomplete"));
 }

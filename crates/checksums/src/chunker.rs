@@ -13,7 +13,8 @@ pub struct Chunker {
 }
 
 impl Chunker {
-    /// Without a polynomial, all chunks have the size `max`. Returns `None` for parameters that restic would not use.
+    /// Without a polynomial, all chunks have the size `max`. Returns `None` for parameters that
+    /// restic would not use.
     pub fn new(min: usize, average: usize, max: usize, polynomial: Option<u64>) -> Option<Chunker> {
         let rabin = match polynomial {
             Some(polynomial) => Some(Rabin::new(polynomial, average)?),
@@ -31,11 +32,13 @@ impl Chunker {
         if self.rabin.is_some() { 4 << 20 } else { self.max.max(1 << 20) }
     }
 
-    /// The length of the first chunk of `bytes`, if that is known without more of them. The first `searched` have no cut.
+    /// The length of the first chunk of `bytes`, if that is known without more of them. The first
+    /// `searched` have no cut.
     pub fn cut(&self, bytes: &[u8], searched: usize) -> Option<usize> {
         let from = searched.max(self.min) - WINDOW;
         let bytes = &bytes[..bytes.len().min(self.max)];
-        let found = self.rabin.as_ref().and_then(|rabin| Some(from + rabin.find(bytes.get(from..)?)?));
+        let found =
+            self.rabin.as_ref().and_then(|rabin| Some(from + rabin.find(bytes.get(from..)?)?));
         found.or((bytes.len() == self.max).then_some(self.max))
     }
 }

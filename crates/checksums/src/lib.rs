@@ -1,5 +1,6 @@
-//! Engines' checksums that no library provides. Every byte of a backup passes through them, so they have their own crate, which is
-//! optimised even in test builds. A function inlined into another crate would lose that optimisation.
+//! Engines' checksums that no library provides. Every byte of a backup passes through them, so they
+//! have their own crate, which is optimised even in test builds. A function inlined into another
+//! crate would lose that optimisation.
 
 pub mod chunker;
 pub mod rabin;
@@ -42,8 +43,9 @@ const BEGIN: [u32; LANES] = [
     0x959B_D756,
 ];
 
-/// PostgreSQL's checksum of a page: FNV-1a in 32 lanes that know nothing of each other, so that the compiler takes many
-/// at once. The checksum's own place counts as zero, and the page's number is mixed in last.
+/// PostgreSQL's checksum of a page: FNV-1a in 32 lanes that know nothing of each other, so that the
+/// compiler takes many at once. The checksum's own place counts as zero, and the page's number is
+/// mixed in last.
 #[inline(never)]
 pub fn page(page: &[u8], number: u32) -> u16 {
     let mut sums = BEGIN;
@@ -105,9 +107,13 @@ pub fn crc64(mut crc: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
     for word in words {
         let mixed = (crc ^ u64::from_le_bytes(*word)).to_le_bytes();
-        crc = mixed.iter().zip(TABLES.iter().rev()).fold(0, |sum, (byte, table)| sum ^ table[*byte as usize]);
+        crc = mixed
+            .iter()
+            .zip(TABLES.iter().rev())
+            .fold(0, |sum, (byte, table)| sum ^ table[*byte as usize]);
     }
-    rest.iter().fold(crc, |crc, byte| TABLES[0][((crc ^ u64::from(*byte)) & 0xff) as usize] ^ crc >> 8)
+    rest.iter()
+        .fold(crc, |crc, byte| TABLES[0][((crc ^ u64::from(*byte)) & 0xff) as usize] ^ crc >> 8)
 }
 
 #[cfg(test)]

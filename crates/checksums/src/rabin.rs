@@ -1,5 +1,6 @@
-//! Finds restic's chunk boundaries: after 64 bytes whose Rabin fingerprint ends in zeros. Each step depends on the previous one, so
-//! libraries stall on a table lookup at every byte. This code searches four parts of the stream at once.
+//! Finds restic's chunk boundaries: after 64 bytes whose Rabin fingerprint ends in zeros. Each step
+//! depends on the previous one, so libraries stall on a table lookup at every byte. This code
+//! searches four parts of the stream at once.
 
 pub const WINDOW: usize = 64;
 const LANES: usize = 4;
@@ -24,9 +25,15 @@ fn remainder(mut value: u64, polynomial: u64) -> u64 {
 impl Rabin {
     /// Cuts every `average` bytes on average. `None` for parameters that restic would not use.
     pub fn new(polynomial: u64, average: usize) -> Option<Rabin> {
-        let degree = polynomial.checked_ilog2().filter(|degree| (9..=56).contains(degree) && average.is_power_of_two())?;
-        let leaving = std::array::from_fn(|byte| (1..WINDOW).fold(byte as u64, |value, _| remainder(value << 8, polynomial)));
-        let reducing = std::array::from_fn(|byte| (byte as u64) << degree | remainder((byte as u64) << degree, polynomial));
+        let degree = polynomial
+            .checked_ilog2()
+            .filter(|degree| (9..=56).contains(degree) && average.is_power_of_two())?;
+        let leaving = std::array::from_fn(|byte| {
+            (1..WINDOW).fold(byte as u64, |value, _| remainder(value << 8, polynomial))
+        });
+        let reducing = std::array::from_fn(|byte| {
+            (byte as u64) << degree | remainder((byte as u64) << degree, polynomial)
+        });
         Some(Rabin { leaving, reducing, shift: degree - 8, mask: average as u64 - 1 })
     }
 
@@ -50,13 +57,18 @@ impl Rabin {
 
     /// Whether a window that begins in the strides is a cut.
     fn may_cut(&self, block: &[u8; LANES * STRIDE + WINDOW]) -> bool {
-        let mut fingerprints: [u64; LANES] = std::array::from_fn(|lane| self.first(&block[lane * STRIDE..][..WINDOW]));
+        let mut fingerprints: [u64; LANES] =
+            std::array::from_fn(|lane| self.first(&block[lane * STRIDE..][..WINDOW]));
         for at in 0..STRIDE {
             for (lane, fingerprint) in fingerprints.iter_mut().enumerate() {
                 if *fingerprint & self.mask == 0 {
                     return true;
                 }
-                *fingerprint = self.slide(*fingerprint, block[lane * STRIDE + at], block[lane * STRIDE + at + WINDOW]);
+                *fingerprint = self.slide(
+                    *fingerprint,
+                    block[lane * STRIDE + at],
+                    block[lane * STRIDE + at + WINDOW],
+                );
             }
         }
         false
@@ -89,17 +101,27 @@ mod tests {
         let bytes: Vec<u8> = (0..300_000).map(|_| next()).collect();
         let average = 1 << 15;
         let rabin = Rabin::new(POLYNOMIAL, 1 << 15).unwrap();
-        let is_cut =
-            |end: &usize| bytes[end - WINDOW..*end].iter().fold(0, |sum, b| remainder(sum << 8 | u64::from(*b), POLYNOMIAL)) % average == 0;
+        let is_cut = |end: &usize| {
+            bytes[end - WINDOW..*end]
+                .iter()
+                .fold(0, |sum, b| remainder(sum << 8 | u64::from(*b), POLYNOMIAL))
+                % average
+                == 0
+        };
         let cuts: Vec<usize> = (WINDOW..=bytes.len()).filter(is_cut).collect();
         assert!(cuts.len() > 3);
-        let edges =
-            cuts.iter().flat_map(|cut| [0, 1, STRIDE, LANES * STRIDE - 1, LANES * STRIDE].map(|back| cut.saturating_sub(WINDOW + back)));
+        let edges = cuts.iter().flat_map(|cut| {
+            [0, 1, STRIDE, LANES * STRIDE - 1, LANES * STRIDE]
+                .map(|back| cut.saturating_sub(WINDOW + back))
+        });
         for from in (0..bytes.len()).step_by(1009).chain(edges) {
             let wanted = cuts.iter().find(|cut| **cut >= from + WINDOW).map(|cut| cut - from);
             assert_eq!(rabin.find(&bytes[from..]), wanted, "from {from}");
         }
-        assert_eq!((rabin.find(&bytes[..cuts[0]]), rabin.find(&bytes[..cuts[0] - 1])), (Some(cuts[0]), None));
+        assert_eq!(
+            (rabin.find(&bytes[..cuts[0]]), rabin.find(&bytes[..cuts[0] - 1])),
+            (Some(cuts[0]), None)
+        );
         assert!(Rabin::new(0, 1024).is_none());
         assert!(Rabin::new(POLYNOMIAL, 1000).is_none());
     }

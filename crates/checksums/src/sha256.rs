@@ -1,11 +1,11 @@
-//! SHA-256 of several messages at once, each in one lane of the processor's vectors. Libraries hash one message at a time, which is
-//! several times slower on a processor without SHA instructions.
+//! SHA-256 of several messages at once, each in one lane of the processor's vectors. Libraries hash
+//! one message at a time, which is several times slower on a processor without SHA instructions.
 
 /// How many messages are hashed at once.
 pub const LANES: usize = 16;
 
-/// The digests of the [`LANES`] equal parts of `bytes`. The result is `None` unless each part is a whole number of blocks of 64 bytes,
-/// and where this processor hashes single messages faster.
+/// The digests of the [`LANES`] equal parts of `bytes`. The result is `None` unless each part is a
+/// whole number of blocks of 64 bytes, and where this processor hashes single messages faster.
 #[inline(never)]
 pub fn digests(bytes: &[u8]) -> Option<[[u8; 32]; LANES]> {
     if !bytes.len().is_multiple_of(64 * LANES) {
@@ -24,7 +24,10 @@ mod x86 {
     type Words = [u32; LANES];
     type Digests = [[u8; 32]; LANES];
 
-    const INITIAL: [u32; 8] = [0x6a09e667, 0xbb67ae85, 0x3c6ef372, 0xa54ff53a, 0x510e527f, 0x9b05688c, 0x1f83d9ab, 0x5be0cd19];
+    const INITIAL: [u32; 8] = [
+        0x6a09e667, 0xbb67ae85, 0x3c6ef372, 0xa54ff53a, 0x510e527f, 0x9b05688c, 0x1f83d9ab,
+        0x5be0cd19,
+    ];
     #[rustfmt::skip]
     const ROUNDS: [u32; 64] = [
         0x428a2f98, 0x71374491, 0xb5c0fbcf, 0xe9b5dba5, 0x3956c25b, 0x59f111f1, 0x923f82a4, 0xab1c5ed5,
@@ -37,7 +40,10 @@ mod x86 {
         0x748f82ee, 0x78a5636f, 0x84c87814, 0x8cc70208, 0x90befffa, 0xa4506ceb, 0xbef9a3f7, 0xc67178f2,
     ];
 
-    #[allow(unsafe_code, reason = "Rust has no safe way to choose instructions at run time; the functions themselves are safe code")]
+    #[allow(
+        unsafe_code,
+        reason = "Rust has no safe way to choose instructions at run time; the functions themselves are safe code"
+    )]
     pub fn digests(bytes: &[u8]) -> Option<Digests> {
         if is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512bw") {
             // SAFETY: The processor has the features that the function is compiled for.
@@ -78,10 +84,13 @@ mod x86 {
             }
             compress(&mut state, &message);
         }
-        std::array::from_fn(|lane| std::array::from_fn(|byte| state[byte / 4][lane].to_be_bytes()[byte % 4]))
+        std::array::from_fn(|lane| {
+            std::array::from_fn(|byte| state[byte / 4][lane].to_be_bytes()[byte % 4])
+        })
     }
 
-    /// The compiler turns the loop over the lanes into vector instructions, as long as it has no other loop inside.
+    /// The compiler turns the loop over the lanes into vector instructions, as long as it has no
+    /// other loop inside.
     #[inline(always)]
     fn compress(state: &mut [Words; 8], message: &[Words; 16]) {
         for lane in 0..LANES {
@@ -116,12 +125,17 @@ mod x86 {
             let y = w[(t - 2) % 16];
             let sigma0 = x.rotate_right(7) ^ x.rotate_right(18) ^ (x >> 3);
             let sigma1 = y.rotate_right(17) ^ y.rotate_right(19) ^ (y >> 10);
-            w[t % 16] = w[t % 16].wrapping_add(sigma0).wrapping_add(w[(t - 7) % 16]).wrapping_add(sigma1);
+            w[t % 16] =
+                w[t % 16].wrapping_add(sigma0).wrapping_add(w[(t - 7) % 16]).wrapping_add(sigma1);
         }
         let [a, b, c, d, e, f, g, h] = *working;
         let sum0 = a.rotate_right(2) ^ a.rotate_right(13) ^ a.rotate_right(22);
         let sum1 = e.rotate_right(6) ^ e.rotate_right(11) ^ e.rotate_right(25);
-        let t1 = h.wrapping_add(sum1).wrapping_add((e & f) ^ (!e & g)).wrapping_add(ROUNDS[t]).wrapping_add(w[t % 16]);
+        let t1 = h
+            .wrapping_add(sum1)
+            .wrapping_add((e & f) ^ (!e & g))
+            .wrapping_add(ROUNDS[t])
+            .wrapping_add(w[t % 16]);
         let t2 = sum0.wrapping_add((a & b) ^ (a & c) ^ (b & c));
         *working = [t1.wrapping_add(t2), a, b, c, d.wrapping_add(t1), e, f, g];
     }

@@ -19,15 +19,15 @@ impl Events {
         Events { bytes: Box::pin(response.bytes_stream()), buffer: Vec::new() }
     }
 
-    /// The next state, or `None` when the stream ended (which says nothing about the operation: look
-    /// at the last state, and watch again if it was not over).
+    /// The next state, or `None` when the stream ended (which says nothing about the operation:
+    /// look at the last state, and watch again if it was not over).
     pub async fn next(&mut self) -> Result<Option<Operation>> {
         loop {
             while let Some(event) = self.take_event() {
                 if let Some(data) = data_of(&event) {
-                    return serde_json::from_str(&data)
-                        .map(Some)
-                        .map_err(|e| Error::internal(format!("cannot read an event of the server: {e}")));
+                    return serde_json::from_str(&data).map(Some).map_err(|e| {
+                        Error::internal(format!("cannot read an event of the server: {e}"))
+                    });
                 }
             }
             if self.buffer.len() > MAX_EVENT {
@@ -49,7 +49,11 @@ impl Events {
 
 /// Comments (keep-alives) have no data.
 fn data_of(event: &str) -> Option<String> {
-    let lines: Vec<&str> = event.lines().filter_map(|l| l.strip_prefix("data:")).map(|l| l.strip_prefix(' ').unwrap_or(l)).collect();
+    let lines: Vec<&str> = event
+        .lines()
+        .filter_map(|l| l.strip_prefix("data:"))
+        .map(|l| l.strip_prefix(' ').unwrap_or(l))
+        .collect();
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
@@ -60,6 +64,9 @@ mod tests {
     #[test]
     fn data_lines_are_joined_and_comments_skipped() {
         assert_eq!(data_of(": keep-alive\n\n"), None);
-        assert_eq!(data_of("event: x\ndata: {\"a\":\ndata: 1}\n\n").as_deref(), Some("{\"a\":\n1}"));
+        assert_eq!(
+            data_of("event: x\ndata: {\"a\":\ndata: 1}\n\n").as_deref(),
+            Some("{\"a\":\n1}")
+        );
     }
 }

@@ -54,14 +54,25 @@ impl Client {
 
     /// `ca` holds certificates to trust beside the system's, PEM.
     pub fn trusting(server: &str, token: Option<&str>, ca: Option<&[u8]>) -> Result<Self> {
-        let url = reqwest::Url::parse(server).ok().filter(|u| matches!(u.scheme(), "http" | "https") && u.has_host());
+        let url = reqwest::Url::parse(server)
+            .ok()
+            .filter(|u| matches!(u.scheme(), "http" | "https") && u.has_host());
         let Some(url) = url.filter(|u| u.query().is_none() && u.fragment().is_none()) else {
-            return Err(Error::invalid("server", format!("\"{}\" is not an address such as http://127.0.0.1:8420", shown(server))));
+            return Err(Error::invalid(
+                "server",
+                format!("\"{}\" is not an address such as http://127.0.0.1:8420", shown(server)),
+            ));
         };
         if token.is_some_and(|t| !t.bytes().all(|b| b.is_ascii_graphic())) {
-            return Err(Error::invalid("token", "a token must not contain spaces, line breaks or non-ASCII characters"));
+            return Err(Error::invalid(
+                "token",
+                "a token must not contain spaces, line breaks or non-ASCII characters",
+            ));
         }
-        let mut http = reqwest::Client::builder().connect_timeout(CONNECT_WITHIN).read_timeout(SILENCE).no_proxy();
+        let mut http = reqwest::Client::builder()
+            .connect_timeout(CONNECT_WITHIN)
+            .read_timeout(SILENCE)
+            .no_proxy();
         if url.scheme() == "http" {
             // Reading the system's certificates would be two fifths of a short command.
             http = http.tls_certs_only([]);
@@ -69,8 +80,11 @@ impl Client {
             http = node_certificates::refuse(http);
         }
         if let Some(pem) = ca {
-            let broken = |e| Error::invalid("server_ca", "the file contains no PEM certificates").with_inside(e);
-            http = http.tls_certs_merge(reqwest::Certificate::from_pem_bundle(pem).map_err(broken)?);
+            let broken = |e| {
+                Error::invalid("server_ca", "the file contains no PEM certificates").with_inside(e)
+            };
+            http =
+                http.tls_certs_merge(reqwest::Certificate::from_pem_bundle(pem).map_err(broken)?);
         }
         let http = http.build().map_err(Error::internal)?;
         Ok(Client {
@@ -98,7 +112,11 @@ impl Client {
     }
 
     fn note_warnings(&self, response: &Response) {
-        let texts = response.headers().get_all(WARNING).iter().map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned());
+        let texts = response
+            .headers()
+            .get_all(WARNING)
+            .iter()
+            .map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned());
         self.warnings.lock().extend(texts);
     }
 
@@ -130,28 +148,52 @@ impl Client {
     /// The operation as it changes, the current state first; ends when it is over.
     pub async fn watch(&self, id: &str) -> Result<Events> {
         let request = self.request(&routes::watch_operation(id));
-        let response = problem::check(request.header("Accept", "text/event-stream").send().await.map_err(unreachable)?).await?;
+        let response = problem::check(
+            request.header("Accept", "text/event-stream").send().await.map_err(unreachable)?,
+        )
+        .await?;
         Ok(Events::new(response))
     }
 
     /// A file as it comes, and its size where the server knows it.
-    pub async fn download(&self, request: &Request<request::Download>) -> Result<(Download, Option<u64>, Option<String>)> {
+    pub async fn download(
+        &self,
+        request: &Request<request::Download>,
+    ) -> Result<(Download, Option<u64>, Option<String>)> {
         use futures::TryStreamExt;
-        let response = problem::check(self.request(request).send().await.map_err(unreachable)?).await?;
+        let response =
+            problem::check(self.request(request).send().await.map_err(unreachable)?).await?;
         let size = response.content_length();
-        let name = response.headers().get("content-disposition").and_then(|v| v.to_str().ok()).map(String::from);
-        let cut = |e| Error::unavailable(ErrorCode::DownloadCut, "the download was interrupted before its end").with_inside(e);
+        let name = response
+            .headers()
+            .get("content-disposition")
+            .and_then(|v| v.to_str().ok())
+            .map(String::from);
+        let cut = |e| {
+            Error::unavailable(
+                ErrorCode::DownloadCut,
+                "the download was interrupted before its end",
+            )
+            .with_inside(e)
+        };
         Ok((Box::pin(response.bytes_stream().map_err(cut)), size, name))
     }
 
     /// Sends a request whose reply the caller knows, such as the plan of a dry run.
-    pub async fn call<T: DeserializeOwned>(&self, request: &RawRequest, idempotency_key: Option<String>) -> Result<T> {
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        request: &RawRequest,
+        idempotency_key: Option<String>,
+    ) -> Result<T> {
         parse(&self.exchange(request, idempotency_key).await?)
     }
 
     async fn exchange(&self, raw: &RawRequest, idempotency_key: Option<String>) -> Result<Bytes> {
-        let changes = raw.method != request::Method::Get && !raw.query.iter().any(|(name, _)| name == "dry_run");
-        let failed = |e: reqwest::Error| if changes && !e.is_connect() { self.outcome_unknown(e) } else { unreachable(e) };
+        let changes = raw.method != request::Method::Get
+            && !raw.query.iter().any(|(name, _)| name == "dry_run");
+        let failed = |e: reqwest::Error| {
+            if changes && !e.is_connect() { self.outcome_unknown(e) } else { unreachable(e) }
+        };
         let mut request = self.request(raw);
         if let Some(key) = idempotency_key {
             request = request.header("Idempotency-Key", key);
@@ -161,7 +203,8 @@ impl Client {
         response.bytes().await.map_err(failed)
     }
 
-    /// The server stores a change before it answers, so a missing answer does not mean that nothing happened.
+    /// The server stores a change before it answers, so a missing answer does not mean that nothing
+    /// happened.
     fn outcome_unknown(&self, e: reqwest::Error) -> Error {
         let why = format!(
             "no answer from {} after the request was sent, so the request may have been carried out; \
@@ -179,7 +222,10 @@ impl Client {
             request::Method::Patch => Method::PATCH,
             request::Method::Delete => Method::DELETE,
         };
-        let mut request = self.http.request(method, format!("{}{BASE}{}", self.server, raw.path)).query(&raw.query);
+        let mut request = self
+            .http
+            .request(method, format!("{}{BASE}{}", self.server, raw.path))
+            .query(&raw.query);
         if raw.method != request::Method::Get {
             request = request.json(&raw.body);
         }
@@ -189,7 +235,8 @@ impl Client {
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
         } else {
-            // Routes without authentication need it as proof that no page of another site sends the request.
+            // Routes without authentication need it as proof that no page of another site sends the
+            // request.
             request = request.header("X-Mainstay-CSRF", "1");
         }
         if let Some(hash) = &raw.if_match {
@@ -202,12 +249,14 @@ impl Client {
 /// An answer without a body reads as `null`.
 fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let text: &[u8] = if bytes.is_empty() { b"null" } else { bytes };
-    serde_json::from_slice(text).map_err(|e| Error::internal(format!("cannot read the answer of the server: {e}")))
+    serde_json::from_slice(text)
+        .map_err(|e| Error::internal(format!("cannot read the answer of the server: {e}")))
 }
 
 fn unreachable(e: reqwest::Error) -> Error {
     let place = e.url().map(|u| format!("{}://{}", u.scheme(), u.authority())).unwrap_or_default();
-    // The cause says what a certificate lacks; the sentence of the error itself only that it failed.
+    // The cause says what a certificate lacks; the sentence of the error itself only that it
+    // failed.
     let causes = std::iter::successors(std::error::Error::source(&e), |e| e.source());
     if let Some(why) = causes.map(ToString::to_string).find(|text| text.contains("certificate")) {
         let why = format!(
@@ -229,7 +278,9 @@ fn silence(e: &reqwest::Error) -> String {
         );
     }
     let causes = std::iter::successors(std::error::Error::source(e), |e| e.source());
-    let is_refused = causes.filter_map(|e| e.downcast_ref::<std::io::Error>()).any(|e| e.kind() == std::io::ErrorKind::ConnectionRefused);
+    let is_refused = causes
+        .filter_map(|e| e.downcast_ref::<std::io::Error>())
+        .any(|e| e.kind() == std::io::ErrorKind::ConnectionRefused);
     let how = if is_refused { ": the connection was refused" } else { "" };
     format!("{how}; is `mainstay up` running there?")
 }
@@ -244,7 +295,10 @@ mod tests {
             assert!(Client::new(bad, None).is_err(), "{bad}");
         }
         assert!(Client::new("http://127.0.0.1:8420", Some("a\nb")).is_err());
-        assert!(Client::new("http://127.0.0.1:8420/", None).is_ok_and(|c| c.server() == "http://127.0.0.1:8420"));
+        assert!(
+            Client::new("http://127.0.0.1:8420/", None)
+                .is_ok_and(|c| c.server() == "http://127.0.0.1:8420")
+        );
     }
 
     #[tokio::test]
@@ -258,7 +312,8 @@ mod tests {
     #[tokio::test]
     async fn a_slow_server_is_not_said_to_be_stopped() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let client = Client::new(&format!("http://{}", silent.local_addr().unwrap()), None).unwrap();
+        let client =
+            Client::new(&format!("http://{}", silent.local_addr().unwrap()), None).unwrap();
         let request = client.request(&routes::list_engines()).timeout(Duration::from_millis(50));
         let e = unreachable(request.send().await.unwrap_err());
         assert!(e.message.contains("overloaded"), "{e}");

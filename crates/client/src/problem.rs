@@ -1,4 +1,5 @@
-//! Converts the API's problem documents back into errors: the reverse of the server's mapping from errors to HTTP statuses.
+//! Converts the API's problem documents back into errors: the reverse of the server's mapping from
+//! errors to HTTP statuses.
 
 use mainstay_api_types::Problem;
 use mainstay_model::{Error, ErrorCode, Kind, Result};
@@ -60,7 +61,10 @@ mod tests {
     fn a_problem_reads_back() {
         let body = br#"{"type":"about:blank","title":"Conflict","status":409,"detail":"busy","code":"operation_in_progress","request_id":"r","operation":"op_1"}"#;
         let e = error(409, body);
-        assert_eq!((e.kind, e.code.as_str(), e.operation.as_deref()), (Kind::Conflict, "operation_in_progress", Some("op_1")));
+        assert_eq!(
+            (e.kind, e.code.as_str(), e.operation.as_deref()),
+            (Kind::Conflict, "operation_in_progress", Some("op_1"))
+        );
     }
 
     #[test]

@@ -31,25 +31,36 @@ impl Client {
     pub async fn terminal(&self, request: &Request<ConsoleSocket>) -> Result<Terminal> {
         let key = generate_key();
         let request = self.request(request).version(Version::HTTP_11);
-        let request = request.header("Connection", "Upgrade").header("Upgrade", "websocket").header("Sec-WebSocket-Version", "13");
-        let request = request.header("Sec-WebSocket-Key", &key).header("Sec-WebSocket-Protocol", PROTOCOL);
+        let request = request
+            .header("Connection", "Upgrade")
+            .header("Upgrade", "websocket")
+            .header("Sec-WebSocket-Version", "13");
+        let request =
+            request.header("Sec-WebSocket-Key", &key).header("Sec-WebSocket-Protocol", PROTOCOL);
         let response = request.send().await.map_err(unreachable)?;
         if response.status().as_u16() != 101 {
             problem::check(response).await?;
             return Err(strange());
         }
-        let accepted =
-            response.headers().get("sec-websocket-accept").is_some_and(|v| v.as_bytes() == derive_accept_key(key.as_bytes()).as_bytes());
+        let accepted = response
+            .headers()
+            .get("sec-websocket-accept")
+            .is_some_and(|v| v.as_bytes() == derive_accept_key(key.as_bytes()).as_bytes());
         if !accepted {
             return Err(strange());
         }
         let upgraded = response.upgrade().await.map_err(unreachable)?;
-        Ok(Terminal { socket: WebSocketStream::from_raw_socket(upgraded, Role::Client, None).await })
+        Ok(Terminal {
+            socket: WebSocketStream::from_raw_socket(upgraded, Role::Client, None).await,
+        })
     }
 }
 
 fn strange() -> Error {
-    Error::unavailable(ErrorCode::UnexpectedAnswer, "the server did not open a console; is it a Mainstay server?")
+    Error::unavailable(
+        ErrorCode::UnexpectedAnswer,
+        "the server did not open a console; is it a Mainstay server?",
+    )
 }
 
 fn cut() -> Error {
@@ -70,7 +81,8 @@ impl Terminal {
         loop {
             match tokio::time::timeout(SILENCE, self.socket.next()).await {
                 Ok(Some(Ok(Message::Text(text)))) => {
-                    let unread = |e| Error::internal(format!("cannot read the answer of the console: {e}"));
+                    let unread =
+                        |e| Error::internal(format!("cannot read the answer of the console: {e}"));
                     return serde_json::from_str(&text).map(Some).map_err(unread);
                 }
                 Ok(Some(Ok(Message::Close(_))) | None) => return Ok(None),

@@ -1,7 +1,9 @@
 //! How long it takes to plan a million backups of ten thousand clusters, as one hourly run does.
 //!
 //! `cargo run --release -p mainstay-control --example retention`
-use mainstay_control::plan::backups::retention::{Class, Clock, Item, Lane, Pins, Policy, Rules, ScheduleFacts, plan};
+use mainstay_control::plan::backups::retention::{
+    Class, Clock, Item, Lane, Pins, Policy, Rules, ScheduleFacts, plan,
+};
 use mainstay_model::{
     BackupId, ScheduleId, StorageId, Time,
     retention::{Gfs, Retention},
@@ -13,7 +15,8 @@ const EACH: i64 = 100;
 
 fn cluster(now: Time, storage: &StorageId) -> (Policy, Vec<Item>) {
     let schedule = ScheduleId::new();
-    let facts = ScheduleFacts { name: "default".into(), time_zone: "Europe/Berlin".into(), enabled: true };
+    let facts =
+        ScheduleFacts { name: "default".into(), time_zone: "Europe/Berlin".into(), enabled: true };
     let gfs = Gfs { daily: 7, weekly: 4, monthly: 12, ..Gfs::default() };
     let rules = Retention { days: Some(30), gfs: Some(gfs), ..Retention::default() };
     let item = |n: i64| {
@@ -28,7 +31,11 @@ fn cluster(now: Time, storage: &StorageId) -> (Policy, Vec<Item>) {
             bytes: 1 << 30,
             parent: None,
             group: None,
-            rules: if manual { Rules::of(&Retention::days(7), created_at) } else { Rules::of(&rules, created_at) },
+            rules: if manual {
+                Rules::of(&Retention::days(7), created_at)
+            } else {
+                Rules::of(&rules, created_at)
+            },
             storages: vec![storage.clone()],
             places: vec![],
         }
@@ -48,5 +55,9 @@ fn main() {
         let plan = plan(policy, items, &Pins::default(), Clock { now, last: Some(now) });
         (kept, gone) = (kept + plan.keep.len(), gone + plan.delete.len());
     }
-    println!("{} backups of {CLUSTERS} clusters in {:?}: {kept} kept, {gone} to go", kept + gone, begun.elapsed());
+    println!(
+        "{} backups of {CLUSTERS} clusters in {:?}: {kept} kept, {gone} to go",
+        kept + gone,
+        begun.elapsed()
+    );
 }

@@ -31,7 +31,8 @@ use mainstay_drivers::{
     ssh::Ssh,
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, ProjectId, ProviderId, Result, Secret, SessionId, Time, TokenId, UserId,
+    ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, ProjectId, ProviderId, Result,
+    Secret, SessionId, Time, TokenId, UserId,
     build::EngineBuild,
     db_user::ReplicationSlot,
     node::Observed,
@@ -54,7 +55,8 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// The control plane's configuration: limits, intervals, addresses and paths. The names give the units.
+/// The control plane's configuration: limits, intervals, addresses and paths. The names give the
+/// units.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// How long new connections wait at the endpoint while no primary is writable.
@@ -63,13 +65,16 @@ pub struct Options {
     pub promote_max_lag_bytes: u64,
     /// How long a planned promotion waits until the replica has received everything.
     pub catch_up_ms: u64,
-    /// How long nodes may take to run again after they were started. Other waits for nodes are parts or multiples of it.
+    /// How long nodes may take to run again after they were started. Other waits for nodes are
+    /// parts or multiples of it.
     pub settle: Duration,
     /// How long the data that a restore replaced is kept.
     pub previous_days: i64,
-    /// How long the final backup of a deleted cluster is kept, and the safety backups that operations make.
+    /// How long the final backup of a deleted cluster is kept, and the safety backups that
+    /// operations make.
     pub final_backup_days: i64,
-    /// How far a replica may fall behind while a backup reads from it. Beyond it, the backup pauses.
+    /// How far a replica may fall behind while a backup reads from it. Beyond it, the backup
+    /// pauses.
     pub backup_lag_bytes: u64,
     pub backup_lag_seconds: f64,
     /// The longest pause. After it, the backup reads from the primary.
@@ -88,18 +93,22 @@ pub struct Options {
     pub reread_interval_days: i64,
     /// How long after a failed copy the first retry starts.
     pub copy_again_seconds: i64,
-    /// The lease of primaries, if not the default. Read only when etcd is first set up; later it is changed with `coordination set`.
+    /// The lease of primaries, if not the default. Read only when etcd is first set up; later it is
+    /// changed with `coordination set`.
     pub lease_ms: Option<u64>,
-    /// How long a machine may take to appear at its provider or to disappear there, and a host to answer. A boot may take twice as long.
+    /// How long a machine may take to appear at its provider or to disappear there, and a host to
+    /// answer. A boot may take twice as long.
     pub machine_timeout: Duration,
-    /// How much WAL may wait on its host while the storage does not respond. Beyond it, the oldest is deleted.
+    /// How much WAL may wait on its host while the storage does not respond. Beyond it, the oldest
+    /// is deleted.
     pub log_spool_bytes: u64,
-    /// The address on which endpoints listen for clients on other machines. Without it, they use loopback addresses.
+    /// The address on which endpoints listen for clients on other machines. Without it, they use
+    /// loopback addresses.
     pub endpoint_address: Option<IpAddr>,
     /// The DNS name and floating IP by which clients reach the endpoints without naming one host.
     pub shared_address: mainstay_model::fleet::SharedAddress,
-    /// A directory below the agent's data directory, for copies of Mainstay's own database on their way to a storage.
-    /// Without it, Mainstay does not back itself up.
+    /// A directory below the agent's data directory, for copies of Mainstay's own database on their
+    /// way to a storage. Without it, Mainstay does not back itself up.
     pub control_plane_copies: Option<std::path::PathBuf>,
     /// Mainstay backs itself up after this many seconds without a change.
     pub control_plane_quiet_seconds: f64,
@@ -109,17 +118,21 @@ pub struct Options {
     pub dashboard_url: Option<String>,
     /// The certificate of the control plane's HTTPS server, if there is one.
     pub certificate: Option<certificate::Certificate>,
-    /// The certificate of the installation's CA in PEM format. Clients use it to verify the clusters' endpoints.
+    /// The certificate of the installation's CA in PEM format. Clients use it to verify the
+    /// clusters' endpoints.
     pub ca_certificate: Option<String>,
     /// The directory of the storage `local`.
     pub default_storage: std::path::PathBuf,
     /// The operator's plans for new clusters. Without it, there are only the defaults.
     pub plans_file: Option<std::path::PathBuf>,
-    /// Project owners may add storages on this host only below these directories. Empty: only below that of `local`.
+    /// Project owners may add storages on this host only below these directories. Empty: only below
+    /// that of `local`.
     pub storage_roots: Vec<std::path::PathBuf>,
-    /// The secret that standbys need to take over: access to the store, the CA and the flags. Without it, there can be no standby.
+    /// The secret that standbys need to take over: access to the store, the CA and the flags.
+    /// Without it, there can be no standby.
     pub for_standbys: Option<Secret>,
-    /// The members of the user's own etcd, and the login there. Without it, Mainstay runs etcd on three hosts.
+    /// The members of the user's own etcd, and the login there. Without it, Mainstay runs etcd on
+    /// three hosts.
     pub external_etcd: Option<(Vec<String>, mainstay_model::leader::EtcdLogin)>,
 }
 
@@ -187,9 +200,11 @@ pub struct App {
     pub providers: Arc<dyn Providers>,
     pub ssh: Arc<dyn Ssh>,
     pub signals: Signals,
-    /// The rules last sent to each provider region's firewall. Locked during an update, so that older rules never overwrite newer ones.
+    /// The rules last sent to each provider region's firewall. Locked during an update, so that
+    /// older rules never overwrite newer ones.
     pub(crate) firewalls: tokio::sync::Mutex<HashMap<Region, Firewall>>,
-    /// A cache of the machine types that each provider region offers, with the time when they were fetched.
+    /// A cache of the machine types that each provider region offers, with the time when they were
+    /// fetched.
     pub(crate) machine_plans: Latest<Region, (Time, Vec<MachinePlan>)>,
     /// Clusters whose backups changed. Retention checks them next.
     pub dirty: dirty::DirtySet,
@@ -199,11 +214,15 @@ pub struct App {
     pub storing_logs: busy::Busy,
     /// Held while a cluster's WAL archive is pointed at its primary.
     pub(crate) archive_locks: cluster_locks::ClusterLocks,
-    /// Addresses reserved for endpoints, with their cluster. An operation stores them and listens on them only some steps later.
-    pub(crate) claims: tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
-    /// Held while the stored engine builds are sent to the agent, so that an older list never overwrites a newer one.
+    /// Addresses reserved for endpoints, with their cluster. An operation stores them and listens
+    /// on them only some steps later.
+    pub(crate) claims:
+        tokio::sync::Mutex<HashMap<mainstay_model::cluster::SocketAddress, ClusterId>>,
+    /// Held while the stored engine builds are sent to the agent, so that an older list never
+    /// overwrites a newer one.
     pub(crate) sharing_builds: tokio::sync::Mutex<()>,
-    /// The builds that the first host knew after that list was last sent. Unlike `description`, it includes non-engines such as Java.
+    /// The builds that the first host knew after that list was last sent. Unlike `description`, it
+    /// includes non-engines such as Java.
     pub(crate) known_builds: Mutex<Vec<EngineBuild>>,
     /// The state of failover between hosts: which node is each cluster's primary.
     pub leaders: leaders::Leaders,
@@ -212,18 +231,23 @@ pub struct App {
     pub(crate) shutdowns: shutdowns::Shutdowns,
     /// The cache of all clusters, with the sequence number of the last change that it includes.
     pub(crate) census: tokio::sync::Mutex<Option<(i64, Arc<census::Census>)>>,
-    /// The sequence number at which the census last found a change of each cluster, its backups or its restore tests. Data that was read
-    /// after getting the number is valid as long as the number is unchanged.
+    /// The sequence number at which the census last found a change of each cluster, its backups or
+    /// its restore tests. Data that was read after getting the number is valid as long as the
+    /// number is unchanged.
     pub(crate) last_changes: Latest<ClusterId, i64>,
-    /// The value of `last_changes` up to which each cluster's restore test results were written to the storages.
+    /// The value of `last_changes` up to which each cluster's restore test results were written to
+    /// the storages.
     pub(crate) test_results_stored: Latest<ClusterId, i64>,
-    /// The routes that each host last reported; `None` is the first host. Used only after the host has confirmed their digest.
+    /// The routes that each host last reported; `None` is the first host. Used only after the host
+    /// has confirmed their digest.
     pub(crate) routes: Latest<Option<HostId>, Arc<Polled<RouteState>>>,
     /// The problem of each cluster's connection poolers at the last check, if any.
     pub(crate) pooler_problems: Latest<ClusterId, Option<String>>,
-    /// Why the CPU and memory limits of a cluster's plan could not be applied to a node, if so. No entry means unknown.
+    /// Why the CPU and memory limits of a cluster's plan could not be applied to a node, if so. No
+    /// entry means unknown.
     pub(crate) limit_problems: Latest<ClusterId, Option<String>>,
-    /// The certificate that each node has confirmed since Mainstay started, or why it did not take one.
+    /// The certificate that each node has confirmed since Mainstay started, or why it did not take
+    /// one.
     pub(crate) node_certificates: Latest<NodeId, Result<NodeCertificate, String>>,
     /// The replication slots of each cluster whose primary answered at the last check.
     pub slots: Latest<ClusterId, Vec<ReplicationSlot>>,
@@ -270,7 +294,8 @@ pub(crate) struct Firewall {
     pub result: Result<String>,
 }
 
-/// The caller of a request, identified by a token or a session. The API has already checked the role.
+/// The caller of a request, identified by a token or a session. The API has already checked the
+/// role.
 #[derive(Debug, Clone)]
 pub struct Actor {
     /// For example `token:admin`: for the audit log and the operation's `requested_by`.
@@ -322,7 +347,12 @@ impl App {
     pub(crate) fn new(parts: Parts, runner: Runner<App>) -> Self {
         let leadership = Arc::<leadership::Leadership>::default();
         App {
-            agent: agents::Agents::new(parts.agent, parts.store.clone(), parts.clock.clone(), leadership.clone()),
+            agent: agents::Agents::new(
+                parts.agent,
+                parts.store.clone(),
+                parts.clock.clone(),
+                leadership.clone(),
+            ),
             leadership,
             store: parts.store,
             runner,
@@ -370,7 +400,8 @@ impl App {
         self.clock.now()
     }
 
-    /// The first host's description, including its engines. Cached until [`App::forget_description`].
+    /// The first host's description, including its engines. Cached until
+    /// [`App::forget_description`].
     pub async fn description(&self) -> Result<Description> {
         if let Some(d) = self.description.lock().clone() {
             return Ok(d);
@@ -381,7 +412,11 @@ impl App {
     }
 
     pub(crate) async fn engine_can(&self, engine: &str, capability: &str) -> Result<bool> {
-        let can = |d: &Description| d.engines.iter().any(|e| e.name == engine && e.capabilities.iter().any(|c| c == capability));
+        let can = |d: &Description| {
+            d.engines
+                .iter()
+                .any(|e| e.name == engine && e.capabilities.iter().any(|c| c == capability))
+        };
         let known = self.description.lock().as_ref().map(can);
         match known {
             Some(known) => Ok(known),
@@ -401,18 +436,29 @@ impl App {
 
     /// Like `observed`, without a clone. The results of all nodes are locked while `read` runs.
     pub(crate) fn with_observed<T>(&self, node: &NodeId, read: impl Fn(&Observed) -> T) -> T {
-        self.probes.with_latest(node, &read).unwrap_or_else(|| read(&Observed::unknown(self.now(), "not checked yet")))
+        self.probes
+            .with_latest(node, &read)
+            .unwrap_or_else(|| read(&Observed::unknown(self.now(), "not checked yet")))
     }
 }
 
-/// Sends a verb (an RPC request) to the responsible agent with the step's operation ID and generation, and reports its progress.
+/// Sends a verb (an RPC request) to the responsible agent with the step's operation ID and
+/// generation, and reports its progress.
 pub(crate) async fn act<V: Verb>(cx: &Cx<App>, verb: V) -> Result<V::Reply> {
     cx.world.agent.perform(cx.operation.as_str(), cx.generation, &verb, |p| report(cx, &p)).await
 }
 
 /// Like `act`, but on the given host. `None` is the first host.
-pub(crate) async fn act_on<V: Verb>(cx: &Cx<App>, host: Option<&HostId>, verb: V) -> Result<V::Reply> {
-    cx.world.agent.on(host).perform(cx.operation.as_str(), cx.generation, &verb, |p| report(cx, &p)).await
+pub(crate) async fn act_on<V: Verb>(
+    cx: &Cx<App>,
+    host: Option<&HostId>,
+    verb: V,
+) -> Result<V::Reply> {
+    cx.world
+        .agent
+        .on(host)
+        .perform(cx.operation.as_str(), cx.generation, &verb, |p| report(cx, &p))
+        .await
 }
 
 /// Reports an agent's progress as that of the running step.
@@ -430,7 +476,8 @@ pub(crate) fn confirmed(typed: Option<&str>, name: &str) -> Result<()> {
     if typed == Some(name) || mainstay_store::dry_run::is_active() {
         return Ok(());
     }
-    Err(Error::invalid("confirm", format!("type the name \"{name}\" to confirm")).with_code(ErrorCode::ConfirmationMismatch))
+    Err(Error::invalid("confirm", format!("type the name \"{name}\" to confirm"))
+        .with_code(ErrorCode::ConfirmationMismatch))
 }
 
 /// The user behind a request.

@@ -9,7 +9,8 @@
 //! 5. `requests/`: what the API calls, a file a noun.
 //! 6. `tasks/`: what is kept true in the background.
 //!
-//! No code here touches the files of a managed database. The agent does that, and is called over RPC.
+//! No code here touches the files of a managed database. The agent does that, and is called over
+//! RPC.
 
 pub mod app;
 pub mod ops;

@@ -16,15 +16,21 @@ impl App {
     /// Opens the journal and puts the services together. Nothing runs before `runner.start`.
     pub async fn open(parts: Parts) -> Result<Arc<App>> {
         let journal = Journal::open(Arc::new(StoreDatabase(parts.store.clone()))).await?;
-        let runner =
-            Runner::new(journal, ops::registry().heard_by(ClusterListener), parts.clock.clone(), parts.runner_options.clone()).await?;
+        let runner = Runner::new(
+            journal,
+            ops::registry().heard_by(ClusterListener),
+            parts.clock.clone(),
+            parts.runner_options.clone(),
+        )
+        .await?;
         let app = Arc::new(App::new(parts, runner.clone()));
         runner.set_world(Arc::downgrade(&app));
         projects::ensure_default(&app).await?;
         storages::ensure_default(&app).await?;
         hosts::ensure_first(&app).await?;
         let an_hour_ago = app.now().micros().div_euclid(1_000_000) - RECENT_SECONDS;
-        app.measures.recall(&store::metrics::since(&mut *app.store.read().await?, an_hour_ago).await?);
+        app.measures
+            .recall(&store::metrics::since(&mut *app.store.read().await?, an_hour_ago).await?);
         Ok(app)
     }
 }

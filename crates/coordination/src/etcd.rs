@@ -1,5 +1,5 @@
-//! The two calls of etcd that failover needs: read what has changed, and replace a key if it has not. Its leases are not used, as a
-//! new etcd leader gives each of them its whole time again.
+//! The two calls of etcd that failover needs: read what has changed, and replace a key if it has
+//! not. Its leases are not used, as a new etcd leader gives each of them its whole time again.
 //!
 //! The messages are those of etcd's `rpc.proto`, with only the fields that are used.
 
@@ -19,7 +19,8 @@ const TIMEOUT_MS: u64 = 700;
 
 pub struct Etcd {
     members: Vec<Channel>,
-    /// Of all keys, without its last slash. Each life has its own, as an etcd of the user cannot be emptied.
+    /// Of all keys, without its last slash. Each life has its own, as an etcd of the user cannot be
+    /// emptied.
     folder: String,
     /// The one that answered last.
     turn: AtomicUsize,
@@ -31,12 +32,19 @@ pub struct Etcd {
 
 impl Etcd {
     pub fn new(members: Vec<Channel>, life: i64, lease_ms: u64) -> Etcd {
-        let timeout = Duration::from_millis(TIMEOUT_MS * lease_ms / mainstay_model::leader::DEFAULT_LEASE_MS);
-        Etcd { members, folder: format!("/mainstay/{life}/primary"), turn: AtomicUsize::new(0), highest: AtomicI64::new(0), timeout }
+        let timeout =
+            Duration::from_millis(TIMEOUT_MS * lease_ms / mainstay_model::leader::DEFAULT_LEASE_MS);
+        Etcd {
+            members,
+            folder: format!("/mainstay/{life}/primary"),
+            turn: AtomicUsize::new(0),
+            highest: AtomicI64::new(0),
+            timeout,
+        }
     }
 
-    /// The keys that were written after this revision, and the revision now. An etcd that is behind it was set back to a copy,
-    /// and counts as one that does not answer.
+    /// The keys that were written after this revision, and the revision now. An etcd that is behind
+    /// it was set back to a copy, and counts as one that does not answer.
     pub async fn since(&self, revision: i64) -> Result<(i64, Vec<(ClusterId, Versioned)>)> {
         // `0` follows `/`.
         let [key, range_end] = ["/", "0"].map(|end| format!("{}{end}", self.folder).into());
@@ -50,17 +58,39 @@ impl Etcd {
     }
 
     pub async fn get(&self, cluster: &ClusterId) -> Result<Option<Versioned>> {
-        let found: Found = self.call("/etcdserverpb.KV/Range", Range { key: self.name(cluster), ..Range::default() }).await?;
-        let unreadable = || Error::integrity(format!("the key of {cluster} in etcd is not readable"));
-        found.pairs.into_iter().next().map(|pair| Ok(read(pair).ok_or_else(unreadable)?.1)).transpose()
+        let found: Found = self
+            .call("/etcdserverpb.KV/Range", Range { key: self.name(cluster), ..Range::default() })
+            .await?;
+        let unreadable =
+            || Error::integrity(format!("the key of {cluster} in etcd is not readable"));
+        found
+            .pairs
+            .into_iter()
+            .next()
+            .map(|pair| Ok(read(pair).ok_or_else(unreadable)?.1))
+            .transpose()
     }
 
-    /// The new revision, or `None` if the key has another than `revision`, which is 0 for one that is absent. After an error it
-    /// is unknown whether the key was replaced, or will be.
-    pub async fn replace(&self, cluster: &ClusterId, revision: i64, key: &Key) -> Result<Option<i64>> {
-        let compare = vec![Compare { target: MOD_REVISION, key: self.name(cluster), mod_revision: Some(revision) }];
-        let put = Put { key: self.name(cluster), value: serde_json::to_vec(key).map_err(Error::internal)? };
-        let done: Done = self.call("/etcdserverpb.KV/Txn", Txn { compare, success: vec![Op { put: Some(put) }] }).await?;
+    /// The new revision, or `None` if the key has another than `revision`, which is 0 for one that
+    /// is absent. After an error it is unknown whether the key was replaced, or will be.
+    pub async fn replace(
+        &self,
+        cluster: &ClusterId,
+        revision: i64,
+        key: &Key,
+    ) -> Result<Option<i64>> {
+        let compare = vec![Compare {
+            target: MOD_REVISION,
+            key: self.name(cluster),
+            mod_revision: Some(revision),
+        }];
+        let put = Put {
+            key: self.name(cluster),
+            value: serde_json::to_vec(key).map_err(Error::internal)?,
+        };
+        let done: Done = self
+            .call("/etcdserverpb.KV/Txn", Txn { compare, success: vec![Op { put: Some(put) }] })
+            .await?;
         Ok(done.header.filter(|_| done.succeeded).map(|header| header.revision))
     }
 
@@ -69,13 +99,18 @@ impl Etcd {
         let had = self.highest.load(Ordering::Relaxed);
         let range = Range { key: self.folder.clone().into(), ..Range::default() };
         let found: Found = self.ask(member, "/etcdserverpb.KV/Range", range).await?;
-        if found.header.is_some_and(|header| header.revision >= had) { Ok(()) } else { Err(set_back()) }
+        if found.header.is_some_and(|header| header.revision >= had) {
+            Ok(())
+        } else {
+            Err(set_back())
+        }
     }
 
     /// Why this member, which answers, cannot be relied on.
     pub async fn doubt(&self, member: usize) -> Option<String> {
         let status: Status = self.ask(member, "/etcdserverpb.Maintenance/Status", ()).await.ok()?;
-        let list: MemberList = self.ask(member, "/etcdserverpb.Cluster/MemberList", ()).await.ok()?;
+        let list: MemberList =
+            self.ask(member, "/etcdserverpb.Cluster/MemberList", ()).await.ok()?;
         alarm(&status.errors).or_else(|| doubt(&status.version, list.members.len()))
     }
 
@@ -83,9 +118,15 @@ impl Etcd {
         format!("{}/{cluster}", self.folder).into()
     }
 
-    async fn call<Q: prost::Message + 'static, A: prost::Message + Default + 'static>(&self, path: &'static str, request: Q) -> Result<A> {
+    async fn call<Q: prost::Message + 'static, A: prost::Message + Default + 'static>(
+        &self,
+        path: &'static str,
+        request: Q,
+    ) -> Result<A> {
         let turn = self.turn.load(Ordering::Relaxed);
-        self.ask(turn % self.members.len().max(1), path, request).await.inspect_err(|_| self.turn.store(turn + 1, Ordering::Relaxed))
+        self.ask(turn % self.members.len().max(1), path, request)
+            .await
+            .inspect_err(|_| self.turn.store(turn + 1, Ordering::Relaxed))
     }
 
     async fn ask<Q, A>(&self, member: usize, path: &'static str, request: Q) -> Result<A>
@@ -93,13 +134,22 @@ impl Etcd {
         Q: prost::Message + 'static,
         A: prost::Message + Default + 'static,
     {
-        let mut grpc = Grpc::new(self.members.get(member).ok_or_else(|| silent("it has no members"))?.clone());
+        let mut grpc =
+            Grpc::new(self.members.get(member).ok_or_else(|| silent("it has no members"))?.clone());
         let answer = async {
             grpc.ready().await.map_err(silent)?;
-            let answer = grpc.unary(tonic::Request::new(request), PathAndQuery::from_static(path), ProstCodec::<Q, A>::default()).await;
+            let answer = grpc
+                .unary(
+                    tonic::Request::new(request),
+                    PathAndQuery::from_static(path),
+                    ProstCodec::<Q, A>::default(),
+                )
+                .await;
             answer.map(tonic::Response::into_inner).map_err(failure)
         };
-        tokio::time::timeout(self.timeout, answer).await.unwrap_or_else(|_| Err(silent("no answer in time")))
+        tokio::time::timeout(self.timeout, answer)
+            .await
+            .unwrap_or_else(|_| Err(silent("no answer in time")))
     }
 }
 
@@ -112,7 +162,8 @@ fn set_back() -> Error {
 }
 
 fn silent(why: impl std::fmt::Display) -> Error {
-    let sentence = "etcd does not answer, so the primary cannot be changed; see `mainstay coordination show`";
+    let sentence =
+        "etcd does not answer, so the primary cannot be changed; see `mainstay coordination show`";
     Error::unavailable(ErrorCode::EtcdUnreachable, sentence).with_inside(why)
 }
 
@@ -121,7 +172,9 @@ fn failure(status: tonic::Status) -> Error {
     let why = std::error::Error::source(&status).map_or(status.message().into(), innermost);
     match status.code() {
         ResourceExhausted | PermissionDenied | Unauthenticated | DataLoss => {
-            let sentence = format!("etcd refuses the request ({why}), so the primary cannot be changed; see `mainstay coordination show`");
+            let sentence = format!(
+                "etcd refuses the request ({why}), so the primary cannot be changed; see `mainstay coordination show`"
+            );
             Error { message: sentence, ..silent(why) }
         }
         _ => silent(why),
@@ -130,7 +183,11 @@ fn failure(status: tonic::Status) -> Error {
 
 /// With an alarm, etcd still answers reads. `errors` has it as `memberID:1 alarm:NOSPACE`.
 fn alarm(errors: &[String]) -> Option<String> {
-    let what = match errors.iter().flat_map(|error| error.split_whitespace()).find_map(|word| word.strip_prefix("alarm:"))? {
+    let what = match errors
+        .iter()
+        .flat_map(|error| error.split_whitespace())
+        .find_map(|word| word.strip_prefix("alarm:"))?
+    {
         "NOSPACE" => "is full",
         "CORRUPT" => "has corrupt data",
         _ => "has raised an alarm",
@@ -142,13 +199,20 @@ fn alarm(errors: &[String]) -> Option<String> {
 }
 
 fn doubt(version: &str, members: usize) -> Option<String> {
-    let too_few = || format!("etcd has only {members} of the three members that it needs to survive the loss of one");
+    let too_few = || {
+        format!(
+            "etcd has only {members} of the three members that it needs to survive the loss of one"
+        )
+    };
     etcd_flaw(version).or_else(|| (members < 3).then(too_few))
 }
 
 fn read(pair: Pair) -> Option<(ClusterId, Versioned)> {
     let cluster = ClusterId::parse(str::from_utf8(&pair.key).ok()?.rsplit('/').next()?)?;
-    Some((cluster, Versioned { revision: pair.mod_revision, key: serde_json::from_slice(&pair.value).ok()? }))
+    Some((
+        cluster,
+        Versioned { revision: pair.mod_revision, key: serde_json::from_slice(&pair.value).ok()? },
+    ))
 }
 
 const MOD_REVISION: i32 = 2;
@@ -246,7 +310,13 @@ struct Done {
 mod tests {
     #[test]
     fn versions_and_sizes_have_their_rows() {
-        let rows = [("3.4.23", 3, ""), ("3.6.0-rc.1", 5, ""), ("3.5.2", 3, "corrupt"), ("3.4.9", 3, "too old"), ("3.5.3", 2, "only 2")];
+        let rows = [
+            ("3.4.23", 3, ""),
+            ("3.6.0-rc.1", 5, ""),
+            ("3.5.2", 3, "corrupt"),
+            ("3.4.9", 3, "too old"),
+            ("3.5.3", 2, "only 2"),
+        ];
         for (version, members, part) in rows {
             let doubt = super::doubt(version, members).unwrap_or_default();
             assert!(doubt.contains(part), "{version}: {doubt}");

@@ -1,8 +1,8 @@
-//! The failover state machine of one node, driven by its cluster's leader key. It does no I/O: it is given events and the time, in
-//! milliseconds of a monotonic clock, and returns actions.
+//! The failover state machine of one node, driven by its cluster's leader key. It does no I/O: it
+//! is given events and the time, in milliseconds of a monotonic clock, and returns actions.
 //!
-//! After every call, the runner first saves [`Lead::kept`], then applies [`Lead::own_gate`] and [`Kept::cut_off_from`], and only then
-//! performs the actions or passes an answer on.
+//! After every call, the runner first saves [`Lead::kept`], then applies [`Lead::own_gate`] and
+//! [`Kept::cut_off_from`], and only then performs the actions or passes an answer on.
 
 mod heirs;
 mod primary;
@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Timing {
     /// Clients reach the primary for so long after it *sent* a renewal that was confirmed.
     pub lease: u64,
-    /// A key that has not changed for so long since it was *seen* may be claimed. Longer than the lease by more than clocks differ.
+    /// A key that has not changed for so long since it was *seen* may be claimed. Longer than the
+    /// lease by more than clocks differ.
     pub stale: u64,
     pub renew: u64,
     /// Without a confirmed renewal for so long, the heirs are asked to promise instead.
@@ -32,7 +33,13 @@ pub struct Timing {
 
 impl Timing {
     pub fn with_lease(lease: u64) -> Timing {
-        Timing { lease, stale: lease * 17 / 15, renew: 1000, failsafe: 1500, restart: lease.max(5000) }
+        Timing {
+            lease,
+            stale: lease * 17 / 15,
+            renew: 1000,
+            failsafe: 1500,
+            restart: lease.max(5000),
+        }
     }
 }
 
@@ -46,7 +53,8 @@ impl Default for Timing {
 const AGAIN: u64 = 500;
 /// etcd is taken to answer for so long after it did.
 const FRESH: u64 = 1500;
-/// When etcd answers again, the primary has so long to renew the key before that counts as stale: it may have been cut off too.
+/// When etcd answers again, the primary has so long to renew the key before that counts as stale:
+/// it may have been cut off too.
 const AFTER_OUTAGE: u64 = 2500;
 
 /// An agent that did nothing for so long was paused, as all others may have been.
@@ -55,12 +63,14 @@ const PAUSED: u64 = 2000;
 /// What must survive a restart of the agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kept {
-    /// The epoch in which this node took the role. Set until the node is fenced, or the control plane decides again.
+    /// The epoch in which this node took the role. Set until the node is fenced, or the control
+    /// plane decides again.
     pub led: Option<u64>,
     pub gave_up: bool,
     /// Everybody who may be an heir of this primary, by a write of unknown outcome too.
     pub heirs: BTreeSet<NodeId>,
-    /// The highest epoch that this node was sealed for, and the primaries that it is cut off from: one whose clock is broken may still run.
+    /// The highest epoch that this node was sealed for, and the primaries that it is cut off from:
+    /// one whose clock is broken may still run.
     pub sealed: u64,
     pub cut_off_from: BTreeSet<NodeId>,
     /// Whether the engine may have been told to wait for replicas.
@@ -118,7 +128,8 @@ pub enum Work {
     Follow(NodeId),
     /// For good.
     Fence,
-    /// Writes are acknowledged when one of these has them, or with none at once. Tells the position from which that holds.
+    /// Writes are acknowledged when one of these has them, or with none at once. Tells the position
+    /// from which that holds.
     WaitFor(BTreeSet<NodeId>),
 }
 
@@ -143,10 +154,20 @@ impl Silence {
     const UNANSWERED: u64 = 2_000;
     const BUSY_HANGS_AFTER: u64 = 60_000;
 
-    /// An engine that hangs counts as one that is starting: it has the time of a restart to answer again.
-    pub fn judge(&mut self, look: Look, sign: Sign, timing: Timing, (asked_at, now): (u64, u64)) -> Look {
-        let is_silent = look.engine == Engine::Unknown && sign != Sign::Alive && now >= asked_at + Self::UNANSWERED;
-        // Not from `asked_at`: one look that spans a pause of the whole machine says nothing of the engine.
+    /// An engine that hangs counts as one that is starting: it has the time of a restart to answer
+    /// again.
+    pub fn judge(
+        &mut self,
+        look: Look,
+        sign: Sign,
+        timing: Timing,
+        (asked_at, now): (u64, u64),
+    ) -> Look {
+        let is_silent = look.engine == Engine::Unknown
+            && sign != Sign::Alive
+            && now >= asked_at + Self::UNANSWERED;
+        // Not from `asked_at`: one look that spans a pause of the whole machine says nothing of the
+        // engine.
         self.since = is_silent.then(|| self.since.unwrap_or_else(|| now - Self::UNANSWERED));
         let limit = if sign == Sign::Busy { Self::BUSY_HANGS_AFTER } else { timing.restart };
         let hangs = self.since.is_some_and(|since| now >= since + limit);
@@ -216,7 +237,9 @@ impl Lead {
         let key = &value.key;
         self.takeover.claimed = false;
         if key.epoch >= self.kept.sealed && (key.paused || key.is_led()) {
-            self.kept.cut_off_from.retain(|old| *old != key.by && key.replaced.iter().any(|replaced| replaced.node == *old));
+            self.kept.cut_off_from.retain(|old| {
+                *old != key.by && key.replaced.iter().any(|replaced| replaced.node == *old)
+            });
         }
         if key.by != self.me || self.kept.led.is_some_and(|led| led > key.epoch) {
             return;
@@ -290,7 +313,8 @@ impl Lead {
             (Some(Work::Fence), Some(_)) => self.release(),
             (Some(Work::WaitFor(nodes)), Some(position)) => {
                 self.kept.waits = !nodes.is_empty();
-                self.primary.waits_for = Some((nodes, position)).filter(|_| self.primary.is_telling);
+                self.primary.waits_for =
+                    Some((nodes, position)).filter(|_| self.primary.is_telling);
             }
             (Some(Work::Start | Work::Follow(_)), _) => self.rest_until = now + 2 * AGAIN,
             _ => {}
@@ -314,7 +338,9 @@ impl Lead {
             (Engine::Primary, _) => return self.keep_mode(members, now, actions),
             (Engine::Replica { .. }, _) if self.kept.waits => return self.kept.waits = false,
             (Engine::Down, Some(_)) => Work::Start,
-            (Engine::Replica { is_connected: false }, Some(key)) if key.phase == Phase::Open => Work::Follow(key.node.clone()),
+            (Engine::Replica { is_connected: false }, Some(key)) if key.phase == Phase::Open => {
+                Work::Follow(key.node.clone())
+            }
             _ => return,
         };
         self.work(work, now, actions);
@@ -352,7 +378,11 @@ mod tests {
         let rows: [(&[(Engine, u64)], _, _); 8] = [
             (&[(Unknown, 2_500); 3], Sign::Nothing, Starting),
             (&[(Unknown, 2_500); 2], Sign::Nothing, Unknown),
-            (&[(Unknown, 2_500), (Unknown, 2_500), (Primary, 2_400), (Unknown, 2_500)], Sign::Nothing, Unknown),
+            (
+                &[(Unknown, 2_500), (Unknown, 2_500), (Primary, 2_400), (Unknown, 2_500)],
+                Sign::Nothing,
+                Unknown,
+            ),
             (&[(Unknown, 100); 200], Sign::Nothing, Unknown),
             (&[(Unknown, 60_000)], Sign::Nothing, Unknown),
             (&[(Unknown, 3_000); 20], Sign::Busy, Unknown),
@@ -364,7 +394,14 @@ mod tests {
             let mut now = 0;
             let mut last = Unknown;
             for (engine, took) in looks {
-                last = silence.judge(Look { engine: *engine, ..Look::default() }, sign, Timing::default(), (now, now + took)).engine;
+                last = silence
+                    .judge(
+                        Look { engine: *engine, ..Look::default() },
+                        sign,
+                        Timing::default(),
+                        (now, now + took),
+                    )
+                    .engine;
                 now += took;
             }
             assert_eq!(last, judged, "{looks:?}");

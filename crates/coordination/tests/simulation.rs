@@ -1,8 +1,10 @@
-//! Three nodes with the very state machine that agents run, one key, clocks that differ, and a network that loses and delays
-//! messages. Agents are stopped and restarted, engines crash, links break one way or both. Then everything heals.
+//! Three nodes with the very state machine that agents run, one key, clocks that differ, and a
+//! network that loses and delays messages. Agents are stopped and restarted, engines crash, links
+//! break one way or both. Then everything heals.
 //!
-//! Checked: never two nodes that clients reach and that take writes; in `sync` and `strict` mode each new primary has every
-//! acknowledged write; healed, there is a primary again. A failure names its seed.
+//! Checked: never two nodes that clients reach and that take writes; in `sync` and `strict` mode
+//! each new primary has every acknowledged write; healed, there is a primary again. A failure names
+//! its seed.
 
 use mainstay_coordination::{Action, Engine, Kept, Lead, Look, Own, Timing, Work};
 use mainstay_model::{
@@ -79,15 +81,34 @@ impl World {
         let mut random = StdRng::seed_from_u64(seed);
         let ids = vec![NodeId::new(), NodeId::new(), NodeId::new()];
         let member = |id: &NodeId| {
-            (id.clone(), MemberNode { name: id.to_string(), host: HostId::new(), region: None, address: ([127, 0, 0, 1], 1).into() })
+            (
+                id.clone(),
+                MemberNode {
+                    name: id.to_string(),
+                    host: HostId::new(),
+                    region: None,
+                    address: ([127, 0, 0, 1], 1).into(),
+                },
+            )
         };
-        let replication = [Replication::Async, Replication::Sync, Replication::Sync, Replication::Strict][random.random_range(0..4)];
-        let members = Members { cluster: ClusterId::new(), nodes: ids.iter().map(member).collect(), replication, leaving: BTreeSet::new() };
+        let replication =
+            [Replication::Async, Replication::Sync, Replication::Sync, Replication::Strict]
+                [random.random_range(0..4)];
+        let members = Members {
+            cluster: ClusterId::new(),
+            nodes: ids.iter().map(member).collect(),
+            replication,
+            leaving: BTreeSet::new(),
+        };
         let node = |n: usize| Node {
             lead: Lead::new(ids[n].clone(), Kept::default(), timing(flaw), 0),
             life: 0,
             write: (0, None),
-            rate: if flaw == Flaw::BrokenClock && n == 0 { 0.3 } else { [0.99, 1.01][random.random_range(0..2)] },
+            rate: if flaw == Flaw::BrokenClock && n == 0 {
+                0.3
+            } else {
+                [0.99, 1.01][random.random_range(0..2)]
+            },
             stopped_until: 0,
             restarted_at: 0,
             gate: u64::MAX,
@@ -127,7 +148,11 @@ impl World {
 
     fn send(&mut self, from: usize, to: usize, message: Message) {
         let is_late = !self.is_healed && self.random.random_bool(0.02);
-        let delay = if is_late { self.random.random_range(0..6000) } else { self.random.random_range(0..120) };
+        let delay = if is_late {
+            self.random.random_range(0..6000)
+        } else {
+            self.random.random_range(0..120)
+        };
         if from == to || self.links[from][to] {
             self.under_way.push((self.now + delay, from, to, message));
         }
@@ -138,7 +163,8 @@ impl World {
         let other = self.random.random_range(0..4);
         let n = if self.random.random_bool(0.5) { n } else { self.random.random_range(0..3) };
         match self.random.random_range(0..250) {
-            0 => (0..4).for_each(|other| (self.links[n][other], self.links[other][n]) = (false, false)),
+            0 => (0..4)
+                .for_each(|other| (self.links[n][other], self.links[other][n]) = (false, false)),
             1 => (self.links[n][other], self.links[other][n]) = (false, false),
             2 => self.links[n][other] = false,
             3 => self.links[ETCD][n] = false,
@@ -146,16 +172,23 @@ impl World {
             6 => self.nodes[n].is_up = false,
             7 => self.nodes[n].stopped_until = self.now + self.random.random_range(0..9000),
             8 => {
-                let kept = if self.flaw == Flaw::ForgetsAtRestart { Kept::default() } else { self.nodes[n].lead.kept.clone() };
+                let kept = if self.flaw == Flaw::ForgetsAtRestart {
+                    Kept::default()
+                } else {
+                    self.nodes[n].lead.kept.clone()
+                };
                 let lead = Lead::new(self.ids[n].clone(), kept, timing(self.flaw), self.clock(n));
                 let node = &mut self.nodes[n];
-                (node.lead, node.life, node.write) = (lead, node.life + 1, (node.write.0 + 1, None));
+                (node.lead, node.life, node.write) =
+                    (lead, node.life + 1, (node.write.0 + 1, None));
                 node.restarted_at = self.now;
             }
             9 if self.random.random_bool(0.2) => {
                 let pause = self.random.random_range(2000..9000);
                 self.now += pause;
-                self.nodes.iter_mut().for_each(|node| node.stopped_until = node.stopped_until.max(self.now));
+                self.nodes
+                    .iter_mut()
+                    .for_each(|node| node.stopped_until = node.stopped_until.max(self.now));
             }
             _ => {}
         }
@@ -168,10 +201,16 @@ impl World {
     fn streams(&self, replica: usize, primary: usize) -> bool {
         let node = &self.nodes[replica];
         let log = &self.nodes[primary].log;
-        let is_linked =
-            self.links[replica][primary] && self.links[primary][replica] && !node.lead.kept.cut_off_from.contains(&self.ids[primary]);
-        let is_prefix = node.log.last() == node.log.len().checked_sub(1).and_then(|last| log.get(last));
-        node.is_up && node.follows == Some(primary) && is_linked && self.is_reached(primary) && is_prefix
+        let is_linked = self.links[replica][primary]
+            && self.links[primary][replica]
+            && !node.lead.kept.cut_off_from.contains(&self.ids[primary]);
+        let is_prefix =
+            node.log.last() == node.log.len().checked_sub(1).and_then(|last| log.get(last));
+        node.is_up
+            && node.follows == Some(primary)
+            && is_linked
+            && self.is_reached(primary)
+            && is_prefix
     }
 
     fn position(&self, n: usize) -> Position {
@@ -184,7 +223,10 @@ impl World {
             Some(primary) => Engine::Replica { is_connected: self.streams(n, primary) },
             None => Engine::Primary,
         };
-        let replicas = (0..3).filter(|r| self.streams(*r, n)).map(|r| (self.ids[r].clone(), Some(self.position(r).bytes))).collect();
+        let replicas = (0..3)
+            .filter(|r| self.streams(*r, n))
+            .map(|r| (self.ids[r].clone(), Some(self.position(r).bytes)))
+            .collect();
         Look { engine, position: Some(self.position(n)), replicas }
     }
 
@@ -214,10 +256,18 @@ impl World {
             match action {
                 Action::Write { revision, key } => {
                     self.nodes[n].write = (self.nodes[n].write.0 + 1, Some(now));
-                    self.send(n, ETCD, Message::Write(revision * 1_000_000 + self.nodes[n].write.0 as i64, key));
+                    self.send(
+                        n,
+                        ETCD,
+                        Message::Write(revision * 1_000_000 + self.nodes[n].write.0 as i64, key),
+                    );
                 }
-                Action::Promise { to, epoch, round } => self.send(n, self.number(&to), Message::Promise(epoch, round)),
-                Action::Seal { to, epoch, primary } => self.send(n, self.number(&to), Message::Seal(epoch, primary)),
+                Action::Promise { to, epoch, round } => {
+                    self.send(n, self.number(&to), Message::Promise(epoch, round))
+                }
+                Action::Seal { to, epoch, primary } => {
+                    self.send(n, self.number(&to), Message::Seal(epoch, primary))
+                }
                 Action::Kill { .. } => (self.nodes[n].is_up, self.kills) = (false, self.kills + 1),
                 Action::Work(work) => self.send(n, n, Message::Done(self.nodes[n].life, work)),
             }
@@ -230,14 +280,19 @@ impl World {
         let may_run = self.nodes[n].lead.may_run(self.clock(n));
         let node = &mut self.nodes[n];
         match work {
-            Work::Start => node.is_up |= may_run && !node.is_fenced && (self.is_healed || self.random.random_bool(0.15)),
+            Work::Start => {
+                node.is_up |=
+                    may_run && !node.is_fenced && (self.is_healed || self.random.random_bool(0.15))
+            }
             Work::Fence => (node.is_up, node.is_fenced) = (false, true),
             _ if !node.is_up => return Ok(None),
             Work::Follow(_) => node.follows = node.follows.and(upstream),
             Work::WaitFor(nodes) => node.waits_for = nodes,
             Work::Promote => {
                 self.promotions += usize::from(node.follows.take().is_some());
-                if is_sync && self.acknowledged.iter().any(|(at, write)| node.log.get(*at) != Some(write)) {
+                if is_sync
+                    && self.acknowledged.iter().any(|(at, write)| node.log.get(*at) != Some(write))
+                {
                     return Err("an acknowledged write is lost".into());
                 }
             }
@@ -251,7 +306,14 @@ impl World {
             if is_current {
                 self.value = Versioned { revision: self.value.revision + 1, key };
             }
-            self.send(ETCD, from, Message::Wrote((numbers % 1_000_000) as u64, is_current.then_some(self.value.revision)));
+            self.send(
+                ETCD,
+                from,
+                Message::Wrote(
+                    (numbers % 1_000_000) as u64,
+                    is_current.then_some(self.value.revision),
+                ),
+            );
             return Ok(());
         }
         let now = self.clock(to);
@@ -263,14 +325,26 @@ impl World {
                 node.lead.saw(&value, now);
                 node.lead.heard_etcd(now);
             }
-            Message::Wrote(number, revision) if node.write.0 == number && node.write.1.take().is_some() => node.lead.wrote(revision, now),
-            Message::Promise(epoch, round) if self.flaw == Flaw::PromisesAlways || node.lead.promise(epoch, now) => {
+            Message::Wrote(number, revision)
+                if node.write.0 == number && node.write.1.take().is_some() =>
+            {
+                node.lead.wrote(revision, now)
+            }
+            Message::Promise(epoch, round)
+                if self.flaw == Flaw::PromisesAlways || node.lead.promise(epoch, now) =>
+            {
                 self.send(to, from, Message::Promised(round))
             }
             Message::Promised(round) => node.lead.promised(&id.unwrap(), round),
             Message::Seal(epoch, primary) if node.lead.seal(epoch, &primary, now) => {
-                let answer = node.lead.as_sealed_primary().or((node.is_up && node.follows.is_some()).then_some(Sealed::Replica(position)));
-                answer.into_iter().for_each(|answer| self.send(to, from, Message::Answer(epoch, answer)));
+                let answer =
+                    node.lead
+                        .as_sealed_primary()
+                        .or((node.is_up && node.follows.is_some())
+                            .then_some(Sealed::Replica(position)));
+                answer
+                    .into_iter()
+                    .for_each(|answer| self.send(to, from, Message::Answer(epoch, answer)));
             }
             Message::Answer(epoch, answer) => node.lead.answered(id.unwrap(), epoch, answer),
             Message::Done(life, work) if node.life == life => {
@@ -285,34 +359,56 @@ impl World {
 
     /// Whether a write was acknowledged.
     fn write(&mut self) -> Result<bool, String> {
-        let primaries: Vec<usize> = (0..3).filter(|n| self.nodes[*n].follows.is_none() && self.is_reached(*n)).collect();
+        let primaries: Vec<usize> =
+            (0..3).filter(|n| self.nodes[*n].follows.is_none() && self.is_reached(*n)).collect();
         if primaries.len() > 1 && self.flaw != Flaw::BrokenClock {
             return Err("two primaries".into());
         }
-        // A program on its host can use the node's own address, which has no gate. Only an agent that runs can prevent that.
-        let is_watched = |node: &Node| self.now > node.stopped_until.max(node.restarted_at) + Timing::default().stale;
-        let acknowledges = |node: &Node| node.is_up && node.follows.is_none() && node.waits_for.is_empty() && is_watched(node);
-        if self.flaw != Flaw::BrokenClock && (0..3).any(|n| acknowledges(&self.nodes[n]) && primaries.iter().any(|other| *other != n)) {
+        // A program on its host can use the node's own address, which has no gate. Only an agent
+        // that runs can prevent that.
+        let is_watched = |node: &Node| {
+            self.now > node.stopped_until.max(node.restarted_at) + Timing::default().stale
+        };
+        let acknowledges = |node: &Node| {
+            node.is_up && node.follows.is_none() && node.waits_for.is_empty() && is_watched(node)
+        };
+        if self.flaw != Flaw::BrokenClock
+            && (0..3)
+                .any(|n| acknowledges(&self.nodes[n]) && primaries.iter().any(|other| *other != n))
+        {
             return Err("an old primary acknowledges at its own address".into());
         }
         let mut is_served = false;
         for n in primaries {
             self.nodes[n].log.push(self.now * 4 + n as u64);
             let log = self.nodes[n].log.clone();
-            let have: Vec<usize> =
-                (0..3).filter(|r| self.streams(*r, n)).collect::<Vec<_>>().into_iter().filter(|_| self.random.random_bool(0.6)).collect();
+            let have: Vec<usize> = (0..3)
+                .filter(|r| self.streams(*r, n))
+                .collect::<Vec<_>>()
+                .into_iter()
+                .filter(|_| self.random.random_bool(0.6))
+                .collect();
             have.iter().for_each(|r| self.nodes[*r].log.clone_from(&log));
             let waits_for = &self.nodes[n].waits_for;
-            if waits_for.is_empty() || self.flaw == Flaw::AsyncCalledSync || have.iter().any(|r| waits_for.contains(&self.ids[*r])) {
+            if waits_for.is_empty()
+                || self.flaw == Flaw::AsyncCalledSync
+                || have.iter().any(|r| waits_for.contains(&self.ids[*r]))
+            {
                 // With all before it, so the last one of each node is enough.
                 self.acknowledged.retain(|(_, write)| write % 4 != n as u64);
                 self.acknowledged.push((log.len() - 1, log[log.len() - 1]));
                 is_served = true;
                 let key = &self.value.key;
-                if key.replication == Replication::Strict && key.epoch > 1 && key.phase == Phase::Open && have.is_empty() {
+                if key.replication == Replication::Strict
+                    && key.epoch > 1
+                    && key.phase == Phase::Open
+                    && have.is_empty()
+                {
                     return Err("a strict primary acknowledges alone".into());
                 }
-                if n != self.number(&self.value.key.by) && self.value.key.replication != Replication::Async {
+                if n != self.number(&self.value.key.by)
+                    && self.value.key.replication != Replication::Async
+                {
                     return Err("an old primary acknowledges".into());
                 }
             }
@@ -323,8 +419,10 @@ impl World {
     fn tick(&mut self) -> Result<bool, String> {
         self.now += TICK;
         let now = self.now;
-        let stopped = [0, 1, 2, 3].map(|n| self.nodes.get(n).is_some_and(|node| self.now < node.stopped_until));
-        let due: Vec<_> = self.under_way.extract_if(.., |(at, _, to, _)| *at <= now && !stopped[*to]).collect();
+        let stopped = [0, 1, 2, 3]
+            .map(|n| self.nodes.get(n).is_some_and(|node| self.now < node.stopped_until));
+        let due: Vec<_> =
+            self.under_way.extract_if(.., |(at, _, to, _)| *at <= now && !stopped[*to]).collect();
         due.into_iter().try_for_each(|(_, from, to, message)| self.receive(from, to, message))?;
         (0..3).filter(|n| !stopped[*n]).for_each(|n| self.run_agent(n));
         self.write()
@@ -332,7 +430,10 @@ impl World {
 }
 
 fn timing(flaw: Flaw) -> Timing {
-    Timing { stale: if flaw == Flaw::HeirsWaitTooShort { 2500 } else { Timing::default().stale }, ..Timing::default() }
+    Timing {
+        stale: if flaw == Flaw::HeirsWaitTooShort { 2500 } else { Timing::default().stale },
+        ..Timing::default()
+    }
 }
 
 /// How many promotions there were.
@@ -348,12 +449,20 @@ fn walk(seed: u64, flaw: Flaw) -> Result<usize, String> {
     world.nodes.iter_mut().for_each(|node| node.stopped_until = node.stopped_until.min(world.now));
     for _ in 0..200 {
         // A `strict` primary whose replicas were all fenced, or have other data, rightly waits.
-        let has_primary = |world: &World| (0..3).any(|n| world.nodes[n].follows.is_none() && world.is_reached(n));
-        if world.tick()? || flaw != Flaw::None || world.value.key.replication == Replication::Strict && has_primary(&world) {
+        let has_primary =
+            |world: &World| (0..3).any(|n| world.nodes[n].follows.is_none() && world.is_reached(n));
+        if world.tick()?
+            || flaw != Flaw::None
+            || world.value.key.replication == Replication::Strict && has_primary(&world)
+        {
             return Ok(world.promotions);
         }
     }
-    let nodes: Vec<_> = world.nodes.iter().map(|n| (n.is_up, n.is_fenced, n.follows, n.gate, &n.waits_for, &n.lead.kept)).collect();
+    let nodes: Vec<_> = world
+        .nodes
+        .iter()
+        .map(|n| (n.is_up, n.is_fenced, n.follows, n.gate, &n.waits_for, &n.lead.kept))
+        .collect();
     Err(format!("no primary 20 s after all has healed: {:?}, {nodes:?}", world.value))
 }
 
@@ -364,7 +473,9 @@ fn walks() -> u64 {
 
 #[test]
 fn never_two_primaries_and_no_acknowledged_write_lost() {
-    let promotions: usize = (0..walks()).map(|seed| walk(seed, Flaw::None).unwrap_or_else(|why| panic!("seed {seed}: {why}"))).sum();
+    let promotions: usize = (0..walks())
+        .map(|seed| walk(seed, Flaw::None).unwrap_or_else(|why| panic!("seed {seed}: {why}")))
+        .sum();
     assert!(promotions as u64 > walks() / 4, "only {promotions} promotions");
 }
 
@@ -384,11 +495,18 @@ fn a_pause_of_all_hosts_kills_nothing_and_promotes_nobody() {
         for tick in 0..150 {
             // etcd elects a leader first, and the primary's host wakes last.
             (0..3).for_each(|n| world.links[n][ETCD] = tick >= seed % 40);
-            world.nodes[0].stopped_until =
-                if tick < seed % 30 { world.now + 2 * TICK } else { world.nodes[0].stopped_until.min(world.now) };
+            world.nodes[0].stopped_until = if tick < seed % 30 {
+                world.now + 2 * TICK
+            } else {
+                world.nodes[0].stopped_until.min(world.now)
+            };
             world.tick().unwrap_or_else(|why| panic!("seed {seed}: {why}"));
         }
-        assert_eq!((world.kills, world.promotions, world.is_reached(0)), (0, 0, true), "seed {seed}");
+        assert_eq!(
+            (world.kills, world.promotions, world.is_reached(0)),
+            (0, 0, true),
+            "seed {seed}"
+        );
     }
 }
 
@@ -407,14 +525,23 @@ fn the_mode_holds_while_the_key_is_paused() {
     for seed in 0..40 {
         let mut world = settled(seed);
         let mode = world.members.replication;
-        world.value = Versioned { revision: world.value.revision + 1, key: Key { paused: true, ..Key::led_by(&world.ids[0], 1, mode) } };
+        world.value = Versioned {
+            revision: world.value.revision + 1,
+            key: Key { paused: true, ..Key::led_by(&world.ids[0], 1, mode) },
+        };
         let waits = |world: &mut World, ticks| -> Vec<bool> {
-            (0..ticks).map(|_| world.tick().map(|_| !world.nodes[0].waits_for.is_empty()).unwrap()).collect()
+            (0..ticks)
+                .map(|_| world.tick().map(|_| !world.nodes[0].waits_for.is_empty()).unwrap())
+                .collect()
         };
         assert_eq!(waits(&mut world, 100), [mode != Replication::Async; 100], "seed {seed}");
         (world.links[0][1], world.links[0][2]) = (false, false);
         let alone = waits(&mut world, 40);
-        assert_eq!((alone[15], alone[39]), (mode != Replication::Async, mode == Replication::Strict), "seed {seed}");
+        assert_eq!(
+            (alone[15], alone[39]),
+            (mode != Replication::Async, mode == Replication::Strict),
+            "seed {seed}"
+        );
         world.links = [[true; 4]; 4];
         assert_eq!(waits(&mut world, 20)[19], mode != Replication::Async, "seed {seed}");
     }
@@ -444,7 +571,13 @@ fn a_broken_clock_loses_no_acknowledged_write() {
 
 #[test]
 fn each_flaw_is_caught() {
-    for flaw in [Flaw::NoGate, Flaw::HeirsWaitTooShort, Flaw::AsyncCalledSync, Flaw::ForgetsAtRestart, Flaw::PromisesAlways] {
+    for flaw in [
+        Flaw::NoGate,
+        Flaw::HeirsWaitTooShort,
+        Flaw::AsyncCalledSync,
+        Flaw::ForgetsAtRestart,
+        Flaw::PromisesAlways,
+    ] {
         assert!((0..3_000).any(|seed| walk(seed, flaw).is_err()), "{flaw:?} goes unnoticed");
     }
 }

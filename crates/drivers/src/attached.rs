@@ -1,8 +1,10 @@
-//! Attached clusters: they run without Mainstay, which only backs them up. Such a cluster has one node, no process and no endpoint. Its
-//! settings hold its location, with the main address in [`URL`]. Its user is the login that Mainstay was given, if any.
+//! Attached clusters: they run without Mainstay, which only backs them up. Such a cluster has one
+//! node, no process and no endpoint. Its settings hold its location, with the main address in
+//! [`URL`]. Its user is the login that Mainstay was given, if any.
 //!
-//! Its engine implements backups but no [`Server`](crate::engine::Server). The node's directory holds only the engine's own state, and
-//! [`Engine::started`](crate::engine::Engine::started) cleans up after an interrupted backup.
+//! Its engine implements backups but no [`Server`](crate::engine::Server). The node's directory
+//! holds only the engine's own state, and [`Engine::started`](crate::engine::Engine::started)
+//! cleans up after an interrupted backup.
 
 use crate::{Result, node::Node, place::S3Place};
 use async_trait::async_trait;
@@ -17,21 +19,22 @@ pub const URL: &str = "url";
 
 #[async_trait]
 pub trait Attached: Send + Sync {
-    /// Checks that a backup could be made, and changes nothing. The error names the setting at fault.
+    /// Checks that a backup could be made, and changes nothing. The error names the setting at
+    /// fault.
     async fn examine(&self, node: &Node) -> Result<()>;
 
     /// The manual steps that restore this backup, after its files were unpacked to `$DIR`.
     fn restore_steps(&self, facts: &Facts) -> Vec<RestoreStep>;
 
-    /// How many completed and how many failed backups a new cluster keeps, where the vendor's own service has such a limit. `Some` also
-    /// limits manual backups to one an hour.
+    /// How many completed and how many failed backups a new cluster keeps, where the vendor's own
+    /// service has such a limit. `Some` also limits manual backups to one an hour.
     fn keeps(&self) -> Option<u32> {
         None
     }
 }
 
-/// Read access to the S3 prefix to which an attached cluster writes its own backups. Calls block, as those of a
-/// [`Source`](crate::storage::Source) do.
+/// Read access to the S3 prefix to which an attached cluster writes its own backups. Calls block,
+/// as those of a [`Source`](crate::storage::Source) do.
 pub trait Bucket: Send + Sync {
     /// Returns the size of each object, by its key without the prefix.
     fn list(&self) -> Result<BTreeMap<String, u64>>;
@@ -40,5 +43,6 @@ pub trait Bucket: Send + Sync {
     fn open(self: Arc<Self>, key: &str, size: u64) -> Box<dyn Read + Send>;
 }
 
-/// Opens a bucket, given the secret access key and how long the server may go without a successful response.
+/// Opens a bucket, given the secret access key and how long the server may go without a successful
+/// response.
 pub type OpenBucket = fn(&S3Place, &Secret, Duration) -> Result<Arc<dyn Bucket>>;

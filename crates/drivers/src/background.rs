@@ -1,9 +1,13 @@
-//! CPU scheduling of background work. It leaves one CPU to the databases, and shares the others with them at equal priority. With a higher
-//! nice value, a backup of a busy machine takes many times as long, just when it matters most.
+//! CPU scheduling of background work. It leaves one CPU to the databases, and shares the others
+//! with them at equal priority. With a higher nice value, a backup of a busy machine takes many
+//! times as long, just when it matters most.
 
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::sync::atomic::{AtomicBool, Ordering};
-use thread_priority::{NormalThreadSchedulePolicy, ThreadPriority, ThreadSchedulePolicy, set_thread_priority_and_policy, thread_native_id};
+use thread_priority::{
+    NormalThreadSchedulePolicy, ThreadPriority, ThreadSchedulePolicy,
+    set_thread_priority_and_policy, thread_native_id,
+};
 
 static LOW_PRIORITY: AtomicBool = AtomicBool::new(true);
 
@@ -12,8 +16,9 @@ pub fn use_normal_priority() {
     LOW_PRIORITY.store(false, Ordering::Relaxed);
 }
 
-/// Removes one CPU, if there are several, from the affinity of the calling thread and of all threads and processes that it starts later.
-/// Call it only on threads that do nothing but background work. Failures are ignored.
+/// Removes one CPU, if there are several, from the affinity of the calling thread and of all
+/// threads and processes that it starts later. Call it only on threads that do nothing but
+/// background work. Failures are ignored.
 pub fn leave_a_processor() {
     if !LOW_PRIORITY.load(Ordering::Relaxed) {
         return;
@@ -39,11 +44,13 @@ impl SpareProcessor {
         (spare.count() > 0).then_some(SpareProcessor(spare))
     }
 
-    /// Moves the calling thread to this CPU with idle priority (`SCHED_IDLE`). On a busy machine the thread stalls for seconds, so no other
-    /// thread may wait for it. Returns `false` if the system refuses.
+    /// Moves the calling thread to this CPU with idle priority (`SCHED_IDLE`). On a busy machine
+    /// the thread stalls for seconds, so no other thread may wait for it. Returns `false` if the
+    /// system refuses.
     pub fn use_while_idle(&self) -> bool {
         let idle = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Idle);
-        set_thread_priority_and_policy(thread_native_id(), ThreadPriority::Min, idle).is_ok() && sched_setaffinity(None, &self.0).is_ok()
+        set_thread_priority_and_policy(thread_native_id(), ThreadPriority::Min, idle).is_ok()
+            && sched_setaffinity(None, &self.0).is_ok()
     }
 }
 
@@ -52,7 +59,10 @@ mod tests {
     use super::*;
 
     fn now() -> (i32, u32) {
-        (rustix::process::getpriority_process(None).unwrap(), rustix::thread::sched_getaffinity(None).unwrap().count())
+        (
+            rustix::process::getpriority_process(None).unwrap(),
+            rustix::thread::sched_getaffinity(None).unwrap().count(),
+        )
     }
 
     #[test]

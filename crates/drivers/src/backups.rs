@@ -18,9 +18,9 @@ use std::{
 /// Captures (reads for a backup) and restores an engine's data. A capture does not stop the server.
 #[async_trait]
 pub trait Backups: Send + Sync {
-    /// Starts a backup: returns a source that reads the running `node` at one consistent point. Entries come in path order. Late entries
-    /// (WAL, backup label) may block until earlier ones were read to their end. Dropping the source releases everything that it holds on
-    /// the server.
+    /// Starts a backup: returns a source that reads the running `node` at one consistent point.
+    /// Entries come in path order. Late entries (WAL, backup label) may block until earlier ones
+    /// were read to their end. Dropping the source releases everything that it holds on the server.
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>>;
 
     /// A caveat for users, in whole sentences, if backups do not contain all data.
@@ -28,8 +28,8 @@ pub trait Backups: Send + Sync {
         None
     }
 
-    /// Checks, before any data moves, that the backup can be restored to a cluster with these names and settings. Returns warnings about
-    /// the effect on the data.
+    /// Checks, before any data moves, that the backup can be restored to a cluster with these names
+    /// and settings. Returns warnings about the effect on the data.
     fn check_restore_target(&self, _facts: &Facts, _target: &Target<'_>) -> Result<Vec<String>> {
         Ok(vec![])
     }
@@ -49,7 +49,8 @@ pub trait Backups: Send + Sync {
         None
     }
 
-    /// Fails if [`Self::prepare`] would refuse the backup because of the node's binaries. Called before any file is overwritten.
+    /// Fails if [`Self::prepare`] would refuse the backup because of the node's binaries. Called
+    /// before any file is overwritten.
     async fn check_compatible(&self, _node: &Node, _facts: &Facts) -> Result<()> {
         Ok(())
     }
@@ -58,22 +59,26 @@ pub trait Backups: Send + Sync {
         None
     }
 
-    /// Returns hooks for one restore, if the engine can do part of [`Self::prepare`] and [`Self::settle`] while the files are written.
+    /// Returns hooks for one restore, if the engine can do part of [`Self::prepare`] and
+    /// [`Self::settle`] while the files are written.
     fn begin_restore(&self, _node: &Node) -> Option<Arc<dyn Restore>> {
         None
     }
 
-    /// Turns the snapshot's files in `paths.data` into a data directory that the isolated instance can start from, and checks them against
-    /// the snapshot's file list, if it has one. `node.exposure` is `Isolated`.
+    /// Turns the snapshot's files in `paths.data` into a data directory that the isolated instance
+    /// can start from, and checks them against the snapshot's file list, if it has one.
+    /// `node.exposure` is `Isolated`.
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>>;
 
-    /// Finishes a restore on the running isolated instance: ends recovery, sets the accounts' passwords, renames database and role from
-    /// `facts.names` to the plan's, runs the engine's integrity checks and compares the counts in `facts`, if any. An error means that a
-    /// check could not run; a check that ran and failed is in the list with `ok: false`.
+    /// Finishes a restore on the running isolated instance: ends recovery, sets the accounts'
+    /// passwords, renames database and role from `facts.names` to the plan's, runs the engine's
+    /// integrity checks and compares the counts in `facts`, if any. An error means that a check
+    /// could not run; a check that ran and failed is in the list with `ok: false`.
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>>;
 
-    /// Runs the further checks of a restore test with the engine's own tools, after [`Self::check`] and with the same `facts`. Only for a
-    /// throw-away instance, as the tools may write to it. A tool that is not installed gives a `Check::absent`, not an error.
+    /// Runs the further checks of a restore test with the engine's own tools, after [`Self::check`]
+    /// and with the same `facts`. Only for a throw-away instance, as the tools may write to it. A
+    /// tool that is not installed gives a `Check::absent`, not an error.
     async fn prove(&self, _node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
         Ok(vec![])
     }
@@ -83,28 +88,30 @@ pub trait Backups: Send + Sync {
         false
     }
 
-    /// Removes recovery settings and the isolated configuration, so that the next normal start is as a primary. Called after the isolated
-    /// instance has stopped cleanly.
+    /// Removes recovery settings and the isolated configuration, so that the next normal start is
+    /// as a primary. Called after the isolated instance has stopped cleanly.
     async fn settle(&self, node: &Node) -> Result<()>;
 
-    /// The path in the snapshot of the one file that `backup download` delivers. With `None`, it delivers a tar archive laid out by
-    /// `restored_path`.
+    /// The path in the snapshot of the one file that `backup download` delivers. With `None`, it
+    /// delivers a tar archive laid out by `restored_path`.
     fn download_file(&self) -> Option<&'static str> {
         None
     }
 
-    /// Maps a path in the snapshot to its path in a plain data directory that works without Mainstay: `late/backup_label` becomes
-    /// `backup_label`. `None` leaves the file out.
+    /// Maps a path in the snapshot to its path in a plain data directory that works without
+    /// Mainstay: `late/backup_label` becomes `backup_label`. `None` leaves the file out.
     fn restored_path(&self, captured: &Path) -> Option<PathBuf>;
 
     /// The commands that finish a restore without Mainstay, after `restic restore … --target DIR`.
     fn manual_steps(&self, version: &str) -> Vec<String>;
 }
 
-/// Hooks for one restore into `paths.data`. They see the files while they are written, and so need not read them again.
+/// Hooks for one restore into `paths.data`. They see the files while they are written, and so need
+/// not read them again.
 #[async_trait]
 pub trait Restore: Send + Sync {
-    /// Wraps `out`, the sink of the file `path` in `paths.data`. The file's bytes are written to the returned sink.
+    /// Wraps `out`, the sink of the file `path` in `paths.data`. The file's bytes are written to
+    /// the returned sink.
     fn file(&self, path: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>>;
 
     /// Called instead of [`Backups::prepare`].
@@ -114,17 +121,19 @@ pub trait Restore: Send + Sync {
     async fn settle(&self) -> Result<()>;
 }
 
-/// Initializes a replica from a capture of its primary, for engines whose own way to copy a primary works only on the same host.
+/// Initializes a replica from a capture of its primary, for engines whose own way to copy a primary
+/// works only on the same host.
 #[async_trait]
 pub trait Seeds: Send + Sync {
-    /// Does the rest of [`Replicas::join`](crate::engine::Replicas::join), after [`Backups::prepare`] ran on a capture of `upstream` in
-    /// `paths.data`.
+    /// Does the rest of [`Replicas::join`](crate::engine::Replicas::join), after
+    /// [`Backups::prepare`] ran on a capture of `upstream` in `paths.data`.
     async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()>;
 }
 
 /// Cold backups, for data that can be read consistently only while no server has it open.
 #[async_trait]
 pub trait StoppedBackups: Send + Sync {
-    /// [`Backups::capture`] of a node that a user has stopped. The source fails if the node starts meanwhile.
+    /// [`Backups::capture`] of a node that a user has stopped. The source fails if the node starts
+    /// meanwhile.
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>>;
 }

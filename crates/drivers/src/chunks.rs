@@ -1,11 +1,14 @@
-//! Source-side deduplication: a source on another host splits its files into chunks, and omits those that the repository has.
+//! Source-side deduplication: a source on another host splits its files into chunks, and omits
+//! those that the repository has.
 //!
-//! The reader of such a file yields a [`ChunkHead`] for each chunk, followed by the content unless that is omitted.
+//! The reader of such a file yields a [`ChunkHead`] for each chunk, followed by the content unless
+//! that is omitted.
 
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read};
 
-/// A repository's chunker parameters, with sizes in bytes. Chunks made with other parameters would not match the stored ones.
+/// A repository's chunker parameters, with sizes in bytes. Chunks made with other parameters would
+/// not match the stored ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkRule {
     pub min: usize,

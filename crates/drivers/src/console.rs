@@ -1,8 +1,9 @@
 //! The interactive console: runs a user's statements on a running node, as the cluster's user.
 //!
-//! Statements go only over the engine's wire protocol: no program is started, and nothing runs with rights that the user's own clients
-//! lack. The console allows whatever the server allows that user, except statements that would take the node out of Mainstay's control; for
-//! those it names the Mainstay command to use. That is a convenience: the security boundary is the user's rights.
+//! Statements go only over the engine's wire protocol: no program is started, and nothing runs with
+//! rights that the user's own clients lack. The console allows whatever the server allows that
+//! user, except statements that would take the node out of Mainstay's control; for those it names
+//! the Mainstay command to use. That is a convenience: the security boundary is the user's rights.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
@@ -13,8 +14,8 @@ use std::sync::Arc;
 pub trait Console: Send + Sync {
     fn language(&self) -> Language;
 
-    /// Opens a session as the cluster's user. It keeps one connection, so a transaction can span statements. Dropping the session aborts
-    /// its open transaction.
+    /// Opens a session as the cluster's user. It keeps one connection, so a transaction can span
+    /// statements. Dropping the session aborts its open transaction.
     async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>>;
 }
 
@@ -25,24 +26,26 @@ pub trait Conversation: Send {
 
     fn prompt(&self) -> ConsolePrompt;
 
-    /// Adds a line of input, and returns the statements that are now complete, in order. An error concerns only this line, and discards the
-    /// unfinished statement; the session stays usable.
+    /// Adds a line of input, and returns the statements that are now complete, in order. An error
+    /// concerns only this line, and discards the unfinished statement; the session stays usable.
     fn take(&mut self, line: &str) -> Result<Vec<String>>;
 
     /// Discards the unfinished statement.
     fn clear(&mut self);
 
-    /// Whether the statement deletes data immediately and permanently, so that the user must confirm it.
+    /// Whether the statement deletes data immediately and permanently, so that the user must
+    /// confirm it.
     fn deletes(&self, _statement: &str) -> bool {
         false
     }
 
-    /// Runs one statement and sends its output to `to`, ending with one `Done` or `Error`. The listener limits the total output; this
-    /// method limits each message, and reports what it omitted in `cut`. An `Err` means that the session is over.
+    /// Runs one statement and sends its output to `to`, ending with one `Done` or `Error`. The
+    /// listener limits the total output; this method limits each message, and reports what it
+    /// omitted in `cut`. An `Err` means that the session is over.
     async fn run(&mut self, statement: &str, to: &mut dyn Listener) -> Result<()>;
 
-    /// Waits for a message that the server sends unasked between statements, possibly forever. An error means that the connection has
-    /// ended. The future may be dropped at any time.
+    /// Waits for a message that the server sends unasked between statements, possibly forever. An
+    /// error means that the connection has ended. The future may be dropped at any time.
     async fn idle(&mut self) -> Result<ConsoleSaid>;
 
     fn interrupter(&self) -> Arc<dyn Interrupter>;
@@ -68,6 +71,7 @@ pub trait Listener: Send {
 /// Cancels the running statement, through a separate connection to the server.
 #[async_trait]
 pub trait Interrupter: Send + Sync {
-    /// Only requests the cancellation: the statement's own result says how it ended. Succeeds if nothing is running.
+    /// Only requests the cancellation: the statement's own result says how it ended. Succeeds if
+    /// nothing is running.
     async fn interrupt(&self) -> Result<()>;
 }

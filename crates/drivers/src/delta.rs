@@ -12,8 +12,9 @@ use std::{collections::BTreeMap, ops::Range, path::PathBuf};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeltaMethod {
-    /// The backup holds the data directory's files, so existing files are compared with it. [`Restore::file`](crate::engine::Restore::file)
-    /// must then only observe: it may see the beginning of a file before it sees the whole file.
+    /// The backup holds the data directory's files, so existing files are compared with it.
+    /// [`Restore::file`](crate::engine::Restore::file) must then only observe: it may see the
+    /// beginning of a file before it sees the whole file.
     Compare,
     /// The backup has another format, so existing files are deleted and everything is fetched.
     Replace,
@@ -29,7 +30,8 @@ pub trait ReplicasFromBackups: Send + Sync {
     async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()>;
 }
 
-/// What a storage returns in place of the whole content of a snapshot's files. Entries still have the size of the whole file.
+/// What a storage returns in place of the whole content of a snapshot's files. Entries still have
+/// the size of the whole file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Selection {
     /// The content of each file is the list of its [`ChunkSum`]s.
@@ -51,7 +53,10 @@ impl ChunkSum {
     }
 
     pub fn parse_list(list: &[u8]) -> Vec<ChunkSum> {
-        let parse = |&[a, b, c, d, sha256 @ ..]: &[u8; 36]| ChunkSum { size: u32::from_be_bytes([a, b, c, d]), sha256 };
+        let parse = |&[a, b, c, d, sha256 @ ..]: &[u8; 36]| ChunkSum {
+            size: u32::from_be_bytes([a, b, c, d]),
+            sha256,
+        };
         list.as_chunks::<36>().0.iter().map(parse).collect()
     }
 }

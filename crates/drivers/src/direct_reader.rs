@@ -1,5 +1,5 @@
-//! Reads ranges of a file with `O_DIRECT`, as the page cache can hold good content that the disk lacks. Cached reads of a reflink clone
-//! would also evict the database from the cache.
+//! Reads ranges of a file with `O_DIRECT`, as the page cache can hold good content that the disk
+//! lacks. Cached reads of a reflink clone would also evict the database from the cache.
 
 use crate::files;
 use rustix::fs::OFlags;

@@ -1,5 +1,5 @@
-//! Limits for a server's WAL and temporary files. They are derived from the disk's size and free space, so that these files are cut back
-//! before the databases run out of space.
+//! Limits for a server's WAL and temporary files. They are derived from the disk's size and free
+//! space, so that these files are cut back before the databases run out of space.
 
 use crate::{
     Result, files,
@@ -20,7 +20,8 @@ pub trait DiskLimits: Send + Sync {
     /// The size of the node's temporary files, without unlinked ones.
     fn temporary_bytes(&self, paths: &Paths) -> u64;
 
-    /// Sets the limits on the running node, and deletes WAL beyond them. Returns a message if a reader lost WAL that it needs.
+    /// Sets the limits on the running node, and deletes WAL beyond them. Returns a message if a
+    /// reader lost WAL that it needs.
     async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>>;
 
     /// Cancels one query of the running node that writes temporary files. `false` if there is none.
@@ -79,7 +80,8 @@ impl Space {
         (self.total_bytes / 20).clamp(128 * MB, 2048 * MB).min(self.total_bytes / 4)
     }
 
-    /// The bytes that WAL and temporary files may always use. Ordinary work needs some, and less would not save the disk.
+    /// The bytes that WAL and temporary files may always use. Ordinary work needs some, and less
+    /// would not save the disk.
     pub fn allowance(self) -> u64 {
         self.margin() / 4
     }
@@ -93,7 +95,8 @@ impl Space {
         self.total_bytes > 0 && self.free_bytes < MB
     }
 
-    /// The size to which files that now take `used` bytes may grow, so that the margin stays free. At least the allowance.
+    /// The size to which files that now take `used` bytes may grow, so that the margin stays free.
+    /// At least the allowance.
     pub fn room(self, used: u64) -> u64 {
         (used + self.free_bytes).saturating_sub(self.margin()).max(self.allowance())
     }
@@ -109,7 +112,8 @@ impl Space {
     }
 }
 
-/// Rounds down by at most an eighth and to whole megabytes, so that a setting does not change with every write to the disk.
+/// Rounds down by at most an eighth and to whole megabytes, so that a setting does not change with
+/// every write to the disk.
 pub fn in_steps(bytes: u64) -> u64 {
     let megabytes = (bytes / MB).max(1);
     let step = 1u64 << megabytes.ilog2().saturating_sub(3);
@@ -133,7 +137,8 @@ mod tests {
 
     #[test]
     fn limits_follow_the_disk() {
-        // In megabytes: size, free and used; then whether it is almost full, the room, and the limits of spare WAL and temporary files.
+        // In megabytes: size, free and used; then whether it is almost full, the room, and the
+        // limits of spare WAL and temporary files.
         for (given, expected) in [
             ((600, 400, 0), (false, 272, 60, 128)),
             ((600, 100, 300), (true, 272, 60, 128)),
@@ -144,8 +149,12 @@ mod tests {
         ] {
             let (total, free, used): (u64, u64, u64) = given;
             let space = Space { total_bytes: total * MB, free_bytes: free * MB };
-            let [room, spare, temporary] =
-                [space.room(used * MB), space.for_spare_log(used * MB), space.for_temporary_files(used * MB)].map(|bytes| bytes / MB);
+            let [room, spare, temporary] = [
+                space.room(used * MB),
+                space.for_spare_log(used * MB),
+                space.for_temporary_files(used * MB),
+            ]
+            .map(|bytes| bytes / MB);
             assert_eq!((space.is_almost_full(), room, spare, temporary), expected, "{given:?}");
         }
     }

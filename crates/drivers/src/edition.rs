@@ -1,4 +1,5 @@
-//! Editions: a cluster can have several repositories side by side in one storage, each with its own master key. They are numbered from 1.
+//! Editions: a cluster can have several repositories side by side in one storage, each with its own
+//! master key. They are numbered from 1.
 
 use mainstay_model::{ClusterId, ProjectId};
 
@@ -7,7 +8,8 @@ pub fn first() -> u32 {
     1
 }
 
-/// The name of a repository's directory within its project's: `<cluster>` for the first edition, then `<cluster>.2` and so on.
+/// The name of a repository's directory within its project's: `<cluster>` for the first edition,
+/// then `<cluster>.2` and so on.
 pub fn directory_name(cluster: &ClusterId, edition: u32) -> String {
     if edition <= 1 { cluster.to_string() } else { format!("{cluster}.{edition}") }
 }
@@ -32,10 +34,20 @@ mod tests {
     fn a_directory_is_named_in_one_way_only() {
         let cluster = ClusterId::new();
         for edition in [1, 2, 17] {
-            assert_eq!(parse_directory(&directory_name(&cluster, edition)), Some((cluster.clone(), edition)));
+            assert_eq!(
+                parse_directory(&directory_name(&cluster, edition)),
+                Some((cluster.clone(), edition))
+            );
         }
-        for other in ["", ".2", "x.2", &format!("{cluster}."), &format!("{cluster}.1"), &format!("{cluster}.02"), &format!("{cluster}.2.3")]
-        {
+        for other in [
+            "",
+            ".2",
+            "x.2",
+            &format!("{cluster}."),
+            &format!("{cluster}.1"),
+            &format!("{cluster}.02"),
+            &format!("{cluster}.2.3"),
+        ] {
             assert_eq!(parse_directory(other), None, "{other}");
         }
     }

@@ -1,6 +1,8 @@
-//! The agent's interface to the gateway, the separate process behind client endpoints. Routes are always sent whole.
+//! The agent's interface to the gateway, the separate process behind client endpoints. Routes are
+//! always sent whole.
 //!
-//! The gateway outlives the agent, so it may be of another version. Setting, removing and reading routes are idempotent.
+//! The gateway outlives the agent, so it may be of another version. Setting, removing and reading
+//! routes are idempotent.
 
 use crate::Result;
 use async_trait::async_trait;
@@ -16,15 +18,22 @@ use std::{collections::BTreeMap, net::SocketAddr};
 
 #[async_trait]
 pub trait Endpoint: Send + Sync {
-    /// Replaces a cluster's route. A lower generation than the applied one is refused; the same generation changes nothing.
+    /// Replaces a cluster's route. A lower generation than the applied one is refused; the same
+    /// generation changes nothing.
     async fn set(&self, route: &ClusterRoute) -> Result<RouteStatus>;
 
     /// Closes the cluster's listeners and sessions. Succeeds if the cluster has no route.
     async fn remove(&self, cluster: &ClusterId) -> Result<()>;
 
-    /// Pauses the open `read_write` sessions where possible, so that they continue at the route's next target. Call it while new
-    /// connections are held. Returns when no more sessions are expected to pause, or after `within_ms`.
-    async fn pause_sessions(&self, cluster: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()>;
+    /// Pauses the open `read_write` sessions where possible, so that they continue at the route's
+    /// next target. Call it while new connections are held. Returns when no more sessions are
+    /// expected to pause, or after `within_ms`.
+    async fn pause_sessions(
+        &self,
+        cluster: &ClusterId,
+        verifiers: Verifiers,
+        within_ms: u64,
+    ) -> Result<()>;
 
     /// How many sessions of the last pause were kept and closed. `None` if there was no pause.
     async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>>;
@@ -32,14 +41,15 @@ pub trait Endpoint: Send + Sync {
     /// The status of every applied route, by cluster ID.
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>>;
 
-    /// Reports the cluster's connections, even if it has no route. A gateway that is too old for this, and so also for requiring TLS,
-    /// answers `Malformed`.
+    /// Reports the cluster's connections, even if it has no route. A gateway that is too old for
+    /// this, and so also for requiring TLS, answers `Malformed`.
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport>;
 
     /// Replaces the table of tunnels to nodes on other hosts.
     async fn set_tunnels(&self, tunnels: &Tunnels) -> Result<TunnelProblems>;
 
-    /// Whether an older version of Mainstay started the gateway. Fails if the gateway does not answer.
+    /// Whether an older version of Mainstay started the gateway. Fails if the gateway does not
+    /// answer.
     async fn is_outdated(&self) -> Result<bool> {
         Ok(false)
     }
@@ -48,7 +58,8 @@ pub trait Endpoint: Send + Sync {
         Ok(GatewayState::default())
     }
 
-    /// Closes the cluster's connections that gateways of other versions hold. `nodes` are the addresses of its nodes on this host.
+    /// Closes the cluster's connections that gateways of other versions hold. `nodes` are the
+    /// addresses of its nodes on this host.
     async fn end_old_connections(&self, _cluster: &ClusterId, _nodes: &[SocketAddr]) -> Result<()> {
         Ok(())
     }
@@ -58,9 +69,15 @@ pub trait Endpoint: Send + Sync {
         Ok(())
     }
 
-    /// Replaces the gates that were set on behalf of this node. A gate lets connections through to a node until its lease ends.
+    /// Replaces the gates that were set on behalf of this node. A gate lets connections through to
+    /// a node until its lease ends.
     async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()>;
 
-    /// The pid and name of the process that listens on exactly `address`, unless it is the pid `expected` or a child of it.
-    async fn stranger_at(&self, address: SocketAddr, expected: Option<i32>) -> Result<Option<(i32, String)>>;
+    /// The pid and name of the process that listens on exactly `address`, unless it is the pid
+    /// `expected` or a child of it.
+    async fn stranger_at(
+        &self,
+        address: SocketAddr,
+        expected: Option<i32>,
+    ) -> Result<Option<(i32, String)>>;
 }

@@ -1,7 +1,8 @@
-//! The engine contract: how one kind of database is set up, monitored, failed over, backed up and restored. An engine runs inside the
-//! agent, on the host of the server processes.
+//! The engine contract: how one kind of database is set up, monitored, failed over, backed up and
+//! restored. An engine runs inside the agent, on the host of the server processes.
 //!
-//! An engine makes no decisions about a cluster: the control plane chooses the calls and their order.
+//! An engine makes no decisions about a cluster: the control plane chooses the calls and their
+//! order.
 
 use crate::{
     Result,
@@ -28,11 +29,17 @@ use crate::{
     workload::Workload,
 };
 pub use crate::{
-    abilities::{ANSWER_BYTES, AccountKeeper, AssertionQueries, Certificates, Consistency, Extensions, Held, Incremental, NOT_THERE},
+    abilities::{
+        ANSWER_BYTES, AccountKeeper, AssertionQueries, Certificates, Consistency, Extensions, Held,
+        Incremental, NOT_THERE,
+    },
     backups::{Backups, Restore, Seeds, StoppedBackups},
     failover::{Failover, LogTaken, WritesStopped},
     info::{Chunking, Clients, Info, WireProtocol},
-    node::{Exposure, Installed, Isolation, Node, NodePlan, PROBE_TIMEOUT, Paths, Service, ShardPlan, Target, Upstream},
+    node::{
+        Exposure, Installed, Isolation, Node, NodePlan, PROBE_TIMEOUT, Paths, Service, ShardPlan,
+        Target, Upstream,
+    },
     server::{Replicas, Server},
     settings::{Configured, Need, Resource, Settings, Share},
 };
@@ -44,15 +51,16 @@ use std::path::PathBuf;
 pub trait Engine: Settings {
     fn info(&self) -> Info;
 
-    /// Finds the versions installed on this machine, newest first. Searches well-known paths and the directories in `extra` (unpacked
-    /// packages). An empty list is not an error.
+    /// Finds the versions installed on this machine, newest first. Searches well-known paths and
+    /// the directories in `extra` (unpacked packages). An empty list is not an error.
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed>;
 
-    /// Observes the running instance. Never fails: what cannot be determined is reported as unknown. Ends within [`PROBE_TIMEOUT`].
+    /// Observes the running instance. Never fails: what cannot be determined is reported as
+    /// unknown. Ends within [`PROBE_TIMEOUT`].
     async fn probe(&self, node: &Node, now: Time) -> Observed;
 
-    /// Applies state that exists only at run time, such as a Redis replica's `masterauth`. Called as soon as a started primary or replica
-    /// is ready, and again while a probe reports `trouble`.
+    /// Applies state that exists only at run time, such as a Redis replica's `masterauth`. Called
+    /// as soon as a started primary or replica is ready, and again while a probe reports `trouble`.
     async fn started(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -60,7 +68,8 @@ pub trait Engine: Settings {
     fn abilities(&self) -> Abilities<'_>;
 }
 
-/// The optional capabilities of an engine; `None` means unsupported. The capabilities in the API are derived from it.
+/// The optional capabilities of an engine; `None` means unsupported. The capabilities in the API
+/// are derived from it.
 #[derive(Default)]
 pub struct Abilities<'a> {
     /// `None` for a cluster that is [`attached`](Self::attached).
@@ -100,14 +109,22 @@ pub struct Abilities<'a> {
 
 impl dyn Engine + '_ {
     pub fn server(&self) -> Result<&dyn Server> {
-        let sentence = || format!("Mainstay does not run {}; `mainstay restore steps` leads through a restore", self.info().title);
+        let sentence = || {
+            format!(
+                "Mainstay does not run {}; `mainstay restore steps` leads through a restore",
+                self.info().title
+            )
+        };
         self.abilities().server.ok_or_else(|| Error::conflict(ErrorCode::Attached, sentence()))
     }
 
     pub fn replicas(&self) -> Result<&dyn Replicas> {
-        self.abilities()
-            .replicas
-            .ok_or_else(|| Error::conflict(ErrorCode::NoReplicas, format!("{} has no replicas in Mainstay", self.info().title)))
+        self.abilities().replicas.ok_or_else(|| {
+            Error::conflict(
+                ErrorCode::NoReplicas,
+                format!("{} has no replicas in Mainstay", self.info().title),
+            )
+        })
     }
 
     /// Returns the files and the process with which the node can start now.

@@ -1,7 +1,8 @@
-//! Copying a part of restored data, such as one table, from an isolated instance into a running cluster.
+//! Copying a part of restored data, such as one table, from an isolated instance into a running
+//! cluster.
 //!
-//! The copy is written under a staging name and renamed atomically, so that clients never see half of it. The object that it replaces is
-//! kept until the whole operation has succeeded.
+//! The copy is written under a staging name and renamed atomically, so that clients never see half
+//! of it. The object that it replaces is kept until the whole operation has succeeded.
 
 pub use mainstay_model::output::Copied;
 
@@ -25,7 +26,8 @@ pub struct Part {
     pub rename: Option<String>,
     /// Whether an existing object with the final name may be replaced.
     pub replace: bool,
-    /// The staging name of the copy until it is complete: unique, and made of lower-case letters, digits and underscores.
+    /// The staging name of the copy until it is complete: unique, and made of lower-case letters,
+    /// digits and underscores.
     pub stage: String,
 }
 
@@ -42,23 +44,36 @@ pub enum Placing {
 
 #[async_trait]
 pub trait Extract: Send + Sync {
-    /// Fails if the running primary `target` cannot accept the part, for example because its name is in use. Returns the part's row count,
-    /// if the backup's `facts` have it.
+    /// Fails if the running primary `target` cannot accept the part, for example because its name
+    /// is in use. Returns the part's row count, if the backup's `facts` have it.
     async fn check(&self, target: &Node, facts: &Facts, part: &Part) -> Result<Option<u64>>;
 
-    /// Copies the part from the isolated `source` to the running primary `target`, and compares the rows. Replaces the leftovers of an
-    /// interrupted call. `source` may be modified, as it is discarded afterwards.
-    async fn copy(&self, source: &Node, target: &Node, part: &Part, progress: &Progress) -> Result<Copied>;
+    /// Copies the part from the isolated `source` to the running primary `target`, and compares the
+    /// rows. Replaces the leftovers of an interrupted call. `source` may be modified, as it is
+    /// discarded afterwards.
+    async fn copy(
+        &self,
+        source: &Node,
+        target: &Node,
+        part: &Part,
+        progress: &Progress,
+    ) -> Result<Copied>;
 
     /// Publishes, withdraws or finishes the copy, in one transaction. Idempotent.
     async fn place(&self, target: &Node, part: &Part, placing: Placing) -> Result<()>;
 
-    /// Lists the contents of the plan's database in the isolated `source`. The queries in the result are meant for
-    /// [`AssertionQueries`](crate::engine::AssertionQueries).
+    /// Lists the contents of the plan's database in the isolated `source`. The queries in the
+    /// result are meant for [`AssertionQueries`](crate::engine::AssertionQueries).
     async fn contents(&self, source: &Node) -> Result<BackupContents>;
 
     /// Writes the table `name` of the plan's database to `output`.
-    async fn export(&self, source: &Node, name: &str, format: ExportFormat, output: File) -> Result<()>;
+    async fn export(
+        &self,
+        source: &Node,
+        name: &str,
+        format: ExportFormat,
+        output: File,
+    ) -> Result<()>;
 
     /// `None` if the isolated instance needs all files of a backup.
     fn partial_restores(&self) -> Option<&dyn PartialRestores> {

@@ -10,44 +10,47 @@ use mainstay_model::{backup::UnloggedTable, node::Position};
 use serde::{Deserialize, Serialize};
 use std::{path::Path, time::Duration};
 
-/// The steps of a promotion. In a planned switchover the control plane calls `stop_writes(old)`, `position(old)`,
-/// `wait_for(new, position)`, `promote(new)` and `follow(…)`, in this order.
+/// The steps of a promotion. In a planned switchover the control plane calls `stop_writes(old)`,
+/// `position(old)`, `wait_for(new, position)`, `promote(new)` and `follow(…)`, in this order.
 #[async_trait]
 pub trait Failover: Send + Sync {
     async fn position(&self, node: &Node) -> Result<Position>;
-    /// Does work in advance that shortens a following `stop_writes`. Clients are not interrupted, and nothing has to be undone.
+    /// Does work in advance that shortens a following `stop_writes`. Clients are not interrupted,
+    /// and nothing has to be undone.
     async fn prepare_stop(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
-    /// Stops `node` from acknowledging writes until `resume_writes`, a restart or `follow`. For PostgreSQL this is a fast shutdown, after
-    /// which `position` reads the shutdown checkpoint; `stopped` says whether the process has ended. Client sessions end here at the
-    /// latest.
+    /// Stops `node` from acknowledging writes until `resume_writes`, a restart or `follow`. For
+    /// PostgreSQL this is a fast shutdown, after which `position` reads the shutdown checkpoint;
+    /// `stopped` says whether the process has ended. Client sessions end here at the latest.
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped>;
     /// Undoes `stop_writes` on a node that still runs. (A stopped one is started by the agent.)
     async fn resume_writes(&self, node: &Node) -> Result<()>;
     /// Waits until the replica has reached `position`. The error says how many bytes are missing.
     async fn wait_for(&self, node: &Node, position: &Position, timeout: Duration) -> Result<()>;
-    /// Makes the replica a writable primary. `replicas` are the nodes that will follow it, so that their slots exist before they connect.
-    /// Succeeds if the node is already primary.
+    /// Makes the replica a writable primary. `replicas` are the nodes that will follow it, so that
+    /// their slots exist before they connect. Succeeds if the node is already primary.
     async fn promote(&self, node: &Node, replicas: &[Upstream]) -> Result<()>;
-    /// Makes the node replicate from `upstream`, keeping its data if their histories allow it. Works on a running replica, a running former
-    /// primary (Redis family) and a cleanly stopped former primary (PostgreSQL: writes the files, and the agent then starts it).
-    /// Idempotent.
+    /// Makes the node replicate from `upstream`, keeping its data if their histories allow it.
+    /// Works on a running replica, a running former primary (Redis family) and a cleanly stopped
+    /// former primary (PostgreSQL: writes the files, and the agent then starts it). Idempotent.
     async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()>;
-    /// Replays on the running replica the WAL that it lacks from `lost`, the data directory of its former primary, which will not run
-    /// again. Returns after the replay. `None` if the engine has no such WAL, or the WAL is of another history. Idempotent.
+    /// Replays on the running replica the WAL that it lacks from `lost`, the data directory of its
+    /// former primary, which will not run again. Returns after the replay. `None` if the engine has
+    /// no such WAL, or the WAL is of another history. Idempotent.
     async fn take_log(&self, _node: &Node, _lost: &Path) -> Result<Option<LogTaken>> {
         Ok(None)
     }
 
-    /// Reads from the node's files the role and position that it would start with. Changes nothing, and works whether the server runs or
-    /// not. `None` if that cannot be determined.
+    /// Reads from the node's files the role and position that it would start with. Changes nothing,
+    /// and works whether the server runs or not. `None` if that cannot be determined.
     async fn stored(&self, _node: &Node) -> Result<Option<Stored>> {
         Ok(None)
     }
 
-    /// Whether a running replica's files, not its reported position, are compared with the primary's files. This is needed if the position
-    /// also counts things other than writes, such as published messages.
+    /// Whether a running replica's files, not its reported position, are compared with the
+    /// primary's files. This is needed if the position also counts things other than writes, such
+    /// as published messages.
     fn compares_files(&self) -> bool {
         false
     }
@@ -57,7 +60,8 @@ pub trait Failover: Send + Sync {
         end.lacks(replica)
     }
 
-    /// Lists the tables of the running primary whose rows only this node has. They are empty after a promotion or a restore.
+    /// Lists the tables of the running primary whose rows only this node has. They are empty after
+    /// a promotion or a restore.
     async fn unlogged(&self, _node: &Node) -> Result<Vec<UnloggedTable>> {
         Ok(vec![])
     }
@@ -74,6 +78,7 @@ pub struct LogTaken {
 pub struct WritesStopped {
     /// The last position of the old primary, which the new primary must have reached.
     pub position: Position,
-    /// Whether the server process has stopped. If so, `follow` only writes files, and the agent then starts the node.
+    /// Whether the server process has stopped. If so, `follow` only writes files, and the agent
+    /// then starts the node.
     pub stopped: bool,
 }

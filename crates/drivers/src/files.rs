@@ -1,8 +1,10 @@
-//! File access in directories that an engine controls. The functions mirror `std::fs`, but follow no link that an engine could plant.
+//! File access in directories that an engine controls. The functions mirror `std::fs`, but follow
+//! no link that an engine could plant.
 //!
-//! The directory named after a node or cluster is opened as a handle, and each component below it is opened relative to its parent's
-//! handle. Only the path above that directory may contain symlinks, as no engine can write there. In a path without such a directory, no
-//! symlink is followed.
+//! The directory named after a node or cluster is opened as a handle, and each component below it
+//! is opened relative to its parent's handle. Only the path above that directory may contain
+//! symlinks, as no engine can write there. In a path without such a directory, no symlink is
+//! followed.
 
 use cap_std::fs::Dir;
 use mainstay_model::{ClusterId, NodeId};
@@ -17,12 +19,21 @@ use std::{
 
 const ENTER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
-/// Opens the directory `path`, a prefix of `whole`. `whole` decides up to where symlinks are trusted.
+/// Opens the directory `path`, a prefix of `whole`. `whole` decides up to where symlinks are
+/// trusted.
 fn open_dir(path: &Path, whole: &Path) -> Result<Dir> {
     let is_id = |name: &str| NodeId::parse(name).is_some() || ClusterId::parse(name).is_some();
-    let owned = whole.ancestors().filter(|dir| dir.file_name().and_then(OsStr::to_str).is_some_and(is_id)).last();
+    let owned = whole
+        .ancestors()
+        .filter(|dir| dir.file_name().and_then(OsStr::to_str).is_some_and(is_id))
+        .last();
     let trusted = owned.and_then(Path::parent).unwrap_or(Path::new("/"));
-    let invalid = || Error::new(ErrorKind::InvalidInput, format!("{} is not an absolute path without \"..\"", path.display()));
+    let invalid = || {
+        Error::new(
+            ErrorKind::InvalidInput,
+            format!("{} is not an absolute path without \"..\"", path.display()),
+        )
+    };
     let mut at = rustix::fs::open(trusted, ENTER, Mode::empty())?;
     for component in path.strip_prefix(trusted).map_err(|_| invalid())?.components() {
         let Component::Normal(name) = component else { return Err(invalid()) };
@@ -63,9 +74,11 @@ pub fn edit_or_create(path: impl AsRef<Path>) -> Result<File> {
     open_with(path.as_ref(), OFlags::RDWR | OFlags::CREATE)
 }
 
-/// Creates a new file. An existing one is unlinked, not truncated, as it may be a hard link to somebody else's file.
+/// Creates a new file. An existing one is unlinked, not truncated, as it may be a hard link to
+/// somebody else's file.
 pub fn create(path: impl AsRef<Path>) -> Result<File> {
-    remove_file(&path).or_else(|e| if e.kind() == ErrorKind::NotFound { Ok(()) } else { Err(e) })?;
+    remove_file(&path)
+        .or_else(|e| if e.kind() == ErrorKind::NotFound { Ok(()) } else { Err(e) })?;
     open_with(path.as_ref(), OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)
 }
 
@@ -85,7 +98,13 @@ pub fn write(path: impl AsRef<Path>, content: impl AsRef<[u8]>) -> Result<()> {
 /// Does not follow a symlink, like `std::fs::symlink_metadata`.
 pub fn metadata(path: impl AsRef<Path>) -> Result<Metadata> {
     let (dir, name) = locate(path.as_ref())?;
-    File::from(openat(&dir, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?).metadata()
+    File::from(openat(
+        &dir,
+        name,
+        OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+        Mode::empty(),
+    )?)
+    .metadata()
 }
 
 pub fn is_file(path: impl AsRef<Path>) -> bool {
@@ -118,7 +137,8 @@ impl DirEntry {
 
 pub fn read_dir<P: AsRef<Path>>(path: P) -> Result<std::vec::IntoIter<Result<DirEntry>>> {
     let entries = open_dir(path.as_ref(), path.as_ref())?.entries()?;
-    Ok(Vec::from_iter(entries.map(|entry| Ok(DirEntry(path.as_ref().join(entry?.file_name()))))).into_iter())
+    Ok(Vec::from_iter(entries.map(|entry| Ok(DirEntry(path.as_ref().join(entry?.file_name())))))
+        .into_iter())
 }
 
 pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<()> {
@@ -149,14 +169,22 @@ pub fn chown_all(path: impl AsRef<Path>, uid: u32, gid: u32) -> Result<()> {
         return Ok(());
     }
     let (dir, name) = locate(path)?;
-    Ok(chownat(&dir, name, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), AtFlags::SYMLINK_NOFOLLOW)?)
+    Ok(chownat(
+        &dir,
+        name,
+        Some(Uid::from_raw(uid)),
+        Some(Gid::from_raw(gid)),
+        AtFlags::SYMLINK_NOFOLLOW,
+    )?)
 }
 
 /// Async versions of these functions, which run on Tokio's blocking pool.
 pub mod unblocked {
     use std::{io::Result, path::Path};
 
-    async fn run<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    async fn run<T: Send + 'static>(
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         tokio::task::spawn_blocking(work).await?
     }
 
@@ -211,7 +239,11 @@ mod tests {
         assert!(rename(node.join("dir/secret"), node.join("mine")).is_err());
         for name in ["file", "twin"] {
             write(node.join(name), "own").unwrap();
-            assert_eq!(read_to_string(node.join(name)).unwrap(), "own", "a link above the node's directory is followed");
+            assert_eq!(
+                read_to_string(node.join(name)).unwrap(),
+                "own",
+                "a link above the node's directory is followed"
+            );
         }
         remove_dir_all(&node).unwrap();
         assert_eq!(std::fs::read_to_string(outside.join("secret")).unwrap(), "secret");

@@ -1,7 +1,10 @@
-//! The backups and WAL archives found by scanning a storage, for recovery without the control plane's database.
+//! The backups and WAL archives found by scanning a storage, for recovery without the control
+//! plane's database.
 
 use crate::edition::first;
-use mainstay_model::{BackupId, ClusterId, Error, ErrorCode, ProjectId, Result, Time, backup::Facts};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ErrorCode, ProjectId, Result, Time, backup::Facts,
+};
 use serde::{Deserialize, Serialize};
 
 /// The verification result of one backup, which is stored separately from the backup.
@@ -11,16 +14,19 @@ pub enum Tested {
     Passed,
     /// The backup does not restore, or restores to wrong data.
     Damaged(String),
-    /// The backup is much smaller than the previous one, or shares content with a damaged one, and was not tested since.
+    /// The backup is much smaller than the previous one, or shares content with a damaged one, and
+    /// was not tested since.
     Doubtful(String),
 }
 
-/// One part of a WAL archive (a snapshot of WAL segments), as described by the snapshot's own metadata.
+/// One part of a WAL archive (a snapshot of WAL segments), as described by the snapshot's own
+/// metadata.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FoundLog {
     pub snapshot: String,
     pub part: BackupId,
-    /// The ID of the WAL chain that the part belongs to. A restore, or WAL that was lost at its source, begins a new chain.
+    /// The ID of the WAL chain that the part belongs to. A restore, or WAL that was lost at its
+    /// source, begins a new chain.
     pub line: BackupId,
     pub history: String,
     /// The start of the part, as `Position::bytes`. `to` is its end.
@@ -46,7 +52,8 @@ pub struct FoundRepository {
     pub edition: u32,
     /// Whether the key opens the repository.
     pub opens: bool,
-    /// Whether opening failed for another reason than the key, which may therefore be the right one.
+    /// Whether opening failed for another reason than the key, which may therefore be the right
+    /// one.
     #[serde(default)]
     pub unchecked: bool,
     /// Whether more keys could be added. `false` if the storage cannot be written to.
@@ -64,22 +71,37 @@ pub struct FoundRepository {
     pub error: Option<String>,
 }
 
-/// Explains which repositories were not opened, as clauses that continue a sentence. It is empty if all were opened.
+/// Explains which repositories were not opened, as clauses that continue a sentence. It is empty if
+/// all were opened.
 pub fn not_opened(found: &[FoundRepository]) -> String {
     let locked = found.iter().filter(|r| !r.opens && !r.unchecked).count();
-    let errors: Vec<&str> = found.iter().filter(|r| r.unchecked).filter_map(|r| r.error.as_deref()).collect();
-    let locked = (locked > 0).then(|| format!("; {locked} of its repositories cannot be opened with this key"));
-    let unchecked = errors.first().map(|why| format!("; {} of its repositories could not be checked: {why}", errors.len()));
+    let errors: Vec<&str> =
+        found.iter().filter(|r| r.unchecked).filter_map(|r| r.error.as_deref()).collect();
+    let locked = (locked > 0)
+        .then(|| format!("; {locked} of its repositories cannot be opened with this key"));
+    let unchecked = errors
+        .first()
+        .map(|why| format!("; {} of its repositories could not be checked: {why}", errors.len()));
     locked.into_iter().chain(unchecked).collect()
 }
 
-/// An error if a later repository of the same cluster could not be read, as the newest backup may be in that one.
+/// An error if a later repository of the same cluster could not be read, as the newest backup may
+/// be in that one.
 pub fn refuse_unread_successor(found: &[FoundRepository], chosen: &FoundRepository) -> Result<()> {
     let later = found.iter().filter(|r| r.cluster == chosen.cluster && r.edition > chosen.edition);
-    let mut unread = later.filter(|r| r.unchecked || r.opens && r.backups.iter().all(|b| b.error.is_some()));
-    let Some(why) = unread.find_map(|r| r.error.as_ref().or_else(|| r.backups.last()?.error.as_ref())) else { return Ok(()) };
-    let message = format!("a repository that may have newer backups of {} could not be read: {why}", chosen.name);
-    Err(Error::conflict(ErrorCode::NoBackup, message).with_hint("try again, or choose an older backup by its ID"))
+    let mut unread =
+        later.filter(|r| r.unchecked || r.opens && r.backups.iter().all(|b| b.error.is_some()));
+    let Some(why) =
+        unread.find_map(|r| r.error.as_ref().or_else(|| r.backups.last()?.error.as_ref()))
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "a repository that may have newer backups of {} could not be read: {why}",
+        chosen.name
+    );
+    Err(Error::conflict(ErrorCode::NoBackup, message)
+        .with_hint("try again, or choose an older backup by its ID"))
 }
 
 fn yes() -> bool {

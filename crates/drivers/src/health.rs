@@ -1,18 +1,27 @@
-//! Checks of a running server that cost too much for each probe. None of them waits long for a lock that a client holds.
+//! Checks of a running server that cost too much for each probe. None of them waits long for a lock
+//! that a client holds.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
-use mainstay_model::{Time, health::HealthReport, node_limit::NodeLimit, sequence_cache::SequenceCache, workload::PreparedTransaction};
+use mainstay_model::{
+    Time, health::HealthReport, node_limit::NodeLimit, sequence_cache::SequenceCache,
+    workload::PreparedTransaction,
+};
 
 #[async_trait]
 pub trait HealthChecks: Send + Sync {
     /// Checks a primary or a replica. The cost does not grow with the data.
     async fn check_health(&self, node: &Node, now: Time) -> Result<HealthReport>;
 
-    /// Lists the prepared (two-phase) transactions. Their age is missing if the server does not know it.
+    /// Lists the prepared (two-phase) transactions. Their age is missing if the server does not
+    /// know it.
     async fn prepared_transactions(&self, node: &Node) -> Result<Vec<PreparedTransaction>>;
 
-    /// Finds the primary's sequence or auto-increment column that is closest to its limit. `cache` lasts as long as the server process. The
-    /// longer this takes, the less often it is called.
-    async fn fullest_sequence(&self, node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>>;
+    /// Finds the primary's sequence or auto-increment column that is closest to its limit. `cache`
+    /// lasts as long as the server process. The longer this takes, the less often it is called.
+    async fn fullest_sequence(
+        &self,
+        node: &Node,
+        cache: &mut SequenceCache,
+    ) -> Result<Option<NodeLimit>>;
 }

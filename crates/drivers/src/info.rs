@@ -5,7 +5,9 @@ use crate::{
     peers::PeerPorts,
     upgrade::same_series,
 };
-use mainstay_model::{build::plain, cluster::Mode, engine::EngineCategory, node::PositionUnit, route::ClientTls};
+use mainstay_model::{
+    build::plain, cluster::Mode, engine::EngineCategory, node::PositionUnit, route::ClientTls,
+};
 use serde::{Deserialize, Serialize};
 
 /// The static properties of an engine.
@@ -20,7 +22,8 @@ pub struct Info {
     pub purpose: &'static str,
     pub default_port: u16,
     pub modes: &'static [Mode],
-    /// One line on how to get the engine from its vendor. With an `archive`, it says which file to download.
+    /// One line on how to get the engine from its vendor. With an `archive`, it says which file to
+    /// download.
     pub install_hint: &'static str,
     pub packages: Packages,
     pub archive: Option<Archive>,
@@ -28,24 +31,30 @@ pub struct Info {
     pub chunking: Chunking,
     /// URL scheme of `cluster credentials`: `postgresql`, `redis`.
     pub url_scheme: &'static str,
-    /// The URL template for a client that uses TLS and verifies the server with the CA certificate in `ca.pem`; `{}` stands for everything
-    /// after the scheme. Where a URL cannot name a file, `{ca}` stands for the certificate as a JSON string.
+    /// The URL template for a client that uses TLS and verifies the server with the CA certificate
+    /// in `ca.pem`; `{}` stands for everything after the scheme. Where a URL cannot name a file,
+    /// `{ca}` stands for the certificate as a JSON string.
     pub tls_url: &'static str,
-    /// A short URL template that encrypts without verifying the server, for engines whose `tls_url` embeds the whole CA certificate.
+    /// A short URL template that encrypts without verifying the server, for engines whose `tls_url`
+    /// embeds the whole CA certificate.
     pub unverified_tls_url: &'static str,
     /// Whether clients need TLS to log in reliably, even if the cluster allows plain text.
     pub needs_tls: bool,
     /// The file extension of `backup download`: `tar.zst` for a data directory.
     pub download_extension: &'static str,
-    /// Marks an engine whose real server no tests run. The text says, in whole sentences, what was and was not tested.
+    /// Marks an engine whose real server no tests run. The text says, in whole sentences, what was
+    /// and was not tested.
     pub experimental: Option<&'static str>,
     /// A note for users on what clients need besides the URL.
     pub login_note: Option<&'static str>,
-    /// The name of the setting that holds the engine's public URL, which must begin with `https://` if TLS is required.
+    /// The name of the setting that holds the engine's public URL, which must begin with `https://`
+    /// if TLS is required.
     pub public_url_setting: Option<&'static str>,
-    /// The suffix of a URL with several hosts, such as `?connect_timeout=3`. `None` if the usual clients accept no such URL.
+    /// The suffix of a URL with several hosts, such as `?connect_timeout=3`. `None` if the usual
+    /// clients accept no such URL.
     pub multi_host_options: Option<&'static str>,
-    /// A hint for users on how to set parameters that Mainstay does not list, such as for one database or role.
+    /// A hint for users on how to set parameters that Mainstay does not list, such as for one
+    /// database or role.
     pub other_parameters: Option<&'static str>,
     /// Settings that must have the same value on all nodes of a cluster, whatever their size.
     pub shared_settings: &'static [&'static str],
@@ -59,25 +68,29 @@ pub struct Info {
     pub logs_whole_seconds: bool,
     /// Other engines whose backups this engine can restore.
     pub reads_backups_of: &'static [&'static str],
-    /// Whether a second server, with its own OS user, runs beside the primary, as Keycloak's database does.
+    /// Whether a second server, with its own OS user, runs beside the primary, as Keycloak's
+    /// database does.
     pub has_companion: bool,
     pub clients: Clients,
-    /// The ports between nodes. With `None`, a multi-primary cluster, or one whose `clients` is not `ByRole`, must be on one host.
+    /// The ports between nodes. With `None`, a multi-primary cluster, or one whose `clients` is not
+    /// `ByRole`, must be on one host.
     pub peer_ports: Option<PeerPorts>,
     /// Whether each piece of data is on only some nodes, so that two nodes may hold all its copies.
     pub partitions_data: bool,
     /// Whether a new database can be given a locale for sorting text.
     pub sorts_by_locale: bool,
-    /// How many leading version numbers must match for a newer version to run on an older one's data: 1 for PostgreSQL's `15.18`.
+    /// How many leading version numbers must match for a newer version to run on an older one's
+    /// data: 1 for PostgreSQL's `15.18`.
     pub series_numbers: usize,
-    /// How many leading version numbers must match for an update to be a pure bug-fix release that can be rolled back. `None` if no update
-    /// is safe to apply automatically.
+    /// How many leading version numbers must match for an update to be a pure bug-fix release that
+    /// can be rolled back. `None` if no update is safe to apply automatically.
     pub patch_numbers: Option<usize>,
     /// Version prefixes, each with the end-of-life date that the vendor has published.
     pub end_of_life: &'static [(&'static str, &'static str)],
     pub position_unit: PositionUnit,
     pub wire: WireProtocol,
-    /// The name of the engine whose client programs and libraries work with this one, such as `redis`.
+    /// The name of the engine whose client programs and libraries work with this one, such as
+    /// `redis`.
     pub client_family: &'static str,
     /// Describes for users what `backup download` writes.
     pub download: &'static str,
@@ -126,21 +139,29 @@ impl Info {
         download: "one .tar.zst file of the data directory",
     };
 
-    /// How to install the engine on this distribution. `has_builds` says whether Mainstay has builds of it.
+    /// How to install the engine on this distribution. `has_builds` says whether Mainstay has
+    /// builds of it.
     pub fn advice(&self, here: Option<Distribution>, has_builds: bool) -> Advice {
         let own = has_builds.then(|| format!("mainstay engine install {}", self.name));
         let commands: Vec<String> = own.into_iter().chain(self.packages.command(here)).collect();
         let hint = match (commands.is_empty(), self.archive) {
             (false, _) => format!("run `{}`", commands.join("` or `")),
-            (true, Some(_)) => format!("{}, and run `mainstay engine install --from FILE`", self.install_hint),
+            (true, Some(_)) => {
+                format!("{}, and run `mainstay engine install --from FILE`", self.install_hint)
+            }
             (true, None) => self.install_hint.into(),
         };
         Advice { command: commands.into_iter().next().unwrap_or_default(), hint }
     }
 
-    /// Whether version `to` runs on the unchanged data of version `from`, so that the upgrade is only a restart.
+    /// Whether version `to` runs on the unchanged data of version `from`, so that the upgrade is
+    /// only a restart.
     pub fn serves_data_of(&self, from: &str, to: &str) -> bool {
-        if self.is_pinned { plain(from) == plain(to) } else { same_series(from, to, self.series_numbers) }
+        if self.is_pinned {
+            plain(from) == plain(to)
+        } else {
+            same_series(from, to, self.series_numbers)
+        }
     }
 }
 
@@ -155,19 +176,26 @@ pub struct Advice {
 /// What the gateway needs to know about an engine's wire protocol.
 #[derive(Debug, Clone)]
 pub struct WireProtocol {
-    /// The code that follows the length in a first message that cancels another connection's query. The gateway sends it to all nodes.
+    /// The code that follows the length in a first message that cancels another connection's query.
+    /// The gateway sends it to all nodes.
     pub cancel_request_code: Option<u32>,
-    /// Encodes an error message for a client that has not logged in. Returns nothing if the protocol has no such message.
+    /// Encodes an error message for a client that has not logged in. Returns nothing if the
+    /// protocol has no such message.
     pub refusal: fn(&str) -> Vec<u8>,
-    /// Like `refusal`, for a client that has sent its first message in plain text although TLS is required.
+    /// Like `refusal`, for a client that has sent its first message in plain text although TLS is
+    /// required.
     pub plain_text_refusal: fn(&str) -> Vec<u8>,
     /// How clients negotiate TLS. The gateway terminates it; the nodes get plain text.
     pub client_tls: fn() -> ClientTls,
 }
 
 impl WireProtocol {
-    pub const PLAIN: WireProtocol =
-        WireProtocol { cancel_request_code: None, refusal: |_| vec![], plain_text_refusal: |_| vec![], client_tls: ClientTls::default };
+    pub const PLAIN: WireProtocol = WireProtocol {
+        cancel_request_code: None,
+        refusal: |_| vec![],
+        plain_text_refusal: |_| vec![],
+        client_tls: ClientTls::default,
+    };
     pub const HTTP: WireProtocol = WireProtocol {
         plain_text_refusal: forbidden,
         client_tls: || ClientTls { protocols: vec!["http/1.1".into()], ..ClientTls::default() },
@@ -208,15 +236,32 @@ mod tests {
     #[test]
     fn a_package_is_named_only_where_it_fits() {
         let packages = Packages { names: "memo-server", on: &[Distribution::Debian13] };
-        let info = Info { name: "memo", install_hint: "download it", packages, archive: Some(Archive::DEFAULT), ..Info::DEFAULT };
+        let info = Info {
+            name: "memo",
+            install_hint: "download it",
+            packages,
+            archive: Some(Archive::DEFAULT),
+            ..Info::DEFAULT
+        };
         let on = |os_release, has_builds| info.advice(Distribution::read(os_release), has_builds);
         let debian13 = "NAME=\"Debian GNU/Linux\"\nVERSION_ID=\"13\"\nID=debian\n";
         assert_eq!(on(debian13, false).command, "sudo apt install memo-server");
-        assert_eq!(on(debian13, true).hint, "run `mainstay engine install memo` or `sudo apt install memo-server`");
-        for other in ["VERSION_ID=\"12\"\nID=debian", "ID=\"rocky\"\nID_LIKE=debian\nVERSION_ID=13", "ID=debian", ""] {
+        assert_eq!(
+            on(debian13, true).hint,
+            "run `mainstay engine install memo` or `sudo apt install memo-server`"
+        );
+        for other in [
+            "VERSION_ID=\"12\"\nID=debian",
+            "ID=\"rocky\"\nID_LIKE=debian\nVERSION_ID=13",
+            "ID=debian",
+            "",
+        ] {
             assert_eq!(
                 on(other, false),
-                Advice { command: String::new(), hint: "download it, and run `mainstay engine install --from FILE`".into() }
+                Advice {
+                    command: String::new(),
+                    hint: "download it, and run `mainstay engine install --from FILE`".into()
+                }
             );
         }
     }

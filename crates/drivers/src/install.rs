@@ -12,11 +12,17 @@ pub enum Distribution {
 }
 
 impl Distribution {
-    pub const ALL: &[Distribution] = &[Distribution::Debian12, Distribution::Debian13, Distribution::Ubuntu2404];
+    pub const ALL: &[Distribution] =
+        &[Distribution::Debian12, Distribution::Debian13, Distribution::Ubuntu2404];
 
     /// Parses the text of `/etc/os-release`.
     pub fn read(os_release: &str) -> Option<Distribution> {
-        let value = |key| os_release.lines().find_map(|line| line.strip_prefix(key)).map(|value| value.trim().trim_matches(['"', '\'']));
+        let value = |key| {
+            os_release
+                .lines()
+                .find_map(|line| line.strip_prefix(key))
+                .map(|value| value.trim().trim_matches(['"', '\'']))
+        };
         match (value("ID=")?, value("VERSION_ID=")?) {
             ("debian", "12") => Some(Distribution::Debian12),
             ("debian", "13") => Some(Distribution::Debian13),
@@ -42,11 +48,13 @@ impl Packages {
 
     /// The command that installs the packages; `None` if the distribution `here` lacks them.
     pub fn command(&self, here: Option<Distribution>) -> Option<String> {
-        here.filter(|here| self.on.contains(here)).map(|_| format!("sudo apt install {}", self.names))
+        here.filter(|here| self.on.contains(here))
+            .map(|_| format!("sudo apt install {}", self.names))
     }
 }
 
-/// The `.tar.gz` that an engine's vendor publishes. The functions get the directories in which engines are searched.
+/// The `.tar.gz` that an engine's vendor publishes. The functions get the directories in which
+/// engines are searched.
 #[derive(Debug, Clone, Copy)]
 pub struct Archive {
     /// The name of the archive's single top-level directory, without the version at its end.
@@ -64,5 +72,12 @@ pub struct Archive {
 }
 
 impl Archive {
-    pub const DEFAULT: Archive = Archive { folder: "", home: "", unused: &[], check: &[], lacks: |_| vec![], prepare: |_, _| None };
+    pub const DEFAULT: Archive = Archive {
+        folder: "",
+        home: "",
+        unused: &[],
+        check: &[],
+        lacks: |_| vec![],
+        prepare: |_, _| None,
+    };
 }

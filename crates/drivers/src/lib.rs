@@ -1,9 +1,12 @@
-//! The contracts between Mainstay and the outside: engines, runtimes, storages, notifiers, providers and the endpoint. Besides traits and
-//! their plain data, the crate has only the rules for background CPU use ([`background`]), outgoing connections ([`outgoing`]) and file
-//! access ([`files`]). Implementations live in `engines`, `runtimes`, `storages`, `notifiers` and `providers`.
+//! The contracts between Mainstay and the outside: engines, runtimes, storages, notifiers,
+//! providers and the endpoint. Besides traits and their plain data, the crate has only the rules
+//! for background CPU use ([`background`]), outgoing connections ([`outgoing`]) and file access
+//! ([`files`]). Implementations live in `engines`, `runtimes`, `storages`, `notifiers` and
+//! `providers`.
 //!
-//! Methods are idempotent: a second call with the same arguments changes nothing. An optional capability is a narrow trait in `Abilities`,
-//! which is present only if the implementation supports it.
+//! Methods are idempotent: a second call with the same arguments changes nothing. An optional
+//! capability is a narrow trait in `Abilities`, which is present only if the implementation
+//! supports it.
 
 mod abilities;
 pub mod attached;

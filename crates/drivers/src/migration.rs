@@ -1,7 +1,8 @@
 //! Migration of data from an external database, or from a dump of one.
 //!
-//! The target is the empty database of a running primary that refuses clients. The engine copies with its own tools. The caller decides the
-//! order of the steps, and rolls back by calling their inverses.
+//! The target is the empty database of a running primary that refuses clients. The engine copies
+//! with its own tools. The caller decides the order of the steps, and rolls back by calling their
+//! inverses.
 
 use crate::{Result, node::Node, progress::Progress};
 use async_trait::async_trait;
@@ -26,7 +27,8 @@ pub struct Source {
     pub tls: SourceTls,
     /// PEM certificates to trust in place of the system's.
     pub ca: Option<String>,
-    /// How many bytes of WAL the source may retain only for this migration. `None` is the engine's own limit.
+    /// How many bytes of WAL the source may retain only for this migration. `None` is the engine's
+    /// own limit.
     #[serde(default)]
     pub max_retained: Option<u64>,
 }
@@ -38,9 +40,11 @@ pub struct Survey {
     /// Size of the source; 0 where it is not known.
     pub bytes: u64,
     pub tables: u64,
-    /// The source's original state, which [`Migration::allow_writes`] and [`Live`] need to restore it. Opaque to the caller.
+    /// The source's original state, which [`Migration::allow_writes`] and [`Live`] need to restore
+    /// it. Opaque to the caller.
     pub before: Option<String>,
-    /// Whether a live migration is possible: the target can replicate from the source while that takes writes.
+    /// Whether a live migration is possible: the target can replicate from the source while that
+    /// takes writes.
     pub is_live: bool,
 }
 
@@ -56,11 +60,13 @@ pub struct Arrived {
     pub notes: Vec<String>,
 }
 
-/// The result of finding that a replicating target matched its source at one position of the source's WAL.
+/// The result of finding that a replicating target matched its source at one position of the
+/// source's WAL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
     pub arrived: Arrived,
-    /// An opaque marker with which [`Live::hand_over`] detects later changes that the WAL does not carry.
+    /// An opaque marker with which [`Live::hand_over`] detects later changes that the WAL does not
+    /// carry.
     pub mark: String,
 }
 
@@ -75,11 +81,12 @@ pub struct Compared {
 
 #[async_trait]
 pub trait Migration: Send + Sync {
-    /// Checks source and target, and changes nothing. An obstacle is a failed check, not an error. Without a source, as for a dump, only
-    /// the target is checked.
+    /// Checks source and target, and changes nothing. An obstacle is a failed check, not an error.
+    /// Without a source, as for a dump, only the target is checked.
     async fn check(&self, node: &Node, source: Option<&Source>) -> Result<Survey>;
 
-    /// Makes the source read-only, also after a restart, and ends its clients' sessions. Returns a marker for [`Self::compare`].
+    /// Makes the source read-only, also after a restart, and ends its clients' sessions. Returns a
+    /// marker for [`Self::compare`].
     async fn stop_writes(&self, node: &Node, source: &Source) -> Result<String>;
 
     /// Undoes [`Self::stop_writes`]. `before` is `Survey::before`.
@@ -88,8 +95,8 @@ pub trait Migration: Send + Sync {
     /// Returns the command with which a user does `allow_writes` by hand at the source.
     fn to_allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> String;
 
-    /// Copies the source's data to the target, replacing the leftovers of an earlier call. Returns one sentence for each thing that was
-    /// left out.
+    /// Copies the source's data to the target, replacing the leftovers of an earlier call. Returns
+    /// one sentence for each thing that was left out.
     async fn copy(&self, node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>>;
 
     /// Like `copy`, from a dump that the engine's own tools made, compressed or not.
@@ -101,37 +108,71 @@ pub trait Migration: Send + Sync {
     /// Deletes all data in the target's database.
     async fn empty(&self, node: &Node) -> Result<()>;
 
-    /// Fails if the content of a table differs, or if the source was written to since `mark`. `quickly` is for a cutover, when applications
-    /// wait and [`Live::verify`] has just compared the content.
-    async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<Arrived>;
+    /// Fails if the content of a table differs, or if the source was written to since `mark`.
+    /// `quickly` is for a cutover, when applications wait and [`Live::verify`] has just compared
+    /// the content.
+    async fn compare(
+        &self,
+        node: &Node,
+        source: &Source,
+        mark: &str,
+        quickly: bool,
+    ) -> Result<Arrived>;
 
     fn live(&self) -> Option<&dyn Live> {
         None
     }
 }
 
-/// Live migration: the target replicates from a source that takes writes until the cutover. The objects that this creates on both sides are
-/// called `name`, which has only lower-case letters, digits and underscores.
+/// Live migration: the target replicates from a source that takes writes until the cutover. The
+/// objects that this creates on both sides are called `name`, which has only lower-case letters,
+/// digits and underscores.
 #[async_trait]
 pub trait Live: Send + Sync {
-    /// Copies the source's data to the target, and starts replicating its changes. Returns what was left out.
-    async fn follow(&self, node: &Node, source: &Source, name: &str, before: Option<&str>, progress: &Progress) -> Result<Vec<String>>;
+    /// Copies the source's data to the target, and starts replicating its changes. Returns what was
+    /// left out.
+    async fn follow(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        before: Option<&str>,
+        progress: &Progress,
+    ) -> Result<Vec<String>>;
 
-    /// The replication lag in bytes. The source retains these changes until the target has them. A transient error says what blocks
-    /// replication.
+    /// The replication lag in bytes. The source retains these changes until the target has them. A
+    /// transient error says what blocks replication.
     async fn lag(&self, node: &Node, source: &Source, name: &str) -> Result<u64>;
 
-    /// Compares both sides at one position of the source's WAL, while the source takes writes. Runs before each cutover. Replication
-    /// continues afterwards, even if this fails or is interrupted.
-    async fn verify(&self, node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<Verified>;
+    /// Compares both sides at one position of the source's WAL, while the source takes writes. Runs
+    /// before each cutover. Replication continues afterwards, even if this fails or is interrupted.
+    async fn verify(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        progress: &Progress,
+    ) -> Result<Verified>;
 
-    /// The cutover: like [`Migration::stop_writes`], and the target also gets the last changes. Writers wait briefly before they are
-    /// refused. `verified` is [`Verified::mark`].
-    async fn hand_over(&self, node: &Node, source: &Source, name: &str, verified: &str) -> Result<String>;
+    /// The cutover: like [`Migration::stop_writes`], and the target also gets the last changes.
+    /// Writers wait briefly before they are refused. `verified` is [`Verified::mark`].
+    async fn hand_over(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        verified: &str,
+    ) -> Result<String>;
 
     /// Stops replication at the target. Works even if the source is unreachable.
     async fn detach(&self, node: &Node, name: &str) -> Result<()>;
 
     /// Removes everything that the migration created at the source.
-    async fn clean(&self, node: &Node, source: &Source, name: &str, before: Option<&str>) -> Result<()>;
+    async fn clean(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        before: Option<&str>,
+    ) -> Result<()>;
 }

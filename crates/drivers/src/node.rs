@@ -5,7 +5,10 @@ use crate::{
     peers::FarFiles,
     runtime::{Exec, FileSpec, InstanceSpec, Limits, Runtime, Sandbox, Signal},
 };
-use mainstay_model::{AllowEntry, ClusterId, ClusterName, HostId, NodeId, cluster::SocketAddress, credentials::Accounts, engine::Tuning};
+use mainstay_model::{
+    AllowEntry, ClusterId, ClusterName, HostId, NodeId, cluster::SocketAddress,
+    credentials::Accounts, engine::Tuning,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -23,7 +26,8 @@ pub struct Installed {
     pub bin_dir: PathBuf,
     /// The package's OS user, where there is one.
     pub user: Option<String>,
-    /// Environment variables that its programs need, such as `LD_LIBRARY_PATH` of an unpacked package.
+    /// Environment variables that its programs need, such as `LD_LIBRARY_PATH` of an unpacked
+    /// package.
     pub env: BTreeMap<String, String>,
 }
 
@@ -36,19 +40,23 @@ pub struct NodePlan {
     pub cluster: ClusterId,
     pub cluster_name: ClusterName,
     pub engine: String,
-    /// As chosen at deploy, with its [builds](mainstay_model::build); matched against [`Installed::version`] by prefix.
+    /// As chosen at deploy, with its [builds](mainstay_model::build); matched against
+    /// [`Installed::version`] by prefix.
     pub version: String,
     pub address: IpAddr,
     pub port: u16,
     pub settings: BTreeMap<String, String>,
-    /// Whether unset settings have the server's own defaults, not the values that earlier versions of Mainstay wrote.
+    /// Whether unset settings have the server's own defaults, not the values that earlier versions
+    /// of Mainstay wrote.
     #[serde(default)]
     pub server_defaults: bool,
-    /// The locale of a new database, in the format of [`mainstay_model::locale`]; `None` lets the engine choose.
+    /// The locale of a new database, in the format of [`mainstay_model::locale`]; `None` lets the
+    /// engine choose.
     #[serde(default)]
     pub locale: Option<String>,
     pub accounts: Accounts,
-    /// Whether WAL archiving is enabled. A node that becomes the primary then retains its WAL from the first byte.
+    /// Whether WAL archiving is enabled. A node that becomes the primary then retains its WAL from
+    /// the first byte.
     #[serde(default)]
     pub keeps_log: bool,
     /// The other nodes of a multi-primary cluster. `None` in every other mode.
@@ -56,7 +64,8 @@ pub struct NodePlan {
     pub peers: Option<Vec<Upstream>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<ShardPlan>,
-    /// The host of each of the cluster's nodes that is on another host. Set only if the engine fails over by itself.
+    /// The host of each of the cluster's nodes that is on another host. Set only if the engine
+    /// fails over by itself.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub far: BTreeMap<NodeId, HostId>,
     /// Where clients reach this node, in a sharded cluster and with [`Clients::EveryNode`].
@@ -65,7 +74,8 @@ pub struct NodePlan {
     /// The CPU and memory limits for the node's first start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
-    /// Who may connect to the node until its cluster has a route. Empty after that, as the list may be long.
+    /// Who may connect to the node until its cluster has a route. Empty after that, as the list may
+    /// be long.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_list: Vec<AllowEntry>,
 }
@@ -77,7 +87,11 @@ impl NodePlan {
 
     /// A copy of this plan with other settings.
     pub fn tuned(&self, tuning: &Tuning) -> NodePlan {
-        NodePlan { settings: tuning.settings.clone(), server_defaults: tuning.server_defaults, ..self.clone() }
+        NodePlan {
+            settings: tuning.settings.clone(),
+            server_defaults: tuning.server_defaults,
+            ..self.clone()
+        }
     }
 }
 
@@ -103,11 +117,13 @@ pub struct ShardPlan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Paths {
     pub root: PathBuf,
-    /// The data directory to work on: `root/data`, or a sibling while a restore is checked beside the live data.
+    /// The data directory to work on: `root/data`, or a sibling while a restore is checked beside
+    /// the live data.
     pub data: PathBuf,
     pub run: PathBuf,
     pub log: PathBuf,
-    /// Short enough for Unix sockets (at most 90 bytes with the socket's own name), private to the user.
+    /// Short enough for Unix sockets (at most 90 bytes with the socket's own name), private to the
+    /// user.
     pub sockets: PathBuf,
 }
 
@@ -116,11 +132,13 @@ pub struct Paths {
 pub enum Exposure {
     /// Listens on the node's address and port.
     Served,
-    /// Only the agent can connect, through a Unix socket in `paths.sockets` if the server supports it. No archiving, replication or jobs.
+    /// Only the agent can connect, through a Unix socket in `paths.sockets` if the server supports
+    /// it. No archiving, replication or jobs.
     Isolated,
 }
 
-/// One node as an engine sees it: its plan, paths, installed programs, and the runtime that runs tools.
+/// One node as an engine sees it: its plan, paths, installed programs, and the runtime that runs
+/// tools.
 #[derive(Clone)]
 pub struct Node {
     pub plan: NodePlan,
@@ -136,17 +154,25 @@ pub struct Node {
 /// How a node's processes are isolated from others, besides by [`Installed::user`].
 #[derive(Debug, Clone, Default)]
 pub struct Isolation {
-    /// Used if the agent is not root. Its writable paths are the directories of the cluster's nodes; tools get all, a server only its own.
+    /// Used if the agent is not root. Its writable paths are the directories of the cluster's
+    /// nodes; tools get all, a server only its own.
     pub sandbox: Option<Sandbox>,
-    /// The OS user of the companion server (see [`Info::has_companion`](crate::engine::Info::has_companion)). `companion_dir` is its
+    /// The OS user of the companion server (see
+    /// [`Info::has_companion`](crate::engine::Info::has_companion)). `companion_dir` is its
     /// directory.
     pub companion_user: Option<String>,
     pub companion_dir: PathBuf,
 }
 
 impl Node {
-    /// Builds the spec of a server process of this node. `program` is relative to `bin_dir` unless absolute, and `log` to `paths.log`.
-    pub fn instance(&self, program: impl AsRef<Path>, args: impl Into<Vec<String>>, log: impl AsRef<Path>) -> InstanceSpec {
+    /// Builds the spec of a server process of this node. `program` is relative to `bin_dir` unless
+    /// absolute, and `log` to `paths.log`.
+    pub fn instance(
+        &self,
+        program: impl AsRef<Path>,
+        args: impl Into<Vec<String>>,
+        log: impl AsRef<Path>,
+    ) -> InstanceSpec {
         let writable = vec![self.paths.root.clone(), self.paths.sockets.clone()];
         InstanceSpec {
             program: self.installed.bin_dir.join(program),
@@ -166,10 +192,13 @@ impl Node {
         }
     }
 
-    /// Builds the command for an engine tool that works on this node. `program` is relative to `bin_dir` unless absolute.
+    /// Builds the command for an engine tool that works on this node. `program` is relative to
+    /// `bin_dir` unless absolute.
     pub fn tool(&self, program: impl AsRef<Path>, args: impl IntoIterator<Item: ToString>) -> Exec {
         let mut sandbox = self.isolation.sandbox.clone();
-        sandbox.iter_mut().for_each(|sandbox| sandbox.writable.extend([self.paths.root.clone(), self.paths.sockets.clone()]));
+        sandbox.iter_mut().for_each(|sandbox| {
+            sandbox.writable.extend([self.paths.root.clone(), self.paths.sockets.clone()])
+        });
         let Installed { env, user, bin_dir, .. } = self.installed.clone();
         Exec {
             env,
@@ -192,7 +221,8 @@ impl Node {
     }
 }
 
-/// A node that answers a probe within this time is slow, not dead. The agent reports its state long before the timeout.
+/// A node that answers a probe within this time is slow, not dead. The agent reports its state long
+/// before the timeout.
 pub const PROBE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// The files to write and the process to start for a node.

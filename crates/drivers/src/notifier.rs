@@ -1,7 +1,8 @@
 //! Notification channels.
 //!
-//! A channel may be slow, misconfigured or down, and the caller retries later. So each message has an ID by which the receiver can detect
-//! duplicates, and an error says whether a retry makes sense.
+//! A channel may be slow, misconfigured or down, and the caller retries later. So each message has
+//! an ID by which the receiver can detect duplicates, and an error says whether a retry makes
+//! sense.
 
 use crate::Result;
 use async_trait::async_trait;
@@ -9,7 +10,8 @@ use mainstay_model::{Secret, Time, notice::Notice};
 use serde::{Deserialize, Serialize};
 use std::{net::SocketAddr, sync::Arc};
 
-/// One notifier as configured by a user. All of it is stored encrypted: a webhook's URL is often all that is needed to post to it.
+/// One notifier as configured by a user. All of it is stored encrypted: a webhook's URL is often
+/// all that is needed to post to it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NotifierSpec {
     pub name: String,
@@ -95,12 +97,12 @@ pub trait Notifier: Send + Sync {
     /// The destination, without any secret that would let others send there.
     fn target(&self) -> String;
 
-    /// Checks that a message could be sent now, and sends nothing. A blocked address is an error of the kind
-    /// [`mainstay_model::Kind::Invalid`].
+    /// Checks that a message could be sent now, and sends nothing. A blocked address is an error of
+    /// the kind [`mainstay_model::Kind::Invalid`].
     async fn check(&self) -> Result<()>;
 
-    /// Sends one message and returns the server's response. A second call sends it again, with the same ID. Ends within 30 seconds.
-    /// Retrying helps only after a transient error.
+    /// Sends one message and returns the server's response. A second call sends it again, with the
+    /// same ID. Ends within 30 seconds. Retrying helps only after a transient error.
     async fn send(&self, notice: &Notice, now: Time) -> Result<Sent>;
 }
 

@@ -18,25 +18,40 @@ pub struct Subset {
     pub table: Option<String>,
 }
 
-/// The files of a backup that were not fetched, with their sizes. Paths are relative to the data directory.
+/// The files of a backup that were not fetched, with their sizes. Paths are relative to the data
+/// directory.
 pub type Omitted = BTreeMap<PathBuf, u64>;
 
-/// The steps of a partial restore. They are called in this order, on an isolated node that is discarded afterwards.
+/// The steps of a partial restore. They are called in this order, on an isolated node that is
+/// discarded afterwards.
 #[async_trait]
 pub trait PartialRestores: Send + Sync {
-    /// Guesses from the files fetched so far which omitted files are needed too. Called repeatedly until it returns none.
-    async fn choose(&self, node: &Node, facts: &Facts, subset: &Subset, omitted: &Omitted) -> Result<BTreeSet<PathBuf>>;
+    /// Guesses from the files fetched so far which omitted files are needed too. Called repeatedly
+    /// until it returns none.
+    async fn choose(
+        &self,
+        node: &Node,
+        facts: &Facts,
+        subset: &Subset,
+        omitted: &Omitted,
+    ) -> Result<BTreeSet<PathBuf>>;
 
-    /// Removes the omitted files from the backup's file list, before the fetched files are checked against it.
+    /// Removes the omitted files from the backup's file list, before the fetched files are checked
+    /// against it.
     async fn unlist(&self, node: &Node, omitted: &Omitted) -> Result<()>;
 
     /// Creates placeholders, so that the server can recover without the omitted files.
     async fn add_placeholders(&self, node: &Node, omitted: &Omitted) -> Result<()>;
 
-    /// Removes the placeholders after the server has recovered and stopped, so that reading omitted data is an error. Fails if it cannot
-    /// guarantee that.
+    /// Removes the placeholders after the server has recovered and stopped, so that reading omitted
+    /// data is an error. Fails if it cannot guarantee that.
     async fn remove_placeholders(&self, node: &Node, omitted: &Omitted) -> Result<()>;
 
     /// Asks the running server which of the omitted files the subset needs.
-    async fn missing(&self, node: &Node, subset: &Subset, omitted: &Omitted) -> Result<BTreeSet<PathBuf>>;
+    async fn missing(
+        &self,
+        node: &Node,
+        subset: &Subset,
+        omitted: &Omitted,
+    ) -> Result<BTreeSet<PathBuf>>;
 }

@@ -5,12 +5,15 @@ use async_trait::async_trait;
 use mainstay_model::NodeId;
 use std::{net::SocketAddr, path::Path};
 
-/// The ports that nodes use among themselves, besides the client port. Tunnels carry them between hosts.
+/// The ports that nodes use among themselves, besides the client port. Tunnels carry them between
+/// hosts.
 #[derive(Debug, Clone, Copy)]
 pub struct PeerPorts {
-    /// Returns the peer addresses of the node with this ID and client address. No two nodes may share one.
+    /// Returns the peer addresses of the node with this ID and client address. No two nodes may
+    /// share one.
     pub of: fn(&NodeId, SocketAddr) -> Vec<SocketAddr>,
-    /// Whether all these ports require authentication. If not, they are closed to other users of the host.
+    /// Whether all these ports require authentication. If not, they are closed to other users of
+    /// the host.
     pub have_login: bool,
 }
 
@@ -27,7 +30,7 @@ impl PeerPorts {
 /// Access to the files of nodes on other hosts.
 #[async_trait]
 pub trait FarFiles: Send + Sync {
-    /// Copies the files that [`MultiPrimary::lend`](crate::multi_primary::MultiPrimary::lend) serves on `peer` as `name` into the empty
-    /// directory `into`.
+    /// Copies the files that [`MultiPrimary::lend`](crate::multi_primary::MultiPrimary::lend)
+    /// serves on `peer` as `name` into the empty directory `into`.
     async fn fetch(&self, peer: &NodeId, name: &str, into: &Path) -> Result<()>;
 }

@@ -15,7 +15,8 @@ pub enum Place {
     S3(S3Place),
     Sftp(SftpPlace),
     Borg(BorgPlace),
-    /// An absolute directory on the agent's host, on the same file system as the databases. Files are stored as reflinks.
+    /// An absolute directory on the agent's host, on the same file system as the databases. Files
+    /// are stored as reflinks.
     Snapshot {
         path: PathBuf,
     },
@@ -30,7 +31,8 @@ pub struct S3Place {
     /// Without leading or trailing slashes; empty for the bucket's root.
     #[serde(default)]
     pub prefix: String,
-    /// The region for signing requests. If it is not set, the server is asked, with `us-east-1` as the fallback.
+    /// The region for signing requests. If it is not set, the server is asked, with `us-east-1` as
+    /// the fallback.
     #[serde(default)]
     pub s3_region: Option<String>,
     #[serde(default)]
@@ -39,16 +41,20 @@ pub struct S3Place {
     /// PEM certificates to trust beside the system's.
     #[serde(default)]
     pub ca: Option<String>,
-    /// If set, the bucket is read as it was at this time, from its object versions, and nothing is written to it.
+    /// If set, the bucket is read as it was at this time, from its object versions, and nothing is
+    /// written to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<Time>,
 }
 
 impl S3Place {
-    /// Joins temporary credentials into one secret, so that they are encrypted and replaced together: the secret key, and the session token
-    /// on a second line.
+    /// Joins temporary credentials into one secret, so that they are encrypted and replaced
+    /// together: the secret key, and the session token on a second line.
     pub fn join_secret(key: &Secret, token: Option<&Secret>) -> Secret {
-        token.map_or_else(|| key.clone(), |token| Secret::new(format!("{}\n{}", key.reveal(), token.reveal())))
+        token.map_or_else(
+            || key.clone(),
+            |token| Secret::new(format!("{}\n{}", key.reveal(), token.reveal())),
+        )
     }
 
     /// The inverse of `join_secret`: returns the secret key and the session token.
@@ -60,7 +66,8 @@ impl S3Place {
     }
 }
 
-/// The S3 addressing style: whether the bucket is in the URL's path (`On`) or in its host name (`Off`).
+/// The S3 addressing style: whether the bucket is in the URL's path (`On`) or in its host name
+/// (`Off`).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PathStyle {
@@ -93,8 +100,8 @@ pub struct BorgPlace {
     pub host_key: Option<String>,
 }
 
-/// The kind of reflink storages. They are unencrypted and on the databases' disk, so a backup there restores quickly but does not count as
-/// an independent copy.
+/// The kind of reflink storages. They are unencrypted and on the databases' disk, so a backup there
+/// restores quickly but does not count as an independent copy.
 pub const SNAPSHOT: &str = "snapshot";
 
 impl Place {
@@ -111,8 +118,12 @@ impl Place {
     /// Whether both point to the same location, whatever their credentials.
     pub fn is_same_as(&self, other: &Place) -> bool {
         match (self, other) {
-            (Place::S3(a), Place::S3(b)) => (&a.endpoint, &a.bucket, &a.prefix) == (&b.endpoint, &b.bucket, &b.prefix),
-            (Place::Sftp(a), Place::Sftp(b)) => (&a.host, a.port, &a.path) == (&b.host, b.port, &b.path),
+            (Place::S3(a), Place::S3(b)) => {
+                (&a.endpoint, &a.bucket, &a.prefix) == (&b.endpoint, &b.bucket, &b.prefix)
+            }
+            (Place::Sftp(a), Place::Sftp(b)) => {
+                (&a.host, a.port, &a.path) == (&b.host, b.port, &b.path)
+            }
             (Place::Borg(a), Place::Borg(b)) if a.repository == b.repository => true,
             _ => self.directory().is_some_and(|here| other.directory() == Some(here)),
         }
@@ -122,12 +133,16 @@ impl Place {
         if let Place::S3(place) = self { place.as_of } else { None }
     }
 
-    /// Returns this location as it was at `as_of`, or with `None` as it is now. Only S3 supports a time.
+    /// Returns this location as it was at `as_of`, or with `None` as it is now. Only S3 supports a
+    /// time.
     pub fn at(self, as_of: Option<Time>) -> Result<Place> {
         match self {
             Place::S3(place) => Ok(Place::S3(S3Place { as_of, ..place })),
             other if as_of.is_none() => Ok(other),
-            other => Err(Error::invalid("as_of", format!("a storage of kind {} keeps no old versions; only s3 can", other.kind()))),
+            other => Err(Error::invalid(
+                "as_of",
+                format!("a storage of kind {} keeps no old versions; only s3 can", other.kind()),
+            )),
         }
     }
 
@@ -135,7 +150,9 @@ impl Place {
     pub fn directory(&self) -> Option<&Path> {
         match self {
             Place::Local { path } | Place::Snapshot { path } => Some(path),
-            Place::Borg(place) => Some(Path::new(&place.repository)).filter(|path| path.is_absolute()),
+            Place::Borg(place) => {
+                Some(Path::new(&place.repository)).filter(|path| path.is_absolute())
+            }
             Place::S3(_) | Place::Sftp(_) => None,
         }
     }

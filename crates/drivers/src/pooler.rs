@@ -1,5 +1,5 @@
-//! An engine's usual connection pooler, such as PgBouncer. Every host runs one per cluster, between two ports of its gateway, so the pooler
-//! needs to know nothing of nodes, TLS or the allow-list.
+//! An engine's usual connection pooler, such as PgBouncer. Every host runs one per cluster, between
+//! two ports of its gateway, so the pooler needs to know nothing of nodes, TLS or the allow-list.
 
 use crate::{
     Result,
@@ -12,14 +12,23 @@ use std::path::{Path, PathBuf};
 
 #[async_trait]
 pub trait Pooler: Send + Sync {
-    /// Finds the pooler's binary. The error says how to install it. `extra` are directories of unpacked packages.
+    /// Finds the pooler's binary. The error says how to install it. `extra` are directories of
+    /// unpacked packages.
     fn program(&self, extra: &[PathBuf]) -> Result<PathBuf>;
 
-    /// Reads the logins from the running primary, and returns them in the format of the pooler's user file.
+    /// Reads the logins from the running primary, and returns them in the format of the pooler's
+    /// user file.
     async fn users(&self, node: &Node) -> Result<Secret>;
 
-    /// The pooler's configuration files in `dir`, which it rereads at a reload. Without `users`, the user file is left out.
+    /// The pooler's configuration files in `dir`, which it rereads at a reload. Without `users`,
+    /// the user file is left out.
     fn files(&self, dir: &Path, pooling: &Pooling, users: Option<&Secret>) -> Vec<FileSpec>;
 
-    fn spec(&self, program: PathBuf, dir: &Path, user: Option<String>, log_file: PathBuf) -> InstanceSpec;
+    fn spec(
+        &self,
+        program: PathBuf,
+        dir: &Path,
+        user: Option<String>,
+        log_file: PathBuf,
+    ) -> InstanceSpec;
 }

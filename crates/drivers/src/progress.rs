@@ -1,4 +1,5 @@
-//! Progress reporting and cancellation for long-running work. Updates are cheap; the receiver samples them.
+//! Progress reporting and cancellation for long-running work. Updates are cheap; the receiver
+//! samples them.
 
 use parking_lot::Mutex;
 use std::sync::{
@@ -55,21 +56,25 @@ impl Progress {
     fn note(&self) -> Option<String> {
         [&self.0.note, &self.0.traffic].into_iter().find_map(|note| note.lock().clone())
     }
-    /// Sets or clears a note that is shown instead of the description of any phase, such as what the work is waiting for.
+    /// Sets or clears a note that is shown instead of the description of any phase, such as what
+    /// the work is waiting for.
     pub fn set_note(&self, note: Option<String>) {
         *self.0.note.lock() = note;
     }
-    /// Sets or clears a message on how much a slow storage has transferred, for when the byte count does not move.
+    /// Sets or clears a message on how much a slow storage has transferred, for when the byte count
+    /// does not move.
     pub fn set_traffic(&self, traffic: Option<String>) {
         *self.0.traffic.lock() = traffic;
     }
-    /// Overwrites the description and counts with a sample of another `Progress`, to mirror work that is done elsewhere.
+    /// Overwrites the description and counts with a sample of another `Progress`, to mirror work
+    /// that is done elsewhere.
     pub fn show(&self, said: &Snapshot) {
         *self.0.sentence.lock() = said.sentence.clone();
         self.0.total.store(said.total, Ordering::Relaxed);
         self.0.done.store(said.done, Ordering::Relaxed);
     }
-    /// Marks the work as background work that nobody waits for, so that storages leave a CPU to other work.
+    /// Marks the work as background work that nobody waits for, so that storages leave a CPU to
+    /// other work.
     pub fn quiet(self) -> Self {
         self.set_quiet();
         self

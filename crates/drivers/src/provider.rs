@@ -1,7 +1,7 @@
 //! Providers: accounts in which Mainstay rents machines.
 //!
-//! An error of [`Provider::create`] with a transient kind other than `TooMany` means that the machine may exist. Every other error means
-//! that the provider has refused.
+//! An error of [`Provider::create`] with a transient kind other than `TooMany` means that the
+//! machine may exist. Every other error means that the provider has refused.
 
 use crate::Result;
 use async_trait::async_trait;
@@ -29,7 +29,8 @@ pub struct ProviderSpec {
     pub installation: String,
     /// Mainstay's own addresses, which are never connected to.
     pub own_addresses: Vec<SocketAddr>,
-    /// Whether Mainstay has stored the account. Only then can an error advise changing its credentials.
+    /// Whether Mainstay has stored the account. Only then can an error advise changing its
+    /// credentials.
     pub is_saved: bool,
 }
 
@@ -46,7 +47,8 @@ pub struct NewMachine {
     pub user_data: Secret,
     /// The machine's placement group or zone; see [`Spread`].
     pub placement: Option<String>,
-    /// A public key whose private key nobody has. Some providers give root an expired password unless the order names a key.
+    /// A public key whose private key nobody has. Some providers give root an expired password
+    /// unless the order names a key.
     pub root_key: String,
 }
 
@@ -61,7 +63,8 @@ pub struct AcceptedOrder {
 /// How a provider keeps machines on different physical servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Spread {
-    /// Placement groups of at most this many machines, each on a different server. A group is created with its first machine.
+    /// Placement groups of at most this many machines, each on a different server. A group is
+    /// created with its first machine.
     Groups(usize),
     /// Machines in different zones are on different servers.
     Zones(Vec<String>),
@@ -109,13 +112,14 @@ pub trait Provider: Send + Sync {
     /// One machine, whatever its labels are. `None` if it is gone.
     async fn get(&self, region: &str, remote_id: &str) -> Result<Option<FoundMachine>>;
 
-    /// Lists the disks and addresses in all regions that have this installation's label but belong to no machine, such as `volume 17`.
+    /// Lists the disks and addresses in all regions that have this installation's label but belong
+    /// to no machine, such as `volume 17`.
     async fn leftovers(&self) -> Result<Vec<String>>;
 
     async fn spread(&self, region: &str, plan: &str) -> Result<Spread>;
 
-    /// Fails if ordering this many machines is known not to work while the firewall has these rules; each machine adds one source to them.
-    /// Possible obstacles are returned as warnings.
+    /// Fails if ordering this many machines is known not to work while the firewall has these
+    /// rules; each machine adds one source to them. Possible obstacles are returned as warnings.
     async fn check_order(&self, _rules: &[FirewallRule], _machines: usize) -> Result<Vec<String>> {
         Ok(vec![])
     }
@@ -123,7 +127,8 @@ pub trait Provider: Send + Sync {
     /// Sends at most one request that may create a machine, with labels and firewall.
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder>;
 
-    /// Whether the actions of an order have finished successfully. The error `MachineSilent` means that one has failed.
+    /// Whether the actions of an order have finished successfully. The error `MachineSilent` means
+    /// that one has failed.
     async fn has_started(&self, _actions: &[String]) -> Result<bool> {
         Ok(true)
     }
@@ -136,11 +141,13 @@ pub trait Provider: Send + Sync {
     /// Requests the machine's deletion. Succeeds if it is already gone or being deleted.
     async fn destroy(&self, region: &str, remote_id: &str) -> Result<()>;
 
-    /// Creates the firewall of this installation if there is none, gives it exactly these rules, and returns its ID. All outgoing
-    /// traffic is allowed. A provider may have one firewall for all regions.
+    /// Creates the firewall of this installation if there is none, gives it exactly these rules,
+    /// and returns its ID. All outgoing traffic is allowed. A provider may have one firewall for
+    /// all regions.
     async fn set_firewall(&self, region: &str, rules: &[FirewallRule]) -> Result<String>;
 
-    /// Whether this installation's firewall exists. It is not visible with the credentials of another account.
+    /// Whether this installation's firewall exists. It is not visible with the credentials of
+    /// another account.
     async fn has_firewall(&self, region: &str) -> Result<bool>;
 }
 

@@ -1,4 +1,5 @@
-//! The HTTP proxies of this process, for buckets, providers and webhooks. The binary reads them from its environment.
+//! The HTTP proxies of this process, for buckets, providers and webhooks. The binary reads them
+//! from its environment.
 
 use ipnet::IpNet;
 use mainstay_model::{Error, ErrorCode, Secret};
@@ -16,10 +17,27 @@ pub struct Proxies {
 impl Proxies {
     /// Reads `http_proxy`, `https_proxy` and `no_proxy`, or the same names in upper case.
     pub fn read(variable: impl Fn(&str) -> Option<String>) -> Self {
-        let value = |name: &str| [name.to_owned(), name.to_uppercase()].iter().filter_map(|n| variable(n)).find(|v| !v.trim().is_empty());
-        let url = |name| value(name).map(|url| Secret::new(format!("{}{}", if url.contains("://") { "" } else { "http://" }, url.trim())));
+        let value = |name: &str| {
+            [name.to_owned(), name.to_uppercase()]
+                .iter()
+                .filter_map(|n| variable(n))
+                .find(|v| !v.trim().is_empty())
+        };
+        let url = |name| {
+            value(name).map(|url| {
+                Secret::new(format!(
+                    "{}{}",
+                    if url.contains("://") { "" } else { "http://" },
+                    url.trim()
+                ))
+            })
+        };
         let exceptions = value("no_proxy").unwrap_or_default().to_lowercase();
-        let exceptions = exceptions.split([',', ' ']).filter(|entry| !entry.is_empty()).map(String::from).collect();
+        let exceptions = exceptions
+            .split([',', ' '])
+            .filter(|entry| !entry.is_empty())
+            .map(String::from)
+            .collect();
         Proxies { http: url("http_proxy"), https: url("https_proxy"), exceptions }
     }
 
@@ -32,13 +50,21 @@ impl Proxies {
         let host = host.trim_matches(['[', ']']).trim_end_matches('.').to_lowercase();
         let address = host.parse::<IpAddr>().ok().map(|address| address.to_canonical());
         let is_excepted = |entry: &String| {
-            let entry = entry.strip_suffix(&format!(":{port}")).unwrap_or(entry).trim_matches(['[', ']']);
+            let entry =
+                entry.strip_suffix(&format!(":{port}")).unwrap_or(entry).trim_matches(['[', ']']);
             let domain = entry.trim_start_matches(['*', '.']);
-            let is_in_range = address.zip(entry.parse::<IpNet>().ok()).is_some_and(|(address, range)| range.contains(&address));
-            entry == "*" || host == domain || is_in_range || address.is_none() && host.ends_with(&format!(".{domain}"))
+            let is_in_range = address
+                .zip(entry.parse::<IpNet>().ok())
+                .is_some_and(|(address, range)| range.contains(&address));
+            entry == "*"
+                || host == domain
+                || is_in_range
+                || address.is_none() && host.ends_with(&format!(".{domain}"))
         };
         // Through a proxy, loopback would mean the proxy's own machine.
-        let is_local = host == "localhost" || host.ends_with(".localhost") || address.is_some_and(|address| address.is_loopback());
+        let is_local = host == "localhost"
+            || host.ends_with(".localhost")
+            || address.is_some_and(|address| address.is_loopback());
         let proxy = if scheme == "https" { &self.https } else { &self.http };
         proxy.as_ref().filter(|_| !is_local && !self.exceptions.iter().any(is_excepted))
     }
@@ -51,7 +77,10 @@ pub fn for_host(scheme: &str, host: &str, port: u16) -> Option<&'static Secret> 
 
 /// The error for an invalid proxy URL. It does not quote the URL, which may contain a password.
 pub fn unusable(scheme: &str) -> Error {
-    Error::failed(ErrorCode::ProxyInvalid, format!("{scheme}_proxy of Mainstay's process must be a URL such as http://host:port"))
+    Error::failed(
+        ErrorCode::ProxyInvalid,
+        format!("{scheme}_proxy of Mainstay's process must be a URL such as http://host:port"),
+    )
 }
 
 #[cfg(test)]
@@ -67,7 +96,17 @@ mod tests {
             _ => None,
         });
         let proxy = |host| proxies.choose("https", host, 9000).map(Secret::reveal);
-        for direct in ["corp.example", "s3.corp.example", "10.1.2.3", "minio", "[fd00::1]", "nas.lan", "localhost", "127.0.0.1", "[::1]"] {
+        for direct in [
+            "corp.example",
+            "s3.corp.example",
+            "10.1.2.3",
+            "minio",
+            "[fd00::1]",
+            "nas.lan",
+            "localhost",
+            "127.0.0.1",
+            "[::1]",
+        ] {
             assert_eq!(proxy(direct), None, "{direct}");
         }
         for far in ["s3.example.com", "notcorp.example", "192.0.2.7", "minio.example.com"] {

@@ -1,4 +1,5 @@
-//! Rewind: turning a former primary into a replica by reusing its data, instead of making a full copy.
+//! Rewind: turning a former primary into a replica by reusing its data, instead of making a full
+//! copy.
 
 use crate::{
     Result,
@@ -19,7 +20,12 @@ pub trait Rewind: Send + Sync {
     }
 
     /// Plans the rewind by comparing the stopped node's files with `upstream`. Changes no files.
-    async fn examine(&self, old: &Node, upstream: &Upstream, progress: &Progress) -> Result<Box<dyn RewindPlan>>;
+    async fn examine(
+        &self,
+        old: &Node,
+        upstream: &Upstream,
+        progress: &Progress,
+    ) -> Result<Box<dyn RewindPlan>>;
 
     /// Checks the running replica for damage that its files did not show.
     async fn verify(&self, _node: &Node) -> Result<()> {
@@ -29,16 +35,25 @@ pub trait Rewind: Send + Sync {
 
 #[async_trait]
 pub trait RewindPlan: Send + Sync {
-    /// Creates `into` from the files of `old`, durable and ready to start as a replica. Writes that `upstream` lacks stay readable in
-    /// the directory of `old` at every moment. If there are none, that directory is gone afterwards.
-    async fn apply(&self, old: &Node, into: &Path, upstream: &Upstream, progress: &Progress) -> Result<RebuildMethod>;
+    /// Creates `into` from the files of `old`, durable and ready to start as a replica. Writes that
+    /// `upstream` lacks stay readable in the directory of `old` at every moment. If there are none,
+    /// that directory is gone afterwards.
+    async fn apply(
+        &self,
+        old: &Node,
+        into: &Path,
+        upstream: &Upstream,
+        progress: &Progress,
+    ) -> Result<RebuildMethod>;
 }
 
 /// Returns the end of the WAL. Fails unless the files are a primary's and include WAL.
 pub fn log_of_primary(stored: Option<Stored>) -> Result<LogEnd> {
     match stored {
         Some(Stored { role: NodeRole::Primary, data: StoredData::Log(end) }) => Ok(end),
-        Some(Stored { role: NodeRole::Replica, .. }) => Err(Error::conflict(ErrorCode::NotAPrimary, "it is not a former primary")),
+        Some(Stored { role: NodeRole::Replica, .. }) => {
+            Err(Error::conflict(ErrorCode::NotAPrimary, "it is not a former primary"))
+        }
         _ => Err(Error::failed(ErrorCode::LogMissing, "its log or its data files are missing")),
     }
 }

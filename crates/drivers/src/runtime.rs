@@ -1,7 +1,7 @@
 //! Runtimes, which run engines. The only one so far uses plain processes.
 //!
-//! An instance outlives the agent: the runtime starts it detached and records its pid and start time. After a restart of the agent it is
-//! found by that record, never by pid alone.
+//! An instance outlives the agent: the runtime starts it detached and records its pid and start
+//! time. After a restart of the agent it is found by that record, never by pid alone.
 
 use crate::Result;
 use async_trait::async_trait;
@@ -21,8 +21,9 @@ use tokio::sync::broadcast;
 pub struct InstanceId(pub String);
 
 impl InstanceId {
-    /// The ID of this instance's companion, a second process that depends on it. Stopping or removing this instance first does the same to
-    /// the companion, whose resource usage counts as this instance's.
+    /// The ID of this instance's companion, a second process that depends on it. Stopping or
+    /// removing this instance first does the same to the companion, whose resource usage counts as
+    /// this instance's.
     pub fn companion(&self) -> InstanceId {
         InstanceId(format!("{}-companion", self.0))
     }
@@ -34,7 +35,8 @@ impl std::fmt::Display for InstanceId {
     }
 }
 
-/// A long-running process. `program` is an absolute path that an engine's discovery found; user input never becomes a program or a flag.
+/// A long-running process. `program` is an absolute path that an engine's discovery found; user
+/// input never becomes a program or a flag.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InstanceSpec {
     pub program: PathBuf,
@@ -50,17 +52,20 @@ pub struct InstanceSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow_log_file: Option<PathBuf>,
     pub stop_signal: Signal,
-    /// How long a stopping instance may be idle before it is killed. It is not killed while it writes.
+    /// How long a stopping instance may be idle before it is killed. It is not killed while it
+    /// writes.
     pub grace: Duration,
     /// How often in a row a crashed instance is started again; 0 for throw-away instances.
     pub restarts: u32,
-    /// Whether to run in a network namespace without connectivity, where the system allows it (as root).
+    /// Whether to run in a network namespace without connectivity, where the system allows it (as
+    /// root).
     #[serde(default)]
     pub offline: bool,
     /// Whether this is background work, which the kernel kills first when memory runs out.
     #[serde(default)]
     pub background: bool,
-    /// Pid files that keep the server from starting while their pid exists. Stale ones are removed before the start.
+    /// Pid files that keep the server from starting while their pid exists. Stale ones are removed
+    /// before the start.
     #[serde(default)]
     pub lock_files: Vec<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,8 +80,9 @@ impl InstanceSpec {
     }
 }
 
-/// File access rules for a process that runs as Mainstay's own user, where the kernel can enforce them: it may read everything except
-/// `hidden`, and write only below `writable`. `readable` and `writable` may be below `hidden`.
+/// File access rules for a process that runs as Mainstay's own user, where the kernel can enforce
+/// them: it may read everything except `hidden`, and write only below `writable`. `readable` and
+/// `writable` may be below `hidden`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sandbox {
     pub hidden: Vec<PathBuf>,
@@ -155,7 +161,8 @@ pub enum StopMode {
     Kill,
 }
 
-/// One run of a tool to completion, in its own process group, which is killed if the future is dropped or the tool stalls.
+/// One run of a tool to completion, in its own process group, which is killed if the future is
+/// dropped or the tool stalls.
 #[derive(Debug, Clone)]
 pub struct Exec {
     pub program: PathBuf,
@@ -163,9 +170,11 @@ pub struct Exec {
     pub env: BTreeMap<String, String>,
     pub working_dir: PathBuf,
     pub user: Option<String>,
-    /// Written to standard input, then closed. Secrets go here or into a 0600 file, never into `args`.
+    /// Written to standard input, then closed. Secrets go here or into a 0600 file, never into
+    /// `args`.
     pub stdin: Vec<u8>,
-    /// How long the tool may be idle before it is killed. It is not killed while it reads, writes or computes.
+    /// How long the tool may be idle before it is killed. It is not killed while it reads, writes
+    /// or computes.
     pub timeout: Duration,
     /// Like `InstanceSpec::background`, for the tool and its children.
     pub background: bool,
@@ -206,7 +215,8 @@ pub struct ExecOutput {
     pub stderr: String,
 }
 
-/// A file to write atomically with `mode`. If the agent is root, the file is owned by the `user` of `put_files`.
+/// A file to write atomically with `mode`. If the agent is root, the file is owned by the `user` of
+/// `put_files`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileSpec {
     pub path: PathBuf,
@@ -252,7 +262,8 @@ pub struct ProcessorTime {
 /// Can veto the automatic restart of a crashed instance.
 #[async_trait]
 pub trait RestartGuard: Send + Sync {
-    /// Returns why the instance must not restart. It then stays crashed, with this text as the detail.
+    /// Returns why the instance must not restart. It then stays crashed, with this text as the
+    /// detail.
     async fn objection(&self, instance: &InstanceId) -> Option<String>;
 }
 
@@ -260,22 +271,28 @@ pub trait RestartGuard: Send + Sync {
 pub trait Runtime: Send + Sync {
     fn name(&self) -> &'static str;
 
-    /// Starts the instance, unless it already runs with the same spec. A recorded process that is still alive is adopted; a pid that was
-    /// reused by another process is never touched.
+    /// Starts the instance, unless it already runs with the same spec. A recorded process that is
+    /// still alive is adopted; a pid that was reused by another process is never touched.
     async fn ensure(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance>;
 
-    /// Stops the instance, and returns when the last process of its group is gone. Succeeds if the instance is unknown or stopped.
+    /// Stops the instance, and returns when the last process of its group is gone. Succeeds if the
+    /// instance is unknown or stopped.
     async fn stop(&self, id: &InstanceId, mode: StopMode) -> Result<()>;
 
     /// Sends the instance's main process a reload (SIGHUP).
     async fn reload(&self, id: &InstanceId) -> Result<()>;
 
-    /// Applies these limits to all processes of the instance, at each start until it is removed. The error says why this host cannot.
+    /// Applies these limits to all processes of the instance, at each start until it is removed.
+    /// The error says why this host cannot.
     async fn limit(&self, _id: &InstanceId, _limits: Limits) -> Result<()> {
-        Err(crate::Error::conflict(ErrorCode::NoLimits, format!("the runtime {} has no limits", self.name())))
+        Err(crate::Error::conflict(
+            ErrorCode::NoLimits,
+            format!("the runtime {} has no limits", self.name()),
+        ))
     }
 
-    /// Reapplies the instance's limits, and reports its out-of-memory kills. `None` if it has no limits.
+    /// Reapplies the instance's limits, and reports its out-of-memory kills. `None` if it has no
+    /// limits.
     async fn check_limits(&self, _id: &InstanceId) -> Option<LimitsReport> {
         None
     }
@@ -291,14 +308,15 @@ pub trait Runtime: Send + Sync {
 
     fn watch(&self) -> broadcast::Receiver<InstanceEvent>;
 
-    /// Registers the guard to ask before each automatic restart. Only for runtimes that restart instances themselves.
+    /// Registers the guard to ask before each automatic restart. Only for runtimes that restart
+    /// instances themselves.
     fn guard_restarts(&self, _guard: Weak<dyn RestartGuard>) {}
 
     /// Runs a tool to completion. `Ok` means only that it ran: check `status`.
     async fn exec(&self, exec: Exec) -> Result<ExecOutput>;
 
-    /// Like `exec`, for data of any size: the tool reads from `files.input` and writes to `files.output`, where they are given, and `stdin`
-    /// and `stdout` stay empty.
+    /// Like `exec`, for data of any size: the tool reads from `files.input` and writes to
+    /// `files.output`, where they are given, and `stdin` and `stdout` stay empty.
     async fn exec_on(&self, exec: Exec, files: Streams) -> Result<ExecOutput>;
 
     /// Writes files atomically (tmp, fsync, rename) as `user`.
@@ -312,7 +330,8 @@ pub trait Runtime: Send + Sync {
 
     async fn usage(&self, id: &InstanceId) -> Result<Usage>;
 
-    /// The programs and libraries that the instance's main process runs, and that were replaced on disk since it started.
+    /// The programs and libraries that the instance's main process runs, and that were replaced on
+    /// disk since it started.
     async fn replaced_files(&self, _id: &InstanceId) -> Result<Vec<String>> {
         Ok(vec![])
     }

@@ -5,11 +5,12 @@ use async_trait::async_trait;
 
 #[async_trait]
 pub trait Scripts: Send + Sync {
-    /// Runs the statements on the isolated instance `node`, as the cluster's user in its database. After an error the data
-    /// must not be used.
+    /// Runs the statements on the isolated instance `node`, as the cluster's user in its database.
+    /// After an error the data must not be used.
     async fn run(&self, node: &Node, script: &str) -> Result<()>;
 
-    /// Like [`Self::run`], and ensures that no client can then read a value that the script replaced, or log in with the source's
-    /// credentials. Deletes all databases except the cluster's own and those in `keep`. Returns one sentence for each thing left out.
+    /// Like [`Self::run`], and ensures that no client can then read a value that the script
+    /// replaced, or log in with the source's credentials. Deletes all databases except the
+    /// cluster's own and those in `keep`. Returns one sentence for each thing left out.
     async fn mask(&self, node: &Node, script: &str, keep: &[String]) -> Result<Vec<String>>;
 }

@@ -12,11 +12,13 @@ use std::collections::BTreeMap;
 /// How much of a snapshot a check reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Depth {
-    /// Checks the snapshot record, its trees, the index, and the presence and size of every pack that it needs.
+    /// Checks the snapshot record, its trees, the index, and the presence and size of every pack
+    /// that it needs.
     Structure,
     /// Like `Structure`, and also reads, decrypts and hashes every byte.
     Data,
-    /// Like `Data`, but skips what was read for other snapshots within the last hour, if the storage tracks that.
+    /// Like `Data`, but skips what was read for other snapshots within the last hour, if the
+    /// storage tracks that.
     Unread,
 }
 
@@ -39,12 +41,19 @@ pub struct Scrubbed {
 
 impl Scrubbed {
     /// Scrubs by calling `Storage::verify` for each snapshot.
-    pub async fn one_by_one(storage: &(impl Storage + ?Sized), snapshots: &[String], depth: Depth, progress: &Progress) -> Result<Self> {
+    pub async fn one_by_one(
+        storage: &(impl Storage + ?Sized),
+        snapshots: &[String],
+        depth: Depth,
+        progress: &Progress,
+    ) -> Result<Self> {
         let mut scrubbed = Scrubbed::default();
         for snapshot in snapshots {
             match storage.verify(snapshot, depth, progress).await {
                 Ok(bytes) => scrubbed.bytes += bytes,
-                Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => drop(scrubbed.damaged.insert(snapshot.clone(), e.message)),
+                Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => {
+                    drop(scrubbed.damaged.insert(snapshot.clone(), e.message))
+                }
                 Err(e) => return Err(e),
             }
         }

@@ -9,27 +9,32 @@ use async_trait::async_trait;
 
 #[async_trait]
 pub trait Server: Send + Sync {
-    /// Returns the node with its settings raised to what its data requires, for [`Server::service`]. Called before each start, and may also
-    /// update the node's configuration files.
+    /// Returns the node with its settings raised to what its data requires, for
+    /// [`Server::service`]. Called before each start, and may also update the node's configuration
+    /// files.
     async fn startable(&self, node: &Node) -> Result<Node> {
         Ok(node.clone())
     }
 
-    /// Fails with the code `data_lost` if the stopped node lacks files without which it would start empty. Changes nothing.
+    /// Fails with the code `data_lost` if the stopped node lacks files without which it would start
+    /// empty. Changes nothing.
     async fn check_data(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 
-    /// Returns the files to write and the process to run, as a pure function of the plan. It does not decide whether the node is primary or
-    /// replica: the data directory holds that, so that it survives restarts.
+    /// Returns the files to write and the process to run, as a pure function of the plan. It does
+    /// not decide whether the node is primary or replica: the data directory holds that, so that it
+    /// survives restarts.
     fn service(&self, node: &Node) -> Service;
 
-    /// Initializes `paths.data` as a new, empty primary with the plan's admin account. Runs before the first start. After an interrupted
-    /// call it starts over; a complete directory is left alone.
+    /// Initializes `paths.data` as a new, empty primary with the plan's admin account. Runs before
+    /// the first start. After an interrupted call it starts over; a complete directory is left
+    /// alone.
     async fn bootstrap(&self, node: &Node) -> Result<()>;
 
-    /// Does work that would make clients wait during a planned stop, such as a checkpoint. Called right before the stop, while clients are
-    /// still served. The node is stopped even if this fails.
+    /// Does work that would make clients wait during a planned stop, such as a checkpoint. Called
+    /// right before the stop, while clients are still served. The node is stopped even if this
+    /// fails.
     async fn stopping(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -37,8 +42,8 @@ pub trait Server: Send + Sync {
 
 #[async_trait]
 pub trait Replicas: Send + Sync {
-    /// Prepares `paths.data` (empty or absent) to start as a replica of `upstream`, and copies the data that is needed before the start.
-    /// After an interrupted call it starts over.
+    /// Prepares `paths.data` (empty or absent) to start as a replica of `upstream`, and copies the
+    /// data that is needed before the start. After an interrupted call it starts over.
     async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()>;
 
     /// Removes the slots and ACLs of the replica `leaving` from the primary `node`. Idempotent.

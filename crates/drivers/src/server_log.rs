@@ -1,4 +1,5 @@
-//! Parsing of an engine's server logs. For an engine without a `LogFormat`, each line is an entry without a time.
+//! Parsing of an engine's server logs. For an engine without a `LogFormat`, each line is an entry
+//! without a time.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
@@ -12,7 +13,8 @@ pub trait LogFormat: Send + Sync {
     fn read_line(&self, line: &str) -> LogLine;
     /// Redacts queries and their values from the text of an entry.
     fn without_queries(&self, text: &str) -> String;
-    /// Reads the slow log that the running server keeps in memory, oldest first. The entries' numbers grow until the server restarts.
+    /// Reads the slow log that the running server keeps in memory, oldest first. The entries'
+    /// numbers grow until the server restarts.
     async fn slow_entries(&self, _node: &Node) -> Result<Vec<(u64, LogEntry)>> {
         Ok(vec![])
     }

@@ -1,8 +1,9 @@
 //! Moving open client sessions to the new primary in a planned promotion.
 //!
-//! The gateway passes all bytes of a session through a [`Follower`]. When sessions are paused, the gateway holds the client as soon as its
-//! session is idle, calls `leave` on the old primary, and later `arrive` on the new one. No statement of the client is ever sent twice, and
-//! any failure ends the session.
+//! The gateway passes all bytes of a session through a [`Follower`]. When sessions are paused, the
+//! gateway holds the client as soon as its session is idle, calls `leave` on the old primary, and
+//! later `arrive` on the new one. No statement of the client is ever sent twice, and any failure
+//! ends the session.
 
 use crate::{Result, node::Node};
 use async_trait::async_trait;
@@ -11,10 +12,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 #[async_trait]
 pub trait Sessions: Send + Sync {
-    /// Returns the factory for one cluster's followers. State that they share stays within that cluster.
+    /// Returns the factory for one cluster's followers. State that they share stays within that
+    /// cluster.
     fn followers(&self) -> Followers;
 
-    /// Reads the password verifiers that followers need to repeat a login from the running primary. They alone must not allow a login.
+    /// Reads the password verifiers that followers need to repeat a login from the running primary.
+    /// They alone must not allow a login.
     async fn verifiers(&self, _node: &Node) -> Result<Verifiers> {
         Ok(Verifiers::new())
     }
@@ -48,19 +51,25 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Duplex for T {}
 /// Tracks the protocol state of one client session, so that it can be recreated on another node.
 #[async_trait]
 pub trait Follower: Send {
-    /// Called when the session has connected to a node. `epoch` grows whenever the cluster's primary may have become another process, even
-    /// without a promotion.
+    /// Called when the session has connected to a node. `epoch` grows whenever the cluster's
+    /// primary may have become another process, even without a promotion.
     fn connected(&mut self, _epoch: u64) {}
 
-    /// Inspects bytes from the client, and returns how many to forward now: all, unless `is_pausing`. The rest is passed in again.
+    /// Inspects bytes from the client, and returns how many to forward now: all, unless
+    /// `is_pausing`. The rest is passed in again.
     fn client_sent(&mut self, bytes: &mut [u8], is_pausing: bool) -> usize;
 
     fn node_sent(&mut self, bytes: &[u8]);
 
     fn standing(&self) -> Standing;
 
-    /// Reads the state that the session needs on the new primary from the old one. Called only while the session is `AtRest`.
-    async fn leave(&mut self, _node: &mut dyn Duplex, _verifiers: &Verifiers) -> Result<(), Obstacle> {
+    /// Reads the state that the session needs on the new primary from the old one. Called only
+    /// while the session is `AtRest`.
+    async fn leave(
+        &mut self,
+        _node: &mut dyn Duplex,
+        _verifiers: &Verifiers,
+    ) -> Result<(), Obstacle> {
         Ok(())
     }
 

@@ -6,7 +6,8 @@ use mainstay_model::engine::{Parameter, RecommendedSetting};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The memory or disk space that some settings need, as soon as the server starts or one session uses them.
+/// The memory or disk space that some settings need, as soon as the server starts or one session
+/// uses them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Need {
     pub bytes: u64,
@@ -61,7 +62,8 @@ pub trait Settings: Send + Sync {
     async fn resident_bytes(&self, _node: &Node) -> Result<Option<u64>> {
         Ok(None)
     }
-    /// A warning about what would happen to the running node's data, if it does not fit `node.plan.settings`.
+    /// A warning about what would happen to the running node's data, if it does not fit
+    /// `node.plan.settings`.
     async fn settings_warning(&self, _node: &Node) -> Result<Option<String>> {
         Ok(None)
     }

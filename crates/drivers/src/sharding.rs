@@ -1,5 +1,5 @@
-//! Clusters whose keys are divided among shards. The engine routes clients and fails over by itself; Mainstay forms the
-//! cluster, moves slots and observes.
+//! Clusters whose keys are divided among shards. The engine routes clients and fails over by
+//! itself; Mainstay forms the cluster, moves slots and observes.
 
 use crate::{
     Result,
@@ -35,12 +35,14 @@ pub struct LargeKey {
     pub bytes: u64,
 }
 
-/// Unless a method says otherwise, `node` is running and has a shard in its plan. Errors that a failover may have caused are transient.
+/// Unless a method says otherwise, `node` is running and has a shard in its plan. Errors that a
+/// failover may have caused are transient.
 #[async_trait]
 pub trait Sharding: Send + Sync {
     /// Fails if the data of this primary of an unsharded cluster cannot be sharded.
     async fn check_conversion(&self, node: &Node) -> Result<()>;
-    /// Runs the checks of `check_conversion`, and prepares the data so that the node can start as a shard. The node has no clients.
+    /// Runs the checks of `check_conversion`, and prepares the data so that the node can start as a
+    /// shard. The node has no clients.
     async fn prepare_conversion(&self, node: &Node) -> Result<()>;
 
     /// Assigns these hash slots to a primary that no other node knows yet.
@@ -49,21 +51,30 @@ pub trait Sharding: Send + Sync {
     async fn meet(&self, node: &Node) -> Result<()>;
     /// Makes a new, empty node a replica. A node that already has a role in its shard keeps it.
     async fn follow(&self, node: &Node, primary: &Upstream) -> Result<()>;
-    /// Promotes the replica to primary of its shard. Without `force`, no acknowledged write is lost. With it, neither the primary nor a
-    /// majority is needed, so the caller must know that no other shard owns one of the node's slots.
+    /// Promotes the replica to primary of its shard. Without `force`, no acknowledged write is
+    /// lost. With it, neither the primary nor a majority is needed, so the caller must know that no
+    /// other shard owns one of the node's slots.
     async fn take_over(&self, node: &Node, force: bool) -> Result<()>;
     /// Makes the node forget `leaving`, and nodes that were removed or rebuilt earlier.
     async fn forget(&self, node: &Node, leaving: &[Upstream]) -> Result<()>;
 
     /// The slots of other shards that the primary is importing or has keys of.
     async fn incoming(&self, node: &Node) -> Result<HashSlots>;
-    /// Moves slots with their keys from the primary `node` to the primary `target`, while clients are served. It can be interrupted at any
-    /// time, and resumes an interrupted move. The error `KeysInDoubt` names keys that a user must check; another call continues.
-    async fn move_slots(&self, node: &Node, target: &Upstream, slots: &HashSlots, progress: &Progress) -> Result<()>;
-    /// Closes the primary's unfinished slot moves. The caller must know that none of their keys is in transit.
+    /// Moves slots with their keys from the primary `node` to the primary `target`, while clients
+    /// are served. It can be interrupted at any time, and resumes an interrupted move. The error
+    /// `KeysInDoubt` names keys that a user must check; another call continues.
+    async fn move_slots(
+        &self,
+        node: &Node,
+        target: &Upstream,
+        slots: &HashSlots,
+        progress: &Progress,
+    ) -> Result<()>;
+    /// Closes the primary's unfinished slot moves. The caller must know that none of their keys is
+    /// in transit.
     async fn close_slots(&self, node: &Node) -> Result<()>;
-    /// Restores, on all reachable nodes, the settings that a move has changed. After an interrupted move, a promoted replica refuses writes
-    /// until this is called or the move is resumed.
+    /// Restores, on all reachable nodes, the settings that a move has changed. After an interrupted
+    /// move, a promoted replica refuses writes until this is called or the move is resumed.
     async fn end_move(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
@@ -72,9 +83,15 @@ pub trait Sharding: Send + Sync {
         Ok(LargeKeys::default())
     }
 
-    /// Loads the remaining parts into the isolated `node`, which was started with the first part. Keeps only the keys of `slots`, or with
-    /// `None` all keys. The returned checks compare counts.
-    async fn merge(&self, node: &Node, parts: &[RestoredPart], slots: Option<&HashSlots>) -> Result<Vec<Check>>;
-    /// The hash slot of the key in an assertion query. `None` if the query names no key. `node` may be isolated.
+    /// Loads the remaining parts into the isolated `node`, which was started with the first part.
+    /// Keeps only the keys of `slots`, or with `None` all keys. The returned checks compare counts.
+    async fn merge(
+        &self,
+        node: &Node,
+        parts: &[RestoredPart],
+        slots: Option<&HashSlots>,
+    ) -> Result<Vec<Check>>;
+    /// The hash slot of the key in an assertion query. `None` if the query names no key. `node` may
+    /// be isolated.
     async fn slot_of(&self, node: &Node, question: &str) -> Result<Option<u16>>;
 }

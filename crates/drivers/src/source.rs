@@ -11,7 +11,8 @@ use std::{
     sync::Arc,
 };
 
-/// One entry of a source. Paths are relative and come in path order (`a`, `a/b`, `b`), directories before their contents.
+/// One entry of a source. Paths are relative and come in path order (`a`, `a/b`, `b`), directories
+/// before their contents.
 pub struct Entry {
     pub path: PathBuf,
     pub mode: u32,
@@ -27,24 +28,26 @@ pub enum EntryKind {
     File {
         /// `None` for streams.
         size: Option<u64>,
-        /// If set, a file that is gone when opened is skipped instead of failing the backup. Only for files whose absence WAL replay
-        /// repairs.
+        /// If set, a file that is gone when opened is skipped instead of failing the backup. Only
+        /// for files whose absence WAL replay repairs.
         may_vanish: bool,
         open: Opener,
         keep: Keep,
     },
 }
 
-/// Which bytes of a file the storage reuses from the base backup (see `Base`), because they are unchanged. If every storage has the base
-/// (`Known::everywhere`), the reader yields only the other bytes, in order. Otherwise it yields the whole file, and the agent passes to
-/// each storage what that storage lacks.
+/// Which bytes of a file the storage reuses from the base backup (see `Base`), because they are
+/// unchanged. If every storage has the base (`Known::everywhere`), the reader yields only the other
+/// bytes, in order. Otherwise it yields the whole file, and the agent passes to each storage what
+/// that storage lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Keep {
     #[default]
     Nothing,
     Whole,
-    /// Reuses all but these changed ranges; only if every storage has the base. The ranges are sorted and disjoint, and each begins and
-    /// ends at a chunk boundary (`Held::piece`) or at the end of the file.
+    /// Reuses all but these changed ranges; only if every storage has the base. The ranges are
+    /// sorted and disjoint, and each begins and ends at a chunk boundary (`Held::piece`) or at the
+    /// end of the file.
     Except(Vec<Range<u64>>),
 }
 
@@ -54,7 +57,9 @@ impl Keep {
         match self {
             Keep::Nothing => 0,
             Keep::Whole => size,
-            Keep::Except(changed) => size.saturating_sub(changed.iter().map(|r| r.end - r.start).sum()),
+            Keep::Except(changed) => {
+                size.saturating_sub(changed.iter().map(|r| r.end - r.start).sum())
+            }
         }
     }
 }
@@ -62,28 +67,30 @@ impl Keep {
 /// Opens the content of a file entry.
 pub type Opener = Box<dyn FnOnce() -> io::Result<Box<dyn Read + Send>> + Send>;
 
-/// Stores plain files as reflinks, instantly and without reading them. A storage offers it to a source.
+/// Stores plain files as reflinks, instantly and without reading them. A storage offers it to a
+/// source.
 pub trait Keeper: Send + Sync {
-    /// Clones the just-opened `file` as the entry `path`, truncated or zero-padded to `size` bytes. Returns the file to read from then on:
-    /// the clone, so that what is read equals what is stored. If cloning fails, it returns `file` itself; that failure concerns only this
-    /// storage.
+    /// Clones the just-opened `file` as the entry `path`, truncated or zero-padded to `size` bytes.
+    /// Returns the file to read from then on: the clone, so that what is read equals what is
+    /// stored. If cloning fails, it returns `file` itself; that failure concerns only this storage.
     fn keep(&self, path: &Path, file: File, size: u64) -> File;
 }
 
 /// The input of a backup. Synchronous: it runs on the storage's own threads.
 ///
-/// The storage counts the bytes of every reader, and records every error of `next` and of every reader: one error fails the backup, even if
-/// the underlying library ignores it.
+/// The storage counts the bytes of every reader, and records every error of `next` and of every
+/// reader: one error fails the backup, even if the underlying library ignores it.
 pub trait Source: Send {
     /// The next entry, or `None` at the end. May block until earlier files were read and dropped.
     fn next(&mut self) -> Option<Result<Entry>>;
-    /// Returns the backup's metadata. Called once, after the last entry was read to its end. Waits for child processes and checks footers;
-    /// an error fails the backup.
+    /// Returns the backup's metadata. Called once, after the last entry was read to its end. Waits
+    /// for child processes and checks footers; an error fails the backup.
     fn finish(&mut self) -> Result<Facts>;
     /// Bytes expected, where known, for the progress bar.
     fn expected_bytes(&self) -> Option<u64>;
-    /// Offers a reflink `Keeper`, before the first entry is taken. A source that reads plain files passes each through it when opening it.
-    /// Other sources ignore it, and are read and stored as usual.
+    /// Offers a reflink `Keeper`, before the first entry is taken. A source that reads plain files
+    /// passes each through it when opening it. Other sources ignore it, and are read and stored as
+    /// usual.
     fn offer(&mut self, keeper: Arc<dyn Keeper>) {
         drop(keeper);
     }
@@ -91,8 +98,8 @@ pub trait Source: Send {
     fn base(&self) -> Option<&str> {
         None
     }
-    /// Offers source-side deduplication. A storage with a `ChunkRule` calls this before it takes an entry. If it returns `true`, readers
-    /// yield [chunks](crate::chunks).
+    /// Offers source-side deduplication. A storage with a `ChunkRule` calls this before it takes an
+    /// entry. If it returns `true`, readers yield [chunks](crate::chunks).
     fn deduplicate(&mut self, _index: Arc<dyn ChunkIndex>) -> bool {
         false
     }

@@ -67,12 +67,19 @@ pub trait Ssh: Send + Sync {
 
     fn public_key(&self, private: &Secret) -> Result<PublicKey>;
 
-    /// Signs in only if the machine presents the host key of `to`. The errors `HostKeyUnknown` and `HostKeyChanged` carry the fingerprint
-    /// of the machine's key as their choice. `SshRefused` means a rejected key or password. `own` are Mainstay's own addresses.
-    async fn connect(&self, to: &SshLogin, with: &SignIn, own: Vec<SocketAddr>) -> Result<Box<dyn Remote>>;
+    /// Signs in only if the machine presents the host key of `to`. The errors `HostKeyUnknown` and
+    /// `HostKeyChanged` carry the fingerprint of the machine's key as their choice. `SshRefused`
+    /// means a rejected key or password. `own` are Mainstay's own addresses.
+    async fn connect(
+        &self,
+        to: &SshLogin,
+        with: &SignIn,
+        own: Vec<SocketAddr>,
+    ) -> Result<Box<dyn Remote>>;
 }
 
-/// An SSH connection to a machine. All methods but `authorize` and `revoke` need root there, or `sudo` without a password.
+/// An SSH connection to a machine. All methods but `authorize` and `revoke` need root there, or
+/// `sudo` without a password.
 #[async_trait]
 pub trait Remote: Send + Sync {
     /// The local and the remote address of the connection.
@@ -90,7 +97,8 @@ pub trait Remote: Send + Sync {
 
     async fn replace_host_key(&self, private: &Secret) -> Result<()>;
 
-    /// Copies the binary of this process to the machine, and adds its service. The previous binary is kept for [`Remote::roll_back`].
+    /// Copies the binary of this process to the machine, and adds its service. The previous binary
+    /// is kept for [`Remote::roll_back`].
     async fn install(&self, progress: &Progress) -> Result<()>;
 
     async fn roll_back(&self) -> Result<()>;

@@ -1,7 +1,8 @@
-//! Backup storages. A storage holds repositories, and a repository holds the snapshots of one cluster.
+//! Backup storages. A storage holds repositories, and a repository holds the snapshots of one
+//! cluster.
 //!
-//! A snapshot exists once its record is published. That happens last, after everything that it refers to was written, read back and
-//! checked. Until then no reader sees any of it.
+//! A snapshot exists once its record is published. That happens last, after everything that it
+//! refers to was written, read back and checked. Until then no reader sees any of it.
 
 use crate::{
     Result,
@@ -40,30 +41,40 @@ pub struct StorageSpec {
     pub id: StorageId,
     pub name: String,
     pub place: Place,
-    /// The credential: the secret access key of `s3`, or the private key (OpenSSH, PEM) of `sftp` and of `borg` over SSH. The control plane
-    /// stores it encrypted. The agent keeps it only in memory, or in a file of mode 0600 while a child process needs it.
+    /// The credential: the secret access key of `s3`, or the private key (OpenSSH, PEM) of `sftp`
+    /// and of `borg` over SSH. The control plane stores it encrypted. The agent keeps it only in
+    /// memory, or in a file of mode 0600 while a child process needs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
-    /// The rate limits. They are not part of the storage's identity: after a change, open repositories stay open and use the new limits.
+    /// The rate limits. They are not part of the storage's identity: after a change, open
+    /// repositories stay open and use the new limits.
     #[serde(default)]
     pub limits: Limits,
-    /// Selects among a cluster's repositories in this storage: 1 is the original, and each new master key has its own number.
+    /// Selects among a cluster's repositories in this storage: 1 is the original, and each new
+    /// master key has its own number.
     #[serde(default = "first")]
     pub edition: u32,
-    /// Whether the storage is known to hold good backups. If so, a location without any repository is the wrong one, such as the empty
-    /// mount point of an unmounted disk.
+    /// Whether the storage is known to hold good backups. If so, a location without any repository
+    /// is the wrong one, such as the empty mount point of an unmounted disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub holds_backups: bool,
 }
 
-/// The error code for a storage that is reachable, but has none of the backups that it is known to hold.
+/// The error code for a storage that is reachable, but has none of the backups that it is known to
+/// hold.
 pub const STORAGE_EMPTY: ErrorCode = ErrorCode::StorageEmpty;
 
-/// Whether the error means that the storage refuses deletions until it is reconfigured: an append-only repository, an access key without
-/// that right, or a lock. The caller then leaves the objects, and a mere clean-up does not fail. A rejected login does not count.
+/// Whether the error means that the storage refuses deletions until it is reconfigured: an
+/// append-only repository, an access key without that right, or a lock. The caller then leaves the
+/// objects, and a mere clean-up does not fail. A rejected login does not count.
 pub fn refuses_deletion(e: &Error) -> bool {
-    matches!(e.code, ErrorCode::AppendOnly | ErrorCode::ObjectLocked | ErrorCode::RepositoryInUse | STORAGE_EMPTY)
-        || e.kind == Kind::Forbidden && e.code == ErrorCode::Forbidden
+    matches!(
+        e.code,
+        ErrorCode::AppendOnly
+            | ErrorCode::ObjectLocked
+            | ErrorCode::RepositoryInUse
+            | STORAGE_EMPTY
+    ) || e.kind == Kind::Forbidden && e.code == ErrorCode::Forbidden
 }
 
 /// The prefix that marks the secret of an SFTP storage as a password instead of a private key.
@@ -89,7 +100,8 @@ impl RepositoryRef {
 /// The keys that open a repository. Each has one restic key file in it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RepositoryKeys {
-    /// Mainstay's own key, a restic password. For a joined host it is a ticket instead, with which that host asks the first host.
+    /// Mainstay's own key, a restic password. For a joined host it is a ticket instead, with which
+    /// that host asks the first host.
     pub own: Secret,
     /// The project's recovery keys, restic passwords too.
     pub recovery: Vec<Secret>,
@@ -119,12 +131,13 @@ pub struct Held {
 pub struct Known {
     pub backup: BackupId,
     pub base: Base,
-    /// Whether every storage of this capture has the base. If so, the source's readers leave out the reused bytes.
+    /// Whether every storage of this capture has the base. If so, the source's readers leave out
+    /// the reused bytes.
     pub everywhere: bool,
 }
 
-/// The identity of a snapshot, recorded in its tags and in its last file, `mainstay.json`, so that the catalogue can be rebuilt from the
-/// storage alone.
+/// The identity of a snapshot, recorded in its tags and in its last file, `mainstay.json`, so that
+/// the catalogue can be rebuilt from the storage alone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotLabel {
     pub backup: BackupId,
@@ -143,7 +156,8 @@ pub struct Snapshot {
     pub time: Time,
 }
 
-/// A snapshot's own metadata. Anybody with a key could have written it, so it must be validated before use.
+/// A snapshot's own metadata. Anybody with a key could have written it, so it must be validated
+/// before use.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Described {
     pub label: SnapshotLabel,
@@ -186,7 +200,8 @@ pub enum SnapshotEntryKind {
     File { size: u64 },
 }
 
-/// The destination of `Storage::get`. Called from several threads; a directory comes before its entries.
+/// The destination of `Storage::get`. Called from several threads; a directory comes before its
+/// entries.
 pub trait Sink: Send + Sync {
     /// `false` leaves the entry out.
     fn wants(&self, entry: &SnapshotEntry) -> bool {
@@ -195,14 +210,16 @@ pub trait Sink: Send + Sync {
     }
     fn dir(&self, entry: &SnapshotEntry) -> io::Result<()>;
     fn symlink(&self, entry: &SnapshotEntry, target: &Path) -> io::Result<()>;
-    /// Returns a writer for one file. Bytes are written in order, and the writer is dropped after `finish`.
+    /// Returns a writer for one file. Bytes are written in order, and the writer is dropped after
+    /// `finish`.
     fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>>;
 }
 
 pub trait FileSink: Send {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
-    /// Takes the whole content as a reflink of `file`, and returns the file to read for verification. `None` if that is not possible here:
-    /// write the bytes instead. Called before any `write`.
+    /// Takes the whole content as a reflink of `file`, and returns the file to read for
+    /// verification. `None` if that is not possible here: write the bytes instead. Called before
+    /// any `write`.
     fn share(&mut self, file: &File) -> io::Result<Option<File>> {
         let _ = file;
         Ok(None)
@@ -226,9 +243,15 @@ pub struct StorageUsage {
 
 #[async_trait]
 pub trait Storage: Send + Sync {
-    /// Stores what `source` yields, reads it back, and then publishes the snapshot. After an error nothing is visible. If a snapshot with
-    /// the same `label.backup` exists, it is returned unchanged (the reply of an earlier call was lost).
-    async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored>;
+    /// Stores what `source` yields, reads it back, and then publishes the snapshot. After an error
+    /// nothing is visible. If a snapshot with the same `label.backup` exists, it is returned
+    /// unchanged (the reply of an earlier call was lost).
+    async fn put(
+        &self,
+        label: &SnapshotLabel,
+        source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<Stored>;
 
     /// The snapshot's entries, in path order.
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>>;
@@ -236,13 +259,27 @@ pub trait Storage: Send + Sync {
     /// Streams every wanted entry into `sink`; every byte's hash is checked on the way.
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()>;
 
-    /// Like [`Self::get`], for a part of the files' content. The error [`ErrorCode::NotSupported`] comes before any entry.
-    async fn get_selection(&self, _snapshot: &str, _selection: Selection, _sink: Arc<dyn Sink>, _progress: &Progress) -> Result<()> {
+    /// Like [`Self::get`], for a part of the files' content. The error [`ErrorCode::NotSupported`]
+    /// comes before any entry.
+    async fn get_selection(
+        &self,
+        _snapshot: &str,
+        _selection: Selection,
+        _sink: Arc<dyn Sink>,
+        _progress: &Progress,
+    ) -> Result<()> {
         Err(Error::conflict(ErrorCode::NotSupported, "this kind of storage gives only whole files"))
     }
 
-    /// Like [`Self::get`], for a sink that does not want the files `skipped`. A storage that cannot ask the sink need not transfer them.
-    async fn get_except(&self, snapshot: &str, _skipped: Vec<PathBuf>, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+    /// Like [`Self::get`], for a sink that does not want the files `skipped`. A storage that cannot
+    /// ask the sink need not transfer them.
+    async fn get_except(
+        &self,
+        snapshot: &str,
+        _skipped: Vec<PathBuf>,
+        sink: Arc<dyn Sink>,
+        progress: &Progress,
+    ) -> Result<()> {
         self.get(snapshot, sink, progress).await
     }
 
@@ -252,7 +289,9 @@ pub trait Storage: Send + Sync {
     /// Reads all that is needed to add an unknown snapshot to the catalogue.
     async fn describe(&self, snapshot: &str) -> Result<Described> {
         let (label, facts) = self.facts(snapshot).await?;
-        let size = |e: &SnapshotEntry| if let SnapshotEntryKind::File { size } = e.kind { size } else { 0 };
+        let size = |e: &SnapshotEntry| {
+            if let SnapshotEntryKind::File { size } = e.kind { size } else { 0 }
+        };
         let data_bytes = self.entries(snapshot).await?.iter().map(size).sum();
         Ok(Described { label, facts, data_bytes })
     }
@@ -265,16 +304,23 @@ pub trait Storage: Send + Sync {
         Ok(Listing { snapshots: self.list().await?, damaged: vec![] })
     }
 
-    /// Checks one snapshot, and returns how many bytes were read and found good. An [`Kind::Integrity`] error names the damage.
+    /// Checks one snapshot, and returns how many bytes were read and found good. An
+    /// [`Kind::Integrity`] error names the damage.
     async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64>;
 
-    /// Checks these snapshots, and whatever else in the repository can be checked with them. Damage is in the result; an error means that
-    /// the check could not run.
-    async fn scrub(&self, snapshots: &[String], depth: Depth, progress: &Progress) -> Result<Scrubbed> {
+    /// Checks these snapshots, and whatever else in the repository can be checked with them. Damage
+    /// is in the result; an error means that the check could not run.
+    async fn scrub(
+        &self,
+        snapshots: &[String],
+        depth: Depth,
+        progress: &Progress,
+    ) -> Result<Scrubbed> {
         Scrubbed::one_by_one(self, snapshots, depth, progress).await
     }
 
-    /// Repairs known damage as far as the repository's own data allows. Nothing that a snapshot could use is removed.
+    /// Repairs known damage as far as the repository's own data allows. Nothing that a snapshot
+    /// could use is removed.
     async fn repair(&self, _progress: &Progress) -> Result<()> {
         Ok(())
     }
@@ -282,7 +328,8 @@ pub trait Storage: Send + Sync {
     /// Deletes snapshot records, and ignores missing ones. Only `prune` frees their space.
     async fn delete(&self, snapshots: &[String]) -> Result<()>;
 
-    /// Deletes data that no snapshot refers to, and returns the bytes freed. While a `put` runs, it may fail with `backup_running`.
+    /// Deletes data that no snapshot refers to, and returns the bytes freed. While a `put` runs, it
+    /// may fail with `backup_running`.
     async fn prune(&self) -> Result<u64>;
 
     /// Whether a periodic prune, one that follows no deletion, is worth its cost now.
@@ -297,8 +344,8 @@ pub trait Storage: Send + Sync {
         Ok(None)
     }
 
-    /// The bytes that this process has transferred to and from the storage, over all calls. While the number grows, the storage is alive,
-    /// however slow.
+    /// The bytes that this process has transferred to and from the storage, over all calls. While
+    /// the number grows, the storage is alive, however slow.
     fn moved(&self) -> u64 {
         0
     }
@@ -344,7 +391,8 @@ pub trait Keys: Send + Sync {
     /// Tests the key by opening the repository again, from what is in the storage now.
     async fn try_key(&self, key: &Secret) -> Result<()>;
 
-    /// Exports what is needed besides a key if the repository's own copy is lost: Borg's key export. `None` if a key is enough.
+    /// Exports what is needed besides a key if the repository's own copy is lost: Borg's key
+    /// export. `None` if a key is enough.
     async fn key_export(&self) -> Result<Option<Secret>> {
         Ok(None)
     }
@@ -358,16 +406,17 @@ pub trait Keys: Send + Sync {
 /// Provides the bases of incremental backups.
 #[async_trait]
 pub trait Bases: Send + Sync {
-    /// Returns what a new snapshot can reuse from this one, and the content of the files in `lists`. After an error the backup only has to
-    /// read all data.
+    /// Returns what a new snapshot can reuse from this one, and the content of the files in
+    /// `lists`. After an error the backup only has to read all data.
     async fn base(&self, snapshot: &str, lists: &[&str]) -> Result<Base>;
 }
 
 /// Object locks, which keep anybody from deleting a snapshot before a time.
 #[async_trait]
 pub trait Locks: Send + Sync {
-    /// Locks the snapshot and all data that it needs for `keep`, by the storage's own clock, and returns when the lock ends. `None` if the
-    /// storage cannot lock. Another call can extend the lock, but never shortens it.
+    /// Locks the snapshot and all data that it needs for `keep`, by the storage's own clock, and
+    /// returns when the lock ends. `None` if the storage cannot lock. Another call can extend the
+    /// lock, but never shortens it.
     async fn lock(&self, snapshot: &str, keep: Duration) -> Result<Option<Time>>;
 }
 
@@ -376,16 +425,23 @@ pub trait Locks: Send + Sync {
 pub trait Storages: Send + Sync {
     /// The supported kinds of storage, such as `local`.
     fn kinds(&self) -> Vec<&'static str>;
-    /// Checks that the storage is reachable and writable, and measures its space. Writes and deletes a probe object.
+    /// Checks that the storage is reachable and writable, and measures its space. Writes and
+    /// deletes a probe object.
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport>;
-    /// Lists the storage's repositories by their paths alone. Only opening one shows whether it is valid and the key fits.
+    /// Lists the storage's repositories by their paths alone. Only opening one shows whether it is
+    /// valid and the key fits.
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
         let kind = spec.place.kind();
-        Err(Error::conflict(ErrorCode::NotListable, format!("the content of storages of kind {kind} cannot be listed here")))
+        Err(Error::conflict(
+            ErrorCode::NotListable,
+            format!("the content of storages of kind {kind} cannot be listed here"),
+        ))
     }
-    /// Opens the repository. With `create`, a missing one is created with all its keys; otherwise it is `NotFound`.
+    /// Opens the repository. With `create`, a missing one is created with all its keys; otherwise
+    /// it is `NotFound`.
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>>;
-    /// Like `open`, for a repository that was opened a moment ago. It may skip checking that the repository still exists.
+    /// Like `open`, for a repository that was opened a moment ago. It may skip checking that the
+    /// repository still exists.
     async fn reopen(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         self.open(repository, create).await
     }
@@ -393,7 +449,8 @@ pub trait Storages: Send + Sync {
     fn limit(&self, spec: &StorageSpec) {
         let _ = spec;
     }
-    /// The repositories in which damage was noticed since they were last scrubbed with [`Depth::Structure`]. Contacts no storage.
+    /// The repositories in which damage was noticed since they were last scrubbed with
+    /// [`Depth::Structure`]. Contacts no storage.
     fn with_new_damage(&self) -> Vec<(StorageId, ClusterId)> {
         vec![]
     }
@@ -411,10 +468,20 @@ pub trait Storages: Send + Sync {
 /// Finds and undoes deletions in versioned buckets.
 #[async_trait]
 pub trait Versions: Send + Sync {
-    /// Searches for foreign deletions and overwrites: briefly in the `expected` repositories, or with `None` thoroughly in all. Returns
-    /// `None` if the storage keeps no versions.
-    async fn deletions(&self, spec: &StorageSpec, expected: Option<Vec<Expected>>) -> Result<Option<Vec<Deletion>>>;
+    /// Searches for foreign deletions and overwrites: briefly in the `expected` repositories, or
+    /// with `None` thoroughly in all. Returns `None` if the storage keeps no versions.
+    async fn deletions(
+        &self,
+        spec: &StorageSpec,
+        expected: Option<Vec<Expected>>,
+    ) -> Result<Option<Vec<Deletion>>>;
 
-    /// Makes the object versions of `as_of` current again, in all repositories of the storage. Newer objects stay. Idempotent.
-    async fn undelete(&self, spec: &StorageSpec, as_of: Time, progress: &Progress) -> Result<Undeleted>;
+    /// Makes the object versions of `as_of` current again, in all repositories of the storage.
+    /// Newer objects stay. Idempotent.
+    async fn undelete(
+        &self,
+        spec: &StorageSpec,
+        as_of: Time,
+        progress: &Progress,
+    ) -> Result<Undeleted>;
 }

@@ -1,4 +1,5 @@
-//! The state of a node as read from its files, without its server. Before a primary starts, this is compared with its replicas.
+//! The state of a node as read from its files, without its server. Before a primary starts, this is
+//! compared with its replicas.
 
 use mainstay_model::{
     NodeId,
@@ -28,7 +29,8 @@ pub struct LogEnd {
     pub position: Position,
     /// How many bytes a replica can be ahead of `position` without having an additional write.
     pub slack: u64,
-    /// Histories (timelines) that ended before that of `position` began. Whatever a replica has of them beyond their end was discarded.
+    /// Histories (timelines) that ended before that of `position` began. Whatever a replica has of
+    /// them beyond their end was discarded.
     pub former: Vec<String>,
 }
 
@@ -37,9 +39,11 @@ impl LogEnd {
         LogEnd { position, slack: 0, former: vec![] }
     }
 
-    /// How many bytes a replica at that position is ahead. Zero if that is within `slack`, or its history is unrelated or former.
+    /// How many bytes a replica at that position is ahead. Zero if that is within `slack`, or its
+    /// history is unrelated or former.
     pub fn lacks(&self, replica: &Position) -> u64 {
-        let is_related = origin(replica) == origin(&self.position) && !self.former.contains(&replica.history);
+        let is_related =
+            origin(replica) == origin(&self.position) && !self.former.contains(&replica.history);
         let ahead = replica.bytes.saturating_sub(self.position.bytes);
         if is_related && ahead > self.slack { ahead } else { 0 }
     }
@@ -69,9 +73,14 @@ mod tests {
     fn only_a_replica_of_the_same_or_a_later_history_is_ahead() {
         let at = |history: &str, bytes| Position::in_bytes(history, "", bytes);
         let end = LogEnd { position: at("7/2", 100), slack: 10, former: vec!["7/1".into()] };
-        for (history, bytes, lacks) in
-            [("7/2", 90, 0), ("7/2", 110, 0), ("7/2", 111, 11), ("7/3", 150, 50), ("7/1", 150, 0), ("8/2", 150, 0)]
-        {
+        for (history, bytes, lacks) in [
+            ("7/2", 90, 0),
+            ("7/2", 110, 0),
+            ("7/2", 111, 11),
+            ("7/3", 150, 50),
+            ("7/1", 150, 0),
+            ("8/2", 150, 0),
+        ] {
             assert_eq!(end.lacks(&at(history, bytes)), lacks, "{history} at {bytes}");
         }
     }

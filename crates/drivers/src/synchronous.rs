@@ -10,22 +10,25 @@ use std::collections::BTreeMap;
 
 #[async_trait]
 pub trait Synchronous: Send + Sync {
-    /// Sets the primary's synchronous replicas, and returns the position from which that applies. A write is then acknowledged only when
-    /// one of `replicas` has it on disk; other replicas do not count. An empty list turns this off, and releases waiting writes. The
-    /// setting survives restarts, but no replica or restored backup inherits it.
+    /// Sets the primary's synchronous replicas, and returns the position from which that applies. A
+    /// write is then acknowledged only when one of `replicas` has it on disk; other replicas do not
+    /// count. An empty list turns this off, and releases waiting writes. The setting survives
+    /// restarts, but no replica or restored backup inherits it.
     async fn wait_for_one_of(&self, node: &Node, replicas: &[Upstream]) -> Result<Position>;
 
     /// Opens a session that monitors replication on the running primary.
     async fn watch(&self, node: &Node) -> Result<Box<dyn Watch>>;
 
-    /// The highest position that the running replica has ever confirmed. Fails while that is unknown, such as just after its start.
+    /// The highest position that the running replica has ever confirmed. Fails while that is
+    /// unknown, such as just after its start.
     async fn received(&self, node: &Node) -> Result<Position>;
 }
 
-/// A monitoring session that stays open, as a primary is polled twice a second and a login costs far more than the query.
+/// A monitoring session that stays open, as a primary is polled twice a second and a login costs
+/// far more than the query.
 #[async_trait]
 pub trait Watch: Send + Sync {
-    /// Returns the primary's position and, by name, the position in bytes that each caught-up replica has on disk. Fails if the node is no
-    /// longer a primary.
+    /// Returns the primary's position and, by name, the position in bytes that each caught-up
+    /// replica has on disk. Fails if the node is no longer a primary.
     async fn confirmed(&self) -> Result<(Position, BTreeMap<String, u64>)>;
 }

@@ -1,7 +1,8 @@
-//! The results of restore tests, kept in the storage of the tested backups, so that disaster recovery has them too.
+//! The results of restore tests, kept in the storage of the tested backups, so that disaster
+//! recovery has them too.
 //!
-//! They are a small snapshot of a separate kind beside the backups. The newest one counts; older ones may remain if the storage refuses
-//! deletions.
+//! They are a small snapshot of a separate kind beside the backups. The newest one counts; older
+//! ones may remain if the storage refuses deletions.
 
 pub use crate::found::Tested;
 use crate::{
@@ -19,7 +20,8 @@ pub const TESTS: &str = "restore_tests";
 
 pub type Tests = BTreeMap<BackupId, Tested>;
 
-/// A `Source` that stores test results twice: in the snapshot's facts for Mainstay, and as a file for people.
+/// A `Source` that stores test results twice: in the snapshot's facts for Mainstay, and as a file
+/// for people.
 pub struct Record {
     facts: Facts,
     file: Option<Vec<u8>>,
@@ -28,11 +30,22 @@ pub struct Record {
 
 impl Record {
     pub fn new(tests: &Tests, engine: &str, engine_version: &str, at: Time) -> Result<Record> {
-        let mut facts = Facts { engine: engine.into(), engine_version: engine_version.into(), ..Facts::default() };
+        let mut facts = Facts {
+            engine: engine.into(),
+            engine_version: engine_version.into(),
+            ..Facts::default()
+        };
         for (backup, tested) in tests {
-            facts.names.insert(backup.to_string(), serde_json::to_string(tested).map_err(Error::internal)?);
+            facts.names.insert(
+                backup.to_string(),
+                serde_json::to_string(tested).map_err(Error::internal)?,
+            );
         }
-        Ok(Record { facts, file: Some(serde_json::to_vec_pretty(tests).map_err(Error::internal)?), at })
+        Ok(Record {
+            facts,
+            file: Some(serde_json::to_vec_pretty(tests).map_err(Error::internal)?),
+            at,
+        })
     }
 }
 
@@ -54,7 +67,9 @@ impl Source for Record {
 
 /// Returns the test results in the cluster's newest readable record; empty if there is none.
 pub async fn found_in(storage: &dyn Storage, all: &[Snapshot], cluster: &ClusterId) -> Tests {
-    for snapshot in all.iter().rev().filter(|s| s.label.kind == TESTS && &s.label.cluster == cluster) {
+    for snapshot in
+        all.iter().rev().filter(|s| s.label.kind == TESTS && &s.label.cluster == cluster)
+    {
         if let Ok((label, facts)) = storage.facts(&snapshot.id).await
             && label == snapshot.label
         {
@@ -65,7 +80,9 @@ pub async fn found_in(storage: &dyn Storage, all: &[Snapshot], cluster: &Cluster
 }
 
 fn read(facts: &Facts) -> Tests {
-    let one = |(id, text): (&String, &String)| Some((BackupId::parse(id)?, serde_json::from_str(text).ok()?));
+    let one = |(id, text): (&String, &String)| {
+        Some((BackupId::parse(id)?, serde_json::from_str(text).ok()?))
+    };
     facts.names.iter().filter_map(one).collect()
 }
 
@@ -77,7 +94,8 @@ mod tests {
     fn a_record_reads_back_without_what_is_none() {
         let good = BackupId::new();
         let bad = BackupId::new();
-        let tests = Tests::from([(good, Tested::Passed), (bad, Tested::Damaged("no \"table\"".into()))]);
+        let tests =
+            Tests::from([(good, Tested::Passed), (bad, Tested::Damaged("no \"table\"".into()))]);
         let mut record = Record::new(&tests, "e", "1", Time(1)).unwrap();
         assert!(record.next().unwrap().is_ok());
         assert!(record.next().is_none());

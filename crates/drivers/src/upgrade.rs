@@ -22,30 +22,34 @@ pub struct UpgradePlan {
 /// The name of a check that found something which works only with the old version.
 pub const BROKEN: &str = "broken_by_upgrade";
 
-/// Upgrades that convert the data. They work on a copy and only read the old data, so that the old version can serve it again.
+/// Upgrades that convert the data. They work on a copy and only read the old data, so that the old
+/// version can serve it again.
 #[async_trait]
 pub trait Upgrades: Send + Sync {
-    /// Asks the running primary `node` for known obstacles to the upgrade, one sentence each. `to` is the same node with the new version.
+    /// Asks the running primary `node` for known obstacles to the upgrade, one sentence each. `to`
+    /// is the same node with the new version.
     async fn obstacles(&self, _node: &Node, _to: &Node) -> Result<Vec<String>> {
         Ok(vec![])
     }
 
-    /// Creates `new.paths.data` from the data of `old`, converted for the new version. Neither node is running, and `old` is not changed.
-    /// `new.exposure` is `Isolated`, and the caller removes what is written below `new.paths.run`.
+    /// Creates `new.paths.data` from the data of `old`, converted for the new version. Neither node
+    /// is running, and `old` is not changed. `new.exposure` is `Isolated`, and the caller removes
+    /// what is written below `new.paths.run`.
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()>;
 
-    /// Finishes the upgrade and gathers statistics, on the running isolated instance of the new version. Each `Check::absent` in the result
-    /// is a warning for the user.
+    /// Finishes the upgrade and gathers statistics, on the running isolated instance of the new
+    /// version. Each `Check::absent` in the result is a warning for the user.
     async fn finish(&self, node: &Node, progress: &Progress) -> Result<Vec<Check>>;
 
-    /// The last step of a trial upgrade: tests what may break with the new version, and may change the data to do so. Each failure is a
-    /// `Check::absent` named [`BROKEN`].
+    /// The last step of a trial upgrade: tests what may break with the new version, and may change
+    /// the data to do so. Each failure is a `Check::absent` named [`BROKEN`].
     async fn rehearse(&self, _node: &Node) -> Result<Vec<Check>> {
         Ok(vec![])
     }
 }
 
-/// Whether both versions begin with the same `count` numbers, and `to` is not older than `from`. A `count` of 0 checks only the order.
+/// Whether both versions begin with the same `count` numbers, and `to` is not older than `from`. A
+/// `count` of 0 checks only the order.
 pub fn same_series(from: &str, to: &str, count: usize) -> bool {
     let series = |version: &str| numbers(version).into_iter().take(count).collect::<Vec<_>>();
     series(from) == series(to) && order(from, to) != Ordering::Greater

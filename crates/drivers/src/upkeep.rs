@@ -5,22 +5,24 @@ use async_trait::async_trait;
 
 #[async_trait]
 pub trait Upkeep: Send + Sync {
-    /// Corrects what an earlier version of Mainstay has left in the data of the running `node`. Runs once for each process of
-    /// the server and of the agent, on primaries and replicas.
+    /// Corrects what an earlier version of Mainstay has left in the data of the running `node`.
+    /// Runs once for each process of the server and of the agent, on primaries and replicas.
     async fn repair(&self, node: &Node) -> Result<()>;
 
-    /// Adapts to changes that users made directly in the database, for example by updating privileges. Runs about once a minute, on
-    /// primaries and replicas.
+    /// Adapts to changes that users made directly in the database, for example by updating
+    /// privileges. Runs about once a minute, on primaries and replicas.
     async fn maintain(&self, _node: &Node) -> Result<()> {
         Ok(())
     }
 
-    /// Lists, for display, the collations whose version on this host differs from the version that the data was sorted with.
+    /// Lists, for display, the collations whose version on this host differs from the version that
+    /// the data was sorted with.
     async fn changed_collations(&self, _node: &Node) -> Result<Vec<String>> {
         Ok(vec![])
     }
 
-    /// Rebuilds the running primary's indexes that use changed collations, which then no longer count as changed. Returns how many.
+    /// Rebuilds the running primary's indexes that use changed collations, which then no longer
+    /// count as changed. Returns how many.
     async fn reindex(&self, _node: &Node, _progress: &Progress) -> Result<u64> {
         Ok(0)
     }

@@ -4,8 +4,9 @@ use crate::{Result, node::Node};
 use async_trait::async_trait;
 use mainstay_model::db_user::{Database, DbUser, ReplicationSlot};
 
-/// Manages the database users in the plan's accounts. [`AccountKeeper::ensure`](crate::engine::AccountKeeper::ensure) applies all of them
-/// to a served node.
+/// Manages the database users in the plan's accounts.
+/// [`AccountKeeper::ensure`](crate::engine::AccountKeeper::ensure) applies all of them to a served
+/// node.
 #[async_trait]
 pub trait Users: Send + Sync {
     /// Whether users are stored with the data, so that replicas and backups have them.
@@ -14,27 +15,38 @@ pub trait Users: Send + Sync {
     }
     /// Fails unless this user can be created on the running primary.
     async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()>;
-    /// Fails unless the running primary can change the user in place. Returns the side effects, one sentence each.
-    async fn check_change(&self, node: &Node, before: &DbUser, after: &DbUser) -> Result<Vec<String>>;
-    /// The name of the second login that the user needs to have two valid passwords. `None` if one login can have both.
+    /// Fails unless the running primary can change the user in place. Returns the side effects, one
+    /// sentence each.
+    async fn check_change(
+        &self,
+        node: &Node,
+        before: &DbUser,
+        after: &DbUser,
+    ) -> Result<Vec<String>>;
+    /// The name of the second login that the user needs to have two valid passwords. `None` if one
+    /// login can have both.
     async fn second_login(&self, _node: &Node, _name: &str) -> Result<Option<String>> {
         Ok(None)
     }
-    /// Fails if deleting the user would break something. Returns the side effects, one sentence each.
+    /// Fails if deleting the user would break something. Returns the side effects, one sentence
+    /// each.
     async fn check_removal(&self, _node: &Node, _name: &str) -> Result<Vec<String>> {
         Ok(vec![])
     }
-    /// Creates or updates the user on the running primary to match the plan, or deletes it if the plan has no such user.
+    /// Creates or updates the user on the running primary to match the plan, or deletes it if the
+    /// plan has no such user.
     async fn apply(&self, node: &Node, name: &str) -> Result<()>;
-    /// Gives a replication user the rights that an earlier version of Mainstay did not grant. It can run beside any operation: it
-    /// changes no login, creates no user, and does nothing on a node that accepts no writes.
+    /// Gives a replication user the rights that an earlier version of Mainstay did not grant. It
+    /// can run beside any operation: it changes no login, creates no user, and does nothing on a
+    /// node that accepts no writes.
     async fn update_replication_rights(&self, _node: &Node, _name: &str) -> Result<()> {
         Ok(())
     }
-    /// Applies the user's per-node state that is not replicated, such as access rules, and ends its sessions if it is disabled. Called on
-    /// every node, running or not.
+    /// Applies the user's per-node state that is not replicated, such as access rules, and ends its
+    /// sessions if it is disabled. Called on every node, running or not.
     async fn enforce(&self, node: &Node, name: &str) -> Result<()>;
-    /// Ends the user's sessions, as they may keep the rights that they began with. Called on every node, running or not.
+    /// Ends the user's sessions, as they may keep the rights that they began with. Called on every
+    /// node, running or not.
     async fn disconnect(&self, node: &Node, name: &str) -> Result<()>;
 }
 
@@ -56,12 +68,15 @@ pub trait Databases: Send + Sync {
 pub trait Slots: Send + Sync {
     /// The settings that a replication user needs.
     fn settings(&self) -> &'static [(&'static str, &'static str)];
-    /// Lists the slots. `failover` says only that a slot is marked to be synced to replicas. A replica lists its fully synced slots.
+    /// Lists the slots. `failover` says only that a slot is marked to be synced to replicas. A
+    /// replica lists its fully synced slots.
     async fn list(&self, node: &Node) -> Result<Vec<ReplicationSlot>>;
-    /// Marks the running primary's slots for failover, so that they survive a promotion, if the version supports that.
+    /// Marks the running primary's slots for failover, so that they survive a promotion, if the
+    /// version supports that.
     async fn keep(&self, node: &Node) -> Result<()>;
     /// Drops the slot on the running primary. Succeeds if it does not exist.
     async fn remove(&self, node: &Node, name: &str) -> Result<()>;
-    /// Lists the slots that the running node has synced from a primary, also after its promotion. Prompts a replica to sync the others.
+    /// Lists the slots that the running node has synced from a primary, also after its promotion.
+    /// Prompts a replica to sync the others.
     async fn synced(&self, node: &Node) -> Result<Vec<String>>;
 }

@@ -10,7 +10,8 @@ pub use mainstay_model::workload::Counters;
 pub trait Workload: Send + Sync {
     /// Lists the client sessions, without those of Mainstay or of other nodes.
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>>;
-    /// Cancels a client session's query, or with `terminates` ends the session. Returns `false` if there is no such session.
+    /// Cancels a client session's query, or with `terminates` ends the session. Returns `false` if
+    /// there is no such session.
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool>;
     async fn statements(&self, node: &Node) -> Result<Statements>;
     /// Lists the largest tables or keys.

@@ -1,5 +1,5 @@
-//! Shared code for the engines of attached clusters. Mainstay neither runs nor restores them; a backup consists of plain files, and
-//! includes the steps for a manual restore.
+//! Shared code for the engines of attached clusters. Mainstay neither runs nor restores them; a
+//! backup consists of plain files, and includes the steps for a manual restore.
 
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -96,9 +96,13 @@ impl<E: BackupSource> Engine for AttachedEngine<E> {
 
     async fn probe(&self, node: &Node, now: Time) -> Observed {
         match self.0.trouble(node).await {
-            Ok(trouble) => {
-                Observed { state: EngineState::Ready, role: Some(NodeRole::Primary), detail: None, trouble, ..Observed::unknown(now, "") }
-            }
+            Ok(trouble) => Observed {
+                state: EngineState::Ready,
+                role: Some(NodeRole::Primary),
+                detail: None,
+                trouble,
+                ..Observed::unknown(now, "")
+            },
             Err(e) => Observed::unknown(now, e.message),
         }
     }
@@ -124,13 +128,19 @@ impl<E: BackupSource> Settings for AttachedEngine<E> {
 
     async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {
         let all = self.0.parameters();
-        Ok(all.iter().map(|parameter| (parameter.name.clone(), setting(&all, node, &parameter.name))).collect())
+        Ok(all
+            .iter()
+            .map(|parameter| (parameter.name.clone(), setting(&all, node, &parameter.name)))
+            .collect())
     }
 }
 
 impl<E: BackupSource> AttachedEngine<E> {
     fn not_run(&self) -> Error {
-        let sentence = format!("Mainstay does not run {}; `mainstay restore steps` leads through a restore", E::INFO.title);
+        let sentence = format!(
+            "Mainstay does not run {}; `mainstay restore steps` leads through a restore",
+            E::INFO.title
+        );
         Error::conflict(ErrorCode::Attached, sentence)
     }
 }
@@ -139,10 +149,20 @@ impl<E: BackupSource> AttachedEngine<E> {
 impl<E: BackupSource> Backups for AttachedEngine<E> {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
         let Captured { mut items, facts, mut finish } = self.0.capture(node, progress).await?;
-        let text =
-            |(at, step): (usize, &RestoreStep)| format!("\n# {}. {}\n# {}\n{}\n", at + 1, step.title, step.text, step.commands.join("\n"));
+        let text = |(at, step): (usize, &RestoreStep)| {
+            format!(
+                "\n# {}. {}\n# {}\n{}\n",
+                at + 1,
+                step.title,
+                step.text,
+                step.commands.join("\n")
+            )
+        };
         let steps: String = self.0.restore_steps(&facts).iter().enumerate().map(text).collect();
-        items.insert(STEPS.into(), Item::Bytes(format!("# Set DIR to the folder of this file.\n{steps}").into()));
+        items.insert(
+            STEPS.into(),
+            Item::Bytes(format!("# Set DIR to the folder of this file.\n{steps}").into()),
+        );
         Ok(Box::new(Summed::new(items, move || finish().map(|()| facts.clone()))))
     }
 

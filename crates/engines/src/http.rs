@@ -7,7 +7,10 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::netns::in_network_of;
 use mainstay_model::{Error, ErrorCode};
-use reqwest::{Certificate, Client, Identity, Method, Response, StatusCode, header::AUTHORIZATION, redirect::Policy};
+use reqwest::{
+    Certificate, Client, Identity, Method, Response, StatusCode, header::AUTHORIZATION,
+    redirect::Policy,
+};
 use serde_json::Value;
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -24,8 +27,8 @@ pub(crate) enum At {
     Remote(String, Option<Vec<u8>>),
 }
 
-/// An isolated server that cannot listen on a Unix socket. It is called from within the network of its process; where that is
-/// ours, only mutual TLS keeps others out.
+/// An isolated server that cannot listen on a Unix socket. It is called from within the network of
+/// its process; where that is ours, only mutual TLS keeps others out.
 #[derive(Clone)]
 pub(crate) struct Enclosed {
     pub address: SocketAddr,
@@ -62,28 +65,46 @@ impl Api {
 
     /// A `body` that is a string is sent as it is.
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Response> {
-        let client = Client::builder().no_proxy().redirect(Policy::none()).read_timeout(self.silence);
+        let client =
+            Client::builder().no_proxy().redirect(Policy::none()).read_timeout(self.silence);
         let (client, server) = match &self.at {
-            At::Tcp(address) | At::Within(address, _) => (client.tls_certs_only([]), format!("http://{address}")),
-            At::Socket(path) => (client.tls_certs_only([]).unix_socket(path.clone()), "http://localhost".into()),
+            At::Tcp(address) | At::Within(address, _) => {
+                (client.tls_certs_only([]), format!("http://{address}"))
+            }
+            At::Socket(path) => {
+                (client.tls_certs_only([]).unix_socket(path.clone()), "http://localhost".into())
+            }
             At::Remote(url, ca) => {
                 let (host, port) = host_and_port("url", url)?;
-                let client = client.resolve_to_addrs(&host, &Outgoing::default().resolve("url", &host, port).await?);
-                let ca =
-                    Certificate::from_pem_bundle(ca.as_deref().unwrap_or_default()).map_err(|_| Error::invalid("ca", "is not in PEM"))?;
-                let client = if url.starts_with("https:") { client.tls_certs_merge(ca) } else { client.tls_certs_only([]) };
+                let client = client.resolve_to_addrs(
+                    &host,
+                    &Outgoing::default().resolve("url", &host, port).await?,
+                );
+                let ca = Certificate::from_pem_bundle(ca.as_deref().unwrap_or_default())
+                    .map_err(|_| Error::invalid("ca", "is not in PEM"))?;
+                let client = if url.starts_with("https:") {
+                    client.tls_certs_merge(ca)
+                } else {
+                    client.tls_certs_only([])
+                };
                 (client, url.trim_end_matches('/').into())
             }
             At::Enclosed(Enclosed { address, ca, identity, .. }) => {
                 let ca = Certificate::from_pem(ca.as_bytes());
                 let identity = Identity::from_pem(identity.as_bytes());
-                let client = client.tls_certs_only([ca.map_err(Error::internal)?]).identity(identity.map_err(Error::internal)?);
+                let client = client
+                    .tls_certs_only([ca.map_err(Error::internal)?])
+                    .identity(identity.map_err(Error::internal)?);
                 (client, format!("https://{address}"))
             }
         };
         let client = client.connect_timeout(self.silence).build().map_err(Error::internal)?;
         let request = client.request(method, format!("{server}{path}"));
-        let request = if self.authorization.is_empty() { request } else { request.header(AUTHORIZATION, &self.authorization) };
+        let request = if self.authorization.is_empty() {
+            request
+        } else {
+            request.header(AUTHORIZATION, &self.authorization)
+        };
         let request = match body {
             Some(Value::String(text)) => request.body(text.clone()),
             Some(body) => request.json(body),
@@ -94,48 +115,78 @@ impl Api {
 
     /// Whatever its status is.
     pub async fn answer(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Answer> {
-        let (At::Enclosed(Enclosed { pid, .. }) | At::Within(_, pid)) = self.at else { return self.answer_here(method, path, body).await };
+        let (At::Enclosed(Enclosed { pid, .. }) | At::Within(_, pid)) = self.at else {
+            return self.answer_here(method, path, body).await;
+        };
         let api = self.clone();
         let path = path.to_string();
         let body = body.cloned();
         in_network_of(pid, move || {
-            tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(api.answer_here(method, &path, body.as_ref()))
+            tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?
+                .block_on(api.answer_here(method, &path, body.as_ref()))
         })
         .await
     }
 
-    async fn answer_here(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Answer> {
+    async fn answer_here(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Answer> {
         let response = self.send(method, path, body).await?;
         let status = response.status();
         let bytes = response.bytes().await.map_err(|e| self.broken(&e))?;
-        Ok(Answer { status, body: serde_json::from_slice(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).trim().into()) })
+        Ok(Answer {
+            status,
+            body: serde_json::from_slice(&bytes)
+                .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).trim().into()),
+        })
     }
 
     /// The body of a success.
-    pub async fn ask(&self, doing: &str, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
+    pub async fn ask(
+        &self,
+        doing: &str,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Value> {
         let answer = self.answer(method, path, body).await?;
         if answer.status.is_success() { Ok(answer.body) } else { Err(self.refused(doing, &answer)) }
     }
 
     pub fn refused(&self, doing: &str, answer: &Answer) -> Error {
-        let sentence = format!("{} refused while Mainstay was {doing}: {}", self.name, answer.reason());
+        let sentence =
+            format!("{} refused while Mainstay was {doing}: {}", self.name, answer.reason());
         match answer.status {
-            StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => Error::unavailable(ErrorCode::EngineBusy, sentence),
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
+                Error::unavailable(ErrorCode::EngineBusy, sentence)
+            }
             _ => Error::failed(ErrorCode::EngineRefused, sentence),
         }
     }
 
     pub fn broken(&self, e: &reqwest::Error) -> Error {
         match () {
-            () if e.is_timeout() => {
-                Error::unavailable(ErrorCode::EngineSilent, format!("{} did not answer within {:?}", self.name, self.silence))
-            }
+            () if e.is_timeout() => Error::unavailable(
+                ErrorCode::EngineSilent,
+                format!("{} did not answer within {:?}", self.name, self.silence),
+            ),
             () if format!("{e:?}").contains("InvalidCertificate") => Error::failed(
                 ErrorCode::CertificateRefused,
                 format!("the certificate of {} is not trusted, or is for another name", self.name),
             ),
-            () if e.is_connect() => Error::unavailable(ErrorCode::NoServer, format!("{} does not accept connections", self.name)),
-            () => Error::unavailable(ErrorCode::NoServer, format!("{} closed the connection before it had answered", self.name)),
+            () if e.is_connect() => Error::unavailable(
+                ErrorCode::NoServer,
+                format!("{} does not accept connections", self.name),
+            ),
+            () => Error::unavailable(
+                ErrorCode::NoServer,
+                format!("{} closed the connection before it had answered", self.name),
+            ),
         }
     }
 }
@@ -148,9 +199,21 @@ impl Answer {
     pub fn reason(&self) -> String {
         // The status says more than a page of HTML.
         let is_words = |said: &&str| !said.is_empty() && !said.starts_with('<');
-        let places = ["/reason", "/message", "/error", "/error/root_cause/0/reason", "/error/reason", "/exception", ""];
-        let said = places.iter().find_map(|place| self.body.pointer(place)?.as_str().filter(is_words));
-        said.map_or_else(|| format!("HTTP status {}", self.status), |said| said.chars().take(400).collect())
+        let places = [
+            "/reason",
+            "/message",
+            "/error",
+            "/error/root_cause/0/reason",
+            "/error/reason",
+            "/exception",
+            "",
+        ];
+        let said =
+            places.iter().find_map(|place| self.body.pointer(place)?.as_str().filter(is_words));
+        said.map_or_else(
+            || format!("HTTP status {}", self.status),
+            |said| said.chars().take(400).collect(),
+        )
     }
 }
 

@@ -7,7 +7,10 @@ const OLDEST: u32 = 17;
 
 /// The directories with a program `java` that is new enough, that of the machine first.
 pub(crate) fn bin_dirs(extra: &[PathBuf]) -> Vec<PathBuf> {
-    let is_usable = |dir: &PathBuf| host_files::is_file(dir.join("java")) && major(&dir.join("java")).is_none_or(|major| major >= OLDEST);
+    let is_usable = |dir: &PathBuf| {
+        host_files::is_file(dir.join("java"))
+            && major(&dir.join("java")).is_none_or(|major| major >= OLDEST)
+    };
     roots(extra).map(|root| root.join("usr/bin")).filter(is_usable).collect()
 }
 
@@ -18,7 +21,10 @@ pub(crate) fn lacking(extra: &[PathBuf]) -> Vec<&'static str> {
 
 /// From the file `release` of its installation; Java 8 calls itself 1.8 there.
 fn major(java: &Path) -> Option<u32> {
-    let release = host_files::read_to_string(host_files::canonicalize(java).ok()?.ancestors().nth(2)?.join("release")).ok()?;
+    let release = host_files::read_to_string(
+        host_files::canonicalize(java).ok()?.ancestors().nth(2)?.join("release"),
+    )
+    .ok()?;
     let version = release.lines().find_map(|line| line.strip_prefix("JAVA_VERSION="))?;
     version_key(version.trim_matches('"')).first().copied()
 }
@@ -27,13 +33,23 @@ fn major(java: &Path) -> Option<u32> {
 mod tests {
     #[test]
     fn an_old_java_is_passed_over() {
-        for (version, is_usable) in [("1.8.0_412", false), ("11.0.23", false), ("21.0.10-internal", true)] {
+        for (version, is_usable) in
+            [("1.8.0_412", false), ("11.0.23", false), ("21.0.10-internal", true)]
+        {
             let root = tempfile::tempdir().unwrap();
             let bin_dir = root.path().join("usr/bin");
             std::fs::create_dir_all(&bin_dir).unwrap();
             std::fs::write(bin_dir.join("java"), "").unwrap();
-            std::fs::write(root.path().join("usr/release"), format!("IMPLEMENTOR=\"x\"\nJAVA_VERSION=\"{version}\"\n")).unwrap();
-            assert_eq!(super::bin_dirs(&[root.path().into()]).contains(&bin_dir), is_usable, "{version}");
+            std::fs::write(
+                root.path().join("usr/release"),
+                format!("IMPLEMENTOR=\"x\"\nJAVA_VERSION=\"{version}\"\n"),
+            )
+            .unwrap();
+            assert_eq!(
+                super::bin_dirs(&[root.path().into()]).contains(&bin_dir),
+                is_usable,
+                "{version}"
+            );
         }
     }
 }

@@ -1,6 +1,7 @@
-//! The engines that Mainstay supports. [`all`] is the only list of them: forms, help texts, the manual's tables and the conformance tests
-//! iterate over it, and no other crate names an engine. To add an engine, add one file or folder here and one line to that list. The
-//! three large families, and the code that all engines share, are crates in the folders beside `src`.
+//! The engines that Mainstay supports. [`all`] is the only list of them: forms, help texts, the
+//! manual's tables and the conformance tests iterate over it, and no other crate names an engine.
+//! To add an engine, add one file or folder here and one line to that list. The three large
+//! families, and the code that all engines share, are crates in the folders beside `src`.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
 
 mod attached;

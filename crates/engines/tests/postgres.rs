@@ -58,7 +58,12 @@ impl Bed {
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
         let runtime = Arc::new(TestRuntime::default());
         let engine = mainstay_engines::by_name("postgres").unwrap();
-        let installed = engine.discover(runtime.as_ref(), &[]).await.first().expect("PostgreSQL is installed").clone();
+        let installed = engine
+            .discover(runtime.as_ref(), &[])
+            .await
+            .first()
+            .expect("PostgreSQL is installed")
+            .clone();
         Bed { dir, runtime, engine, installed }
     }
 
@@ -93,8 +98,13 @@ impl Bed {
             shard: None,
         };
         let root = self.dir.path().join(format!("{cluster}{number}"));
-        let paths =
-            Paths { data: root.join("data"), run: root.join("run"), log: root.join("log"), sockets: root.join("s"), root: root.clone() };
+        let paths = Paths {
+            data: root.join("data"),
+            run: root.join("run"),
+            log: root.join("log"),
+            sockets: root.join("s"),
+            root: root.clone(),
+        };
         for dir in [&root, &paths.run, &paths.log, &paths.sockets] {
             self.runtime.put_dir(self.installed.user.as_deref(), dir, 0o700).await.unwrap();
         }
@@ -111,11 +121,19 @@ impl Bed {
 
     async fn start(&self, node: &Node) {
         let service = self.engine.server().unwrap().service(node);
-        self.runtime.put_files(node.installed.user.as_deref(), service.files.clone()).await.unwrap();
+        self.runtime
+            .put_files(node.installed.user.as_deref(), service.files.clone())
+            .await
+            .unwrap();
         self.runtime.ensure(&instance(node), &service.spec).await.unwrap();
         eventually("the node is ready", async || {
             let log = saw(std::fs::read_to_string(&service.spec.log_file).unwrap_or_default());
-            assert_eq!(self.runtime.inspect(&instance(node)).await.unwrap().state, InstanceState::Running, "{}: {log}", node.plan.name);
+            assert_eq!(
+                self.runtime.inspect(&instance(node)).await.unwrap().state,
+                InstanceState::Running,
+                "{}: {log}",
+                node.plan.name
+            );
             self.probe(node).await.state == EngineState::Ready
         })
         .await;
@@ -142,7 +160,12 @@ impl Bed {
 
     async fn replica(&self, of: &Node, number: u32) -> Node {
         let node = self.node(of.plan.cluster_name.as_str(), number).await;
-        self.engine.replicas().unwrap().join(&node, &upstream(of), &Progress::default()).await.unwrap();
+        self.engine
+            .replicas()
+            .unwrap()
+            .join(&node, &upstream(of), &Progress::default())
+            .await
+            .unwrap();
         self.start(&node).await;
         node
     }
@@ -155,15 +178,22 @@ impl Bed {
     }
 }
 
-fn store(mut source: Box<dyn Source>, into: &Path, engine: &dyn Engine) -> mainstay_model::Result<Facts> {
+fn store(
+    mut source: Box<dyn Source>,
+    into: &Path,
+    engine: &dyn Engine,
+) -> mainstay_model::Result<Facts> {
     let mut last = PathBuf::new();
     while let Some(entry) = source.next() {
         let entry = entry?;
         assert!(entry.path > last, "{} comes after {}", entry.path.display(), last.display());
         last = entry.path.clone();
-        let target = engine.abilities().backups.unwrap().restored_path(&entry.path).map(|p| into.join(p));
+        let target =
+            engine.abilities().backups.unwrap().restored_path(&entry.path).map(|p| into.join(p));
         match (entry.kind, target) {
-            (EntryKind::Dir, target) => std::fs::create_dir_all(target.unwrap_or(into.to_owned())).unwrap(),
+            (EntryKind::Dir, target) => {
+                std::fs::create_dir_all(target.unwrap_or(into.to_owned())).unwrap()
+            }
             (EntryKind::Symlink { .. }, _) => panic!("a link"),
             (EntryKind::File { size, may_vanish, open, .. }, target) => {
                 let mut reader = match open() {
@@ -188,12 +218,27 @@ fn instance(node: &Node) -> InstanceId {
 }
 
 fn upstream(node: &Node) -> Upstream {
-    Upstream { node: node.plan.id.clone(), name: node.plan.name.clone(), address: node.plan.address, port: node.plan.port }
+    Upstream {
+        node: node.plan.id.clone(),
+        name: node.plan.name.clone(),
+        address: node.plan.address,
+        port: node.plan.port,
+    }
 }
 
-async fn login(node: &Node, user: &str, password: &str, database: &str) -> Result<Client, tokio_postgres::Error> {
+async fn login(
+    node: &Node,
+    user: &str,
+    password: &str,
+    database: &str,
+) -> Result<Client, tokio_postgres::Error> {
     let mut config = tokio_postgres::Config::new();
-    config.host(node.plan.address.to_string()).port(node.plan.port).user(user).password(password).dbname(database);
+    config
+        .host(node.plan.address.to_string())
+        .port(node.plan.port)
+        .user(user)
+        .password(password)
+        .dbname(database);
     let (client, connection) = config.connect(NoTls).await?;
     tokio::spawn(connection);
     Ok(client)
@@ -201,11 +246,18 @@ async fn login(node: &Node, user: &str, password: &str, database: &str) -> Resul
 
 async fn client(node: &Node) -> Client {
     let user = &node.plan.accounts.user;
-    login(node, &user.user, user.password.reveal(), user.database.as_deref().unwrap()).await.unwrap()
+    login(node, &user.user, user.password.reveal(), user.database.as_deref().unwrap())
+        .await
+        .unwrap()
 }
 
 async fn count(node: &Node, table: &str) -> i64 {
-    saw(client(node).await.query_one(&format!("SELECT count(*) FROM {table}"), &[]).await.map(|r| r.get(0))).unwrap_or(-1)
+    saw(client(node)
+        .await
+        .query_one(&format!("SELECT count(*) FROM {table}"), &[])
+        .await
+        .map(|r| r.get(0)))
+    .unwrap_or(-1)
 }
 
 fn all_good(checks: &[Check]) {
@@ -224,23 +276,39 @@ async fn a_new_primary_serves_its_user_and_nobody_else() {
     bed.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
 
     let user = client(&node).await;
-    for sql in ["CREATE TABLE t (n int)", "CREATE ROLE app LOGIN PASSWORD 'x'", "CREATE DATABASE other"] {
+    for sql in
+        ["CREATE TABLE t (n int)", "CREATE ROLE app LOGIN PASSWORD 'x'", "CREATE DATABASE other"]
+    {
         user.batch_execute(sql).await.unwrap();
     }
     login(&node, "app", "x", "other").await.unwrap();
     assert!(login(&node, "user_pg_one", "wrong", "pg_one").await.is_err());
-    assert!(login(&node, "mainstay", "admin-secret", "postgres").await.is_err(), "the administrator has no business on TCP");
-    for role in ["pg_execute_server_program", "pg_write_server_files", "pg_read_server_files", "mainstay"] {
-        assert!(user.batch_execute(&format!("GRANT {role} TO user_pg_one")).await.is_err(), "{role}");
+    assert!(
+        login(&node, "mainstay", "admin-secret", "postgres").await.is_err(),
+        "the administrator has no business on TCP"
+    );
+    for role in
+        ["pg_execute_server_program", "pg_write_server_files", "pg_read_server_files", "mainstay"]
+    {
+        assert!(
+            user.batch_execute(&format!("GRANT {role} TO user_pg_one")).await.is_err(),
+            "{role}"
+        );
     }
     assert!(user.batch_execute("COPY t TO PROGRAM 'id'").await.is_err());
 
     let seen = bed.probe(&node).await;
-    assert_eq!((seen.state, seen.role, seen.connections), (EngineState::Ready, Some(NodeRole::Primary), Some(1)));
+    assert_eq!(
+        (seen.state, seen.role, seen.connections),
+        (EngineState::Ready, Some(NodeRole::Primary), Some(1))
+    );
     assert!(seen.position.unwrap().bytes > 0);
     assert!(seen.detail.is_none());
     for file in ["run/postgresql.conf", "run/replication.pgpass"] {
-        assert_eq!(std::fs::metadata(node.paths.root.join(file)).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(
+            std::fs::metadata(node.paths.root.join(file)).unwrap().permissions().mode() & 0o777,
+            0o600
+        );
     }
     assert!(!node.paths.run.join("initdb.password").exists());
     // The password went in as a verifier and is nowhere in what the server wrote down.
@@ -255,21 +323,39 @@ async fn a_new_primary_serves_its_user_and_nobody_else() {
 async fn settings_are_taken_over_or_wait_for_a_restart() {
     let bed = Bed::new().await;
     let mut node = bed.primary("settings").await;
-    let show = async |name: &str| client(&node).await.query_one(&format!("SHOW {name}"), &[]).await.unwrap().get::<_, String>(0);
+    let show = async |name: &str| {
+        client(&node)
+            .await
+            .query_one(&format!("SHOW {name}"), &[])
+            .await
+            .unwrap()
+            .get::<_, String>(0)
+    };
     assert_eq!(show("work_mem").await, "4MB");
     assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
     node.plan.settings.insert("work_mem".into(), "8MB".into());
     node.plan.settings.insert("statement_timeout".into(), "1234ms".into());
     assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Reloaded);
-    let show = async |name: &str| client(&node).await.query_one(&format!("SHOW {name}"), &[]).await.unwrap().get::<_, String>(0);
-    assert_eq!((show("work_mem").await.as_str(), show("statement_timeout").await.as_str()), ("8MB", "1234ms"));
+    let show = async |name: &str| {
+        client(&node)
+            .await
+            .query_one(&format!("SHOW {name}"), &[])
+            .await
+            .unwrap()
+            .get::<_, String>(0)
+    };
+    assert_eq!(
+        (show("work_mem").await.as_str(), show("statement_timeout").await.as_str()),
+        ("8MB", "1234ms")
+    );
     node.plan.settings.insert("max_connections".into(), "50".into());
     assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::RestartNeeded);
     assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::RestartNeeded);
     bed.stop(&node).await;
     bed.start(&node).await;
     assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
-    let max: String = client(&node).await.query_one("SHOW max_connections", &[]).await.unwrap().get(0);
+    let max: String =
+        client(&node).await.query_one("SHOW max_connections", &[]).await.unwrap().get(0);
     assert_eq!(max, "50");
     // Every default is one the server takes.
     for p in bed.engine.parameters(&node.plan.version) {
@@ -289,10 +375,17 @@ async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
     let new = bed.replica(&old, 2).await;
     eprintln!("primary and replica in {:?}", begun.elapsed());
     let other = bed.replica(&old, 3).await;
-    client(&old).await.batch_execute("CREATE TABLE t AS SELECT generate_series(1, 1000) n").await.unwrap();
+    client(&old)
+        .await
+        .batch_execute("CREATE TABLE t AS SELECT generate_series(1, 1000) n")
+        .await
+        .unwrap();
     eventually("the replicas stream", || async {
         let seen = bed.probe(&new).await;
-        seen.link_up == Some(true) && seen.lag_bytes == Some(0) && count(&new, "t").await == 1000 && count(&other, "t").await == 1000
+        seen.link_up == Some(true)
+            && seen.lag_bytes == Some(0)
+            && count(&new, "t").await == 1000
+            && count(&other, "t").await == 1000
     })
     .await;
     let p = bed.probe(&old).await;
@@ -321,13 +414,24 @@ async fn a_planned_hand_over_loses_nothing_and_everybody_follows() {
     }
     bed.start(&old).await;
     eprintln!("followed in {:?}", begun.elapsed());
-    eventually("all follow the new primary", || async { count(&old, "t").await == 1001 && count(&other, "t").await == 1001 }).await;
+    eventually("all follow the new primary", || async {
+        count(&old, "t").await == 1001 && count(&other, "t").await == 1001
+    })
+    .await;
     eprintln!("caught up in {:?}", begun.elapsed());
-    eventually("all are seen", || async { bed.probe(&new).await.replicas == ["hand-over-1", "hand-over-3"] }).await;
+    eventually("all are seen", || async {
+        bed.probe(&new).await.replicas == ["hand-over-1", "hand-over-3"]
+    })
+    .await;
     let p = bed.probe(&new).await;
     let r = bed.probe(&old).await;
     assert_eq!(r.position.unwrap().behind(&p.position.unwrap()), Some(0));
-    let held: i64 = admin(&old).await.query_one("SELECT count(*) FROM pg_replication_slots", &[]).await.unwrap().get(0);
+    let held: i64 = admin(&old)
+        .await
+        .query_one("SELECT count(*) FROM pg_replication_slots", &[])
+        .await
+        .unwrap()
+        .get(0);
     assert_eq!(held, 0, "a replica holds no slots of others");
 
     // A rotated replication password reaches the replicas' files before it is needed.
@@ -343,19 +447,28 @@ async fn rotate_and_leave(bed: &Bed, primary: &Node, stays: &Node, leaves: &Node
         node.plan.accounts.user.password = Secret::new("new-one");
     }
     bed.engine.abilities().accounts.unwrap().ensure(&primary).await.unwrap();
-    eventually("the new password came with the log", || async { login(&stays, "hand_over", "new-one", "hand_over").await.is_ok() }).await;
+    eventually("the new password came with the log", || async {
+        login(&stays, "hand_over", "new-one", "hand_over").await.is_ok()
+    })
+    .await;
     bed.engine.abilities().accounts.unwrap().ensure(&stays).await.unwrap();
     before.query_one("SELECT 1", &[]).await.expect("open sessions stay");
     bed.stop(&stays).await;
     bed.start(&stays).await;
-    eventually("it streams with the new password", || async { bed.probe(&stays).await.link_up == Some(true) }).await;
+    eventually("it streams with the new password", || async {
+        bed.probe(&stays).await.link_up == Some(true)
+    })
+    .await;
 
     bed.stop(leaves).await;
     for _ in 0..2 {
         bed.engine.replicas().unwrap().leave(&primary, &upstream(leaves)).await.unwrap();
     }
     let slots = "SELECT string_agg(slot_name, ',') FROM pg_replication_slots";
-    assert_eq!(admin(&primary).await.query_one(slots, &[]).await.unwrap().get::<_, &str>(0), "hand_over_1");
+    assert_eq!(
+        admin(&primary).await.query_one(slots, &[]).await.unwrap().get::<_, &str>(0),
+        "hand_over_1"
+    );
 }
 
 async fn admin(node: &Node) -> Client {
@@ -432,12 +545,20 @@ async fn back_up_and_restore(bed: &Bed, primary: &Node, from: &Node, target: &st
     assert!(a <= written, "{a} {b} of {written}");
     assert_eq!(count(&node, "u").await, 0, "an unlogged table comes back empty");
     assert_eq!(
-        admin(&node).await.query_one("SELECT count(*) FROM pg_database WHERE datname = 'source'", &[]).await.unwrap().get::<_, i64>(0),
+        admin(&node)
+            .await
+            .query_one("SELECT count(*) FROM pg_database WHERE datname = 'source'", &[])
+            .await
+            .unwrap()
+            .get::<_, i64>(0),
         0
     );
     // It is a whole primary: a replica can join it.
     let replica = bed.replica(&node, 2).await;
-    eventually("a replica of the restored primary has its rows", || async { count(&replica, "a").await == a }).await;
+    eventually("a replica of the restored primary has its rows", || async {
+        count(&replica, "a").await == a
+    })
+    .await;
 }
 
 async fn filled(bed: &Bed) -> Node {
@@ -468,7 +589,14 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     let bed = Bed::new().await;
     let node = filled(&bed).await;
     let backups = bed.engine.abilities().backups.unwrap();
-    let slots = async || admin(&node).await.query_one("SELECT count(*) FROM pg_replication_slots", &[]).await.unwrap().get::<_, i64>(0);
+    let slots = async || {
+        admin(&node)
+            .await
+            .query_one("SELECT count(*) FROM pg_replication_slots", &[])
+            .await
+            .unwrap()
+            .get::<_, i64>(0)
+    };
 
     let mut given_up = backups.capture(&node, &Progress::default()).await.unwrap();
     assert!(given_up.next().unwrap().is_ok());
@@ -491,7 +619,13 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
         loop {
             match skipped.next() {
                 Some(Ok(_)) => {}
-                Some(Err(e)) => return (e, skipped.next().is_some_and(|e| e.is_err()), skipped.finish().is_err()),
+                Some(Err(e)) => {
+                    return (
+                        e,
+                        skipped.next().is_some_and(|e| e.is_err()),
+                        skipped.finish().is_err(),
+                    );
+                }
                 None => panic!("a backup without its files"),
             }
         }
@@ -506,7 +640,10 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
     let e = bed.store(source, &bed.dir.path().join("lost")).await.unwrap_err();
     assert_eq!(e.code, "engine_lost");
     assert!(matches!(bed.probe(&node).await.state, EngineState::Crashed));
-    assert_eq!(bed.engine.abilities().failover.unwrap().position(&node).await.unwrap_err().code, "not_clean");
+    assert_eq!(
+        bed.engine.abilities().failover.unwrap().position(&node).await.unwrap_err().code,
+        "not_clean"
+    );
     assert!(backups.capture(&node, &Progress::default()).await.is_err());
 }
 
@@ -514,13 +651,25 @@ async fn a_backup_whose_server_dies_or_is_given_up_fails_and_leaves_nothing() {
 async fn damage_is_found_before_a_restored_server_serves() {
     let bed = Bed::new().await;
     let node = filled(&bed).await;
-    client(&node).await.batch_execute("INSERT INTO a SELECT n, repeat('y', 100) FROM generate_series(-5000, -1) n").await.unwrap();
+    client(&node)
+        .await
+        .batch_execute("INSERT INTO a SELECT n, repeat('y', 100) FROM generate_series(-5000, -1) n")
+        .await
+        .unwrap();
     client(&node).await.batch_execute("CREATE DATABASE taken").await.unwrap();
     let backups = bed.engine.abilities().backups.unwrap();
     let mut target = bed.node("target", 1).await;
     target.exposure = Exposure::Isolated;
-    let facts = bed.store(backups.capture(&node, &Progress::default()).await.unwrap(), &target.paths.data).await.unwrap();
-    let path: String = client(&node).await.query_one("SELECT pg_relation_filepath('a')", &[]).await.unwrap().get(0);
+    let facts = bed
+        .store(backups.capture(&node, &Progress::default()).await.unwrap(), &target.paths.data)
+        .await
+        .unwrap();
+    let path: String = client(&node)
+        .await
+        .query_one("SELECT pg_relation_filepath('a')", &[])
+        .await
+        .unwrap()
+        .get(0);
     let file = target.paths.data.join(path);
     let good = std::fs::read(&file).unwrap();
     let mut bad = good.clone();

@@ -1,4 +1,5 @@
-//! Redis and Valkey against the real servers: deploy, accounts, replicate, hand over, back up, restore.
+//! Redis and Valkey against the real servers: deploy, accounts, replicate, hand over, back up,
+//! restore.
 //!
 //! Every test runs for each member of the family that this machine has, also in the folders named
 //! by `MAINSTAY_ENGINE_DIRS` and in `.deps/valkey`.
@@ -72,7 +73,9 @@ async fn beds() -> Vec<Bed> {
         let engine = mainstay_engines::by_name(name).unwrap();
         match engine.discover(runtime.as_ref(), &extra_dirs()).await.first().cloned() {
             Some(installed) => all.push(Bed { dir, runtime, engine, installed }),
-            None => mainstay_testkit::missing(&format!("{name}: not on this machine; scripts/fetch.sh valkey .deps/valkey unpacks Valkey")),
+            None => mainstay_testkit::missing(&format!(
+                "{name}: not on this machine; scripts/fetch.sh valkey .deps/valkey unpacks Valkey"
+            )),
         }
     }
     assert!(!all.is_empty(), "neither Redis nor Valkey is on this machine");
@@ -102,7 +105,12 @@ impl Bed {
             endpoint: None,
             accounts: Accounts {
                 users: vec![],
-                user: self.engine.abilities().accounts.unwrap().credentials_for(&name, Secret::new(USER_PASSWORD)),
+                user: self
+                    .engine
+                    .abilities()
+                    .accounts
+                    .unwrap()
+                    .credentials_for(&name, Secret::new(USER_PASSWORD)),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl \"secret\\"),
             },
@@ -110,8 +118,13 @@ impl Bed {
             shard: None,
         };
         let root = self.dir.path().join(format!("{cluster}{number}"));
-        let paths =
-            Paths { data: root.join("data"), run: root.join("run"), log: root.join("log"), sockets: root.join("s"), root: root.clone() };
+        let paths = Paths {
+            data: root.join("data"),
+            run: root.join("run"),
+            log: root.join("log"),
+            sockets: root.join("s"),
+            root: root.clone(),
+        };
         for dir in [&root, &paths.run, &paths.log, &paths.sockets] {
             std::fs::create_dir_all(dir).unwrap();
             std::fs::set_permissions(dir, PermissionsExt::from_mode(0o700)).unwrap();
@@ -132,7 +145,10 @@ impl Bed {
 
     async fn launch(&self, node: &Node) -> Service {
         let service = self.engine.server().unwrap().service(node);
-        self.runtime.put_files(node.installed.user.as_deref(), service.files.clone()).await.unwrap();
+        self.runtime
+            .put_files(node.installed.user.as_deref(), service.files.clone())
+            .await
+            .unwrap();
         self.runtime.ensure(&instance(node), &service.spec).await.unwrap();
         service
     }
@@ -141,9 +157,15 @@ impl Bed {
         let service = self.launch(node).await;
         eventually("the node is ready", async || {
             let log = saw(std::fs::read_to_string(&service.spec.log_file).unwrap_or_default());
-            assert_eq!(self.runtime.inspect(&instance(node)).await.unwrap().state, InstanceState::Running, "{}: {log}", node.plan.name);
+            assert_eq!(
+                self.runtime.inspect(&instance(node)).await.unwrap().state,
+                InstanceState::Running,
+                "{}: {log}",
+                node.plan.name
+            );
             let seen = self.probe(node).await;
-            seen.state == EngineState::Ready && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true))
+            seen.state == EngineState::Ready
+                && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true))
         })
         .await;
         self.engine.started(node).await.unwrap();
@@ -167,7 +189,12 @@ impl Bed {
 
     async fn replica(&self, of: &Node, number: u32) -> Node {
         let node = self.node(of.plan.cluster_name.as_str(), number);
-        self.engine.replicas().unwrap().join(&node, &upstream(of), &Progress::default()).await.unwrap();
+        self.engine
+            .replicas()
+            .unwrap()
+            .join(&node, &upstream(of), &Progress::default())
+            .await
+            .unwrap();
         self.start(&node).await;
         node
     }
@@ -215,7 +242,9 @@ impl Bed {
 fn store(mut source: Box<dyn Source>, into: &Path) -> mainstay_model::Result<Facts> {
     let entry = source.next().unwrap()?;
     assert_eq!((entry.path.as_path(), entry.mode), (Path::new("dump.rdb"), 0o600));
-    let EntryKind::File { size: None, may_vanish: false, open, .. } = entry.kind else { panic!("not a stream") };
+    let EntryKind::File { size: None, may_vanish: false, open, .. } = entry.kind else {
+        panic!("not a stream")
+    };
     std::fs::create_dir_all(into).unwrap();
     let mut reader = open()?;
     let mut file = std::fs::File::create(into.join("dump.rdb")).unwrap();
@@ -232,26 +261,40 @@ fn instance(node: &Node) -> InstanceId {
 }
 
 fn upstream(node: &Node) -> Upstream {
-    Upstream { node: node.plan.id.clone(), name: node.plan.name.clone(), address: node.plan.address, port: node.plan.port }
+    Upstream {
+        node: node.plan.id.clone(),
+        name: node.plan.name.clone(),
+        address: node.plan.address,
+        port: node.plan.port,
+    }
 }
 
-async fn open(addr: redis::ConnectionAddr, user: &str, password: &str) -> RedisResult<MultiplexedConnection> {
+async fn open(
+    addr: redis::ConnectionAddr,
+    user: &str,
+    password: &str,
+) -> RedisResult<MultiplexedConnection> {
     use redis::IntoConnectionInfo;
     let login = redis::RedisConnectionInfo::default().set_username(user).set_password(password);
     let client = redis::Client::open(addr.into_connection_info()?.set_redis_settings(login))?;
-    let config = redis::AsyncConnectionConfig::new().set_response_timeout(Some(Duration::from_secs(20)));
+    let config =
+        redis::AsyncConnectionConfig::new().set_response_timeout(Some(Duration::from_secs(20)));
     client.get_multiplexed_async_connection_with_config(&config).await
 }
 
 async fn login(node: &Node, user: &str, password: &str) -> RedisResult<MultiplexedConnection> {
-    open(redis::ConnectionAddr::Tcp(node.plan.address.to_string(), node.plan.port), user, password).await
+    open(redis::ConnectionAddr::Tcp(node.plan.address.to_string(), node.plan.port), user, password)
+        .await
 }
 
 async fn client(node: &Node) -> MultiplexedConnection {
     login(node, "default", node.plan.accounts.user.password.reveal()).await.unwrap()
 }
 
-async fn try_run<T: FromRedisValue>(link: &mut MultiplexedConnection, words: &str) -> RedisResult<T> {
+async fn try_run<T: FromRedisValue>(
+    link: &mut MultiplexedConnection,
+    words: &str,
+) -> RedisResult<T> {
     let mut words = words.split(' ');
     let mut c = cmd(words.next().unwrap());
     words.for_each(|w| {

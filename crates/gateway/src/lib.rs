@@ -1,34 +1,39 @@
 //! The gateway gives each cluster a stable address that always leads to the right node.
 //!
-//! It is a separate process, because a session ends with the process that forwards its bytes: the agent and the control plane may be killed
-//! or replaced while the gateway runs. It makes no decisions. It receives one [`ClusterRoute`](mainstay_model::route::ClusterRoute) per
-//! cluster over its control socket, saves it before applying it, and serves the saved routes after a restart.
+//! It is a separate process, because a session ends with the process that forwards its bytes: the
+//! agent and the control plane may be killed or replaced while the gateway runs. It makes no
+//! decisions. It receives one [`ClusterRoute`](mainstay_model::route::ClusterRoute) per cluster
+//! over its control socket, saves it before applying it, and serves the saved routes after a
+//! restart.
 //!
-//! Each folder is a layer that uses only those before it: [`system`], [`certificates`], [`transport`], [`routing`], [`sessions`],
-//! [`endpoints`], [`control`].
+//! Each folder is a layer that uses only those before it: [`system`], [`certificates`],
+//! [`transport`], [`routing`], [`sessions`], [`endpoints`], [`control`].
 //!
 //! # Guarantees
 //!
-//! A route is applied atomically, in one swap ([`routing::policy`]). Every new connection and open session holds the policy that it was
-//! last checked against, and `set` replies only when the old policy has no holder left. So after the reply to a narrower allow-list or a
-//! new primary, no session remains that the new route would refuse, and the route was never half applied.
+//! A route is applied atomically, in one swap ([`routing::policy`]). Every new connection and open
+//! session holds the policy that it was last checked against, and `set` replies only when the old
+//! policy has no holder left. So after the reply to a narrower allow-list or a new primary, no
+//! session remains that the new route would refuse, and the route was never half applied.
 //!
-//! A client that is not allowed never reaches a backend. It is told why, if its engine's protocol has a message for that ([`sessions`]).
-//! While a route has no target, connections wait with their bytes unread in the kernel: nothing is ever replayed, and a switchover within
-//! the hold limit is a pause rather than an error.
+//! A client that is not allowed never reaches a backend. It is told why, if its engine's protocol
+//! has a message for that ([`sessions`]). While a route has no target, connections wait with their
+//! bytes unread in the kernel: nothing is ever replayed, and a switchover within the hold limit is
+//! a pause rather than an error.
 //!
-//! If a client begins with TLS, or with its engine's request for it, the gateway terminates TLS and forwards plain text to the backend
-//! ([`transport::tls`]). Every other session is forwarded unchanged, unless the route requires TLS and the client begins in plain text. The
-//! outcome of each connection is logged ([`routing::connection_log`]).
+//! If a client begins with TLS, or with its engine's request for it, the gateway terminates TLS and
+//! forwards plain text to the backend ([`transport::tls`]). Every other session is forwarded
+//! unchanged, unless the route requires TLS and the client begins in plain text. The outcome of
+//! each connection is logged ([`routing::connection_log`]).
 //!
-//! For engines that support it, the gateway tracks the protocol of read-write sessions, so that they pause for a planned promotion and
-//! continue on the new primary ([`routing::pause`]).
+//! For engines that support it, the gateway tracks the protocol of read-write sessions, so that
+//! they pause for a planned promotion and continue on the new primary ([`routing::pause`]).
 //!
-//! Nodes on other hosts are reached through the gateways there ([`transport::tunnels`]), and a primary only while it
-//! has its lease ([`transport::gates`]).
+//! Nodes on other hosts are reached through the gateways there ([`transport::tunnels`]), and a
+//! primary only while it has its lease ([`transport::gates`]).
 //!
-//! A new gateway takes over the sockets of the serving one ([`control::hand_over`]). That one keeps its connections, and all of the
-//! above holds for them too ([`control::draining`]).
+//! A new gateway takes over the sockets of the serving one ([`control::hand_over`]). That one keeps
+//! its connections, and all of the above holds for them too ([`control::draining`]).
 //!
 //! # Limits
 //!
@@ -79,7 +84,8 @@ const RESERVED_DESCRIPTORS: u64 = 128;
 pub struct Options {
     /// The control socket. Its directory is made (0700) where it is missing.
     pub socket: PathBuf,
-    /// Where routes are kept, so that a restarted gateway serves at once. The connection logs are in a directory beside it.
+    /// Where routes are kept, so that a restarted gateway serves at once. The connection logs are
+    /// in a directory beside it.
     pub state_file: PathBuf,
     pub clock: fn() -> Time,
     /// Most sessions, waiting and open together; lowered to what the descriptor limit allows.
@@ -99,8 +105,8 @@ pub async fn run(options: Options, shutdown: CancellationToken) -> Result<()> {
     start(options, vec![], shutdown).await
 }
 
-/// As [`run`], in place of the gateway that serves now. That one keeps its connections, and serves on if this fails. A gateway that
-/// is too old to hand over is ended with its connections.
+/// As [`run`], in place of the gateway that serves now. That one keeps its connections, and serves
+/// on if this fails. A gateway that is too old to hand over is ended with its connections.
 pub async fn replace(options: Options, shutdown: CancellationToken) -> Result<()> {
     if Client::new(&options.socket).describe().await?.is_none() {
         // This raises the limit of open files.
@@ -111,7 +117,11 @@ pub async fn replace(options: Options, shutdown: CancellationToken) -> Result<()
     let (hub, certificates) = open(&options, Saved::empty(&options.state_file))?;
     let _threads = hub.network.threads.stop.clone().drop_guard();
     let (control, draining) = hand_over::take(&options.socket, &hub).await?;
-    tracing::info!("process {} has replaced the gateway at {}", std::process::id(), options.socket.display());
+    tracing::info!(
+        "process {} has replaced the gateway at {}",
+        std::process::id(),
+        options.socket.display()
+    );
     serve(hub, certificates, control, draining, shutdown).await
 }
 
@@ -131,10 +141,19 @@ fn open(options: &Options, saved: Saved) -> Result<(Arc<Hub>, Arc<Certificates>)
     let certificates = Certificates::open(options.tls.clone());
     let network = transport::tunnels::Network::open(options.tunnels.clone())?;
     let log_dir = options.state_file.with_file_name("connections");
-    // It may exist, and a full disk must not keep clients out. A log that cannot be saved is reported then.
+    // It may exist, and a full disk must not keep clients out. A log that cannot be saved is
+    // reported then.
     let _ = DirBuilder::new().mode(0o700).create(&log_dir);
     let max_sessions = affordable(options.max_sessions);
-    let hub = Hub::new(saved, max_sessions, certificates.clone(), network, options.engines.clone(), log_dir, options.clock);
+    let hub = Hub::new(
+        saved,
+        max_sessions,
+        certificates.clone(),
+        network,
+        options.engines.clone(),
+        log_dir,
+        options.clock,
+    );
     Ok((Arc::new(hub), certificates))
 }
 
@@ -150,8 +169,14 @@ async fn serve(
     // Kept until all is closed, so that no other gateway starts before.
     let mut control = Some(control);
     network.listening.start();
-    let upkeep =
-        async { tokio::join!(certificates.follow(), network.keep_listening(), network.gates.keep_frozen(), hub.keep_saving_logs()) };
+    let upkeep = async {
+        tokio::join!(
+            certificates.follow(),
+            network.keep_listening(),
+            network.gates.keep_frozen(),
+            hub.keep_saving_logs()
+        )
+    };
     tokio::select! {
         () = shutdown.cancelled() => {}
         () = server.serve(&mut control) => {}
@@ -167,11 +192,15 @@ async fn serve(
 fn affordable(wanted: usize) -> usize {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }).is_ok();
+    let raised =
+        setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum })
+            .is_ok();
     let descriptors = if raised { limit.maximum } else { limit.current };
     let room = descriptors.map_or(wanted as u64, |d| d.saturating_sub(RESERVED_DESCRIPTORS) / 2);
     if room < wanted as u64 {
-        tracing::warn!("the limit of open files allows {room} sessions, not {wanted}; raise it (LimitNOFILE) for more");
+        tracing::warn!(
+            "the limit of open files allows {room} sessions, not {wanted}; raise it (LimitNOFILE) for more"
+        );
     }
     room.clamp(1, wanted.max(1) as u64) as usize
 }

@@ -1,5 +1,5 @@
-//! Without free file descriptors, the gateway refuses new clients and keeps running. This is a separate test binary, because the limit
-//! applies to the whole process.
+//! Without free file descriptors, the gateway refuses new clients and keeps running. This is a
+//! separate test binary, because the limit applies to the whole process.
 
 #[path = "gateway/world.rs"]
 #[allow(dead_code)]
@@ -34,7 +34,11 @@ async fn running_out_of_descriptors_harms_no_open_session() {
     assert!(echoes(&mut open, "still untouched").await);
 
     drop(hoard);
-    assert_eq!(greeting(&mut kept_waiting).await.as_deref(), Some("one"), "served as soon as there is room");
+    assert_eq!(
+        greeting(&mut kept_waiting).await.as_deref(),
+        Some("one"),
+        "served as soon as there is room"
+    );
     assert_eq!(greeting(&mut queued).await.as_deref(), Some("one"));
     timeout(PATIENCE, world.client.ping()).await.unwrap().unwrap();
     assert_eq!(world.status(&route).await.read_write_sessions, 1 + 2);

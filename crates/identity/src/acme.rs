@@ -14,8 +14,8 @@ pub use settings::{Challenge, Flags, Settings};
 
 use client::Client;
 use instant_acme::{
-    Account, AccountCredentials, AuthorizationStatus, ChallengeType, Error, Identifier, NewAccount, NewOrder, Order, OrderStatus,
-    RetryPolicy,
+    Account, AccountCredentials, AuthorizationStatus, ChallengeType, Error, Identifier, NewAccount,
+    NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use mainstay_model::{Secret, Time};
 use std::{
@@ -29,13 +29,20 @@ const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::f
 /// A certificate that ends sooner would be ordered again at once, without end.
 const SHORTEST_LIFETIME_SECONDS: i64 = 5;
 
-/// Orders a certificate and puts it into use. A new account is put into `record`, also if the order fails.
-/// The HTTP challenge is answered at `address`, and only during this call.
-pub async fn order(record: &mut Record, certificates: &Certificates, address: IpAddr, clock: fn() -> Time) -> Result<Issued, Failure> {
+/// Orders a certificate and puts it into use. A new account is put into `record`, also if the order
+/// fails. The HTTP challenge is answered at `address`, and only during this call.
+pub async fn order(
+    record: &mut Record,
+    certificates: &Certificates,
+    address: IpAddr,
+    clock: fn() -> Time,
+) -> Result<Issued, Failure> {
     let settings = &record.settings;
     let client = Client::new(settings.directory_ca.as_deref())?;
     let listener = match settings.challenge {
-        Challenge::Http(port) => Some(http_challenge::listen(SocketAddr::new(address, port)).await?),
+        Challenge::Http(port) => {
+            Some(http_challenge::listen(SocketAddr::new(address, port)).await?)
+        }
         Challenge::TlsAlpn => None,
     };
     let exchange = Exchange { settings, client, certificates, http_answer: OnceLock::new() };
@@ -45,12 +52,17 @@ pub async fn order(record: &mut Record, certificates: &Certificates, address: Ip
     };
     certificates.end_challenge();
     let now = clock();
-    let failed = |e: Error| Failure { reason: failure::explain(&e, settings), retry_at: exchange.client.retry_at(now) };
+    let failed = |e: Error| Failure {
+        reason: failure::explain(&e, settings),
+        retry_at: exchange.client.retry_at(now),
+    };
     let (chain, key) = ordered.map_err(failed)?;
     let public = certificates.read(&chain, &key)?;
     let until = public.until;
     if until < now.plus_seconds(SHORTEST_LIFETIME_SECONDS) {
-        return Err(Failure::new(format!("the new certificate is valid only until {until}; check the clock of this machine")));
+        return Err(Failure::new(format!(
+            "the new certificate is valid only until {until}; check the clock of this machine"
+        )));
     }
     certificates.serve(public);
     Ok(Issued { directory: settings.directory.clone(), chain, key, at: now, until })
@@ -81,7 +93,9 @@ impl Exchange<'_> {
     async fn begin(&self, stored: &mut Option<Secret>) -> Result<Order, Error> {
         let identifiers = [Identifier::Dns(self.settings.name.clone())];
         let new_order = NewOrder::new(&identifiers);
-        let credentials = stored.as_ref().and_then(|json| serde_json::from_str::<AccountCredentials>(json.reveal()).ok());
+        let credentials = stored
+            .as_ref()
+            .and_then(|json| serde_json::from_str::<AccountCredentials>(json.reveal()).ok());
         if let Some(credentials) = credentials {
             let builder = Account::builder_with_http(Box::new(self.client.clone()));
             let account = builder.from_credentials(credentials).await?;
@@ -92,9 +106,14 @@ impl Exchange<'_> {
         }
         let mailto = self.settings.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = mailto.as_deref();
-        let new_account = NewAccount { contact: contact.as_slice(), terms_of_service_agreed: true, only_return_existing: false };
+        let new_account = NewAccount {
+            contact: contact.as_slice(),
+            terms_of_service_agreed: true,
+            only_return_existing: false,
+        };
         let builder = Account::builder_with_http(Box::new(self.client.clone()));
-        let (account, credentials) = builder.create(&new_account, self.settings.directory.clone(), None).await?;
+        let (account, credentials) =
+            builder.create(&new_account, self.settings.directory.clone(), None).await?;
         *stored = Some(Secret::new(serde_json::to_string(&credentials)?));
         account.new_order(&new_order).await
     }
@@ -114,7 +133,10 @@ impl Exchange<'_> {
             let mut challenge = authorization.challenge(kind).ok_or(Error::Unsupported(name))?;
             let answer = challenge.key_authorization();
             match self.settings.challenge {
-                Challenge::TlsAlpn => self.certificates.begin_challenge(answer.digest().as_ref()).map_err(Error::Other)?,
+                Challenge::TlsAlpn => self
+                    .certificates
+                    .begin_challenge(answer.digest().as_ref())
+                    .map_err(Error::Other)?,
                 Challenge::Http(_) => {
                     self.http_answer.get_or_init(|| answer.as_str().to_string());
                 }
@@ -131,7 +153,8 @@ async fn validation_error(order: &mut Order) -> Result<Error, Error> {
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
         let state = authorization.refresh().await?;
-        if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone()) {
+        if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone())
+        {
             return Ok(Error::Api(problem));
         }
     }

@@ -1,6 +1,7 @@
 //! OpenID Connect: the authorization code flow with PKCE, and refreshes.
 //!
-//! The provider's endpoints and keys are read anew for each use, so that rotated keys count at once.
+//! The provider's endpoints and keys are read anew for each use, so that rotated keys count at
+//! once.
 
 mod claims;
 mod http;
@@ -11,20 +12,34 @@ use self::http::{ProviderHttp, printable, require_tls, unexpected_reply};
 use mainstay_drivers::outgoing::Outgoing;
 use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, sso::SsoSettings};
 use openidconnect::{
-    AdditionalClaims, AuthType, AuthorizationCode, ClaimsVerificationError, ClientId, ClientSecret, CsrfToken, DiscoveryError,
-    EndpointMaybeSet, EndpointNotSet, EndpointSet, IdToken, IssuerUrl, Nonce, NonceVerifier, OAuth2TokenResponse, PkceCodeChallenge,
-    PkceCodeVerifier, RedirectUrl, RefreshToken, RequestTokenError, Scope, SignatureVerificationError,
+    AdditionalClaims, AuthType, AuthorizationCode, ClaimsVerificationError, ClientId, ClientSecret,
+    CsrfToken, DiscoveryError, EndpointMaybeSet, EndpointNotSet, EndpointSet, IdToken, IssuerUrl,
+    Nonce, NonceVerifier, OAuth2TokenResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl,
+    RefreshToken, RequestTokenError, Scope, SignatureVerificationError,
     core::{
-        CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreErrorResponseType, CoreGenderClaim,
-        CoreJweContentEncryptionAlgorithm, CoreJwsSigningAlgorithm, CoreProviderMetadata, CoreRequestTokenError, CoreTokenResponse,
+        CoreAuthenticationFlow, CoreClient, CoreClientAuthMethod, CoreErrorResponseType,
+        CoreGenderClaim, CoreJweContentEncryptionAlgorithm, CoreJwsSigningAlgorithm,
+        CoreProviderMetadata, CoreRequestTokenError, CoreTokenResponse,
     },
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{borrow::Cow, collections::HashMap};
 
-type DiscoveredClient = CoreClient<EndpointSet, EndpointNotSet, EndpointNotSet, EndpointNotSet, EndpointMaybeSet, EndpointMaybeSet>;
-type WholeIdToken = IdToken<OtherClaims, CoreGenderClaim, CoreJweContentEncryptionAlgorithm, CoreJwsSigningAlgorithm>;
+type DiscoveredClient = CoreClient<
+    EndpointSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointMaybeSet,
+    EndpointMaybeSet,
+>;
+type WholeIdToken = IdToken<
+    OtherClaims,
+    CoreGenderClaim,
+    CoreJweContentEncryptionAlgorithm,
+    CoreJwsSigningAlgorithm,
+>;
 
 /// The groups may be in any claim.
 #[derive(Debug, Deserialize, Serialize)]
@@ -59,24 +74,45 @@ pub struct IdentityProvider {
 }
 
 impl IdentityProvider {
-    pub async fn discover(settings: &SsoSettings, secret: &Secret, outgoing: Outgoing) -> Result<Self> {
+    pub async fn discover(
+        settings: &SsoSettings,
+        secret: &Secret,
+        outgoing: Outgoing,
+    ) -> Result<Self> {
         let issuer = parse_issuer(&settings.issuer)?;
         let http = ProviderHttp::new(outgoing, settings.ca.as_deref())?;
-        let metadata = CoreProviderMetadata::discover_async(issuer, &http).await.map_err(failed_discovery)?;
-        let token_endpoint = metadata.token_endpoint().ok_or_else(|| unexpected_reply("it names no token endpoint"))?;
+        let metadata =
+            CoreProviderMetadata::discover_async(issuer, &http).await.map_err(failed_discovery)?;
+        let token_endpoint = metadata
+            .token_endpoint()
+            .ok_or_else(|| unexpected_reply("it names no token endpoint"))?;
         require_tls(token_endpoint.url())?;
         require_tls(metadata.authorization_endpoint().url())?;
-        let supported_scopes = metadata.scopes_supported().into_iter().flatten().map(|scope| scope.as_str().to_string()).collect();
+        let supported_scopes = metadata
+            .scopes_supported()
+            .into_iter()
+            .flatten()
+            .map(|scope| scope.as_str().to_string())
+            .collect();
         let auth_type = auth_type(&metadata);
         let client_id = ClientId::new(settings.client_id.clone());
         let client_secret = ClientSecret::new(secret.reveal().to_string());
-        let client: DiscoveredClient = CoreClient::from_provider_metadata(metadata, client_id, Some(client_secret));
-        Ok(IdentityProvider { client: client.set_auth_type(auth_type), http, settings: settings.clone(), supported_scopes })
+        let client: DiscoveredClient =
+            CoreClient::from_provider_metadata(metadata, client_id, Some(client_secret));
+        Ok(IdentityProvider {
+            client: client.set_auth_type(auth_type),
+            http,
+            settings: settings.clone(),
+            supported_scopes,
+        })
     }
 
-    /// Providers refuse scopes that they do not know, so those for groups and for lasting refresh tokens must be offered.
+    /// Providers refuse scopes that they do not know, so those for groups and for lasting refresh
+    /// tokens must be offered.
     pub fn default_scopes(&self) -> Vec<String> {
-        let offered = ["groups", "offline_access"].into_iter().filter(|scope| self.supported_scopes.iter().any(|known| known == scope));
+        let offered = ["groups", "offline_access"]
+            .into_iter()
+            .filter(|scope| self.supported_scopes.iter().any(|known| known == scope));
         ["profile", "email"].into_iter().chain(offered).map(String::from).collect()
     }
 
@@ -85,7 +121,11 @@ impl IdentityProvider {
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let (url, state, nonce) = self
             .client
-            .authorize_url(CoreAuthenticationFlow::AuthorizationCode, CsrfToken::new_random, Nonce::new_random)
+            .authorize_url(
+                CoreAuthenticationFlow::AuthorizationCode,
+                CsrfToken::new_random,
+                Nonce::new_random,
+            )
             .add_scopes(self.settings.scopes.iter().cloned().map(Scope::new))
             .set_pkce_challenge(challenge)
             .set_redirect_uri(Cow::Owned(parse_redirect_uri(redirect_uri)?))
@@ -99,14 +139,28 @@ impl IdentityProvider {
         Ok((url.to_string(), authorization))
     }
 
-    /// Exchanges the code of a sign-in for the person, and for a refresh token if the provider issues one.
-    pub async fn sign_in(&self, authorization: &Authorization, code: &Secret) -> Result<(Identity, Option<Secret>)> {
-        let request = self.client.exchange_code(AuthorizationCode::new(code.reveal().to_string())).map_err(Error::internal)?;
-        let request = request.set_pkce_verifier(PkceCodeVerifier::new(authorization.code_verifier.reveal().to_string()));
-        let request = request.set_redirect_uri(Cow::Owned(parse_redirect_uri(&authorization.redirect_uri)?));
-        let reply = TokenReply(request.request_async(&self.http).await.map_err(failed_token_request)?);
+    /// Exchanges the code of a sign-in for the person, and for a refresh token if the provider
+    /// issues one.
+    pub async fn sign_in(
+        &self,
+        authorization: &Authorization,
+        code: &Secret,
+    ) -> Result<(Identity, Option<Secret>)> {
+        let request = self
+            .client
+            .exchange_code(AuthorizationCode::new(code.reveal().to_string()))
+            .map_err(Error::internal)?;
+        let request = request.set_pkce_verifier(PkceCodeVerifier::new(
+            authorization.code_verifier.reveal().to_string(),
+        ));
+        let request =
+            request.set_redirect_uri(Cow::Owned(parse_redirect_uri(&authorization.redirect_uri)?));
+        let reply =
+            TokenReply(request.request_async(&self.http).await.map_err(failed_token_request)?);
         let nonce = Nonce::new(authorization.nonce.reveal().to_string());
-        let claims = self.verified_claims(&reply, &nonce)?.ok_or_else(|| unexpected_reply("it has no ID token"))?;
+        let claims = self
+            .verified_claims(&reply, &nonce)?
+            .ok_or_else(|| unexpected_reply("it has no ID token"))?;
         let subject = claims["sub"].as_str().unwrap_or_default().to_string();
         if subject.is_empty() || subject.len() > 255 || subject.contains(char::is_control) {
             return Err(refused_token("its subject is not valid"));
@@ -115,13 +169,18 @@ impl IdentityProvider {
         Ok((identity, reply.refresh_token()))
     }
 
-    /// `None` if the provider has withdrawn the refresh token, because the person is disabled or the session there has ended.
+    /// `None` if the provider has withdrawn the refresh token, because the person is disabled or
+    /// the session there has ended.
     pub async fn refresh(&self, token: &Secret) -> Result<Option<TokenReply>> {
         let token = RefreshToken::new(token.reveal().to_string());
         let request = self.client.exchange_refresh_token(&token).map_err(Error::internal)?;
         match request.request_async(&self.http).await {
             Ok(reply) => Ok(Some(TokenReply(reply))),
-            Err(RequestTokenError::ServerResponse(e)) if *e.error() == CoreErrorResponseType::InvalidGrant => Ok(None),
+            Err(RequestTokenError::ServerResponse(e))
+                if *e.error() == CoreErrorResponseType::InvalidGrant =>
+            {
+                Ok(None)
+            }
             Err(e) => Err(failed_token_request(e)),
         }
     }
@@ -133,9 +192,14 @@ impl IdentityProvider {
     }
 
     /// `None` if the reply has no ID token.
-    fn verified_claims(&self, reply: &TokenReply, nonce: impl NonceVerifier) -> Result<Option<Value>> {
+    fn verified_claims(
+        &self,
+        reply: &TokenReply,
+        nonce: impl NonceVerifier,
+    ) -> Result<Option<Value>> {
         let Some(token) = reply.0.extra_fields().id_token() else { return Ok(None) };
-        let token: WholeIdToken = token.to_string().parse().map_err(|_| refused_token("it is not readable"))?;
+        let token: WholeIdToken =
+            token.to_string().parse().map_err(|_| refused_token("it is not readable"))?;
         // Further audiences are allowed if the token says that it was issued to Mainstay.
         let verifier = self.client.id_token_verifier().set_other_audience_verifier_fn(|_| true);
         let claims = token.claims(&verifier, nonce).map_err(failed_verification)?;
@@ -150,9 +214,16 @@ impl IdentityProvider {
     }
 
     /// Asks the UserInfo endpoint for what the ID token lacks.
-    async fn complete_identity(&self, subject: &str, id_token: Option<Value>, reply: &TokenReply) -> Result<Identity> {
+    async fn complete_identity(
+        &self,
+        subject: &str,
+        id_token: Option<Value>,
+        reply: &TokenReply,
+    ) -> Result<Identity> {
         let groups_claim = &self.settings.groups_claim;
-        let is_complete = id_token.as_ref().is_some_and(|all| claims::groups(all, groups_claim).is_some() && all["email"].is_string());
+        let is_complete = id_token.as_ref().is_some_and(|all| {
+            claims::groups(all, groups_claim).is_some() && all["email"].is_string()
+        });
         let user_info = if is_complete { None } else { self.user_info(reply).await? };
         let sources: Vec<Value> = id_token.into_iter().chain(user_info).collect();
         if sources.is_empty() {
@@ -174,9 +245,14 @@ impl IdentityProvider {
             .map_err(|_| unexpected_reply("its access token is not valid"))?;
         let response = self.http.send(request).await?;
         if !response.status().is_success() {
-            return Err(unexpected_reply(&format!("the UserInfo endpoint answers with HTTP status {}", response.status().as_u16())));
+            return Err(unexpected_reply(&format!(
+                "the UserInfo endpoint answers with HTTP status {}",
+                response.status().as_u16()
+            )));
         }
-        serde_json::from_slice(response.body()).map(Some).map_err(|_| unexpected_reply("the UserInfo endpoint does not answer in JSON"))
+        serde_json::from_slice(response.body())
+            .map(Some)
+            .map_err(|_| unexpected_reply("the UserInfo endpoint does not answer in JSON"))
     }
 }
 
@@ -185,12 +261,20 @@ fn any_nonce(_: Option<&Nonce>) -> std::result::Result<(), String> {
 }
 
 fn parse_issuer(text: &str) -> Result<IssuerUrl> {
-    let invalid = || Error::invalid("issuer", "the issuer must be a URL such as https://login.example.com, without a login or a query");
+    let invalid = || {
+        Error::invalid(
+            "issuer",
+            "the issuer must be a URL such as https://login.example.com, without a login or a query",
+        )
+    };
     if text.contains(['@', '?', '#']) || text.contains(char::is_whitespace) {
         return Err(invalid());
     }
     if text.contains("/.well-known/") {
-        return Err(Error::invalid("issuer", "the issuer is the part of the URL before /.well-known/"));
+        return Err(Error::invalid(
+            "issuer",
+            "the issuer is the part of the URL before /.well-known/",
+        ));
     }
     let issuer = IssuerUrl::new(text.to_string()).map_err(|_| invalid())?;
     require_tls(issuer.url())?;
@@ -203,16 +287,23 @@ fn parse_redirect_uri(text: &str) -> Result<RedirectUrl> {
 
 /// HTTP Basic is the standard's default.
 fn auth_type(metadata: &CoreProviderMetadata) -> AuthType {
-    let supports = |method: CoreClientAuthMethod| metadata.token_endpoint_auth_methods_supported().is_some_and(|all| all.contains(&method));
-    let needs_body = supports(CoreClientAuthMethod::ClientSecretPost) && !supports(CoreClientAuthMethod::ClientSecretBasic);
+    let supports = |method: CoreClientAuthMethod| {
+        metadata.token_endpoint_auth_methods_supported().is_some_and(|all| all.contains(&method))
+    };
+    let needs_body = supports(CoreClientAuthMethod::ClientSecretPost)
+        && !supports(CoreClientAuthMethod::ClientSecretBasic);
     if needs_body { AuthType::RequestBody } else { AuthType::BasicAuth }
 }
 
 fn failed_discovery(e: DiscoveryError<Error>) -> Error {
     match e {
         DiscoveryError::Request(e) => e,
-        DiscoveryError::Response(_, _, why) | DiscoveryError::Validation(why) => unexpected_reply(&why),
-        DiscoveryError::Parse(e) => unexpected_reply(&format!("its configuration is not readable: {e}")),
+        DiscoveryError::Response(_, _, why) | DiscoveryError::Validation(why) => {
+            unexpected_reply(&why)
+        }
+        DiscoveryError::Parse(e) => {
+            unexpected_reply(&format!("its configuration is not readable: {e}"))
+        }
         other => unexpected_reply(&other.to_string()),
     }
 }
@@ -223,39 +314,55 @@ fn failed_token_request(e: CoreRequestTokenError<Error>) -> Error {
         RequestTokenError::Request(e) => e,
         RequestTokenError::ServerResponse(e) => {
             let hint = match e.error() {
-                CoreErrorResponseType::InvalidClient | CoreErrorResponseType::UnauthorizedClient => {
+                CoreErrorResponseType::InvalidClient
+                | CoreErrorResponseType::UnauthorizedClient => {
                     "an administrator must check Mainstay's client ID and client secret"
                 }
                 _ => "sign in again, or tell an administrator",
             };
             refused_by_provider(&e.to_string()).with_hint(hint)
         }
-        RequestTokenError::Parse(..) => unexpected_reply("the token endpoint sent no readable tokens"),
+        RequestTokenError::Parse(..) => {
+            unexpected_reply("the token endpoint sent no readable tokens")
+        }
         RequestTokenError::Other(why) => unexpected_reply(&why),
     }
 }
 
 /// `reason` is the provider's own error.
 pub fn refused_by_provider(reason: &str) -> Error {
-    Error::new(Kind::Unauthenticated, ErrorCode::SsoRefused, format!("the identity provider refused the sign-in: {}", printable(reason)))
+    Error::new(
+        Kind::Unauthenticated,
+        ErrorCode::SsoRefused,
+        format!("the identity provider refused the sign-in: {}", printable(reason)),
+    )
 }
 
 fn failed_verification(e: ClaimsVerificationError) -> Error {
     match e {
-        ClaimsVerificationError::Expired(_) => refused_token("it has expired, or the clock of Mainstay or of the provider is wrong"),
+        ClaimsVerificationError::Expired(_) => {
+            refused_token("it has expired, or the clock of Mainstay or of the provider is wrong")
+        }
         ClaimsVerificationError::InvalidAudience(_) => refused_token("it is for another audience"),
         ClaimsVerificationError::InvalidIssuer(_) => refused_token("it is from another issuer"),
         ClaimsVerificationError::InvalidNonce(_) => refused_token("it belongs to another sign-in"),
-        ClaimsVerificationError::SignatureVerification(SignatureVerificationError::NoSignature) => refused_token("it is not signed"),
-        ClaimsVerificationError::SignatureVerification(SignatureVerificationError::NoMatchingKey) => {
-            refused_token("it is signed with a key that the provider does not publish")
+        ClaimsVerificationError::SignatureVerification(SignatureVerificationError::NoSignature) => {
+            refused_token("it is not signed")
         }
-        ClaimsVerificationError::SignatureVerification(why) => refused_token(&format!("its signature is not valid ({why})")),
+        ClaimsVerificationError::SignatureVerification(
+            SignatureVerificationError::NoMatchingKey,
+        ) => refused_token("it is signed with a key that the provider does not publish"),
+        ClaimsVerificationError::SignatureVerification(why) => {
+            refused_token(&format!("its signature is not valid ({why})"))
+        }
         other => refused_token(&other.to_string()),
     }
 }
 
 fn refused_token(why: &str) -> Error {
-    let message = format!("the identity provider's ID token was refused: {}; sign in again, or tell an administrator", printable(why));
+    let message = format!(
+        "the identity provider's ID token was refused: {}; sign in again, or tell an administrator",
+        printable(why)
+    );
     Error::new(Kind::Unauthenticated, ErrorCode::SsoTokenInvalid, message)
 }

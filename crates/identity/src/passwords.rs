@@ -6,13 +6,18 @@ use zxcvbn::{Score, zxcvbn};
 /// The time for the estimate grows much faster than the length, so only this many characters count.
 const JUDGED: usize = 64;
 
-/// Fails if about a million guesses find the password. `about_user` holds the user's name and e-mail address.
-/// The estimate takes processor time: call it on a thread that may block.
+/// Fails if about a million guesses find the password. `about_user` holds the user's name and
+/// e-mail address. The estimate takes processor time: call it on a thread that may block.
 pub fn refuse_common(password: &str, about_user: &[String]) -> Result<()> {
     let judged: String = password.chars().take(JUDGED).collect();
     let mut known = vec!["mainstay"];
     known.extend(about_user.iter().map(String::as_str));
-    known.extend(about_user.iter().flat_map(|text| text.split(|c: char| !c.is_alphanumeric())).filter(|word| !word.is_empty()));
+    known.extend(
+        about_user
+            .iter()
+            .flat_map(|text| text.split(|c: char| !c.is_alphanumeric()))
+            .filter(|word| !word.is_empty()),
+    );
     if zxcvbn(&judged, &known).score() >= Score::Two {
         return Ok(());
     }
@@ -27,12 +32,26 @@ mod tests {
     #[test]
     fn only_what_is_guessed_first_is_refused() {
         let about_user = ["Ada Quenneville".to_string(), "ada@db.example".to_string()];
-        for common in ["password1234", "P@ssw0rd1234", "123456789012", "qwertyuiop12", "mainstay1234", "ada@db.example", "quenneville1"] {
+        for common in [
+            "password1234",
+            "P@ssw0rd1234",
+            "123456789012",
+            "qwertyuiop12",
+            "mainstay1234",
+            "ada@db.example",
+            "quenneville1",
+        ] {
             let refusal = refuse_common(common, &about_user).unwrap_err();
             assert_eq!(refusal.code, ErrorCode::CommonPassword, "{common}");
             assert!(!refusal.message.contains(common));
         }
-        for good in ["correct horse", "correct horse battery", "another good password", "a staple of horses", "Grüße aus Köln 🙂"] {
+        for good in [
+            "correct horse",
+            "correct horse battery",
+            "another good password",
+            "a staple of horses",
+            "Grüße aus Köln 🙂",
+        ] {
             assert_eq!(refuse_common(good, &about_user), Ok(()), "{good}");
         }
     }

@@ -1,4 +1,5 @@
-//! One user's second factor: which codes it accepts, and how long guessing has to wait. Time is an argument.
+//! One user's second factor: which codes it accepts, and how long guessing has to wait. Time is an
+//! argument.
 
 use crate::totp;
 use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, Time};
@@ -8,9 +9,11 @@ use sha2::{Digest, Sha256};
 /// How long a new secret waits for its first code.
 const SETUP_SECONDS: i64 = 15 * 60;
 const RECOVERY_CODES: usize = 10;
-/// Without `l`, `o`, `0` and `1`. Sixteen of these are 80 bits, which need neither a slow hash nor a limit on guesses.
+/// Without `l`, `o`, `0` and `1`. Sixteen of these are 80 bits, which need neither a slow hash nor
+/// a limit on guesses.
 const RECOVERY_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-/// From this many wrong codes in a row on, each starts a wait that is twice as long as the one before.
+/// From this many wrong codes in a row on, each starts a wait that is twice as long as the one
+/// before.
 const WRONG_CODES_BEFORE_WAIT: u32 = 5;
 const FIRST_WAIT_SECONDS: i64 = 30;
 const LONGEST_WAIT_SECONDS: i64 = 3600;
@@ -69,8 +72,10 @@ impl SecondFactor {
     /// Draws a secret and recovery codes. They count only after [`Self::confirm`].
     pub fn set_up(&mut self, now: Time) -> Setup {
         let secret = totp::new_secret();
-        let recovery_codes: Vec<Secret> = (0..RECOVERY_CODES).map(|_| new_recovery_code()).collect();
-        let recovery_hashes = recovery_codes.iter().map(|code| hash(&normalized(code.reveal()))).collect();
+        let recovery_codes: Vec<Secret> =
+            (0..RECOVERY_CODES).map(|_| new_recovery_code()).collect();
+        let recovery_hashes =
+            recovery_codes.iter().map(|code| hash(&normalized(code.reveal()))).collect();
         let authenticator = Authenticator { secret: secret.clone(), last_step: 0, recovery_hashes };
         let expires_at = now.plus_seconds(SETUP_SECONDS);
         self.pending = Some(Pending { authenticator, expires_at });
@@ -79,27 +84,46 @@ impl SecondFactor {
 
     /// Enables what was set up. Only a code of the app proves that the app has the secret.
     pub fn confirm(&mut self, typed: &str, now: Time) -> Result<Proof> {
-        let expired = || Error::conflict(ErrorCode::SetupExpired, "the setup of the second factor has expired; start it again");
-        let pending = self.pending.clone().filter(|pending| now < pending.expires_at).ok_or_else(expired)?;
-        let last_step = self.limited_step_of(&pending.authenticator.secret, &normalized(typed), now)?;
-        *self = SecondFactor { active: Some(Authenticator { last_step, ..pending.authenticator }), ..SecondFactor::default() };
+        let expired = || {
+            Error::conflict(
+                ErrorCode::SetupExpired,
+                "the setup of the second factor has expired; start it again",
+            )
+        };
+        let pending =
+            self.pending.clone().filter(|pending| now < pending.expires_at).ok_or_else(expired)?;
+        let last_step =
+            self.limited_step_of(&pending.authenticator.secret, &normalized(typed), now)?;
+        *self = SecondFactor {
+            active: Some(Authenticator { last_step, ..pending.authenticator }),
+            ..SecondFactor::default()
+        };
         Ok(Proof::FirstCode)
     }
 
-    /// Uses up a code or a recovery code. Recovery codes also work during a wait, so that guesses lock nobody out.
+    /// Uses up a code or a recovery code. Recovery codes also work during a wait, so that guesses
+    /// lock nobody out.
     pub fn check(&mut self, typed: &str, now: Time) -> Result<Proof> {
         let mut active = self.active.clone().ok_or_else(wrong_code)?;
         let code = normalized(typed);
         let proof = if code.len() == totp::DIGITS {
             let step = self.limited_step_of(&active.secret, &code, now)?;
             if step <= active.last_step {
-                return Err(Error::new(Kind::Unauthenticated, ErrorCode::CodeUsed, "this code was already used; wait for the next one"));
+                return Err(Error::new(
+                    Kind::Unauthenticated,
+                    ErrorCode::CodeUsed,
+                    "this code was already used; wait for the next one",
+                ));
             }
             active.last_step = step;
             Proof::Code
         } else {
             let wanted = hash(&code);
-            let position = active.recovery_hashes.iter().position(|known| *known == wanted).ok_or_else(wrong_recovery_code)?;
+            let position = active
+                .recovery_hashes
+                .iter()
+                .position(|known| *known == wanted)
+                .ok_or_else(wrong_recovery_code)?;
             active.recovery_hashes.remove(position);
             Proof::RecoveryCode
         };
@@ -137,16 +161,23 @@ fn wrong_code() -> Error {
 }
 
 fn wrong_recovery_code() -> Error {
-    Error::new(Kind::Unauthenticated, ErrorCode::WrongCode, "this is neither a code of six digits nor an unused recovery code")
+    Error::new(
+        Kind::Unauthenticated,
+        ErrorCode::WrongCode,
+        "this is neither a code of six digits nor an unused recovery code",
+    )
 }
 
 fn new_recovery_code() -> Secret {
-    let character = |byte: u8| char::from(RECOVERY_ALPHABET[usize::from(byte) % RECOVERY_ALPHABET.len()]);
-    let groups: Vec<String> = (0..4).map(|_| rand::random::<[u8; 4]>().into_iter().map(character).collect()).collect();
+    let character =
+        |byte: u8| char::from(RECOVERY_ALPHABET[usize::from(byte) % RECOVERY_ALPHABET.len()]);
+    let groups: Vec<String> =
+        (0..4).map(|_| rand::random::<[u8; 4]>().into_iter().map(character).collect()).collect();
     Secret::new(groups.join("-"))
 }
 
-/// Without the spaces and hyphens that people type or paste, and with full-width digits as plain ones.
+/// Without the spaces and hyphens that people type or paste, and with full-width digits as plain
+/// ones.
 fn normalized(typed: &str) -> String {
     let plain = |c: char| match c {
         '\u{ff10}'..='\u{ff19}' => char::from_digit(u32::from(c) - 0xff10, 10).unwrap_or(c),
@@ -180,7 +211,9 @@ mod tests {
 
     #[test]
     fn codes_are_read_as_people_type_them() {
-        for typed in ["123456", "123 456", " 123-456\n", "123\u{a0}456", "\u{200b}123456", "１２３４５６"] {
+        for typed in
+            ["123456", "123 456", " 123-456\n", "123\u{a0}456", "\u{200b}123456", "１２３４５６"]
+        {
             assert_eq!(normalized(typed), "123456", "{typed:?}");
         }
         assert_eq!(normalized("ABCD efgh-2345"), "abcdefgh2345");
@@ -193,7 +226,10 @@ mod tests {
         for wait in [0_u64, 0, 0, 0, 30, 60, 120, 240, 480, 960, 1920, 3600, 3600] {
             assert_eq!(factor.check(WRONG, now).unwrap_err().code, ErrorCode::WrongCode);
             if wait > 0 {
-                assert_eq!(factor.check(&code(&setup, now), now).unwrap_err().retry_after, Some(wait));
+                assert_eq!(
+                    factor.check(&code(&setup, now), now).unwrap_err().retry_after,
+                    Some(wait)
+                );
             }
             now = now.plus_seconds(wait.cast_signed());
         }
@@ -208,9 +244,16 @@ mod tests {
         assert!(factor.check(new.recovery_codes[0].reveal(), START).is_err());
         assert!(factor.confirm(new.recovery_codes[0].reveal(), START).is_err());
         assert_eq!(factor.check(old.recovery_codes[0].reveal(), START), Ok(Proof::RecoveryCode));
-        assert_eq!(factor.confirm(&code(&new, new.expires_at), new.expires_at).unwrap_err().code, ErrorCode::SetupExpired);
+        assert_eq!(
+            factor.confirm(&code(&new, new.expires_at), new.expires_at).unwrap_err().code,
+            ErrorCode::SetupExpired
+        );
         assert_eq!(factor.confirm(&code(&new, START), START), Ok(Proof::FirstCode));
         assert!(factor.check(old.recovery_codes[1].reveal(), START).is_err());
-        assert!(!serde_json::to_string(&factor).unwrap().contains(&normalized(new.recovery_codes[1].reveal())));
+        assert!(
+            !serde_json::to_string(&factor)
+                .unwrap()
+                .contains(&normalized(new.recovery_codes[1].reveal()))
+        );
     }
 }

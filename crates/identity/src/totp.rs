@@ -1,4 +1,5 @@
-//! Time-based one-time codes (RFC 6238) as every authenticator app makes them: SHA-1, six digits, 30 seconds.
+//! Time-based one-time codes (RFC 6238) as every authenticator app makes them: SHA-1, six digits,
+//! 30 seconds.
 
 use mainstay_model::{Error, Result, Secret, Time};
 use qrcode::{QrCode, render::svg};
@@ -25,7 +26,9 @@ pub fn code_at(secret: &Secret, at: Time) -> Result<String> {
 pub fn uri(secret: &Secret, host: &str, account: &str) -> Result<Secret> {
     // A colon separates the two parts of the label.
     let issuer = format!("Mainstay {host}").replace(':', "-");
-    let named = builder(secret)?.with_issuer(Some(issuer.trim())).with_account_name(account.replace(':', "-"));
+    let named = builder(secret)?
+        .with_issuer(Some(issuer.trim()))
+        .with_account_name(account.replace(':', "-"));
     build(named)?.to_url().map(Secret::new).map_err(Error::internal)
 }
 
@@ -36,7 +39,8 @@ pub fn qr_svg(uri: &Secret) -> Result<Secret> {
 
 fn builder(secret: &Secret) -> Result<Builder> {
     let bytes = totp_rs::Secret::try_from_base32(secret.reveal());
-    let bytes = bytes.map_err(|_| Error::integrity("the secret of the second factor is not readable"))?;
+    let bytes =
+        bytes.map_err(|_| Error::integrity("the secret of the second factor is not readable"))?;
     Ok(Builder::new().with_secret(bytes))
 }
 
@@ -60,8 +64,18 @@ mod tests {
         let secret = Secret::new(SECRET);
         let at = Time::from_micros(0).plus_seconds(1_111_111_109);
         assert_eq!(code_at(&secret, at).unwrap(), "081804");
-        for (later, step) in [(-60, None), (-30, Some(37_037_036)), (0, Some(37_037_036)), (30, Some(37_037_036)), (60, None)] {
-            assert_eq!(step_of(&secret, "081804", at.plus_seconds(later)).unwrap(), step, "{later}");
+        for (later, step) in [
+            (-60, None),
+            (-30, Some(37_037_036)),
+            (0, Some(37_037_036)),
+            (30, Some(37_037_036)),
+            (60, None),
+        ] {
+            assert_eq!(
+                step_of(&secret, "081804", at.plus_seconds(later)).unwrap(),
+                step,
+                "{later}"
+            );
         }
     }
 

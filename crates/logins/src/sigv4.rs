@@ -1,6 +1,6 @@
-//! AWS Signature Version 4, as EC2 and every S3-compatible server check it. Written here rather than taken
-//! from a library because the libraries that sign do not list unfinished uploads, do not show the
-//! server's clock and do not say what a bucket can do, and all three are needed.
+//! AWS Signature Version 4, as EC2 and every S3-compatible server check it. Written here rather
+//! than taken from a library because the libraries that sign do not list unfinished uploads, do not
+//! show the server's clock and do not say what a bucket can do, and all three are needed.
 
 use aws_lc_rs::hmac;
 use jiff::{Timestamp, tz::TimeZone};
@@ -17,8 +17,8 @@ pub struct Signer<'a> {
     pub service: &'a str,
 }
 
-/// What is signed. `path` and `query` are encoded already, the query in order of its names; `headers`
-/// are in lower case.
+/// What is signed. `path` and `query` are encoded already, the query in order of its names;
+/// `headers` are in lower case.
 pub struct Signed<'a> {
     pub method: &'a str,
     pub host: &'a str,
@@ -34,7 +34,8 @@ impl Signer<'_> {
         let now = now.to_zoned(TimeZone::UTC);
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
         let day = now.strftime("%Y%m%d").to_string();
-        let mut added = vec![("x-amz-content-sha256", what.payload.to_owned()), ("x-amz-date", time.clone())];
+        let mut added =
+            vec![("x-amz-content-sha256", what.payload.to_owned()), ("x-amz-date", time.clone())];
         let mut all: Vec<(&str, &str)> = vec![("host", what.host)];
         all.extend(what.headers.iter().chain(&added).map(|(n, v)| (*n, v.trim())));
         all.sort_unstable();
@@ -45,7 +46,10 @@ impl Signer<'_> {
         }
         let _ = write!(canonical, "\n{names}\n{}", what.payload);
         let scope = format!("{day}/{}/{}/aws4_request", self.region, self.service);
-        let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex::encode(Sha256::digest(&canonical)));
+        let text = format!(
+            "AWS4-HMAC-SHA256\n{time}\n{scope}\n{}",
+            hex::encode(Sha256::digest(&canonical))
+        );
         let signature = hex::encode(mac(&self.key(&day), &text));
         let credential = format!("{}/{scope}", self.access_key);
         added.push(("authorization", format!("AWS4-HMAC-SHA256 Credential={credential},SignedHeaders={names},Signature={signature}")));
@@ -54,7 +58,9 @@ impl Signer<'_> {
 
     fn key(&self, day: &str) -> Vec<u8> {
         let first = format!("AWS4{}", self.secret.reveal());
-        [day, self.region, self.service, "aws4_request"].iter().fold(first.into_bytes(), |key, part| mac(&key, part))
+        [day, self.region, self.service, "aws4_request"]
+            .iter()
+            .fold(first.into_bytes(), |key, part| mac(&key, part))
     }
 }
 
@@ -67,7 +73,9 @@ pub fn encoded(text: &str, keep_slash: bool) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => out.push(byte.into()),
+            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
+                out.push(byte.into())
+            }
             b'/' if keep_slash => out.push('/'),
             _ => {
                 let _ = write!(out, "%{byte:02X}");
@@ -85,7 +93,12 @@ mod tests {
     #[test]
     fn signs_as_documented() {
         let secret = Secret::new("wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY");
-        let signer = Signer { access_key: "AKIAIOSFODNN7EXAMPLE", secret: &secret, region: "us-east-1", service: "s3" };
+        let signer = Signer {
+            access_key: "AKIAIOSFODNN7EXAMPLE",
+            secret: &secret,
+            region: "us-east-1",
+            service: "s3",
+        };
         let headers = [("range", "bytes=0-9".to_owned())];
         let what = Signed {
             method: "GET",
@@ -97,7 +110,11 @@ mod tests {
         };
         let signed = signer.headers(&what, "2013-05-24T00:00:00Z".parse().unwrap());
         let (_, authorization) = signed.iter().find(|(n, _)| *n == "authorization").unwrap();
-        assert!(authorization.ends_with("f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41"), "{authorization}");
+        assert!(
+            authorization
+                .ends_with("f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41"),
+            "{authorization}"
+        );
     }
 
     #[test]

@@ -4,7 +4,10 @@ use mainstay_model::{Error, Result};
 use parking_lot::Mutex;
 use russh::{
     client::{self, AuthResult, Config, Handler, KeyboardInteractiveAuthResponse as Asked},
-    keys::{Algorithm, HashAlg, PrivateKey, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate, decode_secret_key},
+    keys::{
+        Algorithm, HashAlg, PrivateKey, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate,
+        decode_secret_key,
+    },
 };
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::TcpStream;
@@ -22,8 +25,8 @@ pub fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }
 
-/// Asks the server for one kind of host key after the other, `first` before the others, until one has the fingerprint. Without a
-/// fingerprint, it asks for one key only, and does not connect.
+/// Asks the server for one kind of host key after the other, `first` before the others, until one
+/// has the fingerprint. Without a fingerprint, it asks for one key only, and does not connect.
 pub async fn connect(
     to: &[SocketAddr],
     wanted: Option<&str>,
@@ -37,10 +40,17 @@ pub async fn connect(
         let mut config = Config::default();
         config.keepalive_interval = keepalive_interval;
         config.preferred.key = kinds.clone().into();
-        let stream = TcpStream::connect(to).await.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
+        let stream = TcpStream::connect(to)
+            .await
+            .and_then(|stream| stream.set_nodelay(true).map(|()| stream));
         let shown = Arc::new(Mutex::new(None));
         let handler = Pinned { wanted: wanted.map(String::from), shown: shown.clone() };
-        let connected = client::connect_stream(Arc::new(config), stream.map_err(|e| NotConnected::Failed(e.into()))?, handler).await;
+        let connected = client::connect_stream(
+            Arc::new(config),
+            stream.map_err(|e| NotConnected::Failed(e.into()))?,
+            handler,
+        )
+        .await;
         let shown = shown.lock().take();
         match (connected, shown) {
             (_, Some(key)) if wanted != Some(&fingerprint(&key)) => {
@@ -68,7 +78,10 @@ pub struct Pinned {
 impl Handler for Pinned {
     type Error = russh::Error;
 
-    async fn check_server_key(&mut self, shown: &PublicKeyOrCertificate) -> Result<bool, russh::Error> {
+    async fn check_server_key(
+        &mut self,
+        shown: &PublicKeyOrCertificate,
+    ) -> Result<bool, russh::Error> {
         let PublicKeyOrCertificate::PublicKey { key, .. } = shown else { return Ok(false) };
         *self.shown.lock() = Some(key.clone());
         Ok(self.wanted == Some(fingerprint(key)))
@@ -77,20 +90,38 @@ impl Handler for Pinned {
 
 pub fn private_key(text: &str) -> Result<PrivateKey> {
     if PublicKey::from_openssh(text.trim()).is_ok() {
-        return Err(Error::invalid("ssh_key", "this is a public key; give the private key, which is the file without .pub"));
+        return Err(Error::invalid(
+            "ssh_key",
+            "this is a public key; give the private key, which is the file without .pub",
+        ));
     }
     decode_secret_key(text, None).map_err(|_| {
         Error::invalid("ssh_key", "the private key is not readable; it must be in OpenSSH or PEM format, without a passphrase")
     })
 }
 
-pub async fn key_fits(ssh: &mut Connection, user: &str, key: PrivateKey) -> Result<bool, russh::Error> {
-    let hash = if key.algorithm().is_rsa() { ssh.best_supported_rsa_hash().await?.flatten() } else { None };
-    Ok(matches!(ssh.authenticate_publickey(user, PrivateKeyWithHashAlg::new(Arc::new(key), hash)).await?, AuthResult::Success))
+pub async fn key_fits(
+    ssh: &mut Connection,
+    user: &str,
+    key: PrivateKey,
+) -> Result<bool, russh::Error> {
+    let hash = if key.algorithm().is_rsa() {
+        ssh.best_supported_rsa_hash().await?.flatten()
+    } else {
+        None
+    };
+    Ok(matches!(
+        ssh.authenticate_publickey(user, PrivateKeyWithHashAlg::new(Arc::new(key), hash)).await?,
+        AuthResult::Success
+    ))
 }
 
 /// Some servers ask for the password as a question to the keyboard, and only so.
-pub async fn password_fits(ssh: &mut Connection, user: &str, password: &str) -> Result<bool, russh::Error> {
+pub async fn password_fits(
+    ssh: &mut Connection,
+    user: &str,
+    password: &str,
+) -> Result<bool, russh::Error> {
     if matches!(ssh.authenticate_password(user, password).await?, AuthResult::Success) {
         return Ok(true);
     }
@@ -100,7 +131,10 @@ pub async fn password_fits(ssh: &mut Connection, user: &str, password: &str) -> 
             Asked::Success => return Ok(true),
             Asked::Failure { .. } => return Ok(false),
             Asked::InfoRequest { prompts, .. } => {
-                ssh.authenticate_keyboard_interactive_respond(prompts.iter().map(|_| password.to_owned()).collect()).await?
+                ssh.authenticate_keyboard_interactive_respond(
+                    prompts.iter().map(|_| password.to_owned()).collect(),
+                )
+                .await?
             }
         };
     }

@@ -1,4 +1,5 @@
-//! Adds the `--project` that was given to the commands that messages suggest, so that those act on the same project.
+//! Adds the `--project` that was given to the commands that messages suggest, so that those act on
+//! the same project.
 
 use std::sync::OnceLock;
 
@@ -38,7 +39,10 @@ fn add_project(text: &str, project: &str) -> String {
     for part in parts.iter_mut().skip(1) {
         let command = part.split(['`', ';', '\n']).next().unwrap_or_default();
         let noun = command.split(' ').next().unwrap_or_default();
-        if NOUNS.contains(&noun) && !command.contains("--project") && !command.starts_with("backup control-plane") {
+        if NOUNS.contains(&noun)
+            && !command.contains("--project")
+            && !command.starts_with("backup control-plane")
+        {
             *part = format!("--project {project} {part}");
         }
     }
@@ -51,8 +55,13 @@ mod tests {
 
     #[test]
     fn only_commands_that_lack_their_project_get_it() {
-        assert_eq!(add_project("next: mainstay cluster undelete shop", "store"), "next: mainstay --project store cluster undelete shop");
-        for text in ["cluster shop", "run `mainstay up`", "mainstay operation watch op_1 --project lab"] {
+        assert_eq!(
+            add_project("next: mainstay cluster undelete shop", "store"),
+            "next: mainstay --project store cluster undelete shop"
+        );
+        for text in
+            ["cluster shop", "run `mainstay up`", "mainstay operation watch op_1 --project lab"]
+        {
             assert_eq!(add_project(text, "store"), text);
         }
     }

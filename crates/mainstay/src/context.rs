@@ -1,8 +1,9 @@
 //! Which server a command talks to, and as whom.
 //!
 //! Flags come first, then `MAINSTAY_SERVER` and `MAINSTAY_TOKEN`, then the Mainstay of this machine
-//! as its data directory tells, then the saved context, then the last `mainstay login`. A token that was found
-//! in a file is sent to the server of that file and to no other; a login comes before the saved context's token.
+//! as its data directory tells, then the saved context, then the last `mainstay login`. A token
+//! that was found in a file is sent to the server of that file and to no other; a login comes
+//! before the saved context's token.
 
 use crate::{args::Common, logins, process::data_dir};
 use mainstay_model::{Error, ErrorCode, Result, Secret, text};
@@ -42,8 +43,11 @@ struct Known {
 
 impl Environment {
     pub fn read() -> Self {
-        let text = |name: &str| std::env::var(name).ok().map(|v| v.trim().to_string()).filter(|v| !v.is_empty());
-        let dir = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
+        let text = |name: &str| {
+            std::env::var(name).ok().map(|v| v.trim().to_string()).filter(|v| !v.is_empty())
+        };
+        let dir =
+            |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|p| p.is_absolute());
         let config = dir("XDG_CONFIG_HOME").or_else(|| Some(dir("HOME")?.join(".config")));
         Environment {
             server: text("MAINSTAY_SERVER"),
@@ -69,7 +73,13 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
     let logins = of_logins(environment)?;
     let files: Vec<&Known> = here.iter().chain(&logins).chain(&saved).collect();
     let first = || here.as_ref().or(saved.as_ref()).or(logins.first()).map(|k| k.server.clone());
-    let server = common.server.clone().or(named).or_else(|| environment.server.clone()).or_else(first).ok_or_else(unknown)?;
+    let server = common
+        .server
+        .clone()
+        .or(named)
+        .or_else(|| environment.server.clone())
+        .or_else(first)
+        .ok_or_else(unknown)?;
     // The client adds the path of the API itself.
     let server = plain(&server).strip_suffix(mainstay_client::BASE).unwrap_or(&server).to_string();
     let fits = |k: &&&Known| plain(&k.server) == plain(&server);
@@ -85,7 +95,12 @@ pub fn resolve(common: &Common, environment: &Environment) -> Result<Target> {
 
 fn of_logins(environment: &Environment) -> Result<Vec<Known>> {
     let Some(file) = environment.logins_file() else { return Ok(vec![]) };
-    let known = |login: logins::Login| Known { server: login.server, token: Some(login.token.reveal().into()), ca: login.ca, _pid: None };
+    let known = |login: logins::Login| Known {
+        server: login.server,
+        token: Some(login.token.reveal().into()),
+        ca: login.ca,
+        _pid: None,
+    };
     Ok(logins::read(&file)?.into_iter().map(known).collect())
 }
 
@@ -113,7 +128,10 @@ fn of_data_dir(common: &Common) -> Result<Option<Known>> {
         } else {
             ""
         };
-        let why = format!("{} is the data directory of an agent; run this on the first host, or use --server{or}", dir.display());
+        let why = format!(
+            "{} is the data directory of an agent; run this on the first host, or use --server{or}",
+            dir.display()
+        );
         return Err(Error::invalid("data_dir", why));
     }
     if known.is_none() && common.data_dir.is_some() {
@@ -133,7 +151,10 @@ fn read_known(file: &Path) -> Result<Option<Known>> {
         Ok(bytes) => {
             let unread = |why: &dyn std::fmt::Display| {
                 let form = r#"{"server": "http://127.0.0.1:8420", "token": "…"}"#;
-                Error::invalid("context", format!("cannot read {}: {why}; expected {form}", file.display()))
+                Error::invalid(
+                    "context",
+                    format!("cannot read {}: {why}; expected {form}", file.display()),
+                )
             };
             let text = text::read(&bytes).map_err(|e| unread(&e))?;
             serde_json::from_str(&text).map(Some).map_err(|e| unread(&e))
@@ -157,11 +178,18 @@ mod tests {
         fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
             let common = Common { data_dir: None, ..Common::default() };
-            let environment = Environment { context_file: Some(dir.path().join("context.json")), ..Environment::default() };
+            let environment = Environment {
+                context_file: Some(dir.path().join("context.json")),
+                ..Environment::default()
+            };
             World { dir, common, environment }
         }
         fn data(mut self, server: &str, token: &str) -> Self {
-            std::fs::write(self.dir.path().join("server.json"), format!(r#"{{"server":"{server}","pid":7}}"#)).unwrap();
+            std::fs::write(
+                self.dir.path().join("server.json"),
+                format!(r#"{{"server":"{server}","pid":7}}"#),
+            )
+            .unwrap();
             std::fs::write(self.dir.path().join("admin.token"), format!("{token}\n")).unwrap();
             self.common.data_dir = Some(self.dir.path().into());
             self
@@ -206,12 +234,22 @@ mod tests {
 
     #[test]
     fn a_login_is_for_its_server_and_comes_after_the_administrators_token() {
-        let mut w = World::new().saved(r#"{"server": "http://saved", "token": "t-saved"}"#).data("http://here", "t-here");
+        let mut w = World::new()
+            .saved(r#"{"server": "http://saved", "token": "t-saved"}"#)
+            .data("http://here", "t-here");
         for server in ["http://here", "http://saved", "http://other"] {
-            let login = logins::Login { server: server.into(), token: Secret::new(format!("of {server}")), ca: None };
+            let login = logins::Login {
+                server: server.into(),
+                token: Secret::new(format!("of {server}")),
+                ca: None,
+            };
             logins::replace(&w.environment.logins_file().unwrap(), server, Some(login)).unwrap();
         }
-        for (server, token) in [("http://here", Some("t-here")), ("http://saved/", Some("of http://saved")), ("https://other", None)] {
+        for (server, token) in [
+            ("http://here", Some("t-here")),
+            ("http://saved/", Some("of http://saved")),
+            ("https://other", None),
+        ] {
             w.common.server = Some(server.into());
             assert_eq!(w.resolved(), pair(server, token));
         }
@@ -225,6 +263,9 @@ mod tests {
         w = w.saved("\u{feff}{\"server\": \"http://saved\",\r\n\"token\": \"t-saved\"}\r\n");
         assert_eq!(w.resolved(), pair("http://saved", Some("t-saved")));
         let w = World::new().saved(r#"{"server": "http://saved", "tokn": "t"}"#);
-        assert_eq!(resolve(&w.common, &w.environment).unwrap_err().kind, mainstay_model::Kind::Invalid);
+        assert_eq!(
+            resolve(&w.common, &w.environment).unwrap_err().kind,
+            mainstay_model::Kind::Invalid
+        );
     }
 }

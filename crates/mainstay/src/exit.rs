@@ -40,7 +40,8 @@ impl Exit {
     pub fn of(error: &Error) -> Exit {
         match (error.kind, &error.code) {
             // Something answered, but it was not Mainstay: a proxy whose Mainstay is away.
-            (Kind::Unavailable, ErrorCode::ServerUnreachable | ErrorCode::UnexpectedAnswer) | (_, ErrorCode::NoServer) => Exit::Unreachable,
+            (Kind::Unavailable, ErrorCode::ServerUnreachable | ErrorCode::UnexpectedAnswer)
+            | (_, ErrorCode::NoServer) => Exit::Unreachable,
             (kind, _) => Exit::of_kind(kind),
         }
     }
@@ -49,7 +50,9 @@ impl Exit {
         match kind {
             Kind::Malformed | Kind::Invalid | Kind::TooLarge => Exit::Usage,
             Kind::NotFound => Exit::NotFound,
-            Kind::Conflict | Kind::Stale | Kind::PreconditionRequired | Kind::TooMany => Exit::Conflict,
+            Kind::Conflict | Kind::Stale | Kind::PreconditionRequired | Kind::TooMany => {
+                Exit::Conflict
+            }
             Kind::Unauthenticated | Kind::Forbidden => Exit::NotAllowed,
             Kind::TimedOut => Exit::TimedOut,
             Kind::Integrity => Exit::Integrity,
@@ -85,11 +88,15 @@ impl Failure {
             Some(e) if e.kind == Kind::Integrity => Exit::Integrity,
             _ => Exit::Failed,
         };
-        let advice = mainstay_model::remedy::advice(&o.remedies).map(|advice| format!("; {advice}")).unwrap_or_default();
+        let advice = mainstay_model::remedy::advice(&o.remedies)
+            .map(|advice| format!("; {advice}"))
+            .unwrap_or_default();
         let message = match o.status {
             OperationStatus::Cancelled => format!("{what} was cancelled (operation {id})"),
             OperationStatus::Stuck if advice.is_empty() => {
-                format!("{failure}; use `mainstay operation retry {id}`, `skip {id}` or `abandon {id}`")
+                format!(
+                    "{failure}; use `mainstay operation retry {id}`, `skip {id}` or `abandon {id}`"
+                )
             }
             OperationStatus::Stuck => format!("{failure}{advice}"),
             _ => format!("{failure}{options} (operation {id}){advice}"),
@@ -98,7 +105,8 @@ impl Failure {
     }
 }
 
-/// The options that avoid an error which a request can meet both in its plan and during its operation.
+/// The options that avoid an error which a request can meet both in its plan and during its
+/// operation.
 fn helpful_options(code: &str) -> &'static str {
     match ErrorCode::from(code) {
         ErrorCode::TableExists => " (--as NAME or --replace)",
@@ -111,12 +119,17 @@ impl From<Error> for Failure {
     fn from(e: Error) -> Self {
         let mut message = e.message.clone();
         if let Some(operation) = &e.operation {
-            message = format!("{message}; to follow the running operation: mainstay operation watch {}", shown(operation));
+            message = format!(
+                "{message}; to follow the running operation: mainstay operation watch {}",
+                shown(operation)
+            );
         }
         message += match e.code {
             ErrorCode::DatabaseExists if e.field.as_deref() == Some("rename") => " (--as NAME)",
             ErrorCode::NameTaken if e.field.as_deref() == Some("as") => " (--as NAME)",
-            ErrorCode::BackupDamaged if e.field.as_deref() == Some("storage") => " (--storage STORAGE)",
+            ErrorCode::BackupDamaged if e.field.as_deref() == Some("storage") => {
+                " (--storage STORAGE)"
+            }
             _ => helpful_options(e.code.as_str()),
         };
         if e.code == ErrorCode::SessionEnded {
@@ -138,7 +151,8 @@ mod tests {
     fn a_refused_restore_names_the_option_that_helps() {
         let taken = Error::conflict(ErrorCode::NameTaken, "taken").with_field("as");
         assert_eq!(Failure::from(taken).message, "taken (--as NAME)");
-        let damaged = Error::new(Kind::Integrity, ErrorCode::BackupDamaged, "damaged").with_field("storage");
+        let damaged =
+            Error::new(Kind::Integrity, ErrorCode::BackupDamaged, "damaged").with_field("storage");
         assert_eq!(Failure::from(damaged).message, "damaged (--storage STORAGE)");
     }
 
@@ -174,7 +188,9 @@ mod tests {
     fn messages_name_the_field_and_the_holder() {
         let f = Failure::from(Error::invalid("replicas", "0 to 7"));
         assert_eq!((f.exit, f.field.as_deref()), (Exit::Usage, Some("replicas")));
-        let f = Failure::from(Error::conflict("busy".into(), "another operation runs").with_operation("op_1"));
+        let f = Failure::from(
+            Error::conflict("busy".into(), "another operation runs").with_operation("op_1"),
+        );
         assert!(f.exit == Exit::Conflict, "{}", f.message);
         assert!(f.message.ends_with("watch op_1"), "{}", f.message);
     }

@@ -1,4 +1,5 @@
-//! Names the option of the command line that stands for a field of the API, when its value was refused.
+//! Names the option of the command line that stands for a field of the API, when its value was
+//! refused.
 
 use crate::args::Args;
 use mainstay_model::error::shown;
@@ -6,7 +7,8 @@ use std::ffi::OsString;
 
 /// The message about `field`, in the terms of the command in `line`.
 pub fn about_field(line: impl IntoIterator<Item = OsString>, field: &str, message: &str) -> String {
-    // In a path such as `settings.work_mem` or `allow_list[0]`, the last name is the one that the user knows.
+    // In a path such as `settings.work_mem` or `allow_list[0]`, the last name is the one that the
+    // user knows.
     let last = field.split_once('.').map_or(field, |(_, inner)| inner);
     let name = last.split('[').next().unwrap_or(last);
     let words = if last == field { name.replace('_', " ") } else { name.to_string() };
@@ -29,9 +31,13 @@ fn find_flag(line: impl IntoIterator<Item = OsString>, field: &str) -> Option<St
     }
     let dashed = field.replace('_', "-");
     // A secret is read from a file, and a list is given by repeating an option in the singular.
-    let spellings = [dashed.clone(), format!("{dashed}-file"), dashed.trim_end_matches('s').to_string()];
-    let by_name = spellings.iter().find_map(|long| command.get_arguments().find(|arg| arg.get_long() == Some(long.as_str())));
-    let arg = by_name.or_else(|| command.get_arguments().find(|arg| arg.get_id().as_str() == field))?;
+    let spellings =
+        [dashed.clone(), format!("{dashed}-file"), dashed.trim_end_matches('s').to_string()];
+    let by_name = spellings
+        .iter()
+        .find_map(|long| command.get_arguments().find(|arg| arg.get_long() == Some(long.as_str())));
+    let arg =
+        by_name.or_else(|| command.get_arguments().find(|arg| arg.get_id().as_str() == field))?;
     arg.get_long().map(|long| format!("--{long}"))
 }
 
@@ -42,11 +48,21 @@ mod tests {
     #[test]
     fn a_refused_field_is_named_as_the_user_typed_it() {
         for (line, field, message, expected) in [
-            ("cluster backup-policy shop --min-keep 5", "min_keep", "too few", "--min-keep: too few"),
+            (
+                "cluster backup-policy shop --min-keep 5",
+                "min_keep",
+                "too few",
+                "--min-keep: too few",
+            ),
             ("notifier set ops", "secret", "too short", "--secret-file: too short"),
             ("backup create shop", "storages", "too many", "--storage: too many"),
             ("cluster undelete shop", "as", "choose another with --as", "choose another with --as"),
-            ("cluster settings shop", "settings.work_mem", "too small", "invalid work_mem: too small"),
+            (
+                "cluster settings shop",
+                "settings.work_mem",
+                "too small",
+                "invalid work_mem: too small",
+            ),
             ("cluster show shop", "allow_list[1]", "too wide", "invalid allow list: too wide"),
             ("cluster show shop", "name", "the name is too long", "the name is too long"),
         ] {

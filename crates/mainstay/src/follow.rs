@@ -1,5 +1,5 @@
-//! Follows an operation until it ends, and reconnects if the connection is lost. Operations are durable, so a restart of the server only
-//! pauses them.
+//! Follows an operation until it ends, and reconnects if the connection is lost. Operations are
+//! durable, so a restart of the server only pauses them.
 
 use crate::{
     exit::{Exit, Failure, Outcome},
@@ -25,7 +25,11 @@ pub(crate) async fn to_the_end(client: &Client, last: Operation) -> Outcome<Oper
 type Reached<'a> = &'a (dyn Fn(&Operation) -> bool + Sync);
 
 /// The operation once it is over, or has reached what the caller waits for.
-pub(crate) async fn until(client: &Client, mut last: Operation, reached: Reached<'_>) -> Outcome<Operation> {
+pub(crate) async fn until(
+    client: &Client,
+    mut last: Operation,
+    reached: Reached<'_>,
+) -> Outcome<Operation> {
     let mut progress = Progress::new();
     progress.show(&last);
     let mut away_since: Option<Instant> = None;
@@ -50,7 +54,12 @@ pub(crate) async fn until(client: &Client, mut last: Operation, reached: Reached
 }
 
 /// Follows one stream; says whether it brought anything.
-async fn until_cut(client: &Client, last: &mut Operation, progress: &mut Progress, reached: Reached<'_>) -> Result<bool> {
+async fn until_cut(
+    client: &Client,
+    last: &mut Operation,
+    progress: &mut Progress,
+    reached: Reached<'_>,
+) -> Result<bool> {
     let mut events = client.watch(&last.id).await?;
     let mut heard = false;
     loop {

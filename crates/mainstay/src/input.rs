@@ -1,4 +1,5 @@
-//! Reads files and standard input for commands. Accepts UTF-8 and UTF-16, a byte order mark, and any line endings.
+//! Reads files and standard input for commands. Accepts UTF-8 and UTF-16, a byte order mark, and
+//! any line endings.
 
 use crate::{
     exit::{Failure, Outcome},
@@ -32,12 +33,16 @@ pub fn optional(file: Option<PathBuf>) -> Outcome<Option<String>> {
     file.as_deref().map(read).transpose()
 }
 
-/// A password or a secret: one line. Spaces at its ends, and those copied from a web page, may belong to it or not: they
-/// are taken, and told.
+/// A password or a secret: one line. Spaces at its ends, and those copied from a web page, may
+/// belong to it or not: they are taken, and told.
 pub fn secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
     let Some(file) = file else { return Ok(None) };
-    if !file.exists() && file.to_str().is_some_and(|name| name.len() >= 30 && !name.contains(['/', '.'])) {
-        return Err(Failure::usage("there is no such file; give the name of a file with the secret, or - for standard input"));
+    if !file.exists()
+        && file.to_str().is_some_and(|name| name.len() >= 30 && !name.contains(['/', '.']))
+    {
+        return Err(Failure::usage(
+            "there is no such file; give the name of a file with the secret, or - for standard input",
+        ));
     }
     let text = read(file)?;
     let line = text::one_line(&text).map_err(|e| about(file, &e))?;
@@ -50,22 +55,33 @@ pub fn secret(file: Option<&Path>) -> Outcome<Option<Secret>> {
     Ok(Some(Secret::new(line)))
 }
 
-/// A moment for the server, from one as it was typed. Where no zone was named it is this machine's, which is told.
+/// A moment for the server, from one as it was typed. Where no zone was named it is this machine's,
+/// which is told.
 pub fn moment(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
     let Some(text) = text else { return Ok(None) };
     let here = jiff::tz::TimeZone::system();
-    let at =
-        moment::parse(&text, jiff::Timestamp::now().into(), Some(&here)).map_err(|e| Failure::usage(format!("{flag}: {}", e.message)))?;
+    let at = moment::parse(&text, jiff::Timestamp::now().into(), Some(&here))
+        .map_err(|e| Failure::usage(format!("{flag}: {}", e.message)))?;
     if at.time_zone() == &here {
         note(format!("{flag}: using {}", moment::write(&at)));
     }
     Ok(Some(mainstay_model::Time::from(at.timestamp()).to_string()))
 }
 
-/// The server ignores the source cluster if it gets only the ID of a backup, so the two must not be combined.
-pub fn check_source(backup: Option<&str>, until: Option<&str>, from_cluster: Option<&str>) -> Outcome<()> {
-    if from_cluster.is_some() && until.is_none() && !backup.is_some_and(mainstay_model::restore::is_latest) {
-        return Err(Failure::usage("--from-cluster needs --until, or `latest` in place of the backup's ID"));
+/// The server ignores the source cluster if it gets only the ID of a backup, so the two must not be
+/// combined.
+pub fn check_source(
+    backup: Option<&str>,
+    until: Option<&str>,
+    from_cluster: Option<&str>,
+) -> Outcome<()> {
+    if from_cluster.is_some()
+        && until.is_none()
+        && !backup.is_some_and(mainstay_model::restore::is_latest)
+    {
+        return Err(Failure::usage(
+            "--from-cluster needs --until, or `latest` in place of the backup's ID",
+        ));
     }
     Ok(())
 }
@@ -95,10 +111,12 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
         let mut line = Vec::new();
         self.from.read_until(b'\n', &mut line).await?;
         let is_first = !std::mem::replace(&mut self.has_begun, true);
-        let is_odd = line.contains(&0) || matches!(line.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+        let is_odd =
+            line.contains(&0) || matches!(line.as_slice(), [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
         if is_first && (is_odd || !line.ends_with(b"\n")) {
             self.from.read_to_end(&mut line).await?;
-            let waiting = self.waiting.insert(text::read(&line)?.lines().map(String::from).collect());
+            let waiting =
+                self.waiting.insert(text::read(&line)?.lines().map(String::from).collect());
             return Ok(waiting.pop_front());
         }
         let text = text::read(&line)?;
@@ -110,17 +128,25 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
 pub fn moment_or_age(flag: &str, text: Option<String>) -> Outcome<Option<String>> {
     let has_unit = |text: &&str| text.ends_with(char::is_alphabetic);
     match text.as_deref().filter(has_unit).and_then(mainstay_model::amount::duration) {
-        Some(ms) => Ok(Some(mainstay_model::Time::from(jiff::Timestamp::now()).plus_seconds(-(ms / 1000).cast_signed()).to_string())),
+        Some(ms) => Ok(Some(
+            mainstay_model::Time::from(jiff::Timestamp::now())
+                .plus_seconds(-(ms / 1000).cast_signed())
+                .to_string(),
+        )),
         None => moment(flag, text),
     }
 }
 
 /// `since` and `until` as the server reads them.
-pub fn period(period: crate::args::inspect::Period) -> Outcome<[(&'static str, Option<String>); 2]> {
+pub fn period(
+    period: crate::args::inspect::Period,
+) -> Outcome<[(&'static str, Option<String>); 2]> {
     let since = moment_or_age("--since", period.since)?;
     let until = moment_or_age("--until", period.until)?;
     match [&since, &until].map(|time| time.as_deref()?.parse::<jiff::Timestamp>().ok()) {
-        [Some(start), Some(end)] if start > end => Err(Failure::usage("--since is later than --until; swap them")),
+        [Some(start), Some(end)] if start > end => {
+            Err(Failure::usage("--since is later than --until; swap them"))
+        }
         _ => Ok([("since", since), ("until", until)]),
     }
 }
@@ -150,7 +176,14 @@ mod tests {
         let wide: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let expected: Vec<String> = script.lines().map(String::from).collect();
         let old = script.replace('\n', "\r");
-        for saved in [script.as_bytes(), windows.as_bytes(), &wide, &wide[2..], old.as_bytes(), script.trim_end().as_bytes()] {
+        for saved in [
+            script.as_bytes(),
+            windows.as_bytes(),
+            &wide,
+            &wide[2..],
+            old.as_bytes(),
+            script.trim_end().as_bytes(),
+        ] {
             assert_eq!(lines(saved).await.as_ref(), Ok(&expected), "{saved:?}");
         }
         assert_eq!(lines(b"").await, Ok(vec![]));

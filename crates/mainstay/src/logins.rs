@@ -26,13 +26,19 @@ pub fn read(file: &Path) -> Result<Vec<Login>> {
         Err(e) => return Err(Error::from(e).context(file.display())),
     };
     // The parser's message could quote a token.
-    let damaged = |_| Error::invalid("logins", format!("cannot read {}; delete it and run `mainstay login` again", file.display()));
+    let damaged = |_| {
+        Error::invalid(
+            "logins",
+            format!("cannot read {}; delete it and run `mainstay login` again", file.display()),
+        )
+    };
     serde_json::from_slice(&bytes).map_err(damaged)
 }
 
 /// Stores or forgets the login for a server, and returns the one before.
 pub fn replace(file: &Path, server: &str, new: Option<Login>) -> Result<Option<Login>> {
-    let (old, others): (Vec<Login>, Vec<Login>) = read(file)?.into_iter().partition(|login| login.server == server);
+    let (old, others): (Vec<Login>, Vec<Login>) =
+        read(file)?.into_iter().partition(|login| login.server == server);
     let all: Vec<Login> = new.into_iter().chain(others).collect();
     write(file, &all).map_err(|e| e.context(file.display()))?;
     Ok(old.into_iter().next())

@@ -1,5 +1,6 @@
-//! The binary: parses the arguments, builds the configuration and runs the command. This is the only crate that wires implementations
-//! together, and the only one that reads arguments and the environment.
+//! The binary: parses the arguments, builds the configuration and runs the command. This is the
+//! only crate that wires implementations together, and the only one that reads arguments and the
+//! environment.
 
 mod advice;
 mod args;
@@ -36,7 +37,8 @@ fn main() {
     std::process::exit(exit as i32)
 }
 
-/// Help goes to standard output, a mistake to standard error, without the control bytes it may echo.
+/// Help goes to standard output, a mistake to standard error, without the control bytes it may
+/// echo.
 fn usage(e: &clap::Error) -> Exit {
     let text = e.render().to_string();
     if e.use_stderr() {
@@ -54,9 +56,12 @@ fn start(args: Args) -> Exit {
         Err(e) => return told(Err(Error::from(e).context("the runtime cannot start").into())),
     };
     let exit = told(runtime.block_on(run(args)));
-    // A storage's thread may still wait for a timer of the runtime, and Tokio ends that wait with a panic. Storages survive an
-    // interruption at any point, so the log should not report a crash. The runtime must be dropped, as that kills child processes.
-    std::panic::set_hook(Box::new(|panic| tracing::debug!("a thread was interrupted at exit: {panic}")));
+    // A storage's thread may still wait for a timer of the runtime, and Tokio ends that wait with a
+    // panic. Storages survive an interruption at any point, so the log should not report a crash.
+    // The runtime must be dropped, as that kills child processes.
+    std::panic::set_hook(Box::new(|panic| {
+        tracing::debug!("a thread was interrupted at exit: {panic}")
+    }));
     drop(runtime);
     exit
 }
@@ -88,7 +93,12 @@ async fn run(args: Args) -> Outcome {
         }
         Command::Down(a) => {
             alone(&common, "down")?;
-            down::run(&a.named_data_dir().or(common.data_dir).unwrap_or_else(data_dir::default_path), a.engines, a.hand_over).await?;
+            down::run(
+                &a.named_data_dir().or(common.data_dir).unwrap_or_else(data_dir::default_path),
+                a.engines,
+                a.hand_over,
+            )
+            .await?;
         }
         Command::Agent(a) => {
             alone(&common, "agent")?;
@@ -104,23 +114,37 @@ async fn run(args: Args) -> Outcome {
         }
         Command::Demo(a) => return demo::run(a).await,
         Command::Recover(a) => return cli::recover::run(common, *a).await,
-        Command::Engine(Engine { verb: EngineVerb::Bundle(a) }) => return cli::bundle::bundle(&common, a).await,
-        Command::Engine(Engine { verb: EngineVerb::Install(ref a @ Install { into: Some(ref dir), .. }) }) => {
+        Command::Engine(Engine { verb: EngineVerb::Bundle(a) }) => {
+            return cli::bundle::bundle(&common, a).await;
+        }
+        Command::Engine(Engine {
+            verb: EngineVerb::Install(ref a @ Install { into: Some(ref dir), .. }),
+        }) => {
             return cli::bundle::unpack(&common, a, dir).await;
         }
-        Command::Openapi => output::write(&serde_json::to_string_pretty(&mainstay_api::openapi()).map_err(Error::internal)?)?,
+        Command::Openapi => output::write(
+            &serde_json::to_string_pretty(&mainstay_api::openapi()).map_err(Error::internal)?,
+        )?,
         Command::Completions { shell } => cli::completions::run(shell)?,
         Command::Man { dir } => cli::man::run(&dir)?,
         Command::Status if cli::agent_status::is_meant(&common) => {
-            return cli::agent_status::run(&common).await.map_err(|failure| cli::local_trouble::explain(failure, &common));
+            return cli::agent_status::run(&common)
+                .await
+                .map_err(|failure| cli::local_trouble::explain(failure, &common));
         }
-        verb => return ask(common.clone(), verb).await.map_err(|failure| cli::local_trouble::explain(failure, &common)),
+        verb => {
+            return ask(common.clone(), verb)
+                .await
+                .map_err(|failure| cli::local_trouble::explain(failure, &common));
+        }
     }
     Ok(Exit::Done)
 }
 
 async fn agent(verb: AgentVerb, common: &Common) -> Outcome<()> {
-    let chosen = |own: Option<PathBuf>| own.or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path);
+    let chosen = |own: Option<PathBuf>| {
+        own.or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path)
+    };
     let ended = match verb {
         AgentVerb::OpenNode(a) => return cli::node_on_host::open(common, &a).await,
         AgentVerb::StopNode(a) => return cli::node_on_host::stop(common, &a).await,
@@ -166,7 +190,10 @@ fn configured(a: args::process::Up, data_dir: Option<PathBuf>) -> Result<up::Con
         data_dir: a.data_dir.or(data_dir).unwrap_or_else(data_dir::default_path),
         listen: a.listen,
         endpoint_address: a.endpoint_address,
-        shared_address: mainstay_model::fleet::SharedAddress::new(a.endpoint_name.as_deref(), a.floating_address)?,
+        shared_address: mainstay_model::fleet::SharedAddress::new(
+            a.endpoint_name.as_deref(),
+            a.floating_address,
+        )?,
         host_address: a.host_address,
         host_listen_address: a.host_listen_address,
         etcd: process::external_etcd::read(&a.etcd)?,
@@ -196,11 +223,16 @@ async fn ask(common: Common, verb: Command) -> Outcome {
     let patience = common.timeout;
     let session = Session::open(common, begun.clone())?;
     // A console takes a Ctrl-C itself: it is about the statement that runs.
-    let takes_interrupts = matches!(&verb, Command::Cluster(args::cluster::Cluster { verb: args::cluster::Verb::Connect(_) }));
+    let takes_interrupts = matches!(
+        &verb,
+        Command::Cluster(args::cluster::Cluster { verb: args::cluster::Verb::Connect(_) })
+    );
     let follows = matches!(&verb, Command::Node(args::node::Node { verb: args::node::Verb::Logs(logs) }) if logs.follow);
     let operation = || begun.lock().clone();
     let goes_on = |id: &str| {
-        format!("operation {id} continues; to follow it: mainstay operation watch {id}; to cancel it: mainstay operation cancel {id}")
+        format!(
+            "operation {id} continues; to follow it: mainstay operation watch {id}; to cancel it: mainstay operation cancel {id}"
+        )
     };
     tokio::select! {
         outcome = run_verb(&session, verb) => outcome,

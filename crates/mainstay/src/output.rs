@@ -1,5 +1,6 @@
-//! Output of commands: results go to standard output in the requested format, everything else to standard error. A closed pipe causes no
-//! panic, and terminal control characters are never printed, wherever the text came from.
+//! Output of commands: results go to standard output in the requested format, everything else to
+//! standard error. A closed pipe causes no panic, and terminal control characters are never
+//! printed, wherever the text came from.
 
 use crate::exit::{Failure, Outcome};
 use clap::ValueEnum;
@@ -54,7 +55,10 @@ pub fn show<T: Show>(value: &T, format: Format) -> Outcome<()> {
 /// Control characters can only be inside a string there, where JSON has a way to write them.
 fn json<T: Serialize>(value: &T) -> Outcome<String> {
     let text = serde_json::to_string_pretty(value).map_err(Error::internal)?;
-    Ok(text.chars().map(|c| if steers(c) { format!("\\u{:04x}", c as u32) } else { c.to_string() }).collect())
+    Ok(text
+        .chars()
+        .map(|c| if steers(c) { format!("\\u{:04x}", c as u32) } else { c.to_string() })
+        .collect())
 }
 
 /// To standard output, with a line end.
@@ -96,11 +100,14 @@ pub fn cell(text: &str) -> String {
     clean(&in_local_time(text)).replace('\n', " ")
 }
 
-/// A value of a database. A text gets quotes if it would look like a missing value, or like another text that got quotes.
+/// A value of a database. A text gets quotes if it would look like a missing value, or like another
+/// text that got quotes.
 pub fn nullable(value: Option<&str>) -> String {
     match value {
         None => "NULL".into(),
-        Some(text) if text.trim_matches(|c: char| c == '\'' || c.is_whitespace()) == "NULL" => format!("'{text}'"),
+        Some(text) if text.trim_matches(|c: char| c == '\'' || c.is_whitespace()) == "NULL" => {
+            format!("'{text}'")
+        }
         Some(text) => text.into(),
     }
 }
@@ -110,13 +117,17 @@ pub fn escaped(text: &str) -> String {
     clean(&text.replace('\n', "\\n").replace('\r', "\\r").replace('\t', "\\t"))
 }
 
-/// Sentences of the server name moments in UTC, and everything else that is printed is in this machine's zone.
+/// Sentences of the server name moments in UTC, and everything else that is printed is in this
+/// machine's zone.
 pub fn in_local_time(text: &str) -> String {
     text::with_times(text, local)
 }
 
 pub fn grid(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
-    verbatim_grid(header, rows.map(|row| row.iter().map(|text| in_local_time(text)).collect::<Vec<_>>()))
+    verbatim_grid(
+        header,
+        rows.map(|row| row.iter().map(|text| in_local_time(text)).collect::<Vec<_>>()),
+    )
 }
 
 /// This grid is for the data of users, in which times stay as they are stored.
@@ -147,13 +158,16 @@ pub fn paragraphs(parts: &[String]) -> String {
 /// One object, a field a line.
 pub fn card(fields: &[(&str, String)]) -> String {
     let width = fields.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
-    let line = |(name, value): &(&str, String)| format!("{name:width$}  {}", cell(value)).trim_end().to_string();
+    let line = |(name, value): &(&str, String)| {
+        format!("{name:width$}  {}", cell(value)).trim_end().to_string()
+    };
     fields.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 fn trimmed(table: &Table) -> String {
     let text = table.to_string();
-    let lines: Vec<&str> = text.lines().map(|l| l.strip_prefix(' ').unwrap_or(l).trim_end()).collect();
+    let lines: Vec<&str> =
+        text.lines().map(|l| l.strip_prefix(' ').unwrap_or(l).trim_end()).collect();
     lines.join("\n")
 }
 
@@ -216,7 +230,8 @@ mod tests {
 
     #[test]
     fn what_could_not_be_checked_is_not_shown_as_failed() {
-        let checks = [Check::new("a", true, ""), Check::new("b", false, ""), Check::absent("c", "")];
+        let checks =
+            [Check::new("a", true, ""), Check::new("b", false, ""), Check::absent("c", "")];
         assert_eq!(checks.each_ref().map(passed), ["yes", "no", "not checked"]);
     }
 
@@ -237,9 +252,12 @@ mod tests {
     #[test]
     fn nothing_steers_the_terminal() {
         let list = vec![Named { name: HOSTILE }];
-        for text in
-            [list.people(), json(&list).unwrap(), clean(&serde_saphyr::to_string(&list).unwrap()), card(&[("name", HOSTILE.into())])]
-        {
+        for text in [
+            list.people(),
+            json(&list).unwrap(),
+            clean(&serde_saphyr::to_string(&list).unwrap()),
+            card(&[("name", HOSTILE.into())]),
+        ] {
             assert!(!text.chars().any(steers), "{text:?}");
         }
         assert_eq!(list.people().lines().count(), 2, "a line end in a cell makes no new row");
@@ -247,14 +265,17 @@ mod tests {
 
     #[test]
     fn escaped_json_means_the_same() {
-        let back: serde_json::Value = serde_json::from_str(&json(&Named { name: HOSTILE }).unwrap()).unwrap();
+        let back: serde_json::Value =
+            serde_json::from_str(&json(&Named { name: HOSTILE }).unwrap()).unwrap();
         assert_eq!(back["name"], HOSTILE);
     }
 
     #[test]
     fn moments_in_sentences_are_local_too() {
         let at: Time = "2026-12-23T09:16:34.463459Z".parse::<jiff::Timestamp>().unwrap().into();
-        let said = |time: &str| format!("Recoverable to {time}; written since {time} (at {time}), and bk_01Z.");
+        let said = |time: &str| {
+            format!("Recoverable to {time}; written since {time} (at {time}), and bk_01Z.")
+        };
         assert_eq!(in_local_time(&said("2026-12-23T09:16:34.463459Z")), said(&local(at)));
     }
 

@@ -1,4 +1,5 @@
-//! Shows the progress of an operation on standard error: a bar on a terminal, otherwise one line for each step.
+//! Shows the progress of an operation on standard error: a bar on a terminal, otherwise one line
+//! for each step.
 
 use crate::output::{clean, note};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
@@ -56,7 +57,8 @@ pub fn byte_bar(total: Option<u64>) -> Option<ProgressBar> {
 }
 
 fn bar(template: &str, len: u64) -> ProgressBar {
-    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    let style =
+        ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     let bar = ProgressBar::new(len).with_style(style).with_finish(ProgressFinish::AndClear);
     bar.enable_steady_tick(Duration::from_millis(120));
     bar
@@ -66,11 +68,14 @@ fn words(o: &Operation) -> String {
     if o.sentence.is_empty() { step_line(o).unwrap_or_default() } else { o.sentence.clone() }
 }
 
-/// "3/9 start the engine". Steps that were not needed from the beginning are not counted, as in a plan.
+/// "3/9 start the engine". Steps that were not needed from the beginning are not counted, as in a
+/// plan.
 fn step_line(o: &Operation) -> Option<String> {
     let name = o.step.as_deref()?;
-    let steps: Vec<_> = o.steps.iter().filter(|s| s.status != "skipped" || s.finished_at.is_some()).collect();
+    let steps: Vec<_> =
+        o.steps.iter().filter(|s| s.status != "skipped" || s.finished_at.is_some()).collect();
     let at = steps.iter().position(|s| s.name == name)?;
-    let undoing = if o.status == mainstay_api_types::OperationStatus::Unwinding { " (undoing)" } else { "" };
+    let undoing =
+        if o.status == mainstay_api_types::OperationStatus::Unwinding { " (undoing)" } else { "" };
     Some(format!("{}/{} {}{undoing}", at + 1, steps.len(), steps[at].title))
 }

@@ -19,12 +19,18 @@ pub(crate) async fn used_project(s: &Session) -> Option<UsedProject> {
     }
     let wanted = s.common.project.as_deref().unwrap_or(DEFAULT);
     let used = roles.iter().find(|own| own.project == wanted || own.project_id == wanted)?;
-    Some(UsedProject { role: used.role, hint: format!(" (in project {}; choose another with --project)", used.project) })
+    Some(UsedProject {
+        role: used.role,
+        hint: format!(" (in project {}; choose another with --project)", used.project),
+    })
 }
 
 /// Whether the command looks up names in one project.
 pub fn searches_project(command: &Command) -> bool {
-    use Command::{Backup, Cluster, Database, DbUser, Group, Migration, Node, Notifier, Restore, Schedule, Storage};
+    use Command::{
+        Backup, Cluster, Database, DbUser, Group, Migration, Node, Notifier, Restore, Schedule,
+        Storage,
+    };
     matches!(
         command,
         Backup(_)

@@ -1,5 +1,6 @@
-//! A command's session with the server: requests, confirmations and waiting for operations. It applies the common flags, so that each
-//! command's file contains only what is specific to that command.
+//! A command's session with the server: requests, confirmations and waiting for operations. It
+//! applies the common flags, so that each command's file contains only what is specific to that
+//! command.
 
 use crate::{
     args::Common,
@@ -32,10 +33,22 @@ pub struct Session {
 impl Session {
     pub fn open(common: Common, begun: Begun) -> Result<Session> {
         let target = context::resolve(&common, &Environment::read())?;
-        let read = |file: &Path| std::fs::read(file).map_err(Error::from).and_then(|bytes| text::read(&bytes));
-        let unread = |e: Error, file: &Path| Error::invalid("server_ca", format!("cannot read {}: {e}", file.display()));
-        let ca = target.server_ca.as_deref().map(|file| read(file).map_err(|e| unread(e, file))).transpose()?;
-        let client = Client::trusting(&target.server, target.token.as_ref().map(|t| t.reveal()), ca.as_deref().map(str::as_bytes))?;
+        let read = |file: &Path| {
+            std::fs::read(file).map_err(Error::from).and_then(|bytes| text::read(&bytes))
+        };
+        let unread = |e: Error, file: &Path| {
+            Error::invalid("server_ca", format!("cannot read {}: {e}", file.display()))
+        };
+        let ca = target
+            .server_ca
+            .as_deref()
+            .map(|file| read(file).map_err(|e| unread(e, file)))
+            .transpose()?;
+        let client = Client::trusting(
+            &target.server,
+            target.token.as_ref().map(|t| t.reveal()),
+            ca.as_deref().map(str::as_bytes),
+        )?;
         let client = client.in_project(common.project.clone());
         Ok(Session { client, common, begun, has_token: target.token.is_some() })
     }
@@ -57,7 +70,11 @@ impl Session {
     }
 
     /// A verb that is over when it is answered. With `--dry-run` the server only checks it.
-    pub async fn at_once<T: DeserializeOwned, O>(&self, ask: Request<T, O>, would: &str) -> Outcome<Option<T>> {
+    pub async fn at_once<T: DeserializeOwned, O>(
+        &self,
+        ask: Request<T, O>,
+        would: &str,
+    ) -> Outcome<Option<T>> {
         if self.common.dry_run {
             self.show(&Plan { summary: vec![format!("would {would}")], ..self.plan(&ask).await? })?;
             return Ok(None);
@@ -65,8 +82,13 @@ impl Session {
         self.send(&ask).await.map(Some)
     }
 
-    /// The same for a verb that the server cannot check without doing it. With `--dry-run` it is only put in words.
-    pub async fn unchecked<T: DeserializeOwned, O>(&self, ask: Request<T, O>, would: &str) -> Outcome<Option<T>> {
+    /// The same for a verb that the server cannot check without doing it. With `--dry-run` it is
+    /// only put in words.
+    pub async fn unchecked<T: DeserializeOwned, O>(
+        &self,
+        ask: Request<T, O>,
+        would: &str,
+    ) -> Outcome<Option<T>> {
         if self.common.dry_run {
             let plan = Plan {
                 kind: "immediate".into(),
@@ -88,8 +110,15 @@ impl Session {
     }
 
     /// As [`perform`](Self::perform), but returns the operation's result.
-    pub async fn result<O: DeserializeOwned>(&self, ask: Request<Operation, O>) -> Outcome<Option<O>> {
-        Ok(self.start_and_finish(&ask).await?.map(|operation| operation.result::<O>()).transpose()?)
+    pub async fn result<O: DeserializeOwned>(
+        &self,
+        ask: Request<Operation, O>,
+    ) -> Outcome<Option<O>> {
+        Ok(self
+            .start_and_finish(&ask)
+            .await?
+            .map(|operation| operation.result::<O>())
+            .transpose()?)
     }
 
     async fn start_and_finish(&self, ask: &RawRequest) -> Outcome<Option<Operation>> {
@@ -110,7 +139,11 @@ impl Session {
             return Ok(None);
         }
         let ended = follow::to_the_end(&self.client, operation).await?;
-        if ended.status == mainstay_api_types::OperationStatus::Succeeded { Ok(Some(ended)) } else { Err(Failure::of_operation(&ended)) }
+        if ended.status == mainstay_api_types::OperationStatus::Succeeded {
+            Ok(Some(ended))
+        } else {
+            Err(Failure::of_operation(&ended))
+        }
     }
 
     pub fn is_dry_run(&self) -> bool {
@@ -130,7 +163,8 @@ impl Session {
         self.send_raw(ask, true).await
     }
 
-    /// If the server lacks an engine for the request, that is installed with the user's consent, and the request is repeated.
+    /// If the server lacks an engine for the request, that is installed with the user's consent,
+    /// and the request is repeated.
     async fn send_raw<T: DeserializeOwned>(&self, ask: &RawRequest, dry_run: bool) -> Outcome<T> {
         let mut offers = vec![];
         loop {
@@ -146,28 +180,46 @@ impl Session {
 
     /// Installs what a refusal offers. In a dry run it shows that, and the command ends.
     pub async fn install(&self, refusal: Error) -> Outcome<()> {
-        let Some(offer) = refusal.install.clone().filter(|_| !self.common.no_install) else { return Err(refusal.into()) };
+        let Some(offer) = refusal.install.clone().filter(|_| !self.common.no_install) else {
+            return Err(refusal.into());
+        };
         let engines = offer.builds.iter().map(|build| build.id.clone()).collect();
         let ask = routes::install_engine(&InstallEngines { engines, hosts: offer.hosts.clone() });
         if self.common.dry_run {
             let mut plan = self.heard(self.try_plan(&ask).await)?;
-            plan.warnings.push("the command needs this install first; its own plan can be shown only afterwards".into());
+            plan.warnings.push(
+                "the command needs this install first; its own plan can be shown only afterwards"
+                    .into(),
+            );
             self.show(&plan)?;
             return Err(Failure::new(Exit::Done, ""));
         }
         let label = output::clean(&offer.label());
         let size = mainstay_model::amount::about(offer.download_bytes());
-        // The user is asked with the warnings in sight. Otherwise they come with the server's answer.
+        // The user is asked with the warnings in sight. Otherwise they come with the server's
+        // answer.
         if offer.download_bytes() > 0 && !self.common.yes {
-            offer.builds.iter().filter_map(|build| build.warning()).for_each(|text| note(format!("warning: {}", output::clean(&text))));
+            offer
+                .builds
+                .iter()
+                .filter_map(|build| build.warning())
+                .for_each(|text| note(format!("warning: {}", output::clean(&text))));
         }
         match (offer.download_bytes() > 0, self.common.yes) {
             (false, _) => note(format!("installing {label}")),
             (true, true) => note(format!("installing {label} ({size} to download)")),
-            (true, false) if !can_ask() => return Err(refusal.with_hint("to install it now, repeat this command with --yes").into()),
+            (true, false) if !can_ask() => {
+                return Err(refusal
+                    .with_hint("to install it now, repeat this command with --yes")
+                    .into());
+            }
             (true, false) => {
-                if !is_agreed(&format!("{label} is not installed. Download {size} and install it?")).await? {
-                    return Err(Failure::usage(format!("{label} was not installed; nothing was changed")));
+                if !is_agreed(&format!("{label} is not installed. Download {size} and install it?"))
+                    .await?
+                {
+                    return Err(Failure::usage(format!(
+                        "{label} was not installed; nothing was changed"
+                    )));
                 }
             }
         }
@@ -175,7 +227,11 @@ impl Session {
         self.remember(&operation.id);
         let ended = follow::to_the_end(&self.client, operation).await?;
         *self.begun.lock() = None;
-        if ended.status == mainstay_api_types::OperationStatus::Succeeded { Ok(()) } else { Err(Failure::of_operation(&ended)) }
+        if ended.status == mainstay_api_types::OperationStatus::Succeeded {
+            Ok(())
+        } else {
+            Err(Failure::of_operation(&ended))
+        }
     }
 
     /// Returns the server's error unchanged, for callers that handle some errors themselves.
@@ -193,7 +249,8 @@ impl Session {
         if dry_run {
             ask.add_query(&[("dry_run", "true")]);
         }
-        let idempotency_key = (ask.method == Method::Post).then(|| format!("{:032x}", rand::random::<u128>()));
+        let idempotency_key =
+            (ask.method == Method::Post).then(|| format!("{:032x}", rand::random::<u128>()));
         self.client.call(&ask, idempotency_key).await
     }
 
@@ -203,23 +260,31 @@ impl Session {
             note(format!("warning: {warning}"));
         }
         answer.map_err(|e| match e.kind {
-            Kind::Unauthenticated if !self.has_token => {
-                Failure::usage(format!("no token for {}: run `mainstay login`, or use --token or MAINSTAY_TOKEN", self.client.server()))
-            }
+            Kind::Unauthenticated if !self.has_token => Failure::usage(format!(
+                "no token for {}: run `mainstay login`, or use --token or MAINSTAY_TOKEN",
+                self.client.server()
+            )),
             _ => e.into(),
         })
     }
 
-    /// Before something is lost: the name has to be typed, or `--yes` said. `ask` carries the name as
-    /// its confirmation already; its plan is shown to whoever has to type.
+    /// Before something is lost: the name has to be typed, or `--yes` said. `ask` carries the name
+    /// as its confirmation already; its plan is shown to whoever has to type.
     pub async fn confirm(&self, ask: &RawRequest, name: &str) -> Outcome<()> {
         if self.common.yes || self.common.dry_run {
             return Ok(());
         }
         if !can_ask() {
             // --yes would agree to a download too.
-            let offer = self.try_plan(ask).await.err().and_then(|e| e.install).filter(|offer| offer.download_bytes() > 0);
-            let also = offer.map(|offer| format!(", which also downloads and installs {}", offer.label())).unwrap_or_default();
+            let offer = self
+                .try_plan(ask)
+                .await
+                .err()
+                .and_then(|e| e.install)
+                .filter(|offer| offer.download_bytes() > 0);
+            let also = offer
+                .map(|offer| format!(", which also downloads and installs {}", offer.label()))
+                .unwrap_or_default();
             return Err(Failure::usage(format!(
                 "confirmation needed, but there is no terminal; to confirm {name}, repeat the command with --yes{also}"
             )));
@@ -232,19 +297,28 @@ impl Session {
     /// For a request that is not asked about: prints what it changes besides what was asked for.
     pub async fn warn(&self, ask: &RawRequest) -> Outcome<()> {
         if !self.common.dry_run {
-            self.plan(ask).await?.warnings.iter().for_each(|warning| note(format!("warning: {}", output::clean(warning))));
+            self.plan(ask)
+                .await?
+                .warnings
+                .iter()
+                .for_each(|warning| note(format!("warning: {}", output::clean(warning))));
         }
         Ok(())
     }
 
-    /// Says what a request does. If that costs money, a person at a terminal is asked; scripts meant it.
+    /// Says what a request does. If that costs money, a person at a terminal is asked; scripts
+    /// meant it.
     pub async fn announce(&self, ask: &RawRequest, costs_money: bool) -> Outcome<()> {
         if self.common.dry_run {
             return Ok(());
         }
         let Plan { summary, warnings, .. } = self.plan(ask).await?;
         let warnings = warnings.into_iter().map(|warning| format!("warning: {warning}"));
-        summary.into_iter().take(if costs_money { 2 } else { usize::MAX }).chain(warnings).for_each(|line| note(output::clean(&line)));
+        summary
+            .into_iter()
+            .take(if costs_money { 2 } else { usize::MAX })
+            .chain(warnings)
+            .for_each(|line| note(output::clean(&line)));
         match costs_money && !self.common.yes && can_ask() && !is_agreed("Go on?").await? {
             true => Err(Failure::usage("no machine was created")),
             false => Ok(()),
@@ -269,7 +343,12 @@ impl Session {
     }
 
     /// The same for the warnings of a request whose plan has this number.
-    pub async fn agree_if_planned(&self, ask: &RawRequest, number: &str, name: &str) -> Outcome<()> {
+    pub async fn agree_if_planned(
+        &self,
+        ask: &RawRequest,
+        number: &str,
+        name: &str,
+    ) -> Outcome<()> {
         if self.common.yes || self.common.dry_run || !can_ask() {
             return Ok(());
         }
@@ -303,30 +382,47 @@ fn can_ask() -> bool {
 
 /// `false` without a terminal.
 pub(crate) async fn is_agreed(question: &str) -> Outcome<bool> {
-    Ok(can_ask() && ["y", "yes"].contains(&asked(format!("{question} [y/N]")).await?.to_lowercase().as_str()))
+    Ok(can_ask()
+        && ["y", "yes"]
+            .contains(&asked(format!("{question} [y/N]")).await?.to_lowercase().as_str()))
 }
 
 async fn typed(name: &str) -> Outcome<()> {
     let answer = asked(format!("Type {} to confirm", output::clean(name))).await?;
-    if answer == name { Ok(()) } else { Err(Failure::usage(format!("the answer is not {name}; nothing was changed"))) }
+    if answer == name {
+        Ok(())
+    } else {
+        Err(Failure::usage(format!("the answer is not {name}; nothing was changed")))
+    }
 }
 
 async fn asked(prompt: String) -> Outcome<String> {
-    let asked =
-        tokio::task::spawn_blocking(move || dialoguer::Input::<String>::new().with_prompt(prompt).allow_empty(true).interact_text());
-    let answer = asked.await.map_err(Error::internal)?.map_err(|e| Failure::usage(format!("the answer could not be read: {e}")))?;
+    let asked = tokio::task::spawn_blocking(move || {
+        dialoguer::Input::<String>::new().with_prompt(prompt).allow_empty(true).interact_text()
+    });
+    let answer = asked
+        .await
+        .map_err(Error::internal)?
+        .map_err(|e| Failure::usage(format!("the answer could not be read: {e}")))?;
     Ok(answer.trim().to_string())
 }
 
-/// Has a person choose where a server would not: by number, or in full. Without a terminal the refusal stands.
+/// Has a person choose where a server would not: by number, or in full. Without a terminal the
+/// refusal stands.
 pub(crate) async fn choose(refusal: Error) -> Outcome<String> {
     if refusal.choices.is_empty() || !can_ask() {
         return Err(refusal.into());
     }
     note(output::clean(&refusal.message));
-    let numbered: Vec<String> = refusal.choices.iter().enumerate().map(|(n, c)| format!("{} for {}", n + 1, output::clean(c))).collect();
+    let numbered: Vec<String> = refusal
+        .choices
+        .iter()
+        .enumerate()
+        .map(|(n, c)| format!("{} for {}", n + 1, output::clean(c)))
+        .collect();
     let answer = asked(format!("Type {}", numbered.join(", or "))).await?;
-    let by_number = answer.parse::<usize>().ok().and_then(|n| refusal.choices.get(n.checked_sub(1)?));
+    let by_number =
+        answer.parse::<usize>().ok().and_then(|n| refusal.choices.get(n.checked_sub(1)?));
     let chosen = by_number.or_else(|| refusal.choices.iter().find(|c| **c == answer));
     chosen.cloned().ok_or_else(|| Failure::usage("invalid choice; nothing was changed"))
 }

@@ -1,13 +1,30 @@
-//! An alert is a problem that exists now. It is raised once, however often its condition is reported, and cleared when the condition ends.
+//! An alert is a problem that exists now. It is raised once, however often its condition is
+//! reported, and cleared when the condition ends.
 
-use crate::{AlertId, ClusterId, ProjectId, Time, cluster::Cluster, node::Node, notice::NoticeKind};
+use crate::{
+    AlertId, ClusterId, ProjectId, Time, cluster::Cluster, node::Node, notice::NoticeKind,
+};
 use serde::{Deserialize, Serialize};
 
-/// Type of an alert. `drill_failed` and `drill_overdue`: a restore test failed or is overdue. `run_missed`: a schedule missed a run.
-/// `storage_unwell`: a backup storage is unhealthy. `copy_unreadable`: backup data is damaged. `log_behind`: the WAL archive is behind.
-/// `notifier_unwell`: notifications are not delivered. `control_plane_late`: the backup of Mainstay's own data is overdue.
-/// `settings_refused`: a cluster did not start with its engine parameters. `clock_behind`: a backup is dated in the future.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema)]
+/// Type of an alert. `drill_failed` and `drill_overdue`: a restore test failed or is overdue.
+/// `run_missed`: a schedule missed a run. `storage_unwell`: a backup storage is unhealthy.
+/// `copy_unreadable`: backup data is damaged. `log_behind`: the WAL archive is behind.
+/// `notifier_unwell`: notifications are not delivered. `control_plane_late`: the backup of
+/// Mainstay's own data is overdue. `settings_refused`: a cluster did not start with its engine
+/// parameters. `clock_behind`: a backup is dated in the future.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertKind {
     /// No good backup for twice the backup interval, or the backups cannot be checked.
@@ -50,7 +67,8 @@ pub enum AlertKind {
     DiskCritical,
     /// A disk is full.
     DiskFull,
-    /// A disk was almost full, so Mainstay deleted logs or replaced data that were still of use, or cancelled a query.
+    /// A disk was almost full, so Mainstay deleted logs or replaced data that were still of use, or
+    /// cancelled a query.
     SpaceReclaimed,
     /// CPU usage is high for a long time.
     CpuHigh,
@@ -74,9 +92,11 @@ pub enum AlertKind {
     HostUnreachable,
     /// A member of the etcd that failover between hosts needs does not answer.
     EtcdUnwell,
-    /// A cluster accepts no writes, because replicas or hosts that it needs do not answer, or because it has reached a limit.
+    /// A cluster accepts no writes, because replicas or hosts that it needs do not answer, or
+    /// because it has reached a limit.
     WritesBlocked,
-    /// A node has used most of its connections, its memory, its transaction IDs or the values of a sequence.
+    /// A node has used most of its connections, its memory, its transaction IDs or the values of a
+    /// sequence.
     LimitNear,
     /// A node refuses new connections, or inserts that need a sequence.
     LimitReached,
@@ -86,15 +106,18 @@ pub enum AlertKind {
     LongTransaction,
     /// A session has waited for a lock for a long time.
     LongLockWait,
-    /// A node sorts text by other rules than its indexes were built with, because ICU or the C library has changed.
+    /// A node sorts text by other rules than its indexes were built with, because ICU or the C
+    /// library has changed.
     CollationChanged,
     /// A background task of Mainstay crashed and was started again.
     TaskCrashed,
-    /// A primary acknowledges writes without a replica, although its replication is `sync` or `strict`.
+    /// A primary acknowledges writes without a replica, although its replication is `sync` or
+    /// `strict`.
     SingleCopy,
     /// A node serves clients, but answers Mainstay's status checks too late.
     NodeSlow,
-    /// There are several hosts, and the backups of some clusters would be lost or would stop with the first one.
+    /// There are several hosts, and the backups of some clusters would be lost or would stop with
+    /// the first one.
     BackupsOnFirstHost,
     /// Nodes run that belong to no cluster in Mainstay's own database.
     UnknownNodes,
@@ -108,11 +131,13 @@ pub enum AlertKind {
     MaintenanceSkipped,
     /// An update or restart failed in the cluster's maintenance window.
     MaintenanceFailed,
-    /// One host has most primaries of a sharded cluster, so that no replica takes over if it is lost.
+    /// One host has most primaries of a sharded cluster, so that no replica takes over if it is
+    /// lost.
     PrimariesOnOneHost,
     /// After a move of slots was interrupted, keys had two different values or may be missing.
     KeysInDoubt,
-    /// A provider has machines, disks or addresses with the label of this installation, of which Mainstay has no record.
+    /// A provider has machines, disks or addresses with the label of this installation, of which
+    /// Mainstay has no record.
     UnknownMachines,
     /// The machines of a provider could not be listed.
     ProviderUnreachable,
@@ -130,7 +155,8 @@ pub enum AlertKind {
     ControlPlaneReplaced,
     /// Another machine runs with the identity of a host.
     HostCloned,
-    /// A node was rebuilt, and its old data may have writes that exist nowhere else. That data is kept for some days.
+    /// A node was rebuilt, and its old data may have writes that exist nowhere else. That data is
+    /// kept for some days.
     DataKeptAside,
 }
 
@@ -202,7 +228,8 @@ impl AlertKind {
         }
     }
 
-    /// The kind of notification that is sent when the alert is raised. Some alerts have their own, which a channel can choose.
+    /// The kind of notification that is sent when the alert is raised. Some alerts have their own,
+    /// which a channel can choose.
     pub fn notice(self) -> NoticeKind {
         match self {
             AlertKind::BackupOverdue | AlertKind::ControlPlaneLate => NoticeKind::BackupOverdue,
@@ -218,8 +245,9 @@ impl AlertKind {
 pub struct Condition {
     pub project: ProjectId,
     pub kind: AlertKind,
-    /// The type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `host`, `certificate`, `storage`, `schedule`,
-    /// `group`, `notifier`, `task`, `provider` or `control_plane`.
+    /// The type of the affected object: `cluster`, `node`, `operation`, `disk`, `machine`, `host`,
+    /// `certificate`, `storage`, `schedule`, `group`, `notifier`, `task`, `provider` or
+    /// `control_plane`.
     pub object_kind: String,
     /// Identifies the affected object, usually by its ID.
     pub object: String,
@@ -262,11 +290,21 @@ impl Condition {
 
     pub fn of_node(cluster: &Cluster, node: &Node, kind: AlertKind, sentence: String) -> Condition {
         let of_cluster = Condition::of_cluster(cluster, kind, sentence);
-        Condition { object_kind: "node".into(), object: node.id.to_string(), object_name: node.name.clone(), ..of_cluster }
+        Condition {
+            object_kind: "node".into(),
+            object: node.id.to_string(),
+            object_name: node.name.clone(),
+            ..of_cluster
+        }
     }
 
     /// A condition about an object that belongs to no single cluster.
-    pub fn of_object(project: &ProjectId, kind: AlertKind, (object_kind, object, name): (&str, &str, &str), sentence: String) -> Condition {
+    pub fn of_object(
+        project: &ProjectId,
+        kind: AlertKind,
+        (object_kind, object, name): (&str, &str, &str),
+        sentence: String,
+    ) -> Condition {
         let object_kind = object_kind.into();
         let object = object.into();
         let object_name = name.into();

@@ -1,8 +1,9 @@
-//! A cluster's allow-list: the addresses and networks that may connect to its endpoints, each with a note.
+//! A cluster's allow-list: the addresses and networks that may connect to its endpoints, each with
+//! a note.
 //!
 //! An empty list is open to all. Host bits in a network are refused rather than dropped, so that
-//! what was typed is what is enforced. Each entry is about one family: `::/0` lets no IPv4 address in. IPv4 addresses
-//! that are written as IPv6 ones (`::ffff:192.0.2.7`) count as IPv4.
+//! what was typed is what is enforced. Each entry is about one family: `::/0` lets no IPv4 address
+//! in. IPv4 addresses that are written as IPv6 ones (`::ffff:192.0.2.7`) count as IPv4.
 
 use crate::{Error, ErrorCode, Result, error::shown, text};
 use ipnet::IpNet;
@@ -29,19 +30,34 @@ impl AllowEntry {
         let mut items = text::list(typed);
         // Text without an address is an error, because an empty list is open to all.
         let first = items.next().unwrap_or(typed);
-        std::iter::once(first).chain(items).map(|item| AllowEntry::parse(item, note, index)).collect()
+        std::iter::once(first)
+            .chain(items)
+            .map(|item| AllowEntry::parse(item, note, index))
+            .collect()
     }
 
-    /// Parses one address or network. `index` is the entry's position in the list, for the error's field name.
+    /// Parses one address or network. `index` is the entry's position in the list, for the error's
+    /// field name.
     pub fn parse(text: &str, note: &str, index: usize) -> Result<Self> {
-        let bad = |why: String| Error::invalid(&format!("allow_list[{index}]"), why).with_code(ErrorCode::InvalidCidr);
-        let cidr =
-            network(text).ok_or_else(|| bad(format!("\"{}\" is not a valid IP address or network (example: 10.0.0.0/8)", shown(text))))?;
+        let bad = |why: String| {
+            Error::invalid(&format!("allow_list[{index}]"), why).with_code(ErrorCode::InvalidCidr)
+        };
+        let cidr = network(text).ok_or_else(|| {
+            bad(format!(
+                "\"{}\" is not a valid IP address or network (example: 10.0.0.0/8)",
+                shown(text)
+            ))
+        })?;
         if cidr.trunc() != cidr {
-            return Err(bad(format!("{cidr} is not a valid network address; did you mean {}?", cidr.trunc())));
+            return Err(bad(format!(
+                "{cidr} is not a valid network address; did you mean {}?",
+                cidr.trunc()
+            )));
         }
         if note.chars().count() > 200 || note.chars().any(char::is_control) {
-            return Err(bad("a note can have at most 200 characters and no control characters".into()));
+            return Err(bad(
+                "a note can have at most 200 characters and no control characters".into()
+            ));
         }
         Ok(AllowEntry { cidr, note: note.into() })
     }
@@ -85,7 +101,10 @@ fn covers(list: &[AllowEntry], v4: bool) -> bool {
 pub fn notes(list: &[AllowEntry]) -> Vec<&'static str> {
     let has = |v4| list.iter().any(|e| matches!(canonical(e.cidr), IpNet::V4(_)) == v4);
     let cases = [
-        (list.is_empty() || covers(list, true) && covers(list, false), "with this list, any IP address can connect to the endpoint"),
+        (
+            list.is_empty() || covers(list, true) && covers(list, false),
+            "with this list, any IP address can connect to the endpoint",
+        ),
         (
             covers(list, true) && !covers(list, false),
             "with this list, any IPv4 address can connect to the endpoint; to allow all IPv6 addresses too, add ::/0",
@@ -118,17 +137,28 @@ mod tests {
 
     #[test]
     fn one_field_can_have_several_addresses_but_not_none() {
-        assert_eq!(AllowEntry::parse_list("203.0.113.0/24, 198.51.100.7", "", 0).unwrap(), list(&["203.0.113.0/24", "198.51.100.7"]));
+        assert_eq!(
+            AllowEntry::parse_list("203.0.113.0/24, 198.51.100.7", "", 0).unwrap(),
+            list(&["203.0.113.0/24", "198.51.100.7"])
+        );
         for bad in ["", " , ", "10.0.0.1, x", "10.0.0.0 /8", "10.0.0.1 - 10.0.0.9"] {
-            assert_eq!(AllowEntry::parse_list(bad, "", 2).unwrap_err().field.as_deref(), Some("allow_list[2]"), "{bad}");
+            assert_eq!(
+                AllowEntry::parse_list(bad, "", 2).unwrap_err().field.as_deref(),
+                Some("allow_list[2]"),
+                "{bad}"
+            );
         }
     }
 
     #[test]
     fn ipv4_stays_ipv4_however_it_is_written() {
-        let stored = AllowEntry { cidr: "::ffff:127.0.0.1/128".parse().unwrap(), note: String::new() };
+        let stored =
+            AllowEntry { cidr: "::ffff:127.0.0.1/128".parse().unwrap(), note: String::new() };
         assert!(allows(&[stored], "127.0.0.1".parse().unwrap()));
-        assert_eq!(list(&["::ffff:127.0.0.1", "::ffff:10.0.0.0/104"]), list(&["127.0.0.1", "10.0.0.0/8"]));
+        assert_eq!(
+            list(&["::ffff:127.0.0.1", "::ffff:10.0.0.0/104"]),
+            list(&["127.0.0.1", "10.0.0.0/8"])
+        );
     }
 
     #[test]
@@ -149,7 +179,17 @@ mod tests {
 
     #[test]
     fn what_is_not_an_address_is_refused_with_its_index() {
-        for bad in ["10.0.0.1/8", "1.2.3", "010.0.0.1", "host.example", "", "10.0.0.0/33", "::1/129", "0x7f000001", "127.0.0.1; DROP"] {
+        for bad in [
+            "10.0.0.1/8",
+            "1.2.3",
+            "010.0.0.1",
+            "host.example",
+            "",
+            "10.0.0.0/33",
+            "::1/129",
+            "0x7f000001",
+            "127.0.0.1; DROP",
+        ] {
             let e = AllowEntry::parse(bad, "", 3).expect_err(bad);
             assert_eq!(e.field.as_deref(), Some("allow_list[3]"), "{bad}");
         }

@@ -1,22 +1,32 @@
 //! Sizes, rates and durations as people and engines write them: a number with its unit.
 //!
-//! Databases count in powers of 1024, whatever the letters say: `1G`, `1GB` and `1 GiB` are the same size. Networks
-//! count in powers of 1000, and there `MB` and `MiB` differ.
+//! Databases count in powers of 1024, whatever the letters say: `1G`, `1GB` and `1 GiB` are the
+//! same size. Networks count in powers of 1000, and there `MB` and `MiB` differ.
 
 use crate::{Error, Result, error::shown};
 use jiff::{SpanRelativeTo, fmt::friendly::SpanParser};
 
-const SIZES: [(&str, u64); 5] = [("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20), ("kB", 1 << 10), ("B", 1)];
-const DURATIONS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1_000), ("ms", 1)];
-const RATES: [(&str, u64); 5] = [("TB/s", 1_000_000_000_000), ("GB/s", 1_000_000_000), ("MB/s", 1_000_000), ("kB/s", 1_000), ("B/s", 1)];
+const SIZES: [(&str, u64); 5] =
+    [("TB", 1 << 40), ("GB", 1 << 30), ("MB", 1 << 20), ("kB", 1 << 10), ("B", 1)];
+const DURATIONS: [(&str, u64); 5] =
+    [("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1_000), ("ms", 1)];
+const RATES: [(&str, u64); 5] = [
+    ("TB/s", 1_000_000_000_000),
+    ("GB/s", 1_000_000_000),
+    ("MB/s", 1_000_000),
+    ("kB/s", 1_000),
+    ("B/s", 1),
+];
 
-/// Parses a size into bytes: `1G`, `1GB`, `1 GiB`, `1Gi`, `1024m`, `1.5GB`. A number without a unit is bytes.
+/// Parses a size into bytes: `1G`, `1GB`, `1 GiB`, `1Gi`, `1024m`, `1.5GB`. A number without a unit
+/// is bytes.
 pub fn size(text: &str) -> Option<u64> {
     let (number, unit) = parts(text);
     scaled(number, factor(unit, 1024)?)
 }
 
-/// Parses a duration into milliseconds: `500ms`, `30s`, `5min`, `1.5 hours`, `1h 30m`. A number without a unit is milliseconds.
+/// Parses a duration into milliseconds: `500ms`, `30s`, `5min`, `1.5 hours`, `1h 30m`. A number
+/// without a unit is milliseconds.
 pub fn duration(text: &str) -> Option<u64> {
     let text = text.trim();
     if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
@@ -27,10 +37,15 @@ pub fn duration(text: &str) -> Option<u64> {
     (time.subsec_nanos() % 1_000_000 == 0).then(|| time.as_millis().try_into().ok()).flatten()
 }
 
-/// Parses a bandwidth into bytes per second: `20MB/s`, `512KiB/s`, `1.5GB/s`. Bits are refused, because `Mb` looks like `MB` but is an
-/// eighth of it.
+/// Parses a bandwidth into bytes per second: `20MB/s`, `512KiB/s`, `1.5GB/s`. Bits are refused,
+/// because `Mb` looks like `MB` but is an eighth of it.
 pub fn rate(text: &str) -> Result<u64> {
-    let bad = || Error::invalid("bandwidth", format!("\"{}\" is not a valid bandwidth; examples: 20MB/s, 512KiB/s", shown(text)));
+    let bad = || {
+        Error::invalid(
+            "bandwidth",
+            format!("\"{}\" is not a valid bandwidth; examples: 20MB/s, 512KiB/s", shown(text)),
+        )
+    };
     let (number, unit) = parts(text.trim().strip_suffix("/s").unwrap_or(text));
     let is_plain = unit.is_empty() || unit.ends_with('B') || unit == "b";
     let bytes = factor(unit, 1000).filter(|_| is_plain).and_then(|factor| scaled(number, factor));
@@ -46,14 +61,17 @@ pub fn switch(text: &str) -> Option<bool> {
     }
 }
 
-/// Normalizes a size for storing. The text is unchanged if it is a whole number, alone or with a canonical unit such as `MB`.
+/// Normalizes a size for storing. The text is unchanged if it is a whole number, alone or with a
+/// canonical unit such as `MB`.
 pub fn plain_size(text: &str) -> Option<String> {
     size(text).map(|bytes| if is_plain(text, &SIZES) { text.into() } else { write_size(bytes) })
 }
 
 /// Normalizes a duration for storing, as `plain_size` does for a size.
 pub fn plain_duration(text: &str) -> Option<String> {
-    duration(text).map(|milliseconds| if is_plain(text, &DURATIONS) { text.into() } else { write_duration(milliseconds) })
+    duration(text).map(|milliseconds| {
+        if is_plain(text, &DURATIONS) { text.into() } else { write_duration(milliseconds) }
+    })
 }
 
 fn is_plain(text: &str, units: &[(&str, u64); 5]) -> bool {
@@ -71,7 +89,8 @@ fn parts(text: &str) -> (&str, &str) {
 /// The number of bytes in `unit`. `thousand` (1000 or 1024) is the base of units without an `i`.
 fn factor(unit: &str, thousand: u64) -> Option<u64> {
     let unit = unit.to_ascii_lowercase();
-    let power = unit.chars().next().and_then(|first| "kmgt".find(first)).map_or(0, |at| at as u32 + 1);
+    let power =
+        unit.chars().next().and_then(|first| "kmgt".find(first)).map_or(0, |at| at as u32 + 1);
     match &unit[power.min(1) as usize..] {
         "" | "b" => Some(thousand.pow(power)),
         "i" | "ib" if power > 0 => Some(1024u64.pow(power)),
@@ -79,7 +98,8 @@ fn factor(unit: &str, thousand: u64) -> Option<u64> {
     }
 }
 
-/// Multiplies a decimal number by `factor` without floating point, and rounds to the nearest integer.
+/// Multiplies a decimal number by `factor` without floating point, and rounds to the nearest
+/// integer.
 fn scaled(number: &str, factor: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     if whole.is_empty() || fraction.is_empty() || fraction.len() > 12 {
@@ -107,7 +127,9 @@ pub fn about(bytes: u64) -> String {
 
 /// Formats bytes per second in a form that [`rate`] parses: `1.5 GB/s`.
 pub fn write_rate(bytes: u64) -> String {
-    let is_short = |(_, factor): &&(&str, u64)| bytes >= *factor && (bytes % factor * 10).is_multiple_of(*factor);
+    let is_short = |(_, factor): &&(&str, u64)| {
+        bytes >= *factor && (bytes % factor * 10).is_multiple_of(*factor)
+    };
     match RATES.iter().find(is_short) {
         Some(unit) => in_tenths(bytes, std::slice::from_ref(unit), " "),
         None => format!("{bytes} B/s"),
@@ -116,7 +138,8 @@ pub fn write_rate(bytes: u64) -> String {
 
 /// Formats the amount with at most one decimal place, in the largest unit that it reaches.
 fn in_tenths(amount: u64, units: &[(&str, u64)], space: &str) -> String {
-    let (unit, factor) = units.iter().find(|(_, factor)| amount >= *factor).unwrap_or(&units[units.len() - 1]);
+    let (unit, factor) =
+        units.iter().find(|(_, factor)| amount >= *factor).unwrap_or(&units[units.len() - 1]);
     let tenths = (u128::from(amount) * 10 / u128::from(*factor)) as u64;
     let point = if tenths.is_multiple_of(10) { String::new() } else { format!(".{}", tenths % 10) };
     format!("{}{point}{space}{unit}", tenths / 10)
@@ -153,7 +176,10 @@ mod tests {
         ] {
             assert_eq!(size(text), Some(1 << 30), "{text}");
         }
-        assert_eq!([size("1.5GB"), size("0"), size(" 64\u{a0}kB ")], [Some(3 << 29), Some(0), Some(65_536)]);
+        assert_eq!(
+            [size("1.5GB"), size("0"), size(" 64\u{a0}kB ")],
+            [Some(3 << 29), Some(0), Some(65_536)]
+        );
         for bad in [
             "",
             "GB",
@@ -181,8 +207,21 @@ mod tests {
         for text in ["5min", "5 min", "5m", "5 minutes", "300s", "300000", "300000ms", "4m 60s"] {
             assert_eq!(duration(text), Some(300_000), "{text}");
         }
-        assert_eq!([duration("0"), duration("1d"), duration("1.5s")], [Some(0), Some(86_400_000), Some(1500)]);
-        for bad in ["", "5M", "-5min", "5 min ago", "min", "1 month", "1us", "5 parsecs", "99999999999999999999"] {
+        assert_eq!(
+            [duration("0"), duration("1d"), duration("1.5s")],
+            [Some(0), Some(86_400_000), Some(1500)]
+        );
+        for bad in [
+            "",
+            "5M",
+            "-5min",
+            "5 min ago",
+            "min",
+            "1 month",
+            "1us",
+            "5 parsecs",
+            "99999999999999999999",
+        ] {
             assert_eq!(duration(bad), None, "{bad}");
         }
     }
@@ -201,26 +240,63 @@ mod tests {
         ] {
             assert_eq!(rate(text).unwrap(), bytes, "{text}");
         }
-        for bad in ["", "fast", "20Mb/s", "20Mbit/s", "20M", "-1MB/s", "MB/s", "1e9", "20MB/h", "1..5MB/s", "0", "99999999TB/s"] {
+        for bad in [
+            "",
+            "fast",
+            "20Mb/s",
+            "20Mbit/s",
+            "20M",
+            "-1MB/s",
+            "MB/s",
+            "1e9",
+            "20MB/h",
+            "1..5MB/s",
+            "0",
+            "99999999TB/s",
+        ] {
             assert_eq!(rate(bad).unwrap_err().field.as_deref(), Some("bandwidth"), "{bad}");
         }
-        for (bytes, text) in [(20_000_000, "20 MB/s"), (1_500_000_000, "1.5 GB/s"), (524_288, "524288 B/s"), (100_000, "100 kB/s")] {
+        for (bytes, text) in [
+            (20_000_000, "20 MB/s"),
+            (1_500_000_000, "1.5 GB/s"),
+            (524_288, "524288 B/s"),
+            (100_000, "100 kB/s"),
+        ] {
             assert_eq!(write_rate(bytes), text);
         }
     }
 
     #[test]
     fn what_is_plain_is_kept_as_it_was_typed() {
-        let kept = [plain_size("1024MB"), plain_size("1024 mb"), plain_duration("300s"), plain_duration("5 minutes"), plain_size("x")];
-        assert_eq!(kept, ["1024MB", "1GB", "300s", "5min", ""].map(|text| Some(text.to_string()).filter(|t| !t.is_empty())));
-        assert_eq!([switch("Yes"), switch("false"), switch("maybe")], [Some(true), Some(false), None]);
+        let kept = [
+            plain_size("1024MB"),
+            plain_size("1024 mb"),
+            plain_duration("300s"),
+            plain_duration("5 minutes"),
+            plain_size("x"),
+        ];
+        assert_eq!(
+            kept,
+            ["1024MB", "1GB", "300s", "5min", ""]
+                .map(|text| Some(text.to_string()).filter(|t| !t.is_empty()))
+        );
+        assert_eq!(
+            [switch("Yes"), switch("false"), switch("maybe")],
+            [Some(true), Some(false), None]
+        );
     }
 
     #[test]
     fn written_with_the_unit_that_fits() {
-        assert_eq!([write_size(67_108_864), write_size(1025), write_size(0)], ["64MB", "1025B", "0B"]);
+        assert_eq!(
+            [write_size(67_108_864), write_size(1025), write_size(0)],
+            ["64MB", "1025B", "0B"]
+        );
         assert_eq!([about(25_000_000_000), about(900 << 30), about(7)], ["23.2GB", "900GB", "7B"]);
-        assert_eq!([write_duration(300_000), write_duration(1500), write_duration(0)], ["5min", "1500ms", "0ms"]);
+        assert_eq!(
+            [write_duration(300_000), write_duration(1500), write_duration(0)],
+            ["5min", "1500ms", "0ms"]
+        );
     }
 
     proptest! {

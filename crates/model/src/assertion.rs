@@ -1,5 +1,5 @@
-//! Assertions: a user's own checks of a cluster's data, each a query in the engine's language with its expected result. Every restore test
-//! runs them on the restored data.
+//! Assertions: a user's own checks of a cluster's data, each a query in the engine's language with
+//! its expected result. Every restore test runs them on the restored data.
 
 use crate::{Error, Name, Result};
 use regex::Regex;
@@ -24,7 +24,8 @@ pub struct Assertion {
 }
 
 impl Assertion {
-    /// Validates the name, the query's length and characters, and the expected result. Only the engine can check the query's syntax.
+    /// Validates the name, the query's length and characters, and the expected result. Only the
+    /// engine can check the query's syntax.
     pub fn new(name: &str, query: &str, expect: &str) -> Result<Assertion> {
         let name = Name::parse(name)?;
         let query = query.trim();
@@ -32,7 +33,10 @@ impl Assertion {
             return Err(Error::invalid("query", format!("must be 1 to {LONGEST_QUERY} bytes")));
         }
         if query.chars().any(|c| c.is_control() && !matches!(c, '\n' | '\r' | '\t')) {
-            return Err(Error::invalid("query", "control characters are not allowed, except tabs and line breaks"));
+            return Err(Error::invalid(
+                "query",
+                "control characters are not allowed, except tabs and line breaks",
+            ));
         }
         Ok(Assertion { name, query: query.into(), expect: expect.parse()? })
     }
@@ -45,10 +49,12 @@ impl Assertion {
 
 /// The prefix of the names of checks that report assertions.
 pub const CHECK: &str = "assertion:";
-/// The name of the check that lists the assertions that were not run, because this kind of backup lacks their data.
+/// The name of the check that lists the assertions that were not run, because this kind of backup
+/// lacks their data.
 pub const SKIPPED: &str = "skipped_assertions";
 
-/// The expected result of a query. A result is text, with one line per row and tabs between columns.
+/// The expected result of a query. A result is text, with one line per row and tabs between
+/// columns.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Expect {
     /// The same text, or the same number.
@@ -67,11 +73,19 @@ impl FromStr for Expect {
     fn from_str(text: &str) -> Result<Expect> {
         let text = text.trim();
         if text.len() > LONGEST_EXPECT {
-            return Err(Error::invalid("expect", format!("the expected result must be at most {LONGEST_EXPECT} bytes")));
+            return Err(Error::invalid(
+                "expect",
+                format!("the expected result must be at most {LONGEST_EXPECT} bytes"),
+            ));
         }
         let number = |rest: &str| {
             let number = rest.parse::<f64>().ok().filter(|n| n.is_finite());
-            number.ok_or_else(|| Error::invalid("expect", format!("\"{}\" is not a number", crate::error::shown(rest))))
+            number.ok_or_else(|| {
+                Error::invalid(
+                    "expect",
+                    format!("\"{}\" is not a number", crate::error::shown(rest)),
+                )
+            })
         };
         if text == "not empty" {
             return Ok(Expect::NotEmpty);
@@ -97,7 +111,8 @@ impl FromStr for Expect {
 }
 
 fn regex(text: &str) -> Result<Regex> {
-    Regex::new(text).map_err(|e| Error::invalid("expect", format!("not a valid regular expression: {e}")))
+    Regex::new(text)
+        .map_err(|e| Error::invalid("expect", format!("not a valid regular expression: {e}")))
 }
 
 impl fmt::Display for Expect {
@@ -125,12 +140,15 @@ impl<'de> Deserialize<'de> for Expect {
 }
 
 impl Expect {
-    /// Returns whether `answer` meets the expectation, and a sentence with the expected and the actual result.
+    /// Returns whether `answer` meets the expectation, and a sentence with the expected and the
+    /// actual result.
     pub fn judge(&self, answer: &str) -> (bool, String) {
         let text = answer.trim();
         let number = || text.parse::<f64>().ok();
         let ok = match self {
-            Expect::Equals(wanted) => text == wanted || number().is_some_and(|n| wanted.parse() == Ok(n)),
+            Expect::Equals(wanted) => {
+                text == wanted || number().is_some_and(|n| wanted.parse() == Ok(n))
+            }
             Expect::AtLeast(least) => number().is_some_and(|n| n >= *least),
             Expect::AtMost(most) => number().is_some_and(|n| n <= *most),
             Expect::Matches(pattern) => regex(pattern).is_ok_and(|r| r.is_match(text)),
@@ -145,7 +163,8 @@ fn seen(text: &str) -> String {
     if text.is_empty() {
         return "empty".into();
     }
-    let line: String = text.chars().take(SHOWN).map(|c| if c.is_control() { ' ' } else { c }).collect();
+    let line: String =
+        text.chars().take(SHOWN).map(|c| if c.is_control() { ' ' } else { c }).collect();
     let more = if text.chars().count() > SHOWN { " …" } else { "" };
     format!("{line}{more}")
 }
@@ -182,19 +201,40 @@ mod tests {
         for text in ["equals 3", "at least 1000", "at most 0.5", "matches a|b", "not empty"] {
             let expect: Expect = text.parse().unwrap();
             assert_eq!(expect.to_string(), text);
-            assert_eq!(serde_json::from_value::<Expect>(serde_json::to_value(&expect).unwrap()).unwrap(), expect);
+            assert_eq!(
+                serde_json::from_value::<Expect>(serde_json::to_value(&expect).unwrap()).unwrap(),
+                expect
+            );
         }
     }
 
     #[test]
     fn what_cannot_be_meant_names_its_field() {
-        for bad in ["", "3", "at least", "at least many", "at least NaN", "matches (", "is 3", &"x".repeat(2000)] {
+        for bad in [
+            "",
+            "3",
+            "at least",
+            "at least many",
+            "at least NaN",
+            "matches (",
+            "is 3",
+            &"x".repeat(2000),
+        ] {
             let e = bad.parse::<Expect>().unwrap_err();
             assert_eq!(e.field.as_deref(), Some("expect"), "{bad}");
         }
-        assert_eq!(Assertion::new("one", " ", "not empty").unwrap_err().field.as_deref(), Some("query"));
-        assert_eq!(Assertion::new("one", "x\0", "not empty").unwrap_err().field.as_deref(), Some("query"));
-        assert_eq!(Assertion::new("a b", "x", "not empty").unwrap_err().field.as_deref(), Some("name"));
+        assert_eq!(
+            Assertion::new("one", " ", "not empty").unwrap_err().field.as_deref(),
+            Some("query")
+        );
+        assert_eq!(
+            Assertion::new("one", "x\0", "not empty").unwrap_err().field.as_deref(),
+            Some("query")
+        );
+        assert_eq!(
+            Assertion::new("a b", "x", "not empty").unwrap_err().field.as_deref(),
+            Some("name")
+        );
     }
 
     #[test]

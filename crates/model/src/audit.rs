@@ -1,7 +1,7 @@
 //! An audit entry: who did what, when, from where, with what result.
 //!
-//! Texts from callers are cut to a maximum length, so that an entry always fits: a request that cannot be recorded must
-//! not be carried out.
+//! Texts from callers are cut to a maximum length, so that an entry always fits: a request that
+//! cannot be recorded must not be carried out.
 
 use crate::{AuditId, ProjectId, Time};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,8 @@ pub enum AuditResult {
 }
 
 impl AuditResult {
-    pub const ALL: [AuditResult; 3] = [AuditResult::Done, AuditResult::Refused, AuditResult::Failed];
+    pub const ALL: [AuditResult; 3] =
+        [AuditResult::Done, AuditResult::Refused, AuditResult::Failed];
     pub fn as_str(self) -> &'static str {
         match self {
             AuditResult::Done => "done",
@@ -65,7 +66,9 @@ impl AuditEntry {
         for text in [&mut self.actor, &mut self.action, &mut self.object_kind] {
             clip(text);
         }
-        for text in [&mut self.object_id, &mut self.object_name, &mut self.from].into_iter().flatten() {
+        for text in
+            [&mut self.object_id, &mut self.object_name, &mut self.from].into_iter().flatten()
+        {
             clip(text);
         }
         let detail = self.detail.to_string();

@@ -9,9 +9,9 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Why a backup was made: `manual`; `scheduled`; `promotion` (after a replica became the primary); `final` (before the
-/// cluster was deleted); `pre_restore` (before a restore replaced the data, a database was deleted, or the number of shards
-/// was changed).
+/// Why a backup was made: `manual`; `scheduled`; `promotion` (after a replica became the primary);
+/// `final` (before the cluster was deleted); `pre_restore` (before a restore replaced the data, a
+/// database was deleted, or the number of shards was changed).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupKind {
@@ -22,8 +22,11 @@ pub enum BackupKind {
     PreRestore,
 }
 
-/// Node that backups are read from: `replica` (the primary is used if no replica is in sync) or `primary`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
+/// Node that backups are read from: `replica` (the primary is used if no replica is in sync) or
+/// `primary`.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum ReadFrom {
     /// A replica that is in sync, or the primary if there is none.
@@ -41,8 +44,9 @@ impl ReadFrom {
     }
 }
 
-/// Status of a backup or copy: `running`; `completed` (stored and verified); `partial` (at least one copy is missing);
-/// `failed`; `deleting` (undelete can still cancel the deletion); `expired` (deleted by the retention policy).
+/// Status of a backup or copy: `running`; `completed` (stored and verified); `partial` (at least
+/// one copy is missing); `failed`; `deleting` (undelete can still cancel the deletion); `expired`
+/// (deleted by the retention policy).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupStatus {
@@ -55,8 +59,8 @@ pub enum BackupStatus {
     Expired,
 }
 
-/// Verification level of a backup: `none`; `verified` (read back after it was made); `drilled` (a restore test passed); `suspicious`
-/// (unexpectedly small or damaged, or a restore test failed).
+/// Verification level of a backup: `none`; `verified` (read back after it was made); `drilled` (a
+/// restore test passed); `suspicious` (unexpectedly small or damaged, or a restore test failed).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Proof {
@@ -73,7 +77,8 @@ pub struct Check {
     pub name: String,
     /// Whether the check passed.
     pub ok: bool,
-    /// Whether the check is optional. If so, `ok: false` is not an error. Absent if the check is required.
+    /// Whether the check is optional. If so, `ok: false` is not an error. Absent if the check is
+    /// required.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional: bool,
     /// What was found.
@@ -107,7 +112,8 @@ impl Check {
         !self.ok && !self.optional
     }
 
-    /// Whether the check compares numbers that Mainstay counted, such as `key_counts`. Such a check can fail for intact data.
+    /// Whether the check compares numbers that Mainstay counted, such as `key_counts`. Such a check
+    /// can fail for intact data.
     pub fn compares_counts(&self) -> bool {
         self.name.ends_with("_counts")
     }
@@ -115,13 +121,20 @@ impl Check {
 
 /// The name of the check that compares the size of a backup with that of the previous one.
 pub const PLAUSIBLE: &str = "plausible";
-/// The name of the optional check that warns if this host's collations differ from those that the restored indexes were built with.
+/// The name of the optional check that warns if this host's collations differ from those that the
+/// restored indexes were built with.
 pub const COLLATIONS: &str = "collations";
 
-/// Returns an error for the first failed check, comparisons of counts last. If only counts differ, it suggests `--accept-differences`.
+/// Returns an error for the first failed check, comparisons of counts last. If only counts differ,
+/// it suggests `--accept-differences`.
 pub fn first_failure(checks: &[Check]) -> crate::Result<()> {
-    let Some(bad) = checks.iter().filter(|c| c.failed()).min_by_key(|c| c.compares_counts()) else { return Ok(()) };
-    let error = crate::Error::integrity(format!("the restored data failed the check {}: {}", bad.name, bad.detail));
+    let Some(bad) = checks.iter().filter(|c| c.failed()).min_by_key(|c| c.compares_counts()) else {
+        return Ok(());
+    };
+    let error = crate::Error::integrity(format!(
+        "the restored data failed the check {}: {}",
+        bad.name, bad.detail
+    ));
     let way_out = "the files are intact and the server starts, so to use this data anyway, run `mainstay restore run` with \
                    --accept-differences";
     Err(if bad.compares_counts() { error.with_hint(way_out) } else { error })
@@ -139,8 +152,16 @@ pub struct RestoreStep {
 }
 
 impl RestoreStep {
-    pub fn new(title: &str, text: impl Into<String>, commands: impl IntoIterator<Item = String>) -> RestoreStep {
-        RestoreStep { title: title.into(), text: text.into(), commands: commands.into_iter().collect() }
+    pub fn new(
+        title: &str,
+        text: impl Into<String>,
+        commands: impl IntoIterator<Item = String>,
+    ) -> RestoreStep {
+        RestoreStep {
+            title: title.into(),
+            text: text.into(),
+            commands: commands.into_iter().collect(),
+        }
     }
 }
 
@@ -177,8 +198,9 @@ pub struct Deleting {
     pub was: BackupStatus,
 }
 
-/// A backup's metadata, recorded at the source when the backup was made. Its counts are compared after a restore. Exact counts and
-/// estimates are separate maps, with keys such as `keys.db0` and `rows.public.t`.
+/// A backup's metadata, recorded at the source when the backup was made. Its counts are compared
+/// after a restore. Exact counts and estimates are separate maps, with keys such as `keys.db0` and
+/// `rows.public.t`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Facts {
     pub engine: String,
@@ -186,7 +208,8 @@ pub struct Facts {
     /// The [builds](crate::build) that ran the server, where Mainstay installed it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub builds: Vec<String>,
-    /// For each build that consists of packages from the channel: their paths in the channel. This is untrusted input.
+    /// For each build that consists of packages from the channel: their paths in the channel. This
+    /// is untrusted input.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub packages: BTreeMap<String, Vec<String>>,
     /// Identifies the replication history: a system identifier or a replication ID.
@@ -199,12 +222,15 @@ pub struct Facts {
     pub exact: BTreeMap<String, u64>,
     /// Counts that only serve to notice a suspicious size.
     pub estimates: BTreeMap<String, u64>,
-    /// The names of the database and the role at the source, so that a restore to another cluster can rename them.
+    /// The names of the database and the role at the source, so that a restore to another cluster
+    /// can rename them.
     pub names: BTreeMap<String, String>,
-    /// Describes what the backup contains, for engines whose backups differ in that: `definitions, no messages`.
+    /// Describes what the backup contains, for engines whose backups differ in that:
+    /// `definitions, no messages`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contents: Option<String>,
-    /// The database roles besides the one in `names`. A cluster that the backup is restored to cannot have the name of one of them.
+    /// The database roles besides the one in `names`. A cluster that the backup is restored to
+    /// cannot have the name of one of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
     /// The database users that Mainstay managed at that time.
@@ -213,7 +239,8 @@ pub struct Facts {
     /// The memory that the data used, for engines whose data must fit into memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
-    /// The name of the node that the backup was read from. With shards, the names of all such nodes, separated by commas.
+    /// The name of the node that the backup was read from. With shards, the names of all such
+    /// nodes, separated by commas.
     pub node: String,
     /// The role of that node during the backup.
     pub role: Option<crate::node::NodeRole>,
@@ -222,7 +249,8 @@ pub struct Facts {
     /// When the backup reached the position `stop`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped_at: Option<Time>,
-    /// The backup has every write acknowledged before this time. It is close to `stopped_at`, and never later than the data.
+    /// The backup has every write acknowledged before this time. It is close to `stopped_at`, and
+    /// never later than the data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<Time>,
     /// Tables and indexes that were already damaged on the node's disk when the backup read them.
@@ -231,10 +259,12 @@ pub struct Facts {
     /// Unlogged tables, which are empty after a restore.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unlogged: Vec<UnloggedTable>,
-    /// Tables that the server keeps only in memory, as `database.table`. They are empty after a restore too.
+    /// Tables that the server keeps only in memory, as `database.table`. They are empty after a
+    /// restore too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub memory_tables: Vec<String>,
-    /// The state that lets the next backup read only what has changed. `None` if the engine always reads everything.
+    /// The state that lets the next backup read only what has changed. `None` if the engine always
+    /// reads everything.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub captured: Option<Captured>,
     /// The metadata of each shard, if the cluster is sharded.
@@ -279,9 +309,11 @@ pub struct UnloggedTable {
 pub struct Captured {
     /// The time on the node's clock before the first byte was read.
     pub began_at: Time,
-    /// Identifies the data directory, history and format, in an engine-specific form. Data is reused only if this is unchanged.
+    /// Identifies the data directory, history and format, in an engine-specific form. Data is
+    /// reused only if this is unchanged.
     pub identity: String,
-    /// A random ID of this backup run. The node records it too, and a backup is a base only for a node that has the record.
+    /// A random ID of this backup run. The node records it too, and a backup is a base only for a
+    /// node that has the record.
     pub token: String,
     /// The backup whose unchanged data this one reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -305,7 +337,8 @@ pub struct Backup {
     /// The schedule that made it.
     #[serde(default)]
     pub schedule: Option<ScheduleId>,
-    /// The group backup that this backup was started for. That group backup's `parts` say whether it still belongs to it.
+    /// The group backup that this backup was started for. That group backup's `parts` say whether
+    /// it still belongs to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub part_of: Option<GroupBackupId>,
     pub status: BackupStatus,
@@ -317,13 +350,14 @@ pub struct Backup {
     pub created_at: Time,
     pub finished_at: Option<Time>,
     pub expires_at: Option<Time>,
-    /// The retention rules of its schedule when the backup was made (later edits do not apply), or those given for a manual backup. With
-    /// `None`, the cluster's backup policy decides.
+    /// The retention rules of its schedule when the backup was made (later edits do not apply), or
+    /// those given for a manual backup. With `None`, the cluster's backup policy decides.
     #[serde(default)]
     pub retention: Option<Retention>,
     /// Retention never deletes a pinned backup.
     pub pinned: bool,
-    /// Set while a deletion by retention can be undone. If the status is `deleting` and this is `None`, it no longer can.
+    /// Set while a deletion by retention can be undone. If the status is `deleting` and this is
+    /// `None`, it no longer can.
     #[serde(default)]
     pub deleting: Option<Deleting>,
     /// The size before compression and deduplication.
@@ -359,10 +393,12 @@ pub struct Copy {
     /// The object lock, if the storage supports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<CopyLock>,
-    /// When the copy may be deleted although its backup is kept. With `None`, it is kept as long as the backup.
+    /// When the copy may be deleted although its backup is kept. With `None`, it is kept as long as
+    /// the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
-    /// Until when the copy's deletion can be undone. If the status is `deleting` and this is `None`, it no longer can.
+    /// Until when the copy's deletion can be undone. If the status is `deleting` and this is
+    /// `None`, it no longer can.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleting_until: Option<Time>,
 }
@@ -372,7 +408,8 @@ pub struct Copy {
 pub struct CopyLock {
     /// The copy cannot be deleted before this time. `None` if it is not locked yet.
     pub until: Option<Time>,
-    /// The end of the lock that the last attempt asked for. It is kept because the backup's expiry may change.
+    /// The end of the lock that the last attempt asked for. It is kept because the backup's expiry
+    /// may change.
     pub wanted: Time,
     pub tried_at: Time,
     pub error: Option<String>,
@@ -383,8 +420,8 @@ fn is_zero(n: &u32) -> bool {
 }
 
 impl Backup {
-    /// The time up to which the backup has the data. It can be later than `created_at`: a backup takes time, and starts over if it is
-    /// interrupted.
+    /// The time up to which the backup has the data. It can be later than `created_at`: a backup
+    /// takes time, and starts over if it is interrupted.
     pub fn data_as_of(&self) -> Time {
         self.facts.as_ref().and_then(|facts| facts.as_of).unwrap_or(self.created_at)
     }
@@ -397,24 +434,30 @@ impl Backup {
     pub fn locked_until(&self, now: Time) -> Option<Time> {
         self.copies.iter().filter_map(|c| c.lock.as_ref()?.until).filter(|t| *t > now).max()
     }
-    /// Whether the backup can be restored: it is completed or partial, so not being deleted, and has a verified copy.
+    /// Whether the backup can be restored: it is completed or partial, so not being deleted, and
+    /// has a verified copy.
     pub fn is_restorable(&self) -> bool {
-        matches!(self.status, BackupStatus::Completed | BackupStatus::Partial) && self.copies.iter().any(Copy::is_good)
+        matches!(self.status, BackupStatus::Completed | BackupStatus::Partial)
+            && self.copies.iter().any(Copy::is_good)
     }
-    /// Whether the backup is failed only because a restore or restore test failed, and no check has failed except comparisons of counts or
-    /// of size.
+    /// Whether the backup is failed only because a restore or restore test failed, and no check has
+    /// failed except comparisons of counts or of size.
     pub fn may_only_differ(&self) -> bool {
         self.status == BackupStatus::Failed
             && self.drill.as_ref().is_some_and(|drill| !drill.ok)
             && self.copies.iter().any(Copy::is_good)
             && self.checks.iter().all(|c| !c.failed() || c.compares_counts() || c.name == PLAUSIBLE)
     }
-    /// Whether the failure may be limited to one copy. A restore from another copy repeats every check that can have failed.
+    /// Whether the failure may be limited to one copy. A restore from another copy repeats every
+    /// check that can have failed.
     pub fn may_have_sound_copy(&self) -> bool {
-        self.copies.len() > 1 && self.may_only_differ() && !self.checks.iter().any(|c| c.failed() && c.compares_counts())
+        self.copies.len() > 1
+            && self.may_only_differ()
+            && !self.checks.iter().any(|c| c.failed() && c.compares_counts())
     }
-    /// The earliest time at which the backup or one of its copies expires by age, or its pending deletion is due. `None` if time alone
-    /// never expires it. This only says when to evaluate retention, which may still keep the backup.
+    /// The earliest time at which the backup or one of its copies expires by age, or its pending
+    /// deletion is due. `None` if time alone never expires it. This only says when to evaluate
+    /// retention, which may still keep the backup.
     pub fn lapses_at(&self) -> Option<Time> {
         if let Some(deleting) = &self.deleting {
             return Some(deleting.until);
@@ -422,8 +465,10 @@ impl Backup {
         if self.pinned || matches!(self.status, BackupStatus::Running | BackupStatus::Deleting) {
             return None;
         }
-        let said = self.retention.as_ref().and_then(|r| r.days).map(|d| self.created_at.plus_days(d));
-        let failed = (self.status == BackupStatus::Failed).then(|| self.created_at.plus_days(FAILED_DAYS));
+        let said =
+            self.retention.as_ref().and_then(|r| r.days).map(|d| self.created_at.plus_days(d));
+        let failed =
+            (self.status == BackupStatus::Failed).then(|| self.created_at.plus_days(FAILED_DAYS));
         let own = [said, self.expires_at].into_iter().flatten().min().or(failed);
         self.copies.iter().filter_map(Copy::lapses_at).chain(own).min()
     }
@@ -444,13 +489,16 @@ impl Backup {
 impl Copy {
     /// Whether the copy is completely stored and verified.
     pub fn is_good(&self) -> bool {
-        self.status == BackupStatus::Completed && self.snapshot.is_some() && self.verified_at.is_some()
+        self.status == BackupStatus::Completed
+            && self.snapshot.is_some()
+            && self.verified_at.is_some()
     }
     /// Whether it was stored, and was later found damaged or gone.
     pub fn is_damaged(&self) -> bool {
         self.status == BackupStatus::Failed && self.snapshot.is_some()
     }
-    /// Whether the copy was or is being deleted on purpose, so that its absence is no fault of the backup.
+    /// Whether the copy was or is being deleted on purpose, so that its absence is no fault of the
+    /// backup.
     pub fn is_let_go(&self) -> bool {
         matches!(self.status, BackupStatus::Deleting | BackupStatus::Expired)
     }

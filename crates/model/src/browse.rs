@@ -14,7 +14,8 @@ pub const ROWS: usize = 50;
 pub struct PageRequest {
     /// `None` means the cluster's default database.
     pub database: Option<String>,
-    /// For a page of tables or keys: a pattern, which may be empty. For a page of rows: the name of the table or key.
+    /// For a page of tables or keys: a pattern, which may be empty. For a page of rows: the name of
+    /// the table or key.
     pub name: String,
     pub cursor: Option<String>,
     /// Older agents ignore this field, which [`DataRows::check_selection`] detects.
@@ -25,7 +26,10 @@ pub struct PageRequest {
 impl PageRequest {
     /// Parses the cursor as a numeric offset, which is 0 without a cursor.
     pub fn offset(&self) -> Result<u64> {
-        let invalid = || Error::invalid("cursor", "this is not the next_cursor of a page").with_code(ErrorCode::InvalidCursor);
+        let invalid = || {
+            Error::invalid("cursor", "this is not the next_cursor of a page")
+                .with_code(ErrorCode::InvalidCursor)
+        };
         self.cursor.as_deref().map_or(Ok(0), |cursor| cursor.parse().map_err(|_| invalid()))
     }
 }
@@ -67,7 +71,8 @@ pub struct DataRows {
     pub rows: Vec<Vec<Option<String>>>,
     /// Cursor of the next page. `null` on the last page.
     pub next_cursor: Option<String>,
-    /// Whether `sort` and `filter` can be used. `false` for keys, and if the primary's host runs an older version of Mainstay.
+    /// Whether `sort` and `filter` can be used. `false` for keys, and if the primary's host runs an
+    /// older version of Mainstay.
     #[serde(default)]
     pub sortable: bool,
 }
@@ -83,7 +88,8 @@ impl DataRows {
     }
 }
 
-/// How many characters of each value are shown, so that a page of the widest table fits into one message.
+/// How many characters of each value are shown, so that a page of the widest table fits into one
+/// message.
 pub fn value_chars(columns: usize) -> usize {
     (16_000 / columns.max(1)).clamp(4, 1_000)
 }
@@ -96,8 +102,8 @@ pub fn cut(text: &str, chars: usize) -> String {
     }
 }
 
-/// Truncates `found` to `size` items and returns the next cursor, if more follow. `found` must have been read from `offset` with a limit of
-/// `size + 1`.
+/// Truncates `found` to `size` items and returns the next cursor, if more follow. `found` must have
+/// been read from `offset` with a limit of `size + 1`.
 pub fn end_page<T>(found: &mut Vec<T>, offset: u64, size: usize) -> Option<String> {
     let has_more = found.len() > size;
     found.truncate(size);
@@ -110,7 +116,9 @@ mod tests {
 
     #[test]
     fn rows_of_an_older_agent_do_not_pass_as_filtered() {
-        let page: DataRows = serde_json::from_str(r#"{"columns": ["n"], "rows": [["1"]], "next_cursor": null}"#).unwrap();
+        let page: DataRows =
+            serde_json::from_str(r#"{"columns": ["n"], "rows": [["1"]], "next_cursor": null}"#)
+                .unwrap();
         assert!(page.check_selection(&RowSelection::default()).is_ok());
         for (filter, sort) in [("n = 2", ""), ("", "n")] {
             assert!(page.check_selection(&RowSelection::parse(filter, sort).unwrap()).is_err());

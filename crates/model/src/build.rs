@@ -1,7 +1,8 @@
 //! Builds of engines that Mainstay installs, and versions that name them.
 //!
-//! A version is *pinned* if the IDs of its builds follow it: `18.6+3fa9c1d2e4b5`. Clusters and backups store that form, so the version
-//! always names the build too. A version without an ID means a system package of the machine.
+//! A version is *pinned* if the IDs of its builds follow it: `18.6+3fa9c1d2e4b5`. Clusters and
+//! backups store that form, so the version always names the build too. A version without an ID
+//! means a system package of the machine.
 
 use crate::{Error, Result, error::shown};
 use serde::{Deserialize, Serialize};
@@ -33,7 +34,8 @@ pub struct Build {
     /// A program in the build and its arguments, which must succeed after the install.
     #[serde(default)]
     pub check: Vec<String>,
-    /// Whether the build is a single archive from the engine's vendor. Otherwise its files are packages from the download channel.
+    /// Whether the build is a single archive from the engine's vendor. Otherwise its files are
+    /// packages from the download channel.
     #[serde(default)]
     pub is_archive: bool,
     pub files: Vec<Package>,
@@ -57,7 +59,18 @@ impl Build {
     /// Converts the build to the form that the API shows.
     pub fn entry(&self, installed: bool, download_bytes: u64) -> EngineBuild {
         let Build { id, name, title, version, extensions, license, disk_bytes, .. } = self.clone();
-        EngineBuild { id, name, title, version, extensions, license, download_bytes, disk_bytes, installed, ..EngineBuild::default() }
+        EngineBuild {
+            id,
+            name,
+            title,
+            version,
+            extensions,
+            license,
+            download_bytes,
+            disk_bytes,
+            installed,
+            ..EngineBuild::default()
+        }
     }
 }
 
@@ -82,10 +95,12 @@ pub struct EngineBuild {
     pub disk_bytes: u64,
     /// Whether the build is installed on the first host.
     pub installed: bool,
-    /// ID of the newest known build that replaces this one: a later patch release, or the same version with newer libraries.
+    /// ID of the newest known build that replaces this one: a later patch release, or the same
+    /// version with newer libraries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced_by: Option<String>,
-    /// Vulnerabilities and other serious faults that Mainstay knows of, one sentence each. An empty list does not mean that there are none.
+    /// Vulnerabilities and other serious faults that Mainstay knows of, one sentence each. An empty
+    /// list does not mean that there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advisories: Vec<String>,
 }
@@ -103,17 +118,27 @@ impl EngineBuild {
 
     /// `PostgreSQL 18.6 with pgvector`
     pub fn label(&self) -> String {
-        let with = if self.extensions.is_empty() { String::new() } else { format!(" with {}", self.extensions.join(" and ")) };
+        let with = if self.extensions.is_empty() {
+            String::new()
+        } else {
+            format!(" with {}", self.extensions.join(" and "))
+        };
         format!("{} {}{with}", self.title, self.version)
     }
 
-    /// A warning with the build's advisories and how to get a newer build. `None` if it has no advisories.
+    /// A warning with the build's advisories and how to get a newer build. `None` if it has no
+    /// advisories.
     pub fn warning(&self) -> Option<String> {
         let remedy = match &self.replaced_by {
             Some(id) => format!("The newer build {id} is available"),
-            None => format!("No newer build is known; `mainstay engine update {}` searches the channel", self.name),
+            None => format!(
+                "No newer build is known; `mainstay engine update {}` searches the channel",
+                self.name
+            ),
         };
-        (!self.advisories.is_empty()).then(|| format!("{} has known problems: {}. {remedy}", self.label(), self.advisories.join("; ")))
+        (!self.advisories.is_empty()).then(|| {
+            format!("{} has known problems: {}. {remedy}", self.label(), self.advisories.join("; "))
+        })
     }
 }
 
@@ -137,7 +162,10 @@ impl InstallOffer {
 
     pub fn command(&self) -> String {
         let hosts = self.hosts.iter().map(|host| format!("--host {host}"));
-        format!("mainstay engine install {}", self.builds.iter().map(EngineBuild::spec).chain(hosts).collect::<Vec<_>>().join(" "))
+        format!(
+            "mainstay engine install {}",
+            self.builds.iter().map(EngineBuild::spec).chain(hosts).collect::<Vec<_>>().join(" ")
+        )
     }
 }
 
@@ -145,7 +173,8 @@ pub fn is_id(text: &str) -> bool {
     text.len() == ID_LENGTH && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// Splits a version into the server's own version and the build IDs after it. Other text after a `+` stays a part of the version.
+/// Splits a version into the server's own version and the build IDs after it. Other text after a
+/// `+` stays a part of the version.
 pub fn split(version: &str) -> (&str, Option<&str>) {
     match version.split_once('+') {
         Some((plain, ids)) if ids.split('+').all(is_id) => (plain, Some(ids)),
@@ -195,7 +224,10 @@ impl Wanted {
     pub fn parse(text: &str) -> Wanted {
         let mut parts = text.split('+').map(|part| part.trim().to_ascii_lowercase());
         let version = parts.next().filter(|version| version != "latest").unwrap_or_default();
-        Wanted { version: version.trim_start_matches('v').into(), tags: parts.filter(|tag| !tag.is_empty()).collect() }
+        Wanted {
+            version: version.trim_start_matches('v').into(),
+            tags: parts.filter(|tag| !tag.is_empty()).collect(),
+        }
     }
 
     /// `15` matches 15.18, and `15.1` does not.
@@ -207,23 +239,37 @@ impl Wanted {
     /// Whether an installed version matches. `builds` tell which extensions its IDs stand for.
     pub fn matches(&self, version: &str, builds: &[EngineBuild]) -> bool {
         let ids = ids(version);
-        let extensions: Vec<&String> = builds.iter().filter(|build| ids.contains(&build.id.as_str())).flat_map(|b| &b.extensions).collect();
+        let extensions: Vec<&String> = builds
+            .iter()
+            .filter(|build| ids.contains(&build.id.as_str()))
+            .flat_map(|b| &b.extensions)
+            .collect();
         // An extension's project may have a prefix that its name in SQL lacks.
-        let is_extension = |tag: &String| extensions.iter().any(|name| *name == tag || name.strip_prefix("pg") == Some(tag));
-        self.has_version(version) && self.tags.iter().all(|tag| ids.contains(&tag.as_str()) || is_extension(tag))
+        let is_extension = |tag: &String| {
+            extensions.iter().any(|name| *name == tag || name.strip_prefix("pg") == Some(tag))
+        };
+        self.has_version(version)
+            && self.tags.iter().all(|tag| ids.contains(&tag.as_str()) || is_extension(tag))
     }
 
-    /// The matching build with the newest version, then the fewest extensions. A tie goes to the last build that no other replaces.
+    /// The matching build with the newest version, then the fewest extensions. A tie goes to the
+    /// last build that no other replaces.
     pub fn best<'a>(&self, builds: &'a [EngineBuild]) -> Option<&'a EngineBuild> {
         let candidates = builds.iter().filter(|build| self.matches(&build.pinned(), builds));
-        candidates.max_by_key(|build| (numbers(&build.version), Reverse(build.extensions.len()), build.replaced_by.is_none()))
+        candidates.max_by_key(|build| {
+            (numbers(&build.version), Reverse(build.extensions.len()), build.replaced_by.is_none())
+        })
     }
 }
 
 /// The builds that `postgres`, `postgres@18+postgis` or an ID may mean, in the order of `builds`.
 pub fn matching(spec: &str, builds: &[EngineBuild]) -> Vec<EngineBuild> {
     let (name, wanted) = read_spec(spec);
-    builds.iter().filter(|build| is_named(build, name) && wanted.matches(&build.pinned(), builds)).cloned().collect()
+    builds
+        .iter()
+        .filter(|build| is_named(build, name) && wanted.matches(&build.pinned(), builds))
+        .cloned()
+        .collect()
 }
 
 /// The build to install for `spec`. If none matches, the error says which builds exist.
@@ -232,15 +278,28 @@ pub fn choose(spec: &str, builds: &[EngineBuild]) -> Result<EngineBuild> {
         return Ok(best.clone());
     }
     let (name, wanted) = read_spec(spec);
-    let same: Vec<EngineBuild> = builds.iter().filter(|build| is_named(build, name)).cloned().collect();
+    let same: Vec<EngineBuild> =
+        builds.iter().filter(|build| is_named(build, name)).cloned().collect();
     let names: BTreeSet<&str> = builds.iter().map(|build| build.name.as_str()).collect();
-    let hint = match builds.iter().find(|build| build.extensions.iter().any(|extension| extension.eq_ignore_ascii_case(name))) {
-        Some(build) => format!("it comes with an engine: `mainstay engine install {} --with {name}`", build.name),
+    let hint = match builds
+        .iter()
+        .find(|build| build.extensions.iter().any(|extension| extension.eq_ignore_ascii_case(name)))
+    {
+        Some(build) => format!(
+            "it comes with an engine: `mainstay engine install {} --with {name}`",
+            build.name
+        ),
         None if name.contains('/') || name.contains(".t") => "for a file, use --from".into(),
         None if names.is_empty() => "it has no builds for this kind of processor".into(),
-        None if same.is_empty() => format!("it has builds of {}, and uses packages for the rest", Vec::from_iter(names).join(", ")),
+        None if same.is_empty() => format!(
+            "it has builds of {}, and uses packages for the rest",
+            Vec::from_iter(names).join(", ")
+        ),
         None if wanted.tags.is_empty() => format!("it has {}; {OTHER_VERSIONS}", summary(&same)),
-        None => format!("it has {}; extensions that are a part of the engine need no --with", summary(&same)),
+        None => format!(
+            "it has {}; extensions that are a part of the engine need no --with",
+            summary(&same)
+        ),
     };
     Err(Error::invalid("engines", format!("Mainstay has no build of {}; {hint}", shown(spec))))
 }
@@ -250,26 +309,40 @@ pub fn summary(builds: &[EngineBuild]) -> String {
     let mut versions: Vec<&str> = builds.iter().map(|build| build.version.as_str()).collect();
     versions.sort_by(|a, b| order(a, b));
     versions.dedup();
-    let extensions: BTreeSet<&str> = builds.iter().flat_map(|build| &build.extensions).map(String::as_str).collect();
+    let extensions: BTreeSet<&str> =
+        builds.iter().flat_map(|build| &build.extensions).map(String::as_str).collect();
     match extensions.is_empty() {
         true => versions.join(", "),
-        false => format!("{} (extensions: {})", versions.join(", "), Vec::from_iter(extensions).join(", ")),
+        false => format!(
+            "{} (extensions: {})",
+            versions.join(", "),
+            Vec::from_iter(extensions).join(", ")
+        ),
     }
 }
 
 /// Splits a spec such as `postgres@18+postgis` into the name and the version requirement.
 pub fn read_spec(spec: &str) -> (&str, Wanted) {
-    let (name, rest) = spec.trim().split_at(spec.trim().find(['@', ':', '=', ' ', '+']).unwrap_or(spec.trim().len()));
+    let (name, rest) = spec
+        .trim()
+        .split_at(spec.trim().find(['@', ':', '=', ' ', '+']).unwrap_or(spec.trim().len()));
     (name, Wanted::parse(rest.trim_start_matches(['@', ':', '=', ' '])))
 }
 
-/// Separates the engine `postgres@18` into its name and its version. A `version` that is given too may add extensions.
+/// Separates the engine `postgres@18` into its name and its version. A `version` that is given too
+/// may add extensions.
 pub fn split_engine(engine: &str, version: Option<&str>) -> Result<(String, Option<String>)> {
-    let Some((name, attached)) = engine.split_once(['@', ':']) else { return Ok((engine.into(), version.map(String::from))) };
+    let Some((name, attached)) = engine.split_once(['@', ':']) else {
+        return Ok((engine.into(), version.map(String::from)));
+    };
     let version = version.unwrap_or_default();
     let number = version.split('+').next().unwrap_or_default();
     if !number.is_empty() && attached.split('+').next() != Some(number) {
-        let sentence = format!("the engine {} and the version {} disagree; give the version only once", shown(engine), shown(number));
+        let sentence = format!(
+            "the engine {} and the version {} disagree; give the version only once",
+            shown(engine),
+            shown(number)
+        );
         return Err(Error::invalid("version", sentence));
     }
     Ok((name.into(), Some(format!("{attached}{}", &version[number.len()..]))))
@@ -292,7 +365,13 @@ mod tests {
             extensions: extensions.iter().map(|name| name.to_string()).collect(),
             ..EngineBuild::default()
         };
-        vec![one('a', "9.10", &[]), one('b', "18.6", &[]), one('c', "18.6", &["maps"]), one('d', "18.6", &[]), one('e', "18.4", &[])]
+        vec![
+            one('a', "9.10", &[]),
+            one('b', "18.6", &[]),
+            one('c', "18.6", &["maps"]),
+            one('d', "18.6", &[]),
+            one('e', "18.4", &[]),
+        ]
     }
 
     #[test]
@@ -305,14 +384,21 @@ mod tests {
             ("db@18", Some("+maps"), "db", Some("18+maps")),
             ("db@18+maps", Some("18"), "db", Some("18+maps")),
         ] {
-            assert_eq!(split_engine(engine, version).unwrap(), (name.to_string(), wanted.map(String::from)), "{engine}");
+            assert_eq!(
+                split_engine(engine, version).unwrap(),
+                (name.to_string(), wanted.map(String::from)),
+                "{engine}"
+            );
         }
         assert!(split_engine("db@18", Some("17")).is_err());
     }
 
     #[test]
     fn only_ids_pin_a_version() {
-        assert_eq!(split("18.6+0123456789ab+ba9876543210"), ("18.6", Some("0123456789ab+ba9876543210")));
+        assert_eq!(
+            split("18.6+0123456789ab+ba9876543210"),
+            ("18.6", Some("0123456789ab+ba9876543210"))
+        );
         assert_eq!(split("1.31.2+rke2r1"), ("1.31.2+rke2r1", None));
         assert_eq!(ids(&pin("4.1", ["0123456789ab"])), ["0123456789ab"]);
         assert_eq!(order("18.6+0123456789ab", "18.4"), Ordering::Greater);
@@ -339,9 +425,19 @@ mod tests {
     #[test]
     fn a_refusal_says_what_there_is() {
         for spec in ["memo@9.1", "memo@1", "memo@9+maps", "memo@18.6.1"] {
-            assert!(choose(spec, &builds()).unwrap_err().message.contains("it has 9.10, 18.4, 18.6 (extensions: maps)"), "{spec}");
+            assert!(
+                choose(spec, &builds())
+                    .unwrap_err()
+                    .message
+                    .contains("it has 9.10, 18.4, 18.6 (extensions: maps)"),
+                "{spec}"
+            );
         }
-        for (spec, hint) in [("other", "it has builds of memo"), ("maps", "install memo --with maps"), ("engines.tar", "--from")] {
+        for (spec, hint) in [
+            ("other", "it has builds of memo"),
+            ("maps", "install memo --with maps"),
+            ("engines.tar", "--from"),
+        ] {
             assert!(choose(spec, &builds()).unwrap_err().message.contains(hint), "{spec}");
         }
     }

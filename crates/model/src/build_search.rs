@@ -8,7 +8,8 @@ pub struct BuildSearch {
     /// The label of the build that the search started from: `PostgreSQL 18.6 with pgvector`.
     pub label: String,
     pub outcome: SearchOutcome,
-    /// A sentence about a newer release in the channel that is incompatible with the build's other packages.
+    /// A sentence about a newer release in the channel that is incompatible with the build's other
+    /// packages.
     pub held_back: Option<String>,
 }
 
@@ -45,11 +46,18 @@ impl BuildSearch {
         let label = &self.label;
         let sentence = match &self.outcome {
             SearchOutcome::Found { build, changes } => {
-                format!("{label} is replaced by build {}+{}, which has {}", build.version, build.id, changes.join(", "))
+                format!(
+                    "{label} is replaced by build {}+{}, which has {}",
+                    build.version,
+                    build.id,
+                    changes.join(", ")
+                )
             }
             SearchOutcome::Current if self.held_back.is_some() => format!("{label} stays as it is"),
             SearchOutcome::Current => format!("{label} has the newest packages of the channel"),
-            SearchOutcome::NotFromChannel => format!("{label} was not checked, as it is not one of Mainstay's own builds"),
+            SearchOutcome::NotFromChannel => {
+                format!("{label} was not checked, as it is not one of Mainstay's own builds")
+            }
             SearchOutcome::Failed { why } => format!("{label} cannot be updated: {why}"),
         };
         match &self.held_back {

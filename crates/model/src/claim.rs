@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 const LONGEST_MACHINE: usize = 63;
 
-/// A control plane's claim to lead the installation; the highest claim wins. The default is the claim of a control plane that has never
-/// replaced another one.
+/// A control plane's claim to lead the installation; the highest claim wins. The default is the
+/// claim of a control plane that has never replaced another one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Claim {
     pub number: i64,
@@ -20,7 +20,11 @@ pub struct Claim {
 impl Claim {
     pub fn new(number: i64, at: Time, machine: &str) -> Claim {
         let is_plain = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
-        Claim { number, at, machine: machine.chars().filter(is_plain).take(LONGEST_MACHINE).collect() }
+        Claim {
+            number,
+            at,
+            machine: machine.chars().filter(is_plain).take(LONGEST_MACHINE).collect(),
+        }
     }
 
     /// Whether the control plane has never replaced another one.
@@ -45,7 +49,8 @@ impl Claim {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Replaced {
-    /// Another control plane has a higher claim. `source` names the host or storage where it was found, such as `host db2`.
+    /// Another control plane has a higher claim. `source` names the host or storage where it was
+    /// found, such as `host db2`.
     By { claim: Claim, source: String },
     /// This machine is a clone, and the original answers at this address.
     CloneOf { address: IpAddr },
@@ -61,7 +66,9 @@ impl Replaced {
                     claim.at.in_utc()
                 )
             }
-            Replaced::CloneOf { address } => format!("this Mainstay is a clone of the one that runs at {address}"),
+            Replaced::CloneOf { address } => {
+                format!("this Mainstay is a clone of the one that runs at {address}")
+            }
         }
     }
 

@@ -1,5 +1,5 @@
-//! A cluster: one database service that a user deploys. The desired state is stored here. The observed state is computed from the nodes,
-//! and never overwrites the desired state.
+//! A cluster: one database service that a user deploys. The desired state is stored here. The
+//! observed state is computed from the nodes, and never overwrites the desired state.
 
 use crate::{
     AllowEntry, ClusterId, ClusterName, NodeId, ProjectId, StorageId, Time,
@@ -13,8 +13,9 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Layout of a cluster: `single` (one node), `primary-replica` (a primary with one or more replicas), `multi-primary`
-/// (all nodes accept writes) or `sharded` (the keys are divided among shards, each with a primary and its replicas).
+/// Layout of a cluster: `single` (one node), `primary-replica` (a primary with one or more
+/// replicas), `multi-primary` (all nodes accept writes) or `sharded` (the keys are divided among
+/// shards, each with a primary and its replicas).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
@@ -26,7 +27,8 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// The modes that a user can choose by name. A cluster becomes sharded by setting its number of shards.
+    /// The modes that a user can choose by name. A cluster becomes sharded by setting its number of
+    /// shards.
     pub const ALL: [Mode; 3] = [Mode::Single, Mode::PrimaryReplica, Mode::MultiPrimary];
     pub fn as_str(self) -> &'static str {
         match self {
@@ -41,15 +43,16 @@ impl Mode {
         Mode::ALL.into_iter().chain([Mode::Sharded]).find(is_named)
     }
 
-    /// The name shown to users. If the engine's nodes elect a leader (`votes`), `multi-primary` is shown as `cluster`.
+    /// The name shown to users. If the engine's nodes elect a leader (`votes`), `multi-primary` is
+    /// shown as `cluster`.
     pub fn label(self, votes: bool) -> &'static str {
         if votes && self == Mode::MultiPrimary { "cluster" } else { self.as_str() }
     }
 }
 
-/// Status of a cluster: `creating`; `running`; `degraded` (serves clients, but something is wrong); `updating`;
-/// `restoring`; `failing_over`; `unreachable` (the primary cannot be checked); `stopped`; `deleting`; `deleted`;
-/// `failed` (does not serve clients).
+/// Status of a cluster: `creating`; `running`; `degraded` (serves clients, but something is wrong);
+/// `updating`; `restoring`; `failing_over`; `unreachable` (the primary cannot be checked);
+/// `stopped`; `deleting`; `deleted`; `failed` (does not serve clients).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ClusterStatus {
@@ -75,8 +78,9 @@ pub enum Wanted {
     Deleted,
 }
 
-/// The stored cluster. `primary` is the node that the endpoints route to; it changes in the same transaction that records a promotion. In a
-/// multi-primary cluster it is the node that clients are sent to, and in a sharded cluster the primary of the first shard.
+/// The stored cluster. `primary` is the node that the endpoints route to; it changes in the same
+/// transaction that records a promotion. In a multi-primary cluster it is the node that clients are
+/// sent to, and in a sharded cluster the primary of the first shard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Cluster {
     pub id: ClusterId,
@@ -86,7 +90,8 @@ pub struct Cluster {
     pub version: String,
     pub mode: Mode,
     pub wanted: Wanted,
-    /// A status set by an operation (creating, restoring, deleting, failed). With `None`, the status is derived from the observed nodes.
+    /// A status set by an operation (creating, restoring, deleting, failed). With `None`, the
+    /// status is derived from the observed nodes.
     pub phase: Option<ClusterStatus>,
     /// The message that explains `phase`.
     pub phase_reason: Option<String>,
@@ -96,7 +101,8 @@ pub struct Cluster {
     pub auto_failover: bool,
     pub settings: BTreeMap<String, String>,
     pub allow_list: Vec<AllowEntry>,
-    /// The address of the read-write endpoint. Endpoint addresses are allocated once and kept for the cluster's life.
+    /// The address of the read-write endpoint. Endpoint addresses are allocated once and kept for
+    /// the cluster's life.
     pub read_write: SocketAddress,
     pub read_only: Option<SocketAddress>,
     /// The number the next node gets; a number is never reused.
@@ -128,7 +134,8 @@ impl Cluster {
         self.settings.contains_key(setting) && !self.setup.reasons.contains_key(setting)
     }
 
-    /// The cluster's settings, with the overrides for this node's size. A value that a user chose is never overridden.
+    /// The cluster's settings, with the overrides for this node's size. A value that a user chose
+    /// is never overridden.
     pub fn settings_of(&self, node: &NodeId) -> BTreeMap<String, String> {
         let mut settings = self.settings.clone();
         let own = self.setup.node_sizes.get(node).into_iter().flat_map(|size| &size.settings);
@@ -173,13 +180,16 @@ impl Cluster {
         self.setup.shards = shards;
     }
 
-    /// Removes the node from its shard, and the shard if it is then empty. If the node was the primary, the shard's first node is recorded
-    /// as such.
+    /// Removes the node from its shard, and the shard if it is then empty. If the node was the
+    /// primary, the shard's first node is recorded as such.
     pub fn leave_shard(&mut self, node: &NodeId) {
         let mut shards = std::mem::take(&mut self.setup.shards);
         shards.iter_mut().for_each(|shard| shard.nodes.retain(|other| other != node));
         shards.retain(|shard| !shard.nodes.is_empty());
-        shards.iter_mut().filter(|shard| shard.primary == *node).for_each(|shard| shard.primary = shard.nodes[0].clone());
+        shards
+            .iter_mut()
+            .filter(|shard| shard.primary == *node)
+            .for_each(|shard| shard.primary = shard.nodes[0].clone());
         self.set_shards(shards);
     }
 
@@ -189,7 +199,11 @@ impl Cluster {
     }
 
     pub fn role_of(&self, node: &NodeId) -> NodeRole {
-        if self.is_multi_primary() || self.primary_of(node) == Some(node) { NodeRole::Primary } else { NodeRole::Replica }
+        if self.is_multi_primary() || self.primary_of(node) == Some(node) {
+            NodeRole::Primary
+        } else {
+            NodeRole::Replica
+        }
     }
 }
 
@@ -206,20 +220,23 @@ pub struct Failover {
 /// A cluster's further configuration and state, besides the engine settings in `Cluster::settings`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Setup {
-    /// Whether settings that were not chosen use the server's own defaults. Clusters of earlier versions keep
-    /// Mainstay's values until a user changes them.
+    /// Whether settings that were not chosen use the server's own defaults. Clusters of earlier
+    /// versions keep Mainstay's values until a user changes them.
     #[serde(default)]
     pub server_defaults: bool,
-    /// Settings that the engine failed to start with and that were rolled back. Kept until other settings are set.
+    /// Settings that the engine failed to start with and that were rolled back. Kept until other
+    /// settings are set.
     #[serde(default)]
     pub refused: Option<RefusedTuning>,
     /// For each setting that Mainstay chose, the reason for its value.
     #[serde(default)]
     pub reasons: BTreeMap<String, String>,
-    /// The collation locale of the initial databases, if one was given when the cluster was created.
+    /// The collation locale of the initial databases, if one was given when the cluster was
+    /// created.
     #[serde(default)]
     pub locale: Option<String>,
-    /// The size plan of the nodes, as it was when it was chosen. Without one, the nodes share the machine with all other nodes.
+    /// The size plan of the nodes, as it was when it was chosen. Without one, the nodes share the
+    /// machine with all other nodes.
     #[serde(default)]
     pub plan: Option<SizePlan>,
     /// The version from before the last upgrade, as long as the upgrade can be undone.
@@ -242,7 +259,8 @@ pub struct Setup {
     /// While this is set, the resize sets the limits of the nodes itself.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_resizing: bool,
-    /// The replication mode if the nodes are on several hosts. `None`: the engine's safest mode that does not wait for a lost replica.
+    /// The replication mode if the nodes are on several hosts. `None`: the engine's safest mode
+    /// that does not wait for a lost replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<crate::leader::Replication>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -253,10 +271,12 @@ pub struct Setup {
     /// Set for a copy of another cluster, such as one for tests.
     #[serde(default)]
     pub copy: Option<CopyOf>,
-    /// Whether the cluster runs without Mainstay, at the address `read_write`, and is only backed up.
+    /// Whether the cluster runs without Mainstay, at the address `read_write`, and is only backed
+    /// up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub attached: bool,
-    /// The endpoint of each node by node name, for engines whose clients connect to every node themselves.
+    /// The endpoint of each node by node name, for engines whose clients connect to every node
+    /// themselves.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_endpoints: BTreeMap<String, SocketAddress>,
     /// Empty unless the cluster is sharded.
@@ -265,25 +285,41 @@ pub struct Setup {
     /// When it became sharded, if it was created without shards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub converted_at: Option<Time>,
-    /// The default storages for backups and the WAL archive. Empty for clusters of earlier versions, which use `local`.
+    /// The default storages for backups and the WAL archive. Empty for clusters of earlier
+    /// versions, which use `local`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub storages: Vec<StorageId>,
-    /// The cluster of another installation that this one was recovered from. Its backups are listed with this cluster's own.
+    /// The cluster of another installation that this one was recovered from. Its backups are listed
+    /// with this cluster's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_from: Option<ClusterId>,
-    /// The kind of an operation that was abandoned while the roles or the data of the nodes differed from the records. The endpoints
-    /// stay closed until a forced promotion or a restore has decided which data counts.
+    /// The kind of an operation that was abandoned while the roles or the data of the nodes
+    /// differed from the records. The endpoints stay closed until a forced promotion or a restore
+    /// has decided which data counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interrupted_by: Option<String>,
-    /// Set if an operation that may have paused or refused clients was neither completed nor rolled back. The next start admits them again.
+    /// Set if an operation that may have paused or refused clients was neither completed nor rolled
+    /// back. The next start admits them again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_start_due: bool,
 }
 
 impl Setup {
-    /// The setup for a cluster that gets new nodes and addresses. Drops everything that belongs to the old ones or was planned for them.
+    /// The setup for a cluster that gets new nodes and addresses. Drops everything that belongs to
+    /// the old ones or was planned for them.
     pub fn for_new_nodes(self) -> Setup {
-        let Setup { server_defaults, reasons, locale, plan, replication, require_tls, attached, maintenance_window, storages, .. } = self;
+        let Setup {
+            server_defaults,
+            reasons,
+            locale,
+            plan,
+            replication,
+            require_tls,
+            attached,
+            maintenance_window,
+            storages,
+            ..
+        } = self;
         Setup {
             server_defaults,
             reasons,
@@ -300,7 +336,11 @@ impl Setup {
 
     /// The node's size plan. `None` if the node shares the machine.
     pub fn size_of(&self, node: &NodeId) -> Option<&SizePlan> {
-        self.node_sizes.get(node).map(|size| &size.plan).or(self.plan.as_ref()).filter(|plan| !plan.shared)
+        self.node_sizes
+            .get(node)
+            .map(|size| &size.plan)
+            .or(self.plan.as_ref())
+            .filter(|plan| !plan.shared)
     }
 }
 
@@ -308,7 +348,8 @@ impl Setup {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeSize {
     pub plan: SizePlan,
-    /// Overrides of the cluster's settings, except those that a user chose. `None` resets a setting to its default.
+    /// Overrides of the cluster's settings, except those that a user chose. `None` resets a setting
+    /// to its default.
     pub settings: BTreeMap<String, Option<String>>,
 }
 
@@ -327,10 +368,12 @@ pub struct Maintenance {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyOf {
     pub source: ClusterId,
-    /// Whether the copy and its refreshes get the present data of the source, and not that of its newest backup.
+    /// Whether the copy and its refreshes get the present data of the source, and not that of its
+    /// newest backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub latest: bool,
-    /// A script that changes the restored data, for example to mask it, before any client can connect.
+    /// A script that changes the restored data, for example to mask it, before any client can
+    /// connect.
     pub script: Option<String>,
     /// Databases that are kept besides the default one, although there is a script.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -342,7 +385,8 @@ pub struct CopyOf {
     /// Why the last refresh that was due did not start.
     #[serde(default)]
     pub problem: Option<String>,
-    /// When Mainstay deletes the copy. A cluster that is restored from its backups has no `CopyOf`, and so never expires.
+    /// When Mainstay deletes the copy. A cluster that is restored from its backups has no `CopyOf`,
+    /// and so never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<Time>,
     /// The name of the limited token that created the copy.
@@ -351,7 +395,8 @@ pub struct CopyOf {
 }
 
 impl CopyOf {
-    /// Whether its expiry or a limited token can delete the copy, which both do without a final backup.
+    /// Whether its expiry or a limited token can delete the copy, which both do without a final
+    /// backup.
     pub fn is_disposable(&self) -> bool {
         self.expires_at.is_some() || self.token.is_some()
     }
@@ -373,7 +418,8 @@ pub struct Release {
     pub settings: BTreeMap<String, String>,
 }
 
-/// The version that a cluster had before an upgrade, with the data of that moment. After an undo: the newer one.
+/// The version that a cluster had before an upgrade, with the data of that moment. After an undo:
+/// the newer one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreviousVersion {
     pub release: Release,
@@ -390,7 +436,8 @@ pub struct PreviousVersion {
 /// A deleted cluster's entry in the recycle bin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bin {
-    /// When the cluster and its backups are deleted permanently. `None` keeps both until a user deletes them.
+    /// When the cluster and its backups are deleted permanently. `None` keeps both until a user
+    /// deletes them.
     pub until: Option<Time>,
     /// The number of nodes that the cluster had.
     pub nodes: u32,
@@ -407,12 +454,17 @@ pub struct SocketAddress {
 impl SocketAddress {
     /// Whether only programs on the same machine can connect to it.
     pub fn is_local(&self) -> bool {
-        self.host == "localhost" || self.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        self.host == "localhost"
+            || self.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 }
 
 impl std::fmt::Display for SocketAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.host.contains(':') { write!(f, "[{}]:{}", self.host, self.port) } else { write!(f, "{}:{}", self.host, self.port) }
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
+        }
     }
 }

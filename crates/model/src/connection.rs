@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 use utoipa::ToSchema;
 
-/// Which endpoint of a cluster a client connects to: `read_write`, `read_only`, `pooled` or `node` (the endpoint of one node).
+/// Which endpoint of a cluster a client connects to: `read_write`, `read_only`, `pooled` or `node`
+/// (the endpoint of one node).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EndpointKind {
@@ -15,9 +16,10 @@ pub enum EndpointKind {
     Node,
 }
 
-/// What the endpoint did with a connection: `accepted` (passed on to the database, which checks the login), `not_allowed` (the address
-/// is not in the allow-list), `tls_required` (the client used plain text), `handshake_failed` (of TLS), `unavailable` (the cluster is
-/// stopped, or no node took the connection in time) or `too_many_connections` (on that host).
+/// What the endpoint did with a connection: `accepted` (passed on to the database, which checks the
+/// login), `not_allowed` (the address is not in the allow-list), `tls_required` (the client used
+/// plain text), `handshake_failed` (of TLS), `unavailable` (the cluster is stopped, or no node took
+/// the connection in time) or `too_many_connections` (on that host).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ConnectionOutcome {
@@ -32,7 +34,8 @@ pub enum ConnectionOutcome {
 /// Where a session of a database node comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SessionClient {
-    /// IP address of the client. `null` for a session of the connection pooler, which serves several clients in turn.
+    /// IP address of the client. `null` for a session of the connection pooler, which serves
+    /// several clients in turn.
     #[schema(value_type = Option<String>)]
     pub address: Option<IpAddr>,
     /// Whether the client uses TLS. `null` for a session of the connection pooler.
@@ -56,7 +59,8 @@ pub struct ConnectionReport {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenConnection {
-    /// The client's address. `None` for the pooler's own connections to the primary; `tls` is then `None` too.
+    /// The client's address. `None` for the pooler's own connections to the primary; `tls` is then
+    /// `None` too.
     pub client: Option<IpAddr>,
     pub tls: Option<bool>,
     pub endpoint: EndpointKind,
@@ -112,7 +116,8 @@ pub struct PlainTextClient {
     pub address: IpAddr,
     /// Number of its connections without TLS that are open now.
     pub open: u64,
-    /// When its last connection without TLS was accepted. `null` if that was more than 7 days ago, or is no longer in the log.
+    /// When its last connection without TLS was accepted. `null` if that was more than 7 days ago,
+    /// or is no longer in the log.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub last_at: Option<Time>,
 }

@@ -1,7 +1,7 @@
 //! Messages between a user and the console of a node's engine: lines in, events out.
 //!
-//! Every statement ends with exactly one `done` or `error`, and every line with one `prompt`, so that scripts can
-//! follow. Values are sent as exact text, with the type that the engine reports.
+//! Every statement ends with exactly one `done` or `error`, and every line with one `prompt`, so
+//! that scripts can follow. Values are sent as exact text, with the type that the engine reports.
 
 use crate::ErrorCode;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,8 @@ pub const IDLE_SECONDS: u64 = 15 * 60;
 /// The timeout of one statement, in seconds.
 pub const STATEMENT_SECONDS: u64 = 10 * 60;
 
-/// Input language of a console: `sql` (statements that end with a semicolon) or `commands` (one command per line).
+/// Input language of a console: `sql` (statements that end with a semicolon) or `commands` (one
+/// command per line).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Language {
@@ -69,7 +70,8 @@ pub enum ConsoleSaid {
         /// Part of the output.
         text: String,
     },
-    /// Part of the exact output of `COPY … TO STDOUT`, instead of `text`. Only sent with `full=true`.
+    /// Part of the exact output of `COPY … TO STDOUT`, instead of `text`. Only sent with
+    /// `full=true`.
     Data {
         /// The bytes, encoded as Base64.
         #[serde(with = "base64_text")]
@@ -161,7 +163,8 @@ pub enum ConsoleValue {
 pub struct ConsoleError {
     /// Error message.
     pub message: String,
-    /// Error code of the engine, or `refused` if the statement was not sent to the engine. `null` if there is none.
+    /// Error code of the engine, or `refused` if the statement was not sent to the engine. `null`
+    /// if there is none.
     pub code: Option<String>,
     /// More details from the engine. `null` if there are none.
     pub detail: Option<String>,
@@ -202,10 +205,11 @@ pub struct ConsolePrompt {
     pub text: String,
     /// Whether the statement is unfinished and continues on the next line.
     pub more: bool,
-    /// Whether a transaction is open. An open transaction is rolled back when the console is closed.
+    /// Whether a transaction is open. An open transaction is rolled back when the console is
+    /// closed.
     pub in_transaction: bool,
-    /// Name that you must enter as the next line to confirm a statement that deletes data. Any other line cancels the statement. Absent if
-    /// no confirmation is needed.
+    /// Name that you must enter as the next line to confirm a statement that deletes data. Any
+    /// other line cancels the statement. Absent if no confirmation is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirm: Option<String>,
 }
@@ -231,14 +235,19 @@ impl ConsoleSaid {
         ConsoleSaid::Notice { text: text.into() }
     }
 
-    /// A `Text` message from the raw output of one row. Invalid UTF-8 is replaced, and trailing line breaks are removed.
+    /// A `Text` message from the raw output of one row. Invalid UTF-8 is replaced, and trailing
+    /// line breaks are removed.
     pub fn text(bytes: &[u8]) -> Self {
         ConsoleSaid::Text { text: String::from_utf8_lossy(bytes).trim_end_matches('\n').into() }
     }
 
     /// The error for a statement that is not sent to the engine. `message` says what to do instead.
     pub fn refused(message: impl Into<String>) -> Self {
-        ConsoleSaid::Error(ConsoleError { message: message.into(), code: Some("refused".into()), ..ConsoleError::default() })
+        ConsoleSaid::Error(ConsoleError {
+            message: message.into(),
+            code: Some("refused".into()),
+            ..ConsoleError::default()
+        })
     }
 
     /// Whether this is the last message of a statement.
@@ -256,7 +265,10 @@ mod tests {
     #[test]
     fn what_goes_over_the_wire_has_a_type() {
         let of = |said: &ConsoleSaid| serde_json::to_value(said).unwrap();
-        assert_eq!(of(&ConsoleSaid::Rows { rows: vec![vec![None, Some("a".into())]] }), json!({ "type": "rows", "rows": [[null, "a"]] }));
+        assert_eq!(
+            of(&ConsoleSaid::Rows { rows: vec![vec![None, Some("a".into())]] }),
+            json!({ "type": "rows", "rows": [[null, "a"]] })
+        );
         let value = ConsoleValue::List(vec![ConsoleValue::Integer(1), ConsoleValue::Nil]);
         let wire = json!({ "type": "reply", "value": { "kind": "list", "value": [{ "kind": "integer", "value": 1 }, { "kind": "nil" }] } });
         assert_eq!(of(&ConsoleSaid::Reply { value }), wire);
@@ -264,9 +276,16 @@ mod tests {
         let data = ConsoleSaid::Data { bytes: b"a\t\xff\n".into() };
         assert_eq!(of(&data), json!({ "type": "data", "bytes": "YQn/Cg==" }));
         assert_eq!(serde_json::from_value::<ConsoleSaid>(of(&data)).unwrap(), data);
-        assert_eq!(serde_json::from_value::<ConsoleAsked>(json!({ "type": "cancel" })).unwrap(), ConsoleAsked::Cancel);
-        for bad in [json!({ "type": "line" }), json!({ "type": "line", "text": "a", "as": "root" }), json!({ "type": "shell" }), json!([])]
-        {
+        assert_eq!(
+            serde_json::from_value::<ConsoleAsked>(json!({ "type": "cancel" })).unwrap(),
+            ConsoleAsked::Cancel
+        );
+        for bad in [
+            json!({ "type": "line" }),
+            json!({ "type": "line", "text": "a", "as": "root" }),
+            json!({ "type": "shell" }),
+            json!([]),
+        ] {
             assert!(serde_json::from_value::<ConsoleAsked>(bad.clone()).is_err(), "{bad}");
         }
     }

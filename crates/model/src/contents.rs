@@ -10,7 +10,8 @@ pub struct BackupContents {
     pub databases: Vec<String>,
     /// Tables of one database. For a key-value engine, one item stands for all keys.
     pub items: Vec<BackupItem>,
-    /// Whether only the table that the backup was opened for was restored. Other tables cannot be read then.
+    /// Whether only the table that the backup was opened for was restored. Other tables cannot be
+    /// read then.
     #[serde(default)]
     pub partial: bool,
 }

@@ -1,12 +1,14 @@
 //! The control-plane key opens Mainstay's own backups, and only administrators get it.
 //!
-//! The key and its repositories can be recognised without opening anything, so that `recover` can say which key it needs.
+//! The key and its repositories can be recognised without opening anything, so that `recover` can
+//! say which key it needs.
 
 use crate::{ClusterId, Error, Result, Secret};
 
 /// Marks a control-plane key. Recovery keys of projects have no underscore, so they never match.
 const KEY_PREFIX: &str = "mscp_";
-/// Marks a repository of Mainstay's own backups. It replaces the ID's timestamp with a time before any cluster existed.
+/// Marks a repository of Mainstay's own backups. It replaces the ID's timestamp with a time before
+/// any cluster existed.
 const REPOSITORY_PREFIX: &str = "cl_00ma1nstay";
 
 pub fn new_key(random: &Secret) -> Secret {
@@ -24,8 +26,8 @@ pub fn new_repository() -> Result<ClusterId> {
     ClusterId::parse(&text).ok_or_else(|| Error::internal("the ID of the repository is not valid"))
 }
 
-/// Whether the ID marks a repository of Mainstay's own backups. Anyone who can write to a storage can choose such an ID, so it proves
-/// nothing about the content.
+/// Whether the ID marks a repository of Mainstay's own backups. Anyone who can write to a storage
+/// can choose such an ID, so it proves nothing about the content.
 pub fn is_repository(id: &ClusterId) -> bool {
     id.as_str().starts_with(REPOSITORY_PREFIX)
 }
@@ -37,7 +39,8 @@ mod tests {
     #[test]
     fn the_key_and_its_repositories_differ_from_those_of_projects() {
         let of_project = Secret::new("abc23");
-        let key = crate::secret::recovery_key(&format!("{}\n", new_key(&of_project).reveal())).unwrap();
+        let key =
+            crate::secret::recovery_key(&format!("{}\n", new_key(&of_project).reveal())).unwrap();
         assert!(is_key(&key));
         assert!(!is_key(&of_project));
         let repository = new_repository().unwrap();

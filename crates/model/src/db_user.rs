@@ -14,8 +14,9 @@ const MAX_CONNECTION_LIMIT: u32 = 100_000;
 const MAX_STATEMENT_TIMEOUT_MS: u32 = 86_400_000;
 const MAX_OVERLAP_SECONDS: u32 = 30 * 86_400;
 
-/// What a database user may do: `read-only` (read all data), `read-write` (also change rows or keys), `owner` (also create and drop
-/// tables) or `replication` (read all data, and follow its changes).
+/// What a database user may do: `read-only` (read all data), `read-write` (also change rows or
+/// keys), `owner` (also create and drop tables) or `replication` (read all data, and follow its
+/// changes).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum DbAccess {
@@ -26,7 +27,8 @@ pub enum DbAccess {
 }
 
 impl DbAccess {
-    pub const ALL: [DbAccess; 4] = [DbAccess::ReadOnly, DbAccess::ReadWrite, DbAccess::Owner, DbAccess::Replication];
+    pub const ALL: [DbAccess; 4] =
+        [DbAccess::ReadOnly, DbAccess::ReadWrite, DbAccess::Owner, DbAccess::Replication];
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -47,7 +49,8 @@ pub struct DbUser {
     pub access: DbAccess,
     /// Databases that the user is limited to. Empty means all databases.
     pub databases: Vec<String>,
-    /// Patterns of the keys and channels that the user is limited to, such as `session:*`. Empty means all keys.
+    /// Patterns of the keys and channels that the user is limited to, such as `session:*`. Empty
+    /// means all keys.
     pub keys: Vec<String>,
     /// Whether logins of the user are refused.
     pub disabled: bool,
@@ -57,14 +60,17 @@ pub struct DbUser {
     /// The most connections that the user may have to each node. `null` means no limit.
     #[serde(default)]
     pub connection_limit: Option<u32>,
-    /// Statements that run longer than this many milliseconds are cancelled. `null` if no timeout was ever set, 0 if it was removed.
+    /// Statements that run longer than this many milliseconds are cancelled. `null` if no timeout
+    /// was ever set, 0 if it was removed.
     #[serde(default)]
     pub statement_timeout_ms: Option<u32>,
-    /// The name that clients log in with, if a rotation with an overlap has changed it. `null` means `name`.
+    /// The name that clients log in with, if a rotation with an overlap has changed it. `null`
+    /// means `name`.
     #[serde(default)]
     pub login: Option<String>,
-    /// When the password from before the last rotation ends. `null` if the user has only one password. A time in the past means that
-    /// Mainstay has not been able to remove the old password yet.
+    /// When the password from before the last rotation ends. `null` if the user has only one
+    /// password. A time in the past means that Mainstay has not been able to remove the old
+    /// password yet.
     #[serde(default)]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub old_password_until: Option<Time>,
@@ -92,27 +98,49 @@ impl DbUser {
         check_name("name", &self.name)?;
         for (field, scopes) in [("databases", &self.databases), ("keys", &self.keys)] {
             if scopes.len() > MAX_SCOPES {
-                return Err(Error::invalid(field, format!("a user can be limited to at most {MAX_SCOPES} {field}")));
+                return Err(Error::invalid(
+                    field,
+                    format!("a user can be limited to at most {MAX_SCOPES} {field}"),
+                ));
             }
             if !scopes.is_empty() && self.access == DbAccess::Replication {
-                return Err(Error::invalid(field, format!("a replication user can read all data, and cannot be limited to some {field}")));
+                return Err(Error::invalid(
+                    field,
+                    format!(
+                        "a replication user can read all data, and cannot be limited to some {field}"
+                    ),
+                ));
             }
         }
         if self.connection_limit > Some(MAX_CONNECTION_LIMIT) {
-            return Err(Error::invalid("connection_limit", format!("the connection limit can be at most {MAX_CONNECTION_LIMIT}")));
+            return Err(Error::invalid(
+                "connection_limit",
+                format!("the connection limit can be at most {MAX_CONNECTION_LIMIT}"),
+            ));
         }
         if self.statement_timeout_ms > Some(MAX_STATEMENT_TIMEOUT_MS) {
-            return Err(Error::invalid("statement_timeout_ms", "the statement timeout can be at most one day"));
+            return Err(Error::invalid(
+                "statement_timeout_ms",
+                "the statement timeout can be at most one day",
+            ));
         }
         self.databases.iter().try_for_each(|name| check_name("databases", name))
     }
 
-    /// Sets the limits: `None` keeps a limit, and 0 removes it. A removed timeout is stored as 0, so that engines reset it in restored data
-    /// too, but keep a timeout that was only ever set with SQL.
-    pub fn with_limits(mut self, connection_limit: Option<u32>, statement_timeout_ms: Option<u32>) -> DbUser {
-        self.connection_limit = connection_limit.or(self.connection_limit).filter(|limit| *limit > 0);
+    /// Sets the limits: `None` keeps a limit, and 0 removes it. A removed timeout is stored as 0,
+    /// so that engines reset it in restored data too, but keep a timeout that was only ever set
+    /// with SQL.
+    pub fn with_limits(
+        mut self,
+        connection_limit: Option<u32>,
+        statement_timeout_ms: Option<u32>,
+    ) -> DbUser {
+        self.connection_limit =
+            connection_limit.or(self.connection_limit).filter(|limit| *limit > 0);
         let had_timeout = self.statement_timeout_ms.is_some();
-        self.statement_timeout_ms = statement_timeout_ms.or(self.statement_timeout_ms).filter(|timeout| *timeout > 0 || had_timeout);
+        self.statement_timeout_ms = statement_timeout_ms
+            .or(self.statement_timeout_ms)
+            .filter(|timeout| *timeout > 0 || had_timeout);
         self
     }
 
@@ -126,7 +154,9 @@ impl DbUser {
 
     pub fn has_same_rights(&self, other: &DbUser) -> bool {
         let same = |a: &[String], b: &[String]| BTreeSet::from_iter(a) == BTreeSet::from_iter(b);
-        self.access == other.access && same(&self.databases, &other.databases) && same(&self.keys, &other.keys)
+        self.access == other.access
+            && same(&self.databases, &other.databases)
+            && same(&self.keys, &other.keys)
     }
 
     /// The name that the current password belongs to.
@@ -140,7 +170,8 @@ impl DbUser {
     }
 }
 
-/// Validates the name of a user or database. Names are parts of URLs, and PostgreSQL's access rules read a leading slash as a pattern.
+/// Validates the name of a user or database. Names are parts of URLs, and PostgreSQL's access rules
+/// read a leading slash as a pattern.
 pub fn check_name(field: &str, name: &str) -> Result<()> {
     let why = match name {
         "" => return Err(Error::invalid(field, "the name is empty")),
@@ -159,25 +190,33 @@ pub fn check_name(field: &str, name: &str) -> Result<()> {
 pub struct Account {
     pub user: DbUser,
     pub password: Secret,
-    /// The password from before the last rotation. It is valid until the user's `old_password_until`.
+    /// The password from before the last rotation. It is valid until the user's
+    /// `old_password_until`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_password: Option<Secret>,
-    /// The user's other login name, for engines that allow only one password per login. It is set from the first rotation with an overlap
-    /// on. The old password belongs to the login that is not the current one.
+    /// The user's other login name, for engines that allow only one password per login. It is set
+    /// from the first rotation with an overlap on. The old password belongs to the login that is
+    /// not the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_login: Option<String>,
 }
 
 impl Account {
-    /// An account with one login and one password. Drops any rotation state that `user` has from another cluster or an earlier time.
+    /// An account with one login and one password. Drops any rotation state that `user` has from
+    /// another cluster or an earlier time.
     pub fn new(user: DbUser, password: Secret) -> Account {
         let user = DbUser { login: None, old_password_until: None, ..user };
         Account { user, password, old_password: None, second_login: None }
     }
 
-    /// Rotates the password, and keeps the previous one valid until `until`. With a `second_login`, the new password goes to the login that
-    /// is not in use.
-    pub fn with_overlap(self, password: Secret, until: Time, second_login: Option<String>) -> Account {
+    /// Rotates the password, and keeps the previous one valid until `until`. With a `second_login`,
+    /// the new password goes to the login that is not in use.
+    pub fn with_overlap(
+        self,
+        password: Secret,
+        until: Time,
+        second_login: Option<String>,
+    ) -> Account {
         let login = second_login.clone().filter(|_| self.user.login.is_none());
         let user = DbUser { login, old_password_until: Some(until), ..self.user };
         Account { user, password, old_password: Some(self.password), second_login }
@@ -194,7 +233,8 @@ impl Account {
         std::iter::once(self.user.name.as_str()).chain(self.second_login.as_deref()).collect()
     }
 
-    /// The password of this login, for engines that allow only one password per login. `None` for a login that is not in use.
+    /// The password of this login, for engines that allow only one password per login. `None` for a
+    /// login that is not in use.
     pub fn password_of(&self, login: &str) -> Option<&Secret> {
         if login == self.user.login_name() {
             return Some(&self.password);
@@ -240,9 +280,11 @@ pub struct ReplicationSlot {
     pub retained_bytes: Option<u64>,
     /// The slot is lost when it needs more WAL than this, in bytes. `null` if there is no limit.
     pub limit_bytes: Option<u64>,
-    /// Whether changes that the consumer has not read are gone. The consumer must start again with a new slot.
+    /// Whether changes that the consumer has not read are gone. The consumer must start again with
+    /// a new slot.
     pub lost: bool,
-    /// Whether the slot follows a promotion: the cluster has replicas, and each has a complete copy of the slot.
+    /// Whether the slot follows a promotion: the cluster has replicas, and each has a complete copy
+    /// of the slot.
     pub failover: bool,
 }
 
@@ -272,8 +314,13 @@ mod tests {
 
     #[test]
     fn two_logins_take_turns() {
-        let passwords = |account: &Account| ["web", "web_alt"].map(|login| account.password_of(login).map(|p| p.reveal().to_string()));
-        let rotate = |account: Account, password: &str| account.with_overlap(Secret::new(password), Time(9), Some("web_alt".into()));
+        let passwords = |account: &Account| {
+            ["web", "web_alt"]
+                .map(|login| account.password_of(login).map(|p| p.reveal().to_string()))
+        };
+        let rotate = |account: Account, password: &str| {
+            account.with_overlap(Secret::new(password), Time(9), Some("web_alt".into()))
+        };
         let first = rotate(Account::new(web(), Secret::new("a")), "b");
         assert_eq!(first.user.login_name(), "web_alt");
         assert_eq!(passwords(&first), [Some("a".into()), Some("b".into())]);
@@ -298,6 +345,9 @@ mod tests {
     fn an_account_of_an_earlier_version_is_read() {
         let stored = r#"{"password": "a", "user": {"name": "web", "access": "read-write", "databases": [], "keys": [],
                          "disabled": false, "created_at": "1970-01-01T00:00:00Z"}}"#;
-        assert_eq!(serde_json::from_str::<Account>(stored).unwrap(), Account::new(web(), Secret::new("a")));
+        assert_eq!(
+            serde_json::from_str::<Account>(stored).unwrap(),
+            Account::new(web(), Secret::new("a"))
+        );
     }
 }

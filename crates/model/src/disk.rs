@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What takes the space: `log` (the WAL or binary log of a node), `wal_buffer` (WAL that waits for a backup storage),
-/// `temporary_files` (of queries), or `replaced_data` (kept after a restore, an upgrade or a failover).
+/// What takes the space: `log` (the WAL or binary log of a node), `wal_buffer` (WAL that waits for
+/// a backup storage), `temporary_files` (of queries), or `replaced_data` (kept after a restore, an
+/// upgrade or a failover).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskUseKind {

@@ -1,10 +1,11 @@
-//! The history of restore tests (drills): whether backups could be restored, and how long that took.
+//! The history of restore tests (drills): whether backups could be restored, and how long that
+//! took.
 
 use crate::{BackupId, ClusterId, DrillId, ProjectId, StorageId, Time, backup::Check};
 use serde::{Deserialize, Serialize};
 
-/// Result of a restore test: `passed`; `failed` (the backup cannot be restored, or its data is wrong); `not_done` (the test could not run;
-/// the backup may still be good).
+/// Result of a restore test: `passed`; `failed` (the backup cannot be restored, or its data is
+/// wrong); `not_done` (the test could not run; the backup may still be good).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DrillResult {
@@ -29,7 +30,8 @@ pub struct DrillRecord {
     pub engine_version: String,
     pub at: Time,
     pub result: DrillResult,
-    /// The time from the start of the restore to the end of the checks. `None` unless the test passed.
+    /// The time from the start of the restore to the end of the checks. `None` unless the test
+    /// passed.
     pub seconds: Option<f64>,
     /// Why the test failed or could not run.
     pub reason: Option<String>,

@@ -4,7 +4,8 @@ use crate::{amount, build::EngineBuild, cluster::Mode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an engine is mainly used for: `databases`, `caches`, `analytics`, `messaging`, `identity` or `infrastructure`.
+/// What an engine is mainly used for: `databases`, `caches`, `analytics`, `messaging`, `identity`
+/// or `infrastructure`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum EngineCategory {
@@ -24,7 +25,8 @@ pub struct EngineEntry {
     pub name: String,
     /// Display name of the engine.
     pub title: String,
-    /// The engine whose client programs and libraries connect to this one, such as `postgres` for TimescaleDB. `null` for attached clusters.
+    /// The engine whose client programs and libraries connect to this one, such as `postgres` for
+    /// TimescaleDB. `null` for attached clusters.
     #[serde(default)]
     pub client_family: Option<String>,
     /// The name of the user in every cluster. `null` if the user is named after the cluster.
@@ -39,7 +41,8 @@ pub struct EngineEntry {
     /// What the engine is for, in one sentence.
     #[serde(default)]
     pub purpose: String,
-    /// What was and was not tested with an experimental engine. `null` if the engine is tested with its real server.
+    /// What was and was not tested with an experimental engine. `null` if the engine is tested with
+    /// its real server.
     #[serde(default)]
     pub experimental: Option<String>,
     /// Versions installed on this host, newest first.
@@ -56,24 +59,28 @@ pub struct EngineEntry {
     pub install_command: String,
     /// Supported modes: `single`, `primary-replica` and `multi-primary`.
     pub modes: Vec<Mode>,
-    /// Guarantees and limitations of the mode `multi-primary`, one sentence each. Empty if the engine does not support this mode.
+    /// Guarantees and limitations of the mode `multi-primary`, one sentence each. Empty if the
+    /// engine does not support this mode.
     #[serde(default)]
     pub multi_primary_notes: Vec<String>,
     /// What a backup of this engine contains and lacks. `null` if every backup contains all data.
     #[serde(default)]
     pub backup_note: Option<String>,
-    /// Features that the engine supports. Possible values: `failover`, `synchronous`, `sessions`, `pooling`, `backups`, `stopped_backups`
-    /// (a stopped cluster can be backed up), `accounts`, `point_in_time`, `terminal`, `extract`, `partial_restore` (one table or
-    /// database is restored without the files of the others), `extensions`, `users`, `databases`, `slots`,
-    /// `workload` (sessions and top queries), `browse`, `log_filters`, `locale`, `scripts`, `migration`, `shards`, `quorum` (people
-    /// call its mode `multi-primary` "cluster"), `auto_upgrade` (patch releases can be applied in a maintenance window) and `attached`
-    /// (its clusters run without Mainstay, which only backs them up).
+    /// Features that the engine supports. Possible values: `failover`, `synchronous`, `sessions`,
+    /// `pooling`, `backups`, `stopped_backups` (a stopped cluster can be backed up), `accounts`,
+    /// `point_in_time`, `terminal`, `extract`, `partial_restore` (one table or database is restored
+    /// without the files of the others), `extensions`, `users`, `databases`, `slots`, `workload`
+    /// (sessions and top queries), `browse`, `log_filters`, `locale`, `scripts`, `migration`,
+    /// `shards`, `quorum` (people call its mode `multi-primary` "cluster"), `auto_upgrade` (patch
+    /// releases can be applied in a maintenance window) and `attached` (its clusters run without
+    /// Mainstay, which only backs them up).
     pub capabilities: Vec<String>,
     /// Default TCP port of the engine.
     pub default_port: u16,
     /// Parameters that can be set.
     pub parameters: Vec<Parameter>,
-    /// How to set other parameters, such as parameters of a single database. `null` if there is no other way.
+    /// How to set other parameters, such as parameters of a single database. `null` if there is no
+    /// other way.
     #[serde(default)]
     pub other_parameters: Option<String>,
 }
@@ -83,9 +90,11 @@ impl EngineEntry {
         self.capabilities.iter().any(|capability| capability == "attached")
     }
 
-    /// The installed versions as the API shows them: each once, and without [their builds](crate::build).
+    /// The installed versions as the API shows them: each once, and without [their
+    /// builds](crate::build).
     pub fn plain_versions(&self) -> Vec<String> {
-        let mut versions: Vec<String> = self.versions.iter().map(|version| crate::build::plain(version).into()).collect();
+        let mut versions: Vec<String> =
+            self.versions.iter().map(|version| crate::build::plain(version).into()).collect();
         versions.dedup();
         versions
     }
@@ -114,7 +123,8 @@ pub struct Parameter {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tuning {
     pub settings: BTreeMap<String, String>,
-    /// Whether parameters that are not set use the server's own defaults, instead of the values that Mainstay used to write.
+    /// Whether parameters that are not set use the server's own defaults, instead of the values
+    /// that Mainstay used to write.
     #[serde(default)]
     pub server_defaults: bool,
 }
@@ -123,8 +133,11 @@ impl Tuning {
     /// Lists the settings that differ from `other` as `name=value`, for display.
     pub fn changes_from(&self, other: &Tuning) -> String {
         let names: BTreeSet<&String> = self.settings.keys().chain(other.settings.keys()).collect();
-        let differs = names.into_iter().filter(|name| self.settings.get(*name) != other.settings.get(*name));
-        let shown = |name: &String| format!("{name}={}", self.settings.get(name).map_or("default", String::as_str));
+        let differs =
+            names.into_iter().filter(|name| self.settings.get(*name) != other.settings.get(*name));
+        let shown = |name: &String| {
+            format!("{name}={}", self.settings.get(name).map_or("default", String::as_str))
+        };
         differs.map(shown).collect::<Vec<_>>().join(", ")
     }
 }
@@ -151,11 +164,13 @@ pub struct Extension {
     pub available: Option<String>,
     /// How to install the extension. `null` if it is installed.
     pub install_hint: Option<String>,
-    /// Whether the server must load the extension at startup. If so, a newly created extension takes effect after the next restart.
+    /// Whether the server must load the extension at startup. If so, a newly created extension
+    /// takes effect after the next restart.
     pub preload: bool,
 }
 
-/// The setting that lists the libraries that a server loads at startup. Users do not set it directly.
+/// The setting that lists the libraries that a server loads at startup. Users do not set it
+/// directly.
 pub const PRELOAD: &str = "shared_preload_libraries";
 
 /// A parameter value recommended for this machine.
@@ -178,11 +193,12 @@ pub struct WaitingSetting {
     pub value: String,
     /// Value until the restart.
     pub in_force: String,
-    /// Whether the primary must restart before the replicas. This is needed when lowering a limit that must not be lower on a replica than
-    /// on the primary.
+    /// Whether the primary must restart before the replicas. This is needed when lowering a limit
+    /// that must not be lower on a replica than on the primary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub primary_first: bool,
-    /// Whether the replicas must restart before the primary. This is needed when raising such a limit.
+    /// Whether the replicas must restart before the primary. This is needed when raising such a
+    /// limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replicas_first: bool,
 }
@@ -197,7 +213,8 @@ pub enum ParameterKind {
         min: i64,
         /// Highest allowed value.
         max: i64,
-        /// Unit of the value. If set, a value can also be given as a size or duration, such as `10MB` or `5min`.
+        /// Unit of the value. If set, a value can also be given as a size or duration, such as
+        /// `10MB` or `5min`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         unit: Option<Unit>,
     },
@@ -224,7 +241,8 @@ pub enum ParameterKind {
     },
     /// `on` or `off`.
     Boolean,
-    /// A host name, URL or directory, without quotes, `\\`, `$` or control characters. Empty means that it is not set.
+    /// A host name, URL or directory, without quotes, `\\`, `$` or control characters. Empty means
+    /// that it is not set.
     Text {
         /// What the text must be. Without it, any text is allowed.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -237,7 +255,8 @@ pub enum ParameterKind {
     },
 }
 
-/// `host`: a host name or an address, without a port. `url`: a URL that begins with `http://` or `https://`.
+/// `host`: a host name or an address, without a port. `url`: a URL that begins with `http://` or
+/// `https://`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TextForm {
@@ -245,8 +264,8 @@ pub enum TextForm {
     Url,
 }
 
-/// Unit for a value that is given without a unit: `us` (microseconds), `ms` (milliseconds), `s` (seconds), `min` (minutes) or `kB`
-/// (kilobytes).
+/// Unit for a value that is given without a unit: `us` (microseconds), `ms` (milliseconds), `s`
+/// (seconds), `min` (minutes) or `kB` (kilobytes).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub enum Unit {
     #[serde(rename = "us")]
@@ -262,9 +281,12 @@ pub enum Unit {
 }
 
 impl Unit {
-    /// Parses a size or duration into a number of this unit. `None` if the text is invalid or not a whole number of this unit.
+    /// Parses a size or duration into a number of this unit. `None` if the text is invalid or not a
+    /// whole number of this unit.
     pub fn count(self, text: &str) -> Option<i64> {
-        let whole = |all: u64, one: u64| all.is_multiple_of(one).then(|| i64::try_from(all / one).ok()).flatten();
+        let whole = |all: u64, one: u64| {
+            all.is_multiple_of(one).then(|| i64::try_from(all / one).ok()).flatten()
+        };
         match self {
             Unit::Microseconds => whole(amount::duration(text)?.checked_mul(1000)?, 1),
             Unit::Milliseconds => whole(amount::duration(text)?, 1),

@@ -5,7 +5,8 @@
 use crate::{ErrorCode, build::InstallOffer};
 use serde::{Deserialize, Serialize};
 
-/// The category of an error. The list is short on purpose: a new kind needs an HTTP status in `api` and an exit code in the binary.
+/// The category of an error. The list is short on purpose: a new kind needs an HTTP status in `api`
+/// and an exit code in the binary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -120,16 +121,24 @@ impl Error {
         }
     }
     pub fn invalid(field: &str, message: impl Into<String>) -> Self {
-        Error { field: Some(field.into()), ..Error::new(Kind::Invalid, ErrorCode::InvalidField, message) }
+        Error {
+            field: Some(field.into()),
+            ..Error::new(Kind::Invalid, ErrorCode::InvalidField, message)
+        }
     }
     pub fn malformed(message: impl Into<String>) -> Self {
         Error::new(Kind::Malformed, ErrorCode::Malformed, message)
     }
     /// `noun` is what was looked for ("cluster"), `name` what the caller called it.
     pub fn not_found(noun: &str, name: &str) -> Self {
-        Error::new(Kind::NotFound, ErrorCode::NotFound, format!("{noun} \"{}\" not found", shown(name)))
+        Error::new(
+            Kind::NotFound,
+            ErrorCode::NotFound,
+            format!("{noun} \"{}\" not found", shown(name)),
+        )
     }
-    /// A not-found error for an object that has only an ID. `verb` is the CLI command that lists the IDs.
+    /// A not-found error for an object that has only an ID. `verb` is the CLI command that lists
+    /// the IDs.
     pub fn no_such_id(noun: &str, id: &str, verb: &str) -> Self {
         Error::not_found(noun, id).with_hint(format!("`mainstay {verb}` shows the IDs"))
     }
@@ -155,7 +164,11 @@ impl Error {
     pub fn internal(inside: impl std::fmt::Display) -> Self {
         Error {
             inside: Some(inside.to_string()),
-            ..Error::new(Kind::Internal, ErrorCode::Internal, "internal error; see Mainstay's log for details")
+            ..Error::new(
+                Kind::Internal,
+                ErrorCode::Internal,
+                "internal error; see Mainstay's log for details",
+            )
         }
     }
     pub fn with_code(mut self, code: ErrorCode) -> Self {
@@ -198,7 +211,8 @@ impl From<std::io::Error> for Error {
     fn from(e: std::io::Error) -> Self {
         match e.kind() {
             std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => {
-                Error::new(Kind::NoSpace, ErrorCode::NoSpace, "no space left on the disk").with_inside(e)
+                Error::new(Kind::NoSpace, ErrorCode::NoSpace, "no space left on the disk")
+                    .with_inside(e)
             }
             _ => Error::failed(ErrorCode::Io, format!("I/O error: {e}")),
         }
@@ -207,7 +221,9 @@ impl From<std::io::Error> for Error {
 
 /// User text as it may appear in a message: control characters escaped, at most 80 characters.
 pub fn shown(text: &str) -> String {
-    let one = |c: char| if matches!(c, '\\' | '"' | '\'') { c.to_string() } else { c.escape_debug().to_string() };
+    let one = |c: char| {
+        if matches!(c, '\\' | '"' | '\'') { c.to_string() } else { c.escape_debug().to_string() }
+    };
     let mut out: String = text.chars().take(80).map(one).collect();
     if text.chars().count() > 80 {
         out.push('…');
@@ -229,7 +245,10 @@ mod tests {
     #[test]
     fn a_slip_of_the_finger_is_seen_through() {
         let near = |typed| nearest(typed, ["cache", "shop", "max_connections"].into_iter());
-        assert_eq!((near("cahce"), near("max_conections"), near("shop-2")), (Some("cache"), Some("max_connections"), Some("shop")));
+        assert_eq!(
+            (near("cahce"), near("max_conections"), near("shop-2")),
+            (Some("cache"), Some("max_connections"), Some("shop"))
+        );
         assert_eq!((near("stop it"), near("xy"), near("orders")), (None, None, None));
     }
 

@@ -1,4 +1,5 @@
-//! The codes of errors. In JSON each is its name in snake_case, and scripts match on that: never rename one.
+//! The codes of errors. In JSON each is its name in snake_case, and scripts match on that: never
+//! rename one.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -120,9 +121,18 @@ mod tests {
 
     #[test]
     fn a_code_is_a_word_in_json_also_if_it_is_unknown() {
-        for (code, word) in [(ErrorCode::StaleGeneration, "stale_generation"), (ErrorCode::Other("of_later".into()), "of_later")] {
-            assert_eq!((serde_json::to_value(&code).unwrap(), code.to_string()), (word.into(), word.into()));
-            assert_eq!([serde_json::from_value(word.into()).unwrap(), ErrorCode::from(word)], [code.clone(), code]);
+        for (code, word) in [
+            (ErrorCode::StaleGeneration, "stale_generation"),
+            (ErrorCode::Other("of_later".into()), "of_later"),
+        ] {
+            assert_eq!(
+                (serde_json::to_value(&code).unwrap(), code.to_string()),
+                (word.into(), word.into())
+            );
+            assert_eq!(
+                [serde_json::from_value(word.into()).unwrap(), ErrorCode::from(word)],
+                [code.clone(), code]
+            );
         }
     }
 }

@@ -1,13 +1,16 @@
 //! The hosts of an installation, and how their gateways reach each other's nodes.
 
-use crate::{ClusterId, Error, HostId, NodeId, Result, Secret, Time, cluster::SocketAddress, error::shown};
+use crate::{
+    ClusterId, Error, HostId, NodeId, Result, Secret, Time, cluster::SocketAddress, error::shown,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
 };
 
-/// An extra name in every certificate whose private key an engine holds. Mainstay's own clients trust no server that presents it.
+/// An extra name in every certificate whose private key an engine holds. Mainstay's own clients
+/// trust no server that presents it.
 pub const NODE_MARK: &str = "node.mainstay.invalid";
 /// The common name in the certificates of hosts, and in no others.
 pub const HOST_COMMON_NAME: &str = "Mainstay host";
@@ -17,7 +20,8 @@ pub const AGENT_PORT: u16 = 8421;
 /// The port on which a gateway accepts tunnels to the nodes of its host.
 pub const TUNNEL_PORT: u16 = 8424;
 
-/// The port of a host's plain HTTP health check, which says whether clients should be sent to the host.
+/// The port of a host's plain HTTP health check, which says whether clients should be sent to the
+/// host.
 pub const HEALTH_PORT: u16 = 8425;
 
 const MOST_LABELS: usize = 32;
@@ -26,9 +30,11 @@ const MOST_LABELS: usize = 32;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Host {
     pub id: HostId,
-    /// Empty for the first host until it is given a name; until then it has the name of its machine.
+    /// Empty for the first host until it is given a name; until then it has the name of its
+    /// machine.
     pub name: String,
-    /// The address at which other hosts reach this host. The first host has none until it is given one.
+    /// The address at which other hosts reach this host. The first host has none until it is given
+    /// one.
     pub address: Option<IpAddr>,
     pub region: Option<String>,
     /// The address to listen on, if `address` is on none of the host's interfaces.
@@ -46,8 +52,8 @@ pub struct Host {
     pub standby: bool,
     /// The identity of a host that joined. `None` for the first host, which runs the control plane.
     pub member: Option<Member>,
-    /// Former primaries that must still be fenced, because they were replaced while this host did not answer. Each has the generation of
-    /// that promotion.
+    /// Former primaries that must still be fenced, because they were replaced while this host did
+    /// not answer. Each has the generation of that promotion.
     #[serde(default)]
     pub to_fence: Vec<(NodeId, i64)>,
     pub joined_at: Time,
@@ -63,21 +69,43 @@ pub struct SshLogin {
 }
 
 impl SshLogin {
-    /// Parses `[ssh://][USER@]HOST[:PORT]`. `fingerprint` may be a whole output line of `ssh-keygen -l`.
+    /// Parses `[ssh://][USER@]HOST[:PORT]`. `fingerprint` may be a whole output line of
+    /// `ssh-keygen -l`.
     pub fn parse(text: &str, fingerprint: Option<&str>) -> Result<SshLogin> {
-        let text = text.trim().trim_start_matches("ssh://").trim_start_matches("ssh ").trim_end_matches('/');
+        let text = text
+            .trim()
+            .trim_start_matches("ssh://")
+            .trim_start_matches("ssh ")
+            .trim_end_matches('/');
         let (user, rest) = text.split_once('@').unwrap_or(("root", text));
-        if user.is_empty() || !user.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) {
-            return Err(Error::invalid("ssh", format!("\"{}\" is not a user name; write USER@HOST, such as root@192.0.2.7", shown(user))));
+        if user.is_empty()
+            || !user.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
+        {
+            return Err(Error::invalid(
+                "ssh",
+                format!(
+                    "\"{}\" is not a user name; write USER@HOST, such as root@192.0.2.7",
+                    shown(user)
+                ),
+            ));
         }
         let (host, port) = crate::host::with_port("ssh", rest)?;
         let read = |text: &str| {
-            let word =
-                text.split_whitespace().map(|word| word.trim_matches(['"', '\'', '.', '='])).find(|word| word.starts_with("SHA256:"));
+            let word = text
+                .split_whitespace()
+                .map(|word| word.trim_matches(['"', '\'', '.', '=']))
+                .find(|word| word.starts_with("SHA256:"));
             let why = "a fingerprint is SHA256: and 43 characters, as `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` prints it";
-            word.filter(|word| word.len() == 50).map(String::from).ok_or_else(|| Error::invalid("fingerprint", why))
+            word.filter(|word| word.len() == 50)
+                .map(String::from)
+                .ok_or_else(|| Error::invalid("fingerprint", why))
         };
-        Ok(SshLogin { user: user.into(), host, port: port.unwrap_or(22), fingerprint: fingerprint.map(read).transpose()? })
+        Ok(SshLogin {
+            user: user.into(),
+            host,
+            port: port.unwrap_or(22),
+            fingerprint: fingerprint.map(read).transpose()?,
+        })
     }
 }
 
@@ -90,13 +118,15 @@ impl std::fmt::Display for SshLogin {
     }
 }
 
-/// The data that a standby host stores, so that it can take over the control plane from the first host.
+/// The data that a standby host stores, so that it can take over the control plane from the first
+/// host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Standby {
     pub host: HostId,
     pub name: String,
     pub address: IpAddr,
-    /// The store's credentials, the CA and the flags. Only the program that starts a control plane parses this text.
+    /// The store's credentials, the CA and the flags. Only the program that starts a control plane
+    /// parses this text.
     pub shared: Secret,
 }
 
@@ -120,8 +150,8 @@ impl Host {
     }
 }
 
-/// Status of a host: `ready`; `drained` (it gets no new nodes); `unreachable` (its agent does not answer); `unknown` (not
-/// checked yet).
+/// Status of a host: `ready`; `drained` (it gets no new nodes); `unreachable` (its agent does not
+/// answer); `unknown` (not checked yet).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HostStatus {
@@ -144,23 +174,32 @@ impl JoinToken {
         format!("msj_{}_{}", self.fingerprint, self.secret.reveal())
     }
 
-    /// Parses a token. Ignores whitespace and quotes, because a terminal or an e-mail may have wrapped the line.
+    /// Parses a token. Ignores whitespace and quotes, because a terminal or an e-mail may have
+    /// wrapped the line.
     pub fn parse(text: &str) -> Result<JoinToken> {
-        let text: String = text.chars().filter(|c| !c.is_whitespace() && !matches!(c, '"' | '\'' | '\u{feff}')).collect();
+        let text: String = text
+            .chars()
+            .filter(|c| !c.is_whitespace() && !matches!(c, '"' | '\'' | '\u{feff}'))
+            .collect();
         match text.split('_').collect::<Vec<_>>()[..] {
             ["msj", fingerprint, secret] if fingerprint.len() == 64 && !secret.is_empty() => {
                 Ok(JoinToken { fingerprint: fingerprint.into(), secret: Secret::new(secret) })
             }
-            _ => Err(Error::invalid("token", "this is not a complete host token; `mainstay host token` prints one that begins with msj_")),
+            _ => Err(Error::invalid(
+                "token",
+                "this is not a complete host token; `mainstay host token` prints one that begins with msj_",
+            )),
         }
     }
 }
 
-/// The tunnel configuration of one host's gateway. A node has the same loopback address on every host that needs it. On hosts where the
-/// node does not run, the gateway listens at that address and forwards connections to the gateway of the node's host.
+/// The tunnel configuration of one host's gateway. A node has the same loopback address on every
+/// host that needs it. On hosts where the node does not run, the gateway listens at that address
+/// and forwards connections to the gateway of the node's host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tunnels {
-    /// The address at which the gateway accepts tunnels from other gateways. `None` if there is no other host.
+    /// The address at which the gateway accepts tunnels from other gateways. `None` if there is no
+    /// other host.
     pub listen: Option<SocketAddr>,
     pub far: Vec<FarNode>,
     pub near: Vec<NearNode>,
@@ -172,13 +211,14 @@ pub struct Tunnels {
     pub floating: Option<IpAddr>,
 }
 
-/// A DNS name or floating IP address through which clients reach the endpoints without naming one host.
+/// A DNS name or floating IP address through which clients reach the endpoints without naming one
+/// host.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedAddress {
     /// A DNS name.
     pub name: Option<String>,
-    /// A floating IP address. Endpoints that are open to other machines listen on it too, on every host, whether or not the host has the
-    /// address now.
+    /// A floating IP address. Endpoints that are open to other machines listen on it too, on every
+    /// host, whether or not the host has the address now.
     pub floating: Option<IpAddr>,
 }
 
@@ -187,13 +227,19 @@ impl SharedAddress {
         let name = name.map(|name| crate::host::parse("endpoint_name", name.trim())).transpose()?;
         let name = name.map(|name| name.trim_end_matches('.').to_ascii_lowercase());
         // Names under `.invalid` are reserved for the roles of hosts.
-        if let Some(name) = name.as_ref().filter(|name| name.rsplit('.').next() == Some("invalid")) {
+        if let Some(name) = name.as_ref().filter(|name| name.rsplit('.').next() == Some("invalid"))
+        {
             return Err(Error::invalid(
                 "endpoint_name",
-                format!("{name} cannot be resolved; use a name of your DNS, such as db.example.com"),
+                format!(
+                    "{name} cannot be resolved; use a name of your DNS, such as db.example.com"
+                ),
             ));
         }
-        Ok(SharedAddress { name, floating: floating.map(|address| reachable("floating_address", address)).transpose()? })
+        Ok(SharedAddress {
+            name,
+            floating: floating.map(|address| reachable("floating_address", address)).transpose()?,
+        })
     }
 
     /// The names that certificates must be valid for. URLs use the first one.
@@ -201,7 +247,8 @@ impl SharedAddress {
         self.name.iter().cloned().chain(self.floating.map(|address| address.to_string())).collect()
     }
 
-    /// The endpoint with the shared name or address as its host. Unchanged if there is none, or if the endpoint is on loopback.
+    /// The endpoint with the shared name or address as its host. Unchanged if there is none, or if
+    /// the endpoint is on loopback.
     pub fn of(&self, endpoint: &SocketAddress) -> SocketAddress {
         let host = self.names().into_iter().next().filter(|_| !endpoint.is_local());
         SocketAddress { host: host.unwrap_or_else(|| endpoint.host.clone()), port: endpoint.port }
@@ -243,27 +290,41 @@ pub type TunnelProblems = BTreeMap<SocketAddr, String>;
 pub fn word(field: &str, text: &str) -> Result<String> {
     let word = text.trim().to_ascii_lowercase();
     let inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'.' || b == b'_';
-    let fits = word.len() <= 63 && word.bytes().all(inner) && word.starts_with(|c: char| c.is_ascii_alphanumeric());
+    let fits = word.len() <= 63
+        && word.bytes().all(inner)
+        && word.starts_with(|c: char| c.is_ascii_alphanumeric());
     if fits && HostId::parse(&word).is_none() {
         return Ok(word);
     }
-    let why = format!("\"{}\" is not valid; use up to 63 letters, digits, dots and hyphens, such as db-2 or eu-west", shown(text));
+    let why = format!(
+        "\"{}\" is not valid; use up to 63 letters, digits, dots and hyphens, such as db-2 or eu-west",
+        shown(text)
+    );
     Err(Error::invalid(field, why))
 }
 
 /// Validates and normalizes the labels of a host.
 pub fn labels(given: BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
     if given.len() > MOST_LABELS {
-        return Err(Error::invalid("labels", format!("a host can have at most {MOST_LABELS} labels")));
+        return Err(Error::invalid(
+            "labels",
+            format!("a host can have at most {MOST_LABELS} labels"),
+        ));
     }
-    let one = |(key, value): (String, String)| match value.chars().count() <= 200 && !value.contains(char::is_control) {
+    let one = |(key, value): (String, String)| match value.chars().count() <= 200
+        && !value.contains(char::is_control)
+    {
         true => Ok((word("labels", &key)?, value.trim().to_string())),
-        false => Err(Error::invalid("labels", format!("the value of \"{}\" must be one line of at most 200 characters", shown(&key)))),
+        false => Err(Error::invalid(
+            "labels",
+            format!("the value of \"{}\" must be one line of at most 200 characters", shown(&key)),
+        )),
     };
     given.into_iter().map(one).collect()
 }
 
-/// Returns the address in canonical form, or an error if other machines could not reach it (loopback, link-local, multicast).
+/// Returns the address in canonical form, or an error if other machines could not reach it
+/// (loopback, link-local, multicast).
 pub fn reachable(field: &str, address: IpAddr) -> Result<IpAddr> {
     let address = address.to_canonical();
     let is_local = match address {
@@ -271,7 +332,12 @@ pub fn reachable(field: &str, address: IpAddr) -> Result<IpAddr> {
         IpAddr::V6(v6) => v6.is_unicast_link_local(),
     };
     if is_local || address.is_loopback() || address.is_unspecified() || address.is_multicast() {
-        return Err(Error::invalid(field, format!("other machines cannot reach {address}; use this machine's address in their network")));
+        return Err(Error::invalid(
+            field,
+            format!(
+                "other machines cannot reach {address}; use this machine's address in their network"
+            ),
+        ));
     }
     Ok(address)
 }
@@ -302,8 +368,13 @@ mod tests {
     fn a_token_survives_being_copied() {
         let token = JoinToken { fingerprint: "ab".repeat(32), secret: Secret::new("Secret2") };
         let text = token.reveal();
-        assert_eq!(JoinToken::parse(&format!(" '{}\r\n{}'\n", &text[..40], &text[40..])), Ok(token));
-        assert!([&text[..60], &text[4..], ""].into_iter().all(|bad| JoinToken::parse(bad).is_err()));
+        assert_eq!(
+            JoinToken::parse(&format!(" '{}\r\n{}'\n", &text[..40], &text[40..])),
+            Ok(token)
+        );
+        assert!(
+            [&text[..60], &text[4..], ""].into_iter().all(|bad| JoinToken::parse(bad).is_err())
+        );
     }
 
     #[test]
@@ -311,25 +382,48 @@ mod tests {
         let at = |host: &str| SocketAddress { host: host.into(), port: 5432 };
         let floating = Some([10, 0, 0, 9].into());
         let both = SharedAddress::new(Some(" DB.Example.com. "), floating).unwrap();
-        assert_eq!([both.of(&at("10.0.0.1")), both.of(&at("127.64.0.2"))], [at("db.example.com"), at("127.64.0.2")]);
+        assert_eq!(
+            [both.of(&at("10.0.0.1")), both.of(&at("127.64.0.2"))],
+            [at("db.example.com"), at("127.64.0.2")]
+        );
         assert_eq!(SharedAddress::new(None, floating).unwrap().of(&at("10.0.0.1")), at("10.0.0.9"));
-        for bad in ["control.mainstay.invalid", "Control.Mainstay.INVALID.", "*.example.com", "db:5432", ""] {
-            assert_eq!(SharedAddress::new(Some(bad), None).unwrap_err().field.as_deref(), Some("endpoint_name"), "{bad}");
+        for bad in [
+            "control.mainstay.invalid",
+            "Control.Mainstay.INVALID.",
+            "*.example.com",
+            "db:5432",
+            "",
+        ] {
+            assert_eq!(
+                SharedAddress::new(Some(bad), None).unwrap_err().field.as_deref(),
+                Some("endpoint_name"),
+                "{bad}"
+            );
         }
     }
 
     #[test]
     fn a_login_is_read_as_people_write_it() {
         let read = |text| SshLogin::parse(text, None).map(|login| login.to_string()).ok();
-        for (text, login) in
-            [("db2", "root@db2"), (" ssh ada@10.0.0.2 ", "ada@10.0.0.2"), ("ssh://a.b@[fd00::2]:2222/", "a.b@[fd00::2]:2222")]
-        {
+        for (text, login) in [
+            ("db2", "root@db2"),
+            (" ssh ada@10.0.0.2 ", "ada@10.0.0.2"),
+            ("ssh://a.b@[fd00::2]:2222/", "a.b@[fd00::2]:2222"),
+        ] {
             assert_eq!(read(text).as_deref(), Some(login));
         }
-        assert!(["", "@db", "root@", "a b@db", "root:secret@db", "root@db:0", "root@db;id"].into_iter().all(|bad| read(bad).is_none()));
+        assert!(
+            ["", "@db", "root@", "a b@db", "root:secret@db", "root@db:0", "root@db;id"]
+                .into_iter()
+                .all(|bad| read(bad).is_none())
+        );
         let print = format!("SHA256:{}", "a".repeat(43));
         let of = |text: &str| SshLogin::parse("db", Some(text)).map(|login| login.fingerprint);
-        for text in [format!("{print}="), format!("256 {print} root@db (ED25519)\n"), format!("ED25519 key fingerprint is {print}.")] {
+        for text in [
+            format!("{print}="),
+            format!("256 {print} root@db (ED25519)\n"),
+            format!("ED25519 key fingerprint is {print}."),
+        ] {
             assert_eq!(of(&text), Ok(Some(print.clone())));
         }
         assert!([&print[..40], "MD5:aa:bb", ""].into_iter().all(|bad| of(bad).is_err()));
@@ -337,15 +431,41 @@ mod tests {
 
     #[test]
     fn private_networks_are_not_public() {
-        let public = ["10.0.0.1", "172.16.0.1", "192.168.1.1", "100.100.0.1", "fd00::1", "127.0.0.1", "203.0.113.5", "100.128.0.1"];
-        assert_eq!(public.map(|text| is_public(text.parse().unwrap())), [false, false, false, false, false, false, true, true]);
+        let public = [
+            "10.0.0.1",
+            "172.16.0.1",
+            "192.168.1.1",
+            "100.100.0.1",
+            "fd00::1",
+            "127.0.0.1",
+            "203.0.113.5",
+            "100.128.0.1",
+        ];
+        assert_eq!(
+            public.map(|text| is_public(text.parse().unwrap())),
+            [false, false, false, false, false, false, true, true]
+        );
     }
 
     #[test]
     fn only_addresses_that_others_reach() {
-        let judged = |text: &str| reachable("address", text.parse().unwrap()).map(|a| a.to_string()).ok();
-        assert_eq!([judged("::ffff:10.0.0.2"), judged("fd00::2")], [Some("10.0.0.2".into()), Some("fd00::2".into())]);
-        for bad in ["127.0.0.1", "::1", "::ffff:127.0.0.1", "0.0.0.0", "0.1.2.3", "::", "169.254.169.254", "fe80::1", "224.0.0.1"] {
+        let judged =
+            |text: &str| reachable("address", text.parse().unwrap()).map(|a| a.to_string()).ok();
+        assert_eq!(
+            [judged("::ffff:10.0.0.2"), judged("fd00::2")],
+            [Some("10.0.0.2".into()), Some("fd00::2".into())]
+        );
+        for bad in [
+            "127.0.0.1",
+            "::1",
+            "::ffff:127.0.0.1",
+            "0.0.0.0",
+            "0.1.2.3",
+            "::",
+            "169.254.169.254",
+            "fe80::1",
+            "224.0.0.1",
+        ] {
             assert_eq!(judged(bad), None, "{bad}");
         }
     }

@@ -7,7 +7,8 @@ use utoipa::ToSchema;
 /// The gateway of a host, which holds the connections of clients and those to other hosts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GatewayState {
-    /// Why new connections still go through the gateway of another version of Mainstay. `null` if the gateway is up to date.
+    /// Why new connections still go through the gateway of another version of Mainstay. `null` if
+    /// the gateway is up to date.
     pub outdated: Option<String>,
     /// Gateways that were replaced and still hold connections, oldest first.
     pub draining: Vec<DrainingGateway>,
@@ -23,11 +24,14 @@ pub struct DrainingGateway {
 }
 
 impl GatewayState {
-    /// A message about the gateways of other versions that still run on this host, and how to end them. `None` if there are none.
+    /// A message about the gateways of other versions that still run on this host, and how to end
+    /// them. `None` if there are none.
     pub fn advice(&self, host: &str) -> Option<String> {
         let command = format!("`mainstay host replace-gateway {host}`");
         if let Some(why) = &self.outdated {
-            return Some(format!("the gateway on host {host} is of another version: {why}; to replace it now, run {command}"));
+            return Some(format!(
+                "the gateway on host {host} is of another version: {why}; to replace it now, run {command}"
+            ));
         }
         let open = self.draining_connections();
         let connections = count(open, "connection");

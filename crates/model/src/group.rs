@@ -8,7 +8,8 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The maximum number of clusters in a group. Their backups run concurrently and wait for each other.
+/// The maximum number of clusters in a group. Their backups run concurrently and wait for each
+/// other.
 pub const MOST_MEMBERS: usize = 8;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -21,8 +22,8 @@ pub struct Group {
     pub created_at: Time,
 }
 
-/// Status of a group backup: `running`; `completed`; `partial` (can be restored, but a copy is missing); `failed`
-/// (cannot be restored as a group).
+/// Status of a group backup: `running`; `completed`; `partial` (can be restored, but a copy is
+/// missing); `failed` (cannot be restored as a group).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupBackupStatus {
@@ -47,7 +48,8 @@ pub struct GroupBackup {
     pub created_at: Time,
     pub finished_at: Option<Time>,
     pub parts: Vec<Part>,
-    /// How often the backups of all members were restarted, because they did not reach one consistent point.
+    /// How often the backups of all members were restarted, because they did not reach one
+    /// consistent point.
     pub round: u32,
     /// The days to keep each part.
     pub retention_days: Option<i64>,
@@ -61,15 +63,20 @@ pub struct GroupBackup {
     /// The days to keep the copies, for the storages that have their own retention.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_retention: BTreeMap<String, i64>,
-    /// Whether all parts reached one consistent point. Their status may still change: a failed copy is retried, or a restore test fails.
+    /// Whether all parts reached one consistent point. Their status may still change: a failed copy
+    /// is retried, or a restore test fails.
     #[serde(default)]
     pub met: bool,
     pub error: Option<String>,
 }
 
 impl GroupBackup {
-    /// Computes the status and the error from the current state of the parts. In `parts`, `None` stands for a deleted backup.
-    pub fn judged<'a>(&self, parts: impl IntoIterator<Item = Option<&'a Backup>>) -> (GroupBackupStatus, Option<String>) {
+    /// Computes the status and the error from the current state of the parts. In `parts`, `None`
+    /// stands for a deleted backup.
+    pub fn judged<'a>(
+        &self,
+        parts: impl IntoIterator<Item = Option<&'a Backup>>,
+    ) -> (GroupBackupStatus, Option<String>) {
         let met = self.met || self.status == GroupBackupStatus::Completed;
         if self.status == GroupBackupStatus::Running || !met {
             return (self.status, self.error.clone());
@@ -86,9 +93,12 @@ impl GroupBackup {
     }
 }
 
-/// The status to which this part degrades the group backup, and why. `None` if the part is complete.
+/// The status to which this part degrades the group backup, and why. `None` if the part is
+/// complete.
 fn lack(part: Option<&Backup>) -> Option<(GroupBackupStatus, String)> {
-    let Some(part) = part else { return Some((GroupBackupStatus::Failed, "it was deleted".into())) };
+    let Some(part) = part else {
+        return Some((GroupBackupStatus::Failed, "it was deleted".into()));
+    };
     let why = || part.error.clone().unwrap_or_else(|| "it is not complete".into());
     match part.status {
         BackupStatus::Completed => None,

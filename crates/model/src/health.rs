@@ -8,7 +8,8 @@ pub const DAMAGE_SECONDS: u64 = 3600;
 /// Shorter transactions and waits are not reported.
 pub const SLOW_SECONDS: u64 = 30;
 
-/// The health findings in each probe of a node. A value is `None` if it was not checked yet, or could not be checked.
+/// The health findings in each probe of a node. A value is `None` if it was not checked yet, or
+/// could not be checked.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Health {
@@ -17,11 +18,13 @@ pub struct Health {
     pub report: Option<Box<HealthReport>>,
     /// The sequence that is closest to exhaustion. Empty if there is none, and for a replica.
     pub sequences: Option<Vec<NodeLimit>>,
-    /// Why a replica has stopped receiving changes. The data that it has received still matches the primary's.
+    /// Why a replica has stopped receiving changes. The data that it has received still matches the
+    /// primary's.
     pub receive_error: Option<String>,
     /// Names of the replicas for which this primary no longer has the WAL that they need.
     pub lost_replicas: Vec<String>,
-    /// Some of the programs and libraries that the server runs, and that were replaced on disk. Empty also if that is not known.
+    /// Some of the programs and libraries that the server runs, and that were replaced on disk.
+    /// Empty also if that is not known.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaced_files: Vec<String>,
 }
@@ -43,7 +46,8 @@ pub struct HealthReport {
 pub struct SlowSession {
     pub session: u64,
     pub seconds: u64,
-    /// The holder of the lock that the session waits for, directly or through other waiting sessions.
+    /// The holder of the lock that the session waits for, directly or through other waiting
+    /// sessions.
     #[serde(default)]
     pub lock_holder: Option<LockHolder>,
 }
@@ -60,14 +64,24 @@ impl HealthReport {
         self.longest_transaction.is_some() || self.longest_lock_wait.is_some()
     }
 
-    /// Sets `lock_holder` of the slow sessions. `waits` has pairs of a waiting session and its blocker, where 0 is a prepared transaction.
+    /// Sets `lock_holder` of the slow sessions. `waits` has pairs of a waiting session and its
+    /// blocker, where 0 is a prepared transaction.
     pub fn add_lock_holders(&mut self, waits: &[(u64, u64)]) {
-        let blocker_of = |session: &u64| waits.iter().find(|(waiting, _)| waiting == session).map(|(_, blocking)| *blocking);
+        let blocker_of = |session: &u64| {
+            waits.iter().find(|(waiting, _)| waiting == session).map(|(_, blocking)| *blocking)
+        };
         for slow in self.longest_transaction.iter_mut().chain(&mut self.longest_lock_wait) {
             // In a deadlock, the chain has no end.
-            let holder = std::iter::successors(blocker_of(&slow.session), blocker_of).take(waits.len()).last();
-            slow.lock_holder =
-                holder.map(|session| if session == 0 { LockHolder::PreparedTransaction } else { LockHolder::Session(session) });
+            let holder = std::iter::successors(blocker_of(&slow.session), blocker_of)
+                .take(waits.len())
+                .last();
+            slow.lock_holder = holder.map(|session| {
+                if session == 0 {
+                    LockHolder::PreparedTransaction
+                } else {
+                    LockHolder::Session(session)
+                }
+            });
         }
     }
 }
@@ -97,7 +111,8 @@ mod tests {
             (vec![(7, 3), (3, 4), (4, 3)], Some(LockHolder::Session(3))),
         ] {
             let slow = SlowSession { session: 7, seconds: 60, lock_holder: None };
-            let mut report = HealthReport { longest_transaction: Some(slow), ..HealthReport::default() };
+            let mut report =
+                HealthReport { longest_transaction: Some(slow), ..HealthReport::default() };
             report.add_lock_holders(&waits);
             assert_eq!(report.longest_transaction.unwrap().lock_holder, holder, "{waits:?}");
         }

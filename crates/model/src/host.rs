@@ -1,7 +1,7 @@
 //! The one strict parser for the host names and IP addresses that Mainstay connects to.
 //!
-//! The system's resolver accepts `0x7f.1`, `2130706433` and `0177.0.0.1` as addresses. They are refused here, so that the address that is
-//! checked is the one that is connected to.
+//! The system's resolver accepts `0x7f.1`, `2130706433` and `0177.0.0.1` as addresses. They are
+//! refused here, so that the address that is checked is the one that is connected to.
 
 use crate::{Error, ErrorCode, Result, error::shown};
 use std::net::IpAddr;
@@ -9,20 +9,28 @@ use std::net::IpAddr;
 /// The maximum length of a DNS name.
 const LONGEST: usize = 253;
 
-/// Parses a host name or an IP address. An IPv6 address may be in brackets, and is returned without them.
+/// Parses a host name or an IP address. An IPv6 address may be in brackets, and is returned without
+/// them.
 pub fn parse(field: &str, text: &str) -> Result<String> {
     let bad = || {
-        let why = format!("\"{}\" is not a valid host; examples: db.example.com, 192.0.2.7, 2001:db8::7", shown(text));
+        let why = format!(
+            "\"{}\" is not a valid host; examples: db.example.com, 192.0.2.7, 2001:db8::7",
+            shown(text)
+        );
         Error::invalid(field, why).with_code(ErrorCode::InvalidHost)
     };
-    let bare = text.strip_prefix('[').map_or(Some(text), |inner| inner.strip_suffix(']').filter(|inner| inner.contains(':')));
+    let bare = text
+        .strip_prefix('[')
+        .map_or(Some(text), |inner| inner.strip_suffix(']').filter(|inner| inner.contains(':')));
     let bare = bare.ok_or_else(bad)?;
     if let Ok(address) = bare.parse::<IpAddr>() {
         return Ok(address.to_string());
     }
     let name = bare.strip_suffix('.').unwrap_or(bare);
     let last = name.rsplit('.').next().unwrap_or_default();
-    let is_number = last.bytes().all(|b| b.is_ascii_digit()) || last.starts_with("0x") || last.starts_with("0X");
+    let is_number = last.bytes().all(|b| b.is_ascii_digit())
+        || last.starts_with("0x")
+        || last.starts_with("0X");
     let is_name = name.len() <= LONGEST && name.split('.').all(is_label) && !is_number;
     if is_name { Ok(bare.into()) } else { Err(bad()) }
 }
@@ -30,20 +38,33 @@ pub fn parse(field: &str, text: &str) -> Result<String> {
 /// Whether the text is a DNS label. Underscores are allowed, because container names have them.
 fn is_label(label: &str) -> bool {
     let inner = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
-    (1..=63).contains(&label.len()) && label.bytes().all(inner) && !label.starts_with('-') && !label.ends_with('-')
+    (1..=63).contains(&label.len())
+        && label.bytes().all(inner)
+        && !label.starts_with('-')
+        && !label.ends_with('-')
 }
 
 /// Parses `host`, `host:port` or `[2001:db8::7]:port`.
 pub fn with_port(field: &str, text: &str) -> Result<(String, Option<u16>)> {
     let is_bare = text.matches(':').count() != 1 && !text.contains("]:");
-    let Some((host, port)) = text.rsplit_once(':').filter(|_| !is_bare) else { return Ok((parse(field, text)?, None)) };
-    let port =
-        Some(port).filter(|port| port.bytes().all(|b| b.is_ascii_digit())).and_then(|port| port.parse().ok()).filter(|port| *port != 0);
-    let port = port.ok_or_else(|| Error::invalid(field, format!("\"{}\" has no valid port; it must be 1 to 65535", shown(text))))?;
+    let Some((host, port)) = text.rsplit_once(':').filter(|_| !is_bare) else {
+        return Ok((parse(field, text)?, None));
+    };
+    let port = Some(port)
+        .filter(|port| port.bytes().all(|b| b.is_ascii_digit()))
+        .and_then(|port| port.parse().ok())
+        .filter(|port| *port != 0);
+    let port = port.ok_or_else(|| {
+        Error::invalid(
+            field,
+            format!("\"{}\" has no valid port; it must be 1 to 65535", shown(text)),
+        )
+    })?;
     Ok((parse(field, host)?, Some(port)))
 }
 
-/// The host and port of a URL as they were written, without the login. A URL parser would turn every number into an IP address.
+/// The host and port of a URL as they were written, without the login. A URL parser would turn
+/// every number into an IP address.
 pub fn of_url(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?', '#', '\\']).next().unwrap_or_default();
@@ -109,9 +130,19 @@ mod tests {
         let read = |text| with_port("host", text).ok();
         assert_eq!(read("db:5432"), Some(("db".into(), Some(5432))));
         assert_eq!(read("[::1]:25"), Some(("::1".into(), Some(25))));
-        assert_eq!([read("db"), read("::1")], [Some(("db".into(), None)), Some(("::1".into(), None))]);
-        assert!(["db:", "db:0", "db:+1", "db:65536", "db:x", ":1", "0x7f.1:80"].into_iter().all(|bad| read(bad).is_none()));
-        assert_eq!([of_url("https://u:p@a:1/b@c"), of_url("http://[::1]"), of_url("a")], ["a:1", "[::1]", "a"]);
+        assert_eq!(
+            [read("db"), read("::1")],
+            [Some(("db".into(), None)), Some(("::1".into(), None))]
+        );
+        assert!(
+            ["db:", "db:0", "db:+1", "db:65536", "db:x", ":1", "0x7f.1:80"]
+                .into_iter()
+                .all(|bad| read(bad).is_none())
+        );
+        assert_eq!(
+            [of_url("https://u:p@a:1/b@c"), of_url("http://[::1]"), of_url("a")],
+            ["a:1", "[::1]", "a"]
+        );
     }
 
     proptest! {

@@ -5,7 +5,8 @@ use crate::Time;
 use serde::{Deserialize, Serialize};
 
 const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
-/// The length of an ID. Its bytes are stored inline, because tasks copy, hash and compare the IDs of all nodes every second.
+/// The length of an ID. Its bytes are stored inline, because tasks copy, hash and compare the IDs
+/// of all nodes every second.
 const LENGTH: usize = 29;
 
 fn encode(prefix: &str, mut n: u128) -> [u8; LENGTH] {
@@ -74,7 +75,9 @@ macro_rules! id {
         impl TryFrom<String> for $name {
             type Error = crate::Error;
             fn try_from(s: String) -> Result<Self, Self::Error> {
-                Self::parse(&s).ok_or_else(|| crate::Error::malformed(concat!("not an id of the form ", $prefix, "_…")))
+                Self::parse(&s).ok_or_else(|| {
+                    crate::Error::malformed(concat!("not an id of the form ", $prefix, "_…"))
+                })
             }
         }
         impl From<$name> for String {
@@ -118,7 +121,14 @@ mod tests {
         let id = ClusterId::new();
         assert_eq!(ClusterId::parse(id.as_str()), Some(id.clone()));
         assert_eq!(id.as_str().len(), 3 + 26);
-        for bad in ["", "cl_", "cl", "nd_00000000000000000000000000", "cl_0000000000000000000000000U", "cl_../../../../../../../../x"] {
+        for bad in [
+            "",
+            "cl_",
+            "cl",
+            "nd_00000000000000000000000000",
+            "cl_0000000000000000000000000U",
+            "cl_../../../../../../../../x",
+        ] {
             assert_eq!(ClusterId::parse(bad), None, "{bad}");
         }
     }

@@ -1,4 +1,5 @@
-//! The restrictions that a host's kernel enforces for a node: the firewall rules for its ports, and the limits of its plan.
+//! The restrictions that a host's kernel enforces for a node: the firewall rules for its ports, and
+//! the limits of its plan.
 
 use crate::{Time, amount};
 use serde::{Deserialize, Serialize};
@@ -31,7 +32,9 @@ impl MemoryKill {
     /// The cause, worded to follow "because" in a sentence about the node.
     pub fn cause(&self) -> String {
         match self.limit_bytes {
-            Some(bytes) => format!("it reached its plan's memory limit of {}", amount::write_size(bytes)),
+            Some(bytes) => {
+                format!("it reached its plan's memory limit of {}", amount::write_size(bytes))
+            }
             None => "its host ran out of memory".into(),
         }
     }

@@ -1,5 +1,5 @@
-//! Leader election for clusters with nodes on several hosts: the leader record in etcd, and the configuration that the control plane sends
-//! to the agents.
+//! Leader election for clusters with nodes on several hosts: the leader record in etcd, and the
+//! configuration that the control plane sends to the agents.
 
 use crate::{ClusterId, HostId, NodeId, Secret, node::Position};
 use serde::{Deserialize, Serialize};
@@ -8,19 +8,28 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-/// Why failover cannot rely on this version of etcd, if it cannot. The version may be that of a package, such as `3.3.25+dfsg-7`.
+/// Why failover cannot rely on this version of etcd, if it cannot. The version may be that of a
+/// package, such as `3.3.25+dfsg-7`.
 pub fn etcd_flaw(version: &str) -> Option<String> {
-    let numbers: Vec<u32> = version.split(['.', '-', '+', '~']).map_while(|number| number.parse().ok()).collect();
+    let numbers: Vec<u32> =
+        version.split(['.', '-', '+', '~']).map_while(|number| number.parse().ok()).collect();
     match numbers[..] {
-        [3, 5, 0..=2, ..] => Some(format!("etcd {version} can corrupt its data; upgrade it to 3.5.20 or later")),
-        _ if numbers[..] < [3, 4, 23][..] => Some(format!("etcd {version} is too old; upgrade it to 3.4.23 or later")),
+        [3, 5, 0..=2, ..] => {
+            Some(format!("etcd {version} can corrupt its data; upgrade it to 3.5.20 or later"))
+        }
+        _ if numbers[..] < [3, 4, 23][..] => {
+            Some(format!("etcd {version} is too old; upgrade it to 3.4.23 or later"))
+        }
         _ => None,
     }
 }
 
-/// When a write is acknowledged: `async` (when the primary has it); `sync` (when a replica on another host has it too; without
-/// such a replica the primary continues alone after 3 seconds); `strict` (the same, but writes wait for a replica).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
+/// When a write is acknowledged: `async` (when the primary has it); `sync` (when a replica on
+/// another host has it too; without such a replica the primary continues alone after 3 seconds);
+/// `strict` (the same, but writes wait for a replica).
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Replication {
     #[default]
@@ -29,23 +38,27 @@ pub enum Replication {
     Strict,
 }
 
-/// The state of the primary role. A failover goes through `Choosing`, `Given` (unless the node chose itself), `Held` and `Open`.
+/// The state of the primary role. A failover goes through `Choosing`, `Given` (unless the node
+/// chose itself), `Held` and `Open`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// `Key::node` holds the primary role, and its engine may be promoted. Clients are not routed to it yet.
+    /// `Key::node` holds the primary role, and its engine may be promoted. Clients are not routed
+    /// to it yet.
     Held,
     /// `Key::node` accepts writes, and the endpoints route to it.
     Open,
     /// `Key::node` has given up the primary role, and no client reaches it.
     Vacant,
-    /// `Key::node` runs the election: it asks the other nodes for their positions, to find the one with the most data.
+    /// `Key::node` runs the election: it asks the other nodes for their positions, to find the one
+    /// with the most data.
     Choosing,
     /// `Key::node` has won the election, and has yet to take the primary role.
     Given,
 }
 
-/// A cluster's leader record in etcd. It is only replaced by compare-and-swap on its revision, so all changes have one order.
+/// A cluster's leader record in etcd. It is only replaced by compare-and-swap on its revision, so
+/// all changes have one order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Key {
     /// Increases with each attempt to change the primary.
@@ -96,7 +109,8 @@ impl Timeline {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Replaced {
     pub node: NodeId,
-    /// How far it was ahead of its successor at its last lease renewal. `None` if no acknowledged write can be missing.
+    /// How far it was ahead of its successor at its last lease renewal. `None` if no acknowledged
+    /// write can be missing.
     pub lost_bytes: Option<u64>,
 }
 
@@ -137,7 +151,8 @@ pub struct Versioned {
     pub key: Key,
 }
 
-/// The nodes of a cluster that have data, as the agents need them for failover. Contains no secrets.
+/// The nodes of a cluster that have data, as the agents need them for failover. Contains no
+/// secrets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Members {
     pub cluster: ClusterId,
@@ -145,7 +160,8 @@ pub struct Members {
     /// The replication mode that the primary uses while the leader record is missing or paused.
     #[serde(default)]
     pub replication: Replication,
-    /// Nodes whose host is shutting down. The primary stops waiting for them, and they do not take over.
+    /// Nodes whose host is shutting down. The primary stops waiting for them, and they do not take
+    /// over.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leaving: BTreeSet<NodeId>,
 }
@@ -161,7 +177,8 @@ pub struct MemberNode {
 /// The hosts of the installation, and its etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coordination {
-    /// Increases each time etcd is set up again without its data. All state from a lower value is ignored.
+    /// Increases each time etcd is set up again without its data. All state from a lower value is
+    /// ignored.
     pub life: i64,
     /// The hosts that run Mainstay's own etcd: three, or none.
     pub etcd: Vec<HostId>,
@@ -175,8 +192,8 @@ pub struct Coordination {
     /// The address of the first host, which changes when a standby takes over.
     #[serde(default)]
     pub first: Option<IpAddr>,
-    /// Overrides [`DEFAULT_LEASE_MS`]. It changes only together with `life`: a host that assumed a shorter lease than the primary's would
-    /// take over too early.
+    /// Overrides [`DEFAULT_LEASE_MS`]. It changes only together with `life`: a host that assumed a
+    /// shorter lease than the primary's would take over too early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_ms: Option<u64>,
     /// The public keys of hosts that were removed. etcd refuses their certificates.
@@ -224,7 +241,8 @@ pub enum Sealed {
     Replica(Position),
 }
 
-/// A lease as the gateway enforces it: connections to the node at `address` pass only until `until`, in milliseconds since boot.
+/// A lease as the gateway enforces it: connections to the node at `address` pass only until
+/// `until`, in milliseconds since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gate {
     pub address: SocketAddr,

@@ -34,13 +34,21 @@ pub const NONE: &str = "none";
 impl Limits {
     pub fn check(&self) -> Result<()> {
         if self.bandwidth.is_some_and(|b| !BANDWIDTH.contains(&b)) {
-            return Err(Error::invalid("bandwidth", "the bandwidth must be 100 kB/s to 1 TB/s (100000 to 1000000000000 bytes per second)"));
+            return Err(Error::invalid(
+                "bandwidth",
+                "the bandwidth must be 100 kB/s to 1 TB/s (100000 to 1000000000000 bytes per second)",
+            ));
         }
         if self.read_budget.is_some_and(|n| !READ_BUDGET.contains(&n)) {
-            return Err(Error::invalid("read_budget", "the read budget must be 0 to 31 full reads a month"));
+            return Err(Error::invalid(
+                "read_budget",
+                "the read budget must be 0 to 31 full reads a month",
+            ));
         }
         match self.parallel.is_some_and(|n| !PARALLEL.contains(&n)) {
-            true => Err(Error::invalid("parallel", "the limit must be 1 to 1000 backups at a time")),
+            true => {
+                Err(Error::invalid("parallel", "the limit must be 1 to 1000 backups at a time"))
+            }
             false => Ok(()),
         }
     }
@@ -53,9 +61,21 @@ mod tests {
     #[test]
     fn ranges_are_said() {
         let fails = |limits: Limits| limits.check().err().and_then(|e| e.field);
-        assert_eq!(fails(Limits { bandwidth: Some(99_999), ..Limits::default() }).as_deref(), Some("bandwidth"));
-        assert_eq!(fails(Limits { parallel: Some(0), ..Limits::default() }).as_deref(), Some("parallel"));
-        assert_eq!(fails(Limits { read_budget: Some(32), ..Limits::default() }).as_deref(), Some("read_budget"));
-        assert_eq!(fails(Limits { bandwidth: Some(100_000), parallel: Some(1), read_budget: Some(0) }), None);
+        assert_eq!(
+            fails(Limits { bandwidth: Some(99_999), ..Limits::default() }).as_deref(),
+            Some("bandwidth")
+        );
+        assert_eq!(
+            fails(Limits { parallel: Some(0), ..Limits::default() }).as_deref(),
+            Some("parallel")
+        );
+        assert_eq!(
+            fails(Limits { read_budget: Some(32), ..Limits::default() }).as_deref(),
+            Some("read_budget")
+        );
+        assert_eq!(
+            fails(Limits { bandwidth: Some(100_000), parallel: Some(1), read_budget: Some(0) }),
+            None
+        );
     }
 }

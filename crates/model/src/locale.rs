@@ -5,8 +5,8 @@ use crate::{Error, Result, error::shown};
 /// The locale that sorts by byte value. Its order is the same on every host and never changes.
 pub const BYTES: &str = "C";
 
-/// Parses a language tag as browsers and ICU use it: `de`, `de-AT`, or `und` for the language-neutral order. The C library's form,
-/// `de_AT.UTF-8`, is accepted too.
+/// Parses a language tag as browsers and ICU use it: `de`, `de-AT`, or `und` for the
+/// language-neutral order. The C library's form, `de_AT.UTF-8`, is accepted too.
 pub fn parse(text: &str) -> Result<String> {
     if ["C", "POSIX", "C.UTF-8"].contains(&text) {
         return Ok(BYTES.into());
@@ -14,8 +14,11 @@ pub fn parse(text: &str) -> Result<String> {
     let tag = text.split(['.', '@']).next().unwrap_or_default().replace('_', "-");
     let mut parts = tag.split('-');
     let language = parts.next().unwrap_or_default();
-    let is_language = (2..=3).contains(&language.len()) && language.bytes().all(|b| b.is_ascii_alphabetic());
-    let is_part = |part: &str| (1..=8).contains(&part.len()) && part.bytes().all(|b| b.is_ascii_alphanumeric());
+    let is_language =
+        (2..=3).contains(&language.len()) && language.bytes().all(|b| b.is_ascii_alphabetic());
+    let is_part = |part: &str| {
+        (1..=8).contains(&part.len()) && part.bytes().all(|b| b.is_ascii_alphanumeric())
+    };
     if is_language && tag.len() <= 60 && parts.all(is_part) {
         return Ok(tag);
     }
@@ -32,9 +35,13 @@ mod tests {
 
     #[test]
     fn languages_are_read_in_both_forms() {
-        for (text, tag) in
-            [("de", "de"), ("de_AT.UTF-8", "de-AT"), ("und-u-ks-level2", "und-u-ks-level2"), ("POSIX", "C"), ("C.UTF-8", "C")]
-        {
+        for (text, tag) in [
+            ("de", "de"),
+            ("de_AT.UTF-8", "de-AT"),
+            ("und-u-ks-level2", "und-u-ks-level2"),
+            ("POSIX", "C"),
+            ("C.UTF-8", "C"),
+        ] {
             assert_eq!(parse(text).unwrap(), tag);
         }
         for bad in ["", "german", "de AT", "de-", "--version", "d1", "de-AT\n"] {

@@ -1,9 +1,11 @@
-//! A cluster's WAL archive (or that of its binary log or append-only file), for point-in-time recovery.
+//! A cluster's WAL archive (or that of its binary log or append-only file), for point-in-time
+//! recovery.
 //!
-//! The archive consists of parts, one snapshot each, in each of its storages. The parts of one WAL chain ([`Line`]) belong to one history
-//! of the data. A promotion continues the chain; a restore, or WAL that was lost at its source, begins a new one. Within a chain, parts are
-//! ordered by WAL position, and there is a gap if a part does not begin where the previous one ended. Before it is stored, WAL waits in the
-//! spool, a buffer on the primary's host.
+//! The archive consists of parts, one snapshot each, in each of its storages. The parts of one WAL
+//! chain ([`Line`]) belong to one history of the data. A promotion continues the chain; a restore,
+//! or WAL that was lost at its source, begins a new one. Within a chain, parts are ordered by WAL
+//! position, and there is a gap if a part does not begin where the previous one ended. Before it is
+//! stored, WAL waits in the spool, a buffer on the primary's host.
 
 use crate::{BackupId, ClusterId, StorageId, Time, backup::CopyLock};
 use serde::{Deserialize, Serialize};
@@ -54,7 +56,8 @@ pub struct Archive {
     pub breaks: Vec<Break>,
 }
 
-/// A WAL position (`bytes`), and the time up to which the WAL before that position has every write (`at`).
+/// A WAL position (`bytes`), and the time up to which the WAL before that position has every write
+/// (`at`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reached {
     pub bytes: u64,
@@ -78,7 +81,8 @@ pub struct Break {
 /// The archiving state of one storage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Place {
-    /// The part that is being stored. It is recorded first, so that the part is recognised if the agent's reply is lost.
+    /// The part that is being stored. It is recorded first, so that the part is recognised if the
+    /// agent's reply is lost.
     pub pending: Option<BackupId>,
     /// Parts that wait for deletion, because a newer part has their WAL too.
     #[serde(default)]
@@ -93,7 +97,8 @@ pub struct Outdated {
     pub snapshot: String,
 }
 
-/// A range of WAL in one storage, stored as one snapshot. It counts as archived only after it was read back.
+/// A range of WAL in one storage, stored as one snapshot. It counts as archived only after it was
+/// read back.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Part {
     pub id: BackupId,

@@ -12,12 +12,13 @@ pub struct MaintenanceWindow {
     pub auto_upgrade: bool,
     /// Whether the nodes restart once a week, even if no update waits.
     pub weekly_restart: bool,
-    /// Windows that end by this time are not used any more: they were handled, or ended before this configuration was set.
+    /// Windows that end by this time are not used any more: they were handled, or ended before this
+    /// configuration was set.
     pub done_until: Time,
 }
 
-/// The current and the last maintenance of a cluster. It is stored apart from the window, so that work under way is still tracked if the
-/// window is turned off.
+/// The current and the last maintenance of a cluster. It is stored apart from the window, so that
+/// work under way is still tracked if the window is turned off.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MaintenanceLog {
@@ -51,7 +52,8 @@ pub enum MaintenanceStage {
     Restart,
 }
 
-/// What came of a maintenance window: `idle` (no work was known), `done`, `skipped` (the work did not start) or `failed`.
+/// What came of a maintenance window: `idle` (no work was known), `done`, `skipped` (the work did
+/// not start) or `failed`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MaintenanceResult {
@@ -70,7 +72,8 @@ pub struct LastMaintenance {
     pub alert_for: Option<String>,
 }
 
-/// A version (`to`) with which a node failed to start. It is not tried again while the cluster has the version `from`.
+/// A version (`to`) with which a node failed to start. It is not tried again while the cluster has
+/// the version `from`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BadBuild {
     pub from: String,
@@ -88,8 +91,9 @@ pub struct RollingUpdate {
     pub started: BTreeSet<NodeId>,
 }
 
-/// Type of a pending update: `new_build` (a patch release or newer libraries), `replaced_package` (a node runs files that were replaced
-/// on its host), `restart` (settings wait for a restart) or `end_of_life` (the version gets no more fixes, now or within 180 days).
+/// Type of a pending update: `new_build` (a patch release or newer libraries), `replaced_package`
+/// (a node runs files that were replaced on its host), `restart` (settings wait for a restart) or
+/// `end_of_life` (the version gets no more fixes, now or within 180 days).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PendingUpdateKind {

@@ -15,7 +15,8 @@ pub struct Bucket {
     pub nodes: BTreeMap<NodeId, Usage>,
 }
 
-/// One value for each metric, by its position in the list of metrics; `None` where nothing was measured.
+/// One value for each metric, by its position in the list of metrics; `None` where nothing was
+/// measured.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Usage {
     pub average: Vec<Option<f64>>,

@@ -3,8 +3,8 @@
 use crate::Time;
 use serde::{Deserialize, Serialize};
 
-/// How the connection to another database is encrypted: `verify` (TLS with a valid certificate), `require` (TLS with any
-/// certificate) or `off`.
+/// How the connection to another database is encrypted: `verify` (TLS with a valid certificate),
+/// `require` (TLS with any certificate) or `off`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SourceTls {
@@ -14,7 +14,8 @@ pub enum SourceTls {
     Off,
 }
 
-/// How a database is migrated: `live` (applications keep writing during the copy) or `once` (writes stop during the copy).
+/// How a database is migrated: `live` (applications keep writing during the copy) or `once` (writes
+/// stop during the copy).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationMethod {
@@ -23,7 +24,9 @@ pub enum MigrationMethod {
 }
 
 /// Result of a check: `ok`, `warning`, or `stop` (the migration cannot start).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckResult {
     Ok,
@@ -46,17 +49,28 @@ pub struct MigrationCheck {
 
 impl MigrationCheck {
     pub fn ok(name: &str, detail: impl Into<String>) -> Self {
-        MigrationCheck { name: name.into(), result: CheckResult::Ok, detail: detail.into(), fix: None }
+        MigrationCheck {
+            name: name.into(),
+            result: CheckResult::Ok,
+            detail: detail.into(),
+            fix: None,
+        }
     }
     pub fn warning(name: &str, detail: impl Into<String>, fix: &str) -> Self {
-        MigrationCheck { name: name.into(), result: CheckResult::Warning, detail: detail.into(), fix: Some(fix.into()) }
+        MigrationCheck {
+            name: name.into(),
+            result: CheckResult::Warning,
+            detail: detail.into(),
+            fix: Some(fix.into()),
+        }
     }
     pub fn stop(name: &str, detail: impl Into<String>, fix: &str) -> Self {
         MigrationCheck { result: CheckResult::Stop, ..MigrationCheck::warning(name, detail, fix) }
     }
 }
 
-/// The failed checks that block a migration, with their fixes, in one sentence. `None` if there are none.
+/// The failed checks that block a migration, with their fixes, in one sentence. `None` if there are
+/// none.
 pub fn obstacles(checks: &[MigrationCheck]) -> Option<String> {
     let stops = checks.iter().filter(|check| check.result == CheckResult::Stop);
     let told = stops.map(|check| match &check.fix {
@@ -77,7 +91,8 @@ pub struct Cutover {
     pub failed_at: Option<Time>,
 }
 
-/// The start of a migration's progress message after a failed cutover. Released programs read this text, so it must not change.
+/// The start of a migration's progress message after a failed cutover. Released programs read this
+/// text, so it must not change.
 pub fn cutover_failed(at: Time, why: &str) -> String {
     format!("the cutover at {at} failed: {why}")
 }

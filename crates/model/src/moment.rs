@@ -1,8 +1,8 @@
-//! Parses a point in time in the past that a user entered: in the format of tables and the dashboard, in RFC 3339, or
-//! in words.
+//! Parses a point in time in the past that a user entered: in the format of tables and the
+//! dashboard, in RFC 3339, or in words.
 //!
-//! Ambiguous input is refused: a day without a time, a date whose day and month could be swapped, and a time that
-//! occurred twice because the clock was put back.
+//! Ambiguous input is refused: a day without a time, a date whose day and month could be swapped,
+//! and a time that occurred twice because the clock was put back.
 
 use crate::{
     Error, ErrorCode, Result, Time,
@@ -22,8 +22,8 @@ fn refused(why: String) -> Error {
     Error::invalid("time", why).with_code(ErrorCode::InvalidTime)
 }
 
-/// `here` is the user's time zone. If it is unknown, the text must contain one. The result has the time zone that was
-/// used.
+/// `here` is the user's time zone. If it is unknown, the text must contain one. The result has the
+/// time zone that was used.
 pub fn parse(text: &str, now: Time, here: Option<&TimeZone>) -> Result<Zoned> {
     let text = text.trim();
     let unread = || refused(format!("\"{}\" is not a valid time; {FORMS}", shown(text)));
@@ -33,7 +33,8 @@ pub fn parse(text: &str, now: Time, here: Option<&TimeZone>) -> Result<Zoned> {
         return Ok(now);
     }
     if text.ends_with("ago") {
-        let ago: Option<Span> = SpanParser::new().parse_span(text).ok().filter(|span| span.is_negative());
+        let ago: Option<Span> =
+            SpanParser::new().parse_span(text).ok().filter(|span| span.is_negative());
         return ago.and_then(|ago| now.checked_add(ago).ok()).ok_or_else(unread);
     }
     if let Ok(exact) = text.parse::<Zoned>() {
@@ -45,20 +46,28 @@ pub fn parse(text: &str, now: Time, here: Option<&TimeZone>) -> Result<Zoned> {
         (Some(zone), _) => zone,
         (None, Some(here)) => here.clone(),
         (None, None) => {
-            return Err(refused(format!("\"{}\" has no time zone; add one: {text} Europe/Berlin, or {text} +01:00", shown(text))));
+            return Err(refused(format!(
+                "\"{}\" has no time zone; add one: {text} Europe/Berlin, or {text} +01:00",
+                shown(text)
+            )));
         }
     };
     let today = now.with_time_zone(zone.clone()).date();
     let date = day.date(today, text)?;
-    let time = time.ok_or_else(|| refused(format!("\"{}\" is a whole day; add a time, for example {date} 14:05", shown(text))))?;
+    let time = time.ok_or_else(|| {
+        refused(format!("\"{}\" is a whole day; add a time, for example {date} 14:05", shown(text)))
+    })?;
     let found = at(&zone, date.to_datetime(time))?;
     if day == Day::Unnamed && found.timestamp() > now.timestamp() {
-        return Err(refused(format!("{text} today is in the future; use yesterday {text}, or add the date")));
+        return Err(refused(format!(
+            "{text} today is in the future; use yesterday {text}, or add the date"
+        )));
     }
     Ok(found)
 }
 
-/// Converts a local time to an instant. Fails if a clock change makes the time ambiguous or skips it.
+/// Converts a local time to an instant. Fails if a clock change makes the time ambiguous or skips
+/// it.
 fn at(zone: &TimeZone, shown: DateTime) -> Result<Zoned> {
     let found = zone.to_ambiguous_zoned(shown);
     let text = shown.strftime("%Y-%m-%d %H:%M:%S");
@@ -68,17 +77,27 @@ fn at(zone: &TimeZone, shown: DateTime) -> Result<Zoned> {
             offset(before),
             offset(after)
         ))),
-        AmbiguousOffset::Gap { .. } => Err(refused(format!("{text} does not exist because clocks were set forward"))),
-        AmbiguousOffset::Unambiguous { .. } => found.unambiguous().map_err(|e| refused(e.to_string())),
+        AmbiguousOffset::Gap { .. } => {
+            Err(refused(format!("{text} does not exist because clocks were set forward")))
+        }
+        AmbiguousOffset::Unambiguous { .. } => {
+            found.unambiguous().map_err(|e| refused(e.to_string()))
+        }
     }
 }
 
 fn offset(offset: Offset) -> String {
     let minutes = offset.seconds() / 60;
-    format!("{}{:02}:{:02}", if minutes < 0 { '-' } else { '+' }, minutes.abs() / 60, minutes.abs() % 60)
+    format!(
+        "{}{:02}:{:02}",
+        if minutes < 0 { '-' } else { '+' },
+        minutes.abs() / 60,
+        minutes.abs() % 60
+    )
 }
 
-/// Formats the time with its zone's name, in a form that [`parse`] accepts: `2026-11-30 14:05:00 Europe/Berlin`.
+/// Formats the time with its zone's name, in a form that [`parse`] accepts:
+/// `2026-11-30 14:05:00 Europe/Berlin`.
 pub fn write(at: &Zoned) -> String {
     let zone = at.time_zone().iana_name().map_or_else(|| offset(at.offset()), String::from);
     format!("{} {zone}", at.strftime("%Y-%m-%d %H:%M:%S"))
@@ -104,12 +123,17 @@ enum Day {
 
 impl Day {
     fn date(self, today: Date, text: &str) -> Result<Date> {
-        let back = |days: i64| today.checked_sub(Span::new().days(days)).map_err(|e| refused(e.to_string()));
+        let back = |days: i64| {
+            today.checked_sub(Span::new().days(days)).map_err(|e| refused(e.to_string()))
+        };
         match self {
             Day::Unnamed | Day::Today => Ok(today),
             Day::Yesterday => back(1),
             Day::Weekday(day) => match (Weekday::of(today) as i64 - day as i64).rem_euclid(7) {
-                0 => Err(refused(format!("\"{}\" can mean today or a week ago; use the date, for example {today} 14:05", shown(text)))),
+                0 => Err(refused(format!(
+                    "\"{}\" can mean today or a week ago; use the date, for example {today} 14:05",
+                    shown(text)
+                ))),
                 days => back(days),
             },
             Day::Date(date) => Ok(date),
@@ -130,10 +154,16 @@ impl Day {
             [word] if Weekday::parse(word).is_some() => Weekday::parse(word).map(Day::Weekday),
             [word] => Day::date_of(&word.replace(['/', '.'], "-")),
             [day, date] => match Day::read(&[*date]) {
-                Some(Day::Date(date)) if Weekday::parse(day) == Some(Weekday::of(date)) => Some(Day::Date(date)),
+                Some(Day::Date(date)) if Weekday::parse(day) == Some(Weekday::of(date)) => {
+                    Some(Day::Date(date))
+                }
                 _ => None,
             },
-            [day, month, year] => Date::strptime("%d %b %Y", format!("{day} {} {year}", month.get(..3)?)).ok().map(Day::Date),
+            [day, month, year] => {
+                Date::strptime("%d %b %Y", format!("{day} {} {year}", month.get(..3)?))
+                    .ok()
+                    .map(Day::Date)
+            }
             _ => None,
         }
     }
@@ -142,9 +172,12 @@ impl Day {
 impl Day {
     fn date_of(word: &str) -> Option<Day> {
         let parts: Vec<&str> = word.split('-').collect();
-        let number = |p: &&str| p.parse::<i16>().ok().filter(|_| p.bytes().all(|b| b.is_ascii_digit()));
+        let number =
+            |p: &&str| p.parse::<i16>().ok().filter(|_| p.bytes().all(|b| b.is_ascii_digit()));
         let numbers: Vec<i16> = parts.iter().map(number).collect::<Option<_>>()?;
-        let date = |year, month: i16, day: i16| Date::new(year, month as i8, day as i8).ok().map(Day::Date);
+        let date = |year, month: i16, day: i16| {
+            Date::new(year, month as i8, day as i8).ok().map(Day::Date)
+        };
         match numbers[..] {
             [..] if parts[0].len() == 4 => word.parse().ok().map(Day::Date),
             // A number above 12 can only be the day.
@@ -162,7 +195,9 @@ impl Typed {
         let text = text.replace(',', " ");
         let mut words: Vec<&str> = match text.split_at_checked(10) {
             // RFC 3339 joins the date and the time with a `T`.
-            Some((date, time)) if time.starts_with(['T', 't']) && date.parse::<Date>().is_ok() => [date, &time[1..]].into(),
+            Some((date, time)) if time.starts_with(['T', 't']) && date.parse::<Date>().is_ok() => {
+                [date, &time[1..]].into()
+            }
             _ => vec![],
         };
         match words.pop() {
@@ -173,7 +208,8 @@ impl Typed {
         let mut offset = None;
         if let Some(at) = time_position(&words) {
             let word = words.remove(at);
-            let (shown, rest) = word.split_at(word.find(['+', '-', 'Z', 'z']).unwrap_or(word.len()));
+            let (shown, rest) =
+                word.split_at(word.find(['+', '-', 'Z', 'z']).unwrap_or(word.len()));
             let half = words.get(at).copied().filter(|half| is_am_or_pm(half));
             if half.is_some() {
                 words.remove(at);
@@ -181,7 +217,9 @@ impl Typed {
             time = Some(clock(&format!("{shown}{}", half.unwrap_or_default()))?);
             offset = Some(rest).filter(|rest| !rest.is_empty());
         }
-        let last = || words.split_last().and_then(|(last, rest)| Some((Day::read(rest)?, Some(zone(last)?))));
+        let last = || {
+            words.split_last().and_then(|(last, rest)| Some((Day::read(rest)?, Some(zone(last)?))))
+        };
         let (day, zone) = match offset {
             Some(offset) => (Day::read(&words)?, Some(zone(offset)?)),
             None => Day::read(&words).map(|day| (day, None)).or_else(last)?,
@@ -194,7 +232,8 @@ impl Typed {
 fn time_position(words: &[&str]) -> Option<usize> {
     words.iter().enumerate().position(|(at, word)| {
         let rest = word.trim_start_matches(|c: char| c.is_ascii_digit());
-        let suffix = if rest.is_empty() { words.get(at + 1).copied().unwrap_or_default() } else { rest };
+        let suffix =
+            if rest.is_empty() { words.get(at + 1).copied().unwrap_or_default() } else { rest };
         // The offset of a zone has colons too, but begins with its sign.
         rest.len() < word.len() && (rest.starts_with(':') || is_am_or_pm(suffix))
     })
@@ -300,7 +339,9 @@ mod tests {
 
     #[test]
     fn a_zone_is_named_where_nobody_knows_who_asks() {
-        assert!(parse("2026-12-17 14:05", now(), None).unwrap_err().message.contains("Europe/Berlin"));
+        assert!(
+            parse("2026-12-17 14:05", now(), None).unwrap_err().message.contains("Europe/Berlin")
+        );
         assert!(parse("2026-12-17 14:05 UTC", now(), None).is_ok());
         assert!(parse("5 min ago", now(), None).is_ok());
     }

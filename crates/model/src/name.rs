@@ -1,5 +1,5 @@
-//! Names that users choose. A parsed name is safe as a file name, as a label, and as an SQL identifier once `-` is replaced by `_`. This is
-//! the only place that validates them.
+//! Names that users choose. A parsed name is safe as a file name, as a label, and as an SQL
+//! identifier once `-` is replaced by `_`. This is the only place that validates them.
 
 use crate::{Error, ErrorCode, Result, error::shown};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,10 @@ pub const PATTERN: &str = "^[a-z][a-z0-9-]{0,38}[a-z0-9]$";
 fn check(field: &str, s: &str) -> Result<()> {
     let b = s.as_bytes();
     let inner = |c: &u8| c.is_ascii_lowercase() || c.is_ascii_digit() || *c == b'-';
-    let fits = (2..=40).contains(&b.len()) && b[0].is_ascii_lowercase() && b.iter().all(inner) && b[b.len() - 1] != b'-';
+    let fits = (2..=40).contains(&b.len())
+        && b[0].is_ascii_lowercase()
+        && b.iter().all(inner)
+        && b[b.len() - 1] != b'-';
     if fits {
         return Ok(());
     }

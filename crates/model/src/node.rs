@@ -19,9 +19,10 @@ pub enum NodeRole {
     Replica,
 }
 
-/// Status of a node: `creating`; `seeding` (data is being copied, or the server is starting); `running`; `lagging` (a
-/// replica that is behind or disconnected); `ahead` (a replica with writes that its primary lacks); `stopped`; `fenced` (a
-/// former primary that must be rebuilt with a resync); `failed`; `unknown`.
+/// Status of a node: `creating`; `seeding` (data is being copied, or the server is starting);
+/// `running`; `lagging` (a replica that is behind or disconnected); `ahead` (a replica with writes
+/// that its primary lacks); `stopped`; `fenced` (a former primary that must be rebuilt with a
+/// resync); `failed`; `unknown`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeStatus {
@@ -36,7 +37,8 @@ pub enum NodeStatus {
     Unknown,
 }
 
-/// The stored node. Its role follows from the cluster's `primary` field, and its status comes from probes.
+/// The stored node. Its role follows from the cluster's `primary` field, and its status comes from
+/// probes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     pub id: NodeId,
@@ -54,15 +56,15 @@ pub struct Node {
 }
 
 impl Node {
-    /// Whether the node is fenced: another node took over its role, and it may have writes that no other node has. It does not run again
-    /// until its data is replaced.
+    /// Whether the node is fenced: another node took over its role, and it may have writes that no
+    /// other node has. It does not run again until its data is replaced.
     pub fn is_fenced(&self) -> bool {
         self.phase == Some(NodeStatus::Fenced)
     }
 }
 
-/// A position in an engine's replication log. `history` identifies the log (system identifier and timeline, or replication ID). Positions
-/// of different histories cannot be compared.
+/// A position in an engine's replication log. `history` identifies the log (system identifier and
+/// timeline, or replication ID). Positions of different histories cannot be compared.
 #[derive(Debug, Clone, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Position {
     pub history: String,
@@ -85,7 +87,8 @@ pub enum PositionUnit {
     Changes,
 }
 
-/// The amount that one transaction adds to [`Position::bytes`], so that limits in bytes apply to every engine.
+/// The amount that one transaction adds to [`Position::bytes`], so that limits in bytes apply to
+/// every engine.
 pub const TRANSACTION_BYTES: u64 = 1024;
 
 impl PositionUnit {
@@ -121,7 +124,12 @@ impl Position {
     }
 
     pub fn in_transactions(history: String, text: String, count: u64) -> Position {
-        Position { history, text, bytes: count * TRANSACTION_BYTES, unit: PositionUnit::Transactions }
+        Position {
+            history,
+            text,
+            bytes: count * TRANSACTION_BYTES,
+            unit: PositionUnit::Transactions,
+        }
     }
 
     /// Bytes that `self` is behind `other`, or `None` where the histories differ.
@@ -136,12 +144,14 @@ pub struct Crash {
     pub at: Time,
     /// How the process ended.
     pub detail: String,
-    /// Whether the process ended while Mainstay was not running. `at` is then only the time at which that was noticed.
+    /// Whether the process ended while Mainstay was not running. `at` is then only the time at
+    /// which that was noticed.
     #[serde(default)]
     pub is_noticed_late: bool,
 }
 
-/// The result of probing a node. A value that could not be read is `None`, never a default that looks healthy.
+/// The result of probing a node. A value that could not be read is `None`, never a default that
+/// looks healthy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Observed {
     pub at: Time,
@@ -150,24 +160,29 @@ pub struct Observed {
     pub position: Option<Position>,
     /// Whether a replica is connected to its upstream.
     pub link_up: Option<bool>,
-    /// Why a replica has stopped applying the changes that it receives. Its data may differ from the primary's.
+    /// Why a replica has stopped applying the changes that it receives. Its data may differ from
+    /// the primary's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub apply_error: Option<String>,
     pub lag_bytes: Option<u64>,
     pub lag_seconds: Option<f64>,
     pub connections: Option<u64>,
-    /// The names of the replicas that are connected to this primary, or of the other primaries in a multi-primary cluster.
+    /// The names of the replicas that are connected to this primary, or of the other primaries in a
+    /// multi-primary cluster.
     pub replicas: Vec<String>,
-    /// Whether the primary acknowledges a write only when a replica has it. `None` for engines that cannot.
+    /// Whether the primary acknowledges a write only when a replica has it. `None` for engines that
+    /// cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for_replica: Option<bool>,
     /// The host has no record of the node: its data was lost, or is still to be restored.
     #[serde(default)]
     pub missing: bool,
-    /// The host knows the node, but has never had its complete data, as after a first restore that failed.
+    /// The host knows the node, but has never had its complete data, as after a first restore that
+    /// failed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_blank: bool,
-    /// The node once had complete data, but the data is gone now, or a part of it without which the node must not start.
+    /// The node once had complete data, but the data is gone now, or a part of it without which the
+    /// node must not start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_data_lost: bool,
     /// The node answers, but too late for a probe. `state` is then `Unknown`.
@@ -180,10 +195,12 @@ pub struct Observed {
     pub blocked: Option<String>,
     #[serde(default, skip_serializing_if = "Health::is_empty")]
     pub health: Health,
-    /// A problem of a running node that repeating the steps after a start may fix. The cluster is degraded meanwhile.
+    /// A problem of a running node that repeating the steps after a start may fix. The cluster is
+    /// degraded meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
-    /// Collations whose rules on the host differ from those that the node's indexes were built with. `None` if that is not known.
+    /// Collations whose rules on the host differ from those that the node's indexes were built
+    /// with. `None` if that is not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed_collations: Option<Vec<String>>,
     /// Settings that take effect at the node's next start.
@@ -201,10 +218,12 @@ pub struct Observed {
     /// The last time that failover killed the node's process, since its agent started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kill: Option<Crash>,
-    /// The state of the node's firewall rules and resource limits. `None` until its agent has checked, and from an older agent.
+    /// The state of the node's firewall rules and resource limits. `None` until its agent has
+    /// checked, and from an older agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kernel: Option<Box<KernelReport>>,
-    /// For a primary that is not started because replicas are ahead of its data files: the replicas that are furthest ahead.
+    /// For a primary that is not started because replicas are ahead of its data files: the replicas
+    /// that are furthest ahead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub held_back_for: Vec<NodeId>,
     /// Whether this replica has writes that its primary lacks. Set by the control plane.
@@ -230,7 +249,8 @@ impl Observed {
         self.missing || self.is_blank
     }
 
-    /// Whether the node needs data before it can start. Its directory may still have remains of old data.
+    /// Whether the node needs data before it can start. Its directory may still have remains of old
+    /// data.
     pub fn lacks_data(&self) -> bool {
         self.has_no_data() || self.is_data_lost
     }
@@ -242,7 +262,10 @@ impl Observed {
 
     /// Why the node refuses all writes, and what to do.
     pub fn write_refusal(&self) -> Option<String> {
-        let reached = self.health.all_limits().find(|limit| limit.refuses() && limit.effect == LimitEffect::RefusesWrites);
+        let reached = self
+            .health
+            .all_limits()
+            .find(|limit| limit.refuses() && limit.effect == LimitEffect::RefusesWrites);
         self.blocked.clone().or_else(|| reached.map(NodeLimit::reason))
     }
 

@@ -1,11 +1,13 @@
-//! The resources that a database server can exhaust: connections, memory, transaction IDs, the values of a sequence, its disk.
+//! The resources that a database server can exhaust: connections, memory, transaction IDs, the
+//! values of a sequence, its disk.
 
 use crate::amount;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What is limited: `connections`, `memory`, `transaction_ids`, `multixact_ids`, `multixact_members`, `sequence` (the sequence or
-/// auto-increment column that is nearest to its end) or `disk`.
+/// What is limited: `connections`, `memory`, `transaction_ids`, `multixact_ids`,
+/// `multixact_members`, `sequence` (the sequence or auto-increment column that is nearest to its
+/// end) or `disk`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LimitName {
@@ -18,8 +20,8 @@ pub enum LimitName {
     Disk,
 }
 
-/// What happens at a limit: `refuses_connections`, `refuses_writes`, `refuses_inserts` (into the tables of one sequence) or `evicts` (a
-/// cache deletes keys by its policy, and keeps working).
+/// What happens at a limit: `refuses_connections`, `refuses_writes`, `refuses_inserts` (into the
+/// tables of one sequence) or `evicts` (a cache deletes keys by its policy, and keeps working).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LimitEffect {
@@ -45,7 +47,8 @@ pub struct NodeLimit {
     pub effect: LimitEffect,
     /// What helps.
     pub advice: String,
-    /// Days until the limit is reached at the current rate. Absent if there is no trend, and for all but `disk`.
+    /// Days until the limit is reached at the current rate. Absent if there is no trend, and for
+    /// all but `disk`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub days_to_full: Option<f64>,
 }
@@ -97,8 +100,22 @@ impl LimitEffect {
 }
 
 impl NodeLimit {
-    pub fn new(name: LimitName, used: u64, max: u64, effect: LimitEffect, advice: String) -> NodeLimit {
-        NodeLimit { name, object: None, used: used.min(max), max, effect, advice, days_to_full: None }
+    pub fn new(
+        name: LimitName,
+        used: u64,
+        max: u64,
+        effect: LimitEffect,
+        advice: String,
+    ) -> NodeLimit {
+        NodeLimit {
+            name,
+            object: None,
+            used: used.min(max),
+            max,
+            effect,
+            advice,
+            days_to_full: None,
+        }
     }
 
     pub fn percent(&self) -> f64 {
@@ -110,7 +127,8 @@ impl NodeLimit {
         self.used >= self.max && self.effect != LimitEffect::Evicts
     }
 
-    /// Names the limited resource for a message, without numbers that change over time: `its 40 connections`.
+    /// Names the limited resource for a message, without numbers that change over time:
+    /// `its 40 connections`.
     pub fn subject(&self) -> String {
         match self.name {
             LimitName::Connections => format!("its {} connections", self.max),
@@ -118,7 +136,9 @@ impl NodeLimit {
             LimitName::TransactionIds => "its transaction IDs".into(),
             LimitName::MultixactIds => "its multixact IDs".into(),
             LimitName::MultixactMembers => "its space for multixact members".into(),
-            LimitName::Sequence => format!("the values of {}", self.object.as_deref().unwrap_or("a sequence")),
+            LimitName::Sequence => {
+                format!("the values of {}", self.object.as_deref().unwrap_or("a sequence"))
+            }
             LimitName::Disk => "its disk space".into(),
         }
     }
@@ -130,10 +150,12 @@ impl NodeLimit {
 }
 
 impl Sequence {
-    /// Returns the number of used values and of all values. All count as used if the next step would pass the end.
+    /// Returns the number of used values and of all values. All count as used if the next step
+    /// would pass the end.
     pub fn usage(&self) -> (u64, u64) {
         let all = (self.max - self.min + 1).max(1);
-        let passed = if self.step > 0 { self.last - self.min + 1 } else { self.max - self.last + 1 };
+        let passed =
+            if self.step > 0 { self.last - self.min + 1 } else { self.max - self.last + 1 };
         let used = if all - passed < self.step.abs() { all } else { passed.max(0) };
         let saturated = |values: i128| u64::try_from(values).unwrap_or(u64::MAX);
         (saturated(used), saturated(all))
@@ -142,7 +164,16 @@ impl Sequence {
     /// The sequence's usage as a limit. `object` names the sequence: `the sequence orders_id_seq`.
     pub fn limit(&self, object: String, advice: &str) -> NodeLimit {
         let (used, all) = self.usage();
-        NodeLimit { object: Some(object), ..NodeLimit::new(LimitName::Sequence, used, all, LimitEffect::RefusesInserts, advice.into()) }
+        NodeLimit {
+            object: Some(object),
+            ..NodeLimit::new(
+                LimitName::Sequence,
+                used,
+                all,
+                LimitEffect::RefusesInserts,
+                advice.into(),
+            )
+        }
     }
 }
 

@@ -1,11 +1,25 @@
-//! Notifications (notices) about events, and the choice of events that a notification channel (notifier) receives.
+//! Notifications (notices) about events, and the choice of events that a notification channel
+//! (notifier) receives.
 
 use crate::{Error, NoticeId, ProjectId, Result, Time, error::shown};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The type of event that a notification reports. Each notification channel chooses the types that it receives.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema)]
+/// The type of event that a notification reports. Each notification channel chooses the types that
+/// it receives.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum NoticeKind {
     BackupFailed,
@@ -87,18 +101,34 @@ const PROBLEMS: &str = "problems";
 impl Events {
     pub fn parse(names: &[String]) -> Result<Events> {
         if names.is_empty() {
-            return Err(Error::invalid("events", format!("choose at least one event, or \"{ALL}\"")));
+            return Err(Error::invalid(
+                "events",
+                format!("choose at least one event, or \"{ALL}\""),
+            ));
         }
         if names.iter().any(|n| n == NoticeKind::Heartbeat.as_str()) {
-            let alone = || Error::invalid("events", "a channel for heartbeats gets no other events; add a second channel for those");
-            return (names.len() == 1).then(|| Events::Only([NoticeKind::Heartbeat].into())).ok_or_else(alone);
+            let alone = || {
+                Error::invalid(
+                    "events",
+                    "a channel for heartbeats gets no other events; add a second channel for those",
+                )
+            };
+            return (names.len() == 1)
+                .then(|| Events::Only([NoticeKind::Heartbeat].into()))
+                .ok_or_else(alone);
         }
         if names.iter().any(|n| n == ALL) {
             return Ok(Events::All);
         }
         if names.iter().any(|n| n == PROBLEMS) {
-            let alone =
-                || Error::invalid("events", format!("\"{PROBLEMS}\" cannot be combined with other events; list each event instead"));
+            let alone = || {
+                Error::invalid(
+                    "events",
+                    format!(
+                        "\"{PROBLEMS}\" cannot be combined with other events; list each event instead"
+                    ),
+                )
+            };
             return (names.len() == 1).then_some(Events::Problems).ok_or_else(alone);
         }
         let kind = |name: &String| {
@@ -122,11 +152,13 @@ impl Events {
     }
 
     pub fn includes(&self, notice: &Notice) -> bool {
-        let is_routine = notice.good && !matches!(notice.kind, NoticeKind::AlertCleared | NoticeKind::Test);
+        let is_routine =
+            notice.good && !matches!(notice.kind, NoticeKind::AlertCleared | NoticeKind::Test);
         self.wants(notice.kind) && !(*self == Events::Problems && is_routine)
     }
 
-    /// Whether notifications of this kind can be included. `includes` decides for a single notification.
+    /// Whether notifications of this kind can be included. `includes` decides for a single
+    /// notification.
     pub fn wants(&self, kind: NoticeKind) -> bool {
         match self {
             Events::All | Events::Problems => kind != NoticeKind::Heartbeat,
@@ -144,7 +176,8 @@ pub struct Notice {
     pub at: Time,
     /// The cluster's name, if the notification is about a cluster.
     pub cluster: Option<String>,
-    /// The type of the object that the notification is about, such as `backup`, `restore`, `cluster` or `storage`. `object` is its ID.
+    /// The type of the object that the notification is about, such as `backup`, `restore`,
+    /// `cluster` or `storage`. `object` is its ID.
     pub object_kind: String,
     pub object: String,
     /// Whether the notification needs no action.
@@ -176,7 +209,9 @@ mod tests {
 
     #[test]
     fn heartbeats_go_only_to_channels_of_their_own() {
-        let parse = |names: &[&str]| Events::parse(&names.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let parse = |names: &[&str]| {
+            Events::parse(&names.iter().map(ToString::to_string).collect::<Vec<_>>())
+        };
         assert!(parse(&["heartbeat"]).unwrap().wants(NoticeKind::Heartbeat));
         assert!(!Events::All.wants(NoticeKind::Heartbeat));
         assert!(parse(&["all", "heartbeat"]).is_err());
@@ -186,8 +221,17 @@ mod tests {
     #[test]
     fn all_is_all_and_nothing_is_refused() {
         assert_eq!(Events::parse(&["all".into(), "failover".into()]), Ok(Events::All));
-        for bad in [vec![], vec!["test".to_string()], vec!["Backup_failed".to_string()], vec![String::new()]] {
-            assert_eq!(Events::parse(&bad).unwrap_err().field.as_deref(), Some("events"), "{bad:?}");
+        for bad in [
+            vec![],
+            vec!["test".to_string()],
+            vec!["Backup_failed".to_string()],
+            vec![String::new()],
+        ] {
+            assert_eq!(
+                Events::parse(&bad).unwrap_err().field.as_deref(),
+                Some("events"),
+                "{bad:?}"
+            );
         }
     }
 }

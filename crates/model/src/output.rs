@@ -1,10 +1,11 @@
 //! The results of operations: the JSON in an operation's `output`.
 //!
-//! Results are stored, and scripts read them. A new field needs a default, because earlier releases stored results without it.
+//! Results are stored, and scripts read them. A new field needs a default, because earlier releases
+//! stored results without it.
 
 use crate::{
-    BackupId, ClusterId, GroupBackupId, HostId, NodeId, ProjectId, RestoreId, StorageId, Time, node::PositionUnit, restore::DeltaBytes,
-    route::MovedSessions,
+    BackupId, ClusterId, GroupBackupId, HostId, NodeId, ProjectId, RestoreId, StorageId, Time,
+    node::PositionUnit, restore::DeltaBytes, route::MovedSessions,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -80,10 +81,12 @@ results! {
     /// `backup` is the base backup for point-in-time recovery.
     PitrSet { cluster: ClusterId; backup: Option<BackupId> }
     ExtensionSet { cluster: ClusterId, extension: String; restart_needed: bool }
-    /// `created` is `false` if the database was deleted. `backup` is the safety backup from before the deletion.
+    /// `created` is `false` if the database was deleted. `backup` is the safety backup from before
+    /// the deletion.
     DatabaseSet { cluster: ClusterId, database: String; created: bool, backup: Option<BackupId> }
     DbUserSet { cluster: ClusterId, user: String, change: DbUserChange; restart_needed: bool }
-    /// The fields that only a planned promotion reports. `connections` is a sentence about `sessions`.
+    /// The fields that only a planned promotion reports. `connections` is a sentence about
+    /// `sessions`.
     PlannedPromotion { ; lost_slots: Option<String>, sessions: Option<MovedSessions>, connections: Option<String> }
     /// The fields that only a forced promotion reports.
     ForcedPromotion { lost: Loss; fenced: Vec<NodeId> }
@@ -97,11 +100,13 @@ results! {
     MinorUpgrade { cluster: ClusterId, version: String }
     /// `away_seconds` is the downtime. `backup` is the first backup of the new version.
     MajorUpgrade { cluster: ClusterId, version: String; away_seconds: Option<f64>, warnings: Vec<String>, backup: Option<BackupId> }
-    /// `pause_seconds` is the expected downtime. `broken` describes what works only with the old version.
+    /// `pause_seconds` is the expected downtime. `broken` describes what works only with the old
+    /// version.
     UpgradeRehearsal { cluster: ClusterId, version: String; pause_seconds: Option<f64>, warnings: Vec<String>, broken: Vec<String> }
     UpgradeUndone { cluster: ClusterId, version: String; warnings: Vec<String>, backup: Option<BackupId> }
     Migrated { cluster: ClusterId, #[serde(flatten)] summary: MigrationSummary }
-    /// `paused_seconds` is how long writes were stopped. `to_allow_writes` is what a user runs at the source to allow writes there again.
+    /// `paused_seconds` is how long writes were stopped. `to_allow_writes` is what a user runs at
+    /// the source to allow writes there again.
     MigrationSummary {
         ;
         tables: Option<u64>,
@@ -110,8 +115,8 @@ results! {
         notes: Vec<String>,
         to_allow_writes: Option<String>
     }
-    /// `stays` lists the storages that refused a deletion, and why. `destroyed_machines` has names, and `kept_machines` a sentence for each
-    /// rented machine that is still paid for.
+    /// `stays` lists the storages that refused a deletion, and why. `destroyed_machines` has names,
+    /// and `kept_machines` a sentence for each rented machine that is still paid for.
     ClusterDeleted {
         cluster: ClusterId;
         backup: Option<BackupId>,
@@ -119,7 +124,8 @@ results! {
         #[serde(skip_serializing_if = "Vec::is_empty")] destroyed_machines: Vec<String>,
         #[serde(skip_serializing_if = "Vec::is_empty")] kept_machines: Vec<String>
     }
-    /// A cluster was deleted permanently from the recycle bin. In every result, `stays` is as in `ClusterDeleted`.
+    /// A cluster was deleted permanently from the recycle bin. In every result, `stays` is as in
+    /// `ClusterDeleted`.
     ClusterPurged { cluster: ClusterId; stays: BTreeMap<StorageId, String> }
     /// `address` is the read-write endpoint now, and `address_before` the one before the deletion.
     ClusterUndeleted { restore: RestoreId, cluster: ClusterId; address: Option<String>, address_before: String }
@@ -152,17 +158,21 @@ results! {
     GroupRestored { group_backup: GroupBackupId; restores: Vec<RestoreId> }
     /// `lost` lists the backups and WAL parts that could not be repaired.
     StorageRepaired { storage: StorageId, #[serde(flatten)] summary: StorageRepair; lost: Vec<BackupId> }
-    /// `damaged_files` includes missing packs. `repaired` lists the backups whose copies are good again.
+    /// `damaged_files` includes missing packs. `repaired` lists the backups whose copies are good
+    /// again.
     StorageRepair { ; damaged_files: Vec<String>, repaired: Vec<BackupId>, repaired_wal_parts: usize }
-    /// `storage` replaces the storage `before`. `clusters` is the number of clusters that continue in new repositories.
+    /// `storage` replaces the storage `before`. `clusters` is the number of clusters that continue
+    /// in new repositories.
     StorageRekeyed { storage: StorageId, before: StorageId; clusters: u64 }
     /// Objects in a versioned bucket were brought back to their state at `as_of`.
     StorageUndeleted { storage: StorageId, as_of: Time; objects: u64 }
     RecoveryKeysSet { project: ProjectId; repositories: u64 }
-    /// `builds` are the IDs of the builds. `repaired` is the number of their files that were repaired.
+    /// `builds` are the IDs of the builds. `repaired` is the number of their files that were
+    /// repaired.
     EngineInstalled { ; builds: Vec<String>, repaired: u64 }
     EngineRemoved { build: String }
-    /// `builds` are the IDs of the new builds, and `removed` those of old ones. `summary` has a sentence for each build that was checked.
+    /// `builds` are the IDs of the new builds, and `removed` those of old ones. `summary` has a
+    /// sentence for each build that was checked.
     EnginesUpdated { ; builds: Vec<String>, summary: Vec<String>, removed: Vec<String> }
 }
 
@@ -192,7 +202,8 @@ pub struct Copied {
     pub name: String,
     #[serde(default)]
     pub rows: u64,
-    /// One sentence for each thing that could not be copied, such as a reference to a table that the cluster lacks.
+    /// One sentence for each thing that could not be copied, such as a reference to a table that
+    /// the cluster lacks.
     #[serde(default)]
     pub left_out: Vec<String>,
 }
@@ -216,7 +227,8 @@ impl RestoredFiles {
 /// The data that a forced promotion may lose.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Loss {
-    /// How far the promoted node is behind the primary's last seen position, as a difference of `Position::bytes`.
+    /// How far the promoted node is behind the primary's last seen position, as a difference of
+    /// `Position::bytes`.
     pub bytes: Option<u64>,
     /// Seconds since the primary was last seen. Later writes are unknown.
     pub seconds: Option<f64>,
@@ -242,12 +254,19 @@ impl Loss {
 
     /// The sentence that reports the loss after the promotion.
     pub fn outcome(&self) -> String {
-        let last = self.seconds.map_or("after Mainstay last saw it".into(), |s| format!("in its last {:.0} seconds", s.max(1.0)));
+        let last = self.seconds.map_or("after Mainstay last saw it".into(), |s| {
+            format!("in its last {:.0} seconds", s.max(1.0))
+        });
         match (self.bytes, self.log_taken) {
             (Some(0), true) => "No committed data was lost".into(),
-            (Some(bytes), true) => format!("{bytes} bytes of its log could not be read and are lost"),
+            (Some(bytes), true) => {
+                format!("{bytes} bytes of its log could not be read and are lost")
+            }
             (Some(0), false) => format!("No data loss is known, but writes {last} may be missing"),
-            (Some(bytes), false) => format!("{} are lost, and more writes {last} may be missing", self.unit.amount(bytes)),
+            (Some(bytes), false) => format!(
+                "{} are lost, and more writes {last} may be missing",
+                self.unit.amount(bytes)
+            ),
             (None, _) => "It is unknown how much data was lost".into(),
         }
     }
@@ -257,22 +276,34 @@ impl Loss {
         let position = |p: &Option<String>| p.as_deref().unwrap_or("unknown").to_string();
         let there = position(&self.primary);
         let here = position(&self.node);
-        let since = |s: f64| format!("when it was last seen, {s:.0} seconds ago; later writes may be lost");
+        let since =
+            |s: f64| format!("when it was last seen, {s:.0} seconds ago; later writes may be lost");
         if let Some(error) = &self.apply_error {
-            return format!("the data loss is unknown: {node} is at {here}, the primary was at {there}; {}", stopped_applying(error));
+            return format!(
+                "the data loss is unknown: {node} is at {here}, the primary was at {there}; {}",
+                stopped_applying(error)
+            );
         }
         match (self.bytes, self.seconds) {
-            (Some(0), Some(s)) => format!("the data loss is unknown: {node} has everything that the primary had ({here}) {}", since(s)),
+            (Some(0), Some(s)) => format!(
+                "the data loss is unknown: {node} has everything that the primary had ({here}) {}",
+                since(s)
+            ),
             (Some(bytes), Some(s)) => {
                 let amount = self.unit.amount(bytes);
-                format!("{amount} will be lost: {node} is at {here}, the primary was at {there} {}", since(s))
+                format!(
+                    "{amount} will be lost: {node} is at {here}, the primary was at {there} {}",
+                    since(s)
+                )
             }
             (None, Some(s)) => format!(
                 "the data loss is unknown: {node} is at {here}, the primary was at {there} {}; these positions cannot be compared",
                 since(s)
             ),
             (_, None) => {
-                format!("the data loss is unknown: the primary has not answered since Mainstay started; {node} is at {here}")
+                format!(
+                    "the data loss is unknown: the primary has not answered since Mainstay started; {node} is at {here}"
+                )
             }
         }
     }

@@ -50,9 +50,12 @@ pub struct Price {
 }
 
 impl Price {
-    /// Formats the total price of `machines` machines. `None` means that the provider gives no price.
+    /// Formats the total price of `machines` machines. `None` means that the provider gives no
+    /// price.
     pub fn in_words(price: Option<&Price>, machines: usize) -> String {
-        let Some(Price { per_hour, per_month, currency, includes_vat }) = price else { return "an unknown amount".into() };
+        let Some(Price { per_hour, per_month, currency, includes_vat }) = price else {
+            return "an unknown amount".into();
+        };
         let hour = per_hour * machines as f64;
         let month = per_month * machines as f64;
         let vat = if *includes_vat { "with" } else { "without" };
@@ -100,7 +103,8 @@ impl MachinePlan {
     }
 }
 
-/// A rented machine. The record is stored before the machine is ordered, and kept until the provider confirms that it is gone.
+/// A rented machine. The record is stored before the machine is ordered, and kept until the
+/// provider confirms that it is gone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Machine {
     pub id: MachineId,
@@ -111,7 +115,8 @@ pub struct Machine {
     pub plan: MachinePlan,
     /// The host ID with which the machine joins the installation.
     pub host: HostId,
-    /// When the machine was last ordered. `None` if it never was, or if the provider refused the order.
+    /// When the machine was last ordered. `None` if it never was, or if the provider refused the
+    /// order.
     pub requested_at: Option<Time>,
     /// The provider's ID of the machine.
     pub remote_id: Option<String>,
@@ -132,7 +137,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Whether the provider's machine with this label and ID is this one. The ID decides once it is known, as a clone has the same labels.
+    /// Whether the provider's machine with this label and ID is this one. The ID decides once it is
+    /// known, as a clone has the same labels.
     pub fn is(&self, label: Option<&MachineId>, remote_id: &str) -> bool {
         self.remote_id.as_ref().map_or(label == Some(&self.id), |own| own == remote_id)
     }
@@ -142,9 +148,10 @@ impl Machine {
     }
 }
 
-/// Status of a machine: `creating` (it is not a host yet); `in_use` (its host has nodes); `idle` (its host has no nodes); `no_host` (its
-/// host was removed, and it is still paid for); `missing` (the provider does not list it); `foreign` (it has the label of this
-/// installation, but Mainstay has no record of it); `unknown` (the provider could not be asked).
+/// Status of a machine: `creating` (it is not a host yet); `in_use` (its host has nodes); `idle`
+/// (its host has no nodes); `no_host` (its host was removed, and it is still paid for); `missing`
+/// (the provider does not list it); `foreign` (it has the label of this installation, but Mainstay
+/// has no record of it); `unknown` (the provider could not be asked).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MachineStatus {

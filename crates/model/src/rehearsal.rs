@@ -1,4 +1,5 @@
-//! The report of a rehearsal: a disaster recovery from the kit and the off-site storages, whose result is checked and deleted.
+//! The report of a rehearsal: a disaster recovery from the kit and the off-site storages, whose
+//! result is checked and deleted.
 
 use crate::{RehearsalId, Time, backup::Check};
 use serde::{Deserialize, Serialize};
@@ -33,9 +34,11 @@ pub struct Rehearsal {
     pub started_at: Time,
     /// Duration of the whole rehearsal in seconds.
     pub seconds: f64,
-    /// Whether Mainstay's own data and every cluster that needs backups were restored and passed their checks.
+    /// Whether Mainstay's own data and every cluster that needs backups were restored and passed
+    /// their checks.
     pub passed: bool,
-    /// Why the rehearsal failed as a whole, for example because Mainstay's own data could not be restored. Otherwise `null`.
+    /// Why the rehearsal failed as a whole, for example because Mainstay's own data could not be
+    /// restored. Otherwise `null`.
     pub error: Option<String>,
     /// Name of the machine that the rehearsal ran on.
     pub host: String,
@@ -52,8 +55,8 @@ pub struct Rehearsal {
     pub warnings: Vec<String>,
 }
 
-/// Result of a rehearsal for one cluster: `passed`; `failed` (it was not restored, or failed a check); `skipped` (it is a copy or
-/// attached, so a recovery does not restore it).
+/// Result of a rehearsal for one cluster: `passed`; `failed` (it was not restored, or failed a
+/// check); `skipped` (it is a copy or attached, so a recovery does not restore it).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RehearsalResult {
@@ -80,8 +83,8 @@ pub struct RehearsedCluster {
     /// Time up to which the restored data is complete. `null` unless the cluster passed.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub data_as_of: Option<Time>,
-    /// Seconds from `data_as_of` to the start of the rehearsal: at most the writes of this time would be lost. `null` unless the
-    /// cluster passed.
+    /// Seconds from `data_as_of` to the start of the rehearsal: at most the writes of this time
+    /// would be lost. `null` unless the cluster passed.
     pub loss_seconds: Option<f64>,
     /// Duration of the restore and its checks in seconds. `null` if no restore was started.
     pub seconds: Option<f64>,
@@ -104,8 +107,11 @@ impl RehearsalResult {
 impl Rehearsal {
     /// Why the rehearsal did not pass.
     pub fn failure(&self) -> Option<String> {
-        let failed = self.clusters.iter().filter(|cluster| cluster.result == RehearsalResult::Failed);
-        let reasons = failed.map(|cluster| format!("{}: {}", cluster.cluster, cluster.reason.as_deref().unwrap_or("failed")));
+        let failed =
+            self.clusters.iter().filter(|cluster| cluster.result == RehearsalResult::Failed);
+        let reasons = failed.map(|cluster| {
+            format!("{}: {}", cluster.cluster, cluster.reason.as_deref().unwrap_or("failed"))
+        });
         let all: Vec<String> = self.error.clone().into_iter().chain(reasons).collect();
         (!all.is_empty()).then(|| all.join("; "))
     }
@@ -121,11 +127,22 @@ impl Rehearsal {
             format!("- Run by: Mainstay {} on {} ({})", self.version, cell(&self.host), self.id),
         ];
         if let Some((storage, at)) = self.storage.as_ref().zip(self.control_plane_as_of) {
-            lines.push(format!("- Mainstay's own data: the backup of {at} in storage {}", cell(storage)));
+            lines.push(format!(
+                "- Mainstay's own data: the backup of {at} in storage {}",
+                cell(storage)
+            ));
         }
         lines.extend(self.error.iter().map(|why| format!("- Error: {}", cell(why))));
         lines.extend(self.warnings.iter().map(|warning| format!("- Warning: {}", cell(warning))));
-        lines.extend(["", METHOD, "", "| project | cluster | engine | result | data as of | loss at most | duration |"].map(String::from));
+        lines.extend(
+            [
+                "",
+                METHOD,
+                "",
+                "| project | cluster | engine | result | data as of | loss at most | duration |",
+            ]
+            .map(String::from),
+        );
         lines.push("|---|---|---|---|---|---|---|".into());
         lines.extend(self.clusters.iter().map(RehearsedCluster::table_row));
         lines.extend(self.clusters.iter().flat_map(RehearsedCluster::section));
@@ -139,14 +156,24 @@ const METHOD: &str = "Each cluster was restored from the off-site storages, with
 
 impl RehearsedCluster {
     fn table_row(&self) -> String {
-        let seconds = |value: Option<f64>| value.map_or("-".into(), |seconds| format!("{seconds:.0} s"));
+        let seconds =
+            |value: Option<f64>| value.map_or("-".into(), |seconds| format!("{seconds:.0} s"));
         let at = self.data_as_of.map_or("-".into(), |at| at.to_string());
         let names = format!("{} | {} | {}", self.project, self.cluster, self.engine);
-        format!("| {names} | {} | {at} | {} | {} |", self.result.as_str(), seconds(self.loss_seconds), seconds(self.seconds))
+        format!(
+            "| {names} | {} | {at} | {} | {} |",
+            self.result.as_str(),
+            seconds(self.loss_seconds),
+            seconds(self.seconds)
+        )
     }
 
     fn section(&self) -> Vec<String> {
-        let mut lines = vec![String::new(), format!("## {}/{}: {}", self.project, self.cluster, self.result.as_str()), String::new()];
+        let mut lines = vec![
+            String::new(),
+            format!("## {}/{}: {}", self.project, self.cluster, self.result.as_str()),
+            String::new(),
+        ];
         lines.extend(self.backup.iter().map(|backup| format!("- Backup: {backup}")));
         lines.extend(self.reason.iter().map(|reason| format!("- Reason: {}", cell(reason))));
         lines.extend(self.notes.iter().map(|note| format!("- Note: {}", cell(note))));
@@ -156,7 +183,11 @@ impl RehearsedCluster {
                 (false, true) => "not made",
                 (false, false) => "failed",
             };
-            lines.push(format!("- Check {}, {outcome}: {}", cell(&check.name), cell(&check.detail)));
+            lines.push(format!(
+                "- Check {}, {outcome}: {}",
+                cell(&check.name),
+                cell(&check.detail)
+            ));
         }
         lines
     }

@@ -1,14 +1,17 @@
-//! Remedies: the next steps that bring an unhealthy cluster back. They are computed on demand and never stored.
+//! Remedies: the next steps that bring an unhealthy cluster back. They are computed on demand and
+//! never stored.
 
 use crate::Time;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What a remedy does. `start`: starts the cluster. `restart_node`, `promote`, `resync`, `rewind` and `remove_node`: the
-/// request of that name for the node in `target`. `restore`: restores the backup in `target` into the cluster, up to `until` if
-/// that is set. `undo_restore`: returns to the data from before the restore in `target`. `start_empty`: starts the cluster without
-/// its data. `retry`, `cancel`, `force_cancel` and `abandon`: that decision about the operation in `target`. `remove_host`: gives
-/// up the host in `target`. `wait`: Mainstay is at work, so check again by `until`. `manual`: work outside of Mainstay.
+/// What a remedy does. `start`: starts the cluster. `restart_node`, `promote`, `resync`, `rewind`
+/// and `remove_node`: the request of that name for the node in `target`. `restore`: restores the
+/// backup in `target` into the cluster, up to `until` if that is set. `undo_restore`: returns to
+/// the data from before the restore in `target`. `start_empty`: starts the cluster without its
+/// data. `retry`, `cancel`, `force_cancel` and `abandon`: that decision about the operation in
+/// `target`. `remove_host`: gives up the host in `target`. `wait`: Mainstay is at work, so check
+/// again by `until`. `manual`: work outside of Mainstay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RemedyAction {
@@ -36,14 +39,21 @@ impl RemedyAction {
         !matches!(self, RemedyAction::Wait | RemedyAction::Manual)
     }
 
-    /// Whether it ends the work of another user or shrinks the installation. `cluster repair --yes` never chooses such an action.
+    /// Whether it ends the work of another user or shrinks the installation. `cluster repair --yes`
+    /// never chooses such an action.
     pub fn needs_decision(self) -> bool {
-        matches!(self, RemedyAction::Cancel | RemedyAction::ForceCancel | RemedyAction::RemoveHost | RemedyAction::RemoveNode)
+        matches!(
+            self,
+            RemedyAction::Cancel
+                | RemedyAction::ForceCancel
+                | RemedyAction::RemoveHost
+                | RemedyAction::RemoveNode
+        )
     }
 }
 
-/// Acknowledged writes that the cluster lacks after a remedy: `none`; `after` (at most those after the time in `loses_after`); or
-/// `unknown`.
+/// Acknowledged writes that the cluster lacks after a remedy: `none`; `after` (at most those after
+/// the time in `loses_after`); or `unknown`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RemedyLoss {
@@ -52,12 +62,14 @@ pub enum RemedyLoss {
     Unknown,
 }
 
-/// A step that brings an unhealthy cluster closer to health. Mainstay has checked that its request would be accepted.
+/// A step that brings an unhealthy cluster closer to health. Mainstay has checked that its request
+/// would be accepted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Remedy {
     /// What the remedy does.
     pub action: RemedyAction,
-    /// Name of the node or host, or ID of the operation, backup or restore. `null` if the action is about the whole cluster.
+    /// Name of the node or host, or ID of the operation, backup or restore. `null` if the action is
+    /// about the whole cluster.
     pub target: Option<String>,
     /// The deadline of a wait, or the point in time of a restore. Otherwise `null`.
     #[schema(value_type = Option<String>, format = DateTime)]
@@ -80,7 +92,9 @@ impl Remedy {
     pub fn loses_more_than(&self, loss: RemedyLoss, loses_after: Option<Time>) -> bool {
         match (self.loss, loss) {
             (RemedyLoss::None, _) | (_, RemedyLoss::Unknown) => false,
-            (RemedyLoss::After, RemedyLoss::After) => loses_after.is_none() || self.loses_after < loses_after,
+            (RemedyLoss::After, RemedyLoss::After) => {
+                loses_after.is_none() || self.loses_after < loses_after
+            }
             (RemedyLoss::After, RemedyLoss::None) | (RemedyLoss::Unknown, _) => true,
         }
     }
@@ -101,8 +115,13 @@ impl Remedy {
     /// The remedy with its command and its loss, worded to end a message.
     pub fn advice(&self) -> String {
         let mut letters = self.title.chars();
-        let title: String = letters.next().into_iter().flat_map(char::to_lowercase).chain(letters).collect();
-        let loss = if self.loss == RemedyLoss::None { String::new() } else { format!(", which {}", self.loss_in_words()) };
+        let title: String =
+            letters.next().into_iter().flat_map(char::to_lowercase).chain(letters).collect();
+        let loss = if self.loss == RemedyLoss::None {
+            String::new()
+        } else {
+            format!(", which {}", self.loss_in_words())
+        };
         match self.command.as_ref().filter(|_| self.action.is_request()) {
             Some(command) => format!("{title} with `{command}`{loss}"),
             None => title,
@@ -116,16 +135,23 @@ pub fn advice(remedies: &[Remedy]) -> Option<String> {
     (!choices.is_empty()).then(|| format!("what to do: {}", choices.join(", or ")))
 }
 
-/// A pointer to `cluster repair`. Stored messages end with it instead of a remedy, which could be outdated when they are read.
+/// A pointer to `cluster repair`. Stored messages end with it instead of a remedy, which could be
+/// outdated when they are read.
 pub fn hint(cluster: &str) -> String {
     format!("`mainstay cluster repair {cluster}` shows what to do")
 }
 
-/// The remedy that an unattended repair takes next. `tried` are those that it has performed, and the waits whose deadline has passed.
+/// The remedy that an unattended repair takes next. `tried` are those that it has performed, and
+/// the waits whose deadline has passed.
 pub fn next_unattended<'a>(remedies: &'a [Remedy], tried: &[Remedy]) -> Option<&'a Remedy> {
-    let is_harmless = |remedy: &&Remedy| remedy.loss == RemedyLoss::None && !remedy.action.needs_decision();
+    let is_harmless =
+        |remedy: &&Remedy| remedy.loss == RemedyLoss::None && !remedy.action.needs_decision();
     let is_new = |remedy: &&Remedy| !tried.iter().any(|earlier| earlier.repeats(remedy));
-    remedies.iter().filter(|remedy| remedy.action != RemedyAction::Manual).filter(is_harmless).find(is_new)
+    remedies
+        .iter()
+        .filter(|remedy| remedy.action != RemedyAction::Manual)
+        .filter(is_harmless)
+        .find(is_new)
 }
 
 #[cfg(test)]
@@ -147,11 +173,21 @@ mod tests {
 
     #[test]
     fn a_loss_has_grown_if_it_begins_earlier_or_is_no_longer_known() {
-        let by_size = [(RemedyLoss::None, None), (RemedyLoss::After, Some(9)), (RemedyLoss::After, Some(5)), (RemedyLoss::Unknown, None)];
+        let by_size = [
+            (RemedyLoss::None, None),
+            (RemedyLoss::After, Some(9)),
+            (RemedyLoss::After, Some(5)),
+            (RemedyLoss::Unknown, None),
+        ];
         for (size, (loss, after)) in by_size.into_iter().enumerate() {
             for (announced_size, (announced, announced_after)) in by_size.into_iter().enumerate() {
-                let has_grown = remedy(RemedyAction::Promote, loss, after).loses_more_than(announced, announced_after.map(Time));
-                assert_eq!(has_grown, size > announced_size, "{loss:?} {after:?} against {announced:?} {announced_after:?}");
+                let has_grown = remedy(RemedyAction::Promote, loss, after)
+                    .loses_more_than(announced, announced_after.map(Time));
+                assert_eq!(
+                    has_grown,
+                    size > announced_size,
+                    "{loss:?} {after:?} against {announced:?} {announced_after:?}"
+                );
             }
         }
     }
@@ -171,7 +207,10 @@ mod tests {
     #[test]
     fn advice_names_the_command_and_the_loss() {
         let said = advice(&[remedy(RemedyAction::Promote, RemedyLoss::Unknown, None)]);
-        assert_eq!(said.unwrap(), "what to do: promote shop-2 with `mainstay node promote shop shop-2`, which may lose writes");
+        assert_eq!(
+            said.unwrap(),
+            "what to do: promote shop-2 with `mainstay node promote shop shop-2`, which may lose writes"
+        );
         assert_eq!(advice(&[]), None);
     }
 }

@@ -8,7 +8,8 @@ pub fn is_latest(backup: &str) -> bool {
     backup.eq_ignore_ascii_case("latest")
 }
 
-/// Status of a restore: `running`, `completed`, `failed`, or `undone` (the previous data was restored).
+/// Status of a restore: `running`, `completed`, `failed`, or `undone` (the previous data was
+/// restored).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RestoreStatus {
@@ -18,7 +19,8 @@ pub enum RestoreStatus {
     Undone,
 }
 
-/// The stored restore. The `previous_` fields describe the replaced data, which is kept so that the restore can be undone.
+/// The stored restore. The `previous_` fields describe the replaced data, which is kept so that the
+/// restore can be undone.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Restore {
     pub id: RestoreId,
@@ -34,7 +36,8 @@ pub struct Restore {
     /// The name of the directory in which `previous_node` keeps the replaced data.
     pub previous_label: Option<String>,
     pub previous_node: Option<crate::NodeId>,
-    /// For engines with a quorum, the replaced data is that of all nodes: these nodes keep theirs under `previous_label` too.
+    /// For engines with a quorum, the replaced data is that of all nodes: these nodes keep theirs
+    /// under `previous_label` too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub previous_voters: Vec<crate::NodeId>,
     /// After a delta restore, this backup holds the replaced data instead of a directory.

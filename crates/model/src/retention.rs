@@ -3,21 +3,23 @@
 use crate::backup::ReadFrom;
 use serde::{Deserialize, Serialize};
 
-/// Retention rules. A backup is kept as long as at least one rule keeps it. Without rules, backups are kept until a
-/// user deletes them.
+/// Retention rules. A backup is kept as long as at least one rule keeps it. Without rules, backups
+/// are kept until a user deletes them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Retention {
     /// Days to keep backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub days: Option<i64>,
-    /// Number of most recent completed backups to keep. A schedule also keeps the same number of failed backups.
+    /// Number of most recent completed backups to keep. A schedule also keeps the same number of
+    /// failed backups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_last: Option<u32>,
     /// Number of hourly, daily, weekly, monthly and yearly backups to keep.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gfs: Option<Gfs>,
-    /// Keep the most recent backups until the total size of their data reaches this number of bytes.
+    /// Keep the most recent backups until the total size of their data reaches this number of
+    /// bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
 }
@@ -25,8 +27,8 @@ pub struct Retention {
 /// The days to keep a failed backup for investigation, if no rule applies to it.
 pub const FAILED_DAYS: i64 = 7;
 
-/// Grandfather-father-son rotation: keeps the latest backup of each hour, day, week, month and year. Each field sets the number of periods
-/// to keep.
+/// Grandfather-father-son rotation: keeps the latest backup of each hour, day, week, month and
+/// year. Each field sets the number of periods to keep.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Gfs {
@@ -52,8 +54,8 @@ impl Retention {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BackupPolicy {
-    /// Keeps this many of the latest complete manual backups, instead of seven days. Backups with their own retention
-    /// are not affected.
+    /// Keeps this many of the latest complete manual backups, instead of seven days. Backups with
+    /// their own retention are not affected.
     pub manual_keep_last: Option<u32>,
     /// Whether manual backups are limited to one per hour.
     pub manual_limit: bool,
@@ -65,6 +67,11 @@ pub struct BackupPolicy {
 
 impl Default for BackupPolicy {
     fn default() -> Self {
-        BackupPolicy { manual_keep_last: None, manual_limit: false, min_keep: 2, from: ReadFrom::Replica }
+        BackupPolicy {
+            manual_keep_last: None,
+            manual_limit: false,
+            min_keep: 2,
+            from: ReadFrom::Replica,
+        }
     }
 }

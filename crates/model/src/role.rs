@@ -2,9 +2,22 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Role in a project. Each role includes the rights of the roles before it: `viewer` (read access without secrets), `operator` (backups,
-/// restores to new clusters, restarts), `admin` (all changes to clusters) and `owner` (members, deletion and recovery keys).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema)]
+/// Role in a project. Each role includes the rights of the roles before it: `viewer` (read access
+/// without secrets), `operator` (backups, restores to new clusters, restarts), `admin` (all changes
+/// to clusters) and `owner` (members, deletion and recovery keys).
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
     /// Read access, without secrets.

@@ -1,11 +1,15 @@
-//! The gateway's configuration for each cluster: where to listen, which clients to admit, and where to route them.
+//! The gateway's configuration for each cluster: where to listen, which clients to admit, and where
+//! to route them.
 
-use crate::{AllowEntry, ClusterId, Secret, allow_list::allows, cluster::SocketAddress, pooling::PooledRoute};
+use crate::{
+    AllowEntry, ClusterId, Secret, allow_list::allows, cluster::SocketAddress, pooling::PooledRoute,
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// The gateway's whole configuration for one cluster. It is applied atomically, so the allow-list is never partly old and partly new. A
-/// lower `generation` than the applied one is refused; an equal one with equal content changes nothing.
+/// The gateway's whole configuration for one cluster. It is applied atomically, so the allow-list
+/// is never partly old and partly new. A lower `generation` than the applied one is refused; an
+/// equal one with equal content changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterRoute {
     pub cluster: ClusterId,
@@ -18,16 +22,19 @@ pub struct ClusterRoute {
     /// One route for each node, for engines whose clients connect to every node themselves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<Route>,
-    /// New connections to `read_write` go to the first target that accepts them, instead of round-robin.
+    /// New connections to `read_write` go to the first target that accepts them, instead of
+    /// round-robin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_order: bool,
     /// How long a new connection waits for a target before it is closed.
     pub hold_ms: u64,
-    /// The protocol's code for a cancel request, which follows the four-byte length in a client's first message. Only one of several
-    /// targets has the connection whose query is to be cancelled, so the request is sent to all of them.
+    /// The protocol's code for a cancel request, which follows the four-byte length in a client's
+    /// first message. Only one of several targets has the connection whose query is to be
+    /// cancelled, so the request is sent to all of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub told_to_all: Option<u32>,
-    /// The error, in the engine's protocol, that a client outside the allow-list gets before it is disconnected. Empty to send nothing.
+    /// The error, in the engine's protocol, that a client outside the allow-list gets before it is
+    /// disconnected. Empty to send nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusal: Vec<u8>,
     /// Clients that use plain text are refused, and their open sessions are closed.
@@ -36,12 +43,14 @@ pub struct ClusterRoute {
     /// As `refusal`, for a client that has begun in plain text although TLS is required.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plain_text_refusal: Vec<u8>,
-    /// The engine's name, if the gateway tracks the protocol of `read_write` sessions so that they can move to another node.
+    /// The engine's name, if the gateway tracks the protocol of `read_write` sessions so that they
+    /// can move to another node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<String>,
 }
 
-/// Password verifiers by user name. The gateway needs them to repeat the logins of sessions that it moves.
+/// Password verifiers by user name. The gateway needs them to repeat the logins of sessions that it
+/// moves.
 pub type Verifiers = BTreeMap<String, Secret>;
 
 /// Counts the open sessions that a planned promotion moved to the new primary, or closed.
@@ -57,19 +66,32 @@ pub struct MovedSessions {
 impl MovedSessions {
     pub fn plus(mut self, other: MovedSessions) -> MovedSessions {
         other.closed.into_iter().for_each(|(why, n)| *self.closed.entry(why).or_default() += n);
-        MovedSessions { kept: self.kept + other.kept, under_way: self.under_way + other.under_way, ..self }
+        MovedSessions {
+            kept: self.kept + other.kept,
+            under_way: self.under_way + other.under_way,
+            ..self
+        }
     }
 
     pub fn sentence(&self) -> String {
         let reasons: Vec<_> = self.closed.iter().map(|(why, n)| format!("{why}: {n}")).collect();
-        let reasons = if reasons.is_empty() { String::new() } else { format!(" ({})", reasons.join(", ")) };
-        let rest = if self.under_way == 0 { String::new() } else { format!(", {} not yet connected again", self.under_way) };
-        format!("open connections: {} kept, {} closed{reasons}{rest}", self.kept, self.closed.values().sum::<u64>())
+        let reasons =
+            if reasons.is_empty() { String::new() } else { format!(" ({})", reasons.join(", ")) };
+        let rest = if self.under_way == 0 {
+            String::new()
+        } else {
+            format!(", {} not yet connected again", self.under_way)
+        };
+        format!(
+            "open connections: {} kept, {} closed{reasons}{rest}",
+            self.kept,
+            self.closed.values().sum::<u64>()
+        )
     }
 }
 
-/// How an engine's clients negotiate TLS, for endpoints that answer them on the engine's behalf. A client that begins with a TLS record
-/// needs no entry in `requests`.
+/// How an engine's clients negotiate TLS, for endpoints that answer them on the engine's behalf. A
+/// client that begins with a TLS record needs no entry in `requests`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientTls {
     #[serde(default)]
@@ -94,8 +116,8 @@ pub struct TlsFlag {
 pub struct EncryptionRequest {
     pub message: Vec<u8>,
     pub answer: Vec<u8>,
-    /// Whether the client begins the TLS handshake after the answer. Otherwise the answer is a refusal, and the
-    /// client goes on without that encryption or asks for another.
+    /// Whether the client begins the TLS handshake after the answer. Otherwise the answer is a
+    /// refusal, and the client goes on without that encryption or asks for another.
     pub accepted: bool,
 }
 
@@ -109,7 +131,8 @@ pub struct Route {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
-    /// New connections go to these nodes round-robin, skipping those that refuse. Sessions to any other node are closed.
+    /// New connections go to these nodes round-robin, skipping those that refuse. Sessions to any
+    /// other node are closed.
     To(Vec<SocketAddress>),
     /// New connections are accepted and wait, for at most `hold_ms`. Open sessions stay.
     Hold,
@@ -144,13 +167,16 @@ pub struct RouteStatus {
     /// The addresses at which the gateway listens for this cluster's clients.
     #[serde(default)]
     pub listens: Vec<SocketAddress>,
-    /// The number of open sessions by client address. `None` if it is unknown, or if there are too many addresses.
+    /// The number of open sessions by client address. `None` if it is unknown, or if there are too
+    /// many addresses.
     #[serde(default)]
     pub peers: Option<BTreeMap<IpAddr, u64>>,
-    /// Whether clients may speak TLS. A gateway of an older version does not say, and does not offer it.
+    /// Whether clients may speak TLS. A gateway of an older version does not say, and does not
+    /// offer it.
     #[serde(default)]
     pub tls: bool,
-    /// Whether plain text is refused. A gateway of an older version does not say, and does not refuse it.
+    /// Whether plain text is refused. A gateway of an older version does not say, and does not
+    /// refuse it.
     #[serde(default)]
     pub require_tls: bool,
     /// The traffic of each node that clients are sent to, by the node's address.
@@ -158,7 +184,8 @@ pub struct RouteStatus {
     pub traffic: BTreeMap<String, Traffic>,
 }
 
-/// Bytes that a node has received from the clients of one gateway, and has sent to them, since that gateway started.
+/// Bytes that a node has received from the clients of one gateway, and has sent to them, since that
+/// gateway started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
     pub received: u64,
@@ -168,10 +195,12 @@ pub struct Traffic {
 impl ClusterRoute {
     /// The nodes that clients are sent to.
     pub fn targets(&self) -> impl Iterator<Item = &SocketAddress> {
-        std::iter::once(&self.read_write).chain(&self.read_only).chain(&self.nodes).flat_map(|route| match &route.target {
-            Target::To(nodes) => nodes.as_slice(),
-            _ => &[],
-        })
+        std::iter::once(&self.read_write).chain(&self.read_only).chain(&self.nodes).flat_map(
+            |route| match &route.target {
+                Target::To(nodes) => nodes.as_slice(),
+                _ => &[],
+            },
+        )
     }
 
     /// All addresses at which the gateway listens for this cluster.
@@ -188,10 +217,17 @@ impl ClusterRoute {
 }
 
 impl RouteStatus {
-    /// The number of open sessions that this allow-list would close. `None` if the client addresses are not known.
+    /// The number of open sessions that this allow-list would close. `None` if the client addresses
+    /// are not known.
     pub fn cut_by(&self, list: &[AllowEntry]) -> Option<u64> {
         let peers = self.peers.as_ref()?;
-        Some(peers.iter().filter(|(peer, _)| !allows(list, **peer)).map(|(_, sessions)| sessions).sum())
+        Some(
+            peers
+                .iter()
+                .filter(|(peer, _)| !allows(list, **peer))
+                .map(|(_, sessions)| sessions)
+                .sum(),
+        )
     }
 }
 
@@ -201,11 +237,18 @@ mod tests {
 
     #[test]
     fn sessions_of_several_hosts_are_added_up() {
-        let host =
-            |kept, closed: &[&str]| MovedSessions { kept, closed: closed.iter().map(|why| (why.to_string(), 1)).collect(), under_way: 0 };
+        let host = |kept, closed: &[&str]| MovedSessions {
+            kept,
+            closed: closed.iter().map(|why| (why.to_string(), 1)).collect(),
+            under_way: 0,
+        };
         assert_eq!(host(3, &[]).sentence(), "open connections: 3 kept, 0 closed");
-        let both = host(3, &["cursors"]).plus(MovedSessions { under_way: 1, ..host(2, &["cursors", "LISTEN"]) });
-        assert_eq!(both.sentence(), "open connections: 5 kept, 3 closed (LISTEN: 1, cursors: 2), 1 not yet connected again");
+        let both = host(3, &["cursors"])
+            .plus(MovedSessions { under_way: 1, ..host(2, &["cursors", "LISTEN"]) });
+        assert_eq!(
+            both.sentence(),
+            "open connections: 5 kept, 3 closed (LISTEN: 1, cursors: 2), 1 not yet connected again"
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The filter and sort order for browsing a table. Their syntax looks like SQL, but no part of it reaches an engine unquoted.
+//! The filter and sort order for browsing a table. Their syntax looks like SQL, but no part of it
+//! reaches an engine unquoted.
 
 use crate::{Error, Result, error::shown};
 use serde::{Deserialize, Serialize};
@@ -41,7 +42,8 @@ pub enum RowOperator {
 }
 
 impl RowOperator {
-    const ALL: [Self; 6] = [Self::Equal, Self::NotEqual, Self::Less, Self::AtMost, Self::Greater, Self::AtLeast];
+    const ALL: [Self; 6] =
+        [Self::Equal, Self::NotEqual, Self::Less, Self::AtMost, Self::Greater, Self::AtLeast];
 
     pub fn sql(self) -> &'static str {
         match self {
@@ -62,9 +64,13 @@ pub struct SortKey {
 }
 
 impl RowSelection {
-    /// Reads a filter such as `total >= 100 and note is null`, and an order such as `total desc, name`. Both may be empty.
+    /// Reads a filter such as `total >= 100 and note is null`, and an order such as
+    /// `total desc, name`. Both may be empty.
     pub fn parse(filter: &str, sort: &str) -> Result<Self> {
-        Ok(RowSelection { filter: parse_list("filter", filter, "and", condition)?, sort: parse_list("sort", sort, ",", sort_key)? })
+        Ok(RowSelection {
+            filter: parse_list("filter", filter, "and", condition)?,
+            sort: parse_list("sort", sort, ",", sort_key)?,
+        })
     }
 
     pub fn is_empty(&self) -> bool {
@@ -83,11 +89,21 @@ impl Lexeme {
     }
 }
 
-fn parse_list<T>(field: &str, text: &str, separator: &str, parse_item: fn(&[Lexeme]) -> Result<T>) -> Result<Vec<T>> {
+fn parse_list<T>(
+    field: &str,
+    text: &str,
+    separator: &str,
+    parse_item: fn(&[Lexeme]) -> Result<T>,
+) -> Result<Vec<T>> {
     if text.chars().count() > MAX_CHARS || text.contains('\0') {
-        return Err(Error::invalid(field, format!("use at most {MAX_CHARS} characters, and no zero bytes")));
+        return Err(Error::invalid(
+            field,
+            format!("use at most {MAX_CHARS} characters, and no zero bytes"),
+        ));
     }
-    let tokens = tokenize(text).ok_or_else(|| Error::invalid(field, "a quote is not closed; inside quotes, write a quote twice"))?;
+    let tokens = tokenize(text).ok_or_else(|| {
+        Error::invalid(field, "a quote is not closed; inside quotes, write a quote twice")
+    })?;
     if tokens.is_empty() {
         return Ok(vec![]);
     }
@@ -110,7 +126,12 @@ fn tokenize(text: &str) -> Option<Vec<Lexeme>> {
                 text.push(next);
             }
         } else {
-            let continues = |c: &char| first != ',' && *c != ',' && !c.is_whitespace() && SIGNS.contains(*c) == SIGNS.contains(first);
+            let continues = |c: &char| {
+                first != ','
+                    && *c != ','
+                    && !c.is_whitespace()
+                    && SIGNS.contains(*c) == SIGNS.contains(first)
+            };
             text.push(first);
             text.extend(std::iter::from_fn(|| chars.next_if(continues)));
         }
@@ -128,14 +149,24 @@ fn condition(tokens: &[Lexeme]) -> Result<RowCondition> {
     let (column, rest) = tokens.split_first().ok_or_else(unreadable)?;
     let predicate = match rest {
         [is, null] if is.is("is") && null.is("null") => RowPredicate::IsNull,
-        [is, not, null] if is.is("is") && not.is("not") && null.is("null") => RowPredicate::IsNotNull,
+        [is, not, null] if is.is("is") && not.is("not") && null.is("null") => {
+            RowPredicate::IsNotNull
+        }
         [word, value] if word.is("contains") => RowPredicate::Contains(value.text.clone()),
         [_, value] if value.is("null") => {
-            return Err(Error::invalid("filter", "write \"is null\" or \"is not null\" for missing values, or 'NULL' for that text"));
+            return Err(Error::invalid(
+                "filter",
+                "write \"is null\" or \"is not null\" for missing values, or 'NULL' for that text",
+            ));
         }
-        [sign, value] if sign.is("!=") => RowPredicate::Compare(RowOperator::NotEqual, value.text.clone()),
+        [sign, value] if sign.is("!=") => {
+            RowPredicate::Compare(RowOperator::NotEqual, value.text.clone())
+        }
         [sign, value] => {
-            let operator = RowOperator::ALL.into_iter().find(|operator| sign.is(operator.sql())).ok_or_else(unreadable)?;
+            let operator = RowOperator::ALL
+                .into_iter()
+                .find(|operator| sign.is(operator.sql()))
+                .ok_or_else(unreadable)?;
             RowPredicate::Compare(operator, value.text.clone())
         }
         _ => return Err(unreadable()),
@@ -146,8 +177,16 @@ fn condition(tokens: &[Lexeme]) -> Result<RowCondition> {
 fn sort_key(tokens: &[Lexeme]) -> Result<SortKey> {
     match tokens {
         [column] => Ok(SortKey { column: column.text.clone(), is_descending: false }),
-        [column, way] if way.is("asc") || way.is("desc") => Ok(SortKey { column: column.text.clone(), is_descending: way.is("desc") }),
-        _ => Err(Error::invalid("sort", format!("\"{}\" is not a sort order; write it like \"total desc, name\"", excerpt(tokens)))),
+        [column, way] if way.is("asc") || way.is("desc") => {
+            Ok(SortKey { column: column.text.clone(), is_descending: way.is("desc") })
+        }
+        _ => Err(Error::invalid(
+            "sort",
+            format!(
+                "\"{}\" is not a sort order; write it like \"total desc, name\"",
+                excerpt(tokens)
+            ),
+        )),
     }
 }
 
@@ -170,21 +209,46 @@ mod tests {
             ("`and` is null", "and", IsNull),
             ("größe IS NOT NULL", "größe", IsNotNull),
         ] {
-            assert_eq!(RowSelection::parse(text, "").unwrap().filter, [RowCondition { column: column.into(), predicate }], "{text}");
+            assert_eq!(
+                RowSelection::parse(text, "").unwrap().filter,
+                [RowCondition { column: column.into(), predicate }],
+                "{text}"
+            );
         }
         let both = RowSelection::parse("a = 1 AND b < 2", "a DESC,\"b, c\"").unwrap();
         assert_eq!(both.filter.len(), 2);
-        assert_eq!(Vec::from_iter(both.sort.iter().map(|key| (key.column.as_str(), key.is_descending))), [("a", true), ("b, c", false)]);
+        assert_eq!(
+            Vec::from_iter(both.sort.iter().map(|key| (key.column.as_str(), key.is_descending))),
+            [("a", true), ("b, c", false)]
+        );
         assert!(RowSelection::parse(" ", "").unwrap().is_empty());
     }
 
     #[test]
     fn nothing_is_guessed() {
-        for filter in ["a", "a =", "a = 1 or b = 2", "a = 1 and", "a = 'b", "a = null", "a like b", "a = b c", "a = '\0'"] {
-            assert_eq!(RowSelection::parse(filter, "").unwrap_err().field.as_deref(), Some("filter"), "{filter}");
+        for filter in [
+            "a",
+            "a =",
+            "a = 1 or b = 2",
+            "a = 1 and",
+            "a = 'b",
+            "a = null",
+            "a like b",
+            "a = b c",
+            "a = '\0'",
+        ] {
+            assert_eq!(
+                RowSelection::parse(filter, "").unwrap_err().field.as_deref(),
+                Some("filter"),
+                "{filter}"
+            );
         }
         for sort in ["a down", "a,", "a desc b", &"a".repeat(MAX_CHARS + 1)] {
-            assert_eq!(RowSelection::parse("", sort).unwrap_err().field.as_deref(), Some("sort"), "{sort}");
+            assert_eq!(
+                RowSelection::parse("", sort).unwrap_err().field.as_deref(),
+                Some("sort"),
+                "{sort}"
+            );
         }
     }
 }

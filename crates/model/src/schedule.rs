@@ -1,14 +1,16 @@
-//! A backup schedule: when a cluster or a group is backed up automatically, to which storages, and how long the backups are kept.
+//! A backup schedule: when a cluster or a group is backed up automatically, to which storages, and
+//! how long the backups are kept.
 
 pub use crate::timing::{TimeOfDay, Timing, Weekday, Window};
 use crate::{
-    BackupId, ClusterId, ClusterName, GroupBackupId, GroupId, Name, ProjectId, ScheduleId, StorageId, Time, cluster::Cluster, group::Group,
-    retention::Retention,
+    BackupId, ClusterId, ClusterName, GroupBackupId, GroupId, Name, ProjectId, ScheduleId,
+    StorageId, Time, cluster::Cluster, group::Group, retention::Retention,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The subject of a schedule's backups: one cluster, or all members of a group at one consistent point.
+/// The subject of a schedule's backups: one cluster, or all members of a group at one consistent
+/// point.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Owner {
@@ -64,16 +66,18 @@ impl std::fmt::Display for Owner {
     }
 }
 
-/// What happens to a run of a schedule if the previous backup is still running: `skip` the run, or `queue` the run until the previous
-/// backup ends.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
+/// What happens to a run of a schedule if the previous backup is still running: `skip` the run, or
+/// `queue` the run until the previous backup ends.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Overlap {
     /// The run is skipped and recorded as skipped.
     #[default]
     Skip,
-    /// The run starts when the previous backup ends, unless that is too late. If several runs are due, only the latest
-    /// one starts.
+    /// The run starts when the previous backup ends, unless that is too late. If several runs are
+    /// due, only the latest one starts.
     Queue,
 }
 
@@ -99,8 +103,8 @@ pub struct Schedule {
     pub retention: Retention,
     /// Never empty.
     pub storages: Vec<StorageId>,
-    /// The days to keep the copies in some storages, if shorter than the backups' retention. At least one storage keeps its copies as long
-    /// as the backups.
+    /// The days to keep the copies in some storages, if shorter than the backups' retention. At
+    /// least one storage keeps its copies as long as the backups.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copy_retention: BTreeMap<StorageId, i64>,
     #[serde(default)]
@@ -115,8 +119,8 @@ pub struct Schedule {
     pub created_at: Time,
 }
 
-/// Status of a schedule's run: `started`, `missed` (it could not start in time) or `skipped` (the previous backup was
-/// still running).
+/// Status of a schedule's run: `started`, `missed` (it could not start in time) or `skipped` (the
+/// previous backup was still running).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RunStatus {
@@ -156,12 +160,21 @@ mod tests {
         });
         let of_cluster: Schedule = serde_json::from_value(doc.clone()).unwrap();
         assert_eq!(of_cluster.owner.to_string(), "cluster shop");
-        let shorter = Schedule { copy_retention: [(of_cluster.storages[0].clone(), 7)].into(), ..of_cluster.clone() };
-        assert_eq!(serde_json::from_value::<Schedule>(serde_json::to_value(&shorter).unwrap()).unwrap(), shorter);
+        let shorter = Schedule {
+            copy_retention: [(of_cluster.storages[0].clone(), 7)].into(),
+            ..of_cluster.clone()
+        };
+        assert_eq!(
+            serde_json::from_value::<Schedule>(serde_json::to_value(&shorter).unwrap()).unwrap(),
+            shorter
+        );
         assert_eq!(serde_json::to_value(&of_cluster).unwrap()["cluster"], doc["cluster"]);
         let fields = doc.as_object_mut().unwrap();
         fields.retain(|name, _| !name.starts_with("cluster"));
-        fields.extend([("group".into(), serde_json::json!(GroupId::new())), ("group_name".into(), serde_json::json!("store"))]);
+        fields.extend([
+            ("group".into(), serde_json::json!(GroupId::new())),
+            ("group_name".into(), serde_json::json!("store")),
+        ]);
         let of_group: Schedule = serde_json::from_value(doc.clone()).unwrap();
         assert!(of_group.owner.to_string() == "group store");
         assert!(of_group.owner.cluster().is_none());

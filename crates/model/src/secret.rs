@@ -1,11 +1,11 @@
-//! Secrets are never printed, and are generated from an alphabet without characters that are easy to confuse. Their memory is not wiped
-//! when they are dropped.
+//! Secrets are never printed, and are generated from an alphabet without characters that are easy
+//! to confuse. Their memory is not wiped when they are dropped.
 
 use crate::{Error, Result, text};
 use serde::{Deserialize, Serialize};
 
-/// A secret text. `Debug` shows dots. Serialising reveals it, because the encrypted columns and the calls to agents must carry it: never
-/// serialise one into a log or a reply.
+/// A secret text. `Debug` shows dots. Serialising reveals it, because the encrypted columns and the
+/// calls to agents must carry it: never serialise one into a log or a reply.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
@@ -38,17 +38,21 @@ impl Secret {
 
 /// Encrypts secrets, so that they cannot be read from the disk without the key.
 pub trait Seal: Send + Sync {
-    /// Encrypts `plain`, bound to `owner` and `kind`: it can only be decrypted with the same two values.
+    /// Encrypts `plain`, bound to `owner` and `kind`: it can only be decrypted with the same two
+    /// values.
     fn seal(&self, owner: &str, kind: &str, plain: &[u8]) -> Result<String>;
     /// Decrypts the result of `seal`.
     fn open(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>>;
 }
 
-/// Extracts the recovery key from the text of a key file or a recovery kit. Removes quotes, which a spreadsheet may have added.
+/// Extracts the recovery key from the text of a key file or a recovery kit. Removes quotes, which a
+/// spreadsheet may have added.
 pub fn recovery_key(text: &str) -> Result<Secret> {
-    let kit: Option<serde_json::Value> = text.trim_start().starts_with('{').then(|| serde_json::from_str(text).ok()).flatten();
+    let kit: Option<serde_json::Value> =
+        text.trim_start().starts_with('{').then(|| serde_json::from_str(text).ok()).flatten();
     let text = kit.as_ref().and_then(|kit| kit["key"].as_str()).unwrap_or(text);
-    let mut words = text::list(text).map(|word| word.trim_matches('"')).filter(|word| !word.is_empty());
+    let mut words =
+        text::list(text).map(|word| word.trim_matches('"')).filter(|word| !word.is_empty());
     match (words.next(), words.next()) {
         (Some(key), None) => Ok(Secret::new(key)),
         (None, _) => Err(Error::invalid("key", "the recovery key is empty")),
@@ -76,7 +80,9 @@ mod tests {
 
     #[test]
     fn a_recovery_key_is_found_in_its_file() {
-        for text in ["abc23", " abc23\n\n", "\"abc23\"\n", "abc23;;\n", r#"{"format":"x","key":"abc23"}"#] {
+        for text in
+            ["abc23", " abc23\n\n", "\"abc23\"\n", "abc23;;\n", r#"{"format":"x","key":"abc23"}"#]
+        {
             assert_eq!(recovery_key(text).unwrap().reveal(), "abc23", "{text}");
         }
         for bad in ["", "\n", "the key: abc23", "abc\n23", "{\"format\":\"x\"} x"] {

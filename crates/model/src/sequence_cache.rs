@@ -1,14 +1,17 @@
-//! Remembers the sequences of a server between checks, as reading thousands of them each time costs too much.
+//! Remembers the sequences of a server between checks, as reading thousands of them each time costs
+//! too much.
 
 use crate::node_limit::NodeLimit;
 use std::collections::HashMap;
 
-/// About this many sequences are read in rotation in each round, to catch changes that no activity counter shows.
+/// About this many sequences are read in rotation in each round, to catch changes that no activity
+/// counter shows.
 const READ_IN_TURN: usize = 50;
 /// A sequence that is this full is read in every round, so that its alert clears soon after a fix.
 const ALWAYS_READ_PERCENT: f64 = 75.0;
 
-/// In each round, a driver asks [`Self::is_due`] about every sequence, records those that are, and calls [`Self::finish_round`].
+/// In each round, a driver asks [`Self::is_due`] about every sequence, records those that are, and
+/// calls [`Self::finish_round`].
 #[derive(Debug, Default)]
 pub struct SequenceCache {
     entries: HashMap<String, Entry>,
@@ -25,19 +28,21 @@ struct Entry {
 }
 
 impl SequenceCache {
-    /// Marks the sequence as still existing, and returns whether it must be read in this round. `activity` is a number that is cheap to get
-    /// and changes when the sequence is used. It is `None` for a sequence that was not used lately.
+    /// Marks the sequence as still existing, and returns whether it must be read in this round.
+    /// `activity` is a number that is cheap to get and changes when the sequence is used. It is
+    /// `None` for a sequence that was not used lately.
     pub fn is_due(&mut self, key: &str, activity: Option<u64>) -> bool {
         let turns = self.entries.len().div_ceil(READ_IN_TURN);
         let Some(entry) = self.entries.get_mut(key) else { return true };
         entry.listed_in_round = self.round;
         let was_used = activity.is_some() && activity != entry.activity;
-        let is_near_end = entry.limit.as_ref().is_some_and(|limit| limit.percent() >= ALWAYS_READ_PERCENT);
+        let is_near_end =
+            entry.limit.as_ref().is_some_and(|limit| limit.percent() >= ALWAYS_READ_PERCENT);
         was_used || is_near_end || entry.turn % turns == self.round % turns
     }
 
-    /// Stores a sequence's reading. `activity` is the value that the next round will see unless a client uses the sequence. `limit` is
-    /// `None` for a sequence that has generated no value.
+    /// Stores a sequence's reading. `activity` is the value that the next round will see unless a
+    /// client uses the sequence. `limit` is `None` for a sequence that has generated no value.
     pub fn record(&mut self, key: String, activity: Option<u64>, limit: Option<NodeLimit>) {
         let turn = match self.entries.get(&key) {
             Some(entry) => entry.turn,
@@ -55,7 +60,11 @@ impl SequenceCache {
         self.round += 1;
         self.entries.retain(|_, entry| entry.listed_in_round == round);
         let limits = self.entries.values().filter_map(|entry| entry.limit.as_ref());
-        limits.max_by(|a, b| a.percent().total_cmp(&b.percent()).then_with(|| a.object.cmp(&b.object))).cloned()
+        limits
+            .max_by(|a, b| {
+                a.percent().total_cmp(&b.percent()).then_with(|| a.object.cmp(&b.object))
+            })
+            .cloned()
     }
 }
 
@@ -73,7 +82,8 @@ mod tests {
         for (number, (activity, last)) in sequences.iter().enumerate() {
             let key = number.to_string();
             if cache.is_due(&key, *activity) {
-                let limit = Sequence { last: *last, step: 1, min: 1, max: 100 }.limit(key.clone(), "");
+                let limit =
+                    Sequence { last: *last, step: 1, min: 1, max: 100 }.limit(key.clone(), "");
                 cache.record(key, *activity, Some(limit));
                 read += 1;
             }

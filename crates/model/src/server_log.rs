@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Severity of a log entry: `info`, `warning` or `error`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum LogSeverity {
     #[default]
@@ -24,7 +26,8 @@ pub struct LogEntry {
     pub severity: LogSeverity,
     /// Whether it records a slow query or command.
     pub slow: bool,
-    /// The entry as the server wrote it, in one or several lines. A long entry is cut and ends with `…`.
+    /// The entry as the server wrote it, in one or several lines. A long entry is cut and ends with
+    /// `…`.
     pub text: String,
 }
 
@@ -38,7 +41,8 @@ pub struct LogFilter {
     /// The minimum severity.
     pub severity: LogSeverity,
     pub only_slow: bool,
-    /// Whether queries and their values are removed from the entries. That happens first, so they are not searched either.
+    /// Whether queries and their values are removed from the entries. That happens first, so they
+    /// are not searched either.
     pub hides_queries: bool,
 }
 

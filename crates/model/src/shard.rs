@@ -1,4 +1,5 @@
-//! Shards: each key belongs to a hash slot, and each slot to one shard, which has a primary and replicas of its own.
+//! Shards: each key belongs to a hash slot, and each slot to one shard, which has a primary and
+//! replicas of its own.
 
 use crate::{Error, NodeId, Result, backup::Facts};
 use serde::{Deserialize, Serialize};
@@ -41,7 +42,9 @@ impl HashSlots {
     }
 
     pub fn contains(&self, slot: u16) -> bool {
-        self.0.get(self.0.partition_point(|range| *range.end() < slot)).is_some_and(|range| range.contains(&slot))
+        self.0
+            .get(self.0.partition_point(|range| *range.end() < slot))
+            .is_some_and(|range| range.contains(&slot))
     }
 
     pub fn intersection(&self, other: &HashSlots) -> HashSlots {
@@ -56,7 +59,8 @@ impl HashSlots {
     pub fn is_partition<'a>(sets: impl Iterator<Item = &'a HashSlots>) -> bool {
         let mut ranges: Vec<_> = sets.flat_map(HashSlots::ranges).collect();
         ranges.sort_by_key(|range| range.start());
-        ranges.iter().try_fold(0, |next, range| (*range.start() == next).then(|| range.end() + 1)) == Some(SLOT_COUNT)
+        ranges.iter().try_fold(0, |next, range| (*range.start() == next).then(|| range.end() + 1))
+            == Some(SLOT_COUNT)
     }
 
     fn from_ranges(mut ranges: Vec<RangeInclusive<u16>>) -> HashSlots {
@@ -64,7 +68,9 @@ impl HashSlots {
         let mut merged: Vec<RangeInclusive<u16>> = vec![];
         for range in ranges {
             match merged.last_mut() {
-                Some(last) if *range.start() <= last.end() + 1 => *last = *last.start()..=*last.end().max(range.end()),
+                Some(last) if *range.start() <= last.end() + 1 => {
+                    *last = *last.start()..=*last.end().max(range.end())
+                }
                 _ => merged.push(range),
             }
         }
@@ -74,13 +80,17 @@ impl HashSlots {
 
 impl FromIterator<u16> for HashSlots {
     fn from_iter<I: IntoIterator<Item = u16>>(slots: I) -> HashSlots {
-        HashSlots::from_ranges(slots.into_iter().filter(|slot| *slot < SLOT_COUNT).map(|slot| slot..=slot).collect())
+        HashSlots::from_ranges(
+            slots.into_iter().filter(|slot| *slot < SLOT_COUNT).map(|slot| slot..=slot).collect(),
+        )
     }
 }
 
 impl fmt::Display for HashSlots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let one = |r: &RangeInclusive<u16>| if r.len() == 1 { r.start().to_string() } else { format!("{}-{}", r.start(), r.end()) };
+        let one = |r: &RangeInclusive<u16>| {
+            if r.len() == 1 { r.start().to_string() } else { format!("{}-{}", r.start(), r.end()) }
+        };
         f.write_str(&self.0.iter().map(one).collect::<Vec<_>>().join(","))
     }
 }
@@ -95,8 +105,11 @@ impl FromStr for HashSlots {
             let last = last.parse().ok()?;
             (first <= last && last < SLOT_COUNT).then_some(first..=last)
         };
-        let ranges = text.split(',').filter(|part| !part.is_empty()).map(range).collect::<Option<_>>();
-        ranges.map(HashSlots::from_ranges).ok_or_else(|| Error::malformed(format!("\"{}\" is no list of slots", crate::error::shown(text))))
+        let ranges =
+            text.split(',').filter(|part| !part.is_empty()).map(range).collect::<Option<_>>();
+        ranges.map(HashSlots::from_ranges).ok_or_else(|| {
+            Error::malformed(format!("\"{}\" is no list of slots", crate::error::shown(text)))
+        })
     }
 }
 
@@ -137,7 +150,8 @@ pub struct ShardState {
     pub memory_limit_bytes: Option<u64>,
     /// Whether the node serves keys. It does not while it cannot reach a majority of the primaries.
     pub is_up: bool,
-    /// The node's view of the topology. It is equal on nodes that agree on the nodes, their roles and their slots.
+    /// The node's view of the topology. It is equal on nodes that agree on the nodes, their roles
+    /// and their slots.
     pub view: String,
     /// Whether the node still lists nodes that were removed or rebuilt.
     pub knows_former_nodes: bool,
@@ -164,7 +178,8 @@ impl ShardFacts {
     }
 }
 
-/// Combines the results that each shard gave to one query: numbers are added, equal texts are given once, and others are listed.
+/// Combines the results that each shard gave to one query: numbers are added, equal texts are given
+/// once, and others are listed.
 pub fn total(answers: &[String]) -> String {
     match answers.iter().map(|answer| answer.trim().parse::<u64>()).collect::<Result<Vec<_>, _>>() {
         Ok(numbers) => numbers.into_iter().fold(0, u64::saturating_add).to_string(),
@@ -183,7 +198,9 @@ mod tests {
 
     #[test]
     fn sets_of_slots_are_read_and_written_as_ranges() {
-        for (text, written, len) in [("", "", 0), ("7,3-5,6", "3-7", 5), ("0-16383,9", "0-16383", 16384), ("9,1", "1,9", 2)] {
+        for (text, written, len) in
+            [("", "", 0), ("7,3-5,6", "3-7", 5), ("0-16383,9", "0-16383", 16384), ("9,1", "1,9", 2)]
+        {
             assert_eq!((slots(text).to_string(), slots(text).len()), (written.into(), len));
         }
         for wrong in ["16384", "5-4", "a", "1-", "-1", "[5->-abc]"] {
@@ -198,14 +215,18 @@ mod tests {
         for parts in 1..=MAX_SHARDS as usize {
             assert!(HashSlots::is_partition(HashSlots::even(parts).iter()), "{parts}");
         }
-        for sets in [["0-9", "11-16383"], ["0-9", "9-16383"], ["0-9", "10-16382"], ["1-9", "10-16383"]] {
+        for sets in
+            [["0-9", "11-16383"], ["0-9", "9-16383"], ["0-9", "10-16382"], ["1-9", "10-16383"]]
+        {
             assert!(!HashSlots::is_partition(sets.map(slots).iter()), "{sets:?}");
         }
     }
 
     #[test]
     fn numbers_of_shards_are_added() {
-        for (answers, all) in [(["2", "40"], "42"), (["PONG", "PONG"], "PONG"), (["a", "1"], "a\n1")] {
+        for (answers, all) in
+            [(["2", "40"], "42"), (["PONG", "PONG"], "PONG"), (["a", "1"], "a\n1")]
+        {
             assert_eq!(total(&answers.map(String::from)), all);
         }
     }

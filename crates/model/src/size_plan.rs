@@ -22,7 +22,8 @@ pub struct SizePlan {
     /// Price of one node per month. `null` if no price is set.
     #[serde(default)]
     pub price_per_month: Option<f64>,
-    /// Why this host does not have enough resources for a node of this plan. `null` if the plan can be chosen.
+    /// Why this host does not have enough resources for a node of this plan. `null` if the plan can
+    /// be chosen.
     #[serde(default)]
     pub unavailable: Option<String>,
 }

@@ -1,4 +1,5 @@
-//! Single sign-on: the identity provider, the accounts that are linked to it, and the rights that its groups give.
+//! Single sign-on: the identity provider, the accounts that are linked to it, and the rights that
+//! its groups give.
 
 use crate::{Error, ProjectId, Result, Role, Time, UserId};
 use serde::{Deserialize, Serialize};
@@ -72,7 +73,8 @@ impl GroupGrant {
 }
 
 impl GroupMapping {
-    /// Some providers name a group by its path. So `dba` also matches `/dba`, but not `/sales/dba`, which other people may manage.
+    /// Some providers name a group by its path. So `dba` also matches `/dba`, but not `/sales/dba`,
+    /// which other people may manage.
     fn matches(&self, group: &str) -> bool {
         group == self.group || group.strip_prefix('/') == Some(self.group.as_str())
     }
@@ -85,7 +87,11 @@ impl SsoSettings {
         if account.issuer != self.issuer {
             return rights;
         }
-        for mapping in self.mappings.iter().filter(|mapping| account.groups.iter().any(|group| mapping.matches(group))) {
+        for mapping in self
+            .mappings
+            .iter()
+            .filter(|mapping| account.groups.iter().any(|group| mapping.matches(group)))
+        {
             match &mapping.grant {
                 GroupGrant::Administrator => rights.administrator = true,
                 GroupGrant::Member { project, role } => rights.grant(project.clone(), *role),
@@ -96,7 +102,8 @@ impl SsoSettings {
 }
 
 impl LinkedAccount {
-    /// When the user's sessions and tokens stop working, unless the provider confirms the person again.
+    /// When the user's sessions and tokens stop working, unless the provider confirms the person
+    /// again.
     pub fn confirmed_until(&self) -> Option<Time> {
         self.confirmed_at.map(|at| at.plus_seconds(CONFIRMATION_HOURS * 3600))
     }
@@ -123,13 +130,18 @@ impl UserRights {
     }
 }
 
-/// Checks the page to open after a sign-in. Browsers read `\` as `/` and skip tabs and line breaks, so these could hide another site.
+/// Checks the page to open after a sign-in. Browsers read `\` as `/` and skip tabs and line breaks,
+/// so these could hide another site.
 pub fn check_return_address(path: &str) -> Result<()> {
-    let is_own = path.starts_with('/') && !path.starts_with("//") && !path.contains(|c: char| c == '\\' || c.is_control());
+    let is_own = path.starts_with('/')
+        && !path.starts_with("//")
+        && !path.contains(|c: char| c == '\\' || c.is_control());
     if is_own && path.len() <= RETURN_ADDRESS_MAX {
         return Ok(());
     }
-    let why = format!("the return address must be a path of this dashboard with at most {RETURN_ADDRESS_MAX} bytes, such as /p/default");
+    let why = format!(
+        "the return address must be a path of this dashboard with at most {RETURN_ADDRESS_MAX} bytes, such as /p/default"
+    );
     Err(Error::invalid("next", why))
 }
 
@@ -154,8 +166,12 @@ mod tests {
     #[test]
     fn the_highest_role_of_the_matching_groups_counts() {
         let project = ProjectId::new();
-        let member = |group: &str, role| GroupMapping { group: group.into(), grant: GroupGrant::Member { project: project.clone(), role } };
-        let administrator = GroupMapping { group: "/it/root".into(), grant: GroupGrant::Administrator };
+        let member = |group: &str, role| GroupMapping {
+            group: group.into(),
+            grant: GroupGrant::Member { project: project.clone(), role },
+        };
+        let administrator =
+            GroupMapping { group: "/it/root".into(), grant: GroupGrant::Administrator };
         let settings = SsoSettings {
             name: "Example".into(),
             issuer: ISSUER.into(),
@@ -164,7 +180,11 @@ mod tests {
             groups_claim: "groups".into(),
             ca: None,
             required: false,
-            mappings: vec![member("dba", Role::Admin), member("staff", Role::Viewer), administrator],
+            mappings: vec![
+                member("dba", Role::Admin),
+                member("staff", Role::Viewer),
+                administrator,
+            ],
         };
         for (groups, role, is_administrator) in [
             (vec![], None, false),
@@ -174,9 +194,16 @@ mod tests {
             (vec!["/it/root"], None, true),
         ] {
             let rights = settings.mapped_rights(&account(&groups));
-            assert_eq!((rights.roles.get(&project).copied(), rights.administrator), (role, is_administrator), "{groups:?}");
+            assert_eq!(
+                (rights.roles.get(&project).copied(), rights.administrator),
+                (role, is_administrator),
+                "{groups:?}"
+            );
         }
-        let elsewhere = LinkedAccount { issuer: "https://other.example".into(), ..account(&["dba", "/it/root"]) };
+        let elsewhere = LinkedAccount {
+            issuer: "https://other.example".into(),
+            ..account(&["dba", "/it/root"])
+        };
         assert!(settings.mapped_rights(&elsewhere).is_empty());
     }
 
@@ -194,8 +221,20 @@ mod tests {
             assert_eq!(check_return_address(own), Ok(()), "{own}");
         }
         let long = format!("/{}", "a".repeat(RETURN_ADDRESS_MAX));
-        for bad in ["", "https://other.example", "//other.example", "/\\other.example", "/\t/other.example", "javascript:1", &long] {
-            assert_eq!(check_return_address(bad).unwrap_err().field.as_deref(), Some("next"), "{bad:?}");
+        for bad in [
+            "",
+            "https://other.example",
+            "//other.example",
+            "/\\other.example",
+            "/\t/other.example",
+            "javascript:1",
+            &long,
+        ] {
+            assert_eq!(
+                check_return_address(bad).unwrap_err().field.as_deref(),
+                Some("next"),
+                "{bad:?}"
+            );
         }
     }
 }

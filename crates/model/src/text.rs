@@ -1,5 +1,6 @@
-//! Helpers for text. Files are decoded as editors, Windows and spreadsheets save them: with a byte-order mark, in UTF-16, with any line
-//! ends. A misread key or password fails when it is needed most, so input that is not certainly text is refused.
+//! Helpers for text. Files are decoded as editors, Windows and spreadsheets save them: with a
+//! byte-order mark, in UTF-16, with any line ends. A misread key or password fails when it is
+//! needed most, so input that is not certainly text is refused.
 
 use crate::{Error, Result, Time};
 use std::fmt::Display;
@@ -9,13 +10,17 @@ const MARK: char = '\u{feff}';
 /// Decodes a UTF-8 or UTF-16 file, and converts its line ends to `\n`.
 pub fn read(bytes: &[u8]) -> Result<String> {
     // Some programs end a file with a NUL byte.
-    let is_ended_so = |rest: &&[u8]| rest.ends_with(b"\n") && rest.len() > 1 && rest.is_ascii() && !rest.contains(&0);
+    let is_ended_so = |rest: &&[u8]| {
+        rest.ends_with(b"\n") && rest.len() > 1 && rest.is_ascii() && !rest.contains(&0)
+    };
     let bytes = bytes.strip_suffix(b"\0").filter(is_ended_so).unwrap_or(bytes);
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
         _ if bytes.contains(&0) => unmarked_utf16(bytes)?,
-        _ => std::str::from_utf8(bytes).map_err(|_| unreadable("it is neither UTF-8 nor UTF-16"))?.to_string(),
+        _ => std::str::from_utf8(bytes)
+            .map_err(|_| unreadable("it is neither UTF-8 nor UTF-16"))?
+            .to_string(),
     };
     if text.contains('\0') {
         return Err(unreadable("it contains zero bytes"));
@@ -38,8 +43,8 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String> {
     }
 }
 
-/// Decodes UTF-16 without a byte-order mark. The zero bytes of Latin letters and line ends show the byte order, if most characters are of
-/// that kind.
+/// Decodes UTF-16 without a byte-order mark. The zero bytes of Latin letters and line ends show the
+/// byte order, if most characters are of that kind.
 fn unmarked_utf16(bytes: &[u8]) -> Result<String> {
     let zeros = |odd: usize| bytes.iter().skip(odd).step_by(2).filter(|b| **b == 0).count();
     match (zeros(0), zeros(1)) {
@@ -49,13 +54,17 @@ fn unmarked_utf16(bytes: &[u8]) -> Result<String> {
     }
 }
 
-/// Returns the only non-blank line of a file with a password, secret or key. Spaces in the line are kept, as they may belong to a password.
+/// Returns the only non-blank line of a file with a password, secret or key. Spaces in the line are
+/// kept, as they may belong to a password.
 pub fn one_line(text: &str) -> Result<&str> {
     let mut lines = text.lines().filter(|line| !line.trim().is_empty());
     match (lines.next(), lines.count()) {
         (Some(line), 0) => Ok(line),
         (None, _) => Err(Error::malformed("the input is empty")),
-        (_, more) => Err(Error::malformed(format!("the input has {} lines, but only one line is allowed", more + 1))),
+        (_, more) => Err(Error::malformed(format!(
+            "the input has {} lines, but only one line is allowed",
+            more + 1
+        ))),
     }
 }
 
@@ -114,7 +123,8 @@ pub fn with_times(text: &str, shown: impl Fn(Time) -> String) -> String {
 
 /// Splits a list at commas, semicolons, spaces and line ends.
 pub fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| c.is_whitespace() || matches!(c, ',' | ';' | MARK)).filter(|item| !item.is_empty())
+    text.split(|c: char| c.is_whitespace() || matches!(c, ',' | ';' | MARK))
+        .filter(|item| !item.is_empty())
 }
 
 #[cfg(test)]
@@ -155,9 +165,16 @@ mod tests {
     #[test]
     fn what_is_not_surely_text_is_refused() {
         let odd = [&utf16(&format!("{MARK}a"), u16::to_le_bytes)[..], b"x"].concat();
-        for bad in
-            [&b"cl\xe9"[..], b"a\0b", b"abcde\0", b"a\0b\0c\0\0d", b"PK\x03\x04\0\0\0\0", &odd, &[0xff, 0xfe, 0, 0xd8], &[0xff, 0xfe, 0, 0]]
-        {
+        for bad in [
+            &b"cl\xe9"[..],
+            b"a\0b",
+            b"abcde\0",
+            b"a\0b\0c\0\0d",
+            b"PK\x03\x04\0\0\0\0",
+            &odd,
+            &[0xff, 0xfe, 0, 0xd8],
+            &[0xff, 0xfe, 0, 0],
+        ] {
             assert!(read(bad).unwrap_err().message.contains("UTF-8"), "{bad:?}");
         }
     }
@@ -174,7 +191,10 @@ mod tests {
 
     #[test]
     fn one_is_no_plural() {
-        assert_eq!([count(1, "gap"), count(2, "gap"), count(0, "copy"), count(7, "day")], ["1 gap", "2 gaps", "0 copies", "7 days"]);
+        assert_eq!(
+            [count(1, "gap"), count(2, "gap"), count(0, "copy"), count(7, "day")],
+            ["1 gap", "2 gaps", "0 copies", "7 days"]
+        );
     }
 
     #[test]

@@ -4,7 +4,9 @@ use crate::{Error, Result, amount, error::shown};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Threshold {
     DiskPercent,
@@ -34,7 +36,9 @@ pub struct Row {
 impl Row {
     /// Reads `80%`, `64MB` or `2h` as a number in the unit that ends the threshold's name.
     pub fn parse_with_unit(&self, text: &str) -> Option<u64> {
-        let duration = |unit: u64| amount::duration(text).filter(|ms| ms.is_multiple_of(unit)).map(|ms| ms / unit);
+        let duration = |unit: u64| {
+            amount::duration(text).filter(|ms| ms.is_multiple_of(unit)).map(|ms| ms / unit)
+        };
         text.trim().parse().ok().or_else(|| match self.name.rsplit('_').next()? {
             "percent" => text.trim().strip_suffix('%')?.trim_end().parse().ok(),
             "bytes" => amount::size(text),
@@ -46,24 +50,96 @@ impl Row {
     }
 }
 
-const fn row(threshold: Threshold, name: &'static str, default: u64, (least, most): (u64, u64), meaning: &'static str) -> Row {
+const fn row(
+    threshold: Threshold,
+    name: &'static str,
+    default: u64,
+    (least, most): (u64, u64),
+    meaning: &'static str,
+) -> Row {
     Row { threshold, name, default, least, most, meaning }
 }
 
 /// All thresholds, in display order.
 pub const ALL: [Row; 12] = [
-    row(Threshold::DiskPercent, "disk_percent", 80, (1, 100), "Disk usage for the first alert, in percent"),
-    row(Threshold::DiskCriticalPercent, "disk_critical_percent", 95, (1, 100), "Disk usage for the second alert, in percent"),
+    row(
+        Threshold::DiskPercent,
+        "disk_percent",
+        80,
+        (1, 100),
+        "Disk usage for the first alert, in percent",
+    ),
+    row(
+        Threshold::DiskCriticalPercent,
+        "disk_critical_percent",
+        95,
+        (1, 100),
+        "Disk usage for the second alert, in percent",
+    ),
     row(Threshold::CpuPercent, "cpu_percent", 90, (1, 100), "CPU usage of the host, in percent"),
-    row(Threshold::MemoryPercent, "memory_percent", 90, (1, 100), "Memory usage of the host without caches, in percent"),
-    row(Threshold::UsageMinutes, "usage_minutes", 15, (1, 1440), "How long CPU or memory usage must stay above the threshold, in minutes"),
-    row(Threshold::LagBytes, "lag_bytes", 16 << 20, (1, 1 << 50), "Replication lag of a replica, in bytes"),
-    row(Threshold::LagSeconds, "lag_seconds", 60, (1, 86_400), "Replication lag of a replica, in seconds"),
-    row(Threshold::LagMinutes, "lag_minutes", 5, (1, 1440), "How long the replication lag must last, in minutes"),
-    row(Threshold::TransactionMinutes, "transaction_minutes", 60, (1, 43_200), "How long a transaction may be open, in minutes"),
-    row(Threshold::LockWaitMinutes, "lock_wait_minutes", 2, (1, 43_200), "How long a session may wait for a lock, in minutes"),
-    row(Threshold::PreparedMinutes, "prepared_minutes", 5, (1, 43_200), "How long a transaction may stay prepared, in minutes"),
-    row(Threshold::CertificateDays, "certificate_days", 14, (1, 365), "How many days before a certificate expires"),
+    row(
+        Threshold::MemoryPercent,
+        "memory_percent",
+        90,
+        (1, 100),
+        "Memory usage of the host without caches, in percent",
+    ),
+    row(
+        Threshold::UsageMinutes,
+        "usage_minutes",
+        15,
+        (1, 1440),
+        "How long CPU or memory usage must stay above the threshold, in minutes",
+    ),
+    row(
+        Threshold::LagBytes,
+        "lag_bytes",
+        16 << 20,
+        (1, 1 << 50),
+        "Replication lag of a replica, in bytes",
+    ),
+    row(
+        Threshold::LagSeconds,
+        "lag_seconds",
+        60,
+        (1, 86_400),
+        "Replication lag of a replica, in seconds",
+    ),
+    row(
+        Threshold::LagMinutes,
+        "lag_minutes",
+        5,
+        (1, 1440),
+        "How long the replication lag must last, in minutes",
+    ),
+    row(
+        Threshold::TransactionMinutes,
+        "transaction_minutes",
+        60,
+        (1, 43_200),
+        "How long a transaction may be open, in minutes",
+    ),
+    row(
+        Threshold::LockWaitMinutes,
+        "lock_wait_minutes",
+        2,
+        (1, 43_200),
+        "How long a session may wait for a lock, in minutes",
+    ),
+    row(
+        Threshold::PreparedMinutes,
+        "prepared_minutes",
+        5,
+        (1, 43_200),
+        "How long a transaction may stay prepared, in minutes",
+    ),
+    row(
+        Threshold::CertificateDays,
+        "certificate_days",
+        14,
+        (1, 365),
+        "How many days before a certificate expires",
+    ),
 ];
 
 /// The thresholds that were set.
@@ -81,7 +157,14 @@ impl Threshold {
     pub fn parse(name: &str) -> Result<&'static Row> {
         ALL.iter().find(|row| row.name == name).ok_or_else(|| {
             let known: Vec<_> = ALL.iter().map(|row| row.name).collect();
-            Error::invalid("thresholds", format!("\"{}\" is not a threshold; available thresholds: {}", shown(name), known.join(", ")))
+            Error::invalid(
+                "thresholds",
+                format!(
+                    "\"{}\" is not a threshold; available thresholds: {}",
+                    shown(name),
+                    known.join(", ")
+                ),
+            )
         })
     }
 }
@@ -91,14 +174,18 @@ impl Thresholds {
         self.0.get(&threshold).copied()
     }
 
-    /// Sets a threshold by name, after checking its range. `None` unsets it, so that the inherited value or the default applies.
+    /// Sets a threshold by name, after checking its range. `None` unsets it, so that the inherited
+    /// value or the default applies.
     pub fn set(&mut self, name: &str, value: Option<u64>) -> Result<()> {
         let row = Threshold::parse(name)?;
         match value {
             None => drop(self.0.remove(&row.threshold)),
             Some(n) if (row.least..=row.most).contains(&n) => drop(self.0.insert(row.threshold, n)),
             Some(n) => {
-                return Err(Error::invalid("thresholds", format!("{name}={n} is out of range; it must be {} to {}", row.least, row.most)));
+                return Err(Error::invalid(
+                    "thresholds",
+                    format!("{name}={n} is out of range; it must be {} to {}", row.least, row.most),
+                ));
             }
         }
         Ok(())
@@ -108,9 +195,15 @@ impl Thresholds {
         self.0.is_empty()
     }
 
-    /// The effective values of all thresholds: those of `self`, else those of `outer`, else the defaults.
+    /// The effective values of all thresholds: those of `self`, else those of `outer`, else the
+    /// defaults.
     pub fn over(&self, outer: &Thresholds) -> Thresholds {
-        let value = |row: &Row| (row.threshold, self.get(row.threshold).or(outer.get(row.threshold)).unwrap_or(row.default));
+        let value = |row: &Row| {
+            (
+                row.threshold,
+                self.get(row.threshold).or(outer.get(row.threshold)).unwrap_or(row.default),
+            )
+        };
         Thresholds(ALL.iter().map(value).collect())
     }
 
@@ -140,14 +233,21 @@ mod tests {
             ("lag_minutes", "90s", None),
             ("disk_percent", "5GB", None),
         ] {
-            assert_eq!(Threshold::parse(name).unwrap().parse_with_unit(text), value, "{name}={text}");
+            assert_eq!(
+                Threshold::parse(name).unwrap().parse_with_unit(text),
+                value,
+                "{name}={text}"
+            );
         }
     }
 
     #[test]
     fn the_list_has_each_by_its_name() {
         for row in &ALL {
-            assert_eq!((serde_json::to_value(row.threshold).unwrap(), row.threshold.row().name), (row.name.into(), row.name));
+            assert_eq!(
+                (serde_json::to_value(row.threshold).unwrap(), row.threshold.row().name),
+                (row.name.into(), row.name)
+            );
             assert!((row.least..=row.most).contains(&row.default), "{}", row.name);
         }
     }
@@ -162,15 +262,25 @@ mod tests {
         let cluster = set(&[("disk_percent", 70)]);
         let project = set(&[("disk_percent", 60), ("disk_critical_percent", 90)]);
         let all = cluster.over(&project);
-        assert_eq!((all.value(Threshold::DiskPercent), all.value(Threshold::DiskCriticalPercent)), (70, 90));
-        assert_eq!(Thresholds::default().over(&Thresholds::default()).value(Threshold::DiskPercent), 80);
+        assert_eq!(
+            (all.value(Threshold::DiskPercent), all.value(Threshold::DiskCriticalPercent)),
+            (70, 90)
+        );
+        assert_eq!(
+            Thresholds::default().over(&Thresholds::default()).value(Threshold::DiskPercent),
+            80
+        );
     }
 
     #[test]
     fn what_cannot_be_is_refused() {
         let mut all = Thresholds::default();
         for (name, value) in [("disk_percent", 0), ("disk_percent", 101), ("Disk", 5)] {
-            assert_eq!(all.set(name, Some(value)).unwrap_err().field.as_deref(), Some("thresholds"), "{name}={value}");
+            assert_eq!(
+                all.set(name, Some(value)).unwrap_err().field.as_deref(),
+                Some("thresholds"),
+                "{name}={value}"
+            );
         }
         assert!(all.set("disk_percent", None).is_ok());
         assert!(all.is_empty());

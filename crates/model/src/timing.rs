@@ -1,6 +1,7 @@
 //! When a schedule runs: days of the week and local times of day in a time zone.
 //!
-//! One pure planner in the control plane converts them to UTC, and handles changes of daylight saving time.
+//! One pure planner in the control plane converts them to UTC, and handles changes of daylight
+//! saving time.
 
 use crate::{Error, Result, error::shown, text};
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,19 @@ use std::collections::BTreeSet;
 const EVERY: &str = "every";
 
 /// Day of the week.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, utoipa::ToSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    utoipa::ToSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Weekday {
     Mon,
@@ -23,8 +36,17 @@ pub enum Weekday {
 }
 
 impl Weekday {
-    pub const ALL: [Weekday; 7] = [Weekday::Mon, Weekday::Tue, Weekday::Wed, Weekday::Thu, Weekday::Fri, Weekday::Sat, Weekday::Sun];
-    const NAMES: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
+    pub const ALL: [Weekday; 7] = [
+        Weekday::Mon,
+        Weekday::Tue,
+        Weekday::Wed,
+        Weekday::Thu,
+        Weekday::Fri,
+        Weekday::Sat,
+        Weekday::Sun,
+    ];
+    const NAMES: [&str; 7] =
+        ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 
     pub fn as_str(self) -> &'static str {
         &Weekday::NAMES[self as usize][..3]
@@ -37,14 +59,23 @@ impl Weekday {
     /// Parses the first three or more letters of a day's name: `mon`, `Thurs`, `friday`.
     pub fn parse(text: &str) -> Option<Weekday> {
         let text = text.to_lowercase();
-        Weekday::ALL.into_iter().find(|day| text.len() >= 3 && Weekday::NAMES[*day as usize].starts_with(&text))
+        Weekday::ALL
+            .into_iter()
+            .find(|day| text.len() >= 3 && Weekday::NAMES[*day as usize].starts_with(&text))
     }
 }
 
 /// Parses days of the week: `every`, `mon-fri`, `monday, wed`.
 pub fn days(text: &str) -> Result<BTreeSet<Weekday>> {
-    let bad =
-        |word: &str| Error::invalid("days", format!("\"{}\" is not a valid day; examples: mon,wed, mon-fri, weekdays, every", shown(word)));
+    let bad = |word: &str| {
+        Error::invalid(
+            "days",
+            format!(
+                "\"{}\" is not a valid day; examples: mon,wed, mon-fri, weekdays, every",
+                shown(word)
+            ),
+        )
+    };
     let text = ranges(text);
     if is_one_of(&text, &[EVERY, "daily"]) {
         return Ok(Timing::every_day());
@@ -85,13 +116,19 @@ pub(crate) fn is_am_or_pm(word: &str) -> bool {
 /// In `3-5pm` and `10-2am`, the first hour can be in either half of the day. In `3-5am` it cannot.
 fn refuse_unclear_hours(text: &str) -> Result<()> {
     let words: Vec<&str> = text::list(text).flat_map(|word| word.split('-')).collect();
-    let times: Vec<TimeOfDay> = words.iter().filter_map(|word| TimeOfDay::parse(word).ok()).collect();
+    let times: Vec<TimeOfDay> =
+        words.iter().filter_map(|word| TimeOfDay::parse(word).ok()).collect();
     let is_one_morning = times.is_sorted() && times.iter().all(|at| at.hour < 12);
     let names_half = |word: &str| word.ends_with(char::is_alphabetic);
-    let needs_half = |word: &str| TimeOfDay::parse(word).is_ok_and(|at| (1..=12).contains(&at.hour));
-    let is_mixed = words.iter().copied().any(names_half) && words.iter().any(|word| !names_half(word) && needs_half(word));
+    let needs_half =
+        |word: &str| TimeOfDay::parse(word).is_ok_and(|at| (1..=12).contains(&at.hour));
+    let is_mixed = words.iter().copied().any(names_half)
+        && words.iter().any(|word| !names_half(word) && needs_half(word));
     if is_mixed && !is_one_morning {
-        return Err(Error::invalid("times", format!("\"{}\" is unclear; add am or pm to each time, as in 3pm-5pm", shown(text))));
+        return Err(Error::invalid(
+            "times",
+            format!("\"{}\" is unclear; add am or pm to each time, as in 3pm-5pm", shown(text)),
+        ));
     }
     Ok(())
 }
@@ -100,7 +137,8 @@ fn is_one_of(text: &str, words: &[&str]) -> bool {
     words.iter().any(|word| text.trim().eq_ignore_ascii_case(word))
 }
 
-/// Parses times of day: `every` for every hour, `3, 15`, `03:30 15:45`, or `9-17` for every hour in that range.
+/// Parses times of day: `every` for every hour, `3, 15`, `03:30 15:45`, or `9-17` for every hour in
+/// that range.
 pub fn times(text: &str) -> Result<BTreeSet<TimeOfDay>> {
     let text = &ranges(text);
     if is_one_of(text, &[EVERY, "hourly"]) {
@@ -142,12 +180,20 @@ impl TimeOfDay {
             "noon" => clock("12"),
             other => clock(other),
         };
-        let found = found.filter(|at| at.second() == 0 && at.subsec_nanosecond() == 0).ok_or_else(|| TimeOfDay::bad(text))?;
+        let found = found
+            .filter(|at| at.second() == 0 && at.subsec_nanosecond() == 0)
+            .ok_or_else(|| TimeOfDay::bad(text))?;
         Ok(TimeOfDay { hour: found.hour().unsigned_abs(), minute: found.minute().unsigned_abs() })
     }
 
     fn bad(text: &str) -> Error {
-        Error::invalid("times", format!("\"{}\" is not a valid time of day; examples: 03:30, 3,15, 9-17, every (every hour)", shown(text)))
+        Error::invalid(
+            "times",
+            format!(
+                "\"{}\" is not a valid time of day; examples: 03:30, 3,15, 9-17, every (every hour)",
+                shown(text)
+            ),
+        )
     }
 
     /// The hour, if the time is on the hour. Otherwise `None`.
@@ -177,7 +223,8 @@ fn clock_24(text: &str) -> Option<jiff::civil::Time> {
     if (1..=2).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_digit()) {
         return jiff::civil::Time::new(text.parse().ok()?, 0, 0, 0).ok();
     }
-    let plain = text.contains(':') && text.bytes().all(|b| b.is_ascii_digit() || b":.".contains(&b));
+    let plain =
+        text.contains(':') && text.bytes().all(|b| b.is_ascii_digit() || b":.".contains(&b));
     let padded = if text.find(':') == Some(1) { format!("0{text}") } else { text.to_string() };
     plain.then(|| padded.parse().ok()).flatten()
 }
@@ -201,7 +248,8 @@ impl From<TimeOfDay> for String {
     }
 }
 
-/// Days of the week and local times of day, at least one of each. Every day is stored as all 7 days, and every hour as all 24 hours.
+/// Days of the week and local times of day, at least one of each. Every day is stored as all 7
+/// days, and every hour as all 24 hours.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
     pub days: BTreeSet<Weekday>,
@@ -218,12 +266,25 @@ impl Timing {
     pub fn new(days: BTreeSet<Weekday>, hours: BTreeSet<u8>, time_zone: &str) -> Result<Timing> {
         let times: Option<BTreeSet<_>> = hours.into_iter().map(TimeOfDay::of_hour).collect();
         let times = times.filter(|times| !times.is_empty());
-        Timing::at(days, times.ok_or_else(|| Error::invalid("hours", "choose at least one hour from 0 to 23, or every hour"))?, time_zone)
+        Timing::at(
+            days,
+            times.ok_or_else(|| {
+                Error::invalid("hours", "choose at least one hour from 0 to 23, or every hour")
+            })?,
+            time_zone,
+        )
     }
 
-    pub fn at(days: BTreeSet<Weekday>, times: BTreeSet<TimeOfDay>, time_zone: &str) -> Result<Timing> {
+    pub fn at(
+        days: BTreeSet<Weekday>,
+        times: BTreeSet<TimeOfDay>,
+        time_zone: &str,
+    ) -> Result<Timing> {
         if days.is_empty() {
-            return Err(Error::invalid("days", "choose at least one day from mon to sun, or every day"));
+            return Err(Error::invalid(
+                "days",
+                "choose at least one day from mon to sun, or every day",
+            ));
         }
         if times.is_empty() {
             return Err(Error::invalid("times", "choose at least one time of day, such as 03:30"));
@@ -247,7 +308,12 @@ impl Timing {
 
     /// All times of day, earliest first.
     pub fn times(&self) -> BTreeSet<TimeOfDay> {
-        self.hours.iter().copied().filter_map(TimeOfDay::of_hour).chain(self.between.iter().copied()).collect()
+        self.hours
+            .iter()
+            .copied()
+            .filter_map(TimeOfDay::of_hour)
+            .chain(self.between.iter().copied())
+            .collect()
     }
     pub fn every_day() -> BTreeSet<Weekday> {
         BTreeSet::from(Weekday::ALL)
@@ -269,12 +335,17 @@ impl std::fmt::Display for Timing {
         let days: Vec<_> = self.days.iter().map(|d| d.as_str()).collect();
         let times: Vec<_> = self.times().iter().map(TimeOfDay::to_string).collect();
         let days = if self.is_every_day() { "every day".into() } else { days.join(", ") };
-        let times = if self.is_every_hour() { "every hour".into() } else { format!("at {}", times.join(", ")) };
+        let times = if self.is_every_hour() {
+            "every hour".into()
+        } else {
+            format!("at {}", times.join(", "))
+        };
         write!(f, "{days} {times} ({})", self.time_zone)
     }
 }
 
-/// A recurring window in which work may interrupt clients: `sun 03:00-05:00`. Without a day, it recurs daily.
+/// A recurring window in which work may interrupt clients: `sun 03:00-05:00`. Without a day, it
+/// recurs daily.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
     pub begins: Timing,
@@ -284,22 +355,39 @@ pub struct Window {
 impl Window {
     pub fn parse(typed: &str, time_zone: &str) -> Result<Window> {
         let bad = || {
-            let sentence = format!("\"{}\" is not a valid window; examples: sun 03:00-05:00, mon-fri 22-4, 2-3", shown(typed));
+            let sentence = format!(
+                "\"{}\" is not a valid window; examples: sun 03:00-05:00, mon-fri 22-4, 2-3",
+                shown(typed)
+            );
             Error::invalid("window", sentence)
         };
         let words: Vec<&str> = typed.split_whitespace().collect();
-        let text = ranges(&words.join(" ").to_lowercase().replace(" to ", "-").replace("days", "day").replace("every day", EVERY));
+        let text = ranges(
+            &words
+                .join(" ")
+                .to_lowercase()
+                .replace(" to ", "-")
+                .replace("days", "day")
+                .replace("every day", EVERY),
+        );
         let text = text.replace("weekday", "weekdays").replace("workday", "workdays");
         let (on, times) = text.rsplit_once(' ').unwrap_or((EVERY, text.as_str()));
         let on = on.strip_prefix("every ").unwrap_or(on);
         let (from, to) = times.split_once('-').ok_or_else(bad)?;
         let to = if matches!(to, "24" | "24:00") { "0" } else { to };
-        let (from, to) = TimeOfDay::parse(from).ok().zip(TimeOfDay::parse(to).ok()).filter(|(from, to)| from != to).ok_or_else(bad)?;
+        let (from, to) = TimeOfDay::parse(from)
+            .ok()
+            .zip(TimeOfDay::parse(to).ok())
+            .filter(|(from, to)| from != to)
+            .ok_or_else(bad)?;
         refuse_unclear_hours(times).map_err(|e| e.with_field("window"))?;
         let of_day = |at: TimeOfDay| i64::from(at.hour) * 60 + i64::from(at.minute);
         // `22-4` goes over midnight.
         let minutes = (of_day(to) - of_day(from)).rem_euclid(24 * 60);
-        Ok(Window { begins: Timing::at(days(on).map_err(|_| bad())?, [from].into(), time_zone)?, minutes })
+        Ok(Window {
+            begins: Timing::at(days(on).map_err(|_| bad())?, [from].into(), time_zone)?,
+            minutes,
+        })
     }
 }
 
@@ -309,7 +397,8 @@ impl std::fmt::Display for Window {
         let days: Vec<_> = self.begins.days.iter().map(|day| day.as_str()).collect();
         let days = if self.begins.is_every_day() { "daily".into() } else { days.join(",") };
         let Some(from) = self.begins.times().first().copied() else { return f.write_str(&days) };
-        let to = (i64::from(from.hour) * 60 + i64::from(from.minute) + self.minutes).rem_euclid(24 * 60);
+        let to =
+            (i64::from(from.hour) * 60 + i64::from(from.minute) + self.minutes).rem_euclid(24 * 60);
         write!(f, "{days} {from}-{:02}:{:02}", to / 60, to % 60)
     }
 }
@@ -323,15 +412,25 @@ mod tests {
     fn says_what_it_means() {
         let daily = Timing::new(Timing::every_day(), [3].into(), "UTC").unwrap();
         assert_eq!(daily.to_string(), "every day at 03:00 (UTC)");
-        let some = Timing::new([Weekday::Wed, Weekday::Mon].into(), Timing::every_hour(), "Asia/Kolkata").unwrap();
+        let some =
+            Timing::new([Weekday::Wed, Weekday::Mon].into(), Timing::every_hour(), "Asia/Kolkata")
+                .unwrap();
         assert_eq!(some.to_string(), "mon, wed every hour (Asia/Kolkata)");
         let odd = Timing::at(Timing::every_day(), times("15:45 3").unwrap(), "UTC").unwrap();
         assert_eq!(odd.to_string(), "every day at 03:00, 15:45 (UTC)");
-        let told = |text| times(text).unwrap().iter().map(TimeOfDay::to_string).collect::<Vec<_>>().join(" ");
-        assert_eq!((told("9-11"), told("22:30 – 0:30, 7")), ("09:00 10:00 11:00".into(), "00:30 07:00 22:30 23:30".into()));
+        let told = |text| {
+            times(text).unwrap().iter().map(TimeOfDay::to_string).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(
+            (told("9-11"), told("22:30 – 0:30, 7")),
+            ("09:00 10:00 11:00".into(), "00:30 07:00 22:30 23:30".into())
+        );
         assert!(times("9-17:30").is_err());
         assert!(times("9-").is_err());
-        assert_eq!((days("Weekdays").unwrap(), days("weekend").unwrap().len()), (days("mon-fri").unwrap(), 2));
+        assert_eq!(
+            (days("Weekdays").unwrap(), days("weekend").unwrap().len()),
+            (days("mon-fri").unwrap(), 2)
+        );
     }
 
     #[test]
@@ -348,33 +447,65 @@ mod tests {
         assert_eq!(refused([].into(), [3].into()).as_deref(), Some("days"));
         assert_eq!(refused(Timing::every_day(), [].into()).as_deref(), Some("hours"));
         assert_eq!(refused(Timing::every_day(), [24].into()).as_deref(), Some("hours"));
-        assert_eq!(Timing::at(Timing::every_day(), [].into(), "UTC").unwrap_err().field.as_deref(), Some("times"));
+        assert_eq!(
+            Timing::at(Timing::every_day(), [].into(), "UTC").unwrap_err().field.as_deref(),
+            Some("times")
+        );
     }
 
     #[test]
     fn days_as_people_write_them() {
         use Weekday::*;
         let office = BTreeSet::from([Mon, Tue, Wed, Thu, Fri]);
-        for text in ["mon-fri", "Mon - Fri", "monday–friday", "mon,tue,wed,thu,fri", "mon tues wed thurs fri", "mon-wed; thu-fri"] {
+        for text in [
+            "mon-fri",
+            "Mon - Fri",
+            "monday–friday",
+            "mon,tue,wed,thu,fri",
+            "mon tues wed thurs fri",
+            "mon-wed; thu-fri",
+        ] {
             assert_eq!(days(text).unwrap(), office, "{text}");
         }
         assert_eq!(days("fri-mon").unwrap(), [Fri, Sat, Sun, Mon].into());
         assert_eq!(days("Every").unwrap(), Timing::every_day());
-        for bad in ["", ",", "mo", "m", "mon-", "-fri", "mon-fr", "mon-fri-sun", "every,mon", "montag", "1"] {
+        for bad in [
+            "",
+            ",",
+            "mo",
+            "m",
+            "mon-",
+            "-fri",
+            "mon-fr",
+            "mon-fri-sun",
+            "every,mon",
+            "montag",
+            "1",
+        ] {
             assert!(days(bad).unwrap_err().message.contains("mon-fri"), "{bad}");
         }
     }
 
     #[test]
     fn times_of_day_as_people_write_them() {
-        let shown = |text| times(text).map(|all| all.iter().map(TimeOfDay::to_string).collect::<Vec<_>>().join(" "));
-        for (text, times) in
-            [("3", "03:00"), ("3, 15", "03:00 15:00"), ("03:30", "03:30"), ("3:30", "03:30"), ("15:45,03:00,3", "03:00 15:45")]
-        {
+        let shown = |text| {
+            times(text)
+                .map(|all| all.iter().map(TimeOfDay::to_string).collect::<Vec<_>>().join(" "))
+        };
+        for (text, times) in [
+            ("3", "03:00"),
+            ("3, 15", "03:00 15:00"),
+            ("03:30", "03:30"),
+            ("3:30", "03:30"),
+            ("15:45,03:00,3", "03:00 15:45"),
+        ] {
             assert_eq!(shown(text).as_deref(), Ok(times), "{text}");
         }
         assert_eq!(times("every").unwrap().len(), 24);
-        for bad in ["", "24", "24:00", "-1", "3:5", "3:60", "0330", "03:30:15", "13pm", "0am", "am", "every,3", "03:30Z", "３"] {
+        for bad in [
+            "", "24", "24:00", "-1", "3:5", "3:60", "0330", "03:30:15", "13pm", "0am", "am",
+            "every,3", "03:30Z", "３",
+        ] {
             assert!(shown(bad).unwrap_err().message.contains("03:30"), "{bad}");
         }
     }
@@ -391,7 +522,8 @@ mod tests {
         ] {
             assert_eq!(times(typed).unwrap(), times(same).unwrap(), "{typed}");
         }
-        for unclear in ["3-5pm", "03:00-05:00 pm", "10-2am", "9am-5", "12-2am", "3, 5pm", "noon-2"] {
+        for unclear in ["3-5pm", "03:00-05:00 pm", "10-2am", "9am-5", "12-2am", "3, 5pm", "noon-2"]
+        {
             assert!(times(unclear).unwrap_err().message.contains("am or pm"), "{unclear}");
         }
         assert_eq!(Timing::parse("sun 3 am", "UTC").unwrap().to_string(), "sun at 03:00 (UTC)");
@@ -402,7 +534,10 @@ mod tests {
         let read = |text| Timing::parse(text, "UTC").map(|timing| timing.to_string());
         assert_eq!(read("daily").unwrap(), "every day at 04:00 (UTC)");
         assert_eq!(read("weekly").unwrap(), "sun at 04:00 (UTC)");
-        assert_eq!(read("mon-fri 6,12:30").unwrap(), "mon, tue, wed, thu, fri at 06:00, 12:30 (UTC)");
+        assert_eq!(
+            read("mon-fri 6,12:30").unwrap(),
+            "mon, tue, wed, thu, fri at 06:00, 12:30 (UTC)"
+        );
         assert!(read("monthly").is_err());
         assert!(read("").is_err());
     }

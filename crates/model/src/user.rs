@@ -29,7 +29,8 @@ pub struct User {
     /// The user's dashboard preferences. The server does not interpret them.
     #[serde(default)]
     pub preferences: Map<String, Value>,
-    /// The addresses that the user has signed in from, newest first. Failed sign-ins from other addresses do not lock these out.
+    /// The addresses that the user has signed in from, newest first. Failed sign-ins from other
+    /// addresses do not lock these out.
     #[serde(default)]
     pub signed_in_from: Vec<IpAddr>,
 }
@@ -57,8 +58,8 @@ pub struct Session {
     pub agent: String,
 }
 
-/// Purpose of a link: `first` (create the first administrator), `invitation` (join a project) or `password` (set a new
-/// password).
+/// Purpose of a link: `first` (create the first administrator), `invitation` (join a project) or
+/// `password` (set a new password).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkKind {
@@ -87,20 +88,37 @@ pub struct Link {
 /// Parses a user name. It must not contain `@`, so that it cannot be an e-mail address.
 pub fn name(text: &str) -> Result<String> {
     let text = text.trim();
-    let fits = !text.is_empty() && text.chars().count() <= NAME_MAX && !text.contains('@') && is_plain(text);
+    let fits = !text.is_empty()
+        && text.chars().count() <= NAME_MAX
+        && !text.contains('@')
+        && is_plain(text);
     if fits {
         Ok(text.into())
     } else {
-        Err(Error::invalid("name", format!("the name must be 1 to {NAME_MAX} characters, without @ and control characters")))
+        Err(Error::invalid(
+            "name",
+            format!(
+                "the name must be 1 to {NAME_MAX} characters, without @ and control characters"
+            ),
+        ))
     }
 }
 
 /// Validates an e-mail address, and returns it trimmed.
 pub fn email(text: &str) -> Result<String> {
     let text = text.trim();
-    let parts = text.split_once('@').filter(|(user, host)| !user.is_empty() && host.len() >= 3 && !host.contains('@'));
-    let fits = parts.is_some() && text.len() <= EMAIL_MAX && is_plain(text) && !text.contains(char::is_whitespace);
-    if fits { Ok(text.into()) } else { Err(Error::invalid("email", format!("\"{}\" is not a valid e-mail address", shown(text)))) }
+    let parts = text
+        .split_once('@')
+        .filter(|(user, host)| !user.is_empty() && host.len() >= 3 && !host.contains('@'));
+    let fits = parts.is_some()
+        && text.len() <= EMAIL_MAX
+        && is_plain(text)
+        && !text.contains(char::is_whitespace);
+    if fits {
+        Ok(text.into())
+    } else {
+        Err(Error::invalid("email", format!("\"{}\" is not a valid e-mail address", shown(text))))
+    }
 }
 
 /// Validates the length of a password. The error never contains the password.
@@ -109,14 +127,20 @@ pub fn password(text: &str) -> Result<()> {
     if (PASSWORD_MIN..=PASSWORD_MAX).contains(&length) {
         return Ok(());
     }
-    Err(Error::invalid("password", format!("the password must be {PASSWORD_MIN} to {PASSWORD_MAX} characters")))
+    Err(Error::invalid(
+        "password",
+        format!("the password must be {PASSWORD_MIN} to {PASSWORD_MAX} characters"),
+    ))
 }
 
 /// Validates the size of a user's preferences.
 pub fn preferences(map: Map<String, Value>) -> Result<Map<String, Value>> {
     let bytes = serde_json::to_vec(&map).map_err(Error::internal)?.len();
     if bytes > PREFERENCES_MAX {
-        return Err(Error::invalid("preferences", format!("{bytes} bytes are too many; at most {PREFERENCES_MAX} are allowed")));
+        return Err(Error::invalid(
+            "preferences",
+            format!("{bytes} bytes are too many; at most {PREFERENCES_MAX} are allowed"),
+        ));
     }
     Ok(map)
 }
@@ -142,7 +166,15 @@ mod tests {
             assert_eq!(name(bad).unwrap_err().field.as_deref(), Some("name"), "{bad:?}");
         }
         assert_eq!(email("ada@db.example"), Ok("ada@db.example".into()));
-        for bad in ["", "ada", "@db.example", "ada@", "a b@db.example", "a@b@c.example", "a@db.example\n\0"] {
+        for bad in [
+            "",
+            "ada",
+            "@db.example",
+            "ada@",
+            "a b@db.example",
+            "a@b@c.example",
+            "a@db.example\n\0",
+        ] {
             assert_eq!(email(bad).unwrap_err().field.as_deref(), Some("email"), "{bad:?}");
         }
     }

@@ -13,8 +13,8 @@ pub const MAX_PREPARED: usize = 100;
 /// How many tables or keys are listed as the largest.
 pub const LARGEST: usize = 20;
 
-/// What a session does: `blocked` (waits for a lock of another session), `active` (runs a query or command), `idle_in_transaction`
-/// (does nothing, but may hold locks) or `idle`.
+/// What a session does: `blocked` (waits for a lock of another session), `active` (runs a query or
+/// command), `idle_in_transaction` (does nothing, but may hold locks) or `idle`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DbSessionState {
@@ -37,11 +37,12 @@ pub struct DbSession {
     pub database: Option<String>,
     /// Name that the client gave itself. `null` if it gave none.
     pub application: Option<String>,
-    /// Where the session comes from. `null` if it did not come through an endpoint, or if the host of that endpoint did not answer.
+    /// Where the session comes from. `null` if it did not come through an endpoint, or if the host
+    /// of that endpoint did not answer.
     #[serde(default)]
     pub client: Option<SessionClient>,
-    /// Address and port that the engine sees, and writes to its log. For a client of an endpoint, they belong to Mainstay. `null` for a
-    /// Unix socket.
+    /// Address and port that the engine sees, and writes to its log. For a client of an endpoint,
+    /// they belong to Mainstay. `null` for a Unix socket.
     #[serde(default)]
     pub peer: Option<String>,
     /// What the session does.
@@ -61,7 +62,8 @@ pub struct DbSession {
     pub blocked_by_prepared: bool,
 }
 
-/// A transaction that was prepared for a two-phase commit. It keeps its locks until it is committed or rolled back.
+/// A transaction that was prepared for a two-phase commit. It keeps its locks until it is committed
+/// or rolled back.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PreparedTransaction {
     /// Name of the node.
@@ -72,7 +74,8 @@ pub struct PreparedTransaction {
     pub user: Option<String>,
     /// Database. `null` if the engine does not record it.
     pub database: Option<String>,
-    /// Age in seconds; where the engine does not record it, the time since Mainstay first saw the transaction. `null` if unknown.
+    /// Age in seconds; where the engine does not record it, the time since Mainstay first saw the
+    /// transaction. `null` if unknown.
     pub seconds: Option<u64>,
     /// The statement that rolls it back.
     pub rollback: String,
@@ -149,12 +152,14 @@ pub struct Rates {
     pub evictions_per_second: Option<f64>,
     /// The size of all databases, without the server's logs.
     pub data_bytes: Option<u64>,
-    /// Totals since the node's agent started. They never decrease, even if the server's own counters do.
+    /// Totals since the node's agent started. They never decrease, even if the server's own
+    /// counters do.
     #[serde(default)]
     pub counters: Option<Counters>,
 }
 
-/// A server's cumulative counters. They decrease when it restarts, or when a database is dropped. `None`: the engine does not count it.
+/// A server's cumulative counters. They decrease when it restarts, or when a database is dropped.
+/// `None`: the engine does not count it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counters {
@@ -172,7 +177,8 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Adds the increase from `before` to `now` to these counters. A counter that decreased adds nothing.
+    /// Adds the increase from `before` to `now` to these counters. A counter that decreased adds
+    /// nothing.
     pub fn plus_growth(self, before: Counters, now: Counters) -> Counters {
         let add = |field: fn(&Counters) -> Option<u64>| -> Option<u64> {
             let reading = field(&now)?;

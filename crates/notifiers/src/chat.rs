@@ -1,5 +1,5 @@
-//! The payloads of chat services, within their documented limits. Names and messages are text: no markup, link or mention in them
-//! takes effect.
+//! The payloads of chat services, within their documented limits. Names and messages are text: no
+//! markup, link or mention in them takes effect.
 
 use mainstay_drivers::notifier::Chat;
 use mainstay_model::{Time, notice::Notice, text::with_times};
@@ -40,8 +40,10 @@ fn slack(notice: &Notice, text: &str) -> Value {
         c => String::from(c),
     };
     let plain = |text: &str, most| json!({ "type": "plain_text", "text": fit(text, most, escape), "emoji": false });
-    let mut blocks =
-        vec![json!({ "type": "header", "text": plain(&notice.title, 150) }), json!({ "type": "section", "text": plain(text, 3000) })];
+    let mut blocks = vec![
+        json!({ "type": "header", "text": plain(&notice.title, 150) }),
+        json!({ "type": "section", "text": plain(text, 3000) }),
+    ];
     let link = |link: &String| json!({ "type": "context", "elements": [{ "type": "mrkdwn", "text": format!("<{}|{OPEN}>", fit(link, 2900, escape)) }] });
     blocks.extend(notice.link.as_ref().map(link));
     json!({ "text": fit(&notice.title, 150, escape), "mrkdwn": false, "blocks": blocks })
@@ -63,10 +65,13 @@ fn discord(notice: &Notice, text: &str) -> Value {
 }
 
 fn has_dotted_host(link: &str) -> bool {
-    Url::parse(link).is_ok_and(|url| url.host_str().is_some_and(|host| host.trim_end_matches('.').contains('.')))
+    Url::parse(link).is_ok_and(|url| {
+        url.host_str().is_some_and(|host| host.trim_end_matches('.').contains('.'))
+    })
 }
 
-/// A `TextRun` is the only text of an Adaptive Card that is not Markdown. A message has at most 28 kB.
+/// A `TextRun` is the only text of an Adaptive Card that is not Markdown. A message has at most 28
+/// kB.
 fn teams(notice: &Notice, text: &str) -> Value {
     let block = |run: Value| json!({ "type": "RichTextBlock", "inlines": [run] });
     let title = fit(&notice.title, 300, String::from);
@@ -126,17 +131,26 @@ mod tests {
     fn markup_and_mentions_stay_text() {
         let text = "<!channel> & @everyone [x](https://a) **b**";
         let slack = sent(Chat::Slack, text);
-        assert_eq!(slack["blocks"][1]["text"]["text"], "&lt;!channel&gt; &amp; @everyone [x](https://a) **b**");
+        assert_eq!(
+            slack["blocks"][1]["text"]["text"],
+            "&lt;!channel&gt; &amp; @everyone [x](https://a) **b**"
+        );
         assert!(slack["blocks"][1]["text"]["type"] == "plain_text");
         assert!(!slack["text"].to_string().contains('<'));
         let discord = sent(Chat::Discord, text);
-        assert_eq!(discord["embeds"][0]["description"], r"\<!channel\> & \@everyone \[x\](https\://a) \*\*b\*\*");
+        assert_eq!(
+            discord["embeds"][0]["description"],
+            r"\<!channel\> & \@everyone \[x\](https\://a) \*\*b\*\*"
+        );
         assert_eq!(discord["allowed_mentions"], json!({ "parse": [] }));
         assert_eq!(
             sent(Chat::Teams, text)["attachments"][0]["content"]["body"][1]["inlines"],
             json!([{ "type": "TextRun", "text": text }])
         );
-        assert_eq!((&sent(Chat::Ntfy, text)["message"], sent(Chat::Ntfy, text).get("markdown")), (&json!(text), None));
+        assert_eq!(
+            (&sent(Chat::Ntfy, text)["message"], sent(Chat::Ntfy, text).get("markdown")),
+            (&json!(text), None)
+        );
     }
 
     #[test]
@@ -148,7 +162,8 @@ mod tests {
             ("http://db1./", false),
             ("http://[fd00::1]:8420/p", false),
         ] {
-            let body = payload(Chat::Discord, &Notice { link: Some(link.into()), ..notice("down") }, "");
+            let body =
+                payload(Chat::Discord, &Notice { link: Some(link.into()), ..notice("down") }, "");
             assert_eq!(body["embeds"][0].get("url").is_some(), is_kept, "{link}");
         }
     }

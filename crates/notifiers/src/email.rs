@@ -1,7 +1,8 @@
 //! E-mail over SMTP.
 //!
-//! `smtps://` uses TLS from the first byte, and `smtp://` requires STARTTLS. Plain text is allowed only to a loopback address: that traffic
-//! cannot be intercepted, and local relays have no matching certificate.
+//! `smtps://` uses TLS from the first byte, and `smtp://` requires STARTTLS. Plain text is allowed
+//! only to a loopback address: that traffic cannot be intercepted, and local relays have no
+//! matching certificate.
 
 use crate::{MAX_TEXT, TIMEOUT};
 use async_trait::async_trait;
@@ -23,7 +24,9 @@ use mainstay_drivers::{
     notifier::{Email, Notifier, Sent},
     outgoing::Outgoing,
 };
-use mainstay_model::{Error, ErrorCode, Result, Secret, Time, error::shown, host, notice::Notice, text::with_times};
+use mainstay_model::{
+    Error, ErrorCode, Result, Secret, Time, error::shown, host, notice::Notice, text::with_times,
+};
 use std::{
     net::SocketAddr,
     time::{Duration, UNIX_EPOCH},
@@ -56,18 +59,35 @@ struct Server {
 }
 
 impl EmailNotifier {
-    pub fn new(name: &str, spec: &Email, secret: Option<Secret>, outgoing: Outgoing) -> Result<Self> {
+    pub fn new(
+        name: &str,
+        spec: &Email,
+        secret: Option<Secret>,
+        outgoing: Outgoing,
+    ) -> Result<Self> {
         let server = server(&spec.smtp)?;
         if spec.to.is_empty() || spec.to.len() > MAX_TO {
-            return Err(Error::invalid("to", format!("the recipients must be 1 to {MAX_TO} addresses")));
+            return Err(Error::invalid(
+                "to",
+                format!("the recipients must be 1 to {MAX_TO} addresses"),
+            ));
         }
         let login = match (&spec.username, secret) {
-            (Some(user), Some(password)) if !user.is_empty() && user.len() <= MAX_TEXT => Some((user.clone(), password)),
+            (Some(user), Some(password)) if !user.is_empty() && user.len() <= MAX_TEXT => {
+                Some((user.clone(), password))
+            }
             (None, None) => None,
-            _ => return Err(Error::invalid("username", "enter both a user name and a password, or neither")),
+            _ => {
+                return Err(Error::invalid(
+                    "username",
+                    "enter both a user name and a password, or neither",
+                ));
+            }
         };
-        let certificate =
-            |pem: &String| Certificate::from_pem(pem.as_bytes()).map_err(|_| Error::invalid("ca", "this is not a PEM certificate"));
+        let certificate = |pem: &String| {
+            Certificate::from_pem(pem.as_bytes())
+                .map_err(|_| Error::invalid("ca", "this is not a PEM certificate"))
+        };
         Ok(EmailNotifier {
             name: name.into(),
             server,
@@ -81,11 +101,15 @@ impl EmailNotifier {
 
     /// `None` for a plain connection.
     fn tls(&self, address: SocketAddr) -> Result<Option<TlsParameters>> {
-        if !self.server.implicit && self.certificate.is_none() && address.ip().to_canonical().is_loopback() {
+        if !self.server.implicit
+            && self.certificate.is_none()
+            && address.ip().to_canonical().is_loopback()
+        {
             return Ok(None);
         }
         let mut parameters = TlsParameters::builder(self.server.host.clone());
-        let fallback = mainstay_https::fallback_roots().filter_map(|der| Certificate::from_der(der.to_vec()).ok());
+        let fallback = mainstay_https::fallback_roots()
+            .filter_map(|der| Certificate::from_der(der.to_vec()).ok());
         for certificate in fallback.chain(self.certificate.clone()) {
             parameters = parameters.add_root_certificate(certificate);
         }
@@ -97,7 +121,14 @@ impl EmailNotifier {
         let tls = self.tls(address)?;
         let (implicit_tls, starttls) = if self.server.implicit { (tls, None) } else { (None, tls) };
         let client = ClientId::default();
-        let connected = AsyncSmtpConnection::connect_tokio1(address, Some(TIMEOUT), &client, implicit_tls, None).await;
+        let connected = AsyncSmtpConnection::connect_tokio1(
+            address,
+            Some(TIMEOUT),
+            &client,
+            implicit_tls,
+            None,
+        )
+        .await;
         let mut connection = connected.map_err(|e| self.broken(e))?;
         if let Some(parameters) = starttls {
             connection.starttls(parameters, &client).await.map_err(|e| self.broken(e))?;
@@ -109,7 +140,8 @@ impl EmailNotifier {
         Ok(connection)
     }
 
-    /// Sends the message to each recipient that the server accepts. The transports of lettre give up at the first refusal.
+    /// Sends the message to each recipient that the server accepts. The transports of lettre give
+    /// up at the first refusal.
     async fn submit(&self, connection: &mut AsyncSmtpConnection, notice: &Notice) -> Result<Sent> {
         self.name_sender(connection).await?;
         let mut accepted = vec![];
@@ -129,7 +161,8 @@ impl EmailNotifier {
         connection.command(Data).await.map_err(|e| self.broken(e))?;
         let response = connection.message(&message).await.map_err(|e| self.broken(e))?;
         let words: Vec<&str> = response.message().collect();
-        let answer = format!("{} {}", response.code(), shown(&words.join(" "))).trim_end().to_string();
+        let answer =
+            format!("{} {}", response.code(), shown(&words.join(" "))).trim_end().to_string();
         Ok(Sent { answer, refusals: refusals.into_iter().map(|refusal| refusal.message).collect() })
     }
 
@@ -139,13 +172,25 @@ impl EmailNotifier {
         }
         let mut parameters = vec![];
         if supports_utf8(connection) && !(is_ascii(&self.from) && self.to.iter().all(is_ascii)) {
-            parameters = vec![MailParameter::SmtpUtfEight, MailParameter::Body(MailBodyParameter::EightBitMime)];
+            parameters = vec![
+                MailParameter::SmtpUtfEight,
+                MailParameter::Body(MailBodyParameter::EightBitMime),
+            ];
         }
-        connection.command(Mail::new(Some(self.from.email.clone()), parameters)).await.map(drop).map_err(|e| self.broken(e))
+        connection
+            .command(Mail::new(Some(self.from.email.clone()), parameters))
+            .await
+            .map(drop)
+            .map_err(|e| self.broken(e))
     }
 
-    /// The refusal, if the server refuses this recipient. An error is about the connection, and so about all recipients.
-    async fn name_recipient(&self, connection: &mut AsyncSmtpConnection, to: &Mailbox) -> Result<Option<Error>> {
+    /// The refusal, if the server refuses this recipient. An error is about the connection, and so
+    /// about all recipients.
+    async fn name_recipient(
+        &self,
+        connection: &mut AsyncSmtpConnection,
+        to: &Mailbox,
+    ) -> Result<Option<Error>> {
         if !is_ascii(to) && !supports_utf8(connection) {
             return Ok(Some(self.lacks_utf8()));
         }
@@ -157,7 +202,10 @@ impl EmailNotifier {
     }
 
     fn lacks_utf8(&self) -> Error {
-        Error::failed(ErrorCode::SmtpRefused, format!("{} accepts only addresses with ASCII characters", self.target()))
+        Error::failed(
+            ErrorCode::SmtpRefused,
+            format!("{} accepts only addresses with ASCII characters", self.target()),
+        )
     }
 
     /// Of a host with several addresses, the first one that takes a connection.
@@ -175,7 +223,10 @@ impl EmailNotifier {
         });
         match connected.await {
             Ok(Ok(address)) => Ok(address),
-            Ok(Err(why)) => Err(Error::unavailable(ErrorCode::SmtpUnreachable, format!("{} cannot be reached: {why}", self.target()))),
+            Ok(Err(why)) => Err(Error::unavailable(
+                ErrorCode::SmtpUnreachable,
+                format!("{} cannot be reached: {why}", self.target()),
+            )),
             Err(_) => Err(self.no_connection()),
         }
     }
@@ -193,12 +244,16 @@ impl EmailNotifier {
     }
 
     fn message(&self, notice: &Notice, recipients: &[Mailbox]) -> Result<Message> {
-        let header = |name: &'static str, value: &str| HeaderValue::new(HeaderName::new_from_ascii_str(name), value.into());
+        let header = |name: &'static str, value: &str| {
+            HeaderValue::new(HeaderName::new_from_ascii_str(name), value.into())
+        };
         // What is in a title may come from users: a line break in it would begin another header.
         let mut builder = Message::builder()
             .from(self.from.clone())
             .subject(format!("[Mainstay] {}", one_line(&notice.title)))
-            .date(UNIX_EPOCH + Duration::from_micros(u64::try_from(notice.at.micros()).unwrap_or(0)))
+            .date(
+                UNIX_EPOCH + Duration::from_micros(u64::try_from(notice.at.micros()).unwrap_or(0)),
+            )
             .message_id(Some(format!("<{}@mainstay>", notice.id)))
             .raw_header(header("Auto-Submitted", "auto-generated"))
             .raw_header(header("Mainstay-Delivery", notice.id.as_str()))
@@ -206,14 +261,20 @@ impl EmailNotifier {
         for to in recipients {
             builder = builder.to(to.clone());
         }
-        let about = notice.cluster.as_ref().map(|c| format!("Cluster: {c}\r\n")).unwrap_or_default();
-        let text = with_times(&notice.text, Time::in_utc).replace("\r\n", "\n").replace('\n', "\r\n");
+        let about =
+            notice.cluster.as_ref().map(|c| format!("Cluster: {c}\r\n")).unwrap_or_default();
+        let text =
+            with_times(&notice.text, Time::in_utc).replace("\r\n", "\n").replace('\n', "\r\n");
         let link = notice.link.as_ref().map(|link| format!("{link}\r\n")).unwrap_or_default();
-        let body =
-            format!("{text}\r\n\r\n{link}{about}{}: {}\r\nTime: {}\r\n", capital(&notice.object_kind), notice.object, notice.at.in_utc());
-        builder
-            .singlepart(SinglePart::plain(body))
-            .map_err(|e| Error::failed(ErrorCode::MailNotMade, format!("could not create the message: {e}")))
+        let body = format!(
+            "{text}\r\n\r\n{link}{about}{}: {}\r\nTime: {}\r\n",
+            capital(&notice.object_kind),
+            notice.object,
+            notice.at.in_utc()
+        );
+        builder.singlepart(SinglePart::plain(body)).map_err(|e| {
+            Error::failed(ErrorCode::MailNotMade, format!("could not create the message: {e}"))
+        })
     }
 
     async fn within<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -229,30 +290,52 @@ impl EmailNotifier {
         let why = shown(&why.to_string());
         let target = self.target();
         match e.status() {
-            Some(code) if e.is_permanent() => Error::failed(ErrorCode::MailRefused, format!("{target} refused the message: {code} {why}")),
-            Some(code) => Error::unavailable(ErrorCode::MailPutOff, format!("{target} temporarily refused the message: {code} {why}")),
+            Some(code) if e.is_permanent() => Error::failed(
+                ErrorCode::MailRefused,
+                format!("{target} refused the message: {code} {why}"),
+            ),
+            Some(code) => Error::unavailable(
+                ErrorCode::MailPutOff,
+                format!("{target} temporarily refused the message: {code} {why}"),
+            ),
             None if e.is_timeout() => self.slow(),
             // A certificate can be renewed, so the message stays in the queue.
             None if is_bad_certificate(&e) => Error::unavailable(
                 ErrorCode::SmtpTls,
-                format!("the certificate of {target} is not trusted: {why}; to trust another CA certificate, use --ca-file"),
+                format!(
+                    "the certificate of {target} is not trusted: {why}; to trust another CA certificate, use --ca-file"
+                ),
             ),
             None if e.is_tls() => Error::failed(
                 ErrorCode::SmtpTls,
-                format!("the TLS connection to {target} failed: {why}; to trust another CA certificate, use --ca-file"),
+                format!(
+                    "the TLS connection to {target} failed: {why}; to trust another CA certificate, use --ca-file"
+                ),
             ),
-            None if e.is_client() => Error::failed(ErrorCode::SmtpRefused, format!("{target} does not support a required feature: {why}")),
-            None => Error::unavailable(ErrorCode::SmtpUnreachable, format!("the connection to {target} was lost: {why}")),
+            None if e.is_client() => Error::failed(
+                ErrorCode::SmtpRefused,
+                format!("{target} does not support a required feature: {why}"),
+            ),
+            None => Error::unavailable(
+                ErrorCode::SmtpUnreachable,
+                format!("the connection to {target} was lost: {why}"),
+            ),
         }
     }
 }
 
-/// lettre reports a failed handshake as a connection error, with the error of rustls inside an I/O error.
+/// lettre reports a failed handshake as a connection error, with the error of rustls inside an I/O
+/// error.
 fn is_bad_certificate(e: &SmtpError) -> bool {
     let mut cause = std::error::Error::source(e);
     while let Some(error) = cause {
-        if let Some(inner) = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
-            return matches!(inner.downcast_ref::<rustls::Error>(), Some(rustls::Error::InvalidCertificate(_)));
+        if let Some(inner) =
+            error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref)
+        {
+            return matches!(
+                inner.downcast_ref::<rustls::Error>(),
+                Some(rustls::Error::InvalidCertificate(_))
+            );
         }
         cause = error.source();
     }
@@ -261,7 +344,12 @@ fn is_bad_certificate(e: &SmtpError) -> bool {
 
 /// `smtps://host[:port]` or `smtp://host[:port]`.
 fn server(text: &str) -> Result<Server> {
-    let bad = |why: &str| Error::invalid("smtp", format!("expected smtps://host[:port], or smtp://host[:port] for STARTTLS: {why}"));
+    let bad = |why: &str| {
+        Error::invalid(
+            "smtp",
+            format!("expected smtps://host[:port], or smtp://host[:port] for STARTTLS: {why}"),
+        )
+    };
     let (implicit, rest) = match text.split_once("://") {
         Some(("smtps", rest)) => (true, rest),
         Some(("smtp", rest)) => (false, rest),
@@ -278,7 +366,9 @@ fn server(text: &str) -> Result<Server> {
 fn mailbox(field: &str, text: &str) -> Result<Mailbox> {
     let good = text.len() <= 320 && !text.chars().any(char::is_control);
     let parsed = good.then(|| text.parse().ok()).flatten();
-    parsed.ok_or_else(|| Error::invalid(field, format!("\"{}\" is not an e-mail address", shown(text))))
+    parsed.ok_or_else(|| {
+        Error::invalid(field, format!("\"{}\" is not an e-mail address", shown(text)))
+    })
 }
 
 fn is_ascii(mailbox: &Mailbox) -> bool {
@@ -320,7 +410,10 @@ impl Notifier for EmailNotifier {
         };
         match self.within(conversation).await? {
             true => Ok(()),
-            false => Err(Error::unavailable(ErrorCode::SmtpUnreachable, format!("{} closed the connection", self.target()))),
+            false => Err(Error::unavailable(
+                ErrorCode::SmtpUnreachable,
+                format!("{} closed the connection", self.target()),
+            )),
         }
     }
 
@@ -359,7 +452,11 @@ mod tests {
     #[test]
     fn servers() {
         let is = |text: &str, host: &str, port, implicit| {
-            assert_eq!(server(text).unwrap(), Server { host: host.into(), port, implicit }, "{text}")
+            assert_eq!(
+                server(text).unwrap(),
+                Server { host: host.into(), port, implicit },
+                "{text}"
+            )
         };
         is("smtps://mail.example.com", "mail.example.com", 465, true);
         is("smtp://mail.example.com/", "mail.example.com", 587, false);
@@ -385,9 +482,11 @@ mod tests {
 
     #[test]
     fn a_timeout_names_a_port_that_is_often_blocked() {
-        for (smtp, has_hint) in
-            [("smtps://mail.example.com", true), ("smtp://mail.example.com:25", true), ("smtp://mail.example.com", false)]
-        {
+        for (smtp, has_hint) in [
+            ("smtps://mail.example.com", true),
+            ("smtp://mail.example.com:25", true),
+            ("smtp://mail.example.com", false),
+        ] {
             let e = opened(Email { smtp: smtp.into(), ..spec() }).unwrap().no_connection();
             assert_eq!(e.message.contains("block outgoing port"), has_hint, "{e}");
         }
@@ -396,12 +495,24 @@ mod tests {
     #[test]
     fn addresses_and_login() {
         for bad in ["", "nobody", "a@b\r\nBcc: c@d", "a@b, c@d", "a@b\0"] {
-            assert_eq!(opened(Email { to: vec![bad.into()], ..spec() }).err().and_then(|e| e.field), Some("to".into()), "{bad}");
-            assert_eq!(opened(Email { from: bad.into(), ..spec() }).err().and_then(|e| e.field), Some("from".into()), "{bad}");
+            assert_eq!(
+                opened(Email { to: vec![bad.into()], ..spec() }).err().and_then(|e| e.field),
+                Some("to".into()),
+                "{bad}"
+            );
+            assert_eq!(
+                opened(Email { from: bad.into(), ..spec() }).err().and_then(|e| e.field),
+                Some("from".into()),
+                "{bad}"
+            );
         }
         assert!(opened(Email { to: vec![], ..spec() }).is_err());
         assert!(opened(Email { username: Some("u".into()), ..spec() }).is_err(), "no password");
-        assert!(EmailNotifier::new("ops", &spec(), Some(Secret::new("p")), Outgoing::default()).is_err(), "no user");
+        assert!(
+            EmailNotifier::new("ops", &spec(), Some(Secret::new("p")), Outgoing::default())
+                .is_err(),
+            "no user"
+        );
     }
 
     #[test]
@@ -420,10 +531,15 @@ mod tests {
             text: "down since 2026-12-23T16:50:22.155316Z\n.\nsecond".into(),
         };
         let notifier = opened(spec()).unwrap();
-        let text = String::from_utf8(notifier.message(&notice, &notifier.to).unwrap().formatted()).unwrap();
+        let text = String::from_utf8(notifier.message(&notice, &notifier.to).unwrap().formatted())
+            .unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
-        let names: Vec<_> =
-            head.lines().filter(|l| !l.starts_with(' ')).filter_map(|l| l.split_once(':')).map(|(n, _)| n.to_ascii_lowercase()).collect();
+        let names: Vec<_> = head
+            .lines()
+            .filter(|l| !l.starts_with(' '))
+            .filter_map(|l| l.split_once(':'))
+            .map(|(n, _)| n.to_ascii_lowercase())
+            .collect();
         assert!(!names.contains(&"bcc".into()), "{head}");
         assert!(names.contains(&"subject".into()), "{head}");
         assert!(head.contains("MIME-Version: 1.0"), "{head}");

@@ -1,7 +1,8 @@
 //! Notification channels: e-mail, signed webhooks, and webhooks of chat services.
 //!
-//! Users choose where this machine connects to, so every address is checked after it was resolved, and the connection goes to exactly that
-//! address ([`mainstay_drivers::outgoing`]). Every channel treats names and messages from users as plain text.
+//! Users choose where this machine connects to, so every address is checked after it was resolved,
+//! and the connection goes to exactly that address ([`mainstay_drivers::outgoing`]). Every channel
+//! treats names and messages from users as plain text.
 
 mod chat;
 mod email;
@@ -33,8 +34,15 @@ impl Notifiers for OpenNotifiers {
     fn open(&self, spec: &NotifierSpec, own: Vec<SocketAddr>) -> Result<Arc<dyn Notifier>> {
         let outgoing = Outgoing::new(own);
         Ok(match &spec.channel {
-            Channel::Email(e) => Arc::new(email::EmailNotifier::new(&spec.name, e, spec.secret.clone(), outgoing)?),
-            Channel::Webhook(w) => Arc::new(webhook::WebhookNotifier::new(&spec.name, w, spec.secret.clone(), outgoing)?),
+            Channel::Email(e) => {
+                Arc::new(email::EmailNotifier::new(&spec.name, e, spec.secret.clone(), outgoing)?)
+            }
+            Channel::Webhook(w) => Arc::new(webhook::WebhookNotifier::new(
+                &spec.name,
+                w,
+                spec.secret.clone(),
+                outgoing,
+            )?),
         })
     }
 }

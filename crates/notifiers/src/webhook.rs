@@ -1,4 +1,5 @@
-//! Webhooks: one JSON POST per message, signed so that the receiver can verify who sent it and when.
+//! Webhooks: one JSON POST per message, signed so that the receiver can verify who sent it and
+//! when.
 //!
 //! The signature is over the time and the body: `Mainstay-Signature: t=<seconds>,v1=<hex of
 //! HMAC-SHA256(secret, "<t>.<body>")>`. A receiver refuses old times, and drops a
@@ -12,8 +13,12 @@ use mainstay_drivers::{
     outgoing::{Outgoing, Route},
     proxy,
 };
-use mainstay_model::{Error, ErrorCode, Result, Secret, Time, host, notice::Notice, text::with_times};
-use reqwest::{Certificate, Client, ClientBuilder, Proxy, RequestBuilder, Response, Url, redirect::Policy};
+use mainstay_model::{
+    Error, ErrorCode, Result, Secret, Time, host, notice::Notice, text::with_times,
+};
+use reqwest::{
+    Certificate, Client, ClientBuilder, Proxy, RequestBuilder, Response, Url, redirect::Policy,
+};
 use serde::Serialize;
 use std::net::IpAddr;
 
@@ -53,14 +58,20 @@ struct Body<'a> {
 /// The value of [`SIGNATURE`] for a body sent at a time.
 pub fn sign(secret: &str, at: Time, body: &[u8]) -> String {
     let t = at.micros().div_euclid(1_000_000);
-    let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
+    let mut context =
+        hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()));
     context.update(format!("{t}.").as_bytes());
     context.update(body);
     format!("t={t},v1={}", hex::encode(context.sign()))
 }
 
 impl WebhookNotifier {
-    pub fn new(name: &str, spec: &Webhook, secret: Option<Secret>, outgoing: Outgoing) -> Result<Self> {
+    pub fn new(
+        name: &str,
+        spec: &Webhook,
+        secret: Option<Secret>,
+        outgoing: Outgoing,
+    ) -> Result<Self> {
         let (url, host, port) = address(&spec.url)?;
         if spec.chat == Some(Chat::Teams) && is_office_connector(&host) {
             let retired = "Microsoft has retired Office 365 connectors, and their URLs drop messages without an error; \
@@ -75,7 +86,16 @@ impl WebhookNotifier {
                 _ => return Err(Error::invalid("ca", "this is not a PEM certificate")),
             },
         };
-        Ok(WebhookNotifier { name: name.into(), url, host, port, certificates, chat: spec.chat, secret, outgoing })
+        Ok(WebhookNotifier {
+            name: name.into(),
+            url,
+            host,
+            port,
+            certificates,
+            chat: spec.chat,
+            secret,
+            outgoing,
+        })
     }
 
     /// A client that takes this route and no other.
@@ -89,7 +109,8 @@ impl WebhookNotifier {
             .user_agent(concat!("Mainstay/", env!("CARGO_PKG_VERSION")));
         let builder = match route {
             Route::Direct(addresses) => builder.resolve_to_addrs(&self.host, &addresses),
-            Route::Proxy(at) => builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(self.url.scheme()))?),
+            Route::Proxy(at) => builder
+                .proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(self.url.scheme()))?),
         };
         let builder = mainstay_https::trust(builder, self.certificates.iter().cloned());
         builder.build().map_err(|e| Error::internal(e.without_url()))
@@ -107,13 +128,25 @@ impl WebhookNotifier {
                 let mut url = self.url.clone();
                 if chat == Chat::Ntfy {
                     // JSON goes to the root of the server.
-                    url.set_path(self.url.path().trim_end_matches('/').strip_suffix(topic(&self.url)).unwrap_or_default());
+                    url.set_path(
+                        self.url
+                            .path()
+                            .trim_end_matches('/')
+                            .strip_suffix(topic(&self.url))
+                            .unwrap_or_default(),
+                    );
                 }
-                let request = client.post(url).body(chat::payload(chat, notice, topic(&self.url)).to_string());
+                let request = client
+                    .post(url)
+                    .body(chat::payload(chat, notice, topic(&self.url)).to_string());
                 secret.into_iter().fold(request, RequestBuilder::bearer_auth)
             }
         };
-        request.header("content-type", "application/json").send().await.map_err(|e| broken(&self.target(), e))
+        request
+            .header("content-type", "application/json")
+            .send()
+            .await
+            .map_err(|e| broken(&self.target(), e))
     }
 }
 
@@ -121,21 +154,26 @@ fn check_login(chat: Option<Chat>, url: &Url, secret: Option<&str>) -> Result<()
     let refused = |sentence: &str| Err(Error::invalid("secret", sentence));
     match (chat, secret) {
         (None, None) => refused("a webhook needs a secret to sign its messages"),
-        (None, Some(secret)) if !(16..=256).contains(&secret.len()) => refused("the secret of a webhook must have 16 to 256 bytes"),
+        (None, Some(secret)) if !(16..=256).contains(&secret.len()) => {
+            refused("the secret of a webhook must have 16 to 256 bytes")
+        }
         (Some(Chat::Ntfy), _) if topic(url).is_empty() => {
             Err(Error::invalid("url", "the URL must end with the topic: https://ntfy.sh/TOPIC"))
         }
         (Some(Chat::Ntfy), Some(token)) if !token.bytes().all(|byte| byte.is_ascii_graphic()) => {
             refused("this is not an access token of ntfy")
         }
-        (Some(Chat::Slack | Chat::Discord | Chat::Teams), Some(_)) => refused("this service needs no secret besides its URL"),
+        (Some(Chat::Slack | Chat::Discord | Chat::Teams), Some(_)) => {
+            refused("this service needs no secret besides its URL")
+        }
         _ => Ok(()),
     }
 }
 
 fn is_office_connector(host: &str) -> bool {
     let host = host.trim_end_matches('.');
-    host.ends_with(".webhook.office.com") || ["webhook.office.com", "outlook.office.com", "outlook.office365.com"].contains(&host)
+    host.ends_with(".webhook.office.com")
+        || ["webhook.office.com", "outlook.office.com", "outlook.office365.com"].contains(&host)
 }
 
 /// The last part of the path.
@@ -145,7 +183,8 @@ fn topic(url: &Url) -> &str {
 
 /// The address in its parts. It is not quoted back: it may hold a secret.
 fn address(text: &str) -> Result<(Url, String, u16)> {
-    let bad = |why: &str| Error::invalid("url", format!("expected http(s)://host[:port]/path: {why}"));
+    let bad =
+        |why: &str| Error::invalid("url", format!("expected http(s)://host[:port]/path: {why}"));
     if text.len() > MAX_TEXT {
         return Err(bad("the URL is too long"));
     }
@@ -154,9 +193,14 @@ fn address(text: &str) -> Result<(Url, String, u16)> {
         return Err(bad("the URL must start with http:// or https://"));
     }
     if !url.username().is_empty() || url.password().is_some() {
-        return Err(bad("the URL must not contain a user name or password; messages are signed instead"));
+        return Err(bad(
+            "the URL must not contain a user name or password; messages are signed instead",
+        ));
     }
-    let port = url.port_or_known_default().filter(|p| *p != 0).ok_or_else(|| bad("port 0 is not valid"))?;
+    let port = url
+        .port_or_known_default()
+        .filter(|p| *p != 0)
+        .ok_or_else(|| bad("port 0 is not valid"))?;
     // Brackets are the URL's way to write an IPv6 address, not a part of it.
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_string();
     // An address has to be one as it stands: URLs make them of other numbers too.
@@ -180,16 +224,21 @@ impl Notifier for WebhookNotifier {
     async fn check(&self) -> Result<()> {
         let addresses = match self.route().await? {
             Route::Direct(addresses) => addresses,
-            // Only a request shows that the proxy reaches the host. The path is left out, so that nothing is triggered.
+            // Only a request shows that the proxy reaches the host. The path is left out, so that
+            // nothing is triggered.
             route @ Route::Proxy(_) => {
                 let request = self.client(route)?.head(self.url.origin().ascii_serialization());
                 return request.send().await.map(drop).map_err(|e| broken(&self.target(), e));
             }
         };
-        let connect = tokio::time::timeout(TIMEOUT, tokio::net::TcpStream::connect(addresses.as_slice()));
+        let connect =
+            tokio::time::timeout(TIMEOUT, tokio::net::TcpStream::connect(addresses.as_slice()));
         match connect.await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(e)) => Err(Error::unavailable(ErrorCode::WebhookUnreachable, format!("{} does not answer: {e}", self.target()))),
+            Ok(Err(e)) => Err(Error::unavailable(
+                ErrorCode::WebhookUnreachable,
+                format!("{} does not answer: {e}", self.target()),
+            )),
             Err(_) => Err(slow(&self.target())),
         }
     }
@@ -197,18 +246,25 @@ impl Notifier for WebhookNotifier {
     async fn send(&self, notice: &Notice, now: Time) -> Result<Sent> {
         let client = self.client(self.route().await?)?;
         let mut response = self.post(&client, notice, now).await?;
-        // Chat services have undocumented rules for links, and refuse the whole message for a link that breaks one.
+        // Chat services have undocumented rules for links, and refuse the whole message for a link
+        // that breaks one.
         if response.status().as_u16() == 400 && self.chat.is_some() && notice.link.is_some() {
             response = self.post(&client, &Notice { link: None, ..notice.clone() }, now).await?;
         }
-        // The body of the response is ignored: it could reveal internal services to the user who entered the address.
+        // The body of the response is ignored: it could reveal internal services to the user who
+        // entered the address.
         let status = response.status();
         let answer = judged(&self.target(), status.as_u16(), &status.to_string())?;
         Ok(Sent { answer, refusals: vec![] })
     }
 }
 
-fn signed(request: RequestBuilder, notice: &Notice, secret: &str, now: Time) -> Result<RequestBuilder> {
+fn signed(
+    request: RequestBuilder,
+    notice: &Notice,
+    secret: &str,
+    now: Time,
+) -> Result<RequestBuilder> {
     let body = serde_json::to_vec(&Body {
         delivery: notice.id.as_str(),
         event: notice.kind.as_str(),
@@ -231,11 +287,15 @@ fn signed(request: RequestBuilder, notice: &Notice, secret: &str, now: Time) -> 
 }
 
 fn judged(target: &str, code: u16, said: &str) -> Result<String> {
-    let refused = |why: &str| Err(Error::failed(ErrorCode::WebhookRefused, format!("{target} answered {said}{why}")));
+    let refused = |why: &str| {
+        Err(Error::failed(ErrorCode::WebhookRefused, format!("{target} answered {said}{why}")))
+    };
     match code {
         200..=299 => Ok(said.into()),
         300..=399 => refused("; redirects are not followed, so use the address of the redirect"),
-        408 | 425 | 429 | 500..=599 => Err(Error::unavailable(ErrorCode::WebhookFailed, format!("{target} answered {said}"))),
+        408 | 425 | 429 | 500..=599 => {
+            Err(Error::unavailable(ErrorCode::WebhookFailed, format!("{target} answered {said}")))
+        }
         _ => refused(""),
     }
 }
@@ -254,7 +314,8 @@ fn broken(target: &str, e: reqwest::Error) -> Error {
         why = inner;
     }
     let why = why.to_string();
-    Error::unavailable(ErrorCode::WebhookUnreachable, format!("{target} cannot be reached: {why}")).with_inside(e.without_url())
+    Error::unavailable(ErrorCode::WebhookUnreachable, format!("{target} cannot be reached: {why}"))
+        .with_inside(e.without_url())
 }
 
 #[cfg(test)]
@@ -263,14 +324,22 @@ mod tests {
 
     fn opened(url: &str) -> Result<WebhookNotifier> {
         let spec = Webhook { url: url.into(), ca: None, chat: None };
-        WebhookNotifier::new("ops", &spec, Some(Secret::new("0123456789abcdef")), Outgoing::default())
+        WebhookNotifier::new(
+            "ops",
+            &spec,
+            Some(Secret::new("0123456789abcdef")),
+            Outgoing::default(),
+        )
     }
 
     #[test]
     fn a_signature_is_what_any_hmac_makes() {
         // printf '1700000000.{}' | openssl dgst -sha256 -hmac 0123456789abcdef
         let signed = sign("0123456789abcdef", Time::from_micros(1_700_000_000_999_999), b"{}");
-        assert_eq!(signed, "t=1700000000,v1=e4f8e2ecae2295b2ddb2f0b5584c8275e226c0ebe9b3b819e70156bb67122e3e");
+        assert_eq!(
+            signed,
+            "t=1700000000,v1=e4f8e2ecae2295b2ddb2f0b5584c8275e226c0ebe9b3b819e70156bb67122e3e"
+        );
     }
 
     #[test]
@@ -302,13 +371,20 @@ mod tests {
         ] {
             let spec = Webhook { url: url.into(), ca: None, chat: Some(Chat::Teams) };
             let refusal = WebhookNotifier::new("ops", &spec, None, Outgoing::default()).err();
-            assert_eq!(refusal.is_some_and(|e| e.message.contains("Workflows")), is_refused, "{url}");
+            assert_eq!(
+                refusal.is_some_and(|e| e.message.contains("Workflows")),
+                is_refused,
+                "{url}"
+            );
         }
     }
 
     #[test]
     fn a_target_does_not_tell_the_path() {
-        assert_eq!(opened("https://hooks.example.com/T0/secret?x=1").unwrap().target(), "https://hooks.example.com/…");
+        assert_eq!(
+            opened("https://hooks.example.com/T0/secret?x=1").unwrap().target(),
+            "https://hooks.example.com/…"
+        );
         assert_eq!(opened("http://127.0.0.1:9000").unwrap().target(), "http://127.0.0.1:9000");
     }
 
@@ -317,7 +393,9 @@ mod tests {
     fn forbidden_addresses_are_refused() {
         for bad in ["http://169.254.169.254/latest", "http://[::ffff:a9fe:a9fe]/"] {
             let (_, host, port) = address(bad).unwrap();
-            let e = Outgoing::default().judge("url", std::net::SocketAddr::new(host.parse().unwrap(), port)).expect_err(bad);
+            let e = Outgoing::default()
+                .judge("url", std::net::SocketAddr::new(host.parse().unwrap(), port))
+                .expect_err(bad);
             assert_eq!(e.code, "address_blocked", "{bad}: {e}");
         }
     }

@@ -1,4 +1,5 @@
-//! Computes which changes an operation may have made so far, from the journal's record and the operation's table.
+//! Computes which changes an operation may have made so far, from the journal's record and the
+//! operation's table.
 
 use crate::{next::left_something, operation::Step, record::Record, view::StepStatus};
 
@@ -17,13 +18,20 @@ pub(crate) struct Extent {
 impl Extent {
     pub fn new(record: &Record, plan: &[Step]) -> Extent {
         let steps = || plan.iter().zip(&record.steps);
-        let is_passed = |status| record.ending.is_none() && matches!(status, StepStatus::Done | StepStatus::Skipped);
-        let begun: Vec<_> = steps().filter(|(step, seen)| left_something(seen.status, step.kind)).map(|(step, _)| step.name).collect();
-        let passed: Vec<_> = steps().filter(|(_, seen)| is_passed(seen.status)).map(|(step, _)| step.name).collect();
+        let is_passed = |status| {
+            record.ending.is_none() && matches!(status, StepStatus::Done | StepStatus::Skipped)
+        };
+        let begun: Vec<_> = steps()
+            .filter(|(step, seen)| left_something(seen.status, step.kind))
+            .map(|(step, _)| step.name)
+            .collect();
+        let passed: Vec<_> =
+            steps().filter(|(_, seen)| is_passed(seen.status)).map(|(step, _)| step.name).collect();
         let span = || plan.iter().filter(|step| step.diverges);
         Extent {
             has_disrupted: steps().any(|(step, seen)| step.disrupts && seen.started_at.is_some()),
-            is_diverged: span().any(|step| begun.contains(&step.name)) && !span().all(|step| passed.contains(&step.name)),
+            is_diverged: span().any(|step| begun.contains(&step.name))
+                && !span().all(|step| passed.contains(&step.name)),
             begun,
             passed,
         }
@@ -43,7 +51,8 @@ mod tests {
     ];
 
     #[test]
-    fn an_operation_is_diverged_from_the_first_step_of_its_span_until_the_last_or_until_all_is_undone() {
+    fn an_operation_is_diverged_from_the_first_step_of_its_span_until_the_last_or_until_all_is_undone()
+     {
         use StepStatus::*;
         for (statuses, turns_back, is_diverged) in [
             ([Done, Pending, Pending, Pending], false, false),
@@ -57,7 +66,11 @@ mod tests {
         ] {
             let mut record = record(statuses);
             record.ending = turns_back.then_some(Ending::Failed);
-            assert_eq!(Extent::new(&record, PLAN).is_diverged, is_diverged, "{statuses:?} {turns_back}");
+            assert_eq!(
+                Extent::new(&record, PLAN).is_diverged,
+                is_diverged,
+                "{statuses:?} {turns_back}"
+            );
         }
     }
 }

@@ -1,9 +1,11 @@
-//! The message about an operation that did not succeed. The command line, the dashboard, events and alerts all show it.
+//! The message about an operation that did not succeed. The command line, the dashboard, events and
+//! alerts all show it.
 
 use crate::{Status, View};
 use mainstay_model::{Kind, text::operation_title};
 
-/// What operations of these kinds are meant to do. `{}` stands for the name of the cluster or group.
+/// What operations of these kinds are meant to do. `{}` stands for the name of the cluster or
+/// group.
 const GOALS: &[(&[&str], &str)] = &[
     (&["add_host"], "add the host"),
     (&["add_node", "add_node_on_machine"], "add a node to {}"),
@@ -70,7 +72,9 @@ impl View {
     pub fn failure(&self) -> Option<String> {
         let outlook = match self.status {
             Status::Failed => String::new(),
-            Status::Stuck => format!("; the operation is stuck{} and needs attention", self.at_step()),
+            Status::Stuck => {
+                format!("; the operation is stuck{} and needs attention", self.at_step())
+            }
             _ => return None,
         };
         let name = self.cluster.as_deref().filter(|name| !name.is_empty()).unwrap_or("the cluster");
@@ -78,7 +82,8 @@ impl View {
         Some(format!("{}: {}{outlook}", what_failed(&self.kind, name, is_damage), self.reason()))
     }
 
-    /// Describes the outcome of an operation that did not succeed, as text to follow a subject such as "the backup of shop".
+    /// Describes the outcome of an operation that did not succeed, as text to follow a subject such
+    /// as "the backup of shop".
     pub fn ending(&self) -> String {
         match self.status {
             Status::Cancelled => "was cancelled".into(),

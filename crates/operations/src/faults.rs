@@ -1,7 +1,8 @@
-//! Fault injection: the runner calls a hook at every point where a process may die or a write may fail.
+//! Fault injection: the runner calls a hook at every point where a process may die or a write may
+//! fail.
 //!
-//! In production the answer is always [`Verdict::Go`]. Tests inject a fault at one point after the other, and check that every operation
-//! still ends correctly.
+//! In production the answer is always [`Verdict::Go`]. Tests inject a fault at one point after the
+//! other, and check that every operation still ends correctly.
 
 use async_trait::async_trait;
 use mainstay_model::{Error, OperationId};

@@ -18,7 +18,8 @@ pub(crate) struct StepHandle<W> {
     pub progress: Arc<Progress>,
     /// Never cancelled if the operation can no longer roll back.
     pub cancel: CancellationToken,
-    /// False for `db` steps and `finished`: they run inside a write transaction, for which a child would wait forever.
+    /// False for `db` steps and `finished`: they run inside a write transaction, for which a child
+    /// would wait forever.
     pub may_have_children: bool,
 }
 
@@ -52,9 +53,17 @@ impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
         self.cancel.cancelled().await
     }
 
-    async fn child(&self, key: &str, kind: &str, state: serde_json::Value) -> Result<serde_json::Value> {
+    async fn child(
+        &self,
+        key: &str,
+        kind: &str,
+        state: serde_json::Value,
+    ) -> Result<serde_json::Value> {
         if !self.may_have_children {
-            return Err(Error::internal(format!("operation {}: only effect steps may have children", self.operation)));
+            return Err(Error::internal(format!(
+                "operation {}: only effect steps may have children",
+                self.operation
+            )));
         }
         let id = self.runner.child_of(&self.operation, key, kind, state).await?;
         self.runner.wake();
@@ -63,7 +72,10 @@ impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
 
     async fn lock_alone(&self) -> Result<()> {
         while let Some(other) = self.runner.lock_alone(&self.operation).await? {
-            self.progress(None, &format!("waiting for {} ({})", operation_title(&other.kind), other.id));
+            self.progress(
+                None,
+                &format!("waiting for {} ({})", operation_title(&other.kind), other.id),
+            );
             tokio::select! {
                 () = tokio::time::sleep(self.runner.options().poll) => {}
                 () = self.cancel.cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "cancelled")),
@@ -74,7 +86,8 @@ impl<W: Send + Sync + 'static> Handle for StepHandle<W> {
 }
 
 impl<W: Send + Sync + 'static> StepHandle<W> {
-    /// Waits for a child, and reports its progress as the parent's. The child has its own timeout, so the parent does not stall.
+    /// Waits for a child, and reports its progress as the parent's. The child has its own timeout,
+    /// so the parent does not stall.
     async fn follow(&self, child: &OperationId) -> Result<serde_json::Value> {
         let mut views = Box::pin(self.runner.watch(child));
         let mut asked = false;
@@ -112,7 +125,12 @@ impl<W: Send + Sync + 'static> StepHandle<W> {
 
 /// The parent's error for a child that did not succeed. A child without an error was cancelled.
 pub(crate) fn child_failed(kind: &str, id: &OperationId, error: Option<Error>) -> Error {
-    let cancelled = || Error::conflict(ErrorCode::ChildCancelled, format!("{} ({id}) was cancelled", operation_title(kind)));
+    let cancelled = || {
+        Error::conflict(
+            ErrorCode::ChildCancelled,
+            format!("{} ({id}) was cancelled", operation_title(kind)),
+        )
+    };
     error.map_or_else(cancelled, |e| e.context(format!("{} failed", operation_title(kind))))
 }
 
@@ -126,6 +144,9 @@ pub(crate) fn said_by(child: &View) -> String {
 pub(crate) const CHILD_STUCK: ErrorCode = ErrorCode::ChildStuck;
 
 pub(crate) fn child_stuck(child: &View) -> Error {
-    Error::failed(CHILD_STUCK, format!("{} ({}) {}", operation_title(&child.kind), child.id, child.ending()))
-        .with_operation(child.id.as_str())
+    Error::failed(
+        CHILD_STUCK,
+        format!("{} ({}) {}", operation_title(&child.kind), child.id, child.ending()),
+    )
+    .with_operation(child.id.as_str())
 }

@@ -1,8 +1,9 @@
 //! The fault tests that every operation must pass.
 //!
-//! Each test runs the operation repeatedly in a fresh environment, with a fault at one point after the other. The final state must equal
-//! that after a run without faults, or that from before the operation. The runner reports its fault points ([`crate::faults`]), so a test
-//! finds them all without knowing the operation.
+//! Each test runs the operation repeatedly in a fresh environment, with a fault at one point after
+//! the other. The final state must equal that after a run without faults, or that from before the
+//! operation. The runner reports its fault points ([`crate::faults`]), so a test finds them all
+//! without knowing the operation.
 //!
 //! A test that passes reports how many points it tried. A test that fails names the point.
 
@@ -27,26 +28,30 @@ use std::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// A test case: one operation with its setup. Its futures need not be `Send`, as proving that would dominate the tests' compile time.
+/// A test case: one operation with its setup. Its futures need not be `Send`, as proving that would
+/// dominate the tests' compile time.
 #[async_trait(?Send)]
 pub trait Scenario: Send + Sync {
     type World: Send + Sync + 'static;
 
     fn kind(&self) -> &'static str;
 
-    /// Creates a fresh environment with everything that the operation needs. Two fresh environments have equal snapshots.
+    /// Creates a fresh environment with everything that the operation needs. Two fresh environments
+    /// have equal snapshots.
     async fn stage(&self) -> Result<Box<dyn Stage<Self::World>>>;
 }
 
 /// One test environment with its journal. It outlives the runners that start and crash in it.
 #[async_trait(?Send)]
 pub trait Stage<W>: Send + Sync {
-    /// Simulates a process start: builds a new runner on the same journal and environment, with `options` unchanged. Does not start it.
+    /// Simulates a process start: builds a new runner on the same journal and environment, with
+    /// `options` unchanged. Does not start it.
     async fn boot(&self, options: RunnerOptions) -> Result<Booted<W>>;
 
     async fn submit(&self, runner: &Runner<W>) -> Result<OperationId>;
 
-    /// The environment's state and the relevant rows as comparable text, without IDs, times and other values that differ between runs.
+    /// The environment's state and the relevant rows as comparable text, without IDs, times and
+    /// other values that differ between runs.
     async fn snapshot(&self) -> Result<String>;
 }
 
@@ -79,8 +84,9 @@ pub async fn all<S: Scenario>(scenario: &S) -> Result<Vec<Report>> {
     ])
 }
 
-/// Fails each step, before it runs and, for an effect, also after it. Before the point of no return, the initial state must come back. From
-/// that point on, the operation must get stuck, and a retry must succeed.
+/// Fails each step, before it runs and, for an effect, also after it. Before the point of no
+/// return, the initial state must come back. From that point on, the operation must get stuck, and
+/// a retry must succeed.
 pub async fn fail_each_step<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
     let mut points = 0;
     for (at, step) in reference.plan.iter().enumerate() {
@@ -112,41 +118,59 @@ pub async fn run_twice<S: Scenario>(scenario: &S, reference: &Reference) -> Resu
     let mut points = play.script.fired();
     play.leave().await;
     if let Some(deep) = reference.deepest() {
-        let script = Script::new(move |p: &Point, n| if deep.is_at(p) { deep.fail() } else { twice(p, n) });
+        let script =
+            Script::new(move |p: &Point, n| if deep.is_at(p) { deep.fail() } else { twice(p, n) });
         let mut play = Play::begin(scenario, script).await?;
         let view = play.finish("run_twice: back").await?;
-        play.ended(&view, "run_twice: every effect and every undo twice", Status::Failed, &reference.before).await?;
+        play.ended(
+            &view,
+            "run_twice: every effect and every undo twice",
+            Status::Failed,
+            &reference.before,
+        )
+        .await?;
         points += play.script.fired();
         play.leave().await;
     }
     Ok(reference.report("run_twice", points))
 }
 
-/// Crashes the runner at every point, both forward and in a rollback from the last step that can be undone. A new runner must reach the
-/// same final state. Child operations have scenarios of their own, so they are crashed only after commits.
+/// Crashes the runner at every point, both forward and in a rollback from the last step that can be
+/// undone. A new runner must reach the same final state. Child operations have scenarios of their
+/// own, so they are crashed only after commits.
 pub async fn crash_everywhere<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
     let counts = |p: &Place, kind: &str| p.kind == kind || p.when == When::AfterCommit;
-    let points = places::each(scenario, reference, "crash_everywhere", &Verdict::Crash, counts).await?;
+    let points =
+        places::each(scenario, reference, "crash_everywhere", &Verdict::Crash, counts).await?;
     Ok(reference.report("crash_everywhere", points))
 }
 
-/// Lets each effect, undo and commit succeed but reports it as failed. The final state must be the same.
+/// Lets each effect, undo and commit succeed but reports it as failed. The final state must be the
+/// same.
 pub async fn lost_reply<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
-    let counts = |p: &Place, kind: &str| p.kind == kind && matches!(p.when, When::AfterEffectBeforeRecord | When::AfterCommit);
-    let points = places::each(scenario, reference, "lost_reply", &Verdict::LoseReply, counts).await?;
+    let counts = |p: &Place, kind: &str| {
+        p.kind == kind && matches!(p.when, When::AfterEffectBeforeRecord | When::AfterCommit)
+    };
+    let points =
+        places::each(scenario, reference, "lost_reply", &Verdict::LoseReply, counts).await?;
     Ok(reference.report("lost_reply", points))
 }
 
-/// Fails each undo in turn. The operation must get stuck and keep its lock, and a retry must restore the initial state.
+/// Fails each undo in turn. The operation must get stuck and keep its lock, and a retry must
+/// restore the initial state.
 pub async fn undo_fails<S: Scenario>(scenario: &S, reference: &Reference) -> Result<Report> {
     let mut points = 0;
     let Some(deep) = reference.deepest() else { return Ok(reference.report("undo_fails", 0)) };
-    for step in reference.plan[..=deep.at].iter().filter(|s| s.undo == Undo::With && (s.name != deep.step || s.kind == StepKind::Effect)) {
+    for step in reference.plan[..=deep.at]
+        .iter()
+        .filter(|s| s.undo == Undo::With && (s.name != deep.step || s.kind == StepKind::Effect))
+    {
         let place = format!("undo_fails: undo of {} fails", step.name);
         let kind = reference.kind;
         let name = step.name;
-        let script =
-            Script::new(move |p: &Point, _| if deep.is_at(p) { deep.fail() } else { fails(p, kind, name, true, When::BeforeStep) });
+        let script = Script::new(move |p: &Point, _| {
+            if deep.is_at(p) { deep.fail() } else { fails(p, kind, name, true, When::BeforeStep) }
+        });
         let mut play = Play::begin(scenario, script).await?;
         let view = play.finish(&place).await?;
         play.is_stuck_with_its_lock(&view, &place).await?;
@@ -162,7 +186,11 @@ fn failure() -> Error {
 }
 
 fn fails(p: &Point, kind: &str, step: &str, undo: bool, when: When) -> Verdict {
-    if p.kind == kind && p.step == step && p.undo == undo && p.when == when { Verdict::Fail(failure()) } else { Verdict::Go }
+    if p.kind == kind && p.step == step && p.undo == undo && p.when == when {
+        Verdict::Fail(failure())
+    } else {
+        Verdict::Go
+    }
 }
 
 /// A step can fail before it did anything and, if its work is not rolled back with it, after.
@@ -175,7 +203,11 @@ fn failing_whens(step: &Step) -> Vec<When> {
 
 /// Loses the first reply of each effect and each undo.
 fn twice(p: &Point, times: usize) -> Verdict {
-    if p.when == When::AfterEffectBeforeRecord && times == 0 { Verdict::LoseReply } else { Verdict::Go }
+    if p.when == When::AfterEffectBeforeRecord && times == 0 {
+        Verdict::LoseReply
+    } else {
+        Verdict::Go
+    }
 }
 
 /// The last step before the point of no return. Failing it exercises every undo that can run.
@@ -229,8 +261,13 @@ pub async fn undisturbed<S: Scenario>(scenario: &S) -> Result<Reference> {
     let view = play.finish("undisturbed").await?;
     let after = play.stage.snapshot().await?;
     play.ended(&view, "undisturbed", Status::Succeeded, &after).await?;
-    let plan = play.booted.runner.plan(kind).ok_or_else(|| mismatch(kind, "undisturbed", "the kind is not registered"))?;
-    let needed = plan.iter().zip(&view.steps).filter(|(_, seen)| seen.status != StepStatus::Skipped);
+    let plan = play
+        .booted
+        .runner
+        .plan(kind)
+        .ok_or_else(|| mismatch(kind, "undisturbed", "the kind is not registered"))?;
+    let needed =
+        plan.iter().zip(&view.steps).filter(|(_, seen)| seen.status != StepStatus::Skipped);
     let plan = needed.map(|(step, _)| *step).collect();
     let way = places::way(play.script.seen());
     play.leave().await;
@@ -252,7 +289,11 @@ struct Script {
 
 impl Script {
     fn new(rule: impl Fn(&Point, usize) -> Verdict + Send + Sync + 'static) -> Arc<Script> {
-        Arc::new(Script { rule: Mutex::new(Box::new(rule)), seen: Mutex::default(), hits: AtomicUsize::new(0) })
+        Arc::new(Script {
+            rule: Mutex::new(Box::new(rule)),
+            seen: Mutex::default(),
+            hits: AtomicUsize::new(0),
+        })
     }
     fn calm(&self) {
         *self.rule.lock() = Box::new(|_, _| Verdict::Go);
@@ -307,7 +348,10 @@ fn options(script: &Arc<Script>) -> RunnerOptions {
     }
 }
 
-async fn boot<W: Send + Sync + 'static>(stage: &dyn Stage<W>, script: &Arc<Script>) -> Result<(Booted<W>, CancellationToken)> {
+async fn boot<W: Send + Sync + 'static>(
+    stage: &dyn Stage<W>,
+    script: &Arc<Script>,
+) -> Result<(Booted<W>, CancellationToken)> {
     let booted = stage.boot(options(script)).await?;
     booted.runner.set_world(Arc::downgrade(&booted.world));
     Ok((booted, CancellationToken::new()))
@@ -318,7 +362,11 @@ impl<W: Send + Sync + 'static> Play<W> {
         Self::on(scenario.kind(), scenario.stage().await?, script).await
     }
 
-    async fn on(kind: &'static str, stage: Box<dyn Stage<W>>, script: Arc<Script>) -> Result<Play<W>> {
+    async fn on(
+        kind: &'static str,
+        stage: Box<dyn Stage<W>>,
+        script: Arc<Script>,
+    ) -> Result<Play<W>> {
         let (booted, shutdown) = boot(&*stage, &script).await?;
         let id = stage.submit(&booted.runner).await?;
         booted.runner.start(shutdown.clone()).await;
@@ -333,7 +381,10 @@ impl<W: Send + Sync + 'static> Play<W> {
     async fn finish(&mut self, place: &str) -> Result<View> {
         match tokio::time::timeout(PATIENCE, self.play()).await {
             Ok(view) => view,
-            Err(_) => Err(self.mismatch(place, format!("still {:?} after {PATIENCE:?}", self.booted.runner.get(&self.id).await?))),
+            Err(_) => Err(self.mismatch(
+                place,
+                format!("still {:?} after {PATIENCE:?}", self.booted.runner.get(&self.id).await?),
+            )),
         }
     }
 
@@ -357,29 +408,47 @@ impl<W: Send + Sync + 'static> Play<W> {
     async fn ended(&self, view: &View, place: &str, status: Status, world: &str) -> Result<()> {
         if view.status != status {
             let why = view.error.as_ref().map_or("no error".into(), |e| format!("{}: {e}", e.code));
-            return Err(self.mismatch(place, format!("ended as {:?} instead of {status:?} ({why}; {})", view.status, view.sentence)));
+            return Err(self.mismatch(
+                place,
+                format!(
+                    "ended as {:?} instead of {status:?} ({why}; {})",
+                    view.status, view.sentence
+                ),
+            ));
         }
         let found = self.stage.snapshot().await?;
         if found != world {
-            return Err(self.mismatch(place, format!("the world is not what it must be\n--- expected\n{world}\n--- found\n{found}")));
+            return Err(self.mismatch(
+                place,
+                format!(
+                    "the world is not what it must be\n--- expected\n{world}\n--- found\n{found}"
+                ),
+            ));
         }
         if let Some(key) = &view.cluster_key
             && let Some(holder) = self.booted.runner.holder(key).await?
         {
-            return Err(self.mismatch(place, format!("{} ({}) still holds the lock", holder.kind, holder.id)));
+            return Err(self
+                .mismatch(place, format!("{} ({}) still holds the lock", holder.kind, holder.id)));
         }
         Ok(())
     }
 
     async fn is_stuck_with_its_lock(&self, view: &View, place: &str) -> Result<()> {
         if view.status != Status::Stuck || view.error.is_none() {
-            return Err(self.mismatch(place, format!("is {:?} ({}) instead of stuck with an error", view.status, view.sentence)));
+            return Err(self.mismatch(
+                place,
+                format!("is {:?} ({}) instead of stuck with an error", view.status, view.sentence),
+            ));
         }
         let locks = self.booted.runner.locks(&self.id).await?;
         let Some(key) = view.cluster_key.as_ref().filter(|_| locks) else { return Ok(()) };
         match self.booted.runner.holder(key).await? {
             Some(holder) if holder.id == self.id => Ok(()),
-            other => Err(self.mismatch(place, format!("stuck, but the lock is held by {:?}", other.map(|h| h.kind)))),
+            other => Err(self.mismatch(
+                place,
+                format!("stuck, but the lock is held by {:?}", other.map(|h| h.kind)),
+            )),
         }
     }
 

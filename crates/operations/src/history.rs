@@ -10,14 +10,19 @@ use mainstay_model::{Result, Time};
 const BATCH: i64 = 500;
 
 impl<W: Send + Sync + 'static> Runner<W> {
-    /// When the oldest active operation was submitted. It may still read whatever has ended since, such as its children.
+    /// When the oldest active operation was submitted. It may still read whatever has ended since,
+    /// such as its children.
     pub async fn active_since(&self) -> Result<Option<Time>> {
         let text = "SELECT created_at FROM operations WHERE finished_at IS NULL ORDER BY created_at LIMIT 1";
-        let oldest = sqlx::query_scalar(text).fetch_optional(self.inner.journal.pool()).await.map_err(store_error)?;
+        let oldest = sqlx::query_scalar(text)
+            .fetch_optional(self.inner.journal.pool())
+            .await
+            .map_err(store_error)?;
         Ok(oldest.map(Time::from_micros))
     }
 
-    /// Deletes the operations that ended before `before`, except the `keep` newest. See [`Runner::active_since`].
+    /// Deletes the operations that ended before `before`, except the `keep` newest. See
+    /// [`Runner::active_since`].
     pub async fn delete_ended(&self, before: Time, keep: u32) -> Result<()> {
         let journal = &self.inner.journal;
         let text = "SELECT id FROM operations
@@ -31,7 +36,11 @@ impl<W: Send + Sync + 'static> Runner<W> {
             let mut tx = journal.begin().await?;
             for row in &rows {
                 let id = read_id(row).map_err(store_error)?;
-                sqlx::query("DELETE FROM operations WHERE id = $1").bind(id.as_str()).execute(&mut *tx).await.map_err(store_error)?;
+                sqlx::query("DELETE FROM operations WHERE id = $1")
+                    .bind(id.as_str())
+                    .execute(&mut *tx)
+                    .await
+                    .map_err(store_error)?;
             }
             tx.commit().await.map_err(store_error)?;
         }

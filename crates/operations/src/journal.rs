@@ -1,7 +1,8 @@
 //! The journal: the SQL table with each operation's state, progress and owner.
 //!
-//! Every write of a run is one `UPDATE … WHERE generation = mine`. So a runner that has lost an operation to another one cannot change it
-//! any more, however late its write arrives. The lease only decides when others may take over, never whether a write is valid.
+//! Every write of a run is one `UPDATE … WHERE generation = mine`. So a runner that has lost an
+//! operation to another one cannot change it any more, however late its write arrives. The lease
+//! only decides when others may take over, never whether a write is valid.
 
 use crate::{lock::Lock, record::Record, schema, view::Filter};
 use async_trait::async_trait;
@@ -13,7 +14,8 @@ use std::sync::Arc;
 #[async_trait]
 pub trait Database: Send + Sync {
     fn pool(&self) -> &sqlx::AnyPool;
-    /// Begins a write transaction: immediate on SQLite, serializable on PostgreSQL. Shared and exclusive locks rely on this isolation.
+    /// Begins a write transaction: immediate on SQLite, serializable on PostgreSQL. Shared and
+    /// exclusive locks rely on this isolation.
     async fn begin_write(&self) -> Result<Transaction<'static, Any>>;
 }
 
@@ -28,7 +30,8 @@ pub(crate) enum Trouble {
     NoSpace,
     /// The outcome of the transaction is unknown.
     Broken,
-    /// The database's disk failed. Acknowledged writes may be lost, and a second fsync that succeeds would prove nothing.
+    /// The database's disk failed. Acknowledged writes may be lost, and a second fsync that
+    /// succeeds would prove nothing.
     Fatal,
 }
 
@@ -60,14 +63,28 @@ pub(crate) const BUSY: ErrorCode = ErrorCode::StoreBusy;
 
 pub(crate) fn store_error(e: sqlx::Error) -> Error {
     match trouble(&e) {
-        Trouble::Again => Error::unavailable(BUSY, "Mainstay's database is busy; try again").with_inside(e),
-        Trouble::NoSpace => {
-            Error::new(Kind::NoSpace, ErrorCode::NoSpace, "no disk space left for Mainstay's database; free some space and try again")
-                .with_inside(e)
+        Trouble::Again => {
+            Error::unavailable(BUSY, "Mainstay's database is busy; try again").with_inside(e)
         }
-        Trouble::Broken if !matches!(e, sqlx::Error::Database(_) | sqlx::Error::ColumnDecode { .. } | sqlx::Error::ColumnNotFound(_)) => {
-            Error::unavailable(ErrorCode::StoreUnavailable, "Mainstay's database does not answer; check that it is running and reachable")
-                .with_inside(e)
+        Trouble::NoSpace => Error::new(
+            Kind::NoSpace,
+            ErrorCode::NoSpace,
+            "no disk space left for Mainstay's database; free some space and try again",
+        )
+        .with_inside(e),
+        Trouble::Broken
+            if !matches!(
+                e,
+                sqlx::Error::Database(_)
+                    | sqlx::Error::ColumnDecode { .. }
+                    | sqlx::Error::ColumnNotFound(_)
+            ) =>
+        {
+            Error::unavailable(
+                ErrorCode::StoreUnavailable,
+                "Mainstay's database does not answer; check that it is running and reachable",
+            )
+            .with_inside(e)
         }
         _ => Error::internal(e),
     }
@@ -127,7 +144,8 @@ impl Journal {
         load(&mut connection, id).await.map_err(store_error)
     }
 
-    /// The operation that holds the lock on `key`: the exclusive holder, else the oldest shared one.
+    /// The operation that holds the lock on `key`: the exclusive holder, else the oldest shared
+    /// one.
     pub(crate) async fn holder(&self, key: &str) -> Result<Option<Record>> {
         let text = concat!(
             "SELECT ",
@@ -148,12 +166,18 @@ impl Journal {
         row.try_get("value").map_err(store_error)
     }
 
-    /// The operations that `me` may run: those without an owner, its own, and those whose lease has expired.
+    /// The operations that `me` may run: those without an owner, its own, and those whose lease has
+    /// expired.
     pub(crate) async fn ready(&self, me: &str, now: Time) -> Result<Vec<Ready>> {
         let text = "SELECT id, parent, cancelled_by FROM operations
             WHERE finished_at IS NULL AND status <> 'stuck' AND (owner IS NULL OR owner = $1 OR lease_until < $2)
             ORDER BY CASE status WHEN 'queued' THEN 1 ELSE 0 END, id";
-        let rows = sqlx::query(text).bind(me).bind(now.micros()).fetch_all(self.pool()).await.map_err(store_error)?;
+        let rows = sqlx::query(text)
+            .bind(me)
+            .bind(now.micros())
+            .fetch_all(self.pool())
+            .await
+            .map_err(store_error)?;
         let read = |row: &sqlx::any::AnyRow| {
             let is_child = row.try_get::<Option<String>, _>("parent")?.is_some();
             let is_cancelled = row.try_get::<Option<String>, _>("cancelled_by")?.is_some();
@@ -166,7 +190,12 @@ impl Journal {
     pub(crate) async fn beat(&self, me: &str, until: Time) -> Result<Vec<Owned>> {
         let mut tx = self.begin().await?;
         let text = "UPDATE operations SET lease_until = $2 WHERE owner = $1 AND finished_at IS NULL RETURNING id, cancelled_by";
-        let rows = sqlx::query(text).bind(me).bind(until.micros()).fetch_all(&mut *tx).await.map_err(store_error)?;
+        let rows = sqlx::query(text)
+            .bind(me)
+            .bind(until.micros())
+            .fetch_all(&mut *tx)
+            .await
+            .map_err(store_error)?;
         tx.commit().await.map_err(store_error)?;
         let read = |row: &sqlx::any::AnyRow| {
             let is_cancelled = row.try_get::<Option<String>, _>("cancelled_by")?.is_some();
@@ -175,30 +204,52 @@ impl Journal {
         rows.iter().map(read).collect::<Sql<_>>().map_err(store_error)
     }
 
-    /// Releases the operations of `me`, or with `others` those of all other runners, so that they can be adopted at once.
+    /// Releases the operations of `me`, or with `others` those of all other runners, so that they
+    /// can be adopted at once.
     pub(crate) async fn release(&self, me: &str, others: bool) -> Result<u64> {
         let mut tx = self.begin().await?;
         let text = match others {
-            true => "UPDATE operations SET owner = NULL, lease_until = 0 WHERE owner <> $1 AND finished_at IS NULL",
-            false => "UPDATE operations SET owner = NULL, lease_until = 0 WHERE owner = $1 AND finished_at IS NULL",
+            true => {
+                "UPDATE operations SET owner = NULL, lease_until = 0 WHERE owner <> $1 AND finished_at IS NULL"
+            }
+            false => {
+                "UPDATE operations SET owner = NULL, lease_until = 0 WHERE owner = $1 AND finished_at IS NULL"
+            }
         };
         let done = sqlx::query(text).bind(me).execute(&mut *tx).await.map_err(store_error)?;
         tx.commit().await.map_err(store_error)?;
         Ok(done.rows_affected())
     }
 
-    /// Saves the progress of a running step. Returns `false` if the operation has another generation by now.
-    pub(crate) async fn progress(&self, id: &OperationId, generation: i64, percent: u8, sentence: &str) -> Result<bool> {
+    /// Saves the progress of a running step. Returns `false` if the operation has another
+    /// generation by now.
+    pub(crate) async fn progress(
+        &self,
+        id: &OperationId,
+        generation: i64,
+        percent: u8,
+        sentence: &str,
+    ) -> Result<bool> {
         let mut tx = self.begin().await?;
-        let text = "UPDATE operations SET percent = $3, sentence = $4 WHERE id = $1 AND generation = $2";
-        let query = sqlx::query(text).bind(id.as_str()).bind(generation).bind(i64::from(percent)).bind(sentence);
+        let text =
+            "UPDATE operations SET percent = $3, sentence = $4 WHERE id = $1 AND generation = $2";
+        let query = sqlx::query(text)
+            .bind(id.as_str())
+            .bind(generation)
+            .bind(i64::from(percent))
+            .bind(sentence);
         let done = query.execute(&mut *tx).await.map_err(store_error)?;
         tx.commit().await.map_err(store_error)?;
         Ok(done.rows_affected() > 0)
     }
 
     /// Lists the operations older than `before`, newest first.
-    pub(crate) async fn list(&self, filter: &Filter, before: Option<&OperationId>, limit: usize) -> Result<Vec<Record>> {
+    pub(crate) async fn list(
+        &self,
+        filter: &Filter,
+        before: Option<&OperationId>,
+        limit: usize,
+    ) -> Result<Vec<Record>> {
         macro_rules! select {
             ($first:literal) => {
                 concat!(
@@ -212,8 +263,10 @@ impl Journal {
                 )
             };
         }
-        // Tasks ask for active operations every few seconds. Their index is used only if the condition is in the text.
-        let is_active = filter.active_only || filter.status.is_some_and(|status| status.is_active());
+        // Tasks ask for active operations every few seconds. Their index is used only if the
+        // condition is in the text.
+        let is_active =
+            filter.active_only || filter.status.is_some_and(|status| status.is_active());
         let text = if is_active { select!("finished_at IS NULL AND") } else { select!("") };
         sqlx::query_as(text)
             .bind(filter.project.as_deref().unwrap_or_default())
@@ -235,13 +288,18 @@ impl Journal {
 
 /// The children that have not ended.
 pub(crate) async fn children(tx: &mut AnyConnection, parent: &OperationId) -> Sql<Vec<Record>> {
-    let text = concat!("SELECT ", columns!(), " FROM operations WHERE parent = $1 AND finished_at IS NULL ORDER BY id");
+    let text = concat!(
+        "SELECT ",
+        columns!(),
+        " FROM operations WHERE parent = $1 AND finished_at IS NULL ORDER BY id"
+    );
     sqlx::query_as(text).bind(parent.as_str()).fetch_all(tx).await
 }
 
 pub(crate) fn read_id(row: &sqlx::any::AnyRow) -> Sql<OperationId> {
     let text: String = row.try_get("id")?;
-    OperationId::parse(&text).ok_or_else(|| sqlx::Error::ColumnDecode { index: "id".into(), source: text.into() })
+    OperationId::parse(&text)
+        .ok_or_else(|| sqlx::Error::ColumnDecode { index: "id".into(), source: text.into() })
 }
 
 fn json(value: &impl serde::Serialize) -> Sql<String> {
@@ -257,9 +315,14 @@ pub(crate) async fn load(tx: &mut AnyConnection, id: &OperationId) -> Sql<Option
     sqlx::query_as(text).bind(id.as_str()).fetch_optional(tx).await
 }
 
-/// An active operation other than `own` that prevents taking `lock` on `key`. A stuck one is returned last, and counts only if both locks
-/// are exclusive.
-pub(crate) async fn blocker(tx: &mut AnyConnection, key: &str, lock: Lock, own: Option<&OperationId>) -> Sql<Option<Record>> {
+/// An active operation other than `own` that prevents taking `lock` on `key`. A stuck one is
+/// returned last, and counts only if both locks are exclusive.
+pub(crate) async fn blocker(
+    tx: &mut AnyConnection,
+    key: &str,
+    lock: Lock,
+    own: Option<&OperationId>,
+) -> Sql<Option<Record>> {
     let besides_shared = i64::from(lock == Lock::Joining);
     let text = concat!(
         "SELECT ",
@@ -270,11 +333,21 @@ pub(crate) async fn blocker(tx: &mut AnyConnection, key: &str, lock: Lock, own: 
             OR lock_kind = 'shared' AND $2 = 'exclusive' AND status <> 'stuck' AND $4 = 0)
         ORDER BY CASE status WHEN 'stuck' THEN 1 ELSE 0 END, lock_kind, id LIMIT 1"
     );
-    sqlx::query_as(text).bind(key).bind(lock.as_str()).bind(own.map_or("", |id| id.as_str())).bind(besides_shared).fetch_optional(tx).await
+    sqlx::query_as(text)
+        .bind(key)
+        .bind(lock.as_str())
+        .bind(own.map_or("", |id| id.as_str()))
+        .bind(besides_shared)
+        .fetch_optional(tx)
+        .await
 }
 
 /// The parent's child with this key, unless it failed or was cancelled.
-pub(crate) async fn child(tx: &mut AnyConnection, parent: &OperationId, key: &str) -> Sql<Option<OperationId>> {
+pub(crate) async fn child(
+    tx: &mut AnyConnection,
+    parent: &OperationId,
+    key: &str,
+) -> Sql<Option<OperationId>> {
     let text = "SELECT id FROM operations WHERE parent = $1 AND child_key = $2 AND status NOT IN ('failed', 'cancelled')";
     let row = sqlx::query(text).bind(parent.as_str()).bind(key).fetch_optional(tx).await?;
     row.as_ref().map(read_id).transpose()
@@ -306,8 +379,13 @@ pub(crate) async fn insert(tx: &mut AnyConnection, r: &Record) -> Sql<()> {
     Ok(())
 }
 
-/// Saves the mutable columns if the row still has `generation`, else returns `None`. `cancelled_by` is read, not written.
-pub(crate) async fn save(tx: &mut AnyConnection, generation: i64, r: &Record) -> Sql<Option<Saved>> {
+/// Saves the mutable columns if the row still has `generation`, else returns `None`. `cancelled_by`
+/// is read, not written.
+pub(crate) async fn save(
+    tx: &mut AnyConnection,
+    generation: i64,
+    r: &Record,
+) -> Sql<Option<Saved>> {
     let text = "UPDATE operations SET status = $3, ending = $4, past_return = $5, state = $6, steps = $7, percent = $8, sentence = $9,
             finished_at = $10, error = $11, stuck_error = $12, output = $13, generation = $14, owner = $15, lease_until = $16
         WHERE id = $1 AND generation = $2 RETURNING cancelled_by";
@@ -341,14 +419,18 @@ pub(crate) async fn set_cancelled(tx: &mut AnyConnection, id: &OperationId, by: 
 
 /// Changes the operation's lock to exclusive.
 pub(crate) async fn lock_alone(tx: &mut AnyConnection, id: &OperationId) -> Sql<()> {
-    sqlx::query("UPDATE operations SET lock_kind = 'exclusive' WHERE id = $1").bind(id.as_str()).execute(tx).await?;
+    sqlx::query("UPDATE operations SET lock_kind = 'exclusive' WHERE id = $1")
+        .bind(id.as_str())
+        .execute(tx)
+        .await?;
     Ok(())
 }
 
-/// Assigns the next generation. It is never below the clock, so it also exceeds those assigned before the database was restored from an
-/// older copy.
+/// Assigns the next generation. It is never below the clock, so it also exceeds those assigned
+/// before the database was restored from an older copy.
 pub(crate) async fn next_generation(tx: &mut AnyConnection, now: Time) -> Sql<i64> {
-    let text = "UPDATE operation_counters SET value = CASE WHEN value + 1 > $1 THEN value + 1 ELSE $1 END
+    let text =
+        "UPDATE operation_counters SET value = CASE WHEN value + 1 > $1 THEN value + 1 ELSE $1 END
         WHERE name = 'generation' RETURNING value";
     sqlx::query(text).bind(now.micros()).fetch_one(tx).await?.try_get("value")
 }
@@ -403,7 +485,11 @@ mod tests {
             ("57P01", false, Trouble::Broken),
         ];
         for (code, unique, expected) in cases {
-            assert_eq!(trouble(&sqlx::Error::Database(Box::new(Fake(code, unique)))), expected, "{code}");
+            assert_eq!(
+                trouble(&sqlx::Error::Database(Box::new(Fake(code, unique)))),
+                expected,
+                "{code}"
+            );
         }
         assert_eq!(trouble(&sqlx::Error::PoolTimedOut), Trouble::Broken);
         assert_eq!(store_error(sqlx::Error::PoolTimedOut).code, "store_unavailable");

@@ -1,8 +1,9 @@
 //! Durable operations: an ordered list of named steps that survives a crash at any point.
 //!
-//! This crate knows nothing of clusters. It keeps a journal in SQL, runs the steps of the registered [`Operation`]s, and adopts the
-//! operations of a runner that has died. A failure before the point of no return rolls the operation back. After that point it leaves the
-//! operation stuck until a user decides. `docs/development/adding-an-operation.md` shows how to write an operation.
+//! This crate knows nothing of clusters. It keeps a journal in SQL, runs the steps of the
+//! registered [`Operation`]s, and adopts the operations of a runner that has died. A failure before
+//! the point of no return rolls the operation back. After that point it leaves the operation stuck
+//! until a user decides. `docs/development/adding-an-operation.md` shows how to write an operation.
 
 pub mod operation;
 
@@ -38,7 +39,8 @@ pub use faults::{Faults, NoFaults, Point, Verdict, When};
 pub use journal::{Database, Journal};
 pub use lock::{Lock, Subject};
 pub use operation::{
-    Aside, Cx, DbOf, EffectOf, End, Ended, Listener, Operation, Registry, Step, StepKind, Tx, Undo, UndoDbOf, UndoEffectOf, Unfinished,
+    Aside, Cx, DbOf, EffectOf, End, Ended, Listener, Operation, Registry, Step, StepKind, Tx, Undo,
+    UndoDbOf, UndoEffectOf, Unfinished,
 };
 pub use run::ways_out;
 pub use runner::{Retry, Runner, RunnerOptions};

@@ -1,6 +1,8 @@
-//! Decides what a run does next, as a pure function of the journal's record and the operation's table.
+//! Decides what a run does next, as a pure function of the journal's record and the operation's
+//! table.
 //!
-//! Nothing else decides it, so an operation that is adopted after a crash continues exactly as it would have without the crash.
+//! Nothing else decides it, so an operation that is adopted after a crash continues exactly as it
+//! would have without the crash.
 
 use crate::{
     operation::{Step, StepKind, Undo},
@@ -34,11 +36,15 @@ pub(crate) fn to_do(record: &Record) -> Option<usize> {
 
 /// The last step that left something to undo.
 pub(crate) fn to_undo(record: &Record, plan: &[Step]) -> Option<usize> {
-    record.steps.iter().zip(plan).rposition(|(seen, step)| step.undo == Undo::With && left_something(seen.status, step.kind))
+    record
+        .steps
+        .iter()
+        .zip(plan)
+        .rposition(|(seen, step)| step.undo == Undo::With && left_something(seen.status, step.kind))
 }
 
-/// Whether a step may have left changes. A failed or interrupted effect may have happened partly or fully; a failed `db` step was rolled
-/// back.
+/// Whether a step may have left changes. A failed or interrupted effect may have happened partly or
+/// fully; a failed `db` step was rolled back.
 pub(crate) fn left_something(status: StepStatus, kind: StepKind) -> bool {
     match status {
         StepStatus::Done | StepStatus::Undoing => true,
@@ -123,10 +129,22 @@ pub(crate) mod tests {
             r.ending = Some(Ending::Failed);
             next(&r, PLAN)
         };
-        assert_eq!(back([Done, Done, Done, Failed]), Next::Undo(2), "a failed db step was rolled back");
-        assert_eq!(back([Done, Done, Failed, Pending]), Next::Undo(2), "a failed effect may have happened");
+        assert_eq!(
+            back([Done, Done, Done, Failed]),
+            Next::Undo(2),
+            "a failed db step was rolled back"
+        );
+        assert_eq!(
+            back([Done, Done, Failed, Pending]),
+            Next::Undo(2),
+            "a failed effect may have happened"
+        );
         assert_eq!(back([Done, Done, Running, Pending]), Next::Undo(2));
-        assert_eq!(back([Done, Failed, Pending, Pending]), Next::Undo(0), "nothing to undo in a look");
+        assert_eq!(
+            back([Done, Failed, Pending, Pending]),
+            Next::Undo(0),
+            "nothing to undo in a look"
+        );
         assert_eq!(back([Undoing, Done, Undone, Undone]), Next::Undo(0));
         assert_eq!(back([Undone, Done, Skipped, Undone]), Next::End);
     }

@@ -1,4 +1,5 @@
-//! The contract of an operation: its kind, its table of steps, and the methods that run and undo them.
+//! The contract of an operation: its kind, its table of steps, and the methods that run and undo
+//! them.
 
 use crate::{
     extent::Extent,
@@ -10,14 +11,16 @@ use mainstay_model::{Error, OperationId, Result};
 use serde::{Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The transaction in which a `db` step runs. It is the journal's own, so the step's writes and the record that it ran commit together.
+/// The transaction in which a `db` step runs. It is the journal's own, so the step's writes and the
+/// record that it ran commit together.
 pub type Tx = sqlx::AnyConnection;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepKind {
     /// Runs in the journal's own transaction, so it commits exactly once.
     Db,
-    /// Changes something outside the database. Runs at least once, never inside a transaction, and must be idempotent.
+    /// Changes something outside the database. Runs at least once, never inside a transaction, and
+    /// must be idempotent.
     Effect,
 }
 
@@ -30,7 +33,8 @@ pub enum Undo {
     Nothing(&'static str),
 }
 
-/// One step of an operation. Users see it before it runs, so give it a readable name: `stop_writes`, `wait_for_position`.
+/// One step of an operation. Users see it before it runs, so give it a readable name:
+/// `stop_writes`, `wait_for_position`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Step {
     pub name: &'static str,
@@ -38,10 +42,11 @@ pub struct Step {
     pub undo: Undo,
     /// From the moment this step starts the operation only goes forward.
     pub point_of_no_return: bool,
-    /// From this step on, clients may be paused or refused. [`Operation::check`] runs just before the first such step.
+    /// From this step on, clients may be paused or refused. [`Operation::check`] runs just before
+    /// the first such step.
     pub disrupts: bool,
-    /// Marks a run of consecutive steps. From the start of the first to the end of the last, node roles or data may differ from what the
-    /// control plane has stored.
+    /// Marks a run of consecutive steps. From the start of the first to the end of the last, node
+    /// roles or data may differ from what the control plane has stored.
     pub diverges: bool,
     /// What the step does, for `--dry-run`.
     pub title: &'static str,
@@ -49,10 +54,26 @@ pub struct Step {
 
 impl Step {
     pub const fn db(name: &'static str, title: &'static str, undo: Undo) -> Self {
-        Step { name, kind: StepKind::Db, undo, point_of_no_return: false, disrupts: false, diverges: false, title }
+        Step {
+            name,
+            kind: StepKind::Db,
+            undo,
+            point_of_no_return: false,
+            disrupts: false,
+            diverges: false,
+            title,
+        }
     }
     pub const fn effect(name: &'static str, title: &'static str, undo: Undo) -> Self {
-        Step { name, kind: StepKind::Effect, undo, point_of_no_return: false, disrupts: false, diverges: false, title }
+        Step {
+            name,
+            kind: StepKind::Effect,
+            undo,
+            point_of_no_return: false,
+            disrupts: false,
+            diverges: false,
+            title,
+        }
     }
     /// Marks the step as the point of no return.
     pub const fn no_return(mut self) -> Self {
@@ -71,44 +92,76 @@ impl Step {
 
 /// A durable operation: an ordered list of steps that continues after a crash.
 ///
-/// It does not use `async_trait`, which makes the compiler prove again for each method that everything it calls is `Send`.
+/// It does not use `async_trait`, which makes the compiler prove again for each method that
+/// everything it calls is `Send`.
 pub trait Operation: Send + Sync + 'static {
     /// The shared services that steps use, as `cx.world`.
     type World: Send + Sync + 'static;
-    /// The request and the results of earlier steps. It is the only data passed between steps, and is stored after each one.
+    /// The request and the results of earlier steps. It is the only data passed between steps, and
+    /// is stored after each one.
     type State: Serialize + DeserializeOwned + Send + Sync + 'static;
     /// The enum that [`steps!`](crate::steps) defines, or a [`Chain`](crate::Chain) of two.
     type Steps: StepTable;
 
     /// The operation's name in the journal and the registry.
     const KIND: &'static str;
-    /// Increase it when steps change their meaning. An unfinished operation of another version becomes stuck instead of continuing.
+    /// Increase it when steps change their meaning. An unfinished operation of another version
+    /// becomes stuck instead of continuing.
     const VERSION: i64 = 1;
     const STEPS: &'static [Step] = <Self::Steps as StepTable>::ALL;
     /// The lock that the operation takes on its subject by default. As a child it takes none.
     const LOCK: Lock = Lock::Exclusive;
-    /// Whether the operation, while stuck, is abandoned automatically for another one that needs its lock. That never happens while node
-    /// roles or data differ from what is stored ([`Step::diverges`]).
+    /// Whether the operation, while stuck, is abandoned automatically for another one that needs
+    /// its lock. That never happens while node roles or data differ from what is stored
+    /// ([`Step::diverges`]).
     const GIVES_WAY: bool = false;
 
-    /// Checks preconditions: an error if the operation could not finish now. Changes nothing. Runs before clients are disrupted.
-    fn check(&self, world: &Self::World, state: &Self::State) -> impl Future<Output = Result<()>> + Send {
-        const { assert!(!any_disrupts(Self::STEPS), "an operation that disrupts clients must implement `check`") };
+    /// Checks preconditions: an error if the operation could not finish now. Changes nothing. Runs
+    /// before clients are disrupted.
+    fn check(
+        &self,
+        world: &Self::World,
+        state: &Self::State,
+    ) -> impl Future<Output = Result<()>> + Send {
+        const {
+            assert!(
+                !any_disrupts(Self::STEPS),
+                "an operation that disrupts clients must implement `check`"
+            )
+        };
         let _ = (world, state);
         std::future::ready(Ok(()))
     }
 
-    /// Runs an `effect` step. It may be repeated after a crash or an error, so it must be idempotent.
-    fn effect(&self, step: EffectOf<Self>, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send;
+    /// Runs an `effect` step. It may be repeated after a crash or an error, so it must be
+    /// idempotent.
+    fn effect(
+        &self,
+        step: EffectOf<Self>,
+        cx: &Cx<Self::World>,
+        state: &mut Self::State,
+    ) -> impl Future<Output = Result<()>> + Send;
 
     /// Runs a `db` step in the journal's transaction.
-    fn db(&self, step: DbOf<Self>, cx: &Cx<Self::World>, tx: &mut Tx, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
+    fn db(
+        &self,
+        step: DbOf<Self>,
+        cx: &Cx<Self::World>,
+        tx: &mut Tx,
+        state: &mut Self::State,
+    ) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, tx, state);
         without_steps(step)
     }
 
-    /// Undoes an `effect` step, also one that failed or was interrupted halfway. Must be idempotent.
-    fn undo(&self, step: UndoEffectOf<Self>, cx: &Cx<Self::World>, state: &mut Self::State) -> impl Future<Output = Result<()>> + Send {
+    /// Undoes an `effect` step, also one that failed or was interrupted halfway. Must be
+    /// idempotent.
+    fn undo(
+        &self,
+        step: UndoEffectOf<Self>,
+        cx: &Cx<Self::World>,
+        state: &mut Self::State,
+    ) -> impl Future<Output = Result<()>> + Send {
         let _ = (cx, state);
         without_steps(step)
     }
@@ -125,8 +178,9 @@ pub trait Operation: Send + Sync + 'static {
         without_steps(step)
     }
 
-    /// Runs in the transaction that records the outcome: succeeded, failed (after the rollback), cancelled, stuck or abandoned. Use it, for
-    /// example, to mark a backup's row as failed. It runs again when a stuck operation gets its next outcome.
+    /// Runs in the transaction that records the outcome: succeeded, failed (after the rollback),
+    /// cancelled, stuck or abandoned. Use it, for example, to mark a backup's row as failed. It
+    /// runs again when a stuck operation gets its next outcome.
     fn finished(
         &self,
         end: End<'_>,
@@ -138,7 +192,8 @@ pub trait Operation: Send + Sync + 'static {
         std::future::ready(Ok(()))
     }
 
-    /// Whether this request needs the step. Asked at submission: a step that is not needed is skipped from the start.
+    /// Whether this request needs the step. Asked at submission: a step that is not needed is
+    /// skipped from the start.
     fn needs(&self, step: Self::Steps, state: &Self::State) -> bool {
         let _ = (step, state);
         true
@@ -147,7 +202,11 @@ pub trait Operation: Send + Sync + 'static {
     /// The names of the steps that are not needed.
     fn idle_steps(&self, state: &Self::State) -> Vec<&'static str> {
         let names = Self::STEPS.iter().map(|step| step.name);
-        names.filter(|name| <Self::Steps as StepEnum>::parse(name).is_some_and(|step| !self.needs(step, state))).collect()
+        names
+            .filter(|name| {
+                <Self::Steps as StepEnum>::parse(name).is_some_and(|step| !self.needs(step, state))
+            })
+            .collect()
     }
 
     /// The result for a caller that waits for the operation, for example the ID of the new object.
@@ -182,7 +241,8 @@ pub enum End<'a> {
     /// Failed and fully undone.
     Failed(&'a Error),
     Cancelled,
-    /// Failed past the point of no return, failed in an undo, or was interrupted. A user must retry, skip or abandon it.
+    /// Failed past the point of no return, failed in an undo, or was interrupted. A user must
+    /// retry, skip or abandon it.
     Stuck(&'a Error),
     /// Given up while it was stuck.
     Abandoned,
@@ -219,7 +279,8 @@ pub struct Ended<'a> {
     pub end: End<'a>,
 }
 
-/// An operation that has disrupted clients and did not run all its steps: a user skipped one, or the operation was abandoned.
+/// An operation that has disrupted clients and did not run all its steps: a user skipped one, or
+/// the operation was abandoned.
 #[derive(Debug, Clone, Copy)]
 pub struct Unfinished<'a> {
     pub kind: &'a str,
@@ -234,16 +295,23 @@ pub struct Unfinished<'a> {
 /// Hooks that run for operations of every kind, in addition to each operation's own `finished`.
 #[async_trait]
 pub trait Listener<W>: Send + Sync + 'static {
-    /// Runs after [`Operation::finished`] in the same transaction, except for an abandoned operation. An error fails that transaction, so
-    /// write only what must not be lost.
+    /// Runs after [`Operation::finished`] in the same transaction, except for an abandoned
+    /// operation. An error fails that transaction, so write only what must not be lost.
     async fn ended(&self, ended: &Ended<'_>, world: &W, tx: &mut Tx) -> Result<()>;
 
-    /// Runs after [`Operation::finished`] in the transaction that ends the operation, if it is `Unfinished`.
-    async fn left_unfinished(&self, _unfinished: &Unfinished<'_>, _world: &W, _tx: &mut Tx) -> Result<()> {
+    /// Runs after [`Operation::finished`] in the transaction that ends the operation, if it is
+    /// `Unfinished`.
+    async fn left_unfinished(
+        &self,
+        _unfinished: &Unfinished<'_>,
+        _world: &W,
+        _tx: &mut Tx,
+    ) -> Result<()> {
         Ok(())
     }
 
-    /// Called after a forced cancel has dropped the running steps of these operations. Stop the work that they started elsewhere.
+    /// Called after a forced cancel has dropped the running steps of these operations. Stop the
+    /// work that they started elsewhere.
     async fn interrupted(&self, _operations: &[OperationId], _world: &W) {}
 }
 
@@ -252,8 +320,8 @@ pub struct Cx<W> {
     /// The shared services. In the control plane, this is the `App`.
     pub world: Arc<W>,
     pub operation: OperationId,
-    /// The fencing token to send with every effect. It grows each time a runner adopts any operation, also across restarts and after the
-    /// database was restored from an older copy.
+    /// The fencing token to send with every effect. It grows each time a runner adopts any
+    /// operation, also across restarts and after the database was restored from an older copy.
     pub generation: i64,
     pub requested_by: String,
     pub(crate) handle: Arc<dyn Handle>,
@@ -274,16 +342,18 @@ impl<W> Clone for Cx<W> {
 }
 
 impl<W> Cx<W> {
-    /// Reports the step's progress: the fraction done (0 to 1, if known) and a message. This is also the heartbeat that keeps the step from
-    /// counting as stalled. Cheap to call often.
+    /// Reports the step's progress: the fraction done (0 to 1, if known) and a message. This is
+    /// also the heartbeat that keeps the step from counting as stalled. Cheap to call often.
     pub fn progress(&self, part: Option<f64>, sentence: &str) {
         self.handle.progress(part, sentence);
     }
-    /// Sets machine-readable details of the running step, so that clients need not parse its message. Call it before `progress`.
+    /// Sets machine-readable details of the running step, so that clients need not parse its
+    /// message. Call it before `progress`.
     pub fn set_facts(&self, facts: impl Serialize) {
         self.handle.set_facts(serde_json::to_value(facts).unwrap_or_default());
     }
-    /// Marks the step as stalled and returns the timeout error for it. The step is not retried, as it would only wait again.
+    /// Marks the step as stalled and returns the timeout error for it. The step is not retried, as
+    /// it would only wait again.
     pub fn stalled(&self, sentence: impl Into<String>) -> Error {
         self.handle.set_stalled();
         Error::timed_out(sentence)
@@ -304,19 +374,27 @@ impl<W> Cx<W> {
     pub async fn cancelled(&self) {
         self.handle.cancelled().await
     }
-    /// Frees the operation's slot in `max_parallel` until the returned guard is dropped. Use it during long waits.
+    /// Frees the operation's slot in `max_parallel` until the returned guard is dropped. Use it
+    /// during long waits.
     pub fn aside(&self) -> Aside {
         self.handle.set_aside(true);
         Aside(self.handle.clone())
     }
-    /// Runs a child operation under this one's lock, waits for its end, and returns its output. `key` makes the call idempotent: a child
-    /// with that key is reused unless it failed or was cancelled. A failed child is this step's error, and a stuck child makes this
-    /// operation stuck too.
-    pub async fn child(&self, key: &str, kind: &str, state: serde_json::Value) -> Result<serde_json::Value> {
+    /// Runs a child operation under this one's lock, waits for its end, and returns its output.
+    /// `key` makes the call idempotent: a child with that key is reused unless it failed or was
+    /// cancelled. A failed child is this step's error, and a stuck child makes this operation stuck
+    /// too.
+    pub async fn child(
+        &self,
+        key: &str,
+        kind: &str,
+        state: serde_json::Value,
+    ) -> Result<serde_json::Value> {
         self.handle.child(key, kind, state).await
     }
-    /// Takes the exclusive lock for an operation that was submitted without one, and holds it to the end. Waits for the other operations on
-    /// the subject. An error if the holder is stuck and cannot be abandoned automatically.
+    /// Takes the exclusive lock for an operation that was submitted without one, and holds it to
+    /// the end. Waits for the other operations on the subject. An error if the holder is stuck and
+    /// cannot be abandoned automatically.
     pub async fn lock_alone(&self) -> Result<()> {
         self.handle.lock_alone().await
     }
@@ -340,7 +418,12 @@ pub(crate) trait Handle: Send + Sync {
     fn is_cancelled(&self) -> bool;
     fn set_aside(&self, aside: bool);
     async fn cancelled(&self);
-    async fn child(&self, key: &str, kind: &str, state: serde_json::Value) -> Result<serde_json::Value>;
+    async fn child(
+        &self,
+        key: &str,
+        kind: &str,
+        state: serde_json::Value,
+    ) -> Result<serde_json::Value>;
     async fn lock_alone(&self) -> Result<()>;
 }
 
@@ -384,14 +467,34 @@ impl<W: Send + Sync + 'static> Registry<W> {
     }
 }
 
-/// An `Operation` with its types erased and its state as JSON, so that one registry can hold all kinds.
+/// An `Operation` with its types erased and its state as JSON, so that one registry can hold all
+/// kinds.
 #[async_trait]
 pub(crate) trait Erased<W>: Send + Sync {
     fn version(&self) -> i64;
     fn steps(&self) -> &'static [Step];
-    async fn effect(&self, step: &str, undo: bool, cx: &Cx<W>, state: &mut serde_json::Value) -> Result<()>;
-    async fn db(&self, step: &str, undo: bool, cx: &Cx<W>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()>;
-    async fn finished(&self, end: End<'_>, cx: &Cx<W>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()>;
+    async fn effect(
+        &self,
+        step: &str,
+        undo: bool,
+        cx: &Cx<W>,
+        state: &mut serde_json::Value,
+    ) -> Result<()>;
+    async fn db(
+        &self,
+        step: &str,
+        undo: bool,
+        cx: &Cx<W>,
+        tx: &mut Tx,
+        state: &mut serde_json::Value,
+    ) -> Result<()>;
+    async fn finished(
+        &self,
+        end: End<'_>,
+        cx: &Cx<W>,
+        tx: &mut Tx,
+        state: &mut serde_json::Value,
+    ) -> Result<()>;
     fn idle_steps(&self, state: &serde_json::Value) -> Result<Vec<&'static str>>;
     fn gives_way(&self) -> bool;
     async fn check(&self, world: &W, state: &serde_json::Value) -> Result<()>;
@@ -400,17 +503,21 @@ pub(crate) trait Erased<W>: Send + Sync {
 
 struct Typed<O>(O);
 
-/// The step names in the journal were checked against the operation's table at adoption, so an unknown one is a bug.
+/// The step names in the journal were checked against the operation's table at adoption, so an
+/// unknown one is a bug.
 fn parse<S: StepEnum>(step: &str) -> Result<S> {
-    S::parse(step).ok_or_else(|| Error::internal(format!("the operation has no code for its step {step}")))
+    S::parse(step)
+        .ok_or_else(|| Error::internal(format!("the operation has no code for its step {step}")))
 }
 
 fn read<S: DeserializeOwned>(state: &serde_json::Value) -> Result<S> {
-    serde_json::from_value(state.clone()).map_err(|e| Error::internal(format!("operation state does not read: {e}")))
+    serde_json::from_value(state.clone())
+        .map_err(|e| Error::internal(format!("operation state does not read: {e}")))
 }
 
 fn write<S: Serialize>(state: &S) -> Result<serde_json::Value> {
-    serde_json::to_value(state).map_err(|e| Error::internal(format!("operation state does not write: {e}")))
+    serde_json::to_value(state)
+        .map_err(|e| Error::internal(format!("operation state does not write: {e}")))
 }
 
 #[async_trait]
@@ -421,20 +528,46 @@ impl<O: Operation> Erased<O::World> for Typed<O> {
     fn steps(&self) -> &'static [Step] {
         O::STEPS
     }
-    async fn effect(&self, step: &str, undo: bool, cx: &Cx<O::World>, state: &mut serde_json::Value) -> Result<()> {
+    async fn effect(
+        &self,
+        step: &str,
+        undo: bool,
+        cx: &Cx<O::World>,
+        state: &mut serde_json::Value,
+    ) -> Result<()> {
         let mut typed = read::<O::State>(state)?;
-        let result = if undo { self.0.undo(parse(step)?, cx, &mut typed).await } else { self.0.effect(parse(step)?, cx, &mut typed).await };
+        let result = if undo {
+            self.0.undo(parse(step)?, cx, &mut typed).await
+        } else {
+            self.0.effect(parse(step)?, cx, &mut typed).await
+        };
         *state = write(&typed)?;
         result
     }
-    async fn db(&self, step: &str, undo: bool, cx: &Cx<O::World>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()> {
+    async fn db(
+        &self,
+        step: &str,
+        undo: bool,
+        cx: &Cx<O::World>,
+        tx: &mut Tx,
+        state: &mut serde_json::Value,
+    ) -> Result<()> {
         let mut typed = read::<O::State>(state)?;
-        let result =
-            if undo { self.0.undo_db(parse(step)?, cx, tx, &mut typed).await } else { self.0.db(parse(step)?, cx, tx, &mut typed).await };
+        let result = if undo {
+            self.0.undo_db(parse(step)?, cx, tx, &mut typed).await
+        } else {
+            self.0.db(parse(step)?, cx, tx, &mut typed).await
+        };
         *state = write(&typed)?;
         result
     }
-    async fn finished(&self, end: End<'_>, cx: &Cx<O::World>, tx: &mut Tx, state: &mut serde_json::Value) -> Result<()> {
+    async fn finished(
+        &self,
+        end: End<'_>,
+        cx: &Cx<O::World>,
+        tx: &mut Tx,
+        state: &mut serde_json::Value,
+    ) -> Result<()> {
         let mut typed = read::<O::State>(state)?;
         self.0.finished(end, cx, tx, &mut typed).await?;
         *state = write(&typed)?;

@@ -1,7 +1,7 @@
 //! The live progress of a run.
 //!
-//! It is kept in memory and shown at once. It is also saved to the journal periodically, so that another process, or this one after a
-//! restart, shows about the same.
+//! It is kept in memory and shown at once. It is also saved to the journal periodically, so that
+//! another process, or this one after a restart, shows about the same.
 
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -44,7 +44,11 @@ impl Inner {
     fn seen(&self) -> Seen {
         let percent = (self.done as f64 + self.part) * 100.0 / self.total.max(1) as f64;
         // 100 is reserved for an operation that has succeeded.
-        Seen { step: self.step.clone(), percent: percent.clamp(0.0, 99.0) as u8, sentence: self.sentence.clone() }
+        Seen {
+            step: self.step.clone(),
+            percent: percent.clamp(0.0, 99.0) as u8,
+            sentence: self.sentence.clone(),
+        }
     }
 }
 
@@ -52,7 +56,16 @@ impl Default for Progress {
     fn default() -> Self {
         let step = String::new();
         let sentence = String::new();
-        let inner = Inner { step, done: 0, total: 0, part: 0.0, sentence, facts: Value::Null, fresh: false, said: Instant::now() };
+        let inner = Inner {
+            step,
+            done: 0,
+            total: 0,
+            part: 0.0,
+            sentence,
+            facts: Value::Null,
+            fresh: false,
+            said: Instant::now(),
+        };
         Progress {
             inner: Mutex::new(inner),
             child_failed: AtomicBool::new(false),
@@ -78,7 +91,8 @@ impl Progress {
         self.forget_failures();
     }
 
-    /// Reports progress, which is also a heartbeat. `part` is the fraction of the step that is done, and never decreases in an attempt.
+    /// Reports progress, which is also a heartbeat. `part` is the fraction of the step that is
+    /// done, and never decreases in an attempt.
     pub fn say(&self, part: Option<f64>, sentence: &str) {
         let mut inner = self.inner.lock();
         if let Some(part) = part.filter(|p| p.is_finite()) {
@@ -169,7 +183,10 @@ mod tests {
         assert_eq!(p.take(), None);
         p.say(Some(0.5), "half");
         p.say(Some(0.2), "never back");
-        assert_eq!(p.take(), Some(Seen { step: "copy".into(), percent: 37, sentence: "never back".into() }));
+        assert_eq!(
+            p.take(),
+            Some(Seen { step: "copy".into(), percent: 37, sentence: "never back".into() })
+        );
         p.say(Some(f64::NAN), "odd");
         p.begin("end", 4, 4, "Ends");
         p.say(Some(7.0), "over");

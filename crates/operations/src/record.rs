@@ -71,11 +71,17 @@ impl Record {
         (done * 100 / self.steps.len().max(1)) as u8
     }
     pub fn steps_done(&self) -> usize {
-        self.steps.iter().filter(|s| matches!(s.status, StepStatus::Done | StepStatus::Skipped)).count()
+        self.steps
+            .iter()
+            .filter(|s| matches!(s.status, StepStatus::Done | StepStatus::Skipped))
+            .count()
     }
     /// The stuck child because of which this operation is stuck, if any.
     pub fn stuck_with(&self) -> Option<OperationId> {
-        let error = self.stuck_error.as_ref().filter(|e| self.status == Status::Stuck && e.code == CHILD_STUCK)?;
+        let error = self
+            .stuck_error
+            .as_ref()
+            .filter(|e| self.status == Status::Stuck && e.code == CHILD_STUCK)?;
         error.operation.as_deref().and_then(OperationId::parse)
     }
     /// Clears the owner and the lease, so that any runner can adopt the operation.
@@ -85,7 +91,11 @@ impl Record {
     }
     fn step(&self) -> Option<String> {
         let runs = |s: &&StepView| matches!(s.status, StepStatus::Running | StepStatus::Undoing);
-        let named = self.steps.iter().find(runs).or_else(|| self.steps.iter().rev().find(|s| s.error.is_some()));
+        let named = self
+            .steps
+            .iter()
+            .find(runs)
+            .or_else(|| self.steps.iter().rev().find(|s| s.error.is_some()));
         named.filter(|_| self.status != Status::Succeeded).map(|s| s.name.clone())
     }
     /// The view for callers. Errors lose their internal details, which are only for the log.
@@ -167,7 +177,8 @@ fn id(column: &str, text: String) -> Read<OperationId> {
 
 impl sqlx::FromRow<'_, AnyRow> for Record {
     fn from_row(row: &AnyRow) -> Read<Record> {
-        let ending = |s: &str| [Ending::Failed, Ending::Cancelled].into_iter().find(|e| e.as_str() == s);
+        let ending =
+            |s: &str| [Ending::Failed, Ending::Cancelled].into_iter().find(|e| e.as_str() == s);
         Ok(Record {
             id: id("id", text(row, "id")?)?,
             kind: text(row, "kind")?,

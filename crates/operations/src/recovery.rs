@@ -1,7 +1,7 @@
 //! Finds operations to work on: new ones, and those of a runner that is gone.
 //!
-//! A runner takes an operation over by writing its name and a new generation to the row, which stops the previous
-//! runner. Then it continues with the first unfinished step.
+//! A runner takes an operation over by writing its name and a new generation to the row, which
+//! stops the previous runner. Then it continues with the first unfinished step.
 
 use crate::{
     faults::{Point, When},
@@ -22,8 +22,9 @@ use tokio::{task::JoinHandle, time::MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 impl<W: Send + Sync + 'static> Runner<W> {
-    /// Starts the runner's task: it adopts unfinished operations and runs new ones until `shutdown`. Steps that do not end within `grace`
-    /// are then dropped, and the next runner adopts their operations.
+    /// Starts the runner's task: it adopts unfinished operations and runs new ones until
+    /// `shutdown`. Steps that do not end within `grace` are then dropped, and the next runner
+    /// adopts their operations.
     pub async fn start(&self, shutdown: CancellationToken) -> JoinHandle<()> {
         let runner = self.clone();
         self.inner.tasks.spawn(async move {
@@ -38,7 +39,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 
     async fn dispatch(&self, shutdown: CancellationToken) {
-        let mut beat = tokio::time::interval((self.options().lease / 3).max(Duration::from_millis(10)));
+        let mut beat =
+            tokio::time::interval((self.options().lease / 3).max(Duration::from_millis(10)));
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut recovered = !self.options().exclusive;
         loop {
@@ -71,13 +73,18 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(())
     }
 
-    /// Starts a run if `max_parallel` allows it. Children and cancelled operations are exempt; the latter only have to end.
+    /// Starts a run if `max_parallel` allows it. Children and cancelled operations are exempt; the
+    /// latter only have to end.
     fn take(&self, ready: Ready) {
         let mut local = self.inner.local.lock();
         let now = Instant::now();
         let is_paused = self.inner.paused.lock().get(&ready.id).is_some_and(|p| p.until > now);
-        let is_full = local.values().filter(|l| !l.is_child && !l.is_aside).count() >= self.options().max_parallel;
-        if local.contains_key(&ready.id) || is_paused || is_full && !ready.is_child && !ready.is_cancelled {
+        let is_full = local.values().filter(|l| !l.is_child && !l.is_aside).count()
+            >= self.options().max_parallel;
+        if local.contains_key(&ready.id)
+            || is_paused
+            || is_full && !ready.is_child && !ready.is_cancelled
+        {
             return;
         }
         let progress = Arc::new(Progress::default());
@@ -105,7 +112,12 @@ impl<W: Send + Sync + 'static> Runner<W> {
         });
     }
 
-    async fn run(&self, id: &OperationId, progress: Arc<Progress>, cancel: CancellationToken) -> Result<(), Stop> {
+    async fn run(
+        &self,
+        id: &OperationId,
+        progress: Arc<Progress>,
+        cancel: CancellationToken,
+    ) -> Result<(), Stop> {
         let Some(mut record) = self.adopt(id).await? else { return Ok(()) };
         if let Some(local) = self.inner.local.lock().get_mut(id) {
             local.is_claimed = true;
@@ -116,17 +128,26 @@ impl<W: Send + Sync + 'static> Runner<W> {
             Err(e) => return self.stuck_unread(&mut record, e).await,
         };
         // Without the shared services nothing can run: the process is starting or stopping.
-        let world = self.world().ok_or_else(|| Error::unavailable(ErrorCode::Stopping, "there is no world to run operations in"))?;
-        Run { runner: self.clone(), entry, world, record, progress, cancel, settled: false }.drive().await
+        let world = self.world().ok_or_else(|| {
+            Error::unavailable(ErrorCode::Stopping, "there is no world to run operations in")
+        })?;
+        Run { runner: self.clone(), entry, world, record, progress, cancel, settled: false }
+            .drive()
+            .await
     }
 
-    /// Takes ownership of the operation under a new generation. `None` if it has ended, is stuck, or another runner has it.
+    /// Takes ownership of the operation under a new generation. `None` if it has ended, is stuck,
+    /// or another runner has it.
     async fn adopt(&self, id: &OperationId) -> Result<Option<Record>, Stop> {
         for _ in 0..WRITES {
             let mut tx = self.inner.journal.begin().await?;
             let found = journal::load(&mut tx, id).await.map_err(Stop::of)?;
-            let free = |r: &Record| r.owner.as_ref().is_none_or(|o| *o == self.inner.me) || r.lease_until < self.now();
-            let works = |r: &Record| matches!(r.status, Status::Queued | Status::Running | Status::Unwinding);
+            let free = |r: &Record| {
+                r.owner.as_ref().is_none_or(|o| *o == self.inner.me) || r.lease_until < self.now()
+            };
+            let works = |r: &Record| {
+                matches!(r.status, Status::Queued | Status::Running | Status::Unwinding)
+            };
             let Some(old) = found.filter(|r| works(r) && free(r)) else { return Ok(None) };
             let mut new = old.clone();
             match self.write_adoption(&mut tx, &old, &mut new).await {
@@ -149,7 +170,12 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(None)
     }
 
-    async fn write_adoption(&self, tx: &mut crate::Tx, old: &Record, new: &mut Record) -> std::result::Result<bool, sqlx::Error> {
+    async fn write_adoption(
+        &self,
+        tx: &mut crate::Tx,
+        old: &Record,
+        new: &mut Record,
+    ) -> std::result::Result<bool, sqlx::Error> {
         new.generation = journal::next_generation(tx, self.now()).await?;
         new.owner = Some(self.inner.me.clone());
         new.lease_until = self.lease_until();
@@ -161,13 +187,15 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(saved.is_some())
     }
 
-    /// Marks an operation as stuck that this version cannot read. None of the operation's own code is called.
+    /// Marks an operation as stuck that this version cannot read. None of the operation's own code
+    /// is called.
     async fn stuck_unread(&self, record: &mut Record, e: Error) -> Result<(), Stop> {
         tracing::error!(operation = %record.id, kind = record.kind, error = %e, "operation is stuck");
         for _ in 0..WRITES {
             let mut tx = self.inner.journal.begin().await?;
             record.status = Status::Stuck;
-            record.sentence = stuck_sentence(&record.id, Spot { step: Point::ADOPT, undo: false }, &e);
+            record.sentence =
+                stuck_sentence(&record.id, Spot { step: Point::ADOPT, undo: false }, &e);
             record.stuck_error = Some(e.clone());
             record.release();
             match journal::save(&mut tx, record.generation, record).await {
@@ -193,18 +221,27 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Err(Stop::Journal(Error::unavailable(journal::BUSY, "Mainstay's database is busy")))
     }
 
-    /// Cleans up after a run, and sets a delay before the next one if the journal could not be written.
+    /// Cleans up after a run, and sets a delay before the next one if the journal could not be
+    /// written.
     fn ran(&self, id: &OperationId, ended: Result<(), Stop>) {
         let mut paused = self.inner.paused.lock();
         match ended {
             Ok(()) => drop(paused.remove(id)),
             Err(Stop::Fatal(e)) => self.die(Some(e)),
             Err(Stop::Shutdown) => {}
-            Err(Stop::Lost) => tracing::warn!(operation = %id, "the operation was interrupted, or another runner has it now"),
+            Err(Stop::Lost) => {
+                tracing::warn!(operation = %id, "the operation was interrupted, or another runner has it now")
+            }
             Err(Stop::Journal(e)) => {
                 let failures = paused.get(id).map_or(0, |p| p.failures) + 1;
                 tracing::error!(operation = %id, failures, error = %e, inside = e.inside, "the journal was not written; reading the operation anew");
-                paused.insert(id.clone(), Paused { failures, until: Instant::now() + self.options().retry.delay(failures) });
+                paused.insert(
+                    id.clone(),
+                    Paused {
+                        failures,
+                        until: Instant::now() + self.options().retry.delay(failures),
+                    },
+                );
             }
         }
         drop(paused);
@@ -213,15 +250,25 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.wake();
     }
 
-    /// Extends this runner's leases, stops the runs whose operation it has lost, and passes on cancels from other processes.
+    /// Extends this runner's leases, stops the runs whose operation it has lost, and passes on
+    /// cancels from other processes.
     async fn beat(&self) {
-        let mine: Vec<OperationId> = self.inner.local.lock().iter().filter(|(_, l)| l.is_claimed).map(|(id, _)| id.clone()).collect();
+        let mine: Vec<OperationId> = self
+            .inner
+            .local
+            .lock()
+            .iter()
+            .filter(|(_, l)| l.is_claimed)
+            .map(|(id, _)| id.clone())
+            .collect();
         if mine.is_empty() {
             return;
         }
         let owned = match self.inner.journal.beat(&self.inner.me, self.lease_until()).await {
             Ok(owned) => owned,
-            Err(e) => return tracing::warn!(error = %e, inside = e.inside, "the leases of the running operations were not extended"),
+            Err(e) => {
+                return tracing::warn!(error = %e, inside = e.inside, "the leases of the running operations were not extended");
+            }
         };
         let local = self.inner.local.lock();
         for (id, run) in mine.iter().filter_map(|id| Some((id, local.get(id)?))) {
@@ -257,13 +304,23 @@ fn adoption(record: &Record) -> Point {
     Point { operation, kind, step: Point::ADOPT.into(), undo: false, when: When::BeforeCommit }
 }
 
-/// The operation's code, if its kind, version, steps and state match the record. Otherwise an error, as a guess could do harm.
-pub(crate) fn fitting<W>(record: &Record, entry: Option<Arc<dyn Erased<W>>>) -> Result<Arc<dyn Erased<W>>> {
+/// The operation's code, if its kind, version, steps and state match the record. Otherwise an
+/// error, as a guess could do harm.
+pub(crate) fn fitting<W>(
+    record: &Record,
+    entry: Option<Arc<dyn Erased<W>>>,
+) -> Result<Arc<dyn Erased<W>>> {
     let unfit = |why: String| {
-        let mend = "start the Mainstay version that started it and let it finish there, or abandon it";
+        let mend =
+            "start the Mainstay version that started it and let it finish there, or abandon it";
         Error::failed(ErrorCode::UnknownOperation, format!("{why}; {mend}"))
     };
-    let Some(entry) = entry else { return Err(unfit(format!("this Mainstay version does not know the operation {}", record.kind))) };
+    let Some(entry) = entry else {
+        return Err(unfit(format!(
+            "this Mainstay version does not know the operation {}",
+            record.kind
+        )));
+    };
     if entry.version() != record.version {
         let kind = &record.kind;
         let began = record.version;
@@ -282,6 +339,7 @@ pub(crate) fn fitting<W>(record: &Record, entry: Option<Arc<dyn Erased<W>>>) -> 
     }
     match entry.output(&record.state) {
         Ok(_) => Ok(entry),
-        Err(e) => Err(unfit(format!("the saved state of {} is not readable", record.kind)).with_inside(e.inside.unwrap_or(e.message))),
+        Err(e) => Err(unfit(format!("the saved state of {} is not readable", record.kind))
+            .with_inside(e.inside.unwrap_or(e.message))),
     }
 }

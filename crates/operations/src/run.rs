@@ -1,8 +1,9 @@
 //! A run: one runner's work on one operation, from its adoption until it ends, is stuck, or is
 //! left to be adopted again.
 //!
-//! The loop asks [`next`] what to do, does it, and records it in the journal. `record` is updated only after the commit, so it never
-//! differs from the journal. A write with an unknown outcome ends the run, and the next run starts from what the journal holds.
+//! The loop asks [`next`] what to do, does it, and records it in the journal. `record` is updated
+//! only after the commit, so it never differs from the journal. A write with an unknown outcome
+//! ends the run, and the next run starts from what the journal holds.
 
 use crate::{
     faults::{Point, Verdict, When},
@@ -73,7 +74,9 @@ impl<W: Send + Sync + 'static> Run<W> {
             self.cancel.cancel();
         }
         // An operation that was released before its end is continued by the next run.
-        while self.record.owner.is_some() && matches!(self.record.status, Status::Running | Status::Unwinding) {
+        while self.record.owner.is_some()
+            && matches!(self.record.status, Status::Running | Status::Unwinding)
+        {
             if self.runner.inner.stopping.is_cancelled() {
                 return Err(Stop::Shutdown);
             }
@@ -111,7 +114,13 @@ impl<W: Send + Sync + 'static> Run<W> {
     }
 
     pub fn point(&self, spot: Spot, when: When) -> Point {
-        Point { operation: self.record.id.clone(), kind: self.record.kind.clone(), step: spot.step.into(), undo: spot.undo, when }
+        Point {
+            operation: self.record.id.clone(),
+            kind: self.record.kind.clone(),
+            step: spot.step.into(),
+            undo: spot.undo,
+            when,
+        }
     }
 
     async fn forward(&mut self, at: usize) -> Result<(), Stop> {
@@ -129,22 +138,33 @@ impl<W: Send + Sync + 'static> Run<W> {
             // After a cancel, the next iteration starts the rollback.
             Outcome::Done | Outcome::Cancelled => Ok(()),
             Outcome::Held(e) => self.stuck(Some(at), e).await,
-            Outcome::Failed(e) if self.record.past_return || step.point_of_no_return => self.stuck(Some(at), e).await,
+            Outcome::Failed(e) if self.record.past_return || step.point_of_no_return => {
+                self.stuck(Some(at), e).await
+            }
             Outcome::Failed(e) => self.turn_back(Some((at, e))).await,
         }
     }
 
-    /// Runs the operation's `check` if this is the first step that disrupts clients, and returns its error. Much time may have passed since
-    /// the request was checked.
+    /// Runs the operation's `check` if this is the first step that disrupts clients, and returns
+    /// its error. Much time may have passed since the request was checked.
     async fn refusal_before(&self, at: usize) -> Result<Option<Error>, Stop> {
-        let is_first =
-            self.plan().iter().zip(&self.record.steps).position(|(step, seen)| step.disrupts && seen.status != StepStatus::Skipped);
-        if is_first != Some(at) || self.record.steps[at].status != StepStatus::Pending || self.record.past_return {
+        let is_first = self
+            .plan()
+            .iter()
+            .zip(&self.record.steps)
+            .position(|(step, seen)| step.disrupts && seen.status != StepStatus::Skipped);
+        if is_first != Some(at)
+            || self.record.steps[at].status != StepStatus::Pending
+            || self.record.past_return
+        {
             return Ok(None);
         }
         let options = self.runner.options();
         let mut failures = 0;
-        while let Err(e) = within(options.stall, "the check", self.entry.check(&self.world, &self.record.state)).await {
+        while let Err(e) =
+            within(options.stall, "the check", self.entry.check(&self.world, &self.record.state))
+                .await
+        {
             failures += 1;
             if self.is_cancelled() {
                 break;
@@ -191,7 +211,9 @@ impl<W: Send + Sync + 'static> Run<W> {
     async fn turn_back(&mut self, failed: Option<(usize, Error)>) -> Result<(), Stop> {
         let cancelled = failed.is_none() || self.is_cancelled();
         let ending = if cancelled { Ending::Cancelled } else { Ending::Failed };
-        let spot = failed.as_ref().map_or(FINISH, |(at, _)| Spot { step: self.plan()[*at].name, undo: false });
+        let spot = failed
+            .as_ref()
+            .map_or(FINISH, |(at, _)| Spot { step: self.plan()[*at].name, undo: false });
         if let Some((at, e)) = &failed {
             tracing::warn!(operation = %self.record.id, kind = self.record.kind, step = self.plan()[*at].name, error = %e, inside = e.inside, "step failed; undoing");
         }
@@ -212,7 +234,10 @@ impl<W: Send + Sync + 'static> Run<W> {
 
     /// Marks the operation as stuck until a user decides. It keeps its lock.
     pub async fn stuck(&mut self, at: Option<usize>, e: Error) -> Result<(), Stop> {
-        let spot = at.map_or(FINISH, |at| Spot { step: self.plan()[at].name, undo: self.record.ending.is_some() });
+        let spot = at.map_or(FINISH, |at| Spot {
+            step: self.plan()[at].name,
+            undo: self.record.ending.is_some(),
+        });
         tracing::error!(operation = %self.record.id, kind = self.record.kind, step = spot.step, error = %e, inside = e.inside, "operation is stuck");
         let no_return = at.is_some_and(|at| self.plan()[at].point_of_no_return);
         let edit = |r: &mut Record| {
@@ -228,7 +253,9 @@ impl<W: Send + Sync + 'static> Run<W> {
             }
             r.release();
         };
-        if let Outcome::Failed(hook) = self.write(spot, Work::Finished(End::Stuck(&e)), false, edit).await? {
+        if let Outcome::Failed(hook) =
+            self.write(spot, Work::Finished(End::Stuck(&e)), false, edit).await?
+        {
             tracing::error!(operation = %self.record.id, error = %hook, inside = hook.inside, "what a stuck operation should note was not noted");
             self.write_surely(spot, Work::Nothing, edit).await?;
         }
@@ -246,7 +273,8 @@ impl<W: Send + Sync + 'static> Run<W> {
                 Outcome::Failed(e) | Outcome::Held(e) => {
                     failures += 1;
                     let back = self.record.ending.is_none() && !self.record.past_return;
-                    let again = failures < self.runner.options().retry.tries && (e.is_transient() || !back);
+                    let again =
+                        failures < self.runner.options().retry.tries && (e.is_transient() || !back);
                     match (again, back) {
                         (true, _) => self.pause(failures, &e, back).await?,
                         (false, true) => return self.fail_between_steps(e).await,
@@ -260,18 +288,24 @@ impl<W: Send + Sync + 'static> Run<W> {
     /// Starts the rollback after `check` or the final journal write has failed.
     async fn fail_between_steps(&mut self, e: Error) -> Result<(), Stop> {
         let edit = |r: &mut Record| {
-            (r.status, r.ending, r.error) = (Status::Unwinding, Some(Ending::Failed), Some(e.clone()));
+            (r.status, r.ending, r.error) =
+                (Status::Unwinding, Some(Ending::Failed), Some(e.clone()));
             r.sentence = format!("failed, rolling back: {e}");
         };
         self.write_surely(FINISH, Work::Nothing, edit).await
     }
 
     async fn finish(&mut self) -> Result<Outcome, Stop> {
-        let error = self.record.error.clone().unwrap_or_else(|| Error::internal("failed without an error"));
+        let error =
+            self.record.error.clone().unwrap_or_else(|| Error::internal("failed without an error"));
         let (end, status, sentence) = match self.record.ending {
             None => (End::Succeeded, Status::Succeeded, "done".into()),
-            Some(Ending::Failed) => (End::Failed(&error), Status::Failed, format!("failed: {error}")),
-            Some(Ending::Cancelled) => (End::Cancelled, Status::Cancelled, cancelled_sentence(&self.record)),
+            Some(Ending::Failed) => {
+                (End::Failed(&error), Status::Failed, format!("failed: {error}"))
+            }
+            Some(Ending::Cancelled) => {
+                (End::Cancelled, Status::Cancelled, cancelled_sentence(&self.record))
+            }
         };
         let now = self.runner.now();
         let edit = |r: &mut Record| {
@@ -288,8 +322,9 @@ impl<W: Send + Sync + 'static> Run<W> {
         Ok(outcome)
     }
 
-    /// Cancels the active children and waits for them: no child may run during the rollback, or after its parent has released the lock.
-    /// Returns an error that names a stuck child, which cannot end until a user decides.
+    /// Cancels the active children and waits for them: no child may run during the rollback, or
+    /// after its parent has released the lock. Returns an error that names a stuck child, which
+    /// cannot end until a user decides.
     async fn settle(&mut self) -> Result<Option<Error>, Stop> {
         for child in self.runner.inner.journal.active_children(&self.record.id).await? {
             // A child that can no longer be cancelled is waited for too.
@@ -339,7 +374,9 @@ pub(crate) fn stuck_sentence(id: &OperationId, spot: Spot, e: &Error) -> String 
 
 /// The hint that names the commands to retry or abandon a stuck operation.
 pub fn ways_out(id: &OperationId) -> String {
-    format!("to try again, run `mainstay operation retry {id}`; to give up, run `mainstay operation abandon {id}`")
+    format!(
+        "to try again, run `mainstay operation retry {id}`; to give up, run `mainstay operation abandon {id}`"
+    )
 }
 
 fn cancelled_sentence(record: &Record) -> String {

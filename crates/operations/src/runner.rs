@@ -36,7 +36,8 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// The wait after failure number `failures`: a random 50 to 100 percent of the exponential delay.
+    /// The wait after failure number `failures`: a random 50 to 100 percent of the exponential
+    /// delay.
     pub(crate) fn delay(&self, failures: u32) -> Duration {
         let full = self.base.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(self.max);
         full.mul_f64(rand::random_range(0.5..=1.0))
@@ -47,12 +48,15 @@ impl Retry {
 pub struct RunnerOptions {
     /// Fault injection for tests.
     pub faults: Arc<dyn Faults>,
-    /// How many operations run at once. Children do not count, as their parents wait for them. Nor do operations that wait in `Cx::aside`.
+    /// How many operations run at once. Children do not count, as their parents wait for them. Nor
+    /// do operations that wait in `Cx::aside`.
     pub max_parallel: usize,
     pub retry: Retry,
-    /// How long a runner keeps an operation without a heartbeat. After that, another runner may adopt it.
+    /// How long a runner keeps an operation without a heartbeat. After that, another runner may
+    /// adopt it.
     pub lease: Duration,
-    /// Whether this is the database's only runner. If so, it adopts all operations at its start without waiting for their leases.
+    /// Whether this is the database's only runner. If so, it adopts all operations at its start
+    /// without waiting for their leases.
     pub exclusive: bool,
     /// A step times out if it reports no progress for this long.
     pub stall: Duration,
@@ -80,13 +84,15 @@ impl Default for RunnerOptions {
     }
 }
 
-/// Why a run stopped before the end of its operation. The next runner repeats what was not recorded.
+/// Why a run stopped before the end of its operation. The next runner repeats what was not
+/// recorded.
 #[derive(Debug)]
 pub(crate) enum Stop {
     /// Another runner has taken over the operation.
     Lost,
     Shutdown,
-    /// A journal write failed, or its outcome is unknown. The operation is read again from the journal later.
+    /// A journal write failed, or its outcome is unknown. The operation is read again from the
+    /// journal later.
     Journal(Error),
     /// The journal's disk failed. This process must not acknowledge any more writes.
     Fatal(Error),
@@ -164,7 +170,8 @@ pub(crate) struct Inner<W> {
     pub tasks: TaskTracker,
 }
 
-/// Runs the operations of one journal. `W` holds the services that their steps use. Clones share the same runner.
+/// Runs the operations of one journal. `W` holds the services that their steps use. Clones share
+/// the same runner.
 pub struct Runner<W> {
     pub(crate) inner: Arc<Inner<W>>,
 }
@@ -176,7 +183,12 @@ impl<W> Clone for Runner<W> {
 }
 
 impl<W: Send + Sync + 'static> Runner<W> {
-    pub async fn new(journal: Journal, registry: Registry<W>, clock: Arc<dyn Clock>, options: RunnerOptions) -> Result<Self> {
+    pub async fn new(
+        journal: Journal,
+        registry: Registry<W>,
+        clock: Arc<dyn Clock>,
+        options: RunnerOptions,
+    ) -> Result<Self> {
         let inner = Inner {
             journal,
             registry,
@@ -197,7 +209,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(Runner { inner: Arc::new(inner) })
     }
 
-    /// Sets the shared services that steps get as `cx.world`. The reference is weak because the services own the runner.
+    /// Sets the shared services that steps get as `cx.world`. The reference is weak because the
+    /// services own the runner.
     pub fn set_world(&self, world: Weak<W>) {
         *self.inner.world.write() = world;
     }
@@ -227,12 +240,22 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     pub async fn get(&self, id: &OperationId) -> Result<View> {
         let record = self.inner.journal.get(id).await?;
-        record.map(|r| self.live(r.view())).ok_or_else(|| Error::not_found("operation", id.as_str()))
+        record
+            .map(|r| self.live(r.view()))
+            .ok_or_else(|| Error::not_found("operation", id.as_str()))
     }
 
     /// Newest first; `cursor` is a page's `next`.
-    pub async fn list(&self, filter: Filter, cursor: Option<&str>, limit: usize) -> Result<Page<View>> {
-        let parse = |c: &str| OperationId::parse(c).ok_or_else(|| Error::malformed("the cursor does not belong to this list"));
+    pub async fn list(
+        &self,
+        filter: Filter,
+        cursor: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<View>> {
+        let parse = |c: &str| {
+            OperationId::parse(c)
+                .ok_or_else(|| Error::malformed("the cursor does not belong to this list"))
+        };
         let before = cursor.map(parse).transpose()?;
         let limit = limit.clamp(1, 1000);
         let mut records = self.inner.journal.list(&filter, before.as_ref(), limit + 1).await?;
@@ -242,7 +265,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(Page { items: records.iter().map(|r| self.live(r.view())).collect(), next })
     }
 
-    /// The active operation that holds `key`'s lock: the exclusive one, else the oldest that shares it.
+    /// The active operation that holds `key`'s lock: the exclusive one, else the oldest that shares
+    /// it.
     pub async fn holder(&self, key: &str) -> Result<Option<View>> {
         Ok(self.inner.journal.holder(key).await?.map(|r| self.live(r.view())))
     }
@@ -260,10 +284,16 @@ impl<W: Send + Sync + 'static> Runner<W> {
 
     /// Adds the running step's latest progress from memory to the view.
     fn live(&self, mut view: View) -> View {
-        let seen = self.inner.local.lock().get(&view.id).filter(|l| l.is_claimed).map(|l| (l.progress.seen(), l.progress.facts()));
-        if let Some((seen, facts)) =
-            seen.filter(|(s, _)| view.status.is_active() && !s.step.is_empty() && view.status != crate::Status::Stuck)
-        {
+        let seen = self
+            .inner
+            .local
+            .lock()
+            .get(&view.id)
+            .filter(|l| l.is_claimed)
+            .map(|l| (l.progress.seen(), l.progress.facts()));
+        if let Some((seen, facts)) = seen.filter(|(s, _)| {
+            view.status.is_active() && !s.step.is_empty() && view.status != crate::Status::Stuck
+        }) {
             view.step = Some(seen.step);
             view.percent = seen.percent;
             (view.sentence, view.facts) = (seen.sentence, facts);
@@ -271,14 +301,16 @@ impl<W: Send + Sync + 'static> Runner<W> {
         view
     }
 
-    /// Resolves when the runner has stopped after a fatal error, and returns that error; `None` after a crash injected by a test. The
-    /// process should then exit, as a database whose disk fails cannot be trusted.
+    /// Resolves when the runner has stopped after a fatal error, and returns that error; `None`
+    /// after a crash injected by a test. The process should then exit, as a database whose disk
+    /// fails cannot be trusted.
     pub async fn died(&self) -> Option<Error> {
         self.inner.dead.cancelled().await;
         self.inner.fatal.lock().clone()
     }
 
-    /// Whether this runner has taken over the operations of the previous process. Before that, no runner works on them.
+    /// Whether this runner has taken over the operations of the previous process. Before that, no
+    /// runner works on them.
     pub fn has_recovered(&self) -> bool {
         self.inner.recovered.is_cancelled()
     }
@@ -320,7 +352,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         self.inner.registry.get(kind)
     }
 
-    /// Subscribes to the IDs of operations that have changed. A slow receiver misses some, so read their state from the journal.
+    /// Subscribes to the IDs of operations that have changed. A slow receiver misses some, so read
+    /// their state from the journal.
     pub fn changes(&self) -> broadcast::Receiver<OperationId> {
         self.inner.changes.subscribe()
     }
@@ -345,7 +378,11 @@ impl<W: Send + Sync + 'static> Runner<W> {
     }
 
     /// The only way a run's journal write is committed.
-    pub(crate) async fn commit(&self, tx: Transaction<'static, Any>, point: Point) -> std::result::Result<(), NotCommitted> {
+    pub(crate) async fn commit(
+        &self,
+        tx: Transaction<'static, Any>,
+        point: Point,
+    ) -> std::result::Result<(), NotCommitted> {
         let stop = |e| Err(NotCommitted::Stop(Stop::Journal(e)));
         let before = self.verdict(Point { when: When::BeforeCommit, ..point.clone() }).await;
         if let Verdict::Fail(e) = before {
@@ -356,7 +393,12 @@ impl<W: Send + Sync + 'static> Runner<W> {
             Trouble::Constraint => NotCommitted::Refused(store_error(e)),
             _ => NotCommitted::Stop(Stop::of(e)),
         })?;
-        let lost = || Error::unavailable(ErrorCode::ReplyLost, "Mainstay's database did not confirm the change");
+        let lost = || {
+            Error::unavailable(
+                ErrorCode::ReplyLost,
+                "Mainstay's database did not confirm the change",
+            )
+        };
         match (before, self.verdict(Point { when: When::AfterCommit, ..point }).await) {
             (Verdict::LoseReply, _) | (_, Verdict::LoseReply) => stop(lost()),
             (_, Verdict::Fail(e)) => stop(e),
@@ -376,10 +418,13 @@ impl<W: Send + Sync + 'static> Runner<W> {
         }
     }
 
-    /// Runs `write` in a transaction and commits it. After a conflict with another writer, it is retried in a new transaction.
+    /// Runs `write` in a transaction and commits it. After a conflict with another writer, it is
+    /// retried in a new transaction.
     pub(crate) async fn write<T>(
         &self,
-        write: impl for<'a> Fn(&'a mut crate::Tx) -> futures::future::BoxFuture<'a, Result<T>> + Send + Sync,
+        write: impl for<'a> Fn(&'a mut crate::Tx) -> futures::future::BoxFuture<'a, Result<T>>
+        + Send
+        + Sync,
     ) -> Result<T> {
         for _ in 0..WRITES {
             if self.inner.dead.is_cancelled() {

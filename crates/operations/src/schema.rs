@@ -1,7 +1,8 @@
 //! The journal's tables and their versions.
 //!
-//! SQLite and PostgreSQL share the same SQL, so there are only TEXT and BIGINT columns: times are microseconds in UTC, and documents are
-//! JSON text. An operation is one row that includes its steps, so every journal write is one atomic compare-and-set update.
+//! SQLite and PostgreSQL share the same SQL, so there are only TEXT and BIGINT columns: times are
+//! microseconds in UTC, and documents are JSON text. An operation is one row that includes its
+//! steps, so every journal write is one atomic compare-and-set update.
 //!
 //! "Not ended" is `finished_at IS NULL`. The exclusive lock is a partial unique index over it, so
 //! that no code path, and no second control plane, can get around it.
@@ -61,7 +62,10 @@ pub(crate) async fn migrate(db: &dyn Database) -> Result<()> {
     }
     let mut tx = db.begin_write().await?;
     run(&mut tx, "CREATE TABLE IF NOT EXISTS operation_schema (version BIGINT NOT NULL)").await?;
-    let row = sqlx::query("SELECT version FROM operation_schema").fetch_optional(&mut *tx).await.map_err(store_error)?;
+    let row = sqlx::query("SELECT version FROM operation_schema")
+        .fetch_optional(&mut *tx)
+        .await
+        .map_err(store_error)?;
     let found: Option<i64> = row.map(|r| r.try_get("version")).transpose().map_err(store_error)?;
     refuse_newer(found.unwrap_or(0))?;
     if found.is_none() {
@@ -72,7 +76,10 @@ pub(crate) async fn migrate(db: &dyn Database) -> Result<()> {
             run(&mut tx, statement).await?;
         }
     }
-    let done = sqlx::query("UPDATE operation_schema SET version = $1").bind(VERSION).execute(&mut *tx).await;
+    let done = sqlx::query("UPDATE operation_schema SET version = $1")
+        .bind(VERSION)
+        .execute(&mut *tx)
+        .await;
     done.map_err(store_error)?;
     tx.commit().await.map_err(store_error)
 }

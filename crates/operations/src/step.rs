@@ -34,8 +34,8 @@ enum Dropped {
 }
 
 impl<W: Send + Sync + 'static> Run<W> {
-    /// Runs a step or its undo, with retries up to the limit. While a rollback is still possible, only transient errors are retried;
-    /// otherwise all are. A stalled step is never retried.
+    /// Runs a step or its undo, with retries up to the limit. While a rollback is still possible,
+    /// only transient errors are retried; otherwise all are. A stalled step is never retried.
     pub async fn attempts(&mut self, at: usize, undo: bool) -> Result<Outcome, Stop> {
         let step = self.plan()[at];
         let back = self.may_turn_back(&step);
@@ -43,10 +43,17 @@ impl<W: Send + Sync + 'static> Run<W> {
         loop {
             match self.attempt(at, Spot { step: step.name, undo }).await? {
                 Outcome::Failed(e) if self.progress.child_stuck() => return Ok(Outcome::Held(e)),
-                Outcome::Failed(e) if self.progress.is_stalled() || e.code == ErrorCode::EngineHangs => return Ok(Outcome::Failed(e)),
+                Outcome::Failed(e)
+                    if self.progress.is_stalled() || e.code == ErrorCode::EngineHangs =>
+                {
+                    return Ok(Outcome::Failed(e));
+                }
                 Outcome::Failed(e) => {
                     failures += 1;
-                    let passes = !back || e.is_transient() && !self.progress.child_failed() && !self.cancel.is_cancelled();
+                    let passes = !back
+                        || e.is_transient()
+                            && !self.progress.child_failed()
+                            && !self.cancel.is_cancelled();
                     if failures >= self.runner.options().retry.tries || !passes {
                         return Ok(Outcome::Failed(e));
                     }
@@ -76,7 +83,12 @@ impl<W: Send + Sync + 'static> Run<W> {
         }
         match self.verdict(spot, When::AfterEffectBeforeRecord).await {
             Verdict::Fail(e) => return Ok(Outcome::Failed(e)),
-            Verdict::LoseReply => return Ok(Outcome::Failed(Error::unavailable(ErrorCode::ReplyLost, "the reply was lost"))),
+            Verdict::LoseReply => {
+                return Ok(Outcome::Failed(Error::unavailable(
+                    ErrorCode::ReplyLost,
+                    "the reply was lost",
+                )));
+            }
             Verdict::Go | Verdict::Crash => {}
         }
         let passed = self.passed(at, spot.undo);
@@ -91,7 +103,8 @@ impl<W: Send + Sync + 'static> Run<W> {
     pub async fn pause(&self, failures: u32, e: &Error, may_cancel: bool) -> Result<(), Stop> {
         let retry = self.runner.options().retry;
         tracing::warn!(operation = %self.record.id, kind = self.record.kind, step = self.progress.seen().step, failures, error = %e, inside = e.inside, "trying again");
-        self.progress.say(None, &format!("attempt {} of {} follows: {e}", failures + 1, retry.tries));
+        self.progress
+            .say(None, &format!("attempt {} of {} follows: {e}", failures + 1, retry.tries));
         self.runner.publish(&self.record.id);
         tokio::select! {
             () = tokio::time::sleep(retry.delay(failures)) => Ok(()),
@@ -100,7 +113,8 @@ impl<W: Send + Sync + 'static> Run<W> {
         }
     }
 
-    /// Runs the effect under the watchdog. If the effect panics or is dropped, the state from before the attempt is returned.
+    /// Runs the effect under the watchdog. If the effect panics or is dropped, the state from
+    /// before the attempt is returned.
     async fn perform(&mut self, at: usize, spot: Spot) -> Result<(Result<()>, Value), Stop> {
         let step = self.plan()[at];
         let may_cancel = self.may_turn_back(&step);
@@ -118,9 +132,10 @@ impl<W: Send + Sync + 'static> Run<W> {
             Ok(Caught::Panicked(e)) => return Ok((Err(e), before)),
             Err(Dropped::Lost) => return Err(Stop::Lost),
             Err(Dropped::Stalled) => self.stalled(&step),
-            Err(Dropped::Cancelled) => {
-                Error::conflict(ErrorCode::Cancelled, "the step was interrupted because the operation was cancelled")
-            }
+            Err(Dropped::Cancelled) => Error::conflict(
+                ErrorCode::Cancelled,
+                "the step was interrupted because the operation was cancelled",
+            ),
         };
         self.write_surely(spot, Work::Renew, |_| {}).await?;
         Ok((Err(error), before))
@@ -129,28 +144,45 @@ impl<W: Send + Sync + 'static> Run<W> {
     fn stalled(&self, step: &Step) -> Error {
         let stall = self.runner.options().stall;
         self.progress.set_stalled();
-        Error::timed_out(format!("{} made no progress for {stall:?} and was interrupted", step.name))
+        Error::timed_out(format!(
+            "{} made no progress for {stall:?} and was interrupted",
+            step.name
+        ))
     }
 
-    /// Saves the progress of a running effect to the journal. Returns when the effect must be dropped.
+    /// Saves the progress of a running effect to the journal. Returns when the effect must be
+    /// dropped.
     async fn watchdog(&self, may_cancel: bool) -> Dropped {
         let options = self.runner.options();
-        let tick = Duration::from_millis(500).min(options.stall / 4).min(options.cancel_grace / 2).max(Duration::from_millis(5));
+        let tick = Duration::from_millis(500)
+            .min(options.stall / 4)
+            .min(options.cancel_grace / 2)
+            .max(Duration::from_millis(5));
         let mut asked: Option<Instant> = None;
         loop {
             tokio::time::sleep(tick).await;
             if self.progress.idle() >= options.stall {
                 return Dropped::Stalled;
             }
-            if may_cancel && self.cancel.is_cancelled() && asked.get_or_insert_with(Instant::now).elapsed() >= options.cancel_grace {
+            if may_cancel
+                && self.cancel.is_cancelled()
+                && asked.get_or_insert_with(Instant::now).elapsed() >= options.cancel_grace
+            {
                 return Dropped::Cancelled;
             }
             if let Some(seen) = self.progress.take() {
-                let noted = self.runner.inner.journal.progress(&self.record.id, self.record.generation, seen.percent, &seen.sentence);
+                let noted = self.runner.inner.journal.progress(
+                    &self.record.id,
+                    self.record.generation,
+                    seen.percent,
+                    &seen.sentence,
+                );
                 match noted.await {
                     Ok(true) => {}
                     Ok(false) => return Dropped::Lost,
-                    Err(e) => tracing::warn!(operation = %self.record.id, error = %e, inside = e.inside, "progress was not noted"),
+                    Err(e) => {
+                        tracing::warn!(operation = %self.record.id, error = %e, inside = e.inside, "progress was not noted")
+                    }
                 }
             }
         }
@@ -175,14 +207,20 @@ impl<W: Send + Sync + 'static> Run<W> {
     }
 
     /// Like `write`, but a cancel does not prevent the write, and any failure stops the run.
-    pub async fn write_surely(&mut self, spot: Spot, work: Work<'_>, edit: impl Fn(&mut Record) + Send + Sync) -> Result<(), Stop> {
+    pub async fn write_surely(
+        &mut self,
+        spot: Spot,
+        work: Work<'_>,
+        edit: impl Fn(&mut Record) + Send + Sync,
+    ) -> Result<(), Stop> {
         match self.write(spot, work, false, edit).await? {
             Outcome::Failed(e) | Outcome::Held(e) => Err(Stop::Journal(e)),
             Outcome::Done | Outcome::Cancelled => Ok(()),
         }
     }
 
-    /// Runs `work` and saves the edited record in one transaction. With `yields`, nothing is written if a cancel came first.
+    /// Runs `work` and saves the edited record in one transaction. With `yields`, nothing is
+    /// written if a cancel came first.
     pub async fn write(
         &mut self,
         spot: Spot,
@@ -234,11 +272,12 @@ impl<W: Send + Sync + 'static> Run<W> {
         Err(Stop::Journal(Error::unavailable(journal::BUSY, "Mainstay's database is busy")))
     }
 
-    /// If the user has decided about the stuck child in the meantime, this operation continues instead of getting
-    /// stuck.
+    /// If the user has decided about the stuck child in the meantime, this operation continues
+    /// instead of getting stuck.
     async fn save(&self, tx: &mut Tx, next: &mut Record) -> sqlx::Result<Option<journal::Saved>> {
         if let Some(child) = next.stuck_with()
-            && let Some(child) = journal::load(tx, &child).await?.filter(|c| c.status != Status::Stuck)
+            && let Some(child) =
+                journal::load(tx, &child).await?.filter(|c| c.status != Status::Stuck)
         {
             rejoin(next, &child);
         }
@@ -246,8 +285,8 @@ impl<W: Send + Sync + 'static> Run<W> {
         journal::save(tx, self.record.generation, next).await
     }
 
-    /// Begins a write, and waits while the database is unavailable. The result of a finished effect stays in memory meanwhile, so the
-    /// effect need not be repeated.
+    /// Begins a write, and waits while the database is unavailable. The result of a finished effect
+    /// stays in memory meanwhile, so the effect need not be repeated.
     async fn begin(&self) -> Result<Transaction<'static, sqlx::Any>, Stop> {
         for failures in 1.. {
             let e = match self.runner.inner.journal.begin().await {
@@ -269,22 +308,41 @@ impl<W: Send + Sync + 'static> Run<W> {
         match work {
             Work::Nothing => Ok(()),
             Work::Renew => {
-                next.generation = journal::next_generation(tx, self.runner.now()).await.map_err(journal::store_error)?;
+                next.generation = journal::next_generation(tx, self.runner.now())
+                    .await
+                    .map_err(journal::store_error)?;
                 Ok(())
             }
-            Work::Step { name, undo } => within(stall, name, self.entry.db(name, undo, &cx, tx, &mut next.state)).await,
+            Work::Step { name, undo } => {
+                within(stall, name, self.entry.db(name, undo, &cx, tx, &mut next.state)).await
+            }
             Work::Finished(end) => {
-                within(stall, "finished", self.entry.finished(end, &cx, tx, &mut next.state)).await?;
+                within(stall, "finished", self.entry.finished(end, &cx, tx, &mut next.state))
+                    .await?;
                 if let Some(listener) = self.runner.inner.registry.listener() {
-                    within(stall, "finished", listener.ended(&ended(next, end), &self.world, tx)).await?;
-                    // A step that a user has skipped may have been the one that lets clients in again.
-                    let has_skipped =
-                        next.steps.iter().any(|step| step.status == crate::view::StepStatus::Skipped && step.finished_at.is_some());
+                    within(stall, "finished", listener.ended(&ended(next, end), &self.world, tx))
+                        .await?;
+                    // A step that a user has skipped may have been the one that lets clients in
+                    // again.
+                    let has_skipped = next.steps.iter().any(|step| {
+                        step.status == crate::view::StepStatus::Skipped
+                            && step.finished_at.is_some()
+                    });
                     if has_skipped && cx.extent.has_disrupted && !matches!(end, End::Stuck(_)) {
                         let kind = &next.kind;
                         let key = next.cluster_key.as_deref();
-                        let unfinished = crate::operation::Unfinished { kind, key, is_last: next.parent.is_none(), is_diverged: false };
-                        within(stall, "finished", listener.left_unfinished(&unfinished, &self.world, tx)).await?;
+                        let unfinished = crate::operation::Unfinished {
+                            kind,
+                            key,
+                            is_last: next.parent.is_none(),
+                            is_diverged: false,
+                        };
+                        within(
+                            stall,
+                            "finished",
+                            listener.left_unfinished(&unfinished, &self.world, tx),
+                        )
+                        .await?;
                     }
                 }
                 if end == End::Succeeded {
@@ -319,19 +377,31 @@ enum Caught {
 async fn caught(step: &str, work: impl Future<Output = Result<()>>) -> Caught {
     match AssertUnwindSafe(work).catch_unwind().await {
         Ok(result) => Caught::Returned(result),
-        Err(panic) => Caught::Panicked(Error::internal(format!("{step} panicked: {}", panic_text(&*panic)))),
+        Err(panic) => {
+            Caught::Panicked(Error::internal(format!("{step} panicked: {}", panic_text(&*panic))))
+        }
     }
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> &str {
-    panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("no message")
+    panic
+        .downcast_ref::<&str>()
+        .copied()
+        .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
+        .unwrap_or("no message")
 }
 
 /// Runs `work` with `stall` as its timeout, and turns a panic into an error.
-pub(crate) async fn within(stall: Duration, step: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
+pub(crate) async fn within(
+    stall: Duration,
+    step: &str,
+    work: impl Future<Output = Result<()>>,
+) -> Result<()> {
     match tokio::time::timeout(stall, caught(step, work)).await {
         Ok(Caught::Returned(result)) => result,
         Ok(Caught::Panicked(e)) => Err(e),
-        Err(_) => Err(Error::timed_out(format!("{step} did not finish within {stall:?} and was interrupted"))),
+        Err(_) => Err(Error::timed_out(format!(
+            "{step} did not finish within {stall:?} and was interrupted"
+        ))),
     }
 }

@@ -1,4 +1,5 @@
-//! The steps of an operation as enums, so that the compiler checks that each step and each undo has its code.
+//! The steps of an operation as enums, so that the compiler checks that each step and each undo has
+//! its code.
 
 use crate::operation::Step;
 
@@ -11,7 +12,8 @@ pub trait StepEnum: Copy + Send + Sync + 'static {
     fn name(self) -> &'static str;
 }
 
-/// The enum of all steps of an operation, with the subsets that the methods of [`Operation`](crate::Operation) get.
+/// The enum of all steps of an operation, with the subsets that the methods of
+/// [`Operation`](crate::Operation) get.
 pub trait StepTable: StepEnum {
     /// All steps in their order.
     const ALL: &'static [Step];
@@ -31,8 +33,8 @@ pub trait StepTable: StepEnum {
 /// }
 /// ```
 ///
-/// It defines the enum `Steps` with all of them, `Effect` and `Db` with those of each kind, and `UndoEffect` and `UndoDb` with
-/// those that have an undo.
+/// It defines the enum `Steps` with all of them, `Effect` and `Db` with those of each kind, and
+/// `UndoEffect` and `UndoDb` with those that have an undo.
 #[macro_export]
 macro_rules! steps {
     ($($variant:ident = $kind:ident($name:tt, $title:literal, $undo:ident $(($why:expr))?) $(.$flag:ident())*,)+) => {

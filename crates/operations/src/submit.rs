@@ -40,13 +40,20 @@ impl<W: Send + Sync + 'static> Runner<W> {
         Ok(id)
     }
 
-    /// Like `submit`, but in the caller's transaction, so that a row and the operation for it are created atomically. Call [`Runner::wake`]
-    /// after the commit.
+    /// Like `submit`, but in the caller's transaction, so that a row and the operation for it are
+    /// created atomically. Call [`Runner::wake`] after the commit.
     pub async fn submit_in(&self, tx: &mut Tx, submit: Submit) -> Result<OperationId> {
-        let record = self.record(submit.kind, submit.state, submit.subject, submit.lock, submit.requested_by)?;
+        let record = self.record(
+            submit.kind,
+            submit.state,
+            submit.subject,
+            submit.lock,
+            submit.requested_by,
+        )?;
         let key = record.cluster_key.clone().filter(|_| record.lock != Lock::None);
         if let Some(key) = &key
-            && let Some(holder) = journal::blocker(tx, key, record.lock, None).await.map_err(store_error)?
+            && let Some(holder) =
+                journal::blocker(tx, key, record.lock, None).await.map_err(store_error)?
         {
             self.take_place(tx, &holder, &record).await?;
         }
@@ -57,8 +64,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         }
     }
 
-    /// Takes the exclusive lock for a running operation that was submitted without one. Returns the operation that has to end first, if
-    /// there is one.
+    /// Takes the exclusive lock for a running operation that was submitted without one. Returns the
+    /// operation that has to end first, if there is one.
     pub(crate) async fn lock_alone(&self, id: &OperationId) -> Result<Option<Record>> {
         let me = self.clone();
         let wanted = id.clone();
@@ -69,7 +76,10 @@ impl<W: Send + Sync + 'static> Runner<W> {
                 let own = journal::load(tx, &id).await.map_err(store_error)?;
                 let own = own.ok_or_else(|| Error::not_found("operation", id.as_str()))?;
                 let key = own.cluster_key.as_deref().unwrap_or_default();
-                if let Some(other) = journal::blocker(tx, key, Lock::Exclusive, Some(&id)).await.map_err(store_error)? {
+                if let Some(other) = journal::blocker(tx, key, Lock::Exclusive, Some(&id))
+                    .await
+                    .map_err(store_error)?
+                {
                     if other.status != Status::Stuck {
                         return Ok(Some(other));
                     }
@@ -83,7 +93,8 @@ impl<W: Send + Sync + 'static> Runner<W> {
         .await
     }
 
-    /// An error if the operation could not finish now. See [`Operation::check`](crate::Operation::check).
+    /// An error if the operation could not finish now. See
+    /// [`Operation::check`](crate::Operation::check).
     pub async fn check(&self, submit: &Submit) -> Result<()> {
         match self.entry(submit.kind).zip(self.world()) {
             Some((entry, world)) => entry.check(&world, &submit.state).await,
@@ -101,23 +112,40 @@ impl<W: Send + Sync + 'static> Runner<W> {
         if holder.status != Status::Stuck || !self.choices_in(tx, holder).await?.would_give_way {
             return Err(held_by(holder));
         }
-        self.abandon_in(tx, &holder.id, &format!("{}, for {} ({})", next.requested_by, next.kind, next.id)).await
+        self.abandon_in(
+            tx,
+            &holder.id,
+            &format!("{}, for {} ({})", next.requested_by, next.kind, next.id),
+        )
+        .await
     }
 
-    /// The error for a lock that was free at the check, but that the unique index refused. The transaction is aborted, so the holder is
-    /// read outside of it.
+    /// The error for a lock that was free at the check, but that the unique index refused. The
+    /// transaction is aborted, so the holder is read outside of it.
     async fn lost_race(&self, key: Option<String>, e: sqlx::Error) -> Error {
         let Some(key) = key else { return store_error(e) };
         match self.inner.journal.holder(&key).await {
             Ok(Some(holder)) => held_by(&holder),
-            _ => Error::unavailable(journal::BUSY, "another operation started first; try again").with_inside(e),
+            _ => Error::unavailable(journal::BUSY, "another operation started first; try again")
+                .with_inside(e),
         }
     }
 
-    fn record(&self, kind: &str, state: Value, subject: Option<Subject>, lock: Lock, requested_by: String) -> Result<Record> {
-        let entry = self.entry(kind).ok_or_else(|| Error::internal(format!("no operation of kind {kind} is registered")))?;
+    fn record(
+        &self,
+        kind: &str,
+        state: Value,
+        subject: Option<Subject>,
+        lock: Lock,
+        requested_by: String,
+    ) -> Result<Record> {
+        let entry = self
+            .entry(kind)
+            .ok_or_else(|| Error::internal(format!("no operation of kind {kind} is registered")))?;
         if lock != Lock::None && subject.is_none() {
-            return Err(Error::internal(format!("operation {kind} wants a lock but has no subject")));
+            return Err(Error::internal(format!(
+                "operation {kind} wants a lock but has no subject"
+            )));
         }
         // An unreadable state is refused now, instead of making the operation stuck later.
         entry.output(&state)?;
@@ -162,9 +190,15 @@ impl<W: Send + Sync + 'static> Runner<W> {
         })
     }
 
-    /// Returns the child with this key, and submits it first unless it is active or has succeeded. It works under the parent's lock and
-    /// takes none itself.
-    pub(crate) async fn child_of(&self, parent: &OperationId, key: &str, kind: &str, state: Value) -> Result<OperationId> {
+    /// Returns the child with this key, and submits it first unless it is active or has succeeded.
+    /// It works under the parent's lock and takes none itself.
+    pub(crate) async fn child_of(
+        &self,
+        parent: &OperationId,
+        key: &str,
+        kind: &str,
+        state: Value,
+    ) -> Result<OperationId> {
         for _ in 0..WRITES {
             let mut tx = self.inner.journal.begin().await?;
             if let Some(id) = journal::child(&mut tx, parent, key).await.map_err(store_error)? {
@@ -172,10 +206,12 @@ impl<W: Send + Sync + 'static> Runner<W> {
             }
             let above = journal::load(&mut tx, parent).await.map_err(store_error)?;
             let above = above.ok_or_else(|| Error::not_found("operation", parent.as_str()))?;
-            let mut record = self.record(kind, state.clone(), None, Lock::None, above.requested_by)?;
+            let mut record =
+                self.record(kind, state.clone(), None, Lock::None, above.requested_by)?;
             record.parent = Some(above.id);
             record.child_key = Some(key.into());
-            (record.project, record.cluster, record.cluster_key) = (above.project, above.cluster, above.cluster_key);
+            (record.project, record.cluster, record.cluster_key) =
+                (above.project, above.cluster, above.cluster_key);
             match journal::insert(&mut tx, &record).await {
                 Err(e) if matches!(trouble(&e), Trouble::Again | Trouble::Constraint) => {
                     collision().await;
@@ -183,8 +219,13 @@ impl<W: Send + Sync + 'static> Runner<W> {
                 }
                 inserted => inserted.map_err(|e| self.write_error(e))?,
             }
-            let point =
-                Point { operation: parent.clone(), kind: above.kind, step: Point::CHILD.into(), undo: false, when: When::BeforeCommit };
+            let point = Point {
+                operation: parent.clone(),
+                kind: above.kind,
+                step: Point::CHILD.into(),
+                undo: false,
+                when: When::BeforeCommit,
+            };
             match self.commit(tx, point).await {
                 Ok(()) => return Ok(record.id),
                 Err(NotCommitted::Again | NotCommitted::Refused(_)) => collision().await,
@@ -193,7 +234,9 @@ impl<W: Send + Sync + 'static> Runner<W> {
                     return Err(e);
                 }
                 Err(NotCommitted::Stop(Stop::Journal(e))) => return Err(e),
-                Err(NotCommitted::Stop(Stop::Lost | Stop::Shutdown)) => return Err(Error::internal("a commit neither lost nor shut down")),
+                Err(NotCommitted::Stop(Stop::Lost | Stop::Shutdown)) => {
+                    return Err(Error::internal("a commit neither lost nor shut down"));
+                }
             }
         }
         Err(Error::unavailable(journal::BUSY, "Mainstay's database is busy; try again"))

@@ -13,14 +13,22 @@ pub enum Status {
     Succeeded,
     /// Failed and rolled back, or abandoned.
     Failed,
-    /// Can neither continue nor roll back. Holds its lock until a user chooses retry, skip or abandon.
+    /// Can neither continue nor roll back. Holds its lock until a user chooses retry, skip or
+    /// abandon.
     Stuck,
     Cancelled,
 }
 
 impl Status {
-    pub const ALL: [Status; 7] =
-        [Status::Queued, Status::Running, Status::Unwinding, Status::Succeeded, Status::Failed, Status::Stuck, Status::Cancelled];
+    pub const ALL: [Status; 7] = [
+        Status::Queued,
+        Status::Running,
+        Status::Unwinding,
+        Status::Succeeded,
+        Status::Failed,
+        Status::Stuck,
+        Status::Cancelled,
+    ];
 
     pub fn as_str(self) -> &'static str {
         match self {
@@ -39,7 +47,8 @@ impl Status {
     pub fn is_final(self) -> bool {
         matches!(self, Status::Succeeded | Status::Failed | Status::Cancelled)
     }
-    /// Whether the operation has not ended, and so still holds its lock. A stuck operation is active too.
+    /// Whether the operation has not ended, and so still holds its lock. A stuck operation is
+    /// active too.
     pub fn is_active(self) -> bool {
         !self.is_final()
     }
@@ -87,7 +96,8 @@ pub struct View {
     pub percent: u8,
     /// The latest progress message, for users.
     pub sentence: String,
-    /// Machine-readable details that the running step has set with [`Cx::set_facts`](crate::Cx::set_facts).
+    /// Machine-readable details that the running step has set with
+    /// [`Cx::set_facts`](crate::Cx::set_facts).
     pub facts: serde_json::Value,
     pub requested_by: String,
     pub created_at: Time,

@@ -1,6 +1,8 @@
-//! Watches an operation. Its state is always read from the journal; a broadcast only says when to read again.
+//! Watches an operation. Its state is always read from the journal; a broadcast only says when to
+//! read again.
 //!
-//! So a slow watcher still gets the latest state, and a watcher in another process gets it one poll later.
+//! So a slow watcher still gets the latest state, and a watcher in another process gets it one poll
+//! later.
 
 use crate::{
     runner::Runner,
@@ -29,11 +31,20 @@ struct Watch<W> {
 }
 
 impl<W: Send + Sync + 'static> Runner<W> {
-    /// Streams the current view, then a new one after each change, until the operation ends. A stuck operation has not ended. The stream is
-    /// empty if there is no such operation.
+    /// Streams the current view, then a new one after each change, until the operation ends. A
+    /// stuck operation has not ended. The stream is empty if there is no such operation.
     pub fn watch(&self, id: &OperationId) -> impl Stream<Item = View> + Send + use<W> {
-        let start = Watch { runner: self.clone(), id: id.clone(), changes: self.inner.changes.subscribe(), last: None, read_at: None };
-        stream::unfold(start, |mut watch| async move { watch.next().await.map(|view| (view, watch)) })
+        let start = Watch {
+            runner: self.clone(),
+            id: id.clone(),
+            changes: self.inner.changes.subscribe(),
+            last: None,
+            read_at: None,
+        };
+        stream::unfold(
+            start,
+            |mut watch| async move { watch.next().await.map(|view| (view, watch)) },
+        )
     }
 
     /// Waits until the operation has ended or is stuck.

@@ -1,4 +1,5 @@
-//! The decisions of the control plane as pure functions, without async, clock or I/O. The time is an argument.
+//! The decisions of the control plane as pure functions, without async, clock or I/O. The time is
+//! an argument.
 
 pub mod backups;
 pub mod clusters;

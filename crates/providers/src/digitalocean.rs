@@ -1,4 +1,5 @@
-//! DigitalOcean. Labels are tags, which a droplet gets only after its creation. One firewall serves all regions, by tag.
+//! DigitalOcean. Labels are tags, which a droplet gets only after its creation. One firewall serves
+//! all regions, by tag.
 
 use crate::{
     http::{Cause, Http, JsonApi, Refusal, not_ordered},
@@ -6,7 +7,8 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_drivers::provider::{
-    AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec, Spread,
+    AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine,
+    Provider, ProviderSpec, Spread,
 };
 use mainstay_logins::sigv4::encoded;
 use mainstay_model::{
@@ -19,8 +21,17 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
-    let api = JsonApi { http: Http::new(spec, false, read_refusal)?, base: "https://api.digitalocean.com", per_page: 200, has_more };
-    Ok(Arc::new(DigitalOcean { api, installation: spec.installation.clone(), tag: format!("{INSTALLATION_LABEL}:{}", spec.installation) }))
+    let api = JsonApi {
+        http: Http::new(spec, false, read_refusal)?,
+        base: "https://api.digitalocean.com",
+        per_page: 200,
+        has_more,
+    };
+    Ok(Arc::new(DigitalOcean {
+        api,
+        installation: spec.installation.clone(),
+        tag: format!("{INSTALLATION_LABEL}:{}", spec.installation),
+    }))
 }
 
 struct DigitalOcean {
@@ -108,7 +119,9 @@ struct SshKey {
 /// DigitalOcean's refusal does not name the scope that a token lacks.
 fn name_key_scopes(e: Error) -> Error {
     match e.code {
-        ErrorCode::ProviderCredentials => e.context("the token needs the scopes ssh_key:read, ssh_key:create and ssh_key:delete"),
+        ErrorCode::ProviderCredentials => {
+            e.context("the token needs the scopes ssh_key:read, ssh_key:create and ssh_key:delete")
+        }
         _ => e,
     }
 }
@@ -118,7 +131,12 @@ fn read_refusal(status: u16, body: &[u8]) -> Refusal {
     let code = body["id"].as_str().unwrap_or_default();
     // Errors about tags have `error` in place of `message`.
     let message = body["message"].as_str().or(body["error"].as_str()).unwrap_or_default();
-    Refusal::new(status, (status == 404 && code == "not_found").then_some(Cause::NotFound), code, message)
+    Refusal::new(
+        status,
+        (status == 404 && code == "not_found").then_some(Cause::NotFound),
+        code,
+        message,
+    )
 }
 
 /// `links` is optional, `meta.total` is not.
@@ -134,7 +152,8 @@ fn contains(list: &Option<Vec<String>>, wanted: &str) -> bool {
 }
 
 impl Size {
-    /// Sizes with GPUs are left out: the list of droplets does not show such machines, so `find` would miss them.
+    /// Sizes with GPUs are left out: the list of droplets does not show such machines, so `find`
+    /// would miss them.
     fn plan(&self, region: &Region) -> Option<MachinePlan> {
         let lists_region = contains(&self.regions, &region.slug);
         let is_listed = contains(&region.sizes, &self.slug);
@@ -144,15 +163,22 @@ impl Size {
             memory_bytes: self.memory.saturating_mul(MIB),
             storage_bytes: self.disk.saturating_mul(GIB),
             architecture: X86_64.into(),
-            price: Some(Price { per_hour: self.price_hourly, per_month: self.price_monthly, currency: "USD".into(), includes_vat: false }),
-            unavailable: (!(self.available && region.available && lists_region && is_listed)).then(|| SOLD_OUT.into()),
+            price: Some(Price {
+                per_hour: self.price_hourly,
+                per_month: self.price_monthly,
+                currency: "USD".into(),
+                includes_vat: false,
+            }),
+            unavailable: (!(self.available && region.available && lists_region && is_listed))
+                .then(|| SOLD_OUT.into()),
         })
     }
 }
 
 impl Image {
     fn is_available(&self, region: &str) -> bool {
-        contains(&self.regions, region) && self.status.as_deref().is_none_or(|status| status == "available")
+        contains(&self.regions, region)
+            && self.status.as_deref().is_none_or(|status| status == "available")
     }
 
     fn debian_release(self) -> Option<(u32, String)> {
@@ -164,8 +190,17 @@ impl Image {
 
 impl DigitalOcean {
     fn found(&self, droplet: Droplet) -> FoundMachine {
-        let label = droplet.tags.iter().flatten().find_map(|tag| tag.strip_prefix(MACHINE_LABEL)?.strip_prefix(':'));
-        let (machine, is_labelled) = names::identify(&self.installation, &droplet.name, contains(&droplet.tags, &self.tag), label);
+        let label = droplet
+            .tags
+            .iter()
+            .flatten()
+            .find_map(|tag| tag.strip_prefix(MACHINE_LABEL)?.strip_prefix(':'));
+        let (machine, is_labelled) = names::identify(
+            &self.installation,
+            &droplet.name,
+            contains(&droplet.tags, &self.tag),
+            label,
+        );
         let public = droplet.networks.v4.iter().flatten().find(|network| network.kind == "public");
         FoundMachine {
             remote_id: droplet.id.to_string(),
@@ -179,11 +214,16 @@ impl DigitalOcean {
         }
     }
 
-    /// Names are not unique. A droplet gets the rules of all firewalls with its tag, so all of them are kept up to date.
+    /// Names are not unique. A droplet gets the rules of all firewalls with its tag, so all of them
+    /// are kept up to date.
     async fn firewalls(&self) -> Result<Vec<String>> {
         let name = names::firewall_name(&self.installation);
         let firewalls: Vec<Firewall> = self.api.list("/v2/firewalls", "firewalls", &[]).await?;
-        Ok(firewalls.into_iter().filter(|firewall| firewall.name == name).map(|firewall| firewall.id).collect())
+        Ok(firewalls
+            .into_iter()
+            .filter(|firewall| firewall.name == name)
+            .map(|firewall| firewall.id)
+            .collect())
     }
 
     fn firewall_body(&self, rules: &[FirewallRule]) -> Value {
@@ -191,8 +231,7 @@ impl DigitalOcean {
             let sources = json!({ "addresses": names::canonical_networks(&rule.sources) });
             json!({ "protocol": "tcp", "ports": names::port_range(&rule.ports), "sources": sources })
         };
-        let outbound =
-            |protocol: &str| json!({ "protocol": protocol, "ports": "0", "destinations": { "addresses": ["0.0.0.0/0", "::/0"] } });
+        let outbound = |protocol: &str| json!({ "protocol": protocol, "ports": "0", "destinations": { "addresses": ["0.0.0.0/0", "::/0"] } });
         let inbound = rules.iter().map(inbound).collect::<Vec<_>>();
         let outbound = ["tcp", "udp", "icmp"].map(outbound);
         let name = names::firewall_name(&self.installation);
@@ -211,7 +250,8 @@ impl DigitalOcean {
         if let Some(id) = self.keys().await?.pop() {
             return Ok(id);
         }
-        let body = json!({ "name": names::ssh_key_name(&self.installation), "public_key": public_key });
+        let body =
+            json!({ "name": names::ssh_key_name(&self.installation), "public_key": public_key });
         let reply = self.api.write(Method::POST, "/v2/account/keys", Some(&body)).await?;
         let created = self.api.http.accept(reply)?;
         Ok(self.api.read::<SshKey>(&created, "ssh_key")?.id)
@@ -226,7 +266,8 @@ impl DigitalOcean {
 
     async fn create_tag(&self) -> Result<()> {
         match self.api.write(Method::POST, "/v2/tags", Some(&json!({ "name": self.tag }))).await? {
-            // The API does not describe its reply for a tag that exists. If there is no tag, the firewall is refused.
+            // The API does not describe its reply for a tag that exists. If there is no tag, the
+            // firewall is refused.
             Err(refusal) if matches!(refusal.status, 409 | 422) => Ok(()),
             reply => self.api.http.accept(reply).map(drop),
         }
@@ -238,13 +279,17 @@ impl Provider for DigitalOcean {
     async fn regions(&self) -> Result<Vec<ProviderRegion>> {
         let regions: Vec<Region> = self.api.list("/v2/regions", "regions", &[]).await?;
         let available = regions.into_iter().filter(|region| region.available);
-        Ok(available.map(|region| ProviderRegion { name: region.slug, title: region.name }).collect())
+        Ok(available
+            .map(|region| ProviderRegion { name: region.slug, title: region.name })
+            .collect())
     }
 
     async fn plans(&self, region: &str) -> Result<Vec<MachinePlan>> {
         let regions: Vec<Region> = self.api.list("/v2/regions", "regions", &[]).await?;
-        let region =
-            regions.iter().find(|known| known.slug == region).ok_or_else(|| names::unknown_region(self.api.http.name(), region))?;
+        let region = regions
+            .iter()
+            .find(|known| known.slug == region)
+            .ok_or_else(|| names::unknown_region(self.api.http.name(), region))?;
         let sizes: Vec<Size> = self.api.list("/v2/sizes", "sizes", &[]).await?;
         Ok(sizes.iter().filter_map(|size| size.plan(region)).collect())
     }
@@ -253,12 +298,21 @@ impl Provider for DigitalOcean {
         let found = match &self.api.http.spec.account.image {
             _ if architecture != X86_64 => None,
             Some(chosen) => {
-                let image: Option<Image> = self.api.get(&format!("/v2/images/{}", encoded(chosen, false)), "image").await?;
+                let image: Option<Image> = self
+                    .api
+                    .get(&format!("/v2/images/{}", encoded(chosen, false)), "image")
+                    .await?;
                 image.filter(|image| image.is_available(region)).map(|_| chosen.clone())
             }
             None => {
-                let images: Vec<Image> = self.api.list("/v2/images", "images", &[("type", "distribution")]).await?;
-                images.into_iter().filter(|image| image.is_available(region)).filter_map(Image::debian_release).max().map(|(_, slug)| slug)
+                let images: Vec<Image> =
+                    self.api.list("/v2/images", "images", &[("type", "distribution")]).await?;
+                images
+                    .into_iter()
+                    .filter(|image| image.is_available(region))
+                    .filter_map(Image::debian_release)
+                    .max()
+                    .map(|(_, slug)| slug)
             }
         };
         found.ok_or_else(|| self.api.http.no_image(region, architecture))
@@ -266,8 +320,10 @@ impl Provider for DigitalOcean {
 
     async fn find(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
         let mut droplets: Vec<Droplet> = self.api.list("/v2/droplets", "droplets", &[]).await?;
-        droplets
-            .retain(|droplet| contains(&droplet.tags, &self.tag) || names::machine_in_name(&self.installation, &droplet.name).is_some());
+        droplets.retain(|droplet| {
+            contains(&droplet.tags, &self.tag)
+                || names::machine_in_name(&self.installation, &droplet.name).is_some()
+        });
         droplets.retain(|droplet| region.is_none_or(|region| droplet.region.slug == region));
         Ok(droplets.into_iter().map(|droplet| self.found(droplet)).collect())
     }
@@ -280,7 +336,10 @@ impl Provider for DigitalOcean {
     /// Reserved addresses have no tags.
     async fn leftovers(&self) -> Result<Vec<String>> {
         let mut volumes: Vec<Volume> = self.api.list("/v2/volumes", "volumes", &[]).await?;
-        volumes.retain(|volume| contains(&volume.tags, &self.tag) && volume.droplet_ids.as_ref().is_none_or(Vec::is_empty));
+        volumes.retain(|volume| {
+            contains(&volume.tags, &self.tag)
+                && volume.droplet_ids.as_ref().is_none_or(Vec::is_empty)
+        });
         Ok(volumes.iter().map(|volume| format!("volume {}", volume.id)).collect())
     }
 
@@ -295,7 +354,11 @@ impl Provider for DigitalOcean {
 
     async fn clean_up(&self) -> Result<()> {
         let _lock = self.api.http.lock_orders().await;
-        if self.find(None).await?.is_empty() { self.delete_keys().await.map_err(name_key_scopes) } else { Ok(()) }
+        if self.find(None).await?.is_empty() {
+            self.delete_keys().await.map_err(name_key_scopes)
+        } else {
+            Ok(())
+        }
     }
 
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
@@ -303,7 +366,9 @@ impl Provider for DigitalOcean {
         let image = image.parse::<u64>().map_or_else(|_| json!(image), Value::from);
         let _lock = self.api.http.lock_orders().await;
         let key = self.ensure_key(&new.root_key).await.map_err(name_key_scopes);
-        let key = key.map_err(|e| not_ordered(e.context("the SSH key for new machines could not be registered")))?;
+        let key = key.map_err(|e| {
+            not_ordered(e.context("the SSH key for new machines could not be registered"))
+        })?;
         let body = json!({
             "name": names::machine_name(&self.installation, new),
             "region": new.region,
@@ -335,12 +400,21 @@ impl Provider for DigitalOcean {
         self.create_tag().await?;
         let ids = self.firewalls().await?;
         for id in &ids {
-            http.accept(self.api.write(Method::PUT, &format!("/v2/firewalls/{}", encoded(id, false)), Some(&body)).await?)?;
+            http.accept(
+                self.api
+                    .write(
+                        Method::PUT,
+                        &format!("/v2/firewalls/{}", encoded(id, false)),
+                        Some(&body),
+                    )
+                    .await?,
+            )?;
         }
         if let Some(id) = ids.into_iter().min() {
             return Ok(id);
         }
-        let created = http.accept(self.api.write(Method::POST, "/v2/firewalls", Some(&body)).await?)?;
+        let created =
+            http.accept(self.api.write(Method::POST, "/v2/firewalls", Some(&body)).await?)?;
         Ok(self.api.read::<Firewall>(&created, "firewall")?.id)
     }
 
@@ -355,7 +429,10 @@ mod tests {
 
     #[test]
     fn only_the_providers_own_error_means_not_found() {
-        assert_eq!(read_refusal(404, br#"{"id":"not_found","message":"gone"}"#).cause, Cause::NotFound);
+        assert_eq!(
+            read_refusal(404, br#"{"id":"not_found","message":"gone"}"#).cause,
+            Cause::NotFound
+        );
         assert_eq!(read_refusal(404, b"<html>Not Found</html>").cause, Cause::Other);
     }
 

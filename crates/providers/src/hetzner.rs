@@ -9,7 +9,8 @@ use crate::{
 use async_trait::async_trait;
 use jiff::Timestamp;
 use mainstay_drivers::provider::{
-    AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec, Spread,
+    AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine,
+    Provider, ProviderSpec, Spread,
 };
 use mainstay_model::{
     Error, ErrorCode, Result,
@@ -28,7 +29,12 @@ const MAX_SOURCES_PER_RULE: usize = 100;
 const ARCHITECTURES: [(&str, &str); 2] = [("x86", X86_64), ("arm", AARCH64)];
 
 pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
-    let api = JsonApi { http: Http::new(spec, false, read_refusal)?, base: "https://api.hetzner.cloud/v1", per_page: 50, has_more };
+    let api = JsonApi {
+        http: Http::new(spec, false, read_refusal)?,
+        base: "https://api.hetzner.cloud/v1",
+        per_page: 50,
+        has_more,
+    };
     Ok(Arc::new(Hetzner { api, installation: spec.installation.clone() }))
 }
 
@@ -176,19 +182,36 @@ fn has_more(page: &Value, _: usize, _: usize) -> Option<bool> {
 impl Pricing {
     fn price(&self, plan: &str, region: &str) -> Option<Price> {
         let gross = |list: &[Priced], name: &str| {
-            let price = list.iter().find(|priced| priced.name == name)?.prices.iter().find(|price| price.location == region)?;
-            Some((price.price_hourly.gross.parse::<f64>().ok()?, price.price_monthly.gross.parse::<f64>().ok()?))
+            let price = list
+                .iter()
+                .find(|priced| priced.name == name)?
+                .prices
+                .iter()
+                .find(|price| price.location == region)?;
+            Some((
+                price.price_hourly.gross.parse::<f64>().ok()?,
+                price.price_monthly.gross.parse::<f64>().ok()?,
+            ))
         };
         let server = gross(&self.server_types, plan)?;
         let address = gross(&self.primary_ips, "ipv4")?;
-        Some(Price { per_hour: server.0 + address.0, per_month: server.1 + address.1, currency: self.currency.clone(), includes_vat: true })
+        Some(Price {
+            per_hour: server.0 + address.0,
+            per_month: server.1 + address.1,
+            currency: self.currency.clone(),
+            includes_vat: true,
+        })
     }
 }
 
 impl ServerType {
     fn plan(&self, region: &str, pricing: &Pricing, now: Timestamp) -> Option<MachinePlan> {
         let offer = self.locations.iter().find(|offer| offer.name == region)?;
-        if offer.deprecation.as_ref().is_some_and(|deprecation| deprecation.unavailable_after <= now) {
+        if offer
+            .deprecation
+            .as_ref()
+            .is_some_and(|deprecation| deprecation.unavailable_after <= now)
+        {
             return None;
         }
         Some(MachinePlan {
@@ -196,7 +219,11 @@ impl ServerType {
             cpus: self.cores as u64,
             memory_bytes: (self.memory * GIB as f64) as u64,
             storage_bytes: (self.disk * GIB as f64) as u64,
-            architecture: ARCHITECTURES.iter().find(|(theirs, _)| *theirs == self.architecture)?.1.into(),
+            architecture: ARCHITECTURES
+                .iter()
+                .find(|(theirs, _)| *theirs == self.architecture)?
+                .1
+                .into(),
             price: pricing.price(&self.name, region),
             unavailable: (!offer.available).then(|| SOLD_OUT.into()),
         })
@@ -229,7 +256,8 @@ impl Hetzner {
     fn found(&self, server: Server) -> FoundMachine {
         let is_ours = server.labels.get(INSTALLATION_LABEL) == Some(&self.installation);
         let label = server.labels.get(MACHINE_LABEL).map(String::as_str);
-        let (machine, is_labelled) = names::identify(&self.installation, &server.name, is_ours, label);
+        let (machine, is_labelled) =
+            names::identify(&self.installation, &server.name, is_ours, label);
         FoundMachine {
             remote_id: server.id.to_string(),
             name: server.name,
@@ -244,7 +272,8 @@ impl Hetzner {
 
     async fn firewall(&self) -> Result<Option<u64>> {
         let name = names::firewall_name(&self.installation);
-        let firewalls: Vec<Firewall> = self.api.list("/firewalls", "firewalls", &[("name", name.as_str())]).await?;
+        let firewalls: Vec<Firewall> =
+            self.api.list("/firewalls", "firewalls", &[("name", name.as_str())]).await?;
         Ok(firewalls.iter().find(|firewall| firewall.name == name).map(|firewall| firewall.id))
     }
 
@@ -255,19 +284,32 @@ impl Hetzner {
             let mut pause = Duration::ZERO;
             while action.status == "running" {
                 if Instant::now() >= deadline {
-                    let message =
-                        format!("provider {} did not apply the firewall rules within {} s", http.name(), ACTION_TIMEOUT.as_secs());
-                    return Err(Error::unavailable(ErrorCode::ProviderUnreachable, message).with_hint("try again later"));
+                    let message = format!(
+                        "provider {} did not apply the firewall rules within {} s",
+                        http.name(),
+                        ACTION_TIMEOUT.as_secs()
+                    );
+                    return Err(Error::unavailable(ErrorCode::ProviderUnreachable, message)
+                        .with_hint("try again later"));
                 }
                 sleep(pause).await;
                 pause += ACTION_POLL;
                 let path = format!("/actions/{}", action.id);
-                action = self.api.get::<Action>(&path, "action").await?.ok_or_else(|| http.unreadable("an action is missing"))?;
+                action = self
+                    .api
+                    .get::<Action>(&path, "action")
+                    .await?
+                    .ok_or_else(|| http.unreadable("an action is missing"))?;
             }
             if action.status != "success" {
-                let why = http.clean(&action.error.map_or(action.status, |e| format!("{}: {}", e.code, e.message)));
-                let message = format!("provider {} could not apply the firewall rules ({why})", http.name());
-                return Err(Error::failed(ErrorCode::ProviderRefused, message).with_hint("try again later"));
+                let why = http.clean(
+                    &action.error.map_or(action.status, |e| format!("{}: {}", e.code, e.message)),
+                );
+                let message =
+                    format!("provider {} could not apply the firewall rules ({why})", http.name());
+                return Err(
+                    Error::failed(ErrorCode::ProviderRefused, message).with_hint("try again later")
+                );
             }
         }
         Ok(())
@@ -278,28 +320,56 @@ impl Hetzner {
 impl Provider for Hetzner {
     async fn regions(&self) -> Result<Vec<ProviderRegion>> {
         let locations: Vec<Location> = self.api.list("/locations", "locations", &[]).await?;
-        Ok(locations.into_iter().map(|location| ProviderRegion { name: location.name, title: location.description }).collect())
+        Ok(locations
+            .into_iter()
+            .map(|location| ProviderRegion { name: location.name, title: location.description })
+            .collect())
     }
 
     async fn plans(&self, region: &str) -> Result<Vec<MachinePlan>> {
         names::check_region(self.api.http.name(), &self.regions().await?, region)?;
         let types: Vec<ServerType> = self.api.list("/server_types", "server_types", &[]).await?;
-        let pricing: Pricing = self.api.get("/pricing", "pricing").await?.ok_or_else(|| self.api.http.unreadable("prices are missing"))?;
-        Ok(types.iter().filter_map(|server_type| server_type.plan(region, &pricing, Timestamp::now())).collect())
+        let pricing: Pricing = self
+            .api
+            .get("/pricing", "pricing")
+            .await?
+            .ok_or_else(|| self.api.http.unreadable("prices are missing"))?;
+        Ok(types
+            .iter()
+            .filter_map(|server_type| server_type.plan(region, &pricing, Timestamp::now()))
+            .collect())
     }
 
     async fn image(&self, region: &str, architecture: &str) -> Result<String> {
         let missing = || self.api.http.no_image(region, architecture);
-        let theirs = ARCHITECTURES.iter().find(|(_, ours)| *ours == architecture).ok_or_else(missing)?.0;
+        let theirs =
+            ARCHITECTURES.iter().find(|(_, ours)| *ours == architecture).ok_or_else(missing)?.0;
         let fits = |image: &Image| image.status == "available" && image.architecture == theirs;
         let Some(chosen) = &self.api.http.spec.account.image else {
-            let images: Vec<Image> = self.api.list("/images", "images", &[("type", "system"), ("architecture", theirs)]).await?;
-            return images.into_iter().filter(fits).filter_map(Image::debian_release).max().map(|(_, name)| name).ok_or_else(missing);
+            let images: Vec<Image> = self
+                .api
+                .list("/images", "images", &[("type", "system"), ("architecture", theirs)])
+                .await?;
+            return images
+                .into_iter()
+                .filter(fits)
+                .filter_map(Image::debian_release)
+                .max()
+                .map(|(_, name)| name)
+                .ok_or_else(missing);
         };
         let exists = if let Ok(id) = chosen.parse::<u64>() {
-            self.api.get::<Image>(&format!("/images/{id}"), "image").await?.as_ref().is_some_and(fits)
+            self.api
+                .get::<Image>(&format!("/images/{id}"), "image")
+                .await?
+                .as_ref()
+                .is_some_and(fits)
         } else {
-            let query = [("name", chosen.as_str()), ("architecture", theirs), ("include_deprecated", "true")];
+            let query = [
+                ("name", chosen.as_str()),
+                ("architecture", theirs),
+                ("include_deprecated", "true"),
+            ];
             let images: Vec<Image> = self.api.list("/images", "images", &query).await?;
             images.iter().any(|image| fits(image) && image.name.as_ref() == Some(chosen))
         };
@@ -307,8 +377,15 @@ impl Provider for Hetzner {
     }
 
     async fn find(&self, region: Option<&str>) -> Result<Vec<FoundMachine>> {
-        let servers: Vec<Server> = self.api.list("/servers", "servers", &[("label_selector", self.selector().as_str())]).await?;
-        Ok(servers.into_iter().map(|server| self.found(server)).filter(|found| region.is_none_or(|name| found.region == name)).collect())
+        let servers: Vec<Server> = self
+            .api
+            .list("/servers", "servers", &[("label_selector", self.selector().as_str())])
+            .await?;
+        Ok(servers
+            .into_iter()
+            .map(|server| self.found(server))
+            .filter(|found| region.is_none_or(|name| found.region == name))
+            .collect())
     }
 
     async fn get(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
@@ -319,9 +396,19 @@ impl Provider for Hetzner {
     async fn leftovers(&self) -> Result<Vec<String>> {
         let selector = self.selector();
         let mut all = vec![];
-        for (key, noun) in [("volumes", "volume"), ("primary_ips", "primary IP"), ("floating_ips", "floating IP")] {
-            let items: Vec<Attachable> = self.api.list(&format!("/{key}"), key, &[("label_selector", selector.as_str())]).await?;
-            all.extend(items.iter().filter(|item| item.server.is_none()).map(|item| format!("{noun} {}", item.id)));
+        for (key, noun) in
+            [("volumes", "volume"), ("primary_ips", "primary IP"), ("floating_ips", "floating IP")]
+        {
+            let items: Vec<Attachable> = self
+                .api
+                .list(&format!("/{key}"), key, &[("label_selector", selector.as_str())])
+                .await?;
+            all.extend(
+                items
+                    .iter()
+                    .filter(|item| item.server.is_none())
+                    .map(|item| format!("{noun} {}", item.id)),
+            );
         }
         Ok(all)
     }
@@ -367,7 +454,9 @@ impl Provider for Hetzner {
         let reply = self.api.write(Method::DELETE, &path, None).await?;
         // A server is also locked while it is being deleted.
         let is_locked = reply.as_ref().is_err_and(|refusal| refusal.cause == Cause::Busy);
-        if is_locked && self.get(region, remote_id).await?.is_none_or(|found| found.state == "deleting") {
+        if is_locked
+            && self.get(region, remote_id).await?.is_none_or(|found| found.state == "deleting")
+        {
             return Ok(());
         }
         self.api.http.accept_unless(Cause::NotFound, reply).map(drop)
@@ -418,7 +507,12 @@ mod tests {
             (429, "rate_limit_exceeded", Cause::RateLimit),
             (504, "timeout", Cause::Server),
         ] {
-            assert_eq!(read_refusal(status, json!({ "error": { "code": code } }).to_string().as_bytes()).cause, cause, "{code}");
+            assert_eq!(
+                read_refusal(status, json!({ "error": { "code": code } }).to_string().as_bytes())
+                    .cause,
+                cause,
+                "{code}"
+            );
         }
     }
 

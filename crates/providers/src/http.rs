@@ -1,4 +1,5 @@
-//! The HTTP client of all providers: which addresses it connects to, what it repeats, and how it words errors.
+//! The HTTP client of all providers: which addresses it connects to, what it repeats, and how it
+//! words errors.
 
 use jiff::Timestamp;
 use mainstay_drivers::{
@@ -95,15 +96,22 @@ pub struct Http {
 }
 
 impl Http {
-    pub fn new(spec: &ProviderSpec, needs_access_key: bool, read_refusal: fn(u16, &[u8]) -> Refusal) -> Result<Self> {
+    pub fn new(
+        spec: &ProviderSpec,
+        needs_access_key: bool,
+        read_refusal: fn(u16, &[u8]) -> Refusal,
+    ) -> Result<Self> {
         if let Some(endpoint) = &spec.account.endpoint {
             host_and_port("endpoint", endpoint)?;
             parse_url(endpoint)?;
         }
-        let is_word = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+        let is_word =
+            |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         let problem = match (spec.account.access_key.as_deref(), needs_access_key) {
             (None, true) => Some("this kind of provider needs an access key and its secret key"),
-            (Some(key), true) if !is_word(key) => Some("the access key must be one word of ASCII characters"),
+            (Some(key), true) if !is_word(key) => {
+                Some("the access key must be one word of ASCII characters")
+            }
             (Some(_), false) => Some("this kind of provider needs a token and no access key"),
             _ => None,
         };
@@ -111,8 +119,12 @@ impl Http {
             return Err(Error::invalid("access_key", problem));
         }
         if !is_word(spec.secret.reveal()) {
-            let (field, noun) = if needs_access_key { ("secret_key", "secret key") } else { ("token", "token") };
-            return Err(Error::invalid(field, format!("the {noun} must be one word of ASCII characters")));
+            let (field, noun) =
+                if needs_access_key { ("secret_key", "secret key") } else { ("token", "token") };
+            return Err(Error::invalid(
+                field,
+                format!("the {noun} must be one word of ASCII characters"),
+            ));
         }
         Ok(Http { spec: spec.clone(), read_refusal })
     }
@@ -122,12 +134,17 @@ impl Http {
     }
 
     pub fn url(&self, own_base: &str, path: &str) -> Result<Url> {
-        parse_url(&format!("{}{path}", self.spec.account.endpoint.as_deref().unwrap_or(own_base).trim_end_matches('/')))
+        parse_url(&format!(
+            "{}{path}",
+            self.spec.account.endpoint.as_deref().unwrap_or(own_base).trim_end_matches('/')
+        ))
     }
 
-    /// Keeps this process from changing one firewall twice at once. It is static because an account may be opened many times.
+    /// Keeps this process from changing one firewall twice at once. It is static because an account
+    /// may be opened many times.
     pub async fn lock_firewall(&self, region: Option<&str>) -> OwnedMutexGuard<()> {
-        static LOCKS: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>> = Mutex::new(BTreeMap::new());
+        static LOCKS: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>> =
+            Mutex::new(BTreeMap::new());
         let key = format!("{} {}", self.spec.account.id, region.unwrap_or_default());
         let lock = LOCKS.lock().entry(key).or_default().clone();
         lock.lock_owned().await
@@ -140,7 +157,10 @@ impl Http {
 
     pub async fn send(&self, request: &Request) -> Result<Reply> {
         let creates = request.effect == Effect::CreateMachine;
-        let client = self.client(&request.url).await.map_err(|e| if creates { not_ordered(e) } else { e })?;
+        let client = self
+            .client(&request.url)
+            .await
+            .map_err(|e| if creates { not_ordered(e) } else { e })?;
         let mut retries = 0;
         let mut waited = 0u64;
         loop {
@@ -149,17 +169,24 @@ impl Http {
                 Ok(Response { status, retry_after, body }) => {
                     let refusal = (self.read_refusal)(status, &body);
                     if refusal.cause == Cause::RateLimit {
-                        // Hetzner names the time of its full recovery, but allows a request much sooner.
+                        // Hetzner names the time of its full recovery, but allows a request much
+                        // sooner.
                         let seconds = retry_after.unwrap_or(waited).min(waited).max(1);
                         waited += seconds;
                         if waited > MAX_RATE_LIMIT_SECONDS {
                             let seconds = retry_after.unwrap_or(seconds);
-                            return Err(self.refused(&refusal).with_hint(format!("try again in {seconds} s")).with_retry_after(seconds));
+                            return Err(self
+                                .refused(&refusal)
+                                .with_hint(format!("try again in {seconds} s"))
+                                .with_retry_after(seconds));
                         }
                         sleep(Duration::from_secs(seconds)).await;
                         continue;
                     }
-                    let is_repeatable = matches!((refusal.cause, request.effect), (Cause::Busy, _) | (Cause::Server, Effect::Read));
+                    let is_repeatable = matches!(
+                        (refusal.cause, request.effect),
+                        (Cause::Busy, _) | (Cause::Server, Effect::Read)
+                    );
                     (Ok(Err(refusal)), is_repeatable)
                 }
                 Err(e) if creates => return Err(may_exist(e)),
@@ -178,8 +205,10 @@ impl Http {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let port = url.port_or_known_default().unwrap_or_default();
         let outgoing = Outgoing::new(self.spec.own_addresses.clone());
-        let route =
-            outgoing.route("endpoint", url.scheme(), host, port).await.map_err(|e| e.context(format!("provider {}", self.name())))?;
+        let route = outgoing
+            .route("endpoint", url.scheme(), host, port)
+            .await
+            .map_err(|e| e.context(format!("provider {}", self.name())))?;
         let builder = Client::builder()
             .redirect(Policy::none())
             .retry(reqwest::retry::never())
@@ -190,11 +219,16 @@ impl Http {
             .user_agent(concat!("Mainstay/", env!("CARGO_PKG_VERSION")));
         let builder = match route {
             Route::Direct(addresses) => builder.resolve_to_addrs(host, &addresses),
-            Route::Proxy(at) => builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?),
+            Route::Proxy(at) => {
+                builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?)
+            }
         };
         // Reading the system's certificates takes longer than a local request.
-        let builder =
-            if url.scheme() == "http" { builder.tls_certs_only(Vec::<Certificate>::new()) } else { mainstay_https::trust(builder, []) };
+        let builder = if url.scheme() == "http" {
+            builder.tls_certs_only(Vec::<Certificate>::new())
+        } else {
+            mainstay_https::trust(builder, [])
+        };
         builder.build().map_err(|e| Error::internal(e.without_url()))
     }
 
@@ -214,7 +248,11 @@ impl Http {
             }
             body.extend_from_slice(&chunk);
         }
-        Ok(Response { status: response.status().as_u16(), retry_after: retry_after(response.headers(), Timestamp::now()), body })
+        Ok(Response {
+            status: response.status().as_u16(),
+            retry_after: retry_after(response.headers(), Timestamp::now()),
+            body,
+        })
     }
 
     pub fn accept(&self, reply: Reply) -> Result<Vec<u8>> {
@@ -229,10 +267,19 @@ impl Http {
         }
     }
 
-    /// The ID in the reply to a creating request. Nothing else of a success is passed on: it may hold a root password.
-    pub fn created(&self, reply: Reply, region: &str, read_id: impl FnOnce(&[u8]) -> Option<String>) -> Result<String> {
+    /// The ID in the reply to a creating request. Nothing else of a success is passed on: it may
+    /// hold a root password.
+    pub fn created(
+        &self,
+        reply: Reply,
+        region: &str,
+        read_id: impl FnOnce(&[u8]) -> Option<String>,
+    ) -> Result<String> {
         let refusal = match reply {
-            Ok(body) => return read_id(&body).ok_or_else(|| may_exist(self.unreadable("the ID of the machine is missing"))),
+            Ok(body) => {
+                return read_id(&body)
+                    .ok_or_else(|| may_exist(self.unreadable("the ID of the machine is missing")));
+            }
             Err(refusal) => refusal,
         };
         let e = self.refused(&refusal);
@@ -240,38 +287,79 @@ impl Http {
         Err(match refusal.cause {
             Cause::Server | Cause::Exists => may_exist(e),
             Cause::Busy => not_ordered(e.with_code(ErrorCode::ProviderRefused)),
-            Cause::SoldOut => e.with_hint(format!("choose another plan from `mainstay provider plans {name} --region {}`", shown(region))),
+            Cause::SoldOut => e.with_hint(format!(
+                "choose another plan from `mainstay provider plans {name} --region {}`",
+                shown(region)
+            )),
             _ => e,
         })
     }
 
     pub fn refused(&self, refusal: &Refusal) -> Error {
-        let code = if refusal.code.is_empty() { format!("HTTP {}", refusal.status) } else { refusal.code.clone() };
-        let detail = self.clean(&if refusal.message.is_empty() { code } else { format!("{code}: {}", refusal.message) });
+        let code = if refusal.code.is_empty() {
+            format!("HTTP {}", refusal.status)
+        } else {
+            refusal.code.clone()
+        };
+        let detail = self.clean(&if refusal.message.is_empty() {
+            code
+        } else {
+            format!("{code}: {}", refusal.message)
+        });
         let name = self.name();
         let says = |what: &str| format!("provider {name} {what} ({detail})");
-        let flags = if self.spec.account.access_key.is_some() { "--access-key ID --secret-key-file FILE" } else { "--token-file FILE" };
-        let replace = format!("replace the credentials with `mainstay provider set {name} {flags}`");
+        let flags = if self.spec.account.access_key.is_some() {
+            "--access-key ID --secret-key-file FILE"
+        } else {
+            "--token-file FILE"
+        };
+        let replace =
+            format!("replace the credentials with `mainstay provider set {name} {flags}`");
         let denied = |what: &str, hint: String| {
             let e = Error::conflict(ErrorCode::ProviderCredentials, says(what));
             if self.spec.is_saved { e.with_hint(hint) } else { e }
         };
         match refusal.cause {
             Cause::Credentials => denied("rejected the credentials", replace),
-            Cause::Permission => denied("denied access", format!("Mainstay needs read and write access: grant it, or {replace}")),
-            Cause::Quota => Error::conflict(ErrorCode::ProviderQuota, says("reports that a limit of the account is reached"))
-                .with_hint("ask the provider to raise the limit, or delete unused resources"),
-            Cause::SoldOut => Error::conflict(ErrorCode::SoldOut, says("reports that the plan is sold out")),
-            Cause::RateLimit => Error::new(Kind::TooMany, ErrorCode::ProviderRateLimit, says("received too many requests")),
-            Cause::Busy | Cause::Server => Error::unavailable(ErrorCode::ProviderUnreachable, says("is temporarily unavailable")),
-            Cause::NotFound | Cause::Exists | Cause::Other => Error::failed(ErrorCode::ProviderRefused, says("refused the request")),
+            Cause::Permission => denied(
+                "denied access",
+                format!("Mainstay needs read and write access: grant it, or {replace}"),
+            ),
+            Cause::Quota => Error::conflict(
+                ErrorCode::ProviderQuota,
+                says("reports that a limit of the account is reached"),
+            )
+            .with_hint("ask the provider to raise the limit, or delete unused resources"),
+            Cause::SoldOut => {
+                Error::conflict(ErrorCode::SoldOut, says("reports that the plan is sold out"))
+            }
+            Cause::RateLimit => Error::new(
+                Kind::TooMany,
+                ErrorCode::ProviderRateLimit,
+                says("received too many requests"),
+            ),
+            Cause::Busy | Cause::Server => Error::unavailable(
+                ErrorCode::ProviderUnreachable,
+                says("is temporarily unavailable"),
+            ),
+            Cause::NotFound | Cause::Exists | Cause::Other => {
+                Error::failed(ErrorCode::ProviderRefused, says("refused the request"))
+            }
         }
     }
 
     pub fn unreadable(&self, why: impl Display) -> Error {
-        let message = format!("provider {} sent an unexpected reply ({})", self.name(), self.clean(&why.to_string()));
+        let message = format!(
+            "provider {} sent an unexpected reply ({})",
+            self.name(),
+            self.clean(&why.to_string())
+        );
         let e = Error::failed(ErrorCode::ProviderProtocol, message);
-        if self.spec.account.endpoint.is_some() { e.with_hint("check the endpoint of the provider") } else { e }
+        if self.spec.account.endpoint.is_some() {
+            e.with_hint("check the endpoint of the provider")
+        } else {
+            e
+        }
     }
 
     pub fn endless_list(&self) -> Error {
@@ -282,8 +370,14 @@ impl Http {
         let name = self.name();
         let wanted = format!("for {} in {}", shown(architecture), shown(region));
         let e = match &self.spec.account.image {
-            Some(image) => Error::invalid("image", format!("provider {name} has no image \"{}\" {wanted}", shown(image))),
-            None => Error::failed(ErrorCode::ProviderRefused, format!("provider {name} has no Debian image {wanted}")),
+            Some(image) => Error::invalid(
+                "image",
+                format!("provider {name} has no image \"{}\" {wanted}", shown(image)),
+            ),
+            None => Error::failed(
+                ErrorCode::ProviderRefused,
+                format!("provider {name} has no Debian image {wanted}"),
+            ),
         };
         e.with_hint(format!("choose an image with `mainstay provider set {name} --image IMAGE`"))
     }
@@ -299,13 +393,19 @@ impl Http {
         )
     }
 
-    /// Foreign text as one short line. Long runs of base64 are left out: they may be a key that is quoted from the user data.
+    /// Foreign text as one short line. Long runs of base64 are left out: they may be a key that is
+    /// quoted from the user data.
     pub fn clean(&self, text: &str) -> String {
-        let is_key = |word: &str| word.split(|c: char| !c.is_ascii_alphanumeric() && !"+/=_-".contains(c)).any(|run| run.len() >= 64);
+        let is_key = |word: &str| {
+            word.split(|c: char| !c.is_ascii_alphanumeric() && !"+/=_-".contains(c))
+                .any(|run| run.len() >= 64)
+        };
         let text = text.replace(self.spec.secret.reveal(), "…");
-        let words: Vec<&str> = text.split_whitespace().map(|word| if is_key(word) { "…" } else { word }).collect();
+        let words: Vec<&str> =
+            text.split_whitespace().map(|word| if is_key(word) { "…" } else { word }).collect();
         let line = words.join(" ");
-        let mut printable = line.chars().filter(|c| matches!(c, '"' | '\'' | '\\') || c.escape_debug().len() == 1);
+        let mut printable =
+            line.chars().filter(|c| matches!(c, '"' | '\'' | '\\') || c.escape_debug().len() == 1);
         let short: String = printable.by_ref().take(MAX_MESSAGE).collect();
         if printable.next().is_some() { short + "…" } else { short }
     }
@@ -317,7 +417,8 @@ fn parse_url(text: &str) -> Result<Url> {
 
 fn retry_after(headers: &HeaderMap, now: Timestamp) -> Option<u64> {
     let number = |name: &str| headers.get(name)?.to_str().ok()?.trim().parse::<u64>().ok();
-    number("retry-after").or_else(|| Some(number("ratelimit-reset")?.saturating_sub(now.as_second().unsigned_abs())))
+    number("retry-after")
+        .or_else(|| Some(number("ratelimit-reset")?.saturating_sub(now.as_second().unsigned_abs())))
 }
 
 fn may_exist(e: Error) -> Error {
@@ -327,7 +428,9 @@ fn may_exist(e: Error) -> Error {
 /// For errors of `create` after which no machine exists: a transient kind would say that it may.
 pub fn not_ordered(e: Error) -> Error {
     match e.kind {
-        Kind::Unavailable | Kind::TimedOut => Error { kind: Kind::Failed, ..e }.with_hint("no machine was created; try again later"),
+        Kind::Unavailable | Kind::TimedOut => {
+            Error { kind: Kind::Failed, ..e }.with_hint("no machine was created; try again later")
+        }
         _ => e,
     }
 }
@@ -337,34 +440,57 @@ pub struct JsonApi {
     pub http: Http,
     pub base: &'static str,
     pub per_page: u32,
-    /// From a page, the length of its list and that of all so far. `None` if the page does not tell.
+    /// From a page, the length of its list and that of all so far. `None` if the page does not
+    /// tell.
     pub has_more: fn(&Value, usize, usize) -> Option<bool>,
 }
 
 impl JsonApi {
-    async fn send(&self, effect: Effect, method: Method, url: Url, body: Option<&Value>) -> Result<Reply> {
-        let mut headers = vec![("authorization", format!("Bearer {}", self.http.spec.secret.reveal()))];
+    async fn send(
+        &self,
+        effect: Effect,
+        method: Method,
+        url: Url,
+        body: Option<&Value>,
+    ) -> Result<Reply> {
+        let mut headers =
+            vec![("authorization", format!("Bearer {}", self.http.spec.secret.reveal()))];
         headers.extend(body.map(|_| ("content-type", "application/json".to_owned())));
-        self.http.send(&Request { effect, method, url, headers, body: body.map(Value::to_string) }).await
+        self.http
+            .send(&Request { effect, method, url, headers, body: body.map(Value::to_string) })
+            .await
     }
 
     /// The object `key` of the reply. `None` if the provider says that there is none.
     pub async fn get<T: DeserializeOwned>(&self, path: &str, key: &str) -> Result<Option<T>> {
-        let reply = self.send(Effect::Read, Method::GET, self.http.url(self.base, path)?, None).await?;
-        self.http.accept_unless(Cause::NotFound, reply)?.map(|body| self.read(&body, key)).transpose()
+        let reply =
+            self.send(Effect::Read, Method::GET, self.http.url(self.base, path)?, None).await?;
+        self.http
+            .accept_unless(Cause::NotFound, reply)?
+            .map(|body| self.read(&body, key))
+            .transpose()
     }
 
-    pub async fn list<T: DeserializeOwned>(&self, path: &str, key: &str, query: &[(&str, &str)]) -> Result<Vec<T>> {
+    pub async fn list<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        key: &str,
+        query: &[(&str, &str)],
+    ) -> Result<Vec<T>> {
         let mut all = vec![];
         for number in 1..=MAX_PAGES {
             let mut url = self.http.url(self.base, path)?;
             url.query_pairs_mut().extend_pairs(query).append_pair("page", &number.to_string());
             url.query_pairs_mut().append_pair("per_page", &self.per_page.to_string());
-            let page = self.parse(&self.http.accept(self.send(Effect::Read, Method::GET, url, None).await?)?)?;
+            let page = self.parse(
+                &self.http.accept(self.send(Effect::Read, Method::GET, url, None).await?)?,
+            )?;
             let items: Vec<T> = self.field(&page, key)?;
             let count = items.len();
             all.extend(items);
-            if !(self.has_more)(&page, count, all.len()).ok_or_else(|| self.http.unreadable(format!("{key}: pagination is missing")))? {
+            if !(self.has_more)(&page, count, all.len())
+                .ok_or_else(|| self.http.unreadable(format!("{key}: pagination is missing")))?
+            {
                 return Ok(all);
             }
         }
@@ -377,12 +503,22 @@ impl JsonApi {
 
     /// What is gone already is a success.
     pub async fn delete(&self, path: &str) -> Result<()> {
-        self.http.accept_unless(Cause::NotFound, self.write(Method::DELETE, path, None).await?).map(drop)
+        self.http
+            .accept_unless(Cause::NotFound, self.write(Method::DELETE, path, None).await?)
+            .map(drop)
     }
 
     /// Returns the ID of the object `key` of the reply, and those of Hetzner's actions.
-    pub async fn create_machine(&self, path: &str, key: &str, region: &str, body: &Value) -> Result<AcceptedOrder> {
-        let reply = self.send(Effect::CreateMachine, Method::POST, self.http.url(self.base, path)?, Some(body)).await?;
+    pub async fn create_machine(
+        &self,
+        path: &str,
+        key: &str,
+        region: &str,
+        body: &Value,
+    ) -> Result<AcceptedOrder> {
+        let reply = self
+            .send(Effect::CreateMachine, Method::POST, self.http.url(self.base, path)?, Some(body))
+            .await?;
         let id_of = |object: &Value| object["id"].as_u64().map(|id| id.to_string());
         let mut actions = vec![];
         let remote_id = self.http.created(reply, region, |body| {
@@ -403,7 +539,8 @@ impl JsonApi {
     }
 
     fn field<T: DeserializeOwned>(&self, reply: &Value, key: &str) -> Result<T> {
-        let value = reply.get(key).ok_or_else(|| self.http.unreadable(format!("\"{key}\" is missing")))?;
+        let value =
+            reply.get(key).ok_or_else(|| self.http.unreadable(format!("\"{key}\" is missing")))?;
         T::deserialize(value).map_err(|e| self.http.unreadable(format!("{key}: {e}")))
     }
 }
@@ -413,7 +550,11 @@ mod tests {
     use super::*;
     use mainstay_model::{ProviderId, Secret, Time, provider::Account};
 
-    fn opened(endpoint: Option<&str>, access_key: Option<&str>, needs_access_key: bool) -> Result<Http> {
+    fn opened(
+        endpoint: Option<&str>,
+        access_key: Option<&str>,
+        needs_access_key: bool,
+    ) -> Result<Http> {
         let account = Account {
             id: ProviderId::new(),
             name: "cloud".into(),
@@ -437,10 +578,15 @@ mod tests {
 
     #[test]
     fn a_malformed_account_is_refused() {
-        for (endpoint, key, needs_key, field) in
-            [(Some("host:80"), None, false, "endpoint"), (None, None, true, "access_key"), (None, Some("AK"), false, "access_key")]
-        {
-            assert_eq!(opened(endpoint, key, needs_key).err().and_then(|e| e.field).as_deref(), Some(field));
+        for (endpoint, key, needs_key, field) in [
+            (Some("host:80"), None, false, "endpoint"),
+            (None, None, true, "access_key"),
+            (None, Some("AK"), false, "access_key"),
+        ] {
+            assert_eq!(
+                opened(endpoint, key, needs_key).err().and_then(|e| e.field).as_deref(),
+                Some(field)
+            );
         }
     }
 
@@ -456,7 +602,8 @@ mod tests {
             (409, Some(Cause::Exists), Kind::Unavailable, ErrorCode::ProviderUnreachable),
             (502, None, Kind::Unavailable, ErrorCode::ProviderUnreachable),
         ] {
-            let e = http.created(Err(Refusal::new(status, cause, "", "")), "r", |_| None).unwrap_err();
+            let e =
+                http.created(Err(Refusal::new(status, cause, "", "")), "r", |_| None).unwrap_err();
             assert_eq!((e.kind, e.code), (kind, code), "{status}");
         }
         assert_eq!(http.created(Ok(vec![]), "r", |_| None).unwrap_err().kind, Kind::Unavailable);
@@ -467,14 +614,20 @@ mod tests {
         let mut http = opened(None, None, false).unwrap();
         for is_saved in [true, false] {
             http.spec.is_saved = is_saved;
-            assert_eq!(http.refused(&Refusal::new(401, None, "", "")).message.contains("provider set"), is_saved);
+            assert_eq!(
+                http.refused(&Refusal::new(401, None, "", "")).message.contains("provider set"),
+                is_saved
+            );
         }
     }
 
     #[test]
     fn a_message_is_one_short_line_without_secrets() {
         let http = opened(None, None, false).unwrap();
-        assert_eq!(http.clean(&format!("bad\n\x1b'token' s3cr3t {}", "A".repeat(70))), "bad 'token' … …");
+        assert_eq!(
+            http.clean(&format!("bad\n\x1b'token' s3cr3t {}", "A".repeat(70))),
+            "bad 'token' … …"
+        );
         assert_eq!(http.clean(&"word ".repeat(200)).chars().count(), MAX_MESSAGE + 1);
     }
 

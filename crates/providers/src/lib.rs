@@ -1,4 +1,5 @@
-//! Rents machines through the APIs of cloud providers, and sets them up as hosts over SSH. A new provider is one file and one line here.
+//! Rents machines through the APIs of cloud providers, and sets them up as hosts over SSH. A new
+//! provider is one file and one line here.
 
 mod digitalocean;
 mod ec2;
@@ -15,7 +16,8 @@ use std::sync::Arc;
 
 type Open = fn(&ProviderSpec) -> Result<Arc<dyn Provider>>;
 
-const ALL: [(&str, Open); 3] = [("hetzner", hetzner::open), ("digitalocean", digitalocean::open), ("ec2", ec2::open)];
+const ALL: [(&str, Open); 3] =
+    [("hetzner", hetzner::open), ("digitalocean", digitalocean::open), ("ec2", ec2::open)];
 
 pub fn kinds() -> Vec<&'static str> {
     ALL.iter().map(|(kind, _)| *kind).collect()
@@ -26,7 +28,19 @@ pub struct OpenProviders;
 impl Providers for OpenProviders {
     fn open(&self, spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
         let wanted = &spec.account.kind;
-        let unknown = || Error::invalid("kind", format!("\"{}\" is not a kind of provider; use {}", shown(wanted), kinds().join(", ")));
-        ALL.iter().find(|(kind, _)| kind == wanted).ok_or_else(unknown).and_then(|(_, open)| open(spec))
+        let unknown = || {
+            Error::invalid(
+                "kind",
+                format!(
+                    "\"{}\" is not a kind of provider; use {}",
+                    shown(wanted),
+                    kinds().join(", ")
+                ),
+            )
+        };
+        ALL.iter()
+            .find(|(kind, _)| kind == wanted)
+            .ok_or_else(unknown)
+            .and_then(|(_, open)| open(spec))
     }
 }

@@ -28,7 +28,12 @@ pub fn machine_in_name(installation: &str, name: &str) -> Option<MachineId> {
 }
 
 /// `machine` and `is_labelled` of a `FoundMachine`.
-pub fn identify(installation: &str, name: &str, has_installation_label: bool, machine_label: Option<&str>) -> (Option<MachineId>, bool) {
+pub fn identify(
+    installation: &str,
+    name: &str,
+    has_installation_label: bool,
+    machine_label: Option<&str>,
+) -> (Option<MachineId>, bool) {
     match machine_label.and_then(MachineId::parse) {
         Some(id) => (Some(id), has_installation_label),
         None => (machine_in_name(installation, name), false),
@@ -45,17 +50,26 @@ pub fn ssh_key_name(installation: &str) -> String {
 }
 
 pub fn port_range(ports: &RangeInclusive<u16>) -> String {
-    if ports.start() == ports.end() { ports.start().to_string() } else { format!("{}-{}", ports.start(), ports.end()) }
+    if ports.start() == ports.end() {
+        ports.start().to_string()
+    } else {
+        format!("{}-{}", ports.start(), ports.end())
+    }
 }
 
-/// Without host bits: Hetzner refuses them, and EC2 removes them, so that the rule would never compare equal.
+/// Without host bits: Hetzner refuses them, and EC2 removes them, so that the rule would never
+/// compare equal.
 pub fn canonical_network(network: &str) -> String {
     let read = || {
         let (address, prefix) = network.split_once('/')?;
         let prefix: u32 = prefix.parse().ok()?;
         let address: IpAddr = match address.parse::<IpAddr>().ok()? {
-            IpAddr::V4(v4) => Ipv4Addr::from(u32::from(v4) & !u32::MAX.checked_shr(prefix).unwrap_or(0)).into(),
-            IpAddr::V6(v6) => Ipv6Addr::from(u128::from(v6) & !u128::MAX.checked_shr(prefix).unwrap_or(0)).into(),
+            IpAddr::V4(v4) => {
+                Ipv4Addr::from(u32::from(v4) & !u32::MAX.checked_shr(prefix).unwrap_or(0)).into()
+            }
+            IpAddr::V6(v6) => {
+                Ipv6Addr::from(u128::from(v6) & !u128::MAX.checked_shr(prefix).unwrap_or(0)).into()
+            }
         };
         Some(format!("{address}/{prefix}"))
     };
@@ -71,11 +85,17 @@ pub fn canonical_networks(networks: &[String]) -> Vec<String> {
 
 /// An ID is part of a URL, where anything but a number could name another resource.
 pub fn numeric_id(id: &str) -> Result<u64> {
-    id.parse().map_err(|_| Error::internal(format!("the provider's ID \"{}\" is not a number", shown(id))))
+    id.parse().map_err(|_| {
+        Error::internal(format!("the provider's ID \"{}\" is not a number", shown(id)))
+    })
 }
 
 pub fn check_region(account: &str, regions: &[ProviderRegion], region: &str) -> Result<()> {
-    if regions.iter().any(|known| known.name == region) { Ok(()) } else { Err(unknown_region(account, region)) }
+    if regions.iter().any(|known| known.name == region) {
+        Ok(())
+    } else {
+        Err(unknown_region(account, region))
+    }
 }
 
 pub fn unknown_region(account: &str, region: &str) -> Error {
@@ -94,7 +114,15 @@ mod tests {
         let architecture = X86_64.into();
         let price = None;
         let unavailable = None;
-        let plan = MachinePlan { name: "small".into(), cpus: 1, memory_bytes: GIB, storage_bytes: GIB, architecture, price, unavailable };
+        let plan = MachinePlan {
+            name: "small".into(),
+            cpus: 1,
+            memory_bytes: GIB,
+            storage_bytes: GIB,
+            architecture,
+            price,
+            unavailable,
+        };
         NewMachine {
             id: MachineId::new(),
             name: name.into(),
@@ -122,8 +150,13 @@ mod tests {
         let new = new_machine("db");
         let name = machine_name(INSTALLATION, &new);
         let id = Some(new.id.as_str());
-        for (installation, machine, is_labelled) in [(true, id, true), (false, id, false), (true, None, false), (true, Some("x"), false)] {
-            assert_eq!(identify(INSTALLATION, &name, installation, machine), (Some(new.id.clone()), is_labelled));
+        for (installation, machine, is_labelled) in
+            [(true, id, true), (false, id, false), (true, None, false), (true, Some("x"), false)]
+        {
+            assert_eq!(
+                identify(INSTALLATION, &name, installation, machine),
+                (Some(new.id.clone()), is_labelled)
+            );
         }
     }
 

@@ -1,7 +1,9 @@
-//! The wire format: gRPC with one method. Arguments and replies are the JSON of the typed verbs in `verbs/`. The envelope has the fields
-//! that proxies, logs and fencing read without knowing the verb.
+//! The wire format: gRPC with one method. Arguments and replies are the JSON of the typed verbs in
+//! `verbs/`. The envelope has the fields that proxies, logs and fencing read without knowing the
+//! verb.
 //!
-//! Written by hand: a protobuf compiler for these few fields took longer to build than the rest of this crate.
+//! Written by hand: a protobuf compiler for these few fields took longer to build than the rest of
+//! this crate.
 
 pub const SERVICE: &str = "mainstay.agent.v1.Agent";
 pub const PERFORM: &str = "/mainstay.agent.v1.Agent/Perform";
@@ -26,7 +28,8 @@ pub struct Request {
     pub claim: String,
 }
 
-/// One message of a response stream: any number of progress updates and chunks, then one reply or one error.
+/// One message of a response stream: any number of progress updates and chunks, then one reply or
+/// one error.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Event {
     #[prost(oneof = "Kind", tags = "1, 2, 3, 4")]

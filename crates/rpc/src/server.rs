@@ -46,14 +46,19 @@ pub struct Call {
 impl Call {
     /// Parses the arguments as the verb `V`.
     pub fn read<V: Verb>(&self) -> Result<V> {
-        serde_json::from_str(&self.arguments).map_err(|e| Error::malformed(format!("the arguments of {} are not readable: {e}", V::NAME)))
+        serde_json::from_str(&self.arguments).map_err(|e| {
+            Error::malformed(format!("the arguments of {} are not readable: {e}", V::NAME))
+        })
     }
 }
 
-/// The byte streams of one call: its output, and the caller's input. A slow reader applies backpressure; writing to one that has
-/// disconnected is an error.
+/// The byte streams of one call: its output, and the caller's input. A slow reader applies
+/// backpressure; writing to one that has disconnected is an error.
 #[derive(Clone)]
-pub struct Out(mpsc::Sender<Result<Event, Status>>, Arc<tokio::sync::Mutex<Option<Streaming<message::Request>>>>);
+pub struct Out(
+    mpsc::Sender<Result<Event, Status>>,
+    Arc<tokio::sync::Mutex<Option<Streaming<message::Request>>>>,
+);
 
 /// The reading end of `Out::pair`, which receives a performer's output without a transport.
 pub struct Heard(mpsc::Receiver<Result<Event, Status>>);
@@ -74,13 +79,16 @@ impl Out {
         let (tx, rx) = mpsc::channel(8);
         (Out(tx, Arc::default()), Heard(rx))
     }
-    /// The caller's next bytes. `None` both at the end of the input and if the caller is gone, so the payload must mark its own end.
+    /// The caller's next bytes. `None` both at the end of the input and if the caller is gone, so
+    /// the payload must mark its own end.
     pub async fn input(&self) -> Option<Vec<u8>> {
         Some(self.1.lock().await.as_mut()?.message().await.ok()??.input)
     }
     pub async fn chunk(&self, bytes: Vec<u8>) -> Result<()> {
         let event = Event { kind: Some(Kind::Chunk(bytes)) };
-        self.0.send(Ok(event)).await.map_err(|_| Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection"))
+        self.0.send(Ok(event)).await.map_err(|_| {
+            Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection")
+        })
     }
     /// Returns when the reader is gone.
     pub async fn gone(&self) {
@@ -88,7 +96,9 @@ impl Out {
     }
     pub fn blocking_chunk(&self, bytes: Vec<u8>) -> Result<()> {
         let event = Event { kind: Some(Kind::Chunk(bytes)) };
-        self.0.blocking_send(Ok(event)).map_err(|_| Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection"))
+        self.0.blocking_send(Ok(event)).map_err(|_| {
+            Error::unavailable(ErrorCode::ReaderGone, "the client closed the connection")
+        })
     }
 }
 
@@ -121,7 +131,8 @@ impl Running {
         done
     }
 
-    /// Cancels all running calls of `operation`, and waits until they have ended, successfully or not.
+    /// Cancels all running calls of `operation`, and waits until they have ended, successfully or
+    /// not.
     async fn cancel(&self, operation: &str) {
         let mine: Vec<_> = {
             let all = self.0.lock();
@@ -137,12 +148,25 @@ impl Running {
 type Events = Pin<Box<dyn Stream<Item = Result<Event, Status>> + Send>>;
 
 impl Service {
-    async fn perform(self, request: Request<Streaming<message::Request>>) -> Result<Response<Events>, Status> {
-        let performer = request.extensions().get::<Arc<dyn Performer>>().cloned().ok_or_else(|| Status::internal("no performer"))?;
+    async fn perform(
+        self,
+        request: Request<Streaming<message::Request>>,
+    ) -> Result<Response<Events>, Status> {
+        let performer = request
+            .extensions()
+            .get::<Arc<dyn Performer>>()
+            .cloned()
+            .ok_or_else(|| Status::internal("no performer"))?;
         let mut input = request.into_inner();
         let r = input.message().await?.ok_or_else(|| Status::invalid_argument("no verb"))?;
         let claim = Claim::decode(&r.claim).unwrap_or_default();
-        let call = Call { verb: r.verb, arguments: r.arguments, operation: r.operation, generation: r.generation, claim };
+        let call = Call {
+            verb: r.verb,
+            arguments: r.arguments,
+            operation: r.operation,
+            generation: r.generation,
+            claim,
+        };
         let (tx, rx) = mpsc::channel(8);
         // A separate task, so that the verb runs to its end even if the caller disconnects.
         tokio::spawn(run(performer, self.running, call, Out(tx, Arc::new(Some(input).into()))));
@@ -157,7 +181,8 @@ impl NamedService for Service {
 impl tower::Service<http::Request<Body>> for Service {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = std::result::Result<Self::Response, Infallible>> + Send>>;
+    type Future =
+        Pin<Box<dyn Future<Output = std::result::Result<Self::Response, Infallible>> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<std::result::Result<(), Infallible>> {
         Poll::Ready(Ok(()))
@@ -170,7 +195,8 @@ impl tower::Service<http::Request<Body>> for Service {
                 return Ok(Status::unimplemented("the agent has one method").into_http());
             }
             let method = tower::service_fn(move |request| service.clone().perform(request));
-            let mut grpc = Grpc::new(ProstCodec::default()).apply_max_message_size_config(Some(MAX_MESSAGE), Some(MAX_MESSAGE));
+            let mut grpc = Grpc::new(ProstCodec::default())
+                .apply_max_message_size_config(Some(MAX_MESSAGE), Some(MAX_MESSAGE));
             Ok(grpc.streaming(method, request).await)
         })
     }
@@ -183,7 +209,9 @@ async fn run(performer: Arc<dyn Performer>, running: Arc<Running>, call: Call, o
         let progress = progress.clone();
         async move {
             if !performer.admits(&call.verb) {
-                return Err(Error::forbidden("this machine is not allowed to do that; if it was removed as a host, join it again"));
+                return Err(Error::forbidden(
+                    "this machine is not allowed to do that; if it was removed as a host, join it again",
+                ));
             }
             if call.verb == Cancel::NAME {
                 running.cancel(&call.read::<Cancel>()?.operation).await;
@@ -211,7 +239,8 @@ async fn run(performer: Arc<dyn Performer>, running: Arc<Running>, call: Call, o
             }
         }
     };
-    let end = end.unwrap_or_else(|panic| Err(Error::internal(format!("an agent verb panicked: {panic}"))));
+    let end = end
+        .unwrap_or_else(|panic| Err(Error::internal(format!("an agent verb panicked: {panic}"))));
     let kind = match end {
         Ok(json) => Kind::Reply(json),
         Err(e) => Kind::Error(serde_json::to_string(&e).unwrap_or_default()),
@@ -219,15 +248,19 @@ async fn run(performer: Arc<dyn Performer>, running: Arc<Running>, call: Call, o
     let _ = tx.send(Ok(Event { kind: Some(kind) })).await;
 }
 
-/// Serves `performer` on a Unix socket (0600) until `shutdown` resolves. Running calls continue in the background; the process decides how
-/// long it waits for them.
-pub async fn serve(socket: &Path, performer: Arc<dyn Performer>, shutdown: impl Future<Output = ()> + Send) -> Result<()> {
+/// Serves `performer` on a Unix socket (0600) until `shutdown` resolves. Running calls continue in
+/// the background; the process decides how long it waits for them.
+pub async fn serve(
+    socket: &Path,
+    performer: Arc<dyn Performer>,
+    shutdown: impl Future<Output = ()> + Send,
+) -> Result<()> {
     use std::os::unix::fs::PermissionsExt;
     let _ = std::fs::remove_file(socket);
     let listener = UnixListener::bind(socket)?;
     std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
-    let connections =
-        UnixListenerStream::new(listener).map(move |io| Ok::<_, std::io::Error>(Connection(Box::new(io?), performer.clone())));
+    let connections = UnixListenerStream::new(listener)
+        .map(move |io| Ok::<_, std::io::Error>(Connection(Box::new(io?), performer.clone())));
     tokio::select! {
         served = Server::builder().add_service(Service::default()).serve_with_incoming(connections) => {
             served.map_err(|e| Error::failed(ErrorCode::AgentSocket, format!("the agent's socket {} failed: {e}", socket.display())))
@@ -236,12 +269,22 @@ pub async fn serve(socket: &Path, performer: Arc<dyn Performer>, shutdown: impl 
     }
 }
 
-/// Serves connections from other hosts until the channel closes. Each connection comes with the performer for its caller.
-pub async fn serve_connections(connections: mpsc::Receiver<(Box<dyn Io>, Arc<dyn Performer>)>) -> Result<()> {
-    let connections = ReceiverStream::new(connections).map(|(io, performer)| Ok::<_, std::io::Error>(Connection(io, performer)));
-    let server = Server::builder().http2_keepalive_interval(Some(PING)).http2_keepalive_timeout(Some(SILENCE));
+/// Serves connections from other hosts until the channel closes. Each connection comes with the
+/// performer for its caller.
+pub async fn serve_connections(
+    connections: mpsc::Receiver<(Box<dyn Io>, Arc<dyn Performer>)>,
+) -> Result<()> {
+    let connections = ReceiverStream::new(connections)
+        .map(|(io, performer)| Ok::<_, std::io::Error>(Connection(io, performer)));
+    let server = Server::builder()
+        .http2_keepalive_interval(Some(PING))
+        .http2_keepalive_timeout(Some(SILENCE));
     let mut server = server.initial_connection_window_size(CONNECTION_WINDOW);
-    server.add_service(Service::default()).serve_with_incoming(connections).await.map_err(Error::internal)
+    server
+        .add_service(Service::default())
+        .serve_with_incoming(connections)
+        .await
+        .map_err(Error::internal)
 }
 
 struct Connection(Box<dyn Io>, Arc<dyn Performer>);
@@ -255,13 +298,21 @@ impl Connected for Connection {
 }
 
 impl AsyncRead for Connection {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<std::io::Result<()>> {
         Pin::new(&mut self.0).poll_read(cx, into)
     }
 }
 
 impl AsyncWrite for Connection {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<std::io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<std::io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, bytes)
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {

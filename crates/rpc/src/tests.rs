@@ -43,17 +43,26 @@ async fn calls_that_are_not_read_hold_no_other_up() {
         let mut stalled = vec![];
         for _ in 0..4 {
             let (send, input) = mpsc::channel(1);
-            let unread = agent.exchange(&verb("stalled"), Some(input), &Progress::default()).await.unwrap();
-            while timeout(Duration::from_millis(200), send.send(vec![0; CHUNK])).await.is_ok_and(|sent| sent.is_ok()) {}
+            let unread =
+                agent.exchange(&verb("stalled"), Some(input), &Progress::default()).await.unwrap();
+            while timeout(Duration::from_millis(200), send.send(vec![0; CHUNK]))
+                .await
+                .is_ok_and(|sent| sent.is_ok())
+            {}
             stalled.push((send, unread));
         }
         let (send, input) = mpsc::channel(1);
-        let mut echoed = agent.exchange(&verb("echoed"), Some(input), &Progress::default()).await.unwrap();
+        let mut echoed =
+            agent.exchange(&verb("echoed"), Some(input), &Progress::default()).await.unwrap();
         for _ in 0..100 {
             send.send(vec![1; CHUNK]).await.unwrap();
             assert_eq!(echoed.next().await.unwrap().unwrap().len(), CHUNK);
         }
         stalled.len()
     };
-    assert_eq!(timeout(Duration::from_secs(20), others).await.ok(), Some(4), "a call waits for those that are not read");
+    assert_eq!(
+        timeout(Duration::from_secs(20), others).await.ok(),
+        Some(4),
+        "a call waits for those that are not read"
+    );
 }

@@ -1,6 +1,7 @@
 //! Every verb (RPC request) that an agent performs, with its arguments and its reply.
 //!
-//! Verbs that change something are idempotent. They contain the node's whole plan, so that the agent depends only on its own disk.
+//! Verbs that change something are idempotent. They contain the node's whole plan, so that the
+//! agent depends only on its own disk.
 
 mod data;
 
@@ -14,19 +15,21 @@ pub trait Verb: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
     const NAME: &'static str;
     type Reply: Serialize + DeserializeOwned + Send;
 
-    /// The node whose host performs the verb. With `None` it is the first host, unless the caller names another.
+    /// The node whose host performs the verb. With `None` it is the first host, unless the caller
+    /// names another.
     fn node(&self) -> Option<&NodeId> {
         None
     }
 
-    /// The repositories that the node's host needs for this verb, and the rights that it needs in them.
+    /// The repositories that the node's host needs for this verb, and the rights that it needs in
+    /// them.
     fn repositories(&mut self) -> (Vec<&mut RepositoryRef>, Rights) {
         (vec![], Rights::default())
     }
 }
 
-/// Declares verbs as `Name { arguments } -> Reply`. `on` names the node whose host performs the verb, and `using` the function that returns
-/// its repositories.
+/// Declares verbs as `Name { arguments } -> Reply`. `on` names the node whose host performs the
+/// verb, and `using` the function that returns its repositories.
 macro_rules! verbs {
     ($($(#[$doc:meta])* $name:ident { $($(#[$fdoc:meta])* $field:ident : $ty:ty),* $(,)? } -> $reply:ty
         $(where on $($node:ident).+ $(, using $using:ident)?)?;)*) => {
@@ -64,8 +67,9 @@ mod users;
 mod wal;
 
 pub use {
-    backup::*, builds::*, claims::*, console::*, delta::*, disk::*, endpoint::*, failover::*, host::*, inspect::*, migration::*, node::*,
-    polling::*, recovery::*, restore::*, shards::*, upgrade::*, users::*, wal::*,
+    backup::*, builds::*, claims::*, console::*, delta::*, disk::*, endpoint::*, failover::*,
+    host::*, inspect::*, migration::*, node::*, polling::*, recovery::*, restore::*, shards::*,
+    upgrade::*, users::*, wal::*,
 };
 
 /// The verbs that a dry run may call, because they change nothing.
@@ -130,13 +134,30 @@ pub fn since(verb: &str) -> u32 {
     match verb {
         AllowRewind::NAME | RewindNode::NAME | StartRewound::NAME => 4,
         EndEvacuation::NAME | EvacuateNode::NAME | FindSoleCopies::NAME => 5,
-        CheckAssertions::NAME | CountDatabase::NAME | MaskBeside::NAME | Reindex::NAME | VerifySource::NAME => 2,
-        HoldLog::NAME | InstallEtcd::NAME | ResumeLog::NAME | SetWatch::NAME | TakeOwnUser::NAME => 2,
+        CheckAssertions::NAME
+        | CountDatabase::NAME
+        | MaskBeside::NAME
+        | Reindex::NAME
+        | VerifySource::NAME => 2,
+        HoldLog::NAME
+        | InstallEtcd::NAME
+        | ResumeLog::NAME
+        | SetWatch::NAME
+        | TakeOwnUser::NAME => 2,
         ListPrepared::NAME | ReplicasData::NAME | TrySettings::NAME => 3,
-        CheckUserChange::NAME | DisconnectUser::NAME | ListConnections::NAME | NameSecondLogin::NAME | SetNodeCertificate::NAME => 4,
+        CheckUserChange::NAME
+        | DisconnectUser::NAME
+        | ListConnections::NAME
+        | NameSecondLogin::NAME
+        | SetNodeCertificate::NAME => 4,
         DescribeGateway::NAME | EndOldConnections::NAME | ReplaceGateway::NAME => 4,
         ListExtensionsIn::NAME | RestorePart::NAME | PrepareStop::NAME | SetExtensionIn::NAME => 4,
-        verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES].iter().any(|names| names.contains(&verb)) => 2,
+        verb if [builds::NAMES, inspect::NAMES, shards::NAMES, users::NAMES]
+            .iter()
+            .any(|names| names.contains(&verb)) =>
+        {
+            2
+        }
         verb if claims::NAMES.contains(&verb) => 5,
         verb if delta::NAMES.contains(&verb) => 4,
         verb if disk::NAMES.contains(&verb) => 3,
@@ -171,7 +192,8 @@ pub fn all() -> Vec<&'static str> {
     .concat()
 }
 
-/// Cancels the running calls of an operation, and returns when they have ended. The RPC server handles it, not the agent behind it.
+/// Cancels the running calls of an operation, and returns when they have ended. The RPC server
+/// handles it, not the agent behind it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Cancel {
     pub operation: String,

@@ -5,15 +5,24 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Does not wait, and reports no failure: the caller shows the address too. The browser outlives a Ctrl-C of the caller.
+/// Does not wait, and reports no failure: the caller shows the address too. The browser outlives a
+/// Ctrl-C of the caller.
 pub fn open(url: &str) {
     // Anything else could be an option, a file, or the address of another program.
     if !url.starts_with("https://") && !url.starts_with("http://") {
         return;
     }
-    #[allow(clippy::disallowed_methods, reason = "the desktop's opener needs the user's environment, which engines never get")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the desktop's opener needs the user's environment, which engines never get"
+    )]
     let mut command = Command::new("xdg-open");
-    command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
+    command
+        .arg(url)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .process_group(0);
     if let Ok(mut child) = command.spawn() {
         std::thread::spawn(move || child.wait());
     }

@@ -1,5 +1,6 @@
-//! Runtimes run engines. Each is a driver that implements the contract in `mainstay_drivers::runtime`. The function `all` lists them, and
-//! the conformance tests run on each one in that list.
+//! Runtimes run engines. Each is a driver that implements the contract in
+//! `mainstay_drivers::runtime`. The function `all` lists them, and the conformance tests run on
+//! each one in that list.
 
 pub mod browser;
 pub mod layers;
@@ -24,5 +25,8 @@ pub struct Driver {
 
 /// The list. A new runtime is one file and one line here.
 pub fn all() -> Vec<Driver> {
-    vec![Driver { name: "process", open: |state_dir| Ok(ProcessRuntime::new(state_dir, Options::default())?) }]
+    vec![Driver {
+        name: "process",
+        open: |state_dir| Ok(ProcessRuntime::new(state_dir, Options::default())?),
+    }]
 }

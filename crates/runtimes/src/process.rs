@@ -1,8 +1,10 @@
 //! Runs engines as plain, detached processes.
 //!
-//! An instance has its own session and an empty standard input, and writes to its log file without a pipe. So killing Mainstay, even its
-//! whole process group, does not affect the instance. A record on disk has the instance's pid *and* start time, a pidfd reports its exit at
-//! once and delivers every signal, and a mark on the process finds it if the record is incomplete (see `mark`, `record`, `held`, `family`).
+//! An instance has its own session and an empty standard input, and writes to its log file without
+//! a pipe. So killing Mainstay, even its whole process group, does not affect the instance. A
+//! record on disk has the instance's pid *and* start time, a pidfd reports its exit at once and
+//! delivers every signal, and a mark on the process finds it if the record is incomplete (see
+//! `mark`, `record`, `held`, `family`).
 
 mod cgroup;
 mod doing;
@@ -85,8 +87,10 @@ impl ProcessRuntime {
         close_fds::set_fds_cloexec_threadsafe(3, &[]);
         let tokio = tokio::runtime::Handle::try_current().map_err(Error::internal)?;
         let named = state_dir.display().to_string();
-        std::fs::create_dir_all(&state_dir).doing(|| format!("could not create the directory {named}"))?;
-        let state_dir = state_dir.canonicalize().doing(|| format!("could not open the directory {named}"))?;
+        std::fs::create_dir_all(&state_dir)
+            .doing(|| format!("could not create the directory {named}"))?;
+        let state_dir =
+            state_dir.canonicalize().doing(|| format!("could not open the directory {named}"))?;
         files::put_dir(&state_dir, 0o700, None)?;
         exec::end_leftovers(&state_dir);
         let core = Arc::new(Core::new(Records::new(state_dir), options)?);
@@ -169,7 +173,9 @@ impl Runtime for ProcessRuntime {
         let user = user.map(str::to_owned);
         blocking(move || {
             let owner = owner::resolve(user.as_deref())?;
-            files.iter().try_for_each(|file| files::write(&file.path, &file.content, file.mode, owner.as_ref()))
+            files.iter().try_for_each(|file| {
+                files::write(&file.path, &file.content, file.mode, owner.as_ref())
+            })
         })
         .await
     }
@@ -177,19 +183,30 @@ impl Runtime for ProcessRuntime {
     async fn put_dir(&self, user: Option<&str>, path: &Path, mode: u32) -> Result<()> {
         let user = user.map(str::to_owned);
         let path = path.to_owned();
-        blocking(move || files::put_dir(&path, mode, owner::resolve(user.as_deref())?.as_ref())).await
+        blocking(move || files::put_dir(&path, mode, owner::resolve(user.as_deref())?.as_ref()))
+            .await
     }
 
     async fn logs(&self, id: &InstanceId, lines: usize) -> Result<Vec<String>> {
-        let record = self.core.known(id).await?.record().ok_or_else(|| Error::not_found("instance", &id.0))?;
+        let record = self
+            .core
+            .known(id)
+            .await?
+            .record()
+            .ok_or_else(|| Error::not_found("instance", &id.0))?;
         blocking(move || logs::tail(&record.spec.log_file, lines)).await
     }
 
     async fn usage(&self, id: &InstanceId) -> Result<Usage> {
         let own = self.core.known(id).await?.record();
         let companion = self.core.known(&id.companion()).await.ok().and_then(|c| c.record());
-        let [own, companion] = [own, companion].map(|r| r.filter(|r| matches!(r.phase, Phase::Running | Phase::Stopping)));
-        let families: Vec<_> = [own.ok_or_else(|| not_running(id))?].iter().chain(&companion).map(|r| r.family()).collect();
+        let [own, companion] = [own, companion]
+            .map(|r| r.filter(|r| matches!(r.phase, Phase::Running | Phase::Stopping)));
+        let families: Vec<_> = [own.ok_or_else(|| not_running(id))?]
+            .iter()
+            .chain(&companion)
+            .map(|r| r.family())
+            .collect();
         blocking(move || Ok(usage::of(&families))).await
     }
 

@@ -1,4 +1,5 @@
-//! Tests the runtime contract on every runtime in the list. No test here may depend on how a runtime is implemented.
+//! Tests the runtime contract on every runtime in the list. No test here may depend on how a
+//! runtime is implemented.
 
 mod common;
 
@@ -100,11 +101,17 @@ mod promise {
         runtime.ensure(&id("a"), &place.spec("/usr/bin/env", &[])).await.expect("start");
         eventually("the end", async || place.log().contains("COLOUR=blue")).await;
         let log = place.log();
-        let others: Vec<&str> = log.lines().filter(|l| !l.starts_with("COLOUR=") && !l.starts_with("MAINSTAY_")).collect();
+        let others: Vec<&str> = log
+            .lines()
+            .filter(|l| !l.starts_with("COLOUR=") && !l.starts_with("MAINSTAY_"))
+            .collect();
         assert!(others.is_empty(), "{others:?}");
         // Output goes to the end of what is there, errors too.
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
-        runtime.ensure(&id("a"), &place.spec("/usr/bin/cat", &["/no/such/file"])).await.expect("start");
+        runtime
+            .ensure(&id("a"), &place.spec("/usr/bin/cat", &["/no/such/file"]))
+            .await
+            .expect("start");
         eventually("the message", async || place.log().contains("No such file")).await;
         assert!(place.log().starts_with(&log));
         let last = runtime.logs(&id("a"), 1).await.expect("logs");
@@ -123,10 +130,18 @@ mod promise {
         assert_eq!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
         assert!(runtime.list().await.expect("list").is_empty());
         let mut events = runtime.watch();
-        let pid = runtime.ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start").pid.expect("pid");
+        let pid = runtime
+            .ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+            .await
+            .expect("start")
+            .pid
+            .expect("pid");
         let started = Instant::now();
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
-        assert!(started.elapsed() < Duration::from_secs(30), "a willing instance got its whole grace period");
+        assert!(
+            started.elapsed() < Duration::from_secs(30),
+            "a willing instance got its whole grace period"
+        );
         assert_fast("a stop", started.elapsed(), Duration::from_secs(3));
         assert_eq!(common::state(pid), None, "nothing is left, not even a zombie");
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("again");
@@ -145,7 +160,10 @@ mod promise {
         spec.grace = Duration::from_millis(300);
         spec.env.insert("PATH".into(), "/usr/bin".into());
         let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
-        eventually("sleep", async || std::fs::read_to_string(format!("/proc/{pid}/comm")).ok().filter(|c| c == "sleep\n")).await;
+        eventually("sleep", async || {
+            std::fs::read_to_string(format!("/proc/{pid}/comm")).ok().filter(|c| c == "sleep\n")
+        })
+        .await;
         let asked = Instant::now();
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
         assert!(asked.elapsed() >= Duration::from_millis(300), "{:?}", asked.elapsed());
@@ -198,8 +216,13 @@ mod promise {
         assert_eq!(runtime.ensure(&id("a"), &spec).await.expect("ensure"), started);
         let mut events = runtime.watch();
         common::kill(started.pid.expect("pid"));
-        let event = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv()).await.expect("in time").expect("event");
-        assert!(matches!(event, InstanceEvent::Exited { id, will_restart: false, .. } if id.0 == "a"));
+        let event = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv())
+            .await
+            .expect("in time")
+            .expect("event");
+        assert!(
+            matches!(event, InstanceEvent::Exited { id, will_restart: false, .. } if id.0 == "a")
+        );
     }
 
     pub async fn an_end_while_nobody_watched_is_told(place: &Place, driver: Open) {
@@ -214,11 +237,21 @@ mod promise {
         eventually("the end", async || common::has_ended(crashed)).await;
         let runtime = open(place, driver);
         let list = runtime.list().await.expect("list");
-        assert!(matches!(&list[0].state, InstanceState::Crashed { detail } if !detail.is_empty()), "{list:?}");
+        assert!(
+            matches!(&list[0].state, InstanceState::Crashed { detail } if !detail.is_empty()),
+            "{list:?}"
+        );
         assert_eq!(list[1].state, InstanceState::Stopped);
         tokio::time::sleep(Duration::from_millis(300)).await;
-        assert_eq!(runtime.list().await.expect("list"), list, "whether it starts again is the caller's to say");
-        assert_eq!(runtime.ensure(&id("crashed"), &spec).await.expect("start").state, InstanceState::Running);
+        assert_eq!(
+            runtime.list().await.expect("list"),
+            list,
+            "whether it starts again is the caller's to say"
+        );
+        assert_eq!(
+            runtime.ensure(&id("crashed"), &spec).await.expect("start").state,
+            InstanceState::Running
+        );
         runtime.stop(&id("crashed"), StopMode::Kill).await.expect("stop");
     }
 
@@ -231,16 +264,27 @@ mod promise {
         for round in 0..4 {
             let killed = Instant::now();
             common::kill(pid);
-            let exited = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv()).await.expect("in time").expect("event");
+            let exited = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv())
+                .await
+                .expect("in time")
+                .expect("event");
             assert_fast("noticing a crash", killed.elapsed(), Duration::from_millis(200));
-            let InstanceEvent::Exited { will_restart, detail, .. } = exited else { panic!("{exited:?}") };
+            let InstanceEvent::Exited { will_restart, detail, .. } = exited else {
+                panic!("{exited:?}")
+            };
             assert!(detail.contains("9"), "{detail}");
             assert_eq!(will_restart, round < 3);
             if !will_restart {
                 break;
             }
-            assert_eq!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Running);
-            let restarted = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv()).await.expect("in time").expect("event");
+            assert_eq!(
+                runtime.inspect(&id("a")).await.expect("look").state,
+                InstanceState::Running
+            );
+            let restarted = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv())
+                .await
+                .expect("in time")
+                .expect("event");
             assert!(matches!(restarted, InstanceEvent::Restarted { .. }), "{restarted:?}");
             let seen = runtime.inspect(&id("a")).await.expect("look");
             assert_eq!((seen.restarted, seen.crashes), (round + 1, round + 1));
@@ -260,7 +304,10 @@ mod promise {
         let mut events = runtime.watch();
         runtime.ensure(&id("a"), &spec).await.expect("start");
         for _ in 0..3 {
-            tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv()).await.expect("in time").expect("event");
+            tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv())
+                .await
+                .expect("in time")
+                .expect("event");
         }
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
         while events.try_recv().is_ok() {}
@@ -271,24 +318,32 @@ mod promise {
 
     pub async fn a_changed_spec_waits_for_the_next_start(place: &Place, driver: Open) {
         let runtime = open(place, driver);
-        let first = runtime.ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start");
+        let first = runtime
+            .ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+            .await
+            .expect("start");
         let changed = place.spec("/usr/bin/sleep", &["2000"]);
         assert_eq!(runtime.ensure(&id("a"), &changed).await.expect("ensure").pid, first.pid);
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
         let second = runtime.ensure(&id("a"), &changed).await.expect("start");
         assert_ne!(second.pid, first.pid);
-        let line = std::fs::read(format!("/proc/{}/cmdline", second.pid.expect("pid"))).expect("cmdline");
+        let line =
+            std::fs::read(format!("/proc/{}/cmdline", second.pid.expect("pid"))).expect("cmdline");
         assert_eq!(line, b"/usr/bin/sleep\x002000\0");
         runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
     }
 
     pub async fn what_cannot_start_is_an_error(place: &Place, driver: Open) {
         let runtime = open(place, driver);
-        let absent = runtime.ensure(&id("a"), &place.spec("/no/such/program", &[])).await.expect_err("absent");
+        let absent = runtime
+            .ensure(&id("a"), &place.spec("/no/such/program", &[]))
+            .await
+            .expect_err("absent");
         assert!(absent.message.contains("/no/such/program"), "{absent}");
         assert!(absent.message.contains('a'), "{absent}");
         assert_eq!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
-        let relative = runtime.ensure(&id("b"), &place.spec("sleep", &["1"])).await.expect_err("relative");
+        let relative =
+            runtime.ensure(&id("b"), &place.spec("sleep", &["1"])).await.expect_err("relative");
         assert_eq!(relative.kind, Kind::Invalid);
         let mut nowhere = place.spec("/usr/bin/sleep", &["1"]);
         nowhere.working_dir = place.path().join("missing");
@@ -301,12 +356,20 @@ mod promise {
 
     pub async fn a_removed_instance_is_forgotten(place: &Place, driver: Open) {
         let runtime = open(place, driver);
-        let pid = runtime.ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start").pid.expect("pid");
+        let pid = runtime
+            .ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+            .await
+            .expect("start")
+            .pid
+            .expect("pid");
         runtime.remove(&id("a")).await.expect("remove");
         assert!(!common::lives(pid));
         assert!(runtime.list().await.expect("list").is_empty());
         runtime.remove(&id("a")).await.expect("again");
-        assert!(place.path().join("out.log").exists(), "data and logs are not the runtime's to remove");
+        assert!(
+            place.path().join("out.log").exists(),
+            "data and logs are not the runtime's to remove"
+        );
         assert!(open(place, driver).list().await.expect("list").is_empty());
     }
 
@@ -326,14 +389,25 @@ mod promise {
         env.env.insert("A".into(), "b c".into());
         let out = String::from_utf8(runtime.exec(env).await.expect("env").stdout).expect("text");
         assert!(out.lines().filter(|l| !l.starts_with("MAINSTAY_")).eq(["A=b c"]), "{out}");
-        let out = runtime.exec(exec("/usr/bin/timeout", &["-s", "KILL", "0.1", "/usr/bin/sleep", "9"])).await.expect("timeout");
+        let out = runtime
+            .exec(exec("/usr/bin/timeout", &["-s", "KILL", "0.1", "/usr/bin/sleep", "9"]))
+            .await
+            .expect("timeout");
         assert!(out.status == -9 || out.status == 137, "{out:?}");
-        assert!(runtime.exec(exec("/no/such/tool", &[])).await.expect_err("absent").message.contains("/no/such/tool"));
+        assert!(
+            runtime
+                .exec(exec("/no/such/tool", &[]))
+                .await
+                .expect_err("absent")
+                .message
+                .contains("/no/such/tool")
+        );
     }
 
     pub async fn a_tool_that_takes_too_long_is_killed(place: &Place, driver: Open) {
         let runtime = open(place, driver);
-        let mut slow = exec("/usr/bin/timeout", &["--foreground", "7001", "/usr/bin/sleep", "7002"]);
+        let mut slow =
+            exec("/usr/bin/timeout", &["--foreground", "7001", "/usr/bin/sleep", "7002"]);
         slow.timeout = Duration::from_millis(300);
         let began = Instant::now();
         let error = runtime.exec(slow).await.expect_err("too slow");
@@ -344,7 +418,10 @@ mod promise {
 
     pub async fn output_has_limits(place: &Place, driver: Open) {
         let runtime = open(place, driver);
-        let out = runtime.exec(exec("/usr/bin/head", &["-c", "67108864", "/dev/zero"])).await.expect("64 MiB");
+        let out = runtime
+            .exec(exec("/usr/bin/head", &["-c", "67108864", "/dev/zero"]))
+            .await
+            .expect("64 MiB");
         assert_eq!(out.stdout.len(), 64 << 20);
         let error = runtime.exec(exec("/usr/bin/cat", &["/dev/zero"])).await.expect_err("endless");
         assert_eq!(error.kind, Kind::TooLarge);
@@ -360,13 +437,22 @@ mod promise {
         let dir = place.path().join("x/y/z");
         runtime.put_dir(None, &dir, 0o750).await.expect("dir");
         runtime.put_dir(None, &dir, 0o700).await.expect("again");
-        let mode = |path: &std::path::Path| std::fs::metadata(path).expect("stat").permissions().mode() & 0o7777;
+        let mode = |path: &std::path::Path| {
+            std::fs::metadata(path).expect("stat").permissions().mode() & 0o7777
+        };
         assert_eq!(mode(&dir), 0o700);
-        let file = |content: &[u8], mode| FileSpec { path: dir.join("f"), content: content.into(), mode };
+        let file =
+            |content: &[u8], mode| FileSpec { path: dir.join("f"), content: content.into(), mode };
         runtime.put_files(None, vec![file(b"one", 0o640)]).await.expect("write");
-        assert_eq!((std::fs::read(dir.join("f")).expect("read").as_slice(), mode(&dir.join("f"))), (&b"one"[..], 0o640));
+        assert_eq!(
+            (std::fs::read(dir.join("f")).expect("read").as_slice(), mode(&dir.join("f"))),
+            (&b"one"[..], 0o640)
+        );
         runtime.put_files(None, vec![file(b"two", 0o600)]).await.expect("write");
-        assert_eq!((std::fs::read(dir.join("f")).expect("read").as_slice(), mode(&dir.join("f"))), (&b"two"[..], 0o600));
+        assert_eq!(
+            (std::fs::read(dir.join("f")).expect("read").as_slice(), mode(&dir.join("f"))),
+            (&b"two"[..], 0o600)
+        );
         assert_eq!(std::fs::read_dir(&dir).expect("dir").count(), 1, "nothing is left beside it");
         // A link is replaced, not written through.
         std::fs::write(place.path().join("victim"), "mine").expect("write");
@@ -375,8 +461,16 @@ mod promise {
         runtime.put_files(None, vec![file(b"three", 0o600)]).await.expect("write");
         assert_eq!(std::fs::read_to_string(place.path().join("victim")).expect("read"), "mine");
         assert!(std::fs::symlink_metadata(dir.join("f")).expect("stat").is_file());
-        let missing = FileSpec { path: place.path().join("nowhere/f"), content: vec![], mode: 0o600 };
-        assert!(runtime.put_files(None, vec![missing]).await.expect_err("no directory").message.contains("nowhere"));
+        let missing =
+            FileSpec { path: place.path().join("nowhere/f"), content: vec![], mode: 0o600 };
+        assert!(
+            runtime
+                .put_files(None, vec![missing])
+                .await
+                .expect_err("no directory")
+                .message
+                .contains("nowhere")
+        );
         let climbing = FileSpec { path: place.path().join("x/../f"), content: vec![], mode: 0o600 };
         runtime.put_files(None, vec![climbing]).await.expect_err("..");
     }
@@ -386,9 +480,15 @@ mod promise {
         let spec = place.spec("/usr/bin/sleep", &["1000"]);
         runtime.ensure(&id("a"), &spec).await.expect("start");
         runtime.ensure(&id("a").companion(), &spec).await.expect("start");
-        assert!(runtime.usage(&id("a")).await.expect("usage").open_files >= Some(6), "three of each");
+        assert!(
+            runtime.usage(&id("a")).await.expect("usage").open_files >= Some(6),
+            "three of each"
+        );
         runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
-        assert_eq!(runtime.inspect(&id("a").companion()).await.expect("look").state, InstanceState::Stopped);
+        assert_eq!(
+            runtime.inspect(&id("a").companion()).await.expect("look").state,
+            InstanceState::Stopped
+        );
     }
 
     pub async fn usage_and_host_are_plausible(place: &Place, driver: Open) {

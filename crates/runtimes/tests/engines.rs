@@ -47,14 +47,29 @@ async fn postgres(runtime: &dyn Runtime, place: &Place) -> InstanceSpec {
     let dir = place.path().join("pg");
     runtime.put_dir(Some("postgres"), &dir, 0o700).await.expect("dir");
     let data = dir.join("data").display().to_string();
-    let mut init = exec(&format!("{POSTGRES}/initdb"), &["-D", &data, "--no-sync", "--auth=trust", "--locale=C"]);
+    let mut init = exec(
+        &format!("{POSTGRES}/initdb"),
+        &["-D", &data, "--no-sync", "--auth=trust", "--locale=C"],
+    );
     (init.user, init.timeout) = (Some("postgres".into()), Duration::from_secs(120));
     let out = runtime.exec(init).await.expect("initdb");
     assert_eq!(out.status, 0, "{}", out.stderr);
     let sockets = dir.display().to_string();
-    let args = ["-D", &data, "-k", &sockets, "-c", "listen_addresses=", "-c", "shared_buffers=16MB", "-c", "fsync=off"];
+    let args = [
+        "-D",
+        &data,
+        "-k",
+        &sockets,
+        "-c",
+        "listen_addresses=",
+        "-c",
+        "shared_buffers=16MB",
+        "-c",
+        "fsync=off",
+    ];
     let mut spec = place.spec(&format!("{POSTGRES}/postgres"), &args);
-    (spec.user, spec.working_dir, spec.log_file) = (Some("postgres".into()), dir.clone(), dir.join("log"));
+    (spec.user, spec.working_dir, spec.log_file) =
+        (Some("postgres".into()), dir.clone(), dir.join("log"));
     spec.stop_signal = Signal::Int;
     spec
 }
@@ -81,14 +96,18 @@ async fn postgresql_is_held_with_all_its_backends() {
     let spec = postgres(&*runtime, &place).await;
     let pid = runtime.ensure(&id("pg"), &spec).await.expect("start").pid.expect("pid");
     ready(&*runtime, &place).await;
-    let backends = eventually("the backends", async || Some(children(pid)).filter(|c| c.len() >= 4)).await;
+    let backends =
+        eventually("the backends", async || Some(children(pid)).filter(|c| c.len() >= 4)).await;
     backends.iter().for_each(|b| assert_ne!(session(*b), Some(pid), "backends leave the session"));
     let usage = runtime.usage(&id("pg")).await.expect("usage");
     assert!(usage.memory_bytes > 8 << 20, "{usage:?}");
     assert!(usage.memory_bytes < 400 << 20, "{usage:?}");
     assert!(usage.open_files.is_some_and(|n| n > 20), "{usage:?}");
     runtime.reload(&id("pg")).await.expect("reload");
-    eventually("the reload", async || std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("received SIGHUP"))).await;
+    eventually("the reload", async || {
+        std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("received SIGHUP"))
+    })
+    .await;
 
     // The pid was lost: it is found by its mark and not mistaken for one of its backends.
     drop(runtime);
@@ -138,12 +157,22 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     let mut place = Place::new();
     let runtime = open(&place);
     let mut spec = postgres(&*runtime, &place).await;
-    spec.lock_files = vec![spec.working_dir.join("data/postmaster.pid"), spec.working_dir.join(".s.PGSQL.5432.lock")];
+    spec.lock_files = vec![
+        spec.working_dir.join("data/postmaster.pid"),
+        spec.working_dir.join(".s.PGSQL.5432.lock"),
+    ];
     spec.restarts = 0;
     let owner = std::fs::metadata(&spec.working_dir).expect("its directory");
     let by_hand = |program: &Path, args: &[String]| {
         let mut command = Command::new(program);
-        command.args(args).current_dir("/").uid(owner.uid()).gid(owner.gid()).stderr(Stdio::null()).spawn().expect("start")
+        command
+            .args(args)
+            .current_dir("/")
+            .uid(owner.uid())
+            .gid(owner.gid())
+            .stderr(Stdio::null())
+            .spawn()
+            .expect("start")
     };
 
     // A server that was started by hand keeps its lock.
@@ -152,9 +181,13 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     place.mind(pid);
     ready(&*runtime, &place).await;
     let second = runtime.ensure(&id("pg"), &spec).await.expect("start").pid;
-    eventually("the refusal", async || std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("already exists"))).await;
+    eventually("the refusal", async || {
+        std::fs::read_to_string(&spec.log_file).ok().filter(|l| l.contains("already exists"))
+    })
+    .await;
     eventually("its end", async || !second.is_some_and(lives)).await;
-    let locks: Vec<String> = spec.lock_files.iter().map(|file| std::fs::read_to_string(file).expect("a lock")).collect();
+    let locks: Vec<String> =
+        spec.lock_files.iter().map(|file| std::fs::read_to_string(file).expect("a lock")).collect();
     assert!(lives(pid), "{locks:?}");
     assert!(locks.iter().all(|lock| lock.starts_with(&format!("{pid}\n"))), "{locks:?}");
 
@@ -171,7 +204,8 @@ async fn postgresql_starts_over_stale_lock_files_but_never_twice() {
     let mut other = by_hand(Path::new("/bin/sleep"), &["600".into()]);
     place.mind(other.id().cast_signed());
     for (file, lock) in spec.lock_files.iter().zip(&locks) {
-        std::fs::write(file, lock.replacen(&pid.to_string(), &other.id().to_string(), 1)).expect("a lock");
+        std::fs::write(file, lock.replacen(&pid.to_string(), &other.id().to_string(), 1))
+            .expect("a lock");
     }
     runtime.ensure(&id("pg"), &spec).await.expect("start");
     ready(&*runtime, &place).await;
@@ -191,11 +225,20 @@ async fn redis_is_found_though_it_overwrites_its_environment() {
     let dir = place.path().join("redis");
     runtime.put_dir(Some("redis"), &dir, 0o700).await.expect("dir");
     let socket = dir.join("s");
-    let mut spec = place.spec(program, &["--port", "0", "--unixsocket", socket.to_str().expect("path"), "--save", ""]);
-    (spec.user, spec.working_dir, spec.log_file) = (Some("redis".into()), dir.clone(), dir.join("log"));
+    let mut spec = place.spec(
+        program,
+        &["--port", "0", "--unixsocket", socket.to_str().expect("path"), "--save", ""],
+    );
+    (spec.user, spec.working_dir, spec.log_file) =
+        (Some("redis".into()), dir.clone(), dir.join("log"));
     let pid = runtime.ensure(&id("rd"), &spec).await.expect("start").pid.expect("pid");
     eventually("the socket", async || socket.exists()).await;
-    let is_marked = || std::fs::read(format!("/proc/{pid}/environ")).expect("environ").windows(8).any(|w| w == b"MAINSTAY");
+    let is_marked = || {
+        std::fs::read(format!("/proc/{pid}/environ"))
+            .expect("environ")
+            .windows(8)
+            .any(|w| w == b"MAINSTAY")
+    };
     eventually("that Redis overwrites its environment", async || !is_marked()).await;
     drop(runtime);
     lose_the_pid(&place, "rd");

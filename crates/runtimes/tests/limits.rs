@@ -20,7 +20,10 @@ async fn an_instance_is_held_to_its_limits() {
         return mainstay_testkit::skipped(&format!("limits of plans: {e}"));
     }
     let read = |file: &str| std::fs::read_to_string(format!("{group}/{file}")).unwrap();
-    assert_eq!([read("cgroup.procs"), read("cpu.max")], [format!("{}\n", running.pid.unwrap()), "100000 100000\n".into()]);
+    assert_eq!(
+        [read("cgroup.procs"), read("cpu.max")],
+        [format!("{}\n", running.pid.unwrap()), "100000 100000\n".into()]
+    );
 
     // It fills a buffer of twice the limit.
     runtime.stop(&id, StopMode::Kill).await.unwrap();
@@ -31,10 +34,18 @@ async fn an_instance_is_held_to_its_limits() {
     // Memory that a process has before it is moved into its group is not counted.
     let fill = "until grep -q /mainstay/limited- /proc/$$/cgroup; do sleep 0.1; done; exec dd if=/dev/zero of=/dev/null bs=64M";
     runtime.ensure(&id, &place.spec("/bin/sh", &["-c", fill])).await.unwrap();
-    eventually("it is killed at its memory limit", async || !saw(read("memory.events")).contains("oom_kill 0")).await;
+    eventually("it is killed at its memory limit", async || {
+        !saw(read("memory.events")).contains("oom_kill 0")
+    })
+    .await;
     assert_eq!(read("memory.swap.max"), "0\n");
-    let names_limit = |instance: Instance| instance.crash.is_some_and(|crash| crash.detail.contains("memory limit of 32MB"));
-    eventually("the crash names the limit", async || names_limit(saw(runtime.inspect(&id).await.unwrap()))).await;
+    let names_limit = |instance: Instance| {
+        instance.crash.is_some_and(|crash| crash.detail.contains("memory limit of 32MB"))
+    };
+    eventually("the crash names the limit", async || {
+        names_limit(saw(runtime.inspect(&id).await.unwrap()))
+    })
+    .await;
     runtime.stop(&id, StopMode::Kill).await.unwrap();
     let kills = runtime.check_limits(&id).await.unwrap().kills;
     assert_eq!(kills[0].limit_bytes, Some(32 << 20));

@@ -1,4 +1,5 @@
-//! Guarantees of the process runtime beyond the contract: instances are detached, are found again, and other processes are never signalled.
+//! Guarantees of the process runtime beyond the contract: instances are detached, are found again,
+//! and other processes are never signalled.
 
 mod common;
 
@@ -21,7 +22,12 @@ fn open(place: &Place) -> Arc<ProcessRuntime> {
 async fn stranger(place: &mut Place) -> i32 {
     let other = Place::new();
     let runtime = ProcessRuntime::new(other.state(), Options::default()).expect("a runtime");
-    let pid = runtime.ensure(&id("stranger"), &other.spec("/usr/bin/sleep", &["1000"])).await.expect("start").pid.expect("pid");
+    let pid = runtime
+        .ensure(&id("stranger"), &other.spec("/usr/bin/sleep", &["1000"]))
+        .await
+        .expect("start")
+        .pid
+        .expect("pid");
     drop(runtime);
     std::fs::remove_dir_all(other.state()).expect("remove"); // from here on `place` minds it
     place.mind(pid)
@@ -31,7 +37,12 @@ async fn stranger(place: &mut Place) -> i32 {
 async fn an_instance_is_nobodys_child_in_effect() {
     let place = Place::new();
     let runtime = open(&place);
-    let pid = runtime.ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start").pid.expect("pid");
+    let pid = runtime
+        .ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"]))
+        .await
+        .expect("start")
+        .pid
+        .expect("pid");
     assert_eq!(session(pid), Some(pid), "a session, and with it a group, of its own");
     let link = |fd: u32| std::fs::read_link(format!("/proc/{pid}/fd/{fd}")).expect("fd");
     assert!(link(1) == place.path().join("out.log"));
@@ -39,9 +50,16 @@ async fn an_instance_is_nobodys_child_in_effect() {
     let flags = std::fs::read_to_string(format!("/proc/{pid}/fdinfo/1")).expect("fdinfo");
     let flags = flags.lines().find_map(|l| l.strip_prefix("flags:")).expect("flags").trim();
     assert_ne!(u32::from_str_radix(flags, 8).expect("octal") & 0o2000, 0, "appends");
-    assert_eq!(std::fs::read_dir(format!("/proc/{pid}/fd")).expect("fds").count(), 3, "nothing else of ours is open in it");
+    assert_eq!(
+        std::fs::read_dir(format!("/proc/{pid}/fd")).expect("fds").count(),
+        3,
+        "nothing else of ours is open in it"
+    );
     let record = std::fs::metadata(place.state().join("a.json")).expect("record");
-    assert_eq!((record.mode() & 0o777, std::fs::metadata(place.state()).expect("dir").mode() & 0o777), (0o600, 0o700));
+    assert_eq!(
+        (record.mode() & 0o777, std::fs::metadata(place.state()).expect("dir").mode() & 0o777),
+        (0o600, 0o700)
+    );
     runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
 }
 
@@ -89,7 +107,10 @@ async fn a_record_of_before_a_reboot_names_nobody() {
     place.forge("a", |r| r["boot_id"] = json!("00000000-0000-0000-0000-000000000000"));
     let runtime = open(&place);
     let seen = runtime.list().await.expect("list").remove(0);
-    assert!(matches!(&seen.state, InstanceState::Crashed { detail } if detail.contains("host was restarted")), "{seen:?}");
+    assert!(
+        matches!(&seen.state, InstanceState::Crashed { detail } if detail.contains("host was restarted")),
+        "{seen:?}"
+    );
     runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
     assert!(lives(pid));
 }
@@ -108,7 +129,11 @@ async fn a_process_whose_pid_was_never_recorded_is_found_by_its_mark() {
     let found = runtime.list().await.expect("list").remove(0);
     assert_eq!((found.pid, &found.state), (started.pid, &InstanceState::Running));
     assert_eq!(runtime.ensure(&id("a"), &spec).await.expect("ensure").pid, started.pid);
-    assert_eq!(place.record("a")["main"]["pid"].as_i64(), started.pid.map(i64::from), "and it is recorded now");
+    assert_eq!(
+        place.record("a")["main"]["pid"].as_i64(),
+        started.pid.map(i64::from),
+        "and it is recorded now"
+    );
     runtime.stop(&id("a"), StopMode::Graceful).await.expect("stop");
     assert!(!lives(started.pid.expect("pid")));
     drop(runtime);
@@ -125,7 +150,10 @@ async fn a_stop_takes_along_who_left_the_session() {
     let spec = place.spec("/usr/bin/setsid", &["--fork", "--wait", "/usr/bin/sleep", "1000"]);
     for mode in [StopMode::Graceful, StopMode::Kill] {
         let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
-        let child = eventually("the child", async || children(pid).first().copied().filter(|c| session(*c) == Some(*c))).await;
+        let child = eventually("the child", async || {
+            children(pid).first().copied().filter(|c| session(*c) == Some(*c))
+        })
+        .await;
         place.mind(child);
         assert!(runtime.usage(&id("a")).await.expect("usage").open_files.is_some_and(|n| n >= 6));
         runtime.stop(&id("a"), mode).await.expect("stop");
@@ -142,10 +170,16 @@ async fn what_a_crashed_instance_left_is_ended_before_it_starts_again() {
     spec.restarts = 1;
     let mut events = runtime.watch();
     let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
-    let child = eventually("the child", async || children(pid).first().copied().filter(|c| session(*c) == Some(*c))).await;
+    let child = eventually("the child", async || {
+        children(pid).first().copied().filter(|c| session(*c) == Some(*c))
+    })
+    .await;
     place.mind(child);
     common::kill(pid);
-    assert!(matches!(events.recv().await.expect("event"), InstanceEvent::Exited { will_restart: true, .. }));
+    assert!(matches!(
+        events.recv().await.expect("event"),
+        InstanceEvent::Exited { will_restart: true, .. }
+    ));
     assert!(matches!(events.recv().await.expect("event"), InstanceEvent::Restarted { .. }));
     assert!(!lives(child));
     runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
@@ -161,7 +195,10 @@ async fn an_instance_that_ran_for_a_while_is_counted_anew() {
     spec.restarts = 1;
     runtime.ensure(&id("a"), &spec).await.expect("start");
     for _ in 0..3 {
-        assert!(matches!(events.recv().await.expect("event"), InstanceEvent::Exited { will_restart: true, .. }));
+        assert!(matches!(
+            events.recv().await.expect("event"),
+            InstanceEvent::Exited { will_restart: true, .. }
+        ));
         assert!(matches!(events.recv().await.expect("event"), InstanceEvent::Restarted { .. }));
         assert_eq!(runtime.inspect(&id("a")).await.expect("look").restarted, 1);
     }
@@ -175,8 +212,10 @@ async fn a_stop_goes_on_when_nobody_waits_for_it() {
     let mut spec = place.spec("/usr/bin/env", &["--ignore-signal=TERM", "/usr/bin/sleep", "1000"]);
     spec.grace = Duration::from_secs(3);
     let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
-    eventually("it ignores the signal", async || std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "sleep\n"))
-        .await;
+    eventually("it ignores the signal", async || {
+        std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "sleep\n")
+    })
+    .await;
     let instance = id("a");
     tokio::select! {
         stopped = runtime.stop(&instance, StopMode::Graceful) => panic!("it had no grace period: {stopped:?}"),
@@ -225,19 +264,31 @@ async fn a_damaged_record_hides_no_other_and_starts_nothing_twice() {
 
 /// `timeout --foreground` stays in our group and waits for a child of its own.
 fn grandchild(seconds: &str) -> Exec {
-    exec("/usr/bin/timeout", &["--foreground", "7000", "/usr/bin/setsid", "--fork", "--wait", "/usr/bin/sleep", seconds])
+    exec(
+        "/usr/bin/timeout",
+        &["--foreground", "7000", "/usr/bin/setsid", "--fork", "--wait", "/usr/bin/sleep", seconds],
+    )
 }
 
 fn sleeper(seconds: &str) -> Option<i32> {
     let wanted = format!("/usr/bin/sleep\0{seconds}\0");
-    let pids = std::fs::read_dir("/proc").expect("proc").flatten().filter_map(|e| e.file_name().to_str()?.parse::<i32>().ok());
-    let mut pids = pids.filter(|pid| std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|c| c == wanted.as_bytes()));
+    let pids = std::fs::read_dir("/proc")
+        .expect("proc")
+        .flatten()
+        .filter_map(|e| e.file_name().to_str()?.parse::<i32>().ok());
+    let mut pids = pids.filter(|pid| {
+        std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|c| c == wanted.as_bytes())
+    });
     pids.find(|pid| session(*pid) == Some(*pid))
 }
 
 fn unusual_seconds() -> String {
     format!("{}.{}", 100_000 + std::process::id(), Instant::now().elapsed().as_nanos())
-        + &std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("now").subsec_nanos().to_string()
+        + &std::time::SystemTime::now()
+            .duration_since(std::time::UNIX_EPOCH)
+            .expect("now")
+            .subsec_nanos()
+            .to_string()
 }
 
 #[tokio::test]
@@ -262,7 +313,9 @@ async fn a_tool_nobody_waits_for_is_ended() {
     let run = tokio::spawn(async move { runtime.exec(tool).await });
     let pid = eventually("the grandchild", async || sleeper(&seconds)).await;
     let us = std::process::id().cast_signed();
-    let tool = std::iter::successors(Some(pid), |p| parent(*p)).find(|p| parent(*p) == Some(us)).expect("the tool");
+    let tool = std::iter::successors(Some(pid), |p| parent(*p))
+        .find(|p| parent(*p) == Some(us))
+        .expect("the tool");
     run.abort();
     eventually("its end", async || !lives(pid)).await;
     eventually("no zombie of it", async || state(tool).is_none()).await;
@@ -290,22 +343,36 @@ async fn a_tool_of_a_former_life_is_ended() {
 #[tokio::test]
 async fn logs_are_kept_small_under_a_running_instance() {
     let place = Place::new();
-    let options = Options { log_bytes: 1 << 20, rotate_every: Duration::from_millis(50), ..Options::default() };
+    let options = Options {
+        log_bytes: 1 << 20,
+        rotate_every: Duration::from_millis(50),
+        ..Options::default()
+    };
     let runtime = ProcessRuntime::new(place.state(), options).expect("a runtime");
-    runtime.ensure(&id("a"), &place.spec("/usr/bin/timeout", &["2", "/usr/bin/yes"])).await.expect("start");
+    runtime
+        .ensure(&id("a"), &place.spec("/usr/bin/timeout", &["2", "/usr/bin/yes"]))
+        .await
+        .expect("start");
     eventually("two old ones", async || place.path().join("out.log.2").exists()).await;
     runtime.stop(&id("a"), StopMode::Kill).await.expect("stop");
-    eventually("a small one", async || std::fs::metadata(place.path().join("out.log")).expect("log").len() <= 1 << 20).await;
+    eventually("a small one", async || {
+        std::fs::metadata(place.path().join("out.log")).expect("log").len() <= 1 << 20
+    })
+    .await;
     let names = std::fs::read_dir(place.path()).expect("dir").count();
     assert_eq!(names, 4, "the state, the log and two old ones");
-    assert_eq!(runtime.logs(&id("a"), 3).await.expect("logs").last().map(String::as_str), Some("y"));
+    assert_eq!(
+        runtime.logs(&id("a"), 3).await.expect("logs").last().map(String::as_str),
+        Some("y")
+    );
 }
 
 #[tokio::test]
 async fn the_traced_runtime_is_the_runtime() {
     let place = Place::new();
     let traced = Traced::new(open(&place));
-    let started = traced.ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start");
+    let started =
+        traced.ensure(&id("a"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start");
     assert_eq!(traced.list().await.expect("list"), [started]);
     traced.stop(&id("a"), StopMode::Graceful).await.expect("stop");
     assert_eq!(traced.inspect(&id("a")).await.expect("look").state, InstanceState::Stopped);
@@ -341,10 +408,20 @@ async fn killing_us_with_all_our_group_stops_nothing() {
     // It is not our child, and its end is noticed all the same.
     let killed = Instant::now();
     common::kill(pid);
-    let event = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv()).await.expect("in time").expect("event");
-    assert_fast("noticing the crash of an adopted process", killed.elapsed(), Duration::from_millis(200));
+    let event = tokio::time::timeout(mainstay_testkit::wait::TIMEOUT, events.recv())
+        .await
+        .expect("in time")
+        .expect("event");
+    assert_fast(
+        "noticing the crash of an adopted process",
+        killed.elapsed(),
+        Duration::from_millis(200),
+    );
     assert!(matches!(event, InstanceEvent::Exited { will_restart: false, .. }));
-    assert!(matches!(runtime.inspect(&id("a")).await.expect("look").state, InstanceState::Crashed { .. }));
+    assert!(matches!(
+        runtime.inspect(&id("a")).await.expect("look").state,
+        InstanceState::Crashed { .. }
+    ));
 }
 
 /// Root only: whom processes and files are given to. Elsewhere the user in a spec is ignored.
@@ -365,7 +442,9 @@ mod as_root {
             match uid() {
                 Some(uid) => uid,
                 None => {
-                    mainstay_testkit::skipped(&format!("engines' users: needs root and a user {USER}"));
+                    mainstay_testkit::skipped(&format!(
+                        "engines' users: needs root and a user {USER}"
+                    ));
                     return;
                 }
             }
@@ -380,10 +459,18 @@ mod as_root {
         let dir = place.path().join("node");
         runtime.put_dir(Some(USER), &dir, 0o700).await.expect("dir");
         let mut spec = place.spec("/usr/bin/sleep", &["1000"]);
-        (spec.user, spec.working_dir, spec.log_file) = (Some(USER.into()), dir.clone(), dir.join("node.log"));
+        (spec.user, spec.working_dir, spec.log_file) =
+            (Some(USER.into()), dir.clone(), dir.join("node.log"));
         let pid = runtime.ensure(&id("a"), &spec).await.expect("start").pid.expect("pid");
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("status");
-        let line = |key: &str| status.lines().find_map(|l| l.strip_prefix(key)).expect(key).split_whitespace().collect::<Vec<_>>();
+        let line = |key: &str| {
+            status
+                .lines()
+                .find_map(|l| l.strip_prefix(key))
+                .expect(key)
+                .split_whitespace()
+                .collect::<Vec<_>>()
+        };
         assert_eq!(line("Uid:"), [uid.to_string().as_str(); 4]);
         assert!(line("Groups:").is_empty(), "none of root's groups");
         assert_eq!(std::fs::metadata(&spec.log_file).expect("log").uid(), uid);
@@ -406,9 +493,16 @@ mod as_root {
         let node = place.path().join("nodes/nd_1");
         runtime.put_dir(Some(USER), &node, 0o700).await.expect("dir");
         runtime.put_dir(Some(USER), &node.join("data/deep"), 0o700).await.expect("dir");
-        let owner = |path: &str| std::fs::metadata(place.path().join(path)).map(|m| (m.uid(), m.mode() & 0o777)).expect("stat");
+        let owner = |path: &str| {
+            std::fs::metadata(place.path().join(path))
+                .map(|m| (m.uid(), m.mode() & 0o777))
+                .expect("stat")
+        };
         assert_eq!(owner("nodes"), (0, 0o711), "others can pass to what is theirs");
-        assert_eq!((owner("nodes/nd_1"), owner("nodes/nd_1/data/deep")), ((uid, 0o700), (uid, 0o700)));
+        assert_eq!(
+            (owner("nodes/nd_1"), owner("nodes/nd_1/data/deep")),
+            ((uid, 0o700), (uid, 0o700))
+        );
         assert_eq!(owner("nodes/nd_1/data").0, uid);
         let file = FileSpec { path: node.join("f"), content: b"x".into(), mode: 0o600 };
         runtime.put_files(Some(USER), vec![file]).await.expect("write");
@@ -423,7 +517,8 @@ mod as_root {
         let closed = place.path().join("closed");
         std::fs::create_dir(&closed).expect("dir");
         std::fs::set_permissions(&closed, PermissionsExt::from_mode(0o700)).expect("mode");
-        let error = runtime.put_dir(Some(USER), &closed.join("nodes/x"), 0o700).await.expect_err("closed");
+        let error =
+            runtime.put_dir(Some(USER), &closed.join("nodes/x"), 0o700).await.expect_err("closed");
         assert!(error.message.contains(&format!("chmod o+x {}", closed.display())), "{error}");
         assert!(!closed.join("nodes").exists());
     }
@@ -452,7 +547,10 @@ mod as_root {
         assert_eq!(std::fs::metadata(&secret).expect("stat").uid(), 0);
         // A link of root's own, in a place only root writes to, is how data directories are moved.
         std::os::unix::fs::symlink(&node, place.path().join("moved")).expect("link");
-        runtime.put_dir(Some(USER), &place.path().join("moved/data"), 0o700).await.expect("through root's link");
+        runtime
+            .put_dir(Some(USER), &place.path().join("moved/data"), 0o700)
+            .await
+            .expect("through root's link");
         assert_eq!(std::fs::metadata(node.join("data")).expect("stat").uid(), uid);
     }
 }
@@ -482,10 +580,12 @@ async fn what_is_offline_reaches_nobody_and_what_is_in_the_background_comes_last
     let seen = runtime.ensure(&id("c"), &spec).await.expect("start");
     let pid = seen.pid.expect("pid");
     assert_eq!(seen.is_offline, rustix::process::geteuid().is_root());
-    let of = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let of =
+        |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
     assert_eq!(of("oom_score_adj").trim(), "1000");
     runtime.stop(&id("c"), StopMode::Kill).await.expect("stop");
-    let fresh = runtime.ensure(&id("d"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start");
+    let fresh =
+        runtime.ensure(&id("d"), &place.spec("/usr/bin/sleep", &["1000"])).await.expect("start");
     assert!(!fresh.is_offline, "only the child leaves our network, never we");
     runtime.stop(&id("d"), StopMode::Kill).await.expect("stop");
 }

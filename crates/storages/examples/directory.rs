@@ -1,9 +1,10 @@
-//! Backs up a directory to a local storage, or restores or verifies the backup, and prints the time taken. It shows a minimal source and
-//! sink.
+//! Backs up a directory to a local storage, or restores or verifies the backup, and prints the time
+//! taken. It shows a minimal source and sink.
 //!
 //! TARGET must exist. PLACE, the storage's directory, is created.
 //!
-//! `directory backup PLACE DIR [chunk KiB]`, `directory restore PLACE TARGET`, `directory verify PLACE`
+//! `directory backup PLACE DIR [chunk KiB]`, `directory restore PLACE TARGET`,
+//! `directory verify PLACE`
 
 #![allow(clippy::result_large_err, reason = "the product's one error is as large as it is")]
 
@@ -26,7 +27,9 @@ struct Directory {
 
 impl Directory {
     fn list(&mut self, dir: &Path) -> io::Result<()> {
-        let mut names: Vec<_> = fs::read_dir(self.root.join(dir))?.map(|e| Ok(dir.join(e?.file_name()))).collect::<io::Result<_>>()?;
+        let mut names: Vec<_> = fs::read_dir(self.root.join(dir))?
+            .map(|e| Ok(dir.join(e?.file_name())))
+            .collect::<io::Result<_>>()?;
         names.sort();
         self.left.extend(names.into_iter().rev());
         Ok(())
@@ -127,13 +130,21 @@ async fn main() -> Result<()> {
                 created_at: Time(1_790_000_000_000_000 + i64::from(std::process::id())),
             };
             let stored = storage.put(&label, Box::new(source), &progress).await?;
-            println!("{} files, {} bytes, {} added", stored.files, stored.data_bytes, stored.added_bytes);
+            println!(
+                "{} files, {} bytes, {} added",
+                stored.files, stored.data_bytes, stored.added_bytes
+            );
         }
         (verb, rest) => {
             let latest = storage.list().await?.pop().expect("a backup").id;
             match (verb, rest) {
-                ("restore", [target, ..]) => storage.get(&latest, Arc::new(Target(target.into())), &progress).await?,
-                _ => println!("{} bytes good", storage.verify(&latest, Depth::Data, &progress).await?),
+                ("restore", [target, ..]) => {
+                    storage.get(&latest, Arc::new(Target(target.into())), &progress).await?
+                }
+                _ => println!(
+                    "{} bytes good",
+                    storage.verify(&latest, Depth::Data, &progress).await?
+                ),
             }
         }
     }

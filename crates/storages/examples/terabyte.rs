@@ -1,6 +1,8 @@
-//! The memory that backups, restores, WAL uploads and prunes of a terabyte take, as rows of a table: `terabyte DIR [GB]`.
+//! The memory that backups, restores, WAL uploads and prunes of a terabyte take, as rows of a
+//! table: `terabyte DIR [GB]`.
 //!
-//! Chunks have 64 bytes instead of 64 KiB, so the index and the trees are those of a database that is 1024 times as large as the data.
+//! Chunks have 64 bytes instead of 64 KiB, so the index and the trees are those of a database that
+//! is 1024 times as large as the data.
 
 #![allow(clippy::result_large_err, reason = "the product's one error is as large as it is")]
 
@@ -28,7 +30,10 @@ fn is_changed(chunk: u64) -> bool {
 /// The chunks of a file on a day, or only those that change.
 fn content(file: u64, day: u64, is_whole: bool) -> Vec<u8> {
     let chunks = (0..CHUNKS_IN_FILE).filter(|chunk| is_whole || is_changed(*chunk));
-    chunks.flat_map(|chunk| [file, chunk, if is_changed(chunk) { day } else { 0 }, 0, 0, 0, 0, 0]).flat_map(u64::to_le_bytes).collect()
+    chunks
+        .flat_map(|chunk| [file, chunk, if is_changed(chunk) { day } else { 0 }, 0, 0, 0, 0, 0])
+        .flat_map(u64::to_le_bytes)
+        .collect()
 }
 
 struct Database {
@@ -43,11 +48,21 @@ impl Source for Database {
         let file = self.files.next()?;
         let day = self.day;
         let is_whole = self.is_whole;
-        let changed = (0..CHUNKS_IN_FILE).filter(|chunk| is_changed(*chunk)).map(|chunk| chunk * CHUNK..(chunk + 1) * CHUNK);
-        let keep = if self.base.is_some() { Keep::Except(changed.collect()) } else { Keep::Nothing };
-        let open: Opener = Box::new(move || Ok(Box::new(Cursor::new(content(file, day, is_whole)))));
-        let kind = EntryKind::File { size: Some(CHUNKS_IN_FILE * CHUNK), may_vanish: false, open, keep };
-        Some(Ok(Entry { path: format!("base/{file:06}").into(), mode: 0o600, mtime: Time(0), kind }))
+        let changed = (0..CHUNKS_IN_FILE)
+            .filter(|chunk| is_changed(*chunk))
+            .map(|chunk| chunk * CHUNK..(chunk + 1) * CHUNK);
+        let keep =
+            if self.base.is_some() { Keep::Except(changed.collect()) } else { Keep::Nothing };
+        let open: Opener =
+            Box::new(move || Ok(Box::new(Cursor::new(content(file, day, is_whole)))));
+        let kind =
+            EntryKind::File { size: Some(CHUNKS_IN_FILE * CHUNK), may_vanish: false, open, keep };
+        Some(Ok(Entry {
+            path: format!("base/{file:06}").into(),
+            mode: 0o600,
+            mtime: Time(0),
+            kind,
+        }))
     }
     fn finish(&mut self) -> Result<Facts> {
         Ok(Facts::default())
@@ -71,7 +86,12 @@ impl Sink for Compare {
         Ok(())
     }
     fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let file = entry.path.to_string_lossy().trim_start_matches("base/").parse().map_err(io::Error::other)?;
+        let file = entry
+            .path
+            .to_string_lossy()
+            .trim_start_matches("base/")
+            .parse()
+            .map_err(io::Error::other)?;
         Ok(Box::new(Compare(Cursor::new(content(file, DAYS, true)))))
     }
 }
@@ -91,7 +111,9 @@ async fn measure<T>(name: &str, work: impl Future<Output = Result<T>>) -> Result
     fs::write("/proc/self/clear_refs", "5")?;
     let done = work.await?;
     let status = fs::read_to_string("/proc/self/status")?;
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse::<u64>().ok());
+    let peak = status.lines().find_map(|line| {
+        line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse::<u64>().ok()
+    });
     println!("| {name} | {} |", peak.expect("the peak of memory") * 1024 / 1_000_000);
     Ok(done)
 }
@@ -123,8 +145,18 @@ async fn main() -> Result<()> {
         let backup = BackupId::new();
         let cluster = reference.cluster.clone();
         let kind = kind.into();
-        let label = SnapshotLabel { backup, cluster, cluster_name: "large".into(), kind, description: String::new(), created_at: Time(0) };
-        Ok(storage.put(&label, Box::new(Database { files, day, is_whole, base }), &progress).await?.snapshot)
+        let label = SnapshotLabel {
+            backup,
+            cluster,
+            cluster_name: "large".into(),
+            kind,
+            description: String::new(),
+            created_at: Time(0),
+        };
+        Ok(storage
+            .put(&label, Box::new(Database { files, day, is_whole, base }), &progress)
+            .await?
+            .snapshot)
     };
     let put = async |files, day, is_whole, base| put_as("manual", files, day, is_whole, base).await;
     let first = measure("first backup", put(files.clone(), 0, true, None)).await?;
@@ -135,7 +167,8 @@ async fn main() -> Result<()> {
         put(files, DAYS, false, Some(first)).await
     });
     let last = last.await?;
-    measure("its restore", storage.get(&last, Arc::new(Compare(Cursor::default())), &progress)).await?;
+    measure("its restore", storage.get(&last, Arc::new(Compare(Cursor::default())), &progress))
+        .await?;
     measure("upload of WAL", put_as(LOG, 0..1, DAYS + 1, false, None)).await?;
     storage.delete(&[between]).await?;
     measure("prune of a third of the chunks", storage.prune()).await.map(drop)

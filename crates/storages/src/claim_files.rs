@@ -1,5 +1,6 @@
-//! The files in `mainstay-claims`, beside the projects' directories in a storage. Their names are all that counts, so one listing
-//! reads them all. They are never changed or deleted, which suits buckets with object lock and append-only servers.
+//! The files in `mainstay-claims`, beside the projects' directories in a storage. Their names are
+//! all that counts, so one listing reads them all. They are never changed or deleted, which suits
+//! buckets with object lock and append-only servers.
 
 use crate::{
     OpenStorages,
@@ -30,13 +31,20 @@ impl OpenStorages {
                 let s3 = S3::new(self.bucket(spec, place)?, DIRECTORY);
                 let list = move |_| {
                     let objects = s3.client.wait(s3.below(&s3.prefix))?;
-                    Ok(objects.iter().filter_map(|object| object.key.strip_prefix(&s3.prefix)).map(String::from).collect())
+                    Ok(objects
+                        .iter()
+                        .filter_map(|object| object.key.strip_prefix(&s3.prefix))
+                        .map(String::from)
+                        .collect())
                 };
                 self.pool.run(Lane::Ask, list).await
             }
             Place::Sftp(place) => {
                 let sftp = Sftp::new(self.link(spec, place)?, DIRECTORY);
-                let files = self.pool.run(Lane::Ask, move |_| sftp.link.wait(sftp.entries(&sftp.root))).await?;
+                let files = self
+                    .pool
+                    .run(Lane::Ask, move |_| sftp.link.wait(sftp.entries(&sftp.root)))
+                    .await?;
                 Ok(files.into_iter().flatten().map(|file| file.filename).collect())
             }
             Place::Borg(place) => self.borg(&spec.place)?.list_claims(spec, place).await,
@@ -53,7 +61,9 @@ impl OpenStorages {
             Place::S3(place) => {
                 let s3 = S3::new(self.bucket(spec, place)?, DIRECTORY);
                 let key = format!("{}{name}", s3.prefix);
-                self.pool.run(Lane::Ask, move |_| s3.client.wait(s3.put(&key, &content, None)).map(drop)).await
+                self.pool
+                    .run(Lane::Ask, move |_| s3.client.wait(s3.put(&key, &content, None)).map(drop))
+                    .await
             }
             Place::Sftp(place) => {
                 let sftp = Sftp::new(self.link(spec, place)?, DIRECTORY);
@@ -70,28 +80,35 @@ impl OpenStorages {
 }
 
 fn list_directory(dir: &Path) -> Result<Vec<String>> {
-    let names = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect());
+    let names = fs::read_dir(dir).and_then(|entries| {
+        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+    });
     match names {
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(vec![]),
         names => names.map_err(|e| local::trouble("listing", dir, e)),
     }
 }
 
-/// A missing `root` is not created, as it may be on a disk that is not mounted. It has no backups to protect.
+/// A missing `root` is not created, as it may be on a disk that is not mounted. It has no backups
+/// to protect.
 fn add_to_directory(root: &Path, name: &str) -> Result<()> {
     if !root.is_dir() {
         return Ok(());
     }
     let dir = root.join(DIRECTORY);
     if dir.is_symlink() {
-        return Err(Error::forbidden(format!("{} is not a directory; move it away", dir.display())));
+        return Err(Error::forbidden(format!(
+            "{} is not a directory; move it away",
+            dir.display()
+        )));
     }
     local::make_dir(&dir)?;
     let path = dir.join(name);
-    let written = OpenOptions::new().write(true).create_new(true).open(&path).and_then(|mut file| {
-        file.write_all(CONTENT)?;
-        file.sync_all()
-    });
+    let written =
+        OpenOptions::new().write(true).create_new(true).open(&path).and_then(|mut file| {
+            file.write_all(CONTENT)?;
+            file.sync_all()
+        });
     match written {
         Err(e) if e.kind() != ErrorKind::AlreadyExists => Err(local::trouble("writing", &path, e)),
         _ => local::sync_dir(&dir).and_then(|()| local::sync_dir(root)),

@@ -1,4 +1,5 @@
-//! Keeps a control plane that was replaced out of the storages. Before a repository is opened, the claims in its storage are listed.
+//! Keeps a control plane that was replaced out of the storages. Before a repository is opened, the
+//! claims in its storage are listed.
 
 use crate::OpenStorages;
 use async_trait::async_trait;
@@ -25,7 +26,8 @@ use std::{
 const VALID_FOR: Duration = Duration::from_secs(2);
 /// The pause after a listing in the background has failed, or the own claim could not be written.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
-/// A health check reports a storage that does not answer by itself, so it waits only briefly for the claims.
+/// A health check reports a storage that does not answer by itself, so it waits only briefly for
+/// the claims.
 const BEFORE_HEALTH_CHECK: Duration = Duration::from_secs(3);
 
 pub struct ClaimGuard {
@@ -55,7 +57,8 @@ fn is_within(time: Option<SystemTime>, limit: Duration) -> bool {
 }
 
 impl Own {
-    /// The signature keeps others who can write to the storage from stopping Mainstay, and tells installations apart.
+    /// The signature keeps others who can write to the storage from stopping Mainstay, and tells
+    /// installations apart.
     fn file_name(&self, claim: &Claim) -> String {
         let text = claim.encode();
         let signature = Sha256::new().chain_update(self.key).chain_update(&text).finalize();
@@ -63,7 +66,9 @@ impl Own {
     }
 
     fn highest(&self, names: &[String]) -> Option<Claim> {
-        let signed = |name: &String| Claim::decode(name.rsplit_once('_')?.0).filter(|claim| self.file_name(claim) == *name);
+        let signed = |name: &String| {
+            Claim::decode(name.rsplit_once('_')?.0).filter(|claim| self.file_name(claim) == *name)
+        };
         names.iter().filter_map(signed).max()
     }
 }
@@ -75,7 +80,12 @@ fn present(spec: &StorageSpec) -> Result<StorageSpec> {
 
 impl ClaimGuard {
     pub fn new(inner: OpenStorages) -> ClaimGuard {
-        ClaimGuard { inner, own: Mutex::default(), checks: Mutex::default(), replaced: Mutex::default() }
+        ClaimGuard {
+            inner,
+            own: Mutex::default(),
+            checks: Mutex::default(),
+            replaced: Mutex::default(),
+        }
     }
 
     fn checks(&self, spec: &StorageSpec) -> Checks {
@@ -102,7 +112,10 @@ impl ClaimGuard {
         self.note(spec, |checks| checks.started_at = started_at);
         let highest = own.highest(&self.inner.list_claim_files(spec).await?).unwrap_or_default();
         if highest > own.claim {
-            self.refuse_all(Replaced::By { claim: highest, source: format!("storage {}", spec.name) });
+            self.refuse_all(Replaced::By {
+                claim: highest,
+                source: format!("storage {}", spec.name),
+            });
         } else if highest < own.claim {
             self.publish(spec, &own).await;
         }
@@ -117,11 +130,16 @@ impl ClaimGuard {
         if is_within(failed_at, RETRY_AFTER) {
             return;
         }
-        let Err(e) = self.inner.add_claim_file(spec, own.file_name(&own.claim)).await else { return };
+        let Err(e) = self.inner.add_claim_file(spec, own.file_name(&own.claim)).await else {
+            return;
+        };
         self.note(spec, |checks| checks.write_failed_at = Some(SystemTime::now()));
         if failed_at.is_none() {
             let name = &spec.name;
-            tracing::warn!(inside = e.inside, "storage {name} does not say yet that the old Mainstay was replaced; keep that one off: {e}");
+            tracing::warn!(
+                inside = e.inside,
+                "storage {name} does not say yet that the old Mainstay was replaced; keep that one off: {e}"
+            );
         }
     }
 }
@@ -155,7 +173,10 @@ impl StorageClaims for ClaimGuard {
 }
 
 #[async_trait]
-#[deny(clippy::missing_trait_methods, reason = "a default method would pass by the storages inside")]
+#[deny(
+    clippy::missing_trait_methods,
+    reason = "a default method would pass by the storages inside"
+)]
 impl Storages for ClaimGuard {
     fn kinds(&self) -> Vec<&'static str> {
         self.inner.kinds()
@@ -208,11 +229,20 @@ impl Storages for ClaimGuard {
 
 #[async_trait]
 impl Versions for ClaimGuard {
-    async fn deletions(&self, spec: &StorageSpec, expected: Option<Vec<Expected>>) -> Result<Option<Vec<Deletion>>> {
+    async fn deletions(
+        &self,
+        spec: &StorageSpec,
+        expected: Option<Vec<Expected>>,
+    ) -> Result<Option<Vec<Deletion>>> {
         self.inner.deletions(spec, expected).await
     }
 
-    async fn undelete(&self, spec: &StorageSpec, as_of: Time, progress: &Progress) -> Result<Undeleted> {
+    async fn undelete(
+        &self,
+        spec: &StorageSpec,
+        as_of: Time,
+        progress: &Progress,
+    ) -> Result<Undeleted> {
         self.admit(&present(spec)?, VALID_FOR).await?;
         self.inner.undelete(spec, as_of, progress).await
     }

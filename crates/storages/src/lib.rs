@@ -1,11 +1,16 @@
 //! Backup storages, and the list of their kinds.
 //!
-//! A storage is a location ([`place`]) with one repository for each cluster, at `<place>/<project id>/<cluster id>/`. So damage, deletion
-//! and pruning stay within one cluster, and its keys open nothing else. A new kind of location implements [`place::Objects`] and is added
-//! to [`KINDS`], `objects`, `check` and `discover` below. Borg ([`borg`]) has its own format and program, and reflink snapshots
-//! ([`snapshot`]) are plain files, so these two implement the whole storage contract.
+//! A storage is a location ([`place`]) with one repository for each cluster, at
+//! `<place>/<project id>/<cluster id>/`. So damage, deletion and pruning stay within one cluster,
+//! and its keys open nothing else. A new kind of location implements [`place::Objects`] and is
+//! added to [`KINDS`], `objects`, `check` and `discover` below. Borg ([`borg`]) has its own format
+//! and program, and reflink snapshots ([`snapshot`]) are plain files, so these two implement the
+//! whole storage contract.
 
-#![allow(clippy::result_large_err, reason = "the product's one error is as large as it is; it is rare and boxed nowhere")]
+#![allow(
+    clippy::result_large_err,
+    reason = "the product's one error is as large as it is; it is rare and boxed nowhere"
+)]
 
 mod borg;
 mod claim_files;
@@ -30,7 +35,8 @@ pub use record::{NAME as RECORD_FILE, Record};
 
 use async_trait::async_trait;
 use mainstay_drivers::storage::{
-    Place, RepositoryRef, S3Place, STORAGE_EMPTY, SftpPlace, Spot, Storage, StorageReport, StorageSpec, Storages,
+    Place, RepositoryRef, S3Place, STORAGE_EMPTY, SftpPlace, Spot, Storage, StorageReport,
+    StorageSpec, Storages,
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, StorageId, backup::Check};
 use parking_lot::Mutex;
@@ -110,7 +116,8 @@ impl OpenStorages {
     }
 
     /// With another time than 23 hours between a pack's falling out of use and its removal. Less
-    /// than the longest backup takes is safe only while no other process writes to the repositories.
+    /// than the longest backup takes is safe only while no other process writes to the
+    /// repositories.
     pub fn with_keep_delete(keep_delete: Duration) -> Self {
         let limits = Limits::default();
         let (repositories, buckets, links, paces) = Default::default();
@@ -144,18 +151,26 @@ impl OpenStorages {
         OpenStorages { limits: Limits { part, ..self.limits }, ..self }
     }
 
-    /// Notes large uploads in this directory, which no other process uses, so that what a killed process
-    /// was in the middle of is found and taken back. By the directory the locks it left are known too.
+    /// Notes large uploads in this directory, which no other process uses, so that what a killed
+    /// process was in the middle of is found and taken back. By the directory the locks it left are
+    /// known too.
     pub fn with_uploads(self, dir: PathBuf) -> Self {
-        OpenStorages { owner: Owner::of(&dir), uploads: Some(s3::Notes::new(dir.clone())), state_dir: Some(dir), ..self }
+        OpenStorages {
+            owner: Owner::of(&dir),
+            uploads: Some(s3::Notes::new(dir.clone())),
+            state_dir: Some(dir),
+            ..self
+        }
     }
 
-    /// With another clock for the age of unused packs and of verifications. Locks always go by the real one.
+    /// With another clock for the age of unused packs and of verifications. Locks always go by the
+    /// real one.
     pub fn with_clock(self, clock: Clock) -> Self {
         OpenStorages { clock, ..self }
     }
 
-    /// Keeps the index of a large repository in nameless files in this directory while it is in use. Without it, all is in memory.
+    /// Keeps the index of a large repository in nameless files in this directory while it is in
+    /// use. Without it, all is in memory.
     pub fn with_scratch(self, dir: PathBuf) -> Self {
         OpenStorages { scratch: Some(dir), ..self }
     }
@@ -166,23 +181,29 @@ impl OpenStorages {
         OpenStorages { borg: Some(borg::Repositories::new(borg, self.pool.clone())), ..self }
     }
 
-    /// Says where the databases' files lie, so that a look at a snapshot storage tries what it is for.
+    /// Says where the databases' files lie, so that a look at a snapshot storage tries what it is
+    /// for.
     pub fn with_nodes(self, nodes: PathBuf) -> Self {
         OpenStorages { nodes: Some(nodes), ..self }
     }
 
-    /// Storages below this directory are on the host of that name, even if this host has a directory with the same path.
+    /// Storages below this directory are on the host of that name, even if this host has a
+    /// directory with the same path.
     pub fn with_elsewhere(self, elsewhere: Option<(PathBuf, String)>) -> Self {
         OpenStorages { elsewhere, ..self }
     }
 
-    /// With `Some`, every write to a repository is refused. Call it before [`OpenStorages::with_borg`].
+    /// With `Some`, every write to a repository is refused. Call it before
+    /// [`OpenStorages::with_borg`].
     pub fn with_read_only(self, read_only: Option<ReadOnly>) -> Self {
         OpenStorages { read_only, ..self }
     }
 
     fn is_here(&self, spec: &StorageSpec) -> Result<()> {
-        let elsewhere = self.elsewhere.as_ref().filter(|(dir, _)| spec.place.directory().is_some_and(|path| path.starts_with(dir)));
+        let elsewhere = self
+            .elsewhere
+            .as_ref()
+            .filter(|(dir, _)| spec.place.directory().is_some_and(|path| path.starts_with(dir)));
         elsewhere.map_or(Ok(()), |(_, host)| {
             let why =
                 format!("storage {} is on host {host}, which is not the first host now; use a storage that all hosts reach", spec.name);
@@ -190,19 +211,27 @@ impl OpenStorages {
         })
     }
 
-    /// What is known to hold backups and has no repository at all is not there, whatever is in its place: a
-    /// disk that is not mounted, most of the time. Nothing new may begin there, and nothing old is lost.
+    /// What is known to hold backups and has no repository at all is not there, whatever is in its
+    /// place: a disk that is not mounted, most of the time. Nothing new may begin there, and
+    /// nothing old is lost.
     async fn is_meant(&self, spec: &StorageSpec) -> Result<()> {
         let directory = spec.place.directory();
         // Behind ssh Borg lists repositories only if it was allowed to keep a list of them.
         let is_silent = directory.is_none() && matches!(spec.place, Place::Borg(_));
-        if !spec.holds_backups || is_silent || directory.is_none_or(Path::exists) && !self.discover(spec).await?.is_empty() {
+        if !spec.holds_backups
+            || is_silent
+            || directory.is_none_or(Path::exists) && !self.discover(spec).await?.is_empty()
+        {
             return Ok(());
         }
         let name = &spec.name;
-        let at = directory.map_or_else(|| "the directory".into(), |path| path.display().to_string());
+        let at =
+            directory.map_or_else(|| "the directory".into(), |path| path.display().to_string());
         let (at, advice) = match spec.place {
-            Place::S3(_) => ("the bucket".into(), "If it has versioning, `mainstay storage check` shows how to get them back"),
+            Place::S3(_) => (
+                "the bucket".into(),
+                "If it has versioning, `mainstay storage check` shows how to get them back",
+            ),
             _ => (at, "Mount its disk again, or restore the directory"),
         };
         let message = format!(
@@ -214,7 +243,10 @@ impl OpenStorages {
 
     async fn open_as(&self, repository: &RepositoryRef, way: Way) -> Result<Arc<dyn Storage>> {
         if let Place::Borg(place) = &repository.storage.place {
-            return self.borg(&repository.storage.place)?.open(repository, place, self.paces.of(&repository.storage), way).await;
+            return self
+                .borg(&repository.storage.place)?
+                .open(repository, place, self.paces.of(&repository.storage), way)
+                .await;
         }
         if let Place::Snapshot { path } = &repository.storage.place {
             return self.snapshots(repository, path, way).await;
@@ -243,17 +275,25 @@ impl OpenStorages {
             clock: self.clock.clone(),
         };
         let pool = self.pool.clone();
-        let opened = Arc::new(self.pool.run(Lane::Ask, move |_| Restic::open(opening, way, pool)).await?);
+        let opened =
+            Arc::new(self.pool.run(Lane::Ask, move |_| Restic::open(opening, way, pool)).await?);
         open.insert(key, opened.clone());
         Ok(opened)
     }
 
-    async fn snapshots(&self, repository: &RepositoryRef, root: &Path, way: Way) -> Result<Arc<dyn Storage>> {
+    async fn snapshots(
+        &self,
+        repository: &RepositoryRef,
+        root: &Path,
+        way: Way,
+    ) -> Result<Arc<dyn Storage>> {
         let shelf = snapshot::SnapshotDirectory::new(directory(root, repository)?);
         let pool = self.pool.clone();
         self.pool
             .run(Lane::Ask, move |_| match shelf.exists() {
-                false if way != Way::OrNew => Err(Error::not_found("repository", &shelf.location())),
+                false if way != Way::OrNew => {
+                    Err(Error::not_found("repository", &shelf.location()))
+                }
                 there => {
                     if !there {
                         shelf.create()?;
@@ -273,9 +313,15 @@ impl OpenStorages {
     fn objects(&self, repository: &RepositoryRef) -> Result<Arc<dyn Objects>> {
         let storage = &repository.storage;
         let objects: Arc<dyn Objects> = match &storage.place {
-            Place::Local { path } => Arc::new(Local::new(directory(path, repository)?, self.paces.of(storage))),
-            Place::S3(place) => Arc::new(S3::new(self.bucket(storage, place)?, &repository.below())),
-            Place::Sftp(place) => Arc::new(Sftp::new(self.link(storage, place)?, &repository.below())),
+            Place::Local { path } => {
+                Arc::new(Local::new(directory(path, repository)?, self.paces.of(storage)))
+            }
+            Place::S3(place) => {
+                Arc::new(S3::new(self.bucket(storage, place)?, &repository.below()))
+            }
+            Place::Sftp(place) => {
+                Arc::new(Sftp::new(self.link(storage, place)?, &repository.below()))
+            }
             other => return Err(unknown_kind(other)),
         };
         Ok(self.read_only.as_ref().map_or(objects.clone(), |read_only| read_only.wrap(objects)))
@@ -284,7 +330,9 @@ impl OpenStorages {
     fn bucket(&self, spec: &StorageSpec, place: &S3Place) -> Result<Arc<s3::Client>> {
         let mut buckets = self.buckets.lock();
         let pace = self.paces.of(spec);
-        if let Some((_, client)) = buckets.get(&spec.id).filter(|(known, _)| *known == unlimited(spec)) {
+        if let Some((_, client)) =
+            buckets.get(&spec.id).filter(|(known, _)| *known == unlimited(spec))
+        {
             return Ok(client.clone());
         }
         let client = s3::Client::new(&spec.name, place, spec.secret.as_ref(), self.limits, pace)?;
@@ -297,10 +345,17 @@ impl OpenStorages {
     fn link(&self, spec: &StorageSpec, place: &SftpPlace) -> Result<Arc<sftp::Link>> {
         let mut links = self.links.lock();
         let pace = self.paces.of(spec);
-        if let Some((_, link)) = links.get(&spec.id).filter(|(known, _)| *known == unlimited(spec)) {
+        if let Some((_, link)) = links.get(&spec.id).filter(|(known, _)| *known == unlimited(spec))
+        {
             return Ok(link.clone());
         }
-        let link = Arc::new(sftp::Link::new(&spec.name, place, spec.secret.as_ref(), self.limits.patience, pace)?);
+        let link = Arc::new(sftp::Link::new(
+            &spec.name,
+            place,
+            spec.secret.as_ref(),
+            self.limits.patience,
+            pace,
+        )?);
         links.insert(spec.id.clone(), (unlimited(spec), link.clone()));
         Ok(link)
     }
@@ -320,32 +375,52 @@ impl Storages for OpenStorages {
 
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
         if let Err(e) = self.is_here(spec) {
-            return Ok(StorageReport { rows: vec![Check::new("backups", false, e.message)], free_bytes: None, total_bytes: None });
+            return Ok(StorageReport {
+                rows: vec![Check::new("backups", false, e.message)],
+                free_bytes: None,
+                total_bytes: None,
+            });
         }
         if let Err(e) = self.is_meant(spec).await
             && e.code == STORAGE_EMPTY
         {
-            return Ok(StorageReport { rows: vec![Check::new("backups", false, e.message)], free_bytes: None, total_bytes: None });
+            return Ok(StorageReport {
+                rows: vec![Check::new("backups", false, e.message)],
+                free_bytes: None,
+                total_bytes: None,
+            });
         }
         match spec.place.clone() {
-            Place::Local { path } => self.pool.run(Lane::Ask, move |_| Ok(check::check(&path))).await,
+            Place::Local { path } => {
+                self.pool.run(Lane::Ask, move |_| Ok(check::check(&path))).await
+            }
             Place::S3(place) => {
                 // A user is waiting, so the limit is shorter than for a backup.
                 let limits = Limits { patience: self.limits.patience / 4, ..self.limits };
                 let pace = self.paces.of(spec);
-                let client = s3::Client::new(&spec.name, &place, spec.secret.as_ref(), limits, pace)?;
-                let client = Arc::new(client.noting(self.uploads.as_ref().map(|notes| notes.of(&spec.id))));
+                let client =
+                    s3::Client::new(&spec.name, &place, spec.secret.as_ref(), limits, pace)?;
+                let client =
+                    Arc::new(client.noting(self.uploads.as_ref().map(|notes| notes.of(&spec.id))));
                 self.pool.run(Lane::Ask, move |_| Ok(S3::check(client))).await
             }
             Place::Sftp(place) => {
                 let pace = self.paces.of(spec);
-                let link = Arc::new(sftp::Link::new(&spec.name, &place, spec.secret.as_ref(), self.limits.patience / 4, pace)?);
+                let link = Arc::new(sftp::Link::new(
+                    &spec.name,
+                    &place,
+                    spec.secret.as_ref(),
+                    self.limits.patience / 4,
+                    pace,
+                )?);
                 self.pool.run(Lane::Ask, move |_| Sftp::check(link)).await
             }
             Place::Borg(place) => self.borg(&spec.place)?.check(spec, &place).await,
             Place::Snapshot { path } => {
                 let nodes = self.nodes.clone().filter(|n| n.is_dir());
-                self.pool.run(Lane::Ask, move |_| Ok(snapshot::check(&path, nodes.as_deref()))).await
+                self.pool
+                    .run(Lane::Ask, move |_| Ok(snapshot::check(&path, nodes.as_deref())))
+                    .await
             }
         }
     }
@@ -353,7 +428,9 @@ impl Storages for OpenStorages {
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
         self.is_here(spec)?;
         match spec.place.clone() {
-            Place::Local { path } | Place::Snapshot { path } => self.pool.run(Lane::Ask, move |_| local::repositories(&path)).await,
+            Place::Local { path } | Place::Snapshot { path } => {
+                self.pool.run(Lane::Ask, move |_| local::repositories(&path)).await
+            }
             Place::S3(place) => {
                 let client = self.bucket(spec, &place)?;
                 self.pool.run(Lane::Ask, move |_| S3::repositories(client)).await
@@ -417,7 +494,10 @@ impl Storages for OpenStorages {
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
         self.is_here(&repository.storage)?;
         if let Place::Borg(place) = &repository.storage.place {
-            return self.borg(&repository.storage.place)?.remove(repository, place, self.paces.of(&repository.storage)).await;
+            return self
+                .borg(&repository.storage.place)?
+                .remove(repository, place, self.paces.of(&repository.storage))
+                .await;
         }
         if let Place::Snapshot { path } = &repository.storage.place {
             let shelf = snapshot::SnapshotDirectory::new(directory(path, repository)?);

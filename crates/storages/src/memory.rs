@@ -1,5 +1,5 @@
-//! In-memory storages, for tests that need a stateful storage without a disk. They follow the same contract and validate the same input as
-//! real ones, but nothing is deduplicated or encrypted.
+//! In-memory storages, for tests that need a stateful storage without a disk. They follow the same
+//! contract and validate the same input as real ones, but nothing is deduplicated or encrypted.
 
 use crate::{
     KINDS,
@@ -10,8 +10,9 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        Base, Bases, Depth, EntryKind, Held, Keep, Keys, RepositoryKeys, RepositoryRef, Sink, Snapshot, SnapshotEntry, SnapshotEntryKind,
-        SnapshotLabel, Source, Spot, Storage, StorageReport, StorageSpec, StorageUsage, Storages, Stored,
+        Base, Bases, Depth, EntryKind, Held, Keep, Keys, RepositoryKeys, RepositoryRef, Sink,
+        Snapshot, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Spot, Storage,
+        StorageReport, StorageSpec, StorageUsage, Storages, Stored,
     },
 };
 use mainstay_model::{
@@ -68,12 +69,20 @@ impl Storages for MemoryStorages {
     }
 
     async fn check(&self, _spec: &StorageSpec) -> Result<StorageReport> {
-        Ok(StorageReport { rows: vec![Check::new("writable", true, "kept in memory")], free_bytes: None, total_bytes: None })
+        Ok(StorageReport {
+            rows: vec![Check::new("writable", true, "kept in memory")],
+            free_bytes: None,
+            total_bytes: None,
+        })
     }
 
     async fn discover(&self, spec: &StorageSpec) -> Result<Vec<Spot>> {
         let all = self.repositories.lock();
-        let here = all.keys().filter(|(storage, ..)| *storage == spec.id).map(|(_, p, c, e)| (p.clone(), c.clone(), *e)).collect();
+        let here = all
+            .keys()
+            .filter(|(storage, ..)| *storage == spec.id)
+            .map(|(_, p, c, e)| (p.clone(), c.clone(), *e))
+            .collect();
         Ok(here)
     }
 
@@ -82,7 +91,8 @@ impl Storages for MemoryStorages {
         if let Some(found) = all.get(&address(repository)) {
             return match found.state.lock().keys.contains(&repository.keys.own) {
                 true => Ok(found.clone()),
-                false => Err(Error::forbidden("the repository cannot be opened with this key").with_code(ErrorCode::WrongKey)),
+                false => Err(Error::forbidden("the repository cannot be opened with this key")
+                    .with_code(ErrorCode::WrongKey)),
             };
         }
         if !create {
@@ -106,16 +116,31 @@ fn all_keys(keys: &RepositoryKeys) -> Vec<Secret> {
 
 impl Memory {
     fn find(&self, snapshot: &str) -> Result<Kept> {
-        self.state.lock().snapshots.get(snapshot).cloned().ok_or_else(|| Error::not_found("snapshot", snapshot))
+        self.state
+            .lock()
+            .snapshots
+            .get(snapshot)
+            .cloned()
+            .ok_or_else(|| Error::not_found("snapshot", snapshot))
     }
 
     fn known(&self, label: &SnapshotLabel) -> Option<Stored> {
-        self.state.lock().snapshots.values().find(|k| k.record.label.backup == label.backup).map(|k| k.stored.clone())
+        self.state
+            .lock()
+            .snapshots
+            .values()
+            .find(|k| k.record.label.backup == label.backup)
+            .map(|k| k.stored.clone())
     }
 }
 
 /// Reads the source, one file after the other.
-fn read(label: &SnapshotLabel, mut source: Box<dyn Source>, base: Option<Kept>, progress: &Progress) -> Result<Kept> {
+fn read(
+    label: &SnapshotLabel,
+    mut source: Box<dyn Source>,
+    base: Option<Kept>,
+    progress: &Progress,
+) -> Result<Kept> {
     admit_label(label)?;
     progress.say("reading");
     progress.total(source.expected_bytes().unwrap_or(0));
@@ -132,17 +157,30 @@ fn read(label: &SnapshotLabel, mut source: Box<dyn Source>, base: Option<Kept>, 
             EntryKind::Symlink { target } => SnapshotEntryKind::Symlink { target },
             EntryKind::File { may_vanish, open, size, keep } => {
                 let kept = keep.bytes(size.unwrap_or_default());
-                let pending = Pending { path: entry.path.clone(), may_vanish, open, kept, ticket: Ticket::new(&tally) };
+                let pending = Pending {
+                    path: entry.path.clone(),
+                    may_vanish,
+                    open,
+                    kept,
+                    ticket: Ticket::new(&tally),
+                };
                 let Some(mut reader) = opened(pending, &tally)? else { continue };
-                reader.read_to_end(&mut bytes).map_err(|e| tally.verdict().err().unwrap_or_else(|| e.into()))?;
+                reader
+                    .read_to_end(&mut bytes)
+                    .map_err(|e| tally.verdict().err().unwrap_or_else(|| e.into()))?;
                 if keep != Keep::Nothing {
-                    bytes = woven(base.as_ref(), &entry.path, &keep, &bytes, size.unwrap_or_default())?;
+                    bytes =
+                        woven(base.as_ref(), &entry.path, &keep, &bytes, size.unwrap_or_default())?;
                 }
                 SnapshotEntryKind::File { size: bytes.len() as u64 }
             }
         };
         let hash = Sha256::digest(&bytes).into();
-        entries.push((SnapshotEntry { path: entry.path, mode: entry.mode & 0o7777, mtime: entry.mtime, kind }, Arc::new(bytes), hash));
+        entries.push((
+            SnapshotEntry { path: entry.path, mode: entry.mode & 0o7777, mtime: entry.mtime, kind },
+            Arc::new(bytes),
+            hash,
+        ));
     }
     tally.verdict()?;
     let facts = source.finish()?;
@@ -151,15 +189,30 @@ fn read(label: &SnapshotLabel, mut source: Box<dyn Source>, base: Option<Kept>, 
 }
 
 /// What is kept, from the base, with what is new between.
-fn woven(base: Option<&Kept>, path: &Path, keep: &Keep, fresh: &[u8], size: u64) -> Result<Vec<u8>> {
-    let lost = || Error::failed(ErrorCode::BaseLost, format!("{} is missing in the previous backup", path.display()));
-    let (_, old, _) = base.and_then(|b| b.entries.iter().find(|(e, ..)| e.path == path)).ok_or_else(lost)?;
+fn woven(
+    base: Option<&Kept>,
+    path: &Path,
+    keep: &Keep,
+    fresh: &[u8],
+    size: u64,
+) -> Result<Vec<u8>> {
+    let lost = || {
+        Error::failed(
+            ErrorCode::BaseLost,
+            format!("{} is missing in the previous backup", path.display()),
+        )
+    };
+    let (_, old, _) =
+        base.and_then(|b| b.entries.iter().find(|(e, ..)| e.path == path)).ok_or_else(lost)?;
     let mut out = old.to_vec();
     let mut fresh = fresh;
     let changed = if let Keep::Except(changed) = keep { &changed[..] } else { &[] };
     // Beyond the old end all is new.
     let grown = changed.last().is_some_and(|r| r.start <= old.len() as u64 && r.end == size);
-    if old.len() as u64 != size && !grown && !(matches!(keep, Keep::Except(_)) && size < old.len() as u64) {
+    if old.len() as u64 != size
+        && !grown
+        && !(matches!(keep, Keep::Except(_)) && size < old.len() as u64)
+    {
         return Err(lost());
     }
     out.resize(usize::try_from(size).map_err(Error::internal)?, 0);
@@ -176,10 +229,22 @@ fn opened(pending: Pending, tally: &Tally) -> Result<Option<Counted>> {
     pending.open().map_err(|e| tally.verdict().err().unwrap_or_else(|| e.into()))
 }
 
-fn kept(label: &SnapshotLabel, facts: Facts, tally: &Tally, entries: Vec<(SnapshotEntry, Arc<Vec<u8>>, [u8; 32])>) -> Kept {
+fn kept(
+    label: &SnapshotLabel,
+    facts: Facts,
+    tally: &Tally,
+    entries: Vec<(SnapshotEntry, Arc<Vec<u8>>, [u8; 32])>,
+) -> Kept {
     let data_bytes = tally.bytes();
     let files = tally.files();
-    let record = Record { version: 1, label: label.clone(), facts, data_bytes, files, checks: tally.checks() };
+    let record = Record {
+        version: 1,
+        label: label.clone(),
+        facts,
+        data_bytes,
+        files,
+        checks: tally.checks(),
+    };
     let mut checks = record.checks.clone();
     checks.push(Check::new("read_back", true, "kept in memory"));
     let stored = Stored {
@@ -196,7 +261,12 @@ fn kept(label: &SnapshotLabel, facts: Facts, tally: &Tally, entries: Vec<(Snapsh
 
 #[async_trait]
 impl Storage for Memory {
-    async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+    async fn put(
+        &self,
+        label: &SnapshotLabel,
+        source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<Stored> {
         if let Some(stored) = self.known(label) {
             return Ok(stored);
         }
@@ -204,9 +274,18 @@ impl Storage for Memory {
         let progress = progress.clone();
         let lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
         let base = source.base().map(|id| self.find(id)).transpose().map_err(lost)?;
-        let kept = tokio::task::spawn_blocking(move || read(&label, source, base, &progress)).await.map_err(Error::internal)??;
+        let kept = tokio::task::spawn_blocking(move || read(&label, source, base, &progress))
+            .await
+            .map_err(Error::internal)??;
         let stored = kept.stored.clone();
-        Ok(self.state.lock().snapshots.entry(stored.snapshot.clone()).or_insert(kept).stored.clone())
+        Ok(self
+            .state
+            .lock()
+            .snapshots
+            .entry(stored.snapshot.clone())
+            .or_insert(kept)
+            .stored
+            .clone())
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
@@ -242,17 +321,29 @@ impl Storage for Memory {
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
-        let one = |(id, k): (&String, &Kept)| Snapshot { id: id.clone(), label: k.record.label.clone(), time: k.stored.verified_at };
+        let one = |(id, k): (&String, &Kept)| Snapshot {
+            id: id.clone(),
+            label: k.record.label.clone(),
+            time: k.stored.verified_at,
+        };
         let mut list: Vec<_> = self.state.lock().snapshots.iter().map(one).collect();
-        list.sort_by(|a, b| (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup)));
+        list.sort_by(|a, b| {
+            (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup))
+        });
         Ok(list)
     }
 
     async fn verify(&self, snapshot: &str, _depth: Depth, _progress: &Progress) -> Result<u64> {
         let kept = self.find(snapshot)?;
-        match kept.entries.iter().find(|(_, bytes, hash)| Sha256::digest(bytes.as_slice()).as_slice() != hash.as_slice()) {
+        match kept
+            .entries
+            .iter()
+            .find(|(_, bytes, hash)| Sha256::digest(bytes.as_slice()).as_slice() != hash.as_slice())
+        {
             None => Ok(kept.entries.iter().map(|(_, bytes, _)| bytes.len() as u64).sum()),
-            Some((entry, ..)) => Err(Error::integrity(format!("{} changed in memory", entry.path.display()))),
+            Some((entry, ..)) => {
+                Err(Error::integrity(format!("{} changed in memory", entry.path.display())))
+            }
         }
     }
 
@@ -293,7 +384,8 @@ impl Keys for Memory {
 
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         let mut state = self.state.lock();
-        let missing: Vec<Secret> = all_keys(keys).into_iter().filter(|k| !state.keys.contains(k)).collect();
+        let missing: Vec<Secret> =
+            all_keys(keys).into_iter().filter(|k| !state.keys.contains(k)).collect();
         state.keys.extend(missing);
         Ok(())
     }
@@ -301,7 +393,8 @@ impl Keys for Memory {
     async fn try_key(&self, key: &Secret) -> Result<()> {
         match self.state.lock().keys.contains(key) {
             true => Ok(()),
-            false => Err(Error::forbidden("the repository cannot be opened with this key").with_code(ErrorCode::WrongKey)),
+            false => Err(Error::forbidden("the repository cannot be opened with this key")
+                .with_code(ErrorCode::WrongKey)),
         }
     }
 }
@@ -310,7 +403,8 @@ impl Keys for Memory {
 impl Bases for Memory {
     async fn base(&self, snapshot: &str, lists: &[&str]) -> Result<Base> {
         let found = self.find(snapshot)?;
-        let mut base = Base { facts: found.record.facts, files: HashMap::new(), lists: HashMap::new() };
+        let mut base =
+            Base { facts: found.record.facts, files: HashMap::new(), lists: HashMap::new() };
         for (entry, bytes, _) in found.entries {
             let SnapshotEntryKind::File { size } = entry.kind else { continue };
             if lists.iter().any(|list| entry.path == Path::new(list)) {

@@ -1,5 +1,5 @@
-//! Runs the blocking work of storages. It uses few threads on purpose: a backup must not starve the database that it backs up, and reads
-//! (restore tests, restores) must not wait behind writes.
+//! Runs the blocking work of storages. It uses few threads on purpose: a backup must not starve the
+//! database that it backs up, and reads (restore tests, restores) must not wait behind writes.
 
 use mainstay_drivers::{background::leave_a_processor, progress::Progress};
 use mainstay_model::{Error, Result};
@@ -45,7 +45,8 @@ impl Lane {
 
 impl Default for Pool {
     fn default() -> Self {
-        // Made here, and not by the first backup: the library's threads would leave a processor in restores too.
+        // Made here, and not by the first backup: the library's threads would leave a processor in
+        // restores too.
         let _ = rayon::ThreadPoolBuilder::new().build_global();
         Pool { reads: Arc::new(Semaphore::new(2)) }
     }
@@ -106,8 +107,9 @@ impl Pool {
     }
 }
 
-/// On a thread of its own that leaves a processor free, with all threads it starts: reading, compressing,
-/// encrypting. The runtime's threads are used again for other work, and could not come back from there.
+/// On a thread of its own that leaves a processor free, with all threads it starts: reading,
+/// compressing, encrypting. The runtime's threads are used again for other work, and could not come
+/// back from there.
 async fn last<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     let (tell, told) = oneshot::channel();
     let runtime = Handle::current();

@@ -1,8 +1,10 @@
 //! Counts the traffic of one storage, and limits it to the storage's bandwidth.
 //!
-//! Each piece of data reserves the next free time slot and waits for it. So transfers that share a storage take turns piece by piece, and
-//! idle time allows a burst of at most [`BURST`]. Pieces are small, as a large reservation would delay all others. Small requests may skip
-//! the queue, using up to half of the rate: at a low rate, each would otherwise wait for a piece of every large transfer.
+//! Each piece of data reserves the next free time slot and waits for it. So transfers that share a
+//! storage take turns piece by piece, and idle time allows a burst of at most [`BURST`]. Pieces are
+//! small, as a large reservation would delay all others. Small requests may skip the queue, using
+//! up to half of the rate: at a low rate, each would otherwise wait for a piece of every large
+//! transfer.
 
 use crate::meter::Meter;
 use mainstay_drivers::{storage::StorageSpec, traffic::MeterReading};
@@ -62,7 +64,9 @@ impl Line {
     fn book_in(&mut self, lane: Lane, bytes: u64, now: Instant) -> Instant {
         let in_turn = self.book(bytes, now);
         let early = self.express.unwrap_or(now).max(now);
-        let Some(rate) = self.rate.filter(|_| lane == Lane::Express && early < in_turn) else { return in_turn };
+        let Some(rate) = self.rate.filter(|_| lane == Lane::Express && early < in_turn) else {
+            return in_turn;
+        };
         self.express = Some(early + Duration::from_secs_f64(2.0 * bytes as f64 / rate as f64));
         early
     }
@@ -160,11 +164,14 @@ impl Paces {
 mod tests {
     use super::*;
 
-    /// When each of the pieces of senders that send one after the other went, in seconds of a clock of its own.
+    /// When each of the pieces of senders that send one after the other went, in seconds of a clock
+    /// of its own.
     fn sent(line: &mut Line, begun: Instant, senders: &[(usize, u64)]) -> Vec<Vec<f64>> {
         let mut went = vec![vec![]; senders.len()];
         let mut ready = vec![begun; senders.len()];
-        while let Some(next) = (0..senders.len()).filter(|n| went[*n].len() < senders[*n].0).min_by_key(|n| ready[*n]) {
+        while let Some(next) =
+            (0..senders.len()).filter(|n| went[*n].len() < senders[*n].0).min_by_key(|n| ready[*n])
+        {
             ready[next] = line.book(senders[next].1, ready[next]);
             went[next].push(ready[next].duration_since(begun).as_secs_f64());
         }
@@ -182,19 +189,32 @@ mod tests {
         assert!((9.8..=10.0).contains(&last), "ten megabytes in {last} s");
         // And none of them got ahead of the others.
         let ends = went.iter().map(|w| w[24]);
-        assert!(ends.clone().fold(f64::MAX, f64::min) > last - 1.0, "{:?}", ends.collect::<Vec<_>>());
+        assert!(
+            ends.clone().fold(f64::MAX, f64::min) > last - 1.0,
+            "{:?}",
+            ends.collect::<Vec<_>>()
+        );
     }
 
     #[test]
     fn in_no_second_more_goes_through_than_the_rate_and_a_burst() {
         let senders = [(40, 65_536), (70, 10_000), (20, 65_536)];
         let went = sent(&mut at(500_000), Instant::now(), &senders);
-        let of = |(times, (_, bytes)): (Vec<f64>, &(usize, u64))| times.into_iter().map(|t| (t, *bytes as f64)).collect::<Vec<_>>();
+        let of = |(times, (_, bytes)): (Vec<f64>, &(usize, u64))| {
+            times.into_iter().map(|t| (t, *bytes as f64)).collect::<Vec<_>>()
+        };
         let mut pieces: Vec<(f64, f64)> = went.into_iter().zip(&senders).flat_map(of).collect();
         pieces.sort_by(|a, b| a.0.total_cmp(&b.0));
         for (n, (from, _)) in pieces.iter().enumerate() {
-            let second: f64 = pieces[n..].iter().take_while(|(t, _)| *t < from + 1.0).map(|(_, bytes)| bytes).sum();
-            assert!(second <= 500_000.0 * 1.1 + 65_536.0, "{second} bytes in the second from {from}");
+            let second: f64 = pieces[n..]
+                .iter()
+                .take_while(|(t, _)| *t < from + 1.0)
+                .map(|(_, bytes)| bytes)
+                .sum();
+            assert!(
+                second <= 500_000.0 * 1.1 + 65_536.0,
+                "{second} bytes in the second from {from}"
+            );
         }
     }
 
@@ -204,7 +224,10 @@ mod tests {
         let now = Instant::now();
         line.book(1_000_000, now);
         let mut waits = |lane| line.book_in(lane, 10_000, now).duration_since(now).as_millis();
-        assert_eq!([waits(Lane::Express), waits(Lane::Express), waits(Lane::Bulk)], [0, 200, 10_200]);
+        assert_eq!(
+            [waits(Lane::Express), waits(Lane::Express), waits(Lane::Bulk)],
+            [0, 200, 10_200]
+        );
     }
 
     #[test]

@@ -31,7 +31,8 @@ impl Record {
     }
 
     pub fn from_json(bytes: &[u8]) -> Result<Self> {
-        serde_json::from_slice(bytes).map_err(|e| Error::integrity(format!("{NAME} of the snapshot is not readable: {e}")))
+        serde_json::from_slice(bytes)
+            .map_err(|e| Error::integrity(format!("{NAME} of the snapshot is not readable: {e}")))
     }
 }
 
@@ -55,7 +56,10 @@ pub fn to_lines(files: &[Listed]) -> Result<Vec<u8>> {
 }
 
 pub fn from_lines(bytes: &[u8], snapshot: &str) -> Result<Vec<Listed>> {
-    let parse =
-        |line| serde_json::from_slice(line).map_err(|e| Error::integrity(format!("{LIST} of snapshot {snapshot} is not readable: {e}")));
+    let parse = |line| {
+        serde_json::from_slice(line).map_err(|e| {
+            Error::integrity(format!("{LIST} of snapshot {snapshot} is not readable: {e}"))
+        })
+    };
     bytes.split(|b| *b == b'\n').filter(|l| !l.is_empty()).map(parse).collect()
 }

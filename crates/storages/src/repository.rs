@@ -31,17 +31,22 @@ pub(crate) fn handle_of(repository: &RepositoryRef) -> Result<[u8; 32]> {
     Ok(Sha256::new().chain_update(own).chain_update(storage).finalize().into())
 }
 
-/// `<root>/<project>/<cluster>`. No part below the root may be a link: an attacker who can create one could redirect a
-/// deletion.
+/// `<root>/<project>/<cluster>`. No part below the root may be a link: an attacker who can create
+/// one could redirect a deletion.
 pub(crate) fn directory(root: &Path, repository: &RepositoryRef) -> Result<PathBuf> {
     let project = root.join(repository.project.as_str());
     let cluster = project.join(directory_name(&repository.cluster, repository.storage.edition));
     for path in [&project, &cluster] {
         match fs::symlink_metadata(path) {
             Ok(meta) if !meta.is_dir() => {
-                return Err(Error::forbidden(format!("{} is not a directory; move it away", path.display())));
+                return Err(Error::forbidden(format!(
+                    "{} is not a directory; move it away",
+                    path.display()
+                )));
             }
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(local::trouble("reading", path, e)),
+            Err(e) if e.kind() != io::ErrorKind::NotFound => {
+                return Err(local::trouble("reading", path, e));
+            }
             _ => {}
         }
     }
@@ -50,5 +55,7 @@ pub(crate) fn directory(root: &Path, repository: &RepositoryRef) -> Result<PathB
 
 /// What is known about a repository as it was must not be mixed with what is known about it now.
 pub(crate) fn site_name(objects: &dyn Objects, place: &Place) -> String {
-    place.as_of().map_or_else(|| objects.location(), |time| format!("{} as of {time}", objects.location()))
+    place
+        .as_of()
+        .map_or_else(|| objects.location(), |time| format!("{} as of {time}", objects.location()))
 }

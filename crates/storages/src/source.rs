@@ -1,5 +1,5 @@
-//! The checks on a [`Source`] that all storages share: paths are valid and sorted, all bytes are counted, errors are recorded, and every
-//! file is read to its end.
+//! The checks on a [`Source`] that all storages share: paths are valid and sorted, all bytes are
+//! counted, errors are recorded, and every file is read to its end.
 
 use crate::record;
 use mainstay_drivers::{
@@ -65,7 +65,9 @@ impl Tally {
 
     /// Whether to go no further: an error, a cancellation, or a caller that is gone.
     pub fn is_over(&self) -> bool {
-        if !self.failed.load(Ordering::Acquire) && (self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire)) {
+        if !self.failed.load(Ordering::Acquire)
+            && (self.progress.is_cancelled() || self.abandoned.load(Ordering::Acquire))
+        {
             self.fail(cancelled());
         }
         self.failed.load(Ordering::Acquire)
@@ -97,7 +99,8 @@ impl Tally {
 
     /// What can be said about the source once it was read.
     pub fn checks(&self) -> Vec<Check> {
-        let mut said = format!("{}, {} bytes, all read completely", count(self.files(), "file"), self.bytes());
+        let mut said =
+            format!("{}, {} bytes, all read completely", count(self.files(), "file"), self.bytes());
         if self.kept() > 0 {
             said = format!(
                 "{}, {} bytes: {} bytes are unchanged since the previous backup and were reused, the rest was read completely",
@@ -108,7 +111,10 @@ impl Tally {
         }
         let vanished = self.vanished.load(Ordering::Acquire);
         if vanished > 0 {
-            said.push_str(&format!("; deleted while the backup ran, which is normal for this database: {}", count(vanished, "file")));
+            said.push_str(&format!(
+                "; deleted while the backup ran, which is normal for this database: {}",
+                count(vanished, "file")
+            ));
         }
         vec![Check::new("source_read", true, said)]
     }
@@ -163,7 +169,14 @@ impl Pending {
             return Err(io::Error::other("the backup has ended"));
         }
         match (self.open)() {
-            Ok(inner) => Ok(Some(Counted { inner, path: self.path, seen: 0, kept: self.kept, ended: false, ticket: self.ticket })),
+            Ok(inner) => Ok(Some(Counted {
+                inner,
+                path: self.path,
+                seen: 0,
+                kept: self.kept,
+                ended: false,
+                ticket: self.ticket,
+            })),
             Err(e) if self.may_vanish && e.kind() == io::ErrorKind::NotFound => {
                 tally.vanished.fetch_add(1, Ordering::AcqRel);
                 Ok(None)
@@ -177,7 +190,11 @@ impl Pending {
 }
 
 fn unreadable(doing: &str, path: &Path, e: &io::Error) -> Error {
-    Error::failed(ErrorCode::SourceUnreadable, format!("{doing} {} for the backup: {e}", path.display())).with_inside(format!("{e:?}"))
+    Error::failed(
+        ErrorCode::SourceUnreadable,
+        format!("{doing} {} for the backup: {e}", path.display()),
+    )
+    .with_inside(format!("{e:?}"))
 }
 
 /// A reader that counts. The field order matters: the reader is gone before its ticket is given
@@ -192,7 +209,8 @@ pub struct Counted {
 }
 
 impl Counted {
-    /// Reads the next head of a file that comes as chunks. Content that is left out counts as read, since its source has read it.
+    /// Reads the next head of a file that comes as chunks. Content that is left out counts as read,
+    /// since its source has read it.
     pub fn next_chunk(&mut self) -> io::Result<Option<ChunkHead>> {
         let head = self.checked(ChunkHead::read)?;
         match head {
@@ -203,7 +221,10 @@ impl Counted {
         Ok(head)
     }
 
-    fn checked<T>(&mut self, read: impl FnOnce(&mut Box<dyn Read + Send>) -> io::Result<T>) -> io::Result<T> {
+    fn checked<T>(
+        &mut self,
+        read: impl FnOnce(&mut Box<dyn Read + Send>) -> io::Result<T>,
+    ) -> io::Result<T> {
         if self.ticket.0.is_over() {
             return Err(io::Error::other("the backup has ended"));
         }
@@ -245,7 +266,10 @@ impl Drop for Counted {
     fn drop(&mut self) {
         let tally = &self.ticket.0;
         if !self.ended && !tally.is_over() {
-            tally.fail(Error::failed(ErrorCode::SourceUnread, format!("{} was closed before it was read completely", self.path.display())));
+            tally.fail(Error::failed(
+                ErrorCode::SourceUnread,
+                format!("{} was closed before it was read completely", self.path.display()),
+            ));
         }
     }
 }
@@ -280,7 +304,10 @@ impl Order {
     pub fn admit(&mut self, entry: &Entry) -> Result<()> {
         let path = &entry.path;
         let refuse = |why: &str| {
-            Err(Error::failed(ErrorCode::SourceInvalid, format!("the source has an invalid entry \"{}\": {why}", path.display())))
+            Err(Error::failed(
+                ErrorCode::SourceInvalid,
+                format!("the source has an invalid entry \"{}\": {why}", path.display()),
+            ))
         };
         if let Err(why) = plain(path) {
             return refuse(why);
@@ -288,7 +315,14 @@ impl Order {
         if self.last.as_ref().is_some_and(|last| path <= last) {
             return refuse("entries must be sorted by path, without duplicates");
         }
-        if !self.based && !matches!(&entry.kind, EntryKind::File { keep: Keep::Nothing, .. } | EntryKind::Dir | EntryKind::Symlink { .. }) {
+        if !self.based
+            && !matches!(
+                &entry.kind,
+                EntryKind::File { keep: Keep::Nothing, .. }
+                    | EntryKind::Dir
+                    | EntryKind::Symlink { .. }
+            )
+        {
             return refuse("it refers to an earlier snapshot, but there is none");
         }
         self.last = Some(path.clone());
@@ -301,7 +335,10 @@ pub fn admit_label(label: &SnapshotLabel) -> Result<()> {
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     match !label.kind.is_empty() && label.kind.chars().all(plain) {
         true => Ok(()),
-        false => Err(Error::invalid("kind", "the kind of a backup can only have letters, digits, - and _")),
+        false => Err(Error::invalid(
+            "kind",
+            "the kind of a backup can only have letters, digits, - and _",
+        )),
     }
 }
 
@@ -317,7 +354,18 @@ mod tests {
 
     #[test]
     fn paths_are_relative_plain_and_in_order() {
-        for bad in ["", "/a", "..", "a/../b", "./a", "a//b", "a/", "mainstay.json", "mainstay.json/x", "mainstay.files"] {
+        for bad in [
+            "",
+            "/a",
+            "..",
+            "a/../b",
+            "./a",
+            "a//b",
+            "a/",
+            "mainstay.json",
+            "mainstay.json/x",
+            "mainstay.files",
+        ] {
             assert!(Order::default().admit(&dir(bad)).is_err(), "{bad}");
         }
         let mut order = Order::default();

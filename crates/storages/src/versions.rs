@@ -22,21 +22,44 @@ impl OpenStorages {
     fn present(&self, spec: &StorageSpec, limits: Limits) -> Result<Option<Arc<Client>>> {
         let Place::S3(place) = &spec.place else { return Ok(None) };
         let place = S3Place { as_of: None, ..place.clone() };
-        Ok(Some(Arc::new(Client::new(&spec.name, &place, spec.secret.as_ref(), limits, self.paces.of(spec))?)))
+        Ok(Some(Arc::new(Client::new(
+            &spec.name,
+            &place,
+            spec.secret.as_ref(),
+            limits,
+            self.paces.of(spec),
+        )?)))
     }
 }
 
 #[async_trait]
 impl Versions for OpenStorages {
-    async fn deletions(&self, spec: &StorageSpec, expected: Option<Vec<Expected>>) -> Result<Option<Vec<Deletion>>> {
+    async fn deletions(
+        &self,
+        spec: &StorageSpec,
+        expected: Option<Vec<Expected>>,
+    ) -> Result<Option<Vec<Deletion>>> {
         // A user is waiting.
-        let Some(client) = self.present(spec, Limits { patience: self.limits.patience / 4, ..self.limits })? else { return Ok(None) };
+        let Some(client) =
+            self.present(spec, Limits { patience: self.limits.patience / 4, ..self.limits })?
+        else {
+            return Ok(None);
+        };
         let edition = spec.edition;
-        self.pool.run(Lane::Ask, move |_| S3::find_deletions(&client, expected.as_deref(), edition)).await
+        self.pool
+            .run(Lane::Ask, move |_| S3::find_deletions(&client, expected.as_deref(), edition))
+            .await
     }
 
-    async fn undelete(&self, spec: &StorageSpec, as_of: Time, progress: &Progress) -> Result<Undeleted> {
-        let client = self.present(spec, self.limits)?.ok_or_else(|| Error::invalid("storage", "only s3 keeps old versions"))?;
+    async fn undelete(
+        &self,
+        spec: &StorageSpec,
+        as_of: Time,
+        progress: &Progress,
+    ) -> Result<Undeleted> {
+        let client = self
+            .present(spec, self.limits)?
+            .ok_or_else(|| Error::invalid("storage", "only s3 keeps old versions"))?;
         let lister = client.clone();
         let mut done = Undeleted::default();
         for spot in self.pool.run(Lane::Ask, move |_| S3::repositories_ever(lister)).await? {

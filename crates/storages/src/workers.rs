@@ -1,4 +1,5 @@
-//! Threads that do the same work on many inputs. Results come in the order of the inputs, and only a few are under way at a time.
+//! Threads that do the same work on many inputs. Results come in the order of the inputs, and only
+//! a few are under way at a time.
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use mainstay_drivers::background::SpareProcessor;
@@ -16,8 +17,8 @@ use std::{
 const MOST_PROCESSORS: usize = 8;
 /// A result from the spare processor that is this late is computed again.
 const SPARE_TIMEOUT: Duration = Duration::from_millis(50);
-/// After a job that took this long, that processor is busy. A thread that is held up there may have a lock of the allocator, which all
-/// threads need, so it stays away for a while.
+/// After a job that took this long, that processor is busy. A thread that is held up there may have
+/// a lock of the allocator, which all threads need, so it stays away for a while.
 const SPARE_BUSY: Duration = Duration::from_millis(200);
 const SPARE_PAUSE: Duration = Duration::from_secs(20);
 
@@ -52,8 +53,18 @@ pub struct Workers<I, O> {
 
 impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
     /// At most `window` inputs are under way.
-    pub fn new(threads: usize, window: usize, work: impl Fn(&I) -> Result<O> + Send + Sync + 'static) -> Result<Self> {
-        let mut workers = Workers { work: Arc::new(work), queue: unbounded(), pending: VecDeque::new(), window, threads: vec![] };
+    pub fn new(
+        threads: usize,
+        window: usize,
+        work: impl Fn(&I) -> Result<O> + Send + Sync + 'static,
+    ) -> Result<Self> {
+        let mut workers = Workers {
+            work: Arc::new(work),
+            queue: unbounded(),
+            pending: VecDeque::new(),
+            window,
+            threads: vec![],
+        };
         for _ in 0..threads {
             let jobs = workers.queue.1.clone();
             let work = workers.work.clone();
@@ -62,14 +73,16 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
         Ok(workers)
     }
 
-    /// Adds a thread for the time in which the processor that was left to the databases is idle. The work must have no effects, as it
-    /// may be done twice.
+    /// Adds a thread for the time in which the processor that was left to the databases is idle.
+    /// The work must have no effects, as it may be done twice.
     pub fn with_spare_processor(self) -> Result<Self> {
         if let Some(spare) = SpareProcessor::find() {
             let jobs = self.queue.1.clone();
             let work = self.work.clone();
             // Never joined: it may stand still for long.
-            thread::Builder::new().name("backup spare".into()).spawn(move || spare.use_while_idle().then(|| serve(&jobs, &work, true)))?;
+            thread::Builder::new()
+                .name("backup spare".into())
+                .spawn(move || spare.use_while_idle().then(|| serve(&jobs, &work, true)))?;
         }
         Ok(self)
     }
@@ -80,7 +93,8 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
         let input = Arc::new(input);
         let (sender, reply) = bounded(1);
         let is_on_spare = Arc::<AtomicBool>::default();
-        let job = Job { input: Arc::downgrade(&input), reply: sender, is_on_spare: is_on_spare.clone() };
+        let job =
+            Job { input: Arc::downgrade(&input), reply: sender, is_on_spare: is_on_spare.clone() };
         self.queue.0.send(job).map_err(|_| ended_early())?;
         self.pending.push_back(Pending { input, reply, is_on_spare });
         Ok(oldest)
@@ -88,12 +102,17 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
 
     /// The oldest input with its result; `None` if nothing is under way.
     pub fn pop(&mut self) -> Result<Option<(Arc<I>, O)>> {
-        let Some(Pending { input, reply, is_on_spare }) = self.pending.pop_front() else { return Ok(None) };
+        let Some(Pending { input, reply, is_on_spare }) = self.pending.pop_front() else {
+            return Ok(None);
+        };
         let result = loop {
             match reply.recv_timeout(SPARE_TIMEOUT) {
                 Ok(result) => break result,
-                Err(RecvTimeoutError::Timeout) if is_on_spare.load(Ordering::Relaxed) => break (self.work)(&input),
-                Err(RecvTimeoutError::Timeout) if !self.threads.iter().all(JoinHandle::is_finished) => {}
+                Err(RecvTimeoutError::Timeout) if is_on_spare.load(Ordering::Relaxed) => {
+                    break (self.work)(&input);
+                }
+                Err(RecvTimeoutError::Timeout)
+                    if !self.threads.iter().all(JoinHandle::is_finished) => {}
                 Err(_) => break Err(ended_early()),
             }
         };
@@ -101,7 +120,11 @@ impl<I: Send + Sync + 'static, O: Send + 'static> Workers<I, O> {
     }
 
     /// Passes the result of each input to `take`, up to the first error.
-    pub fn for_each(mut self, inputs: impl IntoIterator<Item = I>, mut take: impl FnMut(O) -> Result<()>) -> Result<()> {
+    pub fn for_each(
+        mut self,
+        inputs: impl IntoIterator<Item = I>,
+        mut take: impl FnMut(O) -> Result<()>,
+    ) -> Result<()> {
         for input in inputs {
             self.push(input)?.map_or(Ok(()), |(_, result)| take(result))?;
         }
@@ -164,7 +187,8 @@ mod tests {
 
     #[test]
     fn a_panic_is_an_error() {
-        let mut workers = Workers::new(1, 2, |_: &u8| -> Result<()> { panic!("on purpose") }).unwrap();
+        let mut workers =
+            Workers::new(1, 2, |_: &u8| -> Result<()> { panic!("on purpose") }).unwrap();
         for n in 0..2 {
             workers.push(n).unwrap();
         }
@@ -186,7 +210,10 @@ mod tests {
         .unwrap();
         let jobs = workers.queue.1.clone();
         let work = workers.work.clone();
-        thread::Builder::new().name("spare".into()).spawn(move || serve(&jobs, &work, true)).unwrap();
+        thread::Builder::new()
+            .name("spare".into())
+            .spawn(move || serve(&jobs, &work, true))
+            .unwrap();
         let mut n = 0;
         while reports.is_empty() {
             workers.push(n).unwrap();

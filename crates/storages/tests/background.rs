@@ -1,4 +1,5 @@
-//! A backup leaves one processor free, except for its thread that uses only idle time. A restore uses all processors.
+//! A backup leaves one processor free, except for its thread that uses only idle time. A restore
+//! uses all processors.
 
 mod common;
 
@@ -18,7 +19,9 @@ fn processors() -> BTreeMap<u32, (String, u32)> {
         let stat = fs::read_to_string(task.join("stat")).ok()?;
         let (head, _) = stat.rsplit_once(") ")?;
         let (id, name) = head.split_once(" (")?;
-        let allowed = rustix::thread::sched_getaffinity(rustix::process::Pid::from_raw(id.parse().ok()?)).ok()?;
+        let allowed =
+            rustix::thread::sched_getaffinity(rustix::process::Pid::from_raw(id.parse().ok()?))
+                .ok()?;
         Some((id.parse().ok()?, (name.to_owned(), allowed.count())))
     };
     fs::read_dir("/proc/self/task").unwrap().flatten().filter_map(|t| of(&t.path())).collect()
@@ -44,9 +47,15 @@ impl io::Read for Looking {
 
 fn looking(seen: &Seen) -> Box<dyn Source> {
     let seen = seen.clone();
-    let open: Opener = Box::new(move || Ok(Box::new(Looking(seen, io::Cursor::new(noise(5, 3_000_000))))));
+    let open: Opener =
+        Box::new(move || Ok(Box::new(Looking(seen, io::Cursor::new(noise(5, 3_000_000))))));
     let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-    list([Step::Entry(Entry { path: "a".into(), mode: 0o600, mtime: mainstay_model::Time(0), kind })])
+    list([Step::Entry(Entry {
+        path: "a".into(),
+        mode: 0o600,
+        mtime: mainstay_model::Time(0),
+        kind,
+    })])
 }
 
 struct Listening(Arc<Mutex<Vec<u32>>>);
@@ -72,19 +81,34 @@ async fn a_backup_leaves_a_processor_and_a_restore_does_not() {
     let before: Vec<u32> = processors().into_keys().collect();
     let seen = Seen::default();
     let stored = place.storage.put(&label(), looking(&seen), &quiet()).await.unwrap();
-    assert!(seen.0.lock().unwrap().iter().all(|count| *count == fewer), "the reader: {:?}", seen.0.lock().unwrap());
+    assert!(
+        seen.0.lock().unwrap().iter().all(|count| *count == fewer),
+        "the reader: {:?}",
+        seen.0.lock().unwrap()
+    );
     let threads = seen.1.lock().unwrap().clone();
-    let begun: Vec<_> = threads.iter().filter(|(id, (name, _))| !before.contains(id) && !name.starts_with("tokio")).collect();
-    let (spare, others): (Vec<_>, Vec<_>) = begun.into_iter().partition(|(_, (name, _))| name == "backup spare");
+    let begun: Vec<_> = threads
+        .iter()
+        .filter(|(id, (name, _))| !before.contains(id) && !name.starts_with("tokio"))
+        .collect();
+    let (spare, others): (Vec<_>, Vec<_>) =
+        begun.into_iter().partition(|(_, (name, _))| name == "backup spare");
     assert!(others.len() >= 3, "{others:?}");
     assert!(others.iter().all(|(_, (_, count))| *count == fewer), "{others:?}");
     assert_eq!(spare.len(), usize::from(normal > 1));
 
     let restored = Arc::new(Mutex::new(vec![]));
-    place.storage.get(&stored.snapshot, Arc::new(Listening(restored.clone())), &quiet()).await.unwrap();
+    place
+        .storage
+        .get(&stored.snapshot, Arc::new(Listening(restored.clone())), &quiet())
+        .await
+        .unwrap();
     assert_eq!(*restored.lock().unwrap(), [normal]);
     let left = processors();
-    assert!(left.values().all(|(name, count)| *count == normal || name.starts_with("backup")), "{left:?}");
+    assert!(
+        left.values().all(|(name, count)| *count == normal || name.starts_with("backup")),
+        "{left:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,18 +117,31 @@ async fn borg_is_the_first_to_go_when_memory_runs_out() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let storage = borg::storages(dir.path()).open(&borg::in_directory(&dir.path().join("r"), PAGES), true).await.unwrap();
+    let storage = borg::storages(dir.path())
+        .open(&borg::in_directory(&dir.path().join("r"), PAGES), true)
+        .await
+        .unwrap();
     let children = Arc::new(Mutex::new(vec![]));
     let found = children.clone();
     let at = dir.path().to_str().unwrap().to_owned();
     let open: Opener = Box::new(move || {
-        for (pid, line) in borg::processes_with(&at).into_iter().filter(|(_, line)| line.contains(" create ")) {
-            found.lock().unwrap().push((line, fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).unwrap()));
+        for (pid, line) in
+            borg::processes_with(&at).into_iter().filter(|(_, line)| line.contains(" create "))
+        {
+            found
+                .lock()
+                .unwrap()
+                .push((line, fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).unwrap()));
         }
         Ok(Box::new(io::Cursor::new(vec![1; 1000])))
     });
     let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-    let source = list([Step::Entry(Entry { path: "a".into(), mode: 0o600, mtime: mainstay_model::Time(0), kind })]);
+    let source = list([Step::Entry(Entry {
+        path: "a".into(),
+        mode: 0o600,
+        mtime: mainstay_model::Time(0),
+        kind,
+    })]);
     storage.put(&label(), source, &quiet()).await.unwrap();
     let children = children.lock().unwrap();
     assert!(!children.is_empty(), "{children:?}");

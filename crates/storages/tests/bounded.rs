@@ -18,7 +18,11 @@ async fn a_large_stream_goes_through_little_memory() {
     const BYTES: u64 = 300 << 20;
     let place = local(Chunking::Fixed(1 << 20)).await;
     let open: Opener = Box::new(|| Ok(Box::new(Noise { state: 1, left: BYTES })));
-    let stored = place.storage.put(&label(), list([file_with("dump", None, false, open)]), &quiet()).await.unwrap();
+    let stored = place
+        .storage
+        .put(&label(), list([file_with("dump", None, false, open)]), &quiet())
+        .await
+        .unwrap();
     assert_eq!(stored.data_bytes, BYTES);
     let written = peak();
     let sink = Void::default();

@@ -1,5 +1,5 @@
-//! A storage's bandwidth limit, with real transfers. The tests assert only the minimum time for the bytes that the limiter counted, so a
-//! slow machine cannot fail them.
+//! A storage's bandwidth limit, with real transfers. The tests assert only the minimum time for the
+//! bytes that the limiter counted, so a slow machine cannot fail them.
 
 mod common;
 
@@ -22,8 +22,8 @@ fn source(seed: u64) -> Box<dyn Source> {
     list([file("a", noise(seed, BYTES)), file("b", noise(seed + 1, 1000))])
 }
 
-/// Does `work`; how many bytes it moved, and that they took their time. The tenth is what a pause before
-/// it leaves over.
+/// Does `work`; how many bytes it moved, and that they took their time. The tenth is what a pause
+/// before it leaves over.
 async fn in_time<T>(storage: &Arc<dyn Storage>, work: impl Future<Output = T>) -> (T, u64) {
     let before = storage.moved();
     let begun = Instant::now();
@@ -31,7 +31,10 @@ async fn in_time<T>(storage: &Arc<dyn Storage>, work: impl Future<Output = T>) -
     let moved = storage.moved() - before;
     let seconds = begun.elapsed().as_secs_f64();
     let least = (moved as f64 - 2.0 * 65_536.0) / RATE as f64 - 0.2;
-    assert!(seconds >= least, "{moved} bytes in {seconds} s, at {RATE} bytes a second {least} s at least");
+    assert!(
+        seconds >= least,
+        "{moved} bytes in {seconds} s, at {RATE} bytes a second {least} s at least"
+    );
     (done, moved)
 }
 
@@ -44,12 +47,19 @@ async fn keeps_to_its_rate(storages: &OpenStorages, reference: RepositoryRef) {
     // What was written was read back.
     assert!(up as usize >= 2 * BYTES, "{up}");
     let sink = Collect::default();
-    let (got, down) = in_time(&storage, storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet())).await;
+    let (got, down) =
+        in_time(&storage, storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet())).await;
     got.unwrap();
     assert!(down as usize >= BYTES, "{down}");
     assert!(sink.0.lock().unwrap().files["a"] == noise(1, BYTES), "{down}");
 
-    let other = storages.open(&RepositoryRef { cluster: mainstay_model::ClusterId::new(), ..reference.clone() }, true).await.unwrap();
+    let other = storages
+        .open(
+            &RepositoryRef { cluster: mainstay_model::ClusterId::new(), ..reference.clone() },
+            true,
+        )
+        .await
+        .unwrap();
     let reading = quiet();
     let writing = quiet();
     let both = async {
@@ -94,10 +104,15 @@ async fn a_borg_repository() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    keeps_to_its_rate(&borg::storages(dir.path()), borg::in_directory(&dir.path().join("repositories"), PAGES)).await;
+    keeps_to_its_rate(
+        &borg::storages(dir.path()),
+        borg::in_directory(&dir.path().join("repositories"), PAGES),
+    )
+    .await;
 }
 
-/// Over ssh it is Borg's own limit that holds what it sends: the run has to come to a good end with it.
+/// Over ssh it is Borg's own limit that holds what it sends: the run has to come to a good end with
+/// it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_borg_repository_of_another_machine() {
     let Some(server) = borg::Sshd::start(false) else { return };
@@ -106,7 +121,11 @@ async fn a_borg_repository_of_another_machine() {
     let storage = storages.open(&held(server.reference(PAGES)), true).await.unwrap();
     let begun = Instant::now();
     let stored = storage.put(&label(), source(1), &quiet()).await.unwrap();
-    assert!(begun.elapsed().as_secs_f64() >= BYTES as f64 / RATE as f64 - 0.2, "{:?}", begun.elapsed());
+    assert!(
+        begun.elapsed().as_secs_f64() >= BYTES as f64 / RATE as f64 - 0.2,
+        "{:?}",
+        begun.elapsed()
+    );
     let (got, _) = in_time(&storage, storage.verify(&stored.snapshot, Depth::Data, &quiet())).await;
     got.unwrap();
 }

@@ -1,5 +1,8 @@
 //! kill -9 in the middle of a large upload: nothing of it is left once Mainstay runs again.
-#![allow(clippy::disallowed_methods, reason = "the process that is killed is this test's own program")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the process that is killed is this test's own program"
+)]
 
 mod common;
 
@@ -35,14 +38,20 @@ async fn uploads_until_it_is_killed() {
 
 fn start(notes: &Path, reference: &RepositoryRef) -> Child {
     let mut child = Command::new(std::env::current_exe().unwrap());
-    child.args(["uploads_until_it_is_killed", "--exact", "--nocapture"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    child
+        .args(["uploads_until_it_is_killed", "--exact", "--nocapture"])
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
     child.env(TASK, serde_json::to_string(&(notes, reference)).unwrap()).spawn().unwrap()
 }
 
 /// Keys and ids of the uploads that were begun and have not ended.
 fn unfinished(server: &Moto) -> Vec<(String, String)> {
     let said = server.ask("GET", "parts?uploads");
-    let inside = |text: &str, tag: &str| text.split_once(&format!("<{tag}>")).unwrap().1.split_once('<').unwrap().0.to_owned();
+    let inside = |text: &str, tag: &str| {
+        text.split_once(&format!("<{tag}>")).unwrap().1.split_once('<').unwrap().0.to_owned()
+    };
     said.split("<Upload>").skip(1).map(|u| (inside(u, "Key"), inside(u, "UploadId"))).collect()
 }
 
@@ -75,7 +84,10 @@ async fn killed() -> Option<Stand> {
     let reference = server.reference("parts");
     // Slowly, so that there is a middle.
     let limits = Limits { bandwidth: Some(6_000_000), ..Limits::default() };
-    let slow = RepositoryRef { storage: StorageSpec { limits, ..reference.storage.clone() }, ..reference.clone() };
+    let slow = RepositoryRef {
+        storage: StorageSpec { limits, ..reference.storage.clone() },
+        ..reference.clone()
+    };
     let mut child = start(notes.path(), &slow);
     in_the_middle(&server, &mut child).await;
     child.kill().unwrap();
@@ -94,7 +106,8 @@ async fn the_next_process_takes_it_back_and_makes_the_backup() {
     storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
     assert_eq!(unfinished(&s.server), []);
     // Whose locks are its own is noted for good.
-    let left: Vec<_> = walk(s.notes.path()).into_iter().filter(|file| !file.ends_with("owner")).collect();
+    let left: Vec<_> =
+        walk(s.notes.path()).into_iter().filter(|file| !file.ends_with("owner")).collect();
     assert!(left.is_empty(), "{left:?}");
 }
 

@@ -6,16 +6,34 @@ use sqlx::AnyConnection;
 
 const KIND: &str = "accounts";
 
-pub async fn put(conn: &mut AnyConnection, sealer: &Sealer, cluster: &ClusterId, accounts: &Accounts) -> Result<()> {
+pub async fn put(
+    conn: &mut AnyConnection,
+    sealer: &Sealer,
+    cluster: &ClusterId,
+    accounts: &Accounts,
+) -> Result<()> {
     secrets::put(conn, sealer, cluster.as_str(), KIND, &Secret::new(doc::write(accounts)?)).await?;
     // So that it is among the changes of the cluster.
-    sqlx::query("UPDATE clusters SET doc = doc WHERE id = $1").bind(cluster.as_str()).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("UPDATE clusters SET doc = doc WHERE id = $1")
+        .bind(cluster.as_str())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
-pub async fn get(conn: &mut AnyConnection, sealer: &Sealer, cluster: &ClusterId) -> Result<Accounts> {
+pub async fn get(
+    conn: &mut AnyConnection,
+    sealer: &Sealer,
+    cluster: &ClusterId,
+) -> Result<Accounts> {
     let secret = secrets::get(conn, sealer, cluster.as_str(), KIND).await?;
-    let secret = secret.ok_or_else(|| Error::not_found("accounts of the cluster", cluster.as_str()))?;
+    let secret =
+        secret.ok_or_else(|| Error::not_found("accounts of the cluster", cluster.as_str()))?;
     // serde's message may quote what it read, so it is not passed on.
-    serde_json::from_str(secret.reveal())
-        .map_err(|_| Error::integrity(format!("the accounts of {cluster} in Mainstay's database are not readable")))
+    serde_json::from_str(secret.reveal()).map_err(|_| {
+        Error::integrity(format!(
+            "the accounts of {cluster} in Mainstay's database are not readable"
+        ))
+    })
 }

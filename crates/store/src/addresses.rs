@@ -16,12 +16,20 @@ pub async fn take(conn: &mut AnyConnection, owner: &str, first_host_number: i64)
     if let Some(number) = has.fetch_optional(&mut *conn).await.map_err(error)? {
         return Ok(number);
     }
-    let free: i64 = sqlx::query_scalar(FREE).bind(first_host_number.max(1)).fetch_one(&mut *conn).await.map_err(error)?;
+    let free: i64 = sqlx::query_scalar(FREE)
+        .bind(first_host_number.max(1))
+        .fetch_one(&mut *conn)
+        .await
+        .map_err(error)?;
     if free > LAST {
-        let message = format!("all {LAST} addresses of this installation are in use; delete clusters or nodes that you no longer need");
+        let message = format!(
+            "all {LAST} addresses of this installation are in use; delete clusters or nodes that you no longer need"
+        );
         return Err(Error::new(Kind::NoSpace, ErrorCode::NoAddress, message));
     }
-    let insert = sqlx::query("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)").bind(owner).bind(free);
+    let insert = sqlx::query("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)")
+        .bind(owner)
+        .bind(free);
     insert.execute(conn).await.map_err(error)?;
     Ok(free)
 }
@@ -35,18 +43,28 @@ pub async fn take_this(conn: &mut AnyConnection, owner: &str, host_number: i64) 
     if !(1..=LAST).contains(&host_number) || all.iter().any(|(_, n)| *n == host_number) {
         return Ok(false);
     }
-    let insert = sqlx::query("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)").bind(owner).bind(host_number);
+    let insert = sqlx::query("INSERT INTO addresses (owner, host_number) VALUES ($1, $2)")
+        .bind(owner)
+        .bind(host_number);
     insert.execute(conn).await.map_err(error)?;
     Ok(true)
 }
 
 /// Done as well when the owner has none.
 pub async fn release(conn: &mut AnyConnection, owner: &str) -> Result<()> {
-    sqlx::query("DELETE FROM addresses WHERE owner = $1").bind(owner).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM addresses WHERE owner = $1")
+        .bind(owner)
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 /// Every owner with its host number, by number.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<(String, i64)>> {
-    let rows = sqlx::query("SELECT owner, host_number FROM addresses ORDER BY host_number").fetch_all(conn).await.map_err(error)?;
+    let rows = sqlx::query("SELECT owner, host_number FROM addresses ORDER BY host_number")
+        .fetch_all(conn)
+        .await
+        .map_err(error)?;
     rows.iter().map(|r| Ok((r.try_get(0).map_err(error)?, r.try_get(1).map_err(error)?))).collect()
 }

@@ -1,5 +1,5 @@
-//! Alerts. A condition is open at most once: a unique index on its kind and object ensures that, even if it is reported
-//! twice at the same time.
+//! Alerts. A condition is open at most once: a unique index on its kind and object ensures that,
+//! even if it is reported twice at the same time.
 
 use crate::{
     Page, Paging, doc,
@@ -40,41 +40,76 @@ pub async fn insert(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, ErrorCode::AlreadyRaised, || format!("the alert {} of {} is already active", c.kind.as_str(), c.object_name)))
+        .map_err(|e| {
+            taken(e, ErrorCode::AlreadyRaised, || {
+                format!("the alert {} of {} is already active", c.kind.as_str(), c.object_name)
+            })
+        })
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &AlertId) -> Result<Alert> {
-    let row = sqlx::query("SELECT doc FROM alerts WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM alerts WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("alert", id.as_str()))?)
 }
 
 /// The alert of a condition, while it holds.
-pub async fn open(conn: &mut AnyConnection, kind: AlertKind, object: &str) -> Result<Option<Alert>> {
+pub async fn open(
+    conn: &mut AnyConnection,
+    kind: AlertKind,
+    object: &str,
+) -> Result<Option<Alert>> {
     let sql = "SELECT doc FROM alerts WHERE kind = $1 AND object = $2 AND cleared_at IS NULL";
-    let row = sqlx::query(sql).bind(kind.as_str()).bind(object).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query(sql)
+        .bind(kind.as_str())
+        .bind(object)
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     row.as_ref().map(doc::read).transpose()
 }
 
 /// Every condition that holds, of every project, oldest first.
 pub async fn all_open(conn: &mut AnyConnection) -> Result<Vec<Alert>> {
-    let mut open: Vec<Alert> = doc::read_all(&sqlx::query(OPEN).fetch_all(conn).await.map_err(error)?)?;
+    let mut open: Vec<Alert> =
+        doc::read_all(&sqlx::query(OPEN).fetch_all(conn).await.map_err(error)?)?;
     open.sort_by(|a, b| a.id.cmp(&b.id));
     Ok(open)
 }
 
 /// Writes what may change: what it is about stays.
 pub async fn update(conn: &mut AnyConnection, alert: &Alert) -> Result<()> {
-    let update = sqlx::query("UPDATE alerts SET cleared_at = $2, doc = $3 WHERE id = $1").bind(alert.id.as_str());
-    let done = update.bind(alert.cleared_at.map(Time::micros)).bind(doc::write(alert)?).execute(conn).await.map_err(error)?;
-    if done.rows_affected() == 0 { Err(Error::not_found("alert", alert.id.as_str())) } else { Ok(()) }
+    let update = sqlx::query("UPDATE alerts SET cleared_at = $2, doc = $3 WHERE id = $1")
+        .bind(alert.id.as_str());
+    let done = update
+        .bind(alert.cleared_at.map(Time::micros))
+        .bind(doc::write(alert)?)
+        .execute(conn)
+        .await
+        .map_err(error)?;
+    if done.rows_affected() == 0 {
+        Err(Error::not_found("alert", alert.id.as_str()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Newest first.
-pub async fn list(conn: &mut AnyConnection, filter: &AlertFilter, paging: &Paging) -> Result<Page<Alert>> {
+pub async fn list(
+    conn: &mut AnyConnection,
+    filter: &AlertFilter,
+    paging: &Paging,
+) -> Result<Page<Alert>> {
     let select = Select::new("SELECT doc FROM alerts")
         .and_if("project = ?", filter.project.as_ref().map(ToString::to_string))?
         // Of what clusters share the document names them.
-        .and_if_both("(cluster = ? OR doc LIKE ?)", filter.cluster.as_ref().map(|id| (id.to_string(), format!("%\"{id}\"%"))))?
+        .and_if_both(
+            "(cluster = ? OR doc LIKE ?)",
+            filter.cluster.as_ref().map(|id| (id.to_string(), format!("%\"{id}\"%"))),
+        )?
         .after("(raised_at, id) < (?, ?)", paging.after(LIST)?)?;
     let select = match filter.open {
         None => select,
@@ -87,6 +122,7 @@ pub async fn list(conn: &mut AnyConnection, filter: &AlertFilter, paging: &Pagin
 
 /// Forgets what was cleared before an instant.
 pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<u64> {
-    let delete = sqlx::query("DELETE FROM alerts WHERE cleared_at IS NOT NULL AND cleared_at < $1").bind(before.micros());
+    let delete = sqlx::query("DELETE FROM alerts WHERE cleared_at IS NOT NULL AND cleared_at < $1")
+        .bind(before.micros());
     Ok(delete.execute(conn).await.map_err(error)?.rows_affected())
 }

@@ -1,12 +1,15 @@
 //! The audit log: append-only and tamper-evident.
 //!
-//! Each row has a hash of the previous row's hash and its own text, and the head of the chain is stored separately. So [`verify`] detects a
-//! row that was edited, deleted or inserted, and a truncated log. The chain has no key: anyone who can write the whole database can
-//! recompute it. The only protection against that is a hash stored elsewhere, which [`head`] provides.
+//! Each row has a hash of the previous row's hash and its own text, and the head of the chain is
+//! stored separately. So [`verify`] detects a row that was edited, deleted or inserted, and a
+//! truncated log. The chain has no key: anyone who can write the whole database can recompute it.
+//! The only protection against that is a hash stored elsewhere, which [`head`] provides.
 
 use crate::{Page, Paging, doc, error::error, select::Select};
 use aws_lc_rs::digest::{Context, SHA256};
-use mainstay_model::{AuditEntry, AuditResult, ClusterId, Error, ErrorCode, ProjectId, Result, Time};
+use mainstay_model::{
+    AuditEntry, AuditResult, ClusterId, Error, ErrorCode, ProjectId, Result, Time,
+};
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
 const LIST: &str = "audit";
@@ -55,14 +58,23 @@ pub async fn append(conn: &mut AnyConnection, entry: &AuditEntry) -> Result<()> 
     let hash = chain(&previous, seq, &text);
     insert(conn, seq, &entry, &text, &hash).await?;
     // Compare and set: should two ever append at once, the second must not fork the chain.
-    let set = sqlx::query("UPDATE audit_head SET seq = $1, hash = $2 WHERE one = 1 AND seq = $3").bind(seq).bind(hash).bind(last);
+    let set = sqlx::query("UPDATE audit_head SET seq = $1, hash = $2 WHERE one = 1 AND seq = $3")
+        .bind(seq)
+        .bind(hash)
+        .bind(last);
     match set.execute(conn).await.map_err(error)?.rows_affected() {
         1 => Ok(()),
         _ => Err(Error::internal("two audit entries were appended at once")),
     }
 }
 
-async fn insert(conn: &mut AnyConnection, seq: i64, entry: &AuditEntry, text: &str, hash: &str) -> Result<()> {
+async fn insert(
+    conn: &mut AnyConnection,
+    seq: i64,
+    entry: &AuditEntry,
+    text: &str,
+    hash: &str,
+) -> Result<()> {
     let sql = "INSERT INTO audit (seq, id, at, actor, action, project, object_kind, object_id, result, doc, hash) \
                VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)";
     sqlx::query(sql)
@@ -98,8 +110,12 @@ fn chain(previous: &str, seq: i64, text: &str) -> String {
 }
 
 async fn read_head(conn: &mut AnyConnection) -> Result<(i64, String)> {
-    let row = sqlx::query("SELECT seq, hash FROM audit_head WHERE one = 1").fetch_optional(conn).await.map_err(error)?;
-    let row = row.ok_or_else(|| Error::integrity("the end of the audit log's hash chain is missing"))?;
+    let row = sqlx::query("SELECT seq, hash FROM audit_head WHERE one = 1")
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
+    let row =
+        row.ok_or_else(|| Error::integrity("the end of the audit log's hash chain is missing"))?;
     Ok((row.try_get(0).map_err(error)?, row.try_get(1).map_err(error)?))
 }
 
@@ -110,11 +126,17 @@ pub async fn head(conn: &mut AnyConnection) -> Result<Head> {
 }
 
 /// Newest first, in the order they were appended, whatever the clock did.
-pub async fn list(conn: &mut AnyConnection, filter: &AuditFilter, paging: &Paging) -> Result<Page<AuditEntry>> {
+pub async fn list(
+    conn: &mut AnyConnection,
+    filter: &AuditFilter,
+    paging: &Paging,
+) -> Result<Page<AuditEntry>> {
     let (id, cluster) = match &filter.object {
         Some(ObjectFilter::Id(id)) => (Some(column(id)), None),
         // The document says whose part an object is.
-        Some(ObjectFilter::Cluster(id)) => (None, Some((id.to_string(), format!("%\"cluster\":\"{id}\"%")))),
+        Some(ObjectFilter::Cluster(id)) => {
+            (None, Some((id.to_string(), format!("%\"cluster\":\"{id}\"%"))))
+        }
         None => (None, None),
     };
     let select = Select::new("SELECT doc, seq FROM audit")
@@ -125,7 +147,8 @@ pub async fn list(conn: &mut AnyConnection, filter: &AuditFilter, paging: &Pagin
         .and_if("object_id = ?", id)?
         .and_if_both("(object_id = ? OR doc LIKE ?)", cluster)?
         .and_if("result = ?", filter.result.map(|r| r.as_str().to_string()))?
-        // The document is the only place that has it; an address holds nothing that a pattern knows.
+        // The document is the only place that has it; an address holds nothing that a pattern
+        // knows.
         .and_if("doc LIKE ?", filter.from.map(|ip| format!("%\"from\":\"{ip}\"%")))?
         .and_if("at >= ?", filter.since.map(Time::micros))?
         .and_if("at < ?", filter.until.map(Time::micros))?
@@ -147,7 +170,13 @@ pub async fn verify(conn: &mut AnyConnection) -> Result<u64> {
         // Only up to the end read above: rows appended meanwhile are the next call's.
         let sql = "SELECT doc, seq, hash, id, at, actor, action, project, object_kind, object_id, result \
                    FROM audit WHERE seq > $1 AND seq <= $2 ORDER BY seq LIMIT $3";
-        let rows = sqlx::query(sql).bind(seq).bind(end).bind(BATCH).fetch_all(&mut *conn).await.map_err(error)?;
+        let rows = sqlx::query(sql)
+            .bind(seq)
+            .bind(end)
+            .bind(BATCH)
+            .fetch_all(&mut *conn)
+            .await
+            .map_err(error)?;
         for row in &rows {
             hash = check(row, seq + 1, &hash)?;
             seq += 1;
@@ -156,7 +185,10 @@ pub async fn verify(conn: &mut AnyConnection) -> Result<u64> {
             break;
         }
     }
-    let beyond = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM audit WHERE seq < 1").fetch_one(&mut *conn).await.map_err(error)?;
+    let beyond = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM audit WHERE seq < 1")
+        .fetch_one(&mut *conn)
+        .await
+        .map_err(error)?;
     if seq != end || hash != end_hash || beyond != 0 {
         return Err(broken(seq + 1, "is missing, or the end of the hash chain was changed"));
     }
@@ -185,7 +217,15 @@ type Columns = (i64, [Option<String>; 7]);
 
 fn columns(row: &AnyRow) -> Result<Columns> {
     let text = |name: &str| row.try_get::<Option<String>, _>(name).map_err(error);
-    let texts = [text("id")?, text("actor")?, text("action")?, text("project")?, text("object_kind")?, text("object_id")?, text("result")?];
+    let texts = [
+        text("id")?,
+        text("actor")?,
+        text("action")?,
+        text("project")?,
+        text("object_kind")?,
+        text("object_id")?,
+        text("result")?,
+    ];
     Ok((row.try_get("at").map_err(error)?, texts))
 }
 
@@ -203,5 +243,6 @@ fn columns_of(entry: &AuditEntry) -> Columns {
 }
 
 fn broken(seq: i64, how: &str) -> Error {
-    Error::integrity(format!("entry {seq} of the audit log {how}")).with_code(ErrorCode::AuditBroken)
+    Error::integrity(format!("entry {seq} of the audit log {how}"))
+        .with_code(ErrorCode::AuditBroken)
 }

@@ -1,5 +1,5 @@
-//! Backups and their copies. The copies are in the backup's document. A second table repeats which storages hold one, so that backups can
-//! be queried by storage.
+//! Backups and their copies. The copies are in the backup's document. A second table repeats which
+//! storages hold one, so that backups can be queried by storage.
 
 use crate::{
     Page, Paging, doc,
@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 
 const LIST: &str = "backups";
 const NEWEST_FIRST: &str = " ORDER BY created_at DESC, id DESC";
-/// With `DISTINCT` or `ORDER BY cluster`, SQLite would scan all backups in the order of their clusters.
+/// With `DISTINCT` or `ORDER BY cluster`, SQLite would scan all backups in the order of their
+/// clusters.
 pub(crate) const LAPSED: &str = "SELECT cluster FROM backups WHERE lapses_at <= $1";
 /// This is true of every backup. It lets a search use the indexes that begin with the project.
 pub(crate) const IN_ANY_PROJECT: &str = "project IN (SELECT id FROM projects)";
@@ -49,7 +50,9 @@ pub async fn insert(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
         .bind(schedule(backup))
         .execute(&mut *conn)
         .await
-        .map_err(|e| taken(e, ErrorCode::AlreadyExists, || format!("a backup {} already exists", backup.id)))?;
+        .map_err(|e| {
+            taken(e, ErrorCode::AlreadyExists, || format!("a backup {} already exists", backup.id))
+        })?;
     insert_copies(conn, backup).await
 }
 
@@ -70,14 +73,20 @@ async fn insert_copies(conn: &mut AnyConnection, backup: &Backup) -> Result<()> 
             .execute(&mut *conn)
             .await
             .map_err(|e| {
-                taken(e, ErrorCode::CopyExists, || format!("backup {} has two copies in storage {}", backup.id, copy.storage_name))
+                taken(e, ErrorCode::CopyExists, || {
+                    format!("backup {} has two copies in storage {}", backup.id, copy.storage_name)
+                })
             })?;
     }
     Ok(())
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &BackupId) -> Result<Backup> {
-    let row = sqlx::query("SELECT doc FROM backups WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM backups WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("backup", id.as_str()))?)
 }
 
@@ -102,42 +111,63 @@ pub async fn update(conn: &mut AnyConnection, backup: &Backup) -> Result<()> {
     if done.rows_affected() == 0 {
         return Err(Error::not_found("backup", backup.id.as_str()));
     }
-    let delete = sqlx::query("DELETE FROM backup_copies WHERE backup = $1").bind(backup.id.as_str());
+    let delete =
+        sqlx::query("DELETE FROM backup_copies WHERE backup = $1").bind(backup.id.as_str());
     delete.execute(&mut *conn).await.map_err(error)?;
     insert_copies(conn, backup).await
 }
 
 /// Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, id: &BackupId) -> Result<()> {
-    sqlx::query("DELETE FROM backups WHERE id = $1").bind(id.as_str()).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM backups WHERE id = $1")
+        .bind(id.as_str())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 /// Newest first.
-pub async fn list(conn: &mut AnyConnection, filter: &BackupFilter, paging: &Paging) -> Result<Page<Backup>> {
+pub async fn list(
+    conn: &mut AnyConnection,
+    filter: &BackupFilter,
+    paging: &Paging,
+) -> Result<Page<Backup>> {
     let in_storage = "id IN (SELECT backup FROM backup_copies WHERE storage = ? AND status NOT IN ('failed', 'expired'))";
-    let both = filter.cluster.as_ref().zip(filter.recovered_from.as_ref()).map(|(own, source)| (own.to_string(), source.to_string()));
+    let both = filter
+        .cluster
+        .as_ref()
+        .zip(filter.recovered_from.as_ref())
+        .map(|(own, source)| (own.to_string(), source.to_string()));
     let select = Select::new("SELECT doc FROM backups")
         .and_if("project = ?", filter.project.as_ref().map(ToString::to_string))?
-        .and_if("cluster = ?", filter.cluster.as_ref().filter(|_| both.is_none()).map(ToString::to_string))?
+        .and_if(
+            "cluster = ?",
+            filter.cluster.as_ref().filter(|_| both.is_none()).map(ToString::to_string),
+        )?
         .and_if_both("cluster IN (?, ?)", both)?
         .and_if("status = ?", filter.status.map(|s| doc::word(&s)).transpose()?)?
         .and_if("kind = ?", filter.kind.map(|k| doc::word(&k)).transpose()?)?
         .and_if(in_storage, filter.storage.as_ref().map(ToString::to_string))?
         .after("(created_at, id) < (?, ?)", paging.after(LIST)?)?;
-    let is_by_status = filter.status.is_some() && filter.project.is_none() && filter.cluster.is_none();
+    let is_by_status =
+        filter.status.is_some() && filter.project.is_none() && filter.cluster.is_none();
     let select = if is_by_status { select.and(IN_ANY_PROJECT) } else { select };
     let items = select.docs(conn, NEWEST_FIRST, paging.rows()?).await?;
     Ok(Page::of(items, paging, LIST, |b: &Backup| (b.created_at.micros(), b.id.to_string())))
 }
 
-/// The newest one a restore may start from without a doubt ([`Backup::is_good`]). A safety backup holds what a
-/// restore replaced: it is the last good one only where there is no other.
+/// The newest one a restore may start from without a doubt ([`Backup::is_good`]). A safety backup
+/// holds what a restore replaced: it is the last good one only where there is no other.
 pub async fn last_good(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Option<Backup>> {
-    let others =
-        "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 AND kind <> 'pre_restore' ORDER BY created_at DESC, id DESC LIMIT 1";
+    let others = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 AND kind <> 'pre_restore' ORDER BY created_at DESC, id DESC LIMIT 1";
     let any = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 ORDER BY created_at DESC, id DESC LIMIT 1";
     for sql in [others, any] {
-        let row = sqlx::query(sql).bind(cluster.as_str()).fetch_optional(&mut *conn).await.map_err(error)?;
+        let row = sqlx::query(sql)
+            .bind(cluster.as_str())
+            .fetch_optional(&mut *conn)
+            .await
+            .map_err(error)?;
         if let Some(row) = row {
             return doc::read(&row).map(Some);
         }
@@ -152,62 +182,116 @@ pub async fn of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result
 }
 
 /// So many of one cluster, newest first.
-pub async fn newest(conn: &mut AnyConnection, cluster: &ClusterId, limit: i64) -> Result<Vec<Backup>> {
-    let sql = "SELECT doc FROM backups WHERE cluster = $1 ORDER BY created_at DESC, id DESC LIMIT $2";
-    doc::read_all(&sqlx::query(sql).bind(cluster.as_str()).bind(limit).fetch_all(conn).await.map_err(error)?)
+pub async fn newest(
+    conn: &mut AnyConnection,
+    cluster: &ClusterId,
+    limit: i64,
+) -> Result<Vec<Backup>> {
+    let sql =
+        "SELECT doc FROM backups WHERE cluster = $1 ORDER BY created_at DESC, id DESC LIMIT $2";
+    doc::read_all(
+        &sqlx::query(sql)
+            .bind(cluster.as_str())
+            .bind(limit)
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }
 
 /// So many of its good ones ([`Backup::is_good`]), newest first.
-pub async fn newest_good(conn: &mut AnyConnection, cluster: &ClusterId, limit: i64) -> Result<Vec<Backup>> {
+pub async fn newest_good(
+    conn: &mut AnyConnection,
+    cluster: &ClusterId,
+    limit: i64,
+) -> Result<Vec<Backup>> {
     let sql = "SELECT doc FROM backups WHERE cluster = $1 AND good = 1 ORDER BY created_at DESC, id DESC LIMIT $2";
-    doc::read_all(&sqlx::query(sql).bind(cluster.as_str()).bind(limit).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query(sql)
+            .bind(cluster.as_str())
+            .bind(limit)
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }
 
 /// Storages with a good copy of a good backup of the cluster.
-pub async fn storages_with_good(conn: &mut AnyConnection, cluster: &ClusterId) -> Result<Vec<StorageId>> {
+pub async fn storages_with_good(
+    conn: &mut AnyConnection,
+    cluster: &ClusterId,
+) -> Result<Vec<StorageId>> {
     let sql = "SELECT DISTINCT c.storage FROM backups b JOIN backup_copies c ON c.backup = b.id \
         WHERE b.cluster = $1 AND b.good = 1 AND c.status = 'completed' ORDER BY c.storage";
-    let rows: Vec<String> = sqlx::query_scalar(sql).bind(cluster.as_str()).fetch_all(conn).await.map_err(error)?;
+    let rows: Vec<String> =
+        sqlx::query_scalar(sql).bind(cluster.as_str()).fetch_all(conn).await.map_err(error)?;
     rows.into_iter().map(StorageId::try_from).collect()
 }
 
-/// Whether backups were stored there, as far as is known: good copies, or some that were there and are missed.
+/// Whether backups were stored there, as far as is known: good copies, or some that were there and
+/// are missed.
 pub async fn lie_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<bool> {
-    let good = "SELECT backup FROM backup_copies WHERE storage = $1 AND status = 'completed' LIMIT 1";
-    if sqlx::query(good).bind(storage.as_str()).fetch_optional(&mut *conn).await.map_err(error)?.is_some() {
+    let good =
+        "SELECT backup FROM backup_copies WHERE storage = $1 AND status = 'completed' LIMIT 1";
+    if sqlx::query(good)
+        .bind(storage.as_str())
+        .fetch_optional(&mut *conn)
+        .await
+        .map_err(error)?
+        .is_some()
+    {
         return Ok(true);
     }
     let missed = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $1 AND c.status = 'failed' \
         ORDER BY b.created_at DESC LIMIT 20";
-    let missed: Vec<Backup> = doc::read_all(&sqlx::query(missed).bind(storage.as_str()).fetch_all(conn).await.map_err(error)?)?;
+    let missed: Vec<Backup> = doc::read_all(
+        &sqlx::query(missed).bind(storage.as_str()).fetch_all(conn).await.map_err(error)?,
+    )?;
     Ok(missed.iter().flat_map(|b| &b.copies).any(|c| &c.storage == storage && c.snapshot.is_some()))
 }
 
 /// Those whose copy in this storage has failed, when it was made or later.
-pub async fn with_failed_copy(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<Backup>> {
+pub async fn with_failed_copy(
+    conn: &mut AnyConnection,
+    storage: &StorageId,
+) -> Result<Vec<Backup>> {
     let sql = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $1 AND c.status = 'failed'";
     doc::read_all(&sqlx::query(sql).bind(storage.as_str()).fetch_all(conn).await.map_err(error)?)
 }
 
 /// Those that were made with a build, have not failed and are not deleted, newest first.
 pub async fn made_with(conn: &mut AnyConnection, build: &str, limit: i64) -> Result<Vec<Backup>> {
-    let sql =
-        "SELECT doc FROM backups WHERE status NOT IN ('failed', 'deleted') AND doc LIKE $1 ORDER BY created_at DESC, id DESC LIMIT $2";
-    let rows = sqlx::query(sql).bind(format!("%+{build}%")).bind(limit).fetch_all(conn).await.map_err(error)?;
+    let sql = "SELECT doc FROM backups WHERE status NOT IN ('failed', 'deleted') AND doc LIKE $1 ORDER BY created_at DESC, id DESC LIMIT $2";
+    let rows = sqlx::query(sql)
+        .bind(format!("%+{build}%"))
+        .bind(limit)
+        .fetch_all(conn)
+        .await
+        .map_err(error)?;
     let mut backups: Vec<Backup> = doc::read_all(&rows)?;
     backups.retain(|backup| mainstay_model::build::ids(&backup.engine_version).contains(&build));
     Ok(backups)
 }
 
 /// The newest good one with a good copy in the storage.
-pub async fn last_good_in(conn: &mut AnyConnection, cluster: &ClusterId, storage: &StorageId) -> Result<Option<Backup>> {
+pub async fn last_good_in(
+    conn: &mut AnyConnection,
+    cluster: &ClusterId,
+    storage: &StorageId,
+) -> Result<Option<Backup>> {
     let sql = "SELECT b.doc FROM backups b JOIN backup_copies c ON c.backup = b.id AND c.storage = $2 AND c.status = 'completed' \
         WHERE b.cluster = $1 AND b.good = 1 ORDER BY b.created_at DESC, b.id DESC LIMIT 1";
-    let row = sqlx::query(sql).bind(cluster.as_str()).bind(storage.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query(sql)
+        .bind(cluster.as_str())
+        .bind(storage.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     row.as_ref().map(doc::read).transpose()
 }
 
-/// Clusters with a backup that could be restored and does not count: suspicious, or not looked at yet.
+/// Clusters with a backup that could be restored and does not count: suspicious, or not looked at
+/// yet.
 pub async fn with_doubtful(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
     let sql = "SELECT DISTINCT cluster FROM backups WHERE good = 0 AND status IN ('completed', 'partial') ORDER BY cluster";
     let rows: Vec<String> = sqlx::query_scalar(sql).fetch_all(conn).await.map_err(error)?;
@@ -216,13 +300,16 @@ pub async fn with_doubtful(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
 
 /// Clusters with a backup that time alone may let go by now ([`Backup::lapses_at`]).
 pub async fn lapsed(conn: &mut AnyConnection, now: Time) -> Result<BTreeSet<ClusterId>> {
-    let rows: Vec<String> = sqlx::query_scalar(LAPSED).bind(now.micros()).fetch_all(conn).await.map_err(error)?;
+    let rows: Vec<String> =
+        sqlx::query_scalar(LAPSED).bind(now.micros()).fetch_all(conn).await.map_err(error)?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
-/// Of each cluster that is not deleted its last good one, where there is one. One that does not read is
-/// that cluster's alone.
-pub async fn last_good_of_all(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Result<Backup>)>> {
+/// Of each cluster that is not deleted its last good one, where there is one. One that does not
+/// read is that cluster's alone.
+pub async fn last_good_of_all(
+    conn: &mut AnyConnection,
+) -> Result<Vec<(ClusterId, Result<Backup>)>> {
     let sql = "SELECT b.doc, b.cluster FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
         WHERE n.cluster = c.id AND n.good = 1 ORDER BY n.created_at DESC, n.id DESC LIMIT 1) WHERE c.deleted_at IS NULL";
     of_clusters(sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
@@ -241,7 +328,8 @@ pub async fn last_good_ids(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, B
     rows.iter().map(read).collect()
 }
 
-/// Of each schedule when its last good one was made that lies in all its storages, where there is one.
+/// Of each schedule when its last good one was made that lies in all its storages, where there is
+/// one.
 pub async fn last_whole_of_schedules(conn: &mut AnyConnection) -> Result<Vec<(ScheduleId, Time)>> {
     let sql = "SELECT s.id, (SELECT MAX(b.created_at) FROM backups b WHERE b.schedule = s.id AND b.good = 1 AND b.status = 'completed') \
         FROM schedules s";
@@ -254,17 +342,22 @@ pub async fn last_whole_of_schedules(conn: &mut AnyConnection) -> Result<Vec<(Sc
     rows.iter().filter_map(|row| read(row).transpose()).collect()
 }
 
-/// Of each cluster that is not deleted its newest one that has ended and was not removed since, where
-/// that one is not completed.
-pub async fn newest_bad_of_all(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Result<Backup>)>> {
+/// Of each cluster that is not deleted its newest one that has ended and was not removed since,
+/// where that one is not completed.
+pub async fn newest_bad_of_all(
+    conn: &mut AnyConnection,
+) -> Result<Vec<(ClusterId, Result<Backup>)>> {
     let sql = "SELECT b.doc, b.cluster FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
         WHERE n.cluster = c.id AND n.status IN ('completed', 'partial', 'failed') ORDER BY n.created_at DESC, n.id DESC LIMIT 1) \
         WHERE c.deleted_at IS NULL AND b.status <> 'completed'";
     of_clusters(sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
 }
 
-/// Of each cluster that is not deleted its newest one that can be restored, where that one does not count.
-pub async fn newest_doubtful_of_all(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Result<Backup>)>> {
+/// Of each cluster that is not deleted its newest one that can be restored, where that one does not
+/// count.
+pub async fn newest_doubtful_of_all(
+    conn: &mut AnyConnection,
+) -> Result<Vec<(ClusterId, Result<Backup>)>> {
     let sql = "SELECT b.doc, b.cluster FROM clusters c JOIN backups b ON b.id = (SELECT n.id FROM backups n \
         WHERE n.cluster = c.id AND n.status IN ('completed', 'partial') ORDER BY n.created_at DESC, n.id DESC LIMIT 1) \
         WHERE c.deleted_at IS NULL AND b.good = 0";
@@ -272,14 +365,25 @@ pub async fn newest_doubtful_of_all(conn: &mut AnyConnection) -> Result<Vec<(Clu
 }
 
 fn of_clusters(rows: Vec<AnyRow>) -> Result<Vec<(ClusterId, Result<Backup>)>> {
-    let of = |row: &AnyRow| Ok((ClusterId::try_from(row.try_get::<String, _>(1).map_err(error)?)?, doc::read(row)));
+    let of = |row: &AnyRow| {
+        Ok((ClusterId::try_from(row.try_get::<String, _>(1).map_err(error)?)?, doc::read(row)))
+    };
     rows.iter().map(of).collect()
 }
 
 /// The newest one made by hand since then that neither failed nor is going away.
-pub async fn manual_since(conn: &mut AnyConnection, cluster: &ClusterId, since: Time) -> Result<Option<Backup>> {
+pub async fn manual_since(
+    conn: &mut AnyConnection,
+    cluster: &ClusterId,
+    since: Time,
+) -> Result<Option<Backup>> {
     let sql = "SELECT doc FROM backups WHERE cluster = $1 AND created_at > $2 AND kind = 'manual' \
         AND status NOT IN ('failed', 'deleting', 'expired') ORDER BY created_at DESC, id DESC LIMIT 1";
-    let row = sqlx::query(sql).bind(cluster.as_str()).bind(since.micros()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query(sql)
+        .bind(cluster.as_str())
+        .bind(since.micros())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     row.as_ref().map(doc::read).transpose()
 }

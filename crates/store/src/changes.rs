@@ -1,11 +1,12 @@
 //! The change feed, for readers that show the current state of objects.
 //!
-//! On each write to a watched table, a trigger gives the object's row in `changes` the next sequence number, in the same transaction. So no
-//! writer can forget to record a change, and a reader fetches only the rows after the last number that it saw. An object that changed a
-//! hundred times in between is read once.
+//! On each write to a watched table, a trigger gives the object's row in `changes` the next
+//! sequence number, in the same transaction. So no writer can forget to record a change, and a
+//! reader fetches only the rows after the last number that it saw. An object that changed a hundred
+//! times in between is read once.
 //!
-//! SQLite and PostgreSQL have different trigger syntax, so the triggers are not in a migration. Whenever a store is opened, those that
-//! differ from [`WATCHED`] are recreated.
+//! SQLite and PostgreSQL have different trigger syntax, so the triggers are not in a migration.
+//! Whenever a store is opened, those that differ from [`WATCHED`] are recreated.
 
 use crate::{Kind, error::error};
 use mainstay_model::Result;
@@ -20,8 +21,8 @@ pub struct Change {
     pub project: String,
 }
 
-/// Which object a row belongs to, by columns of the row. Where the row has no project, it is looked up
-/// by the cluster's id.
+/// Which object a row belongs to, by columns of the row. Where the row has no project, it is looked
+/// up by the cluster's id.
 struct Watched {
     table: &'static str,
     noun: &'static str,
@@ -35,7 +36,12 @@ enum Project {
     OfCluster,
 }
 
-const fn watched(table: &'static str, noun: &'static str, id: &'static str, project: Project) -> Watched {
+const fn watched(
+    table: &'static str,
+    noun: &'static str,
+    id: &'static str,
+    project: Project,
+) -> Watched {
     Watched { table, noun, id, project }
 }
 
@@ -62,11 +68,19 @@ pub(crate) async fn watch(conn: &mut AnyConnection, kind: Kind) -> Result<()> {
     let statements = match kind {
         Kind::Sqlite => {
             let there: Vec<String> =
-                sqlx::query_scalar("SELECT sql FROM sqlite_master WHERE type = 'trigger'").fetch_all(&mut *conn).await.map_err(error)?;
-            let missing = WATCHED.iter().flat_map(sqlite).filter(|(_, trigger)| !there.contains(trigger));
-            missing.map(|(name, trigger)| format!("DROP TRIGGER IF EXISTS {name}; {trigger};")).collect::<Vec<_>>()
+                sqlx::query_scalar("SELECT sql FROM sqlite_master WHERE type = 'trigger'")
+                    .fetch_all(&mut *conn)
+                    .await
+                    .map_err(error)?;
+            let missing =
+                WATCHED.iter().flat_map(sqlite).filter(|(_, trigger)| !there.contains(trigger));
+            missing
+                .map(|(name, trigger)| format!("DROP TRIGGER IF EXISTS {name}; {trigger};"))
+                .collect::<Vec<_>>()
         }
-        Kind::Postgres => std::iter::once(FUNCTION.to_string()).chain(WATCHED.iter().flat_map(postgres)).collect(),
+        Kind::Postgres => {
+            std::iter::once(FUNCTION.to_string()).chain(WATCHED.iter().flat_map(postgres)).collect()
+        }
     };
     for sql in statements {
         sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *conn).await.map_err(error)?;
@@ -101,7 +115,8 @@ fn sqlite(w: &Watched) -> [(String, String); 3] {
 }
 
 /// Given the noun, the column of the id, and the column of the project or nothing.
-const FUNCTION: &str = "CREATE OR REPLACE FUNCTION note_change() RETURNS trigger LANGUAGE plpgsql AS $$
+const FUNCTION: &str =
+    "CREATE OR REPLACE FUNCTION note_change() RETURNS trigger LANGUAGE plpgsql AS $$
     DECLARE
         written jsonb := to_jsonb(CASE WHEN TG_OP = 'DELETE' THEN OLD ELSE NEW END);
         object text := written ->> TG_ARGV[1];
@@ -138,7 +153,10 @@ fn postgres(w: &Watched) -> Vec<String> {
 
 /// The number of the last change.
 pub async fn head(conn: &mut AnyConnection) -> Result<i64> {
-    sqlx::query_scalar("SELECT seq FROM change_head WHERE one = 1").fetch_one(conn).await.map_err(error)
+    sqlx::query_scalar("SELECT seq FROM change_head WHERE one = 1")
+        .fetch_one(conn)
+        .await
+        .map_err(error)
 }
 
 /// What changed after `seq`, the oldest change first. Each object once.
@@ -147,11 +165,23 @@ pub async fn since(conn: &mut AnyConnection, seq: i64, limit: i64) -> Result<Vec
     let rows = sqlx::query(sql).bind(seq).bind(limit).fetch_all(conn).await.map_err(error)?;
     let text = |row: &sqlx::any::AnyRow, i: usize| row.try_get::<String, _>(i).map_err(error);
     rows.iter()
-        .map(|row| Ok(Change { seq: row.try_get(0).map_err(error)?, noun: text(row, 1)?, id: text(row, 2)?, project: text(row, 3)? }))
+        .map(|row| {
+            Ok(Change {
+                seq: row.try_get(0).map_err(error)?,
+                noun: text(row, 1)?,
+                id: text(row, 2)?,
+                project: text(row, 3)?,
+            })
+        })
         .collect()
 }
 
 /// Deletes old entries, which include those of deleted objects.
 pub async fn forget(conn: &mut AnyConnection, before: i64) -> Result<()> {
-    sqlx::query("DELETE FROM changes WHERE seq < $1").bind(before).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM changes WHERE seq < $1")
+        .bind(before)
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }

@@ -12,7 +12,9 @@ use sqlx::AnyConnection;
 const LIST: &str = "clusters";
 
 fn name_taken(e: sqlx::Error, cluster: &Cluster) -> Error {
-    taken(e, ErrorCode::NameTaken, || format!("this project already has a cluster \"{}\"; choose another name", cluster.name))
+    taken(e, ErrorCode::NameTaken, || {
+        format!("this project already has a cluster \"{}\"; choose another name", cluster.name)
+    })
 }
 
 pub async fn insert(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {
@@ -31,18 +33,24 @@ pub async fn insert(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {
 
 /// Deleted or not.
 pub async fn get(conn: &mut AnyConnection, id: &ClusterId) -> Result<Cluster> {
-    let row = sqlx::query("SELECT doc FROM clusters WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM clusters WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("cluster", id.as_str()))?)
 }
 
 /// Among those not deleted.
 pub async fn by_name(conn: &mut AnyConnection, project: &ProjectId, name: &str) -> Result<Cluster> {
-    let row = sqlx::query("SELECT doc FROM clusters WHERE project = $1 AND name = $2 AND deleted_at IS NULL")
-        .bind(project.as_str())
-        .bind(name)
-        .fetch_optional(conn)
-        .await
-        .map_err(error)?;
+    let row = sqlx::query(
+        "SELECT doc FROM clusters WHERE project = $1 AND name = $2 AND deleted_at IS NULL",
+    )
+    .bind(project.as_str())
+    .bind(name)
+    .fetch_optional(conn)
+    .await
+    .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("cluster", name))?)
 }
 
@@ -58,12 +66,22 @@ pub async fn update(conn: &mut AnyConnection, cluster: &Cluster) -> Result<()> {
         .execute(conn)
         .await
         .map_err(|e| name_taken(e, cluster))?;
-    if done.rows_affected() == 0 { Err(Error::not_found("cluster", cluster.id.as_str())) } else { Ok(()) }
+    if done.rows_affected() == 0 {
+        Err(Error::not_found("cluster", cluster.id.as_str()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Oldest first.
-pub async fn list(conn: &mut AnyConnection, project: &ProjectId, include_deleted: bool, paging: &Paging) -> Result<Page<Cluster>> {
-    let mut select = Select::new("SELECT doc FROM clusters").and_if("project = ?", Some(project.to_string()))?;
+pub async fn list(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    include_deleted: bool,
+    paging: &Paging,
+) -> Result<Page<Cluster>> {
+    let mut select =
+        Select::new("SELECT doc FROM clusters").and_if("project = ?", Some(project.to_string()))?;
     if !include_deleted {
         select = select.and("deleted_at IS NULL");
     }
@@ -80,21 +98,31 @@ pub async fn all_alive(conn: &mut AnyConnection) -> Result<Vec<Cluster>> {
 
 /// All there are rows of, deleted ones too.
 pub async fn ids(conn: &mut AnyConnection) -> Result<Vec<ClusterId>> {
-    let rows: Vec<String> = sqlx::query_scalar("SELECT id FROM clusters ORDER BY id").fetch_all(conn).await.map_err(error)?;
+    let rows: Vec<String> = sqlx::query_scalar("SELECT id FROM clusters ORDER BY id")
+        .fetch_all(conn)
+        .await
+        .map_err(error)?;
     rows.into_iter().map(ClusterId::try_from).collect()
 }
 
 /// Those deleted whose backups were kept, of all projects.
 pub async fn in_bin(conn: &mut AnyConnection) -> Result<Vec<Cluster>> {
     let sql = "SELECT doc FROM clusters WHERE deleted_at IS NOT NULL ORDER BY deleted_at, id";
-    let deleted: Vec<Cluster> = doc::read_all(&sqlx::query(sql).fetch_all(conn).await.map_err(error)?)?;
+    let deleted: Vec<Cluster> =
+        doc::read_all(&sqlx::query(sql).fetch_all(conn).await.map_err(error)?)?;
     Ok(deleted.into_iter().filter(|c| c.bin.is_some()).collect())
 }
 
 /// Deleted ones that had this name, the last deleted first.
-pub async fn deleted_by_name(conn: &mut AnyConnection, project: &ProjectId, name: &str) -> Result<Vec<Cluster>> {
+pub async fn deleted_by_name(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    name: &str,
+) -> Result<Vec<Cluster>> {
     let sql = "SELECT doc FROM clusters WHERE project = $1 AND name = $2 AND deleted_at IS NOT NULL ORDER BY deleted_at DESC, id DESC";
-    doc::read_all(&sqlx::query(sql).bind(project.as_str()).bind(name).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query(sql).bind(project.as_str()).bind(name).fetch_all(conn).await.map_err(error)?,
+    )
 }
 
 /// Removes a cluster that never came to be, with its nodes. Done as well when there is none.
@@ -105,7 +133,8 @@ pub async fn remove_unborn(conn: &mut AnyConnection, id: &ClusterId) -> Result<(
     Ok(())
 }
 
-/// Returns the clusters that were deleted before that time, and of which nothing is left in any storage.
+/// Returns the clusters that were deleted before that time, and of which nothing is left in any
+/// storage.
 pub async fn deleted_without_data(conn: &mut AnyConnection, before: Time) -> Result<Vec<Cluster>> {
     let sql = "SELECT doc FROM clusters WHERE deleted_at < $1
         AND NOT EXISTS (SELECT 1 FROM backups b WHERE b.cluster = clusters.id)
@@ -116,7 +145,10 @@ pub async fn deleted_without_data(conn: &mut AnyConnection, before: Time) -> Res
 
 /// Removes the row of a deleted cluster, and the notes that are stored under its ID.
 pub async fn remove_deleted(conn: &mut AnyConnection, id: &ClusterId) -> Result<()> {
-    for sql in ["DELETE FROM readings WHERE cluster = $1", "DELETE FROM kv WHERE name LIKE '%' || $1 || '%'"] {
+    for sql in [
+        "DELETE FROM readings WHERE cluster = $1",
+        "DELETE FROM kv WHERE name LIKE '%' || $1 || '%'",
+    ] {
         sqlx::query(sql).bind(id.as_str()).execute(&mut *conn).await.map_err(error)?;
     }
     remove_unborn(conn, id).await

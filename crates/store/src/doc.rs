@@ -6,7 +6,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use sqlx::{Row, any::AnyRow};
 
 pub(crate) fn write<T: Serialize>(noun: &T) -> Result<String> {
-    serde_json::to_string(noun).map_err(|e| Error::internal(format!("a document does not write: {e}")))
+    serde_json::to_string(noun)
+        .map_err(|e| Error::internal(format!("a document does not write: {e}")))
 }
 
 /// Reads the first column of `row`. A document that does not read is damage, or was written by a
@@ -14,7 +15,8 @@ pub(crate) fn write<T: Serialize>(noun: &T) -> Result<String> {
 pub(crate) fn read<T: DeserializeOwned>(row: &AnyRow) -> Result<T> {
     let text: &str = row.try_get(0).map_err(error)?;
     serde_json::from_str(text).map_err(|e| {
-        let noun = std::any::type_name::<T>().rsplit("::").next().unwrap_or_default().to_lowercase();
+        let noun =
+            std::any::type_name::<T>().rsplit("::").next().unwrap_or_default().to_lowercase();
         Error::integrity(format!("a {noun} in Mainstay's database is not readable: {e}"))
     })
 }

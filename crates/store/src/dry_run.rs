@@ -1,4 +1,5 @@
-//! Runs the code of a request up to its first effect, so that a dry run is refused for the same reasons as the request.
+//! Runs the code of a request up to its first effect, so that a dry run is refused for the same
+//! reasons as the request.
 
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -7,8 +8,8 @@ tokio::task_local! {
     static EFFECT_REACHED: Arc<Notify>;
 }
 
-/// What `request` returns, or `None` if it was dropped at its first effect. A transaction that is open then is rolled back.
-/// Tasks that the request spawns are not covered.
+/// What `request` returns, or `None` if it was dropped at its first effect. A transaction that is
+/// open then is rolled back. Tasks that the request spawns are not covered.
 pub async fn until_effect<T>(request: impl Future<Output = T>) -> Option<T> {
     let reached = Arc::new(Notify::new());
     tokio::select! {
@@ -17,7 +18,8 @@ pub async fn until_effect<T>(request: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-/// Comes before every effect: a commit, and a verb that changes something on a host. In a dry run it does not return.
+/// Comes before every effect: a commit, and a verb that changes something on a host. In a dry run
+/// it does not return.
 pub async fn before_effect() {
     if EFFECT_REACHED.try_with(|reached| reached.notify_one()).is_ok() {
         std::future::pending().await

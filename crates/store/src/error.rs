@@ -1,8 +1,8 @@
 //! Converts the errors of SQLite and PostgreSQL into Mainstay's errors.
 //!
-//! The cases that matter to callers are told apart by code, never by message: a unique violation, a full disk, a busy or unreachable store,
-//! and an I/O error. The last has the code `store_failed`: after a failed fsync the state on disk is unknown, so the process must stop
-//! rather than retry.
+//! The cases that matter to callers are told apart by code, never by message: a unique violation, a
+//! full disk, a busy or unreachable store, and an I/O error. The last has the code `store_failed`:
+//! after a failed fsync the state on disk is unknown, so the process must stop rather than retry.
 
 use mainstay_model::{Error, ErrorCode, Kind, Result};
 use sqlx::{Any, Transaction, error::DatabaseError};
@@ -51,7 +51,8 @@ fn database(d: &dyn DatabaseError) -> Error {
         return Error::conflict(ErrorCode::AlreadyExists, "it already exists").with_inside(d);
     }
     if d.is_foreign_key_violation() {
-        let message = "this change refers to an object that no longer exists, or that is still in use";
+        let message =
+            "this change refers to an object that no longer exists, or that is still in use";
         return Error::conflict(ErrorCode::Reference, message).with_inside(d);
     }
     let code = d.code().unwrap_or_default();
@@ -69,10 +70,18 @@ fn sqlite(code: i32) -> Option<Error> {
     Some(match (code, code & 0xff) {
         // The shared-memory file cannot grow: what a full disk looks like to the first reader.
         (IOERR_SHMSIZE, _) | (_, FULL) => no_space(),
-        (_, 5 | 6) => Error::unavailable(ErrorCode::StoreBusy, "Mainstay's database is locked by another process; try again"),
-        (_, 8) => Error::failed(ErrorCode::StoreReadOnly, "Mainstay's database is read-only; check its file and device"),
+        (_, 5 | 6) => Error::unavailable(
+            ErrorCode::StoreBusy,
+            "Mainstay's database is locked by another process; try again",
+        ),
+        (_, 8) => Error::failed(
+            ErrorCode::StoreReadOnly,
+            "Mainstay's database is read-only; check its file and device",
+        ),
         (_, 10) => device(),
-        (_, 11 | 26) => Error::integrity("the file of Mainstay's database is damaged; restore it from a backup of Mainstay"),
+        (_, 11 | 26) => Error::integrity(
+            "the file of Mainstay's database is damaged; restore it from a backup of Mainstay",
+        ),
         (_, 14) => Error::failed(
             ErrorCode::StoreOpen,
             "the file of Mainstay's database cannot be opened; check that it exists and that Mainstay can access its directory",
@@ -85,27 +94,51 @@ fn sqlite(code: i32) -> Option<Error> {
 fn postgres(code: &str) -> Option<Error> {
     Some(match (code, code.get(..2).unwrap_or_default()) {
         ("53100", _) => no_space(),
-        ("40001" | "40P01", _) => Error::unavailable(ErrorCode::StoreBusy, "another request changed the same object; try again"),
-        ("55P03", _) => Error::unavailable(ErrorCode::StoreBusy, "Mainstay's database is locked by another process; try again"),
-        ("25006", _) => Error::unavailable(ErrorCode::StoreReadOnly, "Mainstay's database is read-only; check that it is not a replica"),
+        ("40001" | "40P01", _) => Error::unavailable(
+            ErrorCode::StoreBusy,
+            "another request changed the same object; try again",
+        ),
+        ("55P03", _) => Error::unavailable(
+            ErrorCode::StoreBusy,
+            "Mainstay's database is locked by another process; try again",
+        ),
+        ("25006", _) => Error::unavailable(
+            ErrorCode::StoreReadOnly,
+            "Mainstay's database is read-only; check that it is not a replica",
+        ),
         ("58030", _) => device(),
         ("22021", _) => Error::malformed("the text contains a NUL character, which is not allowed"),
-        ("XX001" | "XX002", _) => {
-            Error::integrity("PostgreSQL reports damaged data in Mainstay's database; restore it from a backup of Mainstay")
+        ("XX001" | "XX002", _) => Error::integrity(
+            "PostgreSQL reports damaged data in Mainstay's database; restore it from a backup of Mainstay",
+        ),
+        ("3D000", _) => Error::failed(
+            ErrorCode::StoreOpen,
+            "Mainstay's database does not exist in PostgreSQL; create it first",
+        ),
+        (_, "28") => Error::failed(
+            ErrorCode::StoreOpen,
+            "PostgreSQL rejected the user or password of Mainstay's database",
+        ),
+        (_, "08" | "57" | "53") => {
+            unavailable("the PostgreSQL server of Mainstay's database does not answer")
         }
-        ("3D000", _) => Error::failed(ErrorCode::StoreOpen, "Mainstay's database does not exist in PostgreSQL; create it first"),
-        (_, "28") => Error::failed(ErrorCode::StoreOpen, "PostgreSQL rejected the user or password of Mainstay's database"),
-        (_, "08" | "57" | "53") => unavailable("the PostgreSQL server of Mainstay's database does not answer"),
         _ => return None,
     })
 }
 
 fn no_space() -> Error {
-    Error::new(Kind::NoSpace, ErrorCode::NoSpace, "no disk space left for Mainstay's database; free some space, and Mainstay continues")
+    Error::new(
+        Kind::NoSpace,
+        ErrorCode::NoSpace,
+        "no disk space left for Mainstay's database; free some space, and Mainstay continues",
+    )
 }
 
 fn device() -> Error {
-    Error::failed(ErrorCode::StoreFailed, "the disk of Mainstay's database reported errors; check the disk, then restart Mainstay")
+    Error::failed(
+        ErrorCode::StoreFailed,
+        "the disk of Mainstay's database reported errors; check the disk, then restart Mainstay",
+    )
 }
 
 #[cfg(test)]

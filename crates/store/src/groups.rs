@@ -22,25 +22,41 @@ pub async fn insert(conn: &mut AnyConnection, group: &Group) -> Result<()> {
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, ErrorCode::NameTaken, || format!("this project already has a group \"{}\"", group.name)))
+        .map_err(|e| {
+            taken(e, ErrorCode::NameTaken, || {
+                format!("this project already has a group \"{}\"", group.name)
+            })
+        })
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &GroupId) -> Result<Group> {
-    let row = sqlx::query("SELECT doc FROM backup_groups WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM backup_groups WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("group", id.as_str()))?)
 }
 
 pub async fn by_name(conn: &mut AnyConnection, project: &ProjectId, name: &str) -> Result<Group> {
-    let select = sqlx::query("SELECT doc FROM backup_groups WHERE project = $1 AND name = $2").bind(project.as_str()).bind(name);
+    let select = sqlx::query("SELECT doc FROM backup_groups WHERE project = $1 AND name = $2")
+        .bind(project.as_str())
+        .bind(name);
     let row = select.fetch_optional(conn).await.map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("group", name))?)
 }
 
 /// Writes what may change: the name stays.
 pub async fn update(conn: &mut AnyConnection, group: &Group) -> Result<()> {
-    let update = sqlx::query("UPDATE backup_groups SET doc = $2 WHERE id = $1").bind(group.id.as_str()).bind(doc::write(group)?);
+    let update = sqlx::query("UPDATE backup_groups SET doc = $2 WHERE id = $1")
+        .bind(group.id.as_str())
+        .bind(doc::write(group)?);
     let done = update.execute(conn).await.map_err(error)?;
-    if done.rows_affected() == 0 { Err(Error::not_found("group", group.id.as_str())) } else { Ok(()) }
+    if done.rows_affected() == 0 {
+        Err(Error::not_found("group", group.id.as_str()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Of one project, by name.
@@ -51,7 +67,12 @@ pub async fn list(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<G
 
 /// Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, id: &GroupId) -> Result<()> {
-    sqlx::query("DELETE FROM backup_groups WHERE id = $1").bind(id.as_str()).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM backup_groups WHERE id = $1")
+        .bind(id.as_str())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 pub async fn insert_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Result<()> {
@@ -68,38 +89,63 @@ pub async fn insert_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Re
 }
 
 pub async fn backup(conn: &mut AnyConnection, id: &GroupBackupId) -> Result<GroupBackup> {
-    let row = sqlx::query("SELECT doc FROM group_backups WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM group_backups WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("group backup", id.as_str()))?)
 }
 
 pub async fn update_backup(conn: &mut AnyConnection, backup: &GroupBackup) -> Result<()> {
-    let update = sqlx::query("UPDATE group_backups SET doc = $2 WHERE id = $1").bind(backup.id.as_str()).bind(doc::write(backup)?);
+    let update = sqlx::query("UPDATE group_backups SET doc = $2 WHERE id = $1")
+        .bind(backup.id.as_str())
+        .bind(doc::write(backup)?);
     let done = update.execute(conn).await.map_err(error)?;
-    if done.rows_affected() == 0 { Err(Error::not_found("group backup", backup.id.as_str())) } else { Ok(()) }
+    if done.rows_affected() == 0 {
+        Err(Error::not_found("group backup", backup.id.as_str()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Deletes the group backups from before `before` whose parts were all deleted.
 pub async fn prune_backups(conn: &mut AnyConnection, before: Time) -> Result<()> {
-    let select = sqlx::query("SELECT doc FROM group_backups WHERE created_at < $1").bind(before.micros());
-    for whole in doc::read_all::<GroupBackup>(&select.fetch_all(&mut *conn).await.map_err(error)?)? {
+    let select =
+        sqlx::query("SELECT doc FROM group_backups WHERE created_at < $1").bind(before.micros());
+    for whole in doc::read_all::<GroupBackup>(&select.fetch_all(&mut *conn).await.map_err(error)?)?
+    {
         let mut has_part = false;
         for part in &whole.parts {
-            let select = sqlx::query("SELECT id FROM backups WHERE id = $1").bind(part.backup.as_str());
-            has_part = has_part || select.fetch_optional(&mut *conn).await.map_err(error)?.is_some();
+            let select =
+                sqlx::query("SELECT id FROM backups WHERE id = $1").bind(part.backup.as_str());
+            has_part =
+                has_part || select.fetch_optional(&mut *conn).await.map_err(error)?.is_some();
         }
         if !has_part {
-            sqlx::query("DELETE FROM group_backups WHERE id = $1").bind(whole.id.as_str()).execute(&mut *conn).await.map_err(error)?;
+            sqlx::query("DELETE FROM group_backups WHERE id = $1")
+                .bind(whole.id.as_str())
+                .execute(&mut *conn)
+                .await
+                .map_err(error)?;
         }
     }
     Ok(())
 }
 
 /// Newest first; of one group where it is given.
-pub async fn backups(conn: &mut AnyConnection, project: &ProjectId, group: Option<&GroupId>, paging: &Paging) -> Result<Page<GroupBackup>> {
+pub async fn backups(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    group: Option<&GroupId>,
+    paging: &Paging,
+) -> Result<Page<GroupBackup>> {
     let select = Select::new("SELECT doc FROM group_backups")
         .and_if("project = ?", Some(project.to_string()))?
         .and_if("group_id = ?", group.map(ToString::to_string))?
         .after("(created_at, id) < (?, ?)", paging.after(BACKUPS)?)?;
     let items = select.docs(conn, " ORDER BY created_at DESC, id DESC", paging.rows()?).await?;
-    Ok(Page::of(items, paging, BACKUPS, |b: &GroupBackup| (b.created_at.micros(), b.id.to_string())))
+    Ok(Page::of(items, paging, BACKUPS, |b: &GroupBackup| {
+        (b.created_at.micros(), b.id.to_string())
+    }))
 }

@@ -5,12 +5,21 @@ use mainstay_model::Result;
 use sqlx::AnyConnection;
 
 pub async fn get(conn: &mut AnyConnection, key: &str) -> Result<Option<String>> {
-    sqlx::query_scalar("SELECT value FROM kv WHERE name = $1").bind(key).fetch_optional(conn).await.map_err(error)
+    sqlx::query_scalar("SELECT value FROM kv WHERE name = $1")
+        .bind(key)
+        .fetch_optional(conn)
+        .await
+        .map_err(error)
 }
 
 /// Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, key: &str) -> Result<()> {
-    sqlx::query("DELETE FROM kv WHERE name = $1").bind(key).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM kv WHERE name = $1")
+        .bind(key)
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 /// In place of the value there.

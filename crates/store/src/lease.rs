@@ -1,5 +1,6 @@
-//! Which of several control planes leads: one row with a term, which grows at each change, and a number that the leader keeps
-//! changing. Not an advisory lock: that of a machine that lost power stays until TCP gives up.
+//! Which of several control planes leads: one row with a term, which grows at each change, and a
+//! number that the leader keeps changing. Not an advisory lock: that of a machine that lost power
+//! stays until TCP gives up.
 
 use crate::{error::error, kv, open};
 use mainstay_model::{Error, HostId, Result};
@@ -38,7 +39,8 @@ impl Lease {
         beat(&mut *self.0.acquire().await.map_err(error)?).await
     }
 
-    /// The new term, unless the row has changed since it was `seen`. No write of an earlier term succeeds afterwards.
+    /// The new term, unless the row has changed since it was `seen`. No write of an earlier term
+    /// succeeds afterwards.
     pub async fn take(&self, seen: &Beat) -> Result<Option<i64>> {
         let pool = self.0.clone();
         let seen = seen.clone();
@@ -46,9 +48,11 @@ impl Lease {
         let take = async move {
             let mut tx = pool.begin().await.map_err(error)?;
             sqlx::raw_sql(open::WRITE_TURN).execute(&mut *tx).await.map_err(error)?;
-            let sql =
-                "INSERT INTO kv (name, value) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE kv.value = $3";
-            let query = sqlx::query(sql).bind(NAME).bind(format!("{} 0", seen.term() + 1)).bind(seen.0.clone().unwrap_or_default());
+            let sql = "INSERT INTO kv (name, value) VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE kv.value = $3";
+            let query = sqlx::query(sql)
+                .bind(NAME)
+                .bind(format!("{} 0", seen.term() + 1))
+                .bind(seen.0.clone().unwrap_or_default());
             let is_taken = query.execute(&mut *tx).await.map_err(error)?.rows_affected() == 1;
             tx.commit().await.map_err(error).map(|()| is_taken.then_some(seen.term() + 1))
         };
@@ -57,20 +61,37 @@ impl Lease {
 
     /// False if another term has begun.
     pub async fn renew(&self, term: i64, number: u64) -> Result<bool> {
-        let query = sqlx::query("UPDATE kv SET value = $2 WHERE name = $1 AND value LIKE $3").bind(NAME);
-        Ok(query.bind(format!("{term} {number}")).bind(format!("{term} %")).execute(&self.0).await.map_err(error)?.rows_affected() == 1)
+        let query =
+            sqlx::query("UPDATE kv SET value = $2 WHERE name = $1 AND value LIKE $3").bind(NAME);
+        Ok(query
+            .bind(format!("{term} {number}"))
+            .bind(format!("{term} %"))
+            .execute(&self.0)
+            .await
+            .map_err(error)?
+            .rows_affected()
+            == 1)
     }
 
     /// It may have been removed, or made an ordinary host, while it did not answer.
     pub async fn is_standby(&self, host: &HostId) -> Result<bool> {
-        Ok(crate::hosts::all(&mut *self.0.acquire().await.map_err(error)?).await?.iter().any(|known| known.id == *host && known.standby))
+        Ok(crate::hosts::all(&mut *self.0.acquire().await.map_err(error)?)
+            .await?
+            .iter()
+            .any(|known| known.id == *host && known.standby))
     }
 
     /// Says that this standby reaches the store. By the store's clock.
     pub async fn watch(&self, host: &HostId) -> Result<()> {
-        let sql = "INSERT INTO kv (name, value) VALUES ($1, extract(epoch FROM now())::bigint::text)
+        let sql =
+            "INSERT INTO kv (name, value) VALUES ($1, extract(epoch FROM now())::bigint::text)
                    ON CONFLICT (name) DO UPDATE SET value = excluded.value";
-        sqlx::query(sql).bind(format!("standby/{host}")).execute(&self.0).await.map(drop).map_err(error)
+        sqlx::query(sql)
+            .bind(format!("standby/{host}"))
+            .execute(&self.0)
+            .await
+            .map(drop)
+            .map_err(error)
     }
 }
 
@@ -93,18 +114,30 @@ pub async fn inspect(url: &str) -> Result<Found, String> {
         let sql = "SELECT tablename::text FROM pg_tables WHERE schemaname = current_schema() ORDER BY tablename <> 'store_schema' LIMIT 1";
         match sqlx::query_scalar::<_, String>(sql).fetch_optional(&mut conn).await? {
             Some(table) if table != "store_schema" => Ok(Found::Foreign(table)),
-            Some(_) => Ok(if beat(&mut conn).await.is_ok_and(|beat| beat.term() == 0) { Found::Free } else { Found::InUse }),
-            None => sqlx::raw_sql("BEGIN; CREATE TABLE store_schema (); ROLLBACK").execute(&mut conn).await.map(|_| Found::Free),
+            Some(_) => Ok(if beat(&mut conn).await.is_ok_and(|beat| beat.term() == 0) {
+                Found::Free
+            } else {
+                Found::InUse
+            }),
+            None => sqlx::raw_sql("BEGIN; CREATE TABLE store_schema (); ROLLBACK")
+                .execute(&mut conn)
+                .await
+                .map(|_| Found::Free),
         }
     };
-    let answer: sqlx::Result<Found> =
-        tokio::time::timeout(std::time::Duration::from_secs(10), ask).await.map_err(|_| "no answer within 10 s")?;
+    let answer: sqlx::Result<Found> = tokio::time::timeout(std::time::Duration::from_secs(10), ask)
+        .await
+        .map_err(|_| "no answer within 10 s")?;
     answer.map_err(|e| e.as_database_error().map_or_else(|| e.to_string(), |e| e.message().into()))
 }
 
 /// Only in PostgreSQL.
 pub async fn is_watched_by(conn: &mut AnyConnection, host: &HostId) -> Result<bool> {
     let sql = "SELECT extract(epoch FROM now())::bigint - value::bigint FROM kv WHERE name = $1";
-    let age: Option<i64> = sqlx::query_scalar(sql).bind(format!("standby/{host}")).fetch_optional(conn).await.map_err(error)?;
+    let age: Option<i64> = sqlx::query_scalar(sql)
+        .bind(format!("standby/{host}"))
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     Ok(age.is_some_and(|age| age <= WATCHES_WITHIN))
 }

@@ -27,12 +27,22 @@ pub async fn put(conn: &mut AnyConnection, left: &LeftBehind) -> Result<()> {
 pub async fn remove(conn: &mut AnyConnection, left: &LeftBehind) -> Result<()> {
     let sql = "DELETE FROM left_behind WHERE storage = $1 AND cluster = $2 AND snapshot = $3";
     let query = sqlx::query(sql).bind(left.storage.as_str()).bind(left.cluster.as_str());
-    query.bind(left.snapshot.as_deref().unwrap_or_default()).execute(conn).await.map(drop).map_err(error)
+    query
+        .bind(left.snapshot.as_deref().unwrap_or_default())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 /// Removes all entries of a storage that is being removed.
 pub async fn remove_of_storage(conn: &mut AnyConnection, storage: &StorageId) -> Result<()> {
-    sqlx::query("DELETE FROM left_behind WHERE storage = $1").bind(storage.as_str()).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM left_behind WHERE storage = $1")
+        .bind(storage.as_str())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 /// Cluster by cluster, what was tried the longest ago first.
@@ -49,5 +59,7 @@ pub async fn of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result
 /// Some of what was last tried by then, that which waits the longest first.
 pub async fn tried_before(conn: &mut AnyConnection, then: Time) -> Result<Vec<LeftBehind>> {
     let sql = "SELECT doc FROM left_behind WHERE tried_at <= $1 ORDER BY tried_at, storage, cluster, snapshot LIMIT $2";
-    doc::read_all(&sqlx::query(sql).bind(then.micros()).bind(SOME).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query(sql).bind(then.micros()).bind(SOME).fetch_all(conn).await.map_err(error)?,
+    )
 }

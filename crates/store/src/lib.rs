@@ -1,12 +1,14 @@
 //! Mainstay's own database: one file for each table, with the same SQL for SQLite and PostgreSQL.
 //!
-//! An object is stored as one JSON document, next to the few columns that are searched, sorted or unique. So a new field needs no
-//! migration, and a query needs no long list of columns. The document is authoritative: the columns are derived from it, and written only
-//! in the same statement.
+//! An object is stored as one JSON document, next to the few columns that are searched, sorted or
+//! unique. So a new field needs no migration, and a query needs no long list of columns. The
+//! document is authoritative: the columns are derived from it, and written only in the same
+//! statement.
 //!
-//! Every query takes a connection, so that it runs inside its caller's transaction. [`Store::begin_write`] is the only way to start a
-//! write: connections from [`Store::read`] and [`Store::pool`] are read-only. Writes are serialized on both databases. So what a write has
-//! read is still true when it commits, and no commit fails on PostgreSQL that could not fail on SQLite.
+//! Every query takes a connection, so that it runs inside its caller's transaction.
+//! [`Store::begin_write`] is the only way to start a write: connections from [`Store::read`] and
+//! [`Store::pool`] are read-only. Writes are serialized on both databases. So what a write has read
+//! is still true when it commits, and no commit fails on PostgreSQL that could not fail on SQLite.
 
 pub mod accounts;
 pub mod addresses;

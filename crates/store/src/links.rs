@@ -21,25 +21,46 @@ pub async fn insert(conn: &mut AnyConnection, link: &Link, hash: &str) -> Result
 
 pub async fn by_hash(conn: &mut AnyConnection, hash: &str, now: Time) -> Result<Option<Link>> {
     let sql = "SELECT doc FROM links WHERE hash = $1 AND expires_at > $2";
-    let row = sqlx::query(sql).bind(hash).bind(now.micros()).fetch_optional(conn).await.map_err(error)?;
+    let row =
+        sqlx::query(sql).bind(hash).bind(now.micros()).fetch_optional(conn).await.map_err(error)?;
     row.as_ref().map(doc::read).transpose()
 }
 
 /// Whether it was there: who uses one removes it first.
 pub async fn remove(conn: &mut AnyConnection, id: &LinkId) -> Result<bool> {
-    let gone = sqlx::query("DELETE FROM links WHERE id = $1").bind(id.as_str()).execute(conn).await.map_err(error)?;
+    let gone = sqlx::query("DELETE FROM links WHERE id = $1")
+        .bind(id.as_str())
+        .execute(conn)
+        .await
+        .map_err(error)?;
     Ok(gone.rows_affected() == 1)
 }
 
 /// Of a project, the oldest first.
-pub async fn of_project(conn: &mut AnyConnection, project: &ProjectId, now: Time) -> Result<Vec<Link>> {
+pub async fn of_project(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    now: Time,
+) -> Result<Vec<Link>> {
     let sql = "SELECT doc FROM links WHERE project = $1 AND expires_at > $2 ORDER BY id";
-    doc::read_all(&sqlx::query(sql).bind(project.as_str()).bind(now.micros()).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query(sql)
+            .bind(project.as_str())
+            .bind(now.micros())
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }
 
 /// Those that lead to no project: the first administrator's, and new passwords.
 pub async fn of_nobody(conn: &mut AnyConnection) -> Result<Vec<Link>> {
-    doc::read_all(&sqlx::query("SELECT doc FROM links WHERE project IS NULL ORDER BY id").fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query("SELECT doc FROM links WHERE project IS NULL ORDER BY id")
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }
 
 pub async fn forget_expired(conn: &mut AnyConnection, now: Time) -> Result<u64> {

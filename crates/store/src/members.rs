@@ -12,20 +12,38 @@ pub struct Member {
 }
 
 /// In place of the role there was.
-pub async fn put(conn: &mut AnyConnection, project: &ProjectId, user: &UserId, role: Role, now: Time) -> Result<()> {
+pub async fn put(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    user: &UserId,
+    role: Role,
+    now: Time,
+) -> Result<()> {
     let sql = "INSERT INTO members (project, user_id, role, added_at) VALUES ($1, $2, $3, $4) \
                ON CONFLICT (project, user_id) DO UPDATE SET role = excluded.role";
-    let put = sqlx::query(sql).bind(project.as_str()).bind(user.as_str()).bind(role.as_str()).bind(now.micros());
+    let put = sqlx::query(sql)
+        .bind(project.as_str())
+        .bind(user.as_str())
+        .bind(role.as_str())
+        .bind(now.micros());
     put.execute(conn).await.map(drop).map_err(error)
 }
 
 pub async fn remove(conn: &mut AnyConnection, project: &ProjectId, user: &UserId) -> Result<()> {
     let sql = "DELETE FROM members WHERE project = $1 AND user_id = $2";
-    sqlx::query(sql).bind(project.as_str()).bind(user.as_str()).execute(conn).await.map(drop).map_err(error)
+    sqlx::query(sql)
+        .bind(project.as_str())
+        .bind(user.as_str())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 fn role(text: &str) -> Result<Role> {
-    Role::parse(text).ok_or_else(|| Error::integrity("the role of a member in Mainstay's database is not readable"))
+    Role::parse(text).ok_or_else(|| {
+        Error::integrity("the role of a member in Mainstay's database is not readable")
+    })
 }
 
 /// Of a project, oldest member first.
@@ -49,7 +67,9 @@ pub async fn of_user(conn: &mut AnyConnection, user: &UserId) -> Result<Vec<(Pro
     let rows = sqlx::query(sql).bind(user.as_str()).fetch_all(conn).await.map_err(error)?;
     let read = |row: &sqlx::any::AnyRow| {
         let project = ProjectId::parse(row.try_get(0).map_err(error)?);
-        let project = project.ok_or_else(|| Error::integrity("a membership in Mainstay's database is not readable"))?;
+        let project = project.ok_or_else(|| {
+            Error::integrity("a membership in Mainstay's database is not readable")
+        })?;
         Ok((project, role(row.try_get(1).map_err(error)?)?))
     };
     rows.iter().map(read).collect()

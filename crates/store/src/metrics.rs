@@ -21,7 +21,9 @@ pub async fn since(conn: &mut AnyConnection, then: i64) -> Result<Vec<Bucket>> {
 /// Takes away those of this length that begin before then, and returns them, oldest first.
 pub async fn take_before(conn: &mut AnyConnection, seconds: i64, then: i64) -> Result<Vec<Bucket>> {
     let sql = "SELECT doc FROM metrics WHERE seconds = $1 AND started_at < $2 ORDER BY started_at";
-    let taken = doc::read_all(&sqlx::query(sql).bind(seconds).bind(then).fetch_all(&mut *conn).await.map_err(error)?)?;
+    let taken = doc::read_all(
+        &sqlx::query(sql).bind(seconds).bind(then).fetch_all(&mut *conn).await.map_err(error)?,
+    )?;
     if !taken.is_empty() {
         let sql = "DELETE FROM metrics WHERE seconds = $1 AND started_at < $2";
         sqlx::query(sql).bind(seconds).bind(then).execute(conn).await.map_err(error)?;

@@ -8,7 +8,9 @@ use mainstay_model::{ClusterId, Error, ErrorCode, NodeId, Result, node::Node};
 use sqlx::AnyConnection;
 
 fn number_taken(e: sqlx::Error, node: &Node) -> Error {
-    taken(e, ErrorCode::NumberTaken, || format!("a node {} already exists; node numbers are never reused", node.name))
+    taken(e, ErrorCode::NumberTaken, || {
+        format!("a node {} already exists; node numbers are never reused", node.name)
+    })
 }
 
 pub async fn insert(conn: &mut AnyConnection, node: &Node) -> Result<()> {
@@ -24,7 +26,11 @@ pub async fn insert(conn: &mut AnyConnection, node: &Node) -> Result<()> {
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &NodeId) -> Result<Node> {
-    let row = sqlx::query("SELECT doc FROM nodes WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM nodes WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("node", id.as_str()))?)
 }
 
@@ -42,7 +48,12 @@ pub async fn update(conn: &mut AnyConnection, node: &Node) -> Result<()> {
 
 /// Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, id: &NodeId) -> Result<()> {
-    sqlx::query("DELETE FROM nodes WHERE id = $1").bind(id.as_str()).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM nodes WHERE id = $1")
+        .bind(id.as_str())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 /// By number.
@@ -53,5 +64,10 @@ pub async fn of_cluster(conn: &mut AnyConnection, cluster: &ClusterId) -> Result
 
 /// By cluster and number.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<Node>> {
-    doc::read_all(&sqlx::query("SELECT doc FROM nodes ORDER BY cluster, number").fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query("SELECT doc FROM nodes ORDER BY cluster, number")
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }

@@ -1,12 +1,14 @@
-//! Notification channels. A channel's address and credentials are stored encrypted with the secrets, under its id: the URL of a webhook
-//! alone is often enough to post to it.
+//! Notification channels. A channel's address and credentials are stored encrypted with the
+//! secrets, under its id: the URL of a webhook alone is often enough to post to it.
 
 use crate::{
     Sealer, doc,
     error::{error, taken},
     secrets,
 };
-use mainstay_model::{Error, ErrorCode, Name, NotifierId, ProjectId, Result, Secret, Time, notice::Events};
+use mainstay_model::{
+    Error, ErrorCode, Name, NotifierId, ProjectId, Result, Secret, Time, notice::Events,
+};
 use serde::{Deserialize, Serialize};
 use sqlx::AnyConnection;
 
@@ -44,11 +46,18 @@ pub struct Failing {
 }
 
 fn name_taken(e: sqlx::Error, row: &NotifierRow) -> Error {
-    taken(e, ErrorCode::NameTaken, || format!("this project already has a notification channel \"{}\"", row.name))
+    taken(e, ErrorCode::NameTaken, || {
+        format!("this project already has a notification channel \"{}\"", row.name)
+    })
 }
 
 /// `spec` is kept sealed.
-pub async fn insert(conn: &mut AnyConnection, sealer: &Sealer, row: &NotifierRow, spec: &Secret) -> Result<()> {
+pub async fn insert(
+    conn: &mut AnyConnection,
+    sealer: &Sealer,
+    row: &NotifierRow,
+    spec: &Secret,
+) -> Result<()> {
     sqlx::query("INSERT INTO notifiers (id, project, name, doc) VALUES ($1, $2, $3, $4)")
         .bind(row.id.as_str())
         .bind(row.project.as_str())
@@ -60,7 +69,12 @@ pub async fn insert(conn: &mut AnyConnection, sealer: &Sealer, row: &NotifierRow
     set_spec(conn, sealer, &row.id, spec).await
 }
 
-pub async fn set_spec(conn: &mut AnyConnection, sealer: &Sealer, id: &NotifierId, spec: &Secret) -> Result<()> {
+pub async fn set_spec(
+    conn: &mut AnyConnection,
+    sealer: &Sealer,
+    id: &NotifierId,
+    spec: &Secret,
+) -> Result<()> {
     secrets::put(conn, sealer, id.as_str(), SPEC, spec).await
 }
 
@@ -72,12 +86,22 @@ pub async fn spec(conn: &mut AnyConnection, sealer: &Sealer, id: &NotifierId) ->
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &NotifierId) -> Result<NotifierRow> {
-    let row = sqlx::query("SELECT doc FROM notifiers WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM notifiers WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("notification channel", id.as_str()))?)
 }
 
-pub async fn by_name(conn: &mut AnyConnection, project: &ProjectId, name: &str) -> Result<NotifierRow> {
-    let select = sqlx::query("SELECT doc FROM notifiers WHERE project = $1 AND name = $2").bind(project.as_str()).bind(name);
+pub async fn by_name(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    name: &str,
+) -> Result<NotifierRow> {
+    let select = sqlx::query("SELECT doc FROM notifiers WHERE project = $1 AND name = $2")
+        .bind(project.as_str())
+        .bind(name);
     let row = select.fetch_optional(conn).await.map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("notification channel", name))?)
 }
@@ -96,13 +120,28 @@ pub async fn waiting(conn: &mut AnyConnection) -> Result<Vec<NotifierRow>> {
 
 /// Writes what may change: the project stays.
 pub async fn update(conn: &mut AnyConnection, row: &NotifierRow) -> Result<()> {
-    let update = sqlx::query("UPDATE notifiers SET name = $2, doc = $3 WHERE id = $1").bind(row.id.as_str());
-    let done = update.bind(row.name.as_str()).bind(doc::write(row)?).execute(conn).await.map_err(|e| name_taken(e, row))?;
-    if done.rows_affected() == 0 { Err(Error::not_found("notification channel", row.id.as_str())) } else { Ok(()) }
+    let update =
+        sqlx::query("UPDATE notifiers SET name = $2, doc = $3 WHERE id = $1").bind(row.id.as_str());
+    let done = update
+        .bind(row.name.as_str())
+        .bind(doc::write(row)?)
+        .execute(conn)
+        .await
+        .map_err(|e| name_taken(e, row))?;
+    if done.rows_affected() == 0 {
+        Err(Error::not_found("notification channel", row.id.as_str()))
+    } else {
+        Ok(())
+    }
 }
 
 /// With what waits for it. Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, id: &NotifierId) -> Result<()> {
     secrets::delete_owner(conn, id.as_str()).await?;
-    sqlx::query("DELETE FROM notifiers WHERE id = $1").bind(id.as_str()).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM notifiers WHERE id = $1")
+        .bind(id.as_str())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }

@@ -29,7 +29,10 @@ impl Kind {
             Some("sqlite") => Ok(Kind::Sqlite),
             Some("postgres" | "postgresql") => Ok(Kind::Postgres),
             // The URL itself is not shown: it may hold a password.
-            _ => Err(Error::failed(ErrorCode::StoreUrl, "the URL of Mainstay's database must start with sqlite: or postgres:")),
+            _ => Err(Error::failed(
+                ErrorCode::StoreUrl,
+                "the URL of Mainstay's database must start with sqlite: or postgres:",
+            )),
         }
     }
 }
@@ -43,7 +46,8 @@ const ATTEMPTS: u32 = 5;
 const SQLITE: [&str; 6] = [
     "PRAGMA busy_timeout = 10000",
     "PRAGMA journal_mode = WAL",
-    // Each commit is on the disk before it is answered: NORMAL would lose the last ones with the power.
+    // Each commit is on the disk before it is answered: NORMAL would lose the last ones with the
+    // power.
     "PRAGMA synchronous = FULL",
     "PRAGMA foreign_keys = ON",
     "PRAGMA trusted_schema = OFF",
@@ -77,7 +81,8 @@ impl Store {
         let writer = writer(url, kind).await?;
         schema::migrate(&writer, kind).await?;
         let readers = pool(kind, true).max_connections(READERS).connect_lazy_with(options(url)?);
-        let store = Store(Arc::new(Inner { readers, writer, kind, sealer, term: Default::default() }));
+        let store =
+            Store(Arc::new(Inner { readers, writer, kind, sealer, term: Default::default() }));
         store.check_key().await?;
         Ok(store)
     }
@@ -92,14 +97,15 @@ impl Store {
         &self.0.readers
     }
 
-    /// Boxed, as the next one is: else the compiler goes through all that a pool may do once more for each caller.
+    /// Boxed, as the next one is: else the compiler goes through all that a pool may do once more
+    /// for each caller.
     pub fn read(&self) -> Boxed<'_, PoolConnection<Any>> {
         Box::pin(async { self.0.readers.acquire().await.map_err(error) })
     }
 
-    /// Starts a write transaction. No other write can run until it ends, in this process or another. So keep it short,
-    /// and never wait for anything else in it. A second write within the first one fails as busy. Dropping it rolls it
-    /// back; see [`crate::commit`].
+    /// Starts a write transaction. No other write can run until it ends, in this process or
+    /// another. So keep it short, and never wait for anything else in it. A second write within the
+    /// first one fails as busy. Dropping it rolls it back; see [`crate::commit`].
     pub fn begin_write(&self) -> Boxed<'_, Transaction<'static, Any>> {
         Box::pin(self.begin())
     }
@@ -108,17 +114,27 @@ impl Store {
         if self.0.kind == Kind::Sqlite {
             return self.0.writer.begin_with("BEGIN IMMEDIATE").await.map_err(error);
         }
-        // In a task: if sqlx is dropped while it begins, it returns the connection to the pool inside the transaction.
+        // In a task: if sqlx is dropped while it begins, it returns the connection to the pool
+        // inside the transaction.
         let writer = self.0.writer.clone();
-        let begun = tokio::spawn(async move { writer.begin_with("BEGIN ISOLATION LEVEL SERIALIZABLE").await });
-        let mut tx = begun.await.map_err(|e| Error::internal(format!("a write could not begin: {e}")))?.map_err(error)?;
+        let begun =
+            tokio::spawn(
+                async move { writer.begin_with("BEGIN ISOLATION LEVEL SERIALIZABLE").await },
+            );
+        let mut tx = begun
+            .await
+            .map_err(|e| Error::internal(format!("a write could not begin: {e}")))?
+            .map_err(error)?;
         // Taken before the first query, hence before the snapshot: what this write reads includes
         // all that the writes before it committed, and it cannot fail to serialise.
         sqlx::raw_sql(WRITE_TURN).execute(&mut *tx).await.map_err(error)?;
         if let Some(term) = self.0.term.get()
             && crate::lease::beat(&mut tx).await?.term() != *term
         {
-            return Err(Error::unavailable(ErrorCode::NotLeading, "another control plane has taken over"));
+            return Err(Error::unavailable(
+                ErrorCode::NotLeading,
+                "another control plane has taken over",
+            ));
         }
         Ok(tx)
     }
@@ -215,17 +231,23 @@ pub(crate) async fn writer(url: &str, kind: Kind) -> Result<AnyPool> {
         sqlite::prepare(url)?;
     }
     let pool = pool(kind, false).max_connections(1).acquire_timeout(TURN);
-    pool.connect_with(options(url)?).await.map_err(|e| error(e).context("cannot open Mainstay's database"))
+    pool.connect_with(options(url)?)
+        .await
+        .map_err(|e| error(e).context("cannot open Mainstay's database"))
 }
 
 /// One connection to PostgreSQL, made at the first use.
 pub(crate) fn single(url: &str) -> Result<AnyPool> {
     sqlx::any::install_default_drivers();
     match Kind::of(url)? {
-        Kind::Postgres => {
-            Ok(pool(Kind::Postgres, false).max_connections(1).acquire_timeout(Duration::from_millis(1500)).connect_lazy_with(options(url)?))
-        }
-        Kind::Sqlite => Err(Error::failed(ErrorCode::StoreUrl, "only a database in PostgreSQL can have several control planes")),
+        Kind::Postgres => Ok(pool(Kind::Postgres, false)
+            .max_connections(1)
+            .acquire_timeout(Duration::from_millis(1500))
+            .connect_lazy_with(options(url)?)),
+        Kind::Sqlite => Err(Error::failed(
+            ErrorCode::StoreUrl,
+            "only a database in PostgreSQL can have several control planes",
+        )),
     }
 }
 
@@ -244,7 +266,9 @@ fn pool(kind: Kind, read_only: bool) -> PoolOptions<Any> {
         // On a full disk SQLite ends the transaction by itself; the ROLLBACK that follows fails and
         // sqlx counts the connection as in a transaction for ever. Without this check the one
         // writer would stay unusable after there is space again.
-        .before_acquire(|conn: &mut AnyConnection, _| Box::pin(async move { Ok(!conn.is_in_transaction()) }))
+        .before_acquire(|conn: &mut AnyConnection, _| {
+            Box::pin(async move { Ok(!conn.is_in_transaction()) })
+        })
         .after_connect(move |conn, _| {
             Box::pin(async move {
                 for sql in settings.iter().copied().chain(read_only) {
@@ -311,7 +335,8 @@ mod tests {
         put(&store, "since").await.unwrap();
         assert_eq!(copy.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         assert!(store.copy_to(&copy).await.is_err(), "no copy is written over");
-        let copied = Store::open(&sqlite::url(&copy).unwrap(), Sealer::from_key([1; 32])).await.unwrap();
+        let copied =
+            Store::open(&sqlite::url(&copy).unwrap(), Sealer::from_key([1; 32])).await.unwrap();
         assert_eq!(kv::get(&mut copied.read().await.unwrap(), "a").await, Ok(Some("then".into())));
     }
 
@@ -325,14 +350,23 @@ mod tests {
         let files: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(Result::unwrap).collect();
         assert!(files.len() >= 2, "the file and its journal");
         for file in files {
-            assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600, "{:?}", file.path());
+            assert_eq!(
+                file.metadata().unwrap().permissions().mode() & 0o777,
+                0o600,
+                "{:?}",
+                file.path()
+            );
         }
     }
 
     #[tokio::test]
     async fn an_unusable_url_is_refused_without_showing_its_password() {
-        for url in ["", "mysql://u:hunter2@h/d", "postgres://u:hunter2@127.0.0.1:1:2/d", "sqlite:///nonexistent/hunter2/x.db?mode=hunter2"]
-        {
+        for url in [
+            "",
+            "mysql://u:hunter2@h/d",
+            "postgres://u:hunter2@127.0.0.1:1:2/d",
+            "sqlite:///nonexistent/hunter2/x.db?mode=hunter2",
+        ] {
             let e = Store::open(url, Sealer::from_key([1; 32])).await.expect_err(url);
             assert!(!format!("{e:?}").contains("u:hunter2"), "{e:?}");
         }

@@ -1,7 +1,8 @@
-//! The transactional outbox of notifications. Each is written in the same transaction as the change that it reports.
+//! The transactional outbox of notifications. Each is written in the same transaction as the change
+//! that it reports.
 //!
-//! So no notification is lost, and none exists for a change that was rolled back. Each channel has its own row for each notification, and
-//! delivers its rows in order.
+//! So no notification is lost, and none exists for a change that was rolled back. Each channel has
+//! its own row for each notification, and delivers its rows in order.
 
 use crate::{doc, error::error};
 use mainstay_model::{Error, NoticeId, NotifierId, Result, Time, notice::Notice};
@@ -64,15 +65,30 @@ pub async fn head(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<Opt
 }
 
 /// The same without these notices, which were delivered although their rows do not say so yet.
-pub async fn head_except(conn: &mut AnyConnection, notifier: &NotifierId, delivered: &[NoticeId]) -> Result<Option<Delivery>> {
+pub async fn head_except(
+    conn: &mut AnyConnection,
+    notifier: &NotifierId,
+    delivered: &[NoticeId],
+) -> Result<Option<Delivery>> {
     let sql = "SELECT doc FROM outbox WHERE notifier = $1 AND status = 'pending' ORDER BY notice LIMIT $2";
-    let rows = sqlx::query(sql).bind(notifier.as_str()).bind(delivered.len() as i64 + 1).fetch_all(conn).await.map_err(error)?;
+    let rows = sqlx::query(sql)
+        .bind(notifier.as_str())
+        .bind(delivered.len() as i64 + 1)
+        .fetch_all(conn)
+        .await
+        .map_err(error)?;
     let pending: Vec<Delivery> = doc::read_all(&rows)?;
     Ok(pending.into_iter().find(|delivery| !delivered.contains(&delivery.notice.id)))
 }
 
-pub async fn get(conn: &mut AnyConnection, notifier: &NotifierId, notice: &NoticeId) -> Result<Delivery> {
-    let select = sqlx::query("SELECT doc FROM outbox WHERE notifier = $1 AND notice = $2").bind(notifier.as_str()).bind(notice.as_str());
+pub async fn get(
+    conn: &mut AnyConnection,
+    notifier: &NotifierId,
+    notice: &NoticeId,
+) -> Result<Delivery> {
+    let select = sqlx::query("SELECT doc FROM outbox WHERE notifier = $1 AND notice = $2")
+        .bind(notifier.as_str())
+        .bind(notice.as_str());
     let row = select.fetch_optional(conn).await.map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("delivery", notice.as_str()))?)
 }
@@ -88,13 +104,28 @@ pub async fn update(conn: &mut AnyConnection, delivery: &Delivery) -> Result<()>
         .execute(conn)
         .await
         .map_err(error)?;
-    if done.rows_affected() == 0 { Err(Error::not_found("delivery", delivery.notice.id.as_str())) } else { Ok(()) }
+    if done.rows_affected() == 0 {
+        Err(Error::not_found("delivery", delivery.notice.id.as_str()))
+    } else {
+        Ok(())
+    }
 }
 
 /// What did not arrive, newest first.
-pub async fn undelivered(conn: &mut AnyConnection, notifier: &NotifierId, limit: i64) -> Result<Vec<Delivery>> {
+pub async fn undelivered(
+    conn: &mut AnyConnection,
+    notifier: &NotifierId,
+    limit: i64,
+) -> Result<Vec<Delivery>> {
     let sql = "SELECT doc FROM outbox WHERE notifier = $1 AND status IN ('pending', 'dead') ORDER BY notice DESC LIMIT $2";
-    doc::read_all(&sqlx::query(sql).bind(notifier.as_str()).bind(limit).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query(sql)
+            .bind(notifier.as_str())
+            .bind(limit)
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }
 
 pub async fn counts(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<Counts> {
@@ -112,6 +143,7 @@ pub async fn counts(conn: &mut AnyConnection, notifier: &NotifierId) -> Result<C
 
 /// Forgets what was delivered, or given up, before an instant.
 pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<u64> {
-    let delete = sqlx::query("DELETE FROM outbox WHERE ended_at IS NOT NULL AND ended_at < $1").bind(before.micros());
+    let delete = sqlx::query("DELETE FROM outbox WHERE ended_at IS NOT NULL AND ended_at < $1")
+        .bind(before.micros());
     Ok(delete.execute(conn).await.map_err(error)?.rows_affected())
 }

@@ -1,8 +1,10 @@
-//! The details shown with clusters, read with one query for a whole page of clusters: a round trip costs more than an index lookup.
+//! The details shown with clusters, read with one query for a whole page of clusters: a round trip
+//! costs more than an index lookup.
 
 use crate::{doc, error::error, retention::Notes};
 use mainstay_model::{
-    ClusterId, Error, Result, StorageId, alert::Alert, backup::Backup, drill::DrillRecord, node::Node, schedule::Schedule,
+    ClusterId, Error, Result, StorageId, alert::Alert, backup::Backup, drill::DrillRecord,
+    node::Node, schedule::Schedule,
 };
 use sqlx::{AnyConnection, AssertSqlSafe, Row, any::AnyRow};
 use std::collections::HashMap;
@@ -15,7 +17,8 @@ pub struct Overview {
     pub nodes: Vec<Node>,
     /// The backup that [`crate::backups::last_good`] finds.
     pub last_good: Option<Backup>,
-    /// The storages with a good copy of that backup, or of a good one that is at most `recent_days` older.
+    /// The storages with a good copy of that backup, or of a good one that is at most `recent_days`
+    /// older.
     pub recent_storages: Vec<StorageId>,
     pub newest_drill: Option<DrillRecord>,
     pub passed_drill: Option<DrillRecord>,
@@ -27,7 +30,8 @@ pub struct Overview {
     pub has_archive: bool,
 }
 
-/// Each row has a value, the part of the overview that it is, and its cluster. `CROSS JOIN` fixes the order of the tables in SQLite.
+/// Each row has a value, the part of the overview that it is, and its cluster. `CROSS JOIN` fixes
+/// the order of the tables in SQLite.
 const PARTS: &str = "
     good (cluster, backup) AS (SELECT p.id, COALESCE(
         (SELECT b.id FROM backups b WHERE b.cluster = p.id AND b.good = 1 AND b.kind <> 'pre_restore'
@@ -56,17 +60,23 @@ pub(crate) fn sql(parameters: std::ops::Range<usize>) -> String {
 }
 
 /// The overviews have the order of the clusters, which must differ from each other.
-pub async fn read(conn: &mut AnyConnection, clusters: &[&ClusterId], recent_days: i64) -> Result<Vec<Overview>> {
+pub async fn read(
+    conn: &mut AnyConnection,
+    clusters: &[&ClusterId],
+    recent_days: i64,
+) -> Result<Vec<Overview>> {
     let mut all = vec![Overview::default(); clusters.len()];
     if clusters.is_empty() {
         return Ok(all);
     }
-    let mut query = sqlx::query(AssertSqlSafe(sql(2..clusters.len() + 2))).bind(recent_days * DAY_MICROS);
+    let mut query =
+        sqlx::query(AssertSqlSafe(sql(2..clusters.len() + 2))).bind(recent_days * DAY_MICROS);
     for cluster in clusters {
         query = query.bind(cluster.as_str());
     }
     let rows = query.fetch_all(conn).await.map_err(error)?;
-    let places: HashMap<&str, usize> = clusters.iter().map(|cluster| cluster.as_str()).zip(0..).collect();
+    let places: HashMap<&str, usize> =
+        clusters.iter().map(|cluster| cluster.as_str()).zip(0..).collect();
     for row in &rows {
         match places.get(text(row, 2)?) {
             Some(place) => all[*place].add(row)?,
@@ -84,7 +94,8 @@ pub async fn read(conn: &mut AnyConnection, clusters: &[&ClusterId], recent_days
 fn add_shared_alert(all: &mut [Overview], clusters: &[&ClusterId], row: &AnyRow) -> Result<()> {
     let alert: Alert = doc::read(row)?;
     for (overview, cluster) in all.iter_mut().zip(clusters) {
-        if alert.condition.clusters.contains(cluster) || alert.condition.object == cluster.as_str() {
+        if alert.condition.clusters.contains(cluster) || alert.condition.object == cluster.as_str()
+        {
             overview.alerts.push(alert.clone());
         }
     }

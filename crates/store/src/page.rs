@@ -1,8 +1,8 @@
 //! Pages of long lists.
 //!
-//! A cursor contains the sort key of the last item, not a number. So items that are added or deleted in the meantime
-//! never make another one appear twice or not at all. It also contains the name of its list, so that the cursor of
-//! another list is refused.
+//! A cursor contains the sort key of the last item, not a number. So items that are added or
+//! deleted in the meantime never make another one appear twice or not at all. It also contains the
+//! name of its list, so that the cursor of another list is refused.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mainstay_model::{Error, ErrorCode, Result};
@@ -42,7 +42,10 @@ impl Paging {
         if (1..=MAX_LIMIT).contains(&self.limit) {
             return Ok(i64::from(self.limit) + 1);
         }
-        Err(Error::invalid("limit", format!("limit is {}, but must be 1 to {MAX_LIMIT}", self.limit)))
+        Err(Error::invalid(
+            "limit",
+            format!("limit is {}, but must be 1 to {MAX_LIMIT}", self.limit),
+        ))
     }
 
     /// The key after which the page starts.
@@ -53,7 +56,12 @@ impl Paging {
 
 impl<T> Page<T> {
     /// Of rows fetched with [`Paging::rows`].
-    pub(crate) fn of<K: Serialize>(mut items: Vec<T>, paging: &Paging, list: &str, key: impl Fn(&T) -> K) -> Self {
+    pub(crate) fn of<K: Serialize>(
+        mut items: Vec<T>,
+        paging: &Paging,
+        list: &str,
+        key: impl Fn(&T) -> K,
+    ) -> Self {
         let limit = paging.limit as usize;
         let more = items.len() > limit;
         items.truncate(limit);
@@ -68,7 +76,10 @@ fn encode<K: Serialize>(list: &str, key: &K) -> String {
 }
 
 fn decode<K: DeserializeOwned>(list: &str, cursor: &str) -> Result<K> {
-    let bad = || Error::malformed("the cursor does not belong to this list; start without a cursor").with_code(ErrorCode::InvalidCursor);
+    let bad = || {
+        Error::malformed("the cursor does not belong to this list; start without a cursor")
+            .with_code(ErrorCode::InvalidCursor)
+    };
     let bytes = URL_SAFE_NO_PAD.decode(cursor).map_err(|_| bad())?;
     let (name, key): (String, K) = serde_json::from_slice(&bytes).map_err(|_| bad())?;
     if name == list { Ok(key) } else { Err(bad()) }
@@ -94,7 +105,10 @@ mod tests {
         assert!(Paging::new(None, None).is_ok());
         assert!(Paging::new(Some(500), None).is_ok());
         for bad in [0, 501, u32::MAX] {
-            assert_eq!(Paging::new(Some(bad), None).expect_err("limit").field.as_deref(), Some("limit"));
+            assert_eq!(
+                Paging::new(Some(bad), None).expect_err("limit").field.as_deref(),
+                Some("limit")
+            );
         }
     }
 

@@ -6,26 +6,45 @@ use sqlx::{AssertSqlSafe, Row};
 /// The steps of a query's plan. The query may have one parameter.
 async fn plan(sql: &str) -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
-    let store = Store::open(&sqlite_url(&dir.path().join("db")).unwrap(), Sealer::from_key([1; 32])).await.unwrap();
-    let rows = sqlx::query(AssertSqlSafe(format!("EXPLAIN QUERY PLAN {sql}"))).bind(0_i64).fetch_all(store.pool()).await.unwrap();
+    let store =
+        Store::open(&sqlite_url(&dir.path().join("db")).unwrap(), Sealer::from_key([1; 32]))
+            .await
+            .unwrap();
+    let rows = sqlx::query(AssertSqlSafe(format!("EXPLAIN QUERY PLAN {sql}")))
+        .bind(0_i64)
+        .fetch_all(store.pool())
+        .await
+        .unwrap();
     rows.iter().map(|row| row.try_get(3).unwrap()).collect()
 }
 
 #[tokio::test]
 async fn retention_reads_only_lapsed_backups() {
-    assert_eq!(plan(backups::LAPSED).await, ["SEARCH backups USING COVERING INDEX backups_lapses (lapses_at<?)"]);
+    assert_eq!(
+        plan(backups::LAPSED).await,
+        ["SEARCH backups USING COVERING INDEX backups_lapses (lapses_at<?)"]
+    );
 }
 
 #[tokio::test]
 async fn backups_of_all_projects_are_found_by_status() {
-    let sql = format!("SELECT doc FROM backups WHERE status = $1 AND {} ORDER BY created_at DESC, id DESC", backups::IN_ANY_PROJECT);
-    assert_eq!(plan(&sql).await[0], "SEARCH backups USING INDEX backups_status (project=? AND status=?)");
+    let sql = format!(
+        "SELECT doc FROM backups WHERE status = $1 AND {} ORDER BY created_at DESC, id DESC",
+        backups::IN_ANY_PROJECT
+    );
+    assert_eq!(
+        plan(&sql).await[0],
+        "SEARCH backups USING INDEX backups_status (project=? AND status=?)"
+    );
 }
 
 #[tokio::test]
 async fn open_alerts_come_from_a_partial_index() {
     let steps = plan(alerts::OPEN).await;
-    assert!(["alerts_open", "alerts_cluster"].iter().any(|index| steps[0].ends_with(index)), "{steps:?}");
+    assert!(
+        ["alerts_open", "alerts_cluster"].iter().any(|index| steps[0].ends_with(index)),
+        "{steps:?}"
+    );
 }
 
 #[tokio::test]

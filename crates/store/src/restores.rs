@@ -45,7 +45,11 @@ pub async fn insert(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &RestoreId) -> Result<Restore> {
-    let row = sqlx::query("SELECT doc FROM restores WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM restores WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("restore", id.as_str()))?)
 }
 
@@ -63,7 +67,11 @@ pub async fn update(conn: &mut AnyConnection, restore: &Restore) -> Result<()> {
         .execute(conn)
         .await
         .map_err(error)?;
-    if done.rows_affected() == 0 { Err(Error::not_found("restore", restore.id.as_str())) } else { Ok(()) }
+    if done.rows_affected() == 0 {
+        Err(Error::not_found("restore", restore.id.as_str()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Those whose data put aside has stood its time, the longest overdue first.
@@ -74,7 +82,11 @@ pub async fn previous_due(conn: &mut AnyConnection, now: Time) -> Result<Vec<Res
 
 /// Data that stood aside on a node goes with it.
 pub async fn forget_aside(conn: &mut AnyConnection, node: &NodeId) -> Result<()> {
-    for mut restore in previous_due(conn, Time(i64::MAX)).await?.into_iter().filter(|r| r.previous_node.as_ref() == Some(node)) {
+    for mut restore in previous_due(conn, Time(i64::MAX))
+        .await?
+        .into_iter()
+        .filter(|r| r.previous_node.as_ref() == Some(node))
+    {
         (restore.previous_label, restore.previous_until) = (None, None);
         update(conn, &restore).await?;
     }
@@ -88,8 +100,8 @@ pub async fn in_use(conn: &mut AnyConnection) -> Result<Vec<BackupId>> {
     rows.into_iter().map(BackupId::try_from).collect()
 }
 
-/// Deletes those that started before `before` and have left no previous data. The one that a cluster's data comes from stays, as
-/// the cluster's next backup is compared with its source.
+/// Deletes those that started before `before` and have left no previous data. The one that a
+/// cluster's data comes from stays, as the cluster's next backup is compared with its source.
 pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<()> {
     let sql = "DELETE FROM restores WHERE started_at < $1 AND status <> 'running' AND previous_until IS NULL AND (
         status NOT IN ('completed', 'undone')
@@ -100,7 +112,11 @@ pub async fn prune(conn: &mut AnyConnection, before: Time) -> Result<()> {
 }
 
 /// Newest first.
-pub async fn list(conn: &mut AnyConnection, filter: &RestoreFilter, paging: &Paging) -> Result<Page<Restore>> {
+pub async fn list(
+    conn: &mut AnyConnection,
+    filter: &RestoreFilter,
+    paging: &Paging,
+) -> Result<Page<Restore>> {
     let select = Select::new("SELECT doc FROM restores")
         .and_if("project = ?", filter.project.as_ref().map(ToString::to_string))?
         .and_if("target = ?", filter.target.as_ref().map(ToString::to_string))?

@@ -1,9 +1,11 @@
 //! Schedules and their runs.
 //!
-//! [`claim`] takes each scheduled time only once. The key of the run's row prevents a second run, whether by another control plane or by
-//! the same one after a crash. A time that was only recorded as missed can still be claimed, if the clock is set back to it.
+//! [`claim`] takes each scheduled time only once. The key of the run's row prevents a second run,
+//! whether by another control plane or by the same one after a crash. A time that was only recorded
+//! as missed can still be claimed, if the clock is set back to it.
 //!
-//! The column `cluster` holds the id of the cluster or group that a schedule backs up. Ids of different kinds never collide.
+//! The column `cluster` holds the id of the cluster or group that a schedule backs up. Ids of
+//! different kinds never collide.
 
 use crate::{
     Page, Paging, doc,
@@ -33,36 +35,62 @@ pub async fn insert(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()>
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, ErrorCode::NameTaken, || format!("{} already has a schedule \"{}\"", schedule.owner, schedule.name)))
+        .map_err(|e| {
+            taken(e, ErrorCode::NameTaken, || {
+                format!("{} already has a schedule \"{}\"", schedule.owner, schedule.name)
+            })
+        })
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &ScheduleId) -> Result<Schedule> {
-    let row = sqlx::query("SELECT doc FROM schedules WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM schedules WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("schedule", id.as_str()))?)
 }
 
 /// `owner` is the id of a cluster or of a group.
 pub async fn by_name(conn: &mut AnyConnection, owner: &str, name: &str) -> Result<Schedule> {
-    let select = sqlx::query("SELECT doc FROM schedules WHERE cluster = $1 AND name = $2").bind(owner).bind(name);
-    doc::read(&select.fetch_optional(conn).await.map_err(error)?.ok_or_else(|| Error::not_found("schedule", name))?)
+    let select = sqlx::query("SELECT doc FROM schedules WHERE cluster = $1 AND name = $2")
+        .bind(owner)
+        .bind(name);
+    doc::read(
+        &select
+            .fetch_optional(conn)
+            .await
+            .map_err(error)?
+            .ok_or_else(|| Error::not_found("schedule", name))?,
+    )
 }
 
 /// Writes what may change: owner and name stay.
 pub async fn update(conn: &mut AnyConnection, schedule: &Schedule) -> Result<()> {
-    let done = sqlx::query("UPDATE schedules SET done_until = $2, next_at = $3, doc = $4 WHERE id = $1")
-        .bind(schedule.id.as_str())
-        .bind(schedule.done_until.micros())
-        .bind(schedule.next_at.map(Time::micros))
-        .bind(doc::write(schedule)?)
-        .execute(conn)
-        .await
-        .map_err(error)?;
-    if done.rows_affected() == 0 { Err(Error::not_found("schedule", schedule.id.as_str())) } else { Ok(()) }
+    let done =
+        sqlx::query("UPDATE schedules SET done_until = $2, next_at = $3, doc = $4 WHERE id = $1")
+            .bind(schedule.id.as_str())
+            .bind(schedule.done_until.micros())
+            .bind(schedule.next_at.map(Time::micros))
+            .bind(doc::write(schedule)?)
+            .execute(conn)
+            .await
+            .map_err(error)?;
+    if done.rows_affected() == 0 {
+        Err(Error::not_found("schedule", schedule.id.as_str()))
+    } else {
+        Ok(())
+    }
 }
 
 /// With its runs. Done as well when there is none.
 pub async fn delete(conn: &mut AnyConnection, id: &ScheduleId) -> Result<()> {
-    sqlx::query("DELETE FROM schedules WHERE id = $1").bind(id.as_str()).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM schedules WHERE id = $1")
+        .bind(id.as_str())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 /// With the cluster they belong to.
@@ -76,7 +104,12 @@ pub async fn delete_of_group(conn: &mut AnyConnection, group: &GroupId) -> Resul
 }
 
 async fn delete_of(conn: &mut AnyConnection, owner: &str) -> Result<()> {
-    sqlx::query("DELETE FROM schedules WHERE cluster = $1").bind(owner).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM schedules WHERE cluster = $1")
+        .bind(owner)
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 /// Of one cluster, oldest first; those of its groups are theirs.
@@ -92,7 +125,8 @@ pub async fn of(conn: &mut AnyConnection, owner: &str) -> Result<Vec<Schedule>> 
 
 /// Of all groups, oldest first.
 pub async fn of_groups(conn: &mut AnyConnection) -> Result<Vec<Schedule>> {
-    let sql = "SELECT s.doc FROM backup_groups g JOIN schedules s ON s.cluster = g.id ORDER BY s.id";
+    let sql =
+        "SELECT s.doc FROM backup_groups g JOIN schedules s ON s.cluster = g.id ORDER BY s.id";
     doc::read_all(&sqlx::query(sql).fetch_all(conn).await.map_err(error)?)
 }
 
@@ -106,20 +140,37 @@ pub async fn of_all(conn: &mut AnyConnection) -> Result<Vec<Schedule>> {
 pub async fn newest_missed(conn: &mut AnyConnection) -> Result<Vec<ScheduleRun>> {
     let sql = "SELECT r.doc FROM schedules s JOIN schedule_runs r ON r.schedule = s.id \
         AND r.nominal = (SELECT MAX(n.nominal) FROM schedule_runs n WHERE n.schedule = s.id) WHERE r.status = $1";
-    doc::read_all(&sqlx::query(sql).bind(doc::word(&RunStatus::Missed)?).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query(sql)
+            .bind(doc::word(&RunStatus::Missed)?)
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }
 
 /// Of groups, and of clusters that are there, those that go to a storage.
-pub async fn of_storage(conn: &mut AnyConnection, project: &ProjectId, storage: &StorageId) -> Result<Vec<Schedule>> {
+pub async fn of_storage(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    storage: &StorageId,
+) -> Result<Vec<Schedule>> {
     let sql = "SELECT s.doc FROM schedules s WHERE s.project = $1 AND (s.cluster IN (SELECT id FROM backup_groups) \
         OR s.cluster IN (SELECT id FROM clusters WHERE deleted_at IS NULL))";
-    let mut all: Vec<Schedule> = doc::read_all(&sqlx::query(sql).bind(project.as_str()).fetch_all(conn).await.map_err(error)?)?;
+    let mut all: Vec<Schedule> = doc::read_all(
+        &sqlx::query(sql).bind(project.as_str()).fetch_all(conn).await.map_err(error)?,
+    )?;
     all.retain(|s| s.storages.contains(storage));
     Ok(all)
 }
 
 /// Of one project, oldest first; of one cluster or one group where its id is given.
-pub async fn list(conn: &mut AnyConnection, project: &ProjectId, owner: Option<&str>, paging: &Paging) -> Result<Page<Schedule>> {
+pub async fn list(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    owner: Option<&str>,
+    paging: &Paging,
+) -> Result<Page<Schedule>> {
     let select = Select::new("SELECT doc FROM schedules")
         .and_if("project = ?", Some(project.to_string()))?
         .and_if("cluster = ?", owner.map(ToString::to_string))?
@@ -135,7 +186,12 @@ pub async fn due(conn: &mut AnyConnection, now: Time, limit: i64) -> Result<Vec<
     let ahead = "SELECT id FROM schedules WHERE next_at IS NOT NULL AND done_until > $1 ORDER BY done_until, id LIMIT $2";
     let mut ids = Vec::new();
     for sql in [come, ahead] {
-        let rows = sqlx::query(sql).bind(now.micros()).bind(limit).fetch_all(&mut *conn).await.map_err(error)?;
+        let rows = sqlx::query(sql)
+            .bind(now.micros())
+            .bind(limit)
+            .fetch_all(&mut *conn)
+            .await
+            .map_err(error)?;
         for row in rows {
             let id = ScheduleId::try_from(row.try_get::<String, _>(0).map_err(error)?)?;
             if !ids.contains(&id) {
@@ -148,7 +204,8 @@ pub async fn due(conn: &mut AnyConnection, now: Time, limit: i64) -> Result<Vec<
 
 /// When the first of all is to be looked at.
 pub async fn next_at(conn: &mut AnyConnection) -> Result<Option<Time>> {
-    let sql = "SELECT next_at FROM schedules WHERE next_at IS NOT NULL ORDER BY next_at, id LIMIT 1";
+    let sql =
+        "SELECT next_at FROM schedules WHERE next_at IS NOT NULL ORDER BY next_at, id LIMIT 1";
     let first: Option<i64> = sqlx::query_scalar(sql).fetch_optional(conn).await.map_err(error)?;
     Ok(first.map(Time::from_micros))
 }
@@ -162,7 +219,12 @@ pub async fn claim(conn: &mut AnyConnection, run: &ScheduleRun) -> Result<bool> 
     let done = write(sql, conn, run).await?;
     let old = "DELETE FROM schedule_runs WHERE schedule = $1 AND nominal <
         (SELECT nominal FROM schedule_runs WHERE schedule = $1 ORDER BY nominal DESC LIMIT 1 OFFSET $2)";
-    sqlx::query(old).bind(run.schedule.as_str()).bind(RUNS - 1).execute(conn).await.map_err(error)?;
+    sqlx::query(old)
+        .bind(run.schedule.as_str())
+        .bind(RUNS - 1)
+        .execute(conn)
+        .await
+        .map_err(error)?;
     Ok(done > 0)
 }
 
@@ -173,19 +235,41 @@ pub async fn set_run(conn: &mut AnyConnection, run: &ScheduleRun) -> Result<()> 
 }
 
 async fn write(sql: &'static str, conn: &mut AnyConnection, run: &ScheduleRun) -> Result<u64> {
-    let query = sqlx::query(sql).bind(run.schedule.as_str()).bind(run.nominal.micros()).bind(doc::word(&run.status)?);
+    let query = sqlx::query(sql)
+        .bind(run.schedule.as_str())
+        .bind(run.nominal.micros())
+        .bind(doc::word(&run.status)?);
     Ok(query.bind(doc::write(run)?).execute(conn).await.map_err(error)?.rows_affected())
 }
 
 /// Newest first.
-pub async fn runs(conn: &mut AnyConnection, schedule: &ScheduleId, limit: i64) -> Result<Vec<ScheduleRun>> {
+pub async fn runs(
+    conn: &mut AnyConnection,
+    schedule: &ScheduleId,
+    limit: i64,
+) -> Result<Vec<ScheduleRun>> {
     let sql = "SELECT doc FROM schedule_runs WHERE schedule = $1 ORDER BY nominal DESC LIMIT $2";
-    doc::read_all(&sqlx::query(sql).bind(schedule.as_str()).bind(limit).fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query(sql)
+            .bind(schedule.as_str())
+            .bind(limit)
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }
 
 /// The latest run that began a backup.
-pub async fn last_started(conn: &mut AnyConnection, schedule: &ScheduleId) -> Result<Option<ScheduleRun>> {
+pub async fn last_started(
+    conn: &mut AnyConnection,
+    schedule: &ScheduleId,
+) -> Result<Option<ScheduleRun>> {
     let sql = "SELECT doc FROM schedule_runs WHERE schedule = $1 AND status = $2 ORDER BY nominal DESC LIMIT 1";
-    let row = sqlx::query(sql).bind(schedule.as_str()).bind(doc::word(&RunStatus::Started)?).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query(sql)
+        .bind(schedule.as_str())
+        .bind(doc::word(&RunStatus::Started)?)
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     row.as_ref().map(doc::read).transpose()
 }

@@ -1,7 +1,8 @@
 //! Migrations: numbered files, applied in order. Each store records its version.
 //!
-//! There are no down migrations. A store that is newer than this binary is left untouched: an older Mainstay would not understand its data,
-//! and might write data that the newer one cannot read. As a migration cannot be undone, an SQLite file is copied first.
+//! There are no down migrations. A store that is newer than this binary is left untouched: an older
+//! Mainstay would not understand its data, and might write data that the newer one cannot read. As
+//! a migration cannot be undone, an SQLite file is copied first.
 
 use crate::{Kind, changes, error::error, sqlite};
 use mainstay_model::{Error, ErrorCode, Result};
@@ -24,7 +25,11 @@ const MIGRATIONS: &[Migration] = &[
     Migration { version: 8, name: "proof", sql: include_str!("../migrations/0008_proof.sql") },
     Migration { version: 9, name: "metrics", sql: include_str!("../migrations/0009_metrics.sql") },
     Migration { version: 10, name: "hosts", sql: include_str!("../migrations/0010_hosts.sql") },
-    Migration { version: 11, name: "providers", sql: include_str!("../migrations/0011_providers.sql") },
+    Migration {
+        version: 11,
+        name: "providers",
+        sql: include_str!("../migrations/0011_providers.sql"),
+    },
     Migration { version: 12, name: "sso", sql: include_str!("../migrations/0012_sso.sql") },
     Migration { version: 13, name: "copies", sql: include_str!("../migrations/0013_copies.sql") },
 ];
@@ -57,7 +62,10 @@ async fn migrate_to(pool: &AnyPool, kind: Kind, known: &[Migration]) -> Result<(
     }
     if present > 0 && kind == Kind::Sqlite {
         let copy = sqlite::copy(&mut conn, &format!("before-version-{newest}")).await?;
-        tracing::info!("copied Mainstay's database to {} before upgrading it from version {present} to {newest}", copy.display());
+        tracing::info!(
+            "copied Mainstay's database to {} before upgrading it from version {present} to {newest}",
+            copy.display()
+        );
     }
     apply(&mut conn, kind, known).await
 }
@@ -77,7 +85,10 @@ async fn apply(conn: &mut AnyConnection, kind: Kind, known: &[Migration]) -> Res
     let present = version(&mut tx, kind).await?;
     refuse_newer(present, known.last().map_or(0, |m| m.version))?;
     for m in known.iter().filter(|m| m.version > present) {
-        sqlx::raw_sql(m.sql).execute(&mut *tx).await.map_err(|e| error(e).context(format!("migration {} ({})", m.version, m.name)))?;
+        sqlx::raw_sql(m.sql)
+            .execute(&mut *tx)
+            .await
+            .map_err(|e| error(e).context(format!("migration {} ({})", m.version, m.name)))?;
         record(&mut tx, m).await?;
     }
     tx.commit().await.map_err(error)
@@ -97,13 +108,20 @@ async fn record(conn: &mut AnyConnection, m: &Migration) -> Result<()> {
 /// 0 for an empty store.
 async fn version(conn: &mut AnyConnection, kind: Kind) -> Result<i64> {
     let exists = match kind {
-        Kind::Sqlite => "SELECT count(*) FROM sqlite_master WHERE type = 'table' AND name = 'store_schema'",
-        Kind::Postgres => "SELECT count(*) FROM pg_catalog.pg_tables WHERE schemaname = current_schema() AND tablename = 'store_schema'",
+        Kind::Sqlite => {
+            "SELECT count(*) FROM sqlite_master WHERE type = 'table' AND name = 'store_schema'"
+        }
+        Kind::Postgres => {
+            "SELECT count(*) FROM pg_catalog.pg_tables WHERE schemaname = current_schema() AND tablename = 'store_schema'"
+        }
     };
     if sqlx::query_scalar::<_, i64>(exists).fetch_one(&mut *conn).await.map_err(error)? == 0 {
         return Ok(0);
     }
-    sqlx::query_scalar("SELECT coalesce(max(version), 0) FROM store_schema").fetch_one(conn).await.map_err(error)
+    sqlx::query_scalar("SELECT coalesce(max(version), 0) FROM store_schema")
+        .fetch_one(conn)
+        .await
+        .map_err(error)
 }
 
 fn refuse_newer(present: i64, newest: i64) -> Result<()> {
@@ -134,7 +152,8 @@ mod tests {
         sqlx::query_scalar(sql).fetch_one(pool).await.map_err(error)
     }
 
-    /// Every start opens it, and each definition that is written has every connection read all of them anew.
+    /// Every start opens it, and each definition that is written has every connection read all of
+    /// them anew.
     #[tokio::test]
     async fn a_store_that_is_as_it_must_be_is_opened_as_it_is() {
         let dir = tempfile::tempdir().unwrap();
@@ -185,7 +204,11 @@ mod tests {
         let broken = Migration { version: NEWEST + 2, name: "broken", sql };
         assert!(migrate_to(&pool, Kind::Sqlite, &[next(LATER), broken]).await.is_err());
         assert_eq!(count(&pool, "SELECT max(version) FROM store_schema").await, Ok(NEWEST));
-        assert_eq!(count(&pool, "SELECT count(*) FROM sqlite_master WHERE name IN ('half', 'later')").await, Ok(0));
+        assert_eq!(
+            count(&pool, "SELECT count(*) FROM sqlite_master WHERE name IN ('half', 'later')")
+                .await,
+            Ok(0)
+        );
         pool.close().await;
         assert!(Store::open(&url, Sealer::from_key([1; 32])).await.is_ok());
     }

@@ -1,7 +1,8 @@
 //! Sealing: the encryption of secrets at rest, with a key that is not in the store.
 //!
-//! The cipher is AES-256-GCM-SIV, so an accidentally repeated nonce reveals only that two secrets are equal. A secret's owner and kind are
-//! authenticated with it, so a ciphertext that is copied to another row cannot be decrypted there.
+//! The cipher is AES-256-GCM-SIV, so an accidentally repeated nonce reveals only that two secrets
+//! are equal. A secret's owner and kind are authenticated with it, so a ciphertext that is copied
+//! to another row cannot be decrypted there.
 
 use aws_lc_rs::{
     aead::{AES_256_GCM_SIV, Aad, NONCE_LEN, Nonce, RandomizedNonceKey},
@@ -25,14 +26,16 @@ struct Inner {
 impl Sealer {
     pub fn from_key(bytes: [u8; 32]) -> Self {
         // The only error is a length the algorithm does not take, and this array has it.
-        let key = RandomizedNonceKey::new(&AES_256_GCM_SIV, &bytes).expect("32 bytes are an AES-256 key");
+        let key =
+            RandomizedNonceKey::new(&AES_256_GCM_SIV, &bytes).expect("32 bytes are an AES-256 key");
         Sealer(Arc::new(Inner { bytes, key }))
     }
 
     /// With a new key; keep [`Sealer::reveal_key`] or lose what it seals.
     pub fn generate() -> Result<Self> {
         let mut bytes = [0; 32];
-        rand::fill(&mut bytes).map_err(|_| Error::internal("the system returned no random data"))?;
+        rand::fill(&mut bytes)
+            .map_err(|_| Error::internal("the system returned no random data"))?;
         Ok(Sealer::from_key(bytes))
     }
 
@@ -52,13 +55,17 @@ impl Sealer {
 
     /// Opens what was sealed for the same place with the same key.
     pub fn open(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>> {
-        let closed =
-            || Error::integrity(format!("the {kind} of {owner} cannot be decrypted: it was changed, or encrypted with another key file"));
+        let closed = || {
+            Error::integrity(format!(
+                "the {kind} of {owner} cannot be decrypted: it was changed, or encrypted with another key file"
+            ))
+        };
         let body = sealed.strip_prefix(VERSION).ok_or_else(closed)?;
         let mut whole = STANDARD_NO_PAD.decode(body).map_err(|_| closed())?;
         let (nonce, text) = whole.split_at_mut_checked(NONCE_LEN).ok_or_else(closed)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| closed())?;
-        let plain = self.0.key.open_in_place(nonce, place(owner, kind), text).map_err(|_| closed())?;
+        let plain =
+            self.0.key.open_in_place(nonce, place(owner, kind), text).map_err(|_| closed())?;
         Ok(plain.to_vec())
     }
 }
@@ -92,7 +99,10 @@ mod tests {
         let sealer = Sealer::generate().unwrap();
         let sealed = sealer.seal("cl_1", "accounts", b"hunter2").unwrap();
         assert!(!sealed.contains("hunter2"));
-        assert_eq!(Sealer::from_key(*sealer.reveal_key()).open("cl_1", "accounts", &sealed).unwrap(), b"hunter2");
+        assert_eq!(
+            Sealer::from_key(*sealer.reveal_key()).open("cl_1", "accounts", &sealed).unwrap(),
+            b"hunter2"
+        );
         assert!(sealer.open("cl_2", "accounts", &sealed).is_err());
         assert!(sealer.open("cl_1", "account", &sealed).is_err());
         assert!(sealer.open("cl_1a", "ccounts", &sealed).is_err());

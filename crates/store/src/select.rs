@@ -1,5 +1,6 @@
-//! Builds list queries with optional filters. The SQL has only the filters that are set, as `x = $1 OR $1 IS NULL` would keep both
-//! databases from using an index. The text is assembled from constants, and callers' values are always bound as parameters.
+//! Builds list queries with optional filters. The SQL has only the filters that are set, as
+//! `x = $1 OR $1 IS NULL` would keep both databases from using an index. The text is assembled from
+//! constants, and callers' values are always bound as parameters.
 
 use crate::{doc, error::error};
 use mainstay_model::{Error, Result};
@@ -65,7 +66,11 @@ impl Select {
     }
 
     /// A condition with two `?`, left out where there are no values.
-    pub(crate) fn and_if_both(mut self, condition: &'static str, values: Option<(String, String)>) -> Result<Self> {
+    pub(crate) fn and_if_both(
+        mut self,
+        condition: &'static str,
+        values: Option<(String, String)>,
+    ) -> Result<Self> {
         if let Some((one, other)) = values {
             self.condition(condition);
             self.bind(one)?;
@@ -75,7 +80,11 @@ impl Select {
     }
 
     /// A condition with two `?`, for a cursor's key.
-    pub(crate) fn after(mut self, condition: &'static str, key: Option<(i64, String)>) -> Result<Self> {
+    pub(crate) fn after(
+        mut self,
+        condition: &'static str,
+        key: Option<(i64, String)>,
+    ) -> Result<Self> {
         if let Some((number, id)) = key {
             self.condition(condition);
             self.bind(number)?;
@@ -84,7 +93,12 @@ impl Select {
         Ok(self)
     }
 
-    pub(crate) async fn rows(mut self, conn: &mut AnyConnection, order: &'static str, limit: i64) -> Result<Vec<AnyRow>> {
+    pub(crate) async fn rows(
+        mut self,
+        conn: &mut AnyConnection,
+        order: &'static str,
+        limit: i64,
+    ) -> Result<Vec<AnyRow>> {
         self.text(order);
         self.text(" LIMIT ?");
         self.bind(limit)?;
@@ -92,7 +106,12 @@ impl Select {
     }
 
     /// Documents, where `doc` is the first column.
-    pub(crate) async fn docs<T: DeserializeOwned>(self, conn: &mut AnyConnection, order: &'static str, limit: i64) -> Result<Vec<T>> {
+    pub(crate) async fn docs<T: DeserializeOwned>(
+        self,
+        conn: &mut AnyConnection,
+        order: &'static str,
+        limit: i64,
+    ) -> Result<Vec<T>> {
         doc::read_all(&self.rows(conn, order, limit).await?)
     }
 }

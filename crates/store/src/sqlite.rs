@@ -12,11 +12,15 @@ use std::{
 
 /// The URL of a store in the file `path`, whatever characters that has.
 pub fn url(path: &Path) -> Result<String> {
-    let text = path.to_str().ok_or_else(|| Error::invalid("data_dir", format!("{} is not UTF-8", path.display())))?;
+    let text = path
+        .to_str()
+        .ok_or_else(|| Error::invalid("data_dir", format!("{} is not UTF-8", path.display())))?;
     let mut url = String::from("sqlite://");
     for b in text.bytes() {
         match b {
-            b'/' | b'.' | b'-' | b'_' | b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' => url.push(char::from(b)),
+            b'/' | b'.' | b'-' | b'_' | b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' => {
+                url.push(char::from(b))
+            }
             _ => {
                 // Writing to a String cannot fail.
                 let _ = write!(url, "%{b:02X}");
@@ -33,7 +37,10 @@ pub(crate) fn path(url: &str) -> Result<PathBuf> {
     if path.is_absolute() {
         return Ok(path.to_path_buf());
     }
-    let message = format!("Mainstay's database must be a file with an absolute path (sqlite:///var/lib/...), not {}", path.display());
+    let message = format!(
+        "Mainstay's database must be a file with an absolute path (sqlite:///var/lib/...), not {}",
+        path.display()
+    );
     Err(Error::failed(ErrorCode::StoreUrl, message))
 }
 
@@ -41,8 +48,11 @@ pub(crate) fn path(url: &str) -> Result<PathBuf> {
 /// the permissions of this one, so it must not be SQLite that creates it.
 pub(crate) fn prepare(url: &str) -> Result<()> {
     let path = path(url)?;
-    let opened = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
-    opened.map(drop).map_err(|e| Error::from(e).context(format!("cannot open Mainstay's database {}", path.display())))
+    let opened =
+        OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
+    opened.map(drop).map_err(|e| {
+        Error::from(e).context(format!("cannot open Mainstay's database {}", path.display()))
+    })
 }
 
 /// Copies the whole store to a file beside it, complete or not at all. Not to be called inside a
@@ -52,7 +62,9 @@ pub(crate) async fn copy(conn: &mut AnyConnection, name: &str) -> Result<PathBuf
     let beside = |suffix: &str| PathBuf::from(format!("{}.{suffix}", source.display()));
     let partial = beside(&format!("{name}.partial"));
     let target = beside(name);
-    let failed = |e: std::io::Error| Error::from(e).context(format!("cannot copy Mainstay's database to {}", target.display()));
+    let failed = |e: std::io::Error| {
+        Error::from(e).context(format!("cannot copy Mainstay's database to {}", target.display()))
+    };
     if partial.exists() {
         std::fs::remove_file(&partial).map_err(failed)?;
     }
@@ -104,7 +116,13 @@ mod tests {
 
     #[test]
     fn only_absolute_files_are_stores() {
-        for bad in ["sqlite::memory:", "sqlite://x.db", "sqlite://:memory:", "sqlite://", "sqlite:///x?mode=what"] {
+        for bad in [
+            "sqlite::memory:",
+            "sqlite://x.db",
+            "sqlite://:memory:",
+            "sqlite://",
+            "sqlite:///x?mode=what",
+        ] {
             assert!(path(bad).is_err(), "{bad}");
         }
     }

@@ -14,7 +14,11 @@ const REFRESH_TOKEN: &str = "refresh token";
 
 pub async fn settings(conn: &mut AnyConnection) -> Result<Option<SsoSettings>> {
     let Some(text) = kv::get(conn, SSO).await? else { return Ok(None) };
-    let damaged = |e| Error::integrity(format!("the settings of single sign-on in Mainstay's database are not readable: {e}"));
+    let damaged = |e| {
+        Error::integrity(format!(
+            "the settings of single sign-on in Mainstay's database are not readable: {e}"
+        ))
+    };
     serde_json::from_str(&text).map(Some).map_err(damaged)
 }
 
@@ -31,18 +35,30 @@ pub async fn delete_settings(conn: &mut AnyConnection) -> Result<()> {
 
 pub async fn client_secret(conn: &mut AnyConnection, sealer: &Sealer) -> Result<Secret> {
     let secret = secrets::get(conn, sealer, SSO, CLIENT_SECRET).await?;
-    secret.ok_or_else(|| Error::integrity("the client secret of single sign-on is missing; set it with `mainstay sso set`"))
+    secret.ok_or_else(|| {
+        Error::integrity(
+            "the client secret of single sign-on is missing; set it with `mainstay sso set`",
+        )
+    })
 }
 
-pub async fn put_client_secret(conn: &mut AnyConnection, sealer: &Sealer, secret: &Secret) -> Result<()> {
+pub async fn put_client_secret(
+    conn: &mut AnyConnection,
+    sealer: &Sealer,
+    secret: &Secret,
+) -> Result<()> {
     secrets::put(conn, sealer, SSO, CLIENT_SECRET, secret).await
 }
 
-/// Adds or updates the user's account. Its issuer and subject never change, and its refresh token stays.
+/// Adds or updates the user's account. Its issuer and subject never change, and its refresh token
+/// stays.
 pub async fn put_account(conn: &mut AnyConnection, account: &LinkedAccount) -> Result<()> {
     let sql = "INSERT INTO sso_accounts (user_id, issuer, subject, doc) VALUES ($1, $2, $3, $4) \
                ON CONFLICT (user_id) DO UPDATE SET doc = excluded.doc";
-    let put = sqlx::query(sql).bind(account.user.as_str()).bind(account.issuer.as_str()).bind(account.subject.as_str());
+    let put = sqlx::query(sql)
+        .bind(account.user.as_str())
+        .bind(account.issuer.as_str())
+        .bind(account.subject.as_str());
     put.bind(doc::write(account)?).execute(conn).await.map(drop).map_err(error)
 }
 
@@ -51,14 +67,25 @@ pub async fn account(conn: &mut AnyConnection, user: &UserId) -> Result<Option<L
     select.fetch_optional(conn).await.map_err(error)?.as_ref().map(doc::read).transpose()
 }
 
-pub async fn account_of_subject(conn: &mut AnyConnection, issuer: &str, subject: &str) -> Result<Option<LinkedAccount>> {
-    let select = sqlx::query("SELECT doc FROM sso_accounts WHERE issuer = $1 AND subject = $2").bind(issuer).bind(subject);
+pub async fn account_of_subject(
+    conn: &mut AnyConnection,
+    issuer: &str,
+    subject: &str,
+) -> Result<Option<LinkedAccount>> {
+    let select = sqlx::query("SELECT doc FROM sso_accounts WHERE issuer = $1 AND subject = $2")
+        .bind(issuer)
+        .bind(subject);
     select.fetch_optional(conn).await.map_err(error)?.as_ref().map(doc::read).transpose()
 }
 
 /// Oldest user first.
 pub async fn accounts(conn: &mut AnyConnection) -> Result<Vec<LinkedAccount>> {
-    doc::read_all(&sqlx::query("SELECT doc FROM sso_accounts ORDER BY user_id").fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query("SELECT doc FROM sso_accounts ORDER BY user_id")
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }
 
 /// Whether there was one.
@@ -67,21 +94,35 @@ pub async fn delete_account(conn: &mut AnyConnection, user: &UserId) -> Result<b
     delete.execute(conn).await.map(|done| done.rows_affected() > 0).map_err(error)
 }
 
-pub async fn refresh_token(conn: &mut AnyConnection, sealer: &Sealer, user: &UserId) -> Result<Option<Secret>> {
-    let sql = "SELECT refresh_token FROM sso_accounts WHERE user_id = $1 AND refresh_token IS NOT NULL";
-    let sealed: Option<String> = sqlx::query_scalar(sql).bind(user.as_str()).fetch_optional(conn).await.map_err(error)?;
+pub async fn refresh_token(
+    conn: &mut AnyConnection,
+    sealer: &Sealer,
+    user: &UserId,
+) -> Result<Option<Secret>> {
+    let sql =
+        "SELECT refresh_token FROM sso_accounts WHERE user_id = $1 AND refresh_token IS NOT NULL";
+    let sealed: Option<String> =
+        sqlx::query_scalar(sql).bind(user.as_str()).fetch_optional(conn).await.map_err(error)?;
     let Some(sealed) = sealed else { return Ok(None) };
     let plain = sealer.open(user.as_str(), REFRESH_TOKEN, &sealed)?;
     Ok(Some(Secret::new(String::from_utf8_lossy(&plain))))
 }
 
-pub async fn put_refresh_token(conn: &mut AnyConnection, sealer: &Sealer, user: &UserId, token: &Secret) -> Result<()> {
+pub async fn put_refresh_token(
+    conn: &mut AnyConnection,
+    sealer: &Sealer,
+    user: &UserId,
+    token: &Secret,
+) -> Result<()> {
     let sealed = sealer.seal(user.as_str(), REFRESH_TOKEN, token.reveal().as_bytes())?;
-    let update = sqlx::query("UPDATE sso_accounts SET refresh_token = $2 WHERE user_id = $1").bind(user.as_str()).bind(sealed);
+    let update = sqlx::query("UPDATE sso_accounts SET refresh_token = $2 WHERE user_id = $1")
+        .bind(user.as_str())
+        .bind(sealed);
     update.execute(conn).await.map(drop).map_err(error)
 }
 
 pub async fn delete_refresh_token(conn: &mut AnyConnection, user: &UserId) -> Result<()> {
-    let update = sqlx::query("UPDATE sso_accounts SET refresh_token = NULL WHERE user_id = $1").bind(user.as_str());
+    let update = sqlx::query("UPDATE sso_accounts SET refresh_token = NULL WHERE user_id = $1")
+        .bind(user.as_str());
     update.execute(conn).await.map(drop).map_err(error)
 }

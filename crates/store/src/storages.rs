@@ -1,11 +1,13 @@
-//! Backup storages. A storage's location is JSON that its driver defines. Its credentials are stored with the secrets, under its id.
+//! Backup storages. A storage's location is JSON that its driver defines. Its credentials are
+//! stored with the secrets, under its id.
 
 use crate::{
     doc,
     error::{error, taken},
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, Name, ProjectId, Result, StorageId, Time, backup::LastCheck, limits::Limits, log::Archive,
+    ClusterId, Error, ErrorCode, Name, ProjectId, Result, StorageId, Time, backup::LastCheck,
+    limits::Limits, log::Archive,
 };
 use serde::{Deserialize, Serialize};
 use sqlx::{AnyConnection, Row};
@@ -31,7 +33,8 @@ pub struct StorageRow {
     pub followed_by: Option<StorageId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_check: Option<LastCheck>,
-    /// Whether the storage survives the loss of this machine, if its owner said so. Otherwise its kind decides.
+    /// Whether the storage survives the loss of this machine, if its owner said so. Otherwise its
+    /// kind decides.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offsite: Option<bool>,
 }
@@ -41,7 +44,9 @@ fn first() -> u32 {
 }
 
 fn name_taken(e: sqlx::Error, storage: &StorageRow) -> Error {
-    taken(e, ErrorCode::NameTaken, || format!("this project already has a storage \"{}\"", storage.name))
+    taken(e, ErrorCode::NameTaken, || {
+        format!("this project already has a storage \"{}\"", storage.name)
+    })
 }
 
 pub async fn insert(conn: &mut AnyConnection, storage: &StorageRow) -> Result<()> {
@@ -57,19 +62,34 @@ pub async fn insert(conn: &mut AnyConnection, storage: &StorageRow) -> Result<()
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &StorageId) -> Result<StorageRow> {
-    let row = sqlx::query("SELECT doc FROM storages WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM storages WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("storage", id.as_str()))?)
 }
 
-pub async fn by_name(conn: &mut AnyConnection, project: &ProjectId, name: &str) -> Result<StorageRow> {
-    let select = sqlx::query("SELECT doc FROM storages WHERE project = $1 AND name = $2").bind(project.as_str()).bind(name);
+pub async fn by_name(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    name: &str,
+) -> Result<StorageRow> {
+    let select = sqlx::query("SELECT doc FROM storages WHERE project = $1 AND name = $2")
+        .bind(project.as_str())
+        .bind(name);
     let row = select.fetch_optional(conn).await.map_err(error)?;
     doc::read(&row.ok_or_else(|| Error::not_found("storage", name))?)
 }
 
 /// Of all projects.
 pub async fn all(conn: &mut AnyConnection) -> Result<Vec<StorageRow>> {
-    doc::read_all(&sqlx::query("SELECT doc FROM storages ORDER BY id").fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query("SELECT doc FROM storages ORDER BY id")
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }
 
 /// Of one project, oldest first.
@@ -80,8 +100,15 @@ pub async fn list(conn: &mut AnyConnection, project: &ProjectId) -> Result<Vec<S
 
 /// The state of each cluster's WAL archive, which has the failed uploads to each storage.
 pub async fn wal_archives(conn: &mut AnyConnection) -> Result<Vec<(ClusterId, Archive)>> {
-    let rows = sqlx::query("SELECT doc, cluster FROM log_archives ORDER BY cluster").fetch_all(conn).await.map_err(error)?;
-    rows.iter().map(|row| Ok((ClusterId::try_from(row.try_get::<String, _>(1).map_err(error)?)?, doc::read(row)?))).collect()
+    let rows = sqlx::query("SELECT doc, cluster FROM log_archives ORDER BY cluster")
+        .fetch_all(conn)
+        .await
+        .map_err(error)?;
+    rows.iter()
+        .map(|row| {
+            Ok((ClusterId::try_from(row.try_get::<String, _>(1).map_err(error)?)?, doc::read(row)?))
+        })
+        .collect()
 }
 
 pub async fn update(conn: &mut AnyConnection, storage: &StorageRow) -> Result<()> {
@@ -93,11 +120,20 @@ pub async fn update(conn: &mut AnyConnection, storage: &StorageRow) -> Result<()
         .execute(conn)
         .await
         .map_err(|e| name_taken(e, storage))?;
-    if done.rows_affected() == 0 { Err(Error::not_found("storage", storage.id.as_str())) } else { Ok(()) }
+    if done.rows_affected() == 0 {
+        Err(Error::not_found("storage", storage.id.as_str()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Done as well when there is none. Whether copies still lie in it is for the caller to ask
 /// ([`crate::backups::BackupFilter::storage`]).
 pub async fn delete(conn: &mut AnyConnection, id: &StorageId) -> Result<()> {
-    sqlx::query("DELETE FROM storages WHERE id = $1").bind(id.as_str()).execute(conn).await.map(drop).map_err(error)
+    sqlx::query("DELETE FROM storages WHERE id = $1")
+        .bind(id.as_str())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }

@@ -4,7 +4,9 @@ use crate::{
     doc,
     error::{error, taken},
 };
-use mainstay_model::{Error, ErrorCode, ProjectId, Result, Time, TokenId, UserId, copy::CopyScope, role::Role};
+use mainstay_model::{
+    Error, ErrorCode, ProjectId, Result, Time, TokenId, UserId, copy::CopyScope, role::Role,
+};
 use sqlx::{AnyConnection, Row, any::AnyRow};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +24,8 @@ pub struct TokenRow {
     pub revoked_at: Option<Time>,
     /// The person who made it, where it was one: with the person it goes.
     pub made_by: Option<UserId>,
-    /// A token with these limits has no rights from `role`, which is then the role that its creator has to keep.
+    /// A token with these limits has no rights from `role`, which is then the role that its creator
+    /// has to keep.
     pub copies: Option<CopyScope>,
 }
 
@@ -38,7 +41,9 @@ const TOUCH_SECONDS: i64 = 60;
 
 fn read(row: &AnyRow) -> Result<TokenRow> {
     let text = |i: usize| row.try_get::<Option<String>, _>(i).map_err(error);
-    let time = |i: usize| row.try_get::<Option<i64>, _>(i).map(|t| t.map(Time::from_micros)).map_err(error);
+    let time = |i: usize| {
+        row.try_get::<Option<i64>, _>(i).map(|t| t.map(Time::from_micros)).map_err(error)
+    };
     let damaged = || Error::integrity("a token in Mainstay's database is not readable");
     Ok(TokenRow {
         id: text(0)?.and_then(|t| TokenId::parse(&t)).ok_or_else(damaged)?,
@@ -53,7 +58,9 @@ fn read(row: &AnyRow) -> Result<TokenRow> {
         last_used_at: time(8)?,
         revoked_at: time(9)?,
         made_by: text(10)?.map(|t| UserId::parse(&t).ok_or_else(damaged)).transpose()?,
-        copies: text(11)?.map(|t| serde_json::from_str::<CopyScope>(&t).map_err(|_| damaged())).transpose()?,
+        copies: text(11)?
+            .map(|t| serde_json::from_str::<CopyScope>(&t).map_err(|_| damaged()))
+            .transpose()?,
     })
 }
 
@@ -76,7 +83,9 @@ pub async fn insert(conn: &mut AnyConnection, token: &TokenRow) -> Result<()> {
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, ErrorCode::AlreadyExists, || format!("a token {} already exists", token.id)))
+        .map_err(|e| {
+            taken(e, ErrorCode::AlreadyExists, || format!("a token {} already exists", token.id))
+        })
 }
 
 /// Whatever its state; see [`TokenRow::is_valid`].
@@ -96,16 +105,28 @@ pub async fn list(conn: &mut AnyConnection) -> Result<Vec<TokenRow>> {
 
 /// A second call keeps the time of the first.
 pub async fn revoke(conn: &mut AnyConnection, id: &TokenId, now: Time) -> Result<()> {
-    let update = sqlx::query("UPDATE tokens SET revoked_at = coalesce(revoked_at, $2) WHERE id = $1").bind(id.as_str()).bind(now.micros());
+    let update =
+        sqlx::query("UPDATE tokens SET revoked_at = coalesce(revoked_at, $2) WHERE id = $1")
+            .bind(id.as_str())
+            .bind(now.micros());
     let done = update.execute(conn).await.map_err(error)?;
     if done.rows_affected() == 0 { Err(Error::not_found("token", id.as_str())) } else { Ok(()) }
 }
 
 /// Those a person made in a project that may more than `role`; all of them where there is none.
-pub async fn revoke_above(conn: &mut AnyConnection, project: &ProjectId, made_by: &UserId, role: Option<Role>, now: Time) -> Result<()> {
+pub async fn revoke_above(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    made_by: &UserId,
+    role: Option<Role>,
+    now: Time,
+) -> Result<()> {
     for token in list(conn).await? {
         let too_much = role.is_none_or(|r| token.role > r);
-        if token.made_by.as_ref() == Some(made_by) && token.project.as_ref() == Some(project) && too_much {
+        if token.made_by.as_ref() == Some(made_by)
+            && token.project.as_ref() == Some(project)
+            && too_much
+        {
             revoke(conn, &token.id, now).await?;
         }
     }
@@ -114,7 +135,13 @@ pub async fn revoke_above(conn: &mut AnyConnection, project: &ProjectId, made_by
 
 pub async fn revoke_made_by(conn: &mut AnyConnection, made_by: &UserId, now: Time) -> Result<()> {
     let sql = "UPDATE tokens SET revoked_at = coalesce(revoked_at, $2) WHERE made_by = $1";
-    sqlx::query(sql).bind(made_by.as_str()).bind(now.micros()).execute(conn).await.map(drop).map_err(error)
+    sqlx::query(sql)
+        .bind(made_by.as_str())
+        .bind(now.micros())
+        .execute(conn)
+        .await
+        .map(drop)
+        .map_err(error)
 }
 
 /// Whether [`touch`] would write anything: ask before a write is begun for it.

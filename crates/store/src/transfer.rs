@@ -5,7 +5,8 @@ use futures::TryStreamExt;
 use mainstay_model::Result;
 use sqlx::{AnyConnection, AssertSqlSafe, Row, ValueRef};
 
-/// In the order of their creation, so that a row comes after those that it refers to. Each store keeps its own bookkeeping.
+/// In the order of their creation, so that a row comes after those that it refers to. Each store
+/// keeps its own bookkeeping.
 const COLUMNS: &str = "
 SELECT c.relname::text, a.attname::text, a.atttypid::regtype::text FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
  WHERE c.relkind = 'r' AND c.relnamespace = current_schema()::regnamespace AND a.attnum > 0 AND NOT a.attisdropped
@@ -14,18 +15,30 @@ SELECT c.relname::text, a.attname::text, a.atttypid::regtype::text FROM pg_class
 /// Its table, its name and its type.
 type Column = (String, String, String);
 
-/// Replaces all rows of `to` by those that `from` has at one moment. Both must have the same tables.
+/// Replaces all rows of `to` by those that `from` has at one moment. Both must have the same
+/// tables.
 pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
     let (postgres, file) = if from.kind() == Kind::Postgres { (from, to) } else { (to, from) };
-    let mut columns: Vec<Column> = sqlx::query_as(COLUMNS).fetch_all(postgres.pool()).await.map_err(error)?;
-    let ours: Vec<String> = sqlx::query_scalar("SELECT name FROM sqlite_master").fetch_all(file.pool()).await.map_err(error)?;
+    let mut columns: Vec<Column> =
+        sqlx::query_as(COLUMNS).fetch_all(postgres.pool()).await.map_err(error)?;
+    let ours: Vec<String> = sqlx::query_scalar("SELECT name FROM sqlite_master")
+        .fetch_all(file.pool())
+        .await
+        .map_err(error)?;
     columns.retain(|(table, ..)| ours.contains(table));
-    let begin = if from.kind() == Kind::Postgres { "BEGIN ISOLATION LEVEL REPEATABLE READ" } else { "BEGIN" };
+    let begin = if from.kind() == Kind::Postgres {
+        "BEGIN ISOLATION LEVEL REPEATABLE READ"
+    } else {
+        "BEGIN"
+    };
     let mut source = from.pool().begin_with(begin).await.map_err(error)?;
     let mut target = to.begin_write().await?;
     let tables: Vec<_> = columns.chunk_by(|a, b| a.0 == b.0).collect();
     for table in tables.iter().rev() {
-        sqlx::query(AssertSqlSafe(format!("DELETE FROM {}", table[0].0))).execute(&mut *target).await.map_err(error)?;
+        sqlx::query(AssertSqlSafe(format!("DELETE FROM {}", table[0].0)))
+            .execute(&mut *target)
+            .await
+            .map_err(error)?;
     }
     for table in tables {
         copy_rows(table, &mut source, &mut target).await?;
@@ -34,15 +47,30 @@ pub async fn transfer(from: &Store, to: &Store) -> Result<()> {
     crate::commit(target).await
 }
 
-async fn copy_rows(columns: &[Column], source: &mut AnyConnection, target: &mut AnyConnection) -> Result<()> {
+async fn copy_rows(
+    columns: &[Column],
+    source: &mut AnyConnection,
+    target: &mut AnyConnection,
+) -> Result<()> {
     let table = &columns[0].0;
-    let names = columns.iter().map(|(_, name, _)| format!("\"{name}\"")).collect::<Vec<_>>().join(", ");
+    let names =
+        columns.iter().map(|(_, name, _)| format!("\"{name}\"")).collect::<Vec<_>>().join(", ");
     let mut rows = sqlx::query(AssertSqlSafe(format!("SELECT {names} FROM {table}"))).fetch(source);
     while let Some(row) = rows.try_next().await.map_err(error)? {
-        let filled: Vec<usize> = (0..columns.len()).filter(|at| !row.try_get_raw(*at).is_ok_and(|value| value.is_null())).collect();
-        let place = |at| filled.iter().position(|filled| *filled == at).map_or("NULL".into(), |n| format!("${}", n + 1));
+        let filled: Vec<usize> = (0..columns.len())
+            .filter(|at| !row.try_get_raw(*at).is_ok_and(|value| value.is_null()))
+            .collect();
+        let place = |at| {
+            filled
+                .iter()
+                .position(|filled| *filled == at)
+                .map_or("NULL".into(), |n| format!("${}", n + 1))
+        };
         let places: Vec<String> = (0..columns.len()).map(place).collect();
-        let mut insert = sqlx::query(AssertSqlSafe(format!("INSERT INTO {table} ({names}) VALUES ({})", places.join(", "))));
+        let mut insert = sqlx::query(AssertSqlSafe(format!(
+            "INSERT INTO {table} ({names}) VALUES ({})",
+            places.join(", ")
+        )));
         for at in filled {
             insert = match columns[at].2.as_str() {
                 "bigint" => insert.bind(row.try_get::<i64, _>(at).map_err(error)?),

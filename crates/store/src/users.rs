@@ -22,26 +22,44 @@ pub async fn insert(conn: &mut AnyConnection, user: &User, password: &str) -> Re
         .execute(conn)
         .await
         .map(drop)
-        .map_err(|e| taken(e, ErrorCode::UserTaken, || "this user name or e-mail address is already in use".into()))
+        .map_err(|e| {
+            taken(e, ErrorCode::UserTaken, || {
+                "this user name or e-mail address is already in use".into()
+            })
+        })
 }
 
 /// All but the password.
 pub async fn update(conn: &mut AnyConnection, user: &User) -> Result<()> {
     let sql = "UPDATE users SET name_key = $2, email_key = $3, doc = $4 WHERE id = $1";
-    let update = sqlx::query(sql).bind(user.id.as_str()).bind(key(&user.name)).bind(key(&user.email)).bind(doc::write(user)?);
+    let update = sqlx::query(sql)
+        .bind(user.id.as_str())
+        .bind(key(&user.name))
+        .bind(key(&user.email))
+        .bind(doc::write(user)?);
     let done = update.execute(conn).await;
-    let done = done.map_err(|e| taken(e, ErrorCode::UserTaken, || "this user name or e-mail address is already in use".into()))?;
+    let done = done.map_err(|e| {
+        taken(e, ErrorCode::UserTaken, || {
+            "this user name or e-mail address is already in use".into()
+        })
+    })?;
     one(done.rows_affected(), &user.id)
 }
 
 pub async fn set_password(conn: &mut AnyConnection, id: &UserId, password: &str) -> Result<()> {
-    let update = sqlx::query("UPDATE users SET password = $2 WHERE id = $1").bind(id.as_str()).bind(password);
+    let update = sqlx::query("UPDATE users SET password = $2 WHERE id = $1")
+        .bind(id.as_str())
+        .bind(password);
     one(update.execute(conn).await.map_err(error)?.rows_affected(), id)
 }
 
 /// With it go memberships, sessions and links.
 pub async fn delete(conn: &mut AnyConnection, id: &UserId) -> Result<()> {
-    let gone = sqlx::query("DELETE FROM users WHERE id = $1").bind(id.as_str()).execute(conn).await.map_err(error)?;
+    let gone = sqlx::query("DELETE FROM users WHERE id = $1")
+        .bind(id.as_str())
+        .execute(conn)
+        .await
+        .map_err(error)?;
     one(gone.rows_affected(), id)
 }
 
@@ -54,7 +72,11 @@ fn missing(what: &str) -> Error {
 }
 
 pub async fn get(conn: &mut AnyConnection, id: &UserId) -> Result<User> {
-    let row = sqlx::query("SELECT doc FROM users WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await.map_err(error)?;
+    let row = sqlx::query("SELECT doc FROM users WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await
+        .map_err(error)?;
     doc::read(&row.ok_or_else(|| missing(id.as_str()))?)
 }
 
@@ -66,13 +88,21 @@ pub async fn named(conn: &mut AnyConnection, name: &str) -> Result<Option<(User,
 }
 
 pub async fn password(conn: &mut AnyConnection, id: &UserId) -> Result<String> {
-    let found = sqlx::query_scalar("SELECT password FROM users WHERE id = $1").bind(id.as_str()).fetch_optional(conn).await;
+    let found = sqlx::query_scalar("SELECT password FROM users WHERE id = $1")
+        .bind(id.as_str())
+        .fetch_optional(conn)
+        .await;
     found.map_err(error)?.ok_or_else(|| missing(id.as_str()))
 }
 
 /// All, oldest first.
 pub async fn list(conn: &mut AnyConnection) -> Result<Vec<User>> {
-    doc::read_all(&sqlx::query("SELECT doc FROM users ORDER BY created_at, id").fetch_all(conn).await.map_err(error)?)
+    doc::read_all(
+        &sqlx::query("SELECT doc FROM users ORDER BY created_at, id")
+            .fetch_all(conn)
+            .await
+            .map_err(error)?,
+    )
 }
 
 pub async fn count(conn: &mut AnyConnection) -> Result<i64> {

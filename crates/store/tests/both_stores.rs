@@ -4,8 +4,8 @@ mod support;
 
 use futures::future::BoxFuture;
 use mainstay_model::{
-    AlertId, AuditResult, BackupId, ClusterId, Error, ErrorCode, Kind as ErrorKind, LinkId, NodeId, NoticeId, NotifierId, ProjectId,
-    Secret, SessionId, StorageId, TokenId, UserId,
+    AlertId, AuditResult, BackupId, ClusterId, Error, ErrorCode, Kind as ErrorKind, LinkId, NodeId,
+    NoticeId, NotifierId, ProjectId, Secret, SessionId, StorageId, TokenId, UserId,
     alert::{Alert, AlertKind, Condition},
     backup::{Backup, BackupKind, BackupStatus, Deleting, Drill, Proof, ReadFrom},
     cluster::{Bin, Cluster},
@@ -22,9 +22,10 @@ use mainstay_model::{
     user::{Link, LinkKind, Session, User},
 };
 use mainstay_store::{
-    Kind, Page, Paging, Sealer, Store, accounts, addresses, alerts, audit, backups, clusters, commit, error, idempotency, kv, left_behind,
-    links, log, members, metrics, nodes, notifiers, outbox, projects, readings, restores, retention, secrets, sessions, sqlite_url,
-    storages, tokens, users,
+    Kind, Page, Paging, Sealer, Store, accounts, addresses, alerts, audit, backups, clusters,
+    commit, error, idempotency, kv, left_behind, links, log, members, metrics, nodes, notifiers,
+    outbox, projects, readings, restores, retention, secrets, sessions, sqlite_url, storages,
+    tokens, users,
 };
 use std::collections::BTreeSet;
 use support::*;
@@ -153,7 +154,10 @@ async fn cluster_queries(p: Place) {
     conflict(clusters::insert(&mut tx, &cluster(&project, "shop", at(2))).await, "name_taken");
     drop(tx);
     let mut tx = p.store.begin_write().await.unwrap();
-    conflict(clusters::insert(&mut tx, &cluster(&ProjectId::new(), "lost", at(2))).await, "reference");
+    conflict(
+        clusters::insert(&mut tx, &cluster(&ProjectId::new(), "lost", at(2))).await,
+        "reference",
+    );
     drop(tx);
 
     first.generation += 1;
@@ -202,7 +206,10 @@ async fn node_queries(p: Place) {
     });
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(nodes::get(&mut conn, &one.id).await.unwrap(), one);
-    assert_eq!(nodes::of_cluster(&mut conn, &cluster.id).await.unwrap(), [one.clone(), two.clone()]);
+    assert_eq!(
+        nodes::of_cluster(&mut conn, &cluster.id).await.unwrap(),
+        [one.clone(), two.clone()]
+    );
     assert_eq!(nodes::all(&mut conn).await.unwrap(), [one.clone(), two.clone()]);
     drop(conn);
     let mut tx = p.store.begin_write().await.unwrap();
@@ -213,7 +220,10 @@ async fn node_queries(p: Place) {
         nodes::delete(&mut tx, &one.id).await.unwrap();
         not_found(nodes::get(&mut tx, &one.id).await);
         not_found(nodes::update(&mut tx, &one).await);
-        assert_eq!(nodes::of_cluster(&mut tx, &cluster.id).await.unwrap(), std::slice::from_ref(&two));
+        assert_eq!(
+            nodes::of_cluster(&mut tx, &cluster.id).await.unwrap(),
+            std::slice::from_ref(&two)
+        );
     });
 }
 
@@ -221,13 +231,20 @@ async fn address_queries(p: Place) {
     write!(p.store, |tx| {
         assert_eq!(addresses::take(&mut tx, "a", 2).await, Ok(2));
         assert_eq!(addresses::take(&mut tx, "b", 2).await, Ok(3));
-        assert_eq!(addresses::take(&mut tx, "a", 2).await, Ok(2), "the same owner, the same number");
+        assert_eq!(
+            addresses::take(&mut tx, "a", 2).await,
+            Ok(2),
+            "the same owner, the same number"
+        );
         assert_eq!(addresses::take(&mut tx, "c", -5).await, Ok(1));
         addresses::release(&mut tx, "a").await.unwrap();
         addresses::release(&mut tx, "a").await.unwrap();
         assert_eq!(addresses::take(&mut tx, "d", 2).await, Ok(2));
         for n in (4..300).chain([addresses::LAST]) {
-            assert_eq!(addresses::take(&mut tx, &format!("n{n}"), if n < 300 { 2 } else { n }).await, Ok(n));
+            assert_eq!(
+                addresses::take(&mut tx, &format!("n{n}"), if n < 300 { 2 } else { n }).await,
+                Ok(n)
+            );
         }
         let e = addresses::take(&mut tx, "late", addresses::LAST).await.expect_err("full");
         assert_eq!((e.kind, e.code.as_str()), (ErrorKind::NoSpace, "no_address"));
@@ -269,7 +286,8 @@ async fn backup_queries(p: Place) {
     let far = storage(&cluster.project, "far");
     let good = backup(&cluster, at(1), &[&near, &far]);
     let mut newer = backup(&cluster, at(2), &[&near]);
-    (newer.status, newer.kind, newer.proof) = (BackupStatus::Failed, BackupKind::Scheduled, Proof::None);
+    (newer.status, newer.kind, newer.proof) =
+        (BackupStatus::Failed, BackupKind::Scheduled, Proof::None);
     newer.copies[0].status = BackupStatus::Running;
     let suspicious = backups_proof(backup(&cluster, at(3), &[&far]), Proof::Suspicious);
     write!(p.store, |tx| {
@@ -283,19 +301,42 @@ async fn backup_queries(p: Place) {
     let all = [suspicious.clone(), newer.clone(), good.clone()];
     assert_eq!(backups::of_cluster(&mut conn, &cluster.id).await.unwrap(), all);
     assert_eq!(backups::newest(&mut conn, &cluster.id, 2).await.unwrap(), all[..2]);
-    assert_eq!(backups::newest_good(&mut conn, &cluster.id, 2).await.unwrap(), std::slice::from_ref(&good));
+    assert_eq!(
+        backups::newest_good(&mut conn, &cluster.id, 2).await.unwrap(),
+        std::slice::from_ref(&good)
+    );
     assert_eq!(backups::with_doubtful(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
     let both: BTreeSet<_> = [&near.id, &far.id].into_iter().cloned().collect();
-    assert_eq!(backups::storages_with_good(&mut conn, &cluster.id).await.unwrap().into_iter().collect::<BTreeSet<_>>(), both);
-    assert_eq!(backups::last_good_in(&mut conn, &cluster.id, &far.id).await.unwrap(), Some(good.clone()));
-    assert_eq!(backups::last_good_in(&mut conn, &cluster.id, &StorageId::new()).await.unwrap(), None);
+    assert_eq!(
+        backups::storages_with_good(&mut conn, &cluster.id)
+            .await
+            .unwrap()
+            .into_iter()
+            .collect::<BTreeSet<_>>(),
+        both
+    );
+    assert_eq!(
+        backups::last_good_in(&mut conn, &cluster.id, &far.id).await.unwrap(),
+        Some(good.clone())
+    );
+    assert_eq!(
+        backups::last_good_in(&mut conn, &cluster.id, &StorageId::new()).await.unwrap(),
+        None
+    );
     assert_eq!(in_storage(&mut conn, &near.id).await, [newer.clone(), good.clone()]);
-    let of_all =
-        |found: Vec<(ClusterId, mainstay_model::Result<Backup>)>| found.into_iter().map(|(c, b)| (c, b.unwrap())).collect::<Vec<_>>();
-    assert_eq!(of_all(backups::last_good_of_all(&mut conn).await.unwrap()), [(cluster.id.clone(), good.clone())]);
+    let of_all = |found: Vec<(ClusterId, mainstay_model::Result<Backup>)>| {
+        found.into_iter().map(|(c, b)| (c, b.unwrap())).collect::<Vec<_>>()
+    };
+    assert_eq!(
+        of_all(backups::last_good_of_all(&mut conn).await.unwrap()),
+        [(cluster.id.clone(), good.clone())]
+    );
     assert_eq!(of_all(backups::newest_bad_of_all(&mut conn).await.unwrap()), []);
     assert_eq!(backups::lapsed(&mut conn, at(0)).await.unwrap(), BTreeSet::new());
-    assert_eq!(backups::lapsed(&mut conn, at(1 << 30)).await.unwrap(), BTreeSet::from([cluster.id.clone()]));
+    assert_eq!(
+        backups::lapsed(&mut conn, at(1 << 30)).await.unwrap(),
+        BTreeSet::from([cluster.id.clone()])
+    );
     filtered_backups(&mut conn, &cluster, &far, &all).await;
     drop(conn);
 
@@ -321,7 +362,10 @@ async fn backup_queries(p: Place) {
     conflict(backups::insert(&mut tx, &newer).await, "already_exists");
     drop(tx);
     let mut tx = p.store.begin_write().await.unwrap();
-    conflict(backups::insert(&mut tx, &backup(&cluster, at(9), &[&near, &near])).await, "copy_exists");
+    conflict(
+        backups::insert(&mut tx, &backup(&cluster, at(9), &[&near, &near])).await,
+        "copy_exists",
+    );
 }
 
 async fn a_copy_that_may_go_before_its_backup(tx: &mut sqlx::AnyConnection, good: &Backup) {
@@ -334,7 +378,12 @@ async fn a_copy_that_may_go_before_its_backup(tx: &mut sqlx::AnyConnection, good
 }
 
 /// `all` are a suspicious one, a scheduled one that failed and a good one.
-async fn filtered_backups(conn: &mut sqlx::AnyConnection, cluster: &Cluster, far: &storages::StorageRow, all: &[Backup; 3]) {
+async fn filtered_backups(
+    conn: &mut sqlx::AnyConnection,
+    cluster: &Cluster,
+    far: &storages::StorageRow,
+    all: &[Backup; 3],
+) {
     let [suspicious, newer, good] = all;
     let none = backups::BackupFilter::default;
     let filters = [
@@ -342,13 +391,26 @@ async fn filtered_backups(conn: &mut sqlx::AnyConnection, cluster: &Cluster, far
         (backups::BackupFilter { project: Some(cluster.project.clone()), ..none() }, all.to_vec()),
         (backups::BackupFilter { project: Some(ProjectId::new()), ..none() }, vec![]),
         (backups::BackupFilter { cluster: Some(cluster.id.clone()), ..none() }, all.to_vec()),
-        (backups::BackupFilter { status: Some(BackupStatus::Failed), ..none() }, vec![newer.clone()]),
-        (backups::BackupFilter { kind: Some(BackupKind::Manual), ..none() }, vec![suspicious.clone(), good.clone()]),
-        (backups::BackupFilter { storage: Some(far.id.clone()), ..none() }, vec![suspicious.clone(), good.clone()]),
+        (
+            backups::BackupFilter { status: Some(BackupStatus::Failed), ..none() },
+            vec![newer.clone()],
+        ),
+        (
+            backups::BackupFilter { kind: Some(BackupKind::Manual), ..none() },
+            vec![suspicious.clone(), good.clone()],
+        ),
+        (
+            backups::BackupFilter { storage: Some(far.id.clone()), ..none() },
+            vec![suspicious.clone(), good.clone()],
+        ),
         (backups::BackupFilter { storage: Some(StorageId::new()), ..none() }, vec![]),
     ];
     for (filter, expected) in filters {
-        assert_eq!(backups::list(conn, &filter, &Paging::default()).await.unwrap().items, expected, "{filter:?}");
+        assert_eq!(
+            backups::list(conn, &filter, &Paging::default()).await.unwrap().items,
+            expected,
+            "{filter:?}"
+        );
     }
 }
 
@@ -366,7 +428,12 @@ async fn retention_queries(p: Place) {
     let cluster = stored_cluster(&p.store, "shop").await;
     let mut one = backup(&cluster, at(1), &[]);
     let mut two = backup(&cluster, at(2), &[]);
-    let policy = BackupPolicy { manual_keep_last: Some(3), manual_limit: true, min_keep: 4, from: ReadFrom::Primary };
+    let policy = BackupPolicy {
+        manual_keep_last: Some(3),
+        manual_limit: true,
+        min_keep: 4,
+        from: ReadFrom::Primary,
+    };
     let notes = retention::Notes { at: at(5), warnings: vec!["a 'quoted' warning".into()] };
     write!(p.store, |tx| {
         backups::insert(&mut tx, &one).await.unwrap();
@@ -385,25 +452,43 @@ async fn retention_queries(p: Place) {
     assert_eq!(clusters::ids(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
     assert_eq!(retention::clusters(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
     assert_eq!(restores::in_use(&mut conn).await.unwrap(), std::slice::from_ref(&one.id));
-    assert_eq!(backups::manual_since(&mut conn, &cluster.id, at(0)).await.unwrap(), Some(two.clone()));
+    assert_eq!(
+        backups::manual_since(&mut conn, &cluster.id, at(0)).await.unwrap(),
+        Some(two.clone())
+    );
     assert_eq!(backups::manual_since(&mut conn, &cluster.id, at(2)).await.unwrap(), None);
     drop(conn);
     write!(p.store, |tx| {
         two.status = BackupStatus::Failed;
         one.status = BackupStatus::Deleting;
-        one.deleting = Some(Deleting { until: at(9), reason: "its time ended".into(), was: BackupStatus::Completed });
+        one.deleting = Some(Deleting {
+            until: at(9),
+            reason: "its time ended".into(),
+            was: BackupStatus::Completed,
+        });
         backups::update(&mut tx, &one).await.unwrap();
         backups::update(&mut tx, &two).await.unwrap();
         assert_eq!(backups::get(&mut tx, &one.id).await.unwrap(), one);
-        assert_eq!(backups::manual_since(&mut tx, &cluster.id, at(0)).await.unwrap(), None, "neither failed nor leaving ones count");
+        assert_eq!(
+            backups::manual_since(&mut tx, &cluster.id, at(0)).await.unwrap(),
+            None,
+            "neither failed nor leaving ones count"
+        );
         retention::delete_of_cluster(&mut tx, &cluster.id).await.unwrap();
         assert_eq!(retention::policy(&mut tx, &cluster.id).await.unwrap(), BackupPolicy::default());
         let mut gone = cluster.clone();
-        (gone.deleted_at, gone.bin) = (Some(at(6)), Some(Bin { until: Some(at(7)), nodes: 2, shards: None }));
+        (gone.deleted_at, gone.bin) =
+            (Some(at(6)), Some(Bin { until: Some(at(7)), nodes: 2, shards: None }));
         clusters::update(&mut tx, &gone).await.unwrap();
         assert_eq!(clusters::in_bin(&mut tx).await.unwrap(), std::slice::from_ref(&gone));
-        assert_eq!(clusters::deleted_by_name(&mut tx, &cluster.project, "shop").await.unwrap(), std::slice::from_ref(&gone));
-        assert_eq!(clusters::deleted_by_name(&mut tx, &cluster.project, "other").await.unwrap(), []);
+        assert_eq!(
+            clusters::deleted_by_name(&mut tx, &cluster.project, "shop").await.unwrap(),
+            std::slice::from_ref(&gone)
+        );
+        assert_eq!(
+            clusters::deleted_by_name(&mut tx, &cluster.project, "other").await.unwrap(),
+            []
+        );
     });
 }
 
@@ -431,7 +516,8 @@ async fn log_queries(p: Place) {
     };
     let old = part(at(1));
     let mut new = part(at(2));
-    let archive = Archive { line: Some(Line { id: "l".into(), started_at: at(0) }), ..Archive::default() };
+    let archive =
+        Archive { line: Some(Line { id: "l".into(), started_at: at(0) }), ..Archive::default() };
     write!(p.store, |tx| {
         assert_eq!(log::archive(&mut tx, &cluster.id).await.unwrap(), None);
         for archive in [&Archive::default(), &archive] {
@@ -447,7 +533,10 @@ async fn log_queries(p: Place) {
     assert_eq!(log::archive(&mut conn, &cluster.id).await.unwrap(), Some(archive));
     assert_eq!(log::clusters(&mut conn).await.unwrap(), std::slice::from_ref(&cluster.id));
     assert_eq!(log::parts(&mut conn, &cluster.id).await.unwrap(), [old.clone(), new.clone()]);
-    assert_eq!(log::clusters_in(&mut conn, &storage).await.unwrap(), std::slice::from_ref(&cluster.id));
+    assert_eq!(
+        log::clusters_in(&mut conn, &storage).await.unwrap(),
+        std::slice::from_ref(&cluster.id)
+    );
     assert_eq!(log::clusters_in(&mut conn, &StorageId::new()).await.unwrap(), []);
     drop(conn);
     write!(p.store, |tx| {
@@ -487,10 +576,16 @@ async fn left_behind_queries(p: Place) {
         left_behind::put(&mut tx, &part).await.unwrap();
     });
     let mut conn = p.store.read().await.unwrap();
-    assert_eq!(left_behind::of_storage(&mut conn, &one).await.unwrap(), [whole.clone(), part.clone()]);
+    assert_eq!(
+        left_behind::of_storage(&mut conn, &one).await.unwrap(),
+        [whole.clone(), part.clone()]
+    );
     assert_eq!(left_behind::of_cluster(&mut conn, &cluster.id).await.unwrap().len(), 3);
     assert_eq!(left_behind::of_cluster(&mut conn, &ClusterId::new()).await.unwrap(), []);
-    assert_eq!(left_behind::tried_before(&mut conn, at(3)).await.unwrap(), [whole.clone(), other.clone()]);
+    assert_eq!(
+        left_behind::tried_before(&mut conn, at(3)).await.unwrap(),
+        [whole.clone(), other.clone()]
+    );
     drop(conn);
     write!(p.store, |tx| {
         left_behind::remove(&mut tx, &whole).await.unwrap();
@@ -523,7 +618,10 @@ async fn reading_queries(p: Place) {
         readings::put(&mut tx, &one).await.unwrap();
     });
     let mut conn = p.store.read().await.unwrap();
-    assert_eq!(readings::get(&mut conn, &cluster.id, &one.storage).await.unwrap(), Some(one.clone()));
+    assert_eq!(
+        readings::get(&mut conn, &cluster.id, &one.storage).await.unwrap(),
+        Some(one.clone())
+    );
     assert_eq!(readings::get(&mut conn, &cluster.id, &StorageId::new()).await.unwrap(), None);
     assert_eq!(readings::all(&mut conn).await.unwrap().len(), 2);
     drop(conn);
@@ -537,7 +635,10 @@ async fn reading_queries(p: Place) {
 
 async fn metrics_queries(p: Place) {
     let bucket = |at: i64, seconds: i64, used: f64| {
-        let usage = Usage { average: vec![Some(used), None], maximum: vec![Some(f64::from(u32::MAX) * 1e6), None] };
+        let usage = Usage {
+            average: vec![Some(used), None],
+            maximum: vec![Some(f64::from(u32::MAX) * 1e6), None],
+        };
         Bucket { at, seconds, nodes: [(NodeId::new(), usage)].into() }
     };
     let old = bucket(300, 300, 1.25);
@@ -549,7 +650,10 @@ async fn metrics_queries(p: Place) {
         }
     });
     let mut conn = p.store.read().await.unwrap();
-    assert_eq!(metrics::since(&mut conn, 0).await.unwrap(), [hour.clone(), old.clone(), new.clone()]);
+    assert_eq!(
+        metrics::since(&mut conn, 0).await.unwrap(),
+        [hour.clone(), old.clone(), new.clone()]
+    );
     assert_eq!(metrics::since(&mut conn, 301).await.unwrap(), std::slice::from_ref(&new));
     drop(conn);
     write!(p.store, |tx| {
@@ -563,19 +667,31 @@ async fn old_restores_are_pruned(p: Place) {
     use RestoreStatus::{Completed, Failed, Running};
     let backup = backup(&stored_cluster(&p.store, "shop").await, at(0), &[]);
     let made = |seconds, status| Restore { status, ..restore(&backup, at(seconds)) };
-    let with_previous_data = Restore { previous_label: Some("before".into()), previous_until: Some(at(9)), ..made(2, Completed) };
+    let with_previous_data = Restore {
+        previous_label: Some("before".into()),
+        previous_until: Some(at(9)),
+        ..made(2, Completed)
+    };
     let staying = [made(20, Failed), made(4, Completed), made(3, Running), with_previous_data];
-    let going = [made(1, Completed), made(5, Failed), Restore { target: ClusterId::new(), ..made(6, Completed) }];
+    let going = [
+        made(1, Completed),
+        made(5, Failed),
+        Restore { target: ClusterId::new(), ..made(6, Completed) },
+    ];
     write!(p.store, |tx| {
         for restore in staying.iter().chain(&going) {
             restores::insert(&mut tx, restore).await.unwrap();
         }
         restores::prune(&mut tx, at(10)).await.unwrap();
-        // Their texts have to suit both stores too; the control plane's tests show what they delete.
+        // Their texts have to suit both stores too; the control plane's tests show what they
+        // delete.
         mainstay_store::drills::prune(&mut tx, at(10)).await.unwrap();
         mainstay_store::groups::prune_backups(&mut tx, at(10)).await.unwrap();
     });
-    let left = restores::list(&mut p.store.read().await.unwrap(), &Default::default(), &Paging::default()).await.unwrap();
+    let left =
+        restores::list(&mut p.store.read().await.unwrap(), &Default::default(), &Paging::default())
+            .await
+            .unwrap();
     assert_eq!(left.items, staying);
 }
 
@@ -608,18 +724,35 @@ async fn restore_queries(p: Place) {
     let filters = [
         (none(), vec![two.clone(), one.clone()]),
         (restores::RestoreFilter { project: Some(ProjectId::new()), ..none() }, vec![]),
-        (restores::RestoreFilter { target: Some(cluster.id.clone()), ..none() }, vec![two.clone(), one.clone()]),
-        (restores::RestoreFilter { backup: Some(backup.id.clone()), ..none() }, vec![two.clone(), one.clone()]),
-        (restores::RestoreFilter { status: Some(RestoreStatus::Completed), ..none() }, vec![one.clone()]),
+        (
+            restores::RestoreFilter { target: Some(cluster.id.clone()), ..none() },
+            vec![two.clone(), one.clone()],
+        ),
+        (
+            restores::RestoreFilter { backup: Some(backup.id.clone()), ..none() },
+            vec![two.clone(), one.clone()],
+        ),
+        (
+            restores::RestoreFilter { status: Some(RestoreStatus::Completed), ..none() },
+            vec![one.clone()],
+        ),
     ];
     for (filter, expected) in filters {
-        assert_eq!(restores::list(&mut conn, &filter, &Paging::default()).await.unwrap().items, expected, "{filter:?}");
+        assert_eq!(
+            restores::list(&mut conn, &filter, &Paging::default()).await.unwrap().items,
+            expected,
+            "{filter:?}"
+        );
     }
     drop(conn);
     write!(p.store, |tx| {
         one.previous_label = None;
         restores::update(&mut tx, &one).await.unwrap();
-        assert_eq!(restores::previous_due(&mut tx, at(99)).await.unwrap(), [], "nothing stands aside any more");
+        assert_eq!(
+            restores::previous_due(&mut tx, at(99)).await.unwrap(),
+            [],
+            "nothing stands aside any more"
+        );
         not_found(restores::update(&mut tx, &restore(&backup, at(3))).await);
         not_found(restores::get(&mut tx, &mainstay_model::RestoreId::new()).await);
     });
@@ -640,18 +773,31 @@ async fn secret_queries(p: Place) {
         assert_eq!(secrets::get(&mut tx, &sealer, "b", "two").await, Ok(None));
     });
 
-    let found = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM secrets WHERE sealed LIKE '%hunter2%'").fetch_one(p.store.pool()).await;
+    let found =
+        sqlx::query_scalar::<_, i64>("SELECT count(*) FROM secrets WHERE sealed LIKE '%hunter2%'")
+            .fetch_one(p.store.pool())
+            .await;
     assert_eq!(found.unwrap(), 0, "only sealed text is stored");
     let swap = "UPDATE secrets SET sealed = (SELECT s.sealed FROM secrets s WHERE s.owner = 'a' AND s.kind = 'one') WHERE owner = 'b'";
     write!(p.store, |tx| sqlx::query(swap).execute(&mut *tx).await.unwrap());
     let mut conn = p.store.read().await.unwrap();
-    let e = secrets::get(&mut conn, &sealer, "b", "one").await.expect_err("moved from another owner");
+    let e =
+        secrets::get(&mut conn, &sealer, "b", "one").await.expect_err("moved from another owner");
     assert_eq!(e.kind, ErrorKind::Integrity);
     assert!(!format!("{e:?}").contains("hunter2"));
     drop(conn);
 
-    let user = Credentials { user: "shop".into(), password: secret("user"), database: Some("shop".into()) };
-    let all = Accounts { user, users: vec![], admin: secret("admin"), replication: secret("replication") };
+    let user = Credentials {
+        user: "shop".into(),
+        password: secret("user"),
+        database: Some("shop".into()),
+    };
+    let all = Accounts {
+        user,
+        users: vec![],
+        admin: secret("admin"),
+        replication: secret("replication"),
+    };
     write!(p.store, |tx| {
         secrets::delete_owner(&mut tx, "a").await.unwrap();
         secrets::delete_owner(&mut tx, "a").await.unwrap();
@@ -693,7 +839,11 @@ async fn token_queries(p: Place) {
         tokens::touch(&mut tx, &bound.id, at(1)).await.unwrap();
         tokens::touch(&mut tx, &bound.id, at(2)).await.unwrap();
         bound.last_used_at = Some(at(1));
-        assert_eq!(tokens::by_hash(&mut tx, "h1").await, Ok(Some(bound.clone())), "not written again within a minute");
+        assert_eq!(
+            tokens::by_hash(&mut tx, "h1").await,
+            Ok(Some(bound.clone())),
+            "not written again within a minute"
+        );
         assert!(!tokens::needs_touch(&bound, at(60)) && tokens::needs_touch(&bound, at(61)));
         tokens::touch(&mut tx, &bound.id, at(61)).await.unwrap();
         tokens::revoke(&mut tx, &bound.id, at(70)).await.unwrap();
@@ -750,7 +900,11 @@ async fn user_queries(p: Place) {
     }
     let mut conn = p.store.read().await.unwrap();
     for named in ["ada", "ADA@db.example", " Ada "] {
-        assert_eq!(users::named(&mut conn, named).await.unwrap(), Some((ada.clone(), "hash-a".into())), "{named}");
+        assert_eq!(
+            users::named(&mut conn, named).await.unwrap(),
+            Some((ada.clone(), "hash-a".into())),
+            "{named}"
+        );
     }
     assert_eq!(users::named(&mut conn, "nobody").await, Ok(None));
     drop(conn);
@@ -758,15 +912,25 @@ async fn user_queries(p: Place) {
         users::set_password(&mut tx, &ada.id, "hash-c").await.unwrap();
         users::update(&mut tx, &User { administrator: true, ..ada.clone() }).await.unwrap();
         members::put(&mut tx, &project.id, &ada.id, Role::Viewer, NOW).await.unwrap();
-        members::put(&mut tx, &project.id, &ada.id, Role::Owner, NOW.plus_seconds(1)).await.unwrap();
-        members::put(&mut tx, &project.id, &bob.id, Role::Viewer, NOW.plus_seconds(2)).await.unwrap();
+        members::put(&mut tx, &project.id, &ada.id, Role::Owner, NOW.plus_seconds(1))
+            .await
+            .unwrap();
+        members::put(&mut tx, &project.id, &bob.id, Role::Viewer, NOW.plus_seconds(2))
+            .await
+            .unwrap();
     });
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(users::password(&mut conn, &ada.id).await, Ok("hash-c".into()));
     assert_eq!(users::list(&mut conn).await.unwrap().len(), 2);
     let found = members::of_project(&mut conn, &project.id).await.unwrap();
-    assert_eq!(found.iter().map(|m| (m.user.name.as_str(), m.role)).collect::<Vec<_>>(), [("Ada", Role::Owner), ("Bob", Role::Viewer)]);
-    assert_eq!(members::of_user(&mut conn, &bob.id).await, Ok(vec![(project.id.clone(), Role::Viewer)]));
+    assert_eq!(
+        found.iter().map(|m| (m.user.name.as_str(), m.role)).collect::<Vec<_>>(),
+        [("Ada", Role::Owner), ("Bob", Role::Viewer)]
+    );
+    assert_eq!(
+        members::of_user(&mut conn, &bob.id).await,
+        Ok(vec![(project.id.clone(), Role::Viewer)])
+    );
     drop(conn);
     write!(p.store, |tx| {
         members::remove(&mut tx, &project.id, &ada.id).await.unwrap();
@@ -794,7 +958,13 @@ async fn session_queries(p: Place) {
         expires_at: NOW.plus_days(1),
         made_by: "user:Ada".into(),
     };
-    let reset = Link { id: LinkId::new(), kind: LinkKind::Password, project: None, user: Some(bob.id.clone()), ..link.clone() };
+    let reset = Link {
+        id: LinkId::new(),
+        kind: LinkKind::Password,
+        project: None,
+        user: Some(bob.id.clone()),
+        ..link.clone()
+    };
     write!(p.store, |tx| {
         users::insert(&mut tx, &ada, "a").await.unwrap();
         users::insert(&mut tx, &bob, "b").await.unwrap();
@@ -817,11 +987,21 @@ async fn session_queries(p: Place) {
         users::delete(&mut tx, &bob.id).await.unwrap();
     });
     write!(p.store, |tx| {
-        assert_eq!(sessions::get(&mut tx, &one.id).await.unwrap().unwrap().last_seen_at, NOW.plus_seconds(9));
-        assert_eq!(sessions::get(&mut tx, &other.id).await, Ok(None), "sessions go with the person");
+        assert_eq!(
+            sessions::get(&mut tx, &one.id).await.unwrap().unwrap().last_seen_at,
+            NOW.plus_seconds(9)
+        );
+        assert_eq!(
+            sessions::get(&mut tx, &other.id).await,
+            Ok(None),
+            "sessions go with the person"
+        );
         assert_eq!(links::of_nobody(&mut tx).await, Ok(vec![]));
         sessions::end(&mut tx, &two.id).await.unwrap();
-        assert_eq!(sessions::forget_ended(&mut tx, NOW.plus_seconds(10), NOW.plus_seconds(9)).await, Ok(1));
+        assert_eq!(
+            sessions::forget_ended(&mut tx, NOW.plus_seconds(10), NOW.plus_seconds(9)).await,
+            Ok(1)
+        );
         assert_eq!(links::forget_expired(&mut tx, NOW.plus_days(9)).await, Ok(0));
     });
 }
@@ -829,8 +1009,13 @@ async fn session_queries(p: Place) {
 async fn audit_queries(p: Place) {
     let project = project(&p.store).await.id;
     let mut odd = entry(None, HOSTILE[4], AuditResult::Failed);
-    (odd.at, odd.action, odd.object_kind, odd.object_id) = (at(-3_600), "token.create".into(), "token".into(), None);
-    let all = [entry(Some(&project), "token:a", AuditResult::Done), odd.clone(), entry(Some(&project), "token:b", AuditResult::Refused)];
+    (odd.at, odd.action, odd.object_kind, odd.object_id) =
+        (at(-3_600), "token.create".into(), "token".into(), None);
+    let all = [
+        entry(Some(&project), "token:a", AuditResult::Done),
+        odd.clone(),
+        entry(Some(&project), "token:b", AuditResult::Refused),
+    ];
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(audit::verify(&mut conn).await, Ok(0));
     write!(p.store, |tx| {
@@ -845,17 +1030,30 @@ async fn audit_queries(p: Place) {
     let newest = [all[2].clone(), odd.clone(), all[0].clone()];
     let filters = [
         (none(), newest.to_vec()),
-        (audit::AuditFilter { project: Some(project.clone()), ..none() }, vec![all[2].clone(), all[0].clone()]),
+        (
+            audit::AuditFilter { project: Some(project.clone()), ..none() },
+            vec![all[2].clone(), all[0].clone()],
+        ),
         (audit::AuditFilter { actor: Some(HOSTILE[4].into()), ..none() }, vec![odd.clone()]),
         (audit::AuditFilter { action: Some("token.create".into()), ..none() }, vec![odd.clone()]),
         (audit::AuditFilter { object_kind: Some("token".into()), ..none() }, vec![odd.clone()]),
-        (audit::AuditFilter { object: Some(audit::ObjectFilter::Id("cl_1".into())), ..none() }, vec![all[2].clone(), all[0].clone()]),
+        (
+            audit::AuditFilter { object: Some(audit::ObjectFilter::Id("cl_1".into())), ..none() },
+            vec![all[2].clone(), all[0].clone()],
+        ),
         (audit::AuditFilter { result: Some(AuditResult::Refused), ..none() }, vec![all[2].clone()]),
-        (audit::AuditFilter { since: Some(at(0)), until: Some(at(1)), ..none() }, vec![all[2].clone(), all[0].clone()]),
+        (
+            audit::AuditFilter { since: Some(at(0)), until: Some(at(1)), ..none() },
+            vec![all[2].clone(), all[0].clone()],
+        ),
         (audit::AuditFilter { until: Some(at(0)), ..none() }, vec![odd.clone()]),
     ];
     for (filter, expected) in filters {
-        assert_eq!(audit::list(&mut conn, &filter, &Paging::default()).await.unwrap().items, expected, "{filter:?}");
+        assert_eq!(
+            audit::list(&mut conn, &filter, &Paging::default()).await.unwrap().items,
+            expected,
+            "{filter:?}"
+        );
     }
     let mut huge = entry(None, &"x".repeat(1_000_000), AuditResult::Refused);
     huge.detail = "y".repeat(1_000_000).into();
@@ -868,7 +1066,9 @@ async fn audit_queries(p: Place) {
 async fn audit_tampering(p: Place) {
     write!(p.store, |tx| {
         for n in 0..5 {
-            audit::append(&mut tx, &entry(None, &format!("token:{n}"), AuditResult::Done)).await.unwrap();
+            audit::append(&mut tx, &entry(None, &format!("token:{n}"), AuditResult::Done))
+                .await
+                .unwrap();
         }
     });
     let forged = [
@@ -899,27 +1099,47 @@ async fn idempotency_queries(p: Place) {
     write!(p.store, |tx| {
         assert_eq!(idempotency::begin(&mut tx, "k", "a", "h", at(0)).await, Ok(Begin::New));
         assert_eq!(idempotency::begin(&mut tx, "k", "a", "h", at(1)).await, Ok(Begin::InProgress));
-        assert_eq!(idempotency::begin(&mut tx, "k", "a", "other", at(1)).await, Ok(Begin::Mismatch));
-        assert_eq!(idempotency::begin(&mut tx, "k", "b", "h", at(1)).await, Ok(Begin::New), "another actor's key is another");
+        assert_eq!(
+            idempotency::begin(&mut tx, "k", "a", "other", at(1)).await,
+            Ok(Begin::Mismatch)
+        );
+        assert_eq!(
+            idempotency::begin(&mut tx, "k", "b", "h", at(1)).await,
+            Ok(Begin::New),
+            "another actor's key is another"
+        );
         idempotency::finish(&mut tx, "k", "a", 202, "{\"id\":1}").await.unwrap();
         idempotency::abandon(&mut tx, "k", "a").await.unwrap();
         let replay = Begin::Replay { status: 202, body: "{\"id\":1}".into() };
         assert_eq!(idempotency::begin(&mut tx, "k", "a", "h", at(2)).await, Ok(replay));
-        assert_eq!(idempotency::begin(&mut tx, "k", "a", "other", at(2)).await, Ok(Begin::Mismatch));
+        assert_eq!(
+            idempotency::begin(&mut tx, "k", "a", "other", at(2)).await,
+            Ok(Begin::Mismatch)
+        );
         idempotency::abandon(&mut tx, "k", "b").await.unwrap();
         assert_eq!(idempotency::begin(&mut tx, "k", "b", "h", at(3)).await, Ok(Begin::New));
         assert_eq!(idempotency::abandon_all(&mut tx).await, Ok(1));
-        assert_eq!(idempotency::finish(&mut tx, "k", "b", 200, "").await.expect_err("not begun").kind, ErrorKind::Internal);
+        assert_eq!(
+            idempotency::finish(&mut tx, "k", "b", 200, "").await.expect_err("not begun").kind,
+            ErrorKind::Internal
+        );
         assert_eq!(idempotency::forget_old(&mut tx, at(0).plus_days(1)).await, Ok(0));
-        assert_eq!(idempotency::begin(&mut tx, "k", "a", "new", at(1).plus_days(1)).await, Ok(Begin::New), "a day later it is free");
+        assert_eq!(
+            idempotency::begin(&mut tx, "k", "a", "new", at(1).plus_days(1)).await,
+            Ok(Begin::New),
+            "a day later it is free"
+        );
         assert_eq!(idempotency::forget_old(&mut tx, at(9).plus_days(2)).await, Ok(1));
     });
 
     let tries = (0..8).map(|_| {
         let store = p.store.clone();
-        tokio::spawn(async move { write!(store, |tx| idempotency::begin(&mut tx, "once", "a", "h", NOW).await.unwrap()) })
+        tokio::spawn(async move {
+            write!(store, |tx| idempotency::begin(&mut tx, "once", "a", "h", NOW).await.unwrap())
+        })
     });
-    let got: Vec<Begin> = futures::future::join_all(tries).await.into_iter().map(Result::unwrap).collect();
+    let got: Vec<Begin> =
+        futures::future::join_all(tries).await.into_iter().map(Result::unwrap).collect();
     assert_eq!(got.iter().filter(|b| **b == Begin::New).count(), 1, "{got:?}");
 }
 
@@ -946,7 +1166,8 @@ async fn pages_are_stable(p: Place) {
     let mut paging = Paging { limit: 7, cursor: None };
     let mut seen = vec![];
     loop {
-        let page = backups::list(&mut p.store.read().await.unwrap(), &filter, &paging).await.unwrap();
+        let page =
+            backups::list(&mut p.store.read().await.unwrap(), &filter, &paging).await.unwrap();
         assert!(page.items.len() <= 7);
         seen.extend(page.items.into_iter().map(|b| b.id));
         write!(p.store, |tx| {
@@ -965,10 +1186,18 @@ async fn pages_are_stable(p: Place) {
     other_pages(&p).await;
     for bad in ["x", "W10", "%00"] {
         let paging = Paging { cursor: Some(bad.into()), ..Paging::default() };
-        let e = backups::list(&mut p.store.read().await.unwrap(), &filter, &paging).await.expect_err(bad);
+        let e = backups::list(&mut p.store.read().await.unwrap(), &filter, &paging)
+            .await
+            .expect_err(bad);
         assert_eq!(e.kind, ErrorKind::Malformed);
     }
-    let e = backups::list(&mut p.store.read().await.unwrap(), &filter, &Paging { limit: 501, cursor: None }).await.expect_err("limit");
+    let e = backups::list(
+        &mut p.store.read().await.unwrap(),
+        &filter,
+        &Paging { limit: 501, cursor: None },
+    )
+    .await
+    .expect_err("limit");
     assert_eq!(e.field.as_deref(), Some("limit"));
 }
 
@@ -976,8 +1205,12 @@ async fn other_pages(p: &Place) {
     let project = project(&p.store).await.id;
     write!(p.store, |tx| {
         for n in 0..4 {
-            clusters::insert(&mut tx, &cluster(&project, &format!("extra-{n}"), at(n))).await.unwrap();
-            audit::append(&mut tx, &entry(None, &format!("token:{n}"), AuditResult::Done)).await.unwrap();
+            clusters::insert(&mut tx, &cluster(&project, &format!("extra-{n}"), at(n)))
+                .await
+                .unwrap();
+            audit::append(&mut tx, &entry(None, &format!("token:{n}"), AuditResult::Done))
+                .await
+                .unwrap();
             let source = cluster(&project, "gone", NOW);
             restores::insert(&mut tx, &restore(&backup(&source, NOW, &[]), at(n))).await.unwrap();
         }
@@ -1014,7 +1247,10 @@ async fn hostile_strings(p: Place) {
         shop.phase_reason = Some(text.into());
         write!(p.store, |tx| {
             clusters::update(&mut tx, &shop).await.unwrap();
-            assert_eq!(clusters::get(&mut tx, &shop.id).await.unwrap().phase_reason.as_deref(), Some(text));
+            assert_eq!(
+                clusters::get(&mut tx, &shop.id).await.unwrap().phase_reason.as_deref(),
+                Some(text)
+            );
             audit::append(&mut tx, &entry(None, text, AuditResult::Refused)).await.unwrap();
             let secret = Secret::new(text);
             let sealer = p.store.sealer();
@@ -1033,8 +1269,14 @@ async fn hostile_strings(p: Place) {
         });
     }
     let mut conn = p.store.read().await.unwrap();
-    let actors: Vec<String> =
-        audit::list(&mut conn, &Default::default(), &Paging::default()).await.unwrap().items.into_iter().rev().map(|e| e.actor).collect();
+    let actors: Vec<String> = audit::list(&mut conn, &Default::default(), &Paging::default())
+        .await
+        .unwrap()
+        .items
+        .into_iter()
+        .rev()
+        .map(|e| e.actor)
+        .collect();
     assert_eq!(actors, HOSTILE);
     assert_eq!(audit::verify(&mut conn).await, Ok(HOSTILE.len() as u64));
 }
@@ -1051,7 +1293,9 @@ async fn writers_take_turns(p: Place) {
                     let n: u64 = kv::get(&mut tx, "n").await.unwrap().unwrap().parse().unwrap();
                     tokio::task::yield_now().await;
                     kv::put(&mut tx, "n", &(n + 1).to_string()).await.unwrap();
-                    audit::append(&mut tx, &entry(None, "token:a", AuditResult::Done)).await.unwrap();
+                    audit::append(&mut tx, &entry(None, "token:a", AuditResult::Done))
+                        .await
+                        .unwrap();
                 });
             }
         })
@@ -1093,7 +1337,11 @@ async fn a_conflict_is_run_again(p: Place) {
         let attempt = busy;
         Box::pin(async move {
             kv::put(conn, &format!("attempt-{attempt}"), "").await?;
-            if attempt < 3 { Err(Error::unavailable(ErrorCode::StoreBusy, "again")) } else { Ok(attempt) }
+            if attempt < 3 {
+                Err(Error::unavailable(ErrorCode::StoreBusy, "again"))
+            } else {
+                Ok(attempt)
+            }
         })
     });
     assert_eq!(done.await, Ok(3));
@@ -1139,7 +1387,14 @@ async fn stored_notifier(store: &Store, name: &str) -> notifiers::NotifierRow {
         failing: None,
         revision: 0,
     };
-    write!(store, |tx| notifiers::insert(&mut tx, &key(), &row, &Secret::new("https://hook/token")).await.unwrap());
+    write!(store, |tx| notifiers::insert(
+        &mut tx,
+        &key(),
+        &row,
+        &Secret::new("https://hook/token")
+    )
+    .await
+    .unwrap());
     row
 }
 
@@ -1162,15 +1417,26 @@ fn notice(project: &ProjectId) -> Notice {
 async fn notifier_queries(p: Place) {
     let mut row = stored_notifier(&p.store, "ops").await;
     let other = stored_notifier(&p.store, "boss").await;
-    row.failing = Some(notifiers::Failing { since: NOW, failures: 3, error: HOSTILE[3].into(), next_at: at(10) });
+    row.failing = Some(notifiers::Failing {
+        since: NOW,
+        failures: 3,
+        error: HOSTILE[3].into(),
+        next_at: at(10),
+    });
     (row.events, row.enabled) = (Events::Only([NoticeKind::Failover].into()), false);
     write!(p.store, |tx| notifiers::update(&mut tx, &row).await.unwrap());
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(notifiers::get(&mut conn, &row.id).await.unwrap(), row);
     assert_eq!(notifiers::by_name(&mut conn, &row.project, "ops").await.unwrap(), row);
-    assert_eq!(notifiers::list(&mut conn, &row.project).await.unwrap(), [row.clone(), other.clone()]);
+    assert_eq!(
+        notifiers::list(&mut conn, &row.project).await.unwrap(),
+        [row.clone(), other.clone()]
+    );
     assert_eq!(notifiers::list(&mut conn, &ProjectId::new()).await.unwrap(), []);
-    assert_eq!(notifiers::spec(&mut conn, &key(), &row.id).await.unwrap().reveal(), "https://hook/token");
+    assert_eq!(
+        notifiers::spec(&mut conn, &key(), &row.id).await.unwrap().reveal(),
+        "https://hook/token"
+    );
     not_found(notifiers::by_name(&mut conn, &ProjectId::new(), "ops").await);
     not_found(notifiers::get(&mut conn, &NotifierId::new()).await);
     drop(conn);
@@ -1185,7 +1451,10 @@ async fn notifier_queries(p: Place) {
     });
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(notifiers::list(&mut conn, &row.project).await.unwrap(), [other]);
-    assert!(notifiers::spec(&mut conn, &key(), &row.id).await.is_err(), "what it sent to is gone with it");
+    assert!(
+        notifiers::spec(&mut conn, &key(), &row.id).await.is_err(),
+        "what it sent to is gone with it"
+    );
     assert_eq!(outbox::head(&mut conn, &row.id).await.unwrap(), None, "and what waited for it");
 }
 
@@ -1202,7 +1471,10 @@ async fn outbox_queries(p: Place) {
     });
     let mut conn = p.store.read().await.unwrap();
     let mut head = outbox::head(&mut conn, &one.id).await.unwrap().expect("something waits");
-    assert_eq!((&head.notice, head.tries, head.status), (&first, 0, outbox::DeliveryStatus::Pending));
+    assert_eq!(
+        (&head.notice, head.tries, head.status),
+        (&first, 0, outbox::DeliveryStatus::Pending)
+    );
     assert_eq!(notifiers::waiting(&mut conn).await.unwrap(), [one.clone(), two.clone()]);
     drop(conn);
     // One notifier's end of a notice is no other's.
@@ -1212,9 +1484,17 @@ async fn outbox_queries(p: Place) {
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(outbox::head(&mut conn, &one.id).await.unwrap().expect("the next").notice, second);
     assert_eq!(outbox::head(&mut conn, &two.id).await.unwrap().expect("still").notice, first);
-    assert_eq!(outbox::counts(&mut conn, &one.id).await.unwrap(), outbox::Counts { pending: 1, dead: 1 });
+    assert_eq!(
+        outbox::counts(&mut conn, &one.id).await.unwrap(),
+        outbox::Counts { pending: 1, dead: 1 }
+    );
     assert_eq!(outbox::get(&mut conn, &one.id, &first.id).await.unwrap(), head);
-    let shown: Vec<_> = outbox::undelivered(&mut conn, &one.id, 5).await.unwrap().into_iter().map(|d| d.notice.id).collect();
+    let shown: Vec<_> = outbox::undelivered(&mut conn, &one.id, 5)
+        .await
+        .unwrap()
+        .into_iter()
+        .map(|d| d.notice.id)
+        .collect();
     assert_eq!(shown, [second.id.clone(), first.id.clone()]);
     drop(conn);
     // What is written again after its end stays ended.
@@ -1252,7 +1532,10 @@ async fn alert_queries(p: Place) {
         alerts::insert(&mut tx, &other).await.unwrap();
     });
     let mut tx = p.store.begin_write().await.unwrap();
-    conflict(alerts::insert(&mut tx, &alert(AlertKind::BackupOverdue, at(2))).await, "already_raised");
+    conflict(
+        alerts::insert(&mut tx, &alert(AlertKind::BackupOverdue, at(2))).await,
+        "already_raised",
+    );
     drop(tx);
     first.cleared_at = Some(at(5));
     write!(p.store, |tx| alerts::update(&mut tx, &first).await.unwrap());
@@ -1262,22 +1545,41 @@ async fn alert_queries(p: Place) {
     let mut conn = p.store.read().await.unwrap();
     assert_eq!(alerts::get(&mut conn, &first.id).await.unwrap(), first);
     not_found(alerts::get(&mut conn, &AlertId::new()).await);
-    assert_eq!(alerts::open(&mut conn, AlertKind::BackupOverdue, cluster.id.as_str()).await.unwrap(), Some(again.clone()));
-    assert_eq!(alerts::open(&mut conn, AlertKind::RunMissed, cluster.id.as_str()).await.unwrap(), None);
+    assert_eq!(
+        alerts::open(&mut conn, AlertKind::BackupOverdue, cluster.id.as_str()).await.unwrap(),
+        Some(again.clone())
+    );
+    assert_eq!(
+        alerts::open(&mut conn, AlertKind::RunMissed, cluster.id.as_str()).await.unwrap(),
+        None
+    );
     assert_eq!(alerts::all_open(&mut conn).await.unwrap(), [other.clone(), again.clone()]);
     for (open, expected) in [
         (None, vec![again.clone(), other.clone(), first.clone()]),
         (Some(true), vec![again.clone(), other.clone()]),
         (Some(false), vec![first.clone()]),
     ] {
-        let filter = alerts::AlertFilter { project: Some(cluster.project.clone()), cluster: Some(cluster.id.clone()), open };
-        assert_eq!(alerts::list(&mut conn, &filter, &Paging::default()).await.unwrap().items, expected);
+        let filter = alerts::AlertFilter {
+            project: Some(cluster.project.clone()),
+            cluster: Some(cluster.id.clone()),
+            open,
+        };
+        assert_eq!(
+            alerts::list(&mut conn, &filter, &Paging::default()).await.unwrap().items,
+            expected
+        );
     }
     let elsewhere = alerts::AlertFilter { project: Some(ProjectId::new()), ..Default::default() };
     assert_eq!(alerts::list(&mut conn, &elsewhere, &Paging::default()).await.unwrap().items, []);
     let one = Paging { limit: 1, cursor: None };
     let page = alerts::list(&mut conn, &alerts::AlertFilter::default(), &one).await.unwrap();
-    let page = alerts::list(&mut conn, &alerts::AlertFilter::default(), &Paging { cursor: page.next, ..one }).await.unwrap();
+    let page = alerts::list(
+        &mut conn,
+        &alerts::AlertFilter::default(),
+        &Paging { cursor: page.next, ..one },
+    )
+    .await
+    .unwrap();
     assert_eq!(page.items, [other]);
     drop(conn);
     assert_eq!(write!(p.store, |tx| alerts::prune(&mut tx, at(6)).await.unwrap()), 1);

@@ -1,4 +1,5 @@
-//! What only a store in PostgreSQL has: the lease, copies to and from a file, and writes that are given up while they begin.
+//! What only a store in PostgreSQL has: the lease, copies to and from a file, and writes that are
+//! given up while they begin.
 
 #[allow(dead_code, reason = "other tests use the rest")]
 mod support;
@@ -43,7 +44,11 @@ async fn one_leads_and_only_its_writes_succeed() {
         put(&store, &micros.to_string()).await.unwrap();
     }
     let before = lease.look().await.unwrap();
-    assert_eq!((lease.renew(1, 7).await, lease.take(&before).await), (Ok(true), Ok(None)), "it was renewed since");
+    assert_eq!(
+        (lease.renew(1, 7).await, lease.take(&before).await),
+        (Ok(true), Ok(None)),
+        "it was renewed since"
+    );
     assert_eq!(lease.take(&lease.look().await.unwrap()).await, Ok(Some(2)));
     assert_eq!(
         (lease.renew(1, 8).await, put(&store, "late").await.map_err(|e| e.code.to_string())),
@@ -58,6 +63,9 @@ async fn one_leads_and_only_its_writes_succeed() {
     transfer(&store, &file).await.unwrap();
     transfer(&file, &back).await.unwrap();
     let mut conn = back.read().await.unwrap();
-    assert_eq!((projects::list(&mut conn).await, kv::get(&mut conn, "a").await), (Ok(vec![default]), Ok(Some("199".into()))));
+    assert_eq!(
+        (projects::list(&mut conn).await, kv::get(&mut conn, "a").await),
+        (Ok(vec![default]), Ok(Some("199".into())))
+    );
     assert_eq!(Lease::at(&back_url).unwrap().look().await.unwrap().term(), 0);
 }

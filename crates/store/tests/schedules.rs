@@ -4,7 +4,8 @@
 mod support;
 
 use mainstay_model::{
-    AlertId, BackupId, ClusterId, DrillId, Kind as ErrorKind, Name, ProjectId, ScheduleId, StorageId, Time,
+    AlertId, BackupId, ClusterId, DrillId, Kind as ErrorKind, Name, ProjectId, ScheduleId,
+    StorageId, Time,
     alert::{Alert, AlertKind, Condition},
     backup::{Backup, BackupKind, BackupStatus},
     cluster::Cluster,
@@ -12,7 +13,10 @@ use mainstay_model::{
     retention::Retention,
     schedule::{RunStatus, Schedule, ScheduleRun, Timing},
 };
-use mainstay_store::{Paging, Sealer, Store, alerts, backups, commit, drills, nodes, overviews, schedules, sqlite_url, storages};
+use mainstay_store::{
+    Paging, Sealer, Store, alerts, backups, commit, drills, nodes, overviews, schedules,
+    sqlite_url, storages,
+};
 use support::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,7 +71,15 @@ fn schedule(cluster: &Cluster, name: &str, next_at: Option<Time>) -> Schedule {
 }
 
 fn slot(schedule: &Schedule, nominal: Time, status: RunStatus) -> ScheduleRun {
-    ScheduleRun { schedule: schedule.id.clone(), nominal, status, reason: None, backup: None, group_backup: None, recorded_at: nominal }
+    ScheduleRun {
+        schedule: schedule.id.clone(),
+        nominal,
+        status,
+        reason: None,
+        backup: None,
+        group_backup: None,
+        recorded_at: nominal,
+    }
 }
 
 async fn insert(store: &Store, all: &[&Schedule]) {
@@ -81,7 +93,10 @@ async fn insert(store: &Store, all: &[&Schedule]) {
 /// The last good and whole one counts.
 async fn what_they_made(store: &Store, shop: &Cluster, early: &Schedule) {
     let place = storage(&shop.project, "near");
-    let made = |seconds| mainstay_model::backup::Backup { schedule: Some(early.id.clone()), ..backup(shop, at(seconds), &[&place]) };
+    let made = |seconds| mainstay_model::backup::Backup {
+        schedule: Some(early.id.clone()),
+        ..backup(shop, at(seconds), &[&place])
+    };
     let whole = made(1);
     let mut later = made(2);
     later.status = mainstay_model::backup::BackupStatus::Partial;
@@ -89,10 +104,16 @@ async fn what_they_made(store: &Store, shop: &Cluster, early: &Schedule) {
     for one in [&whole, &later, &backup(shop, at(3), &[&place])] {
         backups::insert(&mut tx, one).await.unwrap();
     }
-    assert_eq!(backups::last_whole_of_schedules(&mut tx).await.unwrap(), [(early.id.clone(), at(1))]);
+    assert_eq!(
+        backups::last_whole_of_schedules(&mut tx).await.unwrap(),
+        [(early.id.clone(), at(1))]
+    );
     later.status = mainstay_model::backup::BackupStatus::Completed;
     backups::update(&mut tx, &later).await.unwrap();
-    assert_eq!(backups::last_whole_of_schedules(&mut tx).await.unwrap(), [(early.id.clone(), at(2))]);
+    assert_eq!(
+        backups::last_whole_of_schedules(&mut tx).await.unwrap(),
+        [(early.id.clone(), at(2))]
+    );
     commit(tx).await.unwrap();
 }
 
@@ -108,26 +129,62 @@ async fn queries(store: &Store) {
     let mut conn = store.read().await.unwrap();
     assert_eq!(schedules::get(&mut conn, &early.id).await.unwrap(), early);
     assert_eq!(schedules::by_name(&mut conn, other.id.as_str(), "early").await.unwrap(), elsewhere);
-    assert_eq!(schedules::of_cluster(&mut conn, &shop.id).await.unwrap(), [early.clone(), late.clone(), paused.clone()]);
+    assert_eq!(
+        schedules::of_cluster(&mut conn, &shop.id).await.unwrap(),
+        [early.clone(), late.clone(), paused.clone()]
+    );
     assert_eq!(schedules::next_at(&mut conn).await.unwrap(), Some(at(10)));
     assert_eq!(schedules::due(&mut conn, at(9), 10).await.unwrap(), []);
-    assert_eq!(schedules::due(&mut conn, at(15), 10).await.unwrap(), [early.id.clone(), elsewhere.id.clone()]);
+    assert_eq!(
+        schedules::due(&mut conn, at(15), 10).await.unwrap(),
+        [early.id.clone(), elsewhere.id.clone()]
+    );
     assert_eq!(schedules::due(&mut conn, at(99), 1).await.unwrap(), [early.id.clone()]);
     // The clock was put back behind what they have done; a paused one is left alone.
     assert_eq!(schedules::due(&mut conn, at(-1), 10).await.unwrap().len(), 3);
     let all = schedules::list(&mut conn, &shop.project, None, &Paging::default()).await.unwrap();
     assert_eq!((all.items.len(), all.next), (4, None));
-    let first = schedules::list(&mut conn, &shop.project, Some(shop.id.as_str()), &Paging { limit: 2, cursor: None }).await.unwrap();
-    let rest = schedules::list(&mut conn, &shop.project, Some(shop.id.as_str()), &Paging { limit: 2, cursor: first.next }).await.unwrap();
-    assert_eq!((first.items, rest.items, rest.next), (vec![early.clone(), late], vec![paused], None));
-    assert_eq!(schedules::list(&mut conn, &ProjectId::new(), None, &Paging::default()).await.unwrap().items, []);
-    assert_eq!(schedules::of_storage(&mut conn, &shop.project, &early.storages[0]).await.unwrap(), [early.clone()]);
-    assert_eq!(schedules::of_storage(&mut conn, &shop.project, &StorageId::new()).await.unwrap(), []);
+    let first = schedules::list(
+        &mut conn,
+        &shop.project,
+        Some(shop.id.as_str()),
+        &Paging { limit: 2, cursor: None },
+    )
+    .await
+    .unwrap();
+    let rest = schedules::list(
+        &mut conn,
+        &shop.project,
+        Some(shop.id.as_str()),
+        &Paging { limit: 2, cursor: first.next },
+    )
+    .await
+    .unwrap();
+    assert_eq!(
+        (first.items, rest.items, rest.next),
+        (vec![early.clone(), late], vec![paused], None)
+    );
+    assert_eq!(
+        schedules::list(&mut conn, &ProjectId::new(), None, &Paging::default())
+            .await
+            .unwrap()
+            .items,
+        []
+    );
+    assert_eq!(
+        schedules::of_storage(&mut conn, &shop.project, &early.storages[0]).await.unwrap(),
+        [early.clone()]
+    );
+    assert_eq!(
+        schedules::of_storage(&mut conn, &shop.project, &StorageId::new()).await.unwrap(),
+        []
+    );
     drop(conn);
     what_they_made(store, &shop, &early).await;
 
     let mut tx = store.begin_write().await.unwrap();
-    (early.done_until, early.next_at, early.waiting) = (at(10), Some(at(30)), Some(HOSTILE[0].into()));
+    (early.done_until, early.next_at, early.waiting) =
+        (at(10), Some(at(30)), Some(HOSTILE[0].into()));
     schedules::update(&mut tx, &early).await.unwrap();
     schedules::claim(&mut tx, &slot(&early, at(10), RunStatus::Started)).await.unwrap();
     assert_eq!(schedules::get(&mut tx, &early.id).await.unwrap(), early);
@@ -166,16 +223,24 @@ async fn claims(store: &Store) {
         let done = schedules::claim(&mut tx, &slot(&one, at(seconds), status)).await.unwrap();
         assert_eq!(done, claimed, "{seconds} {status:?}");
     }
-    let run = ScheduleRun { backup: Some(BackupId::new()), ..slot(&one, at(3), RunStatus::Started) };
+    let run =
+        ScheduleRun { backup: Some(BackupId::new()), ..slot(&one, at(3), RunStatus::Started) };
     schedules::set_run(&mut tx, &run).await.unwrap();
     assert_eq!(schedules::last_started(&mut tx, &one.id).await.unwrap(), Some(run.clone()));
     let all = schedules::runs(&mut tx, &one.id, 10).await.unwrap();
-    assert_eq!(all, [run, slot(&one, at(2), RunStatus::Skipped), slot(&one, at(1), RunStatus::Started)]);
+    assert_eq!(
+        all,
+        [run, slot(&one, at(2), RunStatus::Skipped), slot(&one, at(1), RunStatus::Started)]
+    );
     for seconds in 4..=503 {
         schedules::claim(&mut tx, &slot(&one, at(seconds), RunStatus::Missed)).await.unwrap();
     }
     let all = schedules::runs(&mut tx, &one.id, 1000).await.unwrap();
-    assert_eq!((all.len(), all.last().map(|r| r.nominal)), (500, Some(at(4))), "the newest are remembered");
+    assert_eq!(
+        (all.len(), all.last().map(|r| r.nominal)),
+        (500, Some(at(4))),
+        "the newest are remembered"
+    );
     commit(tx).await.unwrap();
 }
 
@@ -224,15 +289,24 @@ async fn drills_of_a_cluster(store: &Store) {
     drills::insert(&mut tx, &drill(&other, 0)).await.unwrap();
     let first = drills::list(&mut tx, &shop.id, &Paging { limit: 2, cursor: None }).await.unwrap();
     assert_eq!(first.items, [all[204].clone(), all[203].clone()], "newest first");
-    let rest = drills::list(&mut tx, &shop.id, &Paging { limit: 500, cursor: first.next }).await.unwrap();
-    assert_eq!((rest.items.len(), rest.items.last()), (198, Some(&all[5])), "the newest two hundred are remembered");
+    let rest =
+        drills::list(&mut tx, &shop.id, &Paging { limit: 500, cursor: first.next }).await.unwrap();
+    assert_eq!(
+        (rest.items.len(), rest.items.last()),
+        (198, Some(&all[5])),
+        "the newest two hundred are remembered"
+    );
     assert_eq!(drills::list(&mut tx, &other.id, &Paging::default()).await.unwrap().items.len(), 1);
     let tries = drills::last_tries(&mut tx).await.unwrap();
     assert!(tries.len() == 2, "{tries:?}");
     assert!(tries.contains(&(shop.id.clone(), at(204))), "{tries:?}");
     assert!(tries.contains(&(other.id.clone(), at(0))), "{tries:?}");
 
-    assert_eq!(drills::failed_since(&mut tx, &shop.id).await.unwrap(), None, "what was not done says nothing");
+    assert_eq!(
+        drills::failed_since(&mut tx, &shop.id).await.unwrap(),
+        None,
+        "what was not done says nothing"
+    );
     let ended = |seconds, result| DrillRecord { result, ..drill(&shop, seconds) };
     let passed = ended(300, DrillResult::Passed);
     let failed = ended(301, DrillResult::Failed);
@@ -258,14 +332,23 @@ async fn overview_queries(store: &Store) {
     let restored = stored_cluster(store, "restored").await;
     let empty = stored_cluster(store, "empty").await;
     let mut tx = store.begin_write().await.unwrap();
-    let [near, far, old] = ["shown-near", "shown-far", "shown-old"].map(|name| storage(&shop.project, name));
+    let [near, far, old] =
+        ["shown-near", "shown-far", "shown-old"].map(|name| storage(&shop.project, name));
     for row in [&near, &far, &old] {
         storages::insert(&mut tx, row).await.unwrap();
     }
     let good = backup(&shop, NOW, &[&near]);
-    let [safety, only] = [&shop, &restored].map(|of| Backup { kind: BackupKind::PreRestore, ..backup(of, at(1), &[&near]) });
+    let [safety, only] = [&shop, &restored]
+        .map(|of| Backup { kind: BackupKind::PreRestore, ..backup(of, at(1), &[&near]) });
     let failed = Backup { status: BackupStatus::Failed, ..backup(&shop, at(2), &[&old]) };
-    for one in [&good, &safety, &only, &failed, &backup(&shop, NOW.plus_days(-7), &[&far]), &backup(&shop, NOW.plus_days(-8), &[&old])] {
+    for one in [
+        &good,
+        &safety,
+        &only,
+        &failed,
+        &backup(&shop, NOW.plus_days(-7), &[&far]),
+        &backup(&shop, NOW.plus_days(-8), &[&old]),
+    ] {
         backups::insert(&mut tx, one).await.unwrap();
     }
     let members = vec![node(&shop, 1), node(&shop, 2)];
@@ -282,7 +365,12 @@ async fn overview_queries(store: &Store) {
     };
     let own = alert(Condition::of_cluster(&shop, AlertKind::NodeDown, "down".into()), NOW);
     let cleared = Alert { cleared_at: Some(NOW), ..alert(own.condition.clone(), NOW) };
-    let of_host = Condition::of_object(&shop.project, AlertKind::HostUnreachable, ("host", "h", "h"), "silent".into());
+    let of_host = Condition::of_object(
+        &shop.project,
+        AlertKind::HostUnreachable,
+        ("host", "h", "h"),
+        "silent".into(),
+    );
     let shared = alert(Condition { clusters: vec![shop.id.clone()], ..of_host }, at(1));
     for one in [&own, &cleared, &shared] {
         alerts::insert(&mut tx, one).await.unwrap();

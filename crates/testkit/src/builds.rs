@@ -48,7 +48,10 @@ pub fn package(items: &[Item<'_>]) -> Vec<u8> {
     let home = serde_json::json!({ "_path": "etc/home", "path_type": "hardlink", "file_mode": "text", "prefix_placeholder": PLACEHOLDER });
     let paths = serde_json::json!({ "paths": [home], "paths_version": 1 }).to_string();
     let mut zip = zip::ZipWriter::new(Cursor::new(vec![]));
-    for (name, content) in [("info-a.tar.zst", tar(&[Item::File("info/paths.json", paths.as_bytes())])), ("pkg-a.tar.zst", tar(items))] {
+    for (name, content) in [
+        ("info-a.tar.zst", tar(&[Item::File("info/paths.json", paths.as_bytes())])),
+        ("pkg-a.tar.zst", tar(items)),
+    ] {
         zip.start_file(name, zip::write::SimpleFileOptions::default()).unwrap();
         zip.write_all(&zstd::encode_all(&content[..], 1).unwrap()).unwrap();
     }
@@ -64,7 +67,8 @@ pub fn rewritten(package: &[u8], change: impl Fn(&str, Vec<u8>) -> Vec<u8>) -> V
         let name = String::from_utf8_lossy(member.name_raw()).into_owned();
         if name.ends_with(".tar.zst") {
             let tar = rewritten_tar(&zstd::decode_all(member).unwrap(), &change);
-            let stored = zip::write::SimpleFileOptions::default().compression_method(zip::CompressionMethod::Stored);
+            let stored = zip::write::SimpleFileOptions::default()
+                .compression_method(zip::CompressionMethod::Stored);
             zip.start_file(name.as_str(), stored).unwrap();
             zip.write_all(&zstd::encode_all(&tar[..], 1).unwrap()).unwrap();
         }
@@ -177,20 +181,40 @@ impl Mirror {
     }
 }
 
-fn answer(mut client: TcpStream, files: &Mutex<BTreeMap<String, Vec<u8>>>, state: &Mutex<(Fault, Vec<String>)>) -> Option<()> {
-    let head: Vec<String> = BufReader::new(&client).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+fn answer(
+    mut client: TcpStream,
+    files: &Mutex<BTreeMap<String, Vec<u8>>>,
+    state: &Mutex<(Fault, Vec<String>)>,
+) -> Option<()> {
+    let head: Vec<String> = BufReader::new(&client)
+        .lines()
+        .map_while(Result::ok)
+        .take_while(|line| !line.is_empty())
+        .collect();
     state.lock().1.push(head.first()?.clone());
     let fault = state.lock().0;
-    let file = head[0].split(' ').nth(1)?.split_once("/conda-forge/").and_then(|(_, path)| files.lock().get(path).cloned());
+    let file = head[0]
+        .split(' ')
+        .nth(1)?
+        .split_once("/conda-forge/")
+        .and_then(|(_, path)| files.lock().get(path).cloned());
     let file = file.as_ref();
-    let range = head.iter().find_map(|line| line.strip_prefix("range: bytes=")?.strip_suffix('-')?.parse::<usize>().ok());
-    let (status, mut body) = match (fault, file, range.filter(|_| fault != Fault::CutWithoutRanges)) {
+    let range = head.iter().find_map(|line| {
+        line.strip_prefix("range: bytes=")?.strip_suffix('-')?.parse::<usize>().ok()
+    });
+    let (status, mut body) = match (fault, file, range.filter(|_| fault != Fault::CutWithoutRanges))
+    {
         (Fault::Status(status), ..) => (status, vec![]),
         (_, None, _) => (404, vec![]),
         (_, Some(file), Some(from)) => (206, file[from..].to_vec()),
         (_, Some(file), None) => (200, file.clone()),
     };
-    write!(client, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", body.len()).ok()?;
+    write!(
+        client,
+        "HTTP/1.1 {status} X\r\ncontent-length: {}\r\nconnection: close\r\n\r\n",
+        body.len()
+    )
+    .ok()?;
     match fault {
         Fault::Cut | Fault::CutWithoutRanges | Fault::Stall => body.truncate(file?.len() / 2),
         Fault::WrongByte => *body.last_mut()? ^= 1,

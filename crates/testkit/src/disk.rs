@@ -1,6 +1,9 @@
 //! A loop-mounted file system for one test, for behaviour that needs a real file system.
 
-#![allow(clippy::disallowed_methods, reason = "a test's disk is made by the tools a person would use")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "a test's disk is made by the tools a person would use"
+)]
 
 use std::{
     io::Write,
@@ -14,21 +17,28 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// `kind` as `mkfs` names it. `None`, with a line that says so, where this machine cannot mount one.
+    /// `kind` as `mkfs` names it. `None`, with a line that says so, where this machine cannot mount
+    /// one.
     pub fn mount(kind: &str, mebibytes: u64) -> Option<Disk> {
         let options: &[&str] = if kind == "ext4" { &["-q", "-F"] } else { &["-q"] };
         Disk::mount_with(kind, mebibytes, options, None)
     }
 
-    /// Like a thin volume, it has less room than it reports; see [`Disk::use_up_room`]. It has no journal, whose failure would make
-    /// it read-only: only `fsync` tells of a write that was lost.
+    /// Like a thin volume, it has less room than it reports; see [`Disk::use_up_room`]. It has no
+    /// journal, whose failure would make it read-only: only `fsync` tells of a write that was lost.
     pub fn thin(mebibytes: u64, room_mebibytes: u64) -> Option<Disk> {
-        Disk::mount_with("ext4", mebibytes, &["-q", "-F", "-O", "^has_journal", "-e", "continue"], Some(room_mebibytes))
+        Disk::mount_with(
+            "ext4",
+            mebibytes,
+            &["-q", "-F", "-O", "^has_journal", "-e", "continue"],
+            Some(room_mebibytes),
+        )
     }
 
     /// From now on, new data on a thin disk is accepted, and fails when it is written back.
     pub fn use_up_room(&self) {
-        let mut filler = std::fs::File::create(self.below().join("filler")).expect("the disk is thin");
+        let mut filler =
+            std::fs::File::create(self.below().join("filler")).expect("the disk is thin");
         while filler.write_all(&[1; 4096]).is_ok() {}
     }
 
@@ -37,14 +47,21 @@ impl Disk {
         self.dir.path().join("below")
     }
 
-    fn mount_with(kind: &str, mebibytes: u64, options: &[&str], room_mebibytes: Option<u64>) -> Option<Disk> {
+    fn mount_with(
+        kind: &str,
+        mebibytes: u64,
+        options: &[&str],
+        room_mebibytes: Option<u64>,
+    ) -> Option<Disk> {
         if !is_root() {
             return skipped(kind, "only root may mount");
         }
         let disk = Disk { dir: tempfile::tempdir().ok()? };
         std::fs::create_dir(disk.below()).ok()?;
         if let Some(room) = room_mebibytes
-            && let Err(why) = run(Command::new("mount").args(["-t", "tmpfs", "-o", &format!("size={room}m"), "tmpfs"]).arg(disk.below()))
+            && let Err(why) = run(Command::new("mount")
+                .args(["-t", "tmpfs", "-o", &format!("size={room}m"), "tmpfs"])
+                .arg(disk.below()))
         {
             return skipped(kind, &why);
         }
@@ -53,7 +70,8 @@ impl Disk {
         if let Err(e) = made.and_then(|()| std::fs::create_dir(disk.path())) {
             return skipped(kind, &e.to_string());
         }
-        if let Err(why) = run(Command::new(format!("/sbin/mkfs.{kind}")).args(options).arg(&image)) {
+        if let Err(why) = run(Command::new(format!("/sbin/mkfs.{kind}")).args(options).arg(&image))
+        {
             return skipped(kind, &format!("scripts/setup.sh test installs mkfs.{kind}: {why}"));
         }
         match run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(disk.path())) {
@@ -70,7 +88,8 @@ impl Disk {
     pub fn free(&self) -> u64 {
         let _ = run(Command::new("sync").arg("-f").arg(self.path()));
         let said = Command::new("df").args(["--output=avail", "-B1"]).arg(self.path()).output();
-        let text = said.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default();
+        let text =
+            said.map(|o| String::from_utf8_lossy(&o.stdout).into_owned()).unwrap_or_default();
         text.split_whitespace().last().and_then(|n| n.parse().ok()).unwrap_or(0)
     }
 }

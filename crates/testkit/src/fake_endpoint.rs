@@ -1,4 +1,5 @@
-//! A fake endpoint that stores its routes. Like the gateway, it refuses a route of an older generation.
+//! A fake endpoint that stores its routes. Like the gateway, it refuses a route of an older
+//! generation.
 
 use crate::Faults;
 use async_trait::async_trait;
@@ -45,7 +46,11 @@ fn status(route: &ClusterRoute) -> RouteStatus {
 
 #[async_trait]
 impl Endpoint for FakeEndpoint {
-    async fn set_gates(&self, _: &mainstay_model::NodeId, _: &[mainstay_model::leader::Gate]) -> Result<()> {
+    async fn set_gates(
+        &self,
+        _: &mainstay_model::NodeId,
+        _: &[mainstay_model::leader::Gate],
+    ) -> Result<()> {
         Ok(())
     }
 
@@ -71,7 +76,10 @@ impl Endpoint for FakeEndpoint {
             let mut routes = self.routes.lock();
             match routes.get(&route.cluster) {
                 Some(now) if now.generation > route.generation => {
-                    return Err(Error::conflict(ErrorCode::StaleGeneration, "a newer route is in force"));
+                    return Err(Error::conflict(
+                        ErrorCode::StaleGeneration,
+                        "a newer route is in force",
+                    ));
                 }
                 _ => routes.insert(route.cluster.clone(), route.clone()),
             };
@@ -92,7 +100,11 @@ impl Endpoint for FakeEndpoint {
     }
 
     /// Nobody else lives in this world.
-    async fn stranger_at(&self, _address: SocketAddr, _expected: Option<i32>) -> Result<Option<(i32, String)>> {
+    async fn stranger_at(
+        &self,
+        _address: SocketAddr,
+        _expected: Option<i32>,
+    ) -> Result<Option<(i32, String)>> {
         Ok(None)
     }
 }

@@ -1,9 +1,12 @@
-//! A fake engine whose database is two files. `log` has one written ID on each line. `db.json` has the metadata (history, role, accounts,
-//! slots) and is written last, so a directory that has it is complete.
+//! A fake engine whose database is two files. `log` has one written ID on each line. `db.json` has
+//! the metadata (history, role, accounts, slots) and is written last, so a directory that has it is
+//! complete.
 //!
-//! Replication is instant: a running replica has every row of its running upstream, unless the switch `engine.replication_stopped` is on. A
-//! replica follows only an upstream whose log starts with its own, and a promotion begins a new timeline. Two styles model how engines stop
-//! writes for a promotion: one pauses writes ([`Style::Pausing`]), the other stops the server ([`Style::Halting`]).
+//! Replication is instant: a running replica has every row of its running upstream, unless the
+//! switch `engine.replication_stopped` is on. A replica follows only an upstream whose log starts
+//! with its own, and a promotion begins a new timeline. Two styles model how engines stop writes
+//! for a promotion: one pauses writes ([`Style::Pausing`]), the other stops the server
+//! ([`Style::Halting`]).
 
 mod accounts;
 pub mod attached;
@@ -35,7 +38,10 @@ use database::{append_to_log, log_length, position_of, write_db, write_log};
 use hold::HELD;
 use mainstay_drivers::{
     Result,
-    engine::{Abilities, AssertionQueries, Chunking, Configured, Engine, Exposure, Info, Installed, Node, Service, Settings, Upstream},
+    engine::{
+        Abilities, AssertionQueries, Chunking, Configured, Engine, Exposure, Info, Installed, Node,
+        Service, Settings, Upstream,
+    },
     peers::PeerPorts,
     runtime::{InstanceId, InstanceSpec, Runtime, Signal},
 };
@@ -89,7 +95,12 @@ const RECOVERY: &str = "recovery";
 pub fn both(runtime: &Arc<FakeRuntime>, faults: &Faults) -> [Arc<FakeEngine>; 2] {
     let world = Arc::new(Mutex::new(()));
     [Style::Pausing, Style::Halting].map(|style| {
-        let engine = FakeEngine { style, faults: faults.clone(), runtime: Arc::clone(runtime), world: Arc::clone(&world) };
+        let engine = FakeEngine {
+            style,
+            faults: faults.clone(),
+            runtime: Arc::clone(runtime),
+            world: Arc::clone(&world),
+        };
         let machine = Arc::downgrade(runtime);
         let program = move |spec: &InstanceSpec| match machine.upgrade() {
             Some(machine) => comes_up(&machine, spec),
@@ -174,10 +185,9 @@ impl FakeEngine {
 
     fn serving(&self, node: &NodeId) -> Result<Server> {
         let id = InstanceId(node.to_string());
-        self.servers()
-            .into_iter()
-            .find(|s| s.id == id)
-            .ok_or_else(|| Error::unavailable("connect".into(), format!("{node}: connection refused")))
+        self.servers().into_iter().find(|s| s.id == id).ok_or_else(|| {
+            Error::unavailable("connect".into(), format!("{node}: connection refused"))
+        })
     }
 
     fn servers(&self) -> Vec<Server> {
@@ -202,7 +212,11 @@ impl FakeEngine {
 
     fn listening(&self, upstream: &Upstream) -> Option<Server> {
         let address = listen(upstream.address, upstream.port);
-        let found = self.runtime.processes().into_iter().find(|(_, p)| p.runs() && p.argument("--listen") == Some(&address));
+        let found = self
+            .runtime
+            .processes()
+            .into_iter()
+            .find(|(_, p)| p.runs() && p.argument("--listen") == Some(&address));
         found.and_then(|(id, _)| self.servers().into_iter().find(|s| s.id == id))
     }
 
@@ -216,7 +230,9 @@ impl FakeEngine {
         for _ in 0..servers.len() {
             for server in servers.iter().filter(|s| !s.isolated) {
                 let mut db = read_db(&server.data)?;
-                let Some(source) = db.upstream.as_ref().and_then(|u| self.listening(u)) else { continue };
+                let Some(source) = db.upstream.as_ref().and_then(|u| self.listening(u)) else {
+                    continue;
+                };
                 let rows = read_log(&server.data);
                 let theirs = read_log(&source.data);
                 // Rows leave a shard when their slot moves.
@@ -225,7 +241,8 @@ impl FakeEngine {
                     if rows != theirs {
                         write_log(&server.data, &theirs)?;
                     }
-                    (db.history, db.timeline, db.name) = (upstream.history, upstream.timeline, upstream.name);
+                    (db.history, db.timeline, db.name) =
+                        (upstream.history, upstream.timeline, upstream.name);
                     db.hash_slots = upstream.hash_slots;
                     if self.style == Style::Halting {
                         db.accounts = upstream.accounts;
@@ -248,11 +265,14 @@ impl FakeEngine {
     fn observe(&self, node: &Node, now: Time) -> Result<Observed> {
         let _world = self.world.lock();
         self.replicate()?;
-        let Some(server) = self.server_on(&node.paths.data) else { return Ok(failures::without_answer(node, now)) };
+        let Some(server) = self.server_on(&node.paths.data) else {
+            return Ok(failures::without_answer(node, now));
+        };
         let db = read_db(&server.data)?;
         let lag = db.upstream.as_ref().map(|u| self.linked(&server.data, u));
         let mut seen = Observed::unknown(now, "");
-        seen.detail = (lag == Some(None)).then(|| "its upstream does not answer or has another history".into());
+        seen.detail = (lag == Some(None))
+            .then(|| "its upstream does not answer or has another history".into());
         seen.state = if server.starting { EngineState::Starting } else { EngineState::Ready };
         seen.role = Some(if db.upstream.is_some() { NodeRole::Replica } else { NodeRole::Primary });
         seen.position = Some(position_of(&db, log_length(&server.data)));
@@ -266,7 +286,13 @@ impl FakeEngine {
     }
 
     fn followers(&self, node: &Node) -> Vec<String> {
-        let follows = |s: &Server| read_db(&s.data).ok()?.upstream.filter(|u| u.node == node.plan.id).map(|_| s.id.0.clone());
+        let follows = |s: &Server| {
+            read_db(&s.data)
+                .ok()?
+                .upstream
+                .filter(|u| u.node == node.plan.id)
+                .map(|_| s.id.0.clone())
+        };
         self.servers().iter().filter_map(follows).collect()
     }
 
@@ -279,10 +305,17 @@ impl FakeEngine {
         self.replicate()
     }
 
-    fn change_upstream(&self, upstream: &Upstream, change: impl FnOnce(&mut Database)) -> Result<()> {
+    fn change_upstream(
+        &self,
+        upstream: &Upstream,
+        change: impl FnOnce(&mut Database),
+    ) -> Result<()> {
         match self.listening(upstream) {
             Some(source) => self.change(&source.data, change),
-            None => Err(Error::unavailable(ErrorCode::Upstream, format!("{} does not answer", upstream.name))),
+            None => Err(Error::unavailable(
+                ErrorCode::Upstream,
+                format!("{} does not answer", upstream.name),
+            )),
         }
     }
 }
@@ -294,8 +327,15 @@ fn listen(address: std::net::IpAddr, port: u16) -> String {
 /// Accounts of a new database of this plan.
 fn accounts_of(node: &Node) -> BTreeMap<String, String> {
     let a = &node.plan.accounts;
-    let others = a.users.iter().filter(|other| !other.user.disabled).map(|other| (other.user.name.as_str(), &other.password));
-    others.chain([(a.user.user.as_str(), &a.user.password), ("admin", &a.admin)]).map(|(u, p)| (u.into(), p.reveal().into())).collect()
+    let others = a
+        .users
+        .iter()
+        .filter(|other| !other.user.disabled)
+        .map(|other| (other.user.name.as_str(), &other.password));
+    others
+        .chain([(a.user.user.as_str(), &a.user.password), ("admin", &a.admin)])
+        .map(|(u, p)| (u.into(), p.reveal().into()))
+        .collect()
 }
 
 #[async_trait]
@@ -324,7 +364,12 @@ impl Engine for FakeEngine {
         if self.faults.before("engine.discover").await.is_err() {
             return vec![];
         }
-        let one = |version: &str| Installed { version: version.into(), bin_dir: PROGRAM.into(), user: None, env: BTreeMap::new() };
+        let one = |version: &str| Installed {
+            version: version.into(),
+            bin_dir: PROGRAM.into(),
+            user: None,
+            env: BTreeMap::new(),
+        };
         VERSIONS.map(one).into()
     }
 
@@ -383,7 +428,8 @@ impl Settings for FakeEngine {
             return Ok(Configured::Unchanged);
         }
         node.runtime.put_files(node.installed.user.as_deref(), vec![wanted]).await?;
-        let shelves = |text: &str| text.lines().find(|l| l.starts_with("shelves")).map(String::from);
+        let shelves =
+            |text: &str| text.lines().find(|l| l.starts_with("shelves")).map(String::from);
         if shelves(&old) != shelves(&new) {
             return Ok(Configured::RestartNeeded);
         }
@@ -402,7 +448,9 @@ impl mainstay_drivers::engine::Server for FakeEngine {
     fn service(&self, node: &Node) -> Service {
         let mut args = vec!["--data".into(), node.paths.data.to_string_lossy().into_owned()];
         match node.exposure {
-            Exposure::Served => args.extend(["--listen".into(), listen(node.plan.address, node.plan.port)]),
+            Exposure::Served => {
+                args.extend(["--listen".into(), listen(node.plan.address, node.plan.port)])
+            }
             Exposure::Isolated => args.push("--isolated".into()),
         }
         if node.plan.peers.is_some() && node.exposure == Exposure::Served {
@@ -458,12 +506,16 @@ impl AssertionQueries for FakeEngine {
 
     async fn ask(&self, node: &Node, question: &str, _: Duration) -> Result<String> {
         self.faults.before("engine.ask").await?;
-        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
+        let server = self
+            .server_on(&node.paths.data)
+            .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         let rows = read_log(&server.data);
         match question {
             "count" => Ok(rows.len().to_string()),
             "?" => Err(Error::failed(ErrorCode::EngineRefused, "what is that?")),
-            begin => Ok(rows.into_iter().filter(|r| r.starts_with(begin)).collect::<Vec<_>>().join("\n")),
+            begin => {
+                Ok(rows.into_iter().filter(|r| r.starts_with(begin)).collect::<Vec<_>>().join("\n"))
+            }
         }
     }
 }

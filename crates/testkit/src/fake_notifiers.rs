@@ -1,4 +1,5 @@
-//! Fake notification channels that record their messages. The URL selects the behaviour: `ok`, `refuses` or `hangs`.
+//! Fake notification channels that record their messages. The URL selects the behaviour: `ok`,
+//! `refuses` or `hangs`.
 
 use async_trait::async_trait;
 use mainstay_drivers::notifier::{Channel, Notifier, NotifierSpec, Notifiers, Sent};
@@ -34,7 +35,12 @@ struct Fake {
 impl FakeNotifiers {
     /// What arrived at the notifier of this name, in order.
     pub fn sent(&self, name: &str) -> Vec<Notice> {
-        self.sent.lock().iter().filter(|(n, _)| n == name).map(|(_, notice)| notice.clone()).collect()
+        self.sent
+            .lock()
+            .iter()
+            .filter(|(n, _)| n == name)
+            .map(|(_, notice)| notice.clone())
+            .collect()
     }
 
     /// How those that are `ok` are from now on.
@@ -49,8 +55,15 @@ impl Notifiers for FakeNotifiers {
     }
 
     fn open(&self, spec: &NotifierSpec, _: Vec<SocketAddr>) -> Result<Arc<dyn Notifier>> {
-        let Channel::Webhook(hook) = &spec.channel else { return Err(Error::invalid("kind", "only webhooks here")) };
-        Ok(Arc::new(Fake { name: spec.name.clone(), does: hook.url.clone(), sent: self.sent.clone(), mood: self.mood.clone() }))
+        let Channel::Webhook(hook) = &spec.channel else {
+            return Err(Error::invalid("kind", "only webhooks here"));
+        };
+        Ok(Arc::new(Fake {
+            name: spec.name.clone(),
+            does: hook.url.clone(),
+            sent: self.sent.clone(),
+            mood: self.mood.clone(),
+        }))
     }
 }
 
@@ -87,7 +100,9 @@ impl Fake {
         if mood == Mood::Mute {
             std::future::pending::<()>().await;
         }
-        let refusals = Vec::from_iter((mood == Mood::RefusesOne).then(|| "gone@example.com: no such user".to_string()));
+        let refusals = Vec::from_iter(
+            (mood == Mood::RefusesOne).then(|| "gone@example.com: no such user".to_string()),
+        );
         Ok(Sent { answer: "taken".into(), refusals })
     }
 }

@@ -1,16 +1,17 @@
-//! A fake runtime whose processes are rows in a table. The table outlives the agent: if a test drops the agent and opens another on the
-//! same runtime, all processes still run.
+//! A fake runtime whose processes are rows in a table. The table outlives the agent: if a test
+//! drops the agent and opens another on the same runtime, all processes still run.
 //!
-//! A program is a function that decides whether the process starts successfully ([`FakeRuntime::install`]). Files are real: configuration,
-//! directories and logs are written where the runtime contract specifies.
+//! A program is a function that decides whether the process starts successfully
+//! ([`FakeRuntime::install`]). Files are real: configuration, directories and logs are written
+//! where the runtime contract specifies.
 
 use crate::{Faults, now};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     runtime::{
-        Exec, ExecOutput, FileSpec, HostFacts, Instance, InstanceEvent, InstanceId, InstanceSpec, InstanceState, Runtime, StopMode,
-        Streams, Usage,
+        Exec, ExecOutput, FileSpec, HostFacts, Instance, InstanceEvent, InstanceId, InstanceSpec,
+        InstanceState, Runtime, StopMode, Streams, Usage,
     },
 };
 use mainstay_model::{Error, ErrorCode, Time, node::Crash};
@@ -76,8 +77,13 @@ pub fn argument<'a>(spec: &'a InstanceSpec, name: &str) -> Option<&'a str> {
 
 impl FakeRuntime {
     pub fn new(faults: Faults) -> Self {
-        let machine =
-            Machine { processes: BTreeMap::new(), programs: BTreeMap::new(), next_pid: 1_000, boots: 1, disk_free_bytes: 100 << 30 };
+        let machine = Machine {
+            processes: BTreeMap::new(),
+            programs: BTreeMap::new(),
+            next_pid: 1_000,
+            boots: 1,
+            disk_free_bytes: 100 << 30,
+        };
         FakeRuntime { faults, machine: Mutex::new(machine), events: broadcast::channel(64).0 }
     }
 
@@ -110,13 +116,21 @@ impl FakeRuntime {
 
     /// kill -9 from outside. It is started again as often as its spec allows.
     pub fn crash(&self, id: &InstanceId) {
-        let Some(process) = self.machine.lock().processes.get(id).filter(|p| p.runs()).cloned() else { return };
+        let Some(process) = self.machine.lock().processes.get(id).filter(|p| p.runs()).cloned()
+        else {
+            return;
+        };
         if let Some(process) = self.machine.lock().processes.get_mut(id) {
             process.crashes += 1;
-            process.crash = Some(Crash { at: now(), detail: "signal 9".into(), is_noticed_late: false });
+            process.crash =
+                Some(Crash { at: now(), detail: "signal 9".into(), is_noticed_late: false });
         }
         let again = process.restarted < process.spec.restarts;
-        let _ = self.events.send(InstanceEvent::Exited { id: id.clone(), detail: "signal 9".into(), will_restart: again });
+        let _ = self.events.send(InstanceEvent::Exited {
+            id: id.clone(),
+            detail: "signal 9".into(),
+            will_restart: again,
+        });
         if again {
             self.start(id, process.spec, process.restarted + 1);
             let _ = self.events.send(InstanceEvent::Restarted { id: id.clone() });
@@ -146,7 +160,10 @@ impl FakeRuntime {
         let program = self.machine.lock().programs.get(&spec.program).cloned();
         // Its own former life does not stand in its way.
         self.set_state(id, InstanceState::Stopped);
-        let up = program.map_or_else(|| Err(format!("{}: no such program", spec.program.display())), |program| program(&spec));
+        let up = program.map_or_else(
+            || Err(format!("{}: no such program", spec.program.display())),
+            |program| program(&spec),
+        );
         // One that does not come up has used up all its restarts at once.
         let (line, state, restarted, ended) = match up {
             Ok(()) => ("ready".to_string(), InstanceState::Running, restarted, 0),
@@ -161,8 +178,17 @@ impl FakeRuntime {
         let crashes = machine.processes.get(id).map_or(0, |p| p.crashes) + ended;
         let pid = machine.next_pid;
         let crash = machine.processes.get(id).and_then(|p| p.crash.clone());
-        let process =
-            Process { spec, state, pid, since: Instant::now(), restarted, crashes, crash, memory: BTreeMap::new(), started_at: now() };
+        let process = Process {
+            spec,
+            state,
+            pid,
+            since: Instant::now(),
+            restarted,
+            crashes,
+            crash,
+            memory: BTreeMap::new(),
+            started_at: now(),
+        };
         machine.processes.insert(id.clone(), process);
     }
 
@@ -207,7 +233,8 @@ impl Runtime for FakeRuntime {
 
     async fn ensure(&self, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance> {
         self.faults.before("runtime.ensure").await?;
-        let same = self.machine.lock().processes.get(id).is_some_and(|p| p.runs() && p.spec == *spec);
+        let same =
+            self.machine.lock().processes.get(id).is_some_and(|p| p.runs() && p.spec == *spec);
         if !same {
             self.start(id, spec.clone(), 0);
         }
@@ -259,7 +286,11 @@ impl Runtime for FakeRuntime {
     /// This machine has no tools.
     async fn exec(&self, exec: Exec) -> Result<ExecOutput> {
         self.faults.before("runtime.exec").await?;
-        Ok(ExecOutput { status: 127, stdout: vec![], stderr: format!("{}: no such program", exec.program.display()) })
+        Ok(ExecOutput {
+            status: 127,
+            stdout: vec![],
+            stderr: format!("{}: no such program", exec.program.display()),
+        })
     }
 
     async fn exec_on(&self, exec: Exec, _files: Streams) -> Result<ExecOutput> {
@@ -293,7 +324,13 @@ impl Runtime for FakeRuntime {
     async fn usage(&self, id: &InstanceId) -> Result<Usage> {
         let running = self.instance(id).state == InstanceState::Running;
         Ok(if running {
-            Usage { cpu_seconds: 0.5, memory_bytes: 1 << 20, open_files: Some(8), disk_read_bytes: Some(0), disk_written_bytes: Some(0) }
+            Usage {
+                cpu_seconds: 0.5,
+                memory_bytes: 1 << 20,
+                open_files: Some(8),
+                disk_read_bytes: Some(0),
+                disk_written_bytes: Some(0),
+            }
         } else {
             Usage::default()
         })

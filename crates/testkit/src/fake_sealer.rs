@@ -1,4 +1,5 @@
-//! Fake encryption of secrets by hex encoding. A value opens only with the owner and kind that it was sealed for.
+//! Fake encryption of secrets by hex encoding. A value opens only with the owner and kind that it
+//! was sealed for.
 
 use mainstay_model::{Error, Result, Seal};
 
@@ -15,6 +16,7 @@ impl Seal for FakeSealer {
 
     fn open(&self, owner: &str, kind: &str, sealed: &str) -> Result<Vec<u8>> {
         let closed = || Error::integrity(format!("the {kind} of {owner} does not open"));
-        hex::decode(sealed.strip_prefix(&place(owner, kind)).ok_or_else(closed)?).map_err(|_| closed())
+        hex::decode(sealed.strip_prefix(&place(owner, kind)).ok_or_else(closed)?)
+            .map_err(|_| closed())
     }
 }

@@ -1,5 +1,6 @@
-//! Fake storages that keep repositories in memory and outlive any agent. A snapshot exists once its record does, which is written last.
-//! Tests can corrupt stored bytes to check that the damage is detected.
+//! Fake storages that keep repositories in memory and outlive any agent. A snapshot exists once its
+//! record does, which is written last. Tests can corrupt stored bytes to check that the damage is
+//! detected.
 
 mod damage;
 
@@ -11,9 +12,9 @@ use mainstay_drivers::{
     Result,
     progress::Progress,
     storage::{
-        Base, Bases, Depth, EntryKind, Held, Keep, Keys, Locks, RepositoryKeys, RepositoryRef, Sink, Snapshot, SnapshotEntry,
-        SnapshotEntryKind, SnapshotLabel, Source, Spot, Storage, StorageReport, StorageSpec, StorageUsage, Storages, Stored,
-        parse_directory,
+        Base, Bases, Depth, EntryKind, Held, Keep, Keys, Locks, RepositoryKeys, RepositoryRef,
+        Sink, Snapshot, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Spot, Storage,
+        StorageReport, StorageSpec, StorageUsage, Storages, Stored, parse_directory,
     },
 };
 use mainstay_model::{
@@ -70,16 +71,18 @@ struct Piece {
 /// An opened repository.
 struct FakeStorage {
     faults: Faults,
-    /// The storage it lies in: `storage.gone.<name>`, `storage.stalls.<name>`, `storage.breaks.<name>`
-    /// and `storage.append_only.<name>` are switches for one storage among others; with `storage.crawls.<name>` it
-    /// says that it moves, whatever else it does, with `storage.locks.<name>` it can lock what it has, and with
-    /// `storage.full.<name>` it has a mebibyte left; with `storage.low.<name>` its check finds too little, and there is enough.
+    /// The storage it lies in: `storage.gone.<name>`, `storage.stalls.<name>`,
+    /// `storage.breaks.<name>` and `storage.append_only.<name>` are switches for one storage among
+    /// others; with `storage.crawls.<name>` it says that it moves, whatever else it does, with
+    /// `storage.locks.<name>` it can lock what it has, and with `storage.full.<name>` it has a
+    /// mebibyte left; with `storage.low.<name>` its check finds too little, and there is enough.
     name: String,
     looked: AtomicU64,
     repository: Arc<Repository>,
 }
 
-/// Stands for where the storage lies. One that came after it with another master key lies there too.
+/// Stands for where the storage lies. One that came after it with another master key lies there
+/// too.
 fn place(spec: &StorageSpec) -> &str {
     spec.name.split("-edition-").next().unwrap_or_default()
 }
@@ -88,7 +91,9 @@ fn address(r: &RepositoryRef) -> String {
     format!("{}/{}", place(&r.storage), r.below())
 }
 
-async fn on_a_thread<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+async fn on_a_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(Error::internal)?
 }
 
@@ -99,19 +104,29 @@ impl FakeStorages {
 
     /// Backup ids by repository.
     pub fn published(&self) -> BTreeMap<String, Vec<String>> {
-        let backups = |r: &Repository| r.snapshots.lock().values().map(|k| k.label.backup.to_string()).collect();
+        let backups = |r: &Repository| {
+            r.snapshots.lock().values().map(|k| k.label.backup.to_string()).collect()
+        };
         self.repositories.lock().iter().map(|(address, r)| (address.clone(), backups(r))).collect()
     }
 
     pub(crate) fn save(&self) -> Saved {
         let of = |r: &Repository| (r.keys.lock().clone(), r.snapshots.lock().clone());
-        Saved(self.repositories.lock().iter().map(|(address, r)| (address.clone(), of(r))).collect())
+        Saved(
+            self.repositories.lock().iter().map(|(address, r)| (address.clone(), of(r))).collect(),
+        )
     }
 
     pub(crate) fn put_back(&self, saved: Saved) {
-        let of =
-            |(keys, snapshots)| Arc::new(Repository { keys: Mutex::new(keys), snapshots: Mutex::new(snapshots), ..Repository::default() });
-        *self.repositories.lock() = saved.0.into_iter().map(|(address, kept)| (address, of(kept))).collect();
+        let of = |(keys, snapshots)| {
+            Arc::new(Repository {
+                keys: Mutex::new(keys),
+                snapshots: Mutex::new(snapshots),
+                ..Repository::default()
+            })
+        };
+        *self.repositories.lock() =
+            saved.0.into_iter().map(|(address, kept)| (address, of(kept))).collect();
     }
 
     /// A file as a backup holds it.
@@ -139,7 +154,10 @@ impl Storages for FakeStorages {
     async fn check(&self, spec: &StorageSpec) -> Result<StorageReport> {
         self.faults.before("storage.check").await?;
         if self.faults.is_on(&format!("storage.gone.{}", spec.name)) {
-            return Err(Error::unavailable("storage_gone".into(), format!("storage {} does not answer", spec.name)));
+            return Err(Error::unavailable(
+                "storage_gone".into(),
+                format!("storage {} does not answer", spec.name),
+            ));
         }
         let mut rows = vec![Check::new("writable", true, format!("{} takes files", spec.name))];
         if self.faults.is_on(&format!("storage.locks.{}", spec.name)) {
@@ -173,7 +191,10 @@ impl Storages for FakeStorages {
         self.faults.before("storage.open").await?;
         let name = repository.storage.name.clone();
         if self.faults.is_on(&format!("storage.gone.{name}")) {
-            return Err(Error::unavailable("storage_gone".into(), format!("storage {name} does not answer")));
+            return Err(Error::unavailable(
+                "storage_gone".into(),
+                format!("storage {name} does not answer"),
+            ));
         }
         let mut all = self.repositories.lock();
         let address = address(repository);
@@ -181,14 +202,23 @@ impl Storages for FakeStorages {
             if !create {
                 return Err(Error::not_found("repository", &address));
             }
-            let made = Repository { keys: Mutex::new(all_keys(&repository.keys)), ..Repository::default() };
+            let made = Repository {
+                keys: Mutex::new(all_keys(&repository.keys)),
+                ..Repository::default()
+            };
             all.insert(address.clone(), Arc::new(made));
         }
         let found = Arc::clone(&all[&address]);
         if !found.keys.lock().contains(&repository.keys.own) {
-            return Err(Error::forbidden("the key does not open the repository").with_code(ErrorCode::WrongKey));
+            return Err(Error::forbidden("the key does not open the repository")
+                .with_code(ErrorCode::WrongKey));
         }
-        Ok(Arc::new(FakeStorage { faults: self.faults.clone(), name, looked: AtomicU64::new(0), repository: found }))
+        Ok(Arc::new(FakeStorage {
+            faults: self.faults.clone(),
+            name,
+            looked: AtomicU64::new(0),
+            repository: found,
+        }))
     }
 
     async fn remove(&self, repository: &RepositoryRef) -> Result<()> {
@@ -201,7 +231,10 @@ impl Storages for FakeStorages {
 
 fn append_only(faults: &Faults, name: &str) -> Result<()> {
     match faults.is_on(&format!("storage.append_only.{name}")) {
-        true => Err(Error::conflict(ErrorCode::AppendOnly, format!("storage {name} is append-only: nothing can be deleted from it"))),
+        true => Err(Error::conflict(
+            ErrorCode::AppendOnly,
+            format!("storage {name} is append-only: nothing can be deleted from it"),
+        )),
         false => Ok(()),
     }
 }
@@ -236,19 +269,28 @@ fn read(
             EntryKind::File { open, keep: Keep::Whole, .. } => {
                 open()?.read_to_end(&mut bytes)?;
                 assert!(bytes.is_empty(), "what is kept was read all the same");
-                let lost = || Error::failed(ErrorCode::BaseLost, format!("{} is gone", entry.path.display()));
-                let old = base.and_then(|b| b.entries.iter().find(|p| p.entry.path == entry.path)).ok_or_else(lost)?;
+                let lost = || {
+                    Error::failed(ErrorCode::BaseLost, format!("{} is gone", entry.path.display()))
+                };
+                let old = base
+                    .and_then(|b| b.entries.iter().find(|p| p.entry.path == entry.path))
+                    .ok_or_else(lost)?;
                 bytes = old.bytes.to_vec();
                 SnapshotEntryKind::File { size: bytes.len() as u64 }
             }
-            EntryKind::File { open, may_vanish, .. } => match open().and_then(|mut reader| reader.read_to_end(&mut bytes)) {
-                Ok(_) => SnapshotEntryKind::File { size: bytes.len() as u64 },
-                Err(e) if may_vanish && e.kind() == std::io::ErrorKind::NotFound => continue,
-                Err(e) => return Err(Error::from(e).context(entry.path.display())),
-            },
+            EntryKind::File { open, may_vanish, .. } => {
+                match open().and_then(|mut reader| reader.read_to_end(&mut bytes)) {
+                    Ok(_) => SnapshotEntryKind::File { size: bytes.len() as u64 },
+                    Err(e) if may_vanish && e.kind() == std::io::ErrorKind::NotFound => continue,
+                    Err(e) => return Err(Error::from(e).context(entry.path.display())),
+                }
+            }
         };
         progress.add(bytes.len() as u64);
-        pieces.push(piece(SnapshotEntry { path: entry.path, mode: entry.mode, mtime: entry.mtime, kind }, bytes));
+        pieces.push(piece(
+            SnapshotEntry { path: entry.path, mode: entry.mode, mtime: entry.mtime, kind },
+            bytes,
+        ));
     }
     let facts = source.finish()?;
     Ok((pieces, facts))
@@ -269,7 +311,12 @@ impl FakeStorage {
     }
 
     fn find(&self, snapshot: &str) -> Result<Kept> {
-        self.repository.snapshots.lock().get(snapshot).cloned().ok_or_else(|| Error::not_found("snapshot", snapshot))
+        self.repository
+            .snapshots
+            .lock()
+            .get(snapshot)
+            .cloned()
+            .ok_or_else(|| Error::not_found("snapshot", snapshot))
     }
 
     /// What the storage does before it takes the next entry.
@@ -282,14 +329,21 @@ impl FakeStorage {
                 std::thread::sleep(Duration::from_millis(2));
             }
             match faults.is_on(&format!("storage.breaks.{name}")) {
-                true => Err(Error::failed("storage_broken".into(), format!("storage {name} broke"))),
+                true => {
+                    Err(Error::failed("storage_broken".into(), format!("storage {name} broke")))
+                }
                 false => Ok(()),
             }
         }
     }
 
     fn stored(&self, label: &SnapshotLabel) -> Option<Stored> {
-        self.repository.snapshots.lock().values().find(|k| k.label.backup == label.backup).map(|k| k.stored.clone())
+        self.repository
+            .snapshots
+            .lock()
+            .values()
+            .find(|k| k.label.backup == label.backup)
+            .map(|k| k.stored.clone())
     }
 }
 
@@ -320,7 +374,12 @@ fn deliver(piece: &Piece, sink: &dyn Sink, pace: Duration) -> Result<()> {
 
 #[async_trait]
 impl Storage for FakeStorage {
-    async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+    async fn put(
+        &self,
+        label: &SnapshotLabel,
+        source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<Stored> {
         self.faults.before("storage.put").await?;
         if let Some(there) = self.stored(label) {
             return Ok(there);
@@ -330,9 +389,11 @@ impl Storage for FakeStorage {
         let pace = self.pace(progress);
         let lost = |e: Error| Error::failed(ErrorCode::BaseLost, e.message);
         let base = source.base().map(|id| self.find(id)).transpose().map_err(lost)?;
-        let (entries, facts) = on_a_thread(move || read(source, base.as_ref(), &reading, pace)).await?;
+        let (entries, facts) =
+            on_a_thread(move || read(source, base.as_ref(), &reading, pace)).await?;
         let data_bytes = entries.iter().map(|p| p.bytes.len() as u64).sum();
-        let snapshot = hex::encode(&Sha256::digest(format!("{}/{}", label.backup, label.cluster))[..8]);
+        let snapshot =
+            hex::encode(&Sha256::digest(format!("{}/{}", label.backup, label.cluster))[..8]);
         let stored = Stored {
             snapshot: snapshot.clone(),
             facts,
@@ -344,7 +405,10 @@ impl Storage for FakeStorage {
         };
         self.faults.before("storage.publish").await?;
         self.mend(&entries);
-        self.repository.snapshots.lock().insert(snapshot, Kept { locked: None, label, stored: stored.clone(), entries });
+        self.repository
+            .snapshots
+            .lock()
+            .insert(snapshot, Kept { locked: None, label, stored: stored.clone(), entries });
         self.faults.after("storage.publish")?;
         Ok(stored)
     }
@@ -368,11 +432,20 @@ impl Storage for FakeStorage {
             others.iter().try_for_each(|p| deliver(p, sink.as_ref(), Duration::ZERO))?;
             faults.before_blocking("storage.get.half")?;
             let pace = faults.delay_of("storage.get.chunk");
-            let one = |worker: usize| files.iter().skip(worker).step_by(3).try_for_each(|p| deliver(p, sink.as_ref(), pace));
+            let one = |worker: usize| {
+                files
+                    .iter()
+                    .skip(worker)
+                    .step_by(3)
+                    .try_for_each(|p| deliver(p, sink.as_ref(), pace))
+            };
             let one = &one;
             let ends: Vec<Result<()>> = std::thread::scope(|s| {
                 let workers: Vec<_> = (0..3).map(|n| s.spawn(move || one(n))).collect();
-                workers.into_iter().map(|w| w.join().unwrap_or_else(|_| Err(Error::internal("a worker panicked")))).collect()
+                workers
+                    .into_iter()
+                    .map(|w| w.join().unwrap_or_else(|_| Err(Error::internal("a worker panicked"))))
+                    .collect()
             });
             progress.add(files.iter().map(|p| p.bytes.len() as u64).sum());
             ends.into_iter().collect()
@@ -388,7 +461,11 @@ impl Storage for FakeStorage {
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
         self.faults.before("storage.list").await?;
-        let of = |(id, k): (&String, &Kept)| Snapshot { id: id.clone(), label: k.label.clone(), time: k.label.created_at };
+        let of = |(id, k): (&String, &Kept)| Snapshot {
+            id: id.clone(),
+            label: k.label.clone(),
+            time: k.label.created_at,
+        };
         let mut all: Vec<_> = self.repository.snapshots.lock().iter().map(of).collect();
         all.sort_by_key(|s| s.time);
         Ok(all)
@@ -411,7 +488,13 @@ impl Storage for FakeStorage {
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
         self.faults.before("storage.delete").await?;
         append_only(&self.faults, &self.name)?;
-        if self.repository.snapshots.lock().iter().any(|(id, k)| snapshots.contains(id) && k.locked.is_some_and(|t| t > now())) {
+        if self
+            .repository
+            .snapshots
+            .lock()
+            .iter()
+            .any(|(id, k)| snapshots.contains(id) && k.locked.is_some_and(|t| t > now()))
+        {
             return Err(Error::forbidden("it is locked").with_code(ErrorCode::ObjectLocked));
         }
         self.repository.snapshots.lock().retain(|id, _| !snapshots.contains(id));
@@ -426,12 +509,19 @@ impl Storage for FakeStorage {
 
     async fn usage(&self) -> Result<StorageUsage> {
         let snapshots = self.repository.snapshots.lock();
-        Ok(StorageUsage { repository_bytes: snapshots.values().map(|k| k.stored.data_bytes).sum(), snapshots: snapshots.len() as u64 })
+        Ok(StorageUsage {
+            repository_bytes: snapshots.values().map(|k| k.stored.data_bytes).sum(),
+            snapshots: snapshots.len() as u64,
+        })
     }
 
     async fn free(&self) -> Result<Option<u64>> {
         self.faults.before("storage.free").await?;
-        Ok(Some(if self.faults.is_on(&format!("storage.full.{}", self.name)) { 1 << 20 } else { 100 << 30 }))
+        Ok(Some(if self.faults.is_on(&format!("storage.full.{}", self.name)) {
+            1 << 20
+        } else {
+            100 << 30
+        }))
     }
 
     fn moved(&self) -> u64 {

@@ -1,5 +1,6 @@
-//! All fakes in one place: a machine, two engines, a storage, an endpoint and a directory. They outlive agents and control planes.
-//! [`FakeWorld::snapshot`] describes their state, so that the results of two runs can be compared.
+//! All fakes in one place: a machine, two engines, a storage, an endpoint and a directory. They
+//! outlive agents and control planes. [`FakeWorld::snapshot`] describes their state, so that the
+//! results of two runs can be compared.
 
 use crate::{
     FakeEndpoint, FakeEngine, FakeRuntime, FakeStorages, Faults,
@@ -118,7 +119,11 @@ impl FakeWorld {
 
     /// The plan of a node of the cluster `cluster`, the `number`th.
     pub fn plan(&self, engine: &str, cluster: &ClusterId, number: u8) -> NodePlan {
-        let user = Credentials { user: "app".into(), password: Secret::new("users-password"), database: Some("app".into()) };
+        let user = Credentials {
+            user: "app".into(),
+            password: Secret::new("users-password"),
+            database: Some("app".into()),
+        };
         NodePlan {
             id: NodeId::new(),
             name: format!("shop-{number}"),
@@ -129,7 +134,12 @@ impl FakeWorld {
             address: IpAddr::V4(Ipv4Addr::new(127, 99, 0, number)),
             port: 7000,
             settings: BTreeMap::new(),
-            accounts: Accounts { user, users: vec![], admin: Secret::new("admins-password"), replication: Secret::new("links-password") },
+            accounts: Accounts {
+                user,
+                users: vec![],
+                admin: Secret::new("admins-password"),
+                replication: Secret::new("links-password"),
+            },
             keeps_log: false,
             limits: None,
             allow_list: vec![],
@@ -143,7 +153,12 @@ impl FakeWorld {
     }
 
     pub fn upstream(&self, plan: &NodePlan) -> Upstream {
-        Upstream { node: plan.id.clone(), name: plan.name.clone(), address: plan.address, port: plan.port }
+        Upstream {
+            node: plan.id.clone(),
+            name: plan.name.clone(),
+            address: plan.address,
+            port: plan.port,
+        }
     }
 
     /// The cluster's repository in the world's storage.
@@ -172,7 +187,12 @@ impl FakeWorld {
     pub fn save(&self) -> std::io::Result<Saved> {
         let files = scratch();
         copy(self.dir.path(), files.path())?;
-        Ok(Saved { processes: self.runtime.processes(), storages: self.storages.save(), routes: self.endpoint.routes(), files })
+        Ok(Saved {
+            processes: self.runtime.processes(),
+            storages: self.storages.save(),
+            routes: self.endpoint.routes(),
+            files,
+        })
     }
 
     /// The world is again as it was, and nothing of what it was since is left.
@@ -180,7 +200,11 @@ impl FakeWorld {
         self.faults.clear();
         for entry in std::fs::read_dir(self.dir.path())?.flatten() {
             let is_dir = entry.file_type()?.is_dir();
-            if is_dir { std::fs::remove_dir_all(entry.path())? } else { std::fs::remove_file(entry.path())? }
+            if is_dir {
+                std::fs::remove_dir_all(entry.path())?
+            } else {
+                std::fs::remove_file(entry.path())?
+            }
         }
         copy(saved.files.path(), self.dir.path())?;
         self.runtime.put_back(saved.processes.clone());
@@ -194,15 +218,26 @@ impl FakeWorld {
         let mut all = Snapshot::default();
         for (id, process) in self.runtime.processes() {
             let at = process.argument("--listen").unwrap_or("isolated");
-            let paused = if PAUSES.iter().any(|key| process.memory.contains_key(*key)) { ", writes paused" } else { "" };
+            let paused = if PAUSES.iter().any(|key| process.memory.contains_key(*key)) {
+                ", writes paused"
+            } else {
+                ""
+            };
             all.processes.insert(id.0, format!("{:?} {at}{paused}", process.state));
         }
         for top in [self.data_dir(), self.sockets_root()] {
             walk(&top, self.dir.path(), &mut all);
         }
         all.repositories = self.storages.published();
-        let leads = |r: &ClusterRoute| format!("{:?} {:?} {:?} {}", r.read_write, r.read_only, r.allow_list, r.require_tls);
-        all.routes = self.endpoint.routes().into_iter().map(|(id, route)| (id.to_string(), leads(&route))).collect();
+        let leads = |r: &ClusterRoute| {
+            format!("{:?} {:?} {:?} {}", r.read_write, r.read_only, r.allow_list, r.require_tls)
+        };
+        all.routes = self
+            .endpoint
+            .routes()
+            .into_iter()
+            .map(|(id, route)| (id.to_string(), leads(&route)))
+            .collect();
         all
     }
 }
@@ -235,15 +270,23 @@ fn walk(dir: &Path, top: &Path, all: &mut Snapshot) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
         let name = path.strip_prefix(top).unwrap_or(&path).to_string_lossy().into_owned();
-        // A build that is complete stays when its operation fails later, so stories check builds by themselves.
+        // A build that is complete stays when its operation fails later, so stories check builds by
+        // themselves.
         if name == "data/engines" {
             continue;
         }
         if let Ok(db) = read_db(&path) {
-            let role = db.upstream.as_ref().map_or("primary".to_string(), |u| format!("replica of {}", u.name));
+            let role = db
+                .upstream
+                .as_ref()
+                .map_or("primary".to_string(), |u| format!("replica of {}", u.name));
             let users: Vec<_> = db.accounts.keys().collect();
             let slots: Vec<_> = db.slots.iter().collect();
-            let says = format!("{role}, database {:?}, users {users:?}, slots {slots:?}, rows {:?}", db.name, read_log(&path));
+            let says = format!(
+                "{role}, database {:?}, users {users:?}, slots {slots:?}, rows {:?}",
+                db.name,
+                read_log(&path)
+            );
             all.databases.insert(name.clone(), says);
         }
         if entry.file_type().is_ok_and(|t| t.is_dir()) {

@@ -1,5 +1,6 @@
-//! Fault injection. Every fake passes named points (`engine.promote`, `runtime.ensure`, `storage.publish`) before and after its effect. A
-//! test sets a fault at a point, and the next call that reaches the point triggers it.
+//! Fault injection. Every fake passes named points (`engine.promote`, `runtime.ensure`,
+//! `storage.publish`) before and after its effect. A test sets a fault at a point, and the next
+//! call that reaches the point triggers it.
 
 use crate::fake_engine::{attached::ATTACHED, voters::VOTES};
 use mainstay_model::{Error, ErrorCode, Result};
@@ -30,12 +31,18 @@ const LOOK_AGAIN: Duration = Duration::from_millis(2);
 impl Faults {
     /// The next `times` visitors of `point` fail before they have done anything.
     pub fn fail(&self, point: &str, times: usize, error: Error) {
-        self.0.lock().before.entry(point.into()).or_default().extend(std::iter::repeat_n(error, times));
+        self.0
+            .lock()
+            .before
+            .entry(point.into())
+            .or_default()
+            .extend(std::iter::repeat_n(error, times));
     }
 
     /// The next visitor does its work, and its caller does not hear of it.
     pub fn lose_reply(&self, point: &str) {
-        let lost = Error::unavailable(ErrorCode::ReplyLost, format!("the reply of {point} was lost"));
+        let lost =
+            Error::unavailable(ErrorCode::ReplyLost, format!("the reply of {point} was lost"));
         self.0.lock().after.entry(point.into()).or_default().push_back(lost);
     }
 
@@ -84,7 +91,10 @@ impl Faults {
         let visits = std::mem::take(&mut state.visits);
         let held = std::mem::take(&mut state.held);
         // They say what the engine is like, and are no faults.
-        let switches = [VOTES, ATTACHED].into_iter().filter_map(|switch| state.switches.take(switch)).collect();
+        let switches = [VOTES, ATTACHED]
+            .into_iter()
+            .filter_map(|switch| state.switches.take(switch))
+            .collect();
         *state = State { visits, held, switches, ..State::default() };
     }
 

@@ -1,8 +1,10 @@
-//! Stateful fakes, with which tests run the real agent and control plane on real directories, without a database engine.
+//! Stateful fakes, with which tests run the real agent and control plane on real directories,
+//! without a database engine.
 //!
-//! Each fake is a working implementation of a driver contract: the engine keeps rows in files and replicates them, the runtime has a
-//! process table that outlives the agent, and the storage publishes a snapshot last. No process is spawned and nothing listens. [`Faults`]
-//! makes any fake fail, lose a reply, wait or hang at a named point.
+//! Each fake is a working implementation of a driver contract: the engine keeps rows in files and
+//! replicates them, the runtime has a process table that outlives the agent, and the storage
+//! publishes a snapshot last. No process is spawned and nothing listens. [`Faults`] makes any fake
+//! fail, lose a reply, wait or hang at a named point.
 //!
 //! Real programs that tests talk to are in [`servers`].
 
@@ -38,21 +40,27 @@ pub use wait::{eventually, saw, until, until_within};
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-/// The pause after the `n`th write of a load. Except in `make soak` it grows, because a backup gives way to the writers: at full speed
-/// they would take most of the processors for as long as it waits.
+/// The pause after the `n`th write of a load. Except in `make soak` it grows, because a backup
+/// gives way to the writers: at full speed they would take most of the processors for as long as it
+/// waits.
 pub fn pause_after_write(n: u64) -> std::time::Duration {
     std::time::Duration::from_millis(if soaks() { 1 } else { (n / 150).clamp(1, 10) })
 }
 
 static SKIPPED_MICROS: AtomicI64 = AtomicI64::new(0);
 
-/// Sets the clock of [`now`], which goes on from there. It is that of the whole process, so the test needs a binary of its own.
+/// Sets the clock of [`now`], which goes on from there. It is that of the whole process, so the
+/// test needs a binary of its own.
 pub fn set_now(to: mainstay_model::Time) {
     SKIPPED_MICROS.fetch_add(to.micros() - now().micros(), Ordering::SeqCst);
 }
 
 /// Now, by the machine's clock unless a test has called [`set_now`].
 pub fn now() -> mainstay_model::Time {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    mainstay_model::Time::from_micros(i64::try_from(since.as_micros()).unwrap_or(i64::MAX) + SKIPPED_MICROS.load(Ordering::SeqCst))
+    let since =
+        std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    mainstay_model::Time::from_micros(
+        i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
+            + SKIPPED_MICROS.load(Ordering::SeqCst),
+    )
 }

@@ -1,10 +1,12 @@
-//! Ports for servers that cannot listen on port 0 and report what they got, or that restart at the same address.
+//! Ports for servers that cannot listen on port 0 and report what they got, or that restart at the
+//! same address.
 
 use std::net::{IpAddr, SocketAddr};
 use tokio::net::TcpSocket;
 
-/// A port that the kernel gives to nobody else until this process ends. It stays bound without listening: connections are refused, and
-/// a server that sets `SO_REUSEADDR`, as all engines do, can listen on it.
+/// A port that the kernel gives to nobody else until this process ends. It stays bound without
+/// listening: connections are refused, and a server that sets `SO_REUSEADDR`, as all engines do,
+/// can listen on it.
 pub fn reserve_port(address: impl Into<IpAddr>) -> u16 {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
@@ -21,7 +23,10 @@ mod tests {
     fn a_reserved_port_stays_bound_between_two_servers() {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, reserve_port(Ipv4Addr::LOCALHOST)));
         for _ in 0..2 {
-            assert_eq!(TcpSocket::new_v4().unwrap().bind(address).unwrap_err().kind(), std::io::ErrorKind::AddrInUse);
+            assert_eq!(
+                TcpSocket::new_v4().unwrap().bind(address).unwrap_err().kind(),
+                std::io::ErrorKind::AddrInUse
+            );
             assert!(TcpStream::connect(address).is_err());
             let _server = TcpListener::bind(address).unwrap();
             TcpStream::connect(address).unwrap();

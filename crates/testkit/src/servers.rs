@@ -1,4 +1,5 @@
-//! Programs that tests of several crates talk to: each a child of the test, on loopback, and gone with it.
+//! Programs that tests of several crates talk to: each a child of the test, on loopback, and gone
+//! with it.
 #![allow(clippy::disallowed_methods, reason = "tests need real servers")]
 
 use crate::{missing, reserve_port, until};
@@ -17,7 +18,13 @@ fn reserve_address() -> SocketAddr {
 
 /// Waits until the child listens there. `false` if it ends before.
 fn listens(child: &mut Child, address: SocketAddr) -> bool {
-    until("the server listens", || if child.try_wait().unwrap().is_some() { Ok(false) } else { TcpStream::connect(address).map(|_| true) })
+    until("the server listens", || {
+        if child.try_wait().unwrap().is_some() {
+            Ok(false)
+        } else {
+            TcpStream::connect(address).map(|_| true)
+        }
+    })
 }
 
 fn end(child: &mut Child) {
@@ -44,9 +51,17 @@ impl EtcdServer {
         let clients = format!("http://{address}");
         let peers = format!("http://{}", reserve_address());
         let mut run = Command::new(program);
-        run.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients, "--listen-peer-urls", &peers]);
+        run.args([
+            "--listen-client-urls",
+            &clients,
+            "--advertise-client-urls",
+            &clients,
+            "--listen-peer-urls",
+            &peers,
+        ]);
         run.args(flags).arg("--data-dir").arg(dir.path());
-        let mut server = run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let mut server =
+            run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         assert!(listens(&mut server, address), "etcd does not listen at {address}");
         Some(EtcdServer { server, _dir: dir, address })
     }
@@ -58,7 +73,8 @@ impl Drop for EtcdServer {
     }
 }
 
-/// moto's S3 server, which knows versions and object lock and checks no signatures. What it holds is in its memory.
+/// moto's S3 server, which knows versions and object lock and checks no signatures. What it holds
+/// is in its memory.
 pub struct Moto {
     server: Child,
     pub address: SocketAddr,
@@ -67,7 +83,8 @@ pub struct Moto {
 impl Moto {
     /// `None`, with a line that says so, where it is not installed.
     pub fn start() -> Option<Moto> {
-        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/moto/bin/moto_server");
+        let program =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/moto/bin/moto_server");
         if !program.exists() {
             missing("S3: no server; scripts/fetch.sh moto .deps/moto installs one");
             return None;
@@ -75,7 +92,8 @@ impl Moto {
         let address = reserve_address();
         let mut run = Command::new(program);
         run.args(["-H", &address.ip().to_string(), "-p", &address.port().to_string()]);
-        let mut server = run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let mut server =
+            run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         assert!(listens(&mut server, address), "the S3 server does not listen at {address}");
         Some(Moto { server, address })
     }
@@ -119,9 +137,9 @@ pub struct SshServer {
 }
 
 impl SshServer {
-    /// Lets in each key of `users`, to the one command that is named with it or, without, to anything; `DIR` in it stands for
-    /// the server's directory. The key `other` exists and is not let in. `None`, with a line that says so, where OpenSSH is
-    /// not installed.
+    /// Lets in each key of `users`, to the one command that is named with it or, without, to
+    /// anything; `DIR` in it stands for the server's directory. The key `other` exists and is not
+    /// let in. `None`, with a line that says so, where OpenSSH is not installed.
     pub fn start(users: &[(&str, &str)]) -> Option<SshServer> {
         if !Path::new("/usr/sbin/sshd").exists() {
             missing("SSH: sshd is not installed");
@@ -132,23 +150,33 @@ impl SshServer {
         let mut server = SshServer { dir, address: reserve_address(), server: None };
         for name in ["host", "other"].into_iter().chain(users.iter().map(|(name, _)| *name)) {
             let mut make = Command::new("ssh-keygen");
-            make.args(["-q", "-t", "ed25519", "-N", "", "-C", name, "-f"]).arg(server.dir.path().join(name));
+            make.args(["-q", "-t", "ed25519", "-N", "", "-C", name, "-f"])
+                .arg(server.dir.path().join(name));
             assert!(make.status().unwrap().success());
         }
         let line = |(name, command): &(&str, &str)| match *command {
             "" => server.public_key(name) + "\n",
-            _ => format!("command=\"{}\",restrict {}\n", command.replace("DIR/", &server.file("")), server.public_key(name)),
+            _ => format!(
+                "command=\"{}\",restrict {}\n",
+                command.replace("DIR/", &server.file("")),
+                server.public_key(name)
+            ),
         };
         fs::write(server.file("authorized"), users.iter().map(line).collect::<String>()).unwrap();
         // sshd does not start as root without it.
         let _ = fs::create_dir_all("/run/sshd");
-        assert!(server.listen(), "sshd does not start: {}", fs::read_to_string(server.file("log")).unwrap_or_default());
+        assert!(
+            server.listen(),
+            "sshd does not start: {}",
+            fs::read_to_string(server.file("log")).unwrap_or_default()
+        );
         Some(server)
     }
 
     /// At the address it had before.
     pub fn listen(&mut self) -> bool {
-        // A home without the user's shell profile, which each session would run, and a key exchange that takes no time.
+        // A home without the user's shell profile, which each session would run, and a key exchange
+        // that takes no time.
         let config = format!(
             "ListenAddress {1}\nHostKey {0}/host\nAuthorizedKeysFile {0}/authorized\nPidFile none\nStrictModes no\nUsePAM no\n\
              PasswordAuthentication no\nKbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\nMaxStartups 100\n\
@@ -159,7 +187,12 @@ impl SshServer {
         fs::write(self.file("sshd_config"), config).unwrap();
         let log = fs::File::create(self.file("log")).unwrap();
         let mut run = Command::new("/usr/sbin/sshd");
-        let mut child = run.args(["-D", "-e", "-f", &self.file("sshd_config")]).stdin(Stdio::null()).stderr(log).spawn().unwrap();
+        let mut child = run
+            .args(["-D", "-e", "-f", &self.file("sshd_config")])
+            .stdin(Stdio::null())
+            .stderr(log)
+            .spawn()
+            .unwrap();
         let listens = listens(&mut child, self.address);
         self.server = listens.then_some(child);
         listens
@@ -170,14 +203,19 @@ impl SshServer {
         let Some(mut server) = self.server.take() else { return };
         let sessions = children(server.id());
         end(&mut server);
-        for pid in sessions.into_iter().filter_map(|pid| rustix::process::Pid::from_raw(pid.cast_signed())) {
+        for pid in
+            sessions.into_iter().filter_map(|pid| rustix::process::Pid::from_raw(pid.cast_signed()))
+        {
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
         }
     }
 
     /// Who logs in: a server that is not root's knows nobody else.
     pub fn user() -> String {
-        String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout).unwrap().trim().into()
+        String::from_utf8(Command::new("id").arg("-un").output().unwrap().stdout)
+            .unwrap()
+            .trim()
+            .into()
     }
 
     pub fn file(&self, name: &str) -> String {
@@ -203,9 +241,14 @@ impl Drop for SshServer {
 fn children(of: u32) -> Vec<u32> {
     let mut all = Vec::new();
     for entry in fs::read_dir("/proc").unwrap().flatten() {
-        let Some(pid) = entry.file_name().to_str().and_then(|n| n.parse::<u32>().ok()) else { continue };
+        let Some(pid) = entry.file_name().to_str().and_then(|n| n.parse::<u32>().ok()) else {
+            continue;
+        };
         let stat = fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
-        let parent = stat.rsplit(')').next().and_then(|rest| rest.split_whitespace().nth(1)?.parse::<u32>().ok());
+        let parent = stat
+            .rsplit(')')
+            .next()
+            .and_then(|rest| rest.split_whitespace().nth(1)?.parse::<u32>().ok());
         all.extend(parent.map(|parent| (pid, parent)));
     }
     let mut found = vec![of];

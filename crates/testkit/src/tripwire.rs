@@ -1,7 +1,9 @@
-//! Test data with a user's function that fails if Mainstay ever runs it as the database's administrator.
+//! Test data with a user's function that fails if Mainstay ever runs it as the database's
+//! administrator.
 
-/// The function returns its argument. It also tries to get back to the role that logged in, so `SET ROLE` does not get past it. Its
-/// error is that of damaged data, which no caller ignores. The source of a migration has no role `mainstay`, and may use any user.
+/// The function returns its argument. It also tries to get back to the role that logged in, so
+/// `SET ROLE` does not get past it. Its error is that of damaged data, which no caller ignores. The
+/// source of a migration has no role `mainstay`, and may use any user.
 pub const POSTGRES_FUNCTION: &str = "
 CREATE OR REPLACE FUNCTION public.tripwire(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql SET search_path = pg_catalog AS $$
 DECLARE
@@ -25,10 +27,13 @@ END $$;
 
 /// An empty index. With it, the function runs whenever a query of the table is planned.
 pub fn postgres_index(table: &str) -> String {
-    format!("CREATE INDEX IF NOT EXISTS {table}_tripwire ON {table} ((0)) WHERE public.tripwire(0) = 1;\n")
+    format!(
+        "CREATE INDEX IF NOT EXISTS {table}_tripwire ON {table} ((0)) WHERE public.tripwire(0) = 1;\n"
+    )
 }
 
-/// The table `wired`, with the function in each place from which reading, checking or writing a table can call it.
+/// The table `wired`, with the function in each place from which reading, checking or writing a
+/// table can call it.
 const POSTGRES_TABLE: &str = "
 CREATE DOMAIN wired_number AS int CHECK (public.tripwire(VALUE) = VALUE);
 CREATE TYPE wired_pair AS (a int, b int);
@@ -55,7 +60,8 @@ pub fn postgres() -> String {
     [POSTGRES_FUNCTION, POSTGRES_TABLE, &postgres_index("wired")].concat()
 }
 
-/// Apart from the rest, because `pg_upgrade` itself runs the function of such a partition key as the superuser.
+/// Apart from the rest, because `pg_upgrade` itself runs the function of such a partition key as
+/// the superuser.
 pub const POSTGRES_PARTITIONS: &str = "
 CREATE TABLE wired_parts (id int) PARTITION BY RANGE ((id + public.tripwire(0)));
 CREATE TABLE wired_low PARTITION OF wired_parts FOR VALUES FROM (0) TO (10);
@@ -63,8 +69,8 @@ CREATE TABLE wired_high PARTITION OF wired_parts FOR VALUES FROM (10) TO (20);
 INSERT INTO wired_parts VALUES (1), (11);
 ";
 
-/// Tables of MariaDB and MySQL cannot call functions, but views and triggers can. For the administrator the subquery has two rows,
-/// which is an error. No statement contains a semicolon.
+/// Tables of MariaDB and MySQL cannot call functions, but views and triggers can. For the
+/// administrator the subquery has two rows, which is an error. No statement contains a semicolon.
 pub const MYSQL_FAMILY: [&str; 5] = [
     "CREATE FUNCTION tripwire(n int) RETURNS int DETERMINISTIC SQL SECURITY INVOKER
      RETURN (SELECT n UNION ALL SELECT n FROM DUAL WHERE CURRENT_USER() LIKE 'mainstay@%')",

@@ -1,5 +1,6 @@
-//! How tests wait for a condition. A wait that times out fails with its place in the code and the last state it saw: the error that
-//! the condition returned, and what passed through [`saw`] during the last attempt.
+//! How tests wait for a condition. A wait that times out fails with its place in the code and the
+//! last state it saw: the error that the condition returned, and what passed through [`saw`] during
+//! the last attempt.
 
 use std::{
     cell::RefCell,
@@ -8,7 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Far more than a busy machine needs. How long something may take is for [`crate::assert_fast`] to say.
+/// Far more than a busy machine needs. How long something may take is for [`crate::assert_fast`] to
+/// say.
 pub const TIMEOUT: Duration = Duration::from_secs(180);
 const MAX_OBSERVATIONS: usize = 3;
 const MAX_CHARACTERS: usize = 4000;
@@ -17,7 +19,8 @@ thread_local! {
     static OBSERVATIONS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Records a value for the message of a wait on this thread, and returns it. The helpers that read state call this.
+/// Records a value for the message of a wait on this thread, and returns it. The helpers that read
+/// state call this.
 pub fn saw<T: Debug>(value: T) -> T {
     OBSERVATIONS.with_borrow_mut(|all| {
         all.truncate(MAX_OBSERVATIONS - 1);
@@ -58,9 +61,14 @@ pub fn until<O: Outcome>(what: &str, condition: impl FnMut() -> O) -> O::Value {
     until_within(TIMEOUT, what, condition)
 }
 
-/// For a condition that would also come true by a timer of the product: `timeout` is shorter than that timer.
+/// For a condition that would also come true by a timer of the product: `timeout` is shorter than
+/// that timer.
 #[track_caller]
-pub fn until_within<O: Outcome>(timeout: Duration, what: &str, mut condition: impl FnMut() -> O) -> O::Value {
+pub fn until_within<O: Outcome>(
+    timeout: Duration,
+    what: &str,
+    mut condition: impl FnMut() -> O,
+) -> O::Value {
     let wait = Wait::start(what, timeout);
     loop {
         match condition().value() {
@@ -72,7 +80,10 @@ pub fn until_within<O: Outcome>(timeout: Duration, what: &str, mut condition: im
 
 /// [`until`] for async tests.
 #[track_caller]
-pub fn eventually<O: Outcome>(what: &str, mut condition: impl AsyncFnMut() -> O) -> impl Future<Output = O::Value> {
+pub fn eventually<O: Outcome>(
+    what: &str,
+    mut condition: impl AsyncFnMut() -> O,
+) -> impl Future<Output = O::Value> {
     let wait = Wait::start(what, TIMEOUT);
     async move {
         loop {
@@ -102,8 +113,15 @@ impl<'a> Wait<'a> {
     fn pause_or_fail(&self) -> Duration {
         let Wait { what, timeout, started, caller } = self;
         let seen = OBSERVATIONS.take();
-        let seen = if seen.is_empty() { "the condition was false".into() } else { seen.join("\nbefore that: ") };
-        assert!(started.elapsed() < *timeout, "{caller}: not within {timeout:?}: {what}\nlast seen: {seen:.MAX_CHARACTERS$}");
+        let seen = if seen.is_empty() {
+            "the condition was false".into()
+        } else {
+            seen.join("\nbefore that: ")
+        };
+        assert!(
+            started.elapsed() < *timeout,
+            "{caller}: not within {timeout:?}: {what}\nlast seen: {seen:.MAX_CHARACTERS$}"
+        );
         (started.elapsed() / 6).clamp(Duration::from_millis(2), Duration::from_millis(500))
     }
 }

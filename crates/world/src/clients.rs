@@ -1,5 +1,6 @@
-//! Simulated clients of every cluster. Before and after each step of an operation they write one row through the endpoint, record
-//! acknowledged writes, and check that no two nodes accept writes at once.
+//! Simulated clients of every cluster. Before and after each step of an operation they write one
+//! row through the endpoint, record acknowledged writes, and check that no two nodes accept writes
+//! at once.
 
 use mainstay_drivers::runtime::InstanceId;
 use mainstay_model::{ClusterId, NodeId, Result, Time, route::Target};
@@ -105,7 +106,9 @@ impl Clients {
         let processes = self.outside.runtime.processes();
         let writable = self.writable(&processes);
         let are_equals = |nodes: &[NodeId]| nodes.iter().all(|n| is_one_of_several(&processes, n));
-        for (cluster, nodes) in writable.iter().filter(|(_, nodes)| nodes.len() > 1 && !are_equals(nodes)) {
+        for (cluster, nodes) in
+            writable.iter().filter(|(_, nodes)| nodes.len() > 1 && !are_equals(nodes))
+        {
             state.seen.insert(format!("{} nodes of {cluster} take writes at {place}", nodes.len()));
         }
         if state.away {
@@ -136,11 +139,22 @@ impl Clients {
     }
 
     /// Writes one row. Whether that was acknowledged.
-    fn is_written(&self, state: &mut State, processes: &BTreeMap<InstanceId, Process>, cluster: &ClusterId, node: &NodeId) -> bool {
+    fn is_written(
+        &self,
+        state: &mut State,
+        processes: &BTreeMap<InstanceId, Process>,
+        cluster: &ClusterId,
+        node: &NodeId,
+    ) -> bool {
         let row = format!("w{}", state.next);
         state.next += 1;
         let Ok(timeline) = self.write(processes, node, &row) else { return false };
-        state.acks.push(Ack { cluster: cluster.clone(), row, timeline, at: mainstay_testkit::now() });
+        state.acks.push(Ack {
+            cluster: cluster.clone(),
+            row,
+            timeline,
+            at: mainstay_testkit::now(),
+        });
         true
     }
 
@@ -152,19 +166,31 @@ impl Clients {
         Some(read_db(Path::new(process.argument("--data")?)).ok()?.timeline)
     }
 
-    fn write(&self, processes: &BTreeMap<InstanceId, Process>, node: &NodeId, row: &str) -> Result<u32> {
+    fn write(
+        &self,
+        processes: &BTreeMap<InstanceId, Process>,
+        node: &NodeId,
+        row: &str,
+    ) -> Result<u32> {
         let missing = || mainstay_model::Error::internal("no such process");
         let process = processes.get(&InstanceId(node.to_string())).ok_or_else(missing)?;
-        let engine = [&self.outside.memo, &self.outside.ledger].into_iter().find(|e| process.spec.program.ends_with(e.name()));
+        let engine = [&self.outside.memo, &self.outside.ledger]
+            .into_iter()
+            .find(|e| process.spec.program.ends_with(e.name()));
         engine.ok_or_else(missing)?.write(node, row)?;
         Ok(read_db(Path::new(process.argument("--data").unwrap_or_default()))?.timeline)
     }
 
     /// The nodes that accept writes, by cluster.
-    pub(super) fn writable(&self, processes: &BTreeMap<InstanceId, Process>) -> BTreeMap<ClusterId, Vec<NodeId>> {
+    pub(super) fn writable(
+        &self,
+        processes: &BTreeMap<InstanceId, Process>,
+    ) -> BTreeMap<ClusterId, Vec<NodeId>> {
         let mut found: BTreeMap<ClusterId, Vec<NodeId>> = BTreeMap::new();
         for (id, process) in processes {
-            let Some(node) = NodeId::parse(&id.0).filter(|_| takes_writes(process)) else { continue };
+            let Some(node) = NodeId::parse(&id.0).filter(|_| takes_writes(process)) else {
+                continue;
+            };
             if let Some(cluster) = cluster_of(&self.outside, &node) {
                 found.entry(cluster).or_default().push(node);
             }
@@ -174,28 +200,41 @@ impl Clients {
 }
 
 fn takes_writes(process: &Process) -> bool {
-    let primary = || read_db(Path::new(process.argument("--data")?)).ok()?.upstream.is_none().then_some(());
+    let primary =
+        || read_db(Path::new(process.argument("--data")?)).ok()?.upstream.is_none().then_some(());
     let paused = PAUSES.iter().any(|key| process.memory.contains_key(*key));
     let found = process.argument(GROUP).is_none() || process.memory.contains_key(MEMBER);
-    process.runs() && process.argument("--listen").is_some() && !paused && found && primary().is_some()
+    process.runs()
+        && process.argument("--listen").is_some()
+        && !paused
+        && found
+        && primary().is_some()
 }
 
 fn is_one_of_several(processes: &BTreeMap<InstanceId, Process>, node: &NodeId) -> bool {
-    processes.get(&InstanceId(node.to_string())).is_some_and(|p| p.argument(GROUP).or(p.argument(SHARD_OF)).is_some())
+    processes
+        .get(&InstanceId(node.to_string()))
+        .is_some_and(|p| p.argument(GROUP).or(p.argument(SHARD_OF)).is_some())
 }
 
 fn listens(processes: &BTreeMap<InstanceId, Process>, node: &NodeId, address: &str) -> bool {
-    processes.get(&InstanceId(node.to_string())).is_some_and(|p| p.runs() && p.argument("--listen") == Some(address))
+    processes
+        .get(&InstanceId(node.to_string()))
+        .is_some_and(|p| p.runs() && p.argument("--listen") == Some(address))
 }
 
 fn node_at(processes: &BTreeMap<InstanceId, Process>, address: &str) -> Option<NodeId> {
-    let (id, _) = processes.iter().find(|(_, p)| p.runs() && p.argument("--listen") == Some(address))?;
+    let (id, _) =
+        processes.iter().find(|(_, p)| p.runs() && p.argument("--listen") == Some(address))?;
     NodeId::parse(&id.0)
 }
 
 /// As the agent recorded it.
 fn cluster_of(outside: &FakeWorld, node: &NodeId) -> Option<ClusterId> {
-    let text = std::fs::read_to_string(outside.data_dir().join("agent/nodes").join(format!("{node}.json"))).ok()?;
+    let text = std::fs::read_to_string(
+        outside.data_dir().join("agent/nodes").join(format!("{node}.json")),
+    )
+    .ok()?;
     let record: serde_json::Value = serde_json::from_str(&text).ok()?;
     ClusterId::parse(record["plan"]["cluster"].as_str()?)
 }

@@ -4,7 +4,10 @@ use async_trait::async_trait;
 use mainstay_control::{App, app::agents::Network, requests::hosts::join};
 use mainstay_drivers::{
     progress::Progress,
-    provider::{AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers, Spread},
+    provider::{
+        AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers,
+        Spread,
+    },
     ssh::{Joining, MachineEtcd, MachineFacts, PublicKey, Remote, SignIn, Ssh},
 };
 use mainstay_model::{
@@ -55,7 +58,11 @@ impl FakeCloud {
 
 impl Providers for FakeCloud {
     fn open(&self, spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
-        if spec.account.kind == "hetzner" { Ok(Arc::new(self.clone())) } else { Err(Error::invalid("kind", "unknown")) }
+        if spec.account.kind == "hetzner" {
+            Ok(Arc::new(self.clone()))
+        } else {
+            Err(Error::invalid("kind", "unknown"))
+        }
     }
 }
 
@@ -68,7 +75,15 @@ impl Provider for FakeCloud {
     async fn plans(&self, _: &str) -> Result<Vec<MachinePlan>> {
         let name = "small".into();
         let architecture = std::env::consts::ARCH.into();
-        Ok(vec![MachinePlan { name, cpus: 1, memory_bytes: 1 << 30, storage_bytes: 1 << 30, architecture, price: None, unavailable: None }])
+        Ok(vec![MachinePlan {
+            name,
+            cpus: 1,
+            memory_bytes: 1 << 30,
+            storage_bytes: 1 << 30,
+            architecture,
+            price: None,
+            unavailable: None,
+        }])
     }
 
     async fn image(&self, _: &str, _: &str) -> Result<String> {
@@ -76,11 +91,20 @@ impl Provider for FakeCloud {
     }
 
     async fn find(&self, _: Option<&str>) -> Result<Vec<FoundMachine>> {
-        Ok(self.running().into_iter().map(|machine| machine.found).filter(|found| found.is_labelled).collect())
+        Ok(self
+            .running()
+            .into_iter()
+            .map(|machine| machine.found)
+            .filter(|found| found.is_labelled)
+            .collect())
     }
 
     async fn get(&self, _: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
-        Ok(self.running().into_iter().map(|machine| machine.found).find(|found| found.remote_id == remote_id))
+        Ok(self
+            .running()
+            .into_iter()
+            .map(|machine| machine.found)
+            .find(|found| found.remote_id == remote_id))
     }
 
     async fn leftovers(&self) -> Result<Vec<String>> {
@@ -94,17 +118,34 @@ impl Provider for FakeCloud {
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
         self.faults.before("provider.create").await?;
         let config: serde_json::Value =
-            serde_json::from_str(new.user_data.reveal().trim_start_matches("#cloud-config")).map_err(Error::internal)?;
+            serde_json::from_str(new.user_data.reveal().trim_start_matches("#cloud-config"))
+                .map_err(Error::internal)?;
         let machines = &mut self.account.lock().machines;
         let NewMachine { id, name, region, plan, .. } = new.clone();
         let remote_id = machines.len().to_string();
         let address = Some([203, 0, 113, 10 + machines.len() as u8].into());
-        let found =
-            FoundMachine { remote_id, name, region, plan: plan.name, state: "on".into(), address, machine: Some(id), is_labelled: true };
-        let facts = MachineFacts { architecture: plan.architecture, glibc: Some("2.41".into()), has_systemd: true, ..Default::default() };
+        let found = FoundMachine {
+            remote_id,
+            name,
+            region,
+            plan: plan.name,
+            state: "on".into(),
+            address,
+            machine: Some(id),
+            is_labelled: true,
+        };
+        let facts = MachineFacts {
+            architecture: plan.architecture,
+            glibc: Some("2.41".into()),
+            has_systemd: true,
+            ..Default::default()
+        };
         let host_key = config["ssh_keys"]["ed25519_private"].as_str().unwrap_or_default().into();
         machines.push(FakeMachine { found, is_gone: false, host_key, facts });
-        self.faults.after("provider.create").map(|()| AcceptedOrder { remote_id: (machines.len() - 1).to_string(), actions: vec![] })
+        self.faults.after("provider.create").map(|()| AcceptedOrder {
+            remote_id: (machines.len() - 1).to_string(),
+            actions: vec![],
+        })
     }
 
     async fn destroy(&self, _: &str, remote_id: &str) -> Result<()> {
@@ -135,16 +176,31 @@ impl Ssh for FakeCloud {
     }
 
     fn public_key(&self, private: &Secret) -> Result<PublicKey> {
-        Ok(PublicKey { line: "ssh-ed25519 AAAA mainstay".into(), fingerprint: private.reveal().into() })
+        Ok(PublicKey {
+            line: "ssh-ed25519 AAAA mainstay".into(),
+            fingerprint: private.reveal().into(),
+        })
     }
 
-    async fn connect(&self, to: &SshLogin, _: &SignIn, _: Vec<SocketAddr>) -> Result<Box<dyn Remote>> {
-        let machine = self.running().into_iter().find(|machine| machine.found.address == to.host.parse().ok());
-        let machine = machine.ok_or_else(|| Error::unavailable(ErrorCode::SshUnreachable, "nobody answers"))?;
+    async fn connect(
+        &self,
+        to: &SshLogin,
+        _: &SignIn,
+        _: Vec<SocketAddr>,
+    ) -> Result<Box<dyn Remote>> {
+        let machine = self
+            .running()
+            .into_iter()
+            .find(|machine| machine.found.address == to.host.parse().ok());
+        let machine = machine
+            .ok_or_else(|| Error::unavailable(ErrorCode::SshUnreachable, "nobody answers"))?;
         if to.fingerprint.as_ref() != Some(&machine.host_key) {
             return Err(Error::conflict(ErrorCode::HostKeyChanged, "another host key"));
         }
-        Ok(Box::new(Connected(self.clone(), machine.found.remote_id.parse().map_err(Error::internal)?)))
+        Ok(Box::new(Connected(
+            self.clone(),
+            machine.found.remote_id.parse().map_err(Error::internal)?,
+        )))
     }
 }
 
@@ -189,19 +245,36 @@ impl Remote for Connected {
     }
 
     async fn roll_back(&self) -> Result<()> {
-        self.with(|machine| (machine.facts.has_program, machine.facts.runs_program) = (false, false));
+        self.with(|machine| {
+            (machine.facts.has_program, machine.facts.runs_program) = (false, false)
+        });
         Ok(())
     }
 
     async fn join(&self, joining: &Joining) -> Result<()> {
-        let app = self.0.app.lock().upgrade().ok_or_else(|| Error::unavailable(ErrorCode::ServerUnreachable, "no control plane"))?;
+        let app =
+            self.0.app.lock().upgrade().ok_or_else(|| {
+                Error::unavailable(ErrorCode::ServerUnreachable, "no control plane")
+            })?;
         let secret = JoinToken::parse(joining.token.reveal())?.secret;
         let name = joining.name.clone();
         let address = self.addresses().1;
         let public_key = self.1.to_string();
         let protocol = mainstay_rpc::PROTOCOL;
-        let joined =
-            join::join(&app, Join { secret, public_key, name, address, listen_address: None, has_nodes: false, protocol }, address).await?;
+        let joined = join::join(
+            &app,
+            Join {
+                secret,
+                public_key,
+                name,
+                address,
+                listen_address: None,
+                has_nodes: false,
+                protocol,
+            },
+            address,
+        )
+        .await?;
         self.with(|machine| machine.facts.host = Some(joined.host));
         Ok(())
     }

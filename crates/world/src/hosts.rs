@@ -1,4 +1,5 @@
-//! The connections to other hosts, which a test can cut. All of them lead to the one agent of the world.
+//! The connections to other hosts, which a test can cut. All of them lead to the one agent of the
+//! world.
 
 use async_trait::async_trait;
 use mainstay_drivers::storage::{RepositoryRef, Storage, StorageReport, StorageSpec, Storages};
@@ -56,7 +57,9 @@ async fn connect(link: CancellationToken, socket: PathBuf) -> io::Result<Box<dyn
     }
     let mut agent = UnixStream::connect(socket).await?;
     let (near, mut far) = tokio::io::duplex(64 * 1024);
-    tokio::spawn(async move { link.run_until_cancelled(tokio::io::copy_bidirectional(&mut far, &mut agent)).await });
+    tokio::spawn(async move {
+        link.run_until_cancelled(tokio::io::copy_bidirectional(&mut far, &mut agent)).await
+    });
     Ok(Box::new(near))
 }
 
@@ -69,8 +72,15 @@ pub struct Relay {
 
 impl Relay {
     fn redeem(&self, repository: &RepositoryRef) -> RepositoryRef {
-        let open = |host: HostId| self.sealer.open(host.as_str(), Ticket::KIND, repository.keys.own.reveal()).ok();
-        let ticket = self.hosts.ids().into_iter().find_map(open).and_then(|json| serde_json::from_slice::<Ticket>(&json).ok());
+        let open = |host: HostId| {
+            self.sealer.open(host.as_str(), Ticket::KIND, repository.keys.own.reveal()).ok()
+        };
+        let ticket = self
+            .hosts
+            .ids()
+            .into_iter()
+            .find_map(open)
+            .and_then(|json| serde_json::from_slice::<Ticket>(&json).ok());
         ticket.map_or_else(|| repository.clone(), |ticket| ticket.repository)
     }
 }

@@ -1,8 +1,9 @@
 //! A control plane and an agent with fake drivers. Each can be killed and restarted.
 //!
-//! Both work as in production: the control plane has a real store, journal and runner, and calls the agent through `rpc` over a Unix
-//! socket. The store and the fakes (processes, directories, repositories, routes) outlive both. An agent has its own async runtime, so that
-//! killing it drops its tasks wherever they are; a control plane dies with its runner.
+//! Both work as in production: the control plane has a real store, journal and runner, and calls
+//! the agent through `rpc` over a Unix socket. The store and the fakes (processes, directories,
+//! repositories, routes) outlive both. An agent has its own async runtime, so that killing it drops
+//! its tasks wherever they are; a control plane dies with its runner.
 
 mod clients;
 pub mod cloud;
@@ -90,9 +91,13 @@ pub struct Desk {
     shutdown: CancellationToken,
 }
 
-/// For a runner that starts at the same time as the task that starts nodes: as in the product, its attempts outlast that.
+/// For a runner that starts at the same time as the task that starts nodes: as in the product, its
+/// attempts outlast that.
 pub fn patient() -> RunnerOptions {
-    RunnerOptions { retry: Retry { tries: 16, base: Duration::from_millis(1), max: Duration::from_millis(500) }, ..hasty() }
+    RunnerOptions {
+        retry: Retry { tries: 16, base: Duration::from_millis(1), max: Duration::from_millis(500) },
+        ..hasty()
+    }
 }
 
 /// Tries again soon, and looks often.
@@ -164,7 +169,11 @@ impl World {
     pub async fn relay_storages(&self) -> Result<()> {
         let storages = self.outside.storages.clone();
         let hosts = self.hosts.clone();
-        self.set_storages(Arc::new(hosts::Relay { storages, hosts, sealer: Sealer::from_key(STORE_KEY) }));
+        self.set_storages(Arc::new(hosts::Relay {
+            storages,
+            hosts,
+            sealer: Sealer::from_key(STORE_KEY),
+        }));
         self.kill_agent().await;
         self.start_agent().await
     }
@@ -178,13 +187,17 @@ impl World {
     }
 
     pub async fn start_agent(&self) -> Result<()> {
-        let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let process =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let parts = self.agent_parts();
         let socket = self.socket();
-        let opened = process.spawn(async move { Agent::open(parts).await }).await.map_err(Error::internal);
+        let opened =
+            process.spawn(async move { Agent::open(parts).await }).await.map_err(Error::internal);
         let serving = socket.clone();
         match opened.and_then(|agent| agent) {
-            Ok(agent) => drop(process.spawn(async move { mainstay_rpc::serve(&serving, agent, std::future::pending()).await })),
+            Ok(agent) => drop(process.spawn(async move {
+                mainstay_rpc::serve(&serving, agent, std::future::pending()).await
+            })),
             Err(e) => {
                 process.shutdown_background();
                 return Err(e);
@@ -237,7 +250,10 @@ impl World {
                 group_gather_ms: 1_000,
                 machine_timeout: Duration::from_millis(500),
                 default_storage: self.outside.scratch().join("storage"),
-                control_plane_copies: self.backs_itself_up.load(Ordering::Relaxed).then_some(copies),
+                control_plane_copies: self
+                    .backs_itself_up
+                    .load(Ordering::Relaxed)
+                    .then_some(copies),
                 settle: self.stall.lock().unwrap_or(Options::default().settle),
                 ..Options::default()
             },
@@ -248,7 +264,14 @@ impl World {
         };
         let app = App::open(parts).await?;
         *self.cloud.app.lock() = Arc::downgrade(&app);
-        let steps = |kind| app.runner.plan(kind).unwrap_or_default().iter().filter(|step| step.disrupts).map(move |step| (kind, step.name));
+        let steps = |kind| {
+            app.runner
+                .plan(kind)
+                .unwrap_or_default()
+                .iter()
+                .filter(|step| step.disrupts)
+                .map(move |step| (kind, step.name))
+        };
         *self.disrupting.lock() = app.runner.kinds().flat_map(steps).collect();
         if self.cloud.account.lock().is_open {
             self.allow_hosts(&app).await?;
@@ -263,13 +286,23 @@ impl World {
 
     /// Whether an endpoint keeps its clients waiting.
     pub fn has_paused_clients(&self) -> bool {
-        self.outside.endpoint.routes().values().any(|route| matches!(route.read_write.target, Target::Hold | Target::HoldAndCut))
+        self.outside
+            .endpoint
+            .routes()
+            .values()
+            .any(|route| matches!(route.read_write.target, Target::Hold | Target::HoldAndCut))
     }
 
     /// For this control plane and all later ones.
     pub async fn allow_hosts(&self, app: &App) -> Result<()> {
         self.cloud.account.lock().is_open = true;
-        requests::hosts::open(app, Arc::new(cloud::OneAgent(self.socket(), self.hosts.clone())), Some(cloud::FIRST_HOST), None).await
+        requests::hosts::open(
+            app,
+            Arc::new(cloud::OneAgent(self.socket(), self.hosts.clone())),
+            Some(cloud::FIRST_HOST),
+            None,
+        )
+        .await
     }
 
     /// A control plane that works without disturbance.
@@ -282,7 +315,14 @@ impl World {
         let shutdown = CancellationToken::new();
         app.runner.start(shutdown.clone()).await;
         let tasks = tasks::periodic(&app);
-        Ok(Desk { app, tasks, unsaved: deliver::Unsaved::default(), equals: AtomicBool::new(false), shards: AtomicU32::new(0), shutdown })
+        Ok(Desk {
+            app,
+            tasks,
+            unsaved: deliver::Unsaved::default(),
+            equals: AtomicBool::new(false),
+            shards: AtomicU32::new(0),
+            shutdown,
+        })
     }
 
     /// Writes one row as a client of the cluster's endpoint that was let in.
@@ -352,14 +392,21 @@ pub async fn topology(app: &App, name: &str) -> Result<Topology> {
 
 /// What `cluster create` takes.
 pub fn wish(name: &str, engine: &str, replicas: u32) -> NewCluster {
-    NewCluster { name: name.into(), engine: engine.into(), replicas: Some(replicas), ..NewCluster::default() }
+    NewCluster {
+        name: name.into(),
+        engine: engine.into(),
+        replicas: Some(replicas),
+        ..NewCluster::default()
+    }
 }
 
 /// Until the operation has ended or is stuck.
 pub async fn ended(runner: &Runner<App>, id: &OperationId) -> Result<View> {
     let over = |v: &View| v.status.is_final() || v.status == Status::Stuck;
     loop {
-        let view = tokio::time::timeout(Duration::from_secs(30), runner.wait(id)).await.map_err(|_| Error::timed_out("an operation"))??;
+        let view = tokio::time::timeout(Duration::from_secs(30), runner.wait(id))
+            .await
+            .map_err(|_| Error::timed_out("an operation"))??;
         if over(&view) {
             return Ok(view);
         }
@@ -369,7 +416,11 @@ pub async fn ended(runner: &Runner<App>, id: &OperationId) -> Result<View> {
 impl Desk {
     /// One run of the periodic task with this name.
     pub async fn run_task(&self, name: &str) -> Result<()> {
-        let task = self.tasks.iter().find(|task| task.name == name).ok_or_else(|| Error::not_found("task", name))?;
+        let task = self
+            .tasks
+            .iter()
+            .find(|task| task.name == name)
+            .ok_or_else(|| Error::not_found("task", name))?;
         (task.run)(self.app.clone()).await
     }
 
@@ -383,7 +434,11 @@ impl Desk {
         let view = ended(&self.app.runner, id).await?;
         match view.status {
             Status::Succeeded => Ok(view),
-            _ => Err(view.error.clone().unwrap_or_else(|| Error::internal("no error")).context(format!("{} {:?}", view.kind, view.status))),
+            _ => Err(view
+                .error
+                .clone()
+                .unwrap_or_else(|| Error::internal("no error"))
+                .context(format!("{} {:?}", view.kind, view.status))),
         }
     }
 
@@ -391,13 +446,20 @@ impl Desk {
         let mode = self.equals.load(Ordering::Relaxed).then_some(Mode::MultiPrimary);
         let shards = Some(self.shards.load(Ordering::Relaxed)).filter(|shards| *shards > 0);
         let wish = NewCluster { mode, shards, ..wish(name, engine, replicas) };
-        let (_, id) = create::create(&self.app, &somebody(), &project(&self.app).await?, wish).await?;
+        let (_, id) =
+            create::create(&self.app, &somebody(), &project(&self.app).await?, wish).await?;
         self.done(&id).await?;
         cluster(&self.app, name).await
     }
 
     pub async fn back_up(&self, cluster: &Cluster) -> Result<Backup> {
-        let (backup, id) = requests::backups::create(&self.app, &somebody(), cluster, new_backup::NewBackup::default()).await?;
+        let (backup, id) = requests::backups::create(
+            &self.app,
+            &somebody(),
+            cluster,
+            new_backup::NewBackup::default(),
+        )
+        .await?;
         self.done(&id).await?;
         state::backups::get(&self.app, &backup.id).await
     }

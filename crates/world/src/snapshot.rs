@@ -1,5 +1,6 @@
-//! Renders the store's rows and the state of the fakes as text that can be compared between runs. IDs become numbers in the order of their
-//! creation; times, address blocks, passwords and the rows that clients wrote are left out.
+//! Renders the store's rows and the state of the fakes as text that can be compared between runs.
+//! IDs become numbers in the order of their creation; times, address blocks, passwords and the rows
+//! that clients wrote are left out.
 
 use super::{World, clients::is_clients};
 use mainstay_model::{
@@ -31,20 +32,27 @@ impl World {
         let mut clusters = vec![];
         let mut nodes = vec![];
         for project in store::projects::list(&mut conn).await? {
-            clusters.extend(store::clusters::list(&mut conn, &project.id, true, &paging).await?.items);
+            clusters
+                .extend(store::clusters::list(&mut conn, &project.id, true, &paging).await?.items);
         }
         for cluster in &clusters {
             nodes.extend(store::nodes::of_cluster(&mut conn, &cluster.id).await?);
         }
-        let mut backups = store::backups::list(&mut conn, &BackupFilter::default(), &paging).await?.items;
+        let mut backups =
+            store::backups::list(&mut conn, &BackupFilter::default(), &paging).await?.items;
         backups.reverse();
-        let mut restores = store::restores::list(&mut conn, &RestoreFilter::default(), &paging).await?.items;
+        let mut restores =
+            store::restores::list(&mut conn, &RestoreFilter::default(), &paging).await?.items;
         restores.reverse();
         let addresses = store::addresses::all(&mut conn).await?;
         let mut log_parts = vec![];
         for cluster in &clusters {
-            log_parts.extend(store::log::parts(&mut conn, &cluster.id).await?.into_iter().map(|p| p.id));
-            let places = store::log::archive(&mut conn, &cluster.id).await?.into_iter().flat_map(|a| a.places.into_values());
+            log_parts
+                .extend(store::log::parts(&mut conn, &cluster.id).await?.into_iter().map(|p| p.id));
+            let places = store::log::archive(&mut conn, &cluster.id)
+                .await?
+                .into_iter()
+                .flat_map(|a| a.places.into_values());
             log_parts.extend(places.flat_map(|p| p.garbage).map(|g| g.part));
         }
         Ok(Rows { clusters, nodes, backups, restores, addresses, log_parts })
@@ -55,17 +63,23 @@ impl World {
         Ok(self.all_rows().await?.backups)
     }
 
-    /// `without` are backups that are left out, rows and snapshots. Rows of what failed are left out
-    /// too: that it was tried stays known, and [`World::faults`] looks at them.
+    /// `without` are backups that are left out, rows and snapshots. Rows of what failed are left
+    /// out too: that it was tried stays known, and [`World::faults`] looks at them.
     pub async fn snapshot(&self, without: &BTreeSet<BackupId>) -> Result<String> {
         let rows = self.all_rows().await?;
-        // An operation that was undone may have archived more WAL. Only parts without a row are shown.
-        let without: &BTreeSet<BackupId> = &without.iter().chain(&rows.log_parts).cloned().collect();
+        // An operation that was undone may have archived more WAL. Only parts without a row are
+        // shown.
+        let without: &BTreeSet<BackupId> =
+            &without.iter().chain(&rows.log_parts).cloned().collect();
         let mut text = String::new();
         // Writing to a string does not fail.
         let _ = write_rows(&mut text, &rows, without);
         let _ = self.write_outside(&mut text, without);
-        let block = rows.nodes.iter().find_map(|n| n.address.host.rsplit_once('.')).map(|(block, _)| format!("{block}."));
+        let block = rows
+            .nodes
+            .iter()
+            .find_map(|n| n.address.host.rsplit_once('.'))
+            .map(|(block, _)| format!("{block}."));
         if let Some(block) = block {
             text = text.replace(&block, "block.");
         }
@@ -81,14 +95,19 @@ impl World {
             writeln!(text, "database {path} {}", without_clients(says))?;
         }
         let sockets = outside.directories.iter().filter(|d| d.starts_with("s/")).count();
-        // A step that is repeated may fetch one more segment into a WAL buffer. The buffer's own directory is shown.
-        let is_segment = |path: &str| path.strip_prefix("data/logs/").is_some_and(|inside| inside.contains('/'));
+        // A step that is repeated may fetch one more segment into a WAL buffer. The buffer's own
+        // directory is shown.
+        let is_segment =
+            |path: &str| path.strip_prefix("data/logs/").is_some_and(|inside| inside.contains('/'));
         for path in outside.directories.iter().filter(|d| !d.starts_with("s/") && !is_segment(d)) {
             writeln!(text, "path {path}")?;
         }
         writeln!(text, "{sockets} socket directories")?;
         for (address, backups) in &outside.repositories {
-            let mut shown: Vec<_> = backups.iter().filter(|b| BackupId::parse(b).is_none_or(|b| !without.contains(&b))).collect();
+            let mut shown: Vec<_> = backups
+                .iter()
+                .filter(|b| BackupId::parse(b).is_none_or(|b| !without.contains(&b)))
+                .collect();
             shown.sort();
             // One that was made for backups that are left out is left out with them.
             if shown.is_empty() && !backups.is_empty() {
@@ -112,22 +131,53 @@ fn write_rows(text: &mut String, rows: &Rows, without: &BTreeSet<BackupId>) -> s
         )?;
         write!(text, " primary {:?} at {} and {:?}", c.primary, c.read_write, c.read_only)?;
         write!(text, " requires TLS {}", c.setup.require_tls)?;
-        writeln!(text, " settings {:?} list {:?} deleted {} log {}", c.settings, c.allow_list, c.deleted_at.is_some(), c.log.is_some())?;
+        writeln!(
+            text,
+            " settings {:?} list {:?} deleted {} log {}",
+            c.settings,
+            c.allow_list,
+            c.deleted_at.is_some(),
+            c.log.is_some()
+        )?;
     }
     for n in &rows.nodes {
         writeln!(text, "node {} {} of {} at {} {:?}", n.id, n.name, n.cluster, n.address, n.phase)?;
     }
-    for b in rows.backups.iter().filter(|b| b.status != BackupStatus::Failed && !without.contains(&b.id)) {
+    for b in
+        rows.backups.iter().filter(|b| b.status != BackupStatus::Failed && !without.contains(&b.id))
+    {
         let checks: BTreeSet<_> = b.checks.iter().map(|c| (&c.name, c.ok)).collect();
-        write!(text, "backup {} of {} {:?} {:?} {:?} {checks:?} error {:?}", b.id, b.cluster, b.kind, b.status, b.proof, b.error)?;
-        write!(text, " finished {} drill {:?} pinned {}", b.finished_at.is_some(), b.drill.as_ref().map(|d| d.ok), b.pinned)?;
-        let copies = b.copies.iter().map(|c| (&c.storage_name, c.status, c.snapshot.is_some(), c.verified_at.is_some(), &c.error));
+        write!(
+            text,
+            "backup {} of {} {:?} {:?} {:?} {checks:?} error {:?}",
+            b.id, b.cluster, b.kind, b.status, b.proof, b.error
+        )?;
+        write!(
+            text,
+            " finished {} drill {:?} pinned {}",
+            b.finished_at.is_some(),
+            b.drill.as_ref().map(|d| d.ok),
+            b.pinned
+        )?;
+        let copies = b.copies.iter().map(|c| {
+            (&c.storage_name, c.status, c.snapshot.is_some(), c.verified_at.is_some(), &c.error)
+        });
         writeln!(text, " copies {:?}", copies.collect::<Vec<_>>())?;
     }
     for r in rows.restores.iter().filter(|r| r.status != RestoreStatus::Failed) {
-        write!(text, "restore {} of {} to {} {:?} error {:?}", r.id, r.backup, r.target, r.status, r.error)?;
+        write!(
+            text,
+            "restore {} of {} to {} {:?} error {:?}",
+            r.id, r.backup, r.target, r.status, r.error
+        )?;
         let safety = r.safety_backup.is_some();
-        writeln!(text, " aside {:?} on {:?} until {} safety {safety}", r.previous_label, r.previous_node, r.previous_until.is_some())?;
+        writeln!(
+            text,
+            " aside {:?} on {:?} until {} safety {safety}",
+            r.previous_label,
+            r.previous_node,
+            r.previous_until.is_some()
+        )?;
     }
     for (owner, number) in &rows.addresses {
         writeln!(text, "address {number} of {owner}")?;
@@ -167,7 +217,9 @@ const ID: usize = 29;
 fn ids(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let bytes = text.as_bytes();
     let is_id = |w: &[u8]| {
-        w[..2].iter().all(u8::is_ascii_lowercase) && w[2] == b'_' && w[3..].iter().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
+        w[..2].iter().all(u8::is_ascii_lowercase)
+            && w[2] == b'_'
+            && w[3..].iter().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
     };
     let places = bytes.windows(ID).enumerate().filter(move |(_, w)| is_id(w));
     places.map(|(at, _)| (at, &text[at..at + ID]))
@@ -188,6 +240,9 @@ mod tests {
 
     #[test]
     fn clients_rows_are_left_out() {
-        assert_eq!(without_clients(r#"primary, rows ["a", "w12", "w", "b"]"#), r#"primary, rows ["a", "w", "b"]"#);
+        assert_eq!(
+            without_clients(r#"primary, rows ["a", "w12", "w", "b"]"#),
+            r#"primary, rows ["a", "w", "b"]"#
+        );
     }
 }

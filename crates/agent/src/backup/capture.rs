@@ -17,12 +17,16 @@ use crate::{
 };
 use mainstay_drivers::{
     engine::{Backups, Node, NodePlan},
-    storage::{Known, RepositoryRef, Source, Storage, StorageReport, StorageUsage, Stored, refuses_deletion},
+    storage::{
+        Known, RepositoryRef, Source, Storage, StorageReport, StorageUsage, Stored,
+        refuses_deletion,
+    },
 };
 use mainstay_model::{Error, ErrorCode, Kind, Result, backup::Facts, node::Observed};
 use mainstay_rpc::verbs::{
-    Capture, CheckStorage, CopySnapshot, DeleteSnapshots, Deleted, Done, EnsureKeys, GroupBarrier, LagLimits, LimitStorage, ListSnapshots,
-    LockSnapshot, Locked, ManualCommands, RemoveRepository, RepositoryUsage, SnapshotFacts, Verified, VerifySnapshot,
+    Capture, CheckStorage, CopySnapshot, DeleteSnapshots, Deleted, Done, EnsureKeys, GroupBarrier,
+    LagLimits, LimitStorage, ListSnapshots, LockSnapshot, Locked, ManualCommands, RemoveRepository,
+    RepositoryUsage, SnapshotFacts, Verified, VerifySnapshot,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -41,8 +45,13 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Can run at the same time as other verbs on the node. Only a second call for the same backup waits.
-    pub(crate) async fn capture(&self, verb: Capture, act: &Act) -> Result<Vec<Result<Stored, Error>>> {
+    /// Can run at the same time as other verbs on the node. Only a second call for the same backup
+    /// waits.
+    pub(crate) async fn capture(
+        &self,
+        verb: Capture,
+        act: &Act,
+    ) -> Result<Vec<Result<Stored, Error>>> {
         if verb.shards.is_empty() {
             refuse_past(&self.registry.get(&verb.plan.id)?, act.generation)?;
         }
@@ -51,14 +60,18 @@ impl Agent {
         // The end of one backup's pause of writes would end that of another.
         let _alone = match verb.shards.is_empty() {
             true => None,
-            false => Some(self.locks.hold(format!("shards/{}", verb.plan.cluster), &act.progress).await?),
+            false => {
+                Some(self.locks.hold(format!("shards/{}", verb.plan.cluster), &act.progress).await?)
+            }
         };
         // The members of a group wait for each other, so none of them may wait here.
         let _slot = match verb.barrier {
             None => Some(self.copying.take(verb.repositories.len(), &act.progress).await?),
             Some(_) => None,
         };
-        let mut copies = Copies::find(&*self.parts.storages, &verb.repositories, &verb.label, &act.progress).await;
+        let mut copies =
+            Copies::find(&*self.parts.storages, &verb.repositories, &verb.label, &act.progress)
+                .await;
         if !copies.complete_from_a_good_one(&verb.label, &act.progress).await {
             copies.leave_out_full(&verb.expected, self.data_bytes(&verb).await?).await;
             if copies.has_open() {
@@ -66,7 +79,11 @@ impl Agent {
             }
         }
         let arguments = serde_json::to_string(&verb).map_err(Error::internal)?;
-        Ok(copies.results().into_iter().map(|result| result.map_err(|e| public_error(e, &arguments))).collect())
+        Ok(copies
+            .results()
+            .into_iter()
+            .map(|result| result.map_err(|e| public_error(e, &arguments)))
+            .collect())
     }
 
     /// The size of the data, which the first backup needs to estimate its space. Otherwise 0.
@@ -78,8 +95,8 @@ impl Agent {
         blocking(move || Ok(tree_bytes(&data))).await
     }
 
-    /// Reads the data into all storages, with reference to an earlier backup if possible. If that one turns out to be
-    /// damaged, all data is read.
+    /// Reads the data into all storages, with reference to an earlier backup if possible. If that
+    /// one turns out to be damaged, all data is read.
     async fn read(&self, verb: &Capture, copies: &mut Copies, act: &Act) -> Result<()> {
         let lists = self.engine(&verb.plan.engine)?.abilities().incremental.map(|i| i.lists());
         let known = match (&verb.base, lists) {
@@ -99,9 +116,18 @@ impl Agent {
     }
 
     /// Reads the data into the storages, and slows down if the replica falls behind.
-    async fn read_once(&self, verb: &Capture, copies: &mut Copies, source: Box<dyn Source>, act: &Act) -> Result<()> {
-        let source = super::pinned::with_plan(source, &verb.plan, self.packages_of(&verb.plan.version));
-        let Some(limits) = &verb.giving_way else { return copies.read_once(&verb.label, source, &act.progress).await };
+    async fn read_once(
+        &self,
+        verb: &Capture,
+        copies: &mut Copies,
+        source: Box<dyn Source>,
+        act: &Act,
+    ) -> Result<()> {
+        let source =
+            super::pinned::with_plan(source, &verb.plan, self.packages_of(&verb.plan.version));
+        let Some(limits) = &verb.giving_way else {
+            return copies.read_once(&verb.label, source, &act.progress).await;
+        };
         let throttle = Arc::new(LagThrottle::new(limits, &verb.plan.name, &act.progress));
         let source = Box::new(Throttled { source, throttle: throttle.clone() });
         throttle.check(self.probe_both(&verb.plan, limits).await);
@@ -111,7 +137,8 @@ impl Agent {
         };
         act.progress.set_note(None);
         match throttle.failure() {
-            // Reading was stopped because of this; the error of the read itself is only a consequence.
+            // Reading was stopped because of this; the error of the read itself is only a
+            // consequence.
             Some(e) if read.is_err() || copies.none_is_good() => Err(e),
             _ => read,
         }
@@ -135,24 +162,39 @@ impl Agent {
         let _slot = self.copying.take(1, &act.progress).await?;
         let from = self.opened(&verb.from).await?;
         let to = within(PATIENCE, self.parts.storages.open(&verb.to, true)).await?;
-        moving(&act.progress, snapshot_copy::copy(&from, &verb.snapshot, &to, &verb.backup, &act.progress)).await
+        moving(
+            &act.progress,
+            snapshot_copy::copy(&from, &verb.snapshot, &to, &verb.backup, &act.progress),
+        )
+        .await
     }
 
-    async fn source(&self, verb: &Capture, known: Option<Arc<Known>>, act: &Act) -> Result<Box<dyn Source>> {
+    async fn source(
+        &self,
+        verb: &Capture,
+        known: Option<Arc<Known>>,
+        act: &Act,
+    ) -> Result<Box<dyn Source>> {
         if !verb.shards.is_empty() {
             return self.capture_shards(verb, act).await;
         }
         let node = self.node(&verb.plan).await?;
         if !self.is_attached(&verb.plan) && !self.runs(&verb.plan.id).await? {
             let record = self.registry.get(&verb.plan.id)?;
-            let is_at_rest = record.initialised && record.wanted == Wanted::Stopped && verb.barrier.is_none();
-            if let Some(stopped) = self.backups(&verb.plan.engine)?.while_stopped().filter(|_| is_at_rest) {
+            let is_at_rest =
+                record.initialised && record.wanted == Wanted::Stopped && verb.barrier.is_none();
+            if let Some(stopped) =
+                self.backups(&verb.plan.engine)?.while_stopped().filter(|_| is_at_rest)
+            {
                 return stopped.capture(&node, &act.progress).await;
             }
             let sentence = format!("{} is not running; start it to make a backup", verb.plan.name);
             return Err(Error::unavailable(ErrorCode::NodeNotRunning, sentence));
         }
-        match (&verb.barrier, known.clone().zip(self.engine(&verb.plan.engine)?.abilities().incremental)) {
+        match (
+            &verb.barrier,
+            known.clone().zip(self.engine(&verb.plan.engine)?.abilities().incremental),
+        ) {
             (Some(barrier), _) => self.member_source(&node, barrier, known, act).await,
             (None, Some((known, able))) => able.capture_on(&node, known, None, &act.progress).await,
             (None, None) => self.backups(&verb.plan.engine)?.capture(&node, &act.progress).await,
@@ -175,14 +217,28 @@ impl Agent {
             Some(first) => Arc::new(FarMember::join(first, barrier, writers, &act.progress).await?),
         };
         let source = match known {
-            Some((able, known)) => able.capture_on(node, known, Some(member.clone()), &act.progress).await?,
-            None => group_barrier::able(&**engine)?.capture_at(node, member.clone(), &act.progress).await?,
+            Some((able, known)) => {
+                able.capture_on(node, known, Some(member.clone()), &act.progress).await?
+            }
+            None => {
+                group_barrier::able(&**engine)?
+                    .capture_at(node, member.clone(), &act.progress)
+                    .await?
+            }
         };
         Ok(Box::new(MemberSource { source, member }))
     }
 
-    pub(crate) async fn verify_snapshot(&self, verb: VerifySnapshot, act: &Act) -> Result<Verified> {
-        let bytes = self.opened(&verb.repository).await?.verify(&verb.snapshot, verb.depth, &act.progress).await?;
+    pub(crate) async fn verify_snapshot(
+        &self,
+        verb: VerifySnapshot,
+        act: &Act,
+    ) -> Result<Verified> {
+        let bytes = self
+            .opened(&verb.repository)
+            .await?
+            .verify(&verb.snapshot, verb.depth, &act.progress)
+            .await?;
         Ok(Verified { bytes })
     }
 
@@ -200,16 +256,26 @@ impl Agent {
         Ok(self.opened(&verb.repository).await?.facts(&verb.snapshot).await?.1)
     }
 
-    pub(crate) async fn list_snapshots(&self, verb: ListSnapshots, _: &Act) -> Result<Vec<mainstay_drivers::storage::Snapshot>> {
+    pub(crate) async fn list_snapshots(
+        &self,
+        verb: ListSnapshots,
+        _: &Act,
+    ) -> Result<Vec<mainstay_drivers::storage::Snapshot>> {
         self.opened(&verb.repository).await?.list().await
     }
 
     pub(crate) async fn delete_snapshots(&self, verb: DeleteSnapshots, _: &Act) -> Result<Deleted> {
-        let done = async { delete(&*self.opened(&verb.repository).await?, &verb.snapshots, verb.prune).await };
+        let done = async {
+            delete(&*self.opened(&verb.repository).await?, &verb.snapshots, verb.prune).await
+        };
         deleted(done.await)
     }
 
-    pub(crate) async fn remove_repository(&self, verb: RemoveRepository, _: &Act) -> Result<Deleted> {
+    pub(crate) async fn remove_repository(
+        &self,
+        verb: RemoveRepository,
+        _: &Act,
+    ) -> Result<Deleted> {
         deleted(self.parts.storages.remove(&verb.repository).await)
     }
 
@@ -220,11 +286,19 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn repository_usage(&self, verb: RepositoryUsage, _: &Act) -> Result<StorageUsage> {
+    pub(crate) async fn repository_usage(
+        &self,
+        verb: RepositoryUsage,
+        _: &Act,
+    ) -> Result<StorageUsage> {
         self.opened(&verb.repository).await?.usage().await
     }
 
-    pub(crate) async fn manual_commands(&self, verb: ManualCommands, _: &Act) -> Result<Vec<String>> {
+    pub(crate) async fn manual_commands(
+        &self,
+        verb: ManualCommands,
+        _: &Act,
+    ) -> Result<Vec<String>> {
         let storage = self.opened(&verb.repository).await?;
         let mut lines = storage.manual_commands(&verb.snapshot, KEY_FILE, TARGET);
         if verb.is_sharded {
@@ -240,10 +314,12 @@ impl Agent {
 
     pub(crate) fn backups(&self, engine: &str) -> Result<&dyn Backups> {
         let engine = self.engine(engine)?;
-        engine
-            .abilities()
-            .backups
-            .ok_or_else(|| Error::conflict(ErrorCode::NoBackups, format!("{} does not support backups", engine.info().title)))
+        engine.abilities().backups.ok_or_else(|| {
+            Error::conflict(
+                ErrorCode::NoBackups,
+                format!("{} does not support backups", engine.info().title),
+            )
+        })
     }
 }
 
@@ -273,6 +349,9 @@ pub(crate) fn deleted(done: Result<()>) -> Result<Deleted> {
 /// The error of one copy, cleaned for the reply. It is logged here, as the call itself succeeds.
 fn public_error(e: Error, arguments: &str) -> Error {
     let e = text::fit(e, arguments);
-    tracing::warn!(inside = e.inside.as_deref().unwrap_or_default(), "a copy of a backup failed: {e}");
+    tracing::warn!(
+        inside = e.inside.as_deref().unwrap_or_default(),
+        "a copy of a backup failed: {e}"
+    );
     e
 }

@@ -1,5 +1,5 @@
-//! Backs up Mainstay's own database. The control plane writes a consistent copy to a directory. The agent stores it
-//! like any other backup, together with the installation's identity and its CA.
+//! Backs up Mainstay's own database. The control plane writes a consistent copy to a directory. The
+//! agent stores it like any other backup, together with the installation's identity and its CA.
 
 use crate::{
     agent::{Act, Agent},
@@ -24,9 +24,16 @@ pub const KEY: &str = "key";
 pub const DATABASE: &str = "mainstay.db";
 
 impl Agent {
-    pub(crate) async fn store_control_plane(&self, verb: StoreControlPlane, act: &Act) -> Result<StoredCopy> {
+    pub(crate) async fn store_control_plane(
+        &self,
+        verb: StoreControlPlane,
+        act: &Act,
+    ) -> Result<StoredCopy> {
         if verb.label.kind != CONTROL_PLANE {
-            return Err(Error::invalid("kind", format!("backups of Mainstay's own database must have the kind {CONTROL_PLANE}")));
+            return Err(Error::invalid(
+                "kind",
+                format!("backups of Mainstay's own database must have the kind {CONTROL_PLANE}"),
+            ));
         }
         let _held = self.locks.hold(verb.label.backup.to_string(), &act.progress).await?;
         let source = self.control_plane(&verb)?;
@@ -36,7 +43,8 @@ impl Agent {
             keys.add_keys(&verb.repository.keys).await?;
         }
         let stored = storage.put(&verb.label, Box::new(source), &act.progress).await?;
-        // It shares data with earlier ones, which no scrub reads. The next one stores damaged data again.
+        // It shares data with earlier ones, which no scrub reads. The next one stores damaged data
+        // again.
         if let Err(e) = storage.verify(&stored.snapshot, Depth::Data, &act.progress).await {
             let _ = storage.delete(&[stored.snapshot]).await;
             return Err(e);
@@ -58,10 +66,21 @@ impl Agent {
         let own = self.parts.data_dir.join("agent");
         let ca = CA.map(|name| (name, self.parts.data_dir.join("tls").join(name)));
         let mut files = if ca.iter().all(|(_, file)| file.exists()) { ca.to_vec() } else { vec![] };
-        files.extend([(INSTALLATION, own.join(INSTALLATION)), (KEY, copy.join(KEY)), (DATABASE, copy.join(DATABASE))]);
-        let expected = files.iter().map(|(_, path)| Ok(path.metadata()?.len())).sum::<std::io::Result<u64>>();
-        let expected = expected.map_err(|e| Error::from(e).context("the copy of Mainstay's own database is not readable"))?;
-        let mut facts = Facts { engine: "mainstay".into(), engine_version: self.parts.version.clone(), ..Facts::default() };
+        files.extend([
+            (INSTALLATION, own.join(INSTALLATION)),
+            (KEY, copy.join(KEY)),
+            (DATABASE, copy.join(DATABASE)),
+        ]);
+        let expected =
+            files.iter().map(|(_, path)| Ok(path.metadata()?.len())).sum::<std::io::Result<u64>>();
+        let expected = expected.map_err(|e| {
+            Error::from(e).context("the copy of Mainstay's own database is not readable")
+        })?;
+        let mut facts = Facts {
+            engine: "mainstay".into(),
+            engine_version: self.parts.version.clone(),
+            ..Facts::default()
+        };
         facts.names.insert("storage".into(), verb.repository.storage.id.to_string());
         Ok(Copy { files: files.into_iter(), facts, expected, made_at: verb.label.created_at })
     }
@@ -69,7 +88,13 @@ impl Agent {
 
 /// Returns why older copies could not be deleted, if the storage refused it.
 async fn keep_newest(storage: &dyn Storage, keep: u64) -> Result<Option<String>> {
-    let mut all: Vec<String> = storage.list().await?.into_iter().filter(|s| s.label.kind == CONTROL_PLANE).map(|s| s.id).collect();
+    let mut all: Vec<String> = storage
+        .list()
+        .await?
+        .into_iter()
+        .filter(|s| s.label.kind == CONTROL_PLANE)
+        .map(|s| s.id)
+        .collect();
     all.truncate(all.len().saturating_sub(keep as usize));
     if all.is_empty() {
         return Ok(None);
@@ -101,5 +126,10 @@ fn entry(name: &str, path: &Path, mtime: Time) -> Result<Entry> {
     let size = Some(path.metadata()?.len());
     let path = path.to_path_buf();
     let open = Box::new(move || Ok(Box::new(File::open(path)?) as Box<dyn Read + Send>));
-    Ok(Entry { path: name.into(), mode: 0o600, mtime, kind: EntryKind::File { size, may_vanish: false, open, keep: Keep::Nothing } })
+    Ok(Entry {
+        path: name.into(),
+        mode: 0o600,
+        mtime,
+        kind: EntryKind::File { size, may_vanish: false, open, keep: Keep::Nothing },
+    })
 }

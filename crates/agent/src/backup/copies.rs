@@ -1,7 +1,8 @@
 //! Writes one backup to several storages at once.
 //!
-//! All copies are of the same point in time. So if an earlier call has already stored the backup somewhere, the other
-//! storages get a copy of that. The engine is not read again, as its data has changed since.
+//! All copies are of the same point in time. So if an earlier call has already stored the backup
+//! somewhere, the other storages get a copy of that. The engine is not read again, as its data has
+//! changed since.
 
 #[cfg(test)]
 mod tests;
@@ -36,8 +37,8 @@ const LOOK: Duration = Duration::from_millis(100);
 /// How many storages are written to at the same time.
 const WRITERS: u32 = 3;
 
-/// Limits the number of storages that are written to at the same time. A backup gets all it needs at once, as its
-/// copies are written at the same speed.
+/// Limits the number of storages that are written to at the same time. A backup gets all it needs
+/// at once, as its copies are written at the same speed.
 pub(crate) struct Slots(Arc<Semaphore>);
 
 impl Default for Slots {
@@ -59,7 +60,8 @@ impl Slots {
     }
 }
 
-/// Reports every minute that it is waiting, as an operation without progress counts as stuck. Never returns.
+/// Reports every minute that it is waiting, as an operation without progress counts as stuck. Never
+/// returns.
 async fn telling(progress: &Progress) {
     for minutes in 0u64.. {
         progress.say(&format!("waiting for other backups on this host, for {minutes} min"));
@@ -74,8 +76,16 @@ async fn until_cancelled(progress: &Progress) {
 }
 
 /// The result of `ask`, or an error after `patience`.
-pub(crate) async fn within<T>(patience: Duration, ask: impl Future<Output = Result<T>>) -> Result<T> {
-    let silent = || Error::unavailable(ErrorCode::StorageSilent, format!("the storage did not answer within {} s", patience.as_secs()));
+pub(crate) async fn within<T>(
+    patience: Duration,
+    ask: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let silent = || {
+        Error::unavailable(
+            ErrorCode::StorageSilent,
+            format!("the storage did not answer within {} s", patience.as_secs()),
+        )
+    };
     tokio::time::timeout(patience, ask).await.unwrap_or_else(|_| Err(silent()))
 }
 
@@ -99,8 +109,12 @@ impl Stillness {
     }
 }
 
-/// Runs the work until it ends or makes no progress for too long. Then it is dropped and can be started again.
-pub(crate) async fn moving<T>(progress: &Progress, work: impl Future<Output = Result<T>>) -> Result<T> {
+/// Runs the work until it ends or makes no progress for too long. Then it is dropped and can be
+/// started again.
+pub(crate) async fn moving<T>(
+    progress: &Progress,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let stuck = async {
         let mut stillness = Stillness::new(progress.look(), Instant::now());
         while !stillness.is_stuck(progress.look(), Instant::now()) {
@@ -135,7 +149,12 @@ struct One {
 const OF_THE_BASE: [ErrorCode; 2] = [ErrorCode::BaseLost, ErrorCode::BaseDiffers];
 
 impl One {
-    async fn find(storages: &dyn Storages, repository: &RepositoryRef, label: &SnapshotLabel, progress: &Progress) -> One {
+    async fn find(
+        storages: &dyn Storages,
+        repository: &RepositoryRef,
+        label: &SnapshotLabel,
+        progress: &Progress,
+    ) -> One {
         let name = repository.storage.name.clone();
         match within(PATIENCE, storages.open(repository, true)).await {
             Err(e) => One { name, storage: None, base: None, result: Some(Err(e)) },
@@ -152,13 +171,17 @@ impl One {
 
     /// What the storage has of an earlier backup. If it does not answer, all data is read.
     async fn earlier(&mut self, snapshot: &str, lists: &[&str]) -> Option<Base> {
-        let found = match within(PATIENCE, self.storage.as_ref()?.bases()?.base(snapshot, lists)).await {
-            Ok(found) => found,
-            Err(e) => {
-                tracing::warn!(storage = self.name, "the previous backup cannot be used, so a full backup is made: {e}");
-                return None;
-            }
-        };
+        let found =
+            match within(PATIENCE, self.storage.as_ref()?.bases()?.base(snapshot, lists)).await {
+                Ok(found) => found,
+                Err(e) => {
+                    tracing::warn!(
+                        storage = self.name,
+                        "the previous backup cannot be used, so a full backup is made: {e}"
+                    );
+                    return None;
+                }
+            };
         self.base = Some(snapshot.to_owned());
         Some(found)
     }
@@ -174,7 +197,11 @@ impl One {
 }
 
 /// The backup, if the storage already has it.
-async fn existing_copy(storage: &dyn Storage, label: &SnapshotLabel, progress: &Progress) -> Result<Option<Stored>> {
+async fn existing_copy(
+    storage: &dyn Storage,
+    label: &SnapshotLabel,
+    progress: &Progress,
+) -> Result<Option<Stored>> {
     let all = within(PATIENCE, storage.list()).await?;
     match all.iter().any(|s| s.label.backup == label.backup) {
         true => storage.put(label, Box::new(Unread), progress).await.map(Some),
@@ -183,7 +210,12 @@ async fn existing_copy(storage: &dyn Storage, label: &SnapshotLabel, progress: &
 }
 
 impl Copies {
-    pub async fn find(storages: &dyn Storages, repositories: &[RepositoryRef], label: &SnapshotLabel, progress: &Progress) -> Copies {
+    pub async fn find(
+        storages: &dyn Storages,
+        repositories: &[RepositoryRef],
+        label: &SnapshotLabel,
+        progress: &Progress,
+    ) -> Copies {
         let mut each = vec![];
         // One after the other, as deriving a key needs more memory than the rest of a backup.
         for repository in repositories {
@@ -193,43 +225,65 @@ impl Copies {
     }
 
     /// Copies the backup to the other storages if one of them already has it. `false` if none has.
-    pub async fn complete_from_a_good_one(&mut self, label: &SnapshotLabel, progress: &Progress) -> bool {
-        let Some((from, good)) = self.each.iter().find_map(One::good).map(|(s, g)| (s.clone(), g.clone())) else { return false };
+    pub async fn complete_from_a_good_one(
+        &mut self,
+        label: &SnapshotLabel,
+        progress: &Progress,
+    ) -> bool {
+        let Some((from, good)) =
+            self.each.iter().find_map(One::good).map(|(s, g)| (s.clone(), g.clone()))
+        else {
+            return false;
+        };
         for one in self.each.iter_mut().filter(|one| one.lacks(&good)) {
             let Some(to) = &one.storage else { continue };
-            let copied = moving(progress, snapshot_copy::copy(&from, &good.snapshot, to, &label.backup, progress)).await;
+            let copied = moving(
+                progress,
+                snapshot_copy::copy(&from, &good.snapshot, to, &label.backup, progress),
+            )
+            .await;
             one.result = Some(copied);
         }
         true
     }
 
-    /// Skips storages without enough free space. `expected` is what the backup will add to each, by earlier backups;
-    /// `data` is the size of the data. A storage that does not report its free space is used.
+    /// Skips storages without enough free space. `expected` is what the backup will add to each, by
+    /// earlier backups; `data` is the size of the data. A storage that does not report its free
+    /// space is used.
     pub async fn leave_out_full(&mut self, expected: &[Option<u64>], data: u64) {
         for (n, one) in self.each.iter_mut().enumerate().filter(|(_, one)| one.result.is_none()) {
             let Some(storage) = &one.storage else { continue };
-            let needed = free_space::needed(expected.get(n).copied().flatten(), data, storage.keeps_files());
+            let needed =
+                free_space::needed(expected.get(n).copied().flatten(), data, storage.keeps_files());
             match within(self.patience, storage.free()).await {
-                Ok(Some(free)) if free < needed => one.result = Some(Err(free_space::full(&one.name, free, needed))),
+                Ok(Some(free)) if free < needed => {
+                    one.result = Some(Err(free_space::full(&one.name, free, needed)))
+                }
                 Ok(_) => {}
                 Err(e) => tracing::info!(storage = one.name, "the free space is unknown: {e}"),
             }
         }
     }
 
-    /// What the storages that still need the backup know about an earlier one. If they differ, only what they agree on.
+    /// What the storages that still need the backup know about an earlier one. If they differ, only
+    /// what they agree on.
     pub async fn known(&mut self, on: &BuildOn, lists: &[&str]) -> Option<Known> {
         let mut agreed: Option<Base> = None;
-        for (one, snapshot) in self.each.iter_mut().zip(&on.snapshots).filter(|(one, _)| one.result.is_none()) {
+        for (one, snapshot) in
+            self.each.iter_mut().zip(&on.snapshots).filter(|(one, _)| one.result.is_none())
+        {
             let Some(snapshot) = snapshot else { continue };
             let Some(found) = one.earlier(snapshot, lists).await else { continue };
             match &mut agreed {
                 None => agreed = Some(found),
-                Some(base) if base.facts == found.facts && base.lists == found.lists => narrow(base, &found),
+                Some(base) if base.facts == found.facts && base.lists == found.lists => {
+                    narrow(base, &found)
+                }
                 Some(_) => one.base = None,
             }
         }
-        let everywhere = self.each.iter().filter(|one| one.result.is_none()).all(|one| one.base.is_some());
+        let everywhere =
+            self.each.iter().filter(|one| one.result.is_none()).all(|one| one.base.is_some());
         Some(Known { backup: on.backup.clone(), base: agreed?, everywhere })
     }
 
@@ -247,11 +301,17 @@ impl Copies {
         self.each.iter().all(|one| one.good().is_none())
     }
 
-    /// Reads the source once, into all storages that need the backup. An error of the source is the error of all of
-    /// them.
-    pub async fn read_once(&mut self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<()> {
+    /// Reads the source once, into all storages that need the backup. An error of the source is the
+    /// error of all of them.
+    pub async fn read_once(
+        &mut self,
+        label: &SnapshotLabel,
+        source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<()> {
         let open: Vec<_> = self.each.iter_mut().filter(|one| one.result.is_none()).collect();
-        let storages: Vec<_> = open.iter().filter_map(|one| Some((one.name.clone(), one.storage.clone()?))).collect();
+        let storages: Vec<_> =
+            open.iter().filter_map(|one| Some((one.name.clone(), one.storage.clone()?))).collect();
         let bases: Vec<_> = open.iter().map(|one| one.base.clone()).collect();
         let results = match &storages[..] {
             [(name, only)] => {
@@ -259,15 +319,19 @@ impl Copies {
                 vec![put_alone(name, &**only, label, source, base, progress, self.patience).await]
             }
             all => match one_pass(all, label, source, bases, progress, self.patience).await {
-                Err(e) if OF_THE_BASE.contains(&e.code) => storages.iter().map(|_| Err(e.clone())).collect(),
+                Err(e) if OF_THE_BASE.contains(&e.code) => {
+                    storages.iter().map(|_| Err(e.clone())).collect()
+                }
                 other => other?,
             },
         };
         for (one, result) in open.into_iter().zip(results) {
-            let spoiled = one.base.take().is_some() && result.as_ref().is_err_and(|e| OF_THE_BASE.contains(&e.code));
+            let spoiled = one.base.take().is_some()
+                && result.as_ref().is_err_and(|e| OF_THE_BASE.contains(&e.code));
             one.result = (!spoiled).then_some(result);
         }
-        // A call that was given up may still have completed a copy, and that is of another point in time.
+        // A call that was given up may still have completed a copy, and that is of another point in
+        // time.
         self.complete_from_a_good_one(label, progress).await;
         Ok(())
     }
@@ -329,13 +393,19 @@ async fn one_pass(
     patience: Duration,
 ) -> Result<Vec<Result<Stored>>> {
     let keeping: Vec<bool> = storages.iter().map(|(_, storage)| storage.keeps_files()).collect();
-    let storing = keeping.into_iter().zip(bases).map(|(keeps_files, base)| Storing { keeps_files, base }).collect();
+    let storing = keeping
+        .into_iter()
+        .zip(bases)
+        .map(|(keeps_files, base)| Storing { keeps_files, base })
+        .collect();
     let (tee, views) = FanOut::start(source, storing, progress)?;
     let own: Vec<Progress> = storages.iter().map(|_| Progress::default()).collect();
-    let puts = storages.iter().zip(views).zip(&own).enumerate().map(|(n, (((name, storage), view), own))| {
-        let line = tee.line(n);
-        async move { put(name, &**storage, label, view, &line, own, patience).await }
-    });
+    let puts = storages.iter().zip(views).zip(&own).enumerate().map(
+        |(n, (((name, storage), view), own))| {
+            let line = tee.line(n);
+            async move { put(name, &**storage, label, view, &line, own, patience).await }
+        },
+    );
     let results = tokio::select! {
         results = join_all(puts) => results,
         () = show(progress, &own) => vec![],
@@ -373,9 +443,13 @@ async fn put(
     result
 }
 
-/// Returns when the storage has taken no data for `patience`. A storage that still transfers earlier data is slow, not
-/// broken.
-async fn left_lying(idle: impl Fn() -> Option<Duration>, storage: &dyn Storage, patience: Duration) {
+/// Returns when the storage has taken no data for `patience`. A storage that still transfers
+/// earlier data is slow, not broken.
+async fn left_lying(
+    idle: impl Fn() -> Option<Duration>,
+    storage: &dyn Storage,
+    patience: Duration,
+) {
     let mut moved = storage.moved();
     let mut since = Instant::now();
     while idle().is_none_or(|idle| idle.min(since.elapsed()) < patience) {

@@ -1,4 +1,5 @@
-//! Downloads a snapshot as one file for standard tools: the engine's dump, or a `.tar.zst` of the data directory.
+//! Downloads a snapshot as one file for standard tools: the engine's dump, or a `.tar.zst` of the
+//! data directory.
 
 use crate::{
     agent::{Act, Agent},
@@ -30,18 +31,29 @@ const CHUNK: usize = 256 * 1024;
 const LEVEL: i32 = 1;
 
 impl Agent {
-    pub(crate) async fn download_snapshot(&self, verb: DownloadSnapshot, act: &Act) -> Result<Done> {
+    pub(crate) async fn download_snapshot(
+        &self,
+        verb: DownloadSnapshot,
+        act: &Act,
+    ) -> Result<Done> {
         let storage = self.opened(&verb.repository).await?;
         let out = Chunks::new(act.out.clone());
-        if let Some(file) = self.backups(&verb.engine)?.download_file().filter(|_| !verb.is_sharded) {
-            let sink = Arc::new(OneFile { path: file.into(), out: Mutex::new(Some(out)), whole: Arc::default() });
+        if let Some(file) = self.backups(&verb.engine)?.download_file().filter(|_| !verb.is_sharded)
+        {
+            let sink = Arc::new(OneFile {
+                path: file.into(),
+                out: Mutex::new(Some(out)),
+                whole: Arc::default(),
+            });
             storage.get(&verb.snapshot, Arc::clone(&sink) as Arc<dyn Sink>, &act.progress).await?;
             return sink.finish();
         }
         let engine = Some(Arc::clone(self.engine(&verb.engine)?)).filter(|_| !verb.is_sharded);
         let archive = Arc::new(Archive::new(engine, out)?);
-        let got = storage.get(&verb.snapshot, Arc::clone(&archive) as Arc<dyn Sink>, &act.progress).await;
-        // Also dropped in that thread: an archive writes its end when it is dropped, which may block.
+        let got =
+            storage.get(&verb.snapshot, Arc::clone(&archive) as Arc<dyn Sink>, &act.progress).await;
+        // Also dropped in that thread: an archive writes its end when it is dropped, which may
+        // block.
         blocking(move || got.and_then(|()| archive.finish())).await
     }
 }
@@ -73,7 +85,9 @@ impl Write for Chunks {
             return Ok(());
         }
         let full = std::mem::replace(&mut self.buffer, Vec::with_capacity(CHUNK));
-        self.out.blocking_chunk(full).map_err(|e| io::Error::new(io::ErrorKind::BrokenPipe, e.message))
+        self.out
+            .blocking_chunk(full)
+            .map_err(|e| io::Error::new(io::ErrorKind::BrokenPipe, e.message))
     }
 }
 
@@ -94,7 +108,9 @@ impl OneFile {
     fn finish(&self) -> Result<Done> {
         match self.whole.load(Ordering::Acquire) {
             true => Ok(Done {}),
-            false => Err(Error::integrity(format!("the backup has no file {}", self.path.display()))),
+            false => {
+                Err(Error::integrity(format!("the backup has no file {}", self.path.display())))
+            }
         }
     }
 }
@@ -110,7 +126,11 @@ impl Sink for OneFile {
         Ok(())
     }
     fn file(&self, _: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let chunks = self.out.lock().take().ok_or_else(|| io::Error::other("the file to download exists twice"))?;
+        let chunks = self
+            .out
+            .lock()
+            .take()
+            .ok_or_else(|| io::Error::other("the file to download exists twice"))?;
         Ok(Box::new(OneFileWriter { chunks, whole: Arc::clone(&self.whole) }))
     }
 }
@@ -171,8 +191,8 @@ impl Shared {
     }
 }
 
-/// A tar archive of the restored directory. Several threads deliver files, but a tar is written one file at a time. So
-/// each thread waits for its turn and then streams, which needs no buffer.
+/// A tar archive of the restored directory. Several threads deliver files, but a tar is written one
+/// file at a time. So each thread waits for its turn and then streams, which needs no buffer.
 struct Archive {
     /// `None` keeps the paths of the snapshot.
     engine: Option<Arc<dyn Engine>>,
@@ -193,12 +213,22 @@ impl Archive {
     }
 
     fn restored(&self, captured: &Path) -> Option<PathBuf> {
-        let path = self.engine.as_ref().map_or(Some(captured.into()), |engine| engine.abilities().backups?.restored_path(captured));
+        let path = self.engine.as_ref().map_or(Some(captured.into()), |engine| {
+            engine.abilities().backups?.restored_path(captured)
+        });
         path.filter(|p| !p.as_os_str().is_empty())
     }
 
-    fn begin(&self, tar: &mut Tar, entry: &SnapshotEntry, kind: tar::EntryType, size: u64) -> io::Result<()> {
-        let path = self.restored(&entry.path).ok_or_else(|| io::Error::other("an entry was found that should have been skipped"))?;
+    fn begin(
+        &self,
+        tar: &mut Tar,
+        entry: &SnapshotEntry,
+        kind: tar::EntryType,
+        size: u64,
+    ) -> io::Result<()> {
+        let path = self
+            .restored(&entry.path)
+            .ok_or_else(|| io::Error::other("an entry was found that should have been skipped"))?;
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(kind);
         header.set_size(size);
@@ -227,13 +257,20 @@ impl Sink for Archive {
         self.shared.with(|tar| self.begin(tar, entry, tar::EntryType::Symlink, 0))
     }
     fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let SnapshotEntryKind::File { size } = entry.kind else { return Err(io::Error::other("no file")) };
+        let SnapshotEntryKind::File { size } = entry.kind else {
+            return Err(io::Error::other("no file"));
+        };
         let mut tar = self.shared.take()?;
         if let Err(e) = self.begin(&mut tar, entry, tar::EntryType::Regular, size) {
             self.shared.put(Turn::Broken);
             return Err(e);
         }
-        Ok(Box::new(ArchivedFile { tar: Some(tar), shared: Arc::clone(&self.shared), size, left: size }))
+        Ok(Box::new(ArchivedFile {
+            tar: Some(tar),
+            shared: Arc::clone(&self.shared),
+            size,
+            left: size,
+        }))
     }
 }
 
@@ -246,8 +283,12 @@ struct ArchivedFile {
 
 impl FileSink for ArchivedFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let tar = self.tar.as_mut().ok_or_else(|| io::Error::other("data was written after the end"))?;
-        self.left = self.left.checked_sub(bytes.len() as u64).ok_or_else(|| io::Error::other("a file is longer than expected"))?;
+        let tar =
+            self.tar.as_mut().ok_or_else(|| io::Error::other("data was written after the end"))?;
+        self.left = self
+            .left
+            .checked_sub(bytes.len() as u64)
+            .ok_or_else(|| io::Error::other("a file is longer than expected"))?;
         tar.get_mut().write_all(bytes)
     }
     fn finish(mut self: Box<Self>) -> io::Result<()> {

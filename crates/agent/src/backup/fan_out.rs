@@ -1,13 +1,15 @@
 //! Reads a source once for several storages.
 //!
-//! A thread reads the source and passes the data on to each storage's [`View`], which is a normal source for that
-//! storage. The data that the storages have not taken yet is limited, so the slowest storage sets the speed. A storage
-//! that fails is left out; if the source fails, all views fail.
+//! A thread reads the source and passes the data on to each storage's [`View`], which is a normal
+//! source for that storage. The data that the storages have not taken yet is limited, so the
+//! slowest storage sets the speed. A storage that fails is left out; if the source fails, all views
+//! fail.
 //!
-//! A storage that shares disk blocks with the data comes first: the other storages get the same bytes that it has kept.
+//! A storage that shares disk blocks with the data comes first: the other storages get the same
+//! bytes that it has kept.
 //!
-//! A storage that has an earlier backup only gets what has changed. If this is true of all of them, unchanged data is
-//! not even read.
+//! A storage that has an earlier backup only gets what has changed. If this is true of all of them,
+//! unchanged data is not even read.
 
 use crate::backup::pipe::{Budget, CHUNK, Meter, Pipe, TICK};
 use mainstay_drivers::{
@@ -49,10 +51,15 @@ pub(crate) struct FanOut {
 
 impl FanOut {
     /// Starts reading, and returns a view for each storage. Waits for a storage that keeps files.
-    pub fn start(source: Box<dyn Source>, storages: Vec<Storing>, progress: &Progress) -> Result<(FanOut, Vec<View>)> {
+    pub fn start(
+        source: Box<dyn Source>,
+        storages: Vec<Storing>,
+        progress: &Progress,
+    ) -> Result<(FanOut, Vec<View>)> {
         let everywhere = storages.iter().all(|s| s.base.is_some());
         let keeping = storages.iter().position(|s| s.keeps_files);
-        let lines: Vec<_> = storages.into_iter().map(|s| Arc::new(Line::new(s.base, progress))).collect();
+        let lines: Vec<_> =
+            storages.into_iter().map(|s| Arc::new(Line::new(s.base, progress))).collect();
         let keeping = keeping.map(|n| lines[n].clone());
         let expected = source.expected_bytes();
         let views = lines.iter().map(|line| View { line: line.clone(), expected }).collect();
@@ -60,7 +67,15 @@ impl FanOut {
         let told = failure.clone();
         let budget = Budget::new(AHEAD_BYTES);
         let progress = progress.clone();
-        let pump = Pump { source, lines: lines.clone(), keeping, everywhere, budget, progress, failure: told };
+        let pump = Pump {
+            source,
+            lines: lines.clone(),
+            keeping,
+            everywhere,
+            budget,
+            progress,
+            failure: told,
+        };
         let thread = thread::Builder::new().name("backup tee".into()).spawn(move || {
             leave_a_processor();
             pump.run();
@@ -108,7 +123,13 @@ struct Way {
 
 impl Line {
     fn new(base: Option<String>, progress: &Progress) -> Line {
-        Line { base, state: Mutex::default(), changed: Condvar::new(), meter: Arc::default(), progress: progress.clone() }
+        Line {
+            base,
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            meter: Arc::default(),
+            progress: progress.clone(),
+        }
     }
 
     fn is_closed(&self) -> bool {
@@ -178,7 +199,8 @@ impl Line {
         state.keeper.take()
     }
 
-    /// Waits a moment while too many entries are queued. `false` if it is time to check the other storages.
+    /// Waits a moment while too many entries are queued. `false` if it is time to check the other
+    /// storages.
     fn wait_for_space(&self) -> bool {
         let full = |s: &mut Way| !s.closed && s.entries.len() >= AHEAD_ENTRIES;
         let mut state = self.state.lock();
@@ -244,18 +266,22 @@ struct Lane {
 
 impl Pump {
     fn run(mut self) {
-        let outcome = catch_unwind(AssertUnwindSafe(|| self.drain())).unwrap_or_else(|_| Err(Error::internal("the source panicked")));
+        let outcome = catch_unwind(AssertUnwindSafe(|| self.drain()))
+            .unwrap_or_else(|_| Err(Error::internal("the source panicked")));
         if let Err(e) = &outcome {
             self.note(e);
         }
         let lines = std::mem::take(&mut self.lines);
-        // Releases the source before the result is known: a finished backup must not use the engine any more.
+        // Releases the source before the result is known: a finished backup must not use the engine
+        // any more.
         drop(self);
         lines.iter().for_each(|line| line.conclude(outcome.clone()));
     }
 
     fn drain(&mut self) -> Result<Facts> {
-        if let Some(keeper) = self.keeping.as_ref().and_then(|line| line.keeper(|| self.progress.is_cancelled())) {
+        if let Some(keeper) =
+            self.keeping.as_ref().and_then(|line| line.keeper(|| self.progress.is_cancelled()))
+        {
             self.source.offer(keeper);
         }
         while let Some(entry) = self.source.next() {
@@ -286,11 +312,15 @@ impl Pump {
 
     fn pass_on(&self, entry: Entry) -> Result<()> {
         let Entry { path, mode, mtime, kind } = entry;
-        let to = |line: &Line, kind, pipe| line.offer(Entry { path: path.clone(), mode, mtime, kind }, pipe);
+        let to = |line: &Line, kind, pipe| {
+            line.offer(Entry { path: path.clone(), mode, mtime, kind }, pipe)
+        };
         match kind {
             EntryKind::Dir => self.lines.iter().for_each(|line| to(line, EntryKind::Dir, None)),
             EntryKind::Symlink { target } => {
-                self.lines.iter().for_each(|line| to(line, EntryKind::Symlink { target: target.clone() }, None));
+                self.lines
+                    .iter()
+                    .for_each(|line| to(line, EntryKind::Symlink { target: target.clone() }, None));
             }
             EntryKind::File { size, may_vanish, open, keep } => {
                 let mut lanes = vec![];
@@ -298,11 +328,16 @@ impl Pump {
                     let pipe = Pipe::new(&line.meter, &self.progress);
                     let keep = self.kept_by(line, &keep);
                     let spared = !self.everywhere && keep == Keep::Whole;
-                    to(line, EntryKind::File { size, may_vanish, open: pipe.clone().opener(), keep }, Some(Arc::downgrade(&pipe)));
+                    to(
+                        line,
+                        EntryKind::File { size, may_vanish, open: pipe.clone().opener(), keep },
+                        Some(Arc::downgrade(&pipe)),
+                    );
                     lanes.push(Lane { pipe, spared });
                 }
                 let sent = self.send(open, &lanes);
-                let verdict = sent.as_ref().map_or_else(|e| self.excuse(&path, may_vanish, e), |()| Ok(()));
+                let verdict =
+                    sent.as_ref().map_or_else(|e| self.excuse(&path, may_vanish, e), |()| Ok(()));
                 // Recorded before the storages see it, so that it does not count as their error.
                 if let Err(e) = &verdict {
                     self.note(e);
@@ -314,8 +349,9 @@ impl Pump {
         self.going_on()
     }
 
-    /// What this storage takes over from its earlier backup. Only whole files if another storage needs all bytes: bytes
-    /// that are read again may differ in ways that do not matter to the engine, but to the file's checksum.
+    /// What this storage takes over from its earlier backup. Only whole files if another storage
+    /// needs all bytes: bytes that are read again may differ in ways that do not matter to the
+    /// engine, but to the file's checksum.
     fn kept_by(&self, line: &Line, keep: &Keep) -> Keep {
         match line.base.is_some() && (self.everywhere || *keep == Keep::Whole) {
             true => keep.clone(),
@@ -345,7 +381,10 @@ impl Pump {
         self.going_on()?;
         match may_vanish && e.kind() == io::ErrorKind::NotFound {
             true => Ok(()),
-            false => Err(Error::failed(ErrorCode::SourceUnreadable, format!("reading {} for the backup: {e}", path.display()))),
+            false => Err(Error::failed(
+                ErrorCode::SourceUnreadable,
+                format!("reading {} for the backup: {e}", path.display()),
+            )),
         }
     }
 }

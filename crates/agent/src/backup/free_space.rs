@@ -1,16 +1,17 @@
-//! Checks before a backup whether a storage has enough free space. Otherwise a backup would load the database for
-//! nothing and fill the storage.
+//! Checks before a backup whether a storage has enough free space. Otherwise a backup would load
+//! the database for nothing and fill the storage.
 //!
-//! The estimate is deliberately low. A storage that turns out to be too small refuses a write, but one that is skipped
-//! by mistake has no backup.
+//! The estimate is deliberately low. A storage that turns out to be too small refuses a write, but
+//! one that is skipped by mistake has no backup.
 
 use mainstay_model::{Error, ErrorCode, Kind};
 
 /// Free space that is always needed: for the repository's own files, and for other writers.
 const FLOOR: u64 = 64 << 20;
 
-/// `expected` is estimated from earlier backups, `data` is the size of the data. The first backup needs half of the
-/// data's size, as it is compressed, or nothing if files are kept by sharing disk blocks.
+/// `expected` is estimated from earlier backups, `data` is the size of the data. The first backup
+/// needs half of the data's size, as it is compressed, or nothing if files are kept by sharing disk
+/// blocks.
 pub(crate) fn needed(expected: Option<u64>, data: u64, keeps_files: bool) -> u64 {
     let first = if keeps_files { 0 } else { data / 2 };
     expected.unwrap_or(first).saturating_add(FLOOR)
@@ -42,7 +43,11 @@ mod tests {
             (Some(10), 1000, false, 74),
             (Some(10), 1000, true, 74),
         ] {
-            assert_eq!(needed(expected.map(|n| n * MIB), data * MIB, keeps_files), wanted * MIB, "{expected:?} {data} {keeps_files}");
+            assert_eq!(
+                needed(expected.map(|n| n * MIB), data * MIB, keeps_files),
+                wanted * MIB,
+                "{expected:?} {data} {keeps_files}"
+            );
         }
         assert_eq!(needed(Some(u64::MAX), 0, false), u64::MAX);
     }
@@ -52,6 +57,10 @@ mod tests {
         let e = full("cloud", 10 << 20, (70 << 20) + 1);
         assert!(!e.is_transient());
         assert!(e.kind == Kind::NoSpace);
-        assert!(e.message.starts_with("storage cloud has 10 MiB free, but at least 71 MiB are needed"), "{}", e.message);
+        assert!(
+            e.message.starts_with("storage cloud has 10 MiB free, but at least 71 MiB are needed"),
+            "{}",
+            e.message
+        );
     }
 }

@@ -1,10 +1,11 @@
 //! Synchronizes the captures of a group, so that all are of the same point in time.
 //!
-//! Each capture first does everything that takes long. When all members have arrived at the barrier, writes are stopped
-//! on all of them. Then each capture sets its point in time, and writes continue. No backup is published before that.
+//! Each capture first does everything that takes long. When all members have arrived at the
+//! barrier, writes are stopped on all of them. Then each capture sets its point in time, and writes
+//! continue. No backup is published before that.
 //!
-//! If anything goes wrong, all members fail, and the next attempt uses a new barrier. If the agent stops in the
-//! meantime, the engines allow writes again by themselves.
+//! If anything goes wrong, all members fail, and the next attempt uses a new barrier. If the agent
+//! stops in the meantime, the engines allow writes again by themselves.
 
 use async_trait::async_trait;
 use futures::future::join_all;
@@ -88,7 +89,12 @@ enum Phase {
 
 impl Barriers {
     /// Adds a member. It leaves when the returned value is dropped.
-    pub fn join(&self, barrier: &GroupBarrier, writers: Arc<dyn Writers>, progress: &Progress) -> Arc<Member> {
+    pub fn join(
+        &self,
+        barrier: &GroupBarrier,
+        writers: Arc<dyn Writers>,
+        progress: &Progress,
+    ) -> Arc<Member> {
         let mut all = self.0.lock();
         all.retain(|_, m| m.strong_count() > 0);
         let open = all.get(&barrier.id).and_then(Weak::upgrade).filter(|m| m.is_open());
@@ -101,7 +107,13 @@ impl Barriers {
 
 impl Barrier {
     fn new(barrier: &GroupBarrier) -> Barrier {
-        let state = State { phase: Phase::Gathering, members: vec![], came: 0, passed: 0, begun: Instant::now() };
+        let state = State {
+            phase: Phase::Gathering,
+            members: vec![],
+            came: 0,
+            passed: 0,
+            begun: Instant::now(),
+        };
         Barrier {
             plan: barrier.clone(),
             handle: Handle::current(),
@@ -138,7 +150,9 @@ impl Barrier {
         let members = self.state.lock().members.clone();
         let mut holds = vec![];
         let led = self.hold_and_open(members, &mut holds).await;
-        for e in join_all(holds.into_iter().map(Held::release)).await.into_iter().filter_map(Result::err) {
+        for e in
+            join_all(holds.into_iter().map(Held::release)).await.into_iter().filter_map(Result::err)
+        {
             tracing::warn!("a pause of writes was not ended and will end by itself: {e}");
         }
         match led {
@@ -147,9 +161,14 @@ impl Barrier {
         }
     }
 
-    async fn hold_and_open(&self, members: Vec<Arc<dyn Writers>>, holds: &mut Vec<Box<dyn Held>>) -> Result<()> {
+    async fn hold_and_open(
+        &self,
+        members: Vec<Arc<dyn Writers>>,
+        holds: &mut Vec<Box<dyn Held>>,
+    ) -> Result<()> {
         let at_most = Duration::from_millis(self.plan.hold_ms);
-        let (one_by_one, at_once): (Vec<_>, Vec<_>) = members.into_iter().partition(|writers| writers.waits_for_transactions());
+        let (one_by_one, at_once): (Vec<_>, Vec<_>) =
+            members.into_iter().partition(|writers| writers.waits_for_transactions());
         for writers in one_by_one {
             holds.push(writers.hold(at_most).await?);
         }
@@ -160,7 +179,9 @@ impl Barrier {
         failure.map_or(Ok(()), Err)?;
         self.open()?;
         if tokio::time::timeout(at_most, self.finished.notified()).await.is_err() {
-            let sentence = format!("the group backup was not ready within {at_most:?}, the maximum time for which writes are paused");
+            let sentence = format!(
+                "the group backup was not ready within {at_most:?}, the maximum time for which writes are paused"
+            );
             return Err(Error::unavailable(ErrorCode::HoldTooShort, sentence));
         }
         if let Phase::Bad(e) = self.state.lock().phase.clone() {
@@ -184,7 +205,9 @@ impl Barrier {
 /// An error if the engine does not support group backups.
 pub(crate) fn able(engine: &dyn Engine) -> Result<&dyn mainstay_drivers::engine::Consistency> {
     let title = engine.info().title;
-    engine.abilities().consistency.ok_or_else(|| Error::conflict(ErrorCode::NoGroup, format!("{title} does not support group backups")))
+    engine.abilities().consistency.ok_or_else(|| {
+        Error::conflict(ErrorCode::NoGroup, format!("{title} does not support group backups"))
+    })
 }
 
 /// One capture of a group.
@@ -213,7 +236,10 @@ impl Member {
                     return Err(self.incomplete());
                 }
                 _ if self.progress.is_cancelled() => {
-                    return Err(Error::conflict(ErrorCode::Cancelled, "it was cancelled before all members of the group were ready"));
+                    return Err(Error::conflict(
+                        ErrorCode::Cancelled,
+                        "it was cancelled before all members of the group were ready",
+                    ));
                 }
                 _ => {}
             }
@@ -234,12 +260,16 @@ impl Member {
 
     fn is_late(&self, state: &State) -> bool {
         let plan = &self.shared.plan;
-        state.members.len() < plan.members && state.begun.elapsed() > Duration::from_millis(plan.gather_ms)
+        state.members.len() < plan.members
+            && state.begun.elapsed() > Duration::from_millis(plan.gather_ms)
     }
 
     fn incomplete(&self) -> Error {
         let GroupBarrier { members, gather_ms, .. } = &self.shared.plan;
-        let sentence = format!("not all {members} members of the group started their backup within {} s", gather_ms / 1000);
+        let sentence = format!(
+            "not all {members} members of the group started their backup within {} s",
+            gather_ms / 1000
+        );
         Error::failed(ErrorCode::GroupIncomplete, sentence)
     }
 }
@@ -248,7 +278,8 @@ impl Gate for Member {
     fn pass(&self) -> Result<()> {
         let mut state = self.shared.state.lock();
         state.came += 1;
-        let lead = state.came == self.shared.plan.members && matches!(state.phase, Phase::Gathering);
+        let lead =
+            state.came == self.shared.plan.members && matches!(state.phase, Phase::Gathering);
         if lead {
             state.phase = Phase::Holding;
         }

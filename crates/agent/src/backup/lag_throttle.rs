@@ -1,8 +1,8 @@
 //! Pauses a backup while the replica that it reads from is too far behind its primary.
 //!
-//! The lag counts in bytes, and in seconds if the engine reports them. An unknown lag changes nothing. If a pause takes
-//! too long, reading from this replica is given up, and the backup reads from another node. Streams are not paused, as
-//! engines disconnect a slow reader.
+//! The lag counts in bytes, and in seconds if the engine reports them. An unknown lag changes
+//! nothing. If a pause takes too long, reading from this replica is given up, and the backup reads
+//! from another node. Streams are not paused, as engines disconnect a slow reader.
 
 #[cfg(test)]
 mod tests;
@@ -34,7 +34,10 @@ struct Lag {
 impl Lag {
     fn of(replica: &Observed, primary: &Observed) -> Lag {
         let positions = replica.position.as_ref().zip(primary.position.as_ref());
-        Lag { bytes: positions.and_then(|(r, p)| r.behind(p)).or(replica.lag_bytes), seconds: replica.lag_seconds }
+        Lag {
+            bytes: positions.and_then(|(r, p)| r.behind(p)).or(replica.lag_bytes),
+            seconds: replica.lag_seconds,
+        }
     }
 
     fn is_over(&self, bytes: u64, seconds: f64) -> bool {
@@ -109,8 +112,18 @@ struct State {
 
 impl LagThrottle {
     pub fn new(limits: &LagLimits, name: &str, progress: &Progress) -> LagThrottle {
-        let rule = LagRule { limits: limits.clone(), name: name.to_owned(), since: None, last: Lag::default() };
-        LagThrottle { rule: Mutex::new(rule), state: Mutex::default(), changed: Condvar::new(), progress: progress.clone() }
+        let rule = LagRule {
+            limits: limits.clone(),
+            name: name.to_owned(),
+            since: None,
+            last: Lag::default(),
+        };
+        LagThrottle {
+            rule: Mutex::new(rule),
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            progress: progress.clone(),
+        }
     }
 
     pub fn check(&self, (replica, primary): (Observed, Observed)) {
@@ -172,7 +185,12 @@ impl Source for Throttled {
         Some(entry.map(|entry| {
             let kind = match entry.kind {
                 EntryKind::File { size: size @ Some(_), may_vanish, open, keep } => {
-                    EntryKind::File { size, may_vanish, open: throttled(open, self.throttle.clone()), keep }
+                    EntryKind::File {
+                        size,
+                        may_vanish,
+                        open: throttled(open, self.throttle.clone()),
+                        keep,
+                    }
                 }
                 other => other,
             };

@@ -1,6 +1,8 @@
-//! The highest generation that has made a backup. A control plane that knows only lower ones has lost the records of backups.
+//! The highest generation that has made a backup. A control plane that knows only lower ones has
+//! lost the records of backups.
 //!
-//! The generation is not stored in a node's record, because writing that record needs the node's lock.
+//! The generation is not stored in a node's record, because writing that record needs the node's
+//! lock.
 
 use crate::host::files::{blocking, read_json, write_json};
 use std::path::PathBuf;

@@ -14,9 +14,18 @@ struct Pinned {
     users: Vec<DbUser>,
 }
 
-pub(crate) fn with_plan(source: Box<dyn Source>, plan: &NodePlan, packages: BTreeMap<String, Vec<String>>) -> Box<dyn Source> {
+pub(crate) fn with_plan(
+    source: Box<dyn Source>,
+    plan: &NodePlan,
+    packages: BTreeMap<String, Vec<String>>,
+) -> Box<dyn Source> {
     let users = plan.accounts.users.iter().map(|account| account.user.clone()).collect();
-    Box::new(Pinned { source, builds: build::ids(&plan.version).into_iter().map(String::from).collect(), packages, users })
+    Box::new(Pinned {
+        source,
+        builds: build::ids(&plan.version).into_iter().map(String::from).collect(),
+        packages,
+        users,
+    })
 }
 
 impl Source for Pinned {
@@ -24,7 +33,12 @@ impl Source for Pinned {
         self.source.next()
     }
     fn finish(&mut self) -> Result<Facts> {
-        Ok(Facts { builds: self.builds.clone(), packages: self.packages.clone(), users: self.users.clone(), ..self.source.finish()? })
+        Ok(Facts {
+            builds: self.builds.clone(),
+            packages: self.packages.clone(),
+            users: self.users.clone(),
+            ..self.source.finish()?
+        })
     }
     fn expected_bytes(&self) -> Option<u64> {
         self.source.expected_bytes()

@@ -1,5 +1,5 @@
-//! Passes the bytes of a file from the thread that reads it to the one that stores it. The buffered data is limited by
-//! a [`Budget`], which several pipes can share.
+//! Passes the bytes of a file from the thread that reads it to the one that stores it. The buffered
+//! data is limited by a [`Budget`], which several pipes can share.
 
 use mainstay_drivers::{progress::Progress, storage::Opener};
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -27,7 +27,8 @@ impl Budget {
         Arc::new(Budget { used: Mutex::default(), freed: Condvar::new(), limit })
     }
 
-    /// Reserves buffer space. `None` if there is none within a tick. An empty buffer always has space.
+    /// Reserves buffer space. `None` if there is none within a tick. An empty buffer always has
+    /// space.
     fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Lease> {
         let full = |used: &mut usize| *used > 0 && *used + bytes > self.limit;
         let mut used = self.used.lock();
@@ -121,7 +122,12 @@ struct State {
 
 impl Pipe {
     pub fn new(meter: &Arc<Meter>, progress: &Progress) -> Arc<Pipe> {
-        Arc::new(Pipe { state: Mutex::default(), changed: Condvar::new(), meter: meter.clone(), progress: progress.clone() })
+        Arc::new(Pipe {
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            meter: meter.clone(),
+            progress: progress.clone(),
+        })
     }
 
     /// The file was opened.
@@ -151,7 +157,9 @@ impl Pipe {
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
-        state.end.get_or_insert_with(|| Err((io::ErrorKind::BrokenPipe, "it is no longer being sent".into())));
+        state.end.get_or_insert_with(|| {
+            Err((io::ErrorKind::BrokenPipe, "it is no longer being sent".into()))
+        });
         let left = std::mem::take(&mut state.chunks);
         drop(state);
         self.meter.taken(left.len());
@@ -169,7 +177,9 @@ impl Pipe {
             let there = reader.pipe.wait(|s| s.open || s.end.is_some())?;
             let broken = there.end.clone().and_then(Result::err).filter(|_| !there.open);
             drop(there);
-            broken.map_or(Ok(Box::new(reader) as Box<dyn Read + Send>), |(kind, why)| Err(io::Error::new(kind, why)))
+            broken.map_or(Ok(Box::new(reader) as Box<dyn Read + Send>), |(kind, why)| {
+                Err(io::Error::new(kind, why))
+            })
         })
     }
 
@@ -286,7 +296,10 @@ mod tests {
         pipe.end(Err(&io::Error::other("the disk went bad")));
         let mut good = [0; 4];
         reader.read_exact(&mut good).unwrap();
-        assert_eq!((&good, reader.read(&mut [0; 1]).unwrap_err().to_string()), (b"good", "the disk went bad".to_string()));
+        assert_eq!(
+            (&good, reader.read(&mut [0; 1]).unwrap_err().to_string()),
+            (b"good", "the disk went bad".to_string())
+        );
         let waits = Pipe::new(&meter, &progress);
         progress.cancel();
         assert!(waits.opener()().is_err());

@@ -1,4 +1,5 @@
-//! Captures a sharded cluster: reads all its primaries at one point in time, and joins them into one source with a directory per shard.
+//! Captures a sharded cluster: reads all its primaries at one point in time, and joins them into
+//! one source with a directory per shard.
 
 use crate::{
     agent::{Act, Agent},
@@ -30,7 +31,11 @@ const HOLD_MS: u64 = 10_000;
 
 impl Agent {
     /// All captures begin at once, as each waits for the others. They are read one after the other.
-    pub(super) async fn capture_shards(&self, verb: &Capture, act: &Act) -> Result<Box<dyn Source>> {
+    pub(super) async fn capture_shards(
+        &self,
+        verb: &Capture,
+        act: &Act,
+    ) -> Result<Box<dyn Source>> {
         let own = || GroupBarrier {
             id: format!("{}/{}", verb.label.backup, rand::random::<u64>()),
             members: verb.shards.len(),
@@ -39,24 +44,49 @@ impl Agent {
         };
         let barrier = verb.barrier.clone().unwrap_or_else(own);
         let mut local = vec![];
-        let mut all = Shards { parts: VecDeque::new(), done: vec![], mtime: Some((self.parts.clock)()), reading: Progress::default() };
+        let mut all = Shards {
+            parts: VecDeque::new(),
+            done: vec![],
+            mtime: Some((self.parts.clock)()),
+            reading: Progress::default(),
+        };
         for shard in &verb.shards {
             let (source, refusal) = match &shard.host {
                 Some(host) => {
                     let ShardSource { plan, .. } = shard;
                     let node = plan.id.clone();
                     let password = plan.accounts.replication.clone();
-                    let copy = CopyNode { node, password, barrier: Some(barrier.clone()), lent: None, compress: true };
+                    let copy = CopyNode {
+                        node,
+                        password,
+                        barrier: Some(barrier.clone()),
+                        lent: None,
+                        compress: true,
+                    };
                     receive(&self.peer(host, &plan.name)?, &copy, &all.reading).await?
                 }
                 None => {
-                    let source = self.member_source(&self.running_node(&shard.plan).await?, &barrier, None, act).await?;
+                    let source = self
+                        .member_source(&self.running_node(&shard.plan).await?, &barrier, None, act)
+                        .await?;
                     let (send, messages) = sync_channel(1);
-                    local.push((source, Arc::new(move |message| send.send(message).map_err(io::Error::other)) as Sender));
-                    (Received::new(move || messages.recv().ok(), None, None, &all.reading), Refusal::default())
+                    local.push((
+                        source,
+                        Arc::new(move |message| send.send(message).map_err(io::Error::other))
+                            as Sender,
+                    ));
+                    (
+                        Received::new(move || messages.recv().ok(), None, None, &all.reading),
+                        Refusal::default(),
+                    )
                 }
             };
-            all.parts.push_back(Part { number: shard.number, source, refusal, ahead: VecDeque::new() });
+            all.parts.push_back(Part {
+                number: shard.number,
+                source,
+                refusal,
+                ahead: VecDeque::new(),
+            });
         }
         for (source, send) in local {
             std::thread::spawn(move || send_source(source, &send));
@@ -76,7 +106,12 @@ struct Part {
 impl Part {
     /// Takes its directory and its first entry, and opens that.
     fn begin(&mut self, mtime: Time) -> Result<()> {
-        self.ahead.push_back(Entry { path: PathBuf::new(), mode: 0o700, mtime, kind: EntryKind::Dir });
+        self.ahead.push_back(Entry {
+            path: PathBuf::new(),
+            mode: 0o700,
+            mtime,
+            kind: EntryKind::Dir,
+        });
         let Some(mut first) = self.source.next().transpose()? else { return Ok(()) };
         if let EntryKind::File { size, may_vanish, open, keep } = first.kind {
             let reader = open()?;
@@ -110,14 +145,23 @@ impl Shards {
             Some(part.refusal.lock().take().unwrap_or(e).context(format!("shard {}", part.number)))
         };
         let all = self.parts.iter_mut().filter_map(failure);
-        all.reduce(|all, next| Error { message: format!("{}; {}", all.message, next.message), ..all }).map_or(Ok(()), Err)
+        all.reduce(|all, next| Error {
+            message: format!("{}; {}", all.message, next.message),
+            ..all
+        })
+        .map_or(Ok(()), Err)
     }
 
     fn next_entry(&mut self) -> Result<Option<Entry>> {
         self.mtime.take().map_or(Ok(()), |mtime| self.begin(mtime))?;
         while let Some(part) = self.parts.front_mut() {
-            if let Some(entry) = part.ahead.pop_front().map(Ok).or_else(|| part.source.next()).transpose()? {
-                let path = Path::new(&ShardFacts::directory(part.number)).components().chain(entry.path.components()).collect();
+            if let Some(entry) =
+                part.ahead.pop_front().map(Ok).or_else(|| part.source.next()).transpose()?
+            {
+                let path = Path::new(&ShardFacts::directory(part.number))
+                    .components()
+                    .chain(entry.path.components())
+                    .collect();
                 return Ok(Some(Entry { path, ..entry }));
             }
             self.done.push(ShardFacts { number: part.number, facts: part.source.finish()? });
@@ -130,7 +174,9 @@ impl Shards {
 impl Source for Shards {
     fn next(&mut self) -> Option<Result<Entry>> {
         let entry = self.next_entry();
-        entry.map_err(|e| self.parts.iter().find_map(|part| part.refusal.lock().take()).unwrap_or(e)).transpose()
+        entry
+            .map_err(|e| self.parts.iter().find_map(|part| part.refusal.lock().take()).unwrap_or(e))
+            .transpose()
     }
 
     fn finish(&mut self) -> Result<Facts> {
@@ -149,20 +195,30 @@ impl Source for Shards {
 fn whole(shards: Vec<ShardFacts>) -> Result<Facts> {
     let slots: Vec<HashSlots> = shards.iter().map(ShardFacts::slots).collect();
     let Some(first) = shards.first().filter(|_| HashSlots::is_partition(slots.iter())) else {
-        let sentence =
-            "the shards do not have every slot exactly once, so the backup would not have all keys; see `mainstay cluster shards`";
+        let sentence = "the shards do not have every slot exactly once, so the backup would not have all keys; see `mainstay cluster shards`";
         return Err(Error::unavailable(ErrorCode::ShardsMissing, sentence));
     };
     let Facts { engine, engine_version, tools, role, .. } = first.facts.clone();
     let mut facts = Facts { engine, engine_version, tools, role, ..Facts::default() };
     for shard in &shards {
-        shard.facts.exact.iter().for_each(|(name, count)| *facts.exact.entry(name.clone()).or_default() += count);
-        shard.facts.estimates.iter().for_each(|(name, count)| *facts.estimates.entry(name.clone()).or_default() += count);
+        shard
+            .facts
+            .exact
+            .iter()
+            .for_each(|(name, count)| *facts.exact.entry(name.clone()).or_default() += count);
+        shard
+            .facts
+            .estimates
+            .iter()
+            .for_each(|(name, count)| *facts.estimates.entry(name.clone()).or_default() += count);
     }
-    facts
-        .exact
-        .retain(|name, _| shards.iter().all(|shard| shard.facts.exact.contains_key(name) || !shard.facts.estimates.contains_key(name)));
-    facts.node = shards.iter().map(|shard| shard.facts.node.as_str()).collect::<Vec<_>>().join(", ");
+    facts.exact.retain(|name, _| {
+        shards.iter().all(|shard| {
+            shard.facts.exact.contains_key(name) || !shard.facts.estimates.contains_key(name)
+        })
+    });
+    facts.node =
+        shards.iter().map(|shard| shard.facts.node.as_str()).collect::<Vec<_>>().join(", ");
     facts.memory_bytes = shards.iter().map(|shard| shard.facts.memory_bytes).sum();
     facts.as_of = shards.iter().filter_map(|shard| shard.facts.as_of).min();
     Ok(Facts { shards, ..facts })
@@ -173,14 +229,29 @@ mod tests {
     use super::*;
 
     fn shard(number: u32, slots: &str, keys: u64) -> ShardFacts {
-        ShardFacts { number, facts: Facts { slots: slots.parse().ok(), exact: [("keys".into(), keys)].into(), ..Facts::default() } }
+        ShardFacts {
+            number,
+            facts: Facts {
+                slots: slots.parse().ok(),
+                exact: [("keys".into(), keys)].into(),
+                ..Facts::default()
+            },
+        }
     }
 
     #[test]
     fn a_backup_of_shards_has_every_slot_once() {
-        assert_eq!(whole(vec![shard(1, "0-99", 2), shard(2, "100-16383", 3), shard(3, "", 0)]).unwrap().exact["keys"], 5);
+        assert_eq!(
+            whole(vec![shard(1, "0-99", 2), shard(2, "100-16383", 3), shard(3, "", 0)])
+                .unwrap()
+                .exact["keys"],
+            5
+        );
         for second in ["101-16383", "99-16383"] {
-            assert_eq!(whole(vec![shard(1, "0-99", 2), shard(2, second, 3)]).unwrap_err().code, ErrorCode::ShardsMissing);
+            assert_eq!(
+                whole(vec![shard(1, "0-99", 2), shard(2, second, 3)]).unwrap_err().code,
+                ErrorCode::ShardsMissing
+            );
         }
     }
 }

@@ -1,13 +1,16 @@
 //! Copies a snapshot from one storage to another, which may have another format.
 //!
-//! The first storage writes to a [`Sink`], the second one reads from a [`Source`], and a pipe connects them for each
-//! file ([`Relay`]). All data is verified when it is read and again after it was written. The copy is published only
-//! after both sides have succeeded.
+//! The first storage writes to a [`Sink`], the second one reads from a [`Source`], and a pipe
+//! connects them for each file ([`Relay`]). All data is verified when it is read and again after it
+//! was written. The copy is published only after both sides have succeeded.
 
 use crate::backup::pipe::{Budget, Meter, Pipe, TICK};
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Entry, EntryKind, FileSink, Keep, Sink, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Storage, Stored},
+    storage::{
+        Entry, EntryKind, FileSink, Keep, Sink, SnapshotEntry, SnapshotEntryKind, SnapshotLabel,
+        Source, Storage, Stored,
+    },
 };
 use mainstay_model::{BackupId, Error, ErrorCode, Result, backup::Facts};
 use parking_lot::{Condvar, Mutex};
@@ -26,9 +29,9 @@ const BETWEEN: usize = 2 << 20;
 /// How many files may be delivered before they are needed.
 const AHEAD: usize = 64;
 
-/// Stores `snapshot` of `from` in `to`, with the same label and the same files. Returns the existing copy if there is
-/// one. A copy of another point in time with the same backup ID is replaced: it was never recorded, as the reply was
-/// lost and the backup was made again.
+/// Stores `snapshot` of `from` in `to`, with the same label and the same files. Returns the
+/// existing copy if there is one. A copy of another point in time with the same backup ID is
+/// replaced: it was never recorded, as the reply was lost and the backup was made again.
 pub(crate) async fn copy(
     from: &Arc<dyn Storage>,
     snapshot: &str,
@@ -38,7 +41,10 @@ pub(crate) async fn copy(
 ) -> Result<Stored> {
     let (label, facts) = from.facts(snapshot).await?;
     if &label.backup != backup {
-        return Err(Error::integrity(format!("snapshot {snapshot} belongs to backup {}, not to {backup}", label.backup)));
+        return Err(Error::integrity(format!(
+            "snapshot {snapshot} belongs to backup {}, not to {backup}",
+            label.backup
+        )));
     }
     if let Some(old) = to.list().await?.into_iter().find(|s| &s.label.backup == backup) {
         if to.facts(&old.id).await?.1 == facts {
@@ -60,7 +66,10 @@ pub(crate) async fn copy_as(
 ) -> Result<Stored> {
     let relay = Arc::new(Relay::new(progress));
     let entries = from.entries(snapshot).await?;
-    let bytes = entries.iter().map(|e| if let SnapshotEntryKind::File { size } = e.kind { size } else { 0 }).sum();
+    let bytes = entries
+        .iter()
+        .map(|e| if let SnapshotEntryKind::File { size } = e.kind { size } else { 0 })
+        .sum();
     let source = Given { entries: entries.into_iter(), bytes, facts, relay: relay.clone() };
     stream(from, snapshot, to, label, relay, source, progress).await
 }
@@ -209,7 +218,12 @@ impl Sink for Relay {
     fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
         let pipe = self.give(&entry.path)?;
         pipe.open();
-        Ok(Box::new(Into { pipe, budget: Budget::new(BETWEEN), progress: self.progress.clone(), whole: false }))
+        Ok(Box::new(Into {
+            pipe,
+            budget: Budget::new(BETWEEN),
+            progress: self.progress.clone(),
+            whole: false,
+        }))
     }
 }
 
@@ -259,9 +273,12 @@ impl Source for Given {
         let kind = match kind {
             SnapshotEntryKind::Dir => EntryKind::Dir,
             SnapshotEntryKind::Symlink { target } => EntryKind::Symlink { target },
-            SnapshotEntryKind::File { size } => {
-                EntryKind::File { size: Some(size), may_vanish: false, open: self.relay.ask(&path).opener(), keep: Keep::Nothing }
-            }
+            SnapshotEntryKind::File { size } => EntryKind::File {
+                size: Some(size),
+                may_vanish: false,
+                open: self.relay.ask(&path).opener(),
+                keep: Keep::Nothing,
+            },
         };
         Some(Ok(Entry { path, mode, mtime, kind }))
     }
@@ -272,7 +289,9 @@ impl Source for Given {
         loop {
             match &*outcome {
                 Some(given) => return given.clone().map(|()| self.facts.clone()),
-                None if self.relay.progress.is_cancelled() => return Err(Error::conflict(ErrorCode::Cancelled, "the copy was cancelled")),
+                None if self.relay.progress.is_cancelled() => {
+                    return Err(Error::conflict(ErrorCode::Cancelled, "the copy was cancelled"));
+                }
                 None => _ = self.relay.ended.wait_for(&mut outcome, TICK),
             }
         }
@@ -288,7 +307,10 @@ pub(crate) struct Unread;
 
 impl Source for Unread {
     fn next(&mut self) -> Option<Result<Entry>> {
-        Some(Err(Error::conflict(ErrorCode::SnapshotGone, "the snapshot was deleted while it was read")))
+        Some(Err(Error::conflict(
+            ErrorCode::SnapshotGone,
+            "the snapshot was deleted while it was read",
+        )))
     }
     fn finish(&mut self) -> Result<Facts> {
         Err(Error::conflict(ErrorCode::SnapshotGone, "the snapshot was deleted while it was read"))

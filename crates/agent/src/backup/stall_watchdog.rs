@@ -1,9 +1,9 @@
-//! Detects whether a backup with a single storage is stuck. (Several storages have buffers in between, which detect
-//! this; a single storage reads the source directly.)
+//! Detects whether a backup with a single storage is stuck. (Several storages have buffers in
+//! between, which detect this; a single storage reads the source directly.)
 //!
-//! A storage that waits for the source is inside a call to it. If it is not, although it has an unfinished file or
-//! could ask for the next one, it is not taking data. Before its first call and after the end of the source it has
-//! other work, for which the limit is longer.
+//! A storage that waits for the source is inside a call to it. If it is not, although it has an
+//! unfinished file or could ask for the next one, it is not taking data. Before its first call and
+//! after the end of the source it has other work, for which the limit is longer.
 
 use mainstay_drivers::storage::{Entry, EntryKind, Keeper, Opener, Source};
 use mainstay_model::{Error, ErrorCode, Result, backup::Facts};
@@ -93,16 +93,22 @@ pub(crate) struct Watched {
 impl Source for Watched {
     fn next(&mut self) -> Option<Result<Entry>> {
         if self.watchdog.is_closed() {
-            return Some(Err(Error::failed(ErrorCode::Cancelled, "cancelled before it finished; no backup was stored")));
+            return Some(Err(Error::failed(
+                ErrorCode::Cancelled,
+                "cancelled before it finished; no backup was stored",
+            )));
         }
         self.watchdog.note(|state| state.asking += 1);
         let entry = self.source.next();
         self.watchdog.note(|state| state.asking -= 1);
         Some(entry?.map(|entry| {
             let kind = match entry.kind {
-                EntryKind::File { size, may_vanish, open, keep } => {
-                    EntryKind::File { size, may_vanish, open: watched(open, HeldFile::new(&self.watchdog)), keep }
-                }
+                EntryKind::File { size, may_vanish, open, keep } => EntryKind::File {
+                    size,
+                    may_vanish,
+                    open: watched(open, HeldFile::new(&self.watchdog)),
+                    keep,
+                },
                 other => other,
             };
             Entry { kind, ..entry }
@@ -112,7 +118,10 @@ impl Source for Watched {
     fn finish(&mut self) -> Result<Facts> {
         self.watchdog.note(|state| state.ended = true);
         if self.watchdog.is_closed() {
-            return Err(Error::failed(ErrorCode::Cancelled, "cancelled before it finished; no backup was stored"));
+            return Err(Error::failed(
+                ErrorCode::Cancelled,
+                "cancelled before it finished; no backup was stored",
+            ));
         }
         self.source.finish()
     }
@@ -180,7 +189,9 @@ mod tests {
             let n = self.0;
             let open: Opener = Box::new(move || Ok(Box::new(Slow(if n == 2 { 3 } else { 0 }))));
             let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-            (n < 3).then(|| Ok(Entry { path: format!("f{n}").into(), mode: 0o600, mtime: Time(0), kind }))
+            (n < 3).then(|| {
+                Ok(Entry { path: format!("f{n}").into(), mode: 0o600, mtime: Time(0), kind })
+            })
         }
         fn finish(&mut self) -> Result<Facts> {
             Ok(Facts::default())
@@ -191,14 +202,17 @@ mod tests {
     }
 
     fn file(entry: Option<Result<Entry>>) -> Opener {
-        let Some(Ok(Entry { kind: EntryKind::File { open, .. }, .. })) = entry else { panic!("no file") };
+        let Some(Ok(Entry { kind: EntryKind::File { open, .. }, .. })) = entry else {
+            panic!("no file")
+        };
         open
     }
 
     #[test]
     fn what_is_left_lying_is_told_from_what_does_not_come() {
         let watchdog = Arc::<StallWatchdog>::default();
-        let mut source = Watched { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
+        let mut source =
+            Watched { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
         assert_eq!(watchdog.idle(), None, "it has not begun");
         let one = file(source.next());
         sleep(A_WHILE);
@@ -230,7 +244,8 @@ mod tests {
     #[test]
     fn what_was_given_up_gives_nothing() {
         let watchdog = Arc::<StallWatchdog>::default();
-        let mut source = Watched { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
+        let mut source =
+            Watched { source: Box::new(Few(0)), base: None, watchdog: watchdog.clone() };
         let one = file(source.next());
         let two = file(source.next());
         let mut one = one().unwrap();

@@ -1,4 +1,5 @@
-//! Stores the results of restore tests next to the backups. They are encrypted, and only the latest record counts.
+//! Stores the results of restore tests next to the backups. They are encrypted, and only the latest
+//! record counts.
 
 use crate::{
     agent::{Act, Agent},
@@ -11,14 +12,27 @@ use mainstay_rpc::verbs::{Done, StoreTests};
 impl Agent {
     pub(crate) async fn store_tests(&self, verb: StoreTests, act: &Act) -> Result<Done> {
         if verb.label.kind != TESTS {
-            return Err(Error::invalid("kind", format!("results of restore tests must have the kind {TESTS}")));
+            return Err(Error::invalid(
+                "kind",
+                format!("results of restore tests must have the kind {TESTS}"),
+            ));
         }
-        let _held = self.locks.hold(format!("tests/{}/{}", verb.repository.cluster, verb.repository.storage.id), &act.progress).await?;
+        let _held = self
+            .locks
+            .hold(
+                format!("tests/{}/{}", verb.repository.cluster, verb.repository.storage.id),
+                &act.progress,
+            )
+            .await?;
         let storage = self.opened(&verb.repository).await?;
-        let record = Record::new(&verb.tests, &verb.engine, &verb.engine_version, verb.label.created_at)?;
+        let record =
+            Record::new(&verb.tests, &verb.engine, &verb.engine_version, verb.label.created_at)?;
         let stored = storage.put(&verb.label, Box::new(record), &act.progress).await?;
-        let before = |s: &mainstay_drivers::storage::Snapshot| s.label.kind == TESTS && s.id != stored.snapshot;
-        let old: Vec<String> = storage.list().await?.into_iter().filter(before).map(|s| s.id).collect();
+        let before = |s: &mainstay_drivers::storage::Snapshot| {
+            s.label.kind == TESTS && s.id != stored.snapshot
+        };
+        let old: Vec<String> =
+            storage.list().await?.into_iter().filter(before).map(|s| s.id).collect();
         if !old.is_empty() {
             // Fails if the storage refuses deletions. The next pruning frees the space.
             deleted(delete(storage.as_ref(), &old, false).await)?;

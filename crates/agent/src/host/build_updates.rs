@@ -1,4 +1,5 @@
-//! Searches the package channel for builds that are in no catalogue, and saves the control plane's list of builds found this way.
+//! Searches the package channel for builds that are in no catalogue, and saves the control plane's
+//! list of builds found this way.
 
 use crate::{
     agent::{Act, Agent},
@@ -19,7 +20,11 @@ const LOCK: &str = "channel";
 const FROM_BACKUPS: usize = 16;
 
 impl Agent {
-    pub(crate) async fn search_builds(&self, verb: SearchBuilds, act: &Act) -> Result<Vec<BuildSearch>> {
+    pub(crate) async fn search_builds(
+        &self,
+        verb: SearchBuilds,
+        act: &Act,
+    ) -> Result<Vec<BuildSearch>> {
         let builds = verb.ids.iter().map(|id| self.build(id)).collect::<Result<Vec<_>>>()?;
         let _held = self.locks.hold(LOCK, &act.progress).await?;
         let channel = Channel::new(&self.parts.catalogue, &self.installs, &act.progress)?;
@@ -50,7 +55,12 @@ impl Agent {
 
     /// For a backup: the paths in the channel of the packages of each build that the version names.
     pub(crate) fn packages_of(&self, version: &str) -> BTreeMap<String, Vec<String>> {
-        let builds = build::ids(version).into_iter().filter_map(|id| self.build(id).ok()).filter(|build| !build.is_archive);
-        builds.map(|build| (build.id, build.files.into_iter().map(|file| file.path).collect())).collect()
+        let builds = build::ids(version)
+            .into_iter()
+            .filter_map(|id| self.build(id).ok())
+            .filter(|build| !build.is_archive);
+        builds
+            .map(|build| (build.id, build.files.into_iter().map(|file| file.path).collect()))
+            .collect()
     }
 }

@@ -1,4 +1,5 @@
-//! Installs, verifies and removes builds of engines. The first host downloads their packages, and the other hosts get them from it.
+//! Installs, verifies and removes builds of engines. The first host downloads their packages, and
+//! the other hosts get them from it.
 
 use crate::{
     agent::{Act, Agent},
@@ -14,7 +15,8 @@ use mainstay_model::{
     build::{self, Build, EngineBuild},
 };
 use mainstay_rpc::verbs::{
-    BuildLacks, CheckEngine, Done, ImportUpload, InstallBuild, ListBuilds, RemoveBuild, StoreUpload, VerifyBuild,
+    BuildLacks, CheckEngine, Done, ImportUpload, InstallBuild, ListBuilds, RemoveBuild,
+    StoreUpload, VerifyBuild,
     peers::{ProvideBuild, SendPackage},
 };
 use std::{io::Read, time::Duration};
@@ -23,11 +25,19 @@ use std::{io::Read, time::Duration};
 const LOCK: &str = "builds";
 
 impl Agent {
-    /// The catalogue in its order, then what was found in the channel, and then what was uploaded or came from another catalogue.
+    /// The catalogue in its order, then what was found in the channel, and then what was uploaded
+    /// or came from another catalogue.
     fn known_builds(&self) -> Vec<Build> {
         let mut known = self.parts.catalogue.builds.clone();
         let of_backups = self.builds_of_backups.lock().clone();
-        for build in self.installs.cache.found().into_iter().chain(of_backups).chain(self.installs.cache.entries()) {
+        for build in self
+            .installs
+            .cache
+            .found()
+            .into_iter()
+            .chain(of_backups)
+            .chain(self.installs.cache.entries())
+        {
             if known.iter().all(|listed| listed.id != build.id) {
                 known.push(build);
             }
@@ -46,7 +56,12 @@ impl Agent {
     }
 
     fn build_entry(&self, build: &Build, known: &[Build]) -> EngineBuild {
-        self.parts.catalogue.entry(build, known, self.installs.has(build), self.installs.cache.missing_bytes(build))
+        self.parts.catalogue.entry(
+            build,
+            known,
+            self.installs.has(build),
+            self.installs.cache.missing_bytes(build),
+        )
     }
 
     pub(crate) fn build(&self, id: &str) -> Result<Build> {
@@ -58,7 +73,12 @@ impl Agent {
 
     fn archive_of(&self, build: &Build) -> Result<Option<Archive>> {
         match build.is_archive {
-            true => self.engine(&build.name)?.info().archive.map(Some).ok_or_else(|| Error::not_found("archive of", &build.name)),
+            true => self
+                .engine(&build.name)?
+                .info()
+                .archive
+                .map(Some)
+                .ok_or_else(|| Error::not_found("archive of", &build.name)),
             false => Ok(None),
         }
     }
@@ -68,14 +88,22 @@ impl Agent {
     }
 
     pub(crate) async fn build_lacks(&self, verb: BuildLacks, _: &Act) -> Result<Vec<String>> {
-        let archive = self.archive_of(&self.entry_for(&verb.id, false, &Progress::default()).await?)?;
-        Ok(archive.map_or(vec![], |archive| (archive.lacks)(&self.engine_dirs())).into_iter().map(String::from).collect())
+        let archive =
+            self.archive_of(&self.entry_for(&verb.id, false, &Progress::default()).await?)?;
+        Ok(archive
+            .map_or(vec![], |archive| (archive.lacks)(&self.engine_dirs()))
+            .into_iter()
+            .map(String::from)
+            .collect())
     }
 
     pub(crate) async fn check_engine(&self, verb: CheckEngine, act: &Act) -> Result<Done> {
         let missing = self.missing_builds(&verb.version);
         for id in &missing {
-            refuse_unsupported(&self.entry_for(id, false, &act.progress).await?, self.installs.dir())?;
+            refuse_unsupported(
+                &self.entry_for(id, false, &act.progress).await?,
+                self.installs.dir(),
+            )?;
         }
         if missing.is_empty() {
             self.installed(self.engine(&verb.engine)?.as_ref(), &verb.version).await?;
@@ -93,7 +121,8 @@ impl Agent {
         ids.into_iter().rev().collect()
     }
 
-    /// Installs what a node of this version lacks here. A failure says nothing about the node's data.
+    /// Installs what a node of this version lacks here. A failure says nothing about the node's
+    /// data.
     pub(crate) async fn ensure_builds(&self, version: &str, progress: &Progress) -> Result<()> {
         for id in self.missing_builds(version) {
             self.ensure_build(id, false, progress).await.map_err(|e| match e.code {
@@ -116,7 +145,11 @@ impl Agent {
         let installs = self.installs.clone();
         let same = build.clone();
         let is_there = self.installs.has(&build);
-        let changed = if is_there && repair { blocking(move || installs.differences(&same)).await?.len() } else { 0 };
+        let changed = if is_there && repair {
+            blocking(move || installs.differences(&same)).await?.len()
+        } else {
+            0
+        };
         if is_there && changed == 0 {
             return Ok(0);
         }
@@ -125,10 +158,15 @@ impl Agent {
         if let Err(e) = &installed
             && !self.installs.has(&build)
         {
-            let is_useless = build.is_archive && (e.kind == Kind::Invalid || e.code == ErrorCode::BuildDoesNotRun);
+            let is_useless = build.is_archive
+                && (e.kind == Kind::Invalid || e.code == ErrorCode::BuildDoesNotRun);
             let installs = self.installs.clone();
-            blocking(move || installs.discard(&build).and_then(|()| if is_useless { installs.cache.forget(&build) } else { Ok(()) }))
-                .await?;
+            blocking(move || {
+                installs
+                    .discard(&build)
+                    .and_then(|()| if is_useless { installs.cache.forget(&build) } else { Ok(()) })
+            })
+            .await?;
         }
         installed.map(|()| changed as u64)
     }
@@ -137,20 +175,24 @@ impl Agent {
         let archive = self.archive_of(build)?;
         let dirs = self.engine_dirs();
         if let Some(lacking @ [_, ..]) = archive.map(|archive| (archive.lacks)(&dirs)).as_deref() {
-            let sentence = format!("{} needs {} on this host", build.label(), lacking.join(" and "));
+            let sentence =
+                format!("{} needs {} on this host", build.label(), lacking.join(" and "));
             let hint = format!("run `mainstay engine install {} --host HOST`", lacking.join(" "));
             return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence).with_hint(hint));
         }
         let installs = self.installs.clone();
         let same = build.clone();
-        blocking(move || installs.cache.drop_damaged(&same).and_then(|()| installs.admit(&same))).await?;
+        blocking(move || installs.cache.drop_damaged(&same).and_then(|()| installs.admit(&same)))
+            .await?;
         self.get_packages(build, progress).await?;
         let installs = self.installs.clone();
         let same = build.clone();
         let counted = progress.clone();
         blocking(move || installs.unpack(&same, archive.as_ref(), &counted)).await?;
         let home = self.installs.home(build);
-        if let Some(prepare) = archive.and_then(|archive| (archive.prepare)(&home.join(archive.home), &dirs)) {
+        if let Some(prepare) =
+            archive.and_then(|archive| (archive.prepare)(&home.join(archive.home), &dirs))
+        {
             progress.say(&format!("preparing {}", build.label()));
             self.run_for(build, prepare).await?;
         }
@@ -165,18 +207,38 @@ impl Agent {
     async fn check_build(&self, build: &Build) -> Result<()> {
         if let [program, args @ ..] = build.check.as_slice() {
             let user = self.parts.engine_user.clone().or(Some("nobody".into()));
-            crate::host::owner::Owner::of(user.as_deref())?.map_or(Ok(()), |owner| owner.reaches(self.installs.dir()))?;
+            crate::host::owner::Owner::of(user.as_deref())?
+                .map_or(Ok(()), |owner| owner.reaches(self.installs.dir()))?;
             let exec = Exec::new(self.installs.home(build).join(program), args);
             let env = [("PATH".to_string(), "/usr/bin:/bin".to_string())].into();
-            self.run_for(build, Exec { user, env, sandbox: self.sandbox(), timeout: Duration::from_secs(60), ..exec }).await?;
+            self.run_for(
+                build,
+                Exec {
+                    user,
+                    env,
+                    sandbox: self.sandbox(),
+                    timeout: Duration::from_secs(60),
+                    ..exec
+                },
+            )
+            .await?;
         }
         let Ok(engine) = self.engine(&build.name) else { return Ok(()) };
         let mut builds = self.installed_builds();
         builds.push(build.clone());
-        if self.discover(engine.as_ref(), &builds).await.iter().any(|found| build::ids(&found.version).contains(&build.id.as_str())) {
+        if self
+            .discover(engine.as_ref(), &builds)
+            .await
+            .iter()
+            .any(|found| build::ids(&found.version).contains(&build.id.as_str()))
+        {
             return Ok(());
         }
-        let sentence = format!("{} is too old, or is not a complete release; {}", build.label(), engine.info().install_hint);
+        let sentence = format!(
+            "{} is too old, or is not a complete release; {}",
+            build.label(),
+            engine.info().install_hint
+        );
         Err(Error::conflict(ErrorCode::BuildDoesNotRun, sentence))
     }
 
@@ -186,19 +248,31 @@ impl Agent {
             Ok(out) if out.status == 0 => return Ok(()),
             Ok(out) => {
                 let said = format!("{}\n{}", String::from_utf8_lossy(&out.stdout), out.stderr);
-                format!("{program} ended with {}: {}", out.status, said.trim().lines().last().unwrap_or_default())
+                format!(
+                    "{program} ended with {}: {}",
+                    out.status,
+                    said.trim().lines().last().unwrap_or_default()
+                )
             }
             Err(e) => e.message,
         };
         let sentence = format!("{} does not run on this host ({})", build.label(), clean(&why));
-        let hint = format!("it must be a release for Linux on {ARCH}, and the libraries that it names must be installed");
+        let hint = format!(
+            "it must be a release for Linux on {ARCH}, and the libraries that it names must be installed"
+        );
         Err(Error::conflict(ErrorCode::BuildDoesNotRun, sentence).with_hint(hint))
     }
 
     async fn entry_for(&self, id: &str, install: bool, progress: &Progress) -> Result<Build> {
         match (self.build(id), self.first_host.get()) {
             (Ok(known), _) if !install => Ok(known),
-            (_, Some(first)) => first.perform("", 0, &ProvideBuild { id: id.into(), install }, |seen| progress.show(&seen)).await,
+            (_, Some(first)) => {
+                first
+                    .perform("", 0, &ProvideBuild { id: id.into(), install }, |seen| {
+                        progress.show(&seen)
+                    })
+                    .await
+            }
             (known, None) => known,
         }
     }
@@ -206,7 +280,13 @@ impl Agent {
     async fn get_packages(&self, build: &Build, progress: &Progress) -> Result<()> {
         let cache = &self.installs.cache;
         let Some(first) = self.first_host.get() else {
-            return mainstay_builds::download(build, cache, self.parts.catalogue.mirror.as_ref(), progress).await;
+            return mainstay_builds::download(
+                build,
+                cache,
+                self.parts.catalogue.mirror.as_ref(),
+                progress,
+            )
+            .await;
         };
         if cache.missing(build).is_empty() {
             return Ok(());
@@ -264,13 +344,24 @@ impl Agent {
     pub(crate) async fn remove_build(&self, verb: RemoveBuild, act: &Act) -> Result<Done> {
         let _held = self.locks.hold(LOCK, &act.progress).await?;
         let Ok(build) = self.build(&verb.id) else { return Ok(Done {}) };
-        let node = self.registry.all().into_iter().find(|record| build::ids(&record.plan.version).contains(&build.id.as_str()));
-        let etcd = self.runs_etcd_from(&self.installs.home(&build)).then(|| "failover between hosts".into());
+        let node = self
+            .registry
+            .all()
+            .into_iter()
+            .find(|record| build::ids(&record.plan.version).contains(&build.id.as_str()));
+        let etcd = self
+            .runs_etcd_from(&self.installs.home(&build))
+            .then(|| "failover between hosts".into());
         if let Some(user) = node.map(|record| format!("node {}", record.plan.name)).or(etcd) {
-            return Err(Error::conflict(ErrorCode::BuildInUse, format!("{} cannot be removed: {user} runs with it", build.label())));
+            return Err(Error::conflict(
+                ErrorCode::BuildInUse,
+                format!("{} cannot be removed: {user} runs with it", build.label()),
+            ));
         }
         let installs = self.installs.clone();
-        let removed = blocking(move || installs.discard(&build).and_then(|()| installs.cache.forget(&build))).await;
+        let removed =
+            blocking(move || installs.discard(&build).and_then(|()| installs.cache.forget(&build)))
+                .await;
         self.installed.forget();
         removed.map(|()| Done {})
     }
@@ -280,13 +371,18 @@ impl Agent {
         let installs = self.installs.clone();
         blocking(move || {
             let fits = installs.require_space("the upload", verb.data.len() as u64);
-            let written = fits.and_then(|()| crate::host::files::write_part(&file, verb.offset, &verb.data));
+            let written =
+                fits.and_then(|()| crate::host::files::write_part(&file, verb.offset, &verb.data));
             written.inspect_err(|_| drop(std::fs::remove_file(&file))).map(|()| Done {})
         })
         .await
     }
 
-    pub(crate) async fn import_upload(&self, verb: ImportUpload, act: &Act) -> Result<Vec<EngineBuild>> {
+    pub(crate) async fn import_upload(
+        &self,
+        verb: ImportUpload,
+        act: &Act,
+    ) -> Result<Vec<EngineBuild>> {
         let file = self.installs.cache.upload(&verb.upload)?;
         let cache = self.installs.cache.clone();
         if !file.exists() {

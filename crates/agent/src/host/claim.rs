@@ -1,4 +1,5 @@
-//! Refuses calls from a control plane that was replaced, and cuts a replaced first host off from the other hosts.
+//! Refuses calls from a control plane that was replaced, and cuts a replaced first host off from
+//! the other hosts.
 
 use crate::{
     agent::{Act, Agent},
@@ -19,7 +20,8 @@ use mainstay_rpc::{
 };
 
 impl Agent {
-    /// Refuses a call from a control plane, or from the agent beside it, if that control plane was replaced.
+    /// Refuses a call from a control plane, or from the agent beside it, if that control plane was
+    /// replaced.
     pub async fn check_claim(&self, call: &Call) -> Result<()> {
         if call.claim > self.claims.highest.get() {
             let _saving = self.claims.saving.lock().await;
@@ -32,7 +34,8 @@ impl Agent {
         Ok(())
     }
 
-    /// On a full disk the claim holds only until the agent restarts, and the next call brings it again.
+    /// On a full disk the claim holds only until the agent restarts, and the next call brings it
+    /// again.
     pub async fn set_claim(&self, claim: Claim) {
         if claim == self.claims.highest.get() {
             return;
@@ -49,7 +52,8 @@ impl Agent {
         Ok(self.claims.highest.get())
     }
 
-    /// Cuts this host off from the others, which know another machine by its identity. Call it in place of [`Agent::lead`].
+    /// Cuts this host off from the others, which know another machine by its identity. Call it in
+    /// place of [`Agent::lead`].
     pub async fn retire(&self) -> Result<()> {
         self.claims.retire();
         if self.leads.setup.lock().coordination.hosts.len() < 2 {

@@ -18,9 +18,11 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
-    /// A damaged file must not keep the nodes from their agent. The next call of the control plane replaces it.
+    /// A damaged file must not keep the nodes from their agent. The next call of the control plane
+    /// replaces it.
     pub fn open(data_dir: &Path) -> Claims {
-        let saved = read_json(&data_dir.join(CLAIM)).inspect_err(|e| tracing::warn!("the claim of the control plane is unknown: {e}"));
+        let saved = read_json(&data_dir.join(CLAIM))
+            .inspect_err(|e| tracing::warn!("the claim of the control plane is unknown: {e}"));
         let highest = SharedClaim::default();
         highest.set(saved.ok().flatten().unwrap_or_default());
         Claims { highest, saving: Default::default(), is_retired: AtomicBool::new(false) }

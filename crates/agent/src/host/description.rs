@@ -15,7 +15,8 @@ use mainstay_model::{
     engine::EngineEntry,
 };
 use mainstay_rpc::verbs::{
-    AccountNames, ActedLast, CheckTarget, Describe, Description, EngineFacts, FindPort, FoundPort, LastActs, NameAccounts,
+    AccountNames, ActedLast, CheckTarget, Describe, Description, EngineFacts, FindPort, FoundPort,
+    LastActs, NameAccounts,
 };
 use std::{
     io::ErrorKind,
@@ -26,7 +27,8 @@ use std::{
 
 /// How many ports are tried.
 const PORTS_TRIED: u16 = 100;
-/// How long the list of installed engines is cached. If a version is missing, the engine is searched again at once.
+/// How long the list of installed engines is cached. If a version is missing, the engine is
+/// searched again at once.
 const LISTED_FOR: Duration = Duration::from_secs(30);
 
 impl Agent {
@@ -36,16 +38,29 @@ impl Agent {
     }
 
     /// `what` is what users want it for.
-    pub(crate) fn ability<'a, T>(&'a self, plan: &NodePlan, what: &str, get: impl FnOnce(Abilities<'a>) -> Option<T>) -> Result<T> {
+    pub(crate) fn ability<'a, T>(
+        &'a self,
+        plan: &NodePlan,
+        what: &str,
+        get: impl FnOnce(Abilities<'a>) -> Option<T>,
+    ) -> Result<T> {
         let engine = self.engine(&plan.engine)?;
-        let missing = || Error::conflict(ErrorCode::NotSupported, format!("Mainstay does not support {what} for {}", engine.info().title));
+        let missing = || {
+            Error::conflict(
+                ErrorCode::NotSupported,
+                format!("Mainstay does not support {what} for {}", engine.info().title),
+            )
+        };
         get(engine.abilities()).ok_or_else(missing)
     }
 
     pub(crate) async fn describe(&self, _: Describe, _: &Act) -> Result<Description> {
         let builds = self.build_entries();
         let here = Distribution::of_this_machine();
-        let engines = futures::future::join_all(self.parts.engines.iter().map(|e| self.entry(e.as_ref(), &builds, here))).await;
+        let engines = futures::future::join_all(
+            self.parts.engines.iter().map(|e| self.entry(e.as_ref(), &builds, here)),
+        )
+        .await;
         Ok(Description {
             version: self.parts.version.clone(),
             protocol: mainstay_rpc::PROTOCOL,
@@ -60,17 +75,27 @@ impl Agent {
         })
     }
 
-    async fn entry(&self, engine: &dyn Engine, builds: &[EngineBuild], here: Option<Distribution>) -> EngineEntry {
+    async fn entry(
+        &self,
+        engine: &dyn Engine,
+        builds: &[EngineBuild],
+        here: Option<Distribution>,
+    ) -> EngineEntry {
         let info = engine.info();
         let installed = self.installed_of(engine, LISTED_FOR).await;
-        let builds: Vec<EngineBuild> = builds.iter().filter(|build| build.name == info.name).cloned().collect();
+        let builds: Vec<EngineBuild> =
+            builds.iter().filter(|build| build.name == info.name).cloned().collect();
         let advice = info.advice(here, !builds.is_empty());
-        let newest = installed.first().map(|found| &found.version).or(Wanted::default().best(&builds).map(|build| &build.version));
+        let newest = installed
+            .first()
+            .map(|found| &found.version)
+            .or(Wanted::default().best(&builds).map(|build| &build.version));
         EngineEntry {
             other_parameters: info.other_parameters.map(Into::into),
             name: info.name.into(),
             title: info.title.into(),
-            client_family: Some(info.client_family.into()).filter(|family: &String| !family.is_empty()),
+            client_family: Some(info.client_family.into())
+                .filter(|family: &String| !family.is_empty()),
             fixed_user: fixed_user(engine),
             download: info.download.into(),
             category: info.category,
@@ -88,7 +113,11 @@ impl Agent {
                 .copied()
                 .map(String::from)
                 .collect(),
-            backup_note: engine.abilities().backups.and_then(|backups| backups.note()).map(Into::into),
+            backup_note: engine
+                .abilities()
+                .backups
+                .and_then(|backups| backups.note())
+                .map(Into::into),
             capabilities: capabilities(engine),
             default_port: info.default_port,
             parameters: engine.parameters(newest.map_or("", String::as_str)),
@@ -107,7 +136,11 @@ impl Agent {
     }
 
     pub(crate) async fn check_target(&self, verb: CheckTarget, _: &Act) -> Result<Vec<String>> {
-        let target = Target { user: &verb.names.user, database: verb.names.database.as_deref(), settings: &verb.settings };
+        let target = Target {
+            user: &verb.names.user,
+            database: verb.names.database.as_deref(),
+            settings: &verb.settings,
+        };
         self.engine(&verb.facts.engine)?
             .abilities()
             .backups
@@ -131,7 +164,12 @@ impl Agent {
             return Ok(Some(record.plan.port));
         }
         let asked = SocketAddr::new(verb.address, verb.port);
-        if self.far_nodes.lock().iter().any(|far| Some(&far.node) == verb.node.as_ref() && far.address == asked) {
+        if self
+            .far_nodes
+            .lock()
+            .iter()
+            .any(|far| Some(&far.node) == verb.node.as_ref() && far.address == asked)
+        {
             return Ok(Some(verb.port));
         }
         let Some(cluster) = &verb.cluster else { return Ok(None) };
@@ -143,7 +181,10 @@ impl Agent {
     pub(crate) async fn last_acts(&self, _: LastActs, _: &Act) -> Result<ActedLast> {
         let all = self.registry.all();
         Ok(ActedLast {
-            generation: all.iter().map(|r| r.generation).fold(self.last_backup.get().await, i64::max),
+            generation: all
+                .iter()
+                .map(|r| r.generation)
+                .fold(self.last_backup.get().await, i64::max),
             nodes: all.into_iter().map(|r| (r.plan.id.to_string(), r.plan.name)).collect(),
         })
     }
@@ -156,12 +197,18 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
         ("sessions", engine.abilities().sessions.is_some()),
         ("pooling", engine.abilities().pooler.is_some()),
         ("backups", engine.abilities().backups.is_some()),
-        ("stopped_backups", engine.abilities().backups.is_some_and(|backups| backups.while_stopped().is_some())),
+        (
+            "stopped_backups",
+            engine.abilities().backups.is_some_and(|backups| backups.while_stopped().is_some()),
+        ),
         ("accounts", engine.abilities().accounts.is_some()),
         ("point_in_time", engine.abilities().wal_archive.is_some()),
         ("terminal", engine.abilities().console.is_some()),
         ("extract", engine.abilities().extract.is_some()),
-        ("partial_restore", engine.abilities().extract.is_some_and(|extract| extract.partial_restores().is_some())),
+        (
+            "partial_restore",
+            engine.abilities().extract.is_some_and(|extract| extract.partial_restores().is_some()),
+        ),
         ("extensions", engine.abilities().extensions.is_some()),
         ("users", engine.abilities().users.is_some()),
         ("databases", engine.abilities().databases.is_some()),
@@ -183,7 +230,8 @@ fn capabilities(engine: &dyn Engine) -> Vec<String> {
 /// The user of every cluster, unless it is named after the cluster.
 fn fixed_user(engine: &dyn Engine) -> Option<String> {
     let cluster = ClusterName::parse("any-cluster").ok()?;
-    Some(engine.abilities().accounts?.credentials_for(&cluster, Secret::new("")).user).filter(|user| *user != cluster.identifier())
+    Some(engine.abilities().accounts?.credentials_for(&cluster, Secret::new("")).user)
+        .filter(|user| *user != cluster.identifier())
 }
 
 fn votes(engine: &dyn Engine) -> bool {
@@ -206,7 +254,10 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         position_unit: info.position_unit,
         download_extension: info.download_extension.into(),
         users_in_data: engine.abilities().users.is_some_and(|users| users.are_in_data()),
-        replication_settings: replication_settings.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        replication_settings: replication_settings
+            .iter()
+            .map(|(name, value)| (name.to_string(), value.to_string()))
+            .collect(),
         shared_settings: info.shared_settings.iter().map(|name| name.to_string()).collect(),
         consistent: engine.abilities().consistency.is_some(),
         votes: votes(engine),
@@ -220,7 +271,11 @@ fn facts(engine: &dyn Engine) -> EngineFacts {
         logs_whole_seconds: info.logs_whole_seconds,
         series_numbers: info.series_numbers,
         patch_numbers: info.patch_numbers,
-        end_of_life: info.end_of_life.iter().map(|(series, day)| (series.to_string(), day.to_string())).collect(),
+        end_of_life: info
+            .end_of_life
+            .iter()
+            .map(|(series, day)| (series.to_string(), day.to_string()))
+            .collect(),
         reads_backups_of: info.reads_backups_of.iter().map(|name| name.to_string()).collect(),
         keeps: engine.abilities().attached.and_then(|attached| attached.keeps()),
     }
@@ -242,19 +297,30 @@ fn find_port(address: IpAddr, wished: u16) -> Result<FoundPort> {
     }
     let by = holder.map(|h| format!(" ({wished} by {h})")).unwrap_or_default();
     let last = wished.saturating_add(PORTS_TRIED);
-    Err(Error::conflict(ErrorCode::PortInUse, format!("every port from {wished} to {last} at {address} is in use{by}; choose another one")))
+    Err(Error::conflict(
+        ErrorCode::PortInUse,
+        format!(
+            "every port from {wished} to {last} at {address} is in use{by}; choose another one"
+        ),
+    ))
 }
 
 fn unusable(address: IpAddr, port: u16, e: &std::io::Error) -> Error {
     match e.kind() {
-        ErrorKind::AddrNotAvailable => Error::invalid("address", format!("{address} is not an address of this host")),
-        ErrorKind::PermissionDenied => Error::invalid("port", format!("only root can open port {port}; choose a port above 1023")),
+        ErrorKind::AddrNotAvailable => {
+            Error::invalid("address", format!("{address} is not an address of this host"))
+        }
+        ErrorKind::PermissionDenied => Error::invalid(
+            "port",
+            format!("only root can open port {port}; choose a port above 1023"),
+        ),
         _ => Error::failed(ErrorCode::Port, format!("{address} port {port} cannot be opened: {e}")),
     }
 }
 
 fn holder_of(address: SocketAddr) -> Option<String> {
-    mainstay_gateway::holder_of(address).map(|(pid, name)| format!("{} (pid {pid})", text::clean(&name)))
+    mainstay_gateway::holder_of(address)
+        .map(|(pid, name)| format!("{} (pid {pid})", text::clean(&name)))
 }
 
 #[cfg(test)]
@@ -264,7 +330,10 @@ mod tests {
 
     #[test]
     fn a_held_port_is_passed_over() {
-        let address: IpAddr = format!("127.{}.{}.7", rand::random_range(64..=127), rand::random_range(0..=255)).parse().unwrap();
+        let address: IpAddr =
+            format!("127.{}.{}.7", rand::random_range(64..=127), rand::random_range(0..=255))
+                .parse()
+                .unwrap();
         let held = TcpListener::bind((address, 0)).unwrap();
         let port = held.local_addr().unwrap().port();
         let found = find_port(address, port).unwrap();
@@ -272,7 +341,10 @@ mod tests {
         assert!(found.holder.unwrap().ends_with(&format!("(pid {})", std::process::id())));
         drop(held);
         assert_eq!(find_port(address, port).unwrap().port, port);
-        assert_eq!(find_port("203.0.113.1".parse().unwrap(), port).unwrap_err().field.as_deref(), Some("address"));
+        assert_eq!(
+            find_port("203.0.113.1".parse().unwrap(), port).unwrap_err().field.as_deref(),
+            Some("address")
+        );
     }
 
     #[test]

@@ -21,10 +21,13 @@ impl Agent {
 fn admit(asked: &AdmitDirectory, data_dir: &Path) -> Result<()> {
     let path = real(&asked.path);
     let shown = asked.path.display();
-    let refuse = |why: String| Err(Error::invalid("path", why).with_code(ErrorCode::PathNotAllowed));
+    let refuse =
+        |why: String| Err(Error::invalid("path", why).with_code(ErrorCode::PathNotAllowed));
     let own = real(data_dir);
     if overlap(&path, &own) && !below(&path, &own.join(STORAGES)) {
-        return refuse(format!("{shown} contains Mainstay's own files or is inside their directory; choose a separate folder for backups"));
+        return refuse(format!(
+            "{shown} contains Mainstay's own files or is inside their directory; choose a separate folder for backups"
+        ));
     }
     if !asked.roots.is_empty() && !asked.roots.iter().any(|root| below(&path, &real(root))) {
         let roots: Vec<_> = asked.roots.iter().map(|root| root.display().to_string()).collect();
@@ -92,8 +95,20 @@ mod tests {
         for good in ["data/storages/new/deep", "mount/a", "disk/a"] {
             assert_eq!(code(good, &roots, &["data/storages/local", "disk/theirs"]), None, "{good}");
         }
-        for bad in ["elsewhere", "disk", "mount/link/x", "diskette", "data/storages/local/x", "data/storages/local", "mount/theirs"] {
-            assert_eq!(code(bad, &roots, &["data/storages/local", "disk/theirs"]).as_deref(), Some("path_not_allowed"), "{bad}");
+        for bad in [
+            "elsewhere",
+            "disk",
+            "mount/link/x",
+            "diskette",
+            "data/storages/local/x",
+            "data/storages/local",
+            "mount/theirs",
+        ] {
+            assert_eq!(
+                code(bad, &roots, &["data/storages/local", "disk/theirs"]).as_deref(),
+                Some("path_not_allowed"),
+                "{bad}"
+            );
         }
     }
 }

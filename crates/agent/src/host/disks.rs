@@ -1,5 +1,5 @@
-//! Measures disks, and reserves some space: when the disk is full, a database needs some to start, and a user needs
-//! some to delete data.
+//! Measures disks, and reserves some space: when the disk is full, a database needs some to start,
+//! and a user needs some to delete data.
 
 use crate::{
     agent::{Act, Agent},
@@ -21,7 +21,8 @@ use std::{
 const WAIT: Duration = Duration::from_secs(5);
 const LEAST_RESERVE: u64 = 32 << 20;
 const MOST_RESERVE: u64 = 256 << 20;
-/// How much of the reserve is released at a time, and in all, so that Mainstay can delete something by itself.
+/// How much of the reserve is released at a time, and in all, so that Mainstay can delete something
+/// by itself.
 const SPACE_TO_DELETE: u64 = 2 << 20;
 const MOST_TO_DELETE: u64 = 16 << 20;
 /// Space is reserved if more than this part of the disk is free.
@@ -36,7 +37,11 @@ enum Item {
 
 impl Agent {
     pub(crate) async fn disks(&self, verb: Disks, _: &Act) -> Result<Vec<Disk>> {
-        let nodes = self.registry.all().into_iter().map(|r| (self.volumes.root_path(&r.plan.id), Item::Node(r.plan.id)));
+        let nodes = self
+            .registry
+            .all()
+            .into_iter()
+            .map(|r| (self.volumes.root_path(&r.plan.id), Item::Node(r.plan.id)));
         let own = nodes.chain([(self.parts.data_dir.clone(), Item::Own)]).collect();
         let mut found = blocking(move || Ok(mounts(own))).await?;
         found.extend(self.mounts_of_places(verb.places).await);
@@ -48,7 +53,14 @@ impl Agent {
                     let Ok(host) = self.parts.runtime.host(&mount).await else { continue };
                     let total_bytes = host.disk_total_bytes;
                     let free_bytes = host.disk_free_bytes;
-                    disks.push(Disk { path: mount, total_bytes, free_bytes, nodes: vec![], places: vec![], reserve_bytes: 0 });
+                    disks.push(Disk {
+                        path: mount,
+                        total_bytes,
+                        free_bytes,
+                        nodes: vec![],
+                        places: vec![],
+                        reserve_bytes: 0,
+                    });
                     let last = disks.len() - 1;
                     &mut disks[last]
                 }
@@ -66,7 +78,9 @@ impl Agent {
         let Ok(turn) = self.disks.0.clone().try_lock_owned() else { return vec![] };
         let look = blocking(move || {
             let _turn = turn;
-            Ok(mounts(places.into_iter().map(|place| (place.clone(), Item::Place(place))).collect()))
+            Ok(mounts(
+                places.into_iter().map(|place| (place.clone(), Item::Place(place))).collect(),
+            ))
         });
         tokio::time::timeout(WAIT, look).await.ok().and_then(Result::ok).unwrap_or_default()
     }
@@ -82,7 +96,8 @@ impl Agent {
         if file.metadata().is_ok_and(|found| found.len() >= wanted) {
             return Ok(Done {});
         }
-        let is_free = host.disk_free_bytes.saturating_sub(wanted) as f64 > host.disk_total_bytes as f64 * FREE_PART;
+        let is_free = host.disk_free_bytes.saturating_sub(wanted) as f64
+            > host.disk_total_bytes as f64 * FREE_PART;
         if is_free {
             blocking(move || keep(&file, wanted)).await?;
         }
@@ -94,12 +109,13 @@ impl Agent {
         blocking(move || give(&file, verb.bytes).map(|bytes| Given { bytes })).await
     }
 
-    /// Deleting logs or replaced data needs some space itself. On a full disk it comes from the reserve, of which most is left
-    /// for the user unless the user has asked.
+    /// Deleting logs or replaced data needs some space itself. On a full disk it comes from the
+    /// reserve, of which most is left for the user unless the user has asked.
     pub(crate) async fn make_room_to_delete(&self, is_asked_for: bool) -> Result<()> {
         let file = self.reserve();
         let space = Space::from(&self.parts.runtime.host(&self.parts.data_dir).await?);
-        let may_take = is_asked_for || kept(&file) + MOST_TO_DELETE > wanted_reserve(space.total_bytes);
+        let may_take =
+            is_asked_for || kept(&file) + MOST_TO_DELETE > wanted_reserve(space.total_bytes);
         if space.is_full() && may_take {
             blocking(move || give(&file, Some(SPACE_TO_DELETE))).await?;
         }
@@ -129,7 +145,13 @@ fn kept(file: &Path) -> u64 {
 
 /// Allocates real blocks, as an empty file would free nothing.
 fn keep(file: &Path, bytes: u64) -> Result<()> {
-    let reserve = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(file).map_err(|e| at(file, e))?;
+    let reserve = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(file)
+        .map_err(|e| at(file, e))?;
     if let Err(e) = fallocate(&reserve, FallocateFlags::empty(), 0, bytes) {
         // Not supported by some file systems, and part of it would not help.
         tracing::debug!("no space is kept aside in {}: {e}", file.display());

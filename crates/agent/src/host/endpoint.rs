@@ -15,15 +15,15 @@ use mainstay_model::{
     route::{ClusterRoute, MovedSessions, RouteStatus, Verifiers},
 };
 use mainstay_rpc::verbs::{
-    CountSessions, DescribeGateway, Done, EndOldConnections, ListConnections, PauseSessions, PollRoutes, Polled, RemoveRoute,
-    ReplaceGateway, RouteState, RouteStatuses, SessionVerifiers, SetRoute,
+    CountSessions, DescribeGateway, Done, EndOldConnections, ListConnections, PauseSessions,
+    PollRoutes, Polled, RemoveRoute, ReplaceGateway, RouteState, RouteStatuses, SessionVerifiers,
+    SetRoute,
 };
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 pub use mainstay_drivers::endpoint::Endpoint;
 
-const NOT_ALLOWED: &str =
-    "your address is not in the allow-list of this cluster; an administrator can add it with `mainstay cluster allow`";
+const NOT_ALLOWED: &str = "your address is not in the allow-list of this cluster; an administrator can add it with `mainstay cluster allow`";
 const TLS_REQUIRED: &str = "this cluster requires TLS; turn TLS on in your client";
 
 /// The client of the gateway's control socket.
@@ -37,14 +37,26 @@ impl Endpoint for Gateway {
     async fn remove(&self, cluster: &ClusterId) -> Result<()> {
         self.0.client.remove(cluster).await
     }
-    async fn pause_sessions(&self, cluster: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()> {
+    async fn pause_sessions(
+        &self,
+        cluster: &ClusterId,
+        verifiers: Verifiers,
+        within_ms: u64,
+    ) -> Result<()> {
         self.0.client.pause_sessions(cluster, verifiers, within_ms).await
     }
     async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>> {
         self.0.client.moved_sessions(cluster).await
     }
     async fn statuses(&self) -> Result<BTreeMap<String, RouteStatus>> {
-        Ok(self.0.client.status().await?.into_iter().map(|(id, status)| (id.to_string(), status)).collect())
+        Ok(self
+            .0
+            .client
+            .status()
+            .await?
+            .into_iter()
+            .map(|(id, status)| (id.to_string(), status))
+            .collect())
     }
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
         self.0.client.connections(cluster).await
@@ -67,7 +79,11 @@ impl Endpoint for Gateway {
     async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()> {
         self.0.client.set_gates(node, gates).await
     }
-    async fn stranger_at(&self, address: SocketAddr, expected: Option<i32>) -> Result<Option<(i32, String)>> {
+    async fn stranger_at(
+        &self,
+        address: SocketAddr,
+        expected: Option<i32>,
+    ) -> Result<Option<(i32, String)>> {
         blocking(move || Ok(mainstay_gateway::stranger_at(address, expected))).await
     }
 }
@@ -79,13 +95,24 @@ impl Agent {
         let wire = engine.map_or(WireProtocol::PLAIN, |engine| engine.info().wire);
         let told_to_all = wire.cancel_request_code;
         let refusal = (wire.refusal)(NOT_ALLOWED);
-        let plain_text_refusal = if verb.route.require_tls { (wire.plain_text_refusal)(TLS_REQUIRED) } else { vec![] };
+        let plain_text_refusal =
+            if verb.route.require_tls { (wire.plain_text_refusal)(TLS_REQUIRED) } else { vec![] };
         // Clients that connect to every node find the new primary themselves.
-        let sessions = engine.and_then(|engine| engine.abilities().sessions).filter(|_| verb.route.nodes.is_empty());
+        let sessions = engine
+            .and_then(|engine| engine.abilities().sessions)
+            .filter(|_| verb.route.nodes.is_empty());
         let protocol = sessions.map(|_| verb.engine.clone());
         let unpooled = verb.route.pooled.is_none().then(|| verb.route.cluster.clone());
         let first_node = verb.route.nodes.first().map(|node| node.listen.clone());
-        let status = self.lead_by(ClusterRoute { told_to_all, refusal, plain_text_refusal, protocol, ..verb.route }).await?;
+        let status = self
+            .lead_by(ClusterRoute {
+                told_to_all,
+                refusal,
+                plain_text_refusal,
+                protocol,
+                ..verb.route
+            })
+            .await?;
         if first_node.is_some_and(|listen| !status.listens.contains(&listen)) {
             let sentence = "the gateway is of an older version and has no endpoints for single nodes; run `mainstay host replace-gateway`";
             return Err(Error::conflict(ErrorCode::OldGateway, sentence));
@@ -96,20 +123,38 @@ impl Agent {
         Ok(status)
     }
 
-    pub(crate) async fn session_verifiers(&self, verb: SessionVerifiers, _: &Act) -> Result<Option<Verifiers>> {
-        let Some(sessions) = self.engine(&verb.plan.engine)?.abilities().sessions else { return Ok(None) };
+    pub(crate) async fn session_verifiers(
+        &self,
+        verb: SessionVerifiers,
+        _: &Act,
+    ) -> Result<Option<Verifiers>> {
+        let Some(sessions) = self.engine(&verb.plan.engine)?.abilities().sessions else {
+            return Ok(None);
+        };
         sessions.verifiers(&self.node(&verb.plan).await?).await.map(Some)
     }
 
     pub(crate) async fn pause_sessions(&self, verb: PauseSessions, _: &Act) -> Result<Done> {
-        self.parts.endpoint.pause_sessions(&verb.cluster, verb.verifiers, verb.within_ms).await.map(|()| Done {})
+        self.parts
+            .endpoint
+            .pause_sessions(&verb.cluster, verb.verifiers, verb.within_ms)
+            .await
+            .map(|()| Done {})
     }
 
-    pub(crate) async fn count_sessions(&self, verb: CountSessions, _: &Act) -> Result<Option<MovedSessions>> {
+    pub(crate) async fn count_sessions(
+        &self,
+        verb: CountSessions,
+        _: &Act,
+    ) -> Result<Option<MovedSessions>> {
         self.parts.endpoint.moved_sessions(&verb.cluster).await
     }
 
-    pub(crate) async fn list_connections(&self, verb: ListConnections, _: &Act) -> Result<ConnectionReport> {
+    pub(crate) async fn list_connections(
+        &self,
+        verb: ListConnections,
+        _: &Act,
+    ) -> Result<ConnectionReport> {
         let report = self.parts.endpoint.connections(&verb.cluster).await;
         if !report.as_ref().is_err_and(|e| e.code == ErrorCode::Malformed) {
             return report;
@@ -119,13 +164,23 @@ impl Agent {
         Err(Error::conflict(ErrorCode::OldGateway, sentence))
     }
 
-    pub(crate) async fn describe_gateway(&self, _: DescribeGateway, _: &Act) -> Result<GatewayState> {
+    pub(crate) async fn describe_gateway(
+        &self,
+        _: DescribeGateway,
+        _: &Act,
+    ) -> Result<GatewayState> {
         self.parts.endpoint.gateway_state().await
     }
 
-    pub(crate) async fn end_old_connections(&self, verb: EndOldConnections, _: &Act) -> Result<Done> {
+    pub(crate) async fn end_old_connections(
+        &self,
+        verb: EndOldConnections,
+        _: &Act,
+    ) -> Result<Done> {
         let mut nodes = vec![];
-        for record in self.registry.all().into_iter().filter(|record| record.plan.cluster == verb.cluster) {
+        for record in
+            self.registry.all().into_iter().filter(|record| record.plan.cluster == verb.cluster)
+        {
             let address = SocketAddr::new(record.plan.address, record.plan.port);
             nodes.push(address);
             nodes.extend(self.peer_addresses(&record.plan.engine, &record.plan.id, address));
@@ -145,11 +200,19 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn poll_routes(&self, verb: PollRoutes, _: &Act) -> Result<Option<Polled<RouteState>>> {
+    pub(crate) async fn poll_routes(
+        &self,
+        verb: PollRoutes,
+        _: &Act,
+    ) -> Result<Option<Polled<RouteState>>> {
         Ok(Polled::routes(self.parts.endpoint.statuses().await?).unless_known(verb.digest))
     }
 
-    pub(crate) async fn route_statuses(&self, _: RouteStatuses, _: &Act) -> Result<BTreeMap<String, RouteStatus>> {
+    pub(crate) async fn route_statuses(
+        &self,
+        _: RouteStatuses,
+        _: &Act,
+    ) -> Result<BTreeMap<String, RouteStatus>> {
         self.parts.endpoint.statuses().await
     }
 }

@@ -18,7 +18,12 @@ struct Found {
 
 impl InstalledEngines {
     pub fn get(&self, engine: &str, max_age: Duration) -> Option<Vec<Installed>> {
-        self.0.lock().engines.get(engine).filter(|(at, _)| at.elapsed() < max_age).map(|(_, found)| found.clone())
+        self.0
+            .lock()
+            .engines
+            .get(engine)
+            .filter(|(at, _)| at.elapsed() < max_age)
+            .map(|(_, found)| found.clone())
     }
 
     /// A search that was `begun` before the last change is out of date.

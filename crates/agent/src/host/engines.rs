@@ -24,8 +24,13 @@ impl Agent {
         self.parts.engine_dirs.iter().cloned().chain(builds).collect()
     }
 
-    /// The installed versions of an engine, pinned to their builds, newest first. The cache may be `at_most` this old.
-    pub(crate) async fn installed_of(&self, engine: &dyn Engine, at_most: Duration) -> Vec<Installed> {
+    /// The installed versions of an engine, pinned to their builds, newest first. The cache may be
+    /// `at_most` this old.
+    pub(crate) async fn installed_of(
+        &self,
+        engine: &dyn Engine,
+        at_most: Duration,
+    ) -> Vec<Installed> {
         let name = engine.info().name;
         let begun = Instant::now();
         if let Some(found) = self.installed.get(name, at_most) {
@@ -36,43 +41,71 @@ impl Agent {
         found
     }
 
-    /// Of equal versions a build comes before a package, and one with more extensions first, as it was installed on purpose.
-    /// Then comes one with newer libraries.
+    /// Of equal versions a build comes before a package, and one with more extensions first, as it
+    /// was installed on purpose. Then comes one with newer libraries.
     pub(crate) async fn discover(&self, engine: &dyn Engine, builds: &[Build]) -> Vec<Installed> {
-        let dirs: Vec<PathBuf> = self.parts.engine_dirs.iter().cloned().chain(builds.iter().map(|b| self.installs.home(b))).collect();
+        let dirs: Vec<PathBuf> = self
+            .parts
+            .engine_dirs
+            .iter()
+            .cloned()
+            .chain(builds.iter().map(|b| self.installs.home(b)))
+            .collect();
         let name = engine.info().name;
         let mut found = vec![];
-        let is_newest = |build: &Build| self.parts.catalogue.recipes.replacement(build, builds).is_none();
+        let is_newest =
+            |build: &Build| self.parts.catalogue.recipes.replacement(build, builds).is_none();
         for installed in engine.discover(self.parts.runtime.as_ref(), &dirs).await {
-            let paths = || installed.env.values().map(Path::new).chain([installed.bin_dir.as_path()]);
-            let mut used: Vec<&Build> = builds.iter().filter(|b| paths().any(|path| path.starts_with(self.installs.home(b)))).collect();
+            let paths =
+                || installed.env.values().map(Path::new).chain([installed.bin_dir.as_path()]);
+            let mut used: Vec<&Build> = builds
+                .iter()
+                .filter(|b| paths().any(|path| path.starts_with(self.installs.home(b))))
+                .collect();
             used.sort_by_key(|build| (build.name != name, &build.name));
-            let rank = used.first().filter(|own| own.name == name).map(|own| (own.extensions.len(), is_newest(own)));
+            let rank = used
+                .first()
+                .filter(|own| own.name == name)
+                .map(|own| (own.extensions.len(), is_newest(own)));
             let version = build::pin(&installed.version, used.iter().map(|build| &build.id));
             found.push((rank, Installed { version, ..installed }));
         }
-        for equal in found.chunk_by_mut(|(_, a), (_, b)| build::order(&a.version, &b.version).is_eq()) {
+        for equal in
+            found.chunk_by_mut(|(_, a), (_, b)| build::order(&a.version, &b.version).is_eq())
+        {
             equal.sort_by_key(|(rank, _)| Reverse(*rank));
         }
         let mut seen = HashSet::new();
-        found.into_iter().map(|(_, installed)| installed).filter(|installed| seen.insert(installed.version.clone())).collect()
+        found
+            .into_iter()
+            .map(|(_, installed)| installed)
+            .filter(|installed| seen.insert(installed.version.clone()))
+            .collect()
     }
 
-    /// The latest installed version that matches: `15` matches 15.18, `15.1` does not. Where a package was upgraded, the
-    /// newer version that serves the same data takes the place of the one that is gone. Nothing takes the place of a build.
+    /// The latest installed version that matches: `15` matches 15.18, `15.1` does not. Where a
+    /// package was upgraded, the newer version that serves the same data takes the place of the one
+    /// that is gone. Nothing takes the place of a build.
     pub(crate) async fn installed(&self, engine: &dyn Engine, version: &str) -> Result<Installed> {
         let info = engine.info();
         let wanted = Wanted { version: build::plain(version).into(), tags: vec![] };
-        let with_user = |found: Installed| Installed { user: self.parts.engine_user.clone().or(found.user), ..found };
+        let with_user = |found: Installed| Installed {
+            user: self.parts.engine_user.clone().or(found.user),
+            ..found
+        };
         let mut candidates = vec![];
         for at_most in [Duration::MAX, Duration::ZERO] {
             candidates = self.installed_of(engine, at_most).await;
             candidates.retain(|found| build::ids(&found.version) == build::ids(version));
-            if let Some(at) = candidates.iter().position(|found| found.version == version || wanted.has_version(&found.version)) {
+            if let Some(at) = candidates
+                .iter()
+                .position(|found| found.version == version || wanted.has_version(&found.version))
+            {
                 return Ok(with_user(candidates.swap_remove(at)));
             }
         }
-        let successor = candidates.into_iter().find(|found| info.serves_data_of(version, &found.version));
+        let successor =
+            candidates.into_iter().find(|found| info.serves_data_of(version, &found.version));
         successor.map(with_user).ok_or_else(|| {
             let hint = match build::ids(version).as_slice() {
                 [] => info.advice(Distribution::of_this_machine(), false).hint,

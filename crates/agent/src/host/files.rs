@@ -10,11 +10,16 @@ use std::{
 };
 
 /// Runs blocking work on a thread for that.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(|e| Error::internal(format!("blocking work ended early: {e}")))?
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|e| Error::internal(format!("blocking work ended early: {e}")))?
 }
 
-/// Creates a directory with exactly this mode, whatever the umask is. An existing one is not changed.
+/// Creates a directory with exactly this mode, whatever the umask is. An existing one is not
+/// changed.
 pub(crate) fn own_dir(path: &Path, mode: u32) -> Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -31,7 +36,8 @@ pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<()> {
     let bytes = serde_json::to_vec_pretty(value).map_err(Error::internal)?;
     let tmp = path.with_extension("new");
     let write = || {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&tmp)?;
+        let mut file =
+            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&tmp)?;
         file.write_all(&bytes)?;
         file.sync_all()?;
         std::fs::rename(&tmp, path)?;
@@ -42,10 +48,13 @@ pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<()> {
 
 /// Writes a part of an upload, in place of all that the file has from `offset` on.
 pub(crate) fn write_part(file: &Path, offset: u64, part: &[u8]) -> Result<()> {
-    let mut file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(file)?;
+    let mut file =
+        OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(file)?;
     let length = file.metadata()?.len();
     if offset > length {
-        let sentence = format!("a part of the upload is missing: it has {length} bytes so far, and this part begins at {offset}");
+        let sentence = format!(
+            "a part of the upload is missing: it has {length} bytes so far, and this part begins at {offset}"
+        );
         return Err(Error::conflict(ErrorCode::PartMissing, sentence));
     }
     file.set_len(offset)?;
@@ -57,7 +66,10 @@ pub(crate) fn write_part(file: &Path, offset: u64, part: &[u8]) -> Result<()> {
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     match std::fs::read(path) {
         Ok(bytes) => {
-            let damaged = |e| Error::integrity(format!("{} is damaged and cannot be read", path.display())).with_inside(e);
+            let damaged = |e| {
+                Error::integrity(format!("{} is damaged and cannot be read", path.display()))
+                    .with_inside(e)
+            };
             serde_json::from_slice(&bytes).map(Some).map_err(damaged)
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -91,7 +103,9 @@ mod tests {
     fn an_upload_is_whole_whatever_was_sent_twice() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("dump");
-        for (offset, piece) in [(0, "old, and longer"), (0, "abc"), (3, "dex"), (3, "def"), (6, "g")] {
+        for (offset, piece) in
+            [(0, "old, and longer"), (0, "abc"), (3, "dex"), (3, "def"), (6, "g")]
+        {
             write_part(&file, offset, piece.as_bytes()).unwrap();
         }
         assert_eq!(std::fs::read(&file).unwrap(), b"abcdefg");

@@ -1,7 +1,8 @@
-//! Protects the nodes' own ports. Clients connect through the endpoint, which checks the allow list. But every process
-//! on this machine can also reach the nodes directly. With root rights, `nft` rules apply the allow list there too,
-//! with one table for each cluster. Otherwise, clients still have to log in. The rules close ports between nodes that ask for no
-//! login to other users, also without an allow list.
+//! Protects the nodes' own ports. Clients connect through the endpoint, which checks the allow
+//! list. But every process on this machine can also reach the nodes directly. With root rights,
+//! `nft` rules apply the allow list there too, with one table for each cluster. Otherwise, clients
+//! still have to log in. The rules close ports between nodes that ask for no login to other users,
+//! also without an allow list.
 
 use crate::{
     agent::Agent,
@@ -41,11 +42,18 @@ impl Agent {
     /// Before a node starts.
     pub(crate) async fn guard_node(&self, plan: &NodePlan) {
         let mut guarded = self.guarded.lock().await;
-        let first = || Guard { allow_list: plan.allow_list.clone(), pooled: None, has_route: false, table: Table::NotNeeded };
-        self.set_rules(&plan.cluster, guarded.entry(plan.cluster.clone()).or_insert_with(first)).await;
+        let first = || Guard {
+            allow_list: plan.allow_list.clone(),
+            pooled: None,
+            has_route: false,
+            table: Table::NotNeeded,
+        };
+        self.set_rules(&plan.cluster, guarded.entry(plan.cluster.clone()).or_insert_with(first))
+            .await;
     }
 
-    /// After a node has come or gone. A rule that is left would shut out the next cluster that gets the node's address.
+    /// After a node has come or gone. A rule that is left would shut out the next cluster that gets
+    /// the node's address.
     pub(crate) async fn guard_again(&self, cluster: &ClusterId) {
         let mut guarded = self.guarded.lock().await;
         let Some(guard) = guarded.get_mut(cluster) else { return };
@@ -62,20 +70,29 @@ impl Agent {
     /// Puts back the tables that are missing. Returns the clusters for which that failed, and why.
     pub(crate) async fn check_firewall(&self) -> BTreeMap<ClusterId, String> {
         let mut problems = BTreeMap::new();
-        let may_need_table = |(cluster, guard): (&ClusterId, &Guard)| (guard.table != Table::NotNeeded).then(|| cluster.clone());
-        let clusters: Vec<ClusterId> = self.guarded.lock().await.iter().filter_map(may_need_table).collect();
+        let may_need_table = |(cluster, guard): (&ClusterId, &Guard)| {
+            (guard.table != Table::NotNeeded).then(|| cluster.clone())
+        };
+        let clusters: Vec<ClusterId> =
+            self.guarded.lock().await.iter().filter_map(may_need_table).collect();
         if clusters.is_empty() {
             return problems;
         }
         // If the tables cannot be listed, setting them tells why.
-        let Some(present) = tables(&*self.parts.runtime).await.unwrap_or_else(|_| Some(BTreeSet::new())) else { return problems };
+        let Some(present) =
+            tables(&*self.parts.runtime).await.unwrap_or_else(|_| Some(BTreeSet::new()))
+        else {
+            return problems;
+        };
         for cluster in clusters {
             let is_present = present.contains(&table(&self.installation, &cluster));
             let mut guarded = self.guarded.lock().await;
             let Some(guard) = guarded.get_mut(&cluster) else { continue };
             match guard.table {
                 Table::Set if is_present => continue,
-                Table::Set => tracing::warn!(%cluster, "the firewall rules for the nodes' own ports were removed, and are set again"),
+                Table::Set => {
+                    tracing::warn!(%cluster, "the firewall rules for the nodes' own ports were removed, and are set again")
+                }
                 // There is nothing to remove.
                 Table::Unknown if !is_present => guard.table = Table::NotNeeded,
                 _ => {}
@@ -106,14 +123,23 @@ impl Agent {
     }
 
     async fn remove_table(&self, cluster: &ClusterId) -> Table {
-        let Err(e) = apply(&*self.parts.runtime, removal(&table(&self.installation, cluster))).await else { return Table::NotNeeded };
+        let Err(e) =
+            apply(&*self.parts.runtime, removal(&table(&self.installation, cluster))).await
+        else {
+            return Table::NotNeeded;
+        };
         tracing::warn!(%cluster, "the firewall rules for the nodes' own ports could not be removed: {e}");
         Table::Unknown
     }
 
-    /// For a user that the rules did not know yet. Without ports to guard there is no table, and nothing to do.
+    /// For a user that the rules did not know yet. Without ports to guard there is no table, and
+    /// nothing to do.
     pub(crate) async fn allow_user(&self, cluster: &ClusterId, user: &Owner) {
-        let rule = format!("insert rule inet {} node meta skuid {} accept\n", table(&self.installation, cluster), user.uid());
+        let rule = format!(
+            "insert rule inet {} node meta skuid {} accept\n",
+            table(&self.installation, cluster),
+            user.uid()
+        );
         let _ = apply(&*self.parts.runtime, rule).await;
     }
 
@@ -123,8 +149,19 @@ impl Agent {
     }
 
     /// `None` if the cluster needs no table.
-    async fn rules(&self, table: &str, cluster: &ClusterId, guard: &Guard) -> Result<Option<String>> {
-        let plans: Vec<_> = self.registry.ids_of(cluster).iter().filter_map(|id| self.registry.get(id).ok()).map(|r| r.plan).collect();
+    async fn rules(
+        &self,
+        table: &str,
+        cluster: &ClusterId,
+        guard: &Guard,
+    ) -> Result<Option<String>> {
+        let plans: Vec<_> = self
+            .registry
+            .ids_of(cluster)
+            .iter()
+            .filter_map(|id| self.registry.get(id).ok())
+            .map(|r| r.plan)
+            .collect();
         let private = self.private_ports(&plans);
         if guard.allow_list.is_empty() && private.is_empty() {
             return Ok(None);
@@ -133,13 +170,29 @@ impl Agent {
         let mut users = BTreeSet::new();
         for plan in plans {
             // Replicas connect to their primary as the node's OS user.
-            users.extend(Owner::of(self.node(&plan).await?.installed.user.as_deref())?.map(|owner| owner.uid()));
+            users.extend(
+                Owner::of(self.node(&plan).await?.installed.user.as_deref())?
+                    .map(|owner| owner.uid()),
+            );
             ports.push((plan.address, plan.port));
         }
-        let far: Vec<_> = self.far_nodes.lock().iter().filter(|far| far.cluster == *cluster).map(|far| far.address).collect();
-        users.extend(users::ALL.iter().filter_map(|runs| self.own_user(cluster, *runs)).map(|owner| owner.uid()));
+        let far: Vec<_> = self
+            .far_nodes
+            .lock()
+            .iter()
+            .filter(|far| far.cluster == *cluster)
+            .map(|far| far.address)
+            .collect();
+        users.extend(
+            users::ALL
+                .iter()
+                .filter_map(|runs| self.own_user(cluster, *runs))
+                .map(|owner| owner.uid()),
+        );
         users.extend(Owner::of(self.parts.engine_user.as_deref())?.map(|owner| owner.uid()));
-        users.extend(self.pooler_dir(cluster).metadata().ok().map(|dir| dir.uid()).filter(|uid| *uid != 0));
+        users.extend(
+            self.pooler_dir(cluster).metadata().ok().map(|dir| dir.uid()).filter(|uid| *uid != 0),
+        );
         ports.extend(far.iter().map(|address| (address.ip(), address.port())));
         let inner = guard.pooled.iter().flat_map(|pooled| [&pooled.pooler, &pooled.back]);
         ports.extend(inner.filter_map(|at| Some((at.host.parse::<IpAddr>().ok()?, at.port))));
@@ -147,29 +200,61 @@ impl Agent {
         Ok(Some(rules(table, &ports, &private, &users, &guard.allow_list)))
     }
 
-    /// Ports between nodes that ask for no login: of these nodes, and of their peers on other hosts.
+    /// Ports between nodes that ask for no login: of these nodes, and of their peers on other
+    /// hosts.
     fn private_ports(&self, plans: &[NodePlan]) -> BTreeSet<SocketAddr> {
         let has_peers = |plan: &&NodePlan| plan.peers.is_some() || plan.shard.is_some();
-        let Some(one) = plans.iter().find(has_peers).filter(|one| !self.peer_ports(&one.engine).have_login) else { return BTreeSet::new() };
-        let mut nodes: Vec<_> = plans.iter().map(|plan| (plan.id.clone(), (plan.address, plan.port).into())).collect();
-        nodes.extend(self.far_nodes.lock().iter().filter(|far| far.cluster == one.cluster).map(|far| (far.node.clone(), far.address)));
-        nodes.into_iter().flat_map(|(node, address)| self.peer_addresses(&one.engine, &node, address)).collect()
+        let Some(one) =
+            plans.iter().find(has_peers).filter(|one| !self.peer_ports(&one.engine).have_login)
+        else {
+            return BTreeSet::new();
+        };
+        let mut nodes: Vec<_> =
+            plans.iter().map(|plan| (plan.id.clone(), (plan.address, plan.port).into())).collect();
+        nodes.extend(
+            self.far_nodes
+                .lock()
+                .iter()
+                .filter(|far| far.cluster == one.cluster)
+                .map(|far| (far.node.clone(), far.address)),
+        );
+        nodes
+            .into_iter()
+            .flat_map(|(node, address)| self.peer_addresses(&one.engine, &node, address))
+            .collect()
     }
 }
 
 /// Removes all rules of a data directory. For use after its engines were stopped.
 pub async fn free_all_ports(runtime: &dyn Runtime, data_dir: &Path) -> Result<()> {
-    let Some(installation) = read_json::<Installation>(&data_dir.join("agent").join(crate::INSTALLATION))? else { return Ok(()) };
+    let Some(installation) =
+        read_json::<Installation>(&data_dir.join("agent").join(crate::INSTALLATION))?
+    else {
+        return Ok(());
+    };
     let present = tables(runtime).await?.unwrap_or_default();
-    let script: String = present.iter().filter(|name| name.starts_with(&prefix(&installation))).map(|name| removal(name)).collect();
+    let script: String = present
+        .iter()
+        .filter(|name| name.starts_with(&prefix(&installation)))
+        .map(|name| removal(name))
+        .collect();
     if script.is_empty() { Ok(()) } else { apply(runtime, script).await }
 }
 
 /// The names of the tables in the kernel. `None` as for [`nft`].
 async fn tables(runtime: &dyn Runtime) -> Result<Option<BTreeSet<String>>> {
-    let Some(listed) = nft(runtime, vec!["list".into(), "tables".into(), "inet".into()], String::new()).await? else { return Ok(None) };
+    let Some(listed) =
+        nft(runtime, vec!["list".into(), "tables".into(), "inet".into()], String::new()).await?
+    else {
+        return Ok(None);
+    };
     let text = String::from_utf8_lossy(&listed.stdout);
-    Ok(Some(text.lines().filter_map(|line| line.strip_prefix("table inet ")).map(String::from).collect()))
+    Ok(Some(
+        text.lines()
+            .filter_map(|line| line.strip_prefix("table inet "))
+            .map(String::from)
+            .collect(),
+    ))
 }
 
 fn prefix(installation: &Installation) -> String {
@@ -188,25 +273,45 @@ fn removal(table: &str) -> String {
 /// Mainstay and the gateway connect from this address.
 const OWN: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
-fn rules(table: &str, ports: &[(IpAddr, u16)], private: &BTreeSet<SocketAddr>, users: &BTreeSet<u32>, allowed: &[AllowEntry]) -> String {
+fn rules(
+    table: &str,
+    ports: &[(IpAddr, u16)],
+    private: &BTreeSet<SocketAddr>,
+    users: &BTreeSet<u32>,
+    allowed: &[AllowEntry],
+) -> String {
     let family = |v4: bool| if v4 { "ip" } else { "ip6" };
     let mut out = removal(table);
-    let _ = writeln!(out, "table inet {table} {{\n chain node {{\n  meta skuid 0 ip saddr {OWN} accept");
+    let _ = writeln!(
+        out,
+        "table inet {table} {{\n chain node {{\n  meta skuid 0 ip saddr {OWN} accept"
+    );
     for user in users {
         let _ = writeln!(out, "  meta skuid {user} accept");
     }
     out.push_str("  reject with tcp reset\n }\n chain clients {\n");
     for entry in allowed {
-        let _ = writeln!(out, "  {} saddr {} accept", family(entry.cidr.addr().is_ipv4()), entry.cidr);
+        let _ =
+            writeln!(out, "  {} saddr {} accept", family(entry.cidr.addr().is_ipv4()), entry.cidr);
     }
-    out.push_str("  jump node\n }\n chain output {\n  type filter hook output priority 0; policy accept;\n");
+    out.push_str(
+        "  jump node\n }\n chain output {\n  type filter hook output priority 0; policy accept;\n",
+    );
     for (address, port) in ports {
-        let _ = writeln!(out, "  {} daddr {address} tcp dport {port} jump clients", family(address.is_ipv4()));
+        let _ = writeln!(
+            out,
+            "  {} daddr {address} tcp dport {port} jump clients",
+            family(address.is_ipv4())
+        );
     }
     // Only first packets: those that the kernel sends for a closed connection belong to no user.
     for at in private {
         // A server that shares this address with other nodes listens at all addresses.
-        let to = if at.ip() == OWN { "oifname lo".into() } else { format!("{} daddr {}", family(at.is_ipv4()), at.ip()) };
+        let to = if at.ip() == OWN {
+            "oifname lo".into()
+        } else {
+            format!("{} daddr {}", family(at.is_ipv4()), at.ip())
+        };
         let _ = writeln!(out, "  {to} tcp dport {} tcp flags syn jump node", at.port());
     }
     out + " }\n}\n"
@@ -214,13 +319,19 @@ fn rules(table: &str, ports: &[(IpAddr, u16)], private: &BTreeSet<SocketAddr>, u
 
 async fn apply(runtime: &dyn Runtime, script: String) -> Result<()> {
     match nft(runtime, vec!["-f".into(), "-".into()], script).await? {
-        Some(out) if out.status != 0 => Err(Error::failed(ErrorCode::Nft, format!("nft: {}", out.stderr.trim()))),
+        Some(out) if out.status != 0 => {
+            Err(Error::failed(ErrorCode::Nft, format!("nft: {}", out.stderr.trim())))
+        }
         _ => Ok(()),
     }
 }
 
 /// `None` if `nft` is missing or not permitted.
-async fn nft(runtime: &dyn Runtime, args: Vec<String>, input: String) -> Result<Option<ExecOutput>> {
+async fn nft(
+    runtime: &dyn Runtime,
+    args: Vec<String>,
+    input: String,
+) -> Result<Option<ExecOutput>> {
     let program = PROGRAMS.iter().map(Path::new).find(|path| path.exists());
     let Some(program) = program.filter(|_| is_root()) else { return Ok(None) };
     let exec = Exec { stdin: input.into_bytes(), ..Exec::new(program.into(), args) };
@@ -233,9 +344,18 @@ mod tests {
 
     #[test]
     fn ports_are_for_mainstay_the_engines_and_the_list() {
-        let allowed: Vec<_> = ["10.0.0.0/8", "2001:db8::5"].iter().map(|text| AllowEntry::parse(text, "", 0).unwrap()).collect();
+        let allowed: Vec<_> = ["10.0.0.0/8", "2001:db8::5"]
+            .iter()
+            .map(|text| AllowEntry::parse(text, "", 0).unwrap())
+            .collect();
         let ports = [("127.70.1.2".parse().unwrap(), 5432), ("127.70.1.3".parse().unwrap(), 5432)];
-        let rules = rules("t", &ports, &["127.70.1.2:4567".parse().unwrap()].into(), &BTreeSet::from([105]), &allowed);
+        let rules = rules(
+            "t",
+            &ports,
+            &["127.70.1.2:4567".parse().unwrap()].into(),
+            &BTreeSet::from([105]),
+            &allowed,
+        );
         let expected = "add table inet t
 delete table inet t
 table inet t {

@@ -1,10 +1,12 @@
 //! Keeps one gateway serving, and replaces it when Mainstay's program has changed.
 //!
-//! Nothing is stored about the roles: the control socket says which process serves. The runtime restarts no gateway, as it cannot tell
-//! a crash from the end of one that has drained.
+//! Nothing is stored about the roles: the control socket says which process serves. The runtime
+//! restarts no gateway, as it cannot tell a crash from the end of one that has drained.
 
 use crate::host::files::read_json;
-use mainstay_drivers::runtime::{InstanceEvent, InstanceId, InstanceSpec, InstanceState, Runtime, Signal, StopMode};
+use mainstay_drivers::runtime::{
+    InstanceEvent, InstanceId, InstanceSpec, InstanceState, Runtime, Signal, StopMode,
+};
 use mainstay_gateway::{Client, Description, ProgramId, serving_pid};
 use mainstay_model::{ClusterId, Error, ErrorCode, Result, fleet::Tunnels, gateway::GatewayState};
 use parking_lot::Mutex;
@@ -20,8 +22,8 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// In the environment of a gateway that is to replace the serving one. It is no argument, as the package's scripts know a gateway by
-/// its command line.
+/// In the environment of a gateway that is to replace the serving one. It is no argument, as the
+/// package's scripts know a gateway by its command line.
 pub const REPLACES_GATEWAY: &str = "MAINSTAY_REPLACES_GATEWAY";
 
 const FIRST_ID: &str = "gateway";
@@ -53,14 +55,29 @@ pub struct GatewayProcesses {
 }
 
 impl GatewayProcesses {
-    /// Starts a gateway if none serves. Replacing one is left to [`GatewayProcesses::keep`], so that Mainstay starts quickly.
-    pub async fn open(runtime: Arc<dyn Runtime>, program: PathBuf, data_dir: &Path, socket: PathBuf) -> Result<Arc<Self>> {
+    /// Starts a gateway if none serves. Replacing one is left to [`GatewayProcesses::keep`], so
+    /// that Mainstay starts quickly.
+    pub async fn open(
+        runtime: Arc<dyn Runtime>,
+        program: PathBuf,
+        data_dir: &Path,
+        socket: PathBuf,
+    ) -> Result<Arc<Self>> {
         let client = Client::new(&socket);
         let (newest, failure) = Default::default();
-        let processes = GatewayProcesses { runtime, program, data_dir: data_dir.into(), socket, client, newest, failure };
+        let processes = GatewayProcesses {
+            runtime,
+            program,
+            data_dir: data_dir.into(),
+            socket,
+            client,
+            newest,
+            failure,
+        };
         let first = InstanceId(FIRST_ID.into());
         if processes.running().await?.contains_key(&first) {
-            // Earlier versions let the runtime restart it. This changes its record, and leaves the process alone.
+            // Earlier versions let the runtime restart it. This changes its record, and leaves the
+            // process alone.
             processes.runtime.ensure(&first, &processes.spec()).await?;
         }
         processes.ensure_serving().await?;
@@ -105,8 +122,12 @@ impl GatewayProcesses {
         let Some(serving) = self.client.describe().await? else {
             return Ok(GatewayState { outdated: Some(CANNOT_HAND_OVER.into()), draining: vec![] });
         };
-        let why = self.failure.lock().clone().unwrap_or_else(|| "Mainstay is about to replace it".into());
-        Ok(GatewayState { outdated: self.is_outdated(&serving).then_some(why), draining: serving.draining })
+        let why =
+            self.failure.lock().clone().unwrap_or_else(|| "Mainstay is about to replace it".into());
+        Ok(GatewayState {
+            outdated: self.is_outdated(&serving).then_some(why),
+            draining: serving.draining,
+        })
     }
 
     pub(crate) async fn replace_now(&self) -> Result<()> {
@@ -114,23 +135,36 @@ impl GatewayProcesses {
         self.client.end_draining().await
     }
 
-    pub(crate) async fn end_old_connections(&self, cluster: &ClusterId, nodes: &[SocketAddr]) -> Result<()> {
+    pub(crate) async fn end_old_connections(
+        &self,
+        cluster: &ClusterId,
+        nodes: &[SocketAddr],
+    ) -> Result<()> {
         if self.client.describe().await?.is_some() {
             return self.client.end_draining_of(cluster, nodes).await;
         }
-        if self.may_hold_connections_of_others(cluster).await? { Ok(()) } else { self.replace().await }
+        if self.may_hold_connections_of_others(cluster).await? {
+            Ok(())
+        } else {
+            self.replace().await
+        }
     }
 
     /// A gateway that cannot hand over does not report its tunnels either.
     async fn may_hold_connections_of_others(&self, cluster: &ClusterId) -> Result<bool> {
-        let tunnels: Tunnels = read_json(&self.data_dir.join("agent/tunnels.json"))?.unwrap_or_default();
+        let tunnels: Tunnels =
+            read_json(&self.data_dir.join("agent/tunnels.json"))?.unwrap_or_default();
         let has_tunnels = !tunnels.far.is_empty() || !tunnels.near.is_empty();
         let mut others = self.client.status().await?;
         others.remove(cluster);
-        Ok(others.values().any(|status| has_tunnels || status.read_write_sessions + status.read_only_sessions + status.waiting > 0))
+        Ok(others.values().any(|status| {
+            has_tunnels
+                || status.read_write_sessions + status.read_only_sessions + status.waiting > 0
+        }))
     }
 
-    /// A gateway that was started from the installed file is never outdated, also if that file is newer than this process.
+    /// A gateway that was started from the installed file is never outdated, also if that file is
+    /// newer than this process.
     fn is_outdated(&self, gateway: &Description) -> bool {
         gateway.program != ProgramId::own() && gateway.program != ProgramId::at(&self.program)
     }
@@ -150,7 +184,11 @@ impl GatewayProcesses {
     }
 
     /// One that is still starting counts too.
-    async fn is_one_serving(&self, running: &BTreeMap<InstanceId, i32>, newest: Option<&InstanceId>) -> bool {
+    async fn is_one_serving(
+        &self,
+        running: &BTreeMap<InstanceId, i32>,
+        newest: Option<&InstanceId>,
+    ) -> bool {
         let lock_holder = serving_pid(&self.socket);
         if running.iter().any(|(id, pid)| Some(id) == newest || Some(*pid) == lock_holder) {
             return true;
@@ -188,20 +226,29 @@ impl GatewayProcesses {
             }
             sleep(FIRST_PAUSE).await;
         }
-        Err(Error::failed(ErrorCode::NotStarted, format!("the new gateway has not started; see {}", self.spec().log_file.display())))
+        Err(Error::failed(
+            ErrorCode::NotStarted,
+            format!("the new gateway has not started; see {}", self.spec().log_file.display()),
+        ))
     }
 
     /// The process ID of each gateway that runs.
     async fn running(&self) -> Result<BTreeMap<InstanceId, i32>> {
         let all = self.runtime.list().await?.into_iter();
-        let running = all.filter(|instance| is_gateway(&instance.id) && instance.state == InstanceState::Running);
+        let running = all.filter(|instance| {
+            is_gateway(&instance.id) && instance.state == InstanceState::Running
+        });
         Ok(running.filter_map(|instance| Some((instance.id, instance.pid?))).collect())
     }
 
     fn spec(&self) -> InstanceSpec {
         InstanceSpec {
             program: self.program.clone(),
-            args: vec!["gateway".into(), "--data-dir".into(), self.data_dir.to_string_lossy().into_owned()],
+            args: vec![
+                "gateway".into(),
+                "--data-dir".into(),
+                self.data_dir.to_string_lossy().into_owned(),
+            ],
             env: BTreeMap::new(),
             working_dir: self.data_dir.clone(),
             user: None,

@@ -1,4 +1,5 @@
-//! The inputs of each cluster's firewall rules. When the agent starts, they are read from the gateway's saved routes and tunnels.
+//! The inputs of each cluster's firewall rules. When the agent starts, they are read from the
+//! gateway's saved routes and tunnels.
 
 use crate::host::files::read_json;
 use mainstay_model::{
@@ -32,7 +33,12 @@ pub(crate) enum Table {
 
 impl Guard {
     pub fn of_route(route: &ClusterRoute) -> Guard {
-        Guard { allow_list: route.allow_list.clone(), pooled: route.pooled.clone(), has_route: true, table: Table::Unknown }
+        Guard {
+            allow_list: route.allow_list.clone(),
+            pooled: route.pooled.clone(),
+            has_route: true,
+            table: Table::Unknown,
+        }
     }
 }
 
@@ -43,7 +49,8 @@ pub(crate) fn saved_guards(data_dir: &Path) -> BTreeMap<ClusterId, Guard> {
 
 /// The gateway has one entry for each port of a node, and the first is the node's own address.
 pub(crate) fn saved_far_nodes(data_dir: &Path) -> Vec<FarNode> {
-    let tunnels: Tunnels = read_json(&data_dir.join("agent/tunnels.json")).ok().flatten().unwrap_or_default();
+    let tunnels: Tunnels =
+        read_json(&data_dir.join("agent/tunnels.json")).ok().flatten().unwrap_or_default();
     let mut seen = BTreeSet::new();
     tunnels.far.into_iter().filter(|far| seen.insert(far.node.clone())).collect()
 }

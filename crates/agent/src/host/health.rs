@@ -1,4 +1,5 @@
-//! The health check for load balancers and keepalived: whether clients should be sent to the endpoints of this host.
+//! The health check for load balancers and keepalived: whether clients should be sent to the
+//! endpoints of this host.
 //!
 //! Anybody may ask, so a request causes no work and the answer names nothing.
 
@@ -32,7 +33,9 @@ impl Agent {
             let listener = match TcpListener::bind((address, HEALTH_PORT)).await {
                 Ok(listener) => listener,
                 Err(e) => {
-                    tracing::warn!("the health check cannot listen on port {HEALTH_PORT} of {address}: {e}");
+                    tracing::warn!(
+                        "the health check cannot listen on port {HEALTH_PORT} of {address}: {e}"
+                    );
                     sleep(LISTEN_AGAIN).await;
                     continue;
                 }
@@ -56,21 +59,39 @@ impl Agent {
     /// `None` without an etcd.
     pub(crate) fn etcd_answers(&self) -> Option<bool> {
         let coordination = self.leads.setup.lock().coordination.clone();
-        coordination.has_etcd().then(|| self.leads.etcd_heard_at.lock().is_some_and(|at| boot_time() < at + coordination.lease_ms()))
+        coordination.has_etcd().then(|| {
+            self.leads
+                .etcd_heard_at
+                .lock()
+                .is_some_and(|at| boot_time() < at + coordination.lease_ms())
+        })
     }
 
     async fn health(&self) -> Health {
-        timeout(TIMEOUT, self.parts.endpoint.is_outdated()).await.ok().and_then(Result::ok).ok_or("the gateway does not answer")?;
+        timeout(TIMEOUT, self.parts.endpoint.is_outdated())
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .ok_or("the gateway does not answer")?;
         if self.etcd_answers() != Some(false) {
             return Ok(());
         }
-        // Without a majority of etcd, hosts that reach each other still serve. A refusal is an answer too.
+        // Without a majority of etcd, hosts that reach each other still serve. A refusal is an
+        // answer too.
         let peers: Vec<_> = self.leads.peers.lock().values().cloned().collect();
         let ask = |peer: mainstay_rpc::Agent| async move {
-            !peer.look(&CoversFirstHost {}).await.is_err_and(|e| e.code == ErrorCode::AgentUnreachable)
+            !peer
+                .look(&CoversFirstHost {})
+                .await
+                .is_err_and(|e| e.code == ErrorCode::AgentUnreachable)
         };
-        let answers = peers.into_iter().map(ask).collect::<FuturesUnordered<_>>().any(std::future::ready);
-        if timeout(TIMEOUT, answers).await == Ok(true) { Ok(()) } else { Err("this host reaches no other host") }
+        let answers =
+            peers.into_iter().map(ask).collect::<FuturesUnordered<_>>().any(std::future::ready);
+        if timeout(TIMEOUT, answers).await == Ok(true) {
+            Ok(())
+        } else {
+            Err("this host reaches no other host")
+        }
     }
 }
 
@@ -81,7 +102,9 @@ async fn accept(listener: TcpListener, health: watch::Receiver<Health>) {
             sleep(Duration::from_millis(50)).await;
             continue;
         };
-        let (Ok(permit), health) = (callers.clone().try_acquire_owned(), *health.borrow()) else { continue };
+        let (Ok(permit), health) = (callers.clone().try_acquire_owned(), *health.borrow()) else {
+            continue;
+        };
         tokio::spawn(async move { drop((timeout(TIMEOUT, answer(stream, health)).await, permit)) });
     }
 }
@@ -90,9 +113,14 @@ async fn accept(listener: TcpListener, health: watch::Receiver<Health>) {
 async fn answer(mut stream: TcpStream, health: Health) -> std::io::Result<()> {
     let mut request = [0; 4096];
     let read = stream.read(&mut request).await?;
-    let (status, text) = health.map_or_else(|why| ("503 Service Unavailable", why), |()| ("200 OK", "ok"));
-    let head = format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", text.len() + 1);
-    let body = if request[..read].starts_with(b"HEAD ") { String::new() } else { format!("{text}\n") };
+    let (status, text) =
+        health.map_or_else(|why| ("503 Service Unavailable", why), |()| ("200 OK", "ok"));
+    let head = format!(
+        "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
+        text.len() + 1
+    );
+    let body =
+        if request[..read].starts_with(b"HEAD ") { String::new() } else { format!("{text}\n") };
     stream.write_all((head + &body).as_bytes()).await?;
     stream.shutdown().await?;
     // Closing with unread bytes would reset the connection.

@@ -22,7 +22,8 @@ impl Installation {
         if let Some(kept) = read_json(file)? {
             return Ok(kept);
         }
-        let drawn = Installation { id: hex::encode(rand::random::<[u8; 16]>()), block: draw_block()? };
+        let drawn =
+            Installation { id: hex::encode(rand::random::<[u8; 16]>()), block: draw_block()? };
         write_json(file, &drawn)?;
         Ok(drawn)
     }
@@ -34,18 +35,30 @@ fn draw_block() -> Result<Ipv4Addr> {
     for _ in 0..1_000 {
         let a = rand::random_range(64..=127);
         let b = rand::random_range(0..=255);
-        let free = !taken.contains(&(a, b)) && TcpListener::bind((Ipv4Addr::new(127, a, b, 1), 0)).is_ok();
+        let free =
+            !taken.contains(&(a, b)) && TcpListener::bind((Ipv4Addr::new(127, a, b, 1), 0)).is_ok();
         if free {
             return Ok(Ipv4Addr::new(127, a, b, 0));
         }
     }
-    Err(Error::failed(ErrorCode::NoLoopbackBlock, "no free loopback address block from 127.64.0.0 to 127.127.255.0 was found on this host"))
+    Err(Error::failed(
+        ErrorCode::NoLoopbackBlock,
+        "no free loopback address block from 127.64.0.0 to 127.127.255.0 was found on this host",
+    ))
 }
 
 /// Blocks below 127/8 with listening sockets, from the kernel's table.
 fn listening_blocks() -> Vec<(u8, u8)> {
     let table = std::fs::read_to_string("/proc/net/tcp").unwrap_or_default();
-    let local = |line: &str| u32::from_str_radix(line.split_whitespace().nth(1)?.split(':').next()?, 16).ok();
+    let local = |line: &str| {
+        u32::from_str_radix(line.split_whitespace().nth(1)?.split(':').next()?, 16).ok()
+    };
     let address = |n: u32| Ipv4Addr::from(n.to_ne_bytes());
-    table.lines().filter_map(local).map(address).filter(Ipv4Addr::is_loopback).map(|a| (a.octets()[1], a.octets()[2])).collect()
+    table
+        .lines()
+        .filter_map(local)
+        .map(address)
+        .filter(Ipv4Addr::is_loopback)
+        .map(|a| (a.octets()[1], a.octets()[2]))
+        .collect()
 }

@@ -1,4 +1,5 @@
-//! Keeps the firewall rules and the limits of nodes in the kernel, which forgets them at a reboot. This needs no control plane.
+//! Keeps the firewall rules and the limits of nodes in the kernel, which forgets them at a reboot.
+//! This needs no control plane.
 
 use crate::{agent::Agent, node::registry::served};
 use mainstay_drivers::engine::NodePlan;
@@ -14,22 +15,35 @@ impl Agent {
             let firewall_problems = self.check_firewall().await;
             let mut reports = BTreeMap::new();
             for record in self.registry.all() {
-                let limits = self.parts.runtime.check_limits(&served(&record.plan.id)).await.unwrap_or_default();
+                let limits = self
+                    .parts
+                    .runtime
+                    .check_limits(&served(&record.plan.id))
+                    .await
+                    .unwrap_or_default();
                 let firewall_problem = firewall_problems.get(&record.plan.cluster).cloned();
-                reports
-                    .insert(record.plan.id, KernelReport { firewall_problem, limits_problem: limits.problem, memory_kills: limits.kills });
+                reports.insert(
+                    record.plan.id,
+                    KernelReport {
+                        firewall_problem,
+                        limits_problem: limits.problem,
+                        memory_kills: limits.kills,
+                    },
+                );
             }
             *self.kernel_reports.lock() = reports;
             tokio::time::sleep(CHECK_EVERY).await;
         }
     }
 
-    /// Call this before a node's server starts. A failure does not keep the server down: it becomes an alert.
+    /// Call this before a node's server starts. A failure does not keep the server down: it becomes
+    /// an alert.
     pub(crate) async fn set_rules_and_limits(&self, plan: &NodePlan) {
         self.guard_node(plan).await;
         let Some(limits) = plan.limits else { return };
         let instance = served(&plan.id);
-        // Limits that the node has already come first, as a resize sets others than the plan's for a while.
+        // Limits that the node has already come first, as a resize sets others than the plan's for
+        // a while.
         if self.parts.runtime.check_limits(&instance).await.is_none()
             && let Err(e) = self.parts.runtime.limit(&instance, limits).await
             && !matches!(e.code, ErrorCode::NoCgroups | ErrorCode::NoLimits)

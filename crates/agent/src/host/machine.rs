@@ -9,8 +9,12 @@ use mainstay_drivers::{
     engine::{Need, Resource, Share},
     runtime::HostFacts,
 };
-use mainstay_model::{Error, ErrorCode, Result, amount::about, engine::RecommendedSetting, size_plan::SizePlan};
-use mainstay_rpc::verbs::{CheckSettings, CheckSize, Done, RecommendSettings, ShowSettings, TrySettings};
+use mainstay_model::{
+    Error, ErrorCode, Result, amount::about, engine::RecommendedSetting, size_plan::SizePlan,
+};
+use mainstay_rpc::verbs::{
+    CheckSettings, CheckSize, Done, RecommendSettings, ShowSettings, TrySettings,
+};
 use std::collections::BTreeMap;
 
 /// The most that all nodes together may use of the machine's memory and disk, in tenths.
@@ -21,8 +25,13 @@ impl Agent {
         self.engine(&verb.engine)?.validate(&verb.settings)?;
         let needs = self.engine(&verb.engine)?.needs(&verb.version, &verb.settings);
         let host = self.parts.runtime.host(&self.parts.data_dir).await?;
-        let concerned = |need: &&Need| need.settings.iter().any(|name| verb.changed.iter().any(|c| c == name));
-        needs.iter().filter(concerned).try_for_each(|need| fits(need, &host, &verb.settings)).map(|()| Done {})
+        let concerned =
+            |need: &&Need| need.settings.iter().any(|name| verb.changed.iter().any(|c| c == name));
+        needs
+            .iter()
+            .filter(concerned)
+            .try_for_each(|need| fits(need, &host, &verb.settings))
+            .map(|()| Done {})
     }
 
     pub(crate) async fn try_settings(&self, verb: TrySettings, _: &Act) -> Result<Option<String>> {
@@ -30,40 +39,80 @@ impl Agent {
         self.engine(&verb.plan.engine)?.settings_warning(&node).await
     }
 
-    pub(crate) async fn check_size(&self, CheckSize { plan, size }: CheckSize, _: &Act) -> Result<Done> {
+    pub(crate) async fn check_size(
+        &self,
+        CheckSize { plan, size }: CheckSize,
+        _: &Act,
+    ) -> Result<Done> {
         let engine = self.engine(&plan.engine)?;
         let node = self.running_node(&plan).await?;
         let refused = |what: String, has: u64, most: u64| {
-            let sentence = format!("{what}, but a node with {} can use only {}; choose a larger size", about(has), about(most));
+            let sentence = format!(
+                "{what}, but a node with {} can use only {}; choose a larger size",
+                about(has),
+                about(most)
+            );
             Err(Error::invalid("plan", sentence).with_code(ErrorCode::DoesNotFit))
         };
         let data = node.paths.data.clone();
         let usable = |has: u64| has / 10 * AT_MOST_TENTHS;
         let on_disk = blocking(move || Ok(tree_bytes(&data))).await?;
         if on_disk > usable(size.storage_bytes) {
-            return refused(format!("the data takes {} of disk space", about(on_disk)), size.storage_bytes, usable(size.storage_bytes));
+            return refused(
+                format!("the data takes {} of disk space", about(on_disk)),
+                size.storage_bytes,
+                usable(size.storage_bytes),
+            );
         }
         // A snapshot needs the rest, for what changes while it is written.
         let for_data = size.memory_bytes / 4 * 3;
-        if let Some(resident) = engine.resident_bytes(&node).await?.filter(|resident| *resident > for_data) {
-            return refused(format!("the data takes {} of memory", about(resident)), size.memory_bytes, for_data);
+        if let Some(resident) =
+            engine.resident_bytes(&node).await?.filter(|resident| *resident > for_data)
+        {
+            return refused(
+                format!("the data takes {} of memory", about(resident)),
+                size.memory_bytes,
+                for_data,
+            );
         }
         for need in engine.needs(&plan.version, &plan.settings) {
-            let (has, what) = if need.of == Resource::Memory { (size.memory_bytes, "memory") } else { (size.storage_bytes, "disk space") };
+            let (has, what) = if need.of == Resource::Memory {
+                (size.memory_bytes, "memory")
+            } else {
+                (size.storage_bytes, "disk space")
+            };
             if need.bytes > usable(has) {
-                return refused(format!("the setting {} needs {} of {what}", need.settings[0], about(need.bytes)), has, usable(has));
+                return refused(
+                    format!(
+                        "the setting {} needs {} of {what}",
+                        need.settings[0],
+                        about(need.bytes)
+                    ),
+                    has,
+                    usable(has),
+                );
             }
         }
         Ok(Done {})
     }
 
     /// For the size that the plan gives a node, or for equal shares of all nodes and one more.
-    pub(crate) async fn recommend_settings(&self, verb: RecommendSettings, _: &Act) -> Result<Vec<RecommendedSetting>> {
+    pub(crate) async fn recommend_settings(
+        &self,
+        verb: RecommendSettings,
+        _: &Act,
+    ) -> Result<Vec<RecommendedSetting>> {
         let host = self.parts.runtime.host(&self.parts.data_dir).await?;
-        Ok(self.engine(&verb.engine)?.recommended(&verb.version, &share(&host, verb.nodes, verb.plan.as_ref())))
+        Ok(self
+            .engine(&verb.engine)?
+            .recommended(&verb.version, &share(&host, verb.nodes, verb.plan.as_ref())))
     }
 
-    pub(crate) async fn show_settings(&self, verb: ShowSettings, _: &Act) -> Result<BTreeMap<String, String>> {
+    pub(crate) async fn show_settings(
+        &self,
+        verb: ShowSettings,
+        _: &Act,
+    ) -> Result<BTreeMap<String, String>> {
         self.registry.get(&verb.plan.id)?;
         self.engine(&verb.plan.engine)?.settings(&self.node(&verb.plan).await?).await
     }
@@ -72,10 +121,16 @@ impl Agent {
 fn share(host: &HostFacts, nodes: u32, plan: Option<&SizePlan>) -> Share {
     let nodes = u64::from(nodes.max(2));
     match plan {
-        Some(plan) => {
-            Share { memory_bytes: plan.memory_bytes, disk_bytes: plan.storage_bytes, cpus: plan.cpus.try_into().unwrap_or(host.cpus) }
-        }
-        None => Share { memory_bytes: host.memory_bytes / nodes, disk_bytes: host.disk_total_bytes / nodes, cpus: host.cpus },
+        Some(plan) => Share {
+            memory_bytes: plan.memory_bytes,
+            disk_bytes: plan.storage_bytes,
+            cpus: plan.cpus.try_into().unwrap_or(host.cpus),
+        },
+        None => Share {
+            memory_bytes: host.memory_bytes / nodes,
+            disk_bytes: host.disk_total_bytes / nodes,
+            cpus: host.cpus,
+        },
     }
 }
 
@@ -88,7 +143,8 @@ fn fits(need: &Need, host: &HostFacts, settings: &BTreeMap<String, String>) -> R
     if need.bytes <= most {
         return Ok(());
     }
-    let set = need.settings.iter().filter_map(|name| Some(format!("{name}={}", settings.get(*name)?)));
+    let set =
+        need.settings.iter().filter_map(|name| Some(format!("{name}={}", settings.get(*name)?)));
     let sentence = format!(
         "{} would need {} of {what}, but this host has {}, of which {} can be used; choose a smaller size",
         set.collect::<Vec<_>>().join(" with "),
@@ -96,8 +152,14 @@ fn fits(need: &Need, host: &HostFacts, settings: &BTreeMap<String, String>) -> R
         about(there),
         about(most),
     );
-    let first = need.settings.iter().find(|name| settings.contains_key(**name)).copied().unwrap_or_default();
-    Err(Error::invalid(&format!("settings.{first}"), sentence).with_code(ErrorCode::MachineTooSmall))
+    let first = need
+        .settings
+        .iter()
+        .find(|name| settings.contains_key(**name))
+        .copied()
+        .unwrap_or_default();
+    Err(Error::invalid(&format!("settings.{first}"), sentence)
+        .with_code(ErrorCode::MachineTooSmall))
 }
 
 #[cfg(test)]
@@ -130,9 +192,15 @@ mod tests {
             price_per_month: None,
             unavailable: None,
         };
-        for (nodes, plan, expected) in [(1, None, (10, 50, 2)), (4, None, (5, 25, 2)), (4, Some(&plan), (2, 20, 1))] {
+        for (nodes, plan, expected) in
+            [(1, None, (10, 50, 2)), (4, None, (5, 25, 2)), (4, Some(&plan), (2, 20, 1))]
+        {
             let found = share(&host(), nodes, plan);
-            assert_eq!((found.memory_bytes >> 30, found.disk_bytes >> 30, found.cpus), expected, "{nodes}");
+            assert_eq!(
+                (found.memory_bytes >> 30, found.disk_bytes >> 30, found.cpus),
+                expected,
+                "{nodes}"
+            );
         }
     }
 
@@ -140,7 +208,8 @@ mod tests {
     fn what_the_machine_cannot_carry_is_refused_with_both_numbers() {
         let host = host();
         let settings = [("cache".to_string(), "900GB".to_string())].into();
-        let need = |gigabytes: u64, of| Need { bytes: gigabytes << 30, of, settings: vec!["cache"] };
+        let need =
+            |gigabytes: u64, of| Need { bytes: gigabytes << 30, of, settings: vec!["cache"] };
         let refused = fits(&need(900, Resource::Memory), &host, &settings).unwrap_err();
         assert_eq!(refused.field.as_deref(), Some("settings.cache"));
         assert!(refused.message.contains("cache=900GB"), "{}", refused.message);

@@ -1,4 +1,5 @@
-//! Networking between hosts: outgoing connections, this host's certificate, and the tunnels of its gateway.
+//! Networking between hosts: outgoing connections, this host's certificate, and the tunnels of its
+//! gateway.
 
 use crate::{
     agent::{Act, Agent},
@@ -28,26 +29,39 @@ pub const STANDBY: &str = "agent/standby.json";
 pub fn dial_first(data_dir: &Path, at_joining: SocketAddr) -> Dial {
     let data_dir = data_dir.to_owned();
     Arc::new(move || {
-        let told = read_json::<Setup>(&data_dir.join("agent/lead/setup.json")).ok().flatten().and_then(|setup| setup.coordination.first);
-        dial(&data_dir, told.map_or(at_joining, |address| (address, at_joining.port()).into()), None)()
+        let told = read_json::<Setup>(&data_dir.join("agent/lead/setup.json"))
+            .ok()
+            .flatten()
+            .and_then(|setup| setup.coordination.first);
+        dial(
+            &data_dir,
+            told.map_or(at_joining, |address| (address, at_joining.port()).into()),
+            None,
+        )()
     })
 }
 
 /// Whether the host of this data directory was told of others.
 pub fn has_other_hosts(data_dir: &Path) -> bool {
-    read_json::<Setup>(&data_dir.join("agent/lead/setup.json")).ok().flatten().is_some_and(|setup| setup.coordination.hosts.len() > 1)
+    read_json::<Setup>(&data_dir.join("agent/lead/setup.json"))
+        .ok()
+        .flatten()
+        .is_some_and(|setup| setup.coordination.hosts.len() > 1)
 }
 
-/// Connects to this host, or without one to the control plane, with the certificate of the data directory.
+/// Connects to this host, or without one to the control plane, with the certificate of the data
+/// directory.
 pub fn dial(data_dir: &Path, to: SocketAddr, host: Option<&HostId>) -> Dial {
     let identity = Identity::of(data_dir);
     let host = host.cloned();
     Arc::new(move || {
         let identity = identity.clone();
         let host = host.clone();
-        Box::pin(
-            async move { Ok(Box::new(identity.connect(to, host.as_ref().map_or(Role::ControlPlane, Role::Host)).await?) as Box<dyn Io>) },
-        )
+        Box::pin(async move {
+            Ok(Box::new(
+                identity.connect(to, host.as_ref().map_or(Role::ControlPlane, Role::Host)).await?,
+            ) as Box<dyn Io>)
+        })
     })
 }
 
@@ -59,7 +73,11 @@ pub(crate) fn dial_foreign(login: &EtcdLogin, to: &str) -> Dial {
         let foreign = foreign.clone();
         let to = to.clone();
         Box::pin(async move {
-            let connected = tokio::time::timeout(Duration::from_secs(3), foreign.map_err(std::io::Error::other)?.connect(&to)).await??;
+            let connected = tokio::time::timeout(
+                Duration::from_secs(3),
+                foreign.map_err(std::io::Error::other)?.connect(&to),
+            )
+            .await??;
             Ok(Box::new(connected) as Box<dyn Io>)
         })
     })
@@ -73,32 +91,56 @@ impl Agent {
 
     pub(crate) async fn set_standby(&self, verb: SetStandby, _: &Act) -> Result<Done> {
         let file = self.parts.data_dir.join(STANDBY);
-        blocking(move || verb.standby.map_or_else(|| remove_file(&file), |standby| write_json(&file, &standby))).await.map(|()| Done {})
+        blocking(move || {
+            verb.standby.map_or_else(|| remove_file(&file), |standby| write_json(&file, &standby))
+        })
+        .await
+        .map(|()| Done {})
     }
 
     pub(crate) async fn set_tunnels(&self, verb: SetTunnels, _: &Act) -> Result<TunnelProblems> {
-        let expanded = Expanded::new(verb.tunnels.clone(), |peer| self.peer_addresses(&peer.engine, &peer.node, peer.address));
-        let set = self.parts.endpoint.set_tunnels(&expanded.tunnels).await.map(|problems| expanded.by_node(problems));
-        let needs_newer = set.as_ref().map_or_else(|e| e.kind == Kind::Malformed, |_| verb.tunnels.floating.is_some());
+        let expanded = Expanded::new(verb.tunnels.clone(), |peer| {
+            self.peer_addresses(&peer.engine, &peer.node, peer.address)
+        });
+        let set = self
+            .parts
+            .endpoint
+            .set_tunnels(&expanded.tunnels)
+            .await
+            .map(|problems| expanded.by_node(problems));
+        let needs_newer = set
+            .as_ref()
+            .map_or_else(|e| e.kind == Kind::Malformed, |_| verb.tunnels.floating.is_some());
         if needs_newer && self.old_gateway().await.is_some() {
             let sentence = "the gateway was started by an older version of Mainstay and cannot connect hosts or listen on a floating \
                             address; replace it with `mainstay host replace-gateway`, which closes the open connections of clients";
             return Err(Error::conflict(ErrorCode::GatewayVersion, sentence));
         }
         let problems = set?;
-        let far: Vec<_> = verb.tunnels.far.into_iter().filter(|far| !problems.contains_key(&far.address)).collect();
-        let placed = |nodes: &[FarNode]| nodes.iter().map(|far| (far.cluster.clone(), far.address)).collect::<BTreeSet<_>>();
+        let far: Vec<_> = verb
+            .tunnels
+            .far
+            .into_iter()
+            .filter(|far| !problems.contains_key(&far.address))
+            .collect();
+        let placed = |nodes: &[FarNode]| {
+            nodes.iter().map(|far| (far.cluster.clone(), far.address)).collect::<BTreeSet<_>>()
+        };
         let now = placed(&far);
         let before = placed(&std::mem::replace(&mut *self.far_nodes.lock(), far));
-        for cluster in now.symmetric_difference(&before).map(|(cluster, _)| cluster).collect::<BTreeSet<_>>() {
+        for cluster in
+            now.symmetric_difference(&before).map(|(cluster, _)| cluster).collect::<BTreeSet<_>>()
+        {
             self.guard_again(cluster).await;
         }
         Ok(problems)
     }
 
-    /// The process ID of a gateway that an older version has started. It is not replaced unasked, as clients are connected through it.
+    /// The process ID of a gateway that an older version has started. It is not replaced unasked,
+    /// as clients are connected through it.
     pub(crate) async fn old_gateway(&self) -> Option<i32> {
-        let asked = tokio::time::timeout(Duration::from_secs(2), self.parts.endpoint.is_outdated()).await;
+        let asked =
+            tokio::time::timeout(Duration::from_secs(2), self.parts.endpoint.is_outdated()).await;
         asked.ok()?.ok().filter(|is_outdated| *is_outdated)?;
         self.parts.runtime.inspect(&InstanceId("gateway".into())).await.ok()?.pid
     }

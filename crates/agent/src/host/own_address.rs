@@ -1,4 +1,5 @@
-//! Whether this machine has its host's address. One that lacks it may be a clone, so it must not act as that host.
+//! Whether this machine has its host's address. One that lacks it may be a clone, so it must not
+//! act as that host.
 
 use crate::{agent::Agent, lead::state::Setup};
 use mainstay_rpc::Dial;
@@ -8,10 +9,17 @@ use std::{
     sync::Arc,
 };
 
-/// No packet is sent. With `ip_nonlocal_bind`, which keepalived often needs, only the connect fails.
+/// No packet is sent. With `ip_nonlocal_bind`, which keepalived often needs, only the connect
+/// fails.
 pub fn lacks_address(address: IpAddr) -> bool {
-    let connected = UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
-    connected.is_err_and(|e| matches!(e.kind(), ErrorKind::AddrNotAvailable | ErrorKind::NetworkUnreachable | ErrorKind::InvalidInput))
+    let connected =
+        UdpSocket::bind((address, 0)).and_then(|socket| socket.connect(socket.local_addr()?));
+    connected.is_err_and(|e| {
+        matches!(
+            e.kind(),
+            ErrorKind::AddrNotAvailable | ErrorKind::NetworkUnreachable | ErrorKind::InvalidInput
+        )
+    })
 }
 
 impl Setup {
@@ -28,12 +36,15 @@ impl Agent {
         address.filter(|address| lacks_address(*address))
     }
 
-    /// Makes `dial` fail while this machine must not act as its host. For failover, the machine is then like one that is cut off.
+    /// Makes `dial` fail while this machine must not act as its host. For failover, the machine is
+    /// then like one that is cut off.
     pub(crate) fn only_as_own_host(&self, dial: Dial) -> Dial {
         let address = self.leads.setup.lock().own_address();
         let is_retired = self.claims.is_retired();
         Arc::new(move || match is_retired || address.is_some_and(lacks_address) {
-            true => Box::pin(std::future::ready(Err(io::Error::other("this machine does not act as its host")))),
+            true => Box::pin(std::future::ready(Err(io::Error::other(
+                "this machine does not act as its host",
+            )))),
             false => dial(),
         })
     }

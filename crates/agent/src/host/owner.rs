@@ -1,5 +1,5 @@
-//! The OS user that owns a node's files. With root rights, engines run as a [user of their own](super::users) and own their files.
-//! Otherwise everything belongs to Mainstay's own user.
+//! The OS user that owns a node's files. With root rights, engines run as a [user of their
+//! own](super::users) and own their files. Otherwise everything belongs to Mainstay's own user.
 
 use mainstay_drivers::files;
 use mainstay_model::{Error, ErrorCode, Result};
@@ -26,7 +26,11 @@ impl Owner {
     }
 
     pub fn find(name: &str) -> Option<Owner> {
-        User::from_name(name).ok()?.map(|user| Owner { name: user.name, uid: user.uid.as_raw(), gid: user.gid.as_raw() })
+        User::from_name(name).ok()?.map(|user| Owner {
+            name: user.name,
+            uid: user.uid.as_raw(),
+            gid: user.gid.as_raw(),
+        })
     }
 
     pub fn name(&self) -> &str {
@@ -38,7 +42,8 @@ impl Owner {
         dir.symlink_metadata().is_ok_and(|found| found.uid() == self.uid)
     }
 
-    /// Gives this user a directory with its content, unless the directory itself is that user's. Can be repeated.
+    /// Gives this user a directory with its content, unless the directory itself is that user's.
+    /// Can be repeated.
     pub fn take(&self, dir: &Path) -> Result<()> {
         if self.owns(dir) || !files::exists(dir) {
             return Ok(());
@@ -54,8 +59,8 @@ impl Owner {
         (Some(Uid::from_raw(self.uid)), Some(Gid::from_raw(self.gid)))
     }
 
-    /// An error if this user cannot access the path, with the command that fixes it. Only the user's main group counts,
-    /// as a runtime may not set the others.
+    /// An error if this user cannot access the path, with the command that fixes it. Only the
+    /// user's main group counts, as a runtime may not set the others.
     pub fn reaches(&self, place: &Path) -> Result<()> {
         let mut dirs: Vec<_> = place.ancestors().collect();
         dirs.reverse();
@@ -91,7 +96,9 @@ fn missing(name: &str) -> Error {
     let name = mainstay_model::error::shown(name);
     Error::invalid(
         "engine_user",
-        format!("this host has no user \"{name}\"; run: useradd --system {name}, or choose another user with --engine-user"),
+        format!(
+            "this host has no user \"{name}\"; run: useradd --system {name}, or choose another user with --engine-user"
+        ),
     )
 }
 
@@ -99,7 +106,11 @@ fn missing(name: &str) -> Error {
 fn quoted(path: &Path) -> String {
     let text = path.to_string_lossy();
     let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@".contains(c);
-    if text.chars().all(plain) { text.into_owned() } else { format!("'{}'", text.replace('\'', "'\\''")) }
+    if text.chars().all(plain) {
+        text.into_owned()
+    } else {
+        format!("'{}'", text.replace('\'', "'\\''"))
+    }
 }
 
 #[cfg(test)]
@@ -116,7 +127,14 @@ mod tests {
         std::fs::set_permissions(&shut, std::fs::Permissions::from_mode(0o700)).unwrap();
         let stranger = Owner { name: "stranger".into(), uid: 4_000_001, gid: 4_000_001 };
         let e = stranger.reaches(&inner).unwrap_err();
-        assert!(e.message.ends_with(&format!("run: chmod o+x '{}'", shut.to_string_lossy().replace('\'', "'\\''"))), "{}", e.message);
+        assert!(
+            e.message.ends_with(&format!(
+                "run: chmod o+x '{}'",
+                shut.to_string_lossy().replace('\'', "'\\''")
+            )),
+            "{}",
+            e.message
+        );
         std::fs::set_permissions(&shut, std::fs::Permissions::from_mode(0o711)).unwrap();
         stranger.reaches(&inner).unwrap();
     }

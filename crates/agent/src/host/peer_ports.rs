@@ -1,4 +1,5 @@
-//! The ports that nodes use among themselves. The control plane knows one address of a node, and its engine the others.
+//! The ports that nodes use among themselves. The control plane knows one address of a node, and
+//! its engine the others.
 
 use crate::agent::Agent;
 use mainstay_drivers::peers::PeerPorts;
@@ -10,10 +11,18 @@ use std::{collections::BTreeMap, net::SocketAddr};
 
 impl Agent {
     pub(crate) fn peer_ports(&self, engine: &str) -> PeerPorts {
-        self.engine(engine).ok().and_then(|engine| engine.info().peer_ports).unwrap_or(PeerPorts::NONE)
+        self.engine(engine)
+            .ok()
+            .and_then(|engine| engine.info().peer_ports)
+            .unwrap_or(PeerPorts::NONE)
     }
 
-    pub(crate) fn peer_addresses(&self, engine: &str, node: &NodeId, address: SocketAddr) -> Vec<SocketAddr> {
+    pub(crate) fn peer_addresses(
+        &self,
+        engine: &str,
+        node: &NodeId,
+        address: SocketAddr,
+    ) -> Vec<SocketAddr> {
         (self.peer_ports(engine).of)(node, address)
     }
 }
@@ -31,16 +40,22 @@ impl Expanded {
     pub fn new(mut tunnels: Tunnels, further: impl Fn(&Peer) -> Vec<SocketAddr>) -> Expanded {
         let mut owners = BTreeMap::new();
         let mut clashes = TunnelProblems::new();
-        let far: BTreeMap<_, _> = tunnels.far.iter().map(|far| (far.address, far.clone())).collect();
-        let near: BTreeMap<_, _> = tunnels.near.iter().map(|near| (near.address, near.clone())).collect();
+        let far: BTreeMap<_, _> =
+            tunnels.far.iter().map(|far| (far.address, far.clone())).collect();
+        let near: BTreeMap<_, _> =
+            tunnels.near.iter().map(|near| (near.address, near.clone())).collect();
         for peer in std::mem::take(&mut tunnels.peers) {
             for address in further(&peer).into_iter().filter(|address| *address != peer.address) {
                 if *owners.entry(address).or_insert(peer.address) != peer.address {
                     clashes.insert(peer.address, format!("cannot use {address} for two nodes; try again, which creates another node"));
                     continue;
                 }
-                tunnels.far.extend(far.get(&peer.address).map(|far| FarNode { address, ..far.clone() }));
-                tunnels.near.extend(near.get(&peer.address).map(|near| NearNode { address, ..near.clone() }));
+                tunnels
+                    .far
+                    .extend(far.get(&peer.address).map(|far| FarNode { address, ..far.clone() }));
+                tunnels.near.extend(
+                    near.get(&peer.address).map(|near| NearNode { address, ..near.clone() }),
+                );
             }
         }
         Expanded { tunnels, owners, clashes }
@@ -48,7 +63,9 @@ impl Expanded {
 
     /// The gateway's problems under the addresses that the control plane knows.
     pub fn by_node(&self, problems: TunnelProblems) -> TunnelProblems {
-        let owned = problems.into_iter().map(|(address, why)| (*self.owners.get(&address).unwrap_or(&address), why));
+        let owned = problems
+            .into_iter()
+            .map(|(address, why)| (*self.owners.get(&address).unwrap_or(&address), why));
         owned.chain(self.clashes.clone()).collect()
     }
 }
@@ -67,8 +84,16 @@ mod tests {
         let address = at("127.9.0.2:5000");
         let host = HostId::new();
         let near = NearNode { address: at("127.9.0.3:5000"), from: vec![host.clone()] };
-        let peers = [address, near.address].map(|address| Peer { engine: "any".into(), node: NodeId::new(), address }).into();
-        let far = FarNode { cluster: ClusterId::new(), node, address, host, gateway: at("192.0.2.1:8424") };
+        let peers = [address, near.address]
+            .map(|address| Peer { engine: "any".into(), node: NodeId::new(), address })
+            .into();
+        let far = FarNode {
+            cluster: ClusterId::new(),
+            node,
+            address,
+            host,
+            gateway: at("192.0.2.1:8424"),
+        };
         Tunnels { far: vec![far], near: vec![near], peers, ..Tunnels::default() }
     }
 
@@ -76,7 +101,10 @@ mod tests {
     fn further_ports_go_the_way_of_their_node() {
         let expanded = Expanded::new(table(), |peer| PeerPorts::at(peer.address, [7000]));
         let Tunnels { far, near, peers, .. } = &expanded.tunnels;
-        assert_eq!((far[1].address, &far[1].host, near[1].address), (at("127.9.0.2:7000"), &far[0].host, at("127.9.0.3:7000")));
+        assert_eq!(
+            (far[1].address, &far[1].host, near[1].address),
+            (at("127.9.0.2:7000"), &far[0].host, at("127.9.0.3:7000"))
+        );
         assert!(peers.is_empty());
         assert!(expanded.by_node(TunnelProblems::new()).is_empty());
         let problems = expanded.by_node([(at("127.9.0.2:7000"), "in use".into())].into());

@@ -1,5 +1,5 @@
-//! This host's connection pooler of a cluster: a process like an engine, which outlives the agent. It runs only while the gateway has
-//! its ports.
+//! This host's connection pooler of a cluster: a process like an engine, which outlives the agent.
+//! It runs only while the gateway has its ports.
 
 use crate::{
     agent::{Act, Agent},
@@ -30,10 +30,12 @@ fn instance(cluster: &ClusterId) -> InstanceId {
 impl Agent {
     fn pooler(&self, engine: &str) -> Result<&dyn Pooler> {
         let engine = self.engine(engine)?;
-        engine
-            .abilities()
-            .pooler
-            .ok_or_else(|| Error::conflict(ErrorCode::NoPooler, format!("{} has no connection pooling in Mainstay", engine.info().title)))
+        engine.abilities().pooler.ok_or_else(|| {
+            Error::conflict(
+                ErrorCode::NoPooler,
+                format!("{} has no connection pooling in Mainstay", engine.info().title),
+            )
+        })
     }
 
     pub(crate) fn pooler_dir(&self, cluster: &ClusterId) -> PathBuf {
@@ -55,8 +57,7 @@ impl Agent {
         let _held = self.locks.hold(id.0.clone(), &act.progress).await?;
         let status = self.parts.endpoint.statuses().await?.remove(verb.cluster.as_str());
         if !status.is_some_and(|status| status.listens.contains(&verb.pooling.route.back)) {
-            let sentence =
-                "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, run `mainstay host replace-gateway`";
+            let sentence = "the gateway has no pooled port yet; if this lasts after an upgrade of Mainstay, run `mainstay host replace-gateway`";
             return Err(Error::conflict(ErrorCode::NoPooledRoute, sentence));
         }
         let pooler = self.pooler(&verb.engine)?;
@@ -65,7 +66,9 @@ impl Agent {
         let mut files = pooler.files(&dir, &verb.pooling, verb.users.as_ref());
         let all = self.parts.data_dir.join("poolers");
         let files = blocking(move || {
-            files.retain(|file| mainstay_drivers::files::read(&file.path).ok().as_ref() != Some(&file.content));
+            files.retain(|file| {
+                mainstay_drivers::files::read(&file.path).ok().as_ref() != Some(&file.content)
+            });
             own_dir(&all, 0o711).map(|()| files)
         });
         let changed = files.await?;
@@ -79,20 +82,33 @@ impl Agent {
         if runs {
             return runtime.reload(&id).await.map(|()| Done {});
         }
-        let spec = pooler.spec(program, &dir, user, self.parts.data_dir.join(format!("agent/{id}.log")));
-        runtime.ensure(&id, &InstanceSpec { sandbox: self.sandbox(), ..spec }.with_access(&dir)).await?;
+        let spec =
+            pooler.spec(program, &dir, user, self.parts.data_dir.join(format!("agent/{id}.log")));
+        runtime
+            .ensure(&id, &InstanceSpec { sandbox: self.sandbox(), ..spec }.with_access(&dir))
+            .await?;
         match listens(&verb.pooling.route.pooler).await {
             true => Ok(Done {}),
-            false => {
-                Err(Error::failed(ErrorCode::PoolerDown, format!("the pooler does not start: {}", runtime.logs(&id, 1).await?.concat())))
-            }
+            false => Err(Error::failed(
+                ErrorCode::PoolerDown,
+                format!("the pooler does not start: {}", runtime.logs(&id, 1).await?.concat()),
+            )),
         }
     }
 
     /// One that an earlier version started keeps the package's user until it starts again.
-    async fn pooler_user(&self, cluster: &ClusterId, shared: Option<String>, runs: bool) -> Result<Option<String>> {
+    async fn pooler_user(
+        &self,
+        cluster: &ClusterId,
+        shared: Option<String>,
+        runs: bool,
+    ) -> Result<Option<String>> {
         let dir = self.pooler_dir(cluster);
-        let Some(shared) = self.replaceable(shared.as_deref()).filter(|shared| !(runs && shared.owns(&dir))) else { return Ok(shared) };
+        let Some(shared) =
+            self.replaceable(shared.as_deref()).filter(|shared| !(runs && shared.owns(&dir)))
+        else {
+            return Ok(shared);
+        };
         let owner = match self.create_user(cluster, Runs::Pooler).await {
             // Clients depend on this pooler, and it has never had another user.
             Err(e) if shared.owns(&dir) => {
@@ -114,8 +130,11 @@ impl Agent {
         let _held = self.locks.hold(id.0.clone(), &Progress::default()).await?;
         self.parts.runtime.remove(&id).await?;
         let log = self.parts.data_dir.join(format!("agent/{id}.log"));
-        blocking(move || crate::host::files::remove_file(&log).and_then(|()| if dir.exists() { remove_tree(&dir) } else { Ok(()) }))
-            .await?;
+        blocking(move || {
+            crate::host::files::remove_file(&log)
+                .and_then(|()| if dir.exists() { remove_tree(&dir) } else { Ok(()) })
+        })
+        .await?;
         self.delete_users(cluster, &[Runs::Pooler]).await
     }
 }

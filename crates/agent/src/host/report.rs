@@ -11,7 +11,12 @@ use mainstay_rpc::verbs::{HostReport, LocalStatus, ReportedNode, ReportedPrimary
 impl Agent {
     pub(crate) async fn local_status(&self, _: LocalStatus, _: &Act) -> Result<HostReport> {
         let node = |Record { plan, fenced, .. }| async move {
-            ReportedNode { seen: self.probe_one(&plan).await, name: plan.name, cluster: plan.cluster_name.to_string(), is_fenced: fenced }
+            ReportedNode {
+                seen: self.probe_one(&plan).await,
+                name: plan.name,
+                cluster: plan.cluster_name.to_string(),
+                is_fenced: fenced,
+            }
         };
         let mut nodes = futures::future::join_all(self.registry.all().into_iter().map(node)).await;
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
@@ -20,7 +25,8 @@ impl Agent {
             let key = &seen.as_ref().filter(|seen| !seen.key.paused)?.key;
             let node = members.nodes.get(&key.by)?;
             let name = |id: &NodeId| Some(members.nodes.get(id)?.name.clone());
-            let replaced = key.replaced.iter().filter_map(|replaced| name(&replaced.node)).collect();
+            let replaced =
+                key.replaced.iter().filter_map(|replaced| name(&replaced.node)).collect();
             Some(ReportedPrimary {
                 name: node.name.clone(),
                 address: hosts.get(&node.host).copied(),
@@ -28,10 +34,17 @@ impl Agent {
                 replaced,
             })
         };
-        let mut primaries: Vec<_> = self.leads.clusters.lock().values().filter_map(primary).collect();
+        let mut primaries: Vec<_> =
+            self.leads.clusters.lock().values().filter_map(primary).collect();
         primaries.sort_by(|a, b| a.name.cmp(&b.name));
         let first_host_silent_seconds = self.calls.heard().silent_seconds;
         let missing_address = self.missing_address();
-        Ok(HostReport { first_host_silent_seconds, etcd_answers: self.etcd_answers(), nodes, primaries, missing_address })
+        Ok(HostReport {
+            first_host_silent_seconds,
+            etcd_answers: self.etcd_answers(),
+            nodes,
+            primaries,
+            missing_address,
+        })
     }
 }

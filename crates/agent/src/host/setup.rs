@@ -24,7 +24,10 @@ impl Agent {
     /// systemd reads this from the kernel, so it holds for chrony and ntpd too.
     async fn is_clock_synchronized(&self) -> Option<bool> {
         let program = TIMEDATECTL.iter().map(Path::new).find(|path| path.exists())?;
-        let exec = Exec { timeout: CLOCK_TIMEOUT, ..Exec::new(program.into(), ["show", "--property=NTPSynchronized", "--value"]) };
+        let exec = Exec {
+            timeout: CLOCK_TIMEOUT,
+            ..Exec::new(program.into(), ["show", "--property=NTPSynchronized", "--value"])
+        };
         let output = self.parts.runtime.exec(exec).await.ok()?;
         match (output.status, output.stdout.trim_ascii()) {
             (0, b"yes") => Some(true),
@@ -34,7 +37,8 @@ impl Agent {
     }
 }
 
-/// Not every service counts: what is started by hand may be in the unit of sshd, cron or a user's session.
+/// Not every service counts: what is started by hand may be in the unit of sshd, cron or a user's
+/// session.
 fn is_in_own_unit(cgroups: &str) -> bool {
     cgroups.split(['/', '\n']).any(|unit| unit.contains("mainstay") && unit.ends_with(".service"))
 }

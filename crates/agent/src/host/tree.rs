@@ -17,8 +17,11 @@ pub(crate) fn tree_bytes(dir: &Path) -> u64 {
 
 /// Whether `dir` is known to hold nothing but directories. Symbolic links are not followed.
 pub(crate) fn has_no_files(dir: &Path) -> bool {
-    let is_empty_tree = |entry: files::DirEntry| entry.metadata().is_ok_and(|found| found.is_dir()) && has_no_files(&entry.path());
-    files::read_dir(dir).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty_tree)))
+    let is_empty_tree = |entry: files::DirEntry| {
+        entry.metadata().is_ok_and(|found| found.is_dir()) && has_no_files(&entry.path())
+    };
+    files::read_dir(dir)
+        .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_empty_tree)))
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Keeps clusters apart on the machine: as root by a system user for each, else by a sandbox.
 //!
-//! Earlier versions ran every cluster as the user of its engine's package. A node whose directory belongs to that user keeps it until
-//! `TakeOwnUser`, and so do nodes that are added beside it, as some tools read the files of other nodes.
+//! Earlier versions ran every cluster as the user of its engine's package. A node whose directory
+//! belongs to that user keeps it until `TakeOwnUser`, and so do nodes that are added beside it, as
+//! some tools read the files of other nodes.
 
 use crate::{
     agent::Agent,
@@ -26,9 +27,11 @@ pub(crate) enum Runs {
 }
 
 pub(crate) const ALL: [Runs; 3] = [Runs::Nodes, Runs::Companion, Runs::Pooler];
-/// The exit code of `useradd` when the range of system users is used up, and the range that is used then.
+/// The exit code of `useradd` when the range of system users is used up, and the range that is used
+/// then.
 const NO_ID_LEFT: i32 = 4;
-const MORE_IDS: [&str; 4] = ["-KSYS_UID_MIN=50000", "-KSYS_UID_MAX=59999", "-KSYS_GID_MIN=50000", "-KSYS_GID_MAX=59999"];
+const MORE_IDS: [&str; 4] =
+    ["-KSYS_UID_MIN=50000", "-KSYS_UID_MAX=59999", "-KSYS_GID_MIN=50000", "-KSYS_GID_MAX=59999"];
 
 impl Agent {
     /// Several agents may share a machine, so the name has the installation in it.
@@ -54,37 +57,73 @@ impl Agent {
     pub(crate) fn stays_shared(&self, plan: &NodePlan, shared: &Owner) -> bool {
         match self.volumes.root_path(&plan.id) {
             root if root.exists() => shared.owns(&root),
-            _ => self.registry.ids_of(&plan.cluster).iter().any(|node| shared.owns(&self.volumes.root_path(node))),
+            _ => self
+                .registry
+                .ids_of(&plan.cluster)
+                .iter()
+                .any(|node| shared.owns(&self.volumes.root_path(node))),
         }
     }
 
-    /// The user that runs the node, and what else keeps it apart. `shared` is the user of its package.
-    pub(crate) fn isolation(&self, plan: &NodePlan, shared: Option<String>) -> (Option<String>, Isolation) {
-        let is_own = self.replaceable(shared.as_deref()).is_some_and(|shared| !self.stays_shared(plan, &shared));
-        let own = |runs| is_own.then(|| self.own_user(&plan.cluster, runs)).flatten().map(|owner| owner.name().to_string());
+    /// The user that runs the node, and what else keeps it apart. `shared` is the user of its
+    /// package.
+    pub(crate) fn isolation(
+        &self,
+        plan: &NodePlan,
+        shared: Option<String>,
+    ) -> (Option<String>, Isolation) {
+        let is_own = self
+            .replaceable(shared.as_deref())
+            .is_some_and(|shared| !self.stays_shared(plan, &shared));
+        let own = |runs| {
+            is_own
+                .then(|| self.own_user(&plan.cluster, runs))
+                .flatten()
+                .map(|owner| owner.name().to_string())
+        };
         let user = own(Runs::Nodes).or(shared);
         let mut sandbox = self.sandbox();
         if let Some(sandbox) = &mut sandbox {
-            let paths = self.registry.ids_of(&plan.cluster).into_iter().map(|node| self.volumes.served(&node));
+            let paths = self
+                .registry
+                .ids_of(&plan.cluster)
+                .into_iter()
+                .map(|node| self.volumes.served(&node));
             sandbox.writable.extend(paths.flat_map(|paths| [paths.root, paths.sockets]));
         }
         let companion_user = own(Runs::Companion).or(user.clone());
-        (user, Isolation { sandbox, companion_user, companion_dir: self.volumes.companion(&plan.id) })
+        (
+            user,
+            Isolation { sandbox, companion_user, companion_dir: self.volumes.companion(&plan.id) },
+        )
     }
 
     /// `None` as root. The home directory may have the tokens of the command line.
     pub(crate) fn sandbox(&self) -> Option<Sandbox> {
         let me = Some(geteuid()).filter(|me| !me.is_root())?;
-        let private = User::from_uid(me).into_iter().flatten().flat_map(|me| [".config", ".ssh"].map(|name| me.dir.join(name)));
+        let private = User::from_uid(me)
+            .into_iter()
+            .flatten()
+            .flat_map(|me| [".config", ".ssh"].map(|name| me.dir.join(name)));
         // A rehearsal may run inside the data directory of another installation.
-        let outermost = self.parts.data_dir.ancestors().filter(|dir| dir.join("agent/instances").exists()).last();
+        let outermost = self
+            .parts
+            .data_dir
+            .ancestors()
+            .filter(|dir| dir.join("agent/instances").exists())
+            .last();
         let hidden =
-            [outermost.unwrap_or(&self.parts.data_dir).into(), self.parts.sockets_root.clone()].into_iter().chain(private).collect();
-        let readable = self.parts.engine_dirs.iter().cloned().chain([self.installs.dir().into()]).collect();
+            [outermost.unwrap_or(&self.parts.data_dir).into(), self.parts.sockets_root.clone()]
+                .into_iter()
+                .chain(private)
+                .collect();
+        let readable =
+            self.parts.engine_dirs.iter().cloned().chain([self.installs.dir().into()]).collect();
         Some(Sandbox { hidden, readable, writable: vec![] })
     }
 
-    /// Creates the users of a node that is to have its own, or fails. Call it before the node's directory is created.
+    /// Creates the users of a node that is to have its own, or fails. Call it before the node's
+    /// directory is created.
     pub(crate) async fn ensure_users(&self, plan: &NodePlan) -> Result<()> {
         let installed = self.installed(self.engine(&plan.engine)?.as_ref(), &plan.version).await?;
         let Some(shared) = self.replaceable(installed.user.as_deref()) else { return Ok(()) };
@@ -131,7 +170,11 @@ impl Agent {
     async fn add_user(&self, args: &[&str]) -> Result<String> {
         let mut out = self.parts.runtime.exec(user_tool("useradd", args)).await?;
         if out.status == NO_ID_LEFT {
-            out = self.parts.runtime.exec(user_tool("useradd", &[&MORE_IDS[..], args].concat())).await?;
+            out = self
+                .parts
+                .runtime
+                .exec(user_tool("useradd", &[&MORE_IDS[..], args].concat()))
+                .await?;
         }
         Ok(out.stderr)
     }
@@ -139,11 +182,19 @@ impl Agent {
     /// Call it when their files are gone. Those of nodes stay while the cluster has a node here.
     pub(crate) async fn delete_users(&self, cluster: &ClusterId, which: &[Runs]) -> Result<()> {
         let _held = self.locks.hold(format!("{cluster}/users"), &Progress::default()).await?;
-        let unused = which.iter().filter(|runs| is_root() && (matches!(runs, Runs::Pooler) || self.registry.ids_of(cluster).is_empty()));
+        let unused = which.iter().filter(|runs| {
+            is_root() && (matches!(runs, Runs::Pooler) || self.registry.ids_of(cluster).is_empty())
+        });
         for owner in Vec::from_iter(unused.filter_map(|runs| self.own_user(cluster, *runs))) {
             let out = self.parts.runtime.exec(user_tool("userdel", &[owner.name()])).await;
-            if let Some(why) = out.map_or_else(|e| Some(e.message), |out| (out.status != 0).then_some(out.stderr)) {
-                tracing::warn!("the user {0} is no longer used; delete it with `userdel {0}`: {1}", owner.name(), why.trim());
+            if let Some(why) =
+                out.map_or_else(|e| Some(e.message), |out| (out.status != 0).then_some(out.stderr))
+            {
+                tracing::warn!(
+                    "the user {0} is no longer used; delete it with `userdel {0}`: {1}",
+                    owner.name(),
+                    why.trim()
+                );
             }
         }
         Ok(())
@@ -151,13 +202,20 @@ impl Agent {
 }
 
 fn not_created(name: &str, why: &str) -> Error {
-    let message = format!("the cluster needs a system user of its own, but `useradd {name}` failed: {}", why.trim());
+    let message = format!(
+        "the cluster needs a system user of its own, but `useradd {name}` failed: {}",
+        why.trim()
+    );
     Error::failed(ErrorCode::NoSuchUser, message)
         .with_hint("repair that on the host, or start Mainstay there with --engine-user to let all clusters share one user")
 }
 
 /// They wait for a lock on the list of users.
 fn user_tool(name: &str, args: &[&str]) -> Exec {
-    let dir = ["/usr/sbin", "/sbin"].into_iter().map(Path::new).find(|dir| dir.join(name).exists()).unwrap_or(Path::new("/usr/bin"));
+    let dir = ["/usr/sbin", "/sbin"]
+        .into_iter()
+        .map(Path::new)
+        .find(|dir| dir.join(name).exists())
+        .unwrap_or(Path::new("/usr/bin"));
     Exec { timeout: Duration::from_secs(60), ..Exec::new(dir.join(name), args) }
 }

@@ -1,4 +1,5 @@
-//! Sends the alert that the first host is silent, as that host cannot. Two hosts do this, and the second only if the first does not.
+//! Sends the alert that the first host is silent, as that host cannot. Two hosts do this, and the
+//! second only if the first does not.
 
 use crate::{
     agent::{Act, Agent},
@@ -23,7 +24,8 @@ use tokio::{
 const SILENT_SECONDS: u32 = 20;
 /// How much longer the second host waits.
 const SECOND_WAITS_SECONDS: u32 = 10;
-/// A new control plane asks for the highest claim before it sends its own. The message that resolves the alert waits for that.
+/// A new control plane asks for the highest claim before it sends its own. The message that
+/// resolves the alert waits for that.
 const BACK_SECONDS: u32 = 5;
 const PARTNER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -41,16 +43,27 @@ impl Agent {
     }
 
     pub(crate) async fn set_watch(&self, verb: SetWatch, _: &Act) -> Result<Done> {
-        let seal = |watch| self.parts.sealer.seal(SEALED_AS, SEALED_AS, &serde_json::to_vec(&watch).map_err(Error::internal)?);
+        let seal = |watch| {
+            self.parts.sealer.seal(
+                SEALED_AS,
+                SEALED_AS,
+                &serde_json::to_vec(&watch).map_err(Error::internal)?,
+            )
+        };
         let file = self.watch_file();
         let sealed = verb.watch.map(seal).transpose()?;
-        blocking(move || sealed.map_or_else(|| remove_file(&file), |sealed| write_json(&file, &sealed))).await.map(|()| Done {})
+        blocking(move || {
+            sealed.map_or_else(|| remove_file(&file), |sealed| write_json(&file, &sealed))
+        })
+        .await
+        .map(|()| Done {})
     }
 
     fn watch(&self) -> Result<Option<Watch>> {
         let Some(sealed) = read_json::<String>(&self.watch_file())? else { return Ok(None) };
         // Without the original error, as that would quote a secret.
-        serde_json::from_slice(&self.parts.sealer.open(SEALED_AS, SEALED_AS, &sealed)?).map_err(|_| Error::integrity("it is not readable"))
+        serde_json::from_slice(&self.parts.sealer.open(SEALED_AS, SEALED_AS, &sealed)?)
+            .map_err(|_| Error::integrity("it is not readable"))
     }
 
     pub(crate) async fn covers_first_host(&self, _: CoversFirstHost, _: &Act) -> Result<bool> {
@@ -63,7 +76,8 @@ impl Agent {
         // Messages that still wait are dropped when newer ones replace them.
         let mut sending = JoinSet::new();
         let mut is_open = self.alert_file().exists();
-        // What held when the alert was sent. A recovery or a standby changes both before it is resolved.
+        // What held when the alert was sent. A recovery or a standby changes both before it is
+        // resolved.
         let mut reported = self.watch().ok().flatten().map(|watch| watch.first);
         let mut claim_before = self.claims.highest.get();
         let mut seconds_back = 0;
@@ -77,10 +91,18 @@ impl Agent {
             let heard = self.calls.tick();
             let is_back = heard.was_called && heard.silent_seconds < SILENT_SECONDS;
             seconds_back = if is_open && is_back { seconds_back + 1 } else { 0 };
-            if if is_open { seconds_back < BACK_SECONDS } else { heard.silent_seconds < SILENT_SECONDS } {
+            if if is_open {
+                seconds_back < BACK_SECONDS
+            } else {
+                heard.silent_seconds < SILENT_SECONDS
+            } {
                 continue;
             }
-            let watch = self.watch().inspect_err(|e| tracing::warn!("no alert about the first host can be sent: {e}")).ok().flatten();
+            let watch = self
+                .watch()
+                .inspect_err(|e| tracing::warn!("no alert about the first host can be sent: {e}"))
+                .ok()
+                .flatten();
             if !is_open && !self.is_due(watch.as_ref(), heard).await {
                 continue;
             }
@@ -88,27 +110,39 @@ impl Agent {
             let file = self.alert_file();
             let clock = self.parts.clock;
             // On a full disk the alert is still sent.
-            let _ = blocking(move || if is_open { write_json(&file, &clock()) } else { remove_file(&file) }).await;
+            let _ =
+                blocking(
+                    move || if is_open { write_json(&file, &clock()) } else { remove_file(&file) },
+                )
+                .await;
             let claim = self.claims.highest.get();
             if is_open {
                 reported = watch.as_ref().map(|watch| watch.first.clone());
                 claim_before = claim.clone();
             }
-            let watch = watch.map(|watch| Watch { first: reported.clone().unwrap_or(watch.first), ..watch });
+            let watch = watch
+                .map(|watch| Watch { first: reported.clone().unwrap_or(watch.first), ..watch });
             let successor = (claim != claim_before).then_some(claim.machine.as_str());
-            let wanted = watch.iter().flat_map(|watch| watch.channels.iter().map(move |channel| (watch, channel)));
+            let wanted = watch
+                .iter()
+                .flat_map(|watch| watch.channels.iter().map(move |channel| (watch, channel)));
             let wanted = wanted.filter(|(_, channel)| is_open || channel.wants_resolved);
-            let notices = wanted.map(|(watch, to)| (to.clone(), notice(watch, to, is_open, successor, clock())));
-            sending = notices.map(|(to, notice)| send(notifiers.clone(), to, notice, clock)).collect();
+            let notices = wanted
+                .map(|(watch, to)| (to.clone(), notice(watch, to, is_open, successor, clock())));
+            sending =
+                notices.map(|(to, notice)| send(notifiers.clone(), to, notice, clock)).collect();
         }
     }
 
     async fn is_due(&self, watch: Option<&Watch>, heard: Heard) -> bool {
         // Nobody can call a machine that lacks its host's address.
         let Some(watch) = watch.filter(|_| self.missing_address().is_none()) else { return false };
-        // A host that was removed while it was away is no longer called, and the first host refuses it.
+        // A host that was removed while it was away is no longer called, and the first host refuses
+        // it.
         if let Some(first) = self.first_host.get()
-            && timeout(PARTNER_TIMEOUT, first.look(&CoversFirstHost {})).await.is_ok_and(|r| r.is_err_and(|e| e.kind == Kind::Forbidden))
+            && timeout(PARTNER_TIMEOUT, first.look(&CoversFirstHost {}))
+                .await
+                .is_ok_and(|r| r.is_err_and(|e| e.kind == Kind::Forbidden))
         {
             let file = self.watch_file();
             let _ = blocking(move || remove_file(&file)).await;
@@ -124,7 +158,13 @@ impl Agent {
 }
 
 /// `successor` is the machine of a control plane that has replaced the silent one.
-fn notice(Watch { first, own, .. }: &Watch, channel: &WatchChannel, is_open: bool, successor: Option<&str>, at: Time) -> Notice {
+fn notice(
+    Watch { first, own, .. }: &Watch,
+    channel: &WatchChannel,
+    is_open: bool,
+    successor: Option<&str>,
+    at: Time,
+) -> Notice {
     let (kind, title, text) = match is_open {
         true => (
             NoticeKind::AlertRaised,
@@ -141,7 +181,9 @@ fn notice(Watch { first, own, .. }: &Watch, channel: &WatchChannel, is_open: boo
             format!("{first}: first host unreachable (resolved)"),
             match successor {
                 Some(machine) => {
-                    format!("Host {own} hears from a new Mainstay on machine {machine}, which has replaced the one on {first}")
+                    format!(
+                        "Host {own} hears from a new Mainstay on machine {machine}, which has replaced the one on {first}"
+                    )
                 }
                 None => format!("Host {own} hears from Mainstay again"),
             },
@@ -150,15 +192,37 @@ fn notice(Watch { first, own, .. }: &Watch, channel: &WatchChannel, is_open: boo
     let project = channel.project.clone();
     let object_kind = "host".into();
     let object = first.clone();
-    Notice { id: NoticeId::new(), project, kind, at, cluster: None, object_kind, object, good: !is_open, title, text, link: None }
+    Notice {
+        id: NoticeId::new(),
+        project,
+        kind,
+        at,
+        cluster: None,
+        object_kind,
+        object,
+        good: !is_open,
+        title,
+        text,
+        link: None,
+    }
 }
 
 /// Whether the channel accepted it.
-async fn send(notifiers: Arc<dyn Notifiers>, channel: WatchChannel, notice: Notice, clock: fn() -> Time) -> bool {
+async fn send(
+    notifiers: Arc<dyn Notifiers>,
+    channel: WatchChannel,
+    notice: Notice,
+    clock: fn() -> Time,
+) -> bool {
     for _ in 0..TRIES {
         let sent = async { notifiers.open(&channel.spec, vec![])?.send(&notice, clock()).await };
         let Err(e) = sent.await else { return true };
-        tracing::warn!(inside = e.inside, "notification channel {} did not accept \"{}\": {e}", channel.spec.name, notice.title);
+        tracing::warn!(
+            inside = e.inside,
+            "notification channel {} did not accept \"{}\": {e}",
+            channel.spec.name,
+            notice.title
+        );
         if !e.is_transient() {
             break;
         }

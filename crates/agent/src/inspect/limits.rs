@@ -7,8 +7,17 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
-pub(super) async fn in_time<T>(plan: &NodePlan, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let late = |_| Error::timed_out(format!("{} did not answer within {} s; try again", plan.name, TIMEOUT.as_secs()));
+pub(super) async fn in_time<T>(
+    plan: &NodePlan,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let late = |_| {
+        Error::timed_out(format!(
+            "{} did not answer within {} s; try again",
+            plan.name,
+            TIMEOUT.as_secs()
+        ))
+    };
     tokio::time::timeout(TIMEOUT, work).await.map_err(late)?
 }
 

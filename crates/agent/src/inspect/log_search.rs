@@ -28,8 +28,13 @@ struct Open {
 }
 
 impl<'a> Search<'a> {
-    pub fn new(format: Option<&'a dyn LogFormat>, filter: &'a LogFilter, entry_bytes: usize) -> Search<'a> {
-        let needle = filter.grep.as_ref().map(|text| Finder::new(&text.to_lowercase()).into_owned());
+    pub fn new(
+        format: Option<&'a dyn LogFormat>,
+        filter: &'a LogFilter,
+        entry_bytes: usize,
+    ) -> Search<'a> {
+        let needle =
+            filter.grep.as_ref().map(|text| Finder::new(&text.to_lowercase()).into_owned());
         Search { format, filter, needle, entry_bytes }
     }
 
@@ -59,13 +64,18 @@ impl<'a> Search<'a> {
         let unknown = LogLine::Begins { at: None, severity: Default::default(), is_slow: false };
         let next = match self.format.map_or(unknown, |format| format.read_line(line)) {
             LogLine::Ignored => return Ok(()),
-            LogLine::Begins { at, severity, is_slow } => {
-                Some(Open { entry: LogEntry { at, severity, slow: is_slow, text: String::new() }, ..Open::default() })
-            }
+            LogLine::Begins { at, severity, is_slow } => Some(Open {
+                entry: LogEntry { at, severity, slow: is_slow, text: String::new() },
+                ..Open::default()
+            }),
             LogLine::Continues(at) => {
                 open.entry.at = open.entry.at.or(at);
                 let has_room = (1..self.entry_bytes).contains(&open.entry.text.len());
-                (!has_room).then(|| Open { entry: LogEntry { text: String::new(), ..open.entry }, is_headless: true, has_matched: false })
+                (!has_room).then(|| Open {
+                    entry: LogEntry { text: String::new(), ..open.entry },
+                    is_headless: true,
+                    has_matched: false,
+                })
             }
         };
         match next {
@@ -82,7 +92,9 @@ impl<'a> Search<'a> {
     }
 
     fn has_text(&self, text: &str) -> bool {
-        self.needle.as_ref().is_none_or(|needle| needle.find(text.to_lowercase().as_bytes()).is_some())
+        self.needle
+            .as_ref()
+            .is_none_or(|needle| needle.find(text.to_lowercase().as_bytes()).is_some())
     }
 
     /// For an entry that is not from a file.
@@ -90,15 +102,26 @@ impl<'a> Search<'a> {
         self.close(Open { entry, ..Open::default() }, found)
     }
 
-    fn close(&self, Open { mut entry, is_headless, mut has_matched }: Open, found: &mut Sink<'_>) -> io::Result<()> {
+    fn close(
+        &self,
+        Open { mut entry, is_headless, mut has_matched }: Open,
+        found: &mut Sink<'_>,
+    ) -> io::Result<()> {
         let filter = self.filter;
-        let is_in_period =
-            filter.since.is_none_or(|since| entry.at >= Some(since)) && filter.until.is_none_or(|until| entry.at <= Some(until));
-        if entry.text.is_empty() || !is_in_period || entry.severity < filter.severity || filter.only_slow && !entry.slow {
+        let is_in_period = filter.since.is_none_or(|since| entry.at >= Some(since))
+            && filter.until.is_none_or(|until| entry.at <= Some(until));
+        if entry.text.is_empty()
+            || !is_in_period
+            || entry.severity < filter.severity
+            || filter.only_slow && !entry.slow
+        {
             return Ok(());
         }
         if let Some(format) = self.format.filter(|_| filter.hides_queries) {
-            (entry.text, has_matched) = (if is_headless { HIDDEN.into() } else { format.without_queries(&entry.text) }, false);
+            (entry.text, has_matched) = (
+                if is_headless { HIDDEN.into() } else { format.without_queries(&entry.text) },
+                false,
+            );
         }
         if has_matched || self.has_text(&entry.text) { found(entry) } else { Ok(()) }
     }
@@ -114,9 +137,16 @@ mod tests {
 
     impl LogFormat for Plain {
         fn read_line(&self, line: &str) -> LogLine {
-            let Some(Ok(seconds)) = line.split(' ').next().map(str::parse) else { return LogLine::Continues(None) };
-            let severity = if line.contains(" E ") { LogSeverity::Error } else { LogSeverity::Info };
-            LogLine::Begins { at: Some(Time::default().plus_seconds(seconds)), severity, is_slow: line.contains("slow") }
+            let Some(Ok(seconds)) = line.split(' ').next().map(str::parse) else {
+                return LogLine::Continues(None);
+            };
+            let severity =
+                if line.contains(" E ") { LogSeverity::Error } else { LogSeverity::Info };
+            LogLine::Begins {
+                at: Some(Time::default().plus_seconds(seconds)),
+                severity,
+                is_slow: line.contains("slow"),
+            }
         }
 
         fn without_queries(&self, text: &str) -> String {
@@ -141,11 +171,23 @@ mod tests {
     #[test]
     fn entries_are_found_by_text_time_and_severity() {
         let log = "1 I ready\n2 I slow SELECT\n  FROM Größe\n3 E broken\n4 I half";
-        assert_eq!(search(log, grep("GRÖßE")), (vec!["2 I slow SELECT\n  FROM Größe".into()], log.len() as u64 - 8));
+        assert_eq!(
+            search(log, grep("GRÖßE")),
+            (vec!["2 I slow SELECT\n  FROM Größe".into()], log.len() as u64 - 8)
+        );
         let second = |n| Some(Time::default().plus_seconds(n));
-        assert_eq!(search(log, LogFilter { since: second(3), ..LogFilter::default() }).0, ["3 E broken"]);
-        assert_eq!(search(log, LogFilter { until: second(1), ..LogFilter::default() }).0, ["1 I ready"]);
-        assert_eq!(search(log, LogFilter { severity: LogSeverity::Warning, ..LogFilter::default() }).0, ["3 E broken"]);
+        assert_eq!(
+            search(log, LogFilter { since: second(3), ..LogFilter::default() }).0,
+            ["3 E broken"]
+        );
+        assert_eq!(
+            search(log, LogFilter { until: second(1), ..LogFilter::default() }).0,
+            ["1 I ready"]
+        );
+        assert_eq!(
+            search(log, LogFilter { severity: LogSeverity::Warning, ..LogFilter::default() }).0,
+            ["3 E broken"]
+        );
         assert_eq!(search(log, LogFilter { only_slow: true, ..LogFilter::default() }).0.len(), 1);
     }
 
@@ -161,6 +203,9 @@ mod tests {
         let log = format!("  secret\n1 I secret\n2 I {}secret\n  secret\n", "x".repeat(50));
         assert_eq!(search(&log, grep("secret")).0.len(), 4);
         assert!(search(&log, LogFilter { hides_queries: true, ..grep("secret") }).0.is_empty());
-        assert_eq!(search(&log, LogFilter { hides_queries: true, ..LogFilter::default() }).0, [HIDDEN, "1 I", "2 I", HIDDEN]);
+        assert_eq!(
+            search(&log, LogFilter { hides_queries: true, ..LogFilter::default() }).0,
+            [HIDDEN, "1 I", "2 I", HIDDEN]
+        );
     }
 }

@@ -49,8 +49,11 @@ struct Cursor {
 impl Cursor {
     fn parse(text: &str) -> Result<Cursor> {
         match text.split('-').map(str::parse).collect::<Result<Vec<u64>, _>>().as_deref() {
-            Ok(&[server, slow, micros]) => Ok(Cursor { server, slow, at: Time::from_micros(micros.cast_signed()) }),
-            _ => Err(Error::invalid("cursor", "this is not the cursor of an earlier reply").with_code(ErrorCode::InvalidCursor)),
+            Ok(&[server, slow, micros]) => {
+                Ok(Cursor { server, slow, at: Time::from_micros(micros.cast_signed()) })
+            }
+            _ => Err(Error::invalid("cursor", "this is not the cursor of an earlier reply")
+                .with_code(ErrorCode::InvalidCursor)),
         }
     }
 }
@@ -79,12 +82,22 @@ impl Agent {
         self.registry.get(&plan.id)?;
         let engine = self.engine(&plan.engine)?.clone();
         let node = self.node(plan).await?;
-        if filter.since.is_some() || filter.until.is_some() || filter.severity != LogSeverity::Info || filter.only_slow {
-            self.ability(plan, "filtering logs by time or severity", |abilities| abilities.log_format)?;
+        if filter.since.is_some()
+            || filter.until.is_some()
+            || filter.severity != LogSeverity::Info
+            || filter.only_slow
+        {
+            self.ability(plan, "filtering logs by time or severity", |abilities| {
+                abilities.log_format
+            })?;
         }
         let slow_in_memory = match engine.abilities().log_format {
             // The files are what tells why a server does not answer.
-            Some(format) => tokio::time::timeout(crate::node::ready::LOOK, format.slow_entries(&node)).await.ok(),
+            Some(format) => {
+                tokio::time::timeout(crate::node::ready::LOOK, format.slow_entries(&node))
+                    .await
+                    .ok()
+            }
             None => None,
         };
         let slow_in_memory = match slow_in_memory {
@@ -106,20 +119,32 @@ impl Agent {
         let now = (self.parts.clock)();
         let logs = self.logs(&verb.plan, &verb.filter).await?;
         blocking(move || {
-            let search = Search::new(logs.engine.abilities().log_format, &verb.filter, SHOWN_ENTRY_BYTES);
+            let search =
+                Search::new(logs.engine.abilities().log_format, &verb.filter, SHOWN_ENTRY_BYTES);
             let mut server = Newest::default();
             let mut slow = Newest::default();
-            let server_end = read(&search, &logs.server, cursor.map(|c| (c.server, c.at)), &mut |entry| server.push(entry, limit))?;
+            let server_end =
+                read(&search, &logs.server, cursor.map(|c| (c.server, c.at)), &mut |entry| {
+                    server.push(entry, limit)
+                })?;
             let slow_end = logs.read_slow(&search, cursor, &mut |entry| slow.push(entry, limit))?;
             let matches = server.matches + slow.matches;
             let is_mixed = !slow.entries.is_empty();
-            let mut entries: Vec<LogEntry> = server.entries.into_iter().chain(slow.entries).collect();
+            let mut entries: Vec<LogEntry> =
+                server.entries.into_iter().chain(slow.entries).collect();
             if is_mixed {
                 entries.sort_by_key(|entry| entry.at);
             }
             let newest = entries.split_off(entries.len().saturating_sub(limit));
-            let entries = newest.into_iter().map(|entry| LogEntry { text: clean_lines(&entry.text), ..entry }).collect();
-            Ok(FoundEntries { entries, matches, cursor: format!("{server_end}-{slow_end}-{}", now.micros()) })
+            let entries = newest
+                .into_iter()
+                .map(|entry| LogEntry { text: clean_lines(&entry.text), ..entry })
+                .collect();
+            Ok(FoundEntries {
+                entries,
+                matches,
+                cursor: format!("{server_end}-{slow_end}-{}", now.micros()),
+            })
         })
         .await
     }
@@ -129,7 +154,11 @@ impl Agent {
         let logs = self.logs(&verb.plan, &verb.filter).await?;
         let mut out = Chunks::new(act.out.clone());
         blocking(move || {
-            let search = Search::new(logs.engine.abilities().log_format, &verb.filter, DOWNLOADED_ENTRY_BYTES);
+            let search = Search::new(
+                logs.engine.abilities().log_format,
+                &verb.filter,
+                DOWNLOADED_ENTRY_BYTES,
+            );
             let mut write = |entry: LogEntry| writeln!(out, "{}", clean_lines(&entry.text));
             read(&search, &logs.server, None, &mut write)?;
             logs.read_slow(&search, None, &mut write)?;
@@ -141,30 +170,50 @@ impl Agent {
 }
 
 impl Logs {
-    fn read_slow(&self, search: &Search<'_>, cursor: Option<Cursor>, found: &mut Sink<'_>) -> io::Result<u64> {
+    fn read_slow(
+        &self,
+        search: &Search<'_>,
+        cursor: Option<Cursor>,
+        found: &mut Sink<'_>,
+    ) -> io::Result<u64> {
         if let Some(file) = &self.slow {
             return read(search, file, cursor.map(|cursor| (cursor.slow, cursor.at)), found);
         }
         let seen = cursor.map_or(0, |cursor| cursor.slow);
         let end = self.slow_in_memory.last().map_or(seen, |(number, _)| number + 1);
         // After a restart the numbers begin anew.
-        let mut new = self.slow_in_memory.iter().filter(|(number, _)| *number >= seen || end < seen);
+        let mut new =
+            self.slow_in_memory.iter().filter(|(number, _)| *number >= seen || end < seen);
         new.try_for_each(|(_, entry)| search.offer(entry.clone(), found)).map(|()| end)
     }
 }
 
-/// Reads all of a log, or what was written after it had this length at this time. Returns its length.
-fn read(search: &Search<'_>, log: &Path, after: Option<(u64, Time)>, found: &mut Sink<'_>) -> io::Result<u64> {
+/// Reads all of a log, or what was written after it had this length at this time. Returns its
+/// length.
+fn read(
+    search: &Search<'_>,
+    log: &Path,
+    after: Option<(u64, Time)>,
+    found: &mut Sink<'_>,
+) -> io::Result<u64> {
     let from = |file: &Path, offset: u64, found: &mut Sink<'_>| match files::open(file) {
-        Ok(mut file) => Ok(file.seek(SeekFrom::Start(offset))? + search.read(BufReader::with_capacity(1 << 16, file), found)?),
+        Ok(mut file) => Ok(file.seek(SeekFrom::Start(offset))?
+            + search.read(BufReader::with_capacity(1 << 16, file), found)?),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(0),
         Err(e) => Err(e),
     };
     match after {
-        Some((offset, _)) if files::metadata(log).map_or(0, |found| found.len()) >= offset => return from(log, offset, found),
+        Some((offset, _)) if files::metadata(log).map_or(0, |found| found.len()) >= offset => {
+            return from(log, offset, found);
+        }
         // It was rotated since.
-        Some((_, at)) => from(&log.with_added_extension("1"), 0, &mut |entry| if entry.at > Some(at) { found(entry) } else { Ok(()) })?,
-        None => from(&log.with_added_extension("2"), 0, found)? + from(&log.with_added_extension("1"), 0, found)?,
+        Some((_, at)) => from(&log.with_added_extension("1"), 0, &mut |entry| {
+            if entry.at > Some(at) { found(entry) } else { Ok(()) }
+        })?,
+        None => {
+            from(&log.with_added_extension("2"), 0, found)?
+                + from(&log.with_added_extension("1"), 0, found)?
+        }
     };
     from(log, 0, found)
 }

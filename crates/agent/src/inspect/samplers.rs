@@ -1,4 +1,5 @@
-//! Reads the counters of running servers in the background, for as long as the control plane measures their nodes.
+//! Reads the counters of running servers in the background, for as long as the control plane
+//! measures their nodes.
 
 use super::{
     limits::in_time,
@@ -54,7 +55,13 @@ impl Samplers {
 
     fn get(&self, node: &NodeId) -> Arc<Sampler> {
         let history = || Arc::new(History::new(self.dir.join(node.as_str())));
-        let new = || Arc::new(Sampler { latest: Mutex::default(), queries: Default::default(), history: history() });
+        let new = || {
+            Arc::new(Sampler {
+                latest: Mutex::default(),
+                queries: Default::default(),
+                history: history(),
+            })
+        };
         self.nodes.lock().entry(node.clone()).or_insert_with(new).clone()
     }
 
@@ -66,7 +73,14 @@ impl Samplers {
         if should_sample {
             latest.began_at = Some(now);
         }
-        (if is_due(latest.counters.map(|(at, _)| at), now, STALE_SECONDS) { Rates::default() } else { latest.rates }, should_sample)
+        (
+            if is_due(latest.counters.map(|(at, _)| at), now, STALE_SECONDS) {
+                Rates::default()
+            } else {
+                latest.rates
+            },
+            should_sample,
+        )
     }
 
     pub fn sample(&self, engine: Arc<dyn Engine>, node: Node, clock: fn() -> Time) {
@@ -79,14 +93,25 @@ impl Samplers {
         });
     }
 
-    pub async fn top_queries(&self, workload: &dyn Workload, node: &Node, period: (Time, Time), now: Time) -> Result<FoundQueries> {
+    pub async fn top_queries(
+        &self,
+        workload: &dyn Workload,
+        node: &Node,
+        period: (Time, Time),
+        now: Time,
+    ) -> Result<FoundQueries> {
         let sampler = self.get(&node.plan.id);
         let mut stored = sampler.queries.lock().await;
         let (latest, needs_setting) = match workload.statements(node).await? {
             Statements::Off { setting } => (None, Some(setting.into())),
-            Statements::Recorded { all, uptime_seconds } => {
-                (Some(stored.get_or_insert_with(|| sampler.first_totals(&all, uptime_seconds, now)).growth(all, now)), None)
-            }
+            Statements::Recorded { all, uptime_seconds } => (
+                Some(
+                    stored
+                        .get_or_insert_with(|| sampler.first_totals(&all, uptime_seconds, now))
+                        .growth(all, now),
+                ),
+                None,
+            ),
         };
         let history = sampler.history.clone();
         Ok(FoundQueries { needs_setting, ..blocking(move || history.top(period, latest)).await? })
@@ -101,23 +126,39 @@ impl Samplers {
 
 impl Sampler {
     /// What the server counted before cannot be dated, unless it is new.
-    fn first_totals(&self, all: &[mainstay_model::workload::QueryStats], uptime_seconds: f64, now: Time) -> Totals {
+    fn first_totals(
+        &self,
+        all: &[mainstay_model::workload::QueryStats],
+        uptime_seconds: f64,
+        now: Time,
+    ) -> Totals {
         match uptime_seconds < YOUNG_SECONDS && self.history.is_empty() {
             true => Totals::new(&[], now.plus_seconds(-(uptime_seconds as i64))),
             false => Totals::new(all, now),
         }
     }
 
-    async fn sample(&self, workload: &dyn Workload, node: &Node, clock: fn() -> Time) -> Result<()> {
+    async fn sample(
+        &self,
+        workload: &dyn Workload,
+        node: &Node,
+        clock: fn() -> Time,
+    ) -> Result<()> {
         let counters = workload.counters(node).await?;
         let now = clock();
         let is_size_due = {
             let mut latest = self.latest.lock();
             let previous = latest.counters.map_or(counters, |(_, previous)| previous);
             let grown = latest.rates.counters.unwrap_or_default().plus_growth(previous, counters);
-            let before = latest.counters.replace((now, counters)).filter(|(at, _)| !is_due(Some(*at), now, STALE_SECONDS));
-            let rates = before.and_then(|(at, before)| rates(before, counters, now.seconds_since(at))).unwrap_or_default();
-            latest.rates = Rates { data_bytes: latest.rates.data_bytes, counters: Some(grown), ..rates };
+            let before = latest
+                .counters
+                .replace((now, counters))
+                .filter(|(at, _)| !is_due(Some(*at), now, STALE_SECONDS));
+            let rates = before
+                .and_then(|(at, before)| rates(before, counters, now.seconds_since(at)))
+                .unwrap_or_default();
+            latest.rates =
+                Rates { data_bytes: latest.rates.data_bytes, counters: Some(grown), ..rates };
             is_due(latest.sized_at, now, SIZE_SECONDS)
         };
         if is_size_due {
@@ -155,11 +196,16 @@ impl Sampler {
 fn rates(before: Counters, now: Counters, seconds: f64) -> Option<Rates> {
     let hits = now.cache_hits.saturating_sub(before.cache_hits) as f64;
     let misses = now.cache_misses.checked_sub(before.cache_misses)? as f64;
-    let per_second = |now: u64, before: u64| Some(now.checked_sub(before)? as f64 / seconds).filter(|rate| rate.is_finite());
+    let per_second = |now: u64, before: u64| {
+        Some(now.checked_sub(before)? as f64 / seconds).filter(|rate| rate.is_finite())
+    };
     Some(Rates {
         operations_per_second: Some(per_second(now.operations, before.operations)?),
         cache_hit_percent: (hits + misses > 0.0).then(|| hits * 100.0 / (hits + misses)),
-        evictions_per_second: now.evictions.zip(before.evictions).and_then(|(now, before)| per_second(now, before)),
+        evictions_per_second: now
+            .evictions
+            .zip(before.evictions)
+            .and_then(|(now, before)| per_second(now, before)),
         data_bytes: None,
         counters: None,
     })
@@ -171,16 +217,28 @@ mod tests {
 
     #[test]
     fn rates_are_unknown_after_a_restart_and_hits_without_reads() {
-        let counters = |operations, cache_hits, cache_misses| Counters { operations, cache_hits, cache_misses, ..Counters::default() };
+        let counters = |operations, cache_hits, cache_misses| Counters {
+            operations,
+            cache_hits,
+            cache_misses,
+            ..Counters::default()
+        };
         let busy = rates(counters(10, 10, 10), counters(40, 100, 20), 15.0).unwrap();
-        assert_eq!((busy.operations_per_second, busy.cache_hit_percent, busy.evictions_per_second), (Some(2.0), Some(90.0), None));
-        assert_eq!(rates(counters(10, 10, 10), counters(10, 10, 10), 15.0).unwrap().cache_hit_percent, None);
+        assert_eq!(
+            (busy.operations_per_second, busy.cache_hit_percent, busy.evictions_per_second),
+            (Some(2.0), Some(90.0), None)
+        );
+        assert_eq!(
+            rates(counters(10, 10, 10), counters(10, 10, 10), 15.0).unwrap().cache_hit_percent,
+            None
+        );
         assert_eq!(rates(counters(10, 10, 10), counters(5, 20, 20), 15.0), None);
     }
 
     #[test]
     fn counters_keep_growing_after_a_restart_of_the_server() {
-        let reading = |total| Counters { operations: total, deadlocks: Some(total), ..Counters::default() };
+        let reading =
+            |total| Counters { operations: total, deadlocks: Some(total), ..Counters::default() };
         let mut grown = Counters::default();
         for (before, now, expected) in [(100, 100, 0), (100, 130, 30), (130, 4, 30), (4, 9, 35)] {
             grown = grown.plus_growth(reading(before), reading(now));

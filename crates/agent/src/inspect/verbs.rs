@@ -10,7 +10,10 @@ use mainstay_model::{
     browse::{DataItems, DataRows},
     workload::{DbSession, DbSessionState, Largest, MAX_SESSIONS, PreparedTransaction},
 };
-use mainstay_rpc::verbs::{BrowseItems, BrowseRows, EndSession, FoundQueries, ListLargest, ListPrepared, ListSessions, TopQueries};
+use mainstay_rpc::verbs::{
+    BrowseItems, BrowseRows, EndSession, FoundQueries, ListLargest, ListPrepared, ListSessions,
+    TopQueries,
+};
 
 impl Agent {
     fn workload(&self, plan: &NodePlan) -> Result<&dyn Workload> {
@@ -22,47 +25,88 @@ impl Agent {
     }
 
     /// Those that block others first, then by state, and the longest first.
-    pub(crate) async fn list_sessions(&self, ListSessions { plan }: ListSessions, _: &Act) -> Result<Vec<DbSession>> {
-        let mut all = in_time(&plan, self.workload(&plan)?.sessions(&self.running_node(&plan).await?)).await?;
-        let blocking: std::collections::HashSet<u64> = all.iter().flat_map(|session| session.blocked_by.clone()).collect();
+    pub(crate) async fn list_sessions(
+        &self,
+        ListSessions { plan }: ListSessions,
+        _: &Act,
+    ) -> Result<Vec<DbSession>> {
+        let mut all =
+            in_time(&plan, self.workload(&plan)?.sessions(&self.running_node(&plan).await?))
+                .await?;
+        let blocking: std::collections::HashSet<u64> =
+            all.iter().flat_map(|session| session.blocked_by.clone()).collect();
         let rank = |session: &DbSession| (!blocking.contains(&session.id), session.state);
         all.sort_by(|a, b| rank(a).cmp(&rank(b)).then(b.seconds.total_cmp(&a.seconds)));
-        Ok(all.into_iter().take(MAX_SESSIONS).map(|session| DbSession { query: shown_query(session.query), ..session }).collect())
+        Ok(all
+            .into_iter()
+            .take(MAX_SESSIONS)
+            .map(|session| DbSession { query: shown_query(session.query), ..session })
+            .collect())
     }
 
-    pub(crate) async fn list_prepared(&self, ListPrepared { plan }: ListPrepared, _: &Act) -> Result<Vec<PreparedTransaction>> {
+    pub(crate) async fn list_prepared(
+        &self,
+        ListPrepared { plan }: ListPrepared,
+        _: &Act,
+    ) -> Result<Vec<PreparedTransaction>> {
         let Some(checks) = self.engine(&plan.engine)?.abilities().health else { return Ok(vec![]) };
         let node = self.running_node(&plan).await?;
         let found = in_time(&plan, checks.prepared_transactions(&node)).await?;
         Ok(self.health.with_ages(&plan.id, found))
     }
 
-    pub(crate) async fn end_session(&self, EndSession { plan, session, terminates }: EndSession, _: &Act) -> Result<bool> {
+    pub(crate) async fn end_session(
+        &self,
+        EndSession { plan, session, terminates }: EndSession,
+        _: &Act,
+    ) -> Result<bool> {
         let workload = self.workload(&plan)?;
         let node = self.running_node(&plan).await?;
-        let is_idle = |one: &DbSession| one.id == session && one.state >= DbSessionState::IdleInTransaction;
+        let is_idle =
+            |one: &DbSession| one.id == session && one.state >= DbSessionState::IdleInTransaction;
         if !terminates && in_time(&plan, workload.sessions(&node)).await?.iter().any(is_idle) {
-            let sentence = format!("session {session} runs no query; to release its locks, terminate it");
+            let sentence =
+                format!("session {session} runs no query; to release its locks, terminate it");
             return Err(Error::conflict(ErrorCode::NotRunning, sentence));
         }
         in_time(&plan, workload.end_session(&node, session, terminates)).await
     }
 
-    pub(crate) async fn top_queries(&self, TopQueries { plan, since, until }: TopQueries, _: &Act) -> Result<FoundQueries> {
+    pub(crate) async fn top_queries(
+        &self,
+        TopQueries { plan, since, until }: TopQueries,
+        _: &Act,
+    ) -> Result<FoundQueries> {
         let workload = self.workload(&plan)?;
         let node = self.running_node(&plan).await?;
-        in_time(&plan, self.samplers.top_queries(workload, &node, (since, until), (self.parts.clock)())).await
+        in_time(
+            &plan,
+            self.samplers.top_queries(workload, &node, (since, until), (self.parts.clock)()),
+        )
+        .await
     }
 
-    pub(crate) async fn list_largest(&self, ListLargest { plan }: ListLargest, _: &Act) -> Result<Largest> {
+    pub(crate) async fn list_largest(
+        &self,
+        ListLargest { plan }: ListLargest,
+        _: &Act,
+    ) -> Result<Largest> {
         in_time(&plan, self.workload(&plan)?.largest(&self.running_node(&plan).await?)).await
     }
 
-    pub(crate) async fn browse_items(&self, BrowseItems { plan, request }: BrowseItems, _: &Act) -> Result<DataItems> {
+    pub(crate) async fn browse_items(
+        &self,
+        BrowseItems { plan, request }: BrowseItems,
+        _: &Act,
+    ) -> Result<DataItems> {
         in_time(&plan, self.browse(&plan)?.items(&self.running_node(&plan).await?, &request)).await
     }
 
-    pub(crate) async fn browse_rows(&self, BrowseRows { plan, request }: BrowseRows, _: &Act) -> Result<DataRows> {
+    pub(crate) async fn browse_rows(
+        &self,
+        BrowseRows { plan, request }: BrowseRows,
+        _: &Act,
+    ) -> Result<DataRows> {
         in_time(&plan, self.browse(&plan)?.rows(&self.running_node(&plan).await?, &request)).await
     }
 }

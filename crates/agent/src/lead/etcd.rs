@@ -1,5 +1,6 @@
-//! This host's member of etcd: a process like an engine, which outlives the agent. It speaks mutual TLS with the host's own
-//! certificate. Its data is never backed up, as an old key is worse than none.
+//! This host's member of etcd: a process like an engine, which outlives the agent. It speaks mutual
+//! TLS with the host's own certificate. Its data is never backed up, as an old key is worse than
+//! none.
 
 use crate::{
     agent::Agent,
@@ -25,11 +26,15 @@ const INSTANCE: &str = "etcd";
 impl Agent {
     pub(crate) fn etcd_program(&self) -> Option<PathBuf> {
         let unpacked = self.parts.engine_dirs.iter().map(|dir| dir.join("usr/bin/etcd"));
-        // Builds come last, oldest first, so that installing one for clusters does not change the program of a member.
+        // Builds come last, oldest first, so that installing one for clusters does not change the
+        // program of a member.
         let mut builds = self.installed_builds();
         builds.sort_by(|a, b| build::order(&a.version, &b.version));
         let builds = builds.iter().map(|build| self.installs.home(build).join("usr/bin/etcd"));
-        unpacked.chain(["/usr/local/bin/etcd".into(), "/usr/bin/etcd".into()]).chain(builds).find(|program| program.is_file())
+        unpacked
+            .chain(["/usr/local/bin/etcd".into(), "/usr/bin/etcd".into()])
+            .chain(builds)
+            .find(|program| program.is_file())
     }
 
     /// Whether this host is a member, with the program in this directory.
@@ -47,7 +52,9 @@ impl Agent {
             return self.end_etcd().await;
         }
         // A clone has the member's name and data, and would vote in its place.
-        if self.parts.runtime.inspect(&id).await?.state != InstanceState::Running && self.missing_address().is_none() {
+        if self.parts.runtime.inspect(&id).await?.state != InstanceState::Running
+            && self.missing_address().is_none()
+        {
             let identity = Identity::of(&self.parts.data_dir);
             let removed = setup.coordination.removed.clone();
             let revoked = blocking(move || identity.revoke(&removed)).await?;
@@ -75,33 +82,66 @@ impl Agent {
         self.parts.data_dir.join("agent/etcd")
     }
 
-    fn etcd_spec(&self, Setup { own, coordination, .. }: &Setup, revoked: Option<PathBuf>) -> Result<InstanceSpec> {
-        let url = |host, port| coordination.hosts.get(host).map(|ip| format!("https://{}", SocketAddr::new(*ip, port))).unwrap_or_default();
+    fn etcd_spec(
+        &self,
+        Setup { own, coordination, .. }: &Setup,
+        revoked: Option<PathBuf>,
+    ) -> Result<InstanceSpec> {
+        let url = |host, port| {
+            coordination
+                .hosts
+                .get(host)
+                .map(|ip| format!("https://{}", SocketAddr::new(*ip, port)))
+                .unwrap_or_default()
+        };
         let own = own.as_ref().ok_or_else(|| Error::internal("this host has no ID"))?;
-        let all: Vec<String> = coordination.etcd.iter().map(|host| format!("{host}={}", url(host, ETCD_PEER_PORT))).collect();
+        let all: Vec<String> = coordination
+            .etcd
+            .iter()
+            .map(|host| format!("{host}={}", url(host, ETCD_PEER_PORT)))
+            .collect();
         let mut args = vec![
             format!("--name={own}"),
             format!("--data-dir={}/{}", self.etcd_data().display(), coordination.life),
             format!("--initial-cluster={}", all.join(",")),
             format!("--initial-cluster-token=mainstay-{}", coordination.life),
         ];
-        for (side, advertise, port) in [("client", "advertise", ETCD_PORT), ("peer", "initial-advertise", ETCD_PEER_PORT)] {
-            let listen = coordination.listen.map_or_else(|| url(own, port), |ip| format!("https://{}", SocketAddr::new(ip, port)));
-            args.extend([format!("--listen-{side}-urls={listen}"), format!("--{advertise}-{side}-urls={}", url(own, port))]);
+        for (side, advertise, port) in
+            [("client", "advertise", ETCD_PORT), ("peer", "initial-advertise", ETCD_PEER_PORT)]
+        {
+            let listen = coordination.listen.map_or_else(
+                || url(own, port),
+                |ip| format!("https://{}", SocketAddr::new(ip, port)),
+            );
+            args.extend([
+                format!("--listen-{side}-urls={listen}"),
+                format!("--{advertise}-{side}-urls={}", url(own, port)),
+            ]);
         }
-        let [chain, key, ca] = Identity::of(&self.parts.data_dir).files().map(|file| file.display().to_string());
+        let [chain, key, ca] =
+            Identity::of(&self.parts.data_dir).files().map(|file| file.display().to_string());
         for side in ["", "peer-"] {
-            args.extend([format!("--{side}cert-file={chain}"), format!("--{side}key-file={key}"), format!("--{side}trusted-ca-file={ca}")]);
+            args.extend([
+                format!("--{side}cert-file={chain}"),
+                format!("--{side}key-file={key}"),
+                format!("--{side}trusted-ca-file={ca}"),
+            ]);
             args.push(format!("--{side}client-cert-auth"));
         }
-        // Engines hold certificates of the same CA for the addresses of hosts. This also applies to the members that it calls.
+        // Engines hold certificates of the same CA for the addresses of hosts. This also applies to
+        // the members that it calls.
         args.push(format!("--peer-cert-allowed-cn={HOST_COMMON_NAME}"));
-        args.extend(revoked.iter().flat_map(|file| ["client", "peer"].map(|side| format!("--{side}-crl-file={}", file.display()))));
+        args.extend(revoked.iter().flat_map(|file| {
+            ["client", "peer"].map(|side| format!("--{side}-crl-file={}", file.display()))
+        }));
         let fixed = "--auto-compaction-mode=periodic --auto-compaction-retention=10m --pre-vote --logger=zap --log-level=error";
         args.extend(fixed.split(' ').map(String::from));
         Ok(InstanceSpec {
             program: self.etcd_program().ok_or_else(|| {
-                Error::conflict(ErrorCode::NoEtcd, "etcd is not installed; `mainstay engine show etcd` says how to install it")
+                Error::conflict(
+                    ErrorCode::NoEtcd,
+                    "etcd is not installed; `mainstay engine show etcd` says how to install it",
+                )
             })?,
             args,
             env: Default::default(),

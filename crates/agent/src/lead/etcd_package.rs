@@ -13,7 +13,8 @@ const APT: &str = "/usr/bin/apt-get";
 const APT_CACHE: &str = "/usr/bin/apt-cache";
 const SYSTEMCTL: &str = "/usr/bin/systemctl";
 /// A new machine may still be installing its updates.
-const INSTALL: &str = "-q -y -o DPkg::Lock::Timeout=240 install --no-install-recommends --no-remove etcd-server";
+const INSTALL: &str =
+    "-q -y -o DPkg::Lock::Timeout=240 install --no-install-recommends --no-remove etcd-server";
 const TIMEOUT: Duration = Duration::from_secs(300);
 const UPDATE_ATTEMPTS: u64 = 4;
 
@@ -21,11 +22,15 @@ impl Agent {
     pub(crate) async fn install_etcd(&self, _: InstallEtcd, act: &Act) -> Result<Done> {
         let _held = self.locks.hold("etcd-package".to_string(), &act.progress).await?;
         if let Some(program) = self.etcd_program() {
-            self.check_etcd_version(&program.to_string_lossy(), "--version", "etcd Version: ").await?;
+            self.check_etcd_version(&program.to_string_lossy(), "--version", "etcd Version: ")
+                .await?;
             return Ok(Done {});
         }
         if !is_root() || !Path::new(APT).exists() {
-            return Err(Error::conflict(ErrorCode::NoEtcd, "Mainstay installs it only as root, with apt"));
+            return Err(Error::conflict(
+                ErrorCode::NoEtcd,
+                "Mainstay installs it only as root, with apt",
+            ));
         }
         self.check_etcd_package().await?;
         if Path::new("/run/systemd/system").exists() {
@@ -50,22 +55,35 @@ impl Agent {
         self.check_etcd_version(APT_CACHE, "policy etcd-server", "Candidate: ").await
     }
 
-    /// An error if the command prints, after `label`, a version that failover cannot rely on. One that cannot be read here is judged
-    /// when etcd runs.
+    /// An error if the command prints, after `label`, a version that failover cannot rely on. One
+    /// that cannot be read here is judged when etcd runs.
     async fn check_etcd_version(&self, program: &str, args: &str, label: &str) -> Result<()> {
         let output = self.run_as_root(program, args).await.unwrap_or_default();
         let version = output.lines().find_map(|line| line.trim().strip_prefix(label));
-        match version.filter(|version| version.starts_with(|c: char| c.is_ascii_digit())).and_then(etcd_flaw) {
-            Some(flaw) => Err(Error::conflict(ErrorCode::NoEtcd, format!("{program} shows that {flaw}"))),
+        match version
+            .filter(|version| version.starts_with(|c: char| c.is_ascii_digit()))
+            .and_then(etcd_flaw)
+        {
+            Some(flaw) => {
+                Err(Error::conflict(ErrorCode::NoEtcd, format!("{program} shows that {flaw}")))
+            }
             None => Ok(()),
         }
     }
 
     /// Returns the command's output.
     async fn run_as_root(&self, program: &str, args: &str) -> Result<String> {
-        let env = [("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), ("DEBIAN_FRONTEND", "noninteractive"), ("NEEDRESTART_SUSPEND", "1")];
+        let env = [
+            ("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),
+            ("DEBIAN_FRONTEND", "noninteractive"),
+            ("NEEDRESTART_SUSPEND", "1"),
+        ];
         let env = env.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
-        let out = self.parts.runtime.exec(Exec { env, timeout: TIMEOUT, ..Exec::new(program.into(), args.split(' ')) }).await?;
+        let out = self
+            .parts
+            .runtime
+            .exec(Exec { env, timeout: TIMEOUT, ..Exec::new(program.into(), args.split(' ')) })
+            .await?;
         let why = out.stderr.trim().lines().last().unwrap_or_default();
         if out.status == 0 {
             Ok(String::from_utf8_lossy(&out.stdout).into_owned())

@@ -1,4 +1,5 @@
-//! Applies the control plane's routes to this host's endpoints, with the primary taken from the cluster's leader key.
+//! Applies the control plane's routes to this host's endpoints, with the primary taken from the
+//! cluster's leader key.
 
 use crate::{agent::Agent, lead::state::Shared};
 use mainstay_gateway::boot_time;
@@ -11,20 +12,38 @@ use mainstay_model::{
 
 /// A route that lets nobody in stays as it is.
 fn by_key(mut route: ClusterRoute, key: Option<&Key>, members: &Members) -> ClusterRoute {
-    let (Some(key), Target::To(_)) = (key.filter(|key| !key.paused), &route.read_write.target) else { return route };
-    let address =
-        |node: &NodeId| members.nodes.get(node).map(|n| SocketAddress { host: n.address.ip().to_string(), port: n.address.port() });
-    let to = |targets: Vec<SocketAddress>| if targets.is_empty() { Target::HoldAndCut } else { Target::To(targets) };
-    route.read_write.target = to(address(&key.node).filter(|_| key.phase == Phase::Open).into_iter().collect());
+    let (Some(key), Target::To(_)) = (key.filter(|key| !key.paused), &route.read_write.target)
+    else {
+        return route;
+    };
+    let address = |node: &NodeId| {
+        members
+            .nodes
+            .get(node)
+            .map(|n| SocketAddress { host: n.address.ip().to_string(), port: n.address.port() })
+    };
+    let to = |targets: Vec<SocketAddress>| {
+        if targets.is_empty() { Target::HoldAndCut } else { Target::To(targets) }
+    };
+    route.read_write.target =
+        to(address(&key.node).filter(|_| key.phase == Phase::Open).into_iter().collect());
     if let Some(read_only) = &mut route.read_only
         && let Target::To(targets) = &read_only.target
     {
-        let primaries: Vec<_> = key.replaced.iter().map(|replaced| &replaced.node).chain([&key.by]).filter_map(address).collect();
+        let primaries: Vec<_> = key
+            .replaced
+            .iter()
+            .map(|replaced| &replaced.node)
+            .chain([&key.by])
+            .filter_map(address)
+            .collect();
         // After a takeover, a replica that does not follow may have writes that were given up.
         let heirs: Vec<_> = key.heirs.iter().filter_map(address).collect();
         read_only.target = to(targets
             .iter()
-            .filter(|target| !primaries.contains(target) && (key.replaced.is_empty() || heirs.contains(target)))
+            .filter(|target| {
+                !primaries.contains(target) && (key.replaced.is_empty() || heirs.contains(target))
+            })
             .cloned()
             .collect());
     }
@@ -43,7 +62,10 @@ impl Agent {
             local.wake.notify_one();
         }
         let _changing = self.leads.changing.lock().await;
-        let Some(mut shared) = self.leads.shared(cluster).filter(|s| s.seen.as_ref().is_none_or(|seen| seen.revision < value.revision))
+        let Some(mut shared) = self
+            .leads
+            .shared(cluster)
+            .filter(|s| s.seen.as_ref().is_none_or(|seen| seen.revision < value.revision))
         else {
             return Ok(());
         };
@@ -60,7 +82,16 @@ impl Agent {
     /// Applies the route and saves it all. The caller holds `changing`.
     pub(crate) async fn keep_shared(&self, shared: Shared) -> Result<RouteStatus> {
         let status = match shared.route.clone() {
-            Some(route) => self.parts.endpoint.set(&by_key(route, shared.seen.as_ref().map(|seen| &seen.key), &shared.members)).await?,
+            Some(route) => {
+                self.parts
+                    .endpoint
+                    .set(&by_key(
+                        route,
+                        shared.seen.as_ref().map(|seen| &seen.key),
+                        &shared.members,
+                    ))
+                    .await?
+            }
             None => RouteStatus::default(),
         };
         self.leads.save(shared.members.cluster.as_str(), Some(shared.clone())).await?;

@@ -1,4 +1,5 @@
-//! Runs the failover state machine of one node: feeds it events, and performs the actions that it returns.
+//! Runs the failover state machine of one node: feeds it events, and performs the actions that it
+//! returns.
 
 use crate::{
     agent::Agent,
@@ -23,7 +24,8 @@ const STEP_EVERY: Duration = Duration::from_millis(100);
 /// How often a primary is looked at, or anything that is not well; and a replica that is connected.
 const LOOK_OFTEN: Duration = Duration::from_millis(500);
 const LOOK_SELDOM: Duration = Duration::from_secs(2);
-/// Gates are sent again after so many milliseconds, as a gateway that was restarted has closed them.
+/// Gates are sent again after so many milliseconds, as a gateway that was restarted has closed
+/// them.
 const GATES_AGAIN: u64 = 1000;
 const PEER_LIMIT: Duration = Duration::from_secs(4);
 
@@ -42,46 +44,77 @@ impl Agent {
             let mut watched = None;
             let mut cpu_seconds = None;
             while let Some(members) = self.members_with(local) {
-                let epoch =
-                    || self.leads.shared(&local.cluster).and_then(|shared| shared.seen).map(|seen| (seen.key.epoch, seen.key.phase));
+                let epoch = || {
+                    self.leads
+                        .shared(&local.cluster)
+                        .and_then(|shared| shared.seen)
+                        .map(|seen| (seen.key.epoch, seen.key.phase))
+                };
                 let before = epoch();
                 let asked_at = boot_time();
                 let began = Instant::now();
-                let look = self.look_for_lead(&local.id, &members, &mut watched).await.unwrap_or_default();
+                let look =
+                    self.look_for_lead(&local.id, &members, &mut watched).await.unwrap_or_default();
                 let ended_at = boot_time();
-                let sign =
-                    if look.engine == Engine::Unknown { self.sign_of(&local.id, began, &mut cpu_seconds).await } else { Sign::Alive };
+                let sign = if look.engine == Engine::Unknown {
+                    self.sign_of(&local.id, began, &mut cpu_seconds).await
+                } else {
+                    Sign::Alive
+                };
                 let look = silence.judge(look, sign, self.timing(), (asked_at, ended_at));
-                let pause = if look.engine == (Engine::Replica { is_connected: true }) { LOOK_SELDOM } else { LOOK_OFTEN };
+                let pause = if look.engine == (Engine::Replica { is_connected: true }) {
+                    LOOK_SELDOM
+                } else {
+                    LOOK_OFTEN
+                };
                 local.tell(|lead, now| lead.looked(look, now));
-                let _ =
-                    timeout(pause, async { while epoch() == before && timeout(STEP_EVERY, local.look_now.notified()).await.is_err() {} })
-                        .await;
+                let _ = timeout(pause, async {
+                    while epoch() == before
+                        && timeout(STEP_EVERY, local.look_now.notified()).await.is_err()
+                    {
+                    }
+                })
+                .await;
             }
         };
         let mut stepping = JoinSet::new();
-        stepping.spawn_on(self.clone().step(local.clone(), Handle::current()), &self.leads.urgent());
+        stepping
+            .spawn_on(self.clone().step(local.clone(), Handle::current()), &self.leads.urgent());
         tokio::select! { () = look => {}, Some(ended) = stepping.join_next() => pass_on_panic(ended) }
         stepping.shutdown().await;
     }
 
     fn members_with(&self, local: &Local) -> Option<Members> {
-        let stays = |members: &Members| members.nodes.contains_key(&local.id) || local.lead.lock().kept.led.is_some();
+        let stays = |members: &Members| {
+            members.nodes.contains_key(&local.id) || local.lead.lock().kept.led.is_some()
+        };
         self.leads
             .shared(&local.cluster)
             .map(|shared| shared.members)
             .filter(|members| stays(members) && self.registry.get(&local.id).is_ok())
     }
 
-    /// What touches the engine runs on `usual`, so that it delays no renewal and no process inherits this thread's priority.
+    /// What touches the engine runs on `usual`, so that it delays no renewal and no process
+    /// inherits this thread's priority.
     async fn step(self: Arc<Self>, local: Arc<Local>, usual: Handle) {
         while let Some(members) = self.members_with(&local) {
             let actions = local.lead.lock().step(&members, boot_time());
-            let applied = self.apply(&local).await.inspect_err(|e| tracing::warn!(node = %local.id, "failover is held up: {e}"));
+            let applied = self
+                .apply(&local)
+                .await
+                .inspect_err(|e| tracing::warn!(node = %local.id, "failover is held up: {e}"));
             for action in actions {
-                let runtime =
-                    if matches!(action, Action::Write { .. } | Action::Promise { .. }) { Handle::current() } else { usual.clone() };
-                runtime.spawn(self.clone().perform_action(local.clone(), members.clone(), action, applied.is_ok()));
+                let runtime = if matches!(action, Action::Write { .. } | Action::Promise { .. }) {
+                    Handle::current()
+                } else {
+                    usual.clone()
+                };
+                runtime.spawn(self.clone().perform_action(
+                    local.clone(),
+                    members.clone(),
+                    action,
+                    applied.is_ok(),
+                ));
             }
             let _ = timeout(STEP_EVERY, local.wake.notified()).await;
         }
@@ -95,21 +128,42 @@ impl Agent {
             (lead.kept.clone(), lead.own_gate())
         };
         // A gate is closed even if the disk is full; it is opened only after that was saved.
-        let saved = if kept == applied.0 { Ok(()) } else { self.leads.save(local.id.as_str(), Some(kept.clone())).await };
+        let saved = if kept == applied.0 {
+            Ok(())
+        } else {
+            self.leads.save(local.id.as_str(), Some(kept.clone())).await
+        };
         let plan = self.registry.get(&local.id)?.plan;
-        let replicates_at_peer_ports = self.engine(&plan.engine)?.info().clients != mainstay_drivers::engine::Clients::ByRole;
+        let replicates_at_peer_ports =
+            self.engine(&plan.engine)?.info().clients != mainstay_drivers::engine::Clients::ByRole;
         let gates_of = |node: &NodeId, gate: Gate| {
-            let further = self.peer_addresses(&plan.engine, node, gate.address).into_iter().filter(|_| replicates_at_peer_ports);
-            [gate].into_iter().chain(further.map(move |address| Gate { address, freezes: false, ..gate })).collect::<Vec<_>>()
+            let further = self
+                .peer_addresses(&plan.engine, node, gate.address)
+                .into_iter()
+                .filter(|_| replicates_at_peer_ports);
+            [gate]
+                .into_iter()
+                .chain(further.map(move |address| Gate { address, freezes: false, ..gate }))
+                .collect::<Vec<_>>()
         };
         let mut gates = match own {
             Own::Unchanged => return saved.map(|()| applied.0 = kept),
             Own::Open => vec![],
-            Own::Until(until) => gates_of(&plan.id, Gate { address: (plan.address, plan.port).into(), until, freezes: true }),
+            Own::Until(until) => gates_of(
+                &plan.id,
+                Gate { address: (plan.address, plan.port).into(), until, freezes: true },
+            ),
         };
-        let other = kept.cut_off_from.iter().filter_map(|node| self.leads.shared(&local.cluster)?.members.nodes.remove_entry(node));
-        gates.extend(other.flat_map(|(id, node)| gates_of(&id, Gate { address: node.address, until: 0, freezes: false })));
-        let is_set = applied.1.as_ref().is_some_and(|(set, at)| *set == gates && (gates.is_empty() || boot_time() < at + GATES_AGAIN));
+        let other = kept
+            .cut_off_from
+            .iter()
+            .filter_map(|node| self.leads.shared(&local.cluster)?.members.nodes.remove_entry(node));
+        gates.extend(other.flat_map(|(id, node)| {
+            gates_of(&id, Gate { address: node.address, until: 0, freezes: false })
+        }));
+        let is_set = applied.1.as_ref().is_some_and(|(set, at)| {
+            *set == gates && (gates.is_empty() || boot_time() < at + GATES_AGAIN)
+        });
         if !is_set && (saved.is_ok() || own != Own::Open) {
             applied.1 = None;
             self.parts.endpoint.set_gates(&local.id, &gates).await?;
@@ -119,7 +173,13 @@ impl Agent {
     }
 
     /// Unless `may`, what needs the disk and the gates to be up to date fails without being tried.
-    async fn perform_action(self: Arc<Self>, local: Arc<Local>, members: Members, action: Action, may: bool) {
+    async fn perform_action(
+        self: Arc<Self>,
+        local: Arc<Local>,
+        members: Members,
+        action: Action,
+        may: bool,
+    ) {
         let name = members.nodes.get(&local.id).map_or("a node", |node| &node.name);
         match action {
             Action::Write { revision, key } => {
@@ -130,31 +190,55 @@ impl Agent {
                 }
             }
             Action::Promise { to, epoch, round } => {
-                if self.ask(&members, Promise { node: to.clone(), epoch }, &to, async |verb| self.promise_here(verb)).await == Some(true) {
+                if self
+                    .ask(&members, Promise { node: to.clone(), epoch }, &to, async |verb| {
+                        self.promise_here(verb)
+                    })
+                    .await
+                    == Some(true)
+                {
                     local.tell(|lead, _| lead.promised(&to, round));
                 }
             }
             Action::Seal { to, epoch, primary } => {
                 let seal = Seal { node: to.clone(), epoch, primary };
-                if let Some(Some(answer)) = self.ask(&members, seal, &to, async |verb| self.seal_here(verb).await).await {
+                if let Some(Some(answer)) =
+                    self.ask(&members, seal, &to, async |verb| self.seal_here(verb).await).await
+                {
                     local.tell(|lead, _| lead.answered(to, epoch, answer));
                 }
             }
             Action::Kill { has_lost } => {
                 let detail = match has_lost {
                     true => "was killed, as it has lost the role of primary",
-                    false => "was killed, as its lease could not be renewed and another node may have become the primary",
+                    false => {
+                        "was killed, as its lease could not be renewed and another node may have become the primary"
+                    }
                 };
                 tracing::warn!("{name} {detail}");
                 if self.runs(&local.id).await.unwrap_or(true) {
-                    let kill = Crash { at: (self.parts.clock)(), detail: detail.into(), is_noticed_late: false };
+                    let kill = Crash {
+                        at: (self.parts.clock)(),
+                        detail: detail.into(),
+                        is_noticed_late: false,
+                    };
                     self.leads.kills.lock().insert(local.id.clone(), kill);
                 }
-                let _ = self.kill(&local.id).await.inspect_err(|e| tracing::error!("{name} could not be killed: {e}"));
+                let _ = self
+                    .kill(&local.id)
+                    .await
+                    .inspect_err(|e| tracing::error!("{name} could not be killed: {e}"));
             }
             Action::Work(work) => {
-                let done = if may { self.work(&local.id, &work, &members).await } else { Err(Error::internal("not tried")) };
-                tracing::info!("failover: {name}: {work:?}: {}", done.as_ref().map_or_else(|e| &e.message[..], |_| "done"));
+                let done = if may {
+                    self.work(&local.id, &work, &members).await
+                } else {
+                    Err(Error::internal("not tried"))
+                };
+                tracing::info!(
+                    "failover: {name}: {work:?}: {}",
+                    done.as_ref().map_or_else(|e| &e.message[..], |_| "done")
+                );
                 local.tell(|lead, now| lead.worked(done.ok(), now));
             }
         }
@@ -164,7 +248,12 @@ impl Agent {
         let etcd = self.leads.etcd.lock().clone();
         let written = match etcd {
             // An answer of an etcd that was replaced meanwhile says nothing about the new one.
-            Some(etcd) => etcd.replace(&local.cluster, revision, key).await.ok().flatten().filter(|_| self.leads.is_current(&etcd)),
+            Some(etcd) => etcd
+                .replace(&local.cluster, revision, key)
+                .await
+                .ok()
+                .flatten()
+                .filter(|_| self.leads.is_current(&etcd)),
             None => None,
         };
         if written.is_none() {
@@ -189,7 +278,10 @@ impl Agent {
     }
 
     pub(crate) fn promise_here(&self, verb: Promise) -> Result<bool> {
-        Ok(self.leads.local(&verb.node).is_some_and(|local| local.lead.lock().promise(verb.epoch, boot_time())))
+        Ok(self
+            .leads
+            .local(&verb.node)
+            .is_some_and(|local| local.lead.lock().promise(verb.epoch, boot_time())))
     }
 
     pub(crate) async fn seal_here(&self, verb: Seal) -> Result<Option<Sealed>> {
@@ -202,7 +294,8 @@ impl Agent {
         if as_primary.is_some() {
             return Ok(as_primary);
         }
-        // The question comes twice a second. On a busy host, looks that run beside each other would all end too late.
+        // The question comes twice a second. On a busy host, looks that run beside each other would
+        // all end too late.
         let Ok(_only_one) = local.sealing.try_lock() else { return Ok(None) };
         Ok(Some(Sealed::Replica(self.sealed_position(&verb.node).await?)))
     }

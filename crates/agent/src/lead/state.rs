@@ -1,4 +1,5 @@
-//! The agent's failover state: the other hosts and each cluster's leader key, in memory and in `agent/lead/`.
+//! The agent's failover state: the other hosts and each cluster's leader key, in memory and in
+//! `agent/lead/`.
 
 use crate::host::files::{blocking, own_dir, read_json, remove_file, write_json};
 use mainstay_coordination::{Etcd, Kept, Lead};
@@ -38,7 +39,8 @@ pub(crate) struct Local {
     pub id: NodeId,
     pub cluster: ClusterId,
     pub lead: Mutex<Lead>,
-    /// What is on the disk, and what the gateway has confirmed. Locked while they are brought up to date.
+    /// What is on the disk, and what the gateway has confirmed. Locked while they are brought up to
+    /// date.
     pub applied: tokio::sync::Mutex<(Kept, Option<SetAt>)>,
     pub wake: tokio::sync::Notify,
     /// Ends the pause between two looks.
@@ -71,14 +73,30 @@ impl Leads {
     pub fn open(dir: PathBuf) -> Result<Leads> {
         let mut clusters = BTreeMap::new();
         for file in std::fs::read_dir(&dir).into_iter().flatten().flatten() {
-            let id = file.file_name().to_str().and_then(|name| ClusterId::parse(name.strip_suffix(".json")?));
+            let id = file
+                .file_name()
+                .to_str()
+                .and_then(|name| ClusterId::parse(name.strip_suffix(".json")?));
             if let Some(id) = id {
                 clusters.extend(read_json(&file.path())?.map(|shared| (id, shared)));
             }
         }
         let setup = Mutex::new(read_json(&dir.join("setup.json"))?.unwrap_or_default());
-        let (etcd, peers, locals, kills, changing, changing_etcd, urgent, etcd_heard_at) = Default::default();
-        Ok(Leads { dir, setup, etcd, peers, clusters: Mutex::new(clusters), locals, kills, changing, changing_etcd, urgent, etcd_heard_at })
+        let (etcd, peers, locals, kills, changing, changing_etcd, urgent, etcd_heard_at) =
+            Default::default();
+        Ok(Leads {
+            dir,
+            setup,
+            etcd,
+            peers,
+            clusters: Mutex::new(clusters),
+            locals,
+            kills,
+            changing,
+            changing_etcd,
+            urgent,
+            etcd_heard_at,
+        })
     }
 
     pub fn urgent(&self) -> Handle {
@@ -90,11 +108,19 @@ impl Leads {
     }
 
     /// Durably. `None` removes the file.
-    pub async fn save<T: Serialize + Send + 'static>(&self, name: &str, value: Option<T>) -> Result<()> {
+    pub async fn save<T: Serialize + Send + 'static>(
+        &self,
+        name: &str,
+        value: Option<T>,
+    ) -> Result<()> {
         let dir = self.dir.clone();
         let file = self.dir.join(format!("{name}.json"));
-        blocking(move || own_dir(&dir, 0o700).and_then(|()| value.map_or_else(|| remove_file(&file), |value| write_json(&file, &value))))
-            .await
+        blocking(move || {
+            own_dir(&dir, 0o700).and_then(|()| {
+                value.map_or_else(|| remove_file(&file), |value| write_json(&file, &value))
+            })
+        })
+        .await
     }
 
     pub fn is_current(&self, etcd: &Arc<Etcd>) -> bool {

@@ -1,4 +1,5 @@
-//! The thread that renews leases. It does nothing else, and comes before other work where the agent may raise its priority.
+//! The thread that renews leases. It does nothing else, and comes before other work where the agent
+//! may raise its priority.
 
 use tokio::{
     runtime::{Builder, Handle, Runtime},
@@ -15,8 +16,21 @@ impl Urgent {
     /// Where no thread can be started, the caller's runtime serves.
     pub fn start() -> Urgent {
         let raise = || _ = rustix::process::setpriority_process(None, PRIORITY);
-        let built = Builder::new_multi_thread().worker_threads(1).thread_name("renewals").on_thread_start(raise).enable_all().build();
-        Urgent(built.inspect_err(|e| tracing::warn!("leases are renewed beside other work, as no thread could be started: {e}")).ok())
+        let built = Builder::new_multi_thread()
+            .worker_threads(1)
+            .thread_name("renewals")
+            .on_thread_start(raise)
+            .enable_all()
+            .build();
+        Urgent(
+            built
+                .inspect_err(|e| {
+                    tracing::warn!(
+                        "leases are renewed beside other work, as no thread could be started: {e}"
+                    )
+                })
+                .ok(),
+        )
     }
 
     pub fn handle(&self) -> Handle {

@@ -11,7 +11,8 @@ use mainstay_model::{
     leader::{Key, Members, Phase, Replication, Sealed, Versioned},
 };
 use mainstay_rpc::verbs::{
-    BeginLead, CheckEtcd, Done, EtcdHealth, Leaders, NoteKey, PauseLead, PollKeys, Polled, Promise, Seal, SetCoordination, SetMembers,
+    BeginLead, CheckEtcd, Done, EtcdHealth, Leaders, NoteKey, PauseLead, PollKeys, Polled, Promise,
+    Seal, SetCoordination, SetMembers,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -29,18 +30,21 @@ impl Agent {
     pub(crate) async fn set_coordination(&self, verb: SetCoordination, _: &Act) -> Result<Done> {
         let _changing = self.leads.changing_etcd.lock().await;
         let before = self.leads.setup.lock().clone();
-        let mut setup = Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login };
+        let mut setup =
+            Setup { own: Some(verb.own), coordination: verb.coordination, login: verb.login };
         if setup.coordination.life < before.coordination.life && setup.coordination.has_etcd() {
             let sentence = "etcd was rebuilt after the time that Mainstay's own database is from; run `mainstay coordination rebuild`";
             return Err(Error::conflict(ErrorCode::StaleGeneration, sentence));
         }
         setup.coordination.life = setup.coordination.life.max(before.coordination.life);
         if setup.coordination.life == before.coordination.life {
-            setup.coordination.lease_ms = setup.coordination.lease_ms.or(before.coordination.lease_ms);
+            setup.coordination.lease_ms =
+                setup.coordination.lease_ms.or(before.coordination.lease_ms);
         }
         if setup != before {
             if setup.coordination.life > before.coordination.life {
-                // Every state machine of the new life has its lease, also one that is created before the setup is saved.
+                // Every state machine of the new life has its lease, also one that is created
+                // before the setup is saved.
                 self.leads.setup.lock().coordination.lease_ms = setup.coordination.lease_ms;
                 self.end_etcd().await?;
                 self.begin_life(&verb.primaries).await?;
@@ -52,19 +56,32 @@ impl Agent {
             self.connect_peers();
         }
         // It is tried again and again. Until this verb succeeds, the host gets no endpoints.
-        let _ = self.keep_etcd().await.inspect_err(|e| tracing::warn!("this host's member of etcd does not run: {e}"));
+        let _ = self
+            .keep_etcd()
+            .await
+            .inspect_err(|e| tracing::warn!("this host's member of etcd does not run: {e}"));
         Ok(Done {})
     }
 
-    /// No key counts any more. A node that led goes on if the control plane names it, and is fenced otherwise.
+    /// No key counts any more. A node that led goes on if the control plane names it, and is fenced
+    /// otherwise.
     async fn begin_life(&self, primaries: &[NodeId]) -> Result<()> {
         let locals: Vec<_> = self.leads.locals.lock().values().cloned().collect();
         for local in locals {
             let before = local.lead.lock().kept.clone();
-            if let Some(shared) = self.leads.shared(&local.cluster).filter(|_| before.led.is_some() && !primaries.contains(&local.id)) {
+            if let Some(shared) = self
+                .leads
+                .shared(&local.cluster)
+                .filter(|_| before.led.is_some() && !primaries.contains(&local.id))
+            {
                 self.work(&local.id, &Work::Fence, &shared.members).await?;
             }
-            *local.lead.lock() = Lead::new(local.id.clone(), Kept { waits: before.waits, ..Kept::default() }, self.timing(), boot_time());
+            *local.lead.lock() = Lead::new(
+                local.id.clone(),
+                Kept { waits: before.waits, ..Kept::default() },
+                self.timing(),
+                boot_time(),
+            );
             self.apply(&local).await?;
         }
         let _changing = self.leads.changing.lock().await;
@@ -80,9 +97,15 @@ impl Agent {
         let changing = self.leads.changing.lock().await;
         let mut shared = Shared { members: verb.members, seen: None, route: None };
         if let Some(before) = self.leads.shared(&shared.members.cluster) {
-            // A control plane with an old copy of its database may not know the nodes that the key names.
-            let named =
-                |id: &NodeId| before.seen.iter().map(|seen| &seen.key).any(|key| !key.paused && (key.by == *id || key.heirs.contains(id)));
+            // A control plane with an old copy of its database may not know the nodes that the key
+            // names.
+            let named = |id: &NodeId| {
+                before
+                    .seen
+                    .iter()
+                    .map(|seen| &seen.key)
+                    .any(|key| !key.paused && (key.by == *id || key.heirs.contains(id)))
+            };
             for (id, node) in before.members.nodes.iter().filter(|(id, _)| named(id)) {
                 shared.members.nodes.entry(id.clone()).or_insert_with(|| node.clone());
             }
@@ -102,7 +125,10 @@ impl Agent {
         let deadline = Instant::now() + MODE_TIMEOUT;
         self.leads.local(primary).inspect(|local| local.look_now.notify_one());
         while self.runs(primary).await?
-            && !self.leads.local(primary).is_some_and(|local| local.lead.lock().keeps_mode(members, boot_time()))
+            && !self
+                .leads
+                .local(primary)
+                .is_some_and(|local| local.lead.lock().keeps_mode(members, boot_time()))
         {
             match Instant::now() >= deadline {
                 true if members.replication == Replication::Strict => {
@@ -118,11 +144,25 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn leaders(&self, _: Leaders, _: &Act) -> Result<BTreeMap<ClusterId, Versioned>> {
-        Ok(self.leads.clusters.lock().iter().filter_map(|(id, shared)| Some((id.clone(), shared.seen.clone()?))).collect())
+    pub(crate) async fn leaders(
+        &self,
+        _: Leaders,
+        _: &Act,
+    ) -> Result<BTreeMap<ClusterId, Versioned>> {
+        Ok(self
+            .leads
+            .clusters
+            .lock()
+            .iter()
+            .filter_map(|(id, shared)| Some((id.clone(), shared.seen.clone()?)))
+            .collect())
     }
 
-    pub(crate) async fn poll_keys(&self, verb: PollKeys, act: &Act) -> Result<Option<Polled<Versioned>>> {
+    pub(crate) async fn poll_keys(
+        &self,
+        verb: PollKeys,
+        act: &Act,
+    ) -> Result<Option<Polled<Versioned>>> {
         Ok(Polled::keys(self.leaders(Leaders {}, act).await?).unless_known(verb.digest))
     }
 
@@ -134,16 +174,26 @@ impl Agent {
         let names = self.leads.setup.lock().coordination.members();
         let etcd = self.leads.etcd.lock().clone();
         let life = Some(self.leads.setup.lock().coordination.life);
-        let mut health = EtcdHealth { is_installed: self.etcd_program().is_some(), life, ..EtcdHealth::default() };
+        let mut health = EtcdHealth {
+            is_installed: self.etcd_program().is_some(),
+            life,
+            ..EtcdHealth::default()
+        };
         if let Some(etcd) = &etcd {
-            let ask = |member| async move { Ok::<_, Error>((etcd.health(member).await?, etcd.doubt(member).await).1) };
-            for (name, answer) in names.iter().zip(futures::future::join_all((0..names.len()).map(ask)).await) {
+            let ask = |member| async move {
+                Ok::<_, Error>((etcd.health(member).await?, etcd.doubt(member).await).1)
+            };
+            for (name, answer) in
+                names.iter().zip(futures::future::join_all((0..names.len()).map(ask)).await)
+            {
                 health.members.insert(name.clone(), answer.is_ok());
                 match answer {
                     Ok(doubt) => health.doubt = health.doubt.or(doubt),
                     Err(e) => {
-                        (health.is_set_back, health.silence) =
-                            (health.is_set_back || e.code == ErrorCode::EtcdSetBack, health.silence.or(e.inside))
+                        (health.is_set_back, health.silence) = (
+                            health.is_set_back || e.code == ErrorCode::EtcdSetBack,
+                            health.silence.or(e.inside),
+                        )
                     }
                 }
             }
@@ -152,20 +202,29 @@ impl Agent {
     }
 
     fn etcd(&self) -> Result<Arc<Etcd>> {
-        self.leads
-            .etcd
-            .lock()
-            .clone()
-            .ok_or_else(|| Error::unavailable(ErrorCode::EtcdUnreachable, "etcd is being rebuilt; try again in a moment"))
+        self.leads.etcd.lock().clone().ok_or_else(|| {
+            Error::unavailable(
+                ErrorCode::EtcdUnreachable,
+                "etcd is being rebuilt; try again in a moment",
+            )
+        })
     }
 
-    /// Replaces the key by what `change` makes of it, unless that is `None`. Returns the key as it is then.
-    async fn change_key(&self, cluster: &ClusterId, change: impl Fn(Option<&Key>) -> Option<Key>) -> Result<Option<Versioned>> {
+    /// Replaces the key by what `change` makes of it, unless that is `None`. Returns the key as it
+    /// is then.
+    async fn change_key(
+        &self,
+        cluster: &ClusterId,
+        change: impl Fn(Option<&Key>) -> Option<Key>,
+    ) -> Result<Option<Versioned>> {
         let attempt = async || {
             let etcd = self.etcd()?;
             let before = etcd.get(cluster).await?;
-            let Some(key) = change(before.as_ref().map(|before| &before.key)) else { return Ok(before) };
-            let revision = etcd.replace(cluster, before.map_or(0, |before| before.revision), &key).await?;
+            let Some(key) = change(before.as_ref().map(|before| &before.key)) else {
+                return Ok(before);
+            };
+            let revision =
+                etcd.replace(cluster, before.map_or(0, |before| before.revision), &key).await?;
             revision
                 .map(|revision| Some(Versioned { revision, key }))
                 .ok_or_else(|| Error::unavailable(ErrorCode::KeyChanged, "the primary is changing"))
@@ -189,10 +248,20 @@ impl Agent {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
-        let local = self.leads.local(&verb.node).filter(|_| self.registry.get(&verb.node).is_ok_and(|record| !record.fenced));
-        let local = local.ok_or_else(|| Error::unavailable(ErrorCode::NoMember, "the primary takes no part in failover yet"))?;
-        let first = |before: Option<&Key>| Key::led_by(&verb.node, before.map_or(0, |key| key.epoch) + 1, verb.replication);
-        self.change_key(&local.cluster, |before| before.is_none_or(|key| key.paused).then(|| first(before))).await
+        let local = self
+            .leads
+            .local(&verb.node)
+            .filter(|_| self.registry.get(&verb.node).is_ok_and(|record| !record.fenced));
+        let local = local.ok_or_else(|| {
+            Error::unavailable(ErrorCode::NoMember, "the primary takes no part in failover yet")
+        })?;
+        let first = |before: Option<&Key>| {
+            Key::led_by(&verb.node, before.map_or(0, |key| key.epoch) + 1, verb.replication)
+        };
+        self.change_key(&local.cluster, |before| {
+            before.is_none_or(|key| key.paused).then(|| first(before))
+        })
+        .await
     }
 
     /// A key that is paused is written again, so that no write that is still under way can succeed.
@@ -200,16 +269,23 @@ impl Agent {
         // Until it is promoted, only its agent can make it the primary.
         let runs = self.runs(&verb.node).await?;
         let pause = |before: Option<&Key>| {
-            let key = before.cloned().unwrap_or_else(|| Key::led_by(&verb.node, 0, Replication::Async));
-            let (epoch, phase) = if verb.is_lost { (key.epoch + 1, Phase::Vacant) } else { (key.epoch, Phase::Open) };
-            (key.paused || key.by == verb.node && !(runs && key.phase == Phase::Held)).then(|| Key {
-                phase,
-                paused: true,
-                ..Key::led_by(&verb.node, epoch, key.replication)
+            let key =
+                before.cloned().unwrap_or_else(|| Key::led_by(&verb.node, 0, Replication::Async));
+            let (epoch, phase) = if verb.is_lost {
+                (key.epoch + 1, Phase::Vacant)
+            } else {
+                (key.epoch, Phase::Open)
+            };
+            (key.paused || key.by == verb.node && !(runs && key.phase == Phase::Held)).then(|| {
+                Key { phase, paused: true, ..Key::led_by(&verb.node, epoch, key.replication) }
             })
         };
         let value = self.change_key(&verb.cluster, pause).await?;
-        if let Some(local) = self.leads.local(&verb.node).filter(|_| value.as_ref().is_some_and(|value| value.key.paused)) {
+        if let Some(local) = self
+            .leads
+            .local(&verb.node)
+            .filter(|_| value.as_ref().is_some_and(|value| value.key.paused))
+        {
             self.apply(&local).await?;
         }
         Ok(value)

@@ -1,4 +1,5 @@
-//! The background loops of failover: poll etcd, keep this host's etcd member running, and run a state machine for each node.
+//! The background loops of failover: poll etcd, keep this host's etcd member running, and run a
+//! state machine for each node.
 
 use crate::{
     agent::Agent,
@@ -27,20 +28,34 @@ impl Agent {
             loop {
                 if self.leads.setup.lock().own.is_some() {
                     let _changing = self.leads.changing_etcd.lock().await;
-                    let _ = self.keep_etcd().await.inspect_err(|e| tracing::warn!("this host's member of etcd does not run: {e}"));
+                    let _ = self.keep_etcd().await.inspect_err(|e| {
+                        tracing::warn!("this host's member of etcd does not run: {e}")
+                    });
                 }
                 sleep(KEEP_EVERY).await;
             }
         };
         let reading = urgent.handle().spawn(self.clone().read_keys());
-        tokio::join!(async { pass_on_panic(reading.await) }, self.run_leads(), member, self.serve_health());
+        tokio::join!(
+            async { pass_on_panic(reading.await) },
+            self.run_leads(),
+            member,
+            self.serve_health()
+        );
     }
 
     /// A new connection, which is made when it is first used.
     pub(crate) fn dial_peer(&self, host: &HostId) -> Option<mainstay_rpc::Agent> {
         let address = *self.leads.setup.lock().coordination.hosts.get(host)?;
-        let dial = self.only_as_own_host(dial(&self.parts.data_dir, (address, AGENT_PORT).into(), Some(host)));
-        Some(mainstay_rpc::Agent::dialing(dial, "its agent does not answer").with_claim(&self.claims.highest))
+        let dial = self.only_as_own_host(dial(
+            &self.parts.data_dir,
+            (address, AGENT_PORT).into(),
+            Some(host),
+        ));
+        Some(
+            mainstay_rpc::Agent::dialing(dial, "its agent does not answer")
+                .with_claim(&self.claims.highest),
+        )
     }
 
     /// By the setup as it is now. These connections carry only what failover needs.
@@ -48,15 +63,26 @@ impl Agent {
         let urgent = self.leads.urgent();
         let _entered = urgent.enter();
         let Setup { own, coordination, login } = self.leads.setup.lock().clone();
-        let address = |host| coordination.listen.filter(|_| Some(host) == own.as_ref()).or(coordination.hosts.get(host).copied());
-        let to = |host, port| Some(dial(&self.parts.data_dir, (address(host)?, port).into(), Some(host)));
+        let address = |host| {
+            coordination
+                .listen
+                .filter(|_| Some(host) == own.as_ref())
+                .or(coordination.hosts.get(host).copied())
+        };
+        let to = |host, port| {
+            Some(dial(&self.parts.data_dir, (address(host)?, port).into(), Some(host)))
+        };
         let others = coordination.hosts.keys().filter(|host| Some(*host) != own.as_ref());
         let peers = others.filter_map(|host| Some((host.clone(), self.dial_peer(host)?))).collect();
         *self.leads.peers.lock() = peers;
-        let external = login.iter().flat_map(|login| coordination.external.iter().map(|to| dial_foreign(login, to)));
+        let external = login
+            .iter()
+            .flat_map(|login| coordination.external.iter().map(|to| dial_foreign(login, to)));
         let dials = coordination.etcd.iter().filter_map(|host| to(host, ETCD_PORT)).chain(external);
-        let members: Vec<_> = dials.map(|dial| mainstay_rpc::channel(self.only_as_own_host(dial))).collect();
-        *self.leads.etcd.lock() = (!members.is_empty()).then(|| Arc::new(Etcd::new(members, coordination.life, coordination.lease_ms())));
+        let members: Vec<_> =
+            dials.map(|dial| mainstay_rpc::channel(self.only_as_own_host(dial))).collect();
+        *self.leads.etcd.lock() = (!members.is_empty())
+            .then(|| Arc::new(Etcd::new(members, coordination.life, coordination.lease_ms())));
     }
 
     async fn read_keys(self: Arc<Self>) {
@@ -68,8 +94,16 @@ impl Agent {
             let Some(etcd) = self.leads.etcd.lock().clone() else { continue };
             let life = self.leads.setup.lock().coordination.life;
             let locals: Vec<Arc<Local>> = self.leads.locals.lock().values().cloned().collect();
-            let now_for = (life, self.leads.clusters.lock().keys().cloned().collect(), locals.iter().map(|l| l.id.clone()).collect());
-            let Ok((now, changed)) = etcd.since(if now_for == read_for { revision } else { 0 }).await else { continue };
+            let now_for = (
+                life,
+                self.leads.clusters.lock().keys().cloned().collect(),
+                locals.iter().map(|l| l.id.clone()).collect(),
+            );
+            let Ok((now, changed)) =
+                etcd.since(if now_for == read_for { revision } else { 0 }).await
+            else {
+                continue;
+            };
             let _life = self.leads.changing_etcd.lock().await;
             if !self.leads.is_current(&etcd) {
                 continue;
@@ -78,8 +112,11 @@ impl Agent {
             locals.iter().for_each(|local| local.lead.lock().heard_etcd(boot_time()));
             let mut is_noted = true;
             for (cluster, value) in changed {
-                is_noted &=
-                    self.note_key(&cluster, &value).await.inspect_err(|e| tracing::warn!("{cluster} is not led by its key: {e}")).is_ok();
+                is_noted &= self
+                    .note_key(&cluster, &value)
+                    .await
+                    .inspect_err(|e| tracing::warn!("{cluster} is not led by its key: {e}"))
+                    .is_ok();
             }
             if is_noted {
                 (revision, read_for) = (now, now_for);
@@ -90,8 +127,12 @@ impl Agent {
     async fn run_leads(self: &Arc<Self>) {
         let mut running = JoinSet::new();
         loop {
-            let all: Vec<_> = self.leads.clusters.lock().values().map(|shared| shared.members.clone()).collect();
-            for (cluster, node) in all.iter().flat_map(|members| members.nodes.keys().map(|node| (&members.cluster, node))) {
+            let all: Vec<_> =
+                self.leads.clusters.lock().values().map(|shared| shared.members.clone()).collect();
+            for (cluster, node) in all
+                .iter()
+                .flat_map(|members| members.nodes.keys().map(|node| (&members.cluster, node)))
+            {
                 if self.leads.local(node).is_none() && self.registry.get(node).is_ok() {
                     match self.new_local(cluster, node) {
                         Ok(local) => drop(running.spawn(self.clone().run_to_its_end(local))),
@@ -114,8 +155,15 @@ impl Agent {
         let kept = self.leads.kept(node)?;
         let lead = Lead::new(node.clone(), kept.clone(), self.timing(), boot_time()).into();
         let (wake, look_now, sealing) = Default::default();
-        let local =
-            Arc::new(Local { id: node.clone(), cluster: cluster.clone(), lead, applied: (kept, None).into(), wake, look_now, sealing });
+        let local = Arc::new(Local {
+            id: node.clone(),
+            cluster: cluster.clone(),
+            lead,
+            applied: (kept, None).into(),
+            wake,
+            look_now,
+            sealing,
+        });
         self.leads.locals.lock().insert(node.clone(), local.clone());
         Ok(local)
     }
@@ -123,7 +171,14 @@ impl Agent {
     /// Its address may be given to another node, so its gates must not stay.
     async fn run_to_its_end(self: Arc<Self>, local: Arc<Local>) {
         self.run_lead(&local).await;
-        while self.parts.endpoint.set_gates(&local.id, &[]).await.and(self.leads.save::<Kept>(local.id.as_str(), None).await).is_err() {
+        while self
+            .parts
+            .endpoint
+            .set_gates(&local.id, &[])
+            .await
+            .and(self.leads.save::<Kept>(local.id.as_str(), None).await)
+            .is_err()
+        {
             sleep(KEEP_EVERY).await;
         }
         self.leads.locals.lock().remove(&local.id);

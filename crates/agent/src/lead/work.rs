@@ -1,11 +1,14 @@
-//! Probes an engine for the failover state machine, and performs the actions on it, such as start, promote, follow and fence.
+//! Probes an engine for the failover state machine, and performs the actions on it, such as start,
+//! promote, follow and fence.
 
 use crate::{
     agent::{Act, Agent},
     node::registry::{Record, Wanted, served},
 };
 use mainstay_coordination::{Engine, Look, Sign, Work};
-use mainstay_drivers::{engine::Upstream, progress::Progress, runtime::StopMode, synchronous::Watch};
+use mainstay_drivers::{
+    engine::Upstream, progress::Progress, runtime::StopMode, synchronous::Watch,
+};
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
     leader::{MemberNode, Members},
@@ -31,7 +34,12 @@ const BUSY_CPU_SECONDS: f64 = 0.1;
 pub(crate) type Watched = Option<(Box<dyn Watch>, Instant)>;
 
 fn upstream((id, node): (&NodeId, &MemberNode)) -> Upstream {
-    Upstream { node: id.clone(), name: node.name.clone(), address: node.address.ip(), port: node.address.port() }
+    Upstream {
+        node: id.clone(),
+        name: node.name.clone(),
+        address: node.address.ip(),
+        port: node.address.port(),
+    }
 }
 
 /// Whether its data is whole and meant to be served.
@@ -40,14 +48,25 @@ fn serves(record: &Record) -> bool {
 }
 
 impl Agent {
-    pub(crate) async fn look_for_lead(&self, id: &NodeId, members: &Members, watched: &mut Watched) -> Result<Look> {
+    pub(crate) async fn look_for_lead(
+        &self,
+        id: &NodeId,
+        members: &Members,
+        watched: &mut Watched,
+    ) -> Result<Look> {
         let record = self.registry.get(id)?;
         let by_watch = async |watch: &dyn Watch| {
             let (position, confirmed) = brief(watch.confirmed()).await?;
-            let replicas = members.nodes.iter().filter_map(|(id, node)| Some((id.clone(), Some(*confirmed.get(&node.name)?)))).collect();
+            let replicas = members
+                .nodes
+                .iter()
+                .filter_map(|(id, node)| Some((id.clone(), Some(*confirmed.get(&node.name)?))))
+                .collect();
             Ok::<_, Error>(Look { engine: Engine::Primary, position: Some(position), replicas })
         };
-        if let Some((watch, opened)) = watched.take_if(|(_, opened)| opened.elapsed() < LOG_IN_AGAIN) {
+        if let Some((watch, opened)) =
+            watched.take_if(|(_, opened)| opened.elapsed() < LOG_IN_AGAIN)
+        {
             match by_watch(watch.as_ref()).await {
                 Ok(look) => {
                     *watched = Some((watch, opened));
@@ -68,41 +87,66 @@ impl Agent {
             (EngineState::Stopped | EngineState::Crashed, _) => Engine::Down,
             (EngineState::Starting, _) => Engine::Starting,
             (EngineState::Ready, Some(NodeRole::Primary)) => Engine::Primary,
-            // One that has stopped applying takes no part. Following the primary anew would clear its error.
-            (EngineState::Ready, Some(NodeRole::Replica)) if serves(&record) && seen.apply_error.is_none() => {
+            // One that has stopped applying takes no part. Following the primary anew would clear
+            // its error.
+            (EngineState::Ready, Some(NodeRole::Replica))
+                if serves(&record) && seen.apply_error.is_none() =>
+            {
                 Engine::Replica { is_connected: seen.link_up == Some(true) }
             }
             _ => Engine::Unknown,
         };
-        if let Some(able) = self.engine(&record.plan.engine)?.abilities().synchronous.filter(|_| engine == Engine::Primary) {
+        if let Some(able) = self
+            .engine(&record.plan.engine)?
+            .abilities()
+            .synchronous
+            .filter(|_| engine == Engine::Primary)
+        {
             let watch = brief(able.watch(&self.node(&record.plan).await?)).await?;
             return by_watch(watched.insert((watch, Instant::now())).0.as_ref()).await;
         }
-        let is_connected = |node: &MemberNode| seen.replicas.contains(&node.name) || seen.replicas.contains(&node.address.to_string());
-        let replicas = members.nodes.iter().filter(|(_, node)| is_connected(node)).map(|(id, _)| (id.clone(), None)).collect();
+        let is_connected = |node: &MemberNode| {
+            seen.replicas.contains(&node.name) || seen.replicas.contains(&node.address.to_string())
+        };
+        let replicas = members
+            .nodes
+            .iter()
+            .filter(|(_, node)| is_connected(node))
+            .map(|(id, _)| (id.clone(), None))
+            .collect();
         Ok(Look { engine, position: seen.position, replicas })
     }
 
     /// `cpu_seconds` is what the engine had used at the last call.
-    pub(crate) async fn sign_of(&self, id: &NodeId, asked_at: Instant, cpu_seconds: &mut Option<f64>) -> Sign {
+    pub(crate) async fn sign_of(
+        &self,
+        id: &NodeId,
+        asked_at: Instant,
+        cpu_seconds: &mut Option<f64>,
+    ) -> Sign {
         if self.answers.is_alive(id, asked_at) {
             return Sign::Alive;
         }
-        let used = brief(self.parts.runtime.usage(&served(id))).await.ok().map(|usage| usage.cpu_seconds);
+        let used =
+            brief(self.parts.runtime.usage(&served(id))).await.ok().map(|usage| usage.cpu_seconds);
         match std::mem::replace(cpu_seconds, used).zip(used) {
             Some((before, now)) if now - before >= BUSY_CPU_SECONDS => Sign::Busy,
             _ => Sign::Nothing,
         }
     }
 
-    /// All that a replica has, once it has noticed that it is cut off and its position stands still.
+    /// All that a replica has, once it has noticed that it is cut off and its position stands
+    /// still.
     pub(crate) async fn sealed_position(&self, id: &NodeId) -> Result<Position> {
         let record = self.registry.get(id)?;
         let engine = self.engine(&record.plan.engine)?;
         let if_cut_off = async || {
             let seen = self.probe_one(&record.plan).await;
-            let is_replica = serves(&record) && seen.state == EngineState::Ready && seen.role == Some(NodeRole::Replica);
-            seen.position.filter(|_| is_replica && seen.link_up != Some(true) && seen.apply_error.is_none())
+            let is_replica = serves(&record)
+                && seen.state == EngineState::Ready
+                && seen.role == Some(NodeRole::Replica);
+            seen.position
+                .filter(|_| is_replica && seen.link_up != Some(true) && seen.apply_error.is_none())
         };
         brief(async {
             loop {
@@ -129,10 +173,15 @@ impl Agent {
     pub(crate) async fn work(&self, id: &NodeId, work: &Work, members: &Members) -> Result<u64> {
         let Record { plan, generation, .. } = self.registry.get(id)?;
         let act = Act { generation, progress: Progress::default(), out: Out::pair().0 };
-        let some = |wanted: &dyn Fn(&NodeId) -> bool| members.nodes.iter().filter(|(id, _)| wanted(id)).map(upstream).collect::<Vec<_>>();
+        let some = |wanted: &dyn Fn(&NodeId) -> bool| {
+            members.nodes.iter().filter(|(id, _)| wanted(id)).map(upstream).collect::<Vec<_>>()
+        };
         match work {
-            // It goes on starting if this is given up: a replica is ready for failover before it finds a primary.
-            Work::Start => drop(brief(self.resume_node(ResumeNode { node: id.clone() }, &act)).await?),
+            // It goes on starting if this is given up: a replica is ready for failover before it
+            // finds a primary.
+            Work::Start => {
+                drop(brief(self.resume_node(ResumeNode { node: id.clone() }, &act)).await?)
+            }
             Work::Fence => drop(self.fence_node(FenceNode { node: id.clone() }, &act).await?),
             Work::Promote => {
                 // The replaced primary is among them, as its rewind needs the log from now on.
@@ -140,16 +189,23 @@ impl Agent {
                 self.promote(Promote { plan, replicas }, &act).await?;
             }
             Work::Follow(primary) => {
-                let primary = some(&|other| other == primary).pop().ok_or_else(|| Error::not_found("node", primary.as_str()))?;
+                let primary = some(&|other| other == primary)
+                    .pop()
+                    .ok_or_else(|| Error::not_found("node", primary.as_str()))?;
                 let _held = brief(self.locks.hold(id.as_str(), &act.progress)).await?;
                 let node = self.complete(&plan).await?;
                 brief(self.failover(&node)?.follow(&node, &primary)).await?;
             }
             Work::WaitFor(nodes) => {
                 let replicas = some(&|other| nodes.contains(other));
-                let Some(able) = self.engine(&plan.engine)?.abilities().synchronous else { return Ok(0) };
+                let Some(able) = self.engine(&plan.engine)?.abilities().synchronous else {
+                    return Ok(0);
+                };
                 if replicas.len() != nodes.len() {
-                    return Err(Error::conflict(ErrorCode::UnknownNode, "a replica that is to confirm writes is no node of the cluster"));
+                    return Err(Error::conflict(
+                        ErrorCode::UnknownNode,
+                        "a replica that is to confirm writes is no node of the cluster",
+                    ));
                 }
                 return Ok(able.wait_for_one_of(&self.node(&plan).await?, &replicas).await?.bytes);
             }
@@ -159,5 +215,7 @@ impl Agent {
 }
 
 async fn brief<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::time::timeout(BRIEF, work).await.unwrap_or_else(|_| Err(Error::timed_out("the node did not answer in time")))
+    tokio::time::timeout(BRIEF, work)
+        .await
+        .unwrap_or_else(|_| Err(Error::timed_out("the node did not answer in time")))
 }

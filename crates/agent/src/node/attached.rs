@@ -16,27 +16,49 @@ impl Agent {
 
     fn attached(&self, engine: &str) -> Result<&dyn Attached> {
         let engine = self.engine(engine)?;
-        let sentence = || format!("Mainstay restores {} itself; use `mainstay restore run`", engine.info().title);
-        engine.abilities().attached.ok_or_else(|| Error::conflict(ErrorCode::NotAttached, sentence()))
+        let sentence = || {
+            format!("Mainstay restores {} itself; use `mainstay restore run`", engine.info().title)
+        };
+        engine
+            .abilities()
+            .attached
+            .ok_or_else(|| Error::conflict(ErrorCode::NotAttached, sentence()))
     }
 
     pub(crate) async fn examine_attached(&self, verb: ExamineAttached, _: &Act) -> Result<Done> {
-        self.attached(&verb.plan.engine)?.examine(&self.node(&verb.plan).await?).await.map(|()| Done {})
+        self.attached(&verb.plan.engine)?
+            .examine(&self.node(&verb.plan).await?)
+            .await
+            .map(|()| Done {})
     }
 
-    pub(crate) async fn restore_steps(&self, verb: RestoreSteps, _: &Act) -> Result<Vec<RestoreStep>> {
+    pub(crate) async fn restore_steps(
+        &self,
+        verb: RestoreSteps,
+        _: &Act,
+    ) -> Result<Vec<RestoreStep>> {
         Ok(self.attached(&verb.facts.engine)?.restore_steps(&verb.facts))
     }
 
     /// Before its notes are deleted. A cluster that is gone for good can be removed too.
     pub(crate) async fn leave_attached(&self, plan: &NodePlan) {
-        if let Err(e) = async { self.engine(&plan.engine)?.started(&self.node(plan).await?).await }.await {
-            tracing::warn!("{} is removed, although an interrupted backup of it could not be ended: {e}", plan.cluster_name);
+        if let Err(e) =
+            async { self.engine(&plan.engine)?.started(&self.node(plan).await?).await }.await
+        {
+            tracing::warn!(
+                "{} is removed, although an interrupted backup of it could not be ended: {e}",
+                plan.cluster_name
+            );
         }
     }
 }
 
 /// An empty directory would count as lost data.
 pub(crate) async fn prepare_notes(node: &Node) -> Result<()> {
-    node.put_files(vec![FileSpec { path: node.paths.data.join("attached"), content: vec![], mode: 0o600 }]).await
+    node.put_files(vec![FileSpec {
+        path: node.paths.data.join("attached"),
+        content: vec![],
+        mode: 0o600,
+    }])
+    .await
 }

@@ -5,11 +5,17 @@ use mainstay_model::{Error, Result};
 use mainstay_rpc::verbs::{Done, SetNodeCertificate};
 
 impl Agent {
-    /// It changes no data and is repeated every few seconds, so it does not wait for the node's lock.
-    pub(crate) async fn set_node_certificate(&self, verb: SetNodeCertificate, _: &Act) -> Result<Done> {
+    /// It changes no data and is repeated every few seconds, so it does not wait for the node's
+    /// lock.
+    pub(crate) async fn set_node_certificate(
+        &self,
+        verb: SetNodeCertificate,
+        _: &Act,
+    ) -> Result<Done> {
         let plan = self.registry.get(&verb.node)?.plan;
         let engine = self.engine(&plan.engine)?;
-        let none = || Error::malformed(format!("nodes of {} have no certificates", engine.info().title));
+        let none =
+            || Error::malformed(format!("nodes of {} have no certificates", engine.info().title));
         let certificates = engine.abilities().certificates.ok_or_else(none)?;
         certificates.install(&self.node(&plan).await?, &verb.pem).await?;
         Ok(Done {})

@@ -1,5 +1,6 @@
-//! The open terminals of this host. A terminal is one long call that ends when the client closes it. Input lines and
-//! interrupts arrive in calls of their own and name the terminal by an id that only the client that opened it knows.
+//! The open terminals of this host. A terminal is one long call that ends when the client closes
+//! it. Input lines and interrupts arrive in calls of their own and name the terminal by an id that
+//! only the client that opened it knows.
 
 mod output;
 pub(crate) mod session;
@@ -48,7 +49,8 @@ impl Consoles {
     }
 
     pub(crate) fn get(&self, id: &str) -> Result<Open> {
-        let gone = || Error::new(Kind::NotFound, ErrorCode::ConsoleEnded, "the terminal was closed");
+        let gone =
+            || Error::new(Kind::NotFound, ErrorCode::ConsoleEnded, "the terminal was closed");
         self.all().get(id).cloned().ok_or_else(gone)
     }
 
@@ -62,7 +64,10 @@ impl Consoles {
             ));
         }
         if all.contains_key(id) {
-            return Err(Error::conflict(ErrorCode::ConsoleExists, "a terminal with this id is already open"));
+            return Err(Error::conflict(
+                ErrorCode::ConsoleExists,
+                "a terminal with this id is already open",
+            ));
         }
         all.insert(id.into(), open);
         Ok(Listed { consoles: self, id: id.into() })

@@ -1,5 +1,6 @@
-//! Decides whether a starting server makes progress: only if a counter passes its highest value. A server that tries the same thing
-//! again and again fills its log and uses the processor, but its other counters only return to where they were.
+//! Decides whether a starting server makes progress: only if a counter passes its highest value. A
+//! server that tries the same thing again and again fills its log and uses the processor, but its
+//! other counters only return to where they were.
 
 /// Less than this may be the noise of an idle server, such as its state files and its garbage.
 const MIN_GROWTH_BYTES: u64 = 16 << 20;
@@ -12,13 +13,15 @@ pub(crate) struct Counters {
     /// Read and written, without the log.
     pub disk_bytes: Option<u64>,
     pub data_bytes: Option<u64>,
-    /// This and the next count only while a server recovers by itself, never while it may wait for another node.
+    /// This and the next count only while a server recovers by itself, never while it may wait for
+    /// another node.
     pub log_bytes: Option<u64>,
     pub cpu_seconds: Option<u64>,
 }
 
 impl Counters {
-    /// Raises the highest values to those of `now`, and returns whether any has risen. The first value of a counter is no progress.
+    /// Raises the highest values to those of `now`, and returns whether any has risen. The first
+    /// value of a counter is no progress.
     pub fn advance(&mut self, now: &Counters) -> bool {
         let has_risen = [
             raise(&mut self.position, now.position, 1),
@@ -48,12 +51,20 @@ mod tests {
 
     fn progress(megabytes: &[u64]) -> Vec<bool> {
         let mut highest = Counters::default();
-        megabytes.iter().map(|size| highest.advance(&Counters { memory_bytes: Some(size << 20), ..Counters::default() })).collect()
+        megabytes
+            .iter()
+            .map(|size| {
+                highest.advance(&Counters { memory_bytes: Some(size << 20), ..Counters::default() })
+            })
+            .collect()
     }
 
     #[test]
     fn a_copy_that_begins_again_and_again_is_no_progress() {
-        assert_eq!(progress(&[10, 200, 10, 200, 10, 205]), [false, true, false, false, false, false]);
+        assert_eq!(
+            progress(&[10, 200, 10, 200, 10, 205]),
+            [false, true, false, false, false, false]
+        );
     }
 
     #[test]

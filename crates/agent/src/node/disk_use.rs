@@ -1,4 +1,5 @@
-//! Measures what nodes keep on their disks besides their databases, and holds it within limits that follow the disk.
+//! Measures what nodes keep on their disks besides their databases, and holds it within limits that
+//! follow the disk.
 
 use crate::{
     agent::{Act, Agent},
@@ -12,7 +13,9 @@ use mainstay_drivers::{
     engine::NodePlan,
 };
 use mainstay_model::{Error, NodeId, Result, disk::DiskUseKind};
-use mainstay_rpc::verbs::{DiskUseLimited, LimitDiskUse, MeasureDiskUse, NodeDiskUse, NodeReaders, Reclaimed};
+use mainstay_rpc::verbs::{
+    DiskUseLimited, LimitDiskUse, MeasureDiskUse, NodeDiskUse, NodeReaders, Reclaimed,
+};
 use std::{
     cmp::Reverse,
     path::{Path, PathBuf},
@@ -27,12 +30,20 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT_FOR_USERS: Duration = Duration::from_secs(300);
 
 impl Agent {
-    pub(crate) async fn measure_disk_use(&self, verb: MeasureDiskUse, _: &Act) -> Result<Vec<NodeDiskUse>> {
+    pub(crate) async fn measure_disk_use(
+        &self,
+        verb: MeasureDiskUse,
+        _: &Act,
+    ) -> Result<Vec<NodeDiskUse>> {
         let mut all = vec![];
         for node in &verb.nodes {
             if let Some(record) = self.registry.find(node)? {
                 let sizes = self.sizes(&record).await?.into_iter().filter(|(_, bytes)| *bytes > 0);
-                all.extend(sizes.map(|(kind, bytes)| NodeDiskUse { node: node.clone(), kind, bytes }));
+                all.extend(sizes.map(|(kind, bytes)| NodeDiskUse {
+                    node: node.clone(),
+                    kind,
+                    bytes,
+                }));
             }
         }
         Ok(all)
@@ -42,7 +53,8 @@ impl Agent {
         let plan = &record.plan;
         let root = self.volumes.root_path(&plan.id);
         let asides: Vec<PathBuf> = record.asides.keys().map(|label| root.join(label)).collect();
-        let replaced = blocking(move || Ok(asides.iter().map(|dir| tree_bytes(dir)).sum::<u64>())).await?;
+        let replaced =
+            blocking(move || Ok(asides.iter().map(|dir| tree_bytes(dir)).sum::<u64>())).await?;
         let temporary = self.temporary_bytes(plan).await?;
         Ok([
             (DiskUseKind::Log, self.log_bytes(plan)),
@@ -52,24 +64,38 @@ impl Agent {
         ])
     }
 
-    pub(crate) async fn limit_disk_use(&self, verb: LimitDiskUse, _: &Act) -> Result<DiskUseLimited> {
+    pub(crate) async fn limit_disk_use(
+        &self,
+        verb: LimitDiskUse,
+        _: &Act,
+    ) -> Result<DiskUseLimited> {
         self.make_room_to_delete(verb.goal == LimitGoal::DeleteSpare).await?;
         let mut nodes: Vec<(NodePlan, Vec<LogReader>)> = vec![];
         for NodeReaders { node, readers } in verb.nodes {
-            nodes.extend(self.registry.find(&node)?.filter(|record| record.initialised).map(|record| (record.plan, readers)));
+            nodes.extend(
+                self.registry
+                    .find(&node)?
+                    .filter(|record| record.initialised)
+                    .map(|record| (record.plan, readers)),
+            );
         }
         nodes.retain(|(plan, _)| !self.is_attached(plan));
         let mut outcomes = vec![];
         if verb.goal == LimitGoal::Emergency {
             // One after the other and the largest first, so that no more is lost than is necessary.
-            nodes.sort_by_cached_key(|(plan, _)| Reverse(self.log_bytes(plan) + self.spool_bytes(plan)));
+            nodes.sort_by_cached_key(|(plan, _)| {
+                Reverse(self.log_bytes(plan) + self.spool_bytes(plan))
+            });
             for (plan, readers) in &nodes {
                 outcomes.push(self.trim_spool(plan).await);
                 outcomes.push(self.limit_in_time(plan, readers, verb.goal).await);
             }
         } else {
             for some in nodes.chunks(AT_ONCE) {
-                let limiting: Vec<_> = some.iter().map(|(plan, readers)| self.limit_in_time(plan, readers, verb.goal)).collect();
+                let limiting: Vec<_> = some
+                    .iter()
+                    .map(|(plan, readers)| self.limit_in_time(plan, readers, verb.goal))
+                    .collect();
                 outcomes.extend(futures::future::join_all(limiting).await);
             }
         }
@@ -80,7 +106,8 @@ impl Agent {
                 Err(e) => limited.failures.push(e),
             }
         }
-        // The files of a cancelled query are deleted in a moment, and nothing else has to give way for them.
+        // The files of a cancelled query are deleted in a moment, and nothing else has to give way
+        // for them.
         if limited.reclaimed.iter().any(|reclaimed| reclaimed.kind == DiskUseKind::TemporaryFiles) {
             return Ok(limited);
         }
@@ -92,33 +119,65 @@ impl Agent {
         Ok(limited)
     }
 
-    async fn limit_in_time(&self, plan: &NodePlan, readers: &[LogReader], goal: LimitGoal) -> Result<Option<Reclaimed>> {
+    async fn limit_in_time(
+        &self,
+        plan: &NodePlan,
+        readers: &[LogReader],
+        goal: LimitGoal,
+    ) -> Result<Option<Reclaimed>> {
         let most = if goal == LimitGoal::DeleteSpare { TIMEOUT_FOR_USERS } else { TIMEOUT };
-        let late = || Error::timed_out(format!("{} did not free disk space within {} s", plan.name, most.as_secs()));
-        tokio::time::timeout(most, self.limit_server(plan, readers, goal)).await.unwrap_or_else(|_| Err(late()))
+        let late = || {
+            Error::timed_out(format!(
+                "{} did not free disk space within {} s",
+                plan.name,
+                most.as_secs()
+            ))
+        };
+        tokio::time::timeout(most, self.limit_server(plan, readers, goal))
+            .await
+            .unwrap_or_else(|_| Err(late()))
     }
 
-    async fn limit_server(&self, plan: &NodePlan, readers: &[LogReader], goal: LimitGoal) -> Result<Option<Reclaimed>> {
+    async fn limit_server(
+        &self,
+        plan: &NodePlan,
+        readers: &[LogReader],
+        goal: LimitGoal,
+    ) -> Result<Option<Reclaimed>> {
         let Some(limits) = self.disk_limits(plan) else { return Ok(None) };
         let space = self.space_of(&plan.id).await?;
-        let is_needless = space.total_bytes == 0 || goal == LimitGoal::Emergency && !space.is_almost_full();
+        let is_needless =
+            space.total_bytes == 0 || goal == LimitGoal::Emergency && !space.is_almost_full();
         if is_needless || !self.runs(&plan.id).await? {
             return Ok(None);
         }
         let node = self.node(plan).await?;
         let temporary_bytes = self.temporary_bytes(plan).await?;
-        let should_cancel = goal == LimitGoal::Routine && space.is_almost_full() && temporary_bytes > space.allowance();
+        let should_cancel = goal == LimitGoal::Routine
+            && space.is_almost_full()
+            && temporary_bytes > space.allowance();
         if should_cancel && limits.cancel_temporary(&node).await? {
-            let sentence = format!("a query on {} that wrote temporary files was cancelled", plan.name);
-            return Ok(Some(Reclaimed { node: plan.id.clone(), kind: DiskUseKind::TemporaryFiles, sentence }));
+            let sentence =
+                format!("a query on {} that wrote temporary files was cancelled", plan.name);
+            return Ok(Some(Reclaimed {
+                node: plan.id.clone(),
+                kind: DiskUseKind::TemporaryFiles,
+                sentence,
+            }));
         }
         let spool = self.spool_of(plan)?;
-        let request = LimitRequest { space, goal, readers, spool: spool.as_deref(), temporary_bytes };
+        let request =
+            LimitRequest { space, goal, readers, spool: spool.as_deref(), temporary_bytes };
         let loss = limits.limit(&node, &request).await?;
-        Ok(loss.map(|sentence| Reclaimed { node: plan.id.clone(), kind: DiskUseKind::Log, sentence }))
+        Ok(loss.map(|sentence| Reclaimed {
+            node: plan.id.clone(),
+            kind: DiskUseKind::Log,
+            sentence,
+        }))
     }
 
-    /// The lock of the archive is not taken, as its holder may be waiting for a server that waits for space.
+    /// The lock of the archive is not taken, as its holder may be waiting for a server that waits
+    /// for space.
     async fn trim_spool(&self, plan: &NodePlan) -> Result<Option<Reclaimed>> {
         let Some(spool) = self.spool_of(plan)? else { return Ok(None) };
         let space = Space::from(&self.parts.runtime.host(&spool).await?);
@@ -126,8 +185,14 @@ impl Agent {
             return Ok(None);
         }
         let archive = self.wal_archive(&plan.engine)?;
-        let oldest =
-            || Ok::<_, Error>(archive.pieces(&spool, 0, u64::MAX)?.into_iter().find_map(|piece| piece.range.map(|(from, _)| from)));
+        let oldest = || {
+            Ok::<_, Error>(
+                archive
+                    .pieces(&spool, 0, u64::MAX)?
+                    .into_iter()
+                    .find_map(|piece| piece.range.map(|(from, _)| from)),
+            )
+        };
         let before = oldest()?;
         trim(archive, &spool, u64::MAX, 0, space.room(bytes_in(&spool, "")))?;
         let sentence = format!(
@@ -135,7 +200,11 @@ impl Agent {
              see `mainstay cluster pitr {}`",
             plan.cluster_name
         );
-        Ok((oldest()? != before).then(|| Reclaimed { node: plan.id.clone(), kind: DiskUseKind::WalBuffer, sentence }))
+        Ok((oldest()? != before).then(|| Reclaimed {
+            node: plan.id.clone(),
+            kind: DiskUseKind::WalBuffer,
+            sentence,
+        }))
     }
 
     fn disk_limits(&self, plan: &NodePlan) -> Option<&dyn DiskLimits> {
@@ -166,7 +235,9 @@ impl Agent {
         let Some(limits) = self.disk_limits(plan) else { return Ok(0) };
         let paths = self.volumes.served(&plan.id);
         let named = limits.temporary_bytes(&paths);
-        let Some(pid) = self.parts.runtime.inspect(&served(&plan.id)).await?.pid else { return Ok(named) };
+        let Some(pid) = self.parts.runtime.inspect(&served(&plan.id)).await?.pid else {
+            return Ok(named);
+        };
         blocking(move || Ok(named + unnamed_bytes(pid, &paths.run))).await
     }
 }
@@ -175,9 +246,18 @@ impl Agent {
 fn unnamed_bytes(pid: i32, dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let Ok(dir) = dir.canonicalize() else { return 0 };
-    let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten().map(|entry| entry.path());
-    let in_dir = descriptors.filter(|descriptor| descriptor.read_link().is_ok_and(|file| file.starts_with(&dir)));
-    in_dir.filter_map(|descriptor| descriptor.metadata().ok()).filter(|file| file.nlink() == 0).map(|file| file.len()).sum()
+    let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    let in_dir = descriptors
+        .filter(|descriptor| descriptor.read_link().is_ok_and(|file| file.starts_with(&dir)));
+    in_dir
+        .filter_map(|descriptor| descriptor.metadata().ok())
+        .filter(|file| file.nlink() == 0)
+        .map(|file| file.len())
+        .sum()
 }
 
 #[cfg(test)]

@@ -11,19 +11,36 @@ use mainstay_rpc::verbs::{Done, ListExtensions, ListExtensionsIn, SetExtension, 
 impl Agent {
     fn extensions(&self, engine: &str) -> Result<&dyn Extensions> {
         let engine = self.engine(engine)?;
-        let none = || Error::conflict(ErrorCode::NoExtensions, format!("{} does not support extensions", engine.info().title));
+        let none = || {
+            Error::conflict(
+                ErrorCode::NoExtensions,
+                format!("{} does not support extensions", engine.info().title),
+            )
+        };
         engine.abilities().extensions.ok_or_else(none)
     }
 
-    pub(crate) async fn list_extensions(&self, verb: ListExtensions, _: &Act) -> Result<Vec<Extension>> {
+    pub(crate) async fn list_extensions(
+        &self,
+        verb: ListExtensions,
+        _: &Act,
+    ) -> Result<Vec<Extension>> {
         self.read_extensions(&verb.plan, None).await
     }
 
-    pub(crate) async fn list_extensions_in(&self, verb: ListExtensionsIn, _: &Act) -> Result<Vec<Extension>> {
+    pub(crate) async fn list_extensions_in(
+        &self,
+        verb: ListExtensionsIn,
+        _: &Act,
+    ) -> Result<Vec<Extension>> {
         self.read_extensions(&verb.plan, Some(&verb.database)).await
     }
 
-    async fn read_extensions(&self, plan: &NodePlan, database: Option<&str>) -> Result<Vec<Extension>> {
+    async fn read_extensions(
+        &self,
+        plan: &NodePlan,
+        database: Option<&str>,
+    ) -> Result<Vec<Extension>> {
         self.registry.get(&plan.id)?;
         self.extensions(&plan.engine)?.list(&self.node(plan).await?, database).await
     }
@@ -37,7 +54,12 @@ impl Agent {
         self.change_extension(SetExtension { plan, name, wanted }, Some(&database), act).await
     }
 
-    async fn change_extension(&self, verb: SetExtension, database: Option<&str>, act: &Act) -> Result<Done> {
+    async fn change_extension(
+        &self,
+        verb: SetExtension,
+        database: Option<&str>,
+        act: &Act,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         let extensions = self.extensions(&verb.plan.engine)?;

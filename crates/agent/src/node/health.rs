@@ -38,7 +38,8 @@ struct OfProcess {
 }
 
 impl OfProcess {
-    /// `found` are all prepared transactions of the server. They are returned oldest first, with texts that are safe to print.
+    /// `found` are all prepared transactions of the server. They are returned oldest first, with
+    /// texts that are safe to print.
     fn with_ages(&self, mut found: Vec<PreparedTransaction>) -> Vec<PreparedTransaction> {
         let mut first_seen = self.first_seen.lock();
         first_seen.retain(|name, _| found.iter().any(|prepared| prepared.name == *name));
@@ -84,7 +85,11 @@ impl HealthResults {
     }
 
     /// Adds the ages that the server does not know.
-    pub(crate) fn with_ages(&self, node: &NodeId, found: Vec<PreparedTransaction>) -> Vec<PreparedTransaction> {
+    pub(crate) fn with_ages(
+        &self,
+        node: &NodeId,
+        found: Vec<PreparedTransaction>,
+    ) -> Vec<PreparedTransaction> {
         let known = self.0.lock().get(node).cloned();
         match known {
             Some(known) => known.with_ages(found),
@@ -97,30 +102,54 @@ impl HealthResults {
         known.replaced_files.latest(node).await
     }
 
-    /// `seen` is a probe of the server process `pid`, which is ready. Starts the checks that are due, and waits for none.
-    pub(crate) fn add_to(&self, seen: &mut Observed, engine: &Arc<dyn Engine>, node: &Node, pid: Option<i32>) {
+    /// `seen` is a probe of the server process `pid`, which is ready. Starts the checks that are
+    /// due, and waits for none.
+    pub(crate) fn add_to(
+        &self,
+        seen: &mut Observed,
+        engine: &Arc<dyn Engine>,
+        node: &Node,
+        pid: Option<i32>,
+    ) {
         if engine.abilities().health.is_none() {
             return;
         }
         let known = self.of_process(&node.plan.id, pid);
         let now = seen.at;
-        seen.health.report = known.report.latest(&node.plan.name, || check(known.clone(), engine.clone(), node.clone(), now)).map(Box::new);
+        seen.health.report = known
+            .report
+            .latest(&node.plan.name, || check(known.clone(), engine.clone(), node.clone(), now))
+            .map(Box::new);
         seen.health.sequences = match seen.role {
-            Some(NodeRole::Primary) => known.sequences.latest(&node.plan.name, || sequences(known.clone(), engine.clone(), node.clone())),
+            Some(NodeRole::Primary) => known
+                .sequences
+                .latest(&node.plan.name, || sequences(known.clone(), engine.clone(), node.clone())),
             _ => Some(vec![]),
         };
     }
 }
 
 /// Of the prepared transactions, a probe carries only the oldest.
-async fn check(known: Arc<OfProcess>, engine: Arc<dyn Engine>, node: Node, now: Time) -> Result<HealthReport> {
+async fn check(
+    known: Arc<OfProcess>,
+    engine: Arc<dyn Engine>,
+    node: Node,
+    now: Time,
+) -> Result<HealthReport> {
     let Some(checks) = engine.abilities().health else { return Ok(HealthReport::default()) };
     let report = checks.check_health(&node, now).await?;
     let oldest = known.with_ages(report.prepared).into_iter().take(1);
-    Ok(HealthReport { prepared: oldest.filter(|prepared| prepared.seconds >= Some(SLOW_SECONDS)).collect(), ..report })
+    Ok(HealthReport {
+        prepared: oldest.filter(|prepared| prepared.seconds >= Some(SLOW_SECONDS)).collect(),
+        ..report
+    })
 }
 
-async fn sequences(known: Arc<OfProcess>, engine: Arc<dyn Engine>, node: Node) -> Result<Vec<NodeLimit>> {
+async fn sequences(
+    known: Arc<OfProcess>,
+    engine: Arc<dyn Engine>,
+    node: Node,
+) -> Result<Vec<NodeLimit>> {
     let Some(checks) = engine.abilities().health else { return Ok(vec![]) };
     let mut cache = known.sequence_cache.lock().await;
     Ok(checks.fullest_sequence(&node, &mut cache).await?.into_iter().collect())

@@ -1,5 +1,5 @@
-//! Reports progress for work that cannot tell how far it is. An operation without any progress counts as stuck and is
-//! started again; the work itself has to notice whether it hangs.
+//! Reports progress for work that cannot tell how far it is. An operation without any progress
+//! counts as stuck and is started again; the work itself has to notice whether it hangs.
 
 use crate::node::locks::cancelled;
 use mainstay_drivers::progress::Progress;
@@ -8,13 +8,22 @@ use std::{pin::pin, time::Duration};
 
 const EVERY: Duration = Duration::from_secs(60);
 
-/// Reports every minute for how long `work` has been running. `doing` is for example `checking the files`.
-pub(crate) async fn going_on<T>(progress: &Progress, doing: &str, work: impl Future<Output = T>) -> T {
+/// Reports every minute for how long `work` has been running. `doing` is for example
+/// `checking the files`.
+pub(crate) async fn going_on<T>(
+    progress: &Progress,
+    doing: &str,
+    work: impl Future<Output = T>,
+) -> T {
     heard(EVERY, progress, doing, work).await
 }
 
 /// The same, and the work is dropped when its call is cancelled.
-pub(crate) async fn cancellable<T>(progress: &Progress, doing: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+pub(crate) async fn cancellable<T>(
+    progress: &Progress,
+    doing: &str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let cancellation = async {
         while !progress.is_cancelled() {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -26,7 +35,12 @@ pub(crate) async fn cancellable<T>(progress: &Progress, doing: &str, work: impl 
     }
 }
 
-async fn heard<T>(every: Duration, progress: &Progress, doing: &str, work: impl Future<Output = T>) -> T {
+async fn heard<T>(
+    every: Duration,
+    progress: &Progress,
+    doing: &str,
+    work: impl Future<Output = T>,
+) -> T {
     let mut work = pin!(work);
     for minutes in 1u64.. {
         match tokio::time::timeout(every, &mut work).await {
@@ -50,6 +64,9 @@ mod tests {
             }
             7
         };
-        assert_eq!(heard(Duration::from_millis(20), &progress, "checking the files", work).await, 7);
+        assert_eq!(
+            heard(Duration::from_millis(20), &progress, "checking the files", work).await,
+            7
+        );
     }
 }

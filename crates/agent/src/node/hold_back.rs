@@ -1,5 +1,6 @@
-//! Holds back a primary if a replica has more than its files. Started, it would serve old data, and its replicas
-//! would copy that or stop following. Failover then treats it like a primary that does not start.
+//! Holds back a primary if a replica has more than its files. Started, it would serve old data, and
+//! its replicas would copy that or stop following. Failover then treats it like a primary that does
+//! not start.
 
 use crate::{
     agent::{Act, Agent},
@@ -26,7 +27,8 @@ use tokio::time::{sleep, timeout};
 const HOST_TIMEOUT: Duration = Duration::from_secs(1);
 /// A host may have to read a replica's whole log.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// After a power cut, the hosts of the replicas may take longer to boot. They get so long from this agent's start.
+/// After a power cut, the hosts of the replicas may take longer to boot. They get so long from this
+/// agent's start.
 const BOOT_GRACE: Duration = Duration::from_secs(20);
 /// A replica that started within so many seconds may not have replayed all of its files.
 const REPLAY_SECONDS: f64 = 60.0;
@@ -61,45 +63,86 @@ impl Agent {
     pub(crate) async fn hold_back(&self, id: &NodeId, act: &Act) -> Result<()> {
         let record = self.registry.get(id)?;
         // An operation has given such a node other data on purpose.
-        let has_new_data = record.wanted == Wanted::Stopped && record.stop.is_none() && record.held_back.is_none();
+        let has_new_data =
+            record.wanted == Wanted::Stopped && record.stop.is_none() && record.held_back.is_none();
         if has_new_data || self.runs(id).await? {
             return Ok(());
         }
         let held = loop {
-            match going_on(&act.progress, "comparing the primary with its replicas", self.compare(&record)).await {
+            match going_on(
+                &act.progress,
+                "comparing the primary with its replicas",
+                self.compare(&record),
+            )
+            .await
+            {
                 Verdict::Hold(held) => break Some(held),
                 Verdict::Unsure if record.held_back.is_some() => break record.held_back.clone(),
-                Verdict::Unsure if !ended_cleanly(&record) && self.started_at.elapsed() < BOOT_GRACE => sleep(HOST_TIMEOUT / 2).await,
+                Verdict::Unsure
+                    if !ended_cleanly(&record) && self.started_at.elapsed() < BOOT_GRACE =>
+                {
+                    sleep(HOST_TIMEOUT / 2).await
+                }
                 Verdict::Start | Verdict::Unsure => break None,
             }
         };
         self.registry.change(id, |record| record.held_back.clone_from(&held)).await?;
-        held.map_or(Ok(()), |held| Err(Error::conflict(ErrorCode::HeldBack, format!("{} is {}", record.plan.name, held.reason))))
+        held.map_or(Ok(()), |held| {
+            Err(Error::conflict(
+                ErrorCode::HeldBack,
+                format!("{} is {}", record.plan.name, held.reason),
+            ))
+        })
     }
 
     async fn compare(&self, record: &Record) -> Verdict {
         let plan = &record.plan;
-        let failover = self.engine(&plan.engine).ok().and_then(|engine| engine.abilities().failover);
+        let failover =
+            self.engine(&plan.engine).ok().and_then(|engine| engine.abilities().failover);
         let hosts = self.other_hosts(plan);
         let is_alone = hosts.is_empty() && self.registry.ids_of(&plan.cluster).len() == 1;
-        let Some(failover) = failover.filter(|_| record.initialised && plan.peers.is_none() && !is_alone) else { return Verdict::Start };
-        let Some(Stored { role: NodeRole::Primary, data }) = self.stored(plan).await else { return Verdict::Start };
+        let Some(failover) =
+            failover.filter(|_| record.initialised && plan.peers.is_none() && !is_alone)
+        else {
+            return Verdict::Start;
+        };
+        let Some(Stored { role: NodeRole::Primary, data }) = self.stored(plan).await else {
+            return Verdict::Start;
+        };
         let with_stopped = record.held_back.is_some();
         let stopped_by = record.stop.map(|stop| stop.generation);
-        let ask = ReplicasData { cluster: plan.cluster.clone(), primary: plan.id.clone(), with_stopped, stopped_by };
-        let (own, others) = tokio::join!(self.replicas_here(&ask), join_all(hosts.iter().map(|host| self.replicas_on(host, &ask))));
+        let ask = ReplicasData {
+            cluster: plan.cluster.clone(),
+            primary: plan.id.clone(),
+            with_stopped,
+            stopped_by,
+        };
+        let (own, others) = tokio::join!(
+            self.replicas_here(&ask),
+            join_all(hosts.iter().map(|host| self.replicas_on(host, &ask)))
+        );
         let is_silent = others.iter().any(Option::is_none);
-        let mut replicas: Vec<ReplicaData> = own.into_iter().chain(others.into_iter().flatten().flatten()).collect();
+        let mut replicas: Vec<ReplicaData> =
+            own.into_iter().chain(others.into_iter().flatten().flatten()).collect();
         if ended_cleanly(record) && data != StoredData::Nothing {
-            // A running replica has also received what a server sends as it shuts down, which is in no file.
+            // A running replica has also received what a server sends as it shuts down, which is in
+            // no file.
             replicas.retain(|replica| replica.running.is_none());
         }
         if let Some(history) = record.history.as_ref().filter(|_| data == StoredData::Snapshot) {
-            // A replica of an earlier process has nothing that was written since, however new its data looks.
-            replicas.retain(|replica| replica.running.as_ref().is_none_or(|position| position.history == *history));
+            // A replica of an earlier process has nothing that was written since, however new its
+            // data looks.
+            replicas.retain(|replica| {
+                replica.running.as_ref().is_none_or(|position| position.history == *history)
+            });
         }
         let has_crashed_before_stop = record.stop.is_some_and(|stop| !stop.was_running);
-        let best = best_copies(&data, &replicas, with_stopped || has_crashed_before_stop, |end, replica| failover.lacks(end, replica));
+        let best = best_copies(
+            &data,
+            &replicas,
+            with_stopped || has_crashed_before_stop,
+            |end, replica| failover.lacks(end, replica),
+        );
         match best.first() {
             Some(first) => Verdict::Hold(HeldBack {
                 replicas: best.iter().map(|replica| replica.node.clone()).collect(),
@@ -118,11 +161,19 @@ impl Agent {
     async fn stored(&self, plan: &NodePlan) -> Option<Stored> {
         let failover = self.engine(&plan.engine).ok()?.abilities().failover?;
         let stored = async { failover.stored(&self.node(plan).await?).await }.await;
-        stored.inspect_err(|e| tracing::warn!(inside = e.inside, "the log of {} could not be read: {e}", plan.name)).ok()?
+        stored
+            .inspect_err(|e| {
+                tracing::warn!(inside = e.inside, "the log of {} could not be read: {e}", plan.name)
+            })
+            .ok()?
     }
 
     fn other_hosts(&self, plan: &NodePlan) -> BTreeSet<HostId> {
-        let members = self.leads.shared(&plan.cluster).into_iter().flat_map(|shared| shared.members.nodes.into_values());
+        let members = self
+            .leads
+            .shared(&plan.cluster)
+            .into_iter()
+            .flat_map(|shared| shared.members.nodes.into_values());
         let own = self.leads.setup.lock().own.clone();
         let hosts = members.map(|member| member.host).chain(plan.far.values().cloned());
         hosts.filter(|host| own.as_ref().is_some_and(|own| own != host)).collect()
@@ -135,17 +186,30 @@ impl Agent {
         timeout(READ_TIMEOUT, peer.look(ask)).await.ok()?.ok()
     }
 
-    pub(crate) async fn replicas_data(&self, verb: ReplicasData, _: &Act) -> Result<Vec<ReplicaData>> {
+    pub(crate) async fn replicas_data(
+        &self,
+        verb: ReplicasData,
+        _: &Act,
+    ) -> Result<Vec<ReplicaData>> {
         Ok(self.replicas_here(&verb).await)
     }
 
     async fn replicas_here(&self, ask: &ReplicasData) -> Vec<ReplicaData> {
         let others = self.registry.ids_of(&ask.cluster).into_iter().filter(|id| *id != ask.primary);
-        let stopped_with_primary = |record: &Record| record.stop.is_some_and(|stop| Some(stop.generation) == ask.stopped_by);
-        let is_current = |record: &Record| ask.with_stopped || record.wanted == Wanted::Running || stopped_with_primary(record);
+        let stopped_with_primary = |record: &Record| {
+            record.stop.is_some_and(|stop| Some(stop.generation) == ask.stopped_by)
+        };
+        let is_current = |record: &Record| {
+            ask.with_stopped || record.wanted == Wanted::Running || stopped_with_primary(record)
+        };
         let counts = |record: &Record| record.initialised && !record.fenced && is_current(record);
-        let records: Vec<Record> = others.filter_map(|id| self.registry.get(&id).ok()).filter(counts).collect();
-        join_all(records.iter().map(|record| self.replica_data(&record.plan))).await.into_iter().flatten().collect()
+        let records: Vec<Record> =
+            others.filter_map(|id| self.registry.get(&id).ok()).filter(counts).collect();
+        join_all(records.iter().map(|record| self.replica_data(&record.plan)))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// `None` if the node is no replica, or has no data.
@@ -155,22 +219,39 @@ impl Agent {
             return None;
         }
         let running = seen.position.clone().filter(|_| seen.serves());
-        let started_at = self.parts.runtime.inspect(&served(&plan.id)).await.ok().and_then(|instance| instance.started_at);
-        let has_replayed = running.is_some() && started_at.is_some_and(|at| seen.at.seconds_since(at) > REPLAY_SECONDS);
-        let compares_files = self.engine(&plan.engine).ok()?.abilities().failover.is_some_and(|failover| failover.compares_files());
-        let files =
-            if has_replayed && !compares_files { None } else { self.stored(plan).await.filter(|stored| stored.role == NodeRole::Replica) };
+        let started_at = self
+            .parts
+            .runtime
+            .inspect(&served(&plan.id))
+            .await
+            .ok()
+            .and_then(|instance| instance.started_at);
+        let has_replayed = running.is_some()
+            && started_at.is_some_and(|at| seen.at.seconds_since(at) > REPLAY_SECONDS);
+        let compares_files = self
+            .engine(&plan.engine)
+            .ok()?
+            .abilities()
+            .failover
+            .is_some_and(|failover| failover.compares_files());
+        let files = if has_replayed && !compares_files {
+            None
+        } else {
+            self.stored(plan).await.filter(|stored| stored.role == NodeRole::Replica)
+        };
         let stored = match files.map(|files| files.data) {
             Some(StoredData::Log(end)) => Some(end.position),
             Some(StoredData::Nothing) | None if running.is_none() => return None,
             _ => None,
         };
-        let running = running.map(|position| stored.clone().filter(|_| compares_files).unwrap_or(position));
+        let running =
+            running.map(|position| stored.clone().filter(|_| compares_files).unwrap_or(position));
         Some(ReplicaData { node: plan.id.clone(), name: plan.name.clone(), running, stored })
     }
 }
 
-/// Whether the files of a primary are known to lack writes. Its replicas would delete theirs as soon as they follow it again.
+/// Whether the files of a primary are known to lack writes. Its replicas would delete theirs as
+/// soon as they follow it again.
 fn is_incomplete(record: &Record, data: &StoredData) -> bool {
     match data {
         StoredData::Nothing => true,
@@ -183,7 +264,8 @@ fn ended_cleanly(record: &Record) -> bool {
     record.held_back.is_none() && record.stop.is_some_and(|stop| stop.was_running)
 }
 
-/// Of the replicas that have more than the primary, those with the most. `lacks` is the engine's comparison.
+/// Of the replicas that have more than the primary, those with the most. `lacks` is the engine's
+/// comparison.
 fn best_copies<'a>(
     primary: &StoredData,
     replicas: &'a [ReplicaData],
@@ -193,10 +275,14 @@ fn best_copies<'a>(
     let lead = |replica: &ReplicaData| {
         let positions = replica.running.iter().chain(&replica.stored);
         match primary {
-            StoredData::Log(end) => positions.map(|position| lacks(end, position)).max().filter(|ahead| *ahead > 0),
+            StoredData::Log(end) => {
+                positions.map(|position| lacks(end, position)).max().filter(|ahead| *ahead > 0)
+            }
             // After a boot, a replica has only a snapshot too.
             StoredData::Snapshot if replica.running.is_none() && !replicas_ran_longer => None,
-            StoredData::Snapshot | StoredData::Nothing => Some(positions.map(|position| position.bytes).max().unwrap_or(0)),
+            StoredData::Snapshot | StoredData::Nothing => {
+                Some(positions.map(|position| position.bytes).max().unwrap_or(0))
+            }
         }
     };
     let most = replicas.iter().filter_map(lead).max();
@@ -220,15 +306,28 @@ mod tests {
         let cases = [
             (&log, vec![], false, ""),
             (&log, vec![replica("a", Some(100), None), replica("b", None, Some(90))], false, ""),
-            (&log, vec![replica("a", Some(101), None), replica("b", Some(50), Some(120))], false, "b"),
+            (
+                &log,
+                vec![replica("a", Some(101), None), replica("b", Some(50), Some(120))],
+                false,
+                "b",
+            ),
             (&log, vec![replica("a", Some(120), None), replica("b", None, Some(120))], false, "ab"),
             (&StoredData::Nothing, vec![replica("a", None, None)], false, "a"),
             (&StoredData::Snapshot, vec![replica("a", None, None)], false, ""),
             (&StoredData::Snapshot, vec![replica("a", None, None)], true, "a"),
-            (&StoredData::Snapshot, vec![replica("a", None, None), replica("b", Some(0), None)], false, "b"),
+            (
+                &StoredData::Snapshot,
+                vec![replica("a", None, None), replica("b", Some(0), None)],
+                false,
+                "b",
+            ),
         ];
         for (primary, replicas, ran_longer, expected) in cases {
-            let names: String = best_copies(primary, &replicas, ran_longer, LogEnd::lacks).iter().map(|best| best.name.as_str()).collect();
+            let names: String = best_copies(primary, &replicas, ran_longer, LogEnd::lacks)
+                .iter()
+                .map(|best| best.name.as_str())
+                .collect();
             assert_eq!(names, expected, "{primary:?} and {replicas:?}");
         }
     }

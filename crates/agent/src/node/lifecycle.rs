@@ -1,5 +1,5 @@
-//! Creates, starts, stops, configures and deletes nodes. Each verb locks the node, refuses calls that are older than
-//! the last one, saves the call's generation and plan, and only then acts.
+//! Creates, starts, stops, configures and deletes nodes. Each verb locks the node, refuses calls
+//! that are older than the last one, saves the call's generation and plan, and only then acts.
 
 use crate::{
     agent::{Act, Agent},
@@ -24,8 +24,9 @@ use mainstay_model::{
     node::{EngineState, NodeRole, Observed},
 };
 use mainstay_rpc::verbs::{
-    BootstrapNode, ConfigureNode, Done, EnsureAccounts, FenceNode, JoinNode, LeaveNode, PrepareNode, ReclaimNode, RefuseClients,
-    ReleaseFence, RemoveNode, ResumeNode, StartNode, StopNode, TakeOwnUser,
+    BootstrapNode, ConfigureNode, Done, EnsureAccounts, FenceNode, JoinNode, LeaveNode,
+    PrepareNode, ReclaimNode, RefuseClients, ReleaseFence, RemoveNode, ResumeNode, StartNode,
+    StopNode, TakeOwnUser,
 };
 use std::{sync::Arc, time::Duration};
 
@@ -47,15 +48,16 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Accepts a node whose data may be lost. Called only after a user has confirmed that. A process that still runs
-    /// uses files that were deleted.
+    /// Accepts a node whose data may be lost. Called only after a user has confirmed that. A
+    /// process that still runs uses files that were deleted.
     pub(crate) async fn reclaim_node(&self, verb: ReclaimNode, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::New).await?;
         let id = &verb.plan.id;
         if self.volumes.root(id)?.is_none() {
             self.parts.runtime.stop(&registry::served(id), StopMode::Kill).await?;
             let forget = |r: &mut Record| {
-                (r.initialised, r.asides, r.fenced, r.fenced_asides) = (false, Default::default(), false, Default::default());
+                (r.initialised, r.asides, r.fenced, r.fenced_asides) =
+                    (false, Default::default(), false, Default::default());
             };
             self.registry.change(id, forget).await?;
             self.prepared(&verb.plan).await?;
@@ -92,9 +94,15 @@ impl Agent {
         if !self.registry.get(id)?.initialised {
             self.clear_half_copy(id).await?;
             let node = self.prepared(&verb.plan).await?;
-            let seeds = self.engine(&verb.plan.engine)?.abilities().backups.and_then(|backups| backups.seeds(&verb.plan));
+            let seeds = self
+                .engine(&verb.plan.engine)?
+                .abilities()
+                .backups
+                .and_then(|backups| backups.seeds(&verb.plan));
             match verb.from.as_ref().zip(seeds) {
-                Some((host, seeds)) => self.seed_from(host, seeds, &node, &verb.upstream, &act.progress).await?,
+                Some((host, seeds)) => {
+                    self.seed_from(host, seeds, &node, &verb.upstream, &act.progress).await?
+                }
                 None => self.join(&node, &verb.upstream, &act.progress).await?,
             }
             self.registry.change(id, |r| r.initialised = true).await?;
@@ -108,8 +116,10 @@ impl Agent {
         }
         let seen = self.run(&node, act, |seen| is_in_step(seen) || is_primary(seen)).await?;
         if is_primary(&seen) {
-            let sentence =
-                format!("{} has its own data and is not a replica of {}; move its data away first", verb.plan.name, verb.upstream.name);
+            let sentence = format!(
+                "{} has its own data and is not a replica of {}; move its data away first",
+                verb.plan.name, verb.upstream.name
+            );
             return Err(Error::conflict(ErrorCode::NotAReplica, sentence));
         }
         Ok(Done {})
@@ -125,26 +135,37 @@ impl Agent {
         Ok(())
     }
 
-    /// Also allows writes on a running primary again, after a planned promotion that was interrupted.
+    /// Also allows writes on a running primary again, after a planned promotion that was
+    /// interrupted.
     pub(crate) async fn start_node(&self, verb: StartNode, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         let seen = self.run(&node, act, is_ready).await?;
         // Of several primaries, each accepts writes as soon as the others let it, and no earlier.
-        let may_resume = verb.plan.peers.is_none() && verb.plan.shard.is_none() && is_primary(&seen);
-        if let Some(failover) = self.engine(&verb.plan.engine)?.abilities().failover.filter(|_| may_resume) {
+        let may_resume =
+            verb.plan.peers.is_none() && verb.plan.shard.is_none() && is_primary(&seen);
+        if let Some(failover) =
+            self.engine(&verb.plan.engine)?.abilities().failover.filter(|_| may_resume)
+        {
             failover.resume_writes(&node).await?;
         }
         Ok(Done {})
     }
 
-    /// Starts the node only if it was running before, by the agent's own record. An operation that needs the node
-    /// stopped has recorded that. For one that runs with trouble, the steps after a start are repeated.
+    /// Starts the node only if it was running before, by the agent's own record. An operation that
+    /// needs the node stopped has recorded that. For one that runs with trouble, the steps after a
+    /// start are repeated.
     pub(crate) async fn resume_node(&self, verb: ResumeNode, act: &Act) -> Result<Done> {
         let _held = self.locks.hold(verb.node.as_str(), &act.progress).await?;
         let Some(record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
-        let wanted = record.wanted == Wanted::Running && record.initialised && !record.fenced && self.leads.may_run(&verb.node);
-        if wanted && (!self.runs(&verb.node).await? || self.probe_one(&record.plan).await.trouble.is_some()) {
+        let wanted = record.wanted == Wanted::Running
+            && record.initialised
+            && !record.fenced
+            && self.leads.may_run(&verb.node);
+        if wanted
+            && (!self.runs(&verb.node).await?
+                || self.probe_one(&record.plan).await.trouble.is_some())
+        {
             self.ensure_builds(&record.plan.version, &act.progress).await?;
             let node = self.complete(&record.plan).await?;
             self.run(&node, act, is_ready).await?;
@@ -156,9 +177,17 @@ impl Agent {
         self.cancel(&verb.node, verb.node.as_str(), act)?;
         let _held = self.enter_by_id(&verb.node, act).await?;
         if let Some(record) = self.registry.find(&verb.node)? {
-            cancellable(&act.progress, "writing a checkpoint before stopping", self.before_stop(&record.plan).map(Ok)).await?;
+            cancellable(
+                &act.progress,
+                "writing a checkpoint before stopping",
+                self.before_stop(&record.plan).map(Ok),
+            )
+            .await?;
             let stop = match record.wanted {
-                Wanted::Running => Some(Stop { generation: record.generation, was_running: self.runs(&verb.node).await? }),
+                Wanted::Running => Some(Stop {
+                    generation: record.generation,
+                    was_running: self.runs(&verb.node).await?,
+                }),
                 Wanted::Stopped => record.stop,
             };
             let is_waiting = Box::pin(self.waits_for_members(&record.plan)).await;
@@ -191,7 +220,12 @@ impl Agent {
     /// Lets the database write its data to disk first, which may take long.
     pub(crate) async fn stop_cleanly(&self, instance: &InstanceId, act: &Act) -> Result<()> {
         let stop = self.parts.runtime.stop(instance, StopMode::Graceful);
-        going_on(&act.progress, "waiting until the database has written all data to disk and stopped", stop).await
+        going_on(
+            &act.progress,
+            "waiting until the database has written all data to disk and stopped",
+            stop,
+        )
+        .await
     }
 
     /// The node is stopped even if this fails or takes too long. A node that hangs is not asked.
@@ -199,24 +233,37 @@ impl Agent {
         let stopping = async {
             let answers = |seen: Observed| seen.state != EngineState::Unknown || seen.slow;
             match self.runs(&plan.id).await? && answers(Box::pin(self.probe_one(plan)).await) {
-                true => self.engine(&plan.engine)?.server()?.stopping(&self.node(plan).await?).await,
+                true => {
+                    self.engine(&plan.engine)?.server()?.stopping(&self.node(plan).await?).await
+                }
                 false => Ok(()),
             }
         };
         match tokio::time::timeout(BEFORE_STOP, stopping).await {
             Ok(Ok(())) => {}
-            Ok(Err(e)) => tracing::info!(node = plan.name, "{} is stopped without being prepared for it: {e}", plan.name),
-            Err(_) => tracing::info!(node = plan.name, "{} is stopped before it was prepared for it", plan.name),
+            Ok(Err(e)) => tracing::info!(
+                node = plan.name,
+                "{} is stopped without being prepared for it: {e}",
+                plan.name
+            ),
+            Err(_) => tracing::info!(
+                node = plan.name,
+                "{} is stopped before it was prepared for it",
+                plan.name
+            ),
         }
     }
 
-    /// The fence is recorded first, so that nothing starts the node again even if this call is interrupted.
+    /// The fence is recorded first, so that nothing starts the node again even if this call is
+    /// interrupted.
     pub(crate) async fn fence_node(&self, verb: FenceNode, act: &Act) -> Result<Done> {
         self.cancel(&verb.node, verb.node.as_str(), act)?;
         let _held = self.enter_by_id(&verb.node, act).await?;
         // A node whose host was removed is known nowhere.
         if self.registry.find(&verb.node)?.is_some() {
-            self.registry.change(&verb.node, |r| (r.fenced, r.wanted) = (true, Wanted::Stopped)).await?;
+            self.registry
+                .change(&verb.node, |r| (r.fenced, r.wanted) = (true, Wanted::Stopped))
+                .await?;
         }
         self.parts.runtime.stop(&registry::served(&verb.node), StopMode::Kill).await?;
         self.leads.end_lead(&verb.node, &*self.parts.endpoint).await.map(|()| Done {})
@@ -272,13 +319,19 @@ impl Agent {
         let node = self.node(&verb.primary).await?;
         match verb.primary.peers {
             Some(_) => self.multi_primary(&node)?.leave(&node, &verb.leaving).await?,
-            None => self.engine(&verb.primary.engine)?.replicas()?.leave(&node, &verb.leaving).await?,
+            None => {
+                self.engine(&verb.primary.engine)?.replicas()?.leave(&node, &verb.leaving).await?
+            }
         }
         Ok(Done {})
     }
 
     /// A stopped node gets its settings at the next start.
-    pub(crate) async fn configure_node(&self, verb: ConfigureNode, act: &Act) -> Result<Configured> {
+    pub(crate) async fn configure_node(
+        &self,
+        verb: ConfigureNode,
+        act: &Act,
+    ) -> Result<Configured> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         if !self.runs(&verb.plan.id).await? {
             return Ok(Configured::Unchanged);
@@ -305,7 +358,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Locks the node, checks that the call is not older than the last one, and installs the node's builds if this host lacks them.
+    /// Locks the node, checks that the call is not older than the last one, and installs the node's
+    /// builds if this host lacks them.
     pub(crate) async fn enter(&self, plan: &NodePlan, act: &Act, entry: Entry) -> Result<Held<'_>> {
         let held = self.locks.hold(plan.id.as_str(), &act.progress).await?;
         let mut record = match self.registry.find(&plan.id)? {
@@ -314,8 +368,10 @@ impl Agent {
         };
         refuse_stale(&record, act.generation)?;
         if (&record.plan.cluster, &record.plan.engine) != (&plan.cluster, &plan.engine) {
-            let sentence =
-                format!("node {} already belongs to cluster {} ({}) on this host", plan.id, record.plan.cluster_name, record.plan.engine);
+            let sentence = format!(
+                "node {} already belongs to cluster {} ({}) on this host",
+                plan.id, record.plan.cluster_name, record.plan.engine
+            );
             return Err(Error::conflict(ErrorCode::OtherCluster, sentence));
         }
         if record.runs_with.is_none() && record.initialised {
@@ -347,8 +403,8 @@ impl Agent {
         Ok(held)
     }
 
-    /// The first record of a node. If the agent's records were lost, an existing directory with this node's identity is
-    /// used with its data.
+    /// The first record of a node. If the agent's records were lost, an existing directory with
+    /// this node's identity is used with its data.
     fn meet(&self, plan: &NodePlan, entry: Entry) -> Result<Record> {
         let found = match self.volumes.root(&plan.id)? {
             Some(_) => Some(self.volumes.own_root(plan)?.stands(DATA)? == Stands::Filled),
@@ -383,7 +439,11 @@ impl Agent {
         Ok(Node {
             plan: plan.clone(),
             paths: self.volumes.served(&plan.id),
-            installed: Installed { user, version: build::plain(&installed.version).into(), ..installed },
+            installed: Installed {
+                user,
+                version: build::plain(&installed.version).into(),
+                ..installed
+            },
             isolation,
             far_files: self.far_files(plan),
             exposure: Exposure::Served,
@@ -408,23 +468,39 @@ impl Agent {
         let record = self.registry.get(&plan.id)?;
         refuse_fenced(&record)?;
         if !record.initialised {
-            let sentence = format!("the database of {} is not complete: its setup did not finish", plan.name);
+            let sentence =
+                format!("the database of {} is not complete: its setup did not finish", plan.name);
             return Err(Error::conflict(ErrorCode::NotInitialised, sentence));
         }
         self.prepared(plan).await
     }
 
-    /// Starts the node, waits until `good` is true, and lets the engine apply what it needs after a start.
-    pub(crate) async fn run(&self, node: &Node, act: &Act, good: impl Fn(&Observed) -> bool) -> Result<Observed> {
+    /// Starts the node, waits until `good` is true, and lets the engine apply what it needs after a
+    /// start.
+    pub(crate) async fn run(
+        &self,
+        node: &Node,
+        act: &Act,
+        good: impl Fn(&Observed) -> bool,
+    ) -> Result<Observed> {
         self.run_as(node, act, Start::Usual, good).await
     }
 
-    pub(crate) async fn run_as(&self, node: &Node, act: &Act, start: Start, good: impl Fn(&Observed) -> bool) -> Result<Observed> {
+    pub(crate) async fn run_as(
+        &self,
+        node: &Node,
+        act: &Act,
+        start: Start,
+        good: impl Fn(&Observed) -> bool,
+    ) -> Result<Observed> {
         let engine = self.engine(&node.plan.engine)?;
         refuse_fenced(&self.registry.get(&node.plan.id)?)?;
         // A retired host starts a node only so that its data can be saved.
         if !self.leads.may_run(&node.plan.id) && !self.claims.is_retired() {
-            let sentence = format!("{} is not started until its host knows that no other node has become the primary", node.plan.name);
+            let sentence = format!(
+                "{} is not started until its host knows that no other node has become the primary",
+                node.plan.name
+            );
             return Err(Error::unavailable(ErrorCode::NoLease, sentence));
         }
         Box::pin(self.hold_back(&node.plan.id, act)).await?;
@@ -438,16 +514,30 @@ impl Agent {
             return Ok(self.look(engine.as_ref(), node).await);
         }
         let service = self.come_up(engine.as_ref(), node, act, start).await?;
-        going_on(&act.progress, &format!("waiting until {} is ready", node.plan.name), engine.started(node)).await?;
+        going_on(
+            &act.progress,
+            &format!("waiting until {} is ready", node.plan.name),
+            engine.started(node),
+        )
+        .await?;
         let awaited = Awaited::served(node, &service, &act.progress);
         let seen = self.wait_until(&awaited, good).await?;
-        let history = seen.position.as_ref().filter(|_| is_primary(&seen)).map(|position| position.history.clone());
+        let history = seen
+            .position
+            .as_ref()
+            .filter(|_| is_primary(&seen))
+            .map(|position| position.history.clone());
         self.registry.change(&node.plan.id, |r| (r.role, r.history) = (seen.role, history)).await?;
         Ok(seen)
     }
 
     /// Writes the configuration, then starts the process. A running process is not changed.
-    pub(crate) async fn ensure_instance(&self, node: &Node, id: &InstanceId, service: &Service) -> Result<Instance> {
+    pub(crate) async fn ensure_instance(
+        &self,
+        node: &Node,
+        id: &InstanceId,
+        service: &Service,
+    ) -> Result<Instance> {
         let instance = self.parts.runtime.inspect(id).await?;
         if instance.state == InstanceState::Running {
             return Ok(instance);
@@ -457,7 +547,8 @@ impl Agent {
     }
 
     pub(crate) async fn runs(&self, node: &NodeId) -> Result<bool> {
-        Ok(self.parts.runtime.inspect(&registry::served(node)).await?.state == InstanceState::Running)
+        Ok(self.parts.runtime.inspect(&registry::served(node)).await?.state
+            == InstanceState::Running)
     }
 }
 
@@ -466,7 +557,10 @@ fn refuse_fenced(record: &Record) -> Result<()> {
     if !record.fenced {
         return Ok(());
     }
-    let sentence = format!("{} is no longer the primary and may have writes that no other node has", record.plan.name);
+    let sentence = format!(
+        "{} is no longer the primary and may have writes that no other node has",
+        record.plan.name
+    );
     Err(Error::conflict(ErrorCode::Fenced, sentence))
 }
 

@@ -1,5 +1,5 @@
-//! Allows one change of a node at a time. If a call is repeated while the first one still runs, it waits here and then
-//! finds the work done.
+//! Allows one change of a node at a time. If a call is repeated while the first one still runs, it
+//! waits here and then finds the work done.
 
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{Error, ErrorCode, Result};
@@ -28,7 +28,8 @@ pub(crate) struct Held<'a> {
 }
 
 impl Locks {
-    /// Waits for the lock `key`, first come, first served. An error if the call is cancelled in the meantime.
+    /// Waits for the lock `key`, first come, first served. An error if the call is cancelled in the
+    /// meantime.
     pub async fn hold(&self, key: impl Into<String>, progress: &Progress) -> Result<Held<'_>> {
         let key = key.into();
         let guard = self.lock(&key).lock_owned().await;
@@ -86,13 +87,20 @@ mod tests {
         let first = Progress::default();
         let second = Progress::default();
         let held = locks.hold("a", &first).await.unwrap();
-        assert!(tokio::time::timeout(Duration::from_millis(20), locks.hold("a", &second)).await.is_err());
+        assert!(
+            tokio::time::timeout(Duration::from_millis(20), locks.hold("a", &second))
+                .await
+                .is_err()
+        );
         let _other = locks.hold("b", &second).await.unwrap();
         locks.cancel("a");
         assert!(first.is_cancelled());
         assert!(!second.is_cancelled());
         drop(held);
-        assert!(locks.hold("a", &first).await.is_err(), "what was cancelled while it waited does not begin");
+        assert!(
+            locks.hold("a", &first).await.is_err(),
+            "what was cancelled while it waited does not begin"
+        );
         locks.hold("a", &second).await.unwrap();
     }
 }

@@ -1,4 +1,5 @@
-//! Nodes of multi-primary clusters: bootstrapping a cluster, joining it, and checking that a node may stop.
+//! Nodes of multi-primary clusters: bootstrapping a cluster, joining it, and checking that a node
+//! may stop.
 
 use crate::{
     agent::{Act, Agent},
@@ -18,7 +19,9 @@ use mainstay_model::{
     Error, ErrorCode, Result,
     node::{EngineState, Observed, Position},
 };
-use mainstay_rpc::verbs::{BeginCluster, Done, EndEvacuation, EvacuateNode, FindSoleCopies, LastPosition, MayStop};
+use mainstay_rpc::verbs::{
+    BeginCluster, Done, EndEvacuation, EvacuateNode, FindSoleCopies, LastPosition, MayStop,
+};
 
 impl Agent {
     pub(crate) async fn begin_cluster(&self, verb: BeginCluster, act: &Act) -> Result<Done> {
@@ -35,7 +38,10 @@ impl Agent {
     async fn refuse_second_cluster(&self, plan: &NodePlan) -> Result<()> {
         for peer in plan.peers.iter().flatten() {
             if self.runs(&peer.node).await? {
-                let sentence = format!("{} is running, so {} joins it and does not begin the cluster anew", peer.name, plan.name);
+                let sentence = format!(
+                    "{} is running, so {} joins it and does not begin the cluster anew",
+                    peer.name, plan.name
+                );
                 return Err(Error::conflict(ErrorCode::MemberRuns, sentence));
             }
         }
@@ -48,10 +54,16 @@ impl Agent {
         if self.runs(&verb.plan.id).await? {
             return Err(Error::conflict(
                 ErrorCode::NodeRuns,
-                format!("{} is running; its last position is known once it is stopped", verb.plan.name),
+                format!(
+                    "{} is running; its last position is known once it is stopped",
+                    verb.plan.name
+                ),
             ));
         }
-        let alone = self.multi_primary(&node)?.bootstrap().ok_or_else(|| Error::internal("nodes that vote have no last position"))?;
+        let alone = self
+            .multi_primary(&node)?
+            .bootstrap()
+            .ok_or_else(|| Error::internal("nodes that vote have no last position"))?;
         alone.last_position(&node).await
     }
 
@@ -59,7 +71,11 @@ impl Agent {
         let seen = self.probe_one(&verb.plan).await;
         let peers = verb.plan.peers.as_deref().unwrap_or_default();
         if may_be_missed(&verb.plan.name, &seen, verb.purpose)? {
-            let missing: Vec<&str> = peers.iter().map(|peer| &*peer.name).filter(|name| !seen.replicas.iter().any(|r| r == name)).collect();
+            let missing: Vec<&str> = peers
+                .iter()
+                .map(|peer| &*peer.name)
+                .filter(|name| !seen.replicas.iter().any(|r| r == name))
+                .collect();
             keeps_majority(&verb.plan.name, peers.len() + 1, &missing, verb.purpose)?;
             let node = self.node(&verb.plan).await?;
             going_on(
@@ -72,7 +88,11 @@ impl Agent {
         Ok(Done {})
     }
 
-    pub(crate) async fn find_sole_copies(&self, verb: FindSoleCopies, _: &Act) -> Result<Option<String>> {
+    pub(crate) async fn find_sole_copies(
+        &self,
+        verb: FindSoleCopies,
+        _: &Act,
+    ) -> Result<Option<String>> {
         let node = self.running_node(&verb.plan).await?;
         self.multi_primary(&node)?.sole_copies(&node, &verb.absent).await
     }
@@ -80,7 +100,12 @@ impl Agent {
     pub(crate) async fn evacuate_node(&self, verb: EvacuateNode, act: &Act) -> Result<Done> {
         if is_ready(&self.probe_one(&verb.plan).await) {
             let node = self.node(&verb.plan).await?;
-            cancellable(&act.progress, "moving its data to the other nodes", self.multi_primary(&node)?.evacuate(&node)).await?;
+            cancellable(
+                &act.progress,
+                "moving its data to the other nodes",
+                self.multi_primary(&node)?.evacuate(&node),
+            )
+            .await?;
         }
         Ok(Done {})
     }
@@ -95,7 +120,8 @@ impl Agent {
 
     /// Whether the node looks for others that do not vote. Such a server ignores a request to stop.
     pub(crate) async fn waits_for_members(&self, plan: &NodePlan) -> bool {
-        let members = self.engine(&plan.engine).ok().and_then(|engine| engine.abilities().multi_primary);
+        let members =
+            self.engine(&plan.engine).ok().and_then(|engine| engine.abilities().multi_primary);
         let has_peers = plan.peers.as_ref().is_some_and(|peers| !peers.is_empty());
         has_peers
             && members.is_some_and(|members| members.bootstrap().is_some())
@@ -103,33 +129,49 @@ impl Agent {
     }
 
     /// Copies what a new node needs before its first start.
-    pub(crate) async fn join(&self, node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
+    pub(crate) async fn join(
+        &self,
+        node: &Node,
+        upstream: &Upstream,
+        progress: &Progress,
+    ) -> Result<()> {
         match node.plan.peers {
             // It starts empty, and follows its primary then.
-            None if node.plan.shard.is_some() => self.engine(&node.plan.engine)?.server()?.bootstrap(node).await,
+            None if node.plan.shard.is_some() => {
+                self.engine(&node.plan.engine)?.server()?.bootstrap(node).await
+            }
             Some(_) => self.multi_primary(node)?.join(node, upstream, progress).await,
-            None => self.engine(&node.plan.engine)?.replicas()?.join(node, upstream, progress).await,
+            None => {
+                self.engine(&node.plan.engine)?.replicas()?.join(node, upstream, progress).await
+            }
         }
     }
 
     pub(crate) fn multi_primary(&self, node: &Node) -> Result<&dyn MultiPrimary> {
         let engine = self.engine(&node.plan.engine)?;
         let sentence = || format!("{} does not support multi-primary mode", engine.info().title);
-        engine.abilities().multi_primary.ok_or_else(|| Error::conflict(ErrorCode::NoMultiPrimary, sentence()))
+        engine
+            .abilities()
+            .multi_primary
+            .ok_or_else(|| Error::conflict(ErrorCode::NoMultiPrimary, sentence()))
     }
 }
 
-/// A node that does not serve is not missed. One that does not answer may serve, so it may restart but keeps its data.
+/// A node that does not serve is not missed. One that does not answer may serve, so it may restart
+/// but keeps its data.
 fn may_be_missed(node: &str, seen: &Observed, purpose: StopFor) -> Result<bool> {
     if seen.state == EngineState::Unknown && !seen.missing && purpose != StopFor::Restart {
         let why = seen.detail.as_deref().unwrap_or("no answer");
-        let sentence = format!("it is unknown whether {node} has data that no other node has: {why}. Try again, or restart the node first");
+        let sentence = format!(
+            "it is unknown whether {node} has data that no other node has: {why}. Try again, or restart the node first"
+        );
         return Err(Error::conflict(ErrorCode::NodeSilent, sentence));
     }
     Ok(is_ready(seen))
 }
 
-/// One or two nodes can only restart with an interruption. For a removal, the control plane has counted the nodes that stay.
+/// One or two nodes can only restart with an interruption. For a removal, the control plane has
+/// counted the nodes that stay.
 fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopFor) -> Result<()> {
     let is_kept = (nodes - 1 - missing.len()) * 2 > nodes;
     let way_out = match purpose {
@@ -137,7 +179,9 @@ fn keeps_majority(node: &str, nodes: usize, missing: &[&str], purpose: StopFor) 
         StopFor::Removal | StopFor::Move => return Ok(()),
         StopFor::Restart if nodes <= 2 => return Ok(()),
         StopFor::Resync if nodes <= 2 => "add a third node first".to_string(),
-        StopFor::Restart | StopFor::Resync => format!("first start or resync {}", missing.join(", ")),
+        StopFor::Restart | StopFor::Resync => {
+            format!("first start or resync {}", missing.join(", "))
+        }
     };
     Err(Error::conflict(
         ErrorCode::MajorityLost,
@@ -152,11 +196,16 @@ mod tests {
     #[test]
     fn a_node_that_does_not_answer_keeps_its_data() {
         let silent = Observed::unknown(mainstay_model::Time(0), "no answer");
-        let all =
-            |seen: &Observed| [StopFor::Restart, StopFor::Resync, StopFor::Removal].map(|purpose| may_be_missed("a", seen, purpose).ok());
+        let all = |seen: &Observed| {
+            [StopFor::Restart, StopFor::Resync, StopFor::Removal]
+                .map(|purpose| may_be_missed("a", seen, purpose).ok())
+        };
         assert_eq!(all(&silent), [Some(false), None, None]);
         assert_eq!(all(&Observed { missing: true, ..silent.clone() }), [Some(false); 3]);
-        assert_eq!(all(&Observed { state: EngineState::Crashed, ..silent.clone() }), [Some(false); 3]);
+        assert_eq!(
+            all(&Observed { state: EngineState::Crashed, ..silent.clone() }),
+            [Some(false); 3]
+        );
         assert_eq!(all(&Observed { state: EngineState::Ready, ..silent }), [Some(true); 3]);
     }
 
@@ -174,7 +223,11 @@ mod tests {
             (5, &["c", "d"], Resync, false),
         ];
         for (nodes, missing, purpose, may) in rows {
-            assert_eq!(keeps_majority("a", nodes, missing, purpose).is_ok(), may, "{nodes} {missing:?} {purpose:?}");
+            assert_eq!(
+                keeps_majority("a", nodes, missing, purpose).is_ok(),
+                may,
+                "{nodes} {missing:?} {purpose:?}"
+            );
         }
     }
 }

@@ -27,7 +27,9 @@ impl Start {
 /// A server that works may still be without the others, and then it does not serve.
 pub(crate) async fn probe(engine: &dyn Engine, node: &Node, now: Time) -> Observed {
     let seen = engine.probe(node, now).await;
-    let is_member = node.plan.peers.is_some() && node.exposure == Exposure::Served && seen.state == EngineState::Ready;
+    let is_member = node.plan.peers.is_some()
+        && node.exposure == Exposure::Served
+        && seen.state == EngineState::Ready;
     match engine.abilities().multi_primary.filter(|_| is_member) {
         Some(members) => match members.membership(node).await {
             Ok(membership) => with_membership(seen, membership),
@@ -55,11 +57,20 @@ mod tests {
 
     #[test]
     fn a_node_without_the_majority_does_not_serve() {
-        let seen = Observed { state: EngineState::Ready, detail: None, ..Observed::unknown(Time(0), "") };
-        let with = |serves| Membership { serves, others: vec!["shop-2".into()], position: None, detail: None };
+        let seen =
+            Observed { state: EngineState::Ready, detail: None, ..Observed::unknown(Time(0), "") };
+        let with = |serves| Membership {
+            serves,
+            others: vec!["shop-2".into()],
+            position: None,
+            detail: None,
+        };
         let good = with_membership(seen.clone(), with(true));
         let lost = with_membership(seen, with(false));
-        assert_eq!((good.state, good.role, good.replicas.len()), (EngineState::Ready, Some(NodeRole::Primary), 1));
+        assert_eq!(
+            (good.state, good.role, good.replicas.len()),
+            (EngineState::Ready, Some(NodeRole::Primary), 1)
+        );
         assert_eq!((lost.state, lost.link_up), (EngineState::Starting, Some(false)));
     }
 }

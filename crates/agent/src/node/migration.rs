@@ -11,8 +11,9 @@ use mainstay_drivers::{
 };
 use mainstay_model::{ClusterId, Error, ErrorCode, Kind, Result, migration::MigrationCheck};
 use mainstay_rpc::verbs::{
-    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, Done, DropDump, EmptyDatabase, FollowSource,
-    LeaveSource, SourceLag, StopSourceWrites, StoreDump, TakeOverSource, VerifySource,
+    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, Done,
+    DropDump, EmptyDatabase, FollowSource, LeaveSource, SourceLag, StopSourceWrites, StoreDump,
+    TakeOverSource, VerifySource,
 };
 use std::{path::PathBuf, time::Duration};
 
@@ -24,7 +25,12 @@ const LEAST_FREE: u64 = 512 << 20;
 impl Agent {
     fn migration(&self, engine: &str) -> Result<&dyn Migration> {
         let engine = self.engine(engine)?;
-        let none = || Error::conflict(ErrorCode::NoMigration, format!("{} does not support migrations", engine.info().title));
+        let none = || {
+            Error::conflict(
+                ErrorCode::NoMigration,
+                format!("{} does not support migrations", engine.info().title),
+            )
+        };
         engine.abilities().migration.ok_or_else(none)
     }
 
@@ -32,27 +38,48 @@ impl Agent {
         self.registry.get(&verb.plan.id)?;
         let node = self.node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
-        let mut survey = cancellable(&act.progress, migration.check(&node, verb.source.as_ref())).await?;
+        let mut survey =
+            cancellable(&act.progress, migration.check(&node, verb.source.as_ref())).await?;
         if verb.source.is_none() {
             survey.checks.push(match std::fs::metadata(self.dump_of(&verb.plan.cluster)) {
-                Ok(file) if file.len() > 0 => MigrationCheck::ok("dump", format!("{} bytes", file.len())),
-                Ok(_) => MigrationCheck::stop("dump", "the dump is empty", "check the command that made it"),
-                Err(_) => MigrationCheck::stop("dump", "no dump was uploaded", "upload a dump of the database first"),
+                Ok(file) if file.len() > 0 => {
+                    MigrationCheck::ok("dump", format!("{} bytes", file.len()))
+                }
+                Ok(_) => MigrationCheck::stop(
+                    "dump",
+                    "the dump is empty",
+                    "check the command that made it",
+                ),
+                Err(_) => MigrationCheck::stop(
+                    "dump",
+                    "no dump was uploaded",
+                    "upload a dump of the database first",
+                ),
             });
         }
         Ok(survey)
     }
 
-    pub(crate) async fn stop_source_writes(&self, verb: StopSourceWrites, act: &Act) -> Result<String> {
+    pub(crate) async fn stop_source_writes(
+        &self,
+        verb: StopSourceWrites,
+        act: &Act,
+    ) -> Result<String> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
         self.migration(&verb.plan.engine)?.stop_writes(&node, &verb.source).await
     }
 
-    pub(crate) async fn allow_source_writes(&self, verb: AllowSourceWrites, act: &Act) -> Result<Done> {
+    pub(crate) async fn allow_source_writes(
+        &self,
+        verb: AllowSourceWrites,
+        act: &Act,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
-        self.migration(&verb.plan.engine)?.allow_writes(&node, &verb.source, verb.before.as_deref()).await?;
+        self.migration(&verb.plan.engine)?
+            .allow_writes(&node, &verb.source, verb.before.as_deref())
+            .await?;
         Ok(Done {})
     }
 
@@ -61,8 +88,17 @@ impl Agent {
         let node = self.complete(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
         match &verb.source {
-            Some(source) => self.while_there_is_room(migration.copy(&node, source, &act.progress)).await,
-            None => self.while_there_is_room(migration.load(&node, &self.dump_of(&verb.plan.cluster), &act.progress)).await,
+            Some(source) => {
+                self.while_there_is_room(migration.copy(&node, source, &act.progress)).await
+            }
+            None => {
+                self.while_there_is_room(migration.load(
+                    &node,
+                    &self.dump_of(&verb.plan.cluster),
+                    &act.progress,
+                ))
+                .await
+            }
         }
     }
 
@@ -84,8 +120,9 @@ impl Agent {
             Ok(host) if host.disk_free_bytes < LEAST_FREE => {
                 let place = self.parts.data_dir.display();
                 let free = host.disk_free_bytes >> 20;
-                let sentence =
-                    format!("the migration was stopped because {place} has only {free} MB free; free disk space, and start it again");
+                let sentence = format!(
+                    "the migration was stopped because {place} has only {free} MB free; free disk space, and start it again"
+                );
                 Err(Error::new(Kind::NoSpace, ErrorCode::NoRoom, sentence))
             }
             _ => Ok(()),
@@ -95,7 +132,12 @@ impl Agent {
     pub(crate) async fn empty_database(&self, verb: EmptyDatabase, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
-        going_on(&act.progress, "emptying the database", self.migration(&verb.plan.engine)?.empty(&node)).await?;
+        going_on(
+            &act.progress,
+            "emptying the database",
+            self.migration(&verb.plan.engine)?.empty(&node),
+        )
+        .await?;
         Ok(Done {})
     }
 
@@ -103,7 +145,11 @@ impl Agent {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
-        cancellable(&act.progress, going_on(&act.progress, "counting the rows", migration.count(&node))).await
+        cancellable(
+            &act.progress,
+            going_on(&act.progress, "counting the rows", migration.count(&node)),
+        )
+        .await
     }
 
     pub(crate) async fn compare_source(&self, verb: CompareSource, act: &Act) -> Result<Compared> {
@@ -111,12 +157,20 @@ impl Agent {
         let node = self.node(&verb.plan).await?;
         let migration = self.migration(&verb.plan.engine)?;
         let comparing = migration.compare(&node, &verb.source, &verb.mark, verb.quickly);
-        let arrived = cancellable(&act.progress, going_on(&act.progress, "comparing the data on both sides", comparing)).await?;
-        Ok(Compared { arrived, to_allow_writes: migration.to_allow_writes(&node, &verb.source, verb.before.as_deref()) })
+        let arrived = cancellable(
+            &act.progress,
+            going_on(&act.progress, "comparing the data on both sides", comparing),
+        )
+        .await?;
+        Ok(Compared {
+            arrived,
+            to_allow_writes: migration.to_allow_writes(&node, &verb.source, verb.before.as_deref()),
+        })
     }
 
     fn live(&self, engine: &str) -> Result<&dyn Live> {
-        let none = || Error::conflict(ErrorCode::NoLiveMigration, "this engine cannot follow a source");
+        let none =
+            || Error::conflict(ErrorCode::NoLiveMigration, "this engine cannot follow a source");
         self.migration(engine)?.live().ok_or_else(none)
     }
 
@@ -124,7 +178,14 @@ impl Agent {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
         let live = self.live(&verb.plan.engine)?;
-        self.while_there_is_room(live.follow(&node, &verb.source, &verb.name, verb.before.as_deref(), &act.progress)).await
+        self.while_there_is_room(live.follow(
+            &node,
+            &verb.source,
+            &verb.name,
+            verb.before.as_deref(),
+            &act.progress,
+        ))
+        .await
     }
 
     pub(crate) async fn source_lag(&self, verb: SourceLag, _: &Act) -> Result<u64> {
@@ -136,14 +197,21 @@ impl Agent {
     pub(crate) async fn verify_source(&self, verb: VerifySource, act: &Act) -> Result<Verified> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
-        let verifying = self.live(&verb.plan.engine)?.verify(&node, &verb.source, &verb.name, &act.progress);
-        cancellable(&act.progress, going_on(&act.progress, "comparing the data; the source still takes writes", verifying)).await
+        let verifying =
+            self.live(&verb.plan.engine)?.verify(&node, &verb.source, &verb.name, &act.progress);
+        cancellable(
+            &act.progress,
+            going_on(&act.progress, "comparing the data; the source still takes writes", verifying),
+        )
+        .await
     }
 
     pub(crate) async fn take_over_source(&self, verb: TakeOverSource, act: &Act) -> Result<String> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
-        self.live(&verb.plan.engine)?.hand_over(&node, &verb.source, &verb.name, &verb.verified).await
+        self.live(&verb.plan.engine)?
+            .hand_over(&node, &verb.source, &verb.name, &verb.verified)
+            .await
     }
 
     pub(crate) async fn leave_source(&self, verb: LeaveSource, act: &Act) -> Result<Done> {
@@ -156,7 +224,9 @@ impl Agent {
     pub(crate) async fn clean_source(&self, verb: CleanSource, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
-        self.live(&verb.plan.engine)?.clean(&node, &verb.source, &verb.name, verb.before.as_deref()).await?;
+        self.live(&verb.plan.engine)?
+            .clean(&node, &verb.source, &verb.name, verb.before.as_deref())
+            .await?;
         Ok(Done {})
     }
 
@@ -189,10 +259,16 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// A dump goes with the last node of its cluster. Temporary nodes, as for a restore test, come and go before that.
+    /// A dump goes with the last node of its cluster. Temporary nodes, as for a restore test, come
+    /// and go before that.
     pub(crate) async fn remove_dump_with(&self, node: &Record) -> Result<()> {
         let plan = &node.plan;
-        match self.registry.all().iter().any(|other| other.plan.cluster == plan.cluster && other.plan.id != plan.id) {
+        match self
+            .registry
+            .all()
+            .iter()
+            .any(|other| other.plan.cluster == plan.cluster && other.plan.id != plan.id)
+        {
             true => Ok(()),
             false => self.remove_dump(&plan.cluster).await,
         }

@@ -5,7 +5,8 @@ use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
-/// A pause is at least this many times as long as the check, which keeps the check below 0.4 % of a core.
+/// A pause is at least this many times as long as the check, which keeps the check below 0.4 % of a
+/// core.
 const PAUSE_FACTOR: u32 = 250;
 const LONGEST_PAUSE: Duration = Duration::from_secs(6 * 3600);
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -24,8 +25,8 @@ struct State<T> {
 }
 
 impl<T> State<T> {
-    /// Returns the pause that the cost of the check asks for. One slow check says more about the load of the machine than about
-    /// that cost, and one failure keeps the last result.
+    /// Returns the pause that the cost of the check asks for. One slow check says more about the
+    /// load of the machine than about that cost, and one failure keeps the last result.
     fn record(&mut self, result: Option<T>, duration: Duration) -> Duration {
         let has_failed = result.is_none();
         if !has_failed || self.has_failed {
@@ -40,27 +41,50 @@ impl<T> State<T> {
 
 impl<T: Clone + Send + 'static> PacedCheck<T> {
     pub fn new(shortest_pause: Duration) -> Self {
-        let state = State { result: None, next_check: Some(Instant::now()), last_duration: Duration::ZERO, has_failed: false };
+        let state = State {
+            result: None,
+            next_check: Some(Instant::now()),
+            last_duration: Duration::ZERO,
+            has_failed: false,
+        };
         PacedCheck { shortest_pause, state: Arc::new(Mutex::new(state)) }
     }
 
     /// The last result, at once. Starts `check` if it is due.
-    pub fn latest<F: Future<Output = Result<T>> + Send + 'static>(&self, node_name: &str, check: impl FnOnce() -> F) -> Option<T> {
+    pub fn latest<F: Future<Output = Result<T>> + Send + 'static>(
+        &self,
+        node_name: &str,
+        check: impl FnOnce() -> F,
+    ) -> Option<T> {
         let mut state = self.state.lock();
         if state.next_check.is_some_and(|at| at <= Instant::now()) {
             state.next_check = None;
-            tokio::spawn(run(self.state.clone(), self.shortest_pause, node_name.to_string(), check()));
+            tokio::spawn(run(
+                self.state.clone(),
+                self.shortest_pause,
+                node_name.to_string(),
+                check(),
+            ));
         }
         state.result.clone()
     }
 }
 
-async fn run<T>(state: Arc<Mutex<State<T>>>, shortest_pause: Duration, node_name: String, check: impl Future<Output = Result<T>>) {
+async fn run<T>(
+    state: Arc<Mutex<State<T>>>,
+    shortest_pause: Duration,
+    node_name: String,
+    check: impl Future<Output = Result<T>>,
+) {
     let began = Instant::now();
-    let result = timeout(TIMEOUT, check).await.unwrap_or_else(|_| Err(Error::timed_out("the server did not answer in time")));
+    let result = timeout(TIMEOUT, check)
+        .await
+        .unwrap_or_else(|_| Err(Error::timed_out("the server did not answer in time")));
     let mut state = state.lock();
     match &result {
-        Err(e) if state.has_failed && state.result.is_some() => tracing::warn!("a health check of {node_name} fails: {e}"),
+        Err(e) if state.has_failed && state.result.is_some() => {
+            tracing::warn!("a health check of {node_name} fails: {e}")
+        }
         Err(e) => tracing::debug!("a health check of {node_name} failed: {e}"),
         Ok(_) => {}
     }
@@ -74,7 +98,12 @@ mod tests {
 
     #[test]
     fn a_costly_check_runs_rarely_and_two_failures_make_its_result_unknown() {
-        let mut state = State { result: None, next_check: None, last_duration: Duration::ZERO, has_failed: false };
+        let mut state = State {
+            result: None,
+            next_check: None,
+            last_duration: Duration::ZERO,
+            has_failed: false,
+        };
         for (result, seconds, kept, pause) in [
             (Some(1), 2, Some(1), 0),
             (Some(2), 4, Some(2), 500),

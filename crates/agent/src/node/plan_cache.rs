@@ -1,4 +1,5 @@
-//! The plans that the control plane has sent for its periodic probes. They may be newer than those in the registry.
+//! The plans that the control plane has sent for its periodic probes. They may be newer than those
+//! in the registry.
 
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::NodeId;
@@ -31,7 +32,10 @@ impl PlanCache {
             all.retain(|_, cached| now - cached.used_at < UNUSED);
         }
         for (plan, (_, version)) in verb.plans.into_iter().zip(&verb.versions) {
-            all.insert(plan.id.clone(), CachedPlan { version: *version, plan: Arc::new(plan), used_at: now });
+            all.insert(
+                plan.id.clone(),
+                CachedPlan { version: *version, plan: Arc::new(plan), used_at: now },
+            );
         }
         let mut plans = vec![];
         for (node, version) in &verb.versions {

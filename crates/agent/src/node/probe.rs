@@ -20,7 +20,10 @@ use mainstay_model::{
     backup::UnloggedTable,
     node::{EngineState, Observed},
 };
-use mainstay_rpc::verbs::{Measure, Measured, NodeLogs, NodeMeasured, NodeUsage, NodeUsageReply, PollNodes, Probe, UnloggedTables};
+use mainstay_rpc::verbs::{
+    Measure, Measured, NodeLogs, NodeMeasured, NodeUsage, NodeUsageReply, PollNodes, Probe,
+    UnloggedTables,
+};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// The time limit of a probe, even if the runtime hangs.
@@ -30,11 +33,18 @@ const MOST_LINES: u64 = 2_000;
 
 impl Agent {
     pub(crate) async fn probe(&self, verb: Probe, _: &Act) -> Result<BTreeMap<String, Observed>> {
-        let looks = verb.plans.iter().map(|plan| async { (plan.id.to_string(), self.probe_one(plan).await) });
+        let looks = verb
+            .plans
+            .iter()
+            .map(|plan| async { (plan.id.to_string(), self.probe_one(plan).await) });
         Ok(futures::future::join_all(looks).await.into_iter().collect())
     }
 
-    pub(crate) async fn poll_nodes(&self, verb: PollNodes, _: &Act) -> Result<Option<Vec<Observed>>> {
+    pub(crate) async fn poll_nodes(
+        &self,
+        verb: PollNodes,
+        _: &Act,
+    ) -> Result<Option<Vec<Observed>>> {
         let Some(plans) = self.plans.resolve(verb) else { return Ok(None) };
         Ok(Some(futures::future::join_all(plans.iter().map(|plan| self.probe_one(plan))).await))
     }
@@ -44,28 +54,50 @@ impl Agent {
         match tokio::time::timeout(PROBE, self.observe(plan)).await {
             Ok(Ok(seen)) => seen,
             Ok(Err(e)) => Observed::unknown(now, clean(&e.message)),
-            Err(_) => Observed::unknown(now, format!("the status check of {} took longer than {} s", plan.name, PROBE.as_secs())),
+            Err(_) => Observed::unknown(
+                now,
+                format!("the status check of {} took longer than {} s", plan.name, PROBE.as_secs()),
+            ),
         }
     }
 
     async fn observe(&self, plan: &NodePlan) -> Result<Observed> {
         let now = (self.parts.clock)();
         let Some(record) = self.registry.find(&plan.id)? else {
-            return Ok(Observed { missing: true, ..Observed::unknown(now, "is not on this host any more") });
+            return Ok(Observed {
+                missing: true,
+                ..Observed::unknown(now, "is not on this host any more")
+            });
         };
         if self.is_attached(plan) {
-            return Ok(self.look(self.engine(&plan.engine)?.as_ref(), &self.node(plan).await?).await);
+            return Ok(self
+                .look(self.engine(&plan.engine)?.as_ref(), &self.node(plan).await?)
+                .await);
         }
         let no_process = |state, detail| Observed { state, ..Observed::unknown(now, detail) };
         let instance = self.parts.runtime.inspect(&served(&plan.id)).await?;
-        let loss = if instance.state == InstanceState::Running { None } else { self.data_loss(&record).await };
+        let loss = if instance.state == InstanceState::Running {
+            None
+        } else {
+            self.data_loss(&record).await
+        };
         let is_data_lost = loss.is_some();
         let seen = match instance.state {
-            InstanceState::Stopped | InstanceState::Crashed { .. } if let Some(held) = record.held_back.clone() => {
-                Observed { held_back_for: held.replicas, ..no_process(EngineState::Crashed, held.reason) }
+            InstanceState::Stopped | InstanceState::Crashed { .. }
+                if let Some(held) = record.held_back.clone() =>
+            {
+                Observed {
+                    held_back_for: held.replicas,
+                    ..no_process(EngineState::Crashed, held.reason)
+                }
             }
-            InstanceState::Crashed { .. } if let Some(loss) = &loss => no_process(EngineState::Crashed, clean(&loss.message)),
-            InstanceState::Stopped if !record.initialised && record.asides.values().all(|is_complete| !is_complete) => {
+            InstanceState::Crashed { .. } if let Some(loss) = &loss => {
+                no_process(EngineState::Crashed, clean(&loss.message))
+            }
+            InstanceState::Stopped
+                if !record.initialised
+                    && record.asides.values().all(|is_complete| !is_complete) =>
+            {
                 Observed { is_blank: true, ..no_process(EngineState::Stopped, "stopped".into()) }
             }
             InstanceState::Stopped => no_process(EngineState::Stopped, "stopped".into()),
@@ -75,19 +107,29 @@ impl Agent {
                 let engine = self.engine(&plan.engine)?;
                 let mut seen = self.probe_served(engine, &node).await;
                 if seen.state == EngineState::Ready {
-                    seen.changed_collations = self.findings.changed_collations(engine, &node, instance.pid).await;
+                    seen.changed_collations =
+                        self.findings.changed_collations(engine, &node, instance.pid).await;
                     self.health.add_to(&mut seen, engine, &node, instance.pid);
-                    seen.health.replaced_files = self.health.replaced_files(&node, instance.pid).await;
+                    seen.health.replaced_files =
+                        self.health.replaced_files(&node, instance.pid).await;
                 }
                 Observed { refused: record.refused, ..seen }
             }
         };
         let kill = self.leads.kills.lock().get(&plan.id).cloned();
         let kernel = self.kernel_reports.lock().get(&plan.id).cloned().map(Box::new);
-        Ok(Observed { crashes: Some(instance.crashes), crash: instance.crash, kill, kernel, is_data_lost, ..seen })
+        Ok(Observed {
+            crashes: Some(instance.crashes),
+            crash: instance.crash,
+            kill,
+            kernel,
+            is_data_lost,
+            ..seen
+        })
     }
 
-    /// Why the node, which has no process, must not start with what is left of its data. `None` also if that cannot be checked.
+    /// Why the node, which has no process, must not start with what is left of its data. `None`
+    /// also if that cannot be checked.
     pub(crate) async fn data_loss(&self, record: &Record) -> Option<Error> {
         if !record.initialised || self.is_attached(&record.plan) {
             return None;
@@ -96,7 +138,10 @@ impl Agent {
         let plan = record.plan.clone();
         let check = async {
             blocking(move || volumes.has_data(&plan)).await?;
-            self.engine(&record.plan.engine)?.server()?.check_data(&self.node(&record.plan).await?).await
+            self.engine(&record.plan.engine)?
+                .server()?
+                .check_data(&self.node(&record.plan).await?)
+                .await
         };
         check.await.err().filter(|e| matches!(e.code, ErrorCode::DataMissing | ErrorCode::DataLost))
     }
@@ -109,16 +154,28 @@ impl Agent {
         let probe = async move { membership::probe(engine.as_ref(), &probed, now).await };
         match self.answers.within_time(&node.plan.id, LOOK, probe).await {
             Ok(seen) => Observed { detail: seen.detail.as_deref().map(clean), ..seen },
-            Err(Some(took)) => {
-                Observed { slow: true, ..Observed::unknown(now, format!("responds slowly: a status check took {} s", took.as_secs())) }
+            Err(Some(took)) => Observed {
+                slow: true,
+                ..Observed::unknown(
+                    now,
+                    format!("responds slowly: a status check took {} s", took.as_secs()),
+                )
+            },
+            Err(None) => {
+                Observed::unknown(now, format!("did not answer within {} s", LOOK.as_secs()))
             }
-            Err(None) => Observed::unknown(now, format!("did not answer within {} s", LOOK.as_secs())),
         }
     }
 
-    pub(crate) async fn unlogged_tables(&self, verb: UnloggedTables, _: &Act) -> Result<Vec<UnloggedTable>> {
+    pub(crate) async fn unlogged_tables(
+        &self,
+        verb: UnloggedTables,
+        _: &Act,
+    ) -> Result<Vec<UnloggedTable>> {
         self.registry.get(&verb.plan.id)?;
-        let Some(failover) = self.engine(&verb.plan.engine)?.abilities().failover else { return Ok(vec![]) };
+        let Some(failover) = self.engine(&verb.plan.engine)?.abilities().failover else {
+            return Ok(vec![]);
+        };
         failover.unlogged(&self.node(&verb.plan).await?).await
     }
 
@@ -128,7 +185,12 @@ impl Agent {
         let host = self.parts.runtime.host(&self.volumes.root_path(&verb.node)).await?;
         let data = self.volumes.root_path(&verb.node).join(DATA);
         let data_bytes = blocking(move || Ok(tree_bytes(&data))).await?;
-        Ok(NodeUsageReply { usage, data_bytes, disk_free_bytes: host.disk_free_bytes, disk_total_bytes: host.disk_total_bytes })
+        Ok(NodeUsageReply {
+            usage,
+            data_bytes,
+            disk_free_bytes: host.disk_free_bytes,
+            disk_total_bytes: host.disk_total_bytes,
+        })
     }
 
     /// Fast enough for every few seconds, as no directory is searched.
@@ -140,9 +202,18 @@ impl Agent {
                 nodes.insert(node.to_string(), measured);
             }
         }
-        let routes = if verb.with_traffic { self.parts.endpoint.statuses().await.unwrap_or_default() } else { Default::default() };
+        let routes = if verb.with_traffic {
+            self.parts.endpoint.statuses().await.unwrap_or_default()
+        } else {
+            Default::default()
+        };
         let traffic = routes.into_values().flat_map(|route| route.traffic).collect();
-        Ok(Measured { nodes, protocol: mainstay_rpc::PROTOCOL, host: self.parts.runtime.host(&self.parts.data_dir).await.ok(), traffic })
+        Ok(Measured {
+            nodes,
+            protocol: mainstay_rpc::PROTOCOL,
+            host: self.parts.runtime.host(&self.parts.data_dir).await.ok(),
+            traffic,
+        })
     }
 
     async fn measure_one(&self, node: &NodeId) -> Result<NodeMeasured> {
@@ -153,7 +224,11 @@ impl Agent {
         if should_sample && record.initialised && engine.abilities().workload.is_some() {
             self.samplers.sample(engine.clone(), self.node(&record.plan).await?, self.parts.clock);
         }
-        Ok(NodeMeasured { usage, host: self.parts.runtime.host(&self.volumes.root_path(node)).await?, rates })
+        Ok(NodeMeasured {
+            usage,
+            host: self.parts.runtime.host(&self.volumes.root_path(node)).await?,
+            rates,
+        })
     }
 
     /// A node of this host whose server runs.
@@ -161,13 +236,20 @@ impl Agent {
         self.known(&plan.id)?;
         match self.runs(&plan.id).await? {
             true => self.node(plan).await,
-            false => Err(Error::unavailable(ErrorCode::NodeNotRunning, format!("{} is not running", plan.name))),
+            false => Err(Error::unavailable(
+                ErrorCode::NodeNotRunning,
+                format!("{} is not running", plan.name),
+            )),
         }
     }
 
     pub(crate) async fn node_logs(&self, verb: NodeLogs, _: &Act) -> Result<Vec<String>> {
         self.known(&verb.node)?;
-        let lines = self.parts.runtime.logs(&served(&verb.node), verb.lines.min(MOST_LINES) as usize).await?;
+        let lines = self
+            .parts
+            .runtime
+            .logs(&served(&verb.node), verb.lines.min(MOST_LINES) as usize)
+            .await?;
         Ok(lines.iter().map(|l| clean(l)).collect())
     }
 

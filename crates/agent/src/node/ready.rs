@@ -1,11 +1,14 @@
-//! Waits until an engine is ready. The wait ends if the process ends, or if there is no sign of progress for a long
-//! time. Recovery of a large database may take hours; [`Counters`] show whether it gets anywhere.
+//! Waits until an engine is ready. The wait ends if the process ends, or if there is no sign of
+//! progress for a long time. Recovery of a large database may take hours; [`Counters`] show whether
+//! it gets anywhere.
 
 use crate::{
     agent::Agent,
     host::files::blocking,
     host::tree::tree_bytes,
-    node::{counters::Counters, heartbeat::going_on, locks::cancelled, membership, registry::served},
+    node::{
+        counters::Counters, heartbeat::going_on, locks::cancelled, membership, registry::served,
+    },
     text::clean,
 };
 use mainstay_drivers::{
@@ -74,15 +77,24 @@ pub(crate) fn follows(seen: &Observed) -> bool {
 
 impl Agent {
     /// Returns the state of the instance when `good` is true for it.
-    pub(crate) async fn wait_until(&self, awaited: &Awaited<'_>, good: impl Fn(&Observed) -> bool) -> Result<Observed> {
+    pub(crate) async fn wait_until(
+        &self,
+        awaited: &Awaited<'_>,
+        good: impl Fn(&Observed) -> bool,
+    ) -> Result<Observed> {
         let doing = format!("waiting until {} is ready", awaited.node.plan.name);
         going_on(awaited.progress, &doing, self.until(awaited, good)).await
     }
 
-    async fn until(&self, awaited: &Awaited<'_>, good: impl Fn(&Observed) -> bool) -> Result<Observed> {
+    async fn until(
+        &self,
+        awaited: &Awaited<'_>,
+        good: impl Fn(&Observed) -> bool,
+    ) -> Result<Observed> {
         let engine = self.engine(&awaited.node.plan.engine)?;
-        let members =
-            engine.abilities().multi_primary.filter(|_| awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served);
+        let members = engine.abilities().multi_primary.filter(|_| {
+            awaited.node.plan.peers.is_some() && awaited.node.exposure == Exposure::Served
+        });
         let stall = self.parts.stall.max(awaited.ready_within);
         let begun = Instant::now();
         let mut highest = Counters::default();
@@ -112,7 +124,8 @@ impl Agent {
                 members.admit(awaited.node).await?;
             }
             sleep(pause).await;
-            pause = (pause * 3 / 2).min((begun.elapsed() / 20).clamp(2 * FIRST_PAUSE, LONGEST_PAUSE));
+            pause =
+                (pause * 3 / 2).min((begun.elapsed() / 20).clamp(2 * FIRST_PAUSE, LONGEST_PAUSE));
         }
     }
 
@@ -121,7 +134,10 @@ impl Agent {
         let now = (self.parts.clock)();
         let mut seen = match timeout(LOOK, membership::probe(engine, node, now)).await {
             Ok(seen) => seen,
-            Err(_) => Observed::unknown(now, format!("{} did not answer within {} s", node.plan.name, LOOK.as_secs())),
+            Err(_) => Observed::unknown(
+                now,
+                format!("{} did not answer within {} s", node.plan.name, LOOK.as_secs()),
+            ),
         };
         seen.detail = seen.detail.as_deref().map(clean);
         seen
@@ -133,15 +149,22 @@ impl Agent {
         match instance.state {
             InstanceState::Running if awaited.is_trial && instance.restarted > 0 => {
                 let said = self.last_words(&awaited.instance).await;
-                Err(Error::failed(START_FAILED, format!("{name} stopped while it was starting{said}")))
+                Err(Error::failed(
+                    START_FAILED,
+                    format!("{name} stopped while it was starting{said}"),
+                ))
             }
             InstanceState::Running => Ok(()),
-            InstanceState::Stopped => {
-                Err(Error::conflict(ErrorCode::StoppedMeanwhile, format!("{name} was stopped by another operation while it was starting")))
-            }
+            InstanceState::Stopped => Err(Error::conflict(
+                ErrorCode::StoppedMeanwhile,
+                format!("{name} was stopped by another operation while it was starting"),
+            )),
             InstanceState::Crashed { detail } => {
                 let said = self.last_words(&awaited.instance).await;
-                Err(Error::failed(START_FAILED, format!("{name} stopped while it was starting ({}){said}", clean(&detail))))
+                Err(Error::failed(
+                    START_FAILED,
+                    format!("{name} stopped while it was starting ({}){said}", clean(&detail)),
+                ))
             }
         }
     }
@@ -156,10 +179,18 @@ impl Agent {
         let started = self.parts.runtime.inspect(&awaited.instance).await?.pid;
         match self.parts.endpoint.stranger_at(address, started).await? {
             None => Ok(()),
-            Some((pid, _)) if self.parts.runtime.inspect(&awaited.instance.companion()).await?.pid == Some(pid) => Ok(()),
+            Some((pid, _))
+                if self.parts.runtime.inspect(&awaited.instance.companion()).await?.pid
+                    == Some(pid) =>
+            {
+                Ok(())
+            }
             Some((pid, name)) => {
                 let name = clean(&name);
-                let sentence = format!("{} cannot use its address {address}: process {pid} ({name}) has it; stop that process", plan.name);
+                let sentence = format!(
+                    "{} cannot use its address {address}: process {pid} ({name}) has it; stop that process",
+                    plan.name
+                );
                 Err(Error::conflict(ErrorCode::AddressInUse, sentence))
             }
         }
@@ -171,7 +202,9 @@ impl Agent {
         let cluster = &awaited.node.plan.cluster_name;
         let said = self.last_words(&awaited.instance).await;
         let sentence = match awaited.node.exposure {
-            Exposure::Served => format!("{name} is running, but makes no progress and is not ready: {why}"),
+            Exposure::Served => {
+                format!("{name} is running, but makes no progress and is not ready: {why}")
+            }
             Exposure::Isolated => format!(
                 "the temporary instance for {cluster} did not become ready: {why}; the cluster is not affected, so check the load of the \
                  host and try again"
@@ -184,12 +217,23 @@ impl Agent {
     /// The last lines of an instance's log, for an error message.
     pub(crate) async fn last_words(&self, instance: &InstanceId) -> String {
         let lines = self.parts.runtime.logs(instance, LOG_LINES).await.unwrap_or_default();
-        let lines: Vec<_> = lines.iter().map(|l| clean(l)).filter(|l| !l.trim().is_empty()).collect();
-        if lines.is_empty() { "; its log is empty".into() } else { format!("; the end of its log: {}", lines.join(" | ")) }
+        let lines: Vec<_> =
+            lines.iter().map(|l| clean(l)).filter(|l| !l.trim().is_empty()).collect();
+        if lines.is_empty() {
+            "; its log is empty".into()
+        } else {
+            format!("; the end of its log: {}", lines.join(" | "))
+        }
     }
 
-    /// The size of the data is measured only if `is_thorough`, as that reads all of its directories.
-    async fn counters(&self, awaited: &Awaited<'_>, seen: &Observed, is_thorough: bool) -> Counters {
+    /// The size of the data is measured only if `is_thorough`, as that reads all of its
+    /// directories.
+    async fn counters(
+        &self,
+        awaited: &Awaited<'_>,
+        seen: &Observed,
+        is_thorough: bool,
+    ) -> Counters {
         let position = seen.position.as_ref().map(|position| position.bytes);
         // Clients and attempts to connect keep a ready server busy, and bring it no further.
         if is_ready(seen) && seen.link_up == Some(false) {
@@ -197,10 +241,13 @@ impl Agent {
         }
         let log_bytes = tokio::fs::metadata(awaited.log_file).await.map_or(0, |m| m.len());
         let usage = self.parts.runtime.usage(&awaited.instance).await.unwrap_or_default();
-        let disk_bytes =
-            usage.disk_read_bytes.zip(usage.disk_written_bytes).map(|(read, written)| read + written.saturating_sub(log_bytes));
+        let disk_bytes = usage
+            .disk_read_bytes
+            .zip(usage.disk_written_bytes)
+            .map(|(read, written)| read + written.saturating_sub(log_bytes));
         let data = awaited.node.paths.data.clone();
-        let data_bytes = if is_thorough { blocking(move || Ok(tree_bytes(&data))).await.ok() } else { None };
+        let data_bytes =
+            if is_thorough { blocking(move || Ok(tree_bytes(&data))).await.ok() } else { None };
         let is_alone = !self.may_wait_for_others(awaited.node, seen);
         Counters {
             position,
@@ -215,7 +262,11 @@ impl Agent {
 
     fn may_wait_for_others(&self, node: &Node, seen: &Observed) -> bool {
         let has_peers = node.plan.peers.as_ref().is_some_and(|peers| !peers.is_empty());
-        let was_replica = self.registry.get(&node.plan.id).is_ok_and(|record| record.role == Some(NodeRole::Replica));
-        node.exposure == Exposure::Served && (has_peers || was_replica || seen.role == Some(NodeRole::Replica))
+        let was_replica = self
+            .registry
+            .get(&node.plan.id)
+            .is_ok_and(|record| record.role == Some(NodeRole::Replica));
+        node.exposure == Exposure::Served
+            && (has_peers || was_replica || seen.role == Some(NodeRole::Replica))
     }
 }

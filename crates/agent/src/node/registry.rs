@@ -1,8 +1,8 @@
-//! The agent's records of its nodes, one file for each. A record is written to disk before the agent acts on it. So
-//! after a crash, the disk knows at least everything that was done.
+//! The agent's records of its nodes, one file for each. A record is written to disk before the
+//! agent acts on it. So after a crash, the disk knows at least everything that was done.
 //!
-//! Records contain the plan with encrypted passwords. They are in a directory that only the agent can read, not in the
-//! node's directory, which belongs to the engine's user.
+//! Records contain the plan with encrypted passwords. They are in a directory that only the agent
+//! can read, not in the node's directory, which belongs to the engine's user.
 
 use crate::host::files::{blocking, own_dir, read_json, remove_file, write_json};
 use mainstay_drivers::{engine::NodePlan, runtime::InstanceId};
@@ -38,8 +38,8 @@ pub(crate) struct Record {
     pub plan: NodePlan,
     /// The highest generation that has changed this node; lower ones are refused.
     pub generation: i64,
-    /// Whether `data` contains a complete database. After that, an empty directory is an error and is never initialized
-    /// again.
+    /// Whether `data` contains a complete database. After that, an empty directory is an error and
+    /// is never initialized again.
     pub initialised: bool,
     pub wanted: Wanted,
     /// The role after the last change.
@@ -62,10 +62,12 @@ pub(crate) struct Record {
     /// It outlasts a stop, so that no restart gives the better copy up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_back: Option<HeldBack>,
-    /// What came of a rewind since `data` was last moved aside. A repeated call gets the same reply.
+    /// What came of a rewind since `data` was last moved aside. A repeated call gets the same
+    /// reply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<Rebuild>,
-    /// The holds of directories that were moved aside, for an operation that fails and puts them back.
+    /// The holds of directories that were moved aside, for an operation that fails and puts them
+    /// back.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub held_asides: BTreeMap<String, HeldBack>,
     /// How the node was stopped. It is forgotten when the node starts or gets other data.
@@ -95,7 +97,8 @@ pub(crate) struct HeldBack {
 impl Record {
     /// Whether `data` is complete and was made from that directory, which therefore is not.
     pub fn is_rewound_from(&self, aside: &str) -> bool {
-        self.fenced_asides.contains(aside) && self.rebuild.as_ref().is_some_and(|rebuild| rebuild.method != RebuildMethod::Copy)
+        self.fenced_asides.contains(aside)
+            && self.rebuild.as_ref().is_some_and(|rebuild| rebuild.method != RebuildMethod::Copy)
     }
 
     /// Call this before `data` is moved aside: its state moves with it. Can be repeated.
@@ -130,7 +133,11 @@ impl Registry {
         let mut known = Known::default();
         for file in std::fs::read_dir(&dir)?.flatten() {
             let name = file.file_name();
-            let Some(id) = name.to_str().and_then(|n| n.strip_suffix(".json")).and_then(NodeId::parse) else { continue };
+            let Some(id) =
+                name.to_str().and_then(|n| n.strip_suffix(".json")).and_then(NodeId::parse)
+            else {
+                continue;
+            };
             match read(&file.path(), &id, &*sealer) {
                 Ok(Some(record)) => drop(known.records.insert(id, record)),
                 Ok(None) => {}
@@ -164,7 +171,13 @@ impl Registry {
     }
 
     pub fn ids_of(&self, cluster: &ClusterId) -> Vec<NodeId> {
-        self.known.lock().records.values().filter(|record| record.plan.cluster == *cluster).map(|record| record.plan.id.clone()).collect()
+        self.known
+            .lock()
+            .records
+            .values()
+            .filter(|record| record.plan.cluster == *cluster)
+            .map(|record| record.plan.id.clone())
+            .collect()
     }
 
     /// Saves the record durably.
@@ -201,15 +214,18 @@ const ACCOUNTS: &str = "accounts";
 fn sealed(record: &Record, sealer: &dyn Seal) -> Result<Value> {
     let mut value = serde_json::to_value(record).map_err(Error::internal)?;
     let accounts = &mut value["plan"][ACCOUNTS];
-    *accounts = sealer.seal(record.plan.id.as_str(), ACCOUNTS, accounts.to_string().as_bytes())?.into();
+    *accounts =
+        sealer.seal(record.plan.id.as_str(), ACCOUNTS, accounts.to_string().as_bytes())?.into();
     Ok(value)
 }
 
-/// Earlier versions did not encrypt the passwords. Such a file is replaced at once, as it may not be written again for
-/// a long time.
+/// Earlier versions did not encrypt the passwords. Such a file is replaced at once, as it may not
+/// be written again for a long time.
 fn read(file: &Path, id: &NodeId, sealer: &dyn Seal) -> Result<Option<Record>> {
     let Some(mut value) = read_json::<Value>(file)? else { return Ok(None) };
-    let damaged = |e| Error::integrity(format!("{} is damaged and cannot be read", file.display())).with_inside(e);
+    let damaged = |e| {
+        Error::integrity(format!("{} is damaged and cannot be read", file.display())).with_inside(e)
+    };
     let accounts = value.get_mut("plan").and_then(|plan| plan.get_mut(ACCOUNTS));
     let was_sealed = match accounts {
         Some(Value::String(text)) => {

@@ -12,7 +12,9 @@ impl Agent {
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let Some(upkeep) = self.engine(&verb.plan.engine)?.abilities().upkeep else { return Ok(0) };
         let node = self.node(&verb.plan).await?;
-        let rebuilt = going_on(&act.progress, "rebuilding indexes", upkeep.reindex(&node, &act.progress)).await;
+        let rebuilt =
+            going_on(&act.progress, "rebuilding indexes", upkeep.reindex(&node, &act.progress))
+                .await;
         self.findings.forget(&verb.plan.id);
         rebuilt
     }

@@ -6,7 +6,8 @@ use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(30);
-/// A server that is short of memory can keep the kernel from answering, which must not delay the probe.
+/// A server that is short of memory can keep the kernel from answering, which must not delay the
+/// probe.
 const TIMEOUT: Duration = Duration::from_millis(250);
 const MOST_FILES: usize = 3;
 
@@ -24,10 +25,11 @@ impl ReplacedFiles {
             None => vec![],
         };
         let instance = served(&node.plan.id);
-        let files = match tokio::time::timeout(TIMEOUT, node.runtime.replaced_files(&instance)).await {
-            Ok(Ok(files)) => files.iter().take(MOST_FILES).map(|file| clean(file)).collect(),
-            _ => before,
-        };
+        let files =
+            match tokio::time::timeout(TIMEOUT, node.runtime.replaced_files(&instance)).await {
+                Ok(Ok(files)) => files.iter().take(MOST_FILES).map(|file| clean(file)).collect(),
+                _ => before,
+            };
         *self.0.lock() = Some((Instant::now(), files.clone()));
         files
     }

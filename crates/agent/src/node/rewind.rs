@@ -1,7 +1,8 @@
 //! Makes a replica from the data of a former primary, which was moved aside before.
 //!
-//! The files are changed in a directory of their own, which becomes `data` only when it is complete. The old directory is recorded as
-//! incomplete and fenced before the first change, so nothing starts it, and an interrupted rewind is followed by a full copy.
+//! The files are changed in a directory of their own, which becomes `data` only when it is
+//! complete. The old directory is recorded as incomplete and fenced before the first change, so
+//! nothing starts it, and an interrupted rewind is followed by a full copy.
 
 use crate::{
     agent::{Act, Agent},
@@ -33,7 +34,9 @@ impl Agent {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.node(&verb.plan).await?;
         let allowing = self.rewinder(&verb.plan)?.allow(&node, verb.is_allowed);
-        cancellable(&act.progress, "preparing the primary for a rewind", allowing).await.map(|()| Done {})
+        cancellable(&act.progress, "preparing the primary for a rewind", allowing)
+            .await
+            .map(|()| Done {})
     }
 
     pub(crate) async fn rewind_node(&self, verb: RewindNode, act: &Act) -> Result<Rebuild> {
@@ -44,12 +47,20 @@ impl Agent {
             return Ok(rebuild);
         }
         let node = self.prepared(&verb.plan).await?;
-        let rewound = cancellable(&act.progress, "rewinding the old data", self.rewind_files(&verb, node, &act.progress)).await;
+        let rewound = cancellable(
+            &act.progress,
+            "rewinding the old data",
+            self.rewind_files(&verb, node, &act.progress),
+        )
+        .await;
         let root = self.volumes.own_root(&verb.plan)?;
         let kept_in = (root.stands(aside.as_str())? == Stands::Filled).then(|| verb.aside.clone());
         let rebuild = match rewound {
             Ok(method) => {
-                blocking(move || root.remove_empty(DATA).and_then(|()| root.rename(work.as_str(), DATA))).await?;
+                blocking(move || {
+                    root.remove_empty(DATA).and_then(|()| root.rename(work.as_str(), DATA))
+                })
+                .await?;
                 Rebuild { method, reason: None, kept_in }
             }
             Err(e) if e.is_transient() || act.progress.is_cancelled() => return Err(e),
@@ -61,16 +72,27 @@ impl Agent {
         self.note_rebuild(&verb.plan, rebuild).await
     }
 
-    async fn rewind_files(&self, verb: &RewindNode, mut old: Node, progress: &Progress) -> Result<RebuildMethod> {
+    async fn rewind_files(
+        &self,
+        verb: &RewindNode,
+        mut old: Node,
+        progress: &Progress,
+    ) -> Result<RebuildMethod> {
         let record = self.registry.get(&verb.plan.id)?;
         if record.initialised || record.asides.get(&verb.aside) != Some(&true) {
-            return Err(Error::conflict(ErrorCode::NotInitialised, "its old data is missing, or an earlier rewind was interrupted"));
+            return Err(Error::conflict(
+                ErrorCode::NotInitialised,
+                "its old data is missing, or an earlier rewind was interrupted",
+            ));
         }
         old.paths.data = old.paths.root.join(&verb.aside);
         let data = old.paths.data.clone();
         blocking(move || Ok(drop_cache(&data)?)).await?;
         // What a crash can have lost depends on the settings of that time.
-        let crashed = Node { plan: old.plan.tuned(&record.runs_with.unwrap_or_else(|| old.plan.tuning())), ..old.clone() };
+        let crashed = Node {
+            plan: old.plan.tuned(&record.runs_with.unwrap_or_else(|| old.plan.tuning())),
+            ..old.clone()
+        };
         let plan = self.rewinder(&verb.plan)?.examine(&crashed, &verb.upstream, progress).await?;
         let give_up = |record: &mut Record| {
             record.asides.insert(verb.aside.clone(), false);
@@ -83,7 +105,11 @@ impl Agent {
     pub(crate) async fn start_rewound(&self, verb: StartRewound, act: &Act) -> Result<Rebuild> {
         let aside = Label::parse(&verb.aside)?;
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        let rebuild = self.registry.get(&verb.plan.id)?.rebuild.ok_or_else(|| Error::internal("the node was not rewound"))?;
+        let rebuild = self
+            .registry
+            .get(&verb.plan.id)?
+            .rebuild
+            .ok_or_else(|| Error::internal("the node was not rewound"))?;
         if rebuild.method == RebuildMethod::Copy {
             return Ok(rebuild);
         }
@@ -92,7 +118,8 @@ impl Agent {
             Err(e) if e.code == ErrorCode::NoLease || act.progress.is_cancelled() => return Err(e),
             Err(e) => e,
         };
-        // A node may hang because the primary is lost. The copy would then delete the last whole data, which has no place aside.
+        // A node may hang because the primary is lost. The copy would then delete the last whole
+        // data, which has no place aside.
         if failure.code == ErrorCode::EngineHangs && rebuild.kept_in.is_some() {
             return Err(failure);
         }
@@ -102,7 +129,11 @@ impl Agent {
             blocking(move || root.rename(DATA, aside.as_str())).await?;
         }
         // Data that was not rewound may have writes that its log did not show.
-        let kept_in = if rebuild.method == RebuildMethod::Follow { Some(verb.aside) } else { rebuild.kept_in };
+        let kept_in = if rebuild.method == RebuildMethod::Follow {
+            Some(verb.aside)
+        } else {
+            rebuild.kept_in
+        };
         self.note_rebuild(&verb.plan, Rebuild::copy(&failure.message, kept_in)).await
     }
 
@@ -125,7 +156,12 @@ impl Agent {
 
     fn rewinder(&self, plan: &NodePlan) -> Result<&dyn Rewind> {
         let engine = self.engine(&plan.engine)?;
-        let unable = || Error::conflict(ErrorCode::NoHandOver, format!("{} does not support a rewind", engine.info().title));
+        let unable = || {
+            Error::conflict(
+                ErrorCode::NoHandOver,
+                format!("{} does not support a rewind", engine.info().title),
+            )
+        };
         engine.abilities().rewind.ok_or_else(unable)
     }
 }

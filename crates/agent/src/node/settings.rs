@@ -1,5 +1,6 @@
-//! Starts a node even if the engine refuses its new settings: then it gets those of its last successful start. The
-//! refused settings and the engine's error are kept until the settings are changed.
+//! Starts a node even if the engine refuses its new settings: then it gets those of its last
+//! successful start. The refused settings and the engine's error are kept until the settings are
+//! changed.
 
 use crate::{
     agent::{Act, Agent},
@@ -19,13 +20,27 @@ use mainstay_model::{
 };
 
 impl Agent {
-    pub(crate) async fn limit_node(&self, verb: mainstay_rpc::verbs::LimitNode, _: &Act) -> Result<mainstay_rpc::verbs::Done> {
+    pub(crate) async fn limit_node(
+        &self,
+        verb: mainstay_rpc::verbs::LimitNode,
+        _: &Act,
+    ) -> Result<mainstay_rpc::verbs::Done> {
         self.registry.get(&verb.node)?;
-        self.parts.runtime.limit(&crate::node::registry::served(&verb.node), verb.limits).await.map(|()| mainstay_rpc::verbs::Done {})
+        self.parts
+            .runtime
+            .limit(&crate::node::registry::served(&verb.node), verb.limits)
+            .await
+            .map(|()| mainstay_rpc::verbs::Done {})
     }
 
     /// Starts the node and waits until it is ready. Returns how it was started.
-    pub(crate) async fn come_up(&self, engine: &dyn Engine, node: &Node, act: &Act, start: Start) -> Result<Service> {
+    pub(crate) async fn come_up(
+        &self,
+        engine: &dyn Engine,
+        node: &Node,
+        act: &Act,
+        start: Start,
+    ) -> Result<Service> {
         let record = self.registry.get(&node.plan.id)?;
         if self.runs(&node.plan.id).await? {
             return self.launch(engine, node, act, start, false).await;
@@ -35,7 +50,9 @@ impl Agent {
         let before = record.runs_with.filter(|before| *before != wanted);
         let failed = match self.launch(engine, node, act, start, before.is_some()).await {
             Ok(service) => {
-                self.registry.change(&node.plan.id, |r| (r.runs_with, r.refused) = (Some(wanted), None)).await?;
+                self.registry
+                    .change(&node.plan.id, |r| (r.runs_with, r.refused) = (Some(wanted), None))
+                    .await?;
                 return Ok(service);
             }
             Err(e) if e.code == START_FAILED => e,
@@ -46,24 +63,39 @@ impl Agent {
         self.parts.runtime.stop(&served(&node.plan.id), StopMode::Kill).await?;
         let as_before = Node { plan: node.plan.tuned(&before), ..node.clone() };
         // If this fails too, the settings were not the cause, and the first error counts.
-        let Ok(service) = self.launch(engine, &as_before, act, start, false).await else { return Err(failed) };
+        let Ok(service) = self.launch(engine, &as_before, act, start, false).await else {
+            return Err(failed);
+        };
         let refused = RefusedTuning { refused: wanted, runs_with: before, why: failed.message };
         self.registry.change(&node.plan.id, |r| r.refused = Some(refused)).await?;
         Ok(service)
     }
 
-    async fn launch(&self, engine: &dyn Engine, node: &Node, act: &Act, start: Start, is_trial: bool) -> Result<Service> {
+    async fn launch(
+        &self,
+        engine: &dyn Engine,
+        node: &Node,
+        act: &Act,
+        start: Start,
+        is_trial: bool,
+    ) -> Result<Service> {
         let server = engine.server()?;
         let startable = server.startable(node).await?;
-        let alone = if start == Start::First { self.multi_primary(node)?.bootstrap() } else { None };
-        let service = alone.map_or_else(|| server.service(&startable), |alone| alone.first_service(&startable));
+        let alone =
+            if start == Start::First { self.multi_primary(node)?.bootstrap() } else { None };
+        let service = alone
+            .map_or_else(|| server.service(&startable), |alone| alone.first_service(&startable));
         self.ensure_instance(node, &served(&node.plan.id), &service).await?;
-        self.wait_until(&Awaited { is_trial, ..Awaited::served(node, &service, &act.progress) }, is_ready).await?;
+        self.wait_until(
+            &Awaited { is_trial, ..Awaited::served(node, &service, &act.progress) },
+            is_ready,
+        )
+        .await?;
         Ok(service)
     }
 
-    /// Applies what does not need a restart. Other settings are not written to the configuration yet, so that a crashed
-    /// server starts as before.
+    /// Applies what does not need a restart. Other settings are not written to the configuration
+    /// yet, so that a crashed server starts as before.
     pub(crate) async fn configure(&self, engine: &dyn Engine, node: &Node) -> Result<Configured> {
         // With all settings, so that the server itself can refuse some.
         let configured = engine.configure(node).await?;
@@ -73,7 +105,9 @@ impl Agent {
             now = untried(engine, node, &before);
             engine.configure(&Node { plan: node.plan.tuned(&now), ..node.clone() }).await?;
         }
-        self.registry.change(&node.plan.id, |r| (r.runs_with, r.refused) = (Some(now), None)).await?;
+        self.registry
+            .change(&node.plan.id, |r| (r.runs_with, r.refused) = (Some(now), None))
+            .await?;
         Ok(configured)
     }
 }

@@ -18,8 +18,8 @@ use mainstay_model::{
     shard::HashSlots,
 };
 use mainstay_rpc::verbs::{
-    CheckConversion, ClaimSlots, CloseSlots, Done, EndMove, FindLargeKeys, ForgetNodes, IncomingSlots, MeetNodes, MoveSlots,
-    PrepareConversion, TakeOverShard,
+    CheckConversion, ClaimSlots, CloseSlots, Done, EndMove, FindLargeKeys, ForgetNodes,
+    IncomingSlots, MeetNodes, MoveSlots, PrepareConversion, TakeOverShard,
 };
 
 impl Agent {
@@ -28,32 +28,59 @@ impl Agent {
     }
 
     /// A node that has taken over since it joined stays the primary.
-    pub(crate) async fn join_shard(&self, node: &Node, primary: &Upstream, act: &Act) -> Result<Done> {
+    pub(crate) async fn join_shard(
+        &self,
+        node: &Node,
+        primary: &Upstream,
+        act: &Act,
+    ) -> Result<Done> {
         self.run(node, act, is_ready).await?;
         self.sharding(&node.plan)?.follow(node, primary).await?;
-        let has_slots = |seen: &Observed| seen.role == Some(NodeRole::Primary) && seen.shard.as_ref().is_some_and(|s| !s.slots.is_empty());
+        let has_slots = |seen: &Observed| {
+            seen.role == Some(NodeRole::Primary)
+                && seen.shard.as_ref().is_some_and(|s| !s.slots.is_empty())
+        };
         self.run(node, act, |seen| is_in_step(seen) || has_slots(seen)).await.map(|_| Done {})
     }
 
     pub(crate) async fn check_conversion(&self, verb: CheckConversion, _: &Act) -> Result<Done> {
-        self.sharding(&verb.plan)?.check_conversion(&self.running_node(&verb.plan).await?).await.map(|()| Done {})
+        self.sharding(&verb.plan)?
+            .check_conversion(&self.running_node(&verb.plan).await?)
+            .await
+            .map(|()| Done {})
     }
 
-    pub(crate) async fn prepare_conversion(&self, verb: PrepareConversion, act: &Act) -> Result<Done> {
+    pub(crate) async fn prepare_conversion(
+        &self,
+        verb: PrepareConversion,
+        act: &Act,
+    ) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.running_node(&verb.plan).await?;
         self.ability(&verb.plan, "accounts", |can| can.accounts)?.refuse_clients(&node).await?;
-        going_on(&act.progress, "preparing the data", self.sharding(&verb.plan)?.prepare_conversion(&node)).await.map(|()| Done {})
+        going_on(
+            &act.progress,
+            "preparing the data",
+            self.sharding(&verb.plan)?.prepare_conversion(&node),
+        )
+        .await
+        .map(|()| Done {})
     }
 
     pub(crate) async fn claim_slots(&self, verb: ClaimSlots, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        self.sharding(&verb.plan)?.claim(&self.running_node(&verb.plan).await?, &verb.slots).await.map(|()| Done {})
+        self.sharding(&verb.plan)?
+            .claim(&self.running_node(&verb.plan).await?, &verb.slots)
+            .await
+            .map(|()| Done {})
     }
 
     pub(crate) async fn meet_nodes(&self, verb: MeetNodes, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        self.sharding(&verb.plan)?.meet(&self.running_node(&verb.plan).await?).await.map(|()| Done {})
+        self.sharding(&verb.plan)?
+            .meet(&self.running_node(&verb.plan).await?)
+            .await
+            .map(|()| Done {})
     }
 
     /// Needs no generation, as a node's address is not used again while it is remembered.
@@ -67,7 +94,13 @@ impl Agent {
     pub(crate) async fn take_over_shard(&self, verb: TakeOverShard, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.running_node(&verb.plan).await?;
-        going_on(&act.progress, "promoting the node", self.sharding(&verb.plan)?.take_over(&node, verb.force)).await.map(|()| Done {})
+        going_on(
+            &act.progress,
+            "promoting the node",
+            self.sharding(&verb.plan)?.take_over(&node, verb.force),
+        )
+        .await
+        .map(|()| Done {})
     }
 
     pub(crate) async fn incoming_slots(&self, verb: IncomingSlots, _: &Act) -> Result<HashSlots> {
@@ -77,19 +110,30 @@ impl Agent {
     pub(crate) async fn move_slots(&self, verb: MoveSlots, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.running_node(&verb.plan).await?;
-        self.sharding(&verb.plan)?.move_slots(&node, &verb.target, &verb.slots, &act.progress).await.map(|()| Done {})
+        self.sharding(&verb.plan)?
+            .move_slots(&node, &verb.target, &verb.slots, &act.progress)
+            .await
+            .map(|()| Done {})
     }
 
     pub(crate) async fn end_move(&self, verb: EndMove, _: &Act) -> Result<Done> {
-        self.sharding(&verb.plan)?.end_move(&self.running_node(&verb.plan).await?).await.map(|()| Done {})
+        self.sharding(&verb.plan)?
+            .end_move(&self.running_node(&verb.plan).await?)
+            .await
+            .map(|()| Done {})
     }
 
     pub(crate) async fn find_large_keys(&self, verb: FindLargeKeys, _: &Act) -> Result<LargeKeys> {
-        self.sharding(&verb.plan)?.large_keys(&self.running_node(&verb.plan).await?, &verb.slots).await
+        self.sharding(&verb.plan)?
+            .large_keys(&self.running_node(&verb.plan).await?, &verb.slots)
+            .await
     }
 
     pub(crate) async fn close_slots(&self, verb: CloseSlots, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        self.sharding(&verb.plan)?.close_slots(&self.running_node(&verb.plan).await?).await.map(|()| Done {})
+        self.sharding(&verb.plan)?
+            .close_slots(&self.running_node(&verb.plan).await?)
+            .await
+            .map(|()| Done {})
     }
 }

@@ -1,5 +1,5 @@
-//! Tells a node that responds slowly from one that hangs. A probe that runs out of time goes on in the background, and its late
-//! answer counts for the next ones.
+//! Tells a node that responds slowly from one that hangs. A probe that runs out of time goes on in
+//! the background, and its late answer counts for the next ones.
 
 use mainstay_drivers::engine::PROBE_TIMEOUT;
 use mainstay_model::{
@@ -27,7 +27,9 @@ struct Answered {
 
 impl Answered {
     fn late_by(self) -> Option<Duration> {
-        self.late.filter(|(at, took)| at.elapsed() < LATE_COUNTS_FOR + 2 * *took).map(|(_, took)| took)
+        self.late
+            .filter(|(at, took)| at.elapsed() < LATE_COUNTS_FOR + 2 * *took)
+            .map(|(_, took)| took)
     }
 }
 
@@ -45,7 +47,8 @@ impl Answers {
         self.change(node, |answered| answered.last >= Some(since) || answered.late_by().is_some())
     }
 
-    /// The result of `probe` if it comes within `limit`. Otherwise how long the node takes to answer, if that is known.
+    /// The result of `probe` if it comes within `limit`. Otherwise how long the node takes to
+    /// answer, if that is known.
     pub async fn within_time(
         &self,
         node: &NodeId,
@@ -55,16 +58,21 @@ impl Answers {
         let began = Instant::now();
         let mut probe = Box::pin(probe);
         if let Ok(seen) = timeout(limit, &mut probe).await {
-            self.change(node, |answered| answered.last = (seen.state == EngineState::Ready).then(Instant::now));
+            self.change(node, |answered| {
+                answered.last = (seen.state == EngineState::Ready).then(Instant::now)
+            });
             return Ok(seen);
         }
         if !self.change(node, |answered| std::mem::replace(&mut answered.is_awaited, true)) {
             let answers = self.clone();
             let node = node.clone();
             tokio::spawn(async move {
-                let is_ready = timeout(PROBE_TIMEOUT, probe).await.is_ok_and(|seen| seen.state == EngineState::Ready);
+                let is_ready = timeout(PROBE_TIMEOUT, probe)
+                    .await
+                    .is_ok_and(|seen| seen.state == EngineState::Ready);
                 let late = is_ready.then(|| (Instant::now(), began.elapsed()));
-                answers.change(&node, |answered| (answered.late, answered.is_awaited) = (late, false));
+                answers
+                    .change(&node, |answered| (answered.late, answered.is_awaited) = (late, false));
             });
         }
         Err(self.change(node, |answered| answered.late_by()))
@@ -89,11 +97,20 @@ mod tests {
         let limit = Duration::from_millis(50);
         assert_eq!(answers.within_time(&node, limit, answer_after(400)).await, Err(None));
         assert!(!answers.is_alive(&node, Instant::now()));
-        mainstay_testkit::eventually("the late answer comes", async || answers.is_alive(&node, Instant::now())).await;
+        mainstay_testkit::eventually("the late answer comes", async || {
+            answers.is_alive(&node, Instant::now())
+        })
+        .await;
         let took = answers.within_time(&node, limit, std::future::pending()).await.unwrap_err();
         assert!(took >= Some(Duration::from_millis(400)), "{took:?}");
 
-        answers.change(&node, |answered| answered.late = Some((Instant::now() - 2 * LATE_COUNTS_FOR, Duration::from_secs(4))));
-        assert_eq!(answers.within_time(&node, limit, std::future::pending()).await, Err(None), "it hangs");
+        answers.change(&node, |answered| {
+            answered.late = Some((Instant::now() - 2 * LATE_COUNTS_FOR, Duration::from_secs(4)))
+        });
+        assert_eq!(
+            answers.within_time(&node, limit, std::future::pending()).await,
+            Err(None),
+            "it hangs"
+        );
     }
 }

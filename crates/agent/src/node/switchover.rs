@@ -1,5 +1,5 @@
-//! The steps of a promotion. The control plane calls them in order. Each leaves the node in a state from which the next
-//! step or the undo can continue.
+//! The steps of a promotion. The control plane calls them in order. Each leaves the node in a state
+//! from which the next step or the undo can continue.
 
 use crate::{
     agent::{Act, Agent},
@@ -12,7 +12,9 @@ use crate::{
 };
 use mainstay_drivers::engine::{Failover, LogTaken, Node, WritesStopped};
 use mainstay_model::{Error, ErrorCode, Result, node::NodeRole};
-use mainstay_rpc::verbs::{Done, Follow, PrepareStop, Promote, ResumeWrites, StopWrites, TakeLog, WaitFor};
+use mainstay_rpc::verbs::{
+    Done, Follow, PrepareStop, Promote, ResumeWrites, StopWrites, TakeLog, WaitFor,
+};
 use std::time::Duration;
 
 impl Agent {
@@ -28,8 +30,9 @@ impl Agent {
         let node = self.complete(&verb.plan).await?;
         let stop = self.failover(&node)?.stop_writes(&node);
         let stopped = going_on(&act.progress, "stopping writes on the old primary", stop).await?;
-        // Some engines keep running and refuse writes only in memory. After a power failure they would take writes next
-        // to the new primary, so such a node is not started without a request.
+        // Some engines keep running and refuse writes only in memory. After a power failure they
+        // would take writes next to the new primary, so such a node is not started without a
+        // request.
         self.registry.change(&verb.plan.id, |r| r.wanted = Wanted::Stopped).await?;
         Ok(stopped)
     }
@@ -46,7 +49,9 @@ impl Agent {
     pub(crate) async fn wait_for(&self, verb: WaitFor, act: &Act) -> Result<Done> {
         refuse_past(&self.registry.get(&verb.plan.id)?, act.generation)?;
         let node = self.node(&verb.plan).await?;
-        self.failover(&node)?.wait_for(&node, &verb.position, Duration::from_millis(verb.timeout_ms)).await?;
+        self.failover(&node)?
+            .wait_for(&node, &verb.position, Duration::from_millis(verb.timeout_ms))
+            .await?;
         Ok(Done {})
     }
 
@@ -65,8 +70,15 @@ impl Agent {
     pub(crate) async fn promote(&self, verb: Promote, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let node = self.complete(&verb.plan).await?;
-        going_on(&act.progress, "promoting the node", self.failover(&node)?.promote(&node, &verb.replicas)).await?;
-        self.registry.change(&verb.plan.id, |r| (r.role, r.history) = (Some(NodeRole::Primary), None)).await?;
+        going_on(
+            &act.progress,
+            "promoting the node",
+            self.failover(&node)?.promote(&node, &verb.replicas),
+        )
+        .await?;
+        self.registry
+            .change(&verb.plan.id, |r| (r.role, r.history) = (Some(NodeRole::Primary), None))
+            .await?;
         Ok(Done {})
     }
 
@@ -80,9 +92,11 @@ impl Agent {
 
     pub(crate) fn failover(&self, node: &Node) -> Result<&dyn Failover> {
         let engine = self.engine(&node.plan.engine)?;
-        engine
-            .abilities()
-            .failover
-            .ok_or_else(|| Error::conflict(ErrorCode::NoHandOver, format!("{} does not support a switchover", engine.info().title)))
+        engine.abilities().failover.ok_or_else(|| {
+            Error::conflict(
+                ErrorCode::NoHandOver,
+                format!("{} does not support a switchover", engine.info().title),
+            )
+        })
     }
 }

@@ -1,4 +1,5 @@
-//! Nodes that no control plane looks after: those of a replaced one, and those that a recovered one does not know.
+//! Nodes that no control plane looks after: those of a replaced one, and those that a recovered one
+//! does not know.
 
 use crate::{
     agent::{Act, Agent},
@@ -12,12 +13,22 @@ use mainstay_rpc::verbs::{CloseNode, Done, HostedNode, ListHostedNodes, OpenNode
 
 impl Agent {
     /// Temporary nodes, such as those of restore tests, are members of no cluster and are left out.
-    pub(crate) async fn list_hosted_nodes(&self, _: ListHostedNodes, _: &Act) -> Result<Vec<HostedNode>> {
+    pub(crate) async fn list_hosted_nodes(
+        &self,
+        _: ListHostedNodes,
+        _: &Act,
+    ) -> Result<Vec<HostedNode>> {
         let hosted = |Record { plan, .. }| {
             self.leads.shared(&plan.cluster)?.members.nodes.get(&plan.id)?;
             let has_own_failover = plan.peers.is_some() || plan.shard.is_some();
             let address = (plan.address, plan.port).into();
-            Some(HostedNode { id: plan.id, cluster: plan.cluster, engine: plan.engine, address, has_own_failover })
+            Some(HostedNode {
+                id: plan.id,
+                cluster: plan.cluster,
+                engine: plan.engine,
+                address,
+                has_own_failover,
+            })
         };
         Ok(self.registry.all().into_iter().filter_map(hosted).collect())
     }
@@ -45,23 +56,41 @@ impl Agent {
 
     async fn start_unmanaged(&self, record: &Record, act: &Act) -> Result<()> {
         let plan = &record.plan;
-        let refuse = |code, why: &str| Err(Error::conflict(code, format!("{} cannot be started: {why}", plan.name)));
+        let refuse = |code, why: &str| {
+            Err(Error::conflict(code, format!("{} cannot be started: {why}", plan.name)))
+        };
         if record.fenced {
-            return refuse(ErrorCode::Fenced, "it is a fenced former primary; open the node that took over from it");
+            return refuse(
+                ErrorCode::Fenced,
+                "it is a fenced former primary; open the node that took over from it",
+            );
         }
         if !record.initialised {
-            return refuse(ErrorCode::NoData, "it has no complete data; open another node of its cluster");
+            return refuse(
+                ErrorCode::NoData,
+                "it has no complete data; open another node of its cluster",
+            );
         }
         if self.claims.is_retired() {
             // Clients that still have this machine's address must not write to the old data.
             self.parts.endpoint.remove(&plan.cluster).await?;
             self.parts.endpoint.set_gates(&plan.id, &[]).await?;
         } else if record.wanted == Wanted::Stopped {
-            return refuse(ErrorCode::ClusterStopped, "Mainstay has stopped it; use `mainstay cluster start`, or restore a backup");
+            return refuse(
+                ErrorCode::ClusterStopped,
+                "Mainstay has stopped it; use `mainstay cluster start`, or restore a backup",
+            );
         } else if !self.leads.may_run(&plan.id) {
-            return refuse(ErrorCode::NoLease, "another node may have become the primary; `mainstay status` shows which one");
+            return refuse(
+                ErrorCode::NoLease,
+                "another node may have become the primary; `mainstay status` shows which one",
+            );
         }
-        let act = Act { generation: record.generation, progress: act.progress.clone(), out: act.out.clone() };
+        let act = Act {
+            generation: record.generation,
+            progress: act.progress.clone(),
+            out: act.out.clone(),
+        };
         self.run(&self.complete(plan).await?, &act, is_ready).await.map(drop)
     }
 
@@ -74,16 +103,27 @@ impl Agent {
     /// A cluster that was created after a recovery may have the name of an unknown one.
     fn find_by_name(&self, name: &str) -> Result<Record> {
         let all = self.registry.all();
-        let describe =
-            |records: &[&Record]| records.iter().map(|r| format!("{} ({})", r.plan.name, r.plan.id)).collect::<Vec<_>>().join(", ");
-        let found: Vec<&Record> = all.iter().filter(|record| record.plan.name == name || record.plan.id.as_str() == name).collect();
+        let describe = |records: &[&Record]| {
+            records
+                .iter()
+                .map(|r| format!("{} ({})", r.plan.name, r.plan.id))
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        let found: Vec<&Record> = all
+            .iter()
+            .filter(|record| record.plan.name == name || record.plan.id.as_str() == name)
+            .collect();
         match found[..] {
             [record] => Ok(record.clone()),
-            [] if all.is_empty() => {
-                Err(Error::not_found("node", name).with_hint("this host has no nodes; run the command on the node's host"))
-            }
-            [] => Err(Error::not_found("node", name).with_hint(format!("this host has {}", describe(&Vec::from_iter(&all))))),
-            _ => Err(Error::conflict(ErrorCode::AmbiguousName, format!("several nodes have this name; use an ID: {}", describe(&found)))),
+            [] if all.is_empty() => Err(Error::not_found("node", name)
+                .with_hint("this host has no nodes; run the command on the node's host")),
+            [] => Err(Error::not_found("node", name)
+                .with_hint(format!("this host has {}", describe(&Vec::from_iter(&all))))),
+            _ => Err(Error::conflict(
+                ErrorCode::AmbiguousName,
+                format!("several nodes have this name; use an ID: {}", describe(&found)),
+            )),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Slow checks of running servers: after each start of a server or of the agent, and now and then. They run in the background,
-//! and probes report their last result.
+//! Slow checks of running servers: after each start of a server or of the agent, and now and then.
+//! They run in the background, and probes report their last result.
 
 use mainstay_drivers::engine::{Engine, Node};
 use mainstay_model::NodeId;
@@ -36,15 +36,25 @@ impl Findings {
     }
 
     /// The last result for the server process `pid`. Starts a check if one is due.
-    pub(crate) async fn changed_collations(&self, engine: &Arc<dyn Engine>, node: &Node, pid: Option<i32>) -> Option<Vec<String>> {
+    pub(crate) async fn changed_collations(
+        &self,
+        engine: &Arc<dyn Engine>,
+        node: &Node,
+        pid: Option<i32>,
+    ) -> Option<Vec<String>> {
         engine.abilities().upkeep?;
         let (due, should_wait) = {
             let mut all = self.0.lock();
             let known = all.get(&node.plan.id).filter(|known| known.pid == pid).cloned();
             let is_first = known.is_none();
-            let known = known.unwrap_or(Finding { pid, next_check: Some(Instant::now()), ..Finding::default() });
+            let known = known.unwrap_or(Finding {
+                pid,
+                next_check: Some(Instant::now()),
+                ..Finding::default()
+            });
             // A replica's finding is out of date as soon as its primary was reindexed.
-            let has_changed = known.changed_collations.as_ref().is_some_and(|changed| !changed.is_empty());
+            let has_changed =
+                known.changed_collations.as_ref().is_some_and(|changed| !changed.is_empty());
             if known.next_check.is_none_or(|at| at > Instant::now() && !has_changed) {
                 return known.changed_collations;
             }
@@ -65,7 +75,9 @@ impl Findings {
             finding.maintained_at = Some(Instant::now());
             match timeout(TIMEOUT, upkeep.maintain(&node)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(e)) if e.is_transient() => tracing::debug!("{name} is maintained later: {e}"),
+                Ok(Err(e)) if e.is_transient() => {
+                    tracing::debug!("{name} is maintained later: {e}")
+                }
                 Ok(Err(e)) => tracing::warn!("{name} could not be maintained: {e}"),
                 Err(_) => tracing::warn!("{name} could not be maintained in time"),
             }
@@ -84,9 +96,12 @@ impl Findings {
             Ok(Err(e)) => tracing::debug!("the collations of {name} could not be checked: {e}"),
             Err(_) => tracing::warn!("the collations of {name} could not be checked in time"),
         }
-        let is_good = finding.is_repaired && finding.changed_collations.as_ref().is_some_and(Vec::is_empty);
+        let is_good =
+            finding.is_repaired && finding.changed_collations.as_ref().is_some_and(Vec::is_empty);
         finding.next_check = Some(Instant::now() + if is_good { INTERVAL } else { RETRY_INTERVAL });
-        if let Some(known) = self.0.lock().get_mut(&node.plan.id).filter(|known| known.pid == finding.pid) {
+        if let Some(known) =
+            self.0.lock().get_mut(&node.plan.id).filter(|known| known.pid == finding.pid)
+        {
             *known = finding;
         }
     }

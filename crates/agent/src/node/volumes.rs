@@ -1,11 +1,12 @@
 //! The directories of nodes. Only this code deletes or renames anything in them.
 //!
-//! A node's root directory belongs to the engine's OS user, which an attacker may control. So every step uses an opened
-//! directory and a plain file name, and follows no symbolic links. A directory is first renamed into one of the agent's
-//! own and then deleted, so that an interrupted deletion never leaves part of a database under a valid name.
+//! A node's root directory belongs to the engine's OS user, which an attacker may control. So every
+//! step uses an opened directory and a plain file name, and follows no symbolic links. A directory
+//! is first renamed into one of the agent's own and then deleted, so that an interrupted deletion
+//! never leaves part of a database under a valid name.
 //!
-//! Each root has an identity file. If it is missing or wrong, or the data is gone, a disk is probably not mounted. Then
-//! the node is refused, and never initialized again.
+//! Each root has an identity file. If it is missing or wrong, or the data is gone, a disk is
+//! probably not mounted. Then the node is refused, and never initialized again.
 
 use crate::host::{
     files::{at, own_dir},
@@ -40,7 +41,8 @@ const SOCKET_PATH_BYTES: usize = 90;
 /// The longest file name of an engine's socket: `.s.PGSQL.65535`.
 const SOCKET_NAME_BYTES: usize = 14;
 const PRIVATE: Mode = Mode::RWXU;
-const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const DIRECTORY: OFlags =
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// The name of a directory next to `data`. Neither a path nor one of Mainstay's own names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,10 +52,14 @@ impl Label {
     pub fn parse(text: &str) -> Result<Label> {
         let inner = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"._-".contains(b);
         let first = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-        let fits = (1..=81).contains(&text.len()) && text.as_bytes().first().is_some_and(first) && text.bytes().all(|b| inner(&b));
+        let fits = (1..=81).contains(&text.len())
+            && text.as_bytes().first().is_some_and(first)
+            && text.bytes().all(|b| inner(&b));
         if !fits || RESERVED.contains(&text) || text.starts_with(IDENTITY) {
             let shown = mainstay_model::error::shown(text);
-            let sentence = format!("\"{shown}\" is not a valid directory name; use lower-case letters, digits, dots and dashes");
+            let sentence = format!(
+                "\"{shown}\" is not a valid directory name; use lower-case letters, digits, dots and dashes"
+            );
             return Err(Error::invalid("label", sentence).with_code(ErrorCode::InvalidLabel));
         }
         Ok(Label(text.into()))
@@ -114,7 +120,8 @@ impl Volumes {
         self.data_dir.join("nodes").join(node.as_str())
     }
 
-    /// For a second server beside the node's. It has another user, who cannot enter the node's root.
+    /// For a second server beside the node's. It has another user, who cannot enter the node's
+    /// root.
     pub fn companion(&self, node: &NodeId) -> PathBuf {
         self.data_dir.join("companions").join(node.as_str())
     }
@@ -122,10 +129,17 @@ impl Volumes {
     /// The directories of a node.
     pub fn served(&self, node: &NodeId) -> Paths {
         let root = self.root_path(node);
-        Paths { data: root.join(DATA), run: root.join("run"), log: root.join("log"), sockets: self.sockets(node.as_str()), root }
+        Paths {
+            data: root.join(DATA),
+            run: root.join("run"),
+            log: root.join("log"),
+            sockets: self.sockets(node.as_str()),
+            root,
+        }
     }
 
-    /// The directories of an instance that runs on `label`, next to the node's data. It shares no files with the node.
+    /// The directories of an instance that runs on `label`, next to the node's data. It shares no
+    /// files with the node.
     pub fn beside(&self, node: &NodeId, label: &Label) -> Paths {
         let served = self.served(node);
         let own = format!("beside-{}", label.as_str());
@@ -150,7 +164,8 @@ impl Volumes {
     /// `None` if the node has no root directory.
     pub fn root(&self, node: &NodeId) -> Result<Option<Root>> {
         let path = self.root_path(node);
-        let nodes = rustix::fs::open(self.data_dir.join("nodes"), DIRECTORY, Mode::empty()).map_err(|e| at(&path, e.into()))?;
+        let nodes = rustix::fs::open(self.data_dir.join("nodes"), DIRECTORY, Mode::empty())
+            .map_err(|e| at(&path, e.into()))?;
         match rustix::fs::openat(&nodes, node.as_str(), DIRECTORY, Mode::empty()) {
             Ok(fd) => Ok(Some(Root { fd, path, bin: self.data_dir.join("tmp") })),
             Err(Errno::NOENT) => Ok(None),
@@ -161,7 +176,8 @@ impl Volumes {
     /// The directory for WAL that is to be archived.
     pub fn spools(&self) -> Result<Root> {
         let path = self.data_dir.join(SPOOLS);
-        let fd = rustix::fs::open(&path, DIRECTORY, Mode::empty()).map_err(|e| at(&path, e.into()))?;
+        let fd =
+            rustix::fs::open(&path, DIRECTORY, Mode::empty()).map_err(|e| at(&path, e.into()))?;
         Ok(Root { fd, path, bin: self.data_dir.join("tmp") })
     }
 
@@ -173,14 +189,17 @@ impl Volumes {
         Ok(root)
     }
 
-    /// Creates the node's missing directories. If the node is `initialised` and its data is gone, this is an error.
+    /// Creates the node's missing directories. If the node is `initialised` and its data is gone,
+    /// this is an error.
     pub fn prepare(&self, plan: &NodePlan, owner: Option<&Owner>, initialised: bool) -> Result<()> {
         if let Some(owner) = owner {
             owner.reaches(&self.data_dir.join("nodes"))?;
             owner.reaches(&self.sockets_root)?;
         }
         let root = self.claim(plan, owner, initialised)?;
-        if let Some(owner) = owner.filter(|owner| files::exists(root.path.join("run")) && !owner.owns(&root.path.join("run"))) {
+        if let Some(owner) = owner.filter(|owner| {
+            files::exists(root.path.join("run")) && !owner.owns(&root.path.join("run"))
+        }) {
             self.change_owner(&root, &plan.id, owner)?;
         }
         root.ensure_dir("run", owner)?;
@@ -197,13 +216,24 @@ impl Volumes {
     fn change_owner(&self, root: &Root, node: &NodeId, owner: &Owner) -> Result<()> {
         root.give_to(owner)?;
         remove_tree(&self.served(node).sockets)?;
-        let mut names: Vec<_> = files::read_dir(&root.path)?.map(|entry| Ok(entry?.file_name())).collect::<Result<_>>()?;
+        let mut names: Vec<_> = files::read_dir(&root.path)?
+            .map(|entry| Ok(entry?.file_name()))
+            .collect::<Result<_>>()?;
         names.sort_by_key(|name| name == "run");
-        names.iter().filter(|name| *name != IDENTITY).try_for_each(|name| owner.take(&root.path.join(name)))
+        names
+            .iter()
+            .filter(|name| *name != IDENTITY)
+            .try_for_each(|name| owner.take(&root.path.join(name)))
     }
 
-    /// Creates the directories of an instance that runs on `label`, except the data directory itself.
-    pub fn prepare_beside(&self, plan: &NodePlan, label: &Label, owner: Option<&Owner>) -> Result<Paths> {
+    /// Creates the directories of an instance that runs on `label`, except the data directory
+    /// itself.
+    pub fn prepare_beside(
+        &self,
+        plan: &NodePlan,
+        label: &Label,
+        owner: Option<&Owner>,
+    ) -> Result<Paths> {
         let paths = self.beside(&plan.id, label);
         let root = self.own_root(plan)?;
         let own = format!("beside-{}", label.as_str());
@@ -222,7 +252,12 @@ impl Volumes {
             let own = format!("beside-{}", label.as_str());
             for parent in ["run", "log"] {
                 if root.stands(parent)? != Stands::Nothing {
-                    Root { fd: root.open(parent)?, path: root.path.join(parent), bin: root.bin.clone() }.discard(&own)?;
+                    Root {
+                        fd: root.open(parent)?,
+                        path: root.path.join(parent),
+                        bin: root.bin.clone(),
+                    }
+                    .discard(&own)?;
                 }
             }
         }
@@ -233,9 +268,17 @@ impl Volumes {
         if let Some(root) = self.root(&plan.id)? {
             match root.read_identity()? {
                 Some(_) => self.identify(&root, plan)?,
-                None if initialised => return Err(self.refused(plan, "its identity file is missing; mount the volume that contains it")),
+                None if initialised => {
+                    return Err(self.refused(
+                        plan,
+                        "its identity file is missing; mount the volume that contains it",
+                    ));
+                }
                 None if root.stands(DATA)? == Stands::Filled => {
-                    return Err(self.refused(plan, "it contains data, but no identity file; move the data away"));
+                    return Err(self.refused(
+                        plan,
+                        "it contains data, but no identity file; move the data away",
+                    ));
                 }
                 None => root.write_identity(&self.identity(plan))?,
             }
@@ -245,7 +288,8 @@ impl Volumes {
             return Err(self.refused(plan, "it does not exist; mount the volume that contains it"));
         }
         let path = self.root_path(&plan.id);
-        let nodes = rustix::fs::open(self.data_dir.join("nodes"), DIRECTORY, Mode::empty()).map_err(|e| at(&path, e.into()))?;
+        let nodes = rustix::fs::open(self.data_dir.join("nodes"), DIRECTORY, Mode::empty())
+            .map_err(|e| at(&path, e.into()))?;
         let fd = make_dir(&nodes, plan.id.as_str(), owner).map_err(|e| at(&path, e))?;
         let root = Root { fd, path, bin: self.data_dir.join("tmp") };
         root.write_identity(&self.identity(plan))?;
@@ -263,25 +307,40 @@ impl Volumes {
         }
     }
 
-    /// An error unless the root belongs to this node. Only the version may differ, after an upgrade.
+    /// An error unless the root belongs to this node. Only the version may differ, after an
+    /// upgrade.
     fn identify(&self, root: &Root, plan: &NodePlan) -> Result<()> {
         let wanted = self.identity(plan);
         match root.read_identity()? {
-            Some(found) if (Identity { version: wanted.version.clone(), ..found.clone() }) == wanted => Ok(()),
+            Some(found)
+                if (Identity { version: wanted.version.clone(), ..found.clone() }) == wanted =>
+            {
+                Ok(())
+            }
             Some(found) => {
-                let whose = format!("its identity file names node {} of cluster {} ({})", found.node, found.cluster, found.engine);
+                let whose = format!(
+                    "its identity file names node {} of cluster {} ({})",
+                    found.node, found.cluster, found.engine
+                );
                 Err(self.refused(
                     plan,
-                    &format!("{whose}, of installation {}; move the data away", mainstay_model::error::shown(&found.installation)),
+                    &format!(
+                        "{whose}, of installation {}; move the data away",
+                        mainstay_model::error::shown(&found.installation)
+                    ),
                 ))
             }
-            None => Err(self.refused(plan, "its identity file is missing; mount the volume that contains it")),
+            None => Err(self
+                .refused(plan, "its identity file is missing; mount the volume that contains it")),
         }
     }
 
     /// An error if the database is gone, with or without the node's root.
     pub fn has_data(&self, plan: &NodePlan) -> Result<()> {
-        let missing = || self.refused(plan, "it does not exist; mount the volume that contains it").with_code(ErrorCode::DataMissing);
+        let missing = || {
+            self.refused(plan, "it does not exist; mount the volume that contains it")
+                .with_code(ErrorCode::DataMissing)
+        };
         self.data_is_there(&self.root(&plan.id)?.ok_or_else(missing)?, plan)
     }
 
@@ -291,26 +350,40 @@ impl Volumes {
         if root.stands(DATA)? == Stands::Filled && !has_no_files(&place) {
             return Ok(());
         }
-        let sentence = format!("the data of {} is missing: {} is empty, or its volume is not mounted", plan.name, place.display());
+        let sentence = format!(
+            "the data of {} is missing: {} is empty, or its volume is not mounted",
+            plan.name,
+            place.display()
+        );
         Err(Error::integrity(sentence).with_code(ErrorCode::DataMissing))
     }
 
     fn refused(&self, plan: &NodePlan, why: &str) -> Error {
         let place = self.root_path(&plan.id);
-        Error::integrity(format!("{} is not the data directory of {}: {why}", place.display(), plan.name))
-            .with_code(ErrorCode::ForeignDirectory)
+        Error::integrity(format!(
+            "{} is not the data directory of {}: {why}",
+            place.display(),
+            plan.name
+        ))
+        .with_code(ErrorCode::ForeignDirectory)
     }
 
     fn prepare_sockets(&self, dir: &Path, owner: Option<&Owner>) -> Result<()> {
         let bytes = dir.as_os_str().len() + 1 + SOCKET_NAME_BYTES;
         if bytes > SOCKET_PATH_BYTES {
-            let sentence =
-                format!("sockets in {} would have paths of {bytes} bytes, but only {SOCKET_PATH_BYTES} are possible", dir.display());
-            return Err(Error::failed(ErrorCode::SocketsPathTooLong, format!("{sentence}; choose a shorter XDG_RUNTIME_DIR")));
+            let sentence = format!(
+                "sockets in {} would have paths of {bytes} bytes, but only {SOCKET_PATH_BYTES} are possible",
+                dir.display()
+            );
+            return Err(Error::failed(
+                ErrorCode::SocketsPathTooLong,
+                format!("{sentence}; choose a shorter XDG_RUNTIME_DIR"),
+            ));
         }
         // This directory is empty after a reboot.
         own_dir(&self.sockets_root, 0o711)?;
-        let parent = rustix::fs::open(&self.sockets_root, DIRECTORY, Mode::empty()).map_err(|e| at(&self.sockets_root, e.into()))?;
+        let parent = rustix::fs::open(&self.sockets_root, DIRECTORY, Mode::empty())
+            .map_err(|e| at(&self.sockets_root, e.into()))?;
         let name = dir.file_name().unwrap_or_default();
         make_dir(&parent, name, owner).map(drop).map_err(|e| at(dir, e))
     }
@@ -334,14 +407,18 @@ impl Volumes {
             return Err(Error::integrity(sentence).with_code(ErrorCode::ForeignDirectory));
         }
         let nodes = self.data_dir.join("nodes");
-        let parent = rustix::fs::open(&nodes, DIRECTORY, Mode::empty()).map_err(|e| at(&nodes, e.into()))?;
+        let parent =
+            rustix::fs::open(&nodes, DIRECTORY, Mode::empty()).map_err(|e| at(&nodes, e.into()))?;
         Root { fd: parent, path: nodes, bin: self.data_dir.join("tmp") }.discard(node.as_str())
     }
 
     /// Deletions that a crash interrupted.
     pub fn remnants(&self) -> Vec<PathBuf> {
         let entries = std::fs::read_dir(self.data_dir.join("tmp")).into_iter().flatten().flatten();
-        entries.filter(|e| e.file_name().as_encoded_bytes().starts_with(REMOVED.as_bytes())).map(|e| e.path()).collect()
+        entries
+            .filter(|e| e.file_name().as_encoded_bytes().starts_with(REMOVED.as_bytes()))
+            .map(|e| e.path())
+            .collect()
     }
 }
 
@@ -355,7 +432,9 @@ impl Root {
     /// Only the directory itself.
     pub fn give_to(&self, owner: &Owner) -> Result<()> {
         let (uid, gid) = owner.ids();
-        rustix::fs::fchown(&self.fd, uid, gid).and_then(|()| rustix::fs::fsync(&self.fd)).map_err(|e| at(&self.path, e.into()))
+        rustix::fs::fchown(&self.fd, uid, gid)
+            .and_then(|()| rustix::fs::fsync(&self.fd))
+            .map_err(|e| at(&self.path, e.into()))
     }
 
     /// What exists under `name`. An error if it is not a directory.
@@ -385,7 +464,8 @@ impl Root {
 
     /// Renames durably. Never replaces anything with content.
     pub fn rename(&self, from: &str, to: &str) -> Result<()> {
-        rustix::fs::renameat_with(&self.fd, from, &self.fd, to, RenameFlags::NOREPLACE).map_err(|e| self.at(from, e))?;
+        rustix::fs::renameat_with(&self.fd, from, &self.fd, to, RenameFlags::NOREPLACE)
+            .map_err(|e| self.at(from, e))?;
         rustix::fs::fsync(&self.fd).map_err(|e| self.at(to, e))
     }
 
@@ -396,13 +476,17 @@ impl Root {
 
     /// Deletes `name` with its content. Succeeds if it does not exist.
     pub fn discard(&self, name: &str) -> Result<()> {
-        let bin = rustix::fs::open(&self.bin, DIRECTORY, Mode::empty()).map_err(|e| at(&self.bin, e.into()))?;
+        let bin = rustix::fs::open(&self.bin, DIRECTORY, Mode::empty())
+            .map_err(|e| at(&self.bin, e.into()))?;
         let gone = format!("{REMOVED}{:016x}", rand::random::<u64>());
         match rustix::fs::renameat(&self.fd, name, &bin, gone.as_str()) {
             Ok(()) => rustix::fs::fsync(&self.fd).map_err(|e| self.at(name, e))?,
             Err(Errno::NOENT) => return Ok(()),
             // A mount point cannot be renamed, but its content can be deleted.
-            Err(Errno::XDEV | Errno::BUSY) => return files::remove_dir_all(self.path.join(name)).map_err(|e| at(&self.path.join(name), e)),
+            Err(Errno::XDEV | Errno::BUSY) => {
+                return files::remove_dir_all(self.path.join(name))
+                    .map_err(|e| at(&self.path.join(name), e));
+            }
             Err(e) => return Err(self.at(name, e)),
         }
         remove_tree(&self.bin.join(gone))
@@ -416,8 +500,14 @@ impl Root {
             Err(e) => return Err(self.at(IDENTITY, e)),
         };
         let mut text = String::new();
-        File::from(fd).take(64 * 1024).read_to_string(&mut text).map_err(|e| at(&self.path.join(IDENTITY), e))?;
-        let damaged = |e| Error::integrity(format!("{} is damaged", self.path.join(IDENTITY).display())).with_inside(e);
+        File::from(fd)
+            .take(64 * 1024)
+            .read_to_string(&mut text)
+            .map_err(|e| at(&self.path.join(IDENTITY), e))?;
+        let damaged = |e| {
+            Error::integrity(format!("{} is damaged", self.path.join(IDENTITY).display()))
+                .with_inside(e)
+        };
         serde_json::from_str(&text).map(Some).map_err(damaged)
     }
 
@@ -426,9 +516,11 @@ impl Root {
         let fresh = "identity.json.new";
         let bytes = serde_json::to_vec_pretty(identity).map_err(Error::internal)?;
         let _ = rustix::fs::unlinkat(&self.fd, fresh, AtFlags::empty());
-        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let flags =
+            OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let write = || -> std::io::Result<()> {
-            let mut file = File::from(rustix::fs::openat(&self.fd, fresh, flags, Mode::from_raw_mode(0o644))?);
+            let mut file =
+                File::from(rustix::fs::openat(&self.fd, fresh, flags, Mode::from_raw_mode(0o644))?);
             file.write_all(&bytes)?;
             file.sync_all()?;
             rustix::fs::renameat(&self.fd, fresh, &self.fd, IDENTITY)?;
@@ -440,12 +532,16 @@ impl Root {
     fn at(&self, name: &str, e: Errno) -> Error {
         let place = self.path.join(name);
         match e {
-            Errno::LOOP | Errno::NOTDIR => {
-                Error::integrity(format!("{} is not a normal directory; check it and move it away", place.display()))
-            }
+            Errno::LOOP | Errno::NOTDIR => Error::integrity(format!(
+                "{} is not a normal directory; check it and move it away",
+                place.display()
+            )),
             Errno::BUSY => Error::failed(
                 ErrorCode::MountPoint,
-                format!("{} is a mount point; mount the directory of the node instead", place.display()),
+                format!(
+                    "{} is a mount point; mount the directory of the node instead",
+                    place.display()
+                ),
             ),
             e => at(&place, e.into()),
         }
@@ -453,7 +549,11 @@ impl Root {
 }
 
 /// Creates `name` in `parent` with the mode 0700, if necessary, and sets its owner.
-pub(crate) fn make_dir(parent: &OwnedFd, name: impl rustix::path::Arg + Copy, owner: Option<&Owner>) -> std::io::Result<OwnedFd> {
+pub(crate) fn make_dir(
+    parent: &OwnedFd,
+    name: impl rustix::path::Arg + Copy,
+    owner: Option<&Owner>,
+) -> std::io::Result<OwnedFd> {
     match rustix::fs::mkdirat(parent, name, PRIVATE) {
         Ok(()) | Err(Errno::EXIST) => {}
         Err(e) => return Err(e.into()),
@@ -467,10 +567,13 @@ pub(crate) fn make_dir(parent: &OwnedFd, name: impl rustix::path::Arg + Copy, ow
     Ok(fd)
 }
 
-/// Deletes a directory with its content. Symbolic links are not followed. Succeeds if it does not exist.
+/// Deletes a directory with its content. Symbolic links are not followed. Succeeds if it does not
+/// exist.
 pub(crate) fn remove_tree(path: &Path) -> Result<()> {
     match std::fs::remove_dir_all(path) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotADirectory => std::fs::remove_file(path).map_err(|e| at(path, e)),
+        Err(e) if e.kind() == std::io::ErrorKind::NotADirectory => {
+            std::fs::remove_file(path).map_err(|e| at(path, e))
+        }
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(at(path, e)),
         _ => Ok(()),
     }

@@ -1,6 +1,8 @@
-//! Members of a group on other hosts. The barrier is on the first host, where a stand-in takes part for each of them.
+//! Members of a group on other hosts. The barrier is on the first host, where a stand-in takes part
+//! for each of them.
 //!
-//! If the connection is lost, the stand-in leaves, which fails the barrier, and the member ends its pause of writes.
+//! If the connection is lost, the stand-in leaves, which fails the barrier, and the member ends its
+//! pause of writes.
 
 use crate::{
     agent::{Act, Agent},
@@ -51,7 +53,10 @@ fn json(message: &impl Serialize) -> Vec<u8> {
 }
 
 fn lost() -> Error {
-    Error::unavailable(ErrorCode::GroupBroken, "the connection to the host of a member was lost, so the group backup failed")
+    Error::unavailable(
+        ErrorCode::GroupBroken,
+        "the connection to the host of a member was lost, so the group backup failed",
+    )
 }
 
 #[derive(Clone)]
@@ -94,12 +99,18 @@ impl Agent {
     pub(crate) async fn meet_for_member(&self, verb: Meet, act: &Act) -> Result<Done> {
         let (orders, mut to_send) = mpsc::unbounded_channel();
         let (answer, answers) = mpsc::unbounded_channel();
-        let stand_in = StandIn { waits_for_transactions: verb.waits_for_transactions, orders, answers: Arc::new(answers.into()) };
+        let stand_in = StandIn {
+            waits_for_transactions: verb.waits_for_transactions,
+            orders,
+            answers: Arc::new(answers.into()),
+        };
         let member = self.barriers.join(&verb.barrier, Arc::new(stand_in.clone()), &act.progress);
         let wait = |until: fn(&dyn Party) -> Result<()>| {
             let member = member.clone();
             let orders = stand_in.orders.clone();
-            tokio::spawn(async move { orders.send(Order::Go(blocking(move || until(&*member)).await)).is_ok() });
+            tokio::spawn(async move {
+                orders.send(Order::Go(blocking(move || until(&*member)).await)).is_ok()
+            });
         };
         let listen = async {
             while let Some(report) = report(&act.out).await {
@@ -136,11 +147,19 @@ pub(crate) struct FarMember {
 }
 
 impl FarMember {
-    pub async fn join(first: &mainstay_rpc::Agent, barrier: &GroupBarrier, writers: Arc<dyn Writers>, progress: &Progress) -> Result<Self> {
+    pub async fn join(
+        first: &mainstay_rpc::Agent,
+        barrier: &GroupBarrier,
+        writers: Arc<dyn Writers>,
+        progress: &Progress,
+    ) -> Result<Self> {
         // More room than all of its messages need.
         let (reports, input) = mpsc::channel(8);
         let (go, goes) = std::sync::mpsc::channel();
-        let verb = Meet { barrier: barrier.clone(), waits_for_transactions: writers.waits_for_transactions() };
+        let verb = Meet {
+            barrier: barrier.clone(),
+            waits_for_transactions: writers.waits_for_transactions(),
+        };
         let orders = first.exchange(&verb, Some(input), progress).await?;
         tokio::spawn(obey(orders, writers, reports.downgrade(), go));
         Ok(FarMember { reports, goes: Mutex::new(goes), progress: progress.clone() })
@@ -157,12 +176,23 @@ impl FarMember {
     }
 }
 
-async fn obey(mut orders: Chunks, writers: Arc<dyn Writers>, reports: mpsc::WeakSender<Vec<u8>>, go: std::sync::mpsc::Sender<Result<()>>) {
+async fn obey(
+    mut orders: Chunks,
+    writers: Arc<dyn Writers>,
+    reports: mpsc::WeakSender<Vec<u8>>,
+    go: std::sync::mpsc::Sender<Result<()>>,
+) {
     let mut held: Option<Box<dyn Held>> = None;
-    let did = |done| reports.upgrade().is_some_and(|reports| reports.try_send(json(&Report::Did(done))).is_ok());
-    while let Some(order) = orders.next().await.and_then(|chunk| serde_json::from_slice(&chunk.ok()?).ok()) {
+    let did = |done| {
+        reports.upgrade().is_some_and(|reports| reports.try_send(json(&Report::Did(done))).is_ok())
+    };
+    while let Some(order) =
+        orders.next().await.and_then(|chunk| serde_json::from_slice(&chunk.ok()?).ok())
+    {
         match (order, &mut held) {
-            (Order::Hold(at_most), _) => drop(did(writers.hold(at_most).await.map(|hold| held = Some(hold)))),
+            (Order::Hold(at_most), _) => {
+                drop(did(writers.hold(at_most).await.map(|hold| held = Some(hold))))
+            }
             (Order::Confirm, Some(hold)) => drop(did(hold.confirm().await)),
             (Order::Confirm, None) => drop(did(Err(lost()))),
             (Order::Release, _) => release(held.take()).await,

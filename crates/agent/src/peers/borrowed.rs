@@ -1,5 +1,6 @@
-//! Storage access on a joined host: requests are forwarded to the first host. So every kind of storage works for every host, only one
-//! process writes to each repository, and credentials and keys stay on one machine.
+//! Storage access on a joined host: requests are forwarded to the first host. So every kind of
+//! storage works for every host, only one process writes to each repository, and credentials and
+//! keys stay on one machine.
 
 use crate::{
     backup::pipe::{CHUNK, TICK},
@@ -17,8 +18,8 @@ use mainstay_drivers::{
     delta::Selection,
     progress::Progress,
     storage::{
-        Base, Bases, Depth, RepositoryRef, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source, Storage, StorageReport, StorageSpec,
-        StorageUsage, Storages, Stored,
+        Base, Bases, Depth, RepositoryRef, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source,
+        Storage, StorageReport, StorageSpec, StorageUsage, Storages, Stored,
     },
 };
 use mainstay_model::{Error, Result, Secret, backup::Facts};
@@ -53,8 +54,17 @@ impl Storages for BorrowedStorages {
     async fn open(&self, repository: &RepositoryRef, create: bool) -> Result<Arc<dyn Storage>> {
         let first = self.0.clone();
         let ticket = repository.keys.own.clone();
-        let borrowed = Borrowed { first, ticket, opened: Opened::Plain(false), moved: AtomicU64::new(0), sent: Arc::default() };
-        Ok(Arc::new(Borrowed { opened: borrowed.ask(RepositoryWork::Open { create, can_compress: true }).await?, ..borrowed }))
+        let borrowed = Borrowed {
+            first,
+            ticket,
+            opened: Opened::Plain(false),
+            moved: AtomicU64::new(0),
+            sent: Arc::default(),
+        };
+        Ok(Arc::new(Borrowed {
+            opened: borrowed.ask(RepositoryWork::Open { create, can_compress: true }).await?,
+            ..borrowed
+        }))
     }
 
     async fn remove(&self, _: &RepositoryRef) -> Result<()> {
@@ -67,13 +77,25 @@ struct Borrowed {
     ticket: Secret,
     opened: Opened,
     moved: AtomicU64,
-    /// The bytes that the link has taken. On a slow link they are the only sign of life while a batch of chunks is sent.
+    /// The bytes that the link has taken. On a slow link they are the only sign of life while a
+    /// batch of chunks is sent.
     sent: Arc<AtomicU64>,
 }
 
 impl Borrowed {
-    async fn begin(&self, work: RepositoryWork, input: Option<mpsc::Receiver<Vec<u8>>>, progress: &Progress) -> Result<Chunks> {
-        self.first.exchange(&UseRepository { ticket: self.ticket.clone(), work, compress_reply: true }, input, progress).await
+    async fn begin(
+        &self,
+        work: RepositoryWork,
+        input: Option<mpsc::Receiver<Vec<u8>>>,
+        progress: &Progress,
+    ) -> Result<Chunks> {
+        self.first
+            .exchange(
+                &UseRepository { ticket: self.ticket.clone(), work, compress_reply: true },
+                input,
+                progress,
+            )
+            .await
     }
 
     async fn ask<T: DeserializeOwned>(&self, work: RepositoryWork) -> Result<T> {
@@ -96,7 +118,12 @@ impl Borrowed {
     }
 
     /// `on_wanted` gets the answers to offers of chunks.
-    async fn reply<T: DeserializeOwned>(&self, mut chunks: Chunks, on_wanted: impl Fn(Vec<u8>), progress: &Progress) -> Result<T> {
+    async fn reply<T: DeserializeOwned>(
+        &self,
+        mut chunks: Chunks,
+        on_wanted: impl Fn(Vec<u8>),
+        progress: &Progress,
+    ) -> Result<T> {
         let mut json = vec![];
         while let Some(message) = next(&mut chunks, progress).await? {
             match Frame::read(&message)? {
@@ -112,7 +139,8 @@ impl Borrowed {
 
 async fn write_all(mut chunks: Chunks, sink: Arc<dyn Sink>, progress: Progress) -> Result<()> {
     let runtime = tokio::runtime::Handle::current();
-    blocking(move || relay::write_all(|| runtime.block_on(next(&mut chunks, &progress)), &*sink)).await
+    blocking(move || relay::write_all(|| runtime.block_on(next(&mut chunks, &progress)), &*sink))
+        .await
 }
 
 pub(crate) async fn next(chunks: &mut Chunks, progress: &Progress) -> Result<Option<Vec<u8>>> {
@@ -126,7 +154,12 @@ pub(crate) async fn next(chunks: &mut Chunks, progress: &Progress) -> Result<Opt
 
 #[async_trait]
 impl Storage for Borrowed {
-    async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+    async fn put(
+        &self,
+        label: &SnapshotLabel,
+        source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<Stored> {
         let chunker = self.chunker();
         let work = RepositoryWork::Put {
             label: label.clone(),
@@ -154,17 +187,43 @@ impl Storage for Borrowed {
         self.get_except(snapshot, vec![], sink, progress).await
     }
 
-    async fn get_except(&self, snapshot: &str, skipped: Vec<std::path::PathBuf>, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
-        let chunks = self.begin(RepositoryWork::Get { snapshot: snapshot.into(), compress: true, skipped }, None, progress).await?;
+    async fn get_except(
+        &self,
+        snapshot: &str,
+        skipped: Vec<std::path::PathBuf>,
+        sink: Arc<dyn Sink>,
+        progress: &Progress,
+    ) -> Result<()> {
+        let chunks = self
+            .begin(
+                RepositoryWork::Get { snapshot: snapshot.into(), compress: true, skipped },
+                None,
+                progress,
+            )
+            .await?;
         write_all(chunks, sink, progress.clone()).await
     }
 
-    async fn get_selection(&self, snapshot: &str, selection: Selection, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+    async fn get_selection(
+        &self,
+        snapshot: &str,
+        selection: Selection,
+        sink: Arc<dyn Sink>,
+        progress: &Progress,
+    ) -> Result<()> {
         let json = serde_json::to_vec(&selection).map_err(Error::internal)?;
         let (parts, input) = mpsc::channel(json.len().div_ceil(CHUNK));
-        json.chunks(CHUNK).try_for_each(|part| parts.try_send(part.to_vec())).map_err(Error::internal)?;
+        json.chunks(CHUNK)
+            .try_for_each(|part| parts.try_send(part.to_vec()))
+            .map_err(Error::internal)?;
         drop(parts);
-        let chunks = self.begin(RepositoryWork::GetSelection { snapshot: snapshot.into() }, Some(input), progress).await?;
+        let chunks = self
+            .begin(
+                RepositoryWork::GetSelection { snapshot: snapshot.into() },
+                Some(input),
+                progress,
+            )
+            .await?;
         write_all(chunks, sink, progress.clone()).await
     }
 
@@ -213,6 +272,10 @@ impl Storage for Borrowed {
 #[async_trait]
 impl Bases for Borrowed {
     async fn base(&self, snapshot: &str, lists: &[&str]) -> Result<Base> {
-        self.ask(RepositoryWork::Base { snapshot: snapshot.into(), lists: lists.iter().map(ToString::to_string).collect() }).await
+        self.ask(RepositoryWork::Base {
+            snapshot: snapshot.into(),
+            lists: lists.iter().map(ToString::to_string).collect(),
+        })
+        .await
     }
 }

@@ -1,4 +1,5 @@
-//! Runs the repository requests of another host on the first host, as far as that host's ticket allows.
+//! Runs the repository requests of another host on the first host, as far as that host's ticket
+//! allows.
 
 use crate::{
     agent::{Act, Agent},
@@ -24,45 +25,86 @@ use serde::Serialize;
 use std::{sync::Arc, time::Duration};
 
 impl Agent {
-    pub(crate) async fn use_repository(&self, host: &HostId, verb: UseRepository, act: &Act) -> Result<Done> {
+    pub(crate) async fn use_repository(
+        &self,
+        host: &HostId,
+        verb: UseRepository,
+        act: &Act,
+    ) -> Result<Done> {
         let Ticket { repository, rights, .. } = self.ticket(host, &verb.ticket)?;
-        let create = rights.store.is_some() && matches!(verb.work, RepositoryWork::Open { create: true, .. } | RepositoryWork::Put { .. });
+        let create = rights.store.is_some()
+            && matches!(
+                verb.work,
+                RepositoryWork::Open { create: true, .. } | RepositoryWork::Put { .. }
+            );
         let storages = &self.parts.storages;
         let is_first = matches!(verb.work, RepositoryWork::Open { .. });
-        let storage =
-            within(PATIENCE, if is_first { storages.open(&repository, create) } else { storages.reopen(&repository, create) }).await?;
+        let storage = within(
+            PATIENCE,
+            if is_first {
+                storages.open(&repository, create)
+            } else {
+                storages.reopen(&repository, create)
+            },
+        )
+        .await?;
         let replies = Replies { out: &act.out, compress: verb.compress_reply };
         let work = async {
             match verb.work {
                 RepositoryWork::Open { can_compress, .. } => {
                     let has_bases = storage.bases().is_some();
                     let chunk_rule = storage.chunk_rule();
-                    replies.send(&if can_compress { Opened::Compressed { has_bases, chunk_rule } } else { Opened::Plain(has_bases) }).await
+                    replies
+                        .send(&if can_compress {
+                            Opened::Compressed { has_bases, chunk_rule }
+                        } else {
+                            Opened::Plain(has_bases)
+                        })
+                        .await
                 }
                 RepositoryWork::List => replies.send(&storage.list().await?).await,
                 RepositoryWork::Free => replies.send(&storage.free().await?).await,
-                RepositoryWork::Facts { snapshot } => replies.send(&storage.facts(&snapshot).await?).await,
-                RepositoryWork::Entries { snapshot } => replies.send(&storage.entries(&snapshot).await?).await,
+                RepositoryWork::Facts { snapshot } => {
+                    replies.send(&storage.facts(&snapshot).await?).await
+                }
+                RepositoryWork::Entries { snapshot } => {
+                    replies.send(&storage.entries(&snapshot).await?).await
+                }
                 RepositoryWork::Base { snapshot, lists } => {
                     let lists: Vec<&str> = lists.iter().map(String::as_str).collect();
-                    replies.send(&storage.bases().ok_or_else(refused)?.base(&snapshot, &lists).await?).await
+                    replies
+                        .send(&storage.bases().ok_or_else(refused)?.base(&snapshot, &lists).await?)
+                        .await
                 }
                 RepositoryWork::Get { snapshot, compress, skipped } => {
-                    let sending = Sending::new(compressing(sender(&act.out), compress)).except(skipped);
+                    let sending =
+                        Sending::new(compressing(sender(&act.out), compress)).except(skipped);
                     storage.get(&snapshot, Arc::new(sending), &act.progress).await?;
                     act.out.chunk(Frame::Whole.write()?).await
                 }
-                RepositoryWork::GetSelection { snapshot } => get_selection(&*storage, &snapshot, act).await,
+                RepositoryWork::GetSelection { snapshot } => {
+                    get_selection(&*storage, &snapshot, act).await
+                }
                 RepositoryWork::Put { label, base, expected_bytes, deduplicate } => {
-                    if rights.store.as_ref() != Some(&label.backup) || label.cluster != repository.cluster {
+                    if rights.store.as_ref() != Some(&label.backup)
+                        || label.cluster != repository.cluster
+                    {
                         return Err(refused());
                     }
                     // An earlier call, whose connection was lost, may not have ended yet.
-                    let _held = self.locks.hold(format!("lent/{}/{}", label.backup, repository.storage.id), &act.progress).await?;
+                    let _held = self
+                        .locks
+                        .hold(
+                            format!("lent/{}/{}", label.backup, repository.storage.id),
+                            &act.progress,
+                        )
+                        .await?;
                     let source = receive(base, expected_bytes, deduplicate, act);
                     replies.send(&put(&*storage, &label, source, act).await?).await
                 }
-                RepositoryWork::Delete { snapshots } => replies.send(&delete(&*storage, &snapshots, &rights).await?).await,
+                RepositoryWork::Delete { snapshots } => {
+                    replies.send(&delete(&*storage, &snapshots, &rights).await?).await
+                }
             }
         };
         let abandoned = async {
@@ -77,20 +119,29 @@ impl Agent {
     }
 
     fn ticket(&self, host: &HostId, sealed: &Secret) -> Result<Ticket> {
-        let opened = self.parts.sealer.open(host.as_str(), Ticket::KIND, sealed.reveal()).map_err(|_| refused())?;
+        let opened = self
+            .parts
+            .sealer
+            .open(host.as_str(), Ticket::KIND, sealed.reveal())
+            .map_err(|_| refused())?;
         let ticket: Ticket = serde_json::from_slice(&opened).map_err(Error::internal)?;
         if (self.parts.clock)() < ticket.until { Ok(ticket) } else { Err(refused()) }
     }
 }
 
 fn refused() -> Error {
-    Error::conflict(ErrorCode::NoTicket, "this host was not given this work in the backup storage, or too long ago; start it again")
+    Error::conflict(
+        ErrorCode::NoTicket,
+        "this host was not given this work in the backup storage, or too long ago; start it again",
+    )
 }
 
 /// For threads that may block.
 pub(crate) fn sender(out: &Out) -> Sender {
     let out = out.clone();
-    Arc::new(move |message| out.blocking_chunk(message).map_err(|e| std::io::Error::other(e.message)))
+    Arc::new(move |message| {
+        out.blocking_chunk(message).map_err(|e| std::io::Error::other(e.message))
+    })
 }
 
 /// For threads that may block.
@@ -116,10 +167,21 @@ impl Replies<'_> {
     }
 }
 
-fn receive(base: Option<String>, expected_bytes: Option<u64>, deduplicate: bool, act: &Act) -> Box<dyn Source> {
+fn receive(
+    base: Option<String>,
+    expected_bytes: Option<u64>,
+    deduplicate: bool,
+    act: &Act,
+) -> Box<dyn Source> {
     let next = input(&act.out);
     match deduplicate {
-        true => Box::new(ReceivedChunks::new(next, compressing(sender(&act.out), true), base, expected_bytes, &act.progress)),
+        true => Box::new(ReceivedChunks::new(
+            next,
+            compressing(sender(&act.out), true),
+            base,
+            expected_bytes,
+            &act.progress,
+        )),
         false => Box::new(Received::new(next, base, expected_bytes, &act.progress)),
     }
 }
@@ -135,11 +197,23 @@ async fn get_selection(storage: &dyn Storage, snapshot: &str, act: &Act) -> Resu
         }
     }
     let selection = serde_json::from_slice(&json).map_err(Error::internal)?;
-    storage.get_selection(snapshot, selection, Arc::new(Sending::new(compressing(sender(&act.out), true))), &act.progress).await?;
+    storage
+        .get_selection(
+            snapshot,
+            selection,
+            Arc::new(Sending::new(compressing(sender(&act.out), true))),
+            &act.progress,
+        )
+        .await?;
     act.out.chunk(Frame::Whole.write()?).await
 }
 
-async fn put(storage: &dyn Storage, label: &SnapshotLabel, source: Box<dyn Source>, act: &Act) -> Result<Stored> {
+async fn put(
+    storage: &dyn Storage,
+    label: &SnapshotLabel,
+    source: Box<dyn Source>,
+    act: &Act,
+) -> Result<Stored> {
     let put = storage.put(label, source, &act.progress);
     tokio::pin!(put);
     loop {

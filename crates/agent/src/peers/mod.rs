@@ -1,4 +1,5 @@
-//! Work that spans hosts. Only the first host opens storages and keeps the barriers of groups; the others ask it.
+//! Work that spans hosts. Only the first host opens storages and keeps the barriers of groups; the
+//! others ask it.
 
 pub mod barrier;
 pub mod borrowed;

@@ -1,11 +1,15 @@
-//! Carries the files of a snapshot between hosts: from a [`Source`] to a storage, and from a storage to a [`Sink`].
+//! Carries the files of a snapshot between hosts: from a [`Source`] to a storage, and from a
+//! storage to a [`Sink`].
 //!
-//! Each message is a [`Frame`]. Every file and the whole have an explicit end, so a lost connection never looks like one.
+//! Each message is a [`Frame`]. Every file and the whole have an explicit end, so a lost connection
+//! never looks like one.
 
 use crate::backup::pipe::{Budget, CHUNK, Meter, Pipe};
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Entry, EntryKind, FileSink, Keep, Opener, Sink, SnapshotEntry, SnapshotEntryKind, Source},
+    storage::{
+        Entry, EntryKind, FileSink, Keep, Opener, Sink, SnapshotEntry, SnapshotEntryKind, Source,
+    },
 };
 use mainstay_model::{Error, ErrorCode, Result, Time, backup::Facts};
 use serde::{Deserialize, Serialize};
@@ -30,7 +34,8 @@ const ZSTD_LEVEL: i32 = 1;
 /// The longest frame of bytes.
 const MAX_FRAME: usize = 5 + CHUNK;
 
-/// Files are numbered, as a storage writes several at once. A source sends one after the other, all as 0.
+/// Files are numbered, as a storage writes several at once. A source sends one after the other, all
+/// as 0.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Frame {
     /// From a source. A file goes on with `Opened` or `Unreadable`.
@@ -77,9 +82,14 @@ impl Frame {
     }
 
     pub fn read(message: &[u8]) -> io::Result<Frame> {
-        let plain = message.strip_prefix(&[COMPRESSED]).map(|packed| zstd::bulk::decompress(packed, MAX_FRAME)).transpose()?;
+        let plain = message
+            .strip_prefix(&[COMPRESSED])
+            .map(|packed| zstd::bulk::decompress(packed, MAX_FRAME))
+            .transpose()?;
         match *plain.as_deref().unwrap_or(message) {
-            [BYTES, a, b, c, d, ref bytes @ ..] => Ok(Frame::Bytes(u32::from_be_bytes([a, b, c, d]), bytes.to_vec())),
+            [BYTES, a, b, c, d, ref bytes @ ..] => {
+                Ok(Frame::Bytes(u32::from_be_bytes([a, b, c, d]), bytes.to_vec()))
+            }
             _ => Ok(serde_json::from_slice(message)?),
         }
     }
@@ -92,7 +102,8 @@ pub(crate) fn bytes_frame(file: u32, bytes: &[u8]) -> Vec<u8> {
 /// Sends a message and waits for room. An error if the other side is gone.
 pub(crate) type Sender = Arc<dyn Fn(Vec<u8>) -> io::Result<()> + Send + Sync>;
 
-/// Compresses the frames of bytes that get shorter by it. Older hosts cannot read these, so the receiver has to agree.
+/// Compresses the frames of bytes that get shorter by it. Older hosts cannot read these, so the
+/// receiver has to agree.
 pub(crate) fn compressing(send: Sender, is_agreed: bool) -> Sender {
     if !is_agreed {
         return send;
@@ -126,7 +137,9 @@ pub(crate) fn send_source(mut source: Box<dyn Source>, send: &Sender) -> io::Res
         let (kind, open) = match kind {
             EntryKind::Dir => (Kind::Dir, None),
             EntryKind::Symlink { target } => (Kind::Symlink(target), None),
-            EntryKind::File { size, may_vanish, open, keep } => (Kind::File { size, may_vanish, keep }, Some(open)),
+            EntryKind::File { size, may_vanish, open, keep } => {
+                (Kind::File { size, may_vanish, keep }, Some(open))
+            }
         };
         send(Frame::Entry(Head { path, mode, mtime, kind }).write()?)?;
         if let Some(open) = open {
@@ -138,7 +151,10 @@ pub(crate) fn send_source(mut source: Box<dyn Source>, send: &Sender) -> io::Res
 
 /// Returns the frame that ends the file.
 fn send_file(open: Opener, send: &Sender) -> io::Result<Frame> {
-    let unreadable = |e: io::Error| Frame::Unreadable { is_gone: e.kind() == io::ErrorKind::NotFound, why: e.to_string() };
+    let unreadable = |e: io::Error| Frame::Unreadable {
+        is_gone: e.kind() == io::ErrorKind::NotFound,
+        why: e.to_string(),
+    };
     let mut reader = match open() {
         Ok(reader) => reader,
         Err(e) => return Ok(unreadable(e)),
@@ -168,7 +184,8 @@ pub(crate) struct Received {
 }
 
 impl Received {
-    /// `next` waits for a message, on a thread of its own. That ends with the messages, or when `progress` is cancelled.
+    /// `next` waits for a message, on a thread of its own. That ends with the messages, or when
+    /// `progress` is cancelled.
     pub fn new(
         next: impl FnMut() -> Option<Vec<u8>> + Send + 'static,
         base: Option<String>,
@@ -200,17 +217,25 @@ fn take_in(
                 let kind = match kind {
                     Kind::Dir => EntryKind::Dir,
                     Kind::Symlink(target) => EntryKind::Symlink { target },
-                    Kind::File { size, may_vanish, keep } => {
-                        EntryKind::File { size, may_vanish, keep, open: file.insert(Pipe::new(&meter, progress)).clone().opener() }
-                    }
+                    Kind::File { size, may_vanish, keep } => EntryKind::File {
+                        size,
+                        may_vanish,
+                        keep,
+                        open: file.insert(Pipe::new(&meter, progress)).clone().opener(),
+                    },
                 };
                 arrive.send(Arrived::Entry(Entry { path, mode, mtime, kind })).ok()?;
             }
             Frame::Opened => file.as_ref()?.open(),
-            Frame::Bytes(_, bytes) => file.as_ref()?.push(budget.chunk(&bytes, || progress.is_cancelled())?),
+            Frame::Bytes(_, bytes) => {
+                file.as_ref()?.push(budget.chunk(&bytes, || progress.is_cancelled())?)
+            }
             Frame::End(_) => file.take()?.end(Ok(())),
             Frame::Unreadable { is_gone, why } => {
-                file.take()?.end(Err(&io::Error::new(if is_gone { io::ErrorKind::NotFound } else { io::ErrorKind::Other }, why)));
+                file.take()?.end(Err(&io::Error::new(
+                    if is_gone { io::ErrorKind::NotFound } else { io::ErrorKind::Other },
+                    why,
+                )));
             }
             Frame::Finished(facts) => return arrive.send(Arrived::Finished(facts)).ok(),
             _ => return None,
@@ -225,7 +250,9 @@ impl Source for Received {
         }
         match self.arrived.recv() {
             Ok(Arrived::Entry(entry)) => Some(Ok(entry)),
-            Ok(Arrived::Finished(facts)) => facts.map(|facts| self.facts = Some(facts)).err().map(Err),
+            Ok(Arrived::Finished(facts)) => {
+                facts.map(|facts| self.facts = Some(facts)).err().map(Err)
+            }
             Err(_) => Some(Err(lost())),
         }
     }
@@ -292,19 +319,31 @@ impl FileSink for SendingFile {
 }
 
 /// Writes what [`Sending`] sent, up to [`Frame::Whole`].
-pub(crate) fn write_all(mut next: impl FnMut() -> Result<Option<Vec<u8>>>, sink: &dyn Sink) -> Result<()> {
+pub(crate) fn write_all(
+    mut next: impl FnMut() -> Result<Option<Vec<u8>>>,
+    sink: &dyn Sink,
+) -> Result<()> {
     // `None` for a file that is not wanted.
     let mut files: HashMap<u32, Option<Box<dyn FileSink>>> = HashMap::new();
     loop {
         match Frame::read(&next()?.ok_or_else(lost)?)? {
             Frame::Stored(number, entry) => match &entry.kind {
-                SnapshotEntryKind::File { .. } => drop(files.insert(number, sink.wants(&entry).then(|| sink.file(&entry)).transpose()?)),
+                SnapshotEntryKind::File { .. } => drop(
+                    files
+                        .insert(number, sink.wants(&entry).then(|| sink.file(&entry)).transpose()?),
+                ),
                 _ if !sink.wants(&entry) => {}
                 SnapshotEntryKind::Dir => sink.dir(&entry)?,
                 SnapshotEntryKind::Symlink { target } => sink.symlink(&entry, target)?,
             },
-            Frame::Bytes(number, bytes) => files.get_mut(&number).ok_or_else(lost)?.iter_mut().try_for_each(|file| file.write(&bytes))?,
-            Frame::End(number) => files.remove(&number).ok_or_else(lost)?.map_or(Ok(()), FileSink::finish)?,
+            Frame::Bytes(number, bytes) => files
+                .get_mut(&number)
+                .ok_or_else(lost)?
+                .iter_mut()
+                .try_for_each(|file| file.write(&bytes))?,
+            Frame::End(number) => {
+                files.remove(&number).ok_or_else(lost)?.map_or(Ok(()), FileSink::finish)?
+            }
             Frame::Whole if files.is_empty() => return Ok(()),
             _ => return Err(lost()),
         }

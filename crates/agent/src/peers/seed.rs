@@ -1,5 +1,5 @@
-//! Data that one host reads from a node of another: the first data of a replica, for engines whose tools copy only on one machine;
-//! the capture of a shard; files that an engine lends.
+//! Data that one host reads from a node of another: the first data of a replica, for engines whose
+//! tools copy only on one machine; the capture of a shard; files that an engine lends.
 
 use crate::{
     agent::{Act, Agent},
@@ -34,9 +34,19 @@ impl Agent {
         let sum = |secret: &Secret| Sha256::digest(secret.reveal());
         let plan = self.registry.find(&verb.node)?.map(|record| record.plan);
         let plan = plan.filter(|plan| sum(&plan.accounts.replication) == sum(&verb.password));
-        let plan = plan.ok_or_else(|| Error::forbidden("this host has no such node, or the password of its replicas is another"))?;
+        let plan = plan.ok_or_else(|| {
+            Error::forbidden(
+                "this host has no such node, or the password of its replicas is another",
+            )
+        })?;
         // Servers make one copy at a time.
-        let _held = self.locks.hold(format!("copy/{}/{}", plan.id, verb.lent.as_deref().unwrap_or_default()), &act.progress).await?;
+        let _held = self
+            .locks
+            .hold(
+                format!("copy/{}/{}", plan.id, verb.lent.as_deref().unwrap_or_default()),
+                &act.progress,
+            )
+            .await?;
         let work = async {
             let node = self.node(&plan).await?;
             let source = match (&verb.barrier, &verb.lent) {
@@ -80,7 +90,10 @@ impl Agent {
         let facts = copy(&peer, &verb, sink, progress).await?;
         let checks = self.backups(&node.plan.engine)?.prepare(node, &facts).await?;
         if let Some(failed) = checks.iter().find(|check| check.failed()) {
-            return Err(Error::integrity(format!("the copy of {} is damaged: {}", upstream.name, failed.detail)));
+            return Err(Error::integrity(format!(
+                "the copy of {} is damaged: {}",
+                upstream.name, failed.detail
+            )));
         }
         seeds.make_replica(node, upstream).await
     }
@@ -92,13 +105,20 @@ impl Agent {
 
     pub(crate) fn far_files(&self, plan: &NodePlan) -> Option<Arc<dyn FarFiles>> {
         let peers = plan.peers.as_ref().filter(|_| !plan.far.is_empty())?.iter();
-        let hosts = peers.filter_map(|peer| Some((peer.node.clone(), self.dial_peer(plan.far.get(&peer.node)?)?))).collect();
+        let hosts = peers
+            .filter_map(|peer| {
+                Some((peer.node.clone(), self.dial_peer(plan.far.get(&peer.node)?)?))
+            })
+            .collect();
         Some(Arc::new(Lenders { hosts, password: plan.accounts.replication.clone() }))
     }
 }
 
 fn unknown_host(node: &str) -> Error {
-    Error::unavailable(ErrorCode::AgentUnreachable, format!("this host does not know the host of {node} yet"))
+    Error::unavailable(
+        ErrorCode::AgentUnreachable,
+        format!("this host does not know the host of {node} yet"),
+    )
 }
 
 struct Lenders {
@@ -110,9 +130,15 @@ struct Lenders {
 impl FarFiles for Lenders {
     async fn fetch(&self, peer: &NodeId, name: &str, into: &Path) -> Result<()> {
         let host = self.hosts.get(peer).ok_or_else(|| unknown_host(peer.as_str()))?;
-        let verb =
-            CopyNode { node: peer.clone(), password: self.password.clone(), barrier: None, lent: Some(name.into()), compress: false };
-        let sink = DirectorySink::new(files::open(into)?.into(), None, |path: &Path| Some(path.into()));
+        let verb = CopyNode {
+            node: peer.clone(),
+            password: self.password.clone(),
+            barrier: None,
+            lent: Some(name.into()),
+            compress: false,
+        };
+        let sink =
+            DirectorySink::new(files::open(into)?.into(), None, |path: &Path| Some(path.into()));
         copy(host, &verb, sink, &Progress::default()).await.map(drop)
     }
 }
@@ -120,31 +146,59 @@ impl FarFiles for Lenders {
 /// Why the other host has ended a copy, which it says only in its reply.
 pub(crate) type Refusal = Arc<Mutex<Option<Error>>>;
 
-pub(crate) async fn receive(peer: &mainstay_rpc::Agent, verb: &CopyNode, progress: &Progress) -> Result<(Received, Refusal)> {
+pub(crate) async fn receive(
+    peer: &mainstay_rpc::Agent,
+    verb: &CopyNode,
+    progress: &Progress,
+) -> Result<(Received, Refusal)> {
     let mut chunks = peer.exchange(verb, None, progress).await?;
     let refusal = Refusal::default();
     let runtime = tokio::runtime::Handle::current();
     let waiting = progress.clone();
     let told = refusal.clone();
-    let messages = move || runtime.block_on(next(&mut chunks, &waiting)).map_err(|e| *told.lock() = Some(e)).ok().flatten();
+    let messages = move || {
+        runtime
+            .block_on(next(&mut chunks, &waiting))
+            .map_err(|e| *told.lock() = Some(e))
+            .ok()
+            .flatten()
+    };
     Ok((Received::new(messages, None, None, progress), refusal))
 }
 
-async fn copy(peer: &mainstay_rpc::Agent, verb: &CopyNode, sink: DirectorySink, progress: &Progress) -> Result<Facts> {
+async fn copy(
+    peer: &mainstay_rpc::Agent,
+    verb: &CopyNode,
+    sink: DirectorySink,
+    progress: &Progress,
+) -> Result<Facts> {
     let (source, refusal) = receive(peer, verb, progress).await?;
     let counted = progress.clone();
-    blocking(move || write(source, &sink, &counted)).await.map_err(|e| refusal.lock().take().unwrap_or(e))
+    blocking(move || write(source, &sink, &counted))
+        .await
+        .map_err(|e| refusal.lock().take().unwrap_or(e))
 }
 
 fn write(mut source: impl Source, sink: &dyn Sink, progress: &Progress) -> Result<Facts> {
     let mut buffer = vec![0; CHUNK];
     while let Some(Entry { path, mode, mtime, kind }) = source.next().transpose()? {
-        let entry = |kind| Some(SnapshotEntry { path, mode, mtime, kind }).filter(|entry| sink.wants(entry));
+        let entry = |kind| {
+            Some(SnapshotEntry { path, mode, mtime, kind }).filter(|entry| sink.wants(entry))
+        };
         match kind {
-            EntryKind::Dir => entry(SnapshotEntryKind::Dir).map_or(Ok(()), |entry| sink.dir(&entry))?,
-            EntryKind::Symlink { .. } => return Err(Error::failed(ErrorCode::UnexpectedFile, "a copy for a replica has a symbolic link")),
+            EntryKind::Dir => {
+                entry(SnapshotEntryKind::Dir).map_or(Ok(()), |entry| sink.dir(&entry))?
+            }
+            EntryKind::Symlink { .. } => {
+                return Err(Error::failed(
+                    ErrorCode::UnexpectedFile,
+                    "a copy for a replica has a symbolic link",
+                ));
+            }
             EntryKind::File { size, open, .. } => {
-                let mut file = entry(SnapshotEntryKind::File { size: size.unwrap_or(0) }).map(|entry| sink.file(&entry)).transpose()?;
+                let mut file = entry(SnapshotEntryKind::File { size: size.unwrap_or(0) })
+                    .map(|entry| sink.file(&entry))
+                    .transpose()?;
                 let mut reader = open()?;
                 while let read @ 1.. = reader.read(&mut buffer)? {
                     file.iter_mut().try_for_each(|file| file.write(&buffer[..read]))?;

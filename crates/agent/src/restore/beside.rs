@@ -1,6 +1,6 @@
-//! Restores a backup next to a node's current data, and checks it: the files against their list, then the running
-//! engine, in an instance without network access. After that, it can replace the current data, which is not touched
-//! before. The isolated instance always ends with the call.
+//! Restores a backup next to a node's current data, and checks it: the files against their list,
+//! then the running engine, in an instance without network access. After that, it can replace the
+//! current data, which is not touched before. The isolated instance always ends with the call.
 
 use crate::{
     agent::{Act, Agent},
@@ -84,11 +84,20 @@ fn isolated_node(id: &InstanceId) -> Option<NodeId> {
 }
 
 impl Agent {
-    pub(crate) async fn restore_beside(&self, verb: RestoreBeside, act: &Act) -> Result<RestoredBeside> {
+    pub(crate) async fn restore_beside(
+        &self,
+        verb: RestoreBeside,
+        act: &Act,
+    ) -> Result<RestoredBeside> {
         self.restore_from(verb, Start::Empty, act).await
     }
 
-    pub(super) async fn restore_from(&self, verb: RestoreBeside, start: Start, act: &Act) -> Result<RestoredBeside> {
+    pub(super) async fn restore_from(
+        &self,
+        verb: RestoreBeside,
+        start: Start,
+        act: &Act,
+    ) -> Result<RestoredBeside> {
         let label = Label::parse(&verb.label)?;
         if verb.drill.is_some() {
             act.progress.set_quiet();
@@ -109,10 +118,18 @@ impl Agent {
     }
 
     /// The result, if an earlier call has already restored it.
-    pub(super) fn restored_already(&self, verb: &RestoreBeside, label: &Label) -> Result<Option<RestoredBeside>> {
+    pub(super) fn restored_already(
+        &self,
+        verb: &RestoreBeside,
+        label: &Label,
+    ) -> Result<Option<RestoredBeside>> {
         let until = verb.replay.as_ref().map(|r| r.until);
-        let same = |m: &Marker| m.snapshot == verb.snapshot && m.source == verb.repository.cluster && m.until == until;
-        let Some(marker) = self.markers.get(&verb.plan.id, label)?.filter(same) else { return Ok(None) };
+        let same = |m: &Marker| {
+            m.snapshot == verb.snapshot && m.source == verb.repository.cluster && m.until == until
+        };
+        let Some(marker) = self.markers.get(&verb.plan.id, label)?.filter(same) else {
+            return Ok(None);
+        };
         let there = self.volumes.own_root(&verb.plan)?.stands(label.as_str())? == Stands::Filled;
         Ok(match marker.stage {
             Stage::Ready { reply } if there => Some(*reply),
@@ -120,38 +137,60 @@ impl Agent {
         })
     }
 
-    /// Deletes an unfinished restore with this label. A directory without a marker is something else and is kept.
+    /// Deletes an unfinished restore with this label. A directory without a marker is something
+    /// else and is kept.
     pub(super) async fn make_room(&self, plan: &NodePlan, label: &Label) -> Result<()> {
         let root = self.volumes.own_root(plan)?;
         let taken = root.stands(label.as_str())? != Stands::Nothing;
         if taken && self.markers.get(&plan.id, label)?.is_none() {
-            let sentence = format!("\"{}\" in {} has data that was kept aside; delete it first", label.as_str(), root.path().display());
+            let sentence = format!(
+                "\"{}\" in {} has data that was kept aside; delete it first",
+                label.as_str(),
+                root.path().display()
+            );
             return Err(Error::conflict(ErrorCode::DirectoryExists, sentence));
         }
         self.clear_beside(plan, label).await
     }
 
-    pub(super) async fn restore(&self, verb: &RestoreBeside, label: &Label, start: &Start, act: &Act) -> Result<RestoredBeside> {
+    pub(super) async fn restore(
+        &self,
+        verb: &RestoreBeside,
+        label: &Label,
+        start: &Start,
+        act: &Act,
+    ) -> Result<RestoredBeside> {
         let begun = Instant::now();
         let beside = self.beside(verb, label, act).await?;
         let storage = self.opened(&verb.repository).await?;
         let (_, facts) = storage.facts(&verb.snapshot).await?;
-        if !self.engine(&verb.plan.engine)?.info().reads_backups_of.contains(&facts.engine.as_str()) {
+        if !self.engine(&verb.plan.engine)?.info().reads_backups_of.contains(&facts.engine.as_str())
+        {
             refuse_other_engine(&verb.plan, &facts)?;
         }
         let log_bytes = verb.replay.as_ref().map_or(0, |r| r.bytes);
         let parts = Parts::of(&facts, verb.slots.as_ref())?;
-        let Fetched { sink, bytes, delta } = match self.fetch_delta(&beside, storage.as_ref(), start).await? {
-            Some(fetched) => fetched,
-            None => {
-                let bytes = self.refuse_without_space(storage.as_ref(), &verb.snapshot, &parts, log_bytes).await?;
-                Fetched { sink: self.fetch(&beside, storage.as_ref(), &parts, bytes).await?, bytes, delta: None }
-            }
-        };
+        let Fetched { sink, bytes, delta } =
+            match self.fetch_delta(&beside, storage.as_ref(), start).await? {
+                Some(fetched) => fetched,
+                None => {
+                    let bytes = self
+                        .refuse_without_space(storage.as_ref(), &verb.snapshot, &parts, log_bytes)
+                        .await?;
+                    Fetched {
+                        sink: self.fetch(&beside, storage.as_ref(), &parts, bytes).await?,
+                        bytes,
+                        delta: None,
+                    }
+                }
+            };
         let backups = self.backups(&verb.plan.engine)?;
         act.progress.say("checking the files");
         let restore = beside.restore.as_deref();
-        let preparing = restore.map_or_else(|| backups.prepare(&beside.node, parts.first()), |restore| restore.prepare(parts.first()));
+        let preparing = restore.map_or_else(
+            || backups.prepare(&beside.node, parts.first()),
+            |restore| restore.prepare(parts.first()),
+        );
         let prepared = going_on(&act.progress, "checking the files", preparing).await?;
         let mut checks = good(prepared)?;
         if let Some(replay) = &verb.replay {
@@ -159,7 +198,9 @@ impl Agent {
         }
         self.mark(&beside, Stage::Prepared).await?;
         let started = match self.check_in_time(&beside, &parts, bytes).await {
-            Err(e) if e.kind != Kind::Integrity => Err(self.broke_off(&verb.plan.engine, &beside.instance, e).await),
+            Err(e) if e.kind != Kind::Integrity => {
+                Err(self.broke_off(&verb.plan.engine, &beside.instance, e).await)
+            }
             ran => ran,
         };
         // The isolated instance always ends here.
@@ -174,30 +215,71 @@ impl Agent {
         if !verb.accept_differences && verb.drill.is_none() {
             first_failure(&checks)?;
         }
-        // Through the descriptor from before the first write: a later one is not told of a failed write that another sync has seen.
+        // Through the descriptor from before the first write: a later one is not told of a failed
+        // write that another sync has seen.
         blocking(move || Ok(sink.sync()?)).await?;
         self.clear_isolated_files(&verb.plan.id, label).await?;
         let seconds = begun.elapsed().as_secs_f64();
         let start_seconds = ran.start_seconds;
-        let reply = RestoredBeside { checks, facts, bytes, seconds, start_seconds, proof: ran.proof, answers: ran.answers, delta };
+        let reply = RestoredBeside {
+            checks,
+            facts,
+            bytes,
+            seconds,
+            start_seconds,
+            proof: ran.proof,
+            answers: ran.answers,
+            delta,
+        };
         self.mark(&beside, Stage::Ready { reply: Box::new(reply.clone()) }).await?;
         Ok(reply)
     }
 
-    pub(super) async fn beside<'a>(&self, verb: &'a RestoreBeside, label: &'a Label, act: &'a Act) -> Result<Beside<'a>> {
+    pub(super) async fn beside<'a>(
+        &self,
+        verb: &'a RestoreBeside,
+        label: &'a Label,
+        act: &'a Act,
+    ) -> Result<Beside<'a>> {
         let served = self.node(&verb.plan).await?;
         let owner = Owner::of(served.installed.user.as_deref())?;
         let paths = self.volumes.prepare_beside(&verb.plan, label, owner.as_ref())?;
         let node = Node { paths, exposure: Exposure::Isolated, ..served };
         // A restore test is judged by the engine's own tools, from the disk.
-        let restore = if verb.drill.is_none() { self.backups(&verb.plan.engine)?.begin_restore(&node) } else { None };
-        Ok(Beside { verb, label, node, restore, owner, instance: isolated(&verb.plan.id, label), act })
+        let restore = if verb.drill.is_none() {
+            self.backups(&verb.plan.engine)?.begin_restore(&node)
+        } else {
+            None
+        };
+        Ok(Beside {
+            verb,
+            label,
+            node,
+            restore,
+            owner,
+            instance: isolated(&verb.plan.id, label),
+            act,
+        })
     }
 
     /// The size of the snapshot's files. An error unless there is a tenth more free space.
-    async fn refuse_without_space(&self, storage: &dyn Storage, snapshot: &str, parts: &Parts, log_bytes: u64) -> Result<u64> {
-        let size = |kind: &SnapshotEntryKind| if let SnapshotEntryKind::File { size } = kind { *size } else { 0 };
-        let bytes: u64 = storage.entries(snapshot).await?.iter().filter(|e| parts.has(&e.path)).map(|e| size(&e.kind)).sum();
+    async fn refuse_without_space(
+        &self,
+        storage: &dyn Storage,
+        snapshot: &str,
+        parts: &Parts,
+        log_bytes: u64,
+    ) -> Result<u64> {
+        let size = |kind: &SnapshotEntryKind| {
+            if let SnapshotEntryKind::File { size } = kind { *size } else { 0 }
+        };
+        let bytes: u64 = storage
+            .entries(snapshot)
+            .await?
+            .iter()
+            .filter(|e| parts.has(&e.path))
+            .map(|e| size(&e.kind))
+            .sum();
         self.require_space(bytes, log_bytes).await.map(|()| bytes)
     }
 
@@ -213,22 +295,37 @@ impl Agent {
             mib(needed),
             mib(free)
         );
-        Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{sentence}; free {} there", mib(needed - free))))
+        Err(Error::new(
+            Kind::NoSpace,
+            ErrorCode::NoSpace,
+            format!("{sentence}; free {} there", mib(needed - free)),
+        ))
     }
 
-    async fn fetch(&self, beside: &Beside<'_>, storage: &dyn Storage, parts: &Parts, bytes: u64) -> Result<Arc<DirectorySink>> {
+    async fn fetch(
+        &self,
+        beside: &Beside<'_>,
+        storage: &dyn Storage,
+        parts: &Parts,
+        bytes: u64,
+    ) -> Result<Arc<DirectorySink>> {
         let progress = &beside.act.progress;
         self.mark(beside, Stage::Fetching).await?;
         let root = self.volumes.own_root(&beside.verb.plan)?;
         root.ensure_dir(beside.label.as_str(), beside.owner.as_ref())?;
         let engine = Arc::clone(self.engine(&beside.verb.plan.engine)?);
         let parts = parts.clone();
-        let place = move |captured: &Path| parts.place(captured, |inside| engine.abilities().backups?.restored_path(inside));
-        let sink =
-            Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place).through(beside.restore.clone()));
+        let place = move |captured: &Path| {
+            parts.place(captured, |inside| engine.abilities().backups?.restored_path(inside))
+        };
+        let sink = Arc::new(
+            DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place)
+                .through(beside.restore.clone()),
+        );
         progress.say("fetching the backup");
         progress.total(bytes);
-        let got = storage.get(&beside.verb.snapshot, Arc::clone(&sink) as Arc<dyn Sink>, progress).await;
+        let got =
+            storage.get(&beside.verb.snapshot, Arc::clone(&sink) as Arc<dyn Sink>, progress).await;
         if let Some(entry) = sink.refused() {
             return Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive));
         }
@@ -243,7 +340,10 @@ impl Agent {
         }
         let limit = drill_limit(bytes);
         let late = |_| {
-            Error::timed_out(format!("the restore test was stopped: its instance was not checked within {} minutes", limit.as_secs() / 60))
+            Error::timed_out(format!(
+                "the restore test was stopped: its instance was not checked within {} minutes",
+                limit.as_secs() / 60
+            ))
         };
         tokio::time::timeout(limit, running).await.map_err(late)?
     }
@@ -259,8 +359,13 @@ impl Agent {
         let root = self.volumes.own_root(&beside.verb.plan)?;
         for (number, snapshot) in replay.parts.iter().enumerate() {
             let below = Path::new(FETCHED).join(number.to_string());
-            let place = move |captured: &Path| captured.starts_with(PIECES).then(|| below.join(captured));
-            let sink = Arc::new(DirectorySink::new(root.open(beside.label.as_str())?, beside.owner.clone(), place));
+            let place =
+                move |captured: &Path| captured.starts_with(PIECES).then(|| below.join(captured));
+            let sink = Arc::new(DirectorySink::new(
+                root.open(beside.label.as_str())?,
+                beside.owner.clone(),
+                place,
+            ));
             self.fetch_part(storage.as_ref(), snapshot, sink, beside.act).await?;
         }
         segments.replay(&beside.node, &beside.node.paths.data.join(FETCHED), replay.until).await
@@ -296,10 +401,18 @@ impl Agent {
             let merging = self.sharding(&beside.verb.plan)?.merge(&beside.node, &parts, slots);
             checks = good(going_on(progress, "choosing the keys of the shard", merging).await?)?;
         }
-        // After WAL was replayed or parts were merged, the numbers from the end of the backup no longer apply.
-        let gone_on = Facts { exact: Default::default(), estimates: Default::default(), stop: None, ..facts.clone() };
+        // After WAL was replayed or parts were merged, the numbers from the end of the backup no
+        // longer apply.
+        let gone_on = Facts {
+            exact: Default::default(),
+            estimates: Default::default(),
+            stop: None,
+            ..facts.clone()
+        };
         let facts = if beside.verb.replay.is_some() || is_merged { &gone_on } else { facts };
-        let later = going_on(progress, "checking the restored database", self.checked(beside, facts)).await?;
+        let later =
+            going_on(progress, "checking the restored database", self.checked(beside, facts))
+                .await?;
         checks.extend(later.into_iter().filter(|check| !(is_merged && check.compares_counts())));
         let mut proof = vec![];
         let mut answers = BTreeMap::new();
@@ -319,9 +432,13 @@ impl Agent {
     /// The engine's own checks of the running instance, after WAL was replayed.
     async fn checked(&self, beside: &Beside<'_>, facts: &Facts) -> Result<Vec<Check>> {
         let backups = self.backups(&beside.verb.plan.engine)?;
-        let Some(replay) = &beside.verb.replay else { return good(backups.check(&beside.node, facts).await?) };
+        let Some(replay) = &beside.verb.replay else {
+            return good(backups.check(&beside.node, facts).await?);
+        };
         let goal = ReplayGoal { until: replay.until, is_end: replay.is_end };
-        let mut checks = good(vec![self.wal_archive(&beside.verb.plan.engine)?.replayed(&beside.node, goal).await?])?;
+        let mut checks = good(vec![
+            self.wal_archive(&beside.verb.plan.engine)?.replayed(&beside.node, goal).await?,
+        ])?;
         checks.extend(good(backups.check(&beside.node, facts).await?)?);
         Ok(checks)
     }
@@ -376,12 +493,17 @@ fn refuse_other_engine(plan: &NodePlan, facts: &Facts) -> Result<()> {
     if facts.engine == plan.engine {
         return Ok(());
     }
-    let sentence =
-        format!("the backup was made by {}, but {} uses {}", mainstay_model::error::shown(&facts.engine), plan.name, plan.engine);
+    let sentence = format!(
+        "the backup was made by {}, but {} uses {}",
+        mainstay_model::error::shown(&facts.engine),
+        plan.name,
+        plan.engine
+    );
     Err(Error::conflict(ErrorCode::OtherEngine, sentence))
 }
 
-/// The checks, or the error of the first one that failed. Counts are judged last, when everything else is known to be good.
+/// The checks, or the error of the first one that failed. Counts are judged last, when everything
+/// else is known to be good.
 pub(super) fn good(checks: Vec<Check>) -> Result<Vec<Check>> {
     match checks.iter().any(|c| c.failed() && !c.compares_counts()) {
         true => first_failure(&checks).map(|()| checks),

@@ -1,5 +1,5 @@
-//! Keeps a restored backup open for a while: an isolated instance that is read and copied from, and never written to by
-//! users.
+//! Keeps a restored backup open for a while: an isolated instance that is read and copied from, and
+//! never written to by users.
 
 use crate::{
     agent::{Act, Agent},
@@ -33,13 +33,24 @@ impl Agent {
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
         let until = Instant::now() + Duration::from_secs(verb.seconds);
-        let stayed = going_on(&act.progress, "the backup is open", self.stay_open(&verb.plan, &label, until, act)).await;
+        let stayed = going_on(
+            &act.progress,
+            "the backup is open",
+            self.stay_open(&verb.plan, &label, until, act),
+        )
+        .await;
         let ended = self.end_isolated(&isolated(&verb.plan.id, &label), StopMode::Kill).await;
         stayed?;
         ended.map(|()| Done {})
     }
 
-    async fn stay_open(&self, plan: &NodePlan, label: &Label, until: Instant, act: &Act) -> Result<()> {
+    async fn stay_open(
+        &self,
+        plan: &NodePlan,
+        label: &Label,
+        until: Instant,
+        act: &Act,
+    ) -> Result<()> {
         act.progress.say("starting the backup in isolation");
         self.start_restored(plan, label, act).await?;
         act.progress.say("the backup is open");
@@ -56,15 +67,29 @@ impl Agent {
     async fn opened_node(&self, plan: &NodePlan, label: &Label) -> Result<Node> {
         // While it is checked, it runs too.
         let is_restored = self.markers.get(&plan.id, label)?.is_some_and(|m| m.is_ready());
-        if !is_restored || self.parts.runtime.inspect(&isolated(&plan.id, label)).await?.state != InstanceState::Running {
-            return Err(Error::conflict(ErrorCode::NotOpen, "the backup is not open: it is still being restored, or was closed"));
+        if !is_restored
+            || self.parts.runtime.inspect(&isolated(&plan.id, label)).await?.state
+                != InstanceState::Running
+        {
+            return Err(Error::conflict(
+                ErrorCode::NotOpen,
+                "the backup is not open: it is still being restored, or was closed",
+            ));
         }
         // The version that made the backup. The cluster's may be newer by now.
         let plan = NodePlan { version: self.registry.get(&plan.id)?.plan.version, ..plan.clone() };
-        Ok(Node { paths: self.volumes.beside(&plan.id, label), exposure: Exposure::Isolated, ..self.node(&plan).await? })
+        Ok(Node {
+            paths: self.volumes.beside(&plan.id, label),
+            exposure: Exposure::Isolated,
+            ..self.node(&plan).await?
+        })
     }
 
-    pub(crate) async fn list_contents(&self, verb: ListContents, _: &Act) -> Result<BackupContents> {
+    pub(crate) async fn list_contents(
+        &self,
+        verb: ListContents,
+        _: &Act,
+    ) -> Result<BackupContents> {
         let source = self.opened_node(&verb.plan, &Label::parse(&verb.label)?).await?;
         let contents = self.extract(&verb.plan.engine)?.contents(&source).await?;
         Ok(BackupContents { partial: self.is_opened_in_part(&verb.plan, &verb.label)?, ..contents })
@@ -72,7 +97,9 @@ impl Agent {
 
     fn is_opened_in_part(&self, plan: &NodePlan, label: &str) -> Result<bool> {
         let marker = self.markers.get(&plan.id, &Label::parse(label)?)?;
-        Ok(marker.is_some_and(|marker| matches!(&marker.stage, Stage::Ready { reply } if is_partial(reply))))
+        Ok(marker.is_some_and(
+            |marker| matches!(&marker.stage, Stage::Ready { reply } if is_partial(reply)),
+        ))
     }
 
     /// As the cluster's user, who can change nothing here.
@@ -85,8 +112,18 @@ impl Agent {
             ));
         }
         let engine = self.engine(&verb.plan.engine)?;
-        let none = || Error::conflict(ErrorCode::NoQueries, format!("{} does not support queries here", engine.info().title));
-        engine.abilities().assertion_queries.ok_or_else(none)?.ask(&source, &verb.query, ANSWER_WITHIN).await
+        let none = || {
+            Error::conflict(
+                ErrorCode::NoQueries,
+                format!("{} does not support queries here", engine.info().title),
+            )
+        };
+        engine
+            .abilities()
+            .assertion_queries
+            .ok_or_else(none)?
+            .ask(&source, &verb.query, ANSWER_WITHIN)
+            .await
     }
 
     /// The file comes as chunks, as it is written.
@@ -109,7 +146,9 @@ impl Agent {
                 if !matches!(e.kind, Kind::NotFound | Kind::Invalid | Kind::Conflict)
                     && self.is_opened_in_part(&verb.plan, &verb.label)? =>
             {
-                Err(e.with_hint("the backup was opened for one table, so other tables cannot be read"))
+                Err(e.with_hint(
+                    "the backup was opened for one table, so other tables cannot be read",
+                ))
             }
             written => written.map(|()| Done {}),
         }

@@ -1,6 +1,6 @@
-//! Additional checks of a restore test: the engine's own tools, the user's assertions, and the log of the temporary
-//! instance. A wrong result is a failed check, and a check that could not run is absent. The caller decides what that
-//! means.
+//! Additional checks of a restore test: the engine's own tools, the user's assertions, and the log
+//! of the temporary instance. A wrong result is a failed check, and a check that could not run is
+//! absent. The caller decides what that means.
 
 use crate::{
     agent::{Act, Agent},
@@ -42,13 +42,18 @@ impl Agent {
     /// A query that is slow, or asks about a table that is not there yet, is valid.
     pub(crate) async fn check_assertions(&self, verb: CheckAssertions, _: &Act) -> Result<Done> {
         let node = self.node(&verb.plan).await?;
-        let Some(queries) = self.engine(&node.plan.engine)?.abilities().assertion_queries else { return Ok(Done {}) };
+        let Some(queries) = self.engine(&node.plan.engine)?.abilities().assertion_queries else {
+            return Ok(Done {});
+        };
         for assertion in &verb.assertions {
             match queries.ask(&node, &assertion.query, VALIDATION_TIMEOUT).await {
                 Err(e) if e.kind == Kind::Invalid || e.code == ErrorCode::EngineRefused => {
                     return Err(Error::invalid(
                         "query",
-                        format!("assertion {} is not valid, so it was not saved: {}", assertion.name, e.message),
+                        format!(
+                            "assertion {} is not valid, so it was not saved: {}",
+                            assertion.name, e.message
+                        ),
                     ));
                 }
                 _ => {}
@@ -69,37 +74,61 @@ impl Agent {
         let mut proof = vec![self.apart(instance).await?];
         proof.extend(self.backups(&node.plan.engine)?.prove(node, facts).await?);
         let engine = self.engine(&node.plan.engine)?;
-        let applies =
-            |assertion: &Assertion| engine.abilities().assertion_queries.is_none_or(|asks| asks.applies_to(&assertion.query, facts));
-        let (asked, skipped): (Vec<_>, Vec<_>) = drill.assertions.iter().cloned().partition(applies);
+        let applies = |assertion: &Assertion| {
+            engine
+                .abilities()
+                .assertion_queries
+                .is_none_or(|asks| asks.applies_to(&assertion.query, facts))
+        };
+        let (asked, skipped): (Vec<_>, Vec<_>) =
+            drill.assertions.iter().cloned().partition(applies);
         proof.extend(self.assertions(node, &asked, progress).await?);
         if !skipped.is_empty() {
-            let names = skipped.iter().map(|assertion| assertion.name.to_string()).collect::<Vec<_>>().join(", ");
+            let names = skipped
+                .iter()
+                .map(|assertion| assertion.name.to_string())
+                .collect::<Vec<_>>()
+                .join(", ");
             let contents = facts.contents.as_deref().unwrap_or("only a part of the data");
-            proof.push(Check::absent(assertion::SKIPPED, format!("{names}: not run, because the backup has {contents}")));
+            proof.push(Check::absent(
+                assertion::SKIPPED,
+                format!("{names}: not run, because the backup has {contents}"),
+            ));
         }
         Ok(proof)
     }
 
-    /// Whether the instance has no network. Without root rights no client gets in, but it could connect to others.
+    /// Whether the instance has no network. Without root rights no client gets in, but it could
+    /// connect to others.
     async fn apart(&self, instance: &InstanceId) -> Result<Check> {
         const NAME: &str = "no_network";
         if self.parts.runtime.inspect(instance).await?.is_offline {
-            return Ok(Check::new(NAME, true, "the temporary instance ran in its own isolated network"));
+            return Ok(Check::new(
+                NAME,
+                true,
+                "the temporary instance ran in its own isolated network",
+            ));
         }
-        Ok(Check::absent(NAME, "the temporary instance was closed to clients, but was not in an isolated network; that needs root"))
+        Ok(Check::absent(
+            NAME,
+            "the temporary instance was closed to clients, but was not in an isolated network; that needs root",
+        ))
     }
 
     /// One check for each assertion, in order.
-    async fn assertions(&self, node: &Node, all: &[Assertion], progress: &Progress) -> Result<Vec<Check>> {
+    async fn assertions(
+        &self,
+        node: &Node,
+        all: &[Assertion],
+        progress: &Progress,
+    ) -> Result<Vec<Check>> {
         if all.is_empty() {
             return Ok(vec![]);
         }
         let engine = self.engine(&node.plan.engine)?;
-        let asks = engine
-            .abilities()
-            .assertion_queries
-            .ok_or_else(|| Error::invalid("query", format!("{} does not support assertions", node.plan.engine)))?;
+        let asks = engine.abilities().assertion_queries.ok_or_else(|| {
+            Error::invalid("query", format!("{} does not support assertions", node.plan.engine))
+        })?;
         let mut checks = Vec::new();
         for assertion in all {
             progress.say(&format!("asking: {}", assertion.name));
@@ -117,7 +146,11 @@ impl Agent {
                 Err(e) if node.exposure == Exposure::Isolated && !is_of_the_data(&e) => {
                     Check::absent(&name, format!("not checked: {}", e.message))
                 }
-                Err(e) => Check::new(&name, false, format!("expected: {}; {}", assertion.expect, e.message)),
+                Err(e) => Check::new(
+                    &name,
+                    false,
+                    format!("expected: {}; {}", assertion.expect, e.message),
+                ),
             });
         }
         Ok(checks)
@@ -128,21 +161,37 @@ impl Agent {
         const NAME: &str = "log";
         let backups = self.backups(engine)?;
         let lines = self.parts.runtime.logs(instance, LOG_LINES).await?;
-        let alarms: Vec<String> = lines.iter().filter(|line| backups.is_alarm(line)).map(|line| text::clean(line)).collect();
+        let alarms: Vec<String> = lines
+            .iter()
+            .filter(|line| backups.is_alarm(line))
+            .map(|line| text::clean(line))
+            .collect();
         Ok(match alarms.first() {
-            None => Check::new(NAME, true, format!("no damage reported in {} of its log", count(lines.len(), "line"))),
-            Some(first) => {
-                Check::new(NAME, false, format!("its log reports damage in {}, the first: {first}", count(alarms.len(), "line")))
-            }
+            None => Check::new(
+                NAME,
+                true,
+                format!("no damage reported in {} of its log", count(lines.len(), "line")),
+            ),
+            Some(first) => Check::new(
+                NAME,
+                false,
+                format!(
+                    "its log reports damage in {}, the first: {first}",
+                    count(alarms.len(), "line")
+                ),
+            ),
         })
     }
 }
 
 impl Agent {
-    /// The error if an instance stopped answering: damaged data if its log says so, otherwise unknown.
+    /// The error if an instance stopped answering: damaged data if its log says so, otherwise
+    /// unknown.
     pub(crate) async fn broke_off(&self, engine: &str, instance: &InstanceId, e: Error) -> Error {
         match self.read_log(engine, instance).await {
-            Ok(log) if log.failed() => Error::integrity(format!("{}; its log: {}", e.message, log.detail)),
+            Ok(log) if log.failed() => {
+                Error::integrity(format!("{}; its log: {}", e.message, log.detail))
+            }
             _ => e,
         }
     }

@@ -1,7 +1,9 @@
-//! Copies one table, or some keys, out of a restored backup. The backup runs as an isolated instance meanwhile.
+//! Copies one table, or some keys, out of a restored backup. The backup runs as an isolated
+//! instance meanwhile.
 //!
-//! The target is a live node that other operations may change in between, such as its settings. So these calls are not
-//! refused for being older than the last one: they touch only what belongs to their own copy.
+//! The target is a live node that other operations may change in between, such as its settings. So
+//! these calls are not refused for being older than the last one: they touch only what belongs to
+//! their own copy.
 
 use crate::{
     agent::{Act, Agent},
@@ -26,7 +28,10 @@ impl Agent {
     pub(super) fn extract(&self, engine: &str) -> Result<&dyn Extract> {
         let engine = self.engine(engine)?;
         let none = || {
-            let why = format!("single tables of {} cannot be restored; restore the backup to a new cluster instead", engine.info().title);
+            let why = format!(
+                "single tables of {} cannot be restored; restore the backup to a new cluster instead",
+                engine.info().title
+            );
             Error::conflict(ErrorCode::NoExtract, why)
         };
         engine.abilities().extract.ok_or_else(none)
@@ -43,7 +48,10 @@ impl Agent {
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
         if !self.markers.get(&verb.plan.id, &label)?.is_some_and(|m| m.is_ready()) {
-            return Err(Error::conflict(ErrorCode::NotRestored, format!("the backup was not restored to {}", verb.plan.name)));
+            return Err(Error::conflict(
+                ErrorCode::NotRestored,
+                format!("the backup was not restored to {}", verb.plan.name),
+            ));
         }
         let target = self.running_node(&verb.target).await?;
         let copied = self.copy_out(&verb, &label, &target, act).await;
@@ -53,16 +61,28 @@ impl Agent {
         ended.map(|()| copied)
     }
 
-    async fn copy_out(&self, verb: &CopyPart, label: &Label, target: &Node, act: &Act) -> Result<Copied> {
+    async fn copy_out(
+        &self,
+        verb: &CopyPart,
+        label: &Label,
+        target: &Node,
+        act: &Act,
+    ) -> Result<Copied> {
         act.progress.say("starting the backup in isolation");
         let source = self.start_restored(&verb.plan, label, act).await?;
         act.progress.say("copying");
-        let copy = self.extract(&verb.plan.engine)?.copy(&source, target, &verb.part, &act.progress);
+        let copy =
+            self.extract(&verb.plan.engine)?.copy(&source, target, &verb.part, &act.progress);
         going_on(&act.progress, "copying", copy).await
     }
 
     /// Starts what was restored as `label`, out of everybody's reach.
-    pub(super) async fn start_restored(&self, plan: &NodePlan, label: &Label, act: &Act) -> Result<Node> {
+    pub(super) async fn start_restored(
+        &self,
+        plan: &NodePlan,
+        label: &Label,
+        act: &Act,
+    ) -> Result<Node> {
         let served = self.node(plan).await?;
         let owner = Owner::of(served.installed.user.as_deref())?;
         let paths = self.volumes.prepare_beside(plan, label, owner.as_ref())?;

@@ -1,7 +1,9 @@
-//! Records the state of restores next to the current data, in one small file for each. The files are with the agent's
-//! own records, as the engine's user must not be able to mark a directory as checked.
+//! Records the state of restores next to the current data, in one small file for each. The files
+//! are with the agent's own records, as the engine's user must not be able to mark a directory as
+//! checked.
 //!
-//! A directory without a marker may be a user's data that was moved aside. It is never deleted to make space.
+//! A directory without a marker may be a user's data that was moved aside. It is never deleted to
+//! make space.
 
 use crate::{
     host::files::{blocking, own_dir, read_json, remove_file, write_json},
@@ -67,8 +69,12 @@ impl Markers {
     /// All restores of a node that have a marker.
     pub fn labels(&self, node: &NodeId) -> Result<Vec<Label>> {
         let prefix = format!("{node}.");
-        let label = |name: String| Label::parse(name.strip_prefix(&prefix)?.strip_suffix(".json")?).ok();
-        Ok(std::fs::read_dir(&self.0)?.flatten().filter_map(|f| label(f.file_name().into_string().ok()?)).collect())
+        let label =
+            |name: String| Label::parse(name.strip_prefix(&prefix)?.strip_suffix(".json")?).ok();
+        Ok(std::fs::read_dir(&self.0)?
+            .flatten()
+            .filter_map(|f| label(f.file_name().into_string().ok()?))
+            .collect())
     }
 
     fn file(&self, node: &NodeId, label: &Label) -> PathBuf {

@@ -1,5 +1,6 @@
-//! Restores only the files that one table or database needs, on a temporary node. If that cannot be known to be right, nothing
-//! remains, and the reply says why: the caller then restores the whole backup.
+//! Restores only the files that one table or database needs, on a temporary node. If that cannot be
+//! known to be right, nothing remains, and the reply says why: the caller then restores the whole
+//! backup.
 
 use crate::{
     agent::{Act, Agent},
@@ -71,8 +72,12 @@ impl Agent {
         drop(self.enter(plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&plan.id), &act.progress).await?;
         match self.restored_already(&verb.restore, &label)? {
-            Some(restored) if is_partial(&restored) => return Ok(RestoredFiles::Partial { bytes: restored.bytes }),
-            Some(_) => return Ok(RestoredFiles::full("an interrupted attempt had already restored it")),
+            Some(restored) if is_partial(&restored) => {
+                return Ok(RestoredFiles::Partial { bytes: restored.bytes });
+            }
+            Some(_) => {
+                return Ok(RestoredFiles::full("an interrupted attempt had already restored it"));
+            }
             None => self.make_room(plan, &label).await?,
         }
         let outcome = self.restore_subset(&verb, &label, act).await;
@@ -83,7 +88,12 @@ impl Agent {
         outcome.and_then(|outcome| cleared.map(|()| outcome))
     }
 
-    async fn restore_subset(&self, verb: &RestorePart, label: &Label, act: &Act) -> Result<RestoredFiles> {
+    async fn restore_subset(
+        &self,
+        verb: &RestorePart,
+        label: &Label,
+        act: &Act,
+    ) -> Result<RestoredFiles> {
         let RestorePart { restore, subset } = verb;
         let Some(engine) = self.extract(&restore.plan.engine)?.partial_restores() else {
             return Ok(RestoredFiles::full("this engine needs all files of a backup"));
@@ -117,7 +127,12 @@ impl Agent {
         Ok(RestoredFiles::full("the files that are needed could not be determined"))
     }
 
-    async fn attempt_partial(&self, partial: &PartialRestore<'_>, beside: &Beside<'_>, missed: BTreeSet<PathBuf>) -> Result<Attempt> {
+    async fn attempt_partial(
+        &self,
+        partial: &PartialRestore<'_>,
+        beside: &Beside<'_>,
+        missed: BTreeSet<PathBuf>,
+    ) -> Result<Attempt> {
         let begun = Instant::now();
         let plan = &beside.verb.plan;
         self.mark(beside, Stage::Fetching).await?;
@@ -132,51 +147,99 @@ impl Agent {
             _ if beside.act.progress.is_cancelled() => return Err(cancelled()),
             Ok((ran, missing)) if missing.is_empty() => ran,
             Ok((_, missing)) => return Ok(Attempt::Missed(missing)),
-            // An omitted file may be the cause, so only a full restore can say that the backup is bad.
+            // An omitted file may be the cause, so only a full restore can say that the backup is
+            // bad.
             Err(e) => return Ok(Attempt::Ended(RestoredFiles::full(e.message))),
         };
         blocking(move || Ok(rustix::fs::syncfs(directory).map_err(std::io::Error::from)?)).await?;
         self.clear_isolated_files(&plan.id, beside.label).await?;
-        checks.push(Check::new(NEEDED_FILES, true, "the server needs none of the files that were omitted"));
+        checks.push(Check::new(
+            NEEDED_FILES,
+            true,
+            "the server needs none of the files that were omitted",
+        ));
         let bytes = partial.files.values().sum::<u64>() - omitted.values().sum::<u64>();
         let seconds = begun.elapsed().as_secs_f64();
-        let reply = RestoredBeside { checks, facts: partial.facts.clone(), bytes, seconds, start_seconds, proof, answers, delta: None };
+        let reply = RestoredBeside {
+            checks,
+            facts: partial.facts.clone(),
+            bytes,
+            seconds,
+            start_seconds,
+            proof,
+            answers,
+            delta: None,
+        };
         self.mark(beside, Stage::Ready { reply: Box::new(reply) }).await?;
         Ok(Attempt::Ended(RestoredFiles::Partial { bytes }))
     }
 
     /// Fetches the `wanted` files and those that the engine chooses. Returns the others.
-    async fn fetch_subset(&self, partial: &PartialRestore<'_>, beside: &Beside<'_>, mut wanted: BTreeSet<PathBuf>) -> Result<Omitted> {
+    async fn fetch_subset(
+        &self,
+        partial: &PartialRestore<'_>,
+        beside: &Beside<'_>,
+        mut wanted: BTreeSet<PathBuf>,
+    ) -> Result<Omitted> {
         let progress = &beside.act.progress;
         let log_bytes = beside.verb.replay.as_ref().map_or(0, |replay| replay.bytes);
         let mut omitted = partial.files.clone();
         loop {
-            let choosing = partial.engine.choose(&beside.node, &partial.facts, partial.subset, &omitted);
+            let choosing =
+                partial.engine.choose(&beside.node, &partial.facts, partial.subset, &omitted);
             wanted.extend(going_on(progress, "reading the catalogues", choosing).await?);
             if wanted.is_empty() {
                 return Ok(omitted);
             }
             let bytes = wanted.iter().filter_map(|path| omitted.remove(path)).sum();
-            // Replaying writes about as much into the placeholders as the WAL has, until they are full.
+            // Replaying writes about as much into the placeholders as the WAL has, until they are
+            // full.
             let replayed_bytes = log_bytes.min(omitted.values().sum());
             self.require_space(bytes, log_bytes.saturating_add(replayed_bytes)).await?;
             self.fetch_files(partial, beside, std::mem::take(&mut wanted)).await?;
         }
     }
 
-    async fn fetch_files(&self, partial: &PartialRestore<'_>, beside: &Beside<'_>, wanted: BTreeSet<PathBuf>) -> Result<()> {
+    async fn fetch_files(
+        &self,
+        partial: &PartialRestore<'_>,
+        beside: &Beside<'_>,
+        wanted: BTreeSet<PathBuf>,
+    ) -> Result<()> {
         let engine = Arc::clone(self.engine(&beside.verb.plan.engine)?);
         // Directories are in neither set, and are always restored.
-        let skipped: BTreeSet<PathBuf> = partial.files.keys().filter(|path| !wanted.contains(*path)).cloned().collect();
-        let place = move |captured: &Path| engine.abilities().backups?.restored_path(captured).filter(|path| !skipped.contains(path));
-        let largest = partial.captured.iter().filter(|path| place(path).is_none()).take(MOST_SKIPPED).cloned().collect();
+        let skipped: BTreeSet<PathBuf> =
+            partial.files.keys().filter(|path| !wanted.contains(*path)).cloned().collect();
+        let place = move |captured: &Path| {
+            engine
+                .abilities()
+                .backups?
+                .restored_path(captured)
+                .filter(|path| !skipped.contains(path))
+        };
+        let largest = partial
+            .captured
+            .iter()
+            .filter(|path| place(path).is_none())
+            .take(MOST_SKIPPED)
+            .cloned()
+            .collect();
         let directory = self.volumes.own_root(&beside.verb.plan)?.open(beside.label.as_str())?;
-        let sink = Arc::new(DirectorySink::new(directory, beside.owner.clone(), place).through(beside.restore.clone()));
-        let got = partial.storage.get_except(&beside.verb.snapshot, largest, sink.clone(), &beside.act.progress).await;
-        sink.refused().map_or(got, |entry| Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive)))
+        let sink = Arc::new(
+            DirectorySink::new(directory, beside.owner.clone(), place)
+                .through(beside.restore.clone()),
+        );
+        let got = partial
+            .storage
+            .get_except(&beside.verb.snapshot, largest, sink.clone(), &beside.act.progress)
+            .await;
+        sink.refused().map_or(got, |entry| {
+            Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive))
+        })
     }
 
-    /// Recovers with the checks of every restore. Then it starts the server again, without placeholders, and returns what that misses.
+    /// Recovers with the checks of every restore. Then it starts the server again, without
+    /// placeholders, and returns what that misses.
     async fn recover_partial(
         &self,
         partial: &PartialRestore<'_>,
@@ -188,7 +251,10 @@ impl Agent {
         let restore = beside.restore.as_deref();
         act.progress.say("checking the files");
         partial.engine.unlist(node, omitted).await?;
-        let preparing = restore.map_or_else(|| backups.prepare(node, &partial.facts), |restore| restore.prepare(&partial.facts));
+        let preparing = restore.map_or_else(
+            || backups.prepare(node, &partial.facts),
+            |restore| restore.prepare(&partial.facts),
+        );
         let prepared = good(going_on(&act.progress, "checking the files", preparing).await?)?;
         partial.engine.add_placeholders(node, omitted).await?;
         if let Some(replay) = &verb.replay {
@@ -199,7 +265,12 @@ impl Agent {
         ran.checks.extend(prepared);
         first_failure(&ran.checks)?;
         partial.engine.remove_placeholders(node, omitted).await?;
-        going_on(&act.progress, "checking every page", restore.map_or_else(|| backups.settle(node), Restore::settle)).await?;
+        going_on(
+            &act.progress,
+            "checking every page",
+            restore.map_or_else(|| backups.settle(node), Restore::settle),
+        )
+        .await?;
 
         act.progress.say("checking that no file is missing");
         let running = self.start_restored(&verb.plan, beside.label, act).await?;

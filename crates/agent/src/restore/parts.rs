@@ -23,10 +23,17 @@ impl Parts {
         if facts.shards.is_empty() {
             return Ok(Parts(vec![(PathBuf::new(), facts.clone())]));
         }
-        let is_needed = |shard: &&ShardFacts| slots.is_none_or(|slots| !shard.slots().intersection(slots).is_empty());
-        let part = |shard: &ShardFacts| (ShardFacts::directory(shard.number).into(), shard.facts.clone());
+        let is_needed = |shard: &&ShardFacts| {
+            slots.is_none_or(|slots| !shard.slots().intersection(slots).is_empty())
+        };
+        let part =
+            |shard: &ShardFacts| (ShardFacts::directory(shard.number).into(), shard.facts.clone());
         let parts: Vec<_> = facts.shards.iter().filter(is_needed).map(part).collect();
-        if parts.is_empty() { Err(Error::internal("the backup has none of the slots")) } else { Ok(Parts(parts)) }
+        if parts.is_empty() {
+            Err(Error::internal("the backup has none of the slots"))
+        } else {
+            Ok(Parts(parts))
+        }
     }
 
     pub fn first(&self) -> &Facts {
@@ -34,8 +41,16 @@ impl Parts {
     }
 
     /// Where a captured path belongs; `within` says that for a path inside a part.
-    pub fn place(&self, captured: &Path, within: impl Fn(&Path) -> Option<PathBuf>) -> Option<PathBuf> {
-        let (n, (directory, _)) = self.0.iter().enumerate().find(|(_, (directory, _))| captured.starts_with(directory))?;
+    pub fn place(
+        &self,
+        captured: &Path,
+        within: impl Fn(&Path) -> Option<PathBuf>,
+    ) -> Option<PathBuf> {
+        let (n, (directory, _)) = self
+            .0
+            .iter()
+            .enumerate()
+            .find(|(_, (directory, _))| captured.starts_with(directory))?;
         let inside = within(captured.strip_prefix(directory).ok()?)?;
         Some(if n == 0 { inside } else { directory.join(inside) })
     }
@@ -54,17 +69,29 @@ impl Parts {
 }
 
 impl Agent {
-    /// For the restore test of one shard: the assertions about its keys, and its answers to those that name no key.
-    pub(super) async fn drill_of_shard(&self, node: &Node, drill: &Drill, slots: &HashSlots) -> Result<(Drill, BTreeMap<String, String>)> {
+    /// For the restore test of one shard: the assertions about its keys, and its answers to those
+    /// that name no key.
+    pub(super) async fn drill_of_shard(
+        &self,
+        node: &Node,
+        drill: &Drill,
+        slots: &HashSlots,
+    ) -> Result<(Drill, BTreeMap<String, String>)> {
         let mut own = Drill::default();
         let mut answers = BTreeMap::new();
         for assertion in &drill.assertions {
             match self.sharding(&node.plan)?.slot_of(node, &assertion.query).await {
                 Ok(Some(slot)) if !slots.contains(slot) => {}
                 Ok(None) => {
-                    let queries = self.ability(&node.plan, "assertions", |can| can.assertion_queries)?;
-                    let answer = queries.ask(node, &assertion.query, super::checks::ANSWER_WITHIN).await;
-                    answers.insert(assertion.name.to_string(), answer.map_err(|e| e.context(format!("the assertion {}", assertion.name)))?);
+                    let queries =
+                        self.ability(&node.plan, "assertions", |can| can.assertion_queries)?;
+                    let answer =
+                        queries.ask(node, &assertion.query, super::checks::ANSWER_WITHIN).await;
+                    answers.insert(
+                        assertion.name.to_string(),
+                        answer
+                            .map_err(|e| e.context(format!("the assertion {}", assertion.name)))?,
+                    );
                 }
                 Ok(Some(_)) => own.assertions.push(assertion.clone()),
                 Err(e) => return Err(e.context(format!("the assertion {}", assertion.name))),

@@ -1,7 +1,8 @@
 //! Lists the backups in a storage with nothing but a recovery key, after everything else was lost.
 //!
-//! Others may have write access to the storage, and may have had a key. So a backup is offered only if its label
-//! matches its location and contains only what Mainstay would write. Others are listed with the reason.
+//! Others may have write access to the storage, and may have had a key. So a backup is offered only
+//! if its label matches its location and contains only what Mainstay would write. Others are listed
+//! with the reason.
 
 use crate::{
     agent::{Act, Agent},
@@ -11,14 +12,15 @@ use mainstay_drivers::{
     engine::Chunking,
     progress::Progress,
     storage::{
-        CONTROL_PLANE, Depth, Described, FoundBackup, FoundRepository, Holds, LOG, Listing, RepositoryKeys, RepositoryRef, Snapshot,
-        Storage, StorageSpec, Storages,
+        CONTROL_PLANE, Depth, Described, FoundBackup, FoundRepository, Holds, LOG, Listing,
+        RepositoryKeys, RepositoryRef, Snapshot, Storage, StorageSpec, Storages,
     },
     tested::{self, TESTS, Tested},
     wal_archive,
 };
 use mainstay_model::{
-    ClusterId, ClusterName, Error, ErrorCode, Kind, ProjectId, Result, Secret, Time, backup::BackupKind, build::is_id, control_plane_key,
+    ClusterId, ClusterName, Error, ErrorCode, Kind, ProjectId, Result, Secret, Time,
+    backup::BackupKind, build::is_id, control_plane_key,
 };
 use mainstay_rpc::verbs::{AdoptRepository, CheckKey, DiscoverStorage, Done, ExportKey};
 
@@ -26,18 +28,30 @@ use mainstay_rpc::verbs::{AdoptRepository, CheckKey, DiscoverStorage, Done, Expo
 const AHEAD_SECONDS: f64 = 86_400.0;
 
 /// Lists everything that `key` can open.
-pub async fn survey(storages: &dyn Storages, spec: &StorageSpec, key: &Secret, now: Time) -> Result<Vec<FoundRepository>> {
+pub async fn survey(
+    storages: &dyn Storages,
+    spec: &StorageSpec,
+    key: &Secret,
+    now: Time,
+) -> Result<Vec<FoundRepository>> {
     let mut found = Vec::new();
     for (project, cluster, edition) in storages.discover(spec).await? {
         let spec = StorageSpec { edition, ..spec.clone() };
-        found.push(list_repository(storages, &reference(&spec, &project, &cluster, key), false, now).await);
+        found.push(
+            list_repository(storages, &reference(&spec, &project, &cluster, key), false, now).await,
+        );
     }
     found.sort_by(|a, b| (&a.name, &a.cluster, a.edition).cmp(&(&b.name, &b.cluster, b.edition)));
     Ok(found)
 }
 
 /// The repository, opened with nothing but a recovery key.
-pub fn reference(spec: &StorageSpec, project: &ProjectId, cluster: &ClusterId, key: &Secret) -> RepositoryRef {
+pub fn reference(
+    spec: &StorageSpec,
+    project: &ProjectId,
+    cluster: &ClusterId,
+    key: &Secret,
+) -> RepositoryRef {
     RepositoryRef {
         storage: spec.clone(),
         project: project.clone(),
@@ -48,8 +62,14 @@ pub fn reference(spec: &StorageSpec, project: &ProjectId, cluster: &ClusterId, k
     }
 }
 
-/// With `is_thorough`, the structure of each backup is checked. Otherwise that is done only if a file is known to be damaged or missing.
-async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, is_thorough: bool, now: Time) -> FoundRepository {
+/// With `is_thorough`, the structure of each backup is checked. Otherwise that is done only if a
+/// file is known to be damaged or missing.
+async fn list_repository(
+    storages: &dyn Storages,
+    repository: &RepositoryRef,
+    is_thorough: bool,
+    now: Time,
+) -> FoundRepository {
     let mut found = FoundRepository {
         project: repository.project.clone(),
         cluster: repository.cluster.clone(),
@@ -57,7 +77,11 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, is
         opens: false,
         unchecked: false,
         takes_keys: true,
-        holds: if control_plane_key::is_repository(&repository.cluster) { Holds::ControlPlane } else { Holds::Nothing },
+        holds: if control_plane_key::is_repository(&repository.cluster) {
+            Holds::ControlPlane
+        } else {
+            Holds::Nothing
+        },
         name: String::new(),
         backups: vec![],
         log: vec![],
@@ -70,7 +94,9 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, is
                 found.error = Some(clean(&e.message));
             }
         }
-        Err(e) if e.code == ErrorCode::WrongKey => found.error = Some("this key does not open the repository".into()),
+        Err(e) if e.code == ErrorCode::WrongKey => {
+            found.error = Some("this key does not open the repository".into())
+        }
         Err(e) => {
             found.unchecked = true;
             found.error = Some(clean(&e.message));
@@ -80,19 +106,33 @@ async fn list_repository(storages: &dyn Storages, repository: &RepositoryRef, is
 }
 
 /// Backups that use data which is missing, or known to be damaged, are listed with the reason.
-async fn add_backups(found: &mut FoundRepository, storage: &dyn Storage, is_thorough: bool, now: Time) -> Result<()> {
+async fn add_backups(
+    found: &mut FoundRepository,
+    storage: &dyn Storage,
+    is_thorough: bool,
+    now: Time,
+) -> Result<()> {
     let Listing { snapshots, damaged } = storage.listing().await?;
     let mut all = backups(storage, snapshots, &found.cluster, now).await;
-    let plausible: Vec<String> = all.iter().filter(|(_, b)| b.error.is_none()).map(|(_, b)| b.snapshot.clone()).collect();
+    let plausible: Vec<String> =
+        all.iter().filter(|(_, b)| b.error.is_none()).map(|(_, b)| b.snapshot.clone()).collect();
     let progress = Progress::default();
-    let is_needed = is_thorough || !storage.scrub(&[], Depth::Structure, &progress).await?.damaged_files.is_empty();
-    let scrubbed = if is_needed { storage.scrub(&plausible, Depth::Structure, &progress).await? } else { Default::default() };
+    let is_needed = is_thorough
+        || !storage.scrub(&[], Depth::Structure, &progress).await?.damaged_files.is_empty();
+    let scrubbed = if is_needed {
+        storage.scrub(&plausible, Depth::Structure, &progress).await?
+    } else {
+        Default::default()
+    };
     name(found, &all);
     for (_, backup) in all.iter_mut().filter(|(_, b)| b.error.is_none()) {
         backup.error = scrubbed.damaged.get(&backup.snapshot).map(|why| clean(why));
     }
     found.backups = all.into_iter().map(|(_, backup)| backup).collect();
-    damaged.into_iter().next().map_or(Ok(()), |e| Err(e.context("a backup or a part of the WAL archive is not listed")))
+    damaged
+        .into_iter()
+        .next()
+        .map_or(Ok(()), |e| Err(e.context("a backup or a part of the WAL archive is not listed")))
 }
 
 /// The latest backup has the cluster's current name.
@@ -100,12 +140,18 @@ fn name(found: &mut FoundRepository, backups: &[(String, FoundBackup)]) {
     let newest = backups.iter().rev().find(|(_, b)| b.error.is_none());
     if let Some((called, backup)) = newest {
         found.name.clone_from(called);
-        found.holds = if backup.kind == CONTROL_PLANE { Holds::ControlPlane } else { Holds::Cluster };
+        found.holds =
+            if backup.kind == CONTROL_PLANE { Holds::ControlPlane } else { Holds::Cluster };
     }
 }
 
 /// Oldest first, each with the cluster's name at that time.
-async fn backups(storage: &dyn Storage, listed: Vec<Snapshot>, cluster: &ClusterId, now: Time) -> Vec<(String, FoundBackup)> {
+async fn backups(
+    storage: &dyn Storage,
+    listed: Vec<Snapshot>,
+    cluster: &ClusterId,
+    now: Time,
+) -> Vec<(String, FoundBackup)> {
     let mut all = Vec::new();
     let mut tests = tested::found_in(storage, &listed, cluster).await;
     for snapshot in listed.into_iter().filter(|s| !matches!(s.label.kind.as_str(), LOG | TESTS)) {
@@ -122,7 +168,12 @@ async fn backups(storage: &dyn Storage, listed: Vec<Snapshot>, cluster: &Cluster
 }
 
 /// What a snapshot says about itself, with an error if that is not plausible.
-pub fn backup(snapshot: &Snapshot, described: Result<Described>, cluster: &ClusterId, now: Time) -> FoundBackup {
+pub fn backup(
+    snapshot: &Snapshot,
+    described: Result<Described>,
+    cluster: &ClusterId,
+    now: Time,
+) -> FoundBackup {
     let label = &snapshot.label;
     let mut found = FoundBackup {
         snapshot: snapshot.id.clone(),
@@ -147,8 +198,16 @@ fn shown(text: &str) -> String {
 }
 
 /// An error if Mainstay would not have written this.
-fn believable(snapshot: &Snapshot, d: Described, cluster: &ClusterId, now: Time) -> Result<Described> {
-    let word = |w: &str, more: &str| (1..=64).contains(&w.len()) && w.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c));
+fn believable(
+    snapshot: &Snapshot,
+    d: Described,
+    cluster: &ClusterId,
+    now: Time,
+) -> Result<Described> {
+    let word = |w: &str, more: &str| {
+        (1..=64).contains(&w.len())
+            && w.chars().all(|c| c.is_ascii_alphanumeric() || more.contains(c))
+    };
     let kind = serde_json::from_value::<BackupKind>(d.label.kind.clone().into());
     let why = if d.label != snapshot.label {
         "its record and its label do not match"
@@ -160,7 +219,10 @@ fn believable(snapshot: &Snapshot, d: Described, cluster: &ClusterId, now: Time)
         "this version does not know its kind"
     } else if d.label.created_at.seconds_since(now) > AHEAD_SECONDS {
         "its date is in the future"
-    } else if !word(&d.facts.engine, "-_") || !word(&d.facts.engine_version, ".-+_") || !d.facts.builds.iter().all(|id| is_id(id)) {
+    } else if !word(&d.facts.engine, "-_")
+        || !word(&d.facts.engine_version, ".-+_")
+        || !d.facts.builds.iter().all(|id| is_id(id))
+    {
         "its engine is unknown"
     } else {
         return Ok(d);
@@ -169,12 +231,21 @@ fn believable(snapshot: &Snapshot, d: Described, cluster: &ClusterId, now: Time)
 }
 
 impl Agent {
-    pub(crate) async fn discover_storage(&self, verb: DiscoverStorage, _: &Act) -> Result<Vec<FoundRepository>> {
-        survey(self.parts.storages.as_ref(), &verb.storage, &verb.recovery, (self.parts.clock)()).await
+    pub(crate) async fn discover_storage(
+        &self,
+        verb: DiscoverStorage,
+        _: &Act,
+    ) -> Result<Vec<FoundRepository>> {
+        survey(self.parts.storages.as_ref(), &verb.storage, &verb.recovery, (self.parts.clock)())
+            .await
     }
 
     /// Adds this installation's key. No key is removed, as the other installation may still exist.
-    pub(crate) async fn adopt_repository(&self, verb: AdoptRepository, _: &Act) -> Result<FoundRepository> {
+    pub(crate) async fn adopt_repository(
+        &self,
+        verb: AdoptRepository,
+        _: &Act,
+    ) -> Result<FoundRepository> {
         let r = &verb.repository;
         let by_recovery = reference(&r.storage, &r.project, &r.cluster, &verb.recovery);
         let storage = self.parts.storages.open(&by_recovery, false).await?;
@@ -185,13 +256,20 @@ impl Agent {
         let takes_keys = match added {
             // A storage that cannot be written to is read with the recovery key.
             Err(e) if matches!(e.kind, Kind::NoSpace | Kind::Forbidden) => {
-                tracing::warn!("the repository accepts no more keys and is read with the recovery key: {e}");
+                tracing::warn!(
+                    "the repository accepts no more keys and is read with the recovery key: {e}"
+                );
                 false
             }
             done => done.map(|()| true)?,
         };
-        let mut found =
-            list_repository(self.parts.storages.as_ref(), if takes_keys { r } else { &by_recovery }, true, (self.parts.clock)()).await;
+        let mut found = list_repository(
+            self.parts.storages.as_ref(),
+            if takes_keys { r } else { &by_recovery },
+            true,
+            (self.parts.clock)(),
+        )
+        .await;
         found.takes_keys = takes_keys;
         found.log = wal_archive::found_in(storage.as_ref(), &r.cluster).await?;
         Ok(found)
@@ -236,7 +314,8 @@ mod tests {
     }
 
     fn described(label: &SnapshotLabel) -> Described {
-        let facts = Facts { engine: "memo".into(), engine_version: "1.2".into(), ..Facts::default() };
+        let facts =
+            Facts { engine: "memo".into(), engine_version: "1.2".into(), ..Facts::default() };
         Described { label: label.clone(), facts, data_bytes: 7 }
     }
 
@@ -262,7 +341,9 @@ mod tests {
         bad(&|_, f| f.engine_version = "1;id".into(), "engine");
         let mut lying = described(&good.label);
         lying.label.cluster_name = "other".into();
-        assert!(backup(&good, Ok(lying), &cluster, Time(0)).error.unwrap().contains("do not match"));
+        assert!(
+            backup(&good, Ok(lying), &cluster, Time(0)).error.unwrap().contains("do not match")
+        );
         let gone = backup(&good, Err(Error::integrity("torn")), &cluster, Time(0));
         assert_eq!(gone.error.as_deref(), Some("torn"));
     }

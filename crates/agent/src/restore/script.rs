@@ -1,4 +1,5 @@
-//! Runs a user's script on restored data, in an isolated instance, before that data can replace a node's.
+//! Runs a user's script on restored data, in an isolated instance, before that data can replace a
+//! node's.
 
 use crate::{
     agent::{Act, Agent},
@@ -29,7 +30,12 @@ impl Agent {
         let label = Label::parse(&verb.label)?;
         drop(self.enter(&verb.plan, act, Entry::Known).await?);
         let _held = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
-        let missing = || Error::conflict(ErrorCode::RestoreUnfinished, format!("there is no restored data in \"{}\"", label.as_str()));
+        let missing = || {
+            Error::conflict(
+                ErrorCode::RestoreUnfinished,
+                format!("there is no restored data in \"{}\"", label.as_str()),
+            )
+        };
         let marker = self.markers.get(&verb.plan.id, &label)?.ok_or_else(missing)?;
         let Stage::Ready { mut reply } = marker.stage else { return Err(missing()) };
         if let Some(done) = reply.checks.iter().find(|c| c.name == CHECK) {
@@ -46,14 +52,27 @@ impl Agent {
         let notes = ran?;
         ended?;
         reply.checks.push(Check::new(CHECK, true, format!("the script ran\n{}", notes.join("\n"))));
-        self.markers.put(&verb.plan.id, &label, Marker { stage: Stage::Ready { reply }, ..marker }).await?;
+        self.markers
+            .put(&verb.plan.id, &label, Marker { stage: Stage::Ready { reply }, ..marker })
+            .await?;
         Ok(notes)
     }
 
-    async fn run_script(&self, node: &Node, instance: &InstanceId, verb: &MaskBeside, act: &Act) -> Result<Vec<String>> {
+    async fn run_script(
+        &self,
+        node: &Node,
+        instance: &InstanceId,
+        verb: &MaskBeside,
+        act: &Act,
+    ) -> Result<Vec<String>> {
         let engine = self.engine(&node.plan.engine)?;
         let progress = &act.progress;
-        let unable = || Error::conflict(ErrorCode::NoScripts, format!("{} does not support scripts on restored data", engine.info().title));
+        let unable = || {
+            Error::conflict(
+                ErrorCode::NoScripts,
+                format!("{} does not support scripts on restored data", engine.info().title),
+            )
+        };
         let scripts: &dyn Scripts = engine.abilities().scripts.ok_or_else(unable)?;
         let mut service = engine.service_for(node).await?;
         service.spec.restarts = 0;

@@ -1,8 +1,8 @@
 //! Writes a restored snapshot to a directory, and nowhere else.
 //!
-//! A snapshot may come from an attacker who had the key. So paths must be plain names below the directory, symbolic
-//! links are not followed and may not lead outside, no name may occur twice, and file modes are reduced to what an
-//! engine needs.
+//! A snapshot may come from an attacker who had the key. So paths must be plain names below the
+//! directory, symbolic links are not followed and may not lead outside, no name may occur twice,
+//! and file modes are reduced to what an engine needs.
 
 use crate::{host::owner::Owner, node::volumes};
 use mainstay_drivers::{
@@ -25,14 +25,20 @@ use std::{
     sync::Arc,
 };
 
-const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
-const NEW_FILE: OFlags = OFlags::RDWR.union(OFlags::CREATE).union(OFlags::EXCL).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const DIRECTORY: OFlags =
+    OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const NEW_FILE: OFlags = OFlags::RDWR
+    .union(OFlags::CREATE)
+    .union(OFlags::EXCL)
+    .union(OFlags::NOFOLLOW)
+    .union(OFlags::CLOEXEC);
 const FLUSH_BYTES: u64 = 8 << 20;
 
 /// Maps the path in the snapshot to the path on disk; `None` skips the file.
 type Place = Box<dyn Fn(&Path) -> Option<PathBuf> + Send + Sync>;
 
-/// Writes below an opened directory. Call [`DirectorySink::sync`] at the end to make all files durable.
+/// Writes below an opened directory. Call [`DirectorySink::sync`] at the end to make all files
+/// durable.
 pub(crate) struct DirectorySink {
     root: OwnedFd,
     owner: Option<Owner>,
@@ -42,8 +48,18 @@ pub(crate) struct DirectorySink {
 }
 
 impl DirectorySink {
-    pub fn new(root: OwnedFd, owner: Option<Owner>, place: impl Fn(&Path) -> Option<PathBuf> + Send + Sync + 'static) -> Self {
-        DirectorySink { root, owner, place: Box::new(place), restore: None, refused: Mutex::default() }
+    pub fn new(
+        root: OwnedFd,
+        owner: Option<Owner>,
+        place: impl Fn(&Path) -> Option<PathBuf> + Send + Sync + 'static,
+    ) -> Self {
+        DirectorySink {
+            root,
+            owner,
+            place: Box::new(place),
+            restore: None,
+            refused: Mutex::default(),
+        }
     }
 
     /// Lets the engine see the files while they are written.
@@ -57,8 +73,13 @@ impl DirectorySink {
     }
 
     /// Calls `act` with the entry's path on disk.
-    fn at<T>(&self, entry: &SnapshotEntry, act: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
-        let path = (self.place)(&entry.path).ok_or_else(|| io::Error::other("an entry was found that should have been skipped"))?;
+    fn at<T>(
+        &self,
+        entry: &SnapshotEntry,
+        act: impl FnOnce(&Path) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let path = (self.place)(&entry.path)
+            .ok_or_else(|| io::Error::other("an entry was found that should have been skipped"))?;
         let done = act(&path);
         if let Err(e) = done.as_ref().map(drop)
             && e.kind() == io::ErrorKind::InvalidData
@@ -75,13 +96,17 @@ impl DirectorySink {
     /// The opened directory of an entry, and the entry's name in it.
     fn parent<'p>(&self, path: &'p Path) -> io::Result<(OwnedFd, &'p OsStr)> {
         let names = plain_names(path)?;
-        let (name, parents) = names.split_last().ok_or_else(|| unsafe_entry(path, "has no name"))?;
+        let (name, parents) =
+            names.split_last().ok_or_else(|| unsafe_entry(path, "has no name"))?;
         let mut dir = rustix::fs::openat(&self.root, c".", DIRECTORY, Mode::empty())?;
         for parent in parents {
             dir = match rustix::fs::openat(&dir, *parent, DIRECTORY, Mode::empty()) {
-                // Snapshots contain a directory before its files, but the copy of a single file may not.
+                // Snapshots contain a directory before its files, but the copy of a single file may
+                // not.
                 Err(Errno::NOENT) => self.make_dir(&dir, parent)?,
-                Err(Errno::LOOP | Errno::NOTDIR) => return Err(unsafe_entry(path, "is behind a link")),
+                Err(Errno::LOOP | Errno::NOTDIR) => {
+                    return Err(unsafe_entry(path, "is behind a link"));
+                }
                 other => other?,
             };
         }
@@ -120,7 +145,9 @@ impl DirectorySink {
         }
         let (parent, name) = self.parent(path)?;
         match self.make_dir(&parent, name) {
-            Err(e) if matches!(Errno::from_io_error(&e), Some(Errno::LOOP | Errno::NOTDIR)) => Err(unsafe_entry(path, "exists twice")),
+            Err(e) if matches!(Errno::from_io_error(&e), Some(Errno::LOOP | Errno::NOTDIR)) => {
+                Err(unsafe_entry(path, "exists twice"))
+            }
             other => other.map(drop),
         }
     }
@@ -140,7 +167,8 @@ impl DirectorySink {
 
     fn put_file(&self, path: &Path) -> io::Result<Box<dyn FileSink>> {
         let (parent, name) = self.parent(path)?;
-        let fd = rustix::fs::openat(&parent, name, NEW_FILE, Mode::RUSR | Mode::WUSR).map_err(|e| twice(path, e))?;
+        let fd = rustix::fs::openat(&parent, name, NEW_FILE, Mode::RUSR | Mode::WUSR)
+            .map_err(|e| twice(path, e))?;
         self.own(&fd)?;
         let file = Box::new(Plain { file: File::from(fd), unflushed: 0..0 });
         match &self.restore {
@@ -181,8 +209,14 @@ impl FileSink for Plain {
         self.unflushed.end += bytes.len() as u64;
         let length = self.unflushed.end - self.unflushed.start;
         if length >= FLUSH_BYTES {
-            // Linux starts to write dirty pages on this advice, so the disk works meanwhile and the sync at the end is short.
-            let _ = rustix::fs::fadvise(&self.file, self.unflushed.start, NonZeroU64::new(length), Advice::DontNeed);
+            // Linux starts to write dirty pages on this advice, so the disk works meanwhile and the
+            // sync at the end is short.
+            let _ = rustix::fs::fadvise(
+                &self.file,
+                self.unflushed.start,
+                NonZeroU64::new(length),
+                Advice::DontNeed,
+            );
             self.unflushed.start = self.unflushed.end;
         }
         Ok(())
@@ -208,7 +242,9 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     fn sink(dir: &Path) -> DirectorySink {
-        DirectorySink::new(rustix::fs::open(dir, DIRECTORY, Mode::empty()).unwrap(), None, |p| Some(p.into()))
+        DirectorySink::new(rustix::fs::open(dir, DIRECTORY, Mode::empty()).unwrap(), None, |p| {
+            Some(p.into())
+        })
     }
 
     fn entry(path: &str, kind: SnapshotEntryKind) -> SnapshotEntry {
@@ -222,7 +258,10 @@ mod tests {
     }
 
     fn link(sink: &DirectorySink, path: &str, target: &str) -> io::Result<()> {
-        sink.symlink(&entry(path, SnapshotEntryKind::Symlink { target: target.into() }), Path::new(target))
+        sink.symlink(
+            &entry(path, SnapshotEntryKind::Symlink { target: target.into() }),
+            Path::new(target),
+        )
     }
 
     #[test]

@@ -1,9 +1,10 @@
-//! Replaces a node's data with the restored data, and back. This takes two durable renames, and a crash may happen
-//! after each.
+//! Replaces a node's data with the restored data, and back. This takes two durable renames, and a
+//! crash may happen after each.
 //!
-//! The directory names show what has been done. With `data` D, the restored `label` L and the previous data's `aside` A
-//! (`-` is missing), a swap goes `D L -` → `- L A` → `D - A`, and back `D - A` → `- L A` → `D L -`. The middle state is
-//! the same, so both directions can continue from it. No data is lost at any moment.
+//! The directory names show what has been done. With `data` D, the restored `label` L and the
+//! previous data's `aside` A (`-` is missing), a swap goes `D L -` → `- L A` → `D - A`, and back
+//! `D - A` → `- L A` → `D L -`. The middle state is the same, so both directions can continue from
+//! it. No data is lost at any moment.
 
 use crate::{
     agent::{Act, Agent},
@@ -22,7 +23,8 @@ use mainstay_rpc::verbs::{Done, DropBeside, SwapBack, SwapData};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
     Done,
-    /// `data` is missing: an empty directory takes its place, so that the other steps stay the same.
+    /// `data` is missing: an empty directory takes its place, so that the other steps stay the
+    /// same.
     StandIn,
     /// An empty `data` blocks the last rename.
     Clear,
@@ -60,11 +62,21 @@ fn exchange(root: &Root, comes: &str, goes: &str, owner: Option<&Owner>) -> Resu
             Step::Away => root.rename(DATA, goes)?,
             Step::In => root.rename(comes, DATA)?,
             Step::Missing => {
-                let sentence = format!("there is no directory \"{comes}\" in {} to replace the data", root.path().display());
-                return Err(Error::new(mainstay_model::Kind::NotFound, ErrorCode::NoSuchDirectory, sentence));
+                let sentence = format!(
+                    "there is no directory \"{comes}\" in {} to replace the data",
+                    root.path().display()
+                );
+                return Err(Error::new(
+                    mainstay_model::Kind::NotFound,
+                    ErrorCode::NoSuchDirectory,
+                    sentence,
+                ));
             }
             Step::Taken => {
-                let sentence = format!("\"{goes}\" in {} already exists, so the data cannot be moved there", root.path().display());
+                let sentence = format!(
+                    "\"{goes}\" in {} already exists, so the data cannot be moved there",
+                    root.path().display()
+                );
                 return Err(Error::conflict(ErrorCode::DirectoryExists, sentence));
             }
         }
@@ -86,7 +98,10 @@ impl Agent {
         };
         let marker = self.markers.get(id, &label)?;
         if marker.as_ref().is_some_and(|m| !m.is_ready()) {
-            let sentence = format!("the restore into \"{}\" did not finish; run it again first", label.as_str());
+            let sentence = format!(
+                "the restore into \"{}\" did not finish; run it again first",
+                label.as_str()
+            );
             return Err(Error::conflict(ErrorCode::RestoreUnfinished, sentence));
         }
         self.note_aside(id, &aside).await?;
@@ -140,7 +155,8 @@ impl Agent {
     pub(crate) async fn drop_beside(&self, verb: DropBeside, act: &Act) -> Result<Done> {
         let label = Label::parse(&verb.label)?;
         self.cancel(&verb.node, &beside_key(&verb.node), act)?;
-        // The node is locked only while its record changes, as deleting a large directory takes long.
+        // The node is locked only while its record changes, as deleting a large directory takes
+        // long.
         let held = self.enter_by_id(&verb.node, act).await?;
         let Some(mut record) = self.registry.find(&verb.node)? else { return Ok(Done {}) };
         let plan = record.plan.clone();
@@ -163,7 +179,13 @@ impl Agent {
         self.volumes.own_root(plan)
     }
 
-    async fn exchanged(&self, root: Root, plan: &NodePlan, comes: &Label, goes: &Label) -> Result<()> {
+    async fn exchanged(
+        &self,
+        root: Root,
+        plan: &NodePlan,
+        comes: &Label,
+        goes: &Label,
+    ) -> Result<()> {
         let owner = self.owner_of(plan).await?;
         let comes = comes.clone();
         let goes = goes.clone();
@@ -176,7 +198,9 @@ impl Agent {
         let owner = self.owner_of(plan).await?;
         let emptied = blocking(move || match (root.stands(DATA)?, root.stands(goes.as_str())?) {
             // `data` is missing: an empty directory takes its place, so that the undo finds it.
-            (Stands::Nothing, Stands::Nothing) => root.ensure_dir(goes.as_str(), owner.as_ref()).map(|()| true),
+            (Stands::Nothing, Stands::Nothing) => {
+                root.ensure_dir(goes.as_str(), owner.as_ref()).map(|()| true)
+            }
             (_, Stands::Nothing) => root.rename(DATA, goes.as_str()).map(|()| true),
             (data, _) => Ok(data != Stands::Filled),
         });
@@ -191,7 +215,11 @@ impl Agent {
         let comes = aside.clone();
         blocking(move || {
             if root.stands(comes.as_str())? == Stands::Nothing {
-                return if root.stands(DATA)? == Stands::Nothing { Err(no_data(&root)) } else { Ok(()) };
+                return if root.stands(DATA)? == Stands::Nothing {
+                    Err(no_data(&root))
+                } else {
+                    Ok(())
+                };
             }
             root.discard(DATA)?;
             root.rename(comes.as_str(), DATA)
@@ -205,7 +233,8 @@ impl Agent {
 }
 
 fn no_data(root: &Root) -> Error {
-    Error::integrity(format!("there is no data in {}", root.path().display())).with_code(ErrorCode::DataMissing)
+    Error::integrity(format!("there is no data in {}", root.path().display()))
+        .with_code(ErrorCode::DataMissing)
 }
 
 /// Both names, which must be different. An empty `label` is `None`.
@@ -213,7 +242,10 @@ fn labels(label: &str, aside: &str) -> Result<(Option<Label>, Label)> {
     let aside = Label::parse(aside)?;
     let label = if label.is_empty() { None } else { Some(Label::parse(label)?) };
     if label.as_ref() == Some(&aside) {
-        return Err(Error::invalid("aside", "the restored directory and the directory for the old data need different names"));
+        return Err(Error::invalid(
+            "aside",
+            "the restored directory and the directory for the old data need different names",
+        ));
     }
     Ok((label, aside))
 }
@@ -226,7 +258,11 @@ mod tests {
     const ALL: [Stands; 3] = [Nothing, Empty, Filled];
 
     /// Does all steps from this state.
-    fn walk(mut data: Stands, mut comes: Stands, mut goes: Stands) -> (Step, Stands, Stands, Stands) {
+    fn walk(
+        mut data: Stands,
+        mut comes: Stands,
+        mut goes: Stands,
+    ) -> (Step, Stands, Stands, Stands) {
         for _ in 0..4 {
             match step(data, comes, goes) {
                 Step::StandIn => data = Empty,
@@ -252,7 +288,10 @@ mod tests {
                         Step::Taken => assert!(d == Filled && c != Nothing && g != Nothing),
                         other => panic!("{other:?} is no end"),
                     }
-                    assert!(end == Step::Done || (d, c, g) == (data, comes, goes), "a refusal changes nothing");
+                    assert!(
+                        end == Step::Done || (d, c, g) == (data, comes, goes),
+                        "a refusal changes nothing"
+                    );
                 }
             }
         }

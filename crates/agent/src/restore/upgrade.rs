@@ -1,5 +1,5 @@
-//! Upgrades a node's data to a newer version of its engine, next to the data that the old version served. The result can
-//! replace that data like a restored backup.
+//! Upgrades a node's data to a newer version of its engine, next to the data that the old version
+//! served. The result can replace that data like a restored backup.
 
 use crate::{
     agent::{Act, Agent},
@@ -34,7 +34,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A package that was upgraded to a version that cannot serve the data took away what an upgrade begins with.
+/// A package that was upgraded to a version that cannot serve the data took away what an upgrade
+/// begins with.
 const KEEP_OLD: &str = "the database runs on until it is stopped; unpack the packages of its version into a directory and name that \
                         with `up --engine-dir`, then upgrade the cluster";
 
@@ -55,13 +56,21 @@ impl Agent {
         let engine = self.engine(&verb.plan.engine)?;
         let version = self.target_version(engine.as_ref(), &verb).await?;
         // A build and a package sort text with different libraries, and have different extensions.
-        let changes_maker = engine.info().sorts_by_locale && is_pinned(&verb.plan.version) != is_pinned(&version);
-        let restart_only = engine.info().serves_data_of(&verb.plan.version, &version) && !changes_maker;
+        let changes_maker =
+            engine.info().sorts_by_locale && is_pinned(&verb.plan.version) != is_pinned(&version);
+        let restart_only =
+            engine.info().serves_data_of(&verb.plan.version, &version) && !changes_maker;
         let (settings, mut warnings) = known_settings(engine.as_ref(), &verb.plan, &version);
         if !restart_only {
             let upgrades = upgrades(engine.as_ref())?;
             let node = self.node(&verb.plan).await?;
-            let next = self.node(&NodePlan { version: version.clone(), settings: settings.clone(), ..verb.plan }).await?;
+            let next = self
+                .node(&NodePlan {
+                    version: version.clone(),
+                    settings: settings.clone(),
+                    ..verb.plan
+                })
+                .await?;
             self.refuse_without_copy(&node).await?;
             warnings.extend(upgrades.obstacles(&node, &next).await?);
         }
@@ -70,20 +79,31 @@ impl Agent {
 
     async fn target_version(&self, engine: &dyn Engine, verb: &PlanUpgrade) -> Result<String> {
         let from = &verb.plan.version;
-        let is_successor = |found: &Installed| ids(&found.version) == ids(from) && engine.info().serves_data_of(from, &found.version);
+        let is_successor = |found: &Installed| {
+            ids(&found.version) == ids(from) && engine.info().serves_data_of(from, &found.version)
+        };
         let newest = self.installed_of(engine, Duration::ZERO).await.into_iter().find(is_successor);
         let to = match (&verb.version, newest) {
             (None, Some(newest)) => newest.version,
             (Some(wanted), _) => self.installed(engine, wanted).await?.version,
-            (None, None) => self.installed(engine, from).await.map_err(|e| e.with_hint(KEEP_OLD))?.version,
+            (None, None) => {
+                self.installed(engine, from).await.map_err(|e| e.with_hint(KEEP_OLD))?.version
+            }
         };
         match order(&to, from) {
-            Ordering::Less => Err(Error::invalid("to", format!("version {to} is older than {from}; only an upgrade can be undone"))),
+            Ordering::Less => Err(Error::invalid(
+                "to",
+                format!("version {to} is older than {from}; only an upgrade can be undone"),
+            )),
             _ => Ok(to),
         }
     }
 
-    pub(crate) async fn upgrade_beside(&self, verb: UpgradeBeside, act: &Act) -> Result<RestoredBeside> {
+    pub(crate) async fn upgrade_beside(
+        &self,
+        verb: UpgradeBeside,
+        act: &Act,
+    ) -> Result<RestoredBeside> {
         let label = Label::parse(&verb.label)?;
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
         let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
@@ -102,7 +122,11 @@ impl Agent {
     }
 
     /// The result, if an earlier call has already upgraded the data.
-    fn upgraded_already(&self, verb: &UpgradeBeside, label: &Label) -> Result<Option<RestoredBeside>> {
+    fn upgraded_already(
+        &self,
+        verb: &UpgradeBeside,
+        label: &Label,
+    ) -> Result<Option<RestoredBeside>> {
         let marker = self.markers.get(&verb.plan.id, label)?.filter(|m| m.snapshot == marked(verb));
         let is_there = self.volumes.own_root(&verb.plan)?.stands(label.as_str())? == Stands::Filled;
         Ok(match marker.map(|m| m.stage) {
@@ -111,13 +135,19 @@ impl Agent {
         })
     }
 
-    async fn upgrade(&self, verb: &UpgradeBeside, label: &Label, act: &Act) -> Result<RestoredBeside> {
+    async fn upgrade(
+        &self,
+        verb: &UpgradeBeside,
+        label: &Label,
+        act: &Act,
+    ) -> Result<RestoredBeside> {
         let begun = Instant::now();
         let (old, new) = self.old_and_new(verb, label).await?;
         let upgrades = upgrades(self.engine(&verb.plan.engine)?.as_ref())?;
         let bytes = self.refuse_without_copy(&old).await?;
         self.mark_upgrade(verb, label, Stage::Fetching).await?;
-        act.progress.say(&format!("upgrading a copy of the data to version {}", new.installed.version));
+        act.progress
+            .say(&format!("upgrading a copy of the data to version {}", new.installed.version));
         upgrades.convert(&old, &new, &act.progress).await?;
         let instance = isolated(&verb.plan.id, label);
         let ran = self.run_upgraded(&new, &instance, verb, act).await;
@@ -166,11 +196,25 @@ impl Agent {
             return Ok(bytes);
         }
         let place = self.parts.data_dir.display();
-        let sentence = format!("an upgrade needs space for a copy of the data, {}, but {place} has only {} free", mib(needed), mib(free));
-        Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{sentence}; free {} there", mib(needed - free))))
+        let sentence = format!(
+            "an upgrade needs space for a copy of the data, {}, but {place} has only {} free",
+            mib(needed),
+            mib(free)
+        );
+        Err(Error::new(
+            Kind::NoSpace,
+            ErrorCode::NoSpace,
+            format!("{sentence}; free {} there", mib(needed - free)),
+        ))
     }
 
-    async fn run_upgraded(&self, node: &Node, instance: &InstanceId, verb: &UpgradeBeside, act: &Act) -> Result<Ran> {
+    async fn run_upgraded(
+        &self,
+        node: &Node,
+        instance: &InstanceId,
+        verb: &UpgradeBeside,
+        act: &Act,
+    ) -> Result<Ran> {
         let engine = self.engine(&node.plan.engine)?;
         let progress = &act.progress;
         progress.say("starting the new version in isolation");
@@ -189,14 +233,26 @@ impl Agent {
         self.wait_until(&awaited, is_ready).await?;
         let start_seconds = begun.elapsed().as_secs_f64();
         progress.say("gathering statistics");
-        let checks = going_on(progress, "gathering statistics", upgrades(engine.as_ref())?.finish(node, progress)).await?;
+        let checks = going_on(
+            progress,
+            "gathering statistics",
+            upgrades(engine.as_ref())?.finish(node, progress),
+        )
+        .await?;
         let proving = Instant::now();
         let mut proof = match &verb.drill {
             Some(drill) => self.prove(node, instance, &Facts::default(), drill, progress).await?,
             None => vec![],
         };
         if verb.drill.is_some() {
-            proof.extend(going_on(progress, "trying the new version", upgrades(engine.as_ref())?.rehearse(node)).await?);
+            proof.extend(
+                going_on(
+                    progress,
+                    "trying the new version",
+                    upgrades(engine.as_ref())?.rehearse(node),
+                )
+                .await?,
+            );
         }
         let proof_seconds = proving.elapsed().as_secs_f64();
         self.stop_cleanly(instance, act).await?;
@@ -207,7 +263,12 @@ impl Agent {
     }
 
     async fn mark_upgrade(&self, verb: &UpgradeBeside, label: &Label, stage: Stage) -> Result<()> {
-        let marker = Marker { snapshot: marked(verb), source: verb.plan.cluster.clone(), until: None, stage };
+        let marker = Marker {
+            snapshot: marked(verb),
+            source: verb.plan.cluster.clone(),
+            until: None,
+            stage,
+        };
         self.markers.put(&verb.plan.id, label, marker).await
     }
 }
@@ -219,15 +280,22 @@ fn marked(verb: &UpgradeBeside) -> String {
 
 fn upgrades(engine: &dyn Engine) -> Result<&dyn Upgrades> {
     let title = engine.info().title;
-    let sentence = format!("{title} cannot be upgraded in place to this version; create a cluster with it and import the data");
+    let sentence = format!(
+        "{title} cannot be upgraded in place to this version; create a cluster with it and import the data"
+    );
     engine.abilities().upgrades.ok_or_else(|| Error::conflict(ErrorCode::NoUpgrades, sentence))
 }
 
 /// The settings that `version` has too, and a warning for each of the others.
-fn known_settings(engine: &dyn Engine, plan: &NodePlan, version: &str) -> (BTreeMap<String, String>, Vec<String>) {
+fn known_settings(
+    engine: &dyn Engine,
+    plan: &NodePlan,
+    version: &str,
+) -> (BTreeMap<String, String>, Vec<String>) {
     let known: BTreeSet<String> = engine.parameters(version).into_iter().map(|p| p.name).collect();
     let is_known = |(name, _): &(String, String)| name == PRELOAD || known.contains(name);
-    let (kept, removed): (BTreeMap<_, _>, BTreeMap<_, _>) = plan.settings.clone().into_iter().partition(is_known);
+    let (kept, removed): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        plan.settings.clone().into_iter().partition(is_known);
     let warning = |name: &String| format!("version {version} has no setting {name}; it is removed");
     let warnings = removed.keys().map(warning).collect();
     (kept, warnings)

@@ -1,9 +1,10 @@
-//! Archives a cluster's WAL. A separate process receives the WAL and writes it to a directory next to the nodes, the
-//! spool. From there it is stored in parts, in the same repositories as the backups. The process continues while the
-//! agent is stopped.
+//! Archives a cluster's WAL. A separate process receives the WAL and writes it to a directory next
+//! to the nodes, the spool. From there it is stored in parts, in the same repositories as the
+//! backups. The process continues while the agent is stopped.
 //!
-//! If a storage does not respond, the spool grows up to a limit, or until the disk is almost full. Then the oldest WAL is
-//! deleted, which leaves a gap in that storage's archive. The engine limits the WAL that the database itself keeps.
+//! If a storage does not respond, the spool grows up to a limit, or until the disk is almost full.
+//! Then the oldest WAL is deleted, which leaves a gap in that storage's archive. The engine limits
+//! the WAL that the database itself keeps.
 
 use crate::{
     agent::{Act, Agent},
@@ -43,7 +44,12 @@ pub(crate) fn key(cluster: &ClusterId) -> String {
 impl Agent {
     pub(crate) fn wal_archive(&self, engine: &str) -> Result<&dyn WalArchive> {
         let engine = self.engine(engine)?;
-        let none = || Error::conflict(ErrorCode::NoPointInTime, format!("{} does not support point-in-time recovery", engine.info().title));
+        let none = || {
+            Error::conflict(
+                ErrorCode::NoPointInTime,
+                format!("{} does not support point-in-time recovery", engine.info().title),
+            )
+        };
         engine.abilities().wal_archive.ok_or_else(none)
     }
 
@@ -55,7 +61,12 @@ impl Agent {
         let spool = self.keeping(&verb, &node, segments).await?;
         let reach = segments.reach(&node, &spool).await?;
         trim(segments, &spool, reach.position.bytes, verb.trim_before, verb.limit_bytes)?;
-        Ok(KeptLog { position: reach.position, at: reach.at, broken: reach.broken, spool_bytes: size(&spool)? })
+        Ok(KeptLog {
+            position: reach.position,
+            at: reach.at,
+            broken: reach.broken,
+            spool_bytes: size(&spool)?,
+        })
     }
 
     pub(crate) async fn running(&self, plan: &NodePlan, act: &Act) -> Result<Node> {
@@ -70,17 +81,25 @@ impl Agent {
     }
 
     /// Starts the process with a spool for this line. A spool with another line is emptied first.
-    async fn keeping(&self, verb: &KeepLog, node: &Node, segments: &dyn WalArchive) -> Result<PathBuf> {
+    async fn keeping(
+        &self,
+        verb: &KeepLog,
+        node: &Node,
+        segments: &dyn WalArchive,
+    ) -> Result<PathBuf> {
         let cluster = &verb.plan.cluster;
         let instance = keeper(&verb.plan.cluster);
         let wanted = Spooled { line: verb.line.clone(), node: verb.plan.id.clone() };
         let known = self.spools.get(cluster)?;
         let fresh = known.as_ref().is_none_or(|s| s.line != wanted.line);
         let owner = Owner::of(node.installed.user.as_deref())?;
-        let has_other_user =
-            owner.as_ref().zip(spool::path(&self.volumes.spools()?, cluster)?).is_some_and(|(owner, dir)| !owner.owns(&dir));
+        let has_other_user = owner
+            .as_ref()
+            .zip(spool::path(&self.volumes.spools()?, cluster)?)
+            .is_some_and(|(owner, dir)| !owner.owns(&dir));
         if known.as_ref() != Some(&wanted) || has_other_user {
-            // It receives from a node that is no longer the primary, follows an old history, or runs as the node's previous user.
+            // It receives from a node that is no longer the primary, follows an old history, or
+            // runs as the node's previous user.
             self.parts.runtime.stop(&instance, StopMode::Graceful).await?;
             self.let_go(&verb.others).await?;
         }
@@ -103,16 +122,26 @@ impl Agent {
 
     pub(crate) async fn store_log(&self, verb: StoreLog, act: &Act) -> Result<StoredLog> {
         let cluster = &verb.plan.cluster;
-        let _held = self.locks.hold(format!("{}/{}", key(cluster), verb.repository.storage.id), &act.progress).await?;
+        let _held = self
+            .locks
+            .hold(format!("{}/{}", key(cluster), verb.repository.storage.id), &act.progress)
+            .await?;
         let storage = within(PATIENCE, self.parts.storages.open(&verb.repository, true)).await?;
         let spool = spool::path(&self.volumes.spools()?, cluster)?;
         let ours = self.spools.get(cluster)?.is_some_and(|s| s.line == verb.line);
-        let spool = spool
-            .filter(|_| ours)
-            .ok_or_else(|| Error::conflict(ErrorCode::LineEnded, "the WAL on this host does not match the WAL archive"))?;
-        let pieces = self.wal_archive(&verb.plan.engine)?.pieces(&spool, verb.from, verb.to.bytes)?;
+        let spool = spool.filter(|_| ours).ok_or_else(|| {
+            Error::conflict(
+                ErrorCode::LineEnded,
+                "the WAL on this host does not match the WAL archive",
+            )
+        })?;
+        let pieces =
+            self.wal_archive(&verb.plan.engine)?.pieces(&spool, verb.from, verb.to.bytes)?;
         if pieces.iter().all(|p| p.range.is_none()) {
-            return Err(Error::unavailable(ErrorCode::LogMissing, "the WAL on this host does not contain the part to archive"));
+            return Err(Error::unavailable(
+                ErrorCode::LogMissing,
+                "the WAL on this host does not contain the part to archive",
+            ));
         }
         let source = Box::new(Spooling::new(&verb, pieces));
         let stored = moving(&act.progress, storage.put(&verb.label, source, &act.progress)).await?;
@@ -129,8 +158,8 @@ impl Agent {
         Ok(Done {})
     }
 
-    /// Lets the nodes delete WAL that was kept for the archive. A stopped node does this at its next start as a
-    /// replica, or with the next line.
+    /// Lets the nodes delete WAL that was kept for the archive. A stopped node does this at its
+    /// next start as a replica, or with the next line.
     async fn let_go(&self, nodes: &[NodePlan]) -> Result<()> {
         for plan in nodes {
             if self.registry.find(&plan.id)?.is_some() && self.runs(&plan.id).await? {
@@ -167,12 +196,14 @@ impl Agent {
         if let Some(entry) = sink.refused() {
             return Err(Error::invalid("snapshot", entry).with_code(ErrorCode::UnsafeArchive));
         }
-        got.map_err(|e| e.context(format!("fetching a part of the WAL archive, snapshot {snapshot}")))
+        got.map_err(|e| {
+            e.context(format!("fetching a part of the WAL archive, snapshot {snapshot}"))
+        })
     }
 }
 
-/// Deletes the parts that the new one replaces. An error does not affect the new part; `None` means that they still
-/// exist.
+/// Deletes the parts that the new one replaces. An error does not affect the new part; `None` means
+/// that they still exist.
 async fn remove(storage: &dyn Storage, verb: &StoreLog) -> Option<Deleted> {
     if verb.garbage.is_empty() {
         return Some(Deleted::default());
@@ -190,10 +221,17 @@ async fn remove(storage: &dyn Storage, verb: &StoreLog) -> Option<Deleted> {
     }
 }
 
-/// Deletes WAL that all storages have, then the oldest if the spool is still too large. The newest file stays, as the
-/// process continues from it.
-pub(crate) fn trim(segments: &dyn WalArchive, spool: &Path, reach: u64, before: u64, limit_bytes: u64) -> Result<()> {
-    let pieces: Vec<Piece> = segments.pieces(spool, 0, reach)?.into_iter().filter(|p| p.range.is_some()).collect();
+/// Deletes WAL that all storages have, then the oldest if the spool is still too large. The newest
+/// file stays, as the process continues from it.
+pub(crate) fn trim(
+    segments: &dyn WalArchive,
+    spool: &Path,
+    reach: u64,
+    before: u64,
+    limit_bytes: u64,
+) -> Result<()> {
+    let pieces: Vec<Piece> =
+        segments.pieces(spool, 0, reach)?.into_iter().filter(|p| p.range.is_some()).collect();
     let mut total: u64 = pieces.iter().map(|p| p.size).sum();
     for piece in pieces.iter().take(pieces.len().saturating_sub(1)) {
         let (_, end) = piece.range.unwrap_or_default();
@@ -215,13 +253,22 @@ fn size(spool: &Path) -> Result<u64> {
 }
 
 /// The stored part, from this call or from an earlier one whose reply was lost.
-fn stored_part(stored: mainstay_drivers::storage::Stored, garbage: Option<Deleted>) -> Result<StoredLog> {
-    let missing = || Error::integrity(format!("part {} of the WAL archive has no list of its contents", stored.snapshot));
+fn stored_part(
+    stored: mainstay_drivers::storage::Stored,
+    garbage: Option<Deleted>,
+) -> Result<StoredLog> {
+    let missing = || {
+        Error::integrity(format!(
+            "part {} of the WAL archive has no list of its contents",
+            stored.snapshot
+        ))
+    };
     let names = &stored.facts.names;
     let from = names.get(FROM).and_then(|text| text.parse().ok()).ok_or_else(missing)?;
     let until = names.get(UNTIL).and_then(|text| Time::parse(text)).ok_or_else(missing)?;
     let to = stored.facts.stop.clone().ok_or_else(missing)?;
-    let (first, last) = names.get(FIRST).cloned().zip(names.get(LAST).cloned()).ok_or_else(missing)?;
+    let (first, last) =
+        names.get(FIRST).cloned().zip(names.get(LAST).cloned()).ok_or_else(missing)?;
     let pieces = stored.facts.exact.get(COUNT).copied().ok_or_else(missing)?;
     Ok(StoredLog { from, to, until, first, last, pieces, stored, garbage })
 }
@@ -237,7 +284,8 @@ struct Spooling {
 impl Spooling {
     fn new(verb: &StoreLog, pieces: Vec<Piece>) -> Spooling {
         let ranged: Vec<&Piece> = pieces.iter().filter(|p| p.range.is_some()).collect();
-        let from = ranged.iter().filter_map(|p| p.range).map(|(from, _)| from).min().unwrap_or_default();
+        let from =
+            ranged.iter().filter_map(|p| p.range).map(|(from, _)| from).min().unwrap_or_default();
         let name = |p: Option<&&Piece>| p.map(|p| p.name.clone()).unwrap_or_default();
         let names = [
             (FROM, from.to_string()),
@@ -288,13 +336,20 @@ fn file(piece: Piece) -> EntryKind {
     let valid = piece.valid;
     let open = move || {
         let opened = match (files::open(&piece.path), &piece.completed) {
-            (Err(e), Some(completed)) if e.kind() == io::ErrorKind::NotFound => files::open(completed)?,
+            (Err(e), Some(completed)) if e.kind() == io::ErrorKind::NotFound => {
+                files::open(completed)?
+            }
             (opened, _) => opened?,
         };
         let log = Exactly { inner: opened, left: valid };
         Ok(Box::new(log.chain(io::repeat(0).take(size - valid))) as Box<dyn Read + Send>)
     };
-    EntryKind::File { size: Some(size), may_vanish: false, keep: Keep::Nothing, open: Box::new(open) }
+    EntryKind::File {
+        size: Some(size),
+        may_vanish: false,
+        keep: Keep::Nothing,
+        open: Box::new(open),
+    }
 }
 
 /// Reads exactly this many bytes; an error if there are fewer.
@@ -308,7 +363,10 @@ impl Read for Exactly {
         let room = usize::try_from(self.left).unwrap_or(usize::MAX).min(into.len());
         let n = self.inner.read(&mut into[..room])?;
         if n == 0 && room > 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "a WAL file was truncated while it was read"));
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                "a WAL file was truncated while it was read",
+            ));
         }
         self.left -= n as u64;
         Ok(n)

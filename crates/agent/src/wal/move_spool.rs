@@ -28,8 +28,12 @@ impl Agent {
         let _held = self.locks.hold(key(&verb.cluster), &act.progress).await?;
         let ours = self.spools.get(&verb.cluster)?.is_some_and(|s| s.line == verb.line);
         let spool = spool::path(&self.volumes.spools()?, &verb.cluster)?.filter(|_| ours);
-        let spool =
-            spool.ok_or_else(|| Error::conflict(ErrorCode::LineEnded, "the host of the previous primary does not have the latest WAL"))?;
+        let spool = spool.ok_or_else(|| {
+            Error::conflict(
+                ErrorCode::LineEnded,
+                "the host of the previous primary does not have the latest WAL",
+            )
+        })?;
         self.parts.runtime.stop(&keeper(&verb.cluster), StopMode::Graceful).await?;
         let sink = Sending::new(sender(&act.out));
         blocking(move || Ok(send_files(&spool, &sink)?)).await?;
@@ -45,10 +49,17 @@ impl Agent {
         self.spools.remove(cluster).await?;
         spool::clear(self.volumes.spools()?, cluster).await?;
         spool::ensure(self.volumes.spools()?, cluster, owner.clone()).await?;
-        let sink = DirectorySink::new(self.volumes.spools()?.open(cluster.as_str())?, owner, |path| Some(path.into()));
+        let sink =
+            DirectorySink::new(self.volumes.spools()?.open(cluster.as_str())?, owner, |path| {
+                Some(path.into())
+            });
         let mut next = input(&act.out);
-        blocking(move || relay::write_all(|| Ok(next()), &sink).and_then(|()| Ok(sink.sync()?))).await?;
-        self.spools.put(cluster, Spooled { line: verb.line, node: verb.plan.id }).await.map(|()| Done {})
+        blocking(move || relay::write_all(|| Ok(next()), &sink).and_then(|()| Ok(sink.sync()?)))
+            .await?;
+        self.spools
+            .put(cluster, Spooled { line: verb.line, node: verb.plan.id })
+            .await
+            .map(|()| Done {})
     }
 }
 
@@ -62,7 +73,12 @@ fn send_files(spool: &Path, sink: &dyn Sink) -> std::io::Result<()> {
         }
         let mut file = files::open(found.path())?;
         let kind = SnapshotEntryKind::File { size: file.metadata()?.len() };
-        let mut to = sink.file(&SnapshotEntry { path: found.file_name().into(), mode: 0o600, mtime: Time(0), kind })?;
+        let mut to = sink.file(&SnapshotEntry {
+            path: found.file_name().into(),
+            mode: 0o600,
+            mtime: Time(0),
+            kind,
+        })?;
         while let read @ 1.. = file.read(&mut chunk)? {
             to.write(&chunk[..read])?;
         }

@@ -1,5 +1,5 @@
-//! Lets the archive go on without a gap when the primary's host is lost with its spool: replicas hold the WAL that is not archived yet,
-//! and the one that becomes the primary supplies it.
+//! Lets the archive go on without a gap when the primary's host is lost with its spool: replicas
+//! hold the WAL that is not archived yet, and the one that becomes the primary supplies it.
 
 use crate::{
     agent::{Act, Agent},
@@ -25,13 +25,19 @@ impl Agent {
         }
         let hold = async {
             for plan in &verb.replicas {
-                if self.registry.find(&plan.id)?.is_some_and(|record| record.initialised) && self.runs(&plan.id).await? {
-                    self.wal_archive(&plan.engine)?.retain(&self.node(plan).await?, verb.from).await?;
+                if self.registry.find(&plan.id)?.is_some_and(|record| record.initialised)
+                    && self.runs(&plan.id).await?
+                {
+                    self.wal_archive(&plan.engine)?
+                        .retain(&self.node(plan).await?, verb.from)
+                        .await?;
                 }
             }
             Ok(Done {})
         };
-        tokio::time::timeout(HOLD_TIMEOUT, hold).await.unwrap_or_else(|_| Err(Error::timed_out("a replica did not answer in time")))
+        tokio::time::timeout(HOLD_TIMEOUT, hold)
+            .await
+            .unwrap_or_else(|_| Err(Error::timed_out("a replica did not answer in time")))
     }
 
     /// The record is written last: without it, what is in the directory is no spool.
@@ -40,10 +46,18 @@ impl Agent {
         let _held = self.locks.hold(key(cluster), &act.progress).await?;
         let node = self.running(&verb.plan, act).await?;
         self.end_spool(cluster).await?;
-        let spool = spool::ensure(self.volumes.spools()?, cluster, Owner::of(node.installed.user.as_deref())?).await?;
-        let refusal = self.wal_archive(&verb.plan.engine)?.resume(&node, &spool, &verb.after).await?;
+        let spool = spool::ensure(
+            self.volumes.spools()?,
+            cluster,
+            Owner::of(node.installed.user.as_deref())?,
+        )
+        .await?;
+        let refusal =
+            self.wal_archive(&verb.plan.engine)?.resume(&node, &spool, &verb.after).await?;
         if refusal.is_none() {
-            self.spools.put(cluster, Spooled { line: verb.line, node: verb.plan.id.clone() }).await?;
+            self.spools
+                .put(cluster, Spooled { line: verb.line, node: verb.plan.id.clone() })
+                .await?;
         }
         Ok(refusal)
     }

@@ -1,5 +1,5 @@
-//! Directories for WAL that is to be archived, one for each cluster. They belong to the engine's user; their records
-//! are with the agent's own.
+//! Directories for WAL that is to be archived, one for each cluster. They belong to the engine's
+//! user; their records are with the agent's own.
 
 use crate::{
     host::{
@@ -47,7 +47,11 @@ impl Spools {
 }
 
 /// Creates the spool's directory if necessary.
-pub(crate) async fn ensure(spools: Root, cluster: &ClusterId, owner: Option<Owner>) -> Result<PathBuf> {
+pub(crate) async fn ensure(
+    spools: Root,
+    cluster: &ClusterId,
+    owner: Option<Owner>,
+) -> Result<PathBuf> {
     let name = cluster.to_string();
     let path = spools.path().join(&name);
     blocking(move || {

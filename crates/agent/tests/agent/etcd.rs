@@ -13,7 +13,10 @@ async fn a_full_etcd_is_unhealthy_although_it_answers() {
     let Some(server) = EtcdServer::start(&["--quota-backend-bytes", "262144"]) else { return };
     let address = server.address;
     let dial: mainstay_rpc::Dial = Arc::new(move || {
-        Box::pin(async move { Ok(Box::new(tokio::net::TcpStream::connect(address).await?) as Box<dyn mainstay_rpc::Io>) })
+        Box::pin(async move {
+            Ok(Box::new(tokio::net::TcpStream::connect(address).await?)
+                as Box<dyn mainstay_rpc::Io>)
+        })
     });
     let etcd = Etcd::new(vec![mainstay_rpc::channel(dial)], 1, 60_000);
     eventually("etcd answers", async || etcd.health(0).await).await;
@@ -21,9 +24,12 @@ async fn a_full_etcd_is_unhealthy_although_it_answers() {
 
     let heirs = std::iter::repeat_with(NodeId::new).take(1000).collect();
     let large = Key { heirs, ..Key::led_by(&NodeId::new(), 1, Replication::Async) };
-    let refused = eventually("etcd is full", async || etcd.replace(&ClusterId::new(), 0, &large).await.err()).await;
+    let refused =
+        eventually("etcd is full", async || etcd.replace(&ClusterId::new(), 0, &large).await.err())
+            .await;
     assert!(refused.message.contains("refuses"), "{refused}");
     assert!(refused.message.contains("space exceeded"), "{refused}");
     etcd.health(0).await.unwrap();
-    eventually("the alarm is seen", async || etcd.doubt(0).await.unwrap().contains("etcd is full")).await;
+    eventually("the alarm is seen", async || etcd.doubt(0).await.unwrap().contains("etcd is full"))
+        .await;
 }

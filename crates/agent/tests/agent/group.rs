@@ -8,9 +8,17 @@ use std::time::Duration;
 
 /// A primary of each engine, in a cluster of its own, with a row.
 async fn two(host: &Host) -> [NodePlan; 2] {
-    let mut plans = [host.world.plan("memo", &host.cluster, 1), host.world.plan("ledger", &ClusterId::new(), 2)];
+    let mut plans = [
+        host.world.plan("memo", &host.cluster, 1),
+        host.world.plan("ledger", &ClusterId::new(), 2),
+    ];
     for plan in &mut plans {
-        plan.cluster_name = mainstay_model::ClusterName::parse(if plan.engine == "memo" { "shop" } else { "store" }).unwrap();
+        plan.cluster_name = mainstay_model::ClusterName::parse(if plan.engine == "memo" {
+            "shop"
+        } else {
+            "store"
+        })
+        .unwrap();
         host.does(PrepareNode { plan: plan.clone() }).await.unwrap();
         host.does(BootstrapNode { plan: plan.clone() }).await.unwrap();
         host.world.engine(&plan.engine).write(&plan.id, "a").unwrap();
@@ -19,7 +27,8 @@ async fn two(host: &Host) -> [NodePlan; 2] {
 }
 
 fn part(host: &Host, plan: &NodePlan) -> Capture {
-    let barrier = Some(GroupBarrier { id: "gb_1".into(), members: 2, gather_ms: 2_000, hold_ms: 10_000 });
+    let barrier =
+        Some(GroupBarrier { id: "gb_1".into(), members: 2, gather_ms: 2_000, hold_ms: 10_000 });
     let repositories = vec![host.world.repository(&plan.cluster)];
     Capture {
         plan: plan.clone(),
@@ -38,15 +47,21 @@ async fn captured(host: &Host, operation: &str, verb: &Capture) -> Result<Stored
 }
 
 async fn both(host: &Host, verbs: &[Capture; 2]) -> [Result<Stored, Error>; 2] {
-    let (one, two) = tokio::join!(captured(host, "op_1", &verbs[0]), captured(host, "op_2", &verbs[1]));
+    let (one, two) =
+        tokio::join!(captured(host, "op_1", &verbs[0]), captured(host, "op_2", &verbs[1]));
     [one, two]
 }
 
-/// Long before a hold would end by itself. A member hears of another's failure while the holds are being released.
+/// Long before a hold would end by itself. A member hears of another's failure while the holds are
+/// being released.
 fn takes_writes(host: &Host, plans: &[NodePlan; 2]) {
     for plan in plans {
         let write = || host.world.engine(&plan.engine).write(&plan.id, "after");
-        mainstay_testkit::wait::until_within(Duration::from_secs(2), &format!("{} takes writes", plan.name), write);
+        mainstay_testkit::wait::until_within(
+            Duration::from_secs(2),
+            &format!("{} takes writes", plan.name),
+            write,
+        );
     }
 }
 
@@ -73,14 +88,16 @@ async fn all_meet_and_writes_go_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn when_one_fails_none_is_published_and_no_write_waits() {
-    for point in ["engine.capture", "source.next", "engine.hold", "engine.confirm", "source.finish"] {
+    for point in ["engine.capture", "source.next", "engine.hold", "engine.confirm", "source.finish"]
+    {
         let host = Host::new().await;
         let plans = two(&host).await;
         let verbs = [part(&host, &plans[0]), part(&host, &plans[1])];
         host.world.faults.fail(point, 1, Error::failed("fault".into(), "a fault"));
         let results = both(&host, &verbs).await;
         let failed = results.iter().filter(|r| r.is_err()).count();
-        // A source that ends badly after its point was decided and confirmed is its own backup's matter.
+        // A source that ends badly after its point was decided and confirmed is its own backup's
+        // matter.
         let wanted = if point == "source.finish" { 1..=2 } else { 2..=2 };
         assert!(wanted.contains(&failed), "{point}: {results:?}");
         assert_eq!(published(&host), 2 - failed, "{point}");
@@ -88,7 +105,10 @@ async fn when_one_fails_none_is_published_and_no_write_waits() {
         if failed == 2 {
             // The next try meets anew.
             for result in both(&host, &verbs).await {
-                assert_eq!(result.unwrap_or_else(|e| panic!("{point}: {e:?}")).facts.exact["rows"], 2);
+                assert_eq!(
+                    result.unwrap_or_else(|e| panic!("{point}: {e:?}")).facts.exact["rows"],
+                    2
+                );
             }
         }
     }

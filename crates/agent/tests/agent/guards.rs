@@ -1,4 +1,5 @@
-//! The agent's safety checks: it refuses outdated generations, directories that do not belong to the node, and paths given as names.
+//! The agent's safety checks: it refuses outdated generations, directories that do not belong to
+//! the node, and paths given as names.
 
 use crate::{host::Host, life::pair};
 use mainstay_drivers::engine::NodePlan;
@@ -21,12 +22,21 @@ async fn an_order_of_the_past_is_refused_also_after_a_crash() {
             host.open().await.unwrap();
         }
         let before = host.world.snapshot();
-        let stale = |e: Error| assert_eq!((e.kind, e.code.as_str()), (Kind::Conflict, "stale_generation"));
+        let stale =
+            |e: Error| assert_eq!((e.kind, e.code.as_str()), (Kind::Conflict, "stale_generation"));
         stale(host.does_at(4, StopNode { node: one.id.clone() }).await.unwrap_err());
         stale(host.does_at(4, RemoveNode { node: one.id.clone() }).await.unwrap_err());
         stale(host.does_at(0, Promote { plan: one.clone(), replicas: vec![] }).await.unwrap_err());
-        stale(host.does_at(4, DropBeside { node: one.id.clone(), label: "x".into() }).await.unwrap_err());
-        stale(host.does_at(4, Follow { plan: one.clone(), upstream: host.world.upstream(&two) }).await.unwrap_err());
+        stale(
+            host.does_at(4, DropBeside { node: one.id.clone(), label: "x".into() })
+                .await
+                .unwrap_err(),
+        );
+        stale(
+            host.does_at(4, Follow { plan: one.clone(), upstream: host.world.upstream(&two) })
+                .await
+                .unwrap_err(),
+        );
         assert_eq!(host.world.snapshot(), before);
         assert_eq!(host.does_at(0, Probe { plans: vec![one.clone()] }).await.unwrap().len(), 1);
     }
@@ -62,7 +72,10 @@ async fn a_directory_that_is_not_the_nodes_is_never_started_nor_removed() {
     assert_eq!(host.fails(swap).await.code, "foreign_directory");
 
     std::fs::remove_file(identity(&one)).unwrap();
-    for e in [host.fails(StartNode { plan: one.clone() }).await, host.fails(BootstrapNode { plan: one.clone() }).await] {
+    for e in [
+        host.fails(StartNode { plan: one.clone() }).await,
+        host.fails(BootstrapNode { plan: one.clone() }).await,
+    ] {
         assert_eq!(e.code, "foreign_directory");
     }
     assert!(root(&host, &one).join("data/db.json").exists());
@@ -88,7 +101,14 @@ async fn data_that_is_gone_is_never_made_anew() {
             }
             gone(host.fails(StartNode { plan: plan.clone() }).await);
             gone(host.fails(BootstrapNode { plan: plan.clone() }).await);
-            gone(host.fails(JoinNode { from: None, plan: plan.clone(), upstream: host.world.upstream(&one) }).await);
+            gone(
+                host.fails(JoinNode {
+                    from: None,
+                    plan: plan.clone(),
+                    upstream: host.world.upstream(&one),
+                })
+                .await,
+            );
             gone(host.fails(ResumeWrites { plan: plan.clone() }).await);
         }
         assert!(!data.join("db.json").exists());
@@ -127,7 +147,8 @@ async fn passwords_lie_sealed_in_the_records_also_in_those_of_before() {
     host.kill().await;
     let file = host.world.data_dir().join(format!("agent/nodes/{}.json", one.id));
     let read = || std::fs::read_to_string(&file).unwrap();
-    let secrets = [&one.accounts.user.password, &one.accounts.admin, &one.accounts.replication].map(|s| s.reveal().to_string());
+    let secrets = [&one.accounts.user.password, &one.accounts.admin, &one.accounts.replication]
+        .map(|s| s.reveal().to_string());
     let in_clear = || secrets.iter().any(|secret| read().contains(secret));
     assert!(!in_clear(), "{}", read());
     let mut of_before: serde_json::Value = serde_json::from_str(&read()).unwrap();
@@ -147,7 +168,23 @@ async fn labels_are_names_and_never_paths() {
     host.does(StopNode { node: one.id.clone() }).await.unwrap();
     let before = host.world.snapshot();
     let long = "x".repeat(82);
-    for bad in ["../x", "..", ".", "/etc", "a/b", "data", "run", "log", "identity.json", ".hidden", "A", "a\0b", "a b", "-x", &long] {
+    for bad in [
+        "../x",
+        "..",
+        ".",
+        "/etc",
+        "a/b",
+        "data",
+        "run",
+        "log",
+        "identity.json",
+        ".hidden",
+        "A",
+        "a\0b",
+        "a b",
+        "-x",
+        &long,
+    ] {
         let repository = host.world.repository(&host.cluster);
         let restore = RestoreBeside {
             plan: one.clone(),
@@ -161,9 +198,12 @@ async fn labels_are_names_and_never_paths() {
         };
         for e in [
             host.fails(restore).await,
-            host.fails(SwapData { plan: one.clone(), label: bad.into(), aside: "old".into() }).await,
-            host.fails(SwapData { plan: one.clone(), label: String::new(), aside: bad.into() }).await,
-            host.fails(SwapBack { plan: one.clone(), label: "new".into(), aside: bad.into() }).await,
+            host.fails(SwapData { plan: one.clone(), label: bad.into(), aside: "old".into() })
+                .await,
+            host.fails(SwapData { plan: one.clone(), label: String::new(), aside: bad.into() })
+                .await,
+            host.fails(SwapBack { plan: one.clone(), label: "new".into(), aside: bad.into() })
+                .await,
             host.fails(DropBeside { node: one.id.clone(), label: bad.into() }).await,
         ] {
             assert_eq!((e.kind, e.code.as_str()), (Kind::Invalid, "invalid_label"), "{bad:?}: {e}");
@@ -183,7 +223,8 @@ async fn a_link_in_the_place_of_a_directory_is_not_followed() {
     std::fs::create_dir(&outside).unwrap();
     std::fs::write(outside.join("precious"), "x").unwrap();
     std::os::unix::fs::symlink(&outside, root(&host, &one).join("new")).unwrap();
-    let e = host.fails(SwapData { plan: one.clone(), label: "new".into(), aside: "old".into() }).await;
+    let e =
+        host.fails(SwapData { plan: one.clone(), label: "new".into(), aside: "old".into() }).await;
     assert_eq!(e.kind, Kind::Integrity, "{e}");
     // Dropping removes the link, and the link only.
     host.does(DropBeside { node: one.id.clone(), label: "new".into() }).await.unwrap();
@@ -201,12 +242,18 @@ async fn a_link_in_the_place_of_a_directory_is_not_followed() {
 async fn a_failed_start_says_why_and_no_secret_leaves() {
     let host = Host::new().await;
     let (one, two) = pair(&host, "memo").await;
-    let squatter = NodePlan { port: one.port, address: one.address, ..host.world.plan("memo", &host.cluster, 3) };
+    let squatter = NodePlan {
+        port: one.port,
+        address: one.address,
+        ..host.world.plan("memo", &host.cluster, 3)
+    };
     let e = host.fails(BootstrapNode { plan: squatter.clone() }).await;
     assert_eq!(e.code, "start_failed");
     assert!(e.message.contains("fatal: address 127.99.0.1:7000 is in use"), "{e}");
     host.does(RemoveNode { node: squatter.id }).await.unwrap();
-    let said = Error::failed("sql".into(), "ALTER ROLE app PASSWORD 'users-password' \x1b[31mfailed").with_inside("admins-password");
+    let said =
+        Error::failed("sql".into(), "ALTER ROLE app PASSWORD 'users-password' \x1b[31mfailed")
+            .with_inside("admins-password");
     host.world.faults.fail("engine.accounts", 1, said);
     let e = host.fails(EnsureAccounts { plan: two }).await;
     assert_eq!(e.message, "ALTER ROLE app PASSWORD '•••' failed");
@@ -241,9 +288,14 @@ async fn files_belong_to_the_engines_user_and_shut_parents_are_named() {
         .to_string();
     for name in ["", "data", "run", "log"] {
         let found = root(&host, &plan).join(name).metadata().unwrap();
-        assert_eq!((found.uid().to_string(), found.mode() & 0o7777), (nobody.clone(), 0o700), "{name}");
+        assert_eq!(
+            (found.uid().to_string(), found.mode() & 0o7777),
+            (nobody.clone(), 0o700),
+            "{name}"
+        );
     }
-    let record = host.world.data_dir().join(format!("agent/nodes/{}.json", plan.id)).metadata().unwrap();
+    let record =
+        host.world.data_dir().join(format!("agent/nodes/{}.json", plan.id)).metadata().unwrap();
     assert_eq!((record.uid(), record.mode() & 0o7777), (0, 0o600));
     assert_eq!(host.world.data_dir().join("nodes").metadata().unwrap().mode() & 0o7777, 0o711);
 }
@@ -259,7 +311,10 @@ async fn interrupted_removals_are_finished_at_the_next_start() {
     for _ in 0..500 {
         tokio::time::sleep(std::time::Duration::from_millis(2)).await;
         if !remnant.exists() {
-            assert!(host.world.data_dir().join("tmp/upload").exists(), "what is not the agent's is left alone");
+            assert!(
+                host.world.data_dir().join("tmp/upload").exists(),
+                "what is not the agent's is left alone"
+            );
             return;
         }
     }
@@ -282,7 +337,8 @@ async fn a_fenced_node_is_started_by_nothing_until_its_data_was_replaced() {
             host.fails(StartNode { plan: one.clone() }).await,
             host.fails(ResumeWrites { plan: one.clone() }).await,
             host.fails(Follow { plan: one.clone(), upstream: upstream.clone() }).await,
-            host.fails(JoinNode { from: None, plan: one.clone(), upstream: upstream.clone() }).await,
+            host.fails(JoinNode { from: None, plan: one.clone(), upstream: upstream.clone() })
+                .await,
             host.fails(BootstrapNode { plan: one.clone() }).await,
         ] {
             assert_eq!((e.kind, e.code.as_str()), (Kind::Conflict, "fenced"), "{e}");
@@ -293,7 +349,9 @@ async fn a_fenced_node_is_started_by_nothing_until_its_data_was_replaced() {
     let back = SwapBack { plan: one.clone(), label: String::new(), aside: "old".into() };
     for _ in 0..2 {
         host.does(aside.clone()).await.unwrap();
-        host.does(JoinNode { from: None, plan: one.clone(), upstream: upstream.clone() }).await.unwrap();
+        host.does(JoinNode { from: None, plan: one.clone(), upstream: upstream.clone() })
+            .await
+            .unwrap();
         host.does(StopNode { node: one.id.clone() }).await.unwrap();
         host.does(back.clone()).await.unwrap();
         assert_eq!(host.fails(StartNode { plan: one.clone() }).await.code, "fenced");

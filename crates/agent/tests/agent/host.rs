@@ -1,5 +1,5 @@
-//! A test agent in its own async runtime, so that it can be killed like a process: its tasks are dropped at their next await, while the
-//! fakes around it keep running.
+//! A test agent in its own async runtime, so that it can be killed like a process: its tasks are
+//! dropped at their next await, while the fakes around it keep running.
 
 use mainstay_agent::{Agent, Parts};
 use mainstay_drivers::runtime::InstanceId;
@@ -32,7 +32,14 @@ impl Host {
 
     pub fn stopped() -> Host {
         let world = FakeWorld::new();
-        Host { world, cluster: ClusterId::new(), engine_user: None, process: None, client: None, agent: None }
+        Host {
+            world,
+            cluster: ClusterId::new(),
+            engine_user: None,
+            process: None,
+            client: None,
+            agent: None,
+        }
     }
 
     fn parts(&self) -> Parts {
@@ -55,15 +62,25 @@ impl Host {
 
     /// Starts an agent on the world's data directory.
     pub async fn open(&mut self) -> Result<()> {
-        let process = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        let socket = self.world.scratch().join(format!("{}.sock", SOCKETS.fetch_add(1, Ordering::Relaxed)));
+        let process = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()
+            .unwrap();
+        let socket =
+            self.world.scratch().join(format!("{}.sock", SOCKETS.fetch_add(1, Ordering::Relaxed)));
         let parts = self.parts();
-        let opened = process.spawn(async move { Agent::open(parts).await }).await.map_err(Error::internal)?;
+        let opened = process
+            .spawn(async move { Agent::open(parts).await })
+            .await
+            .map_err(Error::internal)?;
         self.process = Some(process);
         let agent = opened?;
         self.agent = Some(agent.clone());
         let serving = socket.clone();
-        self.process.as_ref().unwrap().spawn(async move { mainstay_rpc::serve(&serving, agent, std::future::pending()).await });
+        self.process.as_ref().unwrap().spawn(async move {
+            mainstay_rpc::serve(&serving, agent, std::future::pending()).await
+        });
         while tokio::net::UnixStream::connect(&socket).await.is_err() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -111,7 +128,13 @@ impl Host {
 
     /// Names of instances that are recorded and belong to no served node.
     pub fn isolated(&self) -> Vec<String> {
-        self.world.runtime.processes().into_keys().map(|id| id.0).filter(|id| id.contains('.')).collect()
+        self.world
+            .runtime
+            .processes()
+            .into_keys()
+            .map(|id| id.0)
+            .filter(|id| id.contains('.'))
+            .collect()
     }
 }
 

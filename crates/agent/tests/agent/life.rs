@@ -7,10 +7,15 @@ use mainstay_rpc::verbs::*;
 use std::time::Duration;
 
 /// A pair of `engine`, with two rows.
-pub async fn pair(host: &Host, engine: &str) -> (mainstay_drivers::engine::NodePlan, mainstay_drivers::engine::NodePlan) {
+pub async fn pair(
+    host: &Host,
+    engine: &str,
+) -> (mainstay_drivers::engine::NodePlan, mainstay_drivers::engine::NodePlan) {
     let [one, two] = [1, 2].map(|n| host.world.plan(engine, &host.cluster, n));
     host.does(BootstrapNode { plan: one.clone() }).await.unwrap();
-    host.does(JoinNode { from: None, plan: two.clone(), upstream: host.world.upstream(&one) }).await.unwrap();
+    host.does(JoinNode { from: None, plan: two.clone(), upstream: host.world.upstream(&one) })
+        .await
+        .unwrap();
     for row in ["a", "b"] {
         host.world.engine(engine).write(&one.id, row).unwrap();
     }
@@ -31,7 +36,9 @@ async fn a_pair_lives_and_leaves_nothing() {
         host.does(StartNode { plan: two.clone() }).await.unwrap();
         assert_eq!(engine.read(&two.id).unwrap(), ["a", "b", "c"]);
         host.does(RemoveNode { node: two.id.clone() }).await.unwrap();
-        host.does(LeaveNode { primary: one.clone(), leaving: host.world.upstream(&two) }).await.unwrap();
+        host.does(LeaveNode { primary: one.clone(), leaving: host.world.upstream(&two) })
+            .await
+            .unwrap();
         let slots = host.world.snapshot().databases.into_values().next().unwrap();
         assert!(slots.contains("slots []"), "{slots}");
         for _ in 0..2 {
@@ -54,13 +61,19 @@ async fn a_hand_over_loses_nothing_and_can_be_undone_before_the_promotion() {
         for _ in 0..2 {
             let stopped = host.does(StopWrites { plan: one.clone() }).await.unwrap();
             assert_eq!(stopped.position.bytes, 3);
-            host.does(WaitFor { plan: two.clone(), position: stopped.position, timeout_ms: 1_000 }).await.unwrap();
+            host.does(WaitFor { plan: two.clone(), position: stopped.position, timeout_ms: 1_000 })
+                .await
+                .unwrap();
         }
         for _ in 0..2 {
-            host.does(Promote { plan: two.clone(), replicas: vec![host.world.upstream(&one)] }).await.unwrap();
+            host.does(Promote { plan: two.clone(), replicas: vec![host.world.upstream(&one)] })
+                .await
+                .unwrap();
         }
         for _ in 0..2 {
-            host.does(Follow { plan: one.clone(), upstream: host.world.upstream(&two) }).await.unwrap();
+            host.does(Follow { plan: one.clone(), upstream: host.world.upstream(&two) })
+                .await
+                .unwrap();
         }
         engine.write(&two.id, "d").unwrap();
         assert_eq!(engine.read(&one.id).unwrap(), ["a", "b", "c", "d"]);
@@ -77,7 +90,8 @@ async fn waiting_for_a_replica_that_stays_behind_ends() {
     host.world.faults.switch("engine.replication_stopped", true);
     host.world.ledger.write(&one.id, "c").unwrap();
     let stopped = host.does(StopWrites { plan: one.clone() }).await.unwrap();
-    let e = host.fails(WaitFor { plan: two.clone(), position: stopped.position, timeout_ms: 30 }).await;
+    let e =
+        host.fails(WaitFor { plan: two.clone(), position: stopped.position, timeout_ms: 30 }).await;
     assert_eq!((e.kind, e.code.as_str()), (Kind::TimedOut, "replica_behind"));
 }
 
@@ -85,16 +99,31 @@ async fn waiting_for_a_replica_that_stays_behind_ends() {
 async fn settings_take_effect_and_are_kept_over_a_restart() {
     let host = Host::new().await;
     let (mut plan, _) = pair(&host, "memo").await;
-    assert_eq!(host.does(ConfigureNode { plan: plan.clone() }).await.unwrap(), Configured::Unchanged);
+    assert_eq!(
+        host.does(ConfigureNode { plan: plan.clone() }).await.unwrap(),
+        Configured::Unchanged
+    );
     plan.settings.insert("pages".into(), "7".into());
-    assert_eq!(host.does(ConfigureNode { plan: plan.clone() }).await.unwrap(), Configured::Reloaded);
+    assert_eq!(
+        host.does(ConfigureNode { plan: plan.clone() }).await.unwrap(),
+        Configured::Reloaded
+    );
     plan.settings.insert("shelves".into(), "7".into());
-    assert_eq!(host.does(ConfigureNode { plan: plan.clone() }).await.unwrap(), Configured::RestartNeeded);
+    assert_eq!(
+        host.does(ConfigureNode { plan: plan.clone() }).await.unwrap(),
+        Configured::RestartNeeded
+    );
     host.does(StopNode { node: plan.id.clone() }).await.unwrap();
     plan.settings.insert("pages".into(), "8".into());
-    assert_eq!(host.does(ConfigureNode { plan: plan.clone() }).await.unwrap(), Configured::Unchanged);
+    assert_eq!(
+        host.does(ConfigureNode { plan: plan.clone() }).await.unwrap(),
+        Configured::Unchanged
+    );
     host.does(StartNode { plan: plan.clone() }).await.unwrap();
-    let written = std::fs::read_to_string(host.world.data_dir().join(format!("nodes/{}/run/fake.conf", plan.id))).unwrap();
+    let written = std::fs::read_to_string(
+        host.world.data_dir().join(format!("nodes/{}/run/fake.conf", plan.id)),
+    )
+    .unwrap();
     assert_eq!(written, "pages = 8\nshelves = 7\n");
 }
 
@@ -113,7 +142,9 @@ async fn an_agent_that_comes_back_finds_what_runs_and_starts_nothing() {
     let mut host = Host::new().await;
     let (one, two) = pair(&host, "memo").await;
     let block = host.does(Describe {}).await.unwrap().block;
-    let pid = |host: &Host| host.world.runtime.processes().into_values().map(|p| p.pid).collect::<Vec<_>>();
+    let pid = |host: &Host| {
+        host.world.runtime.processes().into_values().map(|p| p.pid).collect::<Vec<_>>()
+    };
     let before = pid(&host);
     host.kill().await;
     host.world.memo.write(&one.id, "c").unwrap();
@@ -125,7 +156,13 @@ async fn an_agent_that_comes_back_finds_what_runs_and_starts_nothing() {
     host.world.runtime.reboot();
     host.open().await.unwrap();
     let found = host.agent().adopt().await.unwrap();
-    assert!(found.iter().all(|a| a.state == InstanceState::Stopped && a.wanted == mainstay_agent::Wanted::Running), "{found:?}");
+    assert!(
+        found
+            .iter()
+            .all(|a| a.state == InstanceState::Stopped
+                && a.wanted == mainstay_agent::Wanted::Running),
+        "{found:?}"
+    );
     for plan in [one, two.clone()] {
         host.does(StartNode { plan }).await.unwrap();
     }
@@ -164,14 +201,20 @@ async fn deploying_a_pair_takes_no_time_of_the_agents_own() {
     let host = Host::new().await;
     let begun = std::time::Instant::now();
     pair(&host, "memo").await;
-    mainstay_testkit::assert_fast("deploying a pair", begun.elapsed(), Duration::from_millis(1_500));
+    mainstay_testkit::assert_fast(
+        "deploying a pair",
+        begun.elapsed(),
+        Duration::from_millis(1_500),
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dump_stays_until_the_last_node_of_its_cluster_goes() {
     let host = Host::new().await;
     let (one, two) = pair(&host, "memo").await;
-    host.does(StoreDump { cluster: host.cluster.clone(), offset: 0, data: b"rows".to_vec() }).await.unwrap();
+    host.does(StoreDump { cluster: host.cluster.clone(), offset: 0, data: b"rows".to_vec() })
+        .await
+        .unwrap();
     let dump = host.world.data_dir().join("agent/dumps").join(host.cluster.as_str());
     let tested = host.world.plan("memo", &host.cluster, 3);
     host.does(PrepareNode { plan: tested.clone() }).await.unwrap();
@@ -187,9 +230,14 @@ async fn another_host_gets_a_copy_only_with_the_password_of_the_replicas() {
     let host = Host::new().await;
     let (one, _) = pair(&host, "memo").await;
     let copy = async |node: &mainstay_model::NodeId, password: &mainstay_model::Secret| {
-        let arguments =
-            serde_json::to_string(&CopyNode { node: node.clone(), password: password.clone(), barrier: None, lent: None, compress: false })
-                .unwrap();
+        let arguments = serde_json::to_string(&CopyNode {
+            node: node.clone(),
+            password: password.clone(),
+            barrier: None,
+            lent: None,
+            compress: false,
+        })
+        .unwrap();
         let call = mainstay_rpc::Call {
             verb: CopyNode::NAME.into(),
             arguments,
@@ -206,10 +254,14 @@ async fn another_host_gets_a_copy_only_with_the_password_of_the_replicas() {
             }
             count
         };
-        let (done, frames) = tokio::join!(host.agent().perform_for(&other, call, Default::default(), out), frames);
+        let (done, frames) =
+            tokio::join!(host.agent().perform_for(&other, call, Default::default(), out), frames);
         (done.map(drop).map_err(|e| e.kind), frames > 0)
     };
     assert_eq!(copy(&one.id, &one.accounts.replication).await, (Ok(()), true));
     assert_eq!(copy(&one.id, &one.accounts.user.password).await, (Err(Kind::Forbidden), false));
-    assert_eq!(copy(&mainstay_model::NodeId::new(), &one.accounts.replication).await, (Err(Kind::Forbidden), false));
+    assert_eq!(
+        copy(&mainstay_model::NodeId::new(), &one.accounts.replication).await,
+        (Err(Kind::Forbidden), false)
+    );
 }

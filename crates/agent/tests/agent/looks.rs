@@ -20,8 +20,16 @@ async fn every_probe_is_answered_in_time() {
     }
     host.world.faults.delay("engine.probe", Duration::from_secs(3600));
     let begun = std::time::Instant::now();
-    let seen = host.client().look(&Probe { plans: vec![one.clone(), two.clone(), three.clone(), stranger.clone()] }).await.unwrap();
-    mainstay_testkit::assert_fast("a probe of a node that hangs", begun.elapsed(), Duration::from_secs(5));
+    let seen = host
+        .client()
+        .look(&Probe { plans: vec![one.clone(), two.clone(), three.clone(), stranger.clone()] })
+        .await
+        .unwrap();
+    mainstay_testkit::assert_fast(
+        "a probe of a node that hangs",
+        begun.elapsed(),
+        Duration::from_secs(5),
+    );
     let state = |id: &NodeId| seen[id.as_str()].state;
     assert_eq!(state(&one.id), EngineState::Unknown);
     assert_eq!(state(&two.id), EngineState::Stopped);
@@ -52,17 +60,32 @@ async fn logs_are_clean_and_usage_is_counted() {
     let (one, _) = pair(&host, "memo").await;
     let log = host.world.data_dir().join(format!("nodes/{}/log/fake.log", one.id));
     std::fs::write(log, "first\n\x1b]52;c;aGk=\x07second\x1b[2J\n").unwrap();
-    assert_eq!(host.client().look(&NodeLogs { node: one.id.clone(), lines: 1 }).await.unwrap(), ["second"]);
+    assert_eq!(
+        host.client().look(&NodeLogs { node: one.id.clone(), lines: 1 }).await.unwrap(),
+        ["second"]
+    );
     let usage = host.client().look(&NodeUsage { node: one.id.clone() }).await.unwrap();
     assert!(usage.data_bytes > 0);
     assert!(usage.disk_free_bytes > 0);
     assert!(usage.usage.memory_bytes > 0);
     let strange = NodeId::new();
-    let measured = host.client().look(&Measure { nodes: vec![one.id.clone(), strange], with_traffic: false }).await.unwrap().nodes;
-    assert_eq!(measured.keys().collect::<Vec<_>>(), [one.id.as_str()], "of one that is not here nothing is said");
+    let measured = host
+        .client()
+        .look(&Measure { nodes: vec![one.id.clone(), strange], with_traffic: false })
+        .await
+        .unwrap()
+        .nodes;
+    assert_eq!(
+        measured.keys().collect::<Vec<_>>(),
+        [one.id.as_str()],
+        "of one that is not here nothing is said"
+    );
     assert!(measured[one.id.as_str()].host.cpus > 0);
     assert!(measured[one.id.as_str()].usage.memory_bytes > 0);
-    assert_eq!(host.client().look(&NodeLogs { node: NodeId::new(), lines: 1 }).await.unwrap_err().kind, Kind::NotFound);
+    assert_eq!(
+        host.client().look(&NodeLogs { node: NodeId::new(), lines: 1 }).await.unwrap_err().kind,
+        Kind::NotFound
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,11 +94,27 @@ async fn the_host_describes_itself() {
     let d = host.client().look(&Describe {}).await.unwrap();
     let names: Vec<_> = d.engines.iter().map(|e| e.name.as_str()).collect();
     assert_eq!(names, ["memo", "ledger"]);
-    assert!(d.engines.iter().all(|e| e.available && e.capabilities[..3] == ["failover", "backups", "accounts"]));
-    assert_eq!(d.engines.iter().map(|e| e.capabilities.iter().any(|c| c == "point_in_time")).collect::<Vec<_>>(), [false, true]);
+    assert!(
+        d.engines
+            .iter()
+            .all(|e| e.available && e.capabilities[..3] == ["failover", "backups", "accounts"])
+    );
+    assert_eq!(
+        d.engines
+            .iter()
+            .map(|e| e.capabilities.iter().any(|c| c == "point_in_time"))
+            .collect::<Vec<_>>(),
+        [false, true]
+    );
     assert_eq!(d.facts.len(), 2);
-    let names = NameAccounts { engine: "ledger".into(), cluster: mainstay_model::ClusterName::parse("my-shop").unwrap() };
-    assert_eq!(host.client().look(&names).await.unwrap(), AccountNames { user: "my_shop".into(), database: Some("my_shop".into()) });
+    let names = NameAccounts {
+        engine: "ledger".into(),
+        cluster: mainstay_model::ClusterName::parse("my-shop").unwrap(),
+    };
+    assert_eq!(
+        host.client().look(&names).await.unwrap(),
+        AccountNames { user: "my_shop".into(), database: Some("my_shop".into()) }
+    );
     let mut plan = host.world.plan("memo", &host.cluster, 1);
     plan.version = "3.14".into();
     let e = host.fails(BootstrapNode { plan }).await;
@@ -104,13 +143,31 @@ async fn routes_are_passed_on() {
         require_tls: false,
         plain_text_refusal: vec![],
     };
-    assert_eq!(host.does(SetRoute { route: route.clone(), engine: String::new() }).await.unwrap().generation, 3);
+    assert_eq!(
+        host.does(SetRoute { route: route.clone(), engine: String::new() })
+            .await
+            .unwrap()
+            .generation,
+        3
+    );
     assert_eq!(host.client().look(&RouteStatuses {}).await.unwrap().len(), 1);
-    let digest = host.client().look(&PollRoutes { digest: None }).await.unwrap().map(|polled| polled.digest);
+    let digest =
+        host.client().look(&PollRoutes { digest: None }).await.unwrap().map(|polled| polled.digest);
     assert_eq!(host.client().look(&PollRoutes { digest }).await.unwrap(), None);
-    host.does(SetRoute { route: ClusterRoute { generation: 4, ..route.clone() }, engine: String::new() }).await.unwrap();
-    assert_eq!(host.client().look(&PollRoutes { digest }).await.unwrap().unwrap().clusters[&host.cluster].generation, 4);
-    let e = host.fails(SetRoute { route: ClusterRoute { generation: 2, ..route }, engine: String::new() }).await;
+    host.does(SetRoute {
+        route: ClusterRoute { generation: 4, ..route.clone() },
+        engine: String::new(),
+    })
+    .await
+    .unwrap();
+    assert_eq!(
+        host.client().look(&PollRoutes { digest }).await.unwrap().unwrap().clusters[&host.cluster]
+            .generation,
+        4
+    );
+    let e = host
+        .fails(SetRoute { route: ClusterRoute { generation: 2, ..route }, engine: String::new() })
+        .await;
     assert_eq!(e.code, "stale_generation");
     for _ in 0..2 {
         host.does(RemoveRoute { cluster: host.cluster.clone() }).await.unwrap();
@@ -126,7 +183,14 @@ async fn a_gateway_is_started_only_if_none_serves() {
     let id = InstanceId("gateway".into());
     let data_dir = host.world.data_dir();
     let open = async || {
-        GatewayProcesses::open(runtime.clone(), "/fake/mainstay".into(), &data_dir, data_dir.join("control.sock")).await.unwrap();
+        GatewayProcesses::open(
+            runtime.clone(),
+            "/fake/mainstay".into(),
+            &data_dir,
+            data_dir.join("control.sock"),
+        )
+        .await
+        .unwrap();
         runtime.inspect(&id).await.unwrap().pid.unwrap()
     };
     let pid = open().await;
@@ -136,5 +200,8 @@ async fn a_gateway_is_started_only_if_none_serves() {
     // The process that has served is gone, so the one that runs can only be draining.
     std::fs::write(data_dir.join("control.sock.lock"), "0").unwrap();
     assert_ne!(open().await, pid);
-    assert_eq!(runtime.processes()[&id].spec.args, ["gateway", "--data-dir", data_dir.to_str().unwrap()]);
+    assert_eq!(
+        runtime.processes()[&id].spec.args,
+        ["gateway", "--data-dir", data_dir.to_str().unwrap()]
+    );
 }

@@ -1,5 +1,6 @@
-//! Fault injection. One scenario runs without faults, and then again for each point at which a call can fail, lose its reply, or have the
-//! agent killed. The call is retried, as the control plane would do, and the final state must be the same each time.
+//! Fault injection. One scenario runs without faults, and then again for each point at which a call
+//! can fail, lose its reply, or have the agent killed. The call is retried, as the control plane
+//! would do, and the final state must be the same each time.
 
 use crate::{host::Host, restore::stored};
 use mainstay_drivers::engine::NodePlan;
@@ -20,7 +21,9 @@ async fn does<V: Verb + Clone>(host: &mut Host, point: Option<&str>, verb: V) ->
     let first = {
         let faults = host.world.faults.clone();
         let verb = verb.clone();
-        let call = tokio::spawn(async move { client.perform("op", 1, &verb, |_| {}).await.map(|r| serde_json::to_string(&r).unwrap()) });
+        let call = tokio::spawn(async move {
+            client.perform("op", 1, &verb, |_| {}).await.map(|r| serde_json::to_string(&r).unwrap())
+        });
         tokio::select! {
             end = call => Some(end.unwrap()),
             () = async { faults.reached(point.unwrap_or("nowhere")).await } => None,
@@ -62,11 +65,14 @@ async fn story(host: &mut Host, engine: &str, point: Option<&str>) -> Result<(No
     };
     let stored = match stored(does(host, point, capture.clone()).await?) {
         // The trouble was the copy's own; what the caller does is to ask again.
-        Err(e) if ["fault", "reply_lost"].contains(&e.code.as_str()) => stored(does(host, None, capture).await?)?,
+        Err(e) if ["fault", "reply_lost"].contains(&e.code.as_str()) => {
+            stored(does(host, None, capture).await?)?
+        }
         other => other?,
     };
     let stopped = does(host, point, StopWrites { plan: one.clone() }).await?;
-    does(host, point, WaitFor { plan: two.clone(), position: stopped.position, timeout_ms: 1_000 }).await?;
+    does(host, point, WaitFor { plan: two.clone(), position: stopped.position, timeout_ms: 1_000 })
+        .await?;
     does(host, point, Promote { plan: two.clone(), replicas: vec![first] }).await?;
     does(host, point, Follow { plan: one.clone(), upstream: second.clone() }).await?;
     host.world.engine(engine).write(&two.id, "mistake")?;
@@ -89,7 +95,8 @@ async fn story(host: &mut Host, engine: &str, point: Option<&str>) -> Result<(No
     does(host, point, SwapData { plan: two.clone(), label: new, aside: old.clone() }).await?;
     does(host, point, StartNode { plan: two.clone() }).await?;
     does(host, point, EnsureAccounts { plan: two.clone() }).await?;
-    does(host, point, SwapData { plan: one.clone(), label: String::new(), aside: old.clone() }).await?;
+    does(host, point, SwapData { plan: one.clone(), label: String::new(), aside: old.clone() })
+        .await?;
     does(host, point, JoinNode { from: None, plan: one.clone(), upstream: second }).await?;
     for node in [&one, &two] {
         does(host, point, DropBeside { node: node.id.clone(), label: old.clone() }).await?;
@@ -114,18 +121,27 @@ async fn try_everywhere(engine: &str) {
     let (one, two) = story(&mut host, engine, None).await.unwrap();
     assert_eq!(host.world.engine(engine).read(&one.id).unwrap(), ["a", "b"]);
     let wanted = told(&host, &one, &two);
-    let points: BTreeSet<_> =
-        host.world.faults.all_visits().into_iter().filter(|p| p != "engine.discover" && p != "engine.probe").collect();
+    let points: BTreeSet<_> = host
+        .world
+        .faults
+        .all_visits()
+        .into_iter()
+        .filter(|p| p != "engine.discover" && p != "engine.probe")
+        .collect();
     assert!(points.len() > 20, "{points:?}");
     for point in &points {
         for trouble in [Trouble::Fails, Trouble::ReplyLost, Trouble::AgentKilled] {
             let mut host = Host::new().await;
             match trouble {
-                Trouble::Fails => host.world.faults.fail(point, 1, Error::failed("fault".into(), "a fault")),
+                Trouble::Fails => {
+                    host.world.faults.fail(point, 1, Error::failed("fault".into(), "a fault"))
+                }
                 Trouble::ReplyLost => host.world.faults.lose_reply(point),
                 Trouble::AgentKilled => host.world.faults.hold(point),
             }
-            let (one, two) = story(&mut host, engine, Some(point)).await.unwrap_or_else(|e| panic!("{point} {trouble:?}: {e:?}"));
+            let (one, two) = story(&mut host, engine, Some(point))
+                .await
+                .unwrap_or_else(|e| panic!("{point} {trouble:?}: {e:?}"));
             assert_eq!(told(&host, &one, &two), wanted, "{point} {trouble:?}");
         }
     }

@@ -1,4 +1,5 @@
-//! Tests the agent through its socket, as the control plane calls it. It runs among fakes, and tests can kill and restart it.
+//! Tests the agent through its socket, as the control plane calls it. It runs among fakes, and
+//! tests can kill and restart it.
 
 mod etcd;
 mod group;

@@ -90,7 +90,11 @@ async fn a_restore_in_place_and_its_undo() {
         assert_eq!(engine.read(&one.id).unwrap(), ["a", "b", "mistake"], "the live data goes on");
         assert!(host.isolated().is_empty());
         let fetched = host.world.faults.visits("storage.get");
-        assert_eq!(host.does(beside(&host, &one, &stored)).await.unwrap(), first, "a lost reply is given again");
+        assert_eq!(
+            host.does(beside(&host, &one, &stored)).await.unwrap(),
+            first,
+            "a lost reply is given again"
+        );
         assert_eq!(host.world.faults.visits("storage.get"), fetched);
 
         assert_eq!(host.fails(swap(&one)).await.code, "node_running");
@@ -109,7 +113,10 @@ async fn a_restore_in_place_and_its_undo() {
         host.does(StartNode { plan: one.clone() }).await.unwrap();
         assert_eq!(engine.read(&one.id).unwrap(), ["a", "b", "mistake"]);
         let e = host.fails(beside(&host, &one, &stored)).await;
-        assert_eq!(e.code, "directory_exists", "what was put aside is not taken for a half-made restore");
+        assert_eq!(
+            e.code, "directory_exists",
+            "what was put aside is not taken for a half-made restore"
+        );
         for _ in 0..2 {
             host.does(DropBeside { node: one.id.clone(), label: "new".into() }).await.unwrap();
         }
@@ -122,7 +129,10 @@ async fn a_restore_to_a_new_node() {
     let host = Host::new().await;
     let (one, _) = pair(&host, "ledger").await;
     let stored = backed_up(&host, &one).await;
-    let new = NodePlan { cluster: mainstay_model::ClusterId::new(), ..host.world.plan("ledger", &host.cluster, 9) };
+    let new = NodePlan {
+        cluster: mainstay_model::ClusterId::new(),
+        ..host.world.plan("ledger", &host.cluster, 9)
+    };
     host.does(PrepareNode { plan: new.clone() }).await.unwrap();
     assert_eq!(host.fails(StartNode { plan: new.clone() }).await.code, "not_initialised");
     host.does(beside(&host, &new, &stored)).await.unwrap();
@@ -160,7 +170,11 @@ async fn a_swap_that_was_interrupted_goes_either_way() {
             }
             host.does(StartNode { plan: one.clone() }).await.unwrap();
             let wanted: &[&str] = if back { &["a", "b", "later"] } else { &["a", "b"] };
-            assert_eq!(host.world.memo.read(&one.id).unwrap(), wanted, "{renames} renames, back {back}");
+            assert_eq!(
+                host.world.memo.read(&one.id).unwrap(),
+                wanted,
+                "{renames} renames, back {back}"
+            );
             assert_eq!(root.join("old").exists(), !back);
         }
     }
@@ -186,7 +200,9 @@ async fn data_is_put_aside_for_a_new_copy_and_taken_back() {
 
     host.does(StopNode { node: two.id.clone() }).await.unwrap();
     host.does(aside).await.unwrap();
-    host.does(JoinNode { from: None, plan: two.clone(), upstream: host.world.upstream(&one) }).await.unwrap();
+    host.does(JoinNode { from: None, plan: two.clone(), upstream: host.world.upstream(&one) })
+        .await
+        .unwrap();
     assert_eq!(host.world.memo.read(&two.id).unwrap(), ["a", "b"]);
     host.does(StopNode { node: two.id.clone() }).await.unwrap();
     host.does(back).await.unwrap();
@@ -229,7 +245,15 @@ async fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
     assert_eq!(host.world.snapshot(), before);
     host.world.runtime.set_disk_free(1 << 40);
 
-    for point in ["storage.get", "engine.prepare", "runtime.put_files", "runtime.ensure", "engine.check", "runtime.stop", "engine.settle"] {
+    for point in [
+        "storage.get",
+        "engine.prepare",
+        "runtime.put_files",
+        "runtime.ensure",
+        "engine.check",
+        "runtime.stop",
+        "engine.settle",
+    ] {
         let nth = usize::from(point == "runtime.stop");
         // The first stop makes sure that nothing is left over; the next ends what was started.
         if nth == 0 {
@@ -247,7 +271,11 @@ async fn a_restore_that_fails_leaves_nothing_and_touches_nothing() {
     host.world.storages.damage(&stored.snapshot);
     assert_eq!(host.fails(beside(&host, &one, &stored)).await.kind, Kind::Integrity);
     assert_eq!(host.world.snapshot(), before);
-    let verify = VerifySnapshot { repository: host.world.repository(&host.cluster), snapshot: stored.snapshot, depth: Depth::Data };
+    let verify = VerifySnapshot {
+        repository: host.world.repository(&host.cluster),
+        snapshot: stored.snapshot,
+        depth: Depth::Data,
+    };
     assert_eq!(host.fails(verify).await.kind, Kind::Integrity);
 }
 
@@ -258,7 +286,12 @@ async fn a_smuggled_entry_is_refused_by_name() {
     let stored = backed_up(&host, &one).await;
     let before = host.world.snapshot();
     let kind = SnapshotEntryKind::File { size: 4 };
-    let entry = SnapshotEntry { path: "data/../../../evil".into(), mode: 0o6777, mtime: Time::default(), kind };
+    let entry = SnapshotEntry {
+        path: "data/../../../evil".into(),
+        mode: 0o6777,
+        mtime: Time::default(),
+        kind,
+    };
     host.world.storages.smuggle(&stored.snapshot, entry, b"evil");
     let e = host.fails(beside(&host, &one, &stored)).await;
     assert_eq!((e.kind, e.code.as_str()), (Kind::Invalid, "unsafe_archive"));
@@ -316,7 +349,13 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
     host.world.faults.switch("source.fails", true);
     stored(host.does(capture.clone()).await.unwrap()).unwrap_err();
     host.world.faults.switch("source.fails", false);
-    assert!(host.client().look(&ListSnapshots { repository: repository.clone() }).await.unwrap().is_empty());
+    assert!(
+        host.client()
+            .look(&ListSnapshots { repository: repository.clone() })
+            .await
+            .unwrap()
+            .is_empty()
+    );
 
     host.world.faults.lose_reply("storage.publish");
     stored(host.does(capture.clone()).await.unwrap()).unwrap_err();
@@ -329,9 +368,14 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
     let fresh = Capture { label: host.world.label(&host.cluster), ..capture };
     assert_eq!(host.fails(fresh).await.code, "node_not_running");
 
-    let usage = host.client().look(&RepositoryUsage { repository: repository.clone() }).await.unwrap();
+    let usage =
+        host.client().look(&RepositoryUsage { repository: repository.clone() }).await.unwrap();
     assert_eq!(usage.snapshots, 1);
-    let facts = host.client().look(&SnapshotFacts { repository: repository.clone(), snapshot: stored.snapshot.clone() }).await.unwrap();
+    let facts = host
+        .client()
+        .look(&SnapshotFacts { repository: repository.clone(), snapshot: stored.snapshot.clone() })
+        .await
+        .unwrap();
     assert_eq!(facts, stored.facts);
     let commands = ManualCommands {
         engine: "ledger".into(),
@@ -343,10 +387,17 @@ async fn a_backup_is_made_once_and_a_failed_one_is_invisible() {
     let lines = host.client().look(&commands).await.unwrap();
     assert!(lines.len() == 2, "{lines:?}");
     assert!(lines.iter().all(|l| !l.contains("repository-key")), "{lines:?}");
-    let delete = DeleteSnapshots { repository: repository.clone(), snapshots: vec![stored.snapshot], prune: true };
+    let delete = DeleteSnapshots {
+        repository: repository.clone(),
+        snapshots: vec![stored.snapshot],
+        prune: true,
+    };
     host.does(delete).await.unwrap();
     host.does(RemoveRepository { repository: repository.clone() }).await.unwrap();
-    assert_eq!(host.client().look(&ListSnapshots { repository }).await.unwrap_err().kind, Kind::NotFound);
+    assert_eq!(
+        host.client().look(&ListSnapshots { repository }).await.unwrap_err().kind,
+        Kind::NotFound
+    );
 }
 
 async fn download(host: &Host, engine: &str, snapshot: &str) -> mainstay_model::Result<Vec<u8>> {
@@ -388,7 +439,11 @@ async fn a_data_directory_is_downloaded_as_a_tar_and_a_dump_as_it_is() {
     let stored = backed_up(&host, &one).await;
     let long = format!("data/{}/{}", "d".repeat(120), "f".repeat(140));
     let add = |path: &str, kind, bytes: &[u8]| {
-        host.world.storages.smuggle(&stored.snapshot, SnapshotEntry { path: path.into(), mode: 0o644, mtime: Time::default(), kind }, bytes)
+        host.world.storages.smuggle(
+            &stored.snapshot,
+            SnapshotEntry { path: path.into(), mode: 0o644, mtime: Time::default(), kind },
+            bytes,
+        )
     };
     add(&long, SnapshotEntryKind::File { size: 3 }, b"abc");
     add("data/link", SnapshotEntryKind::Symlink { target: "log".into() }, b"");
@@ -404,7 +459,10 @@ async fn a_data_directory_is_downloaded_as_a_tar_and_a_dump_as_it_is() {
     assert!(!files.contains_key("data"));
 
     host.world.storages.damage(&stored.snapshot);
-    assert_eq!(download(&host, "ledger", &stored.snapshot).await.unwrap_err().kind, Kind::Integrity);
+    assert_eq!(
+        download(&host, "ledger", &stored.snapshot).await.unwrap_err().kind,
+        Kind::Integrity
+    );
 
     let memo = host.world.plan("memo", &host.cluster, 5);
     host.does(BootstrapNode { plan: memo.clone() }).await.unwrap();
@@ -430,7 +488,9 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
         }
         host.does(StoreControlPlane { repository: repository.clone(), label, keep }).await
     };
-    let held = async || host.client().look(&ListSnapshots { repository: repository.clone() }).await.unwrap().len();
+    let held = async || {
+        host.client().look(&ListSnapshots { repository: repository.clone() }).await.unwrap().len()
+    };
     copy(1).await.unwrap();
     let append_only = format!("storage.append_only.{}", repository.storage.name);
     host.world.faults.switch(&append_only, true);
@@ -438,17 +498,23 @@ async fn the_control_planes_copies_go_on_where_nobody_may_delete() {
     assert!(stored.stays.is_some_and(|why| why.contains("append-only")));
     assert_eq!(held().await, 2);
     host.world.faults.switch(&append_only, false);
-    host.world.faults.fail("storage.delete", 1, Error::unavailable("away".into(), "it does not answer"));
+    host.world.faults.fail(
+        "storage.delete",
+        1,
+        Error::unavailable("away".into(), "it does not answer"),
+    );
     assert!(copy(1).await.is_ok());
     assert_eq!((copy(1).await.unwrap().stays, held().await), (None, 1));
 }
 
-/// What is read from falls behind: reading stops until it has caught up, and ends where it does not.
+/// What is read from falls behind: reading stops until it has caught up, and ends where it does
+/// not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_gives_way_to_the_replica_it_reads_from() {
     let host = Host::new().await;
     let (one, two) = pair(&host, "ledger").await;
-    let way = LagLimits { primary: one.clone(), lag_bytes: 0, lag_seconds: 60.0, wait_seconds: 600 };
+    let way =
+        LagLimits { primary: one.clone(), lag_bytes: 0, lag_seconds: 60.0, wait_seconds: 600 };
     let capture = Capture {
         plan: two.clone(),
         repositories: vec![host.world.repository(&host.cluster)],
@@ -461,7 +527,8 @@ async fn a_backup_gives_way_to_the_replica_it_reads_from() {
     };
     host.world.faults.switch("engine.replication_stopped", true);
     host.world.ledger.write(&one.id, "c").unwrap();
-    let given_up = Capture { giving_way: Some(LagLimits { wait_seconds: 0, ..way }), ..capture.clone() };
+    let given_up =
+        Capture { giving_way: Some(LagLimits { wait_seconds: 0, ..way }), ..capture.clone() };
     let e = host.fails(given_up).await;
     assert!(e.code == "source_behind", "{e:?}");
     assert!(e.is_transient(), "{e:?}");

@@ -1,5 +1,5 @@
-//! Settings that need a restart: not applied before a user asks for one, and undone if the server does not start with
-//! them.
+//! Settings that need a restart: not applied before a user asks for one, and undone if the server
+//! does not start with them.
 
 use crate::host::Host;
 use mainstay_drivers::{engine::Configured, engine::NodePlan, runtime::InstanceId};
@@ -22,8 +22,14 @@ async fn a_crash_brings_no_new_settings() {
     let plan = host.world.plan("memo", &host.cluster, 1);
     host.does(BootstrapNode { plan: plan.clone() }).await.unwrap();
     let wanted = with(&plan, "20");
-    assert_eq!(host.does(ConfigureNode { plan: wanted.clone() }).await.unwrap(), Configured::RestartNeeded);
-    assert_eq!(host.does(ConfigureNode { plan: wanted.clone() }).await.unwrap(), Configured::RestartNeeded);
+    assert_eq!(
+        host.does(ConfigureNode { plan: wanted.clone() }).await.unwrap(),
+        Configured::RestartNeeded
+    );
+    assert_eq!(
+        host.does(ConfigureNode { plan: wanted.clone() }).await.unwrap(),
+        Configured::RestartNeeded
+    );
     let file = host.world.data_dir().join(format!("nodes/{}/run/fake.conf", plan.id));
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "");
     host.world.runtime.crash(&InstanceId(plan.id.to_string()));
@@ -42,7 +48,10 @@ async fn a_server_that_does_not_start_with_its_settings_starts_with_those_of_bef
     host.does(BootstrapNode { plan: plan.clone() }).await.unwrap();
     let mut wanted = with(&plan, "900000");
     wanted.settings.insert("pages".into(), "7".into());
-    assert_eq!(host.does(ConfigureNode { plan: wanted.clone() }).await.unwrap(), Configured::RestartNeeded);
+    assert_eq!(
+        host.does(ConfigureNode { plan: wanted.clone() }).await.unwrap(),
+        Configured::RestartNeeded
+    );
     host.does(StopNode { node: plan.id.clone() }).await.unwrap();
     // Also where it was killed meanwhile, or is asked twice.
     host.kill().await;
@@ -65,7 +74,8 @@ async fn where_the_settings_of_before_do_not_help_the_first_reason_is_told() {
     let plan = host.world.plan("memo", &host.cluster, 1);
     host.does(BootstrapNode { plan: plan.clone() }).await.unwrap();
     host.does(StopNode { node: plan.id.clone() }).await.unwrap();
-    std::fs::remove_file(host.world.data_dir().join(format!("nodes/{}/data/db.json", plan.id))).unwrap();
+    std::fs::remove_file(host.world.data_dir().join(format!("nodes/{}/data/db.json", plan.id)))
+        .unwrap();
     let e = host.fails(StartNode { plan: with(&plan, "20") }).await;
     assert!(e.code == "start_failed", "{e:?}");
     assert!(e.message.contains("no database"), "{e:?}");

@@ -6,11 +6,13 @@
 //! }
 //! ```
 //!
-//! The name in camel case is the operation ID in OpenAPI and the action in the audit log. The reply and the options are methods of the
-//! server's `Endpoint`. `operation(T)` names the type of the operation's result. A route that starts one of several operations names
-//! the type with the most fields, which also reads the results of the others.
+//! The name in camel case is the operation ID in OpenAPI and the action in the audit log. The reply
+//! and the options are methods of the server's `Endpoint`. `operation(T)` names the type of the
+//! operation's result. A route that starts one of several operations names the type with the most
+//! fields, which also reads the results of the others.
 
-/// Calls a macro with all rows. This crate makes its request functions from them, and the server its router.
+/// Calls a macro with all rows. This crate makes its request functions from them, and the server
+/// its router.
 #[macro_export]
 macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! { $callback;
     "projects" in projects {
@@ -47,7 +49,8 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     }
     "builds" in builds {
         list_engine_builds() -> list<BuildOnHosts>: Get "/engine-builds", "List builds of engines", VIEWER => list;
-        // Whoever may create a cluster may install what the catalogue lists. An upload brings programs of its own to all hosts.
+        // Whoever may create a cluster may install what the catalogue lists. An upload brings
+        // programs of its own to all hosts.
         install_engine() with InstallEngines -> operation(EngineInstalled): Post "/engine-builds",
             "Install builds of engines", ADMIN dry => install;
         update_engines() with UpdateEngines -> operation(EnginesUpdated): Post "/engine-updates",
@@ -273,7 +276,8 @@ macro_rules! with_routes { ($callback:ident) => { $crate::with_sign_in_routes! {
     }
     "disks" in disks {
         list_disks() -> list<Disk>: Get "/disks", "List disks", VIEWER => list;
-        // These two are not POST requests, which would first be recorded in the store, for which there may be no space.
+        // These two are not POST requests, which would first be recorded in the store, for which
+        // there may be no space.
         release_reserve() -> reply<ReleasedReserve>: Delete "/disks/reserve", "Release the reserved disk space", OPERATOR => release;
         free_disk_space(id) with FreeDiskSpace -> reply<FreedDiskSpace>: Delete "/clusters/{id}/disk-use",
             "Free disk space of a cluster", ADMIN checked => free;

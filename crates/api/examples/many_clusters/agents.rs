@@ -14,8 +14,8 @@ use mainstay_operations::{Clock, SystemClock};
 use mainstay_rpc::{
     Call, Out, Performer,
     verbs::{
-        ActedLast, Disk, DiskUseLimited, EtcdHealth, Measure, Measured, NodeMeasured, PollKeys, PollNodes, PollRoutes, Polled, Probe,
-        RouteState, SetCoordination,
+        ActedLast, Disk, DiskUseLimited, EtcdHealth, Measure, Measured, NodeMeasured, PollKeys,
+        PollNodes, PollRoutes, Polled, Probe, RouteState, SetCoordination,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,8 @@ pub struct Placed {
     pub nodes: [(NodeId, usize); 3],
 }
 
-/// Replies that are the same on all hosts are computed once: real agents have processors of their own.
+/// Replies that are the same on all hosts are computed once: real agents have processors of their
+/// own.
 struct Shared {
     keys: Polled<Versioned>,
     routes: Polled<RouteState>,
@@ -71,7 +72,11 @@ pub fn measured() -> NodeMeasured {
         memory_used_bytes: Some(1 << 39),
         processors: None,
     };
-    NodeMeasured { usage: Usage { memory_bytes: 1 << 27, ..Usage::default() }, host, rates: Default::default() }
+    NodeMeasured {
+        usage: Usage { memory_bytes: 1 << 27, ..Usage::default() },
+        host,
+        rates: Default::default(),
+    }
 }
 
 fn observed(name: &str) -> Observed {
@@ -92,7 +97,9 @@ fn observed(name: &str) -> Observed {
 impl Simulated {
     fn poll_nodes(&self, verb: PollNodes) -> Result<Option<Vec<Observed>>> {
         let mut names = self.names.lock().map_err(Error::internal)?;
-        names.extend(verb.versions.iter().cloned().zip(verb.plans.into_iter().map(|plan| plan.name)));
+        names.extend(
+            verb.versions.iter().cloned().zip(verb.plans.into_iter().map(|plan| plan.name)),
+        );
         Ok(verb.versions.iter().map(|version| Some(observed(names.get(version)?))).collect())
     }
 }
@@ -103,18 +110,35 @@ impl Performer for Simulated {
         let mut members = self.members_of_etcd.lock().map_err(Error::internal)?;
         let Shared { keys, routes, .. } = &*self.shared;
         let reply = match &*call.verb {
-            "PollKeys" => to_string(&(call.read::<PollKeys>()?.digest != Some(keys.digest)).then_some(keys)),
-            "PollRoutes" => to_string(&(call.read::<PollRoutes>()?.digest != Some(routes.digest)).then_some(routes)),
-            "PollNodes" => to_string(&self.poll_nodes(call.read()?)?),
-            "LastActs" => {
-                to_string(&ActedLast { generation: 1, nodes: self.nodes.iter().map(|id| (id.to_string(), "n".into())).collect() })
+            "PollKeys" => {
+                to_string(&(call.read::<PollKeys>()?.digest != Some(keys.digest)).then_some(keys))
             }
+            "PollRoutes" => to_string(
+                &(call.read::<PollRoutes>()?.digest != Some(routes.digest)).then_some(routes),
+            ),
+            "PollNodes" => to_string(&self.poll_nodes(call.read()?)?),
+            "LastActs" => to_string(&ActedLast {
+                generation: 1,
+                nodes: self.nodes.iter().map(|id| (id.to_string(), "n".into())).collect(),
+            }),
             "LimitDiskUse" => to_string(&DiskUseLimited::default()),
             "NewDamage" => Ok("[]".into()),
-            "Probe" => to_string(&BTreeMap::from_iter(call.read::<Probe>()?.plans.iter().map(|plan| (&plan.id, observed(&plan.name))))),
+            "Probe" => to_string(&BTreeMap::from_iter(
+                call.read::<Probe>()?.plans.iter().map(|plan| (&plan.id, observed(&plan.name))),
+            )),
             "Measure" => {
-                let nodes = call.read::<Measure>()?.nodes.iter().map(|node| (node.to_string(), measured())).collect();
-                to_string(&Measured { traffic: Default::default(), nodes, protocol: mainstay_rpc::PROTOCOL, host: Some(measured().host) })
+                let nodes = call
+                    .read::<Measure>()?
+                    .nodes
+                    .iter()
+                    .map(|node| (node.to_string(), measured()))
+                    .collect();
+                to_string(&Measured {
+                    traffic: Default::default(),
+                    nodes,
+                    protocol: mainstay_rpc::PROTOCOL,
+                    host: Some(measured().host),
+                })
             }
             "Describe" => {
                 let engine = json!({
@@ -129,7 +153,14 @@ impl Performer for Simulated {
             "Disks" => {
                 let nodes = self.nodes.clone();
                 let places = vec![];
-                to_string(&[Disk { path: "/".into(), total_bytes: 1 << 44, free_bytes: 1 << 43, nodes, places, reserve_bytes: 1 << 30 }])
+                to_string(&[Disk {
+                    path: "/".into(),
+                    total_bytes: 1 << 44,
+                    free_bytes: 1 << 43,
+                    nodes,
+                    places,
+                    reserve_bytes: 1 << 30,
+                }])
             }
             "CheckEtcd" => {
                 let members = members.iter().map(|member| (member.clone(), true)).collect();
@@ -155,14 +186,27 @@ impl Performer for Simulated {
 
 /// Each host on a socket of its name, until the input ends.
 pub async fn serve(dir: &Path) -> Result<()> {
-    let all: Vec<Placed> = serde_json::from_slice(&std::fs::read(dir.join(PLACED))?).map_err(Error::internal)?;
+    let all: Vec<Placed> =
+        serde_json::from_slice(&std::fs::read(dir.join(PLACED))?).map_err(Error::internal)?;
     let key = |placed: &Placed| {
         let heirs = placed.nodes[1..].iter().map(|(node, _)| node.clone()).collect();
-        let key = Key { heirs, confirmed: true, position: position(1), ..Key::led_by(&placed.nodes[0].0, 1, Replication::Sync) };
+        let key = Key {
+            heirs,
+            confirmed: true,
+            position: position(1),
+            ..Key::led_by(&placed.nodes[0].0, 1, Replication::Sync)
+        };
         (placed.cluster.clone(), Versioned { revision: 0, key })
     };
-    let route = |placed: &Placed| (placed.cluster.to_string(), RouteStatus { generation: 1, ..RouteStatus::default() });
-    let hosts = all.iter().flat_map(|placed| &placed.nodes).map(|(_, host)| host + 1).max().unwrap_or_default();
+    let route = |placed: &Placed| {
+        (placed.cluster.to_string(), RouteStatus { generation: 1, ..RouteStatus::default() })
+    };
+    let hosts = all
+        .iter()
+        .flat_map(|placed| &placed.nodes)
+        .map(|(_, host)| host + 1)
+        .max()
+        .unwrap_or_default();
     let shared = Arc::new(Shared {
         keys: Polled::keys(all.iter().map(key).collect()),
         routes: Polled::routes(all.iter().map(route).collect()),
@@ -170,11 +214,25 @@ pub async fn serve(dir: &Path) -> Result<()> {
         told: dir.join(TOLD),
     });
     for host in 0..hosts {
-        let nodes = all.iter().flat_map(|placed| &placed.nodes).filter(|(_, on)| *on == host).map(|(node, _)| node.clone()).collect();
-        let agent = Arc::new(Simulated { shared: shared.clone(), nodes, members_of_etcd: Mutex::default(), names: Mutex::default() });
+        let nodes = all
+            .iter()
+            .flat_map(|placed| &placed.nodes)
+            .filter(|(_, on)| *on == host)
+            .map(|(node, _)| node.clone())
+            .collect();
+        let agent = Arc::new(Simulated {
+            shared: shared.clone(),
+            nodes,
+            members_of_etcd: Mutex::default(),
+            names: Mutex::default(),
+        });
         let socket = dir.join(format!("h{host}"));
-        tokio::spawn(async move { mainstay_rpc::serve(&socket, agent, std::future::pending()).await });
+        tokio::spawn(
+            async move { mainstay_rpc::serve(&socket, agent, std::future::pending()).await },
+        );
     }
-    tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new())).await.map_err(Error::internal)??;
+    tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new()))
+        .await
+        .map_err(Error::internal)??;
     Ok(())
 }

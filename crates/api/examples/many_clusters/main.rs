@@ -1,5 +1,6 @@
-//! A control plane with very many clusters of three nodes each, and all of its background tasks. The agents are simulated, in a
-//! second process. It fails if a goal is missed, other than those for requests and cores, which depend too much on the machine.
+//! A control plane with very many clusters of three nodes each, and all of its background tasks.
+//! The agents are simulated, in a second process. It fails if a goal is missed, other than those
+//! for requests and cores, which depend too much on the machine.
 //!
 //! `cargo run --release -p mainstay-api --example many_clusters [-- CLUSTERS HOSTS SECONDS]`
 
@@ -63,11 +64,22 @@ impl Network for Sockets {
 }
 
 async fn add_hosts(app: &App, count: usize) -> Result<Vec<Host>> {
-    let first = Host { name: "h0".into(), address: Some([10, 77, 0, 1].into()), ..state::hosts::first(app).await? };
-    let member = Some(Member { public_key: String::new(), certificate_until: app.now().plus_days(90) });
+    let first = Host {
+        name: "h0".into(),
+        address: Some([10, 77, 0, 1].into()),
+        ..state::hosts::first(app).await?
+    };
+    let member =
+        Some(Member { public_key: String::new(), certificate_until: app.now().plus_days(90) });
     let other = |n: usize| {
         let address = Some([10, 77, 0, n as u8 + 1].into());
-        Host { id: HostId::new(), name: format!("h{n}"), address, member: member.clone(), ..first.clone() }
+        Host {
+            id: HostId::new(),
+            name: format!("h{n}"),
+            address,
+            member: member.clone(),
+            ..first.clone()
+        }
     };
     let all: Vec<Host> = std::iter::once(first.clone()).chain((1..count).map(other)).collect();
     let mut tx = app.store.begin_write().await?;
@@ -85,12 +97,19 @@ fn address(n: usize) -> SocketAddress {
 async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Placed>> {
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let password = Secret::new("x".repeat(28));
-    let user = Credentials { user: "app".into(), password: password.clone(), database: Some("app".into()) };
+    let user = Credentials {
+        user: "app".into(),
+        password: password.clone(),
+        database: Some("app".into()),
+    };
     let accounts = Accounts { user, users: vec![], admin: password.clone(), replication: password };
     let mut tx = app.store.begin_write().await?;
     let mut all = vec![];
     for n in 0..count {
-        let placed = Placed { cluster: ClusterId::new(), nodes: [0, 1, 2].map(|i| (NodeId::new(), (n + i) % hosts.len())) };
+        let placed = Placed {
+            cluster: ClusterId::new(),
+            nodes: [0, 1, 2].map(|i| (NodeId::new(), (n + i) % hosts.len())),
+        };
         let cluster = Cluster {
             id: placed.cluster.clone(),
             project: project.clone(),
@@ -123,7 +142,16 @@ async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Pla
             let name = format!("shop-{n}-{i}");
             let host = hosts[host].key();
             let address = address(4 * n + i as usize);
-            let node = Node { id, cluster: cluster.id.clone(), name, number: i, host, address, phase: None, created_at: app.now() };
+            let node = Node {
+                id,
+                cluster: cluster.id.clone(),
+                name,
+                number: i,
+                host,
+                address,
+                phase: None,
+                created_at: app.now(),
+            };
             store::nodes::insert(&mut tx, &node).await?;
         }
         all.push(placed);
@@ -132,14 +160,21 @@ async fn add_clusters(app: &App, hosts: &[Host], count: usize) -> Result<Vec<Pla
     leaders::change(app, |stored| {
         stored.led = all.iter().map(|placed| placed.cluster.clone()).collect();
         stored.coordination.etcd = hosts[..3].iter().map(|host| host.id.clone()).collect();
-        stored.coordination.hosts = hosts[..3].iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
+        stored.coordination.hosts =
+            hosts[..3].iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
     })
     .await?;
     let began = app.now().plus_seconds(-3600);
     let measured = agents::measured();
-    for at in (0..3600).step_by(5).map(|seconds| began.plus_seconds(seconds)).filter(|at| app.measures.is_due(3 * count, *at)) {
+    for at in (0..3600)
+        .step_by(5)
+        .map(|seconds| began.plus_seconds(seconds))
+        .filter(|at| app.measures.is_due(3 * count, *at))
+    {
         let sample = Sample::of(at, &measured, &app.observed(&NodeId::new()));
-        all.iter().flat_map(|placed| &placed.nodes).for_each(|(node, _)| app.measures.note(node.clone(), sample.clone()));
+        all.iter()
+            .flat_map(|placed| &placed.nodes)
+            .for_each(|(node, _)| app.measures.note(node.clone(), sample.clone()));
     }
     app.measures.stored(app.now().micros() / 300_000_000 * 300 - 300);
     Ok(all)
@@ -151,23 +186,50 @@ fn own(file: &str) -> String {
 
 fn processor_seconds() -> f64 {
     let stat = own("stat");
-    stat.rsplit(") ").next().into_iter().flat_map(|rest| rest.split(' ').skip(11).take(2)).flat_map(str::parse::<f64>).sum::<f64>() / 100.0
+    stat.rsplit(") ")
+        .next()
+        .into_iter()
+        .flat_map(|rest| rest.split(' ').skip(11).take(2))
+        .flat_map(str::parse::<f64>)
+        .sum::<f64>()
+        / 100.0
 }
 
 fn peak_mib() -> f64 {
-    own("status").lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok()).unwrap_or(f64::NAN) / 1024.0
+    own("status")
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok())
+        .unwrap_or(f64::NAN)
+        / 1024.0
 }
 
 /// Milliseconds by path. A request is sent on time even if earlier ones are still under way.
-async fn ask(url: &str, token: &str, clusters: usize, seconds: u64) -> BTreeMap<&'static str, Vec<f64>> {
+async fn ask(
+    url: &str,
+    token: &str,
+    clusters: usize,
+    seconds: u64,
+) -> BTreeMap<&'static str, Vec<f64>> {
     let http = reqwest::Client::new();
     let mut tick = tokio::time::interval(Duration::from_millis(50));
     let mut asked = vec![];
     for (n, path) in ASKED.into_iter().cycle().take(20 * seconds as usize).enumerate() {
         let due = tick.tick().await;
-        let request = http.get(format!("{url}/api/v1{}", path.replace('N', &format!("shop-{}", n * 7919 % clusters)))).bearer_auth(token);
+        let request = http
+            .get(format!(
+                "{url}/api/v1{}",
+                path.replace('N', &format!("shop-{}", n * 7919 % clusters))
+            ))
+            .bearer_auth(token);
         asked.push(tokio::spawn(async move {
-            request.send().await.and_then(|answer| answer.error_for_status()).expect(path).bytes().await.expect(path);
+            request
+                .send()
+                .await
+                .and_then(|answer| answer.error_for_status())
+                .expect(path)
+                .bytes()
+                .await
+                .expect(path);
             (path, due.elapsed().as_secs_f64() * 1e3)
         }));
     }
@@ -186,8 +248,15 @@ fn quantile(mut all: Vec<f64>, share: f64) -> f64 {
 
 /// Of the node that was probed longest ago, in seconds. `None` unless all are ready.
 fn oldest_probe(app: &App, all: &[Placed]) -> Option<f64> {
-    let age = |node| Some(app.observed(node)).filter(|seen| seen.state == EngineState::Ready).map(|seen| app.now().seconds_since(seen.at));
-    all.iter().step_by(20).flat_map(|placed| &placed.nodes).try_fold(0.0, |oldest: f64, (node, _)| Some(oldest.max(age(node)?)))
+    let age = |node| {
+        Some(app.observed(node))
+            .filter(|seen| seen.state == EngineState::Ready)
+            .map(|seen| app.now().seconds_since(seen.at))
+    };
+    all.iter()
+        .step_by(20)
+        .flat_map(|placed| &placed.nodes)
+        .try_fold(0.0, |oldest: f64, (node, _)| Some(oldest.max(age(node)?)))
 }
 
 async fn open(dir: &std::path::Path) -> Result<Arc<App>> {
@@ -204,7 +273,8 @@ async fn open(dir: &std::path::Path) -> Result<Arc<App>> {
     .await
 }
 
-/// Sends requests for so many seconds, and prints the figures. Returns whether the goals that decide are met.
+/// Sends requests for so many seconds, and prints the figures. Returns whether the goals that
+/// decide are met.
 async fn measure(app: &App, all: &[Placed], url: &str, token: &str, seconds: u64) -> Result<bool> {
     let before = processor_seconds();
     let mut oldest = 0.0_f64;
@@ -217,7 +287,11 @@ async fn measure(app: &App, all: &[Placed], url: &str, token: &str, seconds: u64
     let (took, ()) = tokio::join!(ask(url, token, all.len(), seconds), watch);
     let cores = (processor_seconds() - before) / seconds as f64;
     for (path, ms) in &took {
-        println!("{path:<24} median {:6.1} ms, slowest {:6.1} ms", quantile(ms.clone(), 0.5), quantile(ms.clone(), 1.0));
+        println!(
+            "{path:<24} median {:6.1} ms, slowest {:6.1} ms",
+            quantile(ms.clone(), 0.5),
+            quantile(ms.clone(), 1.0)
+        );
     }
     let alerts = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let goals = [
@@ -227,7 +301,9 @@ async fn measure(app: &App, all: &[Placed], url: &str, token: &str, seconds: u64
         ("most memory, MiB", peak_mib(), 1024.0),
         ("alerts", alerts.len() as f64, 0.0),
     ];
-    goals.iter().for_each(|(what, is, most)| println!("{what:<24} {is:7.2} (at most {most}){}", if is <= most { "" } else { " MISSED" }));
+    goals.iter().for_each(|(what, is, most)| {
+        println!("{what:<24} {is:7.2} (at most {most}){}", if is <= most { "" } else { " MISSED" })
+    });
     alerts.iter().take(3).for_each(|alert| println!("{}", alert.condition.sentence));
     Ok(goals[2..].iter().all(|(_, is, most)| is <= most))
 }
@@ -240,7 +316,11 @@ async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
     let all = add_clusters(&app, &add_hosts(&app, host_count).await?, clusters).await?;
     std::fs::write(dir.join(agents::PLACED), serde_json::to_vec(&all).map_err(Error::internal)?)?;
     #[allow(clippy::disallowed_methods, reason = "this program again, which ends with its input")]
-    let mut agents = std::process::Command::new(std::env::current_exe()?).arg("--agents").arg(dir).stdin(Stdio::piped()).spawn()?;
+    let mut agents = std::process::Command::new(std::env::current_exe()?)
+        .arg("--agents")
+        .arg(dir)
+        .stdin(Stdio::piped())
+        .spawn()?;
     let began = Instant::now();
     let stop = CancellationToken::new();
     let until = async |what: &str, holds: &dyn Fn() -> bool| {
@@ -250,13 +330,19 @@ async fn run(clusters: usize, host_count: usize, seconds: u64) -> Result<bool> {
         }
         println!("{what} after {:.1} s", began.elapsed().as_secs_f64());
     };
-    until("the agents answer", &|| (0..host_count).all(|n| dir.join(format!("h{n}")).exists())).await;
+    until("the agents answer", &|| (0..host_count).all(|n| dir.join(format!("h{n}")).exists()))
+        .await;
     hosts::open(&app, Arc::new(Sockets(dir.into())), None, None).await?;
     let runner = app.runner.start(stop.clone()).await;
     tasks::start(&app, tasks::Overrides::default(), &stop)?;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
-    tokio::spawn(mainstay_api::serve(listener, app.clone(), mainstay_api::Options::default(), stop.clone()));
+    tokio::spawn(mainstay_api::serve(
+        listener,
+        app.clone(),
+        mainstay_api::Options::default(),
+        stop.clone(),
+    ));
     until("all nodes are probed", &|| oldest_probe(&app, &all).is_some()).await;
     until("all hosts have all endpoints", &|| dir.join(agents::TOLD).exists()).await;
 
@@ -277,7 +363,10 @@ async fn main() -> Result<ExitCode> {
     if args.first().is_some_and(|first| first == "--agents") {
         return agents::serve(Path::new(&args[1])).await.map(|()| ExitCode::SUCCESS);
     }
-    let number = |at: usize, default| args.get(at).map_or(default, |arg| arg.parse().expect("CLUSTERS, HOSTS and SECONDS are numbers"));
+    let number = |at: usize, default| {
+        args.get(at)
+            .map_or(default, |arg| arg.parse().expect("CLUSTERS, HOSTS and SECONDS are numbers"))
+    };
     let is_met = run(number(0, 10_000), number(1, 10).max(3), number(2, 60) as u64).await?;
     Ok(if is_met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,5 +1,5 @@
-//! Limits of request fields beyond their types, for the document: lengths, patterns, ranges and fixed words.
-//! The limits are enforced elsewhere.
+//! Limits of request fields beyond their types, for the document: lengths, patterns, ranges and
+//! fixed words. The limits are enforced elsewhere.
 
 use Bound::{Form, Length, Range};
 use mainstay_model::{
@@ -92,8 +92,12 @@ fn hold(property: &mut Schema, bound: Bound) {
     match property {
         Schema::Object(value) => match bound {
             Form(pattern) => value.pattern = Some(pattern.into()),
-            Length(min, max) => (value.min_length, value.max_length) = (Some(min).filter(|min| *min > 0), Some(max)),
-            Range(min, max) => (value.minimum, value.maximum) = (Some(min.into()), Some(max.into())),
+            Length(min, max) => {
+                (value.min_length, value.max_length) = (Some(min).filter(|min| *min > 0), Some(max))
+            }
+            Range(min, max) => {
+                (value.minimum, value.maximum) = (Some(min.into()), Some(max.into()))
+            }
         },
         Schema::Array(list) => {
             if let ArrayItems::RefOrSchema(items) = &mut list.items

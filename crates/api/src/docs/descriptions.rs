@@ -8,11 +8,23 @@ const ROWS: &[(&str, &str)] = &[
         "Copies the data of the source, makes the source read-only and then allows client connections to the cluster. If the migration \
          fails or is cancelled, the source accepts writes again and the cluster is empty.",
     ),
-    ("cutOverMigration", "The source database becomes read-only. After the cutover, applications must connect to the cluster."),
+    (
+        "cutOverMigration",
+        "The source database becomes read-only. After the cutover, applications must connect to the cluster.",
+    ),
     ("uploadDump", "The dump is deleted when its migration ends."),
-    ("createDbUser", "When the operation has succeeded, the user's `credentials` have the password and the connection URL."),
-    ("setDbUser", "A change of access, databases or keys closes the user's connections. Limits apply to new connections."),
-    ("rotateDbUser", "In PostgreSQL, a rotation with an overlap also changes the name to log in with. The user's `credentials` have it."),
+    (
+        "createDbUser",
+        "When the operation has succeeded, the user's `credentials` have the password and the connection URL.",
+    ),
+    (
+        "setDbUser",
+        "A change of access, databases or keys closes the user's connections. Limits apply to new connections.",
+    ),
+    (
+        "rotateDbUser",
+        "In PostgreSQL, a rotation with an overlap also changes the name to log in with. The user's `credentials` have it.",
+    ),
     ("deleteDbUser", "In PostgreSQL, the cluster's user becomes the owner of the user's tables."),
     (
         "deleteDatabase",
@@ -22,20 +34,44 @@ const ROWS: &[(&str, &str)] = &[
     ("listDbSessions", "Viewers get no query texts."),
     ("showTopQueries", "Figures are kept for 7 days. Viewers get no query texts."),
     ("browseData", "Reads from the primary, and changes nothing."),
-    ("showLogs", "Searches the server's log and its slow log, including rotated files. Viewers get entries without queries."),
+    (
+        "showLogs",
+        "Searches the server's log and its slow log, including rotated files. Viewers get entries without queries.",
+    ),
     (
         "resizeCluster",
         "Settings that Mainstay chose follow the size. If they need a restart, the replicas restart first and one is promoted.",
     ),
-    ("setShards", "Backs up the cluster, then moves slots while clients continue. A cluster without shards is converted."),
-    ("planMaintenance", "Replaces the restart or resize that was planned before. It runs once, in the next window."),
-    ("setMaintenanceWindow", "If the window is open when it is changed, its work starts at once. `GET /clusters/{id}` shows the values."),
+    (
+        "setShards",
+        "Backs up the cluster, then moves slots while clients continue. A cluster without shards is converted.",
+    ),
+    (
+        "planMaintenance",
+        "Replaces the restart or resize that was planned before. It runs once, in the next window.",
+    ),
+    (
+        "setMaintenanceWindow",
+        "If the window is open when it is changed, its work starts at once. `GET /clusters/{id}` shows the values.",
+    ),
     ("listAlerts", "Newest first. Shows open alerts unless `state` is given."),
-    ("showThresholds", "Shows the limits at which alerts are raised, for the project or for one cluster."),
-    ("patchThresholds", "Changes the alert thresholds for the project, or for one cluster if `cluster` is given."),
+    (
+        "showThresholds",
+        "Shows the limits at which alerts are raised, for the project or for one cluster.",
+    ),
+    (
+        "patchThresholds",
+        "Changes the alert thresholds for the project, or for one cluster if `cluster` is given.",
+    ),
     ("acknowledgeAlert", "The alert stays open until the problem is gone."),
-    ("runDoctor", "Without `project`, checks all projects that the caller can see. Only administrators see hosts and the installation."),
-    ("acceptFinding", "The finding stays accepted until it is reopened. Findings of hosts and the installation require an administrator."),
+    (
+        "runDoctor",
+        "Without `project`, checks all projects that the caller can see. Only administrators see hosts and the installation.",
+    ),
+    (
+        "acceptFinding",
+        "The finding stays accepted until it is reopened. Findings of hosts and the installation require an administrator.",
+    ),
     ("listAudit", "Newest first."),
     (
         "exportAudit",
@@ -46,7 +82,10 @@ const ROWS: &[(&str, &str)] = &[
     ("listBackups", "Newest first."),
     ("deleteBackup", "The backup is deleted immediately. This cannot be undone."),
     ("downloadBackup", "Returns the data as one file. The file is not encrypted."),
-    ("drillBackup", "Restores the backup into a temporary instance and checks the data. The cluster is not affected."),
+    (
+        "drillBackup",
+        "Restores the backup into a temporary instance and checks the data. The cluster is not affected.",
+    ),
     ("pinBackup", "Retention policies do not delete pinned backups."),
     (
         "undeleteBackup",
@@ -55,19 +94,37 @@ const ROWS: &[(&str, &str)] = &[
     ),
     ("unpinBackup", "Retention policies can delete the backup again."),
     ("verifyBackup", "Reads all data of the backup and checks it."),
-    ("deleteCluster", "Makes a final backup first. The cluster can be restored from the recycle bin."),
+    (
+        "deleteCluster",
+        "Makes a final backup first. The cluster can be restored from the recycle bin.",
+    ),
     ("showActivity", "Operations, alerts and crashes, newest first."),
     ("showAllowList", "IP addresses and networks that can connect to the cluster."),
     (
         "setAllowList",
         "Replaces the list of IP addresses and networks that can connect to the cluster. Open connections from other addresses are closed.",
     ),
-    ("setTls", "Requiring TLS closes the open connections without it. The warnings of a dry run name the clients that use plain text."),
-    ("showConnectionLog", "Each host keeps its newest 1,500 entries for 30 days. Logins and user names are not in this log."),
-    ("setPooling", "Turns connection pooling on or off, or changes it. Pooled connections use a second port of the endpoint."),
+    (
+        "setTls",
+        "Requiring TLS closes the open connections without it. The warnings of a dry run name the clients that use plain text.",
+    ),
+    (
+        "showConnectionLog",
+        "Each host keeps its newest 1,500 entries for 30 days. Logins and user names are not in this log.",
+    ),
+    (
+        "setPooling",
+        "Turns connection pooling on or off, or changes it. Pooled connections use a second port of the endpoint.",
+    ),
     ("listAssertions", "Queries that every restore test of the cluster runs on the restored data."),
-    ("setAssertions", "Replaces the queries that every restore test of the cluster runs on the restored data."),
-    ("setBackupPolicy", "Replaces the backup settings of the cluster. Schedules have their own retention."),
+    (
+        "setAssertions",
+        "Replaces the queries that every restore test of the cluster runs on the restored data.",
+    ),
+    (
+        "setBackupPolicy",
+        "Replaces the backup settings of the cluster. Schedules have their own retention.",
+    ),
     (
         "applyBackupPolicy",
         "Marks all backups for deletion that the retention rules no longer keep, even above the deletion limit. The limit is exceeded by \
@@ -77,9 +134,15 @@ const ROWS: &[(&str, &str)] = &[
     ("listClusterBackups", "Newest first."),
     ("showCredentials", "Access is recorded in the audit log."),
     ("listDrills", "Newest first."),
-    ("listExtensions", "Lists the extensions that are created in a database of the cluster, and the extensions that are available."),
+    (
+        "listExtensions",
+        "Lists the extensions that are created in a database of the cluster, and the extensions that are available.",
+    ),
     ("removeExtension", "Also removes all database objects that belong to the extension."),
-    ("showCurves", "Shows the usage of each node for a period of 15 minutes to 30 days, up to now."),
+    (
+        "showCurves",
+        "Shows the usage of each node for a period of 15 minutes to 30 days, up to now.",
+    ),
     (
         "moveEndpoint",
         "Moves the endpoint to the default address for new clusters: the address set with `up --endpoint-address`, or the loopback \
@@ -92,9 +155,15 @@ const ROWS: &[(&str, &str)] = &[
          It does not record the input.",
     ),
     ("showPointInTime", "Shows the settings and the recovery window."),
-    ("restartCluster", "Restarts the nodes one at a time. If possible, a replica takes over before the primary restarts."),
+    (
+        "restartCluster",
+        "Restarts the nodes one at a time. If possible, a replica takes over before the primary restarts.",
+    ),
     ("resyncCluster", "Deletes the data of the replicas and copies it again from the primary."),
-    ("reindexCluster", "Resolves the alert `collation_changed`. Fails, and names the values, if a unique index has duplicates by now."),
+    (
+        "reindexCluster",
+        "Resolves the alert `collation_changed`. Fails, and names the values, if a unique index has duplicates by now.",
+    ),
     ("rotateCredentials", "Creates a new password. Open connections are not closed."),
     ("listClusterSchedules", "Oldest first."),
     ("previewSchedule", "Shows when the schedule would run. Nothing is saved."),
@@ -118,10 +187,19 @@ const ROWS: &[(&str, &str)] = &[
          saved separately; a second undo returns to that data.",
     ),
     ("patchSettings", "Some parameters take effect after the next restart."),
-    ("undeleteCluster", "Restores a cluster from the recycle bin with the data of its latest good backup."),
+    (
+        "undeleteCluster",
+        "Restores a cluster from the recycle bin with the data of its latest good backup.",
+    ),
     ("listDisks", "Disks that hold clusters or backup storages of the project."),
-    ("freeDiskSpace", "Deletes the WAL or binary logs of running nodes that no replica, WAL archive or consumer of changes needs."),
-    ("releaseReserve", "Mainstay reserves some disk space that you can release when a disk is full."),
+    (
+        "freeDiskSpace",
+        "Deletes the WAL or binary logs of running nodes that no replica, WAL archive or consumer of changes needs.",
+    ),
+    (
+        "releaseReserve",
+        "Mainstay reserves some disk space that you can release when a disk is full.",
+    ),
     ("listEngines", "Shows which versions are installed and how to install others."),
     (
         "listPlans",
@@ -135,9 +213,15 @@ const ROWS: &[(&str, &str)] = &[
     ),
     ("pinGroupBackup", "Retention policies do not delete any part of a pinned group backup."),
     ("restoreGroup", "Restores all members together."),
-    ("unpinGroupBackup", "Retention policies can delete the group backup again, with all its parts."),
+    (
+        "unpinGroupBackup",
+        "Retention policies can delete the group backup again, with all its parts.",
+    ),
     ("listGroups", "Sorted by name."),
-    ("createGroup", "The clusters of a group are backed up together, at one consistent point in time."),
+    (
+        "createGroup",
+        "The clusters of a group are backed up together, at one consistent point in time.",
+    ),
     ("deleteGroup", "Also deletes the group's schedules. Backups of the member clusters are kept."),
     ("setGroup", "Takes effect with the next backup of the group."),
     ("listGroupBackups", "Newest first."),
@@ -151,24 +235,48 @@ const ROWS: &[(&str, &str)] = &[
     ("showNotifier", "Also shows notifications that were not delivered."),
     ("removeNotifier", "Notifications that were not sent yet are discarded."),
     ("listOperations", "Newest first."),
-    ("abandonOperation", "Ends a stuck operation in its current state and releases its lock. Nothing is rolled back."),
-    ("cancelOperation", "Rolls back the steps that have run. Not possible if `point_of_no_return_passed` is `true`."),
-    ("watchOperation", "Sends the operation as a server-sent event whenever it changes, until it ends or gets stuck."),
+    (
+        "abandonOperation",
+        "Ends a stuck operation in its current state and releases its lock. Nothing is rolled back.",
+    ),
+    (
+        "cancelOperation",
+        "Rolls back the steps that have run. Not possible if `point_of_no_return_passed` is `true`.",
+    ),
+    (
+        "watchOperation",
+        "Sends the operation as a server-sent event whenever it changes, until it ends or gets stuck.",
+    ),
     ("skipOperation", "The operation continues with the next step."),
     ("listProjects", "Projects that the user or token can access."),
     ("createProject", "The user who creates the project becomes its owner."),
     ("inviteMember", "Returns an invitation link. The link is shown only once."),
-    ("exportRecoveryKey", "The recovery key is a restic password that opens every backup repository of the project."),
-    ("listRecoveryKeys", "Recovery keys open the project's backups without Mainstay. The key values are not shown."),
+    (
+        "exportRecoveryKey",
+        "The recovery key is a restic password that opens every backup repository of the project.",
+    ),
+    (
+        "listRecoveryKeys",
+        "Recovery keys open the project's backups without Mainstay. The key values are not shown.",
+    ),
     ("addRecoveryKey", "The key is shown only once."),
-    ("rotateRecoveryKey", "The new key is shown only once. The old key no longer opens the repositories."),
+    (
+        "rotateRecoveryKey",
+        "The new key is shown only once. The old key no longer opens the repositories.",
+    ),
     (
         "exportRecoveryKit",
         "Contains the recovery key and the credentials of all backup storages: everything that is needed to recover the project's clusters.",
     ),
-    ("recoverCluster", "Restores a backup from a storage to a new cluster and adds the other backups in its repository to the project."),
+    (
+        "recoverCluster",
+        "Restores a backup from a storage to a new cluster and adds the other backups in its repository to the project.",
+    ),
     ("listRestores", "Newest first."),
-    ("runRestore", "First create a plan with `POST /restores/plan`, and send its hash as `If-Match`."),
+    (
+        "runRestore",
+        "First create a plan with `POST /restores/plan`, and send its hash as `If-Match`.",
+    ),
     ("planRestore", "Shows what a restore would do. Nothing is changed."),
     (
         "extractTable",
@@ -184,14 +292,29 @@ const ROWS: &[(&str, &str)] = &[
     ("listSchedules", "Oldest first."),
     ("removeSchedule", "Backups made by the schedule are kept."),
     ("resumeSchedule", "Runs that were missed during the pause are not run later."),
-    ("setSso", "The provider's configuration is read first. Another issuer or client ID signs out all linked users."),
-    ("removeSso", "Confirm with the name of the provider. Linked users are signed out, and their API tokens stop working."),
-    ("requireSso", "Single sign-on can be required only after an administrator has signed in with it."),
+    (
+        "setSso",
+        "The provider's configuration is read first. Another issuer or client ID signs out all linked users.",
+    ),
+    (
+        "removeSso",
+        "Confirm with the name of the provider. Linked users are signed out, and their API tokens stop working.",
+    ),
+    (
+        "requireSso",
+        "Single sign-on can be required only after an administrator has signed in with it.",
+    ),
     ("startSsoSignIn", "Sets a cookie that binds the sign-in to this browser for 10 minutes."),
-    ("startSsoLink", "When the sign-in is finished, the user is linked to the identity provider and no longer has a password."),
+    (
+        "startSsoLink",
+        "When the sign-in is finished, the user is linked to the identity provider and no longer has a password.",
+    ),
     ("signInWithSso", "Needs the cookie from the start of the sign-in. Sets the session cookie."),
     ("addStorage", "The storage is tested before it is added."),
-    ("removeStorage", "Only possible if the storage holds no backups. Files in the storage are not deleted."),
+    (
+        "removeStorage",
+        "Only possible if the storage holds no backups. Files in the storage are not deleted.",
+    ),
     ("setStorage", "Changes limits, credentials or the region label."),
     (
         "repairStorage",
@@ -201,14 +324,26 @@ const ROWS: &[(&str, &str)] = &[
         "undeleteStorage",
         "For S3 buckets with versioning or object lock. Makes the objects of a past time current again. Newer objects stay.",
     ),
-    ("rekeyStorage", "Starts new repositories with new master keys. Existing backups stay in the old repositories."),
+    (
+        "rekeyStorage",
+        "Starts new repositories with new master keys. Existing backups stay in the old repositories.",
+    ),
     (
         "backUpControlPlane",
         "Starts a backup of Mainstay's own data (the control plane). `GET /system/backups` shows when the backup is finished.",
     ),
-    ("exportControlPlaneKit", "Contains the key of Mainstay's own backups, which hold the secrets of all projects, and their storages."),
-    ("confirmControlPlaneKit", "Ends the alert `control_plane_key_unsaved`. Send it after the exported kit is stored safely."),
-    ("rotateControlPlaneKey", "The old key no longer opens the backups: export the kit again. The operation is in the project `default`."),
+    (
+        "exportControlPlaneKit",
+        "Contains the key of Mainstay's own backups, which hold the secrets of all projects, and their storages.",
+    ),
+    (
+        "confirmControlPlaneKit",
+        "Ends the alert `control_plane_key_unsaved`. Send it after the exported kit is stored safely.",
+    ),
+    (
+        "rotateControlPlaneKey",
+        "The old key no longer opens the backups: export the kit again. The operation is in the project `default`.",
+    ),
     ("listTokens", "The token values are not shown."),
     ("createToken", "The token is shown only once."),
     (
@@ -229,11 +364,23 @@ const ROWS: &[(&str, &str)] = &[
         "Sets the session cookie. With the right password, the error `code_needed` asks for `code`, and `second_factor_required` \
          for `POST /session/second-factor` first.",
     ),
-    ("setUpRequiredSecondFactor", "The next sign-in with a code of the app confirms the second factor."),
-    ("setSecondFactorPolicy", "When the requirement begins, users with a password and no second factor are signed out."),
-    ("startCliLogin", "For `mainstay login`. A signed-in user enters the code in the dashboard within 10 minutes."),
+    (
+        "setUpRequiredSecondFactor",
+        "The next sign-in with a code of the app confirms the second factor.",
+    ),
+    (
+        "setSecondFactorPolicy",
+        "When the requirement begins, users with a password and no second factor are signed out.",
+    ),
+    (
+        "startCliLogin",
+        "For `mainstay login`. A signed-in user enters the code in the dashboard within 10 minutes.",
+    ),
     ("pollCliLogin", "Returns the session of a command line once a user has approved its login."),
-    ("approveCliLogin", "The command line gets a session of the current user, which expires when the current session does."),
+    (
+        "approveCliLogin",
+        "The command line gets a session of the current user, which expires when the current session does.",
+    ),
     ("lookAtLink", "For links of the form `/welcome#token=…`."),
 ];
 

@@ -42,8 +42,12 @@ const CAPABILITIES: [&str; 25] = [
 
 /// Schema, field and words. For a list, the words are those of its items.
 fn rows() -> Vec<(&'static str, &'static str, Words)> {
-    let events = || [words(["all", "problems"]), words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat])].concat();
-    let told = [words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat, NoticeKind::Test])].concat();
+    let events = || {
+        [words(["all", "problems"]), words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat])]
+            .concat()
+    };
+    let told =
+        [words(NoticeKind::SWITCHES), words([NoticeKind::Heartbeat, NoticeKind::Test])].concat();
     vec![
         ("AddNotifier", "events", events()),
         ("AddNotifier", "kind", words(CHANNELS)),
@@ -54,8 +58,24 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
         ("AuditEntry", "result", words(AuditResult::ALL)),
         ("Change", "action", words(["put", "remove"])),
         ("ClusterEvent", "noun", words(["operation", "alert", "node"])),
-        ("ConsoleEnded", "code", words(["closed", "idle", "not_allowed", "node_gone", "server_stops", "too_large", "failed"])),
-        ("CurveMark", "kind", words(["backup", "promotion", "restart", "restore", "resize", "crash"])),
+        (
+            "ConsoleEnded",
+            "code",
+            words([
+                "closed",
+                "idle",
+                "not_allowed",
+                "node_gone",
+                "server_stops",
+                "too_large",
+                "failed",
+            ]),
+        ),
+        (
+            "CurveMark",
+            "kind",
+            words(["backup", "promotion", "restart", "restore", "resize", "crash"]),
+        ),
         ("EngineEntry", "capabilities", words(CAPABILITIES)),
         ("Finding", "code", words(CHECKS.iter().map(|check| check.code))),
         ("Finding", "object_kind", words(["cluster", "project", "host", "installation"])),
@@ -67,7 +87,11 @@ fn rows() -> Vec<(&'static str, &'static str, Words)> {
         ("PatchNotifier", "events", events()),
         ("Provider", "kind", words(PROVIDERS)),
         ("RestorePlan", "action", words(["new_cluster", "in_place", "other_cluster"])),
-        ("Step", "status", words(["pending", "running", "done", "failed", "undoing", "undone", "skipped"])),
+        (
+            "Step",
+            "status",
+            words(["pending", "running", "done", "failed", "undoing", "undone", "skipped"]),
+        ),
         ("Storage", "kind", words(STORAGES)),
         ("Threshold", "from", words(["cluster", "project", "default"])),
         ("Threshold", "name", words(threshold::ALL.map(|row| row.threshold))),

@@ -38,7 +38,8 @@ impl Families {
         family.get_or_create(labels).inc_by(value);
     }
 
-    /// The formats differ only in the lines that describe a counter: OpenMetrics names it without `_total` there.
+    /// The formats differ only in the lines that describe a counter: OpenMetrics names it without
+    /// `_total` there.
     pub fn encode(&self, is_openmetrics: bool) -> Result<String> {
         let mut out = String::new();
         text::encode(&mut out, &self.registry).map_err(Error::internal)?;
@@ -47,7 +48,11 @@ impl Families {
         }
         for name in self.counters.keys() {
             for keyword in ["HELP", "TYPE"] {
-                out = out.replacen(&format!("\n# {keyword} mainstay_{name} "), &format!("\n# {keyword} mainstay_{name}_total "), 1);
+                out = out.replacen(
+                    &format!("\n# {keyword} mainstay_{name} "),
+                    &format!("\n# {keyword} mainstay_{name}_total "),
+                    1,
+                );
             }
         }
         Ok(out)

@@ -78,7 +78,10 @@ async fn newest(s: &Shared) -> Result<i64> {
 }
 
 /// A changed operation is sent immediately, everything else at the next interval.
-async fn wait(operations: &mut tokio::sync::broadcast::Receiver<OperationId>, moved: &mut BTreeSet<OperationId>) {
+async fn wait(
+    operations: &mut tokio::sync::broadcast::Receiver<OperationId>,
+    moved: &mut BTreeSet<OperationId>,
+) {
     match tokio::time::timeout(LOOK, operations.recv()).await {
         Ok(Ok(id)) => {
             moved.insert(id);

@@ -48,7 +48,10 @@ async fn object(s: &Shared, noun: &str, id: &str, project: &ProjectId) -> Result
     let shown = match noun {
         "cluster" => {
             let cluster = clusters::resolve(app, project, id).await?;
-            value(views::cluster(clusters::as_last_seen(app, cluster).await?, &routes::host(s).await))?
+            value(views::cluster(
+                clusters::as_last_seen(app, cluster).await?,
+                &routes::host(s).await,
+            ))?
         }
         "backup" => {
             let backup = backups::resolve(app, project, id).await?;
@@ -61,7 +64,11 @@ async fn object(s: &Shared, noun: &str, id: &str, project: &ProjectId) -> Result
         }
         "restore" => value(views::restore(restores::resolve(app, project, id).await?))?,
         "storage" => value(views::storage(
-            &mainstay_control::requests::storages::health::one_with_uploads(app, storages::resolve(app, project, id).await?).await?,
+            &mainstay_control::requests::storages::health::one_with_uploads(
+                app,
+                storages::resolve(app, project, id).await?,
+            )
+            .await?,
         ))?,
         "group" => value(views::group(groups::show(app, project, id).await?))?,
         "alert" => value(views::alert(alerts::resolve(app, project, id).await?))?,

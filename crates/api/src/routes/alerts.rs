@@ -29,22 +29,36 @@ fn open(q: &Query) -> Result<Option<bool>> {
         None | Some("open") => Ok(Some(true)),
         Some("cleared") => Ok(Some(false)),
         Some("all") => Ok(None),
-        Some(other) => Err(Error::invalid("state", format!("\"{}\" is not allowed; use open, cleared or all", shown(other)))),
+        Some(other) => Err(Error::invalid(
+            "state",
+            format!("\"{}\" is not allowed; use open, cleared or all", shown(other)),
+        )),
     }
 }
 
 async fn cluster(s: &Shared, c: &Caller, q: &Query) -> Result<Option<Cluster>> {
     match q.get("cluster") {
-        Some(name) => clusters::resolve(&s.app, &c.project.id, name).await.map(Some).map_err(|e| e.with_field("cluster")),
+        Some(name) => clusters::resolve(&s.app, &c.project.id, name)
+            .await
+            .map(Some)
+            .map_err(|e| e.with_field("cluster")),
         None => Ok(None),
     }
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let cluster = cluster(&s, &c, &q).await?.map(|c| c.id);
     let filter = AlertFilter { project: Some(c.project.id.clone()), cluster, open: open(&q)? };
     let found = alerts::list(&s.app, &filter, &q.paging()?).await?;
-    Ok(Json(dto::List { items: remedies::with_alerts(&s.app, found.items).await, next: found.next }).into_response())
+    Ok(Json(dto::List {
+        items: remedies::with_alerts(&s.app, found.items).await,
+        next: found.next,
+    })
+    .into_response())
 }
 
 async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Alert> {
@@ -53,11 +67,20 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Alert> {
     Ok(alert)
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
-    Ok(Json(remedies::with_alerts(&s.app, vec![get(&s, &c, &id).await?]).await.pop()).into_response())
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
+    Ok(Json(remedies::with_alerts(&s.app, vec![get(&s, &c, &id).await?]).await.pop())
+        .into_response())
 }
 
-pub(crate) async fn acknowledge(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn acknowledge(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let alert = get(&s, &c, &id).await?;
     Ok(Json(views::alert(alerts::acknowledge(&s.app, &c.actor, &alert).await?)).into_response())
 }
@@ -72,10 +95,15 @@ async fn view_thresholds(s: &Shared, c: &Caller, cluster: Option<&Cluster>) -> A
         meaning: row.meaning.into(),
     };
     let all = thresholds::view(&s.app, &c.project.id, cluster).await?;
-    Ok(Json(dto::Thresholds { thresholds: all.into_iter().map(threshold).collect() }).into_response())
+    Ok(Json(dto::Thresholds { thresholds: all.into_iter().map(threshold).collect() })
+        .into_response())
 }
 
-pub(crate) async fn show_thresholds(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn show_thresholds(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     view_thresholds(&s, &c, cluster(&s, &c, &q).await?.as_ref()).await
 }
 

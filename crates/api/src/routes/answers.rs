@@ -29,7 +29,12 @@ pub(crate) async fn accepted(shared: &Shared, id: &OperationId, made: Made<'_>) 
 }
 
 /// The same for a route that a limited token can use.
-pub(crate) async fn accepted_for(shared: &Shared, actor: &Actor, id: &OperationId, made: Made<'_>) -> Answer {
+pub(crate) async fn accepted_for(
+    shared: &Shared,
+    actor: &Actor,
+    id: &OperationId,
+    made: Made<'_>,
+) -> Answer {
     let operation = shared.app.runner.get(id).await?;
     Ok(accepted_view(limited::redact_operation(actor, operation), made))
 }
@@ -39,13 +44,20 @@ fn accepted_view(operation: View, made: Made<'_>) -> Response {
     let mut view = views::operation(operation);
     view.object = made.map(|(kind, id)| dto::ObjectRef { kind: kind.into(), id: id.into() });
     let location = format!("{}/operations/{id}", shared::BASE);
-    let mut answer = (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(view)).into_response();
-    answer.extensions_mut().insert(Begun { operation: id.to_string(), made: made.map(|(kind, id)| (kind, id.to_string())) });
+    let mut answer =
+        (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(view)).into_response();
+    answer.extensions_mut().insert(Begun {
+        operation: id.to_string(),
+        made: made.map(|(kind, id)| (kind, id.to_string())),
+    });
     answer
 }
 
 /// The answer with these warnings, which the command line and the dashboard show.
-pub(crate) fn warned(mut answer: Response, warnings: impl IntoIterator<Item = impl AsRef<str>>) -> Response {
+pub(crate) fn warned(
+    mut answer: Response,
+    warnings: impl IntoIterator<Item = impl AsRef<str>>,
+) -> Response {
     for warning in warnings {
         // Not parsed as a string, which would lose every warning with an umlaut.
         if let Ok(value) = HeaderValue::from_bytes(warning.as_ref().as_bytes()) {
@@ -118,19 +130,30 @@ impl<'a> Would<'a> {
                 ),
             });
         }
-        let step = |s: &Step| dto::PlannedStep { name: s.name.into(), title: s.title.into(), point_of_no_return: s.point_of_no_return };
+        let step = |s: &Step| dto::PlannedStep {
+            name: s.name.into(),
+            title: s.title.into(),
+            point_of_no_return: s.point_of_no_return,
+        };
         let steps = self.steps.iter().map(step).collect();
         let Would { kind, summary, warnings, numbers, .. } = self;
         Ok(Json(dto::Plan { kind: kind.into(), summary, steps, warnings, numbers }).into_response())
     }
 }
 
-pub(crate) fn page<T, U>(page: mainstay_store::Page<T>, view: impl Fn(T) -> U) -> Json<dto::List<U>> {
+pub(crate) fn page<T, U>(
+    page: mainstay_store::Page<T>,
+    view: impl Fn(T) -> U,
+) -> Json<dto::List<U>> {
     Json(dto::List { items: page.items.into_iter().map(view).collect(), next: page.next })
 }
 
 /// A page of a list that is read completely. The cursor is the key of the last item.
-pub(crate) fn part<T>(q: &Query, items: Vec<T>, key: impl Fn(&T) -> &str) -> Answer<Json<dto::List<T>>> {
+pub(crate) fn part<T>(
+    q: &Query,
+    items: Vec<T>,
+    key: impl Fn(&T) -> &str,
+) -> Answer<Json<dto::List<T>>> {
     let paging = q.paging()?;
     let limit = paging.limit as usize;
     let start = match &paging.cursor {
@@ -138,7 +161,8 @@ pub(crate) fn part<T>(q: &Query, items: Vec<T>, key: impl Fn(&T) -> &str) -> Ans
         Some(cursor) => match items.iter().position(|item| key(item) == cursor) {
             Some(last) => last + 1,
             None => {
-                let why = "the cursor is invalid or its object was deleted; start again without a cursor";
+                let why =
+                    "the cursor is invalid or its object was deleted; start again without a cursor";
                 return Err(Error::malformed(why).with_code(ErrorCode::InvalidCursor).into());
             }
         },
@@ -169,14 +193,18 @@ pub(crate) fn if_match(headers: &HeaderMap) -> Option<Vec<&str>> {
     Some(text.split(',').map(|tag| tag.trim().trim_matches('"')).collect())
 }
 
-/// Fails if the object has changed since the caller read it. `tags` are the current ETags of the objects that the
-/// caller may have read.
+/// Fails if the object has changed since the caller read it. `tags` are the current ETags of the
+/// objects that the caller may have read.
 pub(crate) fn still(headers: &HeaderMap, tags: &[&str]) -> Answer<()> {
     let Some(seen) = if_match(headers) else { return Ok(()) };
     if seen.iter().any(|tag| *tag == "*" || tags.contains(tag)) {
         return Ok(());
     }
-    Err(Fault(Error::new(Kind::Stale, ErrorCode::Stale, "the object was changed since you read it; reload it and try again")))
+    Err(Fault(Error::new(
+        Kind::Stale,
+        ErrorCode::Stale,
+        "the object was changed since you read it; reload it and try again",
+    )))
 }
 
 #[cfg(test)]
@@ -194,14 +222,23 @@ mod tests {
             assert!(still(&seen(ok), &["a", "b"]).is_ok(), "{ok}");
         }
         for stale in ["\"x\"", "", "W/\"a\"", "\"ab\""] {
-            assert_eq!(still(&seen(stale), &["a", "b"]).unwrap_err().0.kind, Kind::Stale, "{stale}");
+            assert_eq!(
+                still(&seen(stale), &["a", "b"]).unwrap_err().0.kind,
+                Kind::Stale,
+                "{stale}"
+            );
         }
     }
 
     #[test]
     fn warnings_in_every_language_arrive() {
         let answer = warned(StatusCode::OK.into_response(), ["größe", "x"]);
-        let found: Vec<&[u8]> = answer.headers().get_all("x-mainstay-warning").iter().map(HeaderValue::as_bytes).collect();
+        let found: Vec<&[u8]> = answer
+            .headers()
+            .get_all("x-mainstay-warning")
+            .iter()
+            .map(HeaderValue::as_bytes)
+            .collect();
         assert_eq!(found, ["größe".as_bytes(), b"x"]);
     }
 

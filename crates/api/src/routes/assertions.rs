@@ -29,17 +29,28 @@ fn wishes(all: Vec<dto::Assertion>) -> Vec<Wish> {
 }
 
 fn list_tag(all: &[Assertion]) -> String {
-    etag(&all.iter().map(|a| (a.name.to_string(), a.query.clone(), a.expect.to_string())).collect::<Vec<_>>())
+    etag(
+        &all.iter()
+            .map(|a| (a.name.to_string(), a.query.clone(), a.expect.to_string()))
+            .collect::<Vec<_>>(),
+    )
 }
 
 async fn answer(s: &Shared, cluster: &Cluster, all: Vec<Assertion>) -> Answer {
     let tag = list_tag(&all);
     let form = assertions::form(&s.app, cluster).await?;
     let assertions = all.into_iter().map(seen).collect();
-    Ok(with_etag(&tag, Json(dto::Assertions { cluster: cluster.name.to_string(), form, assertions })))
+    Ok(with_etag(
+        &tag,
+        Json(dto::Assertions { cluster: cluster.name.to_string(), form, assertions }),
+    ))
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let all = assertions::list(&s.app, &cluster).await?;
     answer(&s, &cluster, all).await
@@ -66,12 +77,24 @@ pub(crate) async fn set(
 
 /// Dry run: added, removed and changed assertions. There are no steps.
 fn planned(cluster: &Cluster, today: &[Assertion], all: &[Assertion]) -> Answer {
-    let said = |a: &Assertion| format!("assertion {}: {}; expected result: {}", a.name, a.query, a.expect);
+    let said =
+        |a: &Assertion| format!("assertion {}: {}; expected result: {}", a.name, a.query, a.expect);
     let come = all.iter().filter(|a| !today.contains(a)).map(said);
-    let go = today.iter().filter(|a| !all.iter().any(|n| n.name == a.name)).map(|a| format!("assertion {} will be removed", a.name));
-    let head = format!("the next restore test of {} will run {} assertions", cluster.name, all.len());
+    let go = today
+        .iter()
+        .filter(|a| !all.iter().any(|n| n.name == a.name))
+        .map(|a| format!("assertion {} will be removed", a.name));
+    let head =
+        format!("the next restore test of {} will run {} assertions", cluster.name, all.len());
     let summary = std::iter::once(head).chain(come).chain(go).collect();
-    Ok(Json(dto::Plan { kind: "assertions".into(), summary, steps: vec![], warnings: vec![], numbers: Default::default() }).into_response())
+    Ok(Json(dto::Plan {
+        kind: "assertions".into(),
+        summary,
+        steps: vec![],
+        warnings: vec![],
+        numbers: Default::default(),
+    })
+    .into_response())
 }
 
 pub(crate) async fn try_now(

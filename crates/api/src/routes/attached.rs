@@ -38,20 +38,36 @@ pub(crate) async fn attach(
     let login = b.user.zip(b.password.map(Secret::new));
     let schedule = schedules::wish(b.schedule.unwrap_or_default())?;
     let wish = Attachment { name: b.name, engine: b.engine, settings: b.settings, login, schedule };
-    let warnings = Vec::from_iter(engines::get(&s.app, &wish.engine).await.ok().and_then(|entry| entry.experimental_note()));
+    let warnings = Vec::from_iter(
+        engines::get(&s.app, &wish.engine).await.ok().and_then(|entry| entry.experimental_note()),
+    );
     if q.is_true("dry_run") {
         let (found, is_new) = attach::examine(&s.app, &c.project, &wish).await?;
         let cluster = found.cluster;
         let what = if is_new { "can be attached" } else { "can get these settings" };
-        let summary = format!("{} cluster {} at {} answers and {what}", cluster.engine, cluster.name, cluster.read_write);
+        let summary = format!(
+            "{} cluster {} at {} answers and {what}",
+            cluster.engine, cluster.name, cluster.read_write
+        );
         return Would::of::<AttachCluster>(summary).warning(warnings).planned(&s).await;
     }
     let (attached, operation) = attach::attach(&s.app, &c.actor, &c.project, wish).await?;
     c.on("cluster", attached.cluster.id.as_str(), attached.cluster.name.as_str());
-    Ok(warned(accepted(&s, &operation, Some(("cluster", attached.cluster.id.as_str()))).await?, warnings))
+    Ok(warned(
+        accepted(&s, &operation, Some(("cluster", attached.cluster.id.as_str()))).await?,
+        warnings,
+    ))
 }
 
-pub(crate) async fn restore_steps(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn restore_steps(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let backup = backups::resolve(&s.app, &c.project.id, &id).await?;
-    Ok(Json(dto::RestoreSteps { backup: backup.id.to_string(), steps: backups::restore_steps(&s.app, &backup).await? }).into_response())
+    Ok(Json(dto::RestoreSteps {
+        backup: backup.id.to_string(),
+        steps: backups::restore_steps(&s.app, &backup).await?,
+    })
+    .into_response())
 }

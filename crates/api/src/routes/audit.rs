@@ -12,7 +12,11 @@ use axum::{Extension, Json, extract::State, response::IntoResponse};
 use mainstay_api_types as dto;
 use mainstay_store::audit;
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let filter = audit_export::filter(&s, &c, &q).await?;
     let found = audit::list(&mut *s.app.store.read().await?, &filter, &q.paging()?).await?;
     Ok(page(found, views::audit).into_response())

@@ -17,7 +17,11 @@ use mainstay_store::{
 
 pub(crate) async fn filter(s: &Shared, c: &Caller, q: &Query) -> Result<AuditFilter> {
     // An administrator also sees entries without a project.
-    let project = if c.actor.administrator && q.get("project").is_none() { None } else { Some(c.project.id.clone()) };
+    let project = if c.actor.administrator && q.get("project").is_none() {
+        None
+    } else {
+        Some(c.project.id.clone())
+    };
     let object = match q.get("object") {
         Some(named) => Some(object(s, c, named).await),
         None => None,
@@ -36,18 +40,27 @@ pub(crate) async fn filter(s: &Shared, c: &Caller, q: &Query) -> Result<AuditFil
     })
 }
 
-/// Entries have IDs, but users enter names. If there is no such object, the text is compared as it is.
+/// Entries have IDs, but users enter names. If there is no such object, the text is compared as it
+/// is.
 async fn object(s: &Shared, c: &Caller, named: &str) -> ObjectFilter {
     if let Ok(cluster) = clusters::resolve(&s.app, &c.project.id, named).await {
         return ObjectFilter::Cluster(cluster.id);
     }
-    ObjectFilter::Id(storages::resolve(&s.app, &c.project.id, named).await.map_or_else(|_| named.into(), |row| row.id.to_string()))
+    ObjectFilter::Id(
+        storages::resolve(&s.app, &c.project.id, named)
+            .await
+            .map_or_else(|_| named.into(), |row| row.id.to_string()),
+    )
 }
 
 /// Maximum number of entries. Larger exports must be split with `since` and `until`.
 const MOST: usize = 50_000;
 
-pub(crate) async fn export(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn export(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let format = match q.get("format") {
         None | Some("csv") => Format::Csv,
         Some("json") => Format::Json,
@@ -67,7 +80,12 @@ async fn rows(s: &Shared, c: &Caller, q: &Query) -> Result<Vec<dto::AuditEntry>>
         let page = audit::list(&mut conn, &filter, &Paging::new(Some(500), cursor.take())?).await?;
         rows.extend(page.items.into_iter().map(views::audit));
         if rows.len() > MOST {
-            return Err(Error::invalid("since", format!("more than {MOST} entries match; select a smaller period with since and until")));
+            return Err(Error::invalid(
+                "since",
+                format!(
+                    "more than {MOST} entries match; select a smaller period with since and until"
+                ),
+            ));
         }
         match page.next {
             Some(next) => cursor = Some(next),
@@ -85,15 +103,25 @@ impl Format {
     fn file(&self, rows: &[dto::AuditEntry]) -> Response {
         let (kind, name, body) = match self {
             Format::Csv => ("text/csv; charset=utf-8", "audit.csv", csv(rows)),
-            Format::Json => ("application/json", "audit.json", serde_json::to_string_pretty(rows).unwrap_or_default()),
+            Format::Json => (
+                "application/json",
+                "audit.json",
+                serde_json::to_string_pretty(rows).unwrap_or_default(),
+            ),
         };
         let disposition = format!("attachment; filename=\"{name}\"");
-        ([(header::CONTENT_TYPE, kind.to_string()), (header::CONTENT_DISPOSITION, disposition)], body).into_response()
+        (
+            [(header::CONTENT_TYPE, kind.to_string()), (header::CONTENT_DISPOSITION, disposition)],
+            body,
+        )
+            .into_response()
     }
 }
 
 fn csv(rows: &[dto::AuditEntry]) -> String {
-    let mut out = String::from("at,actor,action,object_kind,object_name,object_id,result,from,detail,project,id\r\n");
+    let mut out = String::from(
+        "at,actor,action,object_kind,object_name,object_id,result,from,detail,project,id\r\n",
+    );
     for r in rows {
         let opt = |text: &Option<String>| text.clone().unwrap_or_default();
         let at = r.at.to_string();
@@ -101,7 +129,19 @@ fn csv(rows: &[dto::AuditEntry]) -> String {
         let id = opt(&r.object_id);
         let from = opt(&r.from);
         let project = opt(&r.project);
-        let cells = [&at, &r.actor, &r.action, &r.object_kind, &name, &id, &r.result, &from, &r.detail, &project, &r.id];
+        let cells = [
+            &at,
+            &r.actor,
+            &r.action,
+            &r.object_kind,
+            &name,
+            &id,
+            &r.result,
+            &from,
+            &r.detail,
+            &project,
+            &r.id,
+        ];
         out.push_str(&cells.map(|text| cell(text)).join(","));
         out.push_str("\r\n");
     }
@@ -110,7 +150,8 @@ fn csv(rows: &[dto::AuditEntry]) -> String {
 
 /// Spreadsheets run cells that start like a formula. An apostrophe makes them text.
 fn cell(text: &str) -> String {
-    let formula = text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r', '\n']);
+    let formula =
+        text.trim_start().starts_with(['=', '+', '-', '@']) || text.starts_with(['\t', '\r', '\n']);
     let guard = if formula { "'" } else { "" };
     format!("\"{guard}{}\"", text.replace('"', "\"\""))
 }

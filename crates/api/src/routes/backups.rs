@@ -36,13 +36,19 @@ use mainstay_store::backups::BackupFilter;
 
 async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Backup> {
     let backup = backups::resolve(&s.app, &c.project.id, id).await?;
-    c.on_part(&backup.cluster, "backup", backup.id.as_str(), &format!("{} {}", backup.cluster_name, backup.created_at));
+    c.on_part(
+        &backup.cluster,
+        "backup",
+        backup.id.as_str(),
+        &format!("{} {}", backup.cluster_name, backup.created_at),
+    );
     Ok(backup)
 }
 
 /// ETag of a backup: changes with everything that matters for a decision about it.
 fn tag(b: &Backup) -> String {
-    let copies: Vec<_> = b.copies.iter().map(|c| (&c.storage, c.status, &c.snapshot, c.expires_at)).collect();
+    let copies: Vec<_> =
+        b.copies.iter().map(|c| (&c.storage, c.status, &c.snapshot, c.expires_at)).collect();
     etag(&(&b.id, b.status, b.proof, b.pinned, b.expires_at, copies))
 }
 
@@ -61,7 +67,11 @@ async fn filtered(s: &Shared, c: &Caller, q: &Query, cluster: Option<Cluster>) -
     Ok(Json(dto::List { items, next: found.next }).into_response())
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let cluster = match q.get("cluster") {
         Some(name) => Some(find(&s, &c, name).await?),
         None => None,
@@ -69,17 +79,26 @@ pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller
     filtered(&s, &c, &q, cluster).await
 }
 
-pub(crate) async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn of_cluster(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     filtered(&s, &c, &q, Some(cluster)).await
 }
 
 pub(crate) fn new_backup(b: dto::CreateBackup) -> Result<NewBackup> {
     if b.keep && b.retention_days.is_some() {
-        return Err(Error::invalid("keep", "a backup is kept either without a time limit or for a number of days; choose one"));
+        return Err(Error::invalid(
+            "keep",
+            "a backup is kept either without a time limit or for a number of days; choose one",
+        ));
     }
     let by_policy = !b.keep && b.retention_days.is_none();
-    let retention_days = if b.keep { None } else { Some(b.retention_days.unwrap_or(DEFAULT_RETENTION_DAYS)) };
+    let retention_days =
+        if b.keep { None } else { Some(b.retention_days.unwrap_or(DEFAULT_RETENTION_DAYS)) };
     let description = b.description;
     let storages = b.storages;
     let dual_region = b.dual_region;
@@ -97,18 +116,28 @@ pub(crate) async fn create(
     let cluster = find(&s, &c, &id).await?;
     let new = new_backup(b)?;
     let retention_days = new.retention_days;
-    let note = state::hosts::engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| state::clusters::running(&cluster).is_ok());
+    let note = state::hosts::engines::backup_note(&s.app, &cluster.engine)
+        .await?
+        .filter(|_| state::clusters::running(&cluster).is_ok());
     if q.is_true("dry_run") {
         backups::may_create(&s.app, &cluster).await?;
         let kept = match new.by_policy {
             true => retention::manual_default(&s.app, &cluster.id).await?,
-            false => retention_days.map_or("until it is deleted".into(), |days| text::count(days, "day")),
+            false => {
+                retention_days.map_or("until it is deleted".into(), |days| text::count(days, "day"))
+            }
         };
-        let would = Would::of::<back_up::BackUp>(format!("cluster {} will be backed up; the backup will be kept {kept}", cluster.name));
+        let would = Would::of::<back_up::BackUp>(format!(
+            "cluster {} will be backed up; the backup will be kept {kept}",
+            cluster.name
+        ));
         return would.warning(Vec::from_iter(note)).planned(&s).await;
     }
     let (backup, operation) = backups::create(&s.app, &c.actor, &cluster, new).await?;
-    Ok(super::answers::warned(accepted(&s, &operation, Some(("backup", backup.id.as_str()))).await?, note))
+    Ok(super::answers::warned(
+        accepted(&s, &operation, Some(("backup", backup.id.as_str()))).await?,
+        note,
+    ))
 }
 
 pub(crate) async fn copy(
@@ -121,8 +150,14 @@ pub(crate) async fn copy(
     let backup = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
         let storage = state::backups::copies::wanted(&s.app, &backup, &b.storage).await?;
-        let summary = format!("backup {} of {} will be copied to storage {}", backup.id, backup.cluster_name, storage.name);
-        return Would::of::<copy_backup::CopyBackup>(summary).locking(backup.id.as_str()).planned(&s).await;
+        let summary = format!(
+            "backup {} of {} will be copied to storage {}",
+            backup.id, backup.cluster_name, storage.name
+        );
+        return Would::of::<copy_backup::CopyBackup>(summary)
+            .locking(backup.id.as_str())
+            .planned(&s)
+            .await;
     }
     accepted(
         &s,
@@ -133,16 +168,25 @@ pub(crate) async fn copy(
 }
 
 async fn shown(s: &Shared, backup: Backup) -> Answer {
-    let why = retention::explain(&s.app, std::slice::from_ref(&backup)).await?.pop().unwrap_or_default();
+    let why =
+        retention::explain(&s.app, std::slice::from_ref(&backup)).await?.pop().unwrap_or_default();
     Ok(with_etag(&tag(&backup), Json(views::backup(backup, why))))
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let backup = get(&s, &c, &id).await?;
     shown(&s, backup).await
 }
 
-pub(crate) async fn latest(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn latest(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     shown(&s, backups::latest(&s.app, &cluster.id, None).await?).await
 }
@@ -159,14 +203,23 @@ pub(crate) async fn delete(
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
         backups::unread(&s.app, &backup).await?;
-        let would = Would::of::<delete_backup::DeleteBackup>(format!("backup {} of {} will be deleted", backup.id, backup.cluster_name));
-        let last = backups::is_last_good(&s.app, &backup).await?.then(|| backups::last_good_warning(&backup));
+        let would = Would::of::<delete_backup::DeleteBackup>(format!(
+            "backup {} of {} will be deleted",
+            backup.id, backup.cluster_name
+        ));
+        let last = backups::is_last_good(&s.app, &backup)
+            .await?
+            .then(|| backups::last_good_warning(&backup));
         let part = retention::whole_of(&s.app, &backup).await?.map(|whole| {
             let group = whole.group_name;
             let at = whole.created_at.in_utc();
             format!("the backup is part of the backup of group {group} from {at}, which cannot be restored without it")
         });
-        return would.warning(last.into_iter().chain(part).collect()).locking(backup.id.as_str()).planned(&s).await;
+        return would
+            .warning(last.into_iter().chain(part).collect())
+            .locking(backup.id.as_str())
+            .planned(&s)
+            .await;
     }
     confirmed(b.confirm.as_deref(), "id", backup.id.as_str())?;
     let last = backups::is_last_good(&s.app, &backup).await?;
@@ -179,7 +232,8 @@ pub(crate) fn confirmed(typed: Option<&str>, what: &str, name: &str) -> Result<(
     if typed == Some(name) || mainstay_store::dry_run::is_active() {
         return Ok(());
     }
-    Err(Error::invalid("confirm", format!("type the {what} \"{name}\" to confirm")).with_code(ErrorCode::ConfirmationMismatch))
+    Err(Error::invalid("confirm", format!("type the {what} \"{name}\" to confirm"))
+        .with_code(ErrorCode::ConfirmationMismatch))
 }
 
 pub(crate) async fn verify(
@@ -192,7 +246,10 @@ pub(crate) async fn verify(
     let backup = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
-        let would = Would::of::<verify::Verify>(format!("all data of backup {} will be read and checked", backup.id));
+        let would = Would::of::<verify::Verify>(format!(
+            "all data of backup {} will be read and checked",
+            backup.id
+        ));
         return would.locking(backup.id.as_str()).planned(&s).await;
     }
     accepted(&s, &backups::verify(&s.app, &c.actor, &backup).await?, None).await
@@ -208,23 +265,37 @@ pub(crate) async fn drill(
     let backup = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&backup)])?;
     if q.is_true("dry_run") {
-        let would =
-            Would::of::<restore_test::Drill>(format!("backup {} will be restored into a temporary instance and checked", backup.id));
+        let would = Would::of::<restore_test::Drill>(format!(
+            "backup {} will be restored into a temporary instance and checked",
+            backup.id
+        ));
         return would.locking(backup.id.as_str()).planned(&s).await;
     }
     accepted(&s, &backups::drill(&s.app, &c.actor, &backup).await?, None).await
 }
 
-pub(crate) async fn undelete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn undelete(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let backup = retention::undelete(&s.app, &get(&s, &c, &id).await?).await?;
     shown(&s, backup).await
 }
 
-pub(crate) async fn pin_it(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn pin_it(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     pinned(&s, &c, &id, true).await
 }
 
-pub(crate) async fn unpin(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn unpin(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     pinned(&s, &c, &id, false).await
 }
 
@@ -234,7 +305,11 @@ async fn pinned(s: &Shared, c: &Caller, id: &str, pinned: bool) -> Answer {
 }
 
 /// The file name consists of the cluster name and an ID. Nothing in it needs escaping.
-pub(crate) async fn download(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn download(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let backup = get(&s, &c, &id).await?;
     let name = backups::file_name(&s.app, &backup).await?;
     let chunks = backups::download(&s.app, &backup).await?;
@@ -245,9 +320,15 @@ pub(crate) async fn download(State(s): State<Shared>, Extension(c): Extension<Ca
     Ok((headers, Stream::from_stream(chunks)).into_response())
 }
 
-pub(crate) async fn commands(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn commands(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let backup = get(&s, &c, &id).await?;
-    let copies: Vec<_> = backups::commands(&s.app, &backup).await?.into_iter().map(kit::commands).collect();
-    let commands = copies.iter().find(|c| c.error.is_none()).map(|c| c.commands.clone()).unwrap_or_default();
+    let copies: Vec<_> =
+        backups::commands(&s.app, &backup).await?.into_iter().map(kit::commands).collect();
+    let commands =
+        copies.iter().find(|c| c.error.is_none()).map(|c| c.commands.clone()).unwrap_or_default();
     Ok(Json(dto::Commands { backup: backup.id.to_string(), commands, copies }).into_response())
 }

@@ -15,7 +15,9 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::hosts::{install_engine::InstallEngine, remove_engine::RemoveEngine, update_engines::UpdateEngines},
+    ops::hosts::{
+        install_engine::InstallEngine, remove_engine::RemoveEngine, update_engines::UpdateEngines,
+    },
     requests::hosts::{
         build_updates,
         builds::{self, Placed},
@@ -37,7 +39,8 @@ pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
             unknown.into_iter().map(|(host, _)| host.name).collect(),
         )
     };
-    Ok(part(&q, builds::list(&s.app).await?.into_iter().map(view).collect(), |build| &build.id)?.into_response())
+    Ok(part(&q, builds::list(&s.app).await?.into_iter().map(view).collect(), |build| &build.id)?
+        .into_response())
 }
 
 pub(crate) async fn install(
@@ -50,14 +53,21 @@ pub(crate) async fn install(
     let specs: Vec<String> = planned.builds.iter().map(EngineBuild::spec).collect();
     c.on("build", &specs.join(" "), &specs.join(" "));
     if q.is_true("dry_run") {
-        let hosts: String = planned.hosts.iter().map(|(_, name)| format!(" and on {name}")).collect();
-        let would = Would::of::<InstallEngine>(format!("these builds will be installed on the first host{hosts}"));
+        let hosts: String =
+            planned.hosts.iter().map(|(_, name)| format!(" and on {name}")).collect();
+        let would = Would::of::<InstallEngine>(format!(
+            "these builds will be installed on the first host{hosts}"
+        ));
         let would = planned.builds.iter().fold(would, |would, build| would.also(describe(build)));
         let would = would.warning(planned.builds.iter().filter_map(EngineBuild::warning).collect());
         return would.without(if hosts.is_empty() { &["copy"] } else { &[] }).planned(&s).await;
     }
     let warnings: Vec<String> = planned.builds.iter().filter_map(EngineBuild::warning).collect();
-    Ok(warned(accepted(&s, &builds::install(&s.app, &c.actor, &c.project.id, planned).await?, None).await?, warnings))
+    Ok(warned(
+        accepted(&s, &builds::install(&s.app, &c.actor, &c.project.id, planned).await?, None)
+            .await?,
+        warnings,
+    ))
 }
 
 pub(crate) async fn update(
@@ -69,24 +79,45 @@ pub(crate) async fn update(
     let ids = build_updates::plan(&s.app, b.engine.as_deref()).await?;
     c.on("build", &ids.join(" "), b.engine.as_deref().unwrap_or("all"));
     if q.is_true("dry_run") {
-        let mut would = Would::of::<UpdateEngines>("the channel will be searched for newer builds; no cluster will be changed");
+        let mut would = Would::of::<UpdateEngines>(
+            "the channel will be searched for newer builds; no cluster will be changed",
+        );
         if ids.is_empty() {
             would = would.also("no build of Mainstay is installed, so there is nothing to update; the distribution updates its packages");
         }
         for search in build_updates::preview(&s.app, ids).await? {
-            would = if search.is_failed() { would.warning(vec![search.sentence()]) } else { would.also(search.sentence()) };
+            would = if search.is_failed() {
+                would.warning(vec![search.sentence()])
+            } else {
+                would.also(search.sentence())
+            };
         }
         return would.planned(&s).await;
     }
-    accepted(&s, &build_updates::search(&s.app, &c.actor, &c.project.id, b.engine.as_deref()).await?, None).await
+    accepted(
+        &s,
+        &build_updates::search(&s.app, &c.actor, &c.project.id, b.engine.as_deref()).await?,
+        None,
+    )
+    .await
 }
 
 fn describe(build: &EngineBuild) -> String {
     let size = match build.installed {
-        true => "installed already; its files are checked, and repaired if they were changed".into(),
-        false => format!("{} to download, {} on disk", about(build.download_bytes), about(build.disk_bytes)),
+        true => {
+            "installed already; its files are checked, and repaired if they were changed".into()
+        }
+        false => format!(
+            "{} to download, {} on disk",
+            about(build.download_bytes),
+            about(build.disk_bytes)
+        ),
     };
-    let license = if build.license.is_empty() { String::new() } else { format!(", license {}", build.license) };
+    let license = if build.license.is_empty() {
+        String::new()
+    } else {
+        format!(", license {}", build.license)
+    };
     format!("{} (build {}{license}): {size}", build.label(), build.id)
 }
 
@@ -96,7 +127,11 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Answer<Placed> {
     Ok(placed)
 }
 
-pub(crate) async fn verify(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn verify(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let placed = find(&s, &c, &id).await?;
     let mut items = vec![];
     if placed.hosts.is_empty() && placed.unknown.is_empty() {
@@ -110,7 +145,9 @@ pub(crate) async fn verify(State(s): State<Shared>, Extension(c): Extension<Call
     for (host, found) in builds::verify(&s.app, &placed).await {
         let (state, details) = match found {
             Ok(differences) if differences.is_empty() => (dto::BuildState::Intact, differences),
-            Ok(differences) => (dto::BuildState::Changed, differences.into_iter().take(MAX_DETAILS).collect()),
+            Ok(differences) => {
+                (dto::BuildState::Changed, differences.into_iter().take(MAX_DETAILS).collect())
+            }
             Err(why) => (dto::BuildState::Unknown, vec![why]),
         };
         items.push(dto::BuildCheck { build: placed.build.spec(), host: host.name, state, details });
@@ -118,10 +155,18 @@ pub(crate) async fn verify(State(s): State<Shared>, Extension(c): Extension<Call
     Ok(Json(dto::BuildChecks { items }).into_response())
 }
 
-pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn remove(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let placed = find(&s, &c, &id).await?;
-    let warnings: Vec<String> =
-        placed.unknown.iter().map(|(host, why)| format!("host {} will keep the build if it has it: {why}", host.name)).collect();
+    let warnings: Vec<String> = placed
+        .unknown
+        .iter()
+        .map(|(host, why)| format!("host {} will keep the build if it has it: {why}", host.name))
+        .collect();
     if q.is_true("dry_run") {
         builds::refuse_in_use(&s.app, &placed.build).await?;
         let summary = format!(
@@ -132,15 +177,26 @@ pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Call
         );
         return Would::of::<RemoveEngine>(summary).warning(warnings).planned(&s).await;
     }
-    Ok(warned(accepted(&s, &builds::remove(&s.app, &c.actor, &c.project.id, placed).await?, None).await?, warnings))
+    Ok(warned(
+        accepted(&s, &builds::remove(&s.app, &c.actor, &c.project.id, placed).await?, None).await?,
+        warnings,
+    ))
 }
 
-pub(crate) async fn upload(State(s): State<Shared>, Path(id): Path<String>, Body(b): Body<dto::DumpPart>) -> Answer {
+pub(crate) async fn upload(
+    State(s): State<Shared>,
+    Path(id): Path<String>,
+    Body(b): Body<dto::DumpPart>,
+) -> Answer {
     builds::store_upload(&s.app, &id, b.offset, b.data).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(crate) async fn import(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn import(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let items = builds::import_upload(&s.app, &id).await?;
     let specs = items.iter().map(EngineBuild::spec).collect::<Vec<_>>().join(" ");
     c.on("build", &specs, &specs);

@@ -1,4 +1,5 @@
-//! `mainstay login`: the CLI starts and polls a login, and the user approves or denies it in the browser.
+//! `mainstay login`: the CLI starts and polls a login, and the user approves or denies it in the
+//! browser.
 
 use crate::{
     auth::{self, Visitor},
@@ -31,7 +32,12 @@ pub(crate) async fn start(
     // The address has no code: a link from a stranger must not be enough for an approval.
     let url = format!("{}/cli-login", s.hosts.base(&headers, s.secure));
     let code = cli_logins::shown_code(&login);
-    let started = dto::CliLoginStarted { code, url, secret: secret.reveal().into(), expires_in: LIFETIME_SECONDS.unsigned_abs() };
+    let started = dto::CliLoginStarted {
+        code,
+        url,
+        secret: secret.reveal().into(),
+        expires_in: LIFETIME_SECONDS.unsigned_abs(),
+    };
     Ok((StatusCode::CREATED, Json(started)).into_response())
 }
 
@@ -45,19 +51,36 @@ pub(crate) async fn poll(State(s): State<Shared>, Body(b): Body<dto::PollCliLogi
     Ok(Json(dto::CliLoginState { session }).into_response())
 }
 
-pub(crate) async fn look(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::CliLoginCode>) -> Answer {
+pub(crate) async fn look(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    Body(b): Body<dto::CliLoginCode>,
+) -> Answer {
     v.person()?;
     let login = counting(&s, &v, || cli_logins::find(&s.app, &b.code))?;
     let code = cli_logins::shown_code(&login);
-    let view = dto::CliLogin { code, client: login.client, address: login.from.to_string(), created_at: login.created_at };
+    let view = dto::CliLogin {
+        code,
+        client: login.client,
+        address: login.from.to_string(),
+        created_at: login.created_at,
+    };
     Ok(Json(view).into_response())
 }
 
-pub(crate) async fn approve(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::CliLoginCode>) -> Answer {
+pub(crate) async fn approve(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    Body(b): Body<dto::CliLoginCode>,
+) -> Answer {
     decide(&s, &v, &b.code, true)
 }
 
-pub(crate) async fn deny(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::CliLoginCode>) -> Answer {
+pub(crate) async fn deny(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    Body(b): Body<dto::CliLoginCode>,
+) -> Answer {
     decide(&s, &v, &b.code, false)
 }
 

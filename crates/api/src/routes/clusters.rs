@@ -63,13 +63,19 @@ async fn shown(s: &Shared, c: &Caller, cluster: &Cluster) -> Answer {
     let hosts = on_cluster::host(s).await;
     let remedies = crate::remedies::of_view(&s.app, &c.actor, &view).await;
     let mut shown = dto::Cluster { remedies, ..views::cluster(view, &hosts) };
-    for alert in shown.alerts.iter_mut().filter(|alert| crate::remedies::is_about_health(alert.kind)) {
+    for alert in
+        shown.alerts.iter_mut().filter(|alert| crate::remedies::is_about_health(alert.kind))
+    {
         alert.remedies.clone_from(&shown.remedies);
     }
     Ok(with_etag(&on_cluster::tag(cluster), Json(limited::redact_cluster(&c.actor, shown))))
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     if let Some(scope) = &c.actor.copies {
         return staging::list_own(&s, &c, scope, &q).await;
     }
@@ -106,7 +112,9 @@ pub(crate) async fn create(
         settings: b.settings,
         allow_list: entries(b.allow_list)?,
         require_tls: b.require_tls,
-        maintenance_window: super::maintenance_window::change(b.maintenance_window.unwrap_or_default()),
+        maintenance_window: super::maintenance_window::change(
+            b.maintenance_window.unwrap_or_default(),
+        ),
         schedule: schedules::wish(b.schedule.unwrap_or_default())?,
         pitr: log::wish(b.point_in_time.unwrap_or_default()),
         storages: b.storages,
@@ -115,39 +123,78 @@ pub(crate) async fn create(
         let (p, ordered) = create::plan_create(&s.app, &c.project, &new).await?;
         let size = p.plan.as_ref().map(|plan| format!(", plan {}", plan.name)).unwrap_or_default();
         let replicas = count(p.replicas, "replica");
-        let replicas = p.shards.map(|shards| format!("{} with {replicas} each", count(shards, "shard"))).unwrap_or(replicas);
+        let replicas = p
+            .shards
+            .map(|shards| format!("{} with {replicas} each", count(shards, "shard")))
+            .unwrap_or(replicas);
         let mode = p.mode.label(engines::votes(&s.app, &p.engine).await?);
-        let summary = format!("{} {} cluster {}, mode {mode}, {replicas}{size}", p.engine, plain(&p.version), p.name);
+        let summary = format!(
+            "{} {} cluster {}, mode {mode}, {replicas}{size}",
+            p.engine,
+            plain(&p.version),
+            p.name
+        );
         let backups = create::plan_backups(&s.app, &c.project, &p, &new).await?;
         let fitting = create::for_new(&s.app, &p, &new).await?;
         let assumed = settings::assumed_units(&s.app, &p.engine, &new.settings).await?;
         let would = match ordered {
-            Some(ordered) => Would::of::<OnMachines<create_cluster::CreateCluster>>(summary).also(ordered.sentence),
+            Some(ordered) => Would::of::<OnMachines<create_cluster::CreateCluster>>(summary)
+                .also(ordered.sentence),
             None if s.app.agent.is_alone() => Would::of::<create_cluster::CreateCluster>(summary),
-            None => Would::of::<create_cluster::CreateCluster>(summary)
-                .also(format!("hosts of the nodes: {}", create::hosts(&s.app, &c.project, &p, &new).await?.names.join(", "))),
+            None => Would::of::<create_cluster::CreateCluster>(summary).also(format!(
+                "hosts of the nodes: {}",
+                create::hosts(&s.app, &c.project, &p, &new).await?.names.join(", ")
+            )),
         };
         let would = would.warning(p.warnings.clone()).warning(assumed);
-        let would = backups.into_iter().chain(new.require_tls.then(|| "clients must use TLS".into())).fold(would, Would::also);
-        let window = maintenance_window::for_new(&s.app, &p.engine, &new.maintenance_window).await?;
+        let would = backups
+            .into_iter()
+            .chain(new.require_tls.then(|| "clients must use TLS".into()))
+            .fold(would, Would::also);
+        let window =
+            maintenance_window::for_new(&s.app, &p.engine, &new.maintenance_window).await?;
         let would = window.iter().map(maintenance_window::in_words).fold(would, Would::also);
-        let sentence = |r: mainstay_model::engine::RecommendedSetting| format!("{}={}: {}", r.name, r.value, r.reason);
-        return fitting.into_iter().fold(would, |would, r| would.also(sentence(r))).planned(&s).await;
+        let sentence = |r: mainstay_model::engine::RecommendedSetting| {
+            format!("{}={}: {}", r.name, r.value, r.reason)
+        };
+        return fitting
+            .into_iter()
+            .fold(would, |would, r| would.also(sentence(r)))
+            .planned(&s)
+            .await;
     }
     let typed = new.settings.clone();
     let (cluster, operation) = create::create(&s.app, &c.actor, &c.project, new).await?;
     c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
     let answer = accepted(&s, &operation, Some(("cluster", cluster.id.as_str()))).await?;
-    let experimental = engines::get(&s.app, &cluster.engine).await.ok().and_then(|entry| entry.experimental_note());
-    Ok(warned(answer, settings::assumed_units(&s.app, &cluster.engine, &typed).await.unwrap_or_default().into_iter().chain(experimental)))
+    let experimental = engines::get(&s.app, &cluster.engine)
+        .await
+        .ok()
+        .and_then(|entry| entry.experimental_note());
+    Ok(warned(
+        answer,
+        settings::assumed_units(&s.app, &cluster.engine, &typed)
+            .await
+            .unwrap_or_default()
+            .into_iter()
+            .chain(experimental),
+    ))
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
     shown(&s, &c, &cluster).await
 }
 
-pub(crate) async fn show_activity(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show_activity(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
     if c.actor.copies.is_some() {
         // The events quote failures, which a limited token must not read.
@@ -208,7 +255,11 @@ pub(crate) async fn delete(
         return staging::delete_own(&s, &c, &id, &q, &headers, b).await;
     }
     if b.now && b.destroy {
-        return Err(Error::invalid("destroy", "a cluster in the recycle bin has no machines; see `mainstay provider machines`").into());
+        return Err(Error::invalid(
+            "destroy",
+            "a cluster in the recycle bin has no machines; see `mainstay provider machines`",
+        )
+        .into());
     }
     if b.now {
         return retention::purge(&s, &c, &id, &q, &headers, b).await;
@@ -216,14 +267,27 @@ pub(crate) async fn delete(
     let cluster = on_cluster::find(&s, &c, &id).await?;
     still(&headers, &[&on_cluster::tag(&cluster)])?;
     let dto::DeleteCluster { skip_final_backup, delete_backups, keep_backups, .. } = b;
-    let machines = if b.destroy { Some(destruction::with_cluster(&s.app, &c.actor, &cluster).await?) } else { None };
-    let how = Deletion { skip_final_backup, delete_backups, keep_backups, machines, confirm: b.confirm.clone() };
+    let machines = if b.destroy {
+        Some(destruction::with_cluster(&s.app, &c.actor, &cluster).await?)
+    } else {
+        None
+    };
+    let how = Deletion {
+        skip_final_backup,
+        delete_backups,
+        keep_backups,
+        machines,
+        confirm: b.confirm.clone(),
+    };
     if q.is_true("dry_run") {
         clusters::may_delete(&s.app, &cluster, &how).await?;
         return would_delete(&s, &cluster, &b, how.machines.as_ref()).await;
     }
     let lacks = deletion_warnings(&s, &cluster, &b, how.machines.as_ref()).await?;
-    Ok(super::answers::warned(accepted(&s, &clusters::delete(&s.app, &c.actor, &cluster, how).await?, None).await?, lacks))
+    Ok(super::answers::warned(
+        accepted(&s, &clusters::delete(&s.app, &c.actor, &cluster, how).await?, None).await?,
+        lacks,
+    ))
 }
 
 async fn deletion_warnings(
@@ -232,12 +296,17 @@ async fn deletion_warnings(
     b: &dto::DeleteCluster,
     machines: Option<&Machines>,
 ) -> mainstay_model::Result<Vec<String>> {
-    let note = engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
-    let lacks = note.map(|note| format!("the final backup will be made of the running cluster. {note}"));
+    let note =
+        engines::backup_note(&s.app, &cluster.engine).await?.filter(|_| !b.skip_final_backup);
+    let lacks =
+        note.map(|note| format!("the final backup will be made of the running cluster. {note}"));
     let groups = impact::broken_groups(&s.app, cluster).await?;
     let idle = match machines {
         Some(Machines { destroyed, kept }) if destroyed.is_empty() && kept.is_empty() => {
-            vec![format!("no machine will be destroyed, as no node of {} is on one that Mainstay rents", cluster.name)]
+            vec![format!(
+                "no machine will be destroyed, as no node of {} is on one that Mainstay rents",
+                cluster.name
+            )]
         }
         Some(machines) => machines.kept.clone(),
         None => clusters::idle_machines(&s.app, cluster).await?,
@@ -245,15 +314,23 @@ async fn deletion_warnings(
     Ok(lacks.into_iter().chain(groups).chain(idle).collect())
 }
 
-async fn would_delete(s: &Shared, cluster: &Cluster, b: &dto::DeleteCluster, machines: Option<&Machines>) -> Answer {
+async fn would_delete(
+    s: &Shared,
+    cluster: &Cluster,
+    b: &dto::DeleteCluster,
+    machines: Option<&Machines>,
+) -> Answer {
     let there = impact::restorable(&s.app, &cluster.id).await?;
     let last = u64::from(!b.skip_final_backup);
     let (left, removed) = if b.delete_backups { (last, there) } else { (there + last, 0) };
     let mut idle = vec![];
     idle.extend(b.skip_final_backup.then_some("final_backup"));
     idle.extend((!b.delete_backups).then_some("remove_backups"));
-    let what =
-        if cluster.setup.attached { "will no longer be backed up; it will keep running" } else { "and all its nodes will be deleted" };
+    let what = if cluster.setup.attached {
+        "will no longer be backed up; it will keep running"
+    } else {
+        "and all its nodes will be deleted"
+    };
     let summary = format!("cluster {} {what}", cluster.name);
     let destroyed = machines.map(destruction::summary).unwrap_or_default();
     let would = match destroyed.is_empty() {
@@ -293,49 +370,86 @@ fn what_is_made(b: &dto::DeleteCluster) -> &'static str {
 
 fn what_stays(s: &Shared, b: &dto::DeleteCluster, left: u64, removed: u64) -> String {
     let days = s.app.options.final_backup_days;
-    let gone = if removed > 0 { format!("{} will be deleted; ", count(removed, "backup")) } else { String::new() };
+    let gone = if removed > 0 {
+        format!("{} will be deleted; ", count(removed, "backup"))
+    } else {
+        String::new()
+    };
     match left {
         0 => format!("{gone}no backup will be left to restore the cluster from"),
         _ if b.skip_final_backup && b.keep_backups => {
-            format!("{} will be kept until a user deletes them; `cluster undelete` restores the cluster", count(left, "backup"))
+            format!(
+                "{} will be kept until a user deletes them; `cluster undelete` restores the cluster",
+                count(left, "backup")
+            )
         }
-        _ => format!("{gone}{} will be kept for {days} days; until then `cluster undelete` restores the cluster", count(left, "backup")),
+        _ => format!(
+            "{gone}{} will be kept for {days} days; until then `cluster undelete` restores the cluster",
+            count(left, "backup")
+        ),
     }
 }
 
 pub(crate) async fn stop(on: OnCluster) -> Answer {
-    let check = async |cluster: &Cluster| alive(cluster).and(managed(cluster)).and_then(|()| unprotected(cluster, "stopped"));
-    on.run::<stop::StopCluster, _, _>("all nodes will stop and client connections will be closed", check, async |cluster| {
-        clusters::stop(&on.shared.app, &on.caller.actor, cluster).await
-    })
+    let check = async |cluster: &Cluster| {
+        alive(cluster).and(managed(cluster)).and_then(|()| unprotected(cluster, "stopped"))
+    };
+    on.run::<stop::StopCluster, _, _>(
+        "all nodes will stop and client connections will be closed",
+        check,
+        async |cluster| clusters::stop(&on.shared.app, &on.caller.actor, cluster).await,
+    )
     .await
 }
 
 pub(crate) async fn start(on: OnCluster) -> Answer {
-    let act = async |cluster: &Cluster| clusters::start(&on.shared.app, &on.caller.actor, cluster).await;
-    on.run::<start::StartCluster, _, _>("all nodes will start", async |cluster| alive(cluster).and(managed(cluster)), act).await
+    let act =
+        async |cluster: &Cluster| clusters::start(&on.shared.app, &on.caller.actor, cluster).await;
+    on.run::<start::StartCluster, _, _>(
+        "all nodes will start",
+        async |cluster| alive(cluster).and(managed(cluster)),
+        act,
+    )
+    .await
 }
 
 pub(crate) async fn start_empty(on: OnCluster, Body(b): Body<dto::Confirm>) -> Answer {
     let app = &on.shared.app;
     let check = async |cluster: &Cluster| clusters::start_empty::check(app, cluster).await;
-    let act = async |cluster: &Cluster| clusters::start_empty::start(app, &on.caller.actor, cluster, b.confirm.as_deref()).await;
-    on.run::<start_empty::StartEmpty, _, _>("an empty database will be created; endpoints, logins and backups stay", check, act).await
+    let act = async |cluster: &Cluster| {
+        clusters::start_empty::start(app, &on.caller.actor, cluster, b.confirm.as_deref()).await
+    };
+    on.run::<start_empty::StartEmpty, _, _>(
+        "an empty database will be created; endpoints, logins and backups stay",
+        check,
+        act,
+    )
+    .await
 }
 
 pub(crate) async fn restart(on: OnCluster) -> Answer {
-    let act = async |cluster: &Cluster| clusters::restart(&on.shared.app, &on.caller.actor, cluster).await;
-    on.run::<restart::RestartCluster, _, _>("all nodes will restart, one after the other", async |cluster| running(cluster), act).await
+    let act = async |cluster: &Cluster| {
+        clusters::restart(&on.shared.app, &on.caller.actor, cluster).await
+    };
+    on.run::<restart::RestartCluster, _, _>(
+        "all nodes will restart, one after the other",
+        async |cluster| running(cluster),
+        act,
+    )
+    .await
 }
 
 pub(crate) async fn reindex(on: OnCluster) -> Answer {
-    let act = async |cluster: &Cluster| clusters::reindex(&on.shared.app, &on.caller.actor, cluster).await;
+    let act = async |cluster: &Cluster| {
+        clusters::reindex(&on.shared.app, &on.caller.actor, cluster).await
+    };
     let summary = "indexes whose sort order has changed will be rebuilt; queries of a table will wait while one of its indexes is rebuilt";
     on.run::<reindex::Reindex, _, _>(summary, async |cluster| running(cluster), act).await
 }
 
 pub(crate) async fn rotate(on: OnCluster) -> Answer {
-    let act = async |cluster: &Cluster| clusters::rotate(&on.shared.app, &on.caller.actor, cluster).await;
+    let act =
+        async |cluster: &Cluster| clusters::rotate(&on.shared.app, &on.caller.actor, cluster).await;
     on.run::<rotate_password::Rotate, _, _>(
         "the password will be changed; the old one will no longer work",
         async |cluster| running(cluster),
@@ -345,10 +459,16 @@ pub(crate) async fn rotate(on: OnCluster) -> Answer {
 }
 
 pub(crate) async fn move_endpoint(on: OnCluster) -> Answer {
-    let act = async |cluster: &Cluster| clusters::move_endpoint(&on.shared.app, &on.caller.actor, cluster).await;
+    let act = async |cluster: &Cluster| {
+        clusters::move_endpoint(&on.shared.app, &on.caller.actor, cluster).await
+    };
     let may = async |cluster: &Cluster| clusters::may_move_endpoint(&on.shared.app, cluster);
-    on.run::<move_endpoint::MoveEndpoint, _, _>("the address of the endpoint will change and open connections will be closed", may, act)
-        .await
+    on.run::<move_endpoint::MoveEndpoint, _, _>(
+        "the address of the endpoint will change and open connections will be closed",
+        may,
+        act,
+    )
+    .await
 }
 
 pub(crate) async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer {
@@ -360,11 +480,23 @@ pub(crate) async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer 
         super::nodes::replica(&topology, node)?;
     }
     if !on.is_dry_run() {
-        let operation = nodes::rebuild(app, &on.caller.actor, &cluster, &b.nodes, b.confirm.as_deref(), b.rewind).await?;
+        let operation = nodes::rebuild(
+            app,
+            &on.caller.actor,
+            &cluster,
+            &b.nodes,
+            b.confirm.as_deref(),
+            b.rewind,
+        )
+        .await?;
         return accepted(&on.shared, &operation, None).await;
     }
-    let (resync::State { nodes: chosen, .. }, _) = nodes::plan_rebuild(app, &cluster, &b.nodes, b.rewind).await?;
-    let mut would = Would::of::<resync::Resync>(format!("the selected replicas of {} will be rebuilt", cluster.name));
+    let (resync::State { nodes: chosen, .. }, _) =
+        nodes::plan_rebuild(app, &cluster, &b.nodes, b.rewind).await?;
+    let mut would = Would::of::<resync::Resync>(format!(
+        "the selected replicas of {} will be rebuilt",
+        cluster.name
+    ));
     for node in topology.nodes.iter().filter(|node| chosen.contains(&node.id)) {
         let name = &node.name;
         would = would.also(match b.rewind && node.is_fenced() {
@@ -376,14 +508,21 @@ pub(crate) async fn resync(on: OnCluster, Body(b): Body<dto::Resync>) -> Answer 
         }
     }
     // Only the rewind itself finds out how much differs.
-    let rewinds = b.rewind && topology.nodes.iter().any(|node| chosen.contains(&node.id) && node.is_fenced());
+    let rewinds =
+        b.rewind && topology.nodes.iter().any(|node| chosen.contains(&node.id) && node.is_fenced());
     let bytes = if rewinds { None } else { impact::seed_bytes(app, &topology, chosen.len()).await };
-    let would = would.warning(nodes::rebuild_warnings(app, &cluster, &chosen).await?).number("bytes_to_copy", bytes);
+    let would = would
+        .warning(nodes::rebuild_warnings(app, &cluster, &chosen).await?)
+        .number("bytes_to_copy", bytes);
     let would = would.number("connections_cut", impact::clients(app, &topology, &chosen).await);
     would.locking(cluster.id.as_str()).planned(&on.shared).await
 }
 
-pub(crate) async fn credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn credentials(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = on_cluster::find(&s, &c, &id).await?;
     if c.actor.copies.is_some() {
         staging::check_masked(&cluster)?;
@@ -392,7 +531,16 @@ pub(crate) async fn credentials(State(s): State<Shared>, Extension(c): Extension
 }
 
 pub(crate) fn shown_credentials(login: clusters::Login) -> dto::Credentials {
-    let clusters::Login { user, endpoint, url, tls_url, addresses, all_hosts_url, note, pooled_url } = login;
+    let clusters::Login {
+        user,
+        endpoint,
+        url,
+        tls_url,
+        addresses,
+        all_hosts_url,
+        note,
+        pooled_url,
+    } = login;
     dto::Credentials {
         addresses: addresses.iter().map(ToString::to_string).collect(),
         all_hosts_url,
@@ -409,9 +557,17 @@ pub(crate) fn shown_credentials(login: clusters::Login) -> dto::Credentials {
 }
 
 pub(crate) async fn ca_certificate(State(s): State<Shared>) -> Answer {
-    let missing =
-        || Error::new(Kind::NotFound, ErrorCode::NoCa, "this installation has no CA certificate; the log of `mainstay up` says why");
+    let missing = || {
+        Error::new(
+            Kind::NotFound,
+            ErrorCode::NoCa,
+            "this installation has no CA certificate; the log of `mainstay up` says why",
+        )
+    };
     let pem = s.app.options.ca_certificate.clone().ok_or_else(missing)?;
-    let headers = [(header::CONTENT_TYPE, "application/x-pem-file"), (header::CONTENT_DISPOSITION, "attachment; filename=\"ca.pem\"")];
+    let headers = [
+        (header::CONTENT_TYPE, "application/x-pem-file"),
+        (header::CONTENT_DISPOSITION, "attachment; filename=\"ca.pem\""),
+    ];
     Ok((headers, pem).into_response())
 }

@@ -34,7 +34,11 @@ use std::net::IpAddr;
 /// A plan names so many clients.
 const NAMED_CLIENTS: usize = 20;
 
-pub(crate) async fn show_tls(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show_tls(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let view = tls::show(&s.app, &cluster).await?;
     let shown = dto::ClusterTls {
@@ -50,51 +54,97 @@ pub(crate) async fn set_tls(on: OnCluster, Body(b): Body<dto::SetTls>) -> Answer
     let s = &on.shared;
     let cluster = on.cluster().await?;
     if !on.is_dry_run() {
-        return accepted(s, &tls::set(&s.app, &on.caller.actor, &cluster, b.require_tls).await?, None).await;
+        return accepted(
+            s,
+            &tls::set(&s.app, &on.caller.actor, &cluster, b.require_tls).await?,
+            None,
+        )
+        .await;
     }
     tls::check(&s.app, &cluster, b.require_tls).await?;
     let would = |summary: String| Would::of::<SetTls>(summary).locking(cluster.id.as_str());
     if !b.require_tls {
-        return would(format!("clients will be able to connect to {} with or without TLS", cluster.name)).planned(s).await;
+        return would(format!(
+            "clients will be able to connect to {} with or without TLS",
+            cluster.name
+        ))
+        .planned(s)
+        .await;
     }
     let view = tls::show(&s.app, &cluster).await?;
     let clients = view.plain_text_clients;
     let is_complete = view.left_out.is_empty();
-    let mut would =
-        would(format!("every endpoint of {} will refuse clients without TLS; their open connections will be closed", cluster.name));
+    let mut would = would(format!(
+        "every endpoint of {} will refuse clients without TLS; their open connections will be closed",
+        cluster.name
+    ));
     if is_complete && clients.is_empty() {
-        would = would.also(format!("the log of connections has no client without TLS in the last {RECENT_DAYS} days"));
+        would = would.also(format!(
+            "the log of connections has no client without TLS in the last {RECENT_DAYS} days"
+        ));
     }
     let cut = is_complete.then(|| clients.iter().map(|client| client.open).sum::<u64>());
-    would.number("connections_cut", cut).warning(lockout_warnings(&clients)).warning(view.left_out).planned(s).await
+    would
+        .number("connections_cut", cut)
+        .warning(lockout_warnings(&clients))
+        .warning(view.left_out)
+        .planned(s)
+        .await
 }
 
 fn lockout_warnings(clients: &[PlainTextClient]) -> Vec<String> {
     let sentence = |client: &PlainTextClient| match client.last_at.filter(|_| client.open == 0) {
-        Some(at) => format!("{} last connected without TLS at {}, and will be refused", client.address, at.in_utc()),
-        None => format!("{} has {} without TLS, and will be refused", client.address, count(client.open, "open connection")),
+        Some(at) => format!(
+            "{} last connected without TLS at {}, and will be refused",
+            client.address,
+            at.in_utc()
+        ),
+        None => format!(
+            "{} has {} without TLS, and will be refused",
+            client.address,
+            count(client.open, "open connection")
+        ),
     };
     let mut warnings: Vec<String> = clients.iter().take(NAMED_CLIENTS).map(sentence).collect();
     if clients.len() > NAMED_CLIENTS {
-        warnings.push(format!("{} addresses use plain text; `mainstay cluster tls` lists them all", clients.len()));
+        warnings.push(format!(
+            "{} addresses use plain text; `mainstay cluster tls` lists them all",
+            clients.len()
+        ));
     }
     warnings
 }
 
-pub(crate) async fn log(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn log(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let address = q.get("address").map(str::parse::<IpAddr>).transpose();
     let filter = ConnectionFilter {
-        address: address.map_err(|_| Error::invalid("address", "expected one IP address, such as 192.0.2.7"))?,
+        address: address
+            .map_err(|_| Error::invalid("address", "expected one IP address, such as 192.0.2.7"))?,
         only_refused: q.is_true("refused"),
         limit: q.number("lines")?.unwrap_or(100),
     };
     let (entries, warnings) = connections::log(&s.app, &cluster, filter).await?;
-    Ok(Json(dto::ConnectionLog { entries: entries.into_iter().map(entry).collect(), warnings }).into_response())
+    Ok(Json(dto::ConnectionLog { entries: entries.into_iter().map(entry).collect(), warnings })
+        .into_response())
 }
 
 fn entry((host, logged): (String, LoggedConnections)) -> dto::ConnectionEntry {
     let LoggedConnections { attempt, first_at, last_at, count } = logged;
     let address = attempt.address.to_string();
-    dto::ConnectionEntry { first_at, last_at, count, address, endpoint: attempt.endpoint, host, tls: attempt.tls, outcome: attempt.outcome }
+    dto::ConnectionEntry {
+        first_at,
+        last_at,
+        count,
+        address,
+        endpoint: attempt.endpoint,
+        host,
+        tls: attempt.tls,
+        outcome: attempt.outcome,
+    }
 }

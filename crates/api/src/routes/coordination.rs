@@ -7,12 +7,23 @@ use mainstay_control::requests::hosts::coordination;
 
 pub(crate) async fn show(State(s): State<Shared>) -> Answer {
     let view = coordination::show(&s.app).await?;
-    let members = view.members.into_iter().map(|(host, answers)| dto::EtcdMember { host, answers }).collect();
+    let members =
+        view.members.into_iter().map(|(host, answers)| dto::EtcdMember { host, answers }).collect();
     let lease_seconds = view.lease_ms as f64 / 1000.0;
-    Ok(Json(dto::Coordination { available: view.is_available, sentence: view.sentence, members, lease_seconds }).into_response())
+    Ok(Json(dto::Coordination {
+        available: view.is_available,
+        sentence: view.sentence,
+        members,
+        lease_seconds,
+    })
+    .into_response())
 }
 
-pub(crate) async fn change(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::ChangeCoordination>) -> Answer {
+pub(crate) async fn change(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::ChangeCoordination>,
+) -> Answer {
     c.on("coordination", "etcd", "etcd");
     coordination::set_lease(&s.app, b.lease_seconds).await?;
     show(State(s)).await

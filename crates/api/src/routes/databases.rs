@@ -17,13 +17,23 @@ use axum::{
     response::IntoResponse,
 };
 use mainstay_api_types as dto;
-use mainstay_control::{ops::clusters::set_database::SetDatabase, requests::clusters::db_users, state::clusters::slots};
+use mainstay_control::{
+    ops::clusters::set_database::SetDatabase, requests::clusters::db_users, state::clusters::slots,
+};
 use mainstay_model::{amount::about, error::shown};
 
 type Named = Path<(String, String)>;
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
-    Ok(part(&q, db_users::databases(&s.app, &find(&s, &c, &id).await?).await?, |database| &database.name)?.into_response())
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
+    Ok(part(&q, db_users::databases(&s.app, &find(&s, &c, &id).await?).await?, |database| {
+        &database.name
+    })?
+    .into_response())
 }
 
 pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) -> Answer {
@@ -31,41 +41,83 @@ pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDatabase>) ->
     let cluster = on.cluster().await?;
     db_users::check_new_database(&s.app, &cluster, &b.name).await?;
     if on.is_dry_run() {
-        let would = Would::of::<SetDatabase>(format!("database {} will be created in {}", shown(&b.name), cluster.name));
+        let would = Would::of::<SetDatabase>(format!(
+            "database {} will be created in {}",
+            shown(&b.name),
+            cluster.name
+        ));
         return would.without(&["back_up", "delete"]).locking(cluster.id.as_str()).planned(s).await;
     }
-    accepted(s, &db_users::create_database(&s.app, &on.caller.actor, &cluster, &b.name).await?, None).await
+    accepted(
+        s,
+        &db_users::create_database(&s.app, &on.caller.actor, &cluster, &b.name).await?,
+        None,
+    )
+    .await
 }
 
-pub(crate) async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::DeleteDatabase>) -> Answer {
+pub(crate) async fn delete(
+    on: OnCluster,
+    Path((_, name)): Named,
+    Body(b): Body<dto::DeleteDatabase>,
+) -> Answer {
     let s = &on.shared;
     let cluster = on.cluster().await?;
     let (database, users) = db_users::removable_database(&s.app, &cluster, &name).await?;
     if on.is_dry_run() {
-        let size = database.size_bytes.map(|bytes| format!(" ({})", about(bytes))).unwrap_or_default();
+        let size =
+            database.size_bytes.map(|bytes| format!(" ({})", about(bytes))).unwrap_or_default();
         let would = Would::of::<SetDatabase>(format!(
             "database {}{size} of {} will be deleted; its connections will be closed",
             shown(&name),
             cluster.name
         ));
         let would = match b.skip_backup {
-            true => would
-                .without(&["back_up"])
-                .warning(vec!["no backup will be made: what was written since the last backup will be lost".into()]),
+            true => would.without(&["back_up"]).warning(vec![
+                "no backup will be made: what was written since the last backup will be lost"
+                    .into(),
+            ]),
             false => would
-                .also(format!("the cluster will be backed up first; that backup will be kept for {} days", s.app.options.final_backup_days))
-                .warning(vec!["what is written to the database during that backup may be missing from it".into()]),
+                .also(format!(
+                    "the cluster will be backed up first; that backup will be kept for {} days",
+                    s.app.options.final_backup_days
+                ))
+                .warning(vec![
+                    "what is written to the database during that backup may be missing from it"
+                        .into(),
+                ]),
         };
-        let would = would.warning(users.iter().map(|user| format!("user {} is limited to this database", shown(user))).collect());
-        let would = would.warning(slots::lost_with_database(&s.app, &cluster.id, &name).await?.into_iter().collect());
+        let would = would.warning(
+            users
+                .iter()
+                .map(|user| format!("user {} is limited to this database", shown(user)))
+                .collect(),
+        );
+        let would = would.warning(
+            slots::lost_with_database(&s.app, &cluster.id, &name).await?.into_iter().collect(),
+        );
         return would.without(&["create"]).locking(cluster.id.as_str()).planned(s).await;
     }
-    let operation = db_users::delete_database(&s.app, &on.caller.actor, &cluster, &name, b.skip_backup, b.confirm.as_deref()).await?;
+    let operation = db_users::delete_database(
+        &s.app,
+        &on.caller.actor,
+        &cluster,
+        &name,
+        b.skip_backup,
+        b.confirm.as_deref(),
+    )
+    .await?;
     accepted(s, &operation, None).await
 }
 
-pub(crate) async fn slots(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
-    Ok(part(&q, db_users::slots(&s.app, &find(&s, &c, &id).await?).await?, |slot| &slot.name)?.into_response())
+pub(crate) async fn slots(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
+    Ok(part(&q, db_users::slots(&s.app, &find(&s, &c, &id).await?).await?, |slot| &slot.name)?
+        .into_response())
 }
 
 pub(crate) async fn delete_slot(

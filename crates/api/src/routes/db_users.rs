@@ -24,23 +24,46 @@ use mainstay_model::{amount::write_duration, cluster::Cluster, error::shown};
 
 type Named = Path<(String, String)>;
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
-    Ok(part(&q, db_users::list(&s.app, &find(&s, &c, &id).await?).await?, |user| &user.name)?.into_response())
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
+    Ok(part(&q, db_users::list(&s.app, &find(&s, &c, &id).await?).await?, |user| &user.name)?
+        .into_response())
 }
 
-pub(crate) async fn show_credentials(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, name)): Named) -> Answer {
+pub(crate) async fn show_credentials(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path((id, name)): Named,
+) -> Answer {
     let login = clusters::credentials_of(&s.app, &find(&s, &c, &id).await?, Some(&name)).await?;
     Ok(Json(super::clusters::shown_credentials(login)).into_response())
 }
 
 pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateDbUser>) -> Answer {
     let cluster = on.cluster().await?;
-    let user = dto::DbUser { databases: b.databases, keys: b.keys, ..dto::DbUser::new(b.name, b.access, on.shared.app.now()) };
-    let state = db_users::plan_create(&on.shared.app, &cluster, user.with_limits(b.connection_limit, b.statement_timeout_ms)).await?;
+    let user = dto::DbUser {
+        databases: b.databases,
+        keys: b.keys,
+        ..dto::DbUser::new(b.name, b.access, on.shared.app.now())
+    };
+    let state = db_users::plan_create(
+        &on.shared.app,
+        &cluster,
+        user.with_limits(b.connection_limit, b.statement_timeout_ms),
+    )
+    .await?;
     answer(&on, &cluster, (state, vec![]), None).await
 }
 
-pub(crate) async fn set(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::PatchDbUser>) -> Answer {
+pub(crate) async fn set(
+    on: OnCluster,
+    Path((_, name)): Named,
+    Body(b): Body<dto::PatchDbUser>,
+) -> Answer {
     let cluster = on.cluster().await?;
     let patch = move |mut user: dto::DbUser| {
         user.access = b.access.unwrap_or(user.access);
@@ -48,12 +71,19 @@ pub(crate) async fn set(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto
         user.keys = b.keys.unwrap_or(user.keys);
         user.with_limits(b.connection_limit, b.statement_timeout_ms)
     };
-    answer(&on, &cluster, db_users::plan_set(&on.shared.app, &cluster, &name, patch).await?, None).await
+    answer(&on, &cluster, db_users::plan_set(&on.shared.app, &cluster, &name, patch).await?, None)
+        .await
 }
 
 /// The body may be `null`, as for every route without one.
-pub(crate) async fn rotate(on: OnCluster, Path((_, name)): Named, Body(b): Body<Option<dto::RotateDbUser>>) -> Answer {
-    let Some(seconds) = b.and_then(|b| b.overlap_seconds) else { return change(&on, &name, Change::Rotate, None).await };
+pub(crate) async fn rotate(
+    on: OnCluster,
+    Path((_, name)): Named,
+    Body(b): Body<Option<dto::RotateDbUser>>,
+) -> Answer {
+    let Some(seconds) = b.and_then(|b| b.overlap_seconds) else {
+        return change(&on, &name, Change::Rotate, None).await;
+    };
     let cluster = on.cluster().await?;
     let state = db_users::plan_overlap(&on.shared.app, &cluster, &name, seconds).await?;
     let notes = Vec::from_iter(state.overlap.as_ref().and_then(|overlap| overlap.second_login.as_ref()).map(|second| {
@@ -79,25 +109,58 @@ pub(crate) async fn enable(on: OnCluster, Path((_, name)): Named) -> Answer {
     change(&on, &name, Change::Enable, None).await
 }
 
-pub(crate) async fn delete(on: OnCluster, Path((_, name)): Named, Body(b): Body<dto::Confirm>) -> Answer {
+pub(crate) async fn delete(
+    on: OnCluster,
+    Path((_, name)): Named,
+    Body(b): Body<dto::Confirm>,
+) -> Answer {
     change(&on, &name, Change::Delete, b.confirm.as_deref()).await
 }
 
 async fn change(on: &OnCluster, name: &str, change: Change, confirm: Option<&str>) -> Answer {
     let cluster = on.cluster().await?;
-    answer(on, &cluster, db_users::plan_change(&on.shared.app, &cluster, name, change).await?, confirm).await
+    answer(
+        on,
+        &cluster,
+        db_users::plan_change(&on.shared.app, &cluster, name, change).await?,
+        confirm,
+    )
+    .await
 }
 
-async fn answer(on: &OnCluster, cluster: &Cluster, (state, notes): (set_db_user::State, Vec<String>), confirm: Option<&str>) -> Answer {
+async fn answer(
+    on: &OnCluster,
+    cluster: &Cluster,
+    (state, notes): (set_db_user::State, Vec<String>),
+    confirm: Option<&str>,
+) -> Answer {
     if !on.is_dry_run() {
-        return accepted(&on.shared, &db_users::set(&on.shared.app, &on.caller.actor, cluster, &state, confirm).await?, None).await;
+        return accepted(
+            &on.shared,
+            &db_users::set(&on.shared.app, &on.caller.actor, cluster, &state, confirm).await?,
+            None,
+        )
+        .await;
     }
     let mut warnings = notes;
     if state.configure.as_ref().is_some_and(|configure| configure.settings != cluster.settings) {
-        warnings.push("the settings for replication will be turned on; they take effect after a restart".into());
+        warnings.push(
+            "the settings for replication will be turned on; they take effect after a restart"
+                .into(),
+        );
     }
-    let would = Would::of::<SetDbUser>(format!("user {} of {} {}", shown(&state.user.name), cluster.name, outcome(&state)));
-    would.without(&state.idle_steps()).warning(warnings).locking(cluster.id.as_str()).planned(&on.shared).await
+    let would = Would::of::<SetDbUser>(format!(
+        "user {} of {} {}",
+        shown(&state.user.name),
+        cluster.name,
+        outcome(&state)
+    ));
+    would
+        .without(&state.idle_steps())
+        .warning(warnings)
+        .locking(cluster.id.as_str())
+        .planned(&on.shared)
+        .await
 }
 
 /// What happens to the user, as the end of a sentence.
@@ -105,15 +168,24 @@ fn outcome(state: &set_db_user::State) -> String {
     let access = state.user.access.as_str();
     match (state.change, &state.overlap) {
         (Change::Create, _) => format!("will be created with {access} access"),
-        (Change::Set, _) if state.disconnects => format!("will get new rights, with {access} access; open connections will be closed"),
+        (Change::Set, _) if state.disconnects => {
+            format!("will get new rights, with {access} access; open connections will be closed")
+        }
         (Change::Set, _) => "will keep its rights; its limits will apply to new connections".into(),
         (Change::Rotate, None) => "will get a new password; open connections will be kept".into(),
         (Change::Rotate, Some(overlap)) => {
             let time = write_duration(u64::from(overlap.seconds) * 1000);
-            format!("will get a new password; the old one will work for {time} more, and open connections will be kept")
+            format!(
+                "will get a new password; the old one will work for {time} more, and open connections will be kept"
+            )
         }
-        (Change::EndOverlap, _) => "will be able to log in with its current password only; open connections will be kept".into(),
-        (Change::Disable, _) => "will no longer be able to log in; open connections will be closed".into(),
+        (Change::EndOverlap, _) => {
+            "will be able to log in with its current password only; open connections will be kept"
+                .into()
+        }
+        (Change::Disable, _) => {
+            "will no longer be able to log in; open connections will be closed".into()
+        }
         (Change::Enable, _) => "will be able to log in again".into(),
         (Change::Delete, _) => "will be deleted; open connections will be closed".into(),
     }

@@ -22,7 +22,13 @@ use mainstay_control::{
 };
 
 fn use_view(found: DiskUse) -> dto::DiskUse {
-    dto::DiskUse { cluster: found.cluster, node: found.node, kind: found.kind, bytes: found.bytes, command: found.command }
+    dto::DiskUse {
+        cluster: found.cluster,
+        node: found.node,
+        kind: found.kind,
+        bytes: found.bytes,
+        command: found.command,
+    }
 }
 
 fn view(usage: DiskUsage, tenant: Tenant, uses: Option<Vec<DiskUse>>) -> dto::Disk {
@@ -39,7 +45,11 @@ fn view(usage: DiskUsage, tenant: Tenant, uses: Option<Vec<DiskUse>>) -> dto::Di
     }
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let mut items: Vec<dto::Disk> = vec![];
     for (usage, tenant) in disks::of_project(&s.app, &c.project.id).await? {
         let uses = disk_use::on_disk(&s.app, &usage.disk, &tenant).await?;
@@ -59,6 +69,8 @@ pub(crate) async fn free(
     Path(id): Path<String>,
     Body(b): Body<dto::FreeDiskSpace>,
 ) -> Answer {
-    let bytes = disk_use::free(&s.app, &find(&s, &c, &id).await?, b.replaced_data, b.confirm.as_deref()).await?;
+    let bytes =
+        disk_use::free(&s.app, &find(&s, &c, &id).await?, b.replaced_data, b.confirm.as_deref())
+            .await?;
     Ok(Json(dto::FreedDiskSpace { bytes }).into_response())
 }

@@ -14,7 +14,11 @@ use mainstay_control::{
 };
 use mainstay_model::Result;
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let only = q.get("project").map(|_| &c.project.id);
     let findings = doctor::examine(&s.app, &c.actor, only).await?;
     let report = dto::DoctorReport {
@@ -25,13 +29,21 @@ pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller
     Ok(Json(report).into_response())
 }
 
-pub(crate) async fn accept(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AcceptFinding>) -> Answer {
+pub(crate) async fn accept(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::AcceptFinding>,
+) -> Answer {
     let target = target(&s, &c, &b.code, b.name.as_deref()).await?;
     doctor::accept(&s.app, &c.actor, &target, b.reason.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(crate) async fn reopen(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::ReopenFinding>) -> Answer {
+pub(crate) async fn reopen(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::ReopenFinding>,
+) -> Answer {
     let target = target(&s, &c, &b.code, b.name.as_deref()).await?;
     doctor::reopen(&s.app, &target).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
@@ -66,6 +78,10 @@ fn object(found: Object) -> dto::FindingObject {
         project: found.project,
         detail: found.gap.detail,
         command: found.gap.command,
-        accepted: found.acceptance.map(|a| dto::FindingAcceptance { by: a.by, at: a.at, reason: a.reason }),
+        accepted: found.acceptance.map(|a| dto::FindingAcceptance {
+            by: a.by,
+            at: a.at,
+            reason: a.reason,
+        }),
     }
 }

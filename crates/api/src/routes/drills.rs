@@ -30,7 +30,12 @@ fn view(d: DrillRecord) -> dto::DrillRun {
     }
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     Ok(page(restore_tests::list(&s.app, &cluster, &q.paging()?).await?, view).into_response())
 }

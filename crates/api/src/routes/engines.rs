@@ -14,7 +14,8 @@ fn view(engine: dto::Engine) -> dto::Engine {
 }
 
 pub(crate) async fn list(State(s): State<Shared>, q: Query) -> Answer {
-    Ok(part(&q, engines::list(&s.app).await?.into_iter().map(view).collect(), |e| &e.name)?.into_response())
+    Ok(part(&q, engines::list(&s.app).await?.into_iter().map(view).collect(), |e| &e.name)?
+        .into_response())
 }
 
 pub(crate) async fn show(State(s): State<Shared>, Path(name): Path<String>) -> Answer {

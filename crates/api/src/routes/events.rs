@@ -30,7 +30,11 @@ struct Listener {
     heart: Interval,
 }
 
-pub(crate) async fn follow(State(s): State<Shared>, Extension(c): Extension<Caller>, headers: HeaderMap) -> Answer {
+pub(crate) async fn follow(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    headers: HeaderMap,
+) -> Answer {
     if s.feed.listeners() >= LISTENERS {
         return Err(Error::new(
             Kind::Unavailable,
@@ -41,10 +45,14 @@ pub(crate) async fn follow(State(s): State<Shared>, Extension(c): Extension<Call
     }
     let last = headers.get("last-event-id").map(|v| v.to_str().unwrap_or("?"));
     let from = s.feed.subscribe(&c.project.id, last);
-    // Wait for the task first: objects that the client reads after the response must not change unnoticed.
+    // Wait for the task first: objects that the client reads after the response must not change
+    // unnoticed.
     s.feed.followed().await;
     let hello = json!({ "seq": from.at, "server_time": s.app.now() });
-    let mut ready = VecDeque::from([Event::default().id(s.feed.id(from.at)).event("hello").data(hello.to_string())]);
+    let mut ready = VecDeque::from([Event::default()
+        .id(s.feed.id(from.at))
+        .event("hello")
+        .data(hello.to_string())]);
     if from.is_reset {
         ready.push_back(reset());
     }
@@ -53,7 +61,9 @@ pub(crate) async fn follow(State(s): State<Shared>, Extension(c): Extension<Call
     heart.reset();
     let shutdown = s.shutdown.clone();
     let start = Listener { s, ready, live: from.live, heart };
-    let events = futures::stream::unfold(start, |mut l| async move { next(&mut l).await.map(|event| (Ok::<_, Infallible>(event), l)) });
+    let events = futures::stream::unfold(start, |mut l| async move {
+        next(&mut l).await.map(|event| (Ok::<_, Infallible>(event), l))
+    });
     let stream = events.take_until(shutdown.cancelled_owned());
     // Tells proxies not to buffer the response.
     Ok(([("x-accel-buffering", "no")], Sse::new(stream)).into_response())

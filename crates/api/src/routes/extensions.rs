@@ -22,26 +22,41 @@ use mainstay_control::{
 };
 use mainstay_model::{cluster::Cluster, error::shown};
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
-    Ok(part(&q, extensions::list(&s.app, &cluster, q.get("database")).await?, |e| &e.name)?.into_response())
+    Ok(part(&q, extensions::list(&s.app, &cluster, q.get("database")).await?, |e| &e.name)?
+        .into_response())
 }
 
 pub(crate) async fn create(on: OnCluster, Body(b): Body<dto::CreateExtension>) -> Answer {
     set(on, Change { database: b.database.as_deref(), name: &b.name, wanted: true }).await
 }
 
-pub(crate) async fn remove(on: OnCluster, Path((_, name)): Path<(String, String)>, q: Query) -> Answer {
+pub(crate) async fn remove(
+    on: OnCluster,
+    Path((_, name)): Path<(String, String)>,
+    q: Query,
+) -> Answer {
     set(on, Change { database: q.get("database"), name: &name, wanted: false }).await
 }
 
 async fn set(on: OnCluster, change: Change<'_>) -> Answer {
     let app = &on.shared.app;
     let actor = &on.caller.actor;
-    let place = change.database.map(|database| format!(" in database {}", shown(database))).unwrap_or_default();
+    let place = change
+        .database
+        .map(|database| format!(" in database {}", shown(database)))
+        .unwrap_or_default();
     let summary = match change.wanted {
         true => format!("extension {} will be created{place}", change.name),
-        false => format!("extension {} and its database objects will be removed{place}", change.name),
+        false => {
+            format!("extension {} and its database objects will be removed{place}", change.name)
+        }
     };
     let check = async |cluster: &Cluster| extensions::check(app, cluster, change).await.map(drop);
     let act = async |cluster: &Cluster| extensions::set(app, actor, cluster, change).await;

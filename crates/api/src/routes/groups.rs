@@ -25,12 +25,20 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, Result, group::Group, role::Role};
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let shown = groups::list(&s.app, &c.project.id).await?.into_iter().map(views::group).collect();
     Ok(part(&q, shown, |g: &dto::Group| &g.id)?.into_response())
 }
 
-pub(crate) async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateGroup>) -> Answer {
+pub(crate) async fn create(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::CreateGroup>,
+) -> Answer {
     let group = groups::create(&s.app, &c.project.id, &b.name, &b.members).await?;
     c.on("group", group.group.id.as_str(), group.group.name.as_str());
     let tag = etag(&group.group);
@@ -43,7 +51,11 @@ pub(crate) async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Group> {
     Ok(group)
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let group = groups::show(&s.app, &c.project.id, &id).await?;
     let tag = etag(&group.group);
     Ok(with_etag(&tag, Json(views::group(group))))
@@ -66,24 +78,42 @@ pub(crate) async fn set(
     Ok(with_etag(&tag, Json(views::group(view))))
 }
 
-pub(crate) async fn pin_it(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn pin_it(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let found = find(&s, &c, &id).await?;
     Ok(Json(views::group_backup(groups::set_pinned(&s.app, &found, true).await?)).into_response())
 }
 
-pub(crate) async fn unpin(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn unpin(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let found = find(&s, &c, &id).await?;
     Ok(Json(views::group_backup(groups::set_pinned(&s.app, &found, false).await?)).into_response())
 }
 
-pub(crate) async fn delete(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn delete(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     let group = get(&s, &c, &id).await?;
     still(&headers, &[&etag(&group)])?;
     groups::delete(&s.app, &group).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(crate) async fn backups(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn backups(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let group = get(&s, &c, &id).await?;
     let found = groups::backups(&s.app, &c.project.id, Some(&group.id), &q.paging()?).await?;
     Ok(page(found, views::group_backup).into_response())
@@ -101,8 +131,10 @@ pub(crate) async fn back_up(
     if q.is_true("dry_run") {
         let members = groups::show(&s.app, &c.project.id, &id).await?.members;
         let names: Vec<String> = members.iter().map(|m| m.name.to_string()).collect();
-        let summary =
-            format!("the clusters {} will be backed up at one consistent point in time; writes will pause briefly", names.join(", "));
+        let summary = format!(
+            "the clusters {} will be backed up at one consistent point in time; writes will pause briefly",
+            names.join(", ")
+        );
         return Would::of::<BackUpGroup>(summary).locking(group.id.as_str()).planned(&s).await;
     }
     let (whole, operation) = groups::back_up(&s.app, &c.actor, &group, new).await?;
@@ -115,7 +147,11 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Result<GroupBackupView> {
     Ok(found)
 }
 
-pub(crate) async fn show_backup(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show_backup(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     Ok(Json(views::group_backup(find(&s, &c, &id).await?)).into_response())
 }
 
@@ -130,18 +166,34 @@ pub(crate) async fn restore(
     let into = match (b.in_place, b.new_suffix) {
         (true, None) => Into::Members,
         (false, Some(suffix)) => Into::New { suffix },
-        _ => return Err(Error::invalid("in_place", "choose either to restore in place, or a suffix for the names of new clusters").into()),
+        _ => {
+            return Err(Error::invalid(
+                "in_place",
+                "choose either to restore in place, or a suffix for the names of new clusters",
+            )
+            .into());
+        }
     };
     if into == Into::Members {
         c.require(Role::Admin)?;
     }
     let plans = groups::plan_restore(&s.app, &c.project.id, &found, &into).await?;
     if q.is_true("dry_run") {
-        let mut would = Would::of::<RestoreGroup>(format!("{} clusters will be restored to one consistent point in time", plans.len()));
+        let mut would = Would::of::<RestoreGroup>(format!(
+            "{} clusters will be restored to one consistent point in time",
+            plans.len()
+        ));
         for planned in plans {
             let plan = planned.plan;
-            let warnings = plan.warnings.iter().map(|warning| format!("for {}, {warning}", plan.target)).collect();
-            would = would.also(format!("backup {} will be restored to {}", plan.backup, plan.target)).warning(plan.loses).warning(warnings);
+            let warnings = plan
+                .warnings
+                .iter()
+                .map(|warning| format!("for {}, {warning}", plan.target))
+                .collect();
+            would = would
+                .also(format!("backup {} will be restored to {}", plan.backup, plan.target))
+                .warning(plan.loses)
+                .warning(warnings);
         }
         return would.planned(&s).await;
     }

@@ -30,7 +30,9 @@ use mainstay_model::{
 };
 use mainstay_operations::Operation;
 
-pub(super) fn access(dto::SshAccess { login, fingerprint, ssh_key, password }: dto::SshAccess) -> Result<Access> {
+pub(super) fn access(
+    dto::SshAccess { login, fingerprint, ssh_key, password }: dto::SshAccess,
+) -> Result<Access> {
     if ssh_key.is_some() && password.is_some() {
         return Err(Error::invalid("password", "give a key or a password, not both"));
     }
@@ -41,31 +43,57 @@ pub(super) fn access(dto::SshAccess { login, fingerprint, ssh_key, password }: d
     })
 }
 
-pub(crate) async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::AddHost>) -> Answer {
+pub(crate) async fn add(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+    Body(b): Body<dto::AddHost>,
+) -> Answer {
     let dto::AddHost { name, ssh, machine, address, region, labels, no_etcd } = b;
     let (host, operation) = match (ssh, machine) {
         (Some(ssh), None) => {
-            let unread = |_| Error::invalid("address", "the address must be an IP address, such as 192.0.2.7");
+            let unread = |_| {
+                Error::invalid("address", "the address must be an IP address, such as 192.0.2.7")
+            };
             let address = address.map(|text| text.trim().parse().map_err(unread)).transpose()?;
-            let planned = add::plan(&s.app, Wish { name, address, region, labels, no_etcd }, access(ssh)?).await?;
+            let planned =
+                add::plan(&s.app, Wish { name, address, region, labels, no_etcd }, access(ssh)?)
+                    .await?;
             if q.is_true("dry_run") {
-                return would(&planned.state, &planned.summary).warning(planned.warnings).planned(&s).await;
+                return would(&planned.state, &planned.summary)
+                    .warning(planned.warnings)
+                    .planned(&s)
+                    .await;
             }
             (planned.state.clone(), add::add(&s.app, &c.actor, &c.project.id, planned).await?)
         }
         (None, Some(order)) if address.is_none() && region.is_none() => {
-            let order = providers::order(&c, dto::MachineOrder { no_etcd: no_etcd || order.no_etcd, ..order })?;
-            let mut ordered = machines::plan(&s.app, &order, 1, Some(&name), &machines::Apart::FromAll).await?;
-            let state = add_host::State { labels: fleet::labels(labels)?, ..ordered.hosts.remove(0) };
+            let order = providers::order(
+                &c,
+                dto::MachineOrder { no_etcd: no_etcd || order.no_etcd, ..order },
+            )?;
+            let mut ordered =
+                machines::plan(&s.app, &order, 1, Some(&name), &machines::Apart::FromAll).await?;
+            let state =
+                add_host::State { labels: fleet::labels(labels)?, ..ordered.hosts.remove(0) };
             if q.is_true("dry_run") {
-                return would(&state, &[ordered.sentence, format!("it will join as host {}", state.name)])
-                    .warning(ordered.warnings)
-                    .planned(&s)
-                    .await;
+                return would(
+                    &state,
+                    &[ordered.sentence, format!("it will join as host {}", state.name)],
+                )
+                .warning(ordered.warnings)
+                .planned(&s)
+                .await;
             }
             (state.clone(), add::submit(&s.app, &c.actor, &c.project.id, &state).await?)
         }
-        _ => return Err(Error::invalid("ssh", "give either ssh or machine; address and region go with ssh").into()),
+        _ => {
+            return Err(Error::invalid(
+                "ssh",
+                "give either ssh or machine; address and region go with ssh",
+            )
+            .into());
+        }
     };
     c.on("host", host.host.as_str(), &host.name);
     accepted(&s, &operation, Some(("host", host.host.as_str()))).await
@@ -87,15 +115,25 @@ pub(crate) async fn upgrade(
     c.on("host", &names, &names);
     if q.is_true("dry_run") {
         let would = match names.is_empty() {
-            true => Would::of::<UpgradeHosts>("no host will be upgraded: all that have a login run the first host's version")
-                .without(&["upgrade"]),
-            false => {
-                Would::of::<UpgradeHosts>(format!("Mainstay will be upgraded on {names}, one host at a time; databases will keep running"))
-            }
+            true => Would::of::<UpgradeHosts>(
+                "no host will be upgraded: all that have a login run the first host's version",
+            )
+            .without(&["upgrade"]),
+            false => Would::of::<UpgradeHosts>(format!(
+                "Mainstay will be upgraded on {names}, one host at a time; databases will keep running"
+            )),
         };
-        return would.number("hosts", Some(planned.hosts.len() as u64)).warning(planned.warnings).planned(&s).await;
+        return would
+            .number("hosts", Some(planned.hosts.len() as u64))
+            .warning(planned.warnings)
+            .planned(&s)
+            .await;
     }
-    Ok(warned(accepted(&s, &upgrade::upgrade(&s.app, &c.actor, &c.project.id, &planned).await?, None).await?, planned.warnings))
+    Ok(warned(
+        accepted(&s, &upgrade::upgrade(&s.app, &c.actor, &c.project.id, &planned).await?, None)
+            .await?,
+        planned.warnings,
+    ))
 }
 
 pub(crate) async fn key(State(s): State<Shared>) -> Answer {

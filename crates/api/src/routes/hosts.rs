@@ -20,10 +20,21 @@ use mainstay_control::{
     requests::hosts::{self, Change, HostView, join, machines, remove},
     state::hosts::providers,
 };
-use mainstay_model::{Error, OperationId, Result, cluster::Cluster, fleet::Host, node::Node, provider::Machine};
+use mainstay_model::{
+    Error, OperationId, Result, cluster::Cluster, fleet::Host, node::Node, provider::Machine,
+};
 
 fn view(found: HostView, actor: &Actor) -> dto::Host {
-    let HostView { host, status, status_reason, seen, nodes, machine, has_network_endpoints, gateway } = found;
+    let HostView {
+        host,
+        status,
+        status_reason,
+        seen,
+        nodes,
+        machine,
+        has_network_endpoints,
+        gateway,
+    } = found;
     let capacity = seen.facts.map(|facts| dto::HostCapacity {
         cpus: facts.cpus,
         memory_bytes: facts.memory_bytes,
@@ -36,12 +47,15 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
         disk_total_bytes: facts.disk_total_bytes,
         disk_free_bytes: facts.disk_free_bytes,
     });
-    let shown = nodes.iter().filter(|(cluster, _)| actor.sees(&cluster.project)).map(|(cluster, node)| dto::HostNode {
-        name: node.name.clone(),
-        cluster: cluster.id.to_string(),
-        project: cluster.project.to_string(),
-        role: cluster.role_of(&node.id),
-    });
+    let shown =
+        nodes.iter().filter(|(cluster, _)| actor.sees(&cluster.project)).map(|(cluster, node)| {
+            dto::HostNode {
+                name: node.name.clone(),
+                cluster: cluster.id.to_string(),
+                project: cluster.project.to_string(),
+                role: cluster.role_of(&node.id),
+            }
+        });
     let protocol = seen.description.as_ref().map(|d| d.protocol);
     let (version, engines) = seen.description.map(|d| (d.version, d.engines)).unzip();
     dto::Host {
@@ -78,11 +92,20 @@ fn view(found: HostView, actor: &Actor) -> dto::Host {
 }
 
 fn rented(machine: Machine, provider: String) -> dto::HostMachine {
-    dto::HostMachine { id: machine.id.to_string(), provider, plan: machine.plan.name, price: machine.plan.price }
+    dto::HostMachine {
+        id: machine.id.to_string(),
+        provider,
+        plan: machine.plan.name,
+        price: machine.plan.price,
+    }
 }
 
 fn still_paid(machine: &Machine) -> String {
-    format!("its machine costs {} until you run `mainstay provider destroy-machine {}`", machine.cost(), machine.name)
+    format!(
+        "its machine costs {} until you run `mainstay provider destroy-machine {}`",
+        machine.cost(),
+        machine.name
+    )
 }
 
 async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Host> {
@@ -91,22 +114,39 @@ async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Host> {
     Ok(host)
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
-    let items: Vec<dto::Host> = hosts::list(&s.app).await?.into_iter().map(|host| view(host, &c.actor)).collect();
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
+    let items: Vec<dto::Host> =
+        hosts::list(&s.app).await?.into_iter().map(|host| view(host, &c.actor)).collect();
     Ok(part(&q, items, |host| &host.id)?.into_response())
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     Ok(Json(view(hosts::show(&s.app, find(&s, &c, &id).await?).await?, &c.actor)).into_response())
 }
 
-pub(crate) async fn token(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateHostToken>) -> Answer {
+pub(crate) async fn token(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::CreateHostToken>,
+) -> Answer {
     c.on("host", "token", "token");
     let made = join::invite(&s.app, &c.actor.name, b.region.as_deref(), b.labels).await?;
     let token = made.token.reveal();
     let server = made.address.to_string();
     let command = format!("mainstay agent join --server {server} --token {token}");
-    Ok((StatusCode::CREATED, Json(dto::HostToken { token, server, command, expires_at: made.until })).into_response())
+    Ok((
+        StatusCode::CREATED,
+        Json(dto::HostToken { token, server, command, expires_at: made.until }),
+    )
+        .into_response())
 }
 
 pub(crate) async fn update(
@@ -115,7 +155,13 @@ pub(crate) async fn update(
     Path(id): Path<String>,
     Body(b): Body<dto::ChangeHost>,
 ) -> Answer {
-    let change = Change { name: b.name, region: b.region, labels: b.labels, drained: b.drained, standby: b.standby };
+    let change = Change {
+        name: b.name,
+        region: b.region,
+        labels: b.labels,
+        drained: b.drained,
+        standby: b.standby,
+    };
     let host = find(&s, &c, &id).await?;
     if let Some(ssh) = b.ssh {
         hosts::add::set_login(&s.app, &host, super::host_setup::access(ssh)?).await?;
@@ -124,11 +170,20 @@ pub(crate) async fn update(
     Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
 }
 
-pub(crate) async fn drain(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
-    Ok(Json(moves(&s, hosts::drain(&s.app, &c.actor, &find(&s, &c, &id).await?).await?).await?).into_response())
+pub(crate) async fn drain(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
+    Ok(Json(moves(&s, hosts::drain(&s.app, &c.actor, &find(&s, &c, &id).await?).await?).await?)
+        .into_response())
 }
 
-pub(crate) async fn replace_gateway(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn replace_gateway(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let host = find(&s, &c, &id).await?;
     hosts::replace_gateway(&s.app, &host).await?;
     Ok(Json(view(hosts::show(&s.app, host).await?, &c.actor)).into_response())
@@ -150,17 +205,39 @@ pub(crate) async fn replace(
             Some(_) if cluster.depends_on(&node.id) => {
                 format!("{}, the primary of {}, will lose its data", node.name, cluster.name)
             }
-            Some(_) => format!("{} will lose its data and be rebuilt on host {}", node.name, new.name),
+            Some(_) => {
+                format!("{} will lose its data and be rebuilt on host {}", node.name, new.name)
+            }
         };
-        let removed = format!("host {} will be removed, and its certificate will no longer be accepted", old.name);
+        let removed = format!(
+            "host {} will be removed, and its certificate will no longer be accepted",
+            old.name
+        );
         let summary = nodes.iter().map(one).chain([removed]).collect();
         let numbers = Default::default();
-        return Ok(Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings: vec![], numbers }).into_response());
+        return Ok(Json(dto::Plan {
+            kind: "immediate".into(),
+            summary,
+            steps: vec![],
+            warnings: vec![],
+            numbers,
+        })
+        .into_response());
     }
-    let replaced = remove::replace(&s.app, &c.actor, (&old, &new), b.gone, b.confirm.as_deref()).await?;
+    let replaced =
+        remove::replace(&s.app, &c.actor, (&old, &new), b.gone, b.confirm.as_deref()).await?;
     let dto::HostDrain { moves, refused } = moves(&s, replaced.begun).await?;
-    let kept = providers::machine_of(&s.app, &old.id).await?.filter(|_| replaced.is_removed).as_ref().map(still_paid);
-    let replacement = dto::HostReplacement { moves, refused, removed: replaced.is_removed, ssh_key_left: replaced.ssh_key_left };
+    let kept = providers::machine_of(&s.app, &old.id)
+        .await?
+        .filter(|_| replaced.is_removed)
+        .as_ref()
+        .map(still_paid);
+    let replacement = dto::HostReplacement {
+        moves,
+        refused,
+        removed: replaced.is_removed,
+        ssh_key_left: replaced.ssh_key_left,
+    };
     Ok(warned(Json(replacement).into_response(), kept))
 }
 
@@ -170,7 +247,9 @@ async fn moves(s: &Shared, all: Vec<(Cluster, Result<OperationId>)>) -> Result<d
         match begun {
             Ok(operation) => {
                 let operation = views::operation(s.app.runner.get(&operation).await?);
-                answer.moves.push(dto::HostMove { project: cluster.project.to_string(), operation });
+                answer
+                    .moves
+                    .push(dto::HostMove { project: cluster.project.to_string(), operation });
             }
             Err(e) => answer.refused.push(format!("{}: {}", cluster.name, e.message)),
         }
@@ -192,27 +271,50 @@ pub(crate) async fn remove(
     match destroyed {
         Some(machine) => machines::check_destroy(&s.app, machine).await?,
         None if b.destroy => {
-            return Err(Error::invalid("destroy", format!("host {} is not on a machine that Mainstay rents", host.name)).into());
+            return Err(Error::invalid(
+                "destroy",
+                format!("host {} is not on a machine that Mainstay rents", host.name),
+            )
+            .into());
         }
         None => {}
     }
     let kept = machine.as_ref().filter(|_| !b.destroy).map(still_paid);
     if q.is_true("dry_run") {
-        let mut summary = vec![format!("host {} will be removed, and its certificate will no longer be accepted", host.name)];
-        summary.extend(host.ssh.as_ref().map(|login| format!("Mainstay's SSH key will be removed from the authorized_keys of {login}")));
-        summary.extend(destroyed.map(|machine| format!("its machine and its disk will be destroyed, which saves {}", machine.cost())));
+        let mut summary = vec![format!(
+            "host {} will be removed, and its certificate will no longer be accepted",
+            host.name
+        )];
+        summary.extend(host.ssh.as_ref().map(|login| {
+            format!("Mainstay's SSH key will be removed from the authorized_keys of {login}")
+        }));
+        summary.extend(destroyed.map(|machine| {
+            format!("its machine and its disk will be destroyed, which saves {}", machine.cost())
+        }));
         if b.destroy && host.standby {
             warnings.push("it is a standby: backups that it stored in its own directories as the first host are destroyed too".into());
         }
         warnings.extend(remove::ends_failover(&s.app, &host).await?.into_iter().chain(kept));
-        return Ok(
-            Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings, numbers: Default::default() }).into_response()
-        );
+        return Ok(Json(dto::Plan {
+            kind: "immediate".into(),
+            summary,
+            steps: vec![],
+            warnings,
+            numbers: Default::default(),
+        })
+        .into_response());
     }
-    let remove::Removal { lost, ssh_key_left } = remove::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await?;
-    let mut removed = dto::HostRemoved { lost, ssh_key_left: ssh_key_left.filter(|_| !b.destroy), operation: None };
+    let remove::Removal { lost, ssh_key_left } =
+        remove::remove(&s.app, &host, b.gone, b.confirm.as_deref()).await?;
+    let mut removed = dto::HostRemoved {
+        lost,
+        ssh_key_left: ssh_key_left.filter(|_| !b.destroy),
+        operation: None,
+    };
     if let Some(machine) = destroyed {
-        let operation = machines::destroy(&s.app, &c.actor, &c.project.id, machine, Some(&machine.name)).await?;
+        let operation =
+            machines::destroy(&s.app, &c.actor, &c.project.id, machine, Some(&machine.name))
+                .await?;
         removed.operation = Some(views::operation(s.app.runner.get(&operation).await?));
     }
     Ok(warned(Json(removed).into_response(), kept))

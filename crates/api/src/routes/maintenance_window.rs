@@ -20,7 +20,12 @@ use mainstay_model::maintenance::MaintenanceWindow;
 const OPEN_NOW: &str = "the window is open now, so its work would start at once; a cluster with one node is down while it restarts";
 
 pub(crate) fn change(b: dto::SetMaintenanceWindow) -> WindowChange {
-    WindowChange { window: b.window, time_zone: b.time_zone, auto_upgrade: b.auto_upgrade, weekly_restart: b.weekly_restart }
+    WindowChange {
+        window: b.window,
+        time_zone: b.time_zone,
+        auto_upgrade: b.auto_upgrade,
+        weekly_restart: b.weekly_restart,
+    }
 }
 
 pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetMaintenanceWindow>) -> Answer {
@@ -33,12 +38,25 @@ pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetMaintenanceWindow>)
     }
     let changed = maintenance_window::set(&s.app, &cluster, &asked).await?;
     let view = clusters::show(&s.app, &changed).await?;
-    Ok(with_etag(&on_cluster::tag(&changed), Json(views::cluster(view, &on_cluster::host(s).await))))
+    Ok(with_etag(
+        &on_cluster::tag(&changed),
+        Json(views::cluster(view, &on_cluster::host(s).await)),
+    ))
 }
 
 fn plan(cluster: &str, wanted: Option<&MaintenanceWindow>, is_open: bool) -> dto::Plan {
-    let after = wanted.map_or("the cluster has no maintenance window".into(), maintenance_window::in_words);
-    let summary = vec![format!("the maintenance window of {cluster} will change"), format!("after that, {after}")];
+    let after =
+        wanted.map_or("the cluster has no maintenance window".into(), maintenance_window::in_words);
+    let summary = vec![
+        format!("the maintenance window of {cluster} will change"),
+        format!("after that, {after}"),
+    ];
     let warnings = if is_open { vec![OPEN_NOW.into()] } else { vec![] };
-    dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings, numbers: Default::default() }
+    dto::Plan {
+        kind: "immediate".into(),
+        summary,
+        steps: vec![],
+        warnings,
+        numbers: Default::default(),
+    }
 }

@@ -30,7 +30,11 @@ pub(crate) async fn view(s: &Shared, actor: &Actor, peer: IpAddr) -> Result<dto:
     let mut roles = Vec::new();
     for project in projects::list(&s.app).await? {
         if let Some(role) = actor.role_in(&project.id) {
-            roles.push(dto::ProjectRole { project_id: project.id.to_string(), project: project.name.to_string(), role });
+            roles.push(dto::ProjectRole {
+                project_id: project.id.to_string(),
+                project: project.name.to_string(),
+                role,
+            });
         }
     }
     let person = actor.person.as_deref();
@@ -38,7 +42,10 @@ pub(crate) async fn view(s: &Shared, actor: &Actor, peer: IpAddr) -> Result<dto:
     Ok(dto::Me {
         kind: if person.is_some() { "user" } else { "token" }.into(),
         id: person.map_or(token, |p| p.user.id.to_string()),
-        name: person.map_or_else(|| actor.name.trim_start_matches("token:").into(), |p| p.user.name.clone()),
+        name: person.map_or_else(
+            || actor.name.trim_start_matches("token:").into(),
+            |p| p.user.name.clone(),
+        ),
         email: person.map(|p| p.user.email.clone()),
         administrator: actor.administrator,
         roles,
@@ -89,7 +96,11 @@ pub(super) fn on(v: &Visitor, person: &Person) {
 }
 
 /// Password attempts are limited as for signing in.
-pub(super) async fn counting<T>(s: &Shared, v: &Visitor, work: impl Future<Output = Result<T>>) -> Answer<T> {
+pub(super) async fn counting<T>(
+    s: &Shared,
+    v: &Visitor,
+    work: impl Future<Output = Result<T>>,
+) -> Answer<T> {
     let address = counted(v.peer);
     if let Some(wait) = s.tries.note(address) {
         return Err(auth::too_many(wait).into());
@@ -101,15 +112,22 @@ pub(super) async fn counting<T>(s: &Shared, v: &Visitor, work: impl Future<Outpu
     // The user is signed in, so a wrong password or code is not a 401, which would end the session.
     Ok(done.map_err(|e| match e.code {
         ErrorCode::WrongPassword => Error::invalid("password", "wrong password"),
-        ErrorCode::WrongCode | ErrorCode::CodeUsed => Error::invalid("code", e.message).with_code(e.code),
+        ErrorCode::WrongCode | ErrorCode::CodeUsed => {
+            Error::invalid("code", e.message).with_code(e.code)
+        }
         _ => e,
     })?)
 }
 
-pub(crate) async fn patch(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::PatchMe>) -> Answer {
+pub(crate) async fn patch(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    Body(b): Body<dto::PatchMe>,
+) -> Answer {
     let person = v.person()?;
     on(&v, person);
-    let new = Profile { name: b.name, email: b.email, password: b.password, preferences: b.preferences };
+    let new =
+        Profile { name: b.name, email: b.email, password: b.password, preferences: b.preferences };
     let user = counting(&s, &v, people::set_profile(&s.app, person.user_id(), new)).await?;
     let mut actor = v.known()?.clone();
     if let Some(person) = &mut actor.person {
@@ -118,10 +136,15 @@ pub(crate) async fn patch(State(s): State<Shared>, Extension(v): Extension<Visit
     Ok(Json(view(&s, &actor, v.peer).await?).into_response())
 }
 
-pub(crate) async fn password(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangePassword>) -> Answer {
+pub(crate) async fn password(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    Body(b): Body<dto::ChangePassword>,
+) -> Answer {
     let person = v.person()?;
     on(&v, person);
-    let set = people::set_password(&s.app, person.user_id(), person.session_id(), &b.current, &b.new);
+    let set =
+        people::set_password(&s.app, person.user_id(), person.session_id(), &b.current, &b.new);
     let ended = counting(&s, &v, set).await.map_err(|e| match e.0.field.as_deref() {
         Some("password") => e.0.with_field("current").into(),
         _ => e,
@@ -129,21 +152,32 @@ pub(crate) async fn password(State(s): State<Shared>, Extension(v): Extension<Vi
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-pub(crate) async fn sessions(State(s): State<Shared>, Extension(v): Extension<Visitor>, q: Query) -> Answer {
+pub(crate) async fn sessions(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    q: Query,
+) -> Answer {
     let person = v.person()?;
     let all = people::sessions(&s.app, person.user_id()).await?;
     let items = all.iter().map(|of| session(of, person)).collect();
     Ok(part(&q, items, |s: &dto::Session| &s.id)?.into_response())
 }
 
-pub(crate) async fn end_others(State(s): State<Shared>, Extension(v): Extension<Visitor>) -> Answer {
+pub(crate) async fn end_others(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+) -> Answer {
     let person = v.person()?;
     on(&v, person);
     let ended = people::end_others(&s.app, person.user_id(), Some(person.session_id())).await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-pub(crate) async fn end(State(s): State<Shared>, Extension(v): Extension<Visitor>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn end(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    Path(id): Path<String>,
+) -> Answer {
     let person = v.person()?;
     on(&v, person);
     let id = SessionId::parse(&id).ok_or_else(|| Error::not_found("session", &id))?;

@@ -38,7 +38,8 @@ fn view(m: Member) -> dto::Member {
 
 /// The members who were added by hand, and then those who are members only through a group.
 async fn all(app: &App, project: &ProjectId) -> Result<Vec<dto::Member>> {
-    let mut members: Vec<dto::Member> = people::members(app, project).await?.into_iter().map(view).collect();
+    let mut members: Vec<dto::Member> =
+        people::members(app, project).await?.into_iter().map(view).collect();
     for mapped in sso_accounts::mapped_members(app, project).await? {
         let sso_role = Some(mapped.role);
         match members.iter_mut().find(|member| member.id == mapped.user.id.as_str()) {
@@ -54,10 +55,19 @@ async fn all(app: &App, project: &ProjectId) -> Result<Vec<dto::Member>> {
 }
 
 pub(crate) async fn one(app: &App, project: &ProjectId, id: &str) -> Result<dto::Member> {
-    all(app, project).await?.into_iter().find(|member| member.id == id).ok_or_else(|| Error::not_found("member", id))
+    all(app, project)
+        .await?
+        .into_iter()
+        .find(|member| member.id == id)
+        .ok_or_else(|| Error::not_found("member", id))
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let items = all(&s.app, &project.id).await?;
     Ok(part(&q, items, |m: &dto::Member| &m.id)?.into_response())
@@ -72,7 +82,8 @@ pub(crate) async fn add(
     let project = seen(&s, &c, &id).await?;
     let user = people::find(&s.app, &b.user).await.map_err(|e| e.with_field("user"))?;
     let member = people::add(&s.app, &project, &user, b.role).await?;
-    Ok((StatusCode::CREATED, Json(one(&s.app, &project.id, member.user.id.as_str()).await?)).into_response())
+    Ok((StatusCode::CREATED, Json(one(&s.app, &project.id, member.user.id.as_str()).await?))
+        .into_response())
 }
 
 pub(crate) async fn set_role(
@@ -86,7 +97,11 @@ pub(crate) async fn set_role(
     Ok(Json(one(&s.app, &project.id, member.user.id.as_str()).await?).into_response())
 }
 
-pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, user)): Path<(String, String)>) -> Answer {
+pub(crate) async fn remove(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path((id, user)): Path<(String, String)>,
+) -> Answer {
     let project = seen(&s, &c, &id).await?;
     people::remove(&s.app, &project, &user).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
@@ -95,12 +110,25 @@ pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Call
 fn invitation(l: Link) -> Option<dto::Invitation> {
     let email = l.email?;
     let role = l.role?;
-    Some(dto::Invitation { id: l.id.to_string(), email, role, made_by: l.made_by, created_at: l.created_at, expires_at: l.expires_at })
+    Some(dto::Invitation {
+        id: l.id.to_string(),
+        email,
+        role,
+        made_by: l.made_by,
+        created_at: l.created_at,
+        expires_at: l.expires_at,
+    })
 }
 
-pub(crate) async fn invitations(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn invitations(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let project = seen(&s, &c, &id).await?;
-    let items = people::invitations(&s.app, &project).await?.into_iter().filter_map(invitation).collect();
+    let items =
+        people::invitations(&s.app, &project).await?.into_iter().filter_map(invitation).collect();
     Ok(part(&q, items, |i: &dto::Invitation| &i.id)?.into_response())
 }
 
@@ -112,8 +140,13 @@ pub(crate) async fn invite(
     Body(b): Body<dto::Invite>,
 ) -> Answer {
     let project: Project = seen(&s, &c, &id).await?;
-    let (link, secret) = people::invite(&s.app, &c.actor, &project, &b.email, b.role, b.expires).await?;
-    Ok((StatusCode::CREATED, Json(made(&s, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at)))).into_response())
+    let (link, secret) =
+        people::invite(&s.app, &c.actor, &project, &b.email, b.role, b.expires).await?;
+    Ok((
+        StatusCode::CREATED,
+        Json(made(&s, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at))),
+    )
+        .into_response())
 }
 
 pub(crate) async fn withdraw(

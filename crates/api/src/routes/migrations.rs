@@ -28,8 +28,26 @@ use mainstay_model::{
 
 fn request(b: dto::MigrationRequest) -> MigrationRequest {
     let source = |s: dto::MigrationSource| {
-        let dto::MigrationSource { host, port, database, user, password, tls, ca, max_retained_bytes } = s;
-        NewSource { host, port, database, user, password: Secret::new(password), tls, ca, max_retained: max_retained_bytes }
+        let dto::MigrationSource {
+            host,
+            port,
+            database,
+            user,
+            password,
+            tls,
+            ca,
+            max_retained_bytes,
+        } = s;
+        NewSource {
+            host,
+            port,
+            database,
+            user,
+            password: Secret::new(password),
+            tls,
+            ca,
+            max_retained: max_retained_bytes,
+        }
     };
     MigrationRequest {
         cluster: b.cluster,
@@ -53,7 +71,11 @@ fn view(checked: Checked) -> dto::MigrationPlan {
     }
 }
 
-pub(crate) async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::MigrationRequest>) -> Answer {
+pub(crate) async fn check(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::MigrationRequest>,
+) -> Answer {
     let checked = migrations::check(&s.app, &c.project.id, &request(b)).await?;
     c.on("cluster", checked.cluster.id.as_str(), checked.cluster.name.as_str());
     Ok(Json(view(checked)).into_response())
@@ -74,9 +96,20 @@ pub(crate) async fn start(
             Some(MigrationMethod::Once) => &["follow", WAIT, "clean_source", "drop_dump"],
             None => &["follow", WAIT, "stop_writes", "compare", "clean_source"],
         };
-        let found = checked.survey.checks.iter().filter(|check| check.result != CheckResult::Ok).map(|check| check.detail.clone());
-        let would = Would::of::<Migrate>(format!("data will be migrated into {}", checked.cluster.name)).without(unneeded);
-        return would.warning(found.collect()).locking(checked.cluster.id.as_str()).planned(&s).await;
+        let found = checked
+            .survey
+            .checks
+            .iter()
+            .filter(|check| check.result != CheckResult::Ok)
+            .map(|check| check.detail.clone());
+        let would =
+            Would::of::<Migrate>(format!("data will be migrated into {}", checked.cluster.name))
+                .without(unneeded);
+        return would
+            .warning(found.collect())
+            .locking(checked.cluster.id.as_str())
+            .planned(&s)
+            .await;
     }
     let missing = || {
         let why = "send the hash of the checks as If-Match; POST /migrations/check returns it";
@@ -84,12 +117,17 @@ pub(crate) async fn start(
     };
     let hashes = if_match(&headers).ok_or_else(missing)?;
     let hash = hashes.first().copied().unwrap_or_default();
-    let (cluster, operation) = migrations::start(&s.app, &c.actor, &c.project.id, &request, hash).await?;
+    let (cluster, operation) =
+        migrations::start(&s.app, &c.actor, &c.project.id, &request, hash).await?;
     c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
     accepted(&s, &operation, None).await
 }
 
-pub(crate) async fn cut_over(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn cut_over(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     accepted(&s, &migrations::cut_over(&s.app, &cluster).await?, None).await
 }

@@ -1,4 +1,5 @@
-//! The handlers of the routes, with one file per object type. [`router`] binds them to the rows of the table in `api-types`.
+//! The handlers of the routes, with one file per object type. [`router`] binds them to the rows of
+//! the table in `api-types`.
 
 mod acme;
 pub mod alerts;
@@ -80,7 +81,8 @@ macro_rules! nouns {
         $name:ident($($parameter:ident),*) $(with $body:ident)? -> $kind:ident $(<$reply:ident>)? $(($result:ident))?:
             $method:ident $path:literal, $summary:literal, $need:ident $($option:ident $(($argument:expr))?)* => $handler:ident;
     )*})*) => {
-        /// Each noun has its own function, as a single one would need more than a megabyte of stack in a debug build.
+        /// Each noun has its own function, as a single one would need more than a megabyte of stack
+        /// in a debug build.
         const NOUNS: &[fn() -> Noun] = &[$(|| Noun { name: $tag, endpoints: vec![$(
             Endpoint::new(Method::$method, $path, stringify!($name), $summary, endpoint::$need)
                 $(.body::<dto::$body>())?
@@ -102,7 +104,7 @@ pub fn all() -> Vec<Noun> {
 
 /// The routes without any check of who calls them; `guard` adds that.
 pub fn router() -> Router<Shared> {
-    handlers()
-        .into_iter()
-        .fold(Router::new(), |router, (method, path, handler)| router.route(path, endpoint::method_router(method, handler)))
+    handlers().into_iter().fold(Router::new(), |router, (method, path, handler)| {
+        router.route(path, endpoint::method_router(method, handler))
+    })
 }

@@ -31,12 +31,28 @@ pub(crate) async fn show(
 ) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let limit = q.number("lines")?.unwrap_or(100);
-    let (node, found) = inspect::logs(&s.app, &cluster, &node, filter(&s, &c, &q)?, limit, q.get("cursor").map(Into::into)).await?;
-    let mut lines: Vec<String> = found.entries.iter().flat_map(|entry| entry.text.lines()).map(Into::into).collect();
+    let (node, found) = inspect::logs(
+        &s.app,
+        &cluster,
+        &node,
+        filter(&s, &c, &q)?,
+        limit,
+        q.get("cursor").map(Into::into),
+    )
+    .await?;
+    let mut lines: Vec<String> =
+        found.entries.iter().flat_map(|entry| entry.text.lines()).map(Into::into).collect();
     if LOG_FILTERS.iter().all(|(name, _)| q.get(name).is_none()) && q.get("cursor").is_none() {
         lines.drain(..lines.len().saturating_sub(limit as usize));
     }
-    Ok(Json(dto::Logs { node, lines, entries: found.entries, matches: found.matches, cursor: found.cursor }).into_response())
+    Ok(Json(dto::Logs {
+        node,
+        lines,
+        entries: found.entries,
+        matches: found.matches,
+        cursor: found.cursor,
+    })
+    .into_response())
 }
 
 pub(crate) async fn download(
@@ -45,7 +61,9 @@ pub(crate) async fn download(
     Path((id, node)): Path<(String, String)>,
     q: Query,
 ) -> Answer {
-    let (node, chunks) = inspect::download_logs(&s.app, &find(&s, &c, &id).await?, &node, filter(&s, &c, &q)?).await?;
+    let (node, chunks) =
+        inspect::download_logs(&s.app, &find(&s, &c, &id).await?, &node, filter(&s, &c, &q)?)
+            .await?;
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".into()),
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{node}.log\"")),

@@ -53,7 +53,10 @@ pub(crate) async fn topology(s: &Shared, cluster: &Cluster) -> Result<Topology> 
 pub(crate) fn replica<'a>(topology: &'a Topology, name: &str) -> Result<&'a Node> {
     let node = nodes::find(topology, name)?;
     match topology.cluster.depends_on(&node.id) {
-        true => Err(Error::conflict(ErrorCode::IsPrimary, format!("{} is the primary; promote another node first", node.name))),
+        true => Err(Error::conflict(
+            ErrorCode::IsPrimary,
+            format!("{} is the primary; promote another node first", node.name),
+        )),
         false => Ok(node),
     }
 }
@@ -63,7 +66,12 @@ fn node_tag(topology: &Topology, node: &Node) -> String {
     etag(&(&node.id, topology.is_primary(node), tag(&topology.cluster)))
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let host = host(&s).await;
     let found = nodes::list(&s.app, &cluster).await?;
@@ -73,7 +81,11 @@ pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller
 
 type Named = Path<(String, String)>;
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path((id, node)): Named,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let topology = topology(&s, &cluster).await?;
     let tag = node_tag(&topology, nodes::find(&topology, &node)?);
@@ -93,30 +105,68 @@ pub(crate) async fn add(
     still(&headers, &[&tag(&cluster)])?;
     if let Some(order) = b.machine {
         if b.host.is_some() || b.size.is_some() {
-            return Err(Error::invalid("machine", "a new machine takes the place of host and size; leave those out").into());
+            return Err(Error::invalid(
+                "machine",
+                "a new machine takes the place of host and size; leave those out",
+            )
+            .into());
         }
-        let (state, sentence, warnings) = nodes::plan_on_machine(&s.app, &cluster, b.shard, &super::providers::order(&c, order)?).await?;
+        let (state, sentence, warnings) =
+            nodes::plan_on_machine(&s.app, &cluster, b.shard, &super::providers::order(&c, order)?)
+                .await?;
         if q.is_true("dry_run") {
-            let would = Would::of::<OnMachines<add_node::AddNode>>(format!("a node will be added to {}, on a new machine", cluster.name));
-            return would.also(sentence).warning(warnings).locking(cluster.id.as_str()).planned(&s).await;
+            let would = Would::of::<OnMachines<add_node::AddNode>>(format!(
+                "a node will be added to {}, on a new machine",
+                cluster.name
+            ));
+            return would
+                .also(sentence)
+                .warning(warnings)
+                .locking(cluster.id.as_str())
+                .planned(&s)
+                .await;
         }
-        return accepted(&s, &nodes::add_on_machine(&s.app, &c.actor, &cluster, &state).await?, Some(("node", state.then.node.as_str())))
-            .await;
+        return accepted(
+            &s,
+            &nodes::add_on_machine(&s.app, &c.actor, &cluster, &state).await?,
+            Some(("node", state.then.node.as_str())),
+        )
+        .await;
     }
-    let size = resize::of_new_node(&s.app, &cluster, &super::resize::wish(b.size.unwrap_or_default())).await?;
+    let size =
+        resize::of_new_node(&s.app, &cluster, &super::resize::wish(b.size.unwrap_or_default()))
+            .await?;
     if q.is_true("dry_run") {
-        let placed = nodes::plan_add(&s.app, &cluster, (b.host.as_deref(), b.shard), size.as_ref()).await?;
+        let placed =
+            nodes::plan_add(&s.app, &cluster, (b.host.as_deref(), b.shard), size.as_ref()).await?;
         let votes = mainstay_control::state::hosts::engines::votes(&s.app, &cluster.engine).await?;
-        let kind = if cluster.is_multi_primary() || votes { "node that accepts writes" } else { "replica" };
-        let shard = nodes::shard_for(&cluster, b.shard)?.map(|shard| format!("shard {} of ", shard.number)).unwrap_or_default();
-        let would = Would::of::<add_node::AddNode>(format!("a {kind} will be added to {shard}{}", cluster.name));
+        let kind = if cluster.is_multi_primary() || votes {
+            "node that accepts writes"
+        } else {
+            "replica"
+        };
+        let shard = nodes::shard_for(&cluster, b.shard)?
+            .map(|shard| format!("shard {} of ", shard.number))
+            .unwrap_or_default();
+        let would = Would::of::<add_node::AddNode>(format!(
+            "a {kind} will be added to {shard}{}",
+            cluster.name
+        ));
         let would = size.iter().fold(would, |would, size| {
-            would.also(format!("it will have {}, and keep that size if it becomes the primary", in_words(&size.plan)))
+            would.also(format!(
+                "it will have {}, and keep that size if it becomes the primary",
+                in_words(&size.plan)
+            ))
         });
-        let would = if s.app.agent.is_alone() { would } else { would.also(format!("it will run on host {}", placed.names.join(", "))) };
+        let would = if s.app.agent.is_alone() {
+            would
+        } else {
+            would.also(format!("it will run on host {}", placed.names.join(", ")))
+        };
         return would.warning(placed.warnings).locking(cluster.id.as_str()).planned(&s).await;
     }
-    let (node, operation) = nodes::add_on(&s.app, &c.actor, &cluster, (b.host.as_deref(), b.shard), size).await?;
+    let (node, operation) =
+        nodes::add_on(&s.app, &c.actor, &cluster, (b.host.as_deref(), b.shard), size).await?;
     accepted(&s, &operation, Some(("node", node.as_str()))).await
 }
 
@@ -134,8 +184,11 @@ pub(crate) async fn move_to(
     let names = std::slice::from_ref(&node.name);
     if q.is_true("dry_run") {
         let placed = nodes::plan_move(&s.app, &topology, names, to).await?;
-        let would =
-            Would::of::<move_node::MoveNode>(format!("{} will be replaced by a new node on host {}", node.name, placed.names.join(", ")));
+        let would = Would::of::<move_node::MoveNode>(format!(
+            "{} will be replaced by a new node on host {}",
+            node.name,
+            placed.names.join(", ")
+        ));
         let votes = mainstay_control::state::hosts::engines::votes(&s.app, &cluster.engine).await?;
         let would = match topology.is_primary(node) {
             true if cluster.is_multi_primary() || votes => {
@@ -153,8 +206,15 @@ pub(crate) async fn move_to(
     accepted(&s, &nodes::move_away(&s.app, &c.actor, &cluster, names, to).await?, None).await
 }
 
-/// The cluster and its nodes for a request on `node`. Fails if the node has changed since the caller read it.
-async fn seen(s: &Shared, c: &Caller, id: &str, node: &str, headers: &HeaderMap) -> Answer<(Cluster, Topology)> {
+/// The cluster and its nodes for a request on `node`. Fails if the node has changed since the
+/// caller read it.
+async fn seen(
+    s: &Shared,
+    c: &Caller,
+    id: &str,
+    node: &str,
+    headers: &HeaderMap,
+) -> Answer<(Cluster, Topology)> {
     let cluster = find(s, c, id).await?;
     let topology = topology(s, &cluster).await?;
     let tags = [tag(&cluster), node_tag(&topology, nodes::find(&topology, node)?)];
@@ -173,7 +233,9 @@ pub(crate) async fn remove(
     let (cluster, topology) = seen(&s, &c, &id, &node, &headers).await?;
     let leaving = nodes::find(&topology, &node)?;
     let (destroyed, warnings) = match b.destroy {
-        true => destruction::with_node(&s.app, &c.actor, leaving).await.map(|(machines, warnings)| (Some(machines), warnings))?,
+        true => destruction::with_node(&s.app, &c.actor, leaving)
+            .await
+            .map(|(machines, warnings)| (Some(machines), warnings))?,
         false => (None, machines::left_idle(&s.app, std::slice::from_ref(&leaving.id)).await?),
     };
     if q.is_true("dry_run") {
@@ -181,13 +243,18 @@ pub(crate) async fn remove(
         let left = impact::replicas_without(&topology, &node.id);
         let clients = impact::clients(&s.app, &topology, std::slice::from_ref(&node.id)).await;
         let alone = cluster.shard_of(&node.id).filter(|_| left == 0);
-        let alone = alone.map(|shard| format!("shard {} will have no replica, so nothing takes over if its primary fails", shard.number));
+        let alone = alone.map(|shard| {
+            format!(
+                "shard {} will have no replica, so nothing takes over if its primary fails",
+                shard.number
+            )
+        });
         let only_copy = destroy::coverage(&s.app, &topology, node).await?.risk(&node.name);
         let summary = format!("node {} and its data will be deleted", node.name);
         let would = match &destroyed {
-            Some(machines) => {
-                destruction::summary(machines).into_iter().fold(Would::of::<WithMachines<remove_node::RemoveNode>>(summary), Would::also)
-            }
+            Some(machines) => destruction::summary(machines)
+                .into_iter()
+                .fold(Would::of::<WithMachines<remove_node::RemoveNode>>(summary), Would::also),
             None => Would::of::<remove_node::RemoveNode>(summary),
         };
         return would
@@ -199,7 +266,11 @@ pub(crate) async fn remove(
             .planned(&s)
             .await;
     }
-    let how = nodes::Removal { confirm: b.confirm.as_deref(), allow_data_loss: b.allow_data_loss, machines: destroyed };
+    let how = nodes::Removal {
+        confirm: b.confirm.as_deref(),
+        allow_data_loss: b.allow_data_loss,
+        machines: destroyed,
+    };
     let operation = nodes::remove_with(&s.app, &c.actor, &cluster, &node, how).await?;
     Ok(warned(accepted(&s, &operation, None).await?, warnings))
 }
@@ -218,23 +289,26 @@ pub(crate) async fn promote(
         multi_primary::refuse_promotion(&cluster)?;
         let node = nodes::find(&topology, &node)?;
         if cluster.is_sharded() {
-            let would = in_shard(node, &nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await?);
+            let would = in_shard(
+                node,
+                &nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await?,
+            );
             return would.locking(cluster.id.as_str()).planned(&s).await;
         }
         let keeps_sessions = nodes::keeps_sessions(&s.app, &cluster).await?;
         let promotion = nodes::promotion(&s.app, &topology, node, b.allow_data_loss).await?;
         let lost_slots = match &promotion {
             Promotion::Planned(_) => slots::lost_by_promotion(&s.app, &topology).await,
-            Promotion::Forced(_) | Promotion::Reinstated => slots::lost_by_forced_promotion(&s.app, &topology, &node.id).await?,
+            Promotion::Forced(_) | Promotion::Reinstated => {
+                slots::lost_by_forced_promotion(&s.app, &topology, &node.id).await?
+            }
         };
         let would = match promotion {
             // The old primary becomes a replica.
-            Promotion::Planned(lag) => {
-                handed_over(&cluster, node, lag, keeps_sessions).number("replicas_left", Some(topology.replicas().count() as u64))
-            }
-            Promotion::Forced(loss) => {
-                forced(&topology, node, &loss)?.number("replicas_left", Some(impact::replicas_without(&topology, &node.id)))
-            }
+            Promotion::Planned(lag) => handed_over(&cluster, node, lag, keeps_sessions)
+                .number("replicas_left", Some(topology.replicas().count() as u64)),
+            Promotion::Forced(loss) => forced(&topology, node, &loss)?
+                .number("replicas_left", Some(impact::replicas_without(&topology, &node.id))),
             Promotion::Reinstated => reinstated(&cluster, node),
         };
         let emptied = unlogged::warning(&s.app, &topology).await?;
@@ -243,20 +317,27 @@ pub(crate) async fn promote(
             .number("connections_cut", impact::sessions(&s.app, &cluster.id, true).await);
         return would.locking(cluster.id.as_str()).planned(&s).await;
     }
-    let operation = nodes::promote(&s.app, &c.actor, &cluster, &node, b.allow_data_loss, b.confirm.as_deref()).await?;
+    let operation =
+        nodes::promote(&s.app, &c.actor, &cluster, &node, b.allow_data_loss, b.confirm.as_deref())
+            .await?;
     accepted(&s, &operation, None).await
 }
 
 fn in_shard(node: &Node, how: &Promotion) -> Would<'static> {
-    let would = Would::of::<PromoteInShard>(format!("{} will become the primary of its shard, and the old primary a replica", node.name))
-        .also("if one host has half of the primaries or more after that, Mainstay will spread them again");
+    let would = Would::of::<PromoteInShard>(format!(
+        "{} will become the primary of its shard, and the old primary a replica",
+        node.name
+    ))
+    .also(
+        "if one host has half of the primaries or more after that, Mainstay will spread them again",
+    );
     match how {
-        Promotion::Planned(_) => {
-            would.also("writes to the shard will wait until it has caught up, so no data will be lost").number("bytes_lost", Some(0))
-        }
-        Promotion::Forced(_) | Promotion::Reinstated => {
-            would.warning(vec!["writes that only the old primary has will be lost; how many is unknown".into()])
-        }
+        Promotion::Planned(_) => would
+            .also("writes to the shard will wait until it has caught up, so no data will be lost")
+            .number("bytes_lost", Some(0)),
+        Promotion::Forced(_) | Promotion::Reinstated => would.warning(vec![
+            "writes that only the old primary has will be lost; how many is unknown".into(),
+        ]),
     }
 }
 
@@ -287,8 +368,12 @@ fn reinstated(cluster: &Cluster, node: &Node) -> Would<'static> {
 
 fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static>> {
     let old = &topology.primary()?.name;
-    let summary = format!("{} will become the primary of {} without waiting for the old primary", node.name, topology.cluster.name);
-    let is_strict = topology.cluster.setup.replication == Some(Replication::Strict) && spans_hosts(&topology.nodes);
+    let summary = format!(
+        "{} will become the primary of {} without waiting for the old primary",
+        node.name, topology.cluster.name
+    );
+    let is_strict = topology.cluster.setup.replication == Some(Replication::Strict)
+        && spans_hosts(&topology.nodes);
     let waits = (is_strict && !spans_hosts(topology.replicas())).then(|| {
         let name = &topology.cluster.name;
         format!(
@@ -297,7 +382,9 @@ fn forced(topology: &Topology, node: &Node, loss: &Loss) -> Result<Would<'static
     });
     let unseen = loss.seconds.map(|s| s.round() as u64);
     Ok(Would::of::<forced::ForcePromote>(summary)
-        .also(format!("{old} will be stopped and fenced; `cluster resync --rewind` makes it a replica"))
+        .also(format!(
+            "{old} will be stopped and fenced; `cluster resync --rewind` makes it a replica"
+        ))
         .warning(std::iter::once(loss.sentence(&node.name)).chain(waits).collect())
         // The primary may have taken writes since it was last seen.
         .number("bytes_lost", loss.bytes.filter(|bytes| *bytes > 0))
@@ -324,7 +411,11 @@ pub(crate) async fn reboot(
     accepted(&s, &nodes::reboot(&s.app, &c.actor, &cluster, &node).await?, None).await
 }
 
-pub(crate) async fn metrics(State(s): State<Shared>, Extension(c): Extension<Caller>, Path((id, node)): Named) -> Answer {
+pub(crate) async fn metrics(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path((id, node)): Named,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let seen = nodes::show(&s.app, &cluster, &node).await?;
     let u = nodes::usage(&s.app, &cluster, &node).await?;

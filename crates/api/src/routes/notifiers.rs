@@ -23,7 +23,8 @@ use mainstay_store::{
 };
 
 pub(crate) fn view(v: NotifierView) -> dto::Notifier {
-    let (failing_since, error) = v.row.failing.map_or((None, None), |f| (Some(f.since), Some(f.error)));
+    let (failing_since, error) =
+        v.row.failing.map_or((None, None), |f| (Some(f.since), Some(f.error)));
     dto::Notifier {
         id: v.row.id.to_string(),
         name: v.row.name.to_string(),
@@ -58,15 +59,27 @@ fn tag(row: &NotifierRow) -> String {
     etag(&(&row.id, &row.events, row.enabled, row.revision))
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let all = notifiers::list(&s.app, &c.project.id).await?;
     Ok(part(&q, all.into_iter().map(view).collect(), |n: &dto::Notifier| &n.id)?.into_response())
 }
 
 fn channel(b: &dto::AddNotifier) -> Result<Channel> {
-    let needs = |field: &str| Error::invalid(field, format!("a notification channel of kind {} requires {field}", shown(&b.kind)));
+    let needs = |field: &str| {
+        Error::invalid(
+            field,
+            format!("a notification channel of kind {} requires {field}", shown(&b.kind)),
+        )
+    };
     let foreign = |given: &[(&str, bool)]| match given.iter().find(|(_, given)| *given) {
-        Some((field, _)) => Err(Error::invalid(field, format!("a notification channel of kind {} has no {field}", shown(&b.kind)))),
+        Some((field, _)) => Err(Error::invalid(
+            field,
+            format!("a notification channel of kind {} has no {field}", shown(&b.kind)),
+        )),
         None => Ok(()),
     };
     let chat = Chat::ALL.into_iter().find(|chat| chat.as_str() == b.kind);
@@ -79,7 +92,11 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
                 ("username", b.username.is_some()),
                 ("password", b.password.is_some()),
             ])?;
-            Ok(Channel::Webhook(Webhook { url: b.url.clone().ok_or_else(|| needs("url"))?, ca: b.ca.clone(), chat }))
+            Ok(Channel::Webhook(Webhook {
+                url: b.url.clone().ok_or_else(|| needs("url"))?,
+                ca: b.ca.clone(),
+                chat,
+            }))
         }
         "email" => {
             foreign(&[("url", b.url.is_some()), ("secret", b.secret.is_some())])?;
@@ -102,9 +119,18 @@ fn channel(b: &dto::AddNotifier) -> Result<Channel> {
     }
 }
 
-pub(crate) async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddNotifier>) -> Answer {
+pub(crate) async fn add(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::AddNotifier>,
+) -> Answer {
     let events = b.events.as_deref().map(Events::parse).transpose()?.unwrap_or_default();
-    let new = NewNotifier { channel: channel(&b)?, name: b.name, secret: b.secret.or(b.password).map(Secret::new), events };
+    let new = NewNotifier {
+        channel: channel(&b)?,
+        name: b.name,
+        secret: b.secret.or(b.password).map(Secret::new),
+        events,
+    };
     let row = notifiers::add(&s.app, &c.project.id, new).await?;
     c.on("notifier", row.id.as_str(), row.name.as_str());
     let tag = tag(&row);
@@ -118,7 +144,11 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<NotifierRow> {
     Ok(row)
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let row = get(&s, &c, &id).await?;
     Ok(with_etag(&tag(&row), Json(view(notifiers::view(&s.app, row).await?))))
 }
@@ -132,9 +162,17 @@ pub(crate) async fn set(
 ) -> Answer {
     let row = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&row)])?;
-    let (own, other) = if row.kind == "email" { (b.password, ("secret", b.secret)) } else { (b.secret, ("password", b.password)) };
+    let (own, other) = if row.kind == "email" {
+        (b.password, ("secret", b.secret))
+    } else {
+        (b.secret, ("password", b.password))
+    };
     if other.1.is_some() {
-        return Err(Error::invalid(other.0, format!("a notification channel of kind {} has no {}", row.kind, other.0)).into());
+        return Err(Error::invalid(
+            other.0,
+            format!("a notification channel of kind {} has no {}", row.kind, other.0),
+        )
+        .into());
     }
     let events = b.events.as_deref().map(Events::parse).transpose()?;
     let changes = Changes { events, enabled: b.enabled, url: b.url, secret: own.map(Secret::new) };
@@ -142,7 +180,12 @@ pub(crate) async fn set(
     Ok(with_etag(&tag(&row), Json(view(notifiers::view(&s.app, row).await?))))
 }
 
-pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn remove(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     let row = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&row)])?;
     notifiers::remove(&s.app, &row).await?;
@@ -150,11 +193,22 @@ pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Call
 }
 
 /// A refused notification is a result of the test, not an error.
-pub(crate) async fn test(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn test(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let row = get(&s, &c, &id).await?;
     let (ok, said) = match notifiers::test(&s.app, &row).await {
         Ok(said) => (true, said),
-        Err(e) if matches!(e.kind, Kind::Unavailable | Kind::TimedOut | Kind::Failed | Kind::Invalid) => (false, e.message),
+        Err(e)
+            if matches!(
+                e.kind,
+                Kind::Unavailable | Kind::TimedOut | Kind::Failed | Kind::Invalid
+            ) =>
+        {
+            (false, e.message)
+        }
         Err(e) => return Err(e.into()),
     };
     Ok(Json(dto::NotifierTest { notifier: row.name.to_string(), ok, said }).into_response())

@@ -1,4 +1,5 @@
-//! Helpers for routes on a cluster: resolve the cluster in the path, and check its ETag against `If-Match`.
+//! Helpers for routes on a cluster: resolve the cluster in the path, and check its ETag against
+//! `If-Match`.
 
 use crate::{
     auth::Caller,
@@ -27,7 +28,8 @@ pub(crate) async fn find(s: &Shared, c: &Caller, id: &str) -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// ETag of a cluster: changes with everything that matters for a decision about it, but not with running operations.
+/// ETag of a cluster: changes with everything that matters for a decision about it, but not with
+/// running operations.
 pub(crate) fn tag(c: &Cluster) -> String {
     let shape = (&c.id, &c.version, c.mode, c.wanted, &c.primary, c.next_node, &c.setup.shards);
     etag(&(shape, c.protected, c.auto_failover, &c.settings, &c.allow_list, c.setup.require_tls))
@@ -58,11 +60,24 @@ struct ClusterPath {
 impl FromRequestParts<Shared> for OnCluster {
     type Rejection = Response;
 
-    async fn from_request_parts(parts: &mut Parts, shared: &Shared) -> std::result::Result<Self, Response> {
-        let Extension(caller) = Extension::from_request_parts(parts, shared).await.map_err(IntoResponse::into_response)?;
-        let Path(path) = Path::from_request_parts(parts, shared).await.map_err(IntoResponse::into_response)?;
-        let query = Query::from_request_parts(parts, shared).await.map_err(IntoResponse::into_response)?;
-        Ok(OnCluster { shared: shared.clone(), caller, path, query, headers: parts.headers.clone() })
+    async fn from_request_parts(
+        parts: &mut Parts,
+        shared: &Shared,
+    ) -> std::result::Result<Self, Response> {
+        let Extension(caller) = Extension::from_request_parts(parts, shared)
+            .await
+            .map_err(IntoResponse::into_response)?;
+        let Path(path) =
+            Path::from_request_parts(parts, shared).await.map_err(IntoResponse::into_response)?;
+        let query =
+            Query::from_request_parts(parts, shared).await.map_err(IntoResponse::into_response)?;
+        Ok(OnCluster {
+            shared: shared.clone(),
+            caller,
+            path,
+            query,
+            headers: parts.headers.clone(),
+        })
     }
 }
 
@@ -84,7 +99,12 @@ impl OnCluster {
         C: AsyncFnOnce(&Cluster) -> Result<()>,
         A: AsyncFnOnce(&Cluster) -> Result<OperationId>,
     {
-        self.counted::<O, _, _>(summary, async |cluster: &Cluster| check(cluster).await.map(|()| Numbers::new()), act).await
+        self.counted::<O, _, _>(
+            summary,
+            async |cluster: &Cluster| check(cluster).await.map(|()| Numbers::new()),
+            act,
+        )
+        .await
     }
 
     /// The same with numbers for the plan, which `check` returns.
@@ -97,8 +117,13 @@ impl OnCluster {
         let cluster = self.cluster().await?;
         let numbers = check(&cluster).await?;
         if self.is_dry_run() {
-            let would = Would::of::<O>(format!("in cluster {}, {summary}", cluster.name)).locking(cluster.id.as_str());
-            return numbers.into_iter().fold(would, |would, (name, value)| would.number(name, value)).planned(&self.shared).await;
+            let would = Would::of::<O>(format!("in cluster {}, {summary}", cluster.name))
+                .locking(cluster.id.as_str());
+            return numbers
+                .into_iter()
+                .fold(would, |would, (name, value)| would.number(name, value))
+                .planned(&self.shared)
+                .await;
         }
         accepted(&self.shared, &act(&cluster).await?, None).await
     }

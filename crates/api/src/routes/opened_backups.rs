@@ -22,20 +22,33 @@ use mainstay_control::requests::restores::{
 };
 use mainstay_model::{Error, contents::ExportFormat};
 
-pub(crate) async fn open(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::OpenBackup>) -> Answer {
+pub(crate) async fn open(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::OpenBackup>,
+) -> Answer {
     let dto::OpenBackup { backup, until, from_cluster, storage, table, database } = b;
     if table.is_none() && database.is_some() {
-        return Err(Error::invalid("database", "choose a table of this database, or give neither").into());
+        return Err(
+            Error::invalid("database", "choose a table of this database, or give neither").into()
+        );
     }
     let subset = table.is_some().then_some(Subset { database, table });
-    let request = RestoreRequest { backup, until, from_cluster, storage, ..RestoreRequest::default() };
-    let (cluster, operation) = open::open(&s.app, &c.actor, &c.project.id, &request, subset, OPEN_SECONDS).await?;
+    let request =
+        RestoreRequest { backup, until, from_cluster, storage, ..RestoreRequest::default() };
+    let (cluster, operation) =
+        open::open(&s.app, &c.actor, &c.project.id, &request, subset, OPEN_SECONDS).await?;
     c.on("cluster", cluster.id.as_str(), cluster.name.as_str());
     let inexact = time_warning(&s.app, &cluster.engine, &request).await;
     Ok(warned(accepted(&s, &operation, None).await?, inexact))
 }
 
-pub(crate) async fn contents(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn contents(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let opened = open::opened(&s.app, &c.project.id, &id, q.get("database")).await?;
     Ok(Json(opened.contents(&s.app).await?).into_response())
 }
@@ -51,7 +64,12 @@ pub(crate) async fn query(
     Ok(Json(dto::QueryResult { text: opened.query(&s.app, b.query).await? }).into_response())
 }
 
-pub(crate) async fn file(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn file(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let name = q.get("name").ok_or_else(|| Error::invalid("name", "choose a table"))?;
     let format = q.word("as")?.unwrap_or(ExportFormat::Csv);
     let opened = open::opened(&s.app, &c.project.id, &id, q.get("database")).await?;
@@ -59,7 +77,10 @@ pub(crate) async fn file(State(s): State<Shared>, Extension(c): Extension<Caller
     let chunks = opened.export(&s.app, name.into(), format).await?;
     let extension = if format == ExportFormat::Csv { "csv" } else { "sql" };
     // The name of a table may have characters that a header or a file cannot have.
-    let plain: String = name.chars().map(|c| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' }).collect();
+    let plain: String = name
+        .chars()
+        .map(|c| if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' })
+        .collect();
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_string()),
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{plain}.{extension}\"")),

@@ -29,17 +29,22 @@ use std::{convert::Infallible, time::Duration};
 
 async fn get(s: &Shared, c: &Caller, id: &str) -> Result<View> {
     let missing = || Error::no_such_id("operation", id, "operation list");
-    let view = s.app.runner.get(&OperationId::parse(id).ok_or_else(missing)?).await.optional()?.ok_or_else(missing)?;
+    let view = s
+        .app
+        .runner
+        .get(&OperationId::parse(id).ok_or_else(missing)?)
+        .await
+        .optional()?
+        .ok_or_else(missing)?;
     let is_here = match &view.project {
         Some(project) => project == c.project.id.as_str(),
         None => c.actor.administrator,
     };
     // A limited token does not see the backup of the source that its request has started.
-    let is_hidden = c
-        .actor
-        .copies
-        .as_deref()
-        .is_some_and(|scope| view.requested_by != scope.requester() || view.cluster_key.as_deref() == Some(scope.source.as_str()));
+    let is_hidden = c.actor.copies.as_deref().is_some_and(|scope| {
+        view.requested_by != scope.requester()
+            || view.cluster_key.as_deref() == Some(scope.source.as_str())
+    });
     if !is_here || is_hidden {
         return Err(missing());
     }
@@ -56,7 +61,11 @@ fn shown(view: View) -> Answer {
     Ok(with_etag(&tag(&view), Json(views::operation(view))))
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let cluster_key = match q.get("cluster") {
         Some(name) => Some(find(&s, &c, name).await?.id.to_string()),
         None => None,
@@ -70,10 +79,18 @@ pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller
     };
     let paging = q.paging()?;
     let found = s.app.runner.list(filter, paging.cursor.as_deref(), paging.limit as usize).await?;
-    Ok(Json(dto::List { items: found.items.into_iter().map(views::operation).collect(), next: found.next }).into_response())
+    Ok(Json(dto::List {
+        items: found.items.into_iter().map(views::operation).collect(),
+        next: found.next,
+    })
+    .into_response())
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let view = get(&s, &c, &id).await?;
     Ok(with_etag(&tag(&view), Json(with_remedies(&s, &c, view).await)))
 }
@@ -83,9 +100,14 @@ async fn with_remedies(s: &Shared, c: &Caller, view: View) -> dto::Operation {
     dto::Operation { remedies, ..views::operation(view) }
 }
 
-pub(crate) async fn events(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn events(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let view = get(&s, &c, &id).await?;
-    let stream = until_over(s.app.runner.watch(&view.id)).take_until(s.shutdown.clone().cancelled_owned());
+    let stream =
+        until_over(s.app.runner.watch(&view.id)).take_until(s.shutdown.clone().cancelled_owned());
     let events = stream.then(move |view| {
         let s = s.clone();
         let c = c.clone();
@@ -94,11 +116,15 @@ pub(crate) async fn events(State(s): State<Shared>, Extension(c): Extension<Call
             Ok::<_, Infallible>(Event::default().json_data(operation).unwrap_or_default())
         }
     });
-    Ok(Sse::new(events).keep_alive(KeepAlive::new().interval(Duration::from_secs(15))).into_response())
+    Ok(Sse::new(events)
+        .keep_alive(KeepAlive::new().interval(Duration::from_secs(15)))
+        .into_response())
 }
 
 /// Includes the last state: the end of the operation, or `stuck`.
-fn until_over(stream: impl Stream<Item = View> + Send + 'static) -> impl Stream<Item = View> + Send {
+fn until_over(
+    stream: impl Stream<Item = View> + Send + 'static,
+) -> impl Stream<Item = View> + Send {
     let stream = Box::pin(stream);
     futures::stream::unfold(Some(stream), |state| async move {
         let mut stream = state?;
@@ -115,7 +141,12 @@ async fn chosen(s: &Shared, c: &Caller, id: &str, headers: &HeaderMap) -> Answer
     Ok(view.id)
 }
 
-pub(crate) async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn cancel(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.cancel(&id, &c.actor.name).await?)
 }
@@ -131,12 +162,22 @@ pub(crate) async fn force_cancel(
     Ok(with_etag(&tag(&view), Json(with_remedies(&s, &c, view).await)))
 }
 
-pub(crate) async fn retry(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn retry(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.retry(&id, &c.actor.name).await?)
 }
 
-pub(crate) async fn skip(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn skip(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     let id = chosen(&s, &c, &id, &headers).await?;
     shown(s.app.runner.skip(&id, &c.actor.name).await?)
 }

@@ -38,13 +38,21 @@ async fn view(s: &Shared, project: Project) -> Result<dto::Project> {
     Ok(views::project(project, mark.is_some()))
 }
 
-pub(crate) async fn create(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::CreateProject>) -> Answer {
+pub(crate) async fn create(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::CreateProject>,
+) -> Answer {
     let project = projects::create(&s.app, &c.actor, &b.name).await?;
     c.on("project", project.id.as_str(), project.name.as_str());
     Ok((StatusCode::CREATED, Json(view(&s, project).await?)).into_response())
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(v): Extension<Visitor>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    q: Query,
+) -> Answer {
     let actor = v.known()?;
     let mut items = Vec::new();
     for project in projects::list(&s.app).await? {
@@ -61,19 +69,32 @@ pub(crate) async fn seen(s: &Shared, c: &Caller, id: &str) -> Result<Project> {
     Ok(project)
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let project = seen(&s, &c, &id).await?;
     Ok(with_etag(&etag(&project), Json(view(&s, project).await?)))
 }
 
-pub(crate) async fn recovery_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
+pub(crate) async fn recovery_key(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer<Response> {
     let project = seen(&s, &c, &id).await?;
     let key = projects::recovery_key(&s.app, &project.id).await?;
     mark_exported(&s, &project.id).await?;
-    Ok(Json(dto::RecoveryKey { project: project.name.to_string(), key: key.reveal().into() }).into_response())
+    Ok(Json(dto::RecoveryKey { project: project.name.to_string(), key: key.reveal().into() })
+        .into_response())
 }
 
-pub(crate) async fn export_kit(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer<Response> {
+pub(crate) async fn export_kit(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer<Response> {
     let project = seen(&s, &c, &id).await?;
     let made = recovery_kit::make(&s.app, &project).await?;
     state::restores::recovery_keys::note_kit_exported(&s.app, &project.id, made.made_at).await?;
@@ -81,11 +102,19 @@ pub(crate) async fn export_kit(State(s): State<Shared>, Extension(c): Extension<
     Ok(Json(kit::of(&project, made)).into_response())
 }
 
-pub(crate) async fn keys(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn keys(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let view = requests::restores::recovery_keys::view(&s.app, &project.id).await?;
     let shown = dto::RecoveryKeys {
-        items: view.names.into_iter().map(|(name, created_at)| dto::NamedKey { name, created_at }).collect(),
+        items: view
+            .names
+            .into_iter()
+            .map(|(name, created_at)| dto::NamedKey { name, created_at })
+            .collect(),
         in_place: view.in_place,
         check: view.checked.map(|c| dto::RecoveryCheck { at: c.at, ok: c.ok, detail: c.detail }),
     };
@@ -94,8 +123,13 @@ pub(crate) async fn keys(State(s): State<Shared>, Extension(c): Extension<Caller
 
 fn made(project: &Project, name: &str, (key, operation): (Secret, OperationId)) -> Response {
     let key = key.reveal().into();
-    Json(dto::RecoveryKeyMade { project: project.name.to_string(), name: name.into(), key, operation: operation.to_string() })
-        .into_response()
+    Json(dto::RecoveryKeyMade {
+        project: project.name.to_string(),
+        name: name.into(),
+        key,
+        operation: operation.to_string(),
+    })
+    .into_response()
 }
 
 pub(crate) async fn add_key(
@@ -105,10 +139,18 @@ pub(crate) async fn add_key(
     Body(b): Body<dto::AddRecoveryKey>,
 ) -> Answer {
     let project = seen(&s, &c, &id).await?;
-    Ok(made(&project, &b.name, requests::restores::recovery_keys::add(&s.app, &c.actor, &project, &b.name).await?))
+    Ok(made(
+        &project,
+        &b.name,
+        requests::restores::recovery_keys::add(&s.app, &c.actor, &project, &b.name).await?,
+    ))
 }
 
-pub(crate) async fn rotate_key(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn rotate_key(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let project = seen(&s, &c, &id).await?;
     let rotated = requests::restores::recovery_keys::rotate(&s.app, &c.actor, &project).await?;
     mark_exported(&s, &project.id).await?;
@@ -121,5 +163,10 @@ pub(crate) async fn remove_key(
     Path((id, name)): Path<(String, String)>,
 ) -> Answer {
     let project = seen(&s, &c, &id).await?;
-    accepted(&s, &requests::restores::recovery_keys::remove(&s.app, &c.actor, &project, &name).await?, None).await
+    accepted(
+        &s,
+        &requests::restores::recovery_keys::remove(&s.app, &c.actor, &project, &name).await?,
+        None,
+    )
+    .await
 }

@@ -28,14 +28,24 @@ use mainstay_control::{
 };
 use mainstay_model::{Error, Result, amount::about, cluster::Mode, secret::recovery_key};
 
-async fn from(s: &Shared, c: &Caller, storage: Option<String>, place: Option<dto::AddStorage>) -> Result<From> {
+async fn from(
+    s: &Shared,
+    c: &Caller,
+    storage: Option<String>,
+    place: Option<dto::AddStorage>,
+) -> Result<From> {
     match (storage, place) {
         (Some(name), None) => {
-            let row = state::storages::resolve(&s.app, &c.project.id, &name).await.map_err(|e| e.with_field("storage"))?;
+            let row = state::storages::resolve(&s.app, &c.project.id, &name)
+                .await
+                .map_err(|e| e.with_field("storage"))?;
             Ok(From::Storage(Box::new(row)))
         }
         (None, Some(b)) => Ok(From::Place(Box::new(storages::chosen(s, c, b).await?))),
-        _ => Err(Error::invalid("storage", "set either storage (a storage of the project) or place (another location)")),
+        _ => Err(Error::invalid(
+            "storage",
+            "set either storage (a storage of the project) or place (another location)",
+        )),
     }
 }
 
@@ -46,19 +56,36 @@ async fn as_of(s: &Shared, from: From, time: Option<String>) -> Result<From> {
     }
 }
 
-pub(crate) async fn deletions(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForDeletions>) -> Answer {
+pub(crate) async fn deletions(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::LookForDeletions>,
+) -> Answer {
     let found = recovery::incidents(&s.app, &from(&s, &c, b.storage, b.place).await?).await?;
-    let items = found.into_iter().map(|incident| dto::StorageDeletion { as_of: incident.as_of, detail: incident.detail }).collect();
+    let items = found
+        .into_iter()
+        .map(|incident| dto::StorageDeletion { as_of: incident.as_of, detail: incident.detail })
+        .collect();
     Ok(Json(dto::StorageDeletions { items }).into_response())
 }
 
-pub(crate) async fn look(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::LookForBackups>) -> Answer {
+pub(crate) async fn look(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::LookForBackups>,
+) -> Answer {
     let from = as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?;
     let found = recovery::list(&s.app, &from, &recovery_key(&b.key)?).await?;
-    Ok(Json(dto::WhatIsThere { items: found.into_iter().map(views::found).collect() }).into_response())
+    Ok(Json(dto::WhatIsThere { items: found.into_iter().map(views::found).collect() })
+        .into_response())
 }
 
-pub(crate) async fn recover(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query, Body(b): Body<dto::Recover>) -> Answer {
+pub(crate) async fn recover(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+    Body(b): Body<dto::Recover>,
+) -> Answer {
     let request = Request {
         use_installed: b.use_installed,
         from: as_of(&s, from(&s, &c, b.storage, b.place).await?, b.as_of).await?,
@@ -69,7 +96,8 @@ pub(crate) async fn recover(State(s): State<Shared>, Extension(c): Extension<Cal
     };
     if q.is_true("dry_run") {
         let found = recovery::list(&s.app, &request.from, &request.key).await?;
-        let (repository, backup) = recovery::choose(&found, &request.cluster, request.backup.as_deref())?;
+        let (repository, backup) =
+            recovery::choose(&found, &request.cluster, request.backup.as_deref())?;
         let name = request.name.unwrap_or_else(|| repository.name.clone());
         let summary = format!(
             "backup {} of {}, made {}, will be restored to a new cluster {name}",
@@ -84,13 +112,30 @@ pub(crate) async fn recover(State(s): State<Shared>, Extension(c): Extension<Cal
         }
         let engine = &backup.facts.engine;
         let version = backup.facts.pinned_version();
-        let install = match state::hosts::engines::choose_for_data(&s.app, engine, &version, Mode::Single, request.use_installed).await {
+        let install = match state::hosts::engines::choose_for_data(
+            &s.app,
+            engine,
+            &version,
+            Mode::Single,
+            request.use_installed,
+        )
+        .await
+        {
             Ok(_) => None,
             Err(e) => Some(e.install.clone().ok_or(e)?),
         };
-        let install =
-            install.map(|offer| format!("{} must be installed first: {} to download", offer.label(), about(offer.download_bytes())));
-        return Would::of::<RecoverCluster>(summary).also(also).warning(Vec::from_iter(install)).planned(&s).await;
+        let install = install.map(|offer| {
+            format!(
+                "{} must be installed first: {} to download",
+                offer.label(),
+                about(offer.download_bytes())
+            )
+        });
+        return Would::of::<RecoverCluster>(summary)
+            .also(also)
+            .warning(Vec::from_iter(install))
+            .planned(&s)
+            .await;
     }
     let (restore, operation) = recovery::recover(&s.app, &c.actor, &c.project.id, request).await?;
     c.on("cluster", restore.target.as_str(), &restore.target_name);
@@ -118,7 +163,10 @@ pub(crate) async fn export_kit(State(s): State<Shared>) -> Answer {
     Ok(Json(kit::of_control_plane(&project, made)).into_response())
 }
 
-pub(crate) async fn confirm_kit(State(s): State<Shared>, Body(b): Body<dto::ConfirmControlPlaneKit>) -> Answer {
+pub(crate) async fn confirm_kit(
+    State(s): State<Shared>,
+    Body(b): Body<dto::ConfirmControlPlaneKit>,
+) -> Answer {
     control_plane_kit::confirm_saved(&s.app, &recovery_key(&b.key)?).await?;
     copies(State(s)).await
 }

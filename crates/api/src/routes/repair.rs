@@ -19,10 +19,19 @@ use mainstay_control::requests::clusters::{
 };
 use mainstay_model::role::Role;
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let view = clusters::show(&s.app, &find(&s, &c, &id).await?).await?;
     let remedies = remedies::find(&s.app, &view).await?;
-    let repair = dto::Repair { cluster: view.cluster.name.to_string(), status: view.status, status_reason: view.status_reason, remedies };
+    let repair = dto::Repair {
+        cluster: view.cluster.name.to_string(),
+        status: view.status,
+        status_reason: view.status_reason,
+        remedies,
+    };
     Ok(Json(repair).into_response())
 }
 
@@ -34,14 +43,22 @@ pub(crate) async fn perform(
 ) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     c.require(role_for(b.action))?;
-    let choice = Choice { action: b.action, target: b.target.as_deref(), loss: b.loss, loses_after: b.loses_after };
+    let choice = Choice {
+        action: b.action,
+        target: b.target.as_deref(),
+        loss: b.loss,
+        loses_after: b.loses_after,
+    };
     accepted(&s, &remedies::perform(&s.app, &c.actor, &cluster, &choice).await?, None).await
 }
 
 /// The role that the action's own route requires.
 fn role_for(action: RemedyAction) -> Role {
     match action {
-        RemedyAction::Start | RemedyAction::RestartNode | RemedyAction::Retry | RemedyAction::Cancel => Role::Operator,
+        RemedyAction::Start
+        | RemedyAction::RestartNode
+        | RemedyAction::Retry
+        | RemedyAction::Cancel => Role::Operator,
         _ => Role::Admin,
     }
 }

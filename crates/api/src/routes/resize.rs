@@ -25,7 +25,9 @@ use mainstay_control::{
 };
 use mainstay_model::{Result, Role, cluster::Cluster};
 
-pub(crate) fn wish(dto::NodeSize { plan, cpus, memory_bytes, storage_bytes }: dto::NodeSize) -> SizeWish {
+pub(crate) fn wish(
+    dto::NodeSize { plan, cpus, memory_bytes, storage_bytes }: dto::NodeSize,
+) -> SizeWish {
     SizeWish { plan, cpus, memory_bytes, storage_bytes }
 }
 
@@ -34,9 +36,17 @@ async fn planned(s: &Shared, cluster: &Cluster, size: dto::NodeSize) -> Result<P
 }
 
 fn would_resize(cluster: &Cluster, planned: Planned) -> Would<'static> {
-    let would =
-        Would::of::<Resize>(format!("the nodes of {} will get {}", cluster.name, in_words(&planned.size))).warning(planned.warnings);
-    let would = if planned.changes.is_empty() { would } else { would.also(format!("settings will follow the size: {}", planned.changes)) };
+    let would = Would::of::<Resize>(format!(
+        "the nodes of {} will get {}",
+        cluster.name,
+        in_words(&planned.size)
+    ))
+    .warning(planned.warnings);
+    let would = if planned.changes.is_empty() {
+        would
+    } else {
+        would.also(format!("settings will follow the size: {}", planned.changes))
+    };
     match planned.needs_restart {
         true if planned.is_single => would.also("the only node will restart; clients will be disconnected until it is back"),
         true => would.also("the nodes will restart one by one; where a replica can take over, clients will wait only for its promotion"),
@@ -49,16 +59,25 @@ pub(crate) async fn resize_now(on: OnCluster, Body(size): Body<dto::NodeSize>) -
     let cluster = on.cluster().await?;
     let planned = planned(s, &cluster, size).await?;
     if on.is_dry_run() {
-        let is_planned = cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
-        let replaced = Vec::from_iter(is_planned.then(|| "this cancels the resize that waits for its maintenance window".into()));
-        return would_resize(&cluster, planned).warning(replaced).locking(cluster.id.as_str()).planned(s).await;
+        let is_planned =
+            cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
+        let replaced = Vec::from_iter(
+            is_planned
+                .then(|| "this cancels the resize that waits for its maintenance window".into()),
+        );
+        return would_resize(&cluster, planned)
+            .warning(replaced)
+            .locking(cluster.id.as_str())
+            .planned(s)
+            .await;
     }
     accepted(s, &resize::resize(&s.app, &on.caller.actor, &cluster, planned).await?, None).await
 }
 
 /// Only an administrator plans a resize, or takes one away.
 fn may_change(c: &Caller, cluster: &Cluster, is_resize: bool) -> Answer<()> {
-    let has_resize = cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
+    let has_resize =
+        cluster.setup.maintenance.as_ref().is_some_and(|planned| planned.size.is_some());
     if is_resize || has_resize { c.require(Role::Admin) } else { Ok(()) }
 }
 
@@ -72,20 +91,40 @@ pub(crate) async fn plan(on: OnCluster, Body(b): Body<dto::PlanMaintenance>) -> 
         None => None,
     };
     if on.is_dry_run() {
-        let restart = || Would::of::<RestartCluster>(format!("the nodes of {} will restart, one after the other", cluster.name));
+        let restart = || {
+            Would::of::<RestartCluster>(format!(
+                "the nodes of {} will restart, one after the other",
+                cluster.name
+            ))
+        };
         let would = planned.map_or_else(restart, |planned| would_resize(&cluster, planned));
-        let replaced = cluster.setup.maintenance.is_some().then(|| "this replaces the restart or resize that is planned now".into());
+        let replaced = cluster
+            .setup
+            .maintenance
+            .is_some()
+            .then(|| "this replaces the restart or resize that is planned now".into());
         return would
             .also(format!("it will wait for {}, for {} minutes", window.begins, window.minutes))
             .warning(Vec::from_iter(replaced))
             .planned(s)
             .await;
     }
-    resize::plan_maintenance(&s.app, &on.caller.actor, &cluster, window, planned.map(|planned| planned.size)).await?;
+    resize::plan_maintenance(
+        &s.app,
+        &on.caller.actor,
+        &cluster,
+        window,
+        planned.map(|planned| planned.size),
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(crate) async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn cancel(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     may_change(&c, &cluster, false)?;
     resize::cancel_maintenance(&s.app, &cluster).await?;

@@ -76,7 +76,11 @@ fn request(b: dto::RestoreRequest) -> RestoreRequest {
     }
 }
 
-pub(crate) async fn plan(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::RestoreRequest>) -> Answer {
+pub(crate) async fn plan(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::RestoreRequest>,
+) -> Answer {
     let planned = restores::plan(&s.app, &c.project.id, &request(b)).await?;
     Ok(Json(views::plan(planned)).into_response())
 }
@@ -99,7 +103,9 @@ pub(crate) async fn run(
         let moment = plan.until.map(|t| format!(" as of {t}")).unwrap_or_default();
         let summary = format!("backup {} will be restored to {}{moment}", plan.backup, plan.target);
         let would = match request.to {
-            Some(_) if request.skip_safety_backup => Would::of::<DeltaRestore>(summary).without(&[SAFETY_BACKUP]),
+            Some(_) if request.skip_safety_backup => {
+                Would::of::<DeltaRestore>(summary).without(&[SAFETY_BACKUP])
+            }
             Some(_) if request.delta => Would::of::<DeltaRestore>(summary),
             Some(_) => Would::of::<restore_in_place::RestoreInPlace>(summary),
             None => Would::of::<restore_new::RestoreNew>(summary),
@@ -113,7 +119,8 @@ pub(crate) async fn run(
     };
     let hashes = if_match(&headers).ok_or_else(missing)?;
     let hash = hashes.first().copied().unwrap_or_default();
-    let (restore, operation) = restores::run(&s.app, &c.actor, &c.project.id, &request, hash).await?;
+    let (restore, operation) =
+        restores::run(&s.app, &c.actor, &c.project.id, &request, hash).await?;
     c.on("cluster", restore.target.as_str(), &restore.target_name);
     accepted(&s, &operation, Some(("restore", restore.id.as_str()))).await
 }
@@ -124,13 +131,38 @@ pub(crate) async fn extract(
     q: Query,
     Body(b): Body<dto::ExtractRequest>,
 ) -> Answer {
-    let dto::ExtractRequest { backup, until, from_cluster, storage, name, database, to, rename, replace, confirm } = b;
-    let source = RestoreRequest { backup, until, from_cluster, to: Some(to), storage, confirm, ..RestoreRequest::default() };
+    let dto::ExtractRequest {
+        backup,
+        until,
+        from_cluster,
+        storage,
+        name,
+        database,
+        to,
+        rename,
+        replace,
+        confirm,
+    } = b;
+    let source = RestoreRequest {
+        backup,
+        until,
+        from_cluster,
+        to: Some(to),
+        storage,
+        confirm,
+        ..RestoreRequest::default()
+    };
     let request = ExtractRequest { source, database, name, rename, replace };
     if q.is_true("dry_run") {
-        return would_extract(&s, &request.source, restores::extract::plan(&s.app, &c.project.id, &request).await?).await;
+        return would_extract(
+            &s,
+            &request.source,
+            restores::extract::plan(&s.app, &c.project.id, &request).await?,
+        )
+        .await;
     }
-    let (target, operation) = restores::extract::run(&s.app, &c.actor, &c.project.id, &request).await?;
+    let (target, operation) =
+        restores::extract::run(&s.app, &c.actor, &c.project.id, &request).await?;
     c.on("cluster", target.id.as_str(), target.name.as_str());
     let inexact = time_warning(&s.app, &target.engine, &request.source).await;
     Ok(warned(accepted(&s, &operation, None).await?, inexact))
@@ -138,10 +170,19 @@ pub(crate) async fn extract(
 
 async fn would_extract(s: &Shared, source: &RestoreRequest, planned: Extraction) -> Answer {
     let Extraction { target, state, recovery_point, rows, seconds } = planned;
-    let what = state.part.name.as_deref().or(state.part.database.as_deref()).unwrap_or("the database");
+    let what =
+        state.part.name.as_deref().or(state.part.database.as_deref()).unwrap_or("the database");
     let name = state.part.rename.as_deref().unwrap_or(what);
-    let summary = format!("cluster {} will get a copy of {what} from backup {}, as of {recovery_point}", target.name, state.backup);
-    let loses = state.part.replace.then(|| format!("if {name} exists in {}, it will be replaced, and its data will be lost", target.name));
+    let summary = format!(
+        "cluster {} will get a copy of {what} from backup {}, as of {recovery_point}",
+        target.name, state.backup
+    );
+    let loses = state.part.replace.then(|| {
+        format!(
+            "if {name} exists in {}, it will be replaced, and its data will be lost",
+            target.name
+        )
+    });
     let unknown = rows
         .is_none()
         .then(|| format!("not checked: whether the backup has {what}, and whether it can be copied; that shows when the backup runs"));
@@ -155,12 +196,17 @@ async fn would_extract(s: &Shared, source: &RestoreRequest, planned: Extraction)
         .await
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let target = match q.get("cluster") {
         Some(name) => Some(find(&s, &c, name).await?.id),
         None => None,
     };
-    let filter = RestoreFilter { project: Some(c.project.id.clone()), target, ..Default::default() };
+    let filter =
+        RestoreFilter { project: Some(c.project.id.clone()), target, ..Default::default() };
     Ok(page(restores::list(&s.app, &filter, &q.paging()?).await?, views::restore).into_response())
 }
 
@@ -174,7 +220,11 @@ fn tag(r: &Restore) -> String {
     etag(&(&r.id, r.status, &r.previous_label))
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let restore = get(&s, &c, &id).await?;
     Ok(with_etag(&tag(&restore), Json(views::restore(restore))))
 }
@@ -190,18 +240,29 @@ pub(crate) async fn undo(
     let restore = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&restore)])?;
     if q.is_true("dry_run") {
-        let (from, since) =
-            if restore.status == RestoreStatus::Undone { ("before the undo", "the undo") } else { ("before the restore", "the restore") };
+        let (from, since) = if restore.status == RestoreStatus::Undone {
+            ("before the undo", "the undo")
+        } else {
+            ("before the restore", "the restore")
+        };
         let summary = format!("{} will return to the data it had {from}", restore.target_name);
-        let aside = format!("data written since {since} will be kept for {} days; undo again to return to it", s.app.options.previous_days);
+        let aside = format!(
+            "data written since {since} will be kept for {} days; undo again to return to it",
+            s.app.options.previous_days
+        );
         if let Some(planned) = restores::plan_undo_by_backup(&s.app, &restore).await? {
-            let would = Would::of::<DeltaRestore>(summary).also(aside).warning(planned.plan.loses).warning(planned.plan.warnings);
+            let would = Would::of::<DeltaRestore>(summary)
+                .also(aside)
+                .warning(planned.plan.loses)
+                .warning(planned.plan.warnings);
             return would.locking(restore.target.as_str()).planned(&s).await;
         }
         restores::undoable(&s.app, &restore).await?;
         let emptied = restores::emptied_by_undo(&s.app, &restore).await?;
         let lost_slots = slots::lost_with_data(&s.app, &restore.target).await?;
-        let would = Would::of::<undo_restore::UndoRestore>(summary).also(aside).warning(emptied.into_iter().chain(lost_slots).collect());
+        let would = Would::of::<undo_restore::UndoRestore>(summary)
+            .also(aside)
+            .warning(emptied.into_iter().chain(lost_slots).collect());
         return would.locking(restore.target.as_str()).planned(&s).await;
     }
     confirmed(b.confirm.as_deref(), "name", &restore.target_name)?;

@@ -41,7 +41,11 @@ fn policy_tag(p: &BackupPolicy) -> String {
     etag(&(p.manual_keep_last, p.manual_limit, p.min_keep, p.from))
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let policy = retention::policy(&s.app, &cluster.id).await?;
     Ok(with_etag(&policy_tag(&policy), Json(seen(&cluster, &policy))))
@@ -49,7 +53,10 @@ pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller
 
 /// Dry run: backups that are deleted. There are no steps.
 fn planned(summary: String, preview: &Preview) -> Answer {
-    let going = preview.deletes.iter().map(|(b, why)| format!("backup {} of {} will be deleted: {why}", b.id, b.created_at));
+    let going = preview
+        .deletes
+        .iter()
+        .map(|(b, why)| format!("backup {} of {} will be deleted: {why}", b.id, b.created_at));
     let copies = preview.copies.iter().map(|(b, c)| {
         let over = c.expires_at.map(|t| format!(" {t}")).unwrap_or_default();
         format!(
@@ -57,10 +64,17 @@ fn planned(summary: String, preview: &Preview) -> Answer {
             b.id, c.storage_name
         )
     });
-    let way_back = (!preview.is_empty()).then(|| "you can cancel a deletion within 72 hours with `backup undelete`".to_string());
+    let way_back = (!preview.is_empty())
+        .then(|| "you can cancel a deletion within 72 hours with `backup undelete`".to_string());
     let summary = std::iter::once(summary).chain(going).chain(copies).chain(way_back).collect();
-    Ok(Json(dto::Plan { kind: "backup_policy".into(), summary, steps: vec![], warnings: vec![], numbers: Default::default() })
-        .into_response())
+    Ok(Json(dto::Plan {
+        kind: "backup_policy".into(),
+        summary,
+        steps: vec![],
+        warnings: vec![],
+        numbers: Default::default(),
+    })
+    .into_response())
 }
 
 fn how_many(preview: &Preview) -> String {
@@ -69,7 +83,11 @@ fn how_many(preview: &Preview) -> String {
         0 => String::new(),
         n => format!(", and {} of other backups", count(n, "copy")),
     };
-    format!("{} will be deleted, including {good} of {} good ones{copies}", count(preview.deletes.len(), "backup"), preview.of)
+    format!(
+        "{} will be deleted, including {good} of {} good ones{copies}",
+        count(preview.deletes.len(), "backup"),
+        preview.of
+    )
 }
 
 pub(crate) async fn set(
@@ -85,11 +103,19 @@ pub(crate) async fn set(
     still(&headers, &[&policy_tag(&today)])?;
     let defaults = BackupPolicy::default();
     let min_keep = b.min_keep.unwrap_or(defaults.min_keep);
-    let policy = BackupPolicy { manual_keep_last: b.manual_keep_last, manual_limit: b.manual_limit, min_keep, from: b.from };
+    let policy = BackupPolicy {
+        manual_keep_last: b.manual_keep_last,
+        manual_limit: b.manual_limit,
+        min_keep,
+        from: b.from,
+    };
     retention::check(&policy)?;
     let preview = retention::preview(&s.app, &cluster.id, &policy).await?;
     if q.is_true("dry_run") {
-        return planned(format!("with this policy for {}, {}", cluster.name, how_many(&preview)), &preview);
+        return planned(
+            format!("with this policy for {}, {}", cluster.name, how_many(&preview)),
+            &preview,
+        );
     }
     if !preview.is_empty() {
         confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
@@ -134,7 +160,10 @@ pub(crate) async fn undelete(
     if q.is_true("dry_run") {
         let name = recycle_bin::name(&s.app, &cluster, b.r#as.as_deref()).await?;
         let backup = recycle_bin::source(&s.app, &cluster).await?;
-        let summary = format!("cluster {name} will be restored from backup {} of {}", backup.id, backup.created_at);
+        let summary = format!(
+            "cluster {name} will be restored from backup {} of {}",
+            backup.id, backup.created_at
+        );
         let address = &cluster.read_write;
         let would = Would::of::<UndeleteCluster>(summary).locking(cluster.id.as_str());
         let would = match recycle_bin::keeps_address(&s.app, &cluster).await? {
@@ -145,18 +174,30 @@ pub(crate) async fn undelete(
         };
         return would.planned(&s).await;
     }
-    let (cluster, operation) = recycle_bin::undelete(&s.app, &c.actor, &cluster, b.r#as.as_deref()).await?;
+    let (cluster, operation) =
+        recycle_bin::undelete(&s.app, &c.actor, &cluster, b.r#as.as_deref()).await?;
     accepted(&s, &operation, Some(("cluster", cluster.id.as_str()))).await
 }
 
 /// `DELETE /clusters/{id}` of a cluster in the recycle bin.
-pub(crate) async fn purge(s: &Shared, c: &Caller, id: &str, q: &Query, headers: &HeaderMap, b: dto::DeleteCluster) -> Answer {
+pub(crate) async fn purge(
+    s: &Shared,
+    c: &Caller,
+    id: &str,
+    q: &Query,
+    headers: &HeaderMap,
+    b: dto::DeleteCluster,
+) -> Answer {
     let cluster = deleted(s, c, id).await?;
     still(headers, &[&tag(&cluster)])?;
     if q.is_true("dry_run") {
         recycle_bin::may_purge(&s.app, &cluster).await?;
-        let would = Would::of::<PurgeCluster>(format!("cluster {} and all its backups will be deleted permanently", cluster.name));
+        let would = Would::of::<PurgeCluster>(format!(
+            "cluster {} and all its backups will be deleted permanently",
+            cluster.name
+        ));
         return would.locking(cluster.id.as_str()).planned(s).await;
     }
-    accepted(s, &recycle_bin::purge(&s.app, &c.actor, &cluster, b.confirm.as_deref()).await?, None).await
+    accepted(s, &recycle_bin::purge(&s.app, &c.actor, &cluster, b.confirm.as_deref()).await?, None)
+        .await
 }

@@ -83,50 +83,81 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<Schedule> {
     let schedule = schedules::resolve(&s.app, &c.project.id, id).await?;
     let name = format!("{} of {}", schedule.name, schedule.owner.name());
     match &schedule.owner {
-        Owner::Cluster { cluster, .. } => c.on_part(cluster, "schedule", schedule.id.as_str(), &name),
+        Owner::Cluster { cluster, .. } => {
+            c.on_part(cluster, "schedule", schedule.id.as_str(), &name)
+        }
         Owner::Group { .. } => c.on("schedule", schedule.id.as_str(), &name),
     }
     Ok(schedule)
 }
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
     let owner = match (q.get("cluster"), q.get("group")) {
-        (Some(_), Some(_)) => return Err(Error::invalid("group", "cluster and group cannot be combined").into()),
+        (Some(_), Some(_)) => {
+            return Err(Error::invalid("group", "cluster and group cannot be combined").into());
+        }
         (Some(name), None) => Some(Owner::from(&find(&s, &c, name).await?)),
         (None, Some(name)) => Some(Owner::from(&groups::get(&s, &c, name).await?)),
         (None, None) => None,
     };
-    Ok(page(schedules::list(&s.app, &c.project.id, owner.as_ref(), &q.paging()?).await?, view).into_response())
+    Ok(page(schedules::list(&s.app, &c.project.id, owner.as_ref(), &q.paging()?).await?, view)
+        .into_response())
 }
 
-pub(crate) async fn of_cluster(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn of_cluster(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let owner = Owner::from(&find(&s, &c, &id).await?);
-    Ok(page(schedules::list(&s.app, &c.project.id, Some(&owner), &q.paging()?).await?, view).into_response())
+    Ok(page(schedules::list(&s.app, &c.project.id, Some(&owner), &q.paging()?).await?, view)
+        .into_response())
 }
 
-pub(crate) async fn of_group(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn of_group(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let owner = Owner::from(&groups::get(&s, &c, &id).await?);
-    Ok(page(schedules::list(&s.app, &c.project.id, Some(&owner), &q.paging()?).await?, view).into_response())
+    Ok(page(schedules::list(&s.app, &c.project.id, Some(&owner), &q.paging()?).await?, view)
+        .into_response())
 }
 
 /// Converts the request. Options that are not given stay `None`.
 pub(crate) fn wish(b: dto::SetSchedule) -> Result<SetSchedule> {
     let days = match (b.days, b.every_day) {
-        (Some(_), true) => return Err(Error::invalid("every_day", "choose either some days or every day")),
+        (Some(_), true) => {
+            return Err(Error::invalid("every_day", "choose either some days or every day"));
+        }
         (None, true) => Some(Timing::every_day()),
         (days, false) => days.map(|days| days.into_iter().collect()),
     };
     let times = match (b.hours, b.times, b.every_hour) {
-        (Some(_), Some(_), _) => return Err(Error::invalid("times", "hours and times cannot be combined")),
+        (Some(_), Some(_), _) => {
+            return Err(Error::invalid("times", "hours and times cannot be combined"));
+        }
         (Some(_), _, true) | (_, Some(_), true) => {
-            return Err(Error::invalid("every_hour", "every_hour cannot be combined with hours or times"));
+            return Err(Error::invalid(
+                "every_hour",
+                "every_hour cannot be combined with hours or times",
+            ));
         }
         (None, None, true) => Some(Times::Hours(Timing::every_hour())),
         (None, times, false) => times.map(|times| Times::All(times.into_iter().collect())),
         (hours, None, false) => hours.map(|hours| Times::Hours(hours.into_iter().collect())),
     };
     if b.retention.is_some() && (b.retention_days.is_some() || b.keep_last.is_some()) {
-        return Err(Error::invalid("retention", "retention rules cannot be combined with a number of days or of backups to keep"));
+        return Err(Error::invalid(
+            "retention",
+            "retention rules cannot be combined with a number of days or of backups to keep",
+        ));
     }
     let retention = b.retention;
     let retention_days = b.retention_days;
@@ -136,7 +167,18 @@ pub(crate) fn wish(b: dto::SetSchedule) -> Result<SetSchedule> {
     let storages = b.storages;
     let copy_retention = b.copy_retention;
     let overlap = b.overlap;
-    Ok(SetSchedule { name, days, times, time_zone, retention, retention_days, keep_last, storages, copy_retention, overlap })
+    Ok(SetSchedule {
+        name,
+        days,
+        times,
+        time_zone,
+        retention,
+        retention_days,
+        keep_last,
+        storages,
+        copy_retention,
+        overlap,
+    })
 }
 
 pub(crate) async fn set(
@@ -186,35 +228,60 @@ async fn previewed(s: &Shared, owner: Owner, q: &Query, b: dto::SetSchedule) -> 
     let days = |since: Time| (outlook.at.micros() - since.micros()) / 86_400_000_000;
     let (cluster, group) = owned(&schedule);
     let preview = dto::SchedulePreview {
-        in_a_year: Some(dto::InAYear { backups: outlook.backups, oldest_days: outlook.oldest.map_or(0, days) }),
+        in_a_year: Some(dto::InAYear {
+            backups: outlook.backups,
+            oldest_days: outlook.oldest.map_or(0, days),
+        }),
         name: schedule.name.to_string(),
         cluster,
         group,
         sentence: schedule.timing.to_string(),
-        on_the_wall: next_runs.iter().map(|t| schedule::on_the_wall(&schedule.timing, *t)).collect::<Result<_>>()?,
+        on_the_wall: next_runs
+            .iter()
+            .map(|t| schedule::on_the_wall(&schedule.timing, *t))
+            .collect::<Result<_>>()?,
         time_zone: schedule.timing.time_zone,
         next_runs,
     };
     Ok(Json(preview).into_response())
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let schedule = get(&s, &c, &id).await?;
     Ok(shown(schedules::view(&s.app, schedule).await?))
 }
 
-pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn remove(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     let schedule = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&schedule)])?;
     schedules::remove(&s.app, &schedule).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(crate) async fn pause(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn pause(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     switched(&s, &c, &id, &headers, false).await
 }
 
-pub(crate) async fn resume(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn resume(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     switched(&s, &c, &id, &headers, true).await
 }
 

@@ -30,10 +30,19 @@ pub(crate) async fn show(State(s): State<Shared>, Extension(v): Extension<Visito
     Ok(Json(view).into_response())
 }
 
-pub(crate) async fn set_up(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangeSecondFactor>) -> Answer {
+pub(crate) async fn set_up(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    Body(b): Body<dto::ChangeSecondFactor>,
+) -> Answer {
     let person = v.person()?;
     me::on(&v, person);
-    let enrolment = me::counting(&s, &v, second_factors::set_up(&s.app, &person.user, &b.password, b.code.as_deref())).await?;
+    let enrolment = me::counting(
+        &s,
+        &v,
+        second_factors::set_up(&s.app, &person.user, &b.password, b.code.as_deref()),
+    )
+    .await?;
     Ok(setup_view(&enrolment))
 }
 
@@ -45,25 +54,48 @@ pub(crate) async fn set_up_at_sign_in(
     if let Ok(user) = people::find(&s.app, &b.user).await {
         v.on("user", user.id.as_str(), &user.name);
     }
-    let enrolment = session::counting(&s, &v, &b.user, second_factors::set_up_at_sign_in(&s.app, &b.user, &b.password)).await?;
+    let enrolment = session::counting(
+        &s,
+        &v,
+        &b.user,
+        second_factors::set_up_at_sign_in(&s.app, &b.user, &b.password),
+    )
+    .await?;
     Ok(setup_view(&enrolment))
 }
 
-pub(crate) async fn confirm(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ConfirmSecondFactor>) -> Answer {
+pub(crate) async fn confirm(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    Body(b): Body<dto::ConfirmSecondFactor>,
+) -> Answer {
     let person = v.person()?;
     me::on(&v, person);
     let ended = me::counting(&s, &v, second_factors::confirm(&s.app, person, &b.code)).await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
 }
 
-pub(crate) async fn disable(State(s): State<Shared>, Extension(v): Extension<Visitor>, Body(b): Body<dto::ChangeSecondFactor>) -> Answer {
+pub(crate) async fn disable(
+    State(s): State<Shared>,
+    Extension(v): Extension<Visitor>,
+    Body(b): Body<dto::ChangeSecondFactor>,
+) -> Answer {
     let person = v.person()?;
     me::on(&v, person);
-    me::counting(&s, &v, second_factors::disable(&s.app, person.user_id(), &b.password, b.code.as_deref())).await?;
+    me::counting(
+        &s,
+        &v,
+        second_factors::disable(&s.app, person.user_id(), &b.password, b.code.as_deref()),
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(crate) async fn reset(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn reset(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let user = users::found(&s, &c, &id).await?;
     let ended = second_factors::reset(&s.app, &user.id).await?;
     Ok(Json(dto::SessionsEnded { ended }).into_response())
@@ -73,7 +105,10 @@ pub(crate) async fn policy(State(s): State<Shared>) -> Answer {
     Ok(policy_view(second_factors::policy(&s.app).await?))
 }
 
-pub(crate) async fn set_policy(State(s): State<Shared>, Body(b): Body<dto::SetSecondFactorPolicy>) -> Answer {
+pub(crate) async fn set_policy(
+    State(s): State<Shared>,
+    Body(b): Body<dto::SetSecondFactorPolicy>,
+) -> Answer {
     Ok(policy_view(second_factors::require(&s.app, b.required).await?))
 }
 
@@ -82,7 +117,12 @@ fn setup_view(enrolment: &Enrolment) -> Response {
         secret: enrolment.setup.secret.reveal().into(),
         uri: enrolment.uri.reveal().into(),
         qr_svg: enrolment.qr_svg.reveal().into(),
-        recovery_codes: enrolment.setup.recovery_codes.iter().map(|code| code.reveal().into()).collect(),
+        recovery_codes: enrolment
+            .setup
+            .recovery_codes
+            .iter()
+            .map(|code| code.reveal().into())
+            .collect(),
         expires_at: enrolment.setup.expires_at,
     };
     (StatusCode::CREATED, Json(view)).into_response()

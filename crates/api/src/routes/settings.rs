@@ -29,8 +29,12 @@ use mainstay_model::{
 use std::net::IpAddr;
 
 pub(crate) async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -> Answer {
-    let check = async |cluster: &Cluster| pooling::check(&on.shared.app, cluster, b.mode, b.size).await.map(drop);
-    let act = async |cluster: &Cluster| pooling::set(&on.shared.app, &on.caller.actor, cluster, b.mode, b.size).await;
+    let check = async |cluster: &Cluster| {
+        pooling::check(&on.shared.app, cluster, b.mode, b.size).await.map(drop)
+    };
+    let act = async |cluster: &Cluster| {
+        pooling::set(&on.shared.app, &on.caller.actor, cluster, b.mode, b.size).await
+    };
     let summary = match b.mode {
         Some(_) => "a second port of the endpoint will accept pooled connections",
         None => "the pooled port and its connections will be closed",
@@ -38,7 +42,11 @@ pub(crate) async fn set_pooling(on: OnCluster, Body(b): Body<dto::SetPooling>) -
     on.run::<set_pooling::SetPooling, _, _>(summary, check, act).await
 }
 
-pub(crate) async fn show_settings(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show_settings(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let view = settings::view(&s.app, &cluster).await?;
     let shown = dto::Settings {
@@ -55,7 +63,11 @@ pub(crate) async fn show_settings(State(s): State<Shared>, Extension(c): Extensi
 
 pub(crate) async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettings>) -> Answer {
     let change = settings::Change { settings: b.settings, recommended: b.recommended };
-    let set = change.settings.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
+    let set = change
+        .settings
+        .iter()
+        .filter_map(|(name, value)| Some((name.clone(), value.clone()?)))
+        .collect();
     let s = &on.shared;
     let cluster = on.cluster().await?;
     let planned = settings::planned(&s.app, &cluster, &change).await?;
@@ -63,33 +75,52 @@ pub(crate) async fn patch_settings(on: OnCluster, Body(b): Body<dto::PatchSettin
     let warnings = settings::data_warnings(&s.app, &planned).await;
     let mut names: Vec<&str> = change.settings.keys().map(String::as_str).collect();
     names.extend(change.recommended.then_some("the values recommended for this machine"));
-    let summary =
-        format!("{} will be changed; parameters that need a restart take effect after `mainstay cluster restart`", names.join(", "));
+    let summary = format!(
+        "{} will be changed; parameters that need a restart take effect after `mainstay cluster restart`",
+        names.join(", ")
+    );
     if on.is_dry_run() {
-        let mut would = Would::of::<configure::Configure>(format!("in cluster {}, {summary}", cluster.name)).locking(cluster.id.as_str());
+        let mut would =
+            Would::of::<configure::Configure>(format!("in cluster {}, {summary}", cluster.name))
+                .locking(cluster.id.as_str());
         if !warnings.is_empty() {
-            would = would.number("primaries_without_room", Some(warnings.len() as u64)).warning(warnings);
+            would = would
+                .number("primaries_without_room", Some(warnings.len() as u64))
+                .warning(warnings);
         }
         return Ok(warned(would.planned(s).await?, assumed));
     }
-    let answer = accepted(s, &settings::change(&s.app, &on.caller.actor, &cluster, &change).await?, None).await?;
+    let answer =
+        accepted(s, &settings::change(&s.app, &on.caller.actor, &cluster, &change).await?, None)
+            .await?;
     Ok(warned(answer, assumed.into_iter().chain(warnings)))
 }
 
-pub(crate) async fn show_allow_list(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show_allow_list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let open = allow_list::is_open(&cluster.allow_list);
     Ok(with_etag(&tag(&cluster), Json(dto::AllowList { allow_list: cluster.allow_list, open })))
 }
 
-const LOCKED_OUT: &str = "your own IP address is not on this list: you can no longer connect to the cluster from here";
+const LOCKED_OUT: &str =
+    "your own IP address is not on this list: you can no longer connect to the cluster from here";
 
 pub(crate) async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowList>) -> Answer {
     if b.allow_list.len() > MAX_ENTRIES {
-        return Err(Error::invalid("allow_list", format!("at most {MAX_ENTRIES} entries are allowed, not {}", b.allow_list.len())).into());
+        return Err(Error::invalid(
+            "allow_list",
+            format!("at most {MAX_ENTRIES} entries are allowed, not {}", b.allow_list.len()),
+        )
+        .into());
     }
     let list = entries(b.allow_list)?;
-    let act = async |cluster: &Cluster| clusters::set_allow_list(&on.shared.app, &on.caller.actor, cluster, list.clone()).await;
+    let act = async |cluster: &Cluster| {
+        clusters::set_allow_list(&on.shared.app, &on.caller.actor, cluster, list.clone()).await
+    };
     let summary = match list.len() {
         0 => "any address that can reach an endpoint will be able to connect".into(),
         1 => "only this address or range will be able to connect; other open connections will be closed".into(),
@@ -98,13 +129,21 @@ pub(crate) async fn set_allow_list(on: OnCluster, Body(b): Body<dto::SetAllowLis
     let mut own = on.caller.actor.from;
     let check = async |cluster: &Cluster| {
         alive(cluster)?;
-        // A caller on this machine reaches an endpoint for other machines from that endpoint's address.
-        let endpoint = cluster.read_write.host.parse::<IpAddr>().ok().filter(|ip| !ip.is_loopback() && !ip.is_unspecified());
+        // A caller on this machine reaches an endpoint for other machines from that endpoint's
+        // address.
+        let endpoint = cluster
+            .read_write
+            .host
+            .parse::<IpAddr>()
+            .ok()
+            .filter(|ip| !ip.is_loopback() && !ip.is_unspecified());
         own = own.map(|own| endpoint.filter(|_| own.is_loopback()).unwrap_or(own));
         match on.is_dry_run() {
             true => Ok::<_, Error>(vec![(
                 "connections_cut",
-                impact::route(&on.shared.app, &cluster.id).await.and_then(|route| route.cut_by(&list)),
+                impact::route(&on.shared.app, &cluster.id)
+                    .await
+                    .and_then(|route| route.cut_by(&list)),
             )]),
             false => Ok(vec![]),
         }

@@ -20,9 +20,18 @@ pub(crate) async fn set(on: OnCluster, Body(b): Body<dto::SetShards>) -> Answer 
     let cluster = on.cluster().await?;
     let planned = shard_count::plan(&s.app, &cluster, b.shards).await?;
     if on.is_dry_run() {
-        return would(&cluster, b.shards, planned, s.app.agent.is_alone()).locking(cluster.id.as_str()).planned(s).await;
+        return would(&cluster, b.shards, planned, s.app.agent.is_alone())
+            .locking(cluster.id.as_str())
+            .planned(s)
+            .await;
     }
-    accepted(s, &shard_count::set(&s.app, &on.caller.actor, &cluster, planned, b.confirm.as_deref()).await?, None).await
+    accepted(
+        s,
+        &shard_count::set(&s.app, &on.caller.actor, &cluster, planned, b.confirm.as_deref())
+            .await?,
+        None,
+    )
+    .await
 }
 
 fn would(cluster: &Cluster, shards: u32, planned: Planned, is_alone: bool) -> Would<'static> {
@@ -41,7 +50,13 @@ fn would(cluster: &Cluster, shards: u32, planned: Planned, is_alone: bool) -> Wo
     };
     would = match planned.removed.is_empty() {
         true => would.without(&["retire", "forget"]),
-        false => would.also(format!("these nodes will be deleted when they have no keys left: {}", planned.removed.join(", "))),
+        false => would.also(format!(
+            "these nodes will be deleted when they have no keys left: {}",
+            planned.removed.join(", ")
+        )),
     };
-    would.warning(planned.warnings).number("slots_to_move", Some(planned.slots_to_move)).number("keys_to_move", planned.keys_to_move)
+    would
+        .warning(planned.warnings)
+        .number("slots_to_move", Some(planned.slots_to_move))
+        .number("keys_to_move", planned.keys_to_move)
 }

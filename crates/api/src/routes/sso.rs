@@ -28,7 +28,12 @@ use mainstay_model::{
 };
 
 pub(crate) async fn show(State(s): State<Shared>, headers: HeaderMap) -> Answer {
-    let mut view = dto::Sso { redirect_uri: redirect_uri(&s, &headers), provider: None, required: false, mappings: vec![] };
+    let mut view = dto::Sso {
+        redirect_uri: redirect_uri(&s, &headers),
+        provider: None,
+        required: false,
+        mappings: vec![],
+    };
     if let Some(settings) = sso_settings::get(&s.app).await? {
         for mapping in settings.mappings {
             view.mappings.push(mapping_view(&s, mapping).await?);
@@ -48,15 +53,33 @@ pub(crate) async fn show(State(s): State<Shared>, headers: HeaderMap) -> Answer 
 
 async fn mapping_view(s: &Shared, mapping: GroupMapping) -> Result<dto::SsoMapping> {
     let GroupGrant::Member { project, role } = mapping.grant else {
-        return Ok(dto::SsoMapping { group: mapping.group, project: None, role: None, administrator: true });
+        return Ok(dto::SsoMapping {
+            group: mapping.group,
+            project: None,
+            role: None,
+            administrator: true,
+        });
     };
     let project = projects::resolve(&s.app, project.as_str()).await?;
-    Ok(dto::SsoMapping { group: mapping.group, project: Some(project.name.to_string()), role: Some(role), administrator: false })
+    Ok(dto::SsoMapping {
+        group: mapping.group,
+        project: Some(project.name.to_string()),
+        role: Some(role),
+        administrator: false,
+    })
 }
 
-pub(crate) async fn set(State(s): State<Shared>, headers: HeaderMap, Body(b): Body<dto::SetSso>) -> Answer {
+pub(crate) async fn set(
+    State(s): State<Shared>,
+    headers: HeaderMap,
+    Body(b): Body<dto::SetSso>,
+) -> Answer {
     let dto::SetSso { name, issuer, client_id, client_secret, scopes, groups_claim, ca } = b;
-    sso_settings::set_provider(&s.app, ProviderChange { name, issuer, client_id, client_secret, scopes, groups_claim, ca }).await?;
+    sso_settings::set_provider(
+        &s.app,
+        ProviderChange { name, issuer, client_id, client_secret, scopes, groups_claim, ca },
+    )
+    .await?;
     show(State(s), headers).await
 }
 
@@ -65,15 +88,25 @@ pub(crate) async fn remove(State(s): State<Shared>, Body(b): Body<dto::Confirm>)
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(crate) async fn require(State(s): State<Shared>, headers: HeaderMap, Body(b): Body<dto::RequireSso>) -> Answer {
+pub(crate) async fn require(
+    State(s): State<Shared>,
+    headers: HeaderMap,
+    Body(b): Body<dto::RequireSso>,
+) -> Answer {
     sso_settings::set_required(&s.app, b.required).await?;
     show(State(s), headers).await
 }
 
 /// `None` for a mapping to administrator.
-async fn mapped_project(s: &Shared, c: &Caller, mapping: &dto::MapGroup) -> Result<Option<ProjectId>> {
+async fn mapped_project(
+    s: &Shared,
+    c: &Caller,
+    mapping: &dto::MapGroup,
+) -> Result<Option<ProjectId>> {
     match (&mapping.project, mapping.administrator) {
-        (Some(name), false) => Ok(Some(auth::seen(&s.app, &c.actor, name).await.map_err(|e| e.with_field("project"))?.id)),
+        (Some(name), false) => Ok(Some(
+            auth::seen(&s.app, &c.actor, name).await.map_err(|e| e.with_field("project"))?.id,
+        )),
         (None, true) if mapping.role.is_none() => Ok(None),
         _ => Err(Error::invalid("project", "give either a project and a role, or administrator")),
     }
@@ -86,7 +119,10 @@ pub(crate) async fn map(
     Body(b): Body<dto::MapGroup>,
 ) -> Answer {
     let grant = match mapped_project(&s, &c, &b).await? {
-        Some(project) => GroupGrant::Member { project, role: b.role.ok_or_else(|| Error::invalid("role", "this field is required"))? },
+        Some(project) => GroupGrant::Member {
+            project,
+            role: b.role.ok_or_else(|| Error::invalid("role", "this field is required"))?,
+        },
         None => GroupGrant::Administrator,
     };
     sso_settings::map_group(&s.app, GroupMapping { group: b.group, grant }).await?;
@@ -107,7 +143,9 @@ pub(crate) async fn unmap(
 pub(crate) async fn accounts(State(s): State<Shared>, q: Query) -> Answer {
     let accounts = sso_accounts::list(&s.app).await?;
     let view = |(user, account): (User, LinkedAccount)| dto::SsoAccount {
-        access_until: account.confirmed_until().filter(|until| s.app.now() < *until && user.disabled_at.is_none()),
+        access_until: account
+            .confirmed_until()
+            .filter(|until| s.app.now() < *until && user.disabled_at.is_none()),
         id: user.id.to_string(),
         name: user.name,
         issuer: account.issuer,

@@ -1,7 +1,8 @@
 //! Signing in at the identity provider.
 //!
-//! The provider sends the browser to a page of the dashboard, and that page posts the code here. So the request comes from Mainstay's own
-//! origin: the cookies stay `SameSite=Strict`, and no check of the guard needs an exception.
+//! The provider sends the browser to a page of the dashboard, and that page posts the code here. So
+//! the request comes from Mainstay's own origin: the cookies stay `SameSite=Strict`, and no check
+//! of the guard needs an exception.
 
 use crate::{
     auth::{self, Visitor},
@@ -39,7 +40,8 @@ fn limit(rate: &Rate<IpAddr>, v: &Visitor) -> Answer<()> {
 pub(crate) async fn offer(State(s): State<Shared>) -> Answer {
     let settings = sso_settings::get(&s.app).await?;
     let required = settings.as_ref().is_some_and(|settings| settings.required);
-    Ok(Json(dto::SsoOffer { name: settings.map(|settings| settings.name), required }).into_response())
+    Ok(Json(dto::SsoOffer { name: settings.map(|settings| settings.name), required })
+        .into_response())
 }
 
 pub(crate) async fn start(
@@ -76,7 +78,8 @@ pub(crate) async fn link(
 }
 
 async fn send_to_provider(s: &Shared, headers: &HeaderMap, next: &str, purpose: Purpose) -> Answer {
-    let (location, pending) = sso_sign_in::start(&s.app, &redirect_uri(s, headers), next, purpose).await?;
+    let (location, pending) =
+        sso_sign_in::start(&s.app, &redirect_uri(s, headers), next, purpose).await?;
     let cookie = cookies::set_pending_sso(pending.reveal(), PENDING_SECONDS, s.secure);
     Ok(([(header::SET_COOKIE, cookie)], Json(dto::SsoRedirect { location })).into_response())
 }
@@ -95,7 +98,10 @@ pub(crate) async fn finish(
         code: b.code.as_ref(),
         error: b.error.as_deref(),
         from: v.peer,
-        agent: headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default(),
+        agent: headers
+            .get(header::USER_AGENT)
+            .and_then(|agent| agent.to_str().ok())
+            .unwrap_or_default(),
     };
     let done = sso_sign_in::finish(&s.app, callback).await?;
     let _ = v.became.set(format!("user:{}", done.user.name));

@@ -34,7 +34,10 @@ pub(crate) async fn add(
     let storage = clusters::storages::resolve(&s.app, &cluster, &b.storage).await?;
     if q.is_true("dry_run") {
         let what = if cluster.log.is_some() { "backups and the WAL archive" } else { "backups" };
-        let summary = format!("the {what} of cluster {} will also go to storage {}, beginning now", cluster.name, storage.name);
+        let summary = format!(
+            "the {what} of cluster {} will also go to storage {}, beginning now",
+            cluster.name, storage.name
+        );
         return Would::of::<BackUp>(summary).planned(&s).await;
     }
     let (backup, operation) = clusters::storages::add(&s.app, &c.actor, &cluster, &storage).await?;
@@ -52,13 +55,22 @@ pub(crate) async fn retire(
     c.on("storage", row.id.as_str(), row.name.as_str());
     if q.is_true("dry_run") {
         let summary = vec![
-            format!("Mainstay will forget storage {} and what it holds; nothing will be deleted there", row.name),
-            "clusters, schedules and WAL archives that use it will use the storage local instead".into(),
+            format!(
+                "Mainstay will forget storage {} and what it holds; nothing will be deleted there",
+                row.name
+            ),
+            "clusters, schedules and WAL archives that use it will use the storage local instead"
+                .into(),
         ];
         let warnings = retire::plan(&s.app, &row).await?;
-        return Ok(
-            Json(dto::Plan { kind: "immediate".into(), summary, steps: vec![], warnings, numbers: Default::default() }).into_response()
-        );
+        return Ok(Json(dto::Plan {
+            kind: "immediate".into(),
+            summary,
+            steps: vec![],
+            warnings,
+            numbers: Default::default(),
+        })
+        .into_response());
     }
     retire::run(&s.app, &row, b.confirm.as_deref()).await?;
     Ok(StatusCode::NO_CONTENT.into_response())

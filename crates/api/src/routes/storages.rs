@@ -16,7 +16,10 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::storages::{rekey_storage::RekeyStorage, repair_storage::RepairStorage, undelete_storage::UndeleteStorage},
+    ops::storages::{
+        rekey_storage::RekeyStorage, repair_storage::RepairStorage,
+        undelete_storage::UndeleteStorage,
+    },
     plan::storages::{place::is_remote, read_budget::Reader},
     requests::{
         self,
@@ -34,56 +37,100 @@ use mainstay_model::{
 };
 use mainstay_store::storages::StorageRow;
 
-pub(crate) async fn list(State(s): State<Shared>, Extension(c): Extension<Caller>, q: Query) -> Answer {
-    let rows = health::with_uploads(&s.app, state::storages::list(&s.app, &c.project.id).await?).await?;
-    Ok(part(&q, rows.iter().map(views::storage).collect(), |r: &dto::Storage| &r.id)?.into_response())
+pub(crate) async fn list(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    q: Query,
+) -> Answer {
+    let rows =
+        health::with_uploads(&s.app, state::storages::list(&s.app, &c.project.id).await?).await?;
+    Ok(part(&q, rows.iter().map(views::storage).collect(), |r: &dto::Storage| &r.id)?
+        .into_response())
 }
 
 /// The fields that every kind of storage has.
-const COMMON_FIELDS: &[&str] = &["name", "kind", "region", "offsite", "bandwidth", "parallel", "read_budget"];
+const COMMON_FIELDS: &[&str] =
+    &["name", "kind", "region", "offsite", "bandwidth", "parallel", "read_budget"];
 
 /// Converts the request. Fields of other kinds are refused, as they are mistakes.
 pub fn new_storage(b: dto::AddStorage) -> Result<NewStorage> {
     let takes: &[&str] = match b.kind.as_str() {
         "local" => &["path"],
-        "s3" => &["endpoint", "bucket", "prefix", "access_key", "secret_key", "session_token", "s3_region", "path_style", "ca"],
+        "s3" => &[
+            "endpoint",
+            "bucket",
+            "prefix",
+            "access_key",
+            "secret_key",
+            "session_token",
+            "s3_region",
+            "path_style",
+            "ca",
+        ],
         "sftp" => &["host", "port", "user", "path", "host_key", "ssh_key", "password"],
         "borg" => &["repository", "host_key", "ssh_key"],
         "snapshot" => &["path"],
         other => {
             return Err(Error::invalid(
                 "kind",
-                format!("\"{}\" is not a kind of storage; use local, s3, sftp, borg or snapshot", shown(other)),
+                format!(
+                    "\"{}\" is not a kind of storage; use local, s3, sftp, borg or snapshot",
+                    shown(other)
+                ),
             ));
         }
     };
     let given = serde_json::to_value(&b).map_err(Error::internal)?;
     let fields = given.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
     if let Some(odd) = fields.filter(|f| !COMMON_FIELDS.contains(f)).find(|f| !takes.contains(f)) {
-        return Err(Error::invalid(odd, format!("a storage of kind {} has no {odd}; it has {}", b.kind, takes.join(", "))));
+        return Err(Error::invalid(
+            odd,
+            format!("a storage of kind {} has no {odd}; it has {}", b.kind, takes.join(", ")),
+        ));
     }
     let region = region(b.region.clone())?;
-    let secret = secret(s3_secret(b.secret_key.as_ref(), b.session_token.as_ref())?, b.ssh_key.clone(), b.password.clone())?;
+    let secret = secret(
+        s3_secret(b.secret_key.as_ref(), b.session_token.as_ref())?,
+        b.ssh_key.clone(),
+        b.password.clone(),
+    )?;
     let place = place(&b)?;
-    let read_budget = b.read_budget.unwrap_or_else(|| limits::default_read_budget(b.offsite.unwrap_or_else(|| is_remote(&place))));
+    let read_budget = b.read_budget.unwrap_or_else(|| {
+        limits::default_read_budget(b.offsite.unwrap_or_else(|| is_remote(&place)))
+    });
     let limits = Limits { bandwidth: b.bandwidth, parallel: b.parallel, read_budget };
     Ok(NewStorage { place, name: b.name, region, secret, limits, offsite: b.offsite })
 }
 
 fn s3_secret(key: Option<&Secret>, token: Option<&Secret>) -> Result<Option<Secret>> {
     match key {
-        None if token.is_some() => Err(Error::invalid("secret_key", "a session token needs its secret key")),
-        Some(key) if key.reveal().contains('\n') => Err(Error::invalid("secret_key", "the secret key must be one line")),
+        None if token.is_some() => {
+            Err(Error::invalid("secret_key", "a session token needs its secret key"))
+        }
+        Some(key) if key.reveal().contains('\n') => {
+            Err(Error::invalid("secret_key", "the secret key must be one line"))
+        }
         key => Ok(key.map(|key| S3Place::join_secret(key, token))),
     }
 }
 
 /// The credentials in the form in which they are stored.
-fn secret(secret_key: Option<Secret>, ssh_key: Option<Secret>, password: Option<Secret>) -> Result<Option<Secret>> {
+fn secret(
+    secret_key: Option<Secret>,
+    ssh_key: Option<Secret>,
+    password: Option<Secret>,
+) -> Result<Option<Secret>> {
     match (secret_key, ssh_key, password) {
-        (_, Some(_), Some(_)) => Err(Error::invalid("password", "ssh_key and password cannot be combined")),
-        (Some(_), Some(_), _) => Err(Error::invalid("ssh_key", "a storage has either a secret key or an SSH key, not both")),
-        (Some(_), _, Some(_)) => Err(Error::invalid("password", "secret_key and password cannot be combined")),
+        (_, Some(_), Some(_)) => {
+            Err(Error::invalid("password", "ssh_key and password cannot be combined"))
+        }
+        (Some(_), Some(_), _) => Err(Error::invalid(
+            "ssh_key",
+            "a storage has either a secret key or an SSH key, not both",
+        )),
+        (Some(_), _, Some(_)) => {
+            Err(Error::invalid("password", "secret_key and password cannot be combined"))
+        }
         (_, _, Some(password)) => Ok(Some(Secret::new(format!("{PASSWORD}{}", password.reveal())))),
         (secret_key, ssh_key, None) => Ok(secret_key.or(ssh_key)),
     }
@@ -91,11 +138,15 @@ fn secret(secret_key: Option<Secret>, ssh_key: Option<Secret>, password: Option<
 
 fn place(b: &dto::AddStorage) -> Result<Place> {
     let need = |field: &str, value: &Option<String>, what: &str| {
-        value.clone().ok_or_else(|| Error::invalid(field, format!("a storage of kind {} requires {what}", b.kind)))
+        value.clone().ok_or_else(|| {
+            Error::invalid(field, format!("a storage of kind {} requires {what}", b.kind))
+        })
     };
     Ok(match b.kind.as_str() {
         "s3" => Place::S3(S3Place {
-            endpoint: need("endpoint", &b.endpoint, "the URL of the server")?.trim_end_matches('/').into(),
+            endpoint: need("endpoint", &b.endpoint, "the URL of the server")?
+                .trim_end_matches('/')
+                .into(),
             bucket: need("bucket", &b.bucket, "a bucket")?,
             prefix: b.prefix.clone().unwrap_or_default(),
             s3_region: b.s3_region.clone(),
@@ -108,8 +159,16 @@ fn place(b: &dto::AddStorage) -> Result<Place> {
             host: host::parse("host", need("host", &b.host, "a host")?.trim())?,
             port: b.port.unwrap_or(22),
             user: need("user", &b.user, "a user")?,
-            path: requests::storages::sftp_path(&need("path", &b.path, "a directory on the server")?),
-            host_key: requests::storages::plain_host_key(&need("host_key", &b.host_key, "the public key of the server")?)?,
+            path: requests::storages::sftp_path(&need(
+                "path",
+                &b.path,
+                "a directory on the server",
+            )?),
+            host_key: requests::storages::plain_host_key(&need(
+                "host_key",
+                &b.host_key,
+                "the public key of the server",
+            )?)?,
         }),
         "borg" => Place::Borg(BorgPlace {
             repository: need("repository", &b.repository, "a repository")?,
@@ -126,7 +185,10 @@ fn path_style(text: Option<&str>) -> Result<PathStyle> {
         None | Some("auto") => Ok(PathStyle::Auto),
         Some("on") => Ok(PathStyle::On),
         Some("off") => Ok(PathStyle::Off),
-        Some(other) => Err(Error::invalid("path_style", format!("\"{}\" is not allowed; use auto, on or off", shown(other)))),
+        Some(other) => Err(Error::invalid(
+            "path_style",
+            format!("\"{}\" is not allowed; use auto, on or off", shown(other)),
+        )),
     }
 }
 
@@ -136,9 +198,13 @@ fn tag(row: &StorageRow) -> String {
 }
 
 fn region(region: Option<String>) -> Result<Option<String>> {
-    let fits = |r: &String| (1..=64).contains(&r.chars().count()) && !r.chars().any(char::is_control);
+    let fits =
+        |r: &String| (1..=64).contains(&r.chars().count()) && !r.chars().any(char::is_control);
     match region {
-        Some(r) if !fits(&r) => Err(Error::invalid("region", "a region must be 1 to 64 characters, no control characters")),
+        Some(r) if !fits(&r) => Err(Error::invalid(
+            "region",
+            "a region must be 1 to 64 characters, no control characters",
+        )),
         region => Ok(region),
     }
 }
@@ -150,7 +216,11 @@ pub(crate) async fn chosen(s: &Shared, c: &Caller, b: dto::AddStorage) -> Result
     Ok(new)
 }
 
-pub(crate) async fn add(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::AddStorage>) -> Answer {
+pub(crate) async fn add(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::AddStorage>,
+) -> Answer {
     let (row, _) = requests::storages::add(&s.app, &c.project.id, chosen(&s, &c, b).await?).await?;
     c.on("storage", row.id.as_str(), row.name.as_str());
     Ok((StatusCode::CREATED, with_etag(&tag(&row), Json(views::storage(&row)))).into_response())
@@ -162,7 +232,11 @@ async fn get(s: &Shared, c: &Caller, id: &str) -> Result<StorageRow> {
     Ok(row)
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let row = health::one_with_uploads(&s.app, get(&s, &c, &id).await?).await?;
     let requests = |count| (row.kind == "s3").then_some(count);
     let day = state::storages::traffic::last_day(&s.app, &row.id).await?;
@@ -182,10 +256,16 @@ pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller
 }
 
 fn storage_reads(report: &reads::ReadReport) -> dto::StorageReads {
-    let count = |reader| report.last_month.iter().filter(|read| read.reader == reader).count() as u64;
+    let count =
+        |reader| report.last_month.iter().filter(|read| read.reader == reader).count() as u64;
     let postponed = |reader| {
         let of_reader = report.postponed.iter().filter(|read| read.reader == reader);
-        of_reader.map(|read| dto::PostponedRead { cluster: read.cluster_name.clone(), until: read.until }).collect()
+        of_reader
+            .map(|read| dto::PostponedRead {
+                cluster: read.cluster_name.clone(),
+                until: read.until,
+            })
+            .collect()
     };
     dto::StorageReads {
         expected_bytes: report.expected_bytes,
@@ -208,16 +288,33 @@ pub(crate) async fn set(
     still(&headers, &[&tag(&row)])?;
     let to_region = b.region.map(region).transpose()?;
     if b.password.is_some() && row.kind != "sftp" {
-        return Err(Error::invalid("password", format!("a storage of kind {} has no password", row.kind)).into());
+        return Err(Error::invalid(
+            "password",
+            format!("a storage of kind {} has no password", row.kind),
+        )
+        .into());
     }
     let host_key = b.host_key.as_deref().map(requests::storages::plain_host_key).transpose()?;
     if b.session_token.is_some() && row.kind != "s3" {
-        return Err(Error::invalid("session_token", format!("a storage of kind {} has no session token", row.kind)).into());
+        return Err(Error::invalid(
+            "session_token",
+            format!("a storage of kind {} has no session token", row.kind),
+        )
+        .into());
     }
     let secret_key = s3_secret(b.secret_key.as_ref(), b.session_token.as_ref())?;
-    let login = Login { access_key: b.access_key, secret: secret(secret_key, b.ssh_key, b.password)?, ca: b.ca, host_key };
-    let is_login = login.access_key.is_some() || login.secret.is_some() || login.ca.is_some() || login.host_key.is_some();
-    let mut row = if is_login { requests::storages::set_login(&s.app, &row, login).await? } else { row };
+    let login = Login {
+        access_key: b.access_key,
+        secret: secret(secret_key, b.ssh_key, b.password)?,
+        ca: b.ca,
+        host_key,
+    };
+    let is_login = login.access_key.is_some()
+        || login.secret.is_some()
+        || login.ca.is_some()
+        || login.host_key.is_some();
+    let mut row =
+        if is_login { requests::storages::set_login(&s.app, &row, login).await? } else { row };
     if let Some(offsite) = b.offsite {
         row = requests::storages::set_offsite(&s.app, &row, offsite).await?;
     }
@@ -245,16 +342,29 @@ pub(crate) async fn rekey(
     still(&headers, &[&tag(&row)])?;
     if q.is_true("dry_run") {
         let plan = requests::storages::rekey_plan(&s.app, &row).await?;
-        return Would::of::<RekeyStorage>(plan.does).warning(plan.warnings).locking(row.id.as_str()).planned(&s).await;
+        return Would::of::<RekeyStorage>(plan.does)
+            .warning(plan.warnings)
+            .locking(row.id.as_str())
+            .planned(&s)
+            .await;
     }
     accepted(&s, &requests::storages::rekey(&s.app, &c.actor, &row).await?, None).await
 }
 
-pub(crate) async fn repair(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn repair(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let row = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
-        let does = format!("all backups and WAL archives in storage {} will be read, and damaged ones repaired where possible", row.name);
-        let cost = "all data in the storage will be downloaded, which the provider may charge for".to_string();
+        let does = format!(
+            "all backups and WAL archives in storage {} will be read, and damaged ones repaired where possible",
+            row.name
+        );
+        let cost = "all data in the storage will be downloaded, which the provider may charge for"
+            .to_string();
         return Would::of::<RepairStorage>(does)
             .warning(Vec::from_iter((row.kind == "s3").then_some(cost)))
             .locking(row.id.as_str())
@@ -274,21 +384,38 @@ pub(crate) async fn undelete(
     let row = get(&s, &c, &id).await?;
     if q.is_true("dry_run") {
         let time = deleted::undelete_time(&s.app, &row, b.as_of.as_deref()).await?;
-        let does = format!("the objects that storage {} had at {time} will become current again; newer objects will stay", row.name);
-        let warning = "recovery keys that were removed since then will open the backups again".to_string();
-        return Would::of::<UndeleteStorage>(does).warning(vec![warning]).locking(row.id.as_str()).planned(&s).await;
+        let does = format!(
+            "the objects that storage {} had at {time} will become current again; newer objects will stay",
+            row.name
+        );
+        let warning =
+            "recovery keys that were removed since then will open the backups again".to_string();
+        return Would::of::<UndeleteStorage>(does)
+            .warning(vec![warning])
+            .locking(row.id.as_str())
+            .planned(&s)
+            .await;
     }
     accepted(&s, &deleted::undelete(&s.app, &c.actor, &row, b.as_of.as_deref()).await?, None).await
 }
 
-pub(crate) async fn remove(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(crate) async fn remove(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     let row = get(&s, &c, &id).await?;
     still(&headers, &[&tag(&row)])?;
     requests::storages::remove(&s.app, &row).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(crate) async fn check(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn check(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let row = get(&s, &c, &id).await?;
     let report = requests::storages::check(&s.app, &row).await?;
     let shown = dto::StorageCheck {

@@ -5,7 +5,11 @@ use axum::{Extension, extract::State, http::StatusCode, response::IntoResponse};
 use mainstay_api_types as dto;
 use mainstay_control::{requests::hosts::claims, state::hosts};
 
-pub(crate) async fn run(State(s): State<Shared>, Extension(c): Extension<Caller>, Body(b): Body<dto::Confirm>) -> Answer {
+pub(crate) async fn run(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Body(b): Body<dto::Confirm>,
+) -> Answer {
     let first = hosts::first(&s.app).await?;
     c.on("host", first.id.as_str(), &first.name);
     claims::take_over(&s.app, &first, b.confirm.as_deref()).await?;

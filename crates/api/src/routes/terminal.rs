@@ -36,15 +36,27 @@ pub(crate) async fn open(
     nodes::find(&topology(&s, &cluster).await?, &node)?;
     terminals::check(&s.app, &cluster, &node).await?;
     let plain = |_| {
-        Error::malformed("this route requires a WebSocket connection; use `mainstay cluster connect`").with_code(ErrorCode::NotAWebsocket)
+        Error::malformed(
+            "this route requires a WebSocket connection; use `mainstay cluster connect`",
+        )
+        .with_code(ErrorCode::NotAWebsocket)
     };
     let upgrade = upgrade.map_err(plain)?;
     if let Some(wait) = s.openings.note(c.actor.name.clone()) {
         return Err(too_many_openings(wait).into());
     }
     let wanted = terminals::Use { asks: q.is_true("confirm"), full: q.is_true("full") };
-    let terminal = terminals::open(&s.app, &c.actor, &cluster, &node, q.get("database"), wanted).await?;
-    let held = Held { app: s.app.clone(), shutdown: s.shutdown.clone(), caller: c, cluster, peer: v.peer, full: wanted.full, terminal };
+    let terminal =
+        terminals::open(&s.app, &c.actor, &cluster, &node, q.get("database"), wanted).await?;
+    let held = Held {
+        app: s.app.clone(),
+        shutdown: s.shutdown.clone(),
+        caller: c,
+        cluster,
+        peer: v.peer,
+        full: wanted.full,
+        terminal,
+    };
     let tracker = s.app.terminals.held.clone();
     let upgrade = upgrade.protocols([PROTOCOL]).max_message_size(MESSAGE).max_frame_size(MESSAGE);
     Ok(upgrade.on_upgrade(move |socket| tracker.track_future(terminal::hold(held, socket))))

@@ -19,7 +19,9 @@ use axum::{
 };
 use mainstay_api_types as dto;
 use mainstay_control::{
-    ops::clusters::upgrade::{major::UpgradeCluster, minor::UpdateCluster, rehearse::RehearseUpgrade, undo::UndoUpgrade},
+    ops::clusters::upgrade::{
+        major::UpgradeCluster, minor::UpdateCluster, rehearse::RehearseUpgrade, undo::UndoUpgrade,
+    },
     plan::backups::schedule,
     requests::{
         backups::schedules,
@@ -40,7 +42,11 @@ pub(crate) async fn upgrade(
     let cluster = find(&s, &c, &id).await?;
     still(&headers, &[&tag(&cluster)])?;
     let planned = upgrades::plan(&s.app, &cluster, b.to.as_deref()).await?;
-    let window = b.window.as_deref().map(|window| read_window(window, b.time_zone.as_deref())).transpose()?;
+    let window = b
+        .window
+        .as_deref()
+        .map(|window| read_window(window, b.time_zone.as_deref()))
+        .transpose()?;
     if q.is_true("dry_run") {
         return would_upgrade(&s, &cluster, planned, b.rehearse_only, window).await;
     }
@@ -48,7 +54,16 @@ pub(crate) async fn upgrade(
         confirmed(b.confirm.as_deref(), "name", cluster.name.as_str())?;
     }
     let operation = match b.rehearse_only || window.is_some() {
-        true => upgrades::rehearse(&s.app, &c.actor, &cluster, &planned, window.filter(|_| !b.rehearse_only)).await?,
+        true => {
+            upgrades::rehearse(
+                &s.app,
+                &c.actor,
+                &cluster,
+                &planned,
+                window.filter(|_| !b.rehearse_only),
+            )
+            .await?
+        }
         false => upgrades::upgrade(&s.app, &c.actor, &cluster, planned, true).await?,
     };
     accepted(&s, &operation, None).await
@@ -60,7 +75,13 @@ pub(crate) fn read_window(window: &str, time_zone: Option<&str>) -> Result<Windo
     Window::parse(window, &zone)
 }
 
-async fn would_upgrade(s: &Shared, cluster: &Cluster, planned: Planned, rehearse_only: bool, window: Option<Window>) -> Answer {
+async fn would_upgrade(
+    s: &Shared,
+    cluster: &Cluster,
+    planned: Planned,
+    rehearse_only: bool,
+    window: Option<Window>,
+) -> Answer {
     let name = &cluster.name;
     let from = &cluster.version;
     let to = &planned.to.version;
@@ -83,16 +104,21 @@ async fn would_upgrade(s: &Shared, cluster: &Cluster, planned: Planned, rehearse
             )),
     };
     let would = match window.filter(|_| !rehearse_only) {
-        Some(window) => {
-            would.also(format!("after the rehearsal, the upgrade will wait for {}, for {} minutes", window.begins, window.minutes))
-        }
+        Some(window) => would.also(format!(
+            "after the rehearsal, the upgrade will wait for {}, for {} minutes",
+            window.begins, window.minutes
+        )),
         None => would,
     };
     let would = if is_refused { would.locking(cluster.id.as_str()) } else { would };
     would.warning(planned.warnings).planned(s).await
 }
 
-pub(crate) async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn cancel(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     upgrades::cancel(&s.app, &find(&s, &c, &id).await?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -110,7 +136,10 @@ pub(crate) async fn undo(
     let old = upgrades::undoable(&s.app, &cluster).await?;
     if q.is_true("dry_run") {
         let since = old.since;
-        let summary = format!("cluster {} will return to version {} with its data from {since}", cluster.name, old.release.version);
+        let summary = format!(
+            "cluster {} will return to version {} with its data from {since}",
+            cluster.name, old.release.version
+        );
         let lost = format!(
             "the cluster will lose all data written since {since}; that data will be kept for {} days, and another undo returns to it",
             s.app.options.previous_days

@@ -52,7 +52,11 @@ pub(super) async fn found(s: &Shared, c: &Caller, id: &str) -> Result<User> {
     Ok(user)
 }
 
-pub(crate) async fn show(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn show(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let user = found(&s, &c, &id).await?;
     Ok(Json(view(&s, user).await?).into_response())
 }
@@ -78,14 +82,22 @@ pub(crate) async fn delete(
     let user = found(&s, &c, &id).await?;
     if b.confirm.as_deref() != Some(&user.name) {
         let why = format!("type the name \"{}\" to confirm", user.name);
-        return Err(Fault(Error::invalid("confirm", why).with_code(ErrorCode::ConfirmationMismatch)));
+        return Err(Fault(
+            Error::invalid("confirm", why).with_code(ErrorCode::ConfirmationMismatch),
+        ));
     }
     people::delete(&s.app, &user.id).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// The secret is in the fragment, which browsers do not send and proxies do not log.
-pub(crate) fn made(s: &Shared, headers: &HeaderMap, id: Option<&str>, secret: &Secret, expires_at: Option<Time>) -> dto::LinkMade {
+pub(crate) fn made(
+    s: &Shared,
+    headers: &HeaderMap,
+    id: Option<&str>,
+    secret: &Secret,
+    expires_at: Option<Time>,
+) -> dto::LinkMade {
     let path = format!("/welcome#token={}", secret.reveal());
     let url = format!("{}{path}", s.hosts.base(headers, s.secure));
     dto::LinkMade { id: id.map(Into::into), path, url, expires_at }
@@ -99,7 +111,11 @@ pub(crate) async fn password_link(
 ) -> Answer {
     let user = found(&s, &c, &id).await?;
     let (link, secret) = people::password_link(&s.app, &c.actor, &user).await?;
-    Ok((StatusCode::CREATED, Json(made(&s, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at)))).into_response())
+    Ok((
+        StatusCode::CREATED,
+        Json(made(&s, &headers, Some(link.id.as_str()), &secret, Some(link.expires_at))),
+    )
+        .into_response())
 }
 
 pub(crate) async fn first_link(State(s): State<Shared>, headers: HeaderMap) -> Answer {

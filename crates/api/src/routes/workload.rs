@@ -11,42 +11,90 @@ use mainstay_api_types as dto;
 use mainstay_control::requests::monitoring::inspect;
 use mainstay_model::{Error, browse::PageRequest, row_selection::RowSelection};
 
-pub(crate) async fn sessions(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
+pub(crate) async fn sessions(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let (sessions, warnings) = inspect::sessions(&s.app, &cluster, c.is_viewer()).await?;
-    let (prepared_transactions, left_out) = inspect::prepared_transactions(&s.app, &cluster).await?;
-    Ok(Json(dto::DbSessions { sessions, prepared_transactions, warnings: [warnings, left_out].concat() }).into_response())
+    let (prepared_transactions, left_out) =
+        inspect::prepared_transactions(&s.app, &cluster).await?;
+    Ok(Json(dto::DbSessions {
+        sessions,
+        prepared_transactions,
+        warnings: [warnings, left_out].concat(),
+    })
+    .into_response())
 }
 
 type Session = Path<(String, String, String)>;
 
-pub(crate) async fn cancel(State(s): State<Shared>, Extension(c): Extension<Caller>, path: Session) -> Answer {
+pub(crate) async fn cancel(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    path: Session,
+) -> Answer {
     end(&s, &c, path, false).await
 }
 
-pub(crate) async fn terminate(State(s): State<Shared>, Extension(c): Extension<Caller>, path: Session) -> Answer {
+pub(crate) async fn terminate(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    path: Session,
+) -> Answer {
     end(&s, &c, path, true).await
 }
 
-async fn end(s: &Shared, c: &Caller, Path((id, node, session)): Session, terminates: bool) -> Answer {
+async fn end(
+    s: &Shared,
+    c: &Caller,
+    Path((id, node, session)): Session,
+    terminates: bool,
+) -> Answer {
     let cluster = find(s, c, &id).await?;
     let number = session.parse::<i64>().ok().and_then(|number| u64::try_from(number).ok());
-    inspect::end_session(&s.app, &cluster, &node, number.ok_or_else(|| Error::not_found("session", &session))?, terminates).await?;
+    inspect::end_session(
+        &s.app,
+        &cluster,
+        &node,
+        number.ok_or_else(|| Error::not_found("session", &session))?,
+        terminates,
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-pub(crate) async fn top_queries(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn top_queries(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let now = s.app.now();
     let until = q.time("until", now)?.map_or(now, |until| until.min(now));
     let since = q.time("since", now)?.unwrap_or(until.plus_seconds(-3600));
-    let (found, warnings) = inspect::top_queries(&s.app, &cluster, (since, until), c.is_viewer()).await?;
+    let (found, warnings) =
+        inspect::top_queries(&s.app, &cluster, (since, until), c.is_viewer()).await?;
     let (since, until) = found.covers.unzip();
-    Ok(Json(dto::TopQueries { queries: found.queries, since, until, needs_setting: found.needs_setting, warnings }).into_response())
+    Ok(Json(dto::TopQueries {
+        queries: found.queries,
+        since,
+        until,
+        needs_setting: found.needs_setting,
+        warnings,
+    })
+    .into_response())
 }
 
-pub(crate) async fn largest(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>) -> Answer {
-    Ok(Json(inspect::largest(&s.app, &find(&s, &c, &id).await?, c.is_viewer()).await?).into_response())
+pub(crate) async fn largest(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+) -> Answer {
+    Ok(Json(inspect::largest(&s.app, &find(&s, &c, &id).await?, c.is_viewer()).await?)
+        .into_response())
 }
 
 fn page(q: &Query, name: &str) -> PageRequest {
@@ -58,13 +106,35 @@ fn page(q: &Query, name: &str) -> PageRequest {
     }
 }
 
-pub(crate) async fn items(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
-    Ok(Json(inspect::items(&s.app, &find(&s, &c, &id).await?, page(&q, q.get("pattern").unwrap_or_default())).await?).into_response())
+pub(crate) async fn items(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
+    Ok(Json(
+        inspect::items(
+            &s.app,
+            &find(&s, &c, &id).await?,
+            page(&q, q.get("pattern").unwrap_or_default()),
+        )
+        .await?,
+    )
+    .into_response())
 }
 
-pub(crate) async fn rows(State(s): State<Shared>, Extension(c): Extension<Caller>, Path(id): Path<String>, q: Query) -> Answer {
+pub(crate) async fn rows(
+    State(s): State<Shared>,
+    Extension(c): Extension<Caller>,
+    Path(id): Path<String>,
+    q: Query,
+) -> Answer {
     let cluster = find(&s, &c, &id).await?;
     let name = q.get("name").ok_or_else(|| Error::invalid("name", "choose a table or key"))?;
-    let selection = RowSelection::parse(q.get("filter").unwrap_or_default(), q.get("sort").unwrap_or_default())?;
-    Ok(Json(inspect::rows(&s.app, &cluster, PageRequest { selection, ..page(&q, name) }).await?).into_response())
+    let selection = RowSelection::parse(
+        q.get("filter").unwrap_or_default(),
+        q.get("sort").unwrap_or_default(),
+    )?;
+    Ok(Json(inspect::rows(&s.app, &cluster, PageRequest { selection, ..page(&q, name) }).await?)
+        .into_response())
 }

@@ -30,14 +30,26 @@ const UNKNOWN: &str = "unknown";
 
 pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
     let has_replica = v.nodes.len() > 1;
-    let endpoint = |a: &SocketAddress| dto::Endpoint { host: a.host.clone(), port: a.port, url: v.url_form.with(a) };
+    let endpoint = |a: &SocketAddress| dto::Endpoint {
+        host: a.host.clone(),
+        port: a.port,
+        url: v.url_form.with(a),
+    };
     let pooling = pooling(&v, endpoint);
-    let shards = v.cluster.setup.shards.iter().filter(|_| v.cluster.deleted_at.is_none()).map(|one| shard(&v, one)).collect();
+    let shards = v
+        .cluster
+        .setup
+        .shards
+        .iter()
+        .filter(|_| v.cluster.deleted_at.is_none())
+        .map(|one| shard(&v, one))
+        .collect();
     let warnings = warnings(&v, hosts);
     let notes = notes(&v);
     let maintenance_window = maintenance_window(&v);
     let last_maintenance = last_maintenance(&v);
-    let point_in_time = (v.log.keeping.is_some() || !v.log.spans.is_empty()).then(|| point_in_time(v.log));
+    let point_in_time =
+        (v.log.keeping.is_some() || !v.log.spans.is_empty()).then(|| point_in_time(v.log));
     dto::Cluster {
         id: v.cluster.id.to_string(),
         name: v.cluster.name.to_string(),
@@ -70,11 +82,26 @@ pub fn cluster(v: ClusterView, hosts: &[Host]) -> dto::Cluster {
         pooling,
         endpoints: dto::Endpoints {
             read_write: endpoint(&v.shared_address.of(&v.cluster.read_write)),
-            read_only: v.cluster.read_only.as_ref().filter(|_| has_replica).map(|a| endpoint(&v.shared_address.of(a))),
-            nodes: v.nodes.iter().filter_map(|n| v.cluster.setup.node_endpoints.get(&n.node.name)).map(endpoint).collect(),
+            read_only: v
+                .cluster
+                .read_only
+                .as_ref()
+                .filter(|_| has_replica)
+                .map(|a| endpoint(&v.shared_address.of(a))),
+            nodes: v
+                .nodes
+                .iter()
+                .filter_map(|n| v.cluster.setup.node_endpoints.get(&n.node.name))
+                .map(endpoint)
+                .collect(),
         },
         attached: v.cluster.setup.attached,
-        nodes: v.nodes.into_iter().filter(|_| !v.cluster.setup.attached).map(|n| node(n, hosts)).collect(),
+        nodes: v
+            .nodes
+            .into_iter()
+            .filter(|_| !v.cluster.setup.attached)
+            .map(|n| node(n, hosts))
+            .collect(),
         allow_list: v.cluster.allow_list,
         require_tls: v.cluster.setup.require_tls,
         created_at: v.cluster.created_at,
@@ -104,14 +131,18 @@ fn cluster_copy(copy: CopyOf) -> dto::ClusterCopy {
     }
 }
 
-fn pooling(v: &ClusterView, endpoint: impl Fn(&SocketAddress) -> dto::Endpoint) -> Option<dto::Pooling> {
+fn pooling(
+    v: &ClusterView,
+    endpoint: impl Fn(&SocketAddress) -> dto::Endpoint,
+) -> Option<dto::Pooling> {
     let p = v.cluster.setup.pooling.as_ref().filter(|_| v.cluster.deleted_at.is_none())?;
     let endpoint = endpoint(&v.shared_address.of(&p.route.listen));
     Some(dto::Pooling { mode: p.mode, size: p.size, endpoint, problem: v.pooler_problem.clone() })
 }
 
 fn maintenance_window(v: &ClusterView) -> Option<dto::MaintenanceWindow> {
-    let wanted = v.cluster.setup.maintenance_window.as_ref().filter(|_| v.cluster.deleted_at.is_none())?;
+    let wanted =
+        v.cluster.setup.maintenance_window.as_ref().filter(|_| v.cluster.deleted_at.is_none())?;
     Some(dto::MaintenanceWindow {
         window: wanted.window.to_string(),
         time_zone: wanted.window.begins.time_zone.clone(),
@@ -136,7 +167,9 @@ fn offsite_restore_point(offsite: &Offsite) -> dto::OffsiteRestorePoint {
     }
 }
 
-fn recoverability(r: mainstay_control::plan::backups::recoverability::Recoverability) -> dto::Recoverability {
+fn recoverability(
+    r: mainstay_control::plan::backups::recoverability::Recoverability,
+) -> dto::Recoverability {
     dto::Recoverability {
         to: r.to,
         copies_verified: r.copies_verified,
@@ -150,8 +183,11 @@ fn recoverability(r: mainstay_control::plan::backups::recoverability::Recoverabi
 }
 
 fn host_failover(outlook: mainstay_control::plan::nodes::leader::Outlook) -> dto::HostFailover {
-    let nodes =
-        outlook.nodes.into_iter().map(|(name, can_take_over, reason)| dto::FailoverCandidate { name, can_take_over, reason }).collect();
+    let nodes = outlook
+        .nodes
+        .into_iter()
+        .map(|(name, can_take_over, reason)| dto::FailoverCandidate { name, can_take_over, reason })
+        .collect();
     let timeline = outlook.takeover.map(timeline);
     dto::HostFailover {
         ready: outlook.is_ready,
@@ -164,12 +200,24 @@ fn host_failover(outlook: mainstay_control::plan::nodes::leader::Outlook) -> dto
 }
 
 fn timeline(t: mainstay_control::plan::nodes::leader::Takeover) -> dto::FailoverTimeline {
-    let steps = t.steps().map(|(title, seconds)| dto::FailoverStep { title: title.into(), seconds }).into();
-    dto::FailoverTimeline { under_way: t.at.is_none(), at: t.at, from: t.from, to: t.to, steps, lost: t.lost }
+    let steps =
+        t.steps().map(|(title, seconds)| dto::FailoverStep { title: title.into(), seconds }).into();
+    dto::FailoverTimeline {
+        under_way: t.at.is_none(),
+        at: t.at,
+        from: t.from,
+        to: t.to,
+        steps,
+        lost: t.lost,
+    }
 }
 
 fn previous_version(old: PreviousVersion) -> dto::PreviousVersion {
-    dto::PreviousVersion { version: plain(&old.release.version).into(), data_as_of: old.since, kept_until: old.until }
+    dto::PreviousVersion {
+        version: plain(&old.release.version).into(),
+        data_as_of: old.since,
+        kept_until: old.until,
+    }
 }
 
 pub fn gap(s: Span) -> dto::Gap {
@@ -179,7 +227,11 @@ pub fn gap(s: Span) -> dto::Gap {
 pub fn point_in_time(v: pitr::View) -> dto::PointInTime {
     let window = v.window();
     let gaps = v.gaps();
-    let place = |p: pitr::PlaceView| dto::LogStorage { storage: p.storage_name, to: p.to, trouble: p.trouble };
+    let place = |p: pitr::PlaceView| dto::LogStorage {
+        storage: p.storage_name,
+        to: p.to,
+        trouble: p.trouble,
+    };
     dto::PointInTime {
         on: v.keeping.is_some(),
         keep_days: v.keeping.map(|k| k.keep_days),
@@ -189,7 +241,11 @@ pub fn point_in_time(v: pitr::View) -> dto::PointInTime {
         storages: v.places.into_iter().map(place).collect(),
         waiting: v.waiting,
         trouble: v.trouble,
-        breaks: v.breaks.into_iter().map(|b| dto::LogBreak { at: b.at, sentence: b.sentence }).collect(),
+        breaks: v
+            .breaks
+            .into_iter()
+            .map(|b| dto::LogBreak { at: b.at, sentence: b.sentence })
+            .collect(),
     }
 }
 
@@ -236,9 +292,14 @@ fn warnings(v: &ClusterView, hosts: &[Host]) -> Vec<String> {
     }
     let on: Vec<&str> = v.nodes.iter().map(|n| host_name(&n.node, hosts)).collect();
     // Nodes of different shards are meant to share hosts.
-    out.extend(shared_hosts(&on).filter(|_| !on.contains(&UNKNOWN) && (!v.cluster.is_sharded() || on.iter().all(|host| *host == on[0]))));
+    out.extend(shared_hosts(&on).filter(|_| {
+        !on.contains(&UNKNOWN) && (!v.cluster.is_sharded() || on.iter().all(|host| *host == on[0]))
+    }));
     if v.cluster.is_open_to_all() {
-        out.push("any IP address can connect to the endpoint; restrict access with `cluster allow`".into());
+        out.push(
+            "any IP address can connect to the endpoint; restrict access with `cluster allow`"
+                .into(),
+        );
     }
     out
 }
@@ -274,7 +335,12 @@ pub fn node(v: NodeView, hosts: &[Host]) -> dto::Node {
 
 fn shard(v: &ClusterView, shard: &Shard) -> dto::Shard {
     let name = |id: &NodeId| v.nodes.iter().find(|n| n.node.id == *id).map(|n| n.node.name.clone());
-    let looks: Vec<_> = v.nodes.iter().filter(|n| n.node.id == shard.primary).map(|n| (&n.node, n.observed.clone())).collect();
+    let looks: Vec<_> = v
+        .nodes
+        .iter()
+        .filter(|n| n.node.id == shard.primary)
+        .map(|n| (&n.node, n.observed.clone()))
+        .collect();
     let state = shards::state(shard, &looks);
     dto::Shard {
         number: shard.number,

@@ -68,7 +68,10 @@ pub fn body(endpoint: &Endpoint) -> serde_json::Value {
 
 async fn status(s: &Served, endpoint: &Endpoint, token: Option<&str>) -> u16 {
     let content = (endpoint.method.as_str() != "GET").then(|| body(endpoint));
-    s.send(endpoint.method.as_str(), &concrete(endpoint), token, content, &[]).await.status().as_u16()
+    s.send(endpoint.method.as_str(), &concrete(endpoint), token, content, &[])
+        .await
+        .status()
+        .as_u16()
 }
 
 #[tokio::test]
@@ -138,11 +141,20 @@ fn the_table_says_what_was_agreed() {
             "createHostToken changeHost drainHost replaceHost removeHost changeCoordination rebuildCoordination attachCluster \
              replaceGateway takeOver removeEngine uploadEngine importEngine",
         ),
-        (Need::Known, "showMe patchMe changePassword listSessions endSession endOtherSessions signOut listProjects showCaCertificate"),
-        (Need::Role(Role::Viewer), "listDbUsers listDatabases listSlots listDbSessions showTopQueries showLargest showLogs downloadLogs"),
+        (
+            Need::Known,
+            "showMe patchMe changePassword listSessions endSession endOtherSessions signOut listProjects showCaCertificate",
+        ),
+        (
+            Need::Role(Role::Viewer),
+            "listDbUsers listDatabases listSlots listDbSessions showTopQueries showLargest showLogs downloadLogs",
+        ),
         (Need::Role(Role::Viewer), "showTls showConnectionLog"),
         (Need::Role(Role::Admin), "setTls"),
-        (Need::Role(Role::Operator), "cancelQuery terminateSession planMaintenance cancelMaintenance"),
+        (
+            Need::Role(Role::Operator),
+            "cancelQuery terminateSession planMaintenance cancelMaintenance",
+        ),
         (
             Need::Role(Role::Admin),
             "createDbUser showDbUserCredentials rotateDbUser disableDbUser enableDbUser deleteDbUser createDatabase deleteDatabase \
@@ -150,7 +162,10 @@ fn the_table_says_what_was_agreed() {
         ),
         (Need::Open, "showSsoOffer startSsoSignIn signInWithSso"),
         (Need::Known, "showSsoLink startSsoLink"),
-        (Need::Administrator, "showSso setSso removeSso requireSso mapSsoGroup unmapSsoGroup listSsoAccounts"),
+        (
+            Need::Administrator,
+            "showSso setSso removeSso requireSso mapSsoGroup unmapSsoGroup listSsoAccounts",
+        ),
         (Need::Role(Role::Admin), "setDbUser endDbUserOverlap acceptFinding reopenFinding"),
         (Need::Open, "signIn lookAtLink acceptLink"),
         (Need::Open, "setUpRequiredSecondFactor startCliLogin pollCliLogin"),
@@ -159,17 +174,27 @@ fn the_table_says_what_was_agreed() {
             "showSecondFactor setUpSecondFactor confirmSecondFactor disableSecondFactor showCliLogin approveCliLogin denyCliLogin",
         ),
         (Need::Administrator, "resetSecondFactor showSecondFactorPolicy setSecondFactorPolicy"),
-        (Need::Administrator, "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember"),
+        (
+            Need::Administrator,
+            "listUsers showUser patchUser deleteUser createPasswordLink createFirstLink createProject addMember",
+        ),
         (Need::Role(Role::Viewer), "showAcme runDoctor"),
         (Need::Administrator, "verifyAudit listControlPlaneBackups backUpControlPlane"),
         (Need::Administrator, "exportControlPlaneKit confirmControlPlaneKit rotateControlPlaneKey"),
-        (Need::Administrator, "deleteEarlierControlPlaneBackups listRehearsals startRehearsal showRehearsalReport scheduleRehearsals"),
+        (
+            Need::Administrator,
+            "deleteEarlierControlPlaneBackups listRehearsals startRehearsal showRehearsalReport scheduleRehearsals",
+        ),
         (Need::Role(Role::Admin), "useStorage startClusterEmpty"),
         (Need::Role(Role::Owner), "retireStorage"),
     ];
     for (expected, ids) in agreed {
         for id in ids.split_whitespace() {
-            assert_eq!(endpoints.iter().find(|e| e.id == id).map(|e| e.need), Some(expected), "{id}");
+            assert_eq!(
+                endpoints.iter().find(|e| e.id == id).map(|e| e.need),
+                Some(expected),
+                "{id}"
+            );
         }
     }
 }
@@ -187,12 +212,24 @@ async fn acts_and_refusals_are_in_the_audit_and_the_chain_holds() {
 
     let of_shop = s.audit("object=shop").await;
     let shows = |actor: &str, action: &str, result: &str| {
-        of_shop.iter().find(|r| r[..3] == [actor, action, result]).unwrap_or_else(|| panic!("{actor} {action} {result}: {of_shop:?}"))
+        of_shop
+            .iter()
+            .find(|r| r[..3] == [actor, action, result])
+            .unwrap_or_else(|| panic!("{actor} {action} {result}: {of_shop:?}"))
     };
     assert!(shows("token:administrator", "createCluster", "done")[4].contains("op_"));
-    assert!(shows("token:viewer-one", "stopCluster", "refused")[4].contains("requires the role admin"));
-    assert!(shows("token:administrator", "patchCluster", "done")[4].contains(r#"{"protected":true}"#));
-    assert!(s.audit("result=refused&action=stopCluster").await.iter().any(|r| r[0] == "anonymous" && r[3] == "shop"));
+    assert!(
+        shows("token:viewer-one", "stopCluster", "refused")[4].contains("requires the role admin")
+    );
+    assert!(
+        shows("token:administrator", "patchCluster", "done")[4].contains(r#"{"protected":true}"#)
+    );
+    assert!(
+        s.audit("result=refused&action=stopCluster")
+            .await
+            .iter()
+            .any(|r| r[0] == "anonymous" && r[3] == "shop")
+    );
 
     let everything = s.get("/audit").await.to_string();
     let key = projects::recovery_key(&s.app, &s.project.id).await.unwrap();
@@ -200,7 +237,8 @@ async fn acts_and_refusals_are_in_the_audit_and_the_chain_holds() {
     assert!(!everything.contains(key.reveal()), "a secret in the audit");
     assert!(everything.contains("127.0.0.1"));
     // An admin of the project sees what was refused in it.
-    let seen: serde_json::Value = s.send("GET", "/audit?result=refused", Some(&admin), None, &[]).await.json().await.unwrap();
+    let seen: serde_json::Value =
+        s.send("GET", "/audit?result=refused", Some(&admin), None, &[]).await.json().await.unwrap();
     assert!(seen.to_string().contains("viewer-one"), "{seen}");
     let (status, verified) = s.admin("POST", "/audit/verify", json!({})).await;
     assert!(status == 200, "{verified}");
@@ -211,9 +249,18 @@ async fn acts_and_refusals_are_in_the_audit_and_the_chain_holds() {
 #[tokio::test]
 async fn what_is_turned_away_at_the_door_is_written_down() {
     let s = serve().await;
-    let foreign = s.send("POST", "/clusters", Some(&s.admin), Some(json!({})), &[("origin", "https://evil.example")]).await;
+    let foreign = s
+        .send(
+            "POST",
+            "/clusters",
+            Some(&s.admin),
+            Some(json!({})),
+            &[("origin", "https://evil.example")],
+        )
+        .await;
     assert_eq!(foreign.status(), 403);
-    let renamed = s.send("GET", "/clusters", Some(&s.admin), None, &[("host", "evil.example")]).await;
+    let renamed =
+        s.send("GET", "/clusters", Some(&s.admin), None, &[("host", "evil.example")]).await;
     assert_eq!(renamed.status(), 421);
     let all = s.audit("action=turnedAway").await;
     assert_eq!(all.len(), 2, "{all:?}");
@@ -248,12 +295,21 @@ async fn the_control_plane_key_is_saved_only_when_that_is_confirmed() {
     let key = kit["key"].as_str().unwrap();
     assert!(status == 200, "{kit}");
     assert!(kit["storages"][0]["name"] == "local", "{kit}");
-    assert!(!s.admin("POST", "/projects/default/recovery-kit", json!({})).await.1.to_string().contains(key));
+    assert!(
+        !s.admin("POST", "/projects/default/recovery-kit", json!({}))
+            .await
+            .1
+            .to_string()
+            .contains(key)
+    );
     assert!(s.get("/system/backups").await["key_saved_at"].is_null());
     assert!(s.admin("POST", "/system/recovery-kit/confirm", json!({ "key": key })).await.1["key_saved_at"].is_string());
 
     assert_eq!(s.admin("POST", "/system/recovery-key/rotate", json!({})).await.0, 202);
-    assert_eq!(s.problem("POST", "/system/recovery-kit/confirm", json!({ "key": key })).await.0, 422);
+    assert_eq!(
+        s.problem("POST", "/system/recovery-kit/confirm", json!({ "key": key })).await.0,
+        422
+    );
     assert!(s.get("/system/backups").await["key_saved_at"].is_null());
     let everything = s.get("/audit").await.to_string();
     assert!(everything.contains("exportControlPlaneKit"), "{everything}");
@@ -274,8 +330,12 @@ async fn the_audit_is_found_by_address_and_taken_along_as_a_file() {
     assert_eq!(text.lines().count(), 2, "{text}");
     assert!(text.contains("\"createToken\""), "{text}");
     assert!(text.contains("\"127.0.0.1\""), "{text}");
-    let rows: serde_json::Value = get("/audit/export?format=json&result=done").await.json().await.unwrap();
-    assert!(rows.as_array().unwrap().iter().any(|r| r["action"] == "exportAudit"), "taking it along is in it too: {rows}");
+    let rows: serde_json::Value =
+        get("/audit/export?format=json&result=done").await.json().await.unwrap();
+    assert!(
+        rows.as_array().unwrap().iter().any(|r| r["action"] == "exportAudit"),
+        "taking it along is in it too: {rows}"
+    );
     assert_eq!(get("/audit/export?format=pdf").await.status(), 422);
 }
 
@@ -283,7 +343,8 @@ async fn the_audit_is_found_by_address_and_taken_along_as_a_file() {
 async fn strangers_cannot_fill_the_audit() {
     let s = serve().await;
     for _ in 0..60 {
-        s.send("POST", "/clusters", None, Some(json!({ "name": "abc", "engine": "ledger" })), &[]).await;
+        s.send("POST", "/clusters", None, Some(json!({ "name": "abc", "engine": "ledger" })), &[])
+            .await;
     }
     let rows = s.audit("actor=anonymous").await.len();
     assert!((1..=30).contains(&rows), "{rows}");
@@ -306,7 +367,10 @@ async fn tokens_that_ended_open_nothing() {
     let token = made["token"].as_str().unwrap().to_string();
     assert_eq!(s.send("GET", "/clusters", Some(&token), None, &[]).await.status(), 200);
     let id = made["id"].as_str().unwrap();
-    assert_eq!(s.send("DELETE", &format!("/tokens/{id}"), Some(&s.admin), None, &[]).await.status(), 204);
+    assert_eq!(
+        s.send("DELETE", &format!("/tokens/{id}"), Some(&s.admin), None, &[]).await.status(),
+        204
+    );
     assert_eq!(s.send("GET", "/clusters", Some(&token), None, &[]).await.status(), 401);
 
     let past = TokenRow {
@@ -327,7 +391,10 @@ async fn tokens_that_ended_open_nothing() {
     mainstay_store::tokens::insert(&mut tx, &past).await.unwrap();
     mainstay_store::commit(tx).await.unwrap();
     let refused = s.send("GET", "/clusters", Some("mst_past"), None, &[]).await;
-    assert_eq!((refused.status().as_u16(), refused.headers()["www-authenticate"].to_str().unwrap()), (401, "Bearer"));
+    assert_eq!(
+        (refused.status().as_u16(), refused.headers()["www-authenticate"].to_str().unwrap()),
+        (401, "Bearer")
+    );
 }
 
 #[tokio::test]

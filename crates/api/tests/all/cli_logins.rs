@@ -32,20 +32,41 @@ async fn an_approved_login_acts_as_the_user_and_ends_with_the_user() {
     let started = start(&s).await;
     assert!(poll(&s, &started.secret).await.unwrap().is_none());
     let typed = json!({ "code": started.code.to_lowercase().replace('-', " ") });
-    assert_eq!(s.admin("POST", "/cli-logins/approve", typed.clone()).await.0, 409, "a token is no person");
+    assert_eq!(
+        s.admin("POST", "/cli-logins/approve", typed.clone()).await.0,
+        409,
+        "a token is no person"
+    );
     let shown = bob.json("POST", "/cli-logins/look", typed.clone()).await;
-    assert_eq!((shown["client"].as_str(), shown["address"].as_str()), (Some("bob@laptop"), Some("127.0.0.1")));
+    assert_eq!(
+        (shown["client"].as_str(), shown["address"].as_str()),
+        (Some("bob@laptop"), Some("127.0.0.1"))
+    );
     bob.json("POST", "/cli-logins/approve", typed.clone()).await;
-    assert_eq!(ada.status("POST", "/cli-logins/approve", typed).await, 404, "the first decision counts");
+    assert_eq!(
+        ada.status("POST", "/cli-logins/approve", typed).await,
+        404,
+        "the first decision counts"
+    );
     let session = poll(&s, &started.secret).await.unwrap().unwrap();
     assert_eq!(poll(&s, &started.secret).await.unwrap_err().code, ErrorCode::LoginExpired);
-    assert_eq!(bob.json("GET", "/me", Value::Null).await["session"]["expires_at"], json!(session.expires_at));
+    assert_eq!(
+        bob.json("GET", "/me", Value::Null).await["session"]["expires_at"],
+        json!(session.expires_at)
+    );
 
     let client = Client::new(&s.url, Some(&session.token)).unwrap();
     ada.json("PATCH", "/projects/default/members/bob", json!({ "role": "operator" })).await;
     let me = client.send(&routes::show_me()).await.unwrap();
     assert_eq!((me.name.as_str(), me.roles[0].role), ("bob", Role::Operator));
-    assert_eq!(bob.json("GET", "/me/sessions", Value::Null).await.to_string().matches("Command line of bob@laptop").count(), 1);
+    assert_eq!(
+        bob.json("GET", "/me/sessions", Value::Null)
+            .await
+            .to_string()
+            .matches("Command line of bob@laptop")
+            .count(),
+        1
+    );
     assert_eq!(
         s.audit("action=approveCliLogin&result=done").await[0][..4],
         ["user:bob", "approveCliLogin", "done", "bob@laptop from 127.0.0.1"]
@@ -74,7 +95,10 @@ async fn a_login_that_is_denied_or_late_gets_no_session() {
         decision: None,
     };
     s.app.cli_logins.add(old).unwrap();
-    assert_eq!(ada.status("POST", "/cli-logins/approve", json!({ "code": "BCDF-GHJK" })).await, 404);
+    assert_eq!(
+        ada.status("POST", "/cli-logins/approve", json!({ "code": "BCDF-GHJK" })).await,
+        404
+    );
     assert_eq!(poll(&s, "old").await.unwrap_err().code, ErrorCode::LoginExpired);
 
     let overtaken = start(&s).await;
@@ -88,7 +112,13 @@ async fn guessing_codes_is_limited() {
     let s = serve().await;
     let ada = first(&s).await;
     for _ in 0..20 {
-        assert_eq!(ada.status("POST", "/cli-logins/look", json!({ "code": "AAAA-AAAA" })).await, 404);
+        assert_eq!(
+            ada.status("POST", "/cli-logins/look", json!({ "code": "AAAA-AAAA" })).await,
+            404
+        );
     }
-    assert_eq!(ada.status("POST", "/cli-logins/approve", json!({ "code": start(&s).await.code })).await, 429);
+    assert_eq!(
+        ada.status("POST", "/cli-logins/approve", json!({ "code": start(&s).await.code })).await,
+        429
+    );
 }

@@ -27,7 +27,13 @@ impl<'a> Limited<'a> {
         Limited { served, token: text(&created["token"]) }
     }
 
-    async fn send(&self, method: &str, path: &str, body: Option<Value>, headers: &[(&str, &str)]) -> (u16, String) {
+    async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<Value>,
+        headers: &[(&str, &str)],
+    ) -> (u16, String) {
         let response = self.served.send(method, path, Some(&self.token), body, headers).await;
         (response.status().as_u16(), response.text().await.unwrap())
     }
@@ -61,21 +67,35 @@ async fn listed(s: &Served, path: &str, field: &str) -> Vec<String> {
 /// Returns the real objects of the kind that the route names first.
 async fn targets(s: &Served, endpoint: &Endpoint) -> Vec<String> {
     match endpoint.path.split_once("/{").map(|(list, _)| list) {
-        Some("/clusters") => [listed(s, "/clusters", "name").await, listed(s, "/clusters", "id").await, vec!["billin".into()]].concat(),
-        Some(list @ ("/backups" | "/restores" | "/operations" | "/storages" | "/tokens" | "/projects")) => listed(s, list, "id").await,
+        Some("/clusters") => [
+            listed(s, "/clusters", "name").await,
+            listed(s, "/clusters", "id").await,
+            vec!["billin".into()],
+        ]
+        .concat(),
+        Some(
+            list @ ("/backups" | "/restores" | "/operations" | "/storages" | "/tokens"
+            | "/projects"),
+        ) => listed(s, list, "id").await,
         _ => vec!["nothing".into()],
     }
 }
 
-/// This repeats the permissions on purpose: a route that is opened in the table of routes fails here.
+/// This repeats the permissions on purpose: a route that is opened in the table of routes fails
+/// here.
 fn expected_status(route: &str, is_own: bool, is_source: bool) -> u16 {
     match route {
         "showMe" | "showCaCertificate" | "listClusters" => 200,
-        "showCluster" | "showActivity" | "showCredentials" | "showOperation" | "watchOperation" if is_own => 200,
+        "showCluster" | "showActivity" | "showCredentials" | "showOperation" | "watchOperation"
+            if is_own =>
+        {
+            200
+        }
         "copyCluster" if is_source => 202,
         // The request lacks its confirmation.
         "deleteCluster" if is_own => 422,
-        "showCluster" | "showActivity" | "showCredentials" | "showOperation" | "watchOperation" | "deleteCluster" => 404,
+        "showCluster" | "showActivity" | "showCredentials" | "showOperation" | "watchOperation"
+        | "deleteCluster" => 404,
         _ => 403,
     }
 }
@@ -95,21 +115,47 @@ async fn every_route_is_tried_on_every_object() {
     let mut tried = 0;
     for endpoint in mainstay_api::endpoints() {
         let method = endpoint.method.as_str();
-        let body = if endpoint.id == "copyCluster" { json!({ "name": OWN }) } else { access::body(&endpoint) };
+        let body = if endpoint.id == "copyCluster" {
+            json!({ "name": OWN })
+        } else {
+            access::body(&endpoint)
+        };
         let body = endpoint.body.is_some().then_some(body);
         for target in targets(&s, &endpoint).await {
-            let parts: Vec<&str> =
-                endpoint.path.split('/').map(|part| if part.starts_with('{') { target.as_str() } else { part }).collect();
+            let parts: Vec<&str> = endpoint
+                .path
+                .split('/')
+                .map(|part| if part.starts_with('{') { target.as_str() } else { part })
+                .collect();
             let path = parts.join("/");
             let (status, answer) = ci.send(method, &path, body.clone(), &[]).await;
-            assert_eq!(status, expected_status(&endpoint.id, own.contains(&target), source.contains(&target)), "{method} {path}: {answer}");
-            // A route for signing in ignores the token, and refuses a request that no page of Mainstay has sent.
-            assert!(status != 403 || endpoint.need == Need::Open || answer.contains("its own masked copies"), "{path}: {answer}");
-            for hidden in [password.as_str(), SCRIPT, "billing", "shop-pr-unmasked", "shop-pr-foreign"] {
-                assert!(target == hidden || !answer.contains(hidden), "{method} {path} shows {hidden}: {answer}");
+            assert_eq!(
+                status,
+                expected_status(&endpoint.id, own.contains(&target), source.contains(&target)),
+                "{method} {path}: {answer}"
+            );
+            // A route for signing in ignores the token, and refuses a request that no page of
+            // Mainstay has sent.
+            assert!(
+                status != 403
+                    || endpoint.need == Need::Open
+                    || answer.contains("its own masked copies"),
+                "{path}: {answer}"
+            );
+            for hidden in
+                [password.as_str(), SCRIPT, "billing", "shop-pr-unmasked", "shop-pr-foreign"]
+            {
+                assert!(
+                    target == hidden || !answer.contains(hidden),
+                    "{method} {path} shows {hidden}: {answer}"
+                );
             }
             if endpoint.takes("dry_run") && [403, 404].contains(&status) {
-                assert_eq!(ci.send(method, &format!("{path}?dry_run=true"), body.clone(), &[]).await.0, status, "{method} {path}");
+                assert_eq!(
+                    ci.send(method, &format!("{path}?dry_run=true"), body.clone(), &[]).await.0,
+                    status,
+                    "{method} {path}"
+                );
             }
             tried += 1;
         }
@@ -117,7 +163,12 @@ async fn every_route_is_tried_on_every_object() {
     assert!(tried > 500, "only {tried} requests were sent");
     assert_eq!(listed(&s, "/operations", "id").await, operations);
     assert!(ci.get("/clusters?deleted=true").await.1.contains(OWN));
-    let metrics = reqwest::Client::new().get(format!("{}/metrics", s.url)).bearer_auth(&ci.token).send().await.unwrap();
+    let metrics = reqwest::Client::new()
+        .get(format!("{}/metrics", s.url))
+        .bearer_auth(&ci.token)
+        .send()
+        .await
+        .unwrap();
     assert_eq!(metrics.status(), 403);
 }
 
@@ -126,7 +177,13 @@ async fn a_request_cannot_widen_the_limits() {
     let s = serve_shop().await;
     let ci = Limited::new(&s, "ci", SCRIPT).await;
     let wider = json!({ "script": "", "keep_databases": ["x"], "refresh": "daily", "latest": true, "expires": "8d", "name": "billing" });
-    for (field, value) in wider.as_object().unwrap().clone().into_iter().chain([("expires".to_string(), json!("never"))]) {
+    for (field, value) in wider
+        .as_object()
+        .unwrap()
+        .clone()
+        .into_iter()
+        .chain([("expires".to_string(), json!("never"))])
+    {
         let mut body = json!({ "name": OWN });
         body[field.as_str()] = value;
         assert_eq!(ci.send("POST", COPY, Some(body), &[]).await.0, 403, "{field}");
@@ -134,29 +191,55 @@ async fn a_request_cannot_widen_the_limits() {
     let unmasked = Some(json!({ "name": "shop-pr-unmasked", "expires": "1d" }));
     let key = [("idempotency-key", "same")];
     let namesake = s.token("ci", Role::Admin, &s.project).await;
-    let accepted: Value = s.send("POST", COPY, Some(&namesake), unmasked.clone(), &key).await.json().await.unwrap();
+    let accepted: Value =
+        s.send("POST", COPY, Some(&namesake), unmasked.clone(), &key).await.json().await.unwrap();
     let foreign = s.ends(accepted).await;
-    assert_eq!(ci.send("POST", COPY, unmasked, &key).await.0, 409, "neither the key nor the name gives it another's copy");
+    assert_eq!(
+        ci.send("POST", COPY, unmasked, &key).await.0,
+        409,
+        "neither the key nor the name gives it another's copy"
+    );
     assert_eq!(ci.get(&format!("/operations/{}", foreign.id)).await.0, 404);
 
     s.ends(ci.copy(OWN).await).await;
-    assert!(ci.send("POST", COPY, Some(json!({ "name": "shop-pr-2" })), &[]).await.1.contains("too_many_copies"));
+    assert!(
+        ci.send("POST", COPY, Some(json!({ "name": "shop-pr-2" })), &[])
+            .await
+            .1
+            .contains("too_many_copies")
+    );
     let backup = s.does("POST", "/clusters/shop-pr-unmasked/backups", json!({})).await;
-    let (_, refused) = s.admin("POST", "/restores/plan", json!({ "backup": backup.output["backup"], "to": OWN })).await;
+    let (_, refused) = s
+        .admin("POST", "/restores/plan", json!({ "backup": backup.output["backup"], "to": OWN }))
+        .await;
     assert!(refused.to_string().contains("would not be masked"), "{refused}");
 
     let path = format!("/clusters/{OWN}");
-    assert_eq!(Limited::new(&s, "ci", SCRIPT).await.get(&path).await.0, 200, "its replacement takes over");
+    assert_eq!(
+        Limited::new(&s, "ci", SCRIPT).await.get(&path).await.0,
+        200,
+        "its replacement takes over"
+    );
     assert_eq!(Limited::new(&s, "ci", "stricter").await.get(&path).await.0, 404);
     for option in ["now", "destroy", "delete_backups", "keep_backups"] {
-        assert_eq!(ci.send("DELETE", &path, Some(json!({ "confirm": OWN, option: true })), &[]).await.0, 403, "{option}");
+        assert_eq!(
+            ci.send("DELETE", &path, Some(json!({ "confirm": OWN, option: true })), &[]).await.0,
+            403,
+            "{option}"
+        );
     }
-    for (protected, expires, status) in [(true, "1d", 409), (false, "never", 403), (false, "1d", 202)] {
+    for (protected, expires, status) in
+        [(true, "1d", 409), (false, "never", 403), (false, "1d", 202)]
+    {
         s.admin("PATCH", &path, json!({ "protected": protected, "expires": expires })).await;
         assert_eq!(ci.send("DELETE", &path, Some(json!({ "confirm": OWN })), &[]).await.0, status);
     }
     assert!(!s.get("/audit").await.to_string().contains(SCRIPT));
-    let as_older_versions_look = mainstay_store::tokens::by_hash(&mut s.app.store.read().await.unwrap(), &tokens::hash(&ci.token)).await;
+    let as_older_versions_look = mainstay_store::tokens::by_hash(
+        &mut s.app.store.read().await.unwrap(),
+        &tokens::hash(&ci.token),
+    )
+    .await;
     assert_eq!(as_older_versions_look, Ok(None));
 }
 
@@ -195,9 +278,22 @@ async fn the_error_of_the_script_is_only_shown_to_others() {
 async fn a_new_token_names_the_copies_that_it_does_not_take_over() {
     let s = serve_shop().await;
     s.ends(Limited::new(&s, "ci", SCRIPT).await.copy(OWN).await).await;
-    for (name, script, left) in [("ci", SCRIPT, Value::Null), ("other", "stricter", Value::Null), ("ci", "stricter", json!([OWN]))] {
-        let (status, created) =
-            s.admin("POST", "/tokens", json!({ "name": name, "copies": { "cluster": "shop", "script": script } })).await;
-        assert_eq!((status.as_u16(), &created["copies_left_behind"]), (201, &left), "{name} {script}");
+    for (name, script, left) in [
+        ("ci", SCRIPT, Value::Null),
+        ("other", "stricter", Value::Null),
+        ("ci", "stricter", json!([OWN])),
+    ] {
+        let (status, created) = s
+            .admin(
+                "POST",
+                "/tokens",
+                json!({ "name": name, "copies": { "cluster": "shop", "script": script } }),
+            )
+            .await;
+        assert_eq!(
+            (status.as_u16(), &created["copies_left_behind"]),
+            (201, &left),
+            "{name} {script}"
+        );
     }
 }

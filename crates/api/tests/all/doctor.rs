@@ -11,11 +11,16 @@ async fn report(s: &Served, token: &str, query: &str) -> Value {
 }
 
 fn find<'a>(report: &'a Value, code: &str, state: &str) -> Option<&'a Value> {
-    report["findings"].as_array().unwrap().iter().find(|finding| finding["code"] == code && finding["state"] == state)
+    report["findings"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|finding| finding["code"] == code && finding["state"] == state)
 }
 
 fn names(report: &Value, code: &str, state: &str) -> Vec<String> {
-    let objects = find(report, code, state).map_or(&[][..], |finding| finding["objects"].as_array().unwrap().as_slice());
+    let objects = find(report, code, state)
+        .map_or(&[][..], |finding| finding["objects"].as_array().unwrap().as_slice());
     objects.iter().map(|object| object["name"].as_str().unwrap().to_string()).collect()
 }
 
@@ -34,7 +39,10 @@ async fn members_see_their_projects_and_administrators_everything() {
     assert_eq!(names(&all, "no_host_failover", "open"), ["shop", "trial"]);
     assert!(all["ready"] == false, "{all}");
     assert!(all["includes_installation"] == true, "{all}");
-    assert_eq!(names(&report(&s, &s.admin, "?project=lab").await, "no_host_failover", "open"), ["trial"]);
+    assert_eq!(
+        names(&report(&s, &s.admin, "?project=lab").await, "no_host_failover", "open"),
+        ["trial"]
+    );
 
     let viewer = s.token("viewer", Role::Viewer, &s.project).await;
     let own = report(&s, &viewer, "").await;
@@ -42,7 +50,14 @@ async fn members_see_their_projects_and_administrators_everything() {
     assert_eq!(names(&own, "no_notification_channel", "open"), ["default"]);
     assert_eq!(own["includes_installation"], false);
     for finding in own["findings"].as_array().unwrap() {
-        assert!(finding["objects"].as_array().unwrap().iter().all(|object| object["project"] == "default"), "{finding}");
+        assert!(
+            finding["objects"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .all(|object| object["project"] == "default"),
+            "{finding}"
+        );
     }
 }
 
@@ -56,7 +71,11 @@ async fn a_host_that_does_not_say_is_not_ready() {
     for finding in all["findings"].as_array().unwrap() {
         assert_eq!(report(&s, &s.admin, "").await["ready"], false, "{finding}");
         let name = (finding["object_kind"] == "host").then_some("here");
-        assert_eq!(post(&s, &s.admin, "/doctor/accept", json!({ "code": finding["code"], "name": name })).await, 204);
+        assert_eq!(
+            post(&s, &s.admin, "/doctor/accept", json!({ "code": finding["code"], "name": name }))
+                .await,
+            204
+        );
     }
     assert_eq!(report(&s, &s.admin, "").await["ready"], true);
 }
@@ -93,17 +112,31 @@ async fn a_finding_is_accepted_on_purpose_and_reopened() {
     assert!(audit[0][3] == "shop", "{audit:?}");
     assert!(audit[0][4].contains("staging"), "{audit:?}");
 
-    assert_eq!(post(&s, &admin, "/doctor/reopen", json!({ "code": "no_host_failover", "name": "shop" })).await, 204);
+    assert_eq!(
+        post(&s, &admin, "/doctor/reopen", json!({ "code": "no_host_failover", "name": "shop" }))
+            .await,
+        204
+    );
     assert_eq!(names(&report(&s, &admin, "").await, "no_host_failover", "open"), ["shop"]);
 }
 
 #[tokio::test]
 async fn only_a_kit_with_the_current_key_counts_as_saved() {
     let s = serve().await;
-    for (path, is_open) in [("recovery-key", true), ("recovery-kit", false), ("recovery-keys/rotate", true)] {
-        assert_eq!(s.admin("POST", &format!("/projects/default/{path}"), json!({})).await.0, 200, "{path}");
+    for (path, is_open) in
+        [("recovery-key", true), ("recovery-kit", false), ("recovery-keys/rotate", true)]
+    {
+        assert_eq!(
+            s.admin("POST", &format!("/projects/default/{path}"), json!({})).await.0,
+            200,
+            "{path}"
+        );
         let now = report(&s, &s.admin, "").await;
-        assert_eq!(find(&now, "recovery_kit_not_saved", "open").is_some(), is_open, "{path}: {now}");
+        assert_eq!(
+            find(&now, "recovery_kit_not_saved", "open").is_some(),
+            is_open,
+            "{path}: {now}"
+        );
     }
 }
 
@@ -119,6 +152,10 @@ async fn only_a_channel_that_gets_alerts_counts() {
             )
             .await;
         assert_eq!(status, 201, "{answer}");
-        assert_eq!(names(&report(&s, &s.admin, "").await, "no_notification_channel", "open").len(), open, "{event}");
+        assert_eq!(
+            names(&report(&s, &s.admin, "").await, "no_notification_channel", "open").len(),
+            open,
+            "{event}"
+        );
     }
 }

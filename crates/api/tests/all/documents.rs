@@ -11,7 +11,10 @@ fn the_committed_document_is_current() {
         std::fs::write(COMMITTED, &now).unwrap();
     }
     let committed = std::fs::read_to_string(COMMITTED).unwrap_or_default();
-    assert!(committed == now, "openapi.json is not current; refresh it with: mainstay openapi > openapi.json");
+    assert!(
+        committed == now,
+        "openapi.json is not current; refresh it with: mainstay openapi > openapi.json"
+    );
 }
 
 #[test]
@@ -25,7 +28,9 @@ fn every_operation_has_its_own_id_and_an_answer() {
     assert!(document["openapi"].as_str().unwrap().starts_with("3.1"));
     let schemas = document["components"]["schemas"].as_object().unwrap();
     let text = document.to_string();
-    for reference in text.split("#/components/schemas/").skip(1).map(|r| r.split('"').next().unwrap()) {
+    for reference in
+        text.split("#/components/schemas/").skip(1).map(|r| r.split('"').next().unwrap())
+    {
         assert!(schemas.contains_key(reference), "{reference} is referred to and not there");
     }
 }

@@ -8,7 +8,13 @@ async fn everything(s: &Served) -> Vec<Value> {
     let mut all = vec![];
     for list in ["backups", "operations", "projects", "tokens", "groups", "storages", "restores"] {
         let items = s.get(&format!("/{list}")).await["items"].clone();
-        all.extend(items.as_array().unwrap().iter().map(|item| json!([item["id"], item["name"], item["status"], item["pinned"]])));
+        all.extend(
+            items
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|item| json!([item["id"], item["name"], item["status"], item["pinned"]])),
+        );
     }
     all.push(s.get("/clusters/shop").await["protected"].clone());
     all

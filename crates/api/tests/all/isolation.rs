@@ -16,19 +16,36 @@ fn noun(endpoint: &Endpoint) -> &str {
 
 /// One object of every noun in the project `default`, by its noun; and a node.
 async fn objects(s: &Served) -> (BTreeMap<&'static str, String>, String) {
-    let create = s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo", "replicas": 1 })).await;
-    let backup = s.does("POST", "/clusters/shop/backups", json!({})).await.output["backup"].as_str().unwrap().to_string();
+    let create = s
+        .does("POST", "/clusters", json!({ "name": "shop", "engine": "memo", "replicas": 1 }))
+        .await;
+    let backup = s.does("POST", "/clusters/shop/backups", json!({})).await.output["backup"]
+        .as_str()
+        .unwrap()
+        .to_string();
     let request = json!({ "backup": backup, "new": "copy" });
-    let hash = s.admin("POST", "/restores/plan", request.clone()).await.1["hash"].as_str().unwrap().to_string();
-    let accepted = s.send("POST", "/restores", Some(&s.admin), Some(request), &[("if-match", &hash)]).await;
-    let restore = s.ends(accepted.json().await.unwrap()).await.output["restore"].as_str().unwrap().to_string();
+    let hash = s.admin("POST", "/restores/plan", request.clone()).await.1["hash"]
+        .as_str()
+        .unwrap()
+        .to_string();
+    let accepted =
+        s.send("POST", "/restores", Some(&s.admin), Some(request), &[("if-match", &hash)]).await;
+    let restore = s.ends(accepted.json().await.unwrap()).await.output["restore"]
+        .as_str()
+        .unwrap()
+        .to_string();
     let token = s.admin("POST", "/tokens", json!({ "name": "theirs", "role": "owner" })).await.1;
     let cluster = s.get("/clusters/shop").await;
     let text = |v: &Value| v.as_str().unwrap().to_string();
-    let hook = json!({ "name": "ops", "kind": "webhook", "url": "ok", "secret": "0123456789abcdef" });
+    let hook =
+        json!({ "name": "ops", "kind": "webhook", "url": "ok", "secret": "0123456789abcdef" });
     let notifier = s.admin("POST", "/notifiers", hook).await.1;
-    let group = s.admin("POST", "/groups", json!({ "name": "both", "members": ["shop", "copy"] })).await.1;
-    let whole = s.does("POST", "/groups/both/backups", json!({})).await.output["group_backup"].as_str().unwrap().to_string();
+    let group =
+        s.admin("POST", "/groups", json!({ "name": "both", "members": ["shop", "copy"] })).await.1;
+    let whole = s.does("POST", "/groups/both/backups", json!({})).await.output["group_backup"]
+        .as_str()
+        .unwrap()
+        .to_string();
     let ids = BTreeMap::from([
         ("groups", text(&group["id"])),
         ("group-backups", whole),
@@ -55,7 +72,9 @@ async fn every_object_of_another_project() {
     let stranger = s.token("stranger", Role::Owner, &other).await;
     let mut tried = 0;
     for endpoint in mainstay_api::endpoints() {
-        let own = ids.get(noun(&endpoint)).map(|id| endpoint.path.replace("{id}", id).replace("{node}", &node));
+        let own = ids
+            .get(noun(&endpoint))
+            .map(|id| endpoint.path.replace("{id}", id).replace("{node}", &node));
         let content = (endpoint.method.as_str() != "GET").then(|| body(&endpoint));
         let send = |path: String, content: Option<Value>| {
             let s = &s;
@@ -68,7 +87,12 @@ async fn every_object_of_another_project() {
         };
         if let Some(path) = own.filter(|_| endpoint.path.contains("{id}")) {
             let (status, problem) = send(path.clone(), content.clone()).await;
-            assert_eq!((status, problem["code"].as_str()), (404, Some("not_found")), "{} {path}: {problem}", endpoint.id);
+            assert_eq!(
+                (status, problem["code"].as_str()),
+                (404, Some("not_found")),
+                "{} {path}: {problem}",
+                endpoint.id
+            );
             // Told apart from what never was by nothing but what was typed.
             let nobody = path.replace(&ids[noun(&endpoint)], "nobody");
             let (_, unknown) = send(nobody, content.clone()).await;
@@ -80,10 +104,18 @@ async fn every_object_of_another_project() {
             continue;
         }
         // Naming the other project does not help either.
-        let path = endpoint.path.replace("{id}", "shop").replace("{node}", &node).replace("{name}", "memo");
+        let path = endpoint
+            .path
+            .replace("{id}", "shop")
+            .replace("{node}", &node)
+            .replace("{name}", "memo");
         let (status, _) = send(format!("{path}?project=default"), content).await;
         let administrators = endpoint.need == mainstay_api::Need::Administrator;
-        assert!(status == 404 || (administrators && status == 403), "{} {path}: {status}", endpoint.id);
+        assert!(
+            status == 404 || (administrators && status == 403),
+            "{} {path}: {status}",
+            endpoint.id
+        );
     }
     assert!(tried > 35, "{tried}");
 
@@ -92,17 +124,35 @@ async fn every_object_of_another_project() {
         ("/restores/plan", json!({ "backup": backup, "new": "abc" })),
         ("/tokens", json!({ "name": "abc", "role": "viewer", "project": "default" })),
     ] {
-        assert_eq!(s.send("POST", path, Some(&stranger), Some(body), &[]).await.status(), 404, "{path}");
+        assert_eq!(
+            s.send("POST", path, Some(&stranger), Some(body), &[]).await.status(),
+            404,
+            "{path}"
+        );
     }
-    let seen: Value = s.send("GET", "/projects", Some(&stranger), None, &[]).await.json().await.unwrap();
+    let seen: Value =
+        s.send("GET", "/projects", Some(&stranger), None, &[]).await.json().await.unwrap();
     assert_eq!(seen["items"].as_array().unwrap().len(), 1);
-    for list in ["/notifiers", "/alerts?state=all", "/clusters?deleted=true", "/backups", "/restores", "/schedules", "/operations"] {
-        let seen: Value = s.send("GET", list, Some(&stranger), None, &[]).await.json().await.unwrap();
+    for list in [
+        "/notifiers",
+        "/alerts?state=all",
+        "/clusters?deleted=true",
+        "/backups",
+        "/restores",
+        "/schedules",
+        "/operations",
+    ] {
+        let seen: Value =
+            s.send("GET", list, Some(&stranger), None, &[]).await.json().await.unwrap();
         assert_eq!(seen["items"], json!([]), "{list}");
     }
     // Its own audit tells of what it tried, and of nothing else.
-    let audit: Value = s.send("GET", "/audit?limit=500", Some(&stranger), None, &[]).await.json().await.unwrap();
-    assert!(audit["items"].as_array().unwrap().iter().all(|r| r["actor"] == "token:stranger"), "{audit}");
+    let audit: Value =
+        s.send("GET", "/audit?limit=500", Some(&stranger), None, &[]).await.json().await.unwrap();
+    assert!(
+        audit["items"].as_array().unwrap().iter().all(|r| r["actor"] == "token:stranger"),
+        "{audit}"
+    );
     assert_eq!(s.get("/clusters/shop").await["status"], "running");
 }
 
@@ -113,9 +163,17 @@ async fn a_node_is_found_in_its_own_cluster_only() {
         s.does("POST", "/clusters", json!({ "name": name, "engine": "memo", "replicas": 1 })).await;
     }
     let node = s.get("/clusters/two").await["nodes"][1]["id"].as_str().unwrap().to_string();
-    for (method, path) in [("GET", ""), ("GET", "/logs"), ("GET", "/metrics"), ("POST", "/promote"), ("POST", "/reboot"), ("DELETE", "")] {
+    for (method, path) in [
+        ("GET", ""),
+        ("GET", "/logs"),
+        ("GET", "/metrics"),
+        ("POST", "/promote"),
+        ("POST", "/reboot"),
+        ("DELETE", ""),
+    ] {
         for name in [node.as_str(), "two-2"] {
-            let (status, _, problem) = s.problem(method, &format!("/clusters/one/nodes/{name}{path}"), Value::Null).await;
+            let (status, _, problem) =
+                s.problem(method, &format!("/clusters/one/nodes/{name}{path}"), Value::Null).await;
             assert_eq!(status, 404, "{method} {path}: {problem}");
         }
     }

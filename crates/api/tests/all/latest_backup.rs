@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 async fn back_up(s: &Served, change: fn(&mut Backup)) -> Value {
     let id = s.does("POST", "/clusters/shop/backups", json!({})).await.output["backup"].clone();
     let mut tx = s.app.store.begin_write().await.unwrap();
-    let mut backup = store::backups::get(&mut tx, &BackupId::parse(id.as_str().unwrap()).unwrap()).await.unwrap();
+    let mut backup = store::backups::get(&mut tx, &BackupId::parse(id.as_str().unwrap()).unwrap())
+        .await
+        .unwrap();
     change(&mut backup);
     store::backups::update(&mut tx, &backup).await.unwrap();
     store::commit(tx).await.unwrap();
@@ -36,6 +38,12 @@ async fn it_skips_a_safety_backup_and_refuses_a_suspicious_one() {
     let suspicious = back_up(&s, |backup| backup.proof = Proof::Suspicious).await;
     let (status, _, problem) = s.problem("POST", "/restores/plan", request).await;
     assert_eq!(status, 409);
-    assert!(problem["detail"].as_str().unwrap().contains(suspicious.as_str().unwrap()), "{problem}");
-    assert_eq!(s.problem("GET", "/clusters/shop/backups/latest", Value::Null).await.2["detail"], problem["detail"]);
+    assert!(
+        problem["detail"].as_str().unwrap().contains(suspicious.as_str().unwrap()),
+        "{problem}"
+    );
+    assert_eq!(
+        s.problem("GET", "/clusters/shop/backups/latest", Value::Null).await.2["detail"],
+        problem["detail"]
+    );
 }

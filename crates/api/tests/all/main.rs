@@ -1,5 +1,5 @@
-//! Tests of the API with a real store and a real socket. Tests of what happens before an agent is called use a stub agent. Tests that run
-//! operations use the real agent with fake drivers.
+//! Tests of the API with a real store and a real socket. Tests of what happens before an agent is
+//! called use a stub agent. Tests that run operations use the real agent with fake drivers.
 
 mod access;
 mod cli_logins;

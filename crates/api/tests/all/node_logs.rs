@@ -11,7 +11,15 @@ async fn a_viewer_gets_no_log_that_cannot_be_filtered() {
     for (role, expected) in [(Role::Viewer, 403), (Role::Operator, 200)] {
         let token = s.token(role.as_str(), role, &s.project).await;
         for path in ["logs", "logs?grep=a", "logs/download"] {
-            let response = s.send("GET", &format!("/clusters/shop/nodes/shop-1/{path}"), Some(&token), None, &[]).await;
+            let response = s
+                .send(
+                    "GET",
+                    &format!("/clusters/shop/nodes/shop-1/{path}"),
+                    Some(&token),
+                    None,
+                    &[],
+                )
+                .await;
             assert_eq!(response.status().as_u16(), expected, "{path} as {}", role.as_str());
         }
     }

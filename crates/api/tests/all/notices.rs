@@ -22,14 +22,29 @@ async fn a_secret_goes_in_and_never_comes_out() {
     let (status, added) = s.admin("POST", "/notifiers", hook("ops", "ok")).await;
     assert_eq!(status, 201, "{added}");
     assert_eq!(added["events"], json!(["backup_failed", "alert_raised"]));
-    assert_eq!((&added["enabled"], &added["pending"], &added["undelivered"]), (&json!(true), &json!(0), &json!([])));
+    assert_eq!(
+        (&added["enabled"], &added["pending"], &added["undelivered"]),
+        (&json!(true), &json!(0), &json!([]))
+    );
     let path = format!("/notifiers/{}", added["id"].as_str().unwrap());
-    let changed = json!({ "events": ["all"], "enabled": false, "secret": "another-very-secret-one" });
+    let changed =
+        json!({ "events": ["all"], "enabled": false, "secret": "another-very-secret-one" });
     let (status, set) = s.admin("PATCH", &path, changed).await;
-    assert_eq!((status.as_u16(), &set["events"], &set["enabled"]), (200, &json!(["all"]), &json!(false)));
+    assert_eq!(
+        (status.as_u16(), &set["events"], &set["enabled"]),
+        (200, &json!(["all"]), &json!(false))
+    );
     let (status, said) = s.admin("POST", "/notifiers/ops/test", json!({})).await;
-    assert_eq!((status.as_u16(), said), (200, json!({ "notifier": "ops", "ok": true, "said": "taken" })));
-    let seen = [added.to_string(), set.to_string(), s.get("/notifiers").await.to_string(), s.get(&path).await.to_string()];
+    assert_eq!(
+        (status.as_u16(), said),
+        (200, json!({ "notifier": "ops", "ok": true, "said": "taken" }))
+    );
+    let seen = [
+        added.to_string(),
+        set.to_string(),
+        s.get("/notifiers").await.to_string(),
+        s.get(&path).await.to_string(),
+    ];
     let all = format!("{}{}", seen.concat(), s.get("/audit").await);
     assert!(!all.contains("very-secret"), "{all}");
     // The address of a webhook is one too.
@@ -38,7 +53,12 @@ async fn a_secret_goes_in_and_never_comes_out() {
     assert!(!serde_json::to_string(&row).unwrap().contains("very-secret"));
     assert_eq!(s.admin("DELETE", "/notifiers/ops", Value::Null).await.0, 204);
     assert_eq!(s.admin("GET", "/notifiers/ops", Value::Null).await.0, 404);
-    let gone = store::notifiers::spec(&mut s.app.store.read().await.unwrap(), s.app.store.sealer(), &row.id).await;
+    let gone = store::notifiers::spec(
+        &mut s.app.store.read().await.unwrap(),
+        s.app.store.sealer(),
+        &row.id,
+    )
+    .await;
     assert!(gone.is_err(), "a secret goes with its notifier");
 }
 
@@ -70,7 +90,11 @@ async fn what_does_not_fit_is_named() {
         ),
     ] {
         let (status, problem) = s.admin("POST", "/notifiers", body.clone()).await;
-        assert_eq!((status.as_u16(), problem["field"].as_str()), (422, Some(field)), "{body}: {problem}");
+        assert_eq!(
+            (status.as_u16(), problem["field"].as_str()),
+            (422, Some(field)),
+            "{body}: {problem}"
+        );
         assert!(!problem.to_string().contains(SECRET));
     }
     assert_eq!(s.admin("POST", "/notifiers", hook("ops", "ok")).await.0, 201);
@@ -86,7 +110,8 @@ async fn a_url_changes_only_together_with_the_secret() {
     let (status, problem) = s.admin("PATCH", "/notifiers/ops", json!({ "url": "ok" })).await;
     assert_eq!((status.as_u16(), problem["field"].as_str()), (422, Some("secret")), "{problem}");
     assert_eq!(s.admin("POST", "/notifiers/ops/test", json!({})).await.1["ok"], false);
-    let (_, changed) = s.admin("PATCH", "/notifiers/ops", json!({ "url": "ok", "secret": SECRET })).await;
+    let (_, changed) =
+        s.admin("PATCH", "/notifiers/ops", json!({ "url": "ok", "secret": SECRET })).await;
     assert_eq!(changed["target"], "fake that is ok", "{changed}");
     assert_eq!(s.admin("POST", "/notifiers/ops/test", json!({})).await.1["ok"], true);
 }
@@ -96,7 +121,10 @@ async fn a_test_that_is_refused_says_so() {
     let s = serve().await;
     s.admin("POST", "/notifiers", hook("proud", "refuses")).await;
     let (status, said) = s.admin("POST", "/notifiers/proud/test", json!({})).await;
-    assert_eq!((status.as_u16(), said), (200, json!({ "notifier": "proud", "ok": false, "said": "it does not want that" })));
+    assert_eq!(
+        (status.as_u16(), said),
+        (200, json!({ "notifier": "proud", "ok": false, "said": "it does not want that" }))
+    );
 }
 
 #[tokio::test]
@@ -107,7 +135,8 @@ async fn a_change_decided_by_what_is_no_longer_so_is_stale() {
     let tag = looked.headers()["etag"].to_str().unwrap().to_string();
     for (enabled, expected) in [(false, 200), (true, 412)] {
         let body = Some(json!({ "enabled": enabled }));
-        let answer = s.send("PATCH", "/notifiers/ops", Some(&s.admin), body, &[("if-match", &tag)]).await;
+        let answer =
+            s.send("PATCH", "/notifiers/ops", Some(&s.admin), body, &[("if-match", &tag)]).await;
         assert_eq!(answer.status(), expected);
     }
 }
@@ -135,12 +164,25 @@ async fn an_alert_is_seen_acknowledged_and_cleared() {
     let id = raised(&s).await;
     let viewer = s.token("viewer", Role::Viewer, &s.project).await;
     let acknowledge = format!("/alerts/{id}/acknowledge");
-    assert_eq!(s.send("POST", &acknowledge, Some(&viewer), Some(json!({})), &[]).await.status(), 403);
+    assert_eq!(
+        s.send("POST", &acknowledge, Some(&viewer), Some(json!({})), &[]).await.status(),
+        403
+    );
     let (status, seen) = s.admin("POST", &acknowledge, json!({})).await;
-    assert_eq!((status.as_u16(), seen["acknowledged_by"].as_str()), (200, Some("token:administrator")), "{seen}");
+    assert_eq!(
+        (status.as_u16(), seen["acknowledged_by"].as_str()),
+        (200, Some("token:administrator")),
+        "{seen}"
+    );
     assert_eq!(s.get(&format!("/alerts/{id}")).await, seen);
-    let states =
-        |list: &Value| list["items"].as_array().unwrap().iter().map(|a| a["state"].as_str().unwrap().to_string()).collect::<Vec<_>>();
+    let states = |list: &Value| {
+        list["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|a| a["state"].as_str().unwrap().to_string())
+            .collect::<Vec<_>>()
+    };
     assert_eq!(states(&s.get("/alerts?state=open").await), ["open"]);
     alerts::settle(&s.app, &[AlertKind::StorageUnwell], &[]).await.unwrap();
     assert_eq!(states(&s.get("/alerts").await), Vec::<String>::new());
@@ -156,12 +198,23 @@ async fn thresholds_are_the_clusters_then_the_projects_then_mainstays() {
     let s = serve().await;
     s.admin("POST", "/clusters", json!({ "name": "shop", "engine": "ledger" })).await;
     let disk = |all: Value| {
-        let found = all["thresholds"].as_array().unwrap().iter().find(|t| t["name"] == "disk_percent").unwrap().clone();
+        let found = all["thresholds"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|t| t["name"] == "disk_percent")
+            .unwrap()
+            .clone();
         (found["value"].as_u64().unwrap(), found["from"].as_str().unwrap().to_string())
     };
     let set = async |query: &str, value: Value| {
-        let (status, all) =
-            s.admin("PATCH", &format!("/alerts/thresholds{query}"), json!({ "thresholds": { "disk_percent": value } })).await;
+        let (status, all) = s
+            .admin(
+                "PATCH",
+                &format!("/alerts/thresholds{query}"),
+                json!({ "thresholds": { "disk_percent": value } }),
+            )
+            .await;
         assert_eq!(status, 200, "{all}");
         disk(all)
     };
@@ -171,7 +224,8 @@ async fn thresholds_are_the_clusters_then_the_projects_then_mainstays() {
     assert_eq!(disk(s.get("/alerts/thresholds").await), (85, "project".into()));
     assert_eq!(set("?cluster=shop", Value::Null).await, (85, "project".into()));
     for bad in [json!({ "disk_percent": 101 }), json!({ "disk": 5 })] {
-        let (status, _, problem) = s.problem("PATCH", "/alerts/thresholds", json!({ "thresholds": bad })).await;
+        let (status, _, problem) =
+            s.problem("PATCH", "/alerts/thresholds", json!({ "thresholds": bad })).await;
         assert_eq!((status, problem["field"].as_str()), (422, Some("thresholds")), "{problem}");
     }
 }

@@ -7,7 +7,8 @@ use tokio::io::AsyncWriteExt;
 
 async fn make(s: &Served, name: &str, key: &str) -> (u16, Value) {
     let body = json!({ "name": name, "role": "viewer" });
-    let response = s.send("POST", "/tokens", Some(&s.admin), Some(body), &[("idempotency-key", key)]).await;
+    let response =
+        s.send("POST", "/tokens", Some(&s.admin), Some(body), &[("idempotency-key", key)]).await;
     (response.status().as_u16(), response.json().await.unwrap())
 }
 
@@ -32,10 +33,15 @@ async fn the_same_answer_again() {
 async fn a_replayed_verb_says_where_its_operation_is() {
     let s = serve().await;
     let body = json!({ "name": "shop", "engine": "ledger" });
-    let send = || s.send("POST", "/clusters", Some(&s.admin), Some(body.clone()), &[("idempotency-key", "k")]);
+    let send = || {
+        s.send("POST", "/clusters", Some(&s.admin), Some(body.clone()), &[("idempotency-key", "k")])
+    };
     let first = send().await;
     let again = send().await;
-    assert_eq!((first.status(), again.status()), (reqwest::StatusCode::ACCEPTED, reqwest::StatusCode::ACCEPTED));
+    assert_eq!(
+        (first.status(), again.status()),
+        (reqwest::StatusCode::ACCEPTED, reqwest::StatusCode::ACCEPTED)
+    );
     assert_eq!(first.headers()["location"], again.headers()["location"]);
     assert!(again.headers().contains_key("idempotency-replayed"));
     assert!(!first.headers().contains_key("idempotency-replayed"));
@@ -45,7 +51,8 @@ async fn a_replayed_verb_says_where_its_operation_is() {
 #[tokio::test]
 async fn what_was_refused_may_be_tried_again_with_its_key() {
     let s = serve().await;
-    let stop = || s.send("POST", "/clusters/shop/stop", Some(&s.admin), None, &[("idempotency-key", "k")]);
+    let stop =
+        || s.send("POST", "/clusters/shop/stop", Some(&s.admin), None, &[("idempotency-key", "k")]);
     assert_eq!(stop().await.status(), 404);
     s.admin("POST", "/clusters", json!({ "name": "shop", "engine": "ledger" })).await;
     // Held by its own creation now, no longer missing.

@@ -8,10 +8,13 @@ use serde_json::{Value, json};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_ignores_the_setting_is_not_shown_as_enforcing() {
     let s = serve_world().await;
-    s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo", "require_tls": true })).await;
+    s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo", "require_tls": true }))
+        .await;
     let state = async || {
         let tls = s.get("/clusters/shop/tls").await;
-        let is_warned = s.get("/clusters/shop").await["warnings"].to_string().contains("still accepts clients without TLS");
+        let is_warned = s.get("/clusters/shop").await["warnings"]
+            .to_string()
+            .contains("still accepts clients without TLS");
         (tls["require_tls"] == true, tls["enforced"] == true, is_warned)
     };
     assert_eq!(state().await, (true, true, false));
@@ -25,9 +28,15 @@ async fn a_gateway_that_ignores_the_setting_is_not_shown_as_enforcing() {
     s.does("PUT", "/clusters/shop/tls", json!({ "require_tls": false })).await;
     assert_eq!(state().await, (false, false, false));
 
-    assert_eq!(s.get("/clusters/shop/connections?refused=true&address=192.0.2.7").await, json!({ "entries": [], "warnings": [] }));
-    for (query, field) in [("address=10.0.0.0/8", "address"), ("lines=0", "lines"), ("refused=yes", "refused")] {
-        let (status, _, problem) = s.problem("GET", &format!("/clusters/shop/connections?{query}"), Value::Null).await;
+    assert_eq!(
+        s.get("/clusters/shop/connections?refused=true&address=192.0.2.7").await,
+        json!({ "entries": [], "warnings": [] })
+    );
+    for (query, field) in
+        [("address=10.0.0.0/8", "address"), ("lines=0", "lines"), ("refused=yes", "refused")]
+    {
+        let (status, _, problem) =
+            s.problem("GET", &format!("/clusters/shop/connections?{query}"), Value::Null).await;
         assert_eq!((status, problem["field"].as_str()), (422, Some(field)), "{query}");
     }
 }

@@ -22,7 +22,10 @@ async fn a_change_of_policy_is_shown_then_announced_and_can_be_undone() {
     let kept = back_up(&s, json!({ "keep": true })).await;
     let policy = "/clusters/shop/backup-policy";
     let today = s.get(policy).await;
-    assert_eq!(today, json!({ "cluster": "shop", "manual_keep_last": null, "manual_limit": false, "min_keep": 2, "from": "replica" }));
+    assert_eq!(
+        today,
+        json!({ "cluster": "shop", "manual_keep_last": null, "manual_limit": false, "min_keep": 2, "from": "replica" })
+    );
     let reason = |b: &Value| b["keep_reason"].as_str().unwrap().to_string();
     let first = s.get(&format!("/backups/{}", made[0])).await;
     assert!(reason(&first).starts_with("7 days, until "), "{first}");
@@ -48,15 +51,30 @@ async fn a_change_of_policy_is_shown_then_announced_and_can_be_undone() {
     assert!(gone["deleting_until"].is_string(), "{gone}");
     assert!(reason(&gone).contains("it is not one of the newest 2"), "{gone}");
     assert_eq!(reason(&s.get(&format!("/backups/{}", made[2])).await), "one of the newest 2");
-    assert_eq!(s.problem("POST", "/restores/plan", json!({ "backup": made[0], "new": "copy" })).await.1, "backup_not_restorable");
-    let (status, back) = s.admin("POST", &format!("/backups/{}/undelete", made[0]), json!({})).await;
-    assert_eq!((status.as_u16(), &back["status"], &back["pinned"]), (200, &json!("completed"), &json!(true)), "{back}");
-    assert_eq!(s.problem("POST", &format!("/backups/{}/undelete", made[0]), json!({})).await.1, "nothing_to_undelete");
-    for (field, body) in [("manual_keep_last", json!({ "manual_keep_last": 0 })), ("min_keep", json!({ "min_keep": 0 }))] {
+    assert_eq!(
+        s.problem("POST", "/restores/plan", json!({ "backup": made[0], "new": "copy" })).await.1,
+        "backup_not_restorable"
+    );
+    let (status, back) =
+        s.admin("POST", &format!("/backups/{}/undelete", made[0]), json!({})).await;
+    assert_eq!(
+        (status.as_u16(), &back["status"], &back["pinned"]),
+        (200, &json!("completed"), &json!(true)),
+        "{back}"
+    );
+    assert_eq!(
+        s.problem("POST", &format!("/backups/{}/undelete", made[0]), json!({})).await.1,
+        "nothing_to_undelete"
+    );
+    for (field, body) in [
+        ("manual_keep_last", json!({ "manual_keep_last": 0 })),
+        ("min_keep", json!({ "min_keep": 0 })),
+    ] {
         assert_eq!(s.problem("PUT", policy, body).await.2["field"], field);
     }
     // A word of a person announces what is due, which is nothing by now.
-    let (_, announced) = s.admin("POST", &format!("{policy}/apply"), json!({ "confirm": "shop" })).await;
+    let (_, announced) =
+        s.admin("POST", &format!("{policy}/apply"), json!({ "confirm": "shop" })).await;
     assert_eq!(announced, json!({ "cluster": "shop", "backups": 0, "copies": 0 }));
 }
 
@@ -66,7 +84,8 @@ async fn one_backup_by_hand_an_hour() {
     shop(&s).await;
     s.admin("PUT", "/clusters/shop/backup-policy", json!({ "manual_limit": true })).await;
     let first = back_up(&s, json!({})).await;
-    let refused = s.send("POST", "/clusters/shop/backups", Some(&s.admin), Some(json!({})), &[]).await;
+    let refused =
+        s.send("POST", "/clusters/shop/backups", Some(&s.admin), Some(json!({})), &[]).await;
     assert_eq!(refused.status(), 429);
     let wait: u64 = refused.headers()["retry-after"].to_str().unwrap().parse().unwrap();
     assert!((3000..=3600).contains(&wait), "{wait}");
@@ -84,7 +103,12 @@ async fn one_backup_by_hand_an_hour() {
 async fn a_deleted_cluster_comes_back_from_the_bin() {
     let s = serve_world().await;
     shop(&s).await;
-    s.does("PUT", "/clusters/shop/allow-list", json!({ "allow_list": [{ "cidr": "127.0.0.0/8" }] })).await;
+    s.does(
+        "PUT",
+        "/clusters/shop/allow-list",
+        json!({ "allow_list": [{ "cidr": "127.0.0.0/8" }] }),
+    )
+    .await;
     let before = s.get("/clusters/shop").await;
     let secret = s.get("/clusters/shop/credentials").await["password"].clone();
     let schedule = s.get("/clusters/shop/schedules").await["items"][0]["id"].clone();
@@ -98,11 +122,18 @@ async fn a_deleted_cluster_comes_back_from_the_bin() {
 
     // Its name is taken for a while.
     s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo" })).await;
-    let (status, code, problem) = s.problem("POST", &format!("/clusters/{}/undelete", before["id"].as_str().unwrap()), json!({})).await;
+    let (status, code, problem) = s
+        .problem(
+            "POST",
+            &format!("/clusters/{}/undelete", before["id"].as_str().unwrap()),
+            json!({}),
+        )
+        .await;
     assert_eq!((status, code.as_str()), (409, "name_taken"));
     assert!(problem["detail"].as_str().unwrap().contains("choose another name"), "{problem}");
     assert!(problem["field"] == "as", "{problem}");
-    s.does("DELETE", "/clusters/shop", json!({ "confirm": "shop", "skip_final_backup": true })).await;
+    s.does("DELETE", "/clusters/shop", json!({ "confirm": "shop", "skip_final_backup": true }))
+        .await;
     // The namesake had no backup, so it is not in the recycle bin.
     let listed = s.get("/clusters?deleted=true").await["items"].clone();
     assert!(listed[0]["id"] == last["cluster_id"], "{listed}");
@@ -125,12 +156,27 @@ async fn a_deleted_cluster_comes_back_from_the_bin() {
     s.does("DELETE", "/clusters/shop", json!({ "confirm": "shop" })).await;
     s.does("POST", "/clusters/shop/undelete", json!({ "as": "store" })).await;
     assert_eq!(s.get("/clusters/store/backups").await["items"][0]["cluster"], "store");
-    assert_eq!(s.problem("DELETE", "/clusters/store", json!({ "now": true, "confirm": "store" })).await.1, "not_in_bin");
+    assert_eq!(
+        s.problem("DELETE", "/clusters/store", json!({ "now": true, "confirm": "store" })).await.1,
+        "not_in_bin"
+    );
     s.does("DELETE", "/clusters/store", json!({ "confirm": "store" })).await;
-    assert_eq!(s.problem("DELETE", "/clusters/store", json!({ "now": true })).await.1, "confirmation_mismatch");
+    assert_eq!(
+        s.problem("DELETE", "/clusters/store", json!({ "now": true })).await.1,
+        "confirmation_mismatch"
+    );
     s.does("DELETE", "/clusters/store", json!({ "now": true, "confirm": "store" })).await;
     assert_eq!(s.get("/backups").await["items"], json!([]));
     assert_eq!(s.get("/clusters?deleted=true").await["items"][0]["in_recycle_bin"], false);
     assert!(s.world.as_ref().unwrap().storages.published().is_empty());
-    assert_eq!(s.problem("POST", &format!("/clusters/{}/undelete", before["id"].as_str().unwrap()), json!({})).await.0, 409);
+    assert_eq!(
+        s.problem(
+            "POST",
+            &format!("/clusters/{}/undelete", before["id"].as_str().unwrap()),
+            json!({})
+        )
+        .await
+        .0,
+        409
+    );
 }

@@ -7,20 +7,31 @@ use serde_json::json;
 async fn what_waits_for_a_restart_is_said_until_it_came() {
     let s = serve_world().await;
     s.does("POST", "/clusters", json!({ "name": "shop", "engine": "memo" })).await;
-    s.does("PATCH", "/clusters/shop/settings", json!({ "settings": { "shelves": "20", "pages": "7" } })).await;
+    s.does(
+        "PATCH",
+        "/clusters/shop/settings",
+        json!({ "settings": { "shelves": "20", "pages": "7" } }),
+    )
+    .await;
     let now = s.get("/clusters/shop/settings").await;
     assert_eq!(
         (&now["settings"]["shelves"], &now["in_force"]["shelves"], &now["in_force"]["pages"]),
         (&json!("20"), &json!("10"), &json!("7"))
     );
-    assert_eq!(now["waiting"], json!([{ "name": "shelves", "value": "20", "in_force": "10", "replicas_first": true }]));
+    assert_eq!(
+        now["waiting"],
+        json!([{ "name": "shelves", "value": "20", "in_force": "10", "replicas_first": true }])
+    );
     let note = "shelves=20 needs a restart to take effect (10 now): mainstay cluster restart shop";
     assert_eq!(now["warnings"], json!([note]));
     assert!(s.get("/clusters/shop").await["warnings"].as_array().unwrap().contains(&json!(note)));
 
     s.does("POST", "/clusters/shop/restart", json!({})).await;
     let now = s.get("/clusters/shop/settings").await;
-    assert_eq!((&now["waiting"], &now["warnings"], &now["in_force"]["shelves"]), (&json!([]), &json!([]), &json!("20")));
+    assert_eq!(
+        (&now["waiting"], &now["warnings"], &now["in_force"]["shelves"]),
+        (&json!([]), &json!([]), &json!("20"))
+    );
     s.does("PATCH", "/clusters/shop/settings", json!({ "recommended": true })).await;
 }
 

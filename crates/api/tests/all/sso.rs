@@ -1,4 +1,5 @@
-//! Single sign-on: roles from the provider's groups, loss of access, and ID tokens that must be refused.
+//! Single sign-on: roles from the provider's groups, loss of access, and ID tokens that must be
+//! refused.
 
 use crate::{
     people,
@@ -33,7 +34,12 @@ impl Reply {
 
     #[track_caller]
     fn expect_refusal(&self, status: u16, code: &str, words: &str) {
-        assert_eq!((self.status, self.body["code"].as_str()), (status, Some(code)), "{}", self.body);
+        assert_eq!(
+            (self.status, self.body["code"].as_str()),
+            (status, Some(code)),
+            "{}",
+            self.body
+        );
         assert!(self.body["detail"].as_str().unwrap().contains(words), "{words}: {}", self.body);
         assert_eq!(self.cookie, "");
     }
@@ -42,11 +48,16 @@ impl Reply {
 /// A request of a browser with this cookie.
 async fn send(s: &Served, cookie: &str, method: &str, path: &str, body: Value) -> Reply {
     let body = (!body.is_null()).then_some(body);
-    let response = s.send(method, path, None, body, &[("cookie", cookie), ("x-mainstay-csrf", "1")]).await;
+    let response =
+        s.send(method, path, None, body, &[("cookie", cookie), ("x-mainstay-csrf", "1")]).await;
     let set = response.headers().get("set-cookie").map_or("", |value| value.to_str().unwrap());
     assert!(set.is_empty() || set.contains("HttpOnly; SameSite=Strict"), "{set}");
     let cookie = set.split(';').next().unwrap().to_string();
-    Reply { status: response.status().as_u16(), cookie, body: response.json().await.unwrap_or_default() }
+    Reply {
+        status: response.status().as_u16(),
+        cookie,
+        body: response.json().await.unwrap_or_default(),
+    }
 }
 
 async fn administer(s: &Served, method: &str, path: &str, body: Value) -> Value {
@@ -55,12 +66,25 @@ async fn administer(s: &Served, method: &str, path: &str, body: Value) -> Value 
     reply
 }
 
-/// The group `dba` owns the project `default`, and `it` administers the installation. Bob is in `dba`.
+/// The group `dba` owns the project `default`, and `it` administers the installation. Bob is in
+/// `dba`.
 async fn set_up() -> (Served, Provider) {
     let s = serve().await;
     let p = Provider::start().await;
-    administer(&s, "PATCH", "/sso", json!({ "issuer": p.issuer, "client_id": CLIENT_ID, "client_secret": CLIENT_SECRET })).await;
-    administer(&s, "PUT", "/sso/mappings", json!({ "group": "dba", "project": "default", "role": "owner" })).await;
+    administer(
+        &s,
+        "PATCH",
+        "/sso",
+        json!({ "issuer": p.issuer, "client_id": CLIENT_ID, "client_secret": CLIENT_SECRET }),
+    )
+    .await;
+    administer(
+        &s,
+        "PUT",
+        "/sso/mappings",
+        json!({ "group": "dba", "project": "default", "role": "owner" }),
+    )
+    .await;
     administer(&s, "PUT", "/sso/mappings", json!({ "group": "it", "administrator": true })).await;
     p.put_person("bob", &["/dba"]);
     (s, p)
@@ -89,7 +113,8 @@ async fn role(s: &Served, session: &str) -> Value {
 }
 
 async fn owner_token(s: &Served, session: &str) -> String {
-    let made = send(s, session, "POST", "/tokens", json!({ "name": "script", "role": "owner" })).await;
+    let made =
+        send(s, session, "POST", "/tokens", json!({ "name": "script", "role": "owner" })).await;
     made.body["token"].as_str().unwrap().into()
 }
 
@@ -104,17 +129,35 @@ fn link_token(made: &Value) -> &str {
 #[tokio::test]
 async fn a_group_gives_a_role_and_its_loss_ends_sessions_and_tokens() {
     let (s, p) = set_up().await;
-    let done = finish(&s, &p, start(&s, json!({ "next": "/p/default/backups" })).await, "bob").await;
+    let done =
+        finish(&s, &p, start(&s, json!({ "next": "/p/default/backups" })).await, "bob").await;
     assert_eq!(done.body["location"], "/p/default/backups");
     let bob = done.expect_cookie();
     assert_eq!(role(&s, &bob).await, "owner");
     let token = owner_token(&s, &bob).await;
-    let made = s.send("POST", "/tokens", Some(&token), Some(json!({ "name": "successor", "role": "owner" })), &[]).await;
+    let made = s
+        .send(
+            "POST",
+            "/tokens",
+            Some(&token),
+            Some(json!({ "name": "successor", "role": "owner" })),
+            &[],
+        )
+        .await;
     let made: Value = made.json().await.unwrap();
     let successor = made["token"].as_str().unwrap();
     assert_eq!(s.problem("DELETE", "/projects/default/members/bob", Value::Null).await.0, 409);
-    let member = administer(&s, "POST", "/projects/default/members", json!({ "user": "bob", "role": "viewer" })).await;
-    assert_eq!([&member["role"], &member["direct_role"], &member["sso_role"]], ["owner", "viewer", "owner"]);
+    let member = administer(
+        &s,
+        "POST",
+        "/projects/default/members",
+        json!({ "user": "bob", "role": "viewer" }),
+    )
+    .await;
+    assert_eq!(
+        [&member["role"], &member["direct_role"], &member["sso_role"]],
+        ["owner", "viewer", "owner"]
+    );
 
     refresh_sso::all(&s.app).await.unwrap();
     assert_eq!([token_status(&s, &token).await, token_status(&s, successor).await], [200, 200]);
@@ -135,7 +178,8 @@ async fn a_group_gives_a_role_and_its_loss_ends_sessions_and_tokens() {
 async fn a_person_who_is_disabled_at_the_provider_loses_everything() {
     let (s, p) = set_up().await;
     let bob = sign_in(&s, &p, "bob").await.expect_cookie();
-    administer(&s, "POST", "/projects/default/members", json!({ "user": "bob", "role": "owner" })).await;
+    administer(&s, "POST", "/projects/default/members", json!({ "user": "bob", "role": "owner" }))
+        .await;
     let token = owner_token(&s, &bob).await;
     p.realm().people.remove("bob");
     refresh_sso::all(&s.app).await.unwrap();
@@ -155,7 +199,11 @@ async fn bad_id_tokens_are_refused_and_rotated_keys_are_accepted() {
         (json!({ "exp": 1_000_000_000 }), Signing::Right, "has expired"),
         (json!({ "iss": "https://other.example" }), Signing::Right, "another issuer"),
         (json!({ "aud": "other" }), Signing::Right, "another audience"),
-        (json!({ "aud": [CLIENT_ID, "other"], "azp": "other" }), Signing::Right, "another audience"),
+        (
+            json!({ "aud": [CLIENT_ID, "other"], "azp": "other" }),
+            Signing::Right,
+            "another audience",
+        ),
         (json!({ "nonce": "of an earlier sign-in" }), Signing::Right, "another sign-in"),
         (json!({ "nonce": null }), Signing::Right, "another sign-in"),
         (json!({}), Signing::Unsigned, "not signed"),
@@ -185,18 +233,34 @@ async fn bad_id_tokens_are_refused_and_rotated_keys_are_accepted() {
 async fn a_sign_in_works_once_in_its_browser_and_stays_on_this_site() {
     let (s, p) = set_up().await;
     for next in ["https://other.example/", "//other.example", "/\\other.example"] {
-        start(&s, json!({ "next": next })).await.expect_refusal(422, "invalid_field", "return address");
+        start(&s, json!({ "next": next })).await.expect_refusal(
+            422,
+            "invalid_field",
+            "return address",
+        );
     }
     let started = start(&s, json!({})).await;
     let callback = p.approve(started.body["location"].as_str().unwrap(), "bob");
     let other_browser = start(&s, json!({})).await.expect_cookie();
     for cookie in ["", "mainstay_sso=1.AAAA", other_browser.as_str()] {
-        send(&s, cookie, "POST", "/session/sso", callback.clone()).await.expect_refusal(401, "sso_state_invalid", "this browser");
+        send(&s, cookie, "POST", "/session/sso", callback.clone()).await.expect_refusal(
+            401,
+            "sso_state_invalid",
+            "this browser",
+        );
     }
     let denied = json!({ "state": callback["state"], "error": "access_denied" });
-    send(&s, &started.cookie, "POST", "/session/sso", denied).await.expect_refusal(401, "sso_refused", "access_denied");
+    send(&s, &started.cookie, "POST", "/session/sso", denied).await.expect_refusal(
+        401,
+        "sso_refused",
+        "access_denied",
+    );
     send(&s, &started.cookie, "POST", "/session/sso", callback.clone()).await.expect_cookie();
-    send(&s, &started.cookie, "POST", "/session/sso", callback).await.expect_refusal(401, "sso_state_invalid", "already used");
+    send(&s, &started.cookie, "POST", "/session/sso", callback).await.expect_refusal(
+        401,
+        "sso_state_invalid",
+        "already used",
+    );
 }
 
 #[tokio::test]
@@ -208,14 +272,26 @@ async fn a_provider_that_is_down_ends_access_only_after_the_last_confirmation_ex
     start(&s, json!({})).await.expect_refusal(503, "sso_unreachable", &p.issuer);
     assert_eq!(refresh_sso::all(&s.app).await.unwrap_err().code, "sso_unreachable");
     assert_eq!([me(&s, &bob).await.status, token_status(&s, &token).await], [200, 200]);
-    assert!(s.get("/sso/accounts").await["items"][0]["problem"].as_str().unwrap().contains("cannot be reached"));
+    assert!(
+        s.get("/sso/accounts").await["items"][0]["problem"]
+            .as_str()
+            .unwrap()
+            .contains("cannot be reached")
+    );
 
     let mut tx = s.app.store.begin_write().await.unwrap();
     let account = store::sso::accounts(&mut tx).await.unwrap().remove(0);
     let confirmed_at = Some(s.app.now().plus_seconds(-CONFIRMATION_HOURS * 3600));
     store::sso::put_account(&mut tx, &LinkedAccount { confirmed_at, ..account }).await.unwrap();
     store::commit(tx).await.unwrap();
-    assert_eq!([me(&s, &bob).await.status, token_status(&s, &token).await, token_status(&s, &s.admin).await], [401, 401, 200]);
+    assert_eq!(
+        [
+            me(&s, &bob).await.status,
+            token_status(&s, &token).await,
+            token_status(&s, &s.admin).await
+        ],
+        [401, 401, 200]
+    );
 
     p.realm().is_down = false;
     refresh_sso::all(&s.app).await.unwrap();
@@ -234,17 +310,29 @@ async fn an_account_is_linked_by_its_password_and_never_by_its_address() {
     p.realm().people.insert("impostor".into(), claims);
     let impostor = sign_in(&s, &p, "impostor").await.expect_cookie();
     let shown = me(&s, &impostor).await.body;
-    assert_eq!((shown["name"].as_str(), shown["administrator"].as_bool()), (Some("Ada-2"), Some(false)));
+    assert_eq!(
+        (shown["name"].as_str(), shown["administrator"].as_bool()),
+        (Some("Ada-2"), Some(false))
+    );
     assert!(shown["email"].as_str().unwrap().ends_with("@sso.invalid"), "{shown}");
 
-    send(&s, &ada, "POST", "/me/sso", json!({ "password": "a guess" })).await.expect_refusal(422, "invalid_field", "wrong password");
+    send(&s, &ada, "POST", "/me/sso", json!({ "password": "a guess" })).await.expect_refusal(
+        422,
+        "invalid_field",
+        "wrong password",
+    );
     let started = send(&s, &ada, "POST", "/me/sso", json!({ "password": PASSWORD })).await;
     finish(&s, &p, started, "impostor").await.expect_refusal(409, "user_taken", "Ada-2");
     let started = send(&s, &ada, "POST", "/me/sso", json!({ "password": PASSWORD })).await;
     let linked = finish(&s, &p, started, "ada").await.expect_cookie();
     assert_eq!(me(&s, &linked).await.body["name"], "Ada");
     assert_eq!(me(&s, &ada).await.status, 401);
-    assert_eq!(send(&s, "", "POST", "/session", json!({ "user": "ada", "password": PASSWORD })).await.status, 401);
+    assert_eq!(
+        send(&s, "", "POST", "/session", json!({ "user": "ada", "password": PASSWORD }))
+            .await
+            .status,
+        401
+    );
 }
 
 #[tokio::test]
@@ -252,22 +340,45 @@ async fn when_it_is_required_passwords_are_refused_and_root_still_gets_in() {
     let (s, p) = set_up().await;
     let ada = people::first(&s).await.cookie;
     sign_in(&s, &p, "bob").await.expect_cookie();
-    assert_eq!(s.problem("PUT", "/sso/required", json!({ "required": true })).await.1, "sso_untested");
+    assert_eq!(
+        s.problem("PUT", "/sso/required", json!({ "required": true })).await.1,
+        "sso_untested"
+    );
     assert_eq!(me(&s, &ada).await.status, 200);
     p.put_person("eve", &["it"]);
     let eve = sign_in(&s, &p, "eve").await.expect_cookie();
     let token = owner_token(&s, &eve).await;
-    assert_eq!(send(&s, &eve, "PUT", "/sso/required", json!({ "required": true })).await.status, 200);
+    assert_eq!(
+        send(&s, &eve, "PUT", "/sso/required", json!({ "required": true })).await.status,
+        200
+    );
     assert_eq!(me(&s, &ada).await.status, 401);
     let password = json!({ "user": "ada", "password": PASSWORD });
-    send(&s, "", "POST", "/session", password.clone()).await.expect_refusal(403, "sso_required", "single sign-on");
-    assert_eq!(s.problem("PATCH", "/sso", json!({ "client_id": "other", "client_secret": "x" })).await.1, "sso_required");
+    send(&s, "", "POST", "/session", password.clone()).await.expect_refusal(
+        403,
+        "sso_required",
+        "single sign-on",
+    );
+    assert_eq!(
+        s.problem("PATCH", "/sso", json!({ "client_id": "other", "client_secret": "x" })).await.1,
+        "sso_required"
+    );
 
     p.put_person("guest", &[]);
     sign_in(&s, &p, "guest").await.expect_refusal(403, "no_project", "names no groups");
-    let made = administer(&s, "POST", "/projects/default/invitations", json!({ "email": "guest@db.example", "role": "viewer" })).await;
+    let made = administer(
+        &s,
+        "POST",
+        "/projects/default/invitations",
+        json!({ "email": "guest@db.example", "role": "viewer" }),
+    )
+    .await;
     let accepted = json!({ "token": link_token(&made), "name": "guest", "password": PASSWORD });
-    send(&s, "", "POST", "/welcome", accepted).await.expect_refusal(403, "sso_required", "single sign-on");
+    send(&s, "", "POST", "/welcome", accepted).await.expect_refusal(
+        403,
+        "sso_required",
+        "single sign-on",
+    );
     let invitation = json!({ "invitation": link_token(&made) });
     let guest = finish(&s, &p, start(&s, invitation.clone()).await, "guest").await.expect_cookie();
     assert_eq!(role(&s, &guest).await, "viewer");
@@ -275,8 +386,20 @@ async fn when_it_is_required_passwords_are_refused_and_root_still_gets_in() {
 
     p.stop().await;
     let made = administer(&s, "POST", "/users/eve/password-link", json!({})).await;
-    let eve = send(&s, "", "POST", "/welcome", json!({ "token": link_token(&made), "password": PASSWORD })).await.expect_cookie();
-    assert_eq!(me(&s, &eve).await.body["administrator"], false, "an unlinked user keeps nothing of the groups");
+    let eve = send(
+        &s,
+        "",
+        "POST",
+        "/welcome",
+        json!({ "token": link_token(&made), "password": PASSWORD }),
+    )
+    .await
+    .expect_cookie();
+    assert_eq!(
+        me(&s, &eve).await.body["administrator"],
+        false,
+        "an unlinked user keeps nothing of the groups"
+    );
     assert_eq!(token_status(&s, &token).await, 401);
     administer(&s, "PUT", "/sso/required", json!({ "required": false })).await;
     send(&s, "", "POST", "/session", password).await.expect_cookie();
@@ -289,7 +412,10 @@ async fn linking_removes_the_second_factor_and_a_password_link_locks_nobody_out(
     let setup = send(&s, &ada, "POST", "/me/second-factor", json!({ "password": PASSWORD })).await;
     let secret = Secret::new(setup.body["secret"].as_str().unwrap());
     let code = totp::code_at(&secret, s.app.now()).unwrap();
-    assert_eq!(send(&s, &ada, "POST", "/me/second-factor/confirm", json!({ "code": code })).await.status, 200);
+    assert_eq!(
+        send(&s, &ada, "POST", "/me/second-factor/confirm", json!({ "code": code })).await.status,
+        200
+    );
     p.put_person("ada", &[]);
     let started = send(&s, &ada, "POST", "/me/sso", json!({ "password": PASSWORD })).await;
     let linked = finish(&s, &p, started, "ada").await.expect_cookie();
@@ -299,7 +425,11 @@ async fn linking_removes_the_second_factor_and_a_password_link_locks_nobody_out(
     administer(&s, "PUT", "/second-factor-policy", json!({ "required": true })).await;
     let made = administer(&s, "POST", "/users/ada/password-link", json!({})).await;
     let accepted = json!({ "token": link_token(&made), "password": PASSWORD });
-    send(&s, "", "POST", "/welcome", accepted.clone()).await.expect_refusal(403, "sso_required", "second factor");
+    send(&s, "", "POST", "/welcome", accepted.clone()).await.expect_refusal(
+        403,
+        "sso_required",
+        "second factor",
+    );
     assert_eq!(send(&s, &linked, "GET", "/me/sso", Value::Null).await.body["linked"], true);
     administer(&s, "PUT", "/second-factor-policy", json!({ "required": false })).await;
     send(&s, "", "POST", "/welcome", accepted).await.expect_cookie();
@@ -330,8 +460,13 @@ async fn bad_settings_change_nothing_and_removed_ones_end_access() {
     administer(&s, "PATCH", "/sso", json!({ "client_secret": "a wrong one" })).await;
     sign_in(&s, &p, "bob").await.expect_refusal(401, "sso_refused", "client secret");
     assert!(refresh_sso::all(&s.app).await.is_err());
-    assert_eq!(role(&s, &bob).await, "owner", "a mistake in the settings is not taken for a disabled person");
-    administer(&s, "DELETE", "/sso/mappings", json!({ "group": "dba", "project": "default" })).await;
+    assert_eq!(
+        role(&s, &bob).await,
+        "owner",
+        "a mistake in the settings is not taken for a disabled person"
+    );
+    administer(&s, "DELETE", "/sso/mappings", json!({ "group": "dba", "project": "default" }))
+        .await;
     assert_eq!(me(&s, &bob).await.body["roles"], json!([]));
     administer(&s, "DELETE", "/sso", json!({ "confirm": "SSO" })).await;
     assert_eq!(me(&s, &bob).await.status, 401);

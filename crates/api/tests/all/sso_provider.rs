@@ -1,4 +1,5 @@
-//! An OpenID Connect provider on loopback. It signs real tokens, and makes the mistakes that a test asks for.
+//! An OpenID Connect provider on loopback. It signs real tokens, and makes the mistakes that a test
+//! asks for.
 
 use aws_lc_rs::{
     rand::SystemRandom,
@@ -48,7 +49,8 @@ pub struct Realm {
     pub overrides: Value,
     pub signing: Signing,
     pub is_down: bool,
-    /// With the subject and the request of each. A code can be used again, so that Mainstay itself must notice a replay.
+    /// With the subject and the request of each. A code can be used again, so that Mainstay itself
+    /// must notice a replay.
     codes: HashMap<String, (String, Parameters)>,
     /// With the subject of each. A refresh token works once.
     refresh_tokens: HashMap<String, String>,
@@ -96,11 +98,15 @@ impl Provider {
         realm.key_id = random_word();
     }
 
-    /// A person signs in at the URL that Mainstay gave the browser. Returns what the browser takes back.
+    /// A person signs in at the URL that Mainstay gave the browser. Returns what the browser takes
+    /// back.
     pub fn approve(&self, location: &str, subject: &str) -> Value {
         let query = location.strip_prefix(&format!("{}/authorize?", self.issuer)).unwrap();
         let request = parameters(query);
-        assert_eq!([&request["client_id"], &request["response_type"], &request["code_challenge_method"]], [CLIENT_ID, "code", "S256"]);
+        assert_eq!(
+            [&request["client_id"], &request["response_type"], &request["code_challenge_method"]],
+            [CLIENT_ID, "code", "S256"]
+        );
         let code = random_word();
         let callback = json!({ "state": request["state"], "code": code });
         self.realm().codes.insert(code, (subject.into(), request));
@@ -114,7 +120,12 @@ impl Provider {
     }
 }
 
-async fn answer(State(realm): State<Arc<Mutex<Realm>>>, uri: Uri, headers: HeaderMap, body: String) -> (StatusCode, Json<Value>) {
+async fn answer(
+    State(realm): State<Arc<Mutex<Realm>>>,
+    uri: Uri,
+    headers: HeaderMap,
+    body: String,
+) -> (StatusCode, Json<Value>) {
     let mut realm = realm.lock();
     let login = headers.get("authorization").map_or("", |value| value.to_str().unwrap());
     let client = format!("Basic {}", STANDARD.encode(format!("{CLIENT_ID}:{CLIENT_SECRET}")));
@@ -122,7 +133,9 @@ async fn answer(State(realm): State<Arc<Mutex<Realm>>>, uri: Uri, headers: Heade
         _ if realm.is_down => (StatusCode::SERVICE_UNAVAILABLE, json!({})),
         "/.well-known/openid-configuration" => (StatusCode::OK, realm.configuration()),
         "/keys" => (StatusCode::OK, realm.keys()),
-        "/token" if login != client => (StatusCode::UNAUTHORIZED, json!({ "error": "invalid_client" })),
+        "/token" if login != client => {
+            (StatusCode::UNAUTHORIZED, json!({ "error": "invalid_client" }))
+        }
         "/token" => match realm.tokens(&parameters(&body)) {
             Some(tokens) => (StatusCode::OK, tokens),
             None => (StatusCode::BAD_REQUEST, json!({ "error": "invalid_grant" })),
@@ -168,8 +181,11 @@ impl Realm {
             (self.refresh_tokens.remove(&form["refresh_token"])?, None)
         } else {
             let (subject, request) = self.codes.get(&form["code"])?;
-            let challenge = URL_SAFE_NO_PAD.encode(Sha256::digest(form["code_verifier"].as_bytes()));
-            if challenge != request["code_challenge"] || form["redirect_uri"] != request["redirect_uri"] {
+            let challenge =
+                URL_SAFE_NO_PAD.encode(Sha256::digest(form["code_verifier"].as_bytes()));
+            if challenge != request["code_challenge"]
+                || form["redirect_uri"] != request["redirect_uri"]
+            {
                 return None;
             }
             (subject.clone(), Some(request["nonce"].clone()))
@@ -183,7 +199,9 @@ impl Realm {
         let refresh_token = random_word();
         self.refresh_tokens.insert(refresh_token.clone(), subject.clone());
         let id_token = self.sign(&Value::Object(claims));
-        Some(json!({ "token_type": "Bearer", "access_token": subject, "refresh_token": refresh_token, "id_token": id_token }))
+        Some(
+            json!({ "token_type": "Bearer", "access_token": subject, "refresh_token": refresh_token, "id_token": id_token }),
+        )
     }
 
     fn sign(&self, claims: &Value) -> String {
@@ -192,8 +210,14 @@ impl Realm {
             Signing::UnknownKey => json!({ "alg": "ES256", "kid": "unknown" }),
             Signing::Right | Signing::Forged => json!({ "alg": "ES256", "kid": self.key_id }),
         };
-        let text = format!("{}.{}", URL_SAFE_NO_PAD.encode(header.to_string()), URL_SAFE_NO_PAD.encode(claims.to_string()));
-        let signature = |key: &EcdsaKeyPair| URL_SAFE_NO_PAD.encode(key.sign(&SystemRandom::new(), text.as_bytes()).unwrap());
+        let text = format!(
+            "{}.{}",
+            URL_SAFE_NO_PAD.encode(header.to_string()),
+            URL_SAFE_NO_PAD.encode(claims.to_string())
+        );
+        let signature = |key: &EcdsaKeyPair| {
+            URL_SAFE_NO_PAD.encode(key.sign(&SystemRandom::new(), text.as_bytes()).unwrap())
+        };
         match self.signing {
             Signing::Right => format!("{text}.{}", signature(&self.key)),
             Signing::Unsigned => format!("{text}."),

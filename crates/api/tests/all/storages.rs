@@ -6,7 +6,8 @@ use mainstay_model::{Error, Role};
 use mainstay_store as store;
 use serde_json::{Value, json};
 
-const KEY: &str = "-----BEGIN OPENSSH PRIVATE KEY-----\nc2VjcmV0\n-----END OPENSSH PRIVATE KEY-----\n";
+const KEY: &str =
+    "-----BEGIN OPENSSH PRIVATE KEY-----\nc2VjcmV0\n-----END OPENSSH PRIVATE KEY-----\n";
 
 fn bucket() -> Value {
     json!({
@@ -47,7 +48,10 @@ async fn a_secret_goes_in_and_never_comes_out() {
         let name = body["name"].as_str().unwrap();
         let row = storages::resolve(&s.app, &s.project.id, name).await.unwrap();
         // The agent gets it; the row, the replies and the audit do not.
-        assert_eq!(storages::spec(&s.app.store, &row).await.unwrap().secret.unwrap().reveal(), secret);
+        assert_eq!(
+            storages::spec(&s.app.store, &row).await.unwrap().secret.unwrap().reveal(),
+            secret
+        );
         let seen = [
             added.to_string(),
             s.get("/storages").await.to_string(),
@@ -59,8 +63,13 @@ async fn a_secret_goes_in_and_never_comes_out() {
         assert!(!seen.concat().contains("c2VjcmV0"), "{seen:?}");
         let (status, _) = s.admin("DELETE", &format!("/storages/{name}"), Value::Null).await;
         assert_eq!(status, 204);
-        let kept =
-            store::secrets::get(&mut s.app.store.read().await.unwrap(), s.app.store.sealer(), row.id.as_str(), "storage_login").await;
+        let kept = store::secrets::get(
+            &mut s.app.store.read().await.unwrap(),
+            s.app.store.sealer(),
+            row.id.as_str(),
+            "storage_login",
+        )
+        .await;
         assert!(kept.unwrap().is_none(), "a secret goes with its storage");
     }
 }
@@ -89,7 +98,11 @@ async fn what_a_kind_does_not_take_is_refused_by_name() {
         (with(bucket(), "colour", json!("red")), "colour"),
     ] {
         let (status, code, problem) = s.problem("POST", "/storages", body.clone()).await;
-        assert_eq!((status, problem["field"].as_str()), (422, Some(field)), "{code}: {body} {problem}");
+        assert_eq!(
+            (status, problem["field"].as_str()),
+            (422, Some(field)),
+            "{code}: {body} {problem}"
+        );
     }
 }
 
@@ -113,13 +126,24 @@ async fn an_owner_takes_no_folder_of_this_host_that_is_not_theirs() {
         ] {
             let answer = s.send("POST", route, Some(&owner), Some(body), &[]).await;
             let problem: Value = answer.json().await.unwrap();
-            assert_eq!((problem["status"].as_u64(), problem["code"].as_str()), (Some(422), Some("path_not_allowed")), "{path} {problem}");
+            assert_eq!(
+                (problem["status"].as_u64(), problem["code"].as_str()),
+                (Some(422), Some("path_not_allowed")),
+                "{path} {problem}"
+            );
         }
     }
-    let own = json!({ "name": "disk", "kind": "local", "path": path(&local.with_file_name("disk")) });
+    let own =
+        json!({ "name": "disk", "kind": "local", "path": path(&local.with_file_name("disk")) });
     assert_eq!(s.send("POST", "/storages", Some(&owner), Some(own), &[]).await.status(), 201);
     // An administrator chooses, and what is there stays usable.
-    let (status, _) = s.admin("POST", "/storages", json!({ "name": "disk", "kind": "local", "path": path(elsewhere.path()) })).await;
+    let (status, _) = s
+        .admin(
+            "POST",
+            "/storages",
+            json!({ "name": "disk", "kind": "local", "path": path(elsewhere.path()) }),
+        )
+        .await;
     assert_eq!(status, 201);
     assert_eq!(s.admin("POST", "/storages/disk/check", json!({})).await.0, 200);
 }
@@ -143,7 +167,11 @@ async fn limits_are_set_changed_and_taken_away() {
     let s = serve().await;
     let disk = json!({ "name": "disk", "kind": "local", "path": "/srv/x", "bandwidth": 20_000_000, "parallel": 2 });
     let (status, added) = s.admin("POST", "/storages", disk).await;
-    assert_eq!((status.as_u16(), &added["bandwidth"], &added["parallel"]), (201, &json!(20_000_000), &json!(2)), "{added}");
+    assert_eq!(
+        (status.as_u16(), &added["bandwidth"], &added["parallel"]),
+        (201, &json!(20_000_000), &json!(2)),
+        "{added}"
+    );
     assert_eq!(s.get("/storages/local").await["bandwidth"], Value::Null);
     for (body, bandwidth, parallel) in [
         (json!({}), json!(20_000_000), json!(2)),
@@ -152,7 +180,11 @@ async fn limits_are_set_changed_and_taken_away() {
         (json!({ "bandwidth": 100_000, "parallel": null }), json!(100_000), Value::Null),
     ] {
         let (status, now) = s.admin("PATCH", "/storages/disk", body.clone()).await;
-        assert_eq!((status.as_u16(), &now["bandwidth"], &now["parallel"]), (200, &bandwidth, &parallel), "{body} {now}");
+        assert_eq!(
+            (status.as_u16(), &now["bandwidth"], &now["parallel"]),
+            (200, &bandwidth, &parallel),
+            "{body} {now}"
+        );
         assert_eq!(s.get("/storages/disk").await, now);
     }
     for (body, field) in [
@@ -163,14 +195,30 @@ async fn limits_are_set_changed_and_taken_away() {
         (json!({ "path": "/elsewhere" }), "path"),
     ] {
         let (status, code, problem) = s.problem("PATCH", "/storages/disk", body.clone()).await;
-        assert_eq!((status, problem["field"].as_str()), (422, Some(field)), "{code}: {body} {problem}");
+        assert_eq!(
+            (status, problem["field"].as_str()),
+            (422, Some(field)),
+            "{code}: {body} {problem}"
+        );
     }
-    let quick = json!({ "name": "quick", "kind": "snapshot", "path": "/srv/q", "bandwidth": 1_000_000 });
+    let quick =
+        json!({ "name": "quick", "kind": "snapshot", "path": "/srv/q", "bandwidth": 1_000_000 });
     let (status, _, problem) = s.problem("POST", "/storages", quick).await;
     assert_eq!((status, problem["field"].as_str()), (422, Some("bandwidth")), "{problem}");
-    let stale = s.send("PATCH", "/storages/disk", Some(&s.admin), Some(json!({ "parallel": 3 })), &[("if-match", "\"old\"")]).await;
+    let stale = s
+        .send(
+            "PATCH",
+            "/storages/disk",
+            Some(&s.admin),
+            Some(json!({ "parallel": 3 })),
+            &[("if-match", "\"old\"")],
+        )
+        .await;
     assert_eq!(stale.status(), 412);
-    assert!(s.audit("action=setStorage").await.iter().any(|r| r[3] == "disk"), "who changed it is known");
+    assert!(
+        s.audit("action=setStorage").await.iter().any(|r| r[3] == "disk"),
+        "who changed it is known"
+    );
 }
 
 #[tokio::test]
@@ -181,8 +229,12 @@ async fn what_logs_in_is_changed_and_tried_first() {
     (add["name"], add["kind"]) = (json!("cloud"), json!("s3"));
     let (status, added) = s.admin("POST", "/storages", add).await;
     assert_eq!(status.as_u16(), 201, "{added}");
-    let (status, code, problem) = s.problem("PATCH", "/storages/cloud", json!({ "access_key": "new" })).await;
-    assert_eq!((status, code.as_str(), problem["field"].as_str()), (422, "secret_required", Some("secret_key")));
+    let (status, code, problem) =
+        s.problem("PATCH", "/storages/cloud", json!({ "access_key": "new" })).await;
+    assert_eq!(
+        (status, code.as_str(), problem["field"].as_str()),
+        (422, "secret_required", Some("secret_key"))
+    );
     for (storage, body, field) in [
         ("cloud", json!({ "host_key": "ssh-ed25519 AAAA" }), "host_key"),
         ("cloud", json!({ "session_token": "t" }), "secret_key"),
@@ -192,18 +244,26 @@ async fn what_logs_in_is_changed_and_tried_first() {
         ("local", json!({ "access_key": "x", "secret_key": "x" }), "access_key"),
         ("cloud", json!({ "endpoint": "https://192.0.2.8:9000" }), "endpoint"),
     ] {
-        let (status, _, problem) = s.problem("PATCH", &format!("/storages/{storage}"), body.clone()).await;
+        let (status, _, problem) =
+            s.problem("PATCH", &format!("/storages/{storage}"), body.clone()).await;
         assert_eq!((status, problem["field"].as_str()), (422, Some(field)), "{body} {problem}");
     }
     let new = json!({ "access_key": "new", "secret_key": "new-secret", "parallel": 3 });
-    s.world.as_ref().unwrap().faults.fail("storage.check", 1, Error::unavailable("away".into(), "it refuses this key"));
+    s.world.as_ref().unwrap().faults.fail(
+        "storage.check",
+        1,
+        Error::unavailable("away".into(), "it refuses this key"),
+    );
     let (status, _, problem) = s.problem("PATCH", "/storages/cloud", new.clone()).await;
     assert!(status == 503, "{problem}");
     assert!(problem["detail"].as_str().unwrap().contains("refuses this key"), "{problem}");
     let login = async || {
         let row = storages::resolve(&s.app, &s.project.id, "cloud").await.unwrap();
         let spec = storages::spec(&s.app.store, &row).await.unwrap();
-        (serde_json::to_value(&spec.place).unwrap()["access_key"].clone(), spec.secret.unwrap().reveal().to_string())
+        (
+            serde_json::to_value(&spec.place).unwrap()["access_key"].clone(),
+            spec.secret.unwrap().reveal().to_string(),
+        )
     };
     assert_eq!(login().await, (json!("old"), "old-secret".into()), "the old one stays");
     let (status, now) = s.admin("PATCH", "/storages/cloud", new).await;
@@ -215,7 +275,11 @@ async fn what_logs_in_is_changed_and_tried_first() {
         ("/storages/cloud/undelete", json!({}), "as_of"),
         ("/storages/cloud/undelete", json!({ "as_of": "2999-01-01T00:00:00Z" }), "as_of"),
         ("/storages/local/undelete", json!({ "as_of": "1 hour ago" }), "storage"),
-        ("/recoveries/look", json!({ "storage": "local", "key": "x", "as_of": "1 hour ago" }), "as_of"),
+        (
+            "/recoveries/look",
+            json!({ "storage": "local", "key": "x", "as_of": "1 hour ago" }),
+            "as_of",
+        ),
     ] {
         let (status, _, problem) = s.problem("POST", path, body).await;
         assert_eq!((status, problem["field"].as_str()), (422, Some(field)), "{path}: {problem}");
@@ -228,14 +292,24 @@ async fn a_rekeyed_storage_is_two() {
     let (status, plan) = s.admin("POST", "/storages/local/rekey?dry_run=true", json!({})).await;
     assert_eq!(status.as_u16(), 200, "{plan}");
     assert!(plan["summary"][0].as_str().unwrap().contains("local-edition-1"), "{plan}");
-    assert!(plan["warnings"].as_array().unwrap().iter().any(|w| w.as_str().unwrap().contains("full backup")), "{plan}");
+    assert!(
+        plan["warnings"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|w| w.as_str().unwrap().contains("full backup")),
+        "{plan}"
+    );
     assert_eq!(plan["steps"].as_array().unwrap().len(), 2);
     assert_eq!(s.get("/storages").await["items"].as_array().unwrap().len(), 1, "nothing was done");
 
     s.does("POST", "/storages/local/rekey", json!({})).await;
     let new = s.get("/storages/local").await;
     let old = s.get("/storages/local-edition-1").await;
-    assert_eq!((&new["edition"], &new["rekeyed"], &old["edition"], &old["rekeyed"]), (&json!(2), &json!(false), &json!(1), &json!(true)));
+    assert_eq!(
+        (&new["edition"], &new["rekeyed"], &old["edition"], &old["rekeyed"]),
+        (&json!(2), &json!(false), &json!(1), &json!(true))
+    );
     assert_eq!(new["location"], old["location"]);
     assert!(s.audit("action=rekeyStorage").await.iter().any(|r| r[3] == "local"));
     let (status, code, _) = s.problem("POST", "/storages/local-edition-1/rekey", json!({})).await;
@@ -247,8 +321,14 @@ async fn the_kind_decides_whether_a_storage_is_offsite_unless_the_owner_does() {
     let s = serve().await;
     assert_eq!(s.get("/storages/local").await["offsite"], false);
     assert_eq!(s.admin("POST", "/storages", bucket()).await.1["offsite"], true);
-    assert_eq!(s.admin("PATCH", "/storages/cloud", json!({ "offsite": false })).await.1["offsite"], false);
-    assert_eq!(s.admin("PATCH", "/storages/cloud", json!({ "parallel": 2 })).await.1["offsite"], false);
+    assert_eq!(
+        s.admin("PATCH", "/storages/cloud", json!({ "offsite": false })).await.1["offsite"],
+        false
+    );
+    assert_eq!(
+        s.admin("PATCH", "/storages/cloud", json!({ "parallel": 2 })).await.1["offsite"],
+        false
+    );
     let mounted = json!({ "name": "nas", "kind": "local", "path": "/srv/nas", "offsite": true });
     assert_eq!(s.admin("POST", "/storages", mounted).await.1["offsite"], true);
     for (method, path, body) in [
@@ -276,11 +356,16 @@ async fn a_new_offsite_storage_is_read_once_a_month_unless_the_owner_says_otherw
         s.admin("DELETE", "/storages/cloud", Value::Null).await;
     }
     s.admin("POST", "/storages", bucket()).await;
-    for (body, budget) in
-        [(json!({ "parallel": 2 }), json!(1)), (json!({ "read_budget": 4 }), json!(4)), (json!({ "read_budget": null }), Value::Null)]
-    {
+    for (body, budget) in [
+        (json!({ "parallel": 2 }), json!(1)),
+        (json!({ "read_budget": 4 }), json!(4)),
+        (json!({ "read_budget": null }), Value::Null),
+    ] {
         assert_eq!(s.admin("PATCH", "/storages/cloud", body).await.1["read_budget"], budget);
     }
-    assert_eq!(s.problem("PATCH", "/storages/cloud", json!({ "read_budget": 32 })).await.2["field"], "read_budget");
+    assert_eq!(
+        s.problem("PATCH", "/storages/cloud", json!({ "read_budget": 32 })).await.2["field"],
+        "read_budget"
+    );
     assert_eq!(s.get("/storages/cloud").await["reads"]["expected_bytes"], 0);
 }

@@ -3,8 +3,12 @@
 use async_trait::async_trait;
 use mainstay_api_types::{Operation, OperationStatus};
 use mainstay_client::Client;
-use mainstay_control::{App, Options as ControlOptions, Parts, requests::people::tokens, state::people::projects};
-use mainstay_drivers::{engine::Chunking, progress::Progress, runtime::HostFacts, storage::StorageReport};
+use mainstay_control::{
+    App, Options as ControlOptions, Parts, requests::people::tokens, state::people::projects,
+};
+use mainstay_drivers::{
+    engine::Chunking, progress::Progress, runtime::HostFacts, storage::StorageReport,
+};
 use mainstay_model::{
     Error, ErrorCode, Result,
     cluster::Mode,
@@ -16,9 +20,10 @@ use mainstay_operations::{RunnerOptions, SystemClock};
 use mainstay_rpc::{
     Call, Out, Performer, Verb,
     verbs::{
-        AccountNames, AdmitDirectory, CheckSettings, CheckStorage, Describe, Description, Disks, EngineFacts, GiveReserve, Given,
-        ImportUpload, ListBuilds, ListExtensions, NameAccounts, PollRoutes, Polled, Probe, RecommendSettings, ReplaceGateway,
-        RouteStatuses, ShareBuilds, ShowSettings, StoreUpload,
+        AccountNames, AdmitDirectory, CheckSettings, CheckStorage, Describe, Description, Disks,
+        EngineFacts, GiveReserve, Given, ImportUpload, ListBuilds, ListExtensions, NameAccounts,
+        PollRoutes, Polled, Probe, RecommendSettings, ReplaceGateway, RouteStatuses, ShareBuilds,
+        ShowSettings, StoreUpload,
     },
 };
 use mainstay_store::{Sealer, Store};
@@ -121,15 +126,27 @@ impl Performer for Yes {
     async fn perform(&self, call: Call, _: Progress, _: Out) -> Result<String> {
         let reply = match call.verb.as_str() {
             Describe::NAME => serde_json::to_string(&description()),
-            NameAccounts::NAME => serde_json::to_string(&AccountNames { user: "u".into(), database: None }),
-            AdmitDirectory::NAME | Probe::NAME | RouteStatuses::NAME | CheckSettings::NAME | ShowSettings::NAME => Ok("{}".into()),
-            RecommendSettings::NAME | ListBuilds::NAME | ListExtensions::NAME | Disks::NAME => Ok("[]".into()),
+            NameAccounts::NAME => {
+                serde_json::to_string(&AccountNames { user: "u".into(), database: None })
+            }
+            AdmitDirectory::NAME
+            | Probe::NAME
+            | RouteStatuses::NAME
+            | CheckSettings::NAME
+            | ShowSettings::NAME => Ok("{}".into()),
+            RecommendSettings::NAME | ListBuilds::NAME | ListExtensions::NAME | Disks::NAME => {
+                Ok("[]".into())
+            }
             PollRoutes::NAME => serde_json::to_string(&Polled::routes(BTreeMap::new())),
             ReplaceGateway::NAME => Ok("{}".into()),
             StoreUpload::NAME => Ok("{}".into()),
             ImportUpload::NAME | ShareBuilds::NAME => Ok("[]".into()),
             GiveReserve::NAME => serde_json::to_string(&Given { bytes: 0 }),
-            CheckStorage::NAME => serde_json::to_string(&StorageReport { rows: vec![], free_bytes: None, total_bytes: None }),
+            CheckStorage::NAME => serde_json::to_string(&StorageReport {
+                rows: vec![],
+                free_bytes: None,
+                total_bytes: None,
+            }),
             _ => return Err(Error::failed(ErrorCode::Refused, "this agent does nothing")),
         };
         reply.map_err(Error::internal)
@@ -189,7 +206,9 @@ async fn over(performer: Arc<dyn Performer>, world: Option<FakeWorld>) -> Served
     let socket = dir.path().join("agent.sock");
     let path = socket.clone();
     let ended = stop.clone();
-    tokio::spawn(async move { mainstay_rpc::serve(&path, performer, ended.cancelled_owned()).await });
+    tokio::spawn(
+        async move { mainstay_rpc::serve(&path, performer, ended.cancelled_owned()).await },
+    );
     let url = mainstay_store::sqlite_url(&dir.path().join("db")).unwrap();
     let store = Store::open(&url, Sealer::generate().unwrap()).await.unwrap();
     let agent = mainstay_rpc::Agent::on_socket(socket).unwrap();
@@ -210,22 +229,38 @@ async fn over(performer: Arc<dyn Performer>, world: Option<FakeWorld>) -> Served
         ssh: Arc::new(mainstay_world::FakeCloud::default()),
     };
     let app = App::open(parts).await.unwrap();
-    let admin = tokens::ensure_administrator(&app, None).await.unwrap().unwrap().reveal().to_string();
+    let admin =
+        tokens::ensure_administrator(&app, None).await.unwrap().unwrap().reveal().to_string();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let ended = tokio::spawn(mainstay_api::serve(listener, app.clone(), mainstay_api::Options::default(), stop.clone()));
+    let ended = tokio::spawn(mainstay_api::serve(
+        listener,
+        app.clone(),
+        mainstay_api::Options::default(),
+        stop.clone(),
+    ));
     let project = projects::resolve(&app, "default").await.unwrap();
     Served { app, url, admin, project, stop, ended, world, _dir: dir }
 }
 
 impl Served {
     pub async fn token(&self, name: &str, role: Role, project: &Project) -> String {
-        let new = tokens::NewToken { name: name.into(), role, project: Some(project.id.clone()), expires_days: None, made_by: None };
+        let new = tokens::NewToken {
+            name: name.into(),
+            role,
+            project: Some(project.id.clone()),
+            expires_days: None,
+            made_by: None,
+        };
         tokens::create(&self.app, new).await.unwrap().1.reveal().to_string()
     }
 
     pub async fn other_project(&self) -> Project {
-        let project = Project { id: Default::default(), name: mainstay_model::Name::parse("other").unwrap(), created_at: self.app.now() };
+        let project = Project {
+            id: Default::default(),
+            name: mainstay_model::Name::parse("other").unwrap(),
+            created_at: self.app.now(),
+        };
         let mut tx = self.app.store.begin_write().await.unwrap();
         mainstay_store::projects::insert(&mut tx, &project).await.unwrap();
         mainstay_store::commit(tx).await.unwrap();
@@ -267,11 +302,23 @@ impl Served {
         let rows = self.get(&format!("/audit?{query}")).await;
         let text = |row: &Value, name: &str| row[name].as_str().unwrap_or_default().to_string();
         let fields = ["actor", "action", "result", "object_name", "detail"];
-        rows["items"].as_array().unwrap().iter().map(|row| fields.map(|name| text(row, name))).collect()
+        rows["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|row| fields.map(|name| text(row, name)))
+            .collect()
     }
 
     /// `path` below `/api/v1`.
-    pub async fn send(&self, method: &str, path: &str, token: Option<&str>, body: Option<Value>, headers: &[(&str, &str)]) -> Response {
+    pub async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        token: Option<&str>,
+        body: Option<Value>,
+        headers: &[(&str, &str)],
+    ) -> Response {
         let method: Method = method.parse().unwrap();
         let mut request = http().request(method, format!("{}/api/v1{path}", self.url));
         if let Some(token) = token {

@@ -1,11 +1,14 @@
-//! Terminals: permissions, origin checks, what closes them, limits on their number, and their entries in the audit log.
+//! Terminals: permissions, origin checks, what closes them, limits on their number, and their
+//! entries in the audit log.
 
 use crate::{
     people::{Browser, first, member, sign_in},
     support::{Served, serve_world},
 };
 use futures::{SinkExt, StreamExt};
-use mainstay_api_types::{ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleSaid, routes::open_terminal};
+use mainstay_api_types::{
+    ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleSaid, routes::open_terminal,
+};
 use mainstay_client::{Client, Terminal};
 use mainstay_model::{Kind, NodeId, console::SHOWN_ROWS, role::Role};
 use reqwest::{Method, Upgraded};
@@ -52,7 +55,8 @@ async fn ask(terminal: &mut Terminal, text: &str) -> Vec<ConsoleSaid> {
 }
 
 fn values(said: &[ConsoleSaid]) -> Vec<String> {
-    let of = |s: &ConsoleSaid| if let ConsoleSaid::Rows { rows } = s { rows.clone() } else { vec![] };
+    let of =
+        |s: &ConsoleSaid| if let ConsoleSaid::Rows { rows } = s { rows.clone() } else { vec![] };
     said.iter().flat_map(of).flatten().flatten().collect()
 }
 
@@ -72,8 +76,13 @@ async fn ended(terminal: &mut Terminal) -> ConsoleEnded {
 // ---- a browser's own handshake ----
 
 async fn handshake(s: &Served, headers: &[(&str, &str)]) -> reqwest::Response {
-    let mut request = reqwest::Client::new().request(Method::GET, format!("{}/api/v1{PATH}", s.url));
-    for (name, value) in [("connection", "Upgrade"), ("upgrade", "websocket"), ("sec-websocket-version", "13")].iter().chain(headers) {
+    let mut request =
+        reqwest::Client::new().request(Method::GET, format!("{}/api/v1{PATH}", s.url));
+    for (name, value) in
+        [("connection", "Upgrade"), ("upgrade", "websocket"), ("sec-websocket-version", "13")]
+            .iter()
+            .chain(headers)
+    {
         request = request.header(*name, *value);
     }
     request.header("sec-websocket-key", generate_key()).send().await.unwrap()
@@ -85,13 +94,18 @@ impl Page {
     async fn open(b: &Browser<'_>, s: &Served) -> Page {
         let answer = handshake(s, &[("cookie", &b.cookie), ("origin", &s.url)]).await;
         assert_eq!(answer.status(), 101, "{}", answer.text().await.unwrap());
-        let mut page = Page(WebSocketStream::from_raw_socket(answer.upgrade().await.unwrap(), Side::Client, None).await);
+        let mut page = Page(
+            WebSocketStream::from_raw_socket(answer.upgrade().await.unwrap(), Side::Client, None)
+                .await,
+        );
         while page.next().await["type"] != "prompt" {}
         page
     }
     async fn next(&mut self) -> Value {
         loop {
-            let message = tokio::time::timeout(Duration::from_secs(30), self.0.next()).await.expect("it says something");
+            let message = tokio::time::timeout(Duration::from_secs(30), self.0.next())
+                .await
+                .expect("it says something");
             if let Message::Text(text) = message.expect("it goes on").unwrap() {
                 return serde_json::from_str(&text).unwrap();
             }
@@ -116,19 +130,31 @@ async fn statements_go_through_and_are_counted_and_not_kept() {
     let token = s.token("ada", Role::Admin, &s.project).await;
     let mut terminal = open(&s, &token).await.unwrap();
     let done = ask(&mut terminal, "write secret-one;").await;
-    assert!(matches!(&done[..], [ConsoleSaid::Done(d)] if d.tag.as_deref() == Some("WRITE 1")), "{done:?}");
+    assert!(
+        matches!(&done[..], [ConsoleSaid::Done(d)] if d.tag.as_deref() == Some("WRITE 1")),
+        "{done:?}"
+    );
     assert_eq!(ask(&mut terminal, "rows").await, [], "it is unfinished");
     assert_eq!(values(&ask(&mut terminal, ";").await), ["secret-one"]);
     let failed = ask(&mut terminal, "fail now;").await;
-    assert!(matches!(&failed[..], [ConsoleSaid::Error(ConsoleError { place: Some(p), .. })] if p.text == "fail now"), "{failed:?}");
+    assert!(
+        matches!(&failed[..], [ConsoleSaid::Error(ConsoleError { place: Some(p), .. })] if p.text == "fail now"),
+        "{failed:?}"
+    );
     let several = ask(&mut terminal, "rows; fail; rows; rows;").await;
-    assert!(matches!(several.last(), Some(ConsoleSaid::Notice { text }) if text == "2 more of this line were not run"), "{several:?}");
+    assert!(
+        matches!(several.last(), Some(ConsoleSaid::Notice { text }) if text == "2 more of this line were not run"),
+        "{several:?}"
+    );
     let many = ask(&mut terminal, "many 5000;").await;
     let Some(ConsoleSaid::Done(done)) = many.last() else { panic!("{many:?}") };
     assert!(values(&many).len() == SHOWN_ROWS, "{done:?}");
     assert!(done.rows == Some(5000), "{done:?}");
     assert!(done.cut.is_some(), "{done:?}");
-    let mut script = client(&s, &token).terminal(&open_terminal("shop", "shop-1").with_query(&[("full", "true")])).await.unwrap();
+    let mut script = client(&s, &token)
+        .terminal(&open_terminal("shop", "shop-1").with_query(&[("full", "true")]))
+        .await
+        .unwrap();
     script.next().await.unwrap();
     script.next().await.unwrap();
     let all = ask(&mut script, "many 5000;").await;
@@ -150,21 +176,32 @@ async fn statements_go_through_and_are_counted_and_not_kept() {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
-    assert!(rows.iter().all(|r| r[0] == "token:ada" && r[2] == "done" && r[4].contains("shop-1") && r[4].contains("seconds")), "{rows:?}");
+    assert!(
+        rows.iter().all(|r| r[0] == "token:ada"
+            && r[2] == "done"
+            && r[4].contains("shop-1")
+            && r[4].contains("seconds")),
+        "{rows:?}"
+    );
     assert!(rows[1][4].ends_with("statements 8"), "{rows:?}");
     let opened = s.audit("object=shop&action=openTerminal").await;
     assert!(opened.len() == 3, "{opened:?}");
     assert!(opened.iter().all(|r| r[2] == "done" && r[4].contains("shop-1")), "{opened:?}");
-    assert!(!s.get("/audit").await.to_string().contains("secret-"), "what was typed is in the audit");
+    assert!(
+        !s.get("/audit").await.to_string().contains("secret-"),
+        "what was typed is in the audit"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_those_who_may_get_one() {
     let s = shop().await;
     let other = s.other_project().await;
-    for (role, project, kind) in
-        [(Role::Viewer, &s.project, Kind::Forbidden), (Role::Operator, &s.project, Kind::Forbidden), (Role::Owner, &other, Kind::NotFound)]
-    {
+    for (role, project, kind) in [
+        (Role::Viewer, &s.project, Kind::Forbidden),
+        (Role::Operator, &s.project, Kind::Forbidden),
+        (Role::Owner, &other, Kind::NotFound),
+    ] {
         let token = s.token(&format!("{}-{}", role.as_str(), project.name), role, project).await;
         assert_eq!(open(&s, &token).await.err().expect("refused").kind, kind, "{}", role.as_str());
     }
@@ -185,7 +222,8 @@ async fn only_those_who_may_get_one() {
     assert!(stopped.message.contains("start it first"), "{stopped}");
 }
 
-/// Another web site can make a browser open a WebSocket here with our cookie, but it cannot fake its origin.
+/// Another web site can make a browser open a WebSocket here with our cookie, but it cannot fake
+/// its origin.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_other_sites_page_gets_one() {
     let s = shop().await;
@@ -204,9 +242,14 @@ async fn no_other_sites_page_gets_one() {
     ] {
         let answer = handshake(&s, &headers).await;
         let status = answer.status().as_u16();
-        assert_eq!((status, answer.json::<Value>().await.unwrap()["code"].as_str()), (403, Some("csrf")), "{headers:?}");
+        assert_eq!(
+            (status, answer.json::<Value>().await.unwrap()["code"].as_str()),
+            (403, Some("csrf")),
+            "{headers:?}"
+        );
     }
-    let renamed = handshake(&s, &[cookie, ("host", "evil.example"), ("origin", "http://evil.example")]).await;
+    let renamed =
+        handshake(&s, &[cookie, ("host", "evil.example"), ("origin", "http://evil.example")]).await;
     assert_eq!(renamed.status(), 421);
     assert_eq!(handshake(&s, &[("origin", &s.url)]).await.status(), 401);
     assert!(s.audit("action=openTerminal&result=done").await.is_empty());
@@ -228,7 +271,12 @@ async fn it_ends_with_what_let_it_be_opened() {
     let one = sign_in(&s, "bob").await;
     let two = sign_in(&s, "bob").await;
     let mut page = Page::open(&one, &s).await;
-    two.json("POST", "/me/password", json!({ "current": "correct horse battery", "new": "correct horse battery" })).await;
+    two.json(
+        "POST",
+        "/me/password",
+        json!({ "current": "correct horse battery", "new": "correct horse battery" }),
+    )
+    .await;
     assert_eq!(page.ended().await, "not_allowed", "the password was changed elsewhere");
 
     let mut page = Page::open(&two, &s).await;
@@ -244,7 +292,11 @@ async fn it_ends_with_what_let_it_be_opened() {
 
     let made = ada.json("POST", "/tokens", json!({ "name": "abc", "role": "admin" })).await;
     let mut terminal = open(&s, made["token"].as_str().unwrap()).await.unwrap();
-    assert_eq!(values(&ask(&mut terminal, "rows;").await), Vec::<String>::new(), "nothing was written too late");
+    assert_eq!(
+        values(&ask(&mut terminal, "rows;").await),
+        Vec::<String>::new(),
+        "nothing was written too late"
+    );
     let token = made["id"].as_str().unwrap();
     assert_eq!(ada.status("DELETE", &format!("/tokens/{token}"), Value::Null).await, 204);
     assert_eq!(ended(&mut terminal).await.code, "not_allowed", "the token was revoked");
@@ -270,7 +322,11 @@ async fn it_ends_with_its_node_and_with_the_server() {
     terminal.tell(&line("sleep;")).await.unwrap();
     s.stop.cancel();
     assert_eq!(ended(&mut terminal).await.code, "server_stops");
-    tokio::time::timeout(Duration::from_secs(10), &mut s.ended).await.expect("the server ends").unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(10), &mut s.ended)
+        .await
+        .expect("the server ends")
+        .unwrap()
+        .unwrap();
     let rows = s.app.terminals.open();
     assert_eq!(rows, 0);
 }
@@ -322,12 +378,19 @@ async fn a_statement_that_runs_is_interrupted() {
     let said = loop {
         terminal.tell(&ConsoleAsked::Cancel).await.unwrap();
         match tokio::time::timeout(Duration::from_millis(200), terminal.next()).await {
-            Ok(said) if matches!(&said, Ok(Some(ConsoleSaid::Prompt(_) | ConsoleSaid::Notice { .. }))) => {}
+            Ok(said)
+                if matches!(
+                    &said,
+                    Ok(Some(ConsoleSaid::Prompt(_) | ConsoleSaid::Notice { .. }))
+                ) => {}
             Ok(said) => break said.unwrap().unwrap(),
             Err(_) => {}
         }
     };
-    assert!(matches!(&said, ConsoleSaid::Error(e) if e.message == "it was interrupted"), "{said:?}");
+    assert!(
+        matches!(&said, ConsoleSaid::Error(e) if e.message == "it was interrupted"),
+        "{said:?}"
+    );
     // Prompts of interrupts that found nothing may still come; the answer is told by what it is.
     let rows = loop {
         let said = ask(&mut terminal, "rows;").await;
@@ -343,7 +406,15 @@ async fn what_is_no_line_is_refused_and_what_is_too_large_ends_it() {
     let s = shop().await;
     let ada = first(&s).await;
     let mut page = Page::open(&ada, &s).await;
-    for bad in ["", "{}", "[]", r#"{"type":"shell"}"#, r#"{"type":"line"}"#, r#"{"type":"line","text":"a","user":"root"}"#, "\u{0}"] {
+    for bad in [
+        "",
+        "{}",
+        "[]",
+        r#"{"type":"shell"}"#,
+        r#"{"type":"line"}"#,
+        r#"{"type":"line","text":"a","user":"root"}"#,
+        "\u{0}",
+    ] {
         page.say(bad).await;
         assert_eq!(page.next().await["code"], "refused", "{bad}");
     }
@@ -355,23 +426,34 @@ async fn what_is_no_line_is_refused_and_what_is_too_large_ends_it() {
     assert_eq!(page.next().await["type"], "prompt");
     let huge = json!({ "type": "line", "text": "x".repeat(2_000_000) }).to_string();
     let _ = page.0.send(Message::text(huge)).await;
-    let rest: Vec<_> = tokio::time::timeout(Duration::from_secs(10), page.0.collect()).await.expect("it ends");
-    assert!(!rest.iter().any(|m| matches!(m, Ok(Message::Text(t)) if t.contains("\"prompt\""))), "{rest:?}");
+    let rest: Vec<_> =
+        tokio::time::timeout(Duration::from_secs(10), page.0.collect()).await.expect("it ends");
+    assert!(
+        !rest.iter().any(|m| matches!(m, Ok(Message::Text(t)) if t.contains("\"prompt\""))),
+        "{rest:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_says_that_it_is_one() {
     let s = shop().await;
-    let mut terminal = client(&s, &s.admin).terminal(&open_terminal("shop", "shop-2")).await.unwrap();
-    let Some(ConsoleSaid::Opened(opened)) = terminal.next().await.unwrap() else { panic!("not opened") };
+    let mut terminal =
+        client(&s, &s.admin).terminal(&open_terminal("shop", "shop-2")).await.unwrap();
+    let Some(ConsoleSaid::Opened(opened)) = terminal.next().await.unwrap() else {
+        panic!("not opened")
+    };
     assert!(!opened.writable, "{opened:?}");
     assert!(opened.node == "shop-2", "{opened:?}");
     assert!(opened.user == "default", "{opened:?}");
     terminal.next().await.unwrap();
     let refused = ask(&mut terminal, "write x;").await;
-    assert!(matches!(&refused[..], [ConsoleSaid::Error(e)] if e.message.contains("takes no writes")), "{refused:?}");
+    assert!(
+        matches!(&refused[..], [ConsoleSaid::Error(e)] if e.message.contains("takes no writes")),
+        "{refused:?}"
+    );
     // What a client of the node sees is what a terminal sees.
-    let node = s.get("/clusters/shop").await["nodes"][0]["id"].as_str().and_then(NodeId::parse).unwrap();
+    let node =
+        s.get("/clusters/shop").await["nodes"][0]["id"].as_str().and_then(NodeId::parse).unwrap();
     s.world.as_ref().unwrap().memo.write(&node, "kept").unwrap();
     assert_eq!(values(&ask(&mut terminal, "rows;").await), ["kept"]);
 }

@@ -1,5 +1,6 @@
-//! The census: a cache of all clusters that are not deleted, for tasks that scan them every few seconds. A task that finds something to do
-//! reads that cluster from the store again before it acts.
+//! The census: a cache of all clusters that are not deleted, for tasks that scan them every few
+//! seconds. A task that finds something to do reads that cluster from the store again before it
+//! acts.
 
 use crate::plan::clusters::topology::Topology;
 use mainstay_model::{
@@ -12,7 +13,8 @@ use std::{collections::BTreeMap, sync::Arc};
 /// A snapshot of all clusters that are not deleted, with their nodes.
 #[derive(Debug, Clone, Default)]
 pub struct Census {
-    /// Each cluster with its version. Versions are random, so that they also differ from those of an earlier control plane.
+    /// Each cluster with its version. Versions are random, so that they also differ from those of
+    /// an earlier control plane.
     clusters: BTreeMap<ClusterId, (Arc<Topology>, u64)>,
     /// Grows whenever a node has changed.
     pub nodes_version: u64,
@@ -23,7 +25,8 @@ impl Census {
         self.clusters.get(id).map(|(topology, _)| &**topology)
     }
 
-    /// All clusters, ordered by ID. A cluster that has not changed is the same `Arc` as in the previous snapshot.
+    /// All clusters, ordered by ID. A cluster that has not changed is the same `Arc` as in the
+    /// previous snapshot.
     pub fn all(&self) -> impl ExactSizeIterator<Item = &Arc<Topology>> {
         self.clusters.values().map(|(topology, _)| topology)
     }
@@ -42,9 +45,12 @@ impl Census {
         self.all().filter(|topology| topology.cluster.wanted != Wanted::Deleted)
     }
 
-    /// The clusters that should run and are not being created or restored. They may be down all the same.
+    /// The clusters that should run and are not being created or restored. They may be down all the
+    /// same.
     pub fn serving(&self) -> impl Iterator<Item = &Arc<Topology>> {
-        self.all().filter(|topology| topology.cluster.wanted == Wanted::Running && topology.cluster.phase.is_none())
+        self.all().filter(|topology| {
+            topology.cluster.wanted == Wanted::Running && topology.cluster.phase.is_none()
+        })
     }
 
     /// Sets a cluster's topology. `None` removes the cluster.

@@ -1,4 +1,5 @@
-//! CLI logins that wait for a signed-in user's approval. Anybody can start one, so their number is limited and they are only in memory.
+//! CLI logins that wait for a signed-in user's approval. Anybody can start one, so their number is
+//! limited and they are only in memory.
 
 use mainstay_model::{Error, ErrorCode, Kind, Result, SessionId, Time};
 use parking_lot::Mutex;
@@ -48,9 +49,13 @@ impl CliLogins {
         let mut all = self.0.lock();
         all.retain(|other| login.created_at < other.expires_at());
         let of_network = all.iter().filter(|other| other.network == login.network).count();
-        if all.len() >= MOST || of_network >= MOST_OF_ONE_NETWORK || all.iter().any(|other| other.code == login.code) {
+        if all.len() >= MOST
+            || of_network >= MOST_OF_ONE_NETWORK
+            || all.iter().any(|other| other.code == login.code)
+        {
             let why = "too many command lines are waiting for approval; try again in 10 minutes";
-            return Err(Error::new(Kind::TooMany, ErrorCode::TooManyLogins, why).with_retry_after(LIFETIME_SECONDS.unsigned_abs()));
+            return Err(Error::new(Kind::TooMany, ErrorCode::TooManyLogins, why)
+                .with_retry_after(LIFETIME_SECONDS.unsigned_abs()));
         }
         all.push(login);
         Ok(())
@@ -61,7 +66,8 @@ impl CliLogins {
         self.0.lock().iter().find(|login| login.waits_with(code, now)).cloned()
     }
 
-    /// Records the decision and returns the login. `None` if no login with this code is waiting, so the first decision counts.
+    /// Records the decision and returns the login. `None` if no login with this code is waiting, so
+    /// the first decision counts.
     pub fn decide(&self, code: &str, decision: Decision, now: Time) -> Option<CliLogin> {
         let mut all = self.0.lock();
         let login = all.iter_mut().find(|login| login.waits_with(code, now))?;
@@ -72,8 +78,13 @@ impl CliLogins {
     /// Returns the login with this secret's hash, and removes it if it has a decision.
     pub fn collect(&self, hash: &str, now: Time) -> Option<CliLogin> {
         let mut all = self.0.lock();
-        let position = all.iter().position(|login| login.hash == hash && now < login.expires_at())?;
-        Some(if all[position].decision.is_some() { all.swap_remove(position) } else { all[position].clone() })
+        let position =
+            all.iter().position(|login| login.hash == hash && now < login.expires_at())?;
+        Some(if all[position].decision.is_some() {
+            all.swap_remove(position)
+        } else {
+            all[position].clone()
+        })
     }
 }
 
@@ -85,15 +96,29 @@ mod tests {
     fn login(number: usize, network: usize, created_at: Time) -> CliLogin {
         let from = IpAddr::V4(Ipv4Addr::from(network as u32));
         let code = number.to_string();
-        CliLogin { hash: code.clone(), code, client: "ada@laptop".into(), from, network: from, created_at, decision: None }
+        CliLogin {
+            hash: code.clone(),
+            code,
+            client: "ada@laptop".into(),
+            from,
+            network: from,
+            created_at,
+            decision: None,
+        }
     }
 
     #[test]
     fn waiting_logins_are_bounded_and_expire() {
         let logins = CliLogins::default();
         let start = Time::from_micros(0);
-        assert_eq!((0..30).filter(|number| logins.add(login(*number, 0, start)).is_ok()).count(), MOST_OF_ONE_NETWORK);
-        assert_eq!((30..2000).filter(|number| logins.add(login(*number, *number, start)).is_ok()).count(), MOST - MOST_OF_ONE_NETWORK);
+        assert_eq!(
+            (0..30).filter(|number| logins.add(login(*number, 0, start)).is_ok()).count(),
+            MOST_OF_ONE_NETWORK
+        );
+        assert_eq!(
+            (30..2000).filter(|number| logins.add(login(*number, *number, start)).is_ok()).count(),
+            MOST - MOST_OF_ONE_NETWORK
+        );
         logins.add(login(0, 0, start.plus_seconds(LIFETIME_SECONDS))).unwrap();
         assert_eq!(logins.0.lock().len(), 1);
     }

@@ -29,8 +29,8 @@ pub(crate) struct Known {
     pub(crate) past: Vec<(f64, f64)>,
 }
 
-/// Days until a disk is full at the slowest growth of the last three periods, so that one bulk load predicts nothing. The points are
-/// pairs of seconds and percent.
+/// Days until a disk is full at the slowest growth of the last three periods, so that one bulk load
+/// predicts nothing. The points are pairs of seconds and percent.
 pub(crate) fn steady_days_to_full(past: &[(f64, f64)]) -> Option<f64> {
     let last = *past.last()?;
     let mut end = last;
@@ -54,7 +54,8 @@ impl Disks {
         let mut all = self.lock();
         let seconds = now.micros() as f64 / 1e6;
         for disk in found {
-            let before = all.iter().position(|k| k.disk.path == disk.path).map(|at| all.swap_remove(at));
+            let before =
+                all.iter().position(|k| k.disk.path == disk.path).map(|at| all.swap_remove(at));
             let mut past = before.map(|k| k.past).unwrap_or_default();
             // After the clock was set back, points in the future are removed.
             past.retain(|(at, _)| (0.0..=KEPT_SECONDS).contains(&(seconds - at)));
@@ -70,19 +71,36 @@ impl Disks {
     /// The usage and capacity of a node's disk at the latest measurement.
     pub(crate) fn limit_of(&self, node: &NodeId) -> Option<NodeLimit> {
         let all = self.lock();
-        let known = all.iter().find(|known| known.disk.nodes.binary_search(node).is_ok() && known.disk.total_bytes > 0)?;
+        let known = all.iter().find(|known| {
+            known.disk.nodes.binary_search(node).is_ok() && known.disk.total_bytes > 0
+        })?;
         let max = known.disk.total_bytes;
-        let used = if disk_alerts::is_full(&known.disk) { max } else { max.saturating_sub(known.disk.free_bytes) };
+        let used = if disk_alerts::is_full(&known.disk) {
+            max
+        } else {
+            max.saturating_sub(known.disk.free_bytes)
+        };
         let advice = "see what uses the space with `mainstay disk list`; free some of it, or enlarge the disk";
-        let limit = NodeLimit::new(LimitName::Disk, used, max, LimitEffect::RefusesWrites, advice.into());
-        Some(NodeLimit { object: Some(known.disk.path.display().to_string()), days_to_full: days_to_full(&known.past), ..limit })
+        let limit =
+            NodeLimit::new(LimitName::Disk, used, max, LimitEffect::RefusesWrites, advice.into());
+        Some(NodeLimit {
+            object: Some(known.disk.path.display().to_string()),
+            days_to_full: days_to_full(&known.past),
+            ..limit
+        })
     }
 
     /// Why these nodes cannot write, if their disk was full at the latest measurement.
-    pub(crate) fn trouble_of<'a>(&self, mut nodes: impl Iterator<Item = &'a NodeId>) -> Option<String> {
+    pub(crate) fn trouble_of<'a>(
+        &self,
+        mut nodes: impl Iterator<Item = &'a NodeId>,
+    ) -> Option<String> {
         let all = self.lock();
         nodes.find_map(|node| {
-            all.iter().map(|k| &k.disk).find(|d| disk_alerts::is_full(d) && d.nodes.binary_search(node).is_ok()).map(disk_alerts::full)
+            all.iter()
+                .map(|k| &k.disk)
+                .find(|d| disk_alerts::is_full(d) && d.nodes.binary_search(node).is_ok())
+                .map(disk_alerts::full)
         })
     }
 }
@@ -93,7 +111,10 @@ mod tests {
 
     /// `percent` gives the use of the disk after so many hours. It is measured every minute.
     fn forecast(hours: u32, percent: fn(f64) -> f64) -> Option<f64> {
-        let past: Vec<_> = (0..=hours * 60).map(f64::from).map(|minute| (minute * 60.0, percent(minute / 60.0))).collect();
+        let past: Vec<_> = (0..=hours * 60)
+            .map(f64::from)
+            .map(|minute| (minute * 60.0, percent(minute / 60.0)))
+            .collect();
         steady_days_to_full(&past).map(f64::round)
     }
 
@@ -102,8 +123,16 @@ mod tests {
         assert_eq!(forecast(6, |hour| 46.0 + hour), Some(2.0));
         assert_eq!(forecast(5, |hour| 46.0 + hour), None);
         for hours in 0..24 {
-            assert_eq!(forecast(hours, |hour| 10.0 + 20.0 * (hour.clamp(7.0, 9.0) - 7.0)), None, "a load of two hours, after {hours}");
+            assert_eq!(
+                forecast(hours, |hour| 10.0 + 20.0 * (hour.clamp(7.0, 9.0) - 7.0)),
+                None,
+                "a load of two hours, after {hours}"
+            );
         }
-        assert_eq!(forecast(6, |hour| hour / 24.0 + if hour > 3.0 { 49.75 } else { 0.0 }), Some(50.0), "a restore beside slow growth");
+        assert_eq!(
+            forecast(6, |hour| hour / 24.0 + if hour > 3.0 { 49.75 } else { 0.0 }),
+            Some(50.0),
+            "a restore beside slow growth"
+        );
     }
 }

@@ -3,7 +3,10 @@
 use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
-    provider::{AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers, Spread},
+    provider::{
+        AcceptedOrder, FirewallRule, FoundMachine, NewMachine, Provider, ProviderSpec, Providers,
+        Spread,
+    },
     ssh::{Joining, MachineEtcd, MachineFacts, PublicKey, Remote, SignIn, Ssh},
 };
 use mainstay_model::{
@@ -20,7 +23,8 @@ use std::{
 /// Wraps a provider or SSH client. A dry run ends before each method that changes something.
 pub(super) struct Guarded<T>(pub T);
 
-/// Implements a trait by delegating each call. A method that is missing from the invocation is a compile error.
+/// Implements a trait by delegating each call. A method that is missing from the invocation is a
+/// compile error.
 macro_rules! forward {
     (
         impl $contract:ident for $inner:ty;
@@ -80,7 +84,12 @@ impl Ssh for Guarded<Arc<dyn Ssh>> {
         self.0.public_key(private)
     }
 
-    async fn connect(&self, to: &SshLogin, with: &SignIn, own: Vec<SocketAddr>) -> Result<Box<dyn Remote>> {
+    async fn connect(
+        &self,
+        to: &SshLogin,
+        with: &SignIn,
+        own: Vec<SocketAddr>,
+    ) -> Result<Box<dyn Remote>> {
         let remote: Box<dyn Remote> = Box::new(Guarded(self.0.connect(to, with, own).await?));
         Ok(remote)
     }

@@ -17,11 +17,13 @@ use std::{
     sync::Arc,
 };
 
-/// The persistent state of failover. A cluster's *key* is its leader record in etcd. A *life* lasts from one rebuild of etcd to the next.
+/// The persistent state of failover. A cluster's *key* is its leader record in etcd. A *life* lasts
+/// from one rebuild of etcd to the next.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stored {
-    /// The etcd configuration. Its `hosts` has only the etcd members, as all hosts have rows of their own.
+    /// The etcd configuration. Its `hosts` has only the etcd members, as all hosts have rows of
+    /// their own.
     pub coordination: Coordination,
     /// Whether a rebuild of etcd is requested or in progress.
     pub is_rebuilding: bool,
@@ -29,23 +31,28 @@ pub struct Stored {
     pub next_lease_ms: Option<u64>,
     /// The public keys of removed hosts, each with the expiry of its last certificate.
     pub removed: BTreeMap<String, Time>,
-    /// Nodes whose host was removed. They count as nodes of the first host until they get data again.
+    /// Nodes whose host was removed. They count as nodes of the first host until they get data
+    /// again.
     pub homeless: BTreeSet<NodeId>,
     /// The primaries at the last rebuild of etcd.
     pub primaries: Vec<NodeId>,
-    /// Clusters whose key may be active (not paused), so that the agents may be deciding their roles.
+    /// Clusters whose key may be active (not paused), so that the agents may be deciding their
+    /// roles.
     pub led: BTreeSet<ClusterId>,
-    /// Clusters that had a failover during an operation, each with the ID of that operation, which does not know of it.
+    /// Clusters that had a failover during an operation, each with the ID of that operation, which
+    /// does not know of it.
     pub overtaken: Vec<(ClusterId, String)>,
     /// Clusters whose new primary was not backed up yet.
     pub to_back_up: BTreeSet<ClusterId>,
-    /// The clusters in `to_back_up` whose new primary came from a planned promotion, not from a failover.
+    /// The clusters in `to_back_up` whose new primary came from a planned promotion, not from a
+    /// failover.
     pub handed_over: BTreeSet<ClusterId>,
     /// Former primaries that are to become replicas, each with the time of the next attempt.
     pub to_bring_back: BTreeMap<NodeId, Time>,
     /// The old data of rebuilt nodes that is still kept.
     pub asides: Vec<Aside>,
-    /// Nodes that an abandoned promotion fenced before it promoted any node. The next start of their cluster unfences them.
+    /// Nodes that an abandoned promotion fenced before it promoted any node. The next start of
+    /// their cluster unfences them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub to_release: BTreeSet<NodeId>,
     /// The last failover of each cluster by the agents.
@@ -59,7 +66,8 @@ pub struct Aside {
     pub node: NodeId,
     pub label: String,
     pub since: Time,
-    /// The alert's text if the data may have writes that exist nowhere else, and nobody was told that they are lost.
+    /// The alert's text if the data may have writes that exist nowhere else, and nobody was told
+    /// that they are lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub risk: Option<String>,
 }
@@ -71,9 +79,11 @@ pub struct Leaders {
     pub(crate) stored: Mutex<Option<(Option<String>, Arc<Stored>)>>,
     pub(crate) settled: Mutex<Settled>,
     keys: Mutex<Keys>,
-    /// Held while control of a cluster's roles passes between the agents and the control plane, and while a failover is recorded.
+    /// Held while control of a cluster's roles passes between the agents and the control plane, and
+    /// while a failover is recorded.
     pub(crate) locks: ClusterLocks,
-    /// The configuration that each host has confirmed. A host's entry is removed when it does not answer.
+    /// The configuration that each host has confirmed. A host's entry is removed when it does not
+    /// answer.
     pub(crate) told: Mutex<HashMap<HostId, Told>>,
     /// The health of etcd as seen by each host that answers.
     pub(crate) etcd: Mutex<HashMap<HostId, EtcdHealth>>,
@@ -81,15 +91,18 @@ pub struct Leaders {
 
 #[derive(Default)]
 struct Keys {
-    /// The newest known key of each cluster, without its `position`, as lease renewals are not tracked.
+    /// The newest known key of each cluster, without its `position`, as lease renewals are not
+    /// tracked.
     newest: HashMap<ClusterId, Versioned>,
-    /// The digests of the hosts whose keys all equal the newest ones. Any other host has to send its keys again: a key can return to
-    /// an earlier value, and then only its revision tells that it is new.
+    /// The digests of the hosts whose keys all equal the newest ones. Any other host has to send
+    /// its keys again: a key can return to an earlier value, and then only its revision tells that
+    /// it is new.
     digests: HashMap<HostId, u64>,
 }
 
 impl Keys {
-    /// Stores the value if its revision is newer. Returns whether it equals the newest one afterwards.
+    /// Stores the value if its revision is newer. Returns whether it equals the newest one
+    /// afterwards.
     fn note(&mut self, cluster: ClusterId, mut value: Versioned) -> bool {
         value.key.position = None;
         let known = self.newest.get(&cluster);
@@ -105,7 +118,8 @@ impl Keys {
     }
 }
 
-/// The clusters that the task `leaders` found up to date, with the inputs of that decision. It skips them until an input changes.
+/// The clusters that the task `leaders` found up to date, with the inputs of that decision. It
+/// skips them until an input changes.
 #[derive(Default)]
 pub(crate) struct Settled {
     pub hosts: Vec<Host>,
@@ -143,7 +157,8 @@ impl PartialEq for Standing {
 #[derive(Default, Clone)]
 pub(crate) struct Told {
     pub coordination: Option<Coordination>,
-    /// Shared by all hosts. A route is that of the first host, and comes with the address of the host that got it.
+    /// Shared by all hosts. A route is that of the first host, and comes with the address of the
+    /// host that got it.
     pub members: HashMap<ClusterId, Arc<Members>>,
     pub routes: HashMap<ClusterId, (Arc<ClusterRoute>, Option<IpAddr>)>,
 }
@@ -159,7 +174,8 @@ impl Leaders {
         self.keys.lock().note(cluster.clone(), value);
     }
 
-    /// Stores the leader records polled from a host, and their digest if all of them are the newest ones.
+    /// Stores the leader records polled from a host, and their digest if all of them are the newest
+    /// ones.
     pub(crate) fn note_all(&self, host: &HostId, polled: Polled<Versioned>) {
         let mut keys = self.keys.lock();
         let mut agrees = true;
@@ -171,7 +187,8 @@ impl Leaders {
         }
     }
 
-    /// The digest of the host's keys when they last equalled the newest ones. While it is unchanged, the host need not send them.
+    /// The digest of the host's keys when they last equalled the newest ones. While it is
+    /// unchanged, the host need not send them.
     pub(crate) fn digest(&self, host: &HostId) -> Option<u64> {
         self.keys.lock().digests.get(host).copied()
     }
@@ -183,7 +200,8 @@ impl Leaders {
         self.settled.lock().clusters.clear();
     }
 
-    /// Makes the task `leaders` send the cluster's route to all hosts again. Call it when an operation changes the route.
+    /// Makes the task `leaders` send the cluster's route to all hosts again. Call it when an
+    /// operation changes the route.
     pub(crate) fn unsettle(&self, cluster: &ClusterId) {
         self.told.lock().values_mut().for_each(|told| _ = told.routes.remove(cluster));
         self.settled.lock().clusters.remove(cluster);
@@ -206,7 +224,8 @@ mod tests {
         let cluster = ClusterId::new();
         let first = Key::led_by(&NodeId::new(), 1, Replication::Sync);
         let hosts = [HostId::new(), HostId::new()];
-        // Each row has the host, its revision and value, whether it sends them, and the value that counts afterwards.
+        // Each row has the host, its revision and value, whether it sends them, and the value that
+        // counts afterwards.
         for (host, revision, confirmed, is_sent, counts) in [
             (0, 1, false, true, false),
             (0, 2, false, false, false),
@@ -216,8 +235,13 @@ mod tests {
             (0, 5, false, false, false),
             (1, 6, true, true, true),
         ] {
-            let key = Key { confirmed, position: Some(Position::in_bytes("h", "", revision as u64)), ..first.clone() };
-            let polled = Polled::keys(BTreeMap::from([(cluster.clone(), Versioned { revision, key })]));
+            let key = Key {
+                confirmed,
+                position: Some(Position::in_bytes("h", "", revision as u64)),
+                ..first.clone()
+            };
+            let polled =
+                Polled::keys(BTreeMap::from([(cluster.clone(), Versioned { revision, key })]));
             let reply = polled.unless_known(leaders.digest(&hosts[host]));
             assert_eq!(reply.is_some(), is_sent, "revision {revision}");
             reply.into_iter().for_each(|polled| leaders.note_all(&hosts[host], polled));

@@ -1,4 +1,5 @@
-//! Whether this control plane is the active one of its installation, and which clones of hosts it has detected.
+//! Whether this control plane is the active one of its installation, and which clones of hosts it
+//! has detected.
 
 use mainstay_drivers::claims::StorageClaims;
 use mainstay_model::{HostId, Result, Time, claim::Replaced};
@@ -13,7 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 #[derive(Default)]
 pub struct Leadership {
-    /// This control plane's claim to lead, a fencing token that is sent with every call to another host.
+    /// This control plane's claim to lead, a fencing token that is sent with every call to another
+    /// host.
     pub claim: SharedClaim,
     /// Cancelled when the process has to start again, because it was replaced or takes over.
     pub restart: CancellationToken,
@@ -25,7 +27,8 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Set if another control plane has replaced this one. It then stays set for as long as the process runs.
+    /// Set if another control plane has replaced this one. It then stays set for as long as the
+    /// process runs.
     pub fn replaced(&self) -> Option<Replaced> {
         let known = self.replaced.lock().clone();
         known.or_else(|| self.storages.get()?.replaced())
@@ -36,7 +39,8 @@ impl Leadership {
         self.replaced().map_or(Ok(()), |replaced| Err(replaced.refusal()))
     }
 
-    /// Marks this control plane as replaced. From now on no other host is called and no storage is used.
+    /// Marks this control plane as replaced. From now on no other host is called and no storage is
+    /// used.
     pub fn step_down(&self, replaced: Replaced) {
         self.storages.get().inspect(|storages| storages.refuse_all(replaced.clone()));
         self.replaced.lock().get_or_insert(replaced);

@@ -23,21 +23,34 @@ impl Machines {
         let mut hosts = self.0.lock();
         let all = hosts.entry(key).or_default();
         all.extend(host.map(|host| (now, host)));
-        while all.front().is_some_and(|(at, _)| !(0.0..=SPAN_SECONDS + OLD_SECONDS).contains(&now.seconds_since(*at))) {
+        while all.front().is_some_and(|(at, _)| {
+            !(0.0..=SPAN_SECONDS + OLD_SECONDS).contains(&now.seconds_since(*at))
+        }) {
             all.pop_front();
         }
     }
 
-    /// The host's current CPU and memory use in percent. Without recent measurements they are unknown.
+    /// The host's current CPU and memory use in percent. Without recent measurements they are
+    /// unknown.
     pub(crate) fn now(&self, key: &Option<HostId>, now: Time) -> Use {
         let hosts = self.0.lock();
         let Some(all) = hosts.get(key) else { return Use::default() };
-        let Some((_, last)) = all.back().filter(|(at, _)| now.seconds_since(*at) <= OLD_SECONDS) else { return Use::default() };
-        let before = all.iter().rev().find(|(at, _)| now.seconds_since(*at) >= SPAN_SECONDS).and_then(|(_, host)| host.processors);
+        let Some((_, last)) = all.back().filter(|(at, _)| now.seconds_since(*at) <= OLD_SECONDS)
+        else {
+            return Use::default();
+        };
+        let before = all
+            .iter()
+            .rev()
+            .find(|(at, _)| now.seconds_since(*at) >= SPAN_SECONDS)
+            .and_then(|(_, host)| host.processors);
         let total = last.memory_bytes;
         Use {
             processors: before.zip(last.processors).and_then(|(before, last)| busy(before, last)),
-            memory: last.memory_used_bytes.filter(|_| total > 0).map(|used| used as f64 * 100.0 / total as f64),
+            memory: last
+                .memory_used_bytes
+                .filter(|_| total > 0)
+                .map(|used| used as f64 * 100.0 / total as f64),
         }
     }
 }
@@ -82,6 +95,10 @@ mod tests {
         assert_eq!(machine.now(&Some(HostId::new()), at(100)), Use::default(), "another host");
         assert_eq!(machine.now(&None, at(200)), Use::default());
         machine.note(None, at(200), Some(host(0, 10, None)));
-        assert_eq!(machine.now(&None, at(200)), Use::default(), "another boot, and the memory is unknown");
+        assert_eq!(
+            machine.now(&None, at(200)),
+            Use::default(),
+            "another boot, and the memory is unknown"
+        );
     }
 }

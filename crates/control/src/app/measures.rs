@@ -1,6 +1,9 @@
-//! The node metrics of the last hour, kept in memory with one sample per interval (a *step*). Older metrics are stored as averages.
+//! The node metrics of the last hour, kept in memory with one sample per interval (a *step*). Older
+//! metrics are stored as averages.
 
-use crate::plan::monitoring::metrics::{BUCKET_SECONDS, RECENT_SECONDS, Range, STEP_SECONDS, average, maximum, usage};
+use crate::plan::monitoring::metrics::{
+    BUCKET_SECONDS, RECENT_SECONDS, Range, STEP_SECONDS, average, maximum, usage,
+};
 use mainstay_drivers::runtime::ProcessorTime;
 use mainstay_model::{NodeId, Time, metrics::Bucket, node::Observed, workload::Counters};
 use mainstay_rpc::verbs::NodeMeasured;
@@ -12,14 +15,16 @@ use std::{
 
 /// No rate is computed between measurements that are more than this many seconds apart.
 const LONGEST_GAP: f64 = 30.0;
-/// Up to this many nodes are measured at every step. With more, steps are skipped, which limits the memory for the last hour.
+/// Up to this many nodes are measured at every step. With more, steps are skipped, which limits the
+/// memory for the last hour.
 const NODES_A_STEP: usize = 2_500;
 /// A forecast of when a disk will be full needs at least this much history.
 const TREND_SECONDS: f64 = 1800.0;
 const LONGEST_FORECAST_DAYS: f64 = 3650.0;
 
-/// Names of the series, in the order of a sample's values. Averages are stored in this order, so new ones go to the
-/// end. Percents are of the whole machine: of all its processors, its memory, the file system that the data lie on.
+/// Names of the series, in the order of a sample's values. Averages are stored in this order, so
+/// new ones go to the end. Percents are of the whole machine: of all its processors, its memory,
+/// the file system that the data lie on.
 pub const SERIES: [&str; 17] = [
     "cpu_percent",
     "memory_percent",
@@ -101,21 +106,28 @@ impl Sample {
         self
     }
 
-    /// Computes the rates since the previous measurement. A counter that decreased belongs to a new process.
+    /// Computes the rates since the previous measurement. A counter that decreased belongs to a new
+    /// process.
     fn after(mut self, before: &Sample, longest_gap: f64) -> Self {
         let seconds = (self.at.micros() - before.at.micros()) as f64 / 1e6;
         if !(0.5..=longest_gap).contains(&seconds) {
             return self;
         }
         let rate = |grown: f64| if grown < 0.0 { f32::NAN } else { (grown / seconds) as f32 };
-        let bytes = |now: Option<u64>, then: Option<u64>| now.zip(then).map_or(f32::NAN, |(now, then)| rate(now as f64 - then as f64));
+        let bytes = |now: Option<u64>, then: Option<u64>| {
+            now.zip(then).map_or(f32::NAN, |(now, then)| rate(now as f64 - then as f64))
+        };
         if self.cpus > 0 {
-            self.values[0] = rate((self.cpu_seconds - before.cpu_seconds) * 100.0 / f64::from(self.cpus));
+            self.values[0] =
+                rate((self.cpu_seconds - before.cpu_seconds) * 100.0 / f64::from(self.cpus));
         }
         self.values[5] = bytes(self.read, before.read);
         self.values[6] = bytes(self.written, before.written);
-        self.values[HOST_CPU] =
-            before.host.zip(self.host).and_then(|(before, now)| super::machine::busy(before, now)).unwrap_or(f64::NAN) as f32;
+        self.values[HOST_CPU] = before
+            .host
+            .zip(self.host)
+            .and_then(|(before, now)| super::machine::busy(before, now))
+            .unwrap_or(f64::NAN) as f32;
         self
     }
 }
@@ -154,12 +166,15 @@ impl Measures {
         self.nodes.lock()
     }
 
-    /// Whether to measure at this step, given the number of nodes. If so, it records `now` as the time of the last measurement.
+    /// Whether to measure at this step, given the number of nodes. If so, it records `now` as the
+    /// time of the last measurement.
     pub fn is_due(&self, nodes: usize, now: Time) -> bool {
         let skipped = skipped(nodes);
         let now = now.micros().div_euclid(1_000_000);
         self.skipped.store(skipped, Ordering::Relaxed);
-        let is_due = skipped == 0 || !(0..=skipped * STEP_SECONDS + 1).contains(&(now - self.measured_at.load(Ordering::Relaxed)));
+        let is_due = skipped == 0
+            || !(0..=skipped * STEP_SECONDS + 1)
+                .contains(&(now - self.measured_at.load(Ordering::Relaxed)));
         if is_due {
             self.measured_at.store(now, Ordering::Relaxed);
         }
@@ -175,9 +190,12 @@ impl Measures {
         let mut nodes = self.lock();
         for bucket in stored {
             for (id, usage) in &bucket.nodes {
-                let value = |i: usize| usage.average.get(i).copied().flatten().map_or(f32::NAN, |v| v as f32);
+                let value = |i: usize| {
+                    usage.average.get(i).copied().flatten().map_or(f32::NAN, |v| v as f32)
+                };
                 let values = std::array::from_fn(value);
-                let steps = (0..bucket.seconds / STEP_SECONDS).step_by(1 + skipped(bucket.nodes.len()) as usize);
+                let steps = (0..bucket.seconds / STEP_SECONDS)
+                    .step_by(1 + skipped(bucket.nodes.len()) as usize);
                 let steps = steps.map(|i| (bucket.at + i * STEP_SECONDS, values));
                 nodes.entry(id.clone()).or_default().kept.extend(steps);
             }
@@ -190,18 +208,28 @@ impl Measures {
         self.stored_until.store(until, Ordering::Relaxed);
     }
 
-    /// The averages and maxima that are not stored yet, in buckets that begin before `to`. Empty buckets are left out.
+    /// The averages and maxima that are not stored yet, in buckets that begin before `to`. Empty
+    /// buckets are left out.
     pub(crate) fn buckets(&self, to: i64) -> Vec<Bucket> {
         // If the clock was set back, `stored_until` is ignored.
-        let stored = Some(self.stored_until.load(Ordering::Relaxed)).filter(|until| *until <= to).unwrap_or(0);
+        let stored = Some(self.stored_until.load(Ordering::Relaxed))
+            .filter(|until| *until <= to)
+            .unwrap_or(0);
         let first = stored.max(to - RECENT_SECONDS).div_euclid(BUCKET_SECONDS);
         let bucket = |at: i64| {
             let lies_in = |(then, _): &&(i64, _)| (at..at + BUCKET_SECONDS).contains(then);
             // The lock is taken for each node, as requests for charts wait for it.
             let of = |id: NodeId| {
-                let rows: Vec<Vec<Option<f64>>> =
-                    self.lock().get(&id)?.kept.iter().filter(lies_in).map(|(_, values)| known(values)).collect();
-                (!rows.is_empty()).then(|| (id, usage(&rows.iter().map(Vec::as_slice).collect::<Vec<_>>())))
+                let rows: Vec<Vec<Option<f64>>> = self
+                    .lock()
+                    .get(&id)?
+                    .kept
+                    .iter()
+                    .filter(lies_in)
+                    .map(|(_, values)| known(values))
+                    .collect();
+                (!rows.is_empty())
+                    .then(|| (id, usage(&rows.iter().map(Vec::as_slice).collect::<Vec<_>>())))
             };
             let ids: Vec<NodeId> = self.lock().keys().cloned().collect();
             Bucket { at, seconds: BUCKET_SECONDS, nodes: ids.into_iter().filter_map(of).collect() }
@@ -219,7 +247,8 @@ impl Measures {
             None => sample,
         };
         let at = sample.at.micros().div_euclid(1_000_000);
-        // After the clock was set back, the history starts again: otherwise two curves would cover the same time.
+        // After the clock was set back, the history starts again: otherwise two curves would cover
+        // the same time.
         if node.kept.back().is_some_and(|(last, _)| *last > at) {
             node.kept.clear();
         }
@@ -240,10 +269,21 @@ impl Measures {
         let nodes = self.lock();
         let kept = || nodes.get(node).into_iter().flat_map(|n| &n.kept);
         // A measurement also fills the steps that were skipped before it.
-        let steps = |at: i64| (0..=self.skipped.load(Ordering::Relaxed)).rev().map(move |before| at - before * STEP_SECONDS);
-        let points =
-            |i: usize| kept().filter(move |(_, v)| !v[i].is_nan()).flat_map(move |(at, v)| steps(*at).map(move |at| (at, f64::from(v[i]))));
-        SERIES.iter().enumerate().map(|(i, name)| (*name, range.curve(to, points(i), average))).collect()
+        let steps = |at: i64| {
+            (0..=self.skipped.load(Ordering::Relaxed))
+                .rev()
+                .map(move |before| at - before * STEP_SECONDS)
+        };
+        let points = |i: usize| {
+            kept()
+                .filter(move |(_, v)| !v[i].is_nan())
+                .flat_map(move |(at, v)| steps(*at).map(move |at| (at, f64::from(v[i]))))
+        };
+        SERIES
+            .iter()
+            .enumerate()
+            .map(|(i, name)| (*name, range.curve(to, points(i), average)))
+            .collect()
     }
 
     /// The current values of a node.
@@ -253,7 +293,12 @@ impl Measures {
         if now.micros() as f64 / 1e6 - *at as f64 > self.longest_gap() {
             return vec![];
         }
-        SERIES.iter().zip(values).filter(|(_, v)| !v.is_nan()).map(|(name, v)| (*name, f64::from(*v))).collect()
+        SERIES
+            .iter()
+            .zip(values)
+            .filter(|(_, v)| !v.is_nan())
+            .map(|(name, v)| (*name, f64::from(*v)))
+            .collect()
     }
 
     /// The current counters of a node's server.
@@ -264,14 +309,20 @@ impl Measures {
     }
 
     pub(crate) fn days_to_full(&self, node: &NodeId) -> Option<f64> {
-        let points: Vec<(f64, f64)> =
-            self.lock().get(node)?.kept.iter().filter(|(_, v)| !v[DISK].is_nan()).map(|(at, v)| (*at as f64, f64::from(v[DISK]))).collect();
+        let points: Vec<(f64, f64)> = self
+            .lock()
+            .get(node)?
+            .kept
+            .iter()
+            .filter(|(_, v)| !v[DISK].is_nan())
+            .map(|(at, v)| (*at as f64, f64::from(v[DISK])))
+            .collect();
         days_to_full(&points)
     }
 }
 
-/// Days until a file system is full, by linear regression over points of seconds and percent used. `None` if it does
-/// not fill, or if the points do not show a trend.
+/// Days until a file system is full, by linear regression over points of seconds and percent used.
+/// `None` if it does not fill, or if the points do not show a trend.
 pub(crate) fn days_to_full(points: &[(f64, f64)]) -> Option<f64> {
     let first = points.first()?;
     let last = points.last()?;
@@ -301,9 +352,15 @@ fn known(values: &[f32]) -> Vec<Option<f64>> {
 }
 
 /// Averages and maxima of a node, from buckets.
-pub(crate) fn stored_curves(buckets: &[Bucket], node: &NodeId, range: &Range, to: i64) -> (Series, Series) {
+pub(crate) fn stored_curves(
+    buckets: &[Bucket],
+    node: &NodeId,
+    range: &Range,
+    to: i64,
+) -> (Series, Series) {
     let of_node = || buckets.iter().filter_map(|b| Some((b.at, b.nodes.get(node)?)));
-    let averages = |i: usize| of_node().filter_map(move |(at, u)| Some((at, (*u.average.get(i)?)?)));
+    let averages =
+        |i: usize| of_node().filter_map(move |(at, u)| Some((at, (*u.average.get(i)?)?)));
     let maxima = |i: usize| of_node().filter_map(move |(at, u)| Some((at, (*u.maximum.get(i)?)?)));
     let names = || SERIES.iter().enumerate();
     (
@@ -342,7 +399,12 @@ mod tests {
     use mainstay_model::metrics::Usage;
 
     fn at(second: i64, cpu: f64, read: Option<u64>) -> Sample {
-        let usage = runtime::Usage { cpu_seconds: cpu, memory_bytes: 1 << 29, disk_read_bytes: read, ..runtime::Usage::default() };
+        let usage = runtime::Usage {
+            cpu_seconds: cpu,
+            memory_bytes: 1 << 29,
+            disk_read_bytes: read,
+            ..runtime::Usage::default()
+        };
         let host = HostFacts {
             cpus: 2,
             memory_bytes: 1 << 30,
@@ -354,7 +416,11 @@ mod tests {
             processors: None,
         };
         let time = Time::from_micros(second * 1_000_000);
-        Sample::of(time, &NodeMeasured { usage, host, rates: Default::default() }, &Observed::unknown(time, "not probed"))
+        Sample::of(
+            time,
+            &NodeMeasured { usage, host, rates: Default::default() },
+            &Observed::unknown(time, "not probed"),
+        )
     }
 
     fn curves(m: &Measures, node: &NodeId, now: i64) -> Series {
@@ -366,7 +432,10 @@ mod tests {
     fn very_many_nodes_are_measured_less_often_and_have_no_gaps() {
         let m = Measures::default();
         let node = NodeId::new();
-        let due: Vec<i64> = (1000..=1070).step_by(5).filter(|second| m.is_due(17_500, Time::from_micros(second * 1_000_000))).collect();
+        let due: Vec<i64> = (1000..=1070)
+            .step_by(5)
+            .filter(|second| m.is_due(17_500, Time::from_micros(second * 1_000_000)))
+            .collect();
         assert_eq!(due, [1000, 1035, 1070]);
         due.iter().for_each(|second| m.note(node.clone(), at(*second, *second as f64, None)));
         let cpu = &curves(&m, &node, 1071)["cpu_percent"];
@@ -377,15 +446,23 @@ mod tests {
     fn rates_come_of_two_measurements_and_the_unknown_is_a_gap() {
         let m = Measures::default();
         let node = NodeId::new();
-        for s in [at(1000, 10.0, Some(0)), at(1005, 15.0, Some(50)), at(1010, 2.0, Some(60)), at(1060, 30.0, None), at(1065, 31.0, Some(1))]
-        {
+        for s in [
+            at(1000, 10.0, Some(0)),
+            at(1005, 15.0, Some(50)),
+            at(1010, 2.0, Some(60)),
+            at(1060, 30.0, None),
+            at(1065, 31.0, Some(1)),
+        ] {
             m.note(node.clone(), s);
         }
         let found = curves(&m, &node, 1066);
         let tail = |name: &str| found[name][found[name].len() - 14..].to_vec();
         // 5 of 10 processor seconds; then another process; then too long ago; then 1 of 10.
         let cpu = tail("cpu_percent");
-        assert_eq!((cpu[0], cpu[1], cpu[2], cpu[12], cpu[13]), (None, Some(50.0), None, None, Some(10.0)));
+        assert_eq!(
+            (cpu[0], cpu[1], cpu[2], cpu[12], cpu[13]),
+            (None, Some(50.0), None, None, Some(10.0))
+        );
         let read = tail("disk_read_bytes_per_second");
         assert_eq!((read[1], read[2], read[13]), (Some(10.0), Some(2.0), None));
         let memory = tail("memory_percent");
@@ -420,8 +497,15 @@ mod tests {
             m.note(node.clone(), at(second, 0.0, None));
         }
         let buckets = m.buckets(1800);
-        assert_eq!(buckets.iter().map(|b| b.at).collect::<Vec<_>>(), [600, 900, 1500], "where nothing was measured there is none");
-        assert_eq!((buckets[0].nodes[&node].average[1], buckets[0].nodes[&node].maximum[4]), (Some(50.0), None));
+        assert_eq!(
+            buckets.iter().map(|b| b.at).collect::<Vec<_>>(),
+            [600, 900, 1500],
+            "where nothing was measured there is none"
+        );
+        assert_eq!(
+            (buckets[0].nodes[&node].average[1], buckets[0].nodes[&node].maximum[4]),
+            (Some(50.0), None)
+        );
         m.stored(1500);
         assert_eq!(m.buckets(1800), buckets[2..]);
         assert_eq!(m.buckets(1500), []);
@@ -444,29 +528,42 @@ mod tests {
         let bucket = |at: i64, used: f64| Bucket {
             at,
             seconds: 300,
-            nodes: [(node.clone(), Usage { average: vec![Some(used), None], maximum: vec![Some(used * 2.0), None] })].into(),
+            nodes: [(
+                node.clone(),
+                Usage { average: vec![Some(used), None], maximum: vec![Some(used * 2.0), None] },
+            )]
+            .into(),
         };
         let range = Range::parse("7d").unwrap();
         let (to, times) = range.times(1_000_000);
         let hour = times[10];
-        let (average, maximum) = stored_curves(&[bucket(hour, 1.0), bucket(hour + 300, 3.0)], &node, &range, to);
+        let (average, maximum) =
+            stored_curves(&[bucket(hour, 1.0), bucket(hour + 300, 3.0)], &node, &range, to);
         let cpu = &average["cpu_percent"];
         let most = &maximum["cpu_percent"];
-        assert_eq!((cpu.len(), cpu[9], cpu[10], cpu[11], most[10]), (168, None, Some(2.0), None, Some(6.0)));
-        assert!(average["lag_seconds"].iter().chain(&maximum["memory_percent"]).all(Option::is_none));
+        assert_eq!(
+            (cpu.len(), cpu[9], cpu[10], cpu[11], most[10]),
+            (168, None, Some(2.0), None, Some(6.0))
+        );
+        assert!(
+            average["lag_seconds"].iter().chain(&maximum["memory_percent"]).all(Option::is_none)
+        );
     }
 
     #[test]
     fn a_disk_that_fills_says_when() {
         let grown = |per_hour: f64, minutes: i64| -> Vec<(f64, f64)> {
-            (0..minutes * 12).map(|i| (i as f64 * 5.0, 50.0 + per_hour * i as f64 * 5.0 / 3600.0)).collect()
+            (0..minutes * 12)
+                .map(|i| (i as f64 * 5.0, 50.0 + per_hour * i as f64 * 5.0 / 3600.0))
+                .collect()
         };
         let days = days_to_full(&grown(1.0, 60)).unwrap();
         assert!((days - 49.0 / 24.0).abs() < 0.01, "{days}");
         assert_eq!(days_to_full(&grown(1.0, 20)), None, "too short");
         assert_eq!(days_to_full(&grown(0.0, 60)), None);
         assert_eq!(days_to_full(&grown(-1.0, 60)), None);
-        let noise: Vec<_> = (0..720).map(|i| (f64::from(i) * 5.0, 50.0 + f64::from(i * 7919 % 13))).collect();
+        let noise: Vec<_> =
+            (0..720).map(|i| (f64::from(i) * 5.0, 50.0 + f64::from(i * 7919 % 13))).collect();
         assert_eq!(days_to_full(&noise), None);
         assert_eq!(days_to_full(&[]), None);
     }

@@ -15,7 +15,8 @@ struct LastProbe {
     earlier_position: Option<LastKnown>,
     /// When the node was last seen connected to its primary.
     connected_at: Option<Time>,
-    /// The time of the first of the consecutive probes that found the node not serving, or disconnected.
+    /// The time of the first of the consecutive probes that found the node not serving, or
+    /// disconnected.
     unhealthy_since: Option<Time>,
 }
 
@@ -31,16 +32,27 @@ impl LastProbe {
 }
 
 impl Probes {
-    pub(super) fn with_latest<T>(&self, node: &NodeId, read: impl FnOnce(&Observed) -> T) -> Option<T> {
+    pub(super) fn with_latest<T>(
+        &self,
+        node: &NodeId,
+        read: impl FnOnce(&Observed) -> T,
+    ) -> Option<T> {
         self.0.lock().get(node).map(|probe| read(&probe.observed))
     }
 
-    /// Stores the result of a probe, unless there is one that began later. Returns whether anything but its time changed.
+    /// Stores the result of a probe, unless there is one that began later. Returns whether anything
+    /// but its time changed.
     pub fn note(&self, node: NodeId, observed: Observed, began: Instant) -> bool {
         let mut all = self.0.lock();
         let Some(probe) = all.get_mut(&node) else {
             all.entry(node)
-                .or_insert(LastProbe { observed, began, earlier_position: None, connected_at: None, unhealthy_since: None })
+                .or_insert(LastProbe {
+                    observed,
+                    began,
+                    earlier_position: None,
+                    connected_at: None,
+                    unhealthy_since: None,
+                })
                 .note_times();
             return true;
         };
@@ -62,7 +74,8 @@ impl Probes {
         self.0.lock().get(node)?.connected_at
     }
 
-    /// Since when the node is not serving, or disconnected from its primary. `None` if it is healthy or was never probed.
+    /// Since when the node is not serving, or disconnected from its primary. `None` if it is
+    /// healthy or was never probed.
     pub(crate) fn unhealthy_since(&self, node: &NodeId) -> Option<Time> {
         self.0.lock().get(node)?.unhealthy_since
     }
@@ -71,7 +84,11 @@ impl Probes {
     pub(crate) fn last_position(&self, node: &NodeId) -> Option<LastKnown> {
         let all = self.0.lock();
         let LastProbe { observed, earlier_position, .. } = all.get(node)?;
-        observed.position.clone().map(|position| (position, observed.at)).or_else(|| earlier_position.clone())
+        observed
+            .position
+            .clone()
+            .map(|position| (position, observed.at))
+            .or_else(|| earlier_position.clone())
     }
 
     pub(crate) fn count(&self) -> usize {

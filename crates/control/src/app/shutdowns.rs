@@ -1,4 +1,5 @@
-//! The hosts that have announced their shutdown. This is only in memory, so no entry outlasts a restart of the control plane.
+//! The hosts that have announced their shutdown. This is only in memory, so no entry outlasts a
+//! restart of the control plane.
 
 use mainstay_model::{HostId, Time};
 use parking_lot::Mutex;
@@ -38,7 +39,11 @@ mod tests {
             (true, Some(25), 1000, true),
             (false, Some(5), 41, true),
         ] {
-            assert_eq!(shutdown.is_over(is_silent, back_at.map(Time), Time(now)), is_over, "{is_silent} {back_at:?} {now}");
+            assert_eq!(
+                shutdown.is_over(is_silent, back_at.map(Time), Time(now)),
+                is_over,
+                "{is_silent} {back_at:?} {now}"
+            );
         }
     }
 }

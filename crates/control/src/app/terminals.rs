@@ -39,11 +39,18 @@ impl Terminals {
         let of_one = all.values().filter(|(w, _)| w == who).count();
         let of_node = all.values().filter(|(_, n)| n == &node.id).count();
         let why = match () {
-            () if of_one >= MOST_OF_ONE => format!("you have {of_one} terminals open, the maximum per user; close one first"),
-            () if of_node >= MOST_OF_NODE => {
-                format!("{of_node} terminals are open on {}, the maximum per node; close one first", node.name)
+            () if of_one >= MOST_OF_ONE => {
+                format!("you have {of_one} terminals open, the maximum per user; close one first")
             }
-            () if all.len() >= MOST => format!("{MOST} terminals are open, the maximum; close one first"),
+            () if of_node >= MOST_OF_NODE => {
+                format!(
+                    "{of_node} terminals are open on {}, the maximum per node; close one first",
+                    node.name
+                )
+            }
+            () if all.len() >= MOST => {
+                format!("{MOST} terminals are open, the maximum; close one first")
+            }
             () => {
                 let id = format!("{:032x}", rand::random::<u128>());
                 all.insert(id.clone(), (who.into(), node.id.clone()));

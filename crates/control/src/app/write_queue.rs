@@ -51,16 +51,22 @@ impl State {
         let waits = write_queue::waits(&listed, at, |s| self.limit(s));
         let name = waits.storage.and_then(|s| self.limits.get(&s)).map(|(name, _)| name.as_str());
         Some(match name {
-            Some(name) => format!("waiting for storage {name}: {} ahead in the queue", waits.before),
-            None => format!("waiting for other backups on this host: {} ahead in the queue", waits.before),
+            Some(name) => {
+                format!("waiting for storage {name}: {} ahead in the queue", waits.before)
+            }
+            None => format!(
+                "waiting for other backups on this host: {} ahead in the queue",
+                waits.before
+            ),
         })
     }
 }
 
-/// How many operations may write to the storage at once. Borg's bandwidth limit applies to each process, so with that limit the default is
-/// one.
+/// How many operations may write to the storage at once. Borg's bandwidth limit applies to each
+/// process, so with that limit the default is one.
 fn most(row: &StorageRow) -> Option<u32> {
-    let alone = row.limits.bandwidth.is_some() && matches!(place::place_of(row), Ok(Place::Borg(_)));
+    let alone =
+        row.limits.bandwidth.is_some() && matches!(place::place_of(row), Ok(Place::Borg(_)));
     row.limits.parallel.or(alone.then_some(1))
 }
 

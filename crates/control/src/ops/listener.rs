@@ -1,4 +1,5 @@
-//! Hooks for the end of every operation: they queue notifications, and set the state of a cluster whose operation was left unfinished.
+//! Hooks for the end of every operation: they queue notifications, and set the state of a cluster
+//! whose operation was left unfinished.
 
 use crate::{
     App,
@@ -23,11 +24,19 @@ impl Listener<App> for ClusterListener {
         notices::send(ended, app, tx).await
     }
 
-    /// Either the next start lets clients in again, or the cluster stays closed and its status says why.
-    async fn left_unfinished(&self, unfinished: &Unfinished<'_>, _: &App, tx: &mut Tx) -> Result<()> {
+    /// Either the next start lets clients in again, or the cluster stays closed and its status says
+    /// why.
+    async fn left_unfinished(
+        &self,
+        unfinished: &Unfinished<'_>,
+        _: &App,
+        tx: &mut Tx,
+    ) -> Result<()> {
         let Some(id) = unfinished.key.and_then(ClusterId::parse) else { return Ok(()) };
         let cluster = store::clusters::get(tx, &id).await.optional()?;
-        let Some(mut cluster) = cluster.filter(|cluster| cluster.wanted != Wanted::Deleted && !cluster.setup.attached) else {
+        let Some(mut cluster) =
+            cluster.filter(|cluster| cluster.wanted != Wanted::Deleted && !cluster.setup.attached)
+        else {
             return Ok(());
         };
         cluster.setup.is_start_due = true;
@@ -36,12 +45,17 @@ impl Listener<App> for ClusterListener {
             cluster.wanted = Wanted::Running;
         }
         store::clusters::update(tx, &cluster).await?;
-        if unfinished.is_last || unfinished.is_diverged { node_steps::set_phase(tx, &id, None).await } else { Ok(()) }
+        if unfinished.is_last || unfinished.is_diverged {
+            node_steps::set_phase(tx, &id, None).await
+        } else {
+            Ok(())
+        }
     }
 
     async fn interrupted(&self, operations: &[OperationId], app: &App) {
         let hosts = app.agent.answering();
-        let verbs: Vec<_> = operations.iter().map(|id| Cancel { operation: id.to_string() }).collect();
+        let verbs: Vec<_> =
+            operations.iter().map(|id| Cancel { operation: id.to_string() }).collect();
         let mut calls = vec![];
         for host in &hosts {
             for verb in &verbs {

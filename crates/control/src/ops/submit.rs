@@ -14,19 +14,28 @@ pub fn subject_of(project: &ProjectId, name: &str, key: &str) -> Subject {
 }
 
 /// Submits `O` with its own state type, so that no caller builds JSON.
-pub fn submission<O: Operation>(state: &O::State, subject: Option<Subject>, lock: Lock, by: &str) -> Result<Submit> {
+pub fn submission<O: Operation>(
+    state: &O::State,
+    subject: Option<Subject>,
+    lock: Lock,
+    by: &str,
+) -> Result<Submit> {
     let state = serde_json::to_value(state).map_err(mainstay_model::Error::internal)?;
     Ok(Submit { kind: O::KIND, state, subject, lock, requested_by: by.into() })
 }
 
 /// Runs `O` as a child of another operation.
-pub(crate) async fn child<O: Operation>(cx: &mainstay_operations::Cx<App>, key: &str, state: &O::State) -> Result<serde_json::Value> {
+pub(crate) async fn child<O: Operation>(
+    cx: &mainstay_operations::Cx<App>,
+    key: &str,
+    state: &O::State,
+) -> Result<serde_json::Value> {
     let state = serde_json::to_value(state).map_err(mainstay_model::Error::internal)?;
     cx.child(key, O::KIND, state).await
 }
 
-/// The name of a directory next to a node's data. It contains the operation's ID, so that a repeated step finds it
-/// again.
+/// The name of a directory next to a node's data. It contains the operation's ID, so that a
+/// repeated step finds it again.
 pub(crate) fn label(what: &str, operation: &mainstay_model::OperationId) -> String {
     format!("{what}-{operation}")
 }

@@ -25,7 +25,8 @@ use crate::{
     },
 };
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, NodeId, OperationId, OptionalExtension, ProjectId, Result, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, NodeId, OperationId, OptionalExtension, ProjectId,
+    Result, StorageId, Time,
     backup::{Backup, BackupKind, BackupStatus, Copy, RestoreStep},
     cluster::Cluster,
     schedule::Schedule,
@@ -38,7 +39,12 @@ use mainstay_rpc::{
 use mainstay_store as store;
 use mainstay_store::{Page, Paging, backups::BackupFilter};
 
-pub async fn create(app: &App, by: &Actor, cluster: &Cluster, new: NewBackup) -> Result<(Backup, OperationId)> {
+pub async fn create(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    new: NewBackup,
+) -> Result<(Backup, OperationId)> {
     may_create(app, cluster).await?;
     let backup = new_backup::wanted(app, cluster, &new).await?;
     let mut tx = app.store.begin_write().await?;
@@ -51,42 +57,88 @@ pub async fn create(app: &App, by: &Actor, cluster: &Cluster, new: NewBackup) ->
 
 /// An error unless the cluster can be backed up as it is now.
 pub async fn may_create(app: &App, cluster: &Cluster) -> Result<()> {
-    let reads_stopped = engines::get(app, &cluster.engine).await?.capabilities.iter().any(|c| c == "stopped_backups");
-    if reads_stopped || cluster.setup.attached { clusters::alive(cluster) } else { clusters::running(cluster) }
+    let reads_stopped = engines::get(app, &cluster.engine)
+        .await?
+        .capabilities
+        .iter()
+        .any(|c| c == "stopped_backups");
+    if reads_stopped || cluster.setup.attached {
+        clusters::alive(cluster)
+    } else {
+        clusters::running(cluster)
+    }
 }
 
 /// Starts a scheduled backup, in the transaction that marks the run as used.
-pub(crate) async fn begin_scheduled(app: &App, tx: &mut Tx, cluster: &Cluster, schedule: &Schedule) -> Result<BackupId> {
+pub(crate) async fn begin_scheduled(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+    schedule: &Schedule,
+) -> Result<BackupId> {
     let backup = scheduled(app, tx, cluster, schedule).await?;
     child_backup::begin(app, tx, cluster, &backup, &format!("schedule {}", schedule.name)).await?;
     Ok(backup.id)
 }
 
 /// The row of a scheduled backup of a cluster or of a group's member.
-pub(crate) async fn scheduled(app: &App, tx: &mut Tx, cluster: &Cluster, schedule: &Schedule) -> Result<Backup> {
+pub(crate) async fn scheduled(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+    schedule: &Schedule,
+) -> Result<Backup> {
     let copies = backups::copies_in(tx, &schedule.storages).await?;
     let description = format!("schedule {}", schedule.name);
-    let mut backup = backups::row(app, cluster, BackupKind::Scheduled, description, schedule.retention.days, copies);
-    (backup.schedule, backup.retention) = (Some(schedule.id.clone()), Some(schedule.retention.clone()));
+    let mut backup = backups::row(
+        app,
+        cluster,
+        BackupKind::Scheduled,
+        description,
+        schedule.retention.days,
+        copies,
+    );
+    (backup.schedule, backup.retention) =
+        (Some(schedule.id.clone()), Some(schedule.retention.clone()));
     // By position, as a storage may have been replaced by its successor.
     for (copy, storage) in backup.copies.iter_mut().zip(&schedule.storages) {
-        copy.expires_at = schedule.copy_retention.get(storage).map(|days| backup.created_at.plus_days(*days));
+        copy.expires_at =
+            schedule.copy_retention.get(storage).map(|days| backup.created_at.plus_days(*days));
     }
     Ok(backup)
 }
 
-/// Starts a new backup after `failed` did not pass its restore test. It goes to the same storages, as far as they still
-/// exist.
-pub(crate) async fn begin_after_drill(app: &App, tx: &mut Tx, cluster: &Cluster, failed: &Backup) -> Result<BackupId> {
+/// Starts a new backup after `failed` did not pass its restore test. It goes to the same storages,
+/// as far as they still exist.
+pub(crate) async fn begin_after_drill(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+    failed: &Backup,
+) -> Result<BackupId> {
     let mut copies = Vec::new();
     for place in &failed.copies {
-        copies.extend(store::storages::get(tx, &place.storage).await.optional()?.map(|row| backups::copy(&row)));
+        copies.extend(
+            store::storages::get(tx, &place.storage)
+                .await
+                .optional()?
+                .map(|row| backups::copy(&row)),
+        );
     }
     if copies.is_empty() {
-        copies.push(backups::copy(&store::storages::by_name(tx, &cluster.project, storages::DEFAULT).await?));
+        copies.push(backups::copy(
+            &store::storages::by_name(tx, &cluster.project, storages::DEFAULT).await?,
+        ));
     }
     let description = format!("because the restore test of {} failed", failed.id);
-    let backup = backups::row(app, cluster, BackupKind::Scheduled, description, Some(DEFAULT_RETENTION_DAYS), copies);
+    let backup = backups::row(
+        app,
+        cluster,
+        BackupKind::Scheduled,
+        description,
+        Some(DEFAULT_RETENTION_DAYS),
+        copies,
+    );
     let from = store::retention::policy(tx, &cluster.id).await?.from;
     // Without data of earlier backups, as the damage may come from them.
     let state = back_up::State { full: true, ..back_up::State::new(&cluster.id, &backup.id, from) };
@@ -101,15 +153,25 @@ pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Backup>
     if &backup.project == project { Ok(backup) } else { Err(missing()) }
 }
 
-/// The backup that `latest` means: the newest one that can be restored, from `storage` if one is given.
-/// A safety backup does not count, as it has data that a user chose to replace.
+/// The backup that `latest` means: the newest one that can be restored, from `storage` if one is
+/// given. A safety backup does not count, as it has data that a user chose to replace.
 pub async fn latest(app: &App, cluster: &ClusterId, storage: Option<&StorageId>) -> Result<Backup> {
-    let is_there = |b: &Backup| storage.is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id));
+    let is_there = |b: &Backup| {
+        storage.is_none_or(|id| b.copies.iter().any(|copy| copy.is_good() && copy.storage == *id))
+    };
     let all = store::backups::of_cluster(&mut *app.store.read().await?, cluster).await?;
-    let why = match all.into_iter().find(|b| b.kind != BackupKind::PreRestore && b.is_restorable() && is_there(b)) {
+    let why = match all
+        .into_iter()
+        .find(|b| b.kind != BackupKind::PreRestore && b.is_restorable() && is_there(b))
+    {
         Some(backup) if backup.is_good() => return Ok(backup),
-        Some(backup) => format!("the newest backup, {}, is suspicious or not verified; choose it or an older one by its ID", backup.id),
-        None if storage.is_some() => "the cluster has no good backup in this storage; choose another storage".into(),
+        Some(backup) => format!(
+            "the newest backup, {}, is suspicious or not verified; choose it or an older one by its ID",
+            backup.id
+        ),
+        None if storage.is_some() => {
+            "the cluster has no good backup in this storage; choose another storage".into()
+        }
         None => "the cluster has no good backup; a safety backup must be chosen by its ID".into(),
     };
     Err(Error::conflict(ErrorCode::NoBackup, why))
@@ -134,13 +196,23 @@ pub async fn verify(app: &App, by: &Actor, backup: &Backup) -> Result<OperationI
 }
 
 /// Verifies only the copies in these storages, on behalf of Mainstay.
-pub(crate) async fn reread(app: &App, backup: &Backup, storages: Vec<StorageId>) -> Result<OperationId> {
+pub(crate) async fn reread(
+    app: &App,
+    backup: &Backup,
+    storages: Vec<StorageId>,
+) -> Result<OperationId> {
     backups::staying(backup)?;
     submit_verify(app, backup, &verify::State::new(&backup.id, storages), "mainstay").await
 }
 
-async fn submit_verify(app: &App, backup: &Backup, state: &verify::State, by: &str) -> Result<OperationId> {
-    let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
+async fn submit_verify(
+    app: &App,
+    backup: &Backup,
+    state: &verify::State,
+    by: &str,
+) -> Result<OperationId> {
+    let subject =
+        submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
     let submit = submit::submission::<verify::Verify>(state, Some(subject), Lock::Exclusive, by)?;
     super::submit::on_backup(app, submit).await
 }
@@ -158,14 +230,29 @@ pub(crate) async fn drill_to(
     storage: Option<(StorageId, String)>,
 ) -> Result<OperationId> {
     engines::refuse_attached(app, backup).await?;
-    // A backup that failed its restore test may be tested again: the cause may have been an assertion.
-    let condemned = backup.drill.as_ref().is_some_and(|d| !d.ok) && backup.status == BackupStatus::Failed;
+    // A backup that failed its restore test may be tested again: the cause may have been an
+    // assertion.
+    let condemned =
+        backup.drill.as_ref().is_some_and(|d| !d.ok) && backup.status == BackupStatus::Failed;
     if !backup.is_restorable() && !condemned {
         return Err(backups::not_restorable(backup));
     }
-    let state = restore_test::State { backup: backup.id.clone(), node: NodeId::new(), seconds: None, checks: vec![], until, storage };
-    let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    let submit = submit::submission::<restore_test::Drill>(&state, Some(subject), Lock::Exclusive, &by.name)?;
+    let state = restore_test::State {
+        backup: backup.id.clone(),
+        node: NodeId::new(),
+        seconds: None,
+        checks: vec![],
+        until,
+        storage,
+    };
+    let subject =
+        submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
+    let submit = submit::submission::<restore_test::Drill>(
+        &state,
+        Some(subject),
+        Lock::Exclusive,
+        &by.name,
+    )?;
     super::submit::on_backup(app, submit).await
 }
 
@@ -176,10 +263,16 @@ pub async fn unread(app: &App, backup: &Backup) -> Result<()> {
 
 pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationId> {
     if backup.pinned {
-        return Err(Error::conflict(ErrorCode::BackupPinned, format!("backup {} is pinned; unpin it first", backup.id)));
+        return Err(Error::conflict(
+            ErrorCode::BackupPinned,
+            format!("backup {} is pinned; unpin it first", backup.id),
+        ));
     }
     if let Some(until) = backup.locked_until(app.now()) {
-        let why = format!("backup {} is locked until {until}; its storage does not allow deleting it before then", backup.id);
+        let why = format!(
+            "backup {} is locked until {until}; its storage does not allow deleting it before then",
+            backup.id
+        );
         return Err(Error::conflict(ErrorCode::BackupLocked, why));
     }
     if backup.status == BackupStatus::Running {
@@ -189,10 +282,20 @@ pub async fn delete(app: &App, by: &Actor, backup: &Backup) -> Result<OperationI
         ));
     }
     unread(app, backup).await?;
-    let state =
-        delete_backup::State { backup: backup.id.clone(), status_before: backup.status, deleting_before: None, stays: Default::default() };
-    let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    let submit = submit::submission::<delete_backup::DeleteBackup>(&state, Some(subject), Lock::Exclusive, &by.name)?;
+    let state = delete_backup::State {
+        backup: backup.id.clone(),
+        status_before: backup.status,
+        deleting_before: None,
+        stays: Default::default(),
+    };
+    let subject =
+        submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
+    let submit = submit::submission::<delete_backup::DeleteBackup>(
+        &state,
+        Some(subject),
+        Lock::Exclusive,
+        &by.name,
+    )?;
     super::submit::on_backup(app, submit).await
 }
 
@@ -203,19 +306,32 @@ pub async fn is_last_good(app: &App, backup: &Backup) -> Result<bool> {
 }
 
 pub fn last_good_warning(backup: &Backup) -> String {
-    format!("this is the last good backup of {}: without it the data cannot be restored", backup.cluster_name)
+    format!(
+        "this is the last good backup of {}: without it the data cannot be restored",
+        backup.cluster_name
+    )
 }
 
 /// Streams the backup as one file.
 pub async fn download(app: &App, backup: &Backup) -> Result<Chunks> {
     let (repository, snapshot) = backups::good_copy(app, backup, None).await?;
-    app.agent.chunks(&DownloadSnapshot { engine: backup.engine.clone(), repository, snapshot, is_sharded: backup.shards().is_some() }).await
+    app.agent
+        .chunks(&DownloadSnapshot {
+            engine: backup.engine.clone(),
+            repository,
+            snapshot,
+            is_sharded: backup.shards().is_some(),
+        })
+        .await
 }
 
 /// The name of the downloaded file.
 pub async fn file_name(app: &App, backup: &Backup) -> Result<String> {
     let facts = app.description().await?.facts;
-    let extension = facts.get(&backup.engine).filter(|_| backup.shards().is_none()).map_or("tar.zst", |f| f.download_extension.as_str());
+    let extension = facts
+        .get(&backup.engine)
+        .filter(|_| backup.shards().is_none())
+        .map_or("tar.zst", |f| f.download_extension.as_str());
     Ok(format!("{}-{}.{extension}", backup.cluster_name, backup.id))
 }
 
@@ -237,13 +353,21 @@ pub async fn commands(app: &App, backup: &Backup) -> Result<Vec<ByHand>> {
 
 /// How a person restores the backup of an attached cluster.
 pub async fn restore_steps(app: &App, backup: &Backup) -> Result<Vec<RestoreStep>> {
-    let facts = backup.facts.clone().filter(|_| backup.is_restorable()).ok_or_else(|| backups::not_restorable(backup))?;
+    let facts = backup
+        .facts
+        .clone()
+        .filter(|_| backup.is_restorable())
+        .ok_or_else(|| backups::not_restorable(backup))?;
     let id = &backup.id;
     let commands = [
         format!("mainstay backup download {id} --file {id}.tar.zst"),
         format!("DIR=$PWD/{id}; mkdir -m 700 \"$DIR\" && tar -xf {id}.tar.zst -C \"$DIR\""),
     ];
-    let unpack = RestoreStep::new("Download and unpack the backup", "Later commands use $DIR, so run them in the same shell.", commands);
+    let unpack = RestoreStep::new(
+        "Download and unpack the backup",
+        "Later commands use $DIR, so run them in the same shell.",
+        commands,
+    );
     Ok([unpack].into_iter().chain(app.agent.look(&RestoreSteps { facts }).await?).collect())
 }
 

@@ -163,16 +163,24 @@ pub async fn show(app: &App, cluster: &Cluster) -> Result<ClusterView> {
     Ok(shown)
 }
 
-pub async fn list(app: &App, project: &ProjectId, deleted: bool, paging: &Paging) -> Result<Page<ClusterView>> {
-    let page = store::clusters::list(&mut *app.store.read().await?, project, deleted, paging).await?;
+pub async fn list(
+    app: &App,
+    project: &ProjectId,
+    deleted: bool,
+    paging: &Paging,
+) -> Result<Page<ClusterView>> {
+    let page =
+        store::clusters::list(&mut *app.store.read().await?, project, deleted, paging).await?;
     let shared = Shared::of(app, project).await?;
     let ids: Vec<&ClusterId> = page.items.iter().map(|cluster| &cluster.id).collect();
-    let overviews = store::overviews::read(&mut *app.store.read().await?, &ids, RECENT_DAYS).await?;
+    let overviews =
+        store::overviews::read(&mut *app.store.read().await?, &ids, RECENT_DAYS).await?;
     let mut views = vec![];
     for (cluster, overview) in page.items.into_iter().zip(overviews) {
         views.push(Box::pin(view_with(app, cluster, overview, &shared)));
     }
-    // A WAL archive takes several short queries, which wait for their threads longer than they take.
+    // A WAL archive takes several short queries, which wait for their threads longer than they
+    // take.
     let items = futures::stream::iter(views).buffered(4).try_collect().await?;
     Ok(Page { items, next: page.next })
 }
@@ -220,39 +228,74 @@ pub async fn as_last_seen(app: &App, cluster: Cluster) -> Result<ClusterView> {
 /// From the latest looks.
 async fn view(app: &App, cluster: Cluster) -> Result<ClusterView> {
     let shared = Shared::of(app, &cluster.project).await?;
-    let mut overviews = store::overviews::read(&mut *app.store.read().await?, &[&cluster.id], RECENT_DAYS).await?;
+    let mut overviews =
+        store::overviews::read(&mut *app.store.read().await?, &[&cluster.id], RECENT_DAYS).await?;
     view_with(app, cluster, overviews.pop().unwrap_or_default(), &shared).await
 }
 
 /// From the latest looks.
-async fn view_with(app: &App, cluster: Cluster, mut overview: Overview, shared: &Shared) -> Result<ClusterView> {
+async fn view_with(
+    app: &App,
+    cluster: Cluster,
+    mut overview: Overview,
+    shared: &Shared,
+) -> Result<ClusterView> {
     let offsite = shared.reach.restore_point(app, &cluster, overview.last_good.as_ref()).await?;
-    if let Some(source) = cluster.setup.recovered_from.as_ref().filter(|_| overview.last_good.is_none()) {
-        overview.last_good = store::backups::last_good(&mut *app.store.read().await?, source).await?;
+    if let Some(source) =
+        cluster.setup.recovered_from.as_ref().filter(|_| overview.last_good.is_none())
+    {
+        overview.last_good =
+            store::backups::last_good(&mut *app.store.read().await?, source).await?;
     }
     let drills = Drills { newest: overview.newest_drill, passed: overview.passed_drill };
     let cluster = shards::as_seen(app, cluster);
-    let nodes: Vec<NodeView> = overview.nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
+    let nodes: Vec<NodeView> =
+        overview.nodes.into_iter().map(|n| node_view(app, &cluster, n)).collect();
     let (status, status_reason) = status_of(app, &cluster, &nodes).await?;
-    let facts = shared.description.as_ref().and_then(|description| description.facts.get(&cluster.engine));
-    let log = if overview.has_archive || cluster.log.is_some() { pitr::view(app, &cluster).await? } else { pitr::View::default() };
+    let facts =
+        shared.description.as_ref().and_then(|description| description.facts.get(&cluster.engine));
+    let log = if overview.has_archive || cluster.log.is_some() {
+        pitr::view(app, &cluster).await?
+    } else {
+        pitr::View::default()
+    };
     let moment = log.window().map(|w| w.to);
-    let recoverability =
-        recoverability::recoverability(overview.last_good.as_ref(), &overview.recent_storages, &drills, &shared.kept, moment);
+    let recoverability = recoverability::recoverability(
+        overview.last_good.as_ref(),
+        &overview.recent_storages,
+        &drills,
+        &shared.kept,
+        moment,
+    );
     let notes = notes(app, &cluster, &nodes, shared, overview.has_enabled_schedule);
-    let pending = |description| clusters::updates::pending(app, description, &cluster, nodes.iter().map(|n| &n.node));
+    let pending = |description| {
+        clusters::updates::pending(app, description, &cluster, nodes.iter().map(|n| &n.node))
+    };
     let pending = shared.description.as_ref().map(pending).unwrap_or_default();
     Ok(ClusterView {
-        storages: cluster_storages::select(&cluster, &shared.storages).iter().map(|row| row.name.to_string()).collect(),
+        storages: cluster_storages::select(&cluster, &shared.storages)
+            .iter()
+            .map(|row| row.name.to_string())
+            .collect(),
         offsite,
         url_form: UrlForms::new(&cluster, facts, None).usual,
         maintenance_at: version_notes::maintenance_at(&cluster, app.now()),
         next_window: windows::upcoming(&cluster, app.now()),
         pending_updates: pending.sentences(&cluster, app.now()),
         end_of_life: pending.end_of_life.map(updates::day),
-        shared_address: if cluster.setup.attached { Default::default() } else { app.options.shared_address.clone() },
+        shared_address: if cluster.setup.attached {
+            Default::default()
+        } else {
+            app.options.shared_address.clone()
+        },
         pooler_problem: crate::state::clusters::pooling::problem(app, &cluster.id),
-        host_failover: leaders::outlook(app, &shared.leaders, &cluster, nodes.iter().map(|n| &n.node).collect()).await?,
+        host_failover: leaders::outlook(
+            app,
+            &shared.leaders,
+            &cluster,
+            nodes.iter().map(|n| &n.node).collect(),
+        )
+        .await?,
         cluster,
         project: shared.project.clone(),
         status,
@@ -267,8 +310,18 @@ async fn view_with(app: &App, cluster: Cluster, mut overview: Overview, shared: 
     })
 }
 
-fn notes(app: &App, cluster: &Cluster, nodes: &[NodeView], shared: &Shared, is_scheduled: bool) -> Vec<String> {
-    let engine = shared.description.iter().flat_map(|description| &description.engines).find(|engine| engine.name == cluster.engine);
+fn notes(
+    app: &App,
+    cluster: &Cluster,
+    nodes: &[NodeView],
+    shared: &Shared,
+    is_scheduled: bool,
+) -> Vec<String> {
+    let engine = shared
+        .description
+        .iter()
+        .flat_map(|description| &description.engines)
+        .find(|engine| engine.name == cluster.engine);
     let installed = engine.map_or(&[][..], |engine| engine.versions.as_slice());
     let mut notes = version_notes::notes(cluster, installed, app.now());
     notes.extend(version_notes::unscheduled(cluster).filter(|_| !is_scheduled));
@@ -279,22 +332,45 @@ fn notes(app: &App, cluster: &Cluster, nodes: &[NodeView], shared: &Shared, is_s
     notes
 }
 
-async fn status_of(app: &App, cluster: &Cluster, nodes: &[NodeView]) -> Result<(ClusterStatus, Option<String>)> {
-    let rows: Vec<_> = nodes.iter().map(|n| (n.node.name.clone(), n.role, n.status, n.status_reason.clone())).collect();
+async fn status_of(
+    app: &App,
+    cluster: &Cluster,
+    nodes: &[NodeView],
+) -> Result<(ClusterStatus, Option<String>)> {
+    let rows: Vec<_> = nodes
+        .iter()
+        .map(|n| (n.node.name.clone(), n.role, n.status, n.status_reason.clone()))
+        .collect();
     let full_disk = app.disks.trouble_of(nodes.iter().map(|n| &n.node.id));
     let blocked = nodes.iter().find_map(|n| node_limits::refusal(&n.node.name, &n.observed));
     let trouble = nodes.iter().find_map(|n| n.observed.trouble.clone());
-    let sorting = crate::plan::clusters::collations::changed(cluster, &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>());
-    let slow = nodes.iter().filter(|n| n.observed.slow).find_map(|n| Some(format!("{} {}", n.node.name, n.observed.detail.as_ref()?)));
+    let sorting = crate::plan::clusters::collations::changed(
+        cluster,
+        &nodes.iter().map(|n| (&n.node, &n.observed)).collect::<Vec<_>>(),
+    );
+    let slow = nodes
+        .iter()
+        .filter(|n| n.observed.slow)
+        .find_map(|n| Some(format!("{} {}", n.node.name, n.observed.detail.as_ref()?)));
     let problem = full_disk.or(blocked).or(trouble).or(slow).or(sorting);
     let mut status = status::cluster_status(cluster, &rows);
-    if let Some(better) = nodes.iter().find(|better| nodes.iter().any(|n| n.observed.held_back_for.contains(&better.node.id))) {
+    if let Some(better) = nodes
+        .iter()
+        .find(|better| nodes.iter().any(|n| n.observed.held_back_for.contains(&better.node.id)))
+    {
         let hint = mainstay_model::remedy::hint(cluster.name.as_str());
-        let reason = format!("the primary is held back, as the replica {} has writes that its files lack; {hint}", better.node.name);
+        let reason = format!(
+            "the primary is held back, as the replica {} has writes that its files lack; {hint}",
+            better.node.name
+        );
         status.1 = if status.0 == ClusterStatus::Failed { Some(reason) } else { status.1 };
     }
     if cluster.is_sharded() {
-        let is_worked_on = app.runner.holder(cluster.id.as_str()).await?.is_some_and(|holder| holder.status != Status::Stuck);
+        let is_worked_on = app
+            .runner
+            .holder(cluster.id.as_str())
+            .await?
+            .is_some_and(|holder| holder.status != Status::Stuck);
         let looks: Vec<_> = nodes.iter().map(|n| (&n.node, n.observed.clone())).collect();
         status = crate::plan::nodes::shards::status(cluster, &looks, is_worked_on, status);
     }
@@ -304,19 +380,32 @@ async fn status_of(app: &App, cluster: &Cluster, nodes: &[NodeView]) -> Result<(
 pub(crate) fn node_view(app: &App, cluster: &Cluster, node: Node) -> NodeView {
     let role = cluster.role_of(&node.id);
     let observed = app.observed(&node.id);
-    let (status, status_reason) = status::node_status(&node, role, cluster.wanted, &observed, app.now());
+    let (status, status_reason) =
+        status::node_status(&node, role, cluster.wanted, &observed, app.now());
     let size = cluster.setup.size_of(&node.id).cloned();
     let shard = cluster.shard_of(&node.id).map(|shard| shard.number);
     let receives_clients = cluster.primary_of(&node.id) == Some(&node.id);
     let is_recent = app.now().seconds_since(observed.at) <= status::STALE_SECONDS;
-    let limits = observed.health.all_limits().filter(|_| is_recent).cloned().chain(app.disks.limit_of(&node.id)).collect();
+    let limits = observed
+        .health
+        .all_limits()
+        .filter(|_| is_recent)
+        .cloned()
+        .chain(app.disks.limit_of(&node.id))
+        .collect();
     NodeView { size, shard, receives_clients, node, role, status, status_reason, observed, limits }
 }
 
 pub async fn stop(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     clusters::alive(cluster)?;
     clusters::unprotected(cluster, "stopped")?;
-    submit::<stop::StopCluster>(app, by, cluster, &stop::State { cluster: cluster.id.clone(), wanted_before: None }).await
+    submit::<stop::StopCluster>(
+        app,
+        by,
+        cluster,
+        &stop::State { cluster: cluster.id.clone(), wanted_before: None },
+    )
+    .await
 }
 
 pub async fn start(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
@@ -333,16 +422,33 @@ pub async fn restart(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operati
 
 pub async fn reindex(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     crate::state::clusters::running(cluster)?;
-    submit::<reindex::Reindex>(app, by, cluster, &reindex::State { cluster: cluster.id.clone(), indexes: 0 }).await
+    submit::<reindex::Reindex>(
+        app,
+        by,
+        cluster,
+        &reindex::State { cluster: cluster.id.clone(), indexes: 0 },
+    )
+    .await
 }
 
 pub async fn rotate(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     clusters::running(cluster)?;
-    submit::<rotate_password::Rotate>(app, by, cluster, &rotate_password::State { cluster: cluster.id.clone() }).await
+    submit::<rotate_password::Rotate>(
+        app,
+        by,
+        cluster,
+        &rotate_password::State { cluster: cluster.id.clone() },
+    )
+    .await
 }
 
 /// `changes` with `None` go back to their default.
-pub async fn configure(app: &App, by: &Actor, cluster: &Cluster, changes: BTreeMap<String, Option<String>>) -> Result<OperationId> {
+pub async fn configure(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    changes: BTreeMap<String, Option<String>>,
+) -> Result<OperationId> {
     settings::change(app, by, cluster, &Change { settings: changes, recommended: false }).await
 }
 
@@ -351,10 +457,18 @@ pub fn locks_out(list: &[AllowEntry], caller: Option<IpAddr>) -> bool {
     caller.is_some_and(|c| !allow_list::allows(list, c))
 }
 
-pub async fn set_allow_list(app: &App, by: &Actor, cluster: &Cluster, list: Vec<AllowEntry>) -> Result<OperationId> {
+pub async fn set_allow_list(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    list: Vec<AllowEntry>,
+) -> Result<OperationId> {
     clusters::alive(cluster)?;
     if list.len() > allow_list::MAX_ENTRIES {
-        return Err(Error::invalid("allow_list", format!("at most {} entries are allowed", allow_list::MAX_ENTRIES)));
+        return Err(Error::invalid(
+            "allow_list",
+            format!("at most {} entries are allowed", allow_list::MAX_ENTRIES),
+        ));
     }
     let mut unique: Vec<AllowEntry> = Vec::new();
     for entry in list {
@@ -362,17 +476,26 @@ pub async fn set_allow_list(app: &App, by: &Actor, cluster: &Cluster, list: Vec<
             unique.push(entry);
         }
     }
-    let state = set_allow_list::State { cluster: cluster.id.clone(), allow_list: unique, before: vec![] };
+    let state =
+        set_allow_list::State { cluster: cluster.id.clone(), allow_list: unique, before: vec![] };
     submit::<set_allow_list::SetAllowList>(app, by, cluster, &state).await
 }
 
-pub async fn set_switch(app: &App, cluster: &Cluster, change: impl FnOnce(&mut Cluster)) -> Result<Cluster> {
+pub async fn set_switch(
+    app: &App,
+    cluster: &Cluster,
+    change: impl FnOnce(&mut Cluster),
+) -> Result<Cluster> {
     clusters::alive(cluster)?;
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     change(&mut row);
     if !row.auto_failover {
-        shards::refuse(&row, "its engine always fails over by itself", "automatic failover cannot be turned off")?;
+        shards::refuse(
+            &row,
+            "its engine always fails over by itself",
+            "automatic failover cannot be turned off",
+        )?;
     }
     store::clusters::update(&mut tx, &row).await?;
     store::commit(tx).await?;

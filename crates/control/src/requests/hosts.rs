@@ -55,16 +55,28 @@ pub struct HostView {
     pub gateway: Option<GatewayState>,
 }
 
-/// Lets the control plane use other hosts; call it before the runner starts. The first host keeps `address` from now on.
-pub async fn open(app: &App, network: Arc<dyn Network>, address: Option<IpAddr>, listen_address: Option<IpAddr>) -> Result<()> {
+/// Lets the control plane use other hosts; call it before the runner starts. The first host keeps
+/// `address` from now on.
+pub async fn open(
+    app: &App,
+    network: Arc<dyn Network>,
+    address: Option<IpAddr>,
+    listen_address: Option<IpAddr>,
+) -> Result<()> {
     app.agent.set_network(network);
     let first = hosts::first(app).await?;
     if address.is_some() && (address, listen_address) != (first.address, first.listen_address) {
         // With a standby, a lease in the shared database tells copies of a host apart.
-        if let Some(former) = first.address.filter(|former| Some(*former) != address && app.options.for_standbys.is_none()) {
+        if let Some(former) = first
+            .address
+            .filter(|former| Some(*former) != address && app.options.for_standbys.is_none())
+        {
             claims::note_move(app, former).await?;
         }
-        hosts::change(app, &first.id, |first| (first.address, first.listen_address) = (address, listen_address)).await?;
+        hosts::change(app, &first.id, |first| {
+            (first.address, first.listen_address) = (address, listen_address)
+        })
+        .await?;
     }
     hosts::all(app).await?.iter().try_for_each(|host| app.agent.remember(host))
 }
@@ -72,10 +84,17 @@ pub async fn open(app: &App, network: Arc<dyn Network>, address: Option<IpAddr>,
 pub async fn resolve(app: &App, id_or_name: &str) -> Result<Host> {
     let all = hosts::all(app).await?;
     let names = all.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
-    let found = all.into_iter().find(|host| host.id.as_str() == id_or_name || host.name.eq_ignore_ascii_case(id_or_name));
+    let found = all
+        .into_iter()
+        .find(|host| host.id.as_str() == id_or_name || host.name.eq_ignore_ascii_case(id_or_name));
     let Some(host) = found else {
-        let kept = providers::machines(app).await?.into_iter().find(|machine| machine.name.eq_ignore_ascii_case(id_or_name));
-        let hint = kept.map_or(format!("the hosts are {names}"), |_| "a machine has this name; see `mainstay provider machines`".into());
+        let kept = providers::machines(app)
+            .await?
+            .into_iter()
+            .find(|machine| machine.name.eq_ignore_ascii_case(id_or_name));
+        let hint = kept.map_or(format!("the hosts are {names}"), |_| {
+            "a machine has this name; see `mainstay provider machines`".into()
+        });
         return Err(Error::not_found("host", id_or_name).with_hint(hint));
     };
     Ok(host)
@@ -83,7 +102,10 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Host> {
 
 /// By the latest checks.
 pub async fn list(app: &App) -> Result<Vec<HostView>> {
-    join_all(hosts::all(app).await?.into_iter().map(|host| view(app, host))).await.into_iter().collect()
+    join_all(hosts::all(app).await?.into_iter().map(|host| view(app, host)))
+        .await
+        .into_iter()
+        .collect()
 }
 
 /// Calls the host now.
@@ -109,25 +131,44 @@ async fn view(app: &App, host: Host) -> Result<HostView> {
         },
     };
     let (status, status_reason) = match (&seen.silent, seen.answered_at) {
-        _ if let Some(replaced) = app.leadership.replaced() => (HostStatus::Unknown, Some(replaced.cause())),
+        _ if let Some(replaced) = app.leadership.replaced() => {
+            (HostStatus::Unknown, Some(replaced.cause()))
+        }
         (Some(why), _) => (HostStatus::Unreachable, Some(unreachable(&host, why))),
         (None, None) => (HostStatus::Unknown, Some("not checked yet".into())),
-        (None, Some(_)) => {
-            (if host.drained { HostStatus::Drained } else { HostStatus::Ready }, seen.trouble.clone().or(seen.endpoint_trouble.clone()))
-        }
+        (None, Some(_)) => (
+            if host.drained { HostStatus::Drained } else { HostStatus::Ready },
+            seen.trouble.clone().or(seen.endpoint_trouble.clone()),
+        ),
     };
     let is_standby = host.standby && host.member.is_some() && app.options.for_standbys.is_some();
-    let is_blind = is_standby && !store::lease::is_watched_by(&mut *app.store.read().await?, &host.id).await?;
+    let is_blind =
+        is_standby && !store::lease::is_watched_by(&mut *app.store.read().await?, &host.id).await?;
     let blind = "it cannot take over as a standby until it reaches Mainstay's database; if this lasts, its log says why";
-    let status_reason = status_reason.or(is_blind.then(|| blind.into())).or_else(|| other_version(seen.description.as_ref()?));
-    let gateway = if seen.silent.is_none() { gateways::describe(app, &host).await.ok() } else { None };
+    let status_reason = status_reason
+        .or(is_blind.then(|| blind.into()))
+        .or_else(|| other_version(seen.description.as_ref()?));
+    let gateway =
+        if seen.silent.is_none() { gateways::describe(app, &host).await.ok() } else { None };
     let status_reason = status_reason.or_else(|| gateway.as_ref()?.advice(&host.name));
     let machine = match providers::machine_of(app, &host.id).await? {
-        Some(machine) => Some((machine.clone(), providers::resolve(app, machine.provider.as_str()).await?.name)),
+        Some(machine) => {
+            Some((machine.clone(), providers::resolve(app, machine.provider.as_str()).await?.name))
+        }
         None => None,
     };
-    let has_network_endpoints = app.options.endpoint_address.is_some_and(|address| !address.is_loopback());
-    Ok(HostView { nodes: nodes_on(app, &host).await?, host, status, status_reason, seen, machine, has_network_endpoints, gateway })
+    let has_network_endpoints =
+        app.options.endpoint_address.is_some_and(|address| !address.is_loopback());
+    Ok(HostView {
+        nodes: nodes_on(app, &host).await?,
+        host,
+        status,
+        status_reason,
+        seen,
+        machine,
+        has_network_endpoints,
+        gateway,
+    })
 }
 
 fn other_version(description: &Description) -> Option<String> {
@@ -167,7 +208,10 @@ pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
     let region = change.region.as_deref().map(join::region).transpose()?;
     let labels = change.labels.map(fleet::labels).transpose()?;
     if change.drained == Some(true) && app.agent.is_alone() {
-        return Err(Error::conflict(ErrorCode::OnlyHost, format!("{} is the only host; add another with `mainstay host add`", host.name)));
+        return Err(Error::conflict(
+            ErrorCode::OnlyHost,
+            format!("{} is the only host; add another with `mainstay host add`", host.name),
+        ));
     }
     match change.standby {
         Some(true) if app.options.for_standbys.is_none() => {
@@ -175,10 +219,16 @@ pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
             return Err(Error::conflict(ErrorCode::StoreNotShared, why));
         }
         Some(true) if host.listen_address.is_some() => {
-            return Err(Error::conflict(ErrorCode::NotSupported, "a host whose address is on none of its interfaces cannot be a standby"));
+            return Err(Error::conflict(
+                ErrorCode::NotSupported,
+                "a host whose address is on none of its interfaces cannot be a standby",
+            ));
         }
         Some(false) if host.member.is_none() => {
-            return Err(Error::conflict(ErrorCode::FirstHost, format!("{} is the first host now", host.name)));
+            return Err(Error::conflict(
+                ErrorCode::FirstHost,
+                format!("{} is the first host now", host.name),
+            ));
         }
         _ => {}
     }
@@ -193,19 +243,32 @@ pub async fn change(app: &App, host: &Host, change: Change) -> Result<Host> {
     resolve(app, host.id.as_str()).await
 }
 
-/// Closes the connections that gateways of other versions hold on the host, and leaves one gateway of the host's version.
+/// Closes the connections that gateways of other versions hold on the host, and leaves one gateway
+/// of the host's version.
 pub async fn replace_gateway(app: &App, host: &Host) -> Result<()> {
     let key = host.key();
     let replaced = app.agent.on(key.as_ref()).look(&ReplaceGateway {}).await;
-    replaced.map(drop).map_err(|e| e.context(format!("the gateway on host {} was not replaced", host.name)))
+    replaced
+        .map(drop)
+        .map_err(|e| e.context(format!("the gateway on host {} was not replaced", host.name)))
 }
 
-/// The host gets no new nodes. For each cluster with nodes there: the operation that moves them, or why there is none.
-pub async fn drain(app: &App, by: &Actor, host: &Host) -> Result<Vec<(Cluster, Result<OperationId>)>> {
+/// The host gets no new nodes. For each cluster with nodes there: the operation that moves them, or
+/// why there is none.
+pub async fn drain(
+    app: &App,
+    by: &Actor,
+    host: &Host,
+) -> Result<Vec<(Cluster, Result<OperationId>)>> {
     drain_to(app, by, host, None).await
 }
 
-async fn drain_to(app: &App, by: &Actor, host: &Host, to: Option<&str>) -> Result<Vec<(Cluster, Result<OperationId>)>> {
+async fn drain_to(
+    app: &App,
+    by: &Actor,
+    host: &Host,
+    to: Option<&str>,
+) -> Result<Vec<(Cluster, Result<OperationId>)>> {
     change(app, host, Change { drained: Some(true), ..Change::default() }).await?;
     let mut begun = vec![];
     for there in nodes_on(app, host).await?.chunk_by(|a, b| a.0.id == b.0.id) {

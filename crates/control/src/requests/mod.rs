@@ -1,5 +1,5 @@
-//! What the API calls: validate, preview, submit. One file for each type of object. Code in other layers must not use
-//! requests, except tasks.
+//! What the API calls: validate, preview, submit. One file for each type of object. Code in other
+//! layers must not use requests, except tasks.
 
 pub mod backups;
 pub mod clusters;

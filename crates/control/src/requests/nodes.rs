@@ -45,17 +45,29 @@ use mainstay_model::{
 use mainstay_rpc::verbs::{NodeUsage, NodeUsageReply};
 
 /// `nodes` are IDs or names; empty means all replicas.
-pub async fn resync(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], confirm: Option<&str>) -> Result<OperationId> {
+pub async fn resync(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    nodes: &[String],
+    confirm: Option<&str>,
+) -> Result<OperationId> {
     rebuild(app, by, cluster, nodes, confirm, false).await
 }
 
-/// The nodes that are rebuilt if none is named. A rewind leaves the other replicas alone while there are fenced nodes.
+/// The nodes that are rebuilt if none is named. A rewind leaves the other replicas alone while
+/// there are fenced nodes.
 fn rebuilt_by_default(topology: &Topology, rewinds: bool) -> Vec<mainstay_model::NodeId> {
     let only_fenced = rewinds && topology.beside_primary().any(Node::is_fenced);
-    topology.beside_primary().filter(|node| !only_fenced || node.is_fenced()).map(|node| node.id.clone()).collect()
+    topology
+        .beside_primary()
+        .filter(|node| !only_fenced || node.is_fenced())
+        .map(|node| node.id.clone())
+        .collect()
 }
 
-/// As [`resync()`]. With `rewinds`, a former primary keeps the data that it has in common with the primary.
+/// As [`resync()`]. With `rewinds`, a former primary keeps the data that it has in common with the
+/// primary.
 pub async fn rebuild(
     app: &App,
     by: &Actor,
@@ -70,7 +82,8 @@ pub async fn rebuild(
     submit_to::<resync::Resync>(app, by, cluster, &state, copied.as_ref()).await
 }
 
-/// Refuses what [`rebuild`] would refuse. With several primaries, it also returns the node whose data is copied.
+/// Refuses what [`rebuild`] would refuse. With several primaries, it also returns the node whose
+/// data is copied.
 pub async fn plan_rebuild(
     app: &App,
     cluster: &Cluster,
@@ -79,7 +92,10 @@ pub async fn plan_rebuild(
 ) -> Result<(resync::State, Option<mainstay_model::NodeId>)> {
     let topology = shards::load(app, &cluster.id).await?;
     if topology.beside_primary().next().is_none() {
-        return Err(Error::conflict(ErrorCode::NoReplica, format!("cluster {} has no replica to rebuild", cluster.name)));
+        return Err(Error::conflict(
+            ErrorCode::NoReplica,
+            format!("cluster {} has no replica to rebuild", cluster.name),
+        ));
     }
     let mut chosen = Vec::new();
     for name in nodes {
@@ -101,19 +117,32 @@ pub async fn plan_rebuild(
         resync_node::allow_rebuild(&topology.cluster, node, &app.observed(&node.id), &coverage)?;
     }
     // The others may need them for their majority.
-    chosen.sort_by_key(|node| app.with_observed(node, |seen| seen.serves() && seen.link_up != Some(false)));
-    let copied = if cluster.is_multi_primary() { Some(multi_primary::copied(app, &topology, &chosen).await?) } else { None };
-    let state = resync::State { cluster: cluster.id.clone(), nodes: chosen, rewinds, rebuilt: vec![] };
+    chosen.sort_by_key(|node| {
+        app.with_observed(node, |seen| seen.serves() && seen.link_up != Some(false))
+    });
+    let copied = if cluster.is_multi_primary() {
+        Some(multi_primary::copied(app, &topology, &chosen).await?)
+    } else {
+        None
+    };
+    let state =
+        resync::State { cluster: cluster.id.clone(), nodes: chosen, rewinds, rebuilt: vec![] };
     Ok((state, copied.cloned()))
 }
 
 /// The warnings before these nodes are rebuilt, by the latest probes.
-pub async fn rebuild_warnings(app: &App, cluster: &Cluster, nodes: &[NodeId]) -> Result<Vec<String>> {
+pub async fn rebuild_warnings(
+    app: &App,
+    cluster: &Cluster,
+    nodes: &[NodeId],
+) -> Result<Vec<String>> {
     let topology = shards::load(app, &cluster.id).await?;
     let mut warnings = vec![];
     for node in topology.nodes.iter().filter(|node| nodes.contains(&node.id)) {
         let risk = destroy::coverage_as_seen(app, &topology, node).await?.risk(&node.name);
-        warnings.extend(risk.map(|risk| format!("{risk}; its old data will be kept for {} days", app.options.previous_days)));
+        warnings.extend(risk.map(|risk| {
+            format!("{risk}; its old data will be kept for {} days", app.options.previous_days)
+        }));
     }
     Ok(warnings)
 }
@@ -123,7 +152,11 @@ pub fn find<'a>(topology: &'a Topology, id_or_name: &str) -> Result<&'a Node> {
     let fits = |n: &&Node| n.id.as_str() == id_or_name || n.name == id_or_name;
     topology.nodes.iter().find(fits).ok_or_else(|| {
         let names: Vec<&str> = topology.nodes.iter().map(|n| n.name.as_str()).collect();
-        Error::not_found("node", id_or_name).with_hint(format!("cluster {} has {}", topology.cluster.name, names.join(", ")))
+        Error::not_found("node", id_or_name).with_hint(format!(
+            "cluster {} has {}",
+            topology.cluster.name,
+            names.join(", ")
+        ))
     })
 }
 
@@ -143,18 +176,32 @@ pub async fn add(app: &App, by: &Actor, cluster: &Cluster) -> Result<(NodeId, Op
 }
 
 async fn several_nodes(app: &App, cluster: &Cluster) -> Result<()> {
-    match app.description().await?.engines.iter().find(|entry| entry.name == cluster.engine && entry.modes.len() == 1) {
-        Some(entry) => Err(Error::conflict(ErrorCode::SingleOnly, format!("a cluster of {} has only one node in Mainstay", entry.title))),
+    match app
+        .description()
+        .await?
+        .engines
+        .iter()
+        .find(|entry| entry.name == cluster.engine && entry.modes.len() == 1)
+    {
+        Some(entry) => Err(Error::conflict(
+            ErrorCode::SingleOnly,
+            format!("a cluster of {} has only one node in Mainstay", entry.title),
+        )),
         None => Ok(()),
     }
 }
 
-/// The shard that gets a new node: the named one, or that with the fewest nodes. `None` without shards.
+/// The shard that gets a new node: the named one, or that with the fewest nodes. `None` without
+/// shards.
 pub fn shard_for(cluster: &Cluster, number: Option<u32>) -> Result<Option<&Shard>> {
     let all = &cluster.setup.shards;
     let Some(number) = number else { return Ok(all.iter().min_by_key(|shard| shard.nodes.len())) };
     let numbers: Vec<_> = all.iter().map(|shard| shard.number.to_string()).collect();
-    let has = if all.is_empty() { "is not sharded".into() } else { format!("has the shards {}", numbers.join(", ")) };
+    let has = if all.is_empty() {
+        "is not sharded".into()
+    } else {
+        format!("has the shards {}", numbers.join(", "))
+    };
     all.iter()
         .find(|shard| shard.number == number)
         .map(Some)
@@ -165,7 +212,12 @@ pub fn shard_for(cluster: &Cluster, number: Option<u32>) -> Result<Option<&Shard
 pub type Where<'a> = (Option<&'a str>, Option<u32>);
 
 /// Where a new node would be.
-pub async fn plan_add(app: &App, cluster: &Cluster, (host, shard): Where<'_>, size: Option<&NodeSize>) -> Result<Placement> {
+pub async fn plan_add(
+    app: &App,
+    cluster: &Cluster,
+    (host, shard): Where<'_>,
+    size: Option<&NodeSize>,
+) -> Result<Placement> {
     state::clusters::running(cluster)?;
     several_nodes(app, cluster).await?;
     let mut sized = cluster.clone();
@@ -173,14 +225,28 @@ pub async fn plan_add(app: &App, cluster: &Cluster, (host, shard): Where<'_>, si
         sized.setup.plan = Some(size.plan.clone()).filter(|plan| !plan.shared);
         placement::refuse_too_large(app, &size.plan).await?;
     }
-    let mut placed = placement::choose_in(app, &sized, shard_for(cluster, shard)?, &Vec::from_iter(host.map(String::from))).await?;
+    let mut placed = placement::choose_in(
+        app,
+        &sized,
+        shard_for(cluster, shard)?,
+        &Vec::from_iter(host.map(String::from)),
+    )
+    .await?;
     if cluster.is_multi_primary() || engines::votes(app, &cluster.engine).await? {
-        placed.warnings.extend(crate::plan::nodes::multi_primary::too_few(topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1));
+        placed.warnings.extend(crate::plan::nodes::multi_primary::too_few(
+            topology::load(app, &cluster.id).await?.nodes.len() as u32 + 1,
+        ));
     }
     Ok(placed)
 }
 
-pub async fn add_on(app: &App, by: &Actor, cluster: &Cluster, at: Where<'_>, size: Option<NodeSize>) -> Result<(NodeId, OperationId)> {
+pub async fn add_on(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    at: Where<'_>,
+    size: Option<NodeSize>,
+) -> Result<(NodeId, OperationId)> {
     let host = plan_add(app, cluster, at, size.as_ref()).await?.hosts.remove(0);
     let state = new_node(app, cluster, host, at.1, size).await?;
     Ok((state.node.clone(), submit::<add_node::AddNode>(app, by, cluster, &state).await?))
@@ -196,27 +262,46 @@ pub async fn plan_on_machine(
     state::clusters::running(cluster)?;
     several_nodes(app, cluster).await?;
     if !build::is_pinned(&cluster.version) || engines::stays_together(app, cluster).await? {
-        let why = format!("{} runs on packages, which a new machine does not have; {}", cluster.name, engines::BY_HAND);
+        let why = format!(
+            "{} runs on packages, which a new machine does not have; {}",
+            cluster.name,
+            engines::BY_HAND
+        );
         return Err(Error::conflict(ErrorCode::EngineNotInstalled, why));
     }
     let in_shard = shard_for(cluster, shard)?;
     let nodes = topology::load(app, &cluster.id).await?.nodes;
-    let copies = nodes.into_iter().filter(|node| in_shard.is_none_or(|shard| shard.nodes.contains(&node.id)));
+    let copies = nodes
+        .into_iter()
+        .filter(|node| in_shard.is_none_or(|shard| shard.nodes.contains(&node.id)));
     let apart = machines::Apart::FromHosts(copies.filter_map(|node| node.host).collect());
-    let machines::Ordered { hosts, plan, sentence, warnings } = machines::plan(app, order, 1, None, &apart).await?;
-    let is_smaller = cluster.setup.plan.as_ref().is_some_and(|own| plan.memory_bytes < own.memory_bytes);
-    let sentence =
-        if is_smaller { format!("{sentence}; it has less memory than the other nodes, also if it becomes the primary") } else { sentence };
+    let machines::Ordered { hosts, plan, sentence, warnings } =
+        machines::plan(app, order, 1, None, &apart).await?;
+    let is_smaller =
+        cluster.setup.plan.as_ref().is_some_and(|own| plan.memory_bytes < own.memory_bytes);
+    let sentence = if is_smaller {
+        format!(
+            "{sentence}; it has less memory than the other nodes, also if it becomes the primary"
+        )
+    } else {
+        sentence
+    };
     let size = Some(plan.node_size()).filter(|size| Some(size) != cluster.setup.plan.as_ref());
     let size = match size {
         Some(size) => Some(requests::clusters::resize::of_size(app, cluster, size).await?),
         None => None,
     };
-    let then = new_node(app, cluster, hosts.first().map(|host| host.host.clone()), shard, size).await?;
+    let then =
+        new_node(app, cluster, hosts.first().map(|host| host.host.clone()), shard, size).await?;
     Ok((on_machines::State { hosts, nodes: vec![], is_placed: false, then }, sentence, warnings))
 }
 
-pub async fn add_on_machine(app: &App, by: &Actor, cluster: &Cluster, state: &on_machines::State<add_node::State>) -> Result<OperationId> {
+pub async fn add_on_machine(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    state: &on_machines::State<add_node::State>,
+) -> Result<OperationId> {
     submit::<on_machines::OnMachines<add_node::AddNode>>(app, by, cluster, state).await
 }
 
@@ -229,10 +314,16 @@ async fn new_node(
 ) -> Result<add_node::State> {
     let shard = shard_for(cluster, shard)?;
     let topology = topology::load(app, &cluster.id).await?;
-    if shard.map_or(topology.nodes.len(), |shard| shard.nodes.len()) as u32 > state::clusters::MAX_REPLICAS {
+    if shard.map_or(topology.nodes.len(), |shard| shard.nodes.len()) as u32
+        > state::clusters::MAX_REPLICAS
+    {
         return Err(Error::conflict(
             ErrorCode::TooManyNodes,
-            format!("a {} can have at most {} replicas", if shard.is_some() { "shard" } else { "cluster" }, state::clusters::MAX_REPLICAS),
+            format!(
+                "a {} can have at most {} replicas",
+                if shard.is_some() { "shard" } else { "cluster" },
+                state::clusters::MAX_REPLICAS
+            ),
         ));
     }
     let entry = engines::get(app, &cluster.engine).await?;
@@ -250,12 +341,20 @@ async fn new_node(
 }
 
 /// Where these nodes, which are on one host, would go.
-pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Option<&str>) -> Result<Placement> {
+pub async fn plan_move(
+    app: &App,
+    topology: &Topology,
+    nodes: &[String],
+    to: Option<&str>,
+) -> Result<Placement> {
     let cluster = &topology.cluster;
     state::clusters::running(cluster)?;
     several_nodes(app, cluster).await?;
     if engines::stays_together(app, cluster).await? {
-        let why = format!("the nodes of {} must be on one host; restore a backup to a new cluster instead", cluster.name);
+        let why = format!(
+            "the nodes of {} must be on one host; restore a backup to a new cluster instead",
+            cluster.name
+        );
         return Err(Error::conflict(ErrorCode::MultiPrimary, why));
     }
     for node in nodes {
@@ -265,7 +364,9 @@ pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Opt
     let mut all = Placement { hosts: vec![], names: vec![], warnings: vec![] };
     // The nodes of each shard are kept apart by themselves.
     for some in nodes.chunks(if cluster.is_sharded() { 1 } else { nodes.len().max(1) }) {
-        let placed = placement::choose(app, cluster, some.len(), &named, Some(find(topology, &some[0])?)).await?;
+        let placed =
+            placement::choose(app, cluster, some.len(), &named, Some(find(topology, &some[0])?))
+                .await?;
         all.hosts.extend(placed.hosts);
         all.names.extend(placed.names);
         all.warnings.extend(placed.warnings);
@@ -273,12 +374,24 @@ pub async fn plan_move(app: &App, topology: &Topology, nodes: &[String], to: Opt
     Ok(all)
 }
 
-pub async fn move_away(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String], to: Option<&str>) -> Result<OperationId> {
+pub async fn move_away(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    nodes: &[String],
+    to: Option<&str>,
+) -> Result<OperationId> {
     let topology = topology::load(app, &cluster.id).await?;
-    let one = |(name, to): (&String, _)| Ok(move_node::Move { old: find(&topology, name)?.id.clone(), new: NodeId::new(), to });
+    let one = |(name, to): (&String, _)| {
+        Ok(move_node::Move { old: find(&topology, name)?.id.clone(), new: NodeId::new(), to })
+    };
     let state = move_node::State {
         cluster: cluster.id.clone(),
-        moves: nodes.iter().zip(plan_move(app, &topology, nodes, to).await?.hosts).map(one).collect::<Result<_>>()?,
+        moves: nodes
+            .iter()
+            .zip(plan_move(app, &topology, nodes, to).await?.hosts)
+            .map(one)
+            .collect::<Result<_>>()?,
         primary: topology.primary()?.id.clone(),
         mode: cluster.mode,
         had_read_only: cluster.read_only.is_some(),
@@ -287,7 +400,8 @@ pub async fn move_away(app: &App, by: &Actor, cluster: &Cluster, nodes: &[String
     submit::<move_node::MoveNode>(app, by, cluster, &state).await
 }
 
-/// The node, if the cluster can do without it. Of several primaries, one may have to go before the others can start.
+/// The node, if the cluster can do without it. Of several primaries, one may have to go before the
+/// others can start.
 pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Result<&'a Node> {
     let cluster = &topology.cluster;
     match cluster.is_multi_primary() {
@@ -304,7 +418,10 @@ pub async fn removable<'a>(app: &App, topology: &'a Topology, node: &str) -> Res
         );
         return Err(Error::conflict(ErrorCode::IsPrimary, why));
     } else if topology.is_primary(node) {
-        return Err(Error::conflict(ErrorCode::IsPrimary, format!("{} is the primary; promote another node first", node.name)));
+        return Err(Error::conflict(
+            ErrorCode::IsPrimary,
+            format!("{} is the primary; promote another node first", node.name),
+        ));
     }
     state::nodes::replication::allow_without(topology, node)?;
     Ok(node)
@@ -320,19 +437,39 @@ pub struct Removal<'a> {
     pub machines: Option<Machines>,
 }
 
-pub async fn remove(app: &App, by: &Actor, cluster: &Cluster, node: &str, confirm: Option<&str>) -> Result<OperationId> {
+pub async fn remove(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    node: &str,
+    confirm: Option<&str>,
+) -> Result<OperationId> {
     remove_with(app, by, cluster, node, Removal { confirm, ..Removal::default() }).await
 }
 
-pub async fn remove_with(app: &App, by: &Actor, cluster: &Cluster, node: &str, how: Removal<'_>) -> Result<OperationId> {
+pub async fn remove_with(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    node: &str,
+    how: Removal<'_>,
+) -> Result<OperationId> {
     let topology = shards::load(app, &cluster.id).await?;
     let node = removable(app, &topology, node).await?;
     app::confirmed(how.confirm, &node.name)?;
     let peer = topology.peer(node)?;
     let accepts_loss = how.allow_data_loss;
-    let state = remove_node::State { cluster: cluster.id.clone(), node: node.id.clone(), peer, ends_read_only: false, accepts_loss };
+    let state = remove_node::State {
+        cluster: cluster.id.clone(),
+        node: node.id.clone(),
+        peer,
+        ends_read_only: false,
+        accepts_loss,
+    };
     let instead = multi_primary::instead_of(app, &topology, &node.id);
-    let Some(machines) = how.machines else { return submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, instead).await };
+    let Some(machines) = how.machines else {
+        return submit_to::<remove_node::RemoveNode>(app, by, cluster, &state, instead).await;
+    };
     let state = with_machines::State { first: state, machines };
     submit_to::<WithMachines<remove_node::RemoveNode>>(app, by, cluster, &state, instead).await
 }
@@ -352,14 +489,21 @@ pub async fn keeps_sessions(app: &App, cluster: &Cluster) -> Result<bool> {
     Ok(engines::get(app, &cluster.engine).await?.capabilities.iter().any(|c| c == "sessions"))
 }
 
-/// Chooses the planned promotion if it is possible. Data loss is only accepted if there is no other way.
-pub async fn promotion(app: &App, topology: &Topology, node: &Node, allow_data_loss: bool) -> Result<Promotion> {
+/// Chooses the planned promotion if it is possible. Data loss is only accepted if there is no other
+/// way.
+pub async fn promotion(
+    app: &App,
+    topology: &Topology,
+    node: &Node,
+    allow_data_loss: bool,
+) -> Result<Promotion> {
     multi_primary::refuse_promotion(&topology.cluster)?;
     if topology.cluster.is_sharded() {
         return match in_shard::check(app, topology, &node.id, false) {
             _ if topology.is_primary(node) => Err(is_primary(node)),
             Err(e) if allow_data_loss && candidate::is_about_loss(&e) => {
-                in_shard::check(app, topology, &node.id, true).map(|_| Promotion::Forced(Loss::default()))
+                in_shard::check(app, topology, &node.id, true)
+                    .map(|_| Promotion::Forced(Loss::default()))
             }
             planned => planned.map(Promotion::Planned),
         };
@@ -396,15 +540,38 @@ pub async fn promote(
     let how = promotion(app, &topology, node, allow_data_loss).await?;
     app::confirmed(confirm, &node.name)?;
     if cluster.is_sharded() {
-        let state = in_shard::State { cluster: cluster.id.clone(), node: node.id.clone(), force: matches!(how, Promotion::Forced(_)) };
+        let state = in_shard::State {
+            cluster: cluster.id.clone(),
+            node: node.id.clone(),
+            force: matches!(how, Promotion::Forced(_)),
+        };
         return submit::<in_shard::PromoteInShard>(app, by, cluster, &state).await;
     }
     let old = &topology.primary()?.id;
     let state = forced::State::new(&cluster.id, &node.id, old);
     match how {
-        Promotion::Planned(_) => submit::<promote::Promote>(app, by, cluster, &promote::State::new(&cluster.id, &node.id, old)).await,
-        Promotion::Forced(expected) => submit::<forced::ForcePromote>(app, by, cluster, &forced::State { expected, ..state }).await,
-        Promotion::Reinstated => submit::<forced::ForcePromote>(app, by, cluster, &forced::State { reinstates: true, ..state }).await,
+        Promotion::Planned(_) => {
+            submit::<promote::Promote>(
+                app,
+                by,
+                cluster,
+                &promote::State::new(&cluster.id, &node.id, old),
+            )
+            .await
+        }
+        Promotion::Forced(expected) => {
+            submit::<forced::ForcePromote>(app, by, cluster, &forced::State { expected, ..state })
+                .await
+        }
+        Promotion::Reinstated => {
+            submit::<forced::ForcePromote>(
+                app,
+                by,
+                cluster,
+                &forced::State { reinstates: true, ..state },
+            )
+            .await
+        }
     }
 }
 
@@ -417,12 +584,16 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
     let topology = topology::load(app, &cluster.id).await?;
     let node = find(&topology, node)?;
     if node.is_fenced() {
-        return Err(Error::conflict(ErrorCode::Fenced, format!("{} is fenced and cannot start before it is rebuilt", node.name)));
+        return Err(Error::conflict(
+            ErrorCode::Fenced,
+            format!("{} is fenced and cannot start before it is rebuilt", node.name),
+        ));
     }
     if cluster.primary.as_ref() == Some(&node.id) {
         refuse_before_replicas(app, &topology).await?;
     }
-    let state = restart_node::State { is_alone: true, ..restart_node::State::new(&cluster.id, &node.id) };
+    let state =
+        restart_node::State { is_alone: true, ..restart_node::State::new(&cluster.id, &node.id) };
     submit::<restart_node::RestartNode>(app, by, cluster, &state).await
 }
 
@@ -430,10 +601,19 @@ pub async fn reboot(app: &App, by: &Actor, cluster: &Cluster, node: &str) -> Res
 async fn refuse_before_replicas(app: &App, topology: &Topology) -> Result<()> {
     state::monitoring::probe::look(app, topology).await?;
     for replica in topology.replicas() {
-        let Some(limit) = app.observed(&replica.id).waiting.into_iter().find(|setting| setting.replicas_first) else { continue };
-        let sentence =
-            format!("{} would stop following the primary, because it has not restarted since {} was raised", replica.name, limit.name);
-        let hint = format!("restart the replicas first, or all nodes with `mainstay cluster restart {}`", topology.cluster.name);
+        let Some(limit) =
+            app.observed(&replica.id).waiting.into_iter().find(|setting| setting.replicas_first)
+        else {
+            continue;
+        };
+        let sentence = format!(
+            "{} would stop following the primary, because it has not restarted since {} was raised",
+            replica.name, limit.name
+        );
+        let hint = format!(
+            "restart the replicas first, or all nodes with `mainstay cluster restart {}`",
+            topology.cluster.name
+        );
         return Err(Error::conflict(ErrorCode::NotAllowed, sentence).with_hint(hint));
     }
     Ok(())

@@ -1,8 +1,8 @@
 //! Users: how they sign in and what they may do.
 //!
-//! Secrets are stored only as hashes: passwords with Argon2id, links and sessions with a fast hash, as they are long
-//! random texts. Roles are read for each request and never stored in a session, so that a removed role takes effect at
-//! once.
+//! Secrets are stored only as hashes: passwords with Argon2id, links and sessions with a fast hash,
+//! as they are long random texts. Roles are read for each request and never stored in a session, so
+//! that a removed role takes effect at once.
 
 pub mod cli_logins;
 pub mod links;
@@ -17,9 +17,15 @@ pub mod sso_sign_in;
 pub mod tokens;
 pub mod users;
 
-pub use links::{Accept, FIRST_SECONDS, LinkInfo, accept, ensure_first_link, invitations, invite, link_info, password_link, withdraw};
+pub use links::{
+    Accept, FIRST_SECONDS, LinkInfo, accept, ensure_first_link, invitations, invite, link_info,
+    password_link, withdraw,
+};
 pub use members::{add, members, remove, set_role};
-pub use sessions::{IDLE_SECONDS, authenticate, end, end_others, forget, known_addresses, sessions, sign_in, stays, touch};
+pub use sessions::{
+    IDLE_SECONDS, authenticate, end, end_others, forget, known_addresses, sessions, sign_in, stays,
+    touch,
+};
 pub use users::{Change, Profile, change, delete, find, list, set_password, set_profile};
 
 use mainstay_model::{Error, ErrorCode, Kind};

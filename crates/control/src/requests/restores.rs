@@ -31,7 +31,8 @@ use crate::{
     state::{self, hosts::engines, people::projects},
 };
 use mainstay_model::{
-    BackupId, ClusterName, Error, ErrorCode, Kind, OperationId, OptionalExtension, ProjectId, RestoreId, Result,
+    BackupId, ClusterName, Error, ErrorCode, Kind, OperationId, OptionalExtension, ProjectId,
+    RestoreId, Result,
     backup::BackupStatus,
     cluster::{Cluster, CopyOf, Mode},
     credentials::Accounts,
@@ -43,7 +44,13 @@ use mainstay_store as store;
 use mainstay_store::{Page, Paging, restores::RestoreFilter};
 
 /// Runs the confirmed plan. An error if the plan would be different now.
-pub async fn run(app: &App, by: &Actor, project: &ProjectId, request: &RestoreRequest, hash: &str) -> Result<(Restore, OperationId)> {
+pub async fn run(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    request: &RestoreRequest,
+    hash: &str,
+) -> Result<(Restore, OperationId)> {
     let planned = plan(app, project, request).await?;
     if planned.hash != hash {
         return Err(Error::new(
@@ -58,7 +65,12 @@ pub async fn run(app: &App, by: &Actor, project: &ProjectId, request: &RestoreRe
     start(app, by, project, planned).await
 }
 
-pub(crate) async fn start(app: &App, by: &Actor, project: &ProjectId, planned: Planned) -> Result<(Restore, OperationId)> {
+pub(crate) async fn start(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    planned: Planned,
+) -> Result<(Restore, OperationId)> {
     let prepared = prepare(app, by, project, planned, None).await?;
     let row = prepared.row.clone();
     let mut tx = app.store.begin_write().await?;
@@ -95,7 +107,9 @@ impl Prepared {
             Target::Existing(_) => latest::RefreshLatest::KIND,
             Target::New { .. } => latest::CopyLatest::KIND,
         };
-        self.submit.state = serde_json::to_value(latest::State { backup_operation, then: &self.submit.state }).map_err(Error::internal)?;
+        self.submit.state =
+            serde_json::to_value(latest::State { backup_operation, then: &self.submit.state })
+                .map_err(Error::internal)?;
         Ok(self)
     }
 
@@ -119,7 +133,13 @@ impl Prepared {
 }
 
 /// `group` is set for a member of a group: its restores wait for each other.
-pub(crate) async fn prepare(app: &App, by: &Actor, project: &ProjectId, planned: Planned, group: Option<&str>) -> Result<Prepared> {
+pub(crate) async fn prepare(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    planned: Planned,
+    group: Option<&str>,
+) -> Result<Prepared> {
     match planned.target.clone() {
         Some(target) => prepare_into(app, by, planned, target, group, false),
         None => prepare_new(app, by, project, planned, group).await,
@@ -173,7 +193,10 @@ pub(crate) fn prepare_into(
         backup: planned.backup.id.clone(),
         storage: planned.plan.storage.clone(),
         until: planned.until,
-        node: target.primary.clone().ok_or_else(|| Error::conflict(ErrorCode::NoPrimary, "the cluster has no primary"))?,
+        node: target
+            .primary
+            .clone()
+            .ok_or_else(|| Error::conflict(ErrorCode::NoPrimary, "the cluster has no primary"))?,
         safety: None,
         group: group.map(Into::into),
         away_from: None,
@@ -193,17 +216,39 @@ pub(crate) fn prepare_into(
             row.undoes.clone_from(&undoes);
             row.skipped_safety_backup = skip_safety_backup;
             let state = restore_delta::State { base: state, skip_safety_backup, undoes };
-            ops::submit::submission::<restore_delta::DeltaRestore>(&state, subject, Lock::Exclusive, &by.name)?
+            ops::submit::submission::<restore_delta::DeltaRestore>(
+                &state,
+                subject,
+                Lock::Exclusive,
+                &by.name,
+            )?
         }
-        None => ops::submit::submission::<restore_in_place::RestoreInPlace>(&state, subject, Lock::Exclusive, &by.name)?,
+        None => ops::submit::submission::<restore_in_place::RestoreInPlace>(
+            &state,
+            subject,
+            Lock::Exclusive,
+            &by.name,
+        )?,
     };
     Ok(Prepared { row, submit, target: Target::Existing(Box::new(target)) })
 }
 
-async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planned, group: Option<&str>) -> Result<Prepared> {
+async fn prepare_new(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    planned: Planned,
+    group: Option<&str>,
+) -> Result<Prepared> {
     let project = projects::resolve(app, project.as_str()).await?;
-    let (entry, version) =
-        engines::choose_for_data(app, &planned.backup.engine, &planned.backup.engine_version, Mode::Single, true).await?;
+    let (entry, version) = engines::choose_for_data(
+        app,
+        &planned.backup.engine,
+        &planned.backup.engine_version,
+        Mode::Single,
+        true,
+    )
+    .await?;
     let deployment = state::clusters::Deployment {
         hosts: vec![],
         name: ClusterName::parse(&planned.plan.target)?,
@@ -227,7 +272,9 @@ async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planne
         Some(node) => state::hosts::placement::name_if_free(app, &cluster, &node.host).await?,
         None => None,
     };
-    let nodes = state::clusters::node_rows(app, &mut cluster, deployment.shards, 1, host.as_slice()).await?;
+    let nodes =
+        state::clusters::node_rows(app, &mut cluster, deployment.shards, 1, host.as_slice())
+            .await?;
     let accounts = state::clusters::new_accounts(app, &cluster).await?;
     let row = Restore { until: planned.until, ..begun(app, &planned.backup.id, &cluster, false) };
     let node = nodes[0].id.clone();
@@ -240,10 +287,22 @@ async fn prepare_new(app: &App, by: &Actor, project: &ProjectId, planned: Planne
         planned.plan.storage.clone(),
     )
     .until(planned.until);
-    let state = restore_new::State { group: group.map(Into::into), accepted: planned.accept_differences.then(Vec::new), ..new };
-    let submit =
-        ops::submit::submission::<restore_new::RestoreNew>(&state, Some(ops::submit::subject(&cluster)), Lock::Exclusive, &by.name)?;
-    Ok(Prepared { row, submit, target: Target::New { cluster: Box::new(cluster), nodes, accounts } })
+    let state = restore_new::State {
+        group: group.map(Into::into),
+        accepted: planned.accept_differences.then(Vec::new),
+        ..new
+    };
+    let submit = ops::submit::submission::<restore_new::RestoreNew>(
+        &state,
+        Some(ops::submit::subject(&cluster)),
+        Lock::Exclusive,
+        &by.name,
+    )?;
+    Ok(Prepared {
+        row,
+        submit,
+        target: Target::New { cluster: Box::new(cluster), nodes, accounts },
+    })
 }
 
 pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Restore> {
@@ -267,11 +326,14 @@ pub async fn undo(app: &App, by: &Actor, restore: &Restore) -> Result<OperationI
     requests::submit::submit_to::<undo_restore::UndoRestore>(app, by, &cluster, &state, to).await
 }
 
-/// The undo of a delta restore is a delta restore of its safety backup. The result is `None` if no backup is kept for an undo.
+/// The undo of a delta restore is a delta restore of its safety backup. The result is `None` if no
+/// backup is kept for an undo.
 pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<Planned>> {
     let is_done = restore.status != RestoreStatus::Running;
     let is_kept = restore.previous_until.is_some_and(|until| until > app.now());
-    let Some(backup) = restore.previous_backup.as_ref().filter(|_| is_done && is_kept) else { return Ok(None) };
+    let Some(backup) = restore.previous_backup.as_ref().filter(|_| is_done && is_kept) else {
+        return Ok(None);
+    };
     let request = RestoreRequest {
         backup: Some(backup.to_string()),
         to: Some(restore.target.to_string()),
@@ -280,12 +342,19 @@ pub async fn plan_undo_by_backup(app: &App, restore: &Restore) -> Result<Option<
         ..Default::default()
     };
     let planned = plan(app, &restore.project, &request).await;
-    planned.map(Some).map_err(|e| e.context(format!("an undo needs a delta restore of backup {backup}")))
+    planned
+        .map(Some)
+        .map_err(|e| e.context(format!("an undo needs a delta restore of backup {backup}")))
 }
 
-/// A sentence about tables that are empty after an undo, as far as the backup of that data names them.
+/// A sentence about tables that are empty after an undo, as far as the backup of that data names
+/// them.
 pub async fn emptied_by_undo(app: &App, restore: &Restore) -> Result<Option<String>> {
-    let id = if restore.status == RestoreStatus::Undone { Some(&restore.backup) } else { restore.safety_backup.as_ref() };
+    let id = if restore.status == RestoreStatus::Undone {
+        Some(&restore.backup)
+    } else {
+        restore.safety_backup.as_ref()
+    };
     let Some(id) = id else { return Ok(None) };
     let backup = state::backups::get(app, id).await.optional()?;
     Ok(backup.and_then(|b| damage::emptied_by_restart(&b.facts?)))
@@ -293,18 +362,27 @@ pub async fn emptied_by_undo(app: &App, restore: &Restore) -> Result<Option<Stri
 
 /// The cluster and the operation that an undo needs, or why the restore cannot be undone.
 pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_restore::State)> {
-    let gone =
-        |why: &str| Error::conflict(ErrorCode::NothingToUndo, format!("the restore of {} cannot be undone: {why}", restore.target_name));
+    let gone = |why: &str| {
+        Error::conflict(
+            ErrorCode::NothingToUndo,
+            format!("the restore of {} cannot be undone: {why}", restore.target_name),
+        )
+    };
     if !restore.in_place {
         return Err(gone("it created a new cluster; delete that cluster instead"));
     }
     let aside = restore.previous_label.clone().zip(restore.previous_node.clone());
-    let backup = restore.safety_backup.as_ref().map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
+    let backup = restore
+        .safety_backup
+        .as_ref()
+        .map_or(String::new(), |b| format!("; backup {b} was made before the restore"));
     if restore.status == RestoreStatus::Failed && aside.is_none() {
         return Err(gone(&format!("it failed{backup}")));
     }
     if restore.skipped_safety_backup {
-        return Err(gone("it overwrote the data without a safety backup; restore an earlier backup instead"));
+        return Err(gone(
+            "it overwrote the data without a safety backup; restore an earlier backup instead",
+        ));
     }
     if restore.status == RestoreStatus::Running {
         return Err(gone("it has not ended yet"));
@@ -318,7 +396,9 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     let cluster = store::clusters::get(&mut *app.store.read().await?, &restore.target).await?;
     state::clusters::running(&cluster)?;
     if cluster.setup.previous_version.as_ref().is_some_and(|old| old.since > restore.started_at) {
-        return Err(gone(&format!("the cluster was upgraded since, or an upgrade was undone{backup}")));
+        return Err(gone(&format!(
+            "the cluster was upgraded since, or an upgrade was undone{backup}"
+        )));
     }
     if cluster.setup.converted_at.is_some_and(|at| at > restore.started_at) {
         return Err(gone(&format!("the cluster was sharded since{backup}")));
@@ -332,13 +412,29 @@ pub async fn undoable(app: &App, restore: &Restore) -> Result<(Cluster, undo_res
     let voters = restore.previous_voters.clone();
     if cluster.is_sharded() || state::nodes::multi_primary::vote(app, &cluster).await? {
         let nodes = store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
-        if nodes.len() != voters.len() + 1 || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id)) {
-            return Err(gone(&format!("nodes were added or removed since, and the previous data needs the previous nodes{backup}")));
+        if nodes.len() != voters.len() + 1
+            || !nodes.iter().all(|n| n.id == node || voters.contains(&n.id))
+        {
+            return Err(gone(&format!(
+                "nodes were added or removed since, and the previous data needs the previous nodes{backup}"
+            )));
         }
     }
-    let replaced_at = restore.previous_until.map_or(restore.started_at, |until| until.plus_days(-app.options.previous_days));
-    let returning = state::restores::db_users::returning_from(app, &cluster.id, &cluster.engine, replaced_at).await?;
+    let replaced_at = restore
+        .previous_until
+        .map_or(restore.started_at, |until| until.plus_days(-app.options.previous_days));
+    let returning =
+        state::restores::db_users::returning_from(app, &cluster.id, &cluster.engine, replaced_at)
+            .await?;
     let coverages = Default::default();
-    let state = undo_restore::State { cluster: cluster.id.clone(), restore: restore.id.clone(), node, aside, voters, returning, coverages };
+    let state = undo_restore::State {
+        cluster: cluster.id.clone(),
+        restore: restore.id.clone(),
+        node,
+        aside,
+        voters,
+        returning,
+        coverages,
+    };
     Ok((cluster, state))
 }

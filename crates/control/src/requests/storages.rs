@@ -58,7 +58,11 @@ pub(crate) async fn ensure_default(app: &App) -> Result<()> {
                 store::storages::update(&mut tx, &StorageRow { place, ..old }).await?;
             }
             Err(e) if e.kind == mainstay_model::Kind::NotFound => {
-                store::storages::insert(&mut tx, &storages::row(&project.id, DEFAULT, &place, None, app.now())?).await?;
+                store::storages::insert(
+                    &mut tx,
+                    &storages::row(&project.id, DEFAULT, &place, None, app.now())?,
+                )
+                .await?;
             }
             Err(e) => return Err(e),
         }
@@ -66,7 +70,8 @@ pub(crate) async fn ensure_default(app: &App) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Each project has its own directory, so that its owners do not see the clusters of other projects.
+/// Each project has its own directory, so that its owners do not see the clusters of other
+/// projects.
 fn local_path(app: &App, project: &Project) -> std::path::PathBuf {
     let path = &app.options.default_storage;
     match project.name.as_str() {
@@ -78,14 +83,17 @@ fn local_path(app: &App, project: &Project) -> std::path::PathBuf {
 /// Creates the storage `local` of a new project.
 pub(crate) async fn put_local(app: &App, tx: &mut Tx, project: &Project) -> Result<()> {
     let place = Place::Local { path: local_path(app, project) };
-    store::storages::insert(tx, &storages::row(&project.id, DEFAULT, &place, None, app.now())?).await
+    store::storages::insert(tx, &storages::row(&project.id, DEFAULT, &place, None, app.now())?)
+        .await
 }
 
-/// An error if the caller may not use this directory. Administrators may use any directory except Mainstay's own.
-/// Existing storages are not affected.
+/// An error if the caller may not use this directory. Administrators may use any directory except
+/// Mainstay's own. Existing storages are not affected.
 pub async fn admit(app: &App, by: &Actor, project: &ProjectId, place: &Place) -> Result<()> {
     // Without a path, the storage gets its own directory.
-    let Some(path) = place.directory().filter(|path| !path.as_os_str().is_empty()) else { return Ok(()) };
+    let Some(path) = place.directory().filter(|path| !path.as_os_str().is_empty()) else {
+        return Ok(());
+    };
     places::admit_directory(places::field(place), path)?;
     let mut roots = vec![];
     let mut taken = vec![];
@@ -93,12 +101,20 @@ pub async fn admit(app: &App, by: &Actor, project: &ProjectId, place: &Place) ->
         let options = &app.options;
         roots = options.storage_roots.clone();
         roots.extend(options.default_storage.parent().filter(|_| roots.is_empty()).map(Into::into));
-        for row in store::storages::all(&mut *app.store.read().await?).await?.iter().filter(|row| &row.project != project) {
+        for row in store::storages::all(&mut *app.store.read().await?)
+            .await?
+            .iter()
+            .filter(|row| &row.project != project)
+        {
             taken.extend(place::place_of(row)?.directory().map(Into::into));
         }
     }
     let asked = AdmitDirectory { path: path.into(), roots, taken };
-    app.agent.look(&asked).await.map(drop).map_err(|e| if e.kind == Kind::Invalid { e.with_field(places::field(place)) } else { e })
+    app.agent
+        .look(&asked)
+        .await
+        .map(drop)
+        .map_err(|e| if e.kind == Kind::Invalid { e.with_field(places::field(place)) } else { e })
 }
 
 /// A place to check, without saving it.
@@ -108,7 +124,15 @@ pub fn unlisted(new: &NewStorage) -> Result<StorageSpec> {
     let name = new.name.clone();
     let place = new.place.clone();
     let secret = new.secret.clone();
-    Ok(StorageSpec { id: StorageId::new(), name, place, secret, limits: new.limits, edition: 1, holds_backups: false })
+    Ok(StorageSpec {
+        id: StorageId::new(),
+        name,
+        place,
+        secret,
+        limits: new.limits,
+        edition: 1,
+        holds_backups: false,
+    })
 }
 
 /// What a new storage must support.
@@ -120,11 +144,20 @@ enum Wanted {
 }
 
 /// Checks the storage and adds it. An error names the check that failed.
-pub async fn add(app: &App, project: &ProjectId, new: NewStorage) -> Result<(StorageRow, StorageReport)> {
+pub async fn add(
+    app: &App,
+    project: &ProjectId,
+    new: NewStorage,
+) -> Result<(StorageRow, StorageReport)> {
     add_for(app, project, new, Wanted::NewBackups).await
 }
 
-async fn add_for(app: &App, project: &ProjectId, new: NewStorage, wanted: Wanted) -> Result<(StorageRow, StorageReport)> {
+async fn add_for(
+    app: &App,
+    project: &ProjectId,
+    new: NewStorage,
+    wanted: Wanted,
+) -> Result<(StorageRow, StorageReport)> {
     let name = Name::parse(&new.name)?;
     let new = NewStorage { place: placed(app, new.place, &name), ..new };
     places::admit(&new.place, new.secret.as_ref())?;
@@ -157,18 +190,31 @@ async fn add_for(app: &App, project: &ProjectId, new: NewStorage, wanted: Wanted
 }
 
 /// Two storages in the same place would make one copy look like two.
-async fn refuse_twice(app: &App, project: &ProjectId, name: &Name, place: &Place, wanted: Wanted) -> Result<()> {
+async fn refuse_twice(
+    app: &App,
+    project: &ProjectId,
+    name: &Name,
+    place: &Place,
+    wanted: Wanted,
+) -> Result<()> {
     for row in store::storages::list(&mut *app.store.read().await?, project).await? {
         // Checked before anything is created there.
         if &row.name == name {
-            return Err(Error::conflict(ErrorCode::NameTaken, format!("this project already has a storage \"{name}\"")));
+            return Err(Error::conflict(
+                ErrorCode::NameTaken,
+                format!("this project already has a storage \"{name}\""),
+            ));
         }
-        if wanted == Wanted::NewBackups && place::place_of(&row).is_ok_and(|known| known.is_same_as(place)) {
+        if wanted == Wanted::NewBackups
+            && place::place_of(&row).is_ok_and(|known| known.is_same_as(place))
+        {
             let why = format!(
                 "storage {} already uses this location, so a second copy there would not add protection; choose another location",
                 row.name
             );
-            return Err(Error::conflict(ErrorCode::StorageTwice, why).with_field(places::field(place)));
+            return Err(
+                Error::conflict(ErrorCode::StorageTwice, why).with_field(places::field(place))
+            );
         }
     }
     Ok(())
@@ -178,22 +224,26 @@ async fn refuse_twice(app: &App, project: &ProjectId, name: &Name, place: &Place
 fn fits(place: &Place, limits: &Limits) -> Result<()> {
     limits.check()?;
     match (place, limits.bandwidth) {
-        (Place::Snapshot { .. }, Some(_)) => {
-            Err(Error::invalid("bandwidth", "a snapshot storage shares disk blocks and transfers no data, so it has no bandwidth limit"))
-        }
+        (Place::Snapshot { .. }, Some(_)) => Err(Error::invalid(
+            "bandwidth",
+            "a snapshot storage shares disk blocks and transfers no data, so it has no bandwidth limit",
+        )),
         _ => Ok(()),
     }
 }
 
 fn may_be_offsite(place: &Place, offsite: Option<bool>) -> Result<()> {
     if offsite == Some(true) && matches!(place, Place::Snapshot { .. }) {
-        return Err(Error::invalid("offsite", "a snapshot storage is on the disk of the databases, so it cannot be off-site"));
+        return Err(Error::invalid(
+            "offsite",
+            "a snapshot storage is on the disk of the databases, so it cannot be off-site",
+        ));
     }
     Ok(())
 }
 
-/// New credentials; `None` changes nothing. The server cannot be changed, so that secrets are never sent to another
-/// one.
+/// New credentials; `None` changes nothing. The server cannot be changed, so that secrets are never
+/// sent to another one.
 #[derive(Debug, Clone, Default)]
 pub struct Login {
     pub access_key: Option<String>,
@@ -204,19 +254,34 @@ pub struct Login {
 
 impl Login {
     fn into(self, place: Place) -> Result<(Place, Option<Secret>)> {
-        let odd = |field: &str, kind: &str| Err(Error::invalid(field, format!("a storage of kind {kind} has no setting {field}")));
+        let odd = |field: &str, kind: &str| {
+            Err(Error::invalid(field, format!("a storage of kind {kind} has no setting {field}")))
+        };
         let place = match place {
             Place::S3(_) if self.host_key.is_some() => return odd("host_key", "s3"),
             Place::S3(_) if self.access_key.is_some() && self.secret.is_none() => {
                 let why = "a new access key needs its secret key";
                 return Err(Error::invalid("secret_key", why).with_code(ErrorCode::SecretRequired));
             }
-            Place::S3(at) => Place::S3(S3Place { access_key: self.access_key.unwrap_or(at.access_key), ca: self.ca.or(at.ca), ..at }),
+            Place::S3(at) => Place::S3(S3Place {
+                access_key: self.access_key.unwrap_or(at.access_key),
+                ca: self.ca.or(at.ca),
+                ..at
+            }),
             other if self.access_key.is_some() => return odd("access_key", other.kind()),
             other if self.ca.is_some() => return odd("ca", other.kind()),
-            Place::Sftp(at) => Place::Sftp(SftpPlace { host_key: self.host_key.unwrap_or(at.host_key), ..at }),
-            Place::Borg(at) => Place::Borg(BorgPlace { host_key: self.host_key.or(at.host_key), ..at }),
-            other => return odd(if self.secret.is_some() { "ssh_key" } else { "host_key" }, other.kind()),
+            Place::Sftp(at) => {
+                Place::Sftp(SftpPlace { host_key: self.host_key.unwrap_or(at.host_key), ..at })
+            }
+            Place::Borg(at) => {
+                Place::Borg(BorgPlace { host_key: self.host_key.or(at.host_key), ..at })
+            }
+            other => {
+                return odd(
+                    if self.secret.is_some() { "ssh_key" } else { "host_key" },
+                    other.kind(),
+                );
+            }
         };
         Ok((place, self.secret))
     }
@@ -228,22 +293,33 @@ pub async fn set_login(app: &App, row: &StorageRow, login: Login) -> Result<Stor
     let (place, secret) = login.into(old.place)?;
     let secret = secret.or(old.secret);
     places::admit(&place, secret.as_ref())?;
-    // A bucket is the same one for every key, and the key has to be replaced when somebody has emptied it.
+    // A bucket is the same one for every key, and the key has to be replaced when somebody has
+    // emptied it.
     let holds_backups = old.holds_backups && !matches!(place, Place::S3(_));
-    let storage = StorageSpec { place: place.clone(), secret: secret.clone(), holds_backups, ..storages::spec(&app.store, row).await? };
+    let storage = StorageSpec {
+        place: place.clone(),
+        secret: secret.clone(),
+        holds_backups,
+        ..storages::spec(&app.store, row).await?
+    };
     let mut report = app.agent.look(&CheckStorage { storage }).await?;
     refuse_unwell(&place, &report, Wanted::OldBackups)?;
     report.rows.extend(deleted::alarm(row));
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
-    let row = StorageRow { place: serde_json::to_value(&place).map_err(Error::internal)?, last_check: Some(seen(app, &report)), ..row };
+    let row = StorageRow {
+        place: serde_json::to_value(&place).map_err(Error::internal)?,
+        last_check: Some(seen(app, &report)),
+        ..row
+    };
     store::storages::update(&mut tx, &row).await?;
     if let Some(secret) = &secret {
         store::secrets::put(&mut tx, app.store.sealer(), row.id.as_str(), SECRET, secret).await?;
     }
     crate::state::restores::kits::note_login_changed(&mut tx, &row.id, app.now()).await?;
     store::commit(tx).await?;
-    // The check above was only about the credentials. This one also knows which backups the storage should have.
+    // The check above was only about the credentials. This one also knows which backups the storage
+    // should have.
     let _recorded = check(app, &row).await;
     store::storages::get(&mut *app.store.read().await?, &row.id).await
 }
@@ -259,7 +335,8 @@ fn refuse_unwell(place: &Place, report: &StorageReport, wanted: Wanted) -> Resul
     let counts = |r: &&Check| r.failed() && (r.name != SPACE || wanted == Wanted::NewBackups);
     let Some(bad) = report.rows.iter().find(counts) else { return Ok(()) };
     let message = format!("the storage failed the check \"{}\": {}", bad.name, bad.detail);
-    Err(Error::invalid(places::field_of_failure(place, &report.rows), message).with_code(ErrorCode::StorageUnwell))
+    Err(Error::invalid(places::field_of_failure(place, &report.rows), message)
+        .with_code(ErrorCode::StorageUnwell))
 }
 
 /// Sets or removes the region label.
@@ -277,7 +354,11 @@ pub async fn set_offsite(app: &App, row: &StorageRow, offsite: bool) -> Result<S
     change_row(app, row, |row| row.offsite = Some(offsite)).await
 }
 
-async fn change_row(app: &App, row: &StorageRow, change: impl FnOnce(&mut StorageRow)) -> Result<StorageRow> {
+async fn change_row(
+    app: &App,
+    row: &StorageRow,
+    change: impl FnOnce(&mut StorageRow),
+) -> Result<StorageRow> {
     let mut tx = app.store.begin_write().await?;
     let mut row = store::storages::get(&mut tx, &row.id).await?;
     change(&mut row);
@@ -286,7 +367,11 @@ async fn change_row(app: &App, row: &StorageRow, change: impl FnOnce(&mut Storag
 }
 
 /// Changes the limits. They also apply to running and waiting backups.
-pub async fn set_limits(app: &App, row: &StorageRow, change: impl FnOnce(Limits) -> Limits) -> Result<StorageRow> {
+pub async fn set_limits(
+    app: &App,
+    row: &StorageRow,
+    change: impl FnOnce(Limits) -> Limits,
+) -> Result<StorageRow> {
     let mut tx = app.store.begin_write().await?;
     let row = store::storages::get(&mut tx, &row.id).await?;
     let row = StorageRow { limits: change(row.limits), ..row };
@@ -295,16 +380,27 @@ pub async fn set_limits(app: &App, row: &StorageRow, change: impl FnOnce(Limits)
     store::commit(tx).await?;
     app.write_queue.limit(&row);
     // If this fails, the agent gets the limits with the next request.
-    if let Err(e) = app.agent.look(&LimitStorage { storage: storages::spec(&app.store, &row).await? }).await {
+    if let Err(e) =
+        app.agent.look(&LimitStorage { storage: storages::spec(&app.store, &row).await? }).await
+    {
         tracing::warn!("running transfers to storage {} keep their previous speed: {e}", row.name);
     }
     Ok(row)
 }
 
 /// Adds a storage for existing repositories of another edition: see [`rekey`].
-pub(crate) async fn add_edition(app: &App, project: &ProjectId, new: NewStorage, edition: u32) -> Result<StorageRow> {
+pub(crate) async fn add_edition(
+    app: &App,
+    project: &ProjectId,
+    new: NewStorage,
+    edition: u32,
+) -> Result<StorageRow> {
     let (row, _) = add_for(app, project, new, Wanted::OldBackups).await?;
-    if edition == row.edition { Ok(row) } else { change_row(app, &row, |row| row.edition = edition).await }
+    if edition == row.edition {
+        Ok(row)
+    } else {
+        change_row(app, &row, |row| row.edition = edition).await
+    }
 }
 
 /// Snapshots are next to the storage `local` by default: in the data directory, like the databases.
@@ -318,27 +414,44 @@ fn placed(app: &App, place: Place, name: &Name) -> Place {
 }
 
 fn seen(app: &App, report: &StorageReport) -> LastCheck {
-    LastCheck { at: app.now(), ok: !report.rows.iter().any(Check::failed), rows: report.rows.clone() }
+    LastCheck {
+        at: app.now(),
+        ok: !report.rows.iter().any(Check::failed),
+        rows: report.rows.clone(),
+    }
 }
 
 /// Checks the storage now and saves the result, also if the check itself fails.
 pub async fn check(app: &App, row: &StorageRow) -> Result<StorageReport> {
-    let looked = app.agent.look(&CheckStorage { storage: storages::spec(&app.store, row).await? }).await;
+    let looked =
+        app.agent.look(&CheckStorage { storage: storages::spec(&app.store, row).await? }).await;
     let left = row_left_behind(app, row).await?;
     let damaged = damage::row(&mut *app.store.read().await?, row).await?;
-    let is_reached = looked.as_ref().is_ok_and(|report| !report.rows.iter().any(|r| r.name == "reach" && r.failed()));
+    let is_reached = looked
+        .as_ref()
+        .is_ok_and(|report| !report.rows.iter().any(|r| r.name == "reach" && r.failed()));
     let deleted = if is_reached { deleted::check(app, row).await? } else { deleted::alarm(row) };
     // An alarm comes first: alerts show the first row that failed.
     let (alarm, calm): (Vec<Check>, Vec<Check>) = deleted.into_iter().partition(Check::failed);
-    let looked = looked
-        .map(|report| StorageReport { rows: [alarm, report.rows, calm, left.into_iter().chain(damaged).collect()].concat(), ..report });
+    let looked = looked.map(|report| StorageReport {
+        rows: [alarm, report.rows, calm, left.into_iter().chain(damaged).collect()].concat(),
+        ..report
+    });
     let report = match &looked {
         Ok(report) => report.clone(),
-        Err(e) => StorageReport { rows: vec![Check::new("reach", false, e.message.clone())], free_bytes: None, total_bytes: None },
+        Err(e) => StorageReport {
+            rows: vec![Check::new("reach", false, e.message.clone())],
+            free_bytes: None,
+            total_bytes: None,
+        },
     };
     let mut tx = app.store.begin_write().await?;
     if let Some(now) = store::storages::get(&mut tx, &row.id).await.optional()? {
-        store::storages::update(&mut tx, &StorageRow { last_check: Some(seen(app, &report)), ..now }).await?;
+        store::storages::update(
+            &mut tx,
+            &StorageRow { last_check: Some(seen(app, &report)), ..now },
+        )
+        .await?;
     }
     store::commit(tx).await?;
     looked
@@ -351,7 +464,8 @@ async fn row_left_behind(app: &App, row: &StorageRow) -> Result<Option<Check>> {
 
 /// An error if the storage has parts of a WAL archive that are still needed.
 async fn keeps_no_log(tx: &mut Tx, row: &StorageRow) -> Result<()> {
-    let goes_there = |c: &&Cluster| c.log.as_ref().is_some_and(|keeping| keeping.storages.contains(&row.id));
+    let goes_there =
+        |c: &&Cluster| c.log.as_ref().is_some_and(|keeping| keeping.storages.contains(&row.id));
     let why = if let Some(c) = store::clusters::all_alive(tx).await?.iter().find(goes_there) {
         format!(
             "the WAL archive of cluster {} is stored in {}; choose another storage with `cluster pitr {} --storage`",
@@ -372,14 +486,23 @@ async fn keeps_no_log(tx: &mut Tx, row: &StorageRow) -> Result<()> {
 /// An error if the storage has copies of existing backups.
 pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
     if row.name.as_str() == DEFAULT {
-        return Err(Error::conflict(ErrorCode::DefaultStorage, "the storage \"local\" cannot be removed: backups go there by default"));
+        return Err(Error::conflict(
+            ErrorCode::DefaultStorage,
+            "the storage \"local\" cannot be removed: backups go there by default",
+        ));
     }
     let mut tx = app.store.begin_write().await?;
-    let filter = store::backups::BackupFilter { storage: Some(row.id.clone()), ..Default::default() };
+    let filter =
+        store::backups::BackupFilter { storage: Some(row.id.clone()), ..Default::default() };
     let living = store::backups::list(&mut tx, &filter, &store::Paging::default()).await?.items;
     if !living.is_empty() {
-        let named: Vec<String> = living.iter().take(5).map(|b| format!("{} ({})", b.id, b.cluster_name)).collect();
-        let more = if living.len() > 5 { format!(" and {} more", living.len() - 5) } else { String::new() };
+        let named: Vec<String> =
+            living.iter().take(5).map(|b| format!("{} ({})", b.id, b.cluster_name)).collect();
+        let more = if living.len() > 5 {
+            format!(" and {} more", living.len() - 5)
+        } else {
+            String::new()
+        };
         return Err(Error::conflict(
             ErrorCode::StorageInUse,
             format!(
@@ -390,7 +513,10 @@ pub async fn remove(app: &App, row: &StorageRow) -> Result<()> {
         ));
     }
     if let Some(s) = store::schedules::of_storage(&mut tx, &row.project, &row.id).await?.first() {
-        let why = format!("schedule {} of {} uses storage {}; change its storages first", s.name, s.owner, row.name);
+        let why = format!(
+            "schedule {} of {} uses storage {}; change its storages first",
+            s.name, s.owner, row.name
+        );
         return Err(Error::conflict(ErrorCode::StorageInUse, why));
     }
     keeps_no_log(&mut tx, row).await?;

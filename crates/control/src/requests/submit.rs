@@ -14,19 +14,26 @@ use mainstay_operations::{Lock, Operation, Status, Submit};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a request waits for a backup or a verification that Mainstay started by itself. A new cluster gets its first
-/// backup some seconds after it was created, which is when people add nodes and change settings.
+/// How long a request waits for a backup or a verification that Mainstay started by itself. A new
+/// cluster gets its first backup some seconds after it was created, which is when people add nodes
+/// and change settings.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 // ---- verbs ----
 
 /// An error if the cluster was changed since it was read.
-pub(crate) async fn submit<O: Operation>(app: &App, by: &Actor, cluster: &Cluster, state: &O::State) -> Result<OperationId> {
+pub(crate) async fn submit<O: Operation>(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    state: &O::State,
+) -> Result<OperationId> {
     submit_to::<O>(app, by, cluster, state, None).await
 }
 
-/// The same, and clients are sent to the node `to` from then on, if there is one. A refused request must not change that: the
-/// operation that is running may copy the data of the node that clients are sent to.
+/// The same, and clients are sent to the node `to` from then on, if there is one. A refused request
+/// must not change that: the operation that is running may copy the data of the node that clients
+/// are sent to.
 pub(crate) async fn submit_to<O: Operation>(
     app: &App,
     by: &Actor,
@@ -45,12 +52,19 @@ pub(crate) async fn on_backup(app: &App, submit: Submit) -> Result<OperationId> 
     after_own_work(app, || app.runner.submit(submit.clone())).await
 }
 
-/// Submits again for a while, if the cluster or the backup is locked by something that nobody requested.
-async fn after_own_work<F: Future<Output = Result<OperationId>>>(app: &App, submit: impl Fn() -> F) -> Result<OperationId> {
-    let deadline = Instant::now() + if mainstay_store::dry_run::is_active() { Duration::ZERO } else { PATIENCE };
+/// Submits again for a while, if the cluster or the backup is locked by something that nobody
+/// requested.
+async fn after_own_work<F: Future<Output = Result<OperationId>>>(
+    app: &App,
+    submit: impl Fn() -> F,
+) -> Result<OperationId> {
+    let deadline = Instant::now()
+        + if mainstay_store::dry_run::is_active() { Duration::ZERO } else { PATIENCE };
     loop {
         match submit().await {
-            Err(refused) if Instant::now() < deadline && is_for_own_work(app, &refused).await => sleep(PATIENCE / 100).await,
+            Err(refused) if Instant::now() < deadline && is_for_own_work(app, &refused).await => {
+                sleep(PATIENCE / 100).await
+            }
             done => return done,
         }
     }
@@ -93,8 +107,13 @@ async fn write<O: Operation>(
 
 /// Whether the cluster is locked by a running backup or verification that nobody requested.
 async fn is_for_own_work(app: &App, refused: &Error) -> bool {
-    let Some(holder) = refused.operation.as_deref().and_then(OperationId::parse) else { return false };
+    let Some(holder) = refused.operation.as_deref().and_then(OperationId::parse) else {
+        return false;
+    };
     let Ok(holder) = app.runner.get(&holder).await else { return false };
-    let nobody = holder.requested_by == Actor::mainstay().name || holder.requested_by.starts_with("schedule ");
-    [BackUp::KIND, Verify::KIND].contains(&holder.kind.as_str()) && nobody && holder.status != Status::Stuck
+    let nobody = holder.requested_by == Actor::mainstay().name
+        || holder.requested_by.starts_with("schedule ");
+    [BackUp::KIND, Verify::KIND].contains(&holder.kind.as_str())
+        && nobody
+        && holder.status != Status::Stuck
 }

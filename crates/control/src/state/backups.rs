@@ -32,13 +32,21 @@ pub const DEFAULT_RETENTION_DAYS: i64 = 7;
 
 /// An error while a restore reads this backup.
 pub(crate) async fn unread(tx: &mut Tx, backup: &BackupId) -> Result<()> {
-    running_restores(tx).await?.iter().find(|restore| restore.backup == *backup).map_or(Ok(()), |restore| Err(being_read(restore)))
+    running_restores(tx)
+        .await?
+        .iter()
+        .find(|restore| restore.backup == *backup)
+        .map_or(Ok(()), |restore| Err(being_read(restore)))
 }
 
 /// An error while a restore to another cluster reads a backup of this one.
 pub(crate) async fn all_unread(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
     for restore in running_restores(tx).await?.iter().filter(|restore| restore.target != *cluster) {
-        if store::backups::get(tx, &restore.backup).await.optional()?.is_some_and(|backup| backup.cluster == *cluster) {
+        if store::backups::get(tx, &restore.backup)
+            .await
+            .optional()?
+            .is_some_and(|backup| backup.cluster == *cluster)
+        {
             return Err(being_read(restore));
         }
     }
@@ -46,12 +54,15 @@ pub(crate) async fn all_unread(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
 }
 
 async fn running_restores(tx: &mut Tx) -> Result<Vec<Restore>> {
-    let running = RestoreFilter { status: Some(RestoreStatus::Running), ..RestoreFilter::default() };
+    let running =
+        RestoreFilter { status: Some(RestoreStatus::Running), ..RestoreFilter::default() };
     Ok(store::restores::list(tx, &running, &Paging::new(Some(500), None)?).await?.items)
 }
 
 fn being_read(Restore { backup, target_name, .. }: &Restore) -> Error {
-    let sentence = format!("backup {backup} is being restored to {target_name}; wait for that restore, or cancel its operation");
+    let sentence = format!(
+        "backup {backup} is being restored to {target_name}; wait for that restore, or cancel its operation"
+    );
     Error::conflict(ErrorCode::BackupInUse, sentence)
 }
 
@@ -73,11 +84,25 @@ pub(crate) fn copy(row: &store::storages::StorageRow) -> Copy {
     }
 }
 
-pub(crate) fn row(app: &App, cluster: &Cluster, kind: BackupKind, description: String, days: Option<i64>, copies: Vec<Copy>) -> Backup {
+pub(crate) fn row(
+    app: &App,
+    cluster: &Cluster,
+    kind: BackupKind,
+    description: String,
+    days: Option<i64>,
+    copies: Vec<Copy>,
+) -> Backup {
     row_at(app.now(), cluster, kind, description, days, copies)
 }
 
-fn row_at(now: Time, cluster: &Cluster, kind: BackupKind, description: String, days: Option<i64>, copies: Vec<Copy>) -> Backup {
+fn row_at(
+    now: Time,
+    cluster: &Cluster,
+    kind: BackupKind,
+    description: String,
+    days: Option<i64>,
+    copies: Vec<Copy>,
+) -> Backup {
     Backup {
         id: BackupId::new(),
         project: cluster.project.clone(),
@@ -109,11 +134,25 @@ fn row_at(now: Time, cluster: &Cluster, kind: BackupKind, description: String, d
 /// The name of the check that says in which storage a backup was found.
 pub(crate) const ADOPTED: &str = "adopted";
 
-/// The row for a backup that was found in a storage. Only its structure was checked, not its data, so it is not
-/// verified.
-pub(crate) fn adopted(now: Time, source: &Cluster, kind: BackupKind, found: &FoundBackup, storage: &store::storages::StorageRow) -> Backup {
-    let looked = format!("found in storage {}: all its files are there; `backup verify` reads and checks all its data", storage.name);
-    let copy = Copy { status: BackupStatus::Completed, snapshot: Some(found.snapshot.clone()), verified_at: Some(now), ..copy(storage) };
+/// The row for a backup that was found in a storage. Only its structure was checked, not its data,
+/// so it is not verified.
+pub(crate) fn adopted(
+    now: Time,
+    source: &Cluster,
+    kind: BackupKind,
+    found: &FoundBackup,
+    storage: &store::storages::StorageRow,
+) -> Backup {
+    let looked = format!(
+        "found in storage {}: all its files are there; `backup verify` reads and checks all its data",
+        storage.name
+    );
+    let copy = Copy {
+        status: BackupStatus::Completed,
+        snapshot: Some(found.snapshot.clone()),
+        verified_at: Some(now),
+        ..copy(storage)
+    };
     Backup {
         id: found.backup.clone(),
         status: BackupStatus::Completed,
@@ -147,9 +186,13 @@ pub async fn get(app: &App, id: &BackupId) -> Result<Backup> {
 }
 
 /// Saves a backup, and updates the group backup that it is part of.
-/// The backup that a new one is compared with: the last good one or, if a restore has replaced the data since, the one
-/// that was restored. That may be of another version.
-pub(crate) async fn compared_with(tx: &mut Tx, last_good: Option<Backup>, restores: &[Restore]) -> Result<Option<Backup>> {
+/// The backup that a new one is compared with: the last good one or, if a restore has replaced the
+/// data since, the one that was restored. That may be of another version.
+pub(crate) async fn compared_with(
+    tx: &mut Tx,
+    last_good: Option<Backup>,
+    restores: &[Restore],
+) -> Result<Option<Backup>> {
     if let Some(last) = suspicious::measure(last_good, restores) {
         return Ok(Some(last));
     }
@@ -168,8 +211,9 @@ pub(crate) async fn update(tx: &mut Tx, backup: &Backup) -> Result<()> {
 
 /// Sets the backup's status from its copies.
 ///
-/// A backup that is being deleted stays so. One that failed its restore test stays failed until a restore test passes.
-/// Expired copies are ignored; but if no other copy is good any more, announced deletions of copies are cancelled.
+/// A backup that is being deleted stays so. One that failed its restore test stays failed until a
+/// restore test passes. Expired copies are ignored; but if no other copy is good any more,
+/// announced deletions of copies are cancelled.
 pub(crate) fn settle(backup: &mut Backup) {
     if !backup.copies.iter().any(Copy::is_good) {
         backup.bring_copies_back();
@@ -189,7 +233,10 @@ pub(crate) fn settle(backup: &mut Backup) {
         _ => backup.status = status,
     }
     if !condemned {
-        backup.error = backup.copies.iter().find_map(|c| c.error.as_ref().map(|e| format!("{}: {e}", c.storage_name)));
+        backup.error = backup
+            .copies
+            .iter()
+            .find_map(|c| c.error.as_ref().map(|e| format!("{}: {e}", c.storage_name)));
     }
     if good == 0 || condemned {
         backup.proof = Proof::None;
@@ -211,8 +258,12 @@ pub(crate) fn staying(backup: &Backup) -> Result<()> {
     if backup.status != BackupStatus::Deleting {
         return Ok(());
     }
-    let mend = if backup.deleting.is_some() { "; cancel the deletion with `backup undelete`" } else { "" };
-    Err(Error::conflict(ErrorCode::BackupDeleting, format!("backup {} is being deleted{mend}", backup.id)))
+    let mend =
+        if backup.deleting.is_some() { "; cancel the deletion with `backup undelete`" } else { "" };
+    Err(Error::conflict(
+        ErrorCode::BackupDeleting,
+        format!("backup {} is being deleted{mend}", backup.id),
+    ))
 }
 
 pub(crate) fn restorable_or_failed(backup: &Backup) -> Result<()> {
@@ -222,20 +273,27 @@ pub(crate) fn restorable_or_failed(backup: &Backup) -> Result<()> {
     Err(not_restorable(backup))
 }
 
-/// Known damage has a code of its own, by which clients tell it from a wrong request. The kind is not `Integrity`: an operation would
-/// take that for damage that it has just found.
+/// Known damage has a code of its own, by which clients tell it from a wrong request. The kind is
+/// not `Integrity`: an operation would take that for damage that it has just found.
 pub(crate) fn not_restorable(backup: &Backup) -> Error {
-    let why = backup.error.clone().unwrap_or_else(|| format!("it is {:?}", backup.status).to_lowercase());
-    let was_found_bad = backup.drill.as_ref().is_some_and(|test| !test.ok) || backup.copies.iter().any(Copy::is_damaged);
+    let why =
+        backup.error.clone().unwrap_or_else(|| format!("it is {:?}", backup.status).to_lowercase());
+    let was_found_bad = backup.drill.as_ref().is_some_and(|test| !test.ok)
+        || backup.copies.iter().any(Copy::is_damaged);
     let is_damaged = backup.status == BackupStatus::Failed && was_found_bad;
     let code = if is_damaged { ErrorCode::BackupDamaged } else { ErrorCode::BackupNotRestorable };
-    Error::invalid("backup", format!("backup {} cannot be restored: {why}", backup.id)).with_code(code)
+    Error::invalid("backup", format!("backup {} cannot be restored: {why}", backup.id))
+        .with_code(code)
 }
 
 // ---- repositories ----
 
 /// The copy to restore from: that in the given storage, or the first good one.
-pub async fn good_copy(app: &App, backup: &Backup, storage: Option<&StorageId>) -> Result<(RepositoryRef, String)> {
+pub async fn good_copy(
+    app: &App,
+    backup: &Backup,
+    storage: Option<&StorageId>,
+) -> Result<(RepositoryRef, String)> {
     let fits = |c: &&Copy| c.is_good() && storage.is_none_or(|s| &c.storage == s);
     let copy = backup.copies.iter().find(fits).ok_or_else(|| not_restorable(backup))?;
     let snapshot = copy.snapshot.clone().ok_or_else(|| not_restorable(backup))?;
@@ -246,17 +304,28 @@ pub async fn good_copy(app: &App, backup: &Backup, storage: Option<&StorageId>) 
 pub(crate) async fn storages_used(app: &App, cluster: &ClusterId) -> Result<Vec<StorageId>> {
     let mut conn = app.store.read().await?;
     let backups = store::backups::of_cluster(&mut conn, cluster).await?;
-    let mut used: Vec<StorageId> = backups.into_iter().flat_map(|b| b.copies).map(|c| c.storage).collect();
+    let mut used: Vec<StorageId> =
+        backups.into_iter().flat_map(|b| b.copies).map(|c| c.storage).collect();
     used.extend(store::log::parts(&mut conn, cluster).await?.into_iter().map(|p| p.storage));
-    used.extend(store::log::archive(&mut conn, cluster).await?.into_iter().flat_map(|a| a.places.into_keys()));
-    used.extend(store::left_behind::of_cluster(&mut conn, cluster).await?.into_iter().map(|l| l.storage));
+    used.extend(
+        store::log::archive(&mut conn, cluster)
+            .await?
+            .into_iter()
+            .flat_map(|a| a.places.into_keys()),
+    );
+    used.extend(
+        store::left_behind::of_cluster(&mut conn, cluster).await?.into_iter().map(|l| l.storage),
+    );
     used.sort();
     used.dedup();
     Ok(used)
 }
 
 pub(crate) fn label(backup: &Backup) -> SnapshotLabel {
-    let kind = serde_json::to_value(backup.kind).ok().and_then(|v| v.as_str().map(String::from)).unwrap_or_default();
+    let kind = serde_json::to_value(backup.kind)
+        .ok()
+        .and_then(|v| v.as_str().map(String::from))
+        .unwrap_or_default();
     SnapshotLabel {
         backup: backup.id.clone(),
         cluster: backup.cluster.clone(),

@@ -95,10 +95,18 @@ fn nowhere(port: u16) -> SocketAddress {
     SocketAddress { host: String::new(), port }
 }
 
-/// Where the nodes of a new cluster would be: `count` of them, or so many for each of `shards`. `hosts` are names, or none to have
-/// them chosen.
-pub(crate) async fn place(app: &App, cluster: &Cluster, shards: Option<u32>, count: u32, hosts: &[String]) -> Result<Placement> {
-    let Some(shards) = shards else { return placement::choose(app, cluster, count as usize, hosts, None).await };
+/// Where the nodes of a new cluster would be: `count` of them, or so many for each of `shards`.
+/// `hosts` are names, or none to have them chosen.
+pub(crate) async fn place(
+    app: &App,
+    cluster: &Cluster,
+    shards: Option<u32>,
+    count: u32,
+    hosts: &[String],
+) -> Result<Placement> {
+    let Some(shards) = shards else {
+        return placement::choose(app, cluster, count as usize, hosts, None).await;
+    };
     check_shards(app, shards)?;
     placement::choose_shards(app, cluster, shards as usize, count as usize, hosts).await
 }
@@ -108,20 +116,34 @@ pub(crate) fn check_shards(app: &App, shards: u32) -> Result<()> {
     if !(1..=MAX_SHARDS).contains(&shards) {
         return Err(Error::invalid(
             "shards",
-            format!("a cluster can have 1 to {MAX_SHARDS} shards; for none, restore a backup with `--new NAME --shards 0`"),
+            format!(
+                "a cluster can have 1 to {MAX_SHARDS} shards; for none, restore a backup with `--new NAME --shards 0`"
+            ),
         ));
     }
     super::nodes::shards::check_endpoint_address(app.options.endpoint_address)
 }
 
 /// As [`place`] has them. The first node of the cluster, and of each shard, is the primary.
-pub(crate) async fn node_rows(app: &App, cluster: &mut Cluster, shards: Option<u32>, count: u32, hosts: &[String]) -> Result<Vec<Node>> {
+pub(crate) async fn node_rows(
+    app: &App,
+    cluster: &mut Cluster,
+    shards: Option<u32>,
+    count: u32,
+    hosts: &[String],
+) -> Result<Vec<Node>> {
     cluster.mode = if shards.is_some() { Mode::Sharded } else { cluster.mode };
     let hosts = place(app, cluster, shards, count, hosts).await?.hosts;
     Ok(node_rows_on(app, cluster, shards, count, hosts))
 }
 
-pub(crate) fn node_rows_on(app: &App, cluster: &mut Cluster, shards: Option<u32>, count: u32, hosts: Vec<Option<HostId>>) -> Vec<Node> {
+pub(crate) fn node_rows_on(
+    app: &App,
+    cluster: &mut Cluster,
+    shards: Option<u32>,
+    count: u32,
+    hosts: Vec<Option<HostId>>,
+) -> Vec<Node> {
     let first = cluster.next_node;
     let nodes: Vec<Node> = (0..)
         .zip(hosts)
@@ -143,14 +165,25 @@ pub(crate) fn node_rows_on(app: &App, cluster: &mut Cluster, shards: Option<u32>
         primary: nodes[0].id.clone(),
         nodes: nodes.iter().map(|n| n.id.clone()).collect(),
     };
-    cluster.set_shards((1..=shards.unwrap_or(0)).zip(nodes.chunks(count as usize)).map(shard).collect());
+    cluster.set_shards(
+        (1..=shards.unwrap_or(0)).zip(nodes.chunks(count as usize)).map(shard).collect(),
+    );
     nodes
 }
 
 pub(crate) async fn new_accounts(app: &App, cluster: &Cluster) -> Result<Accounts> {
-    let names = app.agent.look(&NameAccounts { engine: cluster.engine.clone(), cluster: cluster.name.clone() }).await?;
-    let user = Credentials { user: names.user, password: app::new_password(), database: names.database };
-    Ok(Accounts { user, users: vec![], admin: app::new_password(), replication: app::new_password() })
+    let names = app
+        .agent
+        .look(&NameAccounts { engine: cluster.engine.clone(), cluster: cluster.name.clone() })
+        .await?;
+    let user =
+        Credentials { user: names.user, password: app::new_password(), database: names.database };
+    Ok(Accounts {
+        user,
+        users: vec![],
+        admin: app::new_password(),
+        replication: app::new_password(),
+    })
 }
 
 /// An error if the cluster was changed since it was read.
@@ -160,13 +193,19 @@ pub(crate) async fn unchanged(tx: &mut mainstay_operations::Tx, cluster: &Cluste
     if decisive(&now) == decisive(cluster) {
         return Ok(());
     }
-    Err(Error::conflict(ErrorCode::ClusterChanged, format!("cluster {} was changed by another request; reload and retry", cluster.name)))
+    Err(Error::conflict(
+        ErrorCode::ClusterChanged,
+        format!("cluster {} was changed by another request; reload and retry", cluster.name),
+    ))
 }
 
 /// An error if the cluster is deleted or being deleted.
 pub fn alive(cluster: &Cluster) -> Result<()> {
     if cluster.wanted == Wanted::Deleted {
-        return Err(Error::conflict(ErrorCode::ClusterDeleted, format!("cluster {} was deleted", cluster.name)));
+        return Err(Error::conflict(
+            ErrorCode::ClusterDeleted,
+            format!("cluster {} was deleted", cluster.name),
+        ));
     }
     Ok(())
 }
@@ -188,7 +227,10 @@ pub fn running(cluster: &Cluster) -> Result<()> {
     alive(cluster)?;
     managed(cluster)?;
     if cluster.wanted == Wanted::Stopped {
-        return Err(Error::conflict(ErrorCode::ClusterStopped, format!("cluster {} is stopped; start it first", cluster.name)));
+        return Err(Error::conflict(
+            ErrorCode::ClusterStopped,
+            format!("cluster {} is stopped; start it first", cluster.name),
+        ));
     }
     Ok(())
 }
@@ -199,7 +241,10 @@ pub(crate) async fn serving(app: &App, cluster: &Cluster) -> Result<topology::To
     let topology = topology::load(app, &cluster.id).await?;
     match topology.primary_plan() {
         Ok(_) if cluster.phase != Some(ClusterStatus::Creating) => Ok(topology),
-        _ => Err(Error::conflict(ErrorCode::ClusterCreating, format!("cluster {} is still being created", cluster.name))),
+        _ => Err(Error::conflict(
+            ErrorCode::ClusterCreating,
+            format!("cluster {} is still being created", cluster.name),
+        )),
     }
 }
 
@@ -215,18 +260,23 @@ pub fn unprotected(cluster: &Cluster, what: &str) -> Result<()> {
     Ok(())
 }
 
-/// Refuses data that no script masks, if the cluster is a copy that a limited token can read. `from` is the cluster that had the data.
+/// Refuses data that no script masks, if the cluster is a copy that a limited token can read.
+/// `from` is the cluster that had the data.
 pub(crate) fn accepts_unmasked(cluster: &Cluster, from: Option<&ClusterId>) -> Result<()> {
     match cluster.setup.copy.as_ref().and_then(|copy| copy.token.as_ref()) {
         Some(token) if from != Some(&cluster.id) => {
-            let why = format!("the limited token {token} can read {}, and this data would not be masked", cluster.name);
+            let why = format!(
+                "the limited token {token} can read {}, and this data would not be masked",
+                cluster.name
+            );
             Err(Error::invalid("to", why).with_hint("choose another cluster"))
         }
         _ => Ok(()),
     }
 }
 
-/// Refuses a restore after which a disposable copy would have the data of another cluster than its source.
+/// Refuses a restore after which a disposable copy would have the data of another cluster than its
+/// source.
 pub(crate) fn accepts_backup_of(cluster: &Cluster, from: &ClusterId) -> Result<()> {
     if *from == cluster.id || cluster.setup.copy.as_ref().is_none_or(|copy| copy.source == *from) {
         return Ok(());
@@ -239,19 +289,29 @@ pub(crate) fn accepts_backup_of(cluster: &Cluster, from: &ClusterId) -> Result<(
 pub(crate) fn accepts_other_data(cluster: &Cluster) -> Result<()> {
     let Some(at) = cluster.expires_at() else { return Ok(()) };
     let name = &cluster.name;
-    let why =
-        format!("{name} is a copy that will be deleted at {at}; choose another cluster, or run `mainstay cluster expire {name} never`");
+    let why = format!(
+        "{name} is a copy that will be deleted at {at}; choose another cluster, or run `mainstay cluster expire {name} never`"
+    );
     Err(Error::invalid("to", why))
 }
 
 /// An error unless the cluster is a copy of another one.
 pub(crate) fn copy_of(cluster: &Cluster) -> Result<&CopyOf> {
     let name = &cluster.name;
-    let none = || Error::conflict(ErrorCode::NoCopy, format!("cluster {name} is not a copy; `mainstay cluster copy` makes one"));
+    let none = || {
+        Error::conflict(
+            ErrorCode::NoCopy,
+            format!("cluster {name} is not a copy; `mainstay cluster copy` makes one"),
+        )
+    };
     cluster.setup.copy.as_ref().ok_or_else(none)
 }
 
-pub(crate) async fn change_copy(app: &App, cluster: &Cluster, change: impl FnOnce(&mut CopyOf)) -> Result<Cluster> {
+pub(crate) async fn change_copy(
+    app: &App,
+    cluster: &Cluster,
+    change: impl FnOnce(&mut CopyOf),
+) -> Result<Cluster> {
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
     if let Some(copy) = &mut row.setup.copy {

@@ -20,7 +20,10 @@ pub(crate) mod unknown_nodes;
 
 use crate::{App, app::agents::Known, plan::clusters::topology::Topology};
 use futures::future::join_all;
-use mainstay_model::{ClusterId, Error, ErrorCode, HostId, Result, claim::Replaced, fleet::Host, node::Node, route::Traffic};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, HostId, Result, claim::Replaced, fleet::Host, node::Node,
+    route::Traffic,
+};
 use mainstay_rpc::verbs::{Describe, JoinNode, Measure, Measured};
 use mainstay_store as store;
 use std::{collections::BTreeMap, time::Duration};
@@ -60,7 +63,20 @@ pub(crate) fn row(app: &App, name: String) -> Host {
 
 pub(crate) fn row_at(joined_at: mainstay_model::Time, name: String) -> Host {
     let (id, address, listen_address, ssh, region, labels, to_fence) = Default::default();
-    Host { id, name, address, listen_address, ssh, region, labels, drained: false, standby: false, member: None, to_fence, joined_at }
+    Host {
+        id,
+        name,
+        address,
+        listen_address,
+        ssh,
+        region,
+        labels,
+        drained: false,
+        standby: false,
+        member: None,
+        to_fence,
+        joined_at,
+    }
 }
 
 pub(crate) async fn change(app: &App, id: &HostId, change: impl FnOnce(&mut Host)) -> Result<()> {
@@ -91,7 +107,9 @@ pub(crate) async fn joining(app: &App, topology: &Topology, node: &Node) -> Resu
     Ok(JoinNode { plan: topology.plan(node)?, upstream: topology.peer(primary)?, from })
 }
 
-pub(crate) fn by_host<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> BTreeMap<Option<HostId>, Vec<&'a Node>> {
+pub(crate) fn by_host<'a>(
+    nodes: impl IntoIterator<Item = &'a Node>,
+) -> BTreeMap<Option<HostId>, Vec<&'a Node>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     nodes.into_iter().for_each(|node| all.entry(node.host.clone()).or_default().push(node));
     all
@@ -103,14 +121,19 @@ pub(crate) async fn look(app: &App, known: &Known) {
         return;
     }
     let ask = async {
-        let Measured { host: facts, protocol, .. } = known.agent.look(&Measure { nodes: vec![], with_traffic: false }).await?;
+        let Measured { host: facts, protocol, .. } =
+            known.agent.look(&Measure { nodes: vec![], with_traffic: false }).await?;
         let is_back = known.seen.protocol() != Some(protocol) || known.seen.silent.is_some();
         app.machines.note(known.host.key(), app.now(), facts.clone());
-        Ok::<_, Error>((facts, if is_back { Some(known.agent.look(&Describe {}).await?) } else { None }))
+        Ok::<_, Error>((
+            facts,
+            if is_back { Some(known.agent.look(&Describe {}).await?) } else { None },
+        ))
     };
     let answer = tokio::time::timeout(ANSWERS, ask).await;
     if matches!(&answer, Ok(Err(e)) if e.code == ErrorCode::ControlPlaneReplaced)
-        && let Ok(Some((claim, source))) = tokio::time::timeout(ANSWERS, claims::ask_host(known)).await
+        && let Ok(Some((claim, source))) =
+            tokio::time::timeout(ANSWERS, claims::ask_host(known)).await
     {
         return app.leadership.step_down(Replaced::By { claim, source });
     }
@@ -124,19 +147,30 @@ pub(crate) async fn look(app: &App, known: &Known) {
             (seen.answered_at, seen.silent, seen.facts) = (Some(app.now()), None, facts);
             seen.description = description.or(seen.description.take());
         }
-        Err(why) => (seen.silent, seen.facts, seen.standby, seen.watch) = (Some(why), None, None, None),
+        Err(why) => {
+            (seen.silent, seen.facts, seen.standby, seen.watch) = (Some(why), None, None, None)
+        }
     });
 }
 
 /// Of these hosts, the one with the least memory. Those that do not answer are left out.
 pub(crate) async fn smallest(app: &App, hosts: &[Option<HostId>]) -> Result<Option<HostId>> {
     let first = app.description().await?.host.memory_bytes;
-    let memory = |host: &Option<HostId>| host.as_ref().map_or(Some(first), |id| Some(app.agent.known(id)?.seen.facts?.memory_bytes));
-    Ok(hosts.iter().filter_map(|host| Some((memory(host)?, host))).min().and_then(|(_, host)| host.clone()))
+    let memory = |host: &Option<HostId>| {
+        host.as_ref().map_or(Some(first), |id| Some(app.agent.known(id)?.seen.facts?.memory_bytes))
+    };
+    Ok(hosts
+        .iter()
+        .filter_map(|host| Some((memory(host)?, host)))
+        .min()
+        .and_then(|(_, host)| host.clone()))
 }
 
 /// What these nodes use, and the first host. Nodes on other hosts that do not answer are left out.
-pub(crate) async fn measure(app: &App, nodes: Vec<&Node>) -> Result<(Measured, Vec<(Option<HostId>, Counted)>)> {
+pub(crate) async fn measure(
+    app: &App,
+    nodes: Vec<&Node>,
+) -> Result<(Measured, Vec<(Option<HostId>, Counted)>)> {
     let mut each = by_host(nodes);
     // Clients may come through a host that has no node.
     for host in app.agent.answering().into_iter().chain([None]) {
@@ -144,7 +178,8 @@ pub(crate) async fn measure(app: &App, nodes: Vec<&Node>) -> Result<(Measured, V
     }
     let mut asked = vec![];
     for (host, nodes) in each {
-        let verb = Measure { nodes: nodes.iter().map(|n| n.id.clone()).collect(), with_traffic: true };
+        let verb =
+            Measure { nodes: nodes.iter().map(|n| n.id.clone()).collect(), with_traffic: true };
         asked.push(async move { (app.agent.on(host.as_ref()).look(&verb).await, host) });
     }
     let mut all = Measured::default();

@@ -5,7 +5,8 @@ use mainstay_model::Result;
 use mainstay_operations::{Database, Journal};
 use mainstay_store::Store;
 
-/// Replaces all rows of `to` by those of `from`, the journal's too. One of them is in PostgreSQL, the other in a file.
+/// Replaces all rows of `to` by those of `from`, the journal's too. One of them is in PostgreSQL,
+/// the other in a file.
 pub(crate) async fn transfer(from: &Store, to: &Store) -> Result<()> {
     for store in [from, to] {
         Journal::open(std::sync::Arc::new(StoreDatabase(store.clone()))).await?;

@@ -1,4 +1,5 @@
-//! Code that requests, tasks and operations share: rows, repositories, routes, probes. No code here submits an operation.
+//! Code that requests, tasks and operations share: rows, repositories, routes, probes. No code here
+//! submits an operation.
 
 pub mod backups;
 pub mod clusters;

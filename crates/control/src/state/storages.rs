@@ -20,7 +20,13 @@ pub const EDITION: &str = "-edition-";
 /// The name of the secret with the storage's credentials.
 pub(crate) const SECRET: &str = "storage_login";
 
-pub(crate) fn row(project: &ProjectId, name: &str, place: &Place, region: Option<String>, now: mainstay_model::Time) -> Result<StorageRow> {
+pub(crate) fn row(
+    project: &ProjectId,
+    name: &str,
+    place: &Place,
+    region: Option<String>,
+    now: mainstay_model::Time,
+) -> Result<StorageRow> {
     Ok(StorageRow {
         id: StorageId::new(),
         project: project.clone(),
@@ -42,7 +48,8 @@ pub async fn spec(store: &Store, row: &StorageRow) -> Result<StorageSpec> {
     let place = place::place_of(row)?;
     let mut conn = store.read().await?;
     let secret = store::secrets::get(&mut conn, store.sealer(), row.id.as_str(), SECRET).await?;
-    let holds_backups = store::backups::lie_in(&mut conn, &row.id).await? || !store::log::clusters_in(&mut conn, &row.id).await?.is_empty();
+    let holds_backups = store::backups::lie_in(&mut conn, &row.id).await?
+        || !store::log::clusters_in(&mut conn, &row.id).await?.is_empty();
     Ok(StorageSpec {
         id: row.id.clone(),
         name: row.name.to_string(),
@@ -66,11 +73,14 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
     Ok(row)
 }
 
-/// An error if the storage's encryption key was changed: its successor takes the backups. Also if it is read-only.
+/// An error if the storage's encryption key was changed: its successor takes the backups. Also if
+/// it is read-only.
 pub fn takes_backups(row: &StorageRow) -> Result<()> {
     if let Some(time) = place::as_of(row) {
-        let why =
-            format!("storage {0} is read-only: it shows its bucket as of {time}; run `mainstay storage undelete {0}` first", row.name);
+        let why = format!(
+            "storage {0} is read-only: it shows its bucket as of {time}; run `mainstay storage undelete {0}` first",
+            row.name
+        );
         return Err(Error::conflict(ErrorCode::StorageReadOnly, why).with_field("storage"));
     }
     match row.followed_by {

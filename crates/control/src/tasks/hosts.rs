@@ -1,5 +1,5 @@
-//! Calls every other host, and sends those that answer what they have missed: fencing of nodes, tunnels, a renewed certificate, and their
-//! standby configuration.
+//! Calls every other host, and sends those that answer what they have missed: fencing of nodes,
+//! tunnels, a renewed certificate, and their standby configuration.
 
 pub mod claims;
 pub mod disk_use;
@@ -27,7 +27,11 @@ const RENEW_DAYS_LEFT: i64 = 60;
 pub async fn all(app: &App) -> Result<()> {
     let others = app.agent.others();
     join_all(others.iter().map(|known| keep(app, known))).await;
-    if others.is_empty() && app.options.shared_address.floating.is_none() { Ok(()) } else { tunnels::update_if_changed(app).await }
+    if others.is_empty() && app.options.shared_address.floating.is_none() {
+        Ok(())
+    } else {
+        tunnels::update_if_changed(app).await
+    }
 }
 
 async fn keep(app: &App, known: &Known) {
@@ -42,16 +46,30 @@ async fn keep(app: &App, known: &Known) {
         if known.seen.standby == Some(host.standby) { Ok(()) } else { seat(app, &host).await }
     };
     if let Err(e) = kept.await {
-        tracing::warn!(inside = e.inside, "host {} could not be brought up to date, retrying: {e}", known.host.name);
+        tracing::warn!(
+            inside = e.inside,
+            "host {} could not be brought up to date, retrying: {e}",
+            known.host.name
+        );
     }
 }
 
 /// With the generation of the promotion, so that a node that was rebuilt since is left alone.
 async fn fence(app: &App, host: &Host) -> Result<()> {
     for (node, generation) in &host.to_fence {
-        match app.agent.on(Some(&host.id)).perform("fence", *generation, &FenceNode { node: node.clone() }, |_| {}).await {
+        match app
+            .agent
+            .on(Some(&host.id))
+            .perform("fence", *generation, &FenceNode { node: node.clone() }, |_| {})
+            .await
+        {
             Err(e) if e.code != ErrorCode::StaleGeneration => return Err(e),
-            _ => hosts::change(app, &host.id, |host| host.to_fence.retain(|fenced| *fenced != (node.clone(), *generation))).await?,
+            _ => {
+                hosts::change(app, &host.id, |host| {
+                    host.to_fence.retain(|fenced| *fenced != (node.clone(), *generation))
+                })
+                .await?
+            }
         }
     }
     Ok(())
@@ -59,7 +77,12 @@ async fn fence(app: &App, host: &Host) -> Result<()> {
 
 async fn seat(app: &App, host: &Host) -> Result<()> {
     let shared = app.options.for_standbys.clone().filter(|_| host.standby).zip(host.address);
-    let standby = shared.map(|(shared, address)| Standby { host: host.id.clone(), name: host.name.clone(), address, shared });
+    let standby = shared.map(|(shared, address)| Standby {
+        host: host.id.clone(),
+        name: host.name.clone(),
+        address,
+        shared,
+    });
     app.agent.on(Some(&host.id)).look(&SetStandby { standby }).await?;
     app.agent.note(&host.id, |seen| seen.standby = Some(host.standby));
     Ok(())
@@ -68,11 +91,18 @@ async fn seat(app: &App, host: &Host) -> Result<()> {
 /// The names of the endpoints may have changed with each start.
 async fn renew(app: &App, host: &Host, has_names: bool) -> Result<()> {
     let lacks_names = !has_names && !app.options.shared_address.names().is_empty();
-    let Some(member) = host.member.as_ref().filter(|m| lacks_names || m.certificate_until < app.now().plus_days(RENEW_DAYS_LEFT)) else {
+    let Some(member) = host
+        .member
+        .as_ref()
+        .filter(|m| lacks_names || m.certificate_until < app.now().plus_days(RENEW_DAYS_LEFT))
+    else {
         return Ok(());
     };
     let (chain, until) = app.agent.network()?.sign(host, &member.public_key)?;
     app.agent.on(Some(&host.id)).look(&SetCertificate { chain }).await?;
     app.agent.note(&host.id, |seen| seen.has_names = true);
-    hosts::change(app, &host.id, |host| host.member.iter_mut().for_each(|member| member.certificate_until = until)).await
+    hosts::change(app, &host.id, |host| {
+        host.member.iter_mut().for_each(|member| member.certificate_until = until)
+    })
+    .await
 }

@@ -8,18 +8,30 @@ use crate::{
 use mainstay_model::{Kind, Result, cluster::Cluster};
 use mainstay_operations::{Lock, Operation, Status};
 
-/// Makes the holder of the cluster's lock stuck, if it would then give way. An operation that has paused clients has stopped the nodes
-/// on purpose, and one of the kind `K` that can still be rolled back is doing the same as the caller.
+/// Makes the holder of the cluster's lock stuck, if it would then give way. An operation that has
+/// paused clients has stopped the nodes on purpose, and one of the kind `K` that can still be
+/// rolled back is doing the same as the caller.
 async fn make_way<K: Operation>(app: &App, cluster: &Cluster) -> Result<()> {
     let holder = app.runner.blocker(cluster.id.as_str(), Lock::Joining).await?;
-    let Some(holder) = holder.filter(|holder| holder.status != Status::Stuck) else { return Ok(()) };
-    let is_same = [K::KIND, ForcePromote::KIND].contains(&holder.kind.as_str()) && !holder.point_of_no_return_passed;
-    let is_paused = polling::routes(app, None).await?.clusters.get(&cluster.id).is_some_and(|route| route.held);
+    let Some(holder) = holder.filter(|holder| holder.status != Status::Stuck) else {
+        return Ok(());
+    };
+    let is_same = [K::KIND, ForcePromote::KIND].contains(&holder.kind.as_str())
+        && !holder.point_of_no_return_passed;
+    let is_paused =
+        polling::routes(app, None).await?.clusters.get(&cluster.id).is_some_and(|route| route.held);
     let is_failing_to_start = holder.kind == StartCluster::KIND;
-    if is_same || is_paused && !is_failing_to_start || !app.runner.choices(&holder.id).await?.would_give_way {
+    if is_same
+        || is_paused && !is_failing_to_start
+        || !app.runner.choices(&holder.id).await?.would_give_way
+    {
         return Ok(());
     }
-    match app.runner.force_cancel(&holder.id, &format!("{}, as no node serves clients", Actor::mainstay().name)).await {
+    match app
+        .runner
+        .force_cancel(&holder.id, &format!("{}, as no node serves clients", Actor::mainstay().name))
+        .await
+    {
         // It has just ended.
         Err(e) if e.kind == Kind::Conflict => Ok(()),
         interrupted => interrupted.map(drop),

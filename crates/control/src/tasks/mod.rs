@@ -1,5 +1,5 @@
-//! Background tasks. Each compares the wanted state with the actual one and corrects the difference, with an operation
-//! if that takes more than one step. All can safely run at any time.
+//! Background tasks. Each compares the wanted state with the actual one and corrects the
+//! difference, with an operation if that takes more than one step. All can safely run at any time.
 
 pub mod backups;
 pub mod clusters;
@@ -32,16 +32,24 @@ pub struct Overrides {
     pub periods: BTreeMap<String, Duration>,
 }
 
-/// Starts all tasks. They end with `shutdown`. They have threads of their own: going through thousands of clusters takes long
-/// enough to delay requests, and the leases of this host's nodes.
+/// Starts all tasks. They end with `shutdown`. They have threads of their own: going through
+/// thousands of clusters takes long enough to delay requests, and the leases of this host's nodes.
 pub fn start(app: &Arc<App>, overrides: Overrides, shutdown: &CancellationToken) -> Result<()> {
-    let threads = tokio::runtime::Builder::new_multi_thread().worker_threads(2).thread_name("tasks").enable_all().build()?;
-    // They last as long as the process, as others go on using the connections that were opened there.
+    let threads = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_name("tasks")
+        .enable_all()
+        .build()?;
+    // They last as long as the process, as others go on using the connections that were opened
+    // there.
     let _entered = Box::leak(Box::new(threads)).enter();
     let mut tasks = Tasks { app, shutdown, overrides };
     spawn_all(&mut tasks);
     if let Some(name) = tasks.overrides.disabled.first() {
-        return Err(Error::invalid("disable_task", format!("there is no background task {name:?}")));
+        return Err(Error::invalid(
+            "disable_task",
+            format!("there is no background task {name:?}"),
+        ));
     }
     if let Some(name) = tasks.overrides.periods.keys().next() {
         return Err(Error::invalid("task_period", format!("there is no periodic task {name:?}")));
@@ -49,7 +57,8 @@ pub fn start(app: &Arc<App>, overrides: Overrides, shutdown: &CancellationToken)
     Ok(())
 }
 
-/// A replaced control plane only shows its own nodes and delivers its alert. A heartbeat would hide a failure of the leading one.
+/// A replaced control plane only shows its own nodes and delivers its alert. A heartbeat would hide
+/// a failure of the leading one.
 pub fn start_replaced(app: &Arc<App>, shutdown: &CancellationToken) {
     tokio::spawn(monitoring::deliver::run(app.clone(), shutdown.clone()));
     for task in periodic(app).into_iter().filter(|task| task.name == OBSERVE) {
@@ -57,16 +66,27 @@ pub fn start_replaced(app: &Arc<App>, shutdown: &CancellationToken) {
     }
 }
 
-/// The first ones also run when they are woken, so they have their own loops around [`supervisor::activate`].
+/// The first ones also run when they are woken, so they have their own loops around
+/// [`supervisor::activate`].
 fn spawn_all(tasks: &mut Tasks<'_>) {
     let app = tasks.app;
     let shutdown = tasks.shutdown;
-    tasks.spawn(clusters::keep_running::NAME, clusters::keep_running::run(app.clone(), shutdown.clone()));
+    tasks.spawn(
+        clusters::keep_running::NAME,
+        clusters::keep_running::run(app.clone(), shutdown.clone()),
+    );
     tasks.spawn(backups::expire::NAME, backups::expire::run(app.clone(), shutdown.clone()));
     tasks.spawn(monitoring::deliver::NAME, monitoring::deliver::run(app.clone(), shutdown.clone()));
-    tokio::spawn(backups::self_backup::run(app.clone(), tasks.is_enabled(backups::self_backup::NAME), shutdown.clone()));
+    tokio::spawn(backups::self_backup::run(
+        app.clone(),
+        tasks.is_enabled(backups::self_backup::NAME),
+        shutdown.clone(),
+    ));
     tasks.spawn(backups::schedule::NAME, backups::schedule::run(app.clone(), shutdown.clone()));
-    tasks.spawn(backups::restore_tests::NAME, backups::restore_tests::run(app.clone(), shutdown.clone()));
+    tasks.spawn(
+        backups::restore_tests::NAME,
+        backups::restore_tests::run(app.clone(), shutdown.clone()),
+    );
     tasks.spawn(backups::overdue::NAME, backups::overdue::run(app.clone(), shutdown.clone()));
     for mut task in periodic(app) {
         task.period = tasks.overrides.periods.remove(task.name).unwrap_or(task.period);
@@ -78,68 +98,186 @@ fn spawn_all(tasks: &mut Tasks<'_>) {
 #[expect(clippy::too_many_lines, reason = "one line for each task")]
 pub fn periodic(app: &App) -> Vec<Periodic> {
     let mut tasks = PeriodicList::default();
-    tasks.with_state("fail_over", Duration::from_secs(1), |app, outages: &mut nodes::fail_over::Outages| {
-        Box::pin(nodes::fail_over::all(app, outages))
-    });
+    tasks.with_state(
+        "fail_over",
+        Duration::from_secs(1),
+        |app, outages: &mut nodes::fail_over::Outages| {
+            Box::pin(nodes::fail_over::all(app, outages))
+        },
+    );
     tasks.every("hosts", Duration::from_secs(1), |app| async move { hosts::all(&app).await });
-    tasks.every("replaced", Duration::from_millis(500), |app| async move { hosts::claims::restart_if_replaced(&app).await });
-    tasks.every("claims", Duration::from_secs(15), |app| async move { hosts::claims::check_storages(&app).await });
-    tasks.every("clones", Duration::from_secs(5), |app| async move { hosts::host_alerts::clones(&app).await });
-    tasks.every("leaders", Duration::from_secs(1), |app| async move { failover(&app).await });
-    tasks.with_state("unreachable_hosts", Duration::from_secs(1), |app, pending| Box::pin(hosts::host_alerts::unreachable(app, pending)));
-    tasks.with_state("disk_use", Duration::from_secs(1), |app, rounds| Box::pin(hosts::disk_use::all(app, rounds)));
-    tasks.every("watchers", Duration::from_secs(2), |app| async move { hosts::first_host::appoint_watchers(&app).await });
-    tasks.every("resume_stuck", Duration::from_secs(5), |app| async move { resume_stuck::all(&app).await });
-    tasks.every("unknown_nodes", Duration::from_secs(30), |app| async move { hosts::host_alerts::unknown_nodes(&app).await });
-    tasks.with_state("first_host_backups", Duration::from_secs(30), |app, used| Box::pin(hosts::first_host::check_backups(app, used)));
-    tasks.every("traffic", Duration::from_secs(60), |app| async move { crate::state::storages::traffic::save(&app).await });
-    tasks.every("found_builds", Duration::from_secs(60), |app| async move { crate::state::hosts::found_builds::share(&app).await });
-    tasks.every("heartbeat", Duration::from_secs(60), |app| async move { monitoring::heartbeat::all(&app).await });
-    tasks.every("bring_back", Duration::from_secs(2), |app| async move { nodes::rejoin::all(&app).await });
-    tasks.every("kept_aside", Duration::from_secs(5), |app| async move { nodes::kept_aside::all(&app).await });
-    tasks.with_state("shards", Duration::from_secs(2), |app, unspread| Box::pin(nodes::shards::all(app, unspread)));
-    tasks.every("pooling", Duration::from_secs(3), |app| async move { clusters::pooling::all(&app).await });
-    tasks.every("firewalls", Duration::from_secs(3), |app| async move { hosts::providers::firewalls(&app).await });
-    tasks.every(OBSERVE, Duration::from_secs(3), |app| async move { monitoring::observe::all(&app).await });
-    tasks.every("read_only", Duration::from_secs(3), |app| async move { nodes::read_only::all(&app).await });
-    tasks.every("settings", Duration::from_secs(3), |app| async move { clusters::settings::all(&app).await });
-    tasks.with_state("health", Duration::from_secs(5), |app, memory| Box::pin(monitoring::health::all(app, memory)));
-    tasks.every("damage", Duration::from_secs(5), |app| async move { backups::damage::all(&app).await });
-    tasks.every("limits", Duration::from_secs(10), |app| async move { clusters::plan_limits::all(&app).await });
-    tasks.every(backups::archive_wal::NAME, Duration::from_secs(10), |app| async move { backups::archive_wal::all(&app).await });
-    tasks.every("node_certificates", Duration::from_secs(10), |app| async move { clusters::certificates::all(&app).await });
-    tasks.every("slots", Duration::from_secs(10), |app| async move { clusters::slots::all(&app).await });
-    tasks.every("replication_rights", Duration::from_secs(60), |app| async move { clusters::replication_rights::all(&app).await });
-    tasks.with_state("old_passwords", Duration::from_secs(3), |app, attempts| Box::pin(clusters::old_passwords::all(app, attempts)));
-    tasks.every("maintenance", Duration::from_secs(15), |app| async move { clusters::maintenance::all(&app).await });
-    tasks.with_state("maintenance_window", Duration::from_secs(5), |app, memory| Box::pin(clusters::maintenance_window::all(app, memory)));
-    tasks.every("lock_newest", Duration::from_secs(15), |app| async move { backups::object_lock::newest(&app).await });
-    tasks.every("unused_machines", Duration::from_secs(60), |app| async move { hosts::providers::unused_machines(&app).await });
-    tasks.every("task_alerts", Duration::from_secs(60), |app| async move { supervisor::settle_alerts(&app).await });
-    tasks.every("upgrade", Duration::from_secs(60), |app| async move { clusters::upgrade::all(&app).await });
-    tasks.every("refresh", Duration::from_secs(60), |app| async move { clusters::refresh_copies::all(&app).await });
-    tasks.every("expire_copies", Duration::from_secs(60), |app| async move { clusters::expire_copies::all(&app).await });
-    tasks.every("expire_wal", Duration::from_secs(600), |app| async move { backups::archive_wal::expire(&app).await });
-    tasks.every("tidy", Duration::from_secs(600), |app| async move { restores::delete_replaced_data::all(&app).await });
-    tasks.every("disk_use_alerts", Duration::from_secs(600), |app| async move { hosts::disk_use::clear_alerts(&app).await });
-    tasks.every("tidy_upgrades", Duration::from_secs(600), |app| async move { restores::delete_replaced_data::upgrades(&app).await });
-    tasks.with_state("check_storages", Duration::from_secs(15), |app, examined| Box::pin(storages::check_storages::all(app, examined)));
-    tasks.every("lock", Duration::from_secs(600), |app| async move { backups::object_lock::all(&app).await });
-    tasks.every("recovery_keys", Duration::from_secs(3600), |app| async move { restores::recovery_keys::all(&app).await });
-    tasks.every("unknown_machines", Duration::from_secs(3600), |app| async move { hosts::providers::unknown_machines(&app).await });
-    tasks.every("undeletable", Duration::from_secs(3600), |app| async move { storages::undeletable::all(&app).await });
-    tasks.every("prune", Duration::from_secs(3600), |app| async move { storages::prune::all(&app).await });
-    tasks.every("scrub", Duration::from_secs(3600), |app| async move { storages::scrub::all(&app).await });
-    tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move { monitoring::deliver::forget(&app).await });
-    tasks.every("forget_people", Duration::from_secs(3600), |app| async move { requests::people::forget(&app).await });
-    tasks.every("refresh_sso", Duration::from_secs(300), |app| async move { people::refresh_sso::all(&app).await });
-    tasks.every("prune_history", Duration::from_secs(3600), |app| async move { monitoring::history::prune(&app).await });
-    tasks.with_state("measure", Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs()), |app, last| {
-        Box::pin(monitoring::measure::all(app, last))
+    tasks.every("replaced", Duration::from_millis(500), |app| async move {
+        hosts::claims::restart_if_replaced(&app).await
     });
-    tasks.every("retry_copies", backups::retry_copies::period(app), |app| async move { backups::retry_copies::all(&app).await });
-    tasks.every("offsite_copies", Duration::from_secs(5), |app| async move { backups::offsite::start_copies(&app).await });
-    tasks.every("offsite_alerts", Duration::from_secs(30), |app| async move { backups::offsite::settle_alerts(&app).await });
+    tasks.every("claims", Duration::from_secs(15), |app| async move {
+        hosts::claims::check_storages(&app).await
+    });
+    tasks.every("clones", Duration::from_secs(5), |app| async move {
+        hosts::host_alerts::clones(&app).await
+    });
+    tasks.every("leaders", Duration::from_secs(1), |app| async move { failover(&app).await });
+    tasks.with_state("unreachable_hosts", Duration::from_secs(1), |app, pending| {
+        Box::pin(hosts::host_alerts::unreachable(app, pending))
+    });
+    tasks.with_state("disk_use", Duration::from_secs(1), |app, rounds| {
+        Box::pin(hosts::disk_use::all(app, rounds))
+    });
+    tasks.every("watchers", Duration::from_secs(2), |app| async move {
+        hosts::first_host::appoint_watchers(&app).await
+    });
+    tasks.every("resume_stuck", Duration::from_secs(5), |app| async move {
+        resume_stuck::all(&app).await
+    });
+    tasks.every("unknown_nodes", Duration::from_secs(30), |app| async move {
+        hosts::host_alerts::unknown_nodes(&app).await
+    });
+    tasks.with_state("first_host_backups", Duration::from_secs(30), |app, used| {
+        Box::pin(hosts::first_host::check_backups(app, used))
+    });
+    tasks.every("traffic", Duration::from_secs(60), |app| async move {
+        crate::state::storages::traffic::save(&app).await
+    });
+    tasks.every("found_builds", Duration::from_secs(60), |app| async move {
+        crate::state::hosts::found_builds::share(&app).await
+    });
+    tasks.every("heartbeat", Duration::from_secs(60), |app| async move {
+        monitoring::heartbeat::all(&app).await
+    });
+    tasks.every("bring_back", Duration::from_secs(2), |app| async move {
+        nodes::rejoin::all(&app).await
+    });
+    tasks.every("kept_aside", Duration::from_secs(5), |app| async move {
+        nodes::kept_aside::all(&app).await
+    });
+    tasks.with_state("shards", Duration::from_secs(2), |app, unspread| {
+        Box::pin(nodes::shards::all(app, unspread))
+    });
+    tasks.every("pooling", Duration::from_secs(3), |app| async move {
+        clusters::pooling::all(&app).await
+    });
+    tasks.every("firewalls", Duration::from_secs(3), |app| async move {
+        hosts::providers::firewalls(&app).await
+    });
+    tasks.every(OBSERVE, Duration::from_secs(3), |app| async move {
+        monitoring::observe::all(&app).await
+    });
+    tasks.every("read_only", Duration::from_secs(3), |app| async move {
+        nodes::read_only::all(&app).await
+    });
+    tasks.every("settings", Duration::from_secs(3), |app| async move {
+        clusters::settings::all(&app).await
+    });
+    tasks.with_state("health", Duration::from_secs(5), |app, memory| {
+        Box::pin(monitoring::health::all(app, memory))
+    });
+    tasks.every(
+        "damage",
+        Duration::from_secs(5),
+        |app| async move { backups::damage::all(&app).await },
+    );
+    tasks.every("limits", Duration::from_secs(10), |app| async move {
+        clusters::plan_limits::all(&app).await
+    });
+    tasks.every(backups::archive_wal::NAME, Duration::from_secs(10), |app| async move {
+        backups::archive_wal::all(&app).await
+    });
+    tasks.every("node_certificates", Duration::from_secs(10), |app| async move {
+        clusters::certificates::all(&app).await
+    });
+    tasks.every(
+        "slots",
+        Duration::from_secs(10),
+        |app| async move { clusters::slots::all(&app).await },
+    );
+    tasks.every("replication_rights", Duration::from_secs(60), |app| async move {
+        clusters::replication_rights::all(&app).await
+    });
+    tasks.with_state("old_passwords", Duration::from_secs(3), |app, attempts| {
+        Box::pin(clusters::old_passwords::all(app, attempts))
+    });
+    tasks.every("maintenance", Duration::from_secs(15), |app| async move {
+        clusters::maintenance::all(&app).await
+    });
+    tasks.with_state("maintenance_window", Duration::from_secs(5), |app, memory| {
+        Box::pin(clusters::maintenance_window::all(app, memory))
+    });
+    tasks.every("lock_newest", Duration::from_secs(15), |app| async move {
+        backups::object_lock::newest(&app).await
+    });
+    tasks.every("unused_machines", Duration::from_secs(60), |app| async move {
+        hosts::providers::unused_machines(&app).await
+    });
+    tasks.every("task_alerts", Duration::from_secs(60), |app| async move {
+        supervisor::settle_alerts(&app).await
+    });
+    tasks.every("upgrade", Duration::from_secs(60), |app| async move {
+        clusters::upgrade::all(&app).await
+    });
+    tasks.every("refresh", Duration::from_secs(60), |app| async move {
+        clusters::refresh_copies::all(&app).await
+    });
+    tasks.every("expire_copies", Duration::from_secs(60), |app| async move {
+        clusters::expire_copies::all(&app).await
+    });
+    tasks.every("expire_wal", Duration::from_secs(600), |app| async move {
+        backups::archive_wal::expire(&app).await
+    });
+    tasks.every("tidy", Duration::from_secs(600), |app| async move {
+        restores::delete_replaced_data::all(&app).await
+    });
+    tasks.every("disk_use_alerts", Duration::from_secs(600), |app| async move {
+        hosts::disk_use::clear_alerts(&app).await
+    });
+    tasks.every("tidy_upgrades", Duration::from_secs(600), |app| async move {
+        restores::delete_replaced_data::upgrades(&app).await
+    });
+    tasks.with_state("check_storages", Duration::from_secs(15), |app, examined| {
+        Box::pin(storages::check_storages::all(app, examined))
+    });
+    tasks.every("lock", Duration::from_secs(600), |app| async move {
+        backups::object_lock::all(&app).await
+    });
+    tasks.every("recovery_keys", Duration::from_secs(3600), |app| async move {
+        restores::recovery_keys::all(&app).await
+    });
+    tasks.every("unknown_machines", Duration::from_secs(3600), |app| async move {
+        hosts::providers::unknown_machines(&app).await
+    });
+    tasks.every("undeletable", Duration::from_secs(3600), |app| async move {
+        storages::undeletable::all(&app).await
+    });
+    tasks.every("prune", Duration::from_secs(3600), |app| async move {
+        storages::prune::all(&app).await
+    });
+    tasks.every("scrub", Duration::from_secs(3600), |app| async move {
+        storages::scrub::all(&app).await
+    });
+    tasks.every("forget_deliveries", Duration::from_secs(3600), |app| async move {
+        monitoring::deliver::forget(&app).await
+    });
+    tasks.every("forget_people", Duration::from_secs(3600), |app| async move {
+        requests::people::forget(&app).await
+    });
+    tasks.every("refresh_sso", Duration::from_secs(300), |app| async move {
+        people::refresh_sso::all(&app).await
+    });
+    tasks.every("prune_history", Duration::from_secs(3600), |app| async move {
+        monitoring::history::prune(&app).await
+    });
+    tasks.with_state(
+        "measure",
+        Duration::from_secs(metrics::STEP_SECONDS.unsigned_abs()),
+        |app, last| Box::pin(monitoring::measure::all(app, last)),
+    );
+    tasks.every("retry_copies", backups::retry_copies::period(app), |app| async move {
+        backups::retry_copies::all(&app).await
+    });
+    tasks.every("offsite_copies", Duration::from_secs(5), |app| async move {
+        backups::offsite::start_copies(&app).await
+    });
+    tasks.every("offsite_alerts", Duration::from_secs(30), |app| async move {
+        backups::offsite::settle_alerts(&app).await
+    });
     tasks.0
 }
 
@@ -155,12 +293,22 @@ type RunWithState<S> = for<'a> fn(&'a App, &'a mut S) -> BoxFuture<'a, Result<()
 struct PeriodicList(Vec<Periodic>);
 
 impl PeriodicList {
-    fn every<R: Future<Output = Result<()>> + Send + 'static>(&mut self, name: &'static str, period: Duration, run: fn(Arc<App>) -> R) {
+    fn every<R: Future<Output = Result<()>> + Send + 'static>(
+        &mut self,
+        name: &'static str,
+        period: Duration,
+        run: fn(Arc<App>) -> R,
+    ) {
         self.0.push(Periodic { name, period, run: Box::new(move |app| Box::pin(run(app))) });
     }
 
     /// The state outlives each run, also one that panics.
-    fn with_state<S: Default + Send + 'static>(&mut self, name: &'static str, period: Duration, run: RunWithState<S>) {
+    fn with_state<S: Default + Send + 'static>(
+        &mut self,
+        name: &'static str,
+        period: Duration,
+        run: RunWithState<S>,
+    ) {
         let state = Arc::new(tokio::sync::Mutex::new(S::default()));
         let run_once = move |app: Arc<App>| -> BoxFuture<'static, Result<()>> {
             let locking = state.clone().lock_owned();

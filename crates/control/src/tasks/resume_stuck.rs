@@ -1,4 +1,5 @@
-//! Continues operations that are stuck because a host did not answer, once all hosts of their cluster do.
+//! Continues operations that are stuck because a host did not answer, once all hosts of their
+//! cluster do.
 
 use crate::{Actor, App, state::clusters::topology::census};
 use mainstay_model::{ClusterId, ErrorCode, Kind, Result};
@@ -12,32 +13,53 @@ pub async fn all(app: &App) -> Result<()> {
 
 /// Those of one cluster, or of all. Returns whether there was any.
 pub async fn resume(app: &App, cluster: Option<&ClusterId>) -> Result<bool> {
-    let stuck = app.runner.list(Filter { status: Some(Status::Stuck), ..Filter::default() }, None, MOST_AT_ONCE).await?.items;
-    let waits_for_host = |operation: &&View| operation.error.as_ref().is_some_and(|error| error.code == ErrorCode::AgentUnreachable);
-    let is_meant = |operation: &&View| cluster.is_none_or(|id| operation.cluster_key.as_deref() == Some(id.as_str()));
+    let stuck = app
+        .runner
+        .list(Filter { status: Some(Status::Stuck), ..Filter::default() }, None, MOST_AT_ONCE)
+        .await?
+        .items;
+    let waits_for_host = |operation: &&View| {
+        operation.error.as_ref().is_some_and(|error| error.code == ErrorCode::AgentUnreachable)
+    };
+    let is_meant = |operation: &&View| {
+        cluster.is_none_or(|id| operation.cluster_key.as_deref() == Some(id.as_str()))
+    };
     let mut is_resumed = false;
     for operation in stuck.iter().filter(waits_for_host).filter(is_meant) {
         let census = census(app).await?;
-        let topology = operation.cluster_key.as_deref().and_then(ClusterId::parse).and_then(|id| census.get(&id));
+        let topology = operation
+            .cluster_key
+            .as_deref()
+            .and_then(ClusterId::parse)
+            .and_then(|id| census.get(&id));
         let are_back = match topology {
-            Some(topology) => topology.nodes.iter().all(|node| !app.agent.is_silent(node.host.as_ref())),
+            Some(topology) => {
+                topology.nodes.iter().all(|node| !app.agent.is_silent(node.host.as_ref()))
+            }
             None => app.agent.others().iter().all(|known| known.seen.silent.is_none()),
         };
-        // Once for each return of a host, so that an operation that gets stuck again is not retried without end.
+        // Once for each return of a host, so that an operation that gets stuck again is not retried
+        // without end.
         let last_return = app.agent.others().iter().filter_map(|known| known.seen.back_at).max();
-        if !are_back || app.resumed_at.get(&operation.id).is_some_and(|at| Some(at) >= last_return) {
+        if !are_back || app.resumed_at.get(&operation.id).is_some_and(|at| Some(at) >= last_return)
+        {
             continue;
         }
         // Its parent is stuck with it, and a retry of that one includes it.
         let mut whole = operation;
-        while let Some(parent) = stuck.iter().find(|other| whole.parent.as_ref() == Some(&other.id)) {
+        while let Some(parent) = stuck.iter().find(|other| whole.parent.as_ref() == Some(&other.id))
+        {
             whole = parent;
         }
         match app.runner.retry(&whole.id, &Actor::mainstay().name).await {
             // It was retried already, with another part or by a user.
             Err(e) if e.kind == Kind::Conflict => {}
             Err(e) => {
-                tracing::warn!(inside = e.inside, "operation {} could not be continued: {e}", whole.id);
+                tracing::warn!(
+                    inside = e.inside,
+                    "operation {} could not be continued: {e}",
+                    whole.id
+                );
                 continue;
             }
             Ok(_) => {}

@@ -1,4 +1,5 @@
-//! Every run of a background task goes through here, so that a panic ends that run only, and does not go unnoticed.
+//! Every run of a background task goes through here, so that a panic ends that run only, and does
+//! not go unnoticed.
 
 use crate::{
     App,
@@ -19,20 +20,39 @@ use tokio_util::sync::CancellationToken;
 
 /// How long an alert lasts at least, so that somebody sees it although the next run succeeds.
 const ALERT_SECONDS: f64 = 3600.0;
-/// Several operations often end together, and the transaction that woke a task has to be committed first.
+/// Several operations often end together, and the transaction that woke a task has to be committed
+/// first.
 const SOON: Duration = Duration::from_secs(2);
 
 type Run = for<'a> fn(&'a App) -> BoxFuture<'a, Result<()>>;
 
 /// One run of `task`. Its result is recorded, and an error is logged.
-pub async fn activate<T>(app: &App, task: &'static str, run: impl Future<Output = Result<T>>) -> Option<T> {
+pub async fn activate<T>(
+    app: &App,
+    task: &'static str,
+    run: impl Future<Output = Result<T>>,
+) -> Option<T> {
     let result = catch_panic(app, task, run).await;
     app.tasks.note_run(task, app.now(), result.is_ok());
-    result.inspect_err(|e| tracing::warn!(inside = e.inside, "the background task {task} failed and will be retried: {e}")).ok()
+    result
+        .inspect_err(|e| {
+            tracing::warn!(
+                inside = e.inside,
+                "the background task {task} failed and will be retried: {e}"
+            )
+        })
+        .ok()
 }
 
 /// Runs `task` after each period, and soon after `signal`.
-pub(super) async fn repeat(app: &App, task: &'static str, period: Duration, signal: &Notify, shutdown: CancellationToken, run: Run) {
+pub(super) async fn repeat(
+    app: &App,
+    task: &'static str,
+    period: Duration,
+    signal: &Notify,
+    shutdown: CancellationToken,
+    run: Run,
+) {
     let mut tick = interval(period);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -48,13 +68,20 @@ pub(super) async fn repeat(app: &App, task: &'static str, period: Duration, sign
 }
 
 /// For work that `task` spawns. The alert is raised here, as any task may be the one that panics.
-pub async fn catch_panic<T>(app: &App, task: &'static str, work: impl Future<Output = Result<T>>) -> Result<T> {
+pub async fn catch_panic<T>(
+    app: &App,
+    task: &'static str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     if let Ok(result) = AssertUnwindSafe(work).catch_unwind().await {
         return result;
     }
     app.tasks.note_panic(task, app.now());
     if let Ok(Err(e)) = AssertUnwindSafe(settle_alerts(app)).catch_unwind().await {
-        tracing::warn!(inside = e.inside, "the alert about the background task {task} is raised later: {e}");
+        tracing::warn!(
+            inside = e.inside,
+            "the alert about the background task {task} is raised later: {e}"
+        );
     }
     Err(Error::internal(format!("the background task {task} panicked")))
 }
@@ -70,10 +97,18 @@ pub async fn settle_alerts(app: &App) -> Result<()> {
         Condition::of_object(&project, AlertKind::TaskCrashed, ("task", task, task), sentence)
     };
     let crashed = app.tasks.all().into_iter().filter(|(_, result)| is_alarming(result, now));
-    alerts::settle(app, &[AlertKind::TaskCrashed], &crashed.map(|(task, _)| condition(task)).collect::<Vec<_>>()).await
+    alerts::settle(
+        app,
+        &[AlertKind::TaskCrashed],
+        &crashed.map(|(task, _)| condition(task)).collect::<Vec<_>>(),
+    )
+    .await
 }
 
 fn is_alarming(result: &TaskResult, now: Time) -> bool {
-    let has_recovered = |panic: Time| result.last_run.is_some_and(|(at, succeeded)| succeeded && at > panic);
-    result.last_panic.is_some_and(|panic| now.seconds_since(panic) < ALERT_SECONDS || !has_recovered(panic))
+    let has_recovered =
+        |panic: Time| result.last_run.is_some_and(|(at, succeeded)| succeeded && at > panic);
+    result
+        .last_panic
+        .is_some_and(|panic| now.seconds_since(panic) < ALERT_SECONDS || !has_recovered(panic))
 }

@@ -1,5 +1,5 @@
-//! Every request on each fake engine either succeeds or is refused before an operation starts. A request that an engine does not support
-//! never leaves the cluster locked.
+//! Every request on each fake engine either succeeds or is refused before an operation starts. A
+//! request that an engine does not support never leaves the cluster locked.
 
 use crate::scene::Shop;
 use mainstay_control::{
@@ -35,19 +35,34 @@ const VERBS: [&str; 14] = [
 async fn ask(app: &App, verb: &str, shop: &Cluster) -> Result<OperationId> {
     let by = somebody();
     match verb {
-        "pitr on" => pitr::set(app, &by, shop, &pitr::Wanted { on: true, ..Default::default() }).await,
+        "pitr on" => {
+            pitr::set(app, &by, shop, &pitr::Wanted { on: true, ..Default::default() }).await
+        }
         "pitr off" | "pitr off again" => pitr::set(app, &by, shop, &pitr::Wanted::default()).await,
         "restore to a moment" => {
             let to = Some("shop".into());
             let until = Some(app.now().to_string());
-            let request = RestoreRequest { to, until, from_cluster: Some("shop".into()), ..RestoreRequest::default() };
+            let request = RestoreRequest {
+                to,
+                until,
+                from_cluster: Some("shop".into()),
+                ..RestoreRequest::default()
+            };
             let hash = restores::plan(app, &shop.project, &request).await?.hash;
             let request = RestoreRequest { confirm: Some("shop".into()), ..request };
             Ok(restores::run(app, &by, &shop.project, &request, &hash).await?.1)
         }
         "back up" => Ok(backups::create(app, &by, shop, Default::default()).await?.1),
         "rotate" => clusters::rotate(app, &by, shop).await,
-        "configure" => clusters::configure(app, &by, shop, [("pages".to_string(), Some("7".to_string()))].into()).await,
+        "configure" => {
+            clusters::configure(
+                app,
+                &by,
+                shop,
+                [("pages".to_string(), Some("7".to_string()))].into(),
+            )
+            .await
+        }
         "promote" => nodes::promote(app, &by, shop, "shop-2", false, Some("shop-2")).await,
         "reboot" => nodes::reboot(app, &by, shop, "shop-1").await,
         "add node" => Ok(nodes::add(app, &by, shop).await?.1),
@@ -72,9 +87,16 @@ async fn every_verb_on_every_engine_is_done_or_refused() {
                     let end = ended(&desk.app.runner, &id).await.unwrap();
                     assert_eq!(end.status, Status::Succeeded, "{engine}, {verb}: {end:?}");
                 }
-                Err(e) => assert!(matches!(e.kind, Kind::Conflict | Kind::Invalid | Kind::NotFound), "{engine}, {verb}: {e:?}"),
+                Err(e) => assert!(
+                    matches!(e.kind, Kind::Conflict | Kind::Invalid | Kind::NotFound),
+                    "{engine}, {verb}: {e:?}"
+                ),
             }
-            let filter = Filter { cluster_key: Some(shop.id.to_string()), active_only: true, ..Filter::default() };
+            let filter = Filter {
+                cluster_key: Some(shop.id.to_string()),
+                active_only: true,
+                ..Filter::default()
+            };
             let left = desk.app.runner.list(filter, None, 10).await.unwrap().items;
             assert!(left.is_empty(), "{engine}, {verb}: {left:?}");
         }

@@ -35,7 +35,9 @@ impl Story for BackUp {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(backups::create(app, &somebody(), &cluster(app, "shop").await?, NewBackup::default()).await?.1)
+        Ok(backups::create(app, &somebody(), &cluster(app, "shop").await?, NewBackup::default())
+            .await?
+            .1)
     }
     /// It holds all that was acknowledged before it was asked for, and if it failed the one before
     /// it is as good as ever.
@@ -44,7 +46,9 @@ impl Story for BackUp {
         let good: Vec<_> = all.iter().filter(|b| b.is_good()).collect();
         let newest = good.last().map(|b| world.rows_in(b)).unwrap_or_default();
         let wanted = if succeeded { (2, true) } else { (1, false) };
-        if (good.len(), newest.contains(&"b".to_string())) != wanted || !newest.contains(&"a".to_string()) {
+        if (good.len(), newest.contains(&"b".to_string())) != wanted
+            || !newest.contains(&"a".to_string())
+        {
             return wrong(format!("{good:?} holds {newest:?}"));
         }
         Ok(())
@@ -53,9 +57,16 @@ impl Story for BackUp {
 
 /// The cluster's oldest backup.
 pub async fn oldest(app: &App) -> Result<Backup> {
-    let filter = mainstay_store::backups::BackupFilter { project: Some(project(app).await?.id), ..Default::default() };
+    let filter = mainstay_store::backups::BackupFilter {
+        project: Some(project(app).await?.id),
+        ..Default::default()
+    };
     let paging = mainstay_store::Paging::new(None, None)?;
-    backups::list(app, &filter, &paging).await?.items.pop().ok_or_else(|| Error::not_found("backup", "any"))
+    backups::list(app, &filter, &paging)
+        .await?
+        .items
+        .pop()
+        .ok_or_else(|| Error::not_found("backup", "any"))
 }
 
 /// Verified before, so that to find the same again changes nothing.
@@ -76,7 +87,11 @@ impl Story for Verify {
     }
     async fn check(&self, _: &World, app: &App, _: bool) -> Result<()> {
         let backup = oldest(app).await?;
-        if backup.is_good() && backup.proof == Proof::Verified { Ok(()) } else { wrong(format!("{backup:?}")) }
+        if backup.is_good() && backup.proof == Proof::Verified {
+            Ok(())
+        } else {
+            wrong(format!("{backup:?}"))
+        }
     }
 }
 
@@ -97,7 +112,11 @@ impl Story for Drill {
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let backup = oldest(app).await?;
         let proof = if succeeded { Proof::Drilled } else { Proof::Verified };
-        if backup.is_good() && backup.proof == proof { Ok(()) } else { wrong(format!("{backup:?}")) }
+        if backup.is_good() && backup.proof == proof {
+            Ok(())
+        } else {
+            wrong(format!("{backup:?}"))
+        }
     }
 }
 
@@ -120,7 +139,10 @@ impl Story for Delete {
     async fn check(&self, world: &World, _: &App, succeeded: bool) -> Result<()> {
         let all = world.backups().await?;
         let wanted = if succeeded { 1 } else { 2 };
-        if all.len() == wanted && all.iter().all(Backup::is_good) && world.rows_in(&all[wanted - 1]) == ["a", "b"] {
+        if all.len() == wanted
+            && all.iter().all(Backup::is_good)
+            && world.rows_in(&all[wanted - 1]) == ["a", "b"]
+        {
             return Ok(());
         }
         wrong(format!("{all:?}"))
@@ -144,11 +166,23 @@ impl Story for Expire {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = cluster(app, "shop").await?;
-        let backups = mainstay_store::backups::of_cluster(&mut *app.store.read().await?, &shop.id).await?;
-        let going = backups.into_iter().filter(|b| b.status == BackupStatus::Deleting).map(|b| b.id).collect();
+        let backups =
+            mainstay_store::backups::of_cluster(&mut *app.store.read().await?, &shop.id).await?;
+        let going = backups
+            .into_iter()
+            .filter(|b| b.status == BackupStatus::Deleting)
+            .map(|b| b.id)
+            .collect();
         let state = delete_expired::State { backups: going, ..delete_expired::State::of(&shop.id) };
         let key = submit::subject_of(&shop.project, "shop", &format!("retention/{}", shop.id));
-        app.runner.submit(submit::submission::<ExpireBackups>(&state, Some(key), Lock::Exclusive, "test")?).await
+        app.runner
+            .submit(submit::submission::<ExpireBackups>(
+                &state,
+                Some(key),
+                Lock::Exclusive,
+                "test",
+            )?)
+            .await
     }
     /// The last good one is there whatever happened, the others are gone or whole.
     async fn check(&self, world: &World, _: &App, succeeded: bool) -> Result<()> {
@@ -167,7 +201,11 @@ async fn announce(world: &World, count: usize) -> Result<()> {
     let store = world.store();
     let mut tx = store.begin_write().await?;
     for mut backup in world.backups().await?.into_iter().take(count) {
-        backup.deleting = Some(Deleting { until: backup.created_at, reason: "its time ended".into(), was: backup.status });
+        backup.deleting = Some(Deleting {
+            until: backup.created_at,
+            reason: "its time ended".into(),
+            was: backup.status,
+        });
         backup.status = BackupStatus::Deleting;
         mainstay_store::backups::update(&mut tx, &backup).await?;
     }

@@ -49,9 +49,13 @@ impl Story for Undelete {
             return recycle_bin::source(app, &deleted).await.map(drop);
         }
         let back = cluster(app, "shop").await?;
-        let nodes = mainstay_store::nodes::of_cluster(&mut *app.store.read().await?, &back.id).await?;
+        let nodes =
+            mainstay_store::nodes::of_cluster(&mut *app.store.read().await?, &back.id).await?;
         let rows = back.primary.as_ref().map(|p| world.rows(p)).unwrap_or_default();
-        if nodes.len() == self.0.replicas as usize + 1 && rows.starts_with(&["a".into(), "b".into()]) && back.bin.is_none() {
+        if nodes.len() == self.0.replicas as usize + 1
+            && rows.starts_with(&["a".into(), "b".into()])
+            && back.bin.is_none()
+        {
             return Ok(());
         }
         wrong(format!("{back:?} with {nodes:?} holds {rows:?}"))

@@ -4,7 +4,9 @@ use crate::scene::{Story, wrong};
 use async_trait::async_trait;
 use mainstay_control::{
     App,
-    ops::hosts::{install_engine::InstallEngine, remove_engine::RemoveEngine, update_engines::UpdateEngines},
+    ops::hosts::{
+        install_engine::InstallEngine, remove_engine::RemoveEngine, update_engines::UpdateEngines,
+    },
     requests::hosts::{build_updates, builds},
 };
 use mainstay_model::{OperationId, Result};
@@ -13,17 +15,27 @@ use mainstay_testkit::builds::{Item, bundle, package};
 use mainstay_world::{Desk, World, project, somebody};
 
 async fn upload(app: &App) -> Result<()> {
-    builds::store_upload(app, "a", 0, bundle(&package(&[Item::File("bin/tool", b"program")]))).await?;
+    builds::store_upload(app, "a", 0, bundle(&package(&[Item::File("bin/tool", b"program")])))
+        .await?;
     builds::import_upload(app, "a").await.map(drop)
 }
 
 async fn install(app: &App) -> Result<OperationId> {
-    builds::install(app, &somebody(), &project(app).await?.id, builds::plan_install(app, &["tool".into()], &[]).await?).await
+    builds::install(
+        app,
+        &somebody(),
+        &project(app).await?.id,
+        builds::plan_install(app, &["tool".into()], &[]).await?,
+    )
+    .await
 }
 
 /// An error if it is installed, but not intact.
 async fn is_installed(app: &App) -> Result<bool> {
-    let Some(placed) = builds::list(app).await?.pop().filter(|placed| placed.build.installed) else { return Ok(false) };
+    let Some(placed) = builds::list(app).await?.pop().filter(|placed| placed.build.installed)
+    else {
+        return Ok(false);
+    };
     match builds::verify(app, &placed).await.remove(0).1 {
         Ok(differences) if differences.is_empty() => Ok(true),
         other => wrong(format!("{other:?}")),
@@ -80,7 +92,13 @@ impl Story for Remove {
         desk.done(&install(&desk.app).await?).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        builds::remove(app, &somebody(), &project(app).await?.id, builds::resolve(app, "tool").await?).await
+        builds::remove(
+            app,
+            &somebody(),
+            &project(app).await?.id,
+            builds::resolve(app, "tool").await?,
+        )
+        .await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         if is_installed(app).await? && succeeded { wrong("it is still installed") } else { Ok(()) }

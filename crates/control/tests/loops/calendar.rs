@@ -82,7 +82,10 @@ impl Stand {
     pub async fn calm(&self) {
         let active = Filter { active_only: true, ..Filter::default() };
         mainstay_testkit::eventually("all operations end", async || {
-            mainstay_testkit::saw(self.app().runner.list(active.clone(), None, 10).await.unwrap().items).is_empty()
+            mainstay_testkit::saw(
+                self.app().runner.list(active.clone(), None, 10).await.unwrap().items,
+            )
+            .is_empty()
         })
         .await;
     }
@@ -94,7 +97,10 @@ impl Stand {
 
     /// By hand, then made to be a schedule's.
     pub async fn scheduled(&mut self, rules: &Retention) -> Backup {
-        let (backup, id) = backups::create(self.app(), &somebody(), &self.shop, NewBackup::default()).await.unwrap();
+        let (backup, id) =
+            backups::create(self.app(), &somebody(), &self.shop, NewBackup::default())
+                .await
+                .unwrap();
         let _ = mainstay_world::ended(&self.app().runner, &id).await.unwrap();
         let mut tx = self.app().store.begin_write().await.unwrap();
         let mut row = store::backups::get(&mut tx, &backup.id).await.unwrap();
@@ -109,7 +115,10 @@ impl Stand {
     }
 
     pub async fn warnings(&self) -> Vec<String> {
-        store::retention::notes(&mut self.app().store.read().await.unwrap(), &self.shop.id).await.unwrap().warnings
+        store::retention::notes(&mut self.app().store.read().await.unwrap(), &self.shop.id)
+            .await
+            .unwrap()
+            .warnings
     }
 
     pub async fn drill(&self, backup: &Backup, end: Status) {
@@ -120,7 +129,8 @@ impl Stand {
     /// What the watchdog says now.
     pub async fn alerts(&self) -> Vec<AlertKind> {
         overdue::all(self.app()).await.unwrap();
-        let open = store::alerts::all_open(&mut self.app().store.read().await.unwrap()).await.unwrap();
+        let open =
+            store::alerts::all_open(&mut self.app().store.read().await.unwrap()).await.unwrap();
         open.into_iter().map(|a| a.condition.kind).collect()
     }
 
@@ -137,23 +147,38 @@ impl Stand {
         let good: Vec<&Backup> = all.iter().filter(|b| b.is_good()).collect();
         assert!(good.len() >= self.promised.len().min(2), "{when}: {good:?}");
         let newest = self.promised.keys().next_back();
-        assert!(newest.is_none_or(|id| good.iter().any(|b| &b.id == id)), "{when}: the last good one is gone");
+        assert!(
+            newest.is_none_or(|id| good.iter().any(|b| &b.id == id)),
+            "{when}: the last good one is gone"
+        );
         for (id, _) in self.promised.iter().filter(|(_, until)| **until > now) {
             assert!(good.iter().any(|b| &b.id == id), "{when}: {id} was promised for longer");
         }
-        let published = self.world.outside.storages.published().into_values().flatten().collect::<Vec<_>>();
-        for backup in all.iter().filter(|b| b.is_good() || b.deleting.is_some() && b.copies.iter().any(|c| c.is_good())) {
-            assert!(published.iter().any(|p| p == backup.id.as_str()), "{when}: {} is a row without a snapshot", backup.id);
+        let published =
+            self.world.outside.storages.published().into_values().flatten().collect::<Vec<_>>();
+        for backup in all
+            .iter()
+            .filter(|b| b.is_good() || b.deleting.is_some() && b.copies.iter().any(|c| c.is_good()))
+        {
+            assert!(
+                published.iter().any(|p| p == backup.id.as_str()),
+                "{when}: {} is a row without a snapshot",
+                backup.id
+            );
         }
         for id in &published {
-            assert!(all.iter().any(|b| b.id.as_str() == id), "{when}: {id} is a snapshot without a row");
+            assert!(
+                all.iter().any(|b| b.id.as_str() == id),
+                "{when}: {id} is a snapshot without a row"
+            );
         }
     }
 }
 
 impl Stand {
     pub fn published(&self) -> Vec<String> {
-        let mut all: Vec<_> = self.world.outside.storages.published().into_values().flatten().collect();
+        let mut all: Vec<_> =
+            self.world.outside.storages.published().into_values().flatten().collect();
         all.sort();
         all
     }
@@ -176,7 +201,8 @@ pub struct Dice(pub u64);
 
 impl Dice {
     pub fn throw(&mut self, sides: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.0 =
+            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % sides
     }
 }

@@ -30,7 +30,15 @@ async fn it_follows_every_change_and_reads_nothing_else_again() {
     assert!(third.nodes_version == second.nodes_version);
 
     let mut tx = app.store.begin_write().await.unwrap();
-    store::clusters::update(&mut tx, &mainstay_model::cluster::Cluster { deleted_at: Some(app.now()), ..stored.cluster }).await.unwrap();
+    store::clusters::update(
+        &mut tx,
+        &mainstay_model::cluster::Cluster { deleted_at: Some(app.now()), ..stored.cluster },
+    )
+    .await
+    .unwrap();
     store::commit(tx).await.unwrap();
-    assert_eq!(Vec::from_iter(census(app).await.unwrap().clusters().map(|cluster| cluster.id.clone())), [quiet.id]);
+    assert_eq!(
+        Vec::from_iter(census(app).await.unwrap().clusters().map(|cluster| cluster.id.clone())),
+        [quiet.id]
+    );
 }

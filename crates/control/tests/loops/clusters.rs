@@ -33,7 +33,8 @@ impl Story for Attach {
         desk.deploy("other", "ledger", 0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let wish = attach::Attachment { name: "shop".into(), engine: "memo".into(), ..Default::default() };
+        let wish =
+            attach::Attachment { name: "shop".into(), engine: "memo".into(), ..Default::default() };
         Ok(attach::attach(app, &somebody(), &project(app).await?, wish).await?.1)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
@@ -57,7 +58,14 @@ impl Story for Create {
         desk.deploy("other", self.0.engine, 0).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(create::create(app, &somebody(), &project(app).await?, wish("shop", self.0.engine, self.0.replicas)).await?.1)
+        Ok(create::create(
+            app,
+            &somebody(),
+            &project(app).await?,
+            wish("shop", self.0.engine, self.0.replicas),
+        )
+        .await?
+        .1)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         if cluster(app, "shop").await.is_ok() != succeeded {
@@ -176,19 +184,30 @@ impl Story for Delete {
             Backups::GivenUp => 0,
         };
         let published = world.outside.storages.published();
-        if good < wanted || self.2 == Backups::GivenUp && succeeded && !(all.is_empty() && published.is_empty()) {
+        if good < wanted
+            || self.2 == Backups::GivenUp && succeeded && !(all.is_empty() && published.is_empty())
+        {
             return wrong(format!("{good} good backups of {all:?}, and {published:?}"));
         }
         if self.2 == Backups::OnlyFinal && succeeded && published.len() != 1 {
             return wrong(format!("{published:?} are left beside the final backup"));
         }
-        let Some(last) = all.iter().find(|b| b.kind == BackupKind::Final && b.is_good()) else { return Ok(()) };
+        let Some(last) = all.iter().find(|b| b.kind == BackupKind::Final && b.is_good()) else {
+            return Ok(());
+        };
         let held = world.rows_in(last);
-        let taken = ["a".to_string(), "b".into()].into_iter().chain(world.clients.acks(&last.cluster).into_iter().map(|a| a.row));
+        let taken = ["a".to_string(), "b".into()]
+            .into_iter()
+            .chain(world.clients.acks(&last.cluster).into_iter().map(|a| a.row));
         let taken: Vec<String> = taken.collect();
         // After a deletion that was undone, clients go on.
-        let good = if succeeded { taken == held } else { held.len() >= 2 && taken.starts_with(&held) };
-        if good { Ok(()) } else { wrong(format!("the final backup holds {held:?}, acknowledged were {taken:?}")) }
+        let good =
+            if succeeded { taken == held } else { held.len() >= 2 && taken.starts_with(&held) };
+        if good {
+            Ok(())
+        } else {
+            wrong(format!("the final backup holds {held:?}, acknowledged were {taken:?}"))
+        }
     }
 }
 

@@ -35,8 +35,14 @@ async fn status_and_alerts(desk: &Desk) -> (ClusterStatus, Vec<String>) {
     tasks::monitoring::observe::all(app).await.unwrap();
     desk.run_task("health").await.unwrap();
     let open = store::alerts::all_open(&mut app.store.read().await.unwrap()).await.unwrap();
-    let alerts = open.into_iter().filter(|a| a.condition.kind == AlertKind::CollationChanged).map(|a| a.condition.sentence);
-    (clusters::show(app, &cluster(app, "shop").await.unwrap()).await.unwrap().status, alerts.collect())
+    let alerts = open
+        .into_iter()
+        .filter(|a| a.condition.kind == AlertKind::CollationChanged)
+        .map(|a| a.condition.sentence);
+    (
+        clusters::show(app, &cluster(app, "shop").await.unwrap()).await.unwrap().status,
+        alerts.collect(),
+    )
 }
 
 #[tokio::test]
@@ -53,11 +59,23 @@ async fn a_start_with_other_rules_is_an_alert_until_the_indexes_are_rebuilt() {
     assert!(status == ClusterStatus::Degraded, "{status:?} {alerts:?}");
     assert!(alerts[0].ends_with("run `mainstay cluster reindex shop`"), "{status:?} {alerts:?}");
 
-    desk.done(&clusters::stop(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap()).await.unwrap();
+    desk.done(
+        &clusters::stop(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
+    )
+    .await
+    .unwrap();
     assert_eq!(status_and_alerts(&desk).await.1, alerts, "a stop resolves nothing");
-    desk.done(&clusters::start(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap()).await.unwrap();
+    desk.done(
+        &clusters::start(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
+    )
+    .await
+    .unwrap();
 
-    desk.done(&clusters::reindex(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap()).await.unwrap();
+    desk.done(
+        &clusters::reindex(app, &somebody(), &cluster(app, "shop").await.unwrap()).await.unwrap(),
+    )
+    .await
+    .unwrap();
     assert_eq!(status_and_alerts(&desk).await, (ClusterStatus::Running, vec![]));
     desk.close().await;
 }

@@ -1,4 +1,5 @@
-//! A cluster that should be running is started again, even if an operation was interrupted or is stuck.
+//! A cluster that should be running is started again, even if an operation was interrupted or is
+//! stuck.
 
 use crate::scene::Shop;
 use async_trait::async_trait;
@@ -7,7 +8,9 @@ use mainstay_control::{
     state::{self, backups::new_backup::NewBackup, monitoring::probe},
     tasks::clusters::keep_running,
 };
-use mainstay_model::{Error, OperationId, backup::BackupStatus, cluster::Cluster, node::EngineState};
+use mainstay_model::{
+    Error, OperationId, backup::BackupStatus, cluster::Cluster, node::EngineState,
+};
 use mainstay_operations::{Faults, Point, RunnerOptions, Status, Verdict, When};
 use mainstay_world::{Desk, World, ended, hasty, patient, somebody, topology};
 use std::sync::Arc;
@@ -18,7 +21,10 @@ pub struct DiesAt(pub &'static str, pub &'static str);
 #[async_trait]
 impl Faults for DiesAt {
     async fn at(&self, p: Point) -> Verdict {
-        let here = p.kind == self.0 && p.step == self.1 && !p.undo && p.when == When::AfterEffectBeforeRecord;
+        let here = p.kind == self.0
+            && p.step == self.1
+            && !p.undo
+            && p.when == When::AfterEffectBeforeRecord;
         if here { Verdict::Crash } else { Verdict::Go }
     }
 }
@@ -40,8 +46,17 @@ impl Stand {
     }
 
     /// What `begin` asked for is under way when all power goes, in this step of it.
-    async fn power_cut(&self, kind: &'static str, step: &'static str, begin: impl AsyncFnOnce(&Desk) -> OperationId) -> OperationId {
-        let desk = self.world.desk_with(RunnerOptions { faults: Arc::new(DiesAt(kind, step)), ..hasty() }).await.unwrap();
+    async fn power_cut(
+        &self,
+        kind: &'static str,
+        step: &'static str,
+        begin: impl AsyncFnOnce(&Desk) -> OperationId,
+    ) -> OperationId {
+        let desk = self
+            .world
+            .desk_with(RunnerOptions { faults: Arc::new(DiesAt(kind, step)), ..hasty() })
+            .await
+            .unwrap();
         let id = begin(&desk).await;
         desk.app.runner.died().await;
         desk.app.runner.stopped().await;
@@ -60,7 +75,8 @@ impl Stand {
 
     async fn runs(&self, desk: &Desk) -> bool {
         let shop = topology(&desk.app, "shop").await.unwrap();
-        let runs = |n: &&mainstay_model::node::Node| desk.app.observed(&n.id).state == EngineState::Ready;
+        let runs =
+            |n: &&mainstay_model::node::Node| desk.app.observed(&n.id).state == EngineState::Ready;
         probe::look(&desk.app, &shop).await.unwrap();
         shop.nodes.iter().filter(runs).count() == shop.nodes.len()
     }
@@ -85,7 +101,12 @@ async fn a_backup_that_a_power_cut_interrupted_finds_its_database_up() {
     for (engine, replicas) in [("ledger", 0), ("memo", 1)] {
         let s = Stand::new(engine, replicas).await;
         let cluster = s.cluster.clone();
-        let begun = async |desk: &Desk| requests::backups::create(&desk.app, &somebody(), &cluster, NewBackup::default()).await.unwrap().1;
+        let begun = async |desk: &Desk| {
+            requests::backups::create(&desk.app, &somebody(), &cluster, NewBackup::default())
+                .await
+                .unwrap()
+                .1
+        };
         let id = s.power_cut("back_up", "choose_source", begun).await;
         let desk = s.boot().await;
         assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Succeeded);
@@ -97,12 +118,24 @@ async fn a_backup_that_a_power_cut_interrupted_finds_its_database_up() {
 /// Operations that hold the cluster for themselves are no reason to keep it down either.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_power_cut_in_the_middle_of_anything_ends_with_a_running_cluster() {
-    for step in ["check", "hold", "stop_writes", "wait_for_position", "promote", "open_endpoint", "follow", "back_up"] {
+    for step in [
+        "check",
+        "hold",
+        "stop_writes",
+        "wait_for_position",
+        "promote",
+        "open_endpoint",
+        "follow",
+        "back_up",
+    ] {
         for engine in ["memo", "ledger"] {
             let s = Stand::new(engine, 1).await;
             let cluster = s.cluster.clone();
-            let begun =
-                async |desk: &Desk| nodes::promote(&desk.app, &somebody(), &cluster, "shop-2", false, Some("shop-2")).await.unwrap();
+            let begun = async |desk: &Desk| {
+                nodes::promote(&desk.app, &somebody(), &cluster, "shop-2", false, Some("shop-2"))
+                    .await
+                    .unwrap()
+            };
             let id = s.power_cut("promote", step, begun).await;
             let desk = s.boot().await;
             let end = ended(&desk.app.runner, &id).await.unwrap();
@@ -113,14 +146,22 @@ async fn a_power_cut_in_the_middle_of_anything_ends_with_a_running_cluster() {
     }
 }
 
-/// The replica may have been promoted, so a start of the old primary could leave two writable nodes.
+/// The replica may have been promoted, so a start of the old primary could leave two writable
+/// nodes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in() {
     for engine in ["memo", "ledger"] {
         let s = Stand::new(engine, 1).await;
         let desk = s.world.desk().await.unwrap();
-        s.world.outside.faults.fail("engine.promote", 20, Error::failed("broken".into(), "it is broken"));
-        let id = nodes::promote(&desk.app, &somebody(), &s.cluster, "shop-2", false, Some("shop-2")).await.unwrap();
+        s.world.outside.faults.fail(
+            "engine.promote",
+            20,
+            Error::failed("broken".into(), "it is broken"),
+        );
+        let id =
+            nodes::promote(&desk.app, &somebody(), &s.cluster, "shop-2", false, Some("shop-2"))
+                .await
+                .unwrap();
         assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
         keep_running::once(&desk.app).await.unwrap();
         assert_eq!(desk.app.runner.holder(s.cluster.id.as_str()).await.unwrap().unwrap().id, id);
@@ -129,7 +170,10 @@ async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in()
         desk.done(&id).await.unwrap();
         let before = s.world.clients.acks(&s.cluster.id).len();
         s.world.clients.turn("afterwards");
-        assert!(s.world.clients.acks(&s.cluster.id).len() > before, "{engine}: clients write again");
+        assert!(
+            s.world.clients.acks(&s.cluster.id).len() > before,
+            "{engine}: clients write again"
+        );
         s.comes_up(&desk).await;
         s.is_sound().await;
     }
@@ -139,13 +183,23 @@ async fn a_stuck_promotion_gives_way_to_no_start_and_its_retry_lets_clients_in()
 async fn a_backup_is_read_from_whoever_runs_whatever_is_stuck() {
     let s = Stand::new("ledger", 1).await;
     let desk = s.world.desk().await.unwrap();
-    s.world.outside.faults.fail("runtime.ensure", 1_000, Error::failed("broken".into(), "it does not start"));
+    s.world.outside.faults.fail(
+        "runtime.ensure",
+        1_000,
+        Error::failed("broken".into(), "it does not start"),
+    );
     let id = nodes::reboot(&desk.app, &somebody(), &s.cluster, "shop-1").await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
-    let (backup, made) = requests::backups::create(&desk.app, &somebody(), &s.cluster, NewBackup::default()).await.unwrap();
+    let (backup, made) =
+        requests::backups::create(&desk.app, &somebody(), &s.cluster, NewBackup::default())
+            .await
+            .unwrap();
     assert_eq!(ended(&desk.app.runner, &made).await.unwrap().status, Status::Succeeded);
     let backup = state::backups::get(&desk.app, &backup.id).await.unwrap();
-    assert_eq!((backup.status, backup.facts.unwrap().node.as_str()), (BackupStatus::Completed, "shop-2"));
+    assert_eq!(
+        (backup.status, backup.facts.unwrap().node.as_str()),
+        (BackupStatus::Completed, "shop-2")
+    );
     // And so does what mends it.
     s.world.outside.faults.clear();
     let id = clusters::start(&desk.app, &somebody(), &s.cluster).await.unwrap();

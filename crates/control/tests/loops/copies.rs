@@ -55,11 +55,18 @@ pub(crate) async fn partial(world: &World, desk: &Desk, shop: Shop) -> Result<Ba
     let partial = into_both(desk, &cluster).await?;
     world.outside.faults.switch("storage.gone.second", false);
     world.write(&cluster, "c")?;
-    if partial.status == BackupStatus::Partial { Ok(partial) } else { wrong(format!("{partial:?}")) }
+    if partial.status == BackupStatus::Partial {
+        Ok(partial)
+    } else {
+        wrong(format!("{partial:?}"))
+    }
 }
 
 async fn newest(app: &App) -> Result<Backup> {
-    let filter = store::backups::BackupFilter { project: Some(project(app).await?.id), ..Default::default() };
+    let filter = store::backups::BackupFilter {
+        project: Some(project(app).await?.id),
+        ..Default::default()
+    };
     let all = requests::backups::list(app, &filter, &store::Paging::new(None, None)?).await?.items;
     all.into_iter().next().ok_or_else(|| Error::not_found("backup", "any"))
 }
@@ -84,12 +91,17 @@ impl Story for Copy {
         let backup = newest(app).await?;
         let good = backup.copies.iter().filter(|c| c.is_good()).count();
         let told = backup.error.as_deref().is_some_and(|e| e.contains("second"));
-        let wanted = if succeeded { (BackupStatus::Completed, 2, false) } else { (BackupStatus::Partial, 1, true) };
+        let wanted = if succeeded {
+            (BackupStatus::Completed, 2, false)
+        } else {
+            (BackupStatus::Partial, 1, true)
+        };
         if (backup.status, good, told) != wanted || world.rows_in(&backup) != ["a", "b"] {
             return wrong(format!("{backup:?}"));
         }
         let published = world.outside.storages.published();
-        let holders = published.values().filter(|all| all.iter().any(|b| b == backup.id.as_str())).count();
+        let holders =
+            published.values().filter(|all| all.iter().any(|b| b == backup.id.as_str())).count();
         if holders == good { Ok(()) } else { wrong(format!("{published:?}")) }
     }
 }
@@ -151,7 +163,8 @@ async fn a_copy_comes_later_and_a_damaged_one_is_made_good_for() {
     s.is_sound().await;
 }
 
-/// One copy is damaged and another cannot be reached: what is known is recorded, and what is not is said.
+/// One copy is damaged and another cannot be reached: what is known is recorded, and what is not is
+/// said.
 #[tokio::test]
 async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
     let s = Stand::new().await;
@@ -160,20 +173,34 @@ async fn what_a_verification_finds_is_kept_where_another_copy_cannot_be_read() {
     let backup = into_both(&s.desk, &cluster).await.unwrap();
     s.world.outside.faults.switch("storage.gone.second", true);
     let verify = async || {
-        let id = requests::backups::verify(s.app(), &somebody(), &s.look(&backup).await).await.unwrap();
+        let id =
+            requests::backups::verify(s.app(), &somebody(), &s.look(&backup).await).await.unwrap();
         s.end(&id).await
     };
     let only_away = verify().await;
     let found = s.look(&backup).await;
-    assert_eq!((only_away.status, only_away.error.unwrap().code.as_str()), (Status::Failed, "copy_unreadable"));
-    assert_eq!((found.status, found.copies.iter().filter(|c| c.is_good()).count()), (BackupStatus::Completed, 2), "nothing is known of it");
-    assert!(found.checks.iter().any(|c| c.name == "verify" && c.optional && c.detail.starts_with("second: it could not be read")));
+    assert_eq!(
+        (only_away.status, only_away.error.unwrap().code.as_str()),
+        (Status::Failed, "copy_unreadable")
+    );
+    assert_eq!(
+        (found.status, found.copies.iter().filter(|c| c.is_good()).count()),
+        (BackupStatus::Completed, 2),
+        "nothing is known of it"
+    );
+    assert!(found.checks.iter().any(|c| c.name == "verify"
+        && c.optional
+        && c.detail.starts_with("second: it could not be read")));
 
     s.world.outside.storages.damage_in("local", found.copies[0].snapshot.as_ref().unwrap());
     let both = verify().await;
     let found = s.look(&backup).await;
-    assert_eq!((both.status, both.error.unwrap().kind), (Status::Failed, mainstay_model::Kind::Integrity));
-    let good: Vec<_> = found.copies.iter().filter(|c| c.is_good()).map(|c| c.storage_name.as_str()).collect();
+    assert_eq!(
+        (both.status, both.error.unwrap().kind),
+        (Status::Failed, mainstay_model::Kind::Integrity)
+    );
+    let good: Vec<_> =
+        found.copies.iter().filter(|c| c.is_good()).map(|c| c.storage_name.as_str()).collect();
     assert_eq!((found.status, good), (BackupStatus::Partial, vec!["second"]));
 }
 
@@ -188,7 +215,8 @@ pub(crate) async fn age(s: &Stand, backup: &Backup, minutes: i64) {
     store::commit(tx).await.unwrap();
 }
 
-/// One look of the task, and what became of the copy: how often it was tried, and whether it is good.
+/// One look of the task, and what became of the copy: how often it was tried, and whether it is
+/// good.
 pub(crate) async fn task(s: &Stand, backup: &Backup) -> (u32, bool) {
     retry_copies::all(&s.desk.app).await.unwrap();
     if let Some(holder) = s.app().runner.holder(backup.id.as_str()).await.unwrap() {
@@ -225,21 +253,31 @@ async fn a_storage_without_room_is_not_written_to_and_without_any_the_engine_is_
     let faults = &s.world.outside.faults;
     faults.switch("storage.full.second", true);
     let backup = into_both(&s.desk, &cluster).await.unwrap();
-    let said = backup.copies.iter().find(|c| c.storage_name == "second").unwrap().error.clone().unwrap();
-    assert_eq!((backup.status, s.world.rows_in(&backup)), (BackupStatus::Partial, vec!["a".to_string()]));
+    let said =
+        backup.copies.iter().find(|c| c.storage_name == "second").unwrap().error.clone().unwrap();
+    assert_eq!(
+        (backup.status, s.world.rows_in(&backup)),
+        (BackupStatus::Partial, vec!["a".to_string()])
+    );
     assert!(said.starts_with("storage second has 1 MiB free, but at least "), "{said}");
     assert!(said.contains("Delete backups there"), "{said}");
 
     faults.switch("storage.full.local", true);
     let captures = faults.visits("engine.capture");
     let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
-    let (backup, id) = requests::backups::create(s.app(), &somebody(), &cluster, new).await.unwrap();
+    let (backup, id) =
+        requests::backups::create(s.app(), &somebody(), &cluster, new).await.unwrap();
     let view = s.end(&id).await;
     assert_eq!((view.status, view.error.unwrap().code.as_str()), (Status::Failed, "no_room"));
-    assert_eq!((s.look(&backup).await.status, faults.visits("engine.capture")), (BackupStatus::Failed, captures));
+    assert_eq!(
+        (s.look(&backup).await.status, faults.visits("engine.capture")),
+        (BackupStatus::Failed, captures)
+    );
     s.is_sound().await;
     // A storage with an unknown amount of free space is used.
-    ["local", "second"].iter().for_each(|name| faults.switch(&format!("storage.full.{name}"), false));
+    ["local", "second"]
+        .iter()
+        .for_each(|name| faults.switch(&format!("storage.full.{name}"), false));
     faults.fail("storage.free", 2, Error::unavailable("away".into(), "it does not say"));
     assert_eq!(into_both(&s.desk, &cluster).await.unwrap().status, BackupStatus::Completed);
 }
@@ -259,9 +297,15 @@ async fn no_backup_is_made_by_a_clock_that_is_behind_the_newest() {
     for (behind, status) in [(200, Status::Succeeded), (400, Status::Failed)] {
         world.set_clock(std::sync::Arc::new(Late(finished.plus_seconds(-behind))));
         let desk = world.desk().await.unwrap();
-        let (_, id) = requests::backups::create(&desk.app, &somebody(), &cluster, NewBackup::default()).await.unwrap();
+        let (_, id) =
+            requests::backups::create(&desk.app, &somebody(), &cluster, NewBackup::default())
+                .await
+                .unwrap();
         let view = ended(&desk.app.runner, &id).await.unwrap();
-        assert_eq!((view.status, view.error.map(|e| e.code)), (status, (behind == 400).then(|| "clock_behind".into())));
+        assert_eq!(
+            (view.status, view.error.map(|e| e.code)),
+            (status, (behind == 400).then(|| "clock_behind".into()))
+        );
         desk.close().await;
     }
 }
@@ -282,21 +326,32 @@ async fn dual_region_is_two_labels_or_a_refusal() {
     let s = Stand::new().await;
     let cluster = s.desk.deploy("shop", "memo", 0).await.unwrap();
     let dual = || NewBackup { dual_region: true, ..NewBackup::default() };
-    let refused = requests::backups::create(s.app(), &somebody(), &cluster, dual()).await.unwrap_err();
+    let refused =
+        requests::backups::create(s.app(), &somebody(), &cluster, dual()).await.unwrap_err();
     assert_eq!(refused.code, "one_region");
     for (name, region) in [("eu-one", "eu-1"), ("eu-two", "eu-1"), ("us-one", "us-1")] {
         let place = Place::Local { path: format!("/srv/{name}").into() };
-        let new =
-            NewStorage { name: name.into(), place, region: Some(region.into()), secret: None, limits: Default::default(), offsite: None };
+        let new = NewStorage {
+            name: name.into(),
+            place,
+            region: Some(region.into()),
+            secret: None,
+            limits: Default::default(),
+            offsite: None,
+        };
         storages::add(s.app(), &project(s.app()).await.unwrap().id, new).await.unwrap();
     }
-    let (backup, id) = requests::backups::create(s.app(), &somebody(), &cluster, dual()).await.unwrap();
+    let (backup, id) =
+        requests::backups::create(s.app(), &somebody(), &cluster, dual()).await.unwrap();
     s.desk.done(&id).await.unwrap();
     let made = s.look(&backup).await;
     let names: Vec<_> = made.copies.iter().map(|c| c.storage_name.as_str()).collect();
     assert_eq!((names, made.status), (vec!["eu-one", "us-one"], BackupStatus::Completed));
     let named = NewBackup { storages: vec!["eu-one".into(), "eu-two".into()], ..dual() };
-    assert_eq!(requests::backups::create(s.app(), &somebody(), &cluster, named).await.unwrap_err().code, "one_region");
+    assert_eq!(
+        requests::backups::create(s.app(), &somebody(), &cluster, named).await.unwrap_err().code,
+        "one_region"
+    );
 }
 
 #[tokio::test]
@@ -320,16 +375,31 @@ async fn a_group_backup_is_what_its_parts_are() {
     let (whole, id) = groups::back_up(s.app(), &somebody(), &group, new).await.unwrap();
     s.end(&id).await;
     s.world.outside.faults.switch("storage.gone.second", false);
-    let look = || async { groups::resolve_backup(s.app(), &project, whole.id.as_str()).await.unwrap() };
+    let look =
+        || async { groups::resolve_backup(s.app(), &project, whole.id.as_str()).await.unwrap() };
     let now = look().await;
-    assert_eq!((now.whole.status, now.is_restorable()), (GroupBackupStatus::Partial, true), "{now:?}");
+    assert_eq!(
+        (now.whole.status, now.is_restorable()),
+        (GroupBackupStatus::Partial, true),
+        "{now:?}"
+    );
     assert!(now.whole.error.as_ref().unwrap().contains("second"), "{now:?}");
 
     for (done, (_, part)) in now.parts.iter().enumerate() {
-        assert_eq!(s.copy(part.as_ref().unwrap(), "second").await.unwrap().status, Status::Succeeded);
-        let wanted = if done == 0 { GroupBackupStatus::Partial } else { GroupBackupStatus::Completed };
-        let stored = store::groups::backup(&mut s.app().store.read().await.unwrap(), &whole.id).await.unwrap();
-        assert_eq!((stored.status, stored.error.is_none()), (wanted, done == 1), "told of when it happens");
+        assert_eq!(
+            s.copy(part.as_ref().unwrap(), "second").await.unwrap().status,
+            Status::Succeeded
+        );
+        let wanted =
+            if done == 0 { GroupBackupStatus::Partial } else { GroupBackupStatus::Completed };
+        let stored = store::groups::backup(&mut s.app().store.read().await.unwrap(), &whole.id)
+            .await
+            .unwrap();
+        assert_eq!(
+            (stored.status, stored.error.is_none()),
+            (wanted, done == 1),
+            "told of when it happens"
+        );
     }
     // And no more than its parts: one that is found damaged everywhere takes the whole with it.
     let part = look().await.parts[0].1.clone().unwrap();
@@ -339,14 +409,22 @@ async fn a_group_backup_is_what_its_parts_are() {
     let id = requests::backups::verify(s.app(), &somebody(), &part).await.unwrap();
     assert_eq!(s.end(&id).await.status, Status::Failed);
     let now = look().await;
-    assert_eq!((now.whole.status, now.is_restorable()), (GroupBackupStatus::Failed, false), "{now:?}");
+    assert_eq!(
+        (now.whole.status, now.is_restorable()),
+        (GroupBackupStatus::Failed, false),
+        "{now:?}"
+    );
 }
 
 /// So many newer rows like it that it is on no first page.
 async fn buried(s: &Stand, like: &Backup) {
     let mut tx = s.app().store.begin_write().await.unwrap();
     for n in 0..130 {
-        let mut row = Backup { id: mainstay_model::BackupId::new(), created_at: like.created_at.plus_seconds(n + 1), ..like.clone() };
+        let mut row = Backup {
+            id: mainstay_model::BackupId::new(),
+            created_at: like.created_at.plus_seconds(n + 1),
+            ..like.clone()
+        };
         row.copies.iter_mut().for_each(|c| c.tries = 99);
         store::backups::insert(&mut tx, &row).await.unwrap();
     }
@@ -373,7 +451,9 @@ async fn old_backups_are_locked_as_the_newest_are() {
     let row = store::storages::get(&mut tx, &old.copies[0].storage).await.unwrap();
     let rows = vec![mainstay_model::backup::Check::new("object_lock", true, "yes")];
     let last_check = Some(mainstay_model::backup::LastCheck { at: s.app().now(), ok: true, rows });
-    store::storages::update(&mut tx, &store::storages::StorageRow { last_check, ..row }).await.unwrap();
+    store::storages::update(&mut tx, &store::storages::StorageRow { last_check, ..row })
+        .await
+        .unwrap();
     store::commit(tx).await.unwrap();
     buried(&s, &old).await;
     let asked = async || s.look(&old).await.copies[0].lock.is_some();

@@ -35,13 +35,18 @@ impl Scene {
     }
 
     async fn copy(&self, name: &str, days: i64) -> Cluster {
-        let new = NewCopy { name: name.into(), lifetime_seconds: Some(days * DAY), ..NewCopy::default() };
-        let (_, operation) = Box::pin(test_copies::create(&self.desk.app, &somebody(), &self.shop, &new)).await.unwrap();
+        let new =
+            NewCopy { name: name.into(), lifetime_seconds: Some(days * DAY), ..NewCopy::default() };
+        let (_, operation) =
+            Box::pin(test_copies::create(&self.desk.app, &somebody(), &self.shop, &new))
+                .await
+                .unwrap();
         self.desk.done(&operation).await.unwrap();
         cluster(&self.desk.app, name).await.unwrap()
     }
 
-    /// Lets the days and the hour of grace pass, and returns the names of the clusters that are left.
+    /// Lets the days and the hour of grace pass, and returns the names of the clusters that are
+    /// left.
     async fn after(&self, days: i64) -> Vec<String> {
         self.after_jump(days * DAY).await;
         self.after_jump(HOUR).await
@@ -56,7 +61,9 @@ impl Scene {
             self.desk.done(&operation.id).await.unwrap();
         }
         self.desk.run_task("prune_history").await.unwrap();
-        let left = mainstay_store::clusters::all_alive(&mut app.store.read().await.unwrap()).await.unwrap();
+        let left = mainstay_store::clusters::all_alive(&mut app.store.read().await.unwrap())
+            .await
+            .unwrap();
         left.iter().map(|cluster| cluster.name.to_string()).collect()
     }
 
@@ -68,7 +75,10 @@ impl Scene {
         let mut counts = vec![];
         for table in tables {
             let count: i64 =
-                sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {table}"))).fetch_one(pool).await.unwrap();
+                sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {table}")))
+                    .fetch_one(pool)
+                    .await
+                    .unwrap();
             counts.push((table, count));
         }
         counts
@@ -94,7 +104,11 @@ async fn expiry_survives_a_restart_and_can_be_changed() {
     s.copy("repeated", 1).await;
     copy_expiry::set(&s.desk.app, &s.copy("kept", 1).await, None).await.unwrap();
     assert_eq!(s.copy("kept", 1).await.expires_at(), None);
-    let protected = clusters::set_switch(&s.desk.app, &s.copy("protected", 1).await, |row| row.protected = true).await.unwrap();
+    let protected = clusters::set_switch(&s.desk.app, &s.copy("protected", 1).await, |row| {
+        row.protected = true
+    })
+    .await
+    .unwrap();
     assert_eq!(copy_expiry::set(&s.desk.app, &s.shop, Some(1)).await.unwrap_err().code, "no_copy");
 
     s.desk.stop().await;
@@ -112,16 +126,33 @@ async fn what_is_restored_from_a_copy_does_not_expire() {
     let project = &s.shop.project;
     let backup = Some(s.desk.back_up(&s.copy("first", 1).await).await.unwrap().id.to_string());
     s.copy("second", 1).await;
-    let into_expiring = RestoreRequest { backup: backup.clone(), to: Some("second".into()), ..RestoreRequest::default() };
-    assert!(restores::plan(app, project, &into_expiring).await.unwrap_err().message.contains("will be deleted"));
-    let request = RestoreRequest { backup, new: Some("restored".into()), ..RestoreRequest::default() };
+    let into_expiring = RestoreRequest {
+        backup: backup.clone(),
+        to: Some("second".into()),
+        ..RestoreRequest::default()
+    };
+    assert!(
+        restores::plan(app, project, &into_expiring)
+            .await
+            .unwrap_err()
+            .message
+            .contains("will be deleted")
+    );
+    let request =
+        RestoreRequest { backup, new: Some("restored".into()), ..RestoreRequest::default() };
     let hash = restores::plan(app, project, &request).await.unwrap().hash;
-    s.desk.done(&restores::run(app, &somebody(), project, &request, &hash).await.unwrap().1).await.unwrap();
+    s.desk
+        .done(&restores::run(app, &somebody(), project, &request, &hash).await.unwrap().1)
+        .await
+        .unwrap();
     s.after(2).await;
     assert_eq!(s.after(2).await, ["shop", "restored"]);
 
     let deleted = recycle_bin::resolve(app, project, "first").await.unwrap();
-    s.desk.done(&recycle_bin::undelete(app, &somebody(), &deleted, None).await.unwrap().1).await.unwrap();
+    s.desk
+        .done(&recycle_bin::undelete(app, &somebody(), &deleted, None).await.unwrap().1)
+        .await
+        .unwrap();
     assert_eq!(s.after(2).await, ["shop", "first", "restored"]);
     s.desk.close().await;
 }

@@ -29,7 +29,11 @@ async fn set_user(app: &App, change: Change) -> Result<OperationId> {
     let user = DbUser::new(NAME.into(), DbAccess::ReadOnly, shop.created_at);
     let state = match change {
         Change::Create => db_users::plan_create(app, &shop, user).await?,
-        Change::Set => db_users::plan_set(app, &shop, NAME, |user| DbUser { access: DbAccess::Owner, ..user }).await?.0,
+        Change::Set => {
+            db_users::plan_set(app, &shop, NAME, |user| DbUser { access: DbAccess::Owner, ..user })
+                .await?
+                .0
+        }
         _ => db_users::plan_change(app, &shop, NAME, change).await?.0,
     };
     db_users::set(app, &somebody(), &shop, &state, Some(NAME)).await
@@ -42,7 +46,11 @@ impl Story for User {
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await?;
-        if self.1 == Change::Create { Ok(()) } else { desk.done(&set_user(&desk.app, Change::Create).await?).await.map(drop) }
+        if self.1 == Change::Create {
+            Ok(())
+        } else {
+            desk.done(&set_user(&desk.app, Change::Create).await?).await.map(drop)
+        }
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         set_user(app, self.1).await
@@ -50,7 +58,8 @@ impl Story for User {
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = topology(app, "shop").await?;
         let account = shop.accounts.find(NAME);
-        if account.is_none() != (self.1 == if succeeded { Change::Delete } else { Change::Create }) {
+        if account.is_none() != (self.1 == if succeeded { Change::Delete } else { Change::Create })
+        {
             return wrong(format!("the user is {account:?}"));
         }
         let Some(account) = account else { return Ok(()) };
@@ -58,7 +67,11 @@ impl Story for User {
             return wrong(format!("the user is {account:?}"));
         }
         for node in &shop.nodes {
-            if !world.outside.engine(self.0.engine).log_in(&node.id, NAME, account.password.reveal())? {
+            if !world.outside.engine(self.0.engine).log_in(
+                &node.id,
+                NAME,
+                account.password.reveal(),
+            )? {
                 return wrong(format!("the password that is shown does not open {}", node.name));
             }
         }
@@ -68,19 +81,30 @@ impl Story for User {
 
 #[tokio::test]
 async fn the_stored_password_works_on_every_node_after_an_abandoned_change() {
-    for story in [User(crate::LEDGER, Change::Create), User(crate::MEMOS, Change::Create), User(crate::MEMOS, Change::Rotate)] {
+    for story in [
+        User(crate::LEDGER, Change::Create),
+        User(crate::MEMOS, Change::Create),
+        User(crate::MEMOS, Change::Rotate),
+    ] {
         let case = format!("{} {:?}", story.0.engine, story.1);
         let world = World::new().await.unwrap();
         let desk = world.desk().await.unwrap();
         world.clients.stay_away(true);
         story.prepare(&world, &desk).await.unwrap();
         // The step fails and so does its undo, which leaves the new password stored.
-        world.outside.faults.fail("engine.user", 20, Error::failed("broken".into(), "it is broken"));
+        world.outside.faults.fail(
+            "engine.user",
+            20,
+            Error::failed("broken".into(), "it is broken"),
+        );
         let id = story.submit(&desk.app).await.unwrap();
         assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck, "{case}");
         world.outside.faults.clear();
         desk.app.runner.abandon(&id, "somebody").await.unwrap();
-        assert!(story.check(&world, &desk.app, true).await.is_err(), "{case}: the password works before the start");
+        assert!(
+            story.check(&world, &desk.app, true).await.is_err(),
+            "{case}: the password works before the start"
+        );
 
         keep_running::once(&desk.app).await.unwrap();
         let shop = cluster(&desk.app, "shop").await.unwrap();
@@ -110,7 +134,11 @@ impl Story for Database {
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await?;
-        if self.1 { Ok(()) } else { desk.done(&set_database(&desk.app, true).await?).await.map(drop) }
+        if self.1 {
+            Ok(())
+        } else {
+            desk.done(&set_database(&desk.app, true).await?).await.map(drop)
+        }
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         set_database(app, self.1).await
@@ -119,9 +147,20 @@ impl Story for Database {
         Some(BackupKind::PreRestore)
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        let is_there = db_users::databases(app, &cluster(app, "shop").await?).await?.iter().any(|database| database.name == NAME);
-        let is_backed_up = world.backups().await?.iter().any(|backup| backup.kind == BackupKind::PreRestore && backup.is_good());
+        let is_there = db_users::databases(app, &cluster(app, "shop").await?)
+            .await?
+            .iter()
+            .any(|database| database.name == NAME);
+        let is_backed_up = world
+            .backups()
+            .await?
+            .iter()
+            .any(|backup| backup.kind == BackupKind::PreRestore && backup.is_good());
         let is_right = is_there == (self.1 == succeeded) && (self.1 || is_there || is_backed_up);
-        if is_right { Ok(()) } else { wrong(format!("succeeded {succeeded}, there {is_there}, backed up {is_backed_up}")) }
+        if is_right {
+            Ok(())
+        } else {
+            wrong(format!("succeeded {succeeded}, there {is_there}, backed up {is_backed_up}"))
+        }
     }
 }

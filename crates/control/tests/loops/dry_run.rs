@@ -1,4 +1,5 @@
-//! A dry run whose code does not stop by itself, with a provider and machines that exist only in memory.
+//! A dry run whose code does not stop by itself, with a provider and machines that exist only in
+//! memory.
 
 use mainstay_control::App;
 use mainstay_drivers::{
@@ -23,7 +24,13 @@ fn provider(app: &App) -> Arc<dyn Provider> {
         max_machines: 2,
         created_at: app.now(),
     };
-    let spec = ProviderSpec { account, secret: Secret::new("token"), installation: "abc".into(), own_addresses: vec![], is_saved: true };
+    let spec = ProviderSpec {
+        account,
+        secret: Secret::new("token"),
+        installation: "abc".into(),
+        own_addresses: vec![],
+        is_saved: true,
+    };
     app.providers.open(&spec).unwrap()
 }
 
@@ -75,11 +82,17 @@ async fn a_dry_run_reads_from_a_machine_and_changes_nothing() {
     provider.create(&new_machine(&*provider).await).await.unwrap();
     let machine = world.cloud.running().remove(0);
     let address = machine.found.address.unwrap();
-    let login = SshLogin { user: "root".into(), host: address.to_string(), port: 22, fingerprint: Some(machine.host_key) };
+    let login = SshLogin {
+        user: "root".into(),
+        host: address.to_string(),
+        port: 22,
+        fingerprint: Some(machine.host_key),
+    };
     let key = desk.app.ssh.new_key().unwrap();
     let remote = desk.app.ssh.connect(&login, &SignIn::Key(key.clone()), vec![]).await.unwrap();
     let public_key = desk.app.ssh.public_key(&key).unwrap();
-    let joining = Joining { server: address, token: Secret::new("token"), name: "db2".into(), address: None };
+    let joining =
+        Joining { server: address, token: Secret::new("token"), name: "db2".into(), address: None };
     let progress = Progress::default();
     let host = HostId::new();
     let before = recorded(&world);

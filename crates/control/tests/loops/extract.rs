@@ -22,8 +22,17 @@ use mainstay_world::{Desk, World, ended, project, somebody, topology};
 const COPY: &str = "copy-of-a";
 
 fn request(backup: &str, name: &str) -> ExtractRequest {
-    let source = RestoreRequest { backup: Some(backup.into()), to: Some("shop".into()), ..RestoreRequest::default() };
-    ExtractRequest { source, name: Some(name.into()), rename: Some(COPY.into()), ..ExtractRequest::default() }
+    let source = RestoreRequest {
+        backup: Some(backup.into()),
+        to: Some("shop".into()),
+        ..RestoreRequest::default()
+    };
+    ExtractRequest {
+        source,
+        name: Some(name.into()),
+        rename: Some(COPY.into()),
+        ..ExtractRequest::default()
+    }
 }
 
 #[derive(Clone)]
@@ -43,10 +52,18 @@ impl Story for Extract {
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = topology(app, "shop").await?;
-        let (copies, rows): (Vec<_>, Vec<_>) = world.rows(&shop.primary()?.id).into_iter().partition(|row| row == COPY);
-        let wanted: Vec<String> =
-            ["a", "b"].map(String::from).into_iter().chain(world.clients.acks(&shop.cluster.id).into_iter().map(|ack| ack.row)).collect();
-        if rows == wanted && copies.len() == usize::from(succeeded) { Ok(()) } else { wrong(format!("{copies:?} beside {rows:?}")) }
+        let (copies, rows): (Vec<_>, Vec<_>) =
+            world.rows(&shop.primary()?.id).into_iter().partition(|row| row == COPY);
+        let wanted: Vec<String> = ["a", "b"]
+            .map(String::from)
+            .into_iter()
+            .chain(world.clients.acks(&shop.cluster.id).into_iter().map(|ack| ack.row))
+            .collect();
+        if rows == wanted && copies.len() == usize::from(succeeded) {
+            Ok(())
+        } else {
+            wrong(format!("{copies:?} beside {rows:?}"))
+        }
     }
 }
 
@@ -63,7 +80,16 @@ impl Story for Open {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        Ok(open(app, &somebody(), &project(app).await?.id, &backup(oldest(app).await?.id.as_str()), None, 0).await?.1)
+        Ok(open(
+            app,
+            &somebody(),
+            &project(app).await?.id,
+            &backup(oldest(app).await?.id.as_str()),
+            None,
+            0,
+        )
+        .await?
+        .1)
     }
 }
 
@@ -79,7 +105,8 @@ async fn an_opened_backup_is_read_until_it_is_closed() {
     let (_, made) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
     let app = &desk.app;
     let project = project(&desk.app).await.unwrap().id;
-    let (_, id) = open(app, &somebody(), &project, &backup(made.id.as_str()), None, 600).await.unwrap();
+    let (_, id) =
+        open(app, &somebody(), &project, &backup(made.id.as_str()), None, 600).await.unwrap();
     let look = async || opened(app, &project, id.as_str(), None).await.unwrap();
 
     let contents = loop {
@@ -90,9 +117,20 @@ async fn an_opened_backup_is_read_until_it_is_closed() {
         assert!(!app.runner.get(&id).await.unwrap().status.is_final());
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     };
-    assert_eq!(contents.items.iter().map(|i| i.name.as_str()).collect::<Vec<_>>(), ["a"], "b was written after the backup");
+    assert_eq!(
+        contents.items.iter().map(|i| i.name.as_str()).collect::<Vec<_>>(),
+        ["a"],
+        "b was written after the backup"
+    );
     assert_eq!(look().await.query(app, "count".into()).await.unwrap(), "1");
-    let file: Vec<_> = look().await.export(app, "a".into(), ExportFormat::Csv).await.unwrap().try_collect().await.unwrap();
+    let file: Vec<_> = look()
+        .await
+        .export(app, "a".into(), ExportFormat::Csv)
+        .await
+        .unwrap()
+        .try_collect()
+        .await
+        .unwrap();
     assert_eq!(file.concat(), b"a\n");
 
     app.runner.cancel(&id, "somebody").await.unwrap();
@@ -114,10 +152,14 @@ async fn what_cannot_be_copied_changes_nothing() {
     let taken = ExtractRequest { rename: None, ..request(backup.id.as_str(), "a") };
     assert_eq!(plan(&desk.app, &project, &taken).await.map(drop).unwrap_err().code, "table_exists");
     let unconfirmed = ExtractRequest { replace: true, ..taken };
-    assert_eq!(run(&desk.app, &somebody(), &project, &unconfirmed).await.map(drop).unwrap_err().code, "confirmation_mismatch");
+    assert_eq!(
+        run(&desk.app, &somebody(), &project, &unconfirmed).await.map(drop).unwrap_err().code,
+        "confirmation_mismatch"
+    );
 
     // Written after the backup.
-    let (_, id) = run(&desk.app, &somebody(), &project, &request(backup.id.as_str(), "b")).await.unwrap();
+    let (_, id) =
+        run(&desk.app, &somebody(), &project, &request(backup.id.as_str(), "b")).await.unwrap();
     let end = ended(&desk.app.runner, &id).await.unwrap();
     assert!(end.status == Status::Failed, "{end:?}");
     assert!(end.error.as_ref().is_some_and(|e| e.message.contains("not found")), "{end:?}");

@@ -1,4 +1,5 @@
-//! Automatic failover when a primary crashes and does not start again: the promotion, its alerts, and a kill in the middle.
+//! Automatic failover when a primary crashes and does not start again: the promotion, its alerts,
+//! and a kill in the middle.
 
 use crate::{comes_up::DiesAt, scene::Shop};
 use mainstay_control::{
@@ -57,7 +58,9 @@ impl Stand {
 
     async fn resync(&self, desk: &Desk) {
         let now = cluster(&desk.app, "shop").await.unwrap();
-        desk.done(&nodes::resync(&desk.app, &somebody(), &now, &[], Some("shop")).await.unwrap()).await.unwrap();
+        desk.done(&nodes::resync(&desk.app, &somebody(), &now, &[], Some("shop")).await.unwrap())
+            .await
+            .unwrap();
         desk.run_task("fail_over").await.unwrap();
     }
 
@@ -69,12 +72,19 @@ impl Stand {
 /// What is open about lost primaries.
 async fn told(desk: &Desk) -> Vec<String> {
     let all = store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
-    all.into_iter().filter(|a| a.condition.kind == AlertKind::PrimaryLost).map(|a| a.condition.sentence).collect()
+    all.into_iter()
+        .filter(|a| a.condition.kind == AlertKind::PrimaryLost)
+        .map(|a| a.condition.sentence)
+        .collect()
 }
 
 async fn events(desk: &Desk) -> usize {
     let filter = AuditFilter { action: Some("failover".into()), ..AuditFilter::default() };
-    store::audit::list(&mut desk.app.store.read().await.unwrap(), &filter, &Paging::default()).await.unwrap().items.len()
+    store::audit::list(&mut desk.app.store.read().await.unwrap(), &filter, &Paging::default())
+        .await
+        .unwrap()
+        .items
+        .len()
 }
 
 #[tokio::test]
@@ -93,7 +103,8 @@ async fn a_replica_takes_over_once_and_the_old_data_stays() {
         assert!(said[0].contains("shop-2 is now the primary of shop"), "{said:?}");
         assert_eq!(events(&desk).await, 1);
 
-        // It is told of until the old primary is a replica again, and the next one is a person's to decide.
+        // It is told of until the old primary is a replica again, and the next one is a person's to
+        // decide.
         s.resync(&desk).await;
         assert_eq!(told(&desk).await, [""; 0]);
         s.lose_primary(&desk).await;
@@ -117,7 +128,8 @@ async fn the_data_of_a_fenced_primary_is_listed_with_the_command_that_frees_it()
     for (usage, tenant) in disks::of_project(&desk.app, &s.shop.project).await.unwrap() {
         uses.extend(disk_use::on_disk(&desk.app, &usage.disk, &tenant).await.unwrap().unwrap());
     }
-    let commands: Vec<_> = uses.iter().filter(|found| found.bytes > 0).map(|found| found.command.as_deref()).collect();
+    let commands: Vec<_> =
+        uses.iter().filter(|found| found.bytes > 0).map(|found| found.command.as_deref()).collect();
     assert!(commands.contains(&Some("mainstay node remove shop shop-1")), "{commands:?}");
     desk.close().await;
 }
@@ -135,7 +147,9 @@ async fn switched_off_it_says_what_to_type() {
     assert!(said.len() == 1, "{said:?}");
     assert!(said[0].contains("`mainstay cluster repair shop`"), "{said:?}");
     assert_eq!(s.settled(&desk).await.primary, Some(old));
-    let id = nodes::promote(&desk.app, &somebody(), &s.shop, "shop-2", true, Some("shop-2")).await.unwrap();
+    let id = nodes::promote(&desk.app, &somebody(), &s.shop, "shop-2", true, Some("shop-2"))
+        .await
+        .unwrap();
     desk.done(&id).await.unwrap();
     observe::all(&desk.app).await.unwrap();
     s.settled(&desk).await;
@@ -151,21 +165,29 @@ async fn a_stop_or_a_restart_is_no_crash() {
     observe::all(&desk.app).await.unwrap();
     for _ in 0..5 {
         desk.run_task("fail_over").await.unwrap();
-        desk.done(&nodes::reboot(&desk.app, &somebody(), &s.shop, "shop-1").await.unwrap()).await.unwrap();
+        desk.done(&nodes::reboot(&desk.app, &somebody(), &s.shop, "shop-1").await.unwrap())
+            .await
+            .unwrap();
     }
     desk.done(&clusters::stop(&desk.app, &somebody(), &s.shop).await.unwrap()).await.unwrap();
     observe::all(&desk.app).await.unwrap();
     desk.run_task("fail_over").await.unwrap();
-    assert_eq!((s.settled(&desk).await.primary, told(&desk).await), (s.shop.primary.clone(), vec![]));
+    assert_eq!(
+        (s.settled(&desk).await.primary, told(&desk).await),
+        (s.shop.primary.clone(), vec![])
+    );
     desk.close().await;
 }
 
 /// Killed after any step, it is finished, and at no moment two nodes take writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_kill_in_the_middle_leaves_one_primary() {
-    for (n, step) in ForcePromote::STEPS.iter().enumerate().filter(|(_, step)| step.name != "record") {
+    for (n, step) in
+        ForcePromote::STEPS.iter().enumerate().filter(|(_, step)| step.name != "record")
+    {
         let s = Stand::new(if n % 2 == 0 { "ledger" } else { "memo" }).await;
-        let dies = RunnerOptions { faults: Arc::new(DiesAt(ForcePromote::KIND, step.name)), ..hasty() };
+        let dies =
+            RunnerOptions { faults: Arc::new(DiesAt(ForcePromote::KIND, step.name)), ..hasty() };
         let desk = s.world.desk_with(dies).await.unwrap();
         let old = s.lose_primary(&desk).await;
         desk.run_task("fail_over").await.unwrap();

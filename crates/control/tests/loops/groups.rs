@@ -1,4 +1,5 @@
-//! Group backups and restores: they succeed for all members at one point in time, or fail as a whole.
+//! Group backups and restores: they succeed for all members at one point in time, or fail as a
+//! whole.
 
 use crate::scene::{Story, wrong};
 use async_trait::async_trait;
@@ -15,8 +16,8 @@ use mainstay_world::{Ack, Desk, World, project, somebody, topology};
 
 const MEMBERS: [(&str, &str); 2] = [("shop", "memo"), ("store", "ledger")];
 
-/// A cluster of each engine with a row, and the group of them. Each has been backed up before, so that
-/// a part that is ended early does not leave the cluster's repository as something new.
+/// A cluster of each engine with a row, and the group of them. Each has been backed up before, so
+/// that a part that is ended early does not leave the cluster's repository as something new.
 async fn open(world: &World, desk: &Desk) -> Result<()> {
     for (name, engine) in MEMBERS {
         let cluster = desk.deploy(name, engine, 0).await?;
@@ -24,7 +25,9 @@ async fn open(world: &World, desk: &Desk) -> Result<()> {
         desk.back_up(&cluster).await?;
     }
     let project = project(&desk.app).await?.id;
-    groups::create(&desk.app, &project, "both", &MEMBERS.map(|(name, _)| name.to_string())).await.map(drop)
+    groups::create(&desk.app, &project, "both", &MEMBERS.map(|(name, _)| name.to_string()))
+        .await
+        .map(drop)
 }
 
 async fn back_up(app: &App) -> Result<OperationId> {
@@ -58,7 +61,9 @@ impl Story for BackUp {
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let made = newest(app).await?;
-        if made.is_restorable() != succeeded || (made.whole.status == GroupBackupStatus::Completed) != succeeded {
+        if made.is_restorable() != succeeded
+            || (made.whole.status == GroupBackupStatus::Completed) != succeeded
+        {
             return wrong(format!("succeeded {succeeded}, and {made:?}"));
         }
         for backup in made.parts.iter().filter_map(|(_, b)| b.as_ref()).filter(|_| succeeded) {

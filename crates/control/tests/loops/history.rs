@@ -15,7 +15,10 @@ use mainstay_store as store;
 use mainstay_world::somebody;
 
 async fn rows(s: &Stand, table: &str) -> i64 {
-    sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {table}"))).fetch_one(s.app().store.pool()).await.unwrap()
+    sqlx::query_scalar(sqlx::AssertSqlSafe(format!("SELECT count(*) FROM {table}")))
+        .fetch_one(s.app().store.pool())
+        .await
+        .unwrap()
 }
 
 async fn prune_after(s: &Stand, days: i64) {
@@ -43,7 +46,8 @@ async fn add_operations(s: &Stand, count: u32) -> OperationId {
 async fn operations_are_deleted_unless_an_active_one_may_need_them() {
     let s = stand().await;
     s.world.outside.faults.hold("engine.capture");
-    let (_, backup) = backups::create(s.app(), &somebody(), &s.shop, NewBackup::default()).await.unwrap();
+    let (_, backup) =
+        backups::create(s.app(), &somebody(), &s.shop, NewBackup::default()).await.unwrap();
     s.world.outside.faults.reached("engine.capture").await;
     let oldest = add_operations(&s, 1000).await;
     prune_after(&s, KEPT_DAYS + 1).await;
@@ -51,9 +55,15 @@ async fn operations_are_deleted_unless_an_active_one_may_need_them() {
     s.world.outside.faults.release("engine.capture");
     s.desk.done(&backup).await.unwrap();
     prune_after(&s, -2).await;
-    assert_eq!((rows(&s, "operations").await, rows(&s, "kv WHERE name LIKE 'child/%'").await), (1002, 1));
+    assert_eq!(
+        (rows(&s, "operations").await, rows(&s, "kv WHERE name LIKE 'child/%'").await),
+        (1002, 1)
+    );
     prune_after(&s, 2).await;
-    assert_eq!((rows(&s, "operations").await, rows(&s, "kv WHERE name LIKE 'child/%'").await), (KEPT_OPERATIONS.into(), 0));
+    assert_eq!(
+        (rows(&s, "operations").await, rows(&s, "kv WHERE name LIKE 'child/%'").await),
+        (KEPT_OPERATIONS.into(), 0)
+    );
     assert!(s.app().runner.get(&backup).await.is_ok());
 }
 
@@ -61,8 +71,12 @@ async fn operations_are_deleted_unless_an_active_one_may_need_them() {
 async fn a_group_backup_is_listed_as_long_as_it_has_a_part() {
     let s = stand().await;
     s.desk.deploy("store", "ledger", 0).await.unwrap();
-    let group = groups::create(s.app(), &s.shop.project, "both", &["shop".into(), "store".into()]).await.unwrap().group;
-    let (whole, id) = groups::back_up(s.app(), &somebody(), &group, NewBackup::default()).await.unwrap();
+    let group = groups::create(s.app(), &s.shop.project, "both", &["shop".into(), "store".into()])
+        .await
+        .unwrap()
+        .group;
+    let (whole, id) =
+        groups::back_up(s.app(), &somebody(), &group, NewBackup::default()).await.unwrap();
     s.desk.done(&id).await.unwrap();
     s.calm().await;
     for part in &whole.parts {
@@ -72,7 +86,14 @@ async fn a_group_backup_is_listed_as_long_as_it_has_a_part() {
         s.desk.done(&backups::delete(s.app(), &somebody(), &backup).await.unwrap()).await.unwrap();
     }
     prune_after(&s, 0).await;
-    assert_eq!(groups::resolve_backup(s.app(), &whole.project, whole.id.as_str()).await.optional().unwrap().map(drop), None);
+    assert_eq!(
+        groups::resolve_backup(s.app(), &whole.project, whole.id.as_str())
+            .await
+            .optional()
+            .unwrap()
+            .map(drop),
+        None
+    );
 }
 
 #[tokio::test]
@@ -83,13 +104,22 @@ async fn records_of_a_deleted_cluster_changes_and_stored_answers_are_deleted() {
     let mut tx = s.app().store.begin_write().await.unwrap();
     store::idempotency::begin(&mut tx, "key", "ann", "hash", s.app().now()).await.unwrap();
     store::commit(tx).await.unwrap();
-    let of_cluster = async || (rows(&s, "drills").await, rows(&s, "kv WHERE name LIKE 'restore_tests/%'").await);
+    let of_cluster =
+        async || (rows(&s, "drills").await, rows(&s, "kv WHERE name LIKE 'restore_tests/%'").await);
     prune_after(&s, KEPT_DAYS + 1).await;
     assert_eq!((of_cluster().await, rows(&s, "idempotency").await), ((1, 1), 0));
     assert!(rows(&s, "changes").await > 1, "they are kept until the next run");
 
-    let how = clusters::Deletion { confirm: Some("shop".into()), skip_final_backup: true, delete_backups: true, ..Default::default() };
-    s.desk.done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap()).await.unwrap();
+    let how = clusters::Deletion {
+        confirm: Some("shop".into()),
+        skip_final_backup: true,
+        delete_backups: true,
+        ..Default::default()
+    };
+    s.desk
+        .done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap())
+        .await
+        .unwrap();
     s.look().await;
     prune_after(&s, 0).await;
     prune_after(&s, 0).await;

@@ -1,4 +1,5 @@
-//! Object lock: which backups and parts of the WAL archive are locked, for how long, and when locks are extended.
+//! Object lock: which backups and parts of the WAL archive are locked, for how long, and when locks
+//! are extended.
 use mainstay_control::{
     App, requests,
     state::{self, backups::new_backup::NewBackup},
@@ -47,7 +48,10 @@ impl Stand {
         world.outside.faults.switch("storage.locks.local", true);
         let desk = world.desk().await.unwrap();
         let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-        let local = state::storages::resolve(&desk.app, &project(&desk.app).await.unwrap().id, "local").await.unwrap();
+        let local =
+            state::storages::resolve(&desk.app, &project(&desk.app).await.unwrap().id, "local")
+                .await
+                .unwrap();
         requests::storages::check(&desk.app, &local).await.unwrap();
         Stand { world, desk, clock, cluster }
     }
@@ -61,7 +65,8 @@ impl Stand {
     }
 
     async fn back_up(&self, new: NewBackup) -> Backup {
-        let (backup, id) = requests::backups::create(self.app(), &somebody(), &self.cluster, new).await.unwrap();
+        let (backup, id) =
+            requests::backups::create(self.app(), &somebody(), &self.cluster, new).await.unwrap();
         self.desk.done(&id).await.unwrap();
         backup
     }
@@ -84,7 +89,10 @@ impl Stand {
         let now = self.clock.now();
         let fresh = state::backups::get(self.app(), &backup.id).await.unwrap();
         let hours = |l: &CopyLock| (l.wanted.seconds_since(now) / HOUR as f64).round() as i64;
-        (self.world.outside.faults.visits("storage.lock") as u64 - before as u64, fresh.copies[0].lock.as_ref().map(hours))
+        (
+            self.world.outside.faults.visits("storage.lock") as u64 - before as u64,
+            fresh.copies[0].lock.as_ref().map(hours),
+        )
     }
 }
 
@@ -103,7 +111,10 @@ async fn what_has_a_day_is_locked_until_then_and_what_has_none_for_three_days_at
     assert_eq!(s.look(&dated).await, (0, Some(203)), "a day is no other day by that");
     // A user who requests the deletion gets the reason.
     let fresh = state::backups::get(s.app(), &kept.id).await.unwrap();
-    assert_eq!(requests::backups::delete(s.app(), &somebody(), &fresh).await.unwrap_err().code, "backup_locked");
+    assert_eq!(
+        requests::backups::delete(s.app(), &somebody(), &fresh).await.unwrap_err().code,
+        "backup_locked"
+    );
 }
 
 /// A lock that was only kept up by itself would never end.
@@ -120,7 +131,11 @@ async fn what_only_its_lock_keeps_is_let_go() {
         s.back_up_counted().await;
     }
     s.pass(48);
-    assert_eq!(s.look(&first).await, (3, Some(24)), "the three that the rule keeps, and not the fourth");
+    assert_eq!(
+        s.look(&first).await,
+        (3, Some(24)),
+        "the three that the rule keeps, and not the fourth"
+    );
     s.pass(25);
     let fresh = state::backups::get(s.app(), &first.id).await.unwrap();
     assert_eq!(fresh.locked_until(s.clock.now()), None);
@@ -130,9 +145,14 @@ async fn what_only_its_lock_keeps_is_let_go() {
 async fn a_storage_that_does_not_lock_now_is_asked_again() {
     let s = Stand::new().await;
     let kept = s.back_up(NewBackup::default()).await;
-    s.world.outside.faults.fail("storage.lock", 1, mainstay_model::Error::unavailable("away".into(), "it does not answer"));
+    s.world.outside.faults.fail(
+        "storage.lock",
+        1,
+        mainstay_model::Error::unavailable("away".into(), "it does not answer"),
+    );
     object_lock::all(s.app()).await.unwrap();
-    let seen = state::backups::get(s.app(), &kept.id).await.unwrap().copies[0].lock.clone().unwrap();
+    let seen =
+        state::backups::get(s.app(), &kept.id).await.unwrap().copies[0].lock.clone().unwrap();
     assert!(seen.until.is_none(), "{seen:?}");
     assert!(seen.error.is_some(), "{seen:?}");
     assert_eq!(s.look(&kept).await.0, 0, "not at once");
@@ -140,7 +160,8 @@ async fn a_storage_that_does_not_lock_now_is_asked_again() {
     assert_eq!(s.look(&kept).await, (1, Some(72)));
 }
 
-/// A part that grows no more is locked for as long as the window reaches back, and then with what needs it.
+/// A part that grows no more is locked for as long as the window reaches back, and then with what
+/// needs it.
 #[tokio::test(flavor = "multi_thread")]
 async fn parts_of_the_log_are_locked_too() {
     let s = Stand::new().await;
@@ -179,10 +200,14 @@ async fn parts_of_the_log_are_locked_too() {
     store::log::put_part(&mut tx, &growing).await.unwrap();
     store::commit(tx).await.unwrap();
     let locks = async || {
-        let parts = store::log::parts(&mut s.app().store.read().await.unwrap(), &s.cluster.id).await.unwrap();
+        let parts = store::log::parts(&mut s.app().store.read().await.unwrap(), &s.cluster.id)
+            .await
+            .unwrap();
         let hours = |id: &BackupId| {
             let part = parts.iter().find(|p| &p.id == id).unwrap();
-            part.lock.as_ref().map(|l| (l.wanted.seconds_since(s.clock.now()) / HOUR as f64).round() as i64)
+            part.lock
+                .as_ref()
+                .map(|l| (l.wanted.seconds_since(s.clock.now()) / HOUR as f64).round() as i64)
         };
         (hours(&grown.id), hours(&growing.id))
     };
@@ -190,7 +215,11 @@ async fn parts_of_the_log_are_locked_too() {
     assert_eq!(locks().await, (Some(168), None));
     s.pass(2);
     object_lock::all(s.app()).await.unwrap();
-    assert_eq!(locks().await, (Some(166), Some(166)), "nothing takes the place of the other one any more");
+    assert_eq!(
+        locks().await,
+        (Some(166), Some(166)),
+        "nothing takes the place of the other one any more"
+    );
     // The backup they go on from is kept without an end, and so are they.
     s.pass(150);
     object_lock::all(s.app()).await.unwrap();

@@ -1,4 +1,5 @@
-//! Point-in-time recovery: enabling and disabling WAL archiving, restoring to a point in time, and expiring the archive.
+//! Point-in-time recovery: enabling and disabling WAL archiving, restoring to a point in time, and
+//! expiring the archive.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
@@ -61,7 +62,8 @@ impl Story for On {
         if (kept, wanted) != (succeeded, succeeded) {
             return wrong(format!("succeeded {succeeded}, wanted {wanted}, kept {kept}"));
         }
-        let base = world.backups().await?.iter().any(|b| b.kind == BackupKind::Scheduled && b.is_good());
+        let base =
+            world.backups().await?.iter().any(|b| b.kind == BackupKind::Scheduled && b.is_good());
         if succeeded && !base { wrong("no window can begin") } else { Ok(()) }
     }
 }
@@ -167,14 +169,19 @@ impl Story for Moment {
             Err(e) => return Err(e),
         };
         let rows = world.rows(&target.primary()?.id);
-        let own: Vec<&str> = rows.iter().map(String::as_str).filter(|r| ["a", "b", "c", "d"].contains(r)).collect();
+        let own: Vec<&str> =
+            rows.iter().map(String::as_str).filter(|r| ["a", "b", "c", "d"].contains(r)).collect();
         let wanted: &[&str] = if succeeded { &["a", "b", "c"] } else { &["a", "b", "c", "d"] };
         if own == wanted { Ok(()) } else { wrong(format!("succeeded {succeeded}: {rows:?}")) }
     }
 }
 
 fn request(until: Option<Time>, to: &str) -> RestoreRequest {
-    RestoreRequest { until: until.map(|t| t.to_string()), to: Some(to.into()), ..RestoreRequest::default() }
+    RestoreRequest {
+        until: until.map(|t| t.to_string()),
+        to: Some(to.into()),
+        ..RestoreRequest::default()
+    }
 }
 
 /// A shop whose log is kept, with a row before and one after the moment.
@@ -191,7 +198,9 @@ async fn a_plan_says_what_there_is_and_refuses_what_there_is_not() {
     let world = World::new().await.unwrap();
     let (desk, until) = shop_with_a_moment(&world).await;
     let project = project(&desk.app).await.unwrap().id;
-    let plan = async |until: Time| restores::plan(&desk.app, &project, &request(Some(until), "shop")).await;
+    let plan = async |until: Time| {
+        restores::plan(&desk.app, &project, &request(Some(until), "shop")).await
+    };
     let planned = plan(until).await.unwrap().plan;
     let window = planned.window.unwrap();
     assert!(planned.until == Some(until), "{planned:?}");
@@ -199,15 +208,29 @@ async fn a_plan_says_what_there_is_and_refuses_what_there_is_not() {
     assert!(until < window.to, "{planned:?}");
     assert!(planned.gaps.is_empty(), "{planned:?}");
     assert_eq!(planned.recovery_point, until);
-    for (moment, code) in [(desk.app.now().plus_days(1), "until_in_future"), (window.from.plus_seconds(-60), "until_before_window")] {
+    for (moment, code) in [
+        (desk.app.now().plus_days(1), "until_in_future"),
+        (window.from.plus_seconds(-60), "until_before_window"),
+    ] {
         let e = plan(moment).await.unwrap_err();
-        assert_eq!((e.kind, e.code.as_str(), e.field.as_deref()), (mainstay_model::Kind::Invalid, code, Some("until")), "{e}");
+        assert_eq!(
+            (e.kind, e.code.as_str(), e.field.as_deref()),
+            (mainstay_model::Kind::Invalid, code, Some("until")),
+            "{e}"
+        );
     }
     let nothing = restores::plan(&desk.app, &project, &request(None, "shop")).await.unwrap_err();
     assert_eq!(nothing.field.as_deref(), Some("backup"));
     // Another engine's log is not kept, and that is said before anything is done.
     desk.deploy("notes", "memo", 0).await.unwrap();
-    let e = pitr::set(&desk.app, &somebody(), &cluster(&desk.app, "notes").await.unwrap(), &switched(true)).await.unwrap_err();
+    let e = pitr::set(
+        &desk.app,
+        &somebody(),
+        &cluster(&desk.app, "notes").await.unwrap(),
+        &switched(true),
+    )
+    .await
+    .unwrap_err();
     assert_eq!(e.code, "no_point_in_time");
     desk.close().await;
 }
@@ -221,8 +244,13 @@ async fn a_cluster_is_created_with_its_log_while_the_storage_is_away() {
     let project = project(&desk.app).await.unwrap();
     let e = create::create(&desk.app, &somebody(), &project, new("memo")).await.unwrap_err();
     assert_eq!(e.code, "no_point_in_time");
-    world.outside.faults.fail("storage.put", 9, Error::unavailable("away".into(), "it does not answer"));
-    let (_, creation) = create::create(&desk.app, &somebody(), &project, new("ledger")).await.unwrap();
+    world.outside.faults.fail(
+        "storage.put",
+        9,
+        Error::unavailable("away".into(), "it does not answer"),
+    );
+    let (_, creation) =
+        create::create(&desk.app, &somebody(), &project, new("ledger")).await.unwrap();
     desk.done(&creation).await.unwrap();
     let shop = cluster(&desk.app, "shop").await.unwrap();
     world.write(&shop, "a").unwrap();
@@ -245,13 +273,18 @@ async fn missing_log_is_named_before_anything_is_done() {
     let world = World::new().await.unwrap();
     let (desk, until) = shop_with_a_moment(&world).await;
     let shop = cluster(&desk.app, "shop").await.unwrap();
-    let parts = store::log::parts(&mut desk.app.store.read().await.unwrap(), &shop.id).await.unwrap();
+    let parts =
+        store::log::parts(&mut desk.app.store.read().await.unwrap(), &shop.id).await.unwrap();
     let repository = repositories::repository(&desk.app, &shop, &parts[0].storage).await.unwrap();
     let snapshots = parts.iter().map(|p| p.snapshot.clone()).collect();
     desk.app.agent.look(&DeleteSnapshots { repository, snapshots, prune: false }).await.unwrap();
     let project = project(&desk.app).await.unwrap().id;
     let e = restores::plan(&desk.app, &project, &request(Some(until), "shop")).await.unwrap_err();
-    assert_eq!((e.code.as_str(), e.message.contains(parts[0].id.as_str())), ("log_missing", true), "{e}");
+    assert_eq!(
+        (e.code.as_str(), e.message.contains(parts[0].id.as_str())),
+        ("log_missing", true),
+        "{e}"
+    );
     desk.close().await;
 }
 
@@ -260,18 +293,24 @@ async fn log_goes_with_the_backup_it_goes_on_from_and_not_before() {
     let world = World::new().await.unwrap();
     let (desk, _) = shop_with_a_moment(&world).await;
     let shop = cluster(&desk.app, "shop").await.unwrap();
-    let count = async || store::log::parts(&mut desk.app.store.read().await.unwrap(), &shop.id).await.unwrap().len();
+    let count = async || {
+        store::log::parts(&mut desk.app.store.read().await.unwrap(), &shop.id).await.unwrap().len()
+    };
     let before = count().await;
     assert_eq!(pitr::expire(&desk.app, &shop).await.unwrap(), 0);
     // A part from before every backup there is.
     let mut tx = desk.app.store.begin_write().await.unwrap();
     let mut old = store::log::parts(&mut tx, &shop.id).await.unwrap().remove(0);
-    (old.id, old.snapshot, old.until) = (mainstay_model::BackupId::new(), "gone already".into(), Time(1));
+    (old.id, old.snapshot, old.until) =
+        (mainstay_model::BackupId::new(), "gone already".into(), Time(1));
     // An upload that is still under way would move the time of a part of the present line.
     old.line = "earlier".into();
     store::log::put_part(&mut tx, &old).await.unwrap();
     store::commit(tx).await.unwrap();
-    assert_eq!((count().await, pitr::expire(&desk.app, &shop).await.unwrap(), count().await), (before + 1, 1, before));
+    assert_eq!(
+        (count().await, pitr::expire(&desk.app, &shop).await.unwrap(), count().await),
+        (before + 1, 1, before)
+    );
     desk.close().await;
 }
 
@@ -304,7 +343,11 @@ async fn what_cannot_be_removed_now_is_removed_with_the_next_part() {
     let world = World::new().await.unwrap();
     let (desk, _) = shop_with_a_moment(&world).await;
     let shop = cluster(&desk.app, "shop").await.unwrap();
-    world.outside.faults.fail("storage.delete", 1, Error::unavailable("away".into(), "it does not answer"));
+    world.outside.faults.fail(
+        "storage.delete",
+        1,
+        Error::unavailable("away".into(), "it does not answer"),
+    );
     for row in ["e", "f", "g"] {
         world.write(&shop, row).unwrap();
         stored(&desk.app).await.unwrap();
@@ -317,8 +360,8 @@ async fn what_cannot_be_removed_now_is_removed_with_the_next_part() {
     desk.close().await;
 }
 
-/// A storage with log in it is in use, also when the log goes elsewhere by now. One that is gone all the same
-/// holds up no deletion.
+/// A storage with log in it is in use, also when the log goes elsewhere by now. One that is gone
+/// all the same holds up no deletion.
 #[tokio::test]
 async fn a_storage_stays_while_a_log_needs_it() {
     let world = World::new().await.unwrap();
@@ -326,7 +369,14 @@ async fn a_storage_stays_while_a_log_needs_it() {
     Shop { engine: "ledger", replicas: 0 }.open(&world, &desk).await.unwrap();
     let project = project(&desk.app).await.unwrap().id;
     let place = Place::Local { path: "/srv/far".into() };
-    let new = NewStorage { name: "far".into(), place, region: None, secret: None, limits: Default::default(), offsite: None };
+    let new = NewStorage {
+        name: "far".into(),
+        place,
+        region: None,
+        secret: None,
+        limits: Default::default(),
+        offsite: None,
+    };
     let (far, _) = storages::add(&desk.app, &project, new).await.unwrap();
     let to = async |name: &str| {
         let wanted = pitr::Wanted { storages: vec![name.into()], ..switched(true) };
@@ -337,11 +387,15 @@ async fn a_storage_stays_while_a_log_needs_it() {
     };
     let refused = async || storages::remove(&desk.app, &far).await.unwrap_err();
     to("far").await;
-    // The backup a window begins with is in it as well; without that the log alone is reason enough.
+    // The backup a window begins with is in it as well; without that the log alone is reason
+    // enough.
     let mut tx = desk.app.store.begin_write().await.unwrap();
     let all = world.backups().await.unwrap();
     for mut backup in all.into_iter().filter(|b| b.copies.iter().any(|c| c.storage == far.id)) {
-        backup.copies.iter_mut().for_each(|c| c.status = mainstay_model::backup::BackupStatus::Failed);
+        backup
+            .copies
+            .iter_mut()
+            .for_each(|c| c.status = mainstay_model::backup::BackupStatus::Failed);
         store::backups::update(&mut tx, &backup).await.unwrap();
     }
     store::commit(tx).await.unwrap();
@@ -356,7 +410,12 @@ async fn a_storage_stays_while_a_log_needs_it() {
     let mut tx = desk.app.store.begin_write().await.unwrap();
     store::storages::delete(&mut tx, &far.id).await.unwrap();
     store::commit(tx).await.unwrap();
-    let how = clusters::Deletion { confirm: Some("shop".into()), skip_final_backup: true, delete_backups: true, ..Default::default() };
+    let how = clusters::Deletion {
+        confirm: Some("shop".into()),
+        skip_final_backup: true,
+        delete_backups: true,
+        ..Default::default()
+    };
     let shop = cluster(&desk.app, "shop").await.unwrap();
     desk.done(&clusters::delete(&desk.app, &somebody(), &shop, how).await.unwrap()).await.unwrap();
     desk.close().await;

@@ -1,4 +1,5 @@
-//! Machines at providers: after any fault, every running machine has a row in the store, and every row has its machine.
+//! Machines at providers: after any fault, every running machine has a row in the store, and every
+//! row has its machine.
 
 use crate::{
     MEMO,
@@ -33,19 +34,33 @@ use mainstay_control::{
     },
     state,
 };
-use mainstay_model::{AllowEntry, Error, ErrorCode, NodeId, OperationId, Result, Secret, cluster::SocketAddress};
+use mainstay_model::{
+    AllowEntry, Error, ErrorCode, NodeId, OperationId, Result, Secret, cluster::SocketAddress,
+};
 use mainstay_operations::{Operation, Status};
 use mainstay_world::{Desk, World, cluster, ended, project, somebody, wish};
 
 pub async fn open(world: &World, app: &App) -> Result<()> {
     world.allow_hosts(app).await?;
-    provider_accounts::add(app, "cloud", "hetzner", None, provider_accounts::Wish { token: Some(Secret::new("t")), ..Default::default() })
-        .await
-        .map(drop)
+    provider_accounts::add(
+        app,
+        "cloud",
+        "hetzner",
+        None,
+        provider_accounts::Wish { token: Some(Secret::new("t")), ..Default::default() },
+    )
+    .await
+    .map(drop)
 }
 
 async fn order(app: &App, count: usize) -> Result<Ordered> {
-    let order = Order { provider: "cloud".into(), region: "here".into(), plan: "small".into(), price_per_month: None, no_etcd: true };
+    let order = Order {
+        provider: "cloud".into(),
+        region: "here".into(),
+        plan: "small".into(),
+        price_per_month: None,
+        no_etcd: true,
+    };
     machines::plan(app, &order, count, None, &Apart::InRowsOf(count)).await
 }
 
@@ -55,7 +70,8 @@ pub async fn add_host(app: &App) -> Result<OperationId> {
 
 async fn destroy(app: &App) -> Result<OperationId> {
     let machine = state::hosts::providers::machines(app).await?.remove(0);
-    machines::destroy(app, &somebody(), &project(app).await?.id, &machine, Some(&machine.name)).await
+    machines::destroy(app, &somebody(), &project(app).await?.id, &machine, Some(&machine.name))
+        .await
 }
 
 /// Machines that run, their rows and their hosts. None was created twice.
@@ -65,8 +81,14 @@ async fn has(world: &World, app: &App, allowed: &[usize]) -> Result<()> {
     let hosts = state::hosts::all(app).await?;
     let ready = hosts.iter().filter(|host| host.ssh.is_some() && !host.drained).count();
     let created = world.cloud.account.lock().machines.len();
-    let is_exact = allowed.contains(&running) && [rows, ready, hosts.len() - 1] == [running; 3] && allowed.iter().max() >= Some(&created);
-    if is_exact { Ok(()) } else { wrong(format!("{created} created, {running} run, {rows} rows, hosts {hosts:?}")) }
+    let is_exact = allowed.contains(&running)
+        && [rows, ready, hosts.len() - 1] == [running; 3]
+        && allowed.iter().max() >= Some(&created);
+    if is_exact {
+        Ok(())
+    } else {
+        wrong(format!("{created} created, {running} run, {rows} rows, hosts {hosts:?}"))
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -104,7 +126,14 @@ impl Story for Rented {
             }
             Rented::Destroy => {
                 desk.done(&add_host(app).await?).await?;
-                remove::remove(app, &hosts::resolve(app, "cloud-here-1").await?, false, Some("cloud-here-1")).await.map(drop)
+                remove::remove(
+                    app,
+                    &hosts::resolve(app, "cloud-here-1").await?,
+                    false,
+                    Some("cloud-here-1"),
+                )
+                .await
+                .map(drop)
             }
         }
     }
@@ -114,12 +143,15 @@ impl Story for Rented {
         let project = project(app).await?;
         match self {
             Rented::Host => add_host(app).await,
-            Rented::Upgrade => upgrade::upgrade(app, &by, &project.id, &upgrade::plan(app, &[]).await?).await,
+            Rented::Upgrade => {
+                upgrade::upgrade(app, &by, &project.id, &upgrade::plan(app, &[]).await?).await
+            }
             Rented::Destroy => destroy(app).await,
             // The requests would refuse these engines, which have no builds.
             Rented::Cluster => {
                 let new = wish("shop", "memo", 0);
-                let planned = (create::plan_create(app, &project, &new).await?.0, Some(order(app, 1).await?));
+                let planned =
+                    (create::plan_create(app, &project, &new).await?.0, Some(order(app, 1).await?));
                 Ok(create::submit_planned(app, &by, &project, new, planned).await?.1)
             }
             Rented::Node => {
@@ -136,20 +168,34 @@ impl Story for Rented {
                     size: None,
                     shard: None,
                 };
-                nodes::add_on_machine(app, &by, &shop, &on_machines::State { hosts, nodes: vec![], is_placed: false, then }).await
+                nodes::add_on_machine(
+                    app,
+                    &by,
+                    &shop,
+                    &on_machines::State { hosts, nodes: vec![], is_placed: false, then },
+                )
+                .await
             }
         }
     }
 
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         match (self, succeeded) {
-            (Rented::Upgrade, true) if !world.cloud.running()[0].facts.runs_program => wrong("it runs the old program"),
-            (Rented::Destroy, _) if world.cloud.running().len() + state::hosts::providers::machines(app).await?.len() > 0 => {
+            (Rented::Upgrade, true) if !world.cloud.running()[0].facts.runs_program => {
+                wrong("it runs the old program")
+            }
+            (Rented::Destroy, _)
+                if world.cloud.running().len()
+                    + state::hosts::providers::machines(app).await?.len()
+                    > 0 =>
+            {
                 wrong("it is left")
             }
             (Rented::Destroy, _) => Ok(()),
             (Rented::Upgrade, _) | (_, true) => has(world, app, &[1]).await,
-            (_, false) if matches!(self, Rented::Host) && !world.cloud.running().is_empty() => wrong("a machine is left"),
+            (_, false) if matches!(self, Rented::Host) && !world.cloud.running().is_empty() => {
+                wrong("a machine is left")
+            }
             (_, false) => has(world, app, &[0, 1]).await,
         }
     }
@@ -160,9 +206,15 @@ fn administrator() -> Actor {
 }
 
 async fn planned_deletion(app: &App) -> Result<Deletion> {
-    let machines = destruction::with_cluster(app, &administrator(), &cluster(app, "shop").await?).await?;
+    let machines =
+        destruction::with_cluster(app, &administrator(), &cluster(app, "shop").await?).await?;
     // The world's one agent cannot stream a backup from one host to another.
-    Ok(Deletion { machines: Some(machines), skip_final_backup: true, confirm: Some("shop".into()), ..Deletion::default() })
+    Ok(Deletion {
+        machines: Some(machines),
+        skip_final_backup: true,
+        confirm: Some("shop".into()),
+        ..Deletion::default()
+    })
 }
 
 /// Its machine is destroyed with it.
@@ -190,16 +242,27 @@ impl Story for Vacated {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = cluster(app, "shop").await?;
         match self {
-            Vacated::Cluster => clusters::delete(app, &administrator(), &shop, planned_deletion(app).await?).await,
+            Vacated::Cluster => {
+                clusters::delete(app, &administrator(), &shop, planned_deletion(app).await?).await
+            }
             Vacated::Node => {
                 let topology = state::clusters::topology::load(app, &shop.id).await?;
-                let (machines, _) = destruction::with_node(app, &administrator(), nodes::find(&topology, "shop-2")?).await?;
+                let (machines, _) = destruction::with_node(
+                    app,
+                    &administrator(),
+                    nodes::find(&topology, "shop-2")?,
+                )
+                .await?;
                 nodes::remove_with(
                     app,
                     &administrator(),
                     &shop,
                     "shop-2",
-                    nodes::Removal { confirm: Some("shop-2"), allow_data_loss: false, machines: Some(machines) },
+                    nodes::Removal {
+                        confirm: Some("shop-2"),
+                        allow_data_loss: false,
+                        machines: Some(machines),
+                    },
                 )
                 .await
             }
@@ -223,7 +286,13 @@ async fn a_machine_that_gets_a_duty_after_the_request_stays() {
     Vacated::Cluster.prepare(&world, &desk).await.unwrap();
     let shop = cluster(app, "shop").await.unwrap();
     let owner = Actor { administrator: false, ..somebody() };
-    assert!(destruction::with_cluster(app, &owner, &shop).await.unwrap_err().message.contains("only an administrator"));
+    assert!(
+        destruction::with_cluster(app, &owner, &shop)
+            .await
+            .unwrap_err()
+            .message
+            .contains("only an administrator")
+    );
     let how = planned_deletion(app).await.unwrap();
     assert_eq!(how.machines.as_ref().unwrap().destroyed.len(), 1);
 
@@ -232,9 +301,16 @@ async fn a_machine_that_gets_a_duty_after_the_request_stays() {
     let mut tx = app.store.begin_write().await.unwrap();
     mainstay_store::hosts::put(&mut tx, &host).await.unwrap();
     mainstay_store::commit(tx).await.unwrap();
-    let view = ended(&app.runner, &clusters::delete(app, &administrator(), &shop, how).await.unwrap()).await.unwrap();
+    let view =
+        ended(&app.runner, &clusters::delete(app, &administrator(), &shop, how).await.unwrap())
+            .await
+            .unwrap();
     assert_eq!(view.status, Status::Succeeded, "{:?}", view.error);
-    assert!(format!("{:?}", view.output).contains("cloud-here-1 stays, because it is a standby"), "{:?}", view.output);
+    assert!(
+        format!("{:?}", view.output).contains("cloud-here-1 stays, because it is a standby"),
+        "{:?}",
+        view.output
+    );
     has(&world, app, &[1]).await.unwrap();
 }
 
@@ -253,9 +329,19 @@ async fn a_machine_with_a_backup_storage_is_not_destroyed() {
     mainstay_store::storages::update(&mut tx, &storage).await.unwrap();
     mainstay_store::commit(tx).await.unwrap();
     let as_host = machines::check_destroy(app, &machine).await.unwrap_err();
-    assert!(as_host.message.contains(&format!("the backup storage {} is on it", storage.name)), "{as_host}");
+    assert!(
+        as_host.message.contains(&format!("the backup storage {} is on it", storage.name)),
+        "{as_host}"
+    );
 
-    remove::remove(app, &hosts::resolve(app, "cloud-here-1").await.unwrap(), false, Some("cloud-here-1")).await.unwrap();
+    remove::remove(
+        app,
+        &hosts::resolve(app, "cloud-here-1").await.unwrap(),
+        false,
+        Some("cloud-here-1"),
+    )
+    .await
+    .unwrap();
     assert_eq!(machines::plan_destroy(app, &machine).await.unwrap_err().message, as_host.message);
 }
 
@@ -272,7 +358,11 @@ async fn a_create_without_an_answer_gives_one_machine() {
         let (world, desk) = opened().await;
         match was_done {
             true => world.outside.faults.lose_reply("provider.create"),
-            false => world.outside.faults.fail("provider.create", 1, Error::unavailable(ErrorCode::ProviderUnreachable, "lost")),
+            false => world.outside.faults.fail(
+                "provider.create",
+                1,
+                Error::unavailable(ErrorCode::ProviderUnreachable, "lost"),
+            ),
         }
         desk.done(&add_host(&desk.app).await.unwrap()).await.unwrap();
         has(&world, &desk.app, &[1]).await.unwrap();
@@ -286,7 +376,8 @@ async fn a_host_whose_restart_fails_gets_its_previous_program_again() {
     let desk = world.desk().await.unwrap();
     Rented::Upgrade.prepare(&world, &desk).await.unwrap();
     world.outside.faults.switch("ssh.restart_fails", true);
-    let view = ended(&desk.app.runner, &Rented::Upgrade.submit(&desk.app).await.unwrap()).await.unwrap();
+    let view =
+        ended(&desk.app.runner, &Rented::Upgrade.submit(&desk.app).await.unwrap()).await.unwrap();
     assert!(view.error.unwrap().message.contains("previous version again"));
     assert!(!world.cloud.running()[0].facts.has_program);
 }
@@ -296,10 +387,22 @@ async fn if_one_machine_is_refused_the_others_are_destroyed() {
     let (world, desk) = opened().await;
     let app = &*desk.app;
     let new = wish("shop", "memo", 2);
-    world.outside.faults.fail("provider.create", 1, Error::conflict(ErrorCode::ProviderQuota, "no more"));
+    world.outside.faults.fail(
+        "provider.create",
+        1,
+        Error::conflict(ErrorCode::ProviderQuota, "no more"),
+    );
     let project = project(app).await.unwrap();
-    let planned = (create::plan_create(app, &project, &new).await.unwrap().0, Some(order(app, 3).await.unwrap()));
-    let view = ended(&app.runner, &create::submit_planned(app, &somebody(), &project, new, planned).await.unwrap().1).await.unwrap();
+    let planned = (
+        create::plan_create(app, &project, &new).await.unwrap().0,
+        Some(order(app, 3).await.unwrap()),
+    );
+    let view = ended(
+        &app.runner,
+        &create::submit_planned(app, &somebody(), &project, new, planned).await.unwrap().1,
+    )
+    .await
+    .unwrap();
     assert_eq!((view.status, view.error.unwrap().code), (Status::Failed, ErrorCode::ProviderQuota));
     has(&world, app, &[0, 2]).await.unwrap();
     assert!(world.cloud.running().is_empty());
@@ -308,12 +411,20 @@ async fn if_one_machine_is_refused_the_others_are_destroyed() {
 
 #[tokio::test]
 async fn a_row_stays_unless_the_right_account_says_that_the_machine_is_gone() {
-    for code in [ErrorCode::MachineInUse, ErrorCode::MachineNotOurs, ErrorCode::ProviderCredentials] {
+    for code in [ErrorCode::MachineInUse, ErrorCode::MachineNotOurs, ErrorCode::ProviderCredentials]
+    {
         let (world, desk) = opened().await;
         let app = &*desk.app;
         desk.done(&add_host(app).await.unwrap()).await.unwrap();
         if code != ErrorCode::MachineInUse {
-            remove::remove(app, &hosts::resolve(app, "cloud-here-1").await.unwrap(), false, Some("cloud-here-1")).await.unwrap();
+            remove::remove(
+                app,
+                &hosts::resolve(app, "cloud-here-1").await.unwrap(),
+                false,
+                Some("cloud-here-1"),
+            )
+            .await
+            .unwrap();
             let account = &mut *world.cloud.account.lock();
             match code {
                 ErrorCode::MachineNotOurs => account.machines[0].found.is_labelled = false,
@@ -322,7 +433,13 @@ async fn a_row_stays_unless_the_right_account_says_that_the_machine_is_gone() {
         }
         let view = ended(&app.runner, &destroy(app).await.unwrap()).await.unwrap();
         assert_eq!((view.status, view.error.unwrap().code), (Status::Stuck, code));
-        assert_eq!((world.outside.faults.visits("provider.destroy"), state::hosts::providers::machines(app).await.unwrap().len()), (0, 1));
+        assert_eq!(
+            (
+                world.outside.faults.visits("provider.destroy"),
+                state::hosts::providers::machines(app).await.unwrap().len()
+            ),
+            (0, 1)
+        );
     }
 }
 
@@ -336,7 +453,9 @@ async fn the_firewall_opens_endpoints_only_to_their_allow_lists() {
     let machines = state::hosts::providers::machines(app).await.unwrap();
     let rules = |shop: &_| {
         let all = plan::hosts::machines::firewall(&hosts, &machines, [shop].into_iter());
-        all.iter().map(|rule| format!("{:?} {}", rule.ports, rule.sources.join(" "))).collect::<Vec<_>>()
+        all.iter()
+            .map(|rule| format!("{:?} {}", rule.ports, rule.sources.join(" ")))
+            .collect::<Vec<_>>()
     };
     let between = ["22..=22 203.0.113.1/32", "8421..=8424 203.0.113.1/32 203.0.113.10/32"];
     shop.allow_list = vec![AllowEntry::parse("198.51.100.0/24", "", 0).unwrap()];
@@ -355,7 +474,10 @@ async fn a_machine_without_nodes_is_told_after_an_hour_unless_it_is_drained() {
     desk.done(&add_host(app).await.unwrap()).await.unwrap();
     let alerts = async || {
         mainstay_control::tasks::hosts::providers::unused_machines(app).await.unwrap();
-        mainstay_store::alerts::all_open(&mut world.store().read().await.unwrap()).await.unwrap().len()
+        mainstay_store::alerts::all_open(&mut world.store().read().await.unwrap())
+            .await
+            .unwrap()
+            .len()
     };
     assert_eq!(alerts().await, 0);
     let mut machine = state::hosts::providers::machines(app).await.unwrap().remove(0);
@@ -364,6 +486,8 @@ async fn a_machine_without_nodes_is_told_after_an_hour_unless_it_is_drained() {
     mainstay_store::machines::put(&mut tx, &machine).await.unwrap();
     mainstay_store::commit(tx).await.unwrap();
     assert_eq!(alerts().await, 1);
-    hosts::drain(app, &somebody(), &hosts::resolve(app, &machine.name).await.unwrap()).await.unwrap();
+    hosts::drain(app, &somebody(), &hosts::resolve(app, &machine.name).await.unwrap())
+        .await
+        .unwrap();
     assert_eq!(alerts().await, 0);
 }

@@ -1,5 +1,6 @@
-//! Fault injection: every operation is run with a fault at each of its fault points. The control plane, agent and store are real. The
-//! drivers are fakes whose whole state is compared, and clients write throughout.
+//! Fault injection: every operation is run with a fault at each of its fault points. The control
+//! plane, agent and store are real. The drivers are fakes whose whole state is compared, and
+//! clients write throughout.
 
 mod able;
 mod backups;

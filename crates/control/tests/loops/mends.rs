@@ -1,4 +1,5 @@
-//! Failures that the fault-injection loops do not cover: faults outside of Mainstay, and how users recover from them.
+//! Failures that the fault-injection loops do not cover: faults outside of Mainstay, and how users
+//! recover from them.
 
 mod drills;
 
@@ -66,7 +67,9 @@ impl Stand {
         state::backups::get(self.app(), &backup.id).await.unwrap()
     }
     async fn promote(&self) -> OperationId {
-        nodes::promote(self.app(), &somebody(), &self.cluster, "shop-2", false, Some("shop-2")).await.unwrap()
+        nodes::promote(self.app(), &somebody(), &self.cluster, "shop-2", false, Some("shop-2"))
+            .await
+            .unwrap()
     }
 }
 
@@ -104,7 +107,14 @@ async fn a_backup_that_failed_within_an_operation_has_a_successor() {
     s.app().runner.retry(&id, "somebody").await.unwrap();
     assert_eq!(s.end(&id).await.status, Status::Succeeded);
     s.is_sound().await;
-    let made: Vec<_> = s.world.backups().await.unwrap().into_iter().filter(|b| b.kind == BackupKind::Promotion).collect();
+    let made: Vec<_> = s
+        .world
+        .backups()
+        .await
+        .unwrap()
+        .into_iter()
+        .filter(|b| b.kind == BackupKind::Promotion)
+        .collect();
     assert!(made.last().unwrap().is_good(), "{made:?}");
     assert!(made.iter().rev().skip(1).all(|b| b.status == BackupStatus::Failed), "{made:?}");
 }
@@ -124,7 +134,11 @@ async fn add_second(s: &Stand) {
 /// The cluster's backups go to `local` and, by another schedule, to `second`.
 async fn scheduled_into_both(s: &Stand) {
     add_second(s).await;
-    let wish = SetSchedule { name: Some("elsewhere".into()), storages: Some(vec!["second".into()]), ..SetSchedule::default() };
+    let wish = SetSchedule {
+        name: Some("elsewhere".into()),
+        storages: Some(vec!["second".into()]),
+        ..SetSchedule::default()
+    };
     schedules::set(s.app(), &s.cluster, wish).await.unwrap();
 }
 
@@ -136,7 +150,15 @@ fn in_storages(backup: &Backup) -> Vec<&str> {
 async fn a_backup_within_an_operation_goes_to_the_first_storage_that_answers() {
     let s = stand("memo", 1).await;
     scheduled_into_both(&s).await;
-    let newest = async || s.world.backups().await.unwrap().into_iter().rfind(|b| b.kind == BackupKind::Promotion && b.is_good()).unwrap();
+    let newest = async || {
+        s.world
+            .backups()
+            .await
+            .unwrap()
+            .into_iter()
+            .rfind(|b| b.kind == BackupKind::Promotion && b.is_good())
+            .unwrap()
+    };
     let promote = async |to: &str| {
         let shop = mainstay_world::cluster(s.app(), "shop").await.unwrap();
         let id = nodes::promote(s.app(), &somebody(), &shop, to, false, Some(to)).await.unwrap();
@@ -179,11 +201,14 @@ async fn the_final_backup_goes_everywhere_or_nothing_is_deleted() {
 async fn a_storage_that_does_not_answer_is_done_without() {
     let s = stand("memo", 0).await;
     add_second(&s).await;
-    // Each try goes to both: after two faults both have it, and of five the last leaves one without.
+    // Each try goes to both: after two faults both have it, and of five the last leaves one
+    // without.
     for (times, status) in [(2, BackupStatus::Completed), (5, BackupStatus::Partial)] {
         s.world.outside.faults.fail("storage.put", times, away());
-        let new = NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
-        let (backup, id) = requests::backups::create(s.app(), &somebody(), &s.cluster, new).await.unwrap();
+        let new =
+            NewBackup { storages: vec!["local".into(), "second".into()], ..NewBackup::default() };
+        let (backup, id) =
+            requests::backups::create(s.app(), &somebody(), &s.cluster, new).await.unwrap();
         assert_eq!(s.end(&id).await.status, Status::Succeeded);
         let made = s.look(&backup).await;
         assert_eq!((made.status, made.is_restorable()), (status, true), "{made:?}");
@@ -218,7 +243,8 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     };
     let project = project(s.app()).await.unwrap().id;
     let hash = restores::plan(s.app(), &project, &request).await.unwrap().hash;
-    let (restore, id) = restores::run(s.app(), &somebody(), &project, &request, &hash).await.unwrap();
+    let (restore, id) =
+        restores::run(s.app(), &somebody(), &project, &request, &hash).await.unwrap();
     assert_eq!(s.end(&id).await.status, Status::Failed);
     s.is_sound().await;
     let row = restores::resolve(s.app(), &project, restore.id.as_str()).await.unwrap();
@@ -227,18 +253,34 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
     let refused = s.look(&s.backup).await;
     assert!(!refused.is_restorable());
     assert!(refused.error.unwrap().contains("row_counts"));
-    let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
+    let record =
+        restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
     assert_eq!((record.result, record.backup), (DrillResult::Failed, s.backup.id.clone()));
 
     // Nothing but a count is wrong, so the user can have the data.
-    let plain = RestoreRequest { backup: request.backup.clone(), new: Some("anyway".into()), ..RestoreRequest::default() };
-    assert!(restores::plan(s.app(), &project, &plain).await.unwrap_err().message.contains("--accept-differences"));
+    let plain = RestoreRequest {
+        backup: request.backup.clone(),
+        new: Some("anyway".into()),
+        ..RestoreRequest::default()
+    };
+    assert!(
+        restores::plan(s.app(), &project, &plain)
+            .await
+            .unwrap_err()
+            .message
+            .contains("--accept-differences")
+    );
     let accepting = RestoreRequest { accept_differences: true, ..plain };
     let hash = restores::plan(s.app(), &project, &accepting).await.unwrap().hash;
-    let (restore, id) = restores::run(s.app(), &somebody(), &project, &accepting, &hash).await.unwrap();
+    let (restore, id) =
+        restores::run(s.app(), &somebody(), &project, &accepting, &hash).await.unwrap();
     assert_eq!(s.end(&id).await.status, Status::Succeeded);
-    let differences = restores::resolve(s.app(), &project, restore.id.as_str()).await.unwrap().differences;
-    assert!(matches!(&differences[..], [only] if only.starts_with("row_counts: ")), "{differences:?}");
+    let differences =
+        restores::resolve(s.app(), &project, restore.id.as_str()).await.unwrap().differences;
+    assert!(
+        matches!(&differences[..], [only] if only.starts_with("row_counts: ")),
+        "{differences:?}"
+    );
     assert!(!s.look(&s.backup).await.is_good());
 
     s.world.outside.faults.switch("engine.check_finds_loss", false);
@@ -251,20 +293,31 @@ async fn a_restore_that_finds_loss_leaves_the_old_data_serving() {
 async fn a_plan_that_cannot_be_carried_out_is_refused_as_a_plan() {
     let s = stand("memo", 0).await;
     let project = project(s.app()).await.unwrap().id;
-    let request = RestoreRequest { backup: Some(s.backup.id.to_string()), new: Some("copy".into()), ..RestoreRequest::default() };
+    let request = RestoreRequest {
+        backup: Some(s.backup.id.to_string()),
+        new: Some("copy".into()),
+        ..RestoreRequest::default()
+    };
     let plan = async || restores::plan(s.app(), &project, &request).await;
     plan().await.unwrap();
     s.world.outside.runtime.set_disk_free(0);
     let full = plan().await.unwrap_err();
     assert_eq!((full.code.as_str(), full.kind), ("no_space", Kind::NoSpace));
     s.world.outside.runtime.set_disk_free(100 << 30);
-    s.world.outside.faults.fail("storage.facts", 1, Error::unavailable("storage_away".into(), "it is away"));
+    s.world.outside.faults.fail(
+        "storage.facts",
+        1,
+        Error::unavailable("storage_away".into(), "it is away"),
+    );
     let away = plan().await.unwrap_err();
     assert!(away.code == "no_readable_copy", "{away:?}");
     assert!(away.message.contains("storage local: it is away"), "{away:?}");
     plan().await.unwrap();
     let both = RestoreRequest { to: Some("shop".into()), ..request.clone() };
-    assert_eq!(restores::plan(s.app(), &project, &both).await.unwrap_err().field.as_deref(), Some("to"));
+    assert_eq!(
+        restores::plan(s.app(), &project, &both).await.unwrap_err().field.as_deref(),
+        Some("to")
+    );
 }
 
 /// Lets writes go on again, as an engine does that was restarted or whose pause is over, while the
@@ -332,18 +385,28 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         let held = std::fs::read_to_string(&log).unwrap();
         std::fs::write(&log, held + "only here\n").unwrap();
         assert!(s.world.rows(&old).contains(&"only here".to_string()));
-        let refused = nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", false, Some("shop-2")).await.unwrap_err();
+        let refused =
+            nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", false, Some("shop-2"))
+                .await
+                .unwrap_err();
         assert!(refused.code == "primary_unreachable", "{refused:?}");
         assert!(refused.message.contains("--allow-data-loss"), "{refused:?}");
-        let typed = nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", true, Some("shop")).await.unwrap_err();
+        let typed = nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", true, Some("shop"))
+            .await
+            .unwrap_err();
         assert_eq!(typed.code, "confirmation_mismatch");
 
         let node = nodes::find(&shop, "shop-2").unwrap();
-        let Promotion::Forced(loss) = nodes::promotion(s.app(), &shop, node, true).await.unwrap() else { panic!("it was handed over") };
+        let Promotion::Forced(loss) = nodes::promotion(s.app(), &shop, node, true).await.unwrap()
+        else {
+            panic!("it was handed over")
+        };
         assert!(loss.seconds.is_some(), "{loss:?}");
         assert!(loss.primary.is_some(), "{loss:?}");
         assert!(loss.node.is_some(), "{loss:?}");
-        let id = nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", true, Some("shop-2")).await.unwrap();
+        let id = nodes::promote(s.app(), &somebody(), &s.cluster, "shop-2", true, Some("shop-2"))
+            .await
+            .unwrap();
         let done = s.end(&id).await;
         assert_eq!(done.status, Status::Succeeded, "{done:?}");
         assert!(done.output["lost"]["seconds"].is_number(), "{}", done.output);
@@ -354,7 +417,12 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         assert!(nodes::find(&shop, "shop-1").unwrap().is_fenced());
         // An engine whose log can be read loses nothing that is in it.
         let is_taken = s.world.rows(&shop.primary().unwrap().id).contains(&"only here".to_string());
-        assert_eq!((is_taken, &done.output["lost"]["log_taken"]), (engine == "ledger", &is_taken.into()), "{}", done.output);
+        assert_eq!(
+            (is_taken, &done.output["lost"]["log_taken"]),
+            (engine == "ledger", &is_taken.into()),
+            "{}",
+            done.output
+        );
 
         // Nothing that starts clusters or nodes lets it back.
         keep_running::once(&s.desk.app).await.unwrap();
@@ -370,12 +438,21 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
             };
             assert_eq!(s.end(&id.unwrap()).await.status, Status::Succeeded, "{verb}");
         }
-        assert_eq!(nodes::reboot(s.app(), &somebody(), &s.cluster, "shop-1").await.unwrap_err().code, "fenced");
         assert_eq!(
-            nodes::promotion(s.app(), &shop, nodes::find(&shop, "shop-1").unwrap(), true).await.unwrap_err().code,
+            nodes::reboot(s.app(), &somebody(), &s.cluster, "shop-1").await.unwrap_err().code,
+            "fenced"
+        );
+        assert_eq!(
+            nodes::promotion(s.app(), &shop, nodes::find(&shop, "shop-1").unwrap(), true)
+                .await
+                .unwrap_err()
+                .code,
             "candidate_unhealthy"
         );
-        assert!(s.world.rows(&old).contains(&"only here".to_string()), "what it alone holds is still there");
+        assert!(
+            s.world.rows(&old).contains(&"only here".to_string()),
+            "what it alone holds is still there"
+        );
         s.is_sound().await;
 
         let now = topology(s.app(), "shop").await.unwrap().cluster;
@@ -383,8 +460,18 @@ async fn a_dead_primary_is_given_up_only_when_that_is_said_and_comes_back_only_b
         assert_eq!(s.end(&id).await.status, Status::Succeeded);
         let shop = topology(s.app(), "shop").await.unwrap();
         assert!(shop.nodes.iter().all(|n| n.phase.is_none()), "it follows like any other");
-        let label = mainstay_control::state::nodes::leaders::stored(s.app()).await.unwrap().asides.last().unwrap().label.clone();
-        assert!(s.world.rows_aside(&old, &label).contains(&"only here".to_string()), "its old data is kept aside");
+        let label = mainstay_control::state::nodes::leaders::stored(s.app())
+            .await
+            .unwrap()
+            .asides
+            .last()
+            .unwrap()
+            .label
+            .clone();
+        assert!(
+            s.world.rows_aside(&old, &label).contains(&"only here".to_string()),
+            "its old data is kept aside"
+        );
         std::fs::remove_dir_all(log.parent().unwrap().with_file_name(label)).unwrap();
         s.is_sound().await;
     }
@@ -396,8 +483,15 @@ async fn a_replica_that_cannot_bear_it_is_left_alone() {
     let s = stand("memo", 1).await;
     let read_from = |b: &Backup| b.facts.as_ref().map(|f| f.node.clone()).unwrap();
     assert_eq!(read_from(&s.look(&s.backup).await), "shop-2");
-    s.world.outside.faults.fail("engine.capture", 1, Error::unavailable(ErrorCode::SourceBehind, "it is too far behind"));
-    let (backup, id) = requests::backups::create(s.app(), &somebody(), &s.cluster, NewBackup::default()).await.unwrap();
+    s.world.outside.faults.fail(
+        "engine.capture",
+        1,
+        Error::unavailable(ErrorCode::SourceBehind, "it is too far behind"),
+    );
+    let (backup, id) =
+        requests::backups::create(s.app(), &somebody(), &s.cluster, NewBackup::default())
+            .await
+            .unwrap();
     assert_eq!(s.end(&id).await.status, Status::Succeeded);
     let made = s.look(&backup).await;
     assert!(made.is_good(), "{made:?}");
@@ -413,10 +507,20 @@ async fn what_is_stuck_is_tried_three_times() {
     let patient = RunnerOptions { retry: Retry { tries: 9, ..hasty().retry }, ..hasty() };
     let desk = s.world.desk_with(patient).await.unwrap();
     let before = s.world.outside.faults.visits("storage.put");
-    s.world.outside.faults.fail("storage.put", 9, Error::unavailable(ErrorCode::StorageStuck, "nothing moved for 15 minutes"));
-    let (backup, id) = requests::backups::create(&desk.app, &somebody(), &s.cluster, NewBackup::default()).await.unwrap();
+    s.world.outside.faults.fail(
+        "storage.put",
+        9,
+        Error::unavailable(ErrorCode::StorageStuck, "nothing moved for 15 minutes"),
+    );
+    let (backup, id) =
+        requests::backups::create(&desk.app, &somebody(), &s.cluster, NewBackup::default())
+            .await
+            .unwrap();
     let view = ended(&desk.app.runner, &id).await.unwrap();
-    assert_eq!((view.status, s.world.outside.faults.visits("storage.put") - before), (Status::Failed, 3));
+    assert_eq!(
+        (view.status, s.world.outside.faults.visits("storage.put") - before),
+        (Status::Failed, 3)
+    );
     let made = state::backups::get(&desk.app, &backup.id).await.unwrap();
     assert!(made.status == BackupStatus::Failed, "{made:?}");
     assert!(made.error.as_ref().unwrap().contains("3 times"), "{made:?}");

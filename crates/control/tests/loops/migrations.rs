@@ -39,7 +39,13 @@ fn request(source: &Path, method: MigrationMethod) -> MigrationRequest {
         ca: None,
         max_retained: None,
     };
-    MigrationRequest { cluster: "shop".into(), source: Some(source), trusts_source: false, method: Some(method), cuts_over: true }
+    MigrationRequest {
+        cluster: "shop".into(),
+        source: Some(source),
+        trusts_source: false,
+        method: Some(method),
+        cuts_over: true,
+    }
 }
 
 #[async_trait(?Send)]
@@ -68,13 +74,22 @@ impl Story for Migration {
 
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let node = cluster(app, "shop").await?.primary.unwrap_or_default();
-        let moved: String = world.rows(&node).iter().filter_map(|row| Some(format!("{}\n", row.strip_prefix(MOVED)?))).collect();
+        let moved: String = world
+            .rows(&node)
+            .iter()
+            .filter_map(|row| Some(format!("{}\n", row.strip_prefix(MOVED)?)))
+            .collect();
         let is_read_only = place(app).join(READ_ONLY).exists();
-        let left = std::fs::read_dir(place(app))?.flatten().filter(|e| e.file_name() != "log" && e.file_name() != READ_ONLY).count();
+        let left = std::fs::read_dir(place(app))?
+            .flatten()
+            .filter(|e| e.file_name() != "log" && e.file_name() != READ_ONLY)
+            .count();
         let wanted = if succeeded { ROWS } else { "" };
         match (moved == wanted, is_read_only == succeeded, left) {
             (true, true, 0) => Ok(()),
-            _ => wrong(format!("succeeded {succeeded}, copied {moved:?}, source read-only {is_read_only}, {left} files left there")),
+            _ => wrong(format!(
+                "succeeded {succeeded}, copied {moved:?}, source read-only {is_read_only}, {left} files left there"
+            )),
         }
     }
 }
@@ -93,8 +108,23 @@ async fn a_migration_whose_source_is_gone_for_good_can_be_abandoned() {
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
     desk.app.runner.abandon(&id, "somebody").await.unwrap();
     let closed = cluster(&desk.app, "shop").await.unwrap();
-    assert!(closed.phase_reason.as_ref().is_some_and(|reason| reason.contains("the source may still be read-only")), "{closed:?}");
-    let kept = mainstay_control::requests::nodes::promote(&desk.app, &somebody(), &closed, "shop-1", true, Some("shop-1")).await.unwrap();
+    assert!(
+        closed
+            .phase_reason
+            .as_ref()
+            .is_some_and(|reason| reason.contains("the source may still be read-only")),
+        "{closed:?}"
+    );
+    let kept = mainstay_control::requests::nodes::promote(
+        &desk.app,
+        &somebody(),
+        &closed,
+        "shop-1",
+        true,
+        Some("shop-1"),
+    )
+    .await
+    .unwrap();
     desk.done(&kept).await.unwrap();
     assert_eq!(cluster(&desk.app, "shop").await.unwrap().phase, None);
     desk.close().await;
@@ -123,7 +153,11 @@ async fn a_cutover_that_fails_says_why_and_does_not_come_later() {
         panic!("it never said {words:?}");
     };
     says("follows the source").await;
-    world.outside.faults.fail("engine.stop_source", 1, Error::failed(ErrorCode::SourceRefused, "somebody is in the way"));
+    world.outside.faults.fail(
+        "engine.stop_source",
+        1,
+        Error::failed(ErrorCode::SourceRefused, "somebody is in the way"),
+    );
     migrations::cut_over(app, &shop).await.unwrap();
     let sentence = says("somebody is in the way; now the cluster follows").await;
     let facts = app.runner.get(&id).await.unwrap().facts;

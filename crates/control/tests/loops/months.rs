@@ -1,5 +1,6 @@
-//! Retention over months on a manual clock, with storage outages, clock jumps, and users who pin backups and undo deletions. After each
-//! step, no backup is deleted before its retention ends, and the last good backup is intact.
+//! Retention over months on a manual clock, with storage outages, clock jumps, and users who pin
+//! backups and undo deletions. After each step, no backup is deleted before its retention ends, and
+//! the last good backup is intact.
 
 use crate::calendar::{DAY, Dice, HOUR, Stand, stand};
 use mainstay_control::{
@@ -96,7 +97,8 @@ async fn what_nobody_knows_or_somebody_took_suspends_deletions() {
     assert!(said[0].contains("1 snapshot that Mainstay does not know"), "{said:?}");
 
     // An attacker deletes it, and a good one next to it.
-    let repository = repositories::repository(s.app(), &s.shop, &made[0].copies[0].storage).await.unwrap();
+    let repository =
+        repositories::repository(s.app(), &s.shop, &made[0].copies[0].storage).await.unwrap();
     let snapshots = [0, 1].map(|n| made[n].copies[0].snapshot.clone().unwrap()).to_vec();
     let verb = mainstay_rpc::verbs::DeleteSnapshots { repository, snapshots, prune: false };
     s.app().agent.perform("somebody", s.app().now().micros(), &verb, |_| {}).await.unwrap();
@@ -108,7 +110,11 @@ async fn what_nobody_knows_or_somebody_took_suspends_deletions() {
     let took = state::backups::get(s.app(), &made[1].id).await.unwrap();
     assert_eq!((took.status, took.copies[0].status), (BackupStatus::Failed, BackupStatus::Failed));
     assert!(took.error.unwrap().contains("missing in the storage"));
-    assert_eq!(s.all().await.iter().filter(|b| b.is_good()).count(), 3, "nothing else went with it");
+    assert_eq!(
+        s.all().await.iter().filter(|b| b.is_good()).count(),
+        3,
+        "nothing else went with it"
+    );
 
     // What failed is known by now: the next look goes on, down to the two that always stay.
     s.clock.pass(HOUR);
@@ -167,12 +173,16 @@ async fn the_bin_is_emptied_when_its_time_is_over() {
     let mut s = stand().await;
     s.scheduled(&Retention::days(1)).await;
     let how = clusters::Deletion { confirm: Some("shop".into()), ..Default::default() };
-    s.desk.done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap()).await.unwrap();
+    s.desk
+        .done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap())
+        .await
+        .unwrap();
     for _ in 0..14 {
         s.clock.pass(DAY);
         s.look().await;
     }
-    let deleted = recycle_bin::resolve(s.app(), &project(s.app()).await.unwrap().id, "shop").await.unwrap();
+    let deleted =
+        recycle_bin::resolve(s.app(), &project(s.app()).await.unwrap().id, "shop").await.unwrap();
     assert!(recycle_bin::source(s.app(), &deleted).await.unwrap().kind == BackupKind::Final);
     assert_eq!(s.all().await.len(), 2, "the earlier ones are kept with it");
     let pinned = requests::backups::set_pinned(s.app(), &s.all().await[0], true).await.unwrap();
@@ -195,7 +205,11 @@ async fn by_hand_the_newest_completed_count() {
     retention::set_policy(s.app(), &s.shop, &policy).await.unwrap();
     for n in 0..4 {
         if n == 3 {
-            s.world.outside.faults.fail("storage.put", 9, Error::failed("broken".into(), "it is broken"));
+            s.world.outside.faults.fail(
+                "storage.put",
+                9,
+                Error::failed("broken".into(), "it is broken"),
+            );
         }
         let new = NewBackup { by_policy: true, retention_days: Some(7), ..NewBackup::default() };
         let (_, id) = requests::backups::create(s.app(), &somebody(), &s.shop, new).await.unwrap();
@@ -208,7 +222,15 @@ async fn by_hand_the_newest_completed_count() {
     s.clock.pass(HOUR);
     s.look().await;
     let now: Vec<_> = s.all().await.iter().map(|b| b.status).collect();
-    assert_eq!(now, [BackupStatus::Deleting, BackupStatus::Completed, BackupStatus::Completed, BackupStatus::Failed]);
+    assert_eq!(
+        now,
+        [
+            BackupStatus::Deleting,
+            BackupStatus::Completed,
+            BackupStatus::Completed,
+            BackupStatus::Failed
+        ]
+    );
 }
 
 /// The members' parts in order, newest group backup last.
@@ -236,7 +258,11 @@ async fn parts_of(s: &Stand, whole: &group_backups::GroupBackupView) -> Vec<(boo
     let mut all = vec![];
     for (part, _) in &whole.parts {
         let backup = state::backups::get(s.app(), &part.backup).await.unwrap();
-        let why = retention::explain(s.app(), std::slice::from_ref(&backup)).await.unwrap().remove(0).keep_reason;
+        let why = retention::explain(s.app(), std::slice::from_ref(&backup))
+            .await
+            .unwrap()
+            .remove(0)
+            .keep_reason;
         all.push((backup.deleting.is_some(), why));
     }
     all
@@ -253,19 +279,33 @@ async fn the_parts_of_a_group_backup_stay_and_go_together() {
     s.look().await;
     let parts = parts_of(&s, &made[0]).await;
     assert!(parts[0].1.contains("pinned"), "{parts:?}");
-    assert_eq!(parts[1], (false, format!("part of group backup {}, which is kept as a whole", made[0].whole.id)));
+    assert_eq!(
+        parts[1],
+        (false, format!("part of group backup {}, which is kept as a whole", made[0].whole.id))
+    );
     // The others that no rule keeps go as wholes, the two newest of each cluster stay.
     for (n, whole) in made.iter().enumerate().skip(1) {
-        let going: Vec<bool> = parts_of(&s, whole).await.into_iter().map(|(going, _)| going).collect();
+        let going: Vec<bool> =
+            parts_of(&s, whole).await.into_iter().map(|(going, _)| going).collect();
         assert_eq!(going, [n < 3, n < 3], "group backup {n}");
     }
     // Brought back, the whole is.
     let one = state::backups::get(s.app(), &made[1].parts[1].0.backup).await.unwrap();
     retention::undelete(s.app(), &one).await.unwrap();
-    assert_eq!(parts_of(&s, &made[1]).await.iter().map(|(going, _)| *going).collect::<Vec<_>>(), [false, false]);
-    assert!(groups::resolve_backup(s.app(), &made[1].whole.project, made[1].whole.id.as_str()).await.unwrap().is_restorable());
+    assert_eq!(
+        parts_of(&s, &made[1]).await.iter().map(|(going, _)| *going).collect::<Vec<_>>(),
+        [false, false]
+    );
+    assert!(
+        groups::resolve_backup(s.app(), &made[1].whole.project, made[1].whole.id.as_str())
+            .await
+            .unwrap()
+            .is_restorable()
+    );
     // Unpinned as a whole, it goes as a whole.
-    let whole = groups::resolve_backup(s.app(), &made[0].whole.project, made[0].whole.id.as_str()).await.unwrap();
+    let whole = groups::resolve_backup(s.app(), &made[0].whole.project, made[0].whole.id.as_str())
+        .await
+        .unwrap();
     groups::set_pinned(s.app(), &whole, false).await.unwrap();
     for _ in 0..4 {
         s.clock.pass(40 * HOUR);
@@ -273,7 +313,11 @@ async fn the_parts_of_a_group_backup_stay_and_go_together() {
     }
     for n in [0, 2] {
         for (part, _) in &made[n].parts {
-            assert_eq!(state::backups::get(s.app(), &part.backup).await.unwrap_err().kind, mainstay_model::Kind::NotFound, "{n}");
+            assert_eq!(
+                state::backups::get(s.app(), &part.backup).await.unwrap_err().kind,
+                mainstay_model::Kind::NotFound,
+                "{n}"
+            );
         }
     }
 }
@@ -295,7 +339,11 @@ async fn what_one_member_may_not_lose_now_the_others_keep() {
         s.look().await;
     }
     for (part, _) in &made[0].parts {
-        assert!(state::backups::get(s.app(), &part.backup).await.is_ok(), "{} waits with the other", part.cluster_name);
+        assert!(
+            state::backups::get(s.app(), &part.backup).await.is_ok(),
+            "{} waits with the other",
+            part.cluster_name
+        );
     }
     let good = state::backups::get(s.app(), &made[2].parts[1].0.backup).await.unwrap();
     s.drill(&good, Status::Succeeded).await;
@@ -304,12 +352,16 @@ async fn what_one_member_may_not_lose_now_the_others_keep() {
         s.look().await;
     }
     for (part, _) in &made[0].parts {
-        assert!(state::backups::get(s.app(), &part.backup).await.is_err(), "{} goes when nothing holds either", part.cluster_name);
+        assert!(
+            state::backups::get(s.app(), &part.backup).await.is_err(),
+            "{} goes when nothing holds either",
+            part.cluster_name
+        );
     }
 }
 
-/// An append-only repository, and an access key that may not delete: what expires is given up and stays, that is
-/// no surprise later, and it goes when it may.
+/// An append-only repository, and an access key that may not delete: what expires is given up and
+/// stays, that is no surprise later, and it goes when it may.
 #[tokio::test]
 async fn storages_that_let_nobody_delete_hold_up_nothing() {
     let mut s = stand().await;
@@ -331,7 +383,11 @@ async fn storages_that_let_nobody_delete_hold_up_nothing() {
             s.says_yes().await;
         }
         s.nothing_is_stuck().await;
-        assert_eq!((s.all().await.len(), s.warnings().await), (2, vec![]), "those that always stay");
+        assert_eq!(
+            (s.all().await.len(), s.warnings().await),
+            (2, vec![]),
+            "those that always stay"
+        );
     }
     assert_eq!(s.published().len(), made.len() + 1, "all of it stays");
     let said = s.left_behind().await.unwrap();
@@ -339,7 +395,11 @@ async fn storages_that_let_nobody_delete_hold_up_nothing() {
     assert!(said.contains("may not do this"), "{said}");
 
     // A storage that does not answer is asked again.
-    s.world.outside.faults.fail("storage.delete", 1, Error::unavailable("away".into(), "it does not answer"));
+    s.world.outside.faults.fail(
+        "storage.delete",
+        1,
+        Error::unavailable("away".into(), "it does not answer"),
+    );
     undeletable::all(s.app()).await.unwrap();
     assert_eq!(s.published().len(), made.len() + 1);
     s.clock.pass(2 * DAY);
@@ -355,13 +415,25 @@ async fn what_a_person_deletes_there_is_given_up_too() {
     let kept = s.scheduled(&Retention::days(9)).await;
     let gone = s.scheduled(&Retention::days(9)).await;
     s.world.outside.faults.switch("storage.append_only.local", true);
-    let deleted = s.desk.done(&requests::backups::delete(s.app(), &somebody(), &gone).await.unwrap()).await.unwrap();
+    let deleted = s
+        .desk
+        .done(&requests::backups::delete(s.app(), &somebody(), &gone).await.unwrap())
+        .await
+        .unwrap();
     assert!(deleted.output.to_string().contains("append-only"));
     assert_eq!(s.all().await.iter().map(|b| &b.id).collect::<Vec<_>>(), [&kept.id]);
 
     // And a cluster with all its backups; whoever is let in again removes the rest.
-    let how = clusters::Deletion { confirm: Some("shop".into()), skip_final_backup: true, delete_backups: true, ..Default::default() };
-    s.desk.done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap()).await.unwrap();
+    let how = clusters::Deletion {
+        confirm: Some("shop".into()),
+        skip_final_backup: true,
+        delete_backups: true,
+        ..Default::default()
+    };
+    s.desk
+        .done(&clusters::delete(s.app(), &somebody(), &s.shop, how).await.unwrap())
+        .await
+        .unwrap();
     assert!(s.all().await.is_empty());
     assert!(s.published().len() == 2);
     let said = s.left_behind().await.unwrap();

@@ -49,7 +49,8 @@ impl Story for Remove {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        nodes::remove(app, &somebody(), &cluster(app, "shop").await?, "shop-2", Some("shop-2")).await
+        nodes::remove(app, &somebody(), &cluster(app, "shop").await?, "shop-2", Some("shop-2"))
+            .await
     }
 }
 
@@ -81,7 +82,15 @@ impl Story for Promote {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        nodes::promote(app, &somebody(), &cluster(app, "shop").await?, "shop-2", false, Some("shop-2")).await
+        nodes::promote(
+            app,
+            &somebody(),
+            &cluster(app, "shop").await?,
+            "shop-2",
+            false,
+            Some("shop-2"),
+        )
+        .await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
@@ -89,10 +98,17 @@ impl Story for Promote {
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let primary = topology(app, "shop").await?.primary()?.name.clone();
         let wanted = if succeeded { "shop-2" } else { "shop-1" };
-        let made = world.backups().await?.iter().filter(|b| b.kind == BackupKind::Promotion && b.is_good()).count();
+        let made = world
+            .backups()
+            .await?
+            .iter()
+            .filter(|b| b.kind == BackupKind::Promotion && b.is_good())
+            .count();
         if primary != wanted || made != usize::from(succeeded) {
             let all = world.backups().await?;
-            return wrong(format!("{primary} leads, with {made} good backups after the promotion: {all:?}"));
+            return wrong(format!(
+                "{primary} leads, with {made} good backups after the promotion: {all:?}"
+            ));
         }
         Ok(())
     }
@@ -117,15 +133,34 @@ impl Story for Move {
         let moves = vec![move_node::Move { old: primary.clone(), new: NodeId::new(), to: None }];
         let mode = cluster.mode;
         let default_port = cluster.read_write.port;
-        let state = move_node::State { cluster: cluster.id.clone(), moves, primary, mode, had_read_only: false, default_port };
-        app.runner.submit(submit::submission::<move_node::MoveNode>(&state, Some(submit::subject(cluster)), Lock::Exclusive, "test")?).await
+        let state = move_node::State {
+            cluster: cluster.id.clone(),
+            moves,
+            primary,
+            mode,
+            had_read_only: false,
+            default_port,
+        };
+        app.runner
+            .submit(submit::submission::<move_node::MoveNode>(
+                &state,
+                Some(submit::subject(cluster)),
+                Lock::Exclusive,
+                "test",
+            )?)
+            .await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
-        let names: Vec<String> = topology(app, "shop").await?.nodes.into_iter().map(|node| node.name).collect();
-        if names == [if succeeded { "shop-2" } else { "shop-1" }] { Ok(()) } else { wrong(format!("the nodes are {names:?}")) }
+        let names: Vec<String> =
+            topology(app, "shop").await?.nodes.into_iter().map(|node| node.name).collect();
+        if names == [if succeeded { "shop-2" } else { "shop-1" }] {
+            Ok(())
+        } else {
+            wrong(format!("the nodes are {names:?}"))
+        }
     }
 }
 
@@ -143,9 +178,20 @@ impl Story for Force {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = topology(app, "shop").await?;
-        let state = forced::State::new(&shop.cluster.id, &nodes::find(&shop, "shop-2")?.id, &shop.primary()?.id);
+        let state = forced::State::new(
+            &shop.cluster.id,
+            &nodes::find(&shop, "shop-2")?.id,
+            &shop.primary()?.id,
+        );
         let subject = Some(submit::subject(&shop.cluster));
-        app.runner.submit(submit::submission::<forced::ForcePromote>(&state, subject, Lock::Exclusive, "test")?).await
+        app.runner
+            .submit(submit::submission::<forced::ForcePromote>(
+                &state,
+                subject,
+                Lock::Exclusive,
+                "test",
+            )?)
+            .await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
@@ -196,20 +242,37 @@ impl Story for Rewind {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = topology(app, "shop").await?;
-        let state = resync_node::State { rewinds: true, ..resync_node::State::new(&shop.cluster.id, &nodes::find(&shop, "shop-1")?.id) };
+        let state = resync_node::State {
+            rewinds: true,
+            ..resync_node::State::new(&shop.cluster.id, &nodes::find(&shop, "shop-1")?.id)
+        };
         let subject = Some(submit::subject(&shop.cluster));
-        app.runner.submit(submit::submission::<resync_node::ResyncNode>(&state, subject, Lock::Exclusive, "test")?).await
+        app.runner
+            .submit(submit::submission::<resync_node::ResyncNode>(
+                &state,
+                subject,
+                Lock::Exclusive,
+                "test",
+            )?)
+            .await
     }
-    /// A fenced node keeps rewound data, which has another role and no slots. Its rows are still compared.
+    /// A fenced node keeps rewound data, which has another role and no slots. Its rows are still
+    /// compared.
     fn comparable(&self, snapshot: String) -> String {
         match snapshot.contains("Some(Fenced)") {
-            true => snapshot.replace("replica of shop-2", "primary").replace(r#"slots ["shop-2"]"#, "slots []"),
+            true => snapshot
+                .replace("replica of shop-2", "primary")
+                .replace(r#"slots ["shop-2"]"#, "slots []"),
             false => snapshot,
         }
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let is_fenced = nodes::find(&topology(app, "shop").await?, "shop-1")?.is_fenced();
-        if is_fenced == succeeded { wrong(format!("shop-1 is fenced: {is_fenced}")) } else { Ok(()) }
+        if is_fenced == succeeded {
+            wrong(format!("shop-1 is fenced: {is_fenced}"))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -228,6 +291,13 @@ impl Story for ResyncNode {
         let shop = topology(app, "shop").await?;
         let state = resync_node::State::new(&shop.cluster.id, &nodes::find(&shop, "shop-2")?.id);
         let subject = Some(submit::subject(&shop.cluster));
-        app.runner.submit(submit::submission::<resync_node::ResyncNode>(&state, subject, Lock::Exclusive, "test")?).await
+        app.runner
+            .submit(submit::submission::<resync_node::ResyncNode>(
+                &state,
+                subject,
+                Lock::Exclusive,
+                "test",
+            )?)
+            .await
     }
 }

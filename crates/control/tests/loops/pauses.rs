@@ -1,4 +1,5 @@
-//! Notices an operation that pauses clients before a step that is marked `.disrupts()`, and so before its preconditions are checked.
+//! Notices an operation that pauses clients before a step that is marked `.disrupts()`, and so
+//! before its preconditions are checked.
 
 use async_trait::async_trait;
 use mainstay_operations::{Faults, Point, Verdict};
@@ -16,7 +17,11 @@ pub struct Pauses {
 
 impl Pauses {
     pub fn new(world: Arc<World>) -> Pauses {
-        Pauses { is_allowed: AtomicBool::new(world.has_paused_clients()), world, too_early: OnceLock::new() }
+        Pauses {
+            is_allowed: AtomicBool::new(world.has_paused_clients()),
+            world,
+            too_early: OnceLock::new(),
+        }
     }
 
     pub fn watching(self: &Arc<Self>, inner: Arc<dyn Faults>) -> Arc<dyn Faults> {
@@ -38,7 +43,9 @@ struct Watching {
 impl Faults for Watching {
     async fn at(&self, point: Point) -> Verdict {
         let Pauses { world, is_allowed, too_early } = &*self.pauses;
-        if !is_allowed.fetch_or(world.disrupts(&point), Ordering::SeqCst) && world.has_paused_clients() {
+        if !is_allowed.fetch_or(world.disrupts(&point), Ordering::SeqCst)
+            && world.has_paused_clients()
+        {
             too_early.get_or_init(|| format!("{} of {}", point.step, point.kind));
         }
         self.inner.at(point).await

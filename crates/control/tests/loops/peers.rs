@@ -1,4 +1,5 @@
-//! Multi-primary clusters: the other modules' scenarios in this mode, and tests that are specific to it.
+//! Multi-primary clusters: the other modules' scenarios in this mode, and tests that are specific
+//! to it.
 
 use crate::{
     THREE,
@@ -14,7 +15,10 @@ use mainstay_control::{
     tasks::{clusters::keep_running, monitoring::observe},
 };
 use mainstay_drivers::runtime::InstanceId;
-use mainstay_model::{Error, ErrorCode, NodeId, OperationId, Result, backup::BackupKind, cluster::Cluster, node::NodeRole};
+use mainstay_model::{
+    Error, ErrorCode, NodeId, OperationId, Result, backup::BackupKind, cluster::Cluster,
+    node::NodeRole,
+};
 use mainstay_operations::{RunnerOptions, Status, View};
 use mainstay_testkit::fake_engine::voters::VOTES;
 use mainstay_world::{Ack, Desk, World, cluster, ended, hasty, patient, somebody, topology};
@@ -76,7 +80,8 @@ impl Stand {
         let desk = world.desk().await.unwrap();
         desk.equals.store(true, Ordering::Relaxed);
         let (shop, _) = THREE.open(&world, &desk).await.unwrap();
-        let nodes = topology(&desk.app, "shop").await.unwrap().nodes.into_iter().map(|n| n.id).collect();
+        let nodes =
+            topology(&desk.app, "shop").await.unwrap().nodes.into_iter().map(|n| n.id).collect();
         Stand { world, desk, shop, nodes }
     }
 
@@ -123,7 +128,10 @@ async fn each_takes_writes_and_all_have_them() {
         assert_eq!(s.rows(node), ["a", "b", "from 0", "from 1", "from 2"]);
     }
     let view = clusters::show(s.app(), &s.shop).await.unwrap();
-    assert!(view.nodes.iter().all(|n| n.role == NodeRole::Primary && n.observed.replicas.len() == 2), "{view:?}");
+    assert!(
+        view.nodes.iter().all(|n| n.role == NodeRole::Primary && n.observed.replicas.len() == 2),
+        "{view:?}"
+    );
     s.is_sound().await;
     s.desk.close().await;
 }
@@ -172,17 +180,26 @@ async fn the_newest_data_starts_first() {
 async fn a_node_that_cannot_be_asked_is_named() {
     let s = Stand::new().await;
     s.desk.done(&clusters::stop(s.app(), &somebody(), &s.shop).await.unwrap()).await.unwrap();
-    s.world.outside.faults.fail("engine.last_position", 1, Error::failed(ErrorCode::Io, "its disk is missing"));
+    s.world.outside.faults.fail(
+        "engine.last_position",
+        1,
+        Error::failed(ErrorCode::Io, "its disk is missing"),
+    );
     let id = clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap();
     let refused = s.desk.done(&id).await.unwrap_err();
     assert!(refused.message.contains("its disk is missing"), "{refused}");
     assert!(refused.message.contains("shop-1"), "{refused}");
-    let unasked = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1")).await.unwrap_err();
+    let unasked = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1"))
+        .await
+        .unwrap_err();
     assert_eq!(unasked.code, ErrorCode::CoverageUnknown);
     let how = nodes::Removal { confirm: Some("shop-1"), allow_data_loss: true, machines: None };
     let id = nodes::remove_with(s.app(), &somebody(), &s.now().await, "shop-1", how).await.unwrap();
     s.desk.done(&id).await.unwrap();
-    s.desk.done(&clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap()).await.unwrap();
+    s.desk
+        .done(&clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap())
+        .await
+        .unwrap();
     assert_eq!(s.rows(1), s.rows(2));
     s.is_sound().await;
     s.desk.close().await;
@@ -191,13 +208,16 @@ async fn a_node_that_cannot_be_asked_is_named() {
 #[tokio::test]
 async fn what_does_not_apply_says_what_to_do() {
     let s = Stand::new().await;
-    let refused = nodes::promote(s.app(), &somebody(), &s.shop, "shop-2", false, Some("shop-2")).await.unwrap_err();
+    let refused = nodes::promote(s.app(), &somebody(), &s.shop, "shop-2", false, Some("shop-2"))
+        .await
+        .unwrap_err();
     assert!(refused.code == "multi_primary", "{refused}");
     assert!(refused.message.contains("`mainstay node remove shop NODE`"), "{refused}");
     let wanted = pitr::Wanted { on: true, ..pitr::Wanted::default() };
     assert_eq!(pitr::wanted(s.app(), &s.shop, &wanted).await.unwrap_err().code, "no_point_in_time");
     let all = ["shop-1", "shop-2", "shop-3"].map(String::from);
-    let refused = nodes::resync(s.app(), &somebody(), &s.shop, &all, Some("shop")).await.unwrap_err();
+    let refused =
+        nodes::resync(s.app(), &somebody(), &s.shop, &all, Some("shop")).await.unwrap_err();
     assert_eq!(refused.code, "nothing_to_copy", "{refused}");
     // The one that clients are sent to may go as well.
     let id = nodes::remove(s.app(), &somebody(), &s.shop, "shop-1", Some("shop-1")).await.unwrap();
@@ -224,7 +244,8 @@ async fn a_refused_request_sends_clients_nowhere_else() {
     assert_eq!(cluster(&app, "shop").await.unwrap().primary, shop.primary);
 }
 
-/// All power goes in this step of the story's operation. Returns how that ends after the next start.
+/// All power goes in this step of the story's operation. Returns how that ends after the next
+/// start.
 async fn after_a_power_cut(world: &World, story: impl Story, step: &'static str) -> View {
     let dies = RunnerOptions { faults: Arc::new(DiesAt(story.kind(), step)), ..hasty() };
     let desk = world.desk_with(dies).await.unwrap();
@@ -242,7 +263,14 @@ async fn after_a_power_cut(world: &World, story: impl Story, step: &'static str)
 /// The others have not copied the restored data yet, and their old data has more rows.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_outlives_a_power_cut() {
-    for (votes, step) in [(false, "serve"), (false, "reseed"), (true, "swap"), (true, "start"), (true, "serve"), (true, "reseed")] {
+    for (votes, step) in [
+        (false, "serve"),
+        (false, "reseed"),
+        (true, "swap"),
+        (true, "start"),
+        (true, "serve"),
+        (true, "reseed"),
+    ] {
         let Stand { world, desk, nodes, .. } = Stand::of(votes).await;
         desk.close().await;
         let end = after_a_power_cut(&world, InPlace(THREE, "shop"), step).await;
@@ -257,7 +285,8 @@ async fn a_restore_outlives_a_power_cut() {
 async fn a_deletion_outlives_a_power_cut() {
     let Stand { world, desk, .. } = Stand::new().await;
     desk.close().await;
-    let end = after_a_power_cut(&world, Delete(THREE, Is::Running, Backups::Final), "final_backup").await;
+    let end =
+        after_a_power_cut(&world, Delete(THREE, Is::Running, Backups::Final), "final_backup").await;
     assert_eq!(end.status, Status::Succeeded, "{end:?}");
 }
 
@@ -266,11 +295,23 @@ async fn a_deletion_outlives_a_power_cut() {
 async fn nodes_that_vote_leave_until_one_is_left() {
     let s = Stand::of(true).await;
     s.desk.done(&clusters::stop(s.app(), &somebody(), &s.shop).await.unwrap()).await.unwrap();
-    let refused = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1")).await.unwrap_err();
+    let refused = nodes::remove(s.app(), &somebody(), &s.now().await, "shop-1", Some("shop-1"))
+        .await
+        .unwrap_err();
     assert!(refused.message.contains("a majority of the nodes must run"), "{refused}");
-    s.desk.done(&clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap()).await.unwrap();
+    s.desk
+        .done(&clusters::start(s.app(), &somebody(), &s.now().await).await.unwrap())
+        .await
+        .unwrap();
     for node in ["shop-1", "shop-3"] {
-        s.desk.done(&nodes::remove(s.app(), &somebody(), &s.now().await, node, Some(node)).await.unwrap()).await.unwrap();
+        s.desk
+            .done(
+                &nodes::remove(s.app(), &somebody(), &s.now().await, node, Some(node))
+                    .await
+                    .unwrap(),
+            )
+            .await
+            .unwrap();
     }
     s.world.outside.memo.write(&s.nodes[1], "alone").unwrap();
     s.is_sound().await;

@@ -38,7 +38,11 @@ async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() 
     }
     let all = s.all().await;
     let new = all.last().unwrap().clone();
-    assert_eq!((all.len(), new.is_good(), new.copies[0].storage == drilled.copies[0].storage), (5, true, true), "one, not two");
+    assert_eq!(
+        (all.len(), new.is_good(), new.copies[0].storage == drilled.copies[0].storage),
+        (5, true, true),
+        "one, not two"
+    );
     assert!(new.description.contains(drilled.id.as_str()));
 
     s.clock.pass(30 * HOUR);
@@ -47,16 +51,24 @@ async fn a_failed_drill_is_told_replaced_at_once_and_freezes_until_one_passes() 
     let said = s.warnings().await;
     assert!(said.len() == 1, "{said:?}");
     assert!(said[0].contains("until a restore test passes"), "{said:?}");
-    assert_eq!(retention::apply(s.app(), &s.shop).await.unwrap().backups, 0, "not even at a person's word");
+    assert_eq!(
+        retention::apply(s.app(), &s.shop).await.unwrap().backups,
+        0,
+        "not even at a person's word"
+    );
 
     s.drill(&new, Status::Succeeded).await;
     s.clock.pass(HOUR);
     s.look().await;
-    let going: Vec<BackupId> = s.all().await.into_iter().filter(|b| b.deleting.is_some()).map(|b| b.id).collect();
+    let going: Vec<BackupId> =
+        s.all().await.into_iter().filter(|b| b.deleting.is_some()).map(|b| b.id).collect();
     assert!(going.contains(&made[0].id), "{going:?}");
     assert!(going.contains(&made[1].id), "{going:?}");
     assert!(!going.contains(&made[2].id), "{going:?}");
-    assert_eq!((s.warnings().await, s.alerts().await.contains(&AlertKind::DrillFailed)), (vec![], false));
+    assert_eq!(
+        (s.warnings().await, s.alerts().await.contains(&AlertKind::DrillFailed)),
+        (vec![], false)
+    );
 }
 
 /// Stored data is read again every week without a request.
@@ -92,13 +104,24 @@ async fn what_is_stored_is_read_again_and_what_cannot_be_is_told() {
     s.world.outside.storages.damage(newest.copies[0].snapshot.as_ref().unwrap());
     s.clock.pass(8 * DAY);
     assert_eq!((read(&s).await, told(&s).await), (2, true));
-    assert_eq!(state::backups::get(s.app(), &newest.id).await.unwrap().status, BackupStatus::Failed);
+    assert_eq!(
+        state::backups::get(s.app(), &newest.id).await.unwrap().status,
+        BackupStatus::Failed
+    );
     s.clock.pass(DAY);
     assert_eq!((read(&s).await, told(&s).await), (2, false));
-    assert!(state::backups::get(s.app(), &old.id).await.unwrap().checks.iter().any(|c| c.name == "verify" && c.ok));
+    assert!(
+        state::backups::get(s.app(), &old.id)
+            .await
+            .unwrap()
+            .checks
+            .iter()
+            .any(|c| c.name == "verify" && c.ok)
+    );
 }
 
-/// What was taken over from a backup that does not restore is in doubt, and what replaces it takes nothing over.
+/// What was taken over from a backup that does not restore is in doubt, and what replaces it takes
+/// nothing over.
 #[tokio::test]
 async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
     let mut s = stand().await;
@@ -111,14 +134,20 @@ async fn a_failed_drill_casts_doubt_on_what_was_built_on_it() {
         made.push(state::backups::get(s.app(), &id).await.unwrap());
         s.clock.pass(60);
     }
-    assert_eq!(made.iter().map(base).collect::<Vec<_>>(), [None, Some(made[0].id.clone()), Some(made[1].id.clone())]);
+    assert_eq!(
+        made.iter().map(base).collect::<Vec<_>>(),
+        [None, Some(made[0].id.clone()), Some(made[1].id.clone())]
+    );
     s.drill(&made[2], Status::Succeeded).await;
     s.world.outside.faults.switch("engine.check_finds_loss", true);
     s.drill(&made[0], Status::Failed).await;
     s.world.outside.faults.switch("engine.check_finds_loss", false);
-    let proofs = async || s.world.backups().await.unwrap().iter().map(|b| (b.status, b.proof)).collect::<Vec<_>>();
+    let proofs = async || {
+        s.world.backups().await.unwrap().iter().map(|b| (b.status, b.proof)).collect::<Vec<_>>()
+    };
     let kept = BackupStatus::Completed;
-    let expected = [(BackupStatus::Failed, Proof::None), (kept, Proof::Suspicious), (kept, Proof::Drilled)];
+    let expected =
+        [(BackupStatus::Failed, Proof::None), (kept, Proof::Suspicious), (kept, Proof::Drilled)];
     assert_eq!(proofs().await, expected, "one that passed its own drill stands");
 
     restore_tests::replace_failed(s.app()).await.unwrap();

@@ -23,7 +23,10 @@ async fn second(s: &Stand) -> StorageRow {
 }
 
 async fn back_up(s: &Stand, into: &[&str]) -> Backup {
-    let new = NewBackup { storages: into.iter().map(ToString::to_string).collect(), ..NewBackup::default() };
+    let new = NewBackup {
+        storages: into.iter().map(ToString::to_string).collect(),
+        ..NewBackup::default()
+    };
     let (backup, id) = backups::create(s.app(), &somebody(), &s.shop, new).await.unwrap();
     s.desk.done(&id).await.unwrap();
     state::backups::get(s.app(), &backup.id).await.unwrap()
@@ -33,7 +36,12 @@ async fn back_up(s: &Stand, into: &[&str]) -> Backup {
 async fn with_budget(budget: u32, into: &[&str]) -> (Stand, Backup) {
     let s = stand().await;
     add_second(&s.desk, None).await.unwrap();
-    storages::set_limits(s.app(), &second(&s).await, |now| Limits { read_budget: Some(budget), ..now }).await.unwrap();
+    storages::set_limits(s.app(), &second(&s).await, |now| Limits {
+        read_budget: Some(budget),
+        ..now
+    })
+    .await
+    .unwrap();
     let backup = back_up(&s, into).await;
     (s, backup)
 }
@@ -73,7 +81,10 @@ async fn tests_read_the_free_copy_and_the_other_is_scrubbed_once_a_month() {
     let report = report(&s).await;
     assert!(expected > 0, "{expected}, {report:?}");
     assert!(report.expected_bytes == report.last_month[0].bytes, "{expected}, {report:?}");
-    assert_eq!(report.postponed.iter().map(|read| read.reader).collect::<Vec<_>>(), [Reader::Scrub]);
+    assert_eq!(
+        report.postponed.iter().map(|read| read.reader).collect::<Vec<_>>(),
+        [Reader::Scrub]
+    );
 }
 
 #[tokio::test]
@@ -82,7 +93,10 @@ async fn the_only_storage_is_tested_and_scrubbed_in_turn_without_an_alert() {
     pass_days(&s, 1).await;
     let verified = s.world.outside.faults.visits("storage.verify");
     pass_days(&s, 20).await;
-    assert_eq!((tests(&s).await.len(), s.world.outside.faults.visits("storage.verify")), (1, verified));
+    assert_eq!(
+        (tests(&s).await.len(), s.world.outside.faults.visits("storage.verify")),
+        (1, verified)
+    );
     assert_eq!(report(&s).await.postponed.len(), 2);
     pass_days(&s, 11).await;
     assert_eq!(readers(&s).await, [Reader::Scrub]);
@@ -95,7 +109,10 @@ async fn the_only_storage_is_tested_and_scrubbed_in_turn_without_an_alert() {
     s.drill(&backup, Status::Succeeded).await;
     assert_eq!(readers(&s).await.len(), 1);
     s.clock.pass(71 * DAY);
-    assert!(s.alerts().await.contains(&AlertKind::DrillOverdue), "the budget does not explain this wait");
+    assert!(
+        s.alerts().await.contains(&AlertKind::DrillOverdue),
+        "the budget does not explain this wait"
+    );
 }
 
 #[tokio::test]
@@ -106,7 +123,10 @@ async fn an_older_free_backup_is_tested_once_while_the_newest_waits() {
     pass_days(&s, 1).await;
     pass_days(&s, 9).await;
     assert_eq!((tested_storages(&s).await, readers(&s).await), (vec!["local".to_string()], vec![]));
-    assert!(s.alerts().await.contains(&AlertKind::DrillOverdue), "a budget of 0 never allows the test");
+    assert!(
+        s.alerts().await.contains(&AlertKind::DrillOverdue),
+        "a budget of 0 never allows the test"
+    );
 }
 
 #[tokio::test]
@@ -114,11 +134,17 @@ async fn a_storage_that_is_down_keeps_its_budget() {
     let (s, _) = with_budget(1, &["second"]).await;
     s.world.outside.faults.switch("storage.gone.second", true);
     pass_days(&s, 8).await;
-    assert_eq!((readers(&s).await, s.alerts().await.contains(&AlertKind::CopyUnreadable)), (vec![], true));
+    assert_eq!(
+        (readers(&s).await, s.alerts().await.contains(&AlertKind::CopyUnreadable)),
+        (vec![], true)
+    );
     s.world.outside.faults.switch("storage.gone.second", false);
     s.clock.pass(DAY);
     scrub::all(s.app()).await.unwrap();
-    assert_eq!((readers(&s).await, s.alerts().await.contains(&AlertKind::CopyUnreadable)), (vec![Reader::Scrub], false));
+    assert_eq!(
+        (readers(&s).await, s.alerts().await.contains(&AlertKind::CopyUnreadable)),
+        (vec![Reader::Scrub], false)
+    );
 }
 
 #[tokio::test]
@@ -132,12 +158,21 @@ async fn the_alert_of_a_scrub_that_found_damage_does_not_wait_for_the_budget() {
         scrub::all(s.app()).await.unwrap();
         assert!(s.alerts().await.contains(&AlertKind::CopyUnreadable));
         if is_repaired {
-            ended(&s.app().runner, &storages::repair(s.app(), &somebody(), &second(&s).await).await.unwrap()).await.unwrap();
+            ended(
+                &s.app().runner,
+                &storages::repair(s.app(), &somebody(), &second(&s).await).await.unwrap(),
+            )
+            .await
+            .unwrap();
         } else {
             s.clock.pass(DAY);
             scrub::all(s.app()).await.unwrap();
             assert!(s.alerts().await.contains(&AlertKind::StorageUnwell));
         }
-        assert_eq!((readers(&s).await.len(), s.alerts().await.contains(&AlertKind::CopyUnreadable)), (1, false), "{is_repaired}");
+        assert_eq!(
+            (readers(&s).await.len(), s.alerts().await.contains(&AlertKind::CopyUnreadable)),
+            (1, false),
+            "{is_repaired}"
+        );
     }
 }

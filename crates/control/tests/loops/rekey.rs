@@ -43,8 +43,8 @@ impl Story for Rekey {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         requests::storages::rekey(app, &somebody(), &named(app, "local").await?).await
     }
-    /// All or nothing: the old repositories under another name with all they have, the new ones under the
-    /// old name with all that goes there.
+    /// All or nothing: the old repositories under another name with all they have, the new ones
+    /// under the old name with all that goes there.
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let rows = state::storages::list(app, &project(app).await?.id).await?;
         let shop = cluster(app, "shop").await?;
@@ -53,17 +53,32 @@ impl Story for Rekey {
         let schedules = store::schedules::of_cluster(&mut conn, &shop.id).await?;
         let backup = store::backups::of_cluster(&mut conn, &shop.id).await?.remove(0);
         drop(conn);
-        let goes_on = !schedules.is_empty() && schedules.iter().all(|s| s.storages == [local.id.clone()]);
+        let goes_on =
+            !schedules.is_empty() && schedules.iter().all(|s| s.storages == [local.id.clone()]);
         let copy = &backup.copies[0];
         let as_wanted = match succeeded {
             true => {
                 let old = named(app, "local-edition-1").await?;
-                let apart = (old.edition, local.edition, old.followed_by.as_ref()) == (1, 2, Some(&local.id)) && old.place == local.place;
-                rows.len() == 2 && apart && copy.storage == old.id && copy.storage_name == "local-edition-1"
+                let apart = (old.edition, local.edition, old.followed_by.as_ref())
+                    == (1, 2, Some(&local.id))
+                    && old.place == local.place;
+                rows.len() == 2
+                    && apart
+                    && copy.storage == old.id
+                    && copy.storage_name == "local-edition-1"
             }
-            false => rows.len() == 1 && local.edition == 1 && copy.storage == local.id && copy.storage_name == "local",
+            false => {
+                rows.len() == 1
+                    && local.edition == 1
+                    && copy.storage == local.id
+                    && copy.storage_name == "local"
+            }
         };
-        if as_wanted && goes_on && backup.is_good() { Ok(()) } else { wrong(format!("{rows:?} {schedules:?} {backup:?}")) }
+        if as_wanted && goes_on && backup.is_good() {
+            Ok(())
+        } else {
+            wrong(format!("{rows:?} {schedules:?} {backup:?}"))
+        }
     }
 }
 
@@ -81,7 +96,13 @@ impl Stand {
         let desk = world.desk().await.unwrap();
         world.clients.stay_away(true);
         let (shop, old) = Shop { engine: "memo", replicas: 0 }.open(&world, &desk).await.unwrap();
-        let id = requests::storages::rekey(&desk.app, &somebody(), &named(&desk.app, "local").await.unwrap()).await.unwrap();
+        let id = requests::storages::rekey(
+            &desk.app,
+            &somebody(),
+            &named(&desk.app, "local").await.unwrap(),
+        )
+        .await
+        .unwrap();
         desk.done(&id).await.unwrap();
         let new = desk.back_up(&shop).await.unwrap();
         let old = state::backups::get(&desk.app, &old.id).await.unwrap();
@@ -93,10 +114,16 @@ impl Stand {
     }
 
     async fn restored(&self, backup: &Backup, name: &str) -> Vec<String> {
-        let request = RestoreRequest { backup: Some(backup.id.to_string()), new: Some(name.into()), ..RestoreRequest::default() };
+        let request = RestoreRequest {
+            backup: Some(backup.id.to_string()),
+            new: Some(name.into()),
+            ..RestoreRequest::default()
+        };
         let project = project(self.app()).await.unwrap();
         let plan = restores::plan(self.app(), &project.id, &request).await.unwrap();
-        let (_, id) = restores::run(self.app(), &somebody(), &project.id, &request, &plan.hash).await.unwrap();
+        let (_, id) = restores::run(self.app(), &somebody(), &project.id, &request, &plan.hash)
+            .await
+            .unwrap();
         self.desk.done(&id).await.unwrap();
         self.world.rows(&cluster(self.app(), name).await.unwrap().primary.unwrap())
     }
@@ -106,9 +133,18 @@ impl Stand {
 async fn old_backups_and_new_ones_lie_beside_each_other_and_both_come_back() {
     let (s, new) = Stand::rekeyed().await;
     let published = s.world.outside.storages.published();
-    let of = |b: &Backup| published.iter().find(|(_, all)| all.contains(&b.id.to_string())).map(|(address, _)| address.clone()).unwrap();
+    let of = |b: &Backup| {
+        published
+            .iter()
+            .find(|(_, all)| all.contains(&b.id.to_string()))
+            .map(|(address, _)| address.clone())
+            .unwrap()
+    };
     assert_eq!(format!("{}.2", of(&s.old)), of(&new), "{published:?}");
-    assert_eq!((s.old.copies[0].storage_name.as_str(), new.copies[0].storage_name.as_str()), ("local-edition-1", "local"));
+    assert_eq!(
+        (s.old.copies[0].storage_name.as_str(), new.copies[0].storage_name.as_str()),
+        ("local-edition-1", "local")
+    );
     for backup in [&s.old, &new] {
         let id = requests::backups::verify(s.app(), &somebody(), backup).await.unwrap();
         s.desk.done(&id).await.unwrap();
@@ -130,15 +166,24 @@ async fn nothing_new_goes_to_the_old_repositories_and_they_go_when_they_are_empt
     let e = requests::backups::create(s.app(), &somebody(), &s.shop, into).await.unwrap_err();
     assert!(e.code == "storage_rekeyed", "{e:?}");
     assert!(e.message.contains("new backups go to local"), "{e:?}");
-    assert_eq!(copy_to_storage::add(s.app(), &somebody(), &new, "local-edition-1").await.unwrap_err().code, "storage_rekeyed");
+    assert_eq!(
+        copy_to_storage::add(s.app(), &somebody(), &new, "local-edition-1").await.unwrap_err().code,
+        "storage_rekeyed"
+    );
     let old = named(s.app(), "local-edition-1").await.unwrap();
-    assert_eq!(requests::storages::rekey(s.app(), &somebody(), &old).await.unwrap_err().code, "storage_rekeyed");
+    assert_eq!(
+        requests::storages::rekey(s.app(), &somebody(), &old).await.unwrap_err().code,
+        "storage_rekeyed"
+    );
     assert_eq!(requests::storages::remove(s.app(), &old).await.unwrap_err().code, "storage_in_use");
     let id = requests::backups::delete(s.app(), &somebody(), &s.old).await.unwrap();
     s.desk.done(&id).await.unwrap();
     requests::storages::remove(s.app(), &old).await.unwrap();
     // And once more.
-    let id = requests::storages::rekey(s.app(), &somebody(), &named(s.app(), "local").await.unwrap()).await.unwrap();
+    let id =
+        requests::storages::rekey(s.app(), &somebody(), &named(s.app(), "local").await.unwrap())
+            .await
+            .unwrap();
     s.desk.done(&id).await.unwrap();
     assert_eq!(named(s.app(), "local-edition-2").await.unwrap().edition, 2);
     assert_eq!(named(s.app(), "local").await.unwrap().edition, 3);
@@ -152,13 +197,25 @@ async fn what_is_under_way_ends_where_it_began() {
     world.clients.stay_away(true);
     let shop = desk.deploy("shop", "memo", 0).await.unwrap();
     world.outside.faults.switch("storage.stalls.local", true);
-    let (backup, making) = requests::backups::create(&desk.app, &somebody(), &shop, NewBackup::default()).await.unwrap();
-    let id = requests::storages::rekey(&desk.app, &somebody(), &named(&desk.app, "local").await.unwrap()).await.unwrap();
+    let (backup, making) =
+        requests::backups::create(&desk.app, &somebody(), &shop, NewBackup::default())
+            .await
+            .unwrap();
+    let id = requests::storages::rekey(
+        &desk.app,
+        &somebody(),
+        &named(&desk.app, "local").await.unwrap(),
+    )
+    .await
+    .unwrap();
     desk.done(&id).await.unwrap();
     world.outside.faults.switch("storage.stalls.local", false);
     desk.done(&making).await.unwrap();
     let made = state::backups::get(&desk.app, &backup.id).await.unwrap();
-    assert_eq!((made.status, made.copies[0].storage_name.as_str()), (BackupStatus::Completed, "local-edition-1"));
+    assert_eq!(
+        (made.status, made.copies[0].storage_name.as_str()),
+        (BackupStatus::Completed, "local-edition-1")
+    );
     let id = requests::backups::verify(&desk.app, &somebody(), &made).await.unwrap();
     desk.done(&id).await.unwrap();
 }
@@ -172,8 +229,13 @@ async fn who_has_lost_all_else_finds_both() {
     let from = From::Storage(Box::new(named(s.app(), "local").await.unwrap()));
     let found = recovery::list(s.app(), &from, &key).await.unwrap();
     let of_shop: Vec<_> = found.iter().filter(|r| r.cluster == s.shop.id).collect();
-    assert_eq!(of_shop.iter().map(|r| (r.edition, r.opens, r.backups.len())).collect::<Vec<_>>(), [(1, true, 1), (2, true, 1)]);
-    let chosen = |backup: Option<&str>| recovery::choose(&found, "shop", backup).map(|(r, b)| (r.edition, b.backup.clone()));
+    assert_eq!(
+        of_shop.iter().map(|r| (r.edition, r.opens, r.backups.len())).collect::<Vec<_>>(),
+        [(1, true, 1), (2, true, 1)]
+    );
+    let chosen = |backup: Option<&str>| {
+        recovery::choose(&found, "shop", backup).map(|(r, b)| (r.edition, b.backup.clone()))
+    };
     assert_eq!(chosen(None).unwrap(), (2, new.id.clone()));
     assert_eq!(chosen(Some(s.old.id.as_str())).unwrap(), (1, s.old.id.clone()));
     assert_eq!(chosen(Some("bk_none")).unwrap_err().kind, Kind::NotFound);
@@ -195,10 +257,15 @@ async fn a_repository_that_cannot_be_read_is_neither_locked_nor_passed_over() {
     for backup in found.iter_mut().filter(|r| r.edition == 2).flat_map(|r| &mut r.backups) {
         backup.error = Some("a pack is missing".into());
     }
-    assert!(recovery::choose(&found, "shop", None).unwrap_err().message.contains("a pack is missing"));
+    assert!(
+        recovery::choose(&found, "shop", None).unwrap_err().message.contains("a pack is missing")
+    );
 
     found.retain(|r| r.edition == 1);
     found.extend(unread.into_iter().filter(|r| r.edition == 2));
     assert_eq!(recovery::choose(&found, "shop", None).unwrap_err().code, "no_backup");
-    assert_eq!(recovery::choose(&found, "shop", Some(s.old.id.as_str())).unwrap().1.backup, s.old.id);
+    assert_eq!(
+        recovery::choose(&found, "shop", Some(s.old.id.as_str())).unwrap().1.backup,
+        s.old.id
+    );
 }

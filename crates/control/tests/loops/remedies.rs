@@ -1,7 +1,9 @@
-//! After any two failures, the remedies alone bring a cluster back, and lose only the writes that they announced.
+//! After any two failures, the remedies alone bring a cluster back, and lose only the writes that
+//! they announced.
 //!
-//! A seed chooses an operation, the steps at which two failures happen, and what the operator decides. `MAINSTAY_SEED` is the first seed,
-//! and `MAINSTAY_REMEDY_SEEDS` says how many run for each topology: 25, or 625 with `make soak`.
+//! A seed chooses an operation, the steps at which two failures happen, and what the operator
+//! decides. `MAINSTAY_SEED` is the first seed, and `MAINSTAY_REMEDY_SEEDS` says how many run for
+//! each topology: 25, or 625 with `make soak`.
 
 mod failures;
 mod operator;
@@ -68,7 +70,13 @@ shapes! {
 async fn all_seeds(shape: Shape) {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
     let first = number("MAINSTAY_SEED").unwrap_or(1);
-    let seeds = first..first + number("MAINSTAY_REMEDY_SEEDS").unwrap_or(if mainstay_testkit::soaks() { 625 } else { SEEDS });
+    let seeds = first
+        ..first
+            + number("MAINSTAY_REMEDY_SEEDS").unwrap_or(if mainstay_testkit::soaks() {
+                625
+            } else {
+                SEEDS
+            });
     let (world, saved, backup) = prepare(shape).await.unwrap();
     let mut failed = vec![];
     for seed in seeds {
@@ -76,12 +84,16 @@ async fn all_seeds(shape: Shape) {
         world.hosts.reconnect_all();
         world.outside.faults.switch(VOTES, shape.votes);
         // Shapes with the same seed get different stories.
-        let salt =
-            u64::from(shape.replicas) * 8 + shape.engine.len() as u64 * 64 + u64::from(shape.is_multi_primary) + u64::from(shape.votes);
+        let salt = u64::from(shape.replicas) * 8
+            + shape.engine.len() as u64 * 64
+            + u64::from(shape.is_multi_primary)
+            + u64::from(shape.votes);
         let mut operator = Operator::new(&world, Dice(seed * 1000 + salt)).await.unwrap();
         let outcome = play(&mut operator, &backup).await;
         let story = operator.finish().await;
-        failed.extend(outcome.err().map(|e| format!("MAINSTAY_SEED={seed}: {e}\n  {}", story.join("\n  "))));
+        failed.extend(
+            outcome.err().map(|e| format!("MAINSTAY_SEED={seed}: {e}\n  {}", story.join("\n  "))),
+        );
     }
     assert!(failed.is_empty(), "{} seeds failed\n{}", failed.len(), failed.join("\n"));
 }
@@ -100,7 +112,8 @@ async fn prepare(shape: Shape) -> Result<(Arc<World>, Saved, Backup)> {
     }
     let mode = shape.is_multi_primary.then_some(Mode::MultiPrimary);
     let new = create::NewCluster { hosts, mode, ..wish("shop", shape.engine, shape.replicas) };
-    desk.done(&create::create(&desk.app, &somebody(), &project(&desk.app).await?, new).await?.1).await?;
+    desk.done(&create::create(&desk.app, &somebody(), &project(&desk.app).await?, new).await?.1)
+        .await?;
     let shop = cluster(&desk.app, "shop").await?;
     world.write(&shop, "a")?;
     let backup = desk.back_up(&shop).await?;
@@ -136,7 +149,12 @@ async fn play(operator: &mut Operator, backup: &Backup) -> Result<()> {
 }
 
 /// `None` stands for no operation.
-async fn request(app: &App, shop: &Cluster, backup: &Backup, choice: usize) -> Option<Result<OperationId>> {
+async fn request(
+    app: &App,
+    shop: &Cluster,
+    backup: &Backup,
+    choice: usize,
+) -> Option<Result<OperationId>> {
     let by = &somebody();
     Some(match choice {
         0 => clusters::restart(app, by, shop).await,
@@ -155,7 +173,13 @@ async fn request(app: &App, shop: &Cluster, backup: &Backup, choice: usize) -> O
 async fn restore(app: &App, shop: &Cluster, backup: &Backup, delta: bool) -> Result<OperationId> {
     let backup = Some(backup.id.to_string());
     let name = Some(shop.name.to_string());
-    let request = RestoreRequest { backup, to: name.clone(), confirm: name, delta, ..RestoreRequest::default() };
+    let request = RestoreRequest {
+        backup,
+        to: name.clone(),
+        confirm: name,
+        delta,
+        ..RestoreRequest::default()
+    };
     let hash = restores::plan(app, &shop.project, &request).await?.hash;
     Ok(restores::run(app, &somebody(), &shop.project, &request, &hash).await?.1)
 }

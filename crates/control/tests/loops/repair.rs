@@ -34,7 +34,10 @@ impl Story for Repair {
         world.write(&cluster, "a")?;
         add_second(desk, None).await?;
         let backup = into_both(desk, &cluster).await?;
-        backup.copies[0].snapshot.iter().for_each(|snapshot| world.outside.storages.damage_in("local", snapshot));
+        backup.copies[0]
+            .snapshot
+            .iter()
+            .for_each(|snapshot| world.outside.storages.damage_in("local", snapshot));
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -44,36 +47,55 @@ impl Story for Repair {
     async fn check(&self, world: &World, _: &App, succeeded: bool) -> Result<()> {
         let backup = world.backups().await?.remove(0);
         let is_whole = backup.status == BackupStatus::Completed && world.rows_in(&backup) == ["a"];
-        if backup.is_good() && (is_whole || !succeeded) { Ok(()) } else { wrong(format!("{backup:?}")) }
+        if backup.is_good() && (is_whole || !succeeded) {
+            Ok(())
+        } else {
+            wrong(format!("{backup:?}"))
+        }
     }
 }
 
 #[tokio::test]
 async fn what_has_no_good_copy_is_listed_and_keeps_the_storage_unhealthy() {
     let s = Stand::new().await;
-    let (cluster, alone) = Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.desk).await.unwrap();
+    let (cluster, alone) =
+        Shop { engine: "memo", replicas: 0 }.open(&s.world, &s.desk).await.unwrap();
     add_second(&s.desk, None).await.unwrap();
     s.world.write(&cluster, "later").unwrap();
     let twice = into_both(&s.desk, &cluster).await.unwrap();
     let is_healthy = async || local(s.app()).await.unwrap().last_check.unwrap().ok;
-    let repair = async || s.end(&storages::repair(s.app(), &somebody(), &local(s.app()).await.unwrap()).await.unwrap()).await;
+    let repair = async || {
+        s.end(
+            &storages::repair(s.app(), &somebody(), &local(s.app()).await.unwrap()).await.unwrap(),
+        )
+        .await
+    };
     storages::check(s.app(), &local(s.app()).await.unwrap()).await.unwrap();
     assert_eq!((repair().await.status, is_healthy().await), (Status::Succeeded, true));
 
     for backup in [&alone, &twice] {
-        s.world.outside.storages.damage_shared_in("local", backup.copies[0].snapshot.as_ref().unwrap());
+        s.world
+            .outside
+            .storages
+            .damage_shared_in("local", backup.copies[0].snapshot.as_ref().unwrap());
     }
     let e = repair().await.error.unwrap();
     assert!(e.kind == Kind::Integrity, "{e}");
     assert!(e.message.contains(alone.id.as_str()), "{e}");
     assert!(!e.message.contains(twice.id.as_str()), "{e}");
-    assert_eq!((s.look(&alone).await.status, s.look(&twice).await.status), (BackupStatus::Failed, BackupStatus::Completed));
+    assert_eq!(
+        (s.look(&alone).await.status, s.look(&twice).await.status),
+        (BackupStatus::Failed, BackupStatus::Completed)
+    );
     assert!(!is_healthy().await);
     storages::check(s.app(), &local(s.app()).await.unwrap()).await.unwrap();
     assert!(!is_healthy().await, "that it can be written to does not undo damage");
 
     let lost = s.look(&alone).await;
-    s.desk.done(&requests::backups::delete(s.app(), &somebody(), &lost).await.unwrap()).await.unwrap();
+    s.desk
+        .done(&requests::backups::delete(s.app(), &somebody(), &lost).await.unwrap())
+        .await
+        .unwrap();
     damage::all(s.app()).await.unwrap();
     assert!(is_healthy().await);
 }

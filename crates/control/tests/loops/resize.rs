@@ -25,11 +25,18 @@ impl Story for Resize {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         let (shop, _) = self.0.open(world, desk).await?;
         let changes = [("shelves".to_string(), Some("50".to_string()))].into();
-        desk.done(&clusters::configure(&desk.app, &somebody(), &shop, changes).await?).await.map(drop)
+        desk.done(&clusters::configure(&desk.app, &somebody(), &shop, changes).await?)
+            .await
+            .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = cluster(app, "shop").await?;
-        let wish = SizeWish { plan: None, cpus: Some(1), memory_bytes: Some(MEMORY_BYTES), storage_bytes: Some(1 << 30) };
+        let wish = SizeWish {
+            plan: None,
+            cpus: Some(1),
+            memory_bytes: Some(MEMORY_BYTES),
+            storage_bytes: Some(1 << 30),
+        };
         let planned = resize::plan(app, &shop, resize::choose(app, &shop, &wish).await?).await?;
         resize::resize(app, &somebody(), &shop, planned).await
     }
@@ -43,6 +50,10 @@ impl Story for Resize {
         }
         let setup = shop.cluster.setup;
         let memory = setup.plan.as_ref().map(|plan| plan.memory_bytes);
-        if memory == succeeded.then_some(MEMORY_BYTES) && !setup.is_resizing { Ok(()) } else { wrong(format!("{setup:?}")) }
+        if memory == succeeded.then_some(MEMORY_BYTES) && !setup.is_resizing {
+            Ok(())
+        } else {
+            wrong(format!("{setup:?}"))
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Restores to a new cluster and in place, and their undo. The result is exactly the backup's data, and the previous data is not lost.
+//! Restores to a new cluster and in place, and their undo. The result is exactly the backup's data,
+//! and the previous data is not lost.
 
 use crate::{
     backups::oldest,
@@ -8,8 +9,8 @@ use async_trait::async_trait;
 use mainstay_control::{
     App,
     ops::restores::{
-        recover_cluster::RecoverCluster, restore_delta::DeltaRestore, restore_in_place::RestoreInPlace, restore_new::RestoreNew,
-        undo_restore::UndoRestore,
+        recover_cluster::RecoverCluster, restore_delta::DeltaRestore,
+        restore_in_place::RestoreInPlace, restore_new::RestoreNew, undo_restore::UndoRestore,
     },
     requests::{
         backups, clusters,
@@ -18,7 +19,9 @@ use mainstay_control::{
     },
     state::storages,
 };
-use mainstay_model::{NodeId, OperationId, Result, backup::BackupKind, cluster::Wanted, restore::Restore};
+use mainstay_model::{
+    NodeId, OperationId, Result, backup::BackupKind, cluster::Wanted, restore::Restore,
+};
 use mainstay_operations::Operation;
 use mainstay_store::{Paging, restores::RestoreFilter};
 use mainstay_world::{Ack, Desk, World, project, somebody, topology};
@@ -31,16 +34,25 @@ async fn request(app: &App, request: RestoreRequest) -> Result<OperationId> {
 }
 
 fn into(name: &str) -> RestoreRequest {
-    RestoreRequest { to: Some(name.into()), confirm: Some(name.into()), ..RestoreRequest::default() }
+    RestoreRequest {
+        to: Some(name.into()),
+        confirm: Some(name.into()),
+        ..RestoreRequest::default()
+    }
 }
 
 async fn latest(app: &App) -> Result<Option<Restore>> {
-    Ok(restores::list(app, &RestoreFilter::default(), &Paging::new(None, None)?).await?.items.into_iter().next())
+    Ok(restores::list(app, &RestoreFilter::default(), &Paging::new(None, None)?)
+        .await?
+        .items
+        .into_iter()
+        .next())
 }
 
 /// The rows below `begin` in `rows` are those that clients wrote to this very database.
 fn is(rows: &[String], begin: &[&str], acks: impl Iterator<Item = Ack>) -> bool {
-    let wanted: Vec<String> = begin.iter().map(|r| r.to_string()).chain(acks.map(|a| a.row)).collect();
+    let wanted: Vec<String> =
+        begin.iter().map(|r| r.to_string()).chain(acks.map(|a| a.row)).collect();
     rows == wanted
 }
 
@@ -79,13 +91,24 @@ impl Story for InPlaceStopped {
         let acks = world.clients.acks(&shop.cluster.id);
         let (new, old): (Vec<_>, Vec<_>) = acks.into_iter().partition(|a| world.is_live(a));
         if !succeeded {
-            return if is(&rows, &["a", "b"], old.into_iter().chain(new)) { Ok(()) } else { wrong(format!("not undone: {rows:?}")) };
+            return if is(&rows, &["a", "b"], old.into_iter().chain(new)) {
+                Ok(())
+            } else {
+                wrong(format!("not undone: {rows:?}"))
+            };
         }
         if !is(&rows, &["a"], new.into_iter()) {
             return wrong(format!("restored {rows:?}"));
         }
-        let aside = world.rows_aside(primary, latest(app).await?.and_then(|r| r.previous_label).unwrap_or_default().as_str());
-        if is(&aside, &["a", "b"], old.into_iter()) { Ok(()) } else { wrong(format!("aside stands {aside:?}")) }
+        let aside = world.rows_aside(
+            primary,
+            latest(app).await?.and_then(|r| r.previous_label).unwrap_or_default().as_str(),
+        );
+        if is(&aside, &["a", "b"], old.into_iter()) {
+            Ok(())
+        } else {
+            wrong(format!("aside stands {aside:?}"))
+        }
     }
 }
 
@@ -119,13 +142,20 @@ impl Story for InPlace {
         let acks = world.clients.acks(&target.cluster.id);
         let rows = world.rows(&primary);
         if !succeeded {
-            return if is(&rows, &["a", "b"], acks.into_iter()) { Ok(()) } else { wrong(format!("not undone: {rows:?}")) };
+            return if is(&rows, &["a", "b"], acks.into_iter()) {
+                Ok(())
+            } else {
+                wrong(format!("not undone: {rows:?}"))
+            };
         }
         let (new, old): (Vec<_>, Vec<_>) = acks.into_iter().partition(|a| world.is_live(a));
         if !is(&rows, &["a"], new.into_iter()) {
             return wrong(format!("restored {rows:?}"));
         }
-        let aside = world.rows_aside(&primary, latest(app).await?.and_then(|r| r.previous_label).unwrap_or_default().as_str());
+        let aside = world.rows_aside(
+            &primary,
+            latest(app).await?.and_then(|r| r.previous_label).unwrap_or_default().as_str(),
+        );
         if !is(&aside, &["a", "b"], old.into_iter()) {
             return wrong(format!("aside stands {aside:?}"));
         }
@@ -136,8 +166,16 @@ impl Story for InPlace {
 /// The backup from before the restore holds what was there.
 async fn safety(world: &World, primary: &NodeId) -> Result<()> {
     let all = world.backups().await?;
-    let rows = all.iter().find(|b| b.kind == BackupKind::PreRestore && b.is_good()).map(|b| world.rows_in(b)).unwrap_or_default();
-    if rows.starts_with(&["a".into(), "b".into()]) { Ok(()) } else { wrong(format!("the safety backup of {primary} holds {rows:?}")) }
+    let rows = all
+        .iter()
+        .find(|b| b.kind == BackupKind::PreRestore && b.is_good())
+        .map(|b| world.rows_in(b))
+        .unwrap_or_default();
+    if rows.starts_with(&["a".into(), "b".into()]) {
+        Ok(())
+    } else {
+        wrong(format!("the safety backup of {primary} holds {rows:?}"))
+    }
 }
 
 /// The files are overwritten, so the safety backup must have every write that was acknowledged.
@@ -166,11 +204,21 @@ impl Story for Delta {
         let rows = world.rows(&shop.primary()?.id);
         let acks = world.clients.acks(&shop.cluster.id).into_iter();
         if !succeeded {
-            return if is(&rows, &["a", "b"], acks) { Ok(()) } else { wrong(format!("not undone: {rows:?}")) };
+            return if is(&rows, &["a", "b"], acks) {
+                Ok(())
+            } else {
+                wrong(format!("not undone: {rows:?}"))
+            };
         }
         let (new, old): (Vec<_>, Vec<_>) = acks.partition(|a| world.is_live(a));
         let safety = latest(app).await?.and_then(|restore| restore.previous_backup);
-        let kept = world.backups().await?.iter().find(|b| Some(&b.id) == safety.as_ref()).map(|b| world.rows_in(b)).unwrap_or_default();
+        let kept = world
+            .backups()
+            .await?
+            .iter()
+            .find(|b| Some(&b.id) == safety.as_ref())
+            .map(|b| world.rows_in(b))
+            .unwrap_or_default();
         if is(&rows, &["a"], new.into_iter()) && is(&kept, &["a", "b"], old.into_iter()) {
             return Ok(());
         }
@@ -196,10 +244,18 @@ impl Story for New {
         let copy = match topology(app, "copy").await {
             Ok(copy) if succeeded => copy,
             Err(_) if !succeeded => return Ok(()),
-            other => return wrong(format!("the new cluster is there if and only if it succeeded: {other:?}")),
+            other => {
+                return wrong(format!(
+                    "the new cluster is there if and only if it succeeded: {other:?}"
+                ));
+            }
         };
         let rows = world.rows(&copy.primary()?.id);
-        if is(&rows, &["a"], world.clients.acks(&copy.cluster.id).into_iter()) { Ok(()) } else { wrong(format!("restored {rows:?}")) }
+        if is(&rows, &["a"], world.clients.acks(&copy.cluster.id).into_iter()) {
+            Ok(())
+        } else {
+            wrong(format!("restored {rows:?}"))
+        }
     }
 }
 
@@ -228,7 +284,8 @@ impl Story for Undo {
         let primary = shop.primary()?.id.clone();
         let acks = world.clients.acks(&shop.cluster.id);
         let (new, old): (Vec<_>, Vec<_>) = acks.into_iter().partition(|a| world.is_live(a));
-        let (live, set_aside): (&[&str], &[&str]) = if succeeded { (&["a", "b"], &["a", "c"]) } else { (&["a", "c"], &["a", "b"]) };
+        let (live, set_aside): (&[&str], &[&str]) =
+            if succeeded { (&["a", "b"], &["a", "c"]) } else { (&["a", "c"], &["a", "b"]) };
         let rows = world.rows(&primary);
         let label = latest(app).await?.and_then(|r| r.previous_label).unwrap_or_default();
         let aside = world.rows_aside(&primary, &label);
@@ -248,7 +305,14 @@ async fn request_recovery(app: &App) -> Result<recovery::Request> {
     let storage = storages::resolve(app, &project.id, storages::DEFAULT).await?;
     let key = projects::recovery_key(app, &project.id).await?;
     let from = recovery::From::Storage(Box::new(storage));
-    Ok(recovery::Request { from, key, cluster: "shop".into(), backup: None, name: Some("copy".into()), use_installed: false })
+    Ok(recovery::Request {
+        from,
+        key,
+        cluster: "shop".into(),
+        backup: None,
+        name: Some("copy".into()),
+        use_installed: false,
+    })
 }
 
 #[async_trait(?Send)]
@@ -270,15 +334,29 @@ impl Story for Recover {
         let copy = match topology(app, "copy").await {
             Ok(copy) if succeeded => copy,
             Err(_) if !succeeded => return Ok(()),
-            other => return wrong(format!("the new cluster is there if and only if it succeeded: {other:?}")),
+            other => {
+                return wrong(format!(
+                    "the new cluster is there if and only if it succeeded: {other:?}"
+                ));
+            }
         };
         let rows = world.rows(&copy.primary()?.id);
         if !is(&rows, &["a"], world.clients.acks(&copy.cluster.id).into_iter()) {
             return wrong(format!("recovered {rows:?}"));
         }
         // Asked for once more it is the same one.
-        let (restore, _) = recovery::recover(app, &somebody(), &project(app).await?.id, request_recovery(app).await?).await?;
-        if restore.target == copy.cluster.id { Ok(()) } else { wrong(format!("a second one was made: {restore:?}")) }
+        let (restore, _) = recovery::recover(
+            app,
+            &somebody(),
+            &project(app).await?.id,
+            request_recovery(app).await?,
+        )
+        .await?;
+        if restore.target == copy.cluster.id {
+            Ok(())
+        } else {
+            wrong(format!("a second one was made: {restore:?}"))
+        }
     }
 }
 
@@ -296,12 +374,27 @@ async fn a_backup_is_not_deleted_while_it_is_restored() {
     let restore = request(app, into("other")).await.unwrap();
     world.outside.faults.reached("engine.capture").await;
     assert_eq!(backups::delete(app, &by, &backup).await.unwrap_err().code, "backup_in_use");
-    let how =
-        |delete_backups| clusters::Deletion { skip_final_backup: true, delete_backups, confirm: Some("shop".into()), ..Default::default() };
-    assert_eq!(clusters::delete(app, &by, &shop, how(true)).await.unwrap_err().code, "backup_in_use");
+    let how = |delete_backups| clusters::Deletion {
+        skip_final_backup: true,
+        delete_backups,
+        confirm: Some("shop".into()),
+        ..Default::default()
+    };
+    assert_eq!(
+        clusters::delete(app, &by, &shop, how(true)).await.unwrap_err().code,
+        "backup_in_use"
+    );
     desk.done(&clusters::delete(app, &by, &shop, how(false)).await.unwrap()).await.unwrap();
-    let deleted = mainstay_store::clusters::get(&mut app.store.read().await.unwrap(), &shop.id).await.unwrap();
-    assert!(recycle_bin::purge(app, &by, &deleted, Some("shop")).await.unwrap_err().message.contains("is being restored to other"));
+    let deleted = mainstay_store::clusters::get(&mut app.store.read().await.unwrap(), &shop.id)
+        .await
+        .unwrap();
+    assert!(
+        recycle_bin::purge(app, &by, &deleted, Some("shop"))
+            .await
+            .unwrap_err()
+            .message
+            .contains("is being restored to other")
+    );
     world.outside.faults.release("engine.capture");
     desk.done(&restore).await.unwrap();
     assert_eq!(world.rows(other.primary.as_ref().unwrap()), ["a"]);

@@ -14,14 +14,18 @@ async fn a_failed_rewind_ends_in_a_copy_or_leaves_the_node_fenced() {
             let desk = world.desk().await.unwrap();
             let story = Rewind(LEDGERS);
             story.prepare(&world, &desk).await.unwrap();
-            let old = InstanceId(topology(&desk.app, "shop").await.unwrap().nodes[0].id.to_string());
+            let old =
+                InstanceId(topology(&desk.app, "shop").await.unwrap().nodes[0].id.to_string());
             let faults = &world.outside.faults;
             let broken = || Error::failed(ErrorCode::ToolFailed, "it broke");
             faults.forget_visits();
             faults.fail(point, 1, broken());
             if copy_fails {
                 faults.fail("engine.join.half", 1, broken());
-                assert!(desk.done(&story.submit(&desk.app).await.unwrap()).await.is_err(), "{point}");
+                assert!(
+                    desk.done(&story.submit(&desk.app).await.unwrap()).await.is_err(),
+                    "{point}"
+                );
                 story.check(&world, &desk.app, false).await.unwrap();
                 assert!(!world.outside.runtime.processes()[&old].runs(), "{point}");
                 faults.forget_visits();

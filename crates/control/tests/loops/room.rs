@@ -1,4 +1,5 @@
-//! Storages that are low on space or full: copies that fit are still written, and the credentials can still be changed.
+//! Storages that are low on space or full: copies that fit are still written, and the credentials
+//! can still be changed.
 
 use crate::{
     copies::{Stand, age, partial, task},
@@ -27,8 +28,17 @@ async fn what_a_storage_missed_is_completed_where_there_is_room_for_it() {
 #[tokio::test]
 async fn a_full_storage_takes_another_login_and_no_new_backups() {
     let s = Stand::new().await;
-    let key = |n: u8| Secret::new(format!("-----BEGIN OPENSSH PRIVATE KEY-----\n{n}\n-----END OPENSSH PRIVATE KEY-----"));
-    let place = |name: &str| Place::Borg(BorgPlace { repository: format!("ssh://u@h/{name}"), host_key: Some("ssh-ed25519 AAAA".into()) });
+    let key = |n: u8| {
+        Secret::new(format!(
+            "-----BEGIN OPENSSH PRIVATE KEY-----\n{n}\n-----END OPENSSH PRIVATE KEY-----"
+        ))
+    };
+    let place = |name: &str| {
+        Place::Borg(BorgPlace {
+            repository: format!("ssh://u@h/{name}"),
+            host_key: Some("ssh-ed25519 AAAA".into()),
+        })
+    };
     let new = |name: &str| requests::storages::NewStorage {
         name: name.into(),
         place: place(name),
@@ -47,5 +57,8 @@ async fn a_full_storage_takes_another_login_and_no_new_backups() {
     }
     assert_eq!(state::storages::spec(&s.app().store, &row).await.unwrap().secret, Some(key(2)));
     s.world.outside.faults.switch("storage.low.other", true);
-    assert_eq!(requests::storages::add(s.app(), &project, new("other")).await.unwrap_err().code, "storage_unwell");
+    assert_eq!(
+        requests::storages::add(s.app(), &project, new("other")).await.unwrap_err().code,
+        "storage_unwell"
+    );
 }

@@ -1,5 +1,5 @@
-//! Adapts a `Story` (setup, request and expected result) to a scenario of the fault-injection harness. Each run starts from a fresh copy of
-//! the same world.
+//! Adapts a `Story` (setup, request and expected result) to a scenario of the fault-injection
+//! harness. Each run starts from a fresh copy of the same world.
 
 use crate::pauses::Pauses;
 use async_trait::async_trait;
@@ -120,7 +120,15 @@ impl Scenario for Scene {
         let story = self.story.clone();
         let world = world.clone();
         let pauses = Arc::new(Pauses::new(world.clone()));
-        Ok(Box::new(Set { story, world, backups, boots: AtomicUsize::new(0), pauses, app: Mutex::default(), operation: Mutex::default() }))
+        Ok(Box::new(Set {
+            story,
+            world,
+            backups,
+            boots: AtomicUsize::new(0),
+            pauses,
+            app: Mutex::default(),
+            operation: Mutex::default(),
+        }))
     }
 }
 
@@ -144,7 +152,11 @@ impl Set {
     async fn left(&self) -> Result<BTreeSet<BackupId>> {
         let Some(kind) = self.story.leaves() else { return Ok(BTreeSet::new()) };
         let all = self.world.backups().await?;
-        Ok(all.into_iter().filter(|b| b.kind == kind && !self.backups.contains(&b.id)).map(|b| b.id).collect())
+        Ok(all
+            .into_iter()
+            .filter(|b| b.kind == kind && !self.backups.contains(&b.id))
+            .map(|b| b.id)
+            .collect())
     }
 
     /// What must be true now that the operation has ended.
@@ -152,12 +164,18 @@ impl Set {
         let Some(id) = self.operation.lock().unwrap().clone() else { return Ok(()) };
         let app = self.app();
         let succeeded = app.runner.get(&id).await?.status == Status::Succeeded;
-        let faults = self.world.faults(|ack| succeeded && self.story.gives_up(&self.world, ack)).await?;
+        let faults =
+            self.world.faults(|ack| succeeded && self.story.gives_up(&self.world, ack)).await?;
         if !faults.is_empty() {
-            return Err(Error::failed("faults".into(), format!("succeeded {succeeded}:\n{}", faults.join("\n"))));
+            return Err(Error::failed(
+                "faults".into(),
+                format!("succeeded {succeeded}:\n{}", faults.join("\n")),
+            ));
         }
         if let Some(place) = self.pauses.too_early() {
-            return wrong(format!("clients were paused at {place}, before any step that is marked `.disrupts()`"));
+            return wrong(format!(
+                "clients were paused at {place}, before any step that is marked `.disrupts()`"
+            ));
         }
         self.story.check(&self.world, &app, succeeded).await
     }
@@ -196,5 +214,10 @@ pub async fn survives(story: Arc<dyn Story>) {
         .await
         .unwrap_or_else(|e| panic!("{}: {}\n{:?}", e.code, e.message, e.inside));
     let points = |r: &Report| format!("{} {}", r.check, r.points);
-    println!("{}: {} in {:?}", reports[0].kind, reports.iter().map(points).collect::<Vec<_>>().join(", "), begun.elapsed());
+    println!(
+        "{}: {} in {:?}",
+        reports[0].kind,
+        reports.iter().map(points).collect::<Vec<_>>().join(", "),
+        begun.elapsed()
+    );
 }

@@ -1,4 +1,5 @@
-//! Changing a cluster's configuration: engine settings, allow list, TLS, endpoint, pooling and password. Also recovery keys.
+//! Changing a cluster's configuration: engine settings, allow list, TLS, endpoint, pooling and
+//! password. Also recovery keys.
 
 use crate::{
     backups::oldest,
@@ -33,17 +34,22 @@ impl Story for Configure {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         let (cluster, _) = self.0.open(world, desk).await?;
         let before = [("pages".to_string(), Some("50".to_string()))].into();
-        desk.done(&clusters::configure(&desk.app, &somebody(), &cluster, before).await?).await.map(drop)
+        desk.done(&clusters::configure(&desk.app, &somebody(), &cluster, before).await?)
+            .await
+            .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let changes = [("pages".to_string(), None), ("shelves".to_string(), Some("20".to_string()))].into();
+        let changes =
+            [("pages".to_string(), None), ("shelves".to_string(), Some("20".to_string()))].into();
         clusters::configure(app, &somebody(), &cluster(app, "shop").await?, changes).await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
-        // What needs a restart is not in the file before: a server that crashes comes back as it was.
+        // What needs a restart is not in the file before: a server that crashes comes back as it
+        // was.
         let wanted = if succeeded { "" } else { "pages = 50\n" };
         for node in topology(app, "shop").await?.nodes {
-            let file = world.outside.data_dir().join("nodes").join(node.id.as_str()).join("run/fake.conf");
+            let file =
+                world.outside.data_dir().join("nodes").join(node.id.as_str()).join("run/fake.conf");
             let has = std::fs::read_to_string(file)?;
             if has != wanted {
                 return wrong(format!("{} has {has:?}", node.name));
@@ -67,7 +73,11 @@ impl Story for SetAllowList {
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         let (cluster, _) = self.0.open(world, desk).await?;
-        desk.done(&clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("10.0.0.0/8")]).await?).await?;
+        desk.done(
+            &clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("10.0.0.0/8")])
+                .await?,
+        )
+        .await?;
         if self.1 == Is::Stopped {
             desk.done(&clusters::stop(&desk.app, &somebody(), &cluster).await?).await?;
         }
@@ -97,7 +107,11 @@ impl Story for RequireTls {
         let shop = cluster(app, "shop").await?;
         let saved = shop.setup.require_tls;
         let applied = world.outside.endpoint.routes()[&shop.id].require_tls;
-        if saved == succeeded && applied == succeeded { Ok(()) } else { wrong(format!("required TLS: saved {saved}, applied {applied}")) }
+        if saved == succeeded && applied == succeeded {
+            Ok(())
+        } else {
+            wrong(format!("required TLS: saved {saved}, applied {applied}"))
+        }
     }
 }
 
@@ -114,9 +128,16 @@ impl Story for MoveEndpoint {
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         let (cluster, _) = self.0.open(world, desk).await?;
-        let cluster = clusters::set_switch(&desk.app, &cluster, |c| c.read_write.host = ELSEWHERE.into()).await?;
+        let cluster =
+            clusters::set_switch(&desk.app, &cluster, |c| c.read_write.host = ELSEWHERE.into())
+                .await?;
         // Which has the gateway told.
-        desk.done(&clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("127.0.0.0/8")]).await?).await.map(drop)
+        desk.done(
+            &clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("127.0.0.0/8")])
+                .await?,
+        )
+        .await
+        .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         clusters::move_endpoint(app, &somebody(), &cluster(app, "shop").await?).await
@@ -146,19 +167,44 @@ impl Story for PoolingOff {
             pooling::{PoolMode, PooledRoute, Pooling},
         };
         let (cluster, _) = self.0.open(world, desk).await?;
-        let [listen, pooler, back] = [1, 2, 3].map(|port| SocketAddress { port, ..cluster.read_write.clone() });
-        let pooling = Pooling { mode: PoolMode::Session, size: 5, route: PooledRoute { listen, pooler, back } };
-        let cluster = clusters::set_switch(&desk.app, &cluster, |c| c.setup.pooling = Some(pooling)).await?;
+        let [listen, pooler, back] =
+            [1, 2, 3].map(|port| SocketAddress { port, ..cluster.read_write.clone() });
+        let pooling = Pooling {
+            mode: PoolMode::Session,
+            size: 5,
+            route: PooledRoute { listen, pooler, back },
+        };
+        let cluster =
+            clusters::set_switch(&desk.app, &cluster, |c| c.setup.pooling = Some(pooling)).await?;
         // Which has the gateway told.
-        desk.done(&clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("127.0.0.0/8")]).await?).await.map(drop)
+        desk.done(
+            &clusters::set_allow_list(&desk.app, &somebody(), &cluster, vec![entry("127.0.0.0/8")])
+                .await?,
+        )
+        .await
+        .map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        mainstay_control::requests::clusters::pooling::set(app, &somebody(), &cluster(app, "shop").await?, None, None).await
+        mainstay_control::requests::clusters::pooling::set(
+            app,
+            &somebody(),
+            &cluster(app, "shop").await?,
+            None,
+            None,
+        )
+        .await
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let shop = cluster(app, "shop").await?;
-        let is_off = [shop.setup.pooling.is_none(), world.outside.endpoint.routes()[&shop.id].pooled.is_none()];
-        if is_off == [succeeded; 2] { Ok(()) } else { wrong(format!("off in the store and in the gateway: {is_off:?}")) }
+        let is_off = [
+            shop.setup.pooling.is_none(),
+            world.outside.endpoint.routes()[&shop.id].pooled.is_none(),
+        ];
+        if is_off == [succeeded; 2] {
+            Ok(())
+        } else {
+            wrong(format!("off in the store and in the gateway: {is_off:?}"))
+        }
     }
 }
 
@@ -173,7 +219,8 @@ impl Story for Rotate {
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await?;
-        *self.1.lock().unwrap() = topology(&desk.app, "shop").await?.accounts.user.password.reveal().into();
+        *self.1.lock().unwrap() =
+            topology(&desk.app, "shop").await?.accounts.user.password.reveal().into();
         Ok(())
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -184,9 +231,20 @@ impl Story for Rotate {
         let shop = topology(app, "shop").await?;
         let before = self.1.lock().unwrap().clone();
         for node in &shop.nodes {
-            let opens = |password: &str| world.outside.engine(self.0.engine).log_in(&node.id, &shop.accounts.user.user, password);
+            let opens = |password: &str| {
+                world.outside.engine(self.0.engine).log_in(
+                    &node.id,
+                    &shop.accounts.user.user,
+                    password,
+                )
+            };
             if opens(&before)? == succeeded || !opens(shop.accounts.user.password.reveal())? {
-                return wrong(format!("the old password opens {} {}, the new one {}", node.name, opens(&before)?, !succeeded));
+                return wrong(format!(
+                    "the old password opens {} {}, the new one {}",
+                    node.name,
+                    opens(&before)?,
+                    !succeeded
+                ));
             }
         }
         Ok(())
@@ -215,7 +273,13 @@ impl Story for Keys {
     }
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await?;
-        let (_, operation) = requests::restores::recovery_keys::add(&desk.app, &somebody(), &project(&desk.app).await?, "safe").await?;
+        let (_, operation) = requests::restores::recovery_keys::add(
+            &desk.app,
+            &somebody(),
+            &project(&desk.app).await?,
+            "safe",
+        )
+        .await?;
         desk.done(&operation).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -228,7 +292,9 @@ impl Story for Keys {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let project = project(app).await?.id;
-        let old = mainstay_store::kv::get(&mut *app.store.read().await?, "test/old-key").await?.unwrap_or_default();
+        let old = mainstay_store::kv::get(&mut *app.store.read().await?, "test/old-key")
+            .await?
+            .unwrap_or_default();
         let mut all = vec![];
         for key in state::restores::recovery_keys::all(app, &project).await? {
             all.push(opens(app, &key).await?);
@@ -240,6 +306,10 @@ impl Story for Keys {
             // What was done of it stays done; that it is not everywhere is known.
             false => !all[1] || view.in_place,
         };
-        if wrongly { wrong(format!("keys open {all:?}, the old one {old}, in place {}", view.in_place)) } else { Ok(()) }
+        if wrongly {
+            wrong(format!("keys open {all:?}, the old one {old}, in place {}", view.in_place))
+        } else {
+            Ok(())
+        }
     }
 }

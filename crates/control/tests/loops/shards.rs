@@ -1,4 +1,5 @@
-//! Sharded clusters: the other modules' scenarios with shards, and scenarios that are specific to shards.
+//! Sharded clusters: the other modules' scenarios with shards, and scenarios that are specific to
+//! shards.
 
 use crate::{
     backups::oldest,
@@ -31,7 +32,9 @@ async fn has(world: &World, app: &App, name: &str, shards: usize, own: &str) -> 
     rows.sort();
     match (topology.cluster.setup.shards.len(), rows.concat()) {
         (count, rows) if count == shards && rows == own => Ok(()),
-        (count, rows) => wrong(format!("{name} has {count} shards with {rows}, not {shards} with {own}")),
+        (count, rows) => {
+            wrong(format!("{name} has {count} shards with {rows}, not {shards} with {own}"))
+        }
     }
 }
 
@@ -95,7 +98,14 @@ impl Story for Set {
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let shop = cluster(app, "shop").await?;
-        shard_count::set(app, &somebody(), &shop, shard_count::plan(app, &shop, self.2).await?, Some("shop")).await
+        shard_count::set(
+            app,
+            &somebody(),
+            &shop,
+            shard_count::plan(app, &shop, self.2).await?,
+            Some("shop"),
+        )
+        .await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::PreRestore)
@@ -117,7 +127,15 @@ impl Story for Promote {
         self.0.open(world, desk).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        nodes::promote(app, &somebody(), &cluster(app, "shop").await?, "shop-2", false, Some("shop-2")).await
+        nodes::promote(
+            app,
+            &somebody(),
+            &cluster(app, "shop").await?,
+            "shop-2",
+            false,
+            Some("shop-2"),
+        )
+        .await
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let leads = topology(app, "shop").await?.primaries().any(|node| node.name == "shop-2");
@@ -140,7 +158,12 @@ impl Story for RestoreAnew {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         let project = project(app).await?.id;
         let backup = Some(oldest(app).await?.id.to_string());
-        let request = RestoreRequest { backup, new: Some("copy".into()), shards: Some(3), ..RestoreRequest::default() };
+        let request = RestoreRequest {
+            backup,
+            new: Some("copy".into()),
+            shards: Some(3),
+            ..RestoreRequest::default()
+        };
         let hash = restores::plan(app, &project, &request).await?.hash;
         Ok(restores::run(app, &somebody(), &project, &request, &hash).await?.1)
     }

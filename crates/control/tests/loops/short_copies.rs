@@ -33,7 +33,14 @@ use std::sync::Arc;
 
 async fn add_second(desk: &Desk) -> Result<()> {
     let place = Place::Local { path: "/srv/second".into() };
-    let new = storages::NewStorage { name: "second".into(), place, region: None, secret: None, limits: Default::default(), offsite: None };
+    let new = storages::NewStorage {
+        name: "second".into(),
+        place,
+        region: None,
+        secret: None,
+        limits: Default::default(),
+        offsite: None,
+    };
     storages::add(&desk.app, &project(&desk.app).await?.id, new).await.map(drop)
 }
 
@@ -48,7 +55,8 @@ fn week_here() -> NewBackup {
 }
 
 async fn back_up(desk: &Desk, cluster: &Cluster) -> Result<Backup> {
-    let (backup, id) = requests::backups::create(&desk.app, &somebody(), cluster, week_here()).await?;
+    let (backup, id) =
+        requests::backups::create(&desk.app, &somebody(), cluster, week_here()).await?;
     let _ = ended(&desk.app.runner, &id).await?;
     state::backups::get(&desk.app, &backup.id).await
 }
@@ -77,7 +85,8 @@ impl Story for Expire {
         for mut backup in world.backups().await? {
             let until = backup.created_at;
             let copy = &mut backup.copies[0];
-            (copy.status, copy.deleting_until, copy.expires_at) = (BackupStatus::Deleting, Some(until), Some(until));
+            (copy.status, copy.deleting_until, copy.expires_at) =
+                (BackupStatus::Deleting, Some(until), Some(until));
             store::backups::update(&mut tx, &backup).await?;
         }
         store::commit(tx).await
@@ -88,13 +97,28 @@ impl Story for Expire {
         let copies = backups.iter().map(|b| (b.id.clone(), here(b).storage.clone())).collect();
         let state = delete_expired::State { copies, ..delete_expired::State::of(&shop.id) };
         let key = submit::subject_of(&shop.project, "shop", &format!("retention/{}", shop.id));
-        app.runner.submit(submit::submission::<ExpireBackups>(&state, Some(key), Lock::Exclusive, "test")?).await
+        app.runner
+            .submit(submit::submission::<ExpireBackups>(
+                &state,
+                Some(key),
+                Lock::Exclusive,
+                "test",
+            )?)
+            .await
     }
     /// Both can be restored whatever happened, and a copy is gone or could still go.
     async fn check(&self, world: &World, _: &App, succeeded: bool) -> Result<()> {
         let all = world.backups().await?;
-        let wanted = if succeeded { (BackupStatus::Expired, None) } else { (BackupStatus::Deleting, Some(())) };
-        let fits = |b: &Backup| (here(b).status, here(b).deleting_until.map(drop)) == wanted && b.is_good() && world.rows_in(b) == ["a"];
+        let wanted = if succeeded {
+            (BackupStatus::Expired, None)
+        } else {
+            (BackupStatus::Deleting, Some(()))
+        };
+        let fits = |b: &Backup| {
+            (here(b).status, here(b).deleting_until.map(drop)) == wanted
+                && b.is_good()
+                && world.rows_in(b) == ["a"]
+        };
         if all.len() == 2 && all.iter().all(|b| b.status == BackupStatus::Completed && fits(b)) {
             return Ok(());
         }
@@ -137,7 +161,10 @@ impl Stand {
         expire::all(self.app()).await.unwrap();
         let active = Filter { active_only: true, ..Filter::default() };
         mainstay_testkit::eventually("all operations end", async || {
-            mainstay_testkit::saw(self.app().runner.list(active.clone(), None, 10).await.unwrap().items).is_empty()
+            mainstay_testkit::saw(
+                self.app().runner.list(active.clone(), None, 10).await.unwrap().items,
+            )
+            .is_empty()
         })
         .await;
     }
@@ -155,12 +182,16 @@ impl Stand {
     }
 
     async fn warnings(&self) -> Vec<String> {
-        store::retention::notes(&mut self.app().store.read().await.unwrap(), &self.shop.id).await.unwrap().warnings
+        store::retention::notes(&mut self.app().store.read().await.unwrap(), &self.shop.id)
+            .await
+            .unwrap()
+            .warnings
     }
 
     /// How many backups a storage holds.
     fn held(&self) -> Vec<usize> {
-        let mut counts: Vec<usize> = self.world.outside.storages.published().values().map(Vec::len).collect();
+        let mut counts: Vec<usize> =
+            self.world.outside.storages.published().values().map(Vec::len).collect();
         counts.sort_unstable();
         counts
     }
@@ -175,10 +206,21 @@ async fn a_week_here_and_the_rest_elsewhere() {
         assert_eq!(s.warnings().await, [] as [String; 0]);
     }
     let all = s.world.backups().await.unwrap();
-    assert!(all.iter().all(|b| b.status == BackupStatus::Completed && b.is_good() && b.error.is_none()), "{all:?}");
+    assert!(
+        all.iter().all(|b| b.status == BackupStatus::Completed && b.is_good() && b.error.is_none()),
+        "{all:?}"
+    );
     let statuses = s.statuses().await;
     let count = |status| statuses.iter().filter(|s| **s == status).count();
-    assert_eq!((count(BackupStatus::Completed), count(BackupStatus::Deleting), count(BackupStatus::Expired)), (6, 3, 11), "{statuses:?}");
+    assert_eq!(
+        (
+            count(BackupStatus::Completed),
+            count(BackupStatus::Deleting),
+            count(BackupStatus::Expired)
+        ),
+        (6, 3, 11),
+        "{statuses:?}"
+    );
     assert_eq!(s.held(), [9, 20], "announced ones are there until it is too late");
 
     // Nothing takes what was let go for something that misses.
@@ -209,18 +251,24 @@ async fn what_was_announced_is_brought_back_by_hand_by_a_pin_and_where_the_other
     }
     s.days(3).await;
     assert_eq!(s.statuses().await[..3], [BackupStatus::Deleting; 3]);
-    let refused = copy_to_storage::add(s.app(), &somebody(), &s.fresh(&made[0]).await, "local").await.unwrap_err();
+    let refused = copy_to_storage::add(s.app(), &somebody(), &s.fresh(&made[0]).await, "local")
+        .await
+        .unwrap_err();
     assert_eq!(refused.code, "copy_deleting");
     let back = retention::undelete(s.app(), &made[0]).await.unwrap();
     assert!(here(&back).is_good(), "{back:?}");
     assert!(here(&back).expires_at.is_none(), "{back:?}");
     assert!(!back.pinned, "{back:?}");
-    assert_eq!(retention::undelete(s.app(), &made[0]).await.unwrap_err().code, "nothing_to_undelete");
+    assert_eq!(
+        retention::undelete(s.app(), &made[0]).await.unwrap_err().code,
+        "nothing_to_undelete"
+    );
     let pinned = requests::backups::set_pinned(s.app(), &made[1], true).await.unwrap();
     assert!(here(&pinned).is_good(), "{pinned:?}");
 
     s.world.outside.faults.fail("storage.verify", 1, Error::integrity("a piece is damaged"));
-    let id = requests::backups::verify(s.app(), &somebody(), &s.fresh(&made[2]).await).await.unwrap();
+    let id =
+        requests::backups::verify(s.app(), &somebody(), &s.fresh(&made[2]).await).await.unwrap();
     let _ = ended(&s.app().runner, &id).await.unwrap();
     let kept = s.fresh(&made[2]).await;
     assert_eq!(
@@ -243,7 +291,11 @@ async fn nothing_goes_while_the_other_storage_is_away_or_much_would_go_at_once()
     assert!(said.len() == 1, "{said:?}");
     assert!(said[0].contains("6 of 8 good copies from storage local at once"), "{said:?}");
     s.world.outside.faults.switch("storage.gone.second", true);
-    assert_eq!(retention::apply(s.app(), &s.shop).await.unwrap().copies, 0, "nobody knows whether the others are there");
+    assert_eq!(
+        retention::apply(s.app(), &s.shop).await.unwrap().copies,
+        0,
+        "nobody knows whether the others are there"
+    );
     s.world.outside.faults.switch("storage.gone.second", false);
     assert_eq!(retention::due(s.app(), &s.shop.id).await.unwrap().copies.len(), 6);
     assert_eq!(retention::apply(s.app(), &s.shop).await.unwrap().copies, 6);
@@ -267,7 +319,10 @@ async fn a_copy_that_failed_and_is_made_good_for_lapses_as_it_would_have() {
     let id = copy_to_storage::add(s.app(), &somebody(), &partial, "local").await.unwrap();
     let _ = ended(&s.app().runner, &id).await.unwrap();
     let whole = s.fresh(&partial).await;
-    assert_eq!((whole.status, here(&whole).expires_at), (BackupStatus::Completed, Some(whole.created_at.plus_days(7))));
+    assert_eq!(
+        (whole.status, here(&whole).expires_at),
+        (BackupStatus::Completed, Some(whole.created_at.plus_days(7)))
+    );
 
     // One that failed for longer than it would have stayed is not made good for by itself.
     s.world.outside.faults.switch("storage.gone.local", true);
@@ -290,7 +345,9 @@ async fn a_schedule_says_it_and_what_no_longer_says_something_goes() {
     };
     let set = schedules::set(s.app(), &s.shop, both).await.unwrap();
     assert_eq!(set.copy_retention, [("local".to_string(), 7)].into());
-    let change = async |wish: schedules::SetSchedule| schedules::set(s.app(), &s.shop, wish).await.unwrap().copy_retention;
+    let change = async |wish: schedules::SetSchedule| {
+        schedules::set(s.app(), &s.shop, wish).await.unwrap().copy_retention
+    };
     let longer = schedules::SetSchedule { retention_days: Some(30), ..Default::default() };
     assert_eq!(change(longer).await.len(), 1, "what is left out stays");
     let mut tx = s.app().store.begin_write().await.unwrap();
@@ -299,8 +356,12 @@ async fn a_schedule_says_it_and_what_no_longer_says_something_goes() {
     assert_eq!(schedule.copy_retention.values().collect::<Vec<_>>(), [&7]);
     let shorter = schedules::SetSchedule { retention_days: Some(5), ..Default::default() };
     assert!(change(shorter).await.is_empty(), "the backups do not stay as long as that");
-    let again = schedules::SetSchedule { copy_retention: Some([("local".into(), 2)].into()), ..Default::default() };
+    let again = schedules::SetSchedule {
+        copy_retention: Some([("local".into(), 2)].into()),
+        ..Default::default()
+    };
     assert_eq!(change(again).await.len(), 1);
-    let elsewhere = schedules::SetSchedule { storages: Some(vec!["second".into()]), ..Default::default() };
+    let elsewhere =
+        schedules::SetSchedule { storages: Some(vec!["second".into()]), ..Default::default() };
     assert!(change(elsewhere).await.is_empty());
 }

@@ -23,15 +23,23 @@ async fn damage_found_for_one_is_told_of_all_that_need_the_data() {
     let local = one.copies.iter().find(|c| c.storage_name == "local").unwrap();
     s.world.outside.storages.damage_shared_in("local", local.snapshot.as_ref().unwrap());
 
-    let verify = async |backup: &Backup| s.end(&requests::backups::verify(s.app(), &somebody(), backup).await.unwrap()).await.status;
+    let verify = async |backup: &Backup| {
+        s.end(&requests::backups::verify(s.app(), &somebody(), backup).await.unwrap()).await.status
+    };
     assert_eq!(verify(&one).await, Status::Failed);
     for backup in [&one, &two] {
         let now = s.look(backup).await;
         assert_eq!((now.status, bad(&now)), (BackupStatus::Partial, vec!["local"]), "{now:?}");
-        assert!(now.checks.iter().any(|c| c.name == "verify" && !c.ok && c.detail.starts_with("local: ")), "{now:?}");
+        assert!(
+            now.checks
+                .iter()
+                .any(|c| c.name == "verify" && !c.ok && c.detail.starts_with("local: ")),
+            "{now:?}"
+        );
     }
     assert_eq!(s.look(&other).await.status, BackupStatus::Completed, "it needs nothing of that");
-    let (repository, _) = state::backups::good_copy(s.app(), &s.look(&two).await, None).await.unwrap();
+    let (repository, _) =
+        state::backups::good_copy(s.app(), &s.look(&two).await, None).await.unwrap();
     assert_eq!(repository.storage.name, "second", "no restore reads the damaged one");
 
     assert_eq!(s.copy(&one, "local").await.unwrap().status, Status::Succeeded);

@@ -1,7 +1,8 @@
-//! Random, overlapping requests with random faults, crashes and cancellations. In a following period without faults, every operation must
-//! finish and all invariants must hold.
+//! Random, overlapping requests with random faults, crashes and cancellations. In a following
+//! period without faults, every operation must finish and all invariants must hold.
 //!
-//! `MAINSTAY_SEED` repeats the decisions of a run. `MAINSTAY_SOAK_VERBS` sets the number of requests: 100, or 5000 with `make soak`.
+//! `MAINSTAY_SEED` repeats the decisions of a run. `MAINSTAY_SOAK_VERBS` sets the number of
+//! requests: 100, or 5000 with `make soak`.
 
 use crate::dice::Dice;
 use async_trait::async_trait;
@@ -47,8 +48,12 @@ impl Faults for Chaos {
         let mut dice = self.dice.lock().unwrap();
         match point.when {
             _ if dice.one_in(150) => Verdict::Crash,
-            When::BeforeStep if dice.one_in(60) => Verdict::Fail(Error::failed("chaos".into(), "a step failed")),
-            When::AfterEffectBeforeRecord | When::AfterCommit if dice.one_in(60) => Verdict::LoseReply,
+            When::BeforeStep if dice.one_in(60) => {
+                Verdict::Fail(Error::failed("chaos".into(), "a step failed"))
+            }
+            When::AfterEffectBeforeRecord | When::AfterCommit if dice.one_in(60) => {
+                Verdict::LoseReply
+            }
             _ => Verdict::Go,
         }
     }
@@ -135,7 +140,9 @@ impl Soak {
                 Some(Err(_)) => {
                     let all = app.runner.list(Filter::default(), None, 1000).await?.items;
                     let key = app.runner.get(id).await?.cluster_key;
-                    if let Some(stuck) = all.into_iter().find(|v| v.status == Status::Stuck && v.cluster_key == key) {
+                    if let Some(stuck) =
+                        all.into_iter().find(|v| v.status == Status::Stuck && v.cluster_key == key)
+                    {
                         return Ok(stuck);
                     }
                 }
@@ -155,7 +162,9 @@ impl Soak {
             let faults = &self.world.outside.faults;
             match self.dice.below(3) {
                 0 => faults.lose_reply(point),
-                1 => faults.fail(point, 1, Error::unavailable("chaos".into(), "it does not answer")),
+                1 => {
+                    faults.fail(point, 1, Error::unavailable("chaos".into(), "it does not answer"))
+                }
                 _ => faults.fail(point, 1, Error::failed("chaos".into(), "it is broken")),
             }
         }
@@ -206,7 +215,9 @@ impl Soak {
         if verb == "create" {
             let engine = if self.dice.one_in(2) { "memo" } else { "ledger" };
             let replicas = self.dice.below(3) as u32;
-            return Ok(Some(create::create(&app, &by, &project, wish(name, engine, replicas)).await?.1));
+            return Ok(Some(
+                create::create(&app, &by, &project, wish(name, engine, replicas)).await?.1,
+            ));
         }
         if let "verify" | "drill" | "delete_backup" | "restore_new" | "restore_in_place" = verb {
             let Some(backup) = self.dice.of(&backups) else { return Ok(None) };
@@ -214,15 +225,23 @@ impl Soak {
                 "verify" => return backups::verify(&app, &by, &backup).await.map(Some),
                 "drill" => return backups::drill(&app, &by, &backup).await.map(Some),
                 "delete_backup" => return backups::delete(&app, &by, &backup).await.map(Some),
-                "restore_new" => RestoreRequest { new: Some(name.into()), ..RestoreRequest::default() },
-                _ => RestoreRequest { to: Some(name.into()), confirm: Some(name.into()), ..RestoreRequest::default() },
+                "restore_new" => {
+                    RestoreRequest { new: Some(name.into()), ..RestoreRequest::default() }
+                }
+                _ => RestoreRequest {
+                    to: Some(name.into()),
+                    confirm: Some(name.into()),
+                    ..RestoreRequest::default()
+                },
             };
             let request = RestoreRequest { backup: Some(backup.id.to_string()), ..restore };
             let hash = restores::plan(&app, &project.id, &request).await?.hash;
             return Ok(Some(restores::run(&app, &by, &project.id, &request, &hash).await?.1));
         }
         if verb == "undo_restore" {
-            let made = restores::list(&app, &RestoreFilter::default(), &Paging::new(None, None)?).await?.items;
+            let made = restores::list(&app, &RestoreFilter::default(), &Paging::new(None, None)?)
+                .await?
+                .items;
             let Some(restore) = self.dice.of(&made) else { return Ok(None) };
             return restores::undo(&app, &by, &restore).await.map(Some);
         }
@@ -243,9 +262,23 @@ impl Soak {
             "rotate" => clusters::rotate(app, &by, cluster).await,
             "configure" => {
                 let pages = self.dice.below(1000) + 1;
-                clusters::configure(app, &by, cluster, [("pages".to_string(), Some(pages.to_string()))].into()).await
+                clusters::configure(
+                    app,
+                    &by,
+                    cluster,
+                    [("pages".to_string(), Some(pages.to_string()))].into(),
+                )
+                .await
             }
-            "allow" => clusters::set_allow_list(app, &by, cluster, vec![AllowEntry::parse("127.0.0.0/8", "", 0)?]).await,
+            "allow" => {
+                clusters::set_allow_list(
+                    app,
+                    &by,
+                    cluster,
+                    vec![AllowEntry::parse("127.0.0.0/8", "", 0)?],
+                )
+                .await
+            }
             "add_node" => Ok(nodes::add(app, &by, cluster).await?.1),
             "remove_node" => nodes::remove(app, &by, cluster, &node, Some(&node)).await,
             "promote" => nodes::promote(app, &by, cluster, &node, false, Some(&node)).await,
@@ -289,15 +322,24 @@ impl Soak {
             }
         }
         let all = self.app().runner.list(Filter::default(), None, 1000).await?.items;
-        let left: Vec<_> = all.into_iter().filter(|v| v.status.is_active()).map(|v| (v.kind, v.sentence)).collect();
-        if left.is_empty() { Ok(()) } else { Err(Error::failed("left".into(), format!("not ended in the lull: {left:?}"))) }
+        let left: Vec<_> = all
+            .into_iter()
+            .filter(|v| v.status.is_active())
+            .map(|v| (v.kind, v.sentence))
+            .collect();
+        if left.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::failed("left".into(), format!("not ended in the lull: {left:?}")))
+        }
     }
 
     /// Writes up to the end of a restore that worked were given up by it, or stand aside.
     async fn given_up(&self) -> Result<BTreeMap<ClusterId, Time>> {
         let mut until = BTreeMap::new();
         for view in self.app().runner.list(Filter::default(), None, 1000).await?.items {
-            let restores = ["restore_in_place", "undo_restore"].contains(&view.kind.as_str()) && view.status == Status::Succeeded;
+            let restores = ["restore_in_place", "undo_restore"].contains(&view.kind.as_str())
+                && view.status == Status::Succeeded;
             let cluster = view.cluster_key.as_deref().and_then(ClusterId::parse);
             if let (true, Some(cluster), Some(at)) = (restores, cluster, view.finished_at) {
                 let latest = until.entry(cluster).or_insert(at);
@@ -320,7 +362,11 @@ impl Soak {
         let until = self.given_up().await?;
         let excused = |a: &Ack| until.get(&a.cluster).is_some_and(|t| a.at <= *t);
         let faults = self.world.faults(excused).await?;
-        if faults.is_empty() { Ok(()) } else { Err(Error::failed("faults".into(), faults.join("\n"))) }
+        if faults.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::failed("faults".into(), faults.join("\n")))
+        }
     }
 
     async fn run(&mut self, verbs: usize) -> Result<()> {
@@ -370,8 +416,16 @@ fn number(name: &str) -> Option<u64> {
 async fn whatever_happens_a_lull_mends_it() {
     let seed = mainstay_testkit::next_seed();
     let mut soak = Soak::new(seed).await.unwrap();
-    let verbs = number("MAINSTAY_SOAK_VERBS").unwrap_or(if mainstay_testkit::soaks() { 5000 } else { 100 }) as usize;
+    let verbs =
+        number("MAINSTAY_SOAK_VERBS").unwrap_or(if mainstay_testkit::soaks() { 5000 } else { 100 })
+            as usize;
     if let Err(e) = soak.run(verbs).await {
-        panic!("MAINSTAY_SEED={seed}: {}: {} {:?}\n{}", e.code, e.message, e.inside, soak.told.join("\n"));
+        panic!(
+            "MAINSTAY_SEED={seed}: {}: {} {:?}\n{}",
+            e.code,
+            e.message,
+            e.inside,
+            soak.told.join("\n")
+        );
     }
 }

@@ -25,7 +25,12 @@ use mainstay_store as store;
 use mainstay_world::{Ack, Desk, World, cluster, somebody};
 
 async fn copy(desk: &Desk, shop: &Cluster, name: &str, script: &str) -> Result<Cluster> {
-    let new = NewCopy { name: name.into(), script: Some(script.into()), refresh: Some("daily".into()), ..NewCopy::default() };
+    let new = NewCopy {
+        name: name.into(),
+        script: Some(script.into()),
+        refresh: Some("daily".into()),
+        ..NewCopy::default()
+    };
     let (_, operation) = test_copies::create(&desk.app, &somebody(), shop, &new).await?;
     desk.done(&operation).await?;
     cluster(&desk.app, name).await
@@ -57,9 +62,15 @@ async fn a_copy_is_changed_before_anybody_connects_and_with_each_refresh() {
     desk.done(&test_copies::refresh(&desk.app, &somebody(), &made).await.unwrap()).await.unwrap();
     assert_eq!(rows(&world, &desk.app, "staging").await, ["a", "b", "masked"]);
     let refreshed = cluster(&desk.app, "staging").await.unwrap();
-    assert_eq!((&refreshed.read_write, &refreshed.allow_list), (&made.read_write, &made.allow_list));
+    assert_eq!(
+        (&refreshed.read_write, &refreshed.allow_list),
+        (&made.read_write, &made.allow_list)
+    );
 
-    assert_eq!(test_copies::refresh(&desk.app, &somebody(), &shop).await.unwrap_err().code, "no_copy");
+    assert_eq!(
+        test_copies::refresh(&desk.app, &somebody(), &shop).await.unwrap_err().code,
+        "no_copy"
+    );
     let off = test_copies::set_refresh(&desk.app, &made, "off").await.unwrap().setup.copy.unwrap();
     assert_eq!((off.refresh, off.next_at), (None, None));
     desk.close().await;
@@ -115,12 +126,21 @@ impl Story for RefreshUpgraded {
         let version = cluster(app, "staging").await?.version;
         let rows = rows(world, app, "staging").await;
         let is_new = (version.starts_with('4'), rows.contains(&"b".to_string()));
-        if is_new == (succeeded, succeeded) { Ok(()) } else { wrong(format!("version {version} has {rows:?}")) }
+        if is_new == (succeeded, succeeded) {
+            Ok(())
+        } else {
+            wrong(format!("version {version} has {rows:?}"))
+        }
     }
 }
 
 async fn copy_latest(app: &App) -> Result<OperationId> {
-    let new = NewCopy { name: "staging".into(), latest: true, script: Some("masked".into()), ..NewCopy::default() };
+    let new = NewCopy {
+        name: "staging".into(),
+        latest: true,
+        script: Some("masked".into()),
+        ..NewCopy::default()
+    };
     Ok(test_copies::create(app, &somebody(), &cluster(app, "shop").await?, &new).await?.1)
 }
 
@@ -143,11 +163,20 @@ impl Story for Latest {
         let (shop, backup) = crate::LEDGER.open(world, desk).await?;
         if *self == Latest::Refresh {
             desk.done(&copy_latest(&desk.app).await?).await?;
-            // Writes to the replaced data are recognized by their timeline, so the source needs a new one.
+            // Writes to the replaced data are recognized by their timeline, so the source needs a
+            // new one.
             let to = Some("shop".to_string());
-            let request = RestoreRequest { backup: Some(backup.id.to_string()), confirm: to.clone(), to, ..RestoreRequest::default() };
+            let request = RestoreRequest {
+                backup: Some(backup.id.to_string()),
+                confirm: to.clone(),
+                to,
+                ..RestoreRequest::default()
+            };
             let hash = restores::plan(&desk.app, &shop.project, &request).await?.hash;
-            desk.done(&restores::run(&desk.app, &somebody(), &shop.project, &request, &hash).await?.1).await?;
+            desk.done(
+                &restores::run(&desk.app, &somebody(), &shop.project, &request, &hash).await?.1,
+            )
+            .await?;
         }
         world.write(&shop, "c")?;
         Ok(())
@@ -155,7 +184,9 @@ impl Story for Latest {
     async fn submit(&self, app: &App) -> Result<OperationId> {
         match self {
             Latest::Copy => copy_latest(app).await,
-            Latest::Refresh => test_copies::refresh(app, &somebody(), &cluster(app, "staging").await?).await,
+            Latest::Refresh => {
+                test_copies::refresh(app, &somebody(), &cluster(app, "staging").await?).await
+            }
         }
     }
     fn leaves(&self) -> Option<BackupKind> {
@@ -166,10 +197,18 @@ impl Story for Latest {
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         if *self == Latest::Copy && !succeeded {
-            return if cluster(app, "staging").await.is_err() { Ok(()) } else { wrong("a copy that failed is there") };
+            return if cluster(app, "staging").await.is_err() {
+                Ok(())
+            } else {
+                wrong("a copy that failed is there")
+            };
         }
         let rows = rows(world, app, "staging").await;
         let has = |wanted: &str| rows.iter().any(|row| row == wanted);
-        if has("a") && has("masked") && has("c") == succeeded { Ok(()) } else { wrong(format!("the copy has {rows:?}")) }
+        if has("a") && has("masked") && has("c") == succeeded {
+            Ok(())
+        } else {
+            wrong(format!("the copy has {rows:?}"))
+        }
     }
 }

@@ -23,11 +23,19 @@ impl Story for StartEmpty {
     async fn prepare(&self, world: &World, desk: &Desk) -> Result<()> {
         self.0.open(world, desk).await?;
         let app = &desk.app;
-        desk.done(&clusters::stop(app, &somebody(), &topology(app, "shop").await?.cluster).await?).await?;
+        desk.done(&clusters::stop(app, &somebody(), &topology(app, "shop").await?.cluster).await?)
+            .await?;
         assert_eq!(self.submit(app).await.unwrap_err().code.as_str(), "has_data");
         let generation = app.runner.last_generation().await?;
         for node in topology(app, "shop").await?.nodes {
-            app.agent.perform(OperationId::new().as_str(), generation, &RemoveNode { node: node.id }, |_| {}).await?;
+            app.agent
+                .perform(
+                    OperationId::new().as_str(),
+                    generation,
+                    &RemoveNode { node: node.id },
+                    |_| {},
+                )
+                .await?;
         }
         Ok(())
     }
@@ -39,6 +47,10 @@ impl Story for StartEmpty {
     }
     async fn check(&self, world: &World, app: &App, succeeded: bool) -> Result<()> {
         let rows = world.rows(&topology(app, "shop").await?.primary()?.id);
-        if succeeded && rows.iter().any(|row| row == "a") { wrong(format!("not empty: {rows:?}")) } else { Ok(()) }
+        if succeeded && rows.iter().any(|row| row == "a") {
+            wrong(format!("not empty: {rows:?}"))
+        } else {
+            Ok(())
+        }
     }
 }

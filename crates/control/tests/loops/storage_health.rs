@@ -21,10 +21,18 @@ use mainstay_world::{ended, somebody};
 
 /// The failed checks of `second`. The storage `local` stays healthy.
 async fn failed_checks(s: &Stand) -> Vec<String> {
-    let rows = health::with_uploads(s.app(), state::storages::list(s.app(), &s.shop.project).await.unwrap()).await.unwrap();
-    let check = |name: &str| rows.iter().find(|row| row.name.as_str() == name).unwrap().last_check.clone().unwrap();
+    let rows = health::with_uploads(
+        s.app(),
+        state::storages::list(s.app(), &s.shop.project).await.unwrap(),
+    )
+    .await
+    .unwrap();
+    let check = |name: &str| {
+        rows.iter().find(|row| row.name.as_str() == name).unwrap().last_check.clone().unwrap()
+    };
     assert!(check("local").ok);
-    let failed: Vec<String> = check("second").rows.into_iter().filter(|row| row.failed()).map(|row| row.name).collect();
+    let failed: Vec<String> =
+        check("second").rows.into_iter().filter(|row| row.failed()).map(|row| row.name).collect();
     assert_eq!(check("second").ok, failed.is_empty());
     failed
 }
@@ -68,8 +76,15 @@ async fn wal_that_is_not_stored_shows_while_the_cluster_archives_there() {
     let s = with_second().await;
     let second = state::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap().id;
     let trouble = Some(Trouble { since: s.app().now(), sentence: "it does not answer".into() });
-    let archive = Archive { places: [(second.clone(), Place { trouble, ..Place::default() })].into(), ..Archive::default() };
-    for (storages, seconds, failed) in [(vec![second.clone()], 0, vec![]), (vec![second], 20, vec!["uploads"]), (vec![], 0, vec![])] {
+    let archive = Archive {
+        places: [(second.clone(), Place { trouble, ..Place::default() })].into(),
+        ..Archive::default()
+    };
+    for (storages, seconds, failed) in [
+        (vec![second.clone()], 0, vec![]),
+        (vec![second], 20, vec!["uploads"]),
+        (vec![], 0, vec![]),
+    ] {
         let mut tx = s.app().store.begin_write().await.unwrap();
         let mut shop = store::clusters::get(&mut tx, &s.shop.id).await.unwrap();
         shop.log = Some(Keeping { storages, keep_days: 7 });
@@ -86,7 +101,12 @@ async fn a_lock_that_fails_raises_an_alert_until_it_is_set() {
     let s = with_second().await;
     let faults = &s.world.outside.faults;
     faults.switch("storage.locks.second", true);
-    storages::check(s.app(), &state::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap()).await.unwrap();
+    storages::check(
+        s.app(),
+        &state::storages::resolve(s.app(), &s.shop.project, "second").await.unwrap(),
+    )
+    .await
+    .unwrap();
     into_both(&s.desk, &s.shop).await.unwrap();
     for is_down in [true, false] {
         faults.switch("storage.gone.second", is_down);

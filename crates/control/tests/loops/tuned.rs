@@ -1,4 +1,5 @@
-//! Settings that need a restart: the order in which nodes get them, and their rollback if a server does not start with them.
+//! Settings that need a restart: the order in which nodes get them, and their rollback if a server
+//! does not start with them.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
@@ -9,7 +10,9 @@ use mainstay_control::{
     tasks::{clusters::settings, monitoring::observe},
 };
 use mainstay_drivers::runtime::{InstanceId, Runtime, StopMode};
-use mainstay_model::{Error, OperationId, Result, alert::AlertKind, cluster::Cluster, engine::PRELOAD, node::Node};
+use mainstay_model::{
+    Error, OperationId, Result, alert::AlertKind, cluster::Cluster, engine::PRELOAD, node::Node,
+};
 use mainstay_operations::{Operation, Status};
 use mainstay_store as store;
 use mainstay_world::{Desk, World, cluster, ended, somebody, topology};
@@ -45,14 +48,20 @@ impl Story for Extend {
         let is_there = all.iter().any(|e| e.name == EXTENSION && e.created.is_some());
         let is_loaded = shop.settings.get(PRELOAD).is_some_and(|names| names == EXTENSION);
         let wanted = self.1 == succeeded;
-        if (is_there, is_loaded) == (wanted, wanted) { Ok(()) } else { wrong(format!("there {is_there}, loaded {is_loaded}")) }
+        if (is_there, is_loaded) == (wanted, wanted) {
+            Ok(())
+        } else {
+            wrong(format!("there {is_there}, loaded {is_loaded}"))
+        }
     }
 }
 
 async fn set(desk: &Desk, shelves: &str) {
     let shop = cluster(&desk.app, "shop").await.unwrap();
     let changes = [("shelves".to_string(), Some(shelves.to_string()))].into();
-    desk.done(&clusters::configure(&desk.app, &somebody(), &shop, changes).await.unwrap()).await.unwrap();
+    desk.done(&clusters::configure(&desk.app, &somebody(), &shop, changes).await.unwrap())
+        .await
+        .unwrap();
 }
 
 async fn restart(desk: &Desk) -> mainstay_operations::View {
@@ -64,12 +73,16 @@ async fn restart(desk: &Desk) -> mainstay_operations::View {
 /// What each node was started with.
 fn started_with(world: &World, nodes: &[Node]) -> Vec<Option<String>> {
     let processes = world.outside.runtime.processes();
-    nodes.iter().map(|n| processes[&InstanceId(n.id.to_string())].argument("--shelves").map(String::from)).collect()
+    nodes
+        .iter()
+        .map(|n| processes[&InstanceId(n.id.to_string())].argument("--shelves").map(String::from))
+        .collect()
 }
 
 async fn alerts(desk: &Desk, shop: &Cluster) -> Vec<String> {
     let all = store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
-    let of_shop = all.into_iter().filter(|a| a.condition.is(AlertKind::SettingsRefused, shop.id.as_str()));
+    let of_shop =
+        all.into_iter().filter(|a| a.condition.is(AlertKind::SettingsRefused, shop.id.as_str()));
     of_shop.map(|a| a.condition.sentence).collect()
 }
 
@@ -84,7 +97,11 @@ async fn a_limit_that_is_raised_or_lowered_reaches_every_node() {
             let ended = restart(&desk).await;
             assert_eq!(ended.status, Status::Succeeded, "{:?}", ended.error);
             let nodes = topology(&desk.app, "shop").await.unwrap().nodes;
-            assert_eq!(started_with(&world, &nodes), vec![Some(shelves.to_string()); 3], "{engine}");
+            assert_eq!(
+                started_with(&world, &nodes),
+                vec![Some(shelves.to_string()); 3],
+                "{engine}"
+            );
         }
         desk.close().await;
     }
@@ -97,7 +114,9 @@ async fn a_primary_does_not_restart_with_a_raised_limit_before_its_replicas() {
     desk.deploy("shop", "ledger", 1).await.unwrap();
     set(&desk, "50").await;
     let shop = cluster(&desk.app, "shop").await.unwrap();
-    let restart_node = async |name| mainstay_control::requests::nodes::reboot(&desk.app, &somebody(), &shop, name).await;
+    let restart_node = async |name| {
+        mainstay_control::requests::nodes::reboot(&desk.app, &somebody(), &shop, name).await
+    };
     let refusal = restart_node("shop-1").await.unwrap_err();
     assert!(refusal.message.contains("shop-2"), "{refusal:?}");
     assert!(refusal.message.contains("shelves"), "{refusal:?}");
@@ -127,14 +146,18 @@ async fn settings_that_a_server_does_not_start_with_are_taken_back() {
 
         settings::all(&desk.app).await.unwrap();
         mainstay_testkit::eventually("the operation ends", async || {
-            mainstay_testkit::saw(desk.app.runner.holder(shop.cluster.id.as_str()).await.unwrap()).is_none()
+            mainstay_testkit::saw(desk.app.runner.holder(shop.cluster.id.as_str()).await.unwrap())
+                .is_none()
         })
         .await;
         let back = cluster(&desk.app, "shop").await.unwrap();
         assert_eq!(back.settings["shelves"], "30");
         assert!(back.setup.refused.is_some());
         assert_eq!(alerts(&desk, &back).await.len(), 1);
-        assert_eq!(started_with(&world, &shop.nodes), vec![Some("30".to_string()); shop.nodes.len()]);
+        assert_eq!(
+            started_with(&world, &shop.nodes),
+            vec![Some("30".to_string()); shop.nodes.len()]
+        );
 
         // Nothing is left to do, and other settings end the matter.
         observe::all(&desk.app).await.unwrap();
@@ -155,7 +178,11 @@ async fn settings_can_be_changed_while_a_start_is_stuck() {
     let shop = desk.deploy("shop", "ledger", 1).await.unwrap();
     let replica = topology(&desk.app, "shop").await.unwrap().replicas().next().unwrap().id.clone();
     world.outside.runtime.stop(&InstanceId(replica.to_string()), StopMode::Kill).await.unwrap();
-    world.outside.faults.fail("runtime.ensure", 100, Error::failed("broken".into(), "the machine starts nothing"));
+    world.outside.faults.fail(
+        "runtime.ensure",
+        100,
+        Error::failed("broken".into(), "the machine starts nothing"),
+    );
     let start = clusters::start(&desk.app, &somebody(), &shop).await.unwrap();
     assert_eq!(ended(&desk.app.runner, &start).await.unwrap().status, Status::Stuck);
 
@@ -165,6 +192,10 @@ async fn settings_can_be_changed_while_a_start_is_stuck() {
     world.outside.faults.clear();
     desk.done(&clusters::start(&desk.app, &somebody(), &shop).await.unwrap()).await.unwrap();
     let nodes = topology(&desk.app, "shop").await.unwrap().nodes;
-    assert_eq!(started_with(&world, &nodes), [None, Some("20".into())], "the primary was not restarted");
+    assert_eq!(
+        started_with(&world, &nodes),
+        [None, Some("20".into())],
+        "the primary was not restarted"
+    );
     desk.close().await;
 }

@@ -1,5 +1,5 @@
-//! The write queue of a storage: backups above its concurrency limit wait in order, do not block other operations, and keep their order
-//! after Mainstay is killed.
+//! The write queue of a storage: backups above its concurrency limit wait in order, do not block
+//! other operations, and keep their order after Mainstay is killed.
 use mainstay_control::{
     App,
     requests::{self, backups},
@@ -44,7 +44,8 @@ async fn stand() -> (Stand, Desk) {
 async fn begin(s: &Stand, desk: &Desk) -> Vec<OperationId> {
     let mut all = vec![];
     for cluster in &s.clusters {
-        let (_, id) = backups::create(&desk.app, &somebody(), cluster, NewBackup::default()).await.unwrap();
+        let (_, id) =
+            backups::create(&desk.app, &somebody(), cluster, NewBackup::default()).await.unwrap();
         // Ids of the same millisecond sort as they please.
         tokio::time::sleep(Duration::from_millis(3)).await;
         // Nobody stands before the place is taken, and whoever comes first has it.
@@ -56,10 +57,12 @@ async fn begin(s: &Stand, desk: &Desk) -> Vec<OperationId> {
     all
 }
 
-/// Until every operation but the first says how many come before it: as many as were asked for earlier.
+/// Until every operation but the first says how many come before it: as many as were asked for
+/// earlier.
 async fn stand_in_order(desk: &Desk, all: &[OperationId], ahead: usize) {
     for (n, id) in all.iter().enumerate().skip(1) {
-        says(desk, id, &format!("waiting for storage local: {} ahead in the queue", n + ahead)).await;
+        says(desk, id, &format!("waiting for storage local: {} ahead in the queue", n + ahead))
+            .await;
     }
 }
 
@@ -107,13 +110,15 @@ async fn a_change_of_the_cluster_does_not_fail_its_waiting_backup() {
     let (s, desk) = stand().await;
     let all = begin(&s, &desk).await;
     stand_in_order(&desk, &all, 0).await;
-    desk.done(&requests::clusters::rotate(&desk.app, &somebody(), &s.clusters[1]).await.unwrap()).await.unwrap();
+    desk.done(&requests::clusters::rotate(&desk.app, &somebody(), &s.clusters[1]).await.unwrap())
+        .await
+        .unwrap();
     s.world.outside.faults.switch("storage.stalls.local", false);
     ends(&s, &desk, &all).await;
 }
 
-/// One of them has the place, who was the first to ask for it again, and the others stand behind it in the order
-/// of before.
+/// One of them has the place, who was the first to ask for it again, and the others stand behind it
+/// in the order of before.
 async fn stand_behind_one(desk: &Desk, all: &[OperationId]) {
     let said = async || {
         let mut said = vec![];
@@ -125,9 +130,13 @@ async fn stand_behind_one(desk: &Desk, all: &[OperationId]) {
     let mut last = vec![];
     for _ in 0..3000 {
         last = said().await;
-        let waiting: Vec<&String> = last.iter().filter(|s| s.starts_with("waiting for storage local: ")).collect();
-        let wanted = (1..all.len()).map(|n| format!("waiting for storage local: {n} ahead in the queue"));
-        if waiting.len() == all.len() - 1 && waiting.into_iter().eq(wanted.collect::<Vec<_>>().iter()) {
+        let waiting: Vec<&String> =
+            last.iter().filter(|s| s.starts_with("waiting for storage local: ")).collect();
+        let wanted =
+            (1..all.len()).map(|n| format!("waiting for storage local: {n} ahead in the queue"));
+        if waiting.len() == all.len() - 1
+            && waiting.into_iter().eq(wanted.collect::<Vec<_>>().iter())
+        {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -157,7 +166,8 @@ async fn a_limit_that_is_taken_away_lets_them_all_go() {
     limit(&desk.app, None).await;
     // Three at a time are the host's own limit.
     for (n, id) in all.iter().enumerate().skip(3) {
-        says(&desk, id, &format!("waiting for other backups on this host: {n} ahead in the queue")).await;
+        says(&desk, id, &format!("waiting for other backups on this host: {n} ahead in the queue"))
+            .await;
     }
     s.world.outside.faults.switch("storage.stalls.local", false);
     ends(&s, &desk, &all).await;

@@ -1,4 +1,5 @@
-//! A storage that shows its bucket as of an earlier time accepts backups again if and only if its objects were undeleted.
+//! A storage that shows its bucket as of an earlier time accepts backups again if and only if its
+//! objects were undeleted.
 
 use crate::scene::{Story, wrong};
 use async_trait::async_trait;
@@ -31,7 +32,14 @@ impl Story for Undelete {
         });
         let place = serde_json::from_value(place).unwrap();
         let secret = Some(Secret::new("secret"));
-        let new = NewStorage { name: "cloud".into(), place, region: None, secret, limits: Default::default(), offsite: None };
+        let new = NewStorage {
+            name: "cloud".into(),
+            place,
+            region: None,
+            secret,
+            limits: Default::default(),
+            offsite: None,
+        };
         storages::add(&desk.app, &project(&desk.app).await?.id, new).await.map(drop)
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
@@ -39,6 +47,10 @@ impl Story for Undelete {
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         let row = cloud(app).await?;
-        if state::storages::takes_backups(&row).is_ok() == succeeded { Ok(()) } else { wrong(format!("{row:?}")) }
+        if state::storages::takes_backups(&row).is_ok() == succeeded {
+            Ok(())
+        } else {
+            wrong(format!("{row:?}"))
+        }
     }
 }

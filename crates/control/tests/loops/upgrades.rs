@@ -1,4 +1,5 @@
-//! Upgrades: no acknowledged write is lost, the old version can return with its data, and a rehearsal changes nothing.
+//! Upgrades: no acknowledged write is lost, the old version can return with its data, and a
+//! rehearsal changes nothing.
 
 use crate::scene::{Shop, Story, wrong};
 use async_trait::async_trait;
@@ -83,7 +84,11 @@ impl Story for Upgrade {
         }
         has_version(app, NEW).await?;
         let kept = aside(world, app).await?;
-        if kept.starts_with(&["a".into(), "b".into()]) { Ok(()) } else { wrong(format!("the old data is {kept:?}")) }
+        if kept.starts_with(&["a".into(), "b".into()]) {
+            Ok(())
+        } else {
+            wrong(format!("the old data is {kept:?}"))
+        }
     }
 }
 
@@ -154,7 +159,11 @@ impl Story for Update {
         set_version(&desk.app, GONE).await
     }
     async fn submit(&self, app: &App) -> Result<OperationId> {
-        let notes = version_notes::notes(&cluster(app, "shop").await?, &[OLD.into(), NEW.into()], app.now());
+        let notes = version_notes::notes(
+            &cluster(app, "shop").await?,
+            &[OLD.into(), NEW.into()],
+            app.now(),
+        );
         assert!(notes.len() == 1, "{notes:?}");
         assert!(notes[0].ends_with("mainstay cluster upgrade shop"), "{notes:?}");
         upgrade(app, None).await
@@ -181,14 +190,25 @@ impl Story for Patch {
         let to = upgrades::plan(app, &shop, None).await?.to;
         let state = minor::State { goes_back: true, ..minor::State::new(app, &shop, to).await? };
         let subject = Some(submit::subject(&shop));
-        app.runner.submit(submit::submission::<UpdateCluster>(&state, subject, UpdateCluster::LOCK, &somebody().name)?).await
+        app.runner
+            .submit(submit::submission::<UpdateCluster>(
+                &state,
+                subject,
+                UpdateCluster::LOCK,
+                &somebody().name,
+            )?)
+            .await
     }
     fn leaves(&self) -> Option<BackupKind> {
         Some(BackupKind::Promotion)
     }
     async fn check(&self, _: &World, app: &App, succeeded: bool) -> Result<()> {
         has_version(app, if succeeded { OLD } else { GONE }).await?;
-        cluster(app, "shop").await?.setup.rolling_update.map_or(Ok(()), |update| wrong(format!("{update:?} is left")))
+        cluster(app, "shop")
+            .await?
+            .setup
+            .rolling_update
+            .map_or(Ok(()), |update| wrong(format!("{update:?} is left")))
     }
 }
 
@@ -204,7 +224,10 @@ async fn backups_go_on_while_an_upgrade_is_rehearsed() {
     let id = upgrade(&desk.app, Some(NEW)).await.unwrap();
     world.outside.faults.reached("engine.convert").await;
     desk.back_up(&shop).await.unwrap();
-    assert!(desk.app.runner.holder(shop.id.as_str()).await.unwrap().is_none(), "nobody is kept waiting");
+    assert!(
+        desk.app.runner.holder(shop.id.as_str()).await.unwrap().is_none(),
+        "nobody is kept waiting"
+    );
     assert_eq!(upgrade(&desk.app, Some(NEW)).await.unwrap_err().code, "operation_in_progress");
     world.outside.faults.release("engine.convert");
     desk.done(&id).await.unwrap();
@@ -218,7 +241,11 @@ async fn an_upgrade_that_is_abandoned_after_clients_returned_can_be_undone() {
     let desk = world.desk().await.unwrap();
     world.clients.stay_away(true);
     PAIR.open(&world, &desk).await.unwrap();
-    world.outside.faults.fail("engine.join", 3, Error::failed(ErrorCode::NoCopy, "the replica cannot be rebuilt"));
+    world.outside.faults.fail(
+        "engine.join",
+        3,
+        Error::failed(ErrorCode::NoCopy, "the replica cannot be rebuilt"),
+    );
     let id = upgrade(&desk.app, Some(NEW)).await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
     desk.app.runner.abandon(&id, "somebody").await.unwrap();

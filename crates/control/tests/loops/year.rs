@@ -1,6 +1,8 @@
-//! Schedules and retention together over a year, in four time zones: the control plane and the agent are killed and restarted, the clock
-//! jumps both ways, and storages have outages. After each step, no backup is deleted before its retention ends, and each cluster's last
-//! good backup is intact. `make soak` runs the year; other runs cover the two months in which all four zones change their clocks.
+//! Schedules and retention together over a year, in four time zones: the control plane and the
+//! agent are killed and restarted, the clock jumps both ways, and storages have outages. After each
+//! step, no backup is deleted before its retention ends, and each cluster's last good backup is
+//! intact. `make soak` runs the year; other runs cover the two months in which all four zones
+//! change their clocks.
 
 use crate::calendar::{Dice, HOUR, Hand};
 use mainstay_control::{
@@ -29,9 +31,14 @@ use std::{
 fn days() -> i64 {
     if mainstay_testkit::soaks() { 365 } else { 61 }
 }
-/// Clocks that change at two, at three, by half an hour, and at midnight; the hour is one that is left
-/// out or comes twice.
-const ZONES: [(&str, u8); 4] = [("Europe/Berlin", 2), ("America/New_York", 2), ("Australia/Lord_Howe", 2), ("America/Santiago", 0)];
+/// Clocks that change at two, at three, by half an hour, and at midnight; the hour is one that is
+/// left out or comes twice.
+const ZONES: [(&str, u8); 4] = [
+    ("Europe/Berlin", 2),
+    ("America/New_York", 2),
+    ("Australia/Lord_Howe", 2),
+    ("America/Santiago", 0),
+];
 
 struct Year {
     world: World,
@@ -55,7 +62,11 @@ async fn begin() -> Year {
         let rules = match at {
             0 => Retention::days(7),
             1 => Retention { keep_last: Some(3), ..Retention::default() },
-            2 => Retention { days: Some(3), gfs: Some(Gfs { weekly: 2, monthly: 2, ..Gfs::default() }), ..Retention::default() },
+            2 => Retention {
+                days: Some(3),
+                gfs: Some(Gfs { weekly: 2, monthly: 2, ..Gfs::default() }),
+                ..Retention::default()
+            },
             _ => Retention::days(1),
         };
         let timing = Timing::new(Timing::every_day(), [*hour].into(), zone).unwrap();
@@ -86,7 +97,10 @@ impl Year {
     async fn calm(&self) {
         let active = Filter { active_only: true, ..Filter::default() };
         mainstay_testkit::eventually("all operations end", async || {
-            mainstay_testkit::saw(self.app().runner.list(active.clone(), None, 10).await.unwrap().items).is_empty()
+            mainstay_testkit::saw(
+                self.app().runner.list(active.clone(), None, 10).await.unwrap().items,
+            )
+            .is_empty()
         })
         .await;
     }
@@ -101,14 +115,20 @@ impl Year {
     }
 
     async fn of(&self, cluster: &Cluster) -> Vec<Backup> {
-        store::backups::of_cluster(&mut self.app().store.read().await.unwrap(), &cluster.id).await.unwrap()
+        store::backups::of_cluster(&mut self.app().store.read().await.unwrap(), &cluster.id)
+            .await
+            .unwrap()
     }
 
     async fn note_good(&mut self) {
         for cluster in &self.clusters.clone() {
             for backup in self.of(cluster).await.into_iter().filter(Backup::is_good) {
                 let until = backup.expires_at.unwrap_or(backup.created_at);
-                self.promised.entry(cluster.id.clone()).or_default().entry(backup.id).or_insert((backup.created_at, until));
+                self.promised
+                    .entry(cluster.id.clone())
+                    .or_default()
+                    .entry(backup.id)
+                    .or_insert((backup.created_at, until));
             }
         }
     }
@@ -124,21 +144,39 @@ impl Year {
     }
 
     async fn holds(&self, when: &str) {
-        let published: BTreeSet<String> = self.world.outside.storages.published().into_values().flatten().collect();
+        let published: BTreeSet<String> =
+            self.world.outside.storages.published().into_values().flatten().collect();
         let mut rows = BTreeSet::new();
         for cluster in &self.clusters {
             let all = self.of(cluster).await;
             rows.extend(all.iter().map(|b| b.id.to_string()));
             let good: Vec<&Backup> = all.iter().filter(|b| b.is_good()).collect();
             let Some(promised) = self.promised.get(&cluster.id) else { continue };
-            assert!(good.len() >= promised.len().min(2), "{when}: {} has {} good ones", cluster.name, good.len());
+            assert!(
+                good.len() >= promised.len().min(2),
+                "{when}: {} has {} good ones",
+                cluster.name,
+                good.len()
+            );
             let (last, _) = promised.iter().max_by_key(|(id, (made, _))| (*made, *id)).unwrap();
-            assert!(good.iter().any(|b| &b.id == last), "{when}: the last good one of {} is gone", cluster.name);
+            assert!(
+                good.iter().any(|b| &b.id == last),
+                "{when}: the last good one of {} is gone",
+                cluster.name
+            );
             for (id, _) in promised.iter().filter(|(_, (_, until))| *until > self.latest) {
-                assert!(good.iter().any(|b| &b.id == id), "{when}: {id} of {} was promised for longer", cluster.name);
+                assert!(
+                    good.iter().any(|b| &b.id == id),
+                    "{when}: {id} of {} was promised for longer",
+                    cluster.name
+                );
             }
             for backup in good {
-                assert!(published.contains(backup.id.as_str()), "{when}: {} is a row without a snapshot", backup.id);
+                assert!(
+                    published.contains(backup.id.as_str()),
+                    "{when}: {} is a row without a snapshot",
+                    backup.id
+                );
             }
         }
         assert!(published.iter().all(|id| rows.contains(id)), "{when}: a snapshot without a row");
@@ -146,7 +184,10 @@ impl Year {
 
     async fn says_yes(&self) {
         for cluster in &self.clusters {
-            let notes = store::retention::notes(&mut self.app().store.read().await.unwrap(), &cluster.id).await.unwrap();
+            let notes =
+                store::retention::notes(&mut self.app().store.read().await.unwrap(), &cluster.id)
+                    .await
+                    .unwrap();
             if notes.warnings.iter().any(|w| w.contains("at once")) {
                 retention::apply(self.app(), cluster).await.unwrap();
             }
@@ -154,7 +195,8 @@ impl Year {
     }
 
     async fn next(&self) -> Time {
-        let next = store::schedules::next_at(&mut self.app().store.read().await.unwrap()).await.unwrap();
+        let next =
+            store::schedules::next_at(&mut self.app().store.read().await.unwrap()).await.unwrap();
         let now = self.clock.now();
         next.map_or(now.plus_days(1), |at| at.max(now.plus_seconds(1)).min(now.plus_days(1)))
     }
@@ -214,10 +256,19 @@ async fn seasons_of_schedules_and_retention() {
     }
     let counts: Vec<usize> = y.clusters.iter().map(|c| y.promised[&c.id].len()).collect();
     let months = days() as usize / 30;
-    let enough = counts.iter().all(|n| *n > 17 * months) && 2 * kills > months && 4 * back > months && 4 * leaps > months;
+    let enough = counts.iter().all(|n| *n > 17 * months)
+        && 2 * kills > months
+        && 4 * back > months
+        && 4 * leaps > months;
     assert!(enough, "{steps} steps, {counts:?}, {kills} {back} {leaps}");
     for cluster in &y.clusters {
         let left = y.of(cluster).await.len();
-        assert!(left < 40, "{} of {} are left of {}: retention does its work", left, y.promised[&cluster.id].len(), cluster.name);
+        assert!(
+            left < 40,
+            "{} of {} are left of {}: retention does its work",
+            left,
+            y.promised[&cluster.id].len(),
+            cluster.name
+        );
     }
 }

@@ -17,7 +17,14 @@ use mainstay_store::{self as store, Paging, alerts::AlertFilter};
 use mainstay_world::{World, somebody};
 
 async fn all(app: &App, open: Option<bool>) -> Vec<Alert> {
-    requests::monitoring::alerts::list(app, &AlertFilter { open, ..AlertFilter::default() }, &Paging::default()).await.unwrap().items
+    requests::monitoring::alerts::list(
+        app,
+        &AlertFilter { open, ..AlertFilter::default() },
+        &Paging::default(),
+    )
+    .await
+    .unwrap()
+    .items
 }
 
 fn condition(cluster: &Cluster, sentence: &str) -> Condition {
@@ -42,16 +49,24 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
     let kinds = [AlertKind::StorageUnwell];
     for sentence in ["it is full", "it is full", "it is away"] {
-        state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, sentence)]).await.unwrap();
+        state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, sentence)])
+            .await
+            .unwrap();
     }
     let open = all(&desk.app, Some(true)).await;
     assert_eq!((open.len(), open[0].condition.sentence.as_str()), (1, "it is away"));
     // Told under its own switch, once.
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::StorageUnwell]);
-    let seen = requests::monitoring::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap();
+    let seen =
+        requests::monitoring::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap();
     assert_eq!(seen.acknowledged_by.as_deref(), Some("token:test"));
-    assert_eq!(requests::monitoring::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap(), seen);
-    state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "it is away")]).await.unwrap();
+    assert_eq!(
+        requests::monitoring::alerts::acknowledge(&desk.app, &somebody(), &open[0]).await.unwrap(),
+        seen
+    );
+    state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "it is away")])
+        .await
+        .unwrap();
     assert_eq!(all(&desk.app, Some(true)).await, [seen]);
     // Others' kinds are left alone.
     state::monitoring::alerts::settle(&desk.app, &[AlertKind::RunMissed], &[]).await.unwrap();
@@ -59,9 +74,17 @@ async fn a_condition_is_one_alert_however_often_it_is_seen() {
     for _ in 0..2 {
         state::monitoring::alerts::settle(&desk.app, &kinds, &[]).await.unwrap();
     }
-    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::StorageUnwell, NoticeKind::AlertCleared]);
-    assert_eq!((all(&desk.app, Some(true)).await.len(), all(&desk.app, Some(false)).await.len()), (0, 1));
-    state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "again")]).await.unwrap();
+    assert_eq!(
+        told(&world, &desk, "ops").await,
+        [NoticeKind::StorageUnwell, NoticeKind::AlertCleared]
+    );
+    assert_eq!(
+        (all(&desk.app, Some(true)).await.len(), all(&desk.app, Some(false)).await.len()),
+        (0, 1)
+    );
+    state::monitoring::alerts::settle(&desk.app, &kinds, &[condition(&cluster, "again")])
+        .await
+        .unwrap();
     assert_eq!(all(&desk.app, None).await.len(), 2);
     desk.close().await;
 }
@@ -114,14 +137,19 @@ async fn an_absent_backup_is_missed_and_a_good_one_ends_it() {
     assert!(store::schedules::claim(&mut tx, &run).await.unwrap());
     store::commit(tx).await.unwrap();
     overdue::all(&desk.app).await.unwrap();
-    let kinds: Vec<_> = all(&desk.app, Some(true)).await.into_iter().map(|a| a.condition.kind).collect();
+    let kinds: Vec<_> =
+        all(&desk.app, Some(true)).await.into_iter().map(|a| a.condition.kind).collect();
     assert_eq!(kinds, [AlertKind::RunMissed, AlertKind::BackupOverdue]);
 
     desk.back_up(&cluster).await.unwrap();
     overdue::all(&desk.app).await.unwrap();
-    let kinds: Vec<_> = all(&desk.app, Some(true)).await.into_iter().map(|a| a.condition.kind).collect();
+    let kinds: Vec<_> =
+        all(&desk.app, Some(true)).await.into_iter().map(|a| a.condition.kind).collect();
     assert_eq!(kinds, [AlertKind::RunMissed]);
-    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::BackupOverdue, NoticeKind::AlertCleared]);
+    assert_eq!(
+        told(&world, &desk, "ops").await,
+        [NoticeKind::BackupOverdue, NoticeKind::AlertCleared]
+    );
     desk.close().await;
 }
 
@@ -159,7 +187,11 @@ async fn what_the_store_cannot_say_is_not_good() {
     overdue::all(&desk.app).await.unwrap();
     assert_eq!(all(&desk.app, None).await, []);
     let mut tx = desk.app.store.begin_write().await.unwrap();
-    sqlx::query("UPDATE backups SET doc = 'damaged' WHERE id = $1").bind(backup.id.as_str()).execute(&mut *tx).await.unwrap();
+    sqlx::query("UPDATE backups SET doc = 'damaged' WHERE id = $1")
+        .bind(backup.id.as_str())
+        .execute(&mut *tx)
+        .await
+        .unwrap();
     store::commit(tx).await.unwrap();
     overdue::all(&desk.app).await.unwrap();
     let open = all(&desk.app, Some(true)).await;

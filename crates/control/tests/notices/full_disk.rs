@@ -1,4 +1,5 @@
-//! A disk that is almost full: the data from before a restore is kept, and notifications are sent once while the store cannot be written.
+//! A disk that is almost full: the data from before a restore is kept, and notifications are sent
+//! once while the store cannot be written.
 
 use super::*;
 use mainstay_control::requests::restores;
@@ -28,7 +29,10 @@ async fn a_message_is_sent_once_while_its_delivery_cannot_be_saved() {
     }
     execute(&desk.app, "DROP TRIGGER no_space").await;
     assert_eq!(told(&world, &desk, "ops").await.len(), 2);
-    assert_eq!(store::outbox::head(&mut desk.app.store.read().await.unwrap(), &row.id).await.unwrap(), None);
+    assert_eq!(
+        store::outbox::head(&mut desk.app.store.read().await.unwrap(), &row.id).await.unwrap(),
+        None
+    );
     desk.close().await;
 }
 
@@ -41,17 +45,24 @@ async fn the_data_before_a_restore_stays_on_a_disk_that_fills() {
     let project = project(&desk.app).await.unwrap().id;
     let backup = Some(backup.id.to_string());
     let to = Some("shop".to_string());
-    let request = restores::RestoreRequest { backup, confirm: to.clone(), to, ..Default::default() };
+    let request =
+        restores::RestoreRequest { backup, confirm: to.clone(), to, ..Default::default() };
     let planned = restores::plan(&desk.app, &project, &request).await.unwrap();
-    let (restore, operation) = restores::run(&desk.app, &somebody(), &project, &request, &planned.hash).await.unwrap();
+    let (restore, operation) =
+        restores::run(&desk.app, &somebody(), &project, &request, &planned.hash).await.unwrap();
     desk.done(&operation).await.unwrap();
     for free_bytes in [3 << 30, 1 << 30] {
         world.outside.runtime.set_disk_free(free_bytes);
         desk.run_task("disk_use").await.unwrap();
         let mut conn = desk.app.store.read().await.unwrap();
-        assert!(store::restores::get(&mut conn, &restore.id).await.unwrap().previous_label.is_some());
+        assert!(
+            store::restores::get(&mut conn, &restore.id).await.unwrap().previous_label.is_some()
+        );
         let open = store::alerts::all_open(&mut conn).await.unwrap();
-        assert!(open.iter().all(|alert| alert.condition.kind != AlertKind::SpaceReclaimed), "{open:?}");
+        assert!(
+            open.iter().all(|alert| alert.condition.kind != AlertKind::SpaceReclaimed),
+            "{open:?}"
+        );
     }
     desk.close().await;
 }

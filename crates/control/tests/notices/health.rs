@@ -48,23 +48,42 @@ async fn a_dead_node_is_told_of_once_and_so_is_its_return() {
     let shop = topology(&desk.app, "shop").await.unwrap();
     let see = |states: [EngineState; 2]| {
         for (node, state) in shop.nodes.iter().zip(states) {
-            let role =
-                if shop.is_primary(node) { mainstay_model::node::NodeRole::Primary } else { mainstay_model::node::NodeRole::Replica };
-            let seen = Observed { state, role: Some(role), link_up: Some(true), ..Observed::unknown(desk.app.now(), "exit code 1") };
+            let role = if shop.is_primary(node) {
+                mainstay_model::node::NodeRole::Primary
+            } else {
+                mainstay_model::node::NodeRole::Replica
+            };
+            let seen = Observed {
+                state,
+                role: Some(role),
+                link_up: Some(true),
+                ..Observed::unknown(desk.app.now(), "exit code 1")
+            };
             desk.app.probes.note(node.id.clone(), seen, std::time::Instant::now());
         }
     };
     let mut looks = vec![];
-    for (seconds, replica) in [(0, EngineState::Crashed), (31, EngineState::Crashed), (5, EngineState::Ready), (60, EngineState::Ready)] {
+    for (seconds, replica) in [
+        (0, EngineState::Crashed),
+        (31, EngineState::Crashed),
+        (5, EngineState::Ready),
+        (60, EngineState::Ready),
+    ] {
         clock.0.fetch_add(seconds, Ordering::SeqCst);
         see([EngineState::Ready, replica]);
         looks.push(open(&desk).await);
     }
     assert_eq!(looks, [vec![], vec![AlertKind::NodeDown], vec![AlertKind::NodeDown], vec![]]);
-    assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::AlertRaised, NoticeKind::AlertCleared]);
+    assert_eq!(
+        told(&world, &desk, "ops").await,
+        [NoticeKind::AlertRaised, NoticeKind::AlertCleared]
+    );
     let mail = &world.notifiers.sent("ops")[0];
     assert!(mail.title == "shop-2: node down", "{mail:?}");
-    assert!(mail.text.contains("exit code 1; for details, run `mainstay node logs shop shop-2`"), "{mail:?}");
+    assert!(
+        mail.text.contains("exit code 1; for details, run `mainstay node logs shop shop-2`"),
+        "{mail:?}"
+    );
     desk.close().await;
 }
 
@@ -73,7 +92,11 @@ async fn an_operation_that_needs_a_decision_is_told_of_until_there_is_one() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    world.outside.faults.fail("runtime.ensure", 1_000, Error::failed("broken".into(), "it does not start"));
+    world.outside.faults.fail(
+        "runtime.ensure",
+        1_000,
+        Error::failed("broken".into(), "it does not start"),
+    );
     let id = nodes::reboot(&desk.app, &somebody(), &cluster, "shop-1").await.unwrap();
     assert_eq!(ended(&desk.app.runner, &id).await.unwrap().status, Status::Stuck);
     let alert = conditions(&desk).await.remove(0);

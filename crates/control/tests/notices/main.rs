@@ -1,5 +1,5 @@
-//! Tests of alerts and notifications. The control plane, agent and store are real. The notification channels are fakes that accept, refuse,
-//! hang or are unreachable.
+//! Tests of alerts and notifications. The control plane, agent and store are real. The notification
+//! channels are fakes that accept, refuse, hang or are unreachable.
 
 mod alerts;
 mod full_disk;

@@ -24,12 +24,20 @@ async fn ends_are_told_to_those_who_want_to_hear() {
     let backup = desk.back_up(&cluster).await.unwrap();
     assert_eq!(told(&world, &desk, "all").await, [NoticeKind::BackupSucceeded]);
     let notice = world.notifiers.sent("all").remove(0);
-    assert_eq!((notice.object.as_str(), notice.cluster.as_deref(), notice.good), (backup.id.as_str(), Some("shop"), true));
+    assert_eq!(
+        (notice.object.as_str(), notice.cluster.as_deref(), notice.good),
+        (backup.id.as_str(), Some("shop"), true)
+    );
 
-    let id = nodes::promote(&desk.app, &somebody(), &cluster, "shop-2", false, Some("shop-2")).await.unwrap();
+    let id = nodes::promote(&desk.app, &somebody(), &cluster, "shop-2", false, Some("shop-2"))
+        .await
+        .unwrap();
     desk.done(&id).await.unwrap();
     // The new primary's backup is told of, the other parts of the promotion are not.
-    assert_eq!(told(&world, &desk, "all").await[1..], [NoticeKind::BackupSucceeded, NoticeKind::PromotionDone]);
+    assert_eq!(
+        told(&world, &desk, "all").await[1..],
+        [NoticeKind::BackupSucceeded, NoticeKind::PromotionDone]
+    );
     assert_eq!(told(&world, &desk, "some").await, [NoticeKind::PromotionDone]);
     assert!(world.notifiers.sent("some")[0].text.contains("promotion of shop-2"));
     desk.close().await;
@@ -41,10 +49,24 @@ async fn a_backup_that_fails_is_told_with_its_reason() {
     let desk = world.desk().await.unwrap();
     notifier(&desk.app, "ops", "ok", &["backup_failed"]).await;
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    world.outside.faults.fail("storage.put", 1, mainstay_model::Error::failed(ErrorCode::NoSpace, "the disk is full"));
-    let (backup, id) = requests::backups::create(&desk.app, &somebody(), &cluster, new_backup::NewBackup::default()).await.unwrap();
+    world.outside.faults.fail(
+        "storage.put",
+        1,
+        mainstay_model::Error::failed(ErrorCode::NoSpace, "the disk is full"),
+    );
+    let (backup, id) = requests::backups::create(
+        &desk.app,
+        &somebody(),
+        &cluster,
+        new_backup::NewBackup::default(),
+    )
+    .await
+    .unwrap();
     assert!(desk.done(&id).await.is_err());
-    assert_eq!(state::backups::get(&desk.app, &backup.id).await.unwrap().status, BackupStatus::Failed);
+    assert_eq!(
+        state::backups::get(&desk.app, &backup.id).await.unwrap().status,
+        BackupStatus::Failed
+    );
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::BackupFailed]);
     let notice = world.notifiers.sent("ops").remove(0);
     assert!(!notice.good, "{notice:?}");
@@ -57,9 +79,13 @@ async fn a_refused_recipient_is_reported_to_the_others_and_holds_nothing_up() {
     let world = World::new().await.unwrap();
     let desk = world.desk().await.unwrap();
     let row = notifier(&desk.app, "ops", "ok", &["all"]).await;
-    let open_alerts = async || store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
+    let open_alerts =
+        async || store::alerts::all_open(&mut desk.app.store.read().await.unwrap()).await.unwrap();
     world.notifiers.are(Mood::RefusesOne);
-    assert_eq!(notifiers::test(&desk.app, &row).await.unwrap(), "taken; gone@example.com: no such user");
+    assert_eq!(
+        notifiers::test(&desk.app, &row).await.unwrap(),
+        "taken; gone@example.com: no such user"
+    );
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::Test, NoticeKind::AlertRaised]);
     assert!(world.notifiers.sent("ops")[1].text.contains("gone@example.com"));
     assert!(view(&desk.app, &row).await.undelivered.is_empty());
@@ -88,7 +114,8 @@ async fn a_restore_is_told_once() {
     let to = Some("shop".to_string());
     let wish = restores::RestoreRequest { backup, confirm: to.clone(), to, ..Default::default() };
     let planned = restores::plan(&desk.app, &project, &wish).await.unwrap();
-    let begun = restores::run(&desk.app, &somebody(), &project, &wish, &planned.hash).await.unwrap();
+    let begun =
+        restores::run(&desk.app, &somebody(), &project, &wish, &planned.hash).await.unwrap();
     desk.done(&begun.1).await.unwrap();
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::RestoreDone]);
     desk.close().await;
@@ -102,7 +129,11 @@ async fn a_failed_copy_is_not_called_a_restore() {
     let shop = desk.deploy("shop", "ledger", 0).await.unwrap();
     desk.back_up(&shop).await.unwrap();
     notifier(&desk.app, "ops", "ok", &["restore_done"]).await;
-    let new = test_copies::NewCopy { name: "staging".into(), script: Some("?".into()), ..Default::default() };
+    let new = test_copies::NewCopy {
+        name: "staging".into(),
+        script: Some("?".into()),
+        ..Default::default()
+    };
     let (_, operation) = test_copies::create(&desk.app, &somebody(), &shop, &new).await.unwrap();
     assert!(desk.done(&operation).await.is_err());
     assert_eq!(told(&world, &desk, "ops").await, [NoticeKind::RestoreDone]);
@@ -126,8 +157,15 @@ async fn a_dead_notifier_delays_nobody() {
         let begun = Instant::now();
         desk.back_up(&cluster).await.unwrap();
         // Far less than a notifier is waited for, on however slow a machine.
-        assert!(begun.elapsed() < alone * 20 + Duration::from_secs(50), "{:?} instead of {alone:?}", begun.elapsed());
-        eventually("the well one hears of it", async || saw(world.notifiers.sent("well")).len() == n).await;
+        assert!(
+            begun.elapsed() < alone * 20 + Duration::from_secs(50),
+            "{:?} instead of {alone:?}",
+            begun.elapsed()
+        );
+        eventually("the well one hears of it", async || {
+            saw(world.notifiers.sent("well")).len() == n
+        })
+        .await;
     }
     assert_eq!(view(&desk.app, &hanging).await.counts.pending, 3);
     shutdown.cancel();
@@ -180,7 +218,10 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
         desk.deliver().await.unwrap();
         desk.deliver().await.unwrap();
         let v = view(&desk.app, &proud).await;
-        assert_eq!((v.undelivered[0].tries, v.row.failing.as_ref().map(|f| f.failures)), (tries, Some(tries)));
+        assert_eq!(
+            (v.undelivered[0].tries, v.row.failing.as_ref().map(|f| f.failures)),
+            (tries, Some(tries))
+        );
         assert_eq!(v.counts.dead, i64::from(tries == 5));
     }
     let v = view(&desk.app, &proud).await;
@@ -191,9 +232,16 @@ async fn a_refused_message_is_given_up_visibly_and_makes_way() {
     assert!(world.notifiers.sent("other")[0].text.contains("proud"));
     desk.back_up(&cluster).await.unwrap();
     desk.deliver().await.unwrap();
-    assert_eq!(view(&desk.app, &proud).await.undelivered[0].tries, 1, "the next one has its own tries");
+    assert_eq!(
+        view(&desk.app, &proud).await.undelivered[0].tries,
+        1,
+        "the next one has its own tries"
+    );
     notifiers::remove(&desk.app, &proud).await.unwrap();
-    assert_eq!(told(&world, &desk, "other").await, [NoticeKind::AlertRaised, NoticeKind::AlertCleared]);
+    assert_eq!(
+        told(&world, &desk, "other").await,
+        [NoticeKind::AlertRaised, NoticeKind::AlertCleared]
+    );
     assert_eq!(view(&desk.app, &other).await.counts, Default::default());
     desk.close().await;
 }
@@ -211,11 +259,16 @@ async fn nobody_there_keeps_all_in_order_until_somebody_is() {
         desk.deliver().await.unwrap();
     }
     let v = view(&desk.app, &ops).await;
-    assert_eq!((v.counts.pending, v.row.failing.map(|f| f.failures)), (3, Some(1)), "only the first is tried");
+    assert_eq!(
+        (v.counts.pending, v.row.failing.map(|f| f.failures)),
+        (3, Some(1)),
+        "only the first is tried"
+    );
     world.notifiers.are(Mood::Fine);
     assert_eq!(notifiers::test(&desk.app, &ops).await.unwrap(), "taken");
     desk.deliver().await.unwrap();
-    let objects: Vec<String> = world.notifiers.sent("ops").into_iter().skip(1).map(|n| n.object).collect();
+    let objects: Vec<String> =
+        world.notifiers.sent("ops").into_iter().skip(1).map(|n| n.object).collect();
     assert_eq!(objects, made);
     assert_eq!(view(&desk.app, &ops).await.row.failing, None);
     desk.close().await;
@@ -227,9 +280,13 @@ async fn a_paused_one_is_given_nothing_new() {
     let desk = world.desk().await.unwrap();
     let ops = notifier(&desk.app, "ops", "ok", &["all"]).await;
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
-    notifiers::set(&desk.app, &ops, Changes { enabled: Some(false), ..Changes::default() }).await.unwrap();
+    notifiers::set(&desk.app, &ops, Changes { enabled: Some(false), ..Changes::default() })
+        .await
+        .unwrap();
     desk.back_up(&cluster).await.unwrap();
-    notifiers::set(&desk.app, &ops, Changes { enabled: Some(true), ..Changes::default() }).await.unwrap();
+    notifiers::set(&desk.app, &ops, Changes { enabled: Some(true), ..Changes::default() })
+        .await
+        .unwrap();
     assert_eq!(told(&world, &desk, "ops").await, []);
     desk.close().await;
 }
@@ -241,10 +298,17 @@ async fn notices_that_go_wrong_take_nothing_with_them() {
     let ops = notifier(&desk.app, "ops", "ok", &["all"]).await;
     let cluster = desk.deploy("shop", "memo", 0).await.unwrap();
     let mut tx = desk.app.store.begin_write().await.unwrap();
-    sqlx::query("UPDATE notifiers SET doc = 'damaged' WHERE id = $1").bind(ops.id.as_str()).execute(&mut *tx).await.unwrap();
+    sqlx::query("UPDATE notifiers SET doc = 'damaged' WHERE id = $1")
+        .bind(ops.id.as_str())
+        .execute(&mut *tx)
+        .await
+        .unwrap();
     store::commit(tx).await.unwrap();
     let backup = desk.back_up(&cluster).await.unwrap();
     assert_eq!(backup.status, BackupStatus::Completed);
-    assert_eq!(notifiers::list(&desk.app, &cluster.project).await.unwrap_err().kind, Kind::Integrity);
+    assert_eq!(
+        notifiers::list(&desk.app, &cluster.project).await.unwrap_err().kind,
+        Kind::Integrity
+    );
     desk.close().await;
 }

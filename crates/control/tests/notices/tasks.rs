@@ -28,18 +28,28 @@ async fn a_panic_is_an_alert_until_the_task_has_worked_again() {
     };
     let last_run = || app.tasks.all()["schedule"].last_run.map(|(_, succeeded)| succeeded);
 
-    assert_eq!(activate(app, "schedule", async { Err::<(), _>(Error::timed_out("busy")) }).await, None);
+    assert_eq!(
+        activate(app, "schedule", async { Err::<(), _>(Error::timed_out("busy")) }).await,
+        None
+    );
     assert_eq!((last_run(), after_hours(0).await), (Some(false), vec![]), "an error is no crash");
 
     for _ in 0..2 {
         assert_eq!(activate(app, "schedule", panics()).await, None);
     }
-    assert_eq!((told(&world, &desk, "ops").await, app.tasks.all()["schedule"].panics), (vec![AlertRaised], 2));
+    assert_eq!(
+        (told(&world, &desk, "ops").await, app.tasks.all()["schedule"].panics),
+        (vec![AlertRaised], 2)
+    );
     assert_eq!(after_hours(2).await, [AlertRaised], "it has not worked since");
 
     activate(app, "schedule", panics()).await;
     clock.0.fetch_add(1, Ordering::SeqCst);
     assert_eq!(activate(app, "schedule", async { Ok(7) }).await, Some(7));
-    assert_eq!((last_run(), after_hours(0).await), (Some(true), vec![AlertRaised]), "the alert stays long enough to be seen");
+    assert_eq!(
+        (last_run(), after_hours(0).await),
+        (Some(true), vec![AlertRaised]),
+        "the alert stays long enough to be seen"
+    );
     assert_eq!(after_hours(1).await, [AlertRaised, AlertCleared]);
 }

@@ -1,4 +1,5 @@
-//! Automatic restore tests: when they are due, which backup they use, that one runs at a time, and their history.
+//! Automatic restore tests: when they are due, which backup they use, that one runs at a time, and
+//! their history.
 
 use crate::plan::at;
 use mainstay_control::{
@@ -58,7 +59,16 @@ impl Scene {
 
     async fn drills(&self) -> Vec<mainstay_model::OperationId> {
         let filter = Filter { kind: Some("drill".into()), ..Filter::default() };
-        self.desk.app.runner.list(filter, None, 100).await.unwrap().items.into_iter().map(|v| v.id).collect()
+        self.desk
+            .app
+            .runner
+            .list(filter, None, 100)
+            .await
+            .unwrap()
+            .items
+            .into_iter()
+            .map(|v| v.id)
+            .collect()
     }
 
     async fn history(&self) -> Vec<DrillRecord> {
@@ -71,11 +81,20 @@ impl Scene {
 async fn the_first_backup_is_tried_once_and_remembered() {
     let scene = Scene::open().await;
     let drill = scene.once().await.expect("it is due");
-    assert_eq!((drill.status, drill.requested_by.as_str()), (mainstay_operations::Status::Succeeded, "mainstay"));
+    assert_eq!(
+        (drill.status, drill.requested_by.as_str()),
+        (mainstay_operations::Status::Succeeded, "mainstay")
+    );
     let history = scene.history().await;
     let backup = scene.world.backups().await.unwrap().pop().unwrap();
-    assert_eq!((history.len(), history[0].result, &history[0].backup), (1, DrillResult::Passed, &backup.id));
-    assert_eq!((history[0].seconds, backup.proof), (backup.drill.map(|d| d.seconds), Proof::Drilled));
+    assert_eq!(
+        (history.len(), history[0].result, &history[0].backup),
+        (1, DrillResult::Passed, &backup.id)
+    );
+    assert_eq!(
+        (history[0].seconds, backup.proof),
+        (backup.drill.map(|d| d.seconds), Proof::Drilled)
+    );
     assert!(scene.once().await.is_none(), "and not again at once");
 }
 
@@ -140,9 +159,14 @@ fn when_it_is_due() {
     assert!(is_due(&[ago(1, NotDone, "15.4"), ago(2, Passed, "15.4")]), "tried again the next day");
     assert!(is_due(&[ago(1, Failed, "15.4")]), "until one passes nothing is known");
     assert!(!is_due(&[ago(0, Failed, "15.4")]), "until one passes nothing is known");
-    assert!(is_due(&[ago(-400, Passed, "15.4"), ago(8, Passed, "15.4")]), "what a wrong clock dated is not believed");
+    assert!(
+        is_due(&[ago(-400, Passed, "15.4"), ago(8, Passed, "15.4")]),
+        "what a wrong clock dated is not believed"
+    );
     assert_eq!(due(now, &b, &[], None, Rules { interval_days: 0, ..RULES }), None, "switched off");
-    let keys = |hours: i64, last: DrillRecord| due(now, &b, &[last], Some(now.plus_seconds(-hours * 3600)), RULES).is_some();
+    let keys = |hours: i64, last: DrillRecord| {
+        due(now, &b, &[last], Some(now.plus_seconds(-hours * 3600)), RULES).is_some()
+    };
     assert!(keys(1, ago(1, Passed, "15.4")), "after other keys, once");
     assert!(!keys(30, ago(1, Passed, "15.4")), "after other keys, once");
     assert!(keys(1, record(now.plus_seconds(-7200), Passed, "15.4")), "and at once");
@@ -152,17 +176,23 @@ fn when_it_is_due() {
 fn a_suspicious_one_is_due_at_once_and_tried_again_the_next_day() {
     let now = at("2026-11-20T12:00:00Z");
     let b = Backup { proof: Proof::Suspicious, ..backup() };
-    let of = |hours: i64, result| DrillRecord { backup: b.id.clone(), ..record(now.plus_seconds(-hours * 3600), result, "15.4") };
+    let of = |hours: i64, result| DrillRecord {
+        backup: b.id.clone(),
+        ..record(now.plus_seconds(-hours * 3600), result, "15.4")
+    };
     let is_due = |history: &[DrillRecord]| due(now, &b, history, None, RULES).is_some();
     assert!(is_due(&[]), "whatever was drilled before");
-    assert!(is_due(&[record(now.plus_seconds(-60), DrillResult::Passed, "15.4")]), "whatever was drilled before");
+    assert!(
+        is_due(&[record(now.plus_seconds(-60), DrillResult::Passed, "15.4")]),
+        "whatever was drilled before"
+    );
     assert!(!is_due(&[of(1, DrillResult::NotDone)]));
     assert!(is_due(&[of(24, DrillResult::NotDone)]));
     assert_eq!(due(now, &b, &[], None, Rules { interval_days: 0, ..RULES }), None, "switched off");
 }
 
-/// Most of the data was deleted on purpose. The doubt ends with a drill, by itself, and what comes after is
-/// measured by what there is now.
+/// Most of the data was deleted on purpose. The doubt ends with a drill, by itself, and what comes
+/// after is measured by what there is now.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_suspicious_backup_is_drilled_and_becomes_the_measure() {
     let scene = Scene::open().await;
@@ -170,7 +200,8 @@ async fn a_suspicious_backup_is_drilled_and_becomes_the_measure() {
     for _ in 0..2 {
         scene.desk.back_up(&scene.cluster).await.unwrap();
     }
-    let proofs = async || scene.world.backups().await.unwrap().iter().map(|b| b.proof).collect::<Vec<_>>();
+    let proofs =
+        async || scene.world.backups().await.unwrap().iter().map(|b| b.proof).collect::<Vec<_>>();
     assert_eq!(proofs().await, [Proof::Verified, Proof::Suspicious, Proof::Suspicious]);
     let drill = scene.once().await.expect("it is due at once");
     assert_eq!(drill.status, mainstay_operations::Status::Succeeded);
@@ -196,7 +227,8 @@ fn found(snapshot: &Snapshot, described: Result<Described>, _: &ClusterId, _: Ti
     }
 }
 
-/// Mainstay's own database comes from the moment in which the suspicious backup was made, before a restore.
+/// Mainstay's own database comes from the moment in which the suspicious backup was made, before a
+/// restore.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_forgets_no_suspicion() {
     let scene = Scene::open().await;
@@ -204,7 +236,8 @@ async fn a_recovery_forgets_no_suspicion() {
     let small = scene.desk.back_up(&scene.cluster).await.unwrap();
     scene
         .change(|b| {
-            (b.status, b.proof, b.facts, b.checks) = (BackupStatus::Running, Proof::None, None, vec![]);
+            (b.status, b.proof, b.facts, b.checks) =
+                (BackupStatus::Running, Proof::None, None, vec![]);
             (b.copies[0].status, b.copies[0].snapshot) = (BackupStatus::Running, None);
         })
         .await;
@@ -238,7 +271,12 @@ async fn a_recovery_forgets_no_suspicion() {
     let mut tx = store.begin_write().await.unwrap();
     store::restores::insert(&mut tx, &restore).await.unwrap();
     store::commit(tx).await.unwrap();
-    let origin = Origin { storage: None, secret: None, place: &Place::Local { path: folder.clone() }, local: &folder };
+    let origin = Origin {
+        storage: None,
+        secret: None,
+        place: &Place::Local { path: folder.clone() },
+        local: &folder,
+    };
     reconcile::settle(store, &*scene.world.outside.storages, &origin, found, now).await.unwrap();
     let proofs: Vec<Proof> = scene.world.backups().await.unwrap().iter().map(|b| b.proof).collect();
     assert_eq!(proofs, [Proof::Verified, Proof::Suspicious]);
@@ -247,24 +285,53 @@ async fn a_recovery_forgets_no_suspicion() {
 #[test]
 fn which_backup_and_whether_there_is_room() {
     let now = at("2026-11-20T12:00:00Z");
-    let of = |hours: i64, proof| Backup { finished_at: Some(now.plus_seconds(-hours * 3600)), proof, ..backup() };
-    let all = [of(0, Proof::Verified), of(1, Proof::Suspicious), of(2, Proof::Verified), of(3, Proof::Drilled)];
-    assert_eq!(candidate(now, &all, RULES), Some(&all[2]), "a doubt that a newer good one ended is none");
-    assert_eq!(candidate(now, &all[1..], RULES), Some(&all[1]), "suspicious, and none that counts is newer");
-    assert_eq!(candidate(now, &[of(0, Proof::Suspicious)], RULES).map(|b| b.proof), Some(Proof::Suspicious), "at once");
+    let of = |hours: i64, proof| Backup {
+        finished_at: Some(now.plus_seconds(-hours * 3600)),
+        proof,
+        ..backup()
+    };
+    let all = [
+        of(0, Proof::Verified),
+        of(1, Proof::Suspicious),
+        of(2, Proof::Verified),
+        of(3, Proof::Drilled),
+    ];
+    assert_eq!(
+        candidate(now, &all, RULES),
+        Some(&all[2]),
+        "a doubt that a newer good one ended is none"
+    );
+    assert_eq!(
+        candidate(now, &all[1..], RULES),
+        Some(&all[1]),
+        "suspicious, and none that counts is newer"
+    );
+    assert_eq!(
+        candidate(now, &[of(0, Proof::Suspicious)], RULES).map(|b| b.proof),
+        Some(Proof::Suspicious),
+        "at once"
+    );
     assert_eq!(candidate(now, &all[..1], RULES), None, "left in peace for a while");
     let failed = Backup { status: BackupStatus::Failed, ..of(1, Proof::Suspicious) };
     assert_eq!(candidate(now, &[failed, all[2].clone()], RULES), Some(&all[2]));
     let b = Backup { data_bytes: Some(10 << 30), ..backup() };
     assert_eq!(no_room(now, &b, 12 << 30, &[]), None);
     let passed = record(now.plus_days(-9), DrillResult::Passed, "15.4");
-    assert!(no_room(now, &b, 10 << 30, &[passed]).unwrap().ends_with("the last successful restore test was 9 days ago"));
+    assert!(
+        no_room(now, &b, 10 << 30, &[passed])
+            .unwrap()
+            .ends_with("the last successful restore test was 9 days ago")
+    );
 }
 
 #[test]
 fn each_copy_is_tried_in_turn() {
     let mut b = backup();
-    let two = mainstay_model::backup::Copy { storage: StorageId::new(), storage_name: "far".into(), ..b.copies[0].clone() };
+    let two = mainstay_model::backup::Copy {
+        storage: StorageId::new(),
+        storage_name: "far".into(),
+        ..b.copies[0].clone()
+    };
     b.copies.push(two);
     let mut history: Vec<DrillRecord> = vec![];
     let mut names = vec![];
@@ -272,7 +339,10 @@ fn each_copy_is_tried_in_turn() {
         let copy = turn(&b, &history).unwrap();
         names.push(copy.storage_name.clone());
         let storage = Some((copy.storage.clone(), copy.storage_name.clone()));
-        history.insert(0, DrillRecord { storage, ..record(b.created_at, DrillResult::Passed, "15.4") });
+        history.insert(
+            0,
+            DrillRecord { storage, ..record(b.created_at, DrillResult::Passed, "15.4") },
+        );
     }
     assert_eq!(names, ["local", "far", "local", "far"]);
     b.copies[1].verified_at = None;

@@ -1,4 +1,5 @@
-//! Tests of schedules: the planner alone, and the scheduler task with a real store and journal on a manual clock.
+//! Tests of schedules: the planner alone, and the scheduler task with a real store and journal on a
+//! manual clock.
 
 mod drill;
 mod groups;

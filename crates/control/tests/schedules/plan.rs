@@ -1,5 +1,7 @@
 //! The schedule planner: table tests for clock changes in real time zones, and property tests.
-use mainstay_control::plan::backups::schedule::{self, Decision, Rules, afresh, decide, jitter, slots, upcoming};
+use mainstay_control::plan::backups::schedule::{
+    self, Decision, Rules, afresh, decide, jitter, slots, upcoming,
+};
 use mainstay_model::{
     ClusterId, ClusterName, Name, ProjectId, ScheduleId, StorageId, Time,
     retention::Retention,
@@ -14,7 +16,8 @@ pub fn at(text: &str) -> Time {
 
 pub fn timing(days: &[Weekday], hours: &[u8], zone: &str) -> Timing {
     let days = if days.is_empty() { Timing::every_day() } else { days.iter().copied().collect() };
-    let hours = if hours.is_empty() { Timing::every_hour() } else { hours.iter().copied().collect() };
+    let hours =
+        if hours.is_empty() { Timing::every_hour() } else { hours.iter().copied().collect() };
     Timing::new(days, hours, zone).unwrap()
 }
 
@@ -22,7 +25,10 @@ pub fn schedule(timing: Timing, now: Time) -> Schedule {
     let mut schedule = Schedule {
         id: ScheduleId::new(),
         project: ProjectId::new(),
-        owner: Owner::Cluster { cluster: ClusterId::new(), cluster_name: ClusterName::parse("shop").unwrap() },
+        owner: Owner::Cluster {
+            cluster: ClusterId::new(),
+            cluster_name: ClusterName::parse("shop").unwrap(),
+        },
         name: Name::parse("default").unwrap(),
         enabled: true,
         timing,
@@ -43,7 +49,11 @@ pub const PROMPT: Rules = Rules { catch_up_seconds: 6 * 3600, jitter_seconds: 0 
 
 /// Slots as `MM-DDTHH:MM`, in UTC.
 fn shown(timing: &Timing, after: &str, count: usize) -> Vec<String> {
-    upcoming(timing, at(after), count).unwrap().iter().map(|t| t.to_string()[5..16].to_string()).collect()
+    upcoming(timing, at(after), count)
+        .unwrap()
+        .iter()
+        .map(|t| t.to_string()[5..16].to_string())
+        .collect()
 }
 
 #[test]
@@ -57,12 +67,32 @@ fn a_day_that_begins_or_ends_summer_time() {
         ("Europe/Berlin", 3, "2026-03-28T12:00:00Z", ["03-29T01:00", "03-30T01:00", "03-31T01:00"]),
         // Back at 03:00: 02:00 comes twice, and the first counts.
         ("Europe/Berlin", 2, "2026-10-24T12:00:00Z", ["10-25T00:00", "10-26T01:00", "10-27T01:00"]),
-        ("America/New_York", 2, "2026-03-07T12:00:00Z", ["03-08T07:00", "03-09T06:00", "03-10T06:00"]),
-        ("America/New_York", 1, "2026-10-31T12:00:00Z", ["11-01T05:00", "11-02T06:00", "11-03T06:00"]),
+        (
+            "America/New_York",
+            2,
+            "2026-03-07T12:00:00Z",
+            ["03-08T07:00", "03-09T06:00", "03-10T06:00"],
+        ),
+        (
+            "America/New_York",
+            1,
+            "2026-10-31T12:00:00Z",
+            ["11-01T05:00", "11-02T06:00", "11-03T06:00"],
+        ),
         // Half an hour: 02:00 becomes 02:30 on the first Sunday of October.
-        ("Australia/Lord_Howe", 2, "2026-10-03T12:00:00Z", ["10-03T15:30", "10-04T15:00", "10-05T15:00"]),
+        (
+            "Australia/Lord_Howe",
+            2,
+            "2026-10-03T12:00:00Z",
+            ["10-03T15:30", "10-04T15:00", "10-05T15:00"],
+        ),
         // Back from 02:00 to 01:30: 01:00 comes once.
-        ("Australia/Lord_Howe", 1, "2026-04-04T12:00:00Z", ["04-04T14:00", "04-05T14:30", "04-06T14:30"]),
+        (
+            "Australia/Lord_Howe",
+            1,
+            "2026-04-04T12:00:00Z",
+            ["04-04T14:00", "04-05T14:30", "04-06T14:30"],
+        ),
     ];
     for (zone, hour, after, wanted) in table {
         assert_eq!(shown(&timing(&[], &[*hour], zone), after, 3), wanted, "{zone} {hour}");
@@ -73,21 +103,38 @@ fn a_day_that_begins_or_ends_summer_time() {
 fn every_hour_has_no_hour_twice() {
     let berlin = timing(&[], &[], "Europe/Berlin");
     // The hour that is left out is the next one's; the hour that comes twice is used once.
-    assert_eq!(shown(&berlin, "2026-03-28T23:30:00Z", 3), ["03-29T00:00", "03-29T01:00", "03-29T02:00"]);
-    assert_eq!(shown(&berlin, "2026-10-24T22:30:00Z", 3), ["10-24T23:00", "10-25T00:00", "10-25T02:00"]);
+    assert_eq!(
+        shown(&berlin, "2026-03-28T23:30:00Z", 3),
+        ["03-29T00:00", "03-29T01:00", "03-29T02:00"]
+    );
+    assert_eq!(
+        shown(&berlin, "2026-10-24T22:30:00Z", 3),
+        ["10-24T23:00", "10-25T00:00", "10-25T02:00"]
+    );
 }
 
 #[test]
 fn a_date_that_was_never_there_is_made_up_for_at_once() {
     // Samoa had no 30 December 2011, a Friday.
     let fridays = timing(&[Weekday::Fri], &[3, 15], "Pacific/Apia");
-    assert_eq!(shown(&fridays, "2011-12-28T00:00:00Z", 3), ["12-30T10:00", "01-05T13:00", "01-06T01:00"]);
+    assert_eq!(
+        shown(&fridays, "2011-12-28T00:00:00Z", 3),
+        ["12-30T10:00", "01-05T13:00", "01-06T01:00"]
+    );
 }
 
 #[test]
 fn minutes_count_too() {
-    let odd = Timing::at(Timing::every_day(), mainstay_model::timing::times("03:30, 2:15 15").unwrap(), "Europe/Berlin").unwrap();
-    assert_eq!(shown(&odd, "2026-11-20T01:15:00Z", 3), ["11-20T02:30", "11-20T14:00", "11-21T01:15"]);
+    let odd = Timing::at(
+        Timing::every_day(),
+        mainstay_model::timing::times("03:30, 2:15 15").unwrap(),
+        "Europe/Berlin",
+    )
+    .unwrap();
+    assert_eq!(
+        shown(&odd, "2026-11-20T01:15:00Z", 3),
+        ["11-20T02:30", "11-20T14:00", "11-21T01:15"]
+    );
     // 02:15 is left out in spring: the first instant after it is 03:00.
     assert_eq!(shown(&odd, "2026-03-28T20:00:00Z", 2), ["03-29T01:00", "03-29T01:30"]);
 }
@@ -96,14 +143,25 @@ fn minutes_count_too() {
 fn days_and_hours_and_what_is_after() {
     let some = timing(&[Weekday::Mon, Weekday::Wed], &[3, 15], "UTC");
     // 20 November 2026 is a Friday. What is exactly now is not after now.
-    assert_eq!(shown(&some, "2026-11-20T12:00:00Z", 5), ["11-23T03:00", "11-23T15:00", "11-25T03:00", "11-25T15:00", "11-30T03:00"]);
+    assert_eq!(
+        shown(&some, "2026-11-20T12:00:00Z", 5),
+        ["11-23T03:00", "11-23T15:00", "11-25T03:00", "11-25T15:00", "11-30T03:00"]
+    );
     assert_eq!(shown(&some, "2026-11-23T03:00:00Z", 1), ["11-23T15:00"]);
     assert_eq!(shown(&some, "2026-11-23T02:59:59.999999Z", 1), ["11-23T03:00"]);
 }
 
 #[test]
 fn a_zone_nobody_knows_is_refused() {
-    for bad in ["", "Berlin", "Europe/Atlantis", "../../etc/passwd", "/etc/localtime", "UTC\0", &"x".repeat(1000)] {
+    for bad in [
+        "",
+        "Berlin",
+        "Europe/Atlantis",
+        "../../etc/passwd",
+        "/etc/localtime",
+        "UTC\0",
+        &"x".repeat(1000),
+    ] {
         let e = schedule::zone(bad).expect_err(bad);
         assert_eq!(e.field.as_deref(), Some("time_zone"), "{bad}");
     }
@@ -111,7 +169,11 @@ fn a_zone_nobody_knows_is_refused() {
 
 fn decided(schedule: &Schedule, now: &str) -> (usize, Option<String>, String) {
     let d: Decision = decide(at(now), schedule, PROMPT).unwrap();
-    (d.missed.len(), d.run.map(|t| t.to_string()[5..16].to_string()), d.done_until.to_string()[5..16].to_string())
+    (
+        d.missed.len(),
+        d.run.map(|t| t.to_string()[5..16].to_string()),
+        d.done_until.to_string()[5..16].to_string(),
+    )
 }
 
 #[test]
@@ -119,10 +181,25 @@ fn what_is_made_up_for() {
     let daily = schedule(timing(&[], &[3], "UTC"), at("2026-11-20T12:00:00Z"));
     let none = |until: &str| (0, None, until.to_string());
     assert_eq!(decided(&daily, "2026-11-21T02:59:59Z"), none("11-20T12:00"));
-    assert_eq!(decided(&daily, "2026-11-21T03:00:00Z"), (0, Some("11-21T03:00".into()), "11-21T03:00".into()));
-    assert_eq!(decided(&daily, "2026-11-21T09:00:00Z"), (0, Some("11-21T03:00".into()), "11-21T03:00".into()), "within six hours");
-    assert_eq!(decided(&daily, "2026-11-21T09:00:01Z"), (1, None, "11-21T03:00".into()), "and not later");
-    assert_eq!(decided(&daily, "2026-11-25T03:10:00Z"), (4, Some("11-25T03:00".into()), "11-25T03:00".into()), "once, for the newest");
+    assert_eq!(
+        decided(&daily, "2026-11-21T03:00:00Z"),
+        (0, Some("11-21T03:00".into()), "11-21T03:00".into())
+    );
+    assert_eq!(
+        decided(&daily, "2026-11-21T09:00:00Z"),
+        (0, Some("11-21T03:00".into()), "11-21T03:00".into()),
+        "within six hours"
+    );
+    assert_eq!(
+        decided(&daily, "2026-11-21T09:00:01Z"),
+        (1, None, "11-21T03:00".into()),
+        "and not later"
+    );
+    assert_eq!(
+        decided(&daily, "2026-11-25T03:10:00Z"),
+        (4, Some("11-25T03:00".into()), "11-25T03:00".into()),
+        "once, for the newest"
+    );
     // A clock that was put back by a month.
     assert_eq!(decided(&daily, "2026-10-20T12:00:00Z"), none("10-20T12:00"));
     // A year of hours: the newest are written down, the others counted.
@@ -152,11 +229,13 @@ const ZONES: [&str; 8] = [
 ];
 
 fn any_timing() -> impl Strategy<Value = Timing> {
-    let days = proptest::collection::btree_set(proptest::sample::select(Weekday::ALL.to_vec()), 1..=7);
-    let time =
-        (0u8..24, proptest::sample::select(vec![0, 0, 1, 15, 30, 59])).prop_map(|(h, m)| TimeOfDay::parse(&format!("{h}:{m:02}")).unwrap());
+    let days =
+        proptest::collection::btree_set(proptest::sample::select(Weekday::ALL.to_vec()), 1..=7);
+    let time = (0u8..24, proptest::sample::select(vec![0, 0, 1, 15, 30, 59]))
+        .prop_map(|(h, m)| TimeOfDay::parse(&format!("{h}:{m:02}")).unwrap());
     let times = proptest::collection::btree_set(time, 1..=24);
-    (days, times, proptest::sample::select(ZONES.to_vec())).prop_map(|(d, t, z)| Timing::at(d, t, z).unwrap())
+    (days, times, proptest::sample::select(ZONES.to_vec()))
+        .prop_map(|(d, t, z)| Timing::at(d, t, z).unwrap())
 }
 
 /// From 2008 to 2037, to the second.
@@ -255,6 +334,9 @@ fn a_late_schedule_still_uses_its_slot_and_no_other() {
         let slot = at("2026-11-21T03:00:00Z");
         assert_eq!(decide(slot.plus_seconds(late - 1), &s, spread).unwrap().run, None);
         let d = decide(slot.plus_seconds(late), &s, spread).unwrap();
-        assert_eq!((d.run, d.done_until, d.next_at), (Some(slot), slot, Some(slot.plus_days(1).plus_seconds(late))));
+        assert_eq!(
+            (d.run, d.done_until, d.next_at),
+            (Some(slot), slot, Some(slot.plus_days(1).plus_seconds(late)))
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The scheduler task starts each run exactly once, despite kills, locked or stopped clusters and clock changes.
+//! The scheduler task starts each run exactly once, despite kills, locked or stopped clusters and
+//! clock changes.
 
 use crate::{
     plan::{at, timing},
@@ -80,10 +81,16 @@ async fn a_run_makes_a_backup_that_says_whose_it_is() {
     assert_eq!(at_tick(&world, "2026-11-21T03:00:00Z").await, Some(at("2026-11-22T03:00:00Z")));
     let backups = world.backups(&cluster).await;
     let b = &backups[0];
-    assert_eq!((backups.len(), b.kind, b.schedule.as_ref()), (1, BackupKind::Scheduled, Some(&nightly.schedule.id)));
+    assert_eq!(
+        (backups.len(), b.kind, b.schedule.as_ref()),
+        (1, BackupKind::Scheduled, Some(&nightly.schedule.id))
+    );
     assert_eq!((b.retention.as_ref(), b.copies.len()), (Some(&nightly.schedule.retention), 1));
     let operation = world.app.runner.holder(cluster.id.as_str()).await.unwrap().unwrap();
-    assert_eq!((operation.kind.as_str(), operation.requested_by.as_str()), ("back_up", "schedule nightly"));
+    assert_eq!(
+        (operation.kind.as_str(), operation.requested_by.as_str()),
+        ("back_up", "schedule nightly")
+    );
     let run = schedules::view(&world.app, nightly.schedule).await.unwrap().last_runs.remove(0);
     assert_eq!((run.0.backup.as_ref(), run.1), (Some(&b.id), Some(BackupStatus::Running)));
 }
@@ -108,7 +115,10 @@ async fn two_control_planes_and_restarts_make_one() {
         world.restart().await;
         world.tick().await;
     }
-    assert_eq!((world.backups(&cluster).await.len(), runs(&world, &schedule).await), (1, vec![started("11-21T03:00")]));
+    assert_eq!(
+        (world.backups(&cluster).await.len(), runs(&world, &schedule).await),
+        (1, vec![started("11-21T03:00")])
+    );
 }
 
 #[tokio::test]
@@ -117,7 +127,12 @@ async fn after_a_downtime_one_is_made_and_the_others_are_written_down() {
     let schedule = set(&world, &cluster, "nightly", &daily()).await;
     world.restart().await;
     at_tick(&world, "2026-11-24T08:00:00Z").await;
-    let wanted = vec![missed("11-21T03:00"), missed("11-22T03:00"), missed("11-23T03:00"), started("11-24T03:00")];
+    let wanted = vec![
+        missed("11-21T03:00"),
+        missed("11-22T03:00"),
+        missed("11-23T03:00"),
+        started("11-24T03:00"),
+    ];
     assert_eq!(runs(&world, &schedule).await, wanted);
     world.end_backups(BackupStatus::Failed).await;
     at_tick(&world, "2026-11-24T08:30:00Z").await;
@@ -148,7 +163,10 @@ async fn a_clock_that_is_turned_repeats_nothing_and_leaves_nothing_out() {
         world.end_backups(BackupStatus::Completed).await;
     }
     assert_eq!(world.backups(&cluster).await.len(), 5);
-    assert_eq!(runs(&world, &schedule).await[..4], ["21", "22", "23", "24"].map(|d| started(&format!("11-{d}T03:00"))));
+    assert_eq!(
+        runs(&world, &schedule).await[..4],
+        ["21", "22", "23", "24"].map(|d| started(&format!("11-{d}T03:00")))
+    );
 }
 
 #[tokio::test]
@@ -162,7 +180,10 @@ async fn what_was_written_down_as_missed_by_a_wrong_clock_still_runs() {
         at_tick(&world, &format!("2026-11-{day}T03:00:00Z")).await;
         world.end_backups(BackupStatus::Completed).await;
     }
-    assert_eq!(runs(&world, &schedule).await, ["21", "22", "23", "24"].map(|d| started(&format!("11-{d}T03:00"))));
+    assert_eq!(
+        runs(&world, &schedule).await,
+        ["21", "22", "23", "24"].map(|d| started(&format!("11-{d}T03:00")))
+    );
 }
 
 #[tokio::test]
@@ -178,28 +199,44 @@ async fn one_still_being_made_is_not_overtaken() {
     assert_eq!(runs(&world, &schedule).await[2], started("11-20T15:00"));
 }
 
-/// One time waits, the newest; it is used when the backup before has ended, at once and once, and not after its
-/// catching up.
+/// One time waits, the newest; it is used when the backup before has ended, at once and once, and
+/// not after its catching up.
 #[tokio::test]
 async fn a_time_that_is_queued_waits_for_the_backup_before() {
     let (mut world, cluster) = world().await;
-    let often = SetSchedule { overlap: Some(Overlap::Queue), ..wish("often", &timing(&[], &[], "UTC")) };
+    let often =
+        SetSchedule { overlap: Some(Overlap::Queue), ..wish("often", &timing(&[], &[], "UTC")) };
     let schedule = schedules::set(&world.app, &cluster, often).await.unwrap().schedule;
-    let waiting = async |world: &World| schedules::resolve(&world.app, &cluster.project, schedule.id.as_str()).await.unwrap().waiting;
+    let waiting = async |world: &World| {
+        schedules::resolve(&world.app, &cluster.project, schedule.id.as_str())
+            .await
+            .unwrap()
+            .waiting
+    };
     at_tick(&world, "2026-11-20T13:00:00Z").await;
     assert_eq!(at_tick(&world, "2026-11-20T14:00:00Z").await, Some(at("2026-11-20T14:00:30Z")));
     assert!(waiting(&world).await.is_some_and(|why| why.contains("still running")));
     world.restart().await;
     at_tick(&world, "2026-11-20T15:10:00Z").await;
-    assert_eq!(runs(&world, &schedule).await, [started("11-20T13:00")], "nothing is used, nothing is given up");
+    assert_eq!(
+        runs(&world, &schedule).await,
+        [started("11-20T13:00")],
+        "nothing is used, nothing is given up"
+    );
     world.end_backups(BackupStatus::Completed).await;
     at_tick(&world, "2026-11-20T15:10:30Z").await;
     at_tick(&world, "2026-11-20T15:10:31Z").await;
-    assert_eq!(runs(&world, &schedule).await, [started("11-20T13:00"), missed("11-20T14:00"), started("11-20T15:00")]);
+    assert_eq!(
+        runs(&world, &schedule).await,
+        [started("11-20T13:00"), missed("11-20T14:00"), started("11-20T15:00")]
+    );
     assert_eq!((waiting(&world).await, world.backups(&cluster).await.len()), (None, 2));
 
     // One that waited too long is missed, while the backup before goes on.
-    let nightly = SetSchedule { overlap: Some(Overlap::Queue), ..wish("nightly", &timing(&[], &[3, 4], "UTC")) };
+    let nightly = SetSchedule {
+        overlap: Some(Overlap::Queue),
+        ..wish("nightly", &timing(&[], &[3, 4], "UTC"))
+    };
     let schedule = schedules::set(&world.app, &cluster, nightly).await.unwrap().schedule;
     at_tick(&world, "2026-11-21T03:00:00Z").await;
     at_tick(&world, "2026-11-21T04:00:00Z").await;
@@ -211,10 +248,16 @@ async fn a_time_that_is_queued_waits_for_the_backup_before() {
     world.end_backups(BackupStatus::Completed).await;
     at_tick(&world, "2026-11-22T03:00:00Z").await;
     at_tick(&world, "2026-11-22T04:00:00Z").await;
-    let skip = SetSchedule { overlap: Some(Overlap::Skip), ..wish("nightly", &timing(&[], &[3, 4], "UTC")) };
+    let skip = SetSchedule {
+        overlap: Some(Overlap::Skip),
+        ..wish("nightly", &timing(&[], &[3, 4], "UTC"))
+    };
     schedules::set(&world.app, &cluster, skip).await.unwrap();
     at_tick(&world, "2026-11-22T04:00:30Z").await;
-    assert_eq!(runs(&world, &schedule).await[2..], [started("11-22T03:00"), skipped("11-22T04:00")]);
+    assert_eq!(
+        runs(&world, &schedule).await[2..],
+        [started("11-22T03:00"), skipped("11-22T04:00")]
+    );
 }
 
 #[tokio::test]
@@ -222,12 +265,22 @@ async fn a_held_cluster_is_waited_for() {
     let (world, cluster) = world().await;
     let schedule = set(&world, &cluster, "nightly", &daily()).await;
     let state = start::State { cluster: cluster.id.clone(), wanted_before: None };
-    let hold = submit::submission::<start::StartCluster>(&state, Some(submit::subject(&cluster)), Lock::Exclusive, "test").unwrap();
+    let hold = submit::submission::<start::StartCluster>(
+        &state,
+        Some(submit::subject(&cluster)),
+        Lock::Exclusive,
+        "test",
+    )
+    .unwrap();
     let holder = world.app.runner.submit(hold).await.unwrap();
     assert_eq!(at_tick(&world, "2026-11-21T03:00:00Z").await, Some(at("2026-11-21T03:00:30Z")));
     assert!(runs(&world, &schedule).await.is_empty());
     assert!(world.backups(&cluster).await.is_empty());
-    let waiting = schedules::resolve(&world.app, &cluster.project, schedule.id.as_str()).await.unwrap().waiting.unwrap();
+    let waiting = schedules::resolve(&world.app, &cluster.project, schedule.id.as_str())
+        .await
+        .unwrap()
+        .waiting
+        .unwrap();
     assert!(waiting.contains(holder.as_str()), "{waiting}");
     world.app.runner.cancel(&holder, "test").await.unwrap();
     at_tick(&world, "2026-11-21T03:00:30Z").await;
@@ -283,36 +336,68 @@ async fn several_schedules_do_not_touch_each_other() {
     assert_eq!(runs(&world, &hourly).await.last(), Some(&skipped("11-21T03:00")));
     assert_eq!(runs(&world, &elsewhere).await, [started("11-21T03:00")]);
     let before = world.backups(&cluster).await;
-    let changed = SetSchedule { retention: Some(Retention::days(1)), times: Some(Times::Hours([5].into())), ..wish("nightly", &daily()) };
+    let changed = SetSchedule {
+        retention: Some(Retention::days(1)),
+        times: Some(Times::Hours([5].into())),
+        ..wish("nightly", &daily())
+    };
     let changed = schedules::set(&world.app, &cluster, changed).await.unwrap();
-    assert_eq!((changed.schedule.id, changed.next_runs[0]), (nightly.id.clone(), at("2026-11-21T05:00:00Z")));
+    assert_eq!(
+        (changed.schedule.id, changed.next_runs[0]),
+        (nightly.id.clone(), at("2026-11-21T05:00:00Z"))
+    );
     schedules::remove(&world.app, &hourly).await.unwrap();
     assert_eq!(world.backups(&cluster).await, before, "what was made stays as it was made");
     at_tick(&world, "2026-11-21T05:00:00Z").await;
-    assert_eq!(world.backups(&cluster).await.len(), before.len(), "its backup of 03:00 is still being made");
+    assert_eq!(
+        world.backups(&cluster).await.len(),
+        before.len(),
+        "its backup of 03:00 is still being made"
+    );
     assert_eq!(runs(&world, &nightly).await, [started("11-21T03:00"), skipped("11-21T05:00")]);
 }
 
 #[tokio::test]
 async fn what_is_set_is_checked_and_changed_by_name() {
     let (world, cluster) = world().await;
-    let first = schedules::set(&world.app, &cluster, SetSchedule::default()).await.unwrap().schedule;
-    assert_eq!((first.name.as_str(), first.timing.hours.len(), first.retention.days), ("default", 1, Some(7)));
+    let first =
+        schedules::set(&world.app, &cluster, SetSchedule::default()).await.unwrap().schedule;
+    assert_eq!(
+        (first.name.as_str(), first.timing.hours.len(), first.retention.days),
+        ("default", 1, Some(7))
+    );
     let again = SetSchedule { times: Some(Times::Hours([4].into())), ..SetSchedule::default() };
     let again = schedules::set(&world.app, &cluster, again).await.unwrap().schedule;
     assert_eq!((&again.id, again.timing.hours.first()), (&first.id, Some(&4)));
     assert_eq!((again.retention.days, again.retention.keep_last), (Some(7), None));
-    let odd = SetSchedule { times: Some(Times::All(mainstay_model::timing::times("4, 15:45").unwrap())), ..SetSchedule::default() };
+    let odd = SetSchedule {
+        times: Some(Times::All(mainstay_model::timing::times("4, 15:45").unwrap())),
+        ..SetSchedule::default()
+    };
     let odd = schedules::set(&world.app, &cluster, odd).await.unwrap().schedule;
     let same = SetSchedule { times: Some(Times::Hours([4].into())), ..SetSchedule::default() };
     let same = schedules::set(&world.app, &cluster, same).await.unwrap().schedule;
-    assert_eq!((same.timing.times().len(), &same.timing), (2, &odd.timing), "whoever reads and writes hours alone loses no other time");
+    assert_eq!(
+        (same.timing.times().len(), &same.timing),
+        (2, &odd.timing),
+        "whoever reads and writes hours alone loses no other time"
+    );
     let fewer = SetSchedule { times: Some(Times::Hours([5].into())), ..SetSchedule::default() };
-    assert_eq!(schedules::set(&world.app, &cluster, fewer).await.unwrap().schedule.timing.times().len(), 1);
+    assert_eq!(
+        schedules::set(&world.app, &cluster, fewer).await.unwrap().schedule.timing.times().len(),
+        1
+    );
     let more = SetSchedule { keep_last: Some(48), ..SetSchedule::default() };
     let more = schedules::set(&world.app, &cluster, more).await.unwrap().schedule;
-    assert_eq!((more.retention.days, more.retention.keep_last), (Some(7), Some(48)), "what is left out stays");
-    let whole = SetSchedule { retention: Some(Retention { keep_last: Some(3), ..Retention::default() }), ..SetSchedule::default() };
+    assert_eq!(
+        (more.retention.days, more.retention.keep_last),
+        (Some(7), Some(48)),
+        "what is left out stays"
+    );
+    let whole = SetSchedule {
+        retention: Some(Retention { keep_last: Some(3), ..Retention::default() }),
+        ..SetSchedule::default()
+    };
     let whole = schedules::set(&world.app, &cluster, whole).await.unwrap().schedule;
     assert_eq!((whole.retention.days, whole.retention.keep_last), (None, Some(3)));
     let none = Retention { gfs: Some(Gfs::default()), ..Retention::default() };
@@ -323,11 +408,23 @@ async fn what_is_set_is_checked_and_changed_by_name() {
         ("name", SetSchedule { name: Some("No".into()), ..SetSchedule::default() }),
         ("days", SetSchedule { days: Some([].into()), ..SetSchedule::default() }),
         ("hours", SetSchedule { times: Some(Times::Hours([24].into())), ..SetSchedule::default() }),
-        ("time_zone", SetSchedule { time_zone: Some("Mars/Olympus".into()), ..SetSchedule::default() }),
+        (
+            "time_zone",
+            SetSchedule { time_zone: Some("Mars/Olympus".into()), ..SetSchedule::default() },
+        ),
         ("storages", SetSchedule { storages: Some(vec!["none".into()]), ..SetSchedule::default() }),
-        ("storages", SetSchedule { storages: Some(vec!["local".into(), "local".into()]), ..SetSchedule::default() }),
+        (
+            "storages",
+            SetSchedule {
+                storages: Some(vec!["local".into(), "local".into()]),
+                ..SetSchedule::default()
+            },
+        ),
         ("storages", SetSchedule { storages: Some(vec![]), ..SetSchedule::default() }),
-        ("retention_days", SetSchedule { retention: Some(Retention::days(0)), ..SetSchedule::default() }),
+        (
+            "retention_days",
+            SetSchedule { retention: Some(Retention::days(0)), ..SetSchedule::default() },
+        ),
     ];
     for (field, wish) in bad {
         let e = schedules::set(&world.app, &cluster, wish).await.unwrap_err();
@@ -353,5 +450,8 @@ async fn what_is_set_is_checked_and_changed_by_name() {
     let mut gone = clusters::resolve(&world.app, &cluster.project, "shop").await.unwrap();
     world.want(&cluster, Wanted::Deleted).await;
     gone.wanted = Wanted::Deleted;
-    assert_eq!(schedules::set(&world.app, &gone, SetSchedule::default()).await.unwrap_err().code, "cluster_deleted");
+    assert_eq!(
+        schedules::set(&world.app, &gone, SetSchedule::default()).await.unwrap_err().code,
+        "cluster_deleted"
+    );
 }

@@ -1,4 +1,5 @@
-//! The watchdog detects overdue backups from the existing backups alone, independently of the scheduler and its records.
+//! The watchdog detects overdue backups from the existing backups alone, independently of the
+//! scheduler and its records.
 
 use crate::{
     plan::{at, timing},
@@ -20,11 +21,15 @@ impl World {
     pub async fn end_well(&self) {
         let running = BackupFilter { status: Some(BackupStatus::Running), ..Default::default() };
         let mut tx = self.app.store.begin_write().await.unwrap();
-        for mut backup in store::backups::list(&mut tx, &running, &Paging::default()).await.unwrap().items {
+        for mut backup in
+            store::backups::list(&mut tx, &running, &Paging::default()).await.unwrap().items
+        {
             let now = Some(self.app.now());
-            (backup.status, backup.proof, backup.finished_at) = (BackupStatus::Completed, Proof::Verified, now);
+            (backup.status, backup.proof, backup.finished_at) =
+                (BackupStatus::Completed, Proof::Verified, now);
             for copy in &mut backup.copies {
-                (copy.status, copy.snapshot, copy.verified_at) = (BackupStatus::Completed, Some("abc".into()), now);
+                (copy.status, copy.snapshot, copy.verified_at) =
+                    (BackupStatus::Completed, Some("abc".into()), now);
             }
             assert!(backup.is_good());
             store::backups::update(&mut tx, &backup).await.unwrap();
@@ -35,7 +40,8 @@ impl World {
     /// Looks, and says which alerts are open.
     pub async fn watchdog(&self) -> Vec<AlertKind> {
         overdue::all(&self.app).await.unwrap();
-        let open = store::alerts::all_open(&mut self.app.store.read().await.unwrap()).await.unwrap();
+        let open =
+            store::alerts::all_open(&mut self.app.store.read().await.unwrap()).await.unwrap();
         open.into_iter().map(|a| a.condition.kind).collect()
     }
 }
@@ -45,7 +51,10 @@ impl World {
 async fn a_dead_scheduler_is_noticed_by_what_is_missing() {
     let mut world = World::at(at("2026-03-01T00:00:00Z")).await;
     let cluster = world.cluster("shop").await;
-    let schedule = schedules::set(&world.app, &cluster, wish("nightly", &timing(&[], &[3], "UTC"))).await.unwrap().schedule;
+    let schedule = schedules::set(&world.app, &cluster, wish("nightly", &timing(&[], &[3], "UTC")))
+        .await
+        .unwrap()
+        .schedule;
     for day in 1..=3 {
         world.set(Time::parse(&format!("2026-03-0{day}T03:00:01Z")).unwrap());
         world.tick().await;
@@ -60,10 +69,19 @@ async fn a_dead_scheduler_is_noticed_by_what_is_missing() {
     }
     world.restart().await;
     world.set(last.plus_seconds(48 * HOUR + 2));
-    assert_eq!(world.watchdog().await, [AlertKind::BackupOverdue], "two intervals without a good one");
-    let runs = store::schedules::runs(&mut world.app.store.read().await.unwrap(), &schedule.id, 10).await.unwrap();
+    assert_eq!(
+        world.watchdog().await,
+        [AlertKind::BackupOverdue],
+        "two intervals without a good one"
+    );
+    let runs = store::schedules::runs(&mut world.app.store.read().await.unwrap(), &schedule.id, 10)
+        .await
+        .unwrap();
     assert!(runs.len() == 3, "no row says that anything is wrong");
-    assert!(runs.iter().all(|r| r.status == RunStatus::Started), "no row says that anything is wrong");
+    assert!(
+        runs.iter().all(|r| r.status == RunStatus::Started),
+        "no row says that anything is wrong"
+    );
 
     // One that is begun is none yet; one that failed is none either; a good one ends it.
     world.tick().await;
@@ -78,7 +96,8 @@ async fn a_dead_scheduler_is_noticed_by_what_is_missing() {
     assert_eq!(world.watchdog().await, []);
 }
 
-/// Hourly backups are good all along; those of another schedule fail, and nobody is told that all is well.
+/// Hourly backups are good all along; those of another schedule fail, and nobody is told that all
+/// is well.
 #[tokio::test]
 async fn one_schedule_hides_no_other() {
     let world = World::at(at("2026-03-01T00:00:00Z")).await;
@@ -86,13 +105,20 @@ async fn one_schedule_hides_no_other() {
     let hours = timing(&[], &[], "UTC");
     let nights = timing(&[], &[3], "UTC");
     schedules::set(&world.app, &cluster, wish("hourly", &hours)).await.unwrap();
-    let nightly = schedules::set(&world.app, &cluster, wish("nightly", &nights)).await.unwrap().schedule;
+    let nightly =
+        schedules::set(&world.app, &cluster, wish("nightly", &nights)).await.unwrap().schedule;
     for hour in 1..=52 {
         world.set(at("2026-03-01T00:00:01Z").plus_seconds(hour * HOUR));
         world.tick().await;
         let mut tx = world.app.store.begin_write().await.unwrap();
-        for mut backup in world.backups(&cluster).await.into_iter().filter(|b| b.schedule.as_ref() == Some(&nightly.id)) {
-            (backup.status, backup.error, backup.finished_at) = (BackupStatus::Failed, Some("no".into()), Some(backup.created_at));
+        for mut backup in world
+            .backups(&cluster)
+            .await
+            .into_iter()
+            .filter(|b| b.schedule.as_ref() == Some(&nightly.id))
+        {
+            (backup.status, backup.error, backup.finished_at) =
+                (BackupStatus::Failed, Some("no".into()), Some(backup.created_at));
             store::backups::update(&mut tx, &backup).await.unwrap();
         }
         store::commit(tx).await.unwrap();
@@ -111,7 +137,10 @@ async fn one_schedule_hides_no_other() {
 async fn a_scheduler_that_lies_is_noticed_too() {
     let world = World::at(at("2026-03-01T00:00:00Z")).await;
     let cluster = world.cluster("shop").await;
-    let schedule = schedules::set(&world.app, &cluster, wish("hourly", &timing(&[], &[], "UTC"))).await.unwrap().schedule;
+    let schedule = schedules::set(&world.app, &cluster, wish("hourly", &timing(&[], &[], "UTC")))
+        .await
+        .unwrap()
+        .schedule;
     for hour in 1..=3 {
         let now = at("2026-03-01T00:00:01Z").plus_seconds(hour * HOUR);
         world.set(now);
@@ -126,7 +155,11 @@ async fn a_scheduler_that_lies_is_noticed_too() {
         };
         let mut tx = world.app.store.begin_write().await.unwrap();
         assert!(store::schedules::claim(&mut tx, &run).await.unwrap());
-        let done = mainstay_model::schedule::Schedule { done_until: now, next_at: Some(now.plus_seconds(HOUR)), ..schedule.clone() };
+        let done = mainstay_model::schedule::Schedule {
+            done_until: now,
+            next_at: Some(now.plus_seconds(HOUR)),
+            ..schedule.clone()
+        };
         store::schedules::update(&mut tx, &done).await.unwrap();
         store::commit(tx).await.unwrap();
         let expected: &[AlertKind] = if hour >= 2 { &[AlertKind::BackupOverdue] } else { &[] };

@@ -1,5 +1,5 @@
-//! Fixture: a control plane on a manual clock, with a real store and journal. No runner executes its operations: tests set the results of
-//! backups.
+//! Fixture: a control plane on a manual clock, with a real store and journal. No runner executes
+//! its operations: tests set the results of backups.
 use mainstay_control::{
     App, Options, Parts,
     requests::{self, backups::schedules},
@@ -103,7 +103,12 @@ impl World {
     }
 
     pub async fn want(&self, cluster: &Cluster, wanted: Wanted) {
-        let cluster = Cluster { wanted, ..requests::clusters::resolve(&self.app, &cluster.project, cluster.id.as_str()).await.unwrap() };
+        let cluster = Cluster {
+            wanted,
+            ..requests::clusters::resolve(&self.app, &cluster.project, cluster.id.as_str())
+                .await
+                .unwrap()
+        };
         let mut tx = self.app.store.begin_write().await.unwrap();
         store::clusters::update(&mut tx, &cluster).await.unwrap();
         store::commit(tx).await.unwrap();
@@ -113,16 +118,25 @@ impl World {
     pub async fn backups(&self, cluster: &Cluster) -> Vec<Backup> {
         let filter = BackupFilter { cluster: Some(cluster.id.clone()), ..Default::default() };
         let mut conn = self.app.store.read().await.unwrap();
-        store::backups::list(&mut conn, &filter, &Paging::new(Some(500), None).unwrap()).await.unwrap().items
+        store::backups::list(&mut conn, &filter, &Paging::new(Some(500), None).unwrap())
+            .await
+            .unwrap()
+            .items
     }
 
     /// Every backup that is being made ends so.
     pub async fn end_backups(&self, status: BackupStatus) {
         let filter = BackupFilter { status: Some(BackupStatus::Running), ..Default::default() };
         let mut tx = self.app.store.begin_write().await.unwrap();
-        for mut backup in store::backups::list(&mut tx, &filter, &Paging::new(Some(500), None).unwrap()).await.unwrap().items {
+        for mut backup in
+            store::backups::list(&mut tx, &filter, &Paging::new(Some(500), None).unwrap())
+                .await
+                .unwrap()
+                .items
+        {
             assert_eq!(backup.kind, BackupKind::Scheduled);
-            (backup.status, backup.proof, backup.finished_at) = (status, Proof::Verified, Some(self.app.now()));
+            (backup.status, backup.proof, backup.finished_at) =
+                (status, Proof::Verified, Some(self.app.now()));
             store::backups::update(&mut tx, &backup).await.unwrap();
         }
         store::commit(tx).await.unwrap();
@@ -134,7 +148,11 @@ async fn open(url: &str, dir: &std::path::Path, clock: &Arc<Hand>) -> Arc<App> {
         store: Store::open(url, Sealer::from_key([5; 32])).await.unwrap(),
         agent: mainstay_rpc::Agent::on_socket(dir.join("nobody.sock")).unwrap(),
         clock: clock.clone(),
-        options: Options { default_storage: dir.join("storage"), schedule_jitter_seconds: 0, ..Options::default() },
+        options: Options {
+            default_storage: dir.join("storage"),
+            schedule_jitter_seconds: 0,
+            ..Options::default()
+        },
         runner_options: RunnerOptions::default(),
         notifiers: Arc::new(mainstay_testkit::FakeNotifiers::default()),
         providers: Arc::new(mainstay_world::FakeCloud::default()),

@@ -1,11 +1,15 @@
-//! A year of schedules in four time zones, with downtimes, restarts and clock jumps; and a test with very many schedules. `make soak` runs
-//! the year; other runs cover the two months in which all four zones change their clocks.
+//! A year of schedules in four time zones, with downtimes, restarts and clock jumps; and a test
+//! with very many schedules. `make soak` runs the year; other runs cover the two months in which
+//! all four zones change their clocks.
 
 use crate::{
     plan::{at, schedule as planned, timing},
     world::{World, wish},
 };
-use mainstay_control::{plan::backups::schedule::slots, requests::backups::schedules, state::storages, tasks::backups::schedule};
+use mainstay_control::{
+    plan::backups::schedule::slots, requests::backups::schedules, state::storages,
+    tasks::backups::schedule,
+};
 use mainstay_model::{
     Time,
     backup::BackupStatus,
@@ -21,14 +25,16 @@ fn days() -> i64 {
 }
 
 /// Clocks that change at two, at three, by half an hour, and at midnight.
-const ZONES: [&str; 4] = ["Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "America/Santiago"];
+const ZONES: [&str; 4] =
+    ["Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "America/Santiago"];
 
 /// One minute-by-minute life would take long, so time goes from one thing that happens to the next.
 struct Dice(u64);
 
 impl Dice {
     fn below(&mut self, n: i64) -> i64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.0 =
+            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as i64 % n
     }
 }
@@ -43,12 +49,14 @@ struct Promise {
 
 impl Promise {
     fn look(&mut self, timing: &Timing, now: Time) {
-        let due: Vec<Time> = slots(timing, self.looked.min(now)).unwrap().take_while(|s| *s <= now).collect();
+        let due: Vec<Time> =
+            slots(timing, self.looked.min(now)).unwrap().take_while(|s| *s <= now).collect();
         for slot in &due {
             let is_run = due.last() == Some(slot) && now.seconds_since(*slot) <= 6.0 * 3600.0;
             let known = self.runs.get(slot) == Some(&RunStatus::Started);
             if !known {
-                self.runs.insert(*slot, if is_run { RunStatus::Started } else { RunStatus::Missed });
+                self.runs
+                    .insert(*slot, if is_run { RunStatus::Started } else { RunStatus::Missed });
             }
         }
         self.looked = due.last().copied().unwrap_or(self.looked.min(now));
@@ -61,10 +69,12 @@ async fn a_year_of_exactly_the_runs_promised() {
     let mut all: Vec<(Schedule, Promise)> = Vec::new();
     for (i, zone) in ZONES.iter().enumerate() {
         let cluster = world.cluster(&format!("shop-{i}")).await;
-        for (name, timing) in
-            [("nightly", timing(&[], &[0, 2], zone)), ("work", timing(&[Weekday::Sun, Weekday::Wed], &[0, 1, 3, 23], zone))]
-        {
-            let schedule = schedules::set(&world.app, &cluster, wish(name, &timing)).await.unwrap().schedule;
+        for (name, timing) in [
+            ("nightly", timing(&[], &[0, 2], zone)),
+            ("work", timing(&[Weekday::Sun, Weekday::Wed], &[0, 1, 3, 23], zone)),
+        ] {
+            let schedule =
+                schedules::set(&world.app, &cluster, wish(name, &timing)).await.unwrap().schedule;
             all.push((schedule, Promise { looked: at(BEGIN), ..Promise::default() }));
         }
     }
@@ -130,7 +140,8 @@ async fn a_year_of_times_that_wait() {
             busy = None;
         }
         let newest = slots(&timing, promise.looked).unwrap().take_while(|slot| *slot <= now).last();
-        let waits = busy.is_some() && newest.is_some_and(|slot| now.seconds_since(slot) <= 6.0 * 3600.0);
+        let waits =
+            busy.is_some() && newest.is_some_and(|slot| now.seconds_since(slot) <= 6.0 * 3600.0);
         waited += i64::from(waits);
         if !waits {
             promise.look(&timing, now);
@@ -158,10 +169,12 @@ async fn kept(world: &World, schedule: &Schedule, promise: &Promise) {
     let runs = store::schedules::runs(&mut conn, &schedule.id, 1000).await.unwrap();
     let told: BTreeMap<Time, RunStatus> = runs.iter().map(|r| (r.nominal, r.status)).collect();
     // It remembers its newest five hundred.
-    let remembered: BTreeMap<Time, RunStatus> = promise.runs.iter().rev().take(500).map(|(t, s)| (*t, *s)).collect();
+    let remembered: BTreeMap<Time, RunStatus> =
+        promise.runs.iter().rev().take(500).map(|(t, s)| (*t, *s)).collect();
     assert_eq!(told, remembered, "{}", schedule.timing);
     let begun: Vec<_> = runs.iter().filter_map(|r| r.backup.clone()).collect();
-    let of_this = store::backups::of_cluster(&mut conn, schedule.owner.cluster().unwrap()).await.unwrap();
+    let of_this =
+        store::backups::of_cluster(&mut conn, schedule.owner.cluster().unwrap()).await.unwrap();
     let of_this = of_this.iter().filter(|b| b.schedule.as_ref() == Some(&schedule.id)).count();
     let promised = promise.runs.values().filter(|s| **s == RunStatus::Started).count();
     assert_eq!(of_this, promised, "{}: as many backups as runs", schedule.timing);
@@ -169,8 +182,9 @@ async fn kept(world: &World, schedule: &Schedule, promise: &Promise) {
     assert!(promised as i64 > days() * 2 / 5, "{}: {promised}", schedule.timing);
 }
 
-/// The planner's times against the wall clock itself, gone through half an hour by half an hour: an hour of
-/// a day has its run when the clock there first shows it, or what comes after it where it is left out.
+/// The planner's times against the wall clock itself, gone through half an hour by half an hour: an
+/// hour of a day has its run when the clock there first shows it, or what comes after it where it
+/// is left out.
 #[test]
 fn a_year_by_the_wall_clock() {
     let hours: [u8; 4] = [0, 1, 2, 3];
@@ -179,23 +193,33 @@ fn a_year_by_the_wall_clock() {
         let wall = |t: Time| tz.to_datetime(jiff::Timestamp::from_microsecond(t.micros()).unwrap());
         let begin = at(BEGIN);
         let end = at(BEGIN).plus_days(days());
-        let half_hours: Vec<Time> = (0..days() * 48).map(|i| begin.plus_seconds(1800 * i)).collect();
+        let half_hours: Vec<Time> =
+            (0..days() * 48).map(|i| begin.plus_seconds(1800 * i)).collect();
         let mut expected: Vec<Time> = Vec::new();
         for day in wall(begin).date().series(jiff::Span::new().days(1)).take(days() as usize) {
             for hour in hours {
                 let wanted = day.at(hour as i8, 0, 0, 0);
                 // At most a day before and after in UTC.
-                let near = half_hours.iter().filter(|t| (wall(**t).date().duration_since(day).as_hours()).abs() <= 48);
+                let near = half_hours
+                    .iter()
+                    .filter(|t| (wall(**t).date().duration_since(day).as_hours()).abs() <= 48);
                 expected.extend(near.copied().find(|t| wall(*t) >= wanted).filter(|t| *t > begin));
             }
         }
         expected.sort();
         expected.dedup();
-        let planned: Vec<Time> = slots(&timing(&[], &hours, zone), begin).unwrap().take_while(|t| *t < end).collect();
-        let differ: Vec<_> =
-            expected.iter().filter(|t| !planned.contains(t)).chain(planned.iter().filter(|t| !expected.contains(t))).collect();
+        let planned: Vec<Time> =
+            slots(&timing(&[], &hours, zone), begin).unwrap().take_while(|t| *t < end).collect();
+        let differ: Vec<_> = expected
+            .iter()
+            .filter(|t| !planned.contains(t))
+            .chain(planned.iter().filter(|t| !expected.contains(t)))
+            .collect();
         // At the ends of the year a day is cut off.
-        assert!(differ.iter().all(|t| **t < begin.plus_days(2) || **t > end.plus_days(-2)), "{zone}: {differ:?}");
+        assert!(
+            differ.iter().all(|t| **t < begin.plus_days(2) || **t > end.plus_days(-2)),
+            "{zone}: {differ:?}"
+        );
         assert!(planned.len() as i64 > days() * 4 - 20, "{zone}: {}", planned.len());
     }
 }

@@ -1,5 +1,5 @@
-//! The expected contents of the cluster at each point in time. The fake engine has rows, which are also in its log, and a file of tables,
-//! which is only in backups.
+//! The expected contents of the cluster at each point in time. The fake engine has rows, which are
+//! also in its log, and a file of tables, which is only in backups.
 
 use mainstay_model::Time;
 use mainstay_testkit::now;
@@ -7,7 +7,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 /// The size of the fake engine's chunks.
 const CHUNK: usize = 64 << 10;
-/// These never change, so all backups share their pack. It is large enough that prune does not join it with others.
+/// These never change, so all backups share their pack. It is large enough that prune does not join
+/// it with others.
 const COLD_CHUNKS: usize = 17;
 /// One of these changes each day, so packs become partly unused.
 const WARM_CHUNKS: usize = 4;
@@ -50,7 +51,8 @@ impl Data {
         if version == 0 {
             return vec![];
         }
-        let mut warm: Vec<usize> = (version..version + WARM_CHUNKS).map(|n| COLD_CHUNKS + n).collect();
+        let mut warm: Vec<usize> =
+            (version..version + WARM_CHUNKS).map(|n| COLD_CHUNKS + n).collect();
         // The first backup has only the cold chunks, which so get a pack of their own.
         warm.retain(|_| version > 1);
         warm.sort_by_key(|n| n % WARM_CHUNKS);

@@ -1,6 +1,7 @@
-//! A year of backups with default policies, on a fast clock. The control plane, its store, the agent and the storage code are real;
-//! the engine is fake. Processes restart, storages have outages and bits flip, at random. `make soak PART=year` runs the year, and the
-//! area `storage` four weeks.
+//! A year of backups with default policies, on a fast clock. The control plane, its store, the
+//! agent and the storage code are real; the engine is fake. Processes restart, storages have
+//! outages and bits flip, at random. `make soak PART=year` runs the year, and the area `storage`
+//! four weeks.
 
 mod audit;
 mod data;

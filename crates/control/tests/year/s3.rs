@@ -1,4 +1,5 @@
-//! An S3 server in the test's process that counts requests and can have outages. Its objects are plain files.
+//! An S3 server in the test's process that counts requests and can have outages. Its objects are
+//! plain files.
 
 use crate::files;
 use axum::{
@@ -44,20 +45,31 @@ impl Server {
     pub async fn start(dir: &Path) -> Arc<Server> {
         let bucket = dir.join(BUCKET);
         std::fs::create_dir_all(&bucket).unwrap();
-        let mut builder = S3ServiceBuilder::new(Disk { all: FileSystem::new(dir).unwrap(), bucket: bucket.clone() });
+        let mut builder = S3ServiceBuilder::new(Disk {
+            all: FileSystem::new(dir).unwrap(),
+            bucket: bucket.clone(),
+        });
         builder.set_auth(SimpleAuth::from_single(ACCESS, SECRET));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
-        let place = serde_json::json!({ "endpoint": endpoint, "bucket": BUCKET, "access_key": ACCESS });
+        let place =
+            serde_json::json!({ "endpoint": endpoint, "bucket": BUCKET, "access_key": ACCESS });
         let place = Place::S3(serde_json::from_value(place).unwrap());
-        let server = Arc::new(Server { place, bucket, failure: 0.into(), requests: 0.into(), service: builder.build() });
+        let server = Arc::new(Server {
+            place,
+            bucket,
+            failure: 0.into(),
+            requests: 0.into(),
+            service: builder.build(),
+        });
         let router = Router::new().fallback(serve).with_state(server.clone());
         let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
         tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
         server
     }
 
-    /// The library keeps a file of checksums for each object that ever was, and gets slower with their number.
+    /// The library keeps a file of checksums for each object that ever was, and gets slower with
+    /// their number.
     pub fn tidy(&self) {
         for entry in std::fs::read_dir(self.bucket.parent().unwrap()).unwrap().flatten() {
             if entry.file_name().to_string_lossy().starts_with(".bucket-") {
@@ -80,7 +92,13 @@ async fn serve(State(server): State<Arc<Server>>, request: Request) -> Response<
     }
     server.requests.fetch_add(1, Ordering::SeqCst);
     tracing::trace!("{} {}", parts.method, parts.uri);
-    server.service.clone().oneshot(Request::from_parts(parts, Body::from(body))).await.unwrap().map(Body::new)
+    server
+        .service
+        .clone()
+        .oneshot(Request::from_parts(parts, Body::from(body)))
+        .await
+        .unwrap()
+        .map(Body::new)
 }
 
 struct Disk {
@@ -89,13 +107,20 @@ struct Disk {
 }
 
 impl Disk {
-    /// The library goes through the whole bucket for each list, which would take most of the test's time.
+    /// The library goes through the whole bucket for each list, which would take most of the test's
+    /// time.
     fn list(&self, input: &dto::ListObjectsV2Input) -> dto::ListObjectsV2Output {
         let prefix = input.prefix.as_deref().unwrap_or_default();
-        let after = input.continuation_token.as_deref().or(input.start_after.as_deref()).unwrap_or_default();
+        let after = input
+            .continuation_token
+            .as_deref()
+            .or(input.start_after.as_deref())
+            .unwrap_or_default();
         let mut objects = vec![];
         let mut folders = BTreeSet::new();
-        for (path, size) in files::sizes(&self.bucket.join(prefix.rsplit_once('/').map_or("", |(dir, _)| dir))) {
+        for (path, size) in
+            files::sizes(&self.bucket.join(prefix.rsplit_once('/').map_or("", |(dir, _)| dir)))
+        {
             let key = path.strip_prefix(&self.bucket).unwrap().to_str().unwrap();
             let Some(rest) = key.strip_prefix(prefix).filter(|_| key > after) else { continue };
             if let Some((folder, _)) = rest.split_once('/').filter(|_| input.delimiter.is_some()) {
@@ -114,7 +139,12 @@ impl Disk {
             next_continuation_token: next,
             key_count: Some((objects.len() + folders.len()) as i32),
             contents: Some(objects),
-            common_prefixes: Some(folders.into_iter().map(|folder| dto::CommonPrefix { prefix: Some(folder) }).collect()),
+            common_prefixes: Some(
+                folders
+                    .into_iter()
+                    .map(|folder| dto::CommonPrefix { prefix: Some(folder) })
+                    .collect(),
+            ),
             ..Default::default()
         }
     }

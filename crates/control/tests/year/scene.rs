@@ -1,4 +1,5 @@
-//! One installation with one cluster, whose backups and WAL archive go to two storages, and the tasks that run there.
+//! One installation with one cluster, whose backups and WAL archive go to two storages, and the
+//! tasks that run there.
 
 use crate::{DAY, HOUR, STEP_HOURS, data::Data, s3};
 use mainstay_control::{
@@ -107,7 +108,11 @@ impl Place {
     }
 
     pub fn may_be_damaged(&self) -> bool {
-        self.has_unreadable || self.flip.as_ref().is_some_and(|flip| !flip.is_found && self.directory().join(&flip.file).exists())
+        self.has_unreadable
+            || self
+                .flip
+                .as_ref()
+                .is_some_and(|flip| !flip.is_found && self.directory().join(&flip.file).exists())
     }
 
     pub fn directory(&self) -> PathBuf {
@@ -134,21 +139,45 @@ async fn set_up(desk: &Desk, s3: &s3::Server) -> Cluster {
     let project = project(&desk.app).await.unwrap();
     let secret = || Some(Secret::new(s3::SECRET));
     let limits = Limits { read_budget: read_budget(), ..Limits::default() };
-    let cloud = || NewStorage { name: STORAGES[S3].into(), place: s3.place.clone(), region: None, secret: secret(), limits, offsite: None };
+    let cloud = || NewStorage {
+        name: STORAGES[S3].into(),
+        place: s3.place.clone(),
+        region: None,
+        secret: secret(),
+        limits,
+        offsite: None,
+    };
     // With so little patience, the check can take a busy machine for a silent server.
-    mainstay_testkit::eventually("the storage is added", async || storages::add(&desk.app, &project.id, cloud()).await.is_ok()).await;
+    mainstay_testkit::eventually("the storage is added", async || {
+        storages::add(&desk.app, &project.id, cloud()).await.is_ok()
+    })
+    .await;
     let channel = Channel::Webhook(Webhook { url: "ok".into(), ca: None, chat: None });
     let events = Events::parse(&["all".to_string()]).unwrap();
-    let notifier = NewNotifier { name: "team".into(), channel, secret: Some(Secret::new("0123456789abcdef")), events };
+    let notifier = NewNotifier {
+        name: "team".into(),
+        channel,
+        secret: Some(Secret::new("0123456789abcdef")),
+        events,
+    };
     notifiers::add(&desk.app, &project.id, notifier).await.unwrap();
-    let schedule = SetSchedule { storages: Some(STORAGES.map(String::from).into()), time_zone: Some("UTC".into()), ..Default::default() };
-    let new = NewCluster { schedule, pitr: pitr::Wanted { on: true, ..Default::default() }, ..wish("shop", "ledger", 0) };
+    let schedule = SetSchedule {
+        storages: Some(STORAGES.map(String::from).into()),
+        time_zone: Some("UTC".into()),
+        ..Default::default()
+    };
+    let new = NewCluster {
+        schedule,
+        pitr: pitr::Wanted { on: true, ..Default::default() },
+        ..wish("shop", "ledger", 0)
+    };
     let (_, creation) = create::create(&desk.app, &somebody(), &project, new).await.unwrap();
     desk.done(&creation).await.unwrap();
     cluster(&desk.app, "shop").await.unwrap()
 }
 
-/// How often a periodic task runs here. `None` if [`Scene::run_tasks`] has a place of its own for it.
+/// How often a periodic task runs here. `None` if [`Scene::run_tasks`] has a place of its own for
+/// it.
 fn every_hours(task: &Periodic) -> Option<i64> {
     match task.name {
         "archive_wal" | "damage" => None,
@@ -173,10 +202,18 @@ impl Scene {
         let s3 = s3::Server::start(&world.outside.scratch().join("s3")).await;
         let shop = set_up(&desk, &s3).await;
         let mut places = vec![];
-        for (name, root) in STORAGES.into_iter().zip([s3.bucket.clone(), desk.app.options.default_storage.clone()]) {
+        for (name, root) in
+            STORAGES.into_iter().zip([s3.bucket.clone(), desk.app.options.default_storage.clone()])
+        {
             let row = state::storages::resolve(&desk.app, &shop.project, name).await.unwrap();
             let repository = repositories::repository(&desk.app, &shop, &row.id).await.unwrap();
-            places.push(Place { repository, root, down_until: None, flip: None, has_unreadable: false });
+            places.push(Place {
+                repository,
+                root,
+                down_until: None,
+                flip: None,
+                has_unreadable: false,
+            });
         }
         let data = Data::new();
         let counts = Counts::default();
@@ -192,12 +229,19 @@ impl Scene {
     /// Prints an event with its time.
     pub fn log(&self, event: &str) {
         let seconds = now().seconds_since(self.start) as i64;
-        println!("    day {:3} {:02}:{:02}  {event}", seconds / DAY, seconds % DAY / HOUR, seconds % HOUR / 60);
+        println!(
+            "    day {:3} {:02}:{:02}  {event}",
+            seconds / DAY,
+            seconds % DAY / HOUR,
+            seconds % HOUR / 60
+        );
     }
 
     /// Newest first.
     pub async fn backups(&self) -> Vec<Backup> {
-        store::backups::of_cluster(&mut self.app().store.read().await.unwrap(), &self.shop.id).await.unwrap()
+        store::backups::of_cluster(&mut self.app().store.read().await.unwrap(), &self.shop.id)
+            .await
+            .unwrap()
     }
 
     pub fn has_outage(&self) -> bool {
@@ -205,11 +249,21 @@ impl Scene {
     }
 
     pub fn data_directory(&self, cluster: &Cluster) -> PathBuf {
-        self.world.outside.data_dir().join("nodes").join(cluster.primary.as_ref().unwrap().as_str()).join("data")
+        self.world
+            .outside
+            .data_dir()
+            .join("nodes")
+            .join(cluster.primary.as_ref().unwrap().as_str())
+            .join("data")
     }
 
     pub async fn active_operations(&self) -> Vec<View> {
-        self.app().runner.list(Filter { active_only: true, ..Filter::default() }, None, 100).await.unwrap().items
+        self.app()
+            .runner
+            .list(Filter { active_only: true, ..Filter::default() }, None, 100)
+            .await
+            .unwrap()
+            .items
     }
 
     /// Waits until nothing works any more, as the clock must not jump in the middle of work.
@@ -217,10 +271,15 @@ impl Scene {
         let began = Instant::now();
         loop {
             let active = self.active_operations().await;
-            if active.iter().all(|operation| operation.status == Status::Stuck) && !self.app().storing_logs.has(&self.shop.id) {
+            if active.iter().all(|operation| operation.status == Status::Stuck)
+                && !self.app().storing_logs.has(&self.shop.id)
+            {
                 return;
             }
-            assert!(began.elapsed() < mainstay_testkit::wait::TIMEOUT, "an upload or one of these does not end: {active:?}");
+            assert!(
+                began.elapsed() < mainstay_testkit::wait::TIMEOUT,
+                "an upload or one of these does not end: {active:?}"
+            );
             tokio::time::sleep(Duration::from_millis(4)).await;
         }
     }
@@ -242,7 +301,10 @@ impl Scene {
     pub async fn restart(&mut self) {
         self.world.kill_agent().await;
         self.desk.stop().await;
-        mainstay_testkit::eventually("uploads notice", async || !self.app().storing_logs.has(&self.shop.id)).await;
+        mainstay_testkit::eventually("uploads notice", async || {
+            !self.app().storing_logs.has(&self.shop.id)
+        })
+        .await;
         // Unlike those of a killed process, the storages' threads finish their request.
         tokio::time::sleep(Duration::from_millis(300)).await;
         self.desk = start_processes(&self.world).await;
@@ -252,7 +314,8 @@ impl Scene {
     pub async fn run_tasks(&mut self, day: i64, hour: i64) {
         let app = self.app().clone();
         if hour == 0 {
-            std::fs::write(self.data_directory(&self.shop).join("tables"), self.data.next_tables()).unwrap();
+            std::fs::write(self.data_directory(&self.shop).join("tables"), self.data.next_tables())
+                .unwrap();
         }
         // The later uploads replace the part of the first one, as most uploads do.
         for _ in 0..if hour % 12 == 0 { 5 } else { 0 } {
@@ -273,16 +336,30 @@ impl Scene {
         if hour % 12 == 6 {
             results.push(("drill", restore_tests::all(&app).await));
             self.settle().await;
-            results.extend([("overdue", overdue::all(&app).await), ("deliver", self.desk.deliver().await)]);
+            results.extend([
+                ("overdue", overdue::all(&app).await),
+                ("deliver", self.desk.deliver().await),
+            ]);
         }
         if hour == 9 && day % 3 == 0 {
-            results
-                .push(("self_backup", self_backup::check(&app, app.options.control_plane_copies.as_ref().unwrap(), &mut None, true).await));
+            results.push((
+                "self_backup",
+                self_backup::check(
+                    &app,
+                    app.options.control_plane_copies.as_ref().unwrap(),
+                    &mut None,
+                    true,
+                )
+                .await,
+            ));
         }
         // It runs within seconds of whatever has found damage.
         results.push(("damage", tasks::backups::damage::all(&app).await));
         results.retain(|(_, result)| result.is_err());
-        assert!(results.is_empty() || self.has_outage(), "tasks failed without an outage: {results:?}");
+        assert!(
+            results.is_empty() || self.has_outage(),
+            "tasks failed without an outage: {results:?}"
+        );
         self.world.outside.faults.forget_visits();
     }
 }

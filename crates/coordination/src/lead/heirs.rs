@@ -1,8 +1,9 @@
 //! Maintains the heirs: the replicas that may take over.
 //!
-//! While the leader key says `confirmed`, the engine waits for at least one replica to confirm each write, and only for heirs. So adding an
-//! heir, or turning synchronous replication off, changes the key first and the engine second. Removing an heir, or turning it on, changes
-//! the engine first, and the key only once a remaining replica has all earlier writes.
+//! While the leader key says `confirmed`, the engine waits for at least one replica to confirm each
+//! write, and only for heirs. So adding an heir, or turning synchronous replication off, changes
+//! the key first and the engine second. Removing an heir, or turning it on, changes the engine
+//! first, and the key only once a remaining replica has all earlier writes.
 
 use super::{Action, Lead, Look, Work};
 use mainstay_model::{
@@ -23,14 +24,28 @@ pub(super) struct InStep {
 }
 
 impl InStep {
-    /// A replica is in step if it has what the primary had at the look before. For an heir it is enough to be getting on.
-    pub fn note(&mut self, before: &Look, look: &Look, heirs: &BTreeSet<NodeId>, serves: bool, now: u64) {
+    /// A replica is in step if it has what the primary had at the look before. For an heir it is
+    /// enough to be getting on.
+    pub fn note(
+        &mut self,
+        before: &Look,
+        look: &Look,
+        heirs: &BTreeSet<NodeId>,
+        serves: bool,
+        now: u64,
+    ) {
         let wanted = before.position.as_ref().map(|position| position.bytes);
         let is_in_step = |node: &NodeId, has: Option<u64>| {
-            let gets_on = heirs.contains(node) && before.replicas.get(node).is_none_or(|had| has > *had);
+            let gets_on =
+                heirs.contains(node) && before.replicas.get(node).is_none_or(|had| has > *had);
             has.is_none() || gets_on || wanted.is_some_and(|wanted| has >= Some(wanted))
         };
-        self.now = look.replicas.iter().filter(|(node, has)| is_in_step(node, **has)).map(|(node, _)| node.clone()).collect();
+        self.now = look
+            .replicas
+            .iter()
+            .filter(|(node, has)| is_in_step(node, **has))
+            .map(|(node, _)| node.clone())
+            .collect();
         // Nobody falls behind a primary that does not serve.
         let counted = if serves { &self.now } else { heirs };
         self.last.extend(counted.iter().map(|node| (node.clone(), now)));
@@ -49,7 +64,12 @@ impl Lead {
     /// The nodes on other hosts.
     pub(super) fn elsewhere(&self, members: &Members) -> BTreeSet<NodeId> {
         let own = members.nodes.get(&self.me);
-        members.nodes.iter().filter(|(_, other)| own.is_some_and(|own| other.host != own.host)).map(|(id, _)| id.clone()).collect()
+        members
+            .nodes
+            .iter()
+            .filter(|(_, other)| own.is_some_and(|own| other.host != own.host))
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     /// The nodes on other hosts that are not shutting down.
@@ -59,10 +79,17 @@ impl Lead {
 
     /// Never empty: no replica has this node's name.
     pub(super) fn whoever_comes(&self, members: &Members) -> BTreeSet<NodeId> {
-        Some(self.elsewhere(members)).filter(|others| !others.is_empty()).unwrap_or_else(|| [self.me.clone()].into())
+        Some(self.elsewhere(members))
+            .filter(|others| !others.is_empty())
+            .unwrap_or_else(|| [self.me.clone()].into())
     }
 
-    pub(super) fn tell_engine(&mut self, waited_for: BTreeSet<NodeId>, now: u64, actions: &mut Vec<Action>) {
+    pub(super) fn tell_engine(
+        &mut self,
+        waited_for: BTreeSet<NodeId>,
+        now: u64,
+        actions: &mut Vec<Action>,
+    ) {
         self.kept.waits = true;
         if self.work(Work::WaitFor(waited_for), now, actions) {
             (self.primary.waits_for, self.primary.is_telling) = (None, true);
@@ -73,19 +100,32 @@ impl Lead {
         let elsewhere = self.staying(members);
         let is_elsewhere = |node: &NodeId| elsewhere.contains(node);
         let in_step = &mut self.primary.in_step;
-        let mut wanted: BTreeSet<NodeId> = in_step.now.iter().filter(|node| is_elsewhere(node)).cloned().collect();
-        let is_alone = wanted.is_empty() && !key.heirs.difference(&members.leaving).any(|heir| in_step.within(heir, ALONE, now));
+        let mut wanted: BTreeSet<NodeId> =
+            in_step.now.iter().filter(|node| is_elsewhere(node)).cloned().collect();
+        let is_alone = wanted.is_empty()
+            && !key.heirs.difference(&members.leaving).any(|heir| in_step.within(heir, ALONE, now));
         match key.replication {
             Replication::Sync if is_alone => return wanted,
             Replication::Strict if wanted.is_empty() => return key.heirs.clone(),
             _ => {}
         }
-        wanted.extend(key.heirs.iter().filter(|heir| is_elsewhere(heir) && in_step.within(heir, LOST, now)).cloned());
+        wanted.extend(
+            key.heirs
+                .iter()
+                .filter(|heir| is_elsewhere(heir) && in_step.within(heir, LOST, now))
+                .cloned(),
+        );
         wanted
     }
 
     /// The next step towards the heirs that are wanted: a change of `key`, or work for the engine.
-    pub(super) fn change_heirs(&mut self, key: &mut Key, members: &Members, now: u64, actions: &mut Vec<Action>) {
+    pub(super) fn change_heirs(
+        &mut self,
+        key: &mut Key,
+        members: &Members,
+        now: u64,
+        actions: &mut Vec<Action>,
+    ) {
         let heirs = self.wanted_heirs(key, members, now);
         // With its first heir the gate begins to close, so the lease has to be there.
         let is_leased = self.lease_end().is_some_and(|end| now + self.timing.renew < end);
@@ -99,13 +139,17 @@ impl Lead {
             _ => heirs.clone(),
         };
         let told = self.primary.waits_for.clone().filter(|(told, _)| *told == waited_for);
-        if heirs.is_empty() && !key.heirs.is_empty() || key.replication == Replication::Async && key.heirs != heirs {
+        if heirs.is_empty() && !key.heirs.is_empty()
+            || key.replication == Replication::Async && key.heirs != heirs
+        {
             (key.heirs, key.confirmed) = (heirs, false);
         } else if key.confirmed && !heirs.is_subset(&key.heirs) {
             key.heirs.extend(heirs);
         } else if let Some((_, from)) = told {
             if key.replication != Replication::Async
-                && heirs.iter().any(|heir| self.look.replicas.get(heir).is_some_and(|has| *has >= Some(from)))
+                && heirs
+                    .iter()
+                    .any(|heir| self.look.replicas.get(heir).is_some_and(|has| *has >= Some(from)))
             {
                 (key.heirs, key.confirmed) = (heirs, true);
             }
@@ -114,7 +158,8 @@ impl Lead {
         }
     }
 
-    /// Whether the key is as it was seen: a write of unknown outcome could still make it promise more than the engine will keep.
+    /// Whether the key is as it was seen: a write of unknown outcome could still make it promise
+    /// more than the engine will keep.
     fn is_settled(&self) -> bool {
         self.writing.is_none() && self.primary.is_confirmed()
     }

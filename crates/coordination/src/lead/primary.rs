@@ -1,4 +1,5 @@
-//! The primary's side of failover: it renews the leader key, and clients reach it only while no other node can have taken over.
+//! The primary's side of failover: it renews the leader key, and clients reach it only while no
+//! other node can have taken over.
 
 use super::{AGAIN, Action, Engine, Lead, Look, Own, Work, heirs::InStep};
 use mainstay_model::{
@@ -7,7 +8,8 @@ use mainstay_model::{
 };
 use std::collections::BTreeSet;
 
-/// How long a primary without a lease lives if it cannot acknowledge a write anyway, as it waits for replicas that it does not reach.
+/// How long a primary without a lease lives if it cannot acknowledge a write anyway, as it waits
+/// for replicas that it does not reach.
 const UNKNOWN_TIMEOUT: u64 = 30_000;
 
 /// Of one epoch.
@@ -58,19 +60,23 @@ impl Lead {
     pub(super) fn note_look(&mut self, look: &Look, now: u64) {
         let serves = look.engine == Engine::Primary && self.may_run(now);
         let state = &mut self.primary;
-        state.ill_since = matches!(look.engine, Engine::Down | Engine::Starting).then(|| state.ill_since.unwrap_or(now));
+        state.ill_since = matches!(look.engine, Engine::Down | Engine::Starting)
+            .then(|| state.ill_since.unwrap_or(now));
         if self.kept.led.is_none() && !matches!(look.engine, Engine::Primary | Engine::Unknown) {
             // It may come back with other data, or as the primary of other replicas.
             (state.in_step, state.waits_for) = (InStep::default(), None);
         }
-        let waited_for = state.waits_for.as_ref().filter(|_| self.kept.led.is_none()).map(|(nodes, _)| nodes);
+        let waited_for =
+            state.waits_for.as_ref().filter(|_| self.kept.led.is_none()).map(|(nodes, _)| nodes);
         state.in_step.note(&self.look, look, waited_for.unwrap_or(&self.kept.heirs), serves, now);
     }
 
-    /// The gate has closed already, so this is for who connects to the node's own address. While the lease may yet be renewed,
-    /// the engine lives as long as that cannot make it a second primary.
+    /// The gate has closed already, so this is for who connects to the node's own address. While
+    /// the lease may yet be renewed, the engine lives as long as that cannot make it a second
+    /// primary.
     fn must_die(&mut self, epoch: u64, now: u64) -> bool {
-        let may_be_leased = self.own_gate() == Own::Unchanged && now < self.started + self.timing.lease;
+        let may_be_leased =
+            self.own_gate() == Own::Unchanged && now < self.started + self.timing.lease;
         let is_closed = !self.may_run(now) && !may_be_leased;
         self.primary.closed_since = is_closed.then(|| self.primary.closed_since.unwrap_or(now));
         let Some(closed) = self.primary.closed_since else { return false };
@@ -89,14 +95,18 @@ impl Lead {
     }
 
     fn has_lost(&self, epoch: u64) -> bool {
-        self.kept.gave_up || self.kept.sealed > epoch || self.key().is_some_and(|key| key.epoch > epoch)
+        self.kept.gave_up
+            || self.kept.sealed > epoch
+            || self.key().is_some_and(|key| key.epoch > epoch)
     }
 
     /// Without heirs nobody can take over, so the primary needs no lease.
     pub fn own_gate(&self) -> Own {
         match self.kept.led {
             Some(epoch) if self.has_lost(epoch) => Own::Until(0),
-            Some(_) if !self.kept.heirs.is_empty() => self.lease_end().map_or(Own::Unchanged, Own::Until),
+            Some(_) if !self.kept.heirs.is_empty() => {
+                self.lease_end().map_or(Own::Unchanged, Own::Until)
+            }
             _ => Own::Open,
         }
     }
@@ -111,20 +121,32 @@ impl Lead {
     }
 
     pub fn promised(&mut self, by: &NodeId, round: u64) {
-        let Some((began, missing)) = self.primary.round.as_mut().filter(|(began, _)| *began == round) else { return };
+        let Some((began, missing)) =
+            self.primary.round.as_mut().filter(|(began, _)| *began == round)
+        else {
+            return;
+        };
         missing.remove(by);
         if missing.is_empty() {
             self.primary.promised = Some(*began);
         }
     }
 
-    pub(super) fn as_primary(&mut self, epoch: u64, members: &Members, now: u64, actions: &mut Vec<Action>) {
-        if self.must_die(epoch, now) && self.look.engine != Engine::Down && now >= self.quiet_until {
+    pub(super) fn as_primary(
+        &mut self,
+        epoch: u64,
+        members: &Members,
+        now: u64,
+        actions: &mut Vec<Action>,
+    ) {
+        if self.must_die(epoch, now) && self.look.engine != Engine::Down && now >= self.quiet_until
+        {
             self.quiet_until = now + AGAIN;
             actions.push(Action::Kill { has_lost: self.has_lost(epoch) });
         }
         if !self.may_run(now) && !self.kept.gave_up {
-            // The time in which it must not run is not held against it: it has writes that its heirs may lack.
+            // The time in which it must not run is not held against it: it has writes that its
+            // heirs may lack.
             self.primary.ill_since = None;
         }
         let key = self.key().cloned();
@@ -140,7 +162,9 @@ impl Lead {
         }
         match key.filter(|key| key.is_led() && key.epoch == epoch) {
             Some(key) if self.kept.gave_up => {
-                let timeline = Some(Timeline::noticed(self.primary.ill_since.map_or(self.timing.restart, |since| now - since)));
+                let timeline = Some(Timeline::noticed(
+                    self.primary.ill_since.map_or(self.timing.restart, |since| now - since),
+                ));
                 self.write(Key { phase: Phase::Vacant, timeline, ..key }, now, actions);
             }
             Some(key) if !self.has_lost(epoch) => self.renew(key, members, now, actions),
@@ -150,11 +174,19 @@ impl Lead {
 
     /// All of them, not a majority: etcd's majority may be with the one that is missing.
     fn ask_heirs(&mut self, epoch: u64, now: u64, actions: &mut Vec<Action>) {
-        let is_late = now >= self.primary.confirmed.map_or(self.started + AGAIN, |sent| sent + self.timing.failsafe);
+        let is_late = now
+            >= self
+                .primary
+                .confirmed
+                .map_or(self.started + AGAIN, |sent| sent + self.timing.failsafe);
         let is_due = self.primary.round.as_ref().is_none_or(|(began, _)| now >= began + AGAIN);
         if is_late && is_due && !self.kept.heirs.is_empty() {
             self.primary.round = Some((now, self.kept.heirs.clone()));
-            actions.extend(self.kept.heirs.iter().map(|heir| Action::Promise { to: heir.clone(), epoch, round: now }));
+            actions.extend(self.kept.heirs.iter().map(|heir| Action::Promise {
+                to: heir.clone(),
+                epoch,
+                round: now,
+            }));
         }
     }
 
@@ -162,15 +194,22 @@ impl Lead {
         let mut next = key.clone();
         if key.phase == Phase::Held {
             let held_for = now - *self.primary.held_since.get_or_insert(now);
-            if self.primary.is_promoted && key.replication == Replication::Strict && self.primary.waits_for.is_none() {
+            if self.primary.is_promoted
+                && key.replication == Replication::Strict
+                && self.primary.waits_for.is_none()
+            {
                 self.change_heirs(&mut next, members, now, actions);
             } else if self.primary.is_promoted {
                 next.phase = Phase::Open;
-                next.timeline = key.timeline.map(|timeline| Timeline { promoted_ms: Some(held_for), ..timeline });
+                next.timeline = key
+                    .timeline
+                    .map(|timeline| Timeline { promoted_ms: Some(held_for), ..timeline });
             } else if matches!(self.look.engine, Engine::Primary | Engine::Replica { .. }) {
                 self.primary.is_promoting |= self.work(Work::Promote, now, actions);
             }
-        } else if key.can_be_taken() && self.primary.ill_since.is_some_and(|since| now >= since + self.timing.restart) {
+        } else if key.can_be_taken()
+            && self.primary.ill_since.is_some_and(|since| now >= since + self.timing.restart)
+        {
             self.kept.gave_up = true;
             return;
         } else if self.look.engine == Engine::Primary {
@@ -186,7 +225,12 @@ impl Lead {
             AGAIN / 5
         };
         if self.writing.is_none() && self.primary.renewed_at.is_none_or(|at| now >= at + pause) {
-            next.position = self.look.position.clone().filter(|_| self.look.engine == Engine::Primary).or(key.position);
+            next.position = self
+                .look
+                .position
+                .clone()
+                .filter(|_| self.look.engine == Engine::Primary)
+                .or(key.position);
             if !next.heirs.is_subset(&self.kept.heirs) {
                 // Those who were asked are not all any more.
                 self.primary.round = None;

@@ -1,5 +1,6 @@
-//! Chooses a primary's synchronous replicas while the control plane decides the roles: without etcd, with failover off, and during
-//! operations. No node takes over by itself then, so the engine is configured directly.
+//! Chooses a primary's synchronous replicas while the control plane decides the roles: without
+//! etcd, with failover off, and during operations. No node takes over by itself then, so the engine
+//! is configured directly.
 
 use super::{Action, Engine, Lead, heirs::ALONE};
 use mainstay_model::{
@@ -13,12 +14,17 @@ impl Lead {
         let elsewhere = self.staying(members);
         match members.replication {
             Replication::Strict => self.whoever_comes(members),
-            Replication::Sync if elsewhere.iter().any(|node| self.primary.in_step.within(node, ALONE, now)) => elsewhere,
+            Replication::Sync
+                if elsewhere.iter().any(|node| self.primary.in_step.within(node, ALONE, now)) =>
+            {
+                elsewhere
+            }
             Replication::Sync | Replication::Async => BTreeSet::new(),
         }
     }
 
-    /// Whether the engine was last seen as a primary that keeps the mode of `members`, or the key decides about that.
+    /// Whether the engine was last seen as a primary that keeps the mode of `members`, or the key
+    /// decides about that.
     pub fn keeps_mode(&mut self, members: &Members, now: u64) -> bool {
         if self.kept.led.is_some() {
             return true;

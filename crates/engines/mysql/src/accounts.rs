@@ -1,8 +1,9 @@
-//! MariaDB's accounts and privileges. The cluster's user owns every database except the system databases, and cannot manage the server's
-//! accounts, files, settings or replication.
+//! MariaDB's accounts and privileges. The cluster's user owns every database except the system
+//! databases, and cannot manage the server's accounts, files, settings or replication.
 //!
-//! A grant on all databases (`%`) applies only to databases without a more specific grant. So a harmless privilege on the database
-//! `mysql` keeps the user out of it, and out of its account tables.
+//! A grant on all databases (`%`) applies only to databases without a more specific grant. So a
+//! harmless privilege on the database `mysql` keeps the user out of it, and out of its account
+//! tables.
 
 use crate::{
     MariaDb,
@@ -21,7 +22,8 @@ use sha1::{Digest, Sha1};
 use std::{net::IpAddr, time::Duration};
 use tokio::time::sleep;
 
-const REPLICATION_RIGHTS: &str = "REPLICATION SLAVE, RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR, SLAVE MONITOR";
+const REPLICATION_RIGHTS: &str =
+    "REPLICATION SLAVE, RELOAD, PROCESS, LOCK TABLES, BINLOG MONITOR, SLAVE MONITOR";
 
 #[async_trait]
 impl AccountKeeper for MariaDb {
@@ -33,21 +35,28 @@ impl AccountKeeper for MariaDb {
     async fn ensure(&self, node: &Node) -> Result<()> {
         let mut session = admin(node).await?;
         if node.exposure == Exposure::Served
-            && let Some(status) = session.named("reading its replication", "SHOW SLAVE STATUS").await?
+            && let Some(status) =
+                session.named("reading its replication", "SHOW SLAVE STATUS").await?
         {
-            return log_in_anew(node, &mut session, &status["Master_Host"], &status["Master_Port"]).await;
+            return log_in_anew(node, &mut session, &status["Master_Host"], &status["Master_Port"])
+                .await;
         }
         ensure_all(node, &mut session).await
     }
 
-    /// The lock is this node's alone: replicas do not get it. Returns when each session has ended, or after 10 s.
+    /// The lock is this node's alone: replicas do not get it. Returns when each session has ended,
+    /// or after 10 s.
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         const DOING: &str = "refusing clients";
         let mut session = admin(node).await?;
         session.run(DOING, "SET SESSION sql_log_bin = 0").await?;
         let accounts = &node.plan.accounts;
-        for name in accounts.users.iter().map(|account| &account.user.name).chain([&accounts.user.user]) {
-            session.run(DOING, &format!("ALTER USER IF EXISTS {}@'%' ACCOUNT LOCK", literal(name))).await?;
+        for name in
+            accounts.users.iter().map(|account| &account.user.name).chain([&accounts.user.user])
+        {
+            session
+                .run(DOING, &format!("ALTER USER IF EXISTS {}@'%' ACCOUNT LOCK", literal(name)))
+                .await?;
         }
         for _ in 0..100 {
             // Who was logging in before the lock is seen by then.
@@ -62,7 +71,9 @@ impl AccountKeeper for MariaDb {
 
 /// Replication goes on from where it was, with the password of now.
 async fn log_in_anew(node: &Node, session: &mut Session, host: &str, port: &str) -> Result<()> {
-    let (Ok(address), Ok(port)) = (host.parse::<IpAddr>(), port.parse::<u16>()) else { return Ok(()) };
+    let (Ok(address), Ok(port)) = (host.parse::<IpAddr>(), port.parse::<u16>()) else {
+        return Ok(());
+    };
     if role::knows(&node.paths.data, &node.plan.accounts.replication) {
         return Ok(());
     }
@@ -71,7 +82,8 @@ async fn log_in_anew(node: &Node, session: &mut Session, host: &str, port: &str)
     role::take(node, session, "changing the login of replication", &role).await
 }
 
-/// A password as the server stores it: no log of statements and no binary log ever has one in the clear.
+/// A password as the server stores it: no log of statements and no binary log ever has one in the
+/// clear.
 fn hashed(password: &Secret) -> String {
     format!("'*{}'", hex::encode_upper(Sha1::digest(Sha1::digest(password.reveal()))))
 }
@@ -79,17 +91,23 @@ fn hashed(password: &Secret) -> String {
 /// The end of an `ALTER USER`. `limits` follow the limit on connections, of which 0 means none.
 pub(super) fn login_options(connections: u32, limits: &str, is_locked: bool) -> String {
     let lock = if is_locked { "LOCK" } else { "UNLOCK" };
-    format!("REQUIRE NONE WITH MAX_USER_CONNECTIONS {connections}{limits} PASSWORD EXPIRE NEVER ACCOUNT {lock}")
+    format!(
+        "REQUIRE NONE WITH MAX_USER_CONNECTIONS {connections}{limits} PASSWORD EXPIRE NEVER ACCOUNT {lock}"
+    )
 }
 
-/// The old password comes first. The server asks a client once more for the second one, so clients that have not changed yet log in
-/// exactly as before.
+/// The old password comes first. The server asks a client once more for the second one, so clients
+/// that have not changed yet log in exactly as before.
 pub(super) fn user_login(Account { user, password, old_password, .. }: &Account) -> Login {
     let who = format!("{}@'%'", literal(&user.name));
     let method = |password: &Secret| format!("mysql_native_password USING {}", hashed(password));
     let methods = Vec::from_iter(old_password.iter().chain([password]).map(method)).join(" OR ");
     let seconds = f64::from(user.statement_timeout_ms.unwrap_or(0)) / 1000.0;
-    let options = login_options(user.connection_limit.unwrap_or(0), &format!(" MAX_STATEMENT_TIME {seconds:.3}"), user.disabled);
+    let options = login_options(
+        user.connection_limit.unwrap_or(0),
+        &format!(" MAX_STATEMENT_TIME {seconds:.3}"),
+        user.disabled,
+    );
     Login {
         create: format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
         set: vec![format!("ALTER USER {who} IDENTIFIED VIA {methods} {options}")],
@@ -101,14 +119,20 @@ fn account(name: &str, host: &str, password: &Secret) -> [String; 2] {
     let open = login_options(0, "", false);
     [
         format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
-        format!("ALTER USER {who} IDENTIFIED VIA mysql_native_password USING {} {open}", hashed(password)),
+        format!(
+            "ALTER USER {who} IDENTIFIED VIA mysql_native_password USING {} {open}",
+            hashed(password)
+        ),
     ]
 }
 
 /// What makes the administrator able to log in, whatever was before.
 pub(super) fn administrator(node: &Node) -> Vec<String> {
     let mut statements = account(ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
-    statements.push(format!("GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION", literal(ADMIN)));
+    statements.push(format!(
+        "GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION",
+        literal(ADMIN)
+    ));
     statements
 }
 
@@ -131,12 +155,23 @@ fn others(node: &Node) -> Vec<String> {
 
 /// For a directory that was made just now: nobody can log in without a password.
 pub(super) fn first_statements(node: &Node) -> Vec<String> {
-    let begin = ["FLUSH PRIVILEGES", "DELETE FROM mysql.global_priv WHERE User IN ('root', '')", "DELETE FROM mysql.proxies_priv"];
+    let begin = [
+        "FLUSH PRIVILEGES",
+        "DELETE FROM mysql.global_priv WHERE User IN ('root', '')",
+        "DELETE FROM mysql.proxies_priv",
+    ];
     let mut statements: Vec<String> = begin.map(String::from).into();
     statements.push("FLUSH PRIVILEGES".into());
     statements.extend(administrator(node));
     statements.extend(others(node));
-    statements.extend(node.plan.accounts.user.database.iter().map(|name| format!("CREATE DATABASE IF NOT EXISTS {}", ident(name))));
+    statements.extend(
+        node.plan
+            .accounts
+            .user
+            .database
+            .iter()
+            .map(|name| format!("CREATE DATABASE IF NOT EXISTS {}", ident(name))),
+    );
     statements
 }
 
@@ -148,7 +183,8 @@ async fn ensure_all(node: &Node, session: &mut Session) -> Result<()> {
     session.run_all("setting up its accounts", &administrator(node)).await
 }
 
-/// Made where there is none of a user's yet. One that is missing beside others was dropped by its owner.
+/// Made where there is none of a user's yet. One that is missing beside others was dropped by its
+/// owner.
 pub(super) async fn ensure_database(node: &Node, session: &mut Session) -> Result<()> {
     const OTHERS: &str = "SELECT COUNT(*) FROM information_schema.SCHEMATA
         WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
@@ -156,7 +192,9 @@ pub(super) async fn ensure_database(node: &Node, session: &mut Session) -> Resul
     if session.one("looking for databases", OTHERS).await? != "0" {
         return Ok(());
     }
-    session.run("creating its database", &format!("CREATE DATABASE IF NOT EXISTS {}", ident(name))).await
+    session
+        .run("creating its database", &format!("CREATE DATABASE IF NOT EXISTS {}", ident(name)))
+        .await
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Runs assertion queries as the cluster's user, in a read-only transaction.
 //!
-//! A procedure could end that transaction and then write, so the text must begin like a query. It is prepared first, which rejects
-//! multiple statements.
+//! A procedure could end that transaction and then write, so the text must begin like a query. It
+//! is prepared first, which rejects multiple statements.
 
 use crate::{
     MariaDb,
@@ -30,12 +30,22 @@ impl AssertionQueries for MariaDb {
 
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         if !is_query(question) {
-            return Err(Error::invalid("query", "must be a single query that begins with SELECT, WITH or VALUES"));
+            return Err(Error::invalid(
+                "query",
+                "must be a single query that begins with SELECT, WITH or VALUES",
+            ));
         }
         let user = &node.plan.accounts.user;
         let database = user.database.as_deref().unwrap_or_default();
-        let login = connect::login_at(node, &user.user, &user.password).database(database).socket(socket(node));
-        let unreachable = |e| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {}: {}", node.plan.name, words(&e)));
+        let login = connect::login_at(node, &user.user, &user.password)
+            .database(database)
+            .socket(socket(node));
+        let unreachable = |e| {
+            Error::unavailable(
+                ErrorCode::EngineUnreachable,
+                format!("node {}: {}", node.plan.name, words(&e)),
+            )
+        };
         let mut connection = connect::open(login).await.map_err(unreachable)?;
         let conn = connection.get().map_err(unreachable)?;
         // The server ends it by itself; this is for one that does not even do that.
@@ -86,15 +96,22 @@ async fn answer(conn: &mut MySqlConnection, question: &str, within: Duration) ->
     let mut lines = Vec::new();
     let mut bytes = 0;
     while let Some(row) = found.try_next().await.map_err(refused)? {
-        let line = cells(&row).into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().join("\t");
+        let line =
+            cells(&row).into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().join("\t");
         bytes += line.len() + 1;
         if bytes > ANSWER_BYTES + 1 {
-            return Err(Error::invalid("query", format!("the result is longer than {ANSWER_BYTES} bytes")));
+            return Err(Error::invalid(
+                "query",
+                format!("the result is longer than {ANSWER_BYTES} bytes"),
+            ));
         }
         lines.push(line);
     }
     if lines.len() > ROWS {
-        return Err(Error::invalid("query", format!("the result has more than {ROWS} rows; use count(*) instead")));
+        return Err(Error::invalid(
+            "query",
+            format!("the result has more than {ROWS} rows; use count(*) instead"),
+        ));
     }
     Ok(lines.join("\n"))
 }
@@ -108,7 +125,9 @@ fn refused(e: sqlx::Error) -> Error {
         // Database, table, column.
         Some(1049 | 1146 | 1054) => Error::failed(NOT_THERE, sentence),
         // A table or an index that is damaged.
-        Some(126 | 127 | 145 | 1034 | 1035 | 1194 | 1195 | 1712 | 1877) => Error::integrity(sentence),
+        Some(126 | 127 | 145 | 1034 | 1035 | 1194 | 1195 | 1712 | 1877) => {
+            Error::integrity(sentence)
+        }
         _ => Error::failed(ErrorCode::EngineRefused, sentence),
     }
 }
@@ -119,10 +138,24 @@ mod tests {
 
     #[test]
     fn only_what_begins_like_a_query_is_one() {
-        for query in ["select 1", "  (SELECT 1)", "-- why\nwith x as (select 1) select * from x", "/* a */ # b\n values (1)"] {
+        for query in [
+            "select 1",
+            "  (SELECT 1)",
+            "-- why\nwith x as (select 1) select * from x",
+            "/* a */ # b\n values (1)",
+        ] {
             assert!(is_query(query), "{query}");
         }
-        for other in ["call p()", "/*! call p() */", "/*M!100100 call p() */", "/* open", "-- select 1", "", "set @a = 1", "selector"] {
+        for other in [
+            "call p()",
+            "/*! call p() */",
+            "/*M!100100 call p() */",
+            "/* open",
+            "-- select 1",
+            "",
+            "set @a = 1",
+            "selector",
+        ] {
             assert!(!is_query(other), "{other}");
         }
     }

@@ -1,4 +1,5 @@
-//! Browses a running node's tables page by page. Rows are read as the cluster's user, because views run user-defined code.
+//! Browses a running node's tables page by page. Rows are read as the cluster's user, because views
+//! run user-defined code.
 
 use crate::{
     MariaDb,
@@ -16,8 +17,7 @@ use mainstay_model::{
     browse::{DataItem, DataItems, DataRows, ITEMS, PageRequest, ROWS, cut, end_page, value_chars},
 };
 
-const LIMITS: &str =
-    "SET SESSION sql_mode = '', lock_wait_timeout = 5 /*M! , max_statement_time = 12 */ /*!80000 , max_execution_time = 12000 */";
+const LIMITS: &str = "SET SESSION sql_mode = '', lock_wait_timeout = 5 /*M! , max_statement_time = 12 */ /*!80000 , max_execution_time = 12000 */";
 
 /// MariaDB and MySQL report their time limit with these numbers.
 const TIME_IS_UP: [u16; 2] = [1969, 3024];
@@ -26,7 +26,11 @@ const TIME_IS_UP: [u16; 2] = [1969, 3024];
 async fn databases(session: &mut Session, request: &PageRequest) -> Result<(Vec<String>, String)> {
     let all = names(session).await?;
     let database = request.database.clone().unwrap_or_else(|| USER.into());
-    if all.contains(&database) { Ok((all, database)) } else { Err(Error::not_found("database", &database)) }
+    if all.contains(&database) {
+        Ok((all, database))
+    } else {
+        Err(Error::not_found("database", &database))
+    }
 }
 
 #[async_trait]
@@ -47,8 +51,14 @@ impl Browse for MariaDb {
             let [rows, size_bytes] = [rows, bytes].map(|cell| cell?.parse().ok());
             Some(DataItem { name: name?, kind: kind?, rows, size_bytes, ttl_seconds: None })
         };
-        let mut items = session.rows("listing the tables", &page).await?.into_iter().filter_map(item).collect();
-        Ok(DataItems { databases, database, next_cursor: end_page(&mut items, offset, ITEMS), items })
+        let mut items =
+            session.rows("listing the tables", &page).await?.into_iter().filter_map(item).collect();
+        Ok(DataItems {
+            databases,
+            database,
+            next_cursor: end_page(&mut items, offset, ITEMS),
+            items,
+        })
     }
 
     async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
@@ -59,9 +69,10 @@ impl Browse for MariaDb {
         let table = &request.name;
         let columns = columns(&mut session, &database, table).await?;
         if columns.is_empty() {
-            return Err(
-                Error::not_found("table", table).with_hint(format!("searched database {}", mainstay_model::error::shown(&database)))
-            );
+            return Err(Error::not_found("table", table).with_hint(format!(
+                "searched database {}",
+                mainstay_model::error::shown(&database)
+            )));
         }
         let key = format!(
             "SELECT COLUMN_NAME FROM information_schema.STATISTICS
@@ -69,27 +80,49 @@ impl Browse for MariaDb {
             literal(&database),
             literal(table)
         );
-        let key = Vec::from_iter(session.rows(doing, &key).await?.into_iter().flatten().flatten().map(|name| ident(&name)));
+        let key = Vec::from_iter(
+            session
+                .rows(doing, &key)
+                .await?
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|name| ident(&name)),
+        );
         let chars = value_chars(columns.len());
         let values = Vec::from_iter(columns.iter().map(|column| column.beginning(chars + 1)));
         let clauses = clauses(&request.selection, &columns, &key, &row_hash(&values))?;
         check_times(&mut session, &request.selection.filter, &columns).await?;
         let source = format!("{}.{}{clauses}", ident(&database), ident(table));
-        let page = format!("SELECT {} FROM {source} LIMIT {} OFFSET {offset}", values.join(", "), ROWS + 1);
+        let page = format!(
+            "SELECT {} FROM {source} LIMIT {} OFFSET {offset}",
+            values.join(", "),
+            ROWS + 1
+        );
         session.run(doing, "START TRANSACTION READ ONLY").await?;
-        let values = |row: Vec<Option<String>>| row.iter().map(|value| value.as_deref().map(|value| cut(value, chars))).collect();
+        let values = |row: Vec<Option<String>>| {
+            row.iter().map(|value| value.as_deref().map(|value| cut(value, chars))).collect()
+        };
         let found = session.try_rows(&page).await.map_err(|e| match server_error(&e) {
             Some((number, _)) if TIME_IS_UP.contains(&number) => too_slow(),
             _ => reading(&node.plan.name, doing, &e),
         })?;
         let mut rows = found.iter().map(cells).map(values).collect();
         let next_cursor = end_page(&mut rows, offset, ROWS);
-        Ok(DataRows { columns: columns.into_iter().map(|column| column.name).collect(), rows, next_cursor, sortable: true })
+        Ok(DataRows {
+            columns: columns.into_iter().map(|column| column.name).collect(),
+            rows,
+            next_cursor,
+            sortable: true,
+        })
     }
 }
 
-/// The server sorts by the beginning of a long text only, so rows are told apart by a hash of their values.
+/// The server sorts by the beginning of a long text only, so rows are told apart by a hash of their
+/// values.
 fn row_hash(values: &[String]) -> String {
-    let parts = Vec::from_iter(values.iter().map(|value| format!("IFNULL(HEX(CAST({value} AS BINARY)), '-')")));
+    let parts = Vec::from_iter(
+        values.iter().map(|value| format!("IFNULL(HEX(CAST({value} AS BINARY)), '-')")),
+    );
     format!("SHA2(CONCAT_WS(',', {}), 256)", parts.join(", "))
 }

@@ -1,11 +1,12 @@
 //! Takes a MariaDB backup: the `mariadb-backup` stream as one file, and the backup's metadata.
 //!
-//! The tool copies files while they change, and briefly blocks commits at the end: that is the backup's consistency point. Before that,
-//! it writes all table definitions, which do not fit into a pipe's buffer. So a group backup stops reading at the first definition until
-//! the group is ready. This blocks the tool, but not the clients.
+//! The tool copies files while they change, and briefly blocks commits at the end: that is the
+//! backup's consistency point. Before that, it writes all table definitions, which do not fit into
+//! a pipe's buffer. So a group backup stops reading at the first definition until the group is
+//! ready. This blocks the tool, but not the clients.
 //!
-//! The rest of the stream, up to 1 GiB, is buffered on this host's disk as fast as the tool writes it. Otherwise writers would wait for
-//! the slowest storage.
+//! The rest of the stream, up to 1 GiB, is buffered on this host's disk as fast as the tool writes
+//! it. Otherwise writers would wait for the slowest storage.
 
 use crate::{
     connect::{Session, admin},
@@ -42,18 +43,29 @@ use tokio::{runtime::Handle, task::JoinHandle};
 
 pub(super) const STREAM: &str = "backup.xb";
 
-/// The last file of a stream, by its names in different versions. Its name is the last thing in the stream.
+/// The last file of a stream, by its names in different versions. Its name is the last thing in the
+/// stream.
 pub(super) const LAST: [&str; 2] = ["mariadb_backup_info", "xtrabackup_info"];
 /// How much is put aside: tables of other kinds than InnoDB may be large.
 const ASIDE: u64 = 1 << 30;
 
-pub(super) async fn capture(node: &Node, gate: Option<Arc<dyn Gate>>, progress: &Progress) -> Result<Box<dyn Source>> {
+pub(super) async fn capture(
+    node: &Node,
+    gate: Option<Arc<dyn Gate>>,
+    progress: &Progress,
+) -> Result<Box<dyn Source>> {
     let mut session = admin(node).await?.patient();
     let following = session.named("reading its replication", "SHOW SLAVE STATUS").await?.is_some();
-    let (role, variable) = if following { (NodeRole::Replica, "@@gtid_slave_pos") } else { (NodeRole::Primary, "@@gtid_binlog_pos") };
+    let (role, variable) = if following {
+        (NodeRole::Replica, "@@gtid_slave_pos")
+    } else {
+        (NodeRole::Primary, "@@gtid_binlog_pos")
+    };
     let start = match node.plan.peers {
         Some(_) => galera::position(&mut session).await?,
-        None => gtid::position(&session.one("reading its position", &format!("SELECT {variable}")).await?),
+        None => gtid::position(
+            &session.one("reading its position", &format!("SELECT {variable}")).await?,
+        ),
     };
     let began = session.one("reading its clock", renamed::CLOCK).await?;
     let before = counts::tables(&mut session).await?;
@@ -66,7 +78,14 @@ pub(super) async fn capture(node: &Node, gate: Option<Arc<dyn Gate>>, progress: 
         tools: BTreeMap::from([("mariadb-backup".to_string(), node.installed.version.clone())]),
         ..Facts::default()
     };
-    let parts = Parts { node: node.clone(), began, gate, progress: progress.clone(), said: Arc::default(), handle: Handle::current() };
+    let parts = Parts {
+        node: node.clone(),
+        began,
+        gate,
+        progress: progress.clone(),
+        said: Arc::default(),
+        handle: Handle::current(),
+    };
     Ok(Box::new(Stream { parts, session, facts, before, opened: false }))
 }
 
@@ -98,15 +117,24 @@ impl Source for Stream {
         }
         let parts = self.parts.clone();
         // Storages ask for a few kilobytes at a time.
-        let buffered = |reading| Box::new(BufReader::with_capacity(1 << 20, reading)) as Box<dyn Read + Send>;
+        let buffered =
+            |reading| Box::new(BufReader::with_capacity(1 << 20, reading)) as Box<dyn Read + Send>;
         let open = Box::new(move || Reading::begin(parts).map(buffered));
         let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-        Some(Ok(Entry { path: STREAM.into(), mode: 0o600, mtime: jiff::Timestamp::now().into(), kind }))
+        Some(Ok(Entry {
+            path: STREAM.into(),
+            mode: 0o600,
+            mtime: jiff::Timestamp::now().into(),
+            kind,
+        }))
     }
 
     fn finish(&mut self) -> Result<Facts> {
         let Some(said) = self.parts.said.get() else {
-            return Err(Error::integrity(format!("the backup of {} was not read to its end", self.parts.node.plan.name)));
+            return Err(Error::integrity(format!(
+                "the backup of {} was not read to its end",
+                self.parts.node.plan.name
+            )));
         };
         let mut facts = self.facts.clone();
         // A replica that has written no log of its own since it was copied has not moved either.
@@ -115,7 +143,9 @@ impl Source for Stream {
         facts.as_of = point_in(said);
         facts.stopped_at = end_in(said);
         let session = &mut self.session;
-        let counted = async { Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?)) };
+        let counted = async {
+            Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?))
+        };
         let (after, rows) = self.parts.handle.block_on(counted)?;
         facts.memory_tables = self.parts.handle.block_on(counts::memory_tables(session))?;
         facts.estimates.extend(rows);
@@ -133,11 +163,13 @@ impl Source for Stream {
 
 /// `… GTID of the last change '0-77-7'`
 fn position_in(said: &str) -> Option<Position> {
-    let line = said.lines().rev().find_map(|line| line.split("GTID of the last change '").nth(1))?;
+    let line =
+        said.lines().rev().find_map(|line| line.split("GTID of the last change '").nth(1))?;
     gtid::position(line.split('\'').next()?)
 }
 
-/// When commits began to be held, by the tool's clock: `[00] 2026-12-23 16:58:03 Starting BACKUP STAGE BLOCK_COMMIT`.
+/// When commits began to be held, by the tool's clock: `[00] 2026-12-23 16:58:03 Starting BACKUP
+/// STAGE BLOCK_COMMIT`.
 fn point_in(said: &str) -> Option<Time> {
     time_of(said.lines().find(|line| line.contains("BLOCK_COMMIT"))?)
 }
@@ -171,9 +203,22 @@ impl Reading {
     fn begin(parts: Parts) -> io::Result<Reading> {
         // A gate can stop the tool only through a small pipe.
         let (pipe, writer) = if parts.gate.is_some() { io::pipe()? } else { large_pipe()? };
-        let login = parts.handle.block_on(LoginFile::write(&parts.node)).map_err(io::Error::other)?;
-        let tool = parts.handle.spawn(run(parts.node.clone(), login.argument(), File::from(OwnedFd::from(writer))));
-        Ok(Reading { pipe, aside: None, files: StreamFiles::new(), has_tables: false, tool: Some(tool), login: Some(login), parts })
+        let login =
+            parts.handle.block_on(LoginFile::write(&parts.node)).map_err(io::Error::other)?;
+        let tool = parts.handle.spawn(run(
+            parts.node.clone(),
+            login.argument(),
+            File::from(OwnedFd::from(writer)),
+        ));
+        Ok(Reading {
+            pipe,
+            aside: None,
+            files: StreamFiles::new(),
+            has_tables: false,
+            tool: Some(tool),
+            login: Some(login),
+            parts,
+        })
     }
 
     /// From here on the server holds writes for the tool, until that has ended.
@@ -200,9 +245,15 @@ impl Reading {
 
     fn end(&mut self) -> Result<()> {
         let Some(tool) = self.tool.take() else { return Ok(()) };
-        let out = completed(&self.parts.node, self.parts.handle.block_on(tool).map_err(Error::internal)??)?;
+        let out = completed(
+            &self.parts.node,
+            self.parts.handle.block_on(tool).map_err(Error::internal)??,
+        )?;
         if !self.files.ended_with().is_some_and(|last| LAST.contains(&last)) {
-            let sentence = format!("mariadb-backup of {} reported success, but its output is not complete", self.parts.node.plan.name);
+            let sentence = format!(
+                "mariadb-backup of {} reported success, but its output is not complete",
+                self.parts.node.plan.name
+            );
             return Err(Error::integrity(sentence));
         }
         if let Some(gate) = &self.parts.gate {
@@ -211,7 +262,11 @@ impl Reading {
             }
             gate.passed();
         }
-        self.parts.handle.block_on(renamed::refuse_lost(&self.parts.node, self.files.tables(), &self.parts.began))?;
+        self.parts.handle.block_on(renamed::refuse_lost(
+            &self.parts.node,
+            self.files.tables(),
+            &self.parts.began,
+        ))?;
         let _ = self.parts.said.set(out.stderr); // it is read once
         Ok(())
     }
@@ -235,7 +290,11 @@ impl Read for Reading {
         self.files.pass(&buf[..read]);
         if !self.has_tables && self.files.has_definitions() {
             self.has_tables = true;
-            self.parts.gate.as_ref().map_or(Ok(()), |gate| gate.pass()).map_err(io::Error::other)?;
+            self.parts
+                .gate
+                .as_ref()
+                .map_or(Ok(()), |gate| gate.pass())
+                .map_err(io::Error::other)?;
             self.put_aside().map_err(io::Error::other)?;
         }
         Ok(read)
@@ -256,8 +315,16 @@ async fn run(node: Node, login: String, output: File) -> Result<ExecOutput> {
     // At its end commits wait for its next look at the log, which it else takes once a second.
     args.push("--log-copy-interval=10".into());
     // Nothing is written there, and still it has to be named.
-    args.extend([format!("--datadir={}", text(&node.paths.data)), format!("--target-dir={}", text(&node.paths.run))]);
-    node.runtime.exec_on(tool(&node, "mariadb-backup", args)?, Streams { input: None, output: Some(output) }).await
+    args.extend([
+        format!("--datadir={}", text(&node.paths.data)),
+        format!("--target-dir={}", text(&node.paths.run)),
+    ]);
+    node.runtime
+        .exec_on(
+            tool(&node, "mariadb-backup", args)?,
+            Streams { input: None, output: Some(output) },
+        )
+        .await
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Gives a node the certificate that clients verify. It lies in `run`, so no backup and no new replica gets its key.
+//! Gives a node the certificate that clients verify. It lies in `run`, so no backup and no new
+//! replica gets its key.
 
 use crate::{
     MariaDb,

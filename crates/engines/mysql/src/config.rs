@@ -1,5 +1,5 @@
-//! A node's configuration files. They are in `run` and are rewritten before every start. The role must survive a restart without
-//! Mainstay, so it is stored in the data directory.
+//! A node's configuration files. They are in `run` and are rewritten before every start. The role
+//! must survive a restart without Mainstay, so it is stored in the data directory.
 
 use crate::{
     accounts::administrator,
@@ -123,7 +123,11 @@ fn served_lines(node: &Node) -> Vec<Line> {
         None => replication_lines(node),
     });
     lines.extend(start_limits::lines(node));
-    lines.extend(parameters::chosen(parameters::rows(), &node.plan.settings).into_iter().filter_map(|line| for_file(node, line)));
+    lines.extend(
+        parameters::chosen(parameters::rows(), &node.plan.settings)
+            .into_iter()
+            .filter_map(|line| for_file(node, line)),
+    );
     lines
 }
 
@@ -136,9 +140,11 @@ fn replication_lines(node: &Node) -> Vec<Line> {
         ("log_slave_updates", "ON".into()),
         ("gtid_strict_mode", "ON".into()),
         ("binlog_format", "ROW".into()),
-        // A commit that is acknowledged is in both logs, or replicas would have what their primary has lost.
+        // A commit that is acknowledged is in both logs, or replicas would have what their primary
+        // has lost.
         ("sync_binlog", "1".into()),
-        // With rows in the log a function that is not deterministic does no harm, and owners may have triggers.
+        // With rows in the log a function that is not deterministic does no harm, and owners may
+        // have triggers.
         ("log_bin_trust_function_creators", "ON".into()),
         ("max_binlog_size", "268435456".into()),
         // A replica that is away for longer is seeded anew.
@@ -176,28 +182,35 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
     lines
 }
 
-/// A self-signed certificate, for a node that has none of Mainstay's CA. A server without any makes a large key at each
-/// start, for seconds.
+/// A self-signed certificate, for a node that has none of Mainstay's CA. A server without any makes
+/// a large key at each start, for seconds.
 pub(super) async fn ensure_certificate(node: &Node) -> Result<()> {
     let path = certificate(node);
     if node.exposure == Exposure::Isolated || files::is_file(&path) {
         return Ok(());
     }
-    let made = rcgen::generate_simple_self_signed(vec![node.plan.name.clone()]).map_err(Error::internal)?;
+    let made = rcgen::generate_simple_self_signed(vec![node.plan.name.clone()])
+        .map_err(Error::internal)?;
     let pem = made.cert.pem() + &made.signing_key.serialize_pem();
     node.put_files(vec![private_file(path, pem)]).await
 }
 
-/// Tells the running server what differs, then writes the files for its next start. What was never chosen is left as
-/// the server has it; what was chosen once and is no longer goes back to the default.
+/// Tells the running server what differs, then writes the files for its next start. What was never
+/// chosen is left as the server has it; what was chosen once and is no longer goes back to the
+/// default.
 pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<Configured> {
     let wanted = parameters::wanted((dialect(node).parameters)(), &node.plan.settings)?;
     let written = unblocked::read_to_string(main_file(node)).await.unwrap_or_default();
-    let was_chosen = |name: &str| name == TIME_ZONE || written.lines().any(|line| line.split(' ').next() == Some(name));
+    let was_chosen = |name: &str| {
+        name == TIME_ZONE || written.lines().any(|line| line.split(' ').next() == Some(name))
+    };
     let mut session = admin(node).await?;
     let before = in_force(&mut session, &wanted).await?;
-    let differs = |w: &&Wanted| (w.is_chosen || was_chosen(w.name)) && before.get(w.name).is_some_and(|v| *v != w.value);
-    let changes: Vec<&Wanted> = wanted.iter().filter(|w| !w.needs_restart).filter(differs).collect();
+    let differs = |w: &&Wanted| {
+        (w.is_chosen || was_chosen(w.name)) && before.get(w.name).is_some_and(|v| *v != w.value)
+    };
+    let changes: Vec<&Wanted> =
+        wanted.iter().filter(|w| !w.needs_restart).filter(differs).collect();
     change(&mut session, &wanted, &changes, &before).await?;
     node.put_files(files).await?;
     let after = in_force(&mut session, &wanted).await?;
@@ -209,19 +222,37 @@ pub(super) async fn configure(node: &Node, files: Vec<FileSpec>) -> Result<Confi
     })
 }
 
-/// The server takes a value that does not suit it for the next one that does, and only warns: that is no answer.
-async fn change(session: &mut Session, all: &[Wanted], changes: &[&Wanted], before: &BTreeMap<String, String>) -> Result<()> {
+/// The server takes a value that does not suit it for the next one that does, and only warns: that
+/// is no answer.
+async fn change(
+    session: &mut Session,
+    all: &[Wanted],
+    changes: &[&Wanted],
+    before: &BTreeMap<String, String>,
+) -> Result<()> {
     if changes.is_empty() {
         return Ok(());
     }
     let set = |values: Vec<String>| format!("SET GLOBAL {}", values.join(", "));
-    session.run("changing its settings", &set(changes.iter().map(|w| w.assignment(&w.value)).collect())).await?;
+    session
+        .run(
+            "changing its settings",
+            &set(changes.iter().map(|w| w.assignment(&w.value)).collect()),
+        )
+        .await?;
     let after = in_force(session, all).await?;
-    let Some(other) = changes.iter().find(|w| !w.is_text() && after.get(w.name) != Some(&w.value)) else { return Ok(()) };
+    let Some(other) = changes.iter().find(|w| !w.is_text() && after.get(w.name) != Some(&w.value))
+    else {
+        return Ok(());
+    };
     let back = changes.iter().filter_map(|w| Some(w.assignment(before.get(w.name)?)));
     session.run("taking its settings back", &set(back.collect())).await?;
     let nearest = after.get(other.name).map(|v| other.in_words(v)).unwrap_or_default();
-    let sentence = format!("the server does not take {} = {}; the nearest value is {nearest}", other.name, other.in_words(&other.value));
+    let sentence = format!(
+        "the server does not take {} = {}; the nearest value is {nearest}",
+        other.name,
+        other.in_words(&other.value)
+    );
     Err(Error::invalid(other.name, sentence))
 }
 
@@ -243,5 +274,8 @@ pub(super) fn question(wanted: &[Wanted]) -> String {
 pub(super) async fn settings(node: &Node) -> Result<BTreeMap<String, String>> {
     let all = parameters::wanted((dialect(node).parameters)(), &BTreeMap::new())?;
     let found = in_force(&mut admin(node).await?, &all).await?;
-    Ok(all.iter().filter_map(|w| Some((w.name.to_string(), w.in_words(found.get(w.name)?)))).collect())
+    Ok(all
+        .iter()
+        .filter_map(|w| Some((w.name.to_string(), w.in_words(found.get(w.name)?))))
+        .collect())
 }

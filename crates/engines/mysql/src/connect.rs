@@ -1,5 +1,6 @@
-//! Mainstay's own SQL sessions: as the administrator or the cluster's user on the node's private socket, which no other host reaches; as
-//! the replication user on another node of the cluster; and at the source of a migration.
+//! Mainstay's own SQL sessions: as the administrator or the cluster's user on the node's private
+//! socket, which no other host reaches; as the replication user on another node of the cluster; and
+//! at the source of a migration.
 
 use crate::{
     dialect::dialect,
@@ -16,7 +17,9 @@ use mainstay_engine_support::{
 };
 use mainstay_model::{Error, ErrorCode, Secret};
 use sqlx::{AssertSqlSafe, Column, ConnectOptions, Connection as _, Row, raw_sql};
-use sqlx_mysql::{MySqlConnectOptions, MySqlConnection, MySqlDatabaseError, MySqlRow, MySqlSslMode};
+use sqlx_mysql::{
+    MySqlConnectOptions, MySqlConnection, MySqlDatabaseError, MySqlRow, MySqlSslMode,
+};
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use tokio::{runtime::Handle, time::timeout};
 
@@ -25,10 +28,10 @@ const ANSWER: Duration = Duration::from_secs(15);
 /// What moves a lot of data is waited for, however long it takes.
 pub(super) const LONG: Duration = Duration::from_secs(24 * 3600);
 
-/// Whatever is set for everybody: sessions of ours read statements as they are written here, leave no password in a log,
-/// and may be idle for as long as a backup takes. A statement that waits for locks (two, at most) gives up before we do, or
-/// it would take effect when nobody expects it any more. What begins with `/*M!` is for MariaDB alone, what begins with
-/// `/*!80000` for MySQL.
+/// Whatever is set for everybody: sessions of ours read statements as they are written here, leave
+/// no password in a log, and may be idle for as long as a backup takes. A statement that waits for
+/// locks (two, at most) gives up before we do, or it would take effect when nobody expects it any
+/// more. What begins with `/*M!` is for MariaDB alone, what begins with `/*!80000` for MySQL.
 const OWN: &str = "SET SESSION sql_mode = '', time_zone = 'SYSTEM', autocommit = 1, lock_wait_timeout = 7, wait_timeout = 31536000 \
                    /*M! , max_statement_time = 0, slow_query_log = 0 */ /*!80000 , max_execution_time = 0, long_query_time = 31536000 */";
 
@@ -82,7 +85,11 @@ pub(super) fn login(user: &str, password: &Secret) -> MySqlConnectOptions {
 
 /// MySQL wants passwords over TLS alone, on its socket too.
 pub(super) fn login_at(node: &Node, user: &str, password: &Secret) -> MySqlConnectOptions {
-    login(user, password).ssl_mode(if dialect(node).needs_tls { MySqlSslMode::Required } else { MySqlSslMode::Disabled })
+    login(user, password).ssl_mode(if dialect(node).needs_tls {
+        MySqlSslMode::Required
+    } else {
+        MySqlSslMode::Disabled
+    })
 }
 
 pub(super) async fn admin(node: &Node) -> Result<Session> {
@@ -95,7 +102,12 @@ pub(super) async fn admin_if_running(node: &Node) -> Result<Option<Session>> {
 }
 
 pub(super) async fn try_admin(node: &Node) -> sqlx::Result<Session> {
-    let mut session = own(&node.plan.name, login_at(node, ADMIN, &node.plan.accounts.admin).socket(socket(node)), OWN).await?;
+    let mut session = own(
+        &node.plan.name,
+        login_at(node, ADMIN, &node.plan.accounts.admin).socket(socket(node)),
+        OWN,
+    )
+    .await?;
     if node.plan.peers.is_some() && dialect(node).has_galera {
         // Else a node without the others answers no question at all.
         session.try_rows("SET SESSION wsrep_dirty_reads = ON").await?;
@@ -103,11 +115,14 @@ pub(super) async fn try_admin(node: &Node) -> sqlx::Result<Session> {
     Ok(session)
 }
 
-/// The cluster's user, for work that is to have no more rights than its clients, in a session that these statements set up.
+/// The cluster's user, for work that is to have no more rights than its clients, in a session that
+/// these statements set up.
 pub(super) async fn user(node: &Node, settings: &str) -> Result<Session> {
     let user = &node.plan.accounts.user;
     let login = login_at(node, &user.user, &user.password).socket(socket(node));
-    own(&node.plan.name, login, settings).await.map_err(|e| reading(&node.plan.name, "logging in as the cluster's user", &e))
+    own(&node.plan.name, login, settings)
+        .await
+        .map_err(|e| reading(&node.plan.name, "logging in as the cluster's user", &e))
 }
 
 /// The replication user on another node of the cluster.
@@ -115,8 +130,15 @@ pub(super) async fn peer(node: &Node, upstream: &Upstream) -> Result<Session> {
     peer_at(node, &upstream.name, upstream.address, upstream.port).await
 }
 
-pub(super) async fn peer_at(node: &Node, name: &str, address: IpAddr, port: u16) -> Result<Session> {
-    let login = login_at(node, REPLICATION, &node.plan.accounts.replication).host(&address.to_string()).port(port);
+pub(super) async fn peer_at(
+    node: &Node,
+    name: &str,
+    address: IpAddr,
+    port: u16,
+) -> Result<Session> {
+    let login = login_at(node, REPLICATION, &node.plan.accounts.replication)
+        .host(&address.to_string())
+        .port(port);
     own(name, login, OWN).await.map_err(|e| reading(name, "logging in for replication", &e))
 }
 
@@ -134,8 +156,14 @@ async fn own(whom: &str, login: MySqlConnectOptions, settings: &str) -> sqlx::Re
 
 pub(super) async fn open(login: MySqlConnectOptions) -> sqlx::Result<Connection> {
     // A server on this machine is reachable, so it can only be slow.
-    let limit = if login.get_socket().is_some() { mainstay_drivers::engine::PROBE_TIMEOUT } else { CONNECT };
-    let conn = timeout(limit, login.connect()).await.unwrap_or_else(|_| Err(late("no answer to the login")))?;
+    let limit = if login.get_socket().is_some() {
+        mainstay_drivers::engine::PROBE_TIMEOUT
+    } else {
+        CONNECT
+    };
+    let conn = timeout(limit, login.connect())
+        .await
+        .unwrap_or_else(|_| Err(late("no answer to the login")))?;
     Ok(Connection { conn: Some(conn), runtime: Handle::current() })
 }
 
@@ -175,7 +203,12 @@ impl Session {
     /// The first value of the first row.
     pub async fn one(&mut self, doing: &str, statement: &str) -> Result<String> {
         let rows = self.rows(doing, statement).await?;
-        Ok(rows.into_iter().next().and_then(|row| row.into_iter().next()).flatten().unwrap_or_default())
+        Ok(rows
+            .into_iter()
+            .next()
+            .and_then(|row| row.into_iter().next())
+            .flatten()
+            .unwrap_or_default())
     }
 
     /// Ends the sessions of all clients, and says how many there were.
@@ -185,7 +218,13 @@ impl Session {
 
     /// The same for the sessions whose numbers `listing` selects.
     pub async fn end_sessions(&mut self, listing: &str) -> Result<usize> {
-        let clients: Vec<String> = self.rows("looking for clients", listing).await?.into_iter().flatten().flatten().collect();
+        let clients: Vec<String> = self
+            .rows("looking for clients", listing)
+            .await?
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect();
         for client in &clients {
             // It may have gone by itself.
             let _ = self.run("ending a session", &format!("KILL {client}")).await;
@@ -194,7 +233,10 @@ impl Session {
     }
 
     /// The rows as they come, for answers of any size.
-    pub fn stream(&mut self, statement: String) -> sqlx::Result<BoxStream<'_, sqlx::Result<MySqlRow>>> {
+    pub fn stream(
+        &mut self,
+        statement: String,
+    ) -> sqlx::Result<BoxStream<'_, sqlx::Result<MySqlRow>>> {
         Ok(raw_sql(AssertSqlSafe(statement)).fetch(self.conn.get()?))
     }
 
@@ -211,7 +253,12 @@ pub(super) fn by_name(row: &MySqlRow) -> Named {
 
 /// In answers to plain statements all values are texts.
 pub(super) fn cells(row: &MySqlRow) -> Vec<Option<String>> {
-    let text = |at: usize| row.try_get_unchecked::<Option<&[u8]>, _>(at).ok().flatten().map(|b| String::from_utf8_lossy(b).into_owned());
+    let text = |at: usize| {
+        row.try_get_unchecked::<Option<&[u8]>, _>(at)
+            .ok()
+            .flatten()
+            .map(|b| String::from_utf8_lossy(b).into_owned())
+    };
     (0..row.len()).map(text).collect()
 }
 
@@ -220,13 +267,16 @@ const ACCESS_DENIED: u16 = 1045;
 const SHUTTING_DOWN: u16 = 1053;
 pub(super) const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
-/// What a failure means to a caller. Statements of ours hold no passwords, only what is computed from them.
+/// What a failure means to a caller. Statements of ours hold no passwords, only what is computed
+/// from them.
 pub(super) fn reading(whom: &str, doing: &str, e: &sqlx::Error) -> Error {
     if whom == SOURCE {
         let sentence = format!("{whom}, {doing}: {}", said(&words(e)));
         return match server_error(e) {
             Some((LOCK_WAIT_TIMEOUT, _)) => Error::unavailable(ErrorCode::SourceLocked, sentence),
-            Some((TOO_MANY_CONNECTIONS | SHUTTING_DOWN, _)) | None => Error::unavailable(ErrorCode::SourceUnreachable, sentence),
+            Some((TOO_MANY_CONNECTIONS | SHUTTING_DOWN, _)) | None => {
+                Error::unavailable(ErrorCode::SourceUnreachable, sentence)
+            }
             Some(_) => Error::failed(ErrorCode::SourceRefused, sentence),
         };
     }
@@ -236,7 +286,10 @@ pub(super) fn reading(whom: &str, doing: &str, e: &sqlx::Error) -> Error {
             let way_out = "clients use all connections; close connections in the application, or raise max_connections";
             Error::unavailable(ErrorCode::ConnectionsFull, format!("node {whom}: {way_out}"))
         }
-        Some((ACCESS_DENIED, _)) => Error::failed(ErrorCode::EngineLogin, format!("{sentence}; restart the node to repair its accounts")),
+        Some((ACCESS_DENIED, _)) => Error::failed(
+            ErrorCode::EngineLogin,
+            format!("{sentence}; restart the node to repair its accounts"),
+        ),
         Some((LOCK_WAIT_TIMEOUT, _)) => Error::unavailable(ErrorCode::Locked, sentence),
         Some(_) => Error::failed(ErrorCode::EngineRefused, sentence),
         None if is_timeout(e) => Error::timed_out(sentence),
@@ -263,7 +316,8 @@ pub(super) fn words(e: &sqlx::Error) -> String {
     }
 }
 
-/// A text in a statement, where backslashes escape, as in all sessions of ours and in files of statements.
+/// A text in a statement, where backslashes escape, as in all sessions of ours and in files of
+/// statements.
 pub(super) fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
@@ -288,12 +342,17 @@ mod tests {
         use mainstay_drivers::engine::Engine;
         use tokio::{io::AsyncWriteExt, net::TcpListener};
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = login("app", &Secret::new("x")).host("127.0.0.1").port(listener.local_addr().unwrap().port());
+        let client = login("app", &Secret::new("x"))
+            .host("127.0.0.1")
+            .port(listener.local_addr().unwrap().port());
         let refuse = async {
             let (mut client, _) = listener.accept().await.unwrap();
             client.write_all(&(MariaDb.info().wire.refusal)("not allowed")).await.unwrap();
         };
         let (opened, ()) = tokio::join!(open(client), refuse);
-        assert_eq!(server_error(&opened.err().expect("it is refused")), Some((1130, "not allowed")));
+        assert_eq!(
+            server_error(&opened.err().expect("it is refused")),
+            Some((1130, "not allowed"))
+        );
     }
 }

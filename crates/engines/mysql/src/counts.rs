@@ -1,4 +1,5 @@
-//! Table counts and row estimates, recorded with a backup. The table counts are compared after a restore.
+//! Table counts and row estimates, recorded with a backup. The table counts are compared after a
+//! restore.
 
 use crate::connect::Session;
 use mainstay_drivers::Result;
@@ -30,11 +31,19 @@ pub(super) async fn rows(session: &mut Session) -> Result<Counts> {
 
 /// No backup has their rows.
 pub(super) async fn memory_tables(session: &mut Session) -> Result<Vec<String>> {
-    Ok(session.rows("looking for MEMORY tables", MEMORY_TABLES).await?.into_iter().flatten().flatten().collect())
+    Ok(session
+        .rows("looking for MEMORY tables", MEMORY_TABLES)
+        .await?
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect())
 }
 
 async fn count(session: &mut Session, statement: &str) -> Result<Counts> {
     let rows = session.rows("counting its tables", statement).await?;
-    let one = |row: &Vec<Option<String>>| Some((row.first()?.clone()?, row.get(1)?.as_ref()?.parse().ok()?));
+    let one = |row: &Vec<Option<String>>| {
+        Some((row.first()?.clone()?, row.get(1)?.as_ref()?.parse().ok()?))
+    };
     Ok(rows.iter().filter_map(one).collect())
 }

@@ -8,7 +8,11 @@ use mainstay_model::{Time, error::shown, health::DAMAGE_SECONDS};
 /// The server prints a damaged page in about 500 lines.
 const LINES: usize = 2_000;
 /// What follows `[ERROR] `, for MariaDB and for MySQL.
-const MESSAGES: [&str; 3] = ["InnoDB: Failed to read page ", "InnoDB: Database page corruption on disk", "[MY-011906] [InnoDB] "];
+const MESSAGES: [&str; 3] = [
+    "InnoDB: Failed to read page ",
+    "InnoDB: Database page corruption on disk",
+    "[MY-011906] [InnoDB] ",
+];
 
 pub(super) async fn recent(node: &Node, now: Time) -> Result<Option<String>> {
     let lines = node.runtime.logs(&served_instance(node), LINES).await?;
@@ -17,11 +21,18 @@ pub(super) async fn recent(node: &Node, now: Time) -> Result<Option<String>> {
 
 fn damaged_place(line: &str, now: Time) -> Option<String> {
     let message = line.split_once('[')?.1.strip_prefix("ERROR] ")?;
-    if !MESSAGES.iter().any(|start| message.starts_with(start)) || now.seconds_since(log_format::time(line)?) > DAMAGE_SECONDS as f64 {
+    if !MESSAGES.iter().any(|start| message.starts_with(start))
+        || now.seconds_since(log_format::time(line)?) > DAMAGE_SECONDS as f64
+    {
         return None;
     }
     let file = message.split_once("file '").and_then(|(_, rest)| rest.split_once('\''));
-    Some(file.map_or_else(|| "an InnoDB table".into(), |(file, _)| format!("the file {}", shown(file))))
+    Some(
+        file.map_or_else(
+            || "an InnoDB table".into(),
+            |(file, _)| format!("the file {}", shown(file)),
+        ),
+    )
 }
 
 #[cfg(test)]
@@ -35,9 +46,17 @@ mod tests {
         let corruption = "[MY-011906] [InnoDB] Database page corruption on disk or a failed file read of page [page id: space=2]";
         for (line, place) in [
             (format!("2026-12-29  8:31:50 4 [ERROR] {failed}"), Some("the file ./app/t.ibd")),
-            (format!("2026-12-29T08:31:50.000000Z 9 [ERROR] {corruption}"), Some("an InnoDB table")),
+            (
+                format!("2026-12-29T08:31:50.000000Z 9 [ERROR] {corruption}"),
+                Some("an InnoDB table"),
+            ),
             (format!("2026-12-29  7:31:50 4 [ERROR] {failed}"), None),
-            (format!("2026-12-29  8:31:50 4 [ERROR] Slave SQL: Duplicate entry '[ERROR] {failed}'"), None),
+            (
+                format!(
+                    "2026-12-29  8:31:50 4 [ERROR] Slave SQL: Duplicate entry '[ERROR] {failed}'"
+                ),
+                None,
+            ),
         ] {
             assert_eq!(damaged_place(&line, now).as_deref(), place, "{line}");
         }

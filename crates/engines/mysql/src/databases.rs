@@ -11,17 +11,25 @@ use mainstay_engine_support::users::{is_mainstays, reserved};
 use mainstay_model::{db_user::Database, error::shown};
 
 /// Follows the name of a column.
-pub(super) const OF_USERS: &str = "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
+pub(super) const OF_USERS: &str =
+    "NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 /// The administrator, for sizes: MySQL would keep them for a day.
 pub(super) async fn for_sizes(node: &Node) -> Result<Session> {
     let mut session = admin(node).await?;
-    session.run("reading sizes", "SET SESSION lock_wait_timeout = 1 /*!80000 , information_schema_stats_expiry = 0 */").await?;
+    session
+        .run(
+            "reading sizes",
+            "SET SESSION lock_wait_timeout = 1 /*!80000 , information_schema_stats_expiry = 0 */",
+        )
+        .await?;
     Ok(session)
 }
 
 pub(super) async fn names(session: &mut Session) -> Result<Vec<String>> {
-    let all = format!("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {OF_USERS} ORDER BY SCHEMA_NAME");
+    let all = format!(
+        "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {OF_USERS} ORDER BY SCHEMA_NAME"
+    );
     Ok(session.rows("listing the databases", &all).await?.into_iter().flatten().flatten().collect())
 }
 
@@ -36,15 +44,25 @@ impl Databases for MariaDb {
                 literal(&name)
             );
             // A table may be locked.
-            let size_bytes = session.one("reading sizes", &size).await.ok().and_then(|bytes| bytes.parse().ok());
-            all.push(Database { size_bytes, default: node.plan.accounts.user.database.as_ref() == Some(&name), name });
+            let size_bytes =
+                session.one("reading sizes", &size).await.ok().and_then(|bytes| bytes.parse().ok());
+            all.push(Database {
+                size_bytes,
+                default: node.plan.accounts.user.database.as_ref() == Some(&name),
+                name,
+            });
         }
         Ok(all)
     }
 
     fn check_name(&self, name: &str) -> Result<()> {
-        let is_servers = ["mysql", "sys", "information_schema", "performance_schema"].contains(&name.to_lowercase().as_str());
-        if is_servers || is_mainstays(name) || name.starts_with('#') { Err(reserved(name)) } else { check_characters(name, 64) }
+        let is_servers = ["mysql", "sys", "information_schema", "performance_schema"]
+            .contains(&name.to_lowercase().as_str());
+        if is_servers || is_mainstays(name) || name.starts_with('#') {
+            Err(reserved(name))
+        } else {
+            check_characters(name, 64)
+        }
     }
 
     async fn create(&self, node: &Node, name: &str) -> Result<()> {
@@ -54,7 +72,18 @@ impl Databases for MariaDb {
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
         let mut session = admin(node).await?.patient();
-        session.end_sessions(&format!("{} AND CAST(DB AS BINARY) = {}", crate::connect::CLIENTS, literal(name))).await?;
-        session.run(&format!("deleting database {}", shown(name)), &format!("DROP DATABASE IF EXISTS {}", ident(name))).await
+        session
+            .end_sessions(&format!(
+                "{} AND CAST(DB AS BINARY) = {}",
+                crate::connect::CLIENTS,
+                literal(name)
+            ))
+            .await?;
+        session
+            .run(
+                &format!("deleting database {}", shown(name)),
+                &format!("DROP DATABASE IF EXISTS {}", ident(name)),
+            )
+            .await
     }
 }

@@ -1,7 +1,8 @@
-//! Sets up what applications expect but the cluster's user cannot: named time zones, the privileges to see all sessions and routines,
-//! read-only sessions for read-only users, and `MD5()` in MySQL.
+//! Sets up what applications expect but the cluster's user cannot: named time zones, the privileges
+//! to see all sessions and routines, read-only sessions for read-only users, and `MD5()` in MySQL.
 //!
-//! Each node applies these changes itself, without binary logging, so that replicas get no errant transactions.
+//! Each node applies these changes itself, without binary logging, so that replicas get no errant
+//! transactions.
 
 use crate::{
     MariaDb,
@@ -42,7 +43,9 @@ pub(super) async fn try_to_ensure(node: &Node) {
 async fn ensure(node: &Node) -> Result<()> {
     const DOING: &str = "installing its hash functions";
     let mut session = admin(node).await?;
-    session.run("leaving its binary log", "SET SESSION sql_log_bin = 0 /*M! , wsrep_on = OFF */").await?;
+    session
+        .run("leaving its binary log", "SET SESSION sql_log_bin = 0 /*M! , wsrep_on = OFF */")
+        .await?;
     if node.exposure == Exposure::Served {
         read_only_sessions::ensure(node, &mut session).await?;
         set_up_monitoring(node, &mut session).await?;
@@ -55,8 +58,10 @@ async fn ensure(node: &Node) -> Result<()> {
         zone_setting::set_zone(node, &mut session).await?;
     }
     let is_offered = dialect(node).vendor == Vendor::MySql
-        && plugins(&base_dir(node)).is_some_and(|dir| host_files::is_file(dir.join(HASHING).with_extension("so")));
-    let installed = format!("SELECT COUNT(*) FROM mysql.component WHERE component_urn = 'file://{HASHING}'");
+        && plugins(&base_dir(node))
+            .is_some_and(|dir| host_files::is_file(dir.join(HASHING).with_extension("so")));
+    let installed =
+        format!("SELECT COUNT(*) FROM mysql.component WHERE component_urn = 'file://{HASHING}'");
     if is_offered && session.one(DOING, &installed).await? == "0" {
         session.run(DOING, &format!("INSTALL COMPONENT 'file://{HASHING}'")).await?;
     }
@@ -88,8 +93,13 @@ async fn allow_reading_routines(node: &Node, session: &mut Session) -> Result<()
     const DOING: &str = "allowing dumps of routines";
     let user = literal(&node.plan.accounts.user.user);
     let (right, granted) = match dialect(node).vendor {
-        Vendor::MariaDb => ("SELECT ON mysql.proc", "mysql.tables_priv g WHERE g.Db = 'mysql' AND g.Table_name = 'proc'"),
-        Vendor::MySql => ("SHOW_ROUTINE ON *.*", "mysql.global_grants g WHERE g.PRIV = 'SHOW_ROUTINE'"),
+        Vendor::MariaDb => (
+            "SELECT ON mysql.proc",
+            "mysql.tables_priv g WHERE g.Db = 'mysql' AND g.Table_name = 'proc'",
+        ),
+        Vendor::MySql => {
+            ("SHOW_ROUTINE ON *.*", "mysql.global_grants g WHERE g.PRIV = 'SHOW_ROUTINE'")
+        }
     };
     let lacking = format!(
         "SELECT COUNT(*) FROM mysql.user u WHERE u.User = {user} AND u.Host = '%' AND NOT EXISTS
@@ -101,7 +111,8 @@ async fn allow_reading_routines(node: &Node, session: &mut Session) -> Result<()
     Ok(())
 }
 
-/// Mainstay's own statements are kept out of the statistics of queries. The server forgets that when it stops.
+/// Mainstay's own statements are kept out of the statistics of queries. The server forgets that
+/// when it stops.
 async fn set_up_monitoring(node: &Node, session: &mut Session) -> Result<()> {
     const DOING: &str = "setting up monitoring";
     // Nothing but Mainstay has worked in a database yet.
@@ -116,11 +127,20 @@ async fn set_up_monitoring(node: &Node, session: &mut Session) -> Result<()> {
         let is_first = session.one(DOING, JUST_STARTED).await? == "1";
         session.run_all(DOING, &NOT_OURS.map(String::from)).await?;
         if is_first {
-            session.run(DOING, "TRUNCATE performance_schema.events_statements_summary_by_digest").await?;
+            session
+                .run(DOING, "TRUNCATE performance_schema.events_statements_summary_by_digest")
+                .await?;
         }
     }
     let user = literal(&node.plan.accounts.user.user);
-    if session.one(DOING, &format!("SELECT Process_priv FROM mysql.user WHERE User = {user} AND Host = '%'")).await? == "N" {
+    if session
+        .one(
+            DOING,
+            &format!("SELECT Process_priv FROM mysql.user WHERE User = {user} AND Host = '%'"),
+        )
+        .await?
+        == "N"
+    {
         session.run(DOING, &format!("GRANT PROCESS ON *.* TO {user}@'%'")).await?;
     }
     Ok(())

@@ -1,33 +1,39 @@
-//! What MariaDB and MySQL have in common for clients, and where they differ for the code that serves both.
+//! What MariaDB and MySQL have in common for clients, and where they differ for the code that
+//! serves both.
 
 use mainstay_drivers::engine::{Node, WireProtocol};
 use mainstay_engine_support::Row;
 use mainstay_model::route::{ClientTls, TlsFlag};
 
-pub(super) const WIRE: WireProtocol = WireProtocol { refusal, plain_text_refusal, client_tls, ..WireProtocol::PLAIN };
+pub(super) const WIRE: WireProtocol =
+    WireProtocol { refusal, plain_text_refusal, client_tls, ..WireProtocol::PLAIN };
 
-/// The clients share no option for TLS in a URL. mysql2 and Knex read `ssl` as JSON, here `{"ca":…}`, and can name no file.
+/// The clients share no option for TLS in a URL. mysql2 and Knex read `ssl` as JSON, here
+/// `{"ca":…}`, and can name no file.
 pub(super) const TLS_URL: &str = "mysql://{}?ssl=%7B%22ca%22%3A{ca}%7D";
 /// `{"rejectUnauthorized":false}`
 pub(super) const UNVERIFIED_TLS_URL: &str = "mysql://{}?ssl=%7B%22rejectUnauthorized%22%3Afalse%7D";
 
-pub(super) const OTHER_PARAMETERS: Option<&str> =
-    Some("parameters of a session, such as transaction_isolation, can be set with SET SESSION in each connection");
+pub(super) const OTHER_PARAMETERS: Option<&str> = Some(
+    "parameters of a session, such as transaction_isolation, can be set with SET SESSION in each connection",
+);
 
-/// The error `ER_HOST_NOT_PRIVILEGED` in the place of the server's greeting: its length in three bytes, the number of
-/// the packet, which is 0, and the packet.
+/// The error `ER_HOST_NOT_PRIVILEGED` in the place of the server's greeting: its length in three
+/// bytes, the number of the packet, which is 0, and the packet.
 fn refusal(why: &str) -> Vec<u8> {
     let packet = [&[0xff][..], &1130u16.to_le_bytes(), why.as_bytes()].concat();
     [&(packet.len() as u32).to_le_bytes()[..], &packet].concat()
 }
 
-/// The error `ER_SECURE_TRANSPORT_REQUIRED` as packet 2: the greeting was 0, and the client's answer 1.
+/// The error `ER_SECURE_TRANSPORT_REQUIRED` as packet 2: the greeting was 0, and the client's
+/// answer 1.
 fn plain_text_refusal(why: &str) -> Vec<u8> {
     let packet = [&[0xff][..], &3159u16.to_le_bytes(), b"#HY000", why.as_bytes()].concat();
     [&(packet.len() as u32).to_le_bytes()[..3], &[2], &packet].concat()
 }
 
-/// The client's capabilities follow the four bytes of the packet's header, low byte first. `CLIENT_SSL` is 0x0800.
+/// The client's capabilities follow the four bytes of the packet's header, low byte first.
+/// `CLIENT_SSL` is 0x0800.
 fn client_tls() -> ClientTls {
     ClientTls { flag: Some(TlsFlag { offset: 5, mask: 0x08 }), ..ClientTls::default() }
 }

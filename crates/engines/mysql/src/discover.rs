@@ -1,11 +1,14 @@
-//! Finds the installed versions, in the usual package directories and in the same directories below each folder with unpacked packages. A
-//! MariaDB without `mariadb-backup` is ignored, because it can neither have replicas nor be backed up.
+//! Finds the installed versions, in the usual package directories and in the same directories below
+//! each folder with unpacked packages. A MariaDB without `mariadb-backup` is ignored, because it
+//! can neither have replicas nor be backed up.
 
 use mainstay_drivers::{
     engine::Installed,
     runtime::{Exec, Runtime},
 };
-use mainstay_engine_support::{host_files, newest_first, os_user, package_environment, roots, version_key};
+use mainstay_engine_support::{
+    host_files, newest_first, os_user, package_environment, roots, version_key,
+};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -31,20 +34,34 @@ pub(super) const MARIADB: Server = Server {
     oldest: [10, 11, 8],
 };
 
-pub(super) async fn discover(server: &Server, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+pub(super) async fn discover(
+    server: &Server,
+    runtime: &dyn Runtime,
+    extra: &[PathBuf],
+) -> Vec<Installed> {
     let mut found = vec![];
     for root in roots(extra) {
         let env = package_environment(root);
         for bin_dir in PLACES.map(|place| root.join(place)) {
             let Some(version) = version_of(server, runtime, &bin_dir, &env).await else { continue };
-            found.push(Installed { version, bin_dir, user: USERS.iter().find_map(|name| os_user(name)), env: env.clone() });
+            found.push(Installed {
+                version,
+                bin_dir,
+                user: USERS.iter().find_map(|name| os_user(name)),
+                env: env.clone(),
+            });
         }
     }
     found.retain(|i| version_key(&i.version) >= server.oldest.to_vec());
     newest_first(found)
 }
 
-async fn version_of(server: &Server, runtime: &dyn Runtime, bin_dir: &Path, env: &BTreeMap<String, String>) -> Option<String> {
+async fn version_of(
+    server: &Server,
+    runtime: &dyn Runtime,
+    bin_dir: &Path,
+    env: &BTreeMap<String, String>,
+) -> Option<String> {
     let program = bin_dir.join(server.program);
     if !host_files::is_file(&program) || !(server.has_backup)(bin_dir.parent()?) {
         return None;
@@ -57,7 +74,8 @@ async fn version_of(server: &Server, runtime: &dyn Runtime, bin_dir: &Path, env:
 /// `mariadbd  Ver 11.8.9-MariaDB-0+deb13u1 from Debian for …` -> `11.8.9`
 fn parse_version(text: &str) -> Option<String> {
     let (version, rest) = text.split(" Ver ").nth(1)?.trim_start().split_once('-')?;
-    (rest.starts_with("MariaDB") && version.starts_with(|c: char| c.is_ascii_digit())).then(|| version.to_string())
+    (rest.starts_with("MariaDB") && version.starts_with(|c: char| c.is_ascii_digit()))
+        .then(|| version.to_string())
 }
 
 #[cfg(test)]

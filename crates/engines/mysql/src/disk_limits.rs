@@ -19,11 +19,14 @@ use mainstay_model::{Error, ErrorCode};
 const FILE_SIZE: &str = "max_binlog_size";
 const LEAST_FILE_BYTES: u64 = 16 << 20;
 
-/// MySQL has no limit for temporary files. MariaDB has one for each table, and from 11.5 on one for all files.
+/// MySQL has no limit for temporary files. MariaDB has one for each table, and from 11.5 on one for
+/// all files.
 const LIMITS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('max_binlog_size', 'tmp_disk_table_size', 'max_tmp_total_space_usage')";
 
-/// Neither server tells whose a temporary file is. These conditions find the statements that sort or fill a temporary table.
-const SORTS_IN_MARIADB: &str = "(STATE LIKE '%sort%' OR STATE LIKE '%tmp table%' OR STATE LIKE '%group table%')";
+/// Neither server tells whose a temporary file is. These conditions find the statements that sort
+/// or fill a temporary table.
+const SORTS_IN_MARIADB: &str =
+    "(STATE LIKE '%sort%' OR STATE LIKE '%tmp table%' OR STATE LIKE '%group table%')";
 const SORTS_IN_MYSQL: &str = "ID IN (SELECT t.PROCESSLIST_ID
     FROM performance_schema.events_statements_current s JOIN performance_schema.threads t USING (THREAD_ID)
     WHERE s.END_EVENT_ID IS NULL AND s.SORT_SCAN + s.SORT_RANGE + s.CREATED_TMP_DISK_TABLES > 0)";
@@ -41,7 +44,10 @@ impl DiskLimits for MariaDb {
     async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
         // The server would wait for space, and hold the lock of its logs meanwhile.
         if request.space.is_full() {
-            let sentence = format!("{} needs 1MB of free space to delete its logs; run `mainstay disk release` first", node.plan.name);
+            let sentence = format!(
+                "{} needs 1MB of free space to delete its logs; run `mainstay disk release` first",
+                node.plan.name
+            );
             return Err(Error::failed(ErrorCode::NoSpace, sentence));
         }
         let has_log = node.plan.peers.is_none() || !dialect(node).has_galera;
@@ -60,7 +66,9 @@ impl DiskLimits for MariaDb {
             Vendor::MySql => (SORTS_IN_MYSQL, "CONNECTION"),
         };
         let mut session = admin(node).await?;
-        let longest = session.one(DOING, &format!("{CLIENTS} AND TIME >= 1 AND {sorts} ORDER BY TIME DESC LIMIT 1")).await?;
+        let longest = session
+            .one(DOING, &format!("{CLIENTS} AND TIME >= 1 AND {sorts} ORDER BY TIME DESC LIMIT 1"))
+            .await?;
         let Ok(id) = longest.parse::<u64>() else { return Ok(false) };
         session.run(DOING, &format!("KILL {what} {id}")).await.map(|()| true)
     }
@@ -73,7 +81,9 @@ async fn set_limits(node: &Node, request: &LimitRequest<'_>) -> Result<()> {
     for (name, in_force) in session.rows(DOING, LIMITS).await?.into_iter().filter_map(pair) {
         let Ok(in_force) = in_force.parse::<u64>() else { continue };
         let wanted = match name.as_str() {
-            FILE_SIZE => in_steps(request.space.total_bytes / 40).max(LEAST_FILE_BYTES).min(in_force),
+            FILE_SIZE => {
+                in_steps(request.space.total_bytes / 40).max(LEAST_FILE_BYTES).min(in_force)
+            }
             _ => request.space.for_temporary_files(request.temporary_bytes),
         };
         if wanted != in_force {

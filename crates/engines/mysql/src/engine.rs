@@ -1,4 +1,5 @@
-//! Implements `Engine` for MariaDB: its description, its capabilities, and delegation to the other modules.
+//! Implements `Engine` for MariaDB: its description, its capabilities, and delegation to the other
+//! modules.
 
 use crate::{
     MariaDb, binlog, collations, config, defaults,
@@ -8,7 +9,10 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream},
+    engine::{
+        Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server,
+        Service, Settings, Share, Upstream,
+    },
     install::{Archive, Distribution, Packages},
     progress::Progress,
     runtime::Runtime,

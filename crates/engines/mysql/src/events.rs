@@ -1,5 +1,5 @@
-//! Re-enables scheduled events. A replica marks replicated events as disabled, so a node that becomes primary, by promotion or from a
-//! replica's backup, must enable them again.
+//! Re-enables scheduled events. A replica marks replicated events as disabled, so a node that
+//! becomes primary, by promotion or from a replica's backup, must enable them again.
 
 use crate::connect::{Session, ident, literal};
 use mainstay_drivers::Result;
@@ -16,12 +16,26 @@ pub(super) async fn wake(session: &mut Session) -> Result<()> {
 pub(super) async fn wake_all(session: &mut Session, asleep: &str) -> Result<()> {
     const DOING: &str = "enabling its events";
     for row in session.rows(DOING, asleep).await? {
-        let [Some(database), Some(name), Some(definer), collation] = row.as_slice() else { continue };
+        let [Some(database), Some(name), Some(definer), collation] = row.as_slice() else {
+            continue;
+        };
         // An event compares texts by the collation of the session that last altered it.
-        let own = collation.as_deref().filter(|name| name.starts_with("utf8mb4")).map_or("@@collation_connection".into(), literal);
-        let before = format!("SET @mainstay_collation = @@collation_connection, collation_connection = {own}");
+        let own = collation
+            .as_deref()
+            .filter(|name| name.starts_with("utf8mb4"))
+            .map_or("@@collation_connection".into(), literal);
+        let before = format!(
+            "SET @mainstay_collation = @@collation_connection, collation_connection = {own}"
+        );
         session
-            .run_all(DOING, &[before, statement(database, name, definer), "SET collation_connection = @mainstay_collation".into()])
+            .run_all(
+                DOING,
+                &[
+                    before,
+                    statement(database, name, definer),
+                    "SET collation_connection = @mainstay_collation".into(),
+                ],
+            )
             .await?;
     }
     Ok(())
@@ -30,7 +44,13 @@ pub(super) async fn wake_all(session: &mut Session, asleep: &str) -> Result<()> 
 /// With its definer, who would else be us. Names may hold an `@`, hosts may not.
 fn statement(database: &str, name: &str, definer: &str) -> String {
     let (user, host) = definer.rsplit_once('@').unwrap_or((definer, "%"));
-    format!("ALTER DEFINER = {}@{} EVENT {}.{} ENABLE", literal(user), literal(host), ident(database), ident(name))
+    format!(
+        "ALTER DEFINER = {}@{} EVENT {}.{} ENABLE",
+        literal(user),
+        literal(host),
+        ident(database),
+        ident(name)
+    )
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Planned switchover: the primary stops writes, the replica catches up, and they swap roles. Both servers keep running. A node needs a
-//! new copy of the data only if its history has diverged.
+//! Planned switchover: the primary stops writes, the replica catches up, and they swap roles. Both
+//! servers keep running. A node needs a new copy of the data only if its history has diverged.
 
 use crate::{
     MariaDb,
@@ -37,8 +37,10 @@ impl Failover for MariaDb {
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
         let mut session = admin(node).await?;
         if status(&mut session).await?.is_some() {
-            let sentence =
-                format!("{} is not a primary, so it has no writes to stop; check the current state of the cluster", node.plan.name);
+            let sentence = format!(
+                "{} is not a primary, so it has no writes to stop; check the current state of the cluster",
+                node.plan.name
+            );
             return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
         }
         refuse_writes(node, &mut session).await?;
@@ -48,7 +50,9 @@ impl Failover for MariaDb {
 
     async fn resume_writes(&self, node: &Node) -> Result<()> {
         match role::is_replica(&node.paths.data) {
-            Some(false) => admin(node).await?.run("resuming writes", "SET GLOBAL read_only = OFF").await,
+            Some(false) => {
+                admin(node).await?.run("resuming writes", "SET GLOBAL read_only = OFF").await
+            }
             _ => Ok(()),
         }
     }
@@ -63,12 +67,21 @@ impl Failover for MariaDb {
                 return Ok(());
             }
             if status(&mut session).await?.is_none() {
-                let sentence = format!("{} does not have the writes up to {} and does not follow any more", node.plan.name, wanted.text);
-                return Err(Error::conflict(ErrorCode::OtherHistory, format!("{sentence}; rebuild it")));
+                let sentence = format!(
+                    "{} does not have the writes up to {} and does not follow any more",
+                    node.plan.name, wanted.text
+                );
+                return Err(Error::conflict(
+                    ErrorCode::OtherHistory,
+                    format!("{sentence}; rebuild it"),
+                ));
             }
             if Instant::now() >= deadline {
                 let bytes = missing.map_or("an unknown number of".into(), |n| format!("about {n}"));
-                let sentence = format!("{} is still missing {bytes} bytes up to {} after {timeout:?}", node.plan.name, wanted.text);
+                let sentence = format!(
+                    "{} is still missing {bytes} bytes up to {} after {timeout:?}",
+                    node.plan.name, wanted.text
+                );
                 return Err(Error::timed_out(sentence).with_code(ErrorCode::ReplicaBehind));
             }
             sleep(LOOK_EVERY).await;
@@ -77,7 +90,8 @@ impl Failover for MariaDb {
 
     async fn promote(&self, node: &Node, _replicas: &[Upstream]) -> Result<()> {
         let mut session = admin(node).await?;
-        let is_primary = status(&mut session).await?.is_none() && role::is_replica(&node.paths.data) == Some(false);
+        let is_primary = status(&mut session).await?.is_none()
+            && role::is_replica(&node.paths.data) == Some(false);
         if is_primary && session.one("reading its role", "SELECT @@read_only").await? == "0" {
             return events::wake(&mut session).await;
         }
@@ -89,7 +103,11 @@ impl Failover for MariaDb {
     }
 
     async fn follow(&self, node: &Node, upstream: &Upstream) -> Result<()> {
-        let role = Role::ReplicaOf { address: upstream.address, port: upstream.port, password: &node.plan.accounts.replication };
+        let role = Role::ReplicaOf {
+            address: upstream.address,
+            port: upstream.port,
+            password: &node.plan.accounts.replication,
+        };
         let Some(mut session) = admin_if_running(node).await? else {
             return role::write(node, &node.paths.data, &role).await.map(drop);
         };
@@ -104,13 +122,19 @@ async fn status(session: &mut Session) -> Result<Option<Named>> {
 }
 
 async fn position(node: &Node, session: &mut Session) -> Result<Position> {
-    let variable = if status(session).await?.is_some() { "@@gtid_slave_pos" } else { "@@gtid_binlog_pos" };
+    let variable =
+        if status(session).await?.is_some() { "@@gtid_slave_pos" } else { "@@gtid_binlog_pos" };
     let list = session.one("reading its position", &format!("SELECT {variable}")).await?;
-    gtid::position(&list)
-        .ok_or_else(|| Error::failed(ErrorCode::NoPosition, format!("{} does not report its replication position", node.plan.name)))
+    gtid::position(&list).ok_or_else(|| {
+        Error::failed(
+            ErrorCode::NoPosition,
+            format!("{} does not report its replication position", node.plan.name),
+        )
+    })
 }
 
-/// Open transactions end with an error when they commit. A statement that runs on is waited for a moment, and then ended.
+/// Open transactions end with an error when they commit. A statement that runs on is waited for a
+/// moment, and then ended.
 pub(super) async fn refuse_writes(node: &Node, session: &mut Session) -> Result<()> {
     let refusing = session.run("stopping writes", "SET GLOBAL read_only = ON");
     tokio::pin!(refusing);
@@ -130,7 +154,8 @@ async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
         let text = |key: &str| status.get(key).cloned().unwrap_or_default();
         let applied = (text("Relay_Master_Log_File"), text("Exec_Master_Log_Pos"));
         // Of a transaction that broke off with the primary a part was read that nobody applies.
-        let held = gtid::position(&session.one("reading its position", "SELECT @@gtid_slave_pos").await?);
+        let held =
+            gtid::position(&session.one("reading its position", "SELECT @@gtid_slave_pos").await?);
         if applied == (text("Master_Log_File"), text("Read_Master_Log_Pos"))
             || held.is_some() && held == gtid::position(&text("Gtid_IO_Pos"))
         {
@@ -138,9 +163,15 @@ async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
         }
         if text("Slave_SQL_Running") != "Yes" || moved.elapsed() > STILL {
             let why = text("Last_SQL_Error");
-            let sentence =
-                format!("{} has received changes that it does not apply{}{why}", node.plan.name, if why.is_empty() { "" } else { ": " });
-            return Err(Error::conflict(ErrorCode::ReplicaIncomplete, format!("{sentence}; choose another replica")));
+            let sentence = format!(
+                "{} has received changes that it does not apply{}{why}",
+                node.plan.name,
+                if why.is_empty() { "" } else { ": " }
+            );
+            return Err(Error::conflict(
+                ErrorCode::ReplicaIncomplete,
+                format!("{sentence}; choose another replica"),
+            ));
         }
         if last.as_ref() != Some(&applied) {
             (last, moved) = (Some(applied), Instant::now());

@@ -1,9 +1,10 @@
 //! Galera: MariaDB's multi-primary mode.
 //!
-//! Each commit is sent to all nodes, which certify it independently and in the same order. So all nodes share one position: the cluster's
-//! state UUID and the sequence number of the last change. The server saves it on a clean stop. After a crash, it must be recovered from
-//! the tables with `--wsrep-recover` before the next start, or the node would receive a full state transfer. That is why Mainstay
-//! restarts a crashed node, and the process supervisor does not.
+//! Each commit is sent to all nodes, which certify it independently and in the same order. So all
+//! nodes share one position: the cluster's state UUID and the sequence number of the last change.
+//! The server saves it on a clean stop. After a crash, it must be recovered from the tables with
+//! `--wsrep-recover` before the next start, or the node would receive a full state transfer. That
+//! is why Mainstay restarts a crashed node, and the process supervisor does not.
 //!
 //! New nodes get their data from another node, through the server's own state transfer scripts.
 
@@ -31,9 +32,11 @@ use std::{collections::BTreeMap, path::Path};
 const STATE: &str = "grastate.dat";
 /// There while a copy of all data arrives.
 const COPYING: &str = "sst_in_progress";
-/// Of each database. The first thing to go when a copy arrives, and there again once it is complete.
+/// Of each database. The first thing to go when a copy arrives, and there again once it is
+/// complete.
 const TABLES: &str = "ibdata1";
-/// Of a server that broke down in the middle of a change to its tables' structure, or of a copy of all data.
+/// Of a server that broke down in the middle of a change to its tables' structure, or of a copy of
+/// all data.
 const NO_HISTORY: &str = "00000000-0000-0000-0000-000000000000";
 
 const STANDING: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_ready', 'wsrep_cluster_status', \
@@ -71,7 +74,12 @@ impl MultiPrimary for MariaDb {
         let serves = text("wsrep_ready") == "ON" && text("wsrep_cluster_status") == "Primary";
         let mut others = vec![];
         if serves {
-            let names = session.rows("looking for the other nodes", MEMBERS).await?.into_iter().flatten().flatten();
+            let names = session
+                .rows("looking for the other nodes", MEMBERS)
+                .await?
+                .into_iter()
+                .flatten()
+                .flatten();
             others = names.filter(|name| *name != node.plan.name).collect();
         }
         let why = format!(
@@ -79,7 +87,12 @@ impl MultiPrimary for MariaDb {
             text("wsrep_cluster_status"),
             text("wsrep_local_state_comment")
         );
-        Ok(Membership { serves, others, position: position_in(&standing), detail: (!serves).then_some(why) })
+        Ok(Membership {
+            serves,
+            others,
+            position: position_in(&standing),
+            detail: (!serves).then_some(why),
+        })
     }
 }
 
@@ -94,25 +107,40 @@ impl Bootstrap for MariaDb {
     async fn last_position(&self, node: &Node) -> Result<Position> {
         let noted = State::read(node)?;
         if is_partial(&node.paths.data, noted.as_ref()) {
-            let sentence = format!("{} has only a part of the data: it was being copied from another node", node.plan.name);
+            let sentence = format!(
+                "{} has only a part of the data: it was being copied from another node",
+                node.plan.name
+            );
             return Err(Error::conflict(ErrorCode::CopyIncomplete, sentence));
         }
         let known = match &noted {
             Some(state) if state.number >= 0 => state.clone(),
             _ => recovered(node).await?,
         };
-        let missing = || Error::failed(ErrorCode::NoPosition, format!("the data of {} does not say which changes it has", node.plan.name));
+        let missing = || {
+            Error::failed(
+                ErrorCode::NoPosition,
+                format!("the data of {} does not say which changes it has", node.plan.name),
+            )
+        };
         last(noted.as_ref(), &known).ok_or_else(missing)
     }
 }
 
 async fn standing(session: &mut Session) -> Result<BTreeMap<String, String>> {
-    Ok(session.rows("looking for the other nodes", STANDING).await?.into_iter().filter_map(pair).collect())
+    Ok(session
+        .rows("looking for the other nodes", STANDING)
+        .await?
+        .into_iter()
+        .filter_map(pair)
+        .collect())
 }
 
 fn position_in(standing: &BTreeMap<String, String>) -> Option<Position> {
-    let state =
-        State { history: standing.get("wsrep_cluster_state_uuid")?.clone(), number: standing.get("wsrep_last_committed")?.parse().ok()? };
+    let state = State {
+        history: standing.get("wsrep_cluster_state_uuid")?.clone(),
+        number: standing.get("wsrep_last_committed")?.parse().ok()?,
+    };
     state.position()
 }
 
@@ -148,7 +176,9 @@ impl State {
     fn text(&self) -> String {
         let history = &self.history;
         let number = self.number;
-        format!("# GALERA saved state\nversion: 2.1\nuuid:    {history}\nseqno:   {number}\nsafe_to_bootstrap: 1\n")
+        format!(
+            "# GALERA saved state\nversion: 2.1\nuuid:    {history}\nseqno:   {number}\nsafe_to_bootstrap: 1\n"
+        )
     }
 
     fn position(&self) -> Option<Position> {
@@ -158,26 +188,39 @@ impl State {
     }
 }
 
-/// Whether the data is a copy that was interrupted. Where Galera noted the last change, it had not begun to replace the data.
+/// Whether the data is a copy that was interrupted. Where Galera noted the last change, it had not
+/// begun to replace the data.
 fn is_partial(data: &Path, noted: Option<&State>) -> bool {
     // A copy that failed leaves no note of itself, but nothing else either.
     let is_copy = files::exists(data.join(COPYING)) || !files::exists(data.join(TABLES));
     is_copy && noted.is_none_or(|state| state.number < 0)
 }
 
-/// Where the data ends whose last change is `known`. If something was interrupted that may have left it incomplete, it is a
-/// little older than equal data: another node begins then, and this one gets a copy.
+/// Where the data ends whose last change is `known`. If something was interrupted that may have
+/// left it incomplete, it is a little older than equal data: another node begins then, and this one
+/// gets a copy.
 fn last(noted: Option<&State>, known: &State) -> Option<Position> {
     let position = known.position()?;
     let doubt = u64::from(noted.is_some_and(|state| state.history == NO_HISTORY));
     Some(Position { bytes: position.bytes.saturating_sub(doubt), ..position })
 }
 
-/// Runs the server on the data for a moment: it repairs them after a crash, and says which change was the last.
+/// Runs the server on the data for a moment: it repairs them after a crash, and says which change
+/// was the last.
 async fn recovered(node: &Node) -> Result<State> {
-    let args = vec![format!("--defaults-file={}", text(&main_file(node))), "--wsrep-recover".into()];
-    let out = succeeded("mariadbd --wsrep-recover", node, node.runtime.exec(tool(node, "mariadbd", args)?).await?)?;
-    let missing = || Error::failed(ErrorCode::NoPosition, format!("the server does not say which changes {} has", node.plan.name));
+    let args =
+        vec![format!("--defaults-file={}", text(&main_file(node))), "--wsrep-recover".into()];
+    let out = succeeded(
+        "mariadbd --wsrep-recover",
+        node,
+        node.runtime.exec(tool(node, "mariadbd", args)?).await?,
+    )?;
+    let missing = || {
+        Error::failed(
+            ErrorCode::NoPosition,
+            format!("the server does not say which changes {} has", node.plan.name),
+        )
+    };
     last_change(&out.stderr).ok_or_else(missing)
 }
 
@@ -203,18 +246,24 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
         let found = recovered(node).await?;
         state.number = if found.history == state.history { found.number } else { state.number };
     }
-    let spec = FileSpec { path: node.paths.data.join(STATE), content: state.text().into_bytes(), mode: 0o600 };
+    let spec = FileSpec {
+        path: node.paths.data.join(STATE),
+        content: state.text().into_bytes(),
+        mode: 0o600,
+    };
     node.put_files(vec![spec]).await
 }
 
-/// After a start: data that came from another node has no role yet. A note of a copy that is left would make the data count as
-/// a part after the next crash.
+/// After a start: data that came from another node has no role yet. A note of a copy that is left
+/// would make the data count as a part after the next crash.
 pub(super) async fn started(node: &Node) -> Result<()> {
     if node.plan.peers.is_none() {
         return Ok(());
     }
     match unblocked::remove_file(node.paths.data.join(COPYING)).await {
-        Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(Error::from(e).context(format!("removing {COPYING}"))),
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+            return Err(Error::from(e).context(format!("removing {COPYING}")));
+        }
         _ => {}
     }
     match role::is_replica(&node.paths.data) {
@@ -236,7 +285,10 @@ mod tests {
         let state = State { history: HISTORY.into(), number: 17 };
         assert_eq!(State::parse(&state.text()), Some(state.clone()));
         let position = state.position().unwrap();
-        assert_eq!((position.text, position.bytes), (format!("{HISTORY}:17"), 17 * TRANSACTION_BYTES));
+        assert_eq!(
+            (position.text, position.bytes),
+            (format!("{HISTORY}:17"), 17 * TRANSACTION_BYTES)
+        );
         for (history, number) in [(HISTORY, -1), (NO_HISTORY, 17)] {
             assert_eq!(State { history: history.into(), number }.position(), None);
         }
@@ -270,7 +322,11 @@ mod tests {
 
     #[test]
     fn the_server_says_what_it_found() {
-        let line = |rest: &str| format!("2026-12-23 16:58:03 0 [Note] WSREP: Recovered position: {HISTORY}:17{rest}\n2026 [Note] bye\n");
+        let line = |rest: &str| {
+            format!(
+                "2026-12-23 16:58:03 0 [Note] WSREP: Recovered position: {HISTORY}:17{rest}\n2026 [Note] bye\n"
+            )
+        };
         for said in [line(""), line(",0-1-9")] {
             assert_eq!(last_change(&said), Some(State { history: HISTORY.into(), number: 17 }));
         }

@@ -20,22 +20,39 @@ const CHANGES_PORT: u16 = 4568;
 
 const COPY_PORT: u16 = 4444;
 
-pub(super) const PEER_PORTS: PeerPorts =
-    PeerPorts { of: |_, at| PeerPorts::at(at, [GROUP_PORT, CHANGES_PORT, COPY_PORT]), have_login: false };
+pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
+    of: |_, at| PeerPorts::at(at, [GROUP_PORT, CHANGES_PORT, COPY_PORT]),
+    have_login: false,
+};
 
 /// The library, where distributions put it.
 pub(super) fn provider(node: &Node) -> Result<PathBuf> {
     const PLACES: [&str; 4] = ["lib/galera", "lib64/galera", "lib64/galera-4", "lib/galera-4"];
-    let found = PLACES.iter().map(|place| base_dir(node).join(place).join("libgalera_smm.so")).find(|file| host_files::is_file(file));
-    found.ok_or_else(|| Error::failed(ErrorCode::ToolMissing, "multi-primary mode needs Galera 4 and socat; install both"))
+    let found = PLACES
+        .iter()
+        .map(|place| base_dir(node).join(place).join("libgalera_smm.so"))
+        .find(|file| host_files::is_file(file));
+    found.ok_or_else(|| {
+        Error::failed(
+            ErrorCode::ToolMissing,
+            "multi-primary mode needs Galera 4 and socat; install both",
+        )
+    })
 }
 
 pub(super) fn lines(node: &Node, peers: &[Upstream]) -> Vec<Line> {
     let at = |address: IpAddr, port: u16| SocketAddr::new(address, port).to_string();
     let own = node.plan.address;
     let plan = &node.plan;
-    let all: Vec<String> = std::iter::once(own).chain(peers.iter().map(|peer| peer.address)).map(|a| at(a, GROUP_PORT)).collect();
-    let options = format!("gmcast.listen_addr=tcp://{};ist.recv_addr={}", at(own, GROUP_PORT), at(own, CHANGES_PORT));
+    let all: Vec<String> = std::iter::once(own)
+        .chain(peers.iter().map(|peer| peer.address))
+        .map(|a| at(a, GROUP_PORT))
+        .collect();
+    let options = format!(
+        "gmcast.listen_addr=tcp://{};ist.recv_addr={}",
+        at(own, GROUP_PORT),
+        at(own, CHANGES_PORT)
+    );
     vec![
         ("wsrep_on", "ON".into()),
         // Galera counts as a binary log. With rows in it owners may have triggers.
@@ -57,7 +74,11 @@ pub(super) fn lines(node: &Node, peers: &[Upstream]) -> Vec<Line> {
     ]
 }
 
-/// For the scripts that copy data between nodes: on the node's own address only, and without logs in `/tmp`.
+/// For the scripts that copy data between nodes: on the node's own address only, and without logs
+/// in `/tmp`.
 pub(super) fn sections(node: &Node) -> String {
-    format!("[sst]\nsockopt = bind={}\nsst-log-archive = 0\n[client]\nskip-ssl\n", node.plan.address)
+    format!(
+        "[sst]\nsockopt = bind={}\nsst-log-archive = 0\n[client]\nskip-ssl\n",
+        node.plan.address
+    )
 }

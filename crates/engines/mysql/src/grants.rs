@@ -1,5 +1,5 @@
-//! The privileges of database users. As for the cluster's user, a harmless privilege on each system database prevents a grant on all
-//! databases (`%`) from applying there.
+//! The privileges of database users. As for the cluster's user, a harmless privilege on each system
+//! database prevents a grant on all databases (`%`) from applying there.
 
 use crate::{
     connect::{Session, admin, ident, literal},
@@ -14,7 +14,8 @@ use mainstay_model::{
     error::shown,
 };
 
-const SHIELDS: [(&str, &str); 3] = [("mysql", "REFERENCES"), ("sys", "REFERENCES"), ("performance_schema", "LOCK TABLES")];
+const SHIELDS: [(&str, &str); 3] =
+    [("mysql", "REFERENCES"), ("sys", "REFERENCES"), ("performance_schema", "LOCK TABLES")];
 
 /// The statements for a user's account, which differ between the vendors.
 pub(super) struct Login {
@@ -24,19 +25,29 @@ pub(super) struct Login {
     pub set: Vec<String>,
 }
 
-pub(super) async fn ensure_all(node: &Node, session: &mut Session, login: &(dyn Fn(&Account) -> Login + Sync)) -> Result<()> {
+pub(super) async fn ensure_all(
+    node: &Node,
+    session: &mut Session,
+    login: &(dyn Fn(&Account) -> Login + Sync),
+) -> Result<()> {
     for account in node.plan.accounts.users.iter().filter(|_| node.exposure == Exposure::Served) {
         ensure(node, session, &account.user, login(account)).await?;
     }
     Ok(())
 }
 
-pub(super) async fn ensure(node: &Node, session: &mut Session, user: &DbUser, login: Login) -> Result<()> {
+pub(super) async fn ensure(
+    node: &Node,
+    session: &mut Session,
+    user: &DbUser,
+    login: Login,
+) -> Result<()> {
     let doing = format!("setting up user {}", shown(&user.name));
     let who = format!("{}@'%'", literal(&user.name));
     let log_rights = match dialect(node).vendor {
         Vendor::MariaDb => "REPLICATION SLAVE, BINLOG MONITOR",
-        // Debezium locks the tables for its snapshot. In MariaDB that takes RELOAD, which can also delete the binary log.
+        // Debezium locks the tables for its snapshot. In MariaDB that takes RELOAD, which can also
+        // delete the binary log.
         Vendor::MySql => "REPLICATION SLAVE, REPLICATION CLIENT, FLUSH_TABLES",
     };
     session.run(&doing, &login.create).await?;
@@ -44,14 +55,21 @@ pub(super) async fn ensure(node: &Node, session: &mut Session, user: &DbUser, lo
     if has_other_rights(session, user).await? {
         statements.push(format!("REVOKE ALL PRIVILEGES, GRANT OPTION FROM {who}"));
     }
-    statements.extend(SHIELDS.map(|(database, right)| format!("GRANT {right} ON {database}.* TO {who}")));
+    statements
+        .extend(SHIELDS.map(|(database, right)| format!("GRANT {right} ON {database}.* TO {who}")));
     let rights = match user.access {
         DbAccess::ReadOnly => "SELECT, SHOW VIEW",
         DbAccess::Replication => "SELECT, SHOW VIEW, LOCK TABLES",
-        DbAccess::ReadWrite => "SELECT, SHOW VIEW, INSERT, UPDATE, DELETE, EXECUTE, LOCK TABLES, CREATE TEMPORARY TABLES",
+        DbAccess::ReadWrite => {
+            "SELECT, SHOW VIEW, INSERT, UPDATE, DELETE, EXECUTE, LOCK TABLES, CREATE TEMPORARY TABLES"
+        }
         DbAccess::Owner => "ALL PRIVILEGES",
     };
-    statements.extend(patterns(user).iter().map(|pattern| format!("GRANT {rights} ON {}.* TO {who}", ident(pattern))));
+    statements.extend(
+        patterns(user)
+            .iter()
+            .map(|pattern| format!("GRANT {rights} ON {}.* TO {who}", ident(pattern))),
+    );
     statements.extend(user.replicates().then(|| format!("GRANT {log_rights} ON *.* TO {who}")));
     statements.extend(login.set);
     session.run_all(&doing, &statements).await
@@ -77,18 +95,41 @@ pub(super) async fn update_replication_rights(node: &Node, name: &str) -> Result
 
 /// In a grant, `_` and `%` stand for any characters.
 fn patterns(user: &DbUser) -> Vec<String> {
-    let exactly = |name: &String| name.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
-    if user.databases.is_empty() { vec!["%".into()] } else { user.databases.iter().map(exactly).collect() }
+    let exactly =
+        |name: &String| name.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
+    if user.databases.is_empty() {
+        vec!["%".into()]
+    } else {
+        user.databases.iter().map(exactly).collect()
+    }
 }
 
-/// As a user of the same name in restored data may. Revoking takes effect in open sessions, so it is not done every time.
+/// As a user of the same name in restored data may. Revoking takes effect in open sessions, so it
+/// is not done every time.
 async fn has_other_rights(session: &mut Session, user: &DbUser) -> Result<bool> {
     let doing = "reading the rights of a user";
     let of_user = format!("WHERE User = {} AND Host = '%'", literal(&user.name));
     let flag = |is_set: bool| if is_set { "Y" } else { "N" };
-    let flags = [matches!(user.access, DbAccess::ReadWrite | DbAccess::Owner), user.access == DbAccess::Owner].map(flag);
-    let expected: Vec<_> = patterns(user).iter().map(|pattern| [pattern, flags[0], flags[1]].map(|text| Some(text.to_string()))).collect();
-    let granted = session.rows(doing, &format!("SELECT Db, Insert_priv, Drop_priv FROM mysql.db {of_user} AND Select_priv = 'Y'")).await?;
-    let replicates = session.one(doing, &format!("SELECT Repl_slave_priv FROM mysql.user {of_user}")).await? == "Y";
-    Ok(granted.iter().any(|row| expected.iter().all(|wanted| row != wanted)) || replicates && !user.replicates())
+    let flags = [
+        matches!(user.access, DbAccess::ReadWrite | DbAccess::Owner),
+        user.access == DbAccess::Owner,
+    ]
+    .map(flag);
+    let expected: Vec<_> = patterns(user)
+        .iter()
+        .map(|pattern| [pattern, flags[0], flags[1]].map(|text| Some(text.to_string())))
+        .collect();
+    let granted = session
+        .rows(
+            doing,
+            &format!(
+                "SELECT Db, Insert_priv, Drop_priv FROM mysql.db {of_user} AND Select_priv = 'Y'"
+            ),
+        )
+        .await?;
+    let replicates =
+        session.one(doing, &format!("SELECT Repl_slave_priv FROM mysql.user {of_user}")).await?
+            == "Y";
+    Ok(granted.iter().any(|row| expected.iter().all(|wanted| row != wanted))
+        || replicates && !user.replicates())
 }

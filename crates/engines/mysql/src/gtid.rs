@@ -1,5 +1,6 @@
-//! MariaDB's replication positions. A GTID is `domain-server-number`, and the number only grows within a domain. A node gets a new server
-//! ID each time it becomes primary, so the ID works like a PostgreSQL timeline: two primaries that both accepted writes never share one.
+//! MariaDB's replication positions. A GTID is `domain-server-number`, and the number only grows
+//! within a domain. A node gets a new server ID each time it becomes primary, so the ID works like
+//! a PostgreSQL timeline: two primaries that both accepted writes never share one.
 
 use mainstay_model::node::Position;
 
@@ -23,7 +24,8 @@ pub(super) fn parse(list: &str) -> Vec<Gtid> {
 }
 
 impl Gtid {
-    /// Its history has two parts, as everywhere: what a promotion leaves as it is, and what it changes.
+    /// Its history has two parts, as everywhere: what a promotion leaves as it is, and what it
+    /// changes.
     pub fn position(self) -> Position {
         let text = format!("{DOMAIN}-{}-{}", self.server, self.number);
         Position::in_transactions(format!("{DOMAIN}/{}", self.server), text, self.number)
@@ -38,7 +40,8 @@ pub(super) fn position(list: &str) -> Option<Position> {
     parse(list).into_iter().max_by_key(|gtid| gtid.number).map(Gtid::position)
 }
 
-/// Bytes that a server with these transactions lacks of `wanted`; `None` where it has none of that history.
+/// Bytes that a server with these transactions lacks of `wanted`; `None` where it has none of that
+/// history.
 pub(super) fn missing(held: &str, wanted: &Position) -> Option<u64> {
     let held = parse(held).into_iter().map(Gtid::position);
     held.filter_map(|held| held.behind(wanted)).min()

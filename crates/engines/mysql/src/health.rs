@@ -20,7 +20,10 @@ const CONNECTIONS: &str = "
 SELECT COUNT(*) AS used, @@max_connections AS most FROM information_schema.PROCESSLIST
  WHERE USER NOT IN ('system user', 'event_scheduler') AND ID <> CONNECTION_ID()";
 
-pub(super) async fn connections(node: &Node, session: &mut Session) -> sqlx::Result<Option<NodeLimit>> {
+pub(super) async fn connections(
+    node: &Node,
+    session: &mut Session,
+) -> sqlx::Result<Option<NodeLimit>> {
     let row = session.try_rows(CONNECTIONS).await?.first().map(by_name).unwrap_or_default();
     let number = |name: &str| row.get(name)?.parse::<u64>().ok();
     let cluster = &node.plan.cluster_name;
@@ -28,7 +31,9 @@ pub(super) async fn connections(node: &Node, session: &mut Session) -> sqlx::Res
         "see who has them with `mainstay cluster activity {cluster} --idle`; close some in the application, or raise max_connections \
          with `mainstay cluster settings {cluster}`"
     );
-    let limit = |(used, max)| NodeLimit::new(LimitName::Connections, used, max, LimitEffect::RefusesConnections, advice);
+    let limit = |(used, max)| {
+        NodeLimit::new(LimitName::Connections, used, max, LimitEffect::RefusesConnections, advice)
+    };
     Ok(number("used").zip(number("most")).map(limit))
 }
 
@@ -55,7 +60,11 @@ impl HealthChecks for MariaDb {
         transactions::prepared(&mut session, node).await
     }
 
-    async fn fullest_sequence(&self, node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
+    async fn fullest_sequence(
+        &self,
+        node: &Node,
+        cache: &mut SequenceCache,
+    ) -> Result<Option<NodeLimit>> {
         sequences::fullest(node, cache).await
     }
 }

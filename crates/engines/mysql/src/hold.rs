@@ -1,5 +1,6 @@
-//! Pauses writes for a group backup with a global read lock. Reads continue; writes and the commits of open transactions wait. The server
-//! releases the lock when its session ends, or has been idle for the maximum duration of the pause.
+//! Pauses writes for a group backup with a global read lock. Reads continue; writes and the commits
+//! of open transactions wait. The server releases the lock when its session ends, or has been idle
+//! for the maximum duration of the pause.
 
 use crate::{
     MariaDb,
@@ -32,27 +33,42 @@ impl Consistency for MariaDb {
 
     async fn hold(&self, node: &Node, at_most: Duration) -> Result<Box<dyn Held>> {
         if role::is_replica(&node.paths.data) != Some(false) {
-            let sentence =
-                format!("{} is not a primary, so its writes cannot be paused; check the current state of the cluster", node.plan.name);
+            let sentence = format!(
+                "{} is not a primary, so its writes cannot be paused; check the current state of the cluster",
+                node.plan.name
+            );
             return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
         }
         let mut session = admin(node).await?;
         // The server's clock starts later than this one.
         let until = Instant::now() + at_most;
-        let limits = format!("SET SESSION wait_timeout = {}, lock_wait_timeout = {LOCK_TIMEOUT_SECONDS}", at_most.as_secs().max(1));
+        let limits = format!(
+            "SET SESSION wait_timeout = {}, lock_wait_timeout = {LOCK_TIMEOUT_SECONDS}",
+            at_most.as_secs().max(1)
+        );
         session.run("pausing writes", &limits).await?;
         let locked = session.run("pausing writes", "FLUSH TABLES WITH READ LOCK").await;
         match locked {
             Ok(()) => Ok(Box::new(Locked { node: node.plan.name.clone(), session, until })),
             Err(e) if e.code == ErrorCode::Locked => {
-                let sentence = format!("a statement of a client has been writing for more than {LOCK_TIMEOUT_SECONDS} s");
-                Err(Error::unavailable(ErrorCode::WritersBusy, format!("writes to {} could not be paused: {sentence}", node.plan.name)))
+                let sentence = format!(
+                    "a statement of a client has been writing for more than {LOCK_TIMEOUT_SECONDS} s"
+                );
+                Err(Error::unavailable(
+                    ErrorCode::WritersBusy,
+                    format!("writes to {} could not be paused: {sentence}", node.plan.name),
+                ))
             }
             Err(e) => Err(e),
         }
     }
 
-    async fn capture_at(&self, node: &Node, gate: Arc<dyn Gate>, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture_at(
+        &self,
+        node: &Node,
+        gate: Arc<dyn Gate>,
+        progress: &Progress,
+    ) -> Result<Box<dyn Source>> {
         capture(node, Some(gate), progress).await
     }
 }
@@ -67,10 +83,15 @@ struct Locked {
 impl Held for Locked {
     /// The lock lives as long as its session.
     async fn confirm(&mut self) -> Result<()> {
-        if Instant::now() < self.until && self.session.run("checking the pause of writes", "DO 1").await.is_ok() {
+        if Instant::now() < self.until
+            && self.session.run("checking the pause of writes", "DO 1").await.is_ok()
+        {
             return Ok(());
         }
-        Err(Error::unavailable(ErrorCode::HoldLost, format!("the pause of writes to {} ended too early", self.node)))
+        Err(Error::unavailable(
+            ErrorCode::HoldLost,
+            format!("the pause of writes to {} ended too early", self.node),
+        ))
     }
 
     async fn release(mut self: Box<Self>) -> Result<()> {

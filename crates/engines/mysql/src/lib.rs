@@ -1,11 +1,13 @@
 //! The MariaDB engine, for every installed version from 10.11.8 on.
 //!
-//! Replication uses GTIDs. **A node's role is stored in its data directory**, in an SQL file that the server runs before it accepts
-//! connections. Without that file the server does not start, and it is read-only until the file makes it writable. A backup is the
-//! `mariadb-backup` stream, read while clients write. A restore unpacks and prepares that stream, and starts an isolated instance.
+//! Replication uses GTIDs. **A node's role is stored in its data directory**, in an SQL file that
+//! the server runs before it accepts connections. Without that file the server does not start, and
+//! it is read-only until the file makes it writable. A backup is the `mariadb-backup` stream, read
+//! while clients write. A restore unpacks and prepares that stream, and starts an isolated
+//! instance.
 //!
-//! The user and the database have the same names in every cluster, because MariaDB cannot rename a database and a backup must be
-//! restorable to any cluster.
+//! The user and the database have the same names in every cluster, because MariaDB cannot rename a
+//! database and a backup must be restorable to any cluster.
 
 mod accounts;
 mod assertion_queries;

@@ -1,4 +1,5 @@
-//! The error log, `2026-12-29  8:31:50 0 [Note] text` (MySQL writes its times as in RFC 3339), and the slow log.
+//! The error log, `2026-12-29  8:31:50 0 [Note] text` (MySQL writes its times as in RFC 3339), and
+//! the slow log.
 
 use crate::MariaDb;
 use mainstay_drivers::server_log::{HIDDEN, LogFormat, LogLine};
@@ -9,8 +10,13 @@ const SLOW: &str = "# User@Host: ";
 
 pub(super) fn time(line: &str) -> Option<Time> {
     let mut words = line.split_whitespace();
-    let first = words.next().filter(|first| line.starts_with(first) && first.get(4..5) == Some("-"))?;
-    if first.ends_with('Z') { Time::parse(first) } else { Time::parse(&format!("{first}T{:0>8}Z", words.next()?)) }
+    let first =
+        words.next().filter(|first| line.starts_with(first) && first.get(4..5) == Some("-"))?;
+    if first.ends_with('Z') {
+        Time::parse(first)
+    } else {
+        Time::parse(&format!("{first}T{:0>8}Z", words.next()?))
+    }
 }
 
 impl LogFormat for MariaDb {
@@ -18,13 +24,18 @@ impl LogFormat for MariaDb {
         if line.starts_with(SLOW) {
             return LogLine::Begins { at: None, severity: LogSeverity::Info, is_slow: true };
         }
-        let is_heading = line.ends_with("started with:") || line.starts_with("Time") && line.ends_with("Argument");
+        let is_heading = line.ends_with("started with:")
+            || line.starts_with("Time") && line.ends_with("Argument");
         if is_heading || line.starts_with("# Time: ") || line.starts_with("Tcp port: ") {
             return LogLine::Ignored;
         }
         let Some(at) = time(line) else {
-            let seconds = line.strip_prefix("SET timestamp=").and_then(|rest| rest.trim_end_matches(';').parse().ok());
-            return LogLine::Continues(seconds.map(|seconds| Time::default().plus_seconds(seconds)));
+            let seconds = line
+                .strip_prefix("SET timestamp=")
+                .and_then(|rest| rest.trim_end_matches(';').parse().ok());
+            return LogLine::Continues(
+                seconds.map(|seconds| Time::default().plus_seconds(seconds)),
+            );
         };
         let severity = match line.split_once('[').and_then(|(_, rest)| rest.split_once(']')) {
             Some(("ERROR", _)) => LogSeverity::Error,
@@ -37,7 +48,11 @@ impl LogFormat for MariaDb {
     fn without_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
         if line.starts_with(SLOW) {
-            let figures = text.lines().take(3).find(|line| line.starts_with("# Query_time: ")).unwrap_or_default();
+            let figures = text
+                .lines()
+                .take(3)
+                .find(|line| line.starts_with("# Query_time: "))
+                .unwrap_or_default();
             return format!("{line}\n{figures}\n{HIDDEN}");
         }
         match ["'", "Query:", "Statement:"].iter().filter_map(|mark| line.find(mark)).min() {
@@ -55,10 +70,23 @@ mod tests {
 
     #[test]
     fn times_and_severities_of_both_servers_are_read() {
-        let begins = |severity| LogLine::Begins { at: Time::parse("2026-12-29T08:31:50Z"), severity, is_slow: false };
-        assert_eq!(MariaDb.read_line("2026-12-29  8:31:50 0 [Warning] Aborted [ERROR]"), begins(LogSeverity::Warning));
-        assert_eq!(MariaDb.read_line("2026-12-29T08:31:50.000000Z 0 [ERROR] [MY-010119] [Server] no"), begins(LogSeverity::Error));
-        assert_eq!(MariaDb.read_line("SET timestamp=60;"), LogLine::Continues(Time::parse("1970-01-01T00:01:00Z")));
+        let begins = |severity| LogLine::Begins {
+            at: Time::parse("2026-12-29T08:31:50Z"),
+            severity,
+            is_slow: false,
+        };
+        assert_eq!(
+            MariaDb.read_line("2026-12-29  8:31:50 0 [Warning] Aborted [ERROR]"),
+            begins(LogSeverity::Warning)
+        );
+        assert_eq!(
+            MariaDb.read_line("2026-12-29T08:31:50.000000Z 0 [ERROR] [MY-010119] [Server] no"),
+            begins(LogSeverity::Error)
+        );
+        assert_eq!(
+            MariaDb.read_line("SET timestamp=60;"),
+            LogLine::Continues(Time::parse("1970-01-01T00:01:00Z"))
+        );
         assert_eq!(MariaDb.read_line("größe-ä 8"), LogLine::Continues(None));
     }
 

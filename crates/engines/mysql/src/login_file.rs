@@ -1,5 +1,5 @@
-//! A private option file with credentials for the server's command-line tools. It is deleted on drop. A file that a crash of Mainstay
-//! leaves behind is deleted before the node's next start.
+//! A private option file with credentials for the server's command-line tools. It is deleted on
+//! drop. A file that a crash of Mainstay leaves behind is deleted before the node's next start.
 
 use crate::{
     dialect::dialect,
@@ -22,20 +22,34 @@ impl LoginFile {
     }
 
     /// Of any user, on the node's socket. Only the client knows what a database is.
-    pub async fn of(node: &Node, user: &str, password: &Secret, database: Option<&str>) -> Result<LoginFile> {
+    pub async fn of(
+        node: &Node,
+        user: &str,
+        password: &Secret,
+        database: Option<&str>,
+    ) -> Result<LoginFile> {
         // The tools of MySQL do not know this any more.
         let tls = if dialect(node).needs_tls { "" } else { "skip-ssl\n" };
-        let database = database.map(|name| format!("database = {}\n", quoted(name))).unwrap_or_default();
+        let database =
+            database.map(|name| format!("database = {}\n", quoted(name))).unwrap_or_default();
         let user = quoted(user);
         let password = quoted(password.reveal());
         let socket = quoted(&text(&socket(node)));
-        LoginFile::with(node, format!("[client]\n{tls}{database}user = {user}\npassword = {password}\nsocket = {socket}\n")).await
+        LoginFile::with(
+            node,
+            format!(
+                "[client]\n{tls}{database}user = {user}\npassword = {password}\nsocket = {socket}\n"
+            ),
+        )
+        .await
     }
 
     /// Under a name of its own: two backups may run at once.
     pub async fn with(node: &Node, content: String) -> Result<LoginFile> {
         // From here on it is removed, even if only a part of it is written.
-        let file = LoginFile(node.paths.run.join(format!("{PREFIX}-{:08x}{SUFFIX}", rand::random::<u32>())));
+        let file = LoginFile(
+            node.paths.run.join(format!("{PREFIX}-{:08x}{SUFFIX}", rand::random::<u32>())),
+        );
         node.put_files(vec![private_file(file.0.clone(), content)]).await?;
         Ok(file)
     }

@@ -14,19 +14,37 @@ use mainstay_model::{
 };
 
 /// Settings that the server reads when it starts and has otherwise now.
-pub(crate) async fn waiting(node: &Node, session: &mut Session) -> sqlx::Result<Vec<WaitingSetting>> {
-    let mut wanted = parameters::wanted((dialect(node).parameters)(), &node.plan.settings).unwrap_or_default();
+pub(crate) async fn waiting(
+    node: &Node,
+    session: &mut Session,
+) -> sqlx::Result<Vec<WaitingSetting>> {
+    let mut wanted =
+        parameters::wanted((dialect(node).parameters)(), &node.plan.settings).unwrap_or_default();
     wanted.retain(|w| w.needs_restart);
-    let now = session.try_rows(&question(&wanted)).await?.iter().filter_map(|row| pair(cells(row))).collect();
+    let now = session
+        .try_rows(&question(&wanted))
+        .await?
+        .iter()
+        .filter_map(|row| pair(cells(row)))
+        .collect();
     Ok(wanted.iter().filter_map(|w| w.waiting(&now)).collect())
 }
 
-pub(super) fn observe(standing: &Named, following: Option<&Named>, idle: bool, now: Time) -> Observed {
+pub(super) fn observe(
+    standing: &Named,
+    following: Option<&Named>,
+    idle: bool,
+    now: Time,
+) -> Observed {
     let text = |key: &str| standing.get(key).map(String::as_str).unwrap_or_default();
     let mut seen = Observed {
         state: EngineState::Ready,
         role: Some(if following.is_some() || idle { NodeRole::Replica } else { NodeRole::Primary }),
-        position: gtid::position(if following.is_some() { text("applied") } else { text("written") }),
+        position: gtid::position(if following.is_some() {
+            text("applied")
+        } else {
+            text("written")
+        }),
         connections: text("clients").parse().ok(),
         detail: None,
         ..Observed::unknown(now, "")
@@ -39,10 +57,14 @@ pub(super) fn observe(standing: &Named, following: Option<&Named>, idle: bool, n
         let is_running = |thread: &str| status.get(thread).is_some_and(|said| said == "Yes");
         let up = is_running("Slave_IO_Running") && is_running("Slave_SQL_Running");
         seen.link_up = Some(up);
-        seen.apply_error = status.get("Last_SQL_Error").filter(|why| !why.is_empty() && !is_running("Slave_SQL_Running")).cloned();
+        seen.apply_error = status
+            .get("Last_SQL_Error")
+            .filter(|why| !why.is_empty() && !is_running("Slave_SQL_Running"))
+            .cloned();
         // While the thread keeps trying, its state is `Connecting`.
         let has_given_up = status.get("Slave_IO_Running").is_some_and(|said| said == "No");
-        seen.health.receive_error = status.get("Last_IO_Error").filter(|why| has_given_up && !why.is_empty()).cloned();
+        seen.health.receive_error =
+            status.get("Last_IO_Error").filter(|why| has_given_up && !why.is_empty()).cloned();
         seen.lag_seconds = status.get("Seconds_Behind_Master").and_then(|s| s.parse().ok());
         seen.detail = (!up).then(|| trouble(status));
     }

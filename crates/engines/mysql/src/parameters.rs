@@ -1,5 +1,5 @@
-//! The parameters that users can set, with types and limits. None of them names files, loads code, opens the network or disables the
-//! binary log that replicas need.
+//! The parameters that users can set, with types and limits. None of them names files, loads code,
+//! opens the network or disables the binary log that replicas need.
 
 use crate::text_settings::{self, SQL_MODE, TIME_ZONE};
 use mainstay_drivers::Result;
@@ -29,7 +29,13 @@ pub(super) fn bytes(min: u64, max: u64) -> ParameterKind {
 pub(super) const ON_OFF: ParameterKind = ParameterKind::Boolean;
 
 pub(super) fn sql_mode(default: &'static str) -> Row {
-    Row(SQL_MODE, ParameterKind::Text { form: None }, default, false, "SQL modes of new sessions, separated by commas; empty for none")
+    Row(
+        SQL_MODE,
+        ParameterKind::Text { form: None },
+        default,
+        false,
+        "SQL modes of new sessions, separated by commas; empty for none",
+    )
 }
 
 pub(super) fn time_zone() -> Row {
@@ -53,28 +59,118 @@ pub(super) fn rows() -> Vec<Row> {
 
 fn memory() -> Vec<Row> {
     vec![
-        Row("innodb_buffer_pool_size", bytes(64 * MB, 16 << 40), "128MB", true, "Memory for cached tables and indexes"),
-        Row("innodb_log_file_size", bytes(16 * MB, 512 * GB), "96MB", true, "Size of the redo log; larger means fewer checkpoints"),
-        Row("tmp_table_size", bytes(MB, 64 * GB), "16MB", false, "Largest temporary table in memory; larger ones go to disk"),
-        Row("max_heap_table_size", bytes(MB, 64 * GB), "16MB", false, "Maximum size of MEMORY tables"),
-        Row("sort_buffer_size", bytes(64 * KB, GB), "2MB", false, "Memory for one sort of one session"),
-        Row("join_buffer_size", bytes(16 * KB, GB), "256kB", false, "Memory for one join without an index"),
+        Row(
+            "innodb_buffer_pool_size",
+            bytes(64 * MB, 16 << 40),
+            "128MB",
+            true,
+            "Memory for cached tables and indexes",
+        ),
+        Row(
+            "innodb_log_file_size",
+            bytes(16 * MB, 512 * GB),
+            "96MB",
+            true,
+            "Size of the redo log; larger means fewer checkpoints",
+        ),
+        Row(
+            "tmp_table_size",
+            bytes(MB, 64 * GB),
+            "16MB",
+            false,
+            "Largest temporary table in memory; larger ones go to disk",
+        ),
+        Row(
+            "max_heap_table_size",
+            bytes(MB, 64 * GB),
+            "16MB",
+            false,
+            "Maximum size of MEMORY tables",
+        ),
+        Row(
+            "sort_buffer_size",
+            bytes(64 * KB, GB),
+            "2MB",
+            false,
+            "Memory for one sort of one session",
+        ),
+        Row(
+            "join_buffer_size",
+            bytes(16 * KB, GB),
+            "256kB",
+            false,
+            "Memory for one join without an index",
+        ),
         Row("max_allowed_packet", bytes(MB, GB), "16MB", false, "Largest statement, row or value"),
-        Row("innodb_io_capacity", count(100, 2000), "200", false, "Number of disk operations per second for background work"),
+        Row(
+            "innodb_io_capacity",
+            count(100, 2000),
+            "200",
+            false,
+            "Number of disk operations per second for background work",
+        ),
         binary_log_expiry(),
     ]
 }
 
 fn sessions() -> Vec<Row> {
     vec![
-        Row("max_connections", count(10, 100_000), "151", false, "Maximum number of client connections"),
-        Row("wait_timeout", seconds(1, YEAR), "28800", false, "Seconds after which idle clients are disconnected"),
-        Row("interactive_timeout", seconds(1, YEAR), "28800", false, "The same for interactive clients, such as the mariadb command"),
-        Row("idle_transaction_timeout", seconds(0, YEAR), "0", false, "Seconds after which idle transactions are ended; 0 turns it off"),
-        Row("net_read_timeout", seconds(1, YEAR), "30", false, "Seconds to wait for more data from a client"),
-        Row("net_write_timeout", seconds(1, YEAR), "60", false, "Seconds to wait for a client to take data"),
-        Row("innodb_lock_wait_timeout", seconds(0, 100_000_000), "50", false, "Seconds to wait for a row lock"),
-        Row("lock_wait_timeout", seconds(0, YEAR), "86400", false, "Seconds to wait for a table lock"),
+        Row(
+            "max_connections",
+            count(10, 100_000),
+            "151",
+            false,
+            "Maximum number of client connections",
+        ),
+        Row(
+            "wait_timeout",
+            seconds(1, YEAR),
+            "28800",
+            false,
+            "Seconds after which idle clients are disconnected",
+        ),
+        Row(
+            "interactive_timeout",
+            seconds(1, YEAR),
+            "28800",
+            false,
+            "The same for interactive clients, such as the mariadb command",
+        ),
+        Row(
+            "idle_transaction_timeout",
+            seconds(0, YEAR),
+            "0",
+            false,
+            "Seconds after which idle transactions are ended; 0 turns it off",
+        ),
+        Row(
+            "net_read_timeout",
+            seconds(1, YEAR),
+            "30",
+            false,
+            "Seconds to wait for more data from a client",
+        ),
+        Row(
+            "net_write_timeout",
+            seconds(1, YEAR),
+            "60",
+            false,
+            "Seconds to wait for a client to take data",
+        ),
+        Row(
+            "innodb_lock_wait_timeout",
+            seconds(0, 100_000_000),
+            "50",
+            false,
+            "Seconds to wait for a row lock",
+        ),
+        Row(
+            "lock_wait_timeout",
+            seconds(0, YEAR),
+            "86400",
+            false,
+            "Seconds to wait for a table lock",
+        ),
         Row(
             "max_statement_time",
             ParameterKind::Decimal { min: 0.0, max: YEAR as f64 },
@@ -82,9 +178,17 @@ fn sessions() -> Vec<Row> {
             false,
             "Seconds after which statements are cancelled; 0 turns it off",
         ),
-        Row("max_prepared_stmt_count", count(0, 4_294_967_295), "16382", false, "Maximum number of prepared statements of all clients"),
+        Row(
+            "max_prepared_stmt_count",
+            count(0, 4_294_967_295),
+            "16382",
+            false,
+            "Maximum number of prepared statements of all clients",
+        ),
         Row("event_scheduler", ON_OFF, "off", false, "Run scheduled events"),
-        sql_mode("STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION"),
+        sql_mode(
+            "STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION",
+        ),
         time_zone(),
     ]
 }
@@ -99,17 +203,47 @@ fn watching() -> Vec<Row> {
             false,
             "Seconds after which a statement is slow",
         ),
-        Row("log_queries_not_using_indexes", ON_OFF, "off", false, "Log statements that use no index, too"),
+        Row(
+            "log_queries_not_using_indexes",
+            ON_OFF,
+            "off",
+            false,
+            "Log statements that use no index, too",
+        ),
         Row("innodb_print_all_deadlocks", ON_OFF, "off", false, "Log all deadlocks"),
-        Row("performance_schema", ON_OFF, "off", true, "Collect statistics of statements, waits and locks (takes memory)"),
+        Row(
+            "performance_schema",
+            ON_OFF,
+            "off",
+            true,
+            "Collect statistics of statements, waits and locks (takes memory)",
+        ),
     ]
 }
 
 fn searching() -> Vec<Row> {
     vec![
-        Row("group_concat_max_len", count(4, 4_294_967_295), "1048576", false, "Longest result of GROUP_CONCAT, in bytes"),
-        Row("innodb_ft_min_token_size", count(0, 16), "3", true, "Shortest word in full-text indexes of InnoDB"),
-        Row("ft_min_word_len", count(1, 84), "4", true, "Shortest word in full-text indexes of other tables"),
+        Row(
+            "group_concat_max_len",
+            count(4, 4_294_967_295),
+            "1048576",
+            false,
+            "Longest result of GROUP_CONCAT, in bytes",
+        ),
+        Row(
+            "innodb_ft_min_token_size",
+            count(0, 16),
+            "3",
+            true,
+            "Shortest word in full-text indexes of InnoDB",
+        ),
+        Row(
+            "ft_min_word_len",
+            count(1, 84),
+            "4",
+            true,
+            "Shortest word in full-text indexes of other tables",
+        ),
     ]
 }
 
@@ -132,36 +266,60 @@ pub(super) fn wanted(rows: Vec<Row>, settings: &BTreeMap<String, String>) -> Res
         let chosen = settings.get(name);
         let text = chosen.map_or(default, String::as_str);
         let value = as_server_reads(name, &kind, text).ok_or_else(|| {
-            Error::invalid(name, format!("\"{}\" is not a valid value for {name}; the default is {default}", shown(text)))
+            Error::invalid(
+                name,
+                format!(
+                    "\"{}\" is not a valid value for {name}; the default is {default}",
+                    shown(text)
+                ),
+            )
         })?;
         Ok(Wanted { name, kind, value, is_chosen: chosen.is_some(), needs_restart })
     };
     rows.into_iter().map(one).collect()
 }
 
-/// The chosen values, as lines for the configuration file. What is not in the list, or is no value of its kind, never
-/// reaches the file, whoever let it into the plan.
-pub(super) fn chosen(rows: Vec<Row>, settings: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
-    rows.into_iter().filter_map(|row| Some((row.0, as_server_reads(row.0, &row.1, settings.get(row.0)?)?))).collect()
+/// The chosen values, as lines for the configuration file. What is not in the list, or is no value
+/// of its kind, never reaches the file, whoever let it into the plan.
+pub(super) fn chosen(
+    rows: Vec<Row>,
+    settings: &BTreeMap<String, String>,
+) -> Vec<(&'static str, String)> {
+    rows.into_iter()
+        .filter_map(|row| Some((row.0, as_server_reads(row.0, &row.1, settings.get(row.0)?)?)))
+        .collect()
 }
 
 impl Wanted {
-    /// The server writes a text in its own way: it sorts SQL modes, and spells out those that stand for several.
+    /// The server writes a text in its own way: it sorts SQL modes, and spells out those that stand
+    /// for several.
     pub fn is_text(&self) -> bool {
         matches!(self.kind, ParameterKind::Text { .. })
     }
 
     /// For `SET GLOBAL`.
     pub fn assignment(&self, value: &str) -> String {
-        format!("{} = {}", self.name, if self.is_text() { format!("'{}'", value.replace(['\\', '\''], "")) } else { value.into() })
+        format!(
+            "{} = {}",
+            self.name,
+            if self.is_text() {
+                format!("'{}'", value.replace(['\\', '\''], ""))
+            } else {
+                value.into()
+            }
+        )
     }
 
     /// What the server reports, as people write it.
     pub fn in_words(&self, reported: &str) -> String {
         match self.kind {
-            ParameterKind::Size { .. } => reported.parse().map_or_else(|_| reported.into(), write_size),
+            ParameterKind::Size { .. } => {
+                reported.parse().map_or_else(|_| reported.into(), write_size)
+            }
             ParameterKind::Boolean => reported.to_ascii_lowercase(),
-            ParameterKind::Decimal { .. } => reported.parse::<f64>().map_or_else(|_| reported.into(), |n| n.to_string()),
+            ParameterKind::Decimal { .. } => {
+                reported.parse::<f64>().map_or_else(|_| reported.into(), |n| n.to_string())
+            }
             _ => reported.into(),
         }
     }
@@ -171,7 +329,13 @@ impl Wanted {
         let reported = now.get(self.name).filter(|reported| **reported != self.value)?;
         let value = self.in_words(&self.value);
         let in_force = self.in_words(reported);
-        Some(WaitingSetting { name: self.name.into(), value, in_force, primary_first: false, replicas_first: false })
+        Some(WaitingSetting {
+            name: self.name.into(),
+            value,
+            in_force,
+            primary_first: false,
+            replicas_first: false,
+        })
     }
 }
 
@@ -181,7 +345,9 @@ fn as_server_reads(name: &str, kind: &ParameterKind, value: &str) -> Option<Stri
         ParameterKind::Integer { .. } => Some(value.trim().parse::<i64>().ok()?.to_string()),
         ParameterKind::Boolean => switch(value).map(|on| if on { "ON" } else { "OFF" }.into()),
         ParameterKind::OneOf { values } => values.iter().any(|v| v == value).then(|| value.into()),
-        ParameterKind::Decimal { .. } => value.trim().parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| format!("{n:.6}")),
+        ParameterKind::Decimal { .. } => {
+            value.trim().parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| format!("{n:.6}"))
+        }
         ParameterKind::Text { .. } => text_settings::as_server_reads(name, value),
         ParameterKind::Duration { .. } => None,
     }
@@ -204,7 +370,19 @@ mod tests {
             let all = all(rows());
             let names: std::collections::HashSet<_> = all.iter().map(|p| p.name.as_str()).collect();
             assert_eq!(names.len(), all.len());
-            for part in ["dir", "plugin", "bind", "port", "ssl", "init_file", "read_only", "log_bin", "slave", "gtid", "secure"] {
+            for part in [
+                "dir",
+                "plugin",
+                "bind",
+                "port",
+                "ssl",
+                "init_file",
+                "read_only",
+                "log_bin",
+                "slave",
+                "gtid",
+                "secure",
+            ] {
                 assert!(!names.iter().any(|n| n.contains(part)), "{part}");
             }
             assert_eq!(wanted(rows(), &BTreeMap::new()).unwrap().len(), all.len());
@@ -213,8 +391,18 @@ mod tests {
 
     #[test]
     fn what_is_not_listed_or_no_value_is_not_written() {
-        let given = settings(&[("sort_buffer_size", "4MB"), ("datadir", "/etc"), ("max_connections", "10\nread_only=0")]);
+        let given = settings(&[
+            ("sort_buffer_size", "4MB"),
+            ("datadir", "/etc"),
+            ("max_connections", "10\nread_only=0"),
+        ]);
         assert_eq!(chosen(rows(), &given), [("sort_buffer_size", (4 * MB).to_string())]);
-        assert_eq!(wanted(rows(), &settings(&[("wait_timeout", "soon")])).err().and_then(|e| e.field).as_deref(), Some("wait_timeout"));
+        assert_eq!(
+            wanted(rows(), &settings(&[("wait_timeout", "soon")]))
+                .err()
+                .and_then(|e| e.field)
+                .as_deref(),
+            Some("wait_timeout")
+        );
     }
 }

@@ -19,7 +19,9 @@ SELECT @@gtid_binlog_pos AS written, @@gtid_slave_pos AS applied,
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
         Ok(observed) => observed,
-        Err(_) => Observed::unknown(now, format!("the server did not answer within {PROBE_TIMEOUT:?}")),
+        Err(_) => {
+            Observed::unknown(now, format!("the server did not answer within {PROBE_TIMEOUT:?}"))
+        }
     }
 }
 
@@ -27,18 +29,31 @@ async fn look(node: &Node, now: Time) -> Observed {
     let mut session = match try_admin(node).await {
         Ok(session) => session,
         // Somebody listens and does not answer: it hangs, and what it is nobody knows.
-        Err(e) if is_timeout(&e) || is_backlog_full(&e) => return Observed::unknown(now, "the server does not answer"),
+        Err(e) if is_timeout(&e) || is_backlog_full(&e) => {
+            return Observed::unknown(now, "the server does not answer");
+        }
         Err(e) => match server_error(&e) {
             Some((TOO_MANY_CONNECTIONS, _)) => {
-                return Observed::unknown(now, "clients use all connections; close some in the application, or raise max_connections");
+                return Observed::unknown(
+                    now,
+                    "clients use all connections; close some in the application, or raise max_connections",
+                );
             }
-            Some((_, said)) => return Observed::unknown(now, format!("the server rejected Mainstay's login: {said}")),
+            Some((_, said)) => {
+                return Observed::unknown(
+                    now,
+                    format!("the server rejected Mainstay's login: {said}"),
+                );
+            }
             None => return without_server(node, now, &words(&e)).await,
         },
     };
     match seen_with_limits(node, &mut session, now).await {
         Ok(observed) => observed,
-        Err(e) => Observed::unknown(now, format!("the server accepted the login, but did not answer: {}", words(&e))),
+        Err(e) => Observed::unknown(
+            now,
+            format!("the server accepted the login, but did not answer: {}", words(&e)),
+        ),
     }
 }
 
@@ -57,7 +72,9 @@ pub(crate) async fn seen(node: &Node, session: &mut Session, now: Time) -> sqlx:
     let followers = session.try_rows("SHOW SLAVE HOSTS").await?;
     let replicas = followers.iter().filter_map(|row| by_name(row).remove("Host")).collect();
     // Told to be one, and without replication: it could not begin.
-    let idle = node.exposure == Exposure::Served && following.is_none() && role::is_replica(&node.paths.data) == Some(true);
+    let idle = node.exposure == Exposure::Served
+        && following.is_none()
+        && role::is_replica(&node.paths.data) == Some(true);
     let mut observed = Observed { replicas, ..observe(&standing, following.as_ref(), idle, now) };
     if node.exposure == Exposure::Served {
         observed.waiting = waiting(node, session).await?;
@@ -89,15 +106,32 @@ mod tests {
     fn a_replica_follows_when_both_of_its_threads_run() {
         let standing = named(&[("written", "0-7-3"), ("applied", "0-9-4"), ("clients", "2")]);
         let with = |pairs: &[(&str, &str)]| observe(&standing, Some(&named(pairs)), false, Time(0));
-        let up = with(&[("Slave_IO_Running", "Yes"), ("Slave_SQL_Running", "Yes"), ("Seconds_Behind_Master", "0")]);
-        assert_eq!((up.role, up.link_up, up.lag_seconds, up.detail), (Some(NodeRole::Replica), Some(true), Some(0.0), None));
+        let up = with(&[
+            ("Slave_IO_Running", "Yes"),
+            ("Slave_SQL_Running", "Yes"),
+            ("Seconds_Behind_Master", "0"),
+        ]);
+        assert_eq!(
+            (up.role, up.link_up, up.lag_seconds, up.detail),
+            (Some(NodeRole::Replica), Some(true), Some(0.0), None)
+        );
         assert_eq!((up.position.unwrap().text.as_str(), up.connections), ("0-9-4", Some(2)));
-        let stopped = with(&[("Slave_IO_Running", "Yes"), ("Slave_SQL_Running", "No"), ("Last_SQL_Error", "Duplicate entry")]);
+        let stopped = with(&[
+            ("Slave_IO_Running", "Yes"),
+            ("Slave_SQL_Running", "No"),
+            ("Last_SQL_Error", "Duplicate entry"),
+        ]);
         assert_eq!((stopped.link_up, stopped.lag_seconds), (Some(false), None));
         assert!(stopped.detail.unwrap().contains("Duplicate entry"));
-        assert_eq!((stopped.apply_error.as_deref(), up.apply_error), (Some("Duplicate entry"), None));
+        assert_eq!(
+            (stopped.apply_error.as_deref(), up.apply_error),
+            (Some("Duplicate entry"), None)
+        );
         let primary = observe(&standing, None, false, Time(0));
-        assert_eq!((primary.role, primary.link_up, primary.position.unwrap().bytes), (Some(NodeRole::Primary), None, 3 * 1024));
+        assert_eq!(
+            (primary.role, primary.link_up, primary.position.unwrap().bytes),
+            (Some(NodeRole::Primary), None, 3 * 1024)
+        );
         assert_eq!(observe(&standing, None, true, Time(0)).link_up, Some(false));
     }
 }

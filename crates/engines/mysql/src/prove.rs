@@ -1,4 +1,5 @@
-//! Checks for restore tests: `CHECK TABLE` and a row count of each table, and signs of corruption in the server's log.
+//! Checks for restore tests: `CHECK TABLE` and a row count of each table, and signs of corruption
+//! in the server's log.
 
 use crate::connect::{admin, ident};
 use mainstay_drivers::{Result, engine::Node};
@@ -20,7 +21,8 @@ pub(super) async fn read_all(node: &Node) -> Result<Vec<Check>> {
         let [Some(database), Some(name)] = table.as_slice() else { continue };
         let table = format!("{}.{}", ident(database), ident(name));
         let said = session.rows(DOING, &format!("CHECK TABLE {table}")).await?;
-        // Table, `check`, kind, text. Notes and warnings are none, but that a table is damaged is an error.
+        // Table, `check`, kind, text. Notes and warnings are none, but that a table is damaged is
+        // an error.
         for row in said {
             if let [_, _, Some(kind), text] = row.as_slice()
                 && kind.eq_ignore_ascii_case("error")
@@ -36,11 +38,19 @@ pub(super) async fn read_all(node: &Node) -> Result<Vec<Check>> {
         }
         tables += 1;
     }
-    let detail = if wrong.is_empty() { format!("CHECK TABLE found no errors in {tables} tables") } else { wrong.join("; ") };
-    Ok(vec![Check::new("check_table", wrong.is_empty(), detail), Check::new("row_counts", true, format!("{rows} rows can be read"))])
+    let detail = if wrong.is_empty() {
+        format!("CHECK TABLE found no errors in {tables} tables")
+    } else {
+        wrong.join("; ")
+    };
+    Ok(vec![
+        Check::new("check_table", wrong.is_empty(), detail),
+        Check::new("row_counts", true, format!("{rows} rows can be read")),
+    ])
 }
 
-/// Whether the server says with this line of its log that its data is damaged, or that it broke down.
+/// Whether the server says with this line of its log that its data is damaged, or that it broke
+/// down.
 pub(super) fn is_alarm(line: &str) -> bool {
     const DAMAGE: [&str; 7] = [
         "got signal",

@@ -1,5 +1,5 @@
-//! Sessions of read-only users begin read-only. Their privileges do not stop all writes: a view runs its functions with the rights
-//! of its definer.
+//! Sessions of read-only users begin read-only. Their privileges do not stop all writes: a view
+//! runs its functions with the rights of its definer.
 
 use crate::{
     connect::{Session, literal},
@@ -9,22 +9,30 @@ use mainstay_drivers::{Result, engine::Node};
 use mainstay_engine_support::version_key;
 use mainstay_model::db_user::DbAccess;
 
-/// The server has no defaults for one account, only one statement for all new sessions. It forgets that statement when it stops.
+/// The server has no defaults for one account, only one statement for all new sessions. It forgets
+/// that statement when it stops.
 pub(super) async fn ensure(node: &Node, session: &mut Session) -> Result<()> {
     let users = node.plan.accounts.users.iter().map(|account| &account.user);
-    let names = Vec::from_iter(users.filter(|user| user.access == DbAccess::ReadOnly).map(|user| user.name.as_str()));
-    let has_old_name = dialect(node).vendor == Vendor::MariaDb && version_key(&node.installed.version) < vec![11, 1];
+    let names = Vec::from_iter(
+        users.filter(|user| user.access == DbAccess::ReadOnly).map(|user| user.name.as_str()),
+    );
+    let has_old_name = dialect(node).vendor == Vendor::MariaDb
+        && version_key(&node.installed.version) < vec![11, 1];
     let variable = if has_old_name { "tx_read_only" } else { "transaction_read_only" };
-    let statement = format!("SET GLOBAL init_connect = {}", literal(&first_statement(variable, &names)));
+    let statement =
+        format!("SET GLOBAL init_connect = {}", literal(&first_statement(variable, &names)));
     session.run("making sessions of read-only users read-only", &statement).await
 }
 
-/// The names are hexadecimal, so that they mean the same with every client's character set and SQL mode.
+/// The names are hexadecimal, so that they mean the same with every client's character set and SQL
+/// mode.
 fn first_statement(variable: &str, names: &[&str]) -> String {
     if names.is_empty() {
         return String::new();
     }
-    let accounts = Vec::from_iter(names.iter().map(|name| format!("'{}'", hex::encode_upper(format!("{name}@%")))));
+    let accounts = Vec::from_iter(
+        names.iter().map(|name| format!("'{}'", hex::encode_upper(format!("{name}@%")))),
+    );
     format!("SET SESSION {variable} = (HEX(CURRENT_USER()) IN ({}))", accounts.join(", "))
 }
 
@@ -35,6 +43,9 @@ mod tests {
     #[test]
     fn only_clusters_with_read_only_users_run_a_statement() {
         assert_eq!(first_statement("v", &[]), "");
-        assert_eq!(first_statement("v", &["a", "'"]), "SET SESSION v = (HEX(CURRENT_USER()) IN ('614025', '274025'))");
+        assert_eq!(
+            first_statement("v", &["a", "'"]),
+            "SET SESSION v = (HEX(CURRENT_USER()) IN ('614025', '274025'))"
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Rejoins a former primary as a replica, if its binary log ends exactly where the new primary took over. Neither MariaDB nor MySQL can
-//! undo the extra transactions of a longer log. A shorter log is damaged, and the tables may have changes that it lacks.
+//! Rejoins a former primary as a replica, if its binary log ends exactly where the new primary took
+//! over. Neither MariaDB nor MySQL can undo the extra transactions of a longer log. A shorter log
+//! is damaged, and the tables may have changes that it lacks.
 
 use crate::{
     MariaDb,
@@ -24,11 +25,19 @@ SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
 
 #[async_trait]
 impl Rewind for MariaDb {
-    async fn examine(&self, old: &Node, upstream: &Upstream, _: &Progress) -> Result<Box<dyn RewindPlan>> {
+    async fn examine(
+        &self,
+        old: &Node,
+        upstream: &Upstream,
+        _: &Progress,
+    ) -> Result<Box<dyn RewindPlan>> {
         let end = log_of_primary(self.stored(old).await?)?.position;
         let held = peer(old, upstream).await?.one("comparing histories", gtid::HELD).await?;
         let positions = gtid::parse(&held).into_iter().map(gtid::Gtid::position);
-        let taken_over = positions.filter(|position| position.history == end.history).map(|position| position.bytes).max();
+        let taken_over = positions
+            .filter(|position| position.history == end.history)
+            .map(|position| position.bytes)
+            .max();
         require_same_end(end.bytes, taken_over.unwrap_or(0), upstream)?;
         Ok(Box::new(MariaDb))
     }
@@ -40,8 +49,18 @@ impl Rewind for MariaDb {
 
 #[async_trait]
 impl RewindPlan for MariaDb {
-    async fn apply(&self, old: &Node, into: &Path, upstream: &Upstream, _: &Progress) -> Result<RebuildMethod> {
-        let role = Role::ReplicaOf { address: upstream.address, port: upstream.port, password: &old.plan.accounts.replication };
+    async fn apply(
+        &self,
+        old: &Node,
+        into: &Path,
+        upstream: &Upstream,
+        _: &Progress,
+    ) -> Result<RebuildMethod> {
+        let role = Role::ReplicaOf {
+            address: upstream.address,
+            port: upstream.port,
+            password: &old.plan.accounts.replication,
+        };
         role::write(old, &old.paths.data, &role).await?;
         publish(&old.paths.data, into).await.map(|()| RebuildMethod::Follow)
     }
@@ -52,7 +71,9 @@ pub(crate) fn require_same_end(own: u64, taken_over: u64, upstream: &Upstream) -
     let sentence = match own.cmp(&taken_over) {
         Ordering::Equal => return Ok(()),
         Ordering::Greater => format!("it has transactions that {} lacks", upstream.name),
-        Ordering::Less => format!("its binary log has lost transactions that it sent to {}", upstream.name),
+        Ordering::Less => {
+            format!("its binary log has lost transactions that it sent to {}", upstream.name)
+        }
     };
     Err(Error::conflict(ErrorCode::Diverged, sentence))
 }
@@ -65,7 +86,10 @@ pub(crate) async fn verify_tables(node: &Node) -> Result<()> {
         let [Some(database), Some(name), engine] = row.as_slice() else { continue };
         let table = format!("{}.{}", ident(database), ident(name));
         if engine.as_deref().is_some_and(|engine| engine != "InnoDB") {
-            return Err(Error::conflict(ErrorCode::NotClean, format!("{table} is not an InnoDB table, so it may differ after a crash")));
+            return Err(Error::conflict(
+                ErrorCode::NotClean,
+                format!("{table} is not an InnoDB table, so it may differ after a crash"),
+            ));
         }
         // `CHECK TABLE` does not read long values, which have pages of their own.
         let sums = session.rows(DOING, &format!("CHECKSUM TABLE {table} EXTENDED")).await?;
@@ -73,7 +97,13 @@ pub(crate) async fn verify_tables(node: &Node) -> Result<()> {
             return Err(Error::integrity(format!("its table {table} cannot be read")));
         }
     }
-    let failed = prove::read_all(node).await?.into_iter().find(|check| check.failed()).map(|check| check.detail);
+    let failed = prove::read_all(node)
+        .await?
+        .into_iter()
+        .find(|check| check.failed())
+        .map(|check| check.detail);
     let logged = damage::recent(node, jiff::Timestamp::now().into()).await?;
-    failed.or(logged).map_or(Ok(()), |place| Err(Error::integrity(format!("its data is damaged: {place}"))))
+    failed
+        .or(logged)
+        .map_or(Ok(()), |place| Err(Error::integrity(format!("its data is damaged: {place}"))))
 }

@@ -1,4 +1,5 @@
-//! New nodes: an empty primary, and replicas that begin with a copy of their primary's files, made while it works.
+//! New nodes: an empty primary, and replicas that begin with a copy of their primary's files, made
+//! while it works.
 
 use crate::{
     MariaDb,
@@ -17,11 +18,14 @@ use mainstay_drivers::{
     files::{self, unblocked},
     progress::Progress,
 };
-use mainstay_engine_support::{arg as text, private_file, publish, remove_dir, remove_file, sibling, sync_file_system, watch};
+use mainstay_engine_support::{
+    arg as text, private_file, publish, remove_dir, remove_file, sibling, sync_file_system, watch,
+};
 use mainstay_model::{Error, ErrorCode};
 use std::path::Path;
 
-/// Made without waiting for the disk file by file: all of it becomes durable at once before it gets its name.
+/// Made without waiting for the disk file by file: all of it becomes durable at once before it gets
+/// its name.
 pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     let data = &node.paths.data;
     if is_complete(data) {
@@ -31,15 +35,29 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     remove_dir(&fresh).await?;
     let config = node.paths.run.join("bootstrap.cnf");
     let accounts = node.paths.run.join("bootstrap.sql");
-    let lines = format!("[mysqld]\ndatadir = {}\ncharacter_set_server = utf8mb4\ndebug_no_sync = ON\n", text(&fresh));
+    let lines = format!(
+        "[mysqld]\ndatadir = {}\ncharacter_set_server = utf8mb4\ndebug_no_sync = ON\n",
+        text(&fresh)
+    );
     // A server that starts deletes all temporary tables that it finds, also those of another one.
     let lines = format!("{lines}tmpdir = {}\n", text(&node.paths.run));
-    let statements = first_statements(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
+    let statements =
+        first_statements(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
     node.put_dir(&node.paths.run).await?;
-    node.put_files(vec![private_file(config.clone(), lines), private_file(accounts.clone(), statements)]).await?;
-    let mut args = vec![format!("--defaults-file={}", text(&config)), format!("--basedir={}", text(&base_dir(node)))];
+    node.put_files(vec![
+        private_file(config.clone(), lines),
+        private_file(accounts.clone(), statements),
+    ])
+    .await?;
+    let mut args = vec![
+        format!("--defaults-file={}", text(&config)),
+        format!("--basedir={}", text(&base_dir(node))),
+    ];
     args.push(format!("--extra-file={}", text(&accounts)));
-    args.extend(["--auth-root-authentication-method=normal", "--skip-test-db", "--skip-name-resolve"].map(String::from));
+    args.extend(
+        ["--auth-root-authentication-method=normal", "--skip-test-db", "--skip-name-resolve"]
+            .map(String::from),
+    );
     let made = node.runtime.exec(tool(node, "mariadb-install-db", args)?).await;
     for file in [&config, &accounts] {
         remove_file(file).await?;
@@ -47,7 +65,10 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     // The script explains some failures only on its standard output.
     let mut made = made?;
     if made.stderr.trim().is_empty() {
-        made.stderr = String::from_utf8_lossy(&made.stdout).lines().filter(|line| line.contains("ERROR")).collect();
+        made.stderr = String::from_utf8_lossy(&made.stdout)
+            .lines()
+            .filter(|line| line.contains("ERROR"))
+            .collect();
     }
     succeeded("mariadb-install-db", node, made)?;
     role::write(node, &fresh, &Role::Primary).await?;
@@ -61,11 +82,19 @@ fn is_complete(data: &Path) -> bool {
 
 pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<()> {
     let data = &node.paths.data;
-    let role = Role::ReplicaOf { address: upstream.address, port: upstream.port, password: &node.plan.accounts.replication };
+    let role = Role::ReplicaOf {
+        address: upstream.address,
+        port: upstream.port,
+        password: &node.plan.accounts.replication,
+    };
     match role::is_replica(data) {
         Some(true) => return role::write(node, data, &role).await.map(drop),
         Some(false) => {
-            let sentence = format!("{} has the data of a primary; move that data away before {} can join", data.display(), node.plan.name);
+            let sentence = format!(
+                "{} has the data of a primary; move that data away before {} can join",
+                data.display(),
+                node.plan.name
+            );
             return Err(Error::conflict(ErrorCode::DataPresent, sentence));
         }
         None => {}
@@ -86,16 +115,22 @@ pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) 
 #[async_trait]
 impl Seeds for MariaDb {
     async fn make_replica(&self, node: &Node, upstream: &Upstream) -> Result<()> {
-        let role = Role::ReplicaOf { address: upstream.address, port: upstream.port, password: &node.plan.accounts.replication };
+        let role = Role::ReplicaOf {
+            address: upstream.address,
+            port: upstream.port,
+            password: &node.plan.accounts.replication,
+        };
         begin_after_copy(node, &node.paths.data).await?;
         role::write(node, &node.paths.data, &role).await?;
         sync_file_system(&node.paths.data).await
     }
 }
 
-/// `mariadb-backup` reads the files of the server that it asks for their meaning, so both are on one host.
+/// `mariadb-backup` reads the files of the server that it asks for their meaning, so both are on
+/// one host.
 async fn copy(node: &Node, upstream: &Upstream, fresh: &Path) -> Result<()> {
-    let source = peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;
+    let source =
+        peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;
     if !files::is_dir(Path::new(&source).join("mysql")) {
         let sentence = format!(
             "the data of {} is not on this host, although Mainstay has both nodes there; see `mainstay cluster show`",
@@ -104,11 +139,24 @@ async fn copy(node: &Node, upstream: &Upstream, fresh: &Path) -> Result<()> {
         return Err(Error::conflict(ErrorCode::OtherHost, sentence));
     }
     let login = node.paths.run.join("join.cnf");
-    let lines = [("user", REPLICATION.to_string()), ("password", node.plan.accounts.replication.reveal().into())];
-    let lines = lines.iter().fold("[client]\nskip-ssl\n".to_string(), |all, (name, value)| format!("{all}{name} = {}\n", quoted(value)));
+    let lines = [
+        ("user", REPLICATION.to_string()),
+        ("password", node.plan.accounts.replication.reveal().into()),
+    ];
+    let lines = lines.iter().fold("[client]\nskip-ssl\n".to_string(), |all, (name, value)| {
+        format!("{all}{name} = {}\n", quoted(value))
+    });
     node.put_files(vec![private_file(login.clone(), lines)]).await?;
-    let mut args = vec![format!("--defaults-file={}", text(&login)), "--backup".into(), format!("--datadir={source}")];
-    args.extend([format!("--host={}", upstream.address), format!("--port={}", upstream.port), format!("--target-dir={}", text(fresh))]);
+    let mut args = vec![
+        format!("--defaults-file={}", text(&login)),
+        "--backup".into(),
+        format!("--datadir={source}"),
+    ];
+    args.extend([
+        format!("--host={}", upstream.address),
+        format!("--port={}", upstream.port),
+        format!("--target-dir={}", text(fresh)),
+    ]);
     let copied = node.runtime.exec(tool(node, "mariadb-backup", args)?).await;
     remove_file(&login).await?;
     completed(node, copied?)?;
@@ -121,10 +169,16 @@ pub(super) fn quoted(value: &str) -> String {
     format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Applies to copied files what was written while they were copied. Without it a server may start on them, and be corrupt.
+/// Applies to copied files what was written while they were copied. Without it a server may start
+/// on them, and be corrupt.
 pub(super) async fn prepare(node: &Node, data: &Path) -> Result<()> {
     let memory = format!("--use-memory={}", sizing::memory_to_prepare(&node.plan.settings));
-    let args = vec!["--no-defaults".into(), "--prepare".into(), memory, format!("--target-dir={}", text(data))];
+    let args = vec![
+        "--no-defaults".into(),
+        "--prepare".into(),
+        memory,
+        format!("--target-dir={}", text(data)),
+    ];
     completed(node, node.runtime.exec(tool(node, "mariadb-backup", args)?).await?).map(drop)
 }
 
@@ -141,7 +195,8 @@ pub(super) const NOTES: [&str; 9] = [
     "xtrabackup_info",
 ];
 
-/// The last transaction in copied files, where that is noted beside them: `binlog.000001`, `1479` and `0-77-7`, with tabs in between.
+/// The last transaction in copied files, where that is noted beside them: `binlog.000001`, `1479`
+/// and `0-77-7`, with tabs in between.
 pub(super) async fn last_of_copy(data: &Path) -> Option<Gtid> {
     let mut info = String::new();
     for name in ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"] {
@@ -150,8 +205,8 @@ pub(super) async fn last_of_copy(data: &Path) -> Option<Gtid> {
     gtid::parse(info.split_whitespace().nth(2)?).into_iter().max_by_key(|gtid| gtid.number)
 }
 
-/// Replication has to go on exactly where the copy ends. The server keeps that place in a table, which was copied with
-/// the place of its primary in it, if that ever was a replica.
+/// Replication has to go on exactly where the copy ends. The server keeps that place in a table,
+/// which was copied with the place of its primary in it, if that ever was a replica.
 async fn begin_after_copy(node: &Node, data: &Path) -> Result<()> {
     let Some(last) = last_of_copy(data).await else {
         return Err(Error::failed(
@@ -159,8 +214,10 @@ async fn begin_after_copy(node: &Node, data: &Path) -> Result<()> {
             format!("the copy for {} does not say where its primary's log went on", node.plan.name),
         ));
     };
-    let place =
-        format!("INSERT INTO mysql.gtid_slave_pos (domain_id, sub_id, server_id, seq_no) VALUES (0, 1, {}, {})", last.server, last.number);
+    let place = format!(
+        "INSERT INTO mysql.gtid_slave_pos (domain_id, sub_id, server_id, seq_no) VALUES (0, 1, {}, {})",
+        last.server, last.number
+    );
     run_offline(node, data, &["DELETE FROM mysql.gtid_slave_pos", &place]).await?;
     for name in NOTES {
         remove_file(&data.join(name)).await?;

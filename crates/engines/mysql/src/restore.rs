@@ -122,7 +122,10 @@ pub(super) fn same_series(node: &Node, facts: &Facts) -> Result<()> {
         return Ok(());
     }
     let sentence = format!("the backup was made by version {theirs}, but this node runs {ours}");
-    Err(Error::conflict(ErrorCode::VersionMismatch, format!("{sentence}; install {theirs} or a later {}", series(theirs))))
+    Err(Error::conflict(
+        ErrorCode::VersionMismatch,
+        format!("{sentence}; install {theirs} or a later {}", series(theirs)),
+    ))
 }
 
 /// Unpacks the stream as it comes, without writing it to the disk first.
@@ -134,7 +137,11 @@ struct StreamedRestore {
 
 impl StreamedRestore {
     fn new(node: &Node) -> StreamedRestore {
-        StreamedRestore { node: node.clone(), handle: Handle::current(), unpacking: Mutex::default() }
+        StreamedRestore {
+            node: node.clone(),
+            handle: Handle::current(),
+            unpacking: Mutex::default(),
+        }
     }
 }
 
@@ -143,7 +150,9 @@ impl Restore for StreamedRestore {
     /// There is no other file than the stream.
     fn file(&self, _: &Path, out: Box<dyn FileSink>) -> io::Result<Box<dyn FileSink>> {
         // `prepare` tries again, and has the words for what is wrong.
-        let Ok((unpacking, feed)) = Unpacking::start(&self.node, &self.handle) else { return Ok(out) };
+        let Ok((unpacking, feed)) = Unpacking::start(&self.node, &self.handle) else {
+            return Ok(out);
+        };
         *self.unpacking.lock() = Some(unpacking);
         Ok(Box::new(feed))
     }
@@ -162,7 +171,10 @@ impl Restore for StreamedRestore {
         };
         unpacking.finish(node).await?;
         if !LAST.iter().any(|name| files::is_file(data.join(name))) {
-            return Err(Error::integrity(format!("the backup in {} has no end, so it is not complete", data.display())));
+            return Err(Error::integrity(format!(
+                "the backup in {} has no end, so it is not complete",
+                data.display()
+            )));
         }
         prepare(node, data).await?;
         Ok(vec![Check::new("stream", true, "all checksums fit, and the log was applied")])
@@ -175,7 +187,11 @@ impl Restore for StreamedRestore {
 
 async fn login(session: &mut Session) -> Result<Check> {
     let version = session.one("reading its version", "SELECT VERSION()").await?;
-    Ok(Check::new("started", true, format!("MariaDB {version} started and its accounts are set up")))
+    Ok(Check::new(
+        "started",
+        true,
+        format!("MariaDB {version} started and its accounts are set up"),
+    ))
 }
 
 pub(super) async fn table_counts(session: &mut Session, facts: &Facts) -> Result<Check> {
@@ -185,7 +201,11 @@ pub(super) async fn table_counts(session: &mut Session, facts: &Facts) -> Result
         (found != *wanted).then(|| format!("{name}: {wanted} in the backup, {found} now"))
     };
     let wrong: Vec<_> = facts.exact.iter().filter_map(differs).collect();
-    let detail = if wrong.is_empty() { format!("{} tables", now.values().sum::<u64>()) } else { wrong.join("; ") };
+    let detail = if wrong.is_empty() {
+        format!("{} tables", now.values().sum::<u64>())
+    } else {
+        wrong.join("; ")
+    };
     Ok(Check::new("table_counts", wrong.is_empty(), detail))
 }
 

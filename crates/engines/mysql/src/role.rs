@@ -1,6 +1,7 @@
-//! Stores a node's role in its data directory, as an SQL file that the server runs before it accepts connections. The server does not
-//! start without the file, and is read-only unless the file makes it writable. So a node that lost its data does not start empty, and a
-//! replica is never writable, not even briefly.
+//! Stores a node's role in its data directory, as an SQL file that the server runs before it
+//! accepts connections. The server does not start without the file, and is read-only unless the
+//! file makes it writable. So a node that lost its data does not start empty, and a replica is
+//! never writable, not even briefly.
 
 use crate::{
     connect::{Session, literal},
@@ -44,14 +45,15 @@ impl Role<'_> {
                 "RESET SLAVE ALL".into(),
                 id,
                 "SET SESSION server_id = @@GLOBAL.server_id".into(),
-                // Nothing but a first transaction of this reign, so that its position is told apart from the last one's.
+                // Nothing but a first transaction of this reign, so that its position is told apart
+                // from the last one's.
                 "FLUSH USER_RESOURCES".into(),
                 WRITABLE.into(),
             ],
             Role::ReplicaOf { address, port, password } => vec![
                 id,
-                // What is in its own log it has, whether it took it over or wrote it as a primary. One that was
-                // copied just now has no log yet.
+                // What is in its own log it has, whether it took it over or wrote it as a primary.
+                // One that was copied just now has no log yet.
                 "SET GLOBAL gtid_slave_pos = IF(@@gtid_binlog_pos = '', @@gtid_slave_pos, @@gtid_binlog_pos)".into(),
                 format!(
                     "CHANGE MASTER TO MASTER_HOST = {}, MASTER_PORT = {port}, MASTER_USER = {}, MASTER_PASSWORD = {}, \
@@ -88,12 +90,20 @@ pub(super) async fn put(node: &Node, data: &Path, text: String) -> Result<()> {
 
 pub(super) async fn read(data: &Path) -> Result<String> {
     let path = file(data);
-    unblocked::read_to_string(&path).await.map_err(|e| Error::from(e).context(format!("reading {}", path.display())))
+    unblocked::read_to_string(&path)
+        .await
+        .map_err(|e| Error::from(e).context(format!("reading {}", path.display())))
 }
 
-/// Writes the role down and has the running server take it. Where the server refuses to become a primary, the old role stays
-/// written. One that was to be a replica never comes up writable again, whatever went wrong.
-pub(super) async fn take(node: &Node, session: &mut Session, doing: &str, role: &Role<'_>) -> Result<()> {
+/// Writes the role down and has the running server take it. Where the server refuses to become a
+/// primary, the old role stays written. One that was to be a replica never comes up writable again,
+/// whatever went wrong.
+pub(super) async fn take(
+    node: &Node,
+    session: &mut Session,
+    doing: &str,
+    role: &Role<'_>,
+) -> Result<()> {
     let former = read(&node.paths.data).await?;
     let statements = write(node, &node.paths.data, role).await?;
     let done = run(session, doing, &statements).await;
@@ -104,8 +114,9 @@ pub(super) async fn take(node: &Node, session: &mut Session, doing: &str, role: 
     done
 }
 
-/// A session keeps the server id that it began with. If one from before could write, the log would go back and forth between two
-/// reigns, and a copy made at such a moment would name the promotion as its position.
+/// A session keeps the server id that it began with. If one from before could write, the log would
+/// go back and forth between two reigns, and a copy made at such a moment would name the promotion
+/// as its position.
 async fn run(session: &mut Session, doing: &str, statements: &[String]) -> Result<()> {
     for statement in statements {
         if statement == WRITABLE {
@@ -117,12 +128,24 @@ async fn run(session: &mut Session, doing: &str, statements: &[String]) -> Resul
     Ok(())
 }
 
-/// Until the logins that are under way have ended, for a second at most: whose they are is unknown before.
+/// Until the logins that are under way have ended, for a second at most: whose they are is unknown
+/// before.
 async fn wait_for_logins(session: &mut Session) -> Result<()> {
-    const LOGGING_IN: &str = "FROM information_schema.PROCESSLIST WHERE USER = 'unauthenticated user'";
-    let last = session.one("looking for clients", &format!("SELECT COALESCE(MAX(ID), 0) {LOGGING_IN}")).await?;
+    const LOGGING_IN: &str =
+        "FROM information_schema.PROCESSLIST WHERE USER = 'unauthenticated user'";
+    let last = session
+        .one("looking for clients", &format!("SELECT COALESCE(MAX(ID), 0) {LOGGING_IN}"))
+        .await?;
     for _ in 0..100 {
-        if last == "0" || session.one("looking for clients", &format!("SELECT COUNT(*) {LOGGING_IN} AND ID <= {last}")).await? == "0" {
+        if last == "0"
+            || session
+                .one(
+                    "looking for clients",
+                    &format!("SELECT COUNT(*) {LOGGING_IN} AND ID <= {last}"),
+                )
+                .await?
+                == "0"
+        {
             break;
         }
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;

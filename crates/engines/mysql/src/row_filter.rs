@@ -1,4 +1,5 @@
-//! Conditions on rows. The server reads a mistyped number or date as zero and returns the wrong rows, so values are checked first.
+//! Conditions on rows. The server reads a mistyped number or date as zero and returns the wrong
+//! rows, so values are checked first.
 
 use crate::{
     connect::{Session, ident, literal},
@@ -26,9 +27,15 @@ impl SqlColumn for Column {
 
     fn compare(&self, operator: RowOperator, value: &str) -> Result<String> {
         let left = if self.kind == "json" { as_text(self) } else { self.readable() };
-        let hex_digits = value.strip_prefix("0x").filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
+        let hex_digits = value
+            .strip_prefix("0x")
+            .filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
         let right = match (self.kind.as_str(), hex_digits) {
-            ("tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "double" | "bit" | "year", _) => number(self, value)?,
+            (
+                "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "double"
+                | "bit" | "year",
+                _,
+            ) => number(self, value)?,
             ("float", _) => format!("CAST({} AS FLOAT)", number(self, value)?),
             (_, Some(digits)) if self.is_bytes() => format!("UNHEX('{digits}')"),
             _ => literal(value),
@@ -48,20 +55,33 @@ fn as_text(column: &Column) -> String {
 /// A number stays without quotes, or the server might compare it with the precision of a `DOUBLE`.
 fn number(column: &Column, value: &str) -> Result<String> {
     let is_boolean = ["true", "false"].iter().any(|word| value.eq_ignore_ascii_case(word));
-    if is_boolean || value.parse::<f64>().is_ok_and(f64::is_finite) { Ok(value.into()) } else { Err(wrong_type(column, value, "a number")) }
+    if is_boolean || value.parse::<f64>().is_ok_and(f64::is_finite) {
+        Ok(value.into())
+    } else {
+        Err(wrong_type(column, value, "a number"))
+    }
 }
 
 fn wrong_type(column: &Column, value: &str, expected: &str) -> Error {
-    Error::invalid("filter", format!("column {} needs {expected}, not \"{}\"", shown(&column.name), shown(value)))
+    Error::invalid(
+        "filter",
+        format!("column {} needs {expected}, not \"{}\"", shown(&column.name), shown(value)),
+    )
 }
 
 /// Refuses dates and times that the server cannot read.
-pub(crate) async fn check_times(session: &mut Session, filter: &[RowCondition], columns: &[Column]) -> Result<()> {
+pub(crate) async fn check_times(
+    session: &mut Session,
+    filter: &[RowCondition],
+    columns: &[Column],
+) -> Result<()> {
     for condition in filter {
         let RowPredicate::Compare(_, value) = &condition.predicate else { continue };
         let column = find_column(columns, &condition.column, "filter")?;
         let (kind, expected) = match column.kind.as_str() {
-            "date" | "datetime" | "timestamp" => ("DATETIME(6)", "a date such as 2026-01-31 or '2026-01-31 14:00'"),
+            "date" | "datetime" | "timestamp" => {
+                ("DATETIME(6)", "a date such as 2026-01-31 or '2026-01-31 14:00'")
+            }
             "time" => ("TIME(6)", "a time such as 14:00"),
             _ => continue,
         };

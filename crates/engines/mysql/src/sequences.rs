@@ -14,18 +14,19 @@ use mainstay_model::{
 use std::collections::{BTreeMap, HashMap};
 
 const DOING: &str = "reading the auto-increment counters";
-const COLUMN_ADVICE: &str = "change the column to BIGINT with ALTER TABLE, which rewrites the table";
+const COLUMN_ADVICE: &str =
+    "change the column to BIGINT with ALTER TABLE, which rewrites the table";
 const SEQUENCE_ADVICE: &str = "raise its MAXVALUE with ALTER SEQUENCE";
 const TABLES_A_STATEMENT: usize = 500;
 
-/// InnoDB has the counters of the tables that are open, under the names of their files. For a sequence it has the number of changes.
+/// InnoDB has the counters of the tables that are open, under the names of their files. For a
+/// sequence it has the number of changes.
 const ACTIVITY_IN_MARIADB: &str = "
 SELECT CONVERT(CAST(SUBSTRING_INDEX(NAME, '/', 1) AS BINARY) USING filename),
        CONVERT(CAST(SUBSTRING_INDEX(SUBSTRING_INDEX(NAME, '/', -1), '#', 1) AS BINARY) USING filename),
        IF(AUTOINC > 0, AUTOINC, MODIFIED_COUNTER) AS activity
   FROM information_schema.INNODB_SYS_TABLESTATS HAVING activity > 0 ORDER BY activity";
-const ACTIVITY_IN_MYSQL: &str =
-    "SELECT OBJECT_SCHEMA, OBJECT_NAME, COUNT_INSERT FROM performance_schema.table_io_waits_summary_by_table WHERE COUNT_INSERT > 0";
+const ACTIVITY_IN_MYSQL: &str = "SELECT OBJECT_SCHEMA, OBJECT_NAME, COUNT_INSERT FROM performance_schema.table_io_waits_summary_by_table WHERE COUNT_INSERT > 0";
 
 /// Reading a counter opens its table, whereas listing the names does not.
 pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
@@ -34,8 +35,12 @@ pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Op
     if !is_mariadb && session.one(DOING, "SELECT @@performance_schema").await? != "1" {
         *cache = SequenceCache::default();
     }
-    let activity = activity(&mut session, if is_mariadb { ACTIVITY_IN_MARIADB } else { ACTIVITY_IN_MYSQL }).await?;
-    let all = format!("SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA {OF_USERS}");
+    let activity =
+        activity(&mut session, if is_mariadb { ACTIVITY_IN_MARIADB } else { ACTIVITY_IN_MYSQL })
+            .await?;
+    let all = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA {OF_USERS}"
+    );
     let mut due: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for row in session.rows(DOING, &all).await? {
         let Ok([Some(database), Some(table)]) = <[_; 2]>::try_from(row) else { continue };
@@ -65,7 +70,9 @@ fn cache_key(database: &str, table: &str) -> String {
 
 async fn activity(session: &mut Session, statement: &str) -> Result<HashMap<String, u64>> {
     let entry = |row: Vec<Option<String>>| {
-        let Ok([Some(database), Some(table), Some(number)]) = <[_; 3]>::try_from(row) else { return None };
+        let Ok([Some(database), Some(table), Some(number)]) = <[_; 3]>::try_from(row) else {
+            return None;
+        };
         Some((cache_key(&database, &table), number.parse::<u64>().ok()?))
     };
     Ok(session.rows(DOING, statement).await?.into_iter().filter_map(entry).collect())
@@ -79,9 +86,14 @@ struct Counter {
 }
 
 /// By the names of those `tables` that have a counter or are a sequence.
-async fn read_counters(session: &mut Session, database: &str, tables: &[String]) -> Result<HashMap<String, Counter>> {
+async fn read_counters(
+    session: &mut Session,
+    database: &str,
+    tables: &[String],
+) -> Result<HashMap<String, Counter>> {
     let names: Vec<String> = tables.iter().map(|table| literal(table)).collect();
-    let chosen = format!("TABLE_SCHEMA = {} AND TABLE_NAME IN ({})", literal(database), names.join(", "));
+    let chosen =
+        format!("TABLE_SCHEMA = {} AND TABLE_NAME IN ({})", literal(database), names.join(", "));
     let values = format!(
         "SELECT TABLE_NAME, AUTO_INCREMENT FROM information_schema.TABLES
           WHERE {chosen} AND (AUTO_INCREMENT > 0 OR TABLE_TYPE = 'SEQUENCE')"
@@ -90,7 +102,8 @@ async fn read_counters(session: &mut Session, database: &str, tables: &[String])
     for row in session.rows(DOING, &values).await? {
         let Ok([Some(table), next]) = <[_; 2]>::try_from(row) else { continue };
         let next = next.and_then(|next| next.parse::<u64>().ok());
-        let limit = if next.is_none() { of_sequence(session, database, &table).await? } else { None };
+        let limit =
+            if next.is_none() { of_sequence(session, database, &table).await? } else { None };
         counters.insert(table, Counter { next, limit });
     }
     let columns = format!(
@@ -99,22 +112,32 @@ async fn read_counters(session: &mut Session, database: &str, tables: &[String])
     for row in session.rows(DOING, &columns).await? {
         let Ok([Some(table), Some(column), Some(kind)]) = <[_; 3]>::try_from(row) else { continue };
         let Some(counter) = counters.get_mut(&table) else { continue };
-        let Some((next, max)) = counter.next.filter(|next| *next > 1).zip(highest_value(&kind)) else { continue };
+        let Some((next, max)) = counter.next.filter(|next| *next > 1).zip(highest_value(&kind))
+        else {
+            continue;
+        };
         let object = format!("the column {}.{}.{}", shown(database), shown(&table), shown(&column));
-        // MySQL's counter stays at the highest value once that is taken, so the next value counts as used.
-        counter.limit = Some(Sequence { last: next.into(), step: 1, min: 1, max }.limit(object, COLUMN_ADVICE));
+        // MySQL's counter stays at the highest value once that is taken, so the next value counts
+        // as used.
+        counter.limit =
+            Some(Sequence { last: next.into(), step: 1, min: 1, max }.limit(object, COLUMN_ADVICE));
     }
     Ok(counters)
 }
 
-async fn of_sequence(session: &mut Session, database: &str, name: &str) -> Result<Option<NodeLimit>> {
+async fn of_sequence(
+    session: &mut Session,
+    database: &str,
+    name: &str,
+) -> Result<Option<NodeLimit>> {
     let state = format!(
         "SELECT next_not_cached_value, minimum_value, maximum_value, increment, cache_size FROM {}.{} WHERE cycle_option = 0",
         ident(database),
         ident(name)
     );
     let cells = session.rows(DOING, &state).await?.concat();
-    let numbers: Vec<i128> = cells.iter().flatten().filter_map(|number| number.parse().ok()).collect();
+    let numbers: Vec<i128> =
+        cells.iter().flatten().filter_map(|number| number.parse().ok()).collect();
     let [not_cached, min, max, increment, cached] = numbers[..] else { return Ok(None) };
     // The increment 0 stands for the server's own. Cached values may not have been given out yet.
     let step = if increment == 0 { 1 } else { increment };

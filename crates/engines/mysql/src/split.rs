@@ -1,5 +1,6 @@
-//! Finds where a statement ends, for the console and for dumps: at its delimiter outside of quotes and comments. As in MariaDB's own
-//! client, `DELIMITER //` changes the delimiter, for routines with semicolons in their body.
+//! Finds where a statement ends, for the console and for dumps: at its delimiter outside of quotes
+//! and comments. As in MariaDB's own client, `DELIMITER //` changes the delimiter, for routines
+//! with semicolons in their body.
 
 /// It works on bytes, as the values of a dump may be binary, or in any character set.
 pub(crate) struct Splitter {
@@ -34,7 +35,13 @@ pub(crate) enum Span {
 
 impl Default for Splitter {
     fn default() -> Self {
-        Splitter { delimiter: b";".to_vec(), backslash_escapes: true, statement: vec![], place: Place::Plain, has_code: false }
+        Splitter {
+            delimiter: b";".to_vec(),
+            backslash_escapes: true,
+            statement: vec![],
+            place: Place::Plain,
+            has_code: false,
+        }
     }
 }
 
@@ -76,16 +83,19 @@ impl Splitter {
         std::mem::take(&mut self.statement)
     }
 
-    /// The statement that lacks its delimiter at the end of the dump; `None` if a quote or a comment is still open.
+    /// The statement that lacks its delimiter at the end of the dump; `None` if a quote or a
+    /// comment is still open.
     pub fn rest(&mut self) -> Option<Vec<u8>> {
         (self.place == Place::Plain).then(|| std::mem::take(&mut self.statement))
     }
 
-    /// Takes one more line of the console, and returns the statements that are whole with it. It refuses nothing, as the server answers
-    /// each mistake at once.
+    /// Takes one more line of the console, and returns the statements that are whole with it. It
+    /// refuses nothing, as the server answers each mistake at once.
     pub fn line(&mut self, line: &str) -> Vec<String> {
         let mut words = line.split_whitespace();
-        if !self.is_unfinished() && words.next().is_some_and(|w| w.eq_ignore_ascii_case("delimiter")) {
+        if !self.is_unfinished()
+            && words.next().is_some_and(|w| w.eq_ignore_ascii_case("delimiter"))
+        {
             self.delimiter = words.next().unwrap_or(";").into();
             return vec![];
         }
@@ -95,11 +105,16 @@ impl Splitter {
             let rest = &line.as_bytes()[at..];
             let (span, length) = self.console_span(rest);
             if span == Span::Delimiter {
-                whole.extend(self.has_code.then(|| String::from_utf8_lossy(&self.statement).trim().to_string()));
+                whole.extend(
+                    self.has_code
+                        .then(|| String::from_utf8_lossy(&self.statement).trim().to_string()),
+                );
                 self.clear();
             } else {
                 // A character of several bytes is judged at its first byte.
-                let is_visible = line.get(at..).is_some_and(|text| text.starts_with(|c: char| !c.is_whitespace()));
+                let is_visible = line
+                    .get(at..)
+                    .is_some_and(|text| text.starts_with(|c: char| !c.is_whitespace()));
                 self.has_code |= is_visible && matches!(span, Span::Plain | Span::Quoted);
                 self.go_on(&rest[..length]);
             }
@@ -123,17 +138,24 @@ impl Splitter {
         }
     }
 
-    /// Reads the next span from the rest of a line, which is not empty and has no line end. Returns its kind and its length.
+    /// Reads the next span from the rest of a line, which is not empty and has no line end. Returns
+    /// its kind and its length.
     pub fn span(&mut self, rest: &[u8]) -> (Span, usize) {
         match (self.place, rest) {
             (Place::Comment, _) => (Span::Comment, self.comment(rest)),
             (Place::Quote(quote), _) => (Span::Quoted, self.quoted(quote, rest)),
-            (_, [first, ..]) if *first == self.delimiter[0] && rest.starts_with(&self.delimiter) => (Span::Delimiter, self.delimiter.len()),
+            (_, [first, ..])
+                if *first == self.delimiter[0] && rest.starts_with(&self.delimiter) =>
+            {
+                (Span::Delimiter, self.delimiter.len())
+            }
             (_, [quote @ (b'\'' | b'"' | b'`'), ..]) => {
                 self.place = Place::Quote(*quote);
                 (Span::Quoted, 1)
             }
-            (_, [b'#', ..] | [b'-', b'-'] | [b'-', b'-', b' ' | b'\t' | b'\r', ..]) => (Span::LineComment, rest.len()),
+            (_, [b'#', ..] | [b'-', b'-'] | [b'-', b'-', b' ' | b'\t' | b'\r', ..]) => {
+                (Span::LineComment, rest.len())
+            }
             (_, [b'/', ..]) if begins_comment(rest) => {
                 self.open_comment();
                 (Span::Comment, 2)
@@ -205,14 +227,22 @@ mod tests {
         assert_eq!((whole, rest), (vec!["select 1".into(), "select\n2".into()], true));
         assert_eq!(split("  \n-- nothing;\n;"), (vec![], false));
         let routine = "delimiter //\ncreate procedure p() begin select 1; select 2; end//\nDELIMITER ;\nselect 3;";
-        assert_eq!(split(routine).0, ["create procedure p() begin select 1; select 2; end", "select 3"]);
+        assert_eq!(
+            split(routine).0,
+            ["create procedure p() begin select 1; select 2; end", "select 3"]
+        );
     }
 
     #[test]
     fn delimiters_inside_are_none() {
-        for one in
-            ["select ';', 'a\\';', \"b;\"\"\"", "select 1 -- ;", "select 1 # ;", "select /* ; */ 1", "select `a;b`", "/*! set @a = 1 */"]
-        {
+        for one in [
+            "select ';', 'a\\';', \"b;\"\"\"",
+            "select 1 -- ;",
+            "select 1 # ;",
+            "select /* ; */ 1",
+            "select `a;b`",
+            "/*! set @a = 1 */",
+        ] {
             assert_eq!(split(&format!("{one}\n;")), (vec![one.to_string()], false), "{one}");
         }
         for open in ["select 'a;", "select \"a;", "select `a;", "select /* ;", "select"] {
@@ -222,10 +252,21 @@ mod tests {
 
     #[test]
     fn the_console_passes_on_what_was_typed() {
-        for one in ["/* é; */ select 'a\\\n\\é;'", "/*! do 1; do 2 */", "select 1 \\G", "source a", "use a\nb", "--a", "--\tit's\ndo 1"] {
+        for one in [
+            "/* é; */ select 'a\\\n\\é;'",
+            "/*! do 1; do 2 */",
+            "select 1 \\G",
+            "source a",
+            "use a\nb",
+            "--a",
+            "--\tit's\ndo 1",
+        ] {
             assert_eq!(split(&format!("{one};")), (vec![one.to_string()], false), "{one}");
         }
         assert_eq!(split("\u{a0}/* a\n*/;"), (vec![], false));
-        assert_eq!(split("delimiter §\nselect 'é'; do 1§\ndelimiter\ndo 2;").0, ["select 'é'; do 1", "do 2"]);
+        assert_eq!(
+            split("delimiter §\nselect 'é'; do 1§\ndelimiter\ndo 2;").0,
+            ["select 'é'; do 1", "do 2"]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The limits of relay logs and temporary tables. A running server cannot change them, so they are in its configuration file.
+//! The limits of relay logs and temporary tables. A running server cannot change them, so they are
+//! in its configuration file.
 
 use crate::{
     dialect::{Vendor, dialect},
@@ -11,8 +12,15 @@ const MOST_RELAY_FILE_BYTES: u64 = 256 << 20;
 
 /// The limits follow the size of the disk, not its free space.
 pub(super) fn lines(node: &Node) -> Vec<Line> {
-    let Some(disk) = node.paths.data.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok()) else { return vec![] };
-    lines_for(disk.f_blocks.saturating_mul(disk.f_frsize), dialect(node).vendor, node.plan.peers.is_some())
+    let Some(disk) = node.paths.data.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok())
+    else {
+        return vec![];
+    };
+    lines_for(
+        disk.f_blocks.saturating_mul(disk.f_frsize),
+        dialect(node).vendor,
+        node.plan.peers.is_some(),
+    )
 }
 
 fn lines_for(disk_bytes: u64, vendor: Vendor, is_multi_primary: bool) -> Vec<Line> {
@@ -23,12 +31,16 @@ fn lines_for(disk_bytes: u64, vendor: Vendor, is_multi_primary: bool) -> Vec<Lin
     if !is_multi_primary {
         let relay_bytes = in_steps(disk_bytes / 10).max(LEAST_RELAY_BYTES);
         lines.push(("relay_log_space_limit", relay_bytes.to_string()));
-        lines.push(("max_relay_log_size", (relay_bytes / 4).min(MOST_RELAY_FILE_BYTES).to_string()));
+        lines
+            .push(("max_relay_log_size", (relay_bytes / 4).min(MOST_RELAY_FILE_BYTES).to_string()));
     }
     // MySQL has temporary tables in files of each session, for which there is no limit.
     if vendor == Vendor::MariaDb {
         let megabytes = (in_steps(disk_bytes / 4) >> 20).max(64);
-        lines.push(("innodb_temp_data_file_path", format!("ibtmp1:12M:autoextend:max:{megabytes}M")));
+        lines.push((
+            "innodb_temp_data_file_path",
+            format!("ibtmp1:12M:autoextend:max:{megabytes}M"),
+        ));
     }
     lines
 }
@@ -41,12 +53,20 @@ mod tests {
     fn limits_of_a_start_follow_the_size_of_the_disk() {
         for (megabytes, vendor, is_multi_primary, expected) in [
             (200_u64, Vendor::MariaDb, false, "67108864 16777216 ibtmp1:12M:autoextend:max:64M"),
-            (20_480, Vendor::MariaDb, false, "2147483648 268435456 ibtmp1:12M:autoextend:max:5120M"),
+            (
+                20_480,
+                Vendor::MariaDb,
+                false,
+                "2147483648 268435456 ibtmp1:12M:autoextend:max:5120M",
+            ),
             (20_480, Vendor::MariaDb, true, "ibtmp1:12M:autoextend:max:5120M"),
             (20_480, Vendor::MySql, false, "2147483648 268435456"),
             (0, Vendor::MariaDb, false, ""),
         ] {
-            let values: Vec<String> = lines_for(megabytes << 20, vendor, is_multi_primary).into_iter().map(|(_, value)| value).collect();
+            let values: Vec<String> = lines_for(megabytes << 20, vendor, is_multi_primary)
+                .into_iter()
+                .map(|(_, value)| value)
+                .collect();
             assert_eq!(values.join(" "), expected);
         }
     }

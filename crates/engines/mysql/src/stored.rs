@@ -19,7 +19,10 @@ use mainstay_model::{Error, node::NodeRole};
 use std::{collections::BTreeMap, path::Path};
 
 /// `None` without the role file, as the server does not start then.
-pub(crate) async fn read(node: &Node, log_end: fn(&Path) -> Result<Option<LogEnd>>) -> Result<Option<Stored>> {
+pub(crate) async fn read(
+    node: &Node,
+    log_end: fn(&Path) -> Result<Option<LogEnd>>,
+) -> Result<Option<Stored>> {
     let data = node.paths.data.clone();
     let Some(is_replica) = role::is_replica(&data) else { return Ok(None) };
     let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
@@ -27,7 +30,8 @@ pub(crate) async fn read(node: &Node, log_end: fn(&Path) -> Result<Option<LogEnd
     if !files::is_file(data.join("ibdata1")) {
         return Ok(Some(Stored { role, data: StoredData::Nothing }));
     }
-    let end = tokio::task::spawn_blocking(move || log_end(&data)).await.map_err(Error::internal)??;
+    let end =
+        tokio::task::spawn_blocking(move || log_end(&data)).await.map_err(Error::internal)??;
     Ok(Some(Stored { role, data: end.map_or(StoredData::Nothing, StoredData::Log) }))
 }
 
@@ -39,8 +43,15 @@ pub(crate) fn mariadb_log_end(data: &Path) -> Result<Option<LogEnd>> {
         }
     })?;
     let before = listed(&list.unwrap_or_default());
-    let all: Vec<Gtid> = before.into_iter().chain(last_of.into_iter().map(|(server, number)| Gtid { server, number })).collect();
+    let all: Vec<Gtid> = before
+        .into_iter()
+        .chain(last_of.into_iter().map(|(server, number)| Gtid { server, number }))
+        .collect();
     let Some(last) = all.iter().max_by_key(|gtid| gtid.number) else { return Ok(None) };
-    let former = all.iter().filter(|gtid| gtid.server != last.server).map(|gtid| gtid.position().history).collect();
+    let former = all
+        .iter()
+        .filter(|gtid| gtid.server != last.server)
+        .map(|gtid| gtid.position().history)
+        .collect();
     Ok(Some(LogEnd { former, ..LogEnd::at(last.position()) }))
 }

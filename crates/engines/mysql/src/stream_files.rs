@@ -1,5 +1,5 @@
-//! Tracks the files in a `mariadb-backup` stream while it passes through. Each chunk has a magic number, flags, a type, the path's
-//! length, the path, and fields that depend on the type.
+//! Tracks the files in a `mariadb-backup` stream while it passes through. Each chunk has a magic
+//! number, flags, a type, the path's length, the path, and fields that depend on the type.
 
 use std::collections::BTreeSet;
 
@@ -91,7 +91,9 @@ impl StreamFiles {
         let read = std::mem::take(&mut self.read);
         let path = || String::from_utf8_lossy(&read).trim_start_matches("./").to_string();
         (self.part, self.length) = match self.part {
-            Part::Head if read.starts_with(MAGIC) && number(&read[10..]) <= LONGEST => (Part::Path(read[9]), number(&read[10..])),
+            Part::Head if read.starts_with(MAGIC) && number(&read[10..]) <= LONGEST => {
+                (Part::Path(read[9]), number(&read[10..]))
+            }
             Part::Head => {
                 // Damaged: what follows means nothing.
                 self.content = u64::MAX;
@@ -134,7 +136,8 @@ fn number(bytes: &[u8]) -> usize {
     bytes.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes) as usize)
 }
 
-/// The table whose indexes are in that file: each has one, however empty it is. `shop/a#P#p0.MYI` -> `shop/a`
+/// The table whose indexes are in that file: each has one, however empty it is. `shop/a#P#p0.MYI`
+/// -> `shop/a`
 fn table_of(path: &str) -> Option<String> {
     let (stem, kind) = path.rsplit_once('.')?;
     ["MYI", "MAI"].contains(&kind).then(|| stem.split('#').next().unwrap_or(stem).to_string())
@@ -168,13 +171,21 @@ mod tests {
             content("shop/old.MYI", b"y"),
             chunk(b'S', "shop/a.MYI", &[7; 8]),
             chunk(b'D', "shop/gone.MYI", b""),
-            chunk(b'R', "shop/old.MYI", &[&(new.len() as u32).to_le_bytes()[..], new.as_bytes()].concat()),
+            chunk(
+                b'R',
+                "shop/old.MYI",
+                &[&(new.len() as u32).to_le_bytes()[..], new.as_bytes()].concat(),
+            ),
             content("shop/c.ibd", b"z"),
         ]
         .concat();
         for piece in [1, 7, 1000] {
             let files = passed(&stream, piece);
-            assert_eq!(files.tables().iter().collect::<Vec<_>>(), ["shop/a", "shop/b", "shop/new"], "{piece}");
+            assert_eq!(
+                files.tables().iter().collect::<Vec<_>>(),
+                ["shop/a", "shop/b", "shop/new"],
+                "{piece}"
+            );
             assert!(!files.has_definitions());
             assert!(files.ended_with().is_none());
         }

@@ -1,4 +1,5 @@
-//! `sql_mode` and `time_zone`. A server does not start with a mode that it does not know, nor with a zone that its tables lack.
+//! `sql_mode` and `time_zone`. A server does not start with a mode that it does not know, nor with
+//! a zone that its tables lack.
 
 use mainstay_drivers::Result;
 use mainstay_model::{Error, error::shown, text::list};
@@ -10,19 +11,30 @@ pub(super) const TIME_ZONE: &str = "time_zone";
 const MODES: &str = "ALLOW_INVALID_DATES ANSI ANSI_QUOTES ERROR_FOR_DIVISION_BY_ZERO HIGH_NOT_PRECEDENCE IGNORE_SPACE NO_AUTO_VALUE_ON_ZERO \
     NO_BACKSLASH_ESCAPES NO_DIR_IN_CREATE NO_ENGINE_SUBSTITUTION NO_UNSIGNED_SUBTRACTION NO_ZERO_DATE NO_ZERO_IN_DATE ONLY_FULL_GROUP_BY \
     PIPES_AS_CONCAT REAL_AS_FLOAT STRICT_ALL_TABLES STRICT_TRANS_TABLES TRADITIONAL";
-pub(super) const MARIADB_MODES: &str = "EMPTY_STRING_IS_NULL NO_AUTO_CREATE_USER SIMULTANEOUS_ASSIGNMENT TIME_ROUND_FRACTIONAL";
+pub(super) const MARIADB_MODES: &str =
+    "EMPTY_STRING_IS_NULL NO_AUTO_CREATE_USER SIMULTANEOUS_ASSIGNMENT TIME_ROUND_FRACTIONAL";
 pub(super) const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
 
 pub(super) fn validate(own_modes: &str, settings: &BTreeMap<String, String>) -> Result<()> {
     let known = || list(MODES).chain(list(own_modes));
     let mut modes = settings.get(SQL_MODE).into_iter().flat_map(|modes| list(modes));
     if let Some(mode) = modes.find(|mode| !known().any(|known| known.eq_ignore_ascii_case(mode))) {
-        let sentence = format!("\"{}\" is not an SQL mode; available modes: {}", shown(mode), known().collect::<Vec<_>>().join(", "));
+        let sentence = format!(
+            "\"{}\" is not an SQL mode; available modes: {}",
+            shown(mode),
+            known().collect::<Vec<_>>().join(", ")
+        );
         return Err(Error::invalid("settings.sql_mode", sentence));
     }
-    match settings.get(TIME_ZONE).filter(|zone| !is_offset(zone) && !is_named(zone) && !zone.eq_ignore_ascii_case("SYSTEM")) {
+    match settings
+        .get(TIME_ZONE)
+        .filter(|zone| !is_offset(zone) && !is_named(zone) && !zone.eq_ignore_ascii_case("SYSTEM"))
+    {
         Some(zone) => {
-            let sentence = format!("\"{}\" is not a time zone; examples: Europe/Berlin, UTC, +02:00", shown(zone));
+            let sentence = format!(
+                "\"{}\" is not a time zone; examples: Europe/Berlin, UTC, +02:00",
+                shown(zone)
+            );
             Err(Error::invalid("settings.time_zone", sentence))
         }
         None => Ok(()),
@@ -32,7 +44,9 @@ pub(super) fn validate(own_modes: &str, settings: &BTreeMap<String, String>) -> 
 pub(super) fn is_offset(zone: &str) -> bool {
     let parts = zone.strip_prefix(['+', '-']).and_then(|rest| rest.split_once(':'));
     parts.is_some_and(|(hours, minutes)| {
-        let is_below = |digits: &str, end: u8| digits.bytes().all(|b| b.is_ascii_digit()) && digits.parse().is_ok_and(|n: u8| n < end);
+        let is_below = |digits: &str, end: u8| {
+            digits.bytes().all(|b| b.is_ascii_digit()) && digits.parse().is_ok_and(|n: u8| n < end)
+        };
         is_below(hours, 13) && minutes.len() == 2 && is_below(minutes, 60)
     })
 }
@@ -44,7 +58,11 @@ fn is_named(zone: &str) -> bool {
 
 /// Without quotes. `None` for what could leave them.
 pub(super) fn as_server_reads(name: &str, value: &str) -> Option<String> {
-    let value = if name == SQL_MODE { list(value).collect::<Vec<_>>().join(",").to_uppercase() } else { value.into() };
+    let value = if name == SQL_MODE {
+        list(value).collect::<Vec<_>>().join(",").to_uppercase()
+    } else {
+        value.into()
+    };
     value.chars().all(|c| c.is_ascii_alphanumeric() || "_,/+-:".contains(c)).then_some(value)
 }
 
@@ -54,10 +72,14 @@ mod tests {
 
     #[test]
     fn only_what_the_server_starts_with_is_valid() {
-        let is_valid = |name: &str, value: &str| validate(MYSQL_MODES, &[(name.into(), value.into())].into()).is_ok();
+        let is_valid = |name: &str, value: &str| {
+            validate(MYSQL_MODES, &[(name.into(), value.into())].into()).is_ok()
+        };
         assert!(["", "ansi_quotes, TRADITIONAL"].iter().all(|modes| is_valid(SQL_MODE, modes)));
         assert!(!is_valid(SQL_MODE, "NO_AUTO_CREATE_USER"));
         assert!(["UTC", "+02:00", "-9:30", "system"].iter().all(|zone| is_valid(TIME_ZONE, zone)));
-        assert!(!["", "Berlin", "+14:30", "+2", "++2:00"].iter().any(|zone| is_valid(TIME_ZONE, zone)));
+        assert!(
+            !["", "Berlin", "+14:30", "+2", "++2:00"].iter().any(|zone| is_valid(TIME_ZONE, zone))
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Named time zones, from the host's zoneinfo into the server's tables.
 //!
-//! The id of a zone is a checksum of its rules. So a zone that is there already is not written again, and a name changes over to new
-//! rules with one statement, after all of them are there.
+//! The id of a zone is a checksum of its rules. So a zone that is there already is not written
+//! again, and a name changes over to new rules with one statement, after all of them are there.
 
 use crate::connect::{Session, literal};
 use jiff::{Timestamp, tz::TimeZone};
@@ -27,9 +27,17 @@ impl Rules {
         let begin = Timestamp::constant(SECONDS.0, 0);
         let first = zone.to_offset_info(begin);
         let mut rules = Rules::default();
-        rules.add(SECONDS.0, (first.offset().seconds(), first.dst().is_dst(), first.abbreviation().into()));
-        for change in zone.following(begin).take_while(|change| change.timestamp().as_second() < SECONDS.1) {
-            rules.add(change.timestamp().as_second(), (change.offset().seconds(), change.dst().is_dst(), change.abbreviation().into()));
+        rules.add(
+            SECONDS.0,
+            (first.offset().seconds(), first.dst().is_dst(), first.abbreviation().into()),
+        );
+        for change in
+            zone.following(begin).take_while(|change| change.timestamp().as_second() < SECONDS.1)
+        {
+            rules.add(
+                change.timestamp().as_second(),
+                (change.offset().seconds(), change.dst().is_dst(), change.abbreviation().into()),
+            );
         }
         rules
     }
@@ -43,7 +51,10 @@ impl Rules {
     }
 
     fn checksum(&self) -> u32 {
-        let changes = self.changes.iter().flat_map(|(second, kind)| [*second, *kind as i64, self.kinds[*kind].0.into()]);
+        let changes = self
+            .changes
+            .iter()
+            .flat_map(|(second, kind)| [*second, *kind as i64, self.kinds[*kind].0.into()]);
         crc32c::crc32c(&changes.flat_map(i64::to_le_bytes).collect::<Vec<u8>>())
     }
 }
@@ -57,7 +68,8 @@ struct Zones {
 
 impl Zones {
     fn read() -> Zones {
-        let is_zone = |name: &String| name.starts_with(|c: char| c.is_ascii_uppercase()) && name != "UTC";
+        let is_zone =
+            |name: &String| name.starts_with(|c: char| c.is_ascii_uppercase()) && name != "UTC";
         let names = jiff::tz::db().available().map(|name| name.to_string()).filter(is_zone);
         let mut zones = Zones::default();
         zones.add("UTC".into(), &TimeZone::UTC);
@@ -87,16 +99,25 @@ impl Zones {
         for id in self.ids.values().collect::<BTreeSet<_>>() {
             let rules = &self.rules[id];
             zones.push(format!("({id},'N')"));
-            let kind =
-                |(n, (offset, is_dst, short)): (usize, &(i32, bool, String))| format!("({id},{n},{offset},{is_dst},{})", literal(short));
+            let kind = |(n, (offset, is_dst, short)): (usize, &(i32, bool, String))| {
+                format!("({id},{n},{offset},{is_dst},{})", literal(short))
+            };
             kinds.extend(rules.kinds.iter().enumerate().map(kind));
-            changes.extend(rules.changes.iter().map(|(second, kind)| format!("({id},{second},{kind})")));
+            changes.extend(
+                rules.changes.iter().map(|(second, kind)| format!("({id},{second},{kind})")),
+            );
         }
         let names = self.ids.iter().map(|(name, id)| format!("({},{id})", literal(name))).collect();
-        let tables =
-            [("time_zone", zones), ("time_zone_transition_type", kinds), ("time_zone_transition", changes), ("time_zone_name", names)];
+        let tables = [
+            ("time_zone", zones),
+            ("time_zone_transition_type", kinds),
+            ("time_zone_transition", changes),
+            ("time_zone_name", names),
+        ];
         let fill = |(table, rows): &(&str, Vec<String>)| -> Vec<String> {
-            rows.chunks(ROWS_AT_ONCE).map(|rows| format!("REPLACE INTO mysql.{table} VALUES {}", rows.join(","))).collect()
+            rows.chunks(ROWS_AT_ONCE)
+                .map(|rows| format!("REPLACE INTO mysql.{table} VALUES {}", rows.join(",")))
+                .collect()
         };
         tables.iter().flat_map(fill).collect()
     }
@@ -106,7 +127,9 @@ impl Zones {
 pub(super) async fn load(session: &mut Session) -> Result<()> {
     let known = session.rows(DOING, "SELECT Name, Time_zone_id FROM mysql.time_zone_name").await?;
     let known = known.into_iter().filter_map(super::config::pair).collect();
-    let statements = tokio::task::spawn_blocking(move || Zones::read().statements(&known)).await.map_err(Error::internal)?;
+    let statements = tokio::task::spawn_blocking(move || Zones::read().statements(&known))
+        .await
+        .map_err(Error::internal)?;
     session.run_all(DOING, &statements).await
 }
 
@@ -122,7 +145,11 @@ mod tests {
             zones.add("Here".into(), &TimeZone::posix(rule).unwrap());
             zones
         };
-        let known = zones("CET-1CEST,M3.5.0,M10.5.0/3").ids.into_iter().map(|(name, id)| (name, id.to_string())).collect();
+        let known = zones("CET-1CEST,M3.5.0,M10.5.0/3")
+            .ids
+            .into_iter()
+            .map(|(name, id)| (name, id.to_string()))
+            .collect();
         assert_eq!(zones("CET-1CEST,M3.5.0,M10.5.0/3").statements(&known), [""; 0]);
         let changed = zones("CET-1").statements(&known);
         assert!(changed[3].contains("time_zone_name VALUES ('Here',"), "{changed:?}");

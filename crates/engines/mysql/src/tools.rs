@@ -17,18 +17,29 @@ use std::{
 /// How long a tool may do nothing. What moves is waited for, however long all of it takes.
 const STILL: Duration = Duration::from_secs(30 * 60);
 
-/// What `mariadb-backup` says last, and only where all went well. Its exit status alone does not tell.
+/// What `mariadb-backup` says last, and only where all went well. Its exit status alone does not
+/// tell.
 const COMPLETED: &str = "completed OK!";
 
-/// The root below which an installation lies: the server is in its `sbin`, the tools are in its `bin`.
+/// The root below which an installation lies: the server is in its `sbin`, the tools are in its
+/// `bin`.
 pub(super) fn base_dir(node: &Node) -> PathBuf {
     node.installed.bin_dir.parent().unwrap_or(Path::new("/usr")).to_owned()
 }
 
 pub(super) fn tool(node: &Node, name: &str, args: Vec<String>) -> Result<Exec> {
-    let places = [base_dir(node).join("bin"), node.installed.bin_dir.clone(), base_dir(node).join("scripts")];
-    let Some(program) = places.iter().map(|dir| dir.join(name)).find(|program| host_files::is_file(program)) else {
-        let sentence = format!("{name} is missing in {}; install the package that has it", places[0].display());
+    let places = [
+        base_dir(node).join("bin"),
+        node.installed.bin_dir.clone(),
+        base_dir(node).join("scripts"),
+    ];
+    let Some(program) =
+        places.iter().map(|dir| dir.join(name)).find(|program| host_files::is_file(program))
+    else {
+        let sentence = format!(
+            "{name} is missing in {}; install the package that has it",
+            places[0].display()
+        );
         return Err(Error::failed(ErrorCode::ToolMissing, sentence));
     };
     Ok(Exec { env: environment(node), timeout: STILL, ..node.tool(program, args) })
@@ -39,7 +50,10 @@ pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
     let mut env = node.installed.env.clone();
     // The server starts programs of its own package to copy data to other nodes.
     let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", text(&base_dir(node).join("bin")));
-    env.extend([("LC_ALL", "C"), ("TZ", "UTC"), ("PATH", path.as_str())].map(|(k, v)| (k.to_string(), v.to_string())));
+    env.extend(
+        [("LC_ALL", "C"), ("TZ", "UTC"), ("PATH", path.as_str())]
+            .map(|(k, v)| (k.to_string(), v.to_string())),
+    );
     // A sandbox may not allow /tmp.
     env.extend(node.isolation.sandbox.as_ref().map(|_| ("TMPDIR".into(), text(&node.paths.run))));
     env
@@ -51,7 +65,10 @@ pub(super) fn succeeded(name: &str, node: &Node, out: ExecOutput) -> Result<Exec
         return Ok(out);
     }
     let said = last_words(&out);
-    Err(Error::failed(ErrorCode::ToolFailed, format!("{name} for node {} failed (exit status {}): {said}", node.plan.name, out.status)))
+    Err(Error::failed(
+        ErrorCode::ToolFailed,
+        format!("{name} for node {} failed (exit status {}): {said}", node.plan.name, out.status),
+    ))
 }
 
 /// The same for `mariadb-backup`, which has to say that it came to its end.
@@ -59,23 +76,41 @@ pub(super) fn completed(node: &Node, out: ExecOutput) -> Result<ExecOutput> {
     if out.status != 0 && out.stderr.contains("Try increasing the innodb_log_file_size") {
         let sentence = "more was written than the redo log holds before it could be copied; increase innodb_log_file_size, or try \
                         again when fewer changes are written";
-        return Err(Error::failed(ErrorCode::RedoLogTooSmall, format!("node {}: {sentence}", node.plan.name)));
+        return Err(Error::failed(
+            ErrorCode::RedoLogTooSmall,
+            format!("node {}: {sentence}", node.plan.name),
+        ));
     }
     let out = succeeded("mariadb-backup", node, out)?;
     if out.stderr.trim_end().ends_with(COMPLETED) {
         return Ok(out);
     }
     let said = last_words(&out);
-    Err(Error::failed(ErrorCode::ToolFailed, format!("mariadb-backup for node {} ended early: {said}", node.plan.name)))
+    Err(Error::failed(
+        ErrorCode::ToolFailed,
+        format!("mariadb-backup for node {} ended early: {said}", node.plan.name),
+    ))
 }
 
-/// Runs statements on a directory that nobody serves, without a network and without accounts. One is one line.
+/// Runs statements on a directory that nobody serves, without a network and without accounts. One
+/// is one line.
 pub(super) async fn run_offline(node: &Node, data: &Path, statements: &[&str]) -> Result<()> {
     let datadir = format!("--datadir={}", text(data));
     let base = format!("--basedir={}", text(&base_dir(node)));
     // A server that starts deletes all temporary tables that it finds, also those of another one.
     let own = format!("--tmpdir={}", text(&node.paths.run));
-    let mut exec = tool(node, "mariadbd", vec!["--no-defaults".into(), datadir, base, own, "--bootstrap".into(), "--skip-log-bin".into()])?;
+    let mut exec = tool(
+        node,
+        "mariadbd",
+        vec![
+            "--no-defaults".into(),
+            datadir,
+            base,
+            own,
+            "--bootstrap".into(),
+            "--skip-log-bin".into(),
+        ],
+    )?;
     exec.stdin = statements.iter().fold(String::new(), |all, s| all + s + ";\n").into_bytes();
     succeeded("mariadbd", node, node.runtime.exec(exec).await?).map(drop)
 }

@@ -15,18 +15,32 @@ use sqlx_mysql::MySqlRow;
 const DOING: &str = "reading the open transactions";
 const AGE: &str = "TIMESTAMPDIFF(SECOND, trx_started, UTC_TIMESTAMP())";
 
-pub(super) async fn prepared(session: &mut Session, node: &Node) -> Result<Vec<PreparedTransaction>> {
-    let rows = session.try_rows("XA RECOVER").await.map_err(|e| reading(&node.plan.name, DOING, &e))?;
+pub(super) async fn prepared(
+    session: &mut Session,
+    node: &Node,
+) -> Result<Vec<PreparedTransaction>> {
+    let rows =
+        session.try_rows("XA RECOVER").await.map_err(|e| reading(&node.plan.name, DOING, &e))?;
     let names: Vec<String> = rows.iter().take(MAX_PREPARED).filter_map(name_in).collect();
-    // The server does not say which transaction has which name, so the age is known only if there is one.
+    // The server does not say which transaction has which name, so the age is known only if there
+    // is one.
     let mut seconds: Option<u64> = None;
     if names.len() == 1 {
-        let age = format!("SELECT MAX({AGE}) FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id = 0 HAVING COUNT(*) = 1");
+        let age = format!(
+            "SELECT MAX({AGE}) FROM information_schema.INNODB_TRX WHERE trx_mysql_thread_id = 0 HAVING COUNT(*) = 1"
+        );
         seconds = session.one(DOING, &age).await?.parse().ok();
     }
     let transaction = |name: String| {
         let rollback = format!("XA ROLLBACK {name}");
-        PreparedTransaction { node: node.plan.name.clone(), name, user: None, database: None, seconds, rollback }
+        PreparedTransaction {
+            node: node.plan.name.clone(),
+            name,
+            user: None,
+            database: None,
+            seconds,
+            rollback,
+        }
     };
     Ok(names.into_iter().map(transaction).collect())
 }
@@ -35,17 +49,25 @@ pub(super) async fn prepared(session: &mut Session, node: &Node) -> Result<Vec<P
 fn name_in(row: &MySqlRow) -> Option<String> {
     let texts = cells(row);
     let first_length: usize = texts.get(1)?.as_ref()?.parse().ok()?;
-    let (global, branch) = row.try_get_unchecked::<&[u8], _>(3_usize).ok()?.split_at_checked(first_length)?;
+    let (global, branch) =
+        row.try_get_unchecked::<&[u8], _>(3_usize).ok()?.split_at_checked(first_length)?;
     Some(xid(global, branch, texts.first()?.as_ref()?))
 }
 
 /// As statements take it.
 fn xid(global: &[u8], branch: &[u8], format: &str) -> String {
-    let quoted = |part: &[u8]| match part.iter().all(|byte| byte.is_ascii_graphic() && !b"'\\`".contains(byte)) {
+    let quoted = |part: &[u8]| match part
+        .iter()
+        .all(|byte| byte.is_ascii_graphic() && !b"'\\`".contains(byte))
+    {
         true => format!("'{}'", String::from_utf8_lossy(part)),
         false => format!("X'{}'", hex::encode(part)),
     };
-    if branch.is_empty() && format == "1" { quoted(global) } else { format!("{},{},{format}", quoted(global), quoted(branch)) }
+    if branch.is_empty() && format == "1" {
+        quoted(global)
+    } else {
+        format!("{},{},{format}", quoted(global), quoted(branch))
+    }
 }
 
 pub(super) async fn longest(session: &mut Session) -> Result<Option<SlowSession>> {
@@ -64,7 +86,8 @@ async fn slowest(session: &mut Session, seconds: &str) -> Result<Option<SlowSess
           WHERE {OF_CLIENTS} AND {seconds} >= {SLOW_SECONDS} ORDER BY 2 DESC, 1 LIMIT 1"
     );
     let cells = session.rows(DOING, &first).await?.concat();
-    let numbers: Vec<u64> = cells.iter().flatten().filter_map(|number| number.parse().ok()).collect();
+    let numbers: Vec<u64> =
+        cells.iter().flatten().filter_map(|number| number.parse().ok()).collect();
     Ok(match numbers[..] {
         [session, seconds] => Some(SlowSession { session, seconds, lock_holder: None }),
         _ => None,

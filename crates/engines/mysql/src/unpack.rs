@@ -1,4 +1,5 @@
-//! Passes the stream of a backup to `mbstream`, which checks the checksum of each chunk and writes the files.
+//! Passes the stream of a backup to `mbstream`, which checks the checksum of each chunk and writes
+//! the files.
 
 use crate::{
     capture::STREAM,
@@ -35,16 +36,21 @@ impl Unpacking {
         let runtime = node.runtime.clone();
         let (input, to) = large_pipe()?;
         let streams = Streams { input: Some(File::from(OwnedFd::from(input))), output: None };
-        Ok((Unpacking(handle.spawn(async move { runtime.exec_on(exec, streams).await })), Feed { to, files: StreamFiles::new() }))
+        Ok((
+            Unpacking(handle.spawn(async move { runtime.exec_on(exec, streams).await })),
+            Feed { to, files: StreamFiles::new() },
+        ))
     }
 
-    /// For a stream that was written to the disk. What was read gives its space back, or a restore would take twice the size of the data.
+    /// For a stream that was written to the disk. What was read gives its space back, or a restore
+    /// would take twice the size of the data.
     pub async fn of_file(node: &Node) -> Result<Unpacking> {
         let path = node.paths.data.join(STREAM);
         let unreadable = |e: io::Error| match e.kind() {
-            io::ErrorKind::NotFound => {
-                Error::integrity(format!("{} has no {STREAM}, so the backup is not complete", node.paths.data.display()))
-            }
+            io::ErrorKind::NotFound => Error::integrity(format!(
+                "{} has no {STREAM}, so the backup is not complete",
+                node.paths.data.display()
+            )),
             _ => Error::from(e).context(format!("reading {}", path.display())),
         };
         let mut stream = files::edit(&path).map_err(unreadable)?;
@@ -54,7 +60,12 @@ impl Unpacking {
             let mut at = 0;
             while let read @ 1.. = stream.read(&mut buffer)? {
                 // A file system that cannot do this needs the space.
-                let _ = fallocate(&stream, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, at, read as u64);
+                let _ = fallocate(
+                    &stream,
+                    FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+                    at,
+                    read as u64,
+                );
                 at += read as u64;
                 feed.write(&buffer[..read])?;
             }
@@ -69,9 +80,18 @@ impl Unpacking {
         let out = (&mut self.0).await.map_err(Error::internal)??;
         if out.status != 0 {
             let said = last_words(&out);
-            let is_of_the_host = ["No space left", "Permission denied", "Errcode: 28"].iter().any(|why| said.contains(why));
-            let sentence = format!("mbstream could not unpack the backup (exit status {}): {said}", out.status);
-            return Err(if is_of_the_host { Error::failed(ErrorCode::ToolFailed, sentence) } else { Error::integrity(sentence) });
+            let is_of_the_host = ["No space left", "Permission denied", "Errcode: 28"]
+                .iter()
+                .any(|why| said.contains(why));
+            let sentence = format!(
+                "mbstream could not unpack the backup (exit status {}): {said}",
+                out.status
+            );
+            return Err(if is_of_the_host {
+                Error::failed(ErrorCode::ToolFailed, sentence)
+            } else {
+                Error::integrity(sentence)
+            });
         }
         remove_file(&node.paths.data.join(NOTHING)).await?;
         remove_file(&node.paths.data.join(STREAM)).await
@@ -84,9 +104,9 @@ impl Drop for Unpacking {
     }
 }
 
-/// `mbstream` cannot read all that `mariadb-backup` writes: after the new name of a file (tables of other kinds than InnoDB, renamed or
-/// altered meanwhile) it takes the end of another file for damaged. A chunk of nothing between them helps. What is damaged goes through
-/// as it is.
+/// `mbstream` cannot read all that `mariadb-backup` writes: after the new name of a file (tables of
+/// other kinds than InnoDB, renamed or altered meanwhile) it takes the end of another file for
+/// damaged. A chunk of nothing between them helps. What is damaged goes through as it is.
 pub(super) struct Feed<W> {
     to: W,
     files: StreamFiles,
@@ -134,7 +154,8 @@ mod tests {
 
     #[test]
     fn a_new_name_is_followed_by_nothing() {
-        let payload = [MAGIC, b"\0P\x01\0\0\0a", &[3, 0, 0, 0, 0, 0, 0, 0], &[0; 12], b"abc"].concat();
+        let payload =
+            [MAGIC, b"\0P\x01\0\0\0a", &[3, 0, 0, 0, 0, 0, 0, 0], &[0; 12], b"abc"].concat();
         let renamed = [MAGIC, b"\0R\x01\0\0\0a\x02\0\0\0bc"].concat();
         let end = [MAGIC, b"\0E\x01\0\0\0d"].concat();
         let stream = [&payload[..], &renamed, &end].concat();

@@ -1,8 +1,9 @@
-//! Upgrades to a later release series: the newer server starts on a copy of the data directory, including its role file and binary logs.
-//! MySQL upgrades its system tables on the first start; MariaDB needs `mariadb-upgrade`.
+//! Upgrades to a later release series: the newer server starts on a copy of the data directory,
+//! including its role file and binary logs. MySQL upgrades its system tables on the first start;
+//! MariaDB needs `mariadb-upgrade`.
 //!
-//! The old data may be put back and accept writes again, so the copy gets a new server ID. Otherwise both would give the same GTIDs to
-//! different transactions.
+//! The old data may be put back and accept writes again, so the copy gets a new server ID.
+//! Otherwise both would give the same GTIDs to different transactions.
 
 use crate::{
     MariaDb, collations,
@@ -26,7 +27,12 @@ impl Upgrades for MariaDb {
     async fn obstacles(&self, _node: &Node, to: &Node) -> Result<Vec<String>> {
         let missing = tool(to, TOOL, vec![]).err();
         Ok(missing
-            .map(|_| format!("{TOOL} of version {} is missing; Debian has it in mariadb-server-core", to.installed.version))
+            .map(|_| {
+                format!(
+                    "{TOOL} of version {} is missing; Debian has it in mariadb-server-core",
+                    to.installed.version
+                )
+            })
             .into_iter()
             .collect())
     }
@@ -41,23 +47,38 @@ impl Upgrades for MariaDb {
         let login = LoginFile::write(node).await?;
         let exec = tool(node, TOOL, vec![login.argument(), "--silent".into()])?;
         let out = node.runtime.exec(exec).await?;
-        let found = complaints(&format!("{}\n{}", String::from_utf8_lossy(&out.stdout), out.stderr));
+        let found =
+            complaints(&format!("{}\n{}", String::from_utf8_lossy(&out.stdout), out.stderr));
         if let Some(found) = found.as_ref().filter(|_| out.status != 0) {
-            return Err(Error::failed(ErrorCode::ToolFailed, format!("{TOOL} for node {} failed: {found}", node.plan.name)));
+            return Err(Error::failed(
+                ErrorCode::ToolFailed,
+                format!("{TOOL} for node {} failed: {found}", node.plan.name),
+            ));
         }
         succeeded(TOOL, node, out)?;
-        let mut checks = vec![Check::new("upgraded", true, "mariadb-upgrade checked all tables and upgraded the server's own")];
-        checks.extend(found.map(|found| Check::absent("tables", format!("{TOOL} reports errors; check these tables and views: {found}"))));
+        let mut checks = vec![Check::new(
+            "upgraded",
+            true,
+            "mariadb-upgrade checked all tables and upgraded the server's own",
+        )];
+        checks.extend(found.map(|found| {
+            Check::absent(
+                "tables",
+                format!("{TOOL} reports errors; check these tables and views: {found}"),
+            )
+        }));
         Ok(checks)
     }
 }
 
-/// The server's first errors in what the tool prints. Those about a table follow a line with its name, and do not fail the tool.
+/// The server's first errors in what the tool prints. Those about a table follow a line with its
+/// name, and do not fail the tool.
 fn complaints(printed: &str) -> Option<String> {
     let mut table = "";
     let mut found = vec![];
     for line in printed.lines().map(str::trim) {
-        let complaint = match line.split_once(':').map(|(kind, words)| (kind.trim(), words.trim())) {
+        let complaint = match line.split_once(':').map(|(kind, words)| (kind.trim(), words.trim()))
+        {
             Some(("error" | "Error", words)) => format!("{table}: {words}"),
             Some(_) if line.starts_with("ERROR") || line.contains("Got error") => line.into(),
             Some(_) => continue,
@@ -70,7 +91,11 @@ fn complaints(printed: &str) -> Option<String> {
             found.push(said(&complaint));
         }
     }
-    let more = if found.len() > NAMED { format!("; and {} more", found.split_off(NAMED).len()) } else { String::new() };
+    let more = if found.len() > NAMED {
+        format!("; and {} more", found.split_off(NAMED).len())
+    } else {
+        String::new()
+    };
     (!found.is_empty()).then(|| found.join("; ") + &more)
 }
 
@@ -84,7 +109,11 @@ impl Upgrades for MySql {
 
     async fn finish(&self, node: &Node, _progress: &Progress) -> Result<Vec<Check>> {
         let version = admin(node).await?.one("reading its version", "SELECT VERSION()").await?;
-        Ok(vec![Check::new("upgraded", true, format!("MySQL {version} started and upgraded its own tables"))])
+        Ok(vec![Check::new(
+            "upgraded",
+            true,
+            format!("MySQL {version} started and upgraded its own tables"),
+        )])
     }
 }
 
@@ -96,7 +125,10 @@ mod tests {
     fn errors_are_named_with_their_table() {
         let printed = "app.fine\nnote     : all is well\napp.t\nerror    : Corrupt\nerror    : Corrupt\nstatus   : Operation failed\n\
                        ERROR 1021 (HY000) at line 7: Disk full\nFATAL ERROR: Upgrade failed";
-        assert_eq!(complaints(printed).as_deref(), Some("app.t: Corrupt; ERROR 1021 (HY000) at line 7: Disk full"));
+        assert_eq!(
+            complaints(printed).as_deref(),
+            Some("app.t: Corrupt; ERROR 1021 (HY000) at line 7: Disk full")
+        );
         assert_eq!(complaints("Phase 1/8: Checking\napp.t  OK"), None);
     }
 }

@@ -12,41 +12,71 @@ use mainstay_drivers::{
     engine::Node,
     users::{Databases, Users},
 };
-use mainstay_engine_support::users::{check_changed_scope, check_scope, is_mainstays, made_by_hand, reserved, too_long};
+use mainstay_engine_support::users::{
+    check_changed_scope, check_scope, is_mainstays, made_by_hand, reserved, too_long,
+};
 use mainstay_model::{Error, ErrorCode, db_user::DbUser, error::shown};
 
 /// Names of the server's own accounts, and what its list of sessions shows for threads of its own.
-const RESERVED: [&str; 7] = ["root", "mysql", "public", "mariadb.sys", "system user", "event_scheduler", "unauthenticated user"];
+const RESERVED: [&str; 7] = [
+    "root",
+    "mysql",
+    "public",
+    "mariadb.sys",
+    "system user",
+    "event_scheduler",
+    "unauthenticated user",
+];
 
 #[async_trait]
 impl Users for MariaDb {
     async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()> {
         let name = &user.name;
-        if is_mainstays(name) || name.starts_with("mysql.") || RESERVED.contains(&name.to_lowercase().as_str()) {
+        if is_mainstays(name)
+            || name.starts_with("mysql.")
+            || RESERVED.contains(&name.to_lowercase().as_str())
+        {
             return Err(reserved(name));
         }
         check_characters(name, 32)?;
         check_limits(node, user)?;
         check_scope(user, &self.list(node).await?)?;
         let known = format!("SELECT COUNT(*) FROM mysql.user WHERE User = {}", literal(name));
-        if admin(node).await?.one("looking for the user", &known).await? == "0" { Ok(()) } else { Err(made_by_hand(name)) }
+        if admin(node).await?.one("looking for the user", &known).await? == "0" {
+            Ok(())
+        } else {
+            Err(made_by_hand(name))
+        }
     }
 
-    async fn check_change(&self, node: &Node, before: &DbUser, after: &DbUser) -> Result<Vec<String>> {
+    async fn check_change(
+        &self,
+        node: &Node,
+        before: &DbUser,
+        after: &DbUser,
+    ) -> Result<Vec<String>> {
         check_limits(node, after)?;
         check_changed_scope(before, after, &self.list(node).await?)?;
         if before.has_same_rights(after) {
             return Ok(vec![]);
         }
-        let warning = |some: String| format!("user {} is the definer of {some}, which will run with its new rights", shown(&after.name));
+        let warning = |some: String| {
+            format!(
+                "user {} is the definer of {some}, which will run with its new rights",
+                shown(&after.name)
+            )
+        };
         Ok(Vec::from_iter(defined_by(node, &after.name).await?.map(warning)))
     }
 
-    /// Views and routines stop working without their definer, and so do writes to a table with such a trigger.
+    /// Views and routines stop working without their definer, and so do writes to a table with such
+    /// a trigger.
     async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
         let Some(some) = defined_by(node, name).await? else { return Ok(vec![]) };
-        let sentence = format!("user {} is the definer of {some}, which would stop working", shown(name));
-        Err(Error::conflict(ErrorCode::UserInUse, sentence).with_hint("create them again as another user, or disable the user instead"))
+        let sentence =
+            format!("user {} is the definer of {some}, which would stop working", shown(name));
+        Err(Error::conflict(ErrorCode::UserInUse, sentence)
+            .with_hint("create them again as another user, or disable the user instead"))
     }
 
     async fn apply(&self, node: &Node, name: &str) -> Result<()> {
@@ -59,7 +89,11 @@ impl Users for MariaDb {
                 };
                 grants::ensure(node, &mut session, &account.user, login).await
             }
-            None => session.run("deleting the user", &format!("DROP USER IF EXISTS {}@'%'", literal(name))).await,
+            None => {
+                session
+                    .run("deleting the user", &format!("DROP USER IF EXISTS {}@'%'", literal(name)))
+                    .await
+            }
         }
     }
 
@@ -70,21 +104,30 @@ impl Users for MariaDb {
     async fn enforce(&self, node: &Node, name: &str) -> Result<()> {
         let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
         read_only_sessions::ensure(node, &mut session).await?;
-        let is_admitted = node.plan.accounts.find(name).is_some_and(|account| !account.user.disabled);
+        let is_admitted =
+            node.plan.accounts.find(name).is_some_and(|account| !account.user.disabled);
         if is_admitted { Ok(()) } else { self.disconnect(node, name).await }
     }
 
     async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
         let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
-        let sessions = format!("SELECT ID FROM information_schema.PROCESSLIST WHERE CAST(USER AS BINARY) = {}", literal(name));
+        let sessions = format!(
+            "SELECT ID FROM information_schema.PROCESSLIST WHERE CAST(USER AS BINARY) = {}",
+            literal(name)
+        );
         session.end_sessions(&sessions).await.map(drop)
     }
 }
 
-/// Names some of the views, routines, triggers and events whose definer is the user. `None` if there are none.
+/// Names some of the views, routines, triggers and events whose definer is the user. `None` if
+/// there are none.
 async fn defined_by(node: &Node, name: &str) -> Result<Option<String>> {
-    let kinds =
-        [("view", "VIEWS", "TABLE"), ("routine", "ROUTINES", "ROUTINE"), ("trigger", "TRIGGERS", "TRIGGER"), ("event", "EVENTS", "EVENT")];
+    let kinds = [
+        ("view", "VIEWS", "TABLE"),
+        ("routine", "ROUTINES", "ROUTINE"),
+        ("trigger", "TRIGGERS", "TRIGGER"),
+        ("event", "EVENTS", "EVENT"),
+    ];
     let defined = kinds.map(|(kind, table, column)| {
         let definer = literal(&format!("{name}@%"));
         format!("SELECT CONCAT('{kind} ', {column}_SCHEMA, '.', {column}_NAME) FROM information_schema.{table} WHERE DEFINER = {definer}")
@@ -92,7 +135,14 @@ async fn defined_by(node: &Node, name: &str) -> Result<Option<String>> {
     let mut session = admin(node).await?;
     let mut objects = vec![];
     for listing in defined {
-        objects.extend(session.rows("looking for what the user defined", &listing).await?.into_iter().flatten().flatten());
+        objects.extend(
+            session
+                .rows("looking for what the user defined", &listing)
+                .await?
+                .into_iter()
+                .flatten()
+                .flatten(),
+        );
     }
     let some = Vec::from_iter(objects.iter().take(5).map(|object| shown(object))).join(", ");
     Ok((!objects.is_empty()).then_some(some))
@@ -109,7 +159,14 @@ fn check_limits(node: &Node, user: &DbUser) -> Result<()> {
 /// The server stores names in three bytes a character.
 pub(super) fn check_characters(name: &str, most: usize) -> Result<()> {
     if name.chars().any(|c| c.len_utf8() > 3) {
-        return Err(Error::invalid("name", format!("the server cannot store the name \"{}\"; leave out emoji", shown(name))));
+        return Err(Error::invalid(
+            "name",
+            format!("the server cannot store the name \"{}\"; leave out emoji", shown(name)),
+        ));
     }
-    if name.chars().count() > most { Err(too_long(name, &format!("{most} characters"))) } else { Ok(()) }
+    if name.chars().count() > most {
+        Err(too_long(name, &format!("{most} characters")))
+    } else {
+        Ok(())
+    }
 }

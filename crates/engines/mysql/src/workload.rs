@@ -20,8 +20,7 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, path::Path, str::FromStr};
 
-pub(super) const OF_CLIENTS: &str =
-    "USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
+pub(super) const OF_CLIENTS: &str = "USER NOT IN ('mainstay', 'mainstay_replication', 'system user', 'event_scheduler', 'unauthenticated user')";
 
 /// Who waits for whom to use a table. Locks of plain reads and writes do not exclude each other.
 const TABLE_WAITS: &str = "
@@ -42,14 +41,21 @@ fn number<T: FromStr>(cell: &Option<String>) -> Option<T> {
 /// Pairs of a session that waits and one that it waits for.
 pub(super) async fn waits(node: &Node, session: &mut Session) -> Result<Vec<(u64, u64)>> {
     let (table, waiting, blocking) = match dialect(node).vendor {
-        Vendor::MariaDb => ("information_schema.INNODB_LOCK_WAITS", "requesting_trx_id", "blocking_trx_id"),
-        Vendor::MySql => ("performance_schema.data_lock_waits", "REQUESTING_ENGINE_TRANSACTION_ID", "BLOCKING_ENGINE_TRANSACTION_ID"),
+        Vendor::MariaDb => {
+            ("information_schema.INNODB_LOCK_WAITS", "requesting_trx_id", "blocking_trx_id")
+        }
+        Vendor::MySql => (
+            "performance_schema.data_lock_waits",
+            "REQUESTING_ENGINE_TRANSACTION_ID",
+            "BLOCKING_ENGINE_TRANSACTION_ID",
+        ),
     };
     let row_waits = format!(
         "SELECT DISTINCT w.trx_mysql_thread_id, b.trx_mysql_thread_id FROM {table}
            JOIN information_schema.INNODB_TRX w ON w.trx_id = {waiting} JOIN information_schema.INNODB_TRX b ON b.trx_id = {blocking}"
     );
-    let rows = session.rows("reading the locks", &format!("{row_waits} UNION {TABLE_WAITS}")).await?;
+    let rows =
+        session.rows("reading the locks", &format!("{row_waits} UNION {TABLE_WAITS}")).await?;
     Ok(rows.iter().filter_map(|row| number(row.first()?).zip(number(row.get(1)?))).collect())
 }
 
@@ -64,11 +70,18 @@ impl Workload for MariaDb {
         let rows = admin.rows("listing the sessions", &all).await?;
         let waits = waits(node, &mut admin).await?;
         let session = |row: Vec<Option<String>>| {
-            let [id, user, database, command, seconds, doing, query, transaction, host] = <[_; 9]>::try_from(row).ok()?;
+            let [id, user, database, command, seconds, doing, query, transaction, host] =
+                <[_; 9]>::try_from(row).ok()?;
             let id = number(&id)?;
-            let blocked_by: Vec<u64> = waits.iter().filter(|(waiting, _)| *waiting == id).map(|(_, blocking)| *blocking).collect();
+            let blocked_by: Vec<u64> = waits
+                .iter()
+                .filter(|(waiting, _)| *waiting == id)
+                .map(|(_, blocking)| *blocking)
+                .collect();
             // Without the performance schema, only the state tells.
-            let waits_for_lock = doing.as_ref().is_some_and(|doing| doing.starts_with("Waiting for") && doing.ends_with("lock"));
+            let waits_for_lock = doing
+                .as_ref()
+                .is_some_and(|doing| doing.starts_with("Waiting for") && doing.ends_with("lock"));
             let state = match command.as_deref() {
                 _ if waits_for_lock || !blocked_by.is_empty() => DbSessionState::Blocked,
                 Some("Sleep") if transaction.is_some() => DbSessionState::IdleInTransaction,
@@ -82,7 +95,9 @@ impl Workload for MariaDb {
                 database,
                 application: None,
                 client: None,
-                peer: host.filter(|host| host.contains(':')).map(|host| host.replace("localhost", "127.0.0.1")),
+                peer: host
+                    .filter(|host| host.contains(':'))
+                    .map(|host| host.replace("localhost", "127.0.0.1")),
                 state,
                 wait: doing.filter(|_| state == DbSessionState::Blocked),
                 seconds: number(&seconds).unwrap_or(0.0),
@@ -97,11 +112,16 @@ impl Workload for MariaDb {
 
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
         let (mut session, doing) = (admin(node).await?, "ending the session");
-        let is_there = format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND {OF_CLIENTS}");
+        let is_there = format!(
+            "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id} AND {OF_CLIENTS}"
+        );
         if session.one(doing, &is_there).await? == "0" {
             return Ok(false);
         }
-        match session.run(doing, &format!("KILL {} {id}", if terminates { "CONNECTION" } else { "QUERY" })).await {
+        match session
+            .run(doing, &format!("KILL {} {id}", if terminates { "CONNECTION" } else { "QUERY" }))
+            .await
+        {
             Err(_) if session.one(doing, &is_there).await? == "0" => Ok(false),
             killed => killed.map(|()| true),
         }
@@ -132,7 +152,13 @@ impl Workload for MariaDb {
             })
         };
         let all = session.rows(doing, &all).await?.into_iter().filter_map(stats).collect();
-        Ok(Statements::Recorded { all, uptime_seconds: status(&mut session).await?.get("Uptime").map_or(f64::MAX, |up| *up as f64) })
+        Ok(Statements::Recorded {
+            all,
+            uptime_seconds: status(&mut session)
+                .await?
+                .get("Uptime")
+                .map_or(f64::MAX, |up| *up as f64),
+        })
     }
 
     async fn largest(&self, node: &Node) -> Result<Largest> {
@@ -142,7 +168,13 @@ impl Workload for MariaDb {
         );
         let item = |row: Vec<Option<String>>| {
             let [database, name, bytes, rows] = <[_; 4]>::try_from(row).ok()?;
-            Some(LargeItem { database: database?, name, kind: LargeItem::TABLE.into(), size_bytes: number(&bytes)?, rows: number(&rows) })
+            Some(LargeItem {
+                database: database?,
+                name,
+                kind: LargeItem::TABLE.into(),
+                size_bytes: number(&bytes)?,
+                rows: number(&rows),
+            })
         };
         let rows = for_sizes(node).await?.rows("reading the sizes of the tables", &tables).await?;
         Ok(Largest { items: rows.into_iter().filter_map(item).collect(), note: None })
@@ -150,12 +182,14 @@ impl Workload for MariaDb {
 
     async fn counters(&self, node: &Node) -> Result<Counters> {
         // MySQL has no status variable for deadlocks.
-        const DEADLOCKS: &str = "SELECT COUNT FROM information_schema.INNODB_METRICS WHERE NAME = 'lock_deadlocks'";
+        const DEADLOCKS: &str =
+            "SELECT COUNT FROM information_schema.INNODB_METRICS WHERE NAME = 'lock_deadlocks'";
         let mut session = admin(node).await?;
         let status = status(&mut session).await?;
         let deadlocks = session.one("reading its statistics", DEADLOCKS).await?;
-        let [operations, requests, cache_misses] = ["Questions", "Innodb_buffer_pool_read_requests", "Innodb_buffer_pool_reads"]
-            .map(|name| status.get(name).copied().unwrap_or(0));
+        let [operations, requests, cache_misses] =
+            ["Questions", "Innodb_buffer_pool_read_requests", "Innodb_buffer_pool_reads"]
+                .map(|name| status.get(name).copied().unwrap_or(0));
         Ok(Counters {
             operations,
             cache_hits: requests.saturating_sub(cache_misses),
@@ -172,10 +206,19 @@ impl Workload for MariaDb {
     async fn data_bytes(&self, node: &Node) -> Result<u64> {
         let data = node.paths.data.clone();
         let sum = move || {
-            let is_users = |name: &str| !name.starts_with('#') && !["mysql", "sys", "performance_schema"].contains(&name);
-            let entries = |dir: &Path| files::read_dir(dir).into_iter().flatten().flatten().collect::<Vec<_>>();
-            let databases = entries(&data).into_iter().filter(|entry| is_users(&entry.file_name().to_string_lossy()));
-            databases.flat_map(|database| entries(&database.path())).filter_map(|file| Some(file.metadata().ok()?.len())).sum()
+            let is_users = |name: &str| {
+                !name.starts_with('#') && !["mysql", "sys", "performance_schema"].contains(&name)
+            };
+            let entries = |dir: &Path| {
+                files::read_dir(dir).into_iter().flatten().flatten().collect::<Vec<_>>()
+            };
+            let databases = entries(&data)
+                .into_iter()
+                .filter(|entry| is_users(&entry.file_name().to_string_lossy()));
+            databases
+                .flat_map(|database| entries(&database.path()))
+                .filter_map(|file| Some(file.metadata().ok()?.len()))
+                .sum()
         };
         tokio::task::spawn_blocking(sum).await.map_err(Error::internal)
     }
@@ -185,5 +228,9 @@ async fn status(session: &mut Session) -> Result<BTreeMap<String, u64>> {
     const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Questions', 'Innodb_buffer_pool_read_requests',
         'Innodb_buffer_pool_reads', 'Com_rollback', 'Innodb_row_lock_waits', 'Connection_errors_max_connections')";
     let rows = session.rows("reading its statistics", STATUS).await?;
-    Ok(rows.into_iter().filter_map(pair).filter_map(|(name, value)| Some((name, value.parse().ok()?))).collect())
+    Ok(rows
+        .into_iter()
+        .filter_map(pair)
+        .filter_map(|(name, value)| Some((name, value.parse().ok()?)))
+        .collect())
 }

@@ -7,10 +7,13 @@ use crate::{
 };
 use mainstay_drivers::{Result, engine::Node, files};
 
-/// The line of the configuration for a named zone is written only if this data is known to have the zones.
+/// The line of the configuration for a named zone is written only if this data is known to have the
+/// zones.
 pub(super) fn for_file(node: &Node, (name, value): Line) -> Option<Line> {
     match name {
-        TIME_ZONE => (is_offset(&value) || has_zones(node)).then(|| ("default_time_zone", literal(&value))),
+        TIME_ZONE => {
+            (is_offset(&value) || has_zones(node)).then(|| ("default_time_zone", literal(&value)))
+        }
         SQL_MODE => Some((name, literal(&value))),
         _ => Some((name, value)),
     }

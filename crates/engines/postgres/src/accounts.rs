@@ -30,7 +30,8 @@ impl AccountKeeper for Postgres {
     fn credentials_for(&self, cluster: &ClusterName, password: Secret) -> Credentials {
         let name = cluster.identifier();
         let user = if is_reserved_role(&name) { format!("user_{name}") } else { name.clone() };
-        let database = if RESERVED_DATABASES.contains(&name.as_str()) { format!("db_{name}") } else { name };
+        let database =
+            if RESERVED_DATABASES.contains(&name.as_str()) { format!("db_{name}") } else { name };
         Credentials { user, password, database: Some(database) }
     }
 
@@ -42,8 +43,10 @@ impl AccountKeeper for Postgres {
             node.runtime.reload(&served_instance(node)).await?;
         }
         let session = admin(node).await?;
-        let replica: bool =
-            session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql("reading the role of the server"))?;
+        let replica: bool = session
+            .query_one_scalar("SELECT pg_is_in_recovery()", &[])
+            .await
+            .map_err(sql("reading the role of the server"))?;
         if !replica {
             ensure_all(&session, node).await?;
         }
@@ -56,7 +59,11 @@ impl AccountKeeper for Postgres {
         // Who was logging in by the old rules is seen by the second look.
         for _ in 0..2 {
             sleep(Duration::from_millis(100)).await;
-            admin(node).await?.batch_execute(END_SESSIONS).await.map_err(sql("ending the sessions of clients"))?;
+            admin(node)
+                .await?
+                .batch_execute(END_SESSIONS)
+                .await
+                .map_err(sql("ending the sessions of clients"))?;
         }
         Ok(())
     }
@@ -92,7 +99,11 @@ pub(super) async fn reload_rules(node: &Node) -> Result<()> {
 /// When the server last read its files, as a new session has it.
 async fn rules_read_at(node: &Node) -> Result<String> {
     let time = "SELECT pg_conf_load_time()::text";
-    admin(node).await?.query_one_scalar(time, &[]).await.map_err(sql("reading when the server was configured"))
+    admin(node)
+        .await?
+        .query_one_scalar(time, &[])
+        .await
+        .map_err(sql("reading when the server was configured"))
 }
 
 const REPLICATION_RIGHTS: &str = "LOGIN REPLICATION NOSUPERUSER NOCREATEDB NOCREATEROLE";
@@ -106,7 +117,8 @@ pub(super) async fn first_statements(node: &Node) -> Result<Vec<String>> {
         role_statement("CREATE", REPLICATION, REPLICATION_RIGHTS, &accounts.replication).await?,
         role_statement("CREATE", user, USER_RIGHTS, &accounts.user.password).await?,
     ];
-    statements.extend(accounts.user.database.iter().map(|database| create_database(database, user)));
+    statements
+        .extend(accounts.user.database.iter().map(|database| create_database(database, user)));
     Ok(statements)
 }
 
@@ -138,14 +150,16 @@ async fn ensure_all(session: &Session, node: &Node) -> Result<()> {
     ensure_role(session, ADMIN, "LOGIN SUPERUSER", &accounts.admin).await
 }
 
-/// Made where there is none of a user's yet. One that is missing beside others was renamed or dropped by its
-/// owner, and an empty one in its place would only hide that. Whom it was given to keeps it.
+/// Made where there is none of a user's yet. One that is missing beside others was renamed or
+/// dropped by its owner, and an empty one in its place would only hide that. Whom it was given to
+/// keeps it.
 async fn ensure_database(session: &Session, name: &str, owner: &str) -> Result<()> {
     const KNOWN: &str = "
 SELECT (SELECT datdba IN (SELECT oid FROM pg_roles WHERE rolname IN ($2, $3)) FROM pg_database WHERE datname = $1),
        EXISTS (SELECT FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres')";
     let doing = format!("setting up database {name}");
-    let known = session.query_one(KNOWN, &[&name, &ADMIN, &REPLICATION]).await.map_err(sql(&doing))?;
+    let known =
+        session.query_one(KNOWN, &[&name, &ADMIN, &REPLICATION]).await.map_err(sql(&doing))?;
     let statement = match (known.cell::<Option<bool>>(0)?, known.cell::<bool>(1)?) {
         (Some(false), _) => return Ok(()),
         (Some(true), _) => format!("ALTER DATABASE {} OWNER TO {}", ident(name), ident(owner)),
@@ -182,7 +196,8 @@ mod tests {
     #[test]
     fn accounts_are_named_after_the_cluster_where_the_server_lets_them() {
         let of = |name: &str| {
-            let c = Postgres::PLAIN.credentials_for(&ClusterName::parse(name).unwrap(), Secret::new("x"));
+            let c = Postgres::PLAIN
+                .credentials_for(&ClusterName::parse(name).unwrap(), Secret::new("x"));
             (c.user, c.database.unwrap())
         };
         assert_eq!(of("my-shop"), ("my_shop".into(), "my_shop".into()));

@@ -1,8 +1,10 @@
-//! Checks the tables and indexes of every database with `amcheck`: their structure, and that the indexes contain every row.
+//! Checks the tables and indexes of every database with `amcheck`: their structure, and that the
+//! indexes contain every row.
 //!
-//! `pg_amcheck` is not used, because it has the same exit status for corruption and for a check that could not run. An expression index
-//! calls its owner's functions, which may need the owner's search path, a setting or an unreachable server, so their errors do not
-//! indicate corruption. The extension runs those functions as the owner.
+//! `pg_amcheck` is not used, because it has the same exit status for corruption and for a check
+//! that could not run. An expression index calls its owner's functions, which may need the owner's
+//! search path, a setting or an unreachable server, so their errors do not indicate corruption. The
+//! extension runs those functions as the owner.
 
 use crate::{
     cells::Cells,
@@ -52,9 +54,13 @@ struct Found {
 pub(super) async fn amcheck(node: &Node) -> Result<Check> {
     const AVAILABLE: &str = "SELECT count(*) FROM pg_available_extensions WHERE name = 'amcheck'";
     let session = admin(node).await?;
-    let available: i64 = session.query_one_scalar(AVAILABLE, &[]).await.map_err(sql("looking for amcheck"))?;
+    let available: i64 =
+        session.query_one_scalar(AVAILABLE, &[]).await.map_err(sql("looking for amcheck"))?;
     if available == 0 {
-        return Ok(Check::absent(NAME, "amcheck is not installed; it is part of PostgreSQL's contrib modules"));
+        return Ok(Check::absent(
+            NAME,
+            "amcheck is not installed; it is part of PostgreSQL's contrib modules",
+        ));
     }
     let mut found = Found::default();
     for row in session.query(DATABASES, &[]).await.map_err(sql("listing the databases"))? {
@@ -66,19 +72,29 @@ pub(super) async fn amcheck(node: &Node) -> Result<Check> {
     Ok(found.told())
 }
 
-async fn look_through(node: &Node, session: &Session, database: &Name, found: &mut Found) -> Result<()> {
-    const SCHEMA: &str =
-        "SELECT quote_ident(n.nspname) FROM pg_extension x JOIN pg_namespace n ON n.oid = x.extnamespace WHERE x.extname = 'amcheck'";
+async fn look_through(
+    node: &Node,
+    session: &Session,
+    database: &Name,
+    found: &mut Found,
+) -> Result<()> {
+    const SCHEMA: &str = "SELECT quote_ident(n.nspname) FROM pg_extension x JOIN pg_namespace n ON n.oid = x.extnamespace WHERE x.extname = 'amcheck'";
     let doing = format!("preparing to check database {database}");
     session.batch_execute("SET ROLE NONE").await.map_err(sql(&doing))?;
     session.query(FREE, &[]).await.map_err(sql(&doing))?;
-    session.batch_execute("CREATE EXTENSION IF NOT EXISTS amcheck WITH SCHEMA pg_catalog").await.map_err(sql(&doing))?;
+    session
+        .batch_execute("CREATE EXTENSION IF NOT EXISTS amcheck WITH SCHEMA pg_catalog")
+        .await
+        .map_err(sql(&doing))?;
     let schema: String = session.query_one_scalar(SCHEMA, &[]).await.map_err(sql(&doing))?;
-    const FOLLOW: &str =
-        "SELECT pg_catalog.set_config('search_path', pg_catalog.convert_from($1, pg_catalog.getdatabaseencoding()), false)";
+    const FOLLOW: &str = "SELECT pg_catalog.set_config('search_path', pg_catalog.convert_from($1, pg_catalog.getdatabaseencoding()), false)";
     let mut path: Vec<u8> = vec![];
     let mut others = vec![];
-    for row in session.query(RELATIONS, &[]).await.map_err(sql(&format!("listing the tables of {database}")))? {
+    for row in session
+        .query(RELATIONS, &[])
+        .await
+        .map_err(sql(&format!("listing the tables of {database}")))?
+    {
         let oid: u32 = row.cell("oid")?;
         let name: String = format!("{database}.{}", Name::new(row.cell("name")?));
         if row.cell("is_index")? {
@@ -102,13 +118,25 @@ async fn look_through(node: &Node, session: &Session, database: &Name, found: &m
     Ok(())
 }
 
-async fn table(session: &Session, schema: &str, oid: u32, name: &str, found: &mut Found) -> Result<()> {
-    let look = format!("SELECT blkno, msg FROM {schema}.verify_heapam($1::pg_catalog.oid::pg_catalog.regclass) LIMIT {TOLD}");
+async fn table(
+    session: &Session,
+    schema: &str,
+    oid: u32,
+    name: &str,
+    found: &mut Found,
+) -> Result<()> {
+    let look = format!(
+        "SELECT blkno, msg FROM {schema}.verify_heapam($1::pg_catalog.oid::pg_catalog.regclass) LIMIT {TOLD}"
+    );
     match session.query(&look, &[&oid]).await {
         Ok(rows) if rows.is_empty() => found.whole += 1,
         Ok(rows) => {
             for row in rows {
-                found.damaged.push(format!("{name}, block {}: {}", row.cell::<Option<i64>>(0)?.unwrap_or(-1), row.cell::<&str>(1)?));
+                found.damaged.push(format!(
+                    "{name}, block {}: {}",
+                    row.cell::<Option<i64>>(0)?.unwrap_or(-1),
+                    row.cell::<&str>(1)?
+                ));
             }
         }
         Err(e) => found.refused(name, e, false)?,
@@ -116,7 +144,8 @@ async fn table(session: &Session, schema: &str, oid: u32, name: &str, found: &mu
     Ok(())
 }
 
-/// A table that an extension stores in its own way, such as a columnar one. `amcheck` knows nothing of it, so all of it is read.
+/// A table that an extension stores in its own way, such as a columnar one. `amcheck` knows nothing
+/// of it, so all of it is read.
 async fn other_table(reader: &Reader, oid: u32, name: &str, found: &mut Found) -> Result<()> {
     const READ: &str = "SELECT pg_catalog.query_to_xml(
         pg_catalog.format('SELECT pg_catalog.count(t.*) FROM ONLY %s t', $1::pg_catalog.oid::pg_catalog.regclass), false, false, '') IS NULL";
@@ -127,9 +156,18 @@ async fn other_table(reader: &Reader, oid: u32, name: &str, found: &mut Found) -
     Ok(())
 }
 
-/// Where the rows cannot be compared, for that needs the index's own functions, its structure is looked at.
-async fn index(session: &Session, schema: &str, oid: u32, name: &str, found: &mut Found) -> Result<()> {
-    let look = format!("SELECT {schema}.bt_index_check($1::pg_catalog.oid::pg_catalog.regclass, $2::pg_catalog.bool)");
+/// Where the rows cannot be compared, for that needs the index's own functions, its structure is
+/// looked at.
+async fn index(
+    session: &Session,
+    schema: &str,
+    oid: u32,
+    name: &str,
+    found: &mut Found,
+) -> Result<()> {
+    let look = format!(
+        "SELECT {schema}.bt_index_check($1::pg_catalog.oid::pg_catalog.regclass, $2::pg_catalog.bool)"
+    );
     let Err(e) = session.query(&look, &[&oid, &true]).await else {
         found.whole += 1;
         return Ok(());
@@ -146,7 +184,12 @@ async fn index(session: &Session, schema: &str, oid: u32, name: &str, found: &mu
 
 impl Found {
     /// The end of the connection is an error, and whoever asked looks into the server's log.
-    fn refused(&mut self, name: &str, e: tokio_postgres::Error, calls_functions: bool) -> Result<()> {
+    fn refused(
+        &mut self,
+        name: &str,
+        e: tokio_postgres::Error,
+        calls_functions: bool,
+    ) -> Result<()> {
         let Some(said) = e.as_db_error() else { return Err(sql(&format!("checking {name}"))(e)) };
         let told = format!("{name}: {}", said.message());
         if is_damage(said.code().code(), said.message(), calls_functions) {
@@ -163,13 +206,22 @@ impl Found {
             ([], []) => Check::new(
                 NAME,
                 true,
-                format!("amcheck checked all {} tables and indexes of every database and found no damage", self.whole),
+                format!(
+                    "amcheck checked all {} tables and indexes of every database and found no damage",
+                    self.whole
+                ),
             ),
             ([], unknown) => Check::absent(
                 NAME,
-                format!("amcheck checked {} tables and indexes and found no damage; not fully checked: {}", self.whole, first(unknown)),
+                format!(
+                    "amcheck checked {} tables and indexes and found no damage; not fully checked: {}",
+                    self.whole,
+                    first(unknown)
+                ),
             ),
-            (damaged, _) => Check::new(NAME, false, format!("amcheck found damage: {}", first(damaged))),
+            (damaged, _) => {
+                Check::new(NAME, false, format!("amcheck found damage: {}", first(damaged)))
+            }
         }
     }
 }
@@ -180,11 +232,16 @@ mod tests {
 
     #[test]
     fn what_could_not_be_evaluated_fails_nothing() {
-        let unknown = Found { whole: 2, unknown: vec!["a.b: function f(text) does not exist".into()], ..Found::default() };
+        let unknown = Found {
+            whole: 2,
+            unknown: vec!["a.b: function f(text) does not exist".into()],
+            ..Found::default()
+        };
         assert!(!unknown.told().failed());
         assert!(!unknown.told().ok);
         assert!(unknown.told().detail.contains("does not exist"));
-        let damaged = Found { damaged: vec!["a.c: item order invariant violated".into()], ..unknown };
+        let damaged =
+            Found { damaged: vec!["a.c: item order invariant violated".into()], ..unknown };
         assert!(damaged.told().failed());
         assert!(damaged.told().detail.ends_with("item order invariant violated"));
         assert!(Found::default().told().ok);

@@ -1,4 +1,5 @@
-//! Browses a running node's tables page by page. Rows are read as the cluster's user, because views and casts run user-defined code.
+//! Browses a running node's tables page by page. Rows are read as the cluster's user, because views
+//! and casts run user-defined code.
 
 use crate::{
     Postgres,
@@ -36,15 +37,36 @@ impl Browse for Postgres {
             "SELECT {NAME}, c.relkind = 'v', c.reltuples::bigint, {TABLE_BYTES} {TABLES}
                 AND strpos(lower(n.nspname || '.' || c.relname), lower($1)) > 0 ORDER BY n.nspname, c.relname LIMIT {ITEMS} + 1 OFFSET {offset}"
         );
-        let rows = admin_named(node, database).await?.query(&page, &[&request.name]).await.map_err(sql("listing the tables"))?;
+        let rows = admin_named(node, database)
+            .await?
+            .query(&page, &[&request.name])
+            .await
+            .map_err(sql("listing the tables"))?;
         let item = |row: &Row| {
-            let (kind, size_bytes) = if row.cell(1)? { ("view", None) } else { ("table", row.count(3)?) };
-            Ok(DataItem { name: row.cell(0)?, kind: kind.into(), rows: row.count(2)?, size_bytes, ttl_seconds: None })
+            let (kind, size_bytes) =
+                if row.cell(1)? { ("view", None) } else { ("table", row.count(3)?) };
+            Ok(DataItem {
+                name: row.cell(0)?,
+                kind: kind.into(),
+                rows: row.count(2)?,
+                size_bytes,
+                ttl_seconds: None,
+            })
         };
         let mut items = rows.iter().map(item).collect::<Result<_>>()?;
         let all = databases(&admin(node).await?).await?;
-        let databases = all.iter().filter_map(|(_, name)| name.as_str()).filter(|name| *name != "postgres").map(String::from).collect();
-        Ok(DataItems { databases, database: database.into(), next_cursor: end_page(&mut items, offset, ITEMS), items })
+        let databases = all
+            .iter()
+            .filter_map(|(_, name)| name.as_str())
+            .filter(|name| *name != "postgres")
+            .map(String::from)
+            .collect();
+        Ok(DataItems {
+            databases,
+            database: database.into(),
+            next_cursor: end_page(&mut items, offset, ITEMS),
+            items,
+        })
     }
 
     async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
@@ -58,20 +80,35 @@ impl Browse for Postgres {
         );
         let table = catalogue.query_opt(&find, &[&request.name]).await.map_err(sql(doing))?;
         let searched = format!("searched database {}", mainstay_model::error::shown(database));
-        let table = table.ok_or_else(|| Error::not_found("table", &request.name).with_hint(searched))?;
+        let table =
+            table.ok_or_else(|| Error::not_found("table", &request.name).with_hint(searched))?;
         const COLUMNS: &str = "
 SELECT attname::text, atttypid = 'bytea'::regtype,
        (SELECT array_position(conkey, attnum) FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p')
   FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
-        let columns = catalogue.query(COLUMNS, &[&table.cell::<u32>(0)?]).await.map_err(sql(doing))?;
+        let columns =
+            catalogue.query(COLUMNS, &[&table.cell::<u32>(0)?]).await.map_err(sql(doing))?;
         let columns = columns.iter().map(PageColumn::read).collect::<Result<Vec<_>>>()?;
         let chars = value_chars(columns.len());
         let page = select(table.cell(1)?, &columns, &request.selection, chars, offset)?;
-        let found = as_user_in(node, database, TIMEOUT).await?.query(&page, &[]).await.map_err(|e| explain(e, &request.selection))?;
-        let values = |row: &Row| (0..row.len()).map(|at| Ok(row.cell::<Option<&str>>(at)?.map(|value| cut(value, chars)))).collect();
+        let found = as_user_in(node, database, TIMEOUT)
+            .await?
+            .query(&page, &[])
+            .await
+            .map_err(|e| explain(e, &request.selection))?;
+        let values = |row: &Row| {
+            (0..row.len())
+                .map(|at| Ok(row.cell::<Option<&str>>(at)?.map(|value| cut(value, chars))))
+                .collect()
+        };
         let mut rows = found.iter().map(values).collect::<Result<_>>()?;
         let next_cursor = end_page(&mut rows, offset, ROWS);
-        Ok(DataRows { columns: columns.into_iter().map(|column| column.name).collect(), rows, next_cursor, sortable: true })
+        Ok(DataRows {
+            columns: columns.into_iter().map(|column| column.name).collect(),
+            rows,
+            next_cursor,
+            sortable: true,
+        })
     }
 }
 
@@ -111,21 +148,37 @@ impl SqlColumn for PageColumn {
 
     /// The column's own collation may be one that cannot search for parts.
     fn contains(&self, part: &str) -> String {
-        format!("pg_catalog.strpos(pg_catalog.lower({}::text COLLATE \"default\"), pg_catalog.lower({})) > 0", self.quoted(), literal(part))
+        format!(
+            "pg_catalog.strpos(pg_catalog.lower({}::text COLLATE \"default\"), pg_catalog.lower({})) > 0",
+            self.quoted(),
+            literal(part)
+        )
     }
 }
 
 /// The outer query converts only the rows of the page to text.
-fn select(table: &str, columns: &[PageColumn], selection: &RowSelection, chars: usize, offset: u64) -> Result<String> {
-    let values = Vec::from_iter(columns.iter().map(|column| format!("{} COLLATE \"C\"", column.beginning(chars)))).join(", ");
+fn select(
+    table: &str,
+    columns: &[PageColumn],
+    selection: &RowSelection,
+    chars: usize,
+    offset: u64,
+) -> Result<String> {
+    let values = Vec::from_iter(
+        columns.iter().map(|column| format!("{} COLLATE \"C\"", column.beginning(chars))),
+    )
+    .join(", ");
     let mut key = Vec::from_iter(columns.iter().filter(|column| column.place_in_key.is_some()));
     key.sort_by_key(|column| column.place_in_key);
     let key = Vec::from_iter(key.into_iter().map(PageColumn::quoted));
     let clauses = clauses(selection, columns, &key, &format!("ARRAY[{values}]"))?;
-    Ok(format!("SELECT {values} FROM (SELECT * FROM {table}{clauses} LIMIT {ROWS} + 1 OFFSET {offset}) page"))
+    Ok(format!(
+        "SELECT {values} FROM (SELECT * FROM {table}{clauses} LIMIT {ROWS} + 1 OFFSET {offset}) page"
+    ))
 }
 
-/// An error that points into the statement is about the selection. One that the code of a view raises has no position.
+/// An error that points into the statement is about the selection. One that the code of a view
+/// raises has no position.
 fn explain(e: tokio_postgres::Error, selection: &RowSelection) -> Error {
     const DATA_EXCEPTION: &str = "22";
     if e.code() == Some(&SqlState::QUERY_CANCELED) {
@@ -137,8 +190,10 @@ fn explain(e: tokio_postgres::Error, selection: &RowSelection) -> Error {
         }
         Some(db) if *db.code() == SqlState::UNDEFINED_FUNCTION => {
             let field = if selection.filter.is_empty() { "sort" } else { "filter" };
-            let sentence = format!("PostgreSQL cannot sort or compare values of this type ({})", db.message());
-            Error::invalid(field, sentence).with_hint("choose another column, or filter with \"contains\"")
+            let sentence =
+                format!("PostgreSQL cannot sort or compare values of this type ({})", db.message());
+            Error::invalid(field, sentence)
+                .with_hint("choose another column, or filter with \"contains\"")
         }
         _ => sql("reading the table")(e),
     }

@@ -1,4 +1,5 @@
-//! Values of a reply. The client's own `Row::get` panics where a server sends NULL or another type than expected.
+//! Values of a reply. The client's own `Row::get` panics where a server sends NULL or another type
+//! than expected.
 
 use mainstay_drivers::Result;
 use mainstay_model::{Error, ErrorCode};
@@ -18,7 +19,10 @@ impl Cells for Row {
     fn cell<'a, T: FromSql<'a>>(&'a self, column: impl RowIndex + Display) -> Result<T> {
         self.try_get(column).map_err(|e| {
             let cause = e.source().map(|source| format!(": {source}")).unwrap_or_default();
-            Error::failed(ErrorCode::EngineRefused, format!("PostgreSQL sent an unexpected reply: {e}{cause}"))
+            Error::failed(
+                ErrorCode::EngineRefused,
+                format!("PostgreSQL sent an unexpected reply: {e}{cause}"),
+            )
         })
     }
 }

@@ -1,5 +1,6 @@
-//! The order of text comes from ICU or the C library of the host. If that changes, an index of text misses rows, and a unique
-//! one accepts duplicates. PostgreSQL records the version of the rules for each database and each named collation.
+//! The order of text comes from ICU or the C library of the host. If that changes, an index of text
+//! misses rows, and a unique one accepts duplicates. PostgreSQL records the version of the rules
+//! for each database and each named collation.
 
 use crate::{
     cells::Cells,
@@ -15,8 +16,8 @@ use mainstay_model::{
 use std::collections::BTreeSet;
 use tokio_postgres::error::SqlState;
 
-/// The collations of the session's database whose version has changed; 100 is the default one. Of the many named ones only
-/// those that an index uses are asked about.
+/// The collations of the session's database whose version has changed; 100 is the default one. Of
+/// the many named ones only those that an index uses are asked about.
 const CHANGED: &str = "
 WITH used AS MATERIALIZED (
     SELECT c.oid, c.collname::text AS name, c.collversion AS recorded FROM pg_collation c WHERE c.collversion IS NOT NULL AND c.oid <> 100
@@ -29,7 +30,8 @@ WITH used AS MATERIALIZED (
      WHERE recorded <> actual
 )";
 
-/// Expressions and conditions may compare text although the keys are none. $1 includes all named collations but those of bytes.
+/// Expressions and conditions may compare text although the keys are none. $1 includes all named
+/// collations but those of bytes.
 const AFFECTED: &str = "
 SELECT c.oid, textsend(c.oid::regclass::text) FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
  WHERE c.relkind = 'i' AND c.relpersistence <> 't' AND i.indisready
@@ -49,8 +51,8 @@ DO $$ DECLARE name text; BEGIN
     END IF;
 END $$";
 
-/// Everybody who uses a table waits behind a `REINDEX` that waits for it. An isolated instance has a limit of temporary files
-/// that is too low for large indexes.
+/// Everybody who uses a table waits behind a `REINDEX` that waits for it. An isolated instance has
+/// a limit of temporary files that is too low for large indexes.
 const LIMITS: &str = "SET lock_timeout = '3s'; SET temp_file_limit = -1";
 const LOCK_ATTEMPTS: u32 = 10;
 /// How many indexes an error names.
@@ -59,7 +61,8 @@ const NAMED: usize = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     Changed,
-    /// `pg_upgrade` does not keep the versions of PostgreSQL's own named collations, so all of them count as changed.
+    /// `pg_upgrade` does not keep the versions of PostgreSQL's own named collations, so all of them
+    /// count as changed.
     AfterUpgrade,
 }
 
@@ -75,11 +78,19 @@ pub(super) async fn changed(node: &Node) -> Result<Vec<String>> {
     for database in databases(node).await? {
         let Some(session) = admin_in(node, &database).await? else { continue };
         let versions = format!("{CHANGED} SELECT textsend(name), recorded, actual FROM changed");
-        for row in session.query(&versions, &[]).await.map_err(sql("comparing the versions of collations"))? {
+        for row in session
+            .query(&versions, &[])
+            .await
+            .map_err(sql("comparing the versions of collations"))?
+        {
             let name = shown(&Name::new(row.cell(0)?).to_string());
             let recorded: &str = row.cell(1)?;
             let actual: &str = row.cell(2)?;
-            all.insert(format!("collation {name} was version {} and is {}", shown(recorded), shown(actual)));
+            all.insert(format!(
+                "collation {name} was version {} and is {}",
+                shown(recorded),
+                shown(actual)
+            ));
         }
     }
     Ok(all.into_iter().collect())
@@ -99,7 +110,8 @@ pub(super) async fn check(node: &Node) -> Result<Option<Check>> {
     Ok((!changed.is_empty()).then(|| Check::absent(COLLATIONS, warning())))
 }
 
-/// Returns how many indexes were rebuilt. One that fails does not stop the others, but its database keeps the old version.
+/// Returns how many indexes were rebuilt. One that fails does not stop the others, but its database
+/// keeps the old version.
 pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> Result<u64> {
     let mut rebuilt = 0;
     let mut failures = vec![];
@@ -108,11 +120,22 @@ pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> R
         session.batch_execute(LIMITS).await.map_err(sql("preparing to rebuild indexes"))?;
         let affected = format!("{CHANGED} {AFFECTED}");
         let failed_before = failures.len();
-        for row in session.query(&affected, &[&(scope == Scope::AfterUpgrade)]).await.map_err(sql("listing the indexes of text"))? {
+        for row in session
+            .query(&affected, &[&(scope == Scope::AfterUpgrade)])
+            .await
+            .map_err(sql("listing the indexes of text"))?
+        {
             if progress.is_cancelled() {
-                return Err(Error::conflict(ErrorCode::Cancelled, "rebuilding the indexes was cancelled"));
+                return Err(Error::conflict(
+                    ErrorCode::Cancelled,
+                    "rebuilding the indexes was cancelled",
+                ));
             }
-            let name = format!("index {} in database {}", shown(&Name::new(row.cell(1)?).to_string()), shown(&database.to_string()));
+            let name = format!(
+                "index {} in database {}",
+                shown(&Name::new(row.cell(1)?).to_string()),
+                shown(&database.to_string())
+            );
             progress.say(&format!("rebuilding {name}"));
             match rebuild(&session, row.cell(0)?).await? {
                 None => rebuilt += 1,
@@ -120,7 +143,10 @@ pub(super) async fn reindex(node: &Node, scope: Scope, progress: &Progress) -> R
             }
         }
         if failures.len() == failed_before {
-            session.batch_execute(RECORD_VERSIONS).await.map_err(sql("recording the versions of collations"))?;
+            session
+                .batch_execute(RECORD_VERSIONS)
+                .await
+                .map_err(sql("recording the versions of collations"))?;
         }
     }
     if failures.is_empty() {
@@ -152,7 +178,12 @@ async fn rebuild(session: &Session, index: u32) -> Result<Option<String>> {
                     return Ok(Some(format!(
                         "{} Delete the duplicate rows; to find them without the index, SET enable_indexscan = off, enable_indexonlyscan \
                          = off and enable_bitmapscan = off",
-                        refused.detail().unwrap_or("It has duplicates.").chars().take(300).collect::<String>()
+                        refused
+                            .detail()
+                            .unwrap_or("It has duplicates.")
+                            .chars()
+                            .take(300)
+                            .collect::<String>()
                     )));
                 }
                 _ => return Ok(Some(refused.message().into())),

@@ -1,8 +1,9 @@
-//! A node's configuration files. They are in `run`, outside the data directory, and are rewritten before every start. So a data directory
-//! can be copied, restored or handed to a user without the addresses, accounts or limits of its original node.
+//! A node's configuration files. They are in `run`, outside the data directory, and are rewritten
+//! before every start. So a data directory can be copied, restored or handed to a user without the
+//! addresses, accounts or limits of its original node.
 //!
-//! Only a replica's connection to its primary must be in the data directory. It is in `postgresql.auto.conf`, which the server reads
-//! last, beside `standby.signal`.
+//! Only a replica's connection to its primary must be in the data directory. It is in
+//! `postgresql.auto.conf`, which the server reads last, beside `standby.signal`.
 
 use crate::{
     access::{REPLICATION, port, socket},
@@ -59,13 +60,19 @@ pub(super) fn pass_file(node: &Node) -> PathBuf {
 }
 
 pub(super) fn pass_file_spec(node: &Node) -> FileSpec {
-    let password = node.plan.accounts.replication.reveal().replace('\\', "\\\\").replace(':', "\\:");
+    let password =
+        node.plan.accounts.replication.reveal().replace('\\', "\\\\").replace(':', "\\:");
     private_file(pass_file(node), format!("*:*:*:{REPLICATION}:{password}\n"))
 }
 
 pub(super) fn service(node: &Node) -> Service {
     let files = Files::of(node);
-    let mut args = vec!["-D".into(), text(&node.paths.data), "-c".into(), format!("config_file={}", text(&files.main))];
+    let mut args = vec![
+        "-D".into(),
+        text(&node.paths.data),
+        "-c".into(),
+        format!("config_file={}", text(&files.main)),
+    ];
     if slot_sync::syncs(node) {
         args.extend(["-c".into(), format!("{}=on", slot_sync::SYNC)]);
     }
@@ -79,7 +86,10 @@ pub(super) fn service(node: &Node) -> Service {
             // Fast shutdown: sessions are cut, replicas receive the last checkpoint.
             stop_signal: Signal::Int,
             restarts: if served { 5 } else { 0 },
-            lock_files: vec![node.paths.data.join("postmaster.pid"), socket(node).with_added_extension("lock")],
+            lock_files: vec![
+                node.paths.data.join("postmaster.pid"),
+                socket(node).with_added_extension("lock"),
+            ],
             ..node.instance("postgres", args, log)
         },
         ready_within: Duration::from_secs(15),
@@ -88,8 +98,11 @@ pub(super) fn service(node: &Node) -> Service {
 
 pub(super) fn config_files(node: &Node) -> Vec<FileSpec> {
     let files = Files::of(node);
-    let mut all =
-        vec![private_file(files.main.clone(), main_file(node, &files)), access_spec(node, true), private_file(files.idents, String::new())];
+    let mut all = vec![
+        private_file(files.main.clone(), main_file(node, &files)),
+        access_spec(node, true),
+        private_file(files.idents, String::new()),
+    ];
     if node.exposure == Exposure::Served {
         all.push(pass_file_spec(node));
     }
@@ -109,7 +122,8 @@ fn main_file(node: &Node, files: &Files) -> String {
         Exposure::Served => lines.extend(served_lines(node)),
         Exposure::Isolated => lines.extend(isolated_lines(node)),
     }
-    let head = "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n";
+    let head =
+        "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n";
     appended(head.to_string(), &lines)
 }
 
@@ -155,7 +169,8 @@ fn served_lines(node: &Node) -> Vec<Line> {
         ("wal_sender_timeout", "20s".into()),
         ("wal_receiver_timeout", "20s".into()),
         ("wal_receiver_status_interval", "1s".into()),
-        // How soon a replica looks again for its primary, and so how long it stands after a hand-over.
+        // How soon a replica looks again for its primary, and so how long it stands after a
+        // hand-over.
         ("wal_retrieve_retry_interval", "200ms".into()),
         ("tcp_keepalives_idle", "30".into()),
         ("tcp_keepalives_interval", "5".into()),
@@ -191,13 +206,19 @@ pub(super) fn disk_limits_file(node: &Node) -> PathBuf {
 
 /// The last value of a parameter counts, so chosen values are repeated after that file.
 fn disk_limit_lines(node: &Node) -> Vec<Line> {
-    let is_chosen_limit = |name: &str| node.plan.settings.contains_key(name) && parameters::ALWAYS.iter().any(|(limit, _)| *limit == name);
+    let is_chosen_limit = |name: &str| {
+        node.plan.settings.contains_key(name)
+            && parameters::ALWAYS.iter().any(|(limit, _)| *limit == name)
+    };
     let mut lines = vec![(INCLUDE, text(&disk_limits_file(node)))];
-    lines.extend(parameters::lines(&node.plan).into_iter().filter(|(name, _)| is_chosen_limit(name)));
+    lines.extend(
+        parameters::lines(&node.plan).into_iter().filter(|(name, _)| is_chosen_limit(name)),
+    );
     lines
 }
 
-/// The main file with the limits that follow the disk, if an earlier version of Mainstay has written it without them.
+/// The main file with the limits that follow the disk, if an earlier version of Mainstay has
+/// written it without them.
 pub(super) async fn with_disk_limits(node: &Node) -> Result<Option<FileSpec>> {
     let path = Files::of(node).main;
     let written = unblocked::read_to_string(&path).await?;
@@ -207,13 +228,15 @@ pub(super) async fn with_disk_limits(node: &Node) -> Result<Option<FileSpec>> {
     Ok(Some(private_file(path, appended(written, &disk_limit_lines(node)))))
 }
 
-/// Connections that an application cannot take, however many it opens: a cluster whose clients hold all others
-/// is still looked after and backed up. They are within `max_connections`, which replicas have to match.
+/// Connections that an application cannot take, however many it opens: a cluster whose clients hold
+/// all others is still looked after and backed up. They are within `max_connections`, which
+/// replicas have to match.
 fn reserved_lines(settings: &BTreeMap<String, String>, major: u32) -> Vec<Line> {
     let most: u32 = settings.get("max_connections").and_then(|n| n.parse().ok()).unwrap_or(100);
     let mut lines = vec![("superuser_reserved_connections", (most / 5).clamp(3, 8).to_string())];
     if major >= RESERVED_SINCE {
-        // For the replication role, which is no superuser, where a replica looks at its primary's slots.
+        // For the replication role, which is no superuser, where a replica looks at its primary's
+        // slots.
         lines.push(("reserved_connections", "2".into()));
     }
     lines
@@ -228,8 +251,8 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
         ("listen_addresses", String::new()),
         ("hot_standby", "off".into()),
         ("archive_mode", "off".into()),
-        // With this and recovery.signal the server ends recovery at the end of the backup's own log and
-        // opens a new timeline; without a new one it would reuse log names of the source.
+        // With this and recovery.signal the server ends recovery at the end of the backup's own log
+        // and opens a new timeline; without a new one it would reuse log names of the source.
         ("restore_command", "/bin/false".into()),
         ("recovery_target_timeline", "current".into()),
         // Makes the restored files durable with one call instead of one fsync each.
@@ -246,7 +269,8 @@ fn isolated_lines(node: &Node) -> Vec<Line> {
         ("shared_buffers", "32MB".into()),
         // What is asked of it must not fill the disk that everybody lives on.
         ("temp_file_limit", "1GB".into()),
-        // Replaying a busy backup with few checkpoints is faster; there is nothing to recover twice.
+        // Replaying a busy backup with few checkpoints is faster; there is nothing to recover
+        // twice.
         ("max_wal_size", "8GB".into()),
     ]
 }
@@ -275,9 +299,11 @@ fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// A value in PostgreSQL's configuration language: quotes doubled, backslashes and line ends escaped.
+/// A value in PostgreSQL's configuration language: quotes doubled, backslashes and line ends
+/// escaped.
 pub(super) fn quoted(value: &str) -> String {
-    let escaped = value.replace('\\', "\\\\").replace('\'', "''").replace('\n', "\\n").replace('\r', "\\r");
+    let escaped =
+        value.replace('\\', "\\\\").replace('\'', "''").replace('\n', "\\n").replace('\r', "\\r");
     format!("'{escaped}'")
 }
 
@@ -313,15 +339,25 @@ const INHERITED: [&str; 17] = [
 
 /// `postgresql.auto.conf` without what must not be inherited.
 pub(super) fn cleaned(auto_conf: &str) -> String {
-    let name = |line: &str| line.split(['=', ' ', '\t']).next().unwrap_or_default().to_ascii_lowercase();
-    auto_conf.lines().filter(|line| !INHERITED.contains(&name(line.trim()).as_str())).map(|l| format!("{l}\n")).collect()
+    let name =
+        |line: &str| line.split(['=', ' ', '\t']).next().unwrap_or_default().to_ascii_lowercase();
+    auto_conf
+        .lines()
+        .filter(|line| !INHERITED.contains(&name(line.trim()).as_str()))
+        .map(|l| format!("{l}\n"))
+        .collect()
 }
 
 /// `postgresql.auto.conf` of a replica of `upstream`.
 pub(super) fn following(auto_conf: &str, node: &Node, upstream: &Upstream) -> String {
     let link = conninfo(node, upstream.address, upstream.port);
     let slot = slot_name(&node.plan.name);
-    format!("{}primary_conninfo = {}\nprimary_slot_name = {}\n", cleaned(auto_conf), quoted(&link), quoted(&slot))
+    format!(
+        "{}primary_conninfo = {}\nprimary_slot_name = {}\n",
+        cleaned(auto_conf),
+        quoted(&link),
+        quoted(&slot)
+    )
 }
 
 pub(super) fn conninfo(node: &Node, address: IpAddr, port: u16) -> String {
@@ -363,7 +399,8 @@ mod tests {
     #[test]
     fn some_connections_are_not_the_applications() {
         let reserved = |most: &str, major| {
-            let lines = reserved_lines(&[("max_connections".to_string(), most.to_string())].into(), major);
+            let lines =
+                reserved_lines(&[("max_connections".to_string(), most.to_string())].into(), major);
             lines.into_iter().map(|(_, n)| n.parse::<u32>().unwrap()).collect::<Vec<_>>()
         };
         assert_eq!(

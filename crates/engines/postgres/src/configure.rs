@@ -1,4 +1,5 @@
-//! Applies settings to a running node: writes the configuration files, reloads them, and checks which changes need a restart.
+//! Applies settings to a running node: writes the configuration files, reloads them, and checks
+//! which changes need a restart.
 
 use crate::{
     cells::Cells,
@@ -22,12 +23,14 @@ use tokio::time::{Instant, sleep};
 
 pub(super) async fn configure(node: &Node) -> Result<Configured> {
     let session = admin(node).await?;
-    let changed: Vec<FileSpec> = config_files(&startable(node).await?).into_iter().filter(differs).collect();
+    let changed: Vec<FileSpec> =
+        config_files(&startable(node).await?).into_iter().filter(differs).collect();
     let unchanged = changed.is_empty();
     if !unchanged {
         take_over(node, &session, changed).await?;
     }
-    let waiting = waiting(&session, node).await.map_err(sql("reading which settings need a restart"))?;
+    let waiting =
+        waiting(&session, node).await.map_err(sql("reading which settings need a restart"))?;
     match (!waiting.is_empty(), unchanged) {
         (true, _) => Ok(Configured::RestartNeeded),
         (false, true) => Ok(Configured::Unchanged),
@@ -45,19 +48,26 @@ async fn take_over(node: &Node, session: &Session, changed: Vec<FileSpec>) -> Re
     let Some((name, value)) = refused(session).await? else { return Ok(()) };
     node.put_files(before).await?;
     reload(session).await?;
-    let sentence = format!("PostgreSQL {} does not accept {name} = {value}; nothing was changed", node.installed.version);
+    let sentence = format!(
+        "PostgreSQL {} does not accept {name} = {value}; nothing was changed",
+        node.installed.version
+    );
     Err(Error::invalid(&name, sentence))
 }
 
 /// The first setting in the files that the server did not take, for another reason than that it
-/// waits for a restart. A setting that was removed and waits for a restart has a row without name and file.
+/// waits for a restart. A setting that was removed and waits for a restart has a row without name
+/// and file.
 async fn refused(session: &Session) -> Result<Option<(String, String)>> {
     const REFUSED: &str = "
 SELECT coalesce(f.name, f.sourcefile), coalesce(f.setting, f.error) FROM pg_file_settings f
  WHERE f.error IS NOT NULL AND coalesce(f.name, f.sourcefile) IS NOT NULL
    AND NOT EXISTS (SELECT FROM pg_settings s WHERE s.name = f.name AND s.pending_restart)
  ORDER BY f.seqno LIMIT 1";
-    let row = session.query_opt(REFUSED, &[]).await.map_err(sql("reading which settings were rejected"))?;
+    let row = session
+        .query_opt(REFUSED, &[])
+        .await
+        .map_err(sql("reading which settings were rejected"))?;
     row.map(|row| Ok((row.cell(0)?, row.cell(1)?))).transpose()
 }
 
@@ -94,8 +104,8 @@ pub(super) async fn settings(node: &Node) -> Result<BTreeMap<String, String>> {
     in_force::settings(&as_configured(node).await?, node).await.map_err(sql("reading its settings"))
 }
 
-/// After a start: a node that is a replica now has no replicas of its own, and gets an update of its edition from the
-/// primary.
+/// After a start: a node that is a replica now has no replicas of its own, and gets an update of
+/// its edition from the primary.
 pub(super) async fn started(node: &Node) -> Result<()> {
     if node.exposure == Exposure::Served
         && let Err(e) = trust_extensions(node, Compare::All).await
@@ -103,7 +113,10 @@ pub(super) async fn started(node: &Node) -> Result<()> {
         tracing::warn!("owners cannot create all extensions on {} yet: {e}", node.plan.name);
     }
     let session = admin(node).await?;
-    let replica: bool = session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql("reading the role of the server"))?;
+    let replica: bool = session
+        .query_one_scalar("SELECT pg_is_in_recovery()", &[])
+        .await
+        .map_err(sql("reading the role of the server"))?;
     match edition::of(node) {
         _ if replica => drop_stale_slots(&session).await,
         Some(edition) => edition.update(node).await,

@@ -1,5 +1,5 @@
-//! Mainstay's own SQL sessions. The administrator logs in only through the private socket. The replication role is the only account of
-//! Mainstay that another node can use over the network.
+//! Mainstay's own SQL sessions. The administrator logs in only through the private socket. The
+//! replication role is the only account of Mainstay that another node can use over the network.
 
 use crate::{
     access::{ADMIN, REPLICATION, port, socket},
@@ -23,19 +23,25 @@ use tokio_postgres::{
     types::{WasNull, WrongType},
 };
 
-/// A connected client. Dropping it says good-bye, and the server lets go of everything the session holds: a
-/// running base backup, temporary slots. One that is still busy is cut off.
+/// A connected client. Dropping it says good-bye, and the server lets go of everything the session
+/// holds: a running base backup, temporary slots. One that is still busy is cut off.
 pub struct Session {
     client: Client,
     pump: Option<JoinHandle<()>>,
 }
 
-/// What a server may take to hear of a good-bye. A connection that is cut before leaves two lines in its log.
+/// What a server may take to hear of a good-bye. A connection that is cut before leaves two lines
+/// in its log.
 const GOOD_BYE: Duration = Duration::from_millis(200);
 
 impl Session {
     /// How a connection ended is told to whoever waits for an answer on it.
-    fn new(client: Client, connection: impl Future<Output = std::result::Result<(), tokio_postgres::Error>> + Send + 'static) -> Session {
+    fn new(
+        client: Client,
+        connection: impl Future<Output = std::result::Result<(), tokio_postgres::Error>>
+        + Send
+        + 'static,
+    ) -> Session {
         Session { client, pump: Some(tokio::spawn(async move { drop(connection.await) })) }
     }
 }
@@ -51,7 +57,8 @@ impl Drop for Session {
     fn drop(&mut self) {
         let Some(mut pump) = self.pump.take() else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return pump.abort() };
-        // The client is gone by the time this runs, and with nothing left to ask the connection ends by itself.
+        // The client is gone by the time this runs, and with nothing left to ask the connection
+        // ends by itself.
         runtime.spawn(async move {
             if tokio::time::timeout(GOOD_BYE, &mut pump).await.is_err() {
                 pump.abort();
@@ -80,43 +87,65 @@ pub(super) async fn admin_named(node: &Node, database: &str) -> Result<Session> 
     })
 }
 
-async fn enter(node: &Node, database: &Name) -> std::result::Result<Session, tokio_postgres::Error> {
+async fn enter(
+    node: &Node,
+    database: &Name,
+) -> std::result::Result<Session, tokio_postgres::Error> {
     wait_for_start(node).await;
     open_in(node, database, admin_config(node, "postgres")).await
 }
 
 /// Another role than the administrator. Only the socket of an isolated instance lets it in.
-pub(super) async fn log_in_on_socket(node: &Node, database: &Name, role: &str, password: &Secret) -> Result<Session> {
+pub(super) async fn log_in_on_socket(
+    node: &Node,
+    database: &Name,
+    role: &str,
+    password: &Secret,
+) -> Result<Session> {
     let mut config = admin_config(node, "postgres");
     config.user(role).password(password.reveal()).options(own::tool(&node.installed.version));
-    open_in(node, database, config).await.map_err(|e| reading(&format!("node {}", node.plan.name), &e))
+    open_in(node, database, config)
+        .await
+        .map_err(|e| reading(&format!("node {}", node.plan.name), &e))
 }
 
 /// For what has to be the first statement of a session.
-pub(super) async fn first_in(node: &Node, database: &Name, statement: &str) -> std::result::Result<(), tokio_postgres::Error> {
+pub(super) async fn first_in(
+    node: &Node,
+    database: &Name,
+    statement: &str,
+) -> std::result::Result<(), tokio_postgres::Error> {
     enter(node, database).await?.batch_execute(statement).await
 }
 
-/// The administrator in one of the node's databases, or `None` where it was dropped meanwhile. Text comes out
-/// as the database has it, which need not be UTF-8: names are asked for as bytes.
+/// The administrator in one of the node's databases, or `None` where it was dropped meanwhile. Text
+/// comes out as the database has it, which need not be UTF-8: names are asked for as bytes.
 pub(super) async fn admin_in(node: &Node, database: &Name) -> Result<Option<Session>> {
     let session = match enter(node, database).await {
         Ok(session) => session,
         Err(e) if e.code() == Some(&SqlState::INVALID_CATALOG_NAME) => return Ok(None),
         Err(e) => return Err(reading(&format!("node {}", node.plan.name), &e)),
     };
-    session.batch_execute("SET client_encoding = 'SQL_ASCII'").await.map_err(sql("setting the client encoding"))?;
+    session
+        .batch_execute("SET client_encoding = 'SQL_ASCII'")
+        .await
+        .map_err(sql("setting the client encoding"))?;
     Ok(Some(session))
 }
 
-async fn open_in(node: &Node, database: &Name, mut config: Config) -> std::result::Result<Session, tokio_postgres::Error> {
+async fn open_in(
+    node: &Node,
+    database: &Name,
+    mut config: Config,
+) -> std::result::Result<Session, tokio_postgres::Error> {
     if let Some(name) = database.as_str() {
         return open(config.dbname(name)).await;
     }
     config.dbname(database.stand_in());
     match tokio::net::UnixStream::connect(socket(node)).await {
         Ok(stream) => {
-            let (client, connection) = config.connect_raw(Naming::new(stream, database.clone()), NoTls).await?;
+            let (client, connection) =
+                config.connect_raw(Naming::new(stream, database.clone()), NoTls).await?;
             Ok(Session::new(client, connection))
         }
         // The ordinary way says in its own words what is wrong.
@@ -124,9 +153,9 @@ async fn open_in(node: &Node, database: &Name, mut config: Config) -> std::resul
     }
 }
 
-/// The cluster's user in the cluster's database, able to write nothing. On a served node over the network
-/// as any client of it, for the private socket is the administrator's; on an isolated one there is only
-/// that socket.
+/// The cluster's user in the cluster's database, able to write nothing. On a served node over the
+/// network as any client of it, for the private socket is the administrator's; on an isolated one
+/// there is only that socket.
 pub(super) async fn as_user(node: &Node, within: Duration) -> Result<Session> {
     as_user_in(node, own_database(node), within).await
 }
@@ -151,7 +180,12 @@ pub async fn as_owner(node: &Node) -> Result<Session> {
 }
 
 pub(super) async fn as_owner_in(node: &Node, database: &str) -> Result<Session> {
-    log_in_as_user(node, database, "-c statement_timeout=0 -c client_min_messages=warning -c row_security=off").await
+    log_in_as_user(
+        node,
+        database,
+        "-c statement_timeout=0 -c client_min_messages=warning -c row_security=off",
+    )
+    .await
 }
 
 async fn log_in_as_user(node: &Node, database: &str, options: &str) -> Result<Session> {
@@ -161,7 +195,11 @@ async fn log_in_as_user(node: &Node, database: &str, options: &str) -> Result<Se
         Exposure::Served => config.host(node.plan.address.to_string()),
         Exposure::Isolated => config.host_path(&node.paths.sockets),
     };
-    config.port(port(node)).user(&user.user).password(user.password.reveal()).application_name("mainstay assertions");
+    config
+        .port(port(node))
+        .user(&user.user)
+        .password(user.password.reveal())
+        .application_name("mainstay assertions");
     config.dbname(database).connect_timeout(Duration::from_secs(5));
     config.options(options);
     open(&config).await.map_err(|e| reading(&format!("node {}", node.plan.name), &e))
@@ -172,22 +210,27 @@ pub(super) async fn try_admin(node: &Node) -> std::result::Result<Session, tokio
     open(&admin_config(node, "postgres")).await
 }
 
-/// What a server that takes no logins yet says of itself in its lock file. Each login that comes too early leaves a
-/// line `FATAL` in its log, where people look for what is wrong.
+/// What a server that takes no logins yet says of itself in its lock file. Each login that comes
+/// too early leaves a line `FATAL` in its log, where people look for what is wrong.
 pub(super) async fn takes_no_logins(node: &Node) -> bool {
     let lock = unblocked::read_to_string(node.paths.data.join("postmaster.pid")).await;
     let starts = match lock {
-        // The line comes last, a moment after the server listens. One that was killed left the file as it was.
+        // The line comes last, a moment after the server listens. One that was killed left the file
+        // as it was.
         Ok(said) => said.lines().nth(7).is_none_or(|status| status.trim() == "starting"),
         Err(_) => files::is_file(node.paths.data.join("PG_VERSION")),
     };
-    starts && matches!(node.runtime.inspect(&served_instance(node)).await, Ok(i) if matches!(i.state, InstanceState::Running))
+    starts
+        && matches!(node.runtime.inspect(&served_instance(node)).await, Ok(i) if matches!(i.state, InstanceState::Running))
 }
 
 /// A moment, not the whole start: who replays much log is asked anyway, and says why it refuses.
 async fn wait_for_start(node: &Node) {
     let deadline = Instant::now() + Duration::from_secs(1);
-    while node.exposure == Exposure::Served && Instant::now() < deadline && takes_no_logins(node).await {
+    while node.exposure == Exposure::Served
+        && Instant::now() < deadline
+        && takes_no_logins(node).await
+    {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -195,7 +238,11 @@ async fn wait_for_start(node: &Node) {
 /// The replication role on a peer. It may look at slots, and nothing of the user's.
 pub(super) async fn peer(node: &Node, upstream: &Upstream) -> Result<Session> {
     let mut config = Config::new();
-    config.host(upstream.address.to_string()).port(upstream.port).user(REPLICATION).dbname("postgres");
+    config
+        .host(upstream.address.to_string())
+        .port(upstream.port)
+        .user(REPLICATION)
+        .dbname("postgres");
     config.password(node.plan.accounts.replication.reveal()).application_name(&node.plan.name);
     config.options(own::replication(&node.installed.version));
     config.connect_timeout(Duration::from_secs(5));
@@ -217,7 +264,9 @@ async fn open(config: &Config) -> std::result::Result<Session, tokio_postgres::E
     loop {
         match config.connect(NoTls).await {
             Ok((client, connection)) => return Ok(Session::new(client, connection)),
-            Err(e) if e.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) && tries < 5 => tokio::time::sleep(GOOD_BYE / 2).await,
+            Err(e) if e.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) && tries < 5 => {
+                tokio::time::sleep(GOOD_BYE / 2).await
+            }
             Err(e) => return Err(e),
         }
         tries += 1;
@@ -228,19 +277,31 @@ async fn open(config: &Config) -> std::result::Result<Session, tokio_postgres::E
 fn reading(whom: &str, e: &tokio_postgres::Error) -> Error {
     let said = words(e);
     match e.code() {
-        Some(&SqlState::CANNOT_CONNECT_NOW) => Error::unavailable(ErrorCode::EngineStarting, format!("{whom} is still starting: {said}")),
-        Some(&SqlState::INVALID_PASSWORD | &SqlState::INVALID_AUTHORIZATION_SPECIFICATION) => Error::failed(
-            ErrorCode::EngineLogin,
-            format!("{whom} rejected Mainstay's login: {said}; restart the node to repair its accounts"),
+        Some(&SqlState::CANNOT_CONNECT_NOW) => Error::unavailable(
+            ErrorCode::EngineStarting,
+            format!("{whom} is still starting: {said}"),
         ),
+        Some(&SqlState::INVALID_PASSWORD | &SqlState::INVALID_AUTHORIZATION_SPECIFICATION) => {
+            Error::failed(
+                ErrorCode::EngineLogin,
+                format!(
+                    "{whom} rejected Mainstay's login: {said}; restart the node to repair its accounts"
+                ),
+            )
+        }
         Some(&SqlState::TOO_MANY_CONNECTIONS) => {
             let way_out = "close connections in the application, or raise max_connections and restart the cluster";
             Error::unavailable(
                 ErrorCode::ConnectionsFull,
-                format!("{whom} has no free connections; the clients use all of them ({said}); {way_out}"),
+                format!(
+                    "{whom} has no free connections; the clients use all of them ({said}); {way_out}"
+                ),
             )
         }
-        _ => Error::unavailable(ErrorCode::EngineUnreachable, format!("{whom} does not answer: {said}")),
+        _ => Error::unavailable(
+            ErrorCode::EngineUnreachable,
+            format!("{whom} does not answer: {said}"),
+        ),
     }
 }
 
@@ -248,16 +309,22 @@ fn reading(whom: &str, e: &tokio_postgres::Error) -> Error {
 pub fn sql(doing: &str) -> impl Fn(tokio_postgres::Error) -> Error {
     move |e| match e.as_db_error() {
         Some(_) => Error::failed(ErrorCode::EngineRefused, format!("{doing}: {}", words(&e))),
-        None if is_unexpected(&e) => {
-            Error::failed(ErrorCode::EngineRefused, format!("{doing}: PostgreSQL sent an unexpected reply: {}", words(&e)))
-        }
-        None => Error::unavailable(ErrorCode::EngineLost, format!("{doing}: lost the connection to PostgreSQL: {}", words(&e))),
+        None if is_unexpected(&e) => Error::failed(
+            ErrorCode::EngineRefused,
+            format!("{doing}: PostgreSQL sent an unexpected reply: {}", words(&e)),
+        ),
+        None => Error::unavailable(
+            ErrorCode::EngineLost,
+            format!("{doing}: lost the connection to PostgreSQL: {}", words(&e)),
+        ),
     }
 }
 
-/// A value that is NULL or of another type than expected. The connection is intact, and trying again changes nothing.
+/// A value that is NULL or of another type than expected. The connection is intact, and trying
+/// again changes nothing.
 fn is_unexpected(e: &tokio_postgres::Error) -> bool {
-    std::error::Error::source(e).is_some_and(|source| source.is::<WasNull>() || source.is::<WrongType>())
+    std::error::Error::source(e)
+        .is_some_and(|source| source.is::<WasNull>() || source.is::<WrongType>())
 }
 
 fn words(e: &tokio_postgres::Error) -> String {

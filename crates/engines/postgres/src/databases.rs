@@ -20,7 +20,8 @@ impl Databases for Postgres {
     async fn list(&self, node: &Node) -> Result<Vec<Database>> {
         const ALL: &str = "SELECT textsend(datname::text), pg_database_size(oid) FROM pg_database
                             WHERE NOT datistemplate AND datname <> 'postgres' ORDER BY datname";
-        let rows = admin(node).await?.query(ALL, &[]).await.map_err(sql("listing the databases"))?;
+        let rows =
+            admin(node).await?.query(ALL, &[]).await.map_err(sql("listing the databases"))?;
         let database = |row: &tokio_postgres::Row| {
             let name = Name::new(row.cell(0)?).to_string();
             let default = node.plan.accounts.user.database.as_ref() == Some(&name);
@@ -30,7 +31,11 @@ impl Databases for Postgres {
     }
 
     fn check_name(&self, name: &str) -> Result<()> {
-        if is_mainstays(name) || RESERVED_DATABASES.contains(&name) { Err(reserved(name)) } else { names::check_length(name) }
+        if is_mainstays(name) || RESERVED_DATABASES.contains(&name) {
+            Err(reserved(name))
+        } else {
+            names::check_length(name)
+        }
     }
 
     async fn create(&self, node: &Node, name: &str) -> Result<()> {
@@ -40,7 +45,13 @@ impl Databases for Postgres {
             created => created.map_err(sql(&format!("creating database {}", shown(name))))?,
         }
         // They had a database of this name before.
-        for account in node.plan.accounts.users.iter().filter(|account| account.user.databases.iter().any(|own| own == name)) {
+        for account in node
+            .plan
+            .accounts
+            .users
+            .iter()
+            .filter(|account| account.user.databases.iter().any(|own| own == name))
+        {
             user_logins::ensure(&session, node, account).await?;
         }
         Ok(())
@@ -48,6 +59,10 @@ impl Databases for Postgres {
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
         let drop = format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", ident(name));
-        admin(node).await?.batch_execute(&drop).await.map_err(sql(&format!("deleting database {}", shown(name))))
+        admin(node)
+            .await?
+            .batch_execute(&drop)
+            .await
+            .map_err(sql(&format!("deleting database {}", shown(name))))
     }
 }

@@ -1,11 +1,14 @@
-//! Which PostgreSQL versions this machine has: packages in Debian's layout, also where somebody unpacked them, and builds.
+//! Which PostgreSQL versions this machine has: packages in Debian's layout, also where somebody
+//! unpacked them, and builds.
 
 use crate::edition::{is_build, library};
 use mainstay_drivers::{
     engine::Installed,
     runtime::{Exec, Runtime},
 };
-use mainstay_engine_support::{host_files, newest_first, os_user, package_environment, roots, version_key};
+use mainstay_engine_support::{
+    host_files, newest_first, os_user, package_environment, roots, version_key,
+};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -14,13 +17,25 @@ use std::{
 const OLDEST_MAJOR: u32 = 15;
 
 /// Only those that have the extension, if any.
-pub(super) async fn discover(runtime: &dyn Runtime, extra: &[PathBuf], extension: Option<&str>) -> Vec<Installed> {
+pub(super) async fn discover(
+    runtime: &dyn Runtime,
+    extra: &[PathBuf],
+    extension: Option<&str>,
+) -> Vec<Installed> {
     let mut found = vec![];
     for root in roots(extra) {
         let env = package_environment(root);
-        for bin_dir in bin_dirs(root).into_iter().filter(|dir| extension.is_none_or(|name| host_files::is_file(library(dir, name)))) {
+        for bin_dir in bin_dirs(root)
+            .into_iter()
+            .filter(|dir| extension.is_none_or(|name| host_files::is_file(library(dir, name))))
+        {
             let Some(version) = version_of(runtime, &bin_dir, &env).await else { continue };
-            found.push(Installed { version, bin_dir, user: os_user("postgres").or_else(|| os_user("nobody")), env: env.clone() });
+            found.push(Installed {
+                version,
+                bin_dir,
+                user: os_user("postgres").or_else(|| os_user("nobody")),
+                env: env.clone(),
+            });
         }
     }
     found.retain(|i| version_key(&i.version).first().is_some_and(|major| *major >= OLDEST_MAJOR));
@@ -34,15 +49,24 @@ pub fn is_installed(extra: &[PathBuf]) -> bool {
 }
 
 fn bin_dirs(root: &Path) -> Vec<PathBuf> {
-    let packages = host_files::read_dir(root.join("usr/lib/postgresql")).into_iter().flatten().flatten().map(|e| e.path().join("bin"));
+    let packages = host_files::read_dir(root.join("usr/lib/postgresql"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|e| e.path().join("bin"));
     let build = Some(root.join("usr/bin")).filter(|dir| is_build(dir));
-    let mut dirs: Vec<_> = packages.chain(build).filter(|bin| host_files::is_file(bin.join("postgres"))).collect();
+    let mut dirs: Vec<_> =
+        packages.chain(build).filter(|bin| host_files::is_file(bin.join("postgres"))).collect();
     dirs.sort();
     dirs
 }
 
 /// Asks the server itself: a folder's name is only somebody's intention.
-async fn version_of(runtime: &dyn Runtime, bin_dir: &Path, env: &BTreeMap<String, String>) -> Option<String> {
+async fn version_of(
+    runtime: &dyn Runtime,
+    bin_dir: &Path,
+    env: &BTreeMap<String, String>,
+) -> Option<String> {
     let exec = Exec { env: env.clone(), ..Exec::new(bin_dir.join("postgres"), ["--version"]) };
     let out = runtime.exec(exec).await.ok().filter(|out| out.status == 0)?;
     parse_version(&String::from_utf8_lossy(&out.stdout))
@@ -60,7 +84,10 @@ mod tests {
 
     #[test]
     fn the_server_names_its_version() {
-        assert_eq!(parse_version("postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)\n").as_deref(), Some("15.18"));
+        assert_eq!(
+            parse_version("postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)\n").as_deref(),
+            Some("15.18")
+        );
         assert_eq!(parse_version("postgres (PostgreSQL) 17.2\n").as_deref(), Some("17.2"));
         assert_eq!(parse_version("bash: no such file"), None);
     }

@@ -1,5 +1,6 @@
-//! Lowers `max_slot_wal_keep_size` and `temp_file_limit` to what the disk has room for. The server enforces them itself, also while
-//! Mainstay is stopped. A value that a user has chosen stays in force.
+//! Lowers `max_slot_wal_keep_size` and `temp_file_limit` to what the disk has room for. The server
+//! enforces them itself, also while Mainstay is stopped. A value that a user has chosen stays in
+//! force.
 
 use crate::{
     Postgres,
@@ -42,9 +43,13 @@ impl DiskLimits for Postgres {
 
     async fn limit(&self, node: &Node, request: &LimitRequest<'_>) -> Result<Option<String>> {
         const BEYOND: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'lost' OR safe_wal_size < 0 ORDER BY 1";
-        let for_slots = in_steps(request.space.room(self.log_bytes(&node.paths))).max(LEAST_FOR_SLOTS);
-        let lowered = lowered_limits(for_slots, request.space.for_temporary_files(request.temporary_bytes));
-        let content = lowered.iter().fold(String::new(), |all, (name, bytes)| format!("{all}{name} = '{}'\n", write_size(*bytes)));
+        let for_slots =
+            in_steps(request.space.room(self.log_bytes(&node.paths))).max(LEAST_FOR_SLOTS);
+        let lowered =
+            lowered_limits(for_slots, request.space.for_temporary_files(request.temporary_bytes));
+        let content = lowered.iter().fold(String::new(), |all, (name, bytes)| {
+            format!("{all}{name} = '{}'\n", write_size(*bytes))
+        });
         let mut changed = Vec::from_iter(with_disk_limits(node).await?);
         changed.extend(Some(private_file(disk_limits_file(node), content)).filter(differs));
         let session = admin(node).await?;
@@ -53,15 +58,19 @@ impl DiskLimits for Postgres {
             reload(&session).await?;
         }
         let mut slots: Vec<String> = vec![];
-        if lowered.iter().any(|(name, _)| *name == SLOT_LIMIT) && !node.plan.settings.contains_key(SLOT_LIMIT) {
-            let rows = session.query(BEYOND, &[]).await.map_err(sql("reading the replication slots"))?;
+        if lowered.iter().any(|(name, _)| *name == SLOT_LIMIT)
+            && !node.plan.settings.contains_key(SLOT_LIMIT)
+        {
+            let rows =
+                session.query(BEYOND, &[]).await.map_err(sql("reading the replication slots"))?;
             slots = first_column(&rows)?;
         }
         if request.goal == LimitGoal::DeleteSpare {
             refuse_to_lose_slots(&session, node).await?;
         }
         // Only a checkpoint deletes WAL. Without space for its own WAL it would stop the server.
-        let is_wanted = request.goal == LimitGoal::DeleteSpare || request.goal == LimitGoal::Emergency && !slots.is_empty();
+        let is_wanted = request.goal == LimitGoal::DeleteSpare
+            || request.goal == LimitGoal::Emergency && !slots.is_empty();
         if is_wanted && request.space.free_bytes >= SEGMENT_BYTES {
             session.batch_execute("CHECKPOINT").await.map_err(sql("making a checkpoint"))?;
         }
@@ -78,13 +87,19 @@ impl DiskLimits for Postgres {
 
     async fn cancel_temporary(&self, node: &Node) -> Result<bool> {
         // A parallel worker is cancelled through its leader.
-        const CANCEL: &str =
-            "SELECT pg_cancel_backend(coalesce(leader_pid, pid)) FROM pg_stat_activity WHERE pid = $1 AND state = 'active'";
+        const CANCEL: &str = "SELECT pg_cancel_backend(coalesce(leader_pid, pid)) FROM pg_stat_activity WHERE pid = $1 AND state = 'active'";
         let dir = temporary_dir(&node.paths);
-        let mut writers: Vec<i32> = files::read_dir(&dir)?.flatten().filter_map(|file| writer(file.file_name().to_str()?)).collect();
+        let mut writers: Vec<i32> = files::read_dir(&dir)?
+            .flatten()
+            .filter_map(|file| writer(file.file_name().to_str()?))
+            .collect();
         writers.sort_unstable();
         writers.dedup();
-        let Some(pid) = writers.into_iter().max_by_key(|pid| bytes_in(&dir, &format!("{TEMPORARY}{pid}."))) else { return Ok(false) };
+        let Some(pid) =
+            writers.into_iter().max_by_key(|pid| bytes_in(&dir, &format!("{TEMPORARY}{pid}.")))
+        else {
+            return Ok(false);
+        };
         let session = admin(node).await?;
         Ok(session.query_opt(CANCEL, &[&pid]).await.map_err(sql("cancelling a query"))?.is_some())
     }
@@ -93,8 +108,7 @@ impl DiskLimits for Postgres {
 /// A slot beyond its limit can be saved until the next checkpoint.
 async fn refuse_to_lose_slots(session: &Session, node: &Node) -> Result<()> {
     // Version 17 can still call such a slot `reserved`.
-    const AT_RISK: &str =
-        "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'unreserved' OR safe_wal_size < 0 ORDER BY 1";
+    const AT_RISK: &str = "SELECT slot_name::text FROM pg_replication_slots WHERE wal_status = 'unreserved' OR safe_wal_size < 0 ORDER BY 1";
     let rows = session.query(AT_RISK, &[]).await.map_err(sql("reading the replication slots"))?;
     let slots: Vec<String> = first_column(&rows)?;
     if slots.is_empty() {
@@ -133,13 +147,19 @@ mod tests {
 
     #[test]
     fn limits_are_only_lowered() {
-        assert_eq!(lowered_limits(1 << 30, 1 << 29), [(SLOT_LIMIT, 1 << 30), ("temp_file_limit", 1 << 29)]);
+        assert_eq!(
+            lowered_limits(1 << 30, 1 << 29),
+            [(SLOT_LIMIT, 1 << 30), ("temp_file_limit", 1 << 29)]
+        );
         assert_eq!(lowered_limits(1 << 36, 1 << 35), [("temp_file_limit", 1 << 35)]);
         assert!(lowered_limits(1 << 43, 1 << 42).is_empty());
     }
 
     #[test]
     fn a_temporary_file_names_its_process() {
-        assert_eq!(["pgsql_tmp2261.0", "pgsql_tmp77.3.fileset", "other"].map(writer), [Some(2261), Some(77), None]);
+        assert_eq!(
+            ["pgsql_tmp2261.0", "pgsql_tmp77.3.fileset", "other"].map(writer),
+            [Some(2261), Some(77), None]
+        );
     }
 }

@@ -1,14 +1,16 @@
-//! Implements `Engine` for PostgreSQL and its editions: description, capabilities, and delegation to the other modules.
+//! Implements `Engine` for PostgreSQL and its editions: description, capabilities, and delegation
+//! to the other modules.
 
 use crate::{
-    Postgres, bootstrap, config, configure, connect, discover, edition, parameters, probe, replicate, sizing, slots, standby_limits,
+    Postgres, bootstrap, config, configure, connect, discover, edition, parameters, probe,
+    replicate, sizing, slots, standby_limits,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream,
-        WireProtocol,
+        Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server,
+        Service, Settings, Share, Upstream, WireProtocol,
     },
     install::{Distribution, Packages},
     progress::Progress,
@@ -25,18 +27,27 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 /// PostgreSQL itself first.
 pub fn all() -> impl Iterator<Item = Arc<dyn Engine>> {
-    std::iter::once(Postgres::PLAIN).chain(edition::ALL.iter().map(|edition| Postgres(Some(edition)))).map(|engine| Arc::new(engine) as _)
+    std::iter::once(Postgres::PLAIN)
+        .chain(edition::ALL.iter().map(|edition| Postgres(Some(edition))))
+        .map(|engine| Arc::new(engine) as _)
 }
 
-const WIRE: WireProtocol = WireProtocol { cancel_request_code: Some(80_877_102), refusal, plain_text_refusal: refusal, client_tls };
+const WIRE: WireProtocol = WireProtocol {
+    cancel_request_code: Some(80_877_102),
+    refusal,
+    plain_text_refusal: refusal,
+    client_tls,
+};
 
-/// An `ErrorResponse` with the state `invalid_authorization_specification`, as `pg_hba.conf` causes it.
+/// An `ErrorResponse` with the state `invalid_authorization_specification`, as `pg_hba.conf` causes
+/// it.
 fn refusal(why: &str) -> Vec<u8> {
     let fields = format!("SFATAL\0VFATAL\0C28000\0M{why}\0\0").into_bytes();
     [b"E", &(fields.len() as u32 + 4).to_be_bytes()[..], &fields].concat()
 }
 
-/// An `SSLRequest` is accepted. A `GSSENCRequest` is refused: the client then asks for TLS or goes on without.
+/// An `SSLRequest` is accepted. A `GSSENCRequest` is refused: the client then asks for TLS or goes
+/// on without.
 fn client_tls() -> ClientTls {
     let request = |code: u32, answer: &[u8], accepted| EncryptionRequest {
         message: [8, code].map(u32::to_be_bytes).concat(),
@@ -51,7 +62,8 @@ fn client_tls() -> ClientTls {
 }
 
 /// From postgresql.org/support/versioning.
-const END_OF_LIFE: &[(&str, &str)] = &[("15", "2027-11-11"), ("16", "2028-11-09"), ("17", "2029-11-08"), ("18", "2030-11-14")];
+const END_OF_LIFE: &[(&str, &str)] =
+    &[("15", "2027-11-11"), ("16", "2028-11-09"), ("17", "2029-11-08"), ("18", "2030-11-14")];
 
 #[async_trait]
 impl Engine for Postgres {
@@ -123,7 +135,10 @@ impl Engine for Postgres {
             upkeep: Some(self),
             scripts: Some(self),
             // Hydra's columnar tables would arrive as plain ones.
-            migration: self.0.is_none_or(|edition| edition.extension == "timescaledb").then_some(self),
+            migration: self
+                .0
+                .is_none_or(|edition| edition.extension == "timescaledb")
+                .then_some(self),
             synchronous: Some(self),
             pooler: Some(self),
             sessions: Some(self),
@@ -179,7 +194,11 @@ impl Server for Postgres {
 
     /// Most of what a shutdown waits for is this, and it can be done while clients still work.
     async fn stopping(&self, node: &Node) -> Result<()> {
-        connect::admin(node).await?.batch_execute("CHECKPOINT").await.map_err(connect::sql("writing a checkpoint"))
+        connect::admin(node)
+            .await?
+            .batch_execute("CHECKPOINT")
+            .await
+            .map_err(connect::sql("writing a checkpoint"))
     }
 }
 

@@ -1,8 +1,9 @@
-//! The extensions that a cluster's owner can use: those that read no files, connect to no other host, and run no user code as another
-//! role.
+//! The extensions that a cluster's owner can use: those that read no files, connect to no other
+//! host, and run no user code as another role.
 //!
-//! Owners can create them with SQL; see [`trusted`]. Mainstay creates those that need a superuser as the superuser, in a schema of its
-//! own, so that the installation script cannot pick up an object that a user created.
+//! Owners can create them with SQL; see [`trusted`]. Mainstay creates those that need a superuser
+//! as the superuser, in a schema of its own, so that the installation script cannot pick up an
+//! object that a user created.
 
 use crate::{
     Postgres,
@@ -28,7 +29,8 @@ use mainstay_model::{
 };
 use std::collections::BTreeMap;
 
-/// Name, the Debian package that has it (with the major version for `{}`), and whether the server loads it at its start.
+/// Name, the Debian package that has it (with the major version for `{}`), and whether the server
+/// loads it at its start.
 const KNOWN: [(&str, &str, bool); 27] = [
     ("btree_gin", CONTRIB, false),
     ("btree_gist", CONTRIB, false),
@@ -63,14 +65,25 @@ const CONTRIB: &str = "postgresql-{}";
 /// Where those go that only a superuser can create.
 const SCHEMA: &str = "extensions";
 
-/// The edition's library, and those of a plan that are known, and are there: a server does not start without one that it is
-/// to load.
+/// The edition's library, and those of a plan that are known, and are there: a server does not
+/// start without one that it is to load.
 pub(super) fn preloaded(node: &Node) -> String {
-    let is_named = |name: &str| node.plan.settings.get(PRELOAD).is_some_and(|all| all.split(',').any(|named| named == name));
+    let is_named = |name: &str| {
+        node.plan.settings.get(PRELOAD).is_some_and(|all| all.split(',').any(|named| named == name))
+    };
     let tracks = node.plan.settings.get(TRACK).is_some_and(|track| track != "none");
-    let wanted = KNOWN.iter().filter(|(name, _, preload)| *preload && (is_named(name) || tracks && *name == STATEMENTS));
-    let there = wanted.map(|(name, ..)| *name).filter(|name| host_files::is_file(library(&node.installed.bin_dir, name)));
-    edition::of(node).map(|edition| edition.extension).into_iter().chain(there).collect::<Vec<_>>().join(",")
+    let wanted = KNOWN
+        .iter()
+        .filter(|(name, _, preload)| *preload && (is_named(name) || tracks && *name == STATEMENTS));
+    let there = wanted
+        .map(|(name, ..)| *name)
+        .filter(|name| host_files::is_file(library(&node.installed.bin_dir, name)));
+    edition::of(node)
+        .map(|edition| edition.extension)
+        .into_iter()
+        .chain(there)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 fn install_hint(node: &Node, name: &str, package: &str) -> String {
@@ -83,7 +96,9 @@ fn install_hint(node: &Node, name: &str, package: &str) -> String {
     }
     let package = package.replace("{}", &major.to_string());
     match (Distribution::of_this_machine(), major) {
-        (Some(Distribution::Debian12), 15) if name != "vector" => format!("install the package {package}"),
+        (Some(Distribution::Debian12), 15) if name != "vector" => {
+            format!("install the package {package}")
+        }
         (Some(Distribution::Debian13), 17) => format!("install the package {package}"),
         _ => format!("install the package {package} from apt.postgresql.org"),
     }
@@ -102,7 +117,8 @@ async fn found(session: &Session) -> Result<BTreeMap<String, Found>> {
 SELECT e.name::text, e.default_version, e.installed_version, coalesce(e.comment, '') AS about, coalesce(v.trusted OR NOT v.superuser, false) AS trusted
   FROM pg_available_extensions e
   LEFT JOIN pg_available_extension_versions v ON v.name = e.name AND v.version = e.default_version";
-    let rows = session.query(AVAILABLE, &[]).await.map_err(sql("reading the available extensions"))?;
+    let rows =
+        session.query(AVAILABLE, &[]).await.map_err(sql("reading the available extensions"))?;
     let one = |row: tokio_postgres::Row| {
         let version = row.cell::<Option<String>>("default_version")?.unwrap_or_default();
         let created = row.cell("installed_version")?;
@@ -120,14 +136,24 @@ async fn session(node: &Node, named: Option<&str>) -> Result<Session> {
     if let Some(name) = named {
         let unknown = || Error::not_found("database", name).with_field("database");
         // The server would cut a long name, and find another database.
-        if RESERVED_DATABASES.contains(&name) || name.is_empty() || name.len() > 63 || name.contains('\0') {
+        if RESERVED_DATABASES.contains(&name)
+            || name.is_empty()
+            || name.len() > 63
+            || name.contains('\0')
+        {
             return Err(unknown());
         }
         return admin_in(node, &Name::new(name.as_bytes())).await?.ok_or_else(unknown);
     }
     let database = node.plan.accounts.user.database.as_deref().unwrap_or("postgres");
     let gone = || {
-        Error::conflict(ErrorCode::NoDatabase, format!("{} has no database {database}; it was dropped or renamed", node.plan.cluster_name))
+        Error::conflict(
+            ErrorCode::NoDatabase,
+            format!(
+                "{} has no database {database}; it was dropped or renamed",
+                node.plan.cluster_name
+            ),
+        )
     };
     admin_in(node, &Name::new(database.as_bytes())).await?.ok_or_else(gone)
 }
@@ -152,14 +178,20 @@ impl Extensions for Postgres {
 
     async fn create(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()> {
         let session = session(node, database).await?;
-        let found = found(&session).await?.remove(name).filter(|_| is_offered(name)).ok_or_else(|| not_installed(name))?;
+        let found = found(&session)
+            .await?
+            .remove(name)
+            .filter(|_| is_offered(name))
+            .ok_or_else(|| not_installed(name))?;
         if found.created.is_some() {
             return Ok(());
         }
         let user = ident(&node.plan.accounts.user.user);
         let create = format!("CREATE EXTENSION {}", ident(name));
         let statements = match found.is_trusted {
-            true => format!("BEGIN; SET LOCAL ROLE {user}; SET LOCAL search_path = public; {create} CASCADE; COMMIT"),
+            true => format!(
+                "BEGIN; SET LOCAL ROLE {user}; SET LOCAL search_path = public; {create} CASCADE; COMMIT"
+            ),
             false => {
                 own_schema(&session).await?;
                 format!("{create} SCHEMA {SCHEMA} CASCADE; {}", allow_reset(node))
@@ -174,10 +206,17 @@ impl Extensions for Postgres {
     /// What depends on it stays, and with it the extension: the server says what that is.
     async fn remove(&self, node: &Node, database: Option<&str>, name: &str) -> Result<()> {
         if !is_offered(name) {
-            return Err(Error::invalid("name", format!("Mainstay does not manage the extension {}", shown(name))));
+            return Err(Error::invalid(
+                "name",
+                format!("Mainstay does not manage the extension {}", shown(name)),
+            ));
         }
         let drop = format!("DROP EXTENSION IF EXISTS {}", ident(name));
-        session(node, database).await?.batch_execute(&drop).await.map_err(sql(&format!("removing extension {name}")))
+        session(node, database)
+            .await?
+            .batch_execute(&drop)
+            .await
+            .map_err(sql(&format!("removing extension {name}")))
     }
 }
 
@@ -186,20 +225,29 @@ pub(super) fn is_offered(name: &str) -> bool {
     KNOWN.iter().any(|(known, ..)| *known == name)
 }
 
-/// For a migration, whose definitions name the schema that the extension had. That schema is created for the owner, and an
-/// extension that is in another one moves. Clients are kept away meanwhile, so nobody adds to a schema that was found clean.
+/// For a migration, whose definitions name the schema that the extension had. That schema is
+/// created for the owner, and an extension that is in another one moves. Clients are kept away
+/// meanwhile, so nobody adds to a schema that was found clean.
 pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<()> {
     const PLACE: &str = "SELECT n.nspname = $2::text, e.extrelocatable FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace
         WHERE e.extname = $1::text";
     let session = session(node, None).await?;
     let doing = format!("creating extension {}", shown(name));
-    let found = found(&session).await?.remove(name).filter(|_| is_offered(name)).ok_or_else(|| not_installed(name))?;
+    let found = found(&session)
+        .await?
+        .remove(name)
+        .filter(|_| is_offered(name))
+        .ok_or_else(|| not_installed(name))?;
     let user = ident(&node.plan.accounts.user.user);
     let extension = ident(name);
     let place = ident(schema);
     let row = session.query_opt(PLACE, &[&name, &schema]).await.map_err(sql(&doing))?;
     let create = format!("CREATE EXTENSION {extension} SCHEMA {place} CASCADE");
-    let create = if found.is_trusted { format!("SET LOCAL ROLE {user}; {create}; RESET ROLE") } else { create };
+    let create = if found.is_trusted {
+        format!("SET LOCAL ROLE {user}; {create}; RESET ROLE")
+    } else {
+        create
+    };
     let present = match row {
         Some(row) => Some((row.cell(0)?, row.cell(1)?)),
         None => None,
@@ -214,10 +262,17 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
         refuse_objects_of_users(&session, name, schema).await?;
     }
     // A name such as `pg_catalog` is refused even with IF NOT EXISTS.
-    let own_place =
-        if schema == "pg_catalog" { String::new() } else { format!("CREATE SCHEMA IF NOT EXISTS {place} AUTHORIZATION {user}") };
-    session.batch_execute(&format!("{}; {own_place}; {statements}", trusted::NO_CLIENTS)).await.map_err(sql(&doing))?;
-    // Dumps have the rows that users added to the tables of an extension, such as PostGIS' `spatial_ref_sys`.
+    let own_place = if schema == "pg_catalog" {
+        String::new()
+    } else {
+        format!("CREATE SCHEMA IF NOT EXISTS {place} AUTHORIZATION {user}")
+    };
+    session
+        .batch_execute(&format!("{}; {own_place}; {statements}", trusted::NO_CLIENTS))
+        .await
+        .map_err(sql(&doing))?;
+    // Dumps have the rows that users added to the tables of an extension, such as PostGIS'
+    // `spatial_ref_sys`.
     let grant = format!(
         "DECLARE t regclass; BEGIN FOR t IN SELECT unnest(extconfig) FROM pg_extension WHERE extname = {} LOOP
     EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO %I', t, {}); END LOOP; END",
@@ -227,7 +282,8 @@ pub(super) async fn create_in(node: &Node, name: &str, schema: &str) -> Result<(
     session.batch_execute(&format!("DO {}", literal(&grant))).await.map_err(sql(&doing))
 }
 
-/// The script of an extension looks for names in its schema and in those of the extensions that it requires.
+/// The script of an extension looks for names in its schema and in those of the extensions that it
+/// requires.
 async fn refuse_objects_of_users(session: &Session, name: &str, schema: &str) -> Result<()> {
     const FIRST: &str = "
 WITH RECURSIVE required(name) AS (
@@ -240,7 +296,10 @@ SELECT pg_describe_object(d.classid, d.objid, 0) FROM pg_depend d
   JOIN pg_roles r ON r.oid = o.refobjid AND NOT r.rolsuper
  WHERE d.classid <> 'pg_extension'::regclass
    AND (n.nspname = $2::text OR n.oid IN (SELECT extnamespace FROM pg_extension WHERE extname IN (SELECT name FROM required))) LIMIT 1";
-    let first: Option<String> = session.query_opt_scalar(FIRST, &[&name, &schema]).await.map_err(sql("looking at the schema"))?;
+    let first: Option<String> = session
+        .query_opt_scalar(FIRST, &[&name, &schema])
+        .await
+        .map_err(sql("looking at the schema"))?;
     let Some(object) = first else { return Ok(()) };
     let sentence = format!(
         "extension {} needs a superuser, so it cannot be created in a schema that already has {}; create extensions before other objects",
@@ -251,22 +310,29 @@ SELECT pg_describe_object(d.classid, d.objid, 0) FROM pg_depend d
 }
 
 fn not_installed(name: &str) -> Error {
-    Error::conflict(ErrorCode::ExtensionNotInstalled, format!("extension {} is not installed on this host", shown(name)))
+    Error::conflict(
+        ErrorCode::ExtensionNotInstalled,
+        format!("extension {} is not installed on this host", shown(name)),
+    )
 }
 
 /// The schema is the superuser's, so that nobody can leave anything in it for a script to find.
 async fn own_schema(session: &Session) -> Result<()> {
     const OWNER: &str = "SELECT nspowner::regrole::text FROM pg_namespace WHERE nspname = $1";
     let doing = "setting up the schema for extensions";
-    let owner: Option<String> = session.query_opt_scalar(OWNER, &[&SCHEMA]).await.map_err(sql(doing))?;
+    let owner: Option<String> =
+        session.query_opt_scalar(OWNER, &[&SCHEMA]).await.map_err(sql(doing))?;
     match owner.as_deref() {
         Some(ADMIN) => Ok(()),
         Some(_) => {
-            let sentence = format!("the schema {SCHEMA} is used for something else; rename it, because Mainstay installs extensions there");
+            let sentence = format!(
+                "the schema {SCHEMA} is used for something else; rename it, because Mainstay installs extensions there"
+            );
             Err(Error::conflict(ErrorCode::SchemaTaken, sentence))
         }
         None => {
-            let statements = format!("CREATE SCHEMA {SCHEMA}; GRANT USAGE ON SCHEMA {SCHEMA} TO PUBLIC");
+            let statements =
+                format!("CREATE SCHEMA {SCHEMA}; GRANT USAGE ON SCHEMA {SCHEMA} TO PUBLIC");
             session.batch_execute(&statements).await.map_err(sql(doing))
         }
     }

@@ -1,5 +1,6 @@
-//! The steps of a switchover. The primary stops writes with a fast shutdown, and sends its shutdown checkpoint to the replicas before it
-//! exits. A replica that has replayed that record has all writes, and the old primary can follow it without a rewind.
+//! The steps of a switchover. The primary stops writes with a fast shutdown, and sends its shutdown
+//! checkpoint to the replicas before it exits. A replica that has replayed that record has all
+//! writes, and the old primary can follow it without a rewind.
 
 use crate::{
     Postgres,
@@ -32,7 +33,9 @@ impl Failover for Postgres {
 
     async fn position(&self, node: &Node) -> Result<Position> {
         match try_admin(node).await {
-            Ok(session) => standing(&session).await?.position().ok_or_else(|| unknown_position(node)),
+            Ok(session) => {
+                standing(&session).await?.position().ok_or_else(|| unknown_position(node))
+            }
             Err(_) if !is_running(node).await? => last_position(node).await,
             Err(e) => Err(Error::unavailable(
                 ErrorCode::EngineUnreachable,
@@ -67,8 +70,10 @@ impl Failover for Postgres {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                let sentence =
-                    format!("{} is still missing {missing} bytes of WAL up to {} after {timeout:?}", node.plan.name, wanted.text);
+                let sentence = format!(
+                    "{} is still missing {missing} bytes of WAL up to {} after {timeout:?}",
+                    node.plan.name, wanted.text
+                );
                 return Err(Error::timed_out(sentence).with_code(ErrorCode::ReplicaBehind));
             }
             sleep(Duration::from_millis(5)).await;
@@ -87,9 +92,15 @@ impl Failover for Postgres {
         if !standing(&session).await?.recovering {
             return Ok(());
         }
-        let done: bool = session.query_one_scalar("SELECT pg_promote(true, 30)", &[]).await.map_err(sql("promoting"))?;
+        let done: bool = session
+            .query_one_scalar("SELECT pg_promote(true, 30)", &[])
+            .await
+            .map_err(sql("promoting"))?;
         if !done {
-            return Err(Error::timed_out(format!("{} was not promoted within 30 s", node.plan.name)));
+            return Err(Error::timed_out(format!(
+                "{} was not promoted within 30 s",
+                node.plan.name
+            )));
         }
         if let Some(edition) = edition::of(node) {
             edition.update(node).await?;
@@ -110,7 +121,10 @@ impl Failover for Postgres {
             Err(_) => files::is_file(node.paths.data.join("standby.signal")),
         };
         if !is_replica {
-            let sentence = format!("{} is running as a primary; stop it before it can follow {}", node.plan.name, upstream.name);
+            let sentence = format!(
+                "{} is running as a primary; stop it before it can follow {}",
+                node.plan.name, upstream.name
+            );
             return Err(Error::conflict(ErrorCode::RunningPrimary, sentence));
         }
         ensure_slot(&peer(node, upstream).await?, &slot_name(&node.plan.name)).await?;
@@ -158,17 +172,26 @@ async fn last_position(node: &Node) -> Result<Position> {
     if control.is_shut_down() {
         return Ok(control.position());
     }
-    let sentence = format!("{} did not shut down cleanly ({}), so its last WAL position is unknown", node.plan.name, control.state);
+    let sentence = format!(
+        "{} did not shut down cleanly ({}), so its last WAL position is unknown",
+        node.plan.name, control.state
+    );
     Err(Error::conflict(ErrorCode::NotClean, sentence))
 }
 
 fn unknown_position(node: &Node) -> Error {
-    Error::unavailable(ErrorCode::PositionUnknown, format!("{} does not report its WAL position yet", node.plan.name))
+    Error::unavailable(
+        ErrorCode::PositionUnknown,
+        format!("{} does not report its WAL position yet", node.plan.name),
+    )
 }
 
 /// Bytes that were not replayed yet, 0 when all are there; an error where histories differ.
 fn missing(node: &Node, now: &Standing, wanted: &Position) -> Result<u64> {
-    let here = now.timeline.map(|t| format!("{}/{t}", now.system)).ok_or_else(|| unknown_position(node))?;
+    let here = now
+        .timeline
+        .map(|t| format!("{}/{t}", now.system))
+        .ok_or_else(|| unknown_position(node))?;
     if here == wanted.history {
         return Ok(wanted.bytes.saturating_sub(now.replayed.unwrap_or(0)));
     }
@@ -177,7 +200,10 @@ fn missing(node: &Node, now: &Standing, wanted: &Position) -> Result<u64> {
     if !now.recovering && forked_after(node, now, wanted) {
         return Ok(0);
     }
-    let sentence = format!("{} is on timeline {here}, not on {}: it has different writes; rebuild it", node.plan.name, wanted.history);
+    let sentence = format!(
+        "{} is on timeline {here}, not on {}: it has different writes; rebuild it",
+        node.plan.name, wanted.history
+    );
     Err(Error::conflict(ErrorCode::Diverged, sentence))
 }
 

@@ -1,4 +1,5 @@
-//! Reassigns a user's objects and revokes its `CREATE` privileges in the databases that it no longer owns.
+//! Reassigns a user's objects and revokes its `CREATE` privileges in the databases that it no
+//! longer owns.
 
 use crate::{
     cells::Cells,
@@ -11,14 +12,15 @@ use mainstay_model::{
     error::shown,
 };
 
-/// An owner may create schemas, and has the cluster's user as a member. Who has only one of these got it with SQL, and keeps it.
+/// An owner may create schemas, and has the cluster's user as a member. Who has only one of these
+/// got it with SQL, and keeps it.
 const FORMER: &str = "
 SELECT textsend(d.datname::text) FROM pg_database d, pg_roles r
  WHERE r.rolname = $1 AND d.datname <> ALL ($3) AND d.datallowconn AND d.datconnlimit <> -2 AND pg_has_role($2, r.oid, 'USAGE')
    AND EXISTS (SELECT FROM aclexplode(d.datacl) a WHERE a.grantee = r.oid AND a.privilege_type = 'CREATE')";
 
-/// The owner of a table can always change and drop it. A `SECURITY DEFINER` function stays, or its author would get the rights of
-/// the cluster's user.
+/// The owner of a table can always change and drop it. A `SECURITY DEFINER` function stays, or its
+/// author would get the rights of the cluster's user.
 const HAND_OVER: &str = "
 DECLARE
     former oid := (SELECT oid FROM pg_roles WHERE rolname = {former});
@@ -39,13 +41,22 @@ END";
 /// Its objects there go to the cluster's user.
 pub(super) async fn hand_over(session: &Session, node: &Node, user: &DbUser) -> Result<()> {
     let owner = node.plan.accounts.user.user.as_str();
-    let owned: Vec<&str> = user.databases.iter().filter(|_| user.access == DbAccess::Owner).map(String::as_str).collect();
+    let owned: Vec<&str> = user
+        .databases
+        .iter()
+        .filter(|_| user.access == DbAccess::Owner)
+        .map(String::as_str)
+        .collect();
     let doing = format!("taking back the rights that user {} had as an owner", shown(&user.name));
-    let block = HAND_OVER.replace("{owner}", &literal(owner)).replace("{former}", &literal(&user.name));
+    let block =
+        HAND_OVER.replace("{owner}", &literal(owner)).replace("{former}", &literal(&user.name));
     for row in session.query(FORMER, &[&user.name, &owner, &owned]).await.map_err(sql(&doing))? {
         let database = Name::new(row.cell(0)?);
         let Some(there) = admin_in(node, &database).await? else { continue };
-        there.batch_execute(&format!("DO {}", literal(&block))).await.map_err(sql(&format!("{doing} of database {database}")))?;
+        there
+            .batch_execute(&format!("DO {}", literal(&block)))
+            .await
+            .map_err(sql(&format!("{doing} of database {database}")))?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! The rights of users besides the cluster's own. Their roles cover [what is created later](crate::privileges), and the
-//! access rules of each node limit a user to its databases.
+//! The rights of users besides the cluster's own. Their roles cover [what is created
+//! later](crate::privileges), and the access rules of each node limit a user to its databases.
 
 use crate::{
     connect::{Session, admin_in, ident, literal, sql},
@@ -16,11 +16,15 @@ use mainstay_model::{
 
 const WRITES: &str = "pg_write_all_data";
 
-/// What is on for the users with one access. No role reads all large objects, which a complete dump needs.
-const ACCESS_SETTINGS: [(DbAccess, &str); 2] =
-    [(DbAccess::ReadOnly, "default_transaction_read_only"), (DbAccess::Replication, "lo_compat_privileges")];
+/// What is on for the users with one access. No role reads all large objects, which a complete dump
+/// needs.
+const ACCESS_SETTINGS: [(DbAccess, &str); 2] = [
+    (DbAccess::ReadOnly, "default_transaction_read_only"),
+    (DbAccess::Replication, "lo_compat_privileges"),
+];
 
-/// Lines of `pg_hba.conf`, for before the one that admits all others. In quotes, no name is a keyword, a group or a file.
+/// Lines of `pg_hba.conf`, for before the one that admits all others. In quotes, no name is a
+/// keyword, a group or a file.
 pub(super) fn access_rules(node: &Node) -> String {
     let rules = |account: &Account| {
         let user = &account.user;
@@ -28,7 +32,9 @@ pub(super) fn access_rules(node: &Node) -> String {
         let databases = user.databases.iter().map(|name| ident(name)).collect::<Vec<_>>().join(",");
         match (user.disabled, databases.is_empty()) {
             (true, _) => format!("host all {name} all reject\n"),
-            (false, false) => format!("host {databases} {name} all scram-sha-256\nhost all {name} all reject\n"),
+            (false, false) => {
+                format!("host {databases} {name} all scram-sha-256\nhost all {name} all reject\n")
+            }
             (false, true) => String::new(),
         }
     };
@@ -40,12 +46,20 @@ fn owns_all(user: &DbUser) -> bool {
     user.access == DbAccess::Owner && user.databases.is_empty()
 }
 
-/// Also takes away what the role had for another access. Its rights in the databases follow with [`crate::privileges::keep`].
-pub(super) async fn ensure(session: &Session, node: &Node, Account { user, password, .. }: &Account) -> Result<()> {
+/// Also takes away what the role had for another access. Its rights in the databases follow with
+/// [`crate::privileges::keep`].
+pub(super) async fn ensure(
+    session: &Session,
+    node: &Node,
+    Account { user, password, .. }: &Account,
+) -> Result<()> {
     let no = |is_allowed: bool| if is_allowed { "" } else { "NO" };
     // A consumer takes its snapshot with SELECT, which silently skips the rows that a policy hides.
-    let rights =
-        format!("{0}LOGIN {1}REPLICATION {1}BYPASSRLS NOSUPERUSER NOCREATEDB NOCREATEROLE", no(!user.disabled), no(user.replicates()));
+    let rights = format!(
+        "{0}LOGIN {1}REPLICATION {1}BYPASSRLS NOSUPERUSER NOCREATEDB NOCREATEROLE",
+        no(!user.disabled),
+        no(user.replicates())
+    );
     ensure_role(session, &user.name, &rights, password).await?;
     former_owner::hand_over(session, node, user).await?;
     let owner = node.plan.accounts.user.user.as_str();
@@ -64,9 +78,11 @@ pub(super) async fn ensure(session: &Session, node: &Node, Account { user, passw
         true => format!("ALTER ROLE {role} SET role = {}", literal(owner)),
         false => format!("ALTER ROLE {role} RESET role"),
     });
-    statements.extend(ACCESS_SETTINGS.iter().map(|(access, setting)| match user.access == *access {
-        true => format!("ALTER ROLE {role} SET {setting} = on"),
-        false => format!("ALTER ROLE {role} RESET {setting}"),
+    statements.extend(ACCESS_SETTINGS.iter().map(|(access, setting)| {
+        match user.access == *access {
+            true => format!("ALTER ROLE {role} SET {setting} = on"),
+            false => format!("ALTER ROLE {role} RESET {setting}"),
+        }
     }));
     if user.access == DbAccess::Owner && !owns_all(user) {
         // So that the cluster's user can use the tables that this one creates.
@@ -79,8 +95,9 @@ pub(super) async fn ensure(session: &Session, node: &Node, Account { user, passw
     Ok(())
 }
 
-/// Restored data may have a role of this name with other rights, of which the cluster's user is a member. As a member of a
-/// replication user, it would read the catalogues. Who reads through [`READS`] keeps [`ALL_READS`] until that has its grants.
+/// Restored data may have a role of this name with other rights, of which the cluster's user is a
+/// member. As a member of a replication user, it would read the catalogues. Who reads through
+/// [`READS`] keeps [`ALL_READS`] until that has its grants.
 async fn revokes(
     session: &Session,
     user: &DbUser,
@@ -108,15 +125,23 @@ SELECT r.rolname::text FROM pg_roles r,
        ELSE 'pg_read_all_data' = ANY (roles)
             OR 'mainstay_read_all_data' = ANY (roles) AND NOT roles && '{pg_write_all_data, mainstay_read_only_users}' END";
     let doing = "updating the rights of the users";
-    let names: Vec<&str> = node.plan.accounts.users.iter().map(|account| account.user.name.as_str()).collect();
-    let outdated: Vec<String> = session.query_scalar(OUTDATED, &[&names]).await.map_err(sql(doing))?;
-    for Account { user, .. } in node.plan.accounts.users.iter().filter(|account| outdated.contains(&account.user.name)) {
+    let names: Vec<&str> =
+        node.plan.accounts.users.iter().map(|account| account.user.name.as_str()).collect();
+    let outdated: Vec<String> =
+        session.query_scalar(OUTDATED, &[&names]).await.map_err(sql(doing))?;
+    for Account { user, .. } in
+        node.plan.accounts.users.iter().filter(|account| outdated.contains(&account.user.name))
+    {
         let role = ident(&user.name);
-        let mut statements = vec!["SET LOCAL synchronous_commit = local".to_string(), create_roles()];
+        let mut statements =
+            vec!["SET LOCAL synchronous_commit = local".to_string(), create_roles()];
         statements.extend((!user.replicates()).then(|| format!("GRANT {READS} TO {role}")));
-        statements.extend((user.access == DbAccess::ReadOnly).then(|| format!("GRANT {READ_ONLY} TO {role}")));
+        statements.extend(
+            (user.access == DbAccess::ReadOnly).then(|| format!("GRANT {READ_ONLY} TO {role}")),
+        );
         let settings = ACCESS_SETTINGS.iter().filter(|(access, _)| user.access == *access);
-        statements.extend(settings.map(|(_, setting)| format!("ALTER ROLE {role} SET {setting} = on")));
+        statements
+            .extend(settings.map(|(_, setting)| format!("ALTER ROLE {role} SET {setting} = on")));
         session.batch_execute(&statements.join("; ")).await.map_err(sql(doing))?;
     }
     Ok(())
@@ -124,19 +149,24 @@ SELECT r.rolname::text FROM pg_roles r,
 
 /// Earlier versions of Mainstay created replication users without `BYPASSRLS`.
 pub(super) async fn update_replication_rights(session: &Session, name: &str) -> Result<()> {
-    const OUTDATED: &str =
-        "SELECT count(*) FROM pg_roles WHERE rolname = $1 AND rolreplication AND NOT rolbypassrls AND NOT pg_is_in_recovery()";
+    const OUTDATED: &str = "SELECT count(*) FROM pg_roles WHERE rolname = $1 AND rolreplication AND NOT rolbypassrls AND NOT pg_is_in_recovery()";
     let doing = format!("updating the rights of user {}", shown(name));
     let outdated: i64 = session.query_one_scalar(OUTDATED, &[&name]).await.map_err(sql(&doing))?;
     if outdated == 0 {
         return Ok(());
     }
-    session.batch_execute(&format!("ALTER ROLE {} BYPASSRLS", ident(name))).await.map_err(sql(&doing))
+    session
+        .batch_execute(&format!("ALTER ROLE {} BYPASSRLS", ident(name)))
+        .await
+        .map_err(sql(&doing))
 }
 
-/// Not in schemas of the superuser, where the scripts of extensions would find what the user left there.
+/// Not in schemas of the superuser, where the scripts of extensions would find what the user left
+/// there.
 async fn allow_creating(node: &Node, user: &DbUser, database: &str) -> Result<()> {
-    let Some(session) = admin_in(node, &Name::new(database.as_bytes())).await? else { return Ok(()) };
+    let Some(session) = admin_in(node, &Name::new(database.as_bytes())).await? else {
+        return Ok(());
+    };
     let block = format!(
         "DECLARE found regnamespace; BEGIN
            FOR found IN SELECT n.oid FROM pg_namespace n JOIN pg_roles r ON r.oid = n.nspowner

@@ -1,4 +1,5 @@
-//! The checks that run beside the probe. Texts are read as bytes, as each database has them in its own encoding.
+//! The checks that run beside the probe. Texts are read as bytes, as each database has them in its
+//! own encoding.
 
 use crate::{
     Postgres,
@@ -40,7 +41,11 @@ impl HealthChecks for Postgres {
         transactions::prepared(&session, node).await
     }
 
-    async fn fullest_sequence(&self, node: &Node, cache: &mut SequenceCache) -> Result<Option<NodeLimit>> {
+    async fn fullest_sequence(
+        &self,
+        node: &Node,
+        cache: &mut SequenceCache,
+    ) -> Result<Option<NodeLimit>> {
         sequences::fullest(node, cache).await
     }
 }
@@ -51,7 +56,11 @@ async fn damage(session: &Session) -> Result<Option<String>> {
         "SELECT textsend(datname::text) FROM pg_stat_database WHERE checksum_last_failure > now() - interval '{DAMAGE_SECONDS} seconds'
           ORDER BY checksum_last_failure DESC LIMIT 1"
     );
-    let Some(row) = session.query_opt(&failures, &[]).await.map_err(sql("looking for damaged pages"))? else { return Ok(None) };
+    let Some(row) =
+        session.query_opt(&failures, &[]).await.map_err(sql("looking for damaged pages"))?
+    else {
+        return Ok(None);
+    };
     Ok(Some(match row.cell::<Option<&[u8]>>(0)? {
         Some(name) => format!("database {}", shown(&Name::new(name).to_string())),
         None => "the shared catalogues".into(),

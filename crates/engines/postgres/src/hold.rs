@@ -1,12 +1,13 @@
 //! Pauses writes for a group backup.
 //!
-//! In each database that has clients, one transaction locks every table against writes; reads continue. It locks `pg_class` first, so
-//! that no table is created between listing and locking. Databases without clients would each cost a connection, so `pg_database` is
-//! locked instead, which makes new logins wait. The server releases the locks when the timeout expires or the session ends, even if
-//! Mainstay has died.
+//! In each database that has clients, one transaction locks every table against writes; reads
+//! continue. It locks `pg_class` first, so that no table is created between listing and locking.
+//! Databases without clients would each cost a connection, so `pg_database` is locked instead,
+//! which makes new logins wait. The server releases the locks when the timeout expires or the
+//! session ends, even if Mainstay has died.
 //!
-//! The locks are granted only when no other transaction has uncommitted writes. If one stays open too long, the pause fails with an error
-//! that names it.
+//! The locks are granted only when no other transaction has uncommitted writes. If one stays open
+//! too long, the pause fails with an error that names it.
 
 use crate::{
     Postgres,
@@ -62,8 +63,8 @@ const ENTERED: &str = "
 SELECT DISTINCT datid FROM pg_stat_activity
  WHERE datid <> 0 AND pid <> pg_backend_pid() AND backend_type NOT IN ('autovacuum worker', 'walsender')";
 
-/// Nobody enters a database without having read this list. Who wants to meanwhile waits behind this lock, so it
-/// is not waited for long.
+/// Nobody enters a database without having read this list. Who wants to meanwhile waits behind this
+/// lock, so it is not waited for long.
 const CLOSE: &str = "SAVEPOINT open; SET LOCAL lock_timeout = 300; LOCK TABLE pg_catalog.pg_database IN ACCESS EXCLUSIVE MODE";
 const OPEN: &str = "ROLLBACK TO SAVEPOINT open";
 
@@ -92,12 +93,19 @@ impl Consistency for Postgres {
         let first = admin(node).await?;
         match Locked::new(node, first, at_most).await {
             Ok(locked) => Ok(Box::new(locked)),
-            Err(e) if e.code == ErrorCode::WritersBusy => Err(busy(node, &admin(node).await?).await),
+            Err(e) if e.code == ErrorCode::WritersBusy => {
+                Err(busy(node, &admin(node).await?).await)
+            }
             Err(e) => Err(e),
         }
     }
 
-    async fn capture_at(&self, node: &Node, gate: Arc<dyn Gate>, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture_at(
+        &self,
+        node: &Node,
+        gate: Arc<dyn Gate>,
+        progress: &Progress,
+    ) -> Result<Box<dyn Source>> {
         capture(node, None, Some(gate), progress).await
     }
 }
@@ -118,12 +126,21 @@ async fn hold_writes(session: &Session, database: &Name, at_most: Duration) -> R
     let doing = format!("pausing writes to {database}");
     session.batch_execute(&limits).await.map_err(refusal(&doing))?;
     let rows = session.query(TABLES, &[]).await.map_err(sql(&doing))?;
-    let tables: Vec<_> = rows.iter().map(|t| Ok((Name::new(t.cell(0)?), Name::new(t.cell(1)?)))).collect::<Result<_>>()?;
-    let named: Option<Vec<String>> =
-        tables.iter().map(|(schema, table)| Some(format!("{}.{}", ident(schema.as_str()?), ident(table.as_str()?)))).collect();
+    let tables: Vec<_> = rows
+        .iter()
+        .map(|t| Ok((Name::new(t.cell(0)?), Name::new(t.cell(1)?))))
+        .collect::<Result<_>>()?;
+    let named: Option<Vec<String>> = tables
+        .iter()
+        .map(|(schema, table)| {
+            Some(format!("{}.{}", ident(schema.as_str()?), ident(table.as_str()?)))
+        })
+        .collect();
     let lock = match named {
         Some(all) if all.is_empty() => LARGE_OBJECTS.to_string(),
-        Some(all) => format!("{LARGE_OBJECTS}; LOCK TABLE ONLY {} IN EXCLUSIVE MODE", all.join(", ONLY ")),
+        Some(all) => {
+            format!("{LARGE_OBJECTS}; LOCK TABLE ONLY {} IN EXCLUSIVE MODE", all.join(", ONLY "))
+        }
         None => format!("{LARGE_OBJECTS}; {LOCK_IN_THE_SERVER}"),
     };
     session.batch_execute(&lock).await.map_err(refusal(&doing))
@@ -136,7 +153,9 @@ fn refusal(doing: &str) -> impl Fn(tokio_postgres::Error) -> Error {
         }
         Some(&SqlState::OUT_OF_MEMORY) => Error::failed(
             ErrorCode::TooManyTables,
-            format!("{doing}: there are more tables than locks; raise max_locks_per_transaction and restart the cluster"),
+            format!(
+                "{doing}: there are more tables than locks; raise max_locks_per_transaction and restart the cluster"
+            ),
         ),
         _ => sql(doing)(e),
     }
@@ -145,14 +164,17 @@ fn refusal(doing: &str) -> impl Fn(tokio_postgres::Error) -> Error {
 async fn busy(node: &Node, session: &Session) -> Error {
     let writers: Option<String> = session.query_one_scalar(WRITERS, &[]).await.unwrap_or_default();
     let writers = writers.unwrap_or_else(|| "a transaction that has already ended".into());
-    let sentence =
-        format!("writes to {} could not be paused within {LOCK_TIMEOUT:?}, because of open write transactions: {writers}", node.plan.name);
+    let sentence = format!(
+        "writes to {} could not be paused within {LOCK_TIMEOUT:?}, because of open write transactions: {writers}",
+        node.plan.name
+    );
     Error::unavailable(ErrorCode::WritersBusy, sentence)
 }
 
 struct Locked {
     node: String,
-    /// In the administrator's own database. It has the list of databases locked where not each is held.
+    /// In the administrator's own database. It has the list of databases locked where not each is
+    /// held.
     first: Session,
     /// The other databases, by their number.
     all: BTreeMap<u32, Name>,
@@ -171,9 +193,11 @@ enum Closing {
 impl Locked {
     async fn new(node: &Node, first: Session, at_most: Duration) -> Result<Locked> {
         let own: u32 = first.query_one_scalar(OWN, &[]).await.map_err(sql("pausing writes"))?;
-        let all: BTreeMap<u32, Name> = databases(&first).await?.into_iter().filter(|(id, _)| *id != own).collect();
+        let all: BTreeMap<u32, Name> =
+            databases(&first).await?.into_iter().filter(|(id, _)| *id != own).collect();
         hold_writes(&first, &Name::new(b"postgres"), at_most).await?;
-        let mut locked = Locked { node: node.plan.name.clone(), first, all, others: BTreeMap::new() };
+        let mut locked =
+            Locked { node: node.plan.name.clone(), first, all, others: BTreeMap::new() };
         for _ in 0..TRIES {
             let entered = locked.entered().await?;
             locked.enter(node, |id| entered.contains(&id), at_most).await?;
@@ -191,9 +215,16 @@ impl Locked {
     }
 
     /// Holds the writes of further databases, each by a session in it.
-    async fn enter(&mut self, node: &Node, which: impl Fn(u32) -> bool, at_most: Duration) -> Result<()> {
+    async fn enter(
+        &mut self,
+        node: &Node,
+        which: impl Fn(u32) -> bool,
+        at_most: Duration,
+    ) -> Result<()> {
         let fresh = self.all.iter().filter(|(id, _)| which(**id) && !self.others.contains_key(id));
-        let held = fresh.map(|(id, name)| async move { Ok::<_, Error>((*id, hold_database(node, name, at_most).await?)) });
+        let held = fresh.map(|(id, name)| async move {
+            Ok::<_, Error>((*id, hold_database(node, name, at_most).await?))
+        });
         let held = try_join_all(held).await?;
         for (id, session) in held {
             match session {
@@ -221,7 +252,8 @@ impl Locked {
         Ok(closed)
     }
 
-    /// Where somebody is who could write, asked anew: a transaction sees others as they were at its first look.
+    /// Where somebody is who could write, asked anew: a transaction sees others as they were at its
+    /// first look.
     async fn entered(&self) -> Result<BTreeSet<u32>> {
         let doing = "looking for sessions that can write";
         self.first.batch_execute("SELECT pg_stat_clear_snapshot()").await.map_err(sql(doing))?;
@@ -239,14 +271,20 @@ impl Held for Locked {
     /// The locks live exactly as long as their transactions.
     async fn confirm(&mut self) -> Result<()> {
         let sessions = self.others.values().chain([&self.first]).map(|s| s.batch_execute("SELECT"));
-        let lost = || Error::unavailable(ErrorCode::HoldLost, format!("the pause of writes to {} ended too early", self.node));
+        let lost = || {
+            Error::unavailable(
+                ErrorCode::HoldLost,
+                format!("the pause of writes to {} ended too early", self.node),
+            )
+        };
         try_join_all(sessions).await.map_err(|_| lost())?;
         // Whoever was between reading the list and being seen when it was locked is seen by now.
         if self.covers(&self.entered().await?) { Ok(()) } else { Err(lost()) }
     }
 
     async fn release(self: Box<Self>) -> Result<()> {
-        let sessions = self.others.values().chain([&self.first]).map(|s| s.batch_execute("ROLLBACK"));
+        let sessions =
+            self.others.values().chain([&self.first]).map(|s| s.batch_execute("ROLLBACK"));
         try_join_all(sessions).await.map(drop).map_err(sql("resuming writes"))
     }
 }

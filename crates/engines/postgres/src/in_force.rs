@@ -20,7 +20,10 @@ SELECT name, setting, coalesce(unit, '') AS unit, boot_val, source = 'configurat
   FROM pg_settings WHERE name = ANY($1)";
 
 /// Every listed parameter as it is now, with its unit.
-pub(super) async fn settings(session: &Session, node: &Node) -> Result<BTreeMap<String, String>, Error> {
+pub(super) async fn settings(
+    session: &Session,
+    node: &Node,
+) -> Result<BTreeMap<String, String>, Error> {
     let wanted = wanted(&node.plan);
     let rows = ask(session, &wanted).await?;
     let shown = |w: &Wanted| match rows.get(w.name) {
@@ -31,13 +34,19 @@ pub(super) async fn settings(session: &Session, node: &Node) -> Result<BTreeMap<
     Ok(wanted.iter().filter_map(shown).collect())
 }
 
-/// Asked by value, not by `pending_restart`: the server keeps that mark for a setting that was taken
-/// back before the restart, and a replica may hold a limit up that is wanted lower.
+/// Asked by value, not by `pending_restart`: the server keeps that mark for a setting that was
+/// taken back before the restart, and a replica may hold a limit up that is wanted lower.
 pub(super) async fn waiting(session: &Session, node: &Node) -> Result<Vec<WaitingSetting>, Error> {
     let mut wanted: Vec<_> = wanted(&node.plan).into_iter().filter(|w| w.needs_restart).collect();
     let libraries = ParameterKind::OneOf { values: vec![] };
     let loaded = Some(preloaded(node));
-    wanted.push(Wanted { name: PRELOAD, kind: libraries, needs_restart: true, value: loaded, default: "" });
+    wanted.push(Wanted {
+        name: PRELOAD,
+        kind: libraries,
+        needs_restart: true,
+        value: loaded,
+        default: "",
+    });
     if slot_sync::syncs(node) {
         wanted.push(Wanted {
             name: slot_sync::SYNC,
@@ -53,7 +62,12 @@ pub(super) async fn waiting(session: &Session, node: &Node) -> Result<Vec<Waitin
 
 async fn ask(session: &Session, wanted: &[Wanted]) -> Result<BTreeMap<String, Reported>, Error> {
     let names: Vec<&str> = wanted.iter().map(|w| w.name).collect();
-    session.query(SETTINGS, &[&names]).await?.iter().map(|row| Ok((row.try_get("name")?, Reported::of(row)?))).collect()
+    session
+        .query(SETTINGS, &[&names])
+        .await?
+        .iter()
+        .map(|row| Ok((row.try_get("name")?, Reported::of(row)?)))
+        .collect()
 }
 
 struct Reported {
@@ -94,7 +108,11 @@ fn wait_of(w: &Wanted, now: &Reported) -> Option<WaitingSetting> {
 
 /// Bytes or milliseconds in one of the server's units.
 fn one(kind: &ParameterKind, unit: &str) -> Option<u64> {
-    let unit = if unit.starts_with(|c: char| c.is_ascii_digit()) { unit.to_string() } else { format!("1{unit}") };
+    let unit = if unit.starts_with(|c: char| c.is_ascii_digit()) {
+        unit.to_string()
+    } else {
+        format!("1{unit}")
+    };
     if matches!(kind, ParameterKind::Duration { .. }) { duration(&unit) } else { size(&unit) }
 }
 
@@ -103,7 +121,9 @@ fn is_same(kind: &ParameterKind, wanted: &str, now: &Reported) -> bool {
     let amount = match kind {
         ParameterKind::Size { .. } => size(wanted),
         ParameterKind::Duration { .. } => duration(wanted),
-        ParameterKind::Decimal { .. } => return wanted.parse::<f64>().ok() == now.setting.parse::<f64>().ok(),
+        ParameterKind::Decimal { .. } => {
+            return wanted.parse::<f64>().ok() == now.setting.parse::<f64>().ok();
+        }
         _ => return wanted == now.setting,
     };
     let rounded = amount.zip(one(kind, &now.unit)).map(|(amount, one)| (amount + one / 2) / one);
@@ -136,7 +156,13 @@ mod tests {
 
     fn limit(value: Option<&str>) -> Wanted {
         let kind = ParameterKind::Integer { min: 0, max: 1000, unit: None };
-        Wanted { name: "max_connections", kind, needs_restart: true, value: value.map(String::from), default: "100" }
+        Wanted {
+            name: "max_connections",
+            kind,
+            needs_restart: true,
+            value: value.map(String::from),
+            default: "100",
+        }
     }
 
     #[test]

@@ -1,8 +1,10 @@
-//! The PostgreSQL engine, for every installed version from 15 on, alone or with an extension ([`edition`]).
+//! The PostgreSQL engine, for every installed version from 15 on, alone or with an extension
+//! ([`edition`]).
 //!
-//! A primary streams WAL to its replicas through slots named after them. A switchover is a clean shutdown, a check that the replica has
-//! all WAL, and a promotion. A backup is the data directory, read while it changes, with the WAL that makes it consistent. A restore
-//! starts that directory as an isolated instance and verifies it with PostgreSQL's own tools before clients can connect.
+//! A primary streams WAL to its replicas through slots named after them. A switchover is a clean
+//! shutdown, a check that the replica has all WAL, and a promotion. A backup is the data directory,
+//! read while it changes, with the WAL that makes it consistent. A restore starts that directory as
+//! an isolated instance and verifies it with PostgreSQL's own tools before clients can connect.
 
 mod access;
 mod accounts;

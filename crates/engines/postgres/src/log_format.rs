@@ -19,12 +19,18 @@ impl LogFormat for Postgres {
     fn read_line(&self, line: &str) -> LogLine {
         let Some((time, _, level, message)) = parts(line) else { return LogLine::Continues(None) };
         let severity = match level {
-            "DETAIL" | "HINT" | "QUERY" | "CONTEXT" | "STATEMENT" | "LOCATION" => return LogLine::Continues(None),
+            "DETAIL" | "HINT" | "QUERY" | "CONTEXT" | "STATEMENT" | "LOCATION" => {
+                return LogLine::Continues(None);
+            }
             "ERROR" | "FATAL" | "PANIC" => LogSeverity::Error,
             "WARNING" => LogSeverity::Warning,
             _ => LogSeverity::Info,
         };
-        LogLine::Begins { at: Time::parse(&format!("{time}Z")), severity, is_slow: message.starts_with("duration: ") }
+        LogLine::Begins {
+            at: Time::parse(&format!("{time}Z")),
+            severity,
+            is_slow: message.starts_with("duration: "),
+        }
     }
 
     /// Errors of sessions quote values, and functions can raise any text.
@@ -54,11 +60,21 @@ mod tests {
     #[test]
     fn an_entry_has_its_time_its_severity_and_the_lines_that_follow() {
         let read = |rest: &str| Postgres::PLAIN.read_line(&format!("{HEAD}{rest}"));
-        let begins = |severity, is_slow| LogLine::Begins { at: Time::parse("2026-12-29T08:31:50.123Z"), severity, is_slow };
-        assert_eq!(read("a b@shop LOG:  duration: 1200.1 ms  statement: SELECT 1"), begins(LogSeverity::Info, true));
+        let begins = |severity, is_slow| LogLine::Begins {
+            at: Time::parse("2026-12-29T08:31:50.123Z"),
+            severity,
+            is_slow,
+        };
+        assert_eq!(
+            read("a b@shop LOG:  duration: 1200.1 ms  statement: SELECT 1"),
+            begins(LogSeverity::Info, true)
+        );
         assert_eq!(read("FATAL:  no"), begins(LogSeverity::Error, false));
         assert_eq!(read("shop@shop STATEMENT:  SELECT"), LogLine::Continues(None));
-        assert_eq!(Postgres::PLAIN.read_line("\tFROM größe WHERE ööööööööö"), LogLine::Continues(None));
+        assert_eq!(
+            Postgres::PLAIN.read_line("\tFROM größe WHERE ööööööööö"),
+            LogLine::Continues(None)
+        );
     }
 
     #[test]

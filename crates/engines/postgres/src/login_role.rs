@@ -11,10 +11,17 @@ use std::num::NonZeroU32;
 /// What a role may have been given that keeps it out for all its new password.
 const UNLIMITED: &str = "CONNECTION LIMIT -1 VALID UNTIL 'infinity'";
 
-/// An unchanged password keeps its verifier. With a new salt, the pooler could not log in until it has the new verifier.
-pub(super) async fn ensure_role(session: &Session, name: &str, rights: &str, password: &Secret) -> Result<()> {
+/// An unchanged password keeps its verifier. With a new salt, the pooler could not log in until it
+/// has the new verifier.
+pub(super) async fn ensure_role(
+    session: &Session,
+    name: &str,
+    rights: &str,
+    password: &Secret,
+) -> Result<()> {
     const STORED: &str = "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = $1";
-    let stored: Option<String> = session.query_opt_scalar(STORED, &[&name]).await.map_err(sql("looking for a role"))?;
+    let stored: Option<String> =
+        session.query_opt_scalar(STORED, &[&name]).await.map_err(sql("looking for a role"))?;
     let statement = match stored {
         None => role_statement("CREATE", name, rights, password).await?,
         Some(stored) => match is_unchanged(stored, password).await? {
@@ -25,24 +32,38 @@ pub(super) async fn ensure_role(session: &Session, name: &str, rights: &str, pas
     session.batch_execute(&statement).await.map_err(sql(&format!("setting up role {name}")))
 }
 
-pub(super) async fn role_statement(verb: &str, name: &str, rights: &str, password: &Secret) -> Result<String> {
+pub(super) async fn role_statement(
+    verb: &str,
+    name: &str,
+    rights: &str,
+    password: &Secret,
+) -> Result<String> {
     let verifier = verifier(password).await?;
-    Ok(format!("{verb} ROLE {} WITH {rights} {UNLIMITED} PASSWORD {}", ident(name), literal(&verifier)))
+    Ok(format!(
+        "{verb} ROLE {} WITH {rights} {UNLIMITED} PASSWORD {}",
+        ident(name),
+        literal(&verifier)
+    ))
 }
 
 /// Thousands of rounds of hashing are kept off the threads that serve others.
 async fn verifier(password: &Secret) -> Result<String> {
     let password = password.clone();
-    tokio::task::spawn_blocking(move || scram_sha_256(password.reveal().as_bytes())).await.map_err(mainstay_model::Error::internal)
+    tokio::task::spawn_blocking(move || scram_sha_256(password.reveal().as_bytes()))
+        .await
+        .map_err(mainstay_model::Error::internal)
 }
 
 async fn is_unchanged(stored: String, password: &Secret) -> Result<bool> {
     let password = password.clone();
-    let compare = move || with_same_salt(&stored, password.reveal()).is_some_and(|computed| computed == stored);
+    let compare = move || {
+        with_same_salt(&stored, password.reveal()).is_some_and(|computed| computed == stored)
+    };
     tokio::task::spawn_blocking(compare).await.map_err(mainstay_model::Error::internal)
 }
 
-/// The verifier of `password` with the salt of `stored`. `None` unless that has the form of those that Mainstay computes.
+/// The verifier of `password` with the salt of `stored`. `None` unless that has the form of those
+/// that Mainstay computes.
 fn with_same_salt(stored: &str, password: &str) -> Option<String> {
     const HEAD: &str = "SCRAM-SHA-256$4096:";
     let (salt, _) = stored.strip_prefix(HEAD)?.split_once('$')?;
@@ -57,7 +78,11 @@ fn with_same_salt(stored: &str, password: &str) -> Option<String> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &salted);
     let stored_key = digest::digest(&digest::SHA256, hmac::sign(&key, b"Client Key").as_ref());
     let server_key = hmac::sign(&key, b"Server Key");
-    Some(format!("{HEAD}{salt}${}:{}", BASE64_STANDARD.encode(stored_key), BASE64_STANDARD.encode(server_key)))
+    Some(format!(
+        "{HEAD}{salt}${}:{}",
+        BASE64_STANDARD.encode(stored_key),
+        BASE64_STANDARD.encode(server_key)
+    ))
 }
 
 #[cfg(test)]

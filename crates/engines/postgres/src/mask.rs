@@ -1,5 +1,6 @@
-//! Removes what a masking script does not reach, but would expose original data or allow the original logins: other databases, prepared
-//! transactions, passwords, user mappings, and derived data such as materialized views and statistics.
+//! Removes what a masking script does not reach, but would expose original data or allow the
+//! original logins: other databases, prepared transactions, passwords, user mappings, and derived
+//! data such as materialized views and statistics.
 
 use crate::{
     access::{ADMIN, REPLICATION},
@@ -13,16 +14,28 @@ use crate::{
 use mainstay_drivers::{Result, engine::Node};
 use mainstay_model::{Error, ErrorCode, error::shown};
 
-/// Before the script, which may then give a role a password of its own. `masked` are the databases in which it has statements.
-pub(super) async fn before_script(node: &Node, masked: &[String], keep: &[String]) -> Result<Vec<String>> {
+/// Before the script, which may then give a role a password of its own. `masked` are the databases
+/// in which it has statements.
+pub(super) async fn before_script(
+    node: &Node,
+    masked: &[String],
+    keep: &[String],
+) -> Result<Vec<String>> {
     roll_back_prepared(node).await?;
     let mut notes = drop_databases(node, masked, keep).await?;
     let own = own_database(node);
     if !masked.iter().chain(keep).any(|name| name == own) {
         // The credentials of the copy name this database, so it has to exist.
         let create = create_database(own, &node.plan.accounts.user.user);
-        admin(node).await?.batch_execute(&create).await.map_err(sql("replacing the cluster's own database with an empty one"))?;
-        notes.push(format!("database {} is empty on the copy, as the script does not run there", shown(own)));
+        admin(node)
+            .await?
+            .batch_execute(&create)
+            .await
+            .map_err(sql("replacing the cluster's own database with an empty one"))?;
+        notes.push(format!(
+            "database {} is empty on the copy, as the script does not run there",
+            shown(own)
+        ));
     }
     notes.extend(disable_logins(node).await?);
     for database in databases(node).await? {
@@ -37,9 +50,12 @@ pub(super) async fn after_script(node: &Node, database: &str) -> Result<Vec<Stri
     let session = admin_named(node, database).await?;
     let mut notes = refill_aggregates(node, database, &session).await?;
     let emptied = views::refill(&session).await?;
-    notes.extend(emptied.iter().map(|(view, why)| format!("the materialized view {view} is empty, as it could not be refreshed: {why}")));
+    notes.extend(emptied.iter().map(|(view, why)| {
+        format!("the materialized view {view} is empty, as it could not be refreshed: {why}")
+    }));
     // ANALYZE alone keeps the statistics of a table that is empty now.
-    let forget = "DELETE FROM pg_statistic WHERE starelid >= 16384; DELETE FROM pg_statistic_ext_data";
+    let forget =
+        "DELETE FROM pg_statistic WHERE starelid >= 16384; DELETE FROM pg_statistic_ext_data";
     session.batch_execute(forget).await.map_err(sql("deleting the statistics"))?;
     if let Err(e) = session.batch_execute("ANALYZE").await.map_err(sql("updating the statistics")) {
         notes.push(format!("{}; queries may be slow until you run ANALYZE", e.message));
@@ -49,7 +65,11 @@ pub(super) async fn after_script(node: &Node, database: &str) -> Result<Vec<Stri
 
 fn names(rows: &[tokio_postgres::Row]) -> Result<String> {
     let all: Vec<&[u8]> = first_column(rows)?;
-    Ok(all.into_iter().map(|name| shown(&Name::new(name).to_string())).collect::<Vec<_>>().join(", "))
+    Ok(all
+        .into_iter()
+        .map(|name| shown(&Name::new(name).to_string()))
+        .collect::<Vec<_>>()
+        .join(", "))
 }
 
 /// Their rows would appear when somebody commits them.
@@ -65,30 +85,46 @@ async fn roll_back_prepared(node: &Node) -> Result<()> {
 }
 
 async fn drop_databases(node: &Node, masked: &[String], keep: &[String]) -> Result<Vec<String>> {
-    const OTHERS: &str =
-        "SELECT textsend(datname::text), oid FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1') ORDER BY 1";
+    const OTHERS: &str = "SELECT textsend(datname::text), oid FROM pg_database WHERE datname NOT IN ('postgres', 'template0', 'template1') ORDER BY 1";
     let session = admin(node).await?;
     let doing = "deleting the other databases";
     let all = session.query(OTHERS, &[]).await.map_err(sql(doing))?;
-    let is = |row: &tokio_postgres::Row, name: &str| row.cell::<&[u8]>(0).is_ok_and(|found| found == name.as_bytes());
-    if let Some(name) = masked.iter().find(|name| *name != own_database(node) && !all.iter().any(|row| is(row, name))) {
-        let message = format!("the script selects database {}, but the databases that it can mask are: {}", shown(name), names(&all)?);
+    let is = |row: &tokio_postgres::Row, name: &str| {
+        row.cell::<&[u8]>(0).is_ok_and(|found| found == name.as_bytes())
+    };
+    if let Some(name) = masked
+        .iter()
+        .find(|name| *name != own_database(node) && !all.iter().any(|row| is(row, name)))
+    {
+        let message = format!(
+            "the script selects database {}, but the databases that it can mask are: {}",
+            shown(name),
+            names(&all)?
+        );
         return Err(Error::failed(ErrorCode::ScriptFailed, message));
     }
     let mut notes: Vec<String> = keep
         .iter()
         .filter(|name| !masked.contains(name))
         .map(|name| match all.iter().any(|row| is(row, name)) {
-            true => format!("database {} is kept with its original data: the script does not run there", shown(name)),
+            true => format!(
+                "database {} is kept with its original data: the script does not run there",
+                shown(name)
+            ),
             false => format!("the backup has no database {} to keep", shown(name)),
         })
         .collect();
-    let others: Vec<_> = all.into_iter().filter(|row| !masked.iter().chain(keep).any(|name| is(row, name))).collect();
+    let others: Vec<_> = all
+        .into_iter()
+        .filter(|row| !masked.iter().chain(keep).any(|name| is(row, name)))
+        .collect();
     for row in &others {
         // A name need not be valid text, and DROP DATABASE cannot run in a block.
         let oid = row.cell::<u32>(1)?;
         let stand_in = format!("mainstay_dropped_{}", row.cell::<u32>(1)?);
-        let rename = format!("UPDATE pg_database SET datname = '{stand_in}', datistemplate = false WHERE oid = {oid}");
+        let rename = format!(
+            "UPDATE pg_database SET datname = '{stand_in}', datistemplate = false WHERE oid = {oid}"
+        );
         for statement in [rename, format!("DROP DATABASE {stand_in} WITH (FORCE)")] {
             session.batch_execute(&statement).await.map_err(sql(doing))?;
         }
@@ -105,11 +141,15 @@ async fn drop_databases(node: &Node, masked: &[String], keep: &[String]) -> Resu
 
 async fn disable_logins(node: &Node) -> Result<Option<String>> {
     let user = literal(&node.plan.accounts.user.user);
-    let others =
-        format!("FROM pg_authid WHERE (rolcanlogin OR rolpassword IS NOT NULL) AND rolname NOT IN ({user}, '{ADMIN}', '{REPLICATION}')");
+    let others = format!(
+        "FROM pg_authid WHERE (rolcanlogin OR rolpassword IS NOT NULL) AND rolname NOT IN ({user}, '{ADMIN}', '{REPLICATION}')"
+    );
     let session = admin(node).await?;
     let doing = "disabling the other logins";
-    let roles = session.query(&format!("SELECT textsend(rolname::text) {others} ORDER BY 1"), &[]).await.map_err(sql(doing))?;
+    let roles = session
+        .query(&format!("SELECT textsend(rolname::text) {others} ORDER BY 1"), &[])
+        .await
+        .map_err(sql(doing))?;
     let disable = format!(
         "DO $disable$ DECLARE role text; BEGIN FOR role IN SELECT rolname {others} LOOP
             EXECUTE format('ALTER ROLE %I NOLOGIN PASSWORD NULL', role); END LOOP; END $disable$"
@@ -117,7 +157,9 @@ async fn disable_logins(node: &Node) -> Result<Option<String>> {
     session.batch_execute(&disable).await.map_err(sql(doing))?;
     let way_out = "to enable one, add ALTER ROLE … LOGIN PASSWORD '…' to the script, or use `mainstay db-user enable`";
     let named = names(&roles)?;
-    Ok((!roles.is_empty()).then(|| format!("the passwords of the source do not work on the copy: role {named}; {way_out}")))
+    Ok((!roles.is_empty()).then(|| {
+        format!("the passwords of the source do not work on the copy: role {named}; {way_out}")
+    }))
 }
 
 /// They have passwords of other servers, which have the original data.
@@ -125,18 +167,21 @@ async fn drop_user_mappings(session: &Session) -> Result<Option<String>> {
     const DROP: &str = "DO $$ DECLARE found record; BEGIN FOR found IN SELECT usename, srvname FROM pg_user_mappings LOOP
         EXECUTE format('DROP USER MAPPING FOR %I SERVER %I', found.usename, found.srvname); END LOOP; END $$";
     let doing = "deleting the logins to other servers";
-    let servers =
-        session.query("SELECT DISTINCT textsend(srvname::text) FROM pg_user_mappings ORDER BY 1", &[]).await.map_err(sql(doing))?;
+    let servers = session
+        .query("SELECT DISTINCT textsend(srvname::text) FROM pg_user_mappings ORDER BY 1", &[])
+        .await
+        .map_err(sql(doing))?;
     session.batch_execute(DROP).await.map_err(sql(doing))?;
     let named = names(&servers)?;
-    Ok((!servers.is_empty()).then(|| format!("left out: the user mappings of foreign server {named}")))
+    Ok((!servers.is_empty())
+        .then(|| format!("left out: the user mappings of foreign server {named}")))
 }
 
-/// TimescaleDB's continuous aggregates. Their queries and triggers are the user's, so the user does this.
+/// TimescaleDB's continuous aggregates. Their queries and triggers are the user's, so the user does
+/// this.
 async fn refill_aggregates(node: &Node, database: &str, admin: &Session) -> Result<Vec<String>> {
     const HAS_THEM: &str = "SELECT EXISTS (SELECT FROM pg_extension WHERE extname = 'timescaledb')";
-    const ALL: &str =
-        "SELECT format('%I.%I', user_view_schema, user_view_name) FROM _timescaledb_catalog.continuous_agg ORDER BY mat_hypertable_id";
+    const ALL: &str = "SELECT format('%I.%I', user_view_schema, user_view_name) FROM _timescaledb_catalog.continuous_agg ORDER BY mat_hypertable_id";
     let doing = "refreshing the continuous aggregates";
     if !admin.query_one_scalar::<bool, _>(HAS_THEM, &[]).await.map_err(sql(doing))? {
         return Ok(vec![]);
@@ -147,7 +192,9 @@ async fn refill_aggregates(node: &Node, database: &str, admin: &Session) -> Resu
     for view in &views {
         owner.batch_execute(&format!("TRUNCATE {view}")).await.map_err(sql(doing))?;
         let refresh = format!("CALL refresh_continuous_aggregate({}, NULL, NULL)", literal(view));
-        if let Err(e) = owner.batch_execute(&refresh).await.map_err(sql("it could not be refreshed")) {
+        if let Err(e) =
+            owner.batch_execute(&refresh).await.map_err(sql("it could not be refreshed"))
+        {
             notes.push(format!("the continuous aggregate {} is empty: {}", shown(view), e.message));
         }
     }

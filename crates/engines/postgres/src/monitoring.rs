@@ -1,4 +1,5 @@
-//! Grants the cluster's user the privileges to monitor its server, and creates `pg_stat_statements` for top queries.
+//! Grants the cluster's user the privileges to monitor its server, and creates `pg_stat_statements`
+//! for top queries.
 
 use crate::{
     cells::Cells,
@@ -20,24 +21,33 @@ SELECT NOT has_parameter_privilege(oid, 'session_replication_role', 'SET'),
   FROM pg_roles WHERE rolname = $1 AND NOT pg_is_in_recovery()";
     let name = &node.plan.accounts.user.user;
     let doing = "setting up monitoring";
-    let Some(missing) = session.query_opt(MISSING, &[name]).await.map_err(sql(doing))? else { return Ok(()) };
+    let Some(missing) = session.query_opt(MISSING, &[name]).await.map_err(sql(doing))? else {
+        return Ok(());
+    };
     let user = ident(name);
     let mut statements = vec![];
     if missing.cell(0)? {
         statements.push(format!("GRANT pg_monitor, pg_signal_backend TO {user} WITH ADMIN OPTION"));
         statements.push(format!("GRANT SET ON PARAMETER session_replication_role TO {user}"));
         if needs_admin_option(node) {
-            statements.push(format!("GRANT pg_write_all_data TO {user} WITH ADMIN TRUE, INHERIT FALSE"));
+            statements
+                .push(format!("GRANT pg_write_all_data TO {user} WITH ADMIN TRUE, INHERIT FALSE"));
         }
     }
     if missing.cell(1)? {
-        statements.extend([format!("CREATE EXTENSION IF NOT EXISTS {STATEMENTS} SCHEMA public"), allow_reset(node)]);
+        statements.extend([
+            format!("CREATE EXTENSION IF NOT EXISTS {STATEMENTS} SCHEMA public"),
+            allow_reset(node),
+        ]);
     }
     if statements.is_empty() {
         return Ok(());
     }
     // One transaction, and one at a time: the upkeep of a new server may come at the same moment.
-    let all = format!("SET LOCAL synchronous_commit = local; SELECT pg_advisory_xact_lock(1); {}", statements.join("; "));
+    let all = format!(
+        "SET LOCAL synchronous_commit = local; SELECT pg_advisory_xact_lock(1); {}",
+        statements.join("; ")
+    );
     session.batch_execute(&all).await.map_err(sql(doing))
 }
 

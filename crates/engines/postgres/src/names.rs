@@ -1,5 +1,6 @@
-//! Object names as raw bytes. The server stores a name in the encoding of the session that created it: a database created from a LATIN1
-//! database may have a name that is not valid UTF-8, and a `SQL_ASCII` database can hold names in any encoding.
+//! Object names as raw bytes. The server stores a name in the encoding of the session that created
+//! it: a database created from a LATIN1 database may have a name that is not valid UTF-8, and a
+//! `SQL_ASCII` database can hold names in any encoding.
 
 use std::{
     fmt, io,
@@ -10,7 +11,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The server would cut a longer name.
 pub(super) fn check_length(name: &str) -> mainstay_drivers::Result<()> {
-    if name.len() > 63 { Err(mainstay_engine_support::users::too_long(name, "63 bytes")) } else { Ok(()) }
+    if name.len() > 63 {
+        Err(mainstay_engine_support::users::too_long(name, "63 bytes"))
+    } else {
+        Ok(())
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,8 +47,9 @@ impl fmt::Display for Name {
     }
 }
 
-/// A connection whose first message names the database in its own bytes. The client's library takes UTF-8
-/// alone, so it is given a stand-in of the same length, and the name is put in its place on the way.
+/// A connection whose first message names the database in its own bytes. The client's library takes
+/// UTF-8 alone, so it is given a stand-in of the same length, and the name is put in its place on
+/// the way.
 pub(super) struct Naming<S> {
     stream: S,
     name: Name,
@@ -72,7 +78,11 @@ impl<S> Naming<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Naming<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
         if !this.begun {
             this.begin(buf);
@@ -95,7 +105,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Naming<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Naming<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
@@ -109,7 +123,10 @@ mod tests {
     fn what_is_no_text_is_shown_escaped() {
         assert_eq!(Name::new("café".as_bytes()).to_string(), "café");
         assert_eq!(Name::new(b"caf\xe9 1").to_string(), "caf\\xe9 1");
-        assert_eq!((Name::new(b"caf\xe9").stand_in().as_str(), Name::new(b"caf\xe9").as_str()), ("caf?", None));
+        assert_eq!(
+            (Name::new(b"caf\xe9").stand_in().as_str(), Name::new(b"caf\xe9").as_str()),
+            ("caf?", None)
+        );
     }
 
     #[tokio::test]

@@ -1,6 +1,6 @@
-//! Moves `pg_receivewal` to the next timeline by creating an empty segment file of that timeline. Without it, the tool is stuck if a
-//! timeline ends exactly at the start of a segment, as after a backup of an idle primary: the server sends the next timeline's ID, but no
-//! WAL.
+//! Moves `pg_receivewal` to the next timeline by creating an empty segment file of that timeline.
+//! Without it, the tool is stuck if a timeline ends exactly at the start of a segment, as after a
+//! backup of an idle primary: the server sends the next timeline's ID, but no WAL.
 
 use crate::{
     connect::{Session, sql},
@@ -32,11 +32,17 @@ pub(super) async fn lead(node: &Node, session: &Session, spool: &Path) -> Result
     let mut files = vec![];
     for entry in files::read_dir(spool)? {
         let entry = entry?;
-        files.extend(entry.file_name().into_string().ok().zip(entry.metadata().ok().map(|meta| meta.len())));
+        files.extend(
+            entry.file_name().into_string().ok().zip(entry.metadata().ok().map(|meta| meta.len())),
+        );
     }
     let Some(end) = end_of(&files) else { return Ok(()) };
-    let current: Option<i32> = session.query_opt_scalar(TIMELINE, &[]).await.map_err(sql("reading the timeline"))?;
-    let Some(current) = current.and_then(|timeline| u32::try_from(timeline).ok()).filter(|current| *current > end.timeline) else {
+    let current: Option<i32> =
+        session.query_opt_scalar(TIMELINE, &[]).await.map_err(sql("reading the timeline"))?;
+    let Some(current) = current
+        .and_then(|timeline| u32::try_from(timeline).ok())
+        .filter(|current| *current > end.timeline)
+    else {
         return Ok(());
     };
     let Some(next) = following(&history(node, current).await, current, &end) else { return Ok(()) };
@@ -49,18 +55,27 @@ pub(super) async fn lead(node: &Node, session: &Session, spool: &Path) -> Result
 
 /// As `pg_receivewal` looks for it.
 fn end_of(files: &[(String, u64)]) -> Option<End> {
-    let segments = files.iter().filter(|(name, size)| begin_of(name.strip_suffix(PARTIAL).unwrap_or(name), *size).is_some());
-    let (newest, size) = segments.max_by_key(|(name, _)| (&name[8..24], &name[..8], !name.ends_with(PARTIAL)))?;
+    let segments = files.iter().filter(|(name, size)| {
+        begin_of(name.strip_suffix(PARTIAL).unwrap_or(name), *size).is_some()
+    });
+    let (newest, size) =
+        segments.max_by_key(|(name, _)| (&name[8..24], &name[..8], !name.ends_with(PARTIAL)))?;
     let begin = begin_of(&newest[..24], *size)?;
     let at = if newest.ends_with(PARTIAL) { begin } else { begin + size };
     let id = at >> 32;
     let number = (at & 0xFFFF_FFFF) / size;
-    Some(End { timeline: u32::from_str_radix(&newest[..8], 16).ok()?, segment: format!("{id:08X}{number:08X}"), at })
+    Some(End {
+        timeline: u32::from_str_radix(&newest[..8], 16).ok()?,
+        segment: format!("{id:08X}{number:08X}"),
+        at,
+    })
 }
 
 /// Empty for the first timeline.
 pub(super) async fn history(node: &Node, timeline: u32) -> String {
-    unblocked::read_to_string(node.paths.data.join(format!("pg_wal/{timeline:08X}.history"))).await.unwrap_or_default()
+    unblocked::read_to_string(node.paths.data.join(format!("pg_wal/{timeline:08X}.history")))
+        .await
+        .unwrap_or_default()
 }
 
 /// The earlier timelines, and where each ends. Lines are `1<tab>0/5000000<tab>why`.
@@ -77,7 +92,8 @@ pub(super) fn ends(history: &str) -> Vec<(u32, u64)> {
 /// The timeline after the one that ends just there.
 fn following(history: &str, current: u32, end: &End) -> Option<u32> {
     let lines = ends(history);
-    let own = lines.iter().position(|(timeline, until)| *timeline == end.timeline && *until == end.at)?;
+    let own =
+        lines.iter().position(|(timeline, until)| *timeline == end.timeline && *until == end.at)?;
     Some(lines.get(own + 1).map_or(current, |(next, _)| *next))
 }
 
@@ -93,7 +109,11 @@ mod tests {
 
     #[test]
     fn a_timeline_that_ends_where_a_segment_begins_is_followed() {
-        let begun = end(&["000000010000000000000004", "000000010000000000000005.partial", "00000002.history"]);
+        let begun = end(&[
+            "000000010000000000000004",
+            "000000010000000000000005.partial",
+            "00000002.history",
+        ]);
         assert_eq!((begun.timeline, &*begun.segment, begun.at), (1, "0000000000000005", 5 * SIZE));
         let whole = end(&["00000001000000FF000000FF"]);
         assert_eq!((&*whole.segment, whole.at), ("0000010000000000", 1 << 40));

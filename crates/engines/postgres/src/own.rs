@@ -1,5 +1,6 @@
-//! The settings of Mainstay's own sessions. They are sent as startup options, which override an owner's `ALTER DATABASE … SET` and
-//! `ALTER ROLE … SET`. Command-line tools get them through `PGOPTIONS`.
+//! The settings of Mainstay's own sessions. They are sent as startup options, which override an
+//! owner's `ALTER DATABASE … SET` and `ALTER ROLE … SET`. Command-line tools get them through
+//! `PGOPTIONS`.
 
 use mainstay_engine_support::version_key;
 
@@ -29,8 +30,8 @@ const ANYBODY: [Own; 16] = [
 /// Users may make functions with the names of PostgreSQL's own. Tools find their way by themselves.
 const PATH: Own = ("search_path", "pg_catalog", 0);
 
-/// What only the administrator may say. Statements of ours may hold verifiers of passwords: no log has them,
-/// whatever is logged of others.
+/// What only the administrator may say. Statements of ours may hold verifiers of passwords: no log
+/// has them, whatever is logged of others.
 const ADMINISTRATOR: [Own; 13] = [
     ("pg_stat_statements.track", "none", 0),
     ("session_replication_role", "origin", 0),
@@ -63,7 +64,10 @@ pub(super) fn tool(version: &str) -> String {
 fn options<'a>(version: &str, own: impl Iterator<Item = &'a Own>) -> String {
     let major = version_key(version).first().copied().unwrap_or_default();
     let known = own.filter(|(.., since)| *since <= major);
-    known.map(|(name, value, _)| format!("-c {name}={}", value.replace(' ', "\\ "))).collect::<Vec<_>>().join(" ")
+    known
+        .map(|(name, value, _)| format!("-c {name}={}", value.replace(' ', "\\ ")))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[cfg(test)]

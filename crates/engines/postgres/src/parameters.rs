@@ -1,7 +1,8 @@
-//! The parameters that users can set, with types and limits. None of them runs programs, names files, opens the network, or weakens
-//! durability without saying so.
+//! The parameters that users can set, with types and limits. None of them runs programs, names
+//! files, opens the network, or weakens durability without saying so.
 //!
-//! Parameters that the user has not set are left to the server, whose defaults improve from version to version.
+//! Parameters that the user has not set are left to the server, whose defaults improve from version
+//! to version.
 
 mod list;
 
@@ -13,8 +14,10 @@ use mainstay_model::{
     engine::{Parameter, ParameterKind},
 };
 
-/// Not the server's defaults but ours: an absent replica or one query must not fill the disk. On a disk with less room they are lowered.
-pub(super) const ALWAYS: [(&str, &str); 2] = [("max_slot_wal_keep_size", "8GB"), ("temp_file_limit", "1000GB")];
+/// Not the server's defaults but ours: an absent replica or one query must not fill the disk. On a
+/// disk with less room they are lowered.
+pub(super) const ALWAYS: [(&str, &str); 2] =
+    [("max_slot_wal_keep_size", "8GB"), ("temp_file_limit", "1000GB")];
 
 /// What every cluster was once given, chosen or not. Those that began so keep it until somebody
 /// applies other settings: an upgrade alone changes nothing.
@@ -71,7 +74,9 @@ pub(super) struct Wanted {
 /// A name that is not in the list, or a value that is none of its kind, never reaches the server,
 /// whoever let it into the plan.
 pub(super) fn wanted(plan: &NodePlan) -> Vec<Wanted> {
-    let given = |name: &str, list: &[(&str, &str)]| list.iter().find(|(n, _)| *n == name).map(|(_, value)| value.to_string());
+    let given = |name: &str, list: &[(&str, &str)]| {
+        list.iter().find(|(n, _)| *n == name).map(|(_, value)| value.to_string())
+    };
     let one = |Row(name, kind, default, needs_restart, _)| {
         let chosen = plan.settings.get(name).and_then(|value| with_unit(&kind, value));
         let ours = given(name, if plan.server_defaults { &ALWAYS } else { &ONCE });
@@ -85,14 +90,16 @@ pub(super) fn lines(plan: &NodePlan) -> Vec<(&'static str, String)> {
     wanted(plan).into_iter().filter_map(|w| Some((w.name, w.value?))).collect()
 }
 
-/// The server reads a bare number in a unit of the parameter's own (blocks, kB, seconds), people mean
-/// bytes and milliseconds.
+/// The server reads a bare number in a unit of the parameter's own (blocks, kB, seconds), people
+/// mean bytes and milliseconds.
 fn with_unit(kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
         ParameterKind::Size { .. } => size(value).map(write_size),
         ParameterKind::Duration { .. } => duration(value).map(write_duration),
         ParameterKind::Integer { .. } => value.parse::<i64>().ok().map(|n| n.to_string()),
-        ParameterKind::Decimal { .. } => value.parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| n.to_string()),
+        ParameterKind::Decimal { .. } => {
+            value.parse::<f64>().ok().filter(|n| n.is_finite()).map(|n| n.to_string())
+        }
         ParameterKind::Boolean => switch(value).map(|on| if on { "on" } else { "off" }.into()),
         ParameterKind::OneOf { values } => values.iter().any(|v| v == value).then(|| value.into()),
         ParameterKind::Text { .. } => None,
@@ -104,7 +111,8 @@ mod tests {
     use super::*;
 
     fn plan(settings: &[(&str, &str)], server_defaults: bool) -> NodePlan {
-        let settings: std::collections::BTreeMap<_, _> = settings.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
+        let settings: std::collections::BTreeMap<_, _> =
+            settings.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
         let secret = serde_json::json!("x");
         serde_json::from_value(serde_json::json!({
             "id": mainstay_model::NodeId::new(), "name": "a-1", "cluster": mainstay_model::ClusterId::new(), "cluster_name": "abc",
@@ -122,7 +130,13 @@ mod tests {
             let names: std::collections::HashSet<_> = all.iter().map(|p| p.name.as_str()).collect();
             assert_eq!(names.len(), all.len());
             for part in ["command", "preload", "directory", "fsync", "listen", "hba", "_file"] {
-                assert!(!names.iter().any(|n| n.contains(part) && !["log_temp_files", "temp_file_limit"].contains(n)), "{part}");
+                assert!(
+                    !names
+                        .iter()
+                        .any(|n| n.contains(part)
+                            && !["log_temp_files", "temp_file_limit"].contains(n)),
+                    "{part}"
+                );
             }
             assert!(all.iter().all(|p| with_unit(&p.kind, &p.default).is_some()));
             assert!(ALWAYS.iter().chain(&ONCE).all(|(name, _)| names.contains(name)));
@@ -131,12 +145,22 @@ mod tests {
 
     #[test]
     fn only_what_was_chosen_is_written_and_with_its_unit() {
-        let chosen = [("work_mem", "8388608"), ("checkpoint_timeout", "300000"), ("archive_command", "id"), ("jit", "off\nfsync = off")];
+        let chosen = [
+            ("work_mem", "8388608"),
+            ("checkpoint_timeout", "300000"),
+            ("archive_command", "id"),
+            ("jit", "off\nfsync = off"),
+        ];
         let written = lines(&plan(&chosen, true));
         assert_eq!(
             written,
-            [("work_mem", "8MB"), ("temp_file_limit", "1000GB"), ("max_slot_wal_keep_size", "8GB"), ("checkpoint_timeout", "5min")]
-                .map(|(n, v)| (n, v.to_string()))
+            [
+                ("work_mem", "8MB"),
+                ("temp_file_limit", "1000GB"),
+                ("max_slot_wal_keep_size", "8GB"),
+                ("checkpoint_timeout", "5min")
+            ]
+            .map(|(n, v)| (n, v.to_string()))
         );
     }
 

@@ -1,4 +1,5 @@
-//! Configures PgBouncer. It has the users' SCRAM verifiers, and logs in to the server with the keys from the client's own SCRAM login.
+//! Configures PgBouncer. It has the users' SCRAM verifiers, and logs in to the server with the keys
+//! from the client's own SCRAM login.
 
 use crate::{
     Postgres,
@@ -36,17 +37,27 @@ SELECT format(E'"%s" "%s"\n', replace(rolname, '"', '""'), rolpassword) FROM pg_
 impl Pooler for Postgres {
     fn program(&self, extra: &[PathBuf]) -> Result<PathBuf> {
         let roots = extra.iter().map(PathBuf::as_path).chain([Path::new("/")]);
-        let mut all = roots.flat_map(|root| ["usr/sbin", "usr/bin", "usr/local/bin"].map(|dir| root.join(dir).join("pgbouncer")));
+        let mut all = roots.flat_map(|root| {
+            ["usr/sbin", "usr/bin", "usr/local/bin"].map(|dir| root.join(dir).join("pgbouncer"))
+        });
         let missing = || {
-            let command = Packages { names: "pgbouncer", on: Distribution::ALL }.command(Distribution::of_this_machine());
-            let hint = command.map_or("install it from pgbouncer.org".into(), |command| format!("run `{command}`"));
-            Error::conflict(ErrorCode::PoolerNotInstalled, "PgBouncer is not installed").with_hint(hint)
+            let command = Packages { names: "pgbouncer", on: Distribution::ALL }
+                .command(Distribution::of_this_machine());
+            let hint = command.map_or("install it from pgbouncer.org".into(), |command| {
+                format!("run `{command}`")
+            });
+            Error::conflict(ErrorCode::PoolerNotInstalled, "PgBouncer is not installed")
+                .with_hint(hint)
         };
         all.find(|program| host_files::is_file(program)).ok_or_else(missing)
     }
 
     async fn users(&self, node: &Node) -> Result<Secret> {
-        let rows = admin(node).await?.query(LINES, &[]).await.map_err(sql("reading the users for the pooler"))?;
+        let rows = admin(node)
+            .await?
+            .query(LINES, &[])
+            .await
+            .map_err(sql("reading the users for the pooler"))?;
         Ok(Secret::new(first_column::<&str, String>(&rows)?))
     }
 
@@ -62,11 +73,25 @@ impl Pooler for Postgres {
              log_connections = 0\nlog_disconnections = 0\nlog_stats = 0\n",
             back.host, back.port, pooler.host, pooler.port
         );
-        let private = |name: &str, content: &str| FileSpec { path: dir.join(name), content: content.into(), mode: 0o600 };
-        users.map(|users| private(USERS, users.reveal())).into_iter().chain([private(CONFIG, &config)]).collect()
+        let private = |name: &str, content: &str| FileSpec {
+            path: dir.join(name),
+            content: content.into(),
+            mode: 0o600,
+        };
+        users
+            .map(|users| private(USERS, users.reveal()))
+            .into_iter()
+            .chain([private(CONFIG, &config)])
+            .collect()
     }
 
-    fn spec(&self, program: PathBuf, dir: &Path, user: Option<String>, log_file: PathBuf) -> InstanceSpec {
+    fn spec(
+        &self,
+        program: PathBuf,
+        dir: &Path,
+        user: Option<String>,
+        log_file: PathBuf,
+    ) -> InstanceSpec {
         InstanceSpec {
             program,
             args: vec![dir.join(CONFIG).display().to_string()],

@@ -1,5 +1,6 @@
-//! Probes a node with a short session on the private socket. Replication lag is measured by WAL position: time alone would mislead,
-//! because an idle primary's last transaction keeps getting older.
+//! Probes a node with a short session on the private socket. Replication lag is measured by WAL
+//! position: time alone would mislead, because an idle primary's last transaction keeps getting
+//! older.
 
 use crate::{
     connect::{Session, takes_no_logins, try_admin},
@@ -17,7 +18,8 @@ use mainstay_model::{
 use std::time::Duration;
 use tokio_postgres::error::SqlState;
 
-/// A replica that is behind is looked at again after this long, to tell a record in flight from lag.
+/// A replica that is behind is looked at again after this long, to tell a record in flight from
+/// lag.
 const SECOND_LOOK: Duration = Duration::from_millis(50);
 
 /// A replica's timeline is that of what it receives, or of the newest log it ever received: its
@@ -84,11 +86,15 @@ pub(super) struct Standing {
 impl Standing {
     pub async fn look(session: &Session) -> Result<Standing, tokio_postgres::Error> {
         let row = session.query_one(WHERE, &[]).await?;
-        let bytes = |column: &str| row.try_get::<_, Option<&str>>(column).map(|text| text.and_then(parse_lsn));
+        let bytes = |column: &str| {
+            row.try_get::<_, Option<&str>>(column).map(|text| text.and_then(parse_lsn))
+        };
         Ok(Standing {
             recovering: row.try_get("recovering")?,
             system: row.try_get("system")?,
-            timeline: row.try_get::<_, Option<i32>>("timeline")?.and_then(|t| u32::try_from(t).ok()),
+            timeline: row
+                .try_get::<_, Option<i32>>("timeline")?
+                .and_then(|t| u32::try_from(t).ok()),
             held: bytes("held")?,
             replayed: bytes("replayed")?,
             link: row.try_get("link")?,
@@ -123,7 +129,9 @@ impl Standing {
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     match tokio::time::timeout(PROBE_TIMEOUT, look(node, now)).await {
         Ok(observed) => observed,
-        Err(_) => Observed::unknown(now, format!("PostgreSQL did not answer within {PROBE_TIMEOUT:?}")),
+        Err(_) => {
+            Observed::unknown(now, format!("PostgreSQL did not answer within {PROBE_TIMEOUT:?}"))
+        }
     }
 }
 
@@ -138,13 +146,27 @@ async fn look(node: &Node, now: Time) -> Observed {
     let session = match try_admin(node).await {
         Ok(session) => session,
         Err(e) if e.code() == Some(&SqlState::CANNOT_CONNECT_NOW) => return starting(now, &e),
-        Err(e) if e.as_db_error().is_some() => return Observed::unknown(now, format!("PostgreSQL rejected Mainstay's login: {e}")),
-        Err(e) if is_backlog_full(&e) => return Observed::unknown(now, "the server does not answer"),
-        Err(e) => return by_process(node, Observed::unknown(now, format!("no answer on the socket: {e}")), None).await,
+        Err(e) if e.as_db_error().is_some() => {
+            return Observed::unknown(now, format!("PostgreSQL rejected Mainstay's login: {e}"));
+        }
+        Err(e) if is_backlog_full(&e) => {
+            return Observed::unknown(now, "the server does not answer");
+        }
+        Err(e) => {
+            return by_process(
+                node,
+                Observed::unknown(now, format!("no answer on the socket: {e}")),
+                None,
+            )
+            .await;
+        }
     };
     match observe(&session, node, now).await {
         Ok(observed) => observed,
-        Err(e) => Observed::unknown(now, format!("PostgreSQL accepted the login, but did not answer a query: {e}")),
+        Err(e) => Observed::unknown(
+            now,
+            format!("PostgreSQL accepted the login, but did not answer a query: {e}"),
+        ),
     }
 }
 
@@ -153,8 +175,13 @@ fn starting(now: Time, e: &tokio_postgres::Error) -> Observed {
     Observed { state: EngineState::Starting, detail: said, ..Observed::unknown(now, "") }
 }
 
-async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, tokio_postgres::Error> {
-    let (standing, who, waiting) = tokio::try_join!(settled(session), session.query_one(WHO, &[]), waiting(session, node))?;
+async fn observe(
+    session: &Session,
+    node: &Node,
+    now: Time,
+) -> Result<Observed, tokio_postgres::Error> {
+    let (standing, who, waiting) =
+        tokio::try_join!(settled(session), session.query_one(WHO, &[]), waiting(session, node))?;
     let mut lost: Vec<String> = who.try_get("lost")?;
     lost.retain(|slot| slots::is_own(node.plan.cluster_name.as_str(), slot));
     let mut seen = Observed {
@@ -164,19 +191,28 @@ async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, 
         connections: u64::try_from(who.try_get::<_, i64>("clients")?).ok(),
         replicas: who.try_get("replicas")?,
         waits_for_replica: (!standing.recovering).then(|| who.try_get("waits")).transpose()?,
-        detail: (!lost.is_empty()).then(|| format!("WAL that {} needed was deleted; rebuild these nodes", lost.join(", "))),
+        detail: (!lost.is_empty()).then(|| {
+            format!("WAL that {} needed was deleted; rebuild these nodes", lost.join(", "))
+        }),
         waiting,
         ..Observed::unknown(now, "")
     };
     seen.health.lost_replicas = lost.iter().map(|slot| slot.replace('_', "-")).collect();
-    seen.health.limits.push(connections(node, who.try_get("taken")?, who.try_get("most")?, who.try_get("reserved")?));
+    seen.health.limits.push(connections(
+        node,
+        who.try_get("taken")?,
+        who.try_get("most")?,
+        who.try_get("reserved")?,
+    ));
     if standing.recovering {
         seen.link_up = Some(standing.is_streaming());
         seen.lag_bytes = standing.lag_bytes();
         seen.lag_seconds = lag_seconds(session, &standing).await?;
         if !standing.is_streaming() {
             seen.detail = Some(match standing.newer_timeline() {
-                Some(newest) => format!("not on the timeline {newest} of its primary yet; if this does not change, rebuild it"),
+                Some(newest) => format!(
+                    "not on the timeline {newest} of its primary yet; if this does not change, rebuild it"
+                ),
                 None => "not receiving WAL from its primary".into(),
             });
         }
@@ -184,7 +220,8 @@ async fn observe(session: &Session, node: &Node, now: Time) -> Result<Observed, 
     Ok(seen)
 }
 
-/// Clients get the connections that are not reserved. A long session of Mainstay, such as a backup, takes one of them.
+/// Clients get the connections that are not reserved. A long session of Mainstay, such as a backup,
+/// takes one of them.
 fn connections(node: &Node, taken: i64, most: i64, reserved: i64) -> NodeLimit {
     let cluster = &node.plan.cluster_name;
     let advice = format!(
@@ -193,12 +230,25 @@ fn connections(node: &Node, taken: i64, most: i64, reserved: i64) -> NodeLimit {
          needs a restart. Of the {most} connections of max_connections, {reserved} are reserved for Mainstay"
     );
     let unreserved = most - reserved;
-    NodeLimit::new(LimitName::Connections, taken.unsigned_abs(), unreserved.unsigned_abs(), LimitEffect::RefusesConnections, advice)
+    NodeLimit::new(
+        LimitName::Connections,
+        taken.unsigned_abs(),
+        unreserved.unsigned_abs(),
+        LimitEffect::RefusesConnections,
+        advice,
+    )
 }
 
 /// An isolated instance runs with settings of its own.
-async fn waiting(session: &Session, node: &Node) -> Result<Vec<WaitingSetting>, tokio_postgres::Error> {
-    if node.exposure == Exposure::Isolated { Ok(vec![]) } else { in_force::waiting(session, node).await }
+async fn waiting(
+    session: &Session,
+    node: &Node,
+) -> Result<Vec<WaitingSetting>, tokio_postgres::Error> {
+    if node.exposure == Exposure::Isolated {
+        Ok(vec![])
+    } else {
+        in_force::waiting(session, node).await
+    }
 }
 
 /// A receiver that was not spoken to yet may be turned away the next moment: looked at again, it is
@@ -214,8 +264,12 @@ async fn settled(session: &Session) -> Result<Standing, tokio_postgres::Error> {
     Ok(if same { second } else { Standing { link: None, ..second } })
 }
 
-/// Zero when nothing is missing. Where something is, a second look shows whether that was on its way.
-async fn lag_seconds(session: &Session, first: &Standing) -> Result<Option<f64>, tokio_postgres::Error> {
+/// Zero when nothing is missing. Where something is, a second look shows whether that was on its
+/// way.
+async fn lag_seconds(
+    session: &Session,
+    first: &Standing,
+) -> Result<Option<f64>, tokio_postgres::Error> {
     match first.lag_bytes() {
         None => return Ok(None),
         Some(0) => return Ok(Some(0.0)),

@@ -1,5 +1,5 @@
-//! Checks for restore tests, beyond those of every restore: how far recovery got, and signs of corruption in the server's log. Tables and
-//! indexes are checked in [`super::amcheck`].
+//! Checks for restore tests, beyond those of every restore: how far recovery got, and signs of
+//! corruption in the server's log. Tables and indexes are checked in [`super::amcheck`].
 
 use crate::{
     connect::{admin, sql},
@@ -12,27 +12,33 @@ use mainstay_model::{
     node::Position,
 };
 
-/// Whether the data came to the point of the backup: what ended before it is an older one. A recovery remembers
-/// where its last record ended. One that went on is whole all the same, and only told: the log of a backup is cut
-/// where the backup ended, but a server may put the end of its last record behind the head of a page.
+/// Whether the data came to the point of the backup: what ended before it is an older one. A
+/// recovery remembers where its last record ended. One that went on is whole all the same, and only
+/// told: the log of a backup is cut where the backup ended, but a server may put the end of its
+/// last record behind the head of a page.
 pub(super) async fn point(node: &Node, facts: &Facts) -> Result<Option<Check>> {
     const CAME_TO: &str = "SELECT pg_last_wal_replay_lsn()::text";
     let Some(stop) = &facts.stop else { return Ok(None) };
     let session = admin(node).await?;
-    let came_to: Option<String> = session.query_one_scalar(CAME_TO, &[]).await.map_err(sql("reading the recovery position"))?;
+    let came_to: Option<String> = session
+        .query_one_scalar(CAME_TO, &[])
+        .await
+        .map_err(sql("reading the recovery position"))?;
     Ok(Some(judged(came_to.as_deref().and_then(parse_lsn), stop)))
 }
 
 fn judged(came_to: Option<u64>, stop: &Position) -> Check {
     const NAME: &str = "point";
-    let Some(came_to) = came_to else { return Check::absent(NAME, "the server does not report how far it was recovered") };
+    let Some(came_to) = came_to else {
+        return Check::absent(NAME, "the server does not report how far it was recovered");
+    };
     let told = format!("recovered to {}; the backup ended at {}", lsn(came_to), stop.text);
     Check::new(NAME, came_to >= stop.bytes, told)
 }
 
 /// Words with which the server speaks of damaged data or of its own end; a user's statement that is
-/// quoted in the log is not among its words. A process that was killed, and a host that is out of something, say
-/// nothing about the data.
+/// quoted in the log is not among its words. A process that was killed, and a host that is out of
+/// something, say nothing about the data.
 pub(super) fn is_alarm(line: &str) -> bool {
     const DAMAGE: [&str; 8] = [
         "invalid page in block",
@@ -44,12 +50,17 @@ pub(super) fn is_alarm(line: &str) -> bool {
         "missing chunk number",
         "was terminated by signal",
     ];
-    let Some((severity, said)) = ["PANIC:", "FATAL:", "ERROR:", "WARNING:", "LOG:"].iter().find_map(|s| Some((*s, line.split_once(s)?.1)))
+    let Some((severity, said)) = ["PANIC:", "FATAL:", "ERROR:", "WARNING:", "LOG:"]
+        .iter()
+        .find_map(|s| Some((*s, line.split_once(s)?.1)))
     else {
         return false;
     };
-    let killed = said.contains("was terminated by signal 9") || said.contains("was terminated by signal 15");
-    !killed && !is_of_the_host(said) && (severity == "PANIC:" || DAMAGE.iter().any(|words| said.contains(words)))
+    let killed =
+        said.contains("was terminated by signal 9") || said.contains("was terminated by signal 15");
+    !killed
+        && !is_of_the_host(said)
+        && (severity == "PANIC:" || DAMAGE.iter().any(|words| said.contains(words)))
 }
 
 #[cfg(test)]
@@ -59,7 +70,9 @@ mod tests {
     #[test]
     fn an_older_point_will_not_do() {
         let stop = Position::in_bytes("1/1", "0/3000100", 0x300_0100);
-        for (came_to, ok) in [(0x300_0100, true), (0x300_00f8, false), (0x300_0108, true), (0, false)] {
+        for (came_to, ok) in
+            [(0x300_0100, true), (0x300_00f8, false), (0x300_0108, true), (0, false)]
+        {
             let check = judged(Some(came_to), &stop);
             assert!(check.ok == ok, "{check:?}");
             assert!(check.detail.ends_with("the backup ended at 0/3000100"), "{check:?}");

@@ -45,8 +45,11 @@ async fn adopt(node: &Node, upstream: &Upstream) -> Result<()> {
     if files::is_file(node.paths.data.join("standby.signal")) {
         return write_following(node, upstream, &node.paths.data).await;
     }
-    let sentence =
-        format!("{} has the data of a primary; move that data away before {} can join", node.paths.data.display(), node.plan.name);
+    let sentence = format!(
+        "{} has the data of a primary; move that data away before {} can join",
+        node.paths.data.display(),
+        node.plan.name
+    );
     Err(Error::conflict(ErrorCode::DataPresent, sentence))
 }
 
@@ -61,14 +64,26 @@ async fn size_of(primary: &Session) -> Result<u64> {
 async fn seed(node: &Node, upstream: &Upstream, fresh: &Path, progress: &Progress) -> Result<()> {
     node.put_dir(&node.paths.run).await?;
     node.put_files(vec![pass_file_spec(node)]).await?;
-    let mut args: Vec<String> = ["-X", "stream", "-c", "fast", "--no-sync", "--no-manifest", "-w"].map(String::from).into();
+    let mut args: Vec<String> =
+        ["-X", "stream", "-c", "fast", "--no-sync", "--no-manifest", "-w"].map(String::from).into();
     let host = upstream.address.to_string();
     let port = upstream.port.to_string();
-    for (flag, value) in [("-D", arg(fresh)), ("-h", host), ("-p", port), ("-U", REPLICATION.into()), ("-S", slot_name(&node.plan.name))] {
+    for (flag, value) in [
+        ("-D", arg(fresh)),
+        ("-h", host),
+        ("-p", port),
+        ("-U", REPLICATION.into()),
+        ("-S", slot_name(&node.plan.name)),
+    ] {
         args.extend([flag.into(), value]);
     }
-    let env = vec![("PGPASSFILE", arg(&pass_file(node))), ("PGGSSENCMODE", "disable".into()), ("PGCONNECT_TIMEOUT", "10".into())];
-    let copying = Tool { name: "pg_basebackup", args, env, stdin: vec![], timeout: LONG }.succeed(node);
+    let env = vec![
+        ("PGPASSFILE", arg(&pass_file(node))),
+        ("PGGSSENCMODE", "disable".into()),
+        ("PGCONNECT_TIMEOUT", "10".into()),
+    ];
+    let copying =
+        Tool { name: "pg_basebackup", args, env, stdin: vec![], timeout: LONG }.succeed(node);
     tokio::select! {
         copied = copying => copied.map(|_| ()),
         _ = watch(fresh, progress) => Err(Error::failed(ErrorCode::Cancelled, format!("copying the data to {} was cancelled", node.plan.name))),
@@ -78,7 +93,11 @@ async fn seed(node: &Node, upstream: &Upstream, fresh: &Path, progress: &Progres
 /// Makes the data directory that of a replica of `upstream`. Returns whether anything changed.
 pub(super) async fn write_following(node: &Node, upstream: &Upstream, data: &Path) -> Result<()> {
     let wanted = following(&read_auto_conf(data).await?, node, upstream);
-    let files = vec![pass_file_spec(node), private_file(auto_conf(data), wanted), private_file(data.join("standby.signal"), String::new())];
+    let files = vec![
+        pass_file_spec(node),
+        private_file(auto_conf(data), wanted),
+        private_file(data.join("standby.signal"), String::new()),
+    ];
     node.put_files(files).await
 }
 
@@ -90,7 +109,10 @@ pub(super) async fn leave(node: &Node, leaving: &Upstream) -> Result<()> {
 pub(super) async fn ensure_slot(session: &Session, slot: &str) -> Result<()> {
     let doing = format!("creating replication slot {slot}");
     let found: Option<Option<String>> = session
-        .query_opt_scalar("SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1", &[&slot])
+        .query_opt_scalar(
+            "SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1",
+            &[&slot],
+        )
         .await
         .map_err(sql(&doing))?;
     match found {
@@ -98,13 +120,17 @@ pub(super) async fn ensure_slot(session: &Session, slot: &str) -> Result<()> {
         Some(_) => drop_slot(session, slot).await?,
         None => {}
     }
-    session.execute("SELECT pg_create_physical_replication_slot($1, true)", &[&slot]).await.map_err(sql(&doing))?;
+    session
+        .execute("SELECT pg_create_physical_replication_slot($1, true)", &[&slot])
+        .await
+        .map_err(sql(&doing))?;
     Ok(())
 }
 
 /// Makes the slot not exist, sending away whoever still reads from it.
 pub(super) async fn drop_slot(session: &Session, slot: &str) -> Result<()> {
-    const DROP: &str = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1";
+    const DROP: &str =
+        "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1";
     const END: &str = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = $1 AND active_pid IS NOT NULL";
     let doing = format!("dropping replication slot {slot}");
     let deadline = Instant::now() + Duration::from_secs(5);
@@ -113,7 +139,9 @@ pub(super) async fn drop_slot(session: &Session, slot: &str) -> Result<()> {
         match session.execute(DROP, &[&slot]).await {
             Ok(_) => return Ok(()),
             Err(e) if e.code() == Some(&SqlState::UNDEFINED_OBJECT) => return Ok(()),
-            Err(e) if e.code() == Some(&SqlState::OBJECT_IN_USE) && Instant::now() < deadline => sleep(Duration::from_millis(20)).await,
+            Err(e) if e.code() == Some(&SqlState::OBJECT_IN_USE) && Instant::now() < deadline => {
+                sleep(Duration::from_millis(20)).await
+            }
             Err(e) => return Err(sql(&doing)(e)),
         }
     }

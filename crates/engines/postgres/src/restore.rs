@@ -1,8 +1,9 @@
 //! Restores a base backup into a data directory.
 //!
-//! `prepare` makes the directory startable and verifies every file against the manifest. The isolated instance then recovers to the end
-//! of the backup, on a new timeline. `check` inspects the recovered server and gives it this cluster's names and passwords. `settle`
-//! verifies all page checksums and removes the recovery files and settings.
+//! `prepare` makes the directory startable and verifies every file against the manifest. The
+//! isolated instance then recovers to the end of the backup, on a new timeline. `check` inspects
+//! the recovered server and gives it this cluster's names and passwords. `settle` verifies all page
+//! checksums and removes the recovery files and settings.
 
 use crate::{
     Postgres,
@@ -100,12 +101,17 @@ impl Backups for Postgres {
         // An index that was sorted by other rules is not damaged.
         let sorted = match collations::changed(node).await?.is_empty() {
             true => Ok(0),
-            false => collations::reindex(node, collations::Scope::Changed, &Progress::default()).await,
+            false => {
+                collations::reindex(node, collations::Scope::Changed, &Progress::default()).await
+            }
         };
         proof.push(match sorted {
             Ok(_) => amcheck(node).await?,
             Err(e) if e.is_transient() => return Err(e),
-            Err(e) => Check::absent("amcheck", format!("not checked, as this host sorts text by other rules: {}", e.message)),
+            Err(e) => Check::absent(
+                "amcheck",
+                format!("not checked, as this host sorts text by other rules: {}", e.message),
+            ),
         });
         Ok(proof)
     }
@@ -119,7 +125,8 @@ impl Backups for Postgres {
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
-        let inside = captured.strip_prefix("data").or_else(|_| captured.strip_prefix("late")).ok()?;
+        let inside =
+            captured.strip_prefix("data").or_else(|_| captured.strip_prefix("late")).ok()?;
         (inside != Path::new("")).then(|| inside.to_owned())
     }
 
@@ -174,7 +181,11 @@ pub(super) async fn recovered(node: &Node) -> Result<Session> {
     loop {
         match try_admin(node).await {
             Ok(session) => {
-                if !session.query_one_scalar::<bool, _>(IN_RECOVERY, &[]).await.map_err(sql("reading the recovery state"))? {
+                if !session
+                    .query_one_scalar::<bool, _>(IN_RECOVERY, &[])
+                    .await
+                    .map_err(sql("reading the recovery state"))?
+                {
                     return Ok(session);
                 }
             }
@@ -182,7 +193,10 @@ pub(super) async fn recovered(node: &Node) -> Result<Session> {
             Err(_) => return admin(node).await,
         }
         if Instant::now() >= deadline {
-            return Err(Error::timed_out(format!("recovery of the restored data of {} did not finish within {LONG:?}", node.plan.name)));
+            return Err(Error::timed_out(format!(
+                "recovery of the restored data of {} did not finish within {LONG:?}",
+                node.plan.name
+            )));
         }
         sleep(Duration::from_millis(20)).await;
     }
@@ -190,15 +204,21 @@ pub(super) async fn recovered(node: &Node) -> Result<Session> {
 
 fn identity(standing: &Standing, facts: &Facts) -> Check {
     let timeline = standing.timeline.map(|t| t.to_string()).unwrap_or_else(|| "unknown".into());
-    let detail = format!("system {}, now on timeline {timeline}; the backup is from system {}", standing.system, facts.history);
+    let detail = format!(
+        "system {}, now on timeline {timeline}; the backup is from system {}",
+        standing.system, facts.history
+    );
     Check::new("identity", standing.system == facts.history, detail)
 }
 
-/// Whether the data can have the names it is to have. Backups of earlier versions do not list roles.
+/// Whether the data can have the names it is to have. Backups of earlier versions do not list
+/// roles.
 pub(super) fn can_be_called(facts: &Facts, target: &Target<'_>) -> Result<()> {
     let is_new = |noun: &str, new: &str| facts.names.get(noun).is_some_and(|old| old != new);
     let has_database = |name: &str| facts.exact.contains_key(&format!("tables.{name}"));
-    if let Some(name) = target.database.filter(|name| is_new("database", name) && has_database(name)) {
+    if let Some(name) =
+        target.database.filter(|name| is_new("database", name) && has_database(name))
+    {
         return Err(taken("database", &facts.names["database"], name));
     }
     match is_new("role", target.user) && facts.roles.iter().any(|role| role == target.user) {
@@ -230,7 +250,8 @@ async fn rename_one(session: &Session, noun: &str, old: Option<&String>, new: &s
         "role" => "SELECT rolname::text FROM pg_roles WHERE rolname IN ($1, $2)",
         _ => "SELECT datname::text FROM pg_database WHERE datname IN ($1, $2)",
     };
-    let found: Vec<String> = session.query_scalar(known, &[&old, &new]).await.map_err(sql(&doing))?;
+    let found: Vec<String> =
+        session.query_scalar(known, &[&old, &new]).await.map_err(sql(&doing))?;
     let has = |name: &str| found.iter().any(|known| known == name);
     if !has(old) {
         return Ok(());
@@ -238,7 +259,8 @@ async fn rename_one(session: &Session, noun: &str, old: Option<&String>, new: &s
     if has(new) {
         return Err(taken(noun, old, new));
     }
-    let statement = format!("ALTER {} {} RENAME TO {}", noun.to_uppercase(), ident(old), ident(new));
+    let statement =
+        format!("ALTER {} {} RENAME TO {}", noun.to_uppercase(), ident(old), ident(new));
     session.batch_execute(&statement).await.map_err(sql(&doing))
 }
 
@@ -251,12 +273,25 @@ fn table_counts(survey: &Survey, node: &Node, facts: &Facts) -> Check {
     };
     let differs = |(key, wanted): (&String, &u64)| {
         let found = survey.tables.get(&renamed(key)).copied();
-        (found != Some(*wanted)).then(|| format!("{key}: {wanted} in the backup, {} now", found.map_or("none".into(), |n| n.to_string())))
+        (found != Some(*wanted)).then(|| {
+            format!(
+                "{key}: {wanted} in the backup, {} now",
+                found.map_or("none".into(), |n| n.to_string())
+            )
+        })
     };
     let wrong: Vec<_> = facts.exact.iter().filter_map(differs).collect();
-    let tables: u64 = facts.exact.iter().filter(|(key, _)| key.starts_with("tables.")).map(|(_, tables)| tables).sum();
-    let detail =
-        if wrong.is_empty() { format!("{}, as in the backup", mainstay_model::text::count(tables, "table")) } else { wrong.join("; ") };
+    let tables: u64 = facts
+        .exact
+        .iter()
+        .filter(|(key, _)| key.starts_with("tables."))
+        .map(|(_, tables)| tables)
+        .sum();
+    let detail = if wrong.is_empty() {
+        format!("{}, as in the backup", mainstay_model::text::count(tables, "table"))
+    } else {
+        wrong.join("; ")
+    };
     Check::new("table_counts", wrong.is_empty(), detail)
 }
 
@@ -266,15 +301,19 @@ mod tests {
 
     #[test]
     fn a_name_that_is_taken_is_known_before() {
-        let map = |all: &[(&str, &str)]| all.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
+        let map = |all: &[(&str, &str)]| {
+            all.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
+        };
         let facts = Facts {
             names: map(&[("role", "shop"), ("database", "shop")]),
             exact: [("tables.shop".into(), 1), ("tables.reports".into(), 1)].into(),
             roles: vec!["shop".into(), "ada".into()],
             ..Facts::default()
         };
-        let called =
-            |name: &str| can_be_called(&facts, &Target { user: name, database: Some(name), settings: &map(&[]) }).map_err(|e| e.message);
+        let called = |name: &str| {
+            can_be_called(&facts, &Target { user: name, database: Some(name), settings: &map(&[]) })
+                .map_err(|e| e.message)
+        };
         assert!(called("shop").is_ok());
         assert!(called("copy").is_ok());
         assert!(called("reports").unwrap_err().contains("database named reports"));

@@ -1,4 +1,5 @@
-//! Prepares and verifies restored files before the isolated instance starts, and verifies and cleans them up after it has stopped.
+//! Prepares and verifies restored files before the isolated instance starts, and verifies and
+//! cleans them up after it has stopped.
 
 use crate::{
     config::{auto_conf, cleaned, isolated_files, read_auto_conf},
@@ -52,7 +53,10 @@ pub(crate) async fn prepare(node: &Node, facts: &Facts, reread: Reread) -> Resul
     check_libraries(node, facts).await?;
     if !files::is_file(data.join("backup_label")) {
         // Without it the server starts happily and its data is corrupt.
-        return Err(Error::integrity(format!("{} has no backup_label, so the backup is not complete", data.display())));
+        return Err(Error::integrity(format!(
+            "{} has no backup_label, so the backup is not complete",
+            data.display()
+        )));
     }
     for dir in std::iter::once(data.clone()).chain(DIRECTORIES.iter().map(|d| data.join(d))) {
         node.put_dir(&dir).await?;
@@ -62,7 +66,10 @@ pub(crate) async fn prepare(node: &Node, facts: &Facts, reread: Reread) -> Resul
         remove_file(&data.join(leftover)).await?;
     }
     let settings = cleaned(&read_auto_conf(data).await?);
-    let files = vec![private_file(auto_conf(data), settings), private_file(data.join("recovery.signal"), String::new())];
+    let files = vec![
+        private_file(auto_conf(data), settings),
+        private_file(data.join("recovery.signal"), String::new()),
+    ];
     node.put_files(files).await?;
     Ok(vec![file_list(node, reread).await?])
 }
@@ -70,8 +77,10 @@ pub(crate) async fn prepare(node: &Node, facts: &Facts, reread: Reread) -> Resul
 pub(crate) async fn settle(node: &Node, reread: Reread) -> Result<()> {
     let control = ControlData::read(node).await?;
     if control.state != "shut down" {
-        let sentence =
-            format!("the restored data of {} was not shut down cleanly ({}); run its check again", node.plan.name, control.state);
+        let sentence = format!(
+            "the restored data of {} was not shut down cleanly ({}); run its check again",
+            node.plan.name, control.state
+        );
         return Err(Error::conflict(ErrorCode::NotClean, sentence));
     }
     if control.data_checksums && reread == Reread::All {
@@ -81,7 +90,14 @@ pub(crate) async fn settle(node: &Node, reread: Reread) -> Result<()> {
     // Where a replay stopped must not stop it as a replica one day.
     let settings = cleaned(&read_auto_conf(data).await?);
     node.put_files(vec![private_file(auto_conf(data), settings)]).await?;
-    let leftovers = ["recovery.signal", "standby.signal", "backup_label.old", "tablespace_map.old", "backup_manifest", "postmaster.opts"];
+    let leftovers = [
+        "recovery.signal",
+        "standby.signal",
+        "backup_label.old",
+        "tablespace_map.old",
+        "backup_manifest",
+        "postmaster.opts",
+    ];
     for file in leftovers.iter().map(|name| data.join(name)).chain(isolated_files(node)) {
         remove_file(&file).await?;
     }
@@ -98,8 +114,10 @@ pub(crate) async fn check_libraries(node: &Node, facts: &Facts) -> Result<()> {
 
 /// Data files of one major version mean nothing to another.
 async fn same_major(node: &Node, facts: &Facts) -> Result<()> {
-    let found = unblocked::read_to_string(node.paths.data.join("PG_VERSION")).await.unwrap_or_default();
-    let here = version_key(&node.installed.version).first().copied().unwrap_or_default().to_string();
+    let found =
+        unblocked::read_to_string(node.paths.data.join("PG_VERSION")).await.unwrap_or_default();
+    let here =
+        version_key(&node.installed.version).first().copied().unwrap_or_default().to_string();
     if found.trim() == here {
         return Ok(());
     }
@@ -116,11 +134,15 @@ async fn file_list(node: &Node, reread: Reread) -> Result<Check> {
     if reread == Reread::No {
         args.insert(0, "--skip-checksums".into());
     }
-    let out = Tool { name: "pg_verifybackup", args, env: vec![], stdin: vec![], timeout: LONG }.run(node).await?;
+    let out = Tool { name: "pg_verifybackup", args, env: vec![], stdin: vec![], timeout: LONG }
+        .run(node)
+        .await?;
     Ok(match out.status {
-        0 if reread == Reread::No => {
-            Check::new("file_list", true, "all files have their checksums, and pg_verifybackup found them complete")
-        }
+        0 if reread == Reread::No => Check::new(
+            "file_list",
+            true,
+            "all files have their checksums, and pg_verifybackup found them complete",
+        ),
         0 => Check::new("file_list", true, "pg_verifybackup found all files unchanged"),
         1 if !is_of_the_host(&out.stderr) => Check::new("file_list", false, last_words(&out)),
         status => {
@@ -136,7 +158,9 @@ async fn file_list(node: &Node, reread: Reread) -> Result<Check> {
 /// Reads every page: what was damaged already when it was captured shows here at the latest.
 async fn page_checksums(node: &Node) -> Result<()> {
     let args = vec!["--check".into(), "-D".into(), arg(&node.paths.data)];
-    let out = Tool { name: "pg_checksums", args, env: vec![], stdin: vec![], timeout: LONG }.run(node).await?;
+    let out = Tool { name: "pg_checksums", args, env: vec![], stdin: vec![], timeout: LONG }
+        .run(node)
+        .await?;
     if out.status == 0 {
         return Ok(());
     }
@@ -147,5 +171,8 @@ async fn page_checksums(node: &Node) -> Result<()> {
             format!("pg_checksums could not check the pages (exit status {}): {said}", out.status),
         ));
     }
-    Err(Error::integrity(format!("damaged pages in the restored data of {}: {said}", node.plan.name)))
+    Err(Error::integrity(format!(
+        "damaged pages in the restored data of {}: {said}",
+        node.plan.name
+    )))
 }

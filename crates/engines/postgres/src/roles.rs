@@ -1,6 +1,7 @@
-//! The right of the cluster's user to manage the other roles. Up to version 15, `CREATEROLE` is enough. Later versions want
-//! `ADMIN OPTION` on each role, which they give to its creator, and let only the grantor revoke a membership. `pg_upgrade`
-//! gives no such option, and makes the superuser the grantor of everything.
+//! The right of the cluster's user to manage the other roles. Up to version 15, `CREATEROLE` is
+//! enough. Later versions want `ADMIN OPTION` on each role, which they give to its creator, and let
+//! only the grantor revoke a membership. `pg_upgrade` gives no such option, and makes the superuser
+//! the grantor of everything.
 
 use crate::{
     access::{ADMIN, REPLICATION},
@@ -25,9 +26,10 @@ fn others(node: &Node) -> String {
     )
 }
 
-/// A role that is a member of the cluster's user cannot have that user as a member, and is left as it is.
-/// PostgreSQL's own roles are included where they were granted, except those that reach the host. What Mainstay has
-/// granted its users stays its own grant: `DROP OWNED` takes away those of the cluster's user.
+/// A role that is a member of the cluster's user cannot have that user as a member, and is left as
+/// it is. PostgreSQL's own roles are included where they were granted, except those that reach the
+/// host. What Mainstay has granted its users stays its own grant: `DROP OWNED` takes away those of
+/// the cluster's user.
 const REPAIR: &str = "
 DECLARE found record; BEGIN
     FOR found IN {others}
@@ -73,7 +75,8 @@ pub(super) async fn keep_manageable(node: &Node) -> Result<()> {
     if session.query_one_scalar("SELECT pg_is_in_recovery()", &[]).await.map_err(sql(doing))? {
         return Ok(());
     }
-    let users: Vec<String> = node.plan.accounts.users.iter().flat_map(|account| account.logins()).map(literal).collect();
+    let users: Vec<String> =
+        node.plan.accounts.users.iter().flat_map(|account| account.logins()).map(literal).collect();
     let block = REPAIR.replace("{others}", &others(node)).replace("{users}", &users.join(", "));
     session.batch_execute(&format!("DO {}", literal(&block))).await.map_err(sql(doing))
 }
@@ -97,6 +100,9 @@ pub(super) async fn lost_by_upgrade(node: &Node, to: &Node) -> Result<Vec<String
         )
     };
     let names: Vec<&[u8]> = first_column(&rows)?;
-    let roles = names.into_iter().map(|name| Name::new(name).to_string()).filter(|role| !node.plan.accounts.has_login(role));
+    let roles = names
+        .into_iter()
+        .map(|name| Name::new(name).to_string())
+        .filter(|role| !node.plan.accounts.has_login(role));
     Ok(roles.map(|role| warning(shown(&role))).collect())
 }

@@ -17,15 +17,18 @@ use tokio_postgres::Row;
 const DOING: &str = "reading the sequences";
 const ADVICE: &str = "change the sequence and its column to bigint, which rewrites the table, or raise a MAXVALUE that you have set";
 
-/// A statement locks each sequence that it reads, and the server's table of locks is shared with the clients.
+/// A statement locks each sequence that it reads, and the server's table of locks is shared with
+/// the clients.
 const SEQUENCES_A_STATEMENT: usize = 200;
 
-/// Each use of a sequence counts as a read of its page, and the statistics have that without a lock.
+/// Each use of a sequence counts as a read of its page, and the statistics have that without a
+/// lock.
 const ACTIVITY: &str = "
 SELECT seqrelid, pg_stat_get_blocks_fetched(seqrelid) FROM pg_sequence JOIN pg_class r ON r.oid = seqrelid
  WHERE NOT seqcycle AND r.relpersistence <> 't'";
 
-/// A sequence ends with the narrowest column that owns it or has it as its default; 21 and 23 are `smallint` and `integer`.
+/// A sequence ends with the narrowest column that owns it or has it as its default; 21 and 23 are
+/// `smallint` and `integer`.
 const STATES: &str = "
 SELECT seqrelid, textsend(seqrelid::regclass::text), pg_sequence_last_value(seqrelid), seqincrement,
        greatest(seqmin, -c.most - 1), least(seqmax, c.most)
@@ -48,7 +51,12 @@ pub(super) async fn fullest(node: &Node, cache: &mut SequenceCache) -> Result<Op
     Ok(cache.finish_round())
 }
 
-async fn read_due(session: &Session, database_id: u32, database: &Name, cache: &mut SequenceCache) -> Result<()> {
+async fn read_due(
+    session: &Session,
+    database_id: u32,
+    database: &Name,
+    cache: &mut SequenceCache,
+) -> Result<()> {
     session.batch_execute("SET lock_timeout = '200ms'; SET jit = off").await.map_err(sql(DOING))?;
     let key = |id: u32| format!("{database_id}.{id}");
     let mut due: HashMap<u32, Option<u64>> = HashMap::new();
@@ -75,8 +83,13 @@ async fn read_due(session: &Session, database_id: u32, database: &Name, cache: &
 fn limit(row: &Row, database: &Name) -> Result<Option<NodeLimit>> {
     let Some(last) = row.cell::<Option<i64>>(2)? else { return Ok(None) };
     let number = |column: usize| row.cell::<i64>(column).map(i128::from);
-    let sequence = Sequence { last: last.into(), step: number(3)?, min: number(4)?, max: number(5)? };
+    let sequence =
+        Sequence { last: last.into(), step: number(3)?, min: number(4)?, max: number(5)? };
     let name = Name::new(row.cell(1)?);
-    let object = format!("the sequence {} in database {}", shown(&name.to_string()), shown(&database.to_string()));
+    let object = format!(
+        "the sequence {} in database {}",
+        shown(&name.to_string()),
+        shown(&database.to_string())
+    );
     Ok(Some(sequence.limit(object, ADVICE)))
 }

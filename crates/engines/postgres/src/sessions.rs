@@ -1,6 +1,6 @@
-//! Tracks a client's session so that the gateway can move it to a new primary. A session can move when the server has answered every
-//! request and reports no open transaction. Its settings and prepared statements move with it ([`state`]), and its login is repeated
-//! ([`login`]).
+//! Tracks a client's session so that the gateway can move it to a new primary. A session can move
+//! when the server has answered every request and reports no open transaction. Its settings and
+//! prepared statements move with it ([`state`]), and its login is repeated ([`login`]).
 
 mod custom;
 mod login;
@@ -39,9 +39,16 @@ const WINDOW_BYTES: usize = 64 << 10;
 const OVERLAP_BYTES: usize = 2 * LOOKAHEAD_BYTES;
 const SET_CONFIG: [u8; 4] = 2078_u32.to_be_bytes();
 /// The settings by which the server reads a statement's constants. It reports each change of them.
-const READING: [&str; 5] = ["DateStyle\0", "IntervalStyle\0", "TimeZone\0", "client_encoding\0", "standard_conforming_strings\0"];
+const READING: [&str; 5] = [
+    "DateStyle\0",
+    "IntervalStyle\0",
+    "TimeZone\0",
+    "client_encoding\0",
+    "standard_conforming_strings\0",
+];
 
-/// A client cancels queries with the key of its first server: by that key, the one of the server that it has now.
+/// A client cancels queries with the key of its first server: by that key, the one of the server
+/// that it has now.
 static CANCEL_KEYS: Mutex<BTreeMap<Vec<u8>, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 fn cancel_keys() -> MutexGuard<'static, BTreeMap<Vec<u8>, Vec<u8>>> {
@@ -60,7 +67,11 @@ impl Sessions for Postgres {
     }
 
     async fn verifiers(&self, node: &Node) -> Result<Verifiers> {
-        let rows = admin(node).await?.query(login::STORED_KEYS, &[]).await.map_err(sql("reading the verifiers of passwords"))?;
+        let rows = admin(node)
+            .await?
+            .query(login::STORED_KEYS, &[])
+            .await
+            .map_err(sql("reading the verifiers of passwords"))?;
         rows.iter().map(|row| Ok((row.cell(0)?, Secret::new(row.cell::<String>(1)?)))).collect()
     }
 }
@@ -90,7 +101,8 @@ struct Session {
     /// That was too long to keep, and is not bound yet.
     needs_bind: bool,
     custom: CustomParameters,
-    /// Custom parameters that any session has named: the function or the role's default that set one may be gone by now.
+    /// Custom parameters that any session has named: the function or the role's default that set
+    /// one may be gone by now.
     cluster_names: Arc<Mutex<BTreeSet<String>>>,
     has_prepared: bool,
     /// One of [`READING`] has changed since a statement was prepared.
@@ -102,12 +114,18 @@ struct Session {
 
 impl Session {
     fn is_between_requests(&self) -> bool {
-        self.status.is_some() && self.requests.is_between() && !self.needs_sync && !self.needs_bind && !self.is_copying_in
+        self.status.is_some()
+            && self.requests.is_between()
+            && !self.needs_sync
+            && !self.needs_bind
+            && !self.is_copying_in
     }
 
     /// Whether a request begins a transaction is known only when all before it are answered.
     fn holds(&self, tag: u8) -> bool {
-        self.is_between_requests() && !matches!(tag, b'X' | b'd' | b'c' | b'f') && (self.pending > 0 || self.status == Some(b'I'))
+        self.is_between_requests()
+            && !matches!(tag, b'X' | b'd' | b'c' | b'f')
+            && (self.pending > 0 || self.status == Some(b'I'))
     }
 
     fn take_request(&mut self, bytes: &mut &[u8]) -> Result<(), Obstacle> {
@@ -143,7 +161,9 @@ impl Session {
         self.has_prepared |= tag == b'P' && (is_cut || !body.starts_with(b"\0"));
         match tag {
             UNTAGGED if ENCRYPTION.iter().any(|code| body == code) => self.awaits_refusal = true,
-            UNTAGGED if body.starts_with(&[0, 3]) && !is_cut => (self.login.startup, self.pending) = (body, 1),
+            UNTAGGED if body.starts_with(&[0, 3]) && !is_cut => {
+                (self.login.startup, self.pending) = (body, 1)
+            }
             UNTAGGED if body.starts_with(&CANCEL) => {}
             b'p' => self.login.client_said(&body),
             // The server passes over these in a COPY.
@@ -155,7 +175,8 @@ impl Session {
                 }
             }
             b'P' if is_cut || body.starts_with(b"\0") => {
-                (self.unnamed, self.needs_bind, self.needs_sync) = ((!is_cut).then_some(body), is_cut, true)
+                (self.unnamed, self.needs_bind, self.needs_sync) =
+                    ((!is_cut).then_some(body), is_cut, true)
             }
             b'B' => (self.needs_bind, self.needs_sync) = (false, true),
             b'P' | b'D' | b'E' | b'C' => self.needs_sync = true,
@@ -172,7 +193,9 @@ impl Session {
             return Ok(());
         }
         let piece = self.answers.take(bytes, true)?;
-        if matches!(self.answers.tag, b'R' | b'K' | b'Z' | b'C' | b'S') && self.answer.len() < WINDOW_BYTES {
+        if matches!(self.answers.tag, b'R' | b'K' | b'Z' | b'C' | b'S')
+            && self.answer.len() < WINDOW_BYTES
+        {
             self.answer.extend_from_slice(piece.body);
         }
         if !piece.is_last {
@@ -182,13 +205,17 @@ impl Session {
             b'R' => self.login.node_said(&self.answer),
             b'K' => self.cancel_key.clone_from(&self.answer),
             b'C' if self.answer == b"PREPARE\0" => self.has_prepared = true,
-            b'S' => self.reads_differently |= self.has_prepared && READING.iter().any(|name| self.answer.starts_with(name.as_bytes())),
+            b'S' => {
+                self.reads_differently |= self.has_prepared
+                    && READING.iter().any(|name| self.answer.starts_with(name.as_bytes()))
+            }
             b'Z' => {
                 self.pending = self.pending.checked_sub(1).ok_or(UNKNOWN_PROTOCOL)?;
                 (self.status, self.is_copying_in) = (self.answer.first().copied(), false);
             }
             b'G' => {
-                // The Sync that clients send right after the Execute is one of those that the server passes over.
+                // The Sync that clients send right after the Execute is one of those that the
+                // server passes over.
                 if self.last_end == b'S' && !self.needs_sync {
                     (self.pending, self.needs_sync) = (self.pending.saturating_sub(1), true);
                 }
@@ -204,9 +231,11 @@ impl Session {
 
 /// Puts the present key into a whole CancelRequest.
 fn redirect_cancel(bytes: &mut [u8]) {
-    if let Some((head, key)) = bytes.split_at_mut_checked(8).filter(|(head, _)| head.ends_with(&CANCEL))
-        && let Some(now) =
-            cancel_keys().get(&*key).filter(|now| now.len() == key.len() && head[..4] == (key.len() as u32 + 8).to_be_bytes())
+    if let Some((head, key)) =
+        bytes.split_at_mut_checked(8).filter(|(head, _)| head.ends_with(&CANCEL))
+        && let Some(now) = cancel_keys().get(&*key).filter(|now| {
+            now.len() == key.len() && head[..4] == (key.len() as u32 + 8).to_be_bytes()
+        })
     {
         key.copy_from_slice(now);
     }
@@ -235,14 +264,23 @@ impl Follower for Session {
     }
 
     fn standing(&self) -> Standing {
-        let is_idle = self.pending == 0 && self.status == Some(b'I') && self.is_between_requests() && self.answers.is_between();
-        self.obstacle.map_or(if is_idle { Standing::AtRest } else { Standing::Busy }, Standing::Bound)
+        let is_idle = self.pending == 0
+            && self.status == Some(b'I')
+            && self.is_between_requests()
+            && self.answers.is_between();
+        self.obstacle
+            .map_or(if is_idle { Standing::AtRest } else { Standing::Busy }, Standing::Bound)
     }
 
-    async fn leave(&mut self, node: &mut dyn Duplex, verifiers: &Verifiers) -> Result<(), Obstacle> {
+    async fn leave(
+        &mut self,
+        node: &mut dyn Duplex,
+        verifiers: &Verifiers,
+    ) -> Result<(), Obstacle> {
         let mut node = Talk::with(node);
         let others = self.cluster_names.lock().iter().cloned().collect();
-        self.moving = State::ask(&mut node, self.custom.clone(), others, self.unnamed.as_deref()).await?;
+        self.moving =
+            State::ask(&mut node, self.custom.clone(), others, self.unnamed.as_deref()).await?;
         if self.reads_differently && self.moving.statements.have_constants() {
             return Err(STATEMENTS);
         }
@@ -279,7 +317,9 @@ mod tests {
         let mut session = Session::default();
         session.client_sent(&mut message(UNTAGGED, &[&ENCRYPTION[0]]), false);
         session.node_sent(b"N");
-        message(UNTAGGED, &[b"\0\x03\0\0user\0ann\0\0"]).chunks_mut(piece).for_each(|bytes| _ = session.client_sent(bytes, false));
+        message(UNTAGGED, &[b"\0\x03\0\0user\0ann\0\0"])
+            .chunks_mut(piece)
+            .for_each(|bytes| _ = session.client_sent(bytes, false));
         for word in talk.split_whitespace() {
             for bytes in bytes_of(word).chunks_mut(piece) {
                 match word.starts_with('>') {
@@ -332,27 +372,53 @@ mod tests {
             ("<ZI >Q <G", ">d >c >Q", 2),
         ] {
             let mut bytes: Vec<u8> = sent.split(' ').flat_map(bytes_of).collect();
-            assert_eq!(after(before, 100).client_sent(&mut bytes, true), 5 * passed, "{before} {sent}");
+            assert_eq!(
+                after(before, 100).client_sent(&mut bytes, true),
+                5 * passed,
+                "{before} {sent}"
+            );
         }
     }
 
     #[test]
     fn any_bytes_pass() {
-        const PARTS: &[&[u8]] =
-            &[b"\0", b",", b"set ", b"set_config(", b"'", b"a.b", b")", b"\0\0\0\x0b", b"I", b",p=", b"/*", b"\"", b"\\"];
+        const PARTS: &[&[u8]] = &[
+            b"\0",
+            b",",
+            b"set ",
+            b"set_config(",
+            b"'",
+            b"a.b",
+            b")",
+            b"\0\0\0\x0b",
+            b"I",
+            b",p=",
+            b"/*",
+            b"\"",
+            b"\\",
+        ];
         for seed in 0..3000 {
             let mut rng = StdRng::seed_from_u64(seed);
             let mut session = after("", 100);
             for _ in 0..20 {
-                let body: Vec<_> = (0..rng.random_range(0..6)).map(|_| PARTS[rng.random_range(0..PARTS.len())]).collect();
+                let body: Vec<_> = (0..rng.random_range(0..6))
+                    .map(|_| PARTS[rng.random_range(0..PARTS.len())])
+                    .collect();
                 let mut bytes = message(b"pQPSBRKZGc"[rng.random_range(0..10)], &body);
                 bytes.truncate(if rng.random_bool(0.05) { 3 } else { usize::MAX });
                 match rng.random_bool(0.6) {
-                    true => assert_eq!(session.client_sent(&mut bytes, false), bytes.len(), "seed {seed}"),
+                    true => assert_eq!(
+                        session.client_sent(&mut bytes, false),
+                        bytes.len(),
+                        "seed {seed}"
+                    ),
                     false => session.node_sent(&bytes),
                 }
             }
-            assert!(session.login.recover_key(&[("ann".into(), Secret::new("AAAA"))].into()).is_err(), "seed {seed}");
+            assert!(
+                session.login.recover_key(&[("ann".into(), Secret::new("AAAA"))].into()).is_err(),
+                "seed {seed}"
+            );
         }
     }
 }

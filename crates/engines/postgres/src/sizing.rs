@@ -1,4 +1,5 @@
-//! Estimates the memory and disk that settings need, and recommends settings for a node's share of the host.
+//! Estimates the memory and disk that settings need, and recommends settings for a node's share of
+//! the host.
 
 use crate::parameters;
 use mainstay_drivers::engine::{Need, Resource, Share};
@@ -11,8 +12,8 @@ use std::collections::BTreeMap;
 const MB: u64 = 1 << 20;
 const GB: u64 = 1 << 30;
 
-/// Shared memory that the server reserves for one session, for one lock of it, and for one lock of a
-/// serializable transaction: measured with `postgres -C shared_memory_size`.
+/// Shared memory that the server reserves for one session, for one lock of it, and for one lock of
+/// a serializable transaction: measured with `postgres -C shared_memory_size`.
 const SESSION: u64 = 8 << 10;
 const LOCK: u64 = 420;
 const SERIALIZABLE_LOCK: u64 = 250;
@@ -31,13 +32,24 @@ const ALONE: [(&str, Resource); 8] = [
 
 pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
     let all = parameters::all(version);
-    let text = |name: &str| settings.get(name).cloned().or_else(|| Some(all.iter().find(|p| p.name == name)?.default.clone()));
+    let text = |name: &str| {
+        settings
+            .get(name)
+            .cloned()
+            .or_else(|| Some(all.iter().find(|p| p.name == name)?.default.clone()))
+    };
     let bytes = |name: &str| text(name).and_then(|v| size(&v)).unwrap_or_default();
     let count = |name: &str| text(name).and_then(|v| v.parse::<u64>().ok()).unwrap_or_default();
     let alone = ALONE.iter().filter(|(name, _)| settings.contains_key(*name));
-    let mut needs: Vec<Need> = alone.map(|(name, of)| Need { bytes: bytes(name), of: *of, settings: vec![*name] }).collect();
-    let sessions = count("max_connections") + count("max_worker_processes") + count("max_prepared_transactions");
-    let each = SESSION + LOCK * count("max_locks_per_transaction") + SERIALIZABLE_LOCK * count("max_pred_locks_per_transaction");
+    let mut needs: Vec<Need> = alone
+        .map(|(name, of)| Need { bytes: bytes(name), of: *of, settings: vec![*name] })
+        .collect();
+    let sessions = count("max_connections")
+        + count("max_worker_processes")
+        + count("max_prepared_transactions");
+    let each = SESSION
+        + LOCK * count("max_locks_per_transaction")
+        + SERIALIZABLE_LOCK * count("max_pred_locks_per_transaction");
     let buffers = bytes("shared_buffers");
     let limits = sessions.saturating_mul(each);
     let mut names = vec![
@@ -51,23 +63,48 @@ pub(super) fn needs(version: &str, settings: &BTreeMap<String, String>) -> Vec<N
     if limits > buffers {
         names.rotate_left(1);
     }
-    needs.push(Need { bytes: buffers.saturating_add(limits), of: Resource::Memory, settings: names });
+    needs.push(Need {
+        bytes: buffers.saturating_add(limits),
+        of: Resource::Memory,
+        settings: names,
+    });
     needs
 }
 
-/// A quarter of the share for cached pages, as PostgreSQL's manual has it; sessions share the rest with the
-/// system's page cache.
+/// A quarter of the share for cached pages, as PostgreSQL's manual has it; sessions share the rest
+/// with the system's page cache.
 pub(super) fn recommended(version: &str, share: &Share) -> Vec<RecommendedSetting> {
     let memory = share.memory_bytes;
-    let within = |bytes: u64, least: u64, most: u64| write_size((bytes / MB * MB).clamp(least, most));
+    let within =
+        |bytes: u64, least: u64, most: u64| write_size((bytes / MB * MB).clamp(least, most));
     let connections = (memory / (40 * MB) / 50 * 50).clamp(50, 300);
     let of = format!("of the {} of memory available to one node here", about(memory));
     let mut all = vec![
-        ("shared_buffers", within(memory / 4 / (64 * MB) * (64 * MB), 32 * MB, 8 * GB), format!("a quarter {of}")),
-        ("effective_cache_size", within(memory / 4 * 3, 64 * MB, 1024 * GB), format!("three quarters {of}")),
-        ("maintenance_work_mem", within(memory / 16, 32 * MB, GB), format!("a sixteenth {of}, at most 1GB")),
-        ("work_mem", within(memory / 4 / connections, 4 * MB, 64 * MB), format!("a quarter {of}, for {connections} sessions")),
-        ("max_connections", connections.to_string(), format!("40MB for each session {of}, at most 300")),
+        (
+            "shared_buffers",
+            within(memory / 4 / (64 * MB) * (64 * MB), 32 * MB, 8 * GB),
+            format!("a quarter {of}"),
+        ),
+        (
+            "effective_cache_size",
+            within(memory / 4 * 3, 64 * MB, 1024 * GB),
+            format!("three quarters {of}"),
+        ),
+        (
+            "maintenance_work_mem",
+            within(memory / 16, 32 * MB, GB),
+            format!("a sixteenth {of}, at most 1GB"),
+        ),
+        (
+            "work_mem",
+            within(memory / 4 / connections, 4 * MB, 64 * MB),
+            format!("a quarter {of}, for {connections} sessions"),
+        ),
+        (
+            "max_connections",
+            connections.to_string(),
+            format!("40MB for each session {of}, at most 300"),
+        ),
         (crate::monitoring::TRACK, "top".into(), "to show top queries".into()),
         ("log_min_duration_statement", "1000".into(), "to find slow queries in the log".into()),
         ("log_lock_waits", "on".into(), "to find long waits for locks in the log".into()),
@@ -78,9 +115,12 @@ pub(super) fn recommended(version: &str, share: &Share) -> Vec<RecommendedSettin
         all.push(("max_parallel_workers", share.cpus.min(1024).to_string(), reason));
     }
     let defaults = parameters::all(version);
-    let is_default = |name: &str, value: &str| defaults.iter().any(|p| p.name == name && p.default == value);
+    let is_default =
+        |name: &str, value: &str| defaults.iter().any(|p| p.name == name && p.default == value);
     all.retain(|(name, value, _)| !is_default(name, value));
-    all.into_iter().map(|(name, value, reason)| RecommendedSetting { name: name.into(), value, reason }).collect()
+    all.into_iter()
+        .map(|(name, value, reason)| RecommendedSetting { name: name.into(), value, reason })
+        .collect()
 }
 
 #[cfg(test)]
@@ -108,13 +148,28 @@ mod tests {
     #[test]
     fn what_is_recommended_fits_and_is_in_range() {
         for gigabytes in [0, 1, 4, 12, 64, 2000] {
-            let share = Share { memory_bytes: (gigabytes * GB).max(300 * MB), disk_bytes: 100 * GB, cpus: 16 };
+            let share = Share {
+                memory_bytes: (gigabytes * GB).max(300 * MB),
+                disk_bytes: 100 * GB,
+                cpus: 16,
+            };
             let all = recommended("17.2", &share);
-            let chosen: BTreeMap<_, _> = all.iter().map(|r| (r.name.clone(), r.value.clone())).collect();
-            let taken = needs("17.2", &chosen).into_iter().filter(|n| n.of == Resource::Memory).map(|n| n.bytes).max().unwrap();
+            let chosen: BTreeMap<_, _> =
+                all.iter().map(|r| (r.name.clone(), r.value.clone())).collect();
+            let taken = needs("17.2", &chosen)
+                .into_iter()
+                .filter(|n| n.of == Resource::Memory)
+                .map(|n| n.bytes)
+                .max()
+                .unwrap();
             assert!(taken < share.memory_bytes / 2, "{gigabytes}: {all:?}");
         }
         let small = recommended("17.2", &Share { memory_bytes: 12 * GB, disk_bytes: 1, cpus: 2 });
-        assert!(small.iter().any(|r| r.name == "shared_buffers" && r.value == "3GB" && r.reason.contains("12GB")), "{small:?}");
+        assert!(
+            small.iter().any(|r| r.name == "shared_buffers"
+                && r.value == "3GB"
+                && r.reason.contains("12GB")),
+            "{small:?}"
+        );
     }
 }

@@ -15,6 +15,8 @@ pub(super) fn has_failover(node: &Node) -> bool {
 /// Whether the node, as a replica, copies the slots of its primary.
 pub(super) fn syncs(node: &Node) -> bool {
     let setting = |name: &str| node.plan.settings.get(name).map_or("", String::as_str);
-    let is_possible = has_failover(node) && setting("wal_level") == "logical" && switch(setting("hot_standby_feedback")) == Some(true);
+    let is_possible = has_failover(node)
+        && setting("wal_level") == "logical"
+        && switch(setting("hot_standby_feedback")) == Some(true);
     is_possible && node.exposure == Exposure::Served && node.plan.accounts.has_replication_user()
 }

@@ -1,4 +1,5 @@
-//! The replication slots that users have made. From version 17 on, replicas copy the logical slots that are marked for failover.
+//! The replication slots that users have made. From version 17 on, replicas copy the logical slots
+//! that are marked for failover.
 
 use crate::{
     Postgres,
@@ -17,7 +18,8 @@ use mainstay_engine_support::{arg, private_file, remove_dir};
 use mainstay_model::db_user::ReplicationSlot;
 use std::{path::Path, time::Duration};
 
-/// The column `failover` is read through JSON, as older versions lack it. Slots that copy a table of a subscription are short-lived.
+/// The column `failover` is read through JSON, as older versions lack it. Slots that copy a table
+/// of a subscription are short-lived.
 const ALL: &str = "
 SELECT slot_name::text, textsend(database::text), active, wal_status IS NOT DISTINCT FROM 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL,
        greatest(pg_wal_lsn_diff(coalesce(CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END, restart_lsn),
@@ -51,26 +53,43 @@ impl Slots for Postgres {
             return Ok(());
         }
         // A copy is complete only when the slot has moved past such a record.
-        session.batch_execute("SELECT pg_log_standby_snapshot()").await.map_err(sql("advancing the replication slots"))
+        session
+            .batch_execute("SELECT pg_log_standby_snapshot()")
+            .await
+            .map_err(sql("advancing the replication slots"))
     }
 
     async fn remove(&self, node: &Node, name: &str) -> Result<()> {
         let session = admin(node).await?;
-        if list(&session, node).await?.iter().any(|slot| slot.name == name) { drop_slot(&session, name).await } else { Ok(()) }
+        if list(&session, node).await?.iter().any(|slot| slot.name == name) {
+            drop_slot(&session, name).await
+        } else {
+            Ok(())
+        }
     }
 
     async fn synced(&self, node: &Node) -> Result<Vec<String>> {
         let session = admin(node).await?;
         // The process that copies them sleeps for up to 30 s, or until a reload.
-        const WAKE: &str = "SELECT pg_reload_conf() FROM pg_stat_activity WHERE backend_type = 'slotsync worker'";
+        const WAKE: &str =
+            "SELECT pg_reload_conf() FROM pg_stat_activity WHERE backend_type = 'slotsync worker'";
         session.batch_execute(WAKE).await.map_err(sql("copying the replication slots"))?;
         const COPIED: &str = "SELECT slot_name::text FROM pg_replication_slots s WHERE (to_jsonb(s) ->> 'synced')::bool";
-        let copied: Vec<String> = session.query_scalar(COPIED, &[]).await.map_err(sql("listing the copies of replication slots"))?;
-        Ok(list(&session, node).await?.into_iter().filter(|slot| !slot.lost && copied.contains(&slot.name)).map(|slot| slot.name).collect())
+        let copied: Vec<String> = session
+            .query_scalar(COPIED, &[])
+            .await
+            .map_err(sql("listing the copies of replication slots"))?;
+        Ok(list(&session, node)
+            .await?
+            .into_iter()
+            .filter(|slot| !slot.lost && copied.contains(&slot.name))
+            .map(|slot| slot.name)
+            .collect())
     }
 }
 
-/// Copying needs a database in the address of the primary, which earlier versions of Mainstay did not write.
+/// Copying needs a database in the address of the primary, which earlier versions of Mainstay did
+/// not write.
 pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     let written = if syncs(node) { read_auto_conf(&node.paths.data).await? } else { String::new() };
     if !written.contains(" connect_timeout=") || written.contains(" dbname=") {
@@ -101,23 +120,51 @@ async fn list(session: &Session, node: &Node) -> Result<Vec<ReplicationSlot>> {
     };
     let rows = session.query(ALL, &[]).await.map_err(sql("listing the replication slots"))?;
     let mut slots = rows.iter().map(slot).collect::<Result<Vec<ReplicationSlot>>>()?;
-    slots.retain(|slot| !(slot.is_physical() && is_own(node.plan.cluster_name.as_str(), &slot.name)));
+    slots.retain(|slot| {
+        !(slot.is_physical() && is_own(node.plan.cluster_name.as_str(), &slot.name))
+    });
     Ok(slots)
 }
 
-/// Only the replication protocol can do this, and only with a slot that is not in use: its consumer has to connect again.
+/// Only the replication protocol can do this, and only with a slot that is not in use: its consumer
+/// has to connect again.
 async fn mark_for_failover(node: &Node, slot: &str) -> Result<()> {
-    let end = format!("SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = {}", literal(slot));
+    let end = format!(
+        "SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots WHERE slot_name = {}",
+        literal(slot)
+    );
     let mark = format!("ALTER_REPLICATION_SLOT {} (FAILOVER true)", ident(slot));
     let host = arg(&node.paths.sockets);
     let port = port(node).to_string();
-    let args = ["-X", "-w", "-h", &host, "-p", &port, "-U", ADMIN, "-d", "dbname=postgres replication=database", "-c", &end, "-c", &mark];
+    let args = [
+        "-X",
+        "-w",
+        "-h",
+        &host,
+        "-p",
+        &port,
+        "-U",
+        ADMIN,
+        "-d",
+        "dbname=postgres replication=database",
+        "-c",
+        &end,
+        "-c",
+        &mark,
+    ];
     let env = vec![("PGPASSWORD", node.plan.accounts.admin.reveal().into())];
-    let tool = Tool { name: "psql", args: args.map(String::from).into(), env, stdin: vec![], timeout: Duration::from_secs(30) };
+    let tool = Tool {
+        name: "psql",
+        args: args.map(String::from).into(),
+        env,
+        stdin: vec![],
+        timeout: Duration::from_secs(30),
+    };
     tool.succeed(node).await.map(drop)
 }
 
-/// Consumers get a change only when the connected replicas have it, so that none is ahead of a replica that takes over.
+/// Consumers get a change only when the connected replicas have it, so that none is ahead of a
+/// replica that takes over.
 async fn wait_for_replicas(session: &Session) -> Result<()> {
     const CHANGED: &str = "
 SELECT wanted FROM (SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name), '') AS wanted
@@ -126,9 +173,16 @@ SELECT wanted FROM (SELECT coalesce(string_agg(slot_name, ',' ORDER BY slot_name
                        AND slot_name = replace(application_name, '-', '_')) connected
  WHERE wanted <> current_setting('synchronized_standby_slots')";
     let doing = "changing which replicas the replication slots wait for";
-    let changed: Option<String> = session.query_opt_scalar(CHANGED, &[&ARCHIVE_SLOT]).await.map_err(sql(doing))?;
+    let changed: Option<String> =
+        session.query_opt_scalar(CHANGED, &[&ARCHIVE_SLOT]).await.map_err(sql(doing))?;
     let Some(slots) = changed else { return Ok(()) };
-    session.batch_execute(&format!("ALTER SYSTEM SET synchronized_standby_slots = {}", literal(&slots))).await.map_err(sql(doing))?;
+    session
+        .batch_execute(&format!(
+            "ALTER SYSTEM SET synchronized_standby_slots = {}",
+            literal(&slots)
+        ))
+        .await
+        .map_err(sql(doing))?;
     session.batch_execute("SELECT pg_reload_conf()").await.map_err(sql(doing))
 }
 
@@ -139,7 +193,8 @@ pub(super) async fn remove_all(session: &Session, node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// From the data of a stopped server that will not be a primary: they would hold WAL back, and be in the way of their copies.
+/// From the data of a stopped server that will not be a primary: they would hold WAL back, and be
+/// in the way of their copies.
 pub(super) async fn remove_stopped(data: &Path) -> Result<()> {
     for entry in files::read_dir(data.join("pg_replslot")).into_iter().flatten().flatten() {
         if entry.file_name() != ARCHIVE_SLOT {

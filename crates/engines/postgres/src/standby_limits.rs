@@ -1,8 +1,10 @@
-//! Settings such as `max_connections` that must be at least as high on a replica as on its primary, or the replica refuses to start. The
-//! server compares with the replica's control file, which has the last value that it replayed, and not with the primary's current one.
+//! Settings such as `max_connections` that must be at least as high on a replica as on its primary,
+//! or the replica refuses to start. The server compares with the replica's control file, which has
+//! the last value that it replayed, and not with the primary's current one.
 //!
-//! So a replica starts with the larger of the configured value and that of its control file. This works whatever happened after a limit
-//! was lowered: restarts in any order, a power failure, or a new copy of the data.
+//! So a replica starts with the larger of the configured value and that of its control file. This
+//! works whatever happened after a limit was lowered: restarts in any order, a power failure, or a
+//! new copy of the data.
 
 use crate::{parameters, tools::control_file};
 use mainstay_drivers::{
@@ -47,7 +49,9 @@ pub(super) async fn startable(node: &Node) -> Result<Node> {
     for (name, label) in LIMITS {
         let Some(demanded) = number_after(&text, label) else { continue };
         let listed = wanted.iter().find(|w| w.name == name);
-        let now = listed.and_then(|w| w.value.as_deref().unwrap_or(w.default).parse().ok()).unwrap_or(MAX_WAL_SENDERS);
+        let now = listed
+            .and_then(|w| w.value.as_deref().unwrap_or(w.default).parse().ok())
+            .unwrap_or(MAX_WAL_SENDERS);
         if demanded > now {
             node.plan.settings.insert(name.into(), demanded.to_string());
         }
@@ -66,6 +70,9 @@ mod tests {
     #[test]
     fn the_control_file_says_what_is_demanded() {
         let text = "wal_log_hints setting:                on\nmax_connections setting:              100\nmax_prepared_xacts setting:           0\n";
-        assert_eq!(LIMITS.map(|(_, label)| number_after(text, label)), [Some(100), None, None, Some(0), None]);
+        assert_eq!(
+            LIMITS.map(|(_, label)| number_after(text, label)),
+            [Some(100), None, None, Some(0), None]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Finds the end of the WAL in a data directory: the last complete record in an unbroken sequence from the last checkpoint.
+//! Finds the end of the WAL in a data directory: the last complete record in an unbroken sequence
+//! from the last checkpoint.
 
 use crate::{
     take_log::readable,
@@ -34,35 +35,64 @@ pub(super) async fn read(node: &Node) -> Result<Stored> {
     let is_replica = files::is_file(node.paths.data.join("standby.signal"));
     let role = if is_replica { NodeRole::Replica } else { NodeRole::Primary };
     let dir = node.paths.data.join("pg_wal");
-    let wal = Wal::find(dir, &control_file(node).await?).ok_or_else(|| Error::integrity("the control file is not readable"))?;
+    let wal = Wal::find(dir, &control_file(node).await?)
+        .ok_or_else(|| Error::integrity("the control file is not readable"))?;
     if !is_replica && wal.lacks_checkpoint() {
         return Ok(Stored { role, data: StoredData::Nothing });
     }
     // `pg_waldump` would wait for a segment that is not there.
     let limit = wal.end_of_segments();
-    let end = if limit > wal.start { readable(node, &wal.dir, wal.timeline, wal.start, limit).await? } else { wal.start };
-    let former = (1..wal.timeline).map(|timeline| position(&wal.system, timeline, 0).history).collect();
+    let end = if limit > wal.start {
+        readable(node, &wal.dir, wal.timeline, wal.start, limit).await?
+    } else {
+        wal.start
+    };
+    let former =
+        (1..wal.timeline).map(|timeline| position(&wal.system, timeline, 0).history).collect();
     let slack = wal.end_of_record(end).map_or(0, |next| next - end - 1);
-    Ok(Stored { role, data: StoredData::Log(LogEnd { position: position(&wal.system, wal.timeline, end), slack, former }) })
+    Ok(Stored {
+        role,
+        data: StoredData::Log(LogEnd {
+            position: position(&wal.system, wal.timeline, end),
+            slack,
+            former,
+        }),
+    })
 }
 
 impl Wal {
     fn find(dir: PathBuf, control: &str) -> Option<Wal> {
-        let value = |key: &str| control.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':')).map(str::trim);
+        let value = |key: &str| {
+            control
+                .lines()
+                .find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))
+                .map(str::trim)
+        };
         let mut wal = Wal {
             dir,
             system: value("Database system identifier")?.into(),
-            segment_bytes: value("Bytes per WAL segment")?.parse().ok().filter(|bytes| *bytes >= PAGE)?,
+            segment_bytes: value("Bytes per WAL segment")?
+                .parse()
+                .ok()
+                .filter(|bytes| *bytes >= PAGE)?,
             timeline: value("Latest checkpoint's TimeLineID")?.parse().ok()?,
             start: parse_lsn(value("Latest checkpoint's REDO location")?)?,
             starts_at_checkpoint: true,
         };
         // The control file learns of a promotion only with the next checkpoint.
-        let names = files::read_dir(&wal.dir).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        let newest = names.filter_map(|name| u32::from_str_radix(name.strip_suffix(HISTORY)?, 16).ok()).max();
+        let names = files::read_dir(&wal.dir)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|entry| entry.file_name().into_string().ok());
+        let newest = names
+            .filter_map(|name| u32::from_str_radix(name.strip_suffix(HISTORY)?, 16).ok())
+            .max();
         if let Some(newest) = newest.filter(|newest| *newest > wal.timeline) {
-            let history = files::read_to_string(wal.dir.join(format!("{newest:08X}{HISTORY}"))).ok()?;
-            wal.start = history.lines().rev().find_map(|line| parse_lsn(line.split('\t').nth(1)?))?;
+            let history =
+                files::read_to_string(wal.dir.join(format!("{newest:08X}{HISTORY}"))).ok()?;
+            wal.start =
+                history.lines().rev().find_map(|line| parse_lsn(line.split('\t').nth(1)?))?;
             wal.timeline = newest;
             wal.starts_at_checkpoint = false;
         }
@@ -70,9 +100,17 @@ impl Wal {
     }
 
     fn bytes<const N: usize>(&self, at: u64) -> Option<[u8; N]> {
-        let name = format!("{:08X}{:08X}{:08X}", self.timeline, at >> 32, (at & 0xffff_ffff) / self.segment_bytes);
+        let name = format!(
+            "{:08X}{:08X}{:08X}",
+            self.timeline,
+            at >> 32,
+            (at & 0xffff_ffff) / self.segment_bytes
+        );
         let mut bytes = [0; N];
-        files::open(self.dir.join(name)).ok()?.read_exact_at(&mut bytes, at % self.segment_bytes).ok()?;
+        files::open(self.dir.join(name))
+            .ok()?
+            .read_exact_at(&mut bytes, at % self.segment_bytes)
+            .ok()?;
         Some(bytes)
     }
 
@@ -103,12 +141,14 @@ impl Wal {
         }
     }
 
-    /// Where the record would end that begins after `end`. A replica may have the first pages of a record that a crash left unfinished.
+    /// Where the record would end that begins after `end`. A replica may have the first pages of a
+    /// record that a crash left unfinished.
     fn end_of_record(&self, end: u64) -> Option<u64> {
         let mut at = self.content_from(end);
         let mut left = u64::from(u32::from_ne_bytes(self.bytes(at)?));
         let room = |at: u64| PAGE - at % PAGE;
-        let links_back = room(at) < 16 || (self.start..end).contains(&u64::from_ne_bytes(self.bytes(at + 8)?));
+        let links_back =
+            room(at) < 16 || (self.start..end).contains(&u64::from_ne_bytes(self.bytes(at + 8)?));
         if left == 0 || !links_back || !self.is_written(at - at % PAGE) {
             return None;
         }
@@ -152,7 +192,11 @@ mod tests {
     #[test]
     fn a_promotion_without_a_checkpoint_is_found_by_its_history() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("00000003.history"), "1\t0/200100\tno target\n\n2\t0/300200\tno target\n").unwrap();
+        std::fs::write(
+            dir.path().join("00000003.history"),
+            "1\t0/200100\tno target\n\n2\t0/300200\tno target\n",
+        )
+        .unwrap();
         let wal = Wal::find(dir.path().into(), CONTROL).unwrap();
         assert_eq!((wal.timeline, wal.start), (3, 0x30_0200));
     }
@@ -163,9 +207,12 @@ mod tests {
         let file = segment(dir.path(), 2, 2 * SEGMENT);
         let wal = Wal::find(dir.path().into(), CONTROL).unwrap();
         let end = 2 * SEGMENT + 192;
-        for (length, previous, expected) in
-            [(0, wal.start, None), (100, wal.start, Some(100)), (20_000, wal.start, Some(20_048)), (100, 0x5a5a_5a5a, None)]
-        {
+        for (length, previous, expected) in [
+            (0, wal.start, None),
+            (100, wal.start, Some(100)),
+            (20_000, wal.start, Some(20_048)),
+            (100, 0x5a5a_5a5a, None),
+        ] {
             file.write_all_at(&u32::to_ne_bytes(length), 192).unwrap();
             file.write_all_at(&u64::to_ne_bytes(previous), 200).unwrap();
             assert_eq!(wal.end_of_record(end).map(|next| next - end), expected, "{length}");

@@ -1,4 +1,5 @@
-//! Counts a running server's tables and estimates their rows, for comparison before a backup, after it, and after a restore.
+//! Counts a running server's tables and estimates their rows, for comparison before a backup, after
+//! it, and after a restore.
 
 use crate::{
     cells::Cells,
@@ -14,10 +15,11 @@ use std::collections::BTreeMap;
 /// Tables whose rows are recorded one by one, the largest of each database.
 const TABLES_LISTED: usize = 200;
 
-/// Rows as the planner expects them: as dense as they were when the table was last looked through, in the file as
-/// it is now. That is as true right after a restore, a crash or on a replica, where the server's own counters begin
-/// anew; where a table was never looked through, or is unlogged, it is unknown (NULL). Sizes are asked of the file, not of the
-/// table, which may be locked for hours; beyond its first gigabyte the last count of pages has to do.
+/// Rows as the planner expects them: as dense as they were when the table was last looked through,
+/// in the file as it is now. That is as true right after a restore, a crash or on a replica, where
+/// the server's own counters begin anew; where a table was never looked through, or is unlogged, it
+/// is unknown (NULL). Sizes are asked of the file, not of the table, which may be locked for hours;
+/// beyond its first gigabyte the last count of pages has to do.
 const TABLES: &str = "
 SELECT textsend(name) AS name, pages, CASE WHEN is_unlogged THEN NULL WHEN pages = 0 THEN 0 WHEN relpages > 0 AND reltuples >= 0 THEN (reltuples / relpages * pages)::bigint END AS rows
   FROM (SELECT n.nspname::text || '.' || c.relname::text AS name, c.reltuples::float8 AS reltuples, c.relpages, c.relpersistence = 'u' AS is_unlogged,
@@ -33,8 +35,9 @@ SELECT textsend(name) AS name, pages, CASE WHEN is_unlogged THEN NULL WHEN pages
 pub(super) struct Survey {
     /// `tables.<database>`.
     pub tables: BTreeMap<String, u64>,
-    /// `live_rows.<database>.<schema>.<table>` where that is known, and the number of `databases`: that one
-    /// may grow by what a restore adds. Earlier versions wrote `rows.`, with 0 for what was unknown.
+    /// `live_rows.<database>.<schema>.<table>` where that is known, and the number of `databases`:
+    /// that one may grow by what a restore adds. Earlier versions wrote `rows.`, with 0 for what
+    /// was unknown.
     pub rows: BTreeMap<String, u64>,
     pub unlogged: Vec<UnloggedTable>,
     /// Every role but PostgreSQL's own.
@@ -45,9 +48,13 @@ pub(super) struct Survey {
 
 impl Survey {
     pub async fn take(node: &Node, session: &Session) -> Result<Survey> {
-        const ROLES: &str = "SELECT textsend(rolname::text) FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY rolname";
+        const ROLES: &str =
+            "SELECT textsend(rolname::text) FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY rolname";
         let roles = session.query(ROLES, &[]).await.map_err(sql("listing the roles"))?;
-        let roles = roles.iter().map(|row| Ok(Name::new(row.cell(0)?).to_string())).collect::<Result<_>>()?;
+        let roles = roles
+            .iter()
+            .map(|row| Ok(Name::new(row.cell(0)?).to_string()))
+            .collect::<Result<_>>()?;
         let mut survey = Survey { roles, ..Survey::default() };
         for (_, database) in databases(session).await? {
             survey.database(node, &database).await?;
@@ -58,14 +65,25 @@ impl Survey {
 
     async fn database(&mut self, node: &Node, database: &Name) -> Result<()> {
         let Some(session) = admin_in(node, database).await? else { return Ok(()) };
-        let tables = session.query(TABLES, &[]).await.map_err(sql(&format!("counting the tables of {database}")))?;
+        let tables = session
+            .query(TABLES, &[])
+            .await
+            .map_err(sql(&format!("counting the tables of {database}")))?;
         self.tables.insert(format!("tables.{database}"), tables.len() as u64);
         for row in tables.iter().take(TABLES_LISTED) {
             let Some(rows) = row.cell::<Option<i64>>("rows")? else { continue };
-            self.rows.insert(format!("live_rows.{database}.{}", Name::new(row.cell("name")?)), rows.unsigned_abs());
+            self.rows.insert(
+                format!("live_rows.{database}.{}", Name::new(row.cell("name")?)),
+                rows.unsigned_abs(),
+            );
         }
         if let Some(edition) = edition::of(node) {
-            self.extension.extend(edition.version(&session).await?.map(|version| (edition.extension.to_string(), version)));
+            self.extension.extend(
+                edition
+                    .version(&session)
+                    .await?
+                    .map(|version| (edition.extension.to_string(), version)),
+            );
         }
         self.unlogged.extend(unlogged::of_database(node, &session, database).await?);
         Ok(())
@@ -74,6 +92,10 @@ impl Survey {
     /// Counts that both surveys agree on: those hold at every moment between them too, as far as
     /// counting can tell.
     pub fn unchanged(&self, later: &Survey) -> BTreeMap<String, u64> {
-        self.tables.iter().filter(|(key, count)| later.tables.get(*key) == Some(count)).map(|(k, c)| (k.clone(), *c)).collect()
+        self.tables
+            .iter()
+            .filter(|(key, count)| later.tables.get(*key) == Some(count))
+            .map(|(k, c)| (k.clone(), *c))
+            .collect()
     }
 }

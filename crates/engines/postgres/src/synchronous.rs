@@ -1,5 +1,5 @@
-//! Synchronous replication. `synchronous_standby_names` is set in `postgresql.auto.conf`, from which it is removed when a node becomes a
-//! replica or is restored.
+//! Synchronous replication. `synchronous_standby_names` is set in `postgresql.auto.conf`, from
+//! which it is removed when a node becomes a replica or is restored.
 
 use crate::{
     Postgres,
@@ -26,8 +26,8 @@ SELECT current_setting('synchronous_standby_names') = $1
 const CONFIRMED: &str = "SELECT application_name, flush_lsn::text FROM pg_stat_replication
  WHERE usename = 'mainstay_replication' AND state = 'streaming' AND flush_lsn IS NOT NULL";
 
-/// Sessions learn from the checkpointer that they have to wait, and that does not say when it has read the list. It does so
-/// between two writes of a checkpoint, which are at most 100 ms apart.
+/// Sessions learn from the checkpointer that they have to wait, and that does not say when it has
+/// read the list. It does so between two writes of a checkpoint, which are at most 100 ms apart.
 const FOR_CHECKPOINTER: Duration = Duration::from_millis(300);
 
 #[async_trait]
@@ -37,9 +37,16 @@ impl Synchronous for Postgres {
         let doing = "changing which replicas confirm writes";
         // Names of nodes are lower-case letters, digits and dashes.
         let names: Vec<&str> = replicas.iter().map(|replica| replica.name.as_str()).collect();
-        let list = if names.is_empty() { String::new() } else { format!("ANY 1 (\"{}\")", names.join("\", \"")) };
-        let change =
-            if names.is_empty() { "RESET synchronous_standby_names".into() } else { format!("SET synchronous_standby_names = '{list}'") };
+        let list = if names.is_empty() {
+            String::new()
+        } else {
+            format!("ANY 1 (\"{}\")", names.join("\", \""))
+        };
+        let change = if names.is_empty() {
+            "RESET synchronous_standby_names".into()
+        } else {
+            format!("SET synchronous_standby_names = '{list}'")
+        };
         session.batch_execute(&format!("ALTER SYSTEM {change}")).await.map_err(sql(doing))?;
         session.batch_execute("SELECT pg_reload_conf()").await.map_err(sql(doing))?;
         for _ in 0..200 {
@@ -49,7 +56,10 @@ impl Synchronous for Postgres {
             }
             sleep(Duration::from_millis(10)).await;
         }
-        Err(Error::timed_out(format!("{} has not applied which replicas confirm writes", node.plan.name)))
+        Err(Error::timed_out(format!(
+            "{} has not applied which replicas confirm writes",
+            node.plan.name
+        )))
     }
 
     async fn watch(&self, node: &Node) -> Result<Box<dyn Watch>> {
@@ -59,7 +69,8 @@ impl Synchronous for Postgres {
     /// It asks its primary for more only when it has replayed what is on its own disk.
     async fn received(&self, node: &Node) -> Result<Position> {
         let session = admin(node).await?;
-        let has_asked = session.query_one_scalar("SELECT pg_last_wal_receive_lsn() IS NOT NULL", &[]).await;
+        let has_asked =
+            session.query_one_scalar("SELECT pg_last_wal_receive_lsn() IS NOT NULL", &[]).await;
         match has_asked.map_err(sql("reading the WAL position"))? {
             true => position(&session, node).await,
             false => Err(unknown(node)),
@@ -73,7 +84,8 @@ impl Watch for Session {
         let asked = tokio::try_join!(Standing::look(self), self.query(CONFIRMED, &[]));
         let (standing, rows) = asked.map_err(sql("reading what the replicas have"))?;
         let position = standing.position().filter(|_| !standing.recovering);
-        let position = position.ok_or_else(|| Error::conflict(ErrorCode::NotPrimary, "the node is not the primary"))?;
+        let position = position
+            .ok_or_else(|| Error::conflict(ErrorCode::NotPrimary, "the node is not the primary"))?;
         let mut confirmed = BTreeMap::new();
         for row in rows {
             if let Some(bytes) = row.cell::<Option<&str>>(1)?.and_then(parse_lsn) {
@@ -85,9 +97,16 @@ impl Watch for Session {
 }
 
 async fn position(session: &Session, node: &Node) -> Result<Position> {
-    Standing::look(session).await.map_err(sql("reading the WAL position"))?.position().ok_or_else(|| unknown(node))
+    Standing::look(session)
+        .await
+        .map_err(sql("reading the WAL position"))?
+        .position()
+        .ok_or_else(|| unknown(node))
 }
 
 fn unknown(node: &Node) -> Error {
-    Error::unavailable(ErrorCode::PositionUnknown, format!("{} does not report its WAL position yet", node.plan.name))
+    Error::unavailable(
+        ErrorCode::PositionUnknown,
+        format!("{} does not report its WAL position yet", node.plan.name),
+    )
 }

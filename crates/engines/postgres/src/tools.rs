@@ -10,8 +10,8 @@ use mainstay_engine_support::{arg, environment, host_files, last_words};
 use mainstay_model::{Error, ErrorCode, node::Position};
 use std::time::Duration;
 
-/// How long a tool may do nothing that waits for another server, which may write down all of a large cache
-/// first. What moves is waited for, however long all of it takes.
+/// How long a tool may do nothing that waits for another server, which may write down all of a
+/// large cache first. What moves is waited for, however long all of it takes.
 pub(super) const LONG: Duration = Duration::from_secs(30 * 60);
 pub(super) const SHORT: Duration = Duration::from_secs(60);
 
@@ -39,7 +39,11 @@ impl Tool<'_> {
     pub fn exec(self, node: &Node) -> Result<Exec> {
         let program = node.installed.bin_dir.join(self.name);
         if !host_files::is_file(&program) {
-            let sentence = format!("{} is missing in {}; reinstall the server package", self.name, node.installed.bin_dir.display());
+            let sentence = format!(
+                "{} is missing in {}; reinstall the server package",
+                self.name,
+                node.installed.bin_dir.display()
+            );
             return Err(Error::failed(ErrorCode::ToolMissing, sentence));
         }
         let mut env = environment(node);
@@ -56,14 +60,22 @@ impl Tool<'_> {
             return Ok(out);
         }
         let said = last_words(&out);
-        Err(Error::failed(ErrorCode::ToolFailed, format!("{name} for node {} failed (exit status {}): {said}", node.plan.name, out.status)))
+        Err(Error::failed(
+            ErrorCode::ToolFailed,
+            format!(
+                "{name} for node {} failed (exit status {}): {said}",
+                node.plan.name, out.status
+            ),
+        ))
     }
 }
 
 /// A data directory's control file as text, whether its server runs or not.
 pub(super) async fn control_file(node: &Node) -> Result<String> {
     let args = vec!["-D".into(), arg(&node.paths.data)];
-    let out = Tool { name: "pg_controldata", args, env: vec![], stdin: vec![], timeout: SHORT }.succeed(node).await?;
+    let out = Tool { name: "pg_controldata", args, env: vec![], stdin: vec![], timeout: SHORT }
+        .succeed(node)
+        .await?;
     Ok(String::from_utf8_lossy(&out.stdout).into_owned())
 }
 
@@ -79,12 +91,18 @@ pub(super) struct ControlData {
 
 impl ControlData {
     pub async fn read(node: &Node) -> Result<ControlData> {
-        ControlData::parse(&control_file(node).await?)
-            .ok_or_else(|| Error::integrity(format!("the control file in {} is not readable", node.paths.data.display())))
+        ControlData::parse(&control_file(node).await?).ok_or_else(|| {
+            Error::integrity(format!(
+                "the control file in {} is not readable",
+                node.paths.data.display()
+            ))
+        })
     }
 
     fn parse(text: &str) -> Option<ControlData> {
-        let value = |key: &str| text.lines().find_map(|l| l.strip_prefix(key)?.strip_prefix(':')).map(str::trim);
+        let value = |key: &str| {
+            text.lines().find_map(|l| l.strip_prefix(key)?.strip_prefix(':')).map(str::trim)
+        };
         Some(ControlData {
             state: value("Database cluster state")?.into(),
             system_identifier: value("Database system identifier")?.into(),
@@ -108,7 +126,10 @@ impl ControlData {
 /// `0/6000028` -> bytes since the beginning of the log.
 pub(super) fn parse_lsn(text: &str) -> Option<u64> {
     let (high, low) = text.trim().split_once('/')?;
-    Some(u64::from(u32::from_str_radix(high, 16).ok()?) << 32 | u64::from(u32::from_str_radix(low, 16).ok()?))
+    Some(
+        u64::from(u32::from_str_radix(high, 16).ok()?) << 32
+            | u64::from(u32::from_str_radix(low, 16).ok()?),
+    )
 }
 
 pub(super) fn lsn(bytes: u64) -> String {

@@ -13,7 +13,8 @@ use mainstay_model::{
 use tokio_postgres::Row;
 
 const DOING: &str = "reading the open transactions";
-const OF_CLIENTS: &str = "backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')";
+const OF_CLIENTS: &str =
+    "backend_type = 'client backend' AND usename NOT IN ('mainstay', 'mainstay_replication')";
 
 pub(super) async fn prepared(session: &Session, node: &Node) -> Result<Vec<PreparedTransaction>> {
     let all = format!(
@@ -21,16 +22,30 @@ pub(super) async fn prepared(session: &Session, node: &Node) -> Result<Vec<Prepa
            FROM pg_prepared_xacts ORDER BY prepared LIMIT {MAX_PREPARED}"
     );
     let transaction = |row: &Row| -> Result<PreparedTransaction> {
-        let text = |column: usize| row.cell::<Option<&[u8]>>(column).map(|bytes| bytes.map(|bytes| Name::new(bytes).to_string()));
+        let text = |column: usize| {
+            row.cell::<Option<&[u8]>>(column)
+                .map(|bytes| bytes.map(|bytes| Name::new(bytes).to_string()))
+        };
         let name = literal(&text(0)?.unwrap_or_default()).trim_start().to_string();
         let rollback = format!("ROLLBACK PREPARED {name}");
-        Ok(PreparedTransaction { node: node.plan.name.clone(), name, user: text(1)?, database: text(2)?, seconds: row.count(3)?, rollback })
+        Ok(PreparedTransaction {
+            node: node.plan.name.clone(),
+            name,
+            user: text(1)?,
+            database: text(2)?,
+            seconds: row.count(3)?,
+            rollback,
+        })
     };
     session.query(&all, &[]).await.map_err(sql(DOING))?.iter().map(transaction).collect()
 }
 
 pub(super) async fn longest(session: &Session) -> Result<Option<SlowSession>> {
-    earliest(session, &format!("SELECT pid, xact_start AS since FROM pg_stat_activity WHERE {OF_CLIENTS}")).await
+    earliest(
+        session,
+        &format!("SELECT pid, xact_start AS since FROM pg_stat_activity WHERE {OF_CLIENTS}"),
+    )
+    .await
 }
 
 /// Applications wait for advisory locks on purpose, for example to elect a leader.
@@ -58,6 +73,12 @@ async fn earliest(session: &Session, sessions: &str) -> Result<Option<SlowSessio
         "SELECT pid::bigint, extract(epoch FROM now() - since)::bigint FROM ({sessions}) sessions
           WHERE since < now() - interval '{SLOW_SECONDS} seconds' ORDER BY since LIMIT 1"
     );
-    let Some(row) = session.query_opt(&first, &[]).await.map_err(sql(DOING))? else { return Ok(None) };
-    Ok(row.count(0)?.zip(row.count(1)?).map(|(session, seconds)| SlowSession { session, seconds, lock_holder: None }))
+    let Some(row) = session.query_opt(&first, &[]).await.map_err(sql(DOING))? else {
+        return Ok(None);
+    };
+    Ok(row.count(0)?.zip(row.count(1)?).map(|(session, seconds)| SlowSession {
+        session,
+        seconds,
+        lock_holder: None,
+    }))
 }

@@ -1,6 +1,8 @@
-//! Classifies the errors of PostgreSQL and its tools: data corruption, or a failure that only prevented the check.
+//! Classifies the errors of PostgreSQL and its tools: data corruption, or a failure that only
+//! prevented the check.
 
-/// What a host says that is out of something or broken. It is the host's trouble, whatever it was asked to do.
+/// What a host says that is out of something or broken. It is the host's trouble, whatever it was
+/// asked to do.
 const OF_THE_HOST: [&str; 11] = [
     "No space left on device",
     "Disk quota exceeded",
@@ -20,10 +22,12 @@ pub(super) fn is_of_the_host(said: &str) -> bool {
     OF_THE_HOST.iter().any(|words| said.contains(words))
 }
 
-/// Whether an error of the server (its SQLSTATE and message) is evidence of damaged data. Where functions of a user
-/// were called, most errors are theirs.
+/// Whether an error of the server (its SQLSTATE and message) is evidence of damaged data. Where
+/// functions of a user were called, most errors are theirs.
 pub(super) fn is_damage(state: &str, said: &str, calls_functions: bool) -> bool {
-    let own_file = ["\"base/", "\"global/", "\"pg_tblspc/", "\"pg_xact/", "\"pg_multixact/"].iter().any(|dir| said.contains(dir));
+    let own_file = ["\"base/", "\"global/", "\"pg_tblspc/", "\"pg_xact/", "\"pg_multixact/"]
+        .iter()
+        .any(|dir| said.contains(dir));
     match state {
         _ if is_of_the_host(said) => false,
         // Data and indexes that are corrupted.

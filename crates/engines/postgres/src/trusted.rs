@@ -1,8 +1,8 @@
 //! Lets owners run `CREATE EXTENSION` for offered extensions that need a superuser.
 //!
-//! The server finds copies of their files in the node's directory, which mark them as trusted: it then runs their scripts as the
-//! superuser, in a schema that the owner chooses. A script that calls functions could meet one of the owner's there, so its copy
-//! begins with [`GUARD`].
+//! The server finds copies of their files in the node's directory, which mark them as trusted: it
+//! then runs their scripts as the superuser, in a schema that the owner chooses. A script that
+//! calls functions could meet one of the owner's there, so its copy begins with [`GUARD`].
 
 use crate::edition;
 use mainstay_drivers::{Result, engine::Node, files, runtime::FileSpec};
@@ -12,22 +12,34 @@ use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 
 /// The offered extensions that their makers do not mark as trusted.
-pub(super) const MARKED: [&str; 9] =
-    ["earthdistance", "hypopg", "ip4r", "pg_stat_statements", "pgrouting", "postgis", "postgis_topology", "rum", DECLARATIVE];
+pub(super) const MARKED: [&str; 9] = [
+    "earthdistance",
+    "hypopg",
+    "ip4r",
+    "pg_stat_statements",
+    "pgrouting",
+    "postgis",
+    "postgis_topology",
+    "rum",
+    DECLARATIVE,
+];
 
-/// Its script only declares types and functions in C, like those of PostgreSQL's own trusted extensions.
+/// Its script only declares types and functions in C, like those of PostgreSQL's own trusted
+/// extensions.
 const DECLARATIVE: &str = "vector";
 
-/// For the administrator while clients are kept away: the guard then does not wait for the transaction that loads a dump.
+/// For the administrator while clients are kept away: the guard then does not wait for the
+/// transaction that loads a dump.
 pub(super) const NO_CLIENTS: &str = "SET mainstay.no_clients = 'on'";
 
 const CONTROL_PATH_SINCE: u32 = 18;
 /// Debian's packages have it before that.
 const DESTDIR: &str = "extension_destdir";
 
-/// The locks keep others from adding or renaming anything until the transaction ends. What they have written before is not seen
-/// until they commit, so those transactions are waited for. The guard itself must not look for names in the script's schemas.
-/// It refuses the functions, operators and domains of users there, and their types that hide one of a required extension.
+/// The locks keep others from adding or renaming anything until the transaction ends. What they
+/// have written before is not seen until they commit, so those transactions are waited for. The
+/// guard itself must not look for names in the script's schemas. It refuses the functions,
+/// operators and domains of users there, and their types that hide one of a required extension.
 const GUARD: &str = "
 DO $guard$
 DECLARE
@@ -85,7 +97,8 @@ BEGIN
 END $guard$;
 ";
 
-/// Dumps have the rows that users added to the tables of an extension, such as PostGIS' `spatial_ref_sys`.
+/// Dumps have the rows that users added to the tables of an extension, such as PostGIS'
+/// `spatial_ref_sys`.
 const GRANT_TABLES: &str = "
 ;DO $grant$ DECLARE found pg_catalog.regclass; BEGIN
     FOR found IN SELECT c.oid FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig) WHERE e.extname = '{name}' AND c.relkind = 'r'
@@ -95,7 +108,8 @@ const GRANT_TABLES: &str = "
 END $grant$;
 ";
 
-/// Which files tell whether the copies are up to date. The scripts have megabytes, and change with the version in the control file.
+/// Which files tell whether the copies are up to date. The scripts have megabytes, and change with
+/// the version in the control file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Compare {
     Controls,
@@ -116,41 +130,68 @@ impl Place {
         let bin_dir = host_files::canonicalize(&node.installed.bin_dir).ok()?;
         let originals = edition::control(&bin_dir, DECLARATIVE)?.parent()?.to_owned();
         let root = node.paths.run.join("trusted");
-        if version_key(&node.installed.version).first().is_some_and(|major| *major >= CONTROL_PATH_SINCE) {
+        if version_key(&node.installed.version)
+            .first()
+            .is_some_and(|major| *major >= CONTROL_PATH_SINCE)
+        {
             let path = Some(arg(&root)).filter(|path| !path.contains(':'))?;
             let setting = ("extension_control_path", format!("{path}:$system"));
             return Some(Place { setting, copies: root.join("extension"), root, originals });
         }
-        let sample = host_files::read_to_string(originals.with_file_name("postgresql.conf.sample")).ok()?;
-        sample.contains(DESTDIR).then(|| Place { setting: (DESTDIR, arg(&root)), copies: below(&root, &originals), root, originals })
+        let sample =
+            host_files::read_to_string(originals.with_file_name("postgresql.conf.sample")).ok()?;
+        sample.contains(DESTDIR).then(|| Place {
+            setting: (DESTDIR, arg(&root)),
+            copies: below(&root, &originals),
+            root,
+            originals,
+        })
     }
 
-    /// With [`DESTDIR`], the server fails unless every directory of scripts is also below the root. That of the copies comes last.
+    /// With [`DESTDIR`], the server fails unless every directory of scripts is also below the root.
+    /// That of the copies comes last.
     fn directories(&self) -> Vec<PathBuf> {
         let mut all = vec![];
         if self.setting.0 == DESTDIR {
-            let originals = host_files::read_dir(&self.originals).into_iter().flatten().flatten().map(|entry| entry.path());
-            let controls = originals.filter(|path| path.extension().is_some_and(|ending| ending == "control"));
-            let named = controls.filter_map(|path| parameter(&host_files::read_to_string(path).ok()?, "directory").map(String::from));
+            let originals = host_files::read_dir(&self.originals)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path());
+            let controls =
+                originals.filter(|path| path.extension().is_some_and(|ending| ending == "control"));
+            let named = controls.filter_map(|path| {
+                parameter(&host_files::read_to_string(path).ok()?, "directory").map(String::from)
+            });
             let share = self.originals.parent().unwrap_or(&self.originals);
-            all.extend(named.map(|dir| share.join(dir)).chain([self.copies.clone()]).map(|dir| below(&self.root, &dir)));
+            all.extend(
+                named
+                    .map(|dir| share.join(dir))
+                    .chain([self.copies.clone()])
+                    .map(|dir| below(&self.root, &dir)),
+            );
         }
         all.push(self.copies.clone());
         all
     }
 
     fn trusted_control(&self, name: &str) -> Option<String> {
-        let control = host_files::read_to_string(self.originals.join(format!("{name}.control"))).ok()?;
+        let control =
+            host_files::read_to_string(self.originals.join(format!("{name}.control"))).ok()?;
         // Without it, Debian's server would also find the original scripts of other versions.
         let directory = arg(&self.copies).replace('\\', "\\\\").replace('\'', "''");
         Some(format!("{control}\ntrusted = true\ndirectory = '{directory}'\n"))
     }
 
     fn has_current_controls(&self) -> bool {
-        MARKED.iter().all(|name| files::read_to_string(self.copies.join(format!("{name}.control"))).ok() == self.trusted_control(name))
+        MARKED.iter().all(|name| {
+            files::read_to_string(self.copies.join(format!("{name}.control"))).ok()
+                == self.trusted_control(name)
+        })
     }
 
-    /// The control file comes last, as it makes the others count. There are none for an extension that is not installed.
+    /// The control file comes last, as it makes the others count. There are none for an extension
+    /// that is not installed.
     fn copies_of(&self, name: &str) -> Option<Vec<FileSpec>> {
         let control = self.trusted_control(name)?;
         let version = parameter(&control, "default_version")?;
@@ -158,7 +199,8 @@ impl Place {
             let original = host_files::read(self.originals.join(&script)).ok()?;
             Some(private_file(self.copies.join(script), guarded(name, original)))
         };
-        let mut all: Vec<FileSpec> = scripts(&self.originals, name, version).into_iter().map(copy).collect::<Option<_>>()?;
+        let mut all: Vec<FileSpec> =
+            scripts(&self.originals, name, version).into_iter().map(copy).collect::<Option<_>>()?;
         all.push(private_file(self.copies.join(format!("{name}.control")), control));
         Some(all)
     }
@@ -168,21 +210,31 @@ impl Place {
         if compare == Compare::Controls && self.has_current_controls() {
             return (vec![], vec![]);
         }
-        let wanted: Vec<FileSpec> = MARKED.iter().filter_map(|name| self.copies_of(name)).flatten().collect();
-        let present = files::read_dir(&self.copies).into_iter().flatten().flatten().map(|entry| entry.path());
-        let outdated = present.filter(|path| files::is_file(path) && wanted.iter().all(|file| file.path != *path)).collect();
-        let is_missing = |file: &FileSpec| files::read(&file.path).ok().as_ref() != Some(&file.content);
+        let wanted: Vec<FileSpec> =
+            MARKED.iter().filter_map(|name| self.copies_of(name)).flatten().collect();
+        let present =
+            files::read_dir(&self.copies).into_iter().flatten().flatten().map(|entry| entry.path());
+        let outdated = present
+            .filter(|path| files::is_file(path) && wanted.iter().all(|file| file.path != *path))
+            .collect();
+        let is_missing =
+            |file: &FileSpec| files::read(&file.path).ok().as_ref() != Some(&file.content);
         (wanted.into_iter().filter(is_missing).collect(), outdated)
     }
 }
 
-/// The script that creates this version. Without one, the server creates an earlier version and updates it.
+/// The script that creates this version. Without one, the server creates an earlier version and
+/// updates it.
 fn scripts(dir: &Path, name: &str, version: &str) -> Vec<String> {
     let direct = format!("{name}--{version}.sql");
     if host_files::is_file(dir.join(&direct)) {
         return vec![direct];
     }
-    let names = host_files::read_dir(dir).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let names = host_files::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok());
     names.filter(|file| file.starts_with(&format!("{name}--")) && file.ends_with(".sql")).collect()
 }
 
@@ -190,7 +242,8 @@ fn guarded(name: &str, script: Vec<u8>) -> Vec<u8> {
     if name == DECLARATIVE {
         return script;
     }
-    let [before, after] = [GUARD, GRANT_TABLES].map(|block| block.replace("{name}", name).into_bytes());
+    let [before, after] =
+        [GUARD, GRANT_TABLES].map(|block| block.replace("{name}", name).into_bytes());
     [before, script, after].concat()
 }
 
@@ -203,7 +256,8 @@ fn parameter<'a>(control: &'a str, name: &str) -> Option<&'a str> {
     control.lines().find_map(|line| line.strip_prefix(name)?.split('\'').nth(1))
 }
 
-/// The line for the configuration of a served node, once [`copy_files`] has created the directories.
+/// The line for the configuration of a served node, once [`copy_files`] has created the
+/// directories.
 pub(super) fn setting(node: &Node) -> Option<(&'static str, String)> {
     Place::find(node).filter(|place| files::is_dir(&place.copies)).map(|place| place.setting)
 }
@@ -214,7 +268,8 @@ pub(super) async fn copy_files(node: &Node, compare: Compare) -> Result<()> {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
     let Some(place) = Place::find(node) else { return Ok(()) };
     let _held = ONE_AT_A_TIME.lock().await;
-    let looking = tokio::task::spawn_blocking(move || (place.directories(), place.changes(compare)));
+    let looking =
+        tokio::task::spawn_blocking(move || (place.directories(), place.changes(compare)));
     let (directories, (missing, outdated)) = looking.await.map_err(Error::internal)?;
     for dir in directories.iter().filter(|dir| !files::is_dir(dir)) {
         node.put_dir(dir).await?;

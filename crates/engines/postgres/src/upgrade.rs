@@ -1,5 +1,5 @@
-//! Major version upgrades with `pg_upgrade`. It runs with `--link` on a copy of the data, so only one copy is written, and the old
-//! version's data directory stays unchanged.
+//! Major version upgrades with `pg_upgrade`. It runs with `--link` on a copy of the data, so only
+//! one copy is written, and the old version's data directory stays unchanged.
 
 use crate::{
     Postgres,
@@ -23,7 +23,8 @@ use mainstay_drivers::{
     users::Slots,
 };
 use mainstay_engine_support::{
-    arg, copy_data, environment, host_files, last_words, remove_dir, remove_file, unless_cancelled, upgrade_failed,
+    arg, copy_data, environment, host_files, last_words, remove_dir, remove_file, unless_cancelled,
+    upgrade_failed,
 };
 use mainstay_model::{Error, ErrorCode, backup::Check, error::shown};
 use std::{collections::BTreeSet, path::Path};
@@ -41,15 +42,33 @@ impl Upgrades for Postgres {
         let mut created: BTreeSet<String> = BTreeSet::new();
         for database in databases(node).await? {
             let Some(session) = admin_in(node, &database).await? else { continue };
-            created.extend(session.query_scalar::<String, _>(CREATED, &[]).await.map_err(sql("listing the extensions"))?);
+            created.extend(
+                session
+                    .query_scalar::<String, _>(CREATED, &[])
+                    .await
+                    .map_err(sql("listing the extensions"))?,
+            );
         }
-        let is_missing = |name: &String| !edition::control(&to.installed.bin_dir, name).is_some_and(|file| host_files::is_file(&file));
+        let is_missing = |name: &String| {
+            !edition::control(&to.installed.bin_dir, name)
+                .is_some_and(|file| host_files::is_file(&file))
+        };
         let version = &to.installed.version;
-        let warning = |name: String| format!("extension {name} is not installed for version {version}; install its package first");
+        let warning = |name: String| {
+            format!(
+                "extension {name} is not installed for version {version}; install its package first"
+            )
+        };
         let slots = Slots::list(self, node).await?.into_iter();
         let slots =
             slots.map(|slot| format!("the replication slot {} is not kept; its consumer must start again with a new slot", slot.name));
-        Ok(created.into_iter().filter(is_missing).map(warning).chain(roles::lost_by_upgrade(node, to).await?).chain(slots).collect())
+        Ok(created
+            .into_iter()
+            .filter(is_missing)
+            .map(warning)
+            .chain(roles::lost_by_upgrade(node, to).await?)
+            .chain(slots)
+            .collect())
     }
 
     async fn convert(&self, old: &Node, new: &Node, progress: &Progress) -> Result<()> {
@@ -89,8 +108,9 @@ impl Upgrades for Postgres {
             for (view, why) in views::refill(&session).await? {
                 let database = shown(&database.to_string());
                 let version = &node.installed.version;
-                let detail =
-                    format!("version {version} cannot refresh the materialized view {view} in database {database}: {why}; {QUALIFY}");
+                let detail = format!(
+                    "version {version} cannot refresh the materialized view {view} in database {database}: {why}; {QUALIFY}"
+                );
                 checks.push(Check::absent(BROKEN, detail));
             }
         }
@@ -101,7 +121,12 @@ impl Upgrades for Postgres {
 /// The old version on a copy of its data.
 async fn copied(old: &Node, new: &Node, progress: &Progress) -> Result<Node> {
     let root = new.paths.run.join("old");
-    let paths = Paths { data: root.join("data"), run: root.clone(), root: root.clone(), ..new.paths.clone() };
+    let paths = Paths {
+        data: root.join("data"),
+        run: root.clone(),
+        root: root.clone(),
+        ..new.paths.clone()
+    };
     let source = Node { paths, exposure: Exposure::Isolated, ..old.clone() };
     old.put_dir(&root).await?;
     copy_data(old, &source.paths.data, progress).await?;
@@ -116,21 +141,44 @@ async fn with_checksums(source: &Node) -> Result<()> {
     if !control.is_shut_down() {
         let name = &source.plan.name;
         let state = &control.state;
-        let sentence = format!("the data of {name} was not shut down cleanly ({state}); start the cluster and try again");
+        let sentence = format!(
+            "the data of {name} was not shut down cleanly ({state}); start the cluster and try again"
+        );
         return Err(Error::conflict(ErrorCode::NotClean, sentence));
     }
     if control.data_checksums {
         return Ok(());
     }
     let args = vec!["--enable".into(), "--no-sync".into(), "-D".into(), arg(&source.paths.data)];
-    Tool { name: "pg_checksums", args, env: vec![], stdin: vec![], timeout: LONG }.succeed(source).await.map(drop)
+    Tool { name: "pg_checksums", args, env: vec![], stdin: vec![], timeout: LONG }
+        .succeed(source)
+        .await
+        .map(drop)
 }
 
 fn pg_upgrade(old: &Node, new: &Node) -> Exec {
     let text = |args: &[&str]| args.iter().map(|a| a.to_string()).collect::<Vec<_>>();
-    let mut args = text(&["--link", "--no-sync", "--jobs=2", "--username", ADMIN, "--socketdir", &arg(&new.paths.sockets)]);
-    args.extend(text(&["--old-bindir", &arg(&old.installed.bin_dir), "--new-bindir", &arg(&new.installed.bin_dir)]));
-    args.extend(text(&["--old-datadir", &arg(&old.paths.data), "--new-datadir", &arg(&new.paths.data)]));
+    let mut args = text(&[
+        "--link",
+        "--no-sync",
+        "--jobs=2",
+        "--username",
+        ADMIN,
+        "--socketdir",
+        &arg(&new.paths.sockets),
+    ]);
+    args.extend(text(&[
+        "--old-bindir",
+        &arg(&old.installed.bin_dir),
+        "--new-bindir",
+        &arg(&new.installed.bin_dir),
+    ]));
+    args.extend(text(&[
+        "--old-datadir",
+        &arg(&old.paths.data),
+        "--new-datadir",
+        &arg(&new.paths.data),
+    ]));
     args.extend(text(&["--old-options", &configured(old), "--new-options", &configured(new)]));
     let mut env = environment(new);
     // It starts programs of both versions, and each knows the settings of the older one.
@@ -147,7 +195,8 @@ fn pg_upgrade(old: &Node, new: &Node) -> Exec {
     }
 }
 
-/// The isolated configuration that was written for the node. The tool hands this to a shell of its own.
+/// The isolated configuration that was written for the node. The tool hands this to a shell of its
+/// own.
 fn configured(node: &Node) -> String {
     let file = arg(&node.paths.run.join("isolated.conf"));
     format!("-c config_file='{}'", file.replace('\'', r"'\''"))
@@ -156,40 +205,73 @@ fn configured(node: &Node) -> String {
 /// It writes what it objects to into files of its own, and what it does on standard output.
 fn refused(new: &Node, out: &ExecOutput) -> Error {
     let said = String::from_utf8_lossy(&out.stdout);
-    let lines: Vec<&str> = said.lines().chain(out.stderr.lines()).map(str::trim).filter(|line| !line.is_empty()).collect();
+    let lines: Vec<&str> = said
+        .lines()
+        .chain(out.stderr.lines())
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .collect();
     let end = lines[lines.len().saturating_sub(4)..].join("; ");
     let mut lists = vec![];
     let mut errors = vec![];
     objections(&new.paths.data.join("pg_upgrade_output.d"), &mut lists, &mut errors);
     let why = match cause(errors) {
         _ if !lists.is_empty() => format!("{end}; it lists: {}", lists.join("; ")),
-        Some(error) if error.contains("unrecognized parameter") => format!("{error}; {LATER_MINOR}"),
+        Some(error) if error.contains("unrecognized parameter") => {
+            format!("{error}; {LATER_MINOR}")
+        }
         Some(error) if error.contains(STATEMENT_FAILED) => format!("{error}; {QUALIFY}"),
         Some(error) => error,
         None => end,
     };
-    upgrade_failed(format!("pg_upgrade could not upgrade the data (exit status {}): {why}", out.status))
+    upgrade_failed(format!(
+        "pg_upgrade could not upgrade the data (exit status {}): {why}",
+        out.status
+    ))
 }
 
 const STATEMENT_FAILED: &str = "ERROR:  ";
 
-/// When one job fails, the others lose their connections. The log of a tool says more than that of the server.
+/// When one job fails, the others lose their connections. The log of a tool says more than that of
+/// the server.
 fn cause(errors: Vec<String>) -> Option<String> {
-    errors.into_iter().min_by_key(|error| (!error.contains(STATEMENT_FAILED), !error.starts_with("pg_")))
+    errors
+        .into_iter()
+        .min_by_key(|error| (!error.contains(STATEMENT_FAILED), !error.starts_with("pg_")))
 }
 
-/// The first error in the log of a tool or of the server, with the object and the statement that it is about.
+/// The first error in the log of a tool or of the server, with the object and the statement that it
+/// is about.
 fn first_error(log: &str) -> Option<String> {
     const LINES: usize = 12;
     const CHARS: usize = 800;
     const FAILED: [&str; 4] = [": error: ", STATEMENT_FAILED, "FATAL:  ", "PANIC:  "];
     // The server refuses the logins with which the tool waits for it.
-    let is_error = |line: &&str| FAILED.iter().any(|mark| line.contains(mark)) && !line.contains("the database system is");
-    let lines: Vec<&str> = log.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--")).collect();
+    let is_error = |line: &&str| {
+        FAILED.iter().any(|mark| line.contains(mark)) && !line.contains("the database system is")
+    };
+    let lines: Vec<&str> = log
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty() && !line.starts_with("--"))
+        .collect();
     let at = lines.iter().position(is_error)?;
-    let object = at.checked_sub(1).map(|before| lines[before]).filter(|line| line.contains("from TOC entry"));
-    let said = object.into_iter().chain(lines[at..].iter().copied().take(LINES)).filter(|line| !line.contains("binary_upgrade_"));
-    Some(said.collect::<Vec<_>>().join(" ").chars().filter(|c| !c.is_control()).take(CHARS).collect())
+    let object = at
+        .checked_sub(1)
+        .map(|before| lines[before])
+        .filter(|line| line.contains("from TOC entry"));
+    let said = object
+        .into_iter()
+        .chain(lines[at..].iter().copied().take(LINES))
+        .filter(|line| !line.contains("binary_upgrade_"));
+    Some(
+        said.collect::<Vec<_>>()
+            .join(" ")
+            .chars()
+            .filter(|c| !c.is_control())
+            .take(CHARS)
+            .collect(),
+    )
 }
 
 /// The first lines of its lists, such as `loadable_libraries.txt`, and the errors in its logs.
@@ -200,9 +282,19 @@ fn objections(dir: &Path, found: &mut Vec<String>, errors: &mut Vec<String>) {
             objections(&path, found, errors);
         } else if path.extension().is_some_and(|e| e == "txt") {
             let text = files::read_to_string(&path).unwrap_or_default();
-            found.extend(text.lines().map(str::trim).filter(|line| !line.is_empty()).take(LINES).map(String::from));
-        } else if path.extension().is_some_and(|e| e == "log") && !path.ends_with("pg_upgrade_internal.log") {
-            errors.extend(first_error(&String::from_utf8_lossy(&files::read(&path).unwrap_or_default())));
+            found.extend(
+                text.lines()
+                    .map(str::trim)
+                    .filter(|line| !line.is_empty())
+                    .take(LINES)
+                    .map(String::from),
+            );
+        } else if path.extension().is_some_and(|e| e == "log")
+            && !path.ends_with("pg_upgrade_internal.log")
+        {
+            errors.extend(first_error(&String::from_utf8_lossy(
+                &files::read(&path).unwrap_or_default(),
+            )));
         }
     }
 }
@@ -217,18 +309,40 @@ async fn update_extensions(node: &Node, session: &Session) -> Option<Check> {
            END LOOP; END $$"
     );
     let e = session.batch_execute(&update).await.map_err(sql("updating the extensions")).err()?;
-    Some(Check::absent("extensions", format!("{}; run ALTER EXTENSION … UPDATE yourself", e.message)))
+    Some(Check::absent(
+        "extensions",
+        format!("{}; run ALTER EXTENSION … UPDATE yourself", e.message),
+    ))
 }
 
-/// Without them the first queries take the wrong way. A function in an index may fail: that is no reason to go back.
+/// Without them the first queries take the wrong way. A function in an index may fail: that is no
+/// reason to go back.
 async fn statistics(node: &Node) -> Result<Check> {
-    let args = ["--all", "--analyze-only", "--jobs=2", "--quiet", "--no-password", "--username", ADMIN, "--host"].map(String::from);
+    let args = [
+        "--all",
+        "--analyze-only",
+        "--jobs=2",
+        "--quiet",
+        "--no-password",
+        "--username",
+        ADMIN,
+        "--host",
+    ]
+    .map(String::from);
     let place = [arg(&node.paths.sockets), "--port".into(), port(node).to_string()];
     let args = args.into_iter().chain(place).collect();
-    let out = Tool { name: "vacuumdb", args, env: vec![], stdin: vec![], timeout: LONG }.run(node).await?;
+    let out = Tool { name: "vacuumdb", args, env: vec![], stdin: vec![], timeout: LONG }
+        .run(node)
+        .await?;
     Ok(match out.status {
         0 => Check::new("statistics", true, "statistics were gathered in every database"),
-        _ => Check::absent("statistics", format!("statistics are incomplete, so queries may be slow; run ANALYZE: {}", last_words(&out))),
+        _ => Check::absent(
+            "statistics",
+            format!(
+                "statistics are incomplete, so queries may be slow; run ANALYZE: {}",
+                last_words(&out)
+            ),
+        ),
     })
 }
 
@@ -242,21 +356,32 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let inner = dir.path().join("20260101T000000.1");
         std::fs::create_dir(&inner).unwrap();
-        std::fs::write(inner.join("loadable_libraries.txt"), "could not load library \"$libdir/rum\"\n\nIn database: shop\n").unwrap();
+        std::fs::write(
+            inner.join("loadable_libraries.txt"),
+            "could not load library \"$libdir/rum\"\n\nIn database: shop\n",
+        )
+        .unwrap();
         std::fs::write(inner.join("pg_upgrade_server.log"), "noise\n").unwrap();
         let log = "pg_restore: creating INDEX \"public.i\"\npg_restore: from TOC entry 3; 1259 5 INDEX i shop\n\
                    pg_restore: error: could not execute query: ERROR:  function unaccent(text) does not exist\nCommand was:\n-- For upgrade\n\
                    SELECT pg_catalog.binary_upgrade_set_next_index_pg_class_oid(5);\nCREATE INDEX i ON t (f(s));\n";
         std::fs::write(inner.join("pg_upgrade_dump_5.log"), log).unwrap();
         for other in ["pg_upgrade_dump_1.log", "pg_upgrade_dump_9.log"] {
-            std::fs::write(inner.join(other), "pg_restore: error: could not execute query: FATAL:  terminating connection\n").unwrap();
+            std::fs::write(
+                inner.join(other),
+                "pg_restore: error: could not execute query: FATAL:  terminating connection\n",
+            )
+            .unwrap();
         }
         let mut found = vec![];
         let mut errors = vec![];
         objections(dir.path(), &mut found, &mut errors);
         let error = cause(errors).unwrap();
         assert!(error.starts_with("pg_restore: from TOC entry 3; 1259 5 INDEX i shop"), "{error}");
-        assert!(error.ends_with("does not exist Command was: CREATE INDEX i ON t (f(s));"), "{error}");
+        assert!(
+            error.ends_with("does not exist Command was: CREATE INDEX i ON t (f(s));"),
+            "{error}"
+        );
         assert_eq!(found, ["could not load library \"$libdir/rum\"", "In database: shop"]);
     }
 }

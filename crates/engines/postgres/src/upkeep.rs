@@ -1,6 +1,10 @@
-//! Periodic maintenance of a running server: roles, privileges, trusted extensions and changed collations.
+//! Periodic maintenance of a running server: roles, privileges, trusted extensions and changed
+//! collations.
 
-use crate::{Postgres, collations, configure, connect::admin, grants, monitoring, privileges, roles, trusted::Compare};
+use crate::{
+    Postgres, collations, configure, connect::admin, grants, monitoring, privileges, roles,
+    trusted::Compare,
+};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, progress::Progress, upkeep::Upkeep};
 

@@ -1,4 +1,5 @@
-//! Describes and checks how changing or deleting a user affects its objects, policies and replication slots.
+//! Describes and checks how changing or deleting a user affects its objects, policies and
+//! replication slots.
 
 use crate::{
     cells::Cells,
@@ -15,7 +16,8 @@ use mainstay_model::{
 /// A plan names at most so many policies.
 const NAMED_POLICIES: usize = 50;
 
-/// Who owns the user's tables after the change. An owner of all databases acts as the cluster's user, and owns nothing itself.
+/// Who owns the user's tables after the change. An owner of all databases acts as the cluster's
+/// user, and owns nothing itself.
 pub(super) fn ownership_note(node: &Node, before: &DbUser, after: &DbUser) -> Option<String> {
     if before.access != DbAccess::Owner {
         return None;
@@ -24,11 +26,21 @@ pub(super) fn ownership_note(node: &Node, before: &DbUser, after: &DbUser) -> Op
     let name = shown(&after.name);
     let owned: &[String] = if after.access == DbAccess::Owner { &after.databases } else { &[] };
     if before.databases.is_empty() {
-        let sentence = format!("the tables that {name} has created belong to {owner}, so {name} can no longer alter or drop them");
+        let sentence = format!(
+            "the tables that {name} has created belong to {owner}, so {name} can no longer alter or drop them"
+        );
         return (!owned.is_empty()).then_some(sentence);
     }
-    let lost = Vec::from_iter(before.databases.iter().filter(|database| !owned.contains(database)).map(|database| shown(database)));
-    (!lost.is_empty()).then(|| format!("{owner} becomes the owner of the objects that {name} owns in {}", lost.join(", ")))
+    let lost = Vec::from_iter(
+        before
+            .databases
+            .iter()
+            .filter(|database| !owned.contains(database))
+            .map(|database| shown(database)),
+    );
+    (!lost.is_empty()).then(|| {
+        format!("{owner} becomes the owner of the objects that {name} owns in {}", lost.join(", "))
+    })
 }
 
 /// For the last replication user. Without one, slots would keep WAL and nothing would watch them.
@@ -37,33 +49,44 @@ pub(super) fn check_no_slots(name: &str, slots: &[ReplicationSlot]) -> Result<()
         return Ok(());
     }
     let names = Vec::from_iter(slots.iter().map(|slot| slot.name.as_str())).join(", ");
-    let sentence = format!("{} is the last replication user, and the cluster has replication slots: {names}", shown(name));
-    Err(Error::conflict(ErrorCode::UserInUse, sentence).with_hint("delete them first; see `mainstay cluster slots --help`"))
+    let sentence = format!(
+        "{} is the last replication user, and the cluster has replication slots: {names}",
+        shown(name)
+    );
+    Err(Error::conflict(ErrorCode::UserInUse, sentence)
+        .with_hint("delete them first; see `mainstay cluster slots --help`"))
 }
 
 /// What happens to each policy of row-level security that names the user, when the user is deleted.
-pub(super) async fn lost_policies(session: &Session, node: &Node, name: &str) -> Result<Vec<String>> {
-    const PLACES: &str =
-        "SELECT DISTINCT d.dbid, r.oid FROM pg_shdepend d JOIN pg_roles r ON r.oid = d.refobjid WHERE d.deptype = 'r' AND r.rolname = $1";
+pub(super) async fn lost_policies(
+    session: &Session,
+    node: &Node,
+    name: &str,
+) -> Result<Vec<String>> {
+    const PLACES: &str = "SELECT DISTINCT d.dbid, r.oid FROM pg_shdepend d JOIN pg_roles r ON r.oid = d.refobjid WHERE d.deptype = 'r' AND r.rolname = $1";
     const POLICIES: &str = "
 SELECT textsend(format('%I on %s', polname, polrelid::regclass)), cardinality(polroles) = 1 FROM pg_policy
  WHERE $1::oid = ANY (polroles) ORDER BY 1";
     let doing = "looking for the policies of the user";
     let rows = session.query(PLACES, &[&name]).await.map_err(sql(doing))?;
-    let places: Vec<(u32, u32)> = rows.iter().map(|row| Ok((row.cell(0)?, row.cell(1)?))).collect::<Result<_>>()?;
+    let places: Vec<(u32, u32)> =
+        rows.iter().map(|row| Ok((row.cell(0)?, row.cell(1)?))).collect::<Result<_>>()?;
     let mut notes = vec![];
     for (oid, database) in databases(session).await? {
         let Some((_, role)) = places.iter().find(|(place, _)| *place == oid) else { continue };
         let Some(there) = admin_in(node, &database).await? else { continue };
         for row in there.query(POLICIES, &[role]).await.map_err(sql(doing))? {
             let policy = Name::new(row.cell(0)?);
-            let outcome = if row.cell::<bool>(1)? { "is deleted" } else { "no longer names the user" };
+            let outcome =
+                if row.cell::<bool>(1)? { "is deleted" } else { "no longer names the user" };
             notes.push(format!("the policy {policy} in database {database} {outcome}"));
         }
     }
     let others = notes.len().saturating_sub(NAMED_POLICIES);
     notes.truncate(NAMED_POLICIES);
-    notes.extend((others > 0).then(|| format!("the same happens to further policies ({others}); the view pg_policies lists them")));
+    notes.extend((others > 0).then(|| {
+        format!("the same happens to further policies ({others}); the view pg_policies lists them")
+    }));
     if !notes.is_empty() {
         notes.push("a new user of this name does not get these policies; `mainstay db-user set` changes a user and keeps them".into());
     }

@@ -1,5 +1,6 @@
-//! The logins of users besides the cluster's own, and their limits. A role has one password, so a user that needs two gets a second
-//! role, which is a member of the first and acts as it. The two take turns, and only the first owns objects or is named in policies.
+//! The logins of users besides the cluster's own, and their limits. A role has one password, so a
+//! user that needs two gets a second role, which is a member of the first and acts as it. The two
+//! take turns, and only the first owns objects or is named in policies.
 
 use crate::{
     connect::{Session, ident, literal, sql},
@@ -15,7 +16,8 @@ use mainstay_model::{
 
 const SUFFIX: &str = "_alt";
 
-/// The comment on a second login. Restored data may have one that the cluster's accounts do not know, with a password of its time.
+/// The comment on a second login. Restored data may have one that the cluster's accounts do not
+/// know, with a password of its time.
 const MARK: &str = "Second login of a database user, managed by Mainstay";
 
 /// The user with its rights, logins and limits.
@@ -39,37 +41,59 @@ pub(super) async fn ensure(session: &Session, node: &Node, account: &Account) ->
 pub(super) async fn name_second(session: &Session, node: &Node, name: &str) -> Result<String> {
     let second = format!("{name}{SUFFIX}");
     if second.len() > 63 {
-        let sentence = format!("an overlap needs the second login \"{}\", which is longer than 63 bytes", shown(&second));
-        return Err(Error::invalid("name", sentence).with_hint("rotate without an overlap, or create a user with a shorter name"));
+        let sentence = format!(
+            "an overlap needs the second login \"{}\", which is longer than 63 bytes",
+            shown(&second)
+        );
+        return Err(Error::invalid("name", sentence)
+            .with_hint("rotate without an overlap, or create a user with a shorter name"));
     }
-    if node.plan.accounts.find(&second).is_some() || is_marked(session, &second).await? == Some(false) {
-        let sentence = format!("an overlap needs the second login \"{}\", but another role has that name", shown(&second));
-        return Err(Error::conflict(ErrorCode::UserTaken, sentence).with_hint("delete that role, or rotate without an overlap"));
+    if node.plan.accounts.find(&second).is_some()
+        || is_marked(session, &second).await? == Some(false)
+    {
+        let sentence = format!(
+            "an overlap needs the second login \"{}\", but another role has that name",
+            shown(&second)
+        );
+        return Err(Error::conflict(ErrorCode::UserTaken, sentence)
+            .with_hint("delete that role, or rotate without an overlap"));
     }
     Ok(second)
 }
 
 /// The user's second login, if the data has one.
-pub(super) async fn existing_second(session: &Session, node: &Node, name: &str) -> Result<Option<String>> {
+pub(super) async fn existing_second(
+    session: &Session,
+    node: &Node,
+    name: &str,
+) -> Result<Option<String>> {
     let second = format!("{name}{SUFFIX}");
-    let exists = node.plan.accounts.find(&second).is_none() && is_marked(session, &second).await? == Some(true);
+    let exists = node.plan.accounts.find(&second).is_none()
+        && is_marked(session, &second).await? == Some(true);
     Ok(exists.then_some(second))
 }
 
 /// `None` if there is no such role.
 async fn is_marked(session: &Session, role: &str) -> Result<Option<bool>> {
     const MARKED: &str = "SELECT coalesce(shobj_description(oid, 'pg_authid') = $2, false) FROM pg_roles WHERE rolname::text = $1";
-    session.query_opt_scalar(MARKED, &[&role, &MARK]).await.map_err(sql("looking for the second login of a user"))
+    session
+        .query_opt_scalar(MARKED, &[&role, &MARK])
+        .await
+        .map_err(sql("looking for the second login of a user"))
 }
 
-/// The cluster's user is made a member of the roles that it manages. The user could then not become a member of the cluster's user.
+/// The cluster's user is made a member of the roles that it manages. The user could then not become
+/// a member of the cluster's user.
 async fn revoke_from_cluster_user(session: &Session, node: &Node, second: &str) -> Result<()> {
     const REVOKES: &str = "
 SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, coalesce(g.rolname, current_user)) FROM pg_auth_members a
   JOIN pg_roles r ON r.oid = a.roleid JOIN pg_roles m ON m.oid = a.member LEFT JOIN pg_roles g ON g.oid = a.grantor
  WHERE r.rolname = $1 AND m.rolname = $2";
     let doing = format!("setting up login {}", shown(second));
-    let revokes: Vec<String> = session.query_scalar(REVOKES, &[&second, &node.plan.accounts.user.user]).await.map_err(sql(&doing))?;
+    let revokes: Vec<String> = session
+        .query_scalar(REVOKES, &[&second, &node.plan.accounts.user.user])
+        .await
+        .map_err(sql(&doing))?;
     for revoke in revokes {
         session.batch_execute(&revoke).await.map_err(sql(&doing))?;
     }
@@ -79,24 +103,33 @@ SELECT format('REVOKE %I FROM %I GRANTED BY %I CASCADE', r.rolname, m.rolname, c
 async fn ensure_second(session: &Session, account: &Account, second: &str) -> Result<()> {
     let user = &account.user;
     let role = ident(second);
-    let mut statements = Vec::from_iter(is_marked(session, second).await?.is_none().then(|| format!("CREATE ROLE {role}")));
+    let mut statements = Vec::from_iter(
+        is_marked(session, second).await?.is_none().then(|| format!("CREATE ROLE {role}")),
+    );
     statements.push(format!("COMMENT ON ROLE {role} IS {}", literal(MARK)));
     statements.push(format!("GRANT {} TO {role}", ident(&user.name)));
     statements.extend(copy_settings(&user.name, second));
     if !acts_as_another_role(session, &user.name).await? {
         statements.push(format!("ALTER ROLE {role} SET role = {}", literal(&user.name)));
     }
-    session.batch_execute(&statements.join("; ")).await.map_err(sql(&format!("setting up login {}", shown(second))))?;
+    session
+        .batch_execute(&statements.join("; "))
+        .await
+        .map_err(sql(&format!("setting up login {}", shown(second))))?;
     let password = account.password_of(second);
     let no = |is_allowed: bool| if is_allowed { "" } else { "NO" };
     let may_log_in = password.is_some() && !user.disabled;
-    let rights =
-        format!("{0}LOGIN {1}REPLICATION {1}BYPASSRLS INHERIT NOSUPERUSER NOCREATEDB NOCREATEROLE", no(may_log_in), no(user.replicates()));
+    let rights = format!(
+        "{0}LOGIN {1}REPLICATION {1}BYPASSRLS INHERIT NOSUPERUSER NOCREATEDB NOCREATEROLE",
+        no(may_log_in),
+        no(user.replicates())
+    );
     ensure_role(session, second, &rights, password.unwrap_or(&account.password)).await?;
     limit(session, account, second).await
 }
 
-/// A session gets the settings of the role that logs in. They are copied in the catalogue, as `ALTER ROLE` would quote lists again.
+/// A session gets the settings of the role that logs in. They are copied in the catalogue, as
+/// `ALTER ROLE` would quote lists again.
 fn copy_settings(from: &str, to: &str) -> [String; 2] {
     let oid = |role: &str| format!("(SELECT oid FROM pg_roles WHERE rolname = {})", literal(role));
     [
@@ -115,23 +148,33 @@ async fn acts_as_another_role(session: &Session, role: &str) -> Result<bool> {
     const HAS_ROLE: &str = "
 SELECT EXISTS (SELECT FROM pg_db_role_setting s JOIN pg_roles r ON r.oid = s.setrole, unnest(s.setconfig) AS setting
                 WHERE r.rolname = $1 AND s.setdatabase = 0 AND setting LIKE 'role=%')";
-    session.query_one_scalar(HAS_ROLE, &[&role]).await.map_err(sql("reading the settings of a user"))
+    session
+        .query_one_scalar(HAS_ROLE, &[&role])
+        .await
+        .map_err(sql("reading the settings of a user"))
 }
 
 /// The server ends an old password by itself, also while Mainstay does not run.
 async fn limit(session: &Session, account: &Account, login: &str) -> Result<()> {
     let user = &account.user;
-    let mut options = Vec::from_iter(user.connection_limit.map(|limit| format!("CONNECTION LIMIT {limit}")));
+    let mut options =
+        Vec::from_iter(user.connection_limit.map(|limit| format!("CONNECTION LIMIT {limit}")));
     if account.password_of(login).is_none() {
         options.push("NOLOGIN PASSWORD NULL".into());
     } else if login != user.login_name() {
-        options.extend(user.old_password_until.map(|until| format!("VALID UNTIL {}", literal(&until.to_string()))));
+        options.extend(
+            user.old_password_until
+                .map(|until| format!("VALID UNTIL {}", literal(&until.to_string()))),
+        );
     }
     if options.is_empty() {
         return Ok(());
     }
     let statement = format!("ALTER ROLE {} WITH {}", ident(login), options.join(" "));
-    session.batch_execute(&statement).await.map_err(sql(&format!("setting the limits of login {}", shown(login))))
+    session
+        .batch_execute(&statement)
+        .await
+        .map_err(sql(&format!("setting the limits of login {}", shown(login))))
 }
 
 async fn set_statement_timeout(session: &Session, user: &DbUser) -> Result<()> {
@@ -141,5 +184,8 @@ async fn set_statement_timeout(session: &Session, user: &DbUser) -> Result<()> {
         Some(milliseconds) => format!("SET statement_timeout = {milliseconds}"),
     };
     let doing = format!("setting the statement timeout of user {}", shown(&user.name));
-    session.batch_execute(&format!("ALTER ROLE {} {change}", ident(&user.name))).await.map_err(sql(&doing))
+    session
+        .batch_execute(&format!("ALTER ROLE {} {change}", ident(&user.name)))
+        .await
+        .map_err(sql(&doing))
 }

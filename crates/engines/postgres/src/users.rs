@@ -23,7 +23,10 @@ use mainstay_model::{db_user::DbUser, error::shown, text::count};
 impl Users for Postgres {
     async fn check_new(&self, node: &Node, user: &DbUser) -> Result<()> {
         let name = &user.name;
-        if is_mainstays(name) || name.starts_with("pg_") || ["public", "none"].contains(&name.as_str()) {
+        if is_mainstays(name)
+            || name.starts_with("pg_")
+            || ["public", "none"].contains(&name.as_str())
+        {
             return Err(reserved(name));
         }
         names::check_length(name)?;
@@ -34,7 +37,12 @@ impl Users for Postgres {
         }
     }
 
-    async fn check_change(&self, node: &Node, before: &DbUser, after: &DbUser) -> Result<Vec<String>> {
+    async fn check_change(
+        &self,
+        node: &Node,
+        before: &DbUser,
+        after: &DbUser,
+    ) -> Result<Vec<String>> {
         check_changed_scope(before, after, &Databases::list(self, node).await?)?;
         let session = admin(node).await?;
         if !after.replicates() && is_last_replicating(&session, node, &after.name).await? {
@@ -48,14 +56,24 @@ impl Users for Postgres {
     }
 
     async fn check_removal(&self, node: &Node, name: &str) -> Result<Vec<String>> {
-        const OWNED: &str =
-            "SELECT count(*) FROM pg_shdepend d JOIN pg_roles r ON r.oid = d.refobjid WHERE d.deptype = 'o' AND r.rolname = $1";
+        const OWNED: &str = "SELECT count(*) FROM pg_shdepend d JOIN pg_roles r ON r.oid = d.refobjid WHERE d.deptype = 'o' AND r.rolname = $1";
         let session = admin(node).await?;
-        let owned: i64 = session.query_one_scalar(OWNED, &[&name]).await.map_err(sql("looking for what the user owns"))?;
+        let owned: i64 = session
+            .query_one_scalar(OWNED, &[&name])
+            .await
+            .map_err(sql("looking for what the user owns"))?;
         let owner = &node.plan.accounts.user.user;
-        let mut notes = Vec::from_iter((owned > 0).then(|| format!("{owner} becomes the owner of its {}", count(owned, "object"))));
+        let mut notes = Vec::from_iter(
+            (owned > 0)
+                .then(|| format!("{owner} becomes the owner of its {}", count(owned, "object"))),
+        );
         if is_last_replicating(&session, node, name).await? {
-            notes.extend(Slots::list(self, node).await?.iter().map(|slot| format!("the replication slot {} is deleted", slot.name)));
+            notes.extend(
+                Slots::list(self, node)
+                    .await?
+                    .iter()
+                    .map(|slot| format!("the replication slot {} is deleted", slot.name)),
+            );
         }
         notes.extend(user_changes::lost_policies(&session, node, name).await?);
         Ok(notes)
@@ -99,7 +117,9 @@ impl Users for Postgres {
 
     async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
         let Some(session) = unless_stopped(node, admin(node).await).await? else { return Ok(()) };
-        for login in node.plan.accounts.find(name).map(|account| account.logins()).unwrap_or_default() {
+        for login in
+            node.plan.accounts.find(name).map(|account| account.logins()).unwrap_or_default()
+        {
             end_sessions(&session, login).await?;
         }
         Ok(())
@@ -108,11 +128,19 @@ impl Users for Postgres {
 
 /// `None` if there is no such role.
 async fn replicates(session: &Session, name: &str) -> Result<Option<bool>> {
-    session.query_opt_scalar("SELECT rolreplication FROM pg_roles WHERE rolname = $1", &[&name]).await.map_err(sql("looking for a role"))
+    session
+        .query_opt_scalar("SELECT rolreplication FROM pg_roles WHERE rolname = $1", &[&name])
+        .await
+        .map_err(sql("looking for a role"))
 }
 
 async fn is_last_replicating(session: &Session, node: &Node, name: &str) -> Result<bool> {
-    let has_other = node.plan.accounts.users.iter().any(|other| other.user.name != name && other.user.replicates());
+    let has_other = node
+        .plan
+        .accounts
+        .users
+        .iter()
+        .any(|other| other.user.name != name && other.user.replicates());
     Ok(!has_other && replicates(session, name).await? == Some(true))
 }
 
@@ -121,7 +149,8 @@ async fn end_sessions(session: &Session, name: &str) -> Result<()> {
     session.execute(end, &[&name]).await.map(drop).map_err(sql("ending the sessions of the user"))
 }
 
-/// What the user owns goes to the cluster's user, in the same transaction that takes its privileges.
+/// What the user owns goes to the cluster's user, in the same transaction that takes its
+/// privileges.
 async fn remove(session: &Session, node: &Node, name: &str) -> Result<()> {
     if replicates(session, name).await?.is_none() {
         return Ok(());
@@ -132,10 +161,15 @@ async fn remove(session: &Session, node: &Node, name: &str) -> Result<()> {
     session.batch_execute(&format!("ALTER ROLE {role} NOLOGIN")).await.map_err(sql(&doing))?;
     end_sessions(session, name).await?;
     // Clients queue behind a statement that waits for a lock.
-    let hand_over = format!("BEGIN; SET LOCAL lock_timeout = '5s'; REASSIGN OWNED BY {role} TO {owner}; DROP OWNED BY {role}; COMMIT");
+    let hand_over = format!(
+        "BEGIN; SET LOCAL lock_timeout = '5s'; REASSIGN OWNED BY {role} TO {owner}; DROP OWNED BY {role}; COMMIT"
+    );
     for (_, database) in databases(session).await? {
         let Some(there) = admin_in(node, &database).await? else { continue };
-        there.batch_execute(&hand_over).await.map_err(sql(&format!("{doing} in database {database}")))?;
+        there
+            .batch_execute(&hand_over)
+            .await
+            .map_err(sql(&format!("{doing} in database {database}")))?;
     }
     if is_last_replicating(session, node, name).await? {
         slots::remove_all(session, node).await?;

@@ -1,8 +1,10 @@
-//! WAL archiving. `pg_receivewal` streams WAL from a replication slot into the spool and confirms only what it has flushed, so the
-//! primary retains the rest, up to `max_slot_wal_keep_size`. It follows timeline switches by itself: after a promotion, it fetches the
-//! end of the old timeline and the new history file from the new primary, where the slot was created before the promotion.
+//! WAL archiving. `pg_receivewal` streams WAL from a replication slot into the spool and confirms
+//! only what it has flushed, so the primary retains the rest, up to `max_slot_wal_keep_size`. It
+//! follows timeline switches by itself: after a promotion, it fetches the end of the old timeline
+//! and the new history file from the new primary, where the slot was created before the promotion.
 //!
-//! For a replay, the segments are moved into `pg_wal`. This avoids a `restore_command`, which PostgreSQL would run through a shell.
+//! For a replay, the segments are moved into `pg_wal`. This avoids a `restore_command`, which
+//! PostgreSQL would run through a shell.
 
 use crate::{
     Postgres,
@@ -42,9 +44,18 @@ const FRESH_WORDS: Duration = Duration::from_secs(12);
 
 /// What the server says when the log cannot go on from where the spool ends.
 const BROKEN: [(&str, &str); 3] = [
-    ("has already been removed", "the server deleted WAL before it was archived, because the WAL was larger than allowed"),
-    ("is not in this server's history", "the server was reset to an earlier state than the WAL archive"),
-    ("is ahead of the WAL flush position", "the server was reset to an earlier state than the WAL archive"),
+    (
+        "has already been removed",
+        "the server deleted WAL before it was archived, because the WAL was larger than allowed",
+    ),
+    (
+        "is not in this server's history",
+        "the server was reset to an earlier state than the WAL archive",
+    ),
+    (
+        "is ahead of the WAL flush position",
+        "the server was reset to an earlier state than the WAL archive",
+    ),
 ];
 
 #[async_trait]
@@ -72,7 +83,10 @@ impl WalArchive for Postgres {
         let at = super::capture::now();
         let standing = Standing::look(&session).await.map_err(sql("reading the WAL position"))?;
         let (Some(timeline), Some(wanted)) = (standing.timeline, standing.held) else {
-            return Err(Error::unavailable(ErrorCode::PositionUnknown, format!("{} does not report its WAL position yet", node.plan.name)));
+            return Err(Error::unavailable(
+                ErrorCode::PositionUnknown,
+                format!("{} does not report its WAL position yet", node.plan.name),
+            ));
         };
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
@@ -82,7 +96,11 @@ impl WalArchive for Postgres {
                 let broken = if kept.is_none() { broken(node) } else { None };
                 let bytes = kept.unwrap_or(0);
                 let at = kept.filter(|k| *k >= wanted).map(|_| at);
-                return Ok(Reach { position: position(&standing.system, timeline, bytes), at, broken });
+                return Ok(Reach {
+                    position: position(&standing.system, timeline, bytes),
+                    at,
+                    broken,
+                });
             }
             sleep(Duration::from_millis(20)).await;
         }
@@ -93,10 +111,13 @@ impl WalArchive for Postgres {
         for entry in files::read_dir(spool)? {
             names.extend(entry?.file_name().into_string().ok());
         }
-        let complete = |name: &str| name.strip_suffix(PARTIAL).is_some_and(|whole| names.contains(whole));
+        let complete =
+            |name: &str| name.strip_suffix(PARTIAL).is_some_and(|whole| names.contains(whole));
         let mut pieces: Vec<Piece> = Vec::new();
         for name in names.iter().filter(|n| !complete(n)) {
-            pieces.extend(piece(spool, name, to)?.filter(|p| p.range.is_none_or(|(_, end)| end > from)));
+            pieces.extend(
+                piece(spool, name, to)?.filter(|p| p.range.is_none_or(|(_, end)| end > from)),
+            );
         }
         pieces.sort_by(|a, b| (a.range, &a.name).cmp(&(b.range, &b.name)));
         Ok(pieces)
@@ -108,7 +129,11 @@ impl WalArchive for Postgres {
              AND restart_lsn < least($2::text::pg_lsn, pg_last_wal_replay_lsn())";
         let session = admin(node).await?;
         ensure_slot(&session, ARCHIVE_SLOT).await?;
-        session.execute(ADVANCE, &[&ARCHIVE_SLOT, &lsn(from)]).await.map(drop).map_err(sql("releasing WAL that was archived"))
+        session
+            .execute(ADVANCE, &[&ARCHIVE_SLOT, &lsn(from)])
+            .await
+            .map(drop)
+            .map_err(sql("releasing WAL that was archived"))
     }
 
     /// With an empty spool, `pg_receivewal` begins with the segment in which the slot is.
@@ -118,20 +143,27 @@ impl WalArchive for Postgres {
         let session = admin(node).await?;
         let standing = Standing::look(&session).await.map_err(sql("reading the WAL position"))?;
         let Some(current) = standing.timeline.filter(|_| !standing.recovering) else {
-            return Err(Error::unavailable(ErrorCode::PositionUnknown, format!("{} is not promoted yet", node.plan.name)));
+            return Err(Error::unavailable(
+                ErrorCode::PositionUnknown,
+                format!("{} is not promoted yet", node.plan.name),
+            ));
         };
         let ends = next_timeline::ends(&next_timeline::history(node, current).await);
         let continues = |(timeline, until): &(u32, u64)| {
-            position(&standing.system, *timeline, 0).history == after.position.history && *until >= after.position.bytes
+            position(&standing.system, *timeline, 0).history == after.position.history
+                && *until >= after.position.bytes
         };
         if !ends.iter().any(continues) {
             return Ok(Some("the new primary lacks WAL that was archived already".into()));
         }
-        let holds: bool =
-            session.query_one_scalar(HOLDS, &[&ARCHIVE_SLOT, &lsn(after.position.bytes)]).await.map_err(sql("looking for WAL"))?;
+        let holds: bool = session
+            .query_one_scalar(HOLDS, &[&ARCHIVE_SLOT, &lsn(after.position.bytes)])
+            .await
+            .map_err(sql("looking for WAL"))?;
         // What an earlier keeper said is no word about the next one.
         node.put_files(vec![private_file(log_file(node), String::new())]).await?;
-        Ok((!holds).then(|| "the new primary no longer has the WAL that follows the archive".into()))
+        Ok((!holds)
+            .then(|| "the new primary no longer has the WAL that follows the archive".into()))
     }
 
     async fn release(&self, node: &Node) -> Result<()> {
@@ -141,17 +173,26 @@ impl WalArchive for Postgres {
     async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
         let from = fetched.to_owned();
         let to = node.paths.data.join("pg_wal");
-        let laid = tokio::task::spawn_blocking(move || lay(&from, &to)).await.map_err(Error::internal)??;
+        let laid = tokio::task::spawn_blocking(move || lay(&from, &to))
+            .await
+            .map_err(Error::internal)??;
         remove_dir(fetched).await?;
         let timeline = laid.last().and_then(|name| u32::from_str_radix(name.get(..8)?, 16).ok());
-        let timeline = timeline
-            .ok_or_else(|| Error::integrity("the downloaded part of the WAL archive has no segment").with_code(ErrorCode::LogMissing))?;
+        let timeline = timeline.ok_or_else(|| {
+            Error::integrity("the downloaded part of the WAL archive has no segment")
+                .with_code(ErrorCode::LogMissing)
+        })?;
         let mut settings = read_auto_conf(&node.paths.data).await?;
-        settings.push_str(&format!("recovery_target_timeline = '{timeline}'\nrecovery_target_action = 'promote'\n"));
+        settings.push_str(&format!(
+            "recovery_target_timeline = '{timeline}'\nrecovery_target_action = 'promote'\n"
+        ));
         // A server that comes to the end of the log before it saw anything younger than its target
         // gives up; then all there is belongs to the moment that is wanted.
         if goes_beyond(node, &laid, until).await? {
-            settings.push_str(&format!("recovery_target_time = {}\nrecovery_target_inclusive = on\n", quoted(&in_words(until))));
+            settings.push_str(&format!(
+                "recovery_target_time = {}\nrecovery_target_inclusive = on\n",
+                quoted(&in_words(until))
+            ));
         }
         node.put_files(vec![private_file(auto_conf(&node.paths.data), settings)]).await
     }
@@ -159,7 +200,10 @@ impl WalArchive for Postgres {
     async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
         const LAST: &str = "SELECT extract(epoch FROM pg_last_xact_replay_timestamp())::float8";
         let session = recovered(node).await?;
-        let last: Option<f64> = session.query_one_scalar(LAST, &[]).await.map_err(sql("reading how far the WAL was replayed"))?;
+        let last: Option<f64> = session
+            .query_one_scalar(LAST, &[])
+            .await
+            .map_err(sql("reading how far the WAL was replayed"))?;
         let last = last.map(|seconds| Time((seconds * 1e6).round() as i64));
         let detail = match last {
             Some(last) => format!("replayed to {goal}: the last transaction is from {last}"),
@@ -206,7 +250,10 @@ fn keeper(node: &Node, spool: &Path) -> InstanceSpec {
 /// Up to where the connected keeper has the log on its disk.
 async fn kept(session: &super::connect::Session) -> Result<Option<u64>> {
     const KEPT: &str = "SELECT flush_lsn::text FROM pg_stat_replication WHERE application_name = 'mainstay_log' AND flush_lsn IS NOT NULL";
-    let text: Option<String> = session.query_opt_scalar(KEPT, &[]).await.map_err(sql("reading how much WAL was archived"))?;
+    let text: Option<String> = session
+        .query_opt_scalar(KEPT, &[])
+        .await
+        .map_err(sql("reading how much WAL was archived"))?;
     Ok(text.as_deref().and_then(parse_lsn))
 }
 
@@ -233,12 +280,26 @@ fn piece(spool: &Path, name: &str, to: u64) -> Result<Option<Piece>> {
     };
     let whole = name.strip_suffix(PARTIAL).unwrap_or(name);
     if is_hex(name.strip_suffix(HISTORY).unwrap_or_default(), 8) {
-        return Ok(Some(Piece { name: name.into(), path, completed: None, range: None, valid: size, size }));
+        return Ok(Some(Piece {
+            name: name.into(),
+            path,
+            completed: None,
+            range: None,
+            valid: size,
+            size,
+        }));
     }
     let Some(begin) = begin_of(whole, size).filter(|begin| *begin < to) else { return Ok(None) };
     let end = (begin + size).min(to);
     let completed = (whole != name).then(|| spool.join(whole));
-    Ok(Some(Piece { name: name.into(), path, completed, range: Some((begin, end)), valid: end - begin, size }))
+    Ok(Some(Piece {
+        name: name.into(),
+        path,
+        completed,
+        range: Some((begin, end)),
+        valid: end - begin,
+        size,
+    }))
 }
 
 /// Moves the newest state of each segment into `pg_wal`, over what the backup brought: its last one
@@ -263,18 +324,22 @@ fn lay(fetched: &Path, pg_wal: &Path) -> Result<Vec<String>> {
     let mut segments: Vec<String> = newest.into_keys().filter(|name| is_hex(name, 24)).collect();
     let newest_timeline = segments.iter().map(|name| name[..8].to_string()).max();
     // The last of the newest history is what is replayed to, whatever an older one has beside it.
-    segments.sort_by_key(|name| (Some(&name[..8]) == newest_timeline.as_deref(), name[8..].to_string()));
+    segments.sort_by_key(|name| {
+        (Some(&name[..8]) == newest_timeline.as_deref(), name[8..].to_string())
+    });
     Ok(segments)
 }
 
-/// Whether a transaction ended after `until` anywhere in the log. Looked for from its end: the first
-/// segment that holds any end tells.
+/// Whether a transaction ended after `until` anywhere in the log. Looked for from its end: the
+/// first segment that holds any end tells.
 async fn goes_beyond(node: &Node, segments: &[String], until: Time) -> Result<bool> {
     for name in segments.iter().rev() {
         let file = node.paths.data.join("pg_wal").join(name);
         let args = vec!["--rmgr=Transaction".into(), arg(&file)];
         // It ends with an error where the log ends within the file.
-        let out = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: SHORT }.run(node).await?;
+        let out = Tool { name: "pg_waldump", args, env: vec![], stdin: vec![], timeout: SHORT }
+            .run(node)
+            .await?;
         let text = String::from_utf8_lossy(&out.stdout).into_owned();
         let newest = text.lines().filter_map(ended_at).max();
         if let Some(newest) = newest {
@@ -290,7 +355,8 @@ fn in_words(time: Time) -> String {
     format!("{}+00", text.strip_suffix('Z').unwrap_or(&text).replacen('T', " ", 1))
 }
 
-/// `... desc: COMMIT 2026-11-30 09:00:00.123456 UTC`; words of a two-phase commit come before the time.
+/// `... desc: COMMIT 2026-11-30 09:00:00.123456 UTC`; words of a two-phase commit come before the
+/// time.
 fn ended_at(line: &str) -> Option<Time> {
     let (_, what) = line.split_once("desc: ")?;
     if !what.starts_with("COMMIT") && !what.starts_with("ABORT") {
@@ -320,14 +386,20 @@ mod tests {
 
     #[test]
     fn times_are_written_as_the_server_reads_them() {
-        assert_eq!(in_words(Time::parse("2026-11-30T09:00:01.25Z").unwrap()), "2026-11-30 09:00:01.250000+00");
+        assert_eq!(
+            in_words(Time::parse("2026-11-30T09:00:01.25Z").unwrap()),
+            "2026-11-30 09:00:01.250000+00"
+        );
     }
 
     #[test]
     fn ends_of_transactions_are_read() {
         let line = "rmgr: Transaction len (rec/tot): 34/34, tx: 735, lsn: 0/01, prev 0/00, desc: COMMIT 2026-11-30 09:00:01.250000 UTC; inval msgs: x";
         assert_eq!(ended_at(line), Time::parse("2026-11-30T09:00:01.25Z"));
-        assert_eq!(ended_at(&line.replace("COMMIT ", "COMMIT_PREPARED 735: ")), Time::parse("2026-11-30T09:00:01.25Z"));
+        assert_eq!(
+            ended_at(&line.replace("COMMIT ", "COMMIT_PREPARED 735: ")),
+            Time::parse("2026-11-30T09:00:01.25Z")
+        );
         assert_eq!(ended_at(&line.replace("COMMIT", "ASSIGNMENT")), None);
     }
 
@@ -356,8 +428,12 @@ mod tests {
     #[test]
     fn a_piece_ends_where_the_log_was_kept_to() {
         let dir = tempfile::tempdir().unwrap();
-        for name in ["000000010000000000000003", "000000010000000000000003.partial", "000000010000000000000004.partial", "00000002.history"]
-        {
+        for name in [
+            "000000010000000000000003",
+            "000000010000000000000003.partial",
+            "000000010000000000000004.partial",
+            "00000002.history",
+        ] {
             std::fs::File::create(dir.path().join(name)).unwrap().set_len(SIZE).unwrap();
         }
         let names = |from, to| {
@@ -366,7 +442,8 @@ mod tests {
         };
         let history = ("00000002.history".to_string(), None, SIZE);
         let third = ("000000010000000000000003".to_string(), Some((3 * SIZE, 4 * SIZE)), SIZE);
-        let fourth = ("000000010000000000000004.partial".to_string(), Some((4 * SIZE, 4 * SIZE + 7)), 7);
+        let fourth =
+            ("000000010000000000000004.partial".to_string(), Some((4 * SIZE, 4 * SIZE + 7)), 7);
         assert_eq!(names(0, 4 * SIZE + 7), [history.clone(), third.clone(), fourth.clone()]);
         assert_eq!(names(4 * SIZE, 4 * SIZE + 7), [history.clone(), fourth]);
         assert_eq!(names(0, 4 * SIZE), [history, third]);

@@ -1,4 +1,5 @@
-//! Sessions, top queries and sizes. Texts are read as bytes, as each database has them in its own encoding.
+//! Sessions, top queries and sizes. Texts are read as bytes, as each database has them in its own
+//! encoding.
 
 use crate::{
     Postgres,
@@ -12,20 +13,25 @@ use mainstay_drivers::{
     engine::Node,
     workload::{Counters, Statements, Workload},
 };
-use mainstay_model::workload::{DbSession, DbSessionState, LARGEST, LargeItem, Largest, QUERY_CHARS, QueryStats};
+use mainstay_model::workload::{
+    DbSession, DbSessionState, LARGEST, LargeItem, Largest, QUERY_CHARS, QueryStats,
+};
 use tokio_postgres::Row;
 
 const CLIENTS: &str = "FROM pg_stat_activity
  WHERE backend_type IN ('client backend', 'walsender') AND usename NOT IN ('mainstay', 'mainstay_replication')";
 
-/// Bytes of the table `c` with its indexes and long values. The size functions would wait behind an `ALTER TABLE`; the planner's
-/// figure may be old, and the first file has at most 1 GB.
+/// Bytes of the table `c` with its indexes and long values. The size functions would wait behind an
+/// `ALTER TABLE`; the planner's figure may be old, and the first file has at most 1 GB.
 pub(super) const TABLE_BYTES: &str = "
 (SELECT sum(greatest(p.relpages::bigint * 8192, (pg_stat_file(pg_relation_filepath(p.oid), true)).size))::bigint FROM pg_class p
   WHERE p.oid = ANY(ARRAY[c.oid, c.reltoastrelid] || ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid IN (c.oid, c.reltoastrelid))))";
 
 fn text(row: &Row, at: usize) -> Result<Option<String>> {
-    Ok(row.cell::<Option<&[u8]>>(at)?.filter(|bytes| !bytes.is_empty()).map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
+    Ok(row
+        .cell::<Option<&[u8]>>(at)?
+        .filter(|bytes| !bytes.is_empty())
+        .map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
 }
 
 #[async_trait]
@@ -39,8 +45,12 @@ impl Workload for Postgres {
                     host(client_addr) || ':' || client_port {CLIENTS}"
         );
         let session = |row: &Row| {
-            let blocked_by: Vec<u64> =
-                row.cell::<Option<Vec<i32>>>(9)?.into_iter().flatten().map(|pid| pid.unsigned_abs().into()).collect();
+            let blocked_by: Vec<u64> = row
+                .cell::<Option<Vec<i32>>>(9)?
+                .into_iter()
+                .flatten()
+                .map(|pid| pid.unsigned_abs().into())
+                .collect();
             Ok(DbSession {
                 node: node.plan.name.clone(),
                 id: row.count(0)?.unwrap_or_default(),
@@ -52,7 +62,9 @@ impl Workload for Postgres {
                 state: match row.cell::<Option<&str>>(4)? {
                     _ if !blocked_by.is_empty() => DbSessionState::Blocked,
                     Some("idle") | None => DbSessionState::Idle,
-                    Some("idle in transaction" | "idle in transaction (aborted)") => DbSessionState::IdleInTransaction,
+                    Some("idle in transaction" | "idle in transaction (aborted)") => {
+                        DbSessionState::IdleInTransaction
+                    }
                     Some(_) => DbSessionState::Active,
                 },
                 wait: text(row, 5)?,
@@ -63,12 +75,21 @@ impl Workload for Postgres {
                 blocked_by: blocked_by.into_iter().filter(|pid| *pid != 0).collect(),
             })
         };
-        admin(node).await?.query(&all, &[]).await.map_err(sql("listing the sessions"))?.iter().map(session).collect()
+        admin(node)
+            .await?
+            .query(&all, &[])
+            .await
+            .map_err(sql("listing the sessions"))?
+            .iter()
+            .map(session)
+            .collect()
     }
 
     async fn end_session(&self, node: &Node, id: u64, terminates: bool) -> Result<bool> {
-        let end = if terminates { "pg_terminate_backend(pid, 5000)" } else { "pg_cancel_backend(pid)" };
-        let rows = admin(node).await?.query(&format!("SELECT {end} {CLIENTS} AND pid = {id}"), &[]).await;
+        let end =
+            if terminates { "pg_terminate_backend(pid, 5000)" } else { "pg_cancel_backend(pid)" };
+        let rows =
+            admin(node).await?.query(&format!("SELECT {end} {CLIENTS} AND pid = {id}"), &[]).await;
         Ok(!rows.map_err(sql("ending the session"))?.is_empty())
     }
 
@@ -79,7 +100,9 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
         let session = admin(node).await?;
         let doing = "reading the statistics of queries";
         let uptime = session.query_opt_scalar(UPTIME, &[]).await.map_err(sql(doing))?;
-        let Some(uptime_seconds) = uptime.filter(|_| node.plan.settings.get(monitoring::TRACK).is_none_or(|track| track != "none")) else {
+        let Some(uptime_seconds) = uptime.filter(|_| {
+            node.plan.settings.get(monitoring::TRACK).is_none_or(|track| track != "none")
+        }) else {
             return Ok(Statements::Off { setting: "pg_stat_statements.track=top" });
         };
         monitoring::ensure(&session, node).await?;
@@ -100,7 +123,13 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
                 rows: row.count(6)?,
             })
         };
-        let all = session.query(&all, &[]).await.map_err(sql(doing))?.iter().map(stats).collect::<Result<_>>()?;
+        let all = session
+            .query(&all, &[])
+            .await
+            .map_err(sql(doing))?
+            .iter()
+            .map(stats)
+            .collect::<Result<_>>()?;
         Ok(Statements::Recorded { all, uptime_seconds })
     }
 
@@ -114,7 +143,11 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
         let mut largest = Largest::default();
         for (_, database) in databases(&admin(node).await?).await? {
             let Some(session) = admin_in(node, &database).await? else { continue };
-            for row in &session.query(&tables, &[]).await.map_err(sql("reading the sizes of the tables"))? {
+            for row in &session
+                .query(&tables, &[])
+                .await
+                .map_err(sql("reading the sizes of the tables"))?
+            {
                 let kind = LargeItem::TABLE.into();
                 let size_bytes = row.count(1)?.unwrap_or_default();
                 largest.items.push(LargeItem {
@@ -135,8 +168,13 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
         const TOTALS: &str = "SELECT sum(xact_commit + xact_rollback)::bigint, sum(blks_hit)::bigint, sum(blks_read)::bigint,
                                      sum(xact_rollback)::bigint, sum(deadlocks)::bigint, sum(temp_bytes)::bigint
                                 FROM pg_stat_database WHERE datname <> 'postgres'";
-        let row = admin(node).await?.query_one(TOTALS, &[]).await.map_err(sql("reading its statistics"))?;
-        let [operations, cache_hits, cache_misses] = [row.count(0)?, row.count(1)?, row.count(2)?].map(Option::unwrap_or_default);
+        let row = admin(node)
+            .await?
+            .query_one(TOTALS, &[])
+            .await
+            .map_err(sql("reading its statistics"))?;
+        let [operations, cache_hits, cache_misses] =
+            [row.count(0)?, row.count(1)?, row.count(2)?].map(Option::unwrap_or_default);
         Ok(Counters {
             operations,
             cache_hits,
@@ -150,6 +188,12 @@ SELECT extract(epoch FROM now() - pg_postmaster_start_time())::float8 FROM pg_se
 
     async fn data_bytes(&self, node: &Node) -> Result<u64> {
         const TOTAL: &str = "SELECT sum(pg_database_size(oid))::bigint FROM pg_database WHERE NOT datistemplate AND datname <> 'postgres'";
-        Ok(admin(node).await?.query_one(TOTAL, &[]).await.map_err(sql("reading the size of the data"))?.count(0)?.unwrap_or_default())
+        Ok(admin(node)
+            .await?
+            .query_one(TOTAL, &[])
+            .await
+            .map_err(sql("reading the size of the data"))?
+            .count(0)?
+            .unwrap_or_default())
     }
 }

@@ -1,4 +1,5 @@
-//! How many transaction IDs, multixact IDs and multixact members are in use, and what keeps vacuum from freeing them.
+//! How many transaction IDs, multixact IDs and multixact members are in use, and what keeps vacuum
+//! from freeing them.
 
 use crate::{
     cells::Cells,
@@ -13,13 +14,14 @@ use mainstay_model::{
 
 /// The server assigns no more IDs when three million are left.
 const USABLE_IDS: u64 = (1 << 31) - 1 - 3_000_000;
-/// A file of 32 pages has 1,636 members on each. There is room for 82,040 files, of which the last may be out of reach.
+/// A file of 32 pages has 1,636 members on each. There is room for 82,040 files, of which the last
+/// may be out of reach.
 const MEMBERS_A_FILE: u64 = 32 * 1636;
 const USABLE_MEMBERS: u64 = 82_000 * MEMBERS_A_FILE;
 const DOING: &str = "reading the age of its transaction IDs";
 
-/// A replica has the numbers of its primary, and cannot do anything about them. Only the files tell how many members
-/// are in use, and from version 19 on these have no limit.
+/// A replica has the numbers of its primary, and cannot do anything about them. Only the files tell
+/// how many members are in use, and from version 19 on these have no limit.
 const AGES: &str = "
 SELECT max(age(datfrozenxid))::bigint, max(mxid_age(datminmxid))::bigint,
        CASE WHEN current_setting('server_version_num')::int < 190000 THEN (SELECT count(*) FROM pg_ls_dir('pg_multixact/members')) END
@@ -35,15 +37,24 @@ SELECT kind, textsend(name) FROM (
  WHERE age > 50000000 ORDER BY age DESC, kind = 'session' LIMIT 1";
 
 pub(super) async fn limits(session: &Session, node: &Node) -> Result<Vec<NodeLimit>> {
-    let Some(ages) = session.query_opt(AGES, &[]).await.map_err(sql(DOING))? else { return Ok(vec![]) };
+    let Some(ages) = session.query_opt(AGES, &[]).await.map_err(sql(DOING))? else {
+        return Ok(vec![]);
+    };
     let advice = match session.query_opt(OLDEST_HOLDER, &[]).await.map_err(sql(DOING))? {
         Some(row) => release(node, row.cell(0)?, &shown(&Name::new(row.cell(1)?).to_string())),
-        None => "run VACUUM in each database, and look for errors of autovacuum in `mainstay node logs`".into(),
+        None => {
+            "run VACUUM in each database, and look for errors of autovacuum in `mainstay node logs`"
+                .into()
+        }
     };
     let all = [
         (LimitName::TransactionIds, ages.count(0)?, USABLE_IDS),
         (LimitName::MultixactIds, ages.count(1)?, USABLE_IDS),
-        (LimitName::MultixactMembers, ages.count(2)?.map(|files| files * MEMBERS_A_FILE), USABLE_MEMBERS),
+        (
+            LimitName::MultixactMembers,
+            ages.count(2)?.map(|files| files * MEMBERS_A_FILE),
+            USABLE_MEMBERS,
+        ),
     ];
     let limit = |(name, used, max): (LimitName, Option<u64>, u64)| {
         Some(NodeLimit::new(name, used?, max, LimitEffect::RefusesWrites, advice.clone()))
@@ -57,12 +68,18 @@ fn release(node: &Node, kind: &str, name: &str) -> String {
         "logical" => format!(
             "the replication slot {name} holds vacuum back: start its consumer, or run `mainstay cluster slots {cluster} --delete {name}`"
         ),
-        "physical" => format!("the replica with the slot {name} holds vacuum back: end its long queries, or rebuild or remove it"),
+        "physical" => format!(
+            "the replica with the slot {name} holds vacuum back: end its long queries, or rebuild or remove it"
+        ),
         "prepared" => {
             let name = literal(name);
-            format!("the prepared transaction {name} holds vacuum back: end it with COMMIT PREPARED or ROLLBACK PREPARED")
+            format!(
+                "the prepared transaction {name} holds vacuum back: end it with COMMIT PREPARED or ROLLBACK PREPARED"
+            )
         }
-        _ => format!("session {name} holds vacuum back: end it with `mainstay cluster activity {cluster} --terminate {name}`"),
+        _ => format!(
+            "session {name} holds vacuum back: end it with `mainstay cluster activity {cluster} --terminate {name}`"
+        ),
     };
     format!("{holder}. Autovacuum then frees the IDs")
 }

@@ -1,5 +1,6 @@
-//! Verifies the files and pages of a restore while they are written. Only a success is final: after any mismatch, PostgreSQL's own tools
-//! read everything again and decide. A mismatch can be harmless, such as a page that was torn during the backup and that the WAL repairs.
+//! Verifies the files and pages of a restore while they are written. Only a success is final: after
+//! any mismatch, PostgreSQL's own tools read everything again and decide. A mismatch can be
+//! harmless, such as a page that was torn during the backup and that the WAL repairs.
 
 use crate::{
     capture::{
@@ -40,14 +41,23 @@ pub(crate) struct CheckedRestore {
 
 impl CheckedRestore {
     pub fn new(node: &Node) -> CheckedRestore {
-        CheckedRestore { node: node.clone(), files: WrittenFiles::default(), has_doubtful_page: Arc::default() }
+        CheckedRestore {
+            node: node.clone(),
+            files: WrittenFiles::default(),
+            has_doubtful_page: Arc::default(),
+        }
     }
 
     async fn matches_manifest(&self) -> bool {
-        let text = unblocked::read_to_string(self.node.paths.data.join("backup_manifest")).await.unwrap_or_default();
-        let written = |path: &str| self.files.get(Path::new(path)).map(|file| (file.size, Sum::crc32c(file.crc32c)));
-        manifest::parse(text.as_bytes())
-            .is_some_and(|lines| lines.into_iter().all(|line| written(&line.path) == Some((line.size, line.sum))))
+        let text = unblocked::read_to_string(self.node.paths.data.join("backup_manifest"))
+            .await
+            .unwrap_or_default();
+        let written = |path: &str| {
+            self.files.get(Path::new(path)).map(|file| (file.size, Sum::crc32c(file.crc32c)))
+        };
+        manifest::parse(text.as_bytes()).is_some_and(|lines| {
+            lines.into_iter().all(|line| written(&line.path) == Some((line.size, line.sum)))
+        })
     }
 }
 
@@ -62,12 +72,21 @@ impl Restore for CheckedRestore {
     }
 
     async fn prepare(&self, facts: &Facts) -> Result<Vec<Check>> {
-        prepare(&self.node, facts, if self.matches_manifest().await { Reread::No } else { Reread::All }).await
+        prepare(
+            &self.node,
+            facts,
+            if self.matches_manifest().await { Reread::No } else { Reread::All },
+        )
+        .await
     }
 
     /// Pages that the server has written since then got their checksums from it.
     async fn settle(&self) -> Result<()> {
-        settle(&self.node, if self.has_doubtful_page.load(Ordering::Acquire) { Reread::All } else { Reread::No }).await
+        settle(
+            &self.node,
+            if self.has_doubtful_page.load(Ordering::Acquire) { Reread::All } else { Reread::No },
+        )
+        .await
     }
 }
 
@@ -83,7 +102,12 @@ struct Pages {
 
 impl Pages {
     fn new(out: Box<dyn FileSink>, segment: u32, has_doubt: &Arc<AtomicBool>) -> Pages {
-        Pages { out, number: segment.wrapping_mul(PAGES_IN_SEGMENT), begun: vec![], has_doubt: has_doubt.clone() }
+        Pages {
+            out,
+            number: segment.wrapping_mul(PAGES_IN_SEGMENT),
+            begun: vec![],
+            has_doubt: has_doubt.clone(),
+        }
     }
 
     fn doubt(&self, is_doubtful: bool) {

@@ -22,10 +22,11 @@ const ADMIN_RIGHTS: &str = "~* &* +@all";
 const REPLICATION_RIGHTS: &str = "resetkeys resetchannels -@all +ping +replconf +psync +sync";
 
 /// What a cluster client needs to find the node of a key.
-const ROUTING: &str = " +cluster|info +cluster|slots +cluster|shards +cluster|nodes +cluster|keyslot +cluster|myid";
-/// What reads and changes nothing. `@admin` comes last, as some of its commands are in the other categories too.
-const READS: &str =
-    "-@all +@read +@connection +@transaction +@pubsub -publish -spublish +eval_ro +evalsha_ro +fcall_ro -@admin +info +role";
+const ROUTING: &str =
+    " +cluster|info +cluster|slots +cluster|shards +cluster|nodes +cluster|keyslot +cluster|myid";
+/// What reads and changes nothing. `@admin` comes last, as some of its commands are in the other
+/// categories too.
+const READS: &str = "-@all +@read +@connection +@transaction +@pubsub -publish -spublish +eval_ro +evalsha_ro +fcall_ro -@admin +info +role";
 /// What changes all keys at once, or the code that other users run.
 const WHOLESALE: &str = "-flushall -flushdb -swapdb -function +function|list";
 /// What shows keys whatever their names.
@@ -35,17 +36,29 @@ const LISTS_KEYS: &str = "-keys -scan -randomkey -slowlog";
 pub(super) fn users(node: &Node) -> Vec<(&str, String)> {
     let accounts = &node.plan.accounts;
     let routing = if node.plan.shard.is_some() { ROUTING } else { "" };
-    let user_rights = format!("{}{routing}", if keydb::is(node) { keydb::USER_RIGHTS } else { USER_RIGHTS });
+    let user_rights =
+        format!("{}{routing}", if keydb::is(node) { keydb::USER_RIGHTS } else { USER_RIGHTS });
     let own = [
         (USER, &accounts.user.password, user_rights.as_str()),
         (ADMIN, &accounts.admin, ADMIN_RIGHTS),
         (REPLICATION, &accounts.replication, REPLICATION_RIGHTS),
     ];
     let others = accounts.users.iter().map(|Account { user, password, old_password, .. }| {
-        let passwords = Vec::from_iter(std::iter::once(password).chain(old_password).map(hashed)).join(" ");
-        (user.name.as_str(), format!("{} {passwords} {}{routing}", if user.disabled { "off" } else { "on" }, rights(user)))
+        let passwords =
+            Vec::from_iter(std::iter::once(password).chain(old_password).map(hashed)).join(" ");
+        (
+            user.name.as_str(),
+            format!(
+                "{} {passwords} {}{routing}",
+                if user.disabled { "off" } else { "on" },
+                rights(user)
+            ),
+        )
     });
-    own.map(|(name, password, rights)| (name, format!("on {} {rights}", hashed(password)))).into_iter().chain(others).collect()
+    own.map(|(name, password, rights)| (name, format!("on {} {rights}", hashed(password))))
+        .into_iter()
+        .chain(others)
+        .collect()
 }
 
 fn rights(user: &DbUser) -> String {
@@ -58,7 +71,12 @@ fn rights(user: &DbUser) -> String {
         DbAccess::ReadWrite | DbAccess::Owner => ("", format!("{writes} {WHOLESALE}")),
     };
     match is_limited {
-        true => user.keys.iter().map(|keys| format!("{permission}~{keys} &{keys} ")).collect::<String>() + &commands + " " + LISTS_KEYS,
+        true => {
+            user.keys.iter().map(|keys| format!("{permission}~{keys} &{keys} ")).collect::<String>()
+                + &commands
+                + " "
+                + LISTS_KEYS
+        }
         false => format!("{permission}~* &* {commands}"),
     }
 }

@@ -1,8 +1,9 @@
-//! Accounts and permissions. The cluster's user can use all data, but cannot change what Mainstay manages: replication roles,
-//! persistence, accounts, and the server's files and settings.
+//! Accounts and permissions. The cluster's user can use all data, but cannot change what Mainstay
+//! manages: replication roles, persistence, accounts, and the server's files and settings.
 //!
-//! Commands are denied by ACL category, so that new administrative commands of later versions are denied too; harmless ones are allowed
-//! again by name. ACLs do not replicate, so they are set on every node.
+//! Commands are denied by ACL category, so that new administrative commands of later versions are
+//! denied too; harmless ones are allowed again by name. ACLs do not replicate, so they are set on
+//! every node.
 
 use crate::{
     RedisFamily,
@@ -24,7 +25,11 @@ use redis::{Pipeline, pipe};
 pub(super) async fn tell(session: &mut Session, node: &Node) -> Result<()> {
     let mut all = pipe();
     for (name, rules) in users(node) {
-        all.cmd("ACL").arg("SETUSER").arg(name).arg("reset").arg(rules.split_whitespace().collect::<Vec<_>>());
+        all.cmd("ACL")
+            .arg("SETUSER")
+            .arg(name)
+            .arg("reset")
+            .arg(rules.split_whitespace().collect::<Vec<_>>());
     }
     log_in_upstream(&mut all, node);
     session.ask_all::<()>("setting up its accounts", &all).await
@@ -32,7 +37,12 @@ pub(super) async fn tell(session: &mut Session, node: &Node) -> Result<()> {
 
 pub(super) fn log_in_upstream(commands: &mut Pipeline, node: &Node) {
     commands.cmd("CONFIG").arg("SET").arg("masteruser").arg(REPLICATION).ignore();
-    commands.cmd("CONFIG").arg("SET").arg("masterauth").arg(node.plan.accounts.replication.reveal()).ignore();
+    commands
+        .cmd("CONFIG")
+        .arg("SET")
+        .arg("masterauth")
+        .arg(node.plan.accounts.replication.reveal())
+        .ignore();
 }
 
 #[async_trait]
@@ -50,7 +60,9 @@ impl AccountKeeper for RedisFamily {
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         let mut refuse = pipe();
-        for name in node.plan.accounts.users.iter().map(|account| account.user.name.as_str()).chain([USER]) {
+        for name in
+            node.plan.accounts.users.iter().map(|account| account.user.name.as_str()).chain([USER])
+        {
             refuse.cmd("ACL").arg("SETUSER").arg(name).arg("off").ignore();
             refuse.cmd("CLIENT").arg("KILL").arg("USER").arg(name).ignore();
         }

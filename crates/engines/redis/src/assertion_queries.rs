@@ -1,7 +1,8 @@
 //! Runs an assertion query: one read-only command, as the cluster's user.
 //!
-//! `COMMAND INFO` tells which commands write, block or are dangerous, also in later versions, and all but plain reads are refused. The
-//! reply is read with a size limit, so that an oversized one is not read to its end.
+//! `COMMAND INFO` tells which commands write, block or are dangerous, also in later versions, and
+//! all but plain reads are refused. The reply is read with a size limit, so that an oversized one
+//! is not read to its end.
 
 use crate::{
     RedisFamily,
@@ -55,18 +56,32 @@ impl AssertionQueries for RedisFamily {
     }
 }
 
-/// In a sharded cluster the primary that has the key, or without a key all. `None` is the node itself.
-async fn whom_to_ask(node: &Node, session: &mut Session, words: &[String]) -> Result<Vec<Option<SocketAddr>>> {
+/// In a sharded cluster the primary that has the key, or without a key all. `None` is the node
+/// itself.
+async fn whom_to_ask(
+    node: &Node,
+    session: &mut Session,
+    words: &[String],
+) -> Result<Vec<Option<SocketAddr>>> {
     if !cluster::is_member(node) {
         return Ok(vec![None]);
     }
     let slot = cluster::slot::of_command(session, words).await?;
     let table = Table::read(session).await?;
-    let unknown = || Error::unavailable(ErrorCode::ShardDown, format!("{} does not know the primary of every shard", node.plan.name));
+    let unknown = || {
+        Error::unavailable(
+            ErrorCode::ShardDown,
+            format!("{} does not know the primary of every shard", node.plan.name),
+        )
+    };
     if !HashSlots::is_partition(table.owners().map(|owner| &owner.slots)) {
         return Err(unknown());
     }
-    let address = |port| cluster::node_at(node, port).map(|other| Some((other.address, other.port).into())).ok_or_else(unknown);
+    let address = |port| {
+        cluster::node_at(node, port)
+            .map(|other| Some((other.address, other.port).into()))
+            .ok_or_else(unknown)
+    };
     let owners = table.owners().filter(|owner| slot.is_none_or(|slot| owner.slots.contains(slot)));
     owners.map(|owner| if owner.is_own() { Ok(None) } else { address(owner.port) }).collect()
 }
@@ -86,9 +101,23 @@ async fn only_reads(session: &mut Session, words: &[String]) -> Result<()> {
     let Some(Value::Array(facts)) = known.iter().rfind(|v| matches!(v, Value::Array(_))) else {
         return Err(Error::invalid("query", format!("unknown command {}", words[0])));
     };
-    let marks: Vec<String> = facts.iter().filter(|v| matches!(v, Value::Array(_) | Value::Set(_))).flat_map(texts).collect();
+    let marks: Vec<String> = facts
+        .iter()
+        .filter(|v| matches!(v, Value::Array(_) | Value::Set(_)))
+        .flat_map(texts)
+        .collect();
     let has = |mark: &str| marks.iter().any(|m| m == mark);
-    let bad = ["write", "blocking", "noscript", "admin", "pubsub", "@dangerous", "@blocking", "@scripting", "@admin"];
+    let bad = [
+        "write",
+        "blocking",
+        "noscript",
+        "admin",
+        "pubsub",
+        "@dangerous",
+        "@blocking",
+        "@scripting",
+        "@admin",
+    ];
     if has("readonly") && !bad.iter().any(|mark| has(mark)) {
         return Ok(());
     }
@@ -107,7 +136,12 @@ fn texts(value: &Value) -> Vec<String> {
 }
 
 /// Reads on a thread that may wait: the library's own way of reading takes an answer whole.
-async fn answer(node: &Node, at: Option<SocketAddr>, words: &[String], within: Duration) -> Result<Value> {
+async fn answer(
+    node: &Node,
+    at: Option<SocketAddr>,
+    words: &[String],
+    within: Duration,
+) -> Result<Value> {
     let user = &node.plan.accounts.user;
     let mut login = cmd("AUTH");
     login.arg(&user.user).arg(user.password.reveal());
@@ -117,7 +151,9 @@ async fn answer(node: &Node, at: Option<SocketAddr>, words: &[String], within: D
     let name = node.plan.name.clone();
     let both = [login.get_packed_command(), asked.get_packed_command()].concat();
     let reading = move || {
-        converse(&socket, at, &both, within).map_err(|e| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {name}: {e}")))
+        converse(&socket, at, &both, within).map_err(|e| {
+            Error::unavailable(ErrorCode::EngineUnreachable, format!("node {name}: {e}"))
+        })
     };
     tokio::task::spawn_blocking(reading).await.map_err(Error::internal)??
 }
@@ -125,7 +161,12 @@ async fn answer(node: &Node, at: Option<SocketAddr>, words: &[String], within: D
 /// What the protocol adds to an answer is less than the answer and a little.
 const MOST_READ: u64 = 4 * ANSWER_BYTES as u64;
 
-fn converse(socket: &Path, at: Option<SocketAddr>, commands: &[u8], within: Duration) -> std::io::Result<Result<Value>> {
+fn converse(
+    socket: &Path,
+    at: Option<SocketAddr>,
+    commands: &[u8],
+    within: Duration,
+) -> std::io::Result<Result<Value>> {
     let Some(at) = at else {
         let link = UnixStream::connect(socket)?;
         link.set_read_timeout(Some(within)).and(link.set_write_timeout(Some(within)))?;
@@ -157,8 +198,13 @@ fn exchange(mut link: impl Read + Write, commands: &[u8]) -> std::io::Result<Res
     let mut value = Value::Nil;
     for _ in 0..2 {
         value = match parser.parse_value(&mut bounded) {
-            Ok(Value::ServerError(e)) if ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"].contains(&e.code()) => {
-                return Ok(Err(Error::unavailable(ErrorCode::SlotsMoving, format!("the shard of the key does not answer now: {e}"))));
+            Ok(Value::ServerError(e))
+                if ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"].contains(&e.code()) =>
+            {
+                return Ok(Err(Error::unavailable(
+                    ErrorCode::SlotsMoving,
+                    format!("the shard of the key does not answer now: {e}"),
+                )));
             }
             Ok(Value::ServerError(e)) => return Ok(Err(refused(&e.to_string()))),
             Ok(value) => value,
@@ -176,7 +222,10 @@ fn refused(said: &str) -> Error {
 }
 
 fn too_long() -> Error {
-    Error::invalid("query", format!("the result is longer than {ANSWER_BYTES} bytes; count instead"))
+    Error::invalid(
+        "query",
+        format!("the result is longer than {ANSWER_BYTES} bytes; count instead"),
+    )
 }
 
 /// One line for each plain value.
@@ -190,8 +239,12 @@ fn flatten(value: &Value, lines: &mut Vec<String>) -> Result<()> {
         Value::SimpleString(text) => lines.push(text.clone()),
         Value::VerbatimString { text, .. } => lines.push(text.clone()),
         Value::BulkString(bytes) => lines.push(String::from_utf8_lossy(bytes).into_owned()),
-        Value::Array(items) | Value::Set(items) => items.iter().try_for_each(|item| flatten(item, lines))?,
-        Value::Map(pairs) => pairs.iter().try_for_each(|(k, v)| flatten(k, lines).and_then(|()| flatten(v, lines)))?,
+        Value::Array(items) | Value::Set(items) => {
+            items.iter().try_for_each(|item| flatten(item, lines))?
+        }
+        Value::Map(pairs) => pairs
+            .iter()
+            .try_for_each(|(k, v)| flatten(k, lines).and_then(|()| flatten(v, lines)))?,
         Value::Attribute { data, .. } => flatten(data, lines)?,
         Value::ServerError(e) => return Err(refused(&e.to_string())),
         _ => return Err(Error::invalid("query", "the result has a type that cannot be compared")),
@@ -221,7 +274,10 @@ mod tests {
             let mut lines = Vec::new();
             flatten(&value, &mut lines).map(|()| lines.join("\n"))
         };
-        let nested = Value::Array(vec![Value::Int(1), Value::Array(vec![Value::BulkString(b"a".to_vec()), Value::Nil])]);
+        let nested = Value::Array(vec![
+            Value::Int(1),
+            Value::Array(vec![Value::BulkString(b"a".to_vec()), Value::Nil]),
+        ]);
         assert_eq!(of(nested).unwrap(), "1\na\n");
         assert!(of(Value::Array(vec![Value::SimpleString("x".repeat(1000)); 70])).is_err());
     }

@@ -1,4 +1,5 @@
-//! Pages of keys and of their values. No command here takes long, or returns more than the beginning of a large value.
+//! Pages of keys and of their values. No command here takes long, or returns more than the
+//! beginning of a large value.
 
 use crate::{
     RedisFamily,
@@ -38,7 +39,12 @@ fn escaped(bytes: &[u8]) -> String {
         c if c.is_control() => hex(c.to_string().as_bytes()),
         c => c.to_string(),
     };
-    bytes.utf8_chunks().map(|chunk| chunk.valid().chars().map(character).collect::<String>() + &hex(chunk.invalid())).collect()
+    bytes
+        .utf8_chunks()
+        .map(|chunk| {
+            chunk.valid().chars().map(character).collect::<String>() + &hex(chunk.invalid())
+        })
+        .collect()
 }
 
 fn unescaped(text: &str) -> Vec<u8> {
@@ -47,7 +53,11 @@ fn unescaped(text: &str) -> Vec<u8> {
     while let Some(first) = rest.first() {
         let (byte, length) = match rest {
             [b'\\', b'\\', ..] => (b'\\', 2),
-            [b'\\', b'x', high, low, ..] if let Ok([byte]) = hex::decode_to_array::<_, 1>([*high, *low]) => (byte, 4),
+            [b'\\', b'x', high, low, ..]
+                if let Ok([byte]) = hex::decode_to_array::<_, 1>([*high, *low]) =>
+            {
+                (byte, 4)
+            }
             _ => (*first, 1),
         };
         bytes.push(byte);
@@ -77,7 +87,9 @@ pub(super) fn readable(bytes: &[u8]) -> String {
 
 async fn select(node: &Node, request: &PageRequest) -> Result<(Session, u32)> {
     let number = request.database.as_deref().map_or(Ok(0), str::parse::<u32>);
-    let number = number.map_err(|_| Error::invalid("database", "the databases of this engine are numbers, such as 0"))?;
+    let number = number.map_err(|_| {
+        Error::invalid("database", "the databases of this engine are numbers, such as 0")
+    })?;
     let mut session = admin(node).await?;
     session.ask::<()>(&format!("selecting database {number}"), cmd("SELECT").arg(number)).await?;
     Ok((session, number))
@@ -85,13 +97,29 @@ async fn select(node: &Node, request: &PageRequest) -> Result<(Session, u32)> {
 
 /// Keys that have expired meanwhile are left out.
 pub(super) async fn describe(session: &mut Session, keys: &[Vec<u8>]) -> Result<Vec<DataItem>> {
-    let questions = |key| [cmd("TYPE").arg(key).clone(), cmd("MEMORY").arg("USAGE").arg(key).clone(), cmd("TTL").arg(key).clone()];
-    let answers = session.ask_each("reading the keys", keys.iter().flat_map(questions).collect(), &[]).await?;
+    let questions = |key| {
+        [
+            cmd("TYPE").arg(key).clone(),
+            cmd("MEMORY").arg("USAGE").arg(key).clone(),
+            cmd("TTL").arg(key).clone(),
+        ]
+    };
+    let answers = session
+        .ask_each("reading the keys", keys.iter().flat_map(questions).collect(), &[])
+        .await?;
     let item = |(key, answers): (&Vec<u8>, &[Value])| {
-        let [Value::SimpleString(kind), Value::Int(bytes), Value::Int(ttl)] = answers else { return None };
+        let [Value::SimpleString(kind), Value::Int(bytes), Value::Int(ttl)] = answers else {
+            return None;
+        };
         let size_bytes = u64::try_from(*bytes).ok();
         let ttl_seconds = u64::try_from(*ttl).ok();
-        Some(DataItem { name: key_name(key), kind: kind.clone(), rows: None, size_bytes, ttl_seconds })
+        Some(DataItem {
+            name: key_name(key),
+            kind: kind.clone(),
+            rows: None,
+            size_bytes,
+            ttl_seconds,
+        })
     };
     Ok(keys.iter().zip(answers.chunks(3)).filter_map(item).collect())
 }
@@ -104,7 +132,8 @@ impl Browse for RedisFamily {
         let pattern = if request.name.is_empty() { "*" } else { &request.name };
         let mut keys = vec![];
         for _ in 0..SCANS {
-            let scan = cmd("SCAN").arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(ITEMS).clone();
+            let scan =
+                cmd("SCAN").arg(cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(ITEMS).clone();
             let (next, some): (u64, Vec<Vec<u8>>) = session.ask("listing the keys", &scan).await?;
             keys.extend(some);
             cursor = next;
@@ -114,7 +143,8 @@ impl Browse for RedisFamily {
         }
         keys.sort();
         keys.dedup();
-        let mut numbers: Vec<u32> = session.info().await?.keyspace().into_keys().chain([0, database]).collect();
+        let mut numbers: Vec<u32> =
+            session.info().await?.keyspace().into_keys().chain([0, database]).collect();
         numbers.sort_unstable();
         numbers.dedup();
         Ok(DataItems {
@@ -128,7 +158,10 @@ impl Browse for RedisFamily {
     async fn rows(&self, node: &Node, request: &PageRequest) -> Result<DataRows> {
         if !request.selection.is_empty() {
             let field = if request.selection.filter.is_empty() { "sort" } else { "filter" };
-            return Err(Error::invalid(field, "the value of a key cannot be sorted or filtered here; use the terminal"));
+            return Err(Error::invalid(
+                field,
+                "the value of a key cannot be sorted or filtered here; use the terminal",
+            ));
         }
         let (mut session, _) = select(node, request).await?;
         let key = unescaped(&request.name);
@@ -142,9 +175,19 @@ impl Browse for RedisFamily {
             "list" => (&["element"], reader.range("LRANGE", &[]).await?),
             "zset" => (&["member", "score"], reader.range("ZRANGE", &["WITHSCORES"]).await?),
             "stream" => (&["id", "fields"], reader.stream().await?),
-            other => return Err(Error::invalid("name", format!("values of the type {other} cannot be shown; use the terminal"))),
+            other => {
+                return Err(Error::invalid(
+                    "name",
+                    format!("values of the type {other} cannot be shown; use the terminal"),
+                ));
+            }
         };
-        Ok(DataRows { columns: columns.iter().map(|name| name.to_string()).collect(), rows, next_cursor, sortable: false })
+        Ok(DataRows {
+            columns: columns.iter().map(|name| name.to_string()).collect(),
+            rows,
+            next_cursor,
+            sortable: false,
+        })
     }
 }
 
@@ -158,7 +201,10 @@ struct Reader<'a> {
 type Page = (Vec<Vec<Option<String>>>, Option<String>);
 
 fn in_rows(values: &[Vec<u8>], columns: usize) -> Vec<Vec<Option<String>>> {
-    values.chunks(columns).map(|row| row.iter().map(|value| Some(beginning(value, readable))).collect()).collect()
+    values
+        .chunks(columns)
+        .map(|row| row.iter().map(|value| Some(beginning(value, readable))).collect())
+        .collect()
 }
 
 impl Reader<'_> {
@@ -173,11 +219,14 @@ impl Reader<'_> {
     async fn string(&mut self) -> Result<Page> {
         let from = self.request.offset()?;
         let to = self.request.offset()?.saturating_add(STRING_BYTES);
-        let mut bytes: Vec<u8> = self.ask(&cmd("GETRANGE").arg(&self.key).arg(from).arg(to).clone()).await?;
+        let mut bytes: Vec<u8> =
+            self.ask(&cmd("GETRANGE").arg(&self.key).arg(from).arg(to).clone()).await?;
         let has_more = bytes.len() as u64 > STRING_BYTES;
         bytes.truncate(STRING_BYTES as usize);
         // The next page begins with a whole character.
-        if let Some(e) = str::from_utf8(&bytes).err().filter(|e| has_more && e.error_len().is_none()) {
+        if let Some(e) =
+            str::from_utf8(&bytes).err().filter(|e| has_more && e.error_len().is_none())
+        {
             bytes.truncate(e.valid_up_to());
         }
         let text = readable(&bytes) + if has_more { "…" } else { "" };
@@ -185,16 +234,23 @@ impl Reader<'_> {
     }
 
     async fn scan(&mut self, command: &str, columns: usize) -> Result<Page> {
-        let (cursor, values): (u64, Vec<Vec<u8>>) =
-            self.ask(self.shortened(command).arg(self.request.offset()?).arg("COUNT").arg(ROWS)).await?;
+        let (cursor, values): (u64, Vec<Vec<u8>>) = self
+            .ask(self.shortened(command).arg(self.request.offset()?).arg("COUNT").arg(ROWS))
+            .await?;
         Ok((in_rows(&values, columns), (cursor != 0).then(|| cursor.to_string())))
     }
 
     /// Each of the `options` adds a column.
     async fn range(&mut self, command: &str, options: &[&str]) -> Result<Page> {
         let offset = self.request.offset()?;
-        let values: Vec<Vec<u8>> =
-            self.ask(self.shortened(command).arg(offset).arg(offset.saturating_add(ROWS as u64)).arg(options)).await?;
+        let values: Vec<Vec<u8>> = self
+            .ask(
+                self.shortened(command)
+                    .arg(offset)
+                    .arg(offset.saturating_add(ROWS as u64))
+                    .arg(options),
+            )
+            .await?;
         let mut rows = in_rows(&values, 1 + options.len());
         let next_cursor = end_page(&mut rows, offset, ROWS);
         Ok((rows, next_cursor))
@@ -202,14 +258,17 @@ impl Reader<'_> {
 
     async fn stream(&mut self) -> Result<Page> {
         let first = self.request.cursor.as_deref().unwrap_or("-");
-        let entries: Vec<Value> = self.ask(self.shortened("XRANGE").arg(first).arg("+").arg("COUNT").arg(ROWS + 1)).await?;
+        let entries: Vec<Value> = self
+            .ask(self.shortened("XRANGE").arg(first).arg("+").arg("COUNT").arg(ROWS + 1))
+            .await?;
         let row = |entry: Value| {
             let (id, fields) = <(String, Vec<Vec<u8>>)>::from_redis_value(entry).ok()?;
             let fields: Vec<Vec<u8>> = fields.chunks(2).map(|pair| pair.join(&b"="[..])).collect();
             Some(vec![Some(id), Some(beginning(&fields.join(&b" "[..]), readable))])
         };
         let mut rows: Vec<_> = entries.into_iter().filter_map(row).collect();
-        let next_cursor = rows.split_off(rows.len().min(ROWS)).into_iter().flatten().next().flatten();
+        let next_cursor =
+            rows.split_off(rows.len().min(ROWS)).into_iter().flatten().next().flatten();
         Ok((rows, next_cursor))
     }
 }
@@ -224,7 +283,8 @@ mod tests {
         assert_eq!(escaped(b"gr\xc3\xb6\\\n\xff"), "grö\\\\\\x0a\\xff");
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         for _ in 0..2000 {
-            let key: Vec<u8> = (0..8).map(|_| b"\\x4a\xc3\xb6\xc2\x85\0"[random.random_range(0..9)]).collect();
+            let key: Vec<u8> =
+                (0..8).map(|_| b"\\x4a\xc3\xb6\xc2\x85\0"[random.random_range(0..9)]).collect();
             assert_eq!(unescaped(&escaped(&key)), key);
         }
     }

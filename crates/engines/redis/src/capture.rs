@@ -1,7 +1,9 @@
-//! Takes a backup: the RDB snapshot that the node would send to a replica, as one file, and the backup's metadata.
+//! Takes a backup: the RDB snapshot that the node would send to a replica, as one file, and the
+//! backup's metadata.
 //!
-//! The snapshot has the data at the time of the fork. Its header gives the replication offset and the first database's key count. The
-//! counts of other databases are taken before and after the backup, and are exact only if nothing was written in between.
+//! The snapshot has the data at the time of the fork. Its header gives the replication offset and
+//! the first database's key count. The counts of other databases are taken before and after the
+//! backup, and are exact only if nothing was written in between.
 
 use crate::{
     cluster::{self, table::Table},
@@ -20,7 +22,9 @@ use mainstay_drivers::{
     storage::{Entry, EntryKind, Keep, Source},
 };
 use mainstay_engine_support::version_key;
-use mainstay_model::{Error, ErrorCode, Secret, Time, backup::Facts, node::Position, shard::HashSlots};
+use mainstay_model::{
+    Error, ErrorCode, Secret, Time, backup::Facts, node::Position, shard::HashSlots,
+};
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -32,16 +36,26 @@ use tokio::runtime::Handle;
 const FORK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// With a `gate` the snapshot, whose beginning is its point, is asked for only there.
-pub(super) async fn capture(flavour: &Flavour, node: &Node, gate: Option<Arc<dyn Gate>>, progress: &Progress) -> Result<Box<dyn Source>> {
+pub(super) async fn capture(
+    flavour: &Flavour,
+    node: &Node,
+    gate: Option<Arc<dyn Gate>>,
+    progress: &Progress,
+) -> Result<Box<dyn Source>> {
     let mut session = admin(node).await?;
     let before = session.info().await?;
     let every = patience(&mut session).await? / 3;
     if !before.is("loading", "0") {
-        let sentence = format!("{} is still loading its data; back it up when it is ready", node.plan.name);
+        let sentence =
+            format!("{} is still loading its data; back it up when it is ready", node.plan.name);
         return Err(Error::unavailable(ErrorCode::EngineStarting, sentence));
     }
     let version = before.text(flavour.version_field).unwrap_or(&node.installed.version).to_string();
-    let shard = if cluster::is_member(node) { Some(settled_slots(&mut session, &node.plan.name).await?) } else { None };
+    let shard = if cluster::is_member(node) {
+        Some(settled_slots(&mut session, &node.plan.name).await?)
+    } else {
+        None
+    };
     let facts = Facts {
         slots: shard.as_ref().map(|(slots, _)| slots.clone()),
         engine: flavour.name.into(),
@@ -57,17 +71,34 @@ pub(super) async fn capture(flavour: &Flavour, node: &Node, gate: Option<Arc<dyn
     let progress = progress.clone();
     let outcome = Outcome::default();
     let handle = Handle::current();
-    Ok(Box::new(Snapshot { handle, session, admin, password, gate, progress, facts, before, shard, every, opened: false, outcome }))
+    Ok(Box::new(Snapshot {
+        handle,
+        session,
+        admin,
+        password,
+        gate,
+        progress,
+        facts,
+        before,
+        shard,
+        every,
+        opened: false,
+        outcome,
+    }))
 }
 
 /// The slots and the epoch of a shard's primary. An error if keys are on their way between shards.
 async fn settled_slots(session: &mut Session, name: &str) -> Result<(HashSlots, u64)> {
     let table = Table::read(session).await?;
     match table.own() {
-        own if !own.is_primary() => {
-            Err(Error::unavailable(ErrorCode::NotAPrimary, format!("{name} is not the primary of its shard any more")))
-        }
-        own if !own.open().is_empty() => Err(Error::conflict(ErrorCode::SlotsMoving, format!("{name} has slots that are being moved"))),
+        own if !own.is_primary() => Err(Error::unavailable(
+            ErrorCode::NotAPrimary,
+            format!("{name} is not the primary of its shard any more"),
+        )),
+        own if !own.open().is_empty() => Err(Error::conflict(
+            ErrorCode::SlotsMoving,
+            format!("{name} has slots that are being moved"),
+        )),
         own => Ok((own.slots.clone(), own.epoch)),
     }
 }
@@ -78,10 +109,14 @@ fn wait_for_forks(admin: &Access, progress: &Progress) -> Result<()> {
     let mut since = Instant::now();
     while !progress.is_cancelled() && since.elapsed() < FORK_TIMEOUT {
         let info = admin.info_blocking()?;
-        if !["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled"].iter().any(|key| info.is(key, "1")) {
+        if !["rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled"]
+            .iter()
+            .any(|key| info.is(key, "1"))
+        {
             break;
         }
-        if std::mem::replace(&mut saved, info.number::<u64>("current_save_keys_processed")) != saved {
+        if std::mem::replace(&mut saved, info.number::<u64>("current_save_keys_processed")) != saved
+        {
             since = Instant::now();
         }
         progress.say(&format!("waiting until {} has written its own snapshot", admin.name));
@@ -126,14 +161,22 @@ impl Source for Snapshot {
         let outcome = self.outcome.clone();
         let every = self.every;
         let version = match version_key(&self.facts.engine_version)[..] {
-            [major, minor, patch, ..] if major >= 9 && self.facts.engine == VALKEY.name => Some(format!("{major}.{minor}.{patch}")),
+            [major, minor, patch, ..] if major >= 9 && self.facts.engine == VALKEY.name => {
+                Some(format!("{major}.{minor}.{patch}"))
+            }
             _ => None,
         };
         let open = Box::new(move || {
             if gate.is_some() {
                 wait_for_forks(&admin, &progress).map_err(std::io::Error::other)?;
             }
-            let mut link = SnapshotStream::connect(&admin.socket, (REPLICATION, &password), every, progress, outcome)?;
+            let mut link = SnapshotStream::connect(
+                &admin.socket,
+                (REPLICATION, &password),
+                every,
+                progress,
+                outcome,
+            )?;
             if let Some(version) = &version {
                 link.name_version(version)?;
             }
@@ -147,7 +190,12 @@ impl Source for Snapshot {
             Ok(Box::new(stream) as Box<dyn std::io::Read + Send>)
         });
         let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-        Some(Ok(Entry { path: DUMP.into(), mode: 0o600, mtime: jiff::Timestamp::now().into(), kind }))
+        Some(Ok(Entry {
+            path: DUMP.into(),
+            mode: 0o600,
+            mtime: jiff::Timestamp::now().into(),
+            kind,
+        }))
     }
 
     fn finish(&mut self) -> Result<Facts> {
@@ -160,7 +208,10 @@ impl Source for Snapshot {
             Ok(info) => info,
             Err(_) => self.admin.info_blocking()?,
         };
-        if self.shard.is_some() && self.shard != Some(self.handle.block_on(settled_slots(&mut self.session, &self.admin.name))?) {
+        if self.shard.is_some()
+            && self.shard
+                != Some(self.handle.block_on(settled_slots(&mut self.session, &self.admin.name))?)
+        {
             return Err(Error::unavailable(
                 ErrorCode::ClusterChanged,
                 format!("the slots of {} changed during the backup", self.admin.name),
@@ -168,7 +219,10 @@ impl Source for Snapshot {
         }
         let mut facts = self.facts.clone();
         facts.memory_bytes = after.number("used_memory");
-        facts.as_of = header.fields.get("ctime").and_then(|seconds| Some(Time::from_micros(seconds.parse::<i64>().ok()? * 1_000_000)));
+        facts.as_of = header
+            .fields
+            .get("ctime")
+            .and_then(|seconds| Some(Time::from_micros(seconds.parse::<i64>().ok()? * 1_000_000)));
         facts.stop = moment(header).or_else(|| after.position());
         facts.history = facts.stop.as_ref().map(|p| p.history.clone()).unwrap_or_default();
         count(&mut facts, header, &self.before, &after);
@@ -183,7 +237,11 @@ impl Source for Snapshot {
 /// The position of the fork, where the server wrote it down.
 fn moment(header: &Header) -> Option<Position> {
     let text = header.fields.get("repl-offset")?;
-    Some(Position::in_bytes(header.fields.get("repl-id")?.clone(), text.clone(), text.parse().ok()?))
+    Some(Position::in_bytes(
+        header.fields.get("repl-id")?.clone(),
+        text.clone(),
+        text.parse().ok()?,
+    ))
 }
 
 fn count(facts: &mut Facts, header: &Header, before: &Info, after: &Info) {
@@ -192,7 +250,9 @@ fn count(facts: &mut Facts, header: &Header, before: &Info, after: &Info) {
         facts.estimates.insert(format!("expires.db{db}"), keys.expires);
     }
     if is_unchanged(before, after) {
-        facts.exact.extend(after.keyspace().into_iter().map(|(db, keys)| (format!("keys.db{db}"), keys.keys)));
+        facts.exact.extend(
+            after.keyspace().into_iter().map(|(db, keys)| (format!("keys.db{db}"), keys.keys)),
+        );
     }
     if let Some((db, keys)) = header.first {
         facts.exact.insert(format!("keys.db{db}"), keys);
@@ -203,7 +263,14 @@ fn count(facts: &mut Facts, header: &Header, before: &Info, after: &Info) {
 fn is_unchanged(before: &Info, after: &Info) -> bool {
     let same = |key| before.text(key).is_some() && before.text(key) == after.text(key);
     before.keyspace() == after.keyspace()
-        && ["master_replid", "master_repl_offset", "rdb_changes_since_last_save", "rdb_last_save_time"].into_iter().all(same)
+        && [
+            "master_replid",
+            "master_repl_offset",
+            "rdb_changes_since_last_save",
+            "rdb_last_save_time",
+        ]
+        .into_iter()
+        .all(same)
 }
 
 #[cfg(test)]

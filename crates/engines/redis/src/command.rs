@@ -26,7 +26,9 @@ pub(crate) fn words(question: &str) -> Result<Vec<String>> {
                 (None, Some(_)) => return Err(bad("a quote is missing at the end")),
                 (None, None) => break,
                 (Some(c), Some(q)) if c == q => break,
-                (Some('\\'), Some(_)) => word.push(chars.next().ok_or_else(|| bad("a quote is missing at the end"))?),
+                (Some('\\'), Some(_)) => {
+                    word.push(chars.next().ok_or_else(|| bad("a quote is missing at the end"))?)
+                }
                 (Some(c), None) if c.is_whitespace() => break,
                 (Some(c), _) => word.push(c),
             }

@@ -1,7 +1,7 @@
 //! Whether keys have the same type, expiry time and content on two servers.
 //!
-//! Equal dumps are equal values. Dumps of equal values differ between versions and encodings, and in the order of a hash
-//! table; then the elements are read with the commands of their type.
+//! Equal dumps are equal values. Dumps of equal values differ between versions and encodings, and
+//! in the order of a hash table; then the elements are read with the commands of their type.
 
 use crate::{
     connect::Session,
@@ -12,7 +12,8 @@ use mainstay_model::{error::shown, text::count};
 use redis::{Cmd, Value, cmd};
 use std::collections::BTreeMap;
 
-/// Milliseconds. What expires so soon may be gone on one side, and an expiry time that was computed may be so far off.
+/// Milliseconds. What expires so soon may be gone on one side, and an expiry time that was computed
+/// may be so far off.
 const SOON: i64 = 2000;
 /// The version of the format and a checksum end a dump.
 const FOOTER: usize = 10;
@@ -45,13 +46,22 @@ pub(super) struct Comparison {
 
 impl Comparison {
     /// `copies` are the names that `keys` have on the server `to`.
-    pub async fn differences(&mut self, from: &mut Server, to: &mut Server, keys: &[Key], copies: &[Key]) -> Result<Vec<Difference>> {
+    pub async fn differences(
+        &mut self,
+        from: &mut Server,
+        to: &mut Server,
+        keys: &[Key],
+        copies: &[Key],
+    ) -> Result<Vec<Difference>> {
         let (theirs, ours) = tokio::try_join!(from.read(keys), to.read(copies))?;
         let mut unequal = vec![];
         for (at, (there, here)) in theirs.iter().zip(&ours).enumerate() {
             match (there, here) {
-                (Some(there), Some(here)) if there.kind == here.kind && payload(there) == payload(here) => {}
-                (Some(there), Some(here)) if there.kind == here.kind && reader(&there.kind, b"").is_none() => {
+                (Some(there), Some(here))
+                    if there.kind == here.kind && payload(there) == payload(here) => {}
+                (Some(there), Some(here))
+                    if there.kind == here.kind && reader(&there.kind, b"").is_none() =>
+                {
                     *self.unreadable.entry(there.kind.clone()).or_default() += 1;
                 }
                 (None, None) => {}
@@ -66,15 +76,22 @@ impl Comparison {
         let tolerance = if from.is_7_or_later { 0 } else { SOON };
         let mut found = vec![];
         for (at, key) in keys.iter().enumerate() {
-            let [there, here] = [(&theirs, &there), (&ours, &here)].map(|(all, elements)| lasting(&all[at], elements.get(&at), horizon));
+            let [there, here] = [(&theirs, &there), (&ours, &here)]
+                .map(|(all, elements)| lasting(&all[at], elements.get(&at), horizon));
             let what = match (there, here, &theirs[at], &ours[at]) {
                 (None, None, ..) => continue,
                 (_, _, Some(a), Some(b)) if a.kind != b.kind => "has another type",
-                (_, _, Some(a), Some(b)) if !same_time(a.expires, b.expires, tolerance) => "has another expiry time",
+                (_, _, Some(a), Some(b)) if !same_time(a.expires, b.expires, tolerance) => {
+                    "has another expiry time"
+                }
                 (Some(a), Some(b), ..) if a == b => continue,
                 (_, _, _, None) => "is missing",
                 (_, _, None, _) => "is not at the source",
-                (_, _, Some(a), Some(b)) if a.expires.into_iter().chain(b.expires).any(|at| at <= horizon) => continue,
+                (_, _, Some(a), Some(b))
+                    if a.expires.into_iter().chain(b.expires).any(|at| at <= horizon) =>
+                {
+                    continue;
+                }
                 _ => "has another value",
             };
             found.push(Difference { key: key.clone(), is_extra: theirs[at].is_none(), what });
@@ -84,7 +101,11 @@ impl Comparison {
 
     pub fn notes(&self) -> Vec<String> {
         let note = |(kind, keys): (&String, &u64)| {
-            format!("copied, but not compared by content: {} of the type {}", count(*keys, "key"), shown(kind))
+            format!(
+                "copied, but not compared by content: {} of the type {}",
+                count(*keys, "key"),
+                shown(kind)
+            )
         };
         self.unreadable.iter().map(note).collect()
     }
@@ -97,7 +118,11 @@ impl Comparison {
         values: &[Option<Stored>],
         places: &[usize],
     ) -> Result<BTreeMap<usize, Vec<Element>>> {
-        let readable = |at: &usize| values[*at].as_ref().and_then(|value| Some(((*at, value), reader(&value.kind, &keys[*at])?)));
+        let readable = |at: &usize| {
+            values[*at]
+                .as_ref()
+                .and_then(|value| Some(((*at, value), reader(&value.kind, &keys[*at])?)))
+        };
         let (wanted, questions): (Vec<_>, Vec<_>) = places.iter().filter_map(readable).unzip();
         let answers = session.ask_each("reading the values", questions, &["WRONGTYPE"]).await?;
         let mut all = BTreeMap::new();
@@ -108,14 +133,27 @@ impl Comparison {
             if value.kind == "stream" && !self.skips_groups {
                 let state = stream_state(session, &keys[at]).await?;
                 elements.extend(state.into_iter().map(|word| (word, vec![], None)));
-            } else if value.kind == "hash" && value.dump.first() >= Some(&EXPIRING_HASH) && !elements.is_empty() {
+            } else if value.kind == "hash"
+                && value.dump.first() >= Some(&EXPIRING_HASH)
+                && !elements.is_empty()
+            {
                 let fields: Vec<_> = elements.iter().map(|element| &element.0).collect();
-                questions.push(cmd("HPEXPIRETIME").arg(&keys[at]).arg("FIELDS").arg(fields.len()).arg(fields).to_owned());
+                questions.push(
+                    cmd("HPEXPIRETIME")
+                        .arg(&keys[at])
+                        .arg("FIELDS")
+                        .arg(fields.len())
+                        .arg(fields)
+                        .to_owned(),
+                );
                 expiring.push(at);
             }
             all.insert(at, elements);
         }
-        for (at, times) in expiring.into_iter().zip(session.ask_each("reading when fields expire", questions, &["WRONGTYPE"]).await?) {
+        for (at, times) in expiring
+            .into_iter()
+            .zip(session.ask_each("reading when fields expire", questions, &["WRONGTYPE"]).await?)
+        {
             let mut times = times.into_sequence().unwrap_or_default().into_iter();
             for element in all.entry(at).or_default() {
                 element.2 = match times.next() {
@@ -138,7 +176,11 @@ fn same_time(a: Option<i64>, b: Option<i64>, tolerance: i64) -> bool {
 }
 
 /// What is left of a key at the time `horizon`; no elements if none were read.
-fn lasting<'a>(value: &Option<Stored>, elements: Option<&'a Vec<Element>>, horizon: i64) -> Option<Vec<&'a Element>> {
+fn lasting<'a>(
+    value: &Option<Stored>,
+    elements: Option<&'a Vec<Element>>,
+    horizon: i64,
+) -> Option<Vec<&'a Element>> {
     let lasts = |expires: Option<i64>| expires.is_none_or(|at| at > horizon);
     let value = value.as_ref().filter(|value| lasts(value.expires))?;
     let left: Vec<_> = elements.into_iter().flatten().filter(|element| lasts(element.2)).collect();
@@ -179,7 +221,8 @@ fn normalised(kind: &str, answer: Value) -> Vec<Element> {
     elements
 }
 
-/// Versions print the same number with different digits, and small sorted sets do not keep the sign of a zero.
+/// Versions print the same number with different digits, and small sorted sets do not keep the sign
+/// of a zero.
 fn score(text: Vec<u8>) -> Vec<u8> {
     let number = std::str::from_utf8(&text).ok().and_then(|text| text.parse::<f64>().ok());
     number.map_or(text, |number| (number + 0.0).to_be_bytes().into())
@@ -187,7 +230,12 @@ fn score(text: Vec<u8>) -> Vec<u8> {
 
 /// All strings and numbers of an answer, in order. A list within it is preceded by its length.
 fn words(answer: Value) -> Vec<Vec<u8>> {
-    let inner = |item: Value| item.as_sequence().map(|list| list.len().to_string().into_bytes()).into_iter().chain(words(item));
+    let inner = |item: Value| {
+        item.as_sequence()
+            .map(|list| list.len().to_string().into_bytes())
+            .into_iter()
+            .chain(words(item))
+    };
     match answer {
         Value::BulkString(bytes) => vec![bytes],
         Value::SimpleString(text) => vec![text.into()],
@@ -197,23 +245,37 @@ fn words(answer: Value) -> Vec<Vec<u8>> {
     }
 }
 
-/// What a stream has beside its entries: its last id, and its groups with their consumers and pending entries.
+/// What a stream has beside its entries: its last id, and its groups with their consumers and
+/// pending entries.
 pub(super) async fn stream_state(session: &mut Session, key: &[u8]) -> Result<Vec<Vec<u8>>> {
     // The stream may have expired or changed its type.
     const GONE: [&str; 3] = ["ERR", "WRONGTYPE", "NOGROUP"];
     let about = |what: &str| cmd("XINFO").arg(what).arg(key).to_owned();
-    let mut answers = session.ask_each("reading a stream", vec![about("STREAM"), about("GROUPS")], &GONE).await?.into_iter();
+    let mut answers = session
+        .ask_each("reading a stream", vec![about("STREAM"), about("GROUPS")], &GONE)
+        .await?
+        .into_iter();
     let mut state = vec![field(&answers.next().unwrap_or_default(), "last-generated-id")];
     for group in rows(answers.next()) {
         let name = field(&group, "name");
-        let pending = cmd("XPENDING").arg(key).arg(&name).arg("-").arg("+").arg(i64::MAX).to_owned();
+        let pending =
+            cmd("XPENDING").arg(key).arg(&name).arg("-").arg("+").arg(i64::MAX).to_owned();
         let consumers = about("CONSUMERS").arg(&name).to_owned();
-        let mut answers = session.ask_each("reading a consumer group", vec![consumers, pending], &GONE).await?.into_iter();
+        let mut answers = session
+            .ask_each("reading a consumer group", vec![consumers, pending], &GONE)
+            .await?
+            .into_iter();
         state.extend([name, field(&group, "last-delivered-id")]);
         state.extend(rows(answers.next()).iter().map(|consumer| field(consumer, "name")));
         for entry in rows(answers.next()) {
             // The third is for how long the entry has been waiting.
-            state.extend(words(entry).into_iter().enumerate().filter(|(at, _)| *at != 2).map(|(_, word)| word));
+            state.extend(
+                words(entry)
+                    .into_iter()
+                    .enumerate()
+                    .filter(|(at, _)| *at != 2)
+                    .map(|(_, word)| word),
+            );
         }
     }
     Ok(state)
@@ -225,6 +287,10 @@ fn rows(answer: Option<Value>) -> Vec<Value> {
 
 /// Of a list in which names and values alternate.
 fn field(list: &Value, name: &str) -> Vec<u8> {
-    let found = list.as_sequence().unwrap_or_default().chunks_exact(2).find(|pair| words(pair[0].clone()).concat() == name.as_bytes());
+    let found = list
+        .as_sequence()
+        .unwrap_or_default()
+        .chunks_exact(2)
+        .find(|pair| words(pair[0].clone()).concat() == name.as_bytes());
     found.map(|pair| words(pair[1].clone()).concat()).unwrap_or_default()
 }

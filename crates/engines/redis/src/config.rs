@@ -1,5 +1,6 @@
-//! A node's configuration files. They are in `run` and are rewritten before every start; `CONFIG REWRITE` is never used. The role must
-//! survive a restart without Mainstay, so it is stored in the data directory.
+//! A node's configuration files. They are in `run` and are rewritten before every start;
+//! `CONFIG REWRITE` is never used. The role must survive a restart without Mainstay, so it is
+//! stored in the data directory.
 
 use crate::{
     access_list::access_list,
@@ -46,8 +47,13 @@ pub(super) fn service(flavour: &Flavour, node: &Node) -> Service {
         spec: InstanceSpec {
             env: environment(node),
             working_dir: node.paths.root.clone(),
-            // One of several primaries would come back with its old data. That of a shard must pass `startable` each time.
-            restarts: if served && node.plan.peers.is_none() && node.plan.shard.is_none() { 5 } else { 0 },
+            // One of several primaries would come back with its old data. That of a shard must pass
+            // `startable` each time.
+            restarts: if served && node.plan.peers.is_none() && node.plan.shard.is_none() {
+                5
+            } else {
+                0
+            },
             ..node.instance(
                 format!("{}-server", flavour.name),
                 vec![text(&main_file(node))],
@@ -78,7 +84,8 @@ fn configuration(node: &Node) -> String {
     if keydb::is(node) {
         keydb::adapt(node, &mut lines);
     }
-    let head = "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n";
+    let head =
+        "# Written by Mainstay before every start. Change settings with Mainstay, not here.\n";
     lines.iter().fold(head.to_string(), |all, (name, value)| format!("{all}{name} {value}\n"))
 }
 
@@ -114,7 +121,8 @@ fn served_lines(node: &Node) -> Vec<Line> {
         ("port", node.plan.port.to_string()),
         ("appendonly", "yes".into()),
         ("save", "3600 1 300 100 60 10000".into()),
-        // Seen from its primary a replica has the address it connects from, on loopback always the same.
+        // Seen from its primary a replica has the address it connects from, on loopback always the
+        // same.
         ("replica-announce-ip", address),
         ("replica-announce-port", node.plan.port.to_string()),
         ("masteruser", REPLICATION.into()),
@@ -126,13 +134,17 @@ fn served_lines(node: &Node) -> Vec<Line> {
         ("repl-diskless-load", "disabled".into()),
         ("repl-backlog-size", "16mb".into()),
     ];
-    lines.extend(parameters::chosen(&node.plan.settings).into_iter().map(|(name, value)| (name, quoted(&value))));
+    lines.extend(
+        parameters::chosen(&node.plan.settings)
+            .into_iter()
+            .map(|(name, value)| (name, quoted(&value))),
+    );
     lines.push(("include", quoted(&text(&role::file(&node.paths.data)))));
     lines
 }
 
-/// No network, no log yet, no snapshots of its own, no limit that would evict what was restored, and whoever is at
-/// the socket may ask for digests of values.
+/// No network, no log yet, no snapshots of its own, no limit that would evict what was restored,
+/// and whoever is at the socket may ask for digests of values.
 fn isolated_lines() -> Vec<Line> {
     vec![
         ("port", "0".into()),
@@ -161,15 +173,19 @@ fn quoted(value: &str) -> String {
     out + "\""
 }
 
-/// Tells the running server what differs, then writes the files for its next start. What was never chosen
-/// is left as the server has it; what was chosen once and is no longer goes back to the default.
+/// Tells the running server what differs, then writes the files for its next start. What was never
+/// chosen is left as the server has it; what was chosen once and is no longer goes back to the
+/// default.
 pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<Configured> {
-    let wanted = parameters::wanted(flavour.frees_lazily(&node.installed.version), &node.plan.settings)?;
+    let wanted =
+        parameters::wanted(flavour.frees_lazily(&node.installed.version), &node.plan.settings)?;
     let written = unblocked::read_to_string(main_file(node)).await.unwrap_or_default();
     let was_chosen = |name: &str| written.lines().any(|line| line.split(' ').next() == Some(name));
     let mut session = admin(node).await?;
     let before = ask_for(&mut session, node, &wanted).await?;
-    let differs = |w: &&Wanted| (w.is_chosen || was_chosen(w.name)) && before.get(w.name).is_some_and(|v| *v != w.value);
+    let differs = |w: &&Wanted| {
+        (w.is_chosen || was_chosen(w.name)) && before.get(w.name).is_some_and(|v| *v != w.value)
+    };
     let changes: Vec<_> = wanted.iter().filter(|w| !w.needs_restart).filter(differs).collect();
     // All in one command, which takes every value or none. KeyDB takes one at a time.
     for together in changes.chunks(if keydb::is(node) { 1 } else { wanted.len() }) {
@@ -191,11 +207,19 @@ pub(super) async fn configure(flavour: &Flavour, node: &Node) -> Result<Configur
 }
 
 /// What the server has of them, as it says it.
-async fn ask_for(session: &mut Session, node: &Node, wanted: &[Wanted]) -> Result<BTreeMap<String, String>> {
+async fn ask_for(
+    session: &mut Session,
+    node: &Node,
+    wanted: &[Wanted],
+) -> Result<BTreeMap<String, String>> {
     let mut all = BTreeMap::new();
     // KeyDB takes one name at a time.
     for together in wanted.chunks(if keydb::is(node) { 1 } else { wanted.len() }) {
-        all.extend(session.ask::<BTreeMap<String, String>>("reading its settings", &question(together)).await?);
+        all.extend(
+            session
+                .ask::<BTreeMap<String, String>>("reading its settings", &question(together))
+                .await?,
+        );
     }
     Ok(all)
 }
@@ -209,7 +233,10 @@ pub(super) fn question(wanted: &[Wanted]) -> redis::Cmd {
 pub(super) async fn settings(flavour: &Flavour, node: &Node) -> Result<BTreeMap<String, String>> {
     let all = parameters::wanted(flavour.frees_lazily(&node.installed.version), &BTreeMap::new())?;
     let now = ask_for(&mut admin(node).await?, node, &all).await?;
-    Ok(all.iter().filter_map(|w| Some((w.name.to_string(), w.in_words(now.get(w.name)?)))).collect())
+    Ok(all
+        .iter()
+        .filter_map(|w| Some((w.name.to_string(), w.in_words(now.get(w.name)?))))
+        .collect())
 }
 
 #[cfg(test)]

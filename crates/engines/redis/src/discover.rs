@@ -1,11 +1,14 @@
-//! Finds the installed versions, in the usual package directories and in the same directories below each folder with unpacked packages.
+//! Finds the installed versions, in the usual package directories and in the same directories below
+//! each folder with unpacked packages.
 
 use crate::flavour::Flavour;
 use mainstay_drivers::{
     engine::Installed,
     runtime::{Exec, Runtime},
 };
-use mainstay_engine_support::{host_files, newest_first, os_user, package_environment, roots, version_key};
+use mainstay_engine_support::{
+    host_files, newest_first, os_user, package_environment, roots, version_key,
+};
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -13,12 +16,18 @@ use std::{
 
 const PLACES: [&str; 2] = ["usr/bin", "usr/local/bin"];
 
-pub(super) async fn discover(flavour: &Flavour, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
+pub(super) async fn discover(
+    flavour: &Flavour,
+    runtime: &dyn Runtime,
+    extra: &[PathBuf],
+) -> Vec<Installed> {
     let mut found = vec![];
     for root in roots(extra) {
         let env = package_environment(root);
         for bin_dir in PLACES.map(|place| root.join(place)) {
-            let Some(version) = version_of(flavour, runtime, &bin_dir, &env).await else { continue };
+            let Some(version) = version_of(flavour, runtime, &bin_dir, &env).await else {
+                continue;
+            };
             let user = flavour.users.iter().find_map(|name| os_user(name));
             found.push(Installed { version, bin_dir, user, env: env.clone() });
         }
@@ -27,8 +36,14 @@ pub(super) async fn discover(flavour: &Flavour, runtime: &dyn Runtime, extra: &[
     newest_first(found)
 }
 
-/// Asks the server itself. A name says little: packages for compatibility call Valkey `redis-server`.
-async fn version_of(flavour: &Flavour, runtime: &dyn Runtime, bin_dir: &Path, env: &BTreeMap<String, String>) -> Option<String> {
+/// Asks the server itself. A name says little: packages for compatibility call Valkey
+/// `redis-server`.
+async fn version_of(
+    flavour: &Flavour,
+    runtime: &dyn Runtime,
+    bin_dir: &Path,
+    env: &BTreeMap<String, String>,
+) -> Option<String> {
     let program = bin_dir.join(format!("{}-server", flavour.name));
     if !host_files::is_file(&program) {
         return None;
@@ -50,8 +65,14 @@ mod tests {
 
     #[test]
     fn the_server_names_itself_and_its_version() {
-        assert_eq!(parse_version("Redis", "Redis server v=7.0.15 sha=0:0 malloc=x bits=64\n").as_deref(), Some("7.0.15"));
-        assert_eq!(parse_version("Valkey", "Valkey server v=8.0.1 sha=0:0\n").as_deref(), Some("8.0.1"));
+        assert_eq!(
+            parse_version("Redis", "Redis server v=7.0.15 sha=0:0 malloc=x bits=64\n").as_deref(),
+            Some("7.0.15")
+        );
+        assert_eq!(
+            parse_version("Valkey", "Valkey server v=8.0.1 sha=0:0\n").as_deref(),
+            Some("8.0.1")
+        );
         assert_eq!(parse_version("Redis", "Valkey server v=8.0.1 sha=0:0\n"), None);
         assert_eq!(parse_version("Redis", "redis: not found"), None);
     }

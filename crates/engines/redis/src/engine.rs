@@ -1,13 +1,17 @@
-//! Implements `Engine` for Redis, Valkey and KeyDB: description, capabilities, and delegation to the other modules.
+//! Implements `Engine` for Redis, Valkey and KeyDB: description, capabilities, and delegation to
+//! the other modules.
 
 use crate::{
-    RedisFamily, WIRE, cluster, config, connect::admin, discover, flavour::VALKEY, keydb, keydb_members, parameters, probe, replicate,
-    sizing, zero_tail,
+    RedisFamily, WIRE, cluster, config, connect::admin, discover, flavour::VALKEY, keydb,
+    keydb_members, parameters, probe, replicate, sizing, zero_tail,
 };
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream},
+    engine::{
+        Abilities, Chunking, Configured, Engine, Info, Installed, Need, Node, Replicas, Server,
+        Service, Settings, Share, Upstream,
+    },
     progress::Progress,
     runtime::Runtime,
     workload::Workload,
@@ -21,7 +25,8 @@ use mainstay_model::{
 use std::{collections::BTreeMap, path::PathBuf};
 
 /// The end of security support, from valkey.io/topics/releases.
-const VALKEY_END_OF_LIFE: &[(&str, &str)] = &[("7.2", "2029-04-16"), ("8.0", "2027-09-15"), ("8.1", "2030-03-31"), ("9.0", "2028-10-21")];
+const VALKEY_END_OF_LIFE: &[(&str, &str)] =
+    &[("7.2", "2029-04-16"), ("8.0", "2027-09-15"), ("8.1", "2030-03-31"), ("9.0", "2028-10-21")];
 
 #[async_trait]
 impl Engine for RedisFamily {
@@ -112,7 +117,8 @@ impl Settings for RedisFamily {
 
     async fn settings_warning(&self, node: &Node) -> Result<Option<String>> {
         let info = admin(node).await?.info().await?;
-        let evicts = node.plan.settings.get("maxmemory-policy").is_some_and(|policy| policy != "noeviction");
+        let evicts =
+            node.plan.settings.get("maxmemory-policy").is_some_and(|policy| policy != "noeviction");
         Ok(sizing::lowered_limit(&info, &node.plan.settings, evicts))
     }
 

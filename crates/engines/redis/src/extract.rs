@@ -1,7 +1,8 @@
-//! Restores the keys that match a pattern from an isolated instance of a backup into the running cluster.
+//! Restores the keys that match a pattern from an isolated instance of a backup into the running
+//! cluster.
 //!
-//! Each value is first written under a staging prefix, and a set lists the keys. One transaction then renames them all, and sets a marker
-//! key that shows a repeated call that the work is done.
+//! Each value is first written under a staging prefix, and a set lists the keys. One transaction
+//! then renames them all, and sets a marker key that shows a repeated call that the work is done.
 
 use crate::{
     RedisFamily,
@@ -60,13 +61,22 @@ impl Extract for RedisFamily {
         let mut session = session(target, part).await?;
         let pattern = pattern(part)?;
         let is_key = !pattern.contains(['*', '?', '[', '\\']);
-        if !part.replace && is_key && session.ask::<u64>("looking for the key", cmd("EXISTS").arg(pattern)).await? > 0 {
+        if !part.replace
+            && is_key
+            && session.ask::<u64>("looking for the key", cmd("EXISTS").arg(pattern)).await? > 0
+        {
             return Err(exists(pattern.as_bytes()));
         }
         Ok(None)
     }
 
-    async fn copy(&self, source: &Node, target: &Node, part: &Part, progress: &Progress) -> Result<Copied> {
+    async fn copy(
+        &self,
+        source: &Node,
+        target: &Node,
+        part: &Part,
+        progress: &Progress,
+    ) -> Result<Copied> {
         let mut there = Server::new(session(source, part).await?).await?;
         let mut here = Server::new(session(target, part).await?).await?;
         let stage = Stage(&part.stage);
@@ -77,16 +87,24 @@ impl Extract for RedisFamily {
         for batch in keys.chunks(BATCH) {
             copied += copy_batch(&mut there, &mut here, &stage, batch).await?;
         }
-        let listed: u64 = here.session.ask("counting the keys", cmd("SCARD").arg(stage.keys())).await?;
+        let listed: u64 =
+            here.session.ask("counting the keys", cmd("SCARD").arg(stage.keys())).await?;
         if listed != copied {
-            return Err(Error::integrity(format!("{copied} keys were read, but {listed} were copied")));
+            return Err(Error::integrity(format!(
+                "{copied} keys were read, but {listed} were copied"
+            )));
         }
         progress.say("comparing the keys");
         let mut comparison = Comparison::default();
         for batch in keys.chunks(BATCH) {
-            if let Some(first) = comparison.differences(&mut there, &mut here, batch, &stage.copies(batch)).await?.first() {
+            if let Some(first) = comparison
+                .differences(&mut there, &mut here, batch, &stage.copies(batch))
+                .await?
+                .first()
+            {
                 let way_out = "if the cluster evicts keys, raise its setting maxmemory; or restore the backup to a new cluster";
-                return Err(Error::integrity(format!("the copy differs from the backup: {first}")).with_hint(way_out));
+                return Err(Error::integrity(format!("the copy differs from the backup: {first}"))
+                    .with_hint(way_out));
             }
         }
         Ok(Copied { name: pattern(part)?.into(), rows: copied, left_out: comparison.notes() })
@@ -105,24 +123,41 @@ impl Extract for RedisFamily {
     async fn contents(&self, source: &Node) -> Result<BackupContents> {
         // Queries are about the first database, so the others are not shown.
         let all = admin(source).await?.info().await?.keyspace();
-        let item = |keys: u64| BackupItem { name: "*".into(), rows: Some(keys), query: "SCAN 0 COUNT 50".into(), exportable: false };
-        Ok(BackupContents { partial: false, databases: vec![], items: all.get(&0).map(|first| item(first.keys)).into_iter().collect() })
+        let item = |keys: u64| BackupItem {
+            name: "*".into(),
+            rows: Some(keys),
+            query: "SCAN 0 COUNT 50".into(),
+            exportable: false,
+        };
+        Ok(BackupContents {
+            partial: false,
+            databases: vec![],
+            items: all.get(&0).map(|first| item(first.keys)).into_iter().collect(),
+        })
     }
 
     async fn export(&self, _: &Node, _: &str, _: ExportFormat, _: File) -> Result<()> {
-        Err(Error::invalid("name", "keys cannot be written to a file of their own; download the whole backup instead"))
+        Err(Error::invalid(
+            "name",
+            "keys cannot be written to a file of their own; download the whole backup instead",
+        ))
     }
 }
 
 fn pattern(part: &Part) -> Result<&str> {
-    part.name.as_deref().filter(|name| !name.is_empty()).ok_or_else(|| Error::invalid("name", "choose the keys, such as session:*"))
+    part.name
+        .as_deref()
+        .filter(|name| !name.is_empty())
+        .ok_or_else(|| Error::invalid("name", "choose the keys, such as session:*"))
 }
 
 /// In the database with the number that the part names.
 async fn session(node: &Node, part: &Part) -> Result<Session> {
     let mut session = admin(node).await?;
     if let Some(database) = &part.database {
-        let number: u32 = database.parse().map_err(|_| Error::invalid("database", "databases have numbers, such as 0"))?;
+        let number: u32 = database
+            .parse()
+            .map_err(|_| Error::invalid("database", "databases have numbers, such as 0"))?;
         session.ask::<()>("selecting the database", cmd("SELECT").arg(number)).await?;
     }
     Ok(session)
@@ -132,11 +167,15 @@ async fn matching(session: &mut Session, pattern: &str) -> Result<Vec<Key>> {
     let mut cursor = "0".to_string();
     let mut all = vec![];
     loop {
-        let scan = cmd("SCAN").arg(&cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(1000).to_owned();
+        let scan =
+            cmd("SCAN").arg(&cursor).arg("MATCH").arg(pattern).arg("COUNT").arg(1000).to_owned();
         let (next, keys): (String, Vec<Key>) = session.ask("listing the keys", &scan).await?;
         all.extend(keys);
         if all.len() > MOST {
-            let why = format!("more than {MOST} keys match {}; restore the backup to a new cluster instead", shown(pattern));
+            let why = format!(
+                "more than {MOST} keys match {}; restore the backup to a new cluster instead",
+                shown(pattern)
+            );
             return Err(Error::invalid("name", why).with_code(ErrorCode::TooManyKeys));
         }
         if next == "0" {
@@ -147,16 +186,28 @@ async fn matching(session: &mut Session, pattern: &str) -> Result<Vec<Key>> {
     // A scan may come to a key twice.
     all.sort();
     all.dedup();
-    if all.is_empty() { Err(Error::not_found("key", pattern).with_hint("the backup has no key that matches")) } else { Ok(all) }
+    if all.is_empty() {
+        Err(Error::not_found("key", pattern).with_hint("the backup has no key that matches"))
+    } else {
+        Ok(all)
+    }
 }
 
 /// How many of them were there: some may expire meanwhile.
-async fn copy_batch(there: &mut Server, here: &mut Server, stage: &Stage<'_>, keys: &[Key]) -> Result<u64> {
+async fn copy_batch(
+    there: &mut Server,
+    here: &mut Server,
+    stage: &Stage<'_>,
+    keys: &[Key],
+) -> Result<u64> {
     let values = there.read(keys).await?;
     // Listed first: what is not on the list is never deleted.
-    let found: Vec<&Key> = keys.iter().zip(&values).filter(|(_, value)| value.is_some()).map(|(key, _)| key).collect();
+    let found: Vec<&Key> =
+        keys.iter().zip(&values).filter(|(_, value)| value.is_some()).map(|(key, _)| key).collect();
     if !found.is_empty() {
-        here.session.ask::<()>("listing the copied keys", cmd("SADD").arg(stage.keys()).arg(&found)).await?;
+        here.session
+            .ask::<()>("listing the copied keys", cmd("SADD").arg(stage.keys()).arg(&found))
+            .await?;
     }
     here.write(&stage.copies(keys), &values).await?;
     Ok(found.len() as u64)
@@ -167,7 +218,10 @@ async fn listed(session: &mut Session, stage: &Stage<'_>) -> Result<Vec<Key>> {
 }
 
 async fn is_published(session: &mut Session, stage: &Stage<'_>) -> Result<bool> {
-    Ok(session.ask::<u64>("reading the state of the copy", cmd("EXISTS").arg(stage.published())).await? > 0)
+    Ok(session
+        .ask::<u64>("reading the state of the copy", cmd("EXISTS").arg(stage.published()))
+        .await?
+        > 0)
 }
 
 /// Which of these keys there are.
@@ -223,7 +277,8 @@ async fn withdraw(session: &mut Session, stage: &Stage<'_>) -> Result<()> {
     drop_stage(session, stage).await
 }
 
-/// Deletes whatever is left under the names of the copy. The list goes last, as it leads to the others.
+/// Deletes whatever is left under the names of the copy. The list goes last, as it leads to the
+/// others.
 async fn drop_stage(session: &mut Session, stage: &Stage<'_>) -> Result<()> {
     for batch in listed(session, stage).await?.chunks(BATCH) {
         let mut all = pipe();
@@ -232,7 +287,9 @@ async fn drop_stage(session: &mut Session, stage: &Stage<'_>) -> Result<()> {
         }
         session.ask_all::<()>("deleting temporary keys", &all).await?;
     }
-    session.ask("deleting temporary keys", cmd("UNLINK").arg(stage.published()).arg(stage.keys())).await
+    session
+        .ask("deleting temporary keys", cmd("UNLINK").arg(stage.published()).arg(stage.keys()))
+        .await
 }
 
 fn transaction() -> Pipeline {
@@ -242,7 +299,10 @@ fn transaction() -> Pipeline {
 }
 
 fn exists(key: &[u8]) -> Error {
-    let why = format!("the cluster has a key {} already; replace it, or choose other keys", shown(&String::from_utf8_lossy(key)));
+    let why = format!(
+        "the cluster has a key {} already; replace it, or choose other keys",
+        shown(&String::from_utf8_lossy(key))
+    );
     Error::conflict(ErrorCode::KeyExists, why).with_field("name")
 }
 
@@ -253,7 +313,12 @@ mod tests {
     #[test]
     fn a_copy_keeps_to_its_own_names() {
         let stage = Stage("mainstay_nd_1");
-        let all = [stage.copy(b"keys"), stage.replaced(b"keys"), stage.keys().into_bytes(), stage.published().into_bytes()];
+        let all = [
+            stage.copy(b"keys"),
+            stage.replaced(b"keys"),
+            stage.keys().into_bytes(),
+            stage.published().into_bytes(),
+        ];
         assert!(all.iter().all(|name| name.starts_with(b"mainstay_nd_1:")));
         assert_eq!(all.iter().collect::<std::collections::BTreeSet<_>>().len(), all.len());
         assert_eq!(stage.copy(&[0xff]), b"mainstay_nd_1:new:\xff");

@@ -1,8 +1,10 @@
-//! Planned switchover: writes are paused, the replica catches up with the primary, and they swap roles.
+//! Planned switchover: writes are paused, the replica catches up with the primary, and they swap
+//! roles.
 //!
-//! `CLIENT PAUSE` blocks writers until a timeout. The timeout is long: the control plane may be down for a while and then continue with
-//! the promotion, which would lose any write acknowledged meanwhile. Raising `min-replicas-to-write` would need no timeout, but the
-//! server checks it before the pause, so writers would get errors instead of waiting.
+//! `CLIENT PAUSE` blocks writers until a timeout. The timeout is long: the control plane may be
+//! down for a while and then continue with the promotion, which would lose any write acknowledged
+//! meanwhile. Raising `min-replicas-to-write` would need no timeout, but the server checks it
+//! before the pause, so writers would get errors instead of waiting.
 
 use crate::{
     RedisFamily,
@@ -53,8 +55,10 @@ impl Failover for RedisFamily {
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
         let mut session = admin(node).await?;
         if session.info().await?.role() != Some(NodeRole::Primary) {
-            let sentence =
-                format!("{} is not a primary, so it has no writes to stop; check the current state of the cluster", node.plan.name);
+            let sentence = format!(
+                "{} is not a primary, so it has no writes to stop; check the current state of the cluster",
+                node.plan.name
+            );
             return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
         }
         let mut stop = pipe();
@@ -80,8 +84,13 @@ impl Failover for RedisFamily {
                 Some(0) => return Ok(()),
                 None => return Err(other_history(node, position)),
                 Some(bytes) if Instant::now() >= deadline => {
-                    let sentence = format!("{} is still missing {bytes} bytes of the primary's data after {timeout:?}", node.plan.name);
-                    return Err(Error::timed_out(format!("{sentence}; check its connection and load, then try again")));
+                    let sentence = format!(
+                        "{} is still missing {bytes} bytes of the primary's data after {timeout:?}",
+                        node.plan.name
+                    );
+                    return Err(Error::timed_out(format!(
+                        "{sentence}; check its connection and load, then try again"
+                    )));
                 }
                 Some(_) => sleep(LOOK_EVERY).await,
             }
@@ -91,9 +100,13 @@ impl Failover for RedisFamily {
     async fn promote(&self, node: &Node, _replicas: &[Upstream]) -> Result<()> {
         let mut session = admin(node).await?;
         let info = session.info().await?;
-        let unfinished = info.is("master_sync_in_progress", "1") || role::writes_first_log(node, &info);
+        let unfinished =
+            info.is("master_sync_in_progress", "1") || role::writes_first_log(node, &info);
         if info.role() == Some(NodeRole::Replica) && unfinished {
-            let sentence = format!("{} is still receiving its data and cannot be promoted; choose another replica or wait", node.plan.name);
+            let sentence = format!(
+                "{} is still receiving its data and cannot be promoted; choose another replica or wait",
+                node.plan.name
+            );
             return Err(Error::conflict(ErrorCode::ReplicaIncomplete, sentence));
         }
         let former = role::read(node).await?;
@@ -118,7 +131,8 @@ impl Failover for RedisFamily {
         let mut follow = cmd("REPLICAOF");
         follow.arg(upstream.address.to_string()).arg(upstream.port);
         session.ask::<()>("following its primary", &follow).await?;
-        // Only now: writers that waited here are told that this is a replica, not that they have written.
+        // Only now: writers that waited here are told that this is a replica, not that they have
+        // written.
         let mut release = pipe();
         go_on(&mut release);
         session.ask_all("resuming client connections", &release).await
@@ -132,8 +146,12 @@ fn go_on(session: &mut Pipeline) {
 }
 
 fn held(node: &Node, info: &Info) -> Result<Position> {
-    info.position()
-        .ok_or_else(|| Error::failed(ErrorCode::NoPosition, format!("{} does not report its replication position", node.plan.name)))
+    info.position().ok_or_else(|| {
+        Error::failed(
+            ErrorCode::NoPosition,
+            format!("{} does not report its replication position", node.plan.name),
+        )
+    })
 }
 
 /// Bytes between what the node holds and `position`; `None` where it has another history. A node
@@ -144,8 +162,14 @@ fn missing(info: &Info, position: &Position) -> Option<u64> {
 }
 
 fn other_history(node: &Node, position: &Position) -> Error {
-    let sentence = format!("{} does not have the replication history {} that it needs to take over", node.plan.name, position.history);
-    Error::conflict(ErrorCode::OtherHistory, format!("{sentence}; wait until it has caught up, or rebuild it"))
+    let sentence = format!(
+        "{} does not have the replication history {} that it needs to take over",
+        node.plan.name, position.history
+    );
+    Error::conflict(
+        ErrorCode::OtherHistory,
+        format!("{sentence}; wait until it has caught up, or rebuild it"),
+    )
 }
 
 #[cfg(test)]
@@ -155,12 +179,15 @@ mod tests {
     #[test]
     fn bytes_are_compared_within_one_history_only() {
         let at = |history: &str, bytes: u64| Position::in_bytes(history, bytes.to_string(), bytes);
-        let replica = Info::parse("role:slave\r\nmaster_replid:a\r\nslave_repl_offset:90\r\nmaster_replid2:0\r\nsecond_repl_offset:-1\r\n");
+        let replica = Info::parse(
+            "role:slave\r\nmaster_replid:a\r\nslave_repl_offset:90\r\nmaster_replid2:0\r\nsecond_repl_offset:-1\r\n",
+        );
         assert_eq!(missing(&replica, &at("a", 100)), Some(10));
         assert_eq!(missing(&replica, &at("a", 90)), Some(0));
         assert_eq!(missing(&replica, &at("b", 10)), None);
-        let promoted =
-            Info::parse("role:master\r\nmaster_replid:b\r\nmaster_repl_offset:120\r\nmaster_replid2:a\r\nsecond_repl_offset:101\r\n");
+        let promoted = Info::parse(
+            "role:master\r\nmaster_replid:b\r\nmaster_repl_offset:120\r\nmaster_replid2:a\r\nsecond_repl_offset:101\r\n",
+        );
         assert_eq!(missing(&promoted, &at("a", 100)), Some(0));
         assert_eq!(missing(&promoted, &at("a", 101)), Some(1));
     }

@@ -16,7 +16,8 @@ pub(crate) struct Flavour {
     pub version_field: &'static str,
     /// OS users to run as, the first that exists.
     pub users: &'static [&'static str],
-    /// The first version with snapshots for replicas that want nothing else, and except in KeyDB with a log in several files.
+    /// The first version with snapshots for replicas that want nothing else, and except in KeyDB
+    /// with a log in several files.
     pub oldest: [u32; 2],
 }
 
@@ -36,7 +37,10 @@ pub(super) const VALKEY: Flavour = Flavour {
     title: "Valkey",
     purpose: "Open-source successor of Redis, for the same clients: caches, sessions, queues and counters.",
     install_hint: "install Valkey 7.2 or later from valkey.io, with its programs in /usr/local/bin",
-    packages: Packages { names: "valkey-server", on: &[Distribution::Debian13, Distribution::Ubuntu2404] },
+    packages: Packages {
+        names: "valkey-server",
+        on: &[Distribution::Debian13, Distribution::Ubuntu2404],
+    },
     version_field: "valkey_version",
     users: &["valkey", "redis", "nobody"],
     oldest: [7, 2],

@@ -1,5 +1,5 @@
-//! Pauses writes for a group backup with `CLIENT PAUSE … WRITE`, which the server ends by itself after the timeout. Meanwhile, write
-//! commands wait and keys do not expire.
+//! Pauses writes for a group backup with `CLIENT PAUSE … WRITE`, which the server ends by itself
+//! after the timeout. Meanwhile, write commands wait and keys do not expire.
 
 use crate::{
     RedisFamily,
@@ -30,8 +30,10 @@ impl Consistency for RedisFamily {
     async fn hold(&self, node: &Node, at_most: Duration) -> Result<Box<dyn Held>> {
         let mut session = admin(node).await?;
         if session.info().await?.role() != Some(NodeRole::Primary) {
-            let sentence =
-                format!("{} is not a primary, so its writes cannot be paused; check the current state of the cluster", node.plan.name);
+            let sentence = format!(
+                "{} is not a primary, so its writes cannot be paused; check the current state of the cluster",
+                node.plan.name
+            );
             return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
         }
         // The server's clock starts later than this one.
@@ -42,7 +44,12 @@ impl Consistency for RedisFamily {
         Ok(Box::new(Paused { node: node.plan.name.clone(), session, until }))
     }
 
-    async fn capture_at(&self, node: &Node, gate: Arc<dyn Gate>, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture_at(
+        &self,
+        node: &Node,
+        gate: Arc<dyn Gate>,
+        progress: &Progress,
+    ) -> Result<Box<dyn Source>> {
         capture(self.flavour, node, Some(gate), progress).await
     }
 }
@@ -61,7 +68,10 @@ impl Held for Paused {
         if alive.is_ok() && Instant::now() < self.until {
             return Ok(());
         }
-        Err(Error::unavailable(ErrorCode::HoldLost, format!("the pause of writes to {} ended too early", self.node)))
+        Err(Error::unavailable(
+            ErrorCode::HoldLost,
+            format!("the pause of writes to {} ended too early", self.node),
+        ))
     }
 
     async fn release(mut self: Box<Self>) -> Result<()> {

@@ -20,8 +20,16 @@ pub(super) struct Keys {
 
 impl Info {
     pub fn parse(text: &str) -> Info {
-        let pairs = text.lines().filter(|l| !l.starts_with('#')).filter_map(|l| l.trim_end().split_once(':'));
-        let modules = pairs.clone().filter(|(k, _)| *k == "module").filter_map(|(_, v)| field(v, "name")).map(String::from).collect();
+        let pairs = text
+            .lines()
+            .filter(|l| !l.starts_with('#'))
+            .filter_map(|l| l.trim_end().split_once(':'));
+        let modules = pairs
+            .clone()
+            .filter(|(k, _)| *k == "module")
+            .filter_map(|(_, v)| field(v, "name"))
+            .map(String::from)
+            .collect();
         Info { fields: pairs.map(|(k, v)| (k.to_string(), v.to_string())).collect(), modules }
     }
 
@@ -31,13 +39,19 @@ impl Info {
 
     /// Of the section `commandstats`.
     pub fn calls(&self, command: &str) -> u64 {
-        self.text(&format!("cmdstat_{command}")).and_then(|stats| field(stats, "calls")?.parse().ok()).unwrap_or(0)
+        self.text(&format!("cmdstat_{command}"))
+            .and_then(|stats| field(stats, "calls")?.parse().ok())
+            .unwrap_or(0)
     }
 
     /// Of the same section: each command with its calls and its microseconds.
     pub fn commands(&self) -> impl Iterator<Item = (&str, u64, u64)> {
         self.fields.iter().filter_map(|(key, stats)| {
-            Some((key.strip_prefix("cmdstat_")?, field(stats, "calls")?.parse().ok()?, field(stats, "usec")?.parse().ok()?))
+            Some((
+                key.strip_prefix("cmdstat_")?,
+                field(stats, "calls")?.parse().ok()?,
+                field(stats, "usec")?.parse().ok()?,
+            ))
         })
     }
 
@@ -77,7 +91,10 @@ impl Info {
 
     /// Where the history that a promoted node had followed ended for it.
     pub fn position_before_promotion(&self) -> Option<Position> {
-        self.position_of("master_replid2", self.number::<u64>("second_repl_offset")?.checked_sub(1)?)
+        self.position_of(
+            "master_replid2",
+            self.number::<u64>("second_repl_offset")?.checked_sub(1)?,
+        )
     }
 
     fn position_of(&self, history: &str, bytes: u64) -> Option<Position> {
@@ -89,7 +106,8 @@ impl Info {
         let row = |(key, value): (&String, &String)| {
             let db = key.strip_prefix("db")?.parse().ok()?;
             let number = |name| field(value, name)?.parse::<u64>().ok();
-            let expiring_hashes = number("subexpiry").or(number("keys_with_volatile_items")).unwrap_or(0);
+            let expiring_hashes =
+                number("subexpiry").or(number("keys_with_volatile_items")).unwrap_or(0);
             Some((db, Keys { keys: number("keys")?, expires: number("expires")?, expiring_hashes }))
         };
         self.fields.iter().filter_map(row).collect()
@@ -101,7 +119,9 @@ impl Info {
         let online = |(key, value): (&String, &String)| {
             key.strip_prefix("slave")?.parse::<u32>().ok()?;
             let is_online = ["online", "stable_sync"].contains(&field(value, "state")?);
-            is_online.then(|| Some(format!("{}:{}", field(value, "ip")?, field(value, "port")?))).flatten()
+            is_online
+                .then(|| Some(format!("{}:{}", field(value, "ip")?, field(value, "port")?)))
+                .flatten()
         };
         let mut all: Vec<_> = self.fields.iter().filter_map(online).collect();
         all.sort();
@@ -127,7 +147,10 @@ mod tests {
         );
         assert_eq!(info.role(), Some(NodeRole::Primary));
         assert_eq!(info.position(), Some(Position::in_bytes("abc", "42", 42)));
-        assert_eq!(info.position_before_promotion().map(|p| (p.history, p.bytes)), Some(("old".into(), 7)));
+        assert_eq!(
+            info.position_before_promotion().map(|p| (p.history, p.bytes)),
+            Some(("old".into(), 7))
+        );
         assert_eq!(info.replicas(), ["10.0.0.2:6379"]);
         let keys = |keys, expires, expiring_hashes| Keys { keys, expires, expiring_hashes };
         assert_eq!(info.keyspace(), BTreeMap::from([(0, keys(3, 1, 2)), (11, keys(1, 0, 0))]));
@@ -136,7 +159,10 @@ mod tests {
     #[test]
     fn what_is_not_there_is_not_known() {
         let info = Info::parse("role:sentinel\r\nsecond_repl_offset:-1\r\nmaster_replid2:0\r\n");
-        assert_eq!((info.role(), info.position(), info.position_before_promotion()), (None, None, None));
+        assert_eq!(
+            (info.role(), info.position(), info.position_before_promotion()),
+            (None, None, None)
+        );
         assert!(info.keyspace().is_empty());
         assert!(info.replicas().is_empty());
     }

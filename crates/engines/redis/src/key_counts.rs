@@ -1,16 +1,21 @@
 //! Checks that a restored server has as many keys as were counted at backup time.
 //!
-//! Keys expire while the backup is in storage and while it is checked, and so does a hash whose last field expires. The restored server
-//! counts all of these. The source's counts of expiring keys are not from the exact time of the snapshot, so they are only a fallback for
-//! servers without such counters.
+//! Keys expire while the backup is in storage and while it is checked, and so does a hash whose
+//! last field expires. The restored server counts all of these. The source's counts of expiring
+//! keys are not from the exact time of the snapshot, so they are only a fallback for servers
+//! without such counters.
 
 use crate::info::Info;
 use mainstay_model::backup::{Check, Facts};
 
-/// How many hashes a server left out of its snapshot because all their fields had expired. Only its log has that number.
+/// How many hashes a server left out of its snapshot because all their fields had expired. Only its
+/// log has that number.
 pub(super) fn hashes_not_loaded(log: &str) -> u64 {
-    let Some(line) = log.lines().rev().find(|line| line.contains("keys loaded: ")) else { return 0 };
-    let number = |name: &str| line.split_once(name)?.1.split([',', '.']).next()?.parse::<u64>().ok();
+    let Some(line) = log.lines().rev().find(|line| line.contains("keys loaded: ")) else {
+        return 0;
+    };
+    let number =
+        |name: &str| line.split_once(name)?.1.split([',', '.']).next()?.parse::<u64>().ok();
     ["empty keys skipped: ", "all fields expired hashes: "].into_iter().filter_map(number).sum()
 }
 
@@ -21,7 +26,8 @@ pub(super) fn counted(info: &Info, facts: &Facts, hashes_not_loaded: u64) -> Che
     let number = |name| info.number::<u64>(name).unwrap_or(0);
     let not_loaded = number("rdb_last_load_keys_expired") + hashes_not_loaded;
     // Fields are counted, not hashes. Each hash that is gone had at least one.
-    let expired = not_loaded + number("expired_keys") + number("expired_subkeys") + number("expired_fields");
+    let expired =
+        not_loaded + number("expired_keys") + number("expired_subkeys") + number("expired_fields");
     let database = |(name, source): (&String, &u64)| {
         let db: u32 = name.strip_prefix("keys.db")?.parse().ok()?;
         Some((db, now.get(&db).map_or(0, |k| k.keys), *source))
@@ -35,16 +41,33 @@ pub(super) fn counted(info: &Info, facts: &Facts, hashes_not_loaded: u64) -> Che
             wrong.push(format!("db{db} has {keys} keys, but the source had {source}, {may_expire} of them with an expiry"));
         }
     }
-    if let Some(loaded) = info.number::<u64>("rdb_last_load_keys_loaded").filter(|loaded| loaded + not_loaded < known) {
-        wrong.push(format!("{loaded} keys were loaded and {not_loaded} had expired, but the source had {known}"));
+    if let Some(loaded) =
+        info.number::<u64>("rdb_last_load_keys_loaded").filter(|loaded| loaded + not_loaded < known)
+    {
+        wrong.push(format!(
+            "{loaded} keys were loaded and {not_loaded} had expired, but the source had {known}"
+        ));
     }
     let total = info.keys();
-    let estimate = |of: &str| facts.estimates.iter().filter(|(name, _)| name.starts_with(of)).map(|(_, n)| n).sum::<u64>();
-    if total == 0 && databases.is_empty() && expired == 0 && estimate("keys.") > estimate("expires.") {
-        wrong.push(format!("nothing was restored, but the source had about {} keys", estimate("keys.")));
+    let estimate = |of: &str| {
+        facts.estimates.iter().filter(|(name, _)| name.starts_with(of)).map(|(_, n)| n).sum::<u64>()
+    };
+    if total == 0
+        && databases.is_empty()
+        && expired == 0
+        && estimate("keys.") > estimate("expires.")
+    {
+        wrong.push(format!(
+            "nothing was restored, but the source had about {} keys",
+            estimate("keys.")
+        ));
     }
     match wrong.is_empty() {
-        true => Check::new("key_counts", true, format!("{total} keys in {} databases; {missing} expired since the backup", now.len())),
+        true => Check::new(
+            "key_counts",
+            true,
+            format!("{total} keys in {} databases; {missing} expired since the backup", now.len()),
+        ),
         false => Check::new("key_counts", false, wrong.join("; ")),
     }
 }
@@ -55,13 +78,22 @@ mod tests {
     use std::collections::BTreeMap;
 
     fn facts(keys: u64, expires: u64) -> Facts {
-        let estimates = BTreeMap::from([("keys.db0".to_string(), keys), ("expires.db0".to_string(), expires)]);
-        Facts { exact: BTreeMap::from([("keys.db0".to_string(), keys)]), estimates, ..Facts::default() }
+        let estimates =
+            BTreeMap::from([("keys.db0".to_string(), keys), ("expires.db0".to_string(), expires)]);
+        Facts {
+            exact: BTreeMap::from([("keys.db0".to_string(), keys)]),
+            estimates,
+            ..Facts::default()
+        }
     }
 
     fn info(keys: u64, counters: &str) -> Info {
-        let db = if keys > 0 { format!("db0:keys={keys},expires=0,avg_ttl=0") } else { String::new() };
-        Info::parse(&format!("{} {db}", counters.replace("at_load_", "rdb_last_load_keys_")).replace(' ', "\r\n"))
+        let db =
+            if keys > 0 { format!("db0:keys={keys},expires=0,avg_ttl=0") } else { String::new() };
+        Info::parse(
+            &format!("{} {db}", counters.replace("at_load_", "rdb_last_load_keys_"))
+                .replace(' ', "\r\n"),
+        )
     }
 
     #[test]
@@ -97,8 +129,18 @@ mod tests {
 
     #[test]
     fn only_the_last_load_of_a_log_counts() {
-        let line = |hashes: u64| format!("1:M * Done loading RDB, keys loaded: 5, keys expired: 1, all fields expired hashes: {hashes}.\n");
+        let line = |hashes: u64| {
+            format!(
+                "1:M * Done loading RDB, keys loaded: 5, keys expired: 1, all fields expired hashes: {hashes}.\n"
+            )
+        };
         assert_eq!(hashes_not_loaded(&format!("{}{}1:M * Ready\n", line(7), line(12))), 12);
-        assert_eq!(hashes_not_loaded(&format!("{}1:M * Done loading RDB, keys loaded: 5, keys expired: 1.\n", line(7))), 0);
+        assert_eq!(
+            hashes_not_loaded(&format!(
+                "{}1:M * Done loading RDB, keys loaded: 5, keys expired: 1.\n",
+                line(7)
+            )),
+            0
+        );
     }
 }

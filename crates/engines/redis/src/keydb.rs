@@ -1,12 +1,13 @@
 //! Where KeyDB differs from Redis 7: it is a Redis 6.2, and all of its nodes can accept writes.
 //!
-//! Such nodes **merge** what they get from each other, so one that comes back with old data brings back what was deleted meanwhile.
-//! Therefore only the node that begins a cluster reads its snapshot. Every other one starts empty and without a port, copies the
-//! data, and only then replaces its snapshot and listens. They keep no append-only file: KeyDB cannot read back the writes of other
-//! nodes from it.
+//! Such nodes **merge** what they get from each other, so one that comes back with old data brings
+//! back what was deleted meanwhile. Therefore only the node that begins a cluster reads its
+//! snapshot. Every other one starts empty and without a port, copies the data, and only then
+//! replaces its snapshot and listens. They keep no append-only file: KeyDB cannot read back the
+//! writes of other nodes from it.
 //!
-//! A node is told only of others that listen: if its first connection to one fails, KeyDB 6.3.4 closes file descriptor 0, which by the
-//! second time belongs to a client or a replica.
+//! A node is told only of others that listen: if its first connection to one fails, KeyDB 6.3.4
+//! closes file descriptor 0, which by the second time belongs to a client or a replica.
 
 use crate::{flavour::Flavour, names::DUMP, parameters::Line};
 use mainstay_drivers::{
@@ -79,17 +80,24 @@ pub(super) fn adapt(node: &Node, lines: &mut Vec<Line>) {
     if node.plan.peers.is_none() || node.exposure == Exposure::Isolated {
         return;
     }
-    let own = [("appendonly", "no"), ("save", "60 1"), ("multi-master", "yes"), ("active-replica", "yes")];
+    let own = [
+        ("appendonly", "no"),
+        ("save", "60 1"),
+        ("multi-master", "yes"),
+        ("active-replica", "yes"),
+    ];
     lines.extend(own.map(|(name, value)| (name, value.into())));
     if !node.plan.settings.contains_key(BEGINS) {
         lines.extend([("dbfilename", HALF_COPY.into()), ("port", "0".into())]);
     }
 }
 
-/// Says how many members of a snapshot have a time of `EXPIREMEMBER`, if any do. KeyDB writes each as a field of its own
-/// between the keys, which other servers skip.
+/// Says how many members of a snapshot have a time of `EXPIREMEMBER`, if any do. KeyDB writes each
+/// as a field of its own between the keys, which other servers skip.
 pub(super) async fn lost_member_expiries(snapshot: PathBuf) -> Result<Option<String>> {
-    let found = tokio::task::spawn_blocking(move || member_expiries(BufReader::with_capacity(1 << 20, files::open(snapshot)?)));
+    let found = tokio::task::spawn_blocking(move || {
+        member_expiries(BufReader::with_capacity(1 << 20, files::open(snapshot)?))
+    });
     let found = found.await.map_err(Error::internal)??;
     let lost = "set with KeyDB's EXPIREMEMBER cannot be kept, so these members would stay for ever";
     Ok((found > 0).then(|| format!("{} {lost}", count(found, "expiry time"))))
@@ -143,7 +151,10 @@ mod tests {
         for members in 0..50 {
             let mut file = vec![];
             for _ in 0..members {
-                file.extend((0..random.next_u32() % 30).map(|_| [0xfa, 0x13, b'k'][random.next_u32() as usize % 3]));
+                file.extend(
+                    (0..random.next_u32() % 30)
+                        .map(|_| [0xfa, 0x13, b'k'][random.next_u32() as usize % 3]),
+                );
                 file.extend(b"\xfa\x13keydb-subexpire-key\x01m\xfa\x14keydb-subexpire-when\x011");
             }
             file.extend(b"\x13keydb-subexpire-key\xfa\x13keydb");
@@ -157,7 +168,10 @@ mod tests {
             "role:active-replica\r\nmaster_global_link_status:down\r\nmaster_host:127.0.0.3\r\nmaster_port:3\r\nmaster_link_status:up\r\n\
              master_1_host:127.0.0.2\r\nmaster_1_port:2\r\nmaster_1_link_status:down\r\n",
         );
-        assert_eq!(links(&info), BTreeMap::from([("127.0.0.2:2".into(), false), ("127.0.0.3:3".into(), true)]));
+        assert_eq!(
+            links(&info),
+            BTreeMap::from([("127.0.0.2:2".into(), false), ("127.0.0.3:3".into(), true)])
+        );
         assert!(links(&Info::parse("role:master\r\nmaster_replid:a\r\n")).is_empty());
     }
 }

@@ -23,7 +23,9 @@ use redis::cmd;
 use std::{collections::BTreeMap, net::IpAddr, time::UNIX_EPOCH};
 
 pub(super) async fn drop_half_copy(node: &Node) -> Result<()> {
-    match node.plan.peers.is_some() && node.runtime.inspect(&served_instance(node)).await?.state != InstanceState::Running {
+    match node.plan.peers.is_some()
+        && node.runtime.inspect(&served_instance(node)).await?.state != InstanceState::Running
+    {
         true => remove_file(&node.paths.data.join(HALF_COPY)).await,
         false => Ok(()),
     }
@@ -37,10 +39,17 @@ pub(super) async fn save_first_snapshot(node: &Node) -> Result<()> {
     }
 }
 
-/// The addresses that a node replicates from, each with whether all of that node's data has arrived.
+/// The addresses that a node replicates from, each with whether all of that node's data has
+/// arrived.
 pub(super) fn links(info: &Info) -> BTreeMap<String, bool> {
     let link = |at: usize| {
-        let field = |name: &str| info.text(&if at == 0 { format!("master_{name}") } else { format!("master_{at}_{name}") });
+        let field = |name: &str| {
+            info.text(&if at == 0 {
+                format!("master_{name}")
+            } else {
+                format!("master_{at}_{name}")
+            })
+        };
         Some((format!("{}:{}", field("host")?, field("port")?), field("link_status") == Some("up")))
     };
     (0..).map_while(link).collect()
@@ -75,12 +84,14 @@ async fn admit(node: &Node) -> Result<()> {
         follow(&mut own, peer.address, peer.port).await?;
     }
     let links = links(&own.info().await?);
-    let has_all = !others.is_empty() && others.iter().all(|(peer, _)| links.get(&address(peer)) == Some(&true));
+    let has_all = !others.is_empty()
+        && others.iter().all(|(peer, _)| links.get(&address(peer)) == Some(&true));
     // Refused while another snapshot is being written; this is called again.
     if !has_all || own.ask::<()>("writing a snapshot", &cmd("SAVE")).await.is_err() {
         return Ok(());
     }
-    own.ask::<()>("opening its port", cmd("CONFIG").arg("SET").arg("port").arg(node.plan.port)).await?;
+    own.ask::<()>("opening its port", cmd("CONFIG").arg("SET").arg("port").arg(node.plan.port))
+        .await?;
     // Of two nodes that join at once, the later one finds the other now.
     for (peer, mut other) in running(node).await? {
         follow(&mut own, peer.address, peer.port).await?;
@@ -88,7 +99,10 @@ async fn admit(node: &Node) -> Result<()> {
     }
     match unblocked::rename(node.paths.data.join(HALF_COPY), node.paths.data.join(DUMP)).await {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e.into()),
-        _ => own.ask("naming its snapshot", cmd("CONFIG").arg("SET").arg("dbfilename").arg(DUMP)).await,
+        _ => {
+            own.ask("naming its snapshot", cmd("CONFIG").arg("SET").arg("dbfilename").arg(DUMP))
+                .await
+        }
     }
 }
 
@@ -116,10 +130,18 @@ impl MultiPrimary for RedisFamily {
 
     async fn leave(&self, node: &Node, leaving: &Upstream) -> Result<()> {
         let others = running(node).await?.into_iter().map(|(_, session)| session);
-        for mut session in others.chain(crate::connect::admin_if_running(node).await?).collect::<Vec<_>>() {
+        for mut session in
+            others.chain(crate::connect::admin_if_running(node).await?).collect::<Vec<_>>()
+        {
             if links(&session.info().await?).contains_key(&address(leaving)) {
                 session
-                    .ask::<()>("forgetting a node", cmd("REPLICAOF").arg("REMOVE").arg(leaving.address.to_string()).arg(leaving.port))
+                    .ask::<()>(
+                        "forgetting a node",
+                        cmd("REPLICAOF")
+                            .arg("REMOVE")
+                            .arg(leaving.address.to_string())
+                            .arg(leaving.port),
+                    )
                     .await?;
             }
         }
@@ -127,13 +149,26 @@ impl MultiPrimary for RedisFamily {
     }
 
     async fn sole_copies(&self, _node: &Node, _absent: &Upstream) -> Result<Option<String>> {
-        Err(Error::conflict(ErrorCode::CoverageUnknown, "KeyDB acknowledges a write before the other nodes have it"))
+        Err(Error::conflict(
+            ErrorCode::CoverageUnknown,
+            "KeyDB acknowledges a write before the other nodes have it",
+        ))
     }
 
     async fn membership(&self, node: &Node) -> Result<Membership> {
         let links = links(&admin(node).await?.info().await?);
-        let linked = node.plan.peers.iter().flatten().filter(|peer| links.get(&address(peer)) == Some(&true));
-        Ok(Membership { serves: true, others: linked.map(|peer| peer.name.clone()).collect(), position: None, detail: None })
+        let linked = node
+            .plan
+            .peers
+            .iter()
+            .flatten()
+            .filter(|peer| links.get(&address(peer)) == Some(&true));
+        Ok(Membership {
+            serves: true,
+            others: linked.map(|peer| peer.name.clone()).collect(),
+            position: None,
+            detail: None,
+        })
     }
 }
 
@@ -148,12 +183,23 @@ impl Bootstrap for RedisFamily {
     /// The nodes have no common count of writes, but share a host and its clock.
     async fn last_position(&self, node: &Node) -> Result<Position> {
         let written = match files::metadata(node.paths.data.join(DUMP)) {
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound && files::is_file(crate::role::file(&node.paths.data)) => {
-                return Err(Error::conflict(ErrorCode::CopyIncomplete, format!("{} had not copied all data yet", node.plan.name)));
+            Err(e)
+                if e.kind() == std::io::ErrorKind::NotFound
+                    && files::is_file(crate::role::file(&node.paths.data)) =>
+            {
+                return Err(Error::conflict(
+                    ErrorCode::CopyIncomplete,
+                    format!("{} had not copied all data yet", node.plan.name),
+                ));
             }
             found => found?.modified()?,
         };
-        let micros = written.duration_since(UNIX_EPOCH).map_err(Error::internal)?.as_micros() as u64;
-        Ok(Position::in_bytes(node.plan.cluster.to_string(), format!("snapshot of {}", mainstay_model::Time(micros as i64)), micros))
+        let micros =
+            written.duration_since(UNIX_EPOCH).map_err(Error::internal)?.as_micros() as u64;
+        Ok(Position::in_bytes(
+            node.plan.cluster.to_string(),
+            format!("snapshot of {}", mainstay_model::Time(micros as i64)),
+            micros,
+        ))
     }
 }

@@ -1,10 +1,13 @@
-//! Redis, Valkey and KeyDB: one engine under three names. They differ in the names of their programs and OS users; KeyDB's other
-//! differences are in [`keydb`]. Replication, persistence and commands are the same.
+//! Redis, Valkey and KeyDB: one engine under three names. They differ in the names of their
+//! programs and OS users; KeyDB's other differences are in [`keydb`]. Replication, persistence and
+//! commands are the same.
 //!
-//! **A node's role is stored beside the append-only file**, in a file that the configuration includes. A server that lost this directory
-//! refuses to start, instead of starting empty and making its replicas delete their data. **A backup uses the replication protocol**:
-//! Mainstay connects as a replica that requests only the snapshot. **A restored snapshot is converted to an append-only file before
-//! clients connect**, because a server with `appendonly yes` ignores the snapshot and would start empty.
+//! **A node's role is stored beside the append-only file**, in a file that the configuration
+//! includes. A server that lost this directory refuses to start, instead of starting empty and
+//! making its replicas delete their data. **A backup uses the replication protocol**: Mainstay
+//! connects as a replica that requests only the snapshot. **A restored snapshot is converted to an
+//! append-only file before clients connect**, because a server with `appendonly yes` ignores the
+//! snapshot and would start empty.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests own their files"))]
 
 mod access_list;
@@ -69,7 +72,8 @@ impl RedisFamily {
     }
 }
 
-const WIRE: WireProtocol = WireProtocol { refusal, plain_text_refusal: refusal, ..WireProtocol::PLAIN };
+const WIRE: WireProtocol =
+    WireProtocol { refusal, plain_text_refusal: refusal, ..WireProtocol::PLAIN };
 
 fn refusal(why: &str) -> Vec<u8> {
     format!("-ERR {why}\r\n").into()

@@ -9,38 +9,57 @@ use mainstay_model::{
 
 /// The use of memory is rounded down to this, so that an idle server reports no change.
 const MEMORY_STEP: u64 = 256 << 10;
-/// The buffers of the client that writes count too, so writes are refused a little below the limit: by this much, or by 2 %.
+/// The buffers of the client that writes count too, so writes are refused a little below the limit:
+/// by this much, or by 2 %.
 const WRITE_MARGIN: u64 = 1 << 20;
 
 pub(super) fn all(info: &Info, cluster: &ClusterName) -> Vec<NodeLimit> {
-    // Without the connection that asks. The connections between the nodes of a sharded cluster count too.
-    let clients =
-        info.number::<u64>("connected_clients").map(|n| n.saturating_sub(1) + info.number::<u64>("cluster_connections").unwrap_or(0));
+    // Without the connection that asks. The connections between the nodes of a sharded cluster
+    // count too.
+    let clients = info
+        .number::<u64>("connected_clients")
+        .map(|n| n.saturating_sub(1) + info.number::<u64>("cluster_connections").unwrap_or(0));
     let replicas = info.number::<u64>("connected_slaves").unwrap_or(0);
-    let clients = clients.zip(info.number::<u64>("maxclients")).map(|(used, max)| connections(used + replicas, max, cluster));
+    let clients = clients
+        .zip(info.number::<u64>("maxclients"))
+        .map(|(used, max)| connections(used + replicas, max, cluster));
     clients.into_iter().chain(memory(info, cluster)).collect()
 }
 
 pub(super) fn connections(used: u64, max: u64, cluster: &ClusterName) -> NodeLimit {
-    let advice = format!("close connections in the application, or raise maxclients with `mainstay cluster settings {cluster}`");
+    let advice = format!(
+        "close connections in the application, or raise maxclients with `mainstay cluster settings {cluster}`"
+    );
     NodeLimit::new(LimitName::Connections, used, max, LimitEffect::RefusesConnections, advice)
 }
 
 /// A replica ignores `maxmemory`.
 fn memory(info: &Info, cluster: &ClusterName) -> Option<NodeLimit> {
-    let max = info.number::<u64>("maxmemory").filter(|max| *max > 0 && info.role() == Some(NodeRole::Primary))?;
-    let used = info.number::<u64>("used_memory")?.saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
+    let max = info
+        .number::<u64>("maxmemory")
+        .filter(|max| *max > 0 && info.role() == Some(NodeRole::Primary))?;
+    let used = info
+        .number::<u64>("used_memory")?
+        .saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
     let is_full = used + WRITE_MARGIN.min(max / 50) >= max;
     let evicts = match info.text("maxmemory_policy")? {
         "noeviction" => false,
-        policy if policy.starts_with("volatile-") => info.keyspace().values().any(|database| database.expires > 0),
+        policy if policy.starts_with("volatile-") => {
+            info.keyspace().values().any(|database| database.expires > 0)
+        }
         _ => true,
     };
     let effect = if evicts { LimitEffect::Evicts } else { LimitEffect::RefusesWrites };
     let advice = format!(
         "delete keys, or raise maxmemory with `mainstay cluster settings {cluster}`; for a cache, set maxmemory-policy=allkeys-lru"
     );
-    Some(NodeLimit::new(LimitName::Memory, if is_full { max } else { used - used % MEMORY_STEP }, max, effect, advice))
+    Some(NodeLimit::new(
+        LimitName::Memory,
+        if is_full { max } else { used - used % MEMORY_STEP },
+        max,
+        effect,
+        advice,
+    ))
 }
 
 #[cfg(test)]
@@ -64,7 +83,11 @@ mod tests {
             let text = format!(
                 "role:{role}\nused_memory:{used}\nmaxmemory:{max}\nmaxmemory_policy:{policy}\ndb0:keys=9,expires={expires},avg_ttl=0"
             );
-            assert_eq!(memory(&Info::parse(&text), &cluster).map(|limit| limit.refuses()), refuses, "{text}");
+            assert_eq!(
+                memory(&Info::parse(&text), &cluster).map(|limit| limit.refuses()),
+                refuses,
+                "{text}"
+            );
         }
     }
 }

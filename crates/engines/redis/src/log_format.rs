@@ -23,7 +23,12 @@ const COMMAND: &str = " ms  command: ";
 
 fn begins(line: &str) -> Option<LogLine> {
     let (time, rest) = line.split_once(' ')?.1.split_at_checked(24)?;
-    let at = DateTime::strptime("%d %b %Y %H:%M:%S%.f", time).ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp().into();
+    let at = DateTime::strptime("%d %b %Y %H:%M:%S%.f", time)
+        .ok()?
+        .to_zoned(TimeZone::UTC)
+        .ok()?
+        .timestamp()
+        .into();
     let severity = if rest.starts_with(" # ") { LogSeverity::Warning } else { LogSeverity::Info };
     Some(LogLine::Begins { at: Some(at), severity, is_slow: false })
 }
@@ -38,7 +43,9 @@ impl LogFormat for RedisFamily {
     fn without_queries(&self, text: &str) -> String {
         let line = text.lines().next().unwrap_or_default();
         match (line.split_once(COMMAND), line.find(['\'', '"'])) {
-            (Some((head, command)), _) => format!("{head}{COMMAND}{} {HIDDEN}", command.split(' ').next().unwrap_or_default()),
+            (Some((head, command)), _) => {
+                format!("{head}{COMMAND}{} {HIDDEN}", command.split(' ').next().unwrap_or_default())
+            }
             _ if begins(line).is_none() => HIDDEN.into(),
             (None, Some(kept)) => format!("{}{HIDDEN}", &line[..kept]),
             (None, None) => line.into(),
@@ -47,14 +54,25 @@ impl LogFormat for RedisFamily {
 
     async fn slow_entries(&self, node: &Node) -> Result<Vec<(u64, LogEntry)>> {
         let Some(mut session) = admin_if_running(node).await? else { return Ok(vec![]) };
-        let entries: Vec<Vec<Value>> = session.ask("reading the slow log", cmd("SLOWLOG").arg("GET").arg(10_000)).await?;
+        let entries: Vec<Vec<Value>> =
+            session.ask("reading the slow log", cmd("SLOWLOG").arg("GET").arg(10_000)).await?;
         let entry = |fields: Vec<Value>| {
-            let [Value::Int(id), Value::Int(seconds), Value::Int(micros), words, ..] = &fields[..] else { return None };
+            let [Value::Int(id), Value::Int(seconds), Value::Int(micros), words, ..] = &fields[..]
+            else {
+                return None;
+            };
             let words = Vec::<Vec<u8>>::from_redis_value_ref(words).ok()?;
             let at = Time::default().plus_seconds(*seconds);
             let command = beginning(&words.join(&b" "[..]), readable);
-            let text = format!("{} duration: {:.1}{COMMAND}{command}", at.in_utc(), *micros as f64 / 1000.0);
-            Some((id.unsigned_abs(), LogEntry { at: Some(at), severity: LogSeverity::Info, slow: true, text }))
+            let text = format!(
+                "{} duration: {:.1}{COMMAND}{command}",
+                at.in_utc(),
+                *micros as f64 / 1000.0
+            );
+            Some((
+                id.unsigned_abs(),
+                LogEntry { at: Some(at), severity: LogSeverity::Info, slow: true, text },
+            ))
         };
         Ok(entries.into_iter().rev().filter_map(entry).collect())
     }
@@ -67,10 +85,14 @@ mod tests {
     #[test]
     fn entries_have_their_time_and_lose_their_values() {
         let at = Time::parse("2026-12-09T08:31:50.123Z");
-        let line = RedisFamily::REDIS.read_line("17:M 09 Dec 2026 08:31:50.123 # Memory overcommit");
+        let line =
+            RedisFamily::REDIS.read_line("17:M 09 Dec 2026 08:31:50.123 # Memory overcommit");
         assert_eq!(line, LogLine::Begins { at, severity: LogSeverity::Warning, is_slow: false });
-        for entry in ["17:M 09 Dec 2026 08:31:50.123 # key 'secret' found", "argv[1]: secret", "now duration: 12.0 ms  command: GET secret"]
-        {
+        for entry in [
+            "17:M 09 Dec 2026 08:31:50.123 # key 'secret' found",
+            "argv[1]: secret",
+            "now duration: 12.0 ms  command: GET secret",
+        ] {
             assert!(!RedisFamily::REDIS.without_queries(entry).contains("secret"), "{entry}");
         }
     }

@@ -1,5 +1,5 @@
-//! The parameters that users can set, with types and limits. None of them names files, loads code, opens the network or disables the
-//! append-only file that restarts, replicas and restores need.
+//! The parameters that users can set, with types and limits. None of them names files, loads code,
+//! opens the network or disables the append-only file that restarts, replicas and restores need.
 
 use mainstay_drivers::Result;
 use mainstay_engine_support::Row;
@@ -24,8 +24,16 @@ fn one_of(values: &[&str]) -> ParameterKind {
     ParameterKind::OneOf { values: values.iter().map(|v| v.to_string()).collect() }
 }
 
-const POLICIES: [&str; 8] =
-    ["noeviction", "allkeys-lru", "allkeys-lfu", "allkeys-random", "volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"];
+const POLICIES: [&str; 8] = [
+    "noeviction",
+    "allkeys-lru",
+    "allkeys-lfu",
+    "allkeys-random",
+    "volatile-lru",
+    "volatile-lfu",
+    "volatile-random",
+    "volatile-ttl",
+];
 /// Any subset of eleven letters would do; these are the ones documentation of clients asks for.
 const EVENTS: [&str; 7] = ["none", "KEA", "Ex", "Kx", "KEx", "Egx", "Kgx"];
 
@@ -37,17 +45,77 @@ fn rows(lazy: &'static str) -> Vec<Row> {
 
 fn memory(lazy: &'static str) -> Vec<Row> {
     vec![
-        Row("maxmemory", ParameterKind::Size { min: 0, max: 64 * TB }, "0MB", false, "Memory limit for data; 0 means no limit"),
-        Row("maxmemory-policy", one_of(&POLICIES), "noeviction", false, "Which keys to delete when the memory limit is reached"),
-        Row("maxmemory-samples", integer(1, 64), "5", false, "Number of keys compared to find one to evict"),
-        Row("lazyfree-lazy-eviction", ParameterKind::Boolean, lazy, false, "Free evicted values in the background"),
-        Row("lazyfree-lazy-expire", ParameterKind::Boolean, lazy, false, "Free expired values in the background"),
-        Row("maxmemory-eviction-tenacity", integer(0, 100), "10", false, "How long a command can wait for memory to be freed"),
-        Row("lfu-log-factor", integer(0, 255), "10", false, "How slowly the access counter of frequently used keys grows"),
-        Row("lfu-decay-time", count(0, 1440, Unit::Minutes), "1", false, "Minutes after which the access counter of unused keys decreases"),
+        Row(
+            "maxmemory",
+            ParameterKind::Size { min: 0, max: 64 * TB },
+            "0MB",
+            false,
+            "Memory limit for data; 0 means no limit",
+        ),
+        Row(
+            "maxmemory-policy",
+            one_of(&POLICIES),
+            "noeviction",
+            false,
+            "Which keys to delete when the memory limit is reached",
+        ),
+        Row(
+            "maxmemory-samples",
+            integer(1, 64),
+            "5",
+            false,
+            "Number of keys compared to find one to evict",
+        ),
+        Row(
+            "lazyfree-lazy-eviction",
+            ParameterKind::Boolean,
+            lazy,
+            false,
+            "Free evicted values in the background",
+        ),
+        Row(
+            "lazyfree-lazy-expire",
+            ParameterKind::Boolean,
+            lazy,
+            false,
+            "Free expired values in the background",
+        ),
+        Row(
+            "maxmemory-eviction-tenacity",
+            integer(0, 100),
+            "10",
+            false,
+            "How long a command can wait for memory to be freed",
+        ),
+        Row(
+            "lfu-log-factor",
+            integer(0, 255),
+            "10",
+            false,
+            "How slowly the access counter of frequently used keys grows",
+        ),
+        Row(
+            "lfu-decay-time",
+            count(0, 1440, Unit::Minutes),
+            "1",
+            false,
+            "Minutes after which the access counter of unused keys decreases",
+        ),
         Row("active-expire-effort", integer(1, 10), "1", false, "Effort to find expired keys"),
-        Row("lazyfree-lazy-server-del", ParameterKind::Boolean, lazy, false, "Free overwritten values in the background"),
-        Row("lazyfree-lazy-user-del", ParameterKind::Boolean, lazy, false, "Let DEL free values in the background, like UNLINK"),
+        Row(
+            "lazyfree-lazy-server-del",
+            ParameterKind::Boolean,
+            lazy,
+            false,
+            "Free overwritten values in the background",
+        ),
+        Row(
+            "lazyfree-lazy-user-del",
+            ParameterKind::Boolean,
+            lazy,
+            false,
+            "Let DEL free values in the background, like UNLINK",
+        ),
         Row(
             "appendfsync",
             one_of(&["always", "everysec"]),
@@ -74,9 +142,27 @@ fn memory(lazy: &'static str) -> Vec<Row> {
 
 fn connections() -> Vec<Row> {
     vec![
-        Row("maxclients", integer(100, 100_000), "10000", false, "Maximum number of client connections"),
-        Row("timeout", count(0, 86_400, Unit::Seconds), "0", false, "Seconds after which idle clients are disconnected; 0 turns it off"),
-        Row("tcp-keepalive", count(0, 86_400, Unit::Seconds), "300", false, "Seconds between TCP keepalives on idle connections"),
+        Row(
+            "maxclients",
+            integer(100, 100_000),
+            "10000",
+            false,
+            "Maximum number of client connections",
+        ),
+        Row(
+            "timeout",
+            count(0, 86_400, Unit::Seconds),
+            "0",
+            false,
+            "Seconds after which idle clients are disconnected; 0 turns it off",
+        ),
+        Row(
+            "tcp-keepalive",
+            count(0, 86_400, Unit::Seconds),
+            "300",
+            false,
+            "Seconds between TCP keepalives on idle connections",
+        ),
         Row(
             "client-query-buffer-limit",
             ParameterKind::Size { min: MB, max: TB },
@@ -84,7 +170,13 @@ fn connections() -> Vec<Row> {
             false,
             "Memory limit for the unfinished command of one client",
         ),
-        Row("proto-max-bulk-len", ParameterKind::Size { min: MB, max: TB }, "512MB", false, "Maximum size of a value in a command"),
+        Row(
+            "proto-max-bulk-len",
+            ParameterKind::Size { min: MB, max: TB },
+            "512MB",
+            false,
+            "Maximum size of a value in a command",
+        ),
         Row(
             "tracking-table-max-keys",
             integer(0, 1_000_000_000),
@@ -93,13 +185,25 @@ fn connections() -> Vec<Row> {
             "Maximum number of keys tracked for client-side caching",
         ),
         Row("hz", integer(1, 500), "10", false, "How often background tasks run per second"),
-        Row("io-threads", integer(1, 16), "1", true, "Number of threads that read from and write to clients"),
+        Row(
+            "io-threads",
+            integer(1, 16),
+            "1",
+            true,
+            "Number of threads that read from and write to clients",
+        ),
     ]
 }
 
 fn watching() -> Vec<Row> {
     vec![
-        Row("notify-keyspace-events", one_of(&EVENTS), "none", false, "Events to publish when keys change"),
+        Row(
+            "notify-keyspace-events",
+            one_of(&EVENTS),
+            "none",
+            false,
+            "Events to publish when keys change",
+        ),
         Row(
             "slowlog-log-slower-than",
             count(-1, 3_600_000_000, Unit::Microseconds),
@@ -114,8 +218,20 @@ fn watching() -> Vec<Row> {
             false,
             "Milliseconds after which a script can be killed",
         ),
-        Row("latency-tracking", ParameterKind::Boolean, "yes", false, "Measure the latency of each command"),
-        Row("slowlog-max-len", integer(0, 100_000), "128", false, "Maximum number of entries in the slow log"),
+        Row(
+            "latency-tracking",
+            ParameterKind::Boolean,
+            "yes",
+            false,
+            "Measure the latency of each command",
+        ),
+        Row(
+            "slowlog-max-len",
+            integer(0, 100_000),
+            "128",
+            false,
+            "Maximum number of entries in the slow log",
+        ),
         Row(
             "latency-monitor-threshold",
             count(0, 3_600_000, Unit::Milliseconds),
@@ -128,9 +244,27 @@ fn watching() -> Vec<Row> {
 
 fn encodings() -> Vec<Row> {
     vec![
-        Row("hash-max-listpack-entries", integer(0, 65_536), "512", false, "Maximum number of fields in a compact hash"),
-        Row("hash-max-listpack-value", integer(0, 65_536), "64", false, "Maximum size in bytes of a field in a compact hash"),
-        Row("zset-max-listpack-value", integer(0, 65_536), "64", false, "Maximum size in bytes of a member in a compact sorted set"),
+        Row(
+            "hash-max-listpack-entries",
+            integer(0, 65_536),
+            "512",
+            false,
+            "Maximum number of fields in a compact hash",
+        ),
+        Row(
+            "hash-max-listpack-value",
+            integer(0, 65_536),
+            "64",
+            false,
+            "Maximum size in bytes of a field in a compact hash",
+        ),
+        Row(
+            "zset-max-listpack-value",
+            integer(0, 65_536),
+            "64",
+            false,
+            "Maximum size in bytes of a member in a compact sorted set",
+        ),
         Row(
             "list-compress-depth",
             integer(0, 1000),
@@ -138,10 +272,34 @@ fn encodings() -> Vec<Row> {
             false,
             "Number of uncompressed nodes at each end of a list; 0 turns compression off",
         ),
-        Row("stream-node-max-entries", integer(0, 100_000), "100", false, "Maximum number of entries in one node of a stream"),
-        Row("activerehashing", ParameterKind::Boolean, "yes", false, "Rehash the key tables while the server is idle"),
-        Row("zset-max-listpack-entries", integer(0, 65_536), "128", false, "Maximum number of members in a compact sorted set"),
-        Row("set-max-intset-entries", integer(0, 65_536), "512", false, "Maximum number of integers in a compact set"),
+        Row(
+            "stream-node-max-entries",
+            integer(0, 100_000),
+            "100",
+            false,
+            "Maximum number of entries in one node of a stream",
+        ),
+        Row(
+            "activerehashing",
+            ParameterKind::Boolean,
+            "yes",
+            false,
+            "Rehash the key tables while the server is idle",
+        ),
+        Row(
+            "zset-max-listpack-entries",
+            integer(0, 65_536),
+            "128",
+            false,
+            "Maximum number of members in a compact sorted set",
+        ),
+        Row(
+            "set-max-intset-entries",
+            integer(0, 65_536),
+            "512",
+            false,
+            "Maximum number of integers in a compact set",
+        ),
         Row(
             "list-max-listpack-size",
             integer(-5, 65_536),
@@ -166,12 +324,21 @@ pub(super) struct Wanted {
     pub needs_restart: bool,
 }
 
-pub(super) fn wanted(lazy: &'static str, settings: &BTreeMap<String, String>) -> Result<Vec<Wanted>> {
+pub(super) fn wanted(
+    lazy: &'static str,
+    settings: &BTreeMap<String, String>,
+) -> Result<Vec<Wanted>> {
     let one = |Row(name, kind, default, needs_restart, _)| {
         let chosen = settings.get(name);
         let text = chosen.map_or(default, String::as_str);
         let value = as_server_reads(&kind, text).ok_or_else(|| {
-            Error::invalid(name, format!("\"{}\" is not a valid value for {name}; the default is {default}", shown(text)))
+            Error::invalid(
+                name,
+                format!(
+                    "\"{}\" is not a valid value for {name}; the default is {default}",
+                    shown(text)
+                ),
+            )
         })?;
         Ok(Wanted { name, kind, value, is_chosen: chosen.is_some(), needs_restart })
     };
@@ -182,14 +349,19 @@ pub(super) fn wanted(lazy: &'static str, settings: &BTreeMap<String, String>) ->
 /// of its kind, never reaches the file, whoever let it into the plan.
 pub(super) fn chosen(settings: &BTreeMap<String, String>) -> Vec<(&'static str, String)> {
     // Defaults do not matter here.
-    rows("no").into_iter().filter_map(|row| Some((row.0, as_server_reads(&row.1, settings.get(row.0)?)?))).collect()
+    rows("no")
+        .into_iter()
+        .filter_map(|row| Some((row.0, as_server_reads(&row.1, settings.get(row.0)?)?)))
+        .collect()
 }
 
 impl Wanted {
     /// What the server reports, as people write it.
     pub fn in_words(&self, reported: &str) -> String {
         match self.kind {
-            ParameterKind::Size { .. } => reported.parse().map_or_else(|_| reported.into(), write_size),
+            ParameterKind::Size { .. } => {
+                reported.parse().map_or_else(|_| reported.into(), write_size)
+            }
             ParameterKind::OneOf { .. } if reported.is_empty() => "none".into(),
             _ => reported.into(),
         }
@@ -214,10 +386,13 @@ fn as_server_reads(kind: &ParameterKind, value: &str) -> Option<String> {
         ParameterKind::Size { .. } => Some(size(value)?.to_string()),
         ParameterKind::Integer { .. } => Some(value.trim().parse::<i64>().ok()?.to_string()),
         ParameterKind::Boolean => switch(value).map(|on| if on { "yes" } else { "no" }.into()),
-        ParameterKind::OneOf { values } => {
-            values.iter().any(|v| v == value).then(|| if value == "none" { String::new() } else { value.into() })
-        }
-        ParameterKind::Duration { .. } | ParameterKind::Decimal { .. } | ParameterKind::Text { .. } => None,
+        ParameterKind::OneOf { values } => values
+            .iter()
+            .any(|v| v == value)
+            .then(|| if value == "none" { String::new() } else { value.into() }),
+        ParameterKind::Duration { .. }
+        | ParameterKind::Decimal { .. }
+        | ParameterKind::Text { .. } => None,
     }
 }
 
@@ -236,7 +411,19 @@ mod tests {
         let all = all("yes");
         let names: std::collections::HashSet<_> = all.iter().map(|p| p.name.as_str()).collect();
         assert_eq!(names.len(), all.len());
-        for part in ["dir", "file", "module", "bind", "port", "auth", "acl", "save", "appendonly", "replica", "enable"] {
+        for part in [
+            "dir",
+            "file",
+            "module",
+            "bind",
+            "port",
+            "auth",
+            "acl",
+            "save",
+            "appendonly",
+            "replica",
+            "enable",
+        ] {
             assert!(!names.iter().any(|n| n.contains(part)), "{part}");
         }
         assert_eq!(wanted("no", &BTreeMap::new()).unwrap().len(), all.len());
@@ -244,8 +431,19 @@ mod tests {
 
     #[test]
     fn what_is_not_listed_or_no_value_is_not_written() {
-        let given = settings(&[("maxmemory", "16MB"), ("dir", "/etc"), ("hz", "10\nappendonly no"), ("notify-keyspace-events", "none")]);
-        assert_eq!(chosen(&given), [("maxmemory", (16 * MB).to_string()), ("notify-keyspace-events", String::new())]);
-        assert_eq!(wanted("no", &settings(&[("hz", "fast")])).err().and_then(|e| e.field).as_deref(), Some("hz"));
+        let given = settings(&[
+            ("maxmemory", "16MB"),
+            ("dir", "/etc"),
+            ("hz", "10\nappendonly no"),
+            ("notify-keyspace-events", "none"),
+        ]);
+        assert_eq!(
+            chosen(&given),
+            [("maxmemory", (16 * MB).to_string()), ("notify-keyspace-events", String::new())]
+        );
+        assert_eq!(
+            wanted("no", &settings(&[("hz", "fast")])).err().and_then(|e| e.field).as_deref(),
+            Some("hz")
+        );
     }
 }

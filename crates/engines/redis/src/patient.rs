@@ -1,7 +1,8 @@
 //! Keeps a snapshot connection alive while its reader stalls.
 //!
-//! The server disconnects a replica that reads nothing for `repl-timeout`, and a slow or rate-limited storage can stall for longer. So
-//! whenever the reader has been idle for a while, a thread reads a little ahead into a buffer.
+//! The server disconnects a replica that reads nothing for `repl-timeout`, and a slow or
+//! rate-limited storage can stall for longer. So whenever the reader has been idle for a while, a
+//! thread reads a little ahead into a buffer.
 
 use parking_lot::{Condvar, Mutex};
 use std::{
@@ -72,10 +73,13 @@ impl State {
 impl Patient {
     /// `every` is well below what the server allows.
     pub fn new(stream: UnixStream, every: Duration) -> io::Result<Patient> {
-        let state = State { stream, ahead: vec![], given: 0, last: Instant::now(), is_closed: false };
+        let state =
+            State { stream, ahead: vec![], given: 0, last: Instant::now(), is_closed: false };
         let shared = Arc::new(Shared { state: Mutex::new(state), closed: Condvar::new() });
         let keeper = shared.clone();
-        std::thread::Builder::new().name("snapshot-keeper".into()).spawn(move || keeper.keep(every))?;
+        std::thread::Builder::new()
+            .name("snapshot-keeper".into())
+            .spawn(move || keeper.keep(every))?;
         Ok(Patient(shared))
     }
 }

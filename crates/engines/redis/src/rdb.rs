@@ -1,4 +1,5 @@
-//! Inspects an RDB snapshot without loading it: verifies that it is complete and intact, and parses the metadata in its header.
+//! Inspects an RDB snapshot without loading it: verifies that it is complete and intact, and parses
+//! the metadata in its header.
 
 use mainstay_checksums::crc64;
 use std::collections::BTreeMap;
@@ -32,15 +33,22 @@ impl Judge {
         self.tail.drain(..self.tail.len().saturating_sub(TAIL + MARK));
     }
 
-    /// `redis-cli --rdb -` leaves the end of the stream in its output. A server reads such a file, and checks its checksum.
+    /// `redis-cli --rdb -` leaves the end of the stream in its output. A server reads such a file,
+    /// and checks its checksum.
     pub fn ends_with_mark(&self) -> bool {
-        is_magic(&self.head) && self.tail.len() == TAIL + MARK && self.tail[0] == END && self.tail[TAIL..].iter().all(u8::is_ascii_hexdigit)
+        is_magic(&self.head)
+            && self.tail.len() == TAIL + MARK
+            && self.tail[0] == END
+            && self.tail[TAIL..].iter().all(u8::is_ascii_hexdigit)
     }
 
     /// Whether the snapshot was written as the beginning of an append-only file.
     pub fn begins_log(&self) -> bool {
-        let fields = if is_magic(&self.head) { Header::parse(&self.head).fields } else { BTreeMap::new() };
-        ["aof-base", "aof-preamble"].into_iter().any(|name| fields.get(name).is_some_and(|value| value == "1"))
+        let fields =
+            if is_magic(&self.head) { Header::parse(&self.head).fields } else { BTreeMap::new() };
+        ["aof-base", "aof-preamble"]
+            .into_iter()
+            .any(|name| fields.get(name).is_some_and(|value| value == "1"))
     }
 
     /// The header of a file that is whole, or why it is not one.
@@ -51,7 +59,9 @@ impl Judge {
         if self.head[..9] < b"REDIS0005"[..] && self.tail.last() == Some(&END) {
             return Err(NO_CHECKSUM);
         }
-        let Some([END, checksum @ ..]) = self.tail.last_chunk::<TAIL>() else { return Err("its end is missing") };
+        let Some([END, checksum @ ..]) = self.tail.last_chunk::<TAIL>() else {
+            return Err("its end is missing");
+        };
         if *checksum == [0; 8] {
             return Err(NO_CHECKSUM);
         }
@@ -63,7 +73,8 @@ impl Judge {
 /// `REDIS0010` of Redis and of Valkey up to 8, `VALKEY080` later.
 fn is_magic(head: &[u8]) -> bool {
     let digits = |rest: &[u8], n| rest.len() >= n && rest[..n].iter().all(u8::is_ascii_digit);
-    head.strip_prefix(b"REDIS").is_some_and(|rest| digits(rest, 4)) || head.strip_prefix(b"VALKEY").is_some_and(|rest| digits(rest, 3))
+    head.strip_prefix(b"REDIS").is_some_and(|rest| digits(rest, 4))
+        || head.strip_prefix(b"VALKEY").is_some_and(|rest| digits(rest, 3))
 }
 
 /// What stands in front of the first key.
@@ -180,7 +191,10 @@ mod tests {
             let header = judged(&snapshot(), step).unwrap();
             assert_eq!(header.first, Some((3, 100)));
             assert_eq!(header.fields["redis-ver"], "7.0.15");
-            assert_eq!((header.fields["redis-bits"].as_str(), header.fields["repl-offset"].as_str()), ("64", "123456789"));
+            assert_eq!(
+                (header.fields["redis-bits"].as_str(), header.fields["repl-offset"].as_str()),
+                ("64", "123456789")
+            );
         }
     }
 

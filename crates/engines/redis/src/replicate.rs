@@ -1,5 +1,5 @@
-//! Initialises new nodes. A primary starts with an empty append-only file. A replica gets only its primary's address, and the server
-//! itself fetches the data.
+//! Initialises new nodes. A primary starts with an empty append-only file. A replica gets only its
+//! primary's address, and the server itself fetches the data.
 
 use crate::role::{self, LOG_DIR, Role};
 use mainstay_drivers::{

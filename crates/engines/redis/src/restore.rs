@@ -1,8 +1,9 @@
 //! Restores an RDB snapshot into a data directory.
 //!
-//! With `appendonly yes`, a server ignores the snapshot at startup: it would start empty, and soon overwrite the snapshot. So the
-//! isolated instance starts with `appendonly no`, loads the snapshot, and then turns the setting on, which writes all data to the
-//! append-only file. Only then does the directory get its role file, without which no node starts.
+//! With `appendonly yes`, a server ignores the snapshot at startup: it would start empty, and soon
+//! overwrite the snapshot. So the isolated instance starts with `appendonly no`, loads the
+//! snapshot, and then turns the setting on, which writes all data to the append-only file. Only
+//! then does the directory get its role file, without which no node starts.
 
 use crate::{
     RedisFamily, aof_manifest,
@@ -44,7 +45,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 #[async_trait]
 impl Backups for RedisFamily {
     fn check_restore_target(&self, facts: &Facts, target: &Target<'_>) -> Result<Vec<String>> {
-        Ok(facts.memory_bytes.and_then(|bytes| super::sizing::becomes(bytes, target.settings)).into_iter().collect())
+        Ok(facts
+            .memory_bytes
+            .and_then(|bytes| super::sizing::becomes(bytes, target.settings))
+            .into_iter()
+            .collect())
     }
 
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
@@ -55,7 +60,10 @@ impl Backups for RedisFamily {
         not_newer(node, facts)?;
         let data = &node.paths.data;
         if !files::is_file(data.join(DUMP)) {
-            return Err(Error::integrity(format!("{} has no {DUMP}, so the backup is not complete", data.display())));
+            return Err(Error::integrity(format!(
+                "{} has no {DUMP}, so the backup is not complete",
+                data.display()
+            )));
         }
         // A log of other data beside it would be believed rather than the file.
         remove_dir(&data.join(LOG_DIR)).await?;
@@ -68,14 +76,23 @@ impl Backups for RedisFamily {
         let mut session = admin(node).await?;
         let info = session.info().await?;
         if !info.is("loading", "0") {
-            let sentence = format!("{} is still loading the backup; check it when it is ready", node.plan.name);
+            let sentence = format!(
+                "{} is still loading the backup; check it when it is ready",
+                node.plan.name
+            );
             return Err(Error::unavailable(ErrorCode::EngineStarting, sentence));
         }
-        let log = unblocked::read(service(self.flavour, node).spec.log_file).await.unwrap_or_default();
-        let mut checks = vec![counted(&info, facts, hashes_not_loaded(&String::from_utf8_lossy(&log)))];
+        let log =
+            unblocked::read(service(self.flavour, node).spec.log_file).await.unwrap_or_default();
+        let mut checks =
+            vec![counted(&info, facts, hashes_not_loaded(&String::from_utf8_lossy(&log)))];
         if facts.engine == keydb::NAME && !self.is_keydb() {
             let lost = keydb::lost_member_expiries(node.paths.data.join(DUMP)).await?;
-            checks.push(Check::new("member_expiry_counts", lost.is_none(), lost.unwrap_or("no member has an expiry time".into())));
+            checks.push(Check::new(
+                "member_expiry_counts",
+                lost.is_none(),
+                lost.unwrap_or("no member has an expiry time".into()),
+            ));
         }
         checks.push(write_log(&mut session, node).await?);
         Ok(checks)
@@ -86,16 +103,27 @@ impl Backups for RedisFamily {
     }
 
     fn is_alarm(&self, line: &str) -> bool {
-        const DAMAGE: [&str; 6] =
-            ["crashed by signal", "ASSERTION FAILED", "Bad file format", "RDB CRC error", "Internal error in RDB", "Guru Meditation"];
+        const DAMAGE: [&str; 6] = [
+            "crashed by signal",
+            "ASSERTION FAILED",
+            "Bad file format",
+            "RDB CRC error",
+            "Internal error in RDB",
+            "Guru Meditation",
+        ];
         // Out of memory it ends in the same way as over damaged data.
         DAMAGE.iter().any(|words| line.contains(words)) && !line.contains("OUT OF MEMORY")
     }
 
     async fn settle(&self, node: &Node) -> Result<()> {
         if !has_log(&node.paths.data) {
-            let sentence = format!("{} has no append-only file, so a server would start without any data", node.paths.data.display());
-            return Err(Error::integrity(format!("{sentence}; check the backup again before you use it")));
+            let sentence = format!(
+                "{} has no append-only file, so a server would start without any data",
+                node.paths.data.display()
+            );
+            return Err(Error::integrity(format!(
+                "{sentence}; check the backup again before you use it"
+            )));
         }
         for file in isolated_files(node) {
             remove_file(&file).await?;
@@ -136,17 +164,29 @@ impl Backups for RedisFamily {
 /// The server's own tool reads every value of the file, without a server.
 pub(super) async fn read_through(name: &str, node: &Node) -> Result<Check> {
     let tool = format!("{name}-check-rdb");
-    let exec = Exec { env: environment(node), timeout: STILL, ..node.tool(&tool, vec![text(&node.paths.data.join(DUMP))]) };
+    let exec = Exec {
+        env: environment(node),
+        timeout: STILL,
+        ..node.tool(&tool, vec![text(&node.paths.data.join(DUMP))])
+    };
     let out = node.runtime.exec(exec).await.map_err(|e| e.context(format!("running {tool}")))?;
     let said = String::from_utf8_lossy(&out.stdout).into_owned();
-    let keys = said.lines().find_map(|line| line.strip_prefix("[info] ")?.strip_suffix(" keys read"));
+    let keys =
+        said.lines().find_map(|line| line.strip_prefix("[info] ")?.strip_suffix(" keys read"));
     Ok(match (out.status, keys) {
         (0, Some(keys)) => Check::new("snapshot_file", true, format!("{tool} read {keys} keys")),
         (status, _) => {
-            let last = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no output");
-            let told = format!("{tool} failed (exit status {status}): {}", mainstay_model::error::shown(last));
+            let last =
+                said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no output");
+            let told = format!(
+                "{tool} failed (exit status {status}): {}",
+                mainstay_model::error::shown(last)
+            );
             if !matches!(status, 0 | 1) || last.contains("Cannot open file") {
-                return Err(Error::failed(ErrorCode::ToolFailed, format!("the file could not be read through: {told}")));
+                return Err(Error::failed(
+                    ErrorCode::ToolFailed,
+                    format!("the file could not be read through: {told}"),
+                ));
             }
             Check::new("snapshot_file", false, told)
         }
@@ -158,7 +198,9 @@ async fn write_log(session: &mut Session, node: &Node) -> Result<Check> {
     let mut keep = cmd("CONFIG");
     keep.arg("SET").arg("appendonly").arg("yes");
     session.ask::<()>("turning on the append-only file", &keep).await?;
-    log_written(session, node).await.map(|()| Check::new("log_written", true, "all data is in the append-only file"))
+    log_written(session, node)
+        .await
+        .map(|()| Check::new("log_written", true, "all data is in the append-only file"))
 }
 
 /// Waits until no rewrite of the log runs or is due.
@@ -172,18 +214,29 @@ pub(super) async fn log_written(session: &mut Session, node: &Node) -> Result<()
             (written, since) = (now, Instant::now());
         }
         let is = |key, value| info.is(key, value);
-        if is("aof_enabled", "1") && is("aof_rewrite_in_progress", "0") && is("aof_rewrite_scheduled", "0") {
-            let ok = is("aof_last_bgrewrite_status", "ok") && is("aof_last_write_status", "ok") && has_log(&node.paths.data);
+        if is("aof_enabled", "1")
+            && is("aof_rewrite_in_progress", "0")
+            && is("aof_rewrite_scheduled", "0")
+        {
+            let ok = is("aof_last_bgrewrite_status", "ok")
+                && is("aof_last_write_status", "ok")
+                && has_log(&node.paths.data);
             if !ok {
                 return Err(Error::failed(
                     ErrorCode::LogNotWritten,
-                    format!("{} could not write its append-only file; check the disk", node.plan.name),
+                    format!(
+                        "{} could not write its append-only file; check the disk",
+                        node.plan.name
+                    ),
                 ));
             }
             return Ok(());
         }
         if since.elapsed() >= STILL {
-            return Err(Error::timed_out(format!("{} has not written to its append-only file for {STILL:?}", node.plan.name)));
+            return Err(Error::timed_out(format!(
+                "{} has not written to its append-only file for {STILL:?}",
+                node.plan.name
+            )));
         }
         sleep(LOOK_EVERY).await;
     }
@@ -191,5 +244,6 @@ pub(super) async fn log_written(session: &mut Session, node: &Node) -> Result<()
 
 /// The list of the log's parts is written when all of them are.
 pub(super) fn has_log(data: &Path) -> bool {
-    files::is_file(aof_manifest::path(data)) || files::metadata(data.join(keydb::LOG)).is_ok_and(|log| log.len() > 0)
+    files::is_file(aof_manifest::path(data))
+        || files::metadata(data.join(keydb::LOG)).is_ok_and(|log| log.len() > 0)
 }

@@ -1,6 +1,6 @@
-//! A session is at rest when every command has its reply, outside `MULTI` and `WATCH`. The commands that set it up (`AUTH`,
-//! `HELLO`, `SELECT`, some of `CLIENT`) are remembered as they were sent, and sent to the new primary again, and so are its [`scripts`].
-//! Its [`cursors`] cannot move.
+//! A session is at rest when every command has its reply, outside `MULTI` and `WATCH`. The commands
+//! that set it up (`AUTH`, `HELLO`, `SELECT`, some of `CLIENT`) are remembered as they were sent,
+//! and sent to the new primary again, and so are its [`scripts`]. Its [`cursors`] cannot move.
 
 mod cursors;
 mod frames;
@@ -10,7 +10,10 @@ use crate::RedisFamily;
 use async_trait::async_trait;
 use cursors::{Cursors, Issued};
 use frames::{Frames, words};
-use mainstay_drivers::sessions::{Duplex, Follower, Followers, LOGIN_REFUSED, NO_ANSWER, Obstacle, Sessions, Standing, UNKNOWN_PROTOCOL};
+use mainstay_drivers::sessions::{
+    Duplex, Follower, Followers, LOGIN_REFUSED, NO_ANSWER, Obstacle, Sessions, Standing,
+    UNKNOWN_PROTOCOL,
+};
 use mainstay_model::route::Verifiers;
 use scripts::{Scripts, Shared};
 use std::collections::VecDeque;
@@ -74,15 +77,24 @@ fn effect(command: &[u8]) -> Option<Effect> {
         b"exec" | b"discard" => Effect::EndsMulti,
         b"watch" => Effect::Watches(true),
         b"unwatch" => Effect::Watches(false),
-        b"blpop" | b"brpop" | b"blmove" | b"brpoplpush" | b"blmpop" | b"bzpopmin" | b"bzpopmax" | b"bzmpop" => Effect::Blocks,
-        b"xread" | b"xreadgroup" if words.any(|word| word.eq_ignore_ascii_case(b"block")) => Effect::Blocks,
+        b"blpop" | b"brpop" | b"blmove" | b"brpoplpush" | b"blmpop" | b"bzpopmin" | b"bzpopmax"
+        | b"bzmpop" => Effect::Blocks,
+        b"xread" | b"xreadgroup" if words.any(|word| word.eq_ignore_ascii_case(b"block")) => {
+            Effect::Blocks
+        }
         b"subscribe" | b"psubscribe" | b"ssubscribe" => Effect::Binds("subscriptions"),
         // They have a reply for each channel.
-        b"unsubscribe" | b"punsubscribe" | b"sunsubscribe" if words.nth(1).is_some() => Effect::Binds("subscriptions"),
+        b"unsubscribe" | b"punsubscribe" | b"sunsubscribe" if words.nth(1).is_some() => {
+            Effect::Binds("subscriptions")
+        }
         b"monitor" | b"sync" | b"psync" | b"replconf" => Effect::Binds("MONITOR or replication"),
         b"client" => match lowered(words.next().unwrap_or_default(), &mut buffers.1) {
             b"setname" => Effect::Sets("name"),
-            b"setinfo" if words.next().is_some_and(|word| word.eq_ignore_ascii_case(b"lib-name")) => Effect::Sets("library"),
+            b"setinfo"
+                if words.next().is_some_and(|word| word.eq_ignore_ascii_case(b"lib-name")) =>
+            {
+                Effect::Sets("library")
+            }
             b"setinfo" => Effect::Sets("version"),
             b"no-evict" => Effect::Sets("no-evict"),
             b"no-touch" => Effect::Sets("no-touch"),
@@ -132,7 +144,12 @@ struct Session {
 
 impl Session {
     fn new(known: &Shared, issued: &Issued) -> Session {
-        Session { commands: Frames::of_client(), scripts: Scripts::new(known), cursors: Cursors::new(issued), ..Session::default() }
+        Session {
+            commands: Frames::of_client(),
+            scripts: Scripts::new(known),
+            cursors: Cursors::new(issued),
+            ..Session::default()
+        }
     }
 
     fn is_logged_in(&self) -> bool {
@@ -144,14 +161,20 @@ impl Session {
     }
 
     fn keep_head(&mut self, bytes: &[u8]) {
-        let (first, rest) = bytes.split_at(bytes.len().min(HEAD_BYTES.saturating_sub(self.head.len())));
+        let (first, rest) =
+            bytes.split_at(bytes.len().min(HEAD_BYTES.saturating_sub(self.head.len())));
         self.head.extend_from_slice(first);
-        if !rest.is_empty() && matches!(effect(&self.head), Some(Effect::SendsScript(_) | Effect::Scans(_))) {
-            self.head.extend_from_slice(&rest[..rest.len().min(scripts::COMMAND_BYTES - self.head.len())]);
+        if !rest.is_empty()
+            && matches!(effect(&self.head), Some(Effect::SendsScript(_) | Effect::Scans(_)))
+        {
+            self.head.extend_from_slice(
+                &rest[..rest.len().min(scripts::COMMAND_BYTES - self.head.len())],
+            );
         }
     }
 
-    /// `bytes` have just been added to the head, at `from`. Redis answers "invalid cursor" to one that ends with a letter.
+    /// `bytes` have just been added to the head, at `from`. Redis answers "invalid cursor" to one
+    /// that ends with a letter.
     fn check_cursor(&mut self, bytes: &mut [u8], from: usize) {
         let Some(Effect::Scans(place)) = effect(&self.head) else { return };
         let Some((scan, cursor, end)) = cursors::find(&self.head, place) else { return };
@@ -164,9 +187,17 @@ impl Session {
 
     fn note_command(&mut self) {
         // An empty line has no reply.
-        let Some(effect) = effect(&self.head).or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing)) else { return };
+        let Some(effect) =
+            effect(&self.head).or((self.head.len() == HEAD_BYTES).then_some(Effect::Nothing))
+        else {
+            return;
+        };
         self.sent += 1;
-        let scan = if let Effect::Scans(place) = effect { cursors::find(&self.head, place).map(|(scan, ..)| scan) } else { None };
+        let scan = if let Effect::Scans(place) = effect {
+            cursors::find(&self.head, place).map(|(scan, ..)| scan)
+        } else {
+            None
+        };
         match effect {
             _ if !self.is_in_multi => self.cursors.sent(self.sent, scan),
             Effect::EndsMulti | Effect::Resets => self.cursors.executed(self.sent),
@@ -178,18 +209,31 @@ impl Session {
                 let body = words(&self.head).nth(at).filter(|_| self.is_logged_in());
                 self.scripts.sent(body);
             }
-            Effect::NamesScripts(at) => words(&self.head).take(at.end).skip(at.start).for_each(|sha| self.scripts.named(sha)),
+            Effect::NamesScripts(at) => words(&self.head)
+                .take(at.end)
+                .skip(at.start)
+                .for_each(|sha| self.scripts.named(sha)),
             Effect::Multi => self.is_in_multi = true,
-            Effect::EndsMulti if self.is_in_multi => (self.is_in_multi, self.is_watching) = (false, false),
+            Effect::EndsMulti if self.is_in_multi => {
+                (self.is_in_multi, self.is_watching) = (false, false)
+            }
             Effect::Watches(is_watching) if !self.is_in_multi => self.is_watching = is_watching,
             Effect::Blocks if !self.is_in_multi => self.blocking = self.sent,
             Effect::Tracks => self.bound = Some("client-side caching"),
             Effect::Binds(obstacle) => self.obstacle = Some(obstacle),
-            Effect::Sets(_) | Effect::LogsIn if self.is_in_multi || self.head.len() == HEAD_BYTES => self.bound = Some(TOO_MUCH_SETUP),
-            Effect::Sets(_) | Effect::LogsIn | Effect::Resets if self.unconfirmed.len() >= 32 * MOST_SETUP_COMMANDS => {
+            Effect::Sets(_) | Effect::LogsIn
+                if self.is_in_multi || self.head.len() == HEAD_BYTES =>
+            {
+                self.bound = Some(TOO_MUCH_SETUP)
+            }
+            Effect::Sets(_) | Effect::LogsIn | Effect::Resets
+                if self.unconfirmed.len() >= 32 * MOST_SETUP_COMMANDS =>
+            {
                 self.bound = Some(TOO_MUCH_SETUP);
             }
-            Effect::Sets(_) | Effect::LogsIn => self.unconfirmed.push_back((self.sent, effect, self.head.clone())),
+            Effect::Sets(_) | Effect::LogsIn => {
+                self.unconfirmed.push_back((self.sent, effect, self.head.clone()))
+            }
             Effect::Resets => {
                 (self.is_in_multi, self.is_watching) = (false, false);
                 self.unconfirmed.push_back((self.sent, effect, vec![]));
@@ -204,10 +248,15 @@ impl Session {
         if self.answered > self.sent {
             self.obstacle = Some(UNKNOWN_PROTOCOL);
         }
-        let Some((_, effect, command)) = self.unconfirmed.pop_front_if(|(number, ..)| *number == self.answered) else { return };
+        let Some((_, effect, command)) =
+            self.unconfirmed.pop_front_if(|(number, ..)| *number == self.answered)
+        else {
+            return;
+        };
         let last_login = self.setup.iter().rfind(|(effect, _)| *effect == Effect::LogsIn);
         match effect {
-            _ if is_error(self.reply_kind) || last_login.is_some_and(|(_, last)| *last == command) => {}
+            _ if is_error(self.reply_kind)
+                || last_login.is_some_and(|(_, last)| *last == command) => {}
             Effect::Resets => self.setup.clear(),
             _ if self.setup.len() == MOST_SETUP_COMMANDS => self.bound = Some(TOO_MUCH_SETUP),
             _ => {
@@ -256,7 +305,9 @@ impl Follower for Session {
             if self.replies.is_between() {
                 self.reply_kind = bytes[0];
             }
-            let Ok(taken) = self.replies.take(bytes) else { return self.obstacle = Some(UNKNOWN_PROTOCOL) };
+            let Ok(taken) = self.replies.take(bytes) else {
+                return self.obstacle = Some(UNKNOWN_PROTOCOL);
+            };
             // A push of client-side caching answers no command.
             if self.reply_kind != b'>' || self.bound.is_none() {
                 self.cursors.hear(self.answered + 1, &bytes[..taken]);
@@ -272,7 +323,12 @@ impl Follower for Session {
         match self.bound.or(self.obstacle) {
             Some(obstacle) => Standing::Bound(obstacle),
             None if self.answered < self.blocking => Standing::Bound("blocking commands"),
-            None if self.answered == self.sent && self.replies.is_between() && self.is_between_transactions() => Standing::AtRest,
+            None if self.answered == self.sent
+                && self.replies.is_between()
+                && self.is_between_transactions() =>
+            {
+                Standing::AtRest
+            }
             None => Standing::Busy,
         }
     }
@@ -283,13 +339,20 @@ impl Follower for Session {
 
     async fn arrive(&mut self, node: &mut dyn Duplex) -> Result<(), Obstacle> {
         let loads = std::mem::take(&mut self.loads);
-        let all = self.setup.iter().map(|(_, command)| &command[..]).chain(loads.iter().map(Vec::as_slice)).collect::<Vec<_>>().concat();
+        let all = self
+            .setup
+            .iter()
+            .map(|(_, command)| &command[..])
+            .chain(loads.iter().map(Vec::as_slice))
+            .collect::<Vec<_>>()
+            .concat();
         node.write_all(&all).await.and(node.flush().await).map_err(|_| NO_ANSWER)?;
         let mut replies = Frames::default();
         let mut missing = self.setup.len() + loads.len();
         let mut buffer = [0; 512];
         while missing > 0 {
-            let read = node.read(&mut buffer).await.ok().filter(|read| *read > 0).ok_or(NO_ANSWER)?;
+            let read =
+                node.read(&mut buffer).await.ok().filter(|read| *read > 0).ok_or(NO_ANSWER)?;
             let mut bytes = &buffer[..read];
             while !bytes.is_empty() {
                 if replies.is_between() && (is_error(bytes[0]) || missing == 0) {
@@ -309,7 +372,8 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     fn array(command: &str) -> String {
-        let words: Vec<_> = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        let words: Vec<_> =
+            command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
         format!("*{}\r\n{}", words.len(), words.concat())
     }
 
@@ -321,8 +385,11 @@ mod tests {
     fn after_in(cluster: &Shared, talk: &[(&str, &str)], piece: usize) -> Session {
         let mut session = Session::new(cluster, &Issued::default());
         for (command, reply) in talk {
-            let mut sent = if command.ends_with('\n') { command.to_string() } else { array(command) }.into_bytes();
-            sent.chunks_mut(piece).for_each(|bytes| assert_eq!(session.client_sent(bytes, false), bytes.len()));
+            let mut sent =
+                if command.ends_with('\n') { command.to_string() } else { array(command) }
+                    .into_bytes();
+            sent.chunks_mut(piece)
+                .for_each(|bytes| assert_eq!(session.client_sent(bytes, false), bytes.len()));
             reply.as_bytes().chunks(piece).for_each(|bytes| session.node_sent(bytes));
         }
         session
@@ -337,11 +404,27 @@ mod tests {
             (&[], AtRest),
             (&[("get k", "")], Busy),
             (&[("get k", "$5\r\na\r\n")], Busy),
-            (&[("get k", "$5\r\na\r\n*3\r\n"), ("get k", "$-1\r\n"), (&long, ok), ("get k", "$0\r\n\r\n")], AtRest),
+            (
+                &[
+                    ("get k", "$5\r\na\r\n*3\r\n"),
+                    ("get k", "$-1\r\n"),
+                    (&long, ok),
+                    ("get k", "$0\r\n\r\n"),
+                ],
+                AtRest,
+            ),
             (&[("hgetall k", "|1\r\n+a\r\n:1\r\n%1\r\n$1\r\nk\r\n~2\r\n_\r\n*0\r\n")], AtRest),
             (&[("\r\n", ""), ("PING\r\n", "+PONG\r\n"), ("$5 x\n", "-ERR unknown\r\n")], AtRest),
             (&[("MULTI", ok), ("blpop k 0", "+QUEUED\r\n")], Busy),
-            (&[("watch k", ok), ("multi", ok), ("blpop k 0", "+QUEUED\r\n"), ("exec", "*1\r\n*-1\r\n")], AtRest),
+            (
+                &[
+                    ("watch k", ok),
+                    ("multi", ok),
+                    ("blpop k 0", "+QUEUED\r\n"),
+                    ("exec", "*1\r\n*-1\r\n"),
+                ],
+                AtRest,
+            ),
             (&[("watch k", ok), ("exec", "-ERR EXEC without MULTI\r\n")], Busy),
             (&[("watch k", ok), ("unwatch", ok)], AtRest),
             (&[("blpop k 0", "")], Bound("blocking commands")),
@@ -362,8 +445,19 @@ mod tests {
     #[test]
     fn only_setup_that_succeeded_and_still_holds_is_repeated() {
         let ok = "+OK\r\n";
-        let talk = [("auth old", ok), ("reset", ok), ("auth a b", ok), ("select 1", ok), ("auth x", "-WRONGPASS\r\n"), ("select 2", ok)];
-        let kept: Vec<_> = after(&[&talk[..], &[("auth a b", ok)]].concat(), 2).setup.into_iter().map(|(_, command)| command).collect();
+        let talk = [
+            ("auth old", ok),
+            ("reset", ok),
+            ("auth a b", ok),
+            ("select 1", ok),
+            ("auth x", "-WRONGPASS\r\n"),
+            ("select 2", ok),
+        ];
+        let kept: Vec<_> = after(&[&talk[..], &[("auth a b", ok)]].concat(), 2)
+            .setup
+            .into_iter()
+            .map(|(_, command)| command)
+            .collect();
         assert_eq!(kept, ["auth a b", "select 2"].map(|command| array(command).into_bytes()));
     }
 
@@ -381,16 +475,21 @@ mod tests {
         after_in(&cluster, &[("auth wrong", "-WRONGPASS\r\n"), (&load, "-NOAUTH\r\n")], 700);
         assert!(caller.scripts.commands().is_err(), "its client had not logged in");
         assert_eq!(after_in(&cluster, &logged_in, 700).standing(), Standing::AtRest);
-        assert_eq!(caller.scripts.commands(), Ok(vec![array(&format!("SCRIPT LOAD {body}")).into_bytes()]));
+        assert_eq!(
+            caller.scripts.commands(),
+            Ok(vec![array(&format!("SCRIPT LOAD {body}")).into_bytes()])
+        );
     }
 
     #[test]
     fn only_cursors_of_an_earlier_process_are_spoiled() {
-        let page = |cursor: &str| format!("*2\r\n${}\r\n{cursor}\r\n*1\r\n$1\r\nk\r\n", cursor.len());
+        let page =
+            |cursor: &str| format!("*2\r\n${}\r\n{cursor}\r\n*1\r\n$1\r\nk\r\n", cursor.len());
         let long = format!("sscan {}", "k".repeat(2 * HEAD_BYTES));
         for piece in [1, 3, 10_000] {
             let issued = Issued::default();
-            // Each talk has a connection of its own. Returns whether the commands reached the node unchanged.
+            // Each talk has a connection of its own. Returns whether the commands reached the node
+            // unchanged.
             let passes = |epoch, talk: &[(&str, &str)]| {
                 let mut session = Session::new(&Shared::default(), &issued);
                 session.connected(epoch);
@@ -404,14 +503,44 @@ mod tests {
             let ok = "+OK\r\n";
             let queued = "+QUEUED\r\n";
             let executed = format!("*2\r\n{}{}", page("5"), page("33"));
-            assert!(passes(0, &[("scan 0", &page("17")), ("scan 17 count 5", &page("240")), (&format!("{long} 0"), &page("9"))]));
-            assert!(passes(0, &[("multi", ok), ("lrange l 0 1", queued), ("zscan z 0", queued), ("exec", &executed)]));
-            assert!(passes(0, &[("client tracking on", ok), ("hscan h 0", &format!(">1\r\n+invalidate\r\n{}", page("64")))]));
+            assert!(passes(
+                0,
+                &[
+                    ("scan 0", &page("17")),
+                    ("scan 17 count 5", &page("240")),
+                    (&format!("{long} 0"), &page("9"))
+                ]
+            ));
+            assert!(passes(
+                0,
+                &[
+                    ("multi", ok),
+                    ("lrange l 0 1", queued),
+                    ("zscan z 0", queued),
+                    ("exec", &executed)
+                ]
+            ));
+            assert!(passes(
+                0,
+                &[
+                    ("client tracking on", ok),
+                    ("hscan h 0", &format!(">1\r\n+invalidate\r\n{}", page("64")))
+                ]
+            ));
             assert!(passes(0, &[("scan 17", &page("240"))]), "a cursor may be used again");
-            for old in ["scan 17", "SCAN 240 match a*", "zscan z 33", "hscan h 64", &format!("{long} 9"), "scan 240"] {
+            for old in [
+                "scan 17",
+                "SCAN 240 match a*",
+                "zscan z 33",
+                "hscan h 64",
+                &format!("{long} 9"),
+                "scan 240",
+            ] {
                 assert!(!passes(1, &[(old, "")]), "{old:.20}");
             }
-            for other in ["scan 0", "scan 24", "scan 2400", "zscan z 5", "hscan other 64", "get 240"] {
+            for other in
+                ["scan 0", "scan 24", "scan 2400", "zscan z 5", "hscan other 64", "get 240"]
+            {
                 assert!(passes(1, &[(other, "")]), "{other}");
             }
             assert!(passes(1, &[("scan 0", &page("240"))]), "a new scan has the same number");
@@ -429,15 +558,36 @@ mod tests {
 
     #[test]
     fn any_bytes_pass() {
-        const PARTS: &[&str] =
-            &["*", "$", "%", "|", "-", "1", "2", "0", "99999999999", "2147483647", "\r\n", "\n", "auth", "client", " ", "scan "];
+        const PARTS: &[&str] = &[
+            "*",
+            "$",
+            "%",
+            "|",
+            "-",
+            "1",
+            "2",
+            "0",
+            "99999999999",
+            "2147483647",
+            "\r\n",
+            "\n",
+            "auth",
+            "client",
+            " ",
+            "scan ",
+        ];
         for seed in 0..3000 {
             let mut rng = StdRng::seed_from_u64(seed);
             let mut session = after(&[], 1);
             for _ in 0..20 {
-                let mut bytes: Vec<u8> = (0..6).flat_map(|_| PARTS[rng.random_range(0..PARTS.len())].bytes()).collect();
+                let mut bytes: Vec<u8> =
+                    (0..6).flat_map(|_| PARTS[rng.random_range(0..PARTS.len())].bytes()).collect();
                 match rng.random_bool(0.7) {
-                    true => assert_eq!(session.client_sent(&mut bytes, false), bytes.len(), "seed {seed}"),
+                    true => assert_eq!(
+                        session.client_sent(&mut bytes, false),
+                        bytes.len(),
+                        "seed {seed}"
+                    ),
                     false => session.node_sent(&bytes),
                 }
             }

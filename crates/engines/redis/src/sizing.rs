@@ -1,4 +1,5 @@
-//! Estimates the memory that settings need, and recommends `maxmemory` for a node's share of the host.
+//! Estimates the memory that settings need, and recommends `maxmemory` for a node's share of the
+//! host.
 
 use crate::info::Info;
 use mainstay_drivers::engine::{Need, Resource, Share};
@@ -13,23 +14,41 @@ const MAX_MEMORY: &str = "maxmemory";
 
 pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<Need> {
     let bytes = settings.get(MAX_MEMORY).and_then(|value| size(value));
-    bytes.map(|bytes| Need { bytes, of: Resource::Memory, settings: vec![MAX_MEMORY] }).into_iter().collect()
+    bytes
+        .map(|bytes| Need { bytes, of: Resource::Memory, settings: vec![MAX_MEMORY] })
+        .into_iter()
+        .collect()
 }
 
 /// What becomes of data that took this much where it came from.
 pub(super) fn becomes(memory_bytes: u64, settings: &BTreeMap<String, String>) -> Option<String> {
-    let most = settings.get(MAX_MEMORY).and_then(|value| size(value)).filter(|most| (1..memory_bytes).contains(most))?;
+    let most = settings
+        .get(MAX_MEMORY)
+        .and_then(|value| size(value))
+        .filter(|most| (1..memory_bytes).contains(most))?;
     let what = match settings.get("maxmemory-policy").map(String::as_str) {
         None | Some("noeviction") => "no writes are possible until some data is deleted",
         Some(_) => "keys are evicted until they fit",
     };
-    Some(format!("the data used {} of memory, but {MAX_MEMORY} here is {}: {what}", about(memory_bytes), about(most)))
+    Some(format!(
+        "the data used {} of memory, but {MAX_MEMORY} here is {}: {what}",
+        about(memory_bytes),
+        about(most)
+    ))
 }
 
-/// What happens on a server with this `INFO` if it gets these settings. `None` unless they lower the limit to near its data.
-pub(super) fn lowered_limit(info: &Info, settings: &BTreeMap<String, String>, evicts: bool) -> Option<String> {
-    let wanted = settings.get(MAX_MEMORY).and_then(|value| size(value)).filter(|wanted| *wanted > 0)?;
-    let used = info.number::<u64>("used_memory")?.saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
+/// What happens on a server with this `INFO` if it gets these settings. `None` unless they lower
+/// the limit to near its data.
+pub(super) fn lowered_limit(
+    info: &Info,
+    settings: &BTreeMap<String, String>,
+    evicts: bool,
+) -> Option<String> {
+    let wanted =
+        settings.get(MAX_MEMORY).and_then(|value| size(value)).filter(|wanted| *wanted > 0)?;
+    let used = info
+        .number::<u64>("used_memory")?
+        .saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
     let is_lowered = info.number::<u64>(MAX_MEMORY).is_none_or(|now| now == 0 || wanted < now);
     if !is_lowered || used <= wanted / 10 * 9 {
         return None;
@@ -40,14 +59,21 @@ pub(super) fn lowered_limit(info: &Info, settings: &BTreeMap<String, String>, ev
         (false, true) => "keys will soon be evicted",
         (false, false) => "writes will soon be refused",
     };
-    Some(format!("the data takes {} of memory; with a {MAX_MEMORY} of {}, {what}", about(used), about(wanted)))
+    Some(format!(
+        "the data takes {} of memory; with a {MAX_MEMORY} of {}, {what}",
+        about(used),
+        about(wanted)
+    ))
 }
 
-/// Without a limit a server that grows takes the memory of everything else on the machine. A part stays free
-/// for the copy that a snapshot makes of what changes meanwhile.
+/// Without a limit a server that grows takes the memory of everything else on the machine. A part
+/// stays free for the copy that a snapshot makes of what changes meanwhile.
 pub(super) fn recommended(share: &Share) -> Vec<RecommendedSetting> {
     let value = write_size((share.memory_bytes / 4 * 3 / MB * MB).max(64 * MB));
-    let reason = format!("three quarters of the {} of memory available to one node here", about(share.memory_bytes));
+    let reason = format!(
+        "three quarters of the {} of memory available to one node here",
+        about(share.memory_bytes)
+    );
     vec![RecommendedSetting { name: MAX_MEMORY.into(), value, reason }]
 }
 
@@ -57,8 +83,14 @@ mod tests {
 
     #[test]
     fn data_that_does_not_fit_is_told() {
-        let set = |all: &[(&str, &str)]| all.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect::<BTreeMap<_, _>>();
-        assert!(becomes(20 * MB, &set(&[("maxmemory", "10MB"), ("maxmemory-policy", "allkeys-lru")])).unwrap().contains("evicted"));
+        let set = |all: &[(&str, &str)]| {
+            all.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect::<BTreeMap<_, _>>()
+        };
+        assert!(
+            becomes(20 * MB, &set(&[("maxmemory", "10MB"), ("maxmemory-policy", "allkeys-lru")]))
+                .unwrap()
+                .contains("evicted")
+        );
         assert!(becomes(20 * MB, &set(&[("maxmemory", "10MB")])).unwrap().contains("no writes"));
         for fits in [&[][..], &[("maxmemory", "0MB")], &[("maxmemory", "20MB")]] {
             assert_eq!(becomes(20 * MB, &set(fits)), None);
@@ -75,10 +107,18 @@ mod tests {
             (200, "0MB", true, None),
             (100, "100MB", true, None),
         ] {
-            let info = Info::parse(&format!("used_memory:{}\r\nmaxmemory:{}\r\n", 100 * MB, now * MB));
-            let warning = lowered_limit(&info, &BTreeMap::from([(MAX_MEMORY.to_string(), wanted.to_string())]), evicts);
+            let info =
+                Info::parse(&format!("used_memory:{}\r\nmaxmemory:{}\r\n", 100 * MB, now * MB));
+            let warning = lowered_limit(
+                &info,
+                &BTreeMap::from([(MAX_MEMORY.to_string(), wanted.to_string())]),
+                evicts,
+            );
             assert_eq!(warning.is_some(), expected.is_some(), "{now} {wanted}");
-            assert!(warning.unwrap_or_default().contains(expected.unwrap_or_default()), "{now} {wanted}");
+            assert!(
+                warning.unwrap_or_default().contains(expected.unwrap_or_default()),
+                "{now} {wanted}"
+            );
         }
     }
 

@@ -1,7 +1,8 @@
 //! Estimates the replication offset that a node's append-only files have reached.
 //!
-//! The files have no offsets, but they grow by the same commands as the stream. So a probe notes the difference between the offset
-//! and the size of the files in an *anchor*. Pings and published messages are only in the stream, and change that difference.
+//! The files have no offsets, but they grow by the same commands as the stream. So a probe notes
+//! the difference between the offset and the size of the files in an *anchor*. Pings and published
+//! messages are only in the stream, and change that difference.
 
 use crate::{aof_manifest, cluster, info::Info, keydb, role, zero_tail::end_of_content};
 use mainstay_drivers::{
@@ -52,11 +53,17 @@ impl Log {
     fn find(node: &Node) -> Option<Log> {
         if keydb::is(node) {
             let file = node.paths.data.join(keydb::LOG);
-            return Some(Log { generation: files::metadata(&file).ok()?.ino().to_string(), files: vec![file] });
+            return Some(Log {
+                generation: files::metadata(&file).ok()?.ino().to_string(),
+                files: vec![file],
+            });
         }
         let dir = node.paths.data.join(role::LOG_DIR);
         let parts = aof_manifest::read(&node.paths.data)?;
-        Some(Log { generation: parts.first()?.name.clone(), files: parts.iter().map(|part| dir.join(&part.name)).collect() })
+        Some(Log {
+            generation: parts.first()?.name.clone(),
+            files: parts.iter().map(|part| dir.join(&part.name)).collect(),
+        })
     }
 
     /// Its size, and when it last grew.
@@ -97,39 +104,58 @@ impl Anchor {
 
     /// `None` if the one before still holds.
     fn following(self, before: Option<Anchor>) -> Option<Anchor> {
-        let Some(before) = before.filter(|before| before.history == self.history) else { return Some(self) };
+        let Some(before) = before.filter(|before| before.history == self.history) else {
+            return Some(self);
+        };
         if before.generation != self.generation {
             return Some(Anchor { burst: before.burst, ..self });
         }
         let change = self.difference.abs_diff(before.difference);
-        let burst = before.burst.max(change.saturating_sub(idle_bytes(self.second - before.second)));
+        let burst =
+            before.burst.max(change.saturating_sub(idle_bytes(self.second - before.second)));
         (change > 0 || before.role != self.role).then_some(Anchor { burst, ..self })
     }
 
     fn log_end(&self, bytes: u64, changed: i64) -> LogEnd {
         let offset = bytes.saturating_add_signed(self.difference);
         let slack = idle_bytes(changed - self.second) + BURST_FACTOR * self.burst;
-        LogEnd { slack, ..LogEnd::at(Position::in_bytes(self.history.as_str(), offset.to_string(), offset)) }
+        LogEnd {
+            slack,
+            ..LogEnd::at(Position::in_bytes(self.history.as_str(), offset.to_string(), offset))
+        }
     }
 }
 
-/// Updates the anchor of a node that replicates. A failure leaves the old one, which is only less exact.
+/// Updates the anchor of a node that replicates. A failure leaves the old one, which is only less
+/// exact.
 pub(super) async fn note(node: &Node, info: &Info, now: Time) {
     let anchor = || {
         let replicates = info.is("master_link_status", "up") || !info.replicas().is_empty();
-        let is_steady = ["loading", "aof_rewrite_in_progress", "aof_rewrite_scheduled"].iter().all(|key| info.is(key, "0"));
+        let is_steady = ["loading", "aof_rewrite_in_progress", "aof_rewrite_scheduled"]
+            .iter()
+            .all(|key| info.is(key, "0"));
         let position = info.position().filter(|_| replicates && is_steady)?;
-        let size = info.number::<i64>("aof_current_size")? + info.number::<i64>("aof_buffer_length")?;
+        let size =
+            info.number::<i64>("aof_current_size")? + info.number::<i64>("aof_buffer_length")?;
         let difference = i64::try_from(position.bytes).ok()? - size;
         let second = now.micros() / 1_000_000;
         let generation = Log::find(node)?.generation;
-        let anchor = Anchor { role: info.role()?, history: position.history, generation, difference, burst: 0, second };
+        let anchor = Anchor {
+            role: info.role()?,
+            history: position.history,
+            generation,
+            difference,
+            burst: 0,
+            second,
+        };
         serde_json::to_vec(&anchor.following(Anchor::read(node))?).ok()
     };
     if let Some(text) = anchor() {
         // A busy disk must not make the probe slow.
         let node = node.clone();
-        let writing = tokio::spawn(async move { node.put_files(vec![private_file(Anchor::file(&node), text)]).await });
+        let writing = tokio::spawn(async move {
+            node.put_files(vec![private_file(Anchor::file(&node), text)]).await
+        });
         let _ = tokio::time::timeout(std::time::Duration::from_millis(200), writing).await;
     }
 }
@@ -142,7 +168,11 @@ pub(super) async fn read(node: &Node) -> Result<Option<Stored>> {
 
 fn stored(node: &Node) -> Result<Option<Stored>> {
     let anchor = Anchor::read(node);
-    let role = if cluster::is_member(node) { anchor.as_ref().map(|anchor| anchor.role) } else { role::written(&node.paths.data) };
+    let role = if cluster::is_member(node) {
+        anchor.as_ref().map(|anchor| anchor.role)
+    } else {
+        role::written(&node.paths.data)
+    };
     let Some(role) = role else { return Ok(None) };
     let nothing = Ok(Some(Stored { role, data: StoredData::Nothing }));
     let Some(log) = Log::find(node) else { return nothing };
@@ -160,14 +190,26 @@ mod tests {
     use super::*;
 
     fn anchor(difference: i64, second: i64) -> Anchor {
-        Anchor { role: NodeRole::Primary, history: "h".into(), generation: "1".into(), difference, burst: 0, second }
+        Anchor {
+            role: NodeRole::Primary,
+            history: "h".into(),
+            generation: "1".into(),
+            difference,
+            burst: 0,
+            second,
+        }
     }
 
     #[test]
     fn a_replica_has_more_if_pings_and_messages_do_not_explain_its_offset() {
-        let lacks = |anchor: &Anchor, size, offset| anchor.log_end(size, 5).lacks(&Position::in_bytes("h", "", offset));
+        let lacks = |anchor: &Anchor, size, offset| {
+            anchor.log_end(size, 5).lacks(&Position::in_bytes("h", "", offset))
+        };
         let quiet = anchor(114, 3).following(Some(anchor(100, 0))).unwrap();
-        assert_eq!([lacks(&quiet, 5000, 5114), lacks(&quiet, 5000, 5128), lacks(&quiet, 4900, 5114)], [0, 0, 100]);
+        assert_eq!(
+            [lacks(&quiet, 5000, 5114), lacks(&quiet, 5000, 5128), lacks(&quiet, 4900, 5114)],
+            [0, 0, 100]
+        );
         let publishing = anchor(1137, 3).following(Some(anchor(100, 0))).unwrap();
         assert_eq!([lacks(&publishing, 5000, 9000), lacks(&publishing, 500, 9000)], [0, 7363]);
     }

@@ -1,7 +1,9 @@
-//! Receives an RDB snapshot as a replica does. The server forks, streams the snapshot as fast as it is read, and keeps serving clients.
+//! Receives an RDB snapshot as a replica does. The server forks, streams the snapshot as fast as it
+//! is read, and keeps serving clients.
 //!
-//! The stream ends either after an announced length, or with an announced 40-byte marker that is not part of the file. A connection that
-//! closes before that is an error, never the end of the file.
+//! The stream ends either after an announced length, or with an announced 40-byte marker that is
+//! not part of the file. A connection that closes before that is an error, never the end of the
+//! file.
 
 use crate::{
     patient::Patient,
@@ -47,7 +49,8 @@ pub(super) struct SnapshotStream {
 }
 
 impl SnapshotStream {
-    /// Logged in; nothing was asked for yet. However slowly it is read, the server can send something `every` so often.
+    /// Logged in; nothing was asked for yet. However slowly it is read, the server can send
+    /// something `every` so often.
     pub fn connect(
         socket: &Path,
         (user, password): (&str, &Secret),
@@ -75,7 +78,8 @@ impl SnapshotStream {
         Ok(stream)
     }
 
-    /// Valkey writes a snapshot in the format of the version that asks for it, and fails at a value which that cannot hold.
+    /// Valkey writes a snapshot in the format of the version that asks for it, and fails at a value
+    /// which that cannot hold.
     pub fn name_version(&mut self, version: &str) -> io::Result<()> {
         self.tell(&["REPLCONF", "version", version])
     }
@@ -90,7 +94,8 @@ impl SnapshotStream {
 
     fn send(&mut self, words: &[&str]) -> io::Result<()> {
         let head = format!("*{}\r\n", words.len());
-        let text = words.iter().fold(head, |all, word| format!("{all}${}\r\n{word}\r\n", word.len()));
+        let text =
+            words.iter().fold(head, |all, word| format!("{all}${}\r\n{word}\r\n", word.len()));
         self.link.write_all(text.as_bytes())
     }
 
@@ -103,12 +108,17 @@ impl SnapshotStream {
     fn line(&mut self) -> io::Result<String> {
         loop {
             if let Some(n) = self.buffer[self.start..self.end].iter().position(|b| *b == b'\n') {
-                let line = String::from_utf8_lossy(&self.buffer[self.start..self.start + n]).trim_end().to_string();
+                let line = String::from_utf8_lossy(&self.buffer[self.start..self.start + n])
+                    .trim_end()
+                    .to_string();
                 self.start += n + 1;
                 return Ok(line);
             }
             if self.end - self.start > LINE {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "the answer of the server is too long"));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "the answer of the server is too long",
+                ));
             }
             self.fill(ROOM)?;
         }
@@ -149,16 +159,20 @@ impl SnapshotStream {
         (self.start, self.end) = (0, self.end - self.start);
         let room = self.end..ROOM.min(self.end.saturating_add(limit));
         match self.link.read(&mut self.buffer[room]) {
-            Ok(0) => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the server closed the connection before the end of the snapshot")),
+            Ok(0) => Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                "the server closed the connection before the end of the snapshot",
+            )),
             Ok(n) => {
                 self.end += n;
                 Ok(n)
             }
             // A read with a timeout is not continued after the process was suspended.
             Err(e) if e.kind() == io::ErrorKind::Interrupted => self.fill(limit),
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
-                Err(io::Error::new(io::ErrorKind::TimedOut, format!("the server sent nothing for {SILENCE:?}")))
-            }
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                format!("the server sent nothing for {SILENCE:?}"),
+            )),
             Err(e) => Err(e),
         }
     }
@@ -198,7 +212,12 @@ impl SnapshotStream {
     }
 
     fn close(&mut self) -> io::Result<usize> {
-        let broken = |why| io::Error::new(io::ErrorKind::InvalidData, format!("the snapshot from the server is damaged: {why}"));
+        let broken = |why| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("the snapshot from the server is damaged: {why}"),
+            )
+        };
         let header = self.judge.verdict().map_err(broken)?;
         // A second look at the end finds the same.
         let _ = self.outcome.set(header);
@@ -207,7 +226,10 @@ impl SnapshotStream {
 }
 
 fn refused(command: &str, answer: &str) -> io::Error {
-    io::Error::other(format!("the server rejected {command}: {}", mainstay_model::error::shown(answer)))
+    io::Error::other(format!(
+        "the server rejected {command}: {}",
+        mainstay_model::error::shown(answer)
+    ))
 }
 
 impl Read for SnapshotStream {
@@ -259,8 +281,13 @@ mod tests {
             }
         });
         let outcome = Outcome::default();
-        let stream =
-            SnapshotStream::connect(&path, ("u", &Secret::new("p")), Duration::from_secs(20), Progress::default(), outcome.clone());
+        let stream = SnapshotStream::connect(
+            &path,
+            ("u", &Secret::new("p")),
+            Duration::from_secs(20),
+            Progress::default(),
+            outcome.clone(),
+        );
         let stream = stream.and_then(SnapshotStream::begin);
         let read = stream.and_then(|mut stream| {
             let mut all = vec![];
@@ -290,7 +317,8 @@ mod tests {
 
     #[test]
     fn a_length_ends_the_file_too() {
-        let sent = [format!("${}\r\n", file().len()).as_bytes(), &file(), b"*1\r\n$4\r\nPING\r\n"].concat();
+        let sent = [format!("${}\r\n", file().len()).as_bytes(), &file(), b"*1\r\n$4\r\nPING\r\n"]
+            .concat();
         let (read, outcome) = read_from_server_that_sends(sent, 10_000);
         assert!(read.unwrap() == file());
         assert!(outcome.get().is_some());
@@ -313,7 +341,10 @@ mod tests {
         let (read, outcome) = read_from_server_that_sends(marked(&flipped), 1 << 20);
         assert!(read.unwrap_err().to_string().contains("checksum"));
         assert!(outcome.get().is_none());
-        let (read, _) = read_from_server_that_sends(b"-NOMASTERLINK Can't SYNC while not connected with my master\r\n".to_vec(), 100);
+        let (read, _) = read_from_server_that_sends(
+            b"-NOMASTERLINK Can't SYNC while not connected with my master\r\n".to_vec(),
+            100,
+        );
         assert!(read.unwrap_err().to_string().contains("NOMASTERLINK"));
     }
 }

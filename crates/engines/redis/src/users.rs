@@ -1,6 +1,9 @@
-//! Users besides `default`. Access lists do not replicate and are in no backup: every node gets them from its plan.
+//! Users besides `default`. Access lists do not replicate and are in no backup: every node gets
+//! them from its plan.
 
-use crate::{RedisFamily, accounts::tell, config::access_spec, connect::admin_if_running, names::USER};
+use crate::{
+    RedisFamily, accounts::tell, config::access_spec, connect::admin_if_running, names::USER,
+};
 use async_trait::async_trait;
 use mainstay_drivers::{Result, engine::Node, users::Users};
 use mainstay_engine_support::users::{is_mainstays, reserved};
@@ -14,38 +17,59 @@ impl Users for RedisFamily {
     }
 
     async fn check_new(&self, _node: &Node, user: &DbUser) -> Result<()> {
-        let is_one_word =
-            |text: &str| !text.is_empty() && text.len() <= 255 && !text.contains(|c: char| c.is_whitespace() || c.is_control());
+        let is_one_word = |text: &str| {
+            !text.is_empty()
+                && text.len() <= 255
+                && !text.contains(|c: char| c.is_whitespace() || c.is_control())
+        };
         if is_mainstays(&user.name) || user.name == USER {
             return Err(reserved(&user.name));
         }
         if !is_one_word(&user.name) {
-            return Err(Error::invalid("name", format!("the name of a {} user cannot have spaces", self.flavour.title)));
+            return Err(Error::invalid(
+                "name",
+                format!("the name of a {} user cannot have spaces", self.flavour.title),
+            ));
         }
         if !user.databases.is_empty() {
-            let sentence = format!("a {} user cannot be limited to databases; limit it to key patterns instead", self.flavour.title);
+            let sentence = format!(
+                "a {} user cannot be limited to databases; limit it to key patterns instead",
+                self.flavour.title
+            );
             return Err(Error::invalid("databases", sentence));
         }
         if user.connection_limit.is_some() {
-            let sentence =
-                format!("{} has no connection limit for one user; the setting maxclients limits all clients together", self.flavour.title);
+            let sentence = format!(
+                "{} has no connection limit for one user; the setting maxclients limits all clients together",
+                self.flavour.title
+            );
             return Err(Error::invalid("connection_limit", sentence));
         }
         if user.has_statement_timeout() {
-            let sentence = format!("{} cannot cancel a running command, so its users have no statement timeout", self.flavour.title);
+            let sentence = format!(
+                "{} cannot cancel a running command, so its users have no statement timeout",
+                self.flavour.title
+            );
             return Err(Error::invalid("statement_timeout_ms", sentence));
         }
         match user.keys.iter().find(|pattern| !is_one_word(pattern)) {
             Some(pattern) => {
-                let sentence =
-                    format!("\"{}\" is not a valid key pattern: it needs 1 to 255 bytes, and ? in place of a space", shown(pattern));
+                let sentence = format!(
+                    "\"{}\" is not a valid key pattern: it needs 1 to 255 bytes, and ? in place of a space",
+                    shown(pattern)
+                );
                 Err(Error::invalid("keys", sentence))
             }
             None => Ok(()),
         }
     }
 
-    async fn check_change(&self, node: &Node, _before: &DbUser, after: &DbUser) -> Result<Vec<String>> {
+    async fn check_change(
+        &self,
+        node: &Node,
+        _before: &DbUser,
+        after: &DbUser,
+    ) -> Result<Vec<String>> {
         self.check_new(node, after).await.map(|()| vec![])
     }
 
@@ -67,6 +91,8 @@ impl Users for RedisFamily {
 
     async fn disconnect(&self, node: &Node, name: &str) -> Result<()> {
         let Some(mut session) = admin_if_running(node).await? else { return Ok(()) };
-        session.ask("ending the user's sessions", cmd("CLIENT").arg("KILL").arg("USER").arg(name)).await
+        session
+            .ask("ending the user's sessions", cmd("CLIENT").arg("KILL").arg("USER").arg(name))
+            .await
     }
 }

@@ -31,16 +31,23 @@ impl Server {
         let info = session.info().await?;
         let after = now();
         let clock = info.number::<i64>("server_time_usec").map_or(before, |micros| micros / 1000);
-        Ok(Server { session, is_7_or_later: is_7_or_later(&info), clock_offset: (clock - clock.clamp(before, after.max(before))).abs() })
+        Ok(Server {
+            session,
+            is_7_or_later: is_7_or_later(&info),
+            clock_offset: (clock - clock.clamp(before, after.max(before))).abs(),
+        })
     }
 
     pub async fn select(&mut self, database: u32) -> Result<()> {
-        self.session.ask(&format!("selecting database {database}"), cmd("SELECT").arg(database)).await
+        self.session
+            .ask(&format!("selecting database {database}"), cmd("SELECT").arg(database))
+            .await
     }
 
     /// The times come first: none of them waits behind a large value.
     pub async fn read(&mut self, keys: &[Key]) -> Result<Vec<Option<Stored>>> {
-        let (question, since) = if self.is_7_or_later { ("PEXPIRETIME", 0) } else { ("PTTL", now()) };
+        let (question, since) =
+            if self.is_7_or_later { ("PEXPIRETIME", 0) } else { ("PTTL", now()) };
         let mut read = pipe();
         for key in keys {
             read.cmd(question).arg(key);
@@ -53,9 +60,16 @@ impl Server {
         let stored = |time| match (time, rest.next(), rest.next()) {
             (Value::Int(-2), ..) | (_, _, Some(Value::Nil)) => Ok(None),
             (Value::Int(time), Some(Value::SimpleString(kind)), Some(Value::BulkString(dump))) => {
-                Ok(Some(Stored { kind, expires: (time >= 0).then(|| since.saturating_add(time)), dump }))
+                Ok(Some(Stored {
+                    kind,
+                    expires: (time >= 0).then(|| since.saturating_add(time)),
+                    dump,
+                }))
             }
-            _ => Err(Error::failed(ErrorCode::SourceRefused, "the source answered TYPE or DUMP with something unexpected")),
+            _ => Err(Error::failed(
+                ErrorCode::SourceRefused,
+                "the source answered TYPE or DUMP with something unexpected",
+            )),
         };
         times.into_iter().map(stored).collect()
     }
@@ -66,12 +80,23 @@ impl Server {
         for (key, value) in keys.iter().zip(values) {
             match value {
                 // For RESTORE, 0 means for ever.
-                Some(v) => write.cmd("RESTORE").arg(key).arg(v.expires.map_or(0, |at| at.max(1))).arg(&v.dump).arg("REPLACE").arg("ABSTTL"),
+                Some(v) => write
+                    .cmd("RESTORE")
+                    .arg(key)
+                    .arg(v.expires.map_or(0, |at| at.max(1)))
+                    .arg(&v.dump)
+                    .arg("REPLACE")
+                    .arg("ABSTTL"),
                 None => write.cmd("UNLINK").arg(key),
             };
         }
-        let answers: Vec<RedisResult<Value>> = self.session.ask_all("writing the keys", write.ignore_errors()).await?;
-        let Some((at, e)) = answers.into_iter().enumerate().find_map(|(at, answer)| Some((at, answer.err()?))) else { return Ok(()) };
+        let answers: Vec<RedisResult<Value>> =
+            self.session.ask_all("writing the keys", write.ignore_errors()).await?;
+        let Some((at, e)) =
+            answers.into_iter().enumerate().find_map(|(at, answer)| Some((at, answer.err()?)))
+        else {
+            return Ok(());
+        };
         let key = shown_key(&keys[at]);
         let kind = values[at].as_ref().map_or("none".into(), |value| shown(&value.kind));
         Err(match e.code() {
@@ -90,7 +115,10 @@ pub(super) fn is_7_or_later(info: &Info) -> bool {
 }
 
 pub(super) fn no_room() -> Error {
-    Error::conflict(ErrorCode::NoRoom, "the keys do not fit into the memory of the cluster; raise its setting maxmemory")
+    Error::conflict(
+        ErrorCode::NoRoom,
+        "the keys do not fit into the memory of the cluster; raise its setting maxmemory",
+    )
 }
 
 pub(super) fn shown_key(key: &[u8]) -> String {

@@ -39,10 +39,17 @@ const ROUTINE: [&str; 14] = [
 
 /// From a line of `CLIENT LIST`.
 fn session(node: &Node, line: &str) -> Option<DbSession> {
-    let fields: HashMap<&str, &str> = line.split(' ').filter_map(|field| field.split_once('=')).collect();
-    let text = |name: &str| fields.get(name).filter(|value| !["", "NULL"].contains(value)).map(|value| value.to_string());
+    let fields: HashMap<&str, &str> =
+        line.split(' ').filter_map(|field| field.split_once('=')).collect();
+    let text = |name: &str| {
+        fields
+            .get(name)
+            .filter(|value| !["", "NULL"].contains(value))
+            .map(|value| value.to_string())
+    };
     let flags = text("flags")?;
-    let user = text("user").filter(|user| ![ADMIN, REPLICATION, "(superuser)"].contains(&user.as_str()))?;
+    let user = text("user")
+        .filter(|user| ![ADMIN, REPLICATION, "(superuser)"].contains(&user.as_str()))?;
     Some(DbSession {
         node: node.plan.name.clone(),
         id: text("id")?.parse().ok()?,
@@ -68,7 +75,8 @@ fn session(node: &Node, line: &str) -> Option<DbSession> {
 #[async_trait]
 impl Workload for RedisFamily {
     async fn sessions(&self, node: &Node) -> Result<Vec<DbSession>> {
-        let list: String = admin(node).await?.ask("listing the clients", cmd("CLIENT").arg("LIST")).await?;
+        let list: String =
+            admin(node).await?.ask("listing the clients", cmd("CLIENT").arg("LIST")).await?;
         Ok(list.lines().filter_map(|line| session(node, line)).collect())
     }
 
@@ -85,7 +93,12 @@ impl Workload for RedisFamily {
     }
 
     async fn statements(&self, node: &Node) -> Result<Statements> {
-        let info = Info::parse(&admin(node).await?.ask::<String>("reading its statistics", cmd("INFO").arg("all")).await?);
+        let info = Info::parse(
+            &admin(node)
+                .await?
+                .ask::<String>("reading its statistics", cmd("INFO").arg("all"))
+                .await?,
+        );
         let stats = |(command, calls, micros): (&str, u64, u64)| QueryStats {
             id: command.into(),
             query: Some(command.replace('|', " ").to_uppercase()),
@@ -93,9 +106,17 @@ impl Workload for RedisFamily {
             total_seconds: micros as f64 / 1e6,
             ..QueryStats::default()
         };
-        let all =
-            info.commands().filter(|(command, ..)| !ROUTINE.contains(&command.split('|').next().unwrap_or_default())).map(stats).collect();
-        Ok(Statements::Recorded { all, uptime_seconds: info.number("uptime_in_seconds").unwrap_or(f64::MAX) })
+        let all = info
+            .commands()
+            .filter(|(command, ..)| {
+                !ROUTINE.contains(&command.split('|').next().unwrap_or_default())
+            })
+            .map(stats)
+            .collect();
+        Ok(Statements::Recorded {
+            all,
+            uptime_seconds: info.number("uptime_in_seconds").unwrap_or(f64::MAX),
+        })
     }
 
     async fn largest(&self, node: &Node) -> Result<Largest> {
@@ -108,22 +129,34 @@ impl Workload for RedisFamily {
             let mut cursor = 0;
             let share = seen + (keys.keys * SAMPLE).div_ceil(info.keys().max(1));
             loop {
-                let (next, keys): (u64, Vec<Vec<u8>>) =
-                    session.ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(500)).await?;
+                let (next, keys): (u64, Vec<Vec<u8>>) = session
+                    .ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(500))
+                    .await?;
                 (cursor, seen) = (next, seen + keys.len() as u64);
                 largest.items.extend(describe(&mut session, &keys).await?.into_iter().map(|key| {
                     let size_bytes = key.size_bytes.unwrap_or_default();
-                    LargeItem { database: database.to_string(), name: Some(key.name), kind: key.kind, size_bytes, rows: None }
+                    LargeItem {
+                        database: database.to_string(),
+                        name: Some(key.name),
+                        kind: key.kind,
+                        size_bytes,
+                        rows: None,
+                    }
                 }));
                 // A scan can come to a key twice.
                 let mut listed = HashSet::new();
-                largest.items.retain(|item| listed.insert((item.database.clone(), item.name.clone())));
+                largest
+                    .items
+                    .retain(|item| listed.insert((item.database.clone(), item.name.clone())));
                 largest.keep_largest();
                 if cursor == 0 {
                     break;
                 }
                 if seen >= share && info.keys() > SAMPLE {
-                    largest.note = Some(format!("only a sample of about {SAMPLE} of the {} keys was measured", info.keys()));
+                    largest.note = Some(format!(
+                        "only a sample of about {SAMPLE} of the {} keys was measured",
+                        info.keys()
+                    ));
                     break;
                 }
             }
@@ -134,7 +167,8 @@ impl Workload for RedisFamily {
     async fn counters(&self, node: &Node) -> Result<Counters> {
         let info = admin(node).await?.info().await?;
         let [operations, cache_hits, cache_misses] =
-            ["total_commands_processed", "keyspace_hits", "keyspace_misses"].map(|name| info.number(name).unwrap_or(0));
+            ["total_commands_processed", "keyspace_hits", "keyspace_misses"]
+                .map(|name| info.number(name).unwrap_or(0));
         Ok(Counters {
             operations,
             cache_hits,

@@ -1,5 +1,6 @@
-//! A power failure can leave zero bytes at the end of the append-only file, where the size had reached the disk and the data had
-//! not. The server refuses such a file, but accepts one whose last command is incomplete.
+//! A power failure can leave zero bytes at the end of the append-only file, where the size had
+//! reached the disk and the data had not. The server refuses such a file, but accepts one whose
+//! last command is incomplete.
 
 use crate::{aof_manifest, keydb, role::LOG_DIR};
 use mainstay_drivers::{
@@ -26,13 +27,19 @@ const BLOCK_BYTES: u64 = 64 << 10;
 
 /// Does nothing while the server runs.
 pub(super) async fn repair(node: &Node) -> Result<()> {
-    if node.exposure != Exposure::Served || node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
+    if node.exposure != Exposure::Served
+        || node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running
+    {
         return Ok(());
     }
     let data = node.paths.data.clone();
     let Some(log) = last_part(&data) else { return Ok(()) };
-    let doing = format!("removing the zero bytes at the end of {}, which needs room for a copy of that file", log.display());
-    let repaired = tokio::task::spawn_blocking(move || cut(&log, &data)).await.map_err(Error::internal)?;
+    let doing = format!(
+        "removing the zero bytes at the end of {}, which needs room for a copy of that file",
+        log.display()
+    );
+    let repaired =
+        tokio::task::spawn_blocking(move || cut(&log, &data)).await.map_err(Error::internal)?;
     repaired.map_err(|e| Error::from(e).context(doing))
 }
 
@@ -124,7 +131,11 @@ mod tests {
             cut(&log, directory.path()).unwrap();
             let expected = if is_cut { content.as_bytes() } else { before.as_slice() };
             assert_eq!(std::fs::read(&log).unwrap(), expected, "{content:?} {zeros}");
-            assert_eq!(std::fs::read(directory.path().join(COPY)).ok(), is_cut.then_some(before), "{content:?} {zeros}");
+            assert_eq!(
+                std::fs::read(directory.path().join(COPY)).ok(),
+                is_cut.then_some(before),
+                "{content:?} {zeros}"
+            );
         }
     }
 }

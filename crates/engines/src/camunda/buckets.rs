@@ -1,4 +1,5 @@
-//! Stores on S3. The key is in a file on Mainstay's host, so that its secret is in no setting, backup or log.
+//! Stores on S3. The key is in a file on Mainstay's host, so that its secret is in no setting,
+//! backup or log.
 
 use super::{S3_CA, S3_KEY, S3_REGION, S3_URL, setting};
 use mainstay_drivers::{
@@ -9,26 +10,54 @@ use mainstay_drivers::{
 };
 use mainstay_engine_support::{host_files, summed::Item};
 use mainstay_model::{Error, ErrorCode, Secret, error::shown};
-use std::{collections::BTreeMap, os::unix::fs::MetadataExt, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap, os::unix::fs::MetadataExt, path::PathBuf, sync::Arc, time::Duration,
+};
 
 pub(super) const SCHEME: &str = "s3://";
 
 /// `location` is `BUCKET[/PATH]`, from the setting `name`.
-pub(super) fn open(node: &Node, name: &str, location: &str, open_bucket: OpenBucket, patience: Duration) -> Result<Arc<dyn Bucket>> {
-    let refuse = |name: &str, why: &str| Error::invalid(&format!("settings.{name}"), why.to_string());
+pub(super) fn open(
+    node: &Node,
+    name: &str,
+    location: &str,
+    open_bucket: OpenBucket,
+    patience: Duration,
+) -> Result<Arc<dyn Bucket>> {
+    let refuse =
+        |name: &str, why: &str| Error::invalid(&format!("settings.{name}"), why.to_string());
     let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
     if !super::is_name(bucket) {
         return Err(refuse(name, "must be s3://BUCKET or s3://BUCKET/PATH"));
     }
     let given = |name| Some(setting(node, name)).filter(|value| !value.is_empty());
-    let required =
-        |name| given(name).ok_or_else(|| refuse(name, "is required for a store on S3; `mainstay engine show camunda` explains it"));
+    let required = |name| {
+        given(name).ok_or_else(|| {
+            refuse(
+                name,
+                "is required for a store on S3; `mainstay engine show camunda` explains it",
+            )
+        })
+    };
     let endpoint = required(S3_URL)?;
-    let (access_key, secret) = key_in_file(&required(S3_KEY)?).map_err(|why| refuse(S3_KEY, &why))?;
-    let ca = given(S3_CA).map(host_files::read_to_string).transpose().map_err(|e| refuse(S3_CA, &format!("cannot be read: {e}")))?;
+    let (access_key, secret) =
+        key_in_file(&required(S3_KEY)?).map_err(|why| refuse(S3_KEY, &why))?;
+    let ca = given(S3_CA)
+        .map(host_files::read_to_string)
+        .transpose()
+        .map_err(|e| refuse(S3_CA, &format!("cannot be read: {e}")))?;
     let bucket = bucket.into();
     let prefix = prefix.trim_matches('/').into();
-    let place = S3Place { endpoint, bucket, prefix, s3_region: given(S3_REGION), path_style: PathStyle::Auto, access_key, ca, as_of: None };
+    let place = S3Place {
+        endpoint,
+        bucket,
+        prefix,
+        s3_region: given(S3_REGION),
+        path_style: PathStyle::Auto,
+        access_key,
+        ca,
+        as_of: None,
+    };
     open_bucket(&place, &secret, patience).map_err(|e| {
         let name = if e.field.as_deref() == Some("ca") { S3_CA } else { S3_URL };
         e.with_field(&format!("settings.{name}"))
@@ -37,24 +66,43 @@ pub(super) fn open(node: &Node, name: &str, location: &str, open_bucket: OpenBuc
 
 /// Errors show neither the content nor the path, which may be a secret that was typed in its place.
 fn key_in_file(path: &str) -> Result<(String, Secret), String> {
-    let about = host_files::metadata(path).ok().filter(|about| path.starts_with('/') && about.is_file() && about.len() < 1 << 16);
-    if about.ok_or("must be the full path of a small file on Mainstay's host")?.mode() & 0o007 != 0 {
+    let about = host_files::metadata(path)
+        .ok()
+        .filter(|about| path.starts_with('/') && about.is_file() && about.len() < 1 << 16);
+    if about.ok_or("must be the full path of a small file on Mainstay's host")?.mode() & 0o007 != 0
+    {
         return Err("is open to all users of the host; restrict it with chmod 600".into());
     }
     let form = "must have one key: a line aws_access_key_id = ID, a line aws_secret_access_key = SECRET, and at most one aws_session_token";
-    Ok(key_in(&host_files::read_to_string(path).map_err(|e| format!("cannot be read: {e}"))?).ok_or(form)?)
+    Ok(key_in(&host_files::read_to_string(path).map_err(|e| format!("cannot be read: {e}"))?)
+        .ok_or(form)?)
 }
 
 /// In the format of AWS's credentials file.
 fn key_in(text: &str) -> Option<(String, Secret)> {
     let values = |name: &str| {
         let lines = text.lines().filter_map(|line| line.split_once('='));
-        lines.filter(|(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim()).collect::<Vec<_>>()
+        lines
+            .filter(|(key, _)| key.trim().eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.trim())
+            .collect::<Vec<_>>()
     };
     let is_word = |value: &str| !value.is_empty() && value.chars().all(|c| c.is_ascii_graphic());
-    match (&*values("aws_access_key_id"), &*values("aws_secret_access_key"), &*values("aws_session_token")) {
-        ([id], [secret], token @ ([] | [_])) if [id, secret].into_iter().chain(token).all(|value| is_word(value)) => {
-            Some((id.to_string(), S3Place::join_secret(&Secret::new(*secret), token.first().map(|token| Secret::new(*token)).as_ref())))
+    match (
+        &*values("aws_access_key_id"),
+        &*values("aws_secret_access_key"),
+        &*values("aws_session_token"),
+    ) {
+        ([id], [secret], token @ ([] | [_]))
+            if [id, secret].into_iter().chain(token).all(|value| is_word(value)) =>
+        {
+            Some((
+                id.to_string(),
+                S3Place::join_secret(
+                    &Secret::new(*secret),
+                    token.first().map(|token| Secret::new(*token)).as_ref(),
+                ),
+            ))
         }
         _ => None,
     }
@@ -63,7 +111,8 @@ fn key_in(text: &str) -> Option<(String, Secret)> {
 /// The objects as files, without their directories. Blocks.
 pub(super) fn items(bucket: &Arc<dyn Bucket>) -> Result<BTreeMap<PathBuf, Item>> {
     let item = |(key, size): (String, u64)| {
-        if key.contains(['\n', '\0']) || key.split('/').any(|part| ["", ".", ".."].contains(&part)) {
+        if key.contains(['\n', '\0']) || key.split('/').any(|part| ["", ".", ".."].contains(&part))
+        {
             return Err(Error::failed(
                 ErrorCode::UnexpectedFile,
                 format!("the object {} cannot be a file; move it out of the store", shown(&key)),
@@ -74,7 +123,8 @@ pub(super) fn items(bucket: &Arc<dyn Bucket>) -> Result<BTreeMap<PathBuf, Item>>
         Ok((path, Item::Remote { open: Box::new(move || Ok(bucket.open(&key, size))), size }))
     };
     // Consoles make an empty object for each folder.
-    let is_folder = |(key, size): &(String, u64)| *size == 0 && (key.is_empty() || key.ends_with('/'));
+    let is_folder =
+        |(key, size): &(String, u64)| *size == 0 && (key.is_empty() || key.ends_with('/'));
     bucket.list()?.into_iter().filter(|object| !is_folder(object)).map(item).collect()
 }
 
@@ -82,11 +132,19 @@ pub(super) fn items(bucket: &Arc<dyn Bucket>) -> Result<BTreeMap<PathBuf, Item>>
 mod tests {
     #[test]
     fn a_key_file_has_exactly_one_key() {
-        let read = |text: &str| super::key_in(text).map(|(id, secret)| format!("{id} {}", secret.reveal()));
+        let read = |text: &str| {
+            super::key_in(text).map(|(id, secret)| format!("{id} {}", secret.reveal()))
+        };
         let good = "[default]\r\n# aws_access_key_id = old\r\naws_access_key_id = AK\r\nAWS_SECRET_ACCESS_KEY=a/b=\r\n";
         assert_eq!(read(good).as_deref(), Some("AK a/b="));
         assert_eq!(read(&format!("{good}aws_session_token = x")).as_deref(), Some("AK a/b=\nx"));
-        for bad in ["", "secret", &good.replace("AK", ""), &good.repeat(2), &format!("{good}aws_session_token =")] {
+        for bad in [
+            "",
+            "secret",
+            &good.replace("AK", ""),
+            &good.repeat(2),
+            &format!("{good}aws_session_token ="),
+        ] {
             assert_eq!(read(bad), None, "{bad}");
         }
     }

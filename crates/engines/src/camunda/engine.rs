@@ -1,4 +1,5 @@
-//! Implements `BackupSource` and `Attached` for Camunda: its description, and delegation to the other modules.
+//! Implements `BackupSource` and `Attached` for Camunda: its description, and delegation to the
+//! other modules.
 
 use super::{
     Camunda, NEEDS_SEARCH, REPOSITORY, REPOSITORY_DIR, SEARCH_URL, STORE_DIR, capture,
@@ -42,7 +43,12 @@ impl BackupSource for Camunda {
         Keycloak or Web Modeler. Exporting is soft-paused meanwhile.";
 
     async fn discover(&self, _runtime: &dyn Runtime, _extra: &[PathBuf]) -> Vec<Installed> {
-        vec![Installed { version: "8.x".into(), bin_dir: PathBuf::new(), user: None, env: Default::default() }]
+        vec![Installed {
+            version: "8.x".into(),
+            bin_dir: PathBuf::new(),
+            user: None,
+            env: Default::default(),
+        }]
     }
 
     fn parameters(&self) -> Vec<Parameter> {
@@ -57,7 +63,10 @@ impl BackupSource for Camunda {
             return Ok(Some(sentence.into()));
         }
         let zeebe = components::api(node, "Zeebe", URL).within(Duration::from_millis(2500));
-        zeebe.ask("asking for its status", Method::GET, "/actuator/health", None).await.map(|_| None)
+        zeebe
+            .ask("asking for its status", Method::GET, "/actuator/health", None)
+            .await
+            .map(|_| None)
     }
 
     async fn mend(&self, node: &Node) -> Result<()> {
@@ -79,17 +88,28 @@ impl Attached for Camunda {
         let mut missing = [URL, STORE_DIR, SEARCH_URL, REPOSITORY, REPOSITORY_DIR].to_vec();
         missing.retain(|name| setting(node, name).is_empty());
         if let Some(first) = missing.first() {
-            let sentence = format!("required settings are missing: {}; `mainstay engine show camunda` explains them", missing.join(", "));
+            let sentence = format!(
+                "required settings are missing: {}; `mainstay engine show camunda` explains them",
+                missing.join(", ")
+            );
             let refusal = Error::invalid(&format!("settings.{first}"), sentence);
-            return Err(if missing.contains(&SEARCH_URL) { refusal.with_hint(NEEDS_SEARCH) } else { refusal });
+            return Err(if missing.contains(&SEARCH_URL) {
+                refusal.with_hint(NEEDS_SEARCH)
+            } else {
+                refusal
+            });
         }
         let components = Components::find(node).await?;
         stores::is_readable(node, &components.search.description)?;
         // A user is waiting, so the limit is shorter than for a backup.
-        let items = stores::Stores::of(node, self.open_bucket, Duration::from_secs(15))?.items(None).await?;
+        let items = stores::Stores::of(node, self.open_bucket, Duration::from_secs(15))?
+            .items(None)
+            .await?;
         // Zeebe does not say where its store is, but a backup that it has shows it.
         let backups = components.zeebe.backups().await?;
-        let newest = each(&backups).filter(|backup| backup["state"] == "COMPLETED").max_by_key(|backup| backup["backupId"].as_u64());
+        let newest = each(&backups)
+            .filter(|backup| backup["state"] == "COMPLETED")
+            .max_by_key(|backup| backup["backupId"].as_u64());
         newest.map_or(Ok(()), |backup| stores::has_partitions(&stores::listing(&items), backup))
     }
 

@@ -1,7 +1,9 @@
-//! Pauses and resumes exporting. The pause must end even if Mainstay crashes, because the brokers delete none of their log meanwhile.
+//! Pauses and resumes exporting. The pause must end even if Mainstay crashes, because the brokers
+//! delete none of their log meanwhile.
 //!
-//! A marker file is written before the pause, and deleted after Camunda has confirmed the resume. A running backup holds a file lock,
-//! which the kernel releases if the process dies. If the marker exists and nobody holds the lock, the probe reports a problem.
+//! A marker file is written before the pause, and deleted after Camunda has confirmed the resume. A
+//! running backup holds a file lock, which the kernel releases if the process dies. If the marker
+//! exists and nobody holds the lock, the probe reports a problem.
 
 use super::components::api;
 use mainstay_drivers::{Result, attached::URL, engine::Node, files};
@@ -60,8 +62,16 @@ async fn tell(node: &Node, doing: &str, verb: &str) -> Result<()> {
         204 => Ok(()),
         200 if answer.body["status"] == 204 => Ok(()),
         200 => {
-            let why: String = answer.body["body"]["message"].as_str().unwrap_or("its log may say why").chars().take(300).collect();
-            Err(Error::failed(ErrorCode::EngineRefused, format!("{} refused while Mainstay was {doing}: {why}", zeebe.name)))
+            let why: String = answer.body["body"]["message"]
+                .as_str()
+                .unwrap_or("its log may say why")
+                .chars()
+                .take(300)
+                .collect();
+            Err(Error::failed(
+                ErrorCode::EngineRefused,
+                format!("{} refused while Mainstay was {doing}: {why}", zeebe.name),
+            ))
         }
         _ => Err(zeebe.refused(doing, &answer)),
     }

@@ -1,5 +1,6 @@
-//! A Camunda 8 cluster that runs elsewhere. Mainstay has all of its components write one backup, in the documented order, into their
-//! own stores. It then copies the files from both stores, so that the backup is in Mainstay's storages like any other.
+//! A Camunda 8 cluster that runs elsewhere. Mainstay has all of its components write one backup, in
+//! the documented order, into their own stores. It then copies the files from both stores, so that
+//! the backup is in Mainstay's storages like any other.
 
 mod buckets;
 mod capture;
@@ -29,8 +30,7 @@ const S3_URL: &str = "s3_url";
 const S3_KEY: &str = "s3_key_file";
 const S3_REGION: &str = "s3_region";
 const S3_CA: &str = "s3_ca_file";
-const NEEDS_SEARCH: &str =
-    "Mainstay backs up only clusters whose secondary storage is Elasticsearch or OpenSearch, not a relational database";
+const NEEDS_SEARCH: &str = "Mainstay backs up only clusters whose secondary storage is Elasticsearch or OpenSearch, not a relational database";
 
 pub(crate) struct Camunda {
     pub open_bucket: OpenBucket,
@@ -41,29 +41,78 @@ pub(crate) fn setting(node: &Node, name: &str) -> String {
 }
 
 fn is_name(name: &str) -> bool {
-    name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
 fn parameters() -> Vec<Parameter> {
     vec![
-        text_parameter(URL, "", "Required. Management API of a Zeebe gateway, such as http://zeebe:9600."),
-        text_parameter(STORE_DIR, "", "Required. Zeebe's backup store: a directory on Mainstay's host, or s3://BUCKET/PATH."),
-        text_parameter(SEARCH_URL, "", "Required. OpenSearch or Elasticsearch, such as https://search:9200."),
-        text_parameter(REPOSITORY, "", "Required. Name of the snapshot repository that all components use."),
-        text_parameter(REPOSITORY_DIR, "", "Required. That repository: a directory on Mainstay's host, or s3://BUCKET/PATH."),
-        text_parameter(SEARCH_CA, "", "File on Mainstay's host with the CA certificate of the search server."),
+        text_parameter(
+            URL,
+            "",
+            "Required. Management API of a Zeebe gateway, such as http://zeebe:9600.",
+        ),
+        text_parameter(
+            STORE_DIR,
+            "",
+            "Required. Zeebe's backup store: a directory on Mainstay's host, or s3://BUCKET/PATH.",
+        ),
+        text_parameter(
+            SEARCH_URL,
+            "",
+            "Required. OpenSearch or Elasticsearch, such as https://search:9200.",
+        ),
+        text_parameter(
+            REPOSITORY,
+            "",
+            "Required. Name of the snapshot repository that all components use.",
+        ),
+        text_parameter(
+            REPOSITORY_DIR,
+            "",
+            "Required. That repository: a directory on Mainstay's host, or s3://BUCKET/PATH.",
+        ),
+        text_parameter(
+            SEARCH_CA,
+            "",
+            "File on Mainstay's host with the CA certificate of the search server.",
+        ),
         text_parameter(RECORDS, USUAL_RECORDS, "Indices of the exported records."),
-        text_parameter(OTHERS, "", "Indices of other installations on the same search server, such as test-*,zeebe-test_*."),
-        text_parameter("optimize_url", "", "Management API of Optimize, if it is deployed, such as http://optimize:8092."),
-        text_parameter("operate_url", "", "Management API of Operate, if it runs by itself, as up to Camunda 8.7."),
-        text_parameter("tasklist_url", "", "Management API of Tasklist, if it runs by itself, as up to Camunda 8.7."),
-        text_parameter(S3_URL, "", "Required for stores on S3. The server, such as https://s3.amazonaws.com."),
+        text_parameter(
+            OTHERS,
+            "",
+            "Indices of other installations on the same search server, such as test-*,zeebe-test_*.",
+        ),
+        text_parameter(
+            "optimize_url",
+            "",
+            "Management API of Optimize, if it is deployed, such as http://optimize:8092.",
+        ),
+        text_parameter(
+            "operate_url",
+            "",
+            "Management API of Operate, if it runs by itself, as up to Camunda 8.7.",
+        ),
+        text_parameter(
+            "tasklist_url",
+            "",
+            "Management API of Tasklist, if it runs by itself, as up to Camunda 8.7.",
+        ),
+        text_parameter(
+            S3_URL,
+            "",
+            "Required for stores on S3. The server, such as https://s3.amazonaws.com.",
+        ),
         text_parameter(
             S3_KEY,
             "",
             "Required for stores on S3. AWS credentials file on Mainstay's host, with a key that may list and read.",
         ),
         text_parameter(S3_REGION, "", "Region of the buckets. Leave empty to detect it."),
-        text_parameter(S3_CA, "", "File on Mainstay's host with the CA certificate of the S3 server."),
+        text_parameter(
+            S3_CA,
+            "",
+            "File on Mainstay's host with the CA certificate of the S3 server.",
+        ),
     ]
 }

@@ -1,4 +1,5 @@
-//! The steps of a manual restore: only an administrator can stop and start Camunda. The search server is restored before Zeebe.
+//! The steps of a manual restore: only an administrator can stop and start Camunda. The search
+//! server is restored before Zeebe.
 
 use super::{
     REPOSITORY, REPOSITORY_DIR, S3_CA, S3_REGION, S3_URL, SEARCH_URL, STORE_DIR, buckets,
@@ -44,41 +45,64 @@ pub(super) fn steps(facts: &Facts) -> Vec<RestoreStep> {
         "Start Camunda and resume exporting",
         "The backup was made while exporting was paused. The first answer must have \"status\":204, the second \"UP\". Then start a process \
          instance, see that Operate shows it, and resume the backup schedule.",
-        [("-X POST ", "exporting/resume"), ("", "health")]
-            .map(|(how, path)| format!("curl -sS {how}{}", quoted(&format!("{}/actuator/{path}", name(URL))))),
+        [("-X POST ", "exporting/resume"), ("", "health")].map(|(how, path)| {
+            format!("curl -sS {how}{}", quoted(&format!("{}/actuator/{path}", name(URL))))
+        }),
     );
-    vec![check_files(), prepare, put_back(facts), delete_indices(facts), restore_snapshots(facts), brokers, start]
+    vec![
+        check_files(),
+        prepare,
+        put_back(facts),
+        delete_indices(facts),
+        restore_snapshots(facts),
+        brokers,
+        start,
+    ]
 }
 
 fn curl(method: &str, path: &str) -> String {
     format!("curl -sS --fail-with-body $LOGIN -X {method} \"$SEARCH\"{}", quoted(path))
 }
 
-/// Of what the stores have now, only the repository's list of snapshots is deleted: the search server would take the newest one.
+/// Of what the stores have now, only the repository's list of snapshots is deleted: the search
+/// server would take the newest one.
 fn put_back(facts: &Facts) -> RestoreStep {
     let is_bucket = |store: &str| fact(facts, store).starts_with(buckets::SCHEME);
     let options = [("--endpoint-url", S3_URL), ("--region", S3_REGION), ("--ca-bundle", S3_CA)];
     let options = options.iter().filter(|(_, key)| !fact(facts, key).is_empty());
-    let aws: String = options.map(|(option, key)| format!(" {option} {}", quoted(fact(facts, key)))).collect();
+    let aws: String =
+        options.map(|(option, key)| format!(" {option} {}", quoted(fact(facts, key)))).collect();
     let copy = |from: &str, store: &str| match quoted(&format!("{}/", fact(facts, store))) {
-        to if is_bucket(store) => format!("aws{aws} s3 cp --recursive --only-show-errors \"$DIR/{from}\" {to}"),
-        to => format!("cp -r \"$DIR/{from}/.\" {to} && chmod -R --reference={to} {to} && chown -R --reference={to} {to}"),
+        to if is_bucket(store) => {
+            format!("aws{aws} s3 cp --recursive --only-show-errors \"$DIR/{from}\" {to}")
+        }
+        to => format!(
+            "cp -r \"$DIR/{from}/.\" {to} && chmod -R --reference={to} {to} && chown -R --reference={to} {to}"
+        ),
     };
     let forget = match quoted(&format!("{}/", fact(facts, REPOSITORY_DIR))) {
-        at if is_bucket(REPOSITORY_DIR) => format!("aws{aws} s3 rm --recursive --only-show-errors {at} --exclude '*' --include 'index-*'"),
+        at if is_bucket(REPOSITORY_DIR) => format!(
+            "aws{aws} s3 rm --recursive --only-show-errors {at} --exclude '*' --include 'index-*'"
+        ),
         at => format!("find {at} -maxdepth 1 -name 'index-*' -delete"),
     };
     let registered = format!("/_snapshot/{}", fact(facts, REPOSITORY));
     let commands = [
         format!("SEARCH={} LOGIN=''", quoted(fact(facts, SEARCH_URL))),
-        curl("GET", &registered) + " | sed 's/^{\"[^\"]*\"://; s/}$//; s/\"uuid\":\"[^\"]*\",//' > \"$DIR/repository.json\"",
+        curl("GET", &registered)
+            + " | sed 's/^{\"[^\"]*\"://; s/}$//; s/\"uuid\":\"[^\"]*\",//' > \"$DIR/repository.json\"",
         curl("DELETE", &registered),
         forget,
         copy(SNAPSHOTS, REPOSITORY_DIR),
         copy(ZEEBE, STORE_DIR),
-        curl("PUT", &registered) + " -H 'Content-Type: application/json' -d @\"$DIR/repository.json\"",
+        curl("PUT", &registered)
+            + " -H 'Content-Type: application/json' -d @\"$DIR/repository.json\"",
     ];
-    let key = if is_bucket(STORE_DIR) || is_bucket(REPOSITORY_DIR) { " The AWS CLI needs a key that may write and delete." } else { "" };
+    let key = if is_bucket(STORE_DIR) || is_bucket(REPOSITORY_DIR) {
+        " The AWS CLI needs a key that may write and delete."
+    } else {
+        ""
+    };
     let text = format!(
         "The repository loses all snapshots that are newer than the backup. For another cluster, change the address and the stores. If \
          the search server needs a login, set LOGIN to curl's options for it, such as --netrc.{key}"
@@ -89,7 +113,10 @@ fn put_back(facts: &Facts) -> RestoreStep {
 fn delete_indices(facts: &Facts) -> RestoreStep {
     let (patterns, warning) = match facts.names.get(INDICES) {
         Some(patterns) => (patterns.as_str(), ""),
-        None => (fact(facts, FIRST_WORDS), " For this older backup, the list may have indices of other installations on the same server."),
+        None => (
+            fact(facts, FIRST_WORDS),
+            " For this older backup, the list may have indices of other installations on the same server.",
+        ),
     };
     let plain = |c: char| match c {
         '*' => ".*".into(),
@@ -97,10 +124,13 @@ fn delete_indices(facts: &Facts) -> RestoreStep {
         '.' | '+' | '(' | ')' | '{' | '}' | '$' => format!("[{c}]"),
         _ => ".".into(),
     };
-    let choices: Vec<String> = patterns.split(',').map(|pattern| pattern.chars().map(plain).collect()).collect();
+    let choices: Vec<String> =
+        patterns.split(',').map(|pattern| pattern.chars().map(plain).collect()).collect();
     let filter = quoted(&format!("$1 ~ /^({})$/ {{ print $1 }}", choices.join("|")));
-    let list = format!("{} | awk {filter} | tee \"$DIR/indices\"", curl("GET", "/_cat/indices?h=index"));
-    let delete = format!("for index in $(cat \"$DIR/indices\"); do {}\"$index\"; done", curl("DELETE", "/"));
+    let list =
+        format!("{} | awk {filter} | tee \"$DIR/indices\"", curl("GET", "/_cat/indices?h=index"));
+    let delete =
+        format!("for index in $(cat \"$DIR/indices\"); do {}\"$index\"; done", curl("DELETE", "/"));
     let text = format!(
         "All changes since the backup are lost. The first command lists the indices in $DIR/indices, and the second deletes them. In \
          between, remove any line that is not this cluster's.{warning}"
@@ -109,7 +139,19 @@ fn delete_indices(facts: &Facts) -> RestoreStep {
 }
 
 fn restore_snapshots(facts: &Facts) -> RestoreStep {
-    let restore = |name| curl("POST", &format!("/_snapshot/{}/{name}/_restore?wait_for_completion=true", fact(facts, REPOSITORY)));
+    let restore = |name| {
+        curl(
+            "POST",
+            &format!(
+                "/_snapshot/{}/{name}/_restore?wait_for_completion=true",
+                fact(facts, REPOSITORY)
+            ),
+        )
+    };
     let names = fact(facts, SNAPSHOT_NAMES).split(',').filter(|name| !name.is_empty());
-    RestoreStep::new("Restore every snapshot", "Each answer must have \"failed\":0.", names.map(restore))
+    RestoreStep::new(
+        "Restore every snapshot",
+        "Each answer must have \"failed\":0.",
+        names.map(restore),
+    )
 }

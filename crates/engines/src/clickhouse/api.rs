@@ -22,7 +22,11 @@ pub(super) type Rows = Vec<Vec<String>>;
 
 async fn api(node: &Node, user: &str, password: &Secret) -> Result<Api> {
     let address = (netns::address(node), config::port(node)).into();
-    let at = if node.exposure == Exposure::Served { At::Tcp(address) } else { At::Within(address, netns::process(node).await?) };
+    let at = if node.exposure == Exposure::Served {
+        At::Tcp(address)
+    } else {
+        At::Within(address, netns::process(node).await?)
+    };
     Ok(Api::new(&node.plan.name, at, basic(user, password.reveal())))
 }
 
@@ -33,14 +37,21 @@ async fn query(api: &Api, doing: &str, sql: &str, settings: &str) -> Result<Rows
     if !answer.status.is_success() || answer.body.get("exception").is_some() {
         return Err(api.refused(doing, &answer));
     }
-    Ok(each(&answer.body["data"]).map(|row| each(row).map(|value| text(value).to_string()).collect()).collect())
+    Ok(each(&answer.body["data"])
+        .map(|row| each(row).map(|value| text(value).to_string()).collect())
+        .collect())
 }
 
 pub(super) async fn rows(node: &Node, doing: &str, sql: &str) -> Result<Rows> {
     rows_within(node, doing, sql, STILL).await
 }
 
-pub(super) async fn rows_within(node: &Node, doing: &str, sql: &str, within: Duration) -> Result<Rows> {
+pub(super) async fn rows_within(
+    node: &Node,
+    doing: &str,
+    sql: &str,
+    within: Duration,
+) -> Result<Rows> {
     query(&api(node, ADMIN, &node.plan.accounts.admin).await?.within(within), doing, sql, "").await
 }
 
@@ -50,7 +61,14 @@ pub(super) fn quoted(quote: char, text: &str) -> String {
 }
 
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
-    match rows_within(node, "asking for its status", "SELECT 1", mainstay_drivers::engine::PROBE_TIMEOUT).await {
+    match rows_within(
+        node,
+        "asking for its status",
+        "SELECT 1",
+        mainstay_drivers::engine::PROBE_TIMEOUT,
+    )
+    .await
+    {
         Ok(_) => Observed {
             state: EngineState::Ready,
             role: Some(NodeRole::Primary),
@@ -72,11 +90,22 @@ impl AssertionQueries for ClickHouse {
     async fn ask(&self, node: &Node, question: &str, within: Duration) -> Result<String> {
         let user = &node.plan.accounts.user;
         let question = question.trim().trim_end_matches(';');
-        let limits = format!("&max_execution_time={}&max_result_bytes={ANSWER_BYTES}&readonly=1", within.as_secs().max(1));
+        let limits = format!(
+            "&max_execution_time={}&max_result_bytes={ANSWER_BYTES}&readonly=1",
+            within.as_secs().max(1)
+        );
         let api = api(node, &user.user, &user.password).await?.within(2 * within);
         match query(&api, "asking", &format!("SELECT * FROM (\n{question}\n)"), &limits).await {
-            Ok(rows) => Ok(rows.iter().map(|row| row.join("\t").replace("ᴺᵁᴸᴸ", "")).collect::<Vec<_>>().join("\n")),
-            Err(e) if ["Code: 47.", "Code: 60.", "Code: 81."].iter().any(|unknown| e.message.contains(unknown)) => {
+            Ok(rows) => Ok(rows
+                .iter()
+                .map(|row| row.join("\t").replace("ᴺᵁᴸᴸ", ""))
+                .collect::<Vec<_>>()
+                .join("\n")),
+            Err(e)
+                if ["Code: 47.", "Code: 60.", "Code: 81."]
+                    .iter()
+                    .any(|unknown| e.message.contains(unknown)) =>
+            {
                 Err(e.with_code(NOT_THERE))
             }
             Err(e) if e.is_transient() => Err(e),

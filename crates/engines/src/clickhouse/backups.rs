@@ -1,4 +1,5 @@
-//! `BACKUP` into a directory beside the data, and `RESTORE` from there into an empty server. Each table is consistent by itself.
+//! `BACKUP` into a directory beside the data, and `RESTORE` from there into an empty server. Each
+//! table is consistent by itself.
 
 use super::{
     ClickHouse,
@@ -39,11 +40,13 @@ const TABLES: &str = "SELECT t.database, t.name, t.engine = 'MergeTree' AND posi
     database, table, sum(rows) AS rows, sum(cityHash64(name)) AS parts FROM system.parts WHERE active GROUP BY database, table) AS p \
     ON p.database = t.database AND p.table = t.name \
     WHERE lower(t.database) NOT IN ('system', 'information_schema') AND NOT t.is_temporary AND NOT startsWith(t.name, '.')";
-const VIEWS: &str = "SELECT create_table_query FROM system.tables WHERE engine = 'MaterializedView'";
+const VIEWS: &str =
+    "SELECT create_table_query FROM system.tables WHERE engine = 'MaterializedView'";
 
 #[derive(PartialEq)]
 struct Table {
-    /// With deleted rows that no merge has dropped yet. `None` where merges, views or time change what a query finds.
+    /// With deleted rows that no merge has dropped yet. `None` where merges, views or time change
+    /// what a query finds.
     stored_rows: Option<u64>,
     /// Changes with every write.
     parts: String,
@@ -56,21 +59,35 @@ async fn tables(node: &Node) -> Result<BTreeMap<String, Table>> {
     let views = rows(node, "listing views", VIEWS).await?.concat();
     let any_refreshes = views.iter().any(|view| view.contains(" REFRESH "));
     let table = |row: Vec<String>| {
-        let [database, name, is_steady, rows, parts, has_checksums, as_in_sql] = <[String; 7]>::try_from(row).ok()?;
-        let is_refreshed = any_refreshes && views.iter().any(|view| view.contains(&format!(" TO {as_in_sql} ")));
+        let [database, name, is_steady, rows, parts, has_checksums, as_in_sql] =
+            <[String; 7]>::try_from(row).ok()?;
+        let is_refreshed =
+            any_refreshes && views.iter().any(|view| view.contains(&format!(" TO {as_in_sql} ")));
         let stored_rows = rows.parse().ok().filter(|_| is_steady == "1" && !is_refreshed);
         let table = Table { stored_rows, parts, has_checksums: has_checksums == "1" };
         Some((format!("{}.{}", quoted('`', &database), quoted('`', &name)), table))
     };
-    let all: Option<_> = rows(node, "counting rows", TABLES).await?.into_iter().map(table).collect();
-    all.ok_or_else(|| Error::failed(ErrorCode::EngineRefused, format!("{} did not list its tables as expected", node.plan.name)))
+    let all: Option<_> =
+        rows(node, "counting rows", TABLES).await?.into_iter().map(table).collect();
+    all.ok_or_else(|| {
+        Error::failed(
+            ErrorCode::EngineRefused,
+            format!("{} did not list its tables as expected", node.plan.name),
+        )
+    })
 }
 
 async fn count_rows(node: &Node, table: &str) -> Result<u64> {
-    let found = rows(node, "counting rows", &format!("SELECT count() FROM {table}")).await?.concat().concat();
-    found
-        .parse()
-        .map_err(|_| Error::failed(ErrorCode::EngineRefused, format!("{} did not count the rows of {}", node.plan.name, shown(table))))
+    let found = rows(node, "counting rows", &format!("SELECT count() FROM {table}"))
+        .await?
+        .concat()
+        .concat();
+    found.parse().map_err(|_| {
+        Error::failed(
+            ErrorCode::EngineRefused,
+            format!("{} did not count the rows of {}", node.plan.name, shown(table)),
+        )
+    })
 }
 
 async fn compare_rows(node: &Node, facts: &Facts) -> Result<Check> {
@@ -82,33 +99,66 @@ async fn compare_rows(node: &Node, facts: &Facts) -> Result<Check> {
         match (now.get(name).map(|table| table.stored_rows), facts.exact.get(key)) {
             (None, _) => differences.push(format!("{} is missing", shown(name))),
             (Some(Some(stored)), Some(had)) => {
-                let has = if facts.names.contains_key(WITHOUT_DELETED) { count_rows(node, name).await? } else { stored };
+                let has = if facts.names.contains_key(WITHOUT_DELETED) {
+                    count_rows(node, name).await?
+                } else {
+                    stored
+                };
                 compared += 1;
-                differences.extend((has != *had).then(|| format!("{} has {has} rows, but had {had}", shown(name))));
+                differences.extend(
+                    (has != *had).then(|| format!("{} has {has} rows, but had {had}", shown(name))),
+                );
             }
             _ => {}
         }
     }
     Ok(match differences.is_empty() {
-        true => Check::new("row_counts", true, format!("{} restored; rows compared in {compared}", count(now.len(), "table"))),
+        true => Check::new(
+            "row_counts",
+            true,
+            format!("{} restored; rows compared in {compared}", count(now.len(), "table")),
+        ),
         false => Check::new("row_counts", false, differences.join("; ")),
     })
 }
 
-/// Runs a `BACKUP` or a `RESTORE` in the server's background, as long as something is written below `writes`.
-async fn run(node: &Node, statement: &str, settings: &str, writes: &Path, progress: &Progress) -> Result<()> {
+/// Runs a `BACKUP` or a `RESTORE` in the server's background, as long as something is written below
+/// `writes`.
+async fn run(
+    node: &Node,
+    statement: &str,
+    settings: &str,
+    writes: &Path,
+    progress: &Progress,
+) -> Result<()> {
     const DOING: &str = "copying its data";
     let id = hex::encode(rand::random::<[u8; 8]>());
     rows(node, DOING, &format!("{statement} SETTINGS id = '{id}'{settings} ASYNC")).await?;
     let until_ended = async {
         loop {
-            let found = rows(node, DOING, &format!("SELECT status, error FROM system.backups WHERE id = '{id}'")).await?.concat();
+            let found = rows(
+                node,
+                DOING,
+                &format!("SELECT status, error FROM system.backups WHERE id = '{id}'"),
+            )
+            .await?
+            .concat();
             match found.first().map(String::as_str) {
                 Some("BACKUP_CREATED" | "RESTORED") => return Ok(()),
-                Some("CREATING_BACKUP" | "RESTORING") => tokio::time::sleep(Duration::from_millis(100)).await,
-                Some(_) => return Err(Error::failed(ErrorCode::EngineRefused, found.join(": ").chars().take(600).collect::<String>())),
+                Some("CREATING_BACKUP" | "RESTORING") => {
+                    tokio::time::sleep(Duration::from_millis(100)).await
+                }
+                Some(_) => {
+                    return Err(Error::failed(
+                        ErrorCode::EngineRefused,
+                        found.join(": ").chars().take(600).collect::<String>(),
+                    ));
+                }
                 None => {
-                    return Err(Error::unavailable(ErrorCode::EngineRestarted, format!("{} was restarted while {DOING}", node.plan.name)));
+                    return Err(Error::unavailable(
+                        ErrorCode::EngineRestarted,
+                        format!("{} was restarted while {DOING}", node.plan.name),
+                    ));
                 }
             }
         }
@@ -147,9 +197,13 @@ impl Backups for ClickHouse {
                 counted.insert(name, rows);
             }
         }
-        for (name, table) in tables(node).await?.into_iter().filter(|(name, _)| before.contains_key(name)) {
+        for (name, table) in
+            tables(node).await?.into_iter().filter(|(name, _)| before.contains_key(name))
+        {
             let rows = counted.get(&name).copied();
-            facts.exact.extend(rows.filter(|_| before[&name] == table).map(|rows| (format!("{ROWS}{name}"), rows)));
+            facts.exact.extend(
+                rows.filter(|_| before[&name] == table).map(|rows| (format!("{ROWS}{name}"), rows)),
+            );
             facts.estimates.insert(format!("{ROWS}{name}"), rows.unwrap_or(0));
         }
         facts.names.insert(WITHOUT_DELETED.into(), "true".into());
@@ -177,14 +231,24 @@ impl Backups for ClickHouse {
         for name in all.keys() {
             let check = format!("CHECK TABLE {name} SETTINGS check_query_single_value_result = 1");
             if rows_within(node, "checking a table", &check, 24 * STILL).await?.concat() != ["1"] {
-                return Ok(vec![Check::new("check_table", false, format!("CHECK TABLE found damage in {}", shown(name)))]);
+                return Ok(vec![Check::new(
+                    "check_table",
+                    false,
+                    format!("CHECK TABLE found damage in {}", shown(name)),
+                )]);
             }
         }
-        Ok(vec![Check::new("check_table", true, format!("CHECK TABLE read {}", count(all.len(), "table")))])
+        Ok(vec![Check::new(
+            "check_table",
+            true,
+            format!("CHECK TABLE read {}", count(all.len(), "table")),
+        )])
     }
 
     fn is_alarm(&self, line: &str) -> bool {
-        ["CHECKSUM_DOESNT_MATCH", "CORRUPTED_DATA", "Detaching broken part"].iter().any(|words| line.contains(words))
+        ["CHECKSUM_DOESNT_MATCH", "CORRUPTED_DATA", "Detaching broken part"]
+            .iter()
+            .any(|words| line.contains(words))
     }
 
     async fn settle(&self, node: &Node) -> Result<()> {
@@ -200,7 +264,9 @@ impl Backups for ClickHouse {
             "# DIR is the folder to which the backup was restored".into(),
             format!("env -C DIR sha256sum --check --quiet {SUMS}"),
             "chown -R clickhouse: DIR".into(),
-            format!("# Start an empty ClickHouse {version} or later with <backups><allowed_path>DIR</allowed_path></backups>."),
+            format!(
+                "# Start an empty ClickHouse {version} or later with <backups><allowed_path>DIR</allowed_path></backups>."
+            ),
             format!("clickhouse-client --query \"RESTORE ALL FROM File('DIR/{DIR}')\""),
         ]
     }

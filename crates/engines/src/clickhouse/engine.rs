@@ -1,10 +1,14 @@
-//! Implements `Engine` for ClickHouse: its description, its capabilities, and delegation to the other modules.
+//! Implements `Engine` for ClickHouse: its description, its capabilities, and delegation to the
+//! other modules.
 
 use super::{ClickHouse, NAME, api, config};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Abilities, AccountKeeper, Configured, Engine, Info, Installed, Node, Server, Service, Settings, WireProtocol},
+    engine::{
+        Abilities, AccountKeeper, Configured, Engine, Info, Installed, Node, Server, Service,
+        Settings, WireProtocol,
+    },
     files,
     runtime::Runtime,
 };
@@ -32,7 +36,9 @@ impl Engine for ClickHouse {
                 "Its real server was never run. Backups and restores were tested with ClickHouse's in-process engine (chdb) behind a stub of \
              its HTTP interface, as were the rights of its user; the server's configuration was not.",
             ),
-            other_parameters: Some("settings of a query or a table are set with its SETTINGS clause"),
+            other_parameters: Some(
+                "settings of a query or a table are set with its SETTINGS clause",
+            ),
             // Each reads the files of all that came before it.
             series_numbers: 0,
             wire: WireProtocol::HTTP,
@@ -44,7 +50,11 @@ impl Engine for ClickHouse {
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
         let read = |said: &str| {
-            let version = said.strip_prefix("ClickHouse server version ")?.split_whitespace().next()?.trim_end_matches('.');
+            let version = said
+                .strip_prefix("ClickHouse server version ")?
+                .split_whitespace()
+                .next()?
+                .trim_end_matches('.');
             (version_key(version) >= vec![24, 8]).then(|| version.to_string())
         };
         programs(runtime, extra, (NAME, &["server", "--version"]), read).await
@@ -55,7 +65,13 @@ impl Engine for ClickHouse {
     }
 
     fn abilities(&self) -> Abilities<'_> {
-        Abilities { server: Some(self), backups: Some(self), accounts: Some(self), assertion_queries: Some(self), ..Abilities::default() }
+        Abilities {
+            server: Some(self),
+            backups: Some(self),
+            accounts: Some(self),
+            assertion_queries: Some(self),
+            ..Abilities::default()
+        }
     }
 }
 
@@ -107,8 +123,12 @@ impl AccountKeeper for ClickHouse {
         const DOING: &str = "refusing clients";
         write_users(node, false).await?;
         api::rows(node, DOING, "SYSTEM RELOAD USERS").await?;
-        let killed = api::rows(node, DOING, &format!("KILL QUERY WHERE user = '{}' SYNC", config::USER)).await;
-        killed.map(drop).or_else(|e| if e.message.contains("NOTHING_TO_KILL") { Ok(()) } else { Err(e) })
+        let killed =
+            api::rows(node, DOING, &format!("KILL QUERY WHERE user = '{}' SYNC", config::USER))
+                .await;
+        killed
+            .map(drop)
+            .or_else(|e| if e.message.contains("NOTHING_TO_KILL") { Ok(()) } else { Err(e) })
     }
 }
 

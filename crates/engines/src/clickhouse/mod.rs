@@ -1,4 +1,5 @@
-//! ClickHouse as one node, through its HTTP interface. Accounts are in a file, so they are in no backup.
+//! ClickHouse as one node, through its HTTP interface. Accounts are in a file, so they are in no
+//! backup.
 
 mod api;
 mod backups;

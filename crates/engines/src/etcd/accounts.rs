@@ -1,5 +1,5 @@
-//! Sets up the cluster's user, and `root`, which has no password. Any account change invalidates the tokens of all clients, which must
-//! then log in again, so only necessary changes are made.
+//! Sets up the cluster's user, and `root`, which has no password. Any account change invalidates
+//! the tokens of all clients, which must then log in again, so only necessary changes are made.
 
 use super::{
     Etcd,
@@ -28,8 +28,14 @@ impl AccountKeeper for Etcd {
     async fn ensure(&self, node: &Node) -> Result<()> {
         let api = root(node);
         let login = json!({ "name": USER, "password": node.plan.accounts.user.password.reveal() });
-        if !api.answer(Method::POST, "/v3/auth/authenticate", Some(&login)).await?.status.is_success() {
-            let all_keys = json!({ "permType": "READWRITE", "key": encoded([0]), "range_end": encoded([0]) });
+        if !api
+            .answer(Method::POST, "/v3/auth/authenticate", Some(&login))
+            .await?
+            .status
+            .is_success()
+        {
+            let all_keys =
+                json!({ "permType": "READWRITE", "key": encoded([0]), "range_end": encoded([0]) });
             for (path, body) in [
                 ("user/add", json!({ "name": "root", "options": { "no_password": true } })),
                 ("role/add", json!({ "name": "root" })),
@@ -47,13 +53,21 @@ impl AccountKeeper for Etcd {
     }
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        unless_done(&root(node), "user/revoke", json!({ "name": USER, "role": USER }), "not granted").await
+        unless_done(
+            &root(node),
+            "user/revoke",
+            json!({ "name": USER, "role": USER }),
+            "not granted",
+        )
+        .await
     }
 }
 
 pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
     let api = root(node);
-    if !each(&call(&api, DOING, "auth/user/get", json!({ "name": USER })).await?["roles"]).any(|role| role == USER) {
+    if !each(&call(&api, DOING, "auth/user/get", json!({ "name": USER })).await?["roles"])
+        .any(|role| role == USER)
+    {
         call(&api, DOING, "auth/user/grant", json!({ "user": USER, "role": USER })).await?;
     }
     Ok(())
@@ -62,5 +76,9 @@ pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
 /// A refusal with the words `done` is a success.
 async fn unless_done(api: &Api, path: &str, body: Value, done: &str) -> Result<()> {
     let answer = api.answer(Method::POST, &format!("/v3/auth/{path}"), Some(&body)).await?;
-    if answer.status.is_success() || answer.reason().contains(done) { Ok(()) } else { Err(api.refused(DOING, &answer)) }
+    if answer.status.is_success() || answer.reason().contains(done) {
+        Ok(())
+    } else {
+        Err(api.refused(DOING, &answer))
+    }
 }

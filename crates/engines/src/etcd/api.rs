@@ -53,8 +53,10 @@ pub(super) fn encoded(key: impl AsRef<[u8]>) -> String {
 /// Reads keys. For that, the token must have exactly the current revision of the accounts.
 pub(super) async fn range(node: &Node, request: Value, within: Duration) -> Result<Value> {
     let api = root(node).within(within);
-    let revision = number(&call(&api, "reading keys", "auth/status", json!({})).await?["authRevision"]);
-    call(&Api { authorization: token(node, revision), ..api }, "reading keys", "kv/range", request).await
+    let revision =
+        number(&call(&api, "reading keys", "auth/status", json!({})).await?["authRevision"]);
+    call(&Api { authorization: token(node, revision), ..api }, "reading keys", "kv/range", request)
+        .await
 }
 
 pub(super) struct Status {
@@ -106,7 +108,8 @@ impl Status {
                  `mainstay cluster restart {cluster}`"
             )
         };
-        let corrupt = || "etcd reports that its nodes have different data; restore a backup".to_string();
+        let corrupt =
+            || "etcd reports that its nodes have different data; restore a backup".to_string();
         self.has_alarm("CORRUPT").then(corrupt).or_else(|| self.is_full(quota).then(full))
     }
 }
@@ -116,7 +119,11 @@ async fn quota(node: &Node) -> Option<u64> {
 }
 
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
-    let alone = Observed { state: EngineState::Starting, link_up: Some(false), ..Observed::unknown(now, NO_MAJORITY) };
+    let alone = Observed {
+        state: EngineState::Starting,
+        link_up: Some(false),
+        ..Observed::unknown(now, NO_MAJORITY)
+    };
     match status(&root(node).within(Duration::from_millis(1800))).await {
         Ok(status) if status.has_leader => Observed {
             state: EngineState::Ready,
@@ -134,20 +141,31 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
     }
 }
 
-/// A node that has not found a majority since its start accepts connections of clients, but answers none.
+/// A node that has not found a majority since its start accepts connections of clients, but answers
+/// none.
 async fn lacks_leader(node: &Node) -> bool {
-    let metrics = Api::new(&node.plan.name, At::Socket(node.paths.sockets.join(METRICS_SOCKET)), String::new());
-    let Ok(answer) = metrics.within(Duration::from_millis(700)).send(Method::GET, "/metrics", None).await else { return false };
+    let metrics = Api::new(
+        &node.plan.name,
+        At::Socket(node.paths.sockets.join(METRICS_SOCKET)),
+        String::new(),
+    );
+    let Ok(answer) =
+        metrics.within(Duration::from_millis(700)).send(Method::GET, "/metrics", None).await
+    else {
+        return false;
+    };
     answer.text().await.is_ok_and(|all| all.lines().any(|line| line == "etcd_server_has_leader 0"))
 }
 
-/// A full database stays closed for writes until its alarm is cleared. If it is still too large, the next write closes it again.
+/// A full database stays closed for writes until its alarm is cleared. If it is still too large,
+/// the next write closes it again.
 pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
     let api = root(node).within(Duration::from_secs(600));
     let status = status(&api).await?;
     let quota = quota(node).await;
     if status.is_full(quota) {
-        // Unless the quota was raised. Only `root` may compact, and deleted keys take room until then.
+        // Unless the quota was raised. Only `root` may compact, and deleted keys take room until
+        // then.
         if quota.is_some_and(|quota| status.bytes > quota / 10 * 8) {
             let compaction = json!({ "revision": status.position.bytes, "physical": true });
             let answer = api.answer(Method::POST, "/v3/kv/compaction", Some(&compaction)).await?;
@@ -161,15 +179,24 @@ pub(super) async fn reclaim_space(node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// Clears the alarm of this member, and of those that are gone: a snapshot has the alarms of the cluster that it was taken from.
+/// Clears the alarm of this member, and of those that are gone: a snapshot has the alarms of the
+/// cluster that it was taken from.
 async fn disarm(api: &Api, own: &str) -> Result<()> {
     const DOING: &str = "allowing writes again";
     let members = call(api, DOING, "cluster/member/list", json!({})).await?;
-    let alarms = call(api, DOING, "maintenance/alarm", json!({ "action": "GET", "alarm": "NOSPACE" })).await?;
+    let alarms =
+        call(api, DOING, "maintenance/alarm", json!({ "action": "GET", "alarm": "NOSPACE" }))
+            .await?;
     let raised: Vec<_> = each(&alarms["alarms"]).map(|alarm| text(&alarm["memberID"])).collect();
     for id in raised {
         if id == own || each(&members["members"]).all(|member| member["ID"] != id) {
-            call(api, DOING, "maintenance/alarm", json!({ "action": "DEACTIVATE", "memberID": id, "alarm": "NOSPACE" })).await?;
+            call(
+                api,
+                DOING,
+                "maintenance/alarm",
+                json!({ "action": "DEACTIVATE", "memberID": id, "alarm": "NOSPACE" }),
+            )
+            .await?;
         }
     }
     Ok(())

@@ -26,9 +26,15 @@ impl AssertionQueries for Etcd {
         match &*verb {
             "get" if !key.is_empty() => {
                 let found = range(node, json!({ "key": encoded(key) }), within).await?;
-                let value = STANDARD.decode(text(&found["kvs"][0]["value"])).map_err(Error::internal)?;
+                let value =
+                    STANDARD.decode(text(&found["kvs"][0]["value"])).map_err(Error::internal)?;
                 if value.len() > ANSWER_BYTES {
-                    return Err(Error::invalid("query", format!("the value has more than {ANSWER_BYTES} bytes; ask for a smaller one")));
+                    return Err(Error::invalid(
+                        "query",
+                        format!(
+                            "the value has more than {ANSWER_BYTES} bytes; ask for a smaller one"
+                        ),
+                    ));
                 }
                 Ok(String::from_utf8_lossy(&value).into_owned())
             }
@@ -38,7 +44,12 @@ impl AssertionQueries for Etcd {
                 let mut end = key.as_bytes().to_vec();
                 let last = end.pop().map_or(0, |byte| byte + 1);
                 end.push(last);
-                let found = range(node, json!({ "key": encoded(first), "range_end": encoded(end), "count_only": true }), within).await?;
+                let found = range(
+                    node,
+                    json!({ "key": encoded(first), "range_end": encoded(end), "count_only": true }),
+                    within,
+                )
+                .await?;
                 Ok(number(&found["count"]).to_string())
             }
             _ => Err(Error::invalid("query", format!("must be {}", self.form()))),

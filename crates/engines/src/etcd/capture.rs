@@ -1,4 +1,5 @@
-//! A backup: the snapshot that the server streams. It is the database file, followed by its SHA-256.
+//! A backup: the snapshot that the server streams. It is the database file, followed by its
+//! SHA-256.
 
 use super::api::{call, encoded, number, position, range, root};
 use crate::http::{Api, each};
@@ -42,7 +43,10 @@ pub(super) async fn count(node: &Node) -> Result<(u64, Position)> {
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
     let as_of = Some(jiff::Timestamp::now().into());
     let (keys, start) = count(node).await?;
-    let has_leases = each(&call(&root(node), "listing leases", "lease/leases", json!({})).await?["leases"]).next().is_some();
+    let has_leases =
+        each(&call(&root(node), "listing leases", "lease/leases", json!({})).await?["leases"])
+            .next()
+            .is_some();
     let facts = Facts {
         engine: super::NAME.into(),
         engine_version: node.installed.version.clone(),
@@ -56,7 +60,15 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     };
     let node = node.clone();
     let progress = progress.clone();
-    Ok(Box::new(Snapshot { handle: Handle::current(), node, progress, facts, has_leases, is_opened: false, is_whole: Arc::default() }))
+    Ok(Box::new(Snapshot {
+        handle: Handle::current(),
+        node,
+        progress,
+        facts,
+        has_leases,
+        is_opened: false,
+        is_whole: Arc::default(),
+    }))
 }
 
 struct Snapshot {
@@ -81,17 +93,33 @@ impl Source for Snapshot {
         let is_whole = self.is_whole.clone();
         let open = Box::new(move || {
             let api = root(&node);
-            let response =
-                handle.block_on(api.send(Method::POST, "/v3/maintenance/snapshot", Some(&json!({})))).map_err(io::Error::other)?;
-            Ok(Box::new(Stream { handle, api, response, progress, messages: Messages::default(), is_whole }) as Box<dyn Read + Send>)
+            let response = handle
+                .block_on(api.send(Method::POST, "/v3/maintenance/snapshot", Some(&json!({}))))
+                .map_err(io::Error::other)?;
+            Ok(Box::new(Stream {
+                handle,
+                api,
+                response,
+                progress,
+                messages: Messages::default(),
+                is_whole,
+            }) as Box<dyn Read + Send>)
         });
         let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-        Some(Ok(Entry { path: SNAPSHOT.into(), mode: 0o600, mtime: jiff::Timestamp::now().into(), kind }))
+        Some(Ok(Entry {
+            path: SNAPSHOT.into(),
+            mode: 0o600,
+            mtime: jiff::Timestamp::now().into(),
+            kind,
+        }))
     }
 
     fn finish(&mut self) -> Result<Facts> {
         if !self.is_whole.load(Ordering::SeqCst) {
-            return Err(Error::integrity(format!("the snapshot of {} was not read completely", self.node.plan.name)));
+            return Err(Error::integrity(format!(
+                "the snapshot of {} was not read completely",
+                self.node.plan.name
+            )));
         }
         let (_, stop) = self.handle.block_on(count(&self.node))?;
         let mut facts = self.facts.clone();
@@ -121,12 +149,22 @@ impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.messages.ready.is_empty() && !self.is_whole.load(Ordering::SeqCst) {
             if self.progress.is_cancelled() {
-                return Err(io::Error::other(Error::conflict(ErrorCode::Cancelled, "the backup was cancelled")));
+                return Err(io::Error::other(Error::conflict(
+                    ErrorCode::Cancelled,
+                    "the backup was cancelled",
+                )));
             }
             let failed = |why: String| {
-                io::Error::other(Error::failed(ErrorCode::SnapshotFailed, format!("the snapshot of {} {why}", self.api.name)))
+                io::Error::other(Error::failed(
+                    ErrorCode::SnapshotFailed,
+                    format!("the snapshot of {} {why}", self.api.name),
+                ))
             };
-            match self.handle.block_on(self.response.chunk()).map_err(|e| io::Error::other(self.api.broken(&e)))? {
+            match self
+                .handle
+                .block_on(self.response.chunk())
+                .map_err(|e| io::Error::other(self.api.broken(&e)))?
+            {
                 Some(bytes) => self.messages.take(&bytes).map_err(failed)?,
                 None if self.messages.is_whole() => self.is_whole.store(true, Ordering::SeqCst),
                 None => return Err(failed("ended before its checksum".into())),
@@ -150,8 +188,11 @@ impl Messages {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.line.extend_from_slice(piece);
             if piece.ends_with(b"\n") {
-                let message: Value = serde_json::from_slice(&std::mem::take(&mut self.line)).map_err(|_| "is not readable")?;
-                let blob = message["result"]["blob"].as_str().ok_or_else(|| format!("failed: {}", message["error"]["message"]))?;
+                let message: Value = serde_json::from_slice(&std::mem::take(&mut self.line))
+                    .map_err(|_| "is not readable")?;
+                let blob = message["result"]["blob"]
+                    .as_str()
+                    .ok_or_else(|| format!("failed: {}", message["error"]["message"]))?;
                 let blob = STANDARD.decode(blob).map_err(|_| "is not readable")?;
                 self.ready.extend(&blob);
                 self.sum.update(std::mem::replace(&mut self.last, blob));
@@ -172,12 +213,19 @@ mod tests {
     #[test]
     fn only_a_stream_that_ends_with_its_checksum_is_whole() {
         let line = |blob: &[u8]| format!("{}\n", json!({ "result": { "blob": encoded(blob) } }));
-        let stream = [line(b"first"), line(b"second"), line(&Sha256::digest(b"firstsecond"))].concat();
+        let stream =
+            [line(b"first"), line(b"second"), line(&Sha256::digest(b"firstsecond"))].concat();
         for piece in [1, 7, 1000] {
             for end in 0..=stream.len() {
                 let mut messages = Messages::default();
-                stream.as_bytes()[..end].chunks(piece).for_each(|bytes| messages.take(bytes).unwrap());
-                assert_eq!(messages.is_whole(), end == stream.len(), "{end} bytes in pieces of {piece}");
+                stream.as_bytes()[..end]
+                    .chunks(piece)
+                    .for_each(|bytes| messages.take(bytes).unwrap());
+                assert_eq!(
+                    messages.is_whole(),
+                    end == stream.len(),
+                    "{end} bytes in pieces of {piece}"
+                );
             }
         }
         let failed = Messages::default().take(b"{\"error\":{\"message\":\"no space\"}}\n");

@@ -19,7 +19,8 @@ use std::{
 
 /// In the data directory: all that etcd writes.
 pub(super) const MEMBER_DIR: &str = "member";
-/// In the data directory of a node that has not joined yet: the members. `startable` passes them on as a setting of this name.
+/// In the data directory of a node that has not joined yet: the members. `startable` passes them on
+/// as a setting of this name.
 pub(super) const JOINS: &str = "initial-cluster";
 pub(super) const QUOTA: &str = "quota-backend-bytes";
 /// etcd wants a port in the name of a socket.
@@ -27,7 +28,8 @@ pub(super) const CLIENT_SOCKET: &str = "client:0";
 pub(super) const METRICS_SOCKET: &str = "metrics:0";
 /// At each node's own address. Not 2380, which another etcd may have at all addresses.
 const PEER_PORT: u16 = 23800;
-pub(super) const PEER_PORTS: PeerPorts = PeerPorts { of: |_, at| PeerPorts::at(at, [PEER_PORT]), have_login: true };
+pub(super) const PEER_PORTS: PeerPorts =
+    PeerPorts { of: |_, at| PeerPorts::at(at, [PEER_PORT]), have_login: true };
 
 pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Duration, Integer, Size};
@@ -38,9 +40,24 @@ pub(super) fn parameters() -> Vec<Parameter> {
             "1h",
             "How long old revisions of keys are kept. 0 keeps them until the database is full.",
         ),
-        parameter("max-request-bytes", Size { min: 64 << 10, max: 10 << 20 }, "1536kB", "Largest request, and so the largest value."),
-        parameter("max-txn-ops", Integer { min: 16, max: 100_000, unit: None }, "128", "Most operations in one transaction."),
-        parameter(QUOTA, Size { min: 1 << 20, max: 8 << 30 }, "2GB", "Size of the database at which writes are refused."),
+        parameter(
+            "max-request-bytes",
+            Size { min: 64 << 10, max: 10 << 20 },
+            "1536kB",
+            "Largest request, and so the largest value.",
+        ),
+        parameter(
+            "max-txn-ops",
+            Integer { min: 16, max: 100_000, unit: None },
+            "128",
+            "Most operations in one transaction.",
+        ),
+        parameter(
+            QUOTA,
+            Size { min: 1 << 20, max: 8 << 30 },
+            "2GB",
+            "Size of the database at which writes are refused.",
+        ),
     ]
 }
 
@@ -58,7 +75,9 @@ pub(super) fn service(node: &Node, state: &str) -> Service {
     let plan = &node.plan;
     let run = |name: &str| node.paths.run.join(name);
     let (client, peer) = match node.exposure {
-        Exposure::Served => (format!("http://{}", SocketAddr::new(plan.address, plan.port)), peer_url(plan.address)),
+        Exposure::Served => {
+            (format!("http://{}", SocketAddr::new(plan.address, plan.port)), peer_url(plan.address))
+        }
         Exposure::Isolated => (format!("unix://{CLIENT_SOCKET}"), "unix://peer:0".into()),
     };
     let all = parameters();
@@ -84,14 +103,28 @@ pub(super) fn service(node: &Node, state: &str) -> Service {
         let unit = if matches!(parameter.kind, ParameterKind::Duration { .. }) { "ms" } else { "" };
         flags.push((&parameter.name, at_start::plain(parameter, value) + unit));
     }
-    // Whoever reached the port of the peers without a certificate could write. If this fails, the server says that it cannot read it.
+    // Whoever reached the port of the peers without a certificate could write. If this fails, the
+    // server says that it cannot read it.
     let [ca, certificate, key] = certificates(node, "peer", ED25519).unwrap_or_default();
-    let files = [("ca.pem", ca), ("peer.pem", certificate), ("peer.key", key), ("tokens.key", token_key(node))];
-    let files = files.into_iter().map(|(name, text)| private_file(run(name), text)).chain([at_start::file(&all, node)]).collect();
+    let files = [
+        ("ca.pem", ca),
+        ("peer.pem", certificate),
+        ("peer.key", key),
+        ("tokens.key", token_key(node)),
+    ];
+    let files = files
+        .into_iter()
+        .map(|(name, text)| private_file(run(name), text))
+        .chain([at_start::file(&all, node)])
+        .collect();
     let spec = InstanceSpec {
         working_dir: node.paths.sockets.clone(),
         grace: Duration::from_secs(15),
-        ..node.instance(super::NAME, flags.iter().map(|(name, value)| format!("--{name}={value}")).collect::<Vec<_>>(), "etcd.log")
+        ..node.instance(
+            super::NAME,
+            flags.iter().map(|(name, value)| format!("--{name}={value}")).collect::<Vec<_>>(),
+            "etcd.log",
+        )
     };
     Service { files, spec, ready_within: Duration::from_secs(60) }
 }

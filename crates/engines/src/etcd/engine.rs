@@ -1,15 +1,21 @@
-//! Implements `Engine` for etcd: its description, its capabilities, and delegation to the other modules.
+//! Implements `Engine` for etcd: its description, its capabilities, and delegation to the other
+//! modules.
 
 use super::{Etcd, NAME, accounts, api, config, members, restore};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Abilities, Chunking, Configured, Engine, Info, Installed, Node, Server, Service, Settings, WireProtocol},
+    engine::{
+        Abilities, Chunking, Configured, Engine, Info, Installed, Node, Server, Service, Settings,
+        WireProtocol,
+    },
     files::{self, unblocked},
     install::{Archive, Distribution, Packages},
     runtime::{Exec, Runtime},
 };
-use mainstay_engine_support::{at_start, data_lost, host_files, newest_first, os_user, roots, version_key};
+use mainstay_engine_support::{
+    at_start, data_lost, host_files, newest_first, os_user, roots, version_key,
+};
 use mainstay_model::{
     Time,
     cluster::Mode,
@@ -37,15 +43,25 @@ impl Engine for Etcd {
             peer_ports: Some(config::PEER_PORTS),
             install_hint: "download the Linux .tar.gz of etcd 3.5.10 or later from etcd.io",
             packages: Packages { names: "etcd-server etcd-client", on: &[Distribution::Debian13] },
-            archive: Some(Archive { folder: "etcd-v", home: "usr/bin", check: &["usr/bin/etcd", "--version"], ..Archive::DEFAULT }),
+            archive: Some(Archive {
+                folder: "etcd-v",
+                home: "usr/bin",
+                check: &["usr/bin/etcd", "--version"],
+                ..Archive::DEFAULT
+            }),
             // Pages stay where they are.
             chunking: Chunking::Fixed(256 * 1024),
             tls_url: "https://{}",
             download_extension: "db",
-            login_note: Some("etcdctl ignores the user in a URL: use --endpoints=http://HOST:PORT --user=USER:PASSWORD"),
+            login_note: Some(
+                "etcdctl ignores the user in a URL: use --endpoints=http://HOST:PORT --user=USER:PASSWORD",
+            ),
             series_numbers: 2,
             wire: WireProtocol {
-                client_tls: || ClientTls { protocols: vec!["http/1.1".into(), "h2".into()], ..ClientTls::default() },
+                client_tls: || ClientTls {
+                    protocols: vec!["http/1.1".into(), "h2".into()],
+                    ..ClientTls::default()
+                },
                 ..WireProtocol::HTTP
             },
             client_family: NAME,
@@ -59,8 +75,18 @@ impl Engine for Etcd {
         let mut found = vec![];
         for root in roots(extra) {
             for bin_dir in ["usr/bin", "usr/local/bin"].map(|place| root.join(place)) {
-                let Some(version) = version_in(runtime, &bin_dir).await.filter(|v| version_key(v) >= OLDEST.to_vec()) else { continue };
-                found.push(Installed { version, bin_dir, user: os_user(NAME).or_else(|| os_user("nobody")), env: BTreeMap::new() });
+                let Some(version) = version_in(runtime, &bin_dir)
+                    .await
+                    .filter(|v| version_key(v) >= OLDEST.to_vec())
+                else {
+                    continue;
+                };
+                found.push(Installed {
+                    version,
+                    bin_dir,
+                    user: os_user(NAME).or_else(|| os_user("nobody")),
+                    env: BTreeMap::new(),
+                });
             }
         }
         newest_first(found)
@@ -130,9 +156,17 @@ impl Server for Etcd {
 
 /// Only with the tool that restores.
 async fn version_in(runtime: &dyn Runtime, bin_dir: &Path) -> Option<String> {
-    let program =
-        Some(bin_dir.join(NAME)).filter(|server| host_files::is_file(server) && host_files::is_file(bin_dir.join(restore::TOOL)))?;
+    let program = Some(bin_dir.join(NAME)).filter(|server| {
+        host_files::is_file(server) && host_files::is_file(bin_dir.join(restore::TOOL))
+    })?;
     let exec = Exec::new(program, ["--version"]);
     let out = runtime.exec(exec).await.ok()?;
-    Some(String::from_utf8_lossy(&out.stdout).lines().next()?.strip_prefix("etcd Version: ")?.trim().into())
+    Some(
+        String::from_utf8_lossy(&out.stdout)
+            .lines()
+            .next()?
+            .strip_prefix("etcd Version: ")?
+            .trim()
+            .into(),
+    )
 }

@@ -1,5 +1,5 @@
-//! Bootstraps a cluster, and adds and removes members. A node joins as a learner and becomes a voter once it has caught up, so a failed
-//! join does not endanger the quorum.
+//! Bootstraps a cluster, and adds and removes members. A node joins as a learner and becomes a
+//! voter once it has caught up, so a failed join does not endanger the quorum.
 
 use super::{
     Etcd,
@@ -57,10 +57,21 @@ impl MultiPrimary for Etcd {
 
     /// The leader refuses until the learner has caught up, and a learner cannot ask it.
     async fn admit(&self, node: &Node) -> Result<()> {
-        let Some(own) = status(&root(node).within(GLANCE)).await.ok().filter(|own| own.is_learner) else { return Ok(()) };
+        let Some(own) = status(&root(node).within(GLANCE)).await.ok().filter(|own| own.is_learner)
+        else {
+            return Ok(());
+        };
         for peer in node.plan.peers.iter().flatten() {
             let api = root_at(node, peer).within(Duration::from_secs(5));
-            if call(&api, "giving a node its vote", "cluster/member/promote", json!({ "ID": own.member })).await.is_ok() {
+            if call(
+                &api,
+                "giving a node its vote",
+                "cluster/member/promote",
+                json!({ "ID": own.member }),
+            )
+            .await
+            .is_ok()
+            {
                 break;
             }
         }
@@ -75,17 +86,36 @@ impl MultiPrimary for Etcd {
         let own = status(&root(node).within(Duration::from_secs(2))).await?;
         let is_with_it = async |peer: &Upstream| {
             let theirs = status(&root_at(node, peer).within(GLANCE)).await.ok()?;
-            (theirs.has_leader && !theirs.is_learner && theirs.position.history == own.position.history).then(|| peer.name.clone())
+            (theirs.has_leader
+                && !theirs.is_learner
+                && theirs.position.history == own.position.history)
+                .then(|| peer.name.clone())
         };
-        let others = join_all(node.plan.peers.iter().flatten().map(is_with_it).collect::<Vec<_>>()).await.into_iter().flatten().collect();
-        let detail = if own.is_learner { Some("it is copying the data of the others") } else { (!own.has_leader).then_some(NO_MAJORITY) };
-        Ok(Membership { serves: detail.is_none(), others, position: Some(own.position), detail: detail.map(Into::into) })
+        let others = join_all(node.plan.peers.iter().flatten().map(is_with_it).collect::<Vec<_>>())
+            .await
+            .into_iter()
+            .flatten()
+            .collect();
+        let detail = if own.is_learner {
+            Some("it is copying the data of the others")
+        } else {
+            (!own.has_leader).then_some(NO_MAJORITY)
+        };
+        Ok(Membership {
+            serves: detail.is_none(),
+            others,
+            position: Some(own.position),
+            detail: detail.map(Into::into),
+        })
     }
 }
 
 async fn remove(api: &Api, address: IpAddr) -> Result<()> {
     let listed = call(api, "listing the nodes", "cluster/member/list", json!({})).await?;
-    let Some(id) = each(&listed["members"]).find(|member| member["peerURLs"][0] == peer_url(address)).map(|member| &member["ID"]) else {
+    let Some(id) = each(&listed["members"])
+        .find(|member| member["peerURLs"][0] == peer_url(address))
+        .map(|member| &member["ID"])
+    else {
         return Ok(());
     };
     change(api, "remove", json!({ "ID": id })).await.map(drop)
@@ -95,8 +125,11 @@ async fn remove(api: &Api, address: IpAddr) -> Result<()> {
 async fn change(api: &Api, how: &str, body: Value) -> Result<Value> {
     let begun = Instant::now();
     loop {
-        let answer = api.answer(Method::POST, &format!("/v3/cluster/member/{how}"), Some(&body)).await?;
-        let is_early = ["unhealthy cluster", "not enough started members"].iter().any(|words| answer.reason().contains(words));
+        let answer =
+            api.answer(Method::POST, &format!("/v3/cluster/member/{how}"), Some(&body)).await?;
+        let is_early = ["unhealthy cluster", "not enough started members"]
+            .iter()
+            .any(|words| answer.reason().contains(words));
         match () {
             () if answer.status.is_success() => return Ok(answer.body),
             () if !is_early => return Err(api.refused("changing the members", &answer)),
@@ -119,7 +152,11 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     node.runtime.remove(&instance).await?;
     remove_dir(&fresh).await?;
     node.put_dir(&fresh).await?;
-    let first = Node { exposure: Exposure::Isolated, paths: Paths { data: fresh.clone(), ..node.paths.clone() }, ..node.clone() };
+    let first = Node {
+        exposure: Exposure::Isolated,
+        paths: Paths { data: fresh.clone(), ..node.paths.clone() },
+        ..node.clone()
+    };
     let made = first_start(&first, &instance).await;
     node.runtime.remove(&instance).await?;
     made?;
@@ -133,9 +170,14 @@ async fn first_start(node: &Node, instance: &InstanceId) -> Result<()> {
     node.runtime.ensure(instance, &service.spec).await?;
     let begun = Instant::now();
     while probe(node, Time::default()).await.state != EngineState::Ready {
-        if node.runtime.inspect(instance).await?.state != InstanceState::Running || begun.elapsed() > service.ready_within {
+        if node.runtime.inspect(instance).await?.state != InstanceState::Running
+            || begun.elapsed() > service.ready_within
+        {
             let log = node.runtime.logs(instance, 3).await.unwrap_or_default().join(" | ");
-            return Err(Error::failed(ErrorCode::StartFailed, format!("{} could not create its database: {log}", node.plan.name)));
+            return Err(Error::failed(
+                ErrorCode::StartFailed,
+                format!("{} could not create its database: {log}", node.plan.name),
+            ));
         }
         sleep(Duration::from_millis(20)).await;
     }

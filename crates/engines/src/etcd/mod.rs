@@ -1,7 +1,9 @@
-//! etcd as a managed database for users. Its nodes form a quorum, and a backup is etcd's own snapshot.
+//! etcd as a managed database for users. Its nodes form a quorum, and a backup is etcd's own
+//! snapshot.
 //!
-//! **Mainstay has no password here.** It signs tokens for `root` with the key that it gives the server, so it can also access restored
-//! data, whose passwords it does not know. The cluster's user can use all keys, but has no administrative rights.
+//! **Mainstay has no password here.** It signs tokens for `root` with the key that it gives the
+//! server, so it can also access restored data, whose passwords it does not know. The cluster's
+//! user can use all keys, but has no administrative rights.
 
 mod accounts;
 mod api;

@@ -15,7 +15,9 @@ use mainstay_drivers::{
     runtime::Exec,
     storage::Source,
 };
-use mainstay_engine_support::{arg, give_to, last_words, not_newer, remove_dir, remove_file, summed::sum_of};
+use mainstay_engine_support::{
+    arg, give_to, last_words, not_newer, remove_dir, remove_file, summed::sum_of,
+};
 use mainstay_model::{
     Error, ErrorCode,
     backup::{Check, Facts},
@@ -29,7 +31,8 @@ use std::{
 };
 
 pub(super) const TOOL: &str = "etcdutl";
-/// Added to the revision in a restore by hand, so that clients that have seen later revisions read all keys again.
+/// Added to the revision in a restore by hand, so that clients that have seen later revisions read
+/// all keys again.
 const REVISION_JUMP: u64 = 1_000_000_000;
 const STILL: Duration = Duration::from_secs(15 * 60);
 
@@ -42,8 +45,15 @@ impl Backups for Etcd {
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
         let file = node.paths.data.join(SNAPSHOT);
-        if !tokio::task::spawn_blocking(move || is_whole_snapshot(&file)).await.map_err(Error::internal)?? {
-            return Ok(vec![Check::new("snapshot_file", false, format!("{SNAPSHOT} is missing or differs from its checksum"))]);
+        if !tokio::task::spawn_blocking(move || is_whole_snapshot(&file))
+            .await
+            .map_err(Error::internal)??
+        {
+            return Ok(vec![Check::new(
+                "snapshot_file",
+                false,
+                format!("{SNAPSHOT} is missing or differs from its checksum"),
+            )]);
         }
         unpack(node, facts).await?;
         Ok(vec![Check::new("snapshot_file", true, "the snapshot matches its checksum")])
@@ -53,10 +63,19 @@ impl Backups for Etcd {
         self.ensure(node).await?;
         let (keys, _) = count(node).await?;
         Ok(vec![match facts.exact.get(KEYS) {
-            Some(had) => Check::new("key_counts", keys == *had, format!("{}; the source had {had}", counted(keys, "key"))),
-            None => {
-                Check::new("keys_read", true, format!("{}; the source changed meanwhile, or has keys that expire", counted(keys, "key")))
-            }
+            Some(had) => Check::new(
+                "key_counts",
+                keys == *had,
+                format!("{}; the source had {had}", counted(keys, "key")),
+            ),
+            None => Check::new(
+                "keys_read",
+                true,
+                format!(
+                    "{}; the source changed meanwhile, or has keys that expire",
+                    counted(keys, "key")
+                ),
+            ),
         }])
     }
 
@@ -66,7 +85,9 @@ impl Backups for Etcd {
     }
 
     fn is_alarm(&self, line: &str) -> bool {
-        ["\"level\":\"panic\"", "invalid page type", "corrupt"].iter().any(|words| line.contains(words))
+        ["\"level\":\"panic\"", "invalid page type", "corrupt"]
+            .iter()
+            .any(|words| line.contains(words))
             && !line.contains("\"level\":\"info\"")
     }
 
@@ -84,8 +105,12 @@ impl Backups for Etcd {
 
     fn manual_steps(&self, version: &str) -> Vec<String> {
         vec![
-            format!("# etcd {version} or later; DIR is the folder to which {SNAPSHOT} was restored"),
-            format!("{TOOL} snapshot restore DIR/{SNAPSHOT} --data-dir DIR/data --bump-revision {REVISION_JUMP} --mark-compacted"),
+            format!(
+                "# etcd {version} or later; DIR is the folder to which {SNAPSHOT} was restored"
+            ),
+            format!(
+                "{TOOL} snapshot restore DIR/{SNAPSHOT} --data-dir DIR/data --bump-revision {REVISION_JUMP} --mark-compacted"
+            ),
             "# The user app has the password that it had at the time of the backup.".into(),
             "etcd --data-dir DIR/data".into(),
         ]
@@ -100,13 +125,15 @@ pub(crate) fn is_whole_snapshot(path: &Path) -> std::io::Result<bool> {
     Ok(sum_of(path, at)? == sum)
 }
 
-/// A fixed jump would give the same revisions again when a backup is restored twice. The clock counts faster than etcd writes.
+/// A fixed jump would give the same revisions again when a backup is restored twice. The clock
+/// counts faster than etcd writes.
 fn revision_jump(facts: &Facts) -> u64 {
     let by_clock = jiff::Timestamp::now().as_microsecond().unsigned_abs() / 10;
     by_clock.saturating_sub(facts.start.as_ref().map_or(0, |position| position.bytes)).max(1)
 }
 
-/// The tool leaves a half directory behind when it fails, from which etcd would start empty: only a whole one gets the name.
+/// The tool leaves a half directory behind when it fails, from which etcd would start empty: only a
+/// whole one gets the name.
 async fn unpack(node: &Node, facts: &Facts) -> Result<()> {
     let data = &node.paths.data;
     let snapshot = data.join(SNAPSHOT);
@@ -128,7 +155,10 @@ async fn unpack(node: &Node, facts: &Facts) -> Result<()> {
     let exec = Exec { working_dir: data.clone(), timeout: STILL, ..node.tool(TOOL, args) };
     let out = node.runtime.exec(exec).await?;
     if out.status != 0 {
-        return Err(Error::failed(ErrorCode::ToolFailed, format!("{TOOL} could not restore the snapshot: {}", last_words(&out))));
+        return Err(Error::failed(
+            ErrorCode::ToolFailed,
+            format!("{TOOL} could not restore the snapshot: {}", last_words(&out)),
+        ));
     }
     unblocked::rename(fresh.join(MEMBER_DIR), data.join(MEMBER_DIR)).await?;
     remove_dir(&fresh).await?;

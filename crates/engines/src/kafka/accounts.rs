@@ -1,4 +1,5 @@
-//! The customer's user may do everything with topics, groups and transactions, and nothing with the cluster. Accounts are in no backup.
+//! The customer's user may do everything with topics, groups and transactions, and nothing with the
+//! cluster. Accounts are in no backup.
 
 use super::{
     Kafka,
@@ -8,8 +9,8 @@ use async_trait::async_trait;
 use aws_lc_rs::pbkdf2;
 use kafka_protocol::messages::{
     AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest,
-    alter_user_scram_credentials_request::ScramCredentialUpsertion, create_acls_request::AclCreation,
-    delete_acls_request::DeleteAclsFilter,
+    alter_user_scram_credentials_request::ScramCredentialUpsertion,
+    create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter,
 };
 use mainstay_drivers::{
     Result,
@@ -41,28 +42,50 @@ const HARMLESS: [i8; 3] = [8, 10, 12];
 
 fn rights() -> Vec<AclCreation> {
     let rule = |kind, name, operation, permission| {
-        let resource = AclCreation::default().with_resource_type(kind).with_resource_name(text(name)).with_resource_pattern_type(LITERAL);
-        resource.with_principal(text(PRINCIPAL)).with_host(text("*")).with_operation(operation).with_permission_type(permission)
+        let resource = AclCreation::default()
+            .with_resource_type(kind)
+            .with_resource_name(text(name))
+            .with_resource_pattern_type(LITERAL);
+        resource
+            .with_principal(text(PRINCIPAL))
+            .with_host(text("*"))
+            .with_operation(operation)
+            .with_permission_type(permission)
     };
     let kafkas = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
-    let denied = kafkas.into_iter().flat_map(|topic| CHANGES.map(|operation| rule(TOPIC, topic, operation, DENY)));
+    let denied = kafkas
+        .into_iter()
+        .flat_map(|topic| CHANGES.map(|operation| rule(TOPIC, topic, operation, DENY)));
     let allowed = [TOPIC, GROUP, TRANSACTION].map(|kind| rule(kind, "*", ALL, ALLOW));
-    denied.chain(allowed).chain(HARMLESS.map(|operation| rule(CLUSTER, "kafka-cluster", operation, ALLOW))).collect()
+    denied
+        .chain(allowed)
+        .chain(HARMLESS.map(|operation| rule(CLUSTER, "kafka-cluster", operation, ALLOW)))
+        .collect()
 }
 
 /// A broker hears of a change a moment after the controller has confirmed it.
 async fn until_known(node: &Node, rules: usize) -> Result<()> {
-    let of_user =
-        DescribeAclsRequest::default().with_principal_filter(Some(text(PRINCIPAL))).with_resource_name_filter(None).with_host_filter(None);
-    let request = of_user.with_resource_type_filter(ANY).with_pattern_type_filter(ANY).with_operation(ANY).with_permission_type(ANY);
+    let of_user = DescribeAclsRequest::default()
+        .with_principal_filter(Some(text(PRINCIPAL)))
+        .with_resource_name_filter(None)
+        .with_host_filter(None);
+    let request = of_user
+        .with_resource_type_filter(ANY)
+        .with_pattern_type_filter(ANY)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
     retry(|| async {
         let known = Link::own(node).await?.ask(&request).await?;
         explained(DOING, known.error_code, known.error_message.as_deref())?;
-        let is_known = known.resources.iter().map(|resource| resource.acls.len()).sum::<usize>() == rules;
+        let is_known =
+            known.resources.iter().map(|resource| resource.acls.len()).sum::<usize>() == rules;
         if is_known {
             Ok(())
         } else {
-            Err(Error::unavailable(ErrorCode::EngineBusy, format!("{} has not applied its accounts", node.plan.name)))
+            Err(Error::unavailable(
+                ErrorCode::EngineBusy,
+                format!("{} has not applied its accounts", node.plan.name),
+            ))
         }
     })
     .await
@@ -73,7 +96,9 @@ pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
     let request = CreateAclsRequest::default().with_creations(rights());
     retry(|| async {
         let done = Link::own(node).await?.ask(&request).await?;
-        done.results.iter().try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))
+        done.results
+            .iter()
+            .try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))
     })
     .await?;
     until_known(node, request.creations.len()).await
@@ -88,14 +113,25 @@ impl AccountKeeper for Kafka {
     async fn ensure(&self, node: &Node) -> Result<()> {
         let salt = rand::random::<[u8; 16]>();
         let mut hash = vec![0; 64];
-        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA512, ROUNDS, &salt, node.plan.accounts.user.password.reveal().as_bytes(), &mut hash);
-        let user =
-            ScramCredentialUpsertion::default().with_name(text(USER)).with_mechanism(SCRAM_SHA_512).with_iterations(ROUNDS.get() as i32);
-        let request = AlterUserScramCredentialsRequest::default()
-            .with_upsertions(vec![user.with_salt(salt.to_vec().into()).with_salted_password(hash.into())]);
+        pbkdf2::derive(
+            pbkdf2::PBKDF2_HMAC_SHA512,
+            ROUNDS,
+            &salt,
+            node.plan.accounts.user.password.reveal().as_bytes(),
+            &mut hash,
+        );
+        let user = ScramCredentialUpsertion::default()
+            .with_name(text(USER))
+            .with_mechanism(SCRAM_SHA_512)
+            .with_iterations(ROUNDS.get() as i32);
+        let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![
+            user.with_salt(salt.to_vec().into()).with_salted_password(hash.into()),
+        ]);
         retry(|| async {
             let done = Link::own(node).await?.ask(&request).await?;
-            done.results.iter().try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))
+            done.results
+                .iter()
+                .try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))
         })
         .await?;
         let_clients_in(node).await
@@ -103,11 +139,22 @@ impl AccountKeeper for Kafka {
 
     /// Open connections lose their rights too.
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
-        let of_user =
-            DeleteAclsFilter::default().with_principal_filter(Some(text(PRINCIPAL))).with_resource_name_filter(None).with_host_filter(None);
-        let filter = of_user.with_resource_type_filter(ANY).with_pattern_type_filter(ANY).with_operation(ANY).with_permission_type(ANY);
-        let done = Link::own(node).await?.ask(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
-        done.filter_results.iter().try_for_each(|one| explained("refusing clients", one.error_code, one.error_message.as_deref()))?;
+        let of_user = DeleteAclsFilter::default()
+            .with_principal_filter(Some(text(PRINCIPAL)))
+            .with_resource_name_filter(None)
+            .with_host_filter(None);
+        let filter = of_user
+            .with_resource_type_filter(ANY)
+            .with_pattern_type_filter(ANY)
+            .with_operation(ANY)
+            .with_permission_type(ANY);
+        let done = Link::own(node)
+            .await?
+            .ask(&DeleteAclsRequest::default().with_filters(vec![filter]))
+            .await?;
+        done.filter_results.iter().try_for_each(|one| {
+            explained("refusing clients", one.error_code, one.error_message.as_deref())
+        })?;
         until_known(node, 0).await
     }
 }

@@ -1,9 +1,11 @@
-//! Record batches, changed so that another cluster can have them as its segments. The messages in them are not touched.
+//! Record batches, changed so that another cluster can have them as its segments. The messages in
+//! them are not touched.
 //!
 //! - The leader's epoch becomes 0, as that of a new partition.
-//! - Producers get ids that no cluster hands out. Else a new producer with the id of an old one would have its first messages
-//!   dropped as duplicates.
-//! - Transactions that are open at the end are aborted. Nobody else would end them, and consumers would wait for ever.
+//! - Producers get ids that no cluster hands out. Else a new producer with the id of an old one
+//!   would have its first messages dropped as duplicates.
+//! - Transactions that are open at the end are aborted. Nobody else would end them, and consumers
+//!   would wait for ever.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +37,8 @@ fn seal(batch: &mut [u8]) {
 
 /// The size of the batch that begins with these bytes; `None` if they are too few to say.
 pub(super) fn size(bytes: &[u8]) -> Option<usize> {
-    (bytes.len() >= LEADER_EPOCH).then(|| LEADER_EPOCH + u32::from_be_bytes(field(bytes, LENGTH)) as usize)
+    (bytes.len() >= LEADER_EPOCH)
+        .then(|| LEADER_EPOCH + u32::from_be_bytes(field(bytes, LENGTH)) as usize)
 }
 
 /// The offsets of one whole batch, or why it is none.
@@ -48,7 +51,11 @@ pub(super) fn offsets(batch: &[u8]) -> Result<std::ops::Range<i64>, &'static str
     }
     let first = i64::from_be_bytes(field(batch, 0));
     let delta = i32::from_be_bytes(field(batch, LAST_DELTA));
-    first.checked_add(i64::from(delta) + 1).filter(|end| *end > first).map(|end| first..end).ok_or("has impossible offsets")
+    first
+        .checked_add(i64::from(delta) + 1)
+        .filter(|end| *end > first)
+        .map(|end| first..end)
+        .ok_or("has impossible offsets")
 }
 
 /// Whether compaction has left all messages of a batch that has these [`offsets`].
@@ -85,14 +92,32 @@ impl Adapter {
 
     /// The batch at `offset` that aborts one of the transactions that are still open.
     pub fn abort_one(&mut self, offset: i64) -> Option<Vec<u8>> {
-        // Its length, attributes, time and offset; a key of version 0 that says "abort"; a value of version 0 and epoch 0; no headers.
+        // Its length, attributes, time and offset; a key of version 0 that says "abort"; a value of
+        // version 0 and epoch 0; no headers.
         const RECORD: [u8; 17] = [32, 0, 0, 0, 8, 0, 0, 0, 0, 12, 0, 0, 0, 0, 0, 0, 0];
         let (producer, (epoch, time)) = self.open.pop_first()?;
         let length = (HEADER + RECORD.len() - LEADER_EPOCH) as u32;
-        let head =
-            [&offset.to_be_bytes()[..], &length.to_be_bytes(), &[0; 4], &[2], &[0; 4], &[0, TRANSACTIONAL | CONTROL], &[0; 4]].concat();
-        let mut batch =
-            [&head[..], &time, &time, &producer.to_be_bytes(), &epoch, &(-1i32).to_be_bytes(), &1u32.to_be_bytes(), &RECORD].concat();
+        let head = [
+            &offset.to_be_bytes()[..],
+            &length.to_be_bytes(),
+            &[0; 4],
+            &[2],
+            &[0; 4],
+            &[0, TRANSACTIONAL | CONTROL],
+            &[0; 4],
+        ]
+        .concat();
+        let mut batch = [
+            &head[..],
+            &time,
+            &time,
+            &producer.to_be_bytes(),
+            &epoch,
+            &(-1i32).to_be_bytes(),
+            &1u32.to_be_bytes(),
+            &RECORD,
+        ]
+        .concat();
         seal(&mut batch);
         Some(batch)
     }
@@ -104,7 +129,8 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     fn batch(offset: i64, producer: i64, flags: u8) -> Vec<u8> {
-        let mut made = Adapter { open: [(producer, ([0, 3], [0; 8]))].into() }.abort_one(offset).unwrap();
+        let mut made =
+            Adapter { open: [(producer, ([0, 3], [0; 8]))].into() }.abort_one(offset).unwrap();
         (made[ATTRIBUTES + 1], made[MAGIC - 1]) = (flags, 9);
         seal(&mut made);
         made
@@ -113,16 +139,27 @@ mod tests {
     #[test]
     fn only_open_transactions_are_aborted() {
         let mut adapter = Adapter::default();
-        let all = [(1, TRANSACTIONAL), (2, TRANSACTIONAL), (3, 0), (-1, 0), (1, TRANSACTIONAL | CONTROL)];
+        let all =
+            [(1, TRANSACTIONAL), (2, TRANSACTIONAL), (3, 0), (-1, 0), (1, TRANSACTIONAL | CONTROL)];
         for (offset, (producer, flags)) in (0..).zip(all) {
             let mut one = batch(offset, producer, flags);
             adapter.adapt(&mut one);
-            assert_eq!((offsets(&one), size(&one), field(&one, LEADER_EPOCH)), (Ok(offset..offset + 1), Some(one.len()), [0; 4]));
-            assert_eq!(i64::from_be_bytes(field(&one, PRODUCER)), if producer < 0 { -1 } else { producer + FAR });
+            assert_eq!(
+                (offsets(&one), size(&one), field(&one, LEADER_EPOCH)),
+                (Ok(offset..offset + 1), Some(one.len()), [0; 4])
+            );
+            assert_eq!(
+                i64::from_be_bytes(field(&one, PRODUCER)),
+                if producer < 0 { -1 } else { producer + FAR }
+            );
         }
         let abort = adapter.abort_one(5).unwrap();
         assert_eq!(
-            (offsets(&abort), i64::from_be_bytes(field(&abort, PRODUCER)), field(&abort, PRODUCER_EPOCH)),
+            (
+                offsets(&abort),
+                i64::from_be_bytes(field(&abort, PRODUCER)),
+                field(&abort, PRODUCER_EPOCH)
+            ),
             (Ok(5..6), 2 + FAR, [0, 3])
         );
         assert_eq!(adapter.abort_one(6), None);
@@ -132,7 +169,8 @@ mod tests {
     fn damaged_batches_are_refused_without_a_panic() {
         let mut random = StdRng::seed_from_u64(14);
         for _ in 0..20_000 {
-            let mut one = batch(i64::from(random.random::<u32>()), random.random(), random.random());
+            let mut one =
+                batch(i64::from(random.random::<u32>()), random.random(), random.random());
             let at = random.random_range(0..one.len());
             one[at] ^= random.random_range(1..=255);
             one.truncate(random.random_range(at + 1..=one.len() + 200));

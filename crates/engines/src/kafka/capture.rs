@@ -1,6 +1,8 @@
-//! A backup: the segments of every partition at least up to where it ended when the backup began, then a list of topics and groups.
+//! A backup: the segments of every partition at least up to where it ended when the backup began,
+//! then a list of topics and groups.
 //!
-//! The groups' offsets are read first, so after a restore a consumer may get a message again, and skips none.
+//! The groups' offsets are read first, so after a restore a consumer may get a message again, and
+//! skips none.
 
 use super::{
     cluster::{Cluster, Partition},
@@ -44,11 +46,21 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
     manifest.groups.retain(|_, offsets| !offsets.is_empty());
     manifest.share_groups.retain(|_, offsets| !offsets.is_empty());
     facts.tools.insert(FORMAT.into(), "2".into());
-    (facts.history, facts.estimates) = (cluster.id.clone(), [("topics".to_string(), manifest.topics.len() as u64)].into());
+    (facts.history, facts.estimates) =
+        (cluster.id.clone(), [("topics".to_string(), manifest.topics.len() as u64)].into());
     let node = node.clone();
     let progress = progress.clone();
     let left = cluster.of_customers().cloned().collect();
-    Ok(Box::new(Segments { handle: Handle::current(), node, progress, facts, manifest, left, reading: None, stage: Stage::New }))
+    Ok(Box::new(Segments {
+        handle: Handle::current(),
+        node,
+        progress,
+        facts,
+        manifest,
+        left,
+        reading: None,
+        stage: Stage::New,
+    }))
 }
 
 async fn survey(node: &Node) -> Result<(Cluster, Manifest)> {
@@ -58,7 +70,10 @@ async fn survey(node: &Node) -> Result<(Cluster, Manifest)> {
     cluster.partitions.iter().try_for_each(|partition| cluster.leader_of(partition).map(drop))?;
     groups::read(node, &cluster, &mut manifest).await?;
     let spans = cluster.spans(node, cluster.of_customers().collect()).await?;
-    manifest.partitions = spans.into_iter().map(|(name, offsets)| (name, Log { offsets, ..Log::default() })).collect();
+    manifest.partitions = spans
+        .into_iter()
+        .map(|(name, offsets)| (name, Log { offsets, ..Log::default() }))
+        .collect();
     for partition in cluster.of_customers() {
         manifest.topics.entry(partition.topic.clone()).or_default().partitions += 1;
     }
@@ -75,14 +90,28 @@ async fn describe(link: &mut Link, name: &str, topic: &mut Topic) -> Result<()> 
     /// Of the index by time, which has the larger ones.
     const ENTRY_BYTES: u64 = 12;
     let all = settings(link, TOPIC, name).await?;
-    let value = |name: &str| all.iter().find(|one| one.name.as_str() == name).and_then(|one| one.value.as_deref()).unwrap_or("");
-    let number = |key: &str| {
-        value(key)
-            .parse::<u64>()
-            .map_err(|_| Error::failed(ErrorCode::EngineRefused, format!("Kafka does not tell {key} of {}", shown(name))))
+    let value = |name: &str| {
+        all.iter()
+            .find(|one| one.name.as_str() == name)
+            .and_then(|one| one.value.as_deref())
+            .unwrap_or("")
     };
-    topic.retention_ms = value(RETENTION).parse().ok().filter(|ms| *ms >= 0 && value("cleanup.policy").contains("delete"));
-    topic.index = Index { entries: number("segment.index.bytes")? / ENTRY_BYTES, interval: number("index.interval.bytes")? };
+    let number = |key: &str| {
+        value(key).parse::<u64>().map_err(|_| {
+            Error::failed(
+                ErrorCode::EngineRefused,
+                format!("Kafka does not tell {key} of {}", shown(name)),
+            )
+        })
+    };
+    topic.retention_ms = value(RETENTION)
+        .parse()
+        .ok()
+        .filter(|ms| *ms >= 0 && value("cleanup.policy").contains("delete"));
+    topic.index = Index {
+        entries: number("segment.index.bytes")? / ENTRY_BYTES,
+        interval: number("index.interval.bytes")?,
+    };
     topic.settings = own_settings(&all, SET_FOR_TOPIC);
     Ok(())
 }
@@ -104,7 +133,9 @@ impl Read for Segment {
             let mut reading = self.reading.lock();
             let size = reading.log.segments[&self.name];
             let has_room = size < SEGMENT && self.index.has_room(self.batches, size);
-            let fits = |offsets: &Range<i64>| size == 0 || has_room && ((offsets.end - self.base) as u64) < SEGMENT;
+            let fits = |offsets: &Range<i64>| {
+                size == 0 || has_room && ((offsets.end - self.base) as u64) < SEGMENT
+            };
             if reading.peek().map_err(io::Error::other)?.as_ref().is_some_and(fits)
                 && let Some((offsets, batch)) = reading.ready.pop_front()
             {
@@ -140,7 +171,8 @@ fn file(size: Option<u64>, open: Opener) -> EntryKind {
 }
 
 impl Segments {
-    /// Where a segment begins is known when the one before it was read. An empty last one says where the partition ends.
+    /// Where a segment begins is known when the one before it was read. An empty last one says
+    /// where the partition ends.
     fn next_segment(&mut self, shared: Shared) -> Result<Option<(PathBuf, EntryKind)>> {
         while Arc::strong_count(&shared) > 1 {
             std::thread::sleep(Duration::from_millis(1));
@@ -154,13 +186,17 @@ impl Segments {
         }
         let mut base = next.as_ref().map_or(reading.log.offsets.end, |offsets| offsets.start);
         let start = reading.log.offsets.start;
-        // Compaction may have taken the first messages. Their offsets stay in range: a consumer that is out of range skips to the end.
+        // Compaction may have taken the first messages. Their offsets stay in range: a consumer
+        // that is out of range skips to the end.
         if reading.written.is_none() && next.is_some() && (0..1 << 30).contains(&(base - start)) {
             base = start;
         }
         let name = format!("{base:020}.log");
         if reading.log.segments.insert(name.clone(), 0).is_some() {
-            return Err(Error::failed(ErrorCode::NotRead, format!("a segment of {partition} was not read")));
+            return Err(Error::failed(
+                ErrorCode::NotRead,
+                format!("a segment of {partition} was not read"),
+            ));
         }
         if reading.written.is_none() {
             reading.log.offsets.start = reading.log.offsets.start.max(base);
@@ -168,7 +204,14 @@ impl Segments {
         reading.written = next.map_or(Some(base), |_| reading.written);
         let index = self.manifest.topics[&reading.partition.topic].index;
         let path = [PARTITIONS, &partition, &name].iter().collect();
-        let segment = Segment { reading: shared.clone(), name, base, index, batches: 0, batch: Cursor::default() };
+        let segment = Segment {
+            reading: shared.clone(),
+            name,
+            base,
+            index,
+            batches: 0,
+            batch: Cursor::default(),
+        };
         self.reading = Some(shared.clone());
         Ok(Some((path, file(None, Box::new(|| Ok(Box::new(segment)))))))
     }
@@ -178,7 +221,9 @@ impl Segments {
             self.stage = Stage::Partitions;
             return Ok(Some((PARTITIONS.into(), EntryKind::Dir)));
         }
-        if let Some(segment) = self.reading.take().map(|reading| self.next_segment(reading)).transpose()?.flatten() {
+        if let Some(segment) =
+            self.reading.take().map(|reading| self.next_segment(reading)).transpose()?.flatten()
+        {
             return Ok(Some(segment));
         }
         if let Some(partition) = self.left.pop_front() {
@@ -186,15 +231,24 @@ impl Segments {
             let handle = self.handle.clone();
             let node = self.node.clone();
             let progress = self.progress.clone();
-            let log = self.manifest.partitions.get(&name).cloned().ok_or_else(|| Error::internal("a partition has no offsets"))?;
-            self.reading = Some(Arc::new(Mutex::new(Reading::new(handle, node, progress, partition, log))));
+            let log = self
+                .manifest
+                .partitions
+                .get(&name)
+                .cloned()
+                .ok_or_else(|| Error::internal("a partition has no offsets"))?;
+            self.reading =
+                Some(Arc::new(Mutex::new(Reading::new(handle, node, progress, partition, log))));
             return Ok(Some(([PARTITIONS, &name].iter().collect(), EntryKind::Dir)));
         }
         if std::mem::replace(&mut self.stage, Stage::Listed) == Stage::Listed {
             return Ok(None);
         }
         let list = serde_json::to_vec_pretty(&self.manifest).map_err(Error::internal)?;
-        Ok(Some((MANIFEST.into(), file(Some(list.len() as u64), Box::new(|| Ok(Box::new(Cursor::new(list))))))))
+        Ok(Some((
+            MANIFEST.into(),
+            file(Some(list.len() as u64), Box::new(|| Ok(Box::new(Cursor::new(list))))),
+        )))
     }
 }
 
@@ -208,8 +262,15 @@ impl Source for Segments {
     }
 
     fn finish(&mut self) -> Result<Facts> {
-        let unread =
-            || Error::failed(ErrorCode::NotRead, format!("the partitions of {} were not read completely", self.node.plan.cluster_name));
+        let unread = || {
+            Error::failed(
+                ErrorCode::NotRead,
+                format!(
+                    "the partitions of {} were not read completely",
+                    self.node.plan.cluster_name
+                ),
+            )
+        };
         (self.stage == Stage::Listed).then(|| self.facts.clone()).ok_or_else(unread)
     }
 

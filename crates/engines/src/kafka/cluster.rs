@@ -1,8 +1,10 @@
-//! Reads cluster metadata from a broker: brokers, partitions, offsets and the controller quorum. Also reassigns partitions.
+//! Reads cluster metadata from a broker: brokers, partitions, offsets and the controller quorum.
+//! Also reassigns partitions.
 
 use super::wire::{Link, TIMEOUT_MS, check_error_code, explained, text};
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, DescribeQuorumRequest, ListOffsetsRequest, MetadataRequest, TopicName,
+    AlterPartitionReassignmentsRequest, BrokerId, DescribeQuorumRequest, ListOffsetsRequest,
+    MetadataRequest, TopicName,
     alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
     describe_quorum_request as quorum,
     describe_quorum_response::PartitionData as Quorum,
@@ -46,7 +48,11 @@ impl Cluster {
     }
 
     pub async fn over(link: &mut Link) -> Result<Cluster> {
-        let all = link.ask(&MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false)).await?;
+        let all = link
+            .ask(
+                &MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false),
+            )
+            .await?;
         let ids = |brokers: &[BrokerId]| brokers.iter().map(|broker| broker.0).collect();
         let mut partitions = vec![];
         for topic in &all.topics {
@@ -62,8 +68,16 @@ impl Cluster {
             }));
         }
         partitions.sort_by_key(Partition::name);
-        let brokers = all.brokers.iter().filter_map(|broker| Some((broker.node_id.0, broker.host.parse().ok()?))).collect();
-        Ok(Cluster { id: all.cluster_id.map(|id| id.to_string()).unwrap_or_default(), brokers, partitions })
+        let brokers = all
+            .brokers
+            .iter()
+            .filter_map(|broker| Some((broker.node_id.0, broker.host.parse().ok()?)))
+            .collect();
+        Ok(Cluster {
+            id: all.cluster_id.map(|id| id.to_string()).unwrap_or_default(),
+            brokers,
+            partitions,
+        })
     }
 
     pub fn of_customers(&self) -> impl Iterator<Item = &Partition> {
@@ -74,14 +88,21 @@ impl Cluster {
         let missing = || {
             Error::unavailable(
                 ErrorCode::NoLeader,
-                format!("the partition {} has no leader; start the nodes that have it", partition.name()),
+                format!(
+                    "the partition {} has no leader; start the nodes that have it",
+                    partition.name()
+                ),
             )
         };
         self.brokers.get(&partition.leader).copied().ok_or_else(missing)
     }
 
     /// The offsets that consumers can read, by the name of the partition.
-    pub async fn spans(&self, node: &Node, partitions: Vec<&Partition>) -> Result<BTreeMap<String, Range<i64>>> {
+    pub async fn spans(
+        &self,
+        node: &Node,
+        partitions: Vec<&Partition>,
+    ) -> Result<BTreeMap<String, Range<i64>>> {
         const FIRST: i64 = -2;
         const NEXT: i64 = -1;
         let mut by_leader = BTreeMap::<_, Vec<_>>::new();
@@ -93,14 +114,22 @@ impl Cluster {
         for which in [FIRST, NEXT] {
             for (leader, led) in &by_leader {
                 let one = |partition: &&Partition| {
-                    let asked = ListOffsetsPartition::default().with_partition_index(partition.index).with_timestamp(which);
-                    ListOffsetsTopic::default().with_name(TopicName(text(&partition.topic))).with_partitions(vec![asked])
+                    let asked = ListOffsetsPartition::default()
+                        .with_partition_index(partition.index)
+                        .with_timestamp(which);
+                    ListOffsetsTopic::default()
+                        .with_name(TopicName(text(&partition.topic)))
+                        .with_partitions(vec![asked])
                 };
-                let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(led.iter().map(one).collect());
+                let request = ListOffsetsRequest::default()
+                    .with_replica_id(BrokerId(-1))
+                    .with_topics(led.iter().map(one).collect());
                 for topic in Link::to(node, *leader).await?.ask(&request).await?.topics {
                     for found in topic.partitions {
                         check_error_code("reading offsets", found.error_code)?;
-                        let span = spans.entry(format!("{}-{}", *topic.name, found.partition_index)).or_insert(found.offset..found.offset);
+                        let span = spans
+                            .entry(format!("{}-{}", *topic.name, found.partition_index))
+                            .or_insert(found.offset..found.offset);
                         span.end = found.offset;
                     }
                 }
@@ -113,12 +142,17 @@ impl Cluster {
 /// The broker asks the leading controller, so there is no answer without a majority.
 pub(super) async fn quorum(link: &mut Link) -> Result<Quorum> {
     const DOING: &str = "asking who votes";
-    let topic =
-        quorum::TopicData::default().with_topic_name(TopicName(text("__cluster_metadata"))).with_partitions(vec![Default::default()]);
+    let topic = quorum::TopicData::default()
+        .with_topic_name(TopicName(text("__cluster_metadata")))
+        .with_partitions(vec![Default::default()]);
     let answer = link.ask(&DescribeQuorumRequest::default().with_topics(vec![topic])).await?;
     explained(DOING, answer.error_code, answer.error_message.as_deref())?;
-    let found =
-        answer.topics.into_iter().flat_map(|topic| topic.partitions).next().ok_or_else(|| Error::internal("no quorum was described"))?;
+    let found = answer
+        .topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions)
+        .next()
+        .ok_or_else(|| Error::internal("no quorum was described"))?;
     explained(DOING, found.error_code, found.error_message.as_deref()).map(|()| found)
 }
 
@@ -128,8 +162,16 @@ pub(super) async fn reassign(link: &mut Link, changes: &[(&Partition, Vec<i32>)]
         let to = ReassignablePartition::default()
             .with_partition_index(partition.index)
             .with_replicas(Some(replicas.iter().copied().map(BrokerId).collect()));
-        let topic = ReassignableTopic::default().with_name(TopicName(text(&partition.topic))).with_partitions(vec![to]);
-        let done = link.ask(&AlterPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(vec![topic])).await?;
+        let topic = ReassignableTopic::default()
+            .with_name(TopicName(text(&partition.topic)))
+            .with_partitions(vec![to]);
+        let done = link
+            .ask(
+                &AlterPartitionReassignmentsRequest::default()
+                    .with_timeout_ms(TIMEOUT_MS)
+                    .with_topics(vec![topic]),
+            )
+            .await?;
         explained(DOING, done.error_code, done.error_message.as_deref())?;
         done.responses
             .iter()

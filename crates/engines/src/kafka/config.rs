@@ -30,7 +30,8 @@ pub(super) const IDENTITY: &str = "meta.properties";
 /// At each node's own address: for the other brokers and Mainstay, and for the other controllers.
 pub(super) const INTERNAL_PORT: u16 = 29092;
 pub(super) const CONTROLLER_PORT: u16 = 29093;
-pub(super) const PEER_PORTS: PeerPorts = PeerPorts { of: |_, at| PeerPorts::at(at, [INTERNAL_PORT, CONTROLLER_PORT]), have_login: true };
+pub(super) const PEER_PORTS: PeerPorts =
+    PeerPorts { of: |_, at| PeerPorts::at(at, [INTERNAL_PORT, CONTROLLER_PORT]), have_login: true };
 pub(super) const COPIES: usize = 3;
 /// Follows the number of nodes at a start.
 pub(super) const FACTOR: &str = "default.replication.factor";
@@ -60,8 +61,18 @@ pub(super) fn parameters() -> Vec<Parameter> {
             "",
             "Host name by which clients reach the endpoints. Default: the address of the cluster's endpoint.",
         ),
-        parameter("auto.create.topics.enable", Boolean, "on", "Create a topic when a client first uses it."),
-        parameter(HEAP, Size { min: 256 << 20, max: 31 << 30 }, "1GB", "Most memory of the Java heap."),
+        parameter(
+            "auto.create.topics.enable",
+            Boolean,
+            "on",
+            "Create a topic when a client first uses it.",
+        ),
+        parameter(
+            HEAP,
+            Size { min: 256 << 20, max: 31 << 30 },
+            "1GB",
+            "Most memory of the Java heap.",
+        ),
         parameter(
             "log.flush.interval.messages",
             count(1 << 40),
@@ -80,7 +91,12 @@ pub(super) fn parameters() -> Vec<Parameter> {
             "1MB",
             "Largest batch of messages, unless its topic says otherwise.",
         ),
-        parameter("num.partitions", count(1000), "1", "Partitions of a topic that is created without a number."),
+        parameter(
+            "num.partitions",
+            count(1000),
+            "1",
+            "Partitions of a topic that is created without a number.",
+        ),
     ]
 }
 
@@ -88,7 +104,8 @@ pub(super) fn logs(node: &Node) -> PathBuf {
     node.paths.data.join("logs")
 }
 
-/// The number in a node's name, which is never used again. The temporary node of a restore test has none.
+/// The number in a node's name, which is never used again. The temporary node of a restore test has
+/// none.
 pub(super) fn broker_id(name: &str) -> i32 {
     name.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(1)
 }
@@ -112,10 +129,15 @@ pub(super) fn settings_file(node: &Node) -> PathBuf {
 /// Where clients are told to connect to this broker.
 fn advertised(node: &Node) -> String {
     let plan = &node.plan;
-    let (host, port) = plan.endpoint.clone().map_or((plan.address.to_string(), plan.port), |at| (at.host, at.port));
+    let (host, port) = plan
+        .endpoint
+        .clone()
+        .map_or((plan.address.to_string(), plan.port), |at| (at.host, at.port));
     let host = match plan.settings.get(HOST).filter(|host| !host.is_empty()) {
         Some(chosen) => chosen.clone(),
-        None if ["0.0.0.0", "::"].contains(&&*host) => rustix::system::uname().nodename().to_string_lossy().into(),
+        None if ["0.0.0.0", "::"].contains(&&*host) => {
+            rustix::system::uname().nodename().to_string_lossy().into()
+        }
         None => host,
     };
     mainstay_model::cluster::SocketAddress { host, port }.to_string()
@@ -126,15 +148,21 @@ fn network(node: &Node) -> Vec<(&'static str, String)> {
     let secret = password(node);
     let served = node.exposure == Exposure::Served;
     let own = format!("INTERNAL://{},CONTROLLER://{}", at(INTERNAL_PORT), at(CONTROLLER_PORT));
-    let with_clients = |address: String| if served { format!("CLIENT://{address},{own}") } else { own.clone() };
-    let controllers = peers(node).map(|peer| SocketAddr::new(peer.address, CONTROLLER_PORT)).chain([at(CONTROLLER_PORT)]);
+    let with_clients =
+        |address: String| if served { format!("CLIENT://{address},{own}") } else { own.clone() };
+    let controllers = peers(node)
+        .map(|peer| SocketAddr::new(peer.address, CONTROLLER_PORT))
+        .chain([at(CONTROLLER_PORT)]);
     let plain = format!(
         "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"{ADMIN}\" password=\"{secret}\" user_{ADMIN}=\"{secret}\";"
     );
     vec![
         ("listeners", with_clients(at(node.plan.port).to_string())),
         ("advertised.listeners", with_clients(advertised(node))),
-        ("controller.quorum.bootstrap.servers", controllers.map(|address| address.to_string()).collect::<Vec<_>>().join(",")),
+        (
+            "controller.quorum.bootstrap.servers",
+            controllers.map(|address| address.to_string()).collect::<Vec<_>>().join(","),
+        ),
         ("listener.name.internal.plain.sasl.jaas.config", plain.clone()),
         ("listener.name.controller.plain.sasl.jaas.config", plain),
     ]
@@ -160,25 +188,51 @@ share.coordinator.state.topic.num.partitions=12
 ";
     let all = parameters();
     let factor = factor(node);
-    let mut lines = vec![("node.id", broker_id(&node.plan.name).to_string()), ("log.dirs", arg(logs).replace('\\', "\\\\"))];
-    let factors = [FACTOR, "offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
-    lines.extend(factors.into_iter().chain(["share.coordinator.state.topic.replication.factor"]).map(|name| (name, factor.to_string())));
+    let mut lines = vec![
+        ("node.id", broker_id(&node.plan.name).to_string()),
+        ("log.dirs", arg(logs).replace('\\', "\\\\")),
+    ];
+    let factors =
+        [FACTOR, "offsets.topic.replication.factor", "transaction.state.log.replication.factor"];
+    lines.extend(
+        factors
+            .into_iter()
+            .chain(["share.coordinator.state.topic.replication.factor"])
+            .map(|name| (name, factor.to_string())),
+    );
     // These stay with their topics, also when nodes are removed.
-    lines.extend(["transaction.state.log.min.isr", "share.coordinator.state.topic.min.isr"].map(|name| (name, "1".into())));
+    lines.extend(
+        ["transaction.state.log.min.isr", "share.coordinator.state.topic.min.isr"]
+            .map(|name| (name, "1".into())),
+    );
     lines.extend(network(node));
-    for (parameter, value) in at_start::wanted(&all, node).filter(|(parameter, _)| ![HEAP, HOST].contains(&&*parameter.name)) {
-        let switch = (parameter.kind == ParameterKind::Boolean).then(|| (value == "on").to_string());
+    for (parameter, value) in at_start::wanted(&all, node)
+        .filter(|(parameter, _)| ![HEAP, HOST].contains(&&*parameter.name))
+    {
+        let switch =
+            (parameter.kind == ParameterKind::Boolean).then(|| (value == "on").to_string());
         lines.push((&parameter.name, switch.unwrap_or_else(|| at_start::plain(parameter, value))));
     }
     if node.exposure == Exposure::Isolated {
-        // Nothing that was restored is deleted or compacted before it is counted. No default of a topic's setting can do that: a
-        // topic may override it, and Kafka refuses a topic whose own settings contradict it.
-        lines.extend([("log.initial.task.delay.ms", "86400000".into()), ("log.cleaner.enable", "false".into())]);
+        // Nothing that was restored is deleted or compacted before it is counted. No default of a
+        // topic's setting can do that: a topic may override it, and Kafka refuses a topic whose own
+        // settings contradict it.
+        lines.extend([
+            ("log.initial.task.delay.ms", "86400000".into()),
+            ("log.cleaner.enable", "false".into()),
+        ]);
     }
     // The file is read as Latin-1.
-    let escaped = |c: u16| char::from_u32(c.into()).filter(char::is_ascii).map_or_else(|| format!("\\u{c:04x}"), String::from);
+    let escaped = |c: u16| {
+        char::from_u32(c.into())
+            .filter(char::is_ascii)
+            .map_or_else(|| format!("\\u{c:04x}"), String::from)
+    };
     let text: String = lines.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
-    private_file(settings_file(node), FIXED.to_string() + &text.encode_utf16().map(escaped).collect::<String>())
+    private_file(
+        settings_file(node),
+        FIXED.to_string() + &text.encode_utf16().map(escaped).collect::<String>(),
+    )
 }
 
 fn logging(node: &Node) -> FileSpec {
@@ -189,11 +243,24 @@ fn java(node: &Node, is_brief: bool, class: &str) -> Vec<String> {
     let all = parameters();
     let home = node.installed.env.get(HOME).cloned().unwrap_or_default();
     let heap = at_start::wanted(&all, node).filter(|(parameter, _)| parameter.name == HEAP);
-    let mut args: Vec<String> = heap.map(|(parameter, value)| format!("-Xmx{}", at_start::plain(parameter, value))).collect();
-    args.extend(["-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:+ExitOnOutOfMemoryError", "-XX:-UsePerfData"].map(String::from));
+    let mut args: Vec<String> = heap
+        .map(|(parameter, value)| format!("-Xmx{}", at_start::plain(parameter, value)))
+        .collect();
+    args.extend(
+        [
+            "-XX:+UseG1GC",
+            "-XX:MaxGCPauseMillis=20",
+            "-XX:+ExitOnOutOfMemoryError",
+            "-XX:-UsePerfData",
+        ]
+        .map(String::from),
+    );
     // It ends before better machine code would pay.
     args.extend(is_brief.then(|| "-XX:TieredStopAtLevel=1".into()));
-    args.extend([format!("-Djava.io.tmpdir={}", arg(&node.paths.run)), format!("-Dlog4j2.configurationFile={}", arg(&logging(node).path))]);
+    args.extend([
+        format!("-Djava.io.tmpdir={}", arg(&node.paths.run)),
+        format!("-Dlog4j2.configurationFile={}", arg(&logging(node).path)),
+    ]);
     args.extend(["-cp".into(), format!("{home}/libs/*"), class.into()]);
     args
 }
@@ -203,10 +270,18 @@ pub(super) fn service(node: &Node) -> Service {
     let spec = InstanceSpec {
         env: [("LC_ALL".to_string(), "C.UTF-8".to_string())].into(),
         grace: Duration::from_secs(30),
-        ..node.instance("java", [java(node, is_isolated, "kafka.Kafka"), vec![arg(&settings_file(node))]].concat(), "kafka.log")
+        ..node.instance(
+            "java",
+            [java(node, is_isolated, "kafka.Kafka"), vec![arg(&settings_file(node))]].concat(),
+            "kafka.log",
+        )
     };
     Service {
-        files: vec![settings(node, &logs(node)), logging(node), at_start::file(&parameters(), node)],
+        files: vec![
+            settings(node, &logs(node)),
+            logging(node),
+            at_start::file(&parameters(), node),
+        ],
         spec,
         ready_within: Duration::from_secs(300),
     }
@@ -222,9 +297,17 @@ pub(super) async fn format(node: &Node, joins: Option<&str>) -> Result<()> {
     let id = joins.map_or_else(|| URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>()), Into::into);
     let quorum = if joins.is_some() { "--no-initial-controllers" } else { "--standalone" };
     let mut args = java(node, true, "kafka.tools.StorageTool");
-    args.extend(["format".into(), format!("--cluster-id={id}"), format!("--config={}", arg(&settings_file(node))), quorum.into()]);
+    args.extend([
+        "format".into(),
+        format!("--cluster-id={id}"),
+        format!("--config={}", arg(&settings_file(node))),
+        quorum.into(),
+    ]);
     let exec = Exec { env: Default::default(), ..node.tool("java", &args) };
-    let out = node.runtime.exec(mainstay_drivers::runtime::Exec { env: service(node).spec.env, ..exec }).await?;
+    let out = node
+        .runtime
+        .exec(mainstay_drivers::runtime::Exec { env: service(node).spec.env, ..exec })
+        .await?;
     if out.status != 0 {
         return Err(Error::failed(
             ErrorCode::ToolFailed,

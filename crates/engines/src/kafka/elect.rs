@@ -1,5 +1,6 @@
-//! Elects a leader for partitions that Kafka leaves without one. After all brokers have crashed at once, Kafka waits for each partition's
-//! last leader. If that broker has lost its disk, the wait never ends; if it returns empty, the others delete their replicas.
+//! Elects a leader for partitions that Kafka leaves without one. After all brokers have crashed at
+//! once, Kafka waits for each partition's last leader. If that broker has lost its disk, the wait
+//! never ends; if it returns empty, the others delete their replicas.
 
 use super::{
     cluster::{Cluster, Partition, reassign},
@@ -20,27 +21,48 @@ use mainstay_engine_support::{
 use mainstay_model::{Error, backup::Facts};
 use std::{cmp::Reverse, collections::BTreeMap, path::Path};
 
-/// The last epoch of a copy, and the offset at which it ends. Kafka cuts every other copy to the greatest.
+/// The last epoch of a copy, and the offset at which it ends. Kafka cuts every other copy to the
+/// greatest.
 type End = (i32, i64);
 
-/// Elects where a copy that runs has every message that was acknowledged with `acks=all`, and no other copy is starting. The copies of
-/// `emptied` are gone for good, so there it elects if all others run.
+/// Elects where a copy that runs has every message that was acknowledged with `acks=all`, and no
+/// other copy is starting. The copies of `emptied` are gone for good, so there it elects if all
+/// others run.
 pub(super) async fn leaders(node: &Node, link: &mut Link, emptied: Option<i32>) -> Result<()> {
     let cluster = Cluster::over(link).await?;
     if cluster.partitions.iter().all(|partition| partition.leader >= 0) {
         return Ok(());
     }
     let mut starting = vec![];
-    for peer in node.plan.peers.iter().flatten().filter(|peer| !cluster.brokers.contains_key(&broker_id(&peer.name))) {
+    for peer in node
+        .plan
+        .peers
+        .iter()
+        .flatten()
+        .filter(|peer| !cluster.brokers.contains_key(&broker_id(&peer.name)))
+    {
         starting.extend(is_listening(node, peer).await.then(|| broker_id(&peer.name)));
     }
-    for partition in cluster.partitions.iter().filter(|p| p.leader < 0 && !p.replicas.iter().any(|id| starting.contains(id))) {
+    for partition in cluster
+        .partitions
+        .iter()
+        .filter(|p| p.leader < 0 && !p.replicas.iter().any(|id| starting.contains(id)))
+    {
         let mut ends = BTreeMap::new();
-        for (id, address) in cluster.brokers.iter().filter(|(id, _)| partition.replicas.contains(id) && Some(**id) != emptied) {
+        for (id, address) in cluster
+            .brokers
+            .iter()
+            .filter(|(id, _)| partition.replicas.contains(id) && Some(**id) != emptied)
+        {
             let offset = end_offset(&mut Link::to(node, *address).await?, partition).await?;
-            ends.insert(*id, (if offset > 0 { last_epoch(node, *id, partition).await? } else { -1 }, offset));
+            ends.insert(
+                *id,
+                (if offset > 0 { last_epoch(node, *id, partition).await? } else { -1 }, offset),
+            );
         }
-        if let Some(best_first) = order(&partition.replicas, &ends, acknowledging(link, partition).await?, emptied) {
+        if let Some(best_first) =
+            order(&partition.replicas, &ends, acknowledging(link, partition).await?, emptied)
+        {
             tracing::warn!(
                 "the Kafka partition {} has no leader; broker {} has most of it and is elected",
                 partition.name(),
@@ -54,7 +76,12 @@ pub(super) async fn leaders(node: &Node, link: &mut Link, emptied: Option<i32>) 
 }
 
 /// `None` if the copies that do not answer may be the only ones with an acknowledged message.
-fn order(replicas: &[i32], ends: &BTreeMap<i32, End>, acknowledging: usize, emptied: Option<i32>) -> Option<Vec<i32>> {
+fn order(
+    replicas: &[i32],
+    ends: &BTreeMap<i32, End>,
+    acknowledging: usize,
+    emptied: Option<i32>,
+) -> Option<Vec<i32>> {
     let absent: Vec<_> = replicas.iter().filter(|id| !ends.contains_key(id)).collect();
     let is_safe = absent.len() < acknowledging || absent.iter().all(|id| Some(**id) == emptied);
     let mut sorted = replicas.to_vec();
@@ -66,14 +93,29 @@ async fn end_offset(link: &mut Link, partition: &Partition) -> Result<i64> {
     const NEXT: i64 = -1;
     // To this id a follower answers too.
     const DEBUGGER: i32 = -2;
-    let asked = ListOffsetsPartition::default().with_partition_index(partition.index).with_timestamp(NEXT);
-    let topic = ListOffsetsTopic::default().with_name(TopicName(text(&partition.topic))).with_partitions(vec![asked]);
-    let answer = link.ask(&ListOffsetsRequest::default().with_replica_id(BrokerId(DEBUGGER)).with_topics(vec![topic])).await?;
-    let found = answer.topics.iter().flat_map(|topic| &topic.partitions).next().ok_or_else(|| Error::internal("no offset was listed"))?;
+    let asked =
+        ListOffsetsPartition::default().with_partition_index(partition.index).with_timestamp(NEXT);
+    let topic = ListOffsetsTopic::default()
+        .with_name(TopicName(text(&partition.topic)))
+        .with_partitions(vec![asked]);
+    let answer = link
+        .ask(
+            &ListOffsetsRequest::default()
+                .with_replica_id(BrokerId(DEBUGGER))
+                .with_topics(vec![topic]),
+        )
+        .await?;
+    let found = answer
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .next()
+        .ok_or_else(|| Error::internal("no offset was listed"))?;
     check_error_code("comparing the copies of a partition", found.error_code).map(|()| found.offset)
 }
 
-/// In the directory of a partition. It lists a version, a count, and each epoch with its first offset.
+/// In the directory of a partition. It lists a version, a count, and each epoch with its first
+/// offset.
 const EPOCHS: &str = "leader-epoch-checkpoint";
 
 /// Only leaders tell it, so it is read from the files of the broker.
@@ -88,7 +130,9 @@ async fn last_epoch(node: &Node, broker: i32, partition: &Partition) -> Result<i
             files::read_to_string(staged.0.join(EPOCHS))?
         }
         (Some(peer), _) => files::read_to_string(
-            root.with_file_name(peer.node.as_str()).join(own.strip_prefix(root).map_err(Error::internal)?).join(EPOCHS),
+            root.with_file_name(peer.node.as_str())
+                .join(own.strip_prefix(root).map_err(Error::internal)?)
+                .join(EPOCHS),
         )?,
         (None, _) => files::read_to_string(own.join(EPOCHS))?,
     };
@@ -100,16 +144,25 @@ pub(super) fn lend_epochs(node: &Node, partition: &str) -> Result<Box<dyn Source
         return Err(Error::forbidden("only the epochs of a partition are lent"));
     }
     let epochs = files::read(config::logs(node).join(partition).join(EPOCHS))?;
-    Ok(Box::new(Summed::new([(EPOCHS.into(), Item::Bytes(epochs))].into(), || Ok(Facts::default()))))
+    Ok(Box::new(Summed::new(
+        [(EPOCHS.into(), Item::Bytes(epochs))].into(),
+        || Ok(Facts::default()),
+    )))
 }
 
 /// The fewest copies that have an acknowledged message.
 async fn acknowledging(link: &mut Link, partition: &Partition) -> Result<usize> {
     const TOPIC: i8 = 2;
-    let topic = DescribeConfigsResource::default().with_resource_type(TOPIC).with_resource_name(text(&partition.topic));
+    let topic = DescribeConfigsResource::default()
+        .with_resource_type(TOPIC)
+        .with_resource_name(text(&partition.topic));
     let topic = topic.with_configuration_keys(Some(vec![text("min.insync.replicas")]));
     let answer = link.ask(&DescribeConfigsRequest::default().with_resources(vec![topic])).await?;
-    let mut values = answer.results.iter().flat_map(|result| &result.configs).filter_map(|config| config.value.as_ref()?.parse().ok());
+    let mut values = answer
+        .results
+        .iter()
+        .flat_map(|result| &result.configs)
+        .filter_map(|config| config.value.as_ref()?.parse().ok());
     Ok(values.next().unwrap_or(1))
 }
 
@@ -117,11 +170,17 @@ async fn elect_first(link: &mut Link, partition: &Partition) -> Result<()> {
     const DOING: &str = "electing the leader of a partition";
     const ANY_COPY: i8 = 1;
     const NOT_NEEDED: i16 = 84;
-    let one = TopicPartitions::default().with_topic(TopicName(text(&partition.topic))).with_partitions(vec![partition.index]);
-    let request = ElectLeadersRequest::default().with_election_type(ANY_COPY).with_timeout_ms(TIMEOUT_MS);
+    let one = TopicPartitions::default()
+        .with_topic(TopicName(text(&partition.topic)))
+        .with_partitions(vec![partition.index]);
+    let request =
+        ElectLeadersRequest::default().with_election_type(ANY_COPY).with_timeout_ms(TIMEOUT_MS);
     let done = link.ask(&request.with_topic_partitions(Some(vec![one]))).await?;
-    let mut results =
-        done.replica_election_results.iter().flat_map(|topic| &topic.partition_result).filter(|one| one.error_code != NOT_NEEDED);
+    let mut results = done
+        .replica_election_results
+        .iter()
+        .flat_map(|topic| &topic.partition_result)
+        .filter(|one| one.error_code != NOT_NEEDED);
     results.try_for_each(|one| explained(DOING, one.error_code, one.error_message.as_deref()))?;
     if done.error_code == NOT_NEEDED { Ok(()) } else { check_error_code(DOING, done.error_code) }
 }
@@ -132,12 +191,26 @@ mod tests {
 
     #[test]
     fn the_copy_with_most_is_elected_and_only_if_it_has_all_that_was_acknowledged() {
-        let of = |ends: &[(i32, End)], acknowledging, emptied| order(&[1, 2, 3], &ends.iter().copied().collect(), acknowledging, emptied);
+        let of = |ends: &[(i32, End)], acknowledging, emptied| {
+            order(&[1, 2, 3], &ends.iter().copied().collect(), acknowledging, emptied)
+        };
         assert_eq!(of(&[(2, (4, 10)), (3, (4, 11))], 2, None), Some(vec![3, 2, 1]));
-        assert_eq!(of(&[(2, (5, 10)), (3, (4, 12))], 2, None), Some(vec![2, 3, 1]), "a later leader had all that counts");
-        assert_eq!(of(&[(2, (-1, 0)), (3, (-1, 0))], 2, None), Some(vec![2, 3, 1]), "an empty partition");
+        assert_eq!(
+            of(&[(2, (5, 10)), (3, (4, 12))], 2, None),
+            Some(vec![2, 3, 1]),
+            "a later leader had all that counts"
+        );
+        assert_eq!(
+            of(&[(2, (-1, 0)), (3, (-1, 0))], 2, None),
+            Some(vec![2, 3, 1]),
+            "an empty partition"
+        );
         assert_eq!(of(&[(3, (4, 10))], 2, None), None);
-        assert_eq!(of(&[(2, (4, 10)), (3, (4, 10))], 1, None), None, "the first alone may have a message");
+        assert_eq!(
+            of(&[(2, (4, 10)), (3, (4, 10))], 1, None),
+            None,
+            "the first alone may have a message"
+        );
         assert_eq!(of(&[(2, (4, 10)), (3, (4, 10))], 1, Some(1)), Some(vec![2, 3, 1]));
         assert_eq!(of(&[(3, (4, 10))], 2, Some(1)), None);
         assert_eq!(order(&[1], &BTreeMap::new(), 2, Some(1)), None, "there is no copy");

@@ -1,4 +1,5 @@
-//! Implements `Engine` for Kafka: its description, its capabilities, and delegation to the other modules.
+//! Implements `Engine` for Kafka: its description, its capabilities, and delegation to the other
+//! modules.
 
 use super::{Kafka, NAME, accounts, cluster, config, members};
 use crate::java;
@@ -6,15 +7,16 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, AssertionQueries, Chunking, Clients, Configured, Engine, Info, Installed, NOT_THERE, Need, Node, Resource, Server,
-        Service, Settings,
+        Abilities, AssertionQueries, Chunking, Clients, Configured, Engine, Info, Installed,
+        NOT_THERE, Need, Node, Resource, Server, Service, Settings,
     },
     files,
     install::Archive,
     runtime::Runtime,
 };
 use mainstay_engine_support::{
-    arg, at_start, data_lost, host_files, jar_version, newest_first, os_user, roots, verb_and_name, version_key,
+    arg, at_start, data_lost, host_files, jar_version, newest_first, os_user, roots, verb_and_name,
+    version_key,
 };
 use mainstay_model::{
     Error, Time,
@@ -39,13 +41,22 @@ impl Engine for Kafka {
             peer_ports: Some(config::PEER_PORTS),
             partitions_data: true,
             install_hint: "download the binary .tgz of Kafka 4.1 or later from kafka.apache.org",
-            archive: Some(Archive { folder: "kafka_2.13-", home: "opt/kafka", lacks: java::lacking, ..Archive::DEFAULT }),
+            archive: Some(Archive {
+                folder: "kafka_2.13-",
+                home: "opt/kafka",
+                lacks: java::lacking,
+                ..Archive::DEFAULT
+            }),
             // Old messages go at the beginning of a partition.
             chunking: Chunking::ContentDefined,
             url_scheme: "kafka",
             tls_url: "kafka+ssl://{}",
-            login_note: Some("clients use security.protocol=SASL_PLAINTEXT (with TLS: SASL_SSL) and sasl.mechanism=SCRAM-SHA-512"),
-            other_parameters: Some("`mainstay engine show kafka` lists those that can; Kafka's own clients change those of one topic"),
+            login_note: Some(
+                "clients use security.protocol=SASL_PLAINTEXT (with TLS: SASL_SSL) and sasl.mechanism=SCRAM-SHA-512",
+            ),
+            other_parameters: Some(
+                "`mainstay engine show kafka` lists those that can; Kafka's own clients change those of one topic",
+            ),
             clients: Clients::EveryNode,
             client_family: NAME,
             download: "one .tar.zst file with the segments and topics.json",
@@ -54,16 +65,27 @@ impl Engine for Kafka {
     }
 
     async fn discover(&self, _runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
-        let homes = roots(extra).flat_map(|root| host_files::read_dir(root.join("opt")).into_iter().flatten().flatten());
+        let homes = roots(extra).flat_map(|root| {
+            host_files::read_dir(root.join("opt")).into_iter().flatten().flatten()
+        });
         let mut found = vec![];
-        for home in homes.filter(|home| home.file_name().to_string_lossy().starts_with(NAME)).map(|home| home.path()) {
-            let Some(version) = jar_version(&home.join("libs"), "kafka-server-").filter(|version| version_key(version) >= vec![4, 1])
+        for home in homes
+            .filter(|home| home.file_name().to_string_lossy().starts_with(NAME))
+            .map(|home| home.path())
+        {
+            let Some(version) = jar_version(&home.join("libs"), "kafka-server-")
+                .filter(|version| version_key(version) >= vec![4, 1])
             else {
                 continue;
             };
             let user = os_user(NAME).or_else(|| os_user("nobody"));
             let env = BTreeMap::from([(config::HOME.into(), arg(&home))]);
-            let with = |bin_dir| Installed { version: version.clone(), bin_dir, user: user.clone(), env: env.clone() };
+            let with = |bin_dir| Installed {
+                version: version.clone(),
+                bin_dir,
+                user: user.clone(),
+                env: env.clone(),
+            };
             found.extend(java::bin_dirs(extra).into_iter().map(with));
         }
         newest_first(found)
@@ -98,7 +120,11 @@ impl Settings for Kafka {
 
     fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
         let heap = settings.get(config::HEAP).and_then(|heap| size(heap));
-        Vec::from_iter(heap.map(|bytes| Need { bytes, of: Resource::Memory, settings: vec![config::HEAP] }))
+        Vec::from_iter(heap.map(|bytes| Need {
+            bytes,
+            of: Resource::Memory,
+            settings: vec![config::HEAP],
+        }))
     }
 
     async fn configure(&self, node: &Node) -> Result<Configured> {
@@ -144,11 +170,29 @@ impl AssertionQueries for Kafka {
         let (verb, topic) = verb_and_name(question);
         let cluster = cluster::Cluster::read(node).await?;
         match &*verb {
-            "topics" if topic.is_empty() => Ok(cluster.of_customers().filter(|partition| partition.index == 0).count().to_string()),
+            "topics" if topic.is_empty() => Ok(cluster
+                .of_customers()
+                .filter(|partition| partition.index == 0)
+                .count()
+                .to_string()),
             "offsets" if !topic.is_empty() => {
-                let spans = cluster.spans(node, cluster.of_customers().filter(|partition| partition.topic == topic).collect()).await?;
-                let missing = || Error::failed(NOT_THERE, format!("there is no topic {}", shown(topic)));
-                Ok(spans.values().map(|span| span.end - span.start).reduce(|a, b| a + b).ok_or_else(missing)?.to_string())
+                let spans = cluster
+                    .spans(
+                        node,
+                        cluster
+                            .of_customers()
+                            .filter(|partition| partition.topic == topic)
+                            .collect(),
+                    )
+                    .await?;
+                let missing =
+                    || Error::failed(NOT_THERE, format!("there is no topic {}", shown(topic)));
+                Ok(spans
+                    .values()
+                    .map(|span| span.end - span.start)
+                    .reduce(|a, b| a + b)
+                    .ok_or_else(missing)?
+                    .to_string())
             }
             _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
         }

@@ -1,4 +1,5 @@
-//! Backs up and restores the offsets and settings of groups. A streams group commits its offsets as a consumer group does.
+//! Backs up and restores the offsets and settings of groups. A streams group commits its offsets as
+//! a consumer group does.
 
 use super::{
     cluster::Cluster,
@@ -8,12 +9,16 @@ use super::{
 };
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use kafka_protocol::messages::{
-    AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, FindCoordinatorRequest, GroupId, IncrementalAlterConfigsRequest,
-    ListConfigResourcesRequest, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, ReadShareGroupStateRequest, TopicName,
-    alter_share_group_offsets_request::{AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic},
+    AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, FindCoordinatorRequest,
+    GroupId, IncrementalAlterConfigsRequest, ListConfigResourcesRequest, ListGroupsRequest,
+    OffsetCommitRequest, OffsetFetchRequest, ReadShareGroupStateRequest, TopicName,
+    alter_share_group_offsets_request::{
+        AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+    },
     describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup,
     describe_share_group_offsets_response::{
-        DescribeShareGroupOffsetsResponsePartition as SharePartition, DescribeShareGroupOffsetsResponseTopic as ShareTopic,
+        DescribeShareGroupOffsetsResponsePartition as SharePartition,
+        DescribeShareGroupOffsetsResponseTopic as ShareTopic,
     },
     incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
     offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
@@ -40,7 +45,9 @@ pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest
         for group in listed.groups {
             let name = group.group_id.to_string();
             let (all, offsets) = match group.protocol_type.as_str() {
-                "share" => (&mut manifest.share_groups, share_offsets(node, &mut link, &name).await?),
+                "share" => {
+                    (&mut manifest.share_groups, share_offsets(node, &mut link, &name).await?)
+                }
                 _ => (&mut manifest.groups, consumer_offsets(&mut link, &name).await?),
             };
             all.insert(name, offsets);
@@ -48,11 +55,15 @@ pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest
     }
     // A group may have settings before it has a member.
     let mut link = Link::own(node).await?;
-    let listed = link.ask(&ListConfigResourcesRequest::default().with_resource_types(vec![GROUP])).await?;
+    let listed =
+        link.ask(&ListConfigResourcesRequest::default().with_resource_types(vec![GROUP])).await?;
     check_error_code("listing the groups that have settings", listed.error_code)?;
     for group in listed.config_resources {
-        let own = own_settings(&settings(&mut link, GROUP, &group.resource_name).await?, SET_FOR_GROUP);
-        manifest.group_settings.extend((!own.is_empty()).then(|| (group.resource_name.to_string(), own)));
+        let own =
+            own_settings(&settings(&mut link, GROUP, &group.resource_name).await?, SET_FOR_GROUP);
+        manifest
+            .group_settings
+            .extend((!own.is_empty()).then(|| (group.resource_name.to_string(), own)));
     }
     Ok(())
 }
@@ -60,9 +71,15 @@ pub(super) async fn read(node: &Node, cluster: &Cluster, manifest: &mut Manifest
 async fn consumer_offsets(link: &mut Link, group: &str) -> Result<Vec<Committed>> {
     let doing = format!("reading the offsets of the group {}", shown(group));
     let mut all = vec![];
-    let found = link.ask(&OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(None)).await?;
+    let found = link
+        .ask(&OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(None))
+        .await?;
     check_error_code(&doing, found.error_code)?;
-    for (topic, one) in found.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic.name.to_string(), one))) {
+    for (topic, one) in found
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |one| (topic.name.to_string(), one)))
+    {
         check_error_code(&doing, one.error_code)?;
         let partition = one.partition_index;
         let offset = one.committed_offset;
@@ -75,28 +92,53 @@ async fn consumer_offsets(link: &mut Link, group: &str) -> Result<Vec<Committed>
 async fn share_offsets(node: &Node, link: &mut Link, group: &str) -> Result<Vec<Committed>> {
     let doing = format!("reading the offsets of the share group {}", shown(group));
     let mut all = vec![];
-    let asked = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(GroupId(text(group))).with_topics(None);
-    for found in link.ask(&DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked])).await?.groups {
+    let asked = DescribeShareGroupOffsetsRequestGroup::default()
+        .with_group_id(GroupId(text(group)))
+        .with_topics(None);
+    for found in link
+        .ask(&DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]))
+        .await?
+        .groups
+    {
         explained(&doing, found.error_code, found.error_message.as_deref())?;
         for topic in &found.topics {
             for one in &topic.partitions {
                 explained(&doing, one.error_code, one.error_message.as_deref())?;
                 let offset = first_unfinished(node, group, topic, one, &doing).await?;
-                all.push(Committed { topic: topic.topic_name.to_string(), partition: one.partition_index, offset, metadata: None });
+                all.push(Committed {
+                    topic: topic.topic_name.to_string(),
+                    partition: one.partition_index,
+                    offset,
+                    metadata: None,
+                });
             }
         }
     }
     Ok(all)
 }
 
-/// The offset that Kafka describes is from before the last acknowledgement, and is -1 also where Kafka could not read it.
-async fn first_unfinished(node: &Node, group: &str, topic: &ShareTopic, partition: &SharePartition, doing: &str) -> Result<i64> {
+/// The offset that Kafka describes is from before the last acknowledgement, and is -1 also where
+/// Kafka could not read it.
+async fn first_unfinished(
+    node: &Node,
+    group: &str,
+    topic: &ShareTopic,
+    partition: &SharePartition,
+    doing: &str,
+) -> Result<i64> {
     const HAS_NO_STATE: i16 = 42;
-    let key = format!("{group}:{}:{}", URL_SAFE_NO_PAD.encode(topic.topic_id.as_bytes()), partition.partition_index);
+    let key = format!(
+        "{group}:{}:{}",
+        URL_SAFE_NO_PAD.encode(topic.topic_id.as_bytes()),
+        partition.partition_index
+    );
     // With the stored epoch. A higher one would lock the partition's leader out.
-    let asked = PartitionData::default().with_partition(partition.partition_index).with_leader_epoch(partition.leader_epoch.max(0));
+    let asked = PartitionData::default()
+        .with_partition(partition.partition_index)
+        .with_leader_epoch(partition.leader_epoch.max(0));
     let asked = ReadStateData::default().with_topic_id(topic.topic_id).with_partitions(vec![asked]);
-    let request = ReadShareGroupStateRequest::default().with_group_id(text(group)).with_topics(vec![asked]);
+    let request =
+        ReadShareGroupStateRequest::default().with_group_id(text(group)).with_topics(vec![asked]);
     let found = coordinator(node, OF_SHARE_STATE, &key, doing).await?.ask(&request).await?;
     let state = found.results.into_iter().flat_map(|topic| topic.partitions).next();
     let state = state.ok_or_else(|| Error::internal("no state of a share group was described"))?;
@@ -112,12 +154,16 @@ fn after_finished(start: i64, mut batches: Vec<StateBatch>) -> i64 {
     const ARCHIVED: i8 = 4;
     batches.retain(|batch| [ACKNOWLEDGED, ARCHIVED].contains(&batch.delivery_state));
     batches.sort_by_key(|batch| batch.first_offset);
-    batches.iter().fold(start, |next, batch| if batch.first_offset <= next { next.max(batch.last_offset + 1) } else { next })
+    batches.iter().fold(start, |next, batch| {
+        if batch.first_offset <= next { next.max(batch.last_offset + 1) } else { next }
+    })
 }
 
 /// Into a cluster of one node that has the topics.
 pub(super) async fn restore(node: &Node, manifest: &Manifest) -> Result<()> {
-    let in_range = |offsets: &[Committed]| offsets.iter().map(|one| one.in_range(manifest)).collect::<Vec<_>>();
+    let in_range = |offsets: &[Committed]| {
+        offsets.iter().map(|one| one.in_range(manifest)).collect::<Vec<_>>()
+    };
     for (group, settings) in &manifest.group_settings {
         retry(|| configure(node, group, settings)).await?;
     }
@@ -135,16 +181,24 @@ pub(super) async fn restore(node: &Node, manifest: &Manifest) -> Result<()> {
 
 async fn configure(node: &Node, group: &str, settings: &BTreeMap<String, String>) -> Result<()> {
     let doing = format!("restoring the settings of the group {}", shown(group));
-    let settings = settings.iter().map(|(name, value)| AlterableConfig::default().with_name(text(name)).with_value(Some(text(value))));
-    let resource = AlterConfigsResource::default().with_resource_type(GROUP).with_resource_name(text(group));
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource.with_configs(settings.collect())]);
+    let settings = settings.iter().map(|(name, value)| {
+        AlterableConfig::default().with_name(text(name)).with_value(Some(text(value)))
+    });
+    let resource =
+        AlterConfigsResource::default().with_resource_type(GROUP).with_resource_name(text(group));
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(vec![resource.with_configs(settings.collect())]);
     let done = Link::own(node).await?.ask(&request).await?;
-    done.responses.iter().try_for_each(|one| explained(&doing, one.error_code, one.error_message.as_deref()))
+    done.responses
+        .iter()
+        .try_for_each(|one| explained(&doing, one.error_code, one.error_message.as_deref()))
 }
 
 /// Asking for it creates the topic that it writes to.
 async fn coordinator(node: &Node, kind: i8, key: &str, doing: &str) -> Result<Link> {
-    let request = FindCoordinatorRequest::default().with_key_type(kind).with_coordinator_keys(vec![text(key)]);
+    let request = FindCoordinatorRequest::default()
+        .with_key_type(kind)
+        .with_coordinator_keys(vec![text(key)]);
     let found = Link::own(node).await?.ask(&request).await?.coordinators.pop();
     let found = found.ok_or_else(|| Error::internal("no coordinator was described"))?;
     explained(doing, found.error_code, found.error_message.as_deref())?;
@@ -154,13 +208,22 @@ async fn coordinator(node: &Node, kind: i8, key: &str, doing: &str) -> Result<Li
 async fn commit(node: &Node, group: &str, offsets: &[Committed]) -> Result<()> {
     let doing = format!("restoring the offsets of the group {}", shown(group));
     let one = |one: &Committed| {
-        let at = OffsetCommitRequestPartition::default().with_partition_index(one.partition).with_committed_offset(one.offset);
+        let at = OffsetCommitRequestPartition::default()
+            .with_partition_index(one.partition)
+            .with_committed_offset(one.offset);
         let at = at.with_committed_metadata(one.metadata.as_deref().map(text));
-        OffsetCommitRequestTopic::default().with_name(TopicName(text(&one.topic))).with_partitions(vec![at])
+        OffsetCommitRequestTopic::default()
+            .with_name(TopicName(text(&one.topic)))
+            .with_partitions(vec![at])
     };
-    let request = OffsetCommitRequest::default().with_group_id(GroupId(text(group))).with_topics(offsets.iter().map(one).collect());
+    let request = OffsetCommitRequest::default()
+        .with_group_id(GroupId(text(group)))
+        .with_topics(offsets.iter().map(one).collect());
     let done = coordinator(node, OF_GROUP, group, &doing).await?.ask(&request).await?;
-    done.topics.iter().flat_map(|topic| &topic.partitions).try_for_each(|one| check_error_code(&doing, one.error_code))
+    done.topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .try_for_each(|one| check_error_code(&doing, one.error_code))
 }
 
 async fn start_share_group(node: &Node, group: &str, offsets: &[Committed]) -> Result<()> {
@@ -168,10 +231,16 @@ async fn start_share_group(node: &Node, group: &str, offsets: &[Committed]) -> R
     // This request must name each topic once.
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for one in offsets {
-        let at = AlterShareGroupOffsetsRequestPartition::default().with_partition_index(one.partition).with_start_offset(one.offset);
+        let at = AlterShareGroupOffsetsRequestPartition::default()
+            .with_partition_index(one.partition)
+            .with_start_offset(one.offset);
         topics.entry(one.topic.as_str()).or_default().push(at);
     }
-    let topic = |(name, all)| AlterShareGroupOffsetsRequestTopic::default().with_topic_name(TopicName(text(name))).with_partitions(all);
+    let topic = |(name, all)| {
+        AlterShareGroupOffsetsRequestTopic::default()
+            .with_topic_name(TopicName(text(name)))
+            .with_partitions(all)
+    };
     let request = AlterShareGroupOffsetsRequest::default().with_group_id(GroupId(text(group)));
     let request = request.with_topics(topics.into_iter().map(topic).collect());
     let done = coordinator(node, OF_GROUP, group, &doing).await?.ask(&request).await?;
@@ -180,13 +249,17 @@ async fn start_share_group(node: &Node, group: &str, offsets: &[Committed]) -> R
     partitions.try_for_each(|one| explained(&doing, one.error_code, one.error_message.as_deref()))
 }
 
-/// Kafka answers before the group has recorded its partitions. Without that record, the first consumer resets them.
+/// Kafka answers before the group has recorded its partitions. Without that record, the first
+/// consumer resets them.
 async fn confirm_share_group(node: &Node, group: &str, offsets: &[Committed]) -> Result<()> {
     let found = share_offsets(node, &mut Link::own(node).await?, group).await?;
     let Some(missing) = offsets.iter().find(|one| !found.contains(one)) else { return Ok(()) };
     let group = shown(group);
     let partition = missing.partition_name();
-    Err(Error::unavailable(ErrorCode::EngineBusy, format!("Kafka has not stored the offset of the share group {group} in {partition}")))
+    Err(Error::unavailable(
+        ErrorCode::EngineBusy,
+        format!("Kafka has not stored the offset of the share group {group} in {partition}"),
+    ))
 }
 
 #[cfg(test)]
@@ -196,8 +269,12 @@ mod tests {
     #[test]
     fn a_share_group_goes_on_at_its_first_unfinished_message() {
         let after = |batches: &[(i64, i64, i8)]| {
-            let one =
-                |&(first, last, state)| StateBatch::default().with_first_offset(first).with_last_offset(last).with_delivery_state(state);
+            let one = |&(first, last, state)| {
+                StateBatch::default()
+                    .with_first_offset(first)
+                    .with_last_offset(last)
+                    .with_delivery_state(state)
+            };
             after_finished(5, batches.iter().map(one).collect())
         };
         assert_eq!(after(&[]), 5);

@@ -56,7 +56,8 @@ pub(super) struct Log {
 pub(super) struct Committed {
     pub topic: String,
     pub partition: i32,
-    /// Of a share group: the first message that it has not finished, or -1 where Kafka has stored none.
+    /// Of a share group: the first message that it has not finished, or -1 where Kafka has stored
+    /// none.
     pub offset: i64,
     pub metadata: Option<String>,
 }
@@ -68,7 +69,13 @@ impl Committed {
 
     /// A consumer that is out of range, or that has no offset, skips to the end.
     pub(crate) fn in_range(&self, manifest: &Manifest) -> Committed {
-        let start = manifest.partitions.get(&self.partition_name()).map_or(0, |log| log.offsets.start);
-        Committed { topic: self.topic.clone(), partition: self.partition, offset: self.offset.max(start), metadata: self.metadata.clone() }
+        let start =
+            manifest.partitions.get(&self.partition_name()).map_or(0, |log| log.offsets.start);
+        Committed {
+            topic: self.topic.clone(),
+            partition: self.partition,
+            offset: self.offset.max(start),
+            metadata: self.metadata.clone(),
+        }
     }
 }

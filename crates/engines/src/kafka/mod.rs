@@ -1,8 +1,9 @@
-//! Apache Kafka. Every node is a broker and a controller; the controllers vote. Clients connect to every broker, each through an
-//! endpoint of its own.
+//! Apache Kafka. Every node is a broker and a controller; the controllers vote. Clients connect to
+//! every broker, each through an endpoint of its own.
 //!
-//! **A backup is read as a consumer reads**, from the leaders, so it has all partitions however many nodes there are. Record batches
-//! are the same on the wire and on disk: a restore creates the topics and puts the batches in as their segments, with their offsets.
+//! **A backup is read as a consumer reads**, from the leaders, so it has all partitions however
+//! many nodes there are. Record batches are the same on the wire and on disk: a restore creates the
+//! topics and puts the batches in as their segments, with their offsets.
 
 mod accounts;
 mod batches;

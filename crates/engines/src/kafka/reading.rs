@@ -1,7 +1,8 @@
 //! Fetches the batches of one partition from its leader.
 //!
-//! Where messages are missing, compaction or retention may have deleted them in favour of messages that came after the backup began.
-//! The end then moves to where the partition ends now, so that every key has its old value or a newer one.
+//! Where messages are missing, compaction or retention may have deleted them in favour of messages
+//! that came after the backup began. The end then moves to where the partition ends now, so that
+//! every key has its old value or a newer one.
 
 use super::{
     batches::{self, Adapter},
@@ -20,7 +21,8 @@ const FETCHED_AT_ONCE: i32 = 8 << 20;
 /// How often the end may be reached without the next end being nearer.
 const FUTILE_ROUNDS: u32 = 10;
 
-/// Notices that the end of a partition moves away as fast as it is read. A round lasts until the end that it began with.
+/// Notices that the end of a partition moves away as fast as it is read. A round lasts until the
+/// end that it began with.
 #[derive(Default)]
 struct Chase {
     round_end: i64,
@@ -32,7 +34,8 @@ impl Chase {
     fn is_lost(&mut self, next: i64, end: i64) -> bool {
         if next >= self.round_end {
             let is_nearer = self.nearest.is_none_or(|nearest| end - next < nearest);
-            (self.nearest, self.futile) = if is_nearer { (Some(end - next), 0) } else { (self.nearest, self.futile + 1) };
+            (self.nearest, self.futile) =
+                if is_nearer { (Some(end - next), 0) } else { (self.nearest, self.futile + 1) };
             self.round_end = end;
         }
         self.futile >= FUTILE_ROUNDS
@@ -56,11 +59,29 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    pub fn new(handle: Handle, node: Node, progress: Progress, partition: Partition, log: Log) -> Reading {
+    pub fn new(
+        handle: Handle,
+        node: Node,
+        progress: Progress,
+        partition: Partition,
+        log: Log,
+    ) -> Reading {
         let next = log.offsets.start;
         let adapter = Adapter::default();
         let ready = VecDeque::new();
-        Reading { handle, node, progress, partition, link: None, log, next, written: None, adapter, chase: Chase::default(), ready }
+        Reading {
+            handle,
+            node,
+            progress,
+            partition,
+            link: None,
+            log,
+            next,
+            written: None,
+            adapter,
+            chase: Chase::default(),
+            ready,
+        }
     }
 
     /// The offsets of the next batch; `None` at the end.
@@ -68,9 +89,17 @@ impl Reading {
         while self.ready.is_empty() && self.next < self.log.offsets.end {
             let (mut bytes, end_now) = self.handle.clone().block_on(self.fetch())?;
             // The last batch of an answer may be cut off.
-            while let Some(size) = batches::size(&bytes).filter(|size| *size <= bytes.len() && self.next < self.log.offsets.end) {
+            while let Some(size) = batches::size(&bytes)
+                .filter(|size| *size <= bytes.len() && self.next < self.log.offsets.end)
+            {
                 let mut batch = bytes.split_to(size).to_vec();
-                let damaged = |why| Error::integrity(format!("the batch at offset {} of {} {why}", self.next, self.partition.name()));
+                let damaged = |why| {
+                    Error::integrity(format!(
+                        "the batch at offset {} of {} {why}",
+                        self.next,
+                        self.partition.name()
+                    ))
+                };
                 let offsets = batches::offsets(&batch).map_err(damaged)?;
                 if offsets.start > self.next || !batches::is_complete(&batch, &offsets) {
                     self.move_end(end_now)?;
@@ -131,23 +160,44 @@ impl Reading {
         const OUT_OF_RANGE: i16 = 1;
         let doing = format!("reading {}", self.partition.name());
         let mut link = match self.link.take() {
-                Some(link) => link,
-                None => self.connect().await?,
-            };
+            Some(link) => link,
+            None => self.connect().await?,
+        };
         let from = FetchPartition::default()
             .with_partition(self.partition.index)
             .with_fetch_offset(self.next)
             .with_partition_max_bytes(FETCHED_AT_ONCE);
-        let answer =
-            link.ask(&FetchRequest::default().with_topics(vec![self.partition.to_fetch.clone().with_partitions(vec![from])])).await?;
+        let answer = link
+            .ask(
+                &FetchRequest::default()
+                    .with_topics(vec![self.partition.to_fetch.clone().with_partitions(vec![from])]),
+            )
+            .await?;
         check_error_code(&doing, answer.error_code)?;
-        let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
-        let nothing = || Error::unavailable(ErrorCode::EngineBusy, format!("Kafka sent no messages while Mainstay was {doing}"));
+        let found = answer
+            .responses
+            .into_iter()
+            .flat_map(|topic| topic.partitions)
+            .next()
+            .unwrap_or_default();
+        let nothing = || {
+            Error::unavailable(
+                ErrorCode::EngineBusy,
+                format!("Kafka sent no messages while Mainstay was {doing}"),
+            )
+        };
         if found.error_code == OUT_OF_RANGE {
-            return self.skip_deleted().await?.then(|| (Bytes::new(), self.log.offsets.end)).ok_or_else(nothing);
+            return self
+                .skip_deleted()
+                .await?
+                .then(|| (Bytes::new(), self.log.offsets.end))
+                .ok_or_else(nothing);
         }
         check_error_code(&doing, found.error_code)?;
-        let records = found.records.filter(|bytes| batches::size(bytes).is_some_and(|size| size <= bytes.len())).ok_or_else(nothing)?;
+        let records = found
+            .records
+            .filter(|bytes| batches::size(bytes).is_some_and(|size| size <= bytes.len()))
+            .ok_or_else(nothing)?;
         self.link = Some(link);
         Ok((records, found.high_watermark))
     }
@@ -155,11 +205,18 @@ impl Reading {
     async fn now(&self) -> Result<(Cluster, Partition)> {
         let cluster = Cluster::read(&self.node).await?;
         let own = &self.partition;
-        let found = cluster.partitions.iter().find(|other| other.to_fetch == own.to_fetch && other.index == own.index).cloned();
+        let found = cluster
+            .partitions
+            .iter()
+            .find(|other| other.to_fetch == own.to_fetch && other.index == own.index)
+            .cloned();
         Ok((
             cluster,
             found.ok_or_else(|| {
-                Error::unavailable(ErrorCode::TopicDeleted, format!("the topic {} was deleted during the backup", own.topic))
+                Error::unavailable(
+                    ErrorCode::TopicDeleted,
+                    format!("the topic {} was deleted during the backup", own.topic),
+                )
             })?,
         ))
     }
@@ -172,7 +229,12 @@ impl Reading {
     /// Whether Kafka has deleted old messages since the backup began.
     async fn skip_deleted(&mut self) -> Result<bool> {
         let (cluster, partition) = self.now().await?;
-        let span = cluster.spans(&self.node, vec![&partition]).await?.into_values().next().unwrap_or_default();
+        let span = cluster
+            .spans(&self.node, vec![&partition])
+            .await?
+            .into_values()
+            .next()
+            .unwrap_or_default();
         let is_past = span.start > self.next;
         if is_past {
             (self.next, self.log.offsets.start) = (span.start, span.start);

@@ -11,10 +11,21 @@ use std::collections::BTreeMap;
 
 /// All that are in force for a topic or a group.
 pub(super) async fn settings(link: &mut Link, kind: i8, name: &str) -> Result<Vec<Setting>> {
-    let asked = DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(text(name)).with_configuration_keys(None);
-    let found = link.ask(&DescribeConfigsRequest::default().with_resources(vec![asked])).await?.results.pop();
+    let asked = DescribeConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(text(name))
+        .with_configuration_keys(None);
+    let found = link
+        .ask(&DescribeConfigsRequest::default().with_resources(vec![asked]))
+        .await?
+        .results
+        .pop();
     let found = found.ok_or_else(|| Error::internal("no settings were described"))?;
-    explained(&format!("reading the settings of {}", shown(name)), found.error_code, found.error_message.as_deref())?;
+    explained(
+        &format!("reading the settings of {}", shown(name)),
+        found.error_code,
+        found.error_message.as_deref(),
+    )?;
     Ok(found.configs)
 }
 

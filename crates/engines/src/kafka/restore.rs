@@ -1,5 +1,6 @@
-//! Restores a backup as a single-node cluster, which the other nodes then join. An empty broker creates the topics and stops. The
-//! backup's segments then replace its empty ones, and it rebuilds their indexes at the next start.
+//! Restores a backup as a single-node cluster, which the other nodes then join. An empty broker
+//! creates the topics and stops. The backup's segments then replace its empty ones, and it rebuilds
+//! their indexes at the next start.
 
 use super::{
     Kafka, batches,
@@ -41,7 +42,12 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// Rounded up to whole hours, as milliseconds.
 fn age(facts: &Facts) -> i64 {
-    facts.as_of.map_or(0, |at| (jiff::Timestamp::now().as_millisecond() - at.micros() / 1000).max(0)) / HOUR_MS * HOUR_MS + HOUR_MS
+    facts
+        .as_of
+        .map_or(0, |at| (jiff::Timestamp::now().as_millisecond() - at.micros() / 1000).max(0))
+        / HOUR_MS
+        * HOUR_MS
+        + HOUR_MS
 }
 
 pub(super) fn warnings(facts: &Facts) -> Vec<String> {
@@ -49,7 +55,10 @@ pub(super) fn warnings(facts: &Facts) -> Vec<String> {
     let longer = format!(
         "{RETENTION} of each topic is raised by {hours}, for the age of the backup, or Kafka would delete its oldest messages at once"
     );
-    let mut all = vec!["restart all producers and consumers afterwards: the restored cluster has a new id".into(), longer];
+    let mut all = vec![
+        "restart all producers and consumers afterwards: the restored cluster has a new id".into(),
+        longer,
+    ];
     if !facts.tools.contains_key(FORMAT) {
         all.push(
             "this backup is of an earlier Mainstay, and has no settings of groups and no offsets of share groups; set them before consumers \
@@ -61,26 +70,38 @@ pub(super) fn warnings(facts: &Facts) -> Vec<String> {
 }
 
 fn manifest(node: &Node) -> Result<Manifest> {
-    let bytes =
-        files::read(node.paths.data.join(MANIFEST)).map_err(|_| Error::integrity(format!("{MANIFEST} is missing in the backup")))?;
-    let manifest: Manifest =
-        serde_json::from_slice(&bytes).map_err(|_| Error::integrity(format!("{MANIFEST} of the backup is not readable")))?;
-    let is_name = |name: &String| name.contains(|c| c != '.') && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
-    match manifest.partitions.iter().all(|(name, log)| is_name(name) && log.segments.keys().all(is_name)) {
+    let bytes = files::read(node.paths.data.join(MANIFEST))
+        .map_err(|_| Error::integrity(format!("{MANIFEST} is missing in the backup")))?;
+    let manifest: Manifest = serde_json::from_slice(&bytes)
+        .map_err(|_| Error::integrity(format!("{MANIFEST} of the backup is not readable")))?;
+    let is_name = |name: &String| {
+        name.contains(|c| c != '.')
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+    };
+    match manifest
+        .partitions
+        .iter()
+        .all(|(name, log)| is_name(name) && log.segments.keys().all(is_name))
+    {
         true => Ok(manifest),
-        false => Err(Error::integrity(format!("{MANIFEST} of the backup has a name that Kafka does not allow"))),
+        false => Err(Error::integrity(format!(
+            "{MANIFEST} of the backup has a name that Kafka does not allow"
+        ))),
     }
 }
 
 /// Why the file is not `size` bytes of intact batches.
 fn damage(path: &Path, size: u64) -> std::io::Result<Option<&'static str>> {
-    if files::metadata(path).ok().filter(|file| file.is_file()).map(|file| file.len()) != Some(size) {
+    if files::metadata(path).ok().filter(|file| file.is_file()).map(|file| file.len()) != Some(size)
+    {
         return Ok(Some("is missing or has another size"));
     }
     let mut file = BufReader::with_capacity(1 << 20, files::open(path)?);
     let mut batch = vec![];
     while (&mut file).take(12).read_to_end(&mut batch)? > 0 {
-        (&mut file).take(batches::size(&batch).map_or(0, |size| size - batch.len()) as u64).read_to_end(&mut batch)?;
+        (&mut file)
+            .take(batches::size(&batch).map_or(0, |size| size - batch.len()) as u64)
+            .read_to_end(&mut batch)?;
         if batches::offsets(&batch).is_err() {
             return Ok(Some("has a batch that differs from its checksum"));
         }
@@ -93,41 +114,69 @@ fn verify(node: &Node) -> Result<Check> {
     let all = manifest(node)?.partitions;
     for (partition, log) in &all {
         for (segment, size) in &log.segments {
-            if let Some(why) = damage(&node.paths.data.join(PARTITIONS).join(partition).join(segment), *size)? {
+            if let Some(why) =
+                damage(&node.paths.data.join(PARTITIONS).join(partition).join(segment), *size)?
+            {
                 return Ok(Check::new("checksums", false, format!("{partition}/{segment} {why}")));
             }
         }
     }
-    Ok(Check::new("checksums", true, format!("every batch of {} matches its checksum", count(all.len(), "partition"))))
+    Ok(Check::new(
+        "checksums",
+        true,
+        format!("every batch of {} matches its checksum", count(all.len(), "partition")),
+    ))
 }
 
 fn creatable(name: &str, topic: &Topic, age: i64) -> CreatableTopic {
     let mut settings = topic.settings.clone();
-    settings.extend(topic.retention_ms.map(|ms| (RETENTION.into(), ms.saturating_add(age).to_string())));
-    let settings = settings.iter().map(|(name, value)| CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value))));
-    let named = CreatableTopic::default().with_name(TopicName(text(name))).with_configs(settings.collect());
+    settings.extend(
+        topic.retention_ms.map(|ms| (RETENTION.into(), ms.saturating_add(age).to_string())),
+    );
+    let settings = settings.iter().map(|(name, value)| {
+        CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
+    });
+    let named =
+        CreatableTopic::default().with_name(TopicName(text(name))).with_configs(settings.collect());
     named.with_num_partitions(topic.partitions).with_replication_factor(1)
 }
 
-async fn create_topics(node: &Node, instance: &InstanceId, manifest: &Manifest, age: i64) -> Result<()> {
+async fn create_topics(
+    node: &Node,
+    instance: &InstanceId,
+    manifest: &Manifest,
+    age: i64,
+) -> Result<()> {
     let mut service = config::service(node);
     service.spec.restarts = 0;
     node.put_files(service.files).await?;
     node.runtime.ensure(instance, &service.spec).await?;
     let begun = tokio::time::Instant::now();
     while !Cluster::read(node).await.is_ok_and(|cluster| !cluster.brokers.is_empty()) {
-        if node.runtime.inspect(instance).await?.state != InstanceState::Running || begun.elapsed() > service.ready_within {
+        if node.runtime.inspect(instance).await?.state != InstanceState::Running
+            || begun.elapsed() > service.ready_within
+        {
             let log = node.runtime.logs(instance, 5).await.unwrap_or_default().join(" | ");
-            return Err(Error::failed(ErrorCode::StartFailed, format!("Kafka did not start to create the topics: {log}")));
+            return Err(Error::failed(
+                ErrorCode::StartFailed,
+                format!("Kafka did not start to create the topics: {log}"),
+            ));
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     let mut link = Link::own(node).await?;
     for (name, topic) in &manifest.topics {
-        let done =
-            link.ask(&CreateTopicsRequest::default().with_timeout_ms(TIMEOUT_MS).with_topics(vec![creatable(name, topic, age)])).await?;
+        let done = link
+            .ask(
+                &CreateTopicsRequest::default()
+                    .with_timeout_ms(TIMEOUT_MS)
+                    .with_topics(vec![creatable(name, topic, age)]),
+            )
+            .await?;
         let doing = format!("creating the topic {}", shown(name));
-        done.topics.iter().try_for_each(|one| explained(&doing, one.error_code, one.error_message.as_deref()))?;
+        done.topics
+            .iter()
+            .try_for_each(|one| explained(&doing, one.error_code, one.error_message.as_deref()))?;
     }
     // Until the broker has made the directory of every partition.
     offsets_differ(node, manifest).await?;
@@ -139,13 +188,24 @@ async fn offsets_differ(node: &Node, manifest: &Manifest) -> Result<Option<Strin
     let spans = retry(|| async {
         let cluster = Cluster::read(node).await?;
         let spans = cluster.spans(node, cluster.of_customers().collect()).await?;
-        let early = || Error::unavailable(ErrorCode::EngineBusy, "Kafka does not list all partitions of the backup");
+        let early = || {
+            Error::unavailable(
+                ErrorCode::EngineBusy,
+                "Kafka does not list all partitions of the backup",
+            )
+        };
         (spans.len() >= manifest.partitions.len()).then_some(spans).ok_or_else(early)
     });
     let spans = spans.await?;
-    let differs = manifest.partitions.iter().filter(|(name, log)| spans.get(*name) != Some(&log.offsets));
-    let all = differs
-        .map(|(name, log)| format!("{name} has the offsets {:?}, but had {:?}", spans.get(name).cloned().unwrap_or_default(), log.offsets));
+    let differs =
+        manifest.partitions.iter().filter(|(name, log)| spans.get(*name) != Some(&log.offsets));
+    let all = differs.map(|(name, log)| {
+        format!(
+            "{name} has the offsets {:?}, but had {:?}",
+            spans.get(name).cloned().unwrap_or_default(),
+            log.offsets
+        )
+    });
     Ok(all.reduce(|all, one| all + "; " + &one))
 }
 
@@ -154,16 +214,25 @@ async fn put_segments(node: &Node, manifest: &Manifest) -> Result<()> {
     let mut starts = format!("0\n{}\n", manifest.partitions.len());
     for (name, log) in &manifest.partitions {
         // What is left says which topic it belongs to.
-        for file in files::read_dir(logs.join(name))?.flatten().filter(|file| file.file_name() != "partition.metadata") {
+        for file in files::read_dir(logs.join(name))?
+            .flatten()
+            .filter(|file| file.file_name() != "partition.metadata")
+        {
             remove_file(&file.path()).await?;
         }
         for segment in log.segments.keys() {
-            unblocked::rename(node.paths.data.join(PARTITIONS).join(name).join(segment), logs.join(name).join(segment)).await?;
+            unblocked::rename(
+                node.paths.data.join(PARTITIONS).join(name).join(segment),
+                logs.join(name).join(segment),
+            )
+            .await?;
         }
         // A batch may begin before the first message that was not deleted.
         starts += &format!(
             "{} {}\n",
-            name.rsplit_once('-').map(|(topic, index)| format!("{topic} {index}")).unwrap_or_default(),
+            name.rsplit_once('-')
+                .map(|(topic, index)| format!("{topic} {index}"))
+                .unwrap_or_default(),
             log.offsets.start
         );
     }
@@ -184,7 +253,8 @@ impl Backups for Kafka {
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
         let own = node.clone();
-        let checked = tokio::task::spawn_blocking(move || verify(&own)).await.map_err(Error::internal)??;
+        let checked =
+            tokio::task::spawn_blocking(move || verify(&own)).await.map_err(Error::internal)??;
         if checked.ok {
             give_to(node, &node.paths.data).await?;
             config::format(node, None).await?;
@@ -221,16 +291,33 @@ impl Backups for Kafka {
         let mut spans = cluster.spans(node, cluster.of_customers().collect()).await?;
         let mut batches = 0;
         for partition in cluster.of_customers() {
-            let log = Log { offsets: spans.remove(&partition.name()).unwrap_or_default(), ..Log::default() };
-            let reading = Reading::new(Handle::current(), node.clone(), Progress::default(), partition.clone(), log);
-            batches += tokio::task::spawn_blocking(move || reading.count()).await.map_err(Error::internal)??;
+            let log = Log {
+                offsets: spans.remove(&partition.name()).unwrap_or_default(),
+                ..Log::default()
+            };
+            let reading = Reading::new(
+                Handle::current(),
+                node.clone(),
+                Progress::default(),
+                partition.clone(),
+                log,
+            );
+            batches += tokio::task::spawn_blocking(move || reading.count())
+                .await
+                .map_err(Error::internal)??;
         }
         let partitions = count(cluster.of_customers().count(), "partition");
-        Ok(vec![Check::new("read_all", true, format!("{partitions} read to the end as a consumer reads; batches: {batches}"))])
+        Ok(vec![Check::new(
+            "read_all",
+            true,
+            format!("{partitions} read to the end as a consumer reads; batches: {batches}"),
+        )])
     }
 
     fn is_alarm(&self, line: &str) -> bool {
-        ["CorruptRecordException", "Found invalid messages", "Corruption found"].iter().any(|words| line.contains(words))
+        ["CorruptRecordException", "Found invalid messages", "Corruption found"]
+            .iter()
+            .any(|words| line.contains(words))
     }
 
     async fn settle(&self, node: &Node) -> Result<()> {

@@ -83,42 +83,75 @@ impl Link {
     }
 
     pub async fn to(node: &Node, address: IpAddr) -> Result<Link> {
-        let name = node.plan.peers.iter().flatten().find(|peer| peer.address == address).map_or(&node.plan.name, |peer| &peer.name).clone();
+        let name = node
+            .plan
+            .peers
+            .iter()
+            .flatten()
+            .find(|peer| peer.address == address)
+            .map_or(&node.plan.name, |peer| &peer.name)
+            .clone();
         let stream = match node.exposure {
             Exposure::Served => TcpStream::connect((address, INTERNAL_PORT)).await,
             Exposure::Isolated => {
                 let connect = move || Ok(std::net::TcpStream::connect((address, INTERNAL_PORT)));
                 let stream = netns::in_network_of(netns::process(node).await?, connect).await?;
-                stream.and_then(|stream| stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream)))
+                stream.and_then(|stream| {
+                    stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream))
+                })
             }
         };
-        let stream = stream.map_err(|_| Error::unavailable(ErrorCode::NoServer, format!("{name} does not accept connections")))?;
+        let stream = stream.map_err(|_| {
+            Error::unavailable(ErrorCode::NoServer, format!("{name} does not accept connections"))
+        })?;
         let mut link = Link { stream, name };
-        check_error_code("logging in", link.ask(&SaslHandshakeRequest::default().with_mechanism(text("PLAIN"))).await?.error_code)?;
-        let login = SaslAuthenticateRequest::default().with_auth_bytes(format!("\0{ADMIN}\0{}", password(node)).into());
+        check_error_code(
+            "logging in",
+            link.ask(&SaslHandshakeRequest::default().with_mechanism(text("PLAIN")))
+                .await?
+                .error_code,
+        )?;
+        let login = SaslAuthenticateRequest::default()
+            .with_auth_bytes(format!("\0{ADMIN}\0{}", password(node)).into());
         let done = link.ask(&login).await?;
         explained("logging in", done.error_code, done.error_message.as_deref()).map(|()| link)
     }
 
     pub async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Answer> {
-        let header = RequestHeader::default().with_request_api_key(R::KEY as i16).with_request_api_version(R::VERSION);
+        let header = RequestHeader::default()
+            .with_request_api_key(R::KEY as i16)
+            .with_request_api_version(R::VERSION);
         let mut message = BytesMut::zeroed(4);
-        header.with_client_id(Some(text(ADMIN))).encode(&mut message, R::header_version(R::VERSION)).map_err(Error::internal)?;
+        header
+            .with_client_id(Some(text(ADMIN)))
+            .encode(&mut message, R::header_version(R::VERSION))
+            .map_err(Error::internal)?;
         request.encode(&mut message, R::VERSION).map_err(Error::internal)?;
         let length = (message.len() as u32 - 4).to_be_bytes();
         message[..4].copy_from_slice(&length);
         let mut answer = match timeout(RETRY_TIMEOUT, self.exchange(&message)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => {
-                return Err(Error::unavailable(ErrorCode::NoServer, format!("{} closed the connection before it had answered", self.name)));
+                return Err(Error::unavailable(
+                    ErrorCode::NoServer,
+                    format!("{} closed the connection before it had answered", self.name),
+                ));
             }
             Err(_) => {
-                return Err(Error::unavailable(ErrorCode::EngineSilent, format!("{} did not answer within {RETRY_TIMEOUT:?}", self.name)));
+                return Err(Error::unavailable(
+                    ErrorCode::EngineSilent,
+                    format!("{} did not answer within {RETRY_TIMEOUT:?}", self.name),
+                ));
             }
         };
         let read = ResponseHeader::decode(&mut answer, R::Answer::header_version(R::VERSION))
             .and_then(|_| R::Answer::decode(&mut answer, R::VERSION));
-        read.map_err(|e| Error::failed(ErrorCode::EngineRefused, format!("the answer of {} is not readable: {e}", self.name)))
+        read.map_err(|e| {
+            Error::failed(
+                ErrorCode::EngineRefused,
+                format!("the answer of {} is not readable: {e}", self.name),
+            )
+        })
     }
 
     async fn exchange(&mut self, message: &[u8]) -> std::io::Result<Bytes> {
@@ -130,12 +163,18 @@ impl Link {
 
 /// Whether the process of `peer` runs, even if it is only starting.
 pub(super) async fn is_listening(node: &Node, peer: &Upstream) -> bool {
-    /// A tunnel accepts every connection, and resets it within this time if the other side does not.
+    /// A tunnel accepts every connection, and resets it within this time if the other side does
+    /// not.
     const TUNNEL_TIMEOUT: Duration = Duration::from_secs(5);
-    let Ok(stream) = TcpStream::connect((peer.address, CONTROLLER_PORT)).await else { return false };
+    let Ok(stream) = TcpStream::connect((peer.address, CONTROLLER_PORT)).await else {
+        return false;
+    };
     let mut link = Link { stream, name: peer.name.clone() };
     !node.plan.far.contains_key(&peer.node)
-        || !matches!(timeout(TUNNEL_TIMEOUT, link.ask(&ApiVersionsRequest::default())).await, Ok(Err(_)))
+        || !matches!(
+            timeout(TUNNEL_TIMEOUT, link.ask(&ApiVersionsRequest::default())).await,
+            Ok(Err(_))
+        )
 }
 
 pub(super) fn text(text: &str) -> StrBytes {
@@ -150,7 +189,9 @@ pub(super) fn check_error_code(doing: &str, code: i16) -> Result<()> {
 /// An error of a code that Kafka's clients would try again is one that passes.
 pub(super) fn explained(doing: &str, code: i16, message: Option<&str>) -> Result<()> {
     let Some(error) = ResponseError::try_from_code(code) else { return Ok(()) };
-    let reason = message.filter(|message| !message.is_empty()).map_or_else(|| error.to_string(), |message| format!("{message} ({error})"));
+    let reason = message
+        .filter(|message| !message.is_empty())
+        .map_or_else(|| error.to_string(), |message| format!("{message} ({error})"));
     let sentence = format!("Kafka refused while Mainstay was {doing}: {reason}");
     Err(if error.is_retriable() {
         Error::unavailable(ErrorCode::EngineBusy, sentence)
@@ -164,7 +205,9 @@ pub(super) async fn retry<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -
     let begun = Instant::now();
     loop {
         match attempt().await {
-            Err(e) if e.is_transient() && begun.elapsed() < RETRY_TIMEOUT => sleep(Duration::from_millis(200)).await,
+            Err(e) if e.is_transient() && begun.elapsed() < RETRY_TIMEOUT => {
+                sleep(Duration::from_millis(200)).await
+            }
             done => return done,
         }
     }

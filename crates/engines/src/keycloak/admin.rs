@@ -1,6 +1,7 @@
-//! The cluster's user is `admin` of the master realm. Its password is set directly in the database, so that Mainstay needs no Keycloak
-//! account and can also access restored data. A marker identifies the password that Mainstay set last, so a password that the owner sets
-//! in Keycloak stays until the cluster gets a new one.
+//! The cluster's user is `admin` of the master realm. Its password is set directly in the database,
+//! so that Mainstay needs no Keycloak account and can also access restored data. A marker
+//! identifies the password that Mainstay set last, so a password that the owner sets in Keycloak
+//! stays until the cluster gets a new one.
 
 use super::database::database;
 use aws_lc_rs::pbkdf2;
@@ -13,7 +14,8 @@ use std::num::NonZeroU32;
 
 pub(crate) const USER: &str = "admin";
 const DOING: &str = "setting the password of Keycloak's administrator";
-/// Keycloak's own number for this algorithm. It hashes the password in its usual way at the first login.
+/// Keycloak's own number for this algorithm. It hashes the password in its usual way at the first
+/// login.
 const ROUNDS: NonZeroU32 = NonZeroU32::new(210_000).unwrap();
 
 #[derive(PartialEq)]
@@ -30,7 +32,8 @@ fn mark(node: &Node) -> String {
 
 pub(crate) async fn password(node: &Node) -> Result<Password> {
     const MARK: &str = "SELECT obj_description(oid, 'pg_class') FROM pg_class WHERE oid = to_regclass('public.credential')";
-    let found: Option<Option<String>> = as_owner(&database(node)).await?.query_opt_scalar(MARK, &[]).await.map_err(sql(DOING))?;
+    let found: Option<Option<String>> =
+        as_owner(&database(node)).await?.query_opt_scalar(MARK, &[]).await.map_err(sql(DOING))?;
     Ok(match found {
         None | Some(None) => Password::NoSchema,
         Some(Some(set)) if set == mark(node) => Password::Set,
@@ -42,13 +45,20 @@ pub(crate) async fn password(node: &Node) -> Result<Password> {
 pub(super) async fn set_password(node: &Node) -> Result<()> {
     let salt = rand::random::<[u8; 16]>();
     let mut hash = [0; 64];
-    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA512, ROUNDS, &salt, node.plan.accounts.user.password.reveal().as_bytes(), &mut hash);
+    pbkdf2::derive(
+        pbkdf2::PBKDF2_HMAC_SHA512,
+        ROUNDS,
+        &salt,
+        node.plan.accounts.user.password.reveal().as_bytes(),
+        &mut hash,
+    );
     let secret = json!({ "value": STANDARD.encode(hash), "salt": STANDARD.encode(salt), "additionalParameters": {} });
     let how = json!({ "hashIterations": ROUNDS, "algorithm": "pbkdf2-sha512", "additionalParameters": {} });
     let master = "(SELECT id FROM realm WHERE name = 'master')";
     let now = jiff::Timestamp::now().as_millisecond();
     let mark = mark(node);
-    let user = format!("(SELECT id FROM user_entity WHERE realm_id = {master} AND username = '{USER}')");
+    let user =
+        format!("(SELECT id FROM user_entity WHERE realm_id = {master} AND username = '{USER}')");
     // One request is one transaction.
     let statements = format!(
         "INSERT INTO user_entity (id, email_constraint, realm_id, username, created_timestamp)

@@ -1,4 +1,5 @@
-//! Delegates backups and WAL archiving to PostgreSQL, and labels the backups with Keycloak's name and version.
+//! Delegates backups and WAL archiving to PostgreSQL, and labels the backups with Keycloak's name
+//! and version.
 
 use super::{
     Keycloak, NAME,
@@ -37,7 +38,9 @@ impl Source for Renamed {
 
     fn finish(&mut self) -> Result<Facts> {
         let mut facts = Facts { engine: NAME.into(), ..self.0.finish()? };
-        facts.tools.insert(DATABASE.into(), std::mem::replace(&mut facts.engine_version, self.1.clone()));
+        facts
+            .tools
+            .insert(DATABASE.into(), std::mem::replace(&mut facts.engine_version, self.1.clone()));
         Ok(facts)
     }
 
@@ -51,33 +54,51 @@ impl Source for Renamed {
 }
 
 fn of_database(facts: &Facts) -> Facts {
-    Facts { engine: "postgres".into(), engine_version: facts.tools.get(DATABASE).cloned().unwrap_or_default(), ..facts.clone() }
+    Facts {
+        engine: "postgres".into(),
+        engine_version: facts.tools.get(DATABASE).cloned().unwrap_or_default(),
+        ..facts.clone()
+    }
 }
 
 #[async_trait]
 impl Backups for Keycloak {
     async fn capture(&self, node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
-        Ok(Box::new(Renamed(POSTGRES.capture(&database(node), progress).await?, node.installed.version.clone())))
+        Ok(Box::new(Renamed(
+            POSTGRES.capture(&database(node), progress).await?,
+            node.installed.version.clone(),
+        )))
     }
 
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         let made = &facts.engine_version;
         let here = &node.installed.version;
         if made != here {
-            let sentence =
-                format!("the backup needs exactly Keycloak {made}, but {} has {here}; restore it to a new cluster", node.plan.name);
+            let sentence = format!(
+                "the backup needs exactly Keycloak {made}, but {} has {here}; restore it to a new cluster",
+                node.plan.name
+            );
             return Err(Error::conflict(ErrorCode::VersionMismatch, sentence));
         }
         POSTGRES.prepare(&database(node), &of_database(facts)).await
     }
 
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
-        const COUNT: &str = "SELECT (SELECT count(*) FROM realm), (SELECT count(*) FROM user_entity)";
+        const COUNT: &str =
+            "SELECT (SELECT count(*) FROM realm), (SELECT count(*) FROM user_entity)";
         let mut checks = POSTGRES.check(&database(node), &of_database(facts)).await?;
-        let row = as_owner(&database(node)).await?.query_one(COUNT, &[]).await.map_err(sql("counting realms and users"))?;
+        let row = as_owner(&database(node))
+            .await?
+            .query_one(COUNT, &[])
+            .await
+            .map_err(sql("counting realms and users"))?;
         let realms: i64 = row.try_get(0).map_err(sql("counting realms"))?;
         let users: i64 = row.try_get(1).map_err(sql("counting users"))?;
-        checks.push(Check::new("realms", realms > 0, format!("{} with {}", count(realms, "realm"), count(users, "user"))));
+        checks.push(Check::new(
+            "realms",
+            realms > 0,
+            format!("{} with {}", count(realms, "realm"), count(users, "user")),
+        ));
         Ok(checks)
     }
 
@@ -99,7 +120,9 @@ impl Backups for Keycloak {
 
     fn manual_steps(&self, version: &str) -> Vec<String> {
         let (server, postgres) = version.split_once(".pg").unwrap_or((version, ""));
-        let last = format!("# Set a password for the role keycloak, then start exactly Keycloak {server} with the database keycloak.");
+        let last = format!(
+            "# Set a password for the role keycloak, then start exactly Keycloak {server} with the database keycloak."
+        );
         POSTGRES.manual_steps(postgres).into_iter().chain([last]).collect()
     }
 }
@@ -114,8 +137,16 @@ impl Consistency for Keycloak {
         POSTGRES.hold(&database(node), at_most).await
     }
 
-    async fn capture_at(&self, node: &Node, gate: Arc<dyn Gate>, progress: &Progress) -> Result<Box<dyn Source>> {
-        Ok(Box::new(Renamed(POSTGRES.capture_at(&database(node), gate, progress).await?, node.installed.version.clone())))
+    async fn capture_at(
+        &self,
+        node: &Node,
+        gate: Arc<dyn Gate>,
+        progress: &Progress,
+    ) -> Result<Box<dyn Source>> {
+        Ok(Box::new(Renamed(
+            POSTGRES.capture_at(&database(node), gate, progress).await?,
+            node.installed.version.clone(),
+        )))
     }
 }
 
@@ -137,7 +168,12 @@ impl WalArchive for Keycloak {
         POSTGRES.retain(&database(node), from).await
     }
 
-    async fn resume(&self, node: &Node, spool: &Path, after: &mainstay_drivers::wal_archive::Archived) -> Result<Option<String>> {
+    async fn resume(
+        &self,
+        node: &Node,
+        spool: &Path,
+        after: &mainstay_drivers::wal_archive::Archived,
+    ) -> Result<Option<String>> {
         POSTGRES.resume(&database(node), spool, after).await
     }
 

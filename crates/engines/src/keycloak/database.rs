@@ -1,4 +1,5 @@
-//! Maps a Keycloak node to its PostgreSQL node, and implements assertion queries and upgrades on that database.
+//! Maps a Keycloak node to its PostgreSQL node, and implements assertion queries and upgrades on
+//! that database.
 
 use super::Keycloak;
 use async_trait::async_trait;
@@ -27,8 +28,15 @@ const BETWEEN: &str = ".pg";
 const SCHEMA: &str = "Keycloak upgrades its schema when its server starts; a rehearsal neither tries that nor counts the time it takes";
 
 pub(super) fn pair(version: &str, home: &Path, java: &Path, postgres: &Installed) -> Installed {
-    let mut both = Installed { version: format!("{version}{BETWEEN}{}", version_key(&postgres.version)[0]), ..postgres.clone() };
-    both.env.extend([(HOME.into(), arg(home)), (JAVA.into(), arg(java)), (POSTGRES_VERSION.into(), postgres.version.clone())]);
+    let mut both = Installed {
+        version: format!("{version}{BETWEEN}{}", version_key(&postgres.version)[0]),
+        ..postgres.clone()
+    };
+    both.env.extend([
+        (HOME.into(), arg(home)),
+        (JAVA.into(), arg(java)),
+        (POSTGRES_VERSION.into(), postgres.version.clone()),
+    ]);
     both
 }
 
@@ -36,7 +44,8 @@ pub(super) fn database(node: &Node) -> Node {
     let mut inner = node.clone();
     let version = node.installed.env.get(POSTGRES_VERSION).cloned().unwrap_or_default();
     let plan = &mut inner.plan;
-    (plan.engine, plan.port, plan.settings, plan.version) = ("postgres".into(), PORT, Default::default(), version.clone());
+    (plan.engine, plan.port, plan.settings, plan.version) =
+        ("postgres".into(), PORT, Default::default(), version.clone());
     let password = Secret::new(hex::encode(derived(node, "database")));
     plan.accounts.user = Credentials { user: OWNER.into(), password, database: Some(OWNER.into()) };
     inner.installed.version = version;
@@ -65,8 +74,13 @@ impl AssertionQueries for Keycloak {
 #[async_trait]
 impl Upgrades for Keycloak {
     async fn obstacles(&self, node: &Node, to: &Node) -> Result<Vec<String>> {
-        let [(_, has), (server, wanted)] = [node, to].map(|node| node.installed.version.split_once(BETWEEN).unwrap_or_default());
-        let database = (has != wanted).then(|| format!("its PostgreSQL stays at version {has}; choose the version {server}{BETWEEN}{has}"));
+        let [(_, has), (server, wanted)] =
+            [node, to].map(|node| node.installed.version.split_once(BETWEEN).unwrap_or_default());
+        let database = (has != wanted).then(|| {
+            format!(
+                "its PostgreSQL stays at version {has}; choose the version {server}{BETWEEN}{has}"
+            )
+        });
         Ok(database.into_iter().chain([SCHEMA.into()]).collect())
     }
 

@@ -1,4 +1,5 @@
-//! Implements `Engine` for Keycloak: its description, its capabilities, and delegation to the other modules and to PostgreSQL.
+//! Implements `Engine` for Keycloak: its description, its capabilities, and delegation to the other
+//! modules and to PostgreSQL.
 
 use super::{
     Keycloak, NAME,
@@ -11,8 +12,8 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, AccountKeeper, Clients, Configured, Engine, Exposure, Info, Installed, Need, Node, Replicas, Resource, Server, Service,
-        Settings, Upstream, WireProtocol,
+        Abilities, AccountKeeper, Clients, Configured, Engine, Exposure, Info, Installed, Need,
+        Node, Replicas, Resource, Server, Service, Settings, Upstream, WireProtocol,
     },
     files,
     install::Archive,
@@ -20,7 +21,9 @@ use mainstay_drivers::{
     progress::Progress,
     runtime::Runtime,
 };
-use mainstay_engine_support::{at_start, data_lost, host_files, jar_version, newest_first, roots, version_key};
+use mainstay_engine_support::{
+    at_start, data_lost, host_files, jar_version, newest_first, roots, version_key,
+};
 use mainstay_model::{
     ClusterName, Secret, Time,
     amount::size,
@@ -46,11 +49,20 @@ impl Engine for Keycloak {
             purpose: "Single sign-on and user management with OpenID Connect and SAML, with its own PostgreSQL.",
             default_port: 8080,
             install_hint: "download the .tar.gz of Keycloak 26 or later from keycloak.org",
-            archive: Some(Archive { folder: "keycloak-", home: "opt/keycloak", lacks, prepare: server::build, ..Archive::DEFAULT }),
+            archive: Some(Archive {
+                folder: "keycloak-",
+                home: "opt/keycloak",
+                lacks,
+                prepare: server::build,
+                ..Archive::DEFAULT
+            }),
             tls_url: "https://{}",
             public_url_setting: Some(server::HOSTNAME),
             modes: postgres.modes,
-            peer_ports: Some(PeerPorts { of: |_, at| PeerPorts::at(at, [database::PORT]), have_login: true }),
+            peer_ports: Some(PeerPorts {
+                of: |_, at| PeerPorts::at(at, [database::PORT]),
+                have_login: true,
+            }),
             chunking: postgres.chunking,
             other_parameters: Some("realms and clients are set up in Keycloak's own admin console"),
             is_pinned: true,
@@ -64,10 +76,22 @@ impl Engine for Keycloak {
     }
 
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
-        let homes = roots(extra).flat_map(|root| host_files::read_dir(root.join("opt")).into_iter().flatten().flatten());
-        let homes = homes.filter(|home| home.file_name().to_string_lossy().starts_with(NAME)).map(|home| home.path());
-        let with_version = |home: PathBuf| Some((jar_version(&home.join("lib/lib/main"), "org.keycloak.keycloak-server-spi-")?, home));
-        let servers: Vec<_> = homes.filter_map(with_version).filter(|(version, _)| version_key(version) >= vec![26]).collect();
+        let homes = roots(extra).flat_map(|root| {
+            host_files::read_dir(root.join("opt")).into_iter().flatten().flatten()
+        });
+        let homes = homes
+            .filter(|home| home.file_name().to_string_lossy().starts_with(NAME))
+            .map(|home| home.path());
+        let with_version = |home: PathBuf| {
+            Some((
+                jar_version(&home.join("lib/lib/main"), "org.keycloak.keycloak-server-spi-")?,
+                home,
+            ))
+        };
+        let servers: Vec<_> = homes
+            .filter_map(with_version)
+            .filter(|(version, _)| version_key(version) >= vec![26])
+            .collect();
         if servers.is_empty() {
             return vec![];
         }
@@ -75,22 +99,30 @@ impl Engine for Keycloak {
         let mut found = vec![];
         for (version, home) in &servers {
             for java in server::javas(home, extra) {
-                found.extend(databases.iter().map(|postgres| database::pair(version, home, &java, postgres)));
+                found.extend(
+                    databases.iter().map(|postgres| database::pair(version, home, &java, postgres)),
+                );
             }
         }
         newest_first(found)
     }
 
-    /// The state is that of the database, which can be backed up and promoted whatever the server does.
+    /// The state is that of the database, which can be backed up and promoted whatever the server
+    /// does.
     async fn probe(&self, node: &Node, now: Time) -> Observed {
         let database = database(node);
         let is_served = node.exposure == Exposure::Served;
-        let (seen, trouble) =
-            tokio::join!(POSTGRES.probe(&database, now), async { if is_served { server::trouble(node).await } else { None } });
+        let (seen, trouble) = tokio::join!(POSTGRES.probe(&database, now), async {
+            if is_served { server::trouble(node).await } else { None }
+        });
         if !is_served || seen.state != EngineState::Ready || seen.role != Some(NodeRole::Primary) {
             return Observed { waiting: vec![], ..seen };
         }
-        Observed { trouble, waiting: at_start::waiting(&server::parameters(), node).await.unwrap_or_default(), ..seen }
+        Observed {
+            trouble,
+            waiting: at_start::waiting(&server::parameters(), node).await.unwrap_or_default(),
+            ..seen
+        }
     }
 
     async fn started(&self, node: &Node) -> Result<()> {
@@ -124,11 +156,19 @@ impl Settings for Keycloak {
 
     fn needs(&self, _version: &str, settings: &BTreeMap<String, String>) -> Vec<Need> {
         let heap = settings.get(server::HEAP).and_then(|heap| size(heap));
-        Vec::from_iter(heap.map(|bytes| Need { bytes, of: Resource::Memory, settings: vec![server::HEAP] }))
+        Vec::from_iter(heap.map(|bytes| Need {
+            bytes,
+            of: Resource::Memory,
+            settings: vec![server::HEAP],
+        }))
     }
 
     async fn configure(&self, node: &Node) -> Result<Configured> {
-        if server::runs(node).await? { at_start::configure(&server::parameters(), node).await } else { Ok(Configured::Unchanged) }
+        if server::runs(node).await? {
+            at_start::configure(&server::parameters(), node).await
+        } else {
+            Ok(Configured::Unchanged)
+        }
     }
 
     async fn settings(&self, node: &Node) -> Result<BTreeMap<String, String>> {

@@ -1,4 +1,5 @@
-//! Delegates promotion to PostgreSQL. The Keycloak server stops with the old primary and starts beside the new one.
+//! Delegates promotion to PostgreSQL. The Keycloak server stops with the old primary and starts
+//! beside the new one.
 
 use super::{
     Keycloak,
@@ -38,7 +39,9 @@ impl Failover for Keycloak {
     }
 
     async fn promote(&self, node: &Node, replicas: &[Upstream]) -> Result<()> {
-        POSTGRES.promote(&database(node), &replicas.iter().map(upstream_database).collect::<Vec<_>>()).await?;
+        POSTGRES
+            .promote(&database(node), &replicas.iter().map(upstream_database).collect::<Vec<_>>())
+            .await?;
         server::serve(node).await
     }
 
@@ -59,7 +62,12 @@ impl Failover for Keycloak {
 #[async_trait]
 impl Synchronous for Keycloak {
     async fn wait_for_one_of(&self, node: &Node, replicas: &[Upstream]) -> Result<Position> {
-        POSTGRES.wait_for_one_of(&database(node), &replicas.iter().map(upstream_database).collect::<Vec<_>>()).await
+        POSTGRES
+            .wait_for_one_of(
+                &database(node),
+                &replicas.iter().map(upstream_database).collect::<Vec<_>>(),
+            )
+            .await
     }
 
     async fn watch(&self, node: &Node) -> Result<Box<dyn Watch>> {

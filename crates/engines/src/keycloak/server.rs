@@ -1,4 +1,5 @@
-//! Keycloak's own process beside the primary, and its parameters. There is one server, so its caches need no others.
+//! Keycloak's own process beside the primary, and its parameters. There is one server, so its
+//! caches need no others.
 
 use super::{
     admin::{self, Password},
@@ -37,15 +38,30 @@ pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Integer, OneOf, Size, Text};
     let headers = OneOf { values: ["none", "forwarded", "xforwarded"].map(String::from).into() };
     vec![
-        parameter("db-pool-max-size", Integer { min: 5, max: 80, unit: None }, "50", "Most connections to the database."),
-        parameter(HEAP, Size { min: 256 << 20, max: 31 << 30 }, "1GB", "Most memory of the Java heap."),
+        parameter(
+            "db-pool-max-size",
+            Integer { min: 5, max: 80, unit: None },
+            "50",
+            "Most connections to the database.",
+        ),
+        parameter(
+            HEAP,
+            Size { min: 256 << 20, max: 31 << 30 },
+            "1GB",
+            "Most memory of the Java heap.",
+        ),
         parameter(
             HOSTNAME,
             Text { form: Some(TextForm::Url) },
             "",
             "URL at which users reach Keycloak, such as https://login.example.com. Set it for production.",
         ),
-        parameter("proxy-headers", headers, "none", "Headers in which a reverse proxy in front of the endpoint names the client."),
+        parameter(
+            "proxy-headers",
+            headers,
+            "none",
+            "Headers in which a reverse proxy in front of the endpoint names the client.",
+        ),
     ]
 }
 
@@ -64,7 +80,11 @@ pub(super) fn javas(home: &Path, extra: &[PathBuf]) -> Vec<PathBuf> {
 pub(super) fn build(home: &Path, extra: &[PathBuf]) -> Option<Exec> {
     let env = [("JAVA", arg(javas(home, extra).first()?)), ("PATH", "/usr/bin:/bin".into())];
     let env = env.map(|(name, value)| (name.to_string(), value)).into();
-    Some(Exec { env, timeout: Duration::from_secs(120), ..Exec::new(home.join("bin/kc.sh"), ["build", "--db=postgres"]) })
+    Some(Exec {
+        env,
+        timeout: Duration::from_secs(120),
+        ..Exec::new(home.join("bin/kc.sh"), ["build", "--db=postgres"])
+    })
 }
 
 fn instance(node: &Node) -> InstanceId {
@@ -81,10 +101,18 @@ pub(super) async fn stop(node: &Node) -> Result<()> {
 
 /// `None` while the server answers. It says 503 until its schema is ready.
 pub(super) async fn trouble(node: &Node) -> Option<String> {
-    let api = Api::new(&node.plan.name, At::Tcp((node.plan.address, node.plan.port).into()), String::new());
-    match api.within(Duration::from_millis(2500)).answer(Method::GET, "/realms/master", None).await {
+    let api = Api::new(
+        &node.plan.name,
+        At::Tcp((node.plan.address, node.plan.port).into()),
+        String::new(),
+    );
+    match api.within(Duration::from_millis(2500)).answer(Method::GET, "/realms/master", None).await
+    {
         Ok(answer) if !answer.status.is_server_error() => None,
-        _ => Some(format!("Keycloak's server at {} does not answer; if it is not starting, check `node logs`", node.plan.name)),
+        _ => Some(format!(
+            "Keycloak's server at {} does not answer; if it is not starting, check `node logs`",
+            node.plan.name
+        )),
     }
 }
 
@@ -131,7 +159,8 @@ async fn until_it_answers(node: &Node, still: Duration) -> Result<()> {
             ));
         }
         if look % 40 == 0 {
-            let seconds = node.runtime.usage(&served_instance(node)).await.unwrap_or_default().cpu_seconds;
+            let seconds =
+                node.runtime.usage(&served_instance(node)).await.unwrap_or_default().cpu_seconds;
             // A server that only waits uses some too.
             let work = seconds as u64 / 30;
             moved = if std::mem::replace(&mut last, work) == work { moved } else { Instant::now() };
@@ -150,7 +179,8 @@ fn service(node: &Node) -> Service {
         ("db-url", format!("jdbc:postgresql://{}/{OWNER}", SocketAddr::new(plan.address, PORT))),
         ("db-username", OWNER.into()),
         ("db-password", postgres.plan.accounts.user.password.reveal().into()),
-        // Without an administrator, the first visitor could make one. This password is replaced before the endpoint opens.
+        // Without an administrator, the first visitor could make one. This password is replaced
+        // before the endpoint opens.
         ("bootstrap-admin-username", admin::USER.into()),
         ("bootstrap-admin-password", hex::encode(derived(node, "first start"))),
         ("http-enabled", "true".into()),
@@ -161,12 +191,16 @@ fn service(node: &Node) -> Service {
         ("hostname-strict", "false".into()),
         ("cache", "local".into()),
     ];
-    let wanted = at_start::wanted(&all, node).map(|(parameter, value)| (&*parameter.name, at_start::plain(parameter, value)));
-    let (heap, others): (Vec<_>, Vec<_>) =
-        wanted.filter(|(_, value)| !["", "none"].contains(&&**value)).partition(|(name, _)| *name == HEAP);
+    let wanted = at_start::wanted(&all, node)
+        .map(|(parameter, value)| (&*parameter.name, at_start::plain(parameter, value)));
+    let (heap, others): (Vec<_>, Vec<_>) = wanted
+        .filter(|(_, value)| !["", "none"].contains(&&**value))
+        .partition(|(name, _)| *name == HEAP);
     settings.extend(others);
-    let file =
-        private_file(dir.join("keycloak.conf"), settings.iter().map(|(name, value)| format!("{name}={value}\n")).collect::<String>());
+    let file = private_file(
+        dir.join("keycloak.conf"),
+        settings.iter().map(|(name, value)| format!("{name}={value}\n")).collect::<String>(),
+    );
     let spec = InstanceSpec {
         user,
         sandbox: sandbox.map(|sandbox| Sandbox { writable: vec![dir.clone()], ..sandbox }),
@@ -179,7 +213,10 @@ fn service(node: &Node) -> Service {
         offline: false,
         ..node.instance(
             node.installed.env.get(JAVA).cloned().unwrap_or_default(),
-            heap.iter().map(|(_, bytes)| format!("-Xmx{bytes}")).chain(arguments(node, &arg(&file.path))).collect::<Vec<_>>(),
+            heap.iter()
+                .map(|(_, bytes)| format!("-Xmx{bytes}"))
+                .chain(arguments(node, &arg(&file.path)))
+                .collect::<Vec<_>>(),
             "",
         )
     };
@@ -198,10 +235,18 @@ fn arguments(node: &Node, settings: &str) -> Vec<String> {
     let tmp = arg(&node.isolation.companion_dir.join("tmp"));
     let mut args: Vec<String> = FIXED.split_whitespace().map(String::from).collect();
     args.extend(
-        ["java.io.tmpdir", "kc.io.tmpdir", "quarkus.transaction-manager.object-store.directory"].map(|name| format!("-D{name}={tmp}")),
+        ["java.io.tmpdir", "kc.io.tmpdir", "quarkus.transaction-manager.object-store.directory"]
+            .map(|name| format!("-D{name}={tmp}")),
     );
-    args.extend([format!("-Dkc.home.dir={home}"), format!("-Djboss.server.config.dir={home}/conf")]);
-    args.extend(["-cp".into(), format!("{home}/lib/quarkus-run.jar"), "io.quarkus.bootstrap.runner.QuarkusEntryPoint".into()]);
+    args.extend([
+        format!("-Dkc.home.dir={home}"),
+        format!("-Djboss.server.config.dir={home}/conf"),
+    ]);
+    args.extend([
+        "-cp".into(),
+        format!("{home}/lib/quarkus-run.jar"),
+        "io.quarkus.bootstrap.runner.QuarkusEntryPoint".into(),
+    ]);
     args.extend([format!("--config-file={settings}"), "start".into(), "--optimized".into()]);
     args
 }

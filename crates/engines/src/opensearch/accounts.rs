@@ -44,23 +44,44 @@ async fn put(node: &Node, user: Value) -> Result<()> {
 }
 
 pub(super) fn as_user(node: &Node) -> Result<Api> {
-    api(node, USER, format!("Basic {}", STANDARD.encode(format!("{USER}:{}", node.plan.accounts.user.password.reveal()))))
+    api(
+        node,
+        USER,
+        format!(
+            "Basic {}",
+            STANDARD.encode(format!("{USER}:{}", node.plan.accounts.user.password.reveal()))
+        ),
+    )
 }
 
 /// A new cluster has no user yet.
 pub(super) async fn let_clients_in(node: &Node) -> Result<()> {
     let found = admin(node)?.answer(Method::GET, PATH, None).await?;
-    if found.status.is_success() && !each(&found.body[USER]["backend_roles"]).any(|role| role == USER) {
+    if found.status.is_success()
+        && !each(&found.body[USER]["backend_roles"]).any(|role| role == USER)
+    {
         put(node, json!({ "backend_roles": [USER] })).await?;
     }
     Ok(())
 }
 
-/// Made here, as the server refuses passwords in which the user's name happens to occur. 3 stands for SHA-256.
+/// Made here, as the server refuses passwords in which the user's name happens to occur. 3 stands
+/// for SHA-256.
 fn hash(password: &str) -> String {
     let salt = hex::encode(rand::random::<[u8; 16]>());
     let mut sum = [0; 32];
     let rounds = NonZeroU32::new(ROUNDS).unwrap_or(NonZeroU32::MIN);
-    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, salt.as_bytes(), password.as_bytes(), &mut sum);
-    format!("$3${}${}${}", u64::from(ROUNDS) << 32 | 256, STANDARD.encode(salt), STANDARD.encode(sum))
+    pbkdf2::derive(
+        pbkdf2::PBKDF2_HMAC_SHA256,
+        rounds,
+        salt.as_bytes(),
+        password.as_bytes(),
+        &mut sum,
+    );
+    format!(
+        "$3${}${}${}",
+        u64::from(ROUNDS) << 32 | 256,
+        STANDARD.encode(salt),
+        STANDARD.encode(sum)
+    )
 }

@@ -22,15 +22,31 @@ pub(crate) fn admin(node: &Node) -> Result<Api> {
 /// In an isolated instance, the client has the certificate of that name.
 pub(crate) fn api(node: &Node, certificate: &str, authorization: String) -> Result<Api> {
     if node.exposure == Exposure::Served {
-        return Ok(Api::new(&node.plan.name, At::Tcp((node.plan.address, node.plan.port).into()), authorization));
+        return Ok(Api::new(
+            &node.plan.name,
+            At::Tcp((node.plan.address, node.plan.port).into()),
+            authorization,
+        ));
     }
     let sockets = host_files::canonicalize(&node.paths.sockets).unwrap_or_default();
-    let first_line = |file: &str| Some(files::read_to_string(sockets.join(file)).ok()?.lines().next()?.to_string());
-    let found = (|| Some((first_line("http.ports")?.parse().ok()?, first_line(PID_FILE)?.parse().ok()?)))();
-    let (address, pid) =
-        found.ok_or_else(|| Error::unavailable(ErrorCode::NoServer, format!("{} does not accept connections", node.plan.name)))?;
-    let [ca, certificate, key] = certificates(node, certificate, ED25519).map_err(Error::internal)?;
-    Ok(Api::new(&node.plan.name, At::Enclosed(Enclosed { address, pid, ca, identity: certificate + &key }), authorization))
+    let first_line = |file: &str| {
+        Some(files::read_to_string(sockets.join(file)).ok()?.lines().next()?.to_string())
+    };
+    let found =
+        (|| Some((first_line("http.ports")?.parse().ok()?, first_line(PID_FILE)?.parse().ok()?)))();
+    let (address, pid) = found.ok_or_else(|| {
+        Error::unavailable(
+            ErrorCode::NoServer,
+            format!("{} does not accept connections", node.plan.name),
+        )
+    })?;
+    let [ca, certificate, key] =
+        certificates(node, certificate, ED25519).map_err(Error::internal)?;
+    Ok(Api::new(
+        &node.plan.name,
+        At::Enclosed(Enclosed { address, pid, ca, identity: certificate + &key }),
+        authorization,
+    ))
 }
 
 pub(super) async fn get(api: &Api, doing: &str, path: &str) -> Result<Value> {

@@ -1,4 +1,5 @@
-//! Assertion queries for OpenSearch: counts the documents of an index, optionally filtered by a query string.
+//! Assertion queries for OpenSearch: counts the documents of an index, optionally filtered by a
+//! query string.
 
 use super::{OpenSearch, accounts::as_user};
 use async_trait::async_trait;
@@ -26,8 +27,13 @@ impl AssertionQueries for OpenSearch {
         let api = as_user(node)?.within(within + Duration::from_secs(5));
         let limit = format!("{}ms", within.as_millis());
         let search = json!({ "size": 0, "track_total_hits": true, "timeout": limit, "query": { "query_string": { "query": query } } });
-        let answer =
-            api.answer(Method::POST, &format!("/{}/_search?allow_partial_search_results=false", in_path(index)), Some(&search)).await?;
+        let answer = api
+            .answer(
+                Method::POST,
+                &format!("/{}/_search?allow_partial_search_results=false", in_path(index)),
+                Some(&search),
+            )
+            .await?;
         match answer.status.as_u16() {
             200 => Ok(answer.body["hits"]["total"]["value"].to_string()),
             404 => Err(Error::failed(NOT_THERE, format!("there is no index {}", shown(index)))),
@@ -38,5 +44,13 @@ impl AssertionQueries for OpenSearch {
 }
 
 pub(super) fn in_path(name: &str) -> String {
-    name.bytes().map(|byte| if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    name.bytes()
+        .map(|byte| {
+            if byte.is_ascii_alphanumeric() {
+                char::from(byte).to_string()
+            } else {
+                format!("%{byte:02X}")
+            }
+        })
+        .collect()
 }

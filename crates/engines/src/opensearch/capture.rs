@@ -1,7 +1,9 @@
-//! A backup: a snapshot into an empty repository beside the node's data, whose files are then read and deleted.
+//! A backup: a snapshot into an empty repository beside the node's data, whose files are then read
+//! and deleted.
 //!
-//! All nodes of the host write into it. Each has a link to it in its own directory for repositories, as that is fixed when a node
-//! starts. Nodes on other hosts write into their own, and their files are fetched afterwards: no two nodes write the same file.
+//! All nodes of the host write into it. Each has a link to it in its own directory for
+//! repositories, as that is fixed when a node starts. Nodes on other hosts write into their own,
+//! and their files are fetched afterwards: no two nodes write the same file.
 
 use super::{
     api::{admin, get},
@@ -64,8 +66,11 @@ impl Repository {
         let mut made = Repository { dir: own.join(&name), name, links: vec![] };
         node.put_dir(&made.dir).await?;
         let below_root = own.strip_prefix(&node.paths.root).map_err(Error::internal)?;
-        let near = node.plan.peers.iter().flatten().filter(|peer| !node.plan.far.contains_key(&peer.node));
-        for theirs in near.map(|peer| node.paths.root.with_file_name(peer.node.as_str()).join(below_root)) {
+        let near =
+            node.plan.peers.iter().flatten().filter(|peer| !node.plan.far.contains_key(&peer.node));
+        for theirs in
+            near.map(|peer| node.paths.root.with_file_name(peer.node.as_str()).join(below_root))
+        {
             if files::is_dir(&theirs) {
                 made.links.push(theirs.join(&made.name));
                 files::symlink(&made.dir, theirs.join(&made.name))?;
@@ -77,7 +82,9 @@ impl Repository {
     /// Its files, named as if they were in the directory `below`.
     async fn source(self, below: &Path, facts: Facts) -> Result<Box<dyn Source>> {
         let dir = self.dir.clone();
-        let files = tokio::task::spawn_blocking(move || summed::below(&dir)).await.map_err(Error::internal)??;
+        let files = tokio::task::spawn_blocking(move || summed::below(&dir))
+            .await
+            .map_err(Error::internal)??;
         let items = files.into_iter().map(|(path, item)| (below.join(path), item));
         let items = items.chain(below.parent().map(|_| (below.into(), Item::Dir)));
         Ok(Box::new(Summed::new(items.collect(), move || {
@@ -96,21 +103,23 @@ impl Drop for Repository {
 }
 
 fn is_ours(name: &str) -> bool {
-    name.strip_prefix(PREFIX).is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    name.strip_prefix(PREFIX)
+        .is_some_and(|rest| rest.len() == 16 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 fn is_leftover(name: &str) -> bool {
     is_ours(name) && !in_use().contains(name)
 }
 
-/// What the node has written into a repository of a node on another host. It is deleted once it was read, and so is what
-/// earlier backups have left.
+/// What the node has written into a repository of a node on another host. It is deleted once it was
+/// read, and so is what earlier backups have left.
 pub(super) async fn lend(node: &Node, name: &str) -> Result<Box<dyn Source>> {
     if !is_ours(name) {
         return Err(Error::forbidden("only repositories of backups are lent"));
     }
     in_use().insert(name.into());
-    let repository = Repository { name: name.into(), dir: repositories(node).join(name), links: vec![] };
+    let repository =
+        Repository { name: name.into(), dir: repositories(node).join(name), links: vec![] };
     remove_leftovers(node).await?;
     node.put_dir(&repository.dir).await?;
     repository.source(Path::new(""), Facts::default()).await
@@ -119,15 +128,28 @@ pub(super) async fn lend(node: &Node, name: &str) -> Result<Box<dyn Source>> {
 /// Adds the files of the nodes on other hosts.
 async fn gather(node: &Node, repository: &Repository, progress: &Progress) -> Result<()> {
     let Some(far_files) = &node.far_files else { return Ok(()) };
-    let state = get(&admin(node)?, "listing the nodes", "/_cluster/state/nodes?filter_path=nodes.*.name").await?;
-    let is_member = |peer: &&Upstream| values(&state["nodes"]).any(|member| member["name"] == peer.name);
-    for peer in node.plan.peers.iter().flatten().filter(|peer| node.plan.far.contains_key(&peer.node)).filter(is_member) {
+    let state =
+        get(&admin(node)?, "listing the nodes", "/_cluster/state/nodes?filter_path=nodes.*.name")
+            .await?;
+    let is_member =
+        |peer: &&Upstream| values(&state["nodes"]).any(|member| member["name"] == peer.name);
+    for peer in node
+        .plan
+        .peers
+        .iter()
+        .flatten()
+        .filter(|peer| node.plan.far.contains_key(&peer.node))
+        .filter(is_member)
+    {
         progress.say(&format!("fetching the part of the snapshot that {} wrote", peer.name));
         let staged = Staged::new(node).await?;
         far_files.fetch(&peer.node, &repository.name, &staged.0).await?;
         let check = summed::verify(&staged.0).await?;
         if check.failed() {
-            return Err(Error::failed(ErrorCode::SnapshotFailed, format!("the files of {} arrived damaged: {}", peer.name, check.detail)));
+            return Err(Error::failed(
+                ErrorCode::SnapshotFailed,
+                format!("the files of {} arrived damaged: {}", peer.name, check.detail),
+            ));
         }
         for (path, item) in summed::below(&staged.0)? {
             match item {
@@ -144,7 +166,9 @@ fn check_complete(dir: &Path, made: &Value) -> Result<()> {
     let description = format!("snap-{}.dat", text(&made["uuid"]));
     let all = summed::below(dir)?;
     let found = all.keys().filter(|path| path.ends_with(&description)).count() as u64;
-    if Some(found) == made["shards"]["total"].as_u64().map(|shards| shards + 1) && all.contains_key(Path::new("index.latest")) {
+    if Some(found) == made["shards"]["total"].as_u64().map(|shards| shards + 1)
+        && all.contains_key(Path::new("index.latest"))
+    {
         return Ok(());
     }
     let sentence = "a part of the snapshot is on a node that has left the cluster since; try again";
@@ -164,7 +188,13 @@ pub(super) async fn remove_leftovers(node: &Node) -> Result<()> {
 /// Ends the snapshots of backups that were given up.
 async fn unregister_leftovers(api: &Api) -> Result<()> {
     let all = get(api, "listing its repositories", "/_snapshot").await?;
-    let left: Vec<&String> = all.as_object().into_iter().flatten().map(|(name, _)| name).filter(|name| is_leftover(name)).collect();
+    let left: Vec<&String> = all
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(name, _)| name)
+        .filter(|name| is_leftover(name))
+        .collect();
     for name in left {
         unregister(api, name, true).await;
     }
@@ -183,16 +213,22 @@ async fn unregister(api: &Api, name: &str, may_run: bool) {
 #[derive(Default, Clone, Copy)]
 pub(super) struct Counted {
     pub documents: u64,
-    /// Sums of the numbers of the last write that has begun, and of the last before which all have ended.
+    /// Sums of the numbers of the last write that has begun, and of the last before which all have
+    /// ended.
     begun: i64,
     ended: i64,
 }
 
 pub(super) async fn count(api: &Api) -> Result<BTreeMap<String, Counted>> {
-    let stats = get(api, "counting documents", "/_stats/docs?level=shards&expand_wildcards=open,hidden").await?;
+    let stats =
+        get(api, "counting documents", "/_stats/docs?level=shards&expand_wildcards=open,hidden")
+            .await?;
     let one = |(name, index): (&String, &Value)| {
         let mut counted = Counted::default();
-        for shard in values(&index["shards"]).flat_map(each).filter(|shard| shard["routing"]["primary"] == true) {
+        for shard in values(&index["shards"])
+            .flat_map(each)
+            .filter(|shard| shard["routing"]["primary"] == true)
+        {
             counted.documents += shard["docs"]["count"].as_u64()?;
             counted.begun += shard["seq_no"]["max_seq_no"].as_i64()?;
             counted.ended += shard["seq_no"]["local_checkpoint"].as_i64()?;
@@ -204,14 +240,20 @@ pub(super) async fn count(api: &Api) -> Result<BTreeMap<String, Counted>> {
 
 /// Afterwards, counts have all writes that had ended before.
 pub(super) async fn refresh(api: &Api) -> Result<()> {
-    api.within(STILL).ask("counting documents", Method::POST, "/_refresh?expand_wildcards=open,hidden", None).await.map(drop)
+    api.within(STILL)
+        .ask("counting documents", Method::POST, "/_refresh?expand_wildcards=open,hidden", None)
+        .await
+        .map(drop)
 }
 
 pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn Source>> {
     let api = admin(node)?;
     let as_of = Some(jiff::Timestamp::now().into());
     if let Some(why) = Shards::read(&api).await?.missing() {
-        return Err(Error::conflict(ErrorCode::ShardsMissing, format!("a backup would not be complete: {why}")));
+        return Err(Error::conflict(
+            ErrorCode::ShardsMissing,
+            format!("a backup would not be complete: {why}"),
+        ));
     }
     remove_leftovers(node).await?;
     unregister_leftovers(&api).await?;
@@ -240,9 +282,15 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
         as_of,
         ..Facts::default()
     };
-    for (index, counted) in each(&made["indices"]).map(text).filter_map(|index| Some((index, counts.get(index)?))) {
+    for (index, counted) in
+        each(&made["indices"]).map(text).filter_map(|index| Some((index, counts.get(index)?)))
+    {
         facts.estimates.insert(format!("{DOCUMENTS}{index}"), counted.documents);
-        if before.get(index).zip(after.get(index)).is_some_and(|(before, after)| before.ended == after.begun) {
+        if before
+            .get(index)
+            .zip(after.get(index))
+            .is_some_and(|(before, after)| before.ended == after.begun)
+        {
             facts.exact.insert(format!("{DOCUMENTS}{index}"), counted.documents);
         }
     }
@@ -252,19 +300,43 @@ pub(super) async fn capture(node: &Node, progress: &Progress) -> Result<Box<dyn 
 }
 
 /// Returns what the server says of it.
-async fn snapshot(node: &Node, api: &Api, repository: &Repository, progress: &Progress) -> Result<Value> {
+async fn snapshot(
+    node: &Node,
+    api: &Api,
+    repository: &Repository,
+    progress: &Progress,
+) -> Result<Value> {
     const DOING: &str = "making a snapshot";
     let all = get(api, DOING, "/_resolve/index/*?expand_wildcards=all").await?;
-    let is_wanted = |one: &&Value| one["data_stream"].is_null() && !OF_PLUGINS.iter().any(|prefix| text(&one["name"]).starts_with(prefix));
-    let wanted: Vec<&Value> = each(&all["indices"]).chain(each(&all["data_streams"])).filter(is_wanted).collect();
-    let closed: Vec<_> = wanted.iter().filter(|one| each(&one["attributes"]).any(|is| is == "closed")).map(|one| &one["name"]).collect();
+    let is_wanted = |one: &&Value| {
+        one["data_stream"].is_null()
+            && !OF_PLUGINS.iter().any(|prefix| text(&one["name"]).starts_with(prefix))
+    };
+    let wanted: Vec<&Value> =
+        each(&all["indices"]).chain(each(&all["data_streams"])).filter(is_wanted).collect();
+    let closed: Vec<_> = wanted
+        .iter()
+        .filter(|one| each(&one["attributes"]).any(|is| is == "closed"))
+        .map(|one| &one["name"])
+        .collect();
     // An empty list would mean all.
-    let names: Vec<&str> = if wanted.is_empty() { vec!["-*"] } else { wanted.iter().map(|one| text(&one["name"])).collect() };
+    let names: Vec<&str> = if wanted.is_empty() {
+        vec!["-*"]
+    } else {
+        wanted.iter().map(|one| text(&one["name"])).collect()
+    };
     let name = &repository.name;
     // The server would verify that all nodes see the same files.
     let register = format!("/_snapshot/{name}?verify={}", node.plan.far.is_empty());
-    api.ask(DOING, Method::PUT, &register, Some(&json!({ "type": "fs", "settings": { "location": name } }))).await?;
-    let request = json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } });
+    api.ask(
+        DOING,
+        Method::PUT,
+        &register,
+        Some(&json!({ "type": "fs", "settings": { "location": name } })),
+    )
+    .await?;
+    let request =
+        json!({ "indices": names, "include_global_state": true, "metadata": { "closed": closed } });
     let patient = api.within(LONG);
     let path = format!("/_snapshot/{name}/{SNAPSHOT}?wait_for_completion=true");
     let mut asked = pin!(patient.ask(DOING, Method::PUT, &path, Some(&request)));
@@ -274,7 +346,9 @@ async fn snapshot(node: &Node, api: &Api, repository: &Repository, progress: &Pr
             Ok(answer) => break answer?["snapshot"].take(),
             // Nodes on other hosts may still be writing.
             Err(e) if e.code == ErrorCode::TimedOut => {
-                let status = format!("/_snapshot/{name}/{SNAPSHOT}/_status?filter_path=snapshots.stats.processed");
+                let status = format!(
+                    "/_snapshot/{name}/{SNAPSHOT}/_status?filter_path=snapshots.stats.processed"
+                );
                 let now = get(&admin(node)?, DOING, &status).await?;
                 if std::mem::replace(&mut last, now) == last {
                     return Err(e);
@@ -300,7 +374,13 @@ mod tests {
     #[test]
     fn only_our_own_repositories_that_nobody_uses_are_leftovers() {
         in_use().insert("mainstay-00000000000000aa".into());
-        let names = ["mainstay-00000000000000bb", "mainstay-00000000000000aa", "mainstay-", "mainstay-data", "etc"];
+        let names = [
+            "mainstay-00000000000000bb",
+            "mainstay-00000000000000aa",
+            "mainstay-",
+            "mainstay-data",
+            "etc",
+        ];
         assert_eq!(names.map(is_leftover), [true, false, false, false, false]);
     }
 }

@@ -24,8 +24,8 @@ pub(super) const HOME: &str = "OPENSEARCH_HOME";
 pub(super) const BEGINS: &str = "begins";
 /// In the data directory of a restore: the repository.
 pub(super) const SNAPSHOT_DIR: &str = "snapshot";
-/// In the data directory: an empty file of options, without which Java does not start. A process that is restarted after a crash
-/// would otherwise begin an empty cluster where the data is lost.
+/// In the data directory: an empty file of options, without which Java does not start. A process
+/// that is restarted after a crash would otherwise begin an empty cluster where the data is lost.
 pub(super) const NEEDED: &str = "needed.options";
 /// In the sockets' directory of an isolated instance.
 pub(super) const PID_FILE: &str = "pid";
@@ -35,7 +35,8 @@ const HEAP: &str = "heap_size";
 const DISK_FREE: &str = "disk_free_limit";
 /// At each node's own address. Not 9300, which another OpenSearch may have at all addresses.
 const TRANSPORT_PORT: u16 = 29300;
-pub(super) const PEER_PORTS: PeerPorts = PeerPorts { of: |_, at| PeerPorts::at(at, [TRANSPORT_PORT]), have_login: true };
+pub(super) const PEER_PORTS: PeerPorts =
+    PeerPorts { of: |_, at| PeerPorts::at(at, [TRANSPORT_PORT]), have_login: true };
 
 const LOGGING: &str = "\
 appender.console.type = Console
@@ -58,26 +59,54 @@ pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Integer, Size};
     let count = |max| Integer { min: 1, max, unit: None };
     vec![
-        parameter("cluster.max_shards_per_node", count(100_000), "1000", "Most shards for each node, replicas included."),
-        parameter(DISK_FREE, Size { min: 50 << 20, max: 1 << 50 }, "500MB", "Free disk space below which writes are refused."),
+        parameter(
+            "cluster.max_shards_per_node",
+            count(100_000),
+            "1000",
+            "Most shards for each node, replicas included.",
+        ),
+        parameter(
+            DISK_FREE,
+            Size { min: 50 << 20, max: 1 << 50 },
+            "500MB",
+            "Free disk space below which writes are refused.",
+        ),
         parameter(
             HEAP,
             Size { min: 256 << 20, max: 31 << 30 },
             "512MB",
             "Memory of the Java heap. Leave as much again for the file cache.",
         ),
-        parameter("http.max_content_length", Size { min: 1 << 20, max: 1 << 30 }, "100MB", "Largest request."),
-        parameter("indices.query.bool.max_clause_count", count(100_000), "1024", "Most clauses in one query."),
+        parameter(
+            "http.max_content_length",
+            Size { min: 1 << 20, max: 1 << 30 },
+            "100MB",
+            "Largest request.",
+        ),
+        parameter(
+            "indices.query.bool.max_clause_count",
+            count(100_000),
+            "1024",
+            "Most clauses in one query.",
+        ),
     ]
 }
 
 pub(super) fn needs(settings: &BTreeMap<String, String>) -> Vec<Need> {
-    Vec::from_iter(settings.get(HEAP).and_then(|heap| size(heap)).map(|bytes| Need { bytes, of: Resource::Memory, settings: vec![HEAP] }))
+    Vec::from_iter(settings.get(HEAP).and_then(|heap| size(heap)).map(|bytes| Need {
+        bytes,
+        of: Resource::Memory,
+        settings: vec![HEAP],
+    }))
 }
 
 pub(super) fn recommended(share: &Share) -> Vec<RecommendedSetting> {
     let value = write_size((share.memory_bytes >> 21).clamp(512, 31 << 10) << 20);
-    vec![RecommendedSetting { name: HEAP.into(), value, reason: "half of the memory of a node, between 512MB and 31GB".into() }]
+    vec![RecommendedSetting {
+        name: HEAP.into(),
+        value,
+        reason: "half of the memory of a node, between 512MB and 31GB".into(),
+    }]
 }
 
 /// The limit that the node has started with.
@@ -110,13 +139,22 @@ pub(super) async fn make_directories(node: &Node) -> Result<()> {
 
 fn tls(side: &str) -> Value {
     let files = [("pemcert", "node.pem"), ("pemkey", "node.key"), ("pemtrustedcas", "ca.pem")];
-    files.into_iter().map(|(what, file)| (format!("plugins.security.ssl.{side}.{what}_filepath"), file)).collect()
+    files
+        .into_iter()
+        .map(|(what, file)| (format!("plugins.security.ssl.{side}.{what}_filepath"), file))
+        .collect()
 }
 
-/// An isolated instance has ports of the system's choice, and answers only clients with a certificate of its cluster.
+/// An isolated instance has ports of the system's choice, and answers only clients with a
+/// certificate of its cluster.
 fn network(node: &Node) -> [Value; 2] {
     let plan = &node.plan;
-    let seeds: Vec<_> = plan.peers.iter().flatten().map(|peer| SocketAddr::new(peer.address, TRANSPORT_PORT).to_string()).collect();
+    let seeds: Vec<_> = plan
+        .peers
+        .iter()
+        .flatten()
+        .map(|peer| SocketAddr::new(peer.address, TRANSPORT_PORT).to_string())
+        .collect();
     match node.exposure {
         Exposure::Served => [
             json!({ "network.host": plan.address, "http.port": plan.port, "transport.port": TRANSPORT_PORT, "discovery.seed_hosts": seeds }),
@@ -138,11 +176,13 @@ pub(super) fn service(node: &Node) -> Service {
     let plan = &node.plan;
     let all = parameters();
     let dir = config_dir(node);
-    let mut own: BTreeMap<&str, String> =
-        at_start::wanted(&all, node).map(|(parameter, value)| (parameter.name.as_str(), with_unit(parameter, value))).collect();
+    let mut own: BTreeMap<&str, String> = at_start::wanted(&all, node)
+        .map(|(parameter, value)| (parameter.name.as_str(), with_unit(parameter, value)))
+        .collect();
     let heap = own.remove(HEAP).unwrap_or_default();
     let disk_free = own.remove(DISK_FREE).unwrap_or_default();
-    let watermark = |level| (format!("cluster.routing.allocation.disk.watermark.{level}"), disk_free.as_str());
+    let watermark =
+        |level| (format!("cluster.routing.allocation.disk.watermark.{level}"), disk_free.as_str());
     let fixed = json!({
         "cluster.name": plan.cluster, "node.name": plan.name, "path.data": node.paths.data, "path.repo": [repositories(node)],
         "cluster.initial_cluster_manager_nodes": Vec::from_iter(plan.settings.contains_key(BEGINS).then_some(&plan.name)),
@@ -151,24 +191,46 @@ pub(super) fn service(node: &Node) -> Service {
         "plugins.security.allow_default_init_securityindex": true, "plugins.security.restapi.roles_enabled": ["all_access"],
         "plugins.security.password.hashing.algorithm": "pbkdf2", "plugins.security.password.hashing.pbkdf2.iterations": ROUNDS,
     });
-    let parts = [fixed, tls("transport"), json!(own), ["low", "high", "flood_stage"].map(watermark).into_iter().collect()];
-    let settings: serde_json::Map<_, _> =
-        parts.iter().chain(&network(node)).filter_map(Value::as_object).flatten().map(|(k, v)| (k.clone(), v.clone())).collect();
+    let parts = [
+        fixed,
+        tls("transport"),
+        json!(own),
+        ["low", "high", "flood_stage"].map(watermark).into_iter().collect(),
+    ];
+    let settings: serde_json::Map<_, _> = parts
+        .iter()
+        .chain(&network(node))
+        .filter_map(Value::as_object)
+        .flatten()
+        .map(|(k, v)| (k.clone(), v.clone()))
+        .collect();
     // Without them the server says that it cannot read its certificate.
     let [ca, certificate, key] = certificates(node, "node", P256).unwrap_or_default();
     // JSON is YAML too.
-    let files = [("opensearch.yml", format!("{:#}", Value::from(settings))), ("log4j2.properties", LOGGING.into())];
-    let files = files.into_iter().chain([("ca.pem", ca), ("node.pem", certificate), ("node.key", key)]);
-    let security = first_files(node).map(|(name, text)| private_file(dir.join("opensearch-security").join(name), text));
+    let files = [
+        ("opensearch.yml", format!("{:#}", Value::from(settings))),
+        ("log4j2.properties", LOGGING.into()),
+    ];
+    let files =
+        files.into_iter().chain([("ca.pem", ca), ("node.pem", certificate), ("node.key", key)]);
+    let security = first_files(node)
+        .map(|(name, text)| private_file(dir.join("opensearch-security").join(name), text));
     // All nodes of a host write a snapshot into the directory of one, which may be added later.
     let nodes = node.paths.root.parent().unwrap_or(&node.paths.root);
-    let spec = node.instance("java", arguments(node, heap.trim_end_matches('b')), "opensearch.log").with_access(nodes);
-    let files = files.map(|(name, text)| private_file(dir.join(name), text)).chain(security).chain([at_start::file(&all, node)]).collect();
+    let spec = node
+        .instance("java", arguments(node, heap.trim_end_matches('b')), "opensearch.log")
+        .with_access(nodes);
+    let files = files
+        .map(|(name, text)| private_file(dir.join(name), text))
+        .chain(security)
+        .chain([at_start::file(&all, node)])
+        .collect();
     Service { files, spec, ready_within: Duration::from_secs(180) }
 }
 
 fn with_unit(parameter: &Parameter, value: &str) -> String {
-    at_start::plain(parameter, value) + if matches!(parameter.kind, ParameterKind::Size { .. }) { "b" } else { "" }
+    at_start::plain(parameter, value)
+        + if matches!(parameter.kind, ParameterKind::Size { .. }) { "b" } else { "" }
 }
 
 /// As the package's script has them, which would start two further Java processes first.
@@ -180,15 +242,31 @@ fn arguments(node: &Node, heap: &str) -> Vec<String> {
     let home = node.installed.env.get(HOME).cloned().unwrap_or_default();
     let mut args: Vec<String> = FIXED.split_whitespace().map(String::from).collect();
     args.extend(match version_key(&node.installed.version) < vec![3] {
-        true => ["-Djava.security.manager=allow".into(), "-Djava.locale.providers=SPI,COMPAT".into()],
-        false => [format!("-javaagent:{home}/agent/opensearch-agent.jar"), "-Djava.locale.providers=SPI,CLDR".into()],
+        true => {
+            ["-Djava.security.manager=allow".into(), "-Djava.locale.providers=SPI,COMPAT".into()]
+        }
+        false => [
+            format!("-javaagent:{home}/agent/opensearch-agent.jar"),
+            "-Djava.locale.providers=SPI,CLDR".into(),
+        ],
     });
     args.push(format!("-XX:VMOptionsFile={}", arg(&node.paths.data.join(NEEDED))));
     // It ends before better machine code would pay.
     args.extend((node.exposure == Exposure::Isolated).then(|| "-XX:TieredStopAtLevel=1".into()));
-    args.extend([format!("-Xms{heap}"), format!("-Xmx{heap}"), format!("-Djava.io.tmpdir={}", arg(&temporary(node)))]);
-    args.extend([format!("-Dopensearch.path.home={home}"), format!("-Dopensearch.path.conf={}", arg(&config_dir(node)))]);
-    args.extend(["-cp".into(), format!("{home}/lib/*"), "org.opensearch.bootstrap.OpenSearch".into()]);
+    args.extend([
+        format!("-Xms{heap}"),
+        format!("-Xmx{heap}"),
+        format!("-Djava.io.tmpdir={}", arg(&temporary(node))),
+    ]);
+    args.extend([
+        format!("-Dopensearch.path.home={home}"),
+        format!("-Dopensearch.path.conf={}", arg(&config_dir(node))),
+    ]);
+    args.extend([
+        "-cp".into(),
+        format!("{home}/lib/*"),
+        "org.opensearch.bootstrap.OpenSearch".into(),
+    ]);
     args
 }
 
@@ -217,10 +295,16 @@ fn first_files(node: &Node) -> impl Iterator<Item = (String, String)> {
     let filled = [
         ("config", json!({ "config": { "dynamic": dynamic } })),
         ("roles", json!({ USER: role })),
-        ("roles_mapping", json!({ "all_access": { "backend_roles": [ADMIN] }, USER: { "backend_roles": [USER] } })),
+        (
+            "roles_mapping",
+            json!({ "all_access": { "backend_roles": [ADMIN] }, USER: { "backend_roles": [USER] } }),
+        ),
     ];
-    filled.into_iter().chain(["internal_users", "action_groups", "tenants"].map(|name| (name, json!({})))).map(|(name, mut content)| {
-        content["_meta"] = json!({ "type": name.replace('_', ""), "config_version": 2 });
-        (format!("{name}.yml"), format!("{content:#}"))
-    })
+    filled
+        .into_iter()
+        .chain(["internal_users", "action_groups", "tenants"].map(|name| (name, json!({}))))
+        .map(|(name, mut content)| {
+            content["_meta"] = json!({ "type": name.replace('_', ""), "config_version": 2 });
+            (format!("{name}.yml"), format!("{content:#}"))
+        })
 }

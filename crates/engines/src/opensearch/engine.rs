@@ -1,15 +1,21 @@
-//! Implements `Engine` for OpenSearch: its description, its capabilities, and delegation to the other modules.
+//! Implements `Engine` for OpenSearch: its description, its capabilities, and delegation to the
+//! other modules.
 
 use super::{NAME, OpenSearch, accounts, capture, config, members::Standing, probe};
 use crate::java;
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Abilities, Configured, Engine, Info, Installed, Need, Node, Server, Service, Settings, Share, WireProtocol},
+    engine::{
+        Abilities, Configured, Engine, Info, Installed, Need, Node, Server, Service, Settings,
+        Share, WireProtocol,
+    },
     install::Archive,
     runtime::Runtime,
 };
-use mainstay_engine_support::{arg, at_start, host_files, newest_first, os_user, roots, version_key};
+use mainstay_engine_support::{
+    arg, at_start, host_files, newest_first, os_user, roots, version_key,
+};
 use mainstay_model::{
     Time,
     cluster::Mode,
@@ -37,7 +43,11 @@ impl Engine for OpenSearch {
             peer_ports: Some(config::PEER_PORTS),
             partitions_data: true,
             install_hint: "download the Linux .tar.gz of OpenSearch 2.19 or later from opensearch.org",
-            archive: Some(Archive { folder: "opensearch-", home: "usr/share/opensearch", ..Archive::DEFAULT }),
+            archive: Some(Archive {
+                folder: "opensearch-",
+                home: "usr/share/opensearch",
+                ..Archive::DEFAULT
+            }),
             tls_url: "https://{}",
             other_parameters: Some("settings of an index are set with PUT /INDEX/_settings"),
             series_numbers: 2,
@@ -121,16 +131,30 @@ impl Server for OpenSearch {
     }
 }
 
-/// `bin_dir` is that of Java: the package's own, or the machine's. Without the security plugin anybody could read all data.
+/// `bin_dir` is that of Java: the package's own, or the machine's. Without the security plugin
+/// anybody could read all data.
 fn installed_in(root: &Path, extra: &[PathBuf]) -> Option<Vec<Installed>> {
-    let home = Some(root.join("usr/share/opensearch")).filter(|home| host_files::is_dir(home.join("plugins/opensearch-security")))?;
+    let home = Some(root.join("usr/share/opensearch"))
+        .filter(|home| host_files::is_dir(home.join("plugins/opensearch-security")))?;
     let version = host_files::read_dir(home.join("lib")).ok()?.flatten().find_map(|jar| {
-        let version = jar.file_name().to_str()?.strip_prefix("opensearch-")?.strip_suffix(".jar")?.split('-').next()?.to_string();
+        let version = jar
+            .file_name()
+            .to_str()?
+            .strip_prefix("opensearch-")?
+            .strip_suffix(".jar")?
+            .split('-')
+            .next()?
+            .to_string();
         (version_key(&version) >= OLDEST.to_vec()).then_some(version)
     })?;
     let own = Some(home.join("jdk/bin")).filter(|dir| host_files::is_file(dir.join("java")));
     let user = os_user(NAME).or_else(|| os_user("nobody"));
     let env = BTreeMap::from([(config::HOME.into(), arg(&home))]);
-    let with = |bin_dir| Installed { version: version.clone(), bin_dir, user: user.clone(), env: env.clone() };
+    let with = |bin_dir| Installed {
+        version: version.clone(),
+        bin_dir,
+        user: user.clone(),
+        env: env.clone(),
+    };
     Some(own.map_or_else(|| java::bin_dirs(extra), |own| vec![own]).into_iter().map(with).collect())
 }

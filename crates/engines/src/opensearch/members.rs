@@ -1,4 +1,5 @@
-//! How nodes join and leave. Joining is the server's own business; a node leaves only when others have all of its shards.
+//! How nodes join and leave. Joining is the server's own business; a node leaves only when others
+//! have all of its shards.
 
 use super::{
     OpenSearch,
@@ -28,11 +29,13 @@ use tokio::time::{Instant, sleep};
 const FILE: &str = "standing.json";
 /// Where the server keeps everything.
 const SERVER_DIR: &str = "nodes";
-/// How long no shard may be copied. The server waits a minute for a node that has left before it copies.
+/// How long no shard may be copied. The server waits a minute for a node that has left before it
+/// copies.
 const STILL: Duration = Duration::from_secs(90);
 const EXCLUSIONS: &str = "/_cluster/voting_config_exclusions";
 
-/// What a node is in its cluster: a file in its data directory. Without the file, the data is lost and nothing starts.
+/// What a node is in its cluster: a file in its data directory. Without the file, the data is lost
+/// and nothing starts.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Standing {
@@ -48,7 +51,9 @@ impl Standing {
         match unblocked::read(&path).await.map(|bytes| serde_json::from_slice(&bytes)) {
             Ok(Ok(Standing::Member)) if !files::is_dir(&files) => Err(data_lost(node, &files)),
             Ok(Ok(standing)) => Ok(standing),
-            Err(e) if e.kind() != ErrorKind::NotFound => Err(Error::from(e).context(format!("reading {}", path.display()))),
+            Err(e) if e.kind() != ErrorKind::NotFound => {
+                Err(Error::from(e).context(format!("reading {}", path.display())))
+            }
             _ => Err(data_lost(node, &path)),
         }
     }
@@ -56,7 +61,10 @@ impl Standing {
     pub async fn write(self, node: &Node) -> Result<()> {
         node.put_dir(&node.paths.data).await?;
         let files = [(NEEDED, String::new()), (FILE, json!(self).to_string())];
-        node.put_files(files.map(|(name, text)| private_file(node.paths.data.join(name), text)).into()).await
+        node.put_files(
+            files.map(|(name, text)| private_file(node.paths.data.join(name), text)).into(),
+        )
+        .await
     }
 }
 
@@ -80,13 +88,22 @@ impl MultiPrimary for OpenSearch {
 
     async fn may_stop(&self, node: &Node, purpose: StopFor) -> Result<()> {
         let name = &node.plan.name;
-        if matches!(purpose, StopFor::Removal | StopFor::Move) || node.plan.peers.as_ref().is_none_or(Vec::is_empty) {
+        if matches!(purpose, StopFor::Removal | StopFor::Move)
+            || node.plan.peers.as_ref().is_none_or(Vec::is_empty)
+        {
             return Ok(());
         }
         let Some(indices) = wait_for_copies(node, name, true).await? else {
             let shards = Shards::read(&admin(node)?).await?;
-            let alone = Some(shards.only_at(name, false)).filter(|alone| purpose == StopFor::Resync && !alone.is_empty());
-            return alone.map_or(Ok(()), |alone| Err(only_copy(name, &named(&alone), "give them a replica, or remove the node instead")));
+            let alone = Some(shards.only_at(name, false))
+                .filter(|alone| purpose == StopFor::Resync && !alone.is_empty());
+            return alone.map_or(Ok(()), |alone| {
+                Err(only_copy(
+                    name,
+                    &named(&alone),
+                    "give them a replica, or remove the node instead",
+                ))
+            });
         };
         Err(only_copy(name, &indices, "start the other nodes, and see that their disks have room"))
     }
@@ -112,7 +129,8 @@ impl MultiPrimary for OpenSearch {
         let Some(id) = move_shards_off(node, &leaving.name).await? else { return Ok(()) };
         let api = admin(node)?;
         // There is room for ten.
-        api.ask(DOING, Method::DELETE, &format!("{EXCLUSIONS}?wait_for_removal=false"), None).await?;
+        api.ask(DOING, Method::DELETE, &format!("{EXCLUSIONS}?wait_for_removal=false"), None)
+            .await?;
         api.ask(DOING, Method::POST, &format!("{EXCLUSIONS}?node_ids={id}"), None).await.map(drop)
     }
 
@@ -122,16 +140,25 @@ impl MultiPrimary for OpenSearch {
 
     async fn membership(&self, node: &Node) -> Result<Membership> {
         let path = "/_cluster/state/cluster_manager_node,nodes?local=true&filter_path=cluster_manager_node,nodes.*.name";
-        let state = admin(node)?.within(Duration::from_secs(2)).answer(Method::GET, path, None).await?.body;
+        let state =
+            admin(node)?.within(Duration::from_secs(2)).answer(Method::GET, path, None).await?.body;
         let serves = state["cluster_manager_node"].is_string();
         let names = values(&state["nodes"]).map(|other| text(&other["name"]).to_string());
         let others = names.filter(|name| serves && *name != node.plan.name).collect();
-        Ok(Membership { serves, others, position: None, detail: (!serves).then(|| NO_MAJORITY.into()) })
+        Ok(Membership {
+            serves,
+            others,
+            position: None,
+            detail: (!serves).then(|| NO_MAJORITY.into()),
+        })
     }
 }
 
 fn only_copy(node: &str, indices: &str, way_out: &str) -> Error {
-    Error::conflict(ErrorCode::OnlyCopy, format!("{node} is not stopped, because only it has all of {indices}; {way_out}"))
+    Error::conflict(
+        ErrorCode::OnlyCopy,
+        format!("{node} is not stopped, because only it has all of {indices}; {way_out}"),
+    )
 }
 
 /// Returns the ID of the node `name`, or `None` if it is not connected.
@@ -141,17 +168,25 @@ async fn move_shards_off(node: &Node, name: &str) -> Result<Option<String>> {
     keep_shards_off(node, id.into()).await?;
     if let Some(indices) = wait_for_copies(node, name, false).await? {
         keep_shards_off(node, Value::Null).await?;
-        return Err(only_copy(name, &indices, "the other nodes do not take them; see that they run and have room"));
+        return Err(only_copy(
+            name,
+            &indices,
+            "the other nodes do not take them; see that they run and have room",
+        ));
     }
     Ok(Some(id.into()))
 }
 
 async fn keep_shards_off(node: &Node, id: Value) -> Result<()> {
     let setting = json!({ "persistent": { "cluster.routing.allocation.exclude._id": id } });
-    admin(node)?.ask("moving shards to other nodes", Method::PUT, "/_cluster/settings", Some(&setting)).await.map(drop)
+    admin(node)?
+        .ask("moving shards to other nodes", Method::PUT, "/_cluster/settings", Some(&setting))
+        .await
+        .map(drop)
 }
 
-/// Until other nodes have the shards of the node `name`, as long as any are being copied. Returns the indices that only it has.
+/// Until other nodes have the shards of the node `name`, as long as any are being copied. Returns
+/// the indices that only it has.
 async fn wait_for_copies(node: &Node, name: &str, replicated: bool) -> Result<Option<String>> {
     let mut last = None;
     let mut moved = Instant::now();

@@ -28,10 +28,13 @@ pub(crate) async fn probe(node: &Node, now: Time) -> Observed {
 
 async fn look(node: &Node, now: Time) -> Result<Observed> {
     const DOING: &str = "asking for its status";
-    let starting = |why: &str| Observed { state: EngineState::Starting, ..Observed::unknown(now, why) };
+    let starting =
+        |why: &str| Observed { state: EngineState::Starting, ..Observed::unknown(now, why) };
     let api = admin(node)?.within(GLANCE);
     // Mainstay's certificate gets in before the accounts are loaded.
-    if node.exposure == Exposure::Isolated && !api.answer(Method::GET, "/_plugins/_security/health", None).await?.status.is_success() {
+    if node.exposure == Exposure::Isolated
+        && !api.answer(Method::GET, "/_plugins/_security/health", None).await?.status.is_success()
+    {
         return Ok(starting("it is loading its accounts"));
     }
     let health = api.answer(Method::GET, "/_cluster/health?local=true", None).await?;
@@ -41,7 +44,9 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
     if !health.status.is_success() {
         return Err(api.refused(DOING, &health));
     }
-    let mut blocked = is_full(node).await.then(|| "the disk has less free space than disk_free_limit; free some".to_string());
+    let mut blocked = is_full(node)
+        .await
+        .then(|| "the disk has less free space than disk_free_limit; free some".to_string());
     if health.body["status"] == "red" {
         let shards = Shards::read(&api).await?;
         if shards.are_opened_at(&node.plan.name) {

@@ -57,18 +57,28 @@ impl Backups for OpenSearch {
         let api = admin(node)?;
         refresh(&api).await?;
         let now = count(&api).await?;
-        let exact = facts.exact.iter().filter_map(|(key, had)| Some((key.strip_prefix(DOCUMENTS)?, *had)));
-        let wrong: BTreeSet<&str> =
-            exact.filter(|(index, had)| now.get(*index).map(|now| now.documents) != Some(*had)).map(|(index, _)| index).collect();
+        let exact =
+            facts.exact.iter().filter_map(|(key, had)| Some((key.strip_prefix(DOCUMENTS)?, *had)));
+        let wrong: BTreeSet<&str> = exact
+            .filter(|(index, had)| now.get(*index).map(|now| now.documents) != Some(*had))
+            .map(|(index, _)| index)
+            .collect();
         // They come back open.
         for index in each(&snapshot["metadata"]["closed"]) {
-            api.ask(DOING, Method::POST, &format!("/{}/_close", in_path(text(index))), None).await?;
+            api.ask(DOING, Method::POST, &format!("/{}/_close", in_path(text(index))), None)
+                .await?;
         }
         let all = each(&snapshot["indices"]).count();
         let detail = match facts.exact.len() {
-            _ if !wrong.is_empty() => format!("{} had another number of documents in the source", named(&wrong)),
-            compared if compared == all => "each index has as many documents as in the source".into(),
-            compared => format!("{compared} of {all} indices compared; the others were closed, or changed during the backup"),
+            _ if !wrong.is_empty() => {
+                format!("{} had another number of documents in the source", named(&wrong))
+            }
+            compared if compared == all => {
+                "each index has as many documents as in the source".into()
+            }
+            compared => format!(
+                "{compared} of {all} indices compared; the others were closed, or changed during the backup"
+            ),
         };
         Ok(vec![Check::new("document_counts", wrong.is_empty(), detail)])
     }
@@ -77,8 +87,12 @@ impl Backups for OpenSearch {
         let path = "/_search?size=100&track_total_hits=true&expand_wildcards=open&allow_partial_search_results=false";
         let api = super::accounts::as_user(node)?.within(STILL);
         let found = match api.answer(Method::GET, path, None).await? {
-            blocked if blocked.status == 403 => return Ok(vec![Check::absent("search", blocked.reason())]),
-            failed if !failed.status.is_success() => return Err(api.refused("searching all indices", &failed)),
+            blocked if blocked.status == 403 => {
+                return Ok(vec![Check::absent("search", blocked.reason())]);
+            }
+            failed if !failed.status.is_success() => {
+                return Err(api.refused("searching all indices", &failed));
+            }
             found => found.body,
         };
         let documents = counted(found["hits"]["total"]["value"].as_u64().unwrap_or(0), "document");
@@ -86,7 +100,9 @@ impl Backups for OpenSearch {
     }
 
     fn is_alarm(&self, line: &str) -> bool {
-        ["CorruptIndexException", "TranslogCorruptedException", "CorruptStateException"].iter().any(|words| line.contains(words))
+        ["CorruptIndexException", "TranslogCorruptedException", "CorruptStateException"]
+            .iter()
+            .any(|words| line.contains(words))
     }
 
     async fn settle(&self, node: &Node) -> Result<()> {
@@ -99,7 +115,9 @@ impl Backups for OpenSearch {
     }
 
     fn manual_steps(&self, version: &str) -> Vec<String> {
-        let repository = format!(r#"{{"type":"fs","settings":{{"location":"DIR/{SNAPSHOT_DIR}","readonly":true}}}}"#);
+        let repository = format!(
+            r#"{{"type":"fs","settings":{{"location":"DIR/{SNAPSHOT_DIR}","readonly":true}}}}"#
+        );
         vec![
             "# DIR is the folder to which the backup was restored".into(),
             format!("env -C DIR sha256sum --check --quiet {SUMS}"),
@@ -116,24 +134,34 @@ impl Backups for OpenSearch {
     }
 }
 
-/// Returns what the server says of the snapshot. Its files were checked before, so a failure here says nothing about them.
+/// Returns what the server says of the snapshot. Its files were checked before, so a failure here
+/// says nothing about them.
 async fn restore(node: &Node) -> Result<Value> {
     let api = admin(node)?;
     let settings = json!({ "location": node.paths.data.join(SNAPSHOT_DIR), "readonly": true });
-    api.ask(DOING, Method::PUT, REPOSITORY, Some(&json!({ "type": "fs", "settings": settings }))).await?;
-    let snapshot = get(&api, DOING, &format!("{REPOSITORY}/{SNAPSHOT}")).await?["snapshots"][0].take();
+    api.ask(DOING, Method::PUT, REPOSITORY, Some(&json!({ "type": "fs", "settings": settings })))
+        .await?;
+    let snapshot =
+        get(&api, DOING, &format!("{REPOSITORY}/{SNAPSHOT}")).await?["snapshots"][0].take();
     let patient = api.within(LONG);
     let path = format!("{REPOSITORY}/{SNAPSHOT}/_restore?wait_for_completion=true");
-    // Without the `*`, the server restores only the data streams of a snapshot that has any, and reports a success.
-    // Rules that tie an index to nodes name those of the source, and would leave it without any.
+    // Without the `*`, the server restores only the data streams of a snapshot that has any, and
+    // reports a success. Rules that tie an index to nodes name those of the source, and would leave
+    // it without any.
     let request = json!({ "indices": "*", "include_global_state": true, "ignore_index_settings": "index.routing.allocation.*" });
-    let done = while_it_grows(patient.ask(DOING, Method::POST, &path, Some(&request)), &node.paths.data, &Progress::default()).await?;
+    let done = while_it_grows(
+        patient.ask(DOING, Method::POST, &path, Some(&request)),
+        &node.paths.data,
+        &Progress::default(),
+    )
+    .await?;
     if done["snapshot"]["shards"]["failed"].as_u64().unwrap_or(0) > 0 {
         let sentence = "some shards could not be restored; check that the disk has twice the size of the backup free, plus disk_free_limit";
         return Err(Error::failed(ErrorCode::RestoreFailed, sentence));
     }
     let restored: BTreeSet<&str> = each(&done["snapshot"]["indices"]).map(text).collect();
-    let missing: BTreeSet<&str> = each(&snapshot["indices"]).map(text).filter(|index| !restored.contains(index)).collect();
+    let missing: BTreeSet<&str> =
+        each(&snapshot["indices"]).map(text).filter(|index| !restored.contains(index)).collect();
     if !missing.is_empty() {
         return Err(Error::failed(
             ErrorCode::RestoreFailed,

@@ -17,7 +17,8 @@ pub(super) fn values(object: &Value) -> impl Iterator<Item = &Value> {
 
 /// For a sentence.
 pub(super) fn named(indices: &BTreeSet<&str>) -> String {
-    let more = if indices.len() > 5 { format!(" and {} more", indices.len() - 5) } else { String::new() };
+    let more =
+        if indices.len() > 5 { format!(" and {} more", indices.len() - 5) } else { String::new() };
     indices.iter().take(5).map(|index| shown(index)).collect::<Vec<_>>().join(", ") + &more
 }
 
@@ -27,7 +28,8 @@ fn serves(copy: &Value) -> bool {
 
 impl Shards {
     pub async fn read(api: &Api) -> Result<Shards> {
-        let path = "/_cluster/state/routing_table,nodes?local=true&filter_path=nodes.*.name,routing_table";
+        let path =
+            "/_cluster/state/routing_table,nodes?local=true&filter_path=nodes.*.name,routing_table";
         get(api, "listing the shards", path).await.map(Shards)
     }
 
@@ -46,13 +48,18 @@ impl Shards {
 
     /// The ID of a node that is connected.
     pub fn id_of(&self, node: &str) -> Option<&str> {
-        self.0["nodes"].as_object()?.iter().find(|(_, known)| known["name"] == node).map(|(id, _)| id.as_str())
+        self.0["nodes"]
+            .as_object()?
+            .iter()
+            .find(|(_, known)| known["name"] == node)
+            .map(|(id, _)| id.as_str())
     }
 
     /// Whether primary shards are being opened at that node, or are still being looked for.
     pub fn are_opened_at(&self, node: &str) -> bool {
         let is_sought = |copy: &Value| {
-            ["no_attempt", "fetching_shard_data", "deciders_throttled"].contains(&text(&copy["unassigned_info"]["allocation_status"]))
+            ["no_attempt", "fetching_shard_data", "deciders_throttled"]
+                .contains(&text(&copy["unassigned_info"]["allocation_status"]))
         };
         self.primaries().any(|copy| match text(&copy["state"]) {
             "INITIALIZING" => self.is_at(copy, node),
@@ -63,21 +70,29 @@ impl Shards {
 
     /// Indices with a shard that no running node has.
     pub fn incomplete(&self) -> BTreeSet<&str> {
-        self.primaries().filter(|copy| copy["state"] == "UNASSIGNED").map(|copy| text(&copy["index"])).collect()
+        self.primaries()
+            .filter(|copy| copy["state"] == "UNASSIGNED")
+            .map(|copy| text(&copy["index"]))
+            .collect()
     }
 
     /// What to do about indices that lack a shard.
     pub fn missing(&self) -> Option<String> {
         let indices = self.incomplete();
         let way_out = "start the nodes that are down, or delete these indices, or stop the cluster and restore a backup";
-        (!indices.is_empty()).then(|| format!("no running node has some shards of the indices {}; {way_out}", named(&indices)))
+        (!indices.is_empty()).then(|| {
+            format!("no running node has some shards of the indices {}; {way_out}", named(&indices))
+        })
     }
 
-    /// Indices with a shard that only this node serves. With `replicated`, only those that should have another copy.
+    /// Indices with a shard that only this node serves. With `replicated`, only those that should
+    /// have another copy.
     pub fn only_at(&self, node: &str, replicated: bool) -> BTreeSet<&str> {
         let is_only_there = |copies: &&Value| {
             let mut serving = each(copies).filter(|copy| serves(copy)).peekable();
-            serving.peek().is_some() && serving.all(|copy| self.is_at(copy, node)) && (!replicated || each(copies).count() > 1)
+            serving.peek().is_some()
+                && serving.all(|copy| self.is_at(copy, node))
+                && (!replicated || each(copies).count() > 1)
         };
         self.all().filter(is_only_there).map(|copies| text(&copies[0]["index"])).collect()
     }
@@ -95,10 +110,15 @@ mod tests {
             json!({ "index": index, "primary": at == 0, "state": state, "node": node, "unassigned_info": { "allocation_status": place } })
         };
         let index = |(name, copies): &(&str, &[(&str, &str)])| {
-            (name.to_string(), json!({ "shards": { "0": Value::from_iter(copies.iter().enumerate().map(|one| copy(name, one))) } }))
+            (
+                name.to_string(),
+                json!({ "shards": { "0": Value::from_iter(copies.iter().enumerate().map(|one| copy(name, one))) } }),
+            )
         };
         let indices: Value = indices.iter().map(index).collect();
-        Shards(json!({ "nodes": { "1": { "name": "a" }, "2": { "name": "b" } }, "routing_table": { "indices": indices } }))
+        Shards(
+            json!({ "nodes": { "1": { "name": "a" }, "2": { "name": "b" } }, "routing_table": { "indices": indices } }),
+        )
     }
 
     #[test]
@@ -109,7 +129,10 @@ mod tests {
             ("moving", &[("RELOCATING", "1")]),
             ("lost", &[("UNASSIGNED", "no_valid_shard_copy")]),
         ]);
-        assert_eq!((all.only_at("a", false), all.only_at("a", true)), (["copying", "moving"].into(), ["copying"].into()));
+        assert_eq!(
+            (all.only_at("a", false), all.only_at("a", true)),
+            (["copying", "moving"].into(), ["copying"].into())
+        );
         assert!(all.only_at("b", false).is_empty());
         assert!(!all.are_opened_at("b"));
         assert!(all.id_of("b") == Some("2"));
@@ -119,7 +142,10 @@ mod tests {
     #[test]
     fn a_node_waits_for_its_own_primaries_and_for_those_that_are_sought() {
         let opening = shards(&[("logs", &[("INITIALIZING", "1")])]);
-        assert_eq!([opening.are_opened_at("a"), opening.are_opened_at("b"), opening.missing().is_some()], [true, false, false]);
+        assert_eq!(
+            [opening.are_opened_at("a"), opening.are_opened_at("b"), opening.missing().is_some()],
+            [true, false, false]
+        );
         assert!(shards(&[("logs", &[("UNASSIGNED", "fetching_shard_data")])]).are_opened_at("b"));
     }
 }

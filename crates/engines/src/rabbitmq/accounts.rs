@@ -1,5 +1,6 @@
-//! The customer's user is an administrator of the broker: virtual hosts, users and policies are theirs. Mainstay's own user is
-//! imported from a file at every start, so it also gets into restored data.
+//! The customer's user is an administrator of the broker: virtual hosts, users and policies are
+//! theirs. Mainstay's own user is imported from a file at every start, so it also gets into
+//! restored data.
 
 use super::{
     RabbitMq,
@@ -29,13 +30,15 @@ impl AccountKeeper for RabbitMq {
         Credentials { user: USER.into(), password, database: None }
     }
 
-    /// Virtual hosts and permissions are given to a new user only: afterwards they are the customer's to change.
+    /// Virtual hosts and permissions are given to a new user only: afterwards they are the
+    /// customer's to change.
     async fn ensure(&self, node: &Node) -> Result<()> {
         let api = api(node);
         let flags = get(&api, DOING, "feature-flags").await?;
         // The default before 4.2 does not start without the node that stopped last.
         if each(&flags).any(|flag| flag["name"] == "khepri_db" && flag["state"] == "disabled") {
-            put(&api, DOING, "feature-flags/khepri_db/enable", json!({ "name": "khepri_db" })).await?;
+            put(&api, DOING, "feature-flags/khepri_db/enable", json!({ "name": "khepri_db" }))
+                .await?;
         }
         let user = json!({ "password": node.plan.accounts.user.password.reveal(), "tags": "administrator" });
         if each(&get(&api, DOING, "users").await?).any(|user| user["name"] == USER) {
@@ -60,12 +63,24 @@ impl AccountKeeper for RabbitMq {
         node.put_files(vec![private_file(node.paths.run.join(REFUSING), "")]).await?;
         limit_connections(node, "0").await?;
         let name = Member::read(node).await?.name(node);
-        tool(node, "rabbitmqctl", &name, &["close_all_connections", "--global", "the cluster is being deleted"]).await
+        tool(
+            node,
+            "rabbitmqctl",
+            &name,
+            &["close_all_connections", "--global", "the cluster is being deleted"],
+        )
+        .await
     }
 }
 
 /// In the running process only. A limit of a virtual host would be in the backup.
 async fn limit_connections(node: &Node, most: &str) -> Result<()> {
     let name = Member::read(node).await?.name(node);
-    tool(node, "rabbitmqctl", &name, &["eval", &format!("application:set_env(rabbit, connection_max, {most}).")]).await
+    tool(
+        node,
+        "rabbitmqctl",
+        &name,
+        &["eval", &format!("application:set_env(rabbit, connection_max, {most}).")],
+    )
+    .await
 }

@@ -46,19 +46,25 @@ pub(super) async fn put(api: &Api, doing: &str, path: &str, body: Value) -> Resu
 
 /// Of all virtual hosts.
 pub(super) async fn queues(api: &Api) -> Result<Vec<Value>> {
-    let mut all: Vec<_> = each(&get(api, "listing queues", "queues?disable_stats=true&enable_queue_totals=true").await?).cloned().collect();
+    let mut all: Vec<_> = each(
+        &get(api, "listing queues", "queues?disable_stats=true&enable_queue_totals=true").await?,
+    )
+    .cloned()
+    .collect();
     // That list has no lengths of streams. The one that has them takes longer.
     if all.iter().any(|queue| queue["type"] == "stream") {
         let lengths = get(api, "listing streams", "queues?columns=vhost,name,messages").await?;
         for stream in all.iter_mut().filter(|queue| queue["type"] == "stream") {
-            let same = each(&lengths).find(|other| other["vhost"] == stream["vhost"] && other["name"] == stream["name"]);
+            let same = each(&lengths)
+                .find(|other| other["vhost"] == stream["vhost"] && other["name"] == stream["name"]);
             stream["messages"] = same.map_or(Value::Null, |same| same["messages"].clone());
         }
     }
     Ok(all)
 }
 
-/// How and where each queue is now. The other list has their lengths, from statistics that can be minutes old after a leader changed.
+/// How and where each queue is now. The other list has their lengths, from statistics that can be
+/// minutes old after a leader changed.
 pub(super) async fn placed_queues(api: &Api) -> Result<Vec<Value>> {
     Ok(each(&get(api, "listing queues", "queues?disable_stats=true").await?).cloned().collect())
 }
@@ -85,19 +91,37 @@ pub(super) async fn tool(node: &Node, name: &str, target: &str, args: &[&str]) -
         env,
         working_dir: node.paths.run.clone(),
         timeout: Duration::from_secs(15 * 60),
-        ..node.tool("escript", [&script, "--longnames", "--node", target].iter().chain(args).map(ToString::to_string).collect::<Vec<_>>())
+        ..node.tool(
+            "escript",
+            [&script, "--longnames", "--node", target]
+                .iter()
+                .chain(args)
+                .map(ToString::to_string)
+                .collect::<Vec<_>>(),
+        )
     };
     let out = node.runtime.exec(exec).await?;
     if out.status == 0 {
         return Ok(());
     }
-    let said = out.stderr.lines().map(str::trim).filter(|line| !line.is_empty()).take(2).collect::<Vec<_>>().join(" ");
-    Err(Error::unavailable(ErrorCode::ToolFailed, format!("{name} {} failed for {}: {said}", args.first().unwrap_or(&""), node.plan.name)))
+    let said = out
+        .stderr
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+        .take(2)
+        .collect::<Vec<_>>()
+        .join(" ");
+    Err(Error::unavailable(
+        ErrorCode::ToolFailed,
+        format!("{name} {} failed for {}: {said}", args.first().unwrap_or(&""), node.plan.name),
+    ))
 }
 
 /// Asks nothing that the node would ask the others, one of which may hang.
 pub(super) async fn probe(node: &Node, now: Time) -> Observed {
-    let starting = |why: &str| Observed { state: EngineState::Starting, ..Observed::unknown(now, why) };
+    let starting =
+        |why: &str| Observed { state: EngineState::Starting, ..Observed::unknown(now, why) };
     let api = api(node).within(mainstay_drivers::engine::PROBE_TIMEOUT);
     let answer = match api.answer(Method::GET, "/api/health/checks/local-alarms", None).await {
         Ok(answer) => answer,
@@ -105,12 +129,16 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
         Err(e) => return Observed::unknown(now, e.message),
     };
     let is_served = node.exposure == Exposure::Served;
-    if is_served && tokio::net::TcpStream::connect((node.plan.address, node.plan.port)).await.is_err() {
+    if is_served
+        && tokio::net::TcpStream::connect((node.plan.address, node.plan.port)).await.is_err()
+    {
         return starting("the process is running, but does not accept clients yet");
     }
-    let alarm = |alarm: &Value| match text(&alarm["resource"]) {
+    let alarm = |alarm: &Value| {
+        match text(&alarm["resource"]) {
         "memory" => "it uses more memory than vm_memory_high_watermark.absolute; consume messages, or raise that setting".to_string(),
         _ => "less disk space is free than disk_free_limit.absolute; free some, consume messages, or lower that setting".into(),
+    }
     };
     let blocked = each(&answer.body["alarms"]).next().map(alarm);
     match answer.status {
@@ -122,13 +150,17 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
             waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
             ..Observed::unknown(now, "")
         },
-        _ if answer.refuses_login() && (!is_served || has_just_started(node, now).await) => starting("it is loading its users"),
+        _ if answer.refuses_login() && (!is_served || has_just_started(node, now).await) => {
+            starting("it is loading its users")
+        }
         _ if answer.refuses_login() => {
             let cluster = &node.plan.cluster_name;
             let name = &node.plan.name;
             Observed::unknown(
                 now,
-                format!("the user {OWN_USER} was changed or deleted; `mainstay node restart {cluster} {name}` restores it"),
+                format!(
+                    "the user {OWN_USER} was changed or deleted; `mainstay node restart {cluster} {name}` restores it"
+                ),
             )
         }
         _ => Observed::unknown(now, answer.reason()),
@@ -136,6 +168,11 @@ pub(super) async fn probe(node: &Node, now: Time) -> Observed {
 }
 
 async fn has_just_started(node: &Node, now: Time) -> bool {
-    let started = node.runtime.inspect(&served_instance(node)).await.ok().and_then(|instance| instance.started_at);
+    let started = node
+        .runtime
+        .inspect(&served_instance(node))
+        .await
+        .ok()
+        .and_then(|instance| instance.started_at);
     started.is_some_and(|at| now.seconds_since(at) < 15.0)
 }

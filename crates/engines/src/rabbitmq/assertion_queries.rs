@@ -25,14 +25,29 @@ impl AssertionQueries for RabbitMq {
         match (&*verb, name) {
             ("queues", "") => Ok(all().await?.len().to_string()),
             ("messages", name) if !name.is_empty() => {
-                let lengths: Vec<_> =
-                    all().await?.iter().filter(|queue| queue["name"] == name).map(|queue| queue["messages"].as_u64()).collect();
+                let lengths: Vec<_> = all()
+                    .await?
+                    .iter()
+                    .filter(|queue| queue["name"] == name)
+                    .map(|queue| queue["messages"].as_u64())
+                    .collect();
                 if lengths.is_empty() {
-                    return Err(Error::failed(NOT_THERE, format!("there is no queue {}", shown(name))));
+                    return Err(Error::failed(
+                        NOT_THERE,
+                        format!("there is no queue {}", shown(name)),
+                    ));
                 }
-                let unknown =
-                    || Error::failed(ErrorCode::NotReported, format!("the queue {} has not reported its length yet", shown(name)));
-                lengths.into_iter().sum::<Option<u64>>().map(|sum| sum.to_string()).ok_or_else(unknown)
+                let unknown = || {
+                    Error::failed(
+                        ErrorCode::NotReported,
+                        format!("the queue {} has not reported its length yet", shown(name)),
+                    )
+                };
+                lengths
+                    .into_iter()
+                    .sum::<Option<u64>>()
+                    .map(|sum| sum.to_string())
+                    .ok_or_else(unknown)
             }
             _ => Err(Error::invalid("query", format!("must be {}", self.form()))),
         }

@@ -1,5 +1,5 @@
-//! Takes and restores both kinds of backup: a running broker's definitions, and a stopped broker's files. A restore creates the first
-//! node, which the others then join.
+//! Takes and restores both kinds of backup: a running broker's definitions, and a stopped broker's
+//! files. A restore creates the first node, which the others then join.
 
 use super::{
     NAME, RabbitMq,
@@ -75,7 +75,9 @@ impl StoppedBackups for RabbitMq {
         }
         let before = node.runtime.inspect(&served_instance(node)).await?;
         let data = node.paths.data.clone();
-        let mut items = tokio::task::spawn_blocking(move || summed::below(&data)).await.map_err(Error::internal)??;
+        let mut items = tokio::task::spawn_blocking(move || summed::below(&data))
+            .await
+            .map_err(Error::internal)??;
         items.remove(Path::new(member::FILE));
         let facts = facts(node, ALL);
         let node = node.clone();
@@ -97,15 +99,23 @@ impl StoppedBackups for RabbitMq {
 #[async_trait]
 impl Backups for RabbitMq {
     fn check_restore_target(&self, facts: &Facts, _target: &Target<'_>) -> Result<Vec<String>> {
-        Ok(Vec::from_iter((!has_messages(facts)).then(|| "this backup has no messages: all queues are empty afterwards".into())))
+        Ok(Vec::from_iter(
+            (!has_messages(facts))
+                .then(|| "this backup has no messages: all queues are empty afterwards".into()),
+        ))
     }
 
     async fn capture(&self, node: &Node, _progress: &Progress) -> Result<Box<dyn Source>> {
         let mut facts = facts(node, DEFINITIONS);
         let all = definitions::export(node).await?;
-        facts.exact.extend(definitions::KINDS.map(|kind| (format!("definitions.{kind}"), each(&all[kind]).count() as u64)));
+        facts.exact.extend(
+            definitions::KINDS
+                .map(|kind| (format!("definitions.{kind}"), each(&all[kind]).count() as u64)),
+        );
         let file = Item::Bytes(serde_json::to_vec_pretty(&all).map_err(Error::internal)?);
-        Ok(Box::new(Summed::new([(definitions::FILE.into(), file)].into(), move || Ok(facts.clone()))))
+        Ok(Box::new(Summed::new([(definitions::FILE.into(), file)].into(), move || {
+            Ok(facts.clone())
+        })))
     }
 
     fn note(&self) -> Option<&'static str> {
@@ -122,9 +132,13 @@ impl Backups for RabbitMq {
     async fn prepare(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         not_newer(node, facts)?;
         let series = |version: &str| version.split('.').take(2).collect::<Vec<_>>().join(".");
-        if has_messages(facts) && !same_series(&series(&facts.engine_version), &series(&node.installed.version), 2) {
-            let sentence =
-                format!("messages are restored by the series that wrote them; install RabbitMQ {}", series(&facts.engine_version));
+        if has_messages(facts)
+            && !same_series(&series(&facts.engine_version), &series(&node.installed.version), 2)
+        {
+            let sentence = format!(
+                "messages are restored by the series that wrote them; install RabbitMQ {}",
+                series(&facts.engine_version)
+            );
             return Err(Error::failed(ErrorCode::WrongVersion, sentence));
         }
         let checked = summed::verify(&node.paths.data).await?;
@@ -137,8 +151,9 @@ impl Backups for RabbitMq {
         let mut checks = vec![];
         if !has_messages(facts) {
             let wanted = unblocked::read(node.paths.data.join(definitions::FILE)).await?;
-            let wanted =
-                serde_json::from_slice(&wanted).map_err(|e| Error::integrity(format!("{} is not readable: {e}", definitions::FILE)))?;
+            let wanted = serde_json::from_slice(&wanted).map_err(|e| {
+                Error::integrity(format!("{} is not readable: {e}", definitions::FILE))
+            })?;
             checks.push(definitions::import(node, &wanted).await?);
         }
         self.ensure(node).await?;
@@ -147,18 +162,26 @@ impl Backups for RabbitMq {
     }
 
     async fn prove(&self, node: &Node, _facts: &Facts) -> Result<Vec<Check>> {
-        let answer = api(node).answer(reqwest::Method::GET, "/api/health/checks/virtual-hosts", None).await?;
+        let answer = api(node)
+            .answer(reqwest::Method::GET, "/api/health/checks/virtual-hosts", None)
+            .await?;
         Ok(vec![match answer.body["status"].as_str() {
-            Some("ok") => Check::new("virtual_hosts", true, "every virtual host has opened its message store"),
+            Some("ok") => {
+                Check::new("virtual_hosts", true, "every virtual host has opened its message store")
+            }
             Some("failed") => Check::new("virtual_hosts", false, answer.reason()),
             _ => Check::absent("virtual_hosts", answer.reason()),
         }])
     }
 
     fn is_alarm(&self, line: &str) -> bool {
-        ["checksum_validation_failure", "ra_log_segment_crc_check_failure", "ra_log_segment_unexpected_eof"]
-            .iter()
-            .any(|words| line.contains(words))
+        [
+            "checksum_validation_failure",
+            "ra_log_segment_crc_check_failure",
+            "ra_log_segment_unexpected_eof",
+        ]
+        .iter()
+        .any(|words| line.contains(words))
     }
 
     async fn settle(&self, node: &Node) -> Result<()> {
@@ -174,37 +197,65 @@ impl Backups for RabbitMq {
             "# DIR is the folder to which the backup was restored".into(),
             format!("env -C DIR sha256sum --check --quiet {SUMS}"),
             "chown -R rabbitmq: DIR".into(),
-            "# The users of the backup, such as admin, come back with the passwords that they had.".into(),
-            format!("# If DIR has {}, import it into a running RabbitMQ {version} or later:", definitions::FILE),
+            "# The users of the backup, such as admin, come back with the passwords that they had."
+                .into(),
+            format!(
+                "# If DIR has {}, import it into a running RabbitMQ {version} or later:",
+                definitions::FILE
+            ),
             format!("rabbitmqctl import_definitions DIR/{}", definitions::FILE),
-            format!("# Otherwise add '127.0.0.1 {}' to /etc/hosts, and start RabbitMQ {version} on the files:", member::FIRST_HOST),
+            format!(
+                "# Otherwise add '127.0.0.1 {}' to /etc/hosts, and start RabbitMQ {version} on the files:",
+                member::FIRST_HOST
+            ),
             format!(
                 "env RABBITMQ_NODENAME={FIRST} RABBITMQ_USE_LONGNAME=true RABBITMQ_MNESIA_DIR=DIR/{NODE_DIR} \
                  RABBITMQ_FEATURE_FLAGS_FILE=DIR/feature_flags rabbitmq-server"
             ),
-            format!("# The tools then need the node's name: rabbitmqctl --longnames --node {FIRST} list_queues"),
+            format!(
+                "# The tools then need the node's name: rabbitmqctl --longnames --node {FIRST} list_queues"
+            ),
         ]
     }
 }
 
-/// A queue that does not come up may be slow as well as damaged, so that is an error and no failed check.
+/// A queue that does not come up may be slow as well as damaged, so that is an error and no failed
+/// check.
 async fn queues_run(node: &Node, facts: &Facts) -> Result<Check> {
     let mut fewest = usize::MAX;
     let mut since = Instant::now();
     loop {
         let all = placed_queues(&api(node)).await?;
-        let down: Vec<_> = all.iter().filter(|queue| !matches!(queue["state"].as_str(), Some("running" | "idle" | "live"))).collect();
+        let down: Vec<_> = all
+            .iter()
+            .filter(|queue| !matches!(queue["state"].as_str(), Some("running" | "idle" | "live")))
+            .collect();
         if let Some(crashed) = down.iter().find(|queue| queue["state"] == "crashed") {
-            return Ok(Check::new("queues", false, format!("the queue {} crashed when it read its files", named([*crashed]))));
+            return Ok(Check::new(
+                "queues",
+                false,
+                format!("the queue {} crashed when it read its files", named([*crashed])),
+            ));
         }
         if down.is_empty() {
-            let messages = if has_messages(facts) { format!(", with {}", messages(node).await?) } else { String::new() };
-            return Ok(Check::new("queues", true, format!("{} running{messages}", count(all.len(), "queue"))));
+            let messages = if has_messages(facts) {
+                format!(", with {}", messages(node).await?)
+            } else {
+                String::new()
+            };
+            return Ok(Check::new(
+                "queues",
+                true,
+                format!("{} running{messages}", count(all.len(), "queue")),
+            ));
         }
         if down.len() < fewest {
             (fewest, since) = (down.len(), Instant::now());
         } else if since.elapsed() > STILL {
-            return Err(Error::timed_out(format!("these queues of the restored data did not start: {}", named(down))));
+            return Err(Error::timed_out(format!(
+                "these queues of the restored data did not start: {}",
+                named(down)
+            )));
         }
         sleep(Duration::from_millis(200)).await;
     }
@@ -217,7 +268,10 @@ async fn messages(node: &Node) -> Result<String> {
     loop {
         sleep(Duration::from_millis(1500)).await;
         let all = queues(&api(node)).await?;
-        let sum = count(all.iter().filter_map(|queue| queue["messages"].as_u64()).sum::<u64>(), "message");
+        let sum = count(
+            all.iter().filter_map(|queue| queue["messages"].as_u64()).sum::<u64>(),
+            "message",
+        );
         let silent: Vec<_> = all.iter().filter(|queue| !queue["messages"].is_u64()).collect();
         if silent.is_empty() {
             return Ok(sum);

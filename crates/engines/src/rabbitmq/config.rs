@@ -33,11 +33,17 @@ pub(super) const HOME: &str = "RABBITMQ_HOME";
 pub(super) const FIRST_AT: &str = "first";
 /// In the data directory.
 pub(super) const NODE_DIR: &str = "node";
-/// All nodes have this port, each at its own address. Not 25672, which the package's own service has at all addresses.
+/// All nodes have this port, each at its own address. Not 25672, which the package's own service
+/// has at all addresses.
 pub(super) const NO_EPMD: &str = "-start_epmd false -erl_epmd_port 25670";
 const DISTRIBUTION_PORT: u16 = 25670;
 pub(super) const PEER_PORTS: PeerPorts = PeerPorts {
-    of: |_, at| PeerPorts::at(at, stream_ports(at.ip()).chain([DISTRIBUTION_PORT, management(at.ip(), at.port()).port()])),
+    of: |_, at| {
+        PeerPorts::at(
+            at,
+            stream_ports(at.ip()).chain([DISTRIBUTION_PORT, management(at.ip(), at.port()).port()]),
+        )
+    },
     have_login: true,
 };
 const MEMORY: &str = "vm_memory_high_watermark.absolute";
@@ -45,7 +51,12 @@ const MEMORY: &str = "vm_memory_high_watermark.absolute";
 pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Duration, Integer, OneOf, Size};
     vec![
-        parameter("channel_max", Integer { min: 1, max: 65_535, unit: None }, "2047", "Most channels of one connection."),
+        parameter(
+            "channel_max",
+            Integer { min: 1, max: 65_535, unit: None },
+            "2047",
+            "Most channels of one connection.",
+        ),
         parameter(
             "consumer_timeout",
             Duration { min: 60_000, max: 30 * 86_400_000 },
@@ -71,14 +82,28 @@ pub(super) fn parameters() -> Vec<Parameter> {
             "60",
             "Heartbeat timeout in seconds that is proposed to clients.",
         ),
-        parameter("max_message_size", Size { min: 1 << 10, max: 512 << 20 }, "16MB", "Largest message."),
-        parameter(MEMORY, Size { min: 0, max: 1 << 40 }, "0", "Publishers wait while a node uses more memory. 0 is 60 % of the machine."),
+        parameter(
+            "max_message_size",
+            Size { min: 1 << 10, max: 512 << 20 },
+            "16MB",
+            "Largest message.",
+        ),
+        parameter(
+            MEMORY,
+            Size { min: 0, max: 1 << 40 },
+            "0",
+            "Publishers wait while a node uses more memory. 0 is 60 % of the machine.",
+        ),
     ]
 }
 
 pub(super) fn recommended(share: &Share) -> Vec<RecommendedSetting> {
     let value = write_size(((share.memory_bytes / 10 * 6) >> 20).max(512) << 20);
-    vec![RecommendedSetting { name: MEMORY.into(), value, reason: "60 % of the memory of a node, and at least 512MB".into() }]
+    vec![RecommendedSetting {
+        name: MEMORY.into(),
+        value,
+        reason: "60 % of the memory of a node, and at least 512MB".into(),
+    }]
 }
 
 /// 15672 beside 5672.
@@ -86,8 +111,8 @@ pub(super) fn management(address: IpAddr, port: u16) -> SocketAddr {
     SocketAddr::new(address, port.checked_add(10_000).unwrap_or_else(|| port - 10_000))
 }
 
-/// A replica of a stream listens at one of these, at all addresses, until its leader has connected. So nodes with neighbouring
-/// addresses have different ones.
+/// A replica of a stream listens at one of these, at all addresses, until its leader has connected.
+/// So nodes with neighbouring addresses have different ones.
 fn stream_ports(address: IpAddr) -> RangeInclusive<u16> {
     const EACH: u16 = 8;
     let number = if let IpAddr::V4(address) = address { address.to_bits() % 1000 } else { 0 };
@@ -121,19 +146,29 @@ pub(super) fn environment(node: &Node) -> BTreeMap<String, String> {
         ("RABBITMQ_FEATURE_FLAGS_FILE", data("feature_flags")),
         ("RABBITMQ_USE_LONGNAME", "true".into()),
     ];
-    node.installed.env.clone().into_iter().chain(own.map(|(name, value)| (name.into(), value))).collect()
+    node.installed
+        .env
+        .clone()
+        .into_iter()
+        .chain(own.map(|(name, value)| (name.into(), value)))
+        .collect()
 }
 
 pub(super) fn service(node: &Node) -> Service {
-    /// Those of the package's script, without binding schedulers to processors, which other nodes use too.
+    /// Those of the package's script, without binding schedulers to processors, which other nodes
+    /// use too.
     const FLAGS: &str = "-noinput -s rabbit boot -boot start_sasl +W w +pc unicode +P 1048576 +t 5000000 +Q 65536 +zdbbl 128000 +B i \
                          +sbwt none +sbwtdcpu none +sbwtdio none +MBas ageffcbf +MHas ageffcbf +MBlmbcs 512 +MHlmbcs 512 +MMmcs 30 \
                          -syslog logger [] -syslog syslog_error_logger false -kernel prevent_overlapping_partitions false";
     let first = node.plan.settings.get(FIRST_AT).and_then(|address| address.parse().ok());
     let name = if first.is_some() { name_at(node.plan.address) } else { FIRST.into() };
     let reach = match node.exposure {
-        // The management API waits for a silent node until it counts as gone, by default for a minute.
-        Exposure::Served => format!("-kernel inet_dist_use_interface {} -kernel net_ticktime 10", term(node.plan.address)),
+        // The management API waits for a silent node until it counts as gone, by default for a
+        // minute.
+        Exposure::Served => format!(
+            "-kernel inet_dist_use_interface {} -kernel net_ticktime 10",
+            term(node.plan.address)
+        ),
         Exposure::Isolated => "-dist_listen false".into(),
     };
     let mut env = environment(node);
@@ -144,11 +179,18 @@ pub(super) fn service(node: &Node) -> Service {
         working_dir: node.paths.data.clone(),
         ..node.instance(
             "erl",
-            format!("{FLAGS} {NO_EPMD} {reach} -name {name}").split_whitespace().map(String::from).collect::<Vec<_>>(),
+            format!("{FLAGS} {NO_EPMD} {reach} -name {name}")
+                .split_whitespace()
+                .map(String::from)
+                .collect::<Vec<_>>(),
             "rabbitmq.log",
         )
     };
-    Service { files: files(node, first.unwrap_or(node.plan.address)), spec, ready_within: Duration::from_secs(120) }
+    Service {
+        files: files(node, first.unwrap_or(node.plan.address)),
+        spec,
+        ready_within: Duration::from_secs(120),
+    }
 }
 
 fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
@@ -156,13 +198,18 @@ fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
         // At each tick, one more node gets a vote on streams. By default that is once a minute.
         Exposure::Served => {
             let (low, high) = stream_ports(node.plan.address).into_inner();
-            format!("[{{rabbit, [{{stream_tick_interval, 1000}}]}}, {{osiris, [{{port_range, {{{low}, {high}}}}}]}}].\n")
+            format!(
+                "[{{rabbit, [{{stream_tick_interval, 1000}}]}}, {{osiris, [{{port_range, {{{low}, {high}}}}}]}}].\n"
+            )
         }
         Exposure::Isolated => {
-            let listener = format!("[{{ip, {{local, {:?}}}}}, {{port, 0}}]", arg(&management_socket(node)));
+            let listener =
+                format!("[{{ip, {{local, {:?}}}}}, {{port, 0}}]", arg(&management_socket(node)));
             // Queues and streams report their lengths at each tick.
             let ticks = "[{quorum_tick_interval, 500}, {stream_tick_interval, 500}]";
-            format!("[{{rabbit, {ticks}}}, {{rabbitmq_management, [{{tcp_config, {listener}}}]}}].\n")
+            format!(
+                "[{{rabbit, {ticks}}}, {{rabbitmq_management, [{{tcp_config, {listener}}}]}}].\n"
+            )
         }
     };
     let all = [
@@ -173,17 +220,24 @@ fn files(node: &Node, first: IpAddr) -> Vec<FileSpec> {
         ("rabbitmq.conf", configuration(node)),
         ("advanced.config", advanced),
     ];
-    all.into_iter().map(|(name, text)| private_file(node.paths.run.join(name), text)).chain([at_start::file(&parameters(), node)]).collect()
+    all.into_iter()
+        .map(|(name, text)| private_file(node.paths.run.join(name), text))
+        .chain([at_start::file(&parameters(), node)])
+        .collect()
 }
 
-/// The leader of a stream connects to the address that its replica finds for the name of its own machine.
+/// The leader of a stream connects to the address that its replica finds for the name of its own
+/// machine.
 fn host_names(own: IpAddr, first: IpAddr) -> String {
     let uname = rustix::system::uname();
-    let machine = uname.nodename().to_str().ok().and_then(|name| name.split('.').next()).unwrap_or_default();
+    let machine =
+        uname.nodename().to_str().ok().and_then(|name| name.split('.').next()).unwrap_or_default();
     // A second entry of an address would replace the first.
     let mut names = BTreeMap::from([(first, vec![FIRST_HOST])]);
     names.entry(own).or_default().push(machine);
-    names.iter().fold("{lookup, [file]}.\n".into(), |all, (address, names)| format!("{all}{{host, {}, {names:?}}}.\n", term(*address)))
+    names.iter().fold("{lookup, [file]}.\n".into(), |all, (address, names)| {
+        format!("{all}{{host, {}, {names:?}}}.\n", term(*address))
+    })
 }
 
 fn configuration(node: &Node) -> String {
@@ -206,14 +260,19 @@ fn configuration(node: &Node) -> String {
             format!("management.tcp.port = {}", management(plan.address, plan.port).port()),
         ],
         // Definitions of any size are imported here.
-        Exposure::Isolated => {
-            ["listeners.tcp = none", "management.http.max_body_size = 2000000000", "collect_statistics_interval = 500"].map(String::from)
-        }
+        Exposure::Isolated => [
+            "listeners.tcp = none",
+            "management.http.max_body_size = 2000000000",
+            "collect_statistics_interval = 500",
+        ]
+        .map(String::from),
     });
     lines.extend(queue_type::configuration(node));
     let all = parameters();
-    let chosen = at_start::wanted(&all, node).map(|(parameter, value)| (&parameter.name, at_start::plain(parameter, value)));
-    let chosen = chosen.filter(|(name, value)| *name != QUEUE_TYPE && (*name != MEMORY || value != "0"));
+    let chosen = at_start::wanted(&all, node)
+        .map(|(parameter, value)| (&parameter.name, at_start::plain(parameter, value)));
+    let chosen =
+        chosen.filter(|(name, value)| *name != QUEUE_TYPE && (*name != MEMORY || value != "0"));
     lines.extend(chosen.map(|(name, value)| format!("{name} = {value}")));
     lines.join("\n") + "\n"
 }

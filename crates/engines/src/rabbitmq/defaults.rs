@@ -26,7 +26,9 @@ impl Upkeep for RabbitMq {
 
 async fn recorded(api: &Api) -> Result<Value> {
     let all = get(api, DOING, "global-parameters").await?;
-    Ok(each(&all).find(|one| one["name"] == PARAMETER).map_or(Value::Null, |one| one["value"].clone()))
+    Ok(each(&all)
+        .find(|one| one["name"] == PARAMETER)
+        .map_or(Value::Null, |one| one["value"].clone()))
 }
 
 /// For the virtual hosts that exist. The configuration reaches new ones only.
@@ -36,28 +38,41 @@ pub(super) async fn apply(node: &Node) -> Result<()> {
     let hosts = get(&api, DOING, "vhosts?disable_stats=true").await?;
     let before = recorded(&api).await?;
     let policies = get(&api, DOING, "operator-policies").await?;
-    let has_policy =
-        |host: &Value| each(&policies).any(|one| one["vhost"] == host["name"] && one["name"] == POLICY && one["priority"] == PRIORITY);
+    let has_policy = |host: &Value| {
+        each(&policies).any(|one| {
+            one["vhost"] == host["name"] && one["name"] == POLICY && one["priority"] == PRIORITY
+        })
+    };
     let policy = |host: &Value| {
         let definition = json!({ "delivery-limit": DELIVERY_LIMIT });
         let value = json!({ "pattern": ".*", "apply-to": "quorum_queues", "priority": PRIORITY, "definition": definition });
         json!({ "component": "operator_policy", "vhost": host["name"], "name": POLICY, "value": value })
     };
     let lacking: Vec<_> = each(&hosts).filter(|host| !has_policy(host)).map(policy).collect();
-    // An import, and RabbitMQ 4.1 and later, write the default into each virtual host. One with another type was given that by a user.
+    // An import, and RabbitMQ 4.1 and later, write the default into each virtual host. One with
+    // another type was given that by a user.
     let last = known(text(&before["applied"]));
     let retyped = |host: &Value| {
-        let metadata =
-            json!({ "description": text(&host["description"]), "tags": Vec::from_iter(each(&host["tags"])), QUEUE_TYPE: wanted });
+        let metadata = json!({ "description": text(&host["description"]), "tags": Vec::from_iter(each(&host["tags"])), QUEUE_TYPE: wanted });
         json!({ "name": host["name"], "metadata": metadata })
     };
-    let outdated: Vec<_> = each(&hosts).filter(|host| last != wanted && host[QUEUE_TYPE] == last).map(retyped).collect();
+    let outdated: Vec<_> = each(&hosts)
+        .filter(|host| last != wanted && host[QUEUE_TYPE] == last)
+        .map(retyped)
+        .collect();
     if !lacking.is_empty() || !outdated.is_empty() {
-        definitions::add(node, DOING, &json!({ "vhosts": outdated, "parameters": lacking })).await?;
+        definitions::add(node, DOING, &json!({ "vhosts": outdated, "parameters": lacking }))
+            .await?;
     }
     let now = json!({ "applied": wanted });
     if now == before {
         return Ok(());
     }
-    put(&api, DOING, &format!("global-parameters/{PARAMETER}"), json!({ "name": PARAMETER, "value": now })).await
+    put(
+        &api,
+        DOING,
+        &format!("global-parameters/{PARAMETER}"),
+        json!({ "name": PARAMETER, "value": now }),
+    )
+    .await
 }

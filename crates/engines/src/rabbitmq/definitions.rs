@@ -1,4 +1,5 @@
-//! Users, virtual hosts, permissions, policies, exchanges, queues and bindings, as RabbitMQ exports and imports them.
+//! Users, virtual hosts, permissions, policies, exchanges, queues and bindings, as RabbitMQ exports
+//! and imports them.
 
 use super::{
     api::{api, get},
@@ -13,16 +14,29 @@ use serde_json::Value;
 use std::{collections::BTreeSet, time::Duration};
 
 pub(super) const FILE: &str = "definitions.json";
-pub(super) const KINDS: [&str; 9] =
-    ["users", "vhosts", "permissions", "topic_permissions", "parameters", "policies", "exchanges", "queues", "bindings"];
+pub(super) const KINDS: [&str; 9] = [
+    "users",
+    "vhosts",
+    "permissions",
+    "topic_permissions",
+    "parameters",
+    "policies",
+    "exchanges",
+    "queues",
+    "bindings",
+];
 /// The server sends nothing before it has done all.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Without what belongs to this cluster and to Mainstay.
 pub(super) async fn export(node: &Node) -> Result<Value> {
-    let mut all = get(&api(node).within(REQUEST_TIMEOUT), "exporting definitions", "definitions").await?;
+    let mut all =
+        get(&api(node).within(REQUEST_TIMEOUT), "exporting definitions", "definitions").await?;
     if !["users", "vhosts", "queues"].iter().all(|kind| all[kind].is_array()) {
-        return Err(Error::failed(ErrorCode::EngineRefused, format!("{} exported incomplete definitions", node.plan.name)));
+        return Err(Error::failed(
+            ErrorCode::EngineRefused,
+            format!("{} exported incomplete definitions", node.plan.name),
+        ));
     }
     let own = [OWN_USER, FIRST_PARAMETER, "cluster_name", "internal_cluster_id"];
     for (kind, field, names) in [
@@ -40,7 +54,11 @@ pub(super) async fn export(node: &Node) -> Result<Value> {
 
 /// What exists and is not named stays.
 pub(super) async fn add(node: &Node, doing: &str, some: &Value) -> Result<()> {
-    api(node).within(REQUEST_TIMEOUT).ask(doing, Method::POST, "/api/definitions", Some(some)).await.map(drop)
+    api(node)
+        .within(REQUEST_TIMEOUT)
+        .ask(doing, Method::POST, "/api/definitions", Some(some))
+        .await
+        .map(drop)
 }
 
 /// Into an empty broker.
@@ -57,10 +75,15 @@ fn compare(wanted: &Value, found: &Value) -> Check {
     for kind in KINDS {
         let there: BTreeSet<String> = each(&found[kind]).map(identity).collect();
         if let Some(missing) = each(&wanted[kind]).map(identity).find(|one| !there.contains(one)) {
-            return Check::new("definitions", false, format!("one of the {kind} is missing after the import: {missing}"));
+            return Check::new(
+                "definitions",
+                false,
+                format!("one of the {kind} is missing after the import: {missing}"),
+            );
         }
     }
-    let counts = ["users", "vhosts", "exchanges", "queues", "bindings"].map(|kind| format!("{kind}: {}", each(&wanted[kind]).count()));
+    let counts = ["users", "vhosts", "exchanges", "queues", "bindings"]
+        .map(|kind| format!("{kind}: {}", each(&wanted[kind]).count()));
     Check::new("definitions", true, format!("all were imported ({})", counts.join(", ")))
 }
 

@@ -1,14 +1,19 @@
-//! Implements `Engine` for RabbitMQ: its description, its capabilities, and delegation to the other modules.
+//! Implements `Engine` for RabbitMQ: its description, its capabilities, and delegation to the other
+//! modules.
 
 use super::{NAME, RabbitMq, api, config, defaults, member::Member, members};
 use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
-    engine::{Abilities, Configured, Engine, Info, Installed, Node, Server, Service, Settings, Share},
+    engine::{
+        Abilities, Configured, Engine, Info, Installed, Node, Server, Service, Settings, Share,
+    },
     install::{Distribution, Packages},
     runtime::Runtime,
 };
-use mainstay_engine_support::{arg, at_start, host_files, newest_first, os_user, roots, version_key};
+use mainstay_engine_support::{
+    arg, at_start, host_files, newest_first, os_user, roots, version_key,
+};
 use mainstay_model::{
     Time,
     cluster::Mode,
@@ -36,7 +41,9 @@ impl Engine for RabbitMq {
             packages: Packages { names: "rabbitmq-server", on: &[Distribution::Debian13] },
             url_scheme: "amqp",
             tls_url: "amqps://{}",
-            other_parameters: Some("limits of queues are policies, which the user admin sets in RabbitMQ's management page"),
+            other_parameters: Some(
+                "limits of queues are policies, which the user admin sets in RabbitMQ's management page",
+            ),
             series_numbers: 2,
             client_family: NAME,
             download: "one .tar.zst file with the definitions, or with the data directory",
@@ -121,11 +128,18 @@ impl Server for RabbitMq {
 
 /// `bin_dir` is Erlang's: the package's scripts want to be root, and start `epmd`.
 fn installed_in(root: &Path) -> Vec<Installed> {
-    let erlangs = ["usr/lib", "usr/lib64", "usr/local/lib"].map(|place| root.join(place).join("erlang/bin"));
-    let Some(bin_dir) = erlangs.iter().find(|dir| host_files::is_file(dir.join("erl"))) else { return vec![] };
+    let erlangs =
+        ["usr/lib", "usr/lib64", "usr/local/lib"].map(|place| root.join(place).join("erlang/bin"));
+    let Some(bin_dir) = erlangs.iter().find(|dir| host_files::is_file(dir.join("erl"))) else {
+        return vec![];
+    };
     let one = |home: PathBuf| {
-        let plugins = host_files::read_dir(home.join("plugins")).ok().filter(|_| host_files::is_file(home.join("escript/rabbitmqctl")))?;
-        let version = plugins.flatten().find_map(|plugin| Some(plugin.file_name().to_str()?.strip_prefix("rabbit-")?.to_string()))?;
+        let plugins = host_files::read_dir(home.join("plugins"))
+            .ok()
+            .filter(|_| host_files::is_file(home.join("escript/rabbitmqctl")))?;
+        let version = plugins.flatten().find_map(|plugin| {
+            Some(plugin.file_name().to_str()?.strip_prefix("rabbit-")?.to_string())
+        })?;
         let env = [
             (config::HOME, arg(&home)),
             ("ERL_LIBS", arg(&home.join("plugins"))),
@@ -137,6 +151,10 @@ fn installed_in(root: &Path) -> Vec<Installed> {
         Some(Installed { version, bin_dir: bin_dir.clone(), user, env })
     };
     // Packages have a folder for each version, and a build is one version.
-    let packaged = host_files::read_dir(root.join("usr/lib/rabbitmq/lib")).into_iter().flatten().flatten().map(|entry| entry.path());
+    let packaged = host_files::read_dir(root.join("usr/lib/rabbitmq/lib"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
     packaged.chain([root.join("usr/lib/rabbitmq")]).filter_map(one).collect()
 }

@@ -1,5 +1,5 @@
-//! A node's cluster membership, stored in `member.json` in its data directory. Without that file, the data counts as lost and the node
-//! does not start.
+//! A node's cluster membership, stored in `member.json` in its data directory. Without that file,
+//! the data counts as lost and the node does not start.
 
 use mainstay_drivers::{Result, engine::Node, files::unblocked};
 use mainstay_engine_support::{data_lost, private_file};
@@ -44,7 +44,8 @@ impl Member {
         if self.first.is_some() { name_at(node.plan.address) } else { FIRST.into() }
     }
 
-    /// The names that a node at this address may have: one that replaced the first has the same address.
+    /// The names that a node at this address may have: one that replaced the first has the same
+    /// address.
     pub fn names_at(&self, node: &Node, address: IpAddr) -> Vec<String> {
         let is_first = self.first.unwrap_or(node.plan.address) == address;
         std::iter::once(name_at(address)).chain(is_first.then(|| FIRST.into())).collect()

@@ -46,20 +46,39 @@ impl MultiPrimary for RabbitMq {
     async fn join(&self, node: &Node, member: &Upstream, progress: &Progress) -> Result<()> {
         progress.say("adding the node to the cluster");
         let api = api_at(node, member);
-        let first = get(&api, "looking for the first node", &format!("global-parameters/{FIRST_PARAMETER}")).await?;
+        let first = get(
+            &api,
+            "looking for the first node",
+            &format!("global-parameters/{FIRST_PARAMETER}"),
+        )
+        .await?;
         // The customer can change it, and the node connects to it.
-        let first = text(&first["value"]).parse().ok().filter(Ipv4Addr::is_loopback).map(IpAddr::V4);
-        let changed = format!("the global parameter {FIRST_PARAMETER} was changed; restart {} to restore it", member.name);
+        let first =
+            text(&first["value"]).parse().ok().filter(Ipv4Addr::is_loopback).map(IpAddr::V4);
+        let changed = format!(
+            "the global parameter {FIRST_PARAMETER} was changed; restart {} to restore it",
+            member.name
+        );
         let first = first.ok_or_else(|| Error::failed(ErrorCode::NoFirstNode, changed))?;
         let own = Member { first: Some(first), joins: None };
         let all = members(&api).await?;
-        let joins = own.names_at(node, member.address).into_iter().find(|name| all.get(name) == Some(&true));
-        let joins =
-            joins.ok_or_else(|| Error::unavailable(ErrorCode::Upstream, format!("{} is not running in the cluster", member.name)))?;
+        let joins = own
+            .names_at(node, member.address)
+            .into_iter()
+            .find(|name| all.get(name) == Some(&true));
+        let joins = joins.ok_or_else(|| {
+            Error::unavailable(
+                ErrorCode::Upstream,
+                format!("{} is not running in the cluster", member.name),
+            )
+        })?;
         let own = Member { joins: Some(joins.clone()), ..own };
         own.write(node).await?;
-        // The member that this node was before its data was replaced must not get its vote back without that data.
-        for name in own.names_at(node, node.plan.address).iter().filter(|name| all.contains_key(*name)) {
+        // The member that this node was before its data was replaced must not get its vote back
+        // without that data.
+        for name in
+            own.names_at(node, node.plan.address).iter().filter(|name| all.contains_key(*name))
+        {
             node.put_files(self.service(&self.startable(node).await?).files).await?;
             tool(node, "rabbitmqctl", &joins, &["forget_cluster_node", name]).await?;
         }
@@ -87,8 +106,10 @@ impl MultiPrimary for RabbitMq {
         let name = Member::read(node).await?.name(node);
         if purpose != StopFor::Restart {
             let all = placed_queues(&api).await?;
-            let is_copied_first = |queue: &Value| purpose == StopFor::Move && queue["type"] == "quorum";
-            let endangered: Vec<_> = all.iter().filter(|queue| needs(queue, &name) && !is_copied_first(queue)).collect();
+            let is_copied_first =
+                |queue: &Value| purpose == StopFor::Move && queue["type"] == "quorum";
+            let endangered: Vec<_> =
+                all.iter().filter(|queue| needs(queue, &name) && !is_copied_first(queue)).collect();
             if !endangered.is_empty() {
                 let sentence = format!(
                     "messages could be lost with the data of {}: it has the classic queues, streams or only copies {}. Consume their \
@@ -99,7 +120,8 @@ impl MultiPrimary for RabbitMq {
                 return Err(Error::conflict(ErrorCode::OnlyCopy, sentence));
             }
         }
-        // The queues give up a node that is removed before it stops. One or two nodes cannot keep a quorum.
+        // The queues give up a node that is removed before it stops. One or two nodes cannot keep a
+        // quorum.
         if matches!(purpose, StopFor::Removal | StopFor::Move) || members(&api).await?.len() <= 2 {
             Ok(())
         } else {
@@ -111,8 +133,12 @@ impl MultiPrimary for RabbitMq {
         let names = Member::read(node).await?.names_at(node, absent.address);
         let all = placed_queues(&api(node)).await?;
         // The members of a stream that run have its confirmed messages.
-        let is_shared = |queue: &Value| queue["type"] == "stream" && each(&queue["members"]).count() > 1;
-        let queues: Vec<_> = all.iter().filter(|queue| !is_shared(queue) && names.iter().any(|name| needs(queue, name))).collect();
+        let is_shared =
+            |queue: &Value| queue["type"] == "stream" && each(&queue["members"]).count() > 1;
+        let queues: Vec<_> = all
+            .iter()
+            .filter(|queue| !is_shared(queue) && names.iter().any(|name| needs(queue, name)))
+            .collect();
         Ok((!queues.is_empty()).then(|| format!("the messages of the queues {}", named(queues))))
     }
 
@@ -120,7 +146,9 @@ impl MultiPrimary for RabbitMq {
         let own = Member::read(node).await?;
         let all = members(&api(node)).await?;
         let name = own.name(node);
-        for (gone, runs) in own.names_at(node, leaving.address).iter().filter_map(|name| all.get_key_value(name)) {
+        for (gone, runs) in
+            own.names_at(node, leaving.address).iter().filter_map(|name| all.get_key_value(name))
+        {
             if *runs {
                 // While it runs: one member of two cannot remove the other.
                 tool(node, "rabbitmq-queues", &name, &["shrink", gone]).await?;
@@ -134,11 +162,19 @@ impl MultiPrimary for RabbitMq {
     async fn membership(&self, node: &Node) -> Result<Membership> {
         let own = Member::read(node).await?;
         if own.joins.is_some() {
-            return Ok(Membership { serves: false, others: vec![], position: None, detail: Some("it is joining the others".into()) });
+            return Ok(Membership {
+                serves: false,
+                others: vec![],
+                position: None,
+                detail: Some("it is joining the others".into()),
+            });
         }
         let all = members(&api(node)).await?;
-        let runs = |peer: &&Upstream| own.names_at(node, peer.address).iter().any(|name| all.get(name) == Some(&true));
-        let others = node.plan.peers.iter().flatten().filter(runs).map(|peer| peer.name.clone()).collect();
+        let runs = |peer: &&Upstream| {
+            own.names_at(node, peer.address).iter().any(|name| all.get(name) == Some(&true))
+        };
+        let others =
+            node.plan.peers.iter().flatten().filter(runs).map(|peer| peer.name.clone()).collect();
         let serves = running(&all) * 2 > all.len();
         Ok(Membership {
             serves,
@@ -155,7 +191,9 @@ async fn members(api: &Api) -> Result<BTreeMap<String, bool>> {
     let listed = get(api, "listing the nodes", "nodes?columns=name,running")
         .await
         .map_err(|e| Error::unavailable(ErrorCode::NoMembers, e.message))?;
-    Ok(each(&listed).map(|node| (text(&node["name"]).to_string(), node["running"] == true)).collect())
+    Ok(each(&listed)
+        .map(|node| (text(&node["name"]).to_string(), node["running"] == true))
+        .collect())
 }
 
 fn running(members: &BTreeMap<String, bool>) -> usize {
@@ -180,7 +218,8 @@ fn is_critical(queue: &Value, name: &str, said: &Value) -> bool {
     let members = each(&queue["members"]).count();
     let others = each(&queue["online"]).filter(|member| *member != name).count();
     // Only the server knows which members are still catching up.
-    let is_named = each(said).any(|named| named["name"] == queue["name"] && named["virtual_host"] == queue["vhost"]);
+    let is_named = each(said)
+        .any(|named| named["name"] == queue["name"] && named["virtual_host"] == queue["vhost"]);
     members > 2 && has(&queue["members"], name) && (is_named || others * 2 <= members)
 }
 
@@ -188,9 +227,11 @@ async fn keeps_quorum(node: &Node, api: &Api, name: &str) -> Result<()> {
     let begun = Instant::now();
     loop {
         // It fails instead of naming a queue whose name is not ASCII.
-        let said = api.answer(Method::GET, "/api/health/checks/node-is-quorum-critical", None).await?.body;
+        let said =
+            api.answer(Method::GET, "/api/health/checks/node-is-quorum-critical", None).await?.body;
         let all = placed_queues(api).await?;
-        let critical: Vec<_> = all.iter().filter(|queue| is_critical(queue, name, &said["queues"])).collect();
+        let critical: Vec<_> =
+            all.iter().filter(|queue| is_critical(queue, name, &said["queues"])).collect();
         if critical.is_empty() {
             return Ok(());
         }
@@ -210,7 +251,9 @@ async fn keeps_quorum(node: &Node, api: &Api, name: &str) -> Result<()> {
 /// Queues that existed before a node came do not use it by themselves.
 async fn copy_queues(node: &Node, name: &str) -> Result<()> {
     let lacking = async || {
-        let lacks = |queue: &Value| matches!(text(&queue["type"]), "quorum" | "stream") && !has(&queue["online"], name);
+        let lacks = |queue: &Value| {
+            matches!(text(&queue["type"]), "quorum" | "stream") && !has(&queue["online"], name)
+        };
         Ok::<Vec<_>, Error>(placed_queues(&api(node)).await?.into_iter().filter(lacks).collect())
     };
     let before = lacking().await?;
@@ -219,7 +262,13 @@ async fn copy_queues(node: &Node, name: &str) -> Result<()> {
     }
     for stream in before.iter().filter(|queue| queue["type"] == "stream") {
         let vhost = format!("--vhost={}", text(&stream["vhost"]));
-        tool(node, "rabbitmq-streams", name, &["add_replica", &vhost, "--", text(&stream["name"]), name]).await?;
+        tool(
+            node,
+            "rabbitmq-streams",
+            name,
+            &["add_replica", &vhost, "--", text(&stream["name"]), name],
+        )
+        .await?;
     }
     let begun = Instant::now();
     loop {
@@ -239,22 +288,31 @@ async fn copy_queues(node: &Node, name: &str) -> Result<()> {
 pub(super) async fn announce_first(node: &Node) -> Result<()> {
     let address = Member::read(node).await?.first.unwrap_or(node.plan.address);
     let parameter = json!({ "name": FIRST_PARAMETER, "value": address });
-    put(&api(node), "recording the first node", &format!("global-parameters/{FIRST_PARAMETER}"), parameter).await
+    put(
+        &api(node),
+        "recording the first node",
+        &format!("global-parameters/{FIRST_PARAMETER}"),
+        parameter,
+    )
+    .await
 }
 
-/// Closes its clients' connections and hands its queues to other leaders, if the others go on without it. The next start ends that.
+/// Closes its clients' connections and hands its queues to other leaders, if the others go on
+/// without it. The next start ends that.
 pub(super) async fn drain(node: &Node) -> Result<()> {
     let own = Member::read(node).await?;
     let all = members(&api(node).within(Duration::from_secs(5))).await?;
     if running(&all).saturating_sub(1) * 2 <= all.len() {
         return Ok(());
     }
-    let drained = timeout(CATCH_UP, tool(node, "rabbitmq-upgrade", &own.name(node), &["drain"])).await;
+    let drained =
+        timeout(CATCH_UP, tool(node, "rabbitmq-upgrade", &own.name(node), &["drain"])).await;
     drained.unwrap_or_else(|_| Err(Error::timed_out("handing over its queues took too long")))
 }
 
 pub(super) async fn is_first_and_alone(node: &Node) -> Result<bool> {
-    Ok(Member::read(node).await?.name(node) == FIRST && node.plan.peers.as_ref().is_none_or(Vec::is_empty))
+    Ok(Member::read(node).await?.name(node) == FIRST
+        && node.plan.peers.as_ref().is_none_or(Vec::is_empty))
 }
 
 #[cfg(test)]
@@ -277,7 +335,11 @@ mod tests {
             (classic("a", true), false, false),
             (classic("b", false), false, false),
         ] {
-            assert_eq!((needs(&queue, "a"), is_critical(&queue, "a", &Value::Null)), (is_needed, loses_quorum), "{queue}");
+            assert_eq!(
+                (needs(&queue, "a"), is_critical(&queue, "a", &Value::Null)),
+                (is_needed, loses_quorum),
+                "{queue}"
+            );
         }
     }
 }

@@ -1,9 +1,10 @@
 //! RabbitMQ 4. Its nodes form a quorum for the definitions and for each quorum queue.
 //!
-//! **A running broker's messages cannot be copied consistently**, so its backup has only the definitions; a stopped broker's backup has
-//! its files. **Those files only work under the node name that wrote them**, so the first node of every cluster has the same name, which
-//! each cluster resolves to its own address. The other nodes are named after their addresses. `epmd` is not used, as all clusters would
-//! share that one process.
+//! **A running broker's messages cannot be copied consistently**, so its backup has only the
+//! definitions; a stopped broker's backup has its files. **Those files only work under the node
+//! name that wrote them**, so the first node of every cluster has the same name, which each cluster
+//! resolves to its own address. The other nodes are named after their addresses. `epmd` is not
+//! used, as all clusters would share that one process.
 
 mod accounts;
 mod api;

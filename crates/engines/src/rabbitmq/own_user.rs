@@ -15,7 +15,8 @@ pub(super) fn own_password(node: &Node) -> String {
 /// As definitions. A broker that imports some at its start has no user `guest`.
 pub(super) fn own_user(node: &Node) -> String {
     let salt = &derived(node, "salt")[..4];
-    let hash = STANDARD.encode([salt, &Sha256::digest([salt, own_password(node).as_bytes()].concat())].concat());
+    let hash = STANDARD
+        .encode([salt, &Sha256::digest([salt, own_password(node).as_bytes()].concat())].concat());
     let algorithm = "rabbit_password_hashing_sha256";
     json!({ "users": [{ "name": OWN_USER, "password_hash": hash, "hashing_algorithm": algorithm, "tags": ["administrator"] }] }).to_string()
 }

@@ -8,11 +8,13 @@ pub(super) const CLASSIC: &str = "classic";
 
 pub(super) const QUORUM: &str = "quorum";
 
-/// An operator policy, which RabbitMQ combines with a user's policy and with a queue's arguments: the lowest limit holds.
-/// A new virtual host gets it with the priority 0, and of policies with one priority the first by name applies.
+/// An operator policy, which RabbitMQ combines with a user's policy and with a queue's arguments:
+/// the lowest limit holds. A new virtual host gets it with the priority 0, and of policies with one
+/// priority the first by name applies.
 pub(super) const POLICY: &str = "zz-no-delivery-limit";
 
-/// Out of reach. With -1, returned messages would go to the back of their queue, and 4.0.5 would reconfigure each queue at every tick.
+/// Out of reach. With -1, returned messages would go to the back of their queue, and 4.0.5 would
+/// reconfigure each queue at every tick.
 pub(super) const DELIVERY_LIMIT: i64 = 1_000_000_000_000;
 
 /// Anything but `classic` is `quorum`.

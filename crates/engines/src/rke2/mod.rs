@@ -1,5 +1,6 @@
-//! An rke2 server on this host. A backup is a snapshot of its etcd, made by rke2 itself, together with the server token: the
-//! cluster's certificates and keys are in the snapshot, encrypted with that token.
+//! An rke2 server on this host. A backup is a snapshot of its etcd, made by rke2 itself, together
+//! with the server token: the cluster's certificates and keys are in the snapshot, encrypted with
+//! that token.
 
 use crate::{
     attached::{BackupSource, Captured, check_files, quoted, setting, text_parameter},
@@ -62,7 +63,10 @@ impl BackupSource for Rke2 {
 
     /// Its own version is in each backup: rke2 is upgraded without Mainstay.
     async fn discover(&self, runtime: &dyn Runtime, extra: &[PathBuf]) -> Vec<Installed> {
-        let found = programs(runtime, extra, (NAME, &["--version"]), |said| version_in(said).map(|_| "1.x".into())).await;
+        let found = programs(runtime, extra, (NAME, &["--version"]), |said| {
+            version_in(said).map(|_| "1.x".into())
+        })
+        .await;
         found.into_iter().map(|installed| Installed { user: None, ..installed }).collect()
     }
 
@@ -76,7 +80,8 @@ impl BackupSource for Rke2 {
     async fn trouble(&self, node: &Node) -> Result<Option<String>> {
         let url = setting(&self.parameters(), node, URL);
         let ca = self.server_file(node, "tls/server-ca.crt")?;
-        let api = Api::new(&format!("rke2 at {url}"), At::Remote(url, Some(ca)), String::new()).within(Duration::from_millis(2500));
+        let api = Api::new(&format!("rke2 at {url}"), At::Remote(url, Some(ca)), String::new())
+            .within(Duration::from_millis(2500));
         api.ask("asking for its status", Method::GET, "/ping", None).await.map(|_| None)
     }
 
@@ -86,13 +91,16 @@ impl BackupSource for Rke2 {
         let mut facts = facts_now(node);
         let token = self.server_file(node, TOKEN)?;
         let said = self.run(node, &["--version".into()]).await?;
-        facts.engine_version = version_in(&String::from_utf8_lossy(&said.stdout)).unwrap_or(facts.engine_version);
+        facts.engine_version =
+            version_in(&String::from_utf8_lossy(&said.stdout)).unwrap_or(facts.engine_version);
         facts.names.insert(DATA_DIR.into(), setting(&self.parameters(), node, DATA_DIR));
         facts.names.insert(BIN_DIR.into(), arg(&node.installed.bin_dir));
         let snapshot = staged.0.join(SNAPSHOT);
         self.save(node, &snapshot).await?;
         let key = bootstrap_key(&String::from_utf8_lossy(&token));
-        tokio::task::spawn_blocking(move || fits(&snapshot, &key)).await.map_err(Error::internal)??;
+        tokio::task::spawn_blocking(move || fits(&snapshot, &key))
+            .await
+            .map_err(Error::internal)??;
         let mut items = below(&staged.0)?;
         items.insert(TOKEN.into(), Item::Bytes(token));
         let finish = Box::new(move || {
@@ -105,46 +113,78 @@ impl BackupSource for Rke2 {
 
 impl Rke2 {
     fn server_file(&self, node: &Node, name: &str) -> Result<Vec<u8>> {
-        let path = Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server").join(name);
+        let path =
+            Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server").join(name);
         let hint = "Mainstay must run as root on a server of the cluster, not on an agent";
-        host_files::read(&path)
-            .map_err(|e| Error::invalid("settings.data_dir", format!("{} cannot be read: {e}", path.display())).with_hint(hint))
+        host_files::read(&path).map_err(|e| {
+            Error::invalid("settings.data_dir", format!("{} cannot be read: {e}", path.display()))
+                .with_hint(hint)
+        })
     }
 
     async fn run(&self, node: &Node, args: &[String]) -> Result<ExecOutput> {
-        let out = node.runtime.exec(Exec { timeout: STILL, ..Exec::new(node.installed.bin_dir.join(NAME), args) }).await?;
+        let out = node
+            .runtime
+            .exec(Exec { timeout: STILL, ..Exec::new(node.installed.bin_dir.join(NAME), args) })
+            .await?;
         if out.status == 0 {
             Ok(out)
         } else {
-            Err(Error::failed(ErrorCode::ToolFailed, format!("rke2 {} failed: {}", args[0], last_words(&out))))
+            Err(Error::failed(
+                ErrorCode::ToolFailed,
+                format!("rke2 {} failed: {}", args[0], last_words(&out)),
+            ))
         }
     }
 
-    async fn etcd_snapshot(&self, node: &Node, verb: &str, more: Vec<String>) -> Result<ExecOutput> {
+    async fn etcd_snapshot(
+        &self,
+        node: &Node,
+        verb: &str,
+        more: Vec<String>,
+    ) -> Result<ExecOutput> {
         let [data_dir, url] = [DATA_DIR, URL].map(|name| setting(&self.parameters(), node, name));
-        let fixed = ["etcd-snapshot", verb, &format!("--data-dir={data_dir}"), "--etcd-s3=false"].map(String::from);
+        let fixed = ["etcd-snapshot", verb, &format!("--data-dir={data_dir}"), "--etcd-s3=false"]
+            .map(String::from);
         // Older versions lack the flag, and need no address.
-        let server = Some(url.trim_end_matches('/')).filter(|url| *url != DEFAULT_URL).map(|url| format!("--etcd-server={url}"));
+        let server = Some(url.trim_end_matches('/'))
+            .filter(|url| *url != DEFAULT_URL)
+            .map(|url| format!("--etcd-server={url}"));
         self.run(node, &fixed.into_iter().chain(server).chain(more).collect::<Vec<_>>()).await
     }
 
-    /// The snapshot goes through the server's own directory: told another one, the server unlists all snapshots that are not there.
+    /// The snapshot goes through the server's own directory: told another one, the server unlists
+    /// all snapshots that are not there.
     #[allow(clippy::disallowed_methods, reason = "no engine's user owns either directory")]
     async fn save(&self, node: &Node, to: &Path) -> Result<()> {
         let ours = format!("mainstay-{}-", node.plan.id).replace('_', "-").to_lowercase();
         let name = format!("{ours}{}", hex::encode(rand::random::<[u8; 4]>()));
-        let saved = self.etcd_snapshot(node, "save", vec![format!("--name={name}"), "--etcd-snapshot-compress=false".into()]).await;
+        let saved = self
+            .etcd_snapshot(
+                node,
+                "save",
+                vec![format!("--name={name}"), "--etcd-snapshot-compress=false".into()],
+            )
+            .await;
         let files = match self.etcd_snapshot(node, "ls", vec![]).await {
             Ok(listed) => files_in(&String::from_utf8_lossy(&listed.stdout), &ours),
             Err(e) => return saved.and(Err(e)),
         };
         let kept = async {
-            let missing =
-                || Error::failed(ErrorCode::SnapshotFailed, "rke2 reported a snapshot, but does not list it; its log may say why");
-            let (_, file) = saved.and(files.iter().find(|(listed, _)| listed.starts_with(&name)).ok_or_else(missing))?;
+            let missing = || {
+                Error::failed(
+                    ErrorCode::SnapshotFailed,
+                    "rke2 reported a snapshot, but does not list it; its log may say why",
+                )
+            };
+            let (_, file) = saved.and(
+                files.iter().find(|(listed, _)| listed.starts_with(&name)).ok_or_else(missing),
+            )?;
             if tokio::fs::hard_link(file, to).await.is_err() {
                 let reading = |e| Error::from(e).context(format!("copying {}", file.display()));
-                tokio::fs::copy(file, to).await.map_err(|e| reading(e).with_hint("url must be the address of the server on this host"))?;
+                tokio::fs::copy(file, to).await.map_err(|e| {
+                    reading(e).with_hint("url must be the address of the server on this host")
+                })?;
             }
             Ok(())
         };
@@ -160,7 +200,8 @@ impl Rke2 {
     }
 }
 
-/// The local snapshots whose names begin with `prefix`, from lines of `NAME file://DIR/NAME SIZE CREATED`.
+/// The local snapshots whose names begin with `prefix`, from lines of
+/// `NAME file://DIR/NAME SIZE CREATED`.
 fn files_in(table: &str, prefix: &str) -> BTreeMap<String, PathBuf> {
     let file = |line: &str| {
         let (name, location) = line.split_once(" file://")?;
@@ -174,8 +215,13 @@ fn files_in(table: &str, prefix: &str) -> BTreeMap<String, PathBuf> {
 impl Attached for Rke2 {
     async fn examine(&self, node: &Node) -> Result<()> {
         self.server_file(node, TOKEN)?;
-        if !host_files::is_dir(Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server/db/etcd")) {
-            return Err(Error::invalid("settings.data_dir", "this server has no etcd of its own; attach the cluster on one that has"));
+        if !host_files::is_dir(
+            Path::new(&setting(&self.parameters(), node, DATA_DIR)).join("server/db/etcd"),
+        ) {
+            return Err(Error::invalid(
+                "settings.data_dir",
+                "this server has no etcd of its own; attach the cluster on one that has",
+            ));
         }
         self.trouble(node).await.map(drop)
     }
@@ -205,11 +251,18 @@ impl Attached for Rke2 {
                  \"cluster membership has been reset\".",
                 [reset],
             ),
-            RestoreStep::new("Start that server", "It is now the only member of etcd.", [start.clone()]),
+            RestoreStep::new(
+                "Start that server",
+                "It is now the only member of etcd.",
+                [start.clone()],
+            ),
             RestoreStep::new(
                 "Join the other servers again, one at a time",
                 "Skip this step if there is one server. Their config.yaml must name the first server and the backup's token.",
-                [format!("mv {data}/server/db {data}/server/db.before-restore-\"$(date +%s)\""), start],
+                [
+                    format!("mv {data}/server/db {data}/server/db.before-restore-\"$(date +%s)\""),
+                    start,
+                ],
             ),
             RestoreStep::new(
                 "Check the cluster",
@@ -225,10 +278,15 @@ fn version_in(said: &str) -> Option<String> {
     Some(said.strip_prefix("rke2 version v")?.split_whitespace().next()?.into())
 }
 
-/// Where rke2 keeps its certificates in etcd. A token is a password, or `K10<hash of the CA>::server:<password>`.
+/// Where rke2 keeps its certificates in etcd. A token is a password, or
+/// `K10<hash of the CA>::server:<password>`.
 fn bootstrap_key(token: &str) -> String {
-    let login = token.trim().strip_prefix("K10").and_then(|rest| rest.split_once("::")?.1.split_once(':'));
-    format!("/bootstrap/{}", &hex::encode(Sha256::digest(login.map_or(token.trim(), |(_, password)| password)))[..12])
+    let login =
+        token.trim().strip_prefix("K10").and_then(|rest| rest.split_once("::")?.1.split_once(':'));
+    format!(
+        "/bootstrap/{}",
+        &hex::encode(Sha256::digest(login.map_or(token.trim(), |(_, password)| password)))[..12]
+    )
 }
 
 /// An error unless the snapshot is whole and has the key of the token.
@@ -254,9 +312,11 @@ fn fits(snapshot: &Path, key: &str) -> Result<()> {
 mod tests {
     #[test]
     fn only_our_local_snapshots_are_taken_from_the_list() {
-        let table =
-            "Name Location Size Created\nours-1  file:///a b/ours-1 5 2025\nours-2 s3://b/ours-2 5 2025\nown-1   file:///a/own-1 5 2025";
-        assert_eq!(super::files_in(table, "ours-"), [("ours-1".to_string(), "/a b/ours-1".into())].into());
+        let table = "Name Location Size Created\nours-1  file:///a b/ours-1 5 2025\nours-2 s3://b/ours-2 5 2025\nown-1   file:///a/own-1 5 2025";
+        assert_eq!(
+            super::files_in(table, "ours-"),
+            [("ours-1".to_string(), "/a b/ours-1".into())].into()
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Parameters of engines that read them only when they start. A file that is written at each start says which are in force.
+//! Parameters of engines that read them only when they start. A file that is written at each start
+//! says which are in force.
 
 use mainstay_drivers::{
     Result,
@@ -14,12 +15,23 @@ use mainstay_model::{
 use std::{collections::BTreeMap, path::PathBuf};
 
 pub fn parameter(name: &str, kind: ParameterKind, default: &str, description: &str) -> Parameter {
-    Parameter { name: name.into(), kind, default: default.into(), needs_restart: true, description: description.into() }
+    Parameter {
+        name: name.into(),
+        kind,
+        default: default.into(),
+        needs_restart: true,
+        description: description.into(),
+    }
 }
 
 /// What the plan says of each, or its default.
-pub fn wanted<'a>(all: &'a [Parameter], node: &'a Node) -> impl Iterator<Item = (&'a Parameter, &'a String)> {
-    all.iter().map(|parameter| (parameter, node.plan.settings.get(&parameter.name).unwrap_or(&parameter.default)))
+pub fn wanted<'a>(
+    all: &'a [Parameter],
+    node: &'a Node,
+) -> impl Iterator<Item = (&'a Parameter, &'a String)> {
+    all.iter().map(|parameter| {
+        (parameter, node.plan.settings.get(&parameter.name).unwrap_or(&parameter.default))
+    })
 }
 
 /// Sizes in bytes, durations in milliseconds.
@@ -38,12 +50,18 @@ fn path(node: &Node) -> PathBuf {
 
 /// One of the files of a service.
 pub fn file(all: &[Parameter], node: &Node) -> FileSpec {
-    let values: BTreeMap<_, _> = wanted(all, node).map(|(parameter, value)| (&parameter.name, value)).collect();
-    FileSpec { path: path(node), content: serde_json::to_vec(&values).unwrap_or_default(), mode: 0o600 }
+    let values: BTreeMap<_, _> =
+        wanted(all, node).map(|(parameter, value)| (&parameter.name, value)).collect();
+    FileSpec {
+        path: path(node),
+        content: serde_json::to_vec(&values).unwrap_or_default(),
+        mode: 0o600,
+    }
 }
 
 pub async fn in_force(node: &Node) -> Result<BTreeMap<String, String>> {
-    let reading = |e: Error| e.context(format!("reading the settings that {} started with", node.plan.name));
+    let reading =
+        |e: Error| e.context(format!("reading the settings that {} started with", node.plan.name));
     let bytes = unblocked::read(path(node)).await.map_err(|e| reading(e.into()))?;
     serde_json::from_slice(&bytes).map_err(|e| reading(Error::internal(e)))
 }
@@ -65,5 +83,9 @@ pub async fn waiting(all: &[Parameter], node: &Node) -> Result<Vec<WaitingSettin
 }
 
 pub async fn configure(all: &[Parameter], node: &Node) -> Result<Configured> {
-    Ok(if waiting(all, node).await?.is_empty() { Configured::Unchanged } else { Configured::RestartNeeded })
+    Ok(if waiting(all, node).await?.is_empty() {
+        Configured::Unchanged
+    } else {
+        Configured::RestartNeeded
+    })
 }

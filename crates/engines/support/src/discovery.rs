@@ -15,7 +15,12 @@ use std::{
 
 /// Numbers of a version, so that `9.6 < 15.2 < 15.18` sorts as people mean it.
 pub fn version_key(version: &str) -> Vec<u32> {
-    version.split('.').map(|part| part.chars().take_while(char::is_ascii_digit).collect::<String>().parse().unwrap_or(0)).collect()
+    version
+        .split('.')
+        .map(|part| {
+            part.chars().take_while(char::is_ascii_digit).collect::<String>().parse().unwrap_or(0)
+        })
+        .collect()
 }
 
 /// Where packages may be: the system, and the folders into which one was unpacked.
@@ -30,7 +35,8 @@ pub fn newest_first(mut found: Vec<Installed>) -> Vec<Installed> {
     found
 }
 
-/// Every `program` in `usr/bin`, `usr/local/bin` or `opt/<program>/bin`, whose version `read` finds in what it prints with `args`.
+/// Every `program` in `usr/bin`, `usr/local/bin` or `opt/<program>/bin`, whose version `read` finds
+/// in what it prints with `args`.
 pub async fn programs(
     runtime: &dyn Runtime,
     extra: &[PathBuf],
@@ -40,12 +46,19 @@ pub async fn programs(
     let mut found = vec![];
     let user = os_user(program).or_else(|| os_user("nobody"));
     let own = format!("opt/{program}/bin");
-    let places: Vec<_> = roots(extra).flat_map(|root| ["usr/bin", "usr/local/bin", &own].map(|place| root.join(place))).collect();
+    let places: Vec<_> = roots(extra)
+        .flat_map(|root| ["usr/bin", "usr/local/bin", &own].map(|place| root.join(place)))
+        .collect();
     for bin_dir in places {
         if host_files::is_file(bin_dir.join(program)) {
             let asked = runtime.exec(Exec::new(bin_dir.join(program), args)).await;
             let version = asked.ok().and_then(|out| read(&String::from_utf8_lossy(&out.stdout)));
-            found.extend(version.map(|version| Installed { version, bin_dir, user: user.clone(), env: BTreeMap::new() }));
+            found.extend(version.map(|version| Installed {
+                version,
+                bin_dir,
+                user: user.clone(),
+                env: BTreeMap::new(),
+            }));
         }
     }
     newest_first(found)
@@ -54,7 +67,8 @@ pub async fn programs(
 /// The version in the name of a file in `dir` that is called `<prefix><version>.jar`.
 pub fn jar_version(dir: &Path, prefix: &str) -> Option<String> {
     host_files::read_dir(dir).ok()?.flatten().find_map(|jar| {
-        let version = jar.file_name().to_str()?.strip_prefix(prefix)?.strip_suffix(".jar")?.to_string();
+        let version =
+            jar.file_name().to_str()?.strip_prefix(prefix)?.strip_suffix(".jar")?.to_string();
         version.starts_with(|c: char| c.is_ascii_digit()).then_some(version)
     })
 }
@@ -67,8 +81,14 @@ pub fn not_newer(node: &Node, facts: &Facts) -> Result<()> {
     if major_minor(&theirs) <= major_minor(&ours) {
         return Ok(());
     }
-    let sentence = format!("the backup was made by {} {}, but {} is installed", facts.engine, facts.engine_version, node.installed.version);
-    Err(Error::failed(ErrorCode::VersionTooOld, format!("{sentence}; install {} or later", facts.engine_version)))
+    let sentence = format!(
+        "the backup was made by {} {}, but {} is installed",
+        facts.engine, facts.engine_version, node.installed.version
+    );
+    Err(Error::failed(
+        ErrorCode::VersionTooOld,
+        format!("{sentence}; install {} or later", facts.engine_version),
+    ))
 }
 
 /// The name, if this host has such a user.
@@ -80,15 +100,25 @@ pub fn os_user(name: &str) -> Option<String> {
 /// `LD_LIBRARY_PATH` wants it.
 pub fn library_path(root: &Path) -> Option<String> {
     let lib = root.join("usr/lib");
-    let mut dirs: Vec<PathBuf> = host_files::read_dir(&lib).ok()?.flatten().map(|e| e.path()).filter(|p| host_files::is_dir(p)).collect();
+    let mut dirs: Vec<PathBuf> = host_files::read_dir(&lib)
+        .ok()?
+        .flatten()
+        .map(|e| e.path())
+        .filter(|p| host_files::is_dir(p))
+        .collect();
     dirs.retain(|p| p.file_name().is_some_and(|n| n.to_string_lossy().contains("-linux-")));
     dirs.sort();
-    (!dirs.is_empty()).then(|| dirs.iter().map(|p| p.to_string_lossy()).collect::<Vec<_>>().join(":"))
+    (!dirs.is_empty())
+        .then(|| dirs.iter().map(|p| p.to_string_lossy()).collect::<Vec<_>>().join(":"))
 }
 
 /// What the programs below `root` need to find their libraries.
 pub fn package_environment(root: &Path) -> BTreeMap<String, String> {
-    library_path(root).filter(|_| root != Path::new("/")).map(|path| ("LD_LIBRARY_PATH".to_string(), path)).into_iter().collect()
+    library_path(root)
+        .filter(|_| root != Path::new("/"))
+        .map(|path| ("LD_LIBRARY_PATH".to_string(), path))
+        .into_iter()
+        .collect()
 }
 
 #[cfg(test)]

@@ -40,25 +40,36 @@ pub enum Encoding {
 }
 
 pub struct DumpFile {
-    /// Unpacked and without a byte-order mark. UTF-16 has become UTF-8; line ends are as in the file.
+    /// Unpacked and without a byte-order mark. UTF-16 has become UTF-8; line ends are as in the
+    /// file.
     pub content: Content,
     /// The first bytes of the content.
     pub head: Vec<u8>,
     pub is_packed: bool,
     pub encoding: Encoding,
-    /// UTF-16 with CR LF, as the `>` of Windows PowerShell writes it. A line end in it may have been LF, CR or both.
+    /// UTF-16 with CR LF, as the `>` of Windows PowerShell writes it. A line end in it may have
+    /// been LF, CR or both.
     pub has_new_line_ends: bool,
 }
 
 impl DumpFile {
-    /// Blocks, and reads UTF-16 to its end. `option` makes the dump tool write the file itself, such as `pg_dump --file`.
+    /// Blocks, and reads UTF-16 to its end. `option` makes the dump tool write the file itself,
+    /// such as `pg_dump --file`.
     pub fn open(path: &Path, option: &str) -> Result<DumpFile> {
         let mut dump = DumpFile::decoded(path)?;
         if dump.head.len() < HEAD && dump.head.trim_ascii().is_empty() {
-            return Err(Error::invalid("file", "the dump is empty; the command that made it has probably failed, so run it again"));
+            return Err(Error::invalid(
+                "file",
+                "the dump is empty; the command that made it has probably failed, so run it again",
+            ));
         }
-        if let Some((_, what, program)) = PACKED.iter().find(|(start, ..)| dump.head.starts_with(start)) {
-            return Err(Error::invalid("file", format!("the dump is {what}; unpack it with {program} first")));
+        if let Some((_, what, program)) =
+            PACKED.iter().find(|(start, ..)| dump.head.starts_with(start))
+        {
+            return Err(Error::invalid(
+                "file",
+                format!("the dump is {what}; unpack it with {program} first"),
+            ));
         }
         if matches!(dump.encoding, Encoding::Utf16Le | Encoding::Utf16Be) {
             dump.has_new_line_ends = judge_redirected(DumpFile::decoded(path)?, option)?;
@@ -69,7 +80,8 @@ impl DumpFile {
     fn decoded(path: &Path) -> Result<DumpFile> {
         let (head, file) = peek(host_files::open(path)?)?;
         let is_packed = head.starts_with(&GZIP);
-        let (head, mut bytes) = if is_packed { peek(MultiGzDecoder::new(file))? } else { (head, file) };
+        let (head, mut bytes) =
+            if is_packed { peek(MultiGzDecoder::new(file))? } else { (head, file) };
         let (encoding, mark) = match head[..] {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => {
                 return Err(Error::invalid("file", "the dump is in UTF-32; save it as UTF-8"));
@@ -84,8 +96,12 @@ impl DumpFile {
         bytes.read_exact(&mut [0; 3][..mark]).map_err(unreadable)?;
         let (head, content) = match encoding {
             Encoding::Unmarked | Encoding::Utf8 => peek(bytes)?,
-            Encoding::Utf16Le => peek(Utf16 { bytes, unit: u16::from_le_bytes, text: Cursor::default() })?,
-            Encoding::Utf16Be => peek(Utf16 { bytes, unit: u16::from_be_bytes, text: Cursor::default() })?,
+            Encoding::Utf16Le => {
+                peek(Utf16 { bytes, unit: u16::from_le_bytes, text: Cursor::default() })?
+            }
+            Encoding::Utf16Be => {
+                peek(Utf16 { bytes, unit: u16::from_be_bytes, text: Cursor::default() })?
+            }
         };
         Ok(DumpFile { content, head, is_packed, encoding, has_new_line_ends: false })
     }
@@ -98,8 +114,9 @@ fn peek(mut from: impl Read + Send + 'static) -> Result<(Vec<u8>, Content)> {
     Ok((head.clone(), Box::new(BufReader::with_capacity(BUFFER, Cursor::new(head).chain(from)))))
 }
 
-/// Whether all lines end with CR LF. Windows PowerShell reads the output of a program in the console's code page, which the
-/// file does not name, so only ASCII is known to be what the program wrote.
+/// Whether all lines end with CR LF. Windows PowerShell reads the output of a program in the
+/// console's code page, which the file does not name, so only ASCII is known to be what the program
+/// wrote.
 fn judge_redirected(mut dump: DumpFile, option: &str) -> Result<bool> {
     let mut lines = 0u64;
     let mut with_return = 0u64;
@@ -123,7 +140,9 @@ fn judge_redirected(mut dump: DumpFile, option: &str) -> Result<bool> {
     let is_redirected = lines > 0 && with_return == lines;
     let again = format!("create it again with {option} in place of `>`");
     let why = match foreign {
-        _ if is_binary => format!("the dump is binary data that was saved as UTF-16, as PowerShell's `>` does, which destroys it; {again}"),
+        _ if is_binary => format!(
+            "the dump is binary data that was saved as UTF-16, as PowerShell's `>` does, which destroys it; {again}"
+        ),
         Some(line) if is_redirected => format!(
             "the dump is in UTF-16, as PowerShell's `>` writes it, which may have changed the characters beyond ASCII (the first is in \
              line {line}); {again}, or save it as UTF-8 if its text is right"
@@ -149,8 +168,11 @@ impl Utf16 {
             self.bytes.by_ref().take(2).read_to_end(&mut bytes)?;
         }
         let (pairs, rest) = bytes.as_chunks();
-        let text = char::decode_utf16(pairs.iter().copied().map(self.unit)).collect::<std::result::Result<String, _>>();
-        text.ok().filter(|_| rest.is_empty()).ok_or_else(|| io::Error::other("it begins as UTF-16, but is cut off or goes on otherwise"))
+        let text = char::decode_utf16(pairs.iter().copied().map(self.unit))
+            .collect::<std::result::Result<String, _>>();
+        text.ok().filter(|_| rest.is_empty()).ok_or_else(|| {
+            io::Error::other("it begins as UTF-16, but is cut off or goes on otherwise")
+        })
     }
 }
 
@@ -204,10 +226,19 @@ mod tests {
             (big(&marked), Encoding::Utf16Be),
             (big(&text), Encoding::Utf16Be),
         ] {
-            assert!(opened(&bytes) == Ok((text.clone().into_bytes(), encoding, false, false)), "{encoding:?}");
-            assert!(opened(&packed(&bytes)) == Ok((text.clone().into_bytes(), encoding, true, false)), "{encoding:?}");
+            assert!(
+                opened(&bytes) == Ok((text.clone().into_bytes(), encoding, false, false)),
+                "{encoding:?}"
+            );
+            assert!(
+                opened(&packed(&bytes)) == Ok((text.clone().into_bytes(), encoding, true, false)),
+                "{encoding:?}"
+            );
         }
-        assert_eq!(opened(&little("\u{feff}a;\r\n")), Ok((b"a;\r\n".to_vec(), Encoding::Utf16Le, false, true)));
+        assert_eq!(
+            opened(&little("\u{feff}a;\r\n")),
+            Ok((b"a;\r\n".to_vec(), Encoding::Utf16Le, false, true))
+        );
     }
 
     #[test]
@@ -234,7 +265,8 @@ mod tests {
         let mut random = StdRng::seed_from_u64(next_seed());
         for _ in 0..500 {
             let length = random.random_range(0..12);
-            let rest = (0..length).map(|_| [0, b'a', b'\r', b'\n', 0xd8, 0xdc, 0xff][random.random_range(0..7)]);
+            let rest = (0..length)
+                .map(|_| [0, b'a', b'\r', b'\n', 0xd8, 0xdc, 0xff][random.random_range(0..7)]);
             let bytes: Vec<u8> = [0xff, 0xfe].into_iter().chain(rest).collect();
             if let Ok((text, ..)) = opened(&bytes) {
                 assert_eq!(little(std::str::from_utf8(&text).unwrap()), bytes[2..]);

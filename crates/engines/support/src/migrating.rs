@@ -20,7 +20,11 @@ pub const GZIP: [u8; 2] = [0x1f, 0x8b];
 
 /// Where distributions keep the certificates that everybody trusts.
 pub fn trusted_certificates() -> &'static str {
-    const FILES: [&str; 3] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
+    const FILES: [&str; 3] = [
+        "/etc/ssl/certs/ca-certificates.crt",
+        "/etc/pki/tls/certs/ca-bundle.crt",
+        "/etc/ssl/ca-bundle.pem",
+    ];
     FILES.into_iter().find(|file| host_files::is_file(Path::new(file))).unwrap_or(FILES[0])
 }
 
@@ -43,7 +47,10 @@ pub fn no_login(e: Error) -> MigrationCheck {
     let known = [
         ("UnknownIssuer", "name the certificate of the source's CA with --ca-file"),
         ("not valid for name", "use the host name that the certificate has, or --tls require"),
-        ("opening the database", "check the name of the database, and that the user has rights on it"),
+        (
+            "opening the database",
+            "check the name of the database, and that the user has rights on it",
+        ),
     ];
     let fix = known.into_iter().find(|(said, _)| e.message.contains(said)).map(|(_, fix)| fix);
     MigrationCheck::stop(
@@ -58,7 +65,9 @@ pub fn room(bytes: u64, free: u64) -> MigrationCheck {
     let found = format!("{} MB are needed, {} MB are free", needed >> 20, free >> 20);
     match needed <= free {
         true => MigrationCheck::ok("disk", found),
-        false => MigrationCheck::stop("disk", found, "free disk space, or use a host with a larger disk"),
+        false => {
+            MigrationCheck::stop("disk", found, "free disk space, or use a host with a larger disk")
+        }
     }
 }
 
@@ -79,7 +88,11 @@ pub fn unreadable(e: io::Error) -> Error {
 }
 
 /// Does the work until it ends or is cancelled, and reports it as `doing`.
-pub async fn cancellable<T>(progress: &Progress, doing: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+pub async fn cancellable<T>(
+    progress: &Progress,
+    doing: &str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let cancelled = async {
         while !progress.is_cancelled() {
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -99,6 +112,9 @@ mod tests {
 
     #[test]
     fn a_copy_needs_more_room_than_its_source() {
-        assert_eq!([room(10 << 30, 14 << 30).result, room(10 << 30, 13 << 30).result], [CheckResult::Ok, CheckResult::Stop]);
+        assert_eq!(
+            [room(10 << 30, 14 << 30).result, room(10 << 30, 13 << 30).result],
+            [CheckResult::Ok, CheckResult::Stop]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Helpers for any engine that need no connection to the server, such as a node's process state and derived secrets.
+//! Helpers for any engine that need no connection to the server, such as a node's process state and
+//! derived secrets.
 
 use aws_lc_rs::hmac;
 use mainstay_drivers::{
@@ -24,13 +25,20 @@ pub fn served_instance(node: &Node) -> InstanceId {
 
 /// A secret for one purpose that all nodes of a cluster know, and that says nothing of the others.
 pub fn derived(node: &Node, purpose: &str) -> [u8; 32] {
-    let sum = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, node.plan.accounts.admin.reveal().as_bytes()), purpose.as_bytes());
+    let sum = hmac::sign(
+        &hmac::Key::new(hmac::HMAC_SHA256, node.plan.accounts.admin.reveal().as_bytes()),
+        purpose.as_bytes(),
+    );
     std::array::from_fn(|at| sum.as_ref()[at])
 }
 
 /// The error of a node that must not start empty.
 pub fn data_lost(node: &Node, missing: &Path) -> Error {
-    let sentence = format!("{} has lost its data ({} is missing) and does not start empty", node.plan.name, missing.display());
+    let sentence = format!(
+        "{} has lost its data ({} is missing) and does not start empty",
+        node.plan.name,
+        missing.display()
+    );
     Error::failed(ErrorCode::DataLost, sentence)
 }
 
@@ -38,36 +46,53 @@ pub async fn without_server(node: &Node, now: Time) -> Observed {
     by_process(node, Observed::unknown(now, "the server does not accept connections"), None).await
 }
 
-/// Whether a connection to a Unix socket failed because the server listens, but has stopped accepting. Probes of a server that
-/// hangs fill its backlog, and such a server is not starting.
+/// Whether a connection to a Unix socket failed because the server listens, but has stopped
+/// accepting. Probes of a server that hangs fill its backlog, and such a server is not starting.
 pub fn is_backlog_full(error: &dyn std::error::Error) -> bool {
     let Some(source) = error.source() else { return false };
     // The Redis client shares its causes.
-    let shared = source.downcast_ref::<Arc<dyn std::error::Error + Send + Sync>>().and_then(|cause| cause.downcast_ref::<io::Error>());
-    source.downcast_ref::<io::Error>().or(shared).is_some_and(|cause| cause.kind() == io::ErrorKind::WouldBlock)
+    let shared = source
+        .downcast_ref::<Arc<dyn std::error::Error + Send + Sync>>()
+        .and_then(|cause| cause.downcast_ref::<io::Error>());
+    source
+        .downcast_ref::<io::Error>()
+        .or(shared)
+        .is_some_and(|cause| cause.kind() == io::ErrorKind::WouldBlock)
 }
 
-/// The state of a node on whose address nobody listens: the runtime knows whether there is a process. `role_file` is one without which
-/// the server does not start.
+/// The state of a node on whose address nobody listens: the runtime knows whether there is a
+/// process. `role_file` is one without which the server does not start.
 pub async fn by_process(node: &Node, unseen: Observed, role_file: Option<PathBuf>) -> Observed {
     let lost = role_file.filter(|file| !files::is_file(file)).map(|file| {
         let why = "The node does not start empty, to protect the data of its replicas";
-        format!("{} is missing, which means that this node has lost its data. {why}", file.display())
+        format!(
+            "{} is missing, which means that this node has lost its data. {why}",
+            file.display()
+        )
     });
-    let (state, detail) = match node.runtime.inspect(&served_instance(node)).await.map(|instance| instance.state) {
-        _ if node.exposure == Exposure::Isolated => return unseen,
-        Ok(InstanceState::Running) => (EngineState::Starting, Some("the process is running, but does not accept connections yet".into())),
-        Ok(InstanceState::Crashed { detail }) => (EngineState::Crashed, lost.or(Some(detail))),
-        Ok(InstanceState::Stopped) => (EngineState::Stopped, lost),
-        Err(_) => return unseen,
-    };
+    let (state, detail) =
+        match node.runtime.inspect(&served_instance(node)).await.map(|instance| instance.state) {
+            _ if node.exposure == Exposure::Isolated => return unseen,
+            Ok(InstanceState::Running) => (
+                EngineState::Starting,
+                Some("the process is running, but does not accept connections yet".into()),
+            ),
+            Ok(InstanceState::Crashed { detail }) => (EngineState::Crashed, lost.or(Some(detail))),
+            Ok(InstanceState::Stopped) => (EngineState::Stopped, lost),
+            Err(_) => return unseen,
+        };
     Observed { state, detail, ..unseen }
 }
 
 /// A session with a node that may rightly be stopped: `None` where there is no process.
 pub async fn unless_stopped<T>(node: &Node, session: Result<T>) -> Result<Option<T>> {
     match session {
-        Err(_) if node.runtime.inspect(&served_instance(node)).await?.state != InstanceState::Running => Ok(None),
+        Err(_)
+            if node.runtime.inspect(&served_instance(node)).await?.state
+                != InstanceState::Running =>
+        {
+            Ok(None)
+        }
         session => session.map(Some),
     }
 }

@@ -7,6 +7,12 @@ pub struct Row(pub &'static str, pub ParameterKind, pub &'static str, pub bool, 
 
 impl From<Row> for Parameter {
     fn from(Row(name, kind, default, needs_restart, description): Row) -> Parameter {
-        Parameter { name: name.into(), kind, default: default.into(), needs_restart, description: description.into() }
+        Parameter {
+            name: name.into(),
+            kind,
+            default: default.into(),
+            needs_restart,
+            description: description.into(),
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! The `WHERE` and `ORDER BY` clauses of a page of rows. Names in them come from the catalogue, never from the request.
+//! The `WHERE` and `ORDER BY` clauses of a page of rows. Names in them come from the catalogue,
+//! never from the request.
 
 use mainstay_drivers::Result;
 use mainstay_model::{
@@ -17,21 +18,36 @@ pub trait SqlColumn {
 
 /// Finds a column by its exact name, or else in upper or lower case if only one matches.
 pub fn find_column<'a, C: SqlColumn>(columns: &'a [C], typed: &str, field: &str) -> Result<&'a C> {
-    let alike: Vec<&C> = columns.iter().filter(|column| column.name().to_lowercase() == typed.to_lowercase()).collect();
-    alike.iter().copied().find(|column| alike.len() == 1 || column.name() == typed).ok_or_else(|| {
-        let names: Vec<&str> = columns.iter().map(C::name).collect();
-        let hint = match nearest(typed, names.iter().copied()) {
-            Some(near) => format!("did you mean {}?", shown(near)),
-            None => format!("it has {}", shown(&names.join(", "))),
-        };
-        Error::invalid(field, format!("the table has no column \"{}\"; {hint}", shown(typed)))
-    })
+    let alike: Vec<&C> = columns
+        .iter()
+        .filter(|column| column.name().to_lowercase() == typed.to_lowercase())
+        .collect();
+    alike.iter().copied().find(|column| alike.len() == 1 || column.name() == typed).ok_or_else(
+        || {
+            let names: Vec<&str> = columns.iter().map(C::name).collect();
+            let hint = match nearest(typed, names.iter().copied()) {
+                Some(near) => format!("did you mean {}?", shown(near)),
+                None => format!("it has {}", shown(&names.join(", "))),
+            };
+            Error::invalid(field, format!("the table has no column \"{}\"; {hint}", shown(typed)))
+        },
+    )
 }
 
-/// Pages overlap unless the order is total, so ties are broken by `key`, the quoted columns of the primary key. Without a key they are
-/// broken by `whole_row`, an expression over all shown values. That reads every row, so it is left out if nothing is selected.
-pub fn clauses<C: SqlColumn>(selection: &RowSelection, columns: &[C], key: &[String], whole_row: &str) -> Result<String> {
-    let conditions = selection.filter.iter().map(|condition| condition_sql(condition, columns)).collect::<Result<Vec<_>>>()?;
+/// Pages overlap unless the order is total, so ties are broken by `key`, the quoted columns of the
+/// primary key. Without a key they are broken by `whole_row`, an expression over all shown values.
+/// That reads every row, so it is left out if nothing is selected.
+pub fn clauses<C: SqlColumn>(
+    selection: &RowSelection,
+    columns: &[C],
+    key: &[String],
+    whole_row: &str,
+) -> Result<String> {
+    let conditions = selection
+        .filter
+        .iter()
+        .map(|condition| condition_sql(condition, columns))
+        .collect::<Result<Vec<_>>>()?;
     let mut order = vec![];
     let mut direction = "ASC";
     for sort in &selection.sort {
@@ -60,7 +76,8 @@ fn condition_sql<C: SqlColumn>(condition: &RowCondition, columns: &[C]) -> Resul
     }
 }
 
-/// The engine has ended the query at its time limit. This error is not transient, since a repetition only adds load.
+/// The engine has ended the query at its time limit. This error is not transient, since a
+/// repetition only adds load.
 pub fn too_slow() -> Error {
     let sentence = "reading the rows took too long and was stopped; narrow the filter, choose columns with an index, or use the terminal";
     Error::failed(ErrorCode::EngineRefused, sentence)

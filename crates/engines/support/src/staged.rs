@@ -22,17 +22,22 @@ fn in_use() -> MutexGuard<'static, BTreeSet<PathBuf>> {
     DIRS.lock()
 }
 
-/// A directory beside the node's data. It is deleted when this is dropped, or else with the next one.
+/// A directory beside the node's data. It is deleted when this is dropped, or else with the next
+/// one.
 pub struct Staged(pub PathBuf);
 
 impl Staged {
     pub async fn new(node: &Node) -> Result<Staged> {
         for entry in files::read_dir(&node.paths.root)?.flatten() {
-            if entry.file_name().to_string_lossy().starts_with(PREFIX) && !in_use().contains(&entry.path()) {
+            if entry.file_name().to_string_lossy().starts_with(PREFIX)
+                && !in_use().contains(&entry.path())
+            {
                 remove_dir(&entry.path()).await?;
             }
         }
-        let made = Staged(node.paths.root.join(format!("{PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()))));
+        let made = Staged(
+            node.paths.root.join(format!("{PREFIX}{}", hex::encode(rand::random::<[u8; 8]>()))),
+        );
         in_use().insert(made.0.clone());
         node.put_dir(&made.0).await.map(|()| made)
     }
@@ -66,7 +71,11 @@ pub fn facts_now(node: &Node) -> Facts {
 }
 
 /// Gives up if it is cancelled, or nothing is written below `dir` for a long time.
-pub async fn while_it_grows<T>(work: impl Future<Output = Result<T>>, dir: &Path, progress: &Progress) -> Result<T> {
+pub async fn while_it_grows<T>(
+    work: impl Future<Output = Result<T>>,
+    dir: &Path,
+    progress: &Progress,
+) -> Result<T> {
     let written = Progress::default();
     let stands_still = async {
         let mut last = 0;
@@ -86,6 +95,9 @@ pub async fn while_it_grows<T>(work: impl Future<Output = Result<T>>, dir: &Path
     }
     Err(match progress.is_cancelled() {
         true => Error::conflict(ErrorCode::Cancelled, "the snapshot was cancelled"),
-        false => Error::timed_out(format!("the server has written nothing for {} s; its log may say why", STILL.as_secs())),
+        false => Error::timed_out(format!(
+            "the server has written nothing for {} s; its log may say why",
+            STILL.as_secs()
+        )),
     })
 }

@@ -1,4 +1,5 @@
-//! Backups of files that carry no checksums of their own: a list in the format of `sha256sum` is stored after them.
+//! Backups of files that carry no checksums of their own: a list in the format of `sha256sum` is
+//! stored after them.
 
 use mainstay_drivers::{
     Result, files,
@@ -44,7 +45,10 @@ pub fn below(root: &Path) -> Result<BTreeMap<PathBuf, Item>> {
             } else if metadata.is_file() && name.to_str().is_some_and(|name| !name.contains('\n')) {
                 found.insert(name, Item::File { path: entry.path(), size: metadata.len() });
             } else {
-                let sentence = format!("{} is not a plain file or directory; move it out of the data directory", entry.path().display());
+                let sentence = format!(
+                    "{} is not a plain file or directory; move it out of the data directory",
+                    entry.path().display()
+                );
                 return Err(Error::failed(ErrorCode::UnexpectedFile, sentence));
             }
         }
@@ -65,7 +69,10 @@ pub struct Summed {
 }
 
 impl Summed {
-    pub fn new(items: BTreeMap<PathBuf, Item>, finish: impl FnMut() -> Result<Facts> + Send + 'static) -> Summed {
+    pub fn new(
+        items: BTreeMap<PathBuf, Item>,
+        finish: impl FnMut() -> Result<Facts> + Send + 'static,
+    ) -> Summed {
         let bytes = items.values().map(size).sum();
         Summed { items, bytes, sums: Sums::default(), is_listed: false, finish: Box::new(finish) }
     }
@@ -92,11 +99,20 @@ impl Summed {
         while Arc::strong_count(&self.sums) > 1 {
             std::thread::sleep(std::time::Duration::from_millis(2));
         }
-        let line = |(name, sum): (&PathBuf, &Option<String>)| Some(format!("{}  {}\n", sum.as_ref()?, name.display()));
+        let line = |(name, sum): (&PathBuf, &Option<String>)| {
+            Some(format!("{}  {}\n", sum.as_ref()?, name.display()))
+        };
         let lines: Option<String> = self.sums.lock().iter().map(line).collect();
-        let lines = lines.ok_or_else(|| Error::failed(ErrorCode::NotRead, "a file of the backup was not read"))?;
+        let lines = lines.ok_or_else(|| {
+            Error::failed(ErrorCode::NotRead, "a file of the backup was not read")
+        })?;
         let size = Some(lines.len() as u64);
-        Ok(EntryKind::File { size, may_vanish: false, open: Box::new(|| Ok(Box::new(Cursor::new(lines)))), keep: Keep::Nothing })
+        Ok(EntryKind::File {
+            size,
+            may_vanish: false,
+            open: Box::new(|| Ok(Box::new(Cursor::new(lines)))),
+            keep: Keep::Nothing,
+        })
     }
 }
 
@@ -179,13 +195,27 @@ fn compare(root: &Path) -> Result<Check> {
     }
     let list = String::from_utf8_lossy(&files::read(root.join(SUMS))?).into_owned();
     for (sum, name) in list.lines().map(|line| line.split_once("  ").unwrap_or(("", line))) {
-        if files.remove(Path::new(name)).is_none() || hex::encode(sum_of(&root.join(name), u64::MAX)?) != sum {
-            return Ok(Check::new(NAME, false, format!("{} is missing or differs from its checksum", shown(name))));
+        if files.remove(Path::new(name)).is_none()
+            || hex::encode(sum_of(&root.join(name), u64::MAX)?) != sum
+        {
+            return Ok(Check::new(
+                NAME,
+                false,
+                format!("{} is missing or differs from its checksum", shown(name)),
+            ));
         }
     }
     if let Some(name) = files.keys().next() {
-        return Ok(Check::new(NAME, false, format!("{} is not in the list of checksums", shown(&name.to_string_lossy()))));
+        return Ok(Check::new(
+            NAME,
+            false,
+            format!("{} is not in the list of checksums", shown(&name.to_string_lossy())),
+        ));
     }
     files::remove_file(root.join(SUMS))?;
-    Ok(Check::new(NAME, true, format!("{} as they were backed up", count(list.lines().count(), "file"))))
+    Ok(Check::new(
+        NAME,
+        true,
+        format!("{} as they were backed up", count(list.lines().count(), "file")),
+    ))
 }

@@ -1,4 +1,5 @@
-//! Resolves a table name that a user typed, and builds the errors for a copy whose name is taken or cannot be used.
+//! Resolves a table name that a user typed, and builds the errors for a copy whose name is taken or
+//! cannot be used.
 
 use mainstay_drivers::Result;
 use mainstay_model::{
@@ -33,8 +34,8 @@ impl<Id> Table<Id> {
     }
 }
 
-/// With or without its schema, with or without quotes, and in capitals only where SQL would take them too. Of several with
-/// one name the one in the schema `own` is meant.
+/// With or without its schema, with or without quotes, and in capitals only where SQL would take
+/// them too. Of several with one name the one in the schema `own` is meant.
 pub fn find<'a, Id>(typed: &str, all: &'a [Table<Id>], own: &str) -> Result<&'a Table<Id>> {
     for typed in [typed, &typed.to_lowercase()] {
         if let Some(table) = all.iter().find(|t| t.is(typed)) {
@@ -44,7 +45,13 @@ pub fn find<'a, Id>(typed: &str, all: &'a [Table<Id>], own: &str) -> Result<&'a 
         match named[..] {
             [] => {}
             [table] => return Ok(table),
-            _ => return named.iter().copied().find(|t| t.schema == own).ok_or_else(|| ambiguous(typed, &named)),
+            _ => {
+                return named
+                    .iter()
+                    .copied()
+                    .find(|t| t.schema == own)
+                    .ok_or_else(|| ambiguous(typed, &named));
+            }
         }
     }
     Err(missing(typed, all))
@@ -52,7 +59,10 @@ pub fn find<'a, Id>(typed: &str, all: &'a [Table<Id>], own: &str) -> Result<&'a 
 
 fn ambiguous<Id>(typed: &str, named: &[&Table<Id>]) -> Error {
     let all: Vec<String> = named.iter().map(|t| t.full()).collect();
-    Error::invalid("table", format!("there are several tables \"{}\"; choose one of {}", shown(typed), all.join(", ")))
+    Error::invalid(
+        "table",
+        format!("there are several tables \"{}\"; choose one of {}", shown(typed), all.join(", ")),
+    )
 }
 
 fn missing<Id>(typed: &str, all: &[Table<Id>]) -> Error {
@@ -60,36 +70,48 @@ fn missing<Id>(typed: &str, all: &[Table<Id>]) -> Error {
     // The name alone may be in another schema, or be the part that was mistyped.
     let short = typed.rsplit('.').next().unwrap_or(typed);
     let near = nearest(short, all.iter().map(|t| t.name.as_str()));
-    let mut near: Vec<String> = all.iter().filter(|t| near == Some(t.name.as_str())).map(Table::full).collect();
+    let mut near: Vec<String> =
+        all.iter().filter(|t| near == Some(t.name.as_str())).map(Table::full).collect();
     near.extend(nearest(typed, full.iter().map(String::as_str)).map(String::from));
     near.sort();
     near.dedup();
     let hint = match (near.is_empty(), full.len()) {
         (false, _) => format!("did you mean {}?", near.join(" or ")),
         (true, 0) => "this database has no tables".into(),
-        (true, n) if n > NAMED => format!("it has {} and {} others", full[..NAMED].join(", "), n - NAMED),
+        (true, n) if n > NAMED => {
+            format!("it has {} and {} others", full[..NAMED].join(", "), n - NAMED)
+        }
         (true, _) => format!("it has {}", full.join(", ")),
     };
     Error::not_found("table", typed).with_field("table").with_hint(hint)
 }
 
 pub fn table_exists(name: &str) -> Error {
-    let why = format!("the cluster has a table {} already; give the copy another name, or replace the table", shown(name));
+    let why = format!(
+        "the cluster has a table {} already; give the copy another name, or replace the table",
+        shown(name)
+    );
     Error::conflict(ErrorCode::TableExists, why).with_field("table")
 }
 
 pub fn database_exists(name: &str) -> Error {
-    let why = format!("the cluster has a database {} already; give the copy another name", shown(name));
+    let why =
+        format!("the cluster has a database {} already; give the copy another name", shown(name));
     Error::conflict(ErrorCode::DatabaseExists, why).with_field("rename")
 }
 
 pub fn database_replaced() -> Error {
-    Error::invalid("replace", "a whole database is not replaced; give the copy another name, or restore the whole cluster")
+    Error::invalid(
+        "replace",
+        "a whole database is not replaced; give the copy another name, or restore the whole cluster",
+    )
 }
 
 /// Others would be lost with the table, or refer to nothing.
 pub fn table_needed(name: &str, why: &str) -> Error {
-    let sentence = format!("{name} cannot be replaced, as other objects need it: {why}; give the copy another name instead");
+    let sentence = format!(
+        "{name} cannot be replaced, as other objects need it: {why}; give the copy another name instead"
+    );
     Error::conflict(ErrorCode::TableNeeded, sentence)
 }
 
@@ -107,12 +129,23 @@ mod tests {
             let plain = text.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
             if plain { text.to_string() } else { format!("\"{text}\"") }
         };
-        Table { id: (), schema: schema.into(), name: name.into(), quoted: (quoted(schema), quoted(name)) }
+        Table {
+            id: (),
+            schema: schema.into(),
+            name: name.into(),
+            quoted: (quoted(schema), quoted(name)),
+        }
     }
 
     #[test]
     fn a_table_is_found_as_people_write_it() {
-        let all = [table("public", "orders"), table("old", "orders"), table("old", "Odd.Name"), table("a", "twice"), table("b", "twice")];
+        let all = [
+            table("public", "orders"),
+            table("old", "orders"),
+            table("old", "Odd.Name"),
+            table("a", "twice"),
+            table("b", "twice"),
+        ];
         for (typed, full) in [
             ("orders", "public.orders"),
             ("ORDERS", "public.orders"),
@@ -125,7 +158,11 @@ mod tests {
         assert_eq!(find("orders", &all, "old").unwrap().full(), "old.orders");
         let why = |typed| find(typed, &all, "public").unwrap_err().message;
         assert!(why("twice").contains("a.twice, b.twice"), "{}", why("twice"));
-        assert!(why("ordres").contains("did you mean old.orders or public.orders?"), "{}", why("ordres"));
+        assert!(
+            why("ordres").contains("did you mean old.orders or public.orders?"),
+            "{}",
+            why("ordres")
+        );
         assert!(why("new.orders").contains("public.orders"), "{}", why("new.orders"));
         assert!(why("customers").contains("it has public.orders"), "{}", why("customers"));
     }

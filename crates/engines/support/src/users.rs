@@ -8,25 +8,39 @@ use mainstay_model::{
 };
 
 pub fn reserved(name: &str) -> Error {
-    Error::invalid("name", format!("the name \"{}\" is reserved for the server or for Mainstay; choose another name", shown(name)))
+    Error::invalid(
+        "name",
+        format!(
+            "the name \"{}\" is reserved for the server or for Mainstay; choose another name",
+            shown(name)
+        ),
+    )
 }
 
 /// Those of Mainstay's own accounts and temporary databases, in any engine.
 pub fn is_mainstays(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    name.strip_prefix("mainstay").is_some_and(|rest| rest.is_empty() || rest.starts_with(['_', '-']))
+    name.strip_prefix("mainstay")
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with(['_', '-']))
 }
 
 pub fn too_long(name: &str, limit: &str) -> Error {
-    Error::invalid("name", format!("the name \"{}\" is too long; it can have at most {limit}", shown(name)))
+    Error::invalid(
+        "name",
+        format!("the name \"{}\" is too long; it can have at most {limit}", shown(name)),
+    )
 }
 
 pub fn made_by_hand(name: &str) -> Error {
-    let sentence = format!("the server has a user \"{}\" that Mainstay does not manage; drop it or choose another name", shown(name));
+    let sentence = format!(
+        "the server has a user \"{}\" that Mainstay does not manage; drop it or choose another name",
+        shown(name)
+    );
     Error::conflict(ErrorCode::UserTaken, sentence).with_field("name")
 }
 
-/// [`check_scope`] for a change. A database that the user was limited to before may have been deleted since.
+/// [`check_scope`] for a change. A database that the user was limited to before may have been
+/// deleted since.
 pub fn check_changed_scope(before: &DbUser, after: &DbUser, all: &[Database]) -> Result<()> {
     let mut added = after.clone();
     added.databases.retain(|name| !before.databases.contains(name));
@@ -36,9 +50,19 @@ pub fn check_changed_scope(before: &DbUser, after: &DbUser, all: &[Database]) ->
 /// For engines with databases and without keys.
 pub fn check_scope(user: &DbUser, all: &[Database]) -> Result<()> {
     if !user.keys.is_empty() {
-        return Err(Error::invalid("keys", "this engine has no keys; limit the user to databases instead"));
+        return Err(Error::invalid(
+            "keys",
+            "this engine has no keys; limit the user to databases instead",
+        ));
     }
-    let Some(missing) = user.databases.iter().find(|name| all.iter().all(|database| database.name != **name)) else { return Ok(()) };
+    let Some(missing) =
+        user.databases.iter().find(|name| all.iter().all(|database| database.name != **name))
+    else {
+        return Ok(());
+    };
     let names: Vec<String> = all.iter().map(|database| shown(&database.name)).collect();
-    Err(Error::invalid("databases", format!("the cluster has no database \"{}\"; it has {}", shown(missing), names.join(", "))))
+    Err(Error::invalid(
+        "databases",
+        format!("the cluster has no database \"{}\"; it has {}", shown(missing), names.join(", ")),
+    ))
 }

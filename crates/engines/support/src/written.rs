@@ -21,7 +21,12 @@ pub struct WrittenFiles(Arc<Mutex<HashMap<PathBuf, FileSum>>>);
 
 impl WrittenFiles {
     pub fn watch(&self, path: &Path, out: Box<dyn FileSink>) -> Box<dyn FileSink> {
-        Box::new(Summing { out, path: path.to_owned(), sum: Some(FileSum::default()), files: self.clone() })
+        Box::new(Summing {
+            out,
+            path: path.to_owned(),
+            sum: Some(FileSum::default()),
+            files: self.clone(),
+        })
     }
 
     /// `None` unless all bytes of the file were seen.
@@ -39,7 +44,10 @@ struct Summing {
 
 impl FileSink for Summing {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.sum = self.sum.map(|sum| FileSum { crc32c: crc32c::crc32c_append(sum.crc32c, bytes), size: sum.size + bytes.len() as u64 });
+        self.sum = self.sum.map(|sum| FileSum {
+            crc32c: crc32c::crc32c_append(sum.crc32c, bytes),
+            size: sum.size + bytes.len() as u64,
+        });
         self.out.write(bytes)
     }
 

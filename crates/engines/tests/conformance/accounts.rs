@@ -11,21 +11,36 @@ async fn customers_own_their_data_and_nothing_else() {
         bed.keeper().ensure(&node).await.unwrap();
         let user = &node.plan.accounts.user;
         for statement in bed.probe.allowed {
-            bed.client(&node).await.run(statement).await.unwrap_or_else(|e| panic!("{statement} is refused: {e}"));
+            bed.client(&node)
+                .await
+                .run(statement)
+                .await
+                .unwrap_or_else(|e| panic!("{statement} is refused: {e}"));
         }
         for statement in bed.probe.forbidden {
             let told = bed.client(&node).await.run(statement).await;
             assert!(told.is_err(), "{statement} is allowed");
-            bed.client(&node).await.set_up().await.unwrap_or_else(|e| panic!("{statement} did harm: {e}"));
+            bed.client(&node)
+                .await
+                .set_up()
+                .await
+                .unwrap_or_else(|e| panic!("{statement} did harm: {e}"));
         }
         let as_somebody = |name: &str, password: &str| Credentials {
             user: name.into(),
             password: Secret::new(password),
             database: user.database.clone(),
         };
-        for (name, password) in [(user.user.as_str(), "wrong"), (&user.user, ""), ("nobody", user.password.reveal()), (bed.probe.admin, "")]
-        {
-            assert!(bed.probe.login(&node, &as_somebody(name, password)).await.is_err(), "{name} came in");
+        for (name, password) in [
+            (user.user.as_str(), "wrong"),
+            (&user.user, ""),
+            ("nobody", user.password.reveal()),
+            (bed.probe.admin, ""),
+        ] {
+            assert!(
+                bed.probe.login(&node, &as_somebody(name, password)).await.is_err(),
+                "{name} came in"
+            );
         }
         assert!(is_primary(&bed.look(&node).await));
     })
@@ -63,10 +78,16 @@ async fn clients_are_refused_until_accounts_are_set_up_again() {
         open.set_up().await.unwrap();
         bed.keeper().refuse_clients(&node).await.unwrap();
         assert!(open.write(1).await.is_err(), "an open session goes on");
-        assert!(bed.probe.login(&node, &node.plan.accounts.user).await.is_err(), "a client came in");
+        assert!(
+            bed.probe.login(&node, &node.plan.accounts.user).await.is_err(),
+            "a client came in"
+        );
         assert!(is_primary(&bed.look(&node).await));
         bed.keeper().ensure(&node).await.unwrap();
-        eventually("clients come in again", async || bed.probe.login(&node, &node.plan.accounts.user).await.is_ok()).await;
+        eventually("clients come in again", async || {
+            bed.probe.login(&node, &node.plan.accounts.user).await.is_ok()
+        })
+        .await;
         assert!(bed.numbers(&node).await.is_empty());
     })
     .await;
@@ -93,12 +114,19 @@ async fn a_rotation_leaves_sessions_alone_and_lasts() {
             bed.keeper().ensure(node).await.unwrap();
         }
         open.write(2).await.expect("an open session goes on");
-        let refuses_old = async |node: &_| bed.probe.login(node, &before.plan.accounts.user).await.is_err();
+        let refuses_old =
+            async |node: &_| bed.probe.login(node, &before.plan.accounts.user).await.is_err();
         for _ in 0..2 {
             for node in [&primary, &replica] {
                 let old = Credentials { ..before.plan.accounts.user.clone() };
-                eventually("the old password is refused", async || bed.probe.login(node, &old).await.is_err()).await;
-                eventually("the new one is not", async || bed.probe.login(node, &node.plan.accounts.user).await.is_ok()).await;
+                eventually("the old password is refused", async || {
+                    bed.probe.login(node, &old).await.is_err()
+                })
+                .await;
+                eventually("the new one is not", async || {
+                    bed.probe.login(node, &node.plan.accounts.user).await.is_ok()
+                })
+                .await;
             }
             assert!(refuses_old(&primary).await);
             // A restart must not bring it back, and the replica must find its way with the new one.

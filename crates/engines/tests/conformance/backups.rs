@@ -1,11 +1,13 @@
-//! Tests backups of a primary and a replica under write load, and their restore: to a new cluster with other names, and in place.
+//! Tests backups of a primary and a replica under write load, and their restore: to a new cluster
+//! with other names, and in place.
 
 use crate::{bed::*, load::Load};
 use mainstay_drivers::engine::Node;
 use mainstay_model::node::NodeRole;
 use std::collections::BTreeSet;
 
-/// Writes that were acknowledged before the backup began, and the first that was not sent when it ended.
+/// Writes that were acknowledged before the backup began, and the first that was not sent when it
+/// ended.
 struct Window {
     before: BTreeSet<u64>,
     after: u64,
@@ -16,14 +18,25 @@ impl Window {
         let missing: Vec<_> = self.before.difference(found).collect();
         assert!(missing.is_empty(), "acknowledged before the backup and not in it: {missing:?}");
         let last = *found.last().expect("something was written");
-        assert!(last < self.after, "{last} was written after the backup, which ended before {}", self.after);
-        assert_eq!(found.len() as u64, last + 1, "not one moment: a number is missing before {last}");
+        assert!(
+            last < self.after,
+            "{last} was written after the backup, which ended before {}",
+            self.after
+        );
+        assert_eq!(
+            found.len() as u64,
+            last + 1,
+            "not one moment: a number is missing before {last}"
+        );
     }
 }
 
 async fn captured(bed: &Bed, node: &Node, load: &Load, role: NodeRole) -> (String, Window) {
     let before = load.acknowledged();
-    eventually("the node holds what was acknowledged", async || bed.numbers(node).await.is_superset(&before)).await;
+    eventually("the node holds what was acknowledged", async || {
+        bed.numbers(node).await.is_superset(&before)
+    })
+    .await;
     let stored = bed.backup(node).await;
     let after = load.not_sent();
     assert_eq!(stored.facts.role, Some(role));
@@ -61,7 +74,10 @@ async fn into_a_new_cluster(bed: &Bed, source: &Node, snapshot: &str, window: &W
     let node = bed.restored("copied-to", snapshot).await;
     assert!(is_primary(&bed.look(&node).await));
     assert_ne!(node.plan.accounts.user.password, source.plan.accounts.user.password);
-    assert!(bed.probe.login(&node, &source.plan.accounts.user).await.is_err(), "the old cluster's password opens the new one");
+    assert!(
+        bed.probe.login(&node, &source.plan.accounts.user).await.is_err(),
+        "the old cluster's password opens the new one"
+    );
     window.fits(&bed.numbers(&node).await);
     let before = bed.numbers(&node).await;
     bed.client(&node).await.write(1_000_000).await.unwrap();
@@ -81,7 +97,14 @@ async fn into_a_new_cluster(bed: &Bed, source: &Node, snapshot: &str, window: &W
     }
 }
 
-async fn in_place(bed: &Bed, primary: &Node, replica: &Node, snapshot: &str, window: &Window, load: Load) {
+async fn in_place(
+    bed: &Bed,
+    primary: &Node,
+    replica: &Node,
+    snapshot: &str,
+    window: &Window,
+    load: Load,
+) {
     bed.restore_beside(primary, snapshot, "restored").await.unwrap();
     load.more(10).await;
     let acknowledged = load.end().await;

@@ -1,5 +1,6 @@
-//! The test fixture for one installed version of one engine: the real runtime, a real repository, and helpers that call the engine in the
-//! same order as the agent. Dropping it kills every process that the test started.
+//! The test fixture for one installed version of one engine: the real runtime, a real repository,
+//! and helpers that call the engine in the same order as the agent. Dropping it kills every process
+//! that the test started.
 
 use crate::probes::{self, Probe, Session};
 pub use crate::ranges::*;
@@ -32,8 +33,8 @@ use std::{
 pub const PATIENCE: Duration = Duration::from_secs(60);
 /// As the agent has it: a replica of a busy primary is always a little behind.
 const CAUGHT_UP_BYTES: u64 = 64 * 1024;
-/// What was acknowledged this long ago outlives a crash of the process: engines that hand their log to
-/// the disk once a second say that they may lose as much, and a look behind that is no fault.
+/// What was acknowledged this long ago outlives a crash of the process: engines that hand their log
+/// to the disk once a second say that they may lose as much, and a look behind that is no fault.
 pub const DURABLE_AFTER: Duration = Duration::from_secs(3);
 const USER_PASSWORD: &str = "pä'ss \"w\\ord#1";
 pub const RECOVERY: &str = "recovery-key";
@@ -69,11 +70,14 @@ pub async fn end_what_killed_runs_left() {
     let sweep = async {
         for entry in std::fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            let Some(pid) = name.strip_prefix(BED).and_then(|rest| rest.split('.').next()) else { continue };
+            let Some(pid) = name.strip_prefix(BED).and_then(|rest| rest.split('.').next()) else {
+                continue;
+            };
             if Path::new("/proc").join(pid).exists() {
                 continue;
             }
-            end_all(ProcessRuntime::new(entry.path().join("runtime"), Options::default()).unwrap()).await;
+            end_all(ProcessRuntime::new(entry.path().join("runtime"), Options::default()).unwrap())
+                .await;
             let _ = std::fs::remove_dir_all(entry.path());
         }
     };
@@ -87,8 +91,15 @@ async fn end_all(runtime: Arc<dyn Runtime>) {
 }
 
 impl Bed {
-    pub async fn new(engine: Arc<dyn Engine>, installed: Installed, versions: Vec<Installed>) -> Bed {
-        let dir = tempfile::Builder::new().prefix(&format!("{BED}{}.", std::process::id())).tempdir().unwrap();
+    pub async fn new(
+        engine: Arc<dyn Engine>,
+        installed: Installed,
+        versions: Vec<Installed>,
+    ) -> Bed {
+        let dir = tempfile::Builder::new()
+            .prefix(&format!("{BED}{}.", std::process::id()))
+            .tempdir()
+            .unwrap();
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
         let runtime = ProcessRuntime::new(dir.path().join("runtime"), Options::default()).unwrap();
         let place = Place::Local { path: dir.path().join("backups") };
@@ -105,11 +116,24 @@ impl Bed {
             project: ProjectId::new(),
             cluster: ClusterId::new(),
             chunking: engine.info().chunking,
-            keys: RepositoryKeys { own: Secret::new("own-key"), recovery: vec![Secret::new(RECOVERY)] },
+            keys: RepositoryKeys {
+                own: Secret::new("own-key"),
+                recovery: vec![Secret::new(RECOVERY)],
+            },
         };
         let storage = OpenStorages::new().open(&repository, true).await.unwrap();
         let probe = probes::of(&engine.info());
-        Bed { engine, installed, probe, runtime, storage, repository, versions, dir, sockets: AtomicU32::new(0) }
+        Bed {
+            engine,
+            installed,
+            probe,
+            runtime,
+            storage,
+            repository,
+            versions,
+            dir,
+            sockets: AtomicU32::new(0),
+        }
     }
 
     /// A case that is not about this engine returns before it has a node.
@@ -149,7 +173,9 @@ impl Bed {
             endpoint: None,
             accounts: Accounts {
                 users: vec![],
-                user: self.keeper().credentials_for(&name, Secret::new(format!("{USER_PASSWORD}{cluster}"))),
+                user: self
+                    .keeper()
+                    .credentials_for(&name, Secret::new(format!("{USER_PASSWORD}{cluster}"))),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl:\"\\secret"),
             },
@@ -168,10 +194,18 @@ impl Bed {
     fn placed(&self, mut plan: NodePlan) -> Node {
         (plan.address, plan.port) = free_address();
         let root = self.dir.path().join("nodes").join(plan.id.as_str());
-        let paths = Paths { data: root.join("data"), run: root.join("run"), log: root.join("log"), sockets: self.new_sockets(), root };
-        // Every case runs in the sandbox of an installation without root, whose data directory may be below /tmp.
+        let paths = Paths {
+            data: root.join("data"),
+            run: root.join("run"),
+            log: root.join("log"),
+            sockets: self.new_sockets(),
+            root,
+        };
+        // Every case runs in the sandbox of an installation without root, whose data directory may
+        // be below /tmp.
         let hidden = vec![self.dir.path().into(), "/tmp".into()];
-        let sandbox = Sandbox { hidden, readable: vec![], writable: vec![self.dir.path().join("nodes")] };
+        let sandbox =
+            Sandbox { hidden, readable: vec![], writable: vec![self.dir.path().join("nodes")] };
         let isolation = Isolation { sandbox: Some(sandbox), ..Isolation::default() };
         Node {
             plan,
@@ -195,7 +229,13 @@ impl Bed {
 
     pub async fn prepare(&self, node: &Node) {
         std::fs::create_dir_all(self.dir.path().join("nodes")).unwrap();
-        for dir in [&node.paths.root, &node.paths.run, &node.paths.log, &node.paths.data, &node.paths.sockets] {
+        for dir in [
+            &node.paths.root,
+            &node.paths.run,
+            &node.paths.log,
+            &node.paths.data,
+            &node.paths.sockets,
+        ] {
             self.own_dir(dir).await;
         }
     }
@@ -216,16 +256,23 @@ impl Bed {
         node
     }
 
-    /// Some servers take longer to initialise than what is tried with them. Where new data has nothing of its cluster but
-    /// passwords, which are set after the start, the data of the first cluster is copied for the others.
+    /// Some servers take longer to initialise than what is tried with them. Where new data has
+    /// nothing of its cluster but passwords, which are set after the start, the data of the first
+    /// cluster is copied for the others.
     async fn initialise(&self, node: &Node) {
-        let database = |cluster: &str| self.keeper().credentials_for(&ClusterName::parse(cluster).unwrap(), Secret::new("x")).database;
+        let database = |cluster: &str| {
+            self.keeper()
+                .credentials_for(&ClusterName::parse(cluster).unwrap(), Secret::new("x"))
+                .database
+        };
         if database("one").is_none() || database("one") != database("two") {
             return;
         }
         // The runner names a directory that all tests of a run share.
-        let cache = std::env::var_os("MAINSTAY_TEST_CACHE").map_or_else(|| self.dir.path().into(), PathBuf::from);
-        let template = cache.join(format!("{}-{}", self.engine.info().name, self.installed.version));
+        let cache = std::env::var_os("MAINSTAY_TEST_CACHE")
+            .map_or_else(|| self.dir.path().into(), PathBuf::from);
+        let template =
+            cache.join(format!("{}-{}", self.engine.info().name, self.installed.version));
         if template.exists() {
             return self.copy(&template, &node.paths.data).await;
         }
@@ -239,7 +286,12 @@ impl Bed {
     }
 
     async fn copy(&self, from: &Path, to: &Path) {
-        let args = vec!["-a".into(), "--reflink=auto".into(), format!("{}/.", from.display()), to.display().to_string()];
+        let args = vec![
+            "-a".into(),
+            "--reflink=auto".into(),
+            format!("{}/.", from.display()),
+            to.display().to_string(),
+        ];
         let exec = Exec { timeout: PATIENCE, ..Exec::new("/bin/cp".into(), args) };
         let copied = self.runtime.exec(exec).await.unwrap();
         assert_eq!(copied.status, 0, "{}", copied.stderr);
@@ -247,7 +299,12 @@ impl Bed {
 
     pub async fn join(&self, node: &Node, primary: &Node) {
         self.prepare(node).await;
-        self.engine.replicas().unwrap().join(node, &upstream(primary), &Progress::default()).await.unwrap();
+        self.engine
+            .replicas()
+            .unwrap()
+            .join(node, &upstream(primary), &Progress::default())
+            .await
+            .unwrap();
         self.run(node, is_in_step).await;
     }
 
@@ -300,19 +357,31 @@ impl Bed {
             let state = self.runtime.inspect(instance).await.unwrap().state;
             let log = saw(self.runtime.logs(instance, 15).await.unwrap_or_default().join("\n"));
             (state != InstanceState::Running)
-                .then(|| Err(format!("{} does not get there: {state:?}, {seen:?}\n{log}", node.plan.name)))
+                .then(|| {
+                    Err(format!(
+                        "{} does not get there: {state:?}, {seen:?}\n{log}",
+                        node.plan.name
+                    ))
+                })
                 .ok_or(seen)
         })
         .await
     }
 
-    pub async fn wait(&self, node: &Node, instance: &InstanceId, good: impl Fn(&Observed) -> bool) -> Observed {
+    pub async fn wait(
+        &self,
+        node: &Node,
+        instance: &InstanceId,
+        good: impl Fn(&Observed) -> bool,
+    ) -> Observed {
         self.try_wait(node, instance, good).await.unwrap_or_else(|e| panic!("{e}"))
     }
 
     pub async fn look(&self, node: &Node) -> Observed {
         // As the agent does.
-        let seen = tokio::time::timeout(Duration::from_secs(3), self.engine.probe(node, Time::default())).await;
+        let seen =
+            tokio::time::timeout(Duration::from_secs(3), self.engine.probe(node, Time::default()))
+                .await;
         saw(seen.unwrap_or_else(|_| Observed::unknown(Time::default(), "no answer within 3 s")))
     }
 
@@ -326,13 +395,22 @@ impl Bed {
 
     /// Signals the main process behind the runtime's back.
     pub async fn signal(&self, node: &Node, signal: rustix::process::Signal) {
-        let pid = self.runtime.inspect(&served(node)).await.unwrap().pid.and_then(rustix::process::Pid::from_raw);
+        let pid = self
+            .runtime
+            .inspect(&served(node))
+            .await
+            .unwrap()
+            .pid
+            .and_then(rustix::process::Pid::from_raw);
         rustix::process::kill_process(pid.expect("it runs"), signal).unwrap();
     }
 
     /// The customer's own session.
     pub async fn client(&self, node: &Node) -> Box<dyn Session> {
-        self.probe.login(node, &node.plan.accounts.user).await.unwrap_or_else(|e| panic!("{}: {e}", node.plan.name))
+        self.probe
+            .login(node, &node.plan.accounts.user)
+            .await
+            .unwrap_or_else(|e| panic!("{}: {e}", node.plan.name))
     }
 
     /// A session that may look at everything.
@@ -346,11 +424,14 @@ impl Bed {
 
     /// Waits until the node shows exactly what its primary has.
     pub async fn same_numbers(&self, node: &Node, as_on: &Node) {
-        eventually(&format!("{} holds what {} holds", node.plan.name, as_on.plan.name), async || {
-            // What was made a moment ago may not be there yet at all.
-            let here = saw(self.client(node).await.numbers().await);
-            here.is_ok() && here == self.client(as_on).await.numbers().await
-        })
+        eventually(
+            &format!("{} holds what {} holds", node.plan.name, as_on.plan.name),
+            async || {
+                // What was made a moment ago may not be there yet at all.
+                let here = saw(self.client(node).await.numbers().await);
+                here.is_ok() && here == self.client(as_on).await.numbers().await
+            },
+        )
         .await;
     }
 }
@@ -360,7 +441,12 @@ pub fn served(node: &Node) -> InstanceId {
 }
 
 pub fn upstream(node: &Node) -> Upstream {
-    Upstream { node: node.plan.id.clone(), name: node.plan.name.clone(), address: node.plan.address, port: node.plan.port }
+    Upstream {
+        node: node.plan.id.clone(),
+        name: node.plan.name.clone(),
+        address: node.plan.address,
+        port: node.plan.port,
+    }
 }
 
 pub fn is_ready(seen: &Observed) -> bool {

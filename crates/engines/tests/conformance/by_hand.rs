@@ -1,5 +1,6 @@
-//! Tests a restore without Mainstay, using only restic, a recovery key and the commands that a backup prints. The commands run as
-//! printed, with the placeholders filled in and a port reserved for the test.
+//! Tests a restore without Mainstay, using only restic, a recovery key and the commands that a
+//! backup prints. The commands run as printed, with the placeholders filled in and a port reserved
+//! for the test.
 
 use crate::{
     bed::*,
@@ -31,8 +32,13 @@ async fn a_person_with_restic_alone_gets_the_data_back() {
         return missing("restic is not installed; apt install restic");
     }
     with_voting(Range::All, async |bed| {
-        if bed.backups().note().is_some() || ["opensearch", "kafka", "clickhouse"].contains(&bed.engine.info().name) {
-            return skipped(&format!("the steps by hand of {}: they need its package's own service", bed.engine.info().title));
+        if bed.backups().note().is_some()
+            || ["opensearch", "kafka", "clickhouse"].contains(&bed.engine.info().name)
+        {
+            return skipped(&format!(
+                "the steps by hand of {}: they need its package's own service",
+                bed.engine.info().title
+            ));
         }
         let node = bed.primary("by-hand").await;
         let mut client = bed.client(&node).await;
@@ -78,12 +84,16 @@ impl Person<'_> {
         if words[0] == "runuser" {
             assert!(words[1] == "-u", "{line}");
             assert!(words[3] == "--", "{line}");
-            user = Some(words[2].clone()).filter(|name| has_user(name)).or_else(|| self.bed.installed.user.clone());
+            user = Some(words[2].clone())
+                .filter(|name| has_user(name))
+                .or_else(|| self.bed.installed.user.clone());
             words.drain(..4);
         }
         let program = self.program(&words.remove(0));
         let is_server = program.file_name() == self.server.file_name();
-        if program.parent() == self.server.parent() && (is_server || program.to_string_lossy().ends_with("-cli")) {
+        if program.parent() == self.server.parent()
+            && (is_server || program.to_string_lossy().ends_with("-cli"))
+        {
             // Somebody may use the usual port already: the user of this machine.
             let aim = (self.bed.probe.aim)(&program.to_string_lossy(), self.port);
             let place = if is_server { words.len() } else { 0 };
@@ -93,7 +103,11 @@ impl Person<'_> {
         if program.ends_with("chown") {
             self.owned_by_who_runs_it(&mut words);
         }
-        if is_server { self.serve(program, words, user).await } else { self.finish(line, program, words, user, input).await }
+        if is_server {
+            self.serve(program, words, user).await
+        } else {
+            self.finish(line, program, words, user, input).await
+        }
     }
 
     /// A package that is only unpacked has brought no user of its own.
@@ -108,9 +122,11 @@ impl Person<'_> {
 
     fn program(&self, name: &str) -> PathBuf {
         let bin_dir = &self.bed.installed.bin_dir;
-        let places = [bin_dir.clone(), bin_dir.with_file_name("bin"), "/usr/bin".into(), "/bin".into()];
+        let places =
+            [bin_dir.clone(), bin_dir.with_file_name("bin"), "/usr/bin".into(), "/bin".into()];
         // A package that is only unpacked lies elsewhere than where it would have been installed.
-        let unpacked = Path::new(name).file_name().map(|file| self.bed.installed.bin_dir.join(file));
+        let unpacked =
+            Path::new(name).file_name().map(|file| self.bed.installed.bin_dir.join(file));
         let found = places.iter().map(|p| p.join(name)).chain(unpacked).find(|p| p.is_file());
         found.unwrap_or_else(|| panic!("there is no {name}"))
     }
@@ -118,13 +134,29 @@ impl Person<'_> {
     fn env(&self) -> std::collections::BTreeMap<String, String> {
         let mut env = self.bed.installed.env.clone();
         env.insert("PATH".into(), "/usr/bin:/bin".into());
-        env.insert("RESTIC_CACHE_DIR".into(), self.bed.dir.path().join("restic-cache").to_string_lossy().into_owned());
+        env.insert(
+            "RESTIC_CACHE_DIR".into(),
+            self.bed.dir.path().join("restic-cache").to_string_lossy().into_owned(),
+        );
         env
     }
 
-    async fn finish(&self, line: &str, program: PathBuf, args: Vec<String>, user: Option<String>, input: Option<File>) {
-        let exec = Exec { env: self.env(), user, timeout: Duration::from_secs(60), ..Exec::new(program, args) };
-        let ExecOutput { status, stdout, stderr } = self.bed.runtime.exec_on(exec, Streams { input, output: None }).await.unwrap();
+    async fn finish(
+        &self,
+        line: &str,
+        program: PathBuf,
+        args: Vec<String>,
+        user: Option<String>,
+        input: Option<File>,
+    ) {
+        let exec = Exec {
+            env: self.env(),
+            user,
+            timeout: Duration::from_secs(60),
+            ..Exec::new(program, args)
+        };
+        let ExecOutput { status, stdout, stderr } =
+            self.bed.runtime.exec_on(exec, Streams { input, output: None }).await.unwrap();
         assert_eq!(status, 0, "{line}: {}{stderr}", String::from_utf8_lossy(&stdout));
     }
 
@@ -151,7 +183,8 @@ impl Person<'_> {
         let address: IpAddr = Ipv4Addr::LOCALHOST.into();
         eventually("the server listens", async || {
             let state = self.bed.runtime.inspect(&self.instance).await.unwrap().state;
-            let log = self.bed.runtime.logs(&self.instance, 20).await.unwrap_or_default().join("\n");
+            let log =
+                self.bed.runtime.logs(&self.instance, 20).await.unwrap_or_default().join("\n");
             assert_eq!(state, mainstay_drivers::runtime::InstanceState::Running, "{log}");
             std::net::TcpStream::connect((address, self.port)).is_ok()
         })
@@ -186,7 +219,10 @@ fn on_path(name: &str) -> bool {
 }
 
 fn has_user(name: &str) -> bool {
-    std::fs::read_to_string("/etc/passwd").unwrap().lines().any(|l| l.split(':').next() == Some(name))
+    std::fs::read_to_string("/etc/passwd")
+        .unwrap()
+        .lines()
+        .any(|l| l.split(':').next() == Some(name))
 }
 
 /// The file behind a `<` at the end.

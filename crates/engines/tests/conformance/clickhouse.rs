@@ -29,7 +29,9 @@ async fn run_all(bed: &Bed, node: &Node, statements: &[&str]) {
 }
 
 fn dictionary(name: &str, source: &str) -> String {
-    format!("CREATE DICTIONARY {name} (k UInt64, v String) PRIMARY KEY k SOURCE({source}) LAYOUT(FLAT()) LIFETIME(0)")
+    format!(
+        "CREATE DICTIONARY {name} (k UInt64, v String) PRIMARY KEY k SOURCE({source}) LAYOUT(FLAT()) LIFETIME(0)"
+    )
 }
 
 const TABLE: [&str; 3] = [
@@ -73,7 +75,13 @@ async fn the_user_has_local_dictionaries_and_reads_no_other_server() {
 }
 
 /// The comparison of rows after a restore with other facts.
-async fn compared(bed: &Bed, node: &Node, snapshot: &str, label: &str, alter: impl Fn(&mut Facts)) -> Check {
+async fn compared(
+    bed: &Bed,
+    node: &Node,
+    snapshot: &str,
+    label: &str,
+    alter: impl Fn(&mut Facts),
+) -> Check {
     let beside = bed.beside(node, label).await;
     let instance = InstanceId(format!("{}.{label}", node.plan.id));
     let mut facts = bed.fetch(&beside, snapshot).await.unwrap();
@@ -137,8 +145,10 @@ async fn an_isolated_server_is_found_without_root() {
             own.effective.remove(CapabilitySet::SYS_PTRACE);
             set_capabilities(None, own).unwrap();
             assert!(std::fs::read_link(format!("/proc/{pid}/cwd")).is_err());
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            [beside, other].map(|node| is_ready(&runtime.block_on(engine.probe(&node, Time::from_micros(0)))))
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            [beside, other]
+                .map(|node| is_ready(&runtime.block_on(engine.probe(&node, Time::from_micros(0)))))
         });
         assert_eq!(without_root.join().unwrap(), [true, false]);
     })

@@ -1,4 +1,5 @@
-//! Tests that an interrupted backup is never stored, and that a damaged or incompatible one is never restored.
+//! Tests that an interrupted backup is never stored, and that a damaged or incompatible one is
+//! never restored.
 
 use crate::bed::*;
 use mainstay_drivers::{
@@ -65,10 +66,14 @@ async fn an_engine_that_dies_while_it_is_captured_leaves_no_backup() {
         bed.stop(&node).await;
         bed.launch(&node, &served(&node), Some(0)).await;
         bed.wait(&node, &served(&node), is_ready).await;
-        let pid = bed.runtime.inspect(&served(&node)).await.unwrap().pid.and_then(Pid::from_raw).unwrap();
+        let pid =
+            bed.runtime.inspect(&served(&node)).await.unwrap().pid.and_then(Pid::from_raw).unwrap();
         let progress = Progress::default();
         let inner = bed.backups().capture(&node, &progress).await.unwrap();
-        refused(bed.put(&node, Box::new(Killing { inner, pid }), &progress).await, "a capture whose engine died");
+        refused(
+            bed.put(&node, Box::new(Killing { inner, pid }), &progress).await,
+            "a capture whose engine died",
+        );
         assert!(bed.storage.list().await.unwrap().is_empty(), "half a backup can be seen");
         refused(bed.capture(&node).await, "a capture of an engine that is not there");
 
@@ -99,7 +104,8 @@ async fn damaged_files_are_never_served() {
         bed.client(&node).await.fill(2).await.unwrap();
         bed.client(&node).await.write(1).await.unwrap();
         let stored = bed.backup(&node).await;
-        let ways: [(&str, Damage); 4] = [("flipped", flip), ("truncated", truncate), ("missing", remove), ("emptied", empty)];
+        let ways: [(&str, Damage); 4] =
+            [("flipped", flip), ("truncated", truncate), ("missing", remove), ("emptied", empty)];
         for (label, alter) in ways {
             let outcome = bed.restore_altered(&node, &stored.snapshot, label, alter).await;
             let e = refused(outcome, label);
@@ -107,8 +113,12 @@ async fn damaged_files_are_never_served() {
         }
         let beside = bed.beside(&node, "in-flight").await;
         if let Some(restore) = bed.backups().begin_restore(&beside) {
-            let facts = bed.fetch_through(&beside, &stored.snapshot, Some(restore.clone()), true).await.unwrap();
-            let outcome = bed.check_fetched(&node, &beside, "in-flight", &facts, Some(&*restore)).await;
+            let facts = bed
+                .fetch_through(&beside, &stored.snapshot, Some(restore.clone()), true)
+                .await
+                .unwrap();
+            let outcome =
+                bed.check_fetched(&node, &beside, "in-flight", &facts, Some(&*restore)).await;
             assert_eq!(refused(outcome, "bytes that changed on their way").kind, Kind::Integrity);
         }
         bed.restore_beside(&node, &stored.snapshot, "whole").await.unwrap();
@@ -116,9 +126,15 @@ async fn damaged_files_are_never_served() {
 
         // Now in the storage itself.
         flip(&bed.dir.path().join("backups"));
-        let e = refused(bed.storage.verify(&stored.snapshot, Depth::Data, &Progress::default()).await, "a damaged repository");
+        let e = refused(
+            bed.storage.verify(&stored.snapshot, Depth::Data, &Progress::default()).await,
+            "a damaged repository",
+        );
         assert_eq!(e.kind, Kind::Integrity, "{e:?}");
-        refused(bed.restore_beside(&node, &stored.snapshot, "rotten").await, "a restore of what is damaged");
+        refused(
+            bed.restore_beside(&node, &stored.snapshot, "rotten").await,
+            "a restore of what is damaged",
+        );
     })
     .await;
 }
@@ -146,7 +162,10 @@ async fn another_major_version_is_refused_in_words() {
         let facts = bed.fetch(&beside, &stored.snapshot).await.unwrap();
         beside.installed.version = "1.0".into();
         assert_eq!(beside.exposure, Exposure::Isolated);
-        let e = refused(bed.backups().prepare(&beside, &facts).await, "a server of an older major version");
+        let e = refused(
+            bed.backups().prepare(&beside, &facts).await,
+            "a server of an older major version",
+        );
         assert!(e.message.contains("1.0"), "{e:?}");
         assert!(e.message.contains(&bed.installed.version), "{e:?}");
     })
@@ -164,7 +183,11 @@ fn largest(dir: &Path) -> PathBuf {
     fn walk(dir: &Path, found: &mut Vec<(u64, PathBuf)>) {
         for entry in std::fs::read_dir(dir).unwrap().flatten() {
             let metadata = entry.metadata().unwrap();
-            if metadata.is_dir() { walk(&entry.path(), found) } else { found.push((metadata.len(), entry.path())) }
+            if metadata.is_dir() {
+                walk(&entry.path(), found)
+            } else {
+                found.push((metadata.len(), entry.path()))
+            }
         }
     }
     let mut found = vec![];
@@ -172,7 +195,8 @@ fn largest(dir: &Path) -> PathBuf {
     // Log segments are as long as they are whatever is in them.
     found.retain(|(_, path)| !path.to_string_lossy().contains("pg_wal"));
     // In a repository with a small backup, its keys and its index are larger than its data.
-    found.retain(|(_, path)| !dir.ends_with("backups") || path.to_string_lossy().contains("/data/"));
+    found
+        .retain(|(_, path)| !dir.ends_with("backups") || path.to_string_lossy().contains("/data/"));
     found.into_iter().max().expect("files").1
 }
 

@@ -1,4 +1,5 @@
-//! Tests the temporary instance of a restore test: assertion queries, the engine's own checks, and network isolation.
+//! Tests the temporary instance of a restore test: assertion queries, the engine's own checks, and
+//! network isolation.
 
 use crate::bed::*;
 use mainstay_drivers::{
@@ -11,7 +12,12 @@ use std::{net::TcpListener, time::Duration};
 const WITHIN: Duration = Duration::from_secs(20);
 
 async fn ask(bed: &Bed, node: &Node, question: &str) -> mainstay_model::Result<String> {
-    bed.engine.abilities().assertion_queries.expect("every engine here can be asked").ask(node, question, WITHIN).await
+    bed.engine
+        .abilities()
+        .assertion_queries
+        .expect("every engine here can be asked")
+        .ask(node, question, WITHIN)
+        .await
 }
 
 /// The same on a served node and on a throw-away one.
@@ -26,7 +32,11 @@ async fn answers(bed: &Bed, node: &Node) {
         assert!(e.message.len() < ANSWER_BYTES, "{question}");
     }
     for (question, answer) in bed.probe.questions {
-        assert_eq!(ask(bed, node, question).await.as_deref(), Ok(*answer), "{question}, after all that");
+        assert_eq!(
+            ask(bed, node, question).await.as_deref(),
+            Ok(*answer),
+            "{question}, after all that"
+        );
     }
 }
 

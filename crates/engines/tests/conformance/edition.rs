@@ -1,5 +1,5 @@
-//! Tests PostgreSQL with TimescaleDB or Hydra: the extension's objects are restored if the host has the same version of it, and a restart
-//! updates the extension to a newer package.
+//! Tests PostgreSQL with TimescaleDB or Hydra: the extension's objects are restored if the host has
+//! the same version of it, and a restart updates the extension to a newer package.
 
 use crate::bed::*;
 use mainstay_drivers::engine::Node;
@@ -16,7 +16,13 @@ const QUESTION: &str = "SELECT count(*), count(DISTINCT time_bucket('10 days', a
                         current_setting('timescaledb.telemetry_level') FROM metrics";
 
 async fn is_whole(bed: &Bed, node: &Node) {
-    let answer = bed.engine.abilities().assertion_queries.unwrap().ask(node, QUESTION, Duration::from_secs(20)).await;
+    let answer = bed
+        .engine
+        .abilities()
+        .assertion_queries
+        .unwrap()
+        .ask(node, QUESTION, Duration::from_secs(20))
+        .await;
     assert_eq!(answer.as_deref(), Ok("60\t7\ttrue\toff"));
 }
 
@@ -45,7 +51,10 @@ async fn hypertables_come_back_where_the_same_version_is() {
         facts.tools.insert("timescaledb".into(), "99.1".into());
         let error = bed.backups().prepare(&beside, &facts).await.unwrap_err();
         assert_eq!(error.code, "version_mismatch");
-        assert!(error.message.contains(&format!("needs TimescaleDB 99.1, but this host has {version}")), "{error:?}");
+        assert!(
+            error.message.contains(&format!("needs TimescaleDB 99.1, but this host has {version}")),
+            "{error:?}"
+        );
     })
     .await;
 }
@@ -61,14 +70,22 @@ async fn a_newer_package_is_taken_up_by_a_restart() {
         }
         let node = bed.primary("upgraded").await;
         let mut config = tokio_postgres::Config::new();
-        config.host_path(&node.paths.sockets).port(node.plan.port).user("mainstay").password(node.plan.accounts.admin.reveal());
+        config
+            .host_path(&node.paths.sockets)
+            .port(node.plan.port)
+            .user("mainstay")
+            .password(node.plan.accounts.admin.reveal());
         for database in ["template1", "upgraded"] {
             let (client, connection) = config.dbname(database).connect(NoTls).await.unwrap();
             tokio::spawn(connection);
             client.batch_execute(OLDER).await.unwrap();
         }
         const CALL: &str = "SELECT time_bucket('1 day', now())";
-        bed.client(&node).await.run(CALL).await.expect_err("the library of that version is not there");
+        bed.client(&node)
+            .await
+            .run(CALL)
+            .await
+            .expect_err("the library of that version is not there");
         bed.restart(&node).await;
         bed.client(&node).await.run(CALL).await.unwrap();
         bed.client(&node).await.run("CREATE DATABASE reports").await.unwrap();
@@ -92,13 +109,23 @@ async fn columnar_tables_come_back_and_can_become_plain() {
             return;
         }
         let ask = async |node: &Node, sql| {
-            bed.engine.abilities().assertion_queries.unwrap().ask(node, sql, Duration::from_secs(20)).await.unwrap()
+            bed.engine
+                .abilities()
+                .assertion_queries
+                .unwrap()
+                .ask(node, sql, Duration::from_secs(20))
+                .await
+                .unwrap()
         };
         let node = bed.primary("visits").await;
         for statement in MADE {
             bed.client(&node).await.run(statement).await.unwrap();
         }
-        assert_eq!(ask(&node, "SELECT count(*) FROM columnar.stripe").await, "3", "VACUUM has written no rows again");
+        assert_eq!(
+            ask(&node, "SELECT count(*) FROM columnar.stripe").await,
+            "3",
+            "VACUUM has written no rows again"
+        );
         let stored = bed.backup(&node).await;
         let checks = bed.restore_beside(&node, &stored.snapshot, "again").await.unwrap();
         assert!(checks.iter().any(|c| c.name == "columnar" && c.ok), "{checks:?}");
@@ -107,9 +134,19 @@ async fn columnar_tables_come_back_and_can_become_plain() {
         bed.client(&copy).await.run("ALTER TABLE visits SET ACCESS METHOD heap").await.unwrap();
         assert_eq!(ask(&copy, QUESTION).await, "198000\t1\theap");
 
-        let is_damaged =
-            async || bed.backups().prove(&node, &stored.facts).await.unwrap().iter().any(|c| c.name == "amcheck" && c.failed());
-        bed.client(&node).await.run("ALTER TABLE visits DROP CONSTRAINT visits_pkey").await.unwrap();
+        let is_damaged = async || {
+            bed.backups()
+                .prove(&node, &stored.facts)
+                .await
+                .unwrap()
+                .iter()
+                .any(|c| c.name == "amcheck" && c.failed())
+        };
+        bed.client(&node)
+            .await
+            .run("ALTER TABLE visits DROP CONSTRAINT visits_pkey")
+            .await
+            .unwrap();
         assert!(!is_damaged().await);
         let file = node.paths.data.join(ask(&node, "SELECT pg_relation_filepath('visits')").await);
         bed.stop(&node).await;

@@ -1,4 +1,5 @@
-//! One table, or some keys, come back from a backup into the running cluster, and nothing else changes.
+//! One table, or some keys, come back from a backup into the running cluster, and nothing else
+//! changes.
 
 use crate::bed::*;
 use mainstay_drivers::{
@@ -10,7 +11,8 @@ use mainstay_drivers::{
 use mainstay_model::{Result, backup::Facts, contents::ExportFormat};
 use std::time::Duration;
 
-/// What the case about tables has in each dialect. All have the rows of `customers` (2), `Odd.Orders` (100) and `days` (20).
+/// What the case about tables has in each dialect. All have the rows of `customers` (2),
+/// `Odd.Orders` (100) and `days` (20).
 struct Dialect {
     engines: &'static [&'static str],
     made: &'static [&'static str],
@@ -83,7 +85,8 @@ static DIALECTS: [Dialect; 2] = [
             "CREATE TABLE gifts (customer int, FOREIGN KEY (customer) REFERENCES customers (id))",
             "CREATE VIEW seen AS SELECT * FROM customers",
         ],
-        // Whatever a user's trigger does, it must never do it as the administrator, and its definer may be gone.
+        // Whatever a user's trigger does, it must never do it as the administrator, and its definer
+        // may be gone.
         made_by_admin: &[
             "CREATE DEFINER = 'gone user'@'%' TRIGGER app.asked BEFORE INSERT ON app.`Odd.Orders` FOR EACH ROW SET NEW.word = 'new'",
             "CREATE DEFINER = mainstay@localhost TRIGGER app.told BEFORE DELETE ON app.days FOR EACH ROW SET @told = CURRENT_USER()",
@@ -147,9 +150,15 @@ impl<'a> Opened<'a> {
     /// Its tables are listed, their first rows can be asked for, and a table comes as a file.
     async fn is_browsed(&self, odd: &str, sql: &Dialect) {
         let items = self.engine().contents(&self.source).await.unwrap().items;
-        let item = items.iter().find(|item| item.name.ends_with("days")).unwrap_or_else(|| panic!("{items:?}"));
+        let item = items
+            .iter()
+            .find(|item| item.name.ends_with("days"))
+            .unwrap_or_else(|| panic!("{items:?}"));
         assert!(said(self.bed, &self.source, &item.query).await.starts_with("0\tx\n"));
-        assert!(items.iter().any(|item| item.name.ends_with(odd) || item.name.ends_with("Odd.Orders")), "{items:?}");
+        assert!(
+            items.iter().any(|item| item.name.ends_with(odd) || item.name.ends_with("Odd.Orders")),
+            "{items:?}"
+        );
         let path = self.bed.dir.path().join("file");
         let typed = format!("{}.{odd}", sql.schema);
         for (name, format, expected) in [
@@ -171,11 +180,23 @@ impl<'a> Opened<'a> {
 }
 
 pub fn part(name: &str, stage: &str) -> Part {
-    Part { database: None, name: Some(name.into()), rename: None, replace: false, stage: stage.into() }
+    Part {
+        database: None,
+        name: Some(name.into()),
+        rename: None,
+        replace: false,
+        stage: stage.into(),
+    }
 }
 
 pub async fn said(bed: &Bed, node: &Node, question: &str) -> String {
-    let asked = bed.engine.abilities().assertion_queries.unwrap().ask(node, question, Duration::from_secs(20)).await;
+    let asked = bed
+        .engine
+        .abilities()
+        .assertion_queries
+        .unwrap()
+        .ask(node, question, Duration::from_secs(20))
+        .await;
     asked.unwrap_or_else(|e| panic!("{question}: {e:?}"))
 }
 
@@ -186,7 +207,10 @@ async fn is(bed: &Bed, node: &Node, question: &str, answer: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_table_comes_back_and_everything_else_stays() {
     on_newest(async |bed| {
-        let Some(sql) = DIALECTS.iter().find(|row| row.engines.contains(&bed.engine.info().name)) else { return };
+        let Some(sql) = DIALECTS.iter().find(|row| row.engines.contains(&bed.engine.info().name))
+        else {
+            return;
+        };
         let odd = format!("{0}Odd.Orders{0}", sql.quote);
         let node = bed.primary("shop").await;
         let mut client = bed.client(&node).await;
@@ -194,7 +218,11 @@ async fn a_table_comes_back_and_everything_else_stays() {
             client.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
         for statement in sql.made_by_admin {
-            bed.admin(&node).await.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
+            bed.admin(&node)
+                .await
+                .run(statement)
+                .await
+                .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
         let snapshot = bed.backup(&node).await.snapshot;
         let values = said(bed, &node, sql.values).await;
@@ -204,7 +232,10 @@ async fn a_table_comes_back_and_everything_else_stays() {
         opened.is_browsed(&odd, sql).await;
 
         let missing = opened.copy(&part("day", "mainstay_a")).await.unwrap_err();
-        assert!(missing.message.contains(&format!("did you mean {}.days?", sql.schema)), "{missing:?}");
+        assert!(
+            missing.message.contains(&format!("did you mean {}.days?", sql.schema)),
+            "{missing:?}"
+        );
         let copied = opened.all(&part("Odd.Orders", "mainstay_b")).await;
         assert_eq!((copied.rows, copied.left_out), (100, vec![]));
         is(bed, &node, sql.orders.0, sql.orders.1).await;
@@ -214,9 +245,20 @@ async fn a_table_comes_back_and_everything_else_stays() {
             .run(&format!("INSERT INTO {odd} (customer, n) VALUES (3, 1)"))
             .await
             .expect("it goes on with its sequence, owner and references");
-        client.run(&format!("INSERT INTO {odd} (customer, n) VALUES (9, 1)")).await.expect_err("the reference holds");
+        client
+            .run(&format!("INSERT INTO {odd} (customer, n) VALUES (9, 1)"))
+            .await
+            .expect_err("the reference holds");
         client.run("DELETE FROM days WHERE d > 0").await.unwrap();
-        assert_eq!(opened.engine().check(&node, &Facts::default(), &part("days", "mainstay_c")).await.unwrap_err().code, "table_exists");
+        assert_eq!(
+            opened
+                .engine()
+                .check(&node, &Facts::default(), &part("days", "mainstay_c"))
+                .await
+                .unwrap_err()
+                .code,
+            "table_exists"
+        );
         opened.close().await;
         replaced_if_said(bed, &node, &snapshot).await;
         if bed.engine.info().name != "postgres" {
@@ -226,25 +268,34 @@ async fn a_table_comes_back_and_everything_else_stays() {
         is(bed, &node, sql.owned.0, sql.owned.1).await;
 
         let opened = Opened::new(bed, &node, &snapshot, "whole").await;
-        let whole = Part { name: None, rename: Some("shop_before".into()), ..part("", "mainstay_f") };
+        let whole =
+            Part { name: None, rename: Some("shop_before".into()), ..part("", "mainstay_f") };
         let copied = opened.all(&whole).await;
         assert_eq!(copied.rows, 122);
-        assert!(sql.left_out.iter().all(|what| copied.left_out.iter().any(|said| said == what)), "{copied:?}");
+        assert!(
+            sql.left_out.iter().all(|what| copied.left_out.iter().any(|said| said == what)),
+            "{copied:?}"
+        );
         let mut before = node.clone();
         before.plan.accounts.user.database = Some("shop_before".into());
         is(bed, &before, sql.orders.0, sql.orders.1).await;
         is(bed, &before, sql.values, &values).await;
-        assert_eq!(opened.engine().check(&node, &Facts::default(), &whole).await.unwrap_err().code, "database_exists");
+        assert_eq!(
+            opened.engine().check(&node, &Facts::default(), &whole).await.unwrap_err().code,
+            "database_exists"
+        );
         is(bed, &node, sql.stages, "0").await;
         opened.close().await;
     })
     .await;
 }
 
-/// What is there is replaced only if that is said, and comes back if it is taken back. Of the 20 days one is left.
+/// What is there is replaced only if that is said, and comes back if it is taken back. Of the 20
+/// days one is left.
 async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
     let replacing = Part { replace: true, ..part("days", "mainstay_d") };
-    for (label, end, left) in [("undone", Placing::Withdraw, "1"), ("done", Placing::Finish, "20")] {
+    for (label, end, left) in [("undone", Placing::Withdraw, "1"), ("done", Placing::Finish, "20")]
+    {
         let opened = Opened::new(bed, node, snapshot, label).await;
         assert_eq!(opened.copy(&replacing).await.unwrap().rows, 20);
         is(bed, node, "SELECT count(*) FROM days", "1").await;
@@ -256,7 +307,17 @@ async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
     }
     let opened = Opened::new(bed, node, snapshot, "beside").await;
     let needed = Part { replace: true, ..part("customers", "mainstay_g") };
-    assert_eq!(bed.engine.abilities().extract.unwrap().check(node, &Default::default(), &needed).await.unwrap_err().code, "table_needed");
+    assert_eq!(
+        bed.engine
+            .abilities()
+            .extract
+            .unwrap()
+            .check(node, &Default::default(), &needed)
+            .await
+            .unwrap_err()
+            .code,
+        "table_needed"
+    );
     opened.copy(&needed).await.unwrap();
     assert_eq!(opened.place(&needed, Placing::Publish).await.unwrap_err().code, "table_needed");
     opened.place(&needed, Placing::Withdraw).await.unwrap();
@@ -265,8 +326,8 @@ async fn replaced_if_said(bed: &Bed, node: &Node, snapshot: &str) {
     opened.close().await;
 }
 
-/// The new primary may lack the last writes of the old one. A copy without its end replaces nothing, and one that has lost its
-/// final name gets it again.
+/// The new primary may lack the last writes of the old one. A copy without its end replaces
+/// nothing, and one that has lost its final name gets it again.
 async fn placed_after_a_failover(bed: &Bed, node: &Node, snapshot: &str) {
     let opened = Opened::new(bed, node, snapshot, "failover").await;
     let progress = Progress::default();
@@ -353,7 +414,10 @@ async fn keys_come_back_by_a_pattern() {
         }
         let replacing = Part { replace: true, ..part("b:1", "mainstay_c") };
         opened.copy(&part("b:1", "mainstay_d")).await.unwrap();
-        assert_eq!(opened.place(&part("b:1", "mainstay_d"), Placing::Publish).await.unwrap_err().code, "key_exists");
+        assert_eq!(
+            opened.place(&part("b:1", "mainstay_d"), Placing::Publish).await.unwrap_err().code,
+            "key_exists"
+        );
         opened.place(&part("b:1", "mainstay_d"), Placing::Withdraw).await.unwrap();
         opened.copy(&replacing).await.unwrap();
         opened.place(&replacing, Placing::Publish).await.unwrap();

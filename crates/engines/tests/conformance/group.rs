@@ -1,4 +1,5 @@
-//! Tests the building blocks of group backups: pausing writes, and a backup whose consistency point falls within the pause.
+//! Tests the building blocks of group backups: pausing writes, and a backup whose consistency point
+//! falls within the pause.
 
 use crate::{bed::*, load::Load};
 use mainstay_drivers::{gate::Gate, progress::Progress};
@@ -22,7 +23,10 @@ async fn while_held_nothing_is_written_and_nobody_gets_an_error() {
 
         let mut held = consistency.hold(&primary, LONG).await.unwrap();
         let found = bed.numbers(&primary).await;
-        assert!(found.is_superset(&load.acknowledged()), "readers go on and see all that was acknowledged");
+        assert!(
+            found.is_superset(&load.acknowledged()),
+            "readers go on and see all that was acknowledged"
+        );
         tokio::time::sleep(Duration::from_millis(300)).await;
         assert_eq!(bed.numbers(&primary).await, found);
         held.confirm().await.unwrap();
@@ -80,7 +84,11 @@ impl Way {
 impl Gate for Way {
     fn pass(&self) -> Result<()> {
         self.came.notify_one();
-        let (_open, waited) = self.open.1.wait_timeout_while(self.open.0.lock().unwrap(), LONG, |open| !*open).unwrap();
+        let (_open, waited) = self
+            .open
+            .1
+            .wait_timeout_while(self.open.0.lock().unwrap(), LONG, |open| !*open)
+            .unwrap();
         if waited.timed_out() { Err(Error::timed_out("nobody opened")) } else { Ok(()) }
     }
     fn passed(&self) {

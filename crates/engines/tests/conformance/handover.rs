@@ -1,4 +1,5 @@
-//! Tests planned switchovers under write load, their cancellation, and that diverged histories are told apart.
+//! Tests planned switchovers under write load, their cancellation, and that diverged histories are
+//! told apart.
 
 use crate::{bed::*, load::Load};
 use mainstay_drivers::{engine::Node, runtime::StopMode};
@@ -15,7 +16,8 @@ pub async fn hand_over(bed: &Bed, old: &Node, new: &Node, others: &[&Node]) {
         assert_eq!(failover.position(old).await.unwrap(), stopped.position);
     }
     failover.wait_for(new, &stopped.position, CATCH_UP).await.unwrap();
-    let replicas: Vec<_> = std::iter::once(old).chain(others.iter().copied()).map(upstream).collect();
+    let replicas: Vec<_> =
+        std::iter::once(old).chain(others.iter().copied()).map(upstream).collect();
     for _ in 0..2 {
         failover.promote(new, &replicas).await.unwrap();
     }
@@ -92,16 +94,27 @@ async fn a_hand_over_that_is_given_up_leaves_the_primary_as_it_was() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         let before = load.acknowledged();
         tokio::time::sleep(Duration::from_millis(200)).await;
-        assert_eq!(load.acknowledged().len(), before.len(), "a write was acknowledged after writes were stopped");
+        assert_eq!(
+            load.acknowledged().len(),
+            before.len(),
+            "a write was acknowledged after writes were stopped"
+        );
         failover.wait_for(&replica, &stopped.position, Duration::from_secs(20)).await.unwrap();
         let there = bed.numbers(&replica).await;
         let lost: Vec<_> = before.difference(&there).collect();
         assert!(lost.is_empty(), "acknowledged, and not in the position that was named: {lost:?}");
-        assert_eq!(failover.stop_writes(&primary).await.unwrap().position, stopped.position, "twice is once");
+        assert_eq!(
+            failover.stop_writes(&primary).await.unwrap().position,
+            stopped.position,
+            "twice is once"
+        );
         // A position that nobody has yet is waited for, and then named.
         let mut beyond = stopped.position.clone();
         beyond.bytes += 12_345_678;
-        let e = refused(failover.wait_for(&replica, &beyond, Duration::from_millis(50)).await, "waiting for what is not there");
+        let e = refused(
+            failover.wait_for(&replica, &beyond, Duration::from_millis(50)).await,
+            "waiting for what is not there",
+        );
         assert!(e.is_transient(), "{e:?}");
         assert!(e.message.contains("bytes"), "{e:?}");
 
@@ -140,9 +153,13 @@ async fn a_promoted_history_is_told_apart() {
         })
         .await;
         let lost = failover.position(&old).await.unwrap();
-        refused(failover.wait_for(&new, &lost, Duration::from_millis(100)).await, "a position of another history");
+        refused(
+            failover.wait_for(&new, &lost, Duration::from_millis(100)).await,
+            "a position of another history",
+        );
 
-        // Led to the new primary it gives its own writes up or stays away; it never shows a mixture.
+        // Led to the new primary it gives its own writes up or stays away; it never shows a
+        // mixture.
         let own = bed.numbers(&old).await;
         bed.stop(&old).await;
         if failover.follow(&old, &upstream(&new)).await.is_ok() {
@@ -195,7 +212,10 @@ async fn a_hand_over_that_breaks_off_leaves_one_primary() {
         bed.stop(&old).await;
         bed.launch(&old, &served(&old), None).await;
         // A replica of the Redis family answers, but is never ready without its primary.
-        if bed.try_wait(&old, &served(&old), |seen| is_ready(seen) || seen.link_up == Some(false)).await.is_ok()
+        if bed
+            .try_wait(&old, &served(&old), |seen| is_ready(seen) || seen.link_up == Some(false))
+            .await
+            .is_ok()
             && let Ok(mut client) = bed.probe.login(&old, &old.plan.accounts.user).await
         {
             assert!(client.write(2).await.is_err(), "there are two primaries: {followed:?}");

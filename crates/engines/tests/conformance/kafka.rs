@@ -1,4 +1,5 @@
-//! Cases that only Kafka has. One backup serves all of them, because each start of a broker takes long.
+//! Cases that only Kafka has. One backup serves all of them, because each start of a broker takes
+//! long.
 
 use crate::{bed::*, voting_probes::Script};
 use mainstay_drivers::{engine::Node, progress::Progress};
@@ -24,7 +25,9 @@ async fn fill(client: &mut Script) {
     for key in 0..40 {
         client.must(&format!("publish tuned {key}")).await;
     }
-    client.must("declare state 1 cleanup.policy=compact segment.ms=100 min.cleanable.dirty.ratio=0").await;
+    client
+        .must("declare state 1 cleanup.policy=compact segment.ms=100 min.cleanable.dirty.ratio=0")
+        .await;
     client.must(&format!("publish state {} {}", message(1, "old"), message(2, "old"))).await;
     client.must("declare window 1").await;
     client.must("publish window old").await;
@@ -53,7 +56,11 @@ async fn overtake(client: &mut Script) {
 
 async fn assert_complete(copy: &Node, tuned: &str) {
     let mut client = Script::to("kafka", copy, "").await;
-    for (name, value) in SETTINGS.iter().filter_map(|setting| setting.split_once('=')).chain([("min.compaction.lag.ms", "0")]) {
+    for (name, value) in SETTINGS
+        .iter()
+        .filter_map(|setting| setting.split_once('='))
+        .chain([("min.compaction.lag.ms", "0")])
+    {
         assert_eq!(client.must(&format!("setting tuned {name}")).await, value, "{name}");
     }
     assert_eq!(client.must("offsets tuned").await, tuned);
@@ -69,8 +76,11 @@ async fn assert_complete(copy: &Node, tuned: &str) {
 /// The list as earlier versions wrote it, with a setting that Kafka refuses.
 fn old_and_wrong(data: &Path) {
     let path = data.join("topics.json");
-    let mut list: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    list.as_object_mut().unwrap().retain(|name, _| ["topics", "partitions", "groups"].contains(&name.as_str()));
+    let mut list: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    list.as_object_mut()
+        .unwrap()
+        .retain(|name, _| ["topics", "partitions", "groups"].contains(&name.as_str()));
     list["topics"]["window"]["settings"]["segment.ms"] = "0".into();
     std::fs::write(path, list.to_string()).unwrap();
 }
@@ -93,7 +103,10 @@ async fn settings_groups_and_keys_that_were_compacted_meanwhile_come_back() {
         bed.stop(&node).await;
 
         assert_complete(&bed.restored("copy", &stored.snapshot).await, &tuned).await;
-        let error = refused(bed.restore_altered(&node, &stored.snapshot, "wrong", old_and_wrong).await, "a wrong setting");
+        let error = refused(
+            bed.restore_altered(&node, &stored.snapshot, "wrong", old_and_wrong).await,
+            "a wrong setting",
+        );
         assert!(error.message.contains("window"), "{error:?}");
         assert!(error.message.contains("segment.ms"), "{error:?}");
     })

@@ -15,10 +15,18 @@ async fn a_pair_is_deployed() {
         bed.bootstrap(&primary).await;
         let single = begun.elapsed();
         let replica = bed.replica(&primary, 2).await;
-        eprintln!("{} {}: primary {single:?}, pair {:?}", bed.engine.info().title, bed.installed.version, begun.elapsed());
+        eprintln!(
+            "{} {}: primary {single:?}, pair {:?}",
+            bed.engine.info().title,
+            bed.installed.version,
+            begun.elapsed()
+        );
         bed.client(&primary).await.set_up().await.unwrap();
         bed.client(&primary).await.write(1).await.unwrap();
-        eventually("the replica shows it", async || bed.client(&replica).await.numbers().await.is_ok_and(|n| n.len() == 1)).await;
+        eventually("the replica shows it", async || {
+            bed.client(&replica).await.numbers().await.is_ok_and(|n| n.len() == 1)
+        })
+        .await;
         assert!(bed.client(&replica).await.write(2).await.is_err(), "a replica takes no writes");
     })
     .await;
@@ -44,9 +52,17 @@ async fn data_and_roles_outlive_stops_and_crashes() {
         bed.engine.server().unwrap().bootstrap(&primary).await.unwrap();
         bed.run(&primary, is_primary).await;
         bed.stop(&replica).await;
-        bed.engine.replicas().unwrap().join(&replica, &upstream(&primary), &Progress::default()).await.unwrap();
+        bed.engine
+            .replicas()
+            .unwrap()
+            .join(&replica, &upstream(&primary), &Progress::default())
+            .await
+            .unwrap();
         bed.run(&replica, is_in_step).await;
-        assert_eq!((bed.numbers(&primary).await.len(), bed.numbers(&replica).await.len()), (20, 20));
+        assert_eq!(
+            (bed.numbers(&primary).await.len(), bed.numbers(&replica).await.len()),
+            (20, 20)
+        );
 
         // Both at once, as when the host fails; the primary comes back last.
         let mut client = bed.client(&primary).await;
@@ -63,7 +79,11 @@ async fn data_and_roles_outlive_stops_and_crashes() {
         bed.launch(&replica, &served(&replica), None).await;
         bed.run(&primary, is_primary).await;
         bed.run(&replica, is_in_step).await;
-        assert_eq!(bed.numbers(&primary).await.len(), 40, "an acknowledged write is gone after a crash");
+        assert_eq!(
+            bed.numbers(&primary).await.len(),
+            40,
+            "an acknowledged write is gone after a crash"
+        );
         bed.same_numbers(&replica, &primary).await;
     })
     .await;
@@ -75,7 +95,11 @@ async fn an_interrupted_beginning_is_begun_again() {
         let primary = bed.node("begun");
         bed.prepare(&primary).await;
         for millis in [1, 40, 200, 600] {
-            let _ = tokio::time::timeout(Duration::from_millis(millis), bed.engine.server().unwrap().bootstrap(&primary)).await;
+            let _ = tokio::time::timeout(
+                Duration::from_millis(millis),
+                bed.engine.server().unwrap().bootstrap(&primary),
+            )
+            .await;
         }
         bed.bootstrap(&primary).await;
         let mut client = bed.client(&primary).await;
@@ -90,14 +114,20 @@ async fn an_interrupted_beginning_is_begun_again() {
             let progress = Progress::default();
             let joining = bed.engine.replicas().unwrap().join(&replica, &upstream, &progress);
             let _ = tokio::time::timeout(Duration::from_millis(millis), joining).await;
-            // As the agent does with a copy that is not known to be whole. What was copying is killed with its
-            // caller, and may write for a moment yet.
-            let removed = async || !is_filled(&replica.paths.data) || std::fs::remove_dir_all(&replica.paths.data).is_ok();
+            // As the agent does with a copy that is not known to be whole. What was copying is
+            // killed with its caller, and may write for a moment yet.
+            let removed = async || {
+                !is_filled(&replica.paths.data)
+                    || std::fs::remove_dir_all(&replica.paths.data).is_ok()
+            };
             eventually("what was copied is removed", removed).await;
         }
         bed.join(&replica, &primary).await;
         bed.same_numbers(&replica, &primary).await;
-        eventually("the primary sees one replica", async || bed.look(&primary).await.replicas.len() == 1).await;
+        eventually("the primary sees one replica", async || {
+            bed.look(&primary).await.replicas.len() == 1
+        })
+        .await;
     })
     .await;
 }

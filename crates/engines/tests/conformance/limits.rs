@@ -1,5 +1,6 @@
-//! Tests settings that need a restart, on a cluster with replicas. Each replica must start and replicate, whether a value is raised or
-//! lowered, and whatever happens before all nodes have applied it.
+//! Tests settings that need a restart, on a cluster with replicas. Each replica must start and
+//! replicate, whether a value is raised or lowered, and whatever happens before all nodes have
+//! applied it.
 
 use crate::bed::*;
 use mainstay_drivers::{engine::Node, runtime::StopMode};
@@ -37,7 +38,8 @@ async fn limits_go_up_and_down_under_replicas() {
         let mut replica = bed.replica(&primary, 2).await;
         assert_eq!(waits(&bed.look(&primary).await), [""; 0]);
 
-        // Lowered and nowhere in force yet: a power cut, the replica back first, and another one made meanwhile.
+        // Lowered and nowhere in force yet: a power cut, the replica back first, and another one
+        // made meanwhile.
         (primary.plan.settings, replica.plan.settings) = (raised(bed, 10), raised(bed, 10));
         for node in [&replica, &primary] {
             bed.engine.configure(node).await.unwrap();

@@ -1,5 +1,5 @@
-//! A write load: clients insert unique numbers continuously, and record which were acknowledged. When the target node changes, they
-//! disconnect and reconnect to the new one.
+//! A write load: clients insert unique numbers continuously, and record which were acknowledged.
+//! When the target node changes, they disconnect and reconnect to the new one.
 
 use crate::{bed::Bed, probes::Probe};
 use mainstay_drivers::engine::Node;
@@ -57,7 +57,10 @@ impl Load {
 
     pub async fn more(&self, writes: usize) {
         let wanted = self.shared.acknowledged.lock().unwrap().len() + writes;
-        crate::bed::eventually("writes go on", async || self.shared.acknowledged.lock().unwrap().len() >= wanted).await;
+        crate::bed::eventually("writes go on", async || {
+            self.shared.acknowledged.lock().unwrap().len() >= wanted
+        })
+        .await;
     }
 
     pub async fn end(self) -> BTreeSet<u64> {
@@ -83,7 +86,9 @@ impl Shared {
 
     /// One session, to its end.
     async fn write_to(&self, node: &Node) {
-        let Ok(mut session) = self.probe.login(node, &node.plan.accounts.user).await else { return };
+        let Ok(mut session) = self.probe.login(node, &node.plan.accounts.user).await else {
+            return;
+        };
         while !self.stop.load(Ordering::SeqCst) {
             let n = self.next.fetch_add(1, Ordering::SeqCst);
             if session.write(n).await.is_err() {

@@ -1,4 +1,5 @@
-//! Tests that masking leaves no original values in engine-specific derived data, such as row history and statistics.
+//! Tests that masking leaves no original values in engine-specific derived data, such as row
+//! history and statistics.
 
 use crate::bed::*;
 use std::time::Duration;
@@ -7,7 +8,10 @@ use std::time::Duration;
 fn derived(engine: &str) -> Option<(&'static [&'static str], &'static str)> {
     match engine {
         "mariadb" => Some((
-            &["ALTER TABLE people ADD SYSTEM VERSIONING", "ANALYZE TABLE people PERSISTENT FOR ALL"],
+            &[
+                "ALTER TABLE people ADD SYSTEM VERSIONING",
+                "ANALYZE TABLE people PERSISTENT FOR ALL",
+            ],
             "SELECT mail FROM people FOR SYSTEM_TIME ALL",
         )),
         "mysql" => Some((
@@ -33,14 +37,37 @@ async fn derived_data_and_other_databases_do_not_outlast_a_mask() {
     everywhere(async |bed| {
         let Some((statements, query)) = derived(bed.engine.info().name) else { return };
         let primary = bed.primary("masked").await;
-        let first = ["CREATE DATABASE personal", "CREATE TABLE people (mail varchar(20))", "INSERT INTO people VALUES ('real')"];
+        let first = [
+            "CREATE DATABASE personal",
+            "CREATE TABLE people (mail varchar(20))",
+            "INSERT INTO people VALUES ('real')",
+        ];
         for statement in first.iter().chain(statements) {
-            bed.client(&primary).await.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
+            bed.client(&primary)
+                .await
+                .run(statement)
+                .await
+                .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
-        let ask = async || bed.engine.abilities().assertion_queries.unwrap().ask(&primary, query, Duration::from_secs(20)).await.unwrap();
+        let ask = async || {
+            bed.engine
+                .abilities()
+                .assertion_queries
+                .unwrap()
+                .ask(&primary, query, Duration::from_secs(20))
+                .await
+                .unwrap()
+        };
         assert_eq!(ask().await, "real");
 
-        let notes = bed.engine.abilities().scripts.unwrap().mask(&primary, "UPDATE people SET mail = 'hidden'", &[]).await.unwrap();
+        let notes = bed
+            .engine
+            .abilities()
+            .scripts
+            .unwrap()
+            .mask(&primary, "UPDATE people SET mail = 'hidden'", &[])
+            .await
+            .unwrap();
         assert!(matches!(&notes[..], [only] if only.contains("personal")), "{notes:?}");
         assert_eq!(ask().await, if bed.engine.info().name == "mysql" { "" } else { "hidden" });
         bed.client(&primary).await.run("CREATE DATABASE personal").await.expect("it was deleted");

@@ -1,4 +1,5 @@
-//! A database moves to another cluster: while it is written to, with its writes stopped, and as a dump.
+//! A database moves to another cluster: while it is written to, with its writes stopped, and as a
+//! dump.
 
 use crate::{
     bed::*,
@@ -31,7 +32,10 @@ struct Move<'a> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_moves_with_every_acknowledged_write() {
     on_newest(async |bed| {
-        let (Some(moving), Some(migration)) = (&bed.probe.moving, bed.engine.abilities().migration) else { return };
+        let (Some(moving), Some(migration)) = (&bed.probe.moving, bed.engine.abilities().migration)
+        else {
+            return;
+        };
         let old = bed.primary("old").await;
         let new = bed.primary("new").await;
         let source = Source {
@@ -57,7 +61,11 @@ async fn a_database_moves_with_every_acknowledged_write() {
 
 impl Move<'_> {
     async fn run(&self, by_admin: bool, statements: &[&str]) {
-        let mut session = if by_admin { self.bed.admin(&self.old).await } else { self.bed.client(&self.old).await };
+        let mut session = if by_admin {
+            self.bed.admin(&self.old).await
+        } else {
+            self.bed.client(&self.old).await
+        };
         for statement in statements {
             session.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
@@ -69,7 +77,14 @@ impl Move<'_> {
 
     async fn is_all_there(&self) {
         for (question, answer) in self.moving.found {
-            let asked = self.bed.engine.abilities().assertion_queries.unwrap().ask(&self.new, question, Duration::from_secs(20)).await;
+            let asked = self
+                .bed
+                .engine
+                .abilities()
+                .assertion_queries
+                .unwrap()
+                .ask(&self.new, question, Duration::from_secs(20))
+                .await;
             assert_eq!(asked.as_deref(), Ok(*answer), "{question}");
         }
         assert_eq!(self.bed.numbers(&self.new).await, self.bed.numbers(&self.old).await);
@@ -81,8 +96,15 @@ impl Move<'_> {
         let wrong = Source { password: Secret::new("wrong"), ..self.source.clone() };
         assert!(self.obstacles(&wrong).await.is_some_and(|why| why.contains("logging in")));
         let unproved = Source { tls: SourceTls::Verify, ..self.source.clone() };
-        assert!(self.obstacles(&unproved).await.is_some_and(|why| why.contains("--ca-file") || why.contains("--tls")));
-        assert!(self.obstacles(&self.source).await.is_some_and(|why| why.contains("stop")), "it has too few rights");
+        assert!(
+            self.obstacles(&unproved)
+                .await
+                .is_some_and(|why| why.contains("--ca-file") || why.contains("--tls"))
+        );
+        assert!(
+            self.obstacles(&self.source).await.is_some_and(|why| why.contains("stop")),
+            "it has too few rights"
+        );
         self.run(true, self.moving.rights).await;
         let survey = self.migration.check(&self.new, Some(&self.source)).await.unwrap();
         assert!(obstacles(&survey.checks).is_none(), "{survey:?}");
@@ -101,7 +123,11 @@ impl Move<'_> {
         // As if Mainstay were killed at different moments.
         for milliseconds in [1, 40, 100, 200] {
             load.more(20).await;
-            let _ = tokio::time::timeout(Duration::from_millis(milliseconds), live.lag(new, source, NAME)).await;
+            let _ = tokio::time::timeout(
+                Duration::from_millis(milliseconds),
+                live.lag(new, source, NAME),
+            )
+            .await;
         }
         // A cutover that is given up.
         let verified = live.verify(new, source, NAME, &Progress::default()).await.unwrap();
@@ -117,13 +143,20 @@ impl Move<'_> {
         live.clean(new, source, NAME, None).await.unwrap();
         assert!(load.end().await.is_subset(&self.bed.numbers(new).await));
         self.is_all_there().await;
-        assert!(self.bed.client(&self.old).await.write(u32::MAX.into()).await.is_err(), "the source stays read-only");
+        assert!(
+            self.bed.client(&self.old).await.write(u32::MAX.into()).await.is_err(),
+            "the source stays read-only"
+        );
         self.bed.client(new).await.write(u32::MAX.into()).await.unwrap();
-        assert_eq!(refused(self.migration.compare(new, source, &mark, false).await, "one more").kind, Kind::Integrity);
+        assert_eq!(
+            refused(self.migration.compare(new, source, &mark, false).await, "one more").kind,
+            Kind::Integrity
+        );
         assert!(self.obstacles(source).await.is_some_and(|why| why.contains("new cluster")));
     }
 
-    /// The change waits for a reader until its client is gone, and then takes effect without a note of it.
+    /// The change waits for a reader until its client is gone, and then takes effect without a note
+    /// of it.
     async fn is_killed_in_a_change_of_a_definition(&self) {
         let Some(read) = self.moving.reads_altered else { return };
         let mut reader = self.bed.client(&self.new).await;
@@ -150,13 +183,20 @@ impl Move<'_> {
         self.is_all_there().await;
         self.migration.allow_writes(new, source, None).await.unwrap();
         self.bed.client(&self.old).await.write(u32::MAX.into()).await.unwrap();
-        assert_eq!(refused(self.migration.compare(new, source, &mark, false).await, "written to").code, "source_changed");
+        assert_eq!(
+            refused(self.migration.compare(new, source, &mark, false).await, "written to").code,
+            "source_changed"
+        );
     }
 
     async fn is_loaded(&self) {
         let (dump, file) = (self.dump().await, self.bed.dir.path().join("dump"));
         std::fs::write(&file, &dump[..dump.len() - 30]).unwrap();
-        assert!(refused(self.migration.load(&self.new, &file, &Progress::default()).await, "cut off").message.contains("complete"));
+        assert!(
+            refused(self.migration.load(&self.new, &file, &Progress::default()).await, "cut off")
+                .message
+                .contains("complete")
+        );
         self.migration.empty(&self.new).await.unwrap();
         assert_eq!(obstacles(&self.migration.check(&self.new, None).await.unwrap().checks), None);
         std::fs::write(&file, dump).unwrap();
@@ -166,7 +206,10 @@ impl Move<'_> {
     }
 
     async fn misses_nothing(&self) {
-        let (Some(statement), live) = (self.moving.unfollowed, self.migration.live().unwrap()) else { return };
+        let (Some(statement), live) = (self.moving.unfollowed, self.migration.live().unwrap())
+        else {
+            return;
+        };
         live.follow(&self.new, &self.source, NAME, None, &Progress::default()).await.unwrap();
         self.run(true, &[statement]).await;
         let ended = refused(live.lag(&self.new, &self.source, NAME).await, statement);
@@ -183,9 +226,20 @@ impl Move<'_> {
                 std::fs::read(old.paths.data.join(name)).unwrap()
             }
             Dump::Tool(name) => {
-                let at = [format!("--host={}", source.host), format!("--port={}", source.port), source.database.clone()];
-                let flags =
-                    ["--no-defaults", "-umover", "-pmover's#1", "--single-transaction", "--no-tablespaces", "--routines", "--events"];
+                let at = [
+                    format!("--host={}", source.host),
+                    format!("--port={}", source.port),
+                    source.database.clone(),
+                ];
+                let flags = [
+                    "--no-defaults",
+                    "-umover",
+                    "-pmover's#1",
+                    "--single-transaction",
+                    "--no-tablespaces",
+                    "--routines",
+                    "--events",
+                ];
                 let exec = Exec {
                     program: old.installed.bin_dir.join("../bin").join(name),
                     args: flags.map(String::from).into_iter().chain(at).collect(),

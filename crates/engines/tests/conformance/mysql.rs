@@ -76,8 +76,9 @@ pub const MARIADB: Probe = Probe {
         "SELECT * FROM mysql.global_priv",
     ],
     call_out: |port| {
-        let source =
-            format!("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'x', MASTER_CONNECT_RETRY = 1");
+        let source = format!(
+            "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'x', MASTER_CONNECT_RETRY = 1"
+        );
         vec!["SET GLOBAL server_id = 5".into(), source, "START SLAVE".into()]
     },
     admin: "mainstay",
@@ -103,8 +104,14 @@ pub const MARIADB: Probe = Probe {
             ("SELECT doubled FROM seen", "6"),
             ("SELECT t FROM old_text ORDER BY t", "3\nnaïve"),
             ("SELECT count(*) FROM parts", "3"),
-            ("SELECT DEFINER FROM information_schema.ROUTINES WHERE ROUTINE_NAME = 'p'", "gone user@%"),
-            ("SELECT DEFINER, STATUS FROM information_schema.EVENTS WHERE EVENT_NAME = 'daily'", "gone user@%\tENABLED"),
+            (
+                "SELECT DEFINER FROM information_schema.ROUTINES WHERE ROUTINE_NAME = 'p'",
+                "gone user@%",
+            ),
+            (
+                "SELECT DEFINER, STATUS FROM information_schema.EVENTS WHERE EVENT_NAME = 'daily'",
+                "gone user@%\tENABLED",
+            ),
         ],
         known_to_admin: &["SHOW GRANTS FOR 'o''dd @name'@'10.0.0.0/255.0.0.0'"],
     },
@@ -113,7 +120,11 @@ pub const MARIADB: Probe = Probe {
 };
 
 const MOVING: Moving = Moving {
-    user: &["CREATE USER mover IDENTIFIED BY 'mover''s#1'", "GRANT SELECT ON app.* TO mover", "CREATE DATABASE other"],
+    user: &[
+        "CREATE USER mover IDENTIFIED BY 'mover''s#1'",
+        "GRANT SELECT ON app.* TO mover",
+        "CREATE DATABASE other",
+    ],
     rights: &[
         "GRANT SHOW VIEW, TRIGGER, EVENT, EXECUTE ON app.* TO mover",
         "GRANT SELECT ON mysql.proc TO mover",
@@ -154,7 +165,10 @@ const MOVING: Moving = Moving {
         ("SELECT concat(t, more) FROM keyless ORDER BY 1", "31\n41\nnaïve1\ntwin1"),
         ("SELECT DEFINER FROM information_schema.ROUTINES WHERE ROUTINE_NAME = 'p'", "app@%"),
         ("SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_NAME = 'daily'", "ENABLED"),
-        ("SELECT count(*) FROM information_schema.SCHEMATA WHERE SCHEMA_NAME IN ('other', 'mainstay_migration')", "0"),
+        (
+            "SELECT count(*) FROM information_schema.SCHEMATA WHERE SCHEMA_NAME IN ('other', 'mainstay_migration')",
+            "0",
+        ),
     ],
     dump: Dump::Tool("mariadb-dump"),
 };
@@ -227,7 +241,9 @@ pub const MYSQL: Probe = Probe {
         "SELECT * FROM mysql.user",
     ],
     call_out: |port| {
-        let source = format!("CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'x'");
+        let source = format!(
+            "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {port}, SOURCE_USER = 'x'"
+        );
         vec!["SET GLOBAL server_id = 5".into(), source, "START REPLICA".into()]
     },
     ordinary: Ordinary {
@@ -258,7 +274,11 @@ pub const MYSQL: Probe = Probe {
 struct Sql(MySqlConnection);
 
 fn login(user: &str, password: &str) -> MySqlConnectOptions {
-    MySqlConnectOptions::new().username(user).password(password).ssl_mode(MySqlSslMode::Preferred).disable_statement_logging()
+    MySqlConnectOptions::new()
+        .username(user)
+        .password(password)
+        .ssl_mode(MySqlSslMode::Preferred)
+        .disable_statement_logging()
 }
 
 async fn open(login: MySqlConnectOptions) -> Told<Box<dyn Session>> {
@@ -271,20 +291,30 @@ pub async fn session(at: &Target) -> Told<Box<dyn Session>> {
 }
 
 pub async fn admin(node: &Node) -> Told<Box<dyn Session>> {
-    let mut entries = std::fs::read_dir(&node.paths.sockets).map_err(|e| e.to_string())?.flatten().map(|e| e.path());
+    let mut entries = std::fs::read_dir(&node.paths.sockets)
+        .map_err(|e| e.to_string())?
+        .flatten()
+        .map(|e| e.path());
     let socket = entries.find(|p| p.extension().is_some_and(|e| e == "sock")).ok_or("no socket")?;
     open(login(MARIADB.admin, node.plan.accounts.admin.reveal()).socket(socket)).await
 }
 
 impl Sql {
     async fn rows(&mut self, statement: &str) -> Told<Vec<MySqlRow>> {
-        let asked = tokio::time::timeout(ANSWER, raw_sql(AssertSqlSafe(statement.to_string())).fetch_all(&mut self.0)).await;
+        let asked = tokio::time::timeout(
+            ANSWER,
+            raw_sql(AssertSqlSafe(statement.to_string())).fetch_all(&mut self.0),
+        )
+        .await;
         asked.map_err(|_| "no answer".to_string())?.map_err(|e| e.to_string())
     }
 }
 
 fn text(row: &MySqlRow, at: usize) -> Option<String> {
-    row.try_get_unchecked::<Option<&[u8]>, _>(at).ok().flatten().map(|b| String::from_utf8_lossy(b).into_owned())
+    row.try_get_unchecked::<Option<&[u8]>, _>(at)
+        .ok()
+        .flatten()
+        .map(|b| String::from_utf8_lossy(b).into_owned())
 }
 
 #[async_trait]
@@ -306,7 +336,12 @@ impl Session for Sql {
     }
 
     async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
-        Ok(self.rows("SELECT n FROM numbers").await?.iter().filter_map(|row| text(row, 0)?.parse().ok()).collect())
+        Ok(self
+            .rows("SELECT n FROM numbers")
+            .await?
+            .iter()
+            .filter_map(|row| text(row, 0)?.parse().ok())
+            .collect())
     }
 
     async fn run(&mut self, statement: &str) -> Told<()> {
@@ -315,11 +350,15 @@ impl Session for Sql {
 
     async fn setting(&mut self, name: &str) -> Told<String> {
         let rows = self.rows(&format!("SHOW GLOBAL VARIABLES LIKE '{name}'")).await?;
-        rows.first().and_then(|row| text(row, 1)).map(|v| v.to_ascii_lowercase()).ok_or_else(|| format!("no setting {name}"))
+        rows.first()
+            .and_then(|row| text(row, 1))
+            .map(|v| v.to_ascii_lowercase())
+            .ok_or_else(|| format!("no setting {name}"))
     }
 
     async fn left_behind(&mut self) -> Told<Vec<String>> {
-        let host = |row: &MySqlRow| text(row, row.columns().iter().position(|c| c.name() == "Host")?);
+        let host =
+            |row: &MySqlRow| text(row, row.columns().iter().position(|c| c.name() == "Host")?);
         let found = match self.rows("SHOW REPLICAS").await {
             Ok(rows) => rows,
             // As MariaDB calls them.

@@ -1,5 +1,5 @@
-//! What applications expect of MariaDB and MySQL is on every node: named time zones, hash functions, and the same default
-//! collations after an upgrade.
+//! What applications expect of MariaDB and MySQL is on every node: named time zones, hash
+//! functions, and the same default collations after an upgrade.
 
 use crate::{
     bed::*,
@@ -14,9 +14,17 @@ pub async fn has_defaults(node: &Node) {
         ("CONVERT_TZ('2037-03-08 07:00:00', 'Etc/UTC', 'america/new_york')", "2037-03-08 03:00:00"),
         ("CONVERT_TZ('2024-01-01 05:45:00', 'Asia/Kathmandu', 'UTC')", "2024-01-01 00:00:00"),
         ("CONVERT_TZ('1970-01-02 00:00:00', 'UTC', 'Europe/London')", "1970-01-02 01:00:00"),
-        ("MD5('a'), SHA1('a')", "0cc175b9c0f1b6a831c399e269772661\t86f7e437faa5a7fce15d1ddcb9eaeaea377667b8"),
+        (
+            "MD5('a'), SHA1('a')",
+            "0cc175b9c0f1b6a831c399e269772661\t86f7e437faa5a7fce15d1ddcb9eaeaea377667b8",
+        ),
     ] {
-        assert_eq!(client(node, &format!("SET time_zone = 'UTC'; SELECT {expression}")).await, wanted, "{}", node.plan.name);
+        assert_eq!(
+            client(node, &format!("SET time_zone = 'UTC'; SELECT {expression}")).await,
+            wanted,
+            "{}",
+            node.plan.name
+        );
     }
 }
 
@@ -24,7 +32,9 @@ pub async fn has_defaults(node: &Node) {
 async fn forget(bed: &Bed, node: &Node) {
     let mut admin = bed.admin(node).await;
     admin.run("SET sql_log_bin = 0").await.unwrap();
-    for table in ["time_zone", "time_zone_name", "time_zone_transition", "time_zone_transition_type"] {
+    for table in
+        ["time_zone", "time_zone_name", "time_zone_transition", "time_zone_transition_type"]
+    {
         admin.run(&format!("TRUNCATE mysql.{table}")).await.unwrap();
     }
     if is_mysql(node) {
@@ -41,10 +51,17 @@ async fn each_node_has_time_zones_and_hashes_without_a_transaction() {
         }
         let primary = bed.primary("zones").await;
         forget(bed, &primary).await;
-        assert_eq!(client(&primary, "SELECT CONVERT_TZ(NOW(), 'UTC', 'Europe/Berlin')").await, "NULL");
+        assert_eq!(
+            client(&primary, "SELECT CONVERT_TZ(NOW(), 'UTC', 'Europe/Berlin')").await,
+            "NULL"
+        );
         let snapshot = bed.backup(&primary).await.snapshot;
         let replica = bed.replica(&primary, 2).await;
-        let logged = if is_mysql(&primary) { "SELECT @@GLOBAL.gtid_executed" } else { "SELECT @@gtid_current_pos" };
+        let logged = if is_mysql(&primary) {
+            "SELECT @@GLOBAL.gtid_executed"
+        } else {
+            "SELECT @@gtid_current_pos"
+        };
         let before = client(&primary, logged).await;
         for _ in 0..2 {
             let begun = std::time::Instant::now();

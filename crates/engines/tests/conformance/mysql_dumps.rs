@@ -1,4 +1,5 @@
-//! Dumps of MariaDB and MySQL load as the engine's own client loads them, or are refused. The engine's dump tool is the judge.
+//! Dumps of MariaDB and MySQL load as the engine's own client loads them, or are refused. The
+//! engine's dump tool is the judge.
 
 use crate::bed::*;
 use mainstay_drivers::{
@@ -68,7 +69,11 @@ async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> ExecOutpu
 /// What the engine's client prints for these statements, or its error.
 pub async fn try_client(node: &Node, statements: &[u8]) -> std::result::Result<String, String> {
     let out = tool(node, &node.plan.engine, &["--skip-column-names", "app"], statements).await;
-    if out.status == 0 { Ok(String::from_utf8_lossy(&out.stdout).trim_end().into()) } else { Err(out.stderr) }
+    if out.status == 0 {
+        Ok(String::from_utf8_lossy(&out.stdout).trim_end().into())
+    } else {
+        Err(out.stderr)
+    }
 }
 
 pub async fn client(node: &Node, statements: &str) -> String {
@@ -76,15 +81,27 @@ pub async fn client(node: &Node, statements: &str) -> String {
 }
 
 async fn dump(node: &Node, args: &[&str]) -> Vec<u8> {
-    let (name, own) = if is_mysql(node) { ("mysqldump", "--set-gtid-purged=OFF") } else { ("mariadb-dump", "--opt") };
-    let out = tool(node, name, &[&[own, "--no-tablespaces", "--skip-lock-tables", "--routines", "--events"], args].concat(), b"").await;
+    let (name, own) = if is_mysql(node) {
+        ("mysqldump", "--set-gtid-purged=OFF")
+    } else {
+        ("mariadb-dump", "--opt")
+    };
+    let out = tool(
+        node,
+        name,
+        &[&[own, "--no-tablespaces", "--skip-lock-tables", "--routines", "--events"], args]
+            .concat(),
+        b"",
+    )
+    .await;
     assert_eq!(out.status, 0, "{}", out.stderr);
     out.stdout
 }
 
 /// All definitions and rows of the cluster's database.
 pub async fn content(node: &Node) -> String {
-    String::from_utf8(dump(node, &["--skip-comments", "--hex-blob", "--databases", "app"]).await).unwrap()
+    String::from_utf8(dump(node, &["--skip-comments", "--hex-blob", "--databases", "app"]).await)
+        .unwrap()
 }
 
 async fn load(bed: &Bed, node: &Node, dump: &[u8]) -> Result<Vec<String>> {
@@ -104,13 +121,17 @@ async fn a_dump_loads_as_the_client_loads_it() {
         client(&node, UNTIDY).await;
         let plain = dump(&node, &["app"]).await;
         let bare = dump(&node, &["--skip-comments", "app"]).await;
-        let utf16: Vec<u8> = format!("\u{feff}{UNTIDY}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf16: Vec<u8> =
+            format!("\u{feff}{UNTIDY}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         let for_windows = UNTIDY.replace('\n', "\r\n");
         let mut seen = vec![];
         for (for_client, forms) in [
             (UNTIDY.as_bytes(), vec![UNTIDY.into(), format!("\u{feff}{UNTIDY}").into(), utf16]),
             (for_windows.as_bytes(), vec![for_windows.clone().into()]),
-            (plain.as_slice(), vec![plain.clone(), bare.clone(), dump(&node, &["--databases", "app"]).await]),
+            (
+                plain.as_slice(),
+                vec![plain.clone(), bare.clone(), dump(&node, &["--databases", "app"]).await],
+            ),
         ] {
             migration.empty(&node).await.unwrap();
             try_client(&node, for_client).await.unwrap();
@@ -126,7 +147,9 @@ async fn a_dump_loads_as_the_client_loads_it() {
         client(&node, "UPDATE audit SET n = 8 WHERE n = 7").await;
         assert!(!seen.contains(&content(&node).await), "the judge sees one value");
         let ends: Vec<usize> = (2..bare.len()).filter(|at| bare[..*at].ends_with(b";\n")).collect();
-        for cut in [ends[ends.len() / 4], ends[ends.len() / 2], ends[ends.len() * 3 / 4], bare.len() / 2] {
+        for cut in
+            [ends[ends.len() / 4], ends[ends.len() / 2], ends[ends.len() * 3 / 4], bare.len() / 2]
+        {
             let error = refused(load(bed, &node, &bare[..cut]).await, "a part");
             assert!(error.message.contains("not complete"), "{error}");
         }

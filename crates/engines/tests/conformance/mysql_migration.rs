@@ -1,4 +1,5 @@
-//! Copies of MariaDB and MySQL have the same content as their originals, or fail. The engines' own tools judge that.
+//! Copies of MariaDB and MySQL have the same content as their originals, or fail. The engines' own
+//! tools judge that.
 
 use crate::{bed::*, load::Load};
 use mainstay_drivers::{
@@ -60,7 +61,11 @@ fn is_of_the_family(bed: &Bed) -> bool {
 
 /// A tool of the engine, as the administrator. `suffix` follows the name of its client.
 async fn tool(node: &Node, suffix: &str, args: &[&str], stdin: &[u8]) -> String {
-    let name = if is_mysql(node) { format!("mysql{}", suffix.trim_start_matches('-')) } else { format!("mariadb{suffix}") };
+    let name = if is_mysql(node) {
+        format!("mysql{}", suffix.trim_start_matches('-'))
+    } else {
+        format!("mariadb{suffix}")
+    };
     let login = [
         "--no-defaults".into(),
         format!("--socket={}", node.paths.sockets.join("served.sock").display()),
@@ -98,10 +103,13 @@ async fn untidy(bed: &Bed, cluster: &str) -> Node {
     node
 }
 
-/// The lines of the dump, without definers. MySQL names a column's character set too, once its collation was stated.
+/// The lines of the dump, without definers. MySQL names a column's character set too, once its
+/// collation was stated.
 async fn dump(node: &Node, what: &[&str]) -> Vec<String> {
     let own = if is_mysql(node) { "--set-gtid-purged=OFF" } else { "--skip-dump-date" };
-    let args = [&["--compact", "--hex-blob", "--skip-extended-insert", "--skip-lock-tables", own], what].concat();
+    let args =
+        [&["--compact", "--hex-blob", "--skip-extended-insert", "--skip-lock-tables", own], what]
+            .concat();
     let text = tool(node, "-dump", &args, b"").await;
     let text = text.replace(" CHARACTER SET utf8mb4 COLLATE ", " COLLATE ");
     text.replace("`mainstay`@`localhost`", "`app`@`%`").lines().map(String::from).collect()
@@ -110,7 +118,13 @@ async fn dump(node: &Node, what: &[&str]) -> Vec<String> {
 #[track_caller]
 fn assert_same(original: &[String], copy: &[String]) {
     let start = |line: &String| line.chars().take(600).collect::<String>();
-    let differing: Vec<_> = original.iter().zip(copy).filter(|(a, b)| a != b).map(|(a, b)| (start(a), start(b))).take(3).collect();
+    let differing: Vec<_> = original
+        .iter()
+        .zip(copy)
+        .filter(|(a, b)| a != b)
+        .map(|(a, b)| (start(a), start(b)))
+        .take(3)
+        .collect();
     assert!(differing.is_empty(), "{differing:#?}");
     assert!(original.len() == copy.len(), "{differing:#?}");
 }
@@ -138,7 +152,13 @@ impl<'a> Pair<'a> {
             max_retained: None,
         };
         let migration = bed.engine.abilities().migration.unwrap();
-        Pair { old, new: bed.primary("new").await, source, migration, live: migration.live().unwrap() }
+        Pair {
+            old,
+            new: bed.primary("new").await,
+            source,
+            migration,
+            live: migration.live().unwrap(),
+        }
     }
 
     async fn follow(&self) -> Result<Vec<String>> {
@@ -289,11 +309,18 @@ async fn is_not_followed_with_a_partial_log(bed: &Bed, pair: &Pair<'_>) {
     let Pair { old, new, source, migration, .. } = pair;
     bed.stop(old).await;
     let mut service = bed.engine.service_for(old).await.unwrap();
-    service.spec.args.extend(["--binlog-ignore-db=app", "--log-slave-updates=OFF"].map(String::from));
+    service
+        .spec
+        .args
+        .extend(["--binlog-ignore-db=app", "--log-slave-updates=OFF"].map(String::from));
     bed.runtime.put_files(old.installed.user.as_deref(), service.files).await.unwrap();
     bed.runtime.ensure(&served(old), &service.spec).await.unwrap();
     bed.start(old).await;
-    let change = if is_mysql(old) { "CHANGE REPLICATION SOURCE TO SOURCE_HOST" } else { "CHANGE MASTER TO MASTER_HOST" };
+    let change = if is_mysql(old) {
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST"
+    } else {
+        "CHANGE MASTER TO MASTER_HOST"
+    };
     sql(old, &format!("{change} = '{}'", new.plan.address)).await;
     let survey = migration.check(new, Some(source)).await.unwrap();
     let live = survey.checks.iter().find(|check| check.name == "live replication").unwrap();

@@ -1,4 +1,5 @@
-//! Tests that backups contain all common kinds of database objects, and fail if the backup tool falsely reports success.
+//! Tests that backups contain all common kinds of database objects, and fail if the backup tool
+//! falsely reports success.
 
 use crate::bed::*;
 use std::{
@@ -14,29 +15,62 @@ async fn all_kinds_of_things_are_in_a_backup_of_a_replica() {
         let primary = bed.primary("ordinary").await;
         let replica = bed.replica(&primary, 2).await;
         for statement in ordinary.made {
-            bed.client(&primary).await.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
+            bed.client(&primary)
+                .await
+                .run(statement)
+                .await
+                .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
         for statement in ordinary.made_by_admin {
-            bed.admin(&primary).await.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
+            bed.admin(&primary)
+                .await
+                .run(statement)
+                .await
+                .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
         let position = bed.failover().position(&primary).await.unwrap();
         bed.failover().wait_for(&replica, &position, Duration::from_secs(20)).await.unwrap();
         let copy = bed.restored("ordinary-copy", &bed.backup(&replica).await.snapshot).await;
         for node in [&primary, &copy] {
             for (question, answer) in ordinary.found {
-                let asked = bed.engine.abilities().assertion_queries.unwrap().ask(node, question, Duration::from_secs(20)).await;
+                let asked = bed
+                    .engine
+                    .abilities()
+                    .assertion_queries
+                    .unwrap()
+                    .ask(node, question, Duration::from_secs(20))
+                    .await;
                 assert_eq!(asked.as_deref(), Ok(*answer), "{}: {question}", node.plan.name);
             }
             for statement in ordinary.known_to_admin {
-                bed.admin(node).await.run(statement).await.unwrap_or_else(|e| panic!("{}: {statement}: {e}", node.plan.name));
+                bed.admin(node)
+                    .await
+                    .run(statement)
+                    .await
+                    .unwrap_or_else(|e| panic!("{}: {statement}: {e}", node.plan.name));
             }
         }
         if let Some(scripts) = bed.engine.abilities().scripts {
-            scripts.run(&copy, "CREATE TABLE masked (n int);\nINSERT INTO masked VALUES (7);\n-- done\n").await.unwrap();
-            let failed = scripts.run(&copy, "UPDATE masked SET n = 8;\nUPDATE nowhere SET n = 0").await.unwrap_err();
+            scripts
+                .run(
+                    &copy,
+                    "CREATE TABLE masked (n int);\nINSERT INTO masked VALUES (7);\n-- done\n",
+                )
+                .await
+                .unwrap();
+            let failed = scripts
+                .run(&copy, "UPDATE masked SET n = 8;\nUPDATE nowhere SET n = 0")
+                .await
+                .unwrap_err();
             assert!(failed.code == "script_failed", "{failed:?}");
             assert!(failed.message.contains("nowhere"), "{failed:?}");
-            let asked = bed.engine.abilities().assertion_queries.unwrap().ask(&copy, "SELECT n FROM masked", Duration::from_secs(20)).await;
+            let asked = bed
+                .engine
+                .abilities()
+                .assertion_queries
+                .unwrap()
+                .ask(&copy, "SELECT n FROM masked", Duration::from_secs(20))
+                .await;
             assert_eq!(asked.as_deref(), Ok("7"));
         }
     })
@@ -53,7 +87,11 @@ async fn a_tool_that_only_says_that_all_went_well_makes_no_backup() {
         node.isolation.sandbox.iter_mut().for_each(|sandbox| sandbox.readable.push(lying.clone()));
         let real = programs.join("bin").join(name);
         for statement in bed.probe.ordinary.made {
-            bed.client(&node).await.run(statement).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
+            bed.client(&node)
+                .await
+                .run(statement)
+                .await
+                .unwrap_or_else(|e| panic!("{statement}: {e}"));
         }
         // Some servers know the second in which a table was made, and no more.
         tokio::time::sleep(Duration::from_millis(1100)).await;
@@ -69,12 +107,18 @@ async fn a_tool_that_only_says_that_all_went_well_makes_no_backup() {
         {
             let root = lying.join(n.to_string());
             others_stay(&programs, &root, name);
-            std::fs::write(root.join("bin").join(name), format!("#!/bin/sh\n{lie}\nexit 0\n")).unwrap();
-            std::fs::set_permissions(root.join("bin").join(name), PermissionsExt::from_mode(0o755)).unwrap();
+            std::fs::write(root.join("bin").join(name), format!("#!/bin/sh\n{lie}\nexit 0\n"))
+                .unwrap();
+            std::fs::set_permissions(root.join("bin").join(name), PermissionsExt::from_mode(0o755))
+                .unwrap();
             node.installed.bin_dir = root.join("sbin");
             let e = refused(bed.capture(&node).await, lie);
             assert!(!lie.contains(losing) || e.message.contains("run the backup again"), "{e:?}");
-            assert_eq!(files_with(&node.paths.run, node.plan.accounts.admin.reveal()), Vec::<String>::new(), "{lie}");
+            assert_eq!(
+                files_with(&node.paths.run, node.plan.accounts.admin.reveal()),
+                Vec::<String>::new(),
+                "{lie}"
+            );
         }
         assert!(bed.storage.list().await.unwrap().is_empty());
     })
@@ -84,7 +128,9 @@ async fn a_tool_that_only_says_that_all_went_well_makes_no_backup() {
 /// Files of the directory in which this text is.
 fn files_with(dir: &Path, text: &str) -> Vec<String> {
     let files = std::fs::read_dir(dir).unwrap().flatten().filter(|e| e.path().is_file());
-    let has = |e: &std::fs::DirEntry| String::from_utf8_lossy(&std::fs::read(e.path()).unwrap_or_default()).contains(text);
+    let has = |e: &std::fs::DirEntry| {
+        String::from_utf8_lossy(&std::fs::read(e.path()).unwrap_or_default()).contains(text)
+    };
     files.filter(has).map(|e| e.file_name().to_string_lossy().into_owned()).collect()
 }
 
@@ -92,7 +138,12 @@ fn files_with(dir: &Path, text: &str) -> Vec<String> {
 fn others_stay(programs: &Path, root: &Path, name: &str) {
     for dir in ["bin", "sbin"] {
         std::fs::create_dir_all(root.join(dir)).unwrap();
-        for program in std::fs::read_dir(programs.join(dir)).into_iter().flatten().flatten().filter(|p| p.file_name() != name) {
+        for program in std::fs::read_dir(programs.join(dir))
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(|p| p.file_name() != name)
+        {
             symlink(program.path(), root.join(dir).join(program.file_name())).unwrap();
         }
     }

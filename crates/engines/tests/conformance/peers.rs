@@ -1,7 +1,10 @@
-//! Tests multi-primary clusters: writes on all nodes, the loss of a node, a join under load, a full stop, backup and restore.
+//! Tests multi-primary clusters: writes on all nodes, the loss of a node, a join under load, a full
+//! stop, backup and restore.
 
 use crate::{bed::*, load::Load};
-use mainstay_drivers::{engine::Node, multi_primary::MultiPrimary, progress::Progress, runtime::StopMode};
+use mainstay_drivers::{
+    engine::Node, multi_primary::MultiPrimary, progress::Progress, runtime::StopMode,
+};
 use mainstay_model::node::Position;
 use std::{
     collections::BTreeSet,
@@ -27,7 +30,11 @@ impl<'a> Peers<'a> {
         bed.engine.server().unwrap().bootstrap(&first).await.unwrap();
         if let Err(e) = bed.engine.server().unwrap().startable(&first).await {
             assert_eq!(e.code, "tool_missing", "{e}");
-            missing(&format!("several primaries of {} {}: {e}", bed.engine.info().name, bed.installed.version));
+            missing(&format!(
+                "several primaries of {} {}: {e}",
+                bed.engine.info().name,
+                bed.installed.version
+            ));
             return None;
         }
         let mut peers = Peers::begun(bed, engine, first).await;
@@ -45,7 +52,11 @@ impl<'a> Peers<'a> {
     }
 
     async fn begin(&self, node: &Node) {
-        let service = self.engine.bootstrap().unwrap().first_service(&self.bed.engine.server().unwrap().startable(node).await.unwrap());
+        let service = self
+            .engine
+            .bootstrap()
+            .unwrap()
+            .first_service(&self.bed.engine.server().unwrap().startable(node).await.unwrap());
         self.bed.runtime.put_files(node.installed.user.as_deref(), service.files).await.unwrap();
         self.bed.runtime.ensure(&served(node), &service.spec).await.unwrap();
         self.has_started(node).await;
@@ -72,7 +83,8 @@ impl<'a> Peers<'a> {
             }
             self.engine.admit(node).await.unwrap();
             if begun.elapsed() > PATIENCE {
-                let log = self.bed.runtime.logs(&served(node), 40).await.unwrap_or_default().join("\n");
+                let log =
+                    self.bed.runtime.logs(&served(node), 40).await.unwrap_or_default().join("\n");
                 panic!("{} does not serve: {standing:?}\n{log}", node.plan.name);
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -86,7 +98,8 @@ impl<'a> Peers<'a> {
         self.nodes.push(node);
         let all: Vec<_> = self.nodes.iter().map(upstream).collect();
         for node in &mut self.nodes {
-            node.plan.peers = Some(all.iter().filter(|peer| peer.node != node.plan.id).cloned().collect());
+            node.plan.peers =
+                Some(all.iter().filter(|peer| peer.node != node.plan.id).cloned().collect());
         }
     }
 
@@ -99,7 +112,14 @@ impl<'a> Peers<'a> {
 
     async fn hold(&self, nodes: &[Node], written: &BTreeSet<u64>) {
         for node in nodes {
-            let holds = async || self.bed.client(node).await.numbers().await.is_ok_and(|found| found.is_superset(written));
+            let holds = async || {
+                self.bed
+                    .client(node)
+                    .await
+                    .numbers()
+                    .await
+                    .is_ok_and(|found| found.is_superset(written))
+            };
             eventually(&format!("{} holds what was written", node.plan.name), holds).await;
         }
     }
@@ -153,7 +173,8 @@ async fn the_newest_begins_after_a_full_stop(peers: &Peers<'_>) {
         bed.stop(node).await;
         positions.push(peers.engine.bootstrap().unwrap().last_position(node).await.unwrap());
     }
-    let is_newer = |pair: &[Position]| matches!(pair, [a, b] if a.history == b.history && a.bytes < b.bytes);
+    let is_newer =
+        |pair: &[Position]| matches!(pair, [a, b] if a.history == b.history && a.bytes < b.bytes);
     assert!(positions.windows(2).all(is_newer), "{positions:?}");
 
     let (newest, others) = peers.nodes.split_last().unwrap();

@@ -1,5 +1,6 @@
-//! The suite's test clients: an entry for each URL scheme of [`Info::url_scheme`], or for an engine that needs its own, with a session
-//! that writes and reads numbers. A new engine with a known scheme needs nothing here.
+//! The suite's test clients: an entry for each URL scheme of [`Info::url_scheme`], or for an engine
+//! that needs its own, with a session that writes and reads numbers. A new engine with a known
+//! scheme needs nothing here.
 
 use async_trait::async_trait;
 use mainstay_drivers::engine::{Info, Node};
@@ -69,8 +70,8 @@ pub struct Probe {
     /// Arguments that make a server, or a tool of it, use another port than the default.
     pub aim: fn(program: &str, port: u16) -> Vec<String>,
     pub ordinary: Ordinary,
-    /// The program that makes its backups, where that is one, and an argument with which it leaves out a table of
-    /// `ordinary`.
+    /// The program that makes its backups, where that is one, and an argument with which it leaves
+    /// out a table of `ordinary`.
     pub backup_tool: Option<(&'static str, &'static str)>,
     /// `None` where the engine's own suite tries its migrations.
     pub moving: Option<Moving>,
@@ -78,7 +79,8 @@ pub struct Probe {
 
 /// How a server is made the source of a migration.
 pub struct Moving {
-    /// The administrator makes the user `mover` with the password `mover's#1`, who may log in and too little else.
+    /// The administrator makes the user `mover` with the password `mover's#1`, who may log in and
+    /// too little else.
     pub user: &'static [&'static str],
     /// And gives it what a live migration needs, and no more.
     pub rights: &'static [&'static str],
@@ -87,7 +89,8 @@ pub struct Moving {
     pub meanwhile: &'static [&'static str],
     /// Reads a table whose definition is changed meanwhile.
     pub reads_altered: Option<&'static str>,
-    /// What the administrator runs at the source, and a migration must not overlook if it cannot follow it.
+    /// What the administrator runs at the source, and a migration must not overlook if it cannot
+    /// follow it.
     pub unfollowed: Option<&'static str>,
     /// Questions about that, and the answers in the cluster.
     pub found: &'static [(&'static str, &'static str)],
@@ -158,7 +161,10 @@ const ALL: [Probe; 9] = [
         questions: &[
             ("SELECT count(*) FROM numbers", "3"),
             ("SELECT max(n), min(n) FROM numbers; ", "3\t1"),
-            ("WITH x AS (SELECT n FROM numbers ORDER BY n) SELECT n FROM x -- all of them", "1\n2\n3"),
+            (
+                "WITH x AS (SELECT n FROM numbers ORDER BY n) SELECT n FROM x -- all of them",
+                "1\n2\n3",
+            ),
             ("SELECT NULL", ""),
             ("VALUES ('a;b')", "a;b"),
         ],
@@ -177,7 +183,9 @@ const ALL: [Probe; 9] = [
             "SELECT 1 /* open",
         ],
         call_out: |port| {
-            let reach = format!("SELECT dblink_connect('host=127.0.0.1 port={port} user=x password=x dbname=x connect_timeout=2')");
+            let reach = format!(
+                "SELECT dblink_connect('host=127.0.0.1 port={port} user=x password=x dbname=x connect_timeout=2')"
+            );
             vec!["CREATE EXTENSION IF NOT EXISTS dblink".into(), reach]
         },
         admin: "mainstay",
@@ -199,7 +207,17 @@ const ALL: [Probe; 9] = [
     },
     Probe {
         scheme: "redis",
-        allowed: &["SET k v", "GET k", "KEYS *", "INFO", "SELECT 3", "FLUSHDB", "CLIENT LIST", "EVAL return(1) 0", "SLOWLOG GET"],
+        allowed: &[
+            "SET k v",
+            "GET k",
+            "KEYS *",
+            "INFO",
+            "SELECT 3",
+            "FLUSHDB",
+            "CLIENT LIST",
+            "EVAL return(1) 0",
+            "SLOWLOG GET",
+        ],
         forbidden: &[
             "CONFIG GET *",
             "CONFIG SET dir /tmp",
@@ -249,16 +267,35 @@ const ALL: [Probe; 9] = [
         ],
         call_out: |port| vec![format!("REPLICAOF 127.0.0.1 {port}")],
         admin: "mainstay",
-        aim: |program, port| vec![if program.ends_with("-cli") { "-p".into() } else { "--port".into() }, port.to_string()],
+        aim: |program, port| {
+            vec![
+                if program.ends_with("-cli") { "-p".into() } else { "--port".into() },
+                port.to_string(),
+            ]
+        },
         ordinary: Ordinary {
-            made: &["HSET h f 1", "ZADD z 1.5 m", "XADD s 1-1 f v", "SET lasts x EX 100000", "SETBIT bits 7 1"],
+            made: &[
+                "HSET h f 1",
+                "ZADD z 1.5 m",
+                "XADD s 1-1 f v",
+                "SET lasts x EX 100000",
+                "SETBIT bits 7 1",
+            ],
             made_by_admin: &[],
-            found: &[("HGET h f", "1"), ("ZSCORE z m", "1.5"), ("XLEN s", "1"), ("STRLEN bits", "1"), ("EXISTS lasts", "1")],
+            found: &[
+                ("HGET h f", "1"),
+                ("ZSCORE z m", "1.5"),
+                ("XLEN s", "1"),
+                ("STRLEN bits", "1"),
+                ("EXISTS lasts", "1"),
+            ],
             known_to_admin: &[],
         },
         backup_tool: None,
         moving: Some(Moving {
-            user: &["ACL SETUSER mover on >mover's#1 ~* +@read +@connection +info +dump +function|dump"],
+            user: &[
+                "ACL SETUSER mover on >mover's#1 ~* +@read +@connection +info +dump +function|dump",
+            ],
             rights: &["ACL SETUSER mover +config"],
             before: &[
                 "HSET h f 1",
@@ -269,10 +306,21 @@ const ALL: [Probe; 9] = [
                 "SELECT 3",
                 "SET far x",
             ],
-            meanwhile: &["HSET h f 2", "DEL gone", "XREADGROUP GROUP g c STREAMS s >", "SELECT 5", "SET new x"],
+            meanwhile: &[
+                "HSET h f 2",
+                "DEL gone",
+                "XREADGROUP GROUP g c STREAMS s >",
+                "SELECT 5",
+                "SET new x",
+            ],
             reads_altered: None,
             unfollowed: None,
-            found: &[("HGET h f", "2"), ("EXISTS gone", "0"), ("EXISTS lasts", "1"), ("XPENDING s g", "1\n1-1\n1-1\nc\n1")],
+            found: &[
+                ("HGET h f", "2"),
+                ("EXISTS gone", "0"),
+                ("EXISTS lasts", "1"),
+                ("XPENDING s g", "1\n1-1\n1-1\nc\n1"),
+            ],
             dump: Dump::File("SAVE", "dump.rdb"),
         }),
     },
@@ -309,10 +357,19 @@ impl Probe {
                 "clickhouse" => crate::voting_probes::clickhouse(at).await,
                 "opensearch" => crate::voting_probes::opensearch(at).await,
                 "etcd" => crate::voting_probes::etcd(at).await,
-                _ => keys(redis::ConnectionAddr::Tcp(at.address.to_string(), at.port), &at.user, &at.password).await,
+                _ => {
+                    keys(
+                        redis::ConnectionAddr::Tcp(at.address.to_string(), at.port),
+                        &at.user,
+                        &at.password,
+                    )
+                    .await
+                }
             }
         };
-        tokio::time::timeout(ANSWER, opening).await.map_err(|_| "no answer to the login".to_string())?
+        tokio::time::timeout(ANSWER, opening)
+            .await
+            .map_err(|_| "no answer to the login".to_string())?
     }
 
     /// PostgreSQL's administrator in one database.
@@ -331,8 +388,14 @@ impl Probe {
         if ["mysql", "mariadb"].contains(&self.scheme) {
             return crate::mysql::admin(node).await;
         }
-        let socket = std::fs::read_dir(&node.paths.sockets).map_err(|e| e.to_string())?.flatten().map(|e| e.path());
-        let socket = socket.into_iter().find(|p| p.extension().is_some_and(|e| e == "sock")).ok_or("no socket")?;
+        let socket = std::fs::read_dir(&node.paths.sockets)
+            .map_err(|e| e.to_string())?
+            .flatten()
+            .map(|e| e.path());
+        let socket = socket
+            .into_iter()
+            .find(|p| p.extension().is_some_and(|e| e == "sock"))
+            .ok_or("no socket")?;
         keys(redis::ConnectionAddr::Unix(socket), self.admin, password).await
     }
 }
@@ -341,7 +404,9 @@ impl Probe {
 pub fn same(parameter: &Parameter, wanted: &str, found: &str) -> bool {
     match &parameter.kind {
         ParameterKind::Integer { .. } => wanted.parse::<i64>().ok() == found.parse().ok(),
-        ParameterKind::Size { .. } | ParameterKind::Duration { .. } => number(wanted).is_some() && number(wanted) == number(found),
+        ParameterKind::Size { .. } | ParameterKind::Duration { .. } => {
+            number(wanted).is_some() && number(wanted) == number(found)
+        }
         ParameterKind::Decimal { .. } => wanted.parse::<f64>().ok() == found.parse().ok(),
         // Some servers name how it is on.
         ParameterKind::Boolean => is_off(wanted) == is_off(found),
@@ -397,13 +462,14 @@ async fn sql_session(config: &tokio_postgres::Config) -> Told<Box<dyn Session>> 
     Ok(Box::new(Sql(client)))
 }
 
-/// Rows of text that cannot be stored as much less. Tests are not optimised, and servers count as little as can be: making
-/// noise took more than all that was done with it.
+/// Rows of text that cannot be stored as much less. Tests are not optimised, and servers count as
+/// little as can be: making noise took more than all that was done with it.
 pub fn megabyte() -> String {
     let mut noise = vec![0; 1 << 20];
     StdRng::seed_from_u64(mainstay_testkit::next_seed()).fill_bytes(&mut noise);
     noise.iter_mut().for_each(|byte| *byte = b'a' + (*byte & 15));
-    let rows: Vec<String> = noise.chunks(8192).map(|row| format!("('{}')", String::from_utf8_lossy(row))).collect();
+    let rows: Vec<String> =
+        noise.chunks(8192).map(|row| format!("('{}')", String::from_utf8_lossy(row))).collect();
     rows.join(", ")
 }
 
@@ -413,7 +479,9 @@ fn words(e: tokio_postgres::Error) -> String {
 
 impl Sql {
     async fn one<T: for<'a> tokio_postgres::types::FromSql<'a>>(&self, statement: &str) -> Told<T> {
-        let row = tokio::time::timeout(ANSWER, self.0.query_one(statement, &[])).await.map_err(|_| "no answer".to_string())?;
+        let row = tokio::time::timeout(ANSWER, self.0.query_one(statement, &[]))
+            .await
+            .map_err(|_| "no answer".to_string())?;
         Ok(row.map_err(words)?.get(0))
     }
 }
@@ -422,7 +490,10 @@ impl Sql {
 impl Session for Sql {
     async fn set_up(&mut self) -> Told<()> {
         let table = "CREATE TABLE IF NOT EXISTS numbers (n bigint PRIMARY KEY);";
-        self.run(&[table, tripwire::POSTGRES_FUNCTION, &tripwire::postgres_index("numbers")].concat()).await
+        self.run(
+            &[table, tripwire::POSTGRES_FUNCTION, &tripwire::postgres_index("numbers")].concat(),
+        )
+        .await
     }
 
     async fn write(&mut self, n: u64) -> Told<()> {
@@ -444,15 +515,29 @@ impl Session for Sql {
     }
 
     async fn run(&mut self, statement: &str) -> Told<()> {
-        tokio::time::timeout(ANSWER, self.0.batch_execute(statement)).await.map_err(|_| "no answer".to_string())?.map_err(words)
+        tokio::time::timeout(ANSWER, self.0.batch_execute(statement))
+            .await
+            .map_err(|_| "no answer".to_string())?
+            .map_err(words)
     }
 
     async fn setting(&mut self, name: &str) -> Told<String> {
-        let row = self.0.query_one("SELECT setting, coalesce(unit, '') FROM pg_settings WHERE name = $1", &[&name]).await.map_err(words)?;
+        let row = self
+            .0
+            .query_one(
+                "SELECT setting, coalesce(unit, '') FROM pg_settings WHERE name = $1",
+                &[&name],
+            )
+            .await
+            .map_err(words)?;
         let value: String = row.get(0);
         let unit: String = row.get(1);
         // Some units are numbers themselves: `8kB`.
-        let base = if unit.starts_with(|c: char| c.is_ascii_digit()) { number(&unit) } else { number(&format!("1{unit}")) };
+        let base = if unit.starts_with(|c: char| c.is_ascii_digit()) {
+            number(&unit)
+        } else {
+            number(&format!("1{unit}"))
+        };
         // People write this one in kB, as a plain number.
         let plain = unit.is_empty() || name == "log_temp_files";
         Ok(match (value.parse::<u64>(), base) {
@@ -462,7 +547,8 @@ impl Session for Sql {
     }
 
     async fn left_behind(&mut self) -> Told<Vec<String>> {
-        self.one("SELECT coalesce(array_agg(slot_name::text), '{}') FROM pg_replication_slots").await
+        self.one("SELECT coalesce(array_agg(slot_name::text), '{}') FROM pg_replication_slots")
+            .await
     }
 
     async fn full_copies(&mut self) -> Told<Option<u64>> {
@@ -472,11 +558,17 @@ impl Session for Sql {
 
 struct Keys(MultiplexedConnection);
 
-async fn keys(address: redis::ConnectionAddr, user: &str, password: &str) -> Told<Box<dyn Session>> {
+async fn keys(
+    address: redis::ConnectionAddr,
+    user: &str,
+    password: &str,
+) -> Told<Box<dyn Session>> {
     let login = redis::RedisConnectionInfo::default().set_username(user).set_password(password);
     let info = address.into_connection_info().map_err(|e| e.to_string())?.set_redis_settings(login);
     let client = redis::Client::open(info).map_err(|e| e.to_string())?;
-    let config = redis::AsyncConnectionConfig::new().set_response_timeout(Some(ANSWER)).set_connection_timeout(Some(ANSWER));
+    let config = redis::AsyncConnectionConfig::new()
+        .set_response_timeout(Some(ANSWER))
+        .set_connection_timeout(Some(ANSWER));
     let link = client.get_multiplexed_async_connection_with_config(&config).await;
     Ok(Box::new(Keys(link.map_err(|e| e.to_string())?)))
 }
@@ -511,7 +603,12 @@ impl Session for Keys {
         for n in 0..megabytes {
             let mut noise = vec![0; 1 << 20];
             StdRng::seed_from_u64(mainstay_testkit::next_seed()).fill_bytes(&mut noise);
-            cmd("SET").arg(format!("filler:{n}")).arg(noise).query_async::<()>(&mut self.0).await.map_err(|e| e.to_string())?;
+            cmd("SET")
+                .arg(format!("filler:{n}"))
+                .arg(noise)
+                .query_async::<()>(&mut self.0)
+                .await
+                .map_err(|e| e.to_string())?;
         }
         Ok(())
     }

@@ -26,7 +26,9 @@ async fn manage(node: &Node, method: Method, path: &str, body: Value) -> Value {
 /// Declares the queue without a type.
 async fn type_of(node: &Node, queue: &str) -> Value {
     Script::to("amqp", node, "").await.must(&format!("declare {queue} default")).await;
-    manage(node, Method::GET, &format!("queues/%2F/{queue}?disable_stats=true"), Value::Null).await["type"].clone()
+    manage(node, Method::GET, &format!("queues/%2F/{queue}?disable_stats=true"), Value::Null).await
+        ["type"]
+        .clone()
 }
 
 /// Of a message that is always returned, up to [`OFTEN`].
@@ -48,13 +50,20 @@ async fn assert_limits(node: &Node) {
 }
 
 async fn set_policies(node: &Node) {
-    manage(node, Method::PUT, "vhosts/shop", json!({ "description": "theirs", "tags": "a,b" })).await;
+    manage(node, Method::PUT, "vhosts/shop", json!({ "description": "theirs", "tags": "a,b" }))
+        .await;
     for (path, queue, definition) in [
         ("policies/%2F", "bounded", json!({ "max-length": 100 })),
         ("policies/%2F", "by-policy", json!({ "delivery-limit": 4 })),
         ("operator-policies/shop", "by-operator", json!({ "delivery-limit": 6 })),
     ] {
-        manage(node, Method::PUT, &format!("{path}/{queue}"), json!({ "pattern": queue, "definition": definition })).await;
+        manage(
+            node,
+            Method::PUT,
+            &format!("{path}/{queue}"),
+            json!({ "pattern": queue, "definition": definition }),
+        )
+        .await;
     }
 }
 
@@ -86,7 +95,10 @@ async fn queues_keep_their_messages_and_their_type_also_after_a_restore() {
         assert_limits(&copy).await;
         // The control plane gives a new cluster the settings of its source.
         restart_with(bed, &mut copy, "classic").await;
-        assert_eq!([type_of(&copy, "plain").await, type_of(&copy, "new").await], ["classic", "classic"]);
+        assert_eq!(
+            [type_of(&copy, "plain").await, type_of(&copy, "new").await],
+            ["classic", "classic"]
+        );
         restart_with(bed, &mut copy, "quorum").await;
         assert_eq!(type_of(&copy, "newer").await, "quorum");
         let shop = manage(&copy, Method::GET, "vhosts/shop", Value::Null).await;
@@ -105,7 +117,9 @@ async fn a_cluster_of_an_earlier_version_loses_the_limit_and_keeps_its_type() {
             return;
         }
         let mut node = bed.primary("earlier").await;
-        for path in ["operator-policies/%2F/zz-no-delivery-limit", "global-parameters/mainstay-queue-type"] {
+        for path in
+            ["operator-policies/%2F/zz-no-delivery-limit", "global-parameters/mainstay-queue-type"]
+        {
             manage(&node, Method::DELETE, path, Value::Null).await;
         }
         assert_eq!(deliveries(&mut Script::to("amqp", &node, "").await, "old", "").await, 21);
@@ -113,7 +127,10 @@ async fn a_cluster_of_an_earlier_version_loses_the_limit_and_keeps_its_type() {
         assert_eq!(deliveries(&mut Script::to("amqp", &node, "").await, "old", "").await, OFTEN);
         assert_eq!(type_of(&node, "plain").await, "quorum");
         restart_with(bed, &mut node, "classic").await;
-        assert_eq!([type_of(&node, "plain").await, type_of(&node, "new").await], ["quorum", "classic"]);
+        assert_eq!(
+            [type_of(&node, "plain").await, type_of(&node, "new").await],
+            ["quorum", "classic"]
+        );
     })
     .await;
 }

@@ -51,9 +51,10 @@ enum Nodes {
 const ONLY: &str = "MAINSTAY_ENGINE";
 /// PostgreSQL with an extension.
 const EDITIONS: [&str; 2] = ["timescaledb", "hydra"];
-/// Versions that are tried only under a name of their own, so that fetching them changes no other test: that name, as
-/// `scripts/fetch.sh` has it, the engine, and the major version.
-pub const LATER: [(&str, &str, &str); 3] = [("postgresql18", "postgres", "18"), ("valkey9", "valkey", "9"), ("redis8", "redis", "8")];
+/// Versions that are tried only under a name of their own, so that fetching them changes no other
+/// test: that name, as `scripts/fetch.sh` has it, the engine, and the major version.
+pub const LATER: [(&str, &str, &str); 3] =
+    [("postgresql18", "postgres", "18"), ("valkey9", "valkey", "9"), ("redis8", "redis", "8")];
 
 async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
     end_what_killed_runs_left().await;
@@ -66,8 +67,10 @@ async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
     for engine in engines() {
         let name = only.as_deref().unwrap_or(engine.info().name);
         let info = engine.info();
-        let kind = if engine.abilities().failover.is_some() { Nodes::Replicate } else { Nodes::Vote };
-        let is_in_range = [Nodes::Any, kind].contains(&nodes) && (range == Range::All || !EDITIONS.contains(&info.name));
+        let kind =
+            if engine.abilities().failover.is_some() { Nodes::Replicate } else { Nodes::Vote };
+        let is_in_range = [Nodes::Any, kind].contains(&nodes)
+            && (range == Range::All || !EDITIONS.contains(&info.name));
         if !is_in_range || engine_of(name) != info.name {
             continue;
         }
@@ -86,11 +89,12 @@ async fn run(nodes: Nodes, range: Range, case: impl AsyncFn(&Bed)) {
     }
 }
 
-/// Attached engines have no server here, and Keycloak's nodes are PostgreSQL's. Tests of the whole product try them.
+/// Attached engines have no server here, and Keycloak's nodes are PostgreSQL's. Tests of the whole
+/// product try them.
 pub fn engines() -> impl Iterator<Item = Arc<dyn Engine>> {
-    mainstay_engines::all()
-        .into_iter()
-        .filter(|engine| engine.abilities().attached.is_none() && engine.info().clients != Clients::PrimaryOnly)
+    mainstay_engines::all().into_iter().filter(|engine| {
+        engine.abilities().attached.is_none() && engine.info().clients != Clients::PrimaryOnly
+    })
 }
 
 fn engine_of(name: &str) -> &str {
@@ -110,12 +114,19 @@ async fn versions(engine: &dyn Engine, name: &str) -> (Vec<Installed>, Vec<Insta
     let runtime = ProcessRuntime::new(scratch.path().join("runtime"), Options::default()).unwrap();
     let all = engine.discover(runtime.as_ref(), &extra_dirs(name)).await;
     let major = LATER.iter().find(|later| later.0 == name).map(|later| later.2);
-    let is_tried = |installed: &&Installed| major.is_none() || installed.version.split('.').next() == major;
+    let is_tried =
+        |installed: &&Installed| major.is_none() || installed.version.split('.').next() == major;
     let tried: Vec<_> = all.iter().filter(is_tried).cloned().collect();
     match major {
         _ if !tried.is_empty() => {}
-        Some(_) => missing(&format!("{name} is not here; scripts/fetch.sh {name} .deps/{name} unpacks it")),
-        None => missing(&format!("{} is not installed; {}", engine.info().title, engine.info().install_hint)),
+        Some(_) => {
+            missing(&format!("{name} is not here; scripts/fetch.sh {name} .deps/{name} unpacks it"))
+        }
+        None => missing(&format!(
+            "{} is not installed; {}",
+            engine.info().title,
+            engine.info().install_hint
+        )),
     }
     (tried, all)
 }
@@ -123,10 +134,16 @@ async fn versions(engine: &dyn Engine, name: &str) -> (Vec<Installed>, Vec<Insta
 /// Folders with unpacked packages: those that are named, and those that scripts fetched.
 fn extra_dirs(name: &str) -> Vec<PathBuf> {
     let named = std::env::var_os("MAINSTAY_ENGINE_DIRS").unwrap_or_default();
-    let named = std::env::split_paths(&named).filter(|p| p.is_dir()).filter_map(|p| p.canonicalize().ok());
+    let named =
+        std::env::split_paths(&named).filter(|p| p.is_dir()).filter_map(|p| p.canonicalize().ok());
     let fetched = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps");
-    let fetched = std::fs::read_dir(fetched).into_iter().flatten().flatten().filter_map(|e| e.path().canonicalize().ok());
-    let is_hidden = |dir: &PathBuf| LATER.iter().any(|later| later.0 != name && dir.ends_with(later.0));
+    let fetched = std::fs::read_dir(fetched)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|e| e.path().canonicalize().ok());
+    let is_hidden =
+        |dir: &PathBuf| LATER.iter().any(|later| later.0 != name && dir.ends_with(later.0));
     let mut all: Vec<_> = named.chain(fetched).filter(|dir| !is_hidden(dir)).collect();
     all.sort();
     all.dedup();

@@ -1,4 +1,5 @@
-//! Copies of Redis and Valkey have the same values and expiry times, also between versions, or say that they have not.
+//! Copies of Redis and Valkey have the same values and expiry times, also between versions, or say
+//! that they have not.
 
 use crate::bed::*;
 use mainstay_drivers::{
@@ -12,7 +13,9 @@ use mainstay_model::{
     Kind,
     migration::{SourceTls, obstacles},
 };
-use redis::{FromRedisValue, IntoConnectionInfo, RedisResult, Value, aio::MultiplexedConnection, cmd};
+use redis::{
+    FromRedisValue, IntoConnectionInfo, RedisResult, Value, aio::MultiplexedConnection, cmd,
+};
 use std::time::{Duration, Instant};
 
 const NAME: &str = "mainstay_redis";
@@ -39,16 +42,23 @@ const CHANGES: [&str; 17] = [
     "XGROUP SETID stream group 0",
     "XSETID stream 9-9",
 ];
-const CHANGES_OF_FIELDS: [&str; 2] = ["HPERSIST hash FIELDS 1 m1", "HPEXPIREAT hash 4102444800001 FIELDS 1 m1"];
+const CHANGES_OF_FIELDS: [&str; 2] =
+    ["HPERSIST hash FIELDS 1 m1", "HPEXPIREAT hash 4102444800001 FIELDS 1 m1"];
 
 struct Client(MultiplexedConnection);
 
 impl Client {
     async fn of(node: &Node) -> Client {
-        let login = redis::RedisConnectionInfo::default().set_username("mainstay").set_password(node.plan.accounts.admin.reveal());
+        let login = redis::RedisConnectionInfo::default()
+            .set_username("mainstay")
+            .set_password(node.plan.accounts.admin.reveal());
         let address = redis::ConnectionAddr::Tcp(node.plan.address.to_string(), node.plan.port);
-        let client = redis::Client::open(address.into_connection_info().unwrap().set_redis_settings(login)).unwrap();
-        let config = redis::AsyncConnectionConfig::new().set_response_timeout(Some(PATIENCE)).set_connection_timeout(Some(PATIENCE));
+        let client =
+            redis::Client::open(address.into_connection_info().unwrap().set_redis_settings(login))
+                .unwrap();
+        let config = redis::AsyncConnectionConfig::new()
+            .set_response_timeout(Some(PATIENCE))
+            .set_connection_timeout(Some(PATIENCE));
         Client(client.get_multiplexed_async_connection_with_config(&config).await.unwrap())
     }
 
@@ -77,13 +87,45 @@ impl Client {
         let members = many(|n| format!("m{n}"));
         let pairs = many(|n| format!("m{n} {n}"));
         let scores = many(|n| format!("{n}.1 m{n}"));
-        self.run(&[&format!("RPUSH list {members}"), &format!("SADD set {members}"), &format!("HSET hash {pairs}")]).await;
-        self.run(&[&format!("ZADD scores {scores} -0 zero inf top"), &format!("SET lasts x PXAT {FAR}")]).await;
-        self.run(&["SET text ä\0\n", "SADD small a 1", "SADD numbers 3 1", "ZADD few 0.1 a", "HSET pair a 1", "PFADD visitors a b"]).await;
-        self.run(&["XADD stream 1-1 a 1", "XADD stream 2-1 a 2 a 3", "XGROUP CREATE stream group 0"]).await;
-        self.run(&["XREADGROUP GROUP group reader STREAMS stream >", "SELECT 3", "SET text far", "SELECT 0"]).await;
+        self.run(&[
+            &format!("RPUSH list {members}"),
+            &format!("SADD set {members}"),
+            &format!("HSET hash {pairs}"),
+        ])
+        .await;
+        self.run(&[
+            &format!("ZADD scores {scores} -0 zero inf top"),
+            &format!("SET lasts x PXAT {FAR}"),
+        ])
+        .await;
+        self.run(&[
+            "SET text ä\0\n",
+            "SADD small a 1",
+            "SADD numbers 3 1",
+            "ZADD few 0.1 a",
+            "HSET pair a 1",
+            "PFADD visitors a b",
+        ])
+        .await;
+        self.run(&[
+            "XADD stream 1-1 a 1",
+            "XADD stream 2-1 a 2 a 3",
+            "XGROUP CREATE stream group 0",
+        ])
+        .await;
+        self.run(&[
+            "XREADGROUP GROUP group reader STREAMS stream >",
+            "SELECT 3",
+            "SET text far",
+            "SELECT 0",
+        ])
+        .await;
         if self.has_expiring_fields().await {
-            self.run(&[&format!("HPEXPIREAT hash {FAR} FIELDS 1 m1"), &format!("HPEXPIREAT pair {FAR} FIELDS 1 a")]).await;
+            self.run(&[
+                &format!("HPEXPIREAT hash {FAR} FIELDS 1 m1"),
+                &format!("HPEXPIREAT pair {FAR} FIELDS 1 a"),
+            ])
+            .await;
         }
         13
     }
@@ -91,14 +133,32 @@ impl Client {
     /// What an application sees of that.
     async fn seen(&mut self) -> Vec<String> {
         let mut all = vec![];
-        for question in ["GET text", "PEXPIRETIME lasts", "PEXPIRETIME text", "LRANGE list 0 -1", "SORT_RO set ALPHA", "PFCOUNT visitors"] {
+        for question in [
+            "GET text",
+            "PEXPIRETIME lasts",
+            "PEXPIRETIME text",
+            "LRANGE list 0 -1",
+            "SORT_RO set ALPHA",
+            "PFCOUNT visitors",
+        ] {
             all.push(format!("{:?}", self.ask::<Value>(question).await));
         }
-        for question in ["XRANGE stream - +", "XPENDING stream group", "HMGET hash m1 m7 m599", "HLEN hash", "DBSIZE"] {
+        for question in [
+            "XRANGE stream - +",
+            "XPENDING stream group",
+            "HMGET hash m1 m7 m599",
+            "HLEN hash",
+            "DBSIZE",
+        ] {
             all.push(format!("{:?}", self.ask::<Value>(question).await));
         }
         all.push(format!("{:?}", self.ask::<Vec<f64>>("ZMSCORE scores m7 m599 top").await));
-        all.push(self.try_ask::<Vec<i64>>("HPEXPIRETIME hash FIELDS 1 m1").await.map_or(-1, |times| times[0]).to_string());
+        all.push(
+            self.try_ask::<Vec<i64>>("HPEXPIRETIME hash FIELDS 1 m1")
+                .await
+                .map_or(-1, |times| times[0])
+                .to_string(),
+        );
         all
     }
 }
@@ -114,11 +174,27 @@ fn source(node: &Node) -> Source {
     let host = address.to_string();
     let database = String::new();
     let user = "mainstay".into();
-    Source { host, address, port, database, user, password, tls: SourceTls::Off, ca: None, max_retained: None }
+    Source {
+        host,
+        address,
+        port,
+        database,
+        user,
+        password,
+        tls: SourceTls::Off,
+        ca: None,
+        max_retained: None,
+    }
 }
 
 fn part(pattern: &str) -> Part {
-    Part { database: None, name: Some(pattern.into()), rename: None, replace: true, stage: NAME.into() }
+    Part {
+        database: None,
+        name: Some(pattern.into()),
+        rename: None,
+        replace: true,
+        stage: NAME.into(),
+    }
 }
 
 /// A backup of the node, running beside it.
@@ -139,11 +215,27 @@ async fn a_backup_restores_after_the_last_field_of_a_hash_has_expired() {
         let mut client = Client::of(&node).await;
         client.fill().await;
         let before = client.seen().await;
-        let expires = if client.has_expiring_fields().await { "HPEXPIRE login 1500 FIELDS 1 token" } else { "PEXPIRE login 1500" };
-        client.run(&["SELECT 3", "HSET login token x", expires, "SELECT 0", "HSET login token x", expires]).await;
+        let expires = if client.has_expiring_fields().await {
+            "HPEXPIRE login 1500 FIELDS 1 token"
+        } else {
+            "PEXPIRE login 1500"
+        };
+        client
+            .run(&[
+                "SELECT 3",
+                "HSET login token x",
+                expires,
+                "SELECT 0",
+                "HSET login token x",
+                expires,
+            ])
+            .await;
         let backup = bed.backup(&node).await;
         assert_eq!(backup.facts.exact["keys.db0"], 13);
-        eventually("the hash has expired", async || Client::of(&node).await.ask::<u64>("EXISTS login").await == 0).await;
+        eventually("the hash has expired", async || {
+            Client::of(&node).await.ask::<u64>("EXISTS login").await == 0
+        })
+        .await;
 
         let beside = opened(bed, &node, &backup.snapshot).await;
         eventually("the restored hashes are gone", async || {
@@ -152,11 +244,19 @@ async fn a_backup_restores_after_the_last_field_of_a_hash_has_expired() {
             checks[0].detail.starts_with("13 keys")
         })
         .await;
-        assert!(bed.backups().prove(&beside, &backup.facts).await.unwrap().iter().all(|check| check.ok));
+        assert!(
+            bed.backups().prove(&beside, &backup.facts).await.unwrap().iter().all(|check| check.ok)
+        );
         let mut lossy = backup.facts.clone();
         lossy.exact.extend([("keys.db0".into(), 14), ("keys.db3".into(), 2)]);
-        assert!(bed.backups().check(&beside, &lossy).await.unwrap()[0].failed(), "a key that is lost has not expired");
-        assert_eq!(Client::of(&bed.restored("back", &backup.snapshot).await).await.seen().await, before);
+        assert!(
+            bed.backups().check(&beside, &lossy).await.unwrap()[0].failed(),
+            "a key that is lost has not expired"
+        );
+        assert_eq!(
+            Client::of(&bed.restored("back", &backup.snapshot).await).await.seen().await,
+            before
+        );
     })
     .await;
 }
@@ -164,12 +264,22 @@ async fn a_backup_restores_after_the_last_field_of_a_hash_has_expired() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extracted_keys_are_compared_with_the_backup() {
     on_newest(async |bed| {
-        let (Some(_), Some(extract)) = (migration(bed), bed.engine.abilities().extract) else { return };
+        let (Some(_), Some(extract)) = (migration(bed), bed.engine.abilities().extract) else {
+            return;
+        };
         let node = bed.primary("keys").await;
         let mut client = Client::of(&node).await;
         client.fill().await;
         let before = client.seen().await;
-        client.run(&[&format!("SET brief x PXAT {FAR}"), "SELECT 1", "SETRANGE large 8000000 x", "SET small x", "SELECT 0"]).await;
+        client
+            .run(&[
+                &format!("SET brief x PXAT {FAR}"),
+                "SELECT 1",
+                "SETRANGE large 8000000 x",
+                "SET small x",
+                "SELECT 0",
+            ])
+            .await;
         let beside = opened(bed, &node, &bed.backup(&node).await.snapshot).await;
         client.run(&["FLUSHALL", "SET text newer"]).await;
         let copied = extract.copy(&beside, &node, &part("*"), &Progress::default()).await.unwrap();
@@ -183,7 +293,11 @@ async fn extracted_keys_are_compared_with_the_backup() {
         // The cluster accepts each key, and evicts it.
         client.run(&["CONFIG SET maxmemory 6mb maxmemory-policy allkeys-random"]).await;
         let large = Part { database: Some("1".into()), ..part("large") };
-        assert_eq!(refused(extract.copy(&beside, &node, &large, &Progress::default()).await, "evicted").kind, Kind::Integrity);
+        assert_eq!(
+            refused(extract.copy(&beside, &node, &large, &Progress::default()).await, "evicted")
+                .kind,
+            Kind::Integrity
+        );
     })
     .await;
 }
@@ -274,8 +388,12 @@ async fn another_version_is_copied_exactly_or_refused_by_the_check() {
     on_newest(async |bed| {
         let Some(migration) = migration(bed) else { return };
         let new = bed.primary("new").await;
-        let is_later = LATER.iter().any(|(_, engine, major)| *engine == new.plan.engine && new.plan.version.starts_with(major));
-        for name in ["redis", "valkey", "redis8", "valkey9"].into_iter().take(if is_later { 4 } else { 2 }) {
+        let is_later = LATER.iter().any(|(_, engine, major)| {
+            *engine == new.plan.engine && new.plan.version.starts_with(major)
+        });
+        for name in
+            ["redis", "valkey", "redis8", "valkey9"].into_iter().take(if is_later { 4 } else { 2 })
+        {
             let Some(other) = bed_of(name).await else { continue };
             let old = other.primary("old").await;
             let source = source(&old);
@@ -283,16 +401,31 @@ async fn another_version_is_copied_exactly_or_refused_by_the_check() {
             let mut here = Client::of(&new).await;
             there.run(&["SELECT 3", "SET text x"]).await;
             let dump: Vec<u8> = there.ask("DUMP text").await;
-            let is_readable = cmd("RESTORE").arg("text").arg(0).arg(dump).arg("REPLACE").exec_async(&mut here.0).await.is_ok();
+            let is_readable = cmd("RESTORE")
+                .arg("text")
+                .arg(0)
+                .arg(dump)
+                .arg("REPLACE")
+                .exec_async(&mut here.0)
+                .await
+                .is_ok();
             migration.empty(&new).await.unwrap();
             let found = obstacles(&migration.check(&new, Some(&source)).await.unwrap().checks);
-            assert_eq!((found.is_none(), here.ask("DBSIZE").await), (is_readable, 0), "{name}: {found:?}");
+            assert_eq!(
+                (found.is_none(), here.ask("DBSIZE").await),
+                (is_readable, 0),
+                "{name}: {found:?}"
+            );
             if is_readable {
                 there.run(&["SELECT 0"]).await;
                 there.fill().await;
                 let mark = migration.stop_writes(&new, &source).await.unwrap();
                 migration.copy(&new, &source, &Progress::default()).await.unwrap();
-                assert_eq!(migration.compare(&new, &source, &mark, false).await.unwrap().rows, Some(13), "{name}");
+                assert_eq!(
+                    migration.compare(&new, &source, &mark, false).await.unwrap().rows,
+                    Some(13),
+                    "{name}"
+                );
                 assert_eq!(here.seen().await, there.seen().await, "{name}");
             }
         }

@@ -1,4 +1,5 @@
-//! Tests replicas: seeding from an empty or a filled primary, lag and catch-up, disconnection, and removal.
+//! Tests replicas: seeding from an empty or a filled primary, lag and catch-up, disconnection, and
+//! removal.
 
 use crate::{bed::*, load::Load};
 use mainstay_model::node::{EngineState, NodeRole};
@@ -25,10 +26,16 @@ async fn replicas_join_empty_and_full_and_under_load_and_leave() {
             })
             .await;
             let seen = bed.look(replica).await;
-            assert_eq!((seen.state, seen.role, seen.link_up, seen.detail), (EngineState::Ready, Some(NodeRole::Replica), Some(true), None));
+            assert_eq!(
+                (seen.state, seen.role, seen.link_up, seen.detail),
+                (EngineState::Ready, Some(NodeRole::Replica), Some(true), None)
+            );
             assert!(seen.lag_bytes.is_none_or(|b| b == 0));
             // MySQL tells the time of the last transaction for a moment after it was applied.
-            eventually("it is not late", async || bed.look(replica).await.lag_seconds.is_none_or(|s| s < 1.0)).await;
+            eventually("it is not late", async || {
+                bed.look(replica).await.lag_seconds.is_none_or(|s| s < 1.0)
+            })
+            .await;
         }
         assert!(bed.numbers(&primary).await.is_superset(&written));
         eventually("both are seen", async || bed.look(&primary).await.replicas.len() == 2).await;
@@ -38,8 +45,12 @@ async fn replicas_join_empty_and_full_and_under_load_and_leave() {
         for _ in 0..2 {
             bed.engine.replicas().unwrap().leave(&primary, &upstream(&second)).await.unwrap();
         }
-        eventually("the primary forgot it", async || bed.look(&primary).await.replicas.len() == 1).await;
-        eventually("nothing of it is kept", async || bed.admin(&primary).await.left_behind().await.unwrap().len() == 1).await;
+        eventually("the primary forgot it", async || bed.look(&primary).await.replicas.len() == 1)
+            .await;
+        eventually("nothing of it is kept", async || {
+            bed.admin(&primary).await.left_behind().await.unwrap().len() == 1
+        })
+        .await;
         // A node of the same name may come again.
         let again = bed.replica(&primary, 3).await;
         bed.same_numbers(&again, &primary).await;
@@ -74,7 +85,11 @@ async fn a_replica_that_is_cut_off_says_so_and_catches_up() {
         bed.stop(&primary).await;
         eventually("it notices", async || bed.look(&replica).await.link_up == Some(false)).await;
         let alone = bed.look(&replica).await;
-        assert_eq!((alone.state, alone.role), (EngineState::Ready, Some(NodeRole::Replica)), "it has all data and may be promoted");
+        assert_eq!(
+            (alone.state, alone.role),
+            (EngineState::Ready, Some(NodeRole::Replica)),
+            "it has all data and may be promoted"
+        );
         assert!(alone.detail.is_some());
         assert!(alone.lag_bytes.is_none());
         assert_eq!(bed.numbers(&replica).await.len(), 50);

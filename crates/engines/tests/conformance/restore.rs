@@ -1,4 +1,5 @@
-//! Test helpers that take and restore backups as the agent does, and the sink that writes the restored files.
+//! Test helpers that take and restore backups as the agent does, and the sink that writes the
+//! restored files.
 
 use crate::bed::{Bed, give, is_ready, served};
 use mainstay_drivers::{
@@ -26,7 +27,12 @@ impl Bed {
         self.put(node, source, &progress).await
     }
 
-    pub async fn put(&self, node: &Node, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+    pub async fn put(
+        &self,
+        node: &Node,
+        source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<Stored> {
         let label = SnapshotLabel {
             backup: BackupId::new(),
             cluster: self.repository.cluster.clone(),
@@ -49,7 +55,8 @@ impl Bed {
         stored
     }
 
-    /// The node as it is while a restore is checked beside its live data. It shares no file with it.
+    /// The node as it is while a restore is checked beside its live data. It shares no file with
+    /// it.
     pub async fn beside(&self, node: &Node, label: &str) -> Node {
         let own = format!("beside-{label}");
         let paths = Paths {
@@ -70,26 +77,45 @@ impl Bed {
     }
 
     /// With `flips`, some bits change before `restore` sees them.
-    pub async fn fetch_through(&self, beside: &Node, snapshot: &str, restore: Option<Arc<dyn Restore>>, flips: bool) -> Result<Facts> {
+    pub async fn fetch_through(
+        &self,
+        beside: &Node,
+        snapshot: &str,
+        restore: Option<Arc<dyn Restore>>,
+        flips: bool,
+    ) -> Result<Facts> {
         let (_, facts) = self.storage.facts(snapshot).await?;
         let engine = self.engine.clone();
         let user = self.installed.user.clone();
-        let place = Box::new(move |captured: &Path| engine.abilities().backups?.restored_path(captured));
+        let place =
+            Box::new(move |captured: &Path| engine.abilities().backups?.restored_path(captured));
         let sink = Arc::new(Plain { root: beside.paths.data.clone(), user, place, restore, flips });
         self.storage.get(snapshot, sink, &Progress::default()).await?;
         Ok(facts)
     }
 
     /// Restores beside the live data and checks; nothing isolated outlives this.
-    pub async fn restore_beside(&self, node: &Node, snapshot: &str, label: &str) -> Result<Vec<Check>> {
+    pub async fn restore_beside(
+        &self,
+        node: &Node,
+        snapshot: &str,
+        label: &str,
+    ) -> Result<Vec<Check>> {
         let beside = self.beside(node, label).await;
         let restore = self.backups().begin_restore(&beside);
         let facts = self.fetch_through(&beside, snapshot, restore.clone(), false).await?;
         self.check_fetched(node, &beside, label, &facts, restore.as_deref()).await
     }
 
-    /// As [`Self::restore_beside`], with something happening to the files before they are looked at.
-    pub async fn restore_altered(&self, node: &Node, snapshot: &str, label: &str, alter: impl Fn(&Path)) -> Result<Vec<Check>> {
+    /// As [`Self::restore_beside`], with something happening to the files before they are looked
+    /// at.
+    pub async fn restore_altered(
+        &self,
+        node: &Node,
+        snapshot: &str,
+        label: &str,
+        alter: impl Fn(&Path),
+    ) -> Result<Vec<Check>> {
         let beside = self.beside(node, label).await;
         let facts = self.fetch(&beside, snapshot).await?;
         alter(&beside.paths.data);
@@ -104,7 +130,14 @@ impl Bed {
         facts: &Facts,
         restore: Option<&dyn Restore>,
     ) -> Result<Vec<Check>> {
-        let mut checks = good(restore.map_or_else(|| self.backups().prepare(beside, facts), |restore| restore.prepare(facts)).await?)?;
+        let mut checks = good(
+            restore
+                .map_or_else(
+                    || self.backups().prepare(beside, facts),
+                    |restore| restore.prepare(facts),
+                )
+                .await?,
+        )?;
         let instance = InstanceId(format!("{}.{label}", node.plan.id));
         let checked = self.check_running(beside, &instance, facts, node).await;
         self.runtime.stop(&instance, StopMode::Kill).await?;
@@ -114,12 +147,23 @@ impl Bed {
         Ok(checks)
     }
 
-    async fn check_running(&self, beside: &Node, instance: &InstanceId, facts: &Facts, node: &Node) -> Result<Vec<Check>> {
+    async fn check_running(
+        &self,
+        beside: &Node,
+        instance: &InstanceId,
+        facts: &Facts,
+        node: &Node,
+    ) -> Result<Vec<Check>> {
         let listened = TcpStream::connect((node.plan.address, node.plan.port)).is_ok();
         self.launch(beside, instance, Some(0)).await;
-        self.try_wait(beside, instance, is_ready).await.map_err(|e| Error::failed(ErrorCode::StartFailed, e))?;
+        self.try_wait(beside, instance, is_ready)
+            .await
+            .map_err(|e| Error::failed(ErrorCode::StartFailed, e))?;
         if !listened {
-            assert!(TcpStream::connect((node.plan.address, node.plan.port)).is_err(), "an isolated instance can be reached");
+            assert!(
+                TcpStream::connect((node.plan.address, node.plan.port)).is_err(),
+                "an isolated instance can be reached"
+            );
         }
         let checks = good(self.backups().check(beside, facts).await?)?;
         self.runtime.stop(instance, StopMode::Graceful).await?;
@@ -204,11 +248,17 @@ impl Sink for Plain {
         let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
         give(&path, self.user.as_deref());
         let out: Box<dyn FileSink> = match &self.restore {
-            Some(restore) => restore.file(path.strip_prefix(&self.root).unwrap(), Box::new(Written(file)))?,
+            Some(restore) => {
+                restore.file(path.strip_prefix(&self.root).unwrap(), Box::new(Written(file)))?
+            }
             None => Box::new(Written(file)),
         };
         // A log has room at its end that nothing reads.
-        Ok(if self.flips && !entry.path.starts_with("late") { Box::new(Flipping(out)) } else { out })
+        Ok(if self.flips && !entry.path.starts_with("late") {
+            Box::new(Flipping(out))
+        } else {
+            out
+        })
     }
 }
 

@@ -1,4 +1,5 @@
-//! Tests every listed parameter on a real server: its stated default, a changed value, whether that needs a restart, and the reset.
+//! Tests every listed parameter on a real server: its stated default, a changed value, whether that
+//! needs a restart, and the reset.
 
 use crate::{
     bed::*,
@@ -22,7 +23,8 @@ async fn every_parameter_is_what_it_says() {
         let shown = bed.engine.settings(&node).await.unwrap();
         for parameter in &parameters {
             let found = &shown[&parameter.name];
-            let fits = *found == parameter.default || same(parameter, &parameter.default, &plain(found));
+            let fits =
+                *found == parameter.default || same(parameter, &parameter.default, &plain(found));
             assert!(fits, "{} is {found}", parameter.name);
         }
         for parameter in &parameters {
@@ -43,17 +45,23 @@ fn plain(value: &str) -> String {
 async fn one(bed: &Bed, node: &mut Node, parameter: &Parameter) {
     let name = &parameter.name;
     let value = other(parameter);
-    let wanted = if parameter.needs_restart { Configured::RestartNeeded } else { Configured::Reloaded };
+    let wanted =
+        if parameter.needs_restart { Configured::RestartNeeded } else { Configured::Reloaded };
     node.plan.settings.insert(name.clone(), value.clone());
     assert_eq!(bed.engine.configure(node).await.unwrap(), wanted, "{name} = {value}");
     let now = if parameter.needs_restart { &parameter.default } else { &value };
     assert_has(bed, node, parameter, now, "after a change").await;
-    let again = if parameter.needs_restart { Configured::RestartNeeded } else { Configured::Unchanged };
+    let again =
+        if parameter.needs_restart { Configured::RestartNeeded } else { Configured::Unchanged };
     assert_eq!(bed.engine.configure(node).await.unwrap(), again, "{name} a second time");
     node.plan.settings.remove(name);
     bed.engine.configure(node).await.unwrap();
     assert_has(bed, node, parameter, &parameter.default, "after the way back").await;
-    assert_eq!(bed.engine.configure(node).await.unwrap(), Configured::Unchanged, "{name} was taken back");
+    assert_eq!(
+        bed.engine.configure(node).await.unwrap(),
+        Configured::Unchanged,
+        "{name} was taken back"
+    );
     if !parameter.needs_restart {
         at_its_bounds(bed, node, parameter).await;
     }
@@ -86,7 +94,11 @@ async fn all_at_once(bed: &Bed, node: &mut Node, parameters: &[Parameter]) {
     }
     assert_eq!(bed.engine.configure(node).await.unwrap(), Configured::Unchanged);
     node.plan.settings.clear();
-    assert_eq!(bed.engine.configure(node).await.unwrap(), wanted, "all were removed while they were in force");
+    assert_eq!(
+        bed.engine.configure(node).await.unwrap(),
+        wanted,
+        "all were removed while they were in force"
+    );
     node.plan.settings = parameters.iter().map(|p| (p.name.clone(), p.default.clone())).collect();
     bed.engine.configure(node).await.unwrap();
     bed.stop(node).await;
@@ -121,8 +133,12 @@ fn other(parameter: &Parameter) -> String {
             let now: f64 = parameter.default.parse().unwrap();
             if now + 0.5 <= *max { now + 0.5 } else { now / 2.0 }.to_string()
         }
-        ParameterKind::Boolean => if ["on", "yes"].contains(&parameter.default.as_str()) { "off" } else { "on" }.into(),
-        ParameterKind::OneOf { values } => values.iter().rev().find(|v| **v != parameter.default).unwrap().clone(),
+        ParameterKind::Boolean => {
+            if ["on", "yes"].contains(&parameter.default.as_str()) { "off" } else { "on" }.into()
+        }
+        ParameterKind::OneOf { values } => {
+            values.iter().rev().find(|v| **v != parameter.default).unwrap().clone()
+        }
         ParameterKind::Text { form: Some(TextForm::Url) } => "http://localhost".into(),
         ParameterKind::Text { .. } if parameter.name == "sql_mode" => "ANSI_QUOTES".into(),
         ParameterKind::Text { .. } if parameter.name == "time_zone" => "+02:00".into(),

@@ -1,4 +1,5 @@
-//! Tests the probe's result in each state of an instance, and that it reports nothing that it has not observed.
+//! Tests the probe's result in each state of an instance, and that it reports nothing that it has
+//! not observed.
 
 use crate::bed::*;
 use mainstay_drivers::engine::Node;
@@ -17,11 +18,15 @@ async fn a_probe_tells_every_state_apart() {
         bed.keeper().ensure(&node).await.unwrap();
 
         let seen = bed.look(&node).await;
-        assert_eq!((seen.state, seen.role, seen.link_up), (EngineState::Ready, Some(NodeRole::Primary), None));
+        assert_eq!(
+            (seen.state, seen.role, seen.link_up),
+            (EngineState::Ready, Some(NodeRole::Primary), None)
+        );
         assert!(seen.replicas.is_empty(), "{seen:?}");
         assert!(seen.detail.is_none(), "{seen:?}");
         let two = [bed.client(&node).await, bed.client(&node).await];
-        eventually("two clients are seen", async || bed.look(&node).await.connections == Some(2)).await;
+        eventually("two clients are seen", async || bed.look(&node).await.connections == Some(2))
+            .await;
         drop(two);
         moves_on(bed, &node).await;
 
@@ -43,7 +48,10 @@ async fn comes_up(bed: &Bed, node: &Node) {
             break;
         }
         assert_nothing_good(&seen, EngineState::Starting);
-        assert!(begun.elapsed() < bed.engine.server().unwrap().service(node).ready_within, "{seen:?}");
+        assert!(
+            begun.elapsed() < bed.engine.server().unwrap().service(node).ready_within,
+            "{seen:?}"
+        );
     }
     bed.engine.started(node).await.unwrap();
 }
@@ -59,7 +67,8 @@ async fn moves_on(bed: &Bed, node: &Node) {
     assert!(after.bytes >= before.bytes);
 }
 
-/// A process that hangs is not known to be anything, and a probe gets the answer of one that is only slow.
+/// A process that hangs is not known to be anything, and a probe gets the answer of one that is
+/// only slow.
 async fn frozen(bed: &Bed, node: &Node) {
     bed.signal(node, Signal::STOP).await;
     let wake = async {
@@ -67,7 +76,8 @@ async fn frozen(bed: &Bed, node: &Node) {
         bed.signal(node, Signal::CONT).await;
         seen
     };
-    let (late, meanwhile) = tokio::join!(bed.engine.probe(node, mainstay_model::Time::default()), wake);
+    let (late, meanwhile) =
+        tokio::join!(bed.engine.probe(node, mainstay_model::Time::default()), wake);
     meanwhile.iter().for_each(|seen| assert_nothing_good(seen, EngineState::Unknown));
     assert!(is_primary(&late), "{late:?}");
 }
@@ -84,7 +94,8 @@ async fn crashes(bed: &Bed, node: &Node) {
     bed.launch(node, &served(node), Some(0)).await;
     bed.wait(node, &served(node), is_ready).await;
     bed.signal(node, Signal::KILL).await;
-    eventually("the crash is seen", async || bed.look(node).await.state == EngineState::Crashed).await;
+    eventually("the crash is seen", async || bed.look(node).await.state == EngineState::Crashed)
+        .await;
     let seen = bed.look(node).await;
     assert_nothing_good(&seen, EngineState::Crashed);
     assert!(seen.detail.is_some());

@@ -85,13 +85,17 @@ async fn not_when_tables_are_copied_into_the_cluster() {
         let Some(node) = wired(bed).await else { return };
         let snapshot = bed.backup(&node).await.snapshot;
         let opened = Opened::new(bed, &node, &snapshot, "whole").await;
-        let whole = opened.all(&Part { name: None, rename: Some("before".into()), ..part("", "mainstay_a") }).await;
+        let whole = opened
+            .all(&Part { name: None, rename: Some("before".into()), ..part("", "mainstay_a") })
+            .await;
         assert!(whole.rows >= 2, "{whole:?}");
         assert!(!format!("{whole:?}").contains("superuser"), "{whole:?}");
         opened.close().await;
 
         let opened = Opened::new(bed, &node, &snapshot, "tables").await;
-        let renamed = opened.all(&Part { rename: Some("wired_before".into()), ..part("wired", "mainstay_b") }).await;
+        let renamed = opened
+            .all(&Part { rename: Some("wired_before".into()), ..part("wired", "mainstay_b") })
+            .await;
         assert_eq!((renamed.rows, renamed.left_out), (2, vec![]));
         if is_postgres(bed) {
             partitions(bed, &node, &opened).await;
@@ -101,10 +105,17 @@ async fn not_when_tables_are_copied_into_the_cluster() {
     .await;
 }
 
-/// A partition is detached in the backup, attached in the cluster, and detached again. Then its table is replaced.
+/// A partition is detached in the backup, attached in the cluster, and detached again. Then its
+/// table is replaced.
 async fn partitions(bed: &Bed, node: &Node, opened: &Opened<'_>) {
-    let rows = async || said(bed, node, "SELECT string_agg(id::text, ' ' ORDER BY id) FROM wired_parts").await;
-    bed.client(node).await.run("DROP TABLE wired_low; INSERT INTO wired_parts VALUES (12)").await.unwrap();
+    let rows = async || {
+        said(bed, node, "SELECT string_agg(id::text, ' ' ORDER BY id) FROM wired_parts").await
+    };
+    bed.client(node)
+        .await
+        .run("DROP TABLE wired_low; INSERT INTO wired_parts VALUES (12)")
+        .await
+        .unwrap();
     let low = part("wired_low", "mainstay_c");
     assert_eq!(opened.copy(&low).await.unwrap().left_out, Vec::<String>::new());
     opened.place(&low, Placing::Publish).await.unwrap();

@@ -19,7 +19,11 @@ impl Bed {
     }
 
     /// Upgrades the data of a stopped node beside them, as an agent does it.
-    pub async fn upgrade_beside(&self, node: &Node, to: &Installed) -> mainstay_model::Result<Vec<Check>> {
+    pub async fn upgrade_beside(
+        &self,
+        node: &Node,
+        to: &Installed,
+    ) -> mainstay_model::Result<Vec<Check>> {
         let beside = self.with(&self.beside(node, "upgraded").await, to);
         std::fs::remove_dir(&beside.paths.data).unwrap();
         let upgrades = self.engine.abilities().upgrades.unwrap();
@@ -40,9 +44,15 @@ async fn data_go_to_a_newer_version_and_stay_with_the_old_one() {
     everywhere(async |bed| {
         let is_upgrade = |to: &&Installed| {
             let from = &bed.installed.version;
-            order(from, &to.version) == Ordering::Less && !bed.engine.info().serves_data_of(from, &to.version)
+            order(from, &to.version) == Ordering::Less
+                && !bed.engine.info().serves_data_of(from, &to.version)
         };
-        for to in bed.versions.iter().filter(is_upgrade).filter(|_| bed.engine.abilities().upgrades.is_some()) {
+        for to in bed
+            .versions
+            .iter()
+            .filter(is_upgrade)
+            .filter(|_| bed.engine.abilities().upgrades.is_some())
+        {
             eprintln!("to {}", to.version);
             let node = bed.primary("upgraded").await;
             bed.client(&node).await.set_up().await.unwrap();
@@ -51,7 +61,10 @@ async fn data_go_to_a_newer_version_and_stay_with_the_old_one() {
             }
             let history = bed.look(&node).await.position.unwrap().history;
             let next = bed.with(&node, to);
-            assert_eq!(bed.engine.abilities().upgrades.unwrap().obstacles(&node, &next).await.unwrap(), [""; 0]);
+            assert_eq!(
+                bed.engine.abilities().upgrades.unwrap().obstacles(&node, &next).await.unwrap(),
+                [""; 0]
+            );
             bed.stop(&node).await;
             let checks = bed.upgrade_beside(&node, to).await.unwrap();
             assert!(!checks.is_empty(), "{checks:?}");
@@ -62,7 +75,11 @@ async fn data_go_to_a_newer_version_and_stay_with_the_old_one() {
             bed.keeper().ensure(&next).await.unwrap();
             assert_eq!(bed.numbers(&next).await, [1, 2, 3].into());
             bed.client(&next).await.write(4).await.unwrap();
-            assert_ne!(bed.look(&next).await.position.unwrap().history, history, "both versions may take writes");
+            assert_ne!(
+                bed.look(&next).await.position.unwrap().history,
+                history,
+                "both versions may take writes"
+            );
             let copy = bed.with(&bed.sibling(&next, 2), to);
             bed.join(&copy, &next).await;
             bed.same_numbers(&copy, &next).await;

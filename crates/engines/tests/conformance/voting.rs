@@ -1,4 +1,5 @@
-//! Tests a single node of each quorum-based engine. Clusters of several nodes are tested with the whole product, which starts them.
+//! Tests a single node of each quorum-based engine. Clusters of several nodes are tested with the
+//! whole product, which starts them.
 
 use crate::{bed::*, load::Load};
 use mainstay_drivers::{
@@ -16,7 +17,8 @@ async fn whole_backup(bed: &Bed, node: &Node) -> Stored {
     let Some(stopped) = bed.backups().while_stopped() else { return bed.backup(node).await };
     bed.stop(node).await;
     let progress = Progress::default();
-    let stored = bed.put(node, stopped.capture(node, &progress).await.unwrap(), &progress).await.unwrap();
+    let stored =
+        bed.put(node, stopped.capture(node, &progress).await.unwrap(), &progress).await.unwrap();
     let overtaken = stopped.capture(node, &progress).await.unwrap();
     bed.start(node).await;
     refused(bed.put(node, overtaken, &progress).await, "a backup of a node that started meanwhile");
@@ -41,7 +43,10 @@ async fn what_was_acknowledged_outlives_a_crash_and_comes_back_in_another_cluste
         assert!(bed.numbers(&node).await.is_superset(&written));
 
         let copy = bed.restored("copy", &stored.snapshot).await;
-        assert!(bed.probe.login(&copy, &node.plan.accounts.user).await.is_err(), "the old cluster's password opens the new one");
+        assert!(
+            bed.probe.login(&copy, &node.plan.accounts.user).await.is_err(),
+            "the old cluster's password opens the new one"
+        );
         let found = bed.numbers(&copy).await;
         assert!(found.is_superset(&before), "{found:?} is not between {before:?} and {after}");
         assert!(found.last() < Some(&after), "{found:?} is not between {before:?} and {after}");
@@ -63,14 +68,26 @@ async fn a_node_says_what_it_is_and_never_starts_empty() {
         assert_eq!(bed.look(&node).await.state, EngineState::Stopped);
         std::fs::remove_dir_all(&node.paths.data).unwrap();
         bed.prepare(&node).await;
-        assert_eq!(refused(bed.engine.server().unwrap().startable(&node).await, "a start without data").code, "data_lost");
+        assert_eq!(
+            refused(bed.engine.server().unwrap().startable(&node).await, "a start without data")
+                .code,
+            "data_lost"
+        );
     })
     .await;
 }
 
-/// For each engine: other values of all its parameters, with which it soon refuses writes if it has a limit.
+/// For each engine: other values of all its parameters, with which it soon refuses writes if it has
+/// a limit.
 const SMALL: [(&str, &[(&str, &str)]); 5] = [
-    ("clickhouse", &[("fsync_after_insert", "off"), ("max_concurrent_queries", "20"), ("max_server_memory_usage", "2GB")]),
+    (
+        "clickhouse",
+        &[
+            ("fsync_after_insert", "off"),
+            ("max_concurrent_queries", "20"),
+            ("max_server_memory_usage", "2GB"),
+        ],
+    ),
     (
         "kafka",
         &[
@@ -105,7 +122,15 @@ const SMALL: [(&str, &[(&str, &str)]); 5] = [
             ("vm_memory_high_watermark.absolute", "1GB"),
         ],
     ),
-    ("etcd", &[("auto-compaction-retention", "0"), ("max-request-bytes", "2MB"), ("max-txn-ops", "16"), ("quota-backend-bytes", "2MB")]),
+    (
+        "etcd",
+        &[
+            ("auto-compaction-retention", "0"),
+            ("max-request-bytes", "2MB"),
+            ("max-txn-ops", "16"),
+            ("quota-backend-bytes", "2MB"),
+        ],
+    ),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -116,19 +141,31 @@ async fn settings_and_passwords_change_and_a_full_node_says_so() {
         node.plan.accounts.user.password = Secret::new("n'ew \\pass\"word");
         bed.keeper().ensure(&node).await.unwrap();
         assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
-        let small = SMALL.iter().find(|(name, _)| *name == node.plan.engine).expect("a row in SMALL").1;
-        node.plan.settings = small.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        let small =
+            SMALL.iter().find(|(name, _)| *name == node.plan.engine).expect("a row in SMALL").1;
+        node.plan.settings =
+            small.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::RestartNeeded);
-        assert_eq!(bed.look(&node).await.waiting.len(), small.iter().filter(|(_, value)| !value.is_empty()).count());
+        assert_eq!(
+            bed.look(&node).await.waiting.len(),
+            small.iter().filter(|(_, value)| !value.is_empty()).count()
+        );
         assert_eq!(small.len(), bed.engine.parameters(&bed.installed.version).len());
         bed.restart(&node).await;
         assert_eq!(bed.engine.settings(&node).await.unwrap(), node.plan.settings);
         assert!(bed.probe.login(&node, &old).await.is_err(), "the old password is back");
 
-        if !small.iter().any(|(name, _)| name.starts_with("disk_free_limit") || name.starts_with("quota")) {
+        if !small
+            .iter()
+            .any(|(name, _)| name.starts_with("disk_free_limit") || name.starts_with("quota"))
+        {
             return bed.client(&node).await.set_up().await.unwrap();
         }
-        eventually("it is full", async || bed.client(&node).await.fill(1).await.is_err() && bed.look(&node).await.blocked.is_some()).await;
+        eventually("it is full", async || {
+            bed.client(&node).await.fill(1).await.is_err()
+                && bed.look(&node).await.blocked.is_some()
+        })
+        .await;
         // Old revisions fill etcd, and go at a restart.
         node.plan.settings.retain(|name, _| !name.starts_with("disk_free_limit"));
         bed.restart(&node).await;
@@ -136,7 +173,10 @@ async fn settings_and_passwords_change_and_a_full_node_says_so() {
         // OpenSearch looks at its disk every ten seconds.
         eventually("it has room", async || client.set_up().await.is_ok()).await;
         client.write(1).await.unwrap();
-        assert_eq!((bed.look(&node).await.blocked, bed.numbers(&node).await), (None, BTreeSet::from([1])));
+        assert_eq!(
+            (bed.look(&node).await.blocked, bed.numbers(&node).await),
+            (None, BTreeSet::from([1]))
+        );
     })
     .await;
 }

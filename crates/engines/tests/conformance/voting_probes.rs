@@ -37,12 +37,21 @@ pub const ETCD: Probe = Probe {
         r#"auth/user/grant {"user":"app","role":"root"}"#,
         r#"cluster/member/add {"peerURLs":["http://127.0.0.1:1"],"isLearner":true}"#,
     ],
-    questions: &[("count n/", "3"), ("GET \"n/2\"", "2"), ("get absent", ""), ("count", "3"), ("count n0", "0")],
+    questions: &[
+        ("count n/", "3"),
+        ("GET \"n/2\"", "2"),
+        ("get absent", ""),
+        ("count", "3"),
+        ("count n0", "0"),
+    ],
     no_questions: &["put a b", "del n/1", "get", ""],
     admin: "root",
     aim: |_, port| {
         let url = format!("http://127.0.0.1:{port}");
-        let peer = format!("--listen-peer-urls=http://127.0.0.1:{}", crate::bed::reserve_port([127, 0, 0, 1]));
+        let peer = format!(
+            "--listen-peer-urls=http://127.0.0.1:{}",
+            crate::bed::reserve_port([127, 0, 0, 1])
+        );
         vec![format!("--listen-client-urls={url}"), format!("--advertise-client-urls={url}"), peer]
     },
     ..RABBITMQ
@@ -72,13 +81,26 @@ pub const OPENSEARCH: Probe = Probe {
         ("count numbers n:7", "0"),
         ("count .opendistro_security", "0"),
     ],
-    no_questions: &["count absent", "count numbers n:(", "count numbers/_close?", "count ..", "delete numbers", "count", ""],
+    no_questions: &[
+        "count absent",
+        "count numbers n:(",
+        "count numbers/_close?",
+        "count ..",
+        "delete numbers",
+        "count",
+        "",
+    ],
     ..RABBITMQ
 };
 
 pub const KAFKA: Probe = Probe {
     scheme: "kafka",
-    allowed: &["declare theirs 2 cleanup.policy=compact", "transaction commit numbers 1", "commit group theirs 0", "delete theirs"],
+    allowed: &[
+        "declare theirs 2 cleanup.policy=compact",
+        "transaction commit numbers 1",
+        "commit group theirs 0",
+        "delete theirs",
+    ],
     forbidden: &["tune log.cleaner.threads=2", "delete __consumer_offsets"],
     questions: &[("topics", "1"), ("OFFSETS \"numbers\"", "3")],
     no_questions: &["offsets absent", "offsets", "delete numbers"],
@@ -107,14 +129,24 @@ pub async fn kafka(at: &Target) -> Told<Box<dyn Session>> {
 
 #[allow(clippy::disallowed_methods, reason = "the client of a customer")]
 async fn script(scheme: &str, at: &Target, path: &str) -> Told<Script> {
-    // A client that is started again and again would take the processors from a server that is starting.
+    // A client that is started again and again would take the processors from a server that is
+    // starting.
     tokio::net::TcpStream::connect((at.address, at.port)).await.map_err(|e| e.to_string())?;
-    let mut client = Command::new(format!("{}/../../tests/{scheme}.py", env!("CARGO_MANIFEST_DIR")));
-    let mut child = client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let mut client =
+        Command::new(format!("{}/../../tests/{scheme}.py", env!("CARGO_MANIFEST_DIR")));
+    let mut child = client
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
     let out = BufReader::new(child.stdout.take().unwrap());
     let mut session = Script(child, out);
     let password = at.password.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>();
-    session.ask(&format!("{scheme}://{}:{password}@{}:{}{path}", at.user, at.address, at.port)).await?;
+    session
+        .ask(&format!("{scheme}://{}:{password}@{}:{}{path}", at.user, at.address, at.port))
+        .await?;
     Ok(session)
 }
 
@@ -140,8 +172,17 @@ impl Script {
 
     async fn ask(&mut self, command: &str) -> Told<String> {
         let mut line = String::new();
-        self.0.stdin.as_mut().unwrap().write_all(format!("{command}\n").as_bytes()).await.map_err(|e| e.to_string())?;
-        tokio::time::timeout(ANSWER, self.1.read_line(&mut line)).await.map_err(|_| "no answer")?.map_err(|e| e.to_string())?;
+        self.0
+            .stdin
+            .as_mut()
+            .unwrap()
+            .write_all(format!("{command}\n").as_bytes())
+            .await
+            .map_err(|e| e.to_string())?;
+        tokio::time::timeout(ANSWER, self.1.read_line(&mut line))
+            .await
+            .map_err(|_| "no answer")?
+            .map_err(|e| e.to_string())?;
         line.strip_prefix("ok").map(String::from).ok_or_else(|| format!("refused: {line}"))
     }
 }
@@ -172,9 +213,12 @@ struct Keys {
 }
 
 pub async fn etcd(at: &Target) -> Told<Box<dyn Session>> {
-    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
-    let mut keys = Keys { client, url: format!("http://{}:{}/v3", at.address, at.port), token: String::new() };
-    let login = keys.call("auth/authenticate", json!({ "name": at.user, "password": at.password })).await?;
+    let client =
+        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
+    let mut keys =
+        Keys { client, url: format!("http://{}:{}/v3", at.address, at.port), token: String::new() };
+    let login =
+        keys.call("auth/authenticate", json!({ "name": at.user, "password": at.password })).await?;
     keys.token = login["token"].as_str().ok_or("no token")?.into();
     // A user without rights gets a token too.
     keys.numbers().await?;
@@ -184,13 +228,25 @@ pub async fn etcd(at: &Target) -> Told<Box<dyn Session>> {
 impl Keys {
     async fn call(&self, path: &str, body: Value) -> Told<Value> {
         let request = self.client.post(format!("{}/{path}", self.url)).json(&body);
-        let request = if self.token.is_empty() { request } else { request.header("authorization", &self.token) };
-        let answer: Value = request.send().await.map_err(|e| e.to_string())?.json().await.map_err(|e| e.to_string())?;
+        let request = if self.token.is_empty() {
+            request
+        } else {
+            request.header("authorization", &self.token)
+        };
+        let answer: Value = request
+            .send()
+            .await
+            .map_err(|e| e.to_string())?
+            .json()
+            .await
+            .map_err(|e| e.to_string())?;
         if answer["code"].is_null() { Ok(answer) } else { Err(answer["message"].to_string()) }
     }
 
     async fn put(&self, key: &str, value: &str) -> Told<()> {
-        self.call("kv/put", json!({ "key": STANDARD.encode(key), "value": STANDARD.encode(value) })).await.map(drop)
+        self.call("kv/put", json!({ "key": STANDARD.encode(key), "value": STANDARD.encode(value) }))
+            .await
+            .map(drop)
     }
 }
 
@@ -210,8 +266,18 @@ impl Session for Keys {
         Ok(())
     }
     async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
-        let found = self.call("kv/range", json!({ "key": STANDARD.encode("n/"), "range_end": STANDARD.encode("n0") })).await?;
-        let number = |pair: &Value| String::from_utf8(STANDARD.decode(pair["value"].as_str().unwrap()).unwrap()).unwrap().parse().unwrap();
+        let found = self
+            .call(
+                "kv/range",
+                json!({ "key": STANDARD.encode("n/"), "range_end": STANDARD.encode("n0") }),
+            )
+            .await?;
+        let number = |pair: &Value| {
+            String::from_utf8(STANDARD.decode(pair["value"].as_str().unwrap()).unwrap())
+                .unwrap()
+                .parse()
+                .unwrap()
+        };
         Ok(found["kvs"].as_array().into_iter().flatten().map(number).collect())
     }
     async fn run(&mut self, statement: &str) -> Told<()> {
@@ -227,8 +293,13 @@ struct Documents {
 }
 
 pub async fn opensearch(at: &Target) -> Told<Box<dyn Session>> {
-    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
-    let documents = Documents { client, url: format!("http://{}:{}", at.address, at.port), login: (at.user.clone(), at.password.clone()) };
+    let client =
+        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
+    let documents = Documents {
+        client,
+        url: format!("http://{}:{}", at.address, at.port),
+        login: (at.user.clone(), at.password.clone()),
+    };
     documents.call("GET /").await?;
     Ok(Box::new(documents))
 }
@@ -236,19 +307,34 @@ pub async fn opensearch(at: &Target) -> Told<Box<dyn Session>> {
 impl Documents {
     async fn call(&self, statement: &str) -> Told<Value> {
         let mut words = statement.splitn(3, ' ');
-        let request = self.client.request(words.next().unwrap().parse().unwrap(), format!("{}{}", self.url, words.next().unwrap()));
-        let request = request.basic_auth(&self.login.0, Some(&self.login.1)).header("content-type", "application/json");
-        let answer = request.body(words.next().unwrap_or_default().to_string()).send().await.map_err(|e| e.to_string())?;
+        let request = self.client.request(
+            words.next().unwrap().parse().unwrap(),
+            format!("{}{}", self.url, words.next().unwrap()),
+        );
+        let request = request
+            .basic_auth(&self.login.0, Some(&self.login.1))
+            .header("content-type", "application/json");
+        let answer = request
+            .body(words.next().unwrap_or_default().to_string())
+            .send()
+            .await
+            .map_err(|e| e.to_string())?;
         let status = answer.status();
         let body = answer.text().await.map_err(|e| e.to_string())?;
-        if status.is_success() { Ok(serde_json::from_str(&body).unwrap_or_default()) } else { Err(format!("{status}: {body}")) }
+        if status.is_success() {
+            Ok(serde_json::from_str(&body).unwrap_or_default())
+        } else {
+            Err(format!("{status}: {body}"))
+        }
     }
 }
 
 #[async_trait]
 impl Session for Documents {
     async fn set_up(&mut self) -> Told<()> {
-        self.run("PUT /numbers").await.or_else(|e| if e.contains("already_exists") { Ok(()) } else { Err(e) })
+        self.run("PUT /numbers")
+            .await
+            .or_else(|e| if e.contains("already_exists") { Ok(()) } else { Err(e) })
     }
     async fn write(&mut self, n: u64) -> Told<()> {
         self.run(&format!("PUT /numbers/_doc/{n}?refresh=true {}", json!({ "n": n }))).await
@@ -261,8 +347,15 @@ impl Session for Documents {
         Ok(())
     }
     async fn numbers(&mut self) -> Told<BTreeSet<u64>> {
-        let found = self.call("GET /numbers*/_search?size=10000&allow_partial_search_results=false").await?;
-        Ok(found["hits"]["hits"].as_array().unwrap().iter().map(|hit| hit["_source"]["n"].as_u64().unwrap()).collect())
+        let found = self
+            .call("GET /numbers*/_search?size=10000&allow_partial_search_results=false")
+            .await?;
+        Ok(found["hits"]["hits"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|hit| hit["_source"]["n"].as_u64().unwrap())
+            .collect())
     }
     async fn run(&mut self, statement: &str) -> Told<()> {
         self.call(statement).await.map(drop)
@@ -272,15 +365,27 @@ impl Session for Documents {
 struct Columns(reqwest::RequestBuilder);
 
 pub async fn clickhouse(at: &Target) -> Told<Box<dyn Session>> {
-    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
-    let columns = Columns(client.post(format!("http://{}:{}", at.address, at.port)).basic_auth(&at.user, Some(&at.password)));
+    let client =
+        reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(ANSWER).build().unwrap();
+    let columns = Columns(
+        client
+            .post(format!("http://{}:{}", at.address, at.port))
+            .basic_auth(&at.user, Some(&at.password)),
+    );
     columns.ask("SELECT 1").await?;
     Ok(Box::new(columns))
 }
 
 impl Columns {
     async fn ask(&self, sql: &str) -> Told<String> {
-        let answer = self.0.try_clone().unwrap().body(sql.to_string()).send().await.map_err(|e| e.to_string())?;
+        let answer = self
+            .0
+            .try_clone()
+            .unwrap()
+            .body(sql.to_string())
+            .send()
+            .await
+            .map_err(|e| e.to_string())?;
         let is_fine = answer.status().is_success();
         let text = answer.text().await.map_err(|e| e.to_string())?;
         if is_fine { Ok(text) } else { Err(text) }

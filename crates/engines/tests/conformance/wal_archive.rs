@@ -1,4 +1,5 @@
-//! Tests WAL and binary log archiving: continuous copying, the reported archive position, and replay to a point in time.
+//! Tests WAL and binary log archiving: continuous copying, the reported archive position, and
+//! replay to a point in time.
 
 mod mysql;
 
@@ -135,7 +136,9 @@ async fn a_moment_is_replayed_and_nothing_after_it() {
         let reach = reached(segments, &node, &spool, end).await;
         let of = |n: u64| (1..=n).collect::<BTreeSet<_>>();
         for (n, until) in [(2, moments[0]), (3, moments[1]), (4, end)] {
-            let held = replayed(bed, segments, &format!("copy-{n}"), &snapshot, (&spool, &reach), until).await;
+            let held =
+                replayed(bed, segments, &format!("copy-{n}"), &snapshot, (&spool, &reach), until)
+                    .await;
             assert_eq!(held, of(n), "as of {until}");
         }
         // Let go: nobody holds log any more, twice is once, and a fresh beginning works.
@@ -197,12 +200,17 @@ async fn a_promotion_does_not_interrupt_the_log() {
     .await;
 }
 
-/// Logs name what a server has written or taken over, but not what came with its data. So a backup of the second primary is
-/// known by more than the logs after it, also when the first one is the primary again.
+/// Logs name what a server has written or taken over, but not what came with its data. So a backup
+/// of the second primary is known by more than the logs after it, also when the first one is the
+/// primary again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_moment_between_two_promotions_is_replayed() {
     on_newest(async |bed| {
-        let Some(segments) = bed.engine.abilities().wal_archive.filter(|_| bed.engine.info().name == "mysql") else { return };
+        let Some(segments) =
+            bed.engine.abilities().wal_archive.filter(|_| bed.engine.info().name == "mysql")
+        else {
+            return;
+        };
         let spool = bed.dir.path().join("spool");
         let (old, new, _) = kept_pair(bed, segments, &spool).await;
         reached(segments, &old, &spool, now()).await;
@@ -226,7 +234,8 @@ async fn a_moment_between_two_promotions_is_replayed() {
     .await;
 }
 
-/// The new primary lacks what was kept of the old one's last writes. The log ends there, or goes on without them.
+/// The new primary lacks what was kept of the old one's last writes. The log ends there, or goes on
+/// without them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_histories_are_never_mixed() {
     on_newest(async |bed| {

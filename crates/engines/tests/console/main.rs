@@ -1,4 +1,5 @@
-//! Tests the consoles against real servers: their output, the cancelling of statements, and what they must refuse.
+//! Tests the consoles against real servers: their output, the cancelling of statements, and what
+//! they must refuse.
 #![allow(clippy::disallowed_methods, reason = "tests own their files")]
 
 mod mysql_family;
@@ -38,9 +39,13 @@ pub struct Bed {
 
 fn extra_dirs() -> Vec<PathBuf> {
     let named = std::env::var_os("MAINSTAY_ENGINE_DIRS").unwrap_or_default();
-    let fetched =
-        ["valkey", "mariadb", "mysql"].map(|name| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps").join(name).canonicalize());
-    std::env::split_paths(&named).filter(|p| p.is_dir()).chain(fetched.into_iter().flatten()).collect()
+    let fetched = ["valkey", "mariadb", "mysql"].map(|name| {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps").join(name).canonicalize()
+    });
+    std::env::split_paths(&named)
+        .filter(|p| p.is_dir())
+        .chain(fetched.into_iter().flatten())
+        .collect()
 }
 
 /// Those of several engines that answer alike.
@@ -57,7 +62,10 @@ pub async fn beds(engine: &str) -> Vec<Bed> {
     let engine = mainstay_engines::by_name(engine).unwrap();
     let found = engine.discover(&TestRuntime::default(), &extra_dirs()).await;
     if found.is_empty() {
-        mainstay_testkit::missing(&format!("consoles of {}: not on this machine", engine.info().name));
+        mainstay_testkit::missing(&format!(
+            "consoles of {}: not on this machine",
+            engine.info().name
+        ));
     }
     let bed = |installed| {
         let dir = tempfile::tempdir().unwrap();
@@ -90,7 +98,12 @@ impl Bed {
             endpoint: None,
             accounts: Accounts {
                 users: vec![],
-                user: self.engine.abilities().accounts.unwrap().credentials_for(&name, Secret::new("pä'ss:w\\ord")),
+                user: self
+                    .engine
+                    .abilities()
+                    .accounts
+                    .unwrap()
+                    .credentials_for(&name, Secret::new("pä'ss:w\\ord")),
                 admin: Secret::new("admin-secret"),
                 replication: Secret::new("repl-secret"),
             },
@@ -98,8 +111,13 @@ impl Bed {
             shard: None,
         };
         let root = self.dir.path().join(format!("{cluster}{number}"));
-        let paths =
-            Paths { data: root.join("data"), run: root.join("run"), log: root.join("log"), sockets: root.join("s"), root: root.clone() };
+        let paths = Paths {
+            data: root.join("data"),
+            run: root.join("run"),
+            log: root.join("log"),
+            sockets: root.join("s"),
+            root: root.clone(),
+        };
         for dir in [&root, &paths.run, &paths.log, &paths.sockets] {
             self.runtime.put_dir(self.installed.user.as_deref(), dir, 0o700).await.unwrap();
         }
@@ -116,11 +134,15 @@ impl Bed {
 
     async fn start(&self, node: &Node) {
         let service = self.engine.service_for(node).await.unwrap();
-        self.runtime.put_files(node.installed.user.as_deref(), service.files.clone()).await.unwrap();
+        self.runtime
+            .put_files(node.installed.user.as_deref(), service.files.clone())
+            .await
+            .unwrap();
         self.runtime.ensure(&InstanceId(node.plan.id.to_string()), &service.spec).await.unwrap();
         eventually("the node is ready", async || {
             let seen = saw(self.engine.probe(node, Time::default()).await);
-            seen.state == EngineState::Ready && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true))
+            seen.state == EngineState::Ready
+                && (seen.role == Some(NodeRole::Primary) || seen.link_up == Some(true))
         })
         .await;
         self.engine.started(node).await.unwrap();
@@ -140,7 +162,12 @@ impl Bed {
 
     pub async fn replica(&self, of: &Node) -> Node {
         let node = self.node(of.plan.cluster_name.as_str(), 2).await;
-        let upstream = Upstream { node: of.plan.id.clone(), name: of.plan.name.clone(), address: of.plan.address, port: of.plan.port };
+        let upstream = Upstream {
+            node: of.plan.id.clone(),
+            name: of.plan.name.clone(),
+            address: of.plan.address,
+            port: of.plan.port,
+        };
         self.engine.replicas().unwrap().join(&node, &upstream, &Progress::default()).await.unwrap();
         self.start(&node).await;
         node
@@ -190,12 +217,17 @@ pub struct Answer {
 
 impl Answer {
     pub fn rows(&self) -> Vec<Vec<Option<String>>> {
-        let of = |s: &ConsoleSaid| if let ConsoleSaid::Rows { rows } = s { rows.clone() } else { vec![] };
+        let of = |s: &ConsoleSaid| {
+            if let ConsoleSaid::Rows { rows } = s { rows.clone() } else { vec![] }
+        };
         self.said.iter().flat_map(of).collect()
     }
     /// The first value of the first row.
     pub fn one(&self) -> String {
-        self.rows().first().and_then(|r| r[0].clone()).unwrap_or_else(|| panic!("no value: {:?}", self.said))
+        self.rows()
+            .first()
+            .and_then(|r| r[0].clone())
+            .unwrap_or_else(|| panic!("no value: {:?}", self.said))
     }
     pub fn error(&self) -> &ConsoleError {
         match self.said.last() {
@@ -222,7 +254,12 @@ impl Talk {
     pub async fn run(&mut self, statement: &str) -> Answer {
         let mut heard = Heard::default();
         self.0.run(statement, &mut heard).await.unwrap_or_else(|e| panic!("{statement}: {e}"));
-        assert_eq!(heard.0.iter().filter(|s| s.ends_statement()).count(), 1, "{statement}: {:?}", heard.0);
+        assert_eq!(
+            heard.0.iter().filter(|s| s.ends_statement()).count(),
+            1,
+            "{statement}: {:?}",
+            heard.0
+        );
         Answer { said: heard.0 }
     }
 

@@ -10,22 +10,48 @@ async fn statements_are_answered_with_types_and_rows() {
         let node = bed.primary("shop").await;
         let mut talk = bed.open(&node).await;
         let opened = talk.0.opened();
-        assert_eq!((opened.user.as_str(), opened.database.as_deref(), opened.writable), ("app", Some("app"), true));
-        assert_eq!((opened.version, talk.0.prompt().text.as_str()), (node.plan.version.clone(), "app=> "));
-        talk.run("CREATE TABLE t (id int PRIMARY KEY, name text, price decimal(9, 2), at datetime)").await.done();
-        let inserted = talk.run("INSERT INTO t VALUES (1, 'ä', 1.50, '2026-02-03 04:05:06'), (2, NULL, NULL, NULL)").await;
+        assert_eq!(
+            (opened.user.as_str(), opened.database.as_deref(), opened.writable),
+            ("app", Some("app"), true)
+        );
+        assert_eq!(
+            (opened.version, talk.0.prompt().text.as_str()),
+            (node.plan.version.clone(), "app=> ")
+        );
+        talk.run(
+            "CREATE TABLE t (id int PRIMARY KEY, name text, price decimal(9, 2), at datetime)",
+        )
+        .await
+        .done();
+        let inserted = talk
+            .run(
+                "INSERT INTO t VALUES (1, 'ä', 1.50, '2026-02-03 04:05:06'), (2, NULL, NULL, NULL)",
+            )
+            .await;
         assert!(inserted.done().tag.as_deref().unwrap().starts_with("Query OK, 2 rows affected"));
         let answer = talk.run("SELECT * FROM t ORDER BY id").await;
         let ConsoleSaid::Columns { columns } = &answer.said[0] else { panic!("{answer:?}") };
         let types: Vec<_> = columns.iter().map(|c| (c.name.as_str(), c.numeric)).collect();
         assert_eq!(types, [("id", true), ("name", false), ("price", true), ("at", false)]);
         let text = |s: &str| Some(s.to_string());
-        assert_eq!(answer.rows(), [[text("1"), text("ä"), text("1.50"), text("2026-02-03 04:05:06")], [text("2"), None, None, None]]);
+        assert_eq!(
+            answer.rows(),
+            [
+                [text("1"), text("ä"), text("1.50"), text("2026-02-03 04:05:06")],
+                [text("2"), None, None, None]
+            ]
+        );
         assert_eq!(answer.done().rows, Some(2));
         let empty = talk.run("SELECT id FROM t WHERE id = 9").await;
-        assert!(matches!(&empty.said[0], ConsoleSaid::Columns { columns } if columns.len() == 1), "{empty:?}");
+        assert!(
+            matches!(&empty.said[0], ConsoleSaid::Columns { columns } if columns.len() == 1),
+            "{empty:?}"
+        );
         assert_eq!(talk.run("SELECT * FORM t").await.error().code.as_deref(), Some("1064"));
-        assert_eq!(talk.run("SET GLOBAL max_connections = 10").await.error().code.as_deref(), Some("refused"));
+        assert_eq!(
+            talk.run("SET GLOBAL max_connections = 10").await.error().code.as_deref(),
+            Some("refused")
+        );
         let long = talk.run("SELECT REPEAT('x', 100000)").await.one();
         assert!(long.len() < SHOWN_VALUE + 100);
         assert!(long.ends_with("(100000 bytes in total)"));
@@ -37,7 +63,10 @@ async fn statements_are_answered_with_types_and_rows() {
         assert!(large.done().cut.is_some());
         assert!(large.done().rows == Some(1));
         talk.run("CREATE PROCEDURE p() BEGIN SELECT 1; SELECT 2, 3; END").await.done();
-        assert_eq!(talk.run("CALL p()").await.rows(), [vec![text("1")], vec![text("2"), text("3")]]);
+        assert_eq!(
+            talk.run("CALL p()").await.rows(),
+            [vec![text("1")], vec![text("2"), text("3")]]
+        );
         assert_eq!(talk.run("SELECT 4").await.one(), "4");
         assert_eq!(talk.0.take("\\dt").unwrap(), ["\\dt"]);
         assert_eq!(talk.run("\\dt").await.rows(), [[text("t"), text("BASE TABLE")]]);
@@ -45,7 +74,10 @@ async fn statements_are_answered_with_types_and_rows() {
         assert!(talk.run("\\watch").await.error().message.contains("help"));
         assert_eq!(talk.0.take("help").unwrap(), ["help"]);
         let help = talk.run("help").await;
-        assert!(matches!(&help.said[0], ConsoleSaid::Text { text } if text.contains("SHOW TABLES")), "{help:?}");
+        assert!(
+            matches!(&help.said[0], ConsoleSaid::Text { text } if text.contains("SHOW TABLES")),
+            "{help:?}"
+        );
     }
 }
 

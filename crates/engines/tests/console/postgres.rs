@@ -7,24 +7,51 @@ async fn statements_are_answered_with_types_and_rows() {
         let node = bed.primary("my-shop").await;
         let mut talk = bed.open(&node).await;
         let opened = talk.0.opened();
-        assert_eq!((opened.user.as_str(), opened.database.as_deref(), opened.writable), ("my_shop", Some("my_shop"), true));
-        assert!(opened.version.starts_with(node.plan.version.split('.').next().unwrap()), "{opened:?}");
+        assert_eq!(
+            (opened.user.as_str(), opened.database.as_deref(), opened.writable),
+            ("my_shop", Some("my_shop"), true)
+        );
+        assert!(
+            opened.version.starts_with(node.plan.version.split('.').next().unwrap()),
+            "{opened:?}"
+        );
         assert_eq!(talk.0.prompt().text, "my_shop=> ");
         assert_eq!(
-            talk.run("CREATE TABLE t (id int PRIMARY KEY, name text, tags text[]);").await.done().tag.as_deref(),
+            talk.run("CREATE TABLE t (id int PRIMARY KEY, name text, tags text[]);")
+                .await
+                .done()
+                .tag
+                .as_deref(),
             Some("CREATE TABLE")
         );
-        assert_eq!(talk.run("INSERT INTO t VALUES (1, 'ä', '{x}'), (2, NULL, NULL);").await.done().tag.as_deref(), Some("INSERT 0 2"));
+        assert_eq!(
+            talk.run("INSERT INTO t VALUES (1, 'ä', '{x}'), (2, NULL, NULL);")
+                .await
+                .done()
+                .tag
+                .as_deref(),
+            Some("INSERT 0 2")
+        );
         let answer = talk.run("SELECT * FROM t ORDER BY id;").await;
         let ConsoleSaid::Columns { columns } = &answer.said[0] else { panic!("{answer:?}") };
-        let types: Vec<_> = columns.iter().map(|c| (c.name.as_str(), c.r#type.as_deref().unwrap(), c.numeric)).collect();
-        assert_eq!(types, [("id", "int4", true), ("name", "text", false), ("tags", "text[]", false)]);
+        let types: Vec<_> = columns
+            .iter()
+            .map(|c| (c.name.as_str(), c.r#type.as_deref().unwrap(), c.numeric))
+            .collect();
+        assert_eq!(
+            types,
+            [("id", "int4", true), ("name", "text", false), ("tags", "text[]", false)]
+        );
         let text = |s: &str| Some(s.to_string());
         assert_eq!(answer.rows(), [[text("1"), text("ä"), text("{x}")], [text("2"), None, None]]);
         assert_eq!((answer.done().rows, answer.done().tag.as_deref()), (Some(2), Some("SELECT 2")));
         let error = talk.run("SELECT *\n  FORM t;").await.error().clone();
         let place = error.place.unwrap();
-        assert_eq!((error.code.as_deref(), place.line, place.column, place.text.as_str()), (Some("42601"), 2, 3, "  FORM t;"), "{place:?}");
+        assert_eq!(
+            (error.code.as_deref(), place.line, place.column, place.text.as_str()),
+            (Some("42601"), 2, 3, "  FORM t;"),
+            "{place:?}"
+        );
         let hinted = talk.run("SELECT nam FROM t;").await.error().clone();
         assert!(hinted.hint.is_some_and(|h| h.contains("name")), "a hint of the server's");
         let answer = talk.run("DO $$ BEGIN RAISE NOTICE 'hello'; END $$;").await;
@@ -57,7 +84,10 @@ async fn commands_of_psql_list_the_catalogue() {
             ("\\l", "shop"),
         ] {
             let answer = talk.run(line).await;
-            assert!(answer.rows().concat().contains(&Some(expected.to_string())), "{line}: {answer:?}");
+            assert!(
+                answer.rows().concat().contains(&Some(expected.to_string())),
+                "{line}: {answer:?}"
+            );
         }
         assert_eq!(talk.run("\\dt public.*").await.done().rows, Some(0));
         assert!(talk.run("\\d gone").await.error().message.contains("does not exist"));
@@ -98,8 +128,7 @@ async fn an_interrupt_ends_the_statement_in_the_server() {
         let mut talk = bed.open(&node).await;
         let ended = talk.interrupted("SELECT pg_sleep(3600);").await;
         assert_eq!(ended.error().code.as_deref(), Some("57014"));
-        let running =
-            "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%pg_sleep(3600)%' AND pid <> pg_backend_pid();";
+        let running = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%pg_sleep(3600)%' AND pid <> pg_backend_pid();";
         assert_eq!(talk.run(running).await.one(), "0");
     }
 }
@@ -115,7 +144,11 @@ async fn rows_of_any_number_and_size_are_passed_on_or_over() {
         assert!(parts >= 500, "they come in parts: {parts}");
         let large = talk.run("SELECT repeat('y', 100000000);").await;
         assert!(large.rows().is_empty(), "{:?}", large.done());
-        assert!(large.done().cut.as_deref().is_some_and(|c| c.contains("95 MiB")), "{:?}", large.done());
+        assert!(
+            large.done().cut.as_deref().is_some_and(|c| c.contains("95 MiB")),
+            "{:?}",
+            large.done()
+        );
         let long = talk.run("SELECT repeat('z', 100000);").await.one();
         assert!(long.len() < SHOWN_VALUE + 50, "{}", &long[long.len() - 40..]);
         assert!(long.ends_with("(100000 bytes in total)"), "{}", &long[long.len() - 40..]);
@@ -123,12 +156,22 @@ async fn rows_of_any_number_and_size_are_passed_on_or_over() {
         let whole = talk.run_in_full("SELECT repeat('z', 100000);").await.0;
         assert!(whole.one().len() == 100_000, "a script gets all of it");
         assert!(whole.done().cut.is_none(), "a script gets all of it");
-        let copy = "COPY (SELECT g, repeat('ä', g % 2 * 3000000) FROM generate_series(1, 4) g) TO STDOUT";
+        let copy =
+            "COPY (SELECT g, repeat('ä', g % 2 * 3000000) FROM generate_series(1, 4) g) TO STDOUT";
         let (answer, bytes) = talk.run_in_full(&format!("{copy};")).await;
         let wide = "ä".repeat(3_000_000);
-        assert!(bytes == format!("1\t{wide}\n2\t\n3\t{wide}\n4\t\n").as_bytes(), "{} bytes", bytes.len());
+        assert!(
+            bytes == format!("1\t{wide}\n2\t\n3\t{wide}\n4\t\n").as_bytes(),
+            "{} bytes",
+            bytes.len()
+        );
         assert_eq!(answer.done().tag.as_deref(), Some("COPY 4"));
-        let latin = talk.run_in_full(&format!("{copy} (FORMAT csv, ENCODING 'LATIN1');").replace("3000000", "1")).await.1;
+        let latin = talk
+            .run_in_full(
+                &format!("{copy} (FORMAT csv, ENCODING 'LATIN1');").replace("3000000", "1"),
+            )
+            .await
+            .1;
         assert_eq!(latin, b"1,\xe4\n2,\"\"\n3,\xe4\n4,\"\"\n");
     }
 }
@@ -141,12 +184,16 @@ async fn a_replica_answers_what_the_server_says() {
         let mut talk = bed.open(&replica).await;
         assert!(!talk.0.opened().writable);
         assert_eq!(talk.run("SELECT 1;").await.one(), "1");
-        assert_eq!(talk.run("CREATE TABLE t (a int);").await.error().code.as_deref(), Some("25006"));
+        assert_eq!(
+            talk.run("CREATE TABLE t (a int);").await.error().code.as_deref(),
+            Some("25006")
+        );
     }
 }
 
-/// The user of a cluster reaches its data, and neither the host nor what is Mainstay's. Everything that
-/// the guard would refuse is asked in a way that it does not see, so that the server itself has to.
+/// The user of a cluster reaches its data, and neither the host nor what is Mainstay's. Everything
+/// that the guard would refuse is asked in a way that it does not see, so that the server itself
+/// has to.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_leads_to_the_host_or_to_mainstay() {
     for bed in beds("postgres").await {
@@ -191,7 +238,11 @@ async fn nothing_leads_to_the_host_or_to_mainstay() {
             let said = talk.run(&hidden(sql)).await;
             let code = said.error().code.clone().unwrap_or_default();
             // Refused for lack of a right, or because the thing is not there at all.
-            assert!(["42501", "0A000", "42704", "42883", "22023", "58P01"].contains(&code.as_str()), "{sql}: {:?}", said.error());
+            assert!(
+                ["42501", "0A000", "42704", "42883", "22023", "58P01"].contains(&code.as_str()),
+                "{sql}: {:?}",
+                said.error()
+            );
         }
         for sql in [
             "COPY t FROM '/etc/passwd'",
@@ -203,7 +254,11 @@ async fn nothing_leads_to_the_host_or_to_mainstay() {
             let said = talk.run(&hidden(sql)).await;
             let code = said.error().code.clone().unwrap_or_default();
             assert!(["42501", "25001"].contains(&code.as_str()), "{sql}: {:?}", said.error());
-            assert_eq!(talk.run(&format!("{sql};")).await.error().code.as_deref(), Some("refused"), "{sql}");
+            assert_eq!(
+                talk.run(&format!("{sql};")).await.error().code.as_deref(),
+                Some("refused"),
+                "{sql}"
+            );
         }
         let refused = talk.run("ALTER ROLE shop PASSWORD 'x';").await.error().message.clone();
         assert!(refused.contains("mainstay cluster rotate shop"), "{refused}");

@@ -20,7 +20,10 @@ async fn commands_are_answered_as_what_they_are() {
         let node = bed.primary("shop").await;
         let mut talk = bed.open(&node).await;
         let opened = talk.0.opened();
-        assert_eq!((opened.user.as_str(), opened.database.as_deref(), opened.writable), ("default", None, true));
+        assert_eq!(
+            (opened.user.as_str(), opened.database.as_deref(), opened.writable),
+            ("default", None, true)
+        );
         assert_eq!(opened.version, node.plan.version);
         assert_eq!(talk.0.prompt().text, "shop-1> ");
         assert_eq!(talk.run("SET a 'b c'").await.value(), &Status("OK".into()));
@@ -51,7 +54,10 @@ async fn a_transaction_spans_commands_and_ends_with_the_terminal() {
         assert_eq!(talk.run("SET a 1").await.value(), &Status("QUEUED".into()));
         talk.run("LPUSH a x").await.value();
         let all = talk.run("EXEC").await;
-        assert!(matches!(all.value(), List(items) if items[0] == Status("OK".into()) && matches!(items[1], Error(_))), "{all:?}");
+        assert!(
+            matches!(all.value(), List(items) if items[0] == Status("OK".into()) && matches!(items[1], Error(_))),
+            "{all:?}"
+        );
         assert!(!talk.0.prompt().in_transaction);
         talk.run("MULTI").await.value();
         talk.run("SET a 2").await.value();
@@ -65,7 +71,10 @@ async fn an_interrupt_lets_a_waiting_command_go_and_kills_a_script() {
     for bed in both().await {
         let node = bed.primary("shop").await;
         let mut talk = bed.open(&node).await;
-        assert_eq!(talk.interrupted("BLPOP nothing 0").await.error().code.as_deref(), Some("UNBLOCKED"));
+        assert_eq!(
+            talk.interrupted("BLPOP nothing 0").await.error().code.as_deref(),
+            Some("UNBLOCKED")
+        );
         let killed = talk.interrupted("EVAL 'while true do end' 0").await;
         assert!(killed.error().message.contains("killed"), "{:?}", killed.error());
         assert_eq!(talk.run("PING").await.value(), &Status("PONG".into()));
@@ -79,12 +88,26 @@ async fn answers_of_any_size_are_passed_over() {
         let mut talk = bed.open(&node).await;
         talk.run("EVAL \"for i=1,5000 do redis.call('RPUSH', 'l', i) end\" 0").await.value();
         let many = talk.run("LRANGE l 0 -1").await;
-        assert!(matches!(many.value(), List(items) if items.len() == SHOWN_ROWS - 1 || items.len() == SHOWN_ROWS), "{:?}", many.done());
-        assert!(many.done().cut.as_deref().is_some_and(|c| c.contains("5000 values")), "{:?}", many.done());
+        assert!(
+            matches!(many.value(), List(items) if items.len() == SHOWN_ROWS - 1 || items.len() == SHOWN_ROWS),
+            "{:?}",
+            many.done()
+        );
+        assert!(
+            many.done().cut.as_deref().is_some_and(|c| c.contains("5000 values")),
+            "{:?}",
+            many.done()
+        );
         talk.run("SETRANGE big 50000000 x").await.value();
         let big = talk.run("GET big").await;
-        assert!(matches!(big.value(), Text(t) if t.len() < SHOWN_VALUE + 100 && t.ends_with("(50000001 bytes in total)")));
-        assert_eq!(talk.run("PING").await.value(), &Status("PONG".into()), "the next answer is the next one's");
+        assert!(
+            matches!(big.value(), Text(t) if t.len() < SHOWN_VALUE + 100 && t.ends_with("(50000001 bytes in total)"))
+        );
+        assert_eq!(
+            talk.run("PING").await.value(),
+            &Status("PONG".into()),
+            "the next answer is the next one's"
+        );
         let deep = "EVAL \"local t={1} for i=1,500 do t={t} end return t\" 0";
         let mut heard = crate::Heard::default();
         let ended = talk.0.run(deep, &mut heard).await;
@@ -103,8 +126,8 @@ async fn a_replica_answers_what_the_server_says() {
     }
 }
 
-/// What the guard refuses it refuses by name; the server refuses the same to whoever gets past it, here
-/// through a script, which asks with the rights of its user.
+/// What the guard refuses it refuses by name; the server refuses the same to whoever gets past it,
+/// here through a script, which asks with the rights of its user.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_leads_to_the_host_or_to_mainstay() {
     for bed in both().await {
@@ -135,7 +158,8 @@ async fn nothing_leads_to_the_host_or_to_mainstay() {
             let refused = talk.run(command).await;
             assert_eq!(refused.error().code.as_deref(), Some("refused"), "{command}: {refused:?}");
             let words: Vec<String> = command.split(' ').map(|w| format!("'{w}'")).collect();
-            let through = talk.run(&format!("EVAL \"return redis.call({})\" 0", words.join(","))).await;
+            let through =
+                talk.run(&format!("EVAL \"return redis.call({})\" 0", words.join(","))).await;
             let said = through.error().message.to_lowercase();
             assert!(
                 said.contains("permission")
@@ -147,10 +171,20 @@ async fn nothing_leads_to_the_host_or_to_mainstay() {
             );
         }
         for command in ["AUTH mainstay x", "HELLO 3", "RESET", "SUBSCRIBE a", "CLIENT REPLY OFF"] {
-            assert_eq!(talk.run(command).await.error().code.as_deref(), Some("refused"), "{command}");
+            assert_eq!(
+                talk.run(command).await.error().code.as_deref(),
+                Some("refused"),
+                "{command}"
+            );
         }
         assert_eq!(talk.run("ACL WHOAMI").await.value(), &text("default"));
-        assert!(talk.run("config get dir").await.error().message.contains("mainstay cluster settings shop"));
+        assert!(
+            talk.run("config get dir")
+                .await
+                .error()
+                .message
+                .contains("mainstay cluster settings shop")
+        );
     }
 }
 

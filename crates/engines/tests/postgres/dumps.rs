@@ -1,5 +1,5 @@
-//! Tests that loading a dump gives the same database as `psql` or `pg_restore`, or fails with advice. Results are compared with
-//! `pg_dump`.
+//! Tests that loading a dump gives the same database as `psql` or `pg_restore`, or fails with
+//! advice. Results are compared with `pg_dump`.
 
 use super::*;
 use flate2::{Compression, write::GzEncoder};
@@ -53,7 +53,13 @@ pub async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> Vec<u
     let exec = Exec {
         program: node.installed.bin_dir.join(name),
         args: args.iter().map(ToString::to_string).collect(),
-        env: node.installed.env.clone().into_iter().chain(env.map(|(name, value)| (name.to_string(), value))).collect(),
+        env: node
+            .installed
+            .env
+            .clone()
+            .into_iter()
+            .chain(env.map(|(name, value)| (name.to_string(), value)))
+            .collect(),
         working_dir: node.paths.root.clone(),
         user: node.installed.user.clone(),
         stdin: stdin.to_vec(),
@@ -68,8 +74,12 @@ pub async fn tool(node: &Node, name: &str, args: &[&str], stdin: &[u8]) -> Vec<u
 
 /// Definitions and rows, without comments and what differs with each run.
 pub async fn content(node: &Node, args: &[&str]) -> String {
-    let dump = String::from_utf8(tool(node, "pg_dump", &[&["--encoding=UTF8"], args].concat(), b"").await).unwrap();
-    dump.split_inclusive('\n').filter(|line| !line.starts_with("--") && !line.contains("restrict ") && *line != "\n").collect()
+    let dump =
+        String::from_utf8(tool(node, "pg_dump", &[&["--encoding=UTF8"], args].concat(), b"").await)
+            .unwrap();
+    dump.split_inclusive('\n')
+        .filter(|line| !line.starts_with("--") && !line.contains("restrict ") && *line != "\n")
+        .collect()
 }
 
 struct Loading {
@@ -86,19 +96,37 @@ impl Loading {
     async fn load(&self, dump: &[u8]) -> mainstay_model::Result<Vec<String>> {
         let file = self.bed.dir.path().join("dump");
         std::fs::write(&file, dump).unwrap();
-        self.bed.engine.abilities().migration.unwrap().load(&self.node, &file, &Progress::default()).await
+        self.bed
+            .engine
+            .abilities()
+            .migration
+            .unwrap()
+            .load(&self.node, &file, &Progress::default())
+            .await
     }
 
     /// Loads the dump, which has to give what `database` has. The reply is the notes.
     async fn gives(&self, dump: &[u8], database: &str) -> String {
-        let notes = self.load(dump).await.unwrap_or_else(|e| panic!("{e:?}\n{}", String::from_utf8_lossy(&dump[..dump.len().min(900)])));
-        assert_eq!(content(&self.node, &["-Ox", "new"]).await, content(&self.node, &["-Ox", database]).await);
+        let notes = self.load(dump).await.unwrap_or_else(|e| {
+            panic!("{e:?}\n{}", String::from_utf8_lossy(&dump[..dump.len().min(900)]))
+        });
+        assert_eq!(
+            content(&self.node, &["-Ox", "new"]).await,
+            content(&self.node, &["-Ox", database]).await
+        );
         notes.join("\n")
     }
 
     /// The same, where `psql` loads the `script` to compare with.
     async fn gives_as_psql(&self, dump: &[u8], script: &[u8]) -> String {
-        let fresh = ["-X", "-c", "DROP DATABASE IF EXISTS other", "-c", "CREATE DATABASE other", "postgres"];
+        let fresh = [
+            "-X",
+            "-c",
+            "DROP DATABASE IF EXISTS other",
+            "-c",
+            "CREATE DATABASE other",
+            "postgres",
+        ];
         tool(&self.node, "psql", &fresh, b"").await;
         tool(&self.node, "psql", &["-X", "other"], script).await;
         self.gives(dump, "other").await
@@ -112,7 +140,10 @@ fn packed(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn redirected(text: &str) -> Vec<u8> {
-    format!("\u{feff}{}", text.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect()
+    format!("\u{feff}{}", text.replace('\n', "\r\n"))
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,24 +155,42 @@ async fn every_form_of_pg_dump_gives_the_database_that_was_dumped() {
     let dump = async |args: &[&str]| tool(node, "pg_dump", &[args, &["old"]].concat(), b"").await;
     let plain = dump(&[]).await;
     let notes = loading.gives(&packed(&plain), "old").await;
-    assert!(notes.contains("more statements (roles, owners and privileges are not copied"), "{notes}");
+    assert!(
+        notes.contains("more statements (roles, owners and privileges are not copied"),
+        "{notes}"
+    );
     let arrived = loading.bed.engine.abilities().migration.unwrap().count(node).await.unwrap();
     assert_eq!((arrived.tables, arrived.rows), (4, Some(114)));
-    let split = [dump(&["--schema-only", "--no-blobs"]).await, dump(&["--data-only", "--disable-triggers", "--inserts"]).await].concat();
+    let split = [
+        dump(&["--schema-only", "--no-blobs"]).await,
+        dump(&["--data-only", "--disable-triggers", "--inserts"]).await,
+    ]
+    .concat();
     loading.load(&split).await.unwrap();
-    let rows = async |database| content(node, &["-a", "-t", "customers", "-t", "odd*", database]).await;
+    let rows =
+        async |database| content(node, &["-a", "-t", "customers", "-t", "odd*", database]).await;
     assert_eq!(rows("new").await, rows("old").await);
-    for args in
-        [&["--inserts"][..], &["--clean", "--quote-all-identifiers"], &["--clean", "--create"], &["-E", "LATIN1"], &["-Ft"], &["-Fc"]]
-    {
+    for args in [
+        &["--inserts"][..],
+        &["--clean", "--quote-all-identifiers"],
+        &["--clean", "--create"],
+        &["-E", "LATIN1"],
+        &["-Ft"],
+        &["-Fc"],
+    ] {
         loading.gives(&dump(args).await, "old").await;
     }
     let after = "SELECT concat_ws('/', current_setting('work_mem'), has_parameter_privilege('session_replication_role', 'SET'),
         (SELECT count(*) FROM events_26))";
-    assert_eq!(client(node).await.query_one(after, &[]).await.unwrap().get::<_, &str>(0), "7MB/t/0");
+    assert_eq!(
+        client(node).await.query_one(after, &[]).await.unwrap().get::<_, &str>(0),
+        "7MB/t/0"
+    );
     let archive = dump(&["-Fc"]).await;
     let end = plain.windows(8).rposition(|text| text == b"complete").unwrap();
-    for cut in [&plain[..plain.len() / 2], &plain[..end], &archive[..archive.len() - 20], &archive[..100]] {
+    for cut in
+        [&plain[..plain.len() / 2], &plain[..end], &archive[..archive.len() - 20], &archive[..100]]
+    {
         let refused = loading.load(cut).await.unwrap_err();
         assert!(refused.message.contains("not complete"), "{refused:?}");
     }
@@ -153,26 +202,75 @@ async fn scripts_give_what_psql_makes_of_them() {
     let disabled = "BEGIN; ALTER TABLE t DISABLE TRIGGER ALL; INSERT INTO t VALUES (1, 2, 'a'); INSERT INTO u VALUES ('b');
         COPY t FROM stdin (FORMAT csv);\n2,9,\"c\r\nd\"\n\\.\nALTER TABLE t ENABLE TRIGGER ALL; INSERT INTO t VALUES (3, 1, 'e'); COMMIT;";
     for (script, note) in [
-        (format!("{TABLES}SET session_replication_role = replica; INSERT INTO t VALUES (1, 5, 'a\r\nb');"), ""),
+        (
+            format!(
+                "{TABLES}SET session_replication_role = replica; INSERT INTO t VALUES (1, 5, 'a\r\nb');"
+            ),
+            "",
+        ),
         (format!("{TABLES}{disabled}"), ""),
-        (format!("CREATE SCHEMA public;\nDROP TABLE t;\nALTER TABLE ONLY u DROP CONSTRAINT k;\n{TABLES}"), "nothing to drop"),
-        (format!("\\set ON_ERROR_STOP off\n-- a\r{TABLES}\\copy u from stdin\nx\n\\.\nSET unknown_here = 1;"), "SET unknown_here = 1"),
-        ("SET standard_conforming_strings = off;\nCREATE TABLE a AS SELECT 'it\\'s;\n' AS b;".into(), ""),
-        (format!("{HEADER}\n{HEADER}\n{TABLES}{HEADER} complete"), "another dump begins inside the one at line 1"),
-        (format!("{TABLES}SELECT * FROM pg_catalog.pg_restore_relation_stats('version', 180000);"), "statistics are computed again"),
+        (
+            format!(
+                "CREATE SCHEMA public;\nDROP TABLE t;\nALTER TABLE ONLY u DROP CONSTRAINT k;\n{TABLES}"
+            ),
+            "nothing to drop",
+        ),
+        (
+            format!(
+                "\\set ON_ERROR_STOP off\n-- a\r{TABLES}\\copy u from stdin\nx\n\\.\nSET unknown_here = 1;"
+            ),
+            "SET unknown_here = 1",
+        ),
+        (
+            "SET standard_conforming_strings = off;\nCREATE TABLE a AS SELECT 'it\\'s;\n' AS b;"
+                .into(),
+            "",
+        ),
+        (
+            format!("{HEADER}\n{HEADER}\n{TABLES}{HEADER} complete"),
+            "another dump begins inside the one at line 1",
+        ),
+        (
+            format!(
+                "{TABLES}SELECT * FROM pg_catalog.pg_restore_relation_stats('version', 180000);"
+            ),
+            "statistics are computed again",
+        ),
     ] {
         let notes = loading.gives_as_psql(script.as_bytes(), script.as_bytes()).await;
         assert!(notes.contains(note), "{script}: {notes}");
         assert!(notes.is_empty() == note.is_empty(), "{script}: {notes}");
     }
-    let function = |setting| format!("CREATE FUNCTION f() RETURNS int LANGUAGE sql {setting} SET search_path TO 'a', 'b' AS 'SELECT 1';");
+    let function = |setting| {
+        format!(
+            "CREATE FUNCTION f() RETURNS int LANGUAGE sql {setting} SET search_path TO 'a', 'b' AS 'SELECT 1';"
+        )
+    };
     for (dump, script, note) in [
         (format!("\u{feff}--\r\n{TABLES}").into_bytes(), TABLES.to_string(), ""),
         (redirected(TABLES), TABLES.into(), ""),
-        (format!("DROP DATABASE other;\nCREATE DATABASE shop;\n\\c shop;\n{TABLES}").into(), TABLES.into(), "the cluster's database"),
-        (format!("BEGIN; SET unknown_here = 1; CREATE EXTENSION absent; {TABLES} COMMIT;").into(), TABLES.into(), "EXTENSION absent"),
-        (format!("{TABLES}create policy p on t\nto Web using (true); drop policy p on t;").into(), TABLES.into(), "role web was created"),
-        (function("SET \"log_min_messages\" TO 'fatal'").into(), function(""), "left out: SET log_min_messages in CREATE FUNCTION f()"),
+        (
+            format!("DROP DATABASE other;\nCREATE DATABASE shop;\n\\c shop;\n{TABLES}").into(),
+            TABLES.into(),
+            "the cluster's database",
+        ),
+        (
+            format!("BEGIN; SET unknown_here = 1; CREATE EXTENSION absent; {TABLES} COMMIT;")
+                .into(),
+            TABLES.into(),
+            "EXTENSION absent",
+        ),
+        (
+            format!("{TABLES}create policy p on t\nto Web using (true); drop policy p on t;")
+                .into(),
+            TABLES.into(),
+            "role web was created",
+        ),
+        (
+            function("SET \"log_min_messages\" TO 'fatal'").into(),
+            function(""),
+            "left out: SET log_min_messages in CREATE FUNCTION f()",
+        ),
     ] {
         let notes = loading.gives_as_psql(&dump, script.as_bytes()).await;
         assert!(notes.contains(note), "{script}: {notes}");
@@ -191,18 +289,32 @@ async fn what_is_not_loaded_is_refused_with_the_way_out() {
         (b"INSERT INTO a VALUES (1);".to_vec(), "without --data-only"),
         (b"CREATE TABLE a AS SELECT '\xe9';".to_vec(), "--encoding=UTF8"),
         (packed(b"PGDMP\x01\x0e"), "gunzip"),
-        (redirected("CREATE TABLE a (n text);\nINSERT INTO a VALUES ('x\ny');\n"), "pg_dump --file"),
+        (
+            redirected("CREATE TABLE a (n text);\nINSERT INTO a VALUES ('x\ny');\n"),
+            "pg_dump --file",
+        ),
         (after_table("BEGIN; INSERT INTO a VALUES (1);"), "no COMMIT"),
         (after_table("INSERT INTO a VALUES (1)"), "middle of a statement"),
         (after_table("COPY a FROM stdin;\n1"), "middle of a table"),
         (after_table("ALTER TABLE a DISABLE TRIGGER ALL;"), "no ENABLE TRIGGER ALL"),
         (after_table("\\restrict a\n\\restrict b\n\\unrestrict b"), "ends early"),
-        (after_table("CREATE FUNCTION f() RETURNS int RETURN 1; SET search_path = ''; DO 'BEGIN PERFORM f(); END';"), "without its schema"),
+        (
+            after_table(
+                "CREATE FUNCTION f() RETURNS int RETURN 1; SET search_path = ''; DO 'BEGIN PERFORM f(); END';",
+            ),
+            "without its schema",
+        ),
         (after_table("\\c second"), "dump of each"),
         (after_table("\\! true"), "line 2"),
         (after_table("COPY a FROM PROGRAM 'true';"), "without superuser rights"),
-        (after_table("SET ROLE mainstay; SELECT set_config('role', 'mainstay', false);"), "without superuser rights"),
-        (after_table("COPY _timescaledb_catalog.hypertable (id) FROM stdin;\n1\n\\."), "hypertables"),
+        (
+            after_table("SET ROLE mainstay; SELECT set_config('role', 'mainstay', false);"),
+            "without superuser rights",
+        ),
+        (
+            after_table("COPY _timescaledb_catalog.hypertable (id) FROM stdin;\n1\n\\."),
+            "hypertables",
+        ),
         (after_table("CREATE EXTENSION absent; CREATE TABLE b (n absent);"), "left out (absent)"),
     ] {
         let refused = loading.load(&dump).await.expect_err(said);

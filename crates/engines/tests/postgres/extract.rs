@@ -1,4 +1,5 @@
-//! Tests that a restored table has all of its related objects, or that the missing ones are listed. Results are compared with `pg_dump`.
+//! Tests that a restored table has all of its related objects, or that the missing ones are listed.
+//! Results are compared with `pg_dump`.
 
 use super::{
     dumps::{content, tool},
@@ -84,20 +85,30 @@ impl Pair {
 }
 
 fn table(name: &str) -> Part {
-    Part { database: None, name: Some(name.into()), rename: None, replace: false, stage: format!("mainstay_{name}") }
+    Part {
+        database: None,
+        name: Some(name.into()),
+        rename: None,
+        replace: false,
+        stage: format!("mainstay_{name}"),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dropped_tables_come_back_with_all_that_they_had() {
     let pair = Pair::new().await;
     let before = content(&pair.target, &["shop"]).await;
-    pair.run("DROP TABLE part1, cats, orders; ALTER DEFAULT PRIVILEGES GRANT DELETE ON TABLES TO reader").await;
+    pair.run(
+        "DROP TABLE part1, cats, orders; ALTER DEFAULT PRIVILEGES GRANT DELETE ON TABLES TO reader",
+    )
+    .await;
     pair.lists(table("part1"), &[]).await;
     pair.lists(table("cats"), &[]).await;
     pair.lists(table("orders"), &["subscribers of publication feed"]).await;
     pair.run("ALTER DEFAULT PRIVILEGES REVOKE DELETE ON TABLES FROM reader").await;
     // A table that is made a child again has declared its columns itself.
-    let after = content(&pair.target, &["shop"]).await.replace("    name text,\n    lives", "    lives");
+    let after =
+        content(&pair.target, &["shop"]).await.replace("    name text,\n    lives", "    lives");
     assert_eq!(after, before);
 }
 
@@ -106,10 +117,23 @@ async fn a_replaced_table_stays_published_and_gives_no_number_twice() {
     let pair = Pair::new().await;
     pair.run("INSERT INTO orders (a) VALUES (5), (6); CREATE INDEX newer ON orders (b); ALTER PUBLICATION feed SET TABLE orders").await;
     let replace = Part { replace: true, ..table("orders") };
-    pair.lists(replace, &["subscribers of publication feed", "index public.newer, which only the replaced table had"]).await;
+    pair.lists(
+        replace,
+        &[
+            "subscribers of publication feed",
+            "index public.newer, which only the replaced table had",
+        ],
+    )
+    .await;
     let next = "INSERT INTO orders (a) VALUES (7) RETURNING concat_ws('/', id, down, (SELECT attnames FROM pg_publication_tables))";
-    assert_eq!(client(&pair.target).await.query_one(next, &[]).await.unwrap().get::<_, &str>(0), "5/-5/{id,down,a,b}");
-    assert_eq!(pair.extract(Part { replace: true, ..table("cats") }).await.unwrap_err().code, "table_needed");
+    assert_eq!(
+        client(&pair.target).await.query_one(next, &[]).await.unwrap().get::<_, &str>(0),
+        "5/-5/{id,down,a,b}"
+    );
+    assert_eq!(
+        pair.extract(Part { replace: true, ..table("cats") }).await.unwrap_err().code,
+        "table_needed"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -120,9 +144,21 @@ async fn what_does_not_come_back_is_listed_or_refused() {
          DROP PUBLICATION feed; DROP ROLE reader; ALTER SEQUENCE numbers RESTART; ALTER TYPE amount ALTER ATTRIBUTE n TYPE numeric(9, 1)",
     )
     .await;
-    pair.lists(table("part1"), &["would overlap", "SELECT of reader on column note", "role \"reader\" does not exist"]).await;
-    pair.lists(Part { rename: Some("earlier".into()), ..table("part2") }, &["ATTACH PARTITION"]).await;
-    let lost = ["trigger touch", "disabled state", "policy own", "publication feed", "USAGE of reader", "touch() does not exist"];
+    pair.lists(
+        table("part1"),
+        &["would overlap", "SELECT of reader on column note", "role \"reader\" does not exist"],
+    )
+    .await;
+    pair.lists(Part { rename: Some("earlier".into()), ..table("part2") }, &["ATTACH PARTITION"])
+        .await;
+    let lost = [
+        "trigger touch",
+        "disabled state",
+        "policy own",
+        "publication feed",
+        "USAGE of reader",
+        "touch() does not exist",
+    ];
     pair.lists(table("orders"), &lost).await;
     let rounded = pair.extract(table("bills")).await.unwrap_err();
     assert!(rounded.message.contains("bills has other values"), "{rounded:?}");
@@ -135,18 +171,47 @@ async fn files_and_whole_databases_have_all_rows() {
     let pair = Pair::new().await;
     let engine = pair.bed.engine.abilities().extract.unwrap();
     let file = pair.bed.dir.path().join("file");
-    let export = async |name| engine.export(&pair.source, name, ExportFormat::Sql, std::fs::File::create(&file).unwrap()).await;
+    let export = async |name| {
+        engine
+            .export(&pair.source, name, ExportFormat::Sql, std::fs::File::create(&file).unwrap())
+            .await
+    };
     assert_eq!(export("carts").await.unwrap_err().code, "no_rows");
     pair.run("DROP TABLE animals, events CASCADE").await;
     for (name, rows) in [("animals", 1), ("events", 2)] {
         export(name).await.unwrap();
-        tool(&pair.target, "psql", &["-X", "-v", "ON_ERROR_STOP=1", "shop"], &std::fs::read(&file).unwrap()).await;
-        assert_eq!(admin_in(&pair.target, "shop").await.query(&format!("TABLE {name}"), &[]).await.unwrap().len(), rows);
+        tool(
+            &pair.target,
+            "psql",
+            &["-X", "-v", "ON_ERROR_STOP=1", "shop"],
+            &std::fs::read(&file).unwrap(),
+        )
+        .await;
+        assert_eq!(
+            admin_in(&pair.target, "shop")
+                .await
+                .query(&format!("TABLE {name}"), &[])
+                .await
+                .unwrap()
+                .len(),
+            rows
+        );
     }
-    let copied = pair.extract(Part { name: None, rename: Some("earlier".into()), ..table("whole") }).await.unwrap();
-    let lost =
-        ["owners and privileges of reader", "the rows of public.carts", "on sequence", "on table public.orders", "on table public.part1"];
+    let copied = pair
+        .extract(Part { name: None, rename: Some("earlier".into()), ..table("whole") })
+        .await
+        .unwrap();
+    let lost = [
+        "owners and privileges of reader",
+        "the rows of public.carts",
+        "on sequence",
+        "on table public.orders",
+        "on table public.part1",
+    ];
     assert!(copied.rows == 6, "{copied:#?}");
     assert!(copied.left_out.len() == lost.len(), "{copied:#?}");
-    assert!(lost.iter().zip(&copied.left_out).all(|(what, said)| said.contains(what)), "{copied:#?}");
+    assert!(
+        lost.iter().zip(&copied.left_out).all(|(what, said)| said.contains(what)),
+        "{copied:#?}"
+    );
 }

@@ -46,9 +46,9 @@ CREATE POLICY own ON events_26 TO tenant USING (n < 5);
 ALTER TABLE events_26 ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 "#;
 
-/// A way to store tables that an extension brings, as Hydra's `columnar`, and that no new cluster has.
-const OTHER_METHOD: &str =
-    "CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler; ALTER EXTENSION plpgsql ADD ACCESS METHOD other";
+/// A way to store tables that an extension brings, as Hydra's `columnar`, and that no new cluster
+/// has.
+const OTHER_METHOD: &str = "CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler; ALTER EXTENSION plpgsql ADD ACCESS METHOD other";
 
 const HELD: &str = r#"
 SELECT concat_ws('/', (SELECT count(*) || max(shout) FROM customers), (SELECT string_agg(note, '|' ORDER BY id) FROM "odd ""name; --"),
@@ -76,11 +76,20 @@ fn source(node: &Node) -> Source {
 
 /// A primary of the newest version that is unpacked or installed.
 pub async fn newest(bed: &Bed, engine: &str, cluster: &str) -> Option<Node> {
-    let unpacked = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps")).into_iter().flatten().flatten();
-    let mut unpacked: Vec<PathBuf> = unpacked.filter_map(|entry| entry.path().canonicalize().ok()).collect();
-    unpacked.extend(std::env::var_os("MAINSTAY_ENGINE_DIRS").iter().flat_map(std::env::split_paths));
-    let found = mainstay_engines::by_name(engine).unwrap().discover(bed.runtime.as_ref(), &unpacked).await;
-    let mut node = Node { installed: found.into_iter().max_by_key(|installed| installed.version.clone())?, ..bed.node(cluster, 1).await };
+    let unpacked = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let mut unpacked: Vec<PathBuf> =
+        unpacked.filter_map(|entry| entry.path().canonicalize().ok()).collect();
+    unpacked
+        .extend(std::env::var_os("MAINSTAY_ENGINE_DIRS").iter().flat_map(std::env::split_paths));
+    let found =
+        mainstay_engines::by_name(engine).unwrap().discover(bed.runtime.as_ref(), &unpacked).await;
+    let mut node = Node {
+        installed: found.into_iter().max_by_key(|installed| installed.version.clone())?,
+        ..bed.node(cluster, 1).await
+    };
     (node.plan.engine, node.plan.version) = (engine.into(), node.installed.version.clone());
     bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
     bed.start(&node).await;
@@ -89,7 +98,11 @@ pub async fn newest(bed: &Bed, engine: &str, cluster: &str) -> Option<Node> {
 }
 
 async fn run(node: &Node, statements: &str) {
-    client(node).await.batch_execute(statements).await.unwrap_or_else(|e| panic!("{statements}: {e:?}"));
+    client(node)
+        .await
+        .batch_execute(statements)
+        .await
+        .unwrap_or_else(|e| panic!("{statements}: {e:?}"));
 }
 
 async fn answer(node: &Node, question: &str) -> String {
@@ -101,8 +114,16 @@ async fn dumped(node: &Node, tools: &Node) -> Vec<String> {
     let Source { host, port, user, database, password, .. } = source(node);
     let exec = Exec {
         program: tools.installed.bin_dir.join("pg_dump"),
-        args: ["--data-only", "-h", &host, "-p", &port.to_string(), "-U", &user, &database].map(String::from).into(),
-        env: tools.installed.env.clone().into_iter().chain([("PGPASSWORD".into(), password.reveal().into())]).collect(),
+        args: ["--data-only", "-h", &host, "-p", &port.to_string(), "-U", &user, &database]
+            .map(String::from)
+            .into(),
+        env: tools
+            .installed
+            .env
+            .clone()
+            .into_iter()
+            .chain([("PGPASSWORD".into(), password.reveal().into())])
+            .collect(),
         working_dir: tools.paths.root.clone(),
         user: tools.installed.user.clone(),
         stdin: vec![],
@@ -112,13 +133,18 @@ async fn dumped(node: &Node, tools: &Node) -> Vec<String> {
     };
     let out = tools.runtime.exec(exec).await.unwrap();
     assert_eq!(out.status, 0, "{}", out.stderr);
-    let is_data = |line: &&str| !["--", "\\restrict", "\\unrestrict"].iter().any(|start| line.starts_with(start)) && !line.is_empty();
-    let mut lines: Vec<String> = String::from_utf8(out.stdout).unwrap().lines().filter(is_data).map(String::from).collect();
+    let is_data = |line: &&str| {
+        !["--", "\\restrict", "\\unrestrict"].iter().any(|start| line.starts_with(start))
+            && !line.is_empty()
+    };
+    let mut lines: Vec<String> =
+        String::from_utf8(out.stdout).unwrap().lines().filter(is_data).map(String::from).collect();
     lines.sort();
     lines
 }
 
-/// The checks that stop a migration. The tools of this machine may be older than what is safe with strangers.
+/// The checks that stop a migration. The tools of this machine may be older than what is safe with
+/// strangers.
 async fn stops(migration: &dyn Migration, old: &Node, new: &Node) -> Option<String> {
     let mut checks = migration.check(new, Some(&source(old))).await.unwrap().checks;
     checks.retain(|check| check.name != "tools");
@@ -150,18 +176,27 @@ async fn an_unreadable_large_object_stops_the_checks() {
 async fn a_database_is_copied_with_all_that_it_holds() {
     let bed = Bed::new().await;
     let (old, new, migration) = pair(&bed).await;
-    client(&old).await.batch_execute("ALTER TABLE customers SET ACCESS METHOD other").await.unwrap();
+    client(&old)
+        .await
+        .batch_execute("ALTER TABLE customers SET ACCESS METHOD other")
+        .await
+        .unwrap();
     let from = source(&old);
     let survey = migration.check(&new, Some(&from)).await.unwrap();
     // The tools of this machine may be older than what is safe with strangers.
-    let stops: Vec<_> = survey.checks.iter().filter(|c| c.result == CheckResult::Stop && c.name != "tools").collect();
+    let stops: Vec<_> = survey
+        .checks
+        .iter()
+        .filter(|c| c.result == CheckResult::Stop && c.name != "tools")
+        .collect();
     assert!(stops.is_empty(), "{survey:?}");
     assert!(survey.tables == 4, "{survey:?}");
 
     let open = client(&old).await;
     let mark = migration.stop_writes(&new, &from).await.unwrap();
     assert!(open.batch_execute("SELECT 1").await.is_err(), "sessions of before are over");
-    let refused = client(&old).await.batch_execute("INSERT INTO carts VALUES (2)").await.unwrap_err();
+    let refused =
+        client(&old).await.batch_execute("INSERT INTO carts VALUES (2)").await.unwrap_err();
     assert_eq!(refused.code(), Some(&SqlState::READ_ONLY_SQL_TRANSACTION));
     for _ in 0..2 {
         let notes = migration.copy(&new, &from, &Progress::default()).await.unwrap();
@@ -171,7 +206,8 @@ async fn a_database_is_copied_with_all_that_it_holds() {
     let arrived = migration.compare(&new, &from, &mark, false).await.unwrap();
     assert_eq!((arrived.tables, arrived.rows, arrived.notes), (4, Some(1015), vec![]));
     assert!(migration.to_allow_writes(&new, &from, survey.before.as_deref()).contains("RESET"));
-    let seen: i64 = client(&new).await.query_one("SELECT count(*) FROM events_26", &[]).await.unwrap().get(0);
+    let seen: i64 =
+        client(&new).await.query_one("SELECT count(*) FROM events_26", &[]).await.unwrap().get(0);
     assert_eq!(seen, 4, "the policy applies to the cluster's user");
     assert_eq!(held(&new).await, held(&old).await);
     let next = "INSERT INTO customers (name) VALUES ('next') RETURNING id";
@@ -179,14 +215,25 @@ async fn a_database_is_copied_with_all_that_it_holds() {
     assert!(!new.paths.run.join("migration.schema").exists());
     assert!(!new.paths.run.join("migration.list").exists());
 
-    assert!(migration.compare(&new, &from, &mark, false).await.unwrap_err().message.contains("customers"));
+    assert!(
+        migration
+            .compare(&new, &from, &mark, false)
+            .await
+            .unwrap_err()
+            .message
+            .contains("customers")
+    );
     migration.allow_writes(&new, &from, survey.before.as_deref()).await.unwrap();
     client(&old).await.batch_execute("INSERT INTO carts VALUES (2)").await.unwrap();
-    std::fs::write(new.paths.run.join("migration.schema"), "of a migration that was cancelled").unwrap();
+    std::fs::write(new.paths.run.join("migration.schema"), "of a migration that was cancelled")
+        .unwrap();
     migration.empty(&new).await.unwrap();
     assert!(!new.paths.run.join("migration.schema").exists());
     let again = migration.check(&new, None).await.unwrap();
-    assert!(again.checks.iter().any(|c| c.name == "target" && c.result == CheckResult::Ok), "{again:?}");
+    assert!(
+        again.checks.iter().any(|c| c.name == "target" && c.result == CheckResult::Ok),
+        "{again:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -195,20 +242,32 @@ async fn what_would_be_lost_is_found_before() {
     let (old, new, migration) = pair(&bed).await;
     let stops = async |from: &Source, into: &Node| -> Vec<String> {
         let found = migration.check(into, Some(from)).await.unwrap().checks;
-        found.into_iter().filter(|c| c.result == CheckResult::Stop && c.name != "tools").map(|c| c.name).collect()
+        found
+            .into_iter()
+            .filter(|c| c.result == CheckResult::Stop && c.name != "tools")
+            .map(|c| c.name)
+            .collect()
     };
     let owner = client(&old).await;
     let rights = "CREATE ROLE app LOGIN PASSWORD 'x'; GRANT SELECT ON ALL TABLES IN SCHEMA public TO app; REVOKE ALL ON carts FROM app;
         ALTER TABLE customers ENABLE ROW LEVEL SECURITY";
     owner.batch_execute(rights).await.unwrap();
     let app = Source { user: "app".into(), password: Secret::new("x"), ..source(&old) };
-    assert_eq!(stops(&app, &new).await, ["owner", "privileges", "large objects", "row-level security"]);
+    assert_eq!(
+        stops(&app, &new).await,
+        ["owner", "privileges", "large objects", "row-level security"]
+    );
     assert_eq!(stops(&Source { password: Secret::new("wrong"), ..app }, &new).await, ["login"]);
-    assert_eq!(stops(&Source { tls: SourceTls::Verify, ..source(&old) }, &new).await, ["login"], "this server has no TLS");
+    assert_eq!(
+        stops(&Source { tls: SourceTls::Verify, ..source(&old) }, &new).await,
+        ["login"],
+        "this server has no TLS"
+    );
     assert_eq!(stops(&source(&new), &old).await, ["target"], "nothing is overwritten");
 }
 
-/// Inserts one row after the other until the server takes no more, and returns the numbers that were acknowledged.
+/// Inserts one row after the other until the server takes no more, and returns the numbers that
+/// were acknowledged.
 async fn write_on(node: Node) -> Vec<i32> {
     let writer = client(&node).await;
     let mut acked = vec![];
@@ -242,42 +301,76 @@ async fn a_source_is_followed_until_the_cutover_and_loses_nothing() {
 
     let survey = migration.check(&new, Some(&from)).await.unwrap();
     assert!(survey.is_live, "{survey:?}");
-    assert!(format!("{survey:?}").contains("copied while writes pause: large objects"), "{survey:?}");
+    assert!(
+        format!("{survey:?}").contains("copied while writes pause: large objects"),
+        "{survey:?}"
+    );
     let before = survey.before.as_deref();
     let writing = tokio::spawn(write_on(old.clone()));
     for _ in 0..2 {
         live.follow(&new, &from, NAME, before, &Progress::default()).await.unwrap();
     }
     // A table without a key, whose changes need all of the old row.
-    run(&old, "UPDATE events SET n = n + 1; DELETE FROM events WHERE n = 2; UPDATE notes SET b = '2'").await;
+    run(
+        &old,
+        "UPDATE events SET n = n + 1; DELETE FROM events WHERE n = 2; UPDATE notes SET b = '2'",
+    )
+    .await;
     let unreplicated = "INSERT INTO carts VALUES (2); SELECT lo_unlink(oid) FROM pg_largeobject_metadata; SELECT lo_from_bytea(7, 'later')";
     client(&old).await.batch_execute(unreplicated).await.unwrap();
     is_blocked_until_it_is_safe(migration, &old, &new).await;
     // As if the source had been away when the copy of a table was given up.
-    let system: String = admin(&new).await.query_one("SELECT system_identifier::text FROM pg_control_system()", &[]).await.unwrap().get(0);
-    let slot = format!("SELECT pg_create_logical_replication_slot('pg_7_sync_8_{system}', 'pgoutput')");
+    let system: String = admin(&new)
+        .await
+        .query_one("SELECT system_identifier::text FROM pg_control_system()", &[])
+        .await
+        .unwrap()
+        .get(0);
+    let slot =
+        format!("SELECT pg_create_logical_replication_slot('pg_7_sync_8_{system}', 'pgoutput')");
     client(&old).await.batch_execute(&slot).await.unwrap();
     let verified = live.verify(&new, &from, NAME, &Progress::default()).await.unwrap();
     let begun = Instant::now();
     let mark = live.hand_over(&new, &from, NAME, &verified.mark).await.unwrap();
     migration.compare(&new, &from, &mark, true).await.unwrap();
     live.detach(&new, NAME).await.unwrap();
-    mainstay_testkit::assert_fast("the pause of a cutover", begun.elapsed(), Duration::from_secs(2));
+    mainstay_testkit::assert_fast(
+        "the pause of a cutover",
+        begun.elapsed(),
+        Duration::from_secs(2),
+    );
     live.clean(&new, &from, NAME, before).await.unwrap();
 
     let acked = writing.await.unwrap();
-    let there: Vec<i32> = client(&new).await.query("SELECT id FROM customers", &[]).await.unwrap().iter().map(|r| r.get(0)).collect();
+    let there: Vec<i32> = client(&new)
+        .await
+        .query("SELECT id FROM customers", &[])
+        .await
+        .unwrap()
+        .iter()
+        .map(|r| r.get(0))
+        .collect();
     assert!(!acked.is_empty(), "{} of {acked:?}", there.len());
     assert!(acked.iter().all(|id| there.contains(id)), "{} of {acked:?}", there.len());
     let rest =
         "SELECT concat_ws('/', (SELECT sum(n) FROM events), (SELECT sum(id) FROM carts), (SELECT n FROM theirs), (SELECT n FROM added), (SELECT b FROM notes),
         (SELECT min(score) FROM customers), (SELECT string_agg(convert_from(lo_get(oid), 'UTF8'), '') FROM pg_largeobject_metadata))";
-    assert_eq!(admin_in(&new, "new").await.query_one(rest, &[]).await.unwrap().get::<_, String>(0), "163/3/1/1/2/3/later");
+    assert_eq!(
+        admin_in(&new, "new").await.query_one(rest, &[]).await.unwrap().get::<_, String>(0),
+        "163/3/1/1/2/3/later"
+    );
     let next = "INSERT INTO customers (name) VALUES ('next') RETURNING id";
-    assert!(client(&new).await.query_one(next, &[]).await.unwrap().get::<_, i32>(0) > *acked.last().unwrap());
+    assert!(
+        client(&new).await.query_one(next, &[]).await.unwrap().get::<_, i32>(0)
+            > *acked.last().unwrap()
+    );
     nothing_is_left(&old, &new).await;
     migration.allow_writes(&new, &from, before).await.unwrap();
-    client(&old).await.batch_execute("INSERT INTO customers (name) VALUES ('again')").await.unwrap();
+    client(&old)
+        .await
+        .batch_execute("INSERT INTO customers (name) VALUES ('again')")
+        .await
+        .unwrap();
 }
 
 /// By changed definitions, and by a session that could write after the cutover.
@@ -286,24 +379,43 @@ async fn is_blocked_until_it_is_safe(migration: &dyn Migration, old: &Node, new:
     let live = migration.live().unwrap();
     let changed = "ALTER TABLE customers ADD score int NOT NULL DEFAULT 3 CHECK (score > 0);
         CREATE TABLE events_27 PARTITION OF events DEFAULT; CREATE TABLE added AS SELECT 1 AS n";
-    client(old).await.batch_execute(&format!("{changed}; INSERT INTO events VALUES ('2027-05-01', 100)")).await.unwrap();
+    client(old)
+        .await
+        .batch_execute(&format!("{changed}; INSERT INTO events VALUES ('2027-05-01', 100)"))
+        .await
+        .unwrap();
     let blocked = live.lag(new, &from, NAME).await.unwrap_err();
     assert!(blocked.is_transient(), "{blocked:?}");
     assert!(blocked.message.contains("CHECK"), "{blocked:?}");
     assert!(blocked.message.contains("=public.added"), "{blocked:?}");
-    client(new).await.batch_execute(blocked.message.split_once("they are: ").unwrap().1).await.unwrap();
+    client(new)
+        .await
+        .batch_execute(blocked.message.split_once("they are: ").unwrap().1)
+        .await
+        .unwrap();
     client(new).await.batch_execute("CREATE TABLE added (n int)").await.unwrap();
     let little = Source { max_retained: Some(1), ..from.clone() };
     assert_eq!(live.lag(new, &little, NAME).await.unwrap_err().code, "too_much_retained");
-    eventually("it caught up", || async { live.lag(new, &from, NAME).await.is_ok_and(|bytes| bytes < 1 << 20) }).await;
+    eventually("it caught up", || async {
+        live.lag(new, &from, NAME).await.is_ok_and(|bytes| bytes < 1 << 20)
+    })
+    .await;
     let web = "REVOKE pg_signal_backend FROM old; CREATE ROLE web LOGIN PASSWORD 'x'; GRANT INSERT ON carts TO web";
     admin_in(old, "old").await.batch_execute(web).await.unwrap();
     let at = format!("host={} port={} dbname=old user=web password=x", from.host, from.port);
     let stranger = tokio_postgres::connect(&at, NoTls).await.unwrap();
-    assert!(live.hand_over(new, &from, NAME, "").await.unwrap_err().message.starts_with("sessions of web could still write"));
+    assert!(
+        live.hand_over(new, &from, NAME, "")
+            .await
+            .unwrap_err()
+            .message
+            .starts_with("sessions of web could still write")
+    );
     drop(stranger);
-    eventually("its session ended", || async { !format!("{:?}", migration.check(new, Some(&from)).await).contains("sessions of web") })
-        .await;
+    eventually("its session ended", || async {
+        !format!("{:?}", migration.check(new, Some(&from)).await).contains("sessions of web")
+    })
+    .await;
 }
 
 async fn nothing_is_left(old: &Node, new: &Node) {
@@ -316,8 +428,13 @@ async fn nothing_is_left(old: &Node, new: &Node) {
     for node in [old, new] {
         let database = node.plan.accounts.user.database.clone().unwrap();
         let mut config = tokio_postgres::Config::new();
-        config.host_path(&node.paths.sockets).port(node.plan.port).user("mainstay").dbname(&database);
-        let (client, connection) = config.password(node.plan.accounts.admin.reveal()).connect(NoTls).await.unwrap();
+        config
+            .host_path(&node.paths.sockets)
+            .port(node.plan.port)
+            .user("mainstay")
+            .dbname(&database);
+        let (client, connection) =
+            config.password(node.plan.accounts.admin.reveal()).connect(NoTls).await.unwrap();
         tokio::spawn(connection);
         let count: i64 = client.query_one(left, &[]).await.unwrap().get(0);
         assert_eq!(count, 0, "{database}");

@@ -1,5 +1,5 @@
-//! Tests that common database contents and owners' settings never break a backup, a write pause or a restore, and are never lost
-//! silently.
+//! Tests that common database contents and owners' settings never break a backup, a write pause or
+//! a restore, and are never lost silently.
 
 use super::*;
 use mainstay_model::backup::{DamagedTable, UnloggedTable};
@@ -9,14 +9,28 @@ use tokio_postgres::error::SqlState;
 impl Bed {
     /// A backup, laid out as the data of a node that nobody needs.
     async fn captured(&self, node: &Node, name: &str) -> Facts {
-        let source = self.engine.abilities().backups.unwrap().capture(node, &Progress::default()).await.unwrap();
+        let source = self
+            .engine
+            .abilities()
+            .backups
+            .unwrap()
+            .capture(node, &Progress::default())
+            .await
+            .unwrap();
         let into = self.dir.path().join(name);
         std::fs::create_dir_all(&into).unwrap();
         self.store(source, &into).await.unwrap()
     }
 
     async fn hold_and_release(&self, node: &Node) {
-        let mut held = self.engine.abilities().consistency.unwrap().hold(node, Duration::from_secs(20)).await.unwrap();
+        let mut held = self
+            .engine
+            .abilities()
+            .consistency
+            .unwrap()
+            .hold(node, Duration::from_secs(20))
+            .await
+            .unwrap();
         held.confirm().await.unwrap();
         held.release().await.unwrap();
     }
@@ -53,10 +67,21 @@ async fn what_owners_keep_with_a_database_or_a_role_reaches_no_session_of_ours()
     }
     // The administrator itself and the role of the replicas, whoever did that.
     for role in ["mainstay", "mainstay_replication"] {
-        owner.batch_execute(&format!("ALTER ROLE {role} SET default_transaction_isolation = serializable")).await.unwrap();
-        owner.batch_execute(&format!("ALTER ROLE {role} SET default_transaction_read_only = on")).await.unwrap();
+        owner
+            .batch_execute(&format!(
+                "ALTER ROLE {role} SET default_transaction_isolation = serializable"
+            ))
+            .await
+            .unwrap();
+        owner
+            .batch_execute(&format!("ALTER ROLE {role} SET default_transaction_read_only = on"))
+            .await
+            .unwrap();
     }
-    eventually("the replica has them too", || async { bed.probe(&replica).await.lag_bytes == Some(0) }).await;
+    eventually("the replica has them too", || async {
+        bed.probe(&replica).await.lag_bytes == Some(0)
+    })
+    .await;
     for from in [&node, &replica] {
         let facts = bed.captured(from, from.plan.name.as_str()).await;
         assert_eq!(facts.exact["tables.source"], 3, "{facts:?}");
@@ -78,11 +103,14 @@ async fn login_admin(node: &Node, database: &str) -> Client {
     client
 }
 
-/// One database without an encoding and a table named in Latin-1 in it, and one whose own name is no UTF-8.
+/// One database without an encoding and a table named in Latin-1 in it, and one whose own name is
+/// no UTF-8.
 async fn with_other_encodings(node: &Node) {
     let user = client(node).await;
     let create = |name: &str, encoding: &str| {
-        format!("CREATE DATABASE {name} ENCODING '{encoding}' LOCALE_PROVIDER libc LOCALE 'C' TEMPLATE template0")
+        format!(
+            "CREATE DATABASE {name} ENCODING '{encoding}' LOCALE_PROVIDER libc LOCALE 'C' TEMPLATE template0"
+        )
     };
     user.batch_execute(&create("old", "SQL_ASCII")).await.unwrap();
     user.batch_execute(&create("west", "LATIN1")).await.unwrap();
@@ -109,7 +137,10 @@ async fn names_that_are_no_utf8_are_shown_escaped_and_stop_nothing() {
     let backups = bed.engine.abilities().backups.unwrap();
     let mut target = bed.node("target", 1).await;
     target.exposure = Exposure::Isolated;
-    let facts = bed.store(backups.capture(&node, &Progress::default()).await.unwrap(), &target.paths.data).await.unwrap();
+    let facts = bed
+        .store(backups.capture(&node, &Progress::default()).await.unwrap(), &target.paths.data)
+        .await
+        .unwrap();
     all_good(&backups.prepare(&target, &facts).await.unwrap());
     bed.start(&target).await;
     all_good(&backups.check(&target, &facts).await.unwrap());
@@ -141,12 +172,23 @@ async fn an_application_that_holds_every_connection_stops_neither_backup_nor_hol
     bed.captured(&node, "full").await;
     bed.hold_and_release(&node).await;
 
-    // While it is held nobody enters a database that was left out, and nobody who waits gets an error.
+    // While it is held nobody enters a database that was left out, and nobody who waits gets an
+    // error.
     pool.truncate(6);
-    let held = bed.engine.abilities().consistency.unwrap().hold(&node, Duration::from_secs(20)).await.unwrap();
+    let held = bed
+        .engine
+        .abilities()
+        .consistency
+        .unwrap()
+        .hold(&node, Duration::from_secs(20))
+        .await
+        .unwrap();
     let entering = user_in(&node, "d3");
     tokio::pin!(entering);
-    assert!(tokio::time::timeout(Duration::from_millis(500), &mut entering).await.is_err(), "it waits");
+    assert!(
+        tokio::time::timeout(Duration::from_millis(500), &mut entering).await.is_err(),
+        "it waits"
+    );
     held.release().await.unwrap();
     entering.await.batch_execute("CREATE TABLE t (n int)").await.unwrap();
 }
@@ -158,12 +200,18 @@ async fn unlogged_tables_outlive_a_planned_stop_and_are_named_where_they_do_not(
     client(&node).await.batch_execute("CREATE UNLOGGED TABLE empty (n int)").await.unwrap();
     let replica = bed.replica(&node, 2).await;
     bed.engine.server().unwrap().stopping(&node).await.unwrap();
-    let name_of = |tables: &[UnloggedTable]| tables.iter().map(|t| t.name.clone()).collect::<Vec<_>>();
+    let name_of =
+        |tables: &[UnloggedTable]| tables.iter().map(|t| t.name.clone()).collect::<Vec<_>>();
     let live = bed.engine.abilities().failover.unwrap().unlogged(&node).await.unwrap();
     assert_eq!(name_of(&live), ["source.public.u"]);
     assert!(live[0].bytes >= 5 * 8192, "{live:?}");
     for from in [&node, &replica] {
-        assert_eq!(name_of(&bed.captured(from, from.plan.name.as_str()).await.unlogged), ["source.public.u"], "{}", from.plan.name);
+        assert_eq!(
+            name_of(&bed.captured(from, from.plan.name.as_str()).await.unlogged),
+            ["source.public.u"],
+            "{}",
+            from.plan.name
+        );
     }
     bed.stop(&node).await;
     bed.start(&node).await;
@@ -175,7 +223,14 @@ async fn a_backup_of_a_replica_has_what_it_replayed_and_claims_no_more() {
     let bed = Bed::new().await;
     let node = filled(&bed).await;
     let replica = bed.replica(&node, 2).await;
-    let source = bed.engine.abilities().backups.unwrap().capture(&replica, &Progress::default()).await.unwrap();
+    let source = bed
+        .engine
+        .abilities()
+        .backups
+        .unwrap()
+        .capture(&replica, &Progress::default())
+        .await
+        .unwrap();
     client(&node).await.batch_execute("INSERT INTO b VALUES (1)").await.unwrap();
     let written = bed.probe(&node).await.position.unwrap().bytes;
     let on_replica = admin(&replica).await;
@@ -189,7 +244,10 @@ async fn a_backup_of_a_replica_has_what_it_replayed_and_claims_no_more() {
     on_replica.batch_execute("SELECT pg_wal_replay_pause()").await.unwrap();
     let paused_at = mainstay_model::Time::from(jiff::Timestamp::now());
     const IS_PAUSED: &str = "SELECT pg_get_wal_replay_pause_state() = 'paused'";
-    eventually("replay is paused", || async { on_replica.query_one_scalar::<bool, _>(IS_PAUSED, &[]).await.unwrap() }).await;
+    eventually("replay is paused", || async {
+        on_replica.query_one_scalar::<bool, _>(IS_PAUSED, &[]).await.unwrap()
+    })
+    .await;
     client(&node).await.batch_execute("INSERT INTO b VALUES (2)").await.unwrap();
 
     let mut copy = bed.node("copy", 1).await;
@@ -202,7 +260,10 @@ async fn a_backup_of_a_replica_has_what_it_replayed_and_claims_no_more() {
     bed.stop(&copy).await;
     copy.exposure = Exposure::Served;
     bed.start(&copy).await;
-    assert_eq!(client(&copy).await.query_scalar::<i32, _>("SELECT n FROM b", &[]).await.unwrap(), [1]);
+    assert_eq!(
+        client(&copy).await.query_scalar::<i32, _>("SELECT n FROM b", &[]).await.unwrap(),
+        [1]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -211,10 +272,17 @@ async fn accounts_are_put_back_whole_and_nothing_is_taken_from_anybody() {
     let node = bed.primary("mended").await;
     let locked = "ALTER ROLE mended NOLOGIN CONNECTION LIMIT 0 VALID UNTIL '2020-01-01'";
     admin(&node).await.batch_execute(locked).await.unwrap();
-    admin(&node).await.batch_execute("ALTER ROLE mainstay_replication CONNECTION LIMIT 0 VALID UNTIL '2020-01-01'").await.unwrap();
+    admin(&node)
+        .await
+        .batch_execute(
+            "ALTER ROLE mainstay_replication CONNECTION LIMIT 0 VALID UNTIL '2020-01-01'",
+        )
+        .await
+        .unwrap();
     let keeper = bed.engine.abilities().accounts.unwrap();
     keeper.ensure(&node).await.unwrap();
-    let given = "CREATE ROLE team NOLOGIN; GRANT team TO mended; ALTER DATABASE mended OWNER TO team";
+    let given =
+        "CREATE ROLE team NOLOGIN; GRANT team TO mended; ALTER DATABASE mended OWNER TO team";
     client(&node).await.batch_execute(given).await.unwrap();
     keeper.ensure(&node).await.unwrap();
     let owner = "SELECT pg_get_userbyid(datdba)::text FROM pg_database WHERE datname = 'mended'";
@@ -223,21 +291,32 @@ async fn accounts_are_put_back_whole_and_nothing_is_taken_from_anybody() {
 
     admin(&node).await.batch_execute("ALTER DATABASE mended RENAME TO better").await.unwrap();
     keeper.ensure(&node).await.unwrap();
-    let named = "SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database WHERE NOT datistemplate";
-    assert_eq!(admin(&node).await.query_one(named, &[]).await.unwrap().get::<_, &str>(0), "better postgres");
+    let named =
+        "SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database WHERE NOT datistemplate";
+    assert_eq!(
+        admin(&node).await.query_one(named, &[]).await.unwrap().get::<_, &str>(0),
+        "better postgres"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replication_user_of_an_earlier_version_gets_to_read_all_rows() {
     let bed = Bed::new().await;
     let node = bed.primary("earlier").await;
-    admin(&node).await.batch_execute("CREATE ROLE feed REPLICATION; CREATE ROLE reader").await.unwrap();
+    admin(&node)
+        .await
+        .batch_execute("CREATE ROLE feed REPLICATION; CREATE ROLE reader")
+        .await
+        .unwrap();
     let users = bed.engine.abilities().users.unwrap();
     for name in ["feed", "reader", "deleted"] {
         users.update_replication_rights(&node, name).await.unwrap();
     }
     let bypassing = "SELECT rolname::text FROM pg_roles WHERE rolbypassrls AND rolname IN ('feed', 'reader', 'deleted')";
-    assert_eq!(admin(&node).await.query_scalar::<String, _>(bypassing, &[]).await.unwrap(), ["feed"]);
+    assert_eq!(
+        admin(&node).await.query_scalar::<String, _>(bypassing, &[]).await.unwrap(),
+        ["feed"]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -254,14 +333,21 @@ async fn a_damaged_page_is_named_by_the_backup_that_reads_it() {
     for (relation, page) in [("'q'", 40), ("'q'", 41), ("'q_i'", 3), (toast, 2)] {
         let path = format!("SELECT pg_relation_filepath({relation}::regclass)");
         let path: String = client(&node).await.query_one(&path, &[]).await.unwrap().get(0);
-        let file = std::fs::File::options().read(true).write(true).open(node.paths.data.join(path)).unwrap();
+        let file = std::fs::File::options()
+            .read(true)
+            .write(true)
+            .open(node.paths.data.join(path))
+            .unwrap();
         let at = page * 8192 + 5000;
         let mut byte = [0];
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 8], at).unwrap();
     }
     let damaged = bed.captured(&node, "damaged").await.damaged;
-    let found: Vec<_> = damaged.iter().map(|DamagedTable { name, blocks, count, .. }| (name.as_str(), blocks.clone(), *count)).collect();
+    let found: Vec<_> = damaged
+        .iter()
+        .map(|DamagedTable { name, blocks, count, .. }| (name.as_str(), blocks.clone(), *count))
+        .collect();
     let wanted = [
         ("table source.public.q", vec![40, 41], 2),
         ("index source.public.q_i of table q", vec![3], 1),
@@ -290,9 +376,17 @@ async fn a_script_changes_every_row_or_fails() {
     let node = bed.primary("masked").await;
     let user = client(&node).await;
     let scripts = bed.engine.abilities().scripts.unwrap();
-    user.batch_execute("CREATE TABLE people (name text); INSERT INTO people VALUES ('Ada'), ('Bob')").await.unwrap();
+    user.batch_execute(
+        "CREATE TABLE people (name text); INSERT INTO people VALUES ('Ada'), ('Bob')",
+    )
+    .await
+    .unwrap();
     scripts.run(&node, "BEGIN; UPDATE people SET name = 'x'").await.unwrap();
-    assert_eq!(count(&node, "people WHERE name = 'x'").await, 2, "a transaction that was left open counts");
+    assert_eq!(
+        count(&node, "people WHERE name = 'x'").await,
+        2,
+        "a transaction that was left open counts"
+    );
     let hide = "ALTER TABLE people ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; CREATE POLICY none ON people USING (false)";
     user.batch_execute(hide).await.unwrap();
     let hidden = scripts.run(&node, "UPDATE people SET name = 'y'").await.unwrap_err();

@@ -12,7 +12,8 @@ fn plan_user(node: &mut Node, access: &str, databases: &[&str]) {
     let user = json!({
         "name": "analyst", "access": access, "databases": databases, "keys": [], "disabled": false, "created_at": "2026-01-01T00:00:00Z",
     });
-    node.plan.accounts.users = vec![Account::new(serde_json::from_value(user).unwrap(), Secret::new(PASSWORD))];
+    node.plan.accounts.users =
+        vec![Account::new(serde_json::from_value(user).unwrap(), Secret::new(PASSWORD))];
 }
 
 /// In a new session. The error is that of the server.
@@ -40,11 +41,21 @@ async fn users_of_an_earlier_version_keep_the_data_and_lose_the_catalogues() {
     }
     owner.batch_execute("CREATE SCHEMA b; CREATE TABLE b.late ()").await.unwrap();
     for user in ["analyst", "bi"] {
-        assert_eq!(run_as(&node, user, "SELECT FROM a.early, a.early_n_seq, b.late").await, Ok(()), "{user}");
+        assert_eq!(
+            run_as(&node, user, "SELECT FROM a.early, a.early_n_seq, b.late").await,
+            Ok(()),
+            "{user}"
+        );
         assert_eq!(run_as(&node, user, "TABLE pg_authid").await, DENIED, "{user}");
     }
-    assert_eq!(owner.batch_execute("TABLE pg_authid").await.unwrap_err().code(), Some(&SqlState::INSUFFICIENT_PRIVILEGE));
-    assert_eq!(run_as(&node, "analyst", "CREATE TEMP TABLE t ()").await, Err(SqlState::READ_ONLY_SQL_TRANSACTION));
+    assert_eq!(
+        owner.batch_execute("TABLE pg_authid").await.unwrap_err().code(),
+        Some(&SqlState::INSUFFICIENT_PRIVILEGE)
+    );
+    assert_eq!(
+        run_as(&node, "analyst", "CREATE TEMP TABLE t ()").await,
+        Err(SqlState::READ_ONLY_SQL_TRANSACTION)
+    );
     assert_eq!(run_as(&node, "analyst", "BEGIN READ WRITE; SELECT lo_create(0)").await, DENIED);
     assert_eq!(run_as(&node, "bi", "SELECT lo_create(0)").await, Ok(()));
     owner.batch_execute("REVOKE mainstay_read_all_data FROM bi").await.unwrap();
@@ -58,17 +69,39 @@ async fn a_user_with_another_access_loses_what_it_had() {
     let users = bed.engine.abilities().users.unwrap();
     plan_user(&mut node, "owner", &["shop"]);
     users.apply(&node, "analyst").await.unwrap();
-    assert_eq!(run_as(&node, "analyst", "CREATE TABLE t (n int); CREATE POLICY own ON t TO analyst USING (true)").await, Ok(()));
+    assert_eq!(
+        run_as(
+            &node,
+            "analyst",
+            "CREATE TABLE t (n int); CREATE POLICY own ON t TO analyst USING (true)"
+        )
+        .await,
+        Ok(())
+    );
 
     // Whether it may write rows, and read the catalogues.
-    for (access, writes, reads_all) in [("read-only", false, false), ("replication", false, true), ("read-write", true, false)] {
+    for (access, writes, reads_all) in
+        [("read-only", false, false), ("replication", false, true), ("read-write", true, false)]
+    {
         plan_user(&mut node, access, &[]);
         users.apply(&node, "analyst").await.unwrap();
         assert_eq!(run_as(&node, "analyst", "TABLE t").await, Ok(()), "{access}");
-        assert_eq!(run_as(&node, "analyst", "INSERT INTO t VALUES (1)").await.is_ok(), writes, "{access}");
-        assert_eq!(run_as(&node, "analyst", "TABLE pg_authid").await.is_ok(), reads_all, "{access}");
+        assert_eq!(
+            run_as(&node, "analyst", "INSERT INTO t VALUES (1)").await.is_ok(),
+            writes,
+            "{access}"
+        );
+        assert_eq!(
+            run_as(&node, "analyst", "TABLE pg_authid").await.is_ok(),
+            reads_all,
+            "{access}"
+        );
         for statement in ["DROP TABLE t", "CREATE TABLE u ()", "CREATE SCHEMA s"] {
-            assert_eq!(run_as(&node, "analyst", &format!("BEGIN READ WRITE; {statement}")).await, DENIED, "{access}: {statement}");
+            assert_eq!(
+                run_as(&node, "analyst", &format!("BEGIN READ WRITE; {statement}")).await,
+                DENIED,
+                "{access}: {statement}"
+            );
         }
         client(&node).await.batch_execute("TABLE pg_authid").await.unwrap_err();
     }
@@ -82,7 +115,11 @@ async fn a_second_login_has_the_rights_of_its_user() {
     let users = bed.engine.abilities().users.unwrap();
     plan_user(&mut node, "read-write", &[]);
     let account = node.plan.accounts.users.remove(0);
-    node.plan.accounts.users = vec![account.with_overlap(Secret::new(PASSWORD), Time::from_micros(0), Some("analyst_alt".into()))];
+    node.plan.accounts.users = vec![account.with_overlap(
+        Secret::new(PASSWORD),
+        Time::from_micros(0),
+        Some("analyst_alt".into()),
+    )];
     users.apply(&node, "analyst").await.unwrap();
 
     // A migration that is cancelled runs this statement.
@@ -91,9 +128,19 @@ async fn a_second_login_has_the_rights_of_its_user() {
     client(&node).await.batch_execute("CREATE SCHEMA a; CREATE TABLE a.t (n int)").await.unwrap();
     assert_eq!(run_as(&node, "analyst_alt", "INSERT INTO a.t VALUES (1)").await, Ok(()));
 
-    admin(&node).await.batch_execute("GRANT mainstay_write_large_objects TO analyst_alt").await.unwrap();
+    admin(&node)
+        .await
+        .batch_execute("GRANT mainstay_write_large_objects TO analyst_alt")
+        .await
+        .unwrap();
     node.plan.accounts.users[0].user.access = DbAccess::ReadOnly;
     users.apply(&node, "analyst").await.unwrap();
-    assert_eq!(run_as(&node, "analyst_alt", "CREATE TEMP TABLE t ()").await, Err(SqlState::READ_ONLY_SQL_TRANSACTION));
-    assert_eq!(run_as(&node, "analyst_alt", "BEGIN READ WRITE; SET ROLE NONE; SELECT lo_create(0)").await, DENIED);
+    assert_eq!(
+        run_as(&node, "analyst_alt", "CREATE TEMP TABLE t ()").await,
+        Err(SqlState::READ_ONLY_SQL_TRANSACTION)
+    );
+    assert_eq!(
+        run_as(&node, "analyst_alt", "BEGIN READ WRITE; SET ROLE NONE; SELECT lo_create(0)").await,
+        DENIED
+    );
 }

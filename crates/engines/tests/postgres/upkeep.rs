@@ -15,10 +15,14 @@ async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
     )
     .await
     .unwrap();
-    admin.batch_execute("UPDATE pg_collation SET collversion = '1.0' WHERE collname = 'sv-x-icu'").await.unwrap();
+    admin
+        .batch_execute("UPDATE pg_collation SET collversion = '1.0' WHERE collname = 'sv-x-icu'")
+        .await
+        .unwrap();
     assert_eq!(upkeep.changed_collations(&node).await, Ok(vec![]), "no index uses that collation");
 
-    // What another version of ICU leaves: other recorded versions, and a duplicate that the index does not know.
+    // What another version of ICU leaves: other recorded versions, and a duplicate that the index
+    // does not know.
     admin
         .batch_execute(
             "UPDATE pg_database SET datcollversion = '1.0' WHERE datname = 'sorted';
@@ -28,7 +32,12 @@ async fn changed_collations_are_noticed_until_their_indexes_are_rebuilt() {
         .await
         .unwrap();
     user.batch_execute("INSERT INTO words VALUES ('a')").await.unwrap();
-    admin.batch_execute("UPDATE pg_index SET indisready = true WHERE indexrelid = 'words_pkey'::regclass").await.unwrap();
+    admin
+        .batch_execute(
+            "UPDATE pg_index SET indisready = true WHERE indexrelid = 'words_pkey'::regclass",
+        )
+        .await
+        .unwrap();
     let changed = upkeep.changed_collations(&node).await.unwrap();
     assert!(
         matches!(&changed[..], [german, default] if german.contains("de-x-icu was version 1.0") && default.contains("default")),
@@ -83,24 +92,49 @@ async fn a_mask_leaves_no_original_value_and_no_original_login() {
     )
     .await
     .unwrap();
-    for statement in ["CREATE DATABASE \"Personal Data\" IS_TEMPLATE true", "CREATE DATABASE postcodes"] {
+    for statement in
+        ["CREATE DATABASE \"Personal Data\" IS_TEMPLATE true", "CREATE DATABASE postcodes"]
+    {
         user.batch_execute(statement).await.unwrap();
     }
     let everything =
         "SELECT concat((SELECT array_agg(s) FROM pg_stats s WHERE schemaname = 'public'), (SELECT array_agg(s) FROM pg_stats_ext s),
                                     (SELECT array_agg(v) FROM first v), (SELECT array_agg(v) FROM second v))";
-    let shown = async || user.query_one(everything, &[]).await.unwrap().get::<_, String>(0).to_lowercase();
+    let shown =
+        async || user.query_one(everything, &[]).await.unwrap().get::<_, String>(0).to_lowercase();
     assert!(shown().await.contains("real"));
 
     let script = "UPDATE people SET mail = 'hidden'; DELETE FROM secrets; ALTER ROLE tester LOGIN PASSWORD 'staging'";
-    let notes = bed.engine.abilities().scripts.unwrap().mask(&node, script, &["postcodes".into()]).await.unwrap().join("\n");
+    let notes = bed
+        .engine
+        .abilities()
+        .scripts
+        .unwrap()
+        .mask(&node, script, &["postcodes".into()])
+        .await
+        .unwrap()
+        .join("\n");
     let now = shown().await;
     assert!(!now.contains("real"), "{now}");
     assert!(now.contains("hidden"), "{now}");
-    assert_eq!((count(&node, "first WHERE later = 'hidden'").await, count(&node, "broken").await), (1, -1));
-    assert_eq!(count(&node, "pg_database WHERE datname IN ('Personal Data', 'postcodes')").await, 1);
-    for (role, password, works) in [("analyst", "production", false), ("tester", "production", false), ("tester", "staging", true)] {
-        assert_eq!(login(&node, role, password, "masked").await.is_ok(), works, "{role} {password}");
+    assert_eq!(
+        (count(&node, "first WHERE later = 'hidden'").await, count(&node, "broken").await),
+        (1, -1)
+    );
+    assert_eq!(
+        count(&node, "pg_database WHERE datname IN ('Personal Data', 'postcodes')").await,
+        1
+    );
+    for (role, password, works) in [
+        ("analyst", "production", false),
+        ("tester", "production", false),
+        ("tester", "staging", true),
+    ] {
+        assert_eq!(
+            login(&node, role, password, "masked").await.is_ok(),
+            works,
+            "{role} {password}"
+        );
     }
     for named in ["Personal Data", "postcodes is kept", "analyst", "public.broken is empty"] {
         assert!(notes.contains(named), "{named}: {notes}");
@@ -113,27 +147,35 @@ async fn a_mask_keeps_only_the_databases_in_which_it_has_statements() {
     let node = bed.primary("masked").await;
     let scripts = bed.engine.abilities().scripts.unwrap();
     let user = client(&node).await;
-    for statement in ["CREATE TABLE secrets AS SELECT 1 AS n", "CREATE DATABASE orders", "CREATE DATABASE idle"] {
+    for statement in
+        ["CREATE TABLE secrets AS SELECT 1 AS n", "CREATE DATABASE orders", "CREATE DATABASE idle"]
+    {
         user.batch_execute(statement).await.unwrap();
     }
-    let fill = "\\c orders\nCREATE TABLE people AS SELECT 'real'::text AS mail FROM generate_series(1, 9);
+    let fill =
+        "\\c orders\nCREATE TABLE people AS SELECT 'real'::text AS mail FROM generate_series(1, 9);
                 CREATE MATERIALIZED VIEW mails AS TABLE people; ANALYZE people";
     scripts.run(&node, fill).await.unwrap();
     let elsewhere = scripts.run(&node, "DELETE FROM people").await.unwrap_err().message;
     assert!(elsewhere.contains("line 1 in database masked"), "{elsewhere}");
     assert!(elsewhere.contains("\\c NAME"), "{elsewhere}");
-    let mistyped = scripts.mask(&node, "\\c ordres\nDELETE FROM people", &[]).await.unwrap_err().message;
+    let mistyped =
+        scripts.mask(&node, "\\c ordres\nDELETE FROM people", &[]).await.unwrap_err().message;
     assert!(mistyped.contains("database ordres"), "{mistyped}");
 
     for _ in 0..2 {
-        let notes = scripts.mask(&node, "\\c idle\n\\c orders\nUPDATE people SET mail = 'hidden'", &[]).await.unwrap().join("\n");
+        let notes = scripts
+            .mask(&node, "\\c idle\n\\c orders\nUPDATE people SET mail = 'hidden'", &[])
+            .await
+            .unwrap()
+            .join("\n");
         assert!(notes.contains("database masked is empty"), "{notes}");
     }
     assert_eq!(count(&node, "pg_class WHERE relname = 'secrets'").await, 0);
     assert_eq!(count(&node, "pg_database WHERE datname = 'idle'").await, 0);
-    let everything =
-        "SELECT concat((SELECT array_agg(s) FROM pg_stats s WHERE schemaname = 'public'), (SELECT array_agg(v) FROM public.mails v))";
-    let left: String = admin_in(&node, "orders").await.query_one(everything, &[]).await.unwrap().get(0);
+    let everything = "SELECT concat((SELECT array_agg(s) FROM pg_stats s WHERE schemaname = 'public'), (SELECT array_agg(v) FROM public.mails v))";
+    let left: String =
+        admin_in(&node, "orders").await.query_one(everything, &[]).await.unwrap().get(0);
     assert!(left.contains("hidden"), "{left}");
     assert!(!left.contains("real"), "{left}");
 }

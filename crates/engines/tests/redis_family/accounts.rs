@@ -24,19 +24,38 @@ async fn users_own_the_data_and_not_the_server() {
             assert!(try_run::<redis::Value>(&mut link, words).await.is_ok(), "{words} is refused");
         }
         for words in DENIED {
-            let refusal = try_run::<redis::Value>(&mut link, words).await.expect_err(words).to_string();
-            assert!(refusal.contains("permission") || refusal.contains("NOPERM") || refusal.contains("not allowed"), "{words}: {refusal}");
+            let refusal =
+                try_run::<redis::Value>(&mut link, words).await.expect_err(words).to_string();
+            assert!(
+                refusal.contains("permission")
+                    || refusal.contains("NOPERM")
+                    || refusal.contains("not allowed"),
+                "{words}: {refusal}"
+            );
         }
         assert!(login(&node, "default", "wrong").await.is_err());
-        let mut bare = redis::Client::open((node.plan.address.to_string(), node.plan.port)).unwrap().get_connection().unwrap();
-        assert!(cmd("PING").query::<()>(&mut bare).unwrap_err().to_string().contains("uthentication"));
-        let mut peer = login(&node, "mainstay-replication", node.plan.accounts.replication.reveal()).await.unwrap();
+        let mut bare = redis::Client::open((node.plan.address.to_string(), node.plan.port))
+            .unwrap()
+            .get_connection()
+            .unwrap();
+        assert!(
+            cmd("PING").query::<()>(&mut bare).unwrap_err().to_string().contains("uthentication")
+        );
+        let mut peer =
+            login(&node, "mainstay-replication", node.plan.accounts.replication.reveal())
+                .await
+                .unwrap();
         assert!(try_run::<()>(&mut peer, "GET k").await.is_err());
         assert!(try_run::<()>(&mut peer, "ACL LIST").await.is_err());
 
         let service = bed.engine.server().unwrap().service(&node);
         for file in &service.files {
-            assert_eq!(std::fs::metadata(&file.path).unwrap().permissions().mode() & 0o777, 0o600, "{}", file.path.display());
+            assert_eq!(
+                std::fs::metadata(&file.path).unwrap().permissions().mode() & 0o777,
+                0o600,
+                "{}",
+                file.path.display()
+            );
             let text = String::from_utf8_lossy(&file.content).into_owned();
             assert!(!text.contains("admin-secret"), "{}", file.path.display());
             assert!(!text.contains("ss \\\"w"), "{}", file.path.display());
@@ -71,12 +90,21 @@ async fn new_passwords_leave_sessions_alone_and_outlive_a_crash() {
         for node in [&primary, &replica] {
             // The runtime brings a crashed server back without asking the engine for its files.
             bed.runtime.kill(&instance(node)).await;
-            bed.runtime.ensure(&instance(node), &bed.engine.server().unwrap().service(node).spec).await.unwrap();
+            bed.runtime
+                .ensure(&instance(node), &bed.engine.server().unwrap().service(node).spec)
+                .await
+                .unwrap();
         }
-        eventually("both are back and in step", || async { bed.probe(&replica).await.link_up == Some(true) }).await;
+        eventually("both are back and in step", || async {
+            bed.probe(&replica).await.link_up == Some(true)
+        })
+        .await;
         for node in [&primary, &replica] {
             assert!(login(node, "default", old_password).await.is_err());
-            eventually("the write is there", || async { run::<Option<String>>(node, "GET still").await.as_deref() == Some("here") }).await;
+            eventually("the write is there", || async {
+                run::<Option<String>>(node, "GET still").await.as_deref() == Some("here")
+            })
+            .await;
         }
     }
 }

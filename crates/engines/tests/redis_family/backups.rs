@@ -38,7 +38,14 @@ impl Load {
                 while !stop.load(Ordering::Relaxed) {
                     let n = transactions.fetch_add(1, Ordering::Relaxed);
                     let mut both = redis::pipe();
-                    both.atomic().cmd("INCR").arg("left").cmd("SET").arg(format!("w{writer}:{n}")).arg("x").cmd("INCR").arg("right");
+                    both.atomic()
+                        .cmd("INCR")
+                        .arg("left")
+                        .cmd("SET")
+                        .arg(format!("w{writer}:{n}"))
+                        .arg("x")
+                        .cmd("INCR")
+                        .arg("right");
                     both.query_async::<()>(&mut link).await.unwrap();
                 }
             }));
@@ -64,12 +71,16 @@ async fn a_backup_under_writes_is_one_moment_and_comes_back_for_good() {
         }
         fill(&primary, 8).await;
         let load = Load::on(&primary).await;
-        eventually("writes happen", || async { load.transactions.load(Ordering::Relaxed) > 200 }).await;
+        eventually("writes happen", || async { load.transactions.load(Ordering::Relaxed) > 200 })
+            .await;
         let taken = bed.dir.path().join("taken");
         let facts = bed.capture(&primary, &taken).await.unwrap();
         let written = load.end().await;
 
-        assert_eq!((facts.engine.as_str(), facts.engine_version.as_str()), (bed.engine.info().name, bed.installed.version.as_str()));
+        assert_eq!(
+            (facts.engine.as_str(), facts.engine_version.as_str()),
+            (bed.engine.info().name, bed.installed.version.as_str())
+        );
         assert_eq!((facts.role, facts.node.as_str()), (Some(NodeRole::Primary), "busy-1"));
         assert_eq!(facts.history, info(&primary, "master_replid").await);
         assert!(facts.stop.as_ref().unwrap().bytes >= facts.start.as_ref().unwrap().bytes);
@@ -87,11 +98,23 @@ async fn a_backup_under_writes_is_one_moment_and_comes_back_for_good() {
             assert!(left > 0, "{round}");
             assert!(left <= written, "{round}");
             assert_eq!(run::<u64>(&node, "DBSIZE").await, facts.exact["keys.db0"], "{round}");
-            assert_eq!(run::<u64>(&node, "DBSIZE").await, left + 2 + 8 + EVERYTHING.len() as u64, "{round}");
+            assert_eq!(
+                run::<u64>(&node, "DBSIZE").await,
+                left + 2 + 8 + EVERYTHING.len() as u64,
+                "{round}"
+            );
             for words in EVERYTHING {
-                assert_eq!(dumped(&node, words).await, dumped(&primary, words).await, "{round}: {words}");
+                assert_eq!(
+                    dumped(&node, words).await,
+                    dumped(&primary, words).await,
+                    "{round}: {words}"
+                );
             }
-            assert_eq!(run::<Vec<u8>>(&node, "GET noise:7").await, run::<Vec<u8>>(&primary, "GET noise:7").await, "{round}");
+            assert_eq!(
+                run::<Vec<u8>>(&node, "GET noise:7").await,
+                run::<Vec<u8>>(&primary, "GET noise:7").await,
+                "{round}"
+            );
             seen.push(left);
             match crash {
                 true => bed.runtime.kill(&instance(&node)).await,
@@ -102,7 +125,10 @@ async fn a_backup_under_writes_is_one_moment_and_comes_back_for_good() {
         bed.start(&node).await;
         assert_eq!(bed.probe(&node).await.role, Some(NodeRole::Primary));
         let replica = bed.replica(&node, 2).await;
-        eventually("a replica gets it all", || async { run::<u64>(&replica, "DBSIZE").await == facts.exact["keys.db0"] }).await;
+        eventually("a replica gets it all", || async {
+            run::<u64>(&replica, "DBSIZE").await == facts.exact["keys.db0"]
+        })
+        .await;
     }
 }
 
@@ -128,7 +154,11 @@ async fn replicas_empty_ones_and_several_databases_are_backed_up() {
         assert_eq!(facts.history, info(&primary, "master_replid").await);
         tokio::time::sleep(Duration::from_millis(500)).await;
         let (node, checks) = bed.restore(&taken, &facts, "later").await;
-        assert_eq!(failed(&checks), Vec::<&Check>::new(), "a key that expired meanwhile is no loss");
+        assert_eq!(
+            failed(&checks),
+            Vec::<&Check>::new(),
+            "a key that expired meanwhile is no loss"
+        );
         bed.start(&node).await;
         let mut link = client(&node).await;
         assert_eq!(try_run::<u64>(&mut link, "DBSIZE").await.unwrap(), 1);
@@ -139,7 +169,10 @@ async fn replicas_empty_ones_and_several_databases_are_backed_up() {
         let mut lossy = facts.clone();
         lossy.exact.insert("keys.db5".into(), 9);
         let (_, checks) = bed.restore(&taken, &lossy, "lossy").await;
-        assert!(matches!(failed(&checks)[..], [one] if one.name == "key_counts" && one.detail.contains("db5 has 2 keys")), "{checks:?}");
+        assert!(
+            matches!(failed(&checks)[..], [one] if one.name == "key_counts" && one.detail.contains("db5 has 2 keys")),
+            "{checks:?}"
+        );
     }
 }
 
@@ -149,28 +182,39 @@ async fn a_capture_that_is_cut_is_no_backup() {
         let primary = bed.primary("cut").await;
         fill(&primary, 24).await;
         let mut source = bed.backups().capture(&primary, &Progress::default()).await.unwrap();
-        let EntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else { panic!("not a file") };
+        let EntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else {
+            panic!("not a file")
+        };
         let mut reader = tokio::task::spawn_blocking(open).await.unwrap().unwrap();
         let mut some = vec![0; 100_000];
         reader.read_exact(&mut some).unwrap();
         bed.runtime.kill(&instance(&primary)).await;
-        let rest = tokio::task::spawn_blocking(move || reader.read_to_end(&mut vec![])).await.unwrap();
+        let rest =
+            tokio::task::spawn_blocking(move || reader.read_to_end(&mut vec![])).await.unwrap();
         assert!(rest.is_err(), "the end of a connection is not the end of a file");
         assert_eq!(source.finish().unwrap_err().kind, Kind::Integrity);
 
         bed.start(&primary).await;
         let mut source = bed.backups().capture(&primary, &Progress::default()).await.unwrap();
-        let EntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else { panic!("not a file") };
+        let EntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else {
+            panic!("not a file")
+        };
         drop(tokio::task::spawn_blocking(open).await.unwrap().unwrap());
         assert!(source.finish().is_err(), "what nobody read is not captured");
         drop(source);
-        eventually("the server is rid of it", || async { info(&primary, "rdb_bgsave_in_progress").await == "0" }).await;
-        eventually("and of its link", || async { info(&primary, "connected_slaves").await == "0" }).await;
+        eventually("the server is rid of it", || async {
+            info(&primary, "rdb_bgsave_in_progress").await == "0"
+        })
+        .await;
+        eventually("and of its link", || async { info(&primary, "connected_slaves").await == "0" })
+            .await;
 
         let cancelled = Progress::default();
         let mut source = bed.backups().capture(&primary, &cancelled).await.unwrap();
         cancelled.cancel();
-        let EntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else { panic!("not a file") };
+        let EntryKind::File { open, .. } = source.next().unwrap().unwrap().kind else {
+            panic!("not a file")
+        };
         assert!(tokio::task::spawn_blocking(open).await.unwrap().is_err());
     }
 }
@@ -191,7 +235,11 @@ async fn damaged_files_never_reach_service() {
             std::fs::create_dir_all(&bad).unwrap();
             std::fs::write(bad.join("dump.rdb"), content).unwrap();
             let (_, checks) = bed.restore(&bad, &facts, name).await;
-            assert_eq!(failed(&checks).iter().map(|c| c.name.as_str()).collect::<Vec<_>>(), ["snapshot_file"], "{name}: {checks:?}");
+            assert_eq!(
+                failed(&checks).iter().map(|c| c.name.as_str()).collect::<Vec<_>>(),
+                ["snapshot_file"],
+                "{name}: {checks:?}"
+            );
         }
 
         // A file beside a log of other data, and a file without a log: neither is served.
@@ -199,11 +247,20 @@ async fn damaged_files_never_reach_service() {
         node.exposure = Exposure::Isolated;
         bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
         let log = node.paths.data.join("appendonlydir");
-        std::fs::write(log.join("appendonly.aof.manifest"), "file appendonly.aof.1.base.rdb seq 1 type b\n").unwrap();
+        std::fs::write(
+            log.join("appendonly.aof.manifest"),
+            "file appendonly.aof.1.base.rdb seq 1 type b\n",
+        )
+        .unwrap();
         std::fs::copy(good.join("dump.rdb"), node.paths.data.join("dump.rdb")).unwrap();
-        assert_eq!(failed(&bed.backups().prepare(&node, &facts).await.unwrap()), Vec::<&Check>::new());
+        assert_eq!(
+            failed(&bed.backups().prepare(&node, &facts).await.unwrap()),
+            Vec::<&Check>::new()
+        );
         assert_eq!(std::fs::read_dir(&log).unwrap().count(), 0, "the stale log is gone");
-        assert!(bed.backups().settle(&node).await.unwrap_err().message.contains("without any data"));
+        assert!(
+            bed.backups().settle(&node).await.unwrap_err().message.contains("without any data")
+        );
         let mut newer = facts.clone();
         newer.engine_version = "99.0.0".into();
         assert_eq!(bed.backups().prepare(&node, &newer).await.unwrap_err().code, "version_too_old");
@@ -233,11 +290,20 @@ async fn an_isolated_instance_is_out_of_reach() {
         let listening: Vec<_> = std::fs::read_dir(format!("/proc/{pid}/fd"))
             .unwrap()
             .filter_map(|fd| {
-                std::fs::read_link(fd.ok()?.path()).ok()?.to_str()?.strip_prefix("socket:[")?.strip_suffix(']').map(String::from)
+                std::fs::read_link(fd.ok()?.path())
+                    .ok()?
+                    .to_str()?
+                    .strip_prefix("socket:[")?
+                    .strip_suffix(']')
+                    .map(String::from)
             })
             .collect();
-        let tcp = ["tcp", "tcp6"].map(|f| std::fs::read_to_string(format!("/proc/net/{f}")).unwrap_or_default()).concat();
-        assert!(!tcp.lines().any(|l| l.split_whitespace().nth(9).is_some_and(|inode| listening.iter().any(|i| i == inode))));
+        let tcp = ["tcp", "tcp6"]
+            .map(|f| std::fs::read_to_string(format!("/proc/net/{f}")).unwrap_or_default())
+            .concat();
+        assert!(!tcp.lines().any(|l| {
+            l.split_whitespace().nth(9).is_some_and(|inode| listening.iter().any(|i| i == inode))
+        }));
         assert_eq!(bed.probe(&beside).await.role, Some(NodeRole::Primary));
         assert_eq!(run::<String>(&primary, "GET a").await, "1", "the served one goes on");
         bed.runtime.kill(&instance(&beside)).await;
@@ -263,8 +329,16 @@ async fn writes_are_not_paused_for_the_rewrite_of_the_log() {
         admin::<()>(&node, "CONFIG SET rdb-key-save-delay 500000").await;
         admin::<()>(&node, "BGREWRITEAOF").await;
         admin::<()>(&node, "CONFIG SET rdb-key-save-delay 0").await;
-        let gate = Arc::new(Watching(node.clone(), tokio::runtime::Handle::current(), Default::default()));
-        let source = bed.engine.abilities().consistency.unwrap().capture_at(&node, gate.clone(), &Progress::default()).await.unwrap();
+        let gate =
+            Arc::new(Watching(node.clone(), tokio::runtime::Handle::current(), Default::default()));
+        let source = bed
+            .engine
+            .abilities()
+            .consistency
+            .unwrap()
+            .capture_at(&node, gate.clone(), &Progress::default())
+            .await
+            .unwrap();
         assert_eq!(info(&node, "aof_rewrite_in_progress").await, "1");
         let into = bed.dir.path().join("captured");
         tokio::task::spawn_blocking(move || store(source, &into)).await.unwrap().unwrap();

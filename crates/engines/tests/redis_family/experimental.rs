@@ -7,10 +7,15 @@ async fn dragonfly() -> Bed {
     let runtime = Arc::new(TestRuntime::default());
     std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
     std::fs::create_dir_all(dir.path().join("usr/bin")).unwrap();
-    std::fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/stubs/dragonfly"), dir.path().join("usr/bin/dragonfly")).unwrap();
+    std::fs::copy(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/stubs/dragonfly"),
+        dir.path().join("usr/bin/dragonfly"),
+    )
+    .unwrap();
     let engine = mainstay_engines::by_name("dragonfly").unwrap();
     let found = engine.discover(runtime.as_ref(), &[dir.path().into()]).await;
-    let installed = found.into_iter().find(|installed| installed.bin_dir.starts_with(dir.path())).unwrap();
+    let installed =
+        found.into_iter().find(|installed| installed.bin_dir.starts_with(dir.path())).unwrap();
     Bed { dir, runtime, engine, installed }
 }
 
@@ -37,7 +42,12 @@ async fn dragonfly_shows_a_failed_snapshot_and_keeps_clients_from_pausing_it() {
     let in_the_way = node.paths.data.join("part.tmp");
     std::fs::create_dir(&in_the_way).unwrap();
     assert!(bed.backups().capture(&node, &Progress::default()).await.is_err());
-    assert!(bed.probe(&node).await.trouble.is_some_and(|why| why.contains("snapshot failed (Is a directory)")));
+    assert!(
+        bed.probe(&node)
+            .await
+            .trouble
+            .is_some_and(|why| why.contains("snapshot failed (Is a directory)"))
+    );
     std::fs::remove_dir(in_the_way).unwrap();
     eventually("a later snapshot ends the trouble", async || {
         admin::<()>(&node, "SAVE DF dump").await;
@@ -51,25 +61,50 @@ async fn dragonfly_has_no_more_threads_than_its_memory_allows() {
     let bed = dragonfly().await;
     let mut node = bed.node("small", 1);
     node.plan.settings.insert("maxmemory".into(), "100MB".into());
-    assert!(bed.engine.server().unwrap().bootstrap(&node).await.unwrap_err().message.contains("at least 256MB"));
+    assert!(
+        bed.engine
+            .server()
+            .unwrap()
+            .bootstrap(&node)
+            .await
+            .unwrap_err()
+            .message
+            .contains("at least 256MB")
+    );
     node.plan.settings.insert("maxmemory".into(), "300MB".into());
     bed.engine.server().unwrap().bootstrap(&node).await.unwrap();
     bed.start(&node).await;
     std::fs::write(node.paths.data.join("role.flags"), "--proactor_threads=4\n").unwrap();
     assert!(bed.engine.configure(&node).await.unwrap_err().message.contains("at least 1GB"));
-    assert!(bed.engine.server().unwrap().startable(&node).await.is_err_and(|e| e.message.contains("at least 1GB")));
+    assert!(
+        bed.engine
+            .server()
+            .unwrap()
+            .startable(&node)
+            .await
+            .is_err_and(|e| e.message.contains("at least 1GB"))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_expire_in_keydb_do_not_stay_for_ever_in_silence() {
     let expiry = b"\xfa\x13keydb-subexpire-key\x01m\xfa\x14keydb-subexpire-when\x0d4102444800000";
-    let Some(bed) = beds().await.into_iter().find(|bed| bed.engine.info().name == "valkey") else { return };
-    for (name, fields, failing) in [("plain", &b""[..], vec![]), ("expiring", expiry, vec!["member_expiry_counts"])] {
+    let Some(bed) = beds().await.into_iter().find(|bed| bed.engine.info().name == "valkey") else {
+        return;
+    };
+    for (name, fields, failing) in
+        [("plain", &b""[..], vec![]), ("expiring", expiry, vec!["member_expiry_counts"])]
+    {
         let mut file = [b"REDIS0009\xfe\x00\x02\x01s\x01\x01m", fields, b"\xff"].concat();
         file.extend(mainstay_checksums::crc64(0, &file).to_le_bytes());
         std::fs::write(bed.dir.path().join("dump.rdb"), file).unwrap();
-        let facts = Facts { engine: "keydb".into(), engine_version: "6.3.4".into(), ..Facts::default() };
+        let facts =
+            Facts { engine: "keydb".into(), engine_version: "6.3.4".into(), ..Facts::default() };
         let (_, checks) = bed.restore(bed.dir.path(), &facts, name).await;
-        assert_eq!(failed(&checks).iter().map(|check| check.name.as_str()).collect::<Vec<_>>(), failing, "{checks:?}");
+        assert_eq!(
+            failed(&checks).iter().map(|check| check.name.as_str()).collect::<Vec<_>>(),
+            failing,
+            "{checks:?}"
+        );
     }
 }

@@ -38,7 +38,10 @@ async fn two_shards(bed: &Bed) -> [Node; 3] {
         })
         .await;
     }
-    eventually("the replica is connected", async || info(&nodes[1], "slave0").await.contains("state=online")).await;
+    eventually("the replica is connected", async || {
+        info(&nodes[1], "slave0").await.contains("state=online")
+    })
+    .await;
     nodes
 }
 
@@ -53,8 +56,10 @@ async fn a_key_that_both_shards_have_keeps_both_values() {
         let [source, target, _] = two_shards(&bed).await;
         let source_id: String = admin(&source, "CLUSTER MYID").await;
         admin::<()>(&target, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {source_id}")).await;
-        let mut importing = login(&target, "mainstay", target.plan.accounts.admin.reveal()).await.unwrap();
-        for (key, at_source) in [("a", "new 1"), ("{a}equal", "old 1"), ("{a}grown", "old 1 new 1")] {
+        let mut importing =
+            login(&target, "mainstay", target.plan.accounts.admin.reveal()).await.unwrap();
+        for (key, at_source) in [("a", "new 1"), ("{a}equal", "old 1"), ("{a}grown", "old 1 new 1")]
+        {
             try_run::<()>(&mut importing, "ASKING").await.unwrap();
             try_run::<()>(&mut importing, &format!("HSET {key} old 1")).await.unwrap();
             admin::<()>(&source, &format!("HSET {key} {at_source}")).await;
@@ -65,8 +70,14 @@ async fn a_key_that_both_shards_have_keeps_both_values() {
         move_slot(&bed, &source, &target).await.unwrap();
         let kept: Vec<String> = admin(&target, "KEYS mainstay-conflict:*").await;
         assert_eq!(kept.len(), 1, "{kept:?}");
-        for (key, fields) in [(kept[0].as_str(), "old"), ("a", "new"), ("{a}equal", "old"), ("{a}grown", "old new")] {
-            assert_eq!(admin::<Vec<String>>(&target, &format!("HKEYS {key}")).await.join(" "), fields, "{key}");
+        for (key, fields) in
+            [(kept[0].as_str(), "old"), ("a", "new"), ("{a}equal", "old"), ("{a}grown", "old new")]
+        {
+            assert_eq!(
+                admin::<Vec<String>>(&target, &format!("HKEYS {key}")).await.join(" "),
+                fields,
+                "{key}"
+            );
         }
     }
 }
@@ -74,21 +85,32 @@ async fn a_key_that_both_shards_have_keeps_both_values() {
 /// Not with Valkey, which opens no slot while a replica is paused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_that_only_the_lost_target_had_is_given_to_its_successor() {
-    let Some(bed) = beds().await.into_iter().find(|bed| bed.engine.info().name == "redis") else { return };
+    let Some(bed) = beds().await.into_iter().find(|bed| bed.engine.info().name == "redis") else {
+        return;
+    };
     let [source, target, replica] = two_shards(&bed).await;
     admin::<()>(&source, "SET a old EX 5000").await;
     admin::<()>(&replica, "CLIENT PAUSE 60000 WRITE").await;
     let failover = async {
-        eventually("the key has left the source", async || admin::<u64>(&source, "DBSIZE").await == 0).await;
+        eventually("the key has left the source", async || {
+            admin::<u64>(&source, "DBSIZE").await == 0
+        })
+        .await;
         bed.runtime.stop(&instance(&target), StopMode::Kill).await.unwrap();
-        eventually("the link has ended", async || info(&replica, "master_link_status").await == "down").await;
+        eventually("the link has ended", async || {
+            info(&replica, "master_link_status").await == "down"
+        })
+        .await;
         admin::<()>(&replica, "CLIENT UNPAUSE").await;
         assert_eq!(admin::<u64>(&replica, "DBSIZE").await, 0);
         admin::<()>(&replica, "CLUSTER FAILOVER TAKEOVER").await;
     };
     let (interrupted, ()) = tokio::join!(move_slot(&bed, &source, &target), failover);
     assert!(interrupted.as_ref().is_err_and(|e| e.is_transient()), "{interrupted:?}");
-    eventually("the move is continued", async || saw(move_slot(&bed, &source, &replica).await).is_ok()).await;
+    eventually("the move is continued", async || {
+        saw(move_slot(&bed, &source, &replica).await).is_ok()
+    })
+    .await;
     assert_eq!(admin::<String>(&replica, "GET a").await, "old");
     assert!(admin::<u64>(&replica, "TTL a").await > 4000);
     assert!(!bed.probe(&replica).await.shard.unwrap().has_move_settings);

@@ -36,7 +36,9 @@ async fn a_server_whose_clients_hold_every_connection_says_so() {
         bed.start(&node).await;
         bed.engine.abilities().accounts.unwrap().ensure(&node).await.unwrap();
         let mut pool = vec![];
-        while let Ok(link) = login(&node, "default", node.plan.accounts.user.password.reveal()).await {
+        while let Ok(link) =
+            login(&node, "default", node.plan.accounts.user.password.reveal()).await
+        {
             pool.push(link);
             assert!(pool.len() <= 100);
         }
@@ -47,7 +49,10 @@ async fn a_server_whose_clients_hold_every_connection_says_so() {
         let seen = bed.probe(&node).await;
         assert!(seen.detail.as_ref().is_some_and(|d| d.contains("no free connection")), "{seen:?}");
         drop(pool);
-        eventually("it is seen again", || async { bed.probe(&node).await.state == EngineState::Ready }).await;
+        eventually("it is seen again", || async {
+            bed.probe(&node).await.state == EngineState::Ready
+        })
+        .await;
         bed.stop(&node).await;
     }
 }

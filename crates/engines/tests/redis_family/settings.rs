@@ -7,8 +7,12 @@ async fn settings_are_changed_in_place_and_kept() {
     for bed in beds().await {
         let mut node = bed.primary("tuned").await;
         assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
-        let given =
-            [("maxmemory", "64MB"), ("maxmemory-policy", "allkeys-lru"), ("notify-keyspace-events", "KEA"), ("appendfsync", "always")];
+        let given = [
+            ("maxmemory", "64MB"),
+            ("maxmemory-policy", "allkeys-lru"),
+            ("notify-keyspace-events", "KEA"),
+            ("appendfsync", "always"),
+        ];
         node.plan.settings = given.map(|(k, v)| (k.to_string(), v.to_string())).into();
         assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Reloaded);
         assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged);
@@ -32,6 +36,10 @@ async fn settings_are_changed_in_place_and_kept() {
             let known: Vec<String> = admin(&node, &format!("CONFIG GET {}", p.name)).await;
             assert_eq!(known.len(), 2, "{} is unknown to {}", p.name, bed.installed.version);
         }
-        assert_eq!(bed.engine.configure(&node).await.unwrap(), Configured::Unchanged, "our defaults are the server's");
+        assert_eq!(
+            bed.engine.configure(&node).await.unwrap(),
+            Configured::Unchanged,
+            "our defaults are the server's"
+        );
     }
 }

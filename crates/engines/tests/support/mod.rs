@@ -80,7 +80,11 @@ impl Runtime for TestRuntime {
             std::fs::create_dir_all(spec.log_file.parent().unwrap())?;
             let log = std::fs::File::options().create(true).append(true).open(&spec.log_file)?;
             let mut c = command(&spec.program, &spec.args, spec.user.as_deref());
-            c.envs(&spec.env).current_dir(&spec.working_dir).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+            c.envs(&spec.env)
+                .current_dir(&spec.working_dir)
+                .stdin(Stdio::null())
+                .stdout(log.try_clone()?)
+                .stderr(log);
             let child = tokio::process::Command::from(c).spawn()?;
             self.crashed.lock().unwrap().remove(id);
             self.running.lock().unwrap().insert(id.clone(), (spec.clone(), child));
@@ -107,7 +111,8 @@ impl Runtime for TestRuntime {
 
     async fn reload(&self, id: &InstanceId) -> Result<()> {
         if let Some(pid) = self.pid(id).and_then(rustix::process::Pid::from_raw) {
-            rustix::process::kill_process(pid, rustix::process::Signal::HUP).map_err(std::io::Error::from)?;
+            rustix::process::kill_process(pid, rustix::process::Signal::HUP)
+                .map_err(std::io::Error::from)?;
         }
         Ok(())
     }
@@ -156,7 +161,8 @@ impl Runtime for TestRuntime {
     async fn exec_on(&self, exec: Exec, files: Streams) -> Result<ExecOutput> {
         let mut c = command(&exec.program, &exec.args, exec.user.as_deref());
         c.envs(&exec.env).current_dir(&exec.working_dir).stderr(Stdio::piped());
-        c.stdin(files.input.map_or_else(Stdio::piped, Stdio::from)).stdout(files.output.map_or_else(Stdio::piped, Stdio::from));
+        c.stdin(files.input.map_or_else(Stdio::piped, Stdio::from))
+            .stdout(files.output.map_or_else(Stdio::piped, Stdio::from));
         let mut command = tokio::process::Command::from(c);
         let mut child = command.kill_on_drop(true).spawn()?;
         // It holds the files as long as it lives.
@@ -164,7 +170,9 @@ impl Runtime for TestRuntime {
         if let Some(mut stdin) = child.stdin.take() {
             let _ = stdin.write_all(&exec.stdin).await;
         }
-        let out = tokio::time::timeout(exec.timeout, child.wait_with_output()).await.map_err(|_| Error::timed_out("tool"))??;
+        let out = tokio::time::timeout(exec.timeout, child.wait_with_output())
+            .await
+            .map_err(|_| Error::timed_out("tool"))??;
         Ok(ExecOutput {
             status: out.status.code().unwrap_or(-9),
             stdout: out.stdout,
@@ -174,7 +182,9 @@ impl Runtime for TestRuntime {
 
     async fn put_files(&self, user: Option<&str>, files: Vec<FileSpec>) -> Result<()> {
         for f in files {
-            let tmp = f.path.with_file_name(format!(".{}.tmp", f.path.file_name().unwrap().to_string_lossy()));
+            let tmp = f
+                .path
+                .with_file_name(format!(".{}.tmp", f.path.file_name().unwrap().to_string_lossy()));
             std::fs::write(&tmp, &f.content)?;
             std::fs::set_permissions(&tmp, PermissionsExt::from_mode(f.mode))?;
             if let Some((uid, gid)) = user.and_then(ids) {

@@ -1,4 +1,5 @@
-//! The installation's own CA. It signs the certificates for HTTPS and the clusters' endpoints, and those that identify hosts.
+//! The installation's own CA. It signs the certificates for HTTPS and the clusters' endpoints, and
+//! those that identify hosts.
 //!
 //! `mainstay up` creates it; the gateway only reads it, so that two processes never create two.
 
@@ -8,7 +9,10 @@ use mainstay_model::{
     Error, ErrorCode, Result, Secret, Time,
     fleet::{HOST_COMMON_NAME, NODE_MARK},
 };
-use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData};
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PublicKeyData,
+};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, pem::PemObject};
 use sha2::{Digest, Sha256};
 use std::{
@@ -46,14 +50,17 @@ impl Authority {
         dir.join("ca.key")
     }
 
-    /// Reads the CA of this directory, or creates it where there is none. A certificate without its key is refused:
-    /// a new key would make every client that trusts the certificate fail.
+    /// Reads the CA of this directory, or creates it where there is none. A certificate without its
+    /// key is refused: a new key would make every client that trusts the certificate fail.
     pub fn open(dir: &Path, now: Time) -> Result<Self> {
         let cert = Self::certificate_file(dir);
         let key = Self::key_file(dir);
         if !key.exists() && !cert.exists() {
             private_parent(&key)?;
-            write_atomically(&key, KeyPair::generate().map_err(Error::internal)?.serialize_pem().as_bytes())?;
+            write_atomically(
+                &key,
+                KeyPair::generate().map_err(Error::internal)?.serialize_pem().as_bytes(),
+            )?;
         }
         if key.exists() && !cert.exists() {
             let pair = read_key(&key)?;
@@ -91,23 +98,43 @@ impl Authority {
         identity::fingerprint(&self.certificate)
     }
 
-    /// The chain for [`Identity::install`](crate::Identity::install), and when it ends. No other certificate of this CA is
-    /// good for a client. `shared` are the names that clients use for the endpoints of all hosts.
-    pub fn sign_host(&self, public_key: &str, address: IpAddr, roles: &[Role], shared: &[String], now: Time) -> Result<(String, Time)> {
+    /// The chain for [`Identity::install`](crate::Identity::install), and when it ends. No other
+    /// certificate of this CA is good for a client. `shared` are the names that clients use for the
+    /// endpoints of all hosts.
+    pub fn sign_host(
+        &self,
+        public_key: &str,
+        address: IpAddr,
+        roles: &[Role],
+        shared: &[String],
+        now: Time,
+    ) -> Result<(String, Time)> {
         let key = hex::decode(public_key).ok().filter(|key| key.len() == PUBLIC_KEY_BYTES);
-        let key = PublicKey(key.ok_or_else(|| Error::invalid("public_key", "the host's public key is not readable"))?);
-        let names: Vec<String> = roles.iter().map(|role| role.name()).chain([address.to_string()]).chain(shared.to_vec()).collect();
+        let key = PublicKey(key.ok_or_else(|| {
+            Error::invalid("public_key", "the host's public key is not readable")
+        })?);
+        let names: Vec<String> = roles
+            .iter()
+            .map(|role| role.name())
+            .chain([address.to_string()])
+            .chain(shared.to_vec())
+            .collect();
         let mut params = CertificateParams::new(names).map_err(Error::internal)?;
         params.distinguished_name.push(DnType::CommonName, HOST_COMMON_NAME);
         params.serial_number = Some(identity::serial_number(&key.0));
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
         let until = hold(&mut params, HOST_DAYS, now);
-        Ok((params.signed_by(&key, &self.issuer).map_err(Error::internal)?.pem() + &self.pem, until))
+        Ok((
+            params.signed_by(&key, &self.issuer).map_err(Error::internal)?.pem() + &self.pem,
+            until,
+        ))
     }
 
-    /// For an engine that speaks TLS itself: a certificate for these host names and addresses, that of the CA and a new key, as
-    /// one PEM text, and when it ends. Clients of MariaDB that have no CA file accept only a chain that ends in a self-signed one.
+    /// For an engine that speaks TLS itself: a certificate for these host names and addresses, that
+    /// of the CA and a new key, as one PEM text, and when it ends. Clients of MariaDB that have no
+    /// CA file accept only a chain that ends in a self-signed one.
     pub fn sign_node(&self, names: &[String], now: Time) -> Result<(Secret, Time)> {
         let key = KeyPair::generate().map_err(Error::internal)?;
         let marked: Vec<String> = names.iter().cloned().chain([NODE_MARK.to_string()]).collect();
@@ -117,7 +144,10 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         let until = hold(&mut params, NODE_DAYS, now);
         let certificate = params.signed_by(&key, &self.issuer).map_err(Error::internal)?.pem();
-        Ok((Secret::new(format!("{certificate}{}\n{}", self.pem.trim_end(), key.serialize_pem())), until))
+        Ok((
+            Secret::new(format!("{certificate}{}\n{}", self.pem.trim_end(), key.serialize_pem())),
+            until,
+        ))
     }
 
     /// A new key and a certificate for it, for a server with these host names and addresses.
@@ -126,8 +156,9 @@ impl Authority {
         names.retain(|name| seen.insert(name.clone()));
         let key = KeyPair::generate().map_err(Error::internal)?;
         let common = names.first().cloned().unwrap_or_default();
-        let mut params =
-            CertificateParams::new(names).map_err(|e| Error::invalid("public_url", format!("no certificate can be made for it: {e}")))?;
+        let mut params = CertificateParams::new(names).map_err(|e| {
+            Error::invalid("public_url", format!("no certificate can be made for it: {e}"))
+        })?;
         params.distinguished_name.push(DnType::CommonName, common);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
@@ -162,7 +193,10 @@ fn read_key(file: &Path) -> Result<KeyPair> {
 /// The same each time: only the key and this name decide whose signature it is.
 fn parameters(pair: &KeyPair, now: Time) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name.push(DnType::CommonName, format!("Mainstay CA {}", hex::encode(&Sha256::digest(pair.public_key_pem())[..4])));
+    params.distinguished_name.push(
+        DnType::CommonName,
+        format!("Mainstay CA {}", hex::encode(&Sha256::digest(pair.public_key_pem())[..4])),
+    );
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     hold(&mut params, CA_DAYS, now);
@@ -172,7 +206,10 @@ fn parameters(pair: &KeyPair, now: Time) -> CertificateParams {
 /// Sets from when and until when a certificate is valid, with a day for clocks that are behind.
 fn hold(params: &mut CertificateParams, days: i64, now: Time) -> Time {
     let until = now.plus_days(days);
-    let date = |at: Time| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(at.micros().max(0).unsigned_abs() / 1_000_000);
+    let date = |at: Time| {
+        rcgen::date_time_ymd(1970, 1, 1)
+            + Duration::from_secs(at.micros().max(0).unsigned_abs() / 1_000_000)
+    };
     params.not_before = date(now.plus_days(-1));
     params.not_after = date(until);
     until
@@ -189,11 +226,18 @@ mod tests {
         let now = Time::from_micros(1_795_000_000_000_000);
         let authority = Authority::open(dir.path(), now).unwrap();
         let (pem, _) = authority.sign_node(&["10.0.0.5".into(), "db.example".into()], now).unwrap();
-        let chain: Vec<_> = CertificateDer::pem_slice_iter(pem.reveal().as_bytes()).flatten().collect();
+        let chain: Vec<_> =
+            CertificateDer::pem_slice_iter(pem.reveal().as_bytes()).flatten().collect();
         assert_eq!(&chain[1], authority.certificate());
 
         let own = rustls::server::ParsedCertificate::try_from(&chain[0]).unwrap();
-        let has = |name: &str| rustls::client::verify_server_name(&own, &rustls::pki_types::ServerName::try_from(name).unwrap()).is_ok();
+        let has = |name: &str| {
+            rustls::client::verify_server_name(
+                &own,
+                &rustls::pki_types::ServerName::try_from(name).unwrap(),
+            )
+            .is_ok()
+        };
         assert!(has("10.0.0.5"));
         assert!(has("db.example"));
         assert!(has(NODE_MARK));
@@ -203,8 +247,15 @@ mod tests {
 
         let mut roots = rustls::RootCertStore::empty();
         roots.add(authority.certificate().clone()).unwrap();
-        let clients = rustls::server::WebPkiClientVerifier::builder_with_provider(roots.into(), identity::provider()).build().unwrap();
-        let at = rustls::pki_types::UnixTime::since_unix_epoch(Duration::from_micros(now.micros().unsigned_abs()));
+        let clients = rustls::server::WebPkiClientVerifier::builder_with_provider(
+            roots.into(),
+            identity::provider(),
+        )
+        .build()
+        .unwrap();
+        let at = rustls::pki_types::UnixTime::since_unix_epoch(Duration::from_micros(
+            now.micros().unsigned_abs(),
+        ));
         let refusal = clients.verify_client_cert(&chain[0], &[], at).err().unwrap();
         assert!(format!("{refusal:?}").contains("InvalidPurpose"), "{refusal:?}");
     }
@@ -216,7 +267,10 @@ mod tests {
         let now = Time::from_micros(1_795_000_000_000_000);
         assert_eq!(Authority::read(&dir, now).err().unwrap().code, "ca_key_missing");
         let first = Authority::open(&dir, now).unwrap();
-        assert_eq!(Authority::open(&dir, now.plus_days(9)).unwrap().certificate(), first.certificate());
+        assert_eq!(
+            Authority::open(&dir, now.plus_days(9)).unwrap().certificate(),
+            first.certificate()
+        );
 
         fs::remove_file(dir.join("ca.key")).unwrap();
         let error = Authority::open(&dir, now).err().unwrap();
@@ -225,6 +279,10 @@ mod tests {
         assert!(!dir.join("ca.key").exists());
 
         fs::remove_file(dir.join("ca.pem")).unwrap();
-        assert_ne!(Authority::open(&dir, now).unwrap().certificate(), first.certificate(), "both gone: a new CA");
+        assert_ne!(
+            Authority::open(&dir, now).unwrap().certificate(),
+            first.certificate(),
+            "both gone: a new CA"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! TLS with a server that is not part of the installation, by the certificates that its operator gave.
+//! TLS with a server that is not part of the installation, by the certificates that its operator
+//! gave.
 
 use super::identity::provider;
 use crate::system::sockets::tune;
@@ -17,18 +18,22 @@ pub struct Foreign(TlsConnector);
 impl Foreign {
     /// The error says which part cannot be used.
     pub fn new(login: &EtcdLogin) -> Result<Foreign, String> {
-        let certificates = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect::<Vec<_>>();
+        let certificates = |pem: &str| {
+            CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect::<Vec<_>>()
+        };
         let mut roots = RootCertStore::empty();
         if roots.add_parsable_certificates(certificates(&login.ca)).0 == 0 {
             return Err("the CA file has no certificate in PEM format".into());
         }
-        let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(|e| e.to_string())?;
+        let config = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|e| e.to_string())?;
         let config = config.with_root_certificates(roots);
         let mut config = match &login.client {
             None => config.with_no_client_auth(),
             Some((chain, key)) => {
-                let key =
-                    PrivateKeyDer::from_pem_slice(key.reveal().as_bytes()).map_err(|_| "the key file has no private key in PEM format")?;
+                let key = PrivateKeyDer::from_pem_slice(key.reveal().as_bytes())
+                    .map_err(|_| "the key file has no private key in PEM format")?;
                 config
                     .with_client_auth_cert(certificates(chain), key)
                     .map_err(|e| format!("the certificate and its key cannot be used: {e}"))?

@@ -1,7 +1,9 @@
-//! A host's identity towards other hosts: its key, its certificate from the installation's CA, and mutual TLS with both.
+//! A host's identity towards other hosts: its key, its certificate from the installation's CA, and
+//! mutual TLS with both.
 //!
-//! The files are read for each connection, so that every process uses a renewed certificate at once. The caller must check whether a host
-//! with a valid certificate still belongs to the installation.
+//! The files are read for each connection, so that every process uses a renewed certificate at
+//! once. The caller must check whether a host with a valid certificate still belongs to the
+//! installation.
 
 use crate::system::{
     files::{private_parent, write_atomically},
@@ -62,7 +64,10 @@ pub struct Peer(Option<CertificateDer<'static>>);
 
 impl Peer {
     pub fn is(&self, role: Role) -> bool {
-        let Some(certificate) = self.0.as_ref().and_then(|c| ParsedCertificate::try_from(c).ok()) else { return false };
+        let Some(certificate) = self.0.as_ref().and_then(|c| ParsedCertificate::try_from(c).ok())
+        else {
+            return false;
+        };
         role.server_name().is_ok_and(|name| verify_server_name(&certificate, &name).is_ok())
     }
 }
@@ -87,26 +92,38 @@ impl Identity {
         let file = self.dir.join("key.pem");
         if !file.exists() {
             private_parent(&file)?;
-            write_atomically(&file, KeyPair::generate().map_err(Error::internal)?.serialize_pem().as_bytes())?;
+            write_atomically(
+                &file,
+                KeyPair::generate().map_err(Error::internal)?.serialize_pem().as_bytes(),
+            )?;
         }
         let pair = KeyPair::from_pem(&std::fs::read_to_string(&file)?);
-        Ok(hex::encode(pair.map_err(|e| Error::integrity(format!("{} cannot be read: {e}", file.display())))?.der_bytes()))
+        Ok(hex::encode(
+            pair.map_err(|e| Error::integrity(format!("{} cannot be read: {e}", file.display())))?
+                .der_bytes(),
+        ))
     }
 
     /// `chain` is the host's certificate and that of the CA, in PEM.
     pub fn install(&self, chain: &str) -> Result<()> {
         let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
-        let key = PrivateKeyDer::from_pem_file(self.dir.join("key.pem")).map_err(Error::internal)?;
-        let read = read.ok().filter(|chain| chain.len() == 2).ok_or_else(|| Error::malformed("the host's certificate is not readable"))?;
-        rustls::sign::CertifiedKey::from_der(read, key, &provider())
-            .map_err(|e| Error::malformed(format!("the certificate is not for this host's key: {e}")))?;
+        let key =
+            PrivateKeyDer::from_pem_file(self.dir.join("key.pem")).map_err(Error::internal)?;
+        let read = read
+            .ok()
+            .filter(|chain| chain.len() == 2)
+            .ok_or_else(|| Error::malformed("the host's certificate is not readable"))?;
+        rustls::sign::CertifiedKey::from_der(read, key, &provider()).map_err(|e| {
+            Error::malformed(format!("the certificate is not for this host's key: {e}"))
+        })?;
         let ca = chain.rfind("-----BEGIN").map_or("", |at| &chain[at..]);
         write_atomically(&self.dir.join("ca.pem"), ca.as_bytes())?;
         Ok(write_atomically(&self.dir.join("chain.pem"), chain.as_bytes())?)
     }
 
-    /// Writes a revocation list of all certificates for these public keys, if there are any, and returns its file. It is for etcd,
-    /// which reads only the serial numbers, so the host's own key signs it.
+    /// Writes a revocation list of all certificates for these public keys, if there are any, and
+    /// returns its file. It is for etcd, which reads only the serial numbers, so the host's own key
+    /// signs it.
     pub fn revoke(&self, public_keys: &BTreeSet<String>) -> Result<Option<PathBuf>> {
         if public_keys.is_empty() {
             return Ok(None);
@@ -123,19 +140,36 @@ impl Identity {
             next_update: rcgen::date_time_ymd(9999, 1, 1),
             crl_number: 1.into(),
             issuing_distribution_point: None,
-            revoked_certs: public_keys.iter().filter_map(|key| hex::decode(key).ok()).map(revoked).collect(),
+            revoked_certs: public_keys
+                .iter()
+                .filter_map(|key| hex::decode(key).ok())
+                .map(revoked)
+                .collect(),
             key_identifier_method: rcgen::KeyIdMethod::Sha256,
         };
-        let own = KeyPair::from_pem(&std::fs::read_to_string(self.dir.join("key.pem"))?).map_err(Error::internal)?;
-        let signed = list.signed_by(&rcgen::Issuer::new(rcgen::CertificateParams::default(), own)).map_err(Error::internal)?;
+        let own = KeyPair::from_pem(&std::fs::read_to_string(self.dir.join("key.pem"))?)
+            .map_err(Error::internal)?;
+        let signed = list
+            .signed_by(&rcgen::Issuer::new(rcgen::CertificateParams::default(), own))
+            .map_err(Error::internal)?;
         let file = self.dir.join("revoked.crl");
         write_atomically(&file, signed.der())?;
         Ok(Some(file))
     }
 
-    fn read(&self) -> io::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, Arc<RootCertStore>)> {
-        let unreadable = |e| io::Error::other(format!("the certificate of this host in {} cannot be read: {e}", self.dir.display()));
-        let chain: Vec<_> = CertificateDer::pem_file_iter(self.dir.join("chain.pem")).and_then(Iterator::collect).map_err(unreadable)?;
+    fn read(
+        &self,
+    ) -> io::Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>, Arc<RootCertStore>)>
+    {
+        let unreadable = |e| {
+            io::Error::other(format!(
+                "the certificate of this host in {} cannot be read: {e}",
+                self.dir.display()
+            ))
+        };
+        let chain: Vec<_> = CertificateDer::pem_file_iter(self.dir.join("chain.pem"))
+            .and_then(Iterator::collect)
+            .map_err(unreadable)?;
         let key = PrivateKeyDer::from_pem_file(self.dir.join("key.pem")).map_err(unreadable)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(chain.last().cloned());
@@ -143,30 +177,61 @@ impl Identity {
     }
 
     /// An error unless whoever answers there has this role.
-    pub async fn connect(&self, to: SocketAddr, role: Role<'_>) -> io::Result<client::TlsStream<TcpStream>> {
+    pub async fn connect(
+        &self,
+        to: SocketAddr,
+        role: Role<'_>,
+    ) -> io::Result<client::TlsStream<TcpStream>> {
         let (chain, key, roots) = self.read()?;
-        let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;
-        handshake(config.with_root_certificates(roots).with_client_auth_cert(chain, key).map_err(io::Error::other)?, to, role).await
+        let config = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])
+            .map_err(io::Error::other)?;
+        handshake(
+            config
+                .with_root_certificates(roots)
+                .with_client_auth_cert(chain, key)
+                .map_err(io::Error::other)?,
+            to,
+            role,
+        )
+        .await
     }
 
-    pub async fn accept(&self, stream: TcpStream) -> io::Result<(server::TlsStream<TcpStream>, Peer)> {
+    pub async fn accept(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(server::TlsStream<TcpStream>, Peer)> {
         let (chain, key, roots) = self.read()?;
-        let clients = WebPkiClientVerifier::builder_with_provider(roots, provider()).allow_unauthenticated().build();
-        let config = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;
-        let config = config.with_client_cert_verifier(clients.map_err(io::Error::other)?).with_single_cert(chain, key);
+        let clients = WebPkiClientVerifier::builder_with_provider(roots, provider())
+            .allow_unauthenticated()
+            .build();
+        let config = ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13])
+            .map_err(io::Error::other)?;
+        let config = config
+            .with_client_cert_verifier(clients.map_err(io::Error::other)?)
+            .with_single_cert(chain, key);
         let mut config = config.map_err(io::Error::other)?;
         config.send_tls13_tickets = 0;
         tune(&stream);
-        let stream = timeout(HANDSHAKE_LIMIT, TlsAcceptor::from(Arc::new(config)).accept(stream)).await??;
+        let stream =
+            timeout(HANDSHAKE_LIMIT, TlsAcceptor::from(Arc::new(config)).accept(stream)).await??;
         let peer = Peer(stream.get_ref().1.peer_certificates().and_then(<[_]>::first).cloned());
         Ok((stream, peer))
     }
 }
 
-/// For a machine that has no certificate yet: connects to the control plane whose CA has this fingerprint, and to no other.
-pub async fn connect_to_join(to: SocketAddr, fingerprint: &str) -> io::Result<client::TlsStream<TcpStream>> {
-    let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;
-    let config = config.dangerous().with_custom_certificate_verifier(Arc::new(Pinned(fingerprint.into())));
+/// For a machine that has no certificate yet: connects to the control plane whose CA has this
+/// fingerprint, and to no other.
+pub async fn connect_to_join(
+    to: SocketAddr,
+    fingerprint: &str,
+) -> io::Result<client::TlsStream<TcpStream>> {
+    let config = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&TLS13])
+        .map_err(io::Error::other)?;
+    let config =
+        config.dangerous().with_custom_certificate_verifier(Arc::new(Pinned(fingerprint.into())));
     handshake(config.with_no_client_auth(), to, Role::ControlPlane).await
 }
 
@@ -181,13 +246,22 @@ pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> String {
     hex::encode(Sha256::digest(certificate))
 }
 
-async fn handshake(mut config: ClientConfig, to: SocketAddr, role: Role<'_>) -> io::Result<client::TlsStream<TcpStream>> {
+async fn handshake(
+    mut config: ClientConfig,
+    to: SocketAddr,
+    role: Role<'_>,
+) -> io::Result<client::TlsStream<TcpStream>> {
     // etcd wants to hear it; agents and gateways do not listen.
     config.alpn_protocols = vec![b"h2".to_vec()];
     let silent = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer");
     let stream = timeout(CONNECT_LIMIT, TcpStream::connect(to)).await.map_err(silent)??;
     tune(&stream);
-    timeout(HANDSHAKE_LIMIT, TlsConnector::from(Arc::new(config)).connect(role.server_name()?, stream)).await.map_err(silent)?
+    timeout(
+        HANDSHAKE_LIMIT,
+        TlsConnector::from(Arc::new(config)).connect(role.server_name()?, stream),
+    )
+    .await
+    .map_err(silent)?
 }
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {
@@ -209,18 +283,44 @@ impl ServerCertVerifier for Pinned {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let ca = others.iter().find(|c| fingerprint(c) == self.0);
         let mut roots = RootCertStore::empty();
-        roots.add(ca.ok_or_else(|| rustls::Error::General("the server is not the one that made this token".into()))?.clone())?;
+        roots.add(
+            ca.ok_or_else(|| {
+                rustls::Error::General("the server is not the one that made this token".into())
+            })?
+            .clone(),
+        )?;
         let own = ParsedCertificate::try_from(own)?;
-        verify_server_cert_signed_by_trust_anchor(&own, &roots, &[], now, provider().signature_verification_algorithms.all)?;
+        verify_server_cert_signed_by_trust_anchor(
+            &own,
+            &roots,
+            &[],
+            now,
+            provider().signature_verification_algorithms.all,
+        )?;
         verify_server_name(&own, name).map(|()| ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(&self, _: &[u8], _: &CertificateDer<'_>, _: &DigitallySignedStruct) -> Signature {
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Signature {
         Err(rustls::Error::General("hosts speak TLS 1.3".into()))
     }
 
-    fn verify_tls13_signature(&self, message: &[u8], certificate: &CertificateDer<'_>, signed: &DigitallySignedStruct) -> Signature {
-        verify_tls13_signature(message, certificate, signed, &provider().signature_verification_algorithms)
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Signature {
+        verify_tls13_signature(
+            message,
+            certificate,
+            signed,
+            &provider().signature_verification_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -1,8 +1,9 @@
 //! Chooses the certificate that a client gets.
 //!
-//! The installation's CA signs one certificate for each address that clients connect to: on first use, and again a month before it expires.
-//! Open sessions are not affected. The settings that `mainstay up` writes next to the CA's files are reloaded every few seconds, so no
-//! change needs a restart.
+//! The installation's CA signs one certificate for each address that clients connect to: on first
+//! use, and again a month before it expires. Open sessions are not affected. The settings that
+//! `mainstay up` writes next to the CA's files are reloaded every few seconds, so no change needs a
+//! restart.
 
 use super::{authority::Authority, identity::provider};
 use crate::system::files::{private_parent, write_atomically};
@@ -91,7 +92,8 @@ struct Shown {
 
 impl Certificates {
     pub(crate) fn open(options: Option<TlsOptions>) -> Arc<Self> {
-        let certificates = Certificates { options, now: Mutex::default(), signed: Mutex::default() };
+        let certificates =
+            Certificates { options, now: Mutex::default(), signed: Mutex::default() };
         certificates.read();
         Arc::new(certificates)
     }
@@ -119,31 +121,50 @@ impl Certificates {
     /// For a client that came to `address` and, where it said so, wants `name`.
     pub(crate) fn config(&self, address: IpAddr, name: Option<&str>) -> Result<Arc<ServerConfig>> {
         let now = self.now.lock().clone();
-        let wanted = name.and_then(|name| ServerName::try_from(name).ok()).unwrap_or_else(|| ServerName::from(address));
+        let wanted = name
+            .and_then(|name| ServerName::try_from(name).ok())
+            .unwrap_or_else(|| ServerName::from(address));
         match (&now.given, &now.authority) {
-            (Some(given), authority) if authority.is_none() || given.fits(&wanted) => Ok(given.config.clone()),
+            (Some(given), authority) if authority.is_none() || given.fits(&wanted) => {
+                Ok(given.config.clone())
+            }
             (_, Some(authority)) => self.signed(address, authority, &now.notes.names),
-            _ => Err(Error::unavailable(ErrorCode::NoCertificate, "there is no certificate; see what this log says of the CA")),
+            _ => Err(Error::unavailable(
+                ErrorCode::NoCertificate,
+                "there is no certificate; see what this log says of the CA",
+            )),
         }
     }
 
-    fn signed(&self, address: IpAddr, authority: &Authority, names: &[String]) -> Result<Arc<ServerConfig>> {
+    fn signed(
+        &self,
+        address: IpAddr,
+        authority: &Authority,
+        names: &[String],
+    ) -> Result<Arc<ServerConfig>> {
         let now = self.options.as_ref().map_or(Time::from_micros(0), |options| (options.clock)());
         let mut signed = self.signed.lock();
-        if let Some(shown) = signed.get(&address).filter(|shown| now < shown.until.plus_days(-RENEWED_DAYS_BEFORE)) {
+        if let Some(shown) =
+            signed.get(&address).filter(|shown| now < shown.until.plus_days(-RENEWED_DAYS_BEFORE))
+        {
             return Ok(shown.config.clone());
         }
         let all = std::iter::once(address.to_string()).chain(names.iter().cloned()).collect();
         let made = authority.sign(all, DAYS, now)?;
-        let shown = Shown { config: Arc::new(server_config(made.chain, made.key)?), until: made.until };
+        let shown =
+            Shown { config: Arc::new(server_config(made.chain, made.key)?), until: made.until };
         if signed.len() >= MOST_ADDRESSES {
             signed.clear();
         }
-        tracing::info!("clients that come to {address} are shown a certificate that is valid until {}", shown.until);
+        tracing::info!(
+            "clients that come to {address} are shown a certificate that is valid until {}",
+            shown.until
+        );
         Ok(signed.entry(address).insert_entry(shown).get().config.clone())
     }
 
-    /// What cannot be read any more stays as it was: an open gateway goes on without the CA's files.
+    /// What cannot be read any more stays as it was: an open gateway goes on without the CA's
+    /// files.
     fn read(&self) {
         let Some(options) = &self.options else { return };
         let before = self.now.lock().clone();
@@ -153,7 +174,11 @@ impl Certificates {
         let ca = Authority::certificate_file(&options.dir);
         let key = Authority::key_file(&options.dir);
         let given = notes.given.iter().flat_map(|(cert, key)| [cert, key]);
-        let files = [&file, &ca, &key].into_iter().chain(given).map(|file| std::fs::read(file).ok()).collect::<Vec<_>>();
+        let files = [&file, &ca, &key]
+            .into_iter()
+            .chain(given)
+            .map(|file| std::fs::read(file).ok())
+            .collect::<Vec<_>>();
         if files == before.files {
             return;
         }
@@ -165,7 +190,11 @@ impl Certificates {
         }
         let given = notes.given.as_ref().and_then(|(cert, key)| {
             let given = Given::read(cert, key);
-            given.inspect_err(|e| tracing::error!("clients are not shown the certificate of --tls-cert: {e}")).ok()
+            given
+                .inspect_err(|e| {
+                    tracing::error!("clients are not shown the certificate of --tls-cert: {e}")
+                })
+                .ok()
         });
         let next = Material {
             files,
@@ -181,17 +210,24 @@ impl Certificates {
 impl Given {
     fn read(cert: &Path, key: &Path) -> Result<Self> {
         let (chain, key) = read_certificate(cert, key)?;
-        let certificate = chain.first().cloned().ok_or_else(|| Error::invalid("tls_cert", "the file holds no certificate"))?;
+        let certificate = chain
+            .first()
+            .cloned()
+            .ok_or_else(|| Error::invalid("tls_cert", "the file holds no certificate"))?;
         Ok(Given { certificate, config: Arc::new(server_config(chain, key)?) })
     }
 
     fn fits(&self, name: &ServerName<'_>) -> bool {
-        ParsedCertificate::try_from(&self.certificate).is_ok_and(|c| rustls::client::verify_server_name(&c, name).is_ok())
+        ParsedCertificate::try_from(&self.certificate)
+            .is_ok_and(|c| rustls::client::verify_server_name(&c, name).is_ok())
     }
 }
 
 /// Reads a certificate with its chain, and its key, as `--tls-cert` and `--tls-key` name them.
-pub fn read_certificate(cert: &Path, key: &Path) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
+pub fn read_certificate(
+    cert: &Path,
+    key: &Path,
+) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> {
     // A byte-order mark would hide the first of the certificates, which is the server's own.
     let read = |path: &Path, field: &str| {
         let text = std::fs::read(path).map_err(Error::from).and_then(|bytes| text::read(&bytes));
@@ -200,15 +236,23 @@ pub fn read_certificate(cert: &Path, key: &Path) -> Result<(Vec<CertificateDer<'
     let bad = |e: rustls::pki_types::pem::Error, path: &Path, field: &str| {
         Error::invalid(field, format!("{} cannot be read as PEM: {e}", path.display()))
     };
-    let chain = CertificateDer::pem_slice_iter(read(cert, "tls_cert")?.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let chain = CertificateDer::pem_slice_iter(read(cert, "tls_cert")?.as_bytes())
+        .collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|e| bad(e, cert, "tls_cert"))?;
-    let key = PrivateKeyDer::from_pem_slice(read(key, "tls_key")?.as_bytes()).map_err(|e| bad(e, key, "tls_key"))?;
+    let key = PrivateKeyDer::from_pem_slice(read(key, "tls_key")?.as_bytes())
+        .map_err(|e| bad(e, key, "tls_key"))?;
     Ok((chain, key))
 }
 
-pub fn server_config(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<ServerConfig> {
-    let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().map_err(Error::internal)?;
-    let unfit = |e| Error::invalid("tls_cert", format!("the certificate and its key cannot be used: {e}"));
+pub fn server_config(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<ServerConfig> {
+    let builder = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(Error::internal)?;
+    let unfit =
+        |e| Error::invalid("tls_cert", format!("the certificate and its key cannot be used: {e}"));
     builder.with_no_client_auth().with_single_cert(chain, key).map_err(unfit)
 }
 
@@ -259,7 +303,8 @@ mod tests {
     fn a_given_certificate_is_shown_where_its_names_fit() {
         let dir = tempfile::tempdir().unwrap();
         Authority::open(dir.path(), clock()).unwrap();
-        let own = rcgen::generate_simple_self_signed(vec!["db.example".into(), "10.0.0.5".into()]).unwrap();
+        let own = rcgen::generate_simple_self_signed(vec!["db.example".into(), "10.0.0.5".into()])
+            .unwrap();
         let cert = dir.path().join("cert.pem");
         let key = dir.path().join("key.pem");
         fs::write(&cert, own.cert.pem()).unwrap();

@@ -44,18 +44,25 @@ impl Client {
         self.call(Call::Remove(cluster.clone())).await
     }
 
-    /// Puts the table of nodes on other hosts in force. A gateway that is too old for that answers `Malformed`.
+    /// Puts the table of nodes on other hosts in force. A gateway that is too old for that answers
+    /// `Malformed`.
     pub async fn set_tunnels(&self, table: &Tunnels) -> Result<TunnelProblems> {
         self.call(Call::SetTunnels(table.clone())).await
     }
 
-    /// In place of the gates that were set on behalf of this node. When it returns, no byte passes one that is closed.
+    /// In place of the gates that were set on behalf of this node. When it returns, no byte passes
+    /// one that is closed.
     pub async fn set_gates(&self, node: &NodeId, gates: &[Gate]) -> Result<()> {
         self.call(Call::SetGates(node.clone(), gates.to_vec())).await
     }
 
     /// The route must hold new connections. A gateway that is too old for this answers `Malformed`.
-    pub async fn pause_sessions(&self, cluster: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()> {
+    pub async fn pause_sessions(
+        &self,
+        cluster: &ClusterId,
+        verifiers: Verifiers,
+        within_ms: u64,
+    ) -> Result<()> {
         self.call(Call::PauseSessions { cluster: cluster.clone(), verifiers, within_ms }).await
     }
 
@@ -63,7 +70,8 @@ impl Client {
         self.call(Call::MovedSessions(cluster.clone())).await
     }
 
-    /// A gateway that is too old for this answers `Malformed`. Such a gateway also ignores that a route requires TLS.
+    /// A gateway that is too old for this answers `Malformed`. Such a gateway also ignores that a
+    /// route requires TLS.
     pub async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
         self.call(Call::Connections(cluster.clone())).await
     }
@@ -95,24 +103,31 @@ impl Client {
         self.call(Call::EndDraining).await
     }
 
-    /// Closes the cluster's connections in the draining gateways. `nodes` are the addresses of its nodes on this host.
+    /// Closes the cluster's connections in the draining gateways. `nodes` are the addresses of its
+    /// nodes on this host.
     pub async fn end_draining_of(&self, cluster: &ClusterId, nodes: &[SocketAddr]) -> Result<()> {
         self.call(Call::EndDrainingOf { cluster: cluster.clone(), nodes: nodes.to_vec() }).await
     }
 
     pub(super) async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T> {
         let at = self.socket.display();
-        let value = timeout(CALL_LIMIT, self.exchange(call))
-            .await
-            .map_err(|_| Error::timed_out(format!("the gateway at {at} does not answer; check its log")))??;
-        serde_json::from_value(value).map_err(|e| Error::failed(ErrorCode::GatewayVersion, format!("the gateway at {at} answered {e}")))
+        let value = timeout(CALL_LIMIT, self.exchange(call)).await.map_err(|_| {
+            Error::timed_out(format!("the gateway at {at} does not answer; check its log"))
+        })??;
+        serde_json::from_value(value).map_err(|e| {
+            Error::failed(ErrorCode::GatewayVersion, format!("the gateway at {at} answered {e}"))
+        })
     }
 
     async fn exchange(&self, call: Call) -> Result<serde_json::Value> {
         let unreachable = |why: &dyn std::fmt::Display| {
-            Error::unavailable(ErrorCode::GatewayDown, format!("the gateway at {} cannot be reached: {why}", self.socket.display()))
+            Error::unavailable(
+                ErrorCode::GatewayDown,
+                format!("the gateway at {} cannot be reached: {why}", self.socket.display()),
+            )
         };
-        let (from, mut to) = UnixStream::connect(&self.socket).await.map_err(|e| unreachable(&e))?.into_split();
+        let (from, mut to) =
+            UnixStream::connect(&self.socket).await.map_err(|e| unreachable(&e))?.into_split();
         protocol::send(&mut to, call).await.map_err(|e| unreachable(&e))?;
         match protocol::receive(&mut BufReader::new(from), MAX_REPLY_BYTES).await? {
             Some(Outcome::Ok(value)) => Ok(value),

@@ -1,7 +1,8 @@
 //! The gateways that this one has replaced, and that still hold connections.
 //!
-//! Fencing must cover their connections too. So every change is forwarded to them before it counts as done, and a gateway that does not
-//! confirm it is killed. They also exit by themselves as soon as no serving gateway holds their hand-over connection (`lifeline`) open.
+//! Fencing must cover their connections too. So every change is forwarded to them before it counts
+//! as done, and a gateway that does not confirm it is killed. They also exit by themselves as soon
+//! as no serving gateway holds their hand-over connection (`lifeline`) open.
 
 use super::{
     client::Client,
@@ -55,17 +56,24 @@ pub(super) fn new_socket_path(control: &Path) -> PathBuf {
     control.with_file_name(format!("{SOCKET_PREFIX}{}.sock", boot_time()))
 }
 
-/// Removes the sockets that killed gateways have left. Call it only while no gateway can be draining.
+/// Removes the sockets that killed gateways have left. Call it only while no gateway can be
+/// draining.
 pub(crate) fn remove_stale_sockets(control: &Path) {
-    let entries = control.parent().and_then(|dir| fs::read_dir(dir).ok()).into_iter().flatten().flatten();
-    for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(SOCKET_PREFIX)) {
+    let entries =
+        control.parent().and_then(|dir| fs::read_dir(dir).ok()).into_iter().flatten().flatten();
+    for entry in
+        entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(SOCKET_PREFIX))
+    {
         let _ = fs::remove_file(entry.path());
     }
 }
 
 impl Draining {
     pub(super) fn new(gateways: Vec<Predecessor>) -> Draining {
-        Draining { gateways: Mutex::new(gateways.into_iter().map(Arc::new).collect()), ..Draining::default() }
+        Draining {
+            gateways: Mutex::new(gateways.into_iter().map(Arc::new).collect()),
+            ..Draining::default()
+        }
     }
 
     pub(super) fn all(&self) -> Vec<Arc<Predecessor>> {
@@ -77,7 +85,8 @@ impl Draining {
         self.gateways.lock().clear();
     }
 
-    /// Hold this from before a change is applied here until it is mirrored, so that all gateways apply changes in one order.
+    /// Hold this from before a change is applied here until it is mirrored, so that all gateways
+    /// apply changes in one order.
     pub(super) async fn keep_order(&self, is_gate: bool) -> Option<MutexGuard<'_, ()>> {
         if self.all().is_empty() {
             return None;
@@ -89,7 +98,8 @@ impl Draining {
     /// When it returns, each draining gateway obeys the change or has been killed.
     pub(super) async fn mirror(&self, change: &Change) -> Result<()> {
         let limit = if matches!(change, Change::SetGates(..)) { GATES_LIMIT } else { ANSWER_LIMIT };
-        for (gateway, understood) in self.ask::<Change>(Call::Mirror(change.clone()), limit).await? {
+        for (gateway, understood) in self.ask::<Change>(Call::Mirror(change.clone()), limit).await?
+        {
             if understood != *change {
                 self.end(&gateway, "its version does not know a part of a change").await?;
             }
@@ -97,10 +107,15 @@ impl Draining {
         Ok(())
     }
 
-    /// A session that does not pause is closed by the next route, so a failure here ends no gateway.
+    /// A session that does not pause is closed by the next route, so a failure here ends no
+    /// gateway.
     pub(super) async fn pause(&self, call: &Call) {
-        let clients: Vec<_> = self.all().iter().map(|gateway| Client::new(&gateway.socket)).collect();
-        join_all(clients.iter().map(|client| timeout(PAUSE_LIMIT, client.call::<()>(call.clone())))).await;
+        let clients: Vec<_> =
+            self.all().iter().map(|gateway| Client::new(&gateway.socket)).collect();
+        join_all(
+            clients.iter().map(|client| timeout(PAUSE_LIMIT, client.call::<()>(call.clone()))),
+        )
+        .await;
     }
 
     pub(super) async fn replies<T: DeserializeOwned>(&self, call: Call) -> Result<Vec<T>> {
@@ -109,7 +124,10 @@ impl Draining {
 
     pub(super) async fn describe(&self) -> Result<Vec<DrainingGateway>> {
         let all = self.replies::<Description>(Call::Describe).await?;
-        Ok(all.into_iter().map(|gateway| DrainingGateway { pid: gateway.pid, connections: gateway.connections }).collect())
+        Ok(all
+            .into_iter()
+            .map(|gateway| DrainingGateway { pid: gateway.pid, connections: gateway.connections })
+            .collect())
     }
 
     pub(super) async fn end_surplus(&self) -> Result<()> {
@@ -130,10 +148,16 @@ impl Draining {
     }
 
     /// Those that do not answer in time, or answer with an error, are killed.
-    async fn ask<T: DeserializeOwned>(&self, call: Call, limit: Duration) -> Result<Vec<(Arc<Predecessor>, T)>> {
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        call: Call,
+        limit: Duration,
+    ) -> Result<Vec<(Arc<Predecessor>, T)>> {
         let gateways = self.all();
         let clients: Vec<_> = gateways.iter().map(|gateway| Client::new(&gateway.socket)).collect();
-        let answers = join_all(clients.iter().map(|client| timeout(limit, client.call::<T>(call.clone())))).await;
+        let answers =
+            join_all(clients.iter().map(|client| timeout(limit, client.call::<T>(call.clone()))))
+                .await;
         let mut replies = vec![];
         for (gateway, answer) in gateways.into_iter().zip(answers) {
             match answer {
@@ -148,11 +172,15 @@ impl Draining {
     async fn end(&self, gateway: &Arc<Predecessor>, why: &str) -> Result<()> {
         let pid = gateway.process.pid;
         if !gateway.process.has_ended() {
-            tracing::warn!("the replaced gateway (process {pid}) is ended with its connections: {why}");
+            tracing::warn!(
+                "the replaced gateway (process {pid}) is ended with its connections: {why}"
+            );
         }
         let killed = gateway.process.end(Signal::KILL, KILL_LIMIT).await;
         let _ = rustix::net::shutdown(&gateway.lifeline, Shutdown::Both);
-        killed.map_err(|e| Error::from(e).context(format!("the replaced gateway (process {pid}) cannot be ended")))?;
+        killed.map_err(|e| {
+            Error::from(e).context(format!("the replaced gateway (process {pid}) cannot be ended"))
+        })?;
         let _ = fs::remove_file(&gateway.socket);
         self.gateways.lock().retain(|other| !Arc::ptr_eq(other, gateway));
         Ok(())

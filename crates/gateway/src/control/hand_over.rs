@@ -1,7 +1,8 @@
 //! How a new gateway replaces the serving one without refusing a connection.
 //!
-//! The serving gateway holds back all calls, and sends its sockets and an [`Offer`]. The new one opens everything, accepts nothing
-//! yet, and says [`Step::Ready`]. Only [`Step::Go`] changes the roles: after any failure before it, the serving gateway goes on.
+//! The serving gateway holds back all calls, and sends its sockets and an [`Offer`]. The new one
+//! opens everything, accepts nothing yet, and says [`Step::Ready`]. Only [`Step::Go`] changes the
+//! roles: after any failure before it, the serving gateway goes on.
 //!
 //! Gateways of different versions take part in this, so fields and files are only ever added.
 
@@ -35,8 +36,8 @@ const OFFER_LIMIT: Duration = Duration::from_secs(30);
 /// How long a gateway that cannot hand over may take to end.
 const END_LIMIT: Duration = Duration::from_secs(5);
 
-/// The files come before it: the control socket, its lock, the sender's pidfd, the pidfd and the lifeline of each draining gateway,
-/// and then the listening sockets.
+/// The files come before it: the control socket, its lock, the sender's pidfd, the pidfd and the
+/// lifeline of each draining gateway, and then the listening sockets.
 #[derive(Serialize, Deserialize)]
 struct Offer {
     sender: Member,
@@ -68,11 +69,22 @@ pub(super) struct Replaced {
 }
 
 /// The serving gateway's part. No call may be under way. After an error this gateway still serves.
-pub(super) async fn give(successor: UnixStream, hub: &Hub, control: &Control, draining: &Draining) -> Result<Replaced> {
+pub(super) async fn give(
+    successor: UnixStream,
+    hub: &Hub,
+    control: &Control,
+    draining: &Draining,
+) -> Result<Replaced> {
     let socket = Socket::bind(&new_socket_path(&control.socket.path))?;
     let mut successor = BufReader::new(successor);
-    let offered = timeout(READY_LIMIT, offer(&mut successor, hub, control, draining, &socket.path)).await;
-    offered.map_err(|_| Error::timed_out(format!("the new gateway was not ready within {} s", READY_LIMIT.as_secs())))??;
+    let offered =
+        timeout(READY_LIMIT, offer(&mut successor, hub, control, draining, &socket.path)).await;
+    offered.map_err(|_| {
+        Error::timed_out(format!(
+            "the new gateway was not ready within {} s",
+            READY_LIMIT.as_secs()
+        ))
+    })??;
     hub.network.gates.set_passive(true).await;
     if let Err(e) = protocol::send(&mut successor, Step::Go).await {
         hub.network.gates.set_passive(false).await;
@@ -82,7 +94,13 @@ pub(super) async fn give(successor: UnixStream, hub: &Hub, control: &Control, dr
     Ok(Replaced { socket, lifeline: successor.into_inner() })
 }
 
-async fn offer(successor: &mut BufReader<UnixStream>, hub: &Hub, control: &Control, draining: &Draining, socket: &Path) -> Result<()> {
+async fn offer(
+    successor: &mut BufReader<UnixStream>,
+    hub: &Hub,
+    control: &Control,
+    draining: &Draining,
+    socket: &Path,
+) -> Result<()> {
     let own = Process::open(own_pid())?;
     let older = draining.all();
     let listeners = hub.network.listening.sockets();
@@ -97,7 +115,10 @@ async fn offer(successor: &mut BufReader<UnixStream>, hub: &Hub, control: &Contr
     let gates = hub.network.gates.in_force().await;
     let offer = Offer {
         sender: Member { pid: own.pid, socket: socket.into() },
-        draining: older.iter().map(|gateway| Member { pid: gateway.process.pid, socket: gateway.socket.clone() }).collect(),
+        draining: older
+            .iter()
+            .map(|gateway| Member { pid: gateway.process.pid, socket: gateway.socket.clone() })
+            .collect(),
         routes: hub.routes(),
         tunnels: hub.network.table(),
         gates,
@@ -109,7 +130,8 @@ async fn offer(successor: &mut BufReader<UnixStream>, hub: &Hub, control: &Contr
 /// The new gateway's part. It returns when this gateway is the serving one.
 pub(crate) async fn take(path: &Path, hub: &Hub) -> Result<(Control, Draining)> {
     let taken = timeout(OFFER_LIMIT, accept_offer(path, hub)).await;
-    let (mut control, draining) = taken.map_err(|_| Error::timed_out("the serving gateway has not handed over in time"))??;
+    let (mut control, draining) = taken
+        .map_err(|_| Error::timed_out("the serving gateway has not handed over in time"))??;
     control.claim();
     if let Err(e) = draining.end_surplus().await {
         tracing::error!("{e}");
@@ -122,7 +144,8 @@ async fn accept_offer(path: &Path, hub: &Hub) -> Result<(Control, Draining)> {
     protocol::send(&mut stream, Call::HandOver).await?;
     let mut files = descriptors::receive(&stream).await?.into_iter();
     let mut former = BufReader::new(stream);
-    let offer: Offer = protocol::receive(&mut former, MAX_REPLY_BYTES).await?.ok_or_else(broken_off)?;
+    let offer: Offer =
+        protocol::receive(&mut former, MAX_REPLY_BYTES).await?.ok_or_else(broken_off)?;
 
     let mut next_file = || files.next().ok_or_else(broken_off);
     let control = Control::inherit(path, next_file()?, next_file()?)?;
@@ -143,19 +166,24 @@ async fn accept_offer(path: &Path, hub: &Hub) -> Result<(Control, Draining)> {
     Ok((control, Draining::new(gateways)))
 }
 
-/// Ends a gateway that cannot hand over, with its connections. Returns its listening sockets if the kernel allows copying them, so
-/// that new connections wait and are not refused.
+/// Ends a gateway that cannot hand over, with its connections. Returns its listening sockets if the
+/// kernel allows copying them, so that new connections wait and are not refused.
 pub(crate) async fn take_by_force(path: &Path) -> Result<Vec<OwnedFd>> {
     let listener = UnixStream::connect(path).await?.peer_cred()?;
-    let pid = listener.pid().ok_or_else(|| Error::internal("the serving gateway has no process ID"))?;
+    let pid =
+        listener.pid().ok_or_else(|| Error::internal("the serving gateway has no process ID"))?;
     let former = Process::open(pid)?;
     let mut sockets = former.copy_listeners().unwrap_or_else(|e| {
         tracing::warn!("the sockets of process {pid} cannot be copied, so new connections are refused for a moment: {e}");
         vec![]
     });
     // A copy of its control socket would keep callers waiting.
-    sockets.retain(|socket| rustix::net::sockopt::socket_domain(socket) != Ok(rustix::net::AddressFamily::UNIX));
-    tracing::warn!("the gateway of an earlier version (process {pid}) is ended with its connections");
+    sockets.retain(|socket| {
+        rustix::net::sockopt::socket_domain(socket) != Ok(rustix::net::AddressFamily::UNIX)
+    });
+    tracing::warn!(
+        "the gateway of an earlier version (process {pid}) is ended with its connections"
+    );
     former.end(Signal::TERM, END_LIMIT).await?;
     former.end(Signal::KILL, END_LIMIT).await?;
     Ok(sockets)

@@ -1,4 +1,5 @@
-//! The control socket, through which the agent sets routes, and through which a new gateway replaces this one.
+//! The control socket, through which the agent sets routes, and through which a new gateway
+//! replaces this one.
 
 pub(crate) mod client;
 pub(crate) mod draining;

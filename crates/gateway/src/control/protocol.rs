@@ -1,7 +1,7 @@
 //! The protocol of the control socket: requests and replies, each one line of JSON.
 //!
-//! The gateway outlives upgrades, so an agent may be newer than the running gateway. Every line therefore carries a version, and unknown
-//! fields are ignored.
+//! The gateway outlives upgrades, so an agent may be newer than the running gateway. Every line
+//! therefore carries a version, and unknown fields are ignored.
 
 use crate::system::process::ProgramId;
 use mainstay_model::{
@@ -16,7 +16,8 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 pub(crate) const VERSION: u32 = 1;
-/// The answer to a ping. It grows when the gateway learns something that agents rely on; the first gateways answer `null`.
+/// The answer to a ping. It grows when the gateway learns something that agents rely on; the first
+/// gateways answer `null`.
 pub(crate) const REVISION: u32 = 2;
 /// A full allow-list with long notes is about 1 MiB.
 pub(crate) const MAX_REQUEST_BYTES: u64 = 4 << 20;
@@ -47,7 +48,8 @@ pub(crate) enum Call {
     },
     /// From a gateway that wants to replace this one. The connection then carries the hand-over.
     HandOver,
-    /// From the serving gateway to a draining one. The reply repeats the change as far as that one has understood it.
+    /// From the serving gateway to a draining one. The reply repeats the change as far as that one
+    /// has understood it.
     Mirror(Change),
 }
 
@@ -85,28 +87,41 @@ pub(crate) struct Message<T> {
 }
 
 pub(crate) async fn send<T: Serialize>(to: &mut (impl AsyncWrite + Unpin), body: T) -> Result<()> {
-    let mut line = serde_json::to_vec(&Message { version: VERSION, body }).map_err(Error::internal)?;
+    let mut line =
+        serde_json::to_vec(&Message { version: VERSION, body }).map_err(Error::internal)?;
     line.push(b'\n');
     to.write_all(&line).await?;
     Ok(())
 }
 
 /// The next message, or `None` where the other side is done.
-pub(crate) async fn receive<T: DeserializeOwned>(from: &mut (impl AsyncBufRead + Unpin), limit: u64) -> Result<Option<T>> {
+pub(crate) async fn receive<T: DeserializeOwned>(
+    from: &mut (impl AsyncBufRead + Unpin),
+    limit: u64,
+) -> Result<Option<T>> {
     let mut line = Vec::new();
     let read = from.take(limit).read_until(b'\n', &mut line).await?;
     if read == 0 {
         return Ok(None);
     }
     if line.last() != Some(&b'\n') {
-        return Err(Error::malformed(format!("a message to the gateway must be one complete line of at most {limit} bytes")));
+        return Err(Error::malformed(format!(
+            "a message to the gateway must be one complete line of at most {limit} bytes"
+        )));
     }
     // The version first: what another version says need not be readable.
-    let unreadable = |e: serde_json::Error| Error::malformed(format!("not a valid message to the gateway: {e}"));
+    let unreadable =
+        |e: serde_json::Error| Error::malformed(format!("not a valid message to the gateway: {e}"));
     let message: Message<serde_json::Value> = serde_json::from_slice(&line).map_err(unreadable)?;
     if message.version != VERSION {
-        let text = format!("this side uses version {VERSION} of the gateway's protocol, the other side {}", message.version);
-        return Err(Error::failed(ErrorCode::GatewayVersion, text + "; restart the gateway with the newer version"));
+        let text = format!(
+            "this side uses version {VERSION} of the gateway's protocol, the other side {}",
+            message.version
+        );
+        return Err(Error::failed(
+            ErrorCode::GatewayVersion,
+            text + "; restart the gateway with the newer version",
+        ));
     }
     serde_json::from_value(message.body).map(Some).map_err(unreadable)
 }

@@ -32,7 +32,8 @@ const MAX_CALLERS: usize = 32;
 const IDLE_LIMIT: Duration = Duration::from_secs(60);
 /// How long a hand-over waits for a moment without calls.
 const QUIET_LIMIT: Duration = Duration::from_secs(15);
-/// A draining gateway ends when it had no connection at two looks in a row. Its sessions of a promotion are counted meanwhile.
+/// A draining gateway ends when it had no connection at two looks in a row. Its sessions of a
+/// promotion are counted meanwhile.
 const DRAINED_LOOK: Duration = Duration::from_secs(1);
 
 pub(crate) struct Server {
@@ -55,10 +56,16 @@ enum Caller {
 
 impl Server {
     pub(crate) fn new(hub: Arc<Hub>, draining: Draining, control: &Control) -> Arc<Server> {
-        Arc::new(Server { hub, draining, calls: RwLock::new(()), serving: Client::new(&control.socket.path) })
+        Arc::new(Server {
+            hub,
+            draining,
+            calls: RwLock::new(()),
+            serving: Client::new(&control.socket.path),
+        })
     }
 
-    /// Returns when another gateway has replaced this one, and this one has drained. `control` is `None` from the replacement on.
+    /// Returns when another gateway has replaced this one, and this one has drained. `control` is
+    /// `None` from the replacement on.
     pub(crate) async fn serve(self: &Arc<Self>, control: &mut Option<Control>) {
         let Some(serving) = control.as_ref() else { return };
         let (successors, asking) = mpsc::channel(1);
@@ -72,33 +79,47 @@ impl Server {
         *control = None;
         self.hub.begin_draining().await;
         drop(no_calls);
-        tracing::info!("process {} was replaced by a new gateway, and ends with its last connection", own_pid());
+        tracing::info!(
+            "process {} was replaced by a new gateway, and ends with its last connection",
+            own_pid()
+        );
         let Replaced { socket, mut lifeline } = replaced;
         tokio::select! {
             biased;
             _ = lifeline.read_u8() => tracing::info!("process {} ends, as the serving gateway has let it go", own_pid()),
             () = self.until_drained() => tracing::info!("process {} ends, as it has no more connections", own_pid()),
-            // A call that finds no room ends this gateway, so there is more than the serving one can use.
+            // A call that finds no room ends this gateway, so there is more than the serving one
+            // can use.
             never = self.accept(&socket, Caller::Successor, 4 * MAX_CALLERS) => match never {},
         }
     }
 
-    async fn until_replaced(&self, control: &Control, mut asking: mpsc::Receiver<UnixStream>) -> (Replaced, RwLockWriteGuard<'_, ()>) {
+    async fn until_replaced(
+        &self,
+        control: &Control,
+        mut asking: mpsc::Receiver<UnixStream>,
+    ) -> (Replaced, RwLockWriteGuard<'_, ()>) {
         while let Some(successor) = asking.recv().await {
             self.hub.save_logs().await;
             let Some(no_calls) = self.until_quiet().await else {
-                tracing::warn!("this gateway was not replaced, as calls were under way all the time");
+                tracing::warn!(
+                    "this gateway was not replaced, as calls were under way all the time"
+                );
                 continue;
             };
             match hand_over::give(successor, &self.hub, control, &self.draining).await {
                 Ok(replaced) => return (replaced, no_calls),
-                Err(e) => tracing::warn!(inside = e.inside, "this gateway was not replaced, and goes on: {e}"),
+                Err(e) => tracing::warn!(
+                    inside = e.inside,
+                    "this gateway was not replaced, and goes on: {e}"
+                ),
             }
         }
         std::future::pending().await
     }
 
-    /// It does not queue for the lock: behind a long pause of sessions, that would hold up the renewals of leases.
+    /// It does not queue for the lock: behind a long pause of sessions, that would hold up the
+    /// renewals of leases.
     async fn until_quiet(&self) -> Option<RwLockWriteGuard<'_, ()>> {
         let deadline = Instant::now() + QUIET_LIMIT;
         while Instant::now() < deadline {
@@ -114,7 +135,8 @@ impl Server {
         let mut idle_looks = 0;
         while idle_looks < 2 {
             sleep(DRAINED_LOOK).await;
-            let is_idle = self.hub.network.threads.connections() == 0 && self.calls.try_write().is_ok();
+            let is_idle =
+                self.hub.network.threads.connections() == 0 && self.calls.try_write().is_ok();
             idle_looks = if is_idle { idle_looks + 1 } else { 0 };
         }
     }
@@ -137,7 +159,9 @@ impl Server {
     async fn converse(&self, stream: UnixStream, caller: Caller) {
         let mut stream = BufReader::new(stream);
         loop {
-            let received = timeout(IDLE_LIMIT, protocol::receive::<Call>(&mut stream, MAX_REQUEST_BYTES)).await;
+            let received =
+                timeout(IDLE_LIMIT, protocol::receive::<Call>(&mut stream, MAX_REQUEST_BYTES))
+                    .await;
             let call = match received {
                 Ok(Ok(Some(call))) => call,
                 Ok(Err(error)) => {
@@ -153,11 +177,16 @@ impl Server {
                     return;
                 }
                 (call, Caller::Anyone(_)) => self.answer_or_pass_on(call).await,
-                (Call::Mirror(change), Caller::Successor) => self.apply(change.clone()).await.and_then(|_| to_json(change)),
+                (Call::Mirror(change), Caller::Successor) => {
+                    self.apply(change.clone()).await.and_then(|_| to_json(change))
+                }
                 (call, Caller::Successor) => self.answer(call).await,
             };
             let outcome = answered.map_or_else(Outcome::Error, Outcome::Ok);
-            if !matches!(timeout(IDLE_LIMIT, protocol::send(&mut stream, outcome)).await, Ok(Ok(()))) {
+            if !matches!(
+                timeout(IDLE_LIMIT, protocol::send(&mut stream, outcome)).await,
+                Ok(Ok(()))
+            ) {
                 return;
             }
         }
@@ -166,7 +195,11 @@ impl Server {
     /// A caller that has connected before a hand-over means the gateway that serves now.
     async fn answer_or_pass_on(&self, call: Call) -> Result<Value> {
         let _no_hand_over = self.calls.read().await;
-        if self.hub.network.listening.is_draining() { self.serving.call(call).await } else { self.answer(call).await }
+        if self.hub.network.listening.is_draining() {
+            self.serving.call(call).await
+        } else {
+            self.answer(call).await
+        }
     }
 
     async fn answer(&self, call: Call) -> Result<Value> {
@@ -176,7 +209,10 @@ impl Server {
             Call::SetTunnels(table) => self.change(Change::SetTunnels(table)).await,
             Call::SetGates(node, gates) => self.change(Change::SetGates(node, gates)).await,
             Call::PauseSessions { ref cluster, ref verifiers, within_ms } => {
-                let (paused, ()) = tokio::join!(self.hub.pause_sessions(cluster, verifiers.clone(), within_ms), self.draining.pause(&call));
+                let (paused, ()) = tokio::join!(
+                    self.hub.pause_sessions(cluster, verifiers.clone(), within_ms),
+                    self.draining.pause(&call)
+                );
                 paused.and_then(to_json)
             }
             Call::MovedSessions(cluster) => self.moved_sessions(&cluster).await.and_then(to_json),
@@ -184,9 +220,15 @@ impl Server {
             Call::Status => self.status().await.and_then(to_json),
             Call::Ping => to_json(protocol::REVISION),
             Call::Describe => self.describe().await.and_then(to_json),
-            Call::EndDraining => self.draining.end_all("that was requested").await.and_then(to_json),
-            Call::EndDrainingOf { cluster, nodes } => self.end_draining_of(cluster, &nodes).await.and_then(to_json),
-            Call::HandOver | Call::Mirror(_) => Err(Error::malformed("this call is meant for another socket of the gateway")),
+            Call::EndDraining => {
+                self.draining.end_all("that was requested").await.and_then(to_json)
+            }
+            Call::EndDrainingOf { cluster, nodes } => {
+                self.end_draining_of(cluster, &nodes).await.and_then(to_json)
+            }
+            Call::HandOver | Call::Mirror(_) => {
+                Err(Error::malformed("this call is meant for another socket of the gateway"))
+            }
         }
     }
 
@@ -206,11 +248,14 @@ impl Server {
             Change::Set(route) => self.hub.set(*route).await.and_then(to_json),
             Change::Remove(cluster) => self.hub.remove(&cluster).await.and_then(to_json),
             Change::SetTunnels(table) => self.hub.set_tunnels(table).await.and_then(to_json),
-            Change::SetGates(node, gates) => self.hub.network.gates.set(node, gates).await.and_then(to_json),
+            Change::SetGates(node, gates) => {
+                self.hub.network.gates.set(node, gates).await.and_then(to_json)
+            }
         }
     }
 
-    /// The draining gateways get no new connections, so they can do without the cluster's route and its tunnels.
+    /// The draining gateways get no new connections, so they can do without the cluster's route and
+    /// its tunnels.
     async fn end_draining_of(&self, cluster: ClusterId, nodes: &[SocketAddr]) -> Result<()> {
         let _in_order = self.draining.keep_order(false).await;
         let mut table = self.hub.network.table();
@@ -222,7 +267,12 @@ impl Server {
 
     async fn describe(&self) -> Result<Description> {
         let draining = self.draining.describe().await?;
-        Ok(Description { pid: own_pid(), program: ProgramId::own(), connections: self.hub.network.threads.connections(), draining })
+        Ok(Description {
+            pid: own_pid(),
+            program: ProgramId::own(),
+            connections: self.hub.network.threads.connections(),
+            draining,
+        })
     }
 
     async fn status(&self) -> Result<BTreeMap<ClusterId, RouteStatus>> {
@@ -236,7 +286,8 @@ impl Server {
 
     /// The log is this gateway's alone: it has read what the others had saved.
     async fn connections(&self, cluster: &ClusterId) -> Result<ConnectionReport> {
-        let older = self.draining.replies::<ConnectionReport>(Call::Connections(cluster.clone())).await?;
+        let older =
+            self.draining.replies::<ConnectionReport>(Call::Connections(cluster.clone())).await?;
         let mut all = self.hub.connections(cluster);
         for report in older {
             all.open.extend(report.open);
@@ -246,7 +297,8 @@ impl Server {
     }
 
     async fn moved_sessions(&self, cluster: &ClusterId) -> Result<Option<MovedSessions>> {
-        let older = self.draining.replies::<Option<MovedSessions>>(Call::MovedSessions(cluster.clone()));
+        let older =
+            self.draining.replies::<Option<MovedSessions>>(Call::MovedSessions(cluster.clone()));
         let (own, older) = tokio::join!(self.hub.moved_sessions(cluster), older);
         Ok(older?.into_iter().flatten().chain(own).reduce(MovedSessions::plus))
     }

@@ -45,14 +45,20 @@ impl Control {
     /// The socket and the lock of the gateway that serves now.
     pub(super) fn inherit(path: &Path, listener: OwnedFd, lock: OwnedFd) -> Result<Self> {
         let listener = UnixListener::from_std(listener.into())?;
-        Ok(Control { socket: Socket { listener, path: path.into(), is_own: false }, lock: lock.into() })
+        Ok(Control {
+            socket: Socket { listener, path: path.into(), is_own: false },
+            lock: lock.into(),
+        })
     }
 
     /// Makes an inherited socket this process's own.
     pub(super) fn claim(&mut self) {
         self.socket.is_own = true;
         if let Err(e) = write_pid(&self.lock) {
-            tracing::warn!("the lock of {} still names the former gateway: {e}", self.socket.path.display());
+            tracing::warn!(
+                "the lock of {} still names the former gateway: {e}",
+                self.socket.path.display()
+            );
         }
     }
 }
@@ -74,7 +80,9 @@ impl Socket {
         loop {
             match self.listener.accept().await {
                 Ok((caller, _)) if is_trusted(&caller) => return caller,
-                Ok(_) => tracing::warn!("a process of another user tried to use the control socket and was rejected"),
+                Ok(_) => tracing::warn!(
+                    "a process of another user tried to use the control socket and was rejected"
+                ),
                 Err(e) => {
                     tracing::warn!("the control socket cannot accept connections: {e}");
                     sleep(Duration::from_millis(50)).await;
@@ -105,10 +113,17 @@ fn lock_path(socket: &Path) -> PathBuf {
 
 fn lock_beside(path: &Path) -> Result<File> {
     let name = lock_path(path);
-    let open = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&name);
+    let open = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(&name);
     let lock = open.map_err(|e| unusable(&name, e))?;
     if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
-        let holder = serving_pid(path).map_or("another process".into(), |pid| format!("process {pid}"));
+        let holder =
+            serving_pid(path).map_or("another process".into(), |pid| format!("process {pid}"));
         return Err(taken(path, &holder));
     }
     write_pid(&lock).map_err(|e| unusable(&name, e))?;
@@ -122,11 +137,15 @@ fn write_pid(lock: &File) -> io::Result<()> {
 }
 
 fn taken(path: &Path, by: &str) -> Error {
-    Error::conflict(ErrorCode::GatewayRunning, format!("{by} is already running as the gateway at {}; stop it first", path.display()))
+    Error::conflict(
+        ErrorCode::GatewayRunning,
+        format!("{by} is already running as the gateway at {}; stop it first", path.display()),
+    )
 }
 
 fn unusable(path: &Path, e: io::Error) -> Error {
-    Error::from(e).context(format!("{} cannot be used for the gateway's control socket", path.display()))
+    Error::from(e)
+        .context(format!("{} cannot be used for the gateway's control socket", path.display()))
 }
 
 fn is_trusted(caller: &UnixStream) -> bool {

@@ -1,4 +1,5 @@
-//! One listening address. Binding is retried until it succeeds; then connections are accepted until the endpoint is closed.
+//! One listening address. Binding is retried until it succeeds; then connections are accepted until
+//! the endpoint is closed.
 
 use crate::{
     routing::{cluster::Cluster, policy::Side},
@@ -64,7 +65,8 @@ impl Endpoint {
 }
 
 fn bind(cluster: &Cluster, listen: &SocketAddress) -> io::Result<Listener> {
-    let host: IpAddr = listen.host.parse().map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
+    let host: IpAddr =
+        listen.host.parse().map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
     let listening = &cluster.network.listening;
     if let Some(inherited) = listening.take_inherited(SocketAddr::new(host, listen.port)) {
         return Ok(listening.register(inherited?));
@@ -74,7 +76,11 @@ fn bind(cluster: &Cluster, listen: &SocketAddress) -> io::Result<Listener> {
     socket.set_reuseaddr(true)?;
     if cluster.network.floating() == Some(host) {
         // Another host may have the address now.
-        if host.is_ipv4() { sockopt::set_ip_freebind(&socket, true) } else { sockopt::set_ipv6_freebind(&socket, true) }?;
+        if host.is_ipv4() {
+            sockopt::set_ip_freebind(&socket, true)
+        } else {
+            sockopt::set_ipv6_freebind(&socket, true)
+        }?;
     }
     socket.bind(SocketAddr::new(host, listen.port))?;
     Ok(listening.register(socket.listen(BACKLOG)?))
@@ -89,7 +95,9 @@ async fn retry(cluster: &Arc<Cluster>, side: Side, listen: &SocketAddress) -> Li
                 tracing::info!("the endpoint {listen} is open now");
                 return listener;
             }
-            Err(error) if tries % TRIES_PER_SEARCH == 0 => report(cluster, side, listen, &error).await,
+            Err(error) if tries % TRIES_PER_SEARCH == 0 => {
+                report(cluster, side, listen, &error).await
+            }
             Err(_) => {}
         }
     }
@@ -109,12 +117,18 @@ async fn report(cluster: &Cluster, side: Side, listen: &SocketAddress, error: &i
     cluster.set_problem(side, Some(problem));
 }
 
-fn describe(listen: &SocketAddress, error: &std::io::Error, holder: Option<(u32, String)>) -> String {
+fn describe(
+    listen: &SocketAddress,
+    error: &std::io::Error,
+    holder: Option<(u32, String)>,
+) -> String {
     match holder {
         Some((pid, name)) => {
             let end = match other_gateway(pid) {
                 Some(dir) => {
-                    format!("copy the data that you need from its databases, then stop it with `mainstay down --engines --data-dir {dir}`")
+                    format!(
+                        "copy the data that you need from its databases, then stop it with `mainstay down --engines --data-dir {dir}`"
+                    )
                 }
                 None => "stop it or change its port".into(),
             };
@@ -127,7 +141,8 @@ fn describe(listen: &SocketAddress, error: &std::io::Error, holder: Option<(u32,
 /// The data directory of a process if it is a gateway of Mainstay, too: it works there.
 fn other_gateway(pid: u32) -> Option<String> {
     let arguments = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let is_gateway = arguments.split(|b| *b == 0).skip(1).take(2).eq([&b"gateway"[..], b"--data-dir"]);
+    let is_gateway =
+        arguments.split(|b| *b == 0).skip(1).take(2).eq([&b"gateway"[..], b"--data-dir"]);
     let dir = std::fs::read_link(format!("/proc/{pid}/cwd")).ok().filter(|_| is_gateway)?;
     Some(dir.to_string_lossy().trim_end_matches(" (deleted)").into())
 }
@@ -137,7 +152,11 @@ async fn accept(listener: &Listener, cluster: &Arc<Cluster>, side: Side) {
         match listener.accept().await {
             Ok((client, peer)) => admit(cluster, client, peer.ip().to_canonical(), side),
             // The client left while it was queued.
-            Err(e) if matches!(e.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) => {}
+            Err(e)
+                if matches!(
+                    e.kind(),
+                    io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset
+                ) => {}
             Err(e) => {
                 tracing::debug!("cannot accept on {}: {e}", cluster.id());
                 sleep(BACK_OFF).await;

@@ -3,7 +3,9 @@
 use super::listeners::Listeners;
 use crate::{
     certificates::server::Certificates,
-    routing::{cluster::Cluster, connection_log::ConnectionLog, policy::validate, state_file::Saved},
+    routing::{
+        cluster::Cluster, connection_log::ConnectionLog, policy::validate, state_file::Saved,
+    },
     transport::tunnels::Network,
 };
 use mainstay_drivers::engine::Engine;
@@ -78,7 +80,8 @@ impl Hub {
         self.clusters.lock().values().map(|listeners| listeners.cluster.route()).collect()
     }
 
-    /// Leaves addresses and files to the gateway that has replaced this one. Open connections go on.
+    /// Leaves addresses and files to the gateway that has replaced this one. Open connections go
+    /// on.
     pub(crate) async fn begin_draining(&self) {
         self.network.listening.begin_draining();
         let mut saved = self.saved.lock().await;
@@ -111,7 +114,10 @@ impl Hub {
             return Ok(cluster);
         }
         if route.generation < now.generation {
-            let text = format!("generation {} of {} is older than {}, which is active", route.generation, now.cluster, now.generation);
+            let text = format!(
+                "generation {} of {} is older than {}, which is active",
+                route.generation, now.cluster, now.generation
+            );
             return Err(Error::conflict(ErrorCode::StaleGeneration, text));
         }
         saved.put(&route).await?;
@@ -149,8 +155,14 @@ impl Hub {
         listeners.cluster.settle().await
     }
 
-    pub(crate) async fn pause_sessions(&self, id: &ClusterId, verifiers: Verifiers, within_ms: u64) -> Result<()> {
-        let cluster = self.find(id).ok_or_else(|| Error::not_found("route", id.as_str()))?.cluster.clone();
+    pub(crate) async fn pause_sessions(
+        &self,
+        id: &ClusterId,
+        verifiers: Verifiers,
+        within_ms: u64,
+    ) -> Result<()> {
+        let cluster =
+            self.find(id).ok_or_else(|| Error::not_found("route", id.as_str()))?.cluster.clone();
         let no_changes = self.saved.lock().await;
         let pause = cluster.begin_pause(verifiers)?;
         drop(no_changes);
@@ -166,13 +178,20 @@ impl Hub {
     }
 
     pub(crate) fn status(&self) -> BTreeMap<ClusterId, RouteStatus> {
-        self.clusters.lock().iter().map(|(id, listeners)| (id.clone(), listeners.cluster.status())).collect()
+        self.clusters
+            .lock()
+            .iter()
+            .map(|(id, listeners)| (id.clone(), listeners.cluster.status()))
+            .collect()
     }
 
     pub(crate) fn connections(&self, id: &ClusterId) -> ConnectionReport {
         let has_certificate = self.certificates.are_there();
         let tunnels = self.network.ends.items();
-        let (open, log) = self.find(id).map(|found| (found.cluster.connections.items(), found.cluster.log.entries())).unwrap_or_default();
+        let (open, log) = self
+            .find(id)
+            .map(|found| (found.cluster.connections.items(), found.cluster.log.entries()))
+            .unwrap_or_default();
         ConnectionReport { has_certificate, open, log, tunnels }
     }
 
@@ -193,7 +212,11 @@ impl Hub {
         if self.network.listening.is_draining() {
             return;
         }
-        if let Err(error) = spawn_blocking(move || clusters.iter().for_each(|listeners| listeners.cluster.log.save())).await {
+        if let Err(error) = spawn_blocking(move || {
+            clusters.iter().for_each(|listeners| listeners.cluster.log.save())
+        })
+        .await
+        {
             tracing::error!("the connection logs were not saved: {error}");
         }
     }
@@ -217,7 +240,14 @@ impl Hub {
         let id = route.cluster.clone();
         tracing::info!("{id} is served at {}", route.read_write.listen);
         let log = ConnectionLog::open(self.log_dir.join(format!("{id}.json")), self.clock);
-        let cluster = Cluster::new(route, log, self.permits.clone(), self.certificates.clone(), self.network.clone(), self.engines.clone());
+        let cluster = Cluster::new(
+            route,
+            log,
+            self.permits.clone(),
+            self.certificates.clone(),
+            self.network.clone(),
+            self.engines.clone(),
+        );
         let listeners = Listeners::new(cluster.clone());
         listeners.listen().await;
         self.clusters.lock().insert(id, Arc::new(listeners));

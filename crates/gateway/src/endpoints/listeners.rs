@@ -26,15 +26,28 @@ impl Listeners {
         let route = self.cluster.route();
         let floating = self.cluster.network.floating();
         let floats = |own: &SocketAddress| {
-            let needs_own = own.host.parse().is_ok_and(|ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified() && Some(ip) != floating);
-            floating.filter(|_| needs_own).map(|ip| SocketAddress { host: ip.to_string(), port: own.port })
+            let needs_own = own.host.parse().is_ok_and(|ip: IpAddr| {
+                !ip.is_loopback() && !ip.is_unspecified() && Some(ip) != floating
+            });
+            floating
+                .filter(|_| needs_own)
+                .map(|ip| SocketAddress { host: ip.to_string(), port: own.port })
         };
-        let both = |side: Side| [((side, false), side.listen(&route).cloned()), ((side, true), side.listen(&route).and_then(floats))];
+        let both = |side: Side| {
+            [
+                ((side, false), side.listen(&route).cloned()),
+                ((side, true), side.listen(&route).and_then(floats)),
+            ]
+        };
         let is_serving = !self.cluster.network.listening.is_draining();
-        let wanted: BTreeMap<_, _> =
-            Side::of(&route).filter(|_| is_serving).flat_map(both).filter_map(|(key, listen)| Some((key, listen?))).collect();
+        let wanted: BTreeMap<_, _> = Side::of(&route)
+            .filter(|_| is_serving)
+            .flat_map(both)
+            .filter_map(|(key, listen)| Some((key, listen?)))
+            .collect();
         let mut endpoints = self.open.lock().await;
-        let moved: Vec<_> = endpoints.extract_if(.., |key, open| wanted.get(key) != Some(&open.listen)).collect();
+        let moved: Vec<_> =
+            endpoints.extract_if(.., |key, open| wanted.get(key) != Some(&open.listen)).collect();
         for ((side, _), endpoint) in moved {
             endpoint.close().await;
             self.cluster.set_problem(side, None);

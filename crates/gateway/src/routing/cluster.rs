@@ -6,7 +6,9 @@ use super::{
     pause::{self, Pause, Tally},
     policy::{Policy, Side},
 };
-use crate::{certificates::server::Certificates, system::registry::Registry, transport::tunnels::Network};
+use crate::{
+    certificates::server::Certificates, system::registry::Registry, transport::tunnels::Network,
+};
 use mainstay_drivers::{
     engine::Engine,
     sessions::{Follower, Followers},
@@ -117,7 +119,10 @@ impl Cluster {
             generation: policy.route.generation,
             held: policy.route.read_write.target.is_held(),
             listens: policy.route.listens(),
-            read_write_sessions: [Side::ReadWrite, Side::Pooled, Side::Node(0)].iter().map(|side| self.open[side.slot()].value()).sum(),
+            read_write_sessions: [Side::ReadWrite, Side::Pooled, Side::Node(0)]
+                .iter()
+                .map(|side| self.open[side.slot()].value())
+                .sum(),
             read_only_sessions: self.open[Side::ReadOnly.slot()].value(),
             waiting: self.waiting.value(),
             refused: self.refused.load(Relaxed),
@@ -125,12 +130,25 @@ impl Cluster {
             peers: Some(self.peers.lock().clone()).filter(|all| all.len() <= MOST_PEERS),
             tls: self.certificates.are_there(),
             require_tls: policy.route.require_tls,
-            traffic: policy.route.targets().map(|node| (node.to_string(), self.network.meters.traffic(node))).collect(),
+            traffic: policy
+                .route
+                .targets()
+                .map(|node| (node.to_string(), self.network.meters.traffic(node)))
+                .collect(),
         }
     }
 
     pub(crate) fn follower(&self, protocol: &str) -> Option<Box<dyn Follower>> {
-        let of_engine = || Some(self.engines.iter().find(|engine| engine.info().name == protocol)?.abilities().sessions?.followers());
+        let of_engine = || {
+            Some(
+                self.engines
+                    .iter()
+                    .find(|engine| engine.info().name == protocol)?
+                    .abilities()
+                    .sessions?
+                    .followers(),
+            )
+        };
         self.followers.get_or_init(of_engine).as_ref().map(|follower| follower())
     }
 
@@ -153,7 +171,10 @@ impl Cluster {
         if route.read_write.target != Target::Hold || route.protocol.is_none() {
             return Err(Error::conflict(
                 ErrorCode::NotPausable,
-                format!("the sessions of {} are not followed, or new ones are not held", route.cluster),
+                format!(
+                    "the sessions of {} are not followed, or new ones are not held",
+                    route.cluster
+                ),
             ));
         }
         let tally = self.tally().filter(|tally| tally.under_way.value() > 0).unwrap_or_default();
@@ -164,22 +185,28 @@ impl Cluster {
     }
 
     pub(crate) async fn until_paused(&self, pause: &Pause, limit: Duration) {
-        let open = || self.open[Side::ReadWrite.slot()].value() + self.open[Side::FromPooler.slot()].value();
+        let open = || {
+            self.open[Side::ReadWrite.slot()].value() + self.open[Side::FromPooler.slot()].value()
+        };
         pause::until(limit, || open() <= pause.bound.value()).await;
     }
 
     /// Sessions that have left their node go on waiting.
     pub(crate) fn end_pause(&self, pause: &Arc<Pause>) {
-        let is_in_force = self.policy.borrow().pause.as_ref().is_some_and(|now| Arc::ptr_eq(now, pause));
+        let is_in_force =
+            self.policy.borrow().pause.as_ref().is_some_and(|now| Arc::ptr_eq(now, pause));
         if is_in_force {
             self.publish(self.route(), None);
         }
     }
 
-    /// Sessions that the route does not admit are on their way out when this returns; [`Cluster::settle`] waits for them.
+    /// Sessions that the route does not admit are on their way out when this returns;
+    /// [`Cluster::settle`] waits for them.
     pub(crate) fn publish(&self, route: ClusterRoute, pause: Option<Arc<Pause>>) {
         let target = &route.read_write.target;
-        if *target != Target::Hold && std::mem::replace(&mut *self.primary.lock(), target.clone()) != *target {
+        if *target != Target::Hold
+            && std::mem::replace(&mut *self.primary.lock(), target.clone()) != *target
+        {
             self.end_epoch();
         }
         let old = self.policy.send_replace(Arc::new(Policy::new(route, pause)));
@@ -211,8 +238,15 @@ impl Cluster {
         problems.extend(problem.map(|problem| (side, problem)));
     }
 
-    /// Counts and logs what became of a new connection. The pooler is no client, so it is not logged.
-    pub(crate) fn record(&self, side: Side, address: IpAddr, tls: Option<bool>, outcome: ConnectionOutcome) {
+    /// Counts and logs what became of a new connection. The pooler is no client, so it is not
+    /// logged.
+    pub(crate) fn record(
+        &self,
+        side: Side,
+        address: IpAddr,
+        tls: Option<bool>,
+        outcome: ConnectionOutcome,
+    ) {
         if outcome != ConnectionOutcome::Accepted {
             self.refused.fetch_add(1, Relaxed);
         }

@@ -1,7 +1,8 @@
 //! The log of a cluster's connections.
 //!
-//! Connections of one hour that differ only in their time share an entry, so a client that connects for each request does not fill
-//! the log. Refused connections, those with TLS and those without have a limit each, so that a scanner cannot push out the others.
+//! Connections of one hour that differ only in their time share an entry, so a client that connects
+//! for each request does not fill the log. Refused connections, those with TLS and those without
+//! have a limit each, so that a scanner cannot push out the others.
 
 use crate::system::files::write_atomically;
 use mainstay_model::{
@@ -36,12 +37,22 @@ pub(crate) struct ConnectionLog {
 impl ConnectionLog {
     /// With the entries that were saved.
     pub(crate) fn open(file: PathBuf, clock: fn() -> Time) -> Self {
-        let saved = fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice::<Vec<LoggedConnections>>(&bytes)?));
-        let log = ConnectionLog { file, clock, parts: Mutex::default(), is_unsaved: AtomicBool::new(false), is_deleted: Mutex::new(false) };
+        let saved = fs::read(&file)
+            .and_then(|bytes| Ok(serde_json::from_slice::<Vec<LoggedConnections>>(&bytes)?));
+        let log = ConnectionLog {
+            file,
+            clock,
+            parts: Mutex::default(),
+            is_unsaved: AtomicBool::new(false),
+            is_deleted: Mutex::new(false),
+        };
         match saved {
             Ok(entries) => entries.into_iter().for_each(|entry| log.add(entry)),
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-            Err(e) => tracing::warn!("the connection log {} cannot be read, and starts empty: {e}", log.file.display()),
+            Err(e) => tracing::warn!(
+                "the connection log {} cannot be read, and starts empty: {e}",
+                log.file.display()
+            ),
         }
         log
     }
@@ -73,7 +84,13 @@ impl ConnectionLog {
 
     pub(crate) fn entries(&self) -> Vec<LoggedConnections> {
         let oldest = (self.clock)().plus_days(-KEPT_DAYS);
-        self.parts.lock().iter().flat_map(Part::values).filter(|entry| entry.last_at >= oldest).copied().collect()
+        self.parts
+            .lock()
+            .iter()
+            .flat_map(Part::values)
+            .filter(|entry| entry.last_at >= oldest)
+            .copied()
+            .collect()
     }
 
     /// Blocks while it writes. A failure is tried again with the next call.
@@ -105,7 +122,12 @@ mod tests {
     const NOW: Time = Time::from_micros(1_000 * 24 * HOUR_MICROS);
 
     fn attempt(address: u32, outcome: ConnectionOutcome) -> ConnectionAttempt {
-        ConnectionAttempt { address: Ipv4Addr::from(address).into(), endpoint: EndpointKind::ReadWrite, tls: Some(false), outcome }
+        ConnectionAttempt {
+            address: Ipv4Addr::from(address).into(),
+            endpoint: EndpointKind::ReadWrite,
+            tls: Some(false),
+            outcome,
+        }
     }
 
     #[test]
@@ -117,8 +139,10 @@ mod tests {
             log.record(attempt(2, ConnectionOutcome::Accepted));
             log.record(attempt(n, ConnectionOutcome::NotAllowed));
         }
-        let (accepted, refused): (Vec<_>, Vec<_>) =
-            log.entries().into_iter().partition(|e| e.attempt.outcome == ConnectionOutcome::Accepted);
+        let (accepted, refused): (Vec<_>, Vec<_>) = log
+            .entries()
+            .into_iter()
+            .partition(|e| e.attempt.outcome == ConnectionOutcome::Accepted);
         assert_eq!(accepted.iter().map(|entry| entry.count).collect::<Vec<_>>(), [1, 2_000]);
         assert_eq!(refused.len(), MOST_ENTRIES);
     }

@@ -1,7 +1,8 @@
 //! A policy: the route that is in force, with a signal for when nothing uses it any more.
 //!
-//! A connection holds the policy that it was checked against until it is checked against the next one, or ends. So `Drop` means that no
-//! connection acts on the policy any more, and waiting for that costs the same for ten sessions as for ten thousand.
+//! A connection holds the policy that it was checked against until it is checked against the next
+//! one, or ends. So `Drop` means that no connection acts on the policy any more, and waiting for
+//! that costs the same for ten sessions as for ten thousand.
 
 use super::pause::Pause;
 use mainstay_model::{
@@ -88,7 +89,8 @@ pub(crate) struct Policy {
 impl Policy {
     pub(crate) fn new(route: ClusterRoute, pause: Option<Arc<Pause>>) -> Self {
         let pooled = route.pooled.as_ref().filter(|_| route.read_write.target != Target::Closed);
-        let to_pooler = pooled.map_or(Target::Closed, |pooled| Target::To(vec![pooled.pooler.clone()]));
+        let to_pooler =
+            pooled.map_or(Target::Closed, |pooled| Target::To(vec![pooled.pooler.clone()]));
         Policy { route, pause, to_pooler, gone: CancellationToken::new() }
     }
     /// Fires when the last holder let go.
@@ -107,9 +109,11 @@ impl Policy {
     /// Whether a connection may come in, or go on waiting.
     pub(crate) fn admits(&self, side: Side, peer: IpAddr) -> bool {
         *self.target(side) != Target::Closed
-            && (side == Side::FromPooler && peer.is_loopback() || allow_list::allows(&self.route.allow_list, peer))
+            && (side == Side::FromPooler && peer.is_loopback()
+                || allow_list::allows(&self.route.allow_list, peer))
     }
-    /// The pooler itself speaks plain text on loopback: its clients were judged at the pooled endpoint.
+    /// The pooler itself speaks plain text on loopback: its clients were judged at the pooled
+    /// endpoint.
     pub(crate) fn refuses_plain_text(&self, side: Side) -> bool {
         self.route.require_tls && side != Side::FromPooler
     }
@@ -133,22 +137,40 @@ impl Drop for Policy {
 /// Refuses what could not be served whatever the machine's state.
 pub(crate) fn validate(route: &ClusterRoute) -> Result<()> {
     if route.allow_list.len() > MAX_ENTRIES {
-        return Err(Error::invalid("allow_list", format!("an allow-list can have at most {MAX_ENTRIES} entries")));
+        return Err(Error::invalid(
+            "allow_list",
+            format!("an allow-list can have at most {MAX_ENTRIES} entries"),
+        ));
     }
     if route.hold_ms > MAX_HOLD_MS {
-        return Err(Error::invalid("hold_ms", format!("a connection can be held for at most {MAX_HOLD_MS} ms")));
+        return Err(Error::invalid(
+            "hold_ms",
+            format!("a connection can be held for at most {MAX_HOLD_MS} ms"),
+        ));
     }
     validate_side("read_write", &route.read_write)?;
-    if route.nodes.iter().map(|node| node.listen.port).collect::<BTreeSet<_>>().len() < route.nodes.len() {
+    if route.nodes.iter().map(|node| node.listen.port).collect::<BTreeSet<_>>().len()
+        < route.nodes.len()
+    {
         return Err(Error::invalid("nodes", "the endpoint of each node needs its own port"));
     }
     route.nodes.iter().try_for_each(|node| validate_side("nodes", node))?;
-    if route.pooled.as_ref().is_some_and(|pooled| !pooled.back.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())) {
-        return Err(Error::invalid("pooled.back", "the port for the pooler has no allow-list, so it must be on loopback"));
+    if route
+        .pooled
+        .as_ref()
+        .is_some_and(|pooled| !pooled.back.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()))
+    {
+        return Err(Error::invalid(
+            "pooled.back",
+            "the port for the pooler has no allow-list, so it must be on loopback",
+        ));
     }
     let Some(read_only) = &route.read_only else { return Ok(()) };
     if read_only.listen == route.read_write.listen {
-        return Err(Error::invalid("read_only.listen", format!("{} is already the read-write endpoint", read_only.listen)));
+        return Err(Error::invalid(
+            "read_only.listen",
+            format!("{} is already the read-write endpoint", read_only.listen),
+        ));
     }
     validate_side("read_only", read_only)
 }
@@ -162,9 +184,10 @@ fn validate_side(side: &str, route: &Route) -> Result<()> {
         ));
     }
     match target {
-        Target::To(targets) if targets.contains(listen) => {
-            Err(Error::invalid(&format!("{side}.target"), format!("{listen} would forward to itself")))
-        }
+        Target::To(targets) if targets.contains(listen) => Err(Error::invalid(
+            &format!("{side}.target"),
+            format!("{listen} would forward to itself"),
+        )),
         _ => Ok(()),
     }
 }
@@ -213,7 +236,10 @@ mod tests {
             (Target::Hold, false, false, false),
         ] {
             let shown = format!("{target:?} {allowed}");
-            let policy = Policy::new(route(target, if allowed { &["10.0.0.0/8"] } else { &["192.0.2.1"] }), None);
+            let policy = Policy::new(
+                route(target, if allowed { &["10.0.0.0/8"] } else { &["192.0.2.1"] }),
+                None,
+            );
             assert_eq!(policy.admits(Side::ReadWrite, peer), admits, "{shown}");
             assert_eq!(policy.keeps(Side::ReadWrite, peer, &at(5)), keeps, "{shown}");
             assert!(!policy.admits(Side::ReadOnly, peer), "an absent side is closed");
@@ -222,10 +248,21 @@ mod tests {
 
     #[test]
     fn the_allow_list_is_for_the_poolers_clients_and_not_for_the_pooler() {
-        let pooled = Some(mainstay_model::pooling::PooledRoute { listen: at(2), pooler: at(3), back: at(4) });
-        let policy = Policy::new(ClusterRoute { pooled, ..route(Target::Hold, &["10.0.0.0/8"]) }, None);
-        let admitted = |side| ["10.0.0.1", "127.0.0.1", "192.0.2.1"].map(|peer| policy.admits(side, peer.parse().unwrap()));
-        assert_eq!([admitted(Side::Pooled), admitted(Side::FromPooler)], [[true, false, false], [true, true, false]]);
+        let pooled = Some(mainstay_model::pooling::PooledRoute {
+            listen: at(2),
+            pooler: at(3),
+            back: at(4),
+        });
+        let policy =
+            Policy::new(ClusterRoute { pooled, ..route(Target::Hold, &["10.0.0.0/8"]) }, None);
+        let admitted = |side| {
+            ["10.0.0.1", "127.0.0.1", "192.0.2.1"]
+                .map(|peer| policy.admits(side, peer.parse().unwrap()))
+        };
+        assert_eq!(
+            [admitted(Side::Pooled), admitted(Side::FromPooler)],
+            [[true, false, false], [true, true, false]]
+        );
     }
 
     #[test]
@@ -238,8 +275,12 @@ mod tests {
         nowhere.read_write.listen = SocketAddress { host: "db.example".into(), port: 5432 };
         let mut round = good;
         round.read_write.target = Target::To(vec![at(1)]);
-        for (bad, field) in [(same, "read_only.listen"), (endless, "hold_ms"), (nowhere, "read_write.listen"), (round, "read_write.target")]
-        {
+        for (bad, field) in [
+            (same, "read_only.listen"),
+            (endless, "hold_ms"),
+            (nowhere, "read_write.listen"),
+            (round, "read_write.target"),
+        ] {
             assert_eq!(validate(&bad).unwrap_err().field.as_deref(), Some(field));
         }
     }

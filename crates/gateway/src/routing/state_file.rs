@@ -38,7 +38,12 @@ impl Saved {
         let routes = match fs::read(path) {
             Ok(bytes) => parse(&bytes).or_else(|why| set_aside(path, &why).map(|()| vec![]))?,
             Err(e) if e.kind() == ErrorKind::NotFound => vec![],
-            Err(e) => return Err(Error::from(e).context(format!("the gateway's state file {} cannot be read", path.display()))),
+            Err(e) => {
+                return Err(Error::from(e).context(format!(
+                    "the gateway's state file {} cannot be read",
+                    path.display()
+                )));
+            }
         };
         let by_id = routes.iter().map(|r| (r.cluster.clone(), r.clone())).collect();
         Ok((Saved { path: Some(path.into()), routes: by_id }, routes))
@@ -79,13 +84,19 @@ impl Saved {
         tokio::task::spawn_blocking(move || write_atomically(&path, &bytes))
             .await
             .map_err(Error::internal)?
-            .map_err(|e| Error::from(e).context(format!("the gateway's state file {} cannot be written", file.display())))?;
+            .map_err(|e| {
+                Error::from(e).context(format!(
+                    "the gateway's state file {} cannot be written",
+                    file.display()
+                ))
+            })?;
         self.routes = routes;
         Ok(())
     }
 }
 
-/// The routes that a gateway serves after its start. A file that cannot be read has none, and is left to the gateway.
+/// The routes that a gateway serves after its start. A file that cannot be read has none, and is
+/// left to the gateway.
 pub fn saved_routes(path: &Path) -> Vec<ClusterRoute> {
     fs::read(path).ok().and_then(|bytes| parse(&bytes).ok()).unwrap_or_default()
 }
@@ -93,14 +104,18 @@ pub fn saved_routes(path: &Path) -> Vec<ClusterRoute> {
 fn parse(bytes: &[u8]) -> Result<Vec<ClusterRoute>, String> {
     let document: Document = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
     if document.version != VERSION {
-        return Err(format!("its version is {}, but this gateway reads {VERSION}", document.version));
+        return Err(format!(
+            "its version is {}, but this gateway reads {VERSION}",
+            document.version
+        ));
     }
     document.routes.iter().try_for_each(validate).map_err(|e| e.message)?;
     Ok(document.routes)
 }
 
 fn set_aside(path: &Path, why: &str) -> Result<()> {
-    let seconds = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_secs());
+    let seconds =
+        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |d| d.as_secs());
     let mut aside = path.as_os_str().to_owned();
     aside.push(format!(".unreadable-{seconds}"));
     tracing::error!(
@@ -109,5 +124,6 @@ fn set_aside(path: &Path, why: &str) -> Result<()> {
         path.display(),
         Path::new(&aside).display()
     );
-    fs::rename(path, &aside).map_err(|e| Error::from(e).context("the unusable state file cannot be moved away"))
+    fs::rename(path, &aside)
+        .map_err(|e| Error::from(e).context("the unusable state file cannot be moved away"))
 }

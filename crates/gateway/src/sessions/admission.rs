@@ -1,4 +1,5 @@
-//! Checks a new connection against the route and the session limit, then starts its session or refuses it.
+//! Checks a new connection against the route and the session limit, then starts its session or
+//! refuses it.
 
 use super::{follow::Followed, refusal, session::Session};
 use crate::{
@@ -40,9 +41,16 @@ pub(crate) fn admit(cluster: &Arc<Cluster>, client: TcpStream, peer: IpAddr, sid
 async fn serve(mut session: Session, client: TcpStream) {
     tune(&client);
     let Some(to) = session.reach(Some(&client), Duration::ZERO).await else {
-        return turn_away(&session.cluster, client, session.peer, session.side, ConnectionOutcome::Unavailable);
+        return turn_away(
+            &session.cluster,
+            client,
+            session.peer,
+            session.side,
+            ConnectionOutcome::Unavailable,
+        );
     };
-    let protocol = session.policy.route.protocol.as_ref().filter(|_| session.side.leads_to_primary());
+    let protocol =
+        session.policy.route.protocol.as_ref().filter(|_| session.side.leads_to_primary());
     match protocol.and_then(|protocol| session.cluster.follower(protocol)) {
         Some(follower) => Box::pin(Followed::carry(&mut session, client, to, follower)).await,
         None => session.carry(client, to.0, &to.1).await,
@@ -64,7 +72,13 @@ fn refuse(cluster: &Cluster, client: TcpStream, refusal: &[u8]) {
     }
 }
 
-fn turn_away(cluster: &Cluster, client: TcpStream, peer: IpAddr, side: Side, outcome: ConnectionOutcome) {
+fn turn_away(
+    cluster: &Cluster,
+    client: TcpStream,
+    peer: IpAddr,
+    side: Side,
+    outcome: ConnectionOutcome,
+) {
     cluster.record(side, peer, None, outcome);
     reset(client);
 }

@@ -1,4 +1,5 @@
-//! A cancel request names another connection, whose node is unknown here. So it is passed to all targets of an endpoint.
+//! A cancel request names another connection, whose node is unknown here. So it is passed to all
+//! targets of an endpoint.
 
 use crate::{
     system::sockets::{CONNECT_LIMIT, FIRST_MESSAGE_LIMIT, FIRST_PAUSE},
@@ -21,8 +22,8 @@ const LONGEST_MESSAGE: usize = 512;
 /// Other targets that are told what a client says of another connection, and how that begins.
 pub(super) type ToldToo = Option<(u32, Vec<SocketAddress>, Arc<Network>)>;
 
-/// The client's first message where it begins with its length and then `code`. What a client says first comes at
-/// once; one that keeps silent for long is led on.
+/// The client's first message where it begins with its length and then `code`. What a client says
+/// first comes at once; one that keeps silent for long is led on.
 pub(super) async fn of_another(client: &TcpStream, code: u32) -> Option<Vec<u8>> {
     let message = async {
         let mut seen = [0; LONGEST_MESSAGE];
@@ -40,7 +41,8 @@ pub(super) async fn of_another(client: &TcpStream, code: u32) -> Option<Vec<u8>>
     timeout(FIRST_MESSAGE_LIMIT, message).await.ok().flatten()
 }
 
-/// What a client's first bytes are, where a message about another connection begins with its length and a code.
+/// What a client's first bytes are, where a message about another connection begins with its length
+/// and a code.
 enum Said {
     Other,
     Part,
@@ -49,7 +51,8 @@ enum Said {
 }
 
 fn speaks_of_another(seen: &[u8], code: u32) -> Said {
-    let number = |at: usize| seen.get(at..at + 4).and_then(|n| n.try_into().ok()).map(u32::from_be_bytes);
+    let number =
+        |at: usize| seen.get(at..at + 4).and_then(|n| n.try_into().ok()).map(u32::from_be_bytes);
     match (number(0), number(4)) {
         (_, Some(other)) if other != code => Said::Other,
         (Some(length), _) if length as usize > LONGEST_MESSAGE => Said::Other,
@@ -59,7 +62,11 @@ fn speaks_of_another(seen: &[u8], code: u32) -> Said {
 }
 
 /// Leads the client to the first that answers, and says to the others what it will say there.
-pub(super) async fn tell(network: &Network, targets: &[SocketAddress], message: &[u8]) -> Option<(Backend, SocketAddress)> {
+pub(super) async fn tell(
+    network: &Network,
+    targets: &[SocketAddress],
+    message: &[u8],
+) -> Option<(Backend, SocketAddress)> {
     let mut led = None;
     for at in targets {
         match connect(network, at, CONNECT_LIMIT).await {
@@ -72,7 +79,8 @@ pub(super) async fn tell(network: &Network, targets: &[SocketAddress], message: 
     led
 }
 
-/// The client's first message, to the backend, and to the others where it speaks of another connection.
+/// The client's first message, to the backend, and to the others where it speaks of another
+/// connection.
 pub(super) async fn pass_first_message(
     client: &mut (impl AsyncRead + Unpin),
     backend: &mut Backend,

@@ -1,4 +1,5 @@
-//! A session whose wire protocol the gateway tracks, so that it can pause for a planned promotion and continue on the new primary.
+//! A session whose wire protocol the gateway tracks, so that it can pause for a planned promotion
+//! and continue on the new primary.
 
 use super::{
     pump::Pump,
@@ -18,7 +19,8 @@ use mainstay_model::cluster::SocketAddress;
 use std::{future::poll_fn, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
-/// An open session waits longer for the new primary than a new connection does: it has more to lose.
+/// An open session waits longer for the new primary than a new connection does: it has more to
+/// lose.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// For what a follower says with a node.
 const TALK_LIMIT: Duration = Duration::from_secs(10);
@@ -42,7 +44,12 @@ pub(super) struct Followed<'a> {
 }
 
 impl Followed<'_> {
-    pub(super) async fn carry(session: &mut Session, mut client: TcpStream, to: (Backend, SocketAddress), follower: Box<dyn Follower>) {
+    pub(super) async fn carry(
+        session: &mut Session,
+        mut client: TcpStream,
+        to: (Backend, SocketAddress),
+        follower: Box<dyn Follower>,
+    ) {
         let _from = (session.side != Side::FromPooler).then(|| session.cluster.from(session.peer));
         let mut followed = Followed { session, link: None, blame: None, under_way: None };
         followed.link_to(to);
@@ -55,7 +62,8 @@ impl Followed<'_> {
 
     fn link_to(&mut self, (backend, at): (Backend, SocketAddress)) {
         self.session.list(&backend, &at);
-        self.link = Some(Link { backend, at, _open: self.session.cluster.opened(self.session.side) });
+        self.link =
+            Some(Link { backend, at, _open: self.session.cluster.opened(self.session.side) });
     }
 
     async fn converse(&mut self, client: &mut TcpStream, mut pump: Pump) -> Result<(), Cut> {
@@ -94,16 +102,28 @@ impl Followed<'_> {
         let mut standing = Standing::Busy;
         loop {
             let pause = self.session.policy.pause.clone();
-            let _bound = pause.as_ref().filter(|_| matches!(standing, Standing::Bound(_))).map(|pause| pause.bound.enter());
+            let _bound = pause
+                .as_ref()
+                .filter(|_| matches!(standing, Standing::Bound(_)))
+                .map(|pause| pause.bound.enter());
             match (&pause, standing) {
-                (Some(pause), Standing::Bound(obstacle)) => self.blame = Some((pause.tally.clone(), obstacle)),
+                (Some(pause), Standing::Bound(obstacle)) => {
+                    self.blame = Some((pause.tally.clone(), obstacle))
+                }
                 (Some(pause), _) => self.blame = Some((pause.tally.clone(), UNFINISHED)),
-                (None, _) if self.session.policy.route.read_write.target.is_held() => standing = Standing::Busy,
+                (None, _) if self.session.policy.route.read_write.target.is_held() => {
+                    standing = Standing::Busy
+                }
                 (None, _) => (self.blame, standing) = (None, Standing::Busy),
             }
             let link = self.link.as_mut().ok_or(Cut)?;
             let known = pause.as_ref().map(|_| standing);
-            match (self.session.watch(&link.at, poll_fn(|cx| pump.poll(cx, client, &mut link.backend, known))).await?, pause) {
+            match (
+                self.session
+                    .watch(&link.at, poll_fn(|cx| pump.poll(cx, client, &mut link.backend, known)))
+                    .await?,
+                pause,
+            ) {
                 (Some(None), _) => return Ok(()),
                 (Some(Some(Standing::AtRest)), Some(pause)) => {
                     self.change(&mut *pump.follower, &pause).await?;
@@ -117,12 +137,21 @@ impl Followed<'_> {
 
     async fn change(&mut self, follower: &mut dyn Follower, pause: &Pause) -> Result<(), Cut> {
         let link = self.link.as_mut().ok_or(Cut)?;
-        let left = self.session.finish(&link.at, timeout(TALK_LIMIT, follower.leave(&mut link.backend, &pause.verifiers))).await?;
+        let left = self
+            .session
+            .finish(
+                &link.at,
+                timeout(TALK_LIMIT, follower.leave(&mut link.backend, &pause.verifiers)),
+            )
+            .await?;
         self.unless_hindered(pause, left.unwrap_or(Err(NO_ANSWER)))?;
         self.change_node(pause).await?;
         follower.connected(self.session.cluster.epoch());
         let link = self.link.as_mut().ok_or(Cut)?;
-        let arrived = self.session.finish(&link.at, timeout(TALK_LIMIT, follower.arrive(&mut link.backend))).await?;
+        let arrived = self
+            .session
+            .finish(&link.at, timeout(TALK_LIMIT, follower.arrive(&mut link.backend)))
+            .await?;
         self.unless_hindered(pause, arrived.unwrap_or(Err(NO_ANSWER)))?;
         self.arrived();
         Ok(())
@@ -137,7 +166,8 @@ impl Followed<'_> {
 
     /// The next node is the old one again if the promotion is undone.
     async fn change_node(&mut self, pause: &Pause) -> Result<(), Cut> {
-        (self.under_way, self.blame) = (Some(pause.tally.under_way.enter()), Some((pause.tally.clone(), NO_PRIMARY)));
+        (self.under_way, self.blame) =
+            (Some(pause.tally.under_way.enter()), Some((pause.tally.clone(), NO_PRIMARY)));
         self.session.listed = None;
         self.link = None;
         let to = self.session.reach_again(PATIENCE).await.ok_or(Cut)?;

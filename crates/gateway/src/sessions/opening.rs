@@ -1,4 +1,5 @@
-//! Finds out how a client begins its session: with TLS or in plain text. Nothing of the client reaches the node meanwhile.
+//! Finds out how a client begins its session: with TLS or in plain text. Nothing of the client
+//! reaches the node meanwhile.
 
 use super::cancel_request::of_another;
 use crate::{
@@ -23,8 +24,9 @@ pub(super) enum Opening {
     /// The client begins a handshake with the node, which has greeted it.
     TlsWithNode,
     PlainText,
-    /// No login follows: one end has left, or the client sends a cancel request. Many clients send that in plain text although their
-    /// session has TLS, and the node closes the connection after it.
+    /// No login follows: one end has left, or the client sends a cancel request. Many clients send
+    /// that in plain text although their session has TLS, and the node closes the connection after
+    /// it.
     NoSession,
 }
 
@@ -37,7 +39,9 @@ pub(super) async fn find(
     if let Some(notes) = tls::wanted(certificates, client, backend).await {
         return Ok(Opening::Tls(notes));
     }
-    let Some(was_greeted) = pass_greeting(client, backend).await? else { return Ok(Opening::NoSession) };
+    let Some(was_greeted) = pass_greeting(client, backend).await? else {
+        return Ok(Opening::NoSession);
+    };
     if let Some(code) = cancel_code
         && of_another(client, code).await.is_some()
     {
@@ -50,7 +54,8 @@ pub(super) async fn find(
     })
 }
 
-/// Passes on what the node says until the client speaks. Returns whether the node has said anything, or `None` if one of them has left.
+/// Passes on what the node says until the client speaks. Returns whether the node has said
+/// anything, or `None` if one of them has left.
 async fn pass_greeting(client: &mut TcpStream, backend: &mut Backend) -> io::Result<Option<bool>> {
     let mut was_greeted = false;
     let mut first = [0];

@@ -1,5 +1,5 @@
-//! Forwards a session's bytes and shows them to its protocol tracker (`Follower`). All state is kept here, so polling can stop at any
-//! moment and resume with another node.
+//! Forwards a session's bytes and shows them to its protocol tracker (`Follower`). All state is
+//! kept here, so polling can stop at any moment and resume with another node.
 
 use super::session::BUFFER_BYTES;
 use mainstay_drivers::sessions::{Duplex, Follower, Standing};
@@ -21,7 +21,8 @@ impl Pump {
         Pump { follower, to_node: Way::new(), to_client: Way::new() }
     }
 
-    /// Ready with `None` when the session has ended. During a pause, `known` is its last standing, and this is ready with another.
+    /// Ready with `None` when the session has ended. During a pause, `known` is its last standing,
+    /// and this is ready with another.
     pub(super) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -30,7 +31,9 @@ impl Pump {
         known: Option<Standing>,
     ) -> Poll<Option<Standing>> {
         loop {
-            let up = self.to_node.step(cx, client, node, |bytes| self.follower.client_sent(bytes, known.is_some()));
+            let up = self
+                .to_node
+                .step(cx, client, node, |bytes| self.follower.client_sent(bytes, known.is_some()));
             let down = self.to_client.step(cx, node, client, |bytes| {
                 self.follower.node_sent(bytes);
                 bytes.len()
@@ -38,7 +41,9 @@ impl Pump {
             match (up, down) {
                 (Err(_), _) | (_, Err(_)) => return Poll::Ready(None),
                 _ if self.to_node.is_shut && self.to_client.is_shut => return Poll::Ready(None),
-                _ if known.is_some_and(|known| known != self.standing()) => return Poll::Ready(Some(self.standing())),
+                _ if known.is_some_and(|known| known != self.standing()) => {
+                    return Poll::Ready(Some(self.standing()));
+                }
                 (Ok(false), Ok(false)) => return Poll::Pending,
                 _ => {}
             }
@@ -47,13 +52,16 @@ impl Pump {
 
     fn standing(&self) -> Standing {
         match self.follower.standing() {
-            Standing::AtRest if !self.to_node.is_idle() || !self.to_client.is_idle() => Standing::Busy,
+            Standing::AtRest if !self.to_node.is_idle() || !self.to_client.is_idle() => {
+                Standing::Busy
+            }
             standing => standing,
         }
     }
 }
 
-/// One direction. Bytes up to `written` are passed on, those up to `cleared` may be, and the rest up to `read` is held.
+/// One direction. Bytes up to `written` are passed on, those up to `cleared` may be, and the rest
+/// up to `read` is held.
 struct Way {
     buffer: Box<[u8]>,
     written: usize,
@@ -66,7 +74,15 @@ struct Way {
 
 impl Way {
     fn new() -> Way {
-        Way { buffer: vec![0; BUFFER_BYTES].into(), written: 0, cleared: 0, read: 0, needs_flush: false, has_ended: false, is_shut: false }
+        Way {
+            buffer: vec![0; BUFFER_BYTES].into(),
+            written: 0,
+            cleared: 0,
+            read: 0,
+            needs_flush: false,
+            has_ended: false,
+            is_shut: false,
+        }
     }
 
     fn is_idle(&self) -> bool {
@@ -95,7 +111,9 @@ impl Way {
         if self.written < self.cleared {
             match Pin::new(&mut *to).poll_write(cx, &self.buffer[self.written..self.cleared])? {
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Poll::Ready(n) => (self.written, self.needs_flush, has_moved) = (self.written + n, true, true),
+                Poll::Ready(n) => {
+                    (self.written, self.needs_flush, has_moved) = (self.written + n, true, true)
+                }
                 Poll::Pending => {}
             }
         }

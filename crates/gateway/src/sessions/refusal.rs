@@ -30,17 +30,24 @@ pub(super) async fn tell_in_plain_text(client: &mut TcpStream, refusal: &[u8]) {
 }
 
 /// Inside TLS where the client asks for it: a client that requires TLS believes nothing else.
-async fn answer(client: &mut TcpStream, certificates: &Certificates, refusal: &[u8]) -> io::Result<()> {
+async fn answer(
+    client: &mut TcpStream,
+    certificates: &Certificates,
+    refusal: &[u8],
+) -> io::Result<()> {
     let notes = certificates.notes().filter(|_| certificates.are_there());
     if let Some(notes) = notes
-        && timeout(SILENCE, begins(client, None, &notes.clients.requests)).await.unwrap_or(Ok(false))?
+        && timeout(SILENCE, begins(client, None, &notes.clients.requests))
+            .await
+            .unwrap_or(Ok(false))?
     {
         return say(&mut shake_hands(client, certificates, &notes).await?, refusal).await;
     }
     say(client, refusal).await
 }
 
-/// The client speaks first, and is read to its end: what is unread when a connection closes takes the answer with it.
+/// The client speaks first, and is read to its end: what is unread when a connection closes takes
+/// the answer with it.
 async fn say(client: &mut (impl AsyncRead + AsyncWrite + Unpin), refusal: &[u8]) -> io::Result<()> {
     let mut seen = [0; 512];
     let _ = timeout(SILENCE, client.read(&mut seen)).await;

@@ -1,7 +1,8 @@
 //! One client connection, from its acceptance to its end.
 //!
-//! A session has two stages: connecting to a backend, which may mean waiting for one, and forwarding bytes. Both first check whether the
-//! route has changed, so that no byte passes under a replaced route.
+//! A session has two stages: connecting to a backend, which may mean waiting for one, and
+//! forwarding bytes. Both first check whether the route has changed, so that no byte passes under a
+//! replaced route.
 
 use super::{
     cancel_request::{ToldToo, of_another, pass_first_message, tell},
@@ -71,16 +72,25 @@ pub(super) enum Channel<'a> {
 
 impl Session {
     /// For a session that has left its node.
-    pub(super) async fn reach_again(&mut self, patience: Duration) -> Option<(Backend, SocketAddress)> {
+    pub(super) async fn reach_again(
+        &mut self,
+        patience: Duration,
+    ) -> Option<(Backend, SocketAddress)> {
         self.accepted = Instant::now();
         self.reach(None, patience).await
     }
 
-    /// A connection to a backend, or `None` where the client is to be turned away. Only a new client is looked at meanwhile.
-    pub(super) async fn reach(&mut self, client: Option<&TcpStream>, patience: Duration) -> Option<(Backend, SocketAddress)> {
+    /// A connection to a backend, or `None` where the client is to be turned away. Only a new
+    /// client is looked at meanwhile.
+    pub(super) async fn reach(
+        &mut self,
+        client: Option<&TcpStream>,
+        patience: Duration,
+    ) -> Option<(Backend, SocketAddress)> {
         let _waiting = self.cluster.waiting.enter();
         loop {
-            let deadline = self.accepted + Duration::from_millis(self.policy.route.hold_ms).max(patience);
+            let deadline =
+                self.accepted + Duration::from_millis(self.policy.route.hold_ms).max(patience);
             tokio::select! {
                 biased;
                 changed = self.changes.changed() => {
@@ -96,7 +106,12 @@ impl Session {
         }
     }
 
-    pub(super) async fn carry(&mut self, mut client: TcpStream, mut backend: Backend, at: &SocketAddress) {
+    pub(super) async fn carry(
+        &mut self,
+        mut client: TcpStream,
+        mut backend: Backend,
+        at: &SocketAddress,
+    ) {
         let _open = self.cluster.opened(self.side);
         let _from = self.cluster.from(self.peer);
         if self.transfer(&mut client, &mut backend, at).await.is_err() {
@@ -105,14 +120,26 @@ impl Session {
         }
     }
 
-    /// Carries bytes both ways until both ends are done. How a session ends is its two ends' affair.
-    async fn transfer(&mut self, client: &mut TcpStream, backend: &mut Backend, at: &SocketAddress) -> Result<(), Cut> {
+    /// Carries bytes both ways until both ends are done. How a session ends is its two ends'
+    /// affair.
+    async fn transfer(
+        &mut self,
+        client: &mut TcpStream,
+        backend: &mut Backend,
+        at: &SocketAddress,
+    ) -> Result<(), Cut> {
         let too = self.told_too(at);
         match self.negotiate(client, backend, at).await? {
-            Channel::Direct(client) => {
-                self.finish(at, copy_bidirectional_with_sizes(client, backend, BUFFER_BYTES, BUFFER_BYTES)).await.map(drop)
+            Channel::Direct(client) => self
+                .finish(
+                    at,
+                    copy_bidirectional_with_sizes(client, backend, BUFFER_BYTES, BUFFER_BYTES),
+                )
+                .await
+                .map(drop),
+            Channel::Decrypted(mut client) => {
+                self.finish(at, Box::pin(carry_tls(&mut client, backend, too))).await.map(drop)
             }
-            Channel::Decrypted(mut client) => self.finish(at, Box::pin(carry_tls(&mut client, backend, too))).await.map(drop),
             Channel::Ended => Ok(()),
         }
     }
@@ -125,12 +152,15 @@ impl Session {
         at: &SocketAddress,
     ) -> Result<Channel<'a>, Cut> {
         let certificates = self.cluster.certificates.clone();
-        let found = Box::pin(opening::find(&certificates, self.policy.route.told_to_all, client, backend));
+        let found =
+            Box::pin(opening::find(&certificates, self.policy.route.told_to_all, client, backend));
         let Ok(opening) = self.finish(at, found).await? else { return Ok(Channel::Ended) };
         let (channel, has_tls) = match opening {
             Opening::NoSession => return Ok(Channel::Direct(client)),
             Opening::PlainText if self.policy.refuses_plain_text(self.side) => {
-                return Box::pin(self.refuse_plain_text(client, backend, at)).await.map(|()| Channel::Ended);
+                return Box::pin(self.refuse_plain_text(client, backend, at))
+                    .await
+                    .map(|()| Channel::Ended);
             }
             Opening::PlainText => (Channel::Direct(client), false),
             Opening::TlsWithNode => (Channel::Direct(client), true),
@@ -144,7 +174,12 @@ impl Session {
         Ok(channel)
     }
 
-    async fn shake_hands<'a>(&mut self, client: &'a mut TcpStream, notes: &TlsNotes, at: &SocketAddress) -> Result<Channel<'a>, Cut> {
+    async fn shake_hands<'a>(
+        &mut self,
+        client: &'a mut TcpStream,
+        notes: &TlsNotes,
+        at: &SocketAddress,
+    ) -> Result<Channel<'a>, Cut> {
         let certificates = self.cluster.certificates.clone();
         let (why, ended) = match self.finish(at, tls::accept(client, &certificates, notes)).await? {
             Ok(stream) => return Ok(Channel::Decrypted(Box::new(stream))),
@@ -155,7 +190,12 @@ impl Session {
         ended
     }
 
-    async fn refuse_plain_text(&mut self, client: &mut TcpStream, backend: &mut Backend, at: &SocketAddress) -> Result<(), Cut> {
+    async fn refuse_plain_text(
+        &mut self,
+        client: &mut TcpStream,
+        backend: &mut Backend,
+        at: &SocketAddress,
+    ) -> Result<(), Cut> {
         self.cluster.record(self.side, self.peer, Some(false), ConnectionOutcome::TlsRequired);
         let message = self.policy.route.plain_text_refusal.clone();
         let told = async {
@@ -166,11 +206,18 @@ impl Session {
         self.finish(at, told).await
     }
 
-    /// Lists an accepted session among the cluster's open connections, in place of its entry for an earlier node.
+    /// Lists an accepted session among the cluster's open connections, in place of its entry for an
+    /// earlier node.
     pub(super) fn list(&mut self, backend: &Backend, at: &SocketAddress) {
         let Some(link) = self.tls.and_then(|_| backend.link()) else { return };
         let client = (self.side != Side::FromPooler).then_some(self.peer);
-        let open = OpenConnection { client, tls: client.and(self.tls), endpoint: self.side.kind(), node: at.clone(), link };
+        let open = OpenConnection {
+            client,
+            tls: client.and(self.tls),
+            endpoint: self.side.kind(),
+            node: at.clone(),
+            link,
+        };
         self.listed = Some(self.cluster.connections.register(open));
     }
 
@@ -178,8 +225,13 @@ impl Session {
         self.tls == Some(false) && policy.refuses_plain_text(self.side)
     }
 
-    /// Does `work` with the backend at `at`. `None` if the route changed first and the session may go on.
-    pub(super) async fn watch<T>(&mut self, at: &SocketAddress, work: impl Future<Output = T>) -> Result<Option<T>, Cut> {
+    /// Does `work` with the backend at `at`. `None` if the route changed first and the session may
+    /// go on.
+    pub(super) async fn watch<T>(
+        &mut self,
+        at: &SocketAddress,
+        work: impl Future<Output = T>,
+    ) -> Result<Option<T>, Cut> {
         tokio::select! {
             biased;
             changed = self.changes.changed() => {
@@ -195,7 +247,11 @@ impl Session {
         }
     }
 
-    pub(super) async fn finish<T>(&mut self, at: &SocketAddress, work: impl Future<Output = T>) -> Result<T, Cut> {
+    pub(super) async fn finish<T>(
+        &mut self,
+        at: &SocketAddress,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Cut> {
         tokio::pin!(work);
         loop {
             if let Some(done) = self.watch(at, &mut work).await? {
@@ -204,9 +260,14 @@ impl Session {
         }
     }
 
-    /// Who else is told of a message about another connection that comes inside TLS, where it cannot be peeked at.
+    /// Who else is told of a message about another connection that comes inside TLS, where it
+    /// cannot be peeked at.
     fn told_too(&self, at: &SocketAddress) -> ToldToo {
-        let (Some(code), Target::To(targets)) = (self.policy.route.told_to_all, self.policy.target(self.side)) else { return None };
+        let (Some(code), Target::To(targets)) =
+            (self.policy.route.told_to_all, self.policy.target(self.side))
+        else {
+            return None;
+        };
         let others: Vec<_> = targets.iter().filter(|target| *target != at).cloned().collect();
         (!others.is_empty()).then(|| (code, others, self.cluster.network.clone()))
     }
@@ -225,7 +286,8 @@ async fn seek(
         stays_until(client, deadline).await;
         return None;
     };
-    if let (Some(code), Some(client), [_, _, ..]) = (policy.route.told_to_all, client, targets.as_slice())
+    if let (Some(code), Some(client), [_, _, ..]) =
+        (policy.route.told_to_all, client, targets.as_slice())
         && let Some(message) = of_another(client, code).await
     {
         return tell(&cluster.network, targets, &message).await;
@@ -234,7 +296,8 @@ async fn seek(
     let mut limit = CONNECT_LIMIT;
     let mut pause = FIRST_PAUSE;
     loop {
-        let mut in_turn: Vec<_> = (0..targets.len()).map(|n| &targets[turn.wrapping_add(n) % targets.len()]).collect();
+        let mut in_turn: Vec<_> =
+            (0..targets.len()).map(|n| &targets[turn.wrapping_add(n) % targets.len()]).collect();
         in_turn.sort_by_cached_key(|at| cluster.network.meters.was_silent(at));
         for at in in_turn {
             if let Some(backend) = connect(&cluster.network, at, limit).await {
@@ -268,7 +331,11 @@ async fn stays_until(client: Option<&TcpStream>, until: Instant) -> bool {
     }
 }
 
-async fn carry_tls(client: &mut Lenient<TlsStream<&mut TcpStream>>, backend: &mut Backend, too: ToldToo) -> io::Result<()> {
+async fn carry_tls(
+    client: &mut Lenient<TlsStream<&mut TcpStream>>,
+    backend: &mut Backend,
+    too: ToldToo,
+) -> io::Result<()> {
     if let Some((code, others, network)) = too {
         pass_first_message(client, backend, code, &others, &network).await?;
     }

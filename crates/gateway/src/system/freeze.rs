@@ -1,5 +1,6 @@
-//! Freezes the processes of a primary whose gate has closed. A client on the same machine can connect to the node's own address,
-//! past the gate, and the agent that would end the node may hang. A node whose lease is renewed after all goes on without a crash.
+//! Freezes the processes of a primary whose gate has closed. A client on the same machine can
+//! connect to the node's own address, past the gate, and the agent that would end the node may
+//! hang. A node whose lease is renewed after all goes on without a crash.
 
 use procfs::{
     net::TcpState,
@@ -14,12 +15,17 @@ use std::{
 /// Start times by PID, so that a PID that was reused gets no signal.
 pub(crate) type Processes = BTreeMap<i32, u64>;
 
-/// The processes that listen on each address. This reads the open files of all processes, which is slow on a busy machine.
+/// The processes that listen on each address. This reads the open files of all processes, which is
+/// slow on a busy machine.
 pub(crate) fn listeners(addresses: &BTreeSet<SocketAddr>) -> BTreeMap<SocketAddr, Processes> {
     let sockets = procfs::net::tcp().into_iter().chain(procfs::net::tcp6()).flatten();
-    let sockets = sockets.filter(|socket| socket.state == TcpState::Listen && addresses.contains(&socket.local_address));
-    let by_inode: BTreeMap<u64, SocketAddr> = sockets.map(|socket| (socket.inode, socket.local_address)).collect();
-    let mut found: BTreeMap<_, _> = addresses.iter().map(|address| (*address, Processes::new())).collect();
+    let sockets = sockets.filter(|socket| {
+        socket.state == TcpState::Listen && addresses.contains(&socket.local_address)
+    });
+    let by_inode: BTreeMap<u64, SocketAddr> =
+        sockets.map(|socket| (socket.inode, socket.local_address)).collect();
+    let mut found: BTreeMap<_, _> =
+        addresses.iter().map(|address| (*address, Processes::new())).collect();
     for (process, stat) in others().take_while(|_| !by_inode.is_empty()) {
         for fd in process.fd().into_iter().flatten().flatten() {
             if let FDTarget::Socket(inode) = fd.target
@@ -39,19 +45,28 @@ pub(crate) fn signal_trees(mut generation: Processes, signal: Signal) -> Process
         signal_each(&generation, signal);
         all.extend(&generation);
         // They are listed after the signal, so that none is forked unseen.
-        generation = others().filter(|(_, stat)| generation.contains_key(&stat.ppid)).map(|(_, stat)| (stat.pid, stat.starttime)).collect();
+        generation = others()
+            .filter(|(_, stat)| generation.contains_key(&stat.ppid))
+            .map(|(_, stat)| (stat.pid, stat.starttime))
+            .collect();
     }
     all
 }
 
 /// One that has ended meanwhile needs no signal.
 pub(crate) fn signal_each(all: &Processes, signal: Signal) {
-    let alive = all.iter().filter(|(pid, started)| Process::new(**pid).and_then(|p| p.stat()).is_ok_and(|s| s.starttime == **started));
+    let alive = all.iter().filter(|(pid, started)| {
+        Process::new(**pid).and_then(|p| p.stat()).is_ok_and(|s| s.starttime == **started)
+    });
     alive.filter_map(|(pid, _)| Pid::from_raw(*pid)).for_each(|pid| _ = kill_process(pid, signal));
 }
 
 /// Never this one, which listens on the addresses of nodes on other hosts.
 fn others() -> impl Iterator<Item = (Process, Stat)> {
-    let others = all_processes().into_iter().flatten().flatten().filter(|process| process.pid.cast_unsigned() != std::process::id());
+    let others = all_processes()
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|process| process.pid.cast_unsigned() != std::process::id());
     others.filter_map(|process| process.stat().ok().map(|stat| (process, stat)))
 }

@@ -1,7 +1,7 @@
 //! The listening sockets of this process.
 //!
-//! A gateway that replaces another one gets the same sockets. So no address is closed for a moment, and the kernel keeps the
-//! connections that neither process has accepted yet.
+//! A gateway that replaces another one gets the same sockets. So no address is closed for a moment,
+//! and the kernel keeps the connections that neither process has accepted yet.
 
 use super::registry::{Registration, Registry};
 use parking_lot::Mutex;
@@ -42,10 +42,13 @@ impl Listening {
         }
     }
 
-    /// Keeps the TCP sockets of the former gateway for those who open their addresses before [`Listening::start`].
+    /// Keeps the TCP sockets of the former gateway for those who open their addresses before
+    /// [`Listening::start`].
     pub(crate) fn inherit(&self, sockets: Vec<OwnedFd>) {
         let sockets = sockets.into_iter().map(std::net::TcpListener::from);
-        self.inherited.lock().extend(sockets.filter_map(|socket| Some((socket.local_addr().ok()?, socket))));
+        self.inherited
+            .lock()
+            .extend(sockets.filter_map(|socket| Some((socket.local_addr().ok()?, socket))));
     }
 
     /// `None` if the former gateway has left no socket for this address.
@@ -56,7 +59,11 @@ impl Listening {
 
     pub(crate) fn register(&self, socket: TcpListener) -> Listener {
         let socket = Arc::new(socket);
-        Listener { _listed: self.open.register(socket.clone()), socket, started: self.started.clone() }
+        Listener {
+            _listed: self.open.register(socket.clone()),
+            socket,
+            started: self.started.clone(),
+        }
     }
 
     pub(crate) fn sockets(&self) -> Vec<Arc<TcpListener>> {
@@ -73,7 +80,8 @@ impl Listening {
         self.is_draining.store(true, SeqCst);
     }
 
-    /// Whether another gateway has replaced this one. The addresses and the files are then that gateway's.
+    /// Whether another gateway has replaced this one. The addresses and the files are then that
+    /// gateway's.
     pub(crate) fn is_draining(&self) -> bool {
         self.is_draining.load(SeqCst)
     }

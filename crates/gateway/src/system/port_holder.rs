@@ -6,8 +6,8 @@ use procfs::{
 };
 use std::net::{IpAddr, SocketAddr};
 
-/// The process that listens on `addr`, or on its port on the wildcard address, as pid and name. `None` if there is
-/// none, or if it belongs to another user and we are not root.
+/// The process that listens on `addr`, or on its port on the wildcard address, as pid and name.
+/// `None` if there is none, or if it belongs to another user and we are not root.
 pub fn holder_of(addr: SocketAddr) -> Option<(u32, String)> {
     let stat = listener(|at| clashes(at, addr))?;
     Some((u32::try_from(stat.pid).ok()?, stat.comm))
@@ -34,7 +34,8 @@ fn listener(is_meant: impl Fn(SocketAddr) -> bool) -> Option<Stat> {
 fn clashes(a: SocketAddr, b: SocketAddr) -> bool {
     let x = a.ip().to_canonical();
     let y = b.ip().to_canonical();
-    let covers = |wide: IpAddr, other: IpAddr| wide.is_unspecified() && (wide.is_ipv6() || other.is_ipv4());
+    let covers =
+        |wide: IpAddr, other: IpAddr| wide.is_unspecified() && (wide.is_ipv6() || other.is_ipv4());
     a.port() == b.port() && (x == y || covers(x, y) || covers(y, x))
 }
 
@@ -51,7 +52,10 @@ mod tests {
         assert_eq!(pid, std::process::id());
         assert!(!name.is_empty());
         let me = pid.cast_signed();
-        assert_eq!((stranger_at(addr, Some(me)), stranger_at(addr, Some(-1)).map(|(pid, _)| pid)), (None, Some(me)));
+        assert_eq!(
+            (stranger_at(addr, Some(me)), stranger_at(addr, Some(-1)).map(|(pid, _)| pid)),
+            (None, Some(me))
+        );
         drop(listener);
         assert_eq!(holder_of(addr), None);
     }
@@ -61,7 +65,10 @@ mod tests {
         let listener = TcpListener::bind("[::]:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         for host in ["127.0.0.1", "::1"] {
-            assert_eq!(holder_of(SocketAddr::new(host.parse().unwrap(), port)).unwrap().0, std::process::id());
+            assert_eq!(
+                holder_of(SocketAddr::new(host.parse().unwrap(), port)).unwrap().0,
+                std::process::id()
+            );
         }
     }
 

@@ -5,7 +5,9 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
     net::sockopt::socket_acceptconn,
-    process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal},
+    process::{
+        Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal,
+    },
 };
 use serde::{Deserialize, Serialize};
 use std::{io, os::fd::OwnedFd, os::unix::fs::MetadataExt, path::Path, time::Duration};
@@ -13,7 +15,8 @@ use tokio::time::{Instant, sleep};
 
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
-/// The file of a program. Installing a program replaces the file, and a file that still runs keeps its number.
+/// The file of a program. Installing a program replaces the file, and a file that still runs keeps
+/// its number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgramId {
     device: u64,
@@ -52,7 +55,8 @@ impl Process {
         matches!(poll(&mut files, Some(&Timespec::default())), Ok(1..))
     }
 
-    /// Sends the signal, and waits for the end for at most `limit`. This process never signals itself.
+    /// Sends the signal, and waits for the end for at most `limit`. This process never signals
+    /// itself.
     pub(crate) async fn end(&self, signal: Signal, limit: Duration) -> io::Result<()> {
         if self.pid == own_pid() {
             return Ok(());
@@ -68,9 +72,12 @@ impl Process {
         Ok(())
     }
 
-    /// Copies of its listening sockets. The kernel refuses that before Linux 5.6, and without the right to trace the process.
+    /// Copies of its listening sockets. The kernel refuses that before Linux 5.6, and without the
+    /// right to trace the process.
     pub(crate) fn copy_listeners(&self) -> io::Result<Vec<OwnedFd>> {
-        let files = procfs::process::Process::new(self.pid).and_then(|process| process.fd()).map_err(io::Error::other)?;
+        let files = procfs::process::Process::new(self.pid)
+            .and_then(|process| process.fd())
+            .map_err(io::Error::other)?;
         let mut listeners = vec![];
         for file in files.flatten().filter(|file| matches!(file.target, FDTarget::Socket(_))) {
             match pidfd_getfd(&self.pidfd, file.fd, PidfdGetfdFlags::empty()) {

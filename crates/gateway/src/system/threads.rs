@@ -1,5 +1,6 @@
-//! The threads that carry bytes, one for each processor. A connection stays on its thread, which waits for its sockets itself. In a
-//! runtime that shares its tasks, one thread waits for all sockets and wakes another for most messages, which costs more than the copy.
+//! The threads that carry bytes, one for each processor. A connection stays on its thread, which
+//! waits for its sockets itself. In a runtime that shares its tasks, one thread waits for all
+//! sockets and wakes another for most messages, which costs more than the copy.
 
 use std::{io, sync::Arc, thread};
 use tokio::{
@@ -20,11 +21,14 @@ pub(crate) struct Threads {
 impl Threads {
     pub(crate) fn start() -> io::Result<Threads> {
         let mut threads = Threads { runtimes: vec![], stop: CancellationToken::new() };
-        for _ in 0..thread::available_parallelism().map_or(1, |count| count.get().min(MOST_THREADS)) {
+        for _ in 0..thread::available_parallelism().map_or(1, |count| count.get().min(MOST_THREADS))
+        {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let stop = threads.stop.clone();
             threads.runtimes.push(Arc::new(runtime.handle().clone()));
-            thread::Builder::new().name("connections".into()).spawn(move || runtime.block_on(stop.cancelled()))?;
+            thread::Builder::new()
+                .name("connections".into())
+                .spawn(move || runtime.block_on(stop.cancelled()))?;
         }
         Ok(threads)
     }
@@ -35,8 +39,15 @@ impl Threads {
     }
 
     /// Runs `serve` with `stream` on the thread that has the fewest connections.
-    pub(crate) fn spawn<F: Future + Send>(&self, stream: TcpStream, serve: impl FnOnce(TcpStream) -> F + Send + 'static) {
-        let (Some(runtime), Ok(stream)) = (self.runtimes.iter().min_by_key(|runtime| Arc::strong_count(runtime)), stream.into_std()) else {
+    pub(crate) fn spawn<F: Future + Send>(
+        &self,
+        stream: TcpStream,
+        serve: impl FnOnce(TcpStream) -> F + Send + 'static,
+    ) {
+        let (Some(runtime), Ok(stream)) = (
+            self.runtimes.iter().min_by_key(|runtime| Arc::strong_count(runtime)),
+            stream.into_std(),
+        ) else {
             return;
         };
         let counted = runtime.clone();

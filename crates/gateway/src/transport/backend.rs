@@ -34,13 +34,19 @@ impl Backend {
     pub(crate) fn link(&self) -> Option<NodeLink> {
         match &self.stream {
             Either::Left(stream) => stream.local_addr().ok().map(NodeLink::Local),
-            Either::Right(stream) => tunnel_id(stream.get_ref().get_ref().1).ok().map(NodeLink::Tunnel),
+            Either::Right(stream) => {
+                tunnel_id(stream.get_ref().get_ref().1).ok().map(NodeLink::Tunnel)
+            }
         }
     }
 }
 
 impl AsyncRead for Backend {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         self.meter.sent.fetch_add((buffer.filled().len() - before) as u64, Relaxed);
@@ -49,7 +55,11 @@ impl AsyncRead for Backend {
 }
 
 impl AsyncWrite for Backend {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         self.meter.received.fetch_add(written as u64, Relaxed);
         Poll::Ready(Ok(written))
@@ -65,7 +75,11 @@ impl AsyncWrite for Backend {
 }
 
 /// `None` if the node does not take the connection, wherever it runs.
-pub(crate) async fn connect(network: &Network, at: &SocketAddress, limit: Duration) -> Option<Backend> {
+pub(crate) async fn connect(
+    network: &Network,
+    at: &SocketAddress,
+    limit: Duration,
+) -> Option<Backend> {
     if address(at).is_some_and(|address| !network.gates.is_open(address)) {
         return None;
     }

@@ -1,8 +1,10 @@
-//! The fence of automatic failover. A gate is a deadline until which connections to a node are let through.
+//! The fence of automatic failover. A gate is a deadline until which connections to a node are let
+//! through.
 //!
-//! Engines listen on loopback only, so all traffic from an endpoint or another host passes here. A gate closes at its deadline, whatever
-//! the agent does, and a stopped or dead gateway forwards nothing. Deadlines are not saved, only addresses: after a restart, those gates
-//! are closed until the agent sets them again.
+//! Engines listen on loopback only, so all traffic from an endpoint or another host passes here. A
+//! gate closes at its deadline, whatever the agent does, and a stopped or dead gateway forwards
+//! nothing. Deadlines are not saved, only addresses: after a restart, those gates are closed until
+//! the agent sets them again.
 
 use crate::system::{
     files::write_atomically,
@@ -28,13 +30,15 @@ use std::{
 use tokio::{sync::watch, task::spawn_blocking};
 
 const OPEN: u64 = u64::MAX;
-/// Milliseconds from the closing of a gate until its node is frozen. Another node takes over no sooner than 600 after it.
+/// Milliseconds from the closing of a gate until its node is frozen. Another node takes over no
+/// sooner than 600 after it.
 const FREEZE_AFTER: u64 = 100;
 const FREEZE_CHECK: Duration = Duration::from_millis(100);
 /// After a restart, the agent has so many milliseconds to set the gates again.
 const SET_AGAIN_WITHIN: u64 = 2000;
 
-/// Milliseconds since the machine started, time in suspend included. The same for all its processes.
+/// Milliseconds since the machine started, time in suspend included. The same for all its
+/// processes.
 pub fn boot_time() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     now.tv_sec.unsigned_abs() * 1000 + now.tv_nsec.unsigned_abs() / 1_000_000
@@ -48,7 +52,8 @@ pub(crate) struct Gates {
     /// Nodes that may be frozen. Their processes are unknown if that was before a restart.
     frozen: Mutex<BTreeMap<SocketAddr, Option<Processes>>>,
     started: AtomicU64,
-    /// In a gateway that was replaced, the gates only close connections. The serving gateway saves them and freezes nodes.
+    /// In a gateway that was replaced, the gates only close connections. The serving gateway saves
+    /// them and freezes nodes.
     is_passive: AtomicBool,
 }
 
@@ -62,13 +67,26 @@ pub(crate) struct GatesInForce {
 impl Gates {
     /// A file that cannot be read is an error: without it an old primary could be reached.
     pub(crate) fn open(file: Option<PathBuf>) -> Result<Gates> {
-        let damaged = |file: &PathBuf| Error::integrity(format!("{} is damaged; delete it while the agent runs", file.display()));
+        let damaged = |file: &PathBuf| {
+            Error::integrity(format!(
+                "{} is damaged; delete it while the agent runs",
+                file.display()
+            ))
+        };
         let set: BTreeMap<NodeId, Vec<Gate>> = match file.as_ref().filter(|file| file.exists()) {
-            Some(file) => serde_json::from_slice(&std::fs::read(file)?).map_err(|_| damaged(file))?,
+            Some(file) => {
+                serde_json::from_slice(&std::fs::read(file)?).map_err(|_| damaged(file))?
+            }
             None => BTreeMap::new(),
         };
-        let until = set.values().flatten().map(|gate| (gate.address, watch::Sender::new(0))).collect();
-        let frozen = set.values().flatten().filter(|gate| gate.freezes).map(|gate| (gate.address, None)).collect();
+        let until =
+            set.values().flatten().map(|gate| (gate.address, watch::Sender::new(0))).collect();
+        let frozen = set
+            .values()
+            .flatten()
+            .filter(|gate| gate.freezes)
+            .map(|gate| (gate.address, None))
+            .collect();
         Ok(Gates {
             file,
             set: set.into(),
@@ -83,8 +101,8 @@ impl Gates {
         GatesInForce { set: self.set.lock().await.clone(), started: self.started.load(SeqCst) }
     }
 
-    /// Call this before the first connection, and after the former gateway has become passive: until then it may have frozen any
-    /// node whose gate is closed.
+    /// Call this before the first connection, and after the former gateway has become passive:
+    /// until then it may have frozen any node whose gate is closed.
     pub(crate) async fn inherit(&self, former: GatesInForce) {
         let mut set = self.set.lock().await;
         *set = former.set;
@@ -93,8 +111,12 @@ impl Gates {
             let until = earliest.entry(gate.address).or_insert(OPEN);
             *until = gate.until.min(*until);
         }
-        *self.until.lock() = earliest.into_iter().map(|(address, until)| (address, watch::Sender::new(until))).collect();
-        let closed = set.values().flatten().filter(|gate| gate.freezes && gate.until <= boot_time());
+        *self.until.lock() = earliest
+            .into_iter()
+            .map(|(address, until)| (address, watch::Sender::new(until)))
+            .collect();
+        let closed =
+            set.values().flatten().filter(|gate| gate.freezes && gate.until <= boot_time());
         *self.frozen.lock() = closed.map(|gate| (gate.address, None)).collect();
         self.started.store(former.started, SeqCst);
     }
@@ -107,7 +129,10 @@ impl Gates {
 
     /// Freezes nodes whose gates have closed, for as long as it is polled.
     pub(crate) async fn keep_frozen(&self) {
-        tokio::time::sleep(Duration::from_millis((self.started.load(SeqCst) + SET_AGAIN_WITHIN).saturating_sub(boot_time()))).await;
+        tokio::time::sleep(Duration::from_millis(
+            (self.started.load(SeqCst) + SET_AGAIN_WITHIN).saturating_sub(boot_time()),
+        ))
+        .await;
         loop {
             let due = self.due(&*self.set.lock().await);
             if !due.is_empty() {
@@ -119,7 +144,9 @@ impl Gates {
 
     fn due(&self, set: &BTreeMap<NodeId, Vec<Gate>>) -> BTreeSet<SocketAddr> {
         let is_active = !self.is_passive.load(SeqCst);
-        let is_due = |gate: &&Gate| is_active && gate.freezes && boot_time() >= gate.until.saturating_add(FREEZE_AFTER);
+        let is_due = |gate: &&Gate| {
+            is_active && gate.freezes && boot_time() >= gate.until.saturating_add(FREEZE_AFTER)
+        };
         let due = set.values().flatten().filter(is_due).map(|gate| gate.address);
         due.filter(|address| self.frozen.lock().get(address).is_none_or(Option::is_none)).collect()
     }
@@ -130,11 +157,16 @@ impl Gates {
         let set = self.set.lock().await;
         let due = self.due(&set);
         found.retain(|address, _| due.contains(address));
-        found.keys().for_each(|address| tracing::warn!("the node at {address} is frozen until its lease is renewed"));
+        found.keys().for_each(|address| {
+            tracing::warn!("the node at {address} is frozen until its lease is renewed")
+        });
         let stop = move || {
             // All listeners first, as finding the descendants of each takes a while.
             found.values().for_each(|roots| signal_each(roots, Signal::STOP));
-            found.into_iter().map(|(address, roots)| (address, Some(signal_trees(roots, Signal::STOP)))).collect::<Vec<_>>()
+            found
+                .into_iter()
+                .map(|(address, roots)| (address, Some(signal_trees(roots, Signal::STOP))))
+                .collect::<Vec<_>>()
         };
         let frozen = spawn_blocking(stop).await.unwrap_or_default();
         self.frozen.lock().extend(frozen);
@@ -142,20 +174,31 @@ impl Gates {
 
     /// Lets the nodes go on that these gates do not keep frozen.
     async fn thaw(&self, set: &BTreeMap<NodeId, Vec<Gate>>) {
-        let stays = |address: &SocketAddr| set.values().flatten().any(|g| g.freezes && g.address == *address && g.until <= boot_time());
-        let thawed: Vec<_> = self.frozen.lock().extract_if(.., |address, _| !stays(address)).collect();
+        let stays = |address: &SocketAddr| {
+            set.values()
+                .flatten()
+                .any(|g| g.freezes && g.address == *address && g.until <= boot_time())
+        };
+        let thawed: Vec<_> =
+            self.frozen.lock().extract_if(.., |address, _| !stays(address)).collect();
         for (address, known) in thawed {
             match known {
                 Some(processes) => signal_each(&processes, Signal::CONT),
                 None => drop(
-                    spawn_blocking(move || signal_trees(listeners(&[address].into()).into_values().flatten().collect(), Signal::CONT))
-                        .await,
+                    spawn_blocking(move || {
+                        signal_trees(
+                            listeners(&[address].into()).into_values().flatten().collect(),
+                            Signal::CONT,
+                        )
+                    })
+                    .await,
                 ),
             }
         }
     }
 
-    /// In place of those that were set for this node. Where several are for one address, the earliest counts.
+    /// In place of those that were set for this node. Where several are for one address, the
+    /// earliest counts.
     pub(crate) async fn set(&self, node: NodeId, gates: Vec<Gate>) -> Result<()> {
         let mut set = self.set.lock().await;
         let mut next = set.clone();
@@ -166,16 +209,30 @@ impl Gates {
             // Before the gate is forgotten on disk, or a crash would leave its node frozen.
             self.thaw(&next).await;
         }
-        let closed = |gates: &Vec<Gate>| gates.iter().map(|gate| Gate { until: 0, ..*gate }).collect::<Vec<_>>();
-        if let Some(file) = self.file.clone().filter(|_| is_active && closed(&before) != closed(&gates)) {
-            let saved: BTreeMap<_, _> = next.iter().map(|(node, gates)| (node, closed(gates))).collect();
+        let closed = |gates: &Vec<Gate>| {
+            gates.iter().map(|gate| Gate { until: 0, ..*gate }).collect::<Vec<_>>()
+        };
+        if let Some(file) =
+            self.file.clone().filter(|_| is_active && closed(&before) != closed(&gates))
+        {
+            let saved: BTreeMap<_, _> =
+                next.iter().map(|(node, gates)| (node, closed(gates))).collect();
             let bytes = serde_json::to_vec(&saved).map_err(Error::internal)?;
-            spawn_blocking(move || write_atomically(&file, &bytes)).await.map_err(Error::internal)??;
+            spawn_blocking(move || write_atomically(&file, &bytes))
+                .await
+                .map_err(Error::internal)??;
         }
         *set = next;
         for address in before.iter().chain(&gates).map(|gate| gate.address) {
-            let until = set.values().flatten().filter(|gate| gate.address == address).map(|gate| gate.until).min().unwrap_or(OPEN);
-            // Sessions look again when the time that they know has come, so only an earlier one wakes them.
+            let until = set
+                .values()
+                .flatten()
+                .filter(|gate| gate.address == address)
+                .map(|gate| gate.until)
+                .min()
+                .unwrap_or(OPEN);
+            // Sessions look again when the time that they know has come, so only an earlier one
+            // wakes them.
             self.until
                 .lock()
                 .entry(address)
@@ -189,10 +246,15 @@ impl Gates {
         self.until.lock().get(&address).is_none_or(|until| boot_time() < *until.borrow())
     }
 
-    /// Returns when the gate is closed. Poll it before every byte that is passed: it reads the clock itself, as a timer is late
-    /// after the process was stopped.
+    /// Returns when the gate is closed. Poll it before every byte that is passed: it reads the
+    /// clock itself, as a timer is late after the process was stopped.
     pub(crate) async fn closed(&self, address: SocketAddr) {
-        let mut gate = self.until.lock().entry(address).or_insert_with(|| watch::Sender::new(OPEN)).subscribe();
+        let mut gate = self
+            .until
+            .lock()
+            .entry(address)
+            .or_insert_with(|| watch::Sender::new(OPEN))
+            .subscribe();
         loop {
             let until = *gate.borrow_and_update();
             if until == OPEN {
@@ -201,7 +263,14 @@ impl Gates {
             }
             let Some(left @ 1..) = until.checked_sub(boot_time()) else { return };
             let mut sleep = pin!(tokio::time::timeout(Duration::from_millis(left), gate.changed()));
-            poll_fn(|cx| if boot_time() >= until { Poll::Ready(()) } else { sleep.as_mut().poll(cx).map(drop) }).await;
+            poll_fn(|cx| {
+                if boot_time() >= until {
+                    Poll::Ready(())
+                } else {
+                    sleep.as_mut().poll(cx).map(drop)
+                }
+            })
+            .await;
         }
     }
 }

@@ -11,7 +11,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// For so long, a node on a host that did not answer is tried last: each try costs a client the whole time limit.
+/// For so long, a node on a host that did not answer is tried last: each try costs a client the
+/// whole time limit.
 const AVOIDED_FOR: Duration = Duration::from_secs(30);
 
 /// What all sessions with one node have in common.

@@ -1,7 +1,7 @@
 //! Terminates the TLS of clients; the backend gets plain text.
 //!
-//! A client's first bytes show whether it wants TLS, and they are only peeked at. So a session without TLS uses the same code and the same
-//! sockets as on a gateway that has no TLS at all.
+//! A client's first bytes show whether it wants TLS, and they are only peeked at. So a session
+//! without TLS uses the same code and the same sockets as on a gateway that has no TLS at all.
 
 use super::backend::{Backend, speaks};
 use crate::{
@@ -46,14 +46,23 @@ fn first<'a>(seen: &[u8], requests: &'a [EncryptionRequest]) -> First<'a> {
     }
     match requests.iter().find(|r| seen.starts_with(&r.message) && !r.message.is_empty()) {
         Some(request) => First::Request(request),
-        None if !seen.is_empty() && (RECORD.starts_with(seen) || requests.iter().any(|r| r.message.starts_with(seen))) => First::Part,
+        None if !seen.is_empty()
+            && (RECORD.starts_with(seen)
+                || requests.iter().any(|r| r.message.starts_with(seen))) =>
+        {
+            First::Part
+        }
         None => First::Other,
     }
 }
 
-/// Whether the client begins a TLS handshake now. These requests for one are answered; nothing else is taken from it.
-/// A backend that speaks first ends the question.
-pub(crate) async fn begins(client: &mut TcpStream, mut backend: Option<&mut Backend>, requests: &[EncryptionRequest]) -> io::Result<bool> {
+/// Whether the client begins a TLS handshake now. These requests for one are answered; nothing else
+/// is taken from it. A backend that speaks first ends the question.
+pub(crate) async fn begins(
+    client: &mut TcpStream,
+    mut backend: Option<&mut Backend>,
+    requests: &[EncryptionRequest],
+) -> io::Result<bool> {
     let mut since = None;
     loop {
         let mut seen = [0; LONGEST_REQUEST];
@@ -72,14 +81,19 @@ pub(crate) async fn begins(client: &mut TcpStream, mut backend: Option<&mut Back
             First::Record => return Ok(true),
             First::Other => return Ok(false),
             First::Request(request) => {
-                // No byte more: what follows the request unasked is part of the handshake, and breaks it.
+                // No byte more: what follows the request unasked is part of the handshake, and
+                // breaks it.
                 client.read_exact(&mut seen[..request.message.len()]).await?;
                 client.write_all(&request.answer).await?;
                 if request.accepted {
                     return Ok(true);
                 }
             }
-            First::Part if since.get_or_insert_with(Instant::now).elapsed() > FIRST_MESSAGE_LIMIT => return Ok(false),
+            First::Part
+                if since.get_or_insert_with(Instant::now).elapsed() > FIRST_MESSAGE_LIMIT =>
+            {
+                return Ok(false);
+            }
             // Nothing wakes us when the rest comes.
             First::Part => sleep(FIRST_PAUSE).await,
         }
@@ -95,7 +109,11 @@ pub(crate) enum Failed {
 }
 
 /// The notes on TLS, if the client begins a handshake.
-pub(crate) async fn wanted(certificates: &Certificates, client: &mut TcpStream, backend: &mut Backend) -> Option<Arc<TlsNotes>> {
+pub(crate) async fn wanted(
+    certificates: &Certificates,
+    client: &mut TcpStream,
+    backend: &mut Backend,
+) -> Option<Arc<TlsNotes>> {
     let notes = certificates.notes()?;
     // Without a certificate the engine itself answers the request for TLS: with a refusal.
     let requests = if certificates.are_there() { &notes.clients.requests[..] } else { &[] };
@@ -107,8 +125,14 @@ pub(crate) async fn accept<'a>(
     certificates: &Certificates,
     notes: &TlsNotes,
 ) -> Result<Lenient<TlsStream<&'a mut TcpStream>>, Failed> {
-    let late = |_| Failed::Silent(format!("it did not finish the handshake within {} s", HANDSHAKE_LIMIT.as_secs()));
-    let stream = timeout(HANDSHAKE_LIMIT, shake_hands(client, certificates, notes)).await.map_err(late)?;
+    let late = |_| {
+        Failed::Silent(format!(
+            "it did not finish the handshake within {} s",
+            HANDSHAKE_LIMIT.as_secs()
+        ))
+    };
+    let stream =
+        timeout(HANDSHAKE_LIMIT, shake_hands(client, certificates, notes)).await.map_err(late)?;
     stream.map(Lenient).map_err(|e| Failed::Told(reason(&e)))
 }
 
@@ -120,10 +144,18 @@ pub(crate) async fn shake_hands<'a>(
     let address: IpAddr = client.local_addr()?.ip().to_canonical();
     let start = LazyConfigAcceptor::new(Acceptor::default(), client).await?;
     let hello = start.client_hello();
-    let mut config = certificates.config(address, hello.server_name()).map_err(|e| io::Error::other(e.to_string()))?;
+    let mut config = certificates
+        .config(address, hello.server_name())
+        .map_err(|e| io::Error::other(e.to_string()))?;
     // A protocol that is not known here is not confirmed, which clients take for what it is.
     let offered: Vec<Vec<u8>> = hello.alpn().into_iter().flatten().map(<[u8]>::to_vec).collect();
-    let known: Vec<Vec<u8>> = notes.clients.protocols.iter().map(|p| p.clone().into_bytes()).filter(|p| offered.contains(p)).collect();
+    let known: Vec<Vec<u8>> = notes
+        .clients
+        .protocols
+        .iter()
+        .map(|p| p.clone().into_bytes())
+        .filter(|p| offered.contains(p))
+        .collect();
     if !known.is_empty() {
         Arc::make_mut(&mut config).alpn_protocols = known;
     }
@@ -146,12 +178,16 @@ fn reason(error: &io::Error) -> String {
     }
 }
 
-/// A client that closes its connection without TLS's own goodbye, as many do, has ended its half like a client
-/// without TLS: what it said before is delivered.
+/// A client that closes its connection without TLS's own goodbye, as many do, has ended its half
+/// like a client without TLS: what it said before is delivered.
 pub(crate) struct Lenient<S>(S);
 
 impl<S: AsyncRead + Unpin> AsyncRead for Lenient<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         match ready!(Pin::new(&mut self.0).poll_read(cx, buf)) {
             Err(e) if e.kind() == ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => Poll::Ready(read),
@@ -160,7 +196,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Lenient<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Lenient<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, buf)
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -177,7 +217,11 @@ mod tests {
 
     #[test]
     fn first_bytes_have_their_rows() {
-        let request = |message: &[u8]| EncryptionRequest { message: message.into(), answer: b"S".into(), accepted: true };
+        let request = |message: &[u8]| EncryptionRequest {
+            message: message.into(),
+            answer: b"S".into(),
+            accepted: true,
+        };
         let requests = [request(&[0, 0, 0, 8, 4, 210, 22, 47])];
         let shown = |seen: &[u8]| match first(seen, &requests) {
             First::Record => "record",

@@ -1,8 +1,9 @@
 //! Connections to nodes on other hosts.
 //!
-//! A node has one loopback address, the same on every host. Where it does not run, the gateway listens there and carries
-//! each connection over mutual TLS to the gateway of the node's host. That one connects to the node if its table lets the
-//! calling host do so, and confirms it with one byte. So no engine listens on the network, and none has to speak TLS.
+//! A node has one loopback address, the same on every host. Where it does not run, the gateway
+//! listens there and carries each connection over mutual TLS to the gateway of the node's host.
+//! That one connects to the node if its table lets the calling host do so, and confirms it with one
+//! byte. So no engine listens on the network, and none has to speak TLS.
 
 use super::{gates::Gates, meters::Meters};
 use crate::{
@@ -68,7 +69,9 @@ impl Network {
     /// With the table that was saved. One that cannot be read is sent again by the control plane.
     pub(crate) fn open(options: Option<TunnelOptions>) -> Result<Arc<Network>> {
         let gates = Gates::open(options.as_ref().map(|o| o.file.with_file_name("gates.json")))?;
-        let saved = options.as_ref().and_then(|o| serde_json::from_slice(&std::fs::read(&o.file).ok()?).ok());
+        let saved = options
+            .as_ref()
+            .and_then(|o| serde_json::from_slice(&std::fs::read(&o.file).ok()?).ok());
         let table = watch::Sender::new(Arc::new(saved.unwrap_or_default()));
         let (listeners, changing) = Default::default();
         Ok(Arc::new(Network {
@@ -86,12 +89,20 @@ impl Network {
     }
 
     fn options(&self) -> io::Result<&TunnelOptions> {
-        self.options.as_ref().ok_or_else(|| io::Error::other("this gateway does not connect to other hosts"))
+        self.options
+            .as_ref()
+            .ok_or_else(|| io::Error::other("this gateway does not connect to other hosts"))
     }
 
     /// Puts the table in force. Connections that it does not have any more are ended.
     pub(crate) async fn set(self: &Arc<Self>, table: Tunnels) -> Result<TunnelProblems> {
-        if !table.far.iter().map(|far| far.address).chain(table.near.iter().map(|near| near.address)).all(|a| a.ip().is_loopback()) {
+        if !table
+            .far
+            .iter()
+            .map(|far| far.address)
+            .chain(table.near.iter().map(|near| near.address))
+            .all(|a| a.ip().is_loopback())
+        {
             return Err(Error::invalid("tunnels", "nodes have loopback addresses"));
         }
         let _changing = self.changing.lock().await;
@@ -99,7 +110,9 @@ impl Network {
             if !self.listening.is_draining() {
                 let file = self.options()?.file.clone();
                 let bytes = serde_json::to_vec(&table).map_err(Error::internal)?;
-                tokio::task::spawn_blocking(move || write_atomically(&file, &bytes)).await.map_err(Error::internal)??;
+                tokio::task::spawn_blocking(move || write_atomically(&file, &bytes))
+                    .await
+                    .map_err(Error::internal)??;
             }
             self.table.send_replace(Arc::new(table));
         }
@@ -120,7 +133,8 @@ impl Network {
         self.listen().await;
     }
 
-    /// Listens where the table says for as long as it is polled, also at addresses that come later, as after a boot.
+    /// Listens where the table says for as long as it is polled, also at addresses that come later,
+    /// as after a boot.
     pub(crate) async fn keep_listening(self: &Arc<Self>) {
         loop {
             self.listen_now().await;
@@ -135,9 +149,15 @@ impl Network {
 
     async fn listen(self: &Arc<Self>) -> TunnelProblems {
         let table = self.table.borrow().clone();
-        let wanted: Vec<SocketAddr> =
-            table.far.iter().map(|far| far.address).chain(table.listen).filter(|_| !self.listening.is_draining()).collect();
-        let gone: Vec<_> = self.listeners.lock().extract_if(.., |address, _| !wanted.contains(address)).collect();
+        let wanted: Vec<SocketAddr> = table
+            .far
+            .iter()
+            .map(|far| far.address)
+            .chain(table.listen)
+            .filter(|_| !self.listening.is_draining())
+            .collect();
+        let gone: Vec<_> =
+            self.listeners.lock().extract_if(.., |address, _| !wanted.contains(address)).collect();
         for (_, listener) in gone {
             listener.abort();
             let _ = listener.await;
@@ -148,9 +168,15 @@ impl Network {
                 continue;
             }
             match self.bind(address).await {
-                Ok(listener) => drop(self.listeners.lock().insert(address, tokio::spawn(self.clone().accept(listener, address)))),
+                Ok(listener) => drop(
+                    self.listeners
+                        .lock()
+                        .insert(address, tokio::spawn(self.clone().accept(listener, address))),
+                ),
                 Err(e) => {
-                    let by = holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
+                    let by = holder_of(address)
+                        .map(|(pid, name)| format!(", in use by {name} (process {pid})"))
+                        .unwrap_or_default();
                     problems.insert(address, format!("cannot listen on {address}{by}: {e}"));
                 }
             }
@@ -198,7 +224,8 @@ impl Network {
         if !self.gates.is_open(far.address) {
             return Err(closed());
         }
-        let mut stream = self.options()?.identity.connect(far.gateway, Role::Host(&far.host)).await?;
+        let mut stream =
+            self.options()?.identity.connect(far.gateway, Role::Host(&far.host)).await?;
         let address = far.address.to_string();
         stream.write_all(&[&[address.len() as u8], address.as_bytes()].concat()).await?;
         stream.flush().await?;
@@ -208,7 +235,12 @@ impl Network {
 
     async fn carry_out(&self, mut here: TcpStream, far: &FarNode) -> io::Result<()> {
         sockets::tune(&here);
-        let carried = async { self.carry(far.address, &mut here, &mut self.dial(far).await?, |table| table.far.contains(far)).await };
+        let carried = async {
+            self.carry(far.address, &mut here, &mut self.dial(far).await?, |table| {
+                table.far.contains(far)
+            })
+            .await
+        };
         let ended = carried.await;
         ended.inspect_err(|_| sockets::reset(here))
     }
@@ -221,15 +253,28 @@ impl Network {
         if !admits(&self.table.borrow(), &peer, address) || !self.gates.is_open(address) {
             return Err(io::Error::other(format!("it may not connect to {address}")));
         }
-        let mut here = sockets::connect_here(address, CONNECT_LIMIT).await.ok_or_else(|| io::Error::other("the node does not answer"))?;
-        let _end = self.ends.register(TunnelEnd { id: tunnel_id(there.get_ref().1)?, node: address, from: here.local_addr()? });
+        let mut here = sockets::connect_here(address, CONNECT_LIMIT)
+            .await
+            .ok_or_else(|| io::Error::other("the node does not answer"))?;
+        let _end = self.ends.register(TunnelEnd {
+            id: tunnel_id(there.get_ref().1)?,
+            node: address,
+            from: here.local_addr()?,
+        });
         there.write_all(&[CONNECTED]).await?;
         there.flush().await?;
-        let ended = self.carry(address, &mut here, &mut there, |table| admits(table, &peer, address)).await;
+        let ended =
+            self.carry(address, &mut here, &mut there, |table| admits(table, &peer, address)).await;
         ended.inspect_err(|_| sockets::reset(here))
     }
 
-    async fn carry<S>(&self, node: SocketAddr, here: &mut TcpStream, there: &mut S, lasts: impl Fn(&Tunnels) -> bool) -> io::Result<()>
+    async fn carry<S>(
+        &self,
+        node: SocketAddr,
+        here: &mut TcpStream,
+        there: &mut S,
+        lasts: impl Fn(&Tunnels) -> bool,
+    ) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -243,9 +288,12 @@ impl Network {
     }
 }
 
-/// It is not sent, so gateways of older versions need not know of it. Addresses would not do, as NAT changes them.
+/// It is not sent, so gateways of older versions need not know of it. Addresses would not do, as
+/// NAT changes them.
 pub(super) fn tunnel_id<Data>(session: &ConnectionCommon<Data>) -> io::Result<TunnelId> {
-    session.export_keying_material(TunnelId::default(), b"EXPORTER-mainstay-tunnel-id", None).map_err(io::Error::other)
+    session
+        .export_keying_material(TunnelId::default(), b"EXPORTER-mainstay-tunnel-id", None)
+        .map_err(io::Error::other)
 }
 
 fn closed() -> io::Error {
@@ -260,5 +308,10 @@ async fn named(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<SocketAddr> 
 }
 
 fn admits(table: &Tunnels, peer: &Peer, address: SocketAddr) -> bool {
-    table.near.iter().filter(|near| near.address == address).flat_map(|near| &near.from).any(|host| peer.is(Role::Host(host)))
+    table
+        .near
+        .iter()
+        .filter(|near| near.address == address)
+        .flat_map(|near| &near.from)
+        .any(|host| peer.is(Role::Host(host)))
 }

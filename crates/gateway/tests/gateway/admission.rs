@@ -31,7 +31,11 @@ async fn a_listed_peer_comes_in_and_another_gets_nothing() {
     let before = backend.seen();
     for outside in [6, 15, 32] {
         let mut stream = connect_from(outside, at).await.unwrap();
-        assert_eq!(stream.read_u8().await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset, "{outside}");
+        assert_eq!(
+            stream.read_u8().await.unwrap_err().kind(),
+            std::io::ErrorKind::ConnectionReset,
+            "{outside}"
+        );
     }
     assert_eq!(backend.seen(), before, "the backend never heard of those kept out");
     assert_eq!(world.status(&route).await.refused, 3);
@@ -75,7 +79,10 @@ async fn mapped_addresses_count_as_ipv4_and_ipv6_has_its_own_rules() {
     route.generation += 1;
     route.allow_list = allow(&["::1"]);
     world.client.set(&route).await.unwrap();
-    assert_eq!(greeting(&mut TcpStream::connect(loopback).await.unwrap()).await.as_deref(), Some("one"));
+    assert_eq!(
+        greeting(&mut TcpStream::connect(loopback).await.unwrap()).await.as_deref(),
+        Some("one")
+    );
     assert_eq!(reached(7, &here).await, None);
 }
 
@@ -97,7 +104,11 @@ async fn a_change_of_the_list_cuts_exactly_those_who_left_it() {
     }
     route.allow_list = allow(&["127.0.0.4/31", "127.0.0.8"]);
     let status = world.client.set(&route).await.unwrap();
-    assert_eq!((status.read_write_sessions, status.read_only_sessions), (3, 3), "the reply comes after the cut");
+    assert_eq!(
+        (status.read_write_sessions, status.read_only_sessions),
+        (3, 3),
+        "the reply comes after the cut"
+    );
     for (peer, stream) in &mut streams {
         if [4, 5, 8].contains(peer) {
             assert!(echoes(stream, "still here").await, "{peer} stays");
@@ -174,7 +185,10 @@ async fn no_change_under_a_storm_lets_a_stranger_in_or_keeps_a_friend_out() {
         storming.await.unwrap();
     }
     let [strangers, friends] = [tries[0].load(SeqCst), tries[1].load(SeqCst)];
-    assert!(strangers > 200, "a storm of {strangers} strangers and {friends} friends proves little");
+    assert!(
+        strangers > 200,
+        "a storm of {strangers} strangers and {friends} friends proves little"
+    );
     assert!(friends > 200, "a storm of {strangers} strangers and {friends} friends proves little");
 }
 

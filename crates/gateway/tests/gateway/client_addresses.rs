@@ -37,10 +37,21 @@ async fn on_the_same_host_and_through_a_tunnel() {
     let node = TcpListener::bind(addr(&at)).await.unwrap();
     let here = route(fresh(), Target::To(vec![at.clone()]));
     let there = route(fresh(), Target::To(vec![at.clone()]));
-    let inward = Tunnels { listen: Some(gateway), near: vec![NearNode { address: addr(&at), from: vec![far_id] }], ..Tunnels::default() };
-    let far_node = FarNode { cluster: there.cluster.clone(), node: NodeId::new(), address: addr(&at), host: near_id, gateway };
+    let inward = Tunnels {
+        listen: Some(gateway),
+        near: vec![NearNode { address: addr(&at), from: vec![far_id] }],
+        ..Tunnels::default()
+    };
+    let far_node = FarNode {
+        cluster: there.cluster.clone(),
+        node: NodeId::new(),
+        address: addr(&at),
+        host: near_id,
+        gateway,
+    };
     near.client.set_tunnels(&inward).await.unwrap();
-    // On one machine the far gateway cannot also listen at the node's address. Its endpoint does not need that.
+    // On one machine the far gateway cannot also listen at the node's address. Its endpoint does
+    // not need that.
     far.client.set_tunnels(&Tunnels { far: vec![far_node], ..Tunnels::default() }).await.unwrap();
     near.client.set(&here).await.unwrap();
     far.client.set(&there).await.unwrap();
@@ -48,15 +59,27 @@ async fn on_the_same_host_and_through_a_tunnel() {
     let mut local = connect_from(7, &here.read_write.listen).await.unwrap();
     let (_local_end, seen) = arrives(&mut local, &node).await;
     let open = near.client.connections(&here.cluster).await.unwrap().open;
-    assert_eq!((open[0].client, open[0].link), (Some([127, 0, 0, 7].into()), NodeLink::Local(seen)));
+    assert_eq!(
+        (open[0].client, open[0].link),
+        (Some([127, 0, 0, 7].into()), NodeLink::Local(seen))
+    );
 
     let mut remote = connect_from(8, &there.read_write.listen).await.unwrap();
     let (remote_end, seen) = arrives(&mut remote, &node).await;
     let open = far.client.connections(&there.cluster).await.unwrap().open;
     let ends = near.client.connections(&here.cluster).await.unwrap().tunnels;
-    assert_eq!((open[0].client, open[0].link, ends[0].from), (Some([127, 0, 0, 8].into()), NodeLink::Tunnel(ends[0].id), seen));
+    assert_eq!(
+        (open[0].client, open[0].link, ends[0].from),
+        (Some([127, 0, 0, 8].into()), NodeLink::Tunnel(ends[0].id), seen)
+    );
 
     drop((remote, remote_end));
-    eventually("the session is forgotten", async || far.client.connections(&there.cluster).await.unwrap().open.is_empty()).await;
-    eventually("the tunnel is forgotten", async || near.client.connections(&here.cluster).await.unwrap().tunnels.is_empty()).await;
+    eventually("the session is forgotten", async || {
+        far.client.connections(&there.cluster).await.unwrap().open.is_empty()
+    })
+    .await;
+    eventually("the tunnel is forgotten", async || {
+        near.client.connections(&here.cluster).await.unwrap().tunnels.is_empty()
+    })
+    .await;
 }

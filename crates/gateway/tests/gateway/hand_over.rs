@@ -1,4 +1,5 @@
-//! A new gateway replaces the serving one, which keeps its connections and stays a part of the fence.
+//! A new gateway replaces the serving one, which keeps its connections and stays a part of the
+//! fence.
 
 use crate::{
     tunnels::{host, now, through},
@@ -54,14 +55,21 @@ async fn no_connection_is_refused_and_the_former_gateway_ends_with_its_last_one(
     connecting.await.unwrap();
 
     assert!(echoes(&mut open, "still here").await);
-    eventually("the old session is counted", async || world.status(&route).await.read_write_sessions == 1).await;
+    eventually("the old session is counted", async || {
+        world.status(&route).await.read_write_sessions == 1
+    })
+    .await;
     assert!(!former.is_finished());
     drop(open);
     ends(former).await;
     assert!(world.client.describe().await.unwrap().unwrap().draining.is_empty());
     world.stop().await;
     world.start(100).await;
-    assert_eq!(reached(2, &route.read_write.listen).await.as_deref(), Some("one"), "the route is still saved");
+    assert_eq!(
+        reached(2, &route.read_write.listen).await.as_deref(),
+        Some("one"),
+        "the route is still saved"
+    );
 }
 
 #[tokio::test]
@@ -110,7 +118,8 @@ async fn a_lease_is_taken_over_and_renewed_and_ends_in_both_gateways() {
     let node = Backend::new("node").await;
     let id = NodeId::new();
     let route = ClusterRoute { hold_ms: 0, ..route(fresh(), led_to(&node)) };
-    let gate = |ms: u64| [Gate { address: addr(&node.at), until: boot_time() + ms, freezes: false }];
+    let gate =
+        |ms: u64| [Gate { address: addr(&node.at), until: boot_time() + ms, freezes: false }];
     world.client.set(&route).await.unwrap();
     world.client.set_gates(&id, &gate(60_000)).await.unwrap();
     let mut before = session(&route).await;
@@ -138,7 +147,11 @@ async fn tunnels_stay_until_they_are_ended() {
     host(world.dir.path(), &ca, &[Role::Host(&own)], now());
     let caller = host(&world.dir.path().join("friend"), &ca, &[Role::Host(&friend)], now());
     let near = vec![NearNode { address: at, from: vec![friend.clone()] }];
-    world.client.set_tunnels(&Tunnels { listen: Some(gateway), near, ..Tunnels::default() }).await.unwrap();
+    world
+        .client
+        .set_tunnels(&Tunnels { listen: Some(gateway), near, ..Tunnels::default() })
+        .await
+        .unwrap();
     let mut before = through(caller.connect(gateway, Role::Host(&own)).await, at).await.unwrap();
     let former = world.replace().await;
     let mut after = through(caller.connect(gateway, Role::Host(&own)).await, at).await.unwrap();

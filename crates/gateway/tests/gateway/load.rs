@@ -40,7 +40,11 @@ async fn a_thousand_idle_sessions_slow_nobody_down() {
     let received = received.unwrap();
     assert_eq!(received.len(), BYTES + "bye".len());
     assert!(received[..BYTES].iter().all(|b| *b == b'x'));
-    mainstay_testkit::assert_fast("a transfer beside 1000 idle sessions", since.elapsed(), Duration::from_secs_f64(BYTES as f64 / 10e6));
+    mainstay_testkit::assert_fast(
+        "a transfer beside 1000 idle sessions",
+        since.elapsed(),
+        Duration::from_secs_f64(BYTES as f64 / 10e6),
+    );
 
     route.allow_list = allow(&["127.0.0.3"]);
     let since = Instant::now();
@@ -64,7 +68,10 @@ async fn a_client_that_does_not_read_stalls_only_itself() {
         let block = vec![0; 1 << 20];
         while stuck.write_all(&block).await.is_ok() {}
     };
-    assert!(tokio::time::timeout(Duration::from_secs(2), flood).await.is_err(), "the flood is held back");
+    assert!(
+        tokio::time::timeout(Duration::from_secs(2), flood).await.is_err(),
+        "the flood is held back"
+    );
     let mut quick = connect_from(3, &route.read_write.listen).await.unwrap();
     greeting(&mut quick).await.unwrap();
     assert!(echoes(&mut quick, "no waiting").await);

@@ -71,11 +71,30 @@ async fn every_endpoint_refuses_plain_text_but_the_pooler_may_use_it() {
     }
     assert!(echoes(&mut connect_from(1, &pooled.back).await.unwrap(), "the pooler").await);
 
-    let mut logged: Vec<_> = world.client.connections(&route.cluster).await.unwrap().log.iter().map(|entry| entry.attempt).collect();
+    let mut logged: Vec<_> = world
+        .client
+        .connections(&route.cluster)
+        .await
+        .unwrap()
+        .log
+        .iter()
+        .map(|entry| entry.attempt)
+        .collect();
     logged.sort();
-    let logged: Vec<_> = logged.iter().map(|attempt| (attempt.endpoint, attempt.tls, attempt.outcome)).collect();
-    let both = |kind| [(kind, Some(false), ConnectionOutcome::TlsRequired), (kind, Some(true), ConnectionOutcome::Accepted)];
-    assert_eq!(logged, [EndpointKind::ReadWrite, EndpointKind::ReadOnly, EndpointKind::Pooled, EndpointKind::Node].map(both).concat());
+    let logged: Vec<_> =
+        logged.iter().map(|attempt| (attempt.endpoint, attempt.tls, attempt.outcome)).collect();
+    let both = |kind| {
+        [
+            (kind, Some(false), ConnectionOutcome::TlsRequired),
+            (kind, Some(true), ConnectionOutcome::Accepted),
+        ]
+    };
+    assert_eq!(
+        logged,
+        [EndpointKind::ReadWrite, EndpointKind::ReadOnly, EndpointKind::Pooled, EndpointKind::Node]
+            .map(both)
+            .concat()
+    );
 }
 
 #[tokio::test]
@@ -86,7 +105,10 @@ async fn the_switch_closes_sessions_without_tls_and_judges_silent_ones_later() {
     let at = route.read_write.listen.clone();
     let silent = connect_from(4, &at).await.unwrap();
     let mut plain = connect_from(2, &at).await.unwrap();
-    let mut secure = secured(&trusting(&ca(world.dir.path()), None), connect_from(3, &at).await.unwrap()).await.unwrap();
+    let mut secure =
+        secured(&trusting(&ca(world.dir.path()), None), connect_from(3, &at).await.unwrap())
+            .await
+            .unwrap();
     assert!(echoes(&mut plain, "before").await);
     assert!(echoes(&mut secure, "before").await);
 
@@ -95,7 +117,10 @@ async fn the_switch_closes_sessions_without_tls_and_judges_silent_ones_later() {
     assert!(is_cut(&mut plain).await);
     assert!(echoes(&mut secure, "after").await);
     let open = world.client.connections(&route.cluster).await.unwrap().open;
-    assert_eq!(open.iter().map(|open| (open.client, open.tls)).collect::<Vec<_>>(), [(Some([127, 0, 0, 3].into()), Some(true))]);
+    assert_eq!(
+        open.iter().map(|open| (open.client, open.tls)).collect::<Vec<_>>(),
+        [(Some([127, 0, 0, 3].into()), Some(true))]
+    );
     assert_eq!(answer(silent, b"late").await, REFUSAL);
 }
 
@@ -118,7 +143,10 @@ async fn only_a_cancel_request_reaches_the_node_in_plain_text() {
     const CODE: u32 = 80_877_102;
     let world = world().await;
     let node = Hearer::new().await;
-    let route = requiring(ClusterRoute { told_to_all: Some(CODE), ..route(fresh(), Target::To(vec![node.at.clone()])) });
+    let route = requiring(ClusterRoute {
+        told_to_all: Some(CODE),
+        ..route(fresh(), Target::To(vec![node.at.clone()]))
+    });
     world.client.set(&route).await.unwrap();
     let cancel = [&16u32.to_be_bytes()[..], &CODE.to_be_bytes(), b"pid.", b"key."].concat();
     let login = [&16u32.to_be_bytes()[..], &196_608u32.to_be_bytes(), b"user", b"shop"].concat();
@@ -126,24 +154,37 @@ async fn only_a_cancel_request_reaches_the_node_in_plain_text() {
     assert_eq!(answer_at(&route.read_write.listen, &cancel).await, "");
     eventually("both connections have ended", async || node.heard().len() == 2).await;
     assert_eq!(node.heard().concat(), cancel);
-    assert_eq!(world.client.connections(&route.cluster).await.unwrap().log.len(), 1, "a cancel request is no client without TLS");
+    assert_eq!(
+        world.client.connections(&route.cluster).await.unwrap().log.len(),
+        1,
+        "a cancel request is no client without TLS"
+    );
 }
 
 #[tokio::test]
 async fn the_setting_and_the_log_outlive_a_restart_but_not_the_cluster() {
     let mut world = world().await;
-    let route = requiring(ClusterRoute { allow_list: allow(&["127.0.0.2"]), ..route(fresh(), Target::To(vec![echoing().await])) });
+    let route = requiring(ClusterRoute {
+        allow_list: allow(&["127.0.0.2"]),
+        ..route(fresh(), Target::To(vec![echoing().await]))
+    });
     world.client.set(&route).await.unwrap();
     assert_eq!(reached(9, &route.read_write.listen).await, None);
     world.stop().await;
     world.start(100).await;
     assert_eq!(answer_at(&route.read_write.listen, b"plain").await, REFUSAL);
     let log = world.client.connections(&route.cluster).await.unwrap().log;
-    let mut logged: Vec<_> = log.iter().map(|entry| (entry.attempt.address.to_string(), entry.attempt.outcome)).collect();
+    let mut logged: Vec<_> = log
+        .iter()
+        .map(|entry| (entry.attempt.address.to_string(), entry.attempt.outcome))
+        .collect();
     logged.sort();
     assert_eq!(
         logged,
-        [("127.0.0.2".to_string(), ConnectionOutcome::TlsRequired), ("127.0.0.9".to_string(), ConnectionOutcome::NotAllowed)]
+        [
+            ("127.0.0.2".to_string(), ConnectionOutcome::TlsRequired),
+            ("127.0.0.9".to_string(), ConnectionOutcome::NotAllowed)
+        ]
     );
 
     world.client.remove(&route.cluster).await.unwrap();

@@ -155,7 +155,11 @@ async fn replicas_take_turns_and_one_that_refuses_is_passed_over() {
         open.push((name, stream));
     }
     let count = |name: &str| open.iter().filter(|(n, _)| n == name).count();
-    assert_eq!((count("one"), count("two")), (2, 4), "the one after a dead replica takes its turns");
+    assert_eq!(
+        (count("one"), count("two")),
+        (2, 4),
+        "the one after a dead replica takes its turns"
+    );
     assert_eq!(primary.seen(), 0);
 
     // A replica that is taken away loses its sessions, the other keeps its own.
@@ -173,13 +177,20 @@ async fn of_several_primaries_the_first_that_accepts_gets_all() {
     let world = World::new().await;
     let one = Backend::new("one").await;
     let two = Backend::new("two").await;
-    let route = ClusterRoute { in_order: true, ..route(fresh(), Target::To(vec![one.at.clone(), two.at.clone()])) };
+    let route = ClusterRoute {
+        in_order: true,
+        ..route(fresh(), Target::To(vec![one.at.clone(), two.at.clone()]))
+    };
     world.client.set(&route).await.unwrap();
     for _ in 0..3 {
         assert_eq!(reached(2, &route.read_write.listen).await.as_deref(), Some("one"));
     }
     drop(one);
-    assert_eq!(reached(2, &route.read_write.listen).await.as_deref(), Some("two"), "before the route changes");
+    assert_eq!(
+        reached(2, &route.read_write.listen).await.as_deref(),
+        Some("two"),
+        "before the route changes"
+    );
 }
 
 #[tokio::test]
@@ -194,7 +205,8 @@ async fn each_half_closes_by_itself() {
     let mut all = String::new();
     stream.read_to_string(&mut all).await.unwrap();
     assert_eq!(all, "one\nquestionbye");
-    eventually("the session ends", async || world.status(&route).await.read_write_sessions == 0).await;
+    eventually("the session ends", async || world.status(&route).await.read_write_sessions == 0)
+        .await;
 }
 
 #[tokio::test]

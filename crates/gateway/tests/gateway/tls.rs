@@ -31,7 +31,9 @@ const ASKS: &[u8] = &[0, 0, 0, 8, 4, 210, 22, 47];
 const ASKS_OTHERWISE: &[u8] = &[0, 0, 0, 8, 4, 210, 22, 48];
 
 pub fn now() -> Time {
-    Time::from_micros(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros() as i64)
+    Time::from_micros(
+        SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_micros() as i64
+    )
 }
 
 /// A gateway with a CA of its own, for clients that ask as those of an engine do.
@@ -39,11 +41,19 @@ async fn world(clock: fn() -> Time) -> World {
     let dir = tempfile::tempdir().unwrap();
     let options = TlsOptions { dir: dir.path().join("tls"), clock };
     Authority::open(&options.dir, clock()).unwrap();
-    let request =
-        |message: &[u8], answer: &[u8]| EncryptionRequest { message: message.into(), answer: answer.into(), accepted: answer == b"S" };
-    let clients =
-        ClientTls { requests: vec![request(ASKS, b"S"), request(ASKS_OTHERWISE, b"N")], protocols: vec!["shop".into()], flag: None };
-    TlsNotes { names: vec!["db.example".into()], clients, ..TlsNotes::default() }.write(&options.dir).unwrap();
+    let request = |message: &[u8], answer: &[u8]| EncryptionRequest {
+        message: message.into(),
+        answer: answer.into(),
+        accepted: answer == b"S",
+    };
+    let clients = ClientTls {
+        requests: vec![request(ASKS, b"S"), request(ASKS_OTHERWISE, b"N")],
+        protocols: vec!["shop".into()],
+        flag: None,
+    };
+    TlsNotes { names: vec!["db.example".into()], clients, ..TlsNotes::default() }
+        .write(&options.dir)
+        .unwrap();
     World::with_tls(dir, 100, Some(options)).await
 }
 
@@ -51,7 +61,9 @@ pub fn trusting(ca: &CertificateDer<'static>, protocol: Option<&str>) -> TlsConn
     let mut roots = RootCertStore::empty();
     roots.add(ca.clone()).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap();
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = protocol.into_iter().map(|p| p.as_bytes().to_vec()).collect();
     Arc::new(config).into()
@@ -61,9 +73,14 @@ pub fn ca(dir: &Path) -> CertificateDer<'static> {
     Authority::read(&dir.join("tls"), now()).unwrap().certificate().clone()
 }
 
-pub async fn secured(connector: &TlsConnector, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+pub async fn secured(
+    connector: &TlsConnector,
+    stream: TcpStream,
+) -> io::Result<TlsStream<TcpStream>> {
     let address: IpAddr = stream.peer_addr()?.ip();
-    timeout(PATIENCE, connector.connect(ServerName::from(address), stream)).await.expect("a handshake or an end")
+    timeout(PATIENCE, connector.connect(ServerName::from(address), stream))
+        .await
+        .expect("a handshake or an end")
 }
 
 /// Sends a request for encryption, and says what it is answered.
@@ -103,7 +120,8 @@ async fn tls_and_plain_text_reach_the_backend_at_the_same_address() {
     let mut heard = quiet.heard();
     heard.sort();
     assert_eq!(heard, [&b"inside TLS"[..], b"inside TLS", b"plain text"]);
-    eventually("the sessions end", async || world.status(&route).await.read_write_sessions == 0).await;
+    eventually("the sessions end", async || world.status(&route).await.read_write_sessions == 0)
+        .await;
 
     // A backend that speaks first is heard by a client that says nothing.
     route.generation += 1;
@@ -160,7 +178,9 @@ async fn tls_sessions_are_held_cut_and_half_closed_like_others() {
     assert!(echoes(&mut stream, "hello").await);
 
     let connector = trusting(&ca(world.dir.path()), None);
-    let mut half = secured(&connector, connect_from(3, &route.read_write.listen).await.unwrap()).await.unwrap();
+    let mut half = secured(&connector, connect_from(3, &route.read_write.listen).await.unwrap())
+        .await
+        .unwrap();
     half.write_all(&vec![b'x'; 1 << 20]).await.unwrap();
     half.shutdown().await.unwrap();
     let mut rest = Vec::new();
@@ -215,8 +235,11 @@ async fn a_renewed_certificate_cuts_nobody() {
     let route = route(fresh(), Target::To(vec![echoing().await]));
     world.client.set(&route).await.unwrap();
     let connector = trusting(&ca(world.dir.path()), None);
-    let connect = async || secured(&connector, connect_from(2, &route.read_write.listen).await.unwrap()).await.unwrap();
-    let shown = |stream: &TlsStream<TcpStream>| stream.get_ref().1.peer_certificates().unwrap()[0].clone();
+    let connect = async || {
+        secured(&connector, connect_from(2, &route.read_write.listen).await.unwrap()).await.unwrap()
+    };
+    let shown =
+        |stream: &TlsStream<TcpStream>| stream.get_ref().1.peer_certificates().unwrap()[0].clone();
     let mut old = connect().await;
     assert_eq!(shown(&old), shown(&connect().await));
     DAYS_AGO.store(0, SeqCst);
@@ -239,7 +262,8 @@ async fn without_the_ca_key_plain_text_goes_on_and_tls_ends_at_once() {
     // The engine answers for itself: this one echoes.
     let mut asking = connect_from(2, &route.read_write.listen).await.unwrap();
     assert_eq!(asks(&mut asking, ASKS).await, ASKS[0]);
-    let stranger = Authority::open(&world.dir.path().join("other"), now()).unwrap().certificate().clone();
+    let stranger =
+        Authority::open(&world.dir.path().join("other"), now()).unwrap().certificate().clone();
     let direct = connect_from(2, &route.read_write.listen).await.unwrap();
     assert!(secured(&trusting(&stranger, None), direct).await.is_err());
 }

@@ -16,12 +16,21 @@ pub fn now() -> Time {
 
 pub fn host(dir: &Path, ca: &Authority, roles: &[Role], at: Time) -> Identity {
     let identity = Identity::of(dir);
-    identity.install(&ca.sign_host(&identity.public_key().unwrap(), [10, 0, 0, 2].into(), roles, &[], at).unwrap().0).unwrap();
+    identity
+        .install(
+            &ca.sign_host(&identity.public_key().unwrap(), [10, 0, 0, 2].into(), roles, &[], at)
+                .unwrap()
+                .0,
+        )
+        .unwrap();
     identity
 }
 
 /// The connection, if the node has taken it.
-pub async fn through<S: AsyncRead + AsyncWrite + Unpin>(stream: std::io::Result<S>, node: SocketAddr) -> Option<S> {
+pub async fn through<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: std::io::Result<S>,
+    node: SocketAddr,
+) -> Option<S> {
     let mut stream = stream.ok()?;
     let node = node.to_string();
     stream.write_all(&[&[node.len() as u8], node.as_bytes()].concat()).await.ok()?;
@@ -35,7 +44,10 @@ async fn only_the_hosts_and_nodes_of_the_table() {
     let node = Backend::new("node").await;
     let other_node = Backend::new("other").await;
     let dir = |name: &str| world.dir.path().join(name);
-    let (ca, other_ca) = (Authority::open(&dir("ca"), now()).unwrap(), Authority::open(&dir("other-ca"), now()).unwrap());
+    let (ca, other_ca) = (
+        Authority::open(&dir("ca"), now()).unwrap(),
+        Authority::open(&dir("other-ca"), now()).unwrap(),
+    );
     let own = HostId::new();
     let friend = HostId::new();
     let gateway = addr(&fresh());
@@ -53,14 +65,24 @@ async fn only_the_hosts_and_nodes_of_the_table() {
     let good = host(&dir("good"), &ca, &[Role::Host(&friend)], now());
     let mut open = through(good.connect(gateway, Role::Host(&own)).await, at).await.unwrap();
     assert!(echoes(&mut open, "hello").await);
-    assert!(good.connect(gateway, Role::Host(&friend)).await.is_err(), "another host answers there");
-    assert!(through(good.connect(gateway, Role::Host(&own)).await, addr(&other_node.at)).await.is_none());
+    assert!(
+        good.connect(gateway, Role::Host(&friend)).await.is_err(),
+        "another host answers there"
+    );
+    assert!(
+        through(good.connect(gateway, Role::Host(&own)).await, addr(&other_node.at))
+            .await
+            .is_none()
+    );
     for bad in [
         host(&dir("unlisted"), &ca, &[Role::Host(&HostId::new())], now()),
         host(&dir("expired"), &ca, &[Role::Host(&friend)], now().plus_days(-91)),
         host(&dir("foreign"), &other_ca, &[Role::Host(&friend)], now()),
     ] {
-        assert!(through(bad.connect(gateway, Role::Host(&own)).await, at).await.is_none(), "{bad:?}");
+        assert!(
+            through(bad.connect(gateway, Role::Host(&own)).await, at).await.is_none(),
+            "{bad:?}"
+        );
     }
     assert!(connect_to_join(gateway, &other_ca.fingerprint()).await.is_err());
     let nameless = connect_to_join(gateway, &ca.fingerprint()).await;
@@ -79,7 +101,16 @@ fn a_certificate_for_another_key_replaces_nothing() {
     let id = HostId::new();
     let one = host(&dir.path().join("one"), &ca, &[Role::Host(&id)], now());
     let other = Identity::of(&dir.path().join("other"));
-    let foreign = ca.sign_host(&other.public_key().unwrap(), [10, 0, 0, 2].into(), &[Role::Host(&id)], &[], now()).unwrap().0;
+    let foreign = ca
+        .sign_host(
+            &other.public_key().unwrap(),
+            [10, 0, 0, 2].into(),
+            &[Role::Host(&id)],
+            &[],
+            now(),
+        )
+        .unwrap()
+        .0;
     assert!(one.install(&foreign).is_err());
     assert!(one.install("").is_err());
 }
@@ -90,10 +121,18 @@ async fn a_gate_closes_by_itself_and_stays_closed_through_a_restart() {
     let node = Backend::new("node").await;
     let id = NodeId::new();
     let listen = fresh();
-    world.client.set(&mainstay_model::route::ClusterRoute { hold_ms: 0, ..route(listen.clone(), led_to(&node)) }).await.unwrap();
+    world
+        .client
+        .set(&mainstay_model::route::ClusterRoute {
+            hold_ms: 0,
+            ..route(listen.clone(), led_to(&node))
+        })
+        .await
+        .unwrap();
     let mut session = tokio::net::TcpStream::connect(addr(&listen)).await.unwrap();
     greeting(&mut session).await.unwrap();
-    let gate = |ms: u64| [Gate { address: addr(&node.at), until: boot_time() + ms, freezes: false }];
+    let gate =
+        |ms: u64| [Gate { address: addr(&node.at), until: boot_time() + ms, freezes: false }];
     world.client.set_gates(&id, &gate(60_000)).await.unwrap();
     assert!(echoes(&mut session, "leased").await);
     world.client.set_gates(&id, &gate(100)).await.unwrap();
@@ -104,7 +143,10 @@ async fn a_gate_closes_by_itself_and_stays_closed_through_a_restart() {
     assert!(reached(1, &listen).await.is_some());
     world.stop().await;
     world.start(100).await;
-    assert!(reached(1, &listen).await.is_none(), "a gateway that was restarted does not know of any lease");
+    assert!(
+        reached(1, &listen).await.is_none(),
+        "a gateway that was restarted does not know of any lease"
+    );
     world.client.set_gates(&id, &[]).await.unwrap();
     assert!(reached(1, &listen).await.is_some());
 }
@@ -122,8 +164,12 @@ async fn a_node_is_frozen_while_its_own_gate_is_closed() {
     let id = NodeId::new();
     let address = addr(&fresh());
     let listener = std::os::fd::OwnedFd::from(std::net::TcpListener::bind(address).unwrap());
-    let engine = Engine(std::process::Command::new("sleep").arg("600").stdin(listener).spawn().unwrap());
-    let is_frozen = || procfs::process::Process::new(engine.0.id().cast_signed()).unwrap().stat().unwrap().state == 'T';
+    let engine =
+        Engine(std::process::Command::new("sleep").arg("600").stdin(listener).spawn().unwrap());
+    let is_frozen = || {
+        procfs::process::Process::new(engine.0.id().cast_signed()).unwrap().stat().unwrap().state
+            == 'T'
+    };
     let gate = |ms: u64, freezes| [Gate { address, until: boot_time() + ms, freezes }];
 
     world.client.set_gates(&id, &gate(0, false)).await.unwrap();

@@ -1,4 +1,5 @@
-//! Test fixtures: a gateway in a temporary directory, backends that identify themselves, and clients with a chosen source address.
+//! Test fixtures: a gateway in a temporary directory, backends that identify themselves, and
+//! clients with a chosen source address.
 
 use mainstay_gateway::{Client, Options, TlsOptions, replace, run};
 use mainstay_model::{
@@ -30,7 +31,8 @@ pub const PATIENCE: Duration = Duration::from_secs(10);
 /// A loopback address nobody else uses, with a port below the ephemeral range.
 pub fn fresh() -> SocketAddress {
     let mut rng = rand::rng();
-    let host = Ipv4Addr::new(127, rng.random_range(64..128), rng.random(), rng.random_range(1..255));
+    let host =
+        Ipv4Addr::new(127, rng.random_range(64..128), rng.random(), rng.random_range(1..255));
     SocketAddress { host: host.to_string(), port: rng.random_range(10_000..30_000) }
 }
 
@@ -88,18 +90,26 @@ impl World {
         eventually("the gateway answers", async || self.client.ping().await).await;
     }
 
-    /// The serving gateway must hold a connection. Returns its task, which ends when it has drained.
+    /// The serving gateway must hold a connection. Returns its task, which ends when it has
+    /// drained.
     pub async fn replace(&mut self) -> JoinHandle<Result<()>> {
         self.stop = CancellationToken::new();
         let successor = tokio::spawn(replace(self.options(10_000), self.stop.clone()));
-        let serves = async || saw(self.client.describe().await).is_ok_and(|said| said.is_some_and(|gateway| gateway.connections == 0));
+        let serves = async || {
+            saw(self.client.describe().await)
+                .is_ok_and(|said| said.is_some_and(|gateway| gateway.connections == 0))
+        };
         eventually("the new gateway serves", serves).await;
         self.task.replace(successor).unwrap()
     }
 
     pub async fn stop(&mut self) {
         self.stop.cancel();
-        timeout(PATIENCE, self.task.take().unwrap()).await.expect("the gateway stops").unwrap().unwrap();
+        timeout(PATIENCE, self.task.take().unwrap())
+            .await
+            .expect("the gateway stops")
+            .unwrap()
+            .unwrap();
     }
 
     pub async fn status(&self, route: &ClusterRoute) -> RouteStatus {

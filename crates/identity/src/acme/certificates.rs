@@ -1,7 +1,8 @@
 //! Chooses the certificate for each TLS connection to the API.
 //!
-//! Only a client that asks for the public name gets the public certificate, and only while that is valid. All others get the one of
-//! Mainstay's own CA, which the command line on this machine trusts.
+//! Only a client that asks for the public name gets the public certificate, and only while that is
+//! valid. All others get the one of Mainstay's own CA, which the command line on this machine
+//! trusts.
 
 use super::failure::Failure;
 use mainstay_model::{Secret, Time};
@@ -37,7 +38,11 @@ pub(super) struct Public {
 }
 
 impl Certificates {
-    pub fn new(name: String, own: Arc<dyn ResolvesServerCert>, clock: fn() -> Time) -> Certificates {
+    pub fn new(
+        name: String,
+        own: Arc<dyn ResolvesServerCert>,
+        clock: fn() -> Time,
+    ) -> Certificates {
         Certificates { name, own, public: Mutex::default(), challenge: Mutex::default(), clock }
     }
 
@@ -48,7 +53,9 @@ impl Certificates {
     }
 
     pub(super) fn read(&self, chain: &str, key: &Secret) -> Result<Public, Failure> {
-        parse(&self.name, chain, key).map_err(|e| Failure::new(format!("the certificate of the CA cannot be used ({e}); check the CA")))
+        parse(&self.name, chain, key).map_err(|e| {
+            Failure::new(format!("the certificate of the CA cannot be used ({e}); check the CA"))
+        })
     }
 
     pub(super) fn serve(&self, public: Public) {
@@ -61,9 +68,12 @@ impl Certificates {
         params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest)];
         let pair = KeyPair::generate()?;
         let certificate = params.self_signed(&pair)?;
-        let key = default_provider().key_provider.load_private_key(PrivatePkcs8KeyDer::from(pair.serialize_der()).into())?;
+        let key = default_provider()
+            .key_provider
+            .load_private_key(PrivatePkcs8KeyDer::from(pair.serialize_der()).into())?;
         // `CertifiedKey::from_der` would refuse the critical extension.
-        *self.challenge.lock() = Some(Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key)));
+        *self.challenge.lock() =
+            Some(Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key)));
         Ok(())
     }
 
@@ -73,13 +83,18 @@ impl Certificates {
 
     fn valid_public(&self) -> Option<Arc<CertifiedKey>> {
         let now = (self.clock)();
-        self.public.lock().as_ref().filter(|public| now < public.until).map(|public| public.key.clone())
+        self.public
+            .lock()
+            .as_ref()
+            .filter(|public| now < public.until)
+            .map(|public| public.key.clone())
     }
 }
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let is_public_name = hello.server_name().is_some_and(|name| name.eq_ignore_ascii_case(&self.name));
+        let is_public_name =
+            hello.server_name().is_some_and(|name| name.eq_ignore_ascii_case(&self.name));
         let is_challenge = hello.alpn().is_some_and(|protocols| protocols.eq([CHALLENGE_PROTOCOL]));
         match (is_public_name, is_challenge) {
             (true, true) => self.challenge.lock().clone(),
@@ -95,7 +110,10 @@ fn parse(name: &str, chain: &str, key: &Secret) -> Result<Public, AnyError> {
     let key = PrivateKeyDer::from_pem_slice(key.reveal().as_bytes())?;
     let key = Arc::new(CertifiedKey::from_der(chain, key, &default_provider())?);
     let certificate = key.end_entity_cert()?;
-    rustls::client::verify_server_name(&ParsedCertificate::try_from(certificate)?, &ServerName::try_from(name)?)?;
+    rustls::client::verify_server_name(
+        &ParsedCertificate::try_from(certificate)?,
+        &ServerName::try_from(name)?,
+    )?;
     let until = expiry(certificate)?;
     Ok(Public { key, until })
 }
@@ -117,7 +135,10 @@ mod tests {
         let chain = params.self_signed(&pair).unwrap().pem();
         let key = Secret::new(pair.serialize_pem());
         let other_key = Secret::new(KeyPair::generate().unwrap().serialize_pem());
-        assert_eq!(Some(parse("db.test", &chain, &key).unwrap().until), Time::parse("2030-01-01T00:00:00Z"));
+        assert_eq!(
+            Some(parse("db.test", &chain, &key).unwrap().until),
+            Time::parse("2030-01-01T00:00:00Z")
+        );
         assert!(parse("other.test", &chain, &key).is_err());
         assert!(parse("db.test", &chain, &other_key).is_err());
         assert!(parse("db.test", "", &key).is_err());

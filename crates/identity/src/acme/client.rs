@@ -1,5 +1,5 @@
-//! HTTPS to the CA. Unlike the client of `instant-acme`, it uses the proxy variables, reads a file with several certificates, and keeps
-//! the `Retry-After` of a refusal.
+//! HTTPS to the CA. Unlike the client of `instant-acme`, it uses the proxy variables, reads a file
+//! with several certificates, and keeps the `Retry-After` of a refusal.
 
 use super::failure::Failure;
 use bytes::Bytes;
@@ -22,10 +22,15 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(trusted: Option<&str>) -> Result<Client, Failure> {
         let built = match trusted {
-            Some(pem) => Certificate::from_pem_bundle(pem.as_bytes()).and_then(|roots| builder().tls_certs_only(roots).build()),
+            Some(pem) => Certificate::from_pem_bundle(pem.as_bytes())
+                .and_then(|roots| builder().tls_certs_only(roots).build()),
             None => mainstay_https::trust(builder(), []).build(),
         };
-        let unusable = |e| Failure::new(format!("HTTPS to the CA cannot be set up ({e}); check the file of --acme-directory-ca"));
+        let unusable = |e| {
+            Failure::new(format!(
+                "HTTPS to the CA cannot be set up ({e}); check the file of --acme-directory-ca"
+            ))
+        };
         Ok(Client { http: built.map_err(unusable)?, retry_after: Arc::default() })
     }
 
@@ -34,7 +39,10 @@ impl Client {
         self.retry_after.lock().as_deref().and_then(|header| parse_retry_after(header, now))
     }
 
-    async fn send(&self, request: http::Request<BodyWrapper<Bytes>>) -> reqwest::Result<BytesResponse> {
+    async fn send(
+        &self,
+        request: http::Request<BodyWrapper<Bytes>>,
+    ) -> reqwest::Result<BytesResponse> {
         let request = reqwest::Request::try_from(request.map(Body::wrap))?;
         let response = self.http.execute(request).await?;
         if !response.status().is_success() {
@@ -46,14 +54,23 @@ impl Client {
 }
 
 impl HttpClient for Client {
-    fn request(&self, request: http::Request<BodyWrapper<Bytes>>) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
+    fn request(
+        &self,
+        request: http::Request<BodyWrapper<Bytes>>,
+    ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
         let client = self.clone();
-        Box::pin(async move { client.send(request).await.map_err(|e| Error::Other(Box::new(e.without_url()))) })
+        Box::pin(async move {
+            client.send(request).await.map_err(|e| Error::Other(Box::new(e.without_url())))
+        })
     }
 }
 
 fn builder() -> ClientBuilder {
-    reqwest::Client::builder().https_only(true).http1_only().redirect(Policy::none()).timeout(REQUEST_TIMEOUT)
+    reqwest::Client::builder()
+        .https_only(true)
+        .http1_only()
+        .redirect(Policy::none())
+        .timeout(REQUEST_TIMEOUT)
 }
 
 /// The header has seconds or a date.
@@ -72,7 +89,9 @@ mod tests {
     fn retry_after_has_seconds_or_a_date() {
         let now = Time::parse("2027-01-01T00:00:00Z").unwrap();
         let in_an_hour = Some(now.plus_seconds(3600));
-        for (header, time) in [("3600", in_an_hour), ("Fri, 01 Jan 2027 01:00:00 GMT", in_an_hour), ("soon", None)] {
+        for (header, time) in
+            [("3600", in_an_hour), ("Fri, 01 Jan 2027 01:00:00 GMT", in_an_hour), ("soon", None)]
+        {
             assert_eq!(parse_retry_after(header, now), time, "{header}");
         }
     }

@@ -22,24 +22,38 @@ impl Failure {
 
 /// The type of a problem as in section 6.7 of RFC 8555, such as `rateLimited`.
 pub(super) fn kind(problem: &Problem) -> &str {
-    problem.r#type.as_deref().and_then(|urn| urn.strip_prefix("urn:ietf:params:acme:error:")).unwrap_or_default()
+    problem
+        .r#type
+        .as_deref()
+        .and_then(|urn| urn.strip_prefix("urn:ietf:params:acme:error:"))
+        .unwrap_or_default()
 }
 
 pub(super) fn explain(error: &Error, settings: &Settings) -> String {
     let ca = settings.ca();
     match error {
         Error::Api(problem) => {
-            let detail = problem.detail.as_deref().or(problem.r#type.as_deref()).unwrap_or("no reason");
-            format!("the CA at {ca} refused the order ({}); {}", quote(detail), advice(kind(problem), settings))
+            let detail =
+                problem.detail.as_deref().or(problem.r#type.as_deref()).unwrap_or("no reason");
+            format!(
+                "the CA at {ca} refused the order ({}); {}",
+                quote(detail),
+                advice(kind(problem), settings)
+            )
         }
         Error::Other(cause) if cause.is::<reqwest::Error>() => format!(
             "the connection to the CA at {ca} failed ({}); check the network and --acme-directory, and use --acme-directory-ca if this \
              machine does not trust the HTTPS certificate of the CA",
             quote(&first_cause(error))
         ),
-        Error::Timeout(_) => format!("the CA at {ca} did not finish the order in time; {}", check_reachable(settings)),
+        Error::Timeout(_) => format!(
+            "the CA at {ca} did not finish the order in time; {}",
+            check_reachable(settings)
+        ),
         Error::Unsupported(challenge) => {
-            format!("the CA at {ca} does not offer the challenge {challenge}; add or remove --acme-http-port, or use another CA")
+            format!(
+                "the CA at {ca} does not offer the challenge {challenge}; add or remove --acme-http-port, or use another CA"
+            )
         }
         _ => format!(
             "the answer of the CA at {ca} cannot be used ({}); check that the CA works, and that --acme-directory is its ACME directory",
@@ -52,10 +66,14 @@ fn advice(kind: &str, settings: &Settings) -> String {
     match kind {
         "rateLimited" => "wait until the rate limit of the CA has passed".into(),
         "serverInternal" | "badNonce" => "wait until the CA works again".into(),
-        "rejectedIdentifier" | "unsupportedIdentifier" => "use another name in --public-url, or another CA with --acme-directory".into(),
+        "rejectedIdentifier" | "unsupportedIdentifier" => {
+            "use another name in --public-url, or another CA with --acme-directory".into()
+        }
         "caa" => format!("allow this CA in the CAA record of {}", settings.name),
         "invalidContact" | "unsupportedContact" => "give a valid address with --acme-email".into(),
-        "externalAccountRequired" => "Mainstay has no external account binding, so use another CA or --tls-cert".into(),
+        "externalAccountRequired" => {
+            "Mainstay has no external account binding, so use another CA or --tls-cert".into()
+        }
         _ => check_reachable(settings),
     }
 }
@@ -84,7 +102,13 @@ mod tests {
     #[test]
     fn a_refusal_has_the_reason_of_the_ca_and_what_to_do() {
         let directory = "https://ca.test/access-key/dir".into();
-        let settings = Settings { name: "db.test".into(), directory, directory_ca: None, email: None, challenge: Challenge::Http(8080) };
+        let settings = Settings {
+            name: "db.test".into(),
+            directory,
+            directory_ca: None,
+            email: None,
+            challenge: Challenge::Http(8080),
+        };
         for (kind, advice) in [
             ("connection", "port 80 is forwarded to port 8080"),
             ("dns", "check that db.test points to"),
@@ -94,9 +118,17 @@ mod tests {
             ("externalAccountRequired", "--tls-cert"),
         ] {
             let detail = Some(format!("not\ntoday {}", "x".repeat(9000)));
-            let problem = Problem { r#type: Some(format!("urn:ietf:params:acme:error:{kind}")), detail, status: None, subproblems: vec![] };
+            let problem = Problem {
+                r#type: Some(format!("urn:ietf:params:acme:error:{kind}")),
+                detail,
+                status: None,
+                subproblems: vec![],
+            };
             let reason = explain(&Error::Api(problem), &settings);
-            assert!(reason.starts_with("the CA at ca.test refused the order (not today"), "{reason}");
+            assert!(
+                reason.starts_with("the CA at ca.test refused the order (not today"),
+                "{reason}"
+            );
             assert!(reason.contains(advice), "{reason}");
             assert!(reason.len() < 700, "{reason}");
             assert!(!reason.contains("access-key"), "{reason}");

@@ -61,14 +61,19 @@ async fn respond(mut stream: TcpStream, answer: Option<String>) -> io::Result<()
 }
 
 fn response(request_line: &str, answer: Option<&str>) -> String {
-    let asked = request_line.strip_prefix("GET /.well-known/acme-challenge/").and_then(|rest| rest.split(' ').next());
+    let asked = request_line
+        .strip_prefix("GET /.well-known/acme-challenge/")
+        .and_then(|rest| rest.split(' ').next());
     // A key authorization is the token, a dot, and the thumbprint of the account's key.
     let token = answer.and_then(|answer| answer.split('.').next());
     let (status, body) = match answer {
         Some(answer) if asked == token => ("200 OK", answer),
         _ => ("404 Not Found", ""),
     };
-    format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
+    format!(
+        "HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        body.len()
+    )
 }
 
 #[cfg(test)]
@@ -86,7 +91,8 @@ mod tests {
             ("", None, false),
         ] {
             let response = response(request_line, answer);
-            let seen = (response.starts_with("HTTP/1.1 200"), response.ends_with("\r\n\r\nabc.key"));
+            let seen =
+                (response.starts_with("HTTP/1.1 200"), response.ends_with("\r\n\r\nabc.key"));
             assert_eq!(seen, (is_answered, is_answered), "{request_line}");
         }
     }

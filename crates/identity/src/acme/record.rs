@@ -4,7 +4,8 @@ use super::{failure::Failure, settings::Settings};
 use mainstay_model::{Secret, Time};
 use serde::{Deserialize, Serialize};
 
-/// The pauses after the first failures in a row; the last one is repeated. Public CAs allow about five failures an hour.
+/// The pauses after the first failures in a row; the last one is repeated. Public CAs allow about
+/// five failures an hour.
 const PAUSE_MINUTES: [i64; 5] = [2, 8, 32, 120, 240];
 /// A restart shortens a pause to this, so that a repair need not wait for hours.
 const PAUSE_AFTER_RESTART_MINUTES: i64 = 20;
@@ -46,11 +47,16 @@ impl Issued {
 }
 
 impl Record {
-    /// What still holds after a start with these settings. The certificate of another CA is kept until a new one replaces it.
+    /// What still holds after a start with these settings. The certificate of another CA is kept
+    /// until a new one replaces it.
     pub fn resume(stored: Option<Record>, settings: Settings, now: Time) -> Record {
-        let Some(stored) = stored else { return Record { settings, account: None, issued: None, retry: None } };
+        let Some(stored) = stored else {
+            return Record { settings, account: None, issued: None, retry: None };
+        };
         let before = &stored.settings;
-        let account = stored.account.filter(|_| before.directory == settings.directory && before.email == settings.email);
+        let account = stored
+            .account
+            .filter(|_| before.directory == settings.directory && before.email == settings.email);
         let issued = stored.issued.filter(|_| before.name == settings.name);
         let shortened = |retry: Retry| {
             let at = retry.after_restart.min(now.plus_days(LONGEST_PAUSE_DAYS));
@@ -61,7 +67,8 @@ impl Record {
     }
 
     pub fn next_order(&self, now: Time) -> Time {
-        let current = self.issued.as_ref().filter(|issued| issued.directory == self.settings.directory);
+        let current =
+            self.issued.as_ref().filter(|issued| issued.directory == self.settings.directory);
         let retry = self.retry.as_ref().map(|retry| retry.at);
         retry.or(current.map(Issued::renewal)).unwrap_or(now)
     }
@@ -71,11 +78,13 @@ impl Record {
         self.retry.as_ref().map(|retry| retry.reason.as_str())
     }
 
-    /// Counts an order as failed until it has ended. This is stored before the CA is asked, so that a crash loop pauses too.
+    /// Counts an order as failed until it has ended. This is stored before the CA is asked, so that
+    /// a crash loop pauses too.
     pub fn begin_order(&mut self, now: Time) {
         let attempts = self.retry.as_ref().map_or(0, |retry| retry.attempts) + 1;
         let at = end_of_pause(attempts, now);
-        let reason = "Mainstay was interrupted during the last order; if that repeats, see its log".into();
+        let reason =
+            "Mainstay was interrupted during the last order; if that repeats, see its log".into();
         self.retry = Some(Retry { attempts, reason, at, after_restart: at });
     }
 
@@ -90,7 +99,12 @@ impl Record {
                 let asked = retry_at.unwrap_or(now).min(now.plus_days(LONGEST_PAUSE_DAYS));
                 let own = end_of_pause(attempts, now);
                 let shortened = own.min(now.plus_seconds(PAUSE_AFTER_RESTART_MINUTES * 60));
-                self.retry = Some(Retry { attempts, reason, at: own.max(asked), after_restart: shortened.max(asked) });
+                self.retry = Some(Retry {
+                    attempts,
+                    reason,
+                    at: own.max(asked),
+                    after_restart: shortened.max(asked),
+                });
             }
         }
     }
@@ -109,7 +123,13 @@ mod tests {
 
     fn settings() -> Settings {
         let directory = "https://ca.test/dir".into();
-        Settings { name: "db.test".into(), directory, directory_ca: None, email: None, challenge: Challenge::TlsAlpn }
+        Settings {
+            name: "db.test".into(),
+            directory,
+            directory_ca: None,
+            email: None,
+            challenge: Challenge::TlsAlpn,
+        }
     }
 
     fn minutes(count: i64) -> Time {
@@ -120,7 +140,13 @@ mod tests {
         let mut record = Record::resume(None, settings(), START);
         record.account = Some(Secret::new("{}"));
         record.begin_order(START);
-        let issued = Issued { directory: settings().directory, chain: String::new(), key: Secret::new(""), at: START, until };
+        let issued = Issued {
+            directory: settings().directory,
+            chain: String::new(),
+            key: Secret::new(""),
+            at: START,
+            until,
+        };
         record.end_order(Ok(issued), START);
         record
     }
@@ -150,9 +176,11 @@ mod tests {
 
     #[test]
     fn a_certificate_is_renewed_after_two_thirds_of_its_lifetime() {
-        for (until, renewal) in
-            [(START.plus_days(90), START.plus_days(60)), (START.plus_days(6), START.plus_days(4)), (minutes(3), minutes(2))]
-        {
+        for (until, renewal) in [
+            (START.plus_days(90), START.plus_days(60)),
+            (START.plus_days(6), START.plus_days(4)),
+            (minutes(3), minutes(2)),
+        ] {
             let record = restart(with_certificate(until), START);
             assert_eq!((record.next_order(START), record.failure()), (renewal, None));
         }
@@ -168,10 +196,17 @@ mod tests {
 
     #[test]
     fn the_pause_that_a_ca_asks_for_is_kept_for_up_to_a_day() {
-        for (asked, next) in [(minutes(1), minutes(2)), (minutes(180), minutes(180)), (START.plus_days(400), START.plus_days(1))] {
+        for (asked, next) in [
+            (minutes(1), minutes(2)),
+            (minutes(180), minutes(180)),
+            (START.plus_days(400), START.plus_days(1)),
+        ] {
             let mut record = Record::resume(None, settings(), START);
             record.begin_order(START);
-            record.end_order(Err(Failure { reason: "too many orders".into(), retry_at: Some(asked) }), START);
+            record.end_order(
+                Err(Failure { reason: "too many orders".into(), retry_at: Some(asked) }),
+                START,
+            );
             assert_eq!(record.next_order(START), next);
             assert_eq!(restart(record, START).next_order(START), next);
         }
@@ -182,13 +217,23 @@ mod tests {
         let renewal = START.plus_days(60);
         for (changed, has_account, has_certificate, next) in [
             (Settings { name: "other.test".into(), ..settings() }, true, false, START),
-            (Settings { directory: "https://other.test/dir".into(), ..settings() }, false, true, START),
+            (
+                Settings { directory: "https://other.test/dir".into(), ..settings() },
+                false,
+                true,
+                START,
+            ),
             (Settings { email: Some("ops@db.test".into()), ..settings() }, false, true, renewal),
             (Settings { challenge: Challenge::Http(80), ..settings() }, true, true, renewal),
         ] {
             let failed = refuse(with_certificate(START.plus_days(90)), START);
             let record = Record::resume(Some(failed), changed.clone(), START);
-            let kept = (record.account.is_some(), record.issued.is_some(), record.next_order(START), record.failure());
+            let kept = (
+                record.account.is_some(),
+                record.issued.is_some(),
+                record.next_order(START),
+                record.failure(),
+            );
             assert_eq!(kept, (has_account, has_certificate, next, None), "{changed:?}");
         }
     }

@@ -10,8 +10,18 @@ use std::net::{IpAddr, SocketAddr};
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 /// No public CA issues certificates in these domains.
-const RESERVED_DOMAINS: [&str; 10] =
-    ["localhost", "local", "internal", "home.arpa", "test", "invalid", "example", "example.com", "example.net", "example.org"];
+const RESERVED_DOMAINS: [&str; 10] = [
+    "localhost",
+    "local",
+    "internal",
+    "home.arpa",
+    "test",
+    "invalid",
+    "example",
+    "example.com",
+    "example.net",
+    "example.org",
+];
 
 /// The flags of `mainstay up`, as they were given.
 #[derive(Debug, Clone, Copy)]
@@ -41,7 +51,8 @@ pub struct Settings {
     pub name: String,
     /// Its path can hold an access key, so it is never shown.
     pub directory: String,
-    /// The certificates, as PEM, with which the HTTPS server of the CA is verified instead of the system's.
+    /// The certificates, as PEM, with which the HTTPS server of the CA is verified instead of the
+    /// system's.
     pub directory_ca: Option<String>,
     pub email: Option<String>,
     pub challenge: Challenge,
@@ -52,7 +63,8 @@ impl Settings {
         let (name, port) = public_name(flags.public_url)?;
         let directory = match flags.directory {
             Some(directory) => check_directory(directory)?,
-            None => check_for_public_ca(&name, port, flags.listen).map(|()| LetsEncrypt::Production.url())?,
+            None => check_for_public_ca(&name, port, flags.listen)
+                .map(|()| LetsEncrypt::Production.url())?,
         };
         Ok(Settings {
             name,
@@ -70,13 +82,19 @@ impl Settings {
 }
 
 fn public_name(public_url: Option<&str>) -> Result<(String, u16)> {
-    let invalid = |why: &str| Error::invalid("public_url", format!("--acme needs {why}, such as --public-url https://db.example.com"));
+    let invalid = |why: &str| {
+        Error::invalid(
+            "public_url",
+            format!("--acme needs {why}, such as --public-url https://db.example.com"),
+        )
+    };
     let url = public_url.ok_or_else(|| invalid("the name for the certificate"))?;
     if !url.starts_with("https://") {
         return Err(invalid("a public URL that begins with https://"));
     }
     let (name, port) = host::with_port("public_url", host::of_url(url))?;
-    // Clients send no name when they connect to an address, and so get the certificate of Mainstay's own CA.
+    // Clients send no name when they connect to an address, and so get the certificate of
+    // Mainstay's own CA.
     if name.parse::<IpAddr>().is_ok() {
         return Err(invalid("a DNS name instead of an IP address"));
     }
@@ -84,14 +102,19 @@ fn public_name(public_url: Option<&str>) -> Result<(String, u16)> {
 }
 
 fn check_for_public_ca(name: &str, port: u16, listen: SocketAddr) -> Result<()> {
-    let is_reserved = RESERVED_DOMAINS.iter().any(|domain| name == *domain || name.ends_with(&format!(".{domain}")));
+    let is_reserved = RESERVED_DOMAINS
+        .iter()
+        .any(|domain| name == *domain || name.ends_with(&format!(".{domain}")));
     if is_reserved || !name.contains('.') {
-        let why =
-            format!("a public CA issues no certificate for {name}; use a name in the public DNS, or your own CA with --acme-directory");
+        let why = format!(
+            "a public CA issues no certificate for {name}; use a name in the public DNS, or your own CA with --acme-directory"
+        );
         return Err(Error::invalid("public_url", why));
     }
     if listen.ip().is_loopback() {
-        let why = format!("a public CA cannot reach Mainstay at {listen}; add --listen with another address, such as 0.0.0.0:{port}");
+        let why = format!(
+            "a public CA cannot reach Mainstay at {listen}; add --listen with another address, such as 0.0.0.0:{port}"
+        );
         return Err(Error::invalid("listen", why));
     }
     Ok(())
@@ -104,32 +127,55 @@ fn check_directory(directory: &str) -> Result<&str> {
     if is_https && Url::parse(directory).is_ok_and(has_no_login) {
         return Ok(directory);
     }
-    Err(Error::invalid("acme_directory", "--acme-directory must be an HTTPS URL without a login, such as https://ca.example.com/directory"))
+    Err(Error::invalid(
+        "acme_directory",
+        "--acme-directory must be an HTTPS URL without a login, such as https://ca.example.com/directory",
+    ))
 }
 
 fn check_certificates(pem: &str) -> Result<String> {
     match Certificate::from_pem_bundle(pem.as_bytes()) {
         Ok(certificates) if !certificates.is_empty() => Ok(pem.into()),
-        _ => Err(Error::invalid("acme_directory_ca", "the file of --acme-directory-ca contains no PEM certificates")),
+        _ => Err(Error::invalid(
+            "acme_directory_ca",
+            "the file of --acme-directory-ca contains no PEM certificates",
+        )),
     }
 }
 
 fn check_email(email: &str) -> Result<String> {
-    let is_local_part = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-_'=".contains(&byte));
+    let is_local_part = |part: &str| {
+        !part.is_empty()
+            && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-_'=".contains(&byte))
+    };
     match email.split_once('@') {
-        Some((user, domain)) if is_local_part(user) && host::parse("acme_email", domain).is_ok() => Ok(email.into()),
-        _ => Err(Error::invalid("acme_email", format!("\"{}\" is not an e-mail address such as ops@example.com", shown(email)))),
+        Some((user, domain))
+            if is_local_part(user) && host::parse("acme_email", domain).is_ok() =>
+        {
+            Ok(email.into())
+        }
+        _ => Err(Error::invalid(
+            "acme_email",
+            format!("\"{}\" is not an e-mail address such as ops@example.com", shown(email)),
+        )),
     }
 }
 
-/// A CA connects to port 443 or 80 of the name. The port of the URL decides, as it may be forwarded to that of `listen`.
-fn choose_challenge(public_port: u16, http_port: Option<u16>, listen: SocketAddr) -> Result<Challenge> {
+/// A CA connects to port 443 or 80 of the name. The port of the URL decides, as it may be forwarded
+/// to that of `listen`.
+fn choose_challenge(
+    public_port: u16,
+    http_port: Option<u16>,
+    listen: SocketAddr,
+) -> Result<Challenge> {
     if public_port == HTTPS_PORT && http_port.is_none() {
         return Ok(Challenge::TlsAlpn);
     }
     let port = http_port.unwrap_or(HTTP_PORT);
     if port == listen.port() {
-        let why = format!("the API and the HTTP challenge cannot both use port {port}; change --listen or --acme-http-port");
+        let why = format!(
+            "the API and the HTTP challenge cannot both use port {port}; change --listen or --acme-http-port"
+        );
         return Err(Error::invalid("acme_http_port", why));
     }
     Ok(Challenge::Http(port))
@@ -161,7 +207,11 @@ mod tests {
             ("https://db.test", Some(80), Challenge::Http(80)),
         ] {
             let settings = Settings::new(Flags { http_port, ..flags(url) }).unwrap();
-            assert_eq!((settings.name.as_str(), settings.ca(), settings.challenge), ("db.test", "ca.test", challenge), "{url}");
+            assert_eq!(
+                (settings.name.as_str(), settings.ca(), settings.challenge),
+                ("db.test", "ca.test", challenge),
+                "{url}"
+            );
         }
     }
 
@@ -180,13 +230,20 @@ mod tests {
             (Flags { directory: Some(""), ..good }, "acme_directory"),
             (Flags { directory: Some("http://ca.test/dir"), ..good }, "acme_directory"),
             (Flags { directory: Some("https://ca.test/a dir"), ..good }, "acme_directory"),
-            (Flags { directory: Some("https://user:password@ca.test/dir"), ..good }, "acme_directory"),
+            (
+                Flags { directory: Some("https://user:password@ca.test/dir"), ..good },
+                "acme_directory",
+            ),
             (Flags { directory_ca: Some("no certificate"), ..good }, "acme_directory_ca"),
             (Flags { email: Some("ops"), ..good }, "acme_email"),
             (Flags { email: Some("a@db.test,b@db.test"), ..good }, "acme_email"),
             (Flags { http_port: Some(8420), ..good }, "acme_http_port"),
         ] {
-            assert_eq!(Settings::new(wrong).unwrap_err().field.as_deref(), Some(field), "{wrong:?}");
+            assert_eq!(
+                Settings::new(wrong).unwrap_err().field.as_deref(),
+                Some(field),
+                "{wrong:?}"
+            );
         }
     }
 

@@ -17,8 +17,10 @@ pub struct Identity {
 /// Of several sources with the same claim, the first one counts.
 pub(super) fn identity(subject: &str, sources: &[Value], groups_claim: &str) -> Identity {
     let text = |name: &str| sources.iter().find_map(|claims| claims[name].as_str());
-    let is_verified = |claims: &&Value| claims["email_verified"] == true || claims["email_verified"] == "true";
-    let verified_email = sources.iter().filter(is_verified).find_map(|claims| claims["email"].as_str());
+    let is_verified =
+        |claims: &&Value| claims["email_verified"] == true || claims["email_verified"] == "true";
+    let verified_email =
+        sources.iter().filter(is_verified).find_map(|claims| claims["email"].as_str());
     let groups = sources.iter().find_map(|claims| groups(claims, groups_claim));
     Identity {
         subject: subject.into(),
@@ -28,12 +30,15 @@ pub(super) fn identity(subject: &str, sources: &[Value], groups_claim: &str) -> 
     }
 }
 
-/// `None` if the claim is missing. Its name is first taken whole, as it may be a URL, and then as a path such as `realm_access.roles`.
+/// `None` if the claim is missing. Its name is first taken whole, as it may be a URL, and then as a
+/// path such as `realm_access.roles`.
 pub(super) fn groups(claims: &Value, name: &str) -> Option<Vec<String>> {
     let nested = || name.split('.').try_fold(claims, |outer, part| outer.get(part));
     match claims.get(name).or_else(nested)? {
         Value::String(group) => Some(vec![group.clone()]),
-        Value::Array(groups) => Some(groups.iter().filter_map(Value::as_str).take(GROUPS_MAX).map(String::from).collect()),
+        Value::Array(groups) => Some(
+            groups.iter().filter_map(Value::as_str).take(GROUPS_MAX).map(String::from).collect(),
+        ),
         _ => None,
     }
 }
@@ -54,15 +59,25 @@ mod tests {
             ("realm_access", None),
             ("missing", None),
         ] {
-            assert_eq!(groups(&claims, name).map(|found| found.join(" ")).as_deref(), expected, "{name}");
+            assert_eq!(
+                groups(&claims, name).map(|found| found.join(" ")).as_deref(),
+                expected,
+                "{name}"
+            );
         }
     }
 
     #[test]
     fn an_address_counts_only_with_its_own_verification() {
         let email = |sources: &[Value]| identity("1", sources, "groups").verified_email;
-        assert_eq!(email(&[json!({ "email": "a@db.example", "email_verified": "true" })]).as_deref(), Some("a@db.example"));
+        assert_eq!(
+            email(&[json!({ "email": "a@db.example", "email_verified": "true" })]).as_deref(),
+            Some("a@db.example")
+        );
         assert_eq!(email(&[json!({ "email": "a@db.example", "email_verified": false })]), None);
-        assert_eq!(email(&[json!({ "email": "a@db.example" }), json!({ "email_verified": true })]), None);
+        assert_eq!(
+            email(&[json!({ "email": "a@db.example" }), json!({ "email_verified": true })]),
+            None
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Requests to the identity provider: with TLS, without redirects, and with limits on time and size.
+//! Requests to the identity provider: with TLS, without redirects, and with limits on time and
+//! size.
 
 use mainstay_drivers::{
     outgoing::{Outgoing, Route},
@@ -38,7 +39,10 @@ impl ProviderHttp {
         let client = self.client(&url, &origin).await?;
         let mut reply = client.execute(request).await.map_err(|e| failed_request(&origin, &e))?;
         if reply.status().is_server_error() {
-            return Err(unreachable_provider(&origin, &format!("it answers with HTTP status {}", reply.status().as_u16())));
+            return Err(unreachable_provider(
+                &origin,
+                &format!("it answers with HTTP status {}", reply.status().as_u16()),
+            ));
         }
         let mut response = HttpResponse::new(Vec::new());
         *response.status_mut() = reply.status();
@@ -59,10 +63,12 @@ impl ProviderHttp {
             return Ok(client);
         }
         let port = url.port_or_known_default().unwrap_or_default();
-        let route = self.outgoing.route("issuer", url.scheme(), host(url), port).await.map_err(|e| match e.code {
-            ErrorCode::HostUnknown => unreachable_provider(origin, &e.message),
-            _ => e,
-        })?;
+        let route = self.outgoing.route("issuer", url.scheme(), host(url), port).await.map_err(
+            |e| match e.code {
+                ErrorCode::HostUnknown => unreachable_provider(origin, &e.message),
+                _ => e,
+            },
+        )?;
         let client = self.build_client(url, route)?;
         self.clients.lock().insert(origin.to_string(), client.clone());
         Ok(client)
@@ -70,10 +76,16 @@ impl ProviderHttp {
 
     fn build_client(&self, url: &Url, route: Route) -> Result<Client> {
         let agent = concat!("Mainstay/", env!("CARGO_PKG_VERSION"));
-        let builder = Client::builder().redirect(Policy::none()).no_proxy().timeout(TIMEOUT).user_agent(agent);
+        let builder = Client::builder()
+            .redirect(Policy::none())
+            .no_proxy()
+            .timeout(TIMEOUT)
+            .user_agent(agent);
         let builder = match route {
             Route::Direct(addresses) => builder.resolve_to_addrs(host(url), &addresses),
-            Route::Proxy(at) => builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?),
+            Route::Proxy(at) => {
+                builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?)
+            }
         };
         let builder = match url.scheme() {
             "https" => mainstay_https::trust(builder, self.certificates.iter().cloned()),
@@ -99,21 +111,33 @@ fn host(url: &Url) -> &str {
 
 /// Plain HTTP is for a provider on this machine only.
 pub(super) fn require_tls(url: &Url) -> Result<()> {
-    let is_loopback = host(url) == "localhost" || host(url).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    let is_loopback =
+        host(url) == "localhost" || host(url).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     if url.scheme() == "https" || (url.scheme() == "http" && is_loopback) {
         return Ok(());
     }
-    Err(Error::invalid("issuer", format!("the identity provider must use https, but has the address {}", shown(url.as_str()))))
+    Err(Error::invalid(
+        "issuer",
+        format!(
+            "the identity provider must use https, but has the address {}",
+            shown(url.as_str())
+        ),
+    ))
 }
 
 fn unreachable_provider(origin: &str, why: &str) -> Error {
-    let message = format!("the identity provider at {origin} cannot be reached: {why}; try again later, or tell an administrator");
+    let message = format!(
+        "the identity provider at {origin} cannot be reached: {why}; try again later, or tell an administrator"
+    );
     Error::unavailable(ErrorCode::SsoUnreachable, message)
 }
 
 fn failed_request(origin: &str, e: &reqwest::Error) -> Error {
     if e.is_timeout() {
-        return unreachable_provider(origin, &format!("it did not answer within {} s", TIMEOUT.as_secs()));
+        return unreachable_provider(
+            origin,
+            &format!("it did not answer within {} s", TIMEOUT.as_secs()),
+        );
     }
     // The innermost reason is the one that a person can do something about.
     let mut why: &dyn std::error::Error = e;
@@ -124,7 +148,10 @@ fn failed_request(origin: &str, e: &reqwest::Error) -> Error {
 }
 
 pub(super) fn unexpected_reply(why: &str) -> Error {
-    Error::unavailable(ErrorCode::SsoProtocol, format!("the reply of the identity provider cannot be used: {}", printable(why)))
+    Error::unavailable(
+        ErrorCode::SsoProtocol,
+        format!("the reply of the identity provider cannot be used: {}", printable(why)),
+    )
 }
 
 /// A text of the provider as it may appear in a message.
@@ -139,10 +166,21 @@ mod tests {
     #[test]
     fn plain_http_is_for_loopback_only() {
         let is_allowed = |url: &str| require_tls(&url.parse().unwrap()).is_ok();
-        for good in ["https://login.example/realms/a", "http://127.0.0.1:8080", "http://localhost", "http://[::1]:8080"] {
+        for good in [
+            "https://login.example/realms/a",
+            "http://127.0.0.1:8080",
+            "http://localhost",
+            "http://[::1]:8080",
+        ] {
             assert!(is_allowed(good), "{good}");
         }
-        for bad in ["http://login.example", "http://10.0.0.1", "http://localhost.example", "javascript:1", "ftp://127.0.0.1"] {
+        for bad in [
+            "http://login.example",
+            "http://10.0.0.1",
+            "http://localhost.example",
+            "javascript:1",
+            "ftp://127.0.0.1",
+        ] {
             assert!(!is_allowed(bad), "{bad}");
         }
     }

@@ -46,7 +46,8 @@ pub struct Assertions {
     /// Expected result of the query, such as "at least 1000" or "not empty"
     #[arg(long, value_name = "E")]
     pub expect: Option<String>,
-    /// Run the saved assertions (checks of the data) on the live database now; with --add or --set, run only that one and do not save it
+    /// Run the saved assertions (checks of the data) on the live database now; with --add or --set,
+    /// run only that one and do not save it
     #[arg(long = "try", conflicts_with_all = ["list", "remove"])]
     pub try_now: bool,
 }

@@ -15,11 +15,14 @@ pub struct Backup {
 pub enum Verb {
     Create(Create),
     /// List the backups of the project or of one cluster
-    #[command(after_help = "Examples:\n  mainstay backup list\n  mainstay backup list shop --status failed")]
+    #[command(
+        after_help = "Examples:\n  mainstay backup list\n  mainstay backup list shop --status failed"
+    )]
     List {
         #[command(flatten)]
         of: OfCluster,
-        /// Only backups with this status: running, completed, partial, failed (includes cancelled ones), deleting, expired
+        /// Only backups with this status: running, completed, partial, failed (includes cancelled
+        /// ones), deleting, expired
         #[arg(long)]
         status: Option<String>,
         /// Only backups of this kind, such as manual, scheduled, final, pre_restore
@@ -27,16 +30,24 @@ pub enum Verb {
         kind: Option<String>,
     },
     /// Show a backup: copies, checks, and the commands to restore it without Mainstay
-    #[command(after_help = "Examples:\n  mainstay backup show bk_…\n  mainstay backup show latest --from-cluster shop")]
+    #[command(
+        after_help = "Examples:\n  mainstay backup show bk_…\n  mainstay backup show latest --from-cluster shop"
+    )]
     Show(Selector),
     /// Read all data of a backup and check it for damage
-    #[command(after_help = "Exits with 8 if the backup is damaged.\n\nExample:\n  mainstay backup verify bk_…")]
+    #[command(
+        after_help = "Exits with 8 if the backup is damaged.\n\nExample:\n  mainstay backup verify bk_…"
+    )]
     Verify(Selector),
     /// Run a restore test: restore a backup to a temporary instance and check the data
     #[command(name = "test", alias = "drill", after_help = "Example:\n  mainstay backup test bk_…")]
     Drill(Selector),
     /// List the restore tests of a cluster, with result and duration
-    #[command(name = "tests", alias = "drills", after_help = "Example:\n  mainstay backup tests shop")]
+    #[command(
+        name = "tests",
+        alias = "drills",
+        after_help = "Example:\n  mainstay backup tests shop"
+    )]
     Drills {
         /// Cluster name or ID
         cluster: String,
@@ -74,13 +85,15 @@ Examples:
         /// Make a backup now and wait until it is finished
         #[arg(long, conflicts_with = "save_kit")]
         now: bool,
-        /// Write the control-plane kit to this new file: the key of these backups, and their storages with credentials
+        /// Write the control-plane kit to this new file: the key of these backups, and their
+        /// storages with credentials
         #[arg(long, value_name = "FILE")]
         save_kit: Option<std::path::PathBuf>,
         /// Replace the key first, so that older control-plane kits no longer open the backups
         #[arg(long, requires = "save_kit")]
         rotate_key: bool,
-        /// Delete the backups from before the control-plane kit, which the owners of the project default can read
+        /// Delete the backups from before the control-plane kit, which the owners of the project
+        /// default can read
         #[arg(long, conflicts_with_all = ["save_kit", "now"])]
         delete_earlier: bool,
     },
@@ -112,7 +125,8 @@ pub struct Create {
     /// Backup storage to write to; may be repeated [default: the cluster's storages]
     #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
     pub storages: Vec<List>,
-    /// Store the backup in at least two regions; without --storage, two storages are chosen by their region labels
+    /// Store the backup in at least two regions; without --storage, two storages are chosen by
+    /// their region labels
     #[arg(long)]
     pub dual_region: bool,
     /// Shorter retention in days for the copy in one storage, such as local=7; may be repeated
@@ -122,15 +136,23 @@ pub struct Create {
 
 /// Several of [`copy_days`]. There may be a space in a number of days.
 pub fn copies_days(text: &str) -> Result<List<(String, i64)>, String> {
-    let by_sign: Result<List<_>, _> = text.split([',', ';', '\n']).map(str::trim).map(copy_days).collect();
-    let by_space = || text::list(text).map(copy_days).collect::<Result<List<_>, _>>().ok().filter(|all| !all.is_empty());
+    let by_sign: Result<List<_>, _> =
+        text.split([',', ';', '\n']).map(str::trim).map(copy_days).collect();
+    let by_space = || {
+        text::list(text)
+            .map(copy_days)
+            .collect::<Result<List<_>, _>>()
+            .ok()
+            .filter(|all| !all.is_empty())
+    };
     by_sign.or_else(|e| by_space().ok_or(e))
 }
 
 /// `local=7`: a storage, and how many days the copies in it are kept.
 pub fn copy_days(text: &str) -> Result<(String, i64), String> {
     const KNOWN: &str = "expected STORAGE=DAYS, such as local=7";
-    let (storage, days) = text.split_once('=').filter(|(storage, _)| !storage.is_empty()).ok_or(KNOWN)?;
+    let (storage, days) =
+        text.split_once('=').filter(|(storage, _)| !storage.is_empty()).ok_or(KNOWN)?;
     Ok((storage.into(), super::schedule::days_long(days).map_err(|_| KNOWN)?))
 }
 

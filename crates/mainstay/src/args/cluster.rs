@@ -19,7 +19,9 @@ pub enum Verb {
     Create(Box<Create>),
     Attach(super::attach::Attach),
     /// List clusters, or deleted clusters
-    #[command(after_help = "Examples:\n  mainstay cluster list\n  mainstay cluster list --deleted --output json")]
+    #[command(
+        after_help = "Examples:\n  mainstay cluster list\n  mainstay cluster list --deleted --output json"
+    )]
     List {
         /// List deleted clusters
         #[arg(long)]
@@ -30,7 +32,8 @@ pub enum Verb {
     Show {
         #[command(flatten)]
         named: Named,
-        /// Show only which nodes could take over if the host of the primary is lost, and why the others could not
+        /// Show only which nodes could take over if the host of the primary is lost, and why the
+        /// others could not
         #[arg(long)]
         explain_failover: bool,
     },
@@ -86,7 +89,9 @@ Example:
     Tls(super::connections::Tls),
     Connections(super::connections::Connections),
     /// Enable or disable termination protection
-    #[command(after_help = "A protected cluster cannot be deleted or stopped.\n\nExample:\n  mainstay cluster protect shop on")]
+    #[command(
+        after_help = "A protected cluster cannot be deleted or stopped.\n\nExample:\n  mainstay cluster protect shop on"
+    )]
     Protect(Switched),
     Pitr(Pitr),
     /// Enable or disable automatic failover
@@ -119,7 +124,8 @@ Example:
         after_help = "Examples:\n  mainstay cluster resync shop\n  mainstay cluster resync shop --node shop-2\n  mainstay cluster resync shop --rewind"
     )]
     Resync(super::node::Resync),
-    /// Show what is wrong with a cluster and how to repair it; with --yes, perform the steps that lose nothing
+    /// Show what is wrong with a cluster and how to repair it; with --yes, perform the steps that
+    /// lose nothing
     Repair(super::node::Repair),
 }
 
@@ -187,7 +193,8 @@ pub struct Pitr {
     /// Action (on, off or show) and the cluster name or ID [default action: show]
     #[arg(value_name = "STATE|CLUSTER", required = true, num_args = 1..=2)]
     pub words: Vec<String>,
-    /// Backup storage for the WAL archive; may be repeated [default: the current storages, or the cluster's]
+    /// Backup storage for the WAL archive; may be repeated [default: the current storages, or the
+    /// cluster's]
     #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
     pub storages: Vec<List>,
     /// Minimum recovery window in days, such as 14 or 2w [default: 7]
@@ -212,7 +219,9 @@ impl Pitr {
             _ => None,
         };
         match self.words.as_slice() {
-            [word] if state(word).is_some() => Err("the cluster is missing: mainstay cluster pitr show CLUSTER"),
+            [word] if state(word).is_some() => {
+                Err("the cluster is missing: mainstay cluster pitr show CLUSTER")
+            }
             [cluster] => Ok((PitrState::Show, cluster)),
             [first, second] => match (state(first), state(second)) {
                 (Some(state), _) => Ok((state, second)),
@@ -225,12 +234,21 @@ impl Pitr {
 }
 
 fn modes() -> PossibleValuesParser {
-    PossibleValuesParser::new(Mode::ALL.map(Mode::as_str).into_iter().chain([Mode::MultiPrimary.label(true)]))
+    PossibleValuesParser::new(
+        Mode::ALL.map(Mode::as_str).into_iter().chain([Mode::MultiPrimary.label(true)]),
+    )
 }
 
 fn read_from() -> impl TypedValueParser<Value = ReadFrom> {
-    let named = |name: String| if name.eq_ignore_ascii_case(ReadFrom::Primary.as_str()) { ReadFrom::Primary } else { ReadFrom::Replica };
-    PossibleValuesParser::new([ReadFrom::Replica, ReadFrom::Primary].map(ReadFrom::as_str)).map(named)
+    let named = |name: String| {
+        if name.eq_ignore_ascii_case(ReadFrom::Primary.as_str()) {
+            ReadFrom::Primary
+        } else {
+            ReadFrom::Replica
+        }
+    };
+    PossibleValuesParser::new([ReadFrom::Replica, ReadFrom::Primary].map(ReadFrom::as_str))
+        .map(named)
 }
 
 /// Create a cluster
@@ -242,33 +260,39 @@ pub struct Create {
     /// Database engine, as named by `mainstay engine list`
     #[arg(long, help = engine_help())]
     pub engine: String,
-    /// Engine version, such as 17 or 17.2; Mainstay offers to install one that is missing [default: the newest installed version]
+    /// Engine version, such as 17 or 17.2; Mainstay offers to install one that is missing [default:
+    /// the newest installed version]
     #[arg(long)]
     pub version: Option<String>,
     #[command(flatten)]
     pub with: super::engine::With,
-    /// Cluster mode; in multi-primary, also called cluster, all nodes accept writes [default: single, or primary-replica with --replicas]
+    /// Cluster mode; in multi-primary, also called cluster, all nodes accept writes [default:
+    /// single, or primary-replica with --replicas]
     #[arg(long, value_parser = modes())]
     pub mode: Option<String>,
-    /// Number of nodes in addition to the first node, or for each shard [default: 1 with primary-replica or shards, 2 with multi-primary]
+    /// Number of nodes in addition to the first node, or for each shard [default: 1 with
+    /// primary-replica or shards, 2 with multi-primary]
     #[arg(long, value_name = "N")]
     pub replicas: Option<u32>,
-    /// Divide the keys among N shards; applications need a client for cluster mode [default: no shards]
+    /// Divide the keys among N shards; applications need a client for cluster mode [default: no
+    /// shards]
     #[arg(long, value_name = "N", conflicts_with = "mode")]
     pub shards: Option<u32>,
     /// Disable automatic failover to a replica if the primary is lost
     #[arg(long)]
     pub no_auto_failover: bool,
-    /// Plan that sets the size of each node; see `mainstay plan list` [default: nodes share all resources of the host]
+    /// Plan that sets the size of each node; see `mainstay plan list` [default: nodes share all
+    /// resources of the host]
     #[arg(long, value_name = "PLAN")]
     pub plan: Option<String>,
-    /// Host for all nodes, or one for each, the primary first; with --shards, the hosts to spread the nodes over; may be repeated
-    /// [default: nodes are spread over hosts and regions]
+    /// Host for all nodes, or one for each, the primary first; with --shards, the hosts to spread
+    /// the nodes over; may be repeated [default: nodes are spread over hosts and regions]
     #[arg(long = "host", value_name = "HOST", visible_alias = "hosts")]
     pub hosts: Vec<String>,
     #[command(flatten)]
     pub machines: super::provider::NewMachines,
-    /// Sort order of text (collation): a language such as de or en-US, "und" for language-neutral, "C" for byte order [default: und; C without ICU]
+    /// Sort order of text (collation): a language such as de or en-US, "und" for language-neutral,
+    /// "C" for byte order [default: und; C without ICU]
     #[arg(long, value_name = "LOCALE")]
     pub locale: Option<String>,
     /// Set an engine parameter; may be repeated
@@ -282,7 +306,8 @@ pub struct Create {
     pub require_tls: bool,
     #[command(flatten)]
     pub maintenance: Box<super::maintenance::FirstWindow>,
-    /// Storage for all backups and the WAL archive; may be repeated [default: local, and the project's off-site storage]
+    /// Storage for all backups and the WAL archive; may be repeated [default: local, and the
+    /// project's off-site storage]
     #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
     pub storages: Vec<List>,
     #[command(flatten)]
@@ -297,7 +322,8 @@ pub struct FirstSchedule {
     /// Times of the daily backup, such as 01:30 or 1,13 [default: 03:00]
     #[arg(long, value_name = "TIMES", value_parser = schedule::times)]
     pub backup_times: Option<BTreeSet<TimeOfDay>>,
-    /// Time zone of --backup-times, such as Europe/Berlin [default: the time zone of the Mainstay server]
+    /// Time zone of --backup-times, such as Europe/Berlin [default: the time zone of the Mainstay
+    /// server]
     #[arg(long, value_name = "ZONE")]
     pub backup_time_zone: Option<String>,
     /// Storage for the scheduled backups only; may be repeated [default: the cluster's storages]
@@ -306,14 +332,26 @@ pub struct FirstSchedule {
 }
 
 fn engine_help() -> String {
-    let names: Vec<&str> = mainstay_engines::all().iter().filter(|e| e.abilities().attached.is_none()).map(|e| e.info().name).collect();
-    format!("Database engine, as NAME or NAME@VERSION: {}; `mainstay engine list` shows which are installed", names.join(", "))
+    let names: Vec<&str> = mainstay_engines::all()
+        .iter()
+        .filter(|e| e.abilities().attached.is_none())
+        .map(|e| e.info().name)
+        .collect();
+    format!(
+        "Database engine, as NAME or NAME@VERSION: {}; `mainstay engine list` shows which are installed",
+        names.join(", ")
+    )
 }
 
 fn create_help() -> String {
     let engines = mainstay_engines::all();
-    let notes = engines.iter().filter_map(|e| Some((e.info().title, e.abilities().multi_primary?.notes())));
-    let notes: String = notes.map(|(title, notes)| format!("Mode multi-primary with {title}:\n  {}\n\n", notes.join("\n  "))).collect();
+    let notes =
+        engines.iter().filter_map(|e| Some((e.info().title, e.abilities().multi_primary?.notes())));
+    let notes: String = notes
+        .map(|(title, notes)| {
+            format!("Mode multi-primary with {title}:\n  {}\n\n", notes.join("\n  "))
+        })
+        .collect();
     format!("Nodes can also be added later with `mainstay node add`.\n\n{notes}{CREATE_EXAMPLES}")
 }
 
@@ -353,7 +391,8 @@ pub struct Delete {
     /// Keep earlier backups without a time limit
     #[arg(long, requires = "skip_final_backup", conflicts_with = "delete_backups")]
     pub keep_backups: bool,
-    /// Afterwards, destroy its rented machines that hold nothing else [default: they stay, and are paid for]
+    /// Afterwards, destroy its rented machines that hold nothing else [default: they stay, and are
+    /// paid for]
     #[arg(long, conflicts_with = "now")]
     pub destroy: bool,
     /// Permanently delete a cluster in the recycle bin, with all its backups
@@ -422,7 +461,10 @@ pub struct BackupPolicy {
 impl BackupPolicy {
     /// Nothing is to change.
     pub fn is_a_look(&self) -> bool {
-        self.manual_keep_last.is_none() && self.manual_limit.is_none() && self.min_keep.is_none() && self.from.is_none()
+        self.manual_keep_last.is_none()
+            && self.manual_limit.is_none()
+            && self.min_keep.is_none()
+            && self.from.is_none()
     }
 }
 
@@ -493,5 +535,9 @@ pub fn assignment(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     let name = name.trim();
     let value = value.trim();
-    if name.is_empty() { Err("the name is missing before the =".into()) } else { Ok((name.into(), value.into())) }
+    if name.is_empty() {
+        Err("the name is missing before the =".into())
+    } else {
+        Ok((name.into(), value.into()))
+    }
 }

@@ -30,22 +30,26 @@ pub struct Copy {
     /// Name of the new cluster
     #[arg(long, value_name = "NAME")]
     pub new: String,
-    /// Copy the present data, now and at each refresh; a backup is made first and kept for one day [default: the newest backup]
+    /// Copy the present data, now and at each refresh; a backup is made first and kept for one day
+    /// [default: the newest backup]
     #[arg(long)]
     pub latest: bool,
-    /// When to refresh the data of the copy: hourly, daily, weekly, or days and times such as 'mon-fri 06:00' [default: only manually]
+    /// When to refresh the data of the copy: hourly, daily, weekly, or days and times such as
+    /// 'mon-fri 06:00' [default: only manually]
     #[arg(long, value_name = "WHEN")]
     pub refresh: Option<String>,
     /// File with SQL to run on the copied data; use - for standard input
     #[arg(long = "run", value_name = "FILE")]
     pub script: Option<PathBuf>,
-    /// Keep this database too, with whatever the script leaves in it; can be repeated [default with --run: only the cluster's own]
+    /// Keep this database too, with whatever the script leaves in it; can be repeated [default with
+    /// --run: only the cluster's own]
     #[arg(long = "keep-database", value_name = "NAME", requires = "script")]
     pub keep_databases: Vec<String>,
     /// Plan of the copy, as listed by `mainstay plan list` [default: the plan of the cluster]
     #[arg(long, value_name = "PLAN")]
     pub plan: Option<String>,
-    /// Delete the copy after this time, such as 12h or 2d, without a final backup [default: never, or the limit of the token]
+    /// Delete the copy after this time, such as 12h or 2d, without a final backup [default: never,
+    /// or the limit of the token]
     #[arg(long, value_name = "DURATION")]
     pub expires: Option<String>,
 }
@@ -63,7 +67,8 @@ pub struct Refresh {
     /// Name or ID of the copy
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// Change the refresh schedule instead of refreshing now: hourly, daily, weekly, days and times such as 'mon-fri 06:00', or off
+    /// Change the refresh schedule instead of refreshing now: hourly, daily, weekly, days and times
+    /// such as 'mon-fri 06:00', or off
     #[arg(long, value_name = "WHEN")]
     pub every: Option<String>,
 }
@@ -99,7 +104,8 @@ pub struct TokenLimits {
     /// Plan of all copies [default: the token can choose any plan]
     #[arg(long, value_name = "PLAN", conflicts_with = "role")]
     pub plan: Option<String>,
-    /// Give each copy the present data, from a new backup of the cluster [default: the newest backup]
+    /// Give each copy the present data, from a new backup of the cluster [default: the newest
+    /// backup]
     #[arg(long, conflicts_with = "role")]
     pub latest: bool,
     /// Longest expiry of a copy that the token can ask for [default: 7d]

@@ -23,7 +23,9 @@ pub enum DatabaseVerb {
     #[command(after_help = "Example:\n  mainstay database list shop")]
     List(Of),
     /// Back up the cluster, then delete a database
-    #[command(after_help = "Open connections to the database are closed.\n\nExample:\n  mainstay database delete shop reports")]
+    #[command(
+        after_help = "Open connections to the database are closed.\n\nExample:\n  mainstay database delete shop reports"
+    )]
     Delete(DeleteDatabase),
 }
 
@@ -102,7 +104,8 @@ Examples:
     /// Allow logins of a disabled database user again
     #[command(after_help = "Example:\n  mainstay db-user enable shop analyst")]
     Enable(OneUser),
-    /// Delete a database user; the cluster's user gets its tables, and replication slots go with the last replication user
+    /// Delete a database user; the cluster's user gets its tables, and replication slots go with
+    /// the last replication user
     #[command(after_help = "Example:\n  mainstay db-user delete shop analyst")]
     Delete(OneUser),
 }
@@ -125,7 +128,8 @@ pub struct Create {
     /// Limit the user to this database; may be repeated [default: all databases]
     #[arg(long = "database", value_name = "NAME")]
     pub databases: Vec<String>,
-    /// For Redis and Valkey: limit the user to keys and channels that match this pattern; may be repeated [default: all keys]
+    /// For Redis and Valkey: limit the user to keys and channels that match this pattern; may be
+    /// repeated [default: all keys]
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub keys: Vec<String>,
     #[command(flatten)]
@@ -141,12 +145,21 @@ pub struct UserLimits {
     /// For SQL engines: the most connections that the user may have to each node, or `none`
     #[arg(long, value_name = "NUMBER", value_parser = connection_limit)]
     pub connection_limit: Option<u32>,
-    /// For PostgreSQL and MariaDB: cancel statements that run longer than this, such as 30s or 500ms, or `none`
+    /// For PostgreSQL and MariaDB: cancel statements that run longer than this, such as 30s or
+    /// 500ms, or `none`
     #[arg(long, value_name = "TIME", value_parser = statement_timeout)]
     pub statement_timeout: Option<u32>,
 }
 
-const CHANGES: [&str; 7] = ["access", "databases", "all_databases", "keys", "all_keys", "connection_limit", "statement_timeout"];
+const CHANGES: [&str; 7] = [
+    "access",
+    "databases",
+    "all_databases",
+    "keys",
+    "all_keys",
+    "connection_limit",
+    "statement_timeout",
+];
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("change").args(CHANGES).required(true).multiple(true)))]
@@ -162,7 +175,8 @@ pub struct Set {
     /// Let the user use all databases, including later ones
     #[arg(long, conflicts_with = "databases")]
     pub all_databases: bool,
-    /// For Redis and Valkey: limit the user to this pattern of keys and channels, in place of those that it has; may be repeated
+    /// For Redis and Valkey: limit the user to this pattern of keys and channels, in place of those
+    /// that it has; may be repeated
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub keys: Vec<String>,
     /// For Redis and Valkey: let the user use all keys and channels
@@ -190,10 +204,13 @@ fn connection_limit(text: &str) -> Result<u32, String> {
         return Ok(0);
     }
     let limit = text.parse::<u32>().ok().filter(|limit| *limit > 0);
-    limit.ok_or_else(|| "expected a number from 1, or none; `db-user disable` refuses all connections".into())
+    limit.ok_or_else(|| {
+        "expected a number from 1, or none; `db-user disable` refuses all connections".into()
+    })
 }
 
-/// In milliseconds. A number needs a unit: it means milliseconds in PostgreSQL, and seconds in MariaDB.
+/// In milliseconds. A number needs a unit: it means milliseconds in PostgreSQL, and seconds in
+/// MariaDB.
 fn statement_timeout(text: &str) -> Result<u32, String> {
     if ["none", "0"].contains(&text) {
         return Ok(0);

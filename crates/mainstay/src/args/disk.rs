@@ -35,7 +35,8 @@ Example:
 pub struct Free {
     /// Cluster name or ID
     pub cluster: String,
-    /// Also delete the data that restores, upgrades and failovers have replaced; they cannot be undone after that
+    /// Also delete the data that restores, upgrades and failovers have replaced; they cannot be
+    /// undone after that
     #[arg(long)]
     pub replaced_data: bool,
 }

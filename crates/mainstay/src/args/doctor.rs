@@ -33,6 +33,7 @@ Examples:
 pub struct Finding {
     /// Code of the finding, as `mainstay doctor` shows it
     pub code: String,
-    /// Name or ID of the cluster or host; leave it out for a finding of the project or the installation
+    /// Name or ID of the cluster or host; leave it out for a finding of the project or the
+    /// installation
     pub name: Option<String>,
 }

@@ -28,23 +28,27 @@ pub enum EngineVerb {
     },
     /// Install engines into Mainstay's data directory, without root
     ///
-    /// Versions are installed side by side, and existing clusters keep theirs. For a build that is installed, the command repairs files
-    /// that were changed.
+    /// Versions are installed side by side, and existing clusters keep theirs. For a build that is
+    /// installed, the command repairs files that were changed.
     #[command(after_help = "Examples:\n  mainstay engine install postgres@18 --with postgis\n  \
         mainstay engine install --from engines.tar\n  mainstay engine install --from kafka_2.13-4.1.0.tgz")]
     Install(Install),
     /// Search the channel for patch releases and newer libraries, and add them as new builds
     ///
-    /// No cluster is changed: `mainstay cluster upgrade` moves a cluster to a new build. Old builds that earlier searches found are
-    /// removed when nothing needs them.
-    #[command(after_help = "Examples:\n  mainstay engine update\n  mainstay engine update postgres --dry-run")]
+    /// No cluster is changed: `mainstay cluster upgrade` moves a cluster to a new build. Old builds
+    /// that earlier searches found are removed when nothing needs them.
+    #[command(
+        after_help = "Examples:\n  mainstay engine update\n  mainstay engine update postgres --dry-run"
+    )]
     Update {
         /// NAME or NAME@VERSION [default: all builds that are installed or in use]
         engine: Option<String>,
     },
     /// Check that the files of installed builds are unchanged, on all hosts
-    #[command(after_help = "The exit code is 8 if a file was changed, and 1 if a host could not be checked.\n\n\
-        Example:\n  mainstay engine verify postgres@18")]
+    #[command(
+        after_help = "The exit code is 8 if a file was changed, and 1 if a host could not be checked.\n\n\
+        Example:\n  mainstay engine verify postgres@18"
+    )]
     Verify {
         /// NAME, NAME@VERSION or the ID of a build [default: all installed builds]
         #[arg(value_name = "ENGINE")]
@@ -57,19 +61,23 @@ pub enum EngineVerb {
         engine: String,
     },
     /// Download engines into one file, for a machine without internet; needs no server
-    #[command(after_help = "Example:\n  mainstay engine bundle postgres@18 valkey@9 --file engines.tar\n\n\
-        Then, on the other machine:\n  mainstay engine install --from engines.tar")]
+    #[command(
+        after_help = "Example:\n  mainstay engine bundle postgres@18 valkey@9 --file engines.tar\n\n\
+        Then, on the other machine:\n  mainstay engine install --from engines.tar"
+    )]
     Bundle(Bundle),
 }
 
 #[derive(Debug, Args)]
 pub struct Install {
-    /// NAME or NAME@VERSION, as shown by `mainstay engine list --available` [default with --from: all in the file]
+    /// NAME or NAME@VERSION, as shown by `mainstay engine list --available` [default with --from:
+    /// all in the file]
     #[arg(value_name = "ENGINE", required_unless_present = "from", value_parser = names)]
     pub engines: Vec<List>,
     #[command(flatten)]
     pub with: With,
-    /// A bundle, or the makers' .tar.gz of etcd, Kafka, Keycloak, MariaDB or OpenSearch; only administrators can use this
+    /// A bundle, or the makers' .tar.gz of etcd, Kafka, Keycloak, MariaDB or OpenSearch; only
+    /// administrators can use this
     #[arg(long, value_name = "FILE")]
     pub from: Option<PathBuf>,
     /// Also install on this host now; otherwise a host gets the build when a node needs it
@@ -111,7 +119,8 @@ pub struct With {
 impl With {
     /// The version as the API takes it: `18+postgis`.
     pub fn version(&self, version: Option<String>) -> Option<String> {
-        let tags: String = self.extensions.iter().flatten().map(|name| format!("+{name}")).collect();
+        let tags: String =
+            self.extensions.iter().flatten().map(|name| format!("+{name}")).collect();
         if tags.is_empty() { version } else { Some(version.unwrap_or_default() + &tags) }
     }
 }
@@ -132,7 +141,10 @@ const CATALOGUE: &str = "MAINSTAY_ENGINE_CATALOGUE";
 impl Source {
     /// For a command that has no flags for it.
     pub fn of_environment() -> Result<Source, String> {
-        let mirror = std::env::var(MIRROR).ok().map(|url| url.parse().map_err(|why| format!("{MIRROR} {why}"))).transpose()?;
+        let mirror = std::env::var(MIRROR)
+            .ok()
+            .map(|url| url.parse().map_err(|why| format!("{MIRROR} {why}")))
+            .transpose()?;
         Ok(Source { mirror, catalogue: std::env::var_os(CATALOGUE).map(PathBuf::from) })
     }
 }

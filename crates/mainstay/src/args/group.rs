@@ -105,7 +105,8 @@ pub struct Backup {
     /// Keep the backups until they are deleted manually
     #[arg(long)]
     pub keep: bool,
-    /// Backup storage to write to; may be repeated [default: the storages in the group's schedules, or else in each member's schedules]
+    /// Backup storage to write to; may be repeated [default: the storages in the group's schedules,
+    /// or else in each member's schedules]
     #[arg(long = "storage", value_name = "STORAGE", value_parser = names)]
     pub storages: Vec<List>,
     /// Shorter retention in days for the copies in one storage, such as local=7; may be repeated

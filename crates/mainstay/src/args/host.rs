@@ -18,7 +18,8 @@ pub enum Verb {
     /// Show a host, its engines and its nodes
     #[command(after_help = "Example:\n  mainstay host show db2")]
     Show(One),
-    /// Install Mainstay on a machine and add it as a host: over SSH, or on a new machine of a provider
+    /// Install Mainstay on a machine and add it as a host: over SSH, or on a new machine of a
+    /// provider
     #[command(after_help = "\
 The machine needs systemd, and the same kind of processor as the first host. etcd, which failover needs, is installed
 with apt, there and on the first host. Hosts must reach each other on the ports 8421 to 8424.
@@ -51,7 +52,8 @@ Example:
         /// Host names or IDs [default: all hosts]
         hosts: Vec<String>,
     },
-    /// Make this Mainstay lead again after another one has replaced it, such as after a trial recovery
+    /// Make this Mainstay lead again after another one has replaced it, such as after a trial
+    /// recovery
     #[command(after_help = "\
 Run it on the machine that has the alert control_plane_replaced. Mainstay restarts there, and takes the hosts and the
 storages back. The other Mainstay then changes nothing. Its settings, and writes to the databases on its machine, are
@@ -61,7 +63,9 @@ Example:
   mainstay host take-over")]
     TakeOver,
     /// Print the public SSH key with which Mainstay signs in to machines
-    #[command(after_help = "Example:\n  mainstay host ssh-key | ssh root@10.0.0.2 'cat >> .ssh/authorized_keys'")]
+    #[command(
+        after_help = "Example:\n  mainstay host ssh-key | ssh root@10.0.0.2 'cat >> .ssh/authorized_keys'"
+    )]
     SshKey,
     /// Print the command that adds a machine as a host, if you have installed Mainstay there
     #[command(after_help = "\
@@ -93,10 +97,12 @@ Example:
         /// Set a label, or remove it with NAME=; may be repeated
         #[arg(long = "label", value_name = "NAME=VALUE", value_parser = super::cluster::assignment, group = "change")]
         labels: Vec<(String, String)>,
-        /// Whether the host takes over API, dashboard and backups if the first host fails; needs `mainstay up --store-file`
+        /// Whether the host takes over API, dashboard and backups if the first host fails; needs
+        /// `mainstay up --store-file`
         #[arg(long, value_parser = ["on", "off"], num_args = 0..=1, default_missing_value = "on", group = "change")]
         standby: Option<String>,
-        /// SSH login with which `host upgrade` reaches the host; give it again after its host key has changed
+        /// SSH login with which `host upgrade` reaches the host; give it again after its host key
+        /// has changed
         #[arg(long, value_name = "USER@ADDRESS[:PORT]", group = "change")]
         ssh: Option<String>,
         #[command(flatten)]
@@ -111,7 +117,9 @@ Example:
   mainstay host drain db2")]
     Drain(One),
     /// Allow new nodes on a drained host again
-    #[command(after_help = "Nodes that were moved away do not move back.\n\nExample:\n  mainstay host undrain db2")]
+    #[command(
+        after_help = "Nodes that were moved away do not move back.\n\nExample:\n  mainstay host undrain db2"
+    )]
     Undrain(One),
     /// Move all nodes of a host to another host, and remove the old host
     #[command(after_help = "\
@@ -163,7 +171,8 @@ pub struct Add {
     pub ssh: Option<String>,
     #[command(flatten)]
     pub sign_in: SignIn,
-    /// IP address at which other hosts reach the machine; it need not be on an interface there [default: chosen by Mainstay]
+    /// IP address at which other hosts reach the machine; it need not be on an interface there
+    /// [default: chosen by Mainstay]
     #[arg(long, value_name = "IP", conflicts_with = "provider")]
     pub address: Option<IpAddr>,
     /// Rent the machine from this provider
@@ -185,14 +194,15 @@ pub struct Add {
 
 #[derive(Debug, Args)]
 pub struct SignIn {
-    /// Private key that the machine accepts. It is used once to add Mainstay's own key, and is not stored [default: on the first
-    /// host, your keys in ~/.ssh]
+    /// Private key that the machine accepts. It is used once to add Mainstay's own key, and is not
+    /// stored [default: on the first host, your keys in ~/.ssh]
     #[arg(long, value_name = "FILE", requires = "ssh")]
     pub key_file: Option<PathBuf>,
     /// File with the user's password, in place of --key-file; - reads standard input
     #[arg(long, value_name = "FILE", requires = "ssh", conflicts_with = "key_file")]
     pub password_file: Option<PathBuf>,
-    /// Fingerprint of the machine's host key [default: that in ~/.ssh/known_hosts, or you are asked]
+    /// Fingerprint of the machine's host key [default: that in ~/.ssh/known_hosts, or you are
+    /// asked]
     #[arg(long, value_name = "SHA256:…", requires = "ssh")]
     pub fingerprint: Option<String>,
 }
@@ -226,7 +236,8 @@ Databases keep running when the agent stops; `mainstay down --engines` stops the
 Example:
   mainstay agent run")]
     Run(Run),
-    /// Print the URL and the password of a node on this machine, and start the node if it is stopped
+    /// Print the URL and the password of a node on this machine, and start the node if it is
+    /// stopped
     #[command(after_help = "\
 Use it to save the data of a replaced Mainstay, or of a cluster that a recovered Mainstay does not know. The URL has
 the node's own address, which only hosts reach. A replaced Mainstay closes the cluster's endpoint before it starts a node.
@@ -266,10 +277,12 @@ pub struct Join {
     /// Name of this host [default: the machine's host name]
     #[arg(long)]
     pub name: Option<String>,
-    /// IP address at which other hosts reach this one [default: the address from which it reaches the first host]
+    /// IP address at which other hosts reach this one [default: the address from which it reaches
+    /// the first host]
     #[arg(long, value_name = "IP")]
     pub address: Option<IpAddr>,
-    /// Allow an --address that is on no interface, but is forwarded to this machine, such as a public address at EC2
+    /// Allow an --address that is on no interface, but is forwarded to this machine, such as a
+    /// public address at EC2
     #[arg(long, requires = "address")]
     pub nat: bool,
     /// Data directory [default: $XDG_DATA_HOME/mainstay, or /var/lib/mainstay for root]
@@ -282,7 +295,8 @@ pub struct Run {
     /// Data directory [default: $XDG_DATA_HOME/mainstay, or /var/lib/mainstay for root]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// One system user that runs all databases if the agent runs as root [default: a new user for each cluster]
+    /// One system user that runs all databases if the agent runs as root [default: a new user for
+    /// each cluster]
     #[arg(long, value_name = "USER")]
     pub engine_user: Option<String>,
     /// Additional directory with unpacked engine packages; may be repeated
@@ -306,7 +320,9 @@ pub struct Coordination {
 #[derive(Debug, Subcommand)]
 pub enum CoordinationVerb {
     /// Show whether failover between hosts is possible, and where etcd runs
-    #[command(after_help = "Mainstay starts etcd as soon as three hosts have it installed.\n\nExample:\n  mainstay coordination show")]
+    #[command(
+        after_help = "Mainstay starts etcd as soon as three hosts have it installed.\n\nExample:\n  mainstay coordination show"
+    )]
     Show,
     /// Change how long a primary's host may be silent before a replica takes over
     #[command(after_help = "\
@@ -331,6 +347,14 @@ Example:
 
 /// Seconds.
 fn lease(text: &str) -> Result<f64, String> {
-    let seconds = text.trim().trim_end_matches('s').trim_end().parse().or_else(|_| super::duration(text).map(|time| time.as_secs_f64()));
-    seconds.ok().filter(|seconds: &f64| seconds.is_finite()).ok_or_else(|| "expected seconds, such as 15 or 7.5s".into())
+    let seconds = text
+        .trim()
+        .trim_end_matches('s')
+        .trim_end()
+        .parse()
+        .or_else(|_| super::duration(text).map(|time| time.as_secs_f64()));
+    seconds
+        .ok()
+        .filter(|seconds: &f64| seconds.is_finite())
+        .ok_or_else(|| "expected seconds, such as 15 or 7.5s".into())
 }

@@ -2,7 +2,8 @@
 
 use clap::{ArgGroup, Args};
 
-/// Show sessions, prepared transactions, who blocks whom, top queries and the largest tables or keys; cancel or terminate a session
+/// Show sessions, prepared transactions, who blocks whom, top queries and the largest tables or
+/// keys; cancel or terminate a session
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("end").conflicts_with_all(["since", "until", "idle"]),
@@ -43,7 +44,8 @@ pub struct Period {
     pub until: Option<String>,
 }
 
-/// List tables or keys, or show their rows and values; read-only (access is recorded in the audit log)
+/// List tables or keys, or show their rows and values; read-only (access is recorded in the audit
+/// log)
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A missing value is shown as NULL, and that text as 'NULL'. Long values are cut. For a full export, use `mainstay cluster connect`.
@@ -61,10 +63,12 @@ pub struct Browse {
     /// Database [default: the one in the cluster's connection URL]
     #[arg(long, value_name = "NAME")]
     pub database: Option<String>,
-    /// List only tables whose name contains this text, or keys that match this pattern, such as 'session:*'
+    /// List only tables whose name contains this text, or keys that match this pattern, such as
+    /// 'session:*'
     #[arg(long, conflicts_with = "name")]
     pub pattern: Option<String>,
-    /// Show only rows that meet a condition: COLUMN, then =, !=, <, <=, >, >= or contains, then a value; or COLUMN is null, or is not null (repeatable)
+    /// Show only rows that meet a condition: COLUMN, then =, !=, <, <=, >, >= or contains, then a
+    /// value; or COLUMN is null, or is not null (repeatable)
     #[arg(long, value_name = "CONDITION", requires = "name", conflicts_with = "pattern")]
     pub filter: Vec<String>,
     /// Sort the rows by these columns, such as 'total desc, name' [default: the primary key]

@@ -22,7 +22,8 @@ pub struct Maintenance {
     /// Days and time, such as 'sun 03:00-05:00', or off [default for a new window: sun 03:00-05:00]
     #[arg(long, value_name = "DAYS FROM-TO")]
     window: Option<String>,
-    /// Time zone of the window, such as Europe/Berlin [default for a new window: the time zone of the Mainstay server]
+    /// Time zone of the window, such as Europe/Berlin [default for a new window: the time zone of
+    /// the Mainstay server]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
     #[command(flatten)]
@@ -31,10 +32,12 @@ pub struct Maintenance {
 
 #[derive(Debug, Args)]
 pub struct FirstWindow {
-    /// Maintenance window, such as 'sun 03:00-05:00' [default: none; sun 03:00-05:00 with --auto-upgrade or --weekly-restart]
+    /// Maintenance window, such as 'sun 03:00-05:00' [default: none; sun 03:00-05:00 with
+    /// --auto-upgrade or --weekly-restart]
     #[arg(long, value_name = "DAYS FROM-TO")]
     maintenance_window: Option<String>,
-    /// Time zone of the maintenance window, such as Europe/Berlin [default: the time zone of the Mainstay server]
+    /// Time zone of the maintenance window, such as Europe/Berlin [default: the time zone of the
+    /// Mainstay server]
     #[arg(long, value_name = "ZONE")]
     maintenance_time_zone: Option<String>,
     #[command(flatten)]
@@ -52,8 +55,17 @@ struct WindowWork {
 }
 
 impl WindowWork {
-    fn with(&self, window: Option<String>, time_zone: Option<String>) -> Option<SetMaintenanceWindow> {
-        let change = SetMaintenanceWindow { window, time_zone, auto_upgrade: self.auto_upgrade, weekly_restart: self.weekly_restart };
+    fn with(
+        &self,
+        window: Option<String>,
+        time_zone: Option<String>,
+    ) -> Option<SetMaintenanceWindow> {
+        let change = SetMaintenanceWindow {
+            window,
+            time_zone,
+            auto_upgrade: self.auto_upgrade,
+            weekly_restart: self.weekly_restart,
+        };
         (change != SetMaintenanceWindow::default()).then_some(change)
     }
 }

@@ -50,7 +50,10 @@ Example:
         cluster: String,
     },
     /// Show the progress or the result of the latest migration into a cluster
-    #[command(visible_alias = "logs", after_help = "Example:\n  mainstay migration show shop --follow")]
+    #[command(
+        visible_alias = "logs",
+        after_help = "Example:\n  mainstay migration show shop --follow"
+    )]
     Show {
         /// Name or ID of the cluster
         cluster: String,
@@ -94,13 +97,15 @@ pub struct Start {
     pub access: Access,
 }
 
-// How to log in to a source. No doc comment: it would become the description of each command that takes it.
+// How to log in to a source. No doc comment: it would become the description of each command that
+// takes it.
 #[derive(Debug, Args)]
 pub struct Access {
     /// File with the password for the source database
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// PEM file with the CA certificates that verify the source server, instead of the system CA certificates
+    /// PEM file with the CA certificates that verify the source server, instead of the system CA
+    /// certificates
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// Encryption of the connection to the source [default: verify]
@@ -109,10 +114,12 @@ pub struct Access {
     /// How to copy the source database [default: live if the source supports it, otherwise once]
     #[arg(long, value_enum)]
     pub method: Option<Method>,
-    /// Stop a live migration if a PostgreSQL source has to keep more WAL than this for it [default: 50GB]
+    /// Stop a live migration if a PostgreSQL source has to keep more WAL than this for it [default:
+    /// 50GB]
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub max_retained: Option<u64>,
-    /// Continue even if the database tools on the cluster's host have known vulnerabilities that a malicious source could exploit
+    /// Continue even if the database tools on the cluster's host have known vulnerabilities that a
+    /// malicious source could exploit
     #[arg(long)]
     pub trust_source: bool,
 }

@@ -1,5 +1,5 @@
-//! Command-line arguments, one file for each noun. The help text documents each flag. The server validates the values, so that scripts and
-//! people get the same answer.
+//! Command-line arguments, one file for each noun. The help text documents each flag. The server
+//! validates the values, so that scripts and people get the same answer.
 
 pub mod assertions;
 pub mod attach;
@@ -53,8 +53,8 @@ pub fn names(text: &str) -> Result<List, String> {
 
 /// Managed database clusters on your own machines.
 ///
-/// Mainstay creates, monitors and backs up database clusters. It tests that the backups can be restored, and
-/// restores a cluster when data is lost.
+/// Mainstay creates, monitors and backs up database clusters. It tests that the backups can be
+/// restored, and restores a cluster when data is lost.
 #[derive(Debug, Parser)]
 #[command(
     name = "mainstay",
@@ -97,7 +97,9 @@ pub enum Command {
     /// Run a demo on this machine: create, back up, damage and restore clusters
     Demo(process::Demo),
     /// Show clusters, active alerts and running operations
-    #[command(after_help = "On a host that runs only an agent, it shows what that host knows by itself.\n\nExample:\n  mainstay status")]
+    #[command(
+        after_help = "On a host that runs only an agent, it shows what that host knows by itself.\n\nExample:\n  mainstay status"
+    )]
     Status,
     /// Show what stands between this installation and production, and what to do
     #[command(after_help = "\
@@ -173,7 +175,8 @@ Example:
     Token(nouns::Token),
     /// Show, export or check the audit log
     Audit(nouns::Audit),
-    /// Disaster recovery: restore clusters or Mainstay itself from a backup storage, using a recovery key
+    /// Disaster recovery: restore clusters or Mainstay itself from a backup storage, using a
+    /// recovery key
     Recover(Box<recover::Recover>),
     Rehearsal(rehearsal::Rehearsal),
     /// Print the OpenAPI document of the REST API
@@ -190,8 +193,8 @@ Example:
     },
 }
 
-// What every verb takes, before or after it. No doc comment: it would become the description of each
-// command that takes it.
+// What every verb takes, before or after it. No doc comment: it would become the description of
+// each command that takes it.
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(next_help_heading = "Common options")]
 pub struct Common {
@@ -204,7 +207,8 @@ pub struct Common {
     /// API token to authenticate with [default: MAINSTAY_TOKEN]
     #[arg(long)]
     pub token: Option<String>,
-    /// PEM file with CA certificates to trust in addition to the system CA certificates [default: MAINSTAY_SERVER_CA]
+    /// PEM file with CA certificates to trust in addition to the system CA certificates [default:
+    /// MAINSTAY_SERVER_CA]
     #[arg(long, value_name = "FILE")]
     pub server_ca: Option<PathBuf>,
     /// Project to use [default: the project "default"]
@@ -225,7 +229,8 @@ pub struct Common {
     /// Answer yes to all confirmation prompts
     #[arg(long, short)]
     pub yes: bool,
-    /// Never install a missing engine, not even with --yes; a restore then uses an installed version that reads the backup
+    /// Never install a missing engine, not even with --yes; a restore then uses an installed
+    /// version that reads the backup
     #[arg(long)]
     pub no_install: bool,
     /// Maximum time to wait, such as 90 (seconds), 15m or 2h
@@ -313,7 +318,11 @@ impl Args {
             true => Common::augment_args(noun).mut_args(|a| a.global(true)),
             false => Common::augment_args(noun),
         };
-        case::ignore_case(NOUNS.into_iter().fold(Args::command(), |command, noun| command.mut_subcommand(noun, common)))
+        case::ignore_case(
+            NOUNS
+                .into_iter()
+                .fold(Args::command(), |command, noun| command.mut_subcommand(noun, common)),
+        )
     }
 
     pub fn read(line: impl IntoIterator<Item = OsString>) -> Result<Args, clap::Error> {
@@ -328,7 +337,8 @@ impl Args {
     }
 }
 
-/// A directory of a list like `PATH`. It may be empty, as a variable of a script is that names nothing.
+/// A directory of a list like `PATH`. It may be empty, as a variable of a script is that names
+/// nothing.
 fn listed_dir(text: &str) -> Result<PathBuf, std::convert::Infallible> {
     Ok(text.into())
 }
@@ -340,9 +350,15 @@ pub fn named_dirs(dirs: &[PathBuf]) -> Vec<PathBuf> {
 
 /// Seconds, or with a unit.
 fn duration(text: &str) -> Result<Duration, String> {
-    let seconds = if text.bytes().all(|b| b.is_ascii_digit()) { format!("{text}s") } else { text.to_string() };
+    let seconds = if text.bytes().all(|b| b.is_ascii_digit()) {
+        format!("{text}s")
+    } else {
+        text.to_string()
+    };
     let milliseconds = amount::duration(&seconds).filter(|ms| (1000..=31_536_000_000).contains(ms));
-    milliseconds.map(Duration::from_millis).ok_or_else(|| "expected seconds or a duration such as 90s, 15m or 2h, at most one year".into())
+    milliseconds.map(Duration::from_millis).ok_or_else(|| {
+        "expected seconds or a duration such as 90s, 15m or 2h, at most one year".into()
+    })
 }
 
 #[cfg(test)]
@@ -357,14 +373,27 @@ mod tests {
 
     #[test]
     fn an_empty_list_of_directories_names_none() {
-        let Command::Up(up) = read("up --engine-dir= --engine-dir=/a: --storage-root=").unwrap().command else { panic!("it is up") };
-        assert_eq!((named_dirs(&up.engine_dirs), named_dirs(&up.storage_roots)), (vec![PathBuf::from("/a")], vec![]));
+        let Command::Up(up) =
+            read("up --engine-dir= --engine-dir=/a: --storage-root=").unwrap().command
+        else {
+            panic!("it is up")
+        };
+        assert_eq!(
+            (named_dirs(&up.engine_dirs), named_dirs(&up.storage_roots)),
+            (vec![PathBuf::from("/a")], vec![])
+        );
     }
 
     #[test]
     fn down_finds_the_data_directory_among_the_options_of_the_service() {
-        for (options, dir) in [("", None), (" --wrong --data-dir /a --listen x", Some("/a")), (" --log=info --data-dir=/b", Some("/b"))] {
-            let Command::Down(down) = read(&format!("down --engines --hand-over --{options}")).unwrap().command else {
+        for (options, dir) in [
+            ("", None),
+            (" --wrong --data-dir /a --listen x", Some("/a")),
+            (" --log=info --data-dir=/b", Some("/b")),
+        ] {
+            let Command::Down(down) =
+                read(&format!("down --engines --hand-over --{options}")).unwrap().command
+            else {
                 panic!("it is down")
             };
             assert_eq!(down.named_data_dir(), dir.map(PathBuf::from), "{options}");
@@ -374,7 +403,8 @@ mod tests {
     #[test]
     fn the_version_is_the_second_word_and_the_commit_follows() {
         let line = Args::command().render_version();
-        let commit = line.trim_end().strip_prefix(concat!("mainstay ", env!("CARGO_PKG_VERSION"))).unwrap();
+        let commit =
+            line.trim_end().strip_prefix(concat!("mainstay ", env!("CARGO_PKG_VERSION"))).unwrap();
         assert!(commit.is_empty() || commit.starts_with(" (") && commit.ends_with(')'), "{line}");
     }
 
@@ -392,23 +422,42 @@ mod tests {
 
     #[test]
     fn every_noun_is_listed() {
-        let local = ["up", "down", "agent", "gateway", "finish", "demo", "openapi", "completions", "man"];
-        let all: Vec<String> = Args::command().get_subcommands().map(|c| c.get_name().to_string()).collect();
-        assert!(all.iter().all(|c| local.contains(&c.as_str()) != NOUNS.contains(&c.as_str())), "{all:?}");
+        let local =
+            ["up", "down", "agent", "gateway", "finish", "demo", "openapi", "completions", "man"];
+        let all: Vec<String> =
+            Args::command().get_subcommands().map(|c| c.get_name().to_string()).collect();
+        assert!(
+            all.iter().all(|c| local.contains(&c.as_str()) != NOUNS.contains(&c.as_str())),
+            "{all:?}"
+        );
     }
 
     #[test]
     fn common_options_stand_anywhere() {
-        for line in ["--server http://a cluster list", "cluster --server http://a list", "cluster list --server http://a"] {
+        for line in [
+            "--server http://a cluster list",
+            "cluster --server http://a list",
+            "cluster list --server http://a",
+        ] {
             assert_eq!(read(line).unwrap().common.server.as_deref(), Some("http://a"), "{line}");
         }
-        assert_eq!(read("--output yaml cluster list -o json").unwrap().common.output, Some(Format::Json));
+        assert_eq!(
+            read("--output yaml cluster list -o json").unwrap().common.output,
+            Some(Format::Json)
+        );
         assert!(read("cluster list --wait --no-wait").is_err());
-        for line in ["backup list shop", "backup list --cluster shop", "restore list --cluster shop", "alert list --cluster shop"] {
+        for line in [
+            "backup list shop",
+            "backup list --cluster shop",
+            "restore list --cluster shop",
+            "alert list --cluster shop",
+        ] {
             let of = match read(line).unwrap().command {
                 Command::Backup(backup::Backup { verb: backup::Verb::List { of, .. } }) => of,
                 Command::Restore(restore::Restore { verb: restore::Verb::List { of } }) => of,
-                Command::Alert(notifier::Alert { verb: notifier::AlertVerb::List { of, .. } }) => of,
+                Command::Alert(notifier::Alert { verb: notifier::AlertVerb::List { of, .. } }) => {
+                    of
+                }
                 other => panic!("{other:?}"),
             };
             assert_eq!(of.name().as_deref(), Some("shop"), "{line}");
@@ -445,7 +494,10 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(up("up"), (4 << 30, 600));
-        assert_eq!(up("up --log-spool 64 --copy-again-after 5"), up("up --log-spool 64MiB --copy-again-after 5s"));
+        assert_eq!(
+            up("up --log-spool 64 --copy-again-after 5"),
+            up("up --log-spool 64MiB --copy-again-after 5s")
+        );
         assert!(read("up --log-spool 31").is_err());
         assert!(read("up --copy-again-after 2d").is_err());
     }

@@ -21,7 +21,8 @@ pub enum Verb {
     Add {
         #[command(flatten)]
         of: Of,
-        /// Host for the new node [default: one that has no node of the cluster, in another region if possible]
+        /// Host for the new node [default: one that has no node of the cluster, in another region
+        /// if possible]
         #[arg(long)]
         host: Option<String>,
         /// Shard that gets the replica [default: the one with the fewest nodes]
@@ -42,7 +43,8 @@ Example:
     Move {
         #[command(flatten)]
         one: One,
-        /// Host to move the node to [default: one that has no node of the cluster, in another region if possible]
+        /// Host to move the node to [default: one that has no node of the cluster, in another
+        /// region if possible]
         #[arg(long, visible_alias = "to")]
         host: Option<String>,
     },
@@ -90,7 +92,11 @@ Examples:
         allow_data_loss: bool,
     },
     /// Restart a node
-    #[command(name = "restart", alias = "reboot", after_help = "Example:\n  mainstay node restart shop shop-2")]
+    #[command(
+        name = "restart",
+        alias = "reboot",
+        after_help = "Example:\n  mainstay node restart shop shop-2"
+    )]
     Reboot(One),
     Logs(super::inspect::Logs),
     /// Show the CPU time, memory, disk space and connections of a node, now or over time

@@ -49,7 +49,9 @@ Examples:
     #[command(after_help = "Example:\n  mainstay notifier show ops")]
     Show(OneNotifier),
     /// Send a test message and show the response
-    #[command(after_help = "Exits with 1 if the message was not accepted.\n\nExample:\n  mainstay notifier test ops")]
+    #[command(
+        after_help = "Exits with 1 if the message was not accepted.\n\nExample:\n  mainstay notifier test ops"
+    )]
     Test(OneNotifier),
     /// Change the events, URL, secret or password of a notification channel
     #[command(after_help = "\
@@ -84,7 +86,8 @@ pub struct Add {
     /// File with that URL; use it where the URL is a secret, as with Slack, Discord and Teams
     #[arg(long, value_name = "FILE", conflicts_with = "url")]
     pub url_file: Option<PathBuf>,
-    /// For webhook: file with the secret that signs the messages [default: generated and shown once]; for ntfy: an access token
+    /// For webhook: file with the secret that signs the messages [default: generated and shown
+    /// once]; for ntfy: an access token
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
     /// For email: mail server, smtps://host[:port], or smtp://host[:port] for STARTTLS
@@ -157,7 +160,9 @@ pub enum State {
 #[derive(Debug, Subcommand)]
 pub enum AlertVerb {
     /// List alerts, newest first
-    #[command(after_help = "Examples:\n  mainstay alert list\n  mainstay alert list shop --state all")]
+    #[command(
+        after_help = "Examples:\n  mainstay alert list\n  mainstay alert list shop --state all"
+    )]
     List {
         #[command(flatten)]
         of: OfCluster,
@@ -207,7 +212,9 @@ fn threshold(text: &str) -> Result<(String, u64), String> {
     // The server checks the name of a plain number, as it may know more thresholds.
     let number = match value.parse::<u64>() {
         Ok(number) => number,
-        Err(_) => Threshold::parse(name).map_err(|e| e.message)?.parse_with_unit(value).ok_or(EXPECTED)?,
+        Err(_) => {
+            Threshold::parse(name).map_err(|e| e.message)?.parse_with_unit(value).ok_or(EXPECTED)?
+        }
     };
     Ok((name.to_string(), number))
 }

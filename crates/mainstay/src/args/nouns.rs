@@ -45,7 +45,9 @@ pub enum StorageVerb {
     #[command(after_help = "Example:\n  mainstay storage show local")]
     Show(OneStorage),
     /// Test a storage: connect to it, write data and read the data back
-    #[command(after_help = "Exits with 1 if the check fails.\n\nExample:\n  mainstay storage check local")]
+    #[command(
+        after_help = "Exits with 1 if the check fails.\n\nExample:\n  mainstay storage check local"
+    )]
     Check(OneStorage),
     Set(Box<SetStorage>),
     /// Find and repair damaged backups and WAL archives in a storage
@@ -96,10 +98,12 @@ pub struct AddStorage {
     pub name: String,
     #[command(flatten)]
     pub place: Place,
-    /// Whether the storage survives the loss of this machine [default: yes for s3, sftp, and borg over SSH]
+    /// Whether the storage survives the loss of this machine [default: yes for s3, sftp, and borg
+    /// over SSH]
     #[arg(long, value_name = "yes|no", value_parser = yes_or_no)]
     pub offsite: Option<bool>,
-    /// Full reads a month that scrubs and automatic restore tests may make together, 0 to 31 [default: 1 if off-site, else none]
+    /// Full reads a month that scrubs and automatic restore tests may make together, 0 to 31
+    /// [default: 1 if off-site, else none]
     #[arg(long, value_name = "N|none")]
     pub read_budget: Option<String>,
 }
@@ -113,9 +117,9 @@ fn yes_or_no(text: &str) -> Result<bool, &'static str> {
 pub struct Place {
     /// Kind of storage: local, s3, sftp, borg or snapshot
     ///
-    /// local: a directory on the Mainstay server; s3: a bucket on any S3-compatible server; sftp: a directory on
-    /// an SFTP server; borg: Borg repositories; snapshot: copy-on-write (reflink) copies on the same disk as
-    /// the databases
+    /// local: a directory on the Mainstay server; s3: a bucket on any S3-compatible server; sftp: a
+    /// directory on an SFTP server; borg: Borg repositories; snapshot: copy-on-write (reflink)
+    /// copies on the same disk as the databases
     #[arg(long)]
     pub kind: String,
     /// Label for the location of the storage, such as eu-west
@@ -123,8 +127,8 @@ pub struct Place {
     pub region: Option<String>,
     /// For local, sftp and snapshot: directory for the backups
     ///
-    /// local: absolute path; sftp: absolute path, or relative to the user's home directory; snapshot: a path on
-    /// the same file system as the databases [default: in the data directory]
+    /// local: absolute path; sftp: absolute path, or relative to the user's home directory;
+    /// snapshot: a path on the same file system as the databases [default: in the data directory]
     #[arg(long, value_name = "DIR")]
     pub path: Option<String>,
     /// For s3: URL of the server, such as https://s3.example.com:9000, without the bucket
@@ -174,7 +178,8 @@ pub struct Place {
     /// File with the private SSH key, for sftp and for borg over SSH
     #[arg(long, value_name = "FILE")]
     pub ssh_key_file: Option<PathBuf>,
-    /// For sftp: file with the password for the login, instead of a private key; use - for standard input
+    /// For sftp: file with the password for the login, instead of a private key; use - for standard
+    /// input
     #[arg(long, value_name = "FILE", conflicts_with = "ssh_key_file")]
     pub password_file: Option<PathBuf>,
     /// Total bandwidth limit for all transfers to and from this storage [default: no limit]
@@ -206,7 +211,8 @@ pub struct SetStorage {
     /// Maximum number of backups written at the same time; "none" removes the limit
     #[arg(long, value_name = "N|none")]
     pub parallel: Option<String>,
-    /// Full reads a month that scrubs and automatic restore tests may make together, 0 to 31; "none" removes the limit
+    /// Full reads a month that scrubs and automatic restore tests may make together, 0 to 31;
+    /// "none" removes the limit
     #[arg(long, value_name = "N|none")]
     pub read_budget: Option<String>,
     /// Label for the location of the storage, such as eu-west; "none" removes the label
@@ -233,7 +239,8 @@ pub struct SetStorage {
     /// File with the private SSH key, for sftp and for borg over SSH
     #[arg(long, value_name = "FILE")]
     pub ssh_key_file: Option<PathBuf>,
-    /// For sftp: file with the password for the login, instead of a private key; use - for standard input
+    /// For sftp: file with the password for the login, instead of a private key; use - for standard
+    /// input
     #[arg(long, value_name = "FILE", conflicts_with = "ssh_key_file")]
     pub password_file: Option<PathBuf>,
 }
@@ -374,7 +381,8 @@ pub struct RecoveryKey {
     /// Replace the key named "default" and write the new key to --file
     #[arg(long)]
     pub rotate: bool,
-    /// Write a recovery kit: the key, all storages with their credentials, Borg keys, and restore commands
+    /// Write a recovery kit: the key, all storages with their credentials, Borg keys, and restore
+    /// commands
     #[arg(long)]
     pub with_storages: bool,
 }
@@ -390,8 +398,15 @@ fn whole_days(text: &str) -> std::result::Result<Lifetime, &'static str> {
     if text.trim().eq_ignore_ascii_case("never") {
         return Ok(None);
     }
-    let with_unit = mainstay_model::amount::duration(text).filter(|ms| ms.is_multiple_of(DAY_MS)).map(|ms| (ms / DAY_MS) as i64);
-    text.trim().parse().ok().or(with_unit).map(Some).ok_or("give a whole number of days, such as 90, 90d or 12w")
+    let with_unit = mainstay_model::amount::duration(text)
+        .filter(|ms| ms.is_multiple_of(DAY_MS))
+        .map(|ms| (ms / DAY_MS) as i64);
+    text.trim()
+        .parse()
+        .ok()
+        .or(with_unit)
+        .map(Some)
+        .ok_or("give a whole number of days, such as 90, 90d or 12w")
 }
 
 /// In days; `None` never ends. Without the alias, clap would make the value of the option optional.
@@ -420,7 +435,8 @@ Examples:
         #[command(flatten)]
         limits: Box<super::copy::TokenLimits>,
     },
-    /// List API tokens, without their secrets; administrators see those of all projects, also with --project
+    /// List API tokens, without their secrets; administrators see those of all projects, also with
+    /// --project
     #[command(after_help = "Example:\n  mainstay token list")]
     List,
     /// Revoke an API token immediately
@@ -465,10 +481,14 @@ pub struct AuditFilters {
 #[derive(Debug, Subcommand)]
 pub enum AuditVerb {
     /// List the audit log, including refused actions, newest first
-    #[command(after_help = "Examples:\n  mainstay audit list --output json\n  mainstay audit list --actor user:Ada --result refused")]
+    #[command(
+        after_help = "Examples:\n  mainstay audit list --output json\n  mainstay audit list --actor user:Ada --result refused"
+    )]
     List(AuditFilters),
     /// Write the audit log to a file
-    #[command(after_help = "Example:\n  mainstay audit export --file audit.csv --since 2026-11-01T00:00:00Z")]
+    #[command(
+        after_help = "Example:\n  mainstay audit export --file audit.csv --since 2026-11-01T00:00:00Z"
+    )]
     Export {
         /// File to write; an existing file is only replaced with --yes
         #[arg(long, value_name = "FILE")]
@@ -480,6 +500,8 @@ pub enum AuditVerb {
         filters: AuditFilters,
     },
     /// Check that no entry of the audit log was changed or removed
-    #[command(after_help = "Exits with 8 if an entry was changed or removed.\n\nExample:\n  mainstay audit verify")]
+    #[command(
+        after_help = "Exits with 8 if an entry was changed or removed.\n\nExample:\n  mainstay audit verify"
+    )]
     Verify,
 }

@@ -5,11 +5,14 @@ use clap::Args;
 
 /// Start a stopped cluster, or one whose data is lost
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  mainstay cluster start shop\n  mainstay cluster start cache --empty")]
+#[command(
+    after_help = "Examples:\n  mainstay cluster start shop\n  mainstay cluster start cache --empty"
+)]
 pub struct Start {
     #[command(flatten)]
     pub named: Named,
-    /// Create an empty database, if no node has data any more; endpoints, logins, settings and backups stay
+    /// Create an empty database, if no node has data any more; endpoints, logins, settings and
+    /// backups stay
     #[arg(long)]
     pub empty: bool,
 }
@@ -31,7 +34,8 @@ pub struct ClusterStorages {
     pub storages: Vec<List>,
 }
 
-/// Send the backups and WAL archives of existing clusters to a storage, and make the first backups there
+/// Send the backups and WAL archives of existing clusters to a storage, and make the first backups
+/// there
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The storage is added to each cluster's storages, to its WAL archive, and to one of its schedules. New clusters use the

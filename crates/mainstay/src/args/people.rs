@@ -50,7 +50,9 @@ Example:
         role: String,
     },
     /// Change the role of a member
-    #[command(after_help = "A project must have at least one owner.\n\nExample:\n  mainstay member role ada@example.org admin")]
+    #[command(
+        after_help = "A project must have at least one owner.\n\nExample:\n  mainstay member role ada@example.org admin"
+    )]
     Role {
         /// User name, e-mail address or ID
         user: String,
@@ -94,7 +96,9 @@ pub enum UserVerb {
     #[command(after_help = "Example:\n  mainstay user me")]
     Me,
     /// Grant or revoke administrator rights for the installation
-    #[command(after_help = "There must be at least one administrator.\n\nExample:\n  mainstay user administrator ada on")]
+    #[command(
+        after_help = "There must be at least one administrator.\n\nExample:\n  mainstay user administrator ada on"
+    )]
     Administrator {
         /// User name, e-mail address or ID
         user: String,
@@ -119,6 +123,8 @@ Example:
   mainstay user reset-password ada")]
     ResetPassword(OneUser),
     /// Create a new link to set up the first administrator
-    #[command(after_help = "This only works while there are no users. Earlier links stop working.\n\nExample:\n  mainstay user first-link")]
+    #[command(
+        after_help = "This only works while there are no users. Earlier links stop working.\n\nExample:\n  mainstay user first-link"
+    )]
     FirstLink,
 }

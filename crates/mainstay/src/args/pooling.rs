@@ -22,7 +22,8 @@ pub struct Pooling {
     /// For how long a client keeps a server connection; `on` is `transaction`
     #[arg(value_parser = ["transaction", "session", "on", "off"])]
     pub mode: String,
-    /// Most server connections for each user and database, on each host [default: the current size, or 20]
+    /// Most server connections for each user and database, on each host [default: the current size,
+    /// or 20]
     #[arg(long, value_name = "N")]
     pub size: Option<u32>,
 }

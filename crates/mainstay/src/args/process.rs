@@ -9,9 +9,11 @@ use std::{
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct EtcdFlags {
-    /// Members of your own etcd for failover between hosts, such as https://e1:2379,https://e2:2379 [default: Mainstay runs etcd]
+    /// Members of your own etcd for failover between hosts, such as https://e1:2379,https://e2:2379
+    /// [default: Mainstay runs etcd]
     ///
-    /// Give this at every start. All hosts must reach these members, and get the certificate and its key.
+    /// Give this at every start. All hosts must reach these members, and get the certificate and
+    /// its key.
     #[arg(long, value_name = "URLS", value_delimiter = ',', requires = "etcd_ca")]
     pub etcd: Vec<String>,
     /// PEM file with the CA certificate of your etcd
@@ -27,21 +29,25 @@ pub struct EtcdFlags {
 
 #[derive(Debug, Args)]
 pub struct AcmeFlags {
-    /// Get a certificate for the name in --public-url from Let's Encrypt, and renew it; this accepts the CA's terms of service
+    /// Get a certificate for the name in --public-url from Let's Encrypt, and renew it; this
+    /// accepts the CA's terms of service
     ///
-    /// The CA must reach this machine under that name: on port 443 if --public-url has no other port, otherwise on port 80.
+    /// The CA must reach this machine under that name: on port 443 if --public-url has no other
+    /// port, otherwise on port 80.
     #[arg(long, conflicts_with_all = ["tls_cert", "tls_key"])]
     pub acme: bool,
     /// URL of the ACME directory of another CA
     #[arg(long, value_name = "URL", requires = "acme")]
     pub acme_directory: Option<String>,
-    /// PEM file with the CA certificates for verifying the HTTPS server of --acme-directory [default: those of the system]
+    /// PEM file with the CA certificates for verifying the HTTPS server of --acme-directory
+    /// [default: those of the system]
     #[arg(long, value_name = "FILE", requires = "acme_directory")]
     pub acme_directory_ca: Option<PathBuf>,
     /// E-mail address at which the CA can contact you
     #[arg(long, value_name = "ADDRESS", requires = "acme")]
     pub acme_email: Option<String>,
-    /// Answer the CA's challenge with HTTP on this port, to which port 80 is forwarded [default: 80, or none if --public-url has port 443]
+    /// Answer the CA's challenge with HTTP on this port, to which port 80 is forwarded [default:
+    /// 80, or none if --public-url has port 443]
     #[arg(long, value_name = "PORT", requires = "acme", value_parser = clap::value_parser!(u16).range(1..))]
     pub acme_http_port: Option<u16>,
 }
@@ -65,37 +71,46 @@ pub struct Up {
     /// Address of the API and the dashboard; HTTPS is used unless it is a loopback address
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8420")]
     pub listen: SocketAddr,
-    /// Local IP address on which the endpoints of new clusters listen; each cluster gets its own ports
+    /// Local IP address on which the endpoints of new clusters listen; each cluster gets its own
+    /// ports
     ///
     /// `mainstay cluster move-endpoint` moves the endpoint of an existing cluster to this address.
     #[arg(long, value_name = "IP")]
     pub endpoint_address: Option<IpAddr>,
-    /// DNS name for the endpoints of all hosts, such as db.example.com; it is used in all URLs and certificates
+    /// DNS name for the endpoints of all hosts, such as db.example.com; it is used in all URLs and
+    /// certificates
     ///
-    /// Needs --endpoint-address, and is not used for a loopback address. Point it at the floating address or at a load balancer.
+    /// Needs --endpoint-address, and is not used for a loopback address. Point it at the floating
+    /// address or at a load balancer.
     #[arg(long, value_name = "NAME", requires = "endpoint_address")]
     pub endpoint_name: Option<String>,
-    /// IP address that moves between the hosts, for example with keepalived; the endpoints of all hosts listen on it too
+    /// IP address that moves between the hosts, for example with keepalived; the endpoints of all
+    /// hosts listen on it too
     ///
     /// Each host answers on http://HOST:8425/ whether it should have the address.
     #[arg(long, value_name = "IP", requires = "endpoint_address")]
     pub floating_address: Option<IpAddr>,
     /// IP address at which other machines reach this one, to add them as hosts; it is remembered
     ///
-    /// Hosts talk to each other on the ports 8421 and 8424, with mutual TLS. See `mainstay host token`.
+    /// Hosts talk to each other on the ports 8421 and 8424, with mutual TLS. See
+    /// `mainstay host token`.
     #[arg(long, value_name = "IP")]
     pub host_address: Option<IpAddr>,
-    /// Local IP address to which --host-address is forwarded, if that is on no interface, such as a public address at EC2
+    /// Local IP address to which --host-address is forwarded, if that is on no interface, such as a
+    /// public address at EC2
     #[arg(long, value_name = "IP", requires = "host_address", conflicts_with = "store_file")]
     pub host_listen_address: Option<IpAddr>,
-    /// File with the URL of an empty PostgreSQL database, to which Mainstay moves its own database; it is remembered
+    /// File with the URL of an empty PostgreSQL database, to which Mainstay moves its own database;
+    /// it is remembered
     ///
-    /// Other hosts can then be standbys of this one: `mainstay host set NAME --standby on`. They must reach that database too.
+    /// Other hosts can then be standbys of this one: `mainstay host set NAME --standby on`. They
+    /// must reach that database too.
     #[arg(long, value_name = "FILE")]
     pub store_file: Option<PathBuf>,
     #[command(flatten)]
     pub etcd: EtcdFlags,
-    /// One system user that runs all databases if Mainstay runs as root [default: a new user for each cluster]
+    /// One system user that runs all databases if Mainstay runs as root [default: a new user for
+    /// each cluster]
     #[arg(long, value_name = "USER")]
     pub engine_user: Option<String>,
     /// Additional directory with unpacked engine packages; may be repeated
@@ -105,7 +120,8 @@ pub struct Up {
     pub source: super::engine::Source,
     /// Disk space per cluster for buffering WAL while a backup storage is unreachable
     ///
-    /// When this space is full, the oldest WAL is deleted, and the WAL archive in that storage has a gap.
+    /// When this space is full, the oldest WAL is deleted, and the WAL archive in that storage has
+    /// a gap.
     #[arg(long, value_name = "SIZE", default_value = "4GB", value_parser = spool)]
     pub log_spool: u64,
     /// URL at which browsers and scripts reach Mainstay, if different from --listen
@@ -119,11 +135,18 @@ pub struct Up {
     pub tls_key: Option<PathBuf>,
     #[command(flatten)]
     pub acme: AcmeFlags,
-    /// Delay before retrying a failed backup copy, such as 10m; the delay is multiplied by 4 after each retry
+    /// Delay before retrying a failed backup copy, such as 10m; the delay is multiplied by 4 after
+    /// each retry
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = delay)]
     pub copy_again_after: u32,
-    /// Directory in which project owners may add storages; may be repeated [default: DATA_DIR/storages]
-    #[arg(long = "storage-root", value_name = "DIR", env = "MAINSTAY_STORAGE_ROOTS", value_delimiter = ':')]
+    /// Directory in which project owners may add storages; may be repeated [default:
+    /// DATA_DIR/storages]
+    #[arg(
+        long = "storage-root",
+        value_name = "DIR",
+        env = "MAINSTAY_STORAGE_ROOTS",
+        value_delimiter = ':'
+    )]
     #[arg(value_parser = super::listed_dir)]
     pub storage_roots: Vec<PathBuf>,
     /// Log filter, such as debug or info,mainstay_control=debug
@@ -135,14 +158,22 @@ pub struct Up {
 
 /// Bytes. A number alone is MiB.
 fn spool(text: &str) -> Result<u64, String> {
-    let size = if text.bytes().all(|b| b.is_ascii_digit()) { format!("{text}MB") } else { text.to_string() };
-    amount::size(&size).filter(|bytes| *bytes >= 32 << 20).ok_or_else(|| "expected a size such as 4GB, at least 32MB".into())
+    let size = if text.bytes().all(|b| b.is_ascii_digit()) {
+        format!("{text}MB")
+    } else {
+        text.to_string()
+    };
+    amount::size(&size)
+        .filter(|bytes| *bytes >= 32 << 20)
+        .ok_or_else(|| "expected a size such as 4GB, at least 32MB".into())
 }
 
 /// Seconds.
 fn delay(text: &str) -> Result<u32, String> {
     let seconds = super::duration(text).ok().and_then(|time| u32::try_from(time.as_secs()).ok());
-    seconds.filter(|seconds| *seconds <= 86_400).ok_or_else(|| "expected seconds or a duration such as 10m, at most one day".into())
+    seconds
+        .filter(|seconds| *seconds <= 86_400)
+        .ok_or_else(|| "expected seconds or a duration such as 10m, at most one day".into())
 }
 
 #[derive(Debug, Args)]
@@ -159,7 +190,8 @@ pub struct Down {
     /// Also stop the databases and their endpoints
     #[arg(long)]
     pub engines: bool,
-    /// First promote replicas on other hosts in place of the primaries on this one, as far as that is possible
+    /// First promote replicas on other hosts in place of the primaries on this one, as far as that
+    /// is possible
     #[arg(long, requires = "engines")]
     pub hand_over: bool,
     /// Accepted for scripts; this command never prompts
@@ -171,7 +203,8 @@ pub struct Down {
 }
 
 impl Down {
-    /// The service's options are not parsed as a whole: a mistake in another one must not keep the databases from stopping.
+    /// The service's options are not parsed as a whole: a mistake in another one must not keep the
+    /// databases from stopping.
     pub fn named_data_dir(&self) -> Option<PathBuf> {
         let joined = self.up_options.iter().find_map(|word| word.strip_prefix("--data-dir="));
         let apart = self.up_options.iter().skip_while(|word| *word != "--data-dir").nth(1);

@@ -34,7 +34,9 @@ Examples:
     #[command(after_help = "Example:\n  mainstay provider list")]
     List,
     /// Change the credentials or the limit of a provider
-    #[command(after_help = "New credentials must be those of the same account.\n\nExample:\n  mainstay provider set hz --max-machines 20")]
+    #[command(
+        after_help = "New credentials must be those of the same account.\n\nExample:\n  mainstay provider set hz --max-machines 20"
+    )]
     Set {
         #[command(flatten)]
         one: One,
@@ -42,7 +44,9 @@ Examples:
         settings: Settings,
     },
     /// Try all calls of a provider that change nothing
-    #[command(after_help = "It cannot tell whether the credentials may create machines.\n\nExample:\n  mainstay provider check hz")]
+    #[command(
+        after_help = "It cannot tell whether the credentials may create machines.\n\nExample:\n  mainstay provider check hz"
+    )]
     Check(One),
     /// List the regions of a provider
     #[command(after_help = "Example:\n  mainstay provider regions hz")]
@@ -63,7 +67,9 @@ Examples:
         provider: Option<String>,
     },
     /// Destroy a machine whose host was removed
-    #[command(after_help = "For a host, use `mainstay host remove NAME --destroy`.\n\nExample:\n  mainstay provider destroy-machine db3")]
+    #[command(
+        after_help = "For a host, use `mainstay host remove NAME --destroy`.\n\nExample:\n  mainstay provider destroy-machine db3"
+    )]
     DestroyMachine {
         /// Machine name or ID
         machine: String,
@@ -73,7 +79,8 @@ Examples:
     Remove {
         #[command(flatten)]
         one: One,
-        /// Remove it although it has machines; they keep running and costing money, and their firewall is no longer updated
+        /// Remove it although it has machines; they keep running and costing money, and their
+        /// firewall is no longer updated
         #[arg(long)]
         keep_machines: bool,
     },
@@ -93,7 +100,8 @@ pub struct Which {
 
 #[derive(Debug, Args)]
 pub struct Settings {
-    /// File with an API token that may read and write, for hetzner and digitalocean; - reads standard input
+    /// File with an API token that may read and write, for hetzner and digitalocean; - reads
+    /// standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["access_key", "secret_key_file"])]
     pub token_file: Option<PathBuf>,
     /// ID of the access key, for ec2
@@ -102,7 +110,8 @@ pub struct Settings {
     /// File with the secret access key, for ec2; - reads standard input
     #[arg(long, value_name = "FILE")]
     pub secret_key_file: Option<PathBuf>,
-    /// File with public keys that may sign in to new machines, as the user admin and through the first host
+    /// File with public keys that may sign in to new machines, as the user admin and through the
+    /// first host
     #[arg(long, value_name = "FILE")]
     pub ssh_public_key_file: Option<PathBuf>,
     /// Image of new machines; it needs cloud-init, systemd and apt [default: the newest Debian]
@@ -116,13 +125,15 @@ pub struct Settings {
 // For commands that have a --plan.
 #[derive(Debug, Args)]
 pub struct NewMachines {
-    /// Rent a machine for each new node from this provider; --plan is then one of `mainstay provider plans`
+    /// Rent a machine for each new node from this provider; --plan is then one of
+    /// `mainstay provider plans`
     #[arg(long, requires_all = ["region", "plan"])]
     pub provider: Option<String>,
     /// Region of the new machines; see `mainstay provider regions`
     #[arg(long, requires = "provider")]
     pub region: Option<String>,
-    /// Do not install etcd, which failover between hosts needs, on the new machines and the first host
+    /// Do not install etcd, which failover between hosts needs, on the new machines and the first
+    /// host
     #[arg(long, requires = "provider")]
     pub no_etcd: bool,
 }

@@ -40,10 +40,12 @@ Examples:
            --secret-key-file ./secret --key recovery.key")]
 #[command(mut_arg("kind", |kind| kind.required(false)))]
 pub struct Recover {
-    /// Location of the backups: a directory, or the name of a storage in the recovery kit or on the Mainstay server
+    /// Location of the backups: a directory, or the name of a storage in the recovery kit or on the
+    /// Mainstay server
     #[arg(long, value_name = "STORAGE", conflicts_with = "kind")]
     pub from: Option<String>,
-    /// File with the recovery key or recovery kit, written by `mainstay project recovery-key`, or with the control-plane kit
+    /// File with the recovery key or recovery kit, written by `mainstay project recovery-key`, or
+    /// with the control-plane kit
     #[arg(long, value_name = "FILE")]
     pub key: PathBuf,
     #[command(flatten)]
@@ -57,10 +59,12 @@ pub struct Recover {
     /// New name for the cluster [default: its old name]
     #[arg(long = "as", value_name = "NEW", requires = "cluster")]
     pub name: Option<String>,
-    /// For s3 with versioning or object lock: read the bucket as it was at this time, without writing to it
+    /// For s3 with versioning or object lock: read the bucket as it was at this time, without
+    /// writing to it
     #[arg(long, value_name = "TIME")]
     pub as_of: Option<String>,
-    /// Restore the data of Mainstay itself (clusters, schedules, users, secrets) to an empty --data-dir
+    /// Restore the data of Mainstay itself (clusters, schedules, users, secrets) to an empty
+    /// --data-dir
     #[arg(long)]
     pub control_plane: bool,
     /// Additional directory with unpacked engine packages; may be repeated
@@ -78,25 +82,31 @@ pub struct All {
     /// Restore Mainstay and every lost cluster to an empty --data-dir
     #[arg(long = "all", id = "all", conflicts_with_all = ["cluster", "control_plane"])]
     pub is_wanted: bool,
-    /// With --all: restore no cluster to a later time than this, such as "2026-12-31 14:05" [default: the newest archived moment]
+    /// With --all: restore no cluster to a later time than this, such as "2026-12-31 14:05"
+    /// [default: the newest archived moment]
     #[arg(long, value_name = "TIME", requires = "all")]
     pub until: Option<String>,
-    /// With --all: only prove that the recovery works, and measure it; safe beside a running Mainstay, also with a read-only key
+    /// With --all: only prove that the recovery works, and measure it; safe beside a running
+    /// Mainstay, also with a read-only key
     #[arg(long, requires = "all")]
     pub rehearse: bool,
     /// With --rehearse: also write the report to this file, in Markdown
     #[arg(long, value_name = "FILE", requires = "rehearse")]
     pub report: Option<PathBuf>,
-    /// With --all: go on without this storage if it cannot be read, although it may have newer data; may be repeated
+    /// With --all: go on without this storage if it cannot be read, although it may have newer
+    /// data; may be repeated
     #[arg(long = "without-storage", value_name = "STORAGE", requires = "all")]
     pub without_storages: Vec<String>,
-    /// With --all: keep hosts that do not answer, and restore no cluster that has a node on one of them
+    /// With --all: keep hosts that do not answer, and restore no cluster that has a node on one of
+    /// them
     #[arg(long, requires = "all", conflicts_with = "rehearse")]
     pub keep_hosts: bool,
-    /// With --all: IP address for the endpoints [default: the old one if this machine has it, else its private address, else 127.0.0.1]
+    /// With --all: IP address for the endpoints [default: the old one if this machine has it, else
+    /// its private address, else 127.0.0.1]
     #[arg(long, value_name = "IP", requires = "all", conflicts_with = "rehearse")]
     pub endpoint_address: Option<IpAddr>,
-    /// With --all: IP address at which other hosts reach this machine [default: its address on the route to the old one]
+    /// With --all: IP address at which other hosts reach this machine [default: its address on the
+    /// route to the old one]
     #[arg(long, value_name = "IP", requires = "all", conflicts_with = "rehearse")]
     pub host_address: Option<IpAddr>,
     /// With --all: one system user that runs all databases, as for `mainstay up`

@@ -3,7 +3,8 @@
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
-/// Rehearse the disaster recovery on the Mainstay server, once or on a schedule (administrators only)
+/// Rehearse the disaster recovery on the Mainstay server, once or on a schedule (administrators
+/// only)
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A rehearsal restores Mainstay and each cluster from the off-site storages into a scratch directory, checks the data, and
@@ -25,7 +26,9 @@ pub enum Verb {
     #[command(after_help = "Example:\n  mainstay rehearsal list")]
     List,
     /// Show the result of a rehearsal, or save it as a report
-    #[command(after_help = "Examples:\n  mainstay rehearsal show\n  mainstay rehearsal show rh_… --report rehearsal.md")]
+    #[command(
+        after_help = "Examples:\n  mainstay rehearsal show\n  mainstay rehearsal show rh_… --report rehearsal.md"
+    )]
     Show {
         /// ID of the rehearsal
         #[arg(value_name = "REHEARSAL", default_value = "latest")]
@@ -35,7 +38,9 @@ pub enum Verb {
         report: Option<PathBuf>,
     },
     /// Run a rehearsal now
-    #[command(after_help = "Exits with 1 if the rehearsal fails.\n\nExample:\n  mainstay rehearsal run")]
+    #[command(
+        after_help = "Exits with 1 if the rehearsal fails.\n\nExample:\n  mainstay rehearsal run"
+    )]
     Run,
     /// Repeat the rehearsal regularly, or stop that
     #[command(after_help = "\
@@ -65,8 +70,11 @@ fn interval(text: &str) -> Result<Interval, String> {
         "weekly" => Ok(Some(7)),
         "monthly" => Ok(Some(30)),
         days => {
-            let days = super::schedule::days_long(days).ok().and_then(|days| u32::try_from(days).ok());
-            days.map(Some).ok_or_else(|| "expected daily, weekly, monthly, a number of days such as 14d, or off".into())
+            let days =
+                super::schedule::days_long(days).ok().and_then(|days| u32::try_from(days).ok());
+            days.map(Some).ok_or_else(|| {
+                "expected daily, weekly, monthly, a number of days such as 14d, or off".into()
+            })
         }
     }
 }

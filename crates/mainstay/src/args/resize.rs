@@ -52,15 +52,21 @@ pub struct Size {
     /// Memory, such as 8GB [default: as the cluster's nodes have now]
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     memory: Option<u64>,
-    /// Disk space, such as 100GB; checked, but not enforced [default: as the cluster's nodes have now]
+    /// Disk space, such as 100GB; checked, but not enforced [default: as the cluster's nodes have
+    /// now]
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     disk: Option<u64>,
 }
 
 impl Size {
     pub fn given(self) -> Option<NodeSize> {
-        Some(NodeSize { plan: self.plan, cpus: self.cpus, memory_bytes: self.memory, storage_bytes: self.disk })
-            .filter(|size| *size != NodeSize::default())
+        Some(NodeSize {
+            plan: self.plan,
+            cpus: self.cpus,
+            memory_bytes: self.memory,
+            storage_bytes: self.disk,
+        })
+        .filter(|size| *size != NodeSize::default())
     }
 }
 

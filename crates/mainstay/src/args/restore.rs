@@ -81,13 +81,15 @@ Example:
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("target").required(true))]
 pub struct Wanted {
-    /// Backup ID, or `latest` for the newest good backup of the source cluster [default: the newest backup before --until]
+    /// Backup ID, or `latest` for the newest good backup of the source cluster [default: the newest
+    /// backup before --until]
     #[arg(required_unless_present = "until")]
     pub backup: Option<String>,
-    /// Point in time to restore to, such as '2026-11-30 14:05:00', 'yesterday 14:05' or '5 minutes ago'
+    /// Point in time to restore to, such as '2026-11-30 14:05:00', 'yesterday 14:05' or '5 minutes
+    /// ago'
     ///
-    /// You can add a time zone: '2026-11-30 14:05 Europe/Berlin'. The default is the time zone of the machine where you run
-    /// this command.
+    /// You can add a time zone: '2026-11-30 14:05 Europe/Berlin'. The default is the time zone of
+    /// the machine where you run this command.
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
     /// Source cluster, if no backup ID is given [default: the cluster given with --to]
@@ -96,7 +98,8 @@ pub struct Wanted {
     /// Existing cluster to restore to; its data is replaced
     #[arg(long, value_name = "CLUSTER", group = "target")]
     pub to: Option<String>,
-    /// Restore to a new cluster with this name; with PostgreSQL, the first database and its user get this name too
+    /// Restore to a new cluster with this name; with PostgreSQL, the first database and its user
+    /// get this name too
     #[arg(long, value_name = "NAME", group = "target")]
     pub new: Option<String>,
     /// Number of shards of the cluster of --new; 0 for none [default: as many as the backup has]
@@ -105,17 +108,21 @@ pub struct Wanted {
     /// Storage to read the backup from [default: any storage with a good copy]
     #[arg(long)]
     pub storage: Option<String>,
-    /// Use the data even if counts of tables, rows or keys differ from those in the backup; the differences are listed
+    /// Use the data even if counts of tables, rows or keys differ from those in the backup; the
+    /// differences are listed
     ///
     /// All other checks must pass. The option is recorded in the audit log.
     #[arg(long)]
     pub accept_differences: bool,
-    /// Overwrite the files of the cluster where they differ from the backup; needs no space for a second copy
+    /// Overwrite the files of the cluster where they differ from the backup; needs no space for a
+    /// second copy
     ///
-    /// The outage is longer, and `mainstay restore undo` restores a safety backup, which is made after writes have stopped.
+    /// The outage is longer, and `mainstay restore undo` restores a safety backup, which is made
+    /// after writes have stopped.
     #[arg(long, conflicts_with = "new")]
     pub delta: bool,
-    /// With --delta, make no safety backup: the current data is lost, and the restore cannot be undone
+    /// With --delta, make no safety backup: the current data is lost, and the restore cannot be
+    /// undone
     #[arg(long, requires = "delta")]
     pub skip_safety_backup: bool,
 }
@@ -123,7 +130,8 @@ pub struct Wanted {
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("place").required(true))]
 pub struct Extract {
-    /// Backup ID, or `latest` for the newest good backup of the source cluster [default: the newest backup before --until]
+    /// Backup ID, or `latest` for the newest good backup of the source cluster [default: the newest
+    /// backup before --until]
     #[arg(required_unless_present = "until")]
     pub backup: Option<String>,
     /// Table to restore, with or without its schema, such as orders or 'old."Orders"'
@@ -132,13 +140,15 @@ pub struct Extract {
     /// Restore the keys that match this pattern, such as 'session:*'
     #[arg(long, value_name = "PATTERN", conflicts_with = "table")]
     pub keys: Option<String>,
-    /// Database that contains the table; without --table, the whole database is restored [default: the cluster's database]
+    /// Database that contains the table; without --table, the whole database is restored [default:
+    /// the cluster's database]
     #[arg(long, value_name = "NAME")]
     pub database: Option<String>,
     /// Running cluster to restore into
     #[arg(long, value_name = "CLUSTER", group = "place")]
     pub to: Option<String>,
-    /// File to write the table to: .csv for the rows, .sql for SQL statements that recreate the table
+    /// File to write the table to: .csv for the rows, .sql for SQL statements that recreate the
+    /// table
     #[arg(long, value_name = "FILE", group = "place", conflicts_with = "keys")]
     pub file: Option<PathBuf>,
     /// Name of the restored table or database [default: the name in the backup]

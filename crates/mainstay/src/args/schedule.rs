@@ -39,7 +39,9 @@ Examples:
     #[command(after_help = "Example:\n  mainstay schedule show shop")]
     Show(One),
     /// List the schedules of the project, a cluster or a group
-    #[command(after_help = "Examples:\n  mainstay schedule list shop\n  mainstay schedule list --group store")]
+    #[command(
+        after_help = "Examples:\n  mainstay schedule list shop\n  mainstay schedule list --group store"
+    )]
     List {
         #[command(flatten)]
         of: OfCluster,
@@ -120,7 +122,8 @@ pub struct Set {
     pub overlap: Option<Overlap>,
 }
 
-/// Rules of retention. A backup stays as long as any of them keeps it; one that is not named stays as it is.
+/// Rules of retention. A backup stays as long as any of them keeps it; one that is not named stays
+/// as it is.
 #[derive(Debug, Args)]
 pub struct Keep {
     /// Days to keep each backup, such as 30 or 2w; "none" removes this rule
@@ -129,9 +132,11 @@ pub struct Keep {
     /// Number of newest backups to keep, regardless of age; "none" removes this rule
     #[arg(long, value_name = "N", value_parser = rule::<u32>)]
     pub keep_last: Option<Rule<u32>>,
-    /// Number of hourly, daily, weekly, monthly and yearly backups to keep; "none" removes this rule
+    /// Number of hourly, daily, weekly, monthly and yearly backups to keep; "none" removes this
+    /// rule
     ///
-    /// For example, daily=7,weekly=4 keeps the newest backup of each of 7 days and of each of 4 weeks.
+    /// For example, daily=7,weekly=4 keeps the newest backup of each of 7 days and of each of 4
+    /// weeks.
     #[arg(long, value_name = "RULES", value_parser = gfs)]
     pub gfs: Option<Rule<Gfs>>,
     /// Keep the newest backups up to this total size, such as 200GB; "none" removes this rule
@@ -160,16 +165,27 @@ fn some_days(text: &str) -> Result<Rule<i64>, String> {
 /// Whole days: `30`, `30 days`, `2w`.
 pub fn days_long(text: &str) -> Result<i64, String> {
     const DAY: u64 = 86_400_000;
-    let long = || amount::duration(text).filter(|long| *long > 0 && long.is_multiple_of(DAY)).map(|long| (long / DAY) as i64);
-    text.trim().parse().ok().or_else(long).ok_or_else(|| "expected a number of days, such as 30 or 2w".into())
+    let long = || {
+        amount::duration(text)
+            .filter(|long| *long > 0 && long.is_multiple_of(DAY))
+            .map(|long| (long / DAY) as i64)
+    };
+    text.trim()
+        .parse()
+        .ok()
+        .or_else(long)
+        .ok_or_else(|| "expected a number of days, such as 30 or 2w".into())
 }
 
 fn size(text: &str) -> Result<Rule<u64>, String> {
-    named(text, |text| amount::size(text).ok_or_else(|| "expected a size such as 200GB, or \"none\"".into()))
+    named(text, |text| {
+        amount::size(text).ok_or_else(|| "expected a size such as 200GB, or \"none\"".into())
+    })
 }
 
 fn gfs(text: &str) -> Result<Rule<Gfs>, String> {
-    const KNOWN: &str = "expected one or more of hourly=N,daily=N,weekly=N,monthly=N,yearly=N, or \"none\"";
+    const KNOWN: &str =
+        "expected one or more of hourly=N,daily=N,weekly=N,monthly=N,yearly=N, or \"none\"";
     let read = |text: &str| {
         let mut gfs = Gfs::default();
         for one in text::list(text) {
@@ -217,7 +233,10 @@ mod tests {
         assert!(some_days("36h").is_err());
         assert!(some_days("soon").is_err());
         assert_eq!(size("2GiB"), Ok(Rule(Some(2 << 30))));
-        assert_eq!(gfs("daily=7, weekly=4"), Ok(Rule(Some(Gfs { daily: 7, weekly: 4, ..Gfs::default() }))));
+        assert_eq!(
+            gfs("daily=7, weekly=4"),
+            Ok(Rule(Some(Gfs { daily: 7, weekly: 4, ..Gfs::default() })))
+        );
         for bad in ["", "daily", "daily=x", "fortnightly=1", "daily=-1"] {
             assert!(gfs(bad).is_err(), "{bad}");
         }
@@ -233,8 +252,13 @@ mod tests {
             assert!(copy_days(bad).is_err(), "{bad}");
             assert!(copies_days(bad).is_err(), "{bad}");
         }
-        for both in ["local=7,far=30", "local=7; far=30 days", "local=7 far=30", "local=1w\nfar=30"] {
-            assert_eq!(copies_days(both), Ok(vec![("local".into(), 7), ("far".into(), 30)]), "{both}");
+        for both in ["local=7,far=30", "local=7; far=30 days", "local=7 far=30", "local=1w\nfar=30"]
+        {
+            assert_eq!(
+                copies_days(both),
+                Ok(vec![("local".into(), 7), ("far".into(), 30)]),
+                "{both}"
+            );
         }
     }
 

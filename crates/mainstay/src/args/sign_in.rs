@@ -19,7 +19,9 @@ pub struct SecondFactor {
 #[derive(Debug, Subcommand)]
 pub enum SecondFactorVerb {
     /// Show your second factor
-    #[command(after_help = "This needs `mainstay login`.\n\nExample:\n  mainstay second-factor show")]
+    #[command(
+        after_help = "This needs `mainstay login`.\n\nExample:\n  mainstay second-factor show"
+    )]
     Show,
     /// Set up or replace your authenticator app and recovery codes
     #[command(after_help = "\
@@ -36,7 +38,8 @@ This needs `mainstay login`. It asks for your password and a code, one line each
 Example:
   mainstay second-factor disable")]
     Disable,
-    /// Require a second factor for every sign-in with a password, or show the policy (administrators only)
+    /// Require a second factor for every sign-in with a password, or show the policy
+    /// (administrators only)
     #[command(after_help = "\
 Users with a password and no second factor are signed out, and must set one up when they sign in again. API tokens
 keep working.
@@ -48,7 +51,8 @@ Example:
         #[arg(value_parser = ["on", "off"])]
         switch: Option<String>,
     },
-    /// Remove the second factor of a user who has lost it, and sign the user out (administrators only)
+    /// Remove the second factor of a user who has lost it, and sign the user out (administrators
+    /// only)
     #[command(after_help = "Example:\n  mainstay second-factor reset ada")]
     Reset(OneUser),
 }

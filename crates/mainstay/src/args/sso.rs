@@ -24,7 +24,9 @@ Example:
     #[command(after_help = "Example:\n  mainstay sso show")]
     Show,
     /// Give the members of a group a role in the project, or make them administrators
-    #[command(after_help = "Examples:\n  mainstay sso map dba --role admin --project shop\n  mainstay sso map platform --administrator")]
+    #[command(
+        after_help = "Examples:\n  mainstay sso map dba --role admin --project shop\n  mainstay sso map platform --administrator"
+    )]
     Map {
         /// Name of the group, as the provider sends it; dba also matches the path /dba
         group: String,
@@ -83,7 +85,8 @@ pub struct ProviderOptions {
     /// Claim that lists a person's groups, or a path such as realm_access.roles [default: groups]
     #[arg(long, value_name = "CLAIM")]
     pub groups_claim: Option<String>,
-    /// Scopes to request besides openid [default: profile and email, and groups and offline_access if the provider offers them]
+    /// Scopes to request besides openid [default: profile and email, and groups and offline_access
+    /// if the provider offers them]
     #[arg(long, value_name = "SCOPES")]
     pub scopes: Vec<String>,
     /// PEM file with CA certificates to trust for the provider; an empty file removes them

@@ -1,4 +1,5 @@
-//! Hidden flags with which tests take timing and background work out of their results. CONTRIBUTING.md describes them.
+//! Hidden flags with which tests take timing and background work out of their results.
+//! CONTRIBUTING.md describes them.
 
 use clap::{Args, ValueEnum};
 use mainstay_control::tasks;
@@ -32,13 +33,20 @@ impl TestFlags {
     }
 
     pub fn task_overrides(self) -> tasks::Overrides {
-        tasks::Overrides { disabled: self.disable_task.into_iter().collect(), periods: self.task_period.into_iter().collect() }
+        tasks::Overrides {
+            disabled: self.disable_task.into_iter().collect(),
+            periods: self.task_period.into_iter().collect(),
+        }
     }
 }
 
 fn task_period(text: &str) -> Result<(String, Duration), String> {
-    let parsed = text.split_once('=').and_then(|(name, time)| Some((name.to_string(), super::duration(time).ok()?)));
-    parsed.filter(|(_, period)| !period.is_zero()).ok_or_else(|| "expected a task and a duration, such as archive_wal=3s".into())
+    let parsed = text
+        .split_once('=')
+        .and_then(|(name, time)| Some((name.to_string(), super::duration(time).ok()?)));
+    parsed
+        .filter(|(_, period)| !period.is_zero())
+        .ok_or_else(|| "expected a task and a duration, such as archive_wal=3s".into())
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, ValueEnum)]

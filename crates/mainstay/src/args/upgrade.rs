@@ -24,7 +24,8 @@ pub struct Upgrade {
     /// Cluster name or ID
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// Version to upgrade to, such as 17 or 17.2; Mainstay offers to install one that is missing [default: the newest minor version]
+    /// Version to upgrade to, such as 17 or 17.2; Mainstay offers to install one that is missing
+    /// [default: the newest minor version]
     #[arg(long, value_name = "VERSION")]
     pub to: Option<String>,
     #[command(flatten)]

@@ -42,37 +42,61 @@ pub(crate) async fn allow(s: &Session, a: Allow) -> Outcome {
         return Ok(Exit::Done);
     };
     let locked_out = ask_before_lockout(s, &a.name, &list).await?;
-    if s.perform(routes::set_allow_list(&a.name, &SetAllowList { allow_list: list })).await?.is_some() {
+    if s.perform(routes::set_allow_list(&a.name, &SetAllowList { allow_list: list }))
+        .await?
+        .is_some()
+    {
         s.show(&s.get(routes::show_allow_list(&a.name)).await?)?;
         if let Some(own) = locked_out {
-            note(format!("to allow your own address again: mainstay cluster allow {} --add {own}", a.name));
+            note(format!(
+                "to allow your own address again: mainstay cluster allow {} --add {own}",
+                a.name
+            ));
         }
     }
     Ok(Exit::Done)
 }
 
-/// The caller's own address if the list leaves it out, which a script is only warned of: most of them run on the host of
-/// Mainstay and allow the addresses of others. What is no list is for the server to refuse.
-async fn ask_before_lockout(s: &Session, name: &str, list: &[AllowListEntry]) -> Outcome<Option<IpAddr>> {
-    let Ok(entries) = list.iter().map(|e| AllowEntry::parse(&e.cidr, "", 0)).collect::<Result<Vec<_>, _>>() else { return Ok(None) };
+/// The caller's own address if the list leaves it out, which a script is only warned of: most of
+/// them run on the host of Mainstay and allow the addresses of others. What is no list is for the
+/// server to refuse.
+async fn ask_before_lockout(
+    s: &Session,
+    name: &str,
+    list: &[AllowListEntry],
+) -> Outcome<Option<IpAddr>> {
+    let Ok(entries) =
+        list.iter().map(|e| AllowEntry::parse(&e.cidr, "", 0)).collect::<Result<Vec<_>, _>>()
+    else {
+        return Ok(None);
+    };
     let Ok(own) = s.get(routes::show_me()).await?.address.parse() else { return Ok(None) };
     if allow_list::allows(&entries, own) {
         return Ok(None);
     }
-    let what = format!("your own address {own} is not in the new list: you will not be able to connect to {name} from this machine");
+    let what = format!(
+        "your own address {own} is not in the new list: you will not be able to connect to {name} from this machine"
+    );
     s.agree(&what, name).await.map(|()| Some(own))
 }
 
 /// The whole list as it should be; `None` where nothing was asked for.
 async fn changed(s: &Session, a: &Allow) -> Outcome<Option<Vec<AllowListEntry>>> {
-    let noted = |cidrs: Vec<String>| cidrs.into_iter().map(|cidr| AllowListEntry { cidr, note: a.note.clone() }).collect::<Vec<_>>();
+    let noted = |cidrs: Vec<String>| {
+        cidrs
+            .into_iter()
+            .map(|cidr| AllowListEntry { cidr, note: a.note.clone() })
+            .collect::<Vec<_>>()
+    };
     if a.clear {
         return Ok(Some(vec![]));
     }
     if let Some(set) = &a.set {
         let set = input::list(set);
         if set.is_empty() {
-            return Err(Failure::usage("--set needs at least one address; to allow every address, use --clear"));
+            return Err(Failure::usage(
+                "--set needs at least one address; to allow every address, use --clear",
+            ));
         }
         return Ok(Some(noted(set)));
     }
@@ -80,17 +104,25 @@ async fn changed(s: &Session, a: &Allow) -> Outcome<Option<Vec<AllowListEntry>>>
         return Ok(None);
     }
     let now = s.get(routes::show_allow_list(&a.name)).await?;
-    let mut list: Vec<AllowListEntry> =
-        now.allow_list.into_iter().map(|e| AllowListEntry { cidr: e.cidr.to_string(), note: e.note }).collect();
+    let mut list: Vec<AllowListEntry> = now
+        .allow_list
+        .into_iter()
+        .map(|e| AllowListEntry { cidr: e.cidr.to_string(), note: e.note })
+        .collect();
     for cidr in input::list(a.remove.as_deref().unwrap_or_default()) {
         let before = list.len();
         list.retain(|e| !same(&e.cidr, &cidr));
         if list.len() == before {
-            return Err(Failure::new(Exit::NotFound, format!("{cidr} is not in the allow-list of {}", a.name)));
+            return Err(Failure::new(
+                Exit::NotFound,
+                format!("{cidr} is not in the allow-list of {}", a.name),
+            ));
         }
     }
     if list.is_empty() && a.remove.is_some() {
-        note("warning: this removes the last entry of the allow-list, so that every address may connect");
+        note(
+            "warning: this removes the last entry of the allow-list, so that every address may connect",
+        );
     }
     list.extend(noted(input::list(a.add.as_deref().unwrap_or_default())));
     Ok(Some(list))
@@ -98,12 +130,17 @@ async fn changed(s: &Session, a: &Allow) -> Outcome<Option<Vec<AllowListEntry>>>
 
 /// `192.0.2.7` and `192.0.2.7/32` are one entry.
 fn same(kept: &str, typed: &str) -> bool {
-    kept == typed || allow_list::network(kept).is_some_and(|kept| allow_list::network(typed) == Some(kept))
+    kept == typed
+        || allow_list::network(kept).is_some_and(|kept| allow_list::network(typed) == Some(kept))
 }
 
 impl Show for Credentials {
     fn people(&self) -> String {
-        let tls_url = self.tls_url.iter().filter(|url| **url != self.url).map(|url| ("url with TLS", url.clone()));
+        let tls_url = self
+            .tls_url
+            .iter()
+            .filter(|url| **url != self.url)
+            .map(|url| ("url with TLS", url.clone()));
         let rows = [
             ("user", self.user.clone()),
             ("password", self.password.clone()),
@@ -117,8 +154,13 @@ impl Show for Credentials {
                 .into_iter()
                 .chain(tls_url)
                 .chain(self.pooled_url.iter().map(|url| ("pooled url", url.clone())))
-                .chain((!self.addresses.is_empty()).then(|| ("address on each host", self.addresses.join(", "))))
-                .chain(self.all_hosts_url.iter().map(|url| ("libpq url with all hosts", url.clone())))
+                .chain(
+                    (!self.addresses.is_empty())
+                        .then(|| ("address on each host", self.addresses.join(", "))),
+                )
+                .chain(
+                    self.all_hosts_url.iter().map(|url| ("libpq url with all hosts", url.clone())),
+                )
                 .chain(self.note.iter().map(|note| ("note", note.clone())))
                 .collect::<Vec<_>>(),
         )
@@ -130,8 +172,15 @@ impl Show for AllowList {
         if self.allow_list.is_empty() {
             return "the allow-list is empty: every address may connect".into();
         }
-        let list = grid(&["cidr", "note"], self.allow_list.iter().map(|e| vec![e.cidr.to_string(), e.note.clone()]));
-        [list].into_iter().chain(allow_list::notes(&self.allow_list).into_iter().map(String::from)).collect::<Vec<_>>().join("\n\n")
+        let list = grid(
+            &["cidr", "note"],
+            self.allow_list.iter().map(|e| vec![e.cidr.to_string(), e.note.clone()]),
+        );
+        [list]
+            .into_iter()
+            .chain(allow_list::notes(&self.allow_list).into_iter().map(String::from))
+            .collect::<Vec<_>>()
+            .join("\n\n")
     }
 }
 

@@ -8,7 +8,10 @@ use crate::{
     output::{Show, bytes, cell, grid, local, note, or_dash, seconds, word, yes_no},
     session::Session,
 };
-use mainstay_api_types::{DbSession, DbSessionState, LargeItem, Largest, PreparedTransaction, QueryStats, TopQueries, routes};
+use mainstay_api_types::{
+    DbSession, DbSessionState, LargeItem, Largest, PreparedTransaction, QueryStats, TopQueries,
+    routes,
+};
 use mainstay_model::{browse::cut, text::count};
 use serde::Serialize;
 
@@ -29,9 +32,12 @@ struct Report {
 pub(crate) async fn run(s: &Session, a: Activity) -> Outcome {
     let period = input::period(a.period)?;
     let found = s.get(routes::list_db_sessions(&a.cluster)).await?;
-    if let Some((id, verb)) = a.cancel.map(|id| (id, "cancel")).or(a.terminate.map(|id| (id, "terminate"))) {
+    if let Some((id, verb)) =
+        a.cancel.map(|id| (id, "cancel")).or(a.terminate.map(|id| (id, "terminate")))
+    {
         let node = a.node.map_or_else(|| node_of(&found.sessions, id), Ok)?;
-        let route = if a.cancel.is_some() { routes::cancel_query } else { routes::terminate_session };
+        let route =
+            if a.cancel.is_some() { routes::cancel_query } else { routes::terminate_session };
         let ask = route(&a.cluster, &node, &id.to_string());
         if s.at_once(ask, &format!("{verb} session {id} on {node}")).await?.is_some() {
             note(if a.cancel.is_some() {
@@ -42,10 +48,12 @@ pub(crate) async fn run(s: &Session, a: Activity) -> Outcome {
         }
         return Ok(Exit::Done);
     }
-    let top_queries = s.get(routes::show_top_queries(&a.cluster).with_query(&input::pairs(&period))).await;
+    let top_queries =
+        s.get(routes::show_top_queries(&a.cluster).with_query(&input::pairs(&period))).await;
     // The keys of shards are not listed.
     let has_shards = !cluster::get(s, &a.cluster).await?.shards.is_empty();
-    let largest = if has_shards { Ok(None) } else { s.get(routes::show_largest(&a.cluster)).await.map(Some) };
+    let largest =
+        if has_shards { Ok(None) } else { s.get(routes::show_largest(&a.cluster)).await.map(Some) };
     s.show(&Report {
         sessions: found.sessions,
         prepared_transactions: found.prepared_transactions,
@@ -66,8 +74,13 @@ pub(crate) async fn run(s: &Session, a: Activity) -> Outcome {
 fn node_of(sessions: &[DbSession], id: u64) -> Outcome<String> {
     match sessions.iter().filter(|session| session.id == id).collect::<Vec<_>>()[..] {
         [session] => Ok(session.node.clone()),
-        [] => Err(Failure::new(Exit::NotFound, format!("no node has a client session {id}; it may have ended"))),
-        _ => Err(Failure::usage(format!("several nodes have a session {id}; choose one with --node"))),
+        [] => Err(Failure::new(
+            Exit::NotFound,
+            format!("no node has a client session {id}; it may have ended"),
+        )),
+        _ => Err(Failure::usage(format!(
+            "several nodes have a session {id}; choose one with --node"
+        ))),
     }
 }
 
@@ -77,28 +90,70 @@ fn query(text: &Option<String>) -> String {
 
 /// A session of the pooler serves several clients in turn, so it has no address.
 fn client(session: &DbSession) -> String {
-    or_dash(session.client.as_ref(), |client| client.address.map_or_else(|| "pooler".into(), |address| address.to_string()))
+    or_dash(session.client.as_ref(), |client| {
+        client.address.map_or_else(|| "pooler".into(), |address| address.to_string())
+    })
 }
 
-fn section<T>(title: String, header: &[&str], items: &[T], cells: impl Fn(&T) -> Vec<String>) -> String {
-    if items.is_empty() { format!("{title}: none") } else { format!("{title}:\n{}", grid(header, items.iter().map(cells))) }
+fn section<T>(
+    title: String,
+    header: &[&str],
+    items: &[T],
+    cells: impl Fn(&T) -> Vec<String>,
+) -> String {
+    if items.is_empty() {
+        format!("{title}: none")
+    } else {
+        format!("{title}:\n{}", grid(header, items.iter().map(cells)))
+    }
 }
 
 impl Report {
     fn sessions(&self) -> String {
-        let blocked_by =
-            |one: &DbSession| self.sessions.iter().filter(|other| other.node == one.node && other.blocked_by.contains(&one.id)).count();
-        let shown: Vec<_> =
-            self.sessions.iter().filter(|one| self.with_idle || one.state != DbSessionState::Idle || blocked_by(one) > 0).collect();
+        let blocked_by = |one: &DbSession| {
+            self.sessions
+                .iter()
+                .filter(|other| other.node == one.node && other.blocked_by.contains(&one.id))
+                .count()
+        };
+        let shown: Vec<_> = self
+            .sessions
+            .iter()
+            .filter(|one| {
+                self.with_idle || one.state != DbSessionState::Idle || blocked_by(one) > 0
+            })
+            .collect();
         let title = match self.sessions.len() - shown.len() {
             0 => "sessions".into(),
             idle => format!("sessions, without {idle} idle (--idle lists them)"),
         };
-        let header = ["session", "node", "user", "client", "TLS", "application", "database", "state", "for", "blocking", "query"];
+        let header = [
+            "session",
+            "node",
+            "user",
+            "client",
+            "TLS",
+            "application",
+            "database",
+            "state",
+            "for",
+            "blocking",
+            "query",
+        ];
         section(title, &header, &shown, |one| {
             let prepared = one.blocked_by_prepared.then(|| "a prepared transaction".to_string());
-            let waits_for = one.blocked_by.iter().map(u64::to_string).chain(prepared).collect::<Vec<_>>().join(", ");
-            let state = if waits_for.is_empty() { word(&one.state).replace('_', " ") } else { format!("blocked by {waits_for}") };
+            let waits_for = one
+                .blocked_by
+                .iter()
+                .map(u64::to_string)
+                .chain(prepared)
+                .collect::<Vec<_>>()
+                .join(", ");
+            let state = if waits_for.is_empty() {
+                word(&one.state).replace('_', " ")
+            } else {
+                format!("blocked by {waits_for}")
+            };
             let database = or_dash(one.database.clone(), String::from);
             let blocking = Some(blocked_by(one)).filter(|n| *n > 0);
             let blocking = or_dash(blocking, |n| count(n, "session"));
@@ -124,33 +179,68 @@ fn prepared_transactions(all: &[PreparedTransaction]) -> String {
     let header = ["name", "node", "user", "database", "age", "to roll it back"];
     section("prepared transactions".into(), &header, all, |one: &PreparedTransaction| {
         let age = or_dash(one.seconds, |age| seconds(age as f64));
-        let [user, database] = [&one.user, &one.database].map(|name| or_dash(name.clone(), String::from));
+        let [user, database] =
+            [&one.user, &one.database].map(|name| or_dash(name.clone(), String::from));
         vec![one.name.clone(), one.node.clone(), user, database, age, one.rollback.clone()]
     })
 }
 
 fn top_queries(top: &TopQueries) -> String {
-    let period = top.since.zip(top.until).map(|(since, until)| format!(" from {} to {}", local(since), local(until))).unwrap_or_default();
+    let period = top
+        .since
+        .zip(top.until)
+        .map(|(since, until)| format!(" from {} to {}", local(since), local(until)))
+        .unwrap_or_default();
     let header = ["total", "calls", "mean", "rows", "database", "query"];
-    section(format!("top queries{period}"), &header, &top.queries[..top.queries.len().min(SHOWN)], |one: &QueryStats| {
-        let mean = format!("{:.2} ms", one.total_seconds * 1000.0 / one.calls.max(1) as f64);
-        let rows = or_dash(one.rows, |rows| rows.to_string());
-        let database = or_dash(one.database.clone(), String::from);
-        vec![seconds(one.total_seconds), one.calls.to_string(), mean, rows, database, query(&one.query)]
-    })
+    section(
+        format!("top queries{period}"),
+        &header,
+        &top.queries[..top.queries.len().min(SHOWN)],
+        |one: &QueryStats| {
+            let mean = format!("{:.2} ms", one.total_seconds * 1000.0 / one.calls.max(1) as f64);
+            let rows = or_dash(one.rows, |rows| rows.to_string());
+            let database = or_dash(one.database.clone(), String::from);
+            vec![
+                seconds(one.total_seconds),
+                one.calls.to_string(),
+                mean,
+                rows,
+                database,
+                query(&one.query),
+            ]
+        },
+    )
 }
 
 fn largest(found: &Largest) -> String {
-    let title = found.note.as_ref().map_or("largest".into(), |note| format!("largest ({})", cell(note)));
-    section(title, &["size", "type", "rows", "database", "name"], &found.items[..found.items.len().min(SHOWN)], |one: &LargeItem| {
-        vec![bytes(one.size_bytes), one.kind.clone(), or_dash(one.rows, |rows| rows.to_string()), one.database.clone(), query(&one.name)]
-    })
+    let title =
+        found.note.as_ref().map_or("largest".into(), |note| format!("largest ({})", cell(note)));
+    section(
+        title,
+        &["size", "type", "rows", "database", "name"],
+        &found.items[..found.items.len().min(SHOWN)],
+        |one: &LargeItem| {
+            vec![
+                bytes(one.size_bytes),
+                one.kind.clone(),
+                or_dash(one.rows, |rows| rows.to_string()),
+                one.database.clone(),
+                query(&one.name),
+            ]
+        },
+    )
 }
 
 impl Show for Report {
     fn people(&self) -> String {
-        let prepared = (!self.prepared_transactions.is_empty()).then(|| prepared_transactions(&self.prepared_transactions));
-        let parts = [Some(self.sessions()), prepared, self.top_queries.as_ref().map(top_queries), self.largest.as_ref().map(largest)];
+        let prepared = (!self.prepared_transactions.is_empty())
+            .then(|| prepared_transactions(&self.prepared_transactions));
+        let parts = [
+            Some(self.sessions()),
+            prepared,
+            self.top_queries.as_ref().map(top_queries),
+            self.largest.as_ref().map(largest),
+        ];
         parts.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
     }
 }

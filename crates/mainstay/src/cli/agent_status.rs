@@ -24,12 +24,16 @@ fn dir(common: &Common) -> PathBuf {
 
 /// Whether the data directory is that of an agent, and no server was named.
 pub fn is_meant(common: &Common) -> bool {
-    let is_named = common.server.is_some() || common.data_dir.is_none() && Environment::read().server.is_some();
+    let is_named = common.server.is_some()
+        || common.data_dir.is_none() && Environment::read().server.is_some();
     !is_named && member::has_joined(&dir(common)) && !dir(common).join("server.json").exists()
 }
 
 pub(crate) async fn run(common: &Common) -> Outcome {
-    let agent = mainstay_rpc::Agent::on_socket(data_dir::socket(&data_dir::resolve(&dir(common))?, "agent.sock")?)?;
+    let agent = mainstay_rpc::Agent::on_socket(data_dir::socket(
+        &data_dir::resolve(&dir(common))?,
+        "agent.sock",
+    )?)?;
     let report = tokio::time::timeout(TIMEOUT, agent.look(&LocalStatus {})).await.ok().and_then(Result::ok).ok_or_else(|| {
         let why = "the agent of this host does not answer; start it with `mainstay agent run`, or run this as the user that runs it";
         Failure::from(mainstay_model::Error::unavailable(ErrorCode::AgentUnreachable, why))
@@ -40,7 +44,9 @@ pub(crate) async fn run(common: &Common) -> Outcome {
 fn node(ReportedNode { name, cluster, is_fenced, seen }: &ReportedNode) -> Vec<String> {
     let status = match (seen.state, seen.role) {
         _ if *is_fenced => "fenced".into(),
-        (EngineState::Ready, Some(NodeRole::Replica)) if seen.link_up != Some(true) => "running, not connected to the primary".into(),
+        (EngineState::Ready, Some(NodeRole::Replica)) if seen.link_up != Some(true) => {
+            "running, not connected to the primary".into()
+        }
         (EngineState::Ready, _) => "running".into(),
         (state, _) => seen.detail.clone().unwrap_or_else(|| word(&state)),
     };
@@ -73,14 +79,24 @@ impl Show for HostReport {
         };
         let failover = match self.etcd_answers {
             Some(true) => "Failover between hosts: etcd answers.",
-            Some(false) => "Failover between hosts: etcd does not answer, so the primaries below may be out of date.",
+            Some(false) => {
+                "Failover between hosts: etcd does not answer, so the primaries below may be out of date."
+            }
             None => "Failover between hosts: not set up.",
         };
         let nodes = match self.nodes.is_empty() {
             true => "no nodes on this host".into(),
-            false => grid(&["node on this host", "cluster", "role", "status"], self.nodes.iter().map(node)),
+            false => grid(
+                &["node on this host", "cluster", "role", "status"],
+                self.nodes.iter().map(node),
+            ),
         };
-        let primaries = (!self.primaries.is_empty()).then(|| grid(&["primary", "host", "failover"], self.primaries.iter().map(primary)));
-        [format!("{first}\n{failover}"), nodes].into_iter().chain(primaries).collect::<Vec<_>>().join("\n\n")
+        let primaries = (!self.primaries.is_empty())
+            .then(|| grid(&["primary", "host", "failover"], self.primaries.iter().map(primary)));
+        [format!("{first}\n{failover}"), nodes]
+            .into_iter()
+            .chain(primaries)
+            .collect::<Vec<_>>()
+            .join("\n\n")
     }
 }

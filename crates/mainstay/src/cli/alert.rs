@@ -24,7 +24,8 @@ async fn list(s: &Session, cluster: Option<&str>, state: State) -> Outcome<()> {
         State::Cleared => "cleared",
         State::All => "all",
     };
-    let query: Vec<_> = std::iter::once(("state", state)).chain(cluster.map(|c| ("cluster", c))).collect();
+    let query: Vec<_> =
+        std::iter::once(("state", state)).chain(cluster.map(|c| ("cluster", c))).collect();
     s.show(&s.list(routes::list_alerts().with_query(&query)).await?)
 }
 
@@ -39,10 +40,18 @@ async fn acknowledge(s: &Session, id: &str) -> Outcome<()> {
 async fn thresholds(s: &Session, a: notifier::Thresholds) -> Outcome<()> {
     let query = Vec::from_iter(a.cluster.as_deref().map(|name| ("cluster", name)));
     let set = a.set.into_iter().map(|(name, value)| (name, Some(value)));
-    let changes = PatchThresholds { thresholds: set.chain(a.reset.concat().into_iter().map(|name| (name, None))).collect() };
+    let changes = PatchThresholds {
+        thresholds: set.chain(a.reset.concat().into_iter().map(|name| (name, None))).collect(),
+    };
     let now = match changes.thresholds.is_empty() {
         true => Some(s.get(routes::show_thresholds().with_query(&query)).await?),
-        false => s.at_once(routes::patch_thresholds(&changes).with_query(&query), "change the alert thresholds").await?,
+        false => {
+            s.at_once(
+                routes::patch_thresholds(&changes).with_query(&query),
+                "change the alert thresholds",
+            )
+            .await?
+        }
     };
     now.map_or(Ok(()), |now| s.show(&now.thresholds))
 }
@@ -57,7 +66,8 @@ impl Row for Threshold {
 
 impl Row for Alert {
     const NONE: &'static str = "no alerts";
-    const HEADER: &'static [&'static str] = &["id", "kind", "object", "since", "state", "acknowledged by", "message"];
+    const HEADER: &'static [&'static str] =
+        &["id", "kind", "object", "since", "state", "acknowledged by", "message"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),

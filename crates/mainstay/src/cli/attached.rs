@@ -18,19 +18,26 @@ pub(crate) async fn attach(s: &Session, a: Attach) -> Outcome {
         engine: a.engine,
         settings: a.settings.into_iter().collect(),
         user: a.username,
-        password: input::secret(a.password_file.as_deref())?.map(|password| password.reveal().into()),
+        password: input::secret(a.password_file.as_deref())?
+            .map(|password| password.reveal().into()),
         schedule: first_schedule(a.schedule),
     };
     let Some(done) = s.result(routes::attach_cluster(&body)).await? else { return Ok(Exit::Done) };
     s.show(&s.get(routes::show_cluster(done.cluster.as_str())).await?)?;
-    note(format!("next: mainstay backup create {0}; to see the schedule: mainstay schedule show {0}", a.name));
+    note(format!(
+        "next: mainstay backup create {0}; to see the schedule: mainstay schedule show {0}",
+        a.name
+    ));
     Ok(Exit::Done)
 }
 
 /// A person at a terminal gets one step at a time.
 pub(crate) async fn steps(s: &Session, backup: &str) -> Outcome<()> {
     let all = s.get(routes::show_restore_steps(backup)).await?;
-    if s.format() == Format::Json || !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
+    if s.format() == Format::Json
+        || !std::io::stdin().is_terminal()
+        || !std::io::stdout().is_terminal()
+    {
         return s.show(&all);
     }
     note("run the commands in another terminal");
@@ -38,7 +45,9 @@ pub(crate) async fn steps(s: &Session, backup: &str) -> Outcome<()> {
         write(&format!("\n{}\n", numbered(at, &all, step)))?;
         if at + 1 < all.steps.len() {
             note("press Enter when this step is done, or Ctrl-C to stop");
-            let answer = tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new())).await;
+            let answer =
+                tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new()))
+                    .await;
             if !matches!(answer, Ok(Ok(1..))) {
                 break;
             }
@@ -48,12 +57,24 @@ pub(crate) async fn steps(s: &Session, backup: &str) -> Outcome<()> {
 }
 
 fn numbered(at: usize, all: &RestoreSteps, step: &RestoreStep) -> String {
-    let commands: String = step.commands.iter().map(|command| format!("\n    {}", clean(command))).collect();
-    format!("Step {} of {}: {}\n  {}{commands}", at + 1, all.steps.len(), clean(&step.title), clean(&step.text))
+    let commands: String =
+        step.commands.iter().map(|command| format!("\n    {}", clean(command))).collect();
+    format!(
+        "Step {} of {}: {}\n  {}{commands}",
+        at + 1,
+        all.steps.len(),
+        clean(&step.title),
+        clean(&step.text)
+    )
 }
 
 impl Show for RestoreSteps {
     fn people(&self) -> String {
-        self.steps.iter().enumerate().map(|(at, step)| numbered(at, self, step)).collect::<Vec<_>>().join("\n\n")
+        self.steps
+            .iter()
+            .enumerate()
+            .map(|(at, step)| numbered(at, self, step))
+            .collect::<Vec<_>>()
+            .join("\n\n")
     }
 }

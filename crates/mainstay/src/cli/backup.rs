@@ -4,10 +4,16 @@ use super::{backup_selector::resolve, control_plane, download};
 use crate::{
     args::backup::{Create, Verb},
     exit::{Exit, Failure, Outcome},
-    output::{Format, Row, Show, bytes, card, clean, grid, local, note, or_dash, passed, seconds, status_word, word, yes_no},
+    output::{
+        Format, Row, Show, bytes, card, clean, grid, local, note, or_dash, passed, seconds,
+        status_word, word, yes_no,
+    },
     session::Session,
 };
-use mainstay_api_types::{Backup, Commands, Confirm, CopyBackup, CopyCommands, CreateBackup, Operation, request::Request, routes};
+use mainstay_api_types::{
+    Backup, Commands, Confirm, CopyBackup, CopyCommands, CreateBackup, Operation, request::Request,
+    routes,
+};
 use mainstay_model::{
     BackupId,
     backup::{BackupKind, BackupStatus, Proof},
@@ -17,20 +23,36 @@ use serde::de::DeserializeOwned;
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
         Verb::Create(a) => create(s, a).await,
-        Verb::List { of, status, kind } => list(s, of.name(), &[("status", status), ("kind", kind)]).await,
+        Verb::List { of, status, kind } => {
+            list(s, of.name(), &[("status", status), ("kind", kind)]).await
+        }
         Verb::Show(a) => show(s, &resolve(s, a).await?).await,
-        Verb::Verify(a) => show_after(s, routes::verify_backup(&resolve(s, a).await?), |done| done.backup).await,
-        Verb::Drill(a) => show_after(s, routes::drill_backup(&resolve(s, a).await?), |done| done.backup).await,
+        Verb::Verify(a) => {
+            show_after(s, routes::verify_backup(&resolve(s, a).await?), |done| done.backup).await
+        }
+        Verb::Drill(a) => {
+            show_after(s, routes::drill_backup(&resolve(s, a).await?), |done| done.backup).await
+        }
         Verb::Drills { cluster } => super::drill::list(s, &cluster).await,
         Verb::Download(a) => download::run(s, a).await,
         Verb::Delete(a) => delete(s, &a.backup).await,
         Verb::Undelete(a) => change(s, routes::undelete_backup, &a.backup, "undelete").await,
         Verb::Pin(a) => change(s, routes::pin_backup, &resolve(s, a).await?, "pin").await,
         Verb::Copy(a) => {
-            show_after(s, routes::copy_backup(&resolve(s, a.backup).await?, &CopyBackup { storage: a.storage }), |done| done.backup).await
+            show_after(
+                s,
+                routes::copy_backup(
+                    &resolve(s, a.backup).await?,
+                    &CopyBackup { storage: a.storage },
+                ),
+                |done| done.backup,
+            )
+            .await
         }
         Verb::Unpin(a) => change(s, routes::unpin_backup, &a.backup, "unpin").await,
-        Verb::ControlPlane { save_kit: Some(file), rotate_key, .. } => control_plane::save_kit(s, file, rotate_key).await,
+        Verb::ControlPlane { save_kit: Some(file), rotate_key, .. } => {
+            control_plane::save_kit(s, file, rotate_key).await
+        }
         Verb::ControlPlane { delete_earlier: true, .. } => control_plane::delete_earlier(s).await,
         Verb::ControlPlane { now, .. } => control_plane::run(s, now).await,
     }
@@ -41,8 +63,10 @@ async fn get(s: &Session, id: &str) -> Outcome<Backup> {
 }
 
 async fn list(s: &Session, cluster: Option<String>, filters: &[(&str, Option<String>)]) -> Outcome {
-    let request = cluster.as_deref().map_or_else(routes::list_backups, routes::list_cluster_backups);
-    let filters: Vec<(&str, &str)> = filters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
+    let request =
+        cluster.as_deref().map_or_else(routes::list_backups, routes::list_cluster_backups);
+    let filters: Vec<(&str, &str)> =
+        filters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
     s.show(&s.list(request.with_query(&filters)).await?)?;
     Ok(Exit::Done)
 }
@@ -72,8 +96,12 @@ async fn create(s: &Session, a: Create) -> Outcome {
     s.show(&backup)?;
     if backup.status != BackupStatus::Completed {
         let why = backup.error.clone().unwrap_or_else(|| copies_at_fault(&backup));
-        let sentence = format!("backup {} ended with status {}: {why}", backup.id, word(&backup.status));
-        if !body.storages.is_empty() || body.dual_region || !super::offsite::lack_only_offsite_copies(s, &[&backup]).await? {
+        let sentence =
+            format!("backup {} ended with status {}: {why}", backup.id, word(&backup.status));
+        if !body.storages.is_empty()
+            || body.dual_region
+            || !super::offsite::lack_only_offsite_copies(s, &[&backup]).await?
+        {
             return Err(Failure::new(Exit::Failed, sentence));
         }
         note(format!("warning: {sentence}; the off-site copy will be retried"));
@@ -83,12 +111,23 @@ async fn create(s: &Session, a: Create) -> Outcome {
 }
 
 fn copies_at_fault(b: &Backup) -> String {
-    let bad = b.copies.iter().filter(|c| !matches!(c.status, BackupStatus::Completed | BackupStatus::Deleting | BackupStatus::Expired));
-    bad.map(|c| format!("storage {}: {}", c.storage, c.error.as_deref().unwrap_or("not completed"))).collect::<Vec<_>>().join("; ")
+    let bad = b.copies.iter().filter(|c| {
+        !matches!(
+            c.status,
+            BackupStatus::Completed | BackupStatus::Deleting | BackupStatus::Expired
+        )
+    });
+    bad.map(|c| format!("storage {}: {}", c.storage, c.error.as_deref().unwrap_or("not completed")))
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 /// Runs an operation, and shows the backup that its result names.
-async fn show_after<O: DeserializeOwned>(s: &Session, ask: Request<Operation, O>, backup: fn(O) -> BackupId) -> Outcome {
+async fn show_after<O: DeserializeOwned>(
+    s: &Session,
+    ask: Request<Operation, O>,
+    backup: fn(O) -> BackupId,
+) -> Outcome {
     let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
     s.show(&get(s, backup(done).as_str()).await?)?;
     Ok(Exit::Done)
@@ -112,9 +151,14 @@ async fn change(s: &Session, route: fn(&str) -> Request<Backup>, id: &str, verb:
     Ok(Exit::Done)
 }
 
-/// The API also calls a backup `scheduled` that Mainstay made for its own work, such as rebuilding replicas.
+/// The API also calls a backup `scheduled` that Mainstay made for its own work, such as rebuilding
+/// replicas.
 fn kind(backup: &Backup) -> String {
-    if backup.kind == BackupKind::Scheduled && backup.schedule.is_none() { "automatic".into() } else { word(&backup.kind) }
+    if backup.kind == BackupKind::Scheduled && backup.schedule.is_none() {
+        "automatic".into()
+    } else {
+        word(&backup.kind)
+    }
 }
 
 /// How far a backup was checked, for people.
@@ -125,8 +169,17 @@ pub fn verification(proof: &Proof) -> String {
 
 impl Row for Backup {
     const NONE: &'static str = "no backups; create one with `mainstay backup create CLUSTER`";
-    const HEADER: &'static [&'static str] =
-        &["id", "cluster", "kind", "status", "verification", "size", "data as of", "expires", "description"];
+    const HEADER: &'static [&'static str] = &[
+        "id",
+        "cluster",
+        "kind",
+        "status",
+        "verification",
+        "size",
+        "data as of",
+        "expires",
+        "description",
+    ];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),
@@ -152,7 +205,14 @@ impl Show for Backup {
             ("kind", kind(self)),
             ("status", status_word(&self.status, self.cancelled)),
             ("verification", verification(&self.proof)),
-            ("engine", super::engine::with_build(&self.engine, &self.engine_version, self.engine_build.as_deref())),
+            (
+                "engine",
+                super::engine::with_build(
+                    &self.engine,
+                    &self.engine_version,
+                    self.engine_build.as_deref(),
+                ),
+            ),
             ("position", self.position.clone().unwrap_or_else(|| "-".into())),
             ("size", or_dash(self.data_bytes, bytes)),
             ("data as of", or_dash(self.data_as_of, local)),
@@ -169,15 +229,28 @@ impl Show for Backup {
         fields.extend(self.drill.as_ref().map(|d| {
             let result = if d.ok { "passed" } else { "failed" };
             // A test that broke off has no duration.
-            let took = if d.seconds > 0.0 { format!(" in {}", seconds(d.seconds)) } else { String::new() };
+            let took =
+                if d.seconds > 0.0 { format!(" in {}", seconds(d.seconds)) } else { String::new() };
             ("last restore test", format!("{result}{took} at {}", local(d.at)))
         }));
         fields.extend(self.error.clone().filter(|_| !self.cancelled).map(|e| ("error", e)));
         let copy = |c: &mainstay_api_types::BackupCopy| {
-            let unlocked = c.lock_error.as_ref().map(|e| format!("; not locked: {e}")).unwrap_or_default();
-            let why = c.error.as_ref().or(c.keep_reason.as_ref()).map(|e| format!(": {e}")).unwrap_or_default() + &unlocked;
-            let status = if self.cancelled { "cancelled".into() } else { format!("{}{why}", word(&c.status)) };
-            let snapshot = c.snapshot.as_deref().map_or("-".into(), |s| s.chars().take(12).collect());
+            let unlocked =
+                c.lock_error.as_ref().map(|e| format!("; not locked: {e}")).unwrap_or_default();
+            let why = c
+                .error
+                .as_ref()
+                .or(c.keep_reason.as_ref())
+                .map(|e| format!(": {e}"))
+                .unwrap_or_default()
+                + &unlocked;
+            let status = if self.cancelled {
+                "cancelled".into()
+            } else {
+                format!("{}{why}", word(&c.status))
+            };
+            let snapshot =
+                c.snapshot.as_deref().map_or("-".into(), |s| s.chars().take(12).collect());
             vec![
                 c.storage.clone(),
                 status,
@@ -188,9 +261,12 @@ impl Show for Backup {
                 snapshot,
             ]
         };
-        let copies =
-            grid(&["storage", "status", "new data", "verified", "locked until", "expires", "snapshot"], self.copies.iter().map(copy));
-        let check = |c: &mainstay_model::backup::Check| vec![c.name.clone(), passed(c), c.detail.clone()];
+        let copies = grid(
+            &["storage", "status", "new data", "verified", "locked until", "expires", "snapshot"],
+            self.copies.iter().map(copy),
+        );
+        let check =
+            |c: &mainstay_model::backup::Check| vec![c.name.clone(), passed(c), c.detail.clone()];
         let checks = if self.checks.is_empty() {
             String::new()
         } else {
@@ -203,7 +279,9 @@ impl Show for Backup {
 fn by_hand(copy: &CopyCommands) -> String {
     let lines = match &copy.error {
         Some(why) => format!("  not available now: {}", clean(why)),
-        None => copy.commands.iter().map(|c| format!("  {}", clean(c))).collect::<Vec<_>>().join("\n"),
+        None => {
+            copy.commands.iter().map(|c| format!("  {}", clean(c))).collect::<Vec<_>>().join("\n")
+        }
     };
     let beside = if copy.commands.iter().any(|c| c.starts_with("restic ")) { BESIDE } else { "" };
     format!("To restore without Mainstay from storage {}:\n{lines}\n{beside}", copy.storage)

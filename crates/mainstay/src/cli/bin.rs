@@ -7,7 +7,10 @@ use crate::{
     output::{Row, Show, card, local, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{Announced, BackupPolicy as Policy, Cluster, Confirm, DeleteCluster, SetBackupPolicy, UndeleteCluster, routes};
+use mainstay_api_types::{
+    Announced, BackupPolicy as Policy, Cluster, Confirm, DeleteCluster, SetBackupPolicy,
+    UndeleteCluster, routes,
+};
 use mainstay_model::text::count;
 use serde::Serialize;
 
@@ -18,7 +21,8 @@ pub struct Deleted(pub Cluster);
 
 impl Row for Deleted {
     const NONE: &'static str = "the recycle bin is empty";
-    const HEADER: &'static [&'static str] = &["name", "id", "engine", "version", "deleted", "undelete until", "last good backup"];
+    const HEADER: &'static [&'static str] =
+        &["name", "id", "engine", "version", "deleted", "undelete until", "last good backup"];
     fn cells(&self) -> Vec<String> {
         let c = &self.0;
         let until = c.deleted_until.map_or_else(|| "no time limit".into(), local);
@@ -53,9 +57,11 @@ pub(crate) async fn undelete(s: &Session, a: Undelete) -> Outcome {
 /// Names are the living's: a deleted one is shown by its id.
 pub(crate) async fn purge(s: &Session, name: &str) -> Outcome {
     let all = s.list(routes::list_clusters().with_query(&[("deleted", "true")])).await?;
-    let mut named = all.into_iter().filter(|c| c.deleted_at.is_some() && (c.id == name || c.name == name));
+    let mut named =
+        all.into_iter().filter(|c| c.deleted_at.is_some() && (c.id == name || c.name == name));
     let typed = named.next().map_or_else(|| name.to_string(), |c| c.name);
-    let body = DeleteCluster { now: true, confirm: Some(typed.clone()), ..DeleteCluster::default() };
+    let body =
+        DeleteCluster { now: true, confirm: Some(typed.clone()), ..DeleteCluster::default() };
     let ask = routes::delete_cluster(name, &body);
     s.confirm(&ask, &typed).await?;
     let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
@@ -74,7 +80,9 @@ pub(crate) async fn policy(s: &Session, a: BackupPolicy) -> Outcome {
         return Ok(Exit::Done);
     }
     let wanted = SetBackupPolicy {
-        manual_keep_last: a.manual_keep_last.map_or(today.manual_keep_last, |n| Some(n).filter(|n| *n > 0)),
+        manual_keep_last: a
+            .manual_keep_last
+            .map_or(today.manual_keep_last, |n| Some(n).filter(|n| *n > 0)),
         manual_limit: a.manual_limit.map_or(today.manual_limit, |on| on == Switch::On),
         min_keep: Some(a.min_keep.unwrap_or(today.min_keep)),
         from: a.from.unwrap_or(today.from),
@@ -109,7 +117,9 @@ async fn apply(s: &Session, id: &str, cluster: &str) -> Outcome {
 
 impl Show for Policy {
     fn people(&self) -> String {
-        let by_hand = self.manual_keep_last.map_or_else(|| "keep for 7 days".into(), |n| format!("keep the newest {n} completed"));
+        let by_hand = self
+            .manual_keep_last
+            .map_or_else(|| "keep for 7 days".into(), |n| format!("keep the newest {n} completed"));
         let fields = [
             ("cluster", self.cluster.clone()),
             ("manual backups", by_hand),
@@ -123,7 +133,11 @@ impl Show for Policy {
 
 impl Show for Announced {
     fn people(&self) -> String {
-        let copies = if self.copies > 0 { format!(" and {} of other backups", count(self.copies, "copy")) } else { String::new() };
+        let copies = if self.copies > 0 {
+            format!(" and {} of other backups", count(self.copies, "copy"))
+        } else {
+            String::new()
+        };
         format!(
             "{} of {}{copies} will be deleted in 72 hours; until then, `mainstay backup undelete` cancels a deletion",
             count(self.backups, "backup"),

@@ -22,23 +22,34 @@ pub(crate) async fn run(s: &Session, a: Browse) -> Outcome {
     ];
     let next = match a.name {
         Some(_) => {
-            let page = s.get(routes::browse_rows(&a.cluster).with_query(&input::pairs(&query))).await?;
+            let page =
+                s.get(routes::browse_rows(&a.cluster).with_query(&input::pairs(&query))).await?;
             s.show(&page).map(|()| page.next_cursor)?
         }
         None => {
-            let page = s.get(routes::browse_data(&a.cluster).with_query(&input::pairs(&query))).await?;
+            let page =
+                s.get(routes::browse_data(&a.cluster).with_query(&input::pairs(&query))).await?;
             s.show(&page).map(|()| page.next_cursor)?
         }
     };
-    next.into_iter().for_each(|cursor| note(format!("there is more; for the next page, add --cursor {cursor}")));
+    next.into_iter().for_each(|cursor| {
+        note(format!("there is more; for the next page, add --cursor {cursor}"))
+    });
     Ok(Exit::Done)
 }
 
 impl Show for DataItems {
     fn people(&self) -> String {
         if self.items.is_empty() {
-            let others = Vec::from_iter(self.databases.iter().filter(|name| **name != self.database).cloned()).join(", ");
-            let others = if others.is_empty() { others } else { format!("; with --database, search {others}") };
+            let others = Vec::from_iter(
+                self.databases.iter().filter(|name| **name != self.database).cloned(),
+            )
+            .join(", ");
+            let others = if others.is_empty() {
+                others
+            } else {
+                format!("; with --database, search {others}")
+            };
             note(clean(&format!("nothing found in database {}{others}", self.database)));
             return String::new();
         }
@@ -57,8 +68,13 @@ impl Show for DataRows {
             return clean(&nullable(row[0].as_deref()).replace('\t', "    "));
         }
         let header: Vec<String> = self.columns.iter().map(|name| escaped(name)).collect();
-        let cells = |row: &Vec<Option<String>>| row.iter().map(|value| escaped(&cut(&nullable(value.as_deref()), 60))).collect();
-        verbatim_grid(&header.iter().map(String::as_str).collect::<Vec<_>>(), self.rows.iter().map(cells))
+        let cells = |row: &Vec<Option<String>>| {
+            row.iter().map(|value| escaped(&cut(&nullable(value.as_deref()), 60))).collect()
+        };
+        verbatim_grid(
+            &header.iter().map(String::as_str).collect::<Vec<_>>(),
+            self.rows.iter().map(cells),
+        )
     }
 }
 

@@ -1,4 +1,5 @@
-//! `mainstay engine bundle` and `engine install --into`, which download in this process and need no server.
+//! `mainstay engine bundle` and `engine install --into`, which download in this process and need no
+//! server.
 
 use super::builds::specs;
 use crate::{
@@ -12,7 +13,10 @@ use crate::{
     progress::byte_bar,
 };
 use mainstay_api_types::BuildOnHosts;
-use mainstay_builds::{ARCH, Cache, Catalogue, Channel, Installs, download, refuse_unsupported, unpack_to, write_bundle};
+use mainstay_builds::{
+    ARCH, Cache, Catalogue, Channel, Installs, download, refuse_unsupported, unpack_to,
+    write_bundle,
+};
 use mainstay_drivers::progress::Progress;
 use mainstay_model::{
     Error,
@@ -29,10 +33,16 @@ pub(crate) async fn bundle(common: &Common, a: Bundle) -> Outcome {
     let builds = choose(&catalogue, &a.engines, &a.with, &a.arch)?;
     let file = std::path::absolute(&a.file).map_err(Error::from)?;
     if file.is_dir() {
-        return Err(Failure::usage(format!("{} is a directory; name a file, such as engines.tar", file.display())));
+        return Err(Failure::usage(format!(
+            "{} is a directory; name a file, such as engines.tar",
+            file.display()
+        )));
     }
     if file.exists() && !common.yes {
-        return Err(Failure::new(Exit::Conflict, format!("{} exists; to replace it, repeat the command with --yes", file.display())));
+        return Err(Failure::new(
+            Exit::Conflict,
+            format!("{} exists; to replace it, repeat the command with --yes", file.display()),
+        ));
     }
     let builds = if a.update { newest(&catalogue, builds).await? } else { builds };
     if !common.dry_run {
@@ -44,7 +54,10 @@ pub(crate) async fn bundle(common: &Common, a: Bundle) -> Outcome {
             Ok(std::fs::rename(&new, &file)?)
         };
         write().map_err(|e: Error| e.context(file.display()))?;
-        note(format!("next, on the other machine: mainstay engine install --from {}", a.file.display()));
+        note(format!(
+            "next, on the other machine: mainstay engine install --from {}",
+            a.file.display()
+        ));
     }
     show(common, &builds)
 }
@@ -54,14 +67,22 @@ pub(crate) async fn unpack(common: &Common, a: &Install, dir: &Path) -> Outcome 
     let builds = choose(&catalogue, &a.engines, &a.with, ARCH)?;
     let dir = std::path::absolute(dir).map_err(Error::from)?;
     let [build] = builds.as_slice() else { return Err(Failure::usage("--into takes one engine")) };
-    if dir.symlink_metadata().is_ok() && !std::fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_none()) {
-        return Err(Failure::usage(format!("{} exists and is not an empty directory", dir.display())));
+    if dir.symlink_metadata().is_ok()
+        && !std::fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_none())
+    {
+        return Err(Failure::usage(format!(
+            "{} exists and is not an empty directory",
+            dir.display()
+        )));
     }
     refuse_unsupported(build, &dir)?;
     if !common.dry_run {
         let (_scratch, cache) = fetch(&catalogue, &builds, &dir).await?;
         tokio::task::block_in_place(|| unpack_to(build, None, &cache, &dir, &Progress::default()))?;
-        note(format!("to use it: mainstay up --engine-dir {}; the directory must not be moved", dir.display()));
+        note(format!(
+            "to use it: mainstay up --engine-dir {}; the directory must not be moved",
+            dir.display()
+        ));
     }
     show(common, &builds)
 }
@@ -77,30 +98,61 @@ async fn newest(catalogue: &Catalogue, builds: Vec<Build>) -> Outcome<Vec<Build>
         return Err(Failure::new(Exit::Failed, failed.sentence()));
     }
     searches.iter().for_each(|search| note(search.sentence()));
-    Ok(searches.iter().zip(builds).map(|(search, build)| search.found().cloned().unwrap_or(build)).collect())
+    Ok(searches
+        .iter()
+        .zip(builds)
+        .map(|(search, build)| search.found().cloned().unwrap_or(build))
+        .collect())
 }
 
 fn entry(build: &Build) -> EngineBuild {
     build.entry(false, build.files.iter().map(|file| file.size).sum())
 }
 
-fn choose(catalogue: &Catalogue, engines: &[Vec<String>], with: &With, arch: &str) -> Outcome<Vec<Build>> {
-    let known: Vec<EngineBuild> = catalogue.builds.iter().filter(|build| build.arch == arch).map(entry).collect();
-    let chosen = specs(engines, with, &known).iter().map(|spec| build::choose(spec, &known)).collect::<Result<Vec<_>, _>>()?;
-    Ok(catalogue.builds.iter().filter(|build| chosen.iter().any(|one| one.id == build.id)).cloned().collect())
+fn choose(
+    catalogue: &Catalogue,
+    engines: &[Vec<String>],
+    with: &With,
+    arch: &str,
+) -> Outcome<Vec<Build>> {
+    let known: Vec<EngineBuild> =
+        catalogue.builds.iter().filter(|build| build.arch == arch).map(entry).collect();
+    let chosen = specs(engines, with, &known)
+        .iter()
+        .map(|spec| build::choose(spec, &known))
+        .collect::<Result<Vec<_>, _>>()?;
+    Ok(catalogue
+        .builds
+        .iter()
+        .filter(|build| chosen.iter().any(|one| one.id == build.id))
+        .cloned()
+        .collect())
 }
 
 /// Downloads into a directory beside `target`, which is deleted when it is dropped.
-async fn fetch(catalogue: &Catalogue, builds: &[Build], target: &Path) -> Outcome<(TempDir, Cache)> {
+async fn fetch(
+    catalogue: &Catalogue,
+    builds: &[Build],
+    target: &Path,
+) -> Outcome<(TempDir, Cache)> {
     let parent = target.parent().unwrap_or(Path::new("/"));
     if !parent.is_dir() {
         return Err(Failure::usage(format!("the directory {} does not exist", parent.display())));
     }
-    let scratch = tempfile::Builder::new().prefix(".mainstay-").permissions(PermissionsExt::from_mode(0o700)).tempdir_in(parent);
-    let scratch = scratch.map_err(|e| Failure::usage(format!("cannot write to {}: {}", parent.display(), e.kind())))?;
+    let scratch = tempfile::Builder::new()
+        .prefix(".mainstay-")
+        .permissions(PermissionsExt::from_mode(0o700))
+        .tempdir_in(parent);
+    let scratch = scratch.map_err(|e| {
+        Failure::usage(format!("cannot write to {}: {}", parent.display(), e.kind()))
+    })?;
     let cache = Cache::at(scratch.path().join("cache"));
     for build in builds {
-        note(format!("downloading {} ({})", entry(build).label(), about(cache.missing_bytes(build))));
+        note(format!(
+            "downloading {} ({})",
+            entry(build).label(),
+            about(cache.missing_bytes(build))
+        ));
         let progress = Progress::default();
         let bar = byte_bar(Some(cache.missing_bytes(build)));
         let shown = async {
@@ -119,6 +171,7 @@ async fn fetch(catalogue: &Catalogue, builds: &[Build], target: &Path) -> Outcom
 }
 
 fn show(common: &Common, builds: &[Build]) -> Outcome {
-    let rows: Vec<BuildOnHosts> = builds.iter().map(|build| BuildOnHosts::new(entry(build), vec![], vec![])).collect();
+    let rows: Vec<BuildOnHosts> =
+        builds.iter().map(|build| BuildOnHosts::new(entry(build), vec![], vec![])).collect();
     output::show(&rows, common.output.unwrap_or_default()).map(|()| Exit::Done)
 }

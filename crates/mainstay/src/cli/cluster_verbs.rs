@@ -9,11 +9,14 @@ use crate::{
     args::cluster::{Create, Delete, Switch, Switched, Verb},
     exit::{Exit, Outcome},
     input,
-    output::{Format, Row, Show, card, cell, in_local_time, local, note, or_dash, seconds, word, yes_no},
+    output::{
+        Format, Row, Show, card, cell, in_local_time, local, note, or_dash, seconds, word, yes_no,
+    },
     session::Session,
 };
 use mainstay_api_types::{
-    AllowListEntry, Cluster, ClusterEvents, CreateCluster, DeleteCluster, Operation, PatchCluster, Resync, SetPointInTime,
+    AllowListEntry, Cluster, ClusterEvents, CreateCluster, DeleteCluster, Operation, PatchCluster,
+    Resync, SetPointInTime,
     output::{NodeRebuilt, OfCluster, RebuildMethod},
     request::Request,
     routes,
@@ -27,11 +30,20 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Attach(a) => super::attached::attach(s, a).await,
         Verb::List { deleted } => list(s, deleted).await,
         Verb::Show { named, explain_failover: false } => show(s, &named.name).await,
-        Verb::Show { named, explain_failover: true } => coordination::explain(s, &get(s, &named.name).await?),
+        Verb::Show { named, explain_failover: true } => {
+            coordination::explain(s, &get(s, &named.name).await?)
+        }
         Verb::Replication { named, mode } => {
-            let body = PatchCluster { replication: serde_json::from_value(mode.into()).ok(), ..PatchCluster::default() };
-            let changed =
-                s.at_once(routes::patch_cluster(&named.name, &body), &format!("change the replication of {}", named.name)).await?;
+            let body = PatchCluster {
+                replication: serde_json::from_value(mode.into()).ok(),
+                ..PatchCluster::default()
+            };
+            let changed = s
+                .at_once(
+                    routes::patch_cluster(&named.name, &body),
+                    &format!("change the replication of {}", named.name),
+                )
+                .await?;
             changed.map_or(Ok(Exit::Done), |c| shown(s, &c))
         }
         Verb::Delete(a) => delete(s, a).await,
@@ -58,12 +70,24 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Repair(a) => super::repair::run(s, &a.named.name).await,
         Verb::Protect(a) => {
             let on = a.state == Switch::On;
-            switch(s, a, PatchCluster { protected: Some(on), ..PatchCluster::default() }, "termination protection").await
+            switch(
+                s,
+                a,
+                PatchCluster { protected: Some(on), ..PatchCluster::default() },
+                "termination protection",
+            )
+            .await
         }
         Verb::Pitr(a) => log::set(s, a).await,
         Verb::Failover(a) => {
             let on = a.state == Switch::On;
-            switch(s, a, PatchCluster { auto_failover: Some(on), ..PatchCluster::default() }, "automatic failover").await
+            switch(
+                s,
+                a,
+                PatchCluster { auto_failover: Some(on), ..PatchCluster::default() },
+                "automatic failover",
+            )
+            .await
         }
         Verb::Credentials(a) => access::credentials(s, &a.name).await,
         Verb::CaCertificate => access::ca_certificate(s).await,
@@ -97,7 +121,12 @@ async fn show(s: &Session, name: &str) -> Outcome {
 
 impl Show for Overview {
     fn people(&self) -> String {
-        let events: String = self.latest.events.iter().map(|e| format!("\n{}  {}", local(e.at), cell(&e.sentence))).collect();
+        let events: String = self
+            .latest
+            .events
+            .iter()
+            .map(|e| format!("\n{}  {}", local(e.at), cell(&e.sentence)))
+            .collect();
         let head = if events.is_empty() { "" } else { "\n\nlatest events:" };
         format!("{}{head}{events}", self.cluster.people())
     }
@@ -112,7 +141,9 @@ async fn list(s: &Session, deleted: bool) -> Outcome {
     let query: &[(&str, &str)] = if deleted { &[("deleted", "true")] } else { &[] };
     let mut found = s.list(routes::list_clusters().with_query(query)).await?;
     // An older server sends only `deleted_until`.
-    found.retain(|c| if deleted { c.in_recycle_bin || c.deleted_until.is_some() } else { c.deleted_at.is_none() });
+    found.retain(|c| {
+        if deleted { c.in_recycle_bin || c.deleted_until.is_some() } else { c.deleted_at.is_none() }
+    });
     if deleted {
         s.show(&found.into_iter().map(bin::Deleted).collect::<Vec<_>>())?;
     } else if found.is_empty()
@@ -120,7 +151,11 @@ async fn list(s: &Session, deleted: bool) -> Outcome {
         && let Some(used) = crate::searched::used_project(s).await
     {
         // A token that is limited to copies counts as a viewer.
-        let create = if used.role == Role::Viewer { "" } else { "; create one with `mainstay cluster create NAME --engine ENGINE`" };
+        let create = if used.role == Role::Viewer {
+            ""
+        } else {
+            "; create one with `mainstay cluster create NAME --engine ENGINE`"
+        };
         note(format!("no clusters{}{create}", used.hint));
     } else {
         s.show(&found)?;
@@ -144,7 +179,10 @@ async fn create(s: &Session, mut a: Create) -> Outcome {
         machines,
         locale: a.locale,
         settings: a.settings.into_iter().collect(),
-        allow_list: input::list(&a.allow).into_iter().map(|cidr| AllowListEntry { cidr, note: String::new() }).collect(),
+        allow_list: input::list(&a.allow)
+            .into_iter()
+            .map(|cidr| AllowListEntry { cidr, note: String::new() })
+            .collect(),
         require_tls: a.require_tls,
         maintenance_window: a.maintenance.given(),
         schedule: first_schedule(a.schedule),
@@ -157,7 +195,10 @@ async fn create(s: &Session, mut a: Create) -> Outcome {
     }
     let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
     shown(s, &get(s, done.cluster.as_str()).await?)?;
-    note(format!("automatic backups are enabled; to see the schedule: mainstay schedule show {}", a.name));
+    note(format!(
+        "automatic backups are enabled; to see the schedule: mainstay schedule show {}",
+        a.name
+    ));
     note(format!("next: mainstay cluster credentials {}", a.name));
     Ok(Exit::Done)
 }
@@ -169,8 +210,13 @@ async fn show_after(s: &Session, ask: Request<Operation, OfCluster>) -> Outcome 
 }
 
 async fn pooling(s: &Session, a: crate::args::pooling::Pooling) -> Outcome {
-    let mode = serde_json::from_value(if a.mode == "on" { "transaction" } else { &a.mode }.into()).ok();
-    show_after(s, routes::set_pooling(&a.named.name, &mainstay_api_types::SetPooling { mode, size: a.size })).await
+    let mode =
+        serde_json::from_value(if a.mode == "on" { "transaction" } else { &a.mode }.into()).ok();
+    show_after(
+        s,
+        routes::set_pooling(&a.named.name, &mainstay_api_types::SetPooling { mode, size: a.size }),
+    )
+    .await
 }
 
 async fn reindex(s: &Session, name: &str) -> Outcome {
@@ -182,14 +228,19 @@ async fn reindex(s: &Session, name: &str) -> Outcome {
 async fn rotate(s: &Session, name: &str) -> Outcome {
     let exit = show_after(s, routes::rotate_credentials(name)).await?;
     if !s.is_dry_run() && !s.common.no_wait {
-        note(format!("the old password no longer works; to see the new one: mainstay cluster credentials {name}"));
+        note(format!(
+            "the old password no longer works; to see the new one: mainstay cluster credentials {name}"
+        ));
     }
     Ok(exit)
 }
 
 async fn start_empty(s: &Session, name: &str) -> Outcome {
     let cluster = get(s, name).await?;
-    let ask = routes::start_cluster_empty(name, &mainstay_api_types::Confirm { confirm: Some(cluster.name.clone()) });
+    let ask = routes::start_cluster_empty(
+        name,
+        &mainstay_api_types::Confirm { confirm: Some(cluster.name.clone()) },
+    );
     s.confirm(&ask, &cluster.name).await?;
     show_after(s, ask).await
 }
@@ -232,7 +283,10 @@ async fn delete(s: &Session, a: Delete) -> Outcome {
 
 async fn resync(s: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Outcome {
     let cluster = get(s, name).await?;
-    let ask = routes::resync_cluster(name, &Resync { nodes, rewind, confirm: Some(cluster.name.clone()) });
+    let ask = routes::resync_cluster(
+        name,
+        &Resync { nodes, rewind, confirm: Some(cluster.name.clone()) },
+    );
     // A refusal comes before the request for --yes.
     if !s.common.yes
         && let Err(refusal) = s.try_plan(&ask).await
@@ -244,18 +298,31 @@ async fn resync(s: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Ou
     let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
     let mut rebuilt = get(s, &cluster.id).await?;
     // The rebuilt nodes run, but the server clears their alerts only at its next check.
-    rebuilt.alerts.retain(|alert| alert.kind != AlertKind::NodeDown || done.nodes.iter().all(|node| node.as_str() != alert.object));
+    rebuilt.alerts.retain(|alert| {
+        alert.kind != AlertKind::NodeDown
+            || done.nodes.iter().all(|node| node.as_str() != alert.object)
+    });
     shown(s, &rebuilt)?;
     for NodeRebuilt { node, rebuild, .. } in done.rebuilt {
-        let name = cluster.nodes.iter().find(|known| known.id == node.as_str()).map_or(node.as_str(), |known| known.name.as_str());
+        let name = cluster
+            .nodes
+            .iter()
+            .find(|known| known.id == node.as_str())
+            .map_or(node.as_str(), |known| known.name.as_str());
         match (rebuild.method, rebuild.reason) {
             (RebuildMethod::Rewind, _) => note(format!("{name} was rewound")),
-            (RebuildMethod::Follow, _) => note(format!("{name} had not diverged, and replicates again")),
-            (RebuildMethod::Copy, Some(reason)) => note(format!("{name} got a full copy: {reason}")),
+            (RebuildMethod::Follow, _) => {
+                note(format!("{name} had not diverged, and replicates again"))
+            }
+            (RebuildMethod::Copy, Some(reason)) => {
+                note(format!("{name} got a full copy: {reason}"))
+            }
             (RebuildMethod::Copy, None) => {}
         }
         if let Some(dir) = rebuild.kept_in {
-            note(format!("writes that only {name} had are kept for at least 3 days in nodes/{node}/{dir} on its host"));
+            note(format!(
+                "writes that only {name} had are kept for at least 3 days in nodes/{node}/{dir} on its host"
+            ));
         }
     }
     Ok(Exit::Done)
@@ -263,14 +330,27 @@ async fn resync(s: &Session, name: &str, nodes: Vec<String>, rewind: bool) -> Ou
 
 async fn switch(s: &Session, a: Switched, body: PatchCluster, what: &str) -> Outcome {
     let act = if a.state == Switch::On { "enable" } else { "disable" };
-    let changed = s.at_once(routes::patch_cluster(&a.name, &body), &format!("{act} {what} of {}", a.name)).await?;
+    let changed = s
+        .at_once(routes::patch_cluster(&a.name, &body), &format!("{act} {what} of {}", a.name))
+        .await?;
     changed.map_or(Ok(Exit::Done), |c| shown(s, &c))
 }
 
 impl Row for Cluster {
-    const NONE: &'static str = "no clusters; create one with `mainstay cluster create NAME --engine ENGINE`";
-    const HEADER: &'static [&'static str] =
-        &["name", "engine", "version", "mode", "status", "nodes", "endpoint", "restorable to", "off-site to", "copy"];
+    const NONE: &'static str =
+        "no clusters; create one with `mainstay cluster create NAME --engine ENGINE`";
+    const HEADER: &'static [&'static str] = &[
+        "name",
+        "engine",
+        "version",
+        "mode",
+        "status",
+        "nodes",
+        "endpoint",
+        "restorable to",
+        "off-site to",
+        "copy",
+    ];
     fn cells(&self) -> Vec<String> {
         let endpoint = &self.endpoints.read_write;
         vec![
@@ -283,7 +363,10 @@ impl Row for Cluster {
             format!("{}:{}", endpoint.host, endpoint.port),
             or_dash(self.recoverability.to, local),
             or_dash(self.offsite.to, local),
-            or_dash(self.copy.as_ref(), |copy| copy.expires_at.map_or_else(|| "yes".to_string(), |at| format!("expires {}", local(at)))),
+            or_dash(self.copy.as_ref(), |copy| {
+                copy.expires_at
+                    .map_or_else(|| "yes".to_string(), |at| format!("expires {}", local(at)))
+            }),
         ]
     }
 }
@@ -300,7 +383,10 @@ impl Show for Cluster {
             ("name", self.name.clone()),
             ("id", self.id.clone()),
             ("project", self.project.clone()),
-            ("engine", super::engine::with_build(&self.engine, &self.version, self.build.as_deref())),
+            (
+                "engine",
+                super::engine::with_build(&self.engine, &self.version, self.build.as_deref()),
+            ),
             ("mode", mode(self)),
             ("status", format!("{}{reason}", word(&self.status))),
             ("read-write", self.endpoints.read_write.url.clone()),
@@ -315,57 +401,122 @@ impl Show for Cluster {
         ];
         // An older server sends neither.
         if !self.storages.is_empty() {
-            fields.extend([("off-site", self.offsite.sentence.clone()), ("storages", self.storages.join(", "))]);
+            fields.extend([
+                ("off-site", self.offsite.sentence.clone()),
+                ("storages", self.storages.join(", ")),
+            ]);
         }
         if self.attached {
-            fields
-                .retain(|(name, _)| !["mode", "read-write", "read-only", "allowed addresses", "TLS", "automatic failover"].contains(name));
-            fields.push(("attached at", format!("{}:{}", self.endpoints.read_write.host, self.endpoints.read_write.port)));
+            fields.retain(|(name, _)| {
+                ![
+                    "mode",
+                    "read-write",
+                    "read-only",
+                    "allowed addresses",
+                    "TLS",
+                    "automatic failover",
+                ]
+                .contains(name)
+            });
+            fields.push((
+                "attached at",
+                format!("{}:{}", self.endpoints.read_write.host, self.endpoints.read_write.port),
+            ));
         }
-        let nodes: Vec<_> = self.endpoints.nodes.iter().map(|e| format!("{}:{}", e.host, e.port)).collect();
+        let nodes: Vec<_> =
+            self.endpoints.nodes.iter().map(|e| format!("{}:{}", e.host, e.port)).collect();
         fields.extend((!nodes.is_empty()).then(|| ("endpoints of the nodes", nodes.join(", "))));
         fields.extend(self.host_failover.iter().map(|f| ("host failure", host_failure(self, f))));
         fields.extend(self.pooling.iter().map(|p| {
-            let problem = p.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
-            ("pooled", format!("{} ({} mode, pool size {}){problem}", p.endpoint.url, word(&p.mode), p.size))
+            let problem =
+                p.problem.as_ref().map(|problem| format!("; {problem}")).unwrap_or_default();
+            (
+                "pooled",
+                format!(
+                    "{} ({} mode, pool size {}){problem}",
+                    p.endpoint.url,
+                    word(&p.mode),
+                    p.size
+                ),
+            )
         }));
-        fields.extend(self.size.as_ref().map(super::resize::in_words).or(self.plan.clone()).map(|plan| ("plan", plan)));
+        fields.extend(
+            self.size
+                .as_ref()
+                .map(super::resize::in_words)
+                .or(self.plan.clone())
+                .map(|plan| ("plan", plan)),
+        );
         let sized_apart = self.nodes.iter().filter(|node| node.size != self.size);
-        fields
-            .extend(sized_apart.filter_map(|n| Some(("other size", format!("{}: {}", n.name, super::resize::in_words(n.size.as_ref()?))))));
-        let receiver = self.nodes.iter().find(|n| n.receives_clients && self.mode == Mode::MultiPrimary);
+        fields.extend(sized_apart.filter_map(|n| {
+            Some((
+                "other size",
+                format!("{}: {}", n.name, super::resize::in_words(n.size.as_ref()?)),
+            ))
+        }));
+        let receiver =
+            self.nodes.iter().find(|n| n.receives_clients && self.mode == Mode::MultiPrimary);
         fields.extend(receiver.map(|n| ("clients are sent to", n.name.clone())));
         fields.extend(super::node_limits::fields(&self.nodes));
-        fields.extend(self.copy.iter().filter(|_| self.deleted_at.is_none()).flat_map(staging::fields));
+        fields.extend(
+            self.copy.iter().filter(|_| self.deleted_at.is_none()).flat_map(staging::fields),
+        );
         fields.extend(super::maintenance::fields(self));
-        fields.extend(self.point_in_time.as_ref().map(|p| ("point-in-time recovery", log::line(p))));
-        fields.extend(self.recoverability.last_drill_seconds.map(|d| ("last restore test", seconds(d))));
+        fields
+            .extend(self.point_in_time.as_ref().map(|p| ("point-in-time recovery", log::line(p))));
+        fields.extend(
+            self.recoverability.last_drill_seconds.map(|d| ("last restore test", seconds(d))),
+        );
         fields.extend(self.deleted_at.map(|t| ("deleted", local(t))));
         fields.extend(self.deleted_until.map(|t| ("undelete until", local(t))));
-        let nodes = if self.nodes.is_empty() { String::new() } else { format!("\n\n{}", node::table(&self.nodes)) };
+        let nodes = if self.nodes.is_empty() {
+            String::new()
+        } else {
+            format!("\n\n{}", node::table(&self.nodes))
+        };
         let alerts = self.alerts.iter().map(|a| format!("\nalert: {}", in_local_time(&a.sentence)));
-        let warnings: String = alerts.chain(self.warnings.iter().map(|w| format!("\nnote: {}", in_local_time(w)))).collect();
+        let warnings: String = alerts
+            .chain(self.warnings.iter().map(|w| format!("\nnote: {}", in_local_time(w))))
+            .collect();
         let gap = if warnings.is_empty() { "" } else { "\n" };
-        let shards = if self.shards.is_empty() { String::new() } else { format!("\n\n{}", shards::table(&self.shards)) };
-        format!("{}{shards}{nodes}{gap}{warnings}{}", card(&fields), super::repair::steps(&self.remedies))
+        let shards = if self.shards.is_empty() {
+            String::new()
+        } else {
+            format!("\n\n{}", shards::table(&self.shards))
+        };
+        format!(
+            "{}{shards}{nodes}{gap}{warnings}{}",
+            card(&fields),
+            super::repair::steps(&self.remedies)
+        )
     }
 }
 
 /// Older servers send no label.
 fn mode(cluster: &Cluster) -> String {
-    if cluster.mode_label.is_empty() { cluster.mode.as_str().into() } else { cluster.mode_label.clone() }
+    if cluster.mode_label.is_empty() {
+        cluster.mode.as_str().into()
+    } else {
+        cluster.mode_label.clone()
+    }
 }
 
 fn host_failure(cluster: &Cluster, failover: &mainstay_api_types::HostFailover) -> String {
     match cluster.mode {
         Mode::MultiPrimary | Mode::Sharded => failover.sentence.clone(),
-        Mode::Single | Mode::PrimaryReplica => format!("{} (replication: {})", failover.sentence, replication(failover)),
+        Mode::Single | Mode::PrimaryReplica => {
+            format!("{} (replication: {})", failover.sentence, replication(failover))
+        }
     }
 }
 
 fn replication(failover: &mainstay_api_types::HostFailover) -> String {
     match failover.replication_in_force {
         Some(now) if now == failover.replication => word(&now),
-        now => format!("{} is set, in force: {}", word(&failover.replication), now.map_or("unknown".into(), |now| word(&now))),
+        now => format!(
+            "{} is set, in force: {}",
+            word(&failover.replication),
+            now.map_or("unknown".into(), |now| word(&now))
+        ),
     }
 }

@@ -15,7 +15,9 @@ use crate::{
     output::{self, Format, note},
     session::Session,
 };
-use mainstay_api_types::{ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, routes};
+use mainstay_api_types::{
+    ConsoleAsked, ConsoleEnded, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, routes,
+};
 use mainstay_client::Terminal;
 use mainstay_model::{Error, ErrorCode, Kind, node::NodeRole};
 use std::io::IsTerminal;
@@ -32,27 +34,52 @@ pub(crate) async fn run(s: &Session, a: Connect) -> Outcome {
         return Err(Failure::usage("--output must be table or json for a console"));
     }
     let found = cluster::get(s, &a.name).await?;
-    let primary = || found.nodes.iter().find(|n| n.role == NodeRole::Primary).map(|n| n.name.clone());
-    let none = || Failure::new(Exit::Conflict, format!("cluster {} has no primary at the moment; choose a node with --node", a.name));
+    let primary =
+        || found.nodes.iter().find(|n| n.role == NodeRole::Primary).map(|n| n.name.clone());
+    let none = || {
+        Failure::new(
+            Exit::Conflict,
+            format!("cluster {} has no primary at the moment; choose a node with --node", a.name),
+        )
+    };
     let node = a.node.clone().or_else(primary).ok_or_else(none)?;
-    let is_typed = s.format() == Format::Table && std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    let mode = if is_typed { (!s.common.yes).then_some(("confirm", "true")) } else { Some(("full", "true")) };
-    let query = Vec::from_iter(mode.into_iter().chain(a.database.as_deref().map(|name| ("database", name))));
-    let mut terminal = s.client.terminal(&routes::open_terminal(&a.name, &node).with_query(&query)).await?;
-    let ConsoleSaid::Opened(opened) = terminal.next().await?.ok_or_else(cut)? else { return Err(cut().into()) };
+    let is_typed = s.format() == Format::Table
+        && std::io::stdin().is_terminal()
+        && std::io::stdout().is_terminal();
+    let mode = if is_typed {
+        (!s.common.yes).then_some(("confirm", "true"))
+    } else {
+        Some(("full", "true"))
+    };
+    let query = Vec::from_iter(
+        mode.into_iter().chain(a.database.as_deref().map(|name| ("database", name))),
+    );
+    let mut terminal =
+        s.client.terminal(&routes::open_terminal(&a.name, &node).with_query(&query)).await?;
+    let ConsoleSaid::Opened(opened) = terminal.next().await?.ok_or_else(cut)? else {
+        return Err(cut().into());
+    };
     let interrupts = signal(SignalKind::interrupt()).map_err(Error::from)?;
-    if is_typed { by_hand(terminal, &opened, interrupts).await } else { script(terminal, s.format(), interrupts).await }
+    if is_typed {
+        by_hand(terminal, &opened, interrupts).await
+    } else {
+        script(terminal, s.format(), interrupts).await
+    }
 }
 
 fn cut() -> Error {
-    Error::unavailable(ErrorCode::ServerUnreachable, "the server closed the console before it was ready")
+    Error::unavailable(
+        ErrorCode::ServerUnreachable,
+        "the server closed the console before it was ready",
+    )
 }
 
 fn line(text: String) -> ConsoleAsked {
     ConsoleAsked::Line { text }
 }
 
-/// How it ended, as an exit code. Leaving is no failure, and neither is being sent away for the night.
+/// How it ended, as an exit code. Leaving is no failure, and neither is being sent away for the
+/// night.
 fn over(ended: &ConsoleEnded) -> Outcome {
     let exit = match ended.code {
         ErrorCode::Closed => return Ok(Exit::Done),
@@ -74,7 +101,11 @@ fn greeting(o: &ConsoleOpened) -> String {
     )
 }
 
-async fn by_hand(mut terminal: Terminal, opened: &ConsoleOpened, mut interrupts: Signal) -> Outcome {
+async fn by_hand(
+    mut terminal: Terminal,
+    opened: &ConsoleOpened,
+    mut interrupts: Signal,
+) -> Outcome {
     note(greeting(opened));
     let mut keyboard = Keyboard::open()?;
     let mut paper = Paper::default();
@@ -130,7 +161,8 @@ enum Came {
 async fn script(mut terminal: Terminal, format: Format, mut interrupts: Signal) -> Outcome {
     let mut lines = Lines::new(BufReader::new(tokio::io::stdin()));
     let is_shown = std::io::stdout().is_terminal();
-    let mut out = Out { format, is_shown, paper: Paper::default(), statement: Statement::default() };
+    let mut out =
+        Out { format, is_shown, paper: Paper::default(), statement: Statement::default() };
     let mut at = match out.until_prompt(&mut terminal, &mut interrupts).await? {
         Came::Prompt(prompt) => prompt,
         Came::Failed(e) => return Err(failed(&e)),
@@ -152,7 +184,9 @@ async fn script(mut terminal: Terminal, format: Format, mut interrupts: Signal) 
         terminal.tell(&line(text)).await?;
         match out.until_prompt(&mut terminal, &mut interrupts).await? {
             Came::Prompt(prompt) if was_end && prompt.more => {
-                return Err(Failure::usage("the last statement is incomplete: a quote, comment or parenthesis is not closed"));
+                return Err(Failure::usage(
+                    "the last statement is incomplete: a quote, comment or parenthesis is not closed",
+                ));
             }
             Came::Prompt(prompt) => at = prompt,
             Came::Failed(e) => return Err(failed(&e)),
@@ -162,8 +196,11 @@ async fn script(mut terminal: Terminal, format: Format, mut interrupts: Signal) 
 }
 
 fn failed(e: &ConsoleError) -> Failure {
-    let exit =
-        if e.code.as_deref() == Some("refused") { Exit::of(&Error::new(Kind::Conflict, ErrorCode::Refused, "")) } else { Exit::Failed };
+    let exit = if e.code.as_deref() == Some("refused") {
+        Exit::of(&Error::new(Kind::Conflict, ErrorCode::Refused, ""))
+    } else {
+        Exit::Failed
+    };
     Failure::new(exit, String::new())
 }
 
@@ -176,7 +213,11 @@ struct Out {
 }
 
 impl Out {
-    async fn until_prompt(&mut self, terminal: &mut Terminal, interrupts: &mut Signal) -> Outcome<Came> {
+    async fn until_prompt(
+        &mut self,
+        terminal: &mut Terminal,
+        interrupts: &mut Signal,
+    ) -> Outcome<Came> {
         let mut error = None;
         loop {
             let said = tokio::select! {
@@ -187,10 +228,16 @@ impl Out {
                 }
             };
             match said {
-                Some(ConsoleSaid::Prompt(prompt)) => return Ok(error.map_or(Came::Prompt(prompt), Came::Failed)),
+                Some(ConsoleSaid::Prompt(prompt)) => {
+                    return Ok(error.map_or(Came::Prompt(prompt), Came::Failed));
+                }
                 Some(ConsoleSaid::Ended(ended)) => return Ok(Came::Ended(ended)),
                 None => {
-                    return Err(Error::unavailable(ErrorCode::ServerUnreachable, "the server closed the console without a reason").into());
+                    return Err(Error::unavailable(
+                        ErrorCode::ServerUnreachable,
+                        "the server closed the console without a reason",
+                    )
+                    .into());
                 }
                 Some(said) => {
                     if let Some(e) = failure(&said) {
@@ -206,11 +253,19 @@ impl Out {
         }
     }
 
-    /// What belongs on standard output and what on standard error, so that the file of an export has nothing else in it.
+    /// What belongs on standard output and what on standard error, so that the file of an export
+    /// has nothing else in it.
     fn printed(&mut self, said: ConsoleSaid) -> (Vec<u8>, String) {
         if self.format != Format::Table {
-            let beside = if failure(&said).is_some() { self.paper.of(&said) } else { String::new() };
-            return (self.statement.hear(said).map(|whole| format!("{whole}\n").into()).unwrap_or_default(), beside);
+            let beside =
+                if failure(&said).is_some() { self.paper.of(&said) } else { String::new() };
+            return (
+                self.statement
+                    .hear(said)
+                    .map(|whole| format!("{whole}\n").into())
+                    .unwrap_or_default(),
+                beside,
+            );
         }
         match said {
             ConsoleSaid::Data { bytes } if !self.is_shown => (bytes, String::new()),
@@ -230,7 +285,9 @@ impl Out {
 fn failure(said: &ConsoleSaid) -> Option<ConsoleError> {
     match said {
         ConsoleSaid::Error(e) => Some(e.clone()),
-        ConsoleSaid::Done(done) => done.cut.clone().map(|message| ConsoleError { message, ..ConsoleError::default() }),
+        ConsoleSaid::Done(done) => {
+            done.cut.clone().map(|message| ConsoleError { message, ..ConsoleError::default() })
+        }
         _ => None,
     }
 }
@@ -245,7 +302,11 @@ mod tests {
     }
 
     fn done(tag: &str, cut: Option<&str>) -> ConsoleSaid {
-        ConsoleSaid::Done(ConsoleDone { tag: Some(tag.into()), cut: cut.map(Into::into), ..ConsoleDone::default() })
+        ConsoleSaid::Done(ConsoleDone {
+            tag: Some(tag.into()),
+            cut: cut.map(Into::into),
+            ..ConsoleDone::default()
+        })
     }
 
     #[test]
@@ -257,14 +318,20 @@ mod tests {
         assert_eq!(file.printed(copied()), (row.into(), String::new()));
         assert_eq!(file.printed(ConsoleSaid::notice("careful")), (vec![], "careful\n".into()));
         assert_eq!(file.printed(done("COPY 1", None)), (vec![], "COPY 1\n".into()));
-        assert_eq!(out(Format::Table, true).printed(copied()).0, "1\t\u{fffd}\u{fffd}\n".as_bytes(), "a terminal is not steered");
+        assert_eq!(
+            out(Format::Table, true).printed(copied()).0,
+            "1\t\u{fffd}\u{fffd}\n".as_bytes(),
+            "a terminal is not steered"
+        );
     }
 
     #[test]
     fn an_incomplete_result_is_a_failure() {
         for format in [Format::Table, Format::Json] {
             let mut out = out(format, false);
-            out.printed(ConsoleSaid::Columns { columns: vec![ConsoleColumn { name: "a".into(), r#type: None, numeric: true }] });
+            out.printed(ConsoleSaid::Columns {
+                columns: vec![ConsoleColumn { name: "a".into(), r#type: None, numeric: true }],
+            });
             let end = done("SELECT 1", Some("truncated: a row is too large"));
             assert_eq!(failure(&end).unwrap().message, "truncated: a row is too large");
             let (_, beside) = out.printed(end);

@@ -7,7 +7,9 @@ use crate::{
     output::{Show, grid, local, note, or_dash, word, yes_no},
     session::Session,
 };
-use mainstay_api_types::{ClusterTls, ConnectionEntry, ConnectionLog, ConnectionOutcome, PlainTextClient, SetTls, routes};
+use mainstay_api_types::{
+    ClusterTls, ConnectionEntry, ConnectionLog, ConnectionOutcome, PlainTextClient, SetTls, routes,
+};
 
 pub(crate) async fn tls(s: &Session, a: Tls) -> Outcome {
     let name = &a.named.name;
@@ -31,8 +33,13 @@ pub(crate) async fn tls(s: &Session, a: Tls) -> Outcome {
 }
 
 pub(crate) async fn log(s: &Session, a: Connections) -> Outcome {
-    let query = [("address", a.address), ("refused", a.refused.then(|| "true".into())), ("lines", a.lines.map(|lines| lines.to_string()))];
-    let log = s.get(routes::show_connection_log(&a.named.name).with_query(&input::pairs(&query))).await?;
+    let query = [
+        ("address", a.address),
+        ("refused", a.refused.then(|| "true".into())),
+        ("lines", a.lines.map(|lines| lines.to_string())),
+    ];
+    let log =
+        s.get(routes::show_connection_log(&a.named.name).with_query(&input::pairs(&query))).await?;
     s.show(&log)?;
     log.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
     Ok(Exit::Done)
@@ -42,14 +49,25 @@ impl Show for ClusterTls {
     fn people(&self) -> String {
         let state = match (self.require_tls, self.enforced) {
             (true, true) => "TLS is required: every endpoint refuses clients without it",
-            (true, false) => "TLS is required, but not every host confirms that it refuses clients without it",
+            (true, false) => {
+                "TLS is required, but not every host confirms that it refuses clients without it"
+            }
             (false, _) => "TLS is optional: clients can connect without it",
         };
         if self.plain_text_clients.is_empty() {
             return format!("{state}\n\nno client without TLS is known, now or in the last 7 days");
         }
-        let cells = |client: &PlainTextClient| vec![client.address.to_string(), client.open.to_string(), or_dash(client.last_at, local)];
-        let clients = grid(&["address", "open connections", "last accepted"], self.plain_text_clients.iter().map(cells));
+        let cells = |client: &PlainTextClient| {
+            vec![
+                client.address.to_string(),
+                client.open.to_string(),
+                or_dash(client.last_at, local),
+            ]
+        };
+        let clients = grid(
+            &["address", "open connections", "last accepted"],
+            self.plain_text_clients.iter().map(cells),
+        );
         format!("{state}\n\nclients without TLS, now or in the last 7 days:\n{clients}")
     }
 }
@@ -70,7 +88,10 @@ impl Show for ConnectionLog {
                 outcome(entry.outcome).into(),
             ]
         };
-        grid(&["last at", "connections", "address", "endpoint", "host", "TLS", "result"], self.entries.iter().map(cells))
+        grid(
+            &["last at", "connections", "address", "endpoint", "host", "TLS", "result"],
+            self.entries.iter().map(cells),
+        )
     }
 }
 

@@ -7,7 +7,10 @@ use crate::{
     output::{Row, Show, bytes, card, clean, local, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{ConfirmControlPlaneKit, ControlPlaneBackup, ControlPlaneBackups, Operation, OperationStatus, routes};
+use mainstay_api_types::{
+    ConfirmControlPlaneKit, ControlPlaneBackup, ControlPlaneBackups, Operation, OperationStatus,
+    routes,
+};
 use mainstay_model::Error;
 use serde::Serialize;
 use std::{path::PathBuf, time::Duration};
@@ -16,17 +19,21 @@ use std::{path::PathBuf, time::Duration};
 const TICK: Duration = Duration::from_millis(300);
 
 pub(crate) async fn run(s: &Session, now: bool) -> Outcome {
-    let found = if now { made(s).await? } else { Some(s.get(routes::list_control_plane_backups()).await?) };
+    let found =
+        if now { made(s).await? } else { Some(s.get(routes::list_control_plane_backups()).await?) };
     let Some(ControlPlaneBackups { items, key_saved_at }) = found else { return Ok(Exit::Done) };
     s.show(&items)?;
     if key_saved_at.is_none() {
-        note("warning: nobody has saved the key of these backups; to save it: mainstay backup control-plane --save-kit FILE");
+        note(
+            "warning: nobody has saved the key of these backups; to save it: mainstay backup control-plane --save-kit FILE",
+        );
     }
     match items.iter().find_map(|b| Some((b, b.error.as_ref()?))) {
         None => Ok(Exit::Done),
-        Some((bad, why)) => {
-            Err(Failure::new(Exit::Failed, format!("the backup of Mainstay itself to storage {} failed: {why}", bad.storage)))
-        }
+        Some((bad, why)) => Err(Failure::new(
+            Exit::Failed,
+            format!("the backup of Mainstay itself to storage {} failed: {why}", bad.storage),
+        )),
     }
 }
 
@@ -41,10 +48,18 @@ pub(crate) async fn delete_earlier(s: &Session) -> Outcome {
 
 /// Tried in each storage since it was asked for.
 async fn made(s: &Session) -> Outcome<Option<ControlPlaneBackups>> {
-    let Some(before) = s.unchecked(routes::back_up_control_plane(), "back up Mainstay itself").await? else {
+    let Some(before) =
+        s.unchecked(routes::back_up_control_plane(), "back up Mainstay itself").await?
+    else {
         return Ok(None);
     };
-    let tried = |b: &ControlPlaneBackup| before.items.iter().find(|o| o.storage == b.storage).is_none_or(|o| o.tried_at != b.tried_at);
+    let tried = |b: &ControlPlaneBackup| {
+        before
+            .items
+            .iter()
+            .find(|o| o.storage == b.storage)
+            .is_none_or(|o| o.tried_at != b.tried_at)
+    };
     loop {
         let found = s.get(routes::list_control_plane_backups()).await?;
         if found.items.iter().all(tried) {
@@ -65,12 +80,19 @@ pub(crate) async fn save_kit(s: &Session, file: PathBuf, rotates_key: bool) -> O
     let would = format!("write the control-plane kit to {}", file.display());
     let mut rotation = None;
     if rotates_key {
-        rotation = s.at_once(routes::rotate_control_plane_key(), &format!("replace the control-plane key, and {would}")).await?;
+        rotation = s
+            .at_once(
+                routes::rotate_control_plane_key(),
+                &format!("replace the control-plane key, and {would}"),
+            )
+            .await?;
         if rotation.is_none() {
             return Ok(Exit::Done);
         }
     }
-    let Some(kit) = s.unchecked(routes::export_control_plane_kit(), &would).await? else { return Ok(Exit::Done) };
+    let Some(kit) = s.unchecked(routes::export_control_plane_kit(), &would).await? else {
+        return Ok(Exit::Done);
+    };
     write_key(&file, &serde_json::to_string_pretty(&kit).map_err(Error::internal)?).inspect_err(|_| {
         if rotates_key {
             note("warning: the key was replaced, but is not saved; repeat this command with another file and without --rotate-key");
@@ -81,11 +103,18 @@ pub(crate) async fn save_kit(s: &Session, file: PathBuf, rotates_key: bool) -> O
     if let Some(operation) = rotation {
         wait_for_rotation(s, kit.project, operation).await?;
     }
-    s.show(&KitWritten { file, storages: kit.storages.into_iter().map(|storage| storage.name).collect() })?;
+    s.show(&KitWritten {
+        file,
+        storages: kit.storages.into_iter().map(|storage| storage.name).collect(),
+    })?;
     if rotates_key {
-        note("the key was replaced; once the storages have the new one, older kits open only copies of the storages made before");
+        note(
+            "the key was replaced; once the storages have the new one, older kits open only copies of the storages made before",
+        );
     }
-    note("keep the file on another machine, and give it to administrators only: it opens the secrets of all projects");
+    note(
+        "keep the file on another machine, and give it to administrators only: it opens the secrets of all projects",
+    );
     Ok(Exit::Done)
 }
 
@@ -93,11 +122,18 @@ pub(crate) async fn save_kit(s: &Session, file: PathBuf, rotates_key: bool) -> O
 async fn wait_for_rotation(s: &Session, project: String, operation: Operation) -> Outcome<()> {
     s.remember(&operation.id);
     if s.common.no_wait {
-        note(format!("to follow the change of the key: mainstay operation watch {} --project {project}", operation.id));
+        note(format!(
+            "to follow the change of the key: mainstay operation watch {} --project {project}",
+            operation.id
+        ));
         return Ok(());
     }
     let ended = follow::to_the_end(&s.client.clone().in_project(Some(project)), operation).await?;
-    if ended.status == OperationStatus::Succeeded { Ok(()) } else { Err(Failure::of_operation(&ended)) }
+    if ended.status == OperationStatus::Succeeded {
+        Ok(())
+    } else {
+        Err(Failure::of_operation(&ended))
+    }
 }
 
 impl Show for KitWritten {
@@ -108,7 +144,8 @@ impl Show for KitWritten {
 
 impl Row for ControlPlaneBackup {
     const NONE: &'static str = "no storage for backups of Mainstay itself";
-    const HEADER: &'static [&'static str] = &["storage", "newest backup", "size", "overdue", "last attempt", "error"];
+    const HEADER: &'static [&'static str] =
+        &["storage", "newest backup", "size", "overdue", "last attempt", "error"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.storage.clone(),

@@ -1,30 +1,44 @@
 //! `mainstay database …`, `mainstay db-user …` and `mainstay cluster slots`
 
 use crate::{
-    args::db_user::{Create, DatabaseVerb, DeleteDatabase, OneDatabase, OneUser, Rotate, Set, Slots, UserVerb},
+    args::db_user::{
+        Create, DatabaseVerb, DeleteDatabase, OneDatabase, OneUser, Rotate, Set, Slots, UserVerb,
+    },
     exit::{Exit, Outcome},
     output::{Row, bytes, local, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{Confirm, CreateDatabase, CreateDbUser, Database, DbUser, PatchDbUser, ReplicationSlot, RotateDbUser, routes};
+use mainstay_api_types::{
+    Confirm, CreateDatabase, CreateDbUser, Database, DbUser, PatchDbUser, ReplicationSlot,
+    RotateDbUser, routes,
+};
 use mainstay_model::{Time, amount::write_duration};
 
 pub(crate) async fn database(s: &Session, verb: DatabaseVerb) -> Outcome {
     let shown = match verb {
         DatabaseVerb::List(of) => of.cluster,
         DatabaseVerb::Create(OneDatabase { cluster, database }) => {
-            let Some(_) = s.perform(routes::create_database(&cluster, &CreateDatabase { name: database })).await? else {
+            let Some(_) = s
+                .perform(routes::create_database(&cluster, &CreateDatabase { name: database }))
+                .await?
+            else {
                 return Ok(Exit::Done);
             };
             cluster
         }
-        DatabaseVerb::Delete(DeleteDatabase { one: OneDatabase { cluster, database }, skip_backup }) => {
-            let body = mainstay_api_types::DeleteDatabase { confirm: Some(database.clone()), skip_backup };
+        DatabaseVerb::Delete(DeleteDatabase {
+            one: OneDatabase { cluster, database },
+            skip_backup,
+        }) => {
+            let body =
+                mainstay_api_types::DeleteDatabase { confirm: Some(database.clone()), skip_backup };
             let ask = routes::delete_database(&cluster, &database, &body);
             s.confirm_warned(&ask, &database).await?;
             let Some(done) = s.result(ask).await? else { return Ok(Exit::Done) };
             note(match done.backup {
-                Some(backup) => format!("database {database} deleted; backup {backup} still has it: see `mainstay restore extract --help`"),
+                Some(backup) => format!(
+                    "database {database} deleted; backup {backup} still has it: see `mainstay restore extract --help`"
+                ),
                 None => format!("database {database} deleted without a backup"),
             });
             cluster
@@ -40,18 +54,28 @@ pub(crate) async fn user(s: &Session, verb: UserVerb) -> Outcome {
         UserVerb::List(of) => list(s, &of.cluster).await?,
         UserVerb::Credentials(one) => credentials(s, &one).await?,
         UserVerb::Rotate(a) => rotate(s, a).await?,
-        UserVerb::EndOverlap(one) if s.perform(routes::end_db_user_overlap(&one.cluster, &one.user)).await?.is_some() => {
+        UserVerb::EndOverlap(one)
+            if s.perform(routes::end_db_user_overlap(&one.cluster, &one.user)).await?.is_some() =>
+        {
             list(s, &one.cluster).await?
         }
-        UserVerb::Disable(one) if s.perform(routes::disable_db_user(&one.cluster, &one.user)).await?.is_some() => {
+        UserVerb::Disable(one)
+            if s.perform(routes::disable_db_user(&one.cluster, &one.user)).await?.is_some() =>
+        {
             list(s, &one.cluster).await?
         }
-        UserVerb::Enable(one) if s.perform(routes::enable_db_user(&one.cluster, &one.user)).await?.is_some() => {
+        UserVerb::Enable(one)
+            if s.perform(routes::enable_db_user(&one.cluster, &one.user)).await?.is_some() =>
+        {
             list(s, &one.cluster).await?
         }
         UserVerb::EndOverlap(_) | UserVerb::Disable(_) | UserVerb::Enable(_) => {}
         UserVerb::Delete(one) => {
-            let ask = routes::delete_db_user(&one.cluster, &one.user, &Confirm { confirm: Some(one.user.clone()) });
+            let ask = routes::delete_db_user(
+                &one.cluster,
+                &one.user,
+                &Confirm { confirm: Some(one.user.clone()) },
+            );
             s.confirm_warned(&ask, &one.user).await?;
             if s.perform(ask).await?.is_some() {
                 note(format!("user {} deleted", one.user));
@@ -67,10 +91,16 @@ async fn list(s: &Session, cluster: &str) -> Outcome<()> {
 }
 
 async fn credentials(s: &Session, one: &OneUser) -> Outcome<()> {
-    super::access::show_credentials(s, &s.get(routes::show_db_user_credentials(&one.cluster, &one.user)).await?)
+    super::access::show_credentials(
+        s,
+        &s.get(routes::show_db_user_credentials(&one.cluster, &one.user)).await?,
+    )
 }
 
-async fn create(s: &Session, Create { one, access, databases, keys, limits, restart }: Create) -> Outcome<()> {
+async fn create(
+    s: &Session,
+    Create { one, access, databases, keys, limits, restart }: Create,
+) -> Outcome<()> {
     let body = CreateDbUser {
         name: one.user.clone(),
         access,
@@ -79,14 +109,19 @@ async fn create(s: &Session, Create { one, access, databases, keys, limits, rest
         connection_limit: limits.connection_limit,
         statement_timeout_ms: limits.statement_timeout,
     };
-    let Some(done) = s.result(routes::create_db_user(&one.cluster, &body)).await? else { return Ok(()) };
+    let Some(done) = s.result(routes::create_db_user(&one.cluster, &body)).await? else {
+        return Ok(());
+    };
     let needs_restart = done.restart_needed;
     if needs_restart && restart {
         s.perform(routes::restart_cluster(&one.cluster)).await?;
     }
     credentials(s, &one).await?;
     if needs_restart && !restart {
-        note(format!("replication works only after a restart: mainstay cluster restart {}", one.cluster));
+        note(format!(
+            "replication works only after a restart: mainstay cluster restart {}",
+            one.cluster
+        ));
     }
     Ok(())
 }
@@ -112,7 +147,8 @@ async fn set(s: &Session, a: Set) -> Outcome<()> {
 }
 
 async fn rotate(s: &Session, Rotate { one, overlap }: Rotate) -> Outcome<()> {
-    let ask = routes::rotate_db_user(&one.cluster, &one.user, &RotateDbUser { overlap_seconds: overlap });
+    let ask =
+        routes::rotate_db_user(&one.cluster, &one.user, &RotateDbUser { overlap_seconds: overlap });
     if overlap.is_some() {
         s.warn(&ask).await?;
     }
@@ -120,7 +156,9 @@ async fn rotate(s: &Session, Rotate { one, overlap }: Rotate) -> Outcome<()> {
     credentials(s, &one).await?;
     if let Some(seconds) = overlap {
         let time = write_duration(u64::from(seconds) * 1000);
-        note(format!("the old password works for {time}; `mainstay db-user end-overlap` ends it earlier"));
+        note(format!(
+            "the old password works for {time}; `mainstay db-user end-overlap` ends it earlier"
+        ));
     }
     Ok(())
 }
@@ -145,13 +183,23 @@ impl Row for Database {
 }
 
 impl Row for DbUser {
-    const NONE: &'static str = "no users besides the cluster's own; create one with `mainstay db-user create`";
-    const HEADER: &'static [&'static str] = &["user", "access", "limited to", "status", "created", "notes"];
+    const NONE: &'static str =
+        "no users besides the cluster's own; create one with `mainstay db-user create`";
+    const HEADER: &'static [&'static str] =
+        &["user", "access", "limited to", "status", "created", "notes"];
     fn cells(&self) -> Vec<String> {
-        let limits = Some([self.databases.as_slice(), &self.keys].concat().join(", ")).filter(|limits| !limits.is_empty());
+        let limits = Some([self.databases.as_slice(), &self.keys].concat().join(", "))
+            .filter(|limits| !limits.is_empty());
         let status = if self.disabled { "disabled" } else { "enabled" };
         let notes = or_dash(user_notes(self, jiff::Timestamp::now().into()), String::from);
-        vec![self.name.clone(), self.access.as_str().into(), or_dash(limits, String::from), status.into(), local(self.created_at), notes]
+        vec![
+            self.name.clone(),
+            self.access.as_str().into(),
+            or_dash(limits, String::from),
+            status.into(),
+            local(self.created_at),
+            notes,
+        ]
     }
 }
 
@@ -165,18 +213,29 @@ fn user_notes(user: &DbUser, now: Time) -> Option<String> {
         user.login.as_ref().map(|login| format!("logs in as {login}")),
         user.old_password_until.map(old_password),
         user.connection_limit.map(|limit| format!("connection limit {limit}")),
-        user.statement_timeout_ms.filter(|ms| *ms > 0).map(|ms| format!("statement timeout {}", write_duration(ms.into()))),
+        user.statement_timeout_ms
+            .filter(|ms| *ms > 0)
+            .map(|ms| format!("statement timeout {}", write_duration(ms.into()))),
     ];
     Some(Vec::from_iter(notes.into_iter().flatten()).join("; ")).filter(|notes| !notes.is_empty())
 }
 
 impl Row for ReplicationSlot {
     const NONE: &'static str = "no replication slots";
-    const HEADER: &'static [&'static str] = &["slot", "database", "status", "wal held back", "limit", "follows a promotion"];
+    const HEADER: &'static [&'static str] =
+        &["slot", "database", "status", "wal held back", "limit", "follows a promotion"];
     fn cells(&self) -> Vec<String> {
-        let status = if self.lost { "lost" } else { ["no consumer", "connected"][usize::from(self.active)] };
+        let status =
+            if self.lost { "lost" } else { ["no consumer", "connected"][usize::from(self.active)] };
         let retained = or_dash(self.retained_bytes, bytes);
         let limit = or_dash(self.limit_bytes, bytes);
-        vec![self.name.clone(), self.database.clone(), status.into(), retained, limit, yes_no(self.failover)]
+        vec![
+            self.name.clone(),
+            self.database.clone(),
+            status.into(),
+            retained,
+            limit,
+            yes_no(self.failover),
+        ]
     }
 }

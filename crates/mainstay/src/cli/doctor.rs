@@ -6,7 +6,9 @@ use crate::{
     output::{Show, cell, clean, grid, local, note, word},
     session::Session,
 };
-use mainstay_api_types::{AcceptFinding, DoctorReport, Finding, FindingObject, FindingState, ReopenFinding, routes};
+use mainstay_api_types::{
+    AcceptFinding, DoctorReport, Finding, FindingObject, FindingState, ReopenFinding, routes,
+};
 use mainstay_model::{project, text::count};
 
 /// How many objects a row of the table names.
@@ -17,7 +19,11 @@ pub(crate) async fn run(s: &Session, verb: Option<Verb>) -> Outcome {
         None => report(s).await,
         Some(Verb::Accept { finding, reason }) => {
             let what = in_words(&finding);
-            let ask = routes::accept_finding(&AcceptFinding { code: finding.code, name: finding.name, reason });
+            let ask = routes::accept_finding(&AcceptFinding {
+                code: finding.code,
+                name: finding.name,
+                reason,
+            });
             if s.at_once(ask, &format!("accept {what}")).await?.is_some() {
                 note(format!("{what} is accepted"));
             }
@@ -25,7 +31,8 @@ pub(crate) async fn run(s: &Session, verb: Option<Verb>) -> Outcome {
         }
         Some(Verb::Reopen(finding)) => {
             let what = in_words(&finding);
-            let ask = routes::reopen_finding(&ReopenFinding { code: finding.code, name: finding.name });
+            let ask =
+                routes::reopen_finding(&ReopenFinding { code: finding.code, name: finding.name });
             if s.at_once(ask, &format!("reopen {what}")).await?.is_some() {
                 note(format!("{what} is no longer accepted"));
             }
@@ -64,19 +71,27 @@ impl Show for DoctorReport {
 }
 
 fn row(finding: &Finding) -> Vec<String> {
-    let state = if finding.state == FindingState::Unknown { "could not check".into() } else { word(&finding.state) };
-    let names: Vec<String> = finding.objects.iter().take(NAMES_SHOWN).map(|object| label(finding, object)).collect();
+    let state = if finding.state == FindingState::Unknown {
+        "could not check".into()
+    } else {
+        word(&finding.state)
+    };
+    let names: Vec<String> =
+        finding.objects.iter().take(NAMES_SHOWN).map(|object| label(finding, object)).collect();
     let about = match finding.count.saturating_sub(names.len() as u64) {
         0 => names.join(", "),
         more => format!("{} and {more} more", names.join(", ")),
     };
-    let doubt = if finding.state == FindingState::Unknown { "Unknown whether this applies: " } else { "" };
+    let doubt =
+        if finding.state == FindingState::Unknown { "Unknown whether this applies: " } else { "" };
     vec![finding.code.clone(), state, about, format!("{doubt}{}", finding.title)]
 }
 
 fn label(finding: &Finding, object: &FindingObject) -> String {
     match (finding.object_kind.as_str(), object.project.as_deref()) {
-        ("cluster", Some(project)) if project != project::DEFAULT => format!("{project}/{}", object.name),
+        ("cluster", Some(project)) if project != project::DEFAULT => {
+            format!("{project}/{}", object.name)
+        }
         ("cluster" | "installation", _) => object.name.clone(),
         (kind, _) => format!("{kind} {}", object.name),
     }
@@ -92,8 +107,13 @@ fn details(finding: &Finding) -> String {
     for object in &finding.objects {
         lines.push(cell(&format!("  {}: {}", label(finding, object), object.detail)));
         if let Some(accepted) = &object.accepted {
-            let reason = accepted.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            lines.push(cell(&format!("    accepted by {} at {}{reason}", accepted.by, local(accepted.at))));
+            let reason =
+                accepted.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            lines.push(cell(&format!(
+                "    accepted by {} at {}{reason}",
+                accepted.by,
+                local(accepted.at)
+            )));
         } else if let Some(command) = &object.command {
             lines.push(format!("    {}", clean(command)));
         }
@@ -106,11 +126,19 @@ fn details(finding: &Finding) -> String {
 }
 
 fn summary(report: &DoctorReport) -> String {
-    let with = |state: FindingState| report.findings.iter().filter(|finding| finding.state == state).count();
+    let with = |state: FindingState| {
+        report.findings.iter().filter(|finding| finding.state == state).count()
+    };
     let open = count(with(FindingState::Open), "open finding");
-    let mut lines = vec![format!("{open}, {} not checked, {} accepted", with(FindingState::Unknown), with(FindingState::Accepted))];
+    let mut lines = vec![format!(
+        "{open}, {} not checked, {} accepted",
+        with(FindingState::Unknown),
+        with(FindingState::Accepted)
+    )];
     if !report.ready {
-        lines.push("to leave a finding as it is: mainstay doctor accept CODE [NAME] --reason TEXT".into());
+        lines.push(
+            "to leave a finding as it is: mainstay doctor accept CODE [NAME] --reason TEXT".into(),
+        );
     }
     if !report.includes_installation {
         lines.push("hosts and the installation are checked only for administrators".into());

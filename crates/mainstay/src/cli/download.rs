@@ -42,14 +42,24 @@ pub(crate) async fn run(s: &Session, a: Download) -> Outcome {
 
 pub(super) fn refuse_existing(s: &Session, file: &Path) -> Outcome<()> {
     if file.exists() && !s.common.yes {
-        return Err(Failure::usage(format!("{} already exists; use --yes to replace it", file.display())));
+        return Err(Failure::usage(format!(
+            "{} already exists; use --yes to replace it",
+            file.display()
+        )));
     }
     Ok(())
 }
 
 /// Saves what a route sends, and returns its size.
-pub(super) async fn save(s: &Session, request: &Request<request::Download>, target: &Path) -> Outcome<u64> {
-    note(format!("warning: {} is not encrypted; everyone who can read the file can read the data", target.display()));
+pub(super) async fn save(
+    s: &Session,
+    request: &Request<request::Download>,
+    target: &Path,
+) -> Outcome<u64> {
+    note(format!(
+        "warning: {} is not encrypted; everyone who can read the file can read the data",
+        target.display()
+    ));
     let mut file = beside(target)?;
     let written = fetch(s, request, &mut file).await?;
     file.as_file().sync_all().map_err(Error::from)?;
@@ -65,7 +75,11 @@ fn beside(file: &Path) -> Outcome<NamedTempFile> {
     made.map_err(|e| Failure::usage(format!("cannot write to directory {}: {e}", dir.display())))
 }
 
-async fn fetch(s: &Session, request: &Request<request::Download>, file: &mut NamedTempFile) -> Outcome<u64> {
+async fn fetch(
+    s: &Session,
+    request: &Request<request::Download>,
+    file: &mut NamedTempFile,
+) -> Outcome<u64> {
     let (mut stream, size, _) = s.heard(s.client.download(request).await)?;
     let bar = byte_bar(size);
     let mut written = 0u64;
@@ -78,15 +92,22 @@ async fn fetch(s: &Session, request: &Request<request::Download>, file: &mut Nam
         bar.iter().for_each(|b| b.set_position(written));
     }
     if size.is_some_and(|n| n != written) {
-        return Err(
-            Error::integrity(format!("the download is incomplete: received {} of {}", bytes(written), bytes(size.unwrap_or(0)))).into()
-        );
+        return Err(Error::integrity(format!(
+            "the download is incomplete: received {} of {}",
+            bytes(written),
+            bytes(size.unwrap_or(0))
+        ))
+        .into());
     }
     Ok(written)
 }
 
 impl Show for Downloaded {
     fn people(&self) -> String {
-        card(&[("file", self.file.display().to_string()), ("size", bytes(self.bytes)), ("encrypted", "no".into())])
+        card(&[
+            ("file", self.file.display().to_string()),
+            ("size", bytes(self.bytes)),
+            ("encrypted", "no".into()),
+        ])
     }
 }

@@ -16,17 +16,26 @@ pub(crate) async fn list(s: &Session, name: &str) -> Outcome {
 /// How many of the user's assertions held.
 fn held(checks: &[Check]) -> String {
     let asked: Vec<&Check> = checks.iter().filter(|c| c.name.starts_with(CHECK)).collect();
-    if asked.is_empty() { "-".into() } else { format!("{} of {}", asked.iter().filter(|c| c.ok).count(), asked.len()) }
+    if asked.is_empty() {
+        "-".into()
+    } else {
+        format!("{} of {}", asked.iter().filter(|c| c.ok).count(), asked.len())
+    }
 }
 
 impl Row for DrillRun {
     const NONE: &'static str = "no restore tests; run one with `mainstay backup test BACKUP`";
-    const HEADER: &'static [&'static str] = &["time", "backup", "result", "duration", "engine version", "assertions", "reason"];
+    const HEADER: &'static [&'static str] =
+        &["time", "backup", "result", "duration", "engine version", "assertions", "reason"];
     fn cells(&self) -> Vec<String> {
         vec![
             local(self.at),
             self.backup.clone(),
-            if self.result == DrillResult::NotDone { "not checked".into() } else { word(&self.result) },
+            if self.result == DrillResult::NotDone {
+                "not checked".into()
+            } else {
+                word(&self.result)
+            },
             or_dash(self.seconds, seconds),
             self.engine_version.clone(),
             held(&self.checks),

@@ -25,11 +25,17 @@ pub(crate) async fn run(s: &Session, verb: EngineVerb) -> Outcome {
             let all = s.list(routes::list_engines()).await?;
             s.show(&all)?;
             if s.format() == Format::Table {
-                builds::warn(all.iter().flat_map(|engine| &engine.builds).filter(|build| build.installed));
-                note("`mainstay engine show NAME` says how to install an engine, and what is experimental about it");
+                builds::warn(
+                    all.iter().flat_map(|engine| &engine.builds).filter(|build| build.installed),
+                );
+                note(
+                    "`mainstay engine show NAME` says how to install an engine, and what is experimental about it",
+                );
             }
         }
-        EngineVerb::Show { engine } => s.show(&s.get(routes::show_engine(mainstay_model::build::read_spec(&engine).0)).await?)?,
+        EngineVerb::Show { engine } => {
+            s.show(&s.get(routes::show_engine(mainstay_model::build::read_spec(&engine).0)).await?)?
+        }
     }
     Ok(Exit::Done)
 }
@@ -50,13 +56,18 @@ impl Row for Engine {
     const NONE: &'static str = "no engines";
     const HEADER: &'static [&'static str] = &["name", "title", "available", "versions", "modes"];
     fn cells(&self) -> Vec<String> {
-        let versions = match (self.available, self.builds.is_empty(), self.install_command.is_empty()) {
-            (true, ..) => self.versions.join(", "),
-            (_, false, _) => "installed when needed".into(),
-            (_, _, false) => "package needed".into(),
-            _ => "manual installation".into(),
-        };
-        let title = format!("{}{}", self.title, if self.experimental.is_some() { " (experimental)" } else { "" });
+        let versions =
+            match (self.available, self.builds.is_empty(), self.install_command.is_empty()) {
+                (true, ..) => self.versions.join(", "),
+                (_, false, _) => "installed when needed".into(),
+                (_, _, false) => "package needed".into(),
+                _ => "manual installation".into(),
+            };
+        let title = format!(
+            "{}{}",
+            self.title,
+            if self.experimental.is_some() { " (experimental)" } else { "" }
+        );
         vec![self.name.clone(), title, yes_no(self.available), versions, modes(self)]
     }
 }
@@ -75,10 +86,20 @@ impl Show for Engine {
             ("capabilities", self.capabilities.join(", ")),
             ("default port", self.default_port.to_string()),
         ]);
-        let notes: String = self.multi_primary_notes.iter().map(|note| format!("\n  {note}")).collect();
-        let notes = if notes.is_empty() { notes } else { format!("\n\nmode multi-primary:{notes}") };
-        let backups = self.backup_note.as_ref().map(|note| format!("\n\nbackups:\n  {note}")).unwrap_or_default();
-        let tested = self.experimental.as_ref().map(|tested| format!("\n\nexperimental:\n  {tested}")).unwrap_or_default();
+        let notes: String =
+            self.multi_primary_notes.iter().map(|note| format!("\n  {note}")).collect();
+        let notes =
+            if notes.is_empty() { notes } else { format!("\n\nmode multi-primary:{notes}") };
+        let backups = self
+            .backup_note
+            .as_ref()
+            .map(|note| format!("\n\nbackups:\n  {note}"))
+            .unwrap_or_default();
+        let tested = self
+            .experimental
+            .as_ref()
+            .map(|tested| format!("\n\nexperimental:\n  {tested}"))
+            .unwrap_or_default();
         format!("{head}{tested}{backups}{notes}\n\n{}", parameters(&self.parameters, |_| None))
     }
 }
@@ -98,7 +119,9 @@ fn range(kind: &ParameterKind) -> String {
         ParameterKind::Integer { min, max, .. } => format!("{min} to {max}"),
         ParameterKind::Decimal { min, max } => format!("{min} to {max}"),
         ParameterKind::Size { min, max } => format!("{} to {}", write_size(*min), write_size(*max)),
-        ParameterKind::Duration { min, max } => format!("{} to {}", write_duration(*min), write_duration(*max)),
+        ParameterKind::Duration { min, max } => {
+            format!("{} to {}", write_duration(*min), write_duration(*max))
+        }
         ParameterKind::Text { .. } => "text".into(),
         ParameterKind::Boolean => "on, off".into(),
         ParameterKind::OneOf { values } => values.join(", "),

@@ -13,7 +13,10 @@ pub(crate) async fn run(s: &Session, a: Extensions) -> Outcome {
     let query = Vec::from_iter(a.database.as_deref().map(|database| ("database", database)));
     let list = || routes::list_extensions(&a.name).with_query(&query);
     let ask = match (&a.create, &a.remove) {
-        (Some(name), _) => Some(routes::create_extension(&a.name, &CreateExtension { name: name.clone(), database: a.database.clone() })),
+        (Some(name), _) => Some(routes::create_extension(
+            &a.name,
+            &CreateExtension { name: name.clone(), database: a.database.clone() },
+        )),
         (None, Some(name)) => Some(routes::remove_extension(&a.name, name).with_query(&query)),
         (None, None) => None,
     };
@@ -29,16 +32,25 @@ pub(crate) async fn run(s: &Session, a: Extensions) -> Outcome {
     all.retain(|e| e.name == done.extension);
     s.show(&all)?;
     if done.restart_needed {
-        note(format!("the change takes effect after a restart: mainstay cluster restart {}", a.name));
+        note(format!(
+            "the change takes effect after a restart: mainstay cluster restart {}",
+            a.name
+        ));
     }
     Ok(Exit::Done)
 }
 
 impl Row for Extension {
     const NONE: &'static str = "no extensions";
-    const HEADER: &'static [&'static str] = &["extension", "installed version", "available version", "description"];
+    const HEADER: &'static [&'static str] =
+        &["extension", "installed version", "available version", "description"];
     fn cells(&self) -> Vec<String> {
         let about = self.install_hint.clone().unwrap_or_else(|| self.about.clone());
-        vec![self.name.clone(), or_dash(self.created.clone(), |v| v), or_dash(self.available.clone(), |v| v), about]
+        vec![
+            self.name.clone(),
+            or_dash(self.created.clone(), |v| v),
+            or_dash(self.available.clone(), |v| v),
+            about,
+        ]
     }
 }

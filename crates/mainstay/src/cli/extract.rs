@@ -21,23 +21,60 @@ use std::{
 };
 
 pub(crate) async fn run(s: &Session, a: Extract) -> Outcome<()> {
-    let Extract { backup, table, keys, database, to, file, rename, replace, until, from_cluster, storage } = a;
+    let Extract {
+        backup,
+        table,
+        keys,
+        database,
+        to,
+        file,
+        rename,
+        replace,
+        until,
+        from_cluster,
+        storage,
+    } = a;
     input::check_source(backup.as_deref(), until.as_deref(), from_cluster.as_deref())?;
     let until = input::moment("--until", until)?;
     let name = table.or(keys);
     if let Some(file) = file {
         let name = name.ok_or_else(|| Failure::usage("--file needs --table"))?;
-        return to_file(s, OpenBackup { backup, until, from_cluster, storage, table: Some(name.clone()), database }, &name, &file).await;
+        return to_file(
+            s,
+            OpenBackup {
+                backup,
+                until,
+                from_cluster,
+                storage,
+                table: Some(name.clone()),
+                database,
+            },
+            &name,
+            &file,
+        )
+        .await;
     }
     let to = to.unwrap_or_default();
     let confirm = replace.then(|| to.clone());
-    let request = ExtractRequest { backup, until, from_cluster, storage, name, database, to, rename, replace, confirm };
+    let request = ExtractRequest {
+        backup,
+        until,
+        from_cluster,
+        storage,
+        name,
+        database,
+        to,
+        rename,
+        replace,
+        confirm,
+    };
     let ask = routes::extract_table(&request);
     if replace {
         s.confirm(&ask, &request.to).await?;
     }
     let Some(done) = s.result(ask).await? else { return Ok(()) };
-    let copied = done.copied.ok_or_else(|| Error::internal("the operation names nothing that it copied"))?;
+    let copied =
+        done.copied.ok_or_else(|| Error::internal("the operation names nothing that it copied"))?;
     s.show(&CopyResult { copied, restored: done.restored })
 }
 
@@ -57,7 +94,9 @@ async fn to_file(s: &Session, source: OpenBackup, name: &str, file: &Path) -> Ou
     let mut query = vec![("name", name), ("as", format)];
     query.extend(source.database.as_deref().map(|d| ("database", d)));
     let written = match opened(s, &opening.id).await {
-        Ok(partial) => save(s, &routes::export_table(&opening.id).with_query(&query), file).await.map(|bytes| (bytes, partial)),
+        Ok(partial) => save(s, &routes::export_table(&opening.id).with_query(&query), file)
+            .await
+            .map(|bytes| (bytes, partial)),
         Err(e) => Err(e),
     };
     let close = routes::cancel_operation(&opening.id);
@@ -97,9 +136,12 @@ struct CopyResult {
 
 impl Show for CopyResult {
     fn people(&self) -> String {
-        let mut fields = vec![("copied", self.copied.name.clone()), ("rows", self.copied.rows.to_string())];
+        let mut fields =
+            vec![("copied", self.copied.name.clone()), ("rows", self.copied.rows.to_string())];
         fields.extend(self.restored.as_ref().map(|restored| match restored {
-            RestoredFiles::Partial { bytes: size } => ("restored", format!("{PARTIAL} ({})", bytes(*size))),
+            RestoredFiles::Partial { bytes: size } => {
+                ("restored", format!("{PARTIAL} ({})", bytes(*size)))
+            }
             RestoredFiles::Full { reason } => ("restored", format!("{FULL} ({})", clean(reason))),
         }));
         let mut lines = vec![card(&fields)];

@@ -4,10 +4,15 @@ use super::backup::verification;
 use crate::{
     args::group::{self as args, Verb},
     exit::{Exit, Failure, Outcome},
-    output::{Row, Show, bytes, card, clean, grid, local, note, or_dash, status_word, word, yes_no},
+    output::{
+        Row, Show, bytes, card, clean, grid, local, note, or_dash, status_word, word, yes_no,
+    },
     session::Session,
 };
-use mainstay_api_types::{CreateBackup, CreateGroup, Group, GroupBackup, PatchGroup, RestoreGroup, request::Request, routes};
+use mainstay_api_types::{
+    CreateBackup, CreateGroup, Group, GroupBackup, PatchGroup, RestoreGroup, request::Request,
+    routes,
+};
 use mainstay_model::{Error, group::GroupBackupStatus};
 
 /// What a group backup's id begins with; no name of a group looks like one.
@@ -15,7 +20,9 @@ const BACKUP: &str = "gb_";
 
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::Create { name, members } => create(s, CreateGroup { name, members: members.concat() }).await?,
+        Verb::Create { name, members } => {
+            create(s, CreateGroup { name, members: members.concat() }).await?
+        }
         Verb::Set(a) => set(s, a).await?,
         Verb::Pin { backup } => pin(s, routes::pin_group_backup, &backup, "pin").await?,
         Verb::Unpin { backup } => pin(s, routes::unpin_group_backup, &backup, "unpin").await?,
@@ -64,7 +71,12 @@ async fn set(s: &Session, a: args::Set) -> Outcome<()> {
     Ok(())
 }
 
-async fn pin(s: &Session, route: fn(&str) -> Request<GroupBackup>, id: &str, verb: &str) -> Outcome<()> {
+async fn pin(
+    s: &Session,
+    route: fn(&str) -> Request<GroupBackup>,
+    id: &str,
+    verb: &str,
+) -> Outcome<()> {
     if let Some(whole) = s.at_once(route(id), &format!("{verb} group backup {id}")).await? {
         s.show(&whole)?;
     }
@@ -80,14 +92,23 @@ async fn back_up(s: &Session, a: args::Backup) -> Outcome {
         copy_retention: a.copy_retention.into_iter().flatten().collect(),
         ..Default::default()
     };
-    let Some(done) = s.result(routes::back_up_group(&a.group, &body)).await? else { return Ok(Exit::Done) };
+    let Some(done) = s.result(routes::back_up_group(&a.group, &body)).await? else {
+        return Ok(Exit::Done);
+    };
     let made = whole(s, done.group_backup.as_str()).await?;
     s.show(&made)?;
     if made.status != GroupBackupStatus::Completed {
-        let why = made.error.clone().unwrap_or_else(|| "the backup of at least one member is not completed".into());
-        let sentence = format!("group backup {} ended with status {}: {why}", made.id, word(&made.status));
+        let why = made
+            .error
+            .clone()
+            .unwrap_or_else(|| "the backup of at least one member is not completed".into());
+        let sentence =
+            format!("group backup {} ended with status {}: {why}", made.id, word(&made.status));
         let parts: Vec<_> = made.parts.iter().filter_map(|part| part.backup.as_ref()).collect();
-        if !body.storages.is_empty() || !made.restorable || !super::offsite::lack_only_offsite_copies(s, &parts).await? {
+        if !body.storages.is_empty()
+            || !made.restorable
+            || !super::offsite::lack_only_offsite_copies(s, &parts).await?
+        {
             return Err(Failure::new(Exit::Failed, sentence));
         }
         note(format!("warning: {sentence}; the off-site copies will be retried"));
@@ -106,7 +127,9 @@ async fn restore(s: &Session, a: args::Restore) -> Outcome<()> {
     }
     if s.perform(ask).await?.is_some() {
         s.show(&made)?;
-        note("all members were restored to this group backup; to list the restores: mainstay restore list");
+        note(
+            "all members were restored to this group backup; to list the restores: mainstay restore list",
+        );
     }
     Ok(())
 }
@@ -122,8 +145,10 @@ async fn delete(s: &Session, name: &str) -> Outcome<()> {
 }
 
 impl Row for Group {
-    const NONE: &'static str = "no groups; create one with `mainstay group create NAME CLUSTER CLUSTER`";
-    const HEADER: &'static [&'static str] = &["name", "members", "last backup", "status", "created"];
+    const NONE: &'static str =
+        "no groups; create one with `mainstay group create NAME CLUSTER CLUSTER`";
+    const HEADER: &'static [&'static str] =
+        &["name", "members", "last backup", "status", "created"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.name.clone(),
@@ -144,12 +169,22 @@ impl Show for Group {
             ("created", local(self.created_at)),
         ];
         if (self.members.len() as u64) < self.size {
-            fields.push(("missing", format!("{} of {} members were deleted", self.size - self.members.len() as u64, self.size)));
+            fields.push((
+                "missing",
+                format!(
+                    "{} of {} members were deleted",
+                    self.size - self.members.len() as u64,
+                    self.size
+                ),
+            ));
         }
         let mut text = card(&fields);
         match &self.last_backup {
             Some(backup) => text.push_str(&format!("\n\nNewest backup:\n{}", backup.people())),
-            None => text.push_str(&format!("\n\nNo group backup yet; to make one: mainstay group backup {}", self.name)),
+            None => text.push_str(&format!(
+                "\n\nNo group backup yet; to make one: mainstay group backup {}",
+                self.name
+            )),
         }
         text
     }
@@ -157,7 +192,8 @@ impl Show for Group {
 
 impl Row for GroupBackup {
     const NONE: &'static str = "no backups of this group";
-    const HEADER: &'static [&'static str] = &["id", "group", "status", "restorable", "clusters", "created", "description"];
+    const HEADER: &'static [&'static str] =
+        &["id", "group", "status", "restorable", "clusters", "created", "description"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),
@@ -183,7 +219,8 @@ impl Show for GroupBackup {
             ("created", local(self.created_at)),
             ("finished", or_dash(self.finished_at, local)),
         ];
-        fields.extend(self.error.as_deref().filter(|_| !self.cancelled).map(|e| ("error", clean(e))));
+        fields
+            .extend(self.error.as_deref().filter(|_| !self.cancelled).map(|e| ("error", clean(e))));
         let part = |p: &mainstay_api_types::GroupPart| match &p.backup {
             Some(b) => {
                 let position = b.position.clone().unwrap_or_else(|| "-".into());
@@ -196,9 +233,19 @@ impl Show for GroupBackup {
                     position,
                 ]
             }
-            None => vec![p.cluster.clone(), p.backup_id.clone(), "deleted".into(), "-".into(), "-".into(), "-".into()],
+            None => vec![
+                p.cluster.clone(),
+                p.backup_id.clone(),
+                "deleted".into(),
+                "-".into(),
+                "-".into(),
+                "-".into(),
+            ],
         };
-        let parts = grid(&["cluster", "backup", "status", "verification", "size", "position"], self.parts.iter().map(part));
+        let parts = grid(
+            &["cluster", "backup", "status", "verification", "size", "position"],
+            self.parts.iter().map(part),
+        );
         format!("{}\n\n{parts}", card(&fields))
     }
 }

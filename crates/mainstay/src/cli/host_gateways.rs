@@ -37,8 +37,11 @@ pub(super) async fn replace(s: &Session, names: &[String]) -> Outcome<()> {
 fn effect(host: &Host) -> Option<String> {
     let name = clean(&host.name);
     let Some(gateway) = host.gateway.as_ref().filter(|gateway| gateway.outdated.is_none()) else {
-        return Some(format!("replace the gateway on host {name} if it is outdated, which closes all connections through that host"));
+        return Some(format!(
+            "replace the gateway on host {name} if it is outdated, which closes all connections through that host"
+        ));
     };
     let connections = count(gateway.draining_connections(), "connection");
-    (!gateway.draining.is_empty()).then(|| format!("close {connections} of replaced gateways on host {name}"))
+    (!gateway.draining.is_empty())
+        .then(|| format!("close {connections} of replaced gateways on host {name}"))
 }

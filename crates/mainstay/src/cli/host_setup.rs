@@ -20,19 +20,31 @@ const USUAL_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
 pub(super) async fn add(s: &Session, a: Add) -> Outcome<()> {
     let address = a.address.map(|address| address.to_string());
     let labels = a.labels.into_iter().collect();
-    let mut body = AddHost { name: a.name, address, labels, no_etcd: a.no_etcd, ..AddHost::default() };
+    let mut body =
+        AddHost { name: a.name, address, labels, no_etcd: a.no_etcd, ..AddHost::default() };
     if let Some(login) = a.ssh {
         body.region = a.region;
-        body.ssh = Some(access(s, login, a.sign_in, |ssh| routes::add_host(&AddHost { ssh: Some(ssh), ..body.clone() })).await?);
+        body.ssh = Some(
+            access(s, login, a.sign_in, |ssh| {
+                routes::add_host(&AddHost { ssh: Some(ssh), ..body.clone() })
+            })
+            .await?,
+        );
     } else {
-        body.machine =
-            provider::order(s, NewMachines { provider: a.provider, region: a.region, no_etcd: false }, &mut a.plan.clone()).await?;
+        body.machine = provider::order(
+            s,
+            NewMachines { provider: a.provider, region: a.region, no_etcd: false },
+            &mut a.plan.clone(),
+        )
+        .await?;
     }
     let ask = routes::add_host(&body);
     s.announce(&ask, body.machine.is_some()).await?;
     let Some(done) = s.result(ask).await? else { return Ok(()) };
     s.show(&s.get(routes::show_host(done.host.as_str())).await?)?;
-    if s.list(routes::list_hosts()).await?.len() < 3 && !s.get(routes::show_coordination()).await?.available {
+    if s.list(routes::list_hosts()).await?.len() < 3
+        && !s.get(routes::show_coordination()).await?.available
+    {
         note("failover between hosts needs three hosts; add one more");
     }
     Ok(())
@@ -57,13 +69,22 @@ pub(super) async fn access<R, O>(
         match (&e.code, e.choices.first()) {
             (ErrorCode::HostKeyUnknown, Some(shown)) if access.fingerprint.is_none() => {
                 if !session::is_agreed(&format!("{}. Is it the same?", clean(&e.message))).await? {
-                    return Err(Failure::usage(format!("{e}. If it is the same, repeat the command with --fingerprint {}", clean(shown))));
+                    return Err(Failure::usage(format!(
+                        "{e}. If it is the same, repeat the command with --fingerprint {}",
+                        clean(shown)
+                    )));
                 }
                 access.fingerprint = Some(shown.clone());
             }
-            (ErrorCode::HostKeyChanged, _) => return Err(e.with_hint("give the right one with --fingerprint").into()),
+            (ErrorCode::HostKeyChanged, _) => {
+                return Err(e.with_hint("give the right one with --fingerprint").into());
+            }
             // A key of `usual_keys` may have a passphrase.
-            (code, _) if !is_given && (*code == ErrorCode::SshRefused || e.field.as_deref() == Some("ssh_key")) => {
+            (code, _)
+                if !is_given
+                    && (*code == ErrorCode::SshRefused
+                        || e.field.as_deref() == Some("ssh_key")) =>
+            {
                 let refusal = refusal.get_or_insert(e).clone();
                 let hint = "neither --key-file nor --password-file was given";
                 let file = keys.next().ok_or_else(|| Failure::from(refusal.context(hint)))?;
@@ -76,10 +97,16 @@ pub(super) async fn access<R, O>(
 
 /// A private key is sent unasked only to a server on this machine.
 fn usual_keys(s: &Session) -> Vec<PathBuf> {
-    let server =
-        host::with_port("server", host::of_url(s.client.server())).ok().and_then(|(host, _)| host.parse::<std::net::IpAddr>().ok());
-    let dir = std::env::home_dir().filter(|_| server.is_some_and(|server| server.is_loopback())).map(|home| home.join(".ssh"));
-    dir.iter().flat_map(|dir| USUAL_KEYS.map(|name| dir.join(name))).filter(|file| file.is_file()).collect()
+    let server = host::with_port("server", host::of_url(s.client.server()))
+        .ok()
+        .and_then(|(host, _)| host.parse::<std::net::IpAddr>().ok());
+    let dir = std::env::home_dir()
+        .filter(|_| server.is_some_and(|server| server.is_loopback()))
+        .map(|home| home.join(".ssh"));
+    dir.iter()
+        .flat_map(|dir| USUAL_KEYS.map(|name| dir.join(name)))
+        .filter(|file| file.is_file())
+        .collect()
 }
 
 pub(super) async fn upgrade(s: &Session, hosts: &[String]) -> Outcome<()> {

@@ -14,7 +14,10 @@ const RESTARTS_WITHIN: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run(s: &Session) -> Outcome<()> {
     let hosts = s.list(routes::list_hosts()).await?;
-    let first = hosts.into_iter().find(|host| host.first).ok_or_else(|| Failure::new(Exit::Failed, "the server names no first host"))?;
+    let first = hosts
+        .into_iter()
+        .find(|host| host.first)
+        .ok_or_else(|| Failure::new(Exit::Failed, "the server names no first host"))?;
     note(format!(
         "the Mainstay on {} takes the hosts and storages back, and the other Mainstay stops changing them. Settings of the other Mainstay, \
          and writes to the databases on its machine, are not carried over",
@@ -35,5 +38,8 @@ pub(crate) async fn run(s: &Session) -> Outcome<()> {
             return s.show(&host);
         }
     }
-    Err(Failure::new(Exit::Unreachable, "Mainstay restarts to take over, and does not lead yet; see its log and `mainstay status`"))
+    Err(Failure::new(
+        Exit::Unreachable,
+        "Mainstay restarts to take over, and does not lead yet; see its log and `mainstay status`",
+    ))
 }

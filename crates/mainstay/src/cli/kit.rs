@@ -22,7 +22,8 @@ pub struct Key {
 pub fn read(file: &Path) -> Outcome<Key> {
     let text = input::read(file)?;
     if text.trim_start().starts_with('{') {
-        return of_kit(&text).map_err(|why| Failure::usage(format!("the recovery kit {} {why}", file.display())));
+        return of_kit(&text)
+            .map_err(|why| Failure::usage(format!("the recovery kit {} {why}", file.display())));
     }
     let key = secret::recovery_key(&text).map_err(|e| input::about(file, &e))?;
     Ok(Key { key, made_at: None, storages: vec![], engines: vec![] })
@@ -30,8 +31,8 @@ pub fn read(file: &Path) -> Outcome<Key> {
 
 /// What is wrong with it is said without a word of what it holds.
 fn of_kit(text: &str) -> Result<Key, String> {
-    let whole: serde_json::Value =
-        serde_json::from_str(text).map_err(|e| format!("cannot be read: line {} is not valid JSON", e.line()))?;
+    let whole: serde_json::Value = serde_json::from_str(text)
+        .map_err(|e| format!("cannot be read: line {} is not valid JSON", e.line()))?;
     match whole["format"].as_str() {
         Some(KIT_FORMAT) => {}
         Some(_) => {
@@ -42,10 +43,17 @@ fn of_kit(text: &str) -> Result<Key, String> {
         }
         None => return Err("has no field \"format\"".into()),
     }
-    let kit: RecoveryKit = serde_json::from_value(whole).map_err(|_| "is damaged: a field is missing or has the wrong type".to_string())?;
-    let engine = |c: mainstay_api_types::KitCommands| Some((c.cluster, c.engine?, c.engine_version?));
+    let kit: RecoveryKit = serde_json::from_value(whole)
+        .map_err(|_| "is damaged: a field is missing or has the wrong type".to_string())?;
+    let engine =
+        |c: mainstay_api_types::KitCommands| Some((c.cluster, c.engine?, c.engine_version?));
     let engines = kit.by_hand.into_iter().filter_map(engine).collect();
-    Ok(Key { key: Secret::new(kit.key.trim()), made_at: Some(kit.made_at), storages: kit.storages, engines })
+    Ok(Key {
+        key: Secret::new(kit.key.trim()),
+        made_at: Some(kit.made_at),
+        storages: kit.storages,
+        engines,
+    })
 }
 
 /// What is to come back, where several storages may have it.
@@ -58,14 +66,22 @@ impl Wanted<'_> {
     fn is(&self, found: &Found) -> bool {
         match self {
             Wanted::ControlPlane => found.holds == "control_plane",
-            Wanted::Cluster(name) => found.holds == "cluster" && (found.cluster.as_deref() == Some(name) || found.cluster_id == *name),
+            Wanted::Cluster(name) => {
+                found.holds == "cluster"
+                    && (found.cluster.as_deref() == Some(name) || found.cluster_id == *name)
+            }
         }
     }
 }
 
-/// Which of the storages to recover from: the one with the newest whole backup of what is wanted, or with
-/// the one that was named. Whether that backup is the right one is decided when it is taken.
-pub fn newest(looked: &[(usize, Vec<Found>)], wanted: &Wanted<'_>, backup: Option<&str>) -> Outcome<usize> {
+/// Which of the storages to recover from: the one with the newest whole backup of what is wanted,
+/// or with the one that was named. Whether that backup is the right one is decided when it is
+/// taken.
+pub fn newest(
+    looked: &[(usize, Vec<Found>)],
+    wanted: &Wanted<'_>,
+    backup: Option<&str>,
+) -> Outcome<usize> {
     let fits = |b: &&FoundBackup| b.error.is_none() && backup.is_none_or(|id| b.id == id);
     let best = |found: &[Found]| {
         let backups = found.iter().filter(|f| f.opens && wanted.is(f)).flat_map(|f| &f.backups);
@@ -74,8 +90,13 @@ pub fn newest(looked: &[(usize, Vec<Found>)], wanted: &Wanted<'_>, backup: Optio
     // Of equal ones the first, as the kit lists them.
     let mut chosen = None;
     for (at, found) in looked {
-        if let Some(why) = found.iter().filter(|f| f.unchecked || f.opens).find_map(|f| f.error.as_deref()) {
-            note(format!("warning: a repository could not be read completely, and may have a newer backup: {}", crate::output::clean(why)));
+        if let Some(why) =
+            found.iter().filter(|f| f.unchecked || f.opens).find_map(|f| f.error.as_deref())
+        {
+            note(format!(
+                "warning: a repository could not be read completely, and may have a newer backup: {}",
+                crate::output::clean(why)
+            ));
         }
         let Some(made) = best(found) else { continue };
         if chosen.is_none_or(|(_, newest)| made > newest) {
@@ -85,9 +106,14 @@ pub fn newest(looked: &[(usize, Vec<Found>)], wanted: &Wanted<'_>, backup: Optio
     chosen.map(|(at, _)| at).ok_or_else(|| {
         let what = match wanted {
             Wanted::ControlPlane => "a backup of Mainstay itself".to_string(),
-            Wanted::Cluster(name) => format!("a backup of a cluster {}", mainstay_model::error::shown(name)),
+            Wanted::Cluster(name) => {
+                format!("a backup of a cluster {}", mainstay_model::error::shown(name))
+            }
         };
-        Failure::new(Exit::NotFound, format!("no reachable storage of the recovery kit has {what} that this key opens"))
+        Failure::new(
+            Exit::NotFound,
+            format!("no reachable storage of the recovery kit has {what} that this key opens"),
+        )
     })
 }
 
@@ -132,10 +158,24 @@ mod tests {
     #[test]
     fn the_newest_good_one_decides() {
         let looked = [
-            (0, vec![found("cluster", "shop", &[(5, true)]), found("control_plane", "control-plane", &[(9, false), (3, true)])]),
-            (2, vec![found("cluster", "shop", &[(8, false), (7, true)]), found("control_plane", "control-plane", &[(3, true)])]),
+            (
+                0,
+                vec![
+                    found("cluster", "shop", &[(5, true)]),
+                    found("control_plane", "control-plane", &[(9, false), (3, true)]),
+                ],
+            ),
+            (
+                2,
+                vec![
+                    found("cluster", "shop", &[(8, false), (7, true)]),
+                    found("control_plane", "control-plane", &[(3, true)]),
+                ],
+            ),
         ];
-        let of = |wanted: Wanted<'_>, backup| newest(&looked, &wanted, backup).map_err(|f| f.exit as i32);
+        let of = |wanted: Wanted<'_>, backup| {
+            newest(&looked, &wanted, backup).map_err(|f| f.exit as i32)
+        };
         assert_eq!(of(Wanted::Cluster("shop"), None), Ok(2));
         assert_eq!(of(Wanted::Cluster("cl_shop"), Some("bk_5")), Ok(0));
         assert_eq!(of(Wanted::ControlPlane, None), Ok(0));
@@ -149,7 +189,12 @@ mod tests {
             "storages": [{ "name": "far", "kind": "s3", "secret_key": "hidden" }], "borg": [], "by_hand": [] });
         let read = of_kit(&good.to_string()).unwrap();
         assert_eq!((read.key.reveal(), read.storages[0].name.as_str()), ("k", "far"));
-        for bad in ["{", "{}", r#"{"format":"mainstay-recovery-kit/9"}"#, r#"{"format":"mainstay-recovery-kit/1","key":"hidden"}"#] {
+        for bad in [
+            "{",
+            "{}",
+            r#"{"format":"mainstay-recovery-kit/9"}"#,
+            r#"{"format":"mainstay-recovery-kit/1","key":"hidden"}"#,
+        ] {
             let why = of_kit(bad).err().unwrap();
             assert!(!why.contains("hidden"), "{why}");
         }

@@ -1,4 +1,5 @@
-//! Says why the Mainstay of this machine does not answer, where that can be seen from outside: its data or its address is missing.
+//! Says why the Mainstay of this machine does not answer, where that can be seen from outside: its
+//! data or its address is missing.
 
 use crate::{
     args::Common,
@@ -10,7 +11,8 @@ use std::{net::SocketAddr, path::Path};
 
 /// Any other failure stays as it is.
 pub fn explain(failure: Failure, common: &Common) -> Failure {
-    let is_server_named = common.server.is_some() || common.data_dir.is_none() && Environment::read().server.is_some();
+    let is_server_named = common.server.is_some()
+        || common.data_dir.is_none() && Environment::read().server.is_some();
     if is_server_named {
         return failure;
     }
@@ -19,16 +21,16 @@ pub fn explain(failure: Failure, common: &Common) -> Failure {
     let why = match data_dir::holder(&dir) {
         Some(_) if is_unreachable => missing_address(&dir),
         // With --data-dir, the failure is that the directory names no server.
-        None if is_unreachable || common.data_dir.is_some() => {
-            data_disk::why_missing(&dir).map(|why| format!("Mainstay on this machine does not start: {why}"))
-        }
+        None if is_unreachable || common.data_dir.is_some() => data_disk::why_missing(&dir)
+            .map(|why| format!("Mainstay on this machine does not start: {why}")),
         _ => None,
     };
     why.map_or(failure, |why| Failure::new(Exit::Unreachable, why))
 }
 
 fn missing_address(dir: &Path) -> Option<String> {
-    let noted: serde_json::Value = serde_json::from_slice(&std::fs::read(dir.join("server.json")).ok()?).ok()?;
+    let noted: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(dir.join("server.json")).ok()?).ok()?;
     let (_, address) = noted["server"].as_str()?.split_once("://")?;
     let ip = address.parse::<SocketAddr>().ok()?.ip();
     late_address::is_missing(ip).then(|| {

@@ -35,11 +35,18 @@ pub(crate) async fn login(s: &Session, args: sign_in::Login) -> Outcome {
     let session = wait_for_approval(&client, &started).await?;
     let login = Login { server: client.server().into(), token: Secret::new(session.token), ca };
     let old = logins::replace(&file, client.server(), Some(login.clone()))?;
-    note(format!("signed in to {} as {}, until {} at the latest", login.server, session.user, local(session.expires_at)));
+    note(format!(
+        "signed in to {} as {}, until {} at the latest",
+        login.server,
+        session.user,
+        local(session.expires_at)
+    ));
     if let Some(old) = old
         && let Err(e) = end_session(&client, &old).await
     {
-        note(format!("warning: the previous session was not ended: {e}; end it under Profile in the dashboard"));
+        note(format!(
+            "warning: the previous session was not ended: {e}; end it under Profile in the dashboard"
+        ));
     }
     warn_if_unused(&s.common, &environment, &login)?;
     Ok(Exit::Done)
@@ -50,8 +57,14 @@ pub(crate) async fn logout(s: &Session) -> Outcome {
     let server = s.client.server();
     let stored = logins::read(&file)?;
     let Some(login) = stored.iter().find(|login| login.server == server) else {
-        let others: String = stored.iter().map(|login| format!("; to sign out of {0}, add --server {0}", login.server)).collect();
-        return Err(Failure::new(Exit::NotFound, format!("this command line is not signed in to {server}{others}")));
+        let others: String = stored
+            .iter()
+            .map(|login| format!("; to sign out of {0}, add --server {0}", login.server))
+            .collect();
+        return Err(Failure::new(
+            Exit::NotFound,
+            format!("this command line is not signed in to {server}{others}"),
+        ));
     };
     let ended = end_session(&s.client, login).await;
     logins::replace(&file, server, None)?;
@@ -64,17 +77,23 @@ fn logins_file(s: &Session, environment: &Environment) -> Outcome<PathBuf> {
     if s.is_dry_run() {
         return Err(Failure::usage("`login` and `logout` have no --dry-run"));
     }
-    environment.logins_file().ok_or_else(|| Failure::usage("there is no directory for the login; set HOME or XDG_CONFIG_HOME"))
+    environment.logins_file().ok_or_else(|| {
+        Failure::usage("there is no directory for the login; set HOME or XDG_CONFIG_HOME")
+    })
 }
 
 async fn start(client: &Client) -> Result<CliLoginStarted> {
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let asking = std::env::var("USER").map_or_else(|_| host.clone(), |user| format!("{user}@{host}"));
-    client.send(&routes::start_cli_login(&StartCliLogin { client: asking })).await.map_err(|e| match e.code {
-        ErrorCode::NoSuchRoute => {
-            Error::conflict(ErrorCode::VersionTooOld, "this server is too old for `mainstay login`; use an API token")
+    let asking =
+        std::env::var("USER").map_or_else(|_| host.clone(), |user| format!("{user}@{host}"));
+    client.send(&routes::start_cli_login(&StartCliLogin { client: asking })).await.map_err(|e| {
+        match e.code {
+            ErrorCode::NoSuchRoute => Error::conflict(
+                ErrorCode::VersionTooOld,
+                "this server is too old for `mainstay login`; use an API token",
+            ),
+            _ => e,
         }
-        _ => e,
     })
 }
 
@@ -86,7 +105,9 @@ async fn wait_for_approval(client: &Client, started: &CliLoginStarted) -> Result
         tokio::time::sleep(POLL_INTERVAL).await;
         let failure = match client.send(&poll).await.map(|state| state.session) {
             Ok(Some(session)) => return Ok(session),
-            Ok(None) => Error::timed_out("nobody approved the login in time; run `mainstay login` again"),
+            Ok(None) => {
+                Error::timed_out("nobody approved the login in time; run `mainstay login` again")
+            }
             Err(e) if e.kind == Kind::Unavailable => e,
             Err(e) => return Err(e),
         };
@@ -107,18 +128,25 @@ async fn end_session(client: &Client, login: &Login) -> Result<()> {
 /// Over SSH, a browser would open on the wrong machine.
 fn has_desktop() -> bool {
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-    std::io::stderr().is_terminal() && !is_set("SSH_CONNECTION") && (is_set("DISPLAY") || is_set("WAYLAND_DISPLAY"))
+    std::io::stderr().is_terminal()
+        && !is_set("SSH_CONNECTION")
+        && (is_set("DISPLAY") || is_set("WAYLAND_DISPLAY"))
 }
 
 /// Says so if the next command would choose another server or another token.
 fn warn_if_unused(common: &Common, environment: &Environment, login: &Login) -> Result<()> {
     let default = context::resolve(&Common::default(), environment)?;
     if default.server.trim_end_matches('/') != login.server {
-        note(format!("commands go to {} unless you add --server {} or set MAINSTAY_SERVER", default.server, login.server));
+        note(format!(
+            "commands go to {} unless you add --server {} or set MAINSTAY_SERVER",
+            default.server, login.server
+        ));
     }
     let with_server = Common { token: None, ..common.clone() };
     if context::resolve(&with_server, environment)?.token.as_ref() != Some(&login.token) {
-        note("warning: commands do not use this login, because MAINSTAY_TOKEN and this machine's admin.token come first");
+        note(
+            "warning: commands do not use this login, because MAINSTAY_TOKEN and this machine's admin.token come first",
+        );
     }
     Ok(())
 }

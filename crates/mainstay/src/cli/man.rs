@@ -5,6 +5,7 @@ use mainstay_model::Error;
 use std::path::Path;
 
 pub fn run(dir: &Path) -> Outcome<()> {
-    let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Args::command_line(), dir));
+    let written = std::fs::create_dir_all(dir)
+        .and_then(|()| clap_mangen::generate_to(Args::command_line(), dir));
     written.map_err(|e| Error::from(e).context(dir.display()).into())
 }

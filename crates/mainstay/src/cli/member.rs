@@ -74,24 +74,39 @@ async fn remove(s: &Session, user: &str) -> Outcome<()> {
     Ok(())
 }
 
-/// A group may still give the user a role. Users who removed themselves may no longer see the members.
+/// A group may still give the user a role. Users who removed themselves may no longer see the
+/// members.
 async fn note_mapped_role(s: &Session, user: &str) {
     let members = s.list(routes::list_members(project(s))).await.unwrap_or_default();
-    let is_user = |member: &&Member| [&member.id, &member.name, &member.email].into_iter().any(|name| key(name) == key(user));
+    let is_user = |member: &&Member| {
+        [&member.id, &member.name, &member.email].into_iter().any(|name| key(name) == key(user))
+    };
     if let Some(role) = members.iter().find(is_user).and_then(|member| member.sso_role) {
-        note(format!("{user} still has the role {} through a group of the identity provider", role.as_str()));
+        note(format!(
+            "{user} still has the role {} through a group of the identity provider",
+            role.as_str()
+        ));
     }
 }
 
 impl Row for Member {
     const NONE: &'static str = "no members";
-    const HEADER: &'static [&'static str] = &["name", "e-mail", "role", "member since", "last seen", "id"];
+    const HEADER: &'static [&'static str] =
+        &["name", "e-mail", "role", "member since", "last seen", "id"];
     fn cells(&self) -> Vec<String> {
         let role = self.role.as_str();
         let role = if self.administrator { format!("{role}, administrator") } else { role.into() };
-        let role = if self.sso_role == Some(self.role) { format!("{role} (by group)") } else { role };
+        let role =
+            if self.sso_role == Some(self.role) { format!("{role} (by group)") } else { role };
         let role = if self.disabled { format!("{role} (disabled)") } else { role };
-        vec![self.name.clone(), self.email.clone(), role, local(self.added_at), or_dash(self.last_seen_at, local), self.id.clone()]
+        vec![
+            self.name.clone(),
+            self.email.clone(),
+            role,
+            local(self.added_at),
+            or_dash(self.last_seen_at, local),
+            self.id.clone(),
+        ]
     }
 }
 
@@ -112,7 +127,13 @@ impl Row for Invitation {
     const NONE: &'static str = "no invitations";
     const HEADER: &'static [&'static str] = &["id", "e-mail", "role", "created by", "expires"];
     fn cells(&self) -> Vec<String> {
-        vec![self.id.clone(), self.email.clone(), self.role.as_str().into(), self.made_by.clone(), local(self.expires_at)]
+        vec![
+            self.id.clone(),
+            self.email.clone(),
+            self.role.as_str().into(),
+            self.made_by.clone(),
+            local(self.expires_at),
+        ]
     }
 }
 

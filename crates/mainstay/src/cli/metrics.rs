@@ -20,8 +20,12 @@ pub struct History {
 }
 
 pub(crate) async fn of(s: &Session, a: &One, query: &[(&str, &str)]) -> Outcome<History> {
-    let Curves { step_seconds, times, nodes, .. } = s.get(routes::show_curves(&a.cluster).with_query(query)).await?;
-    let node = nodes.into_iter().find(|n| n.name == a.node || n.id == a.node).ok_or_else(|| Error::not_found("node", &a.node))?;
+    let Curves { step_seconds, times, nodes, .. } =
+        s.get(routes::show_curves(&a.cluster).with_query(query)).await?;
+    let node = nodes
+        .into_iter()
+        .find(|n| n.name == a.node || n.id == a.node)
+        .ok_or_else(|| Error::not_found("node", &a.node))?;
     Ok(History { step_seconds, times, node })
 }
 
@@ -29,10 +33,18 @@ impl Show for History {
     fn people(&self) -> String {
         let rows = self.node.series.iter().map(|(metric, values)| {
             let known: Vec<f64> = values.iter().copied().flatten().collect();
-            let average = (!known.is_empty()).then(|| known.iter().sum::<f64>() / known.len() as f64);
+            let average =
+                (!known.is_empty()).then(|| known.iter().sum::<f64>() / known.len() as f64);
             let highest = highest(self.node.maxima.get(metric).unwrap_or(values));
-            let at = highest.and_then(|(i, _)| self.times.get(i)).map(|at| Time::from_micros(at * 1_000_000));
-            vec![metric.clone(), or_dash(average, |v| shown(metric, v)), or_dash(highest, |(_, v)| shown(metric, v)), or_dash(at, local)]
+            let at = highest
+                .and_then(|(i, _)| self.times.get(i))
+                .map(|at| Time::from_micros(at * 1_000_000));
+            vec![
+                metric.clone(),
+                or_dash(average, |v| shown(metric, v)),
+                or_dash(highest, |(_, v)| shown(metric, v)),
+                or_dash(at, local),
+            ]
         });
         grid(&["metric", "average", "highest", "at"], rows)
     }
@@ -69,6 +81,9 @@ mod tests {
             ("lag_seconds", 1.0),
             ("connections", 3.5),
         ];
-        assert_eq!(all.map(|(metric, v)| shown(metric, v)), ["12.3 %", "2.0 KiB/s", "10 B", "1.00 s", "3.5"]);
+        assert_eq!(
+            all.map(|(metric, v)| shown(metric, v)),
+            ["12.3 %", "2.0 KiB/s", "10 B", "1.00 s", "3.5"]
+        );
     }
 }

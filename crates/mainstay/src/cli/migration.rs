@@ -29,14 +29,24 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Start(a) => start(s, a).await,
         Verb::Cutover { cluster } => cut_over(s, &cluster).await,
         Verb::Show { cluster, follow } => show(s, &cluster, follow).await,
-        Verb::Cancel { cluster } => operation::cancel(s, &latest(s, &cluster).await?.id).await.map(|()| Exit::Done),
+        Verb::Cancel { cluster } => {
+            operation::cancel(s, &latest(s, &cluster).await?.id).await.map(|()| Exit::Done)
+        }
     }
 }
 
 async fn latest(s: &Session, cluster: &str) -> Outcome<Operation> {
-    let all = s.list(routes::list_operations().with_query(&[("cluster", cluster), ("kind", "migrate")])).await?;
-    let none =
-        || Failure::new(Exit::NotFound, format!("nothing was migrated into cluster {cluster}; to begin: mainstay migration start --help"));
+    let all = s
+        .list(routes::list_operations().with_query(&[("cluster", cluster), ("kind", "migrate")]))
+        .await?;
+    let none = || {
+        Failure::new(
+            Exit::NotFound,
+            format!(
+                "nothing was migrated into cluster {cluster}; to begin: mainstay migration start --help"
+            ),
+        )
+    };
     s.get(routes::show_operation(&all.first().ok_or_else(none)?.id)).await
 }
 
@@ -55,14 +65,18 @@ async fn checked(s: &Session, request: &MigrationRequest) -> Outcome<MigrationPl
 }
 
 fn impossible() -> Failure {
-    Failure::new(Exit::Failed, "the migration cannot start: see the checks with the result \"stop\"")
+    Failure::new(
+        Exit::Failed,
+        "the migration cannot start: see the checks with the result \"stop\"",
+    )
 }
 
 async fn check(s: &Session, a: Check) -> Outcome {
     let trust_source = a.access.trust_source;
     let method = method(&a.access);
     let source = Some(source(&a.from, a.access)?);
-    let request = MigrationRequest { cluster: a.cluster, source, trust_source, method, cut_over: false };
+    let request =
+        MigrationRequest { cluster: a.cluster, source, trust_source, method, cut_over: false };
     let plan = checked(s, &request).await?;
     s.show(&plan)?;
     if plan.possible { Ok(Exit::Done) } else { Err(impossible()) }
@@ -77,11 +91,14 @@ async fn start(s: &Session, a: Start) -> Outcome {
         Some(file) => upload(s, &a.cluster, file).await?,
         None => {}
     }
-    let request = MigrationRequest { cluster: a.cluster, source, trust_source, method, cut_over: a.cutover };
+    let request =
+        MigrationRequest { cluster: a.cluster, source, trust_source, method, cut_over: a.cutover };
     let mut plan = checked(s, &request).await?;
     if s.is_dry_run() {
-        for check in plan.checks.iter_mut().filter(|check| check.name == "dump" && a.file.is_some()) {
-            (check.result, check.detail, check.fix) = (CheckResult::Warning, "not checked, as a dry run does not upload it".into(), None);
+        for check in plan.checks.iter_mut().filter(|check| check.name == "dump" && a.file.is_some())
+        {
+            (check.result, check.detail, check.fix) =
+                (CheckResult::Warning, "not checked, as a dry run does not upload it".into(), None);
         }
         plan.possible = plan.checks.iter().all(|check| check.result != CheckResult::Stop);
         s.show(&plan)?;
@@ -92,19 +109,27 @@ async fn start(s: &Session, a: Start) -> Outcome {
         return Err(impossible());
     }
     match plan.method {
-        Some(MigrationMethod::Live) if request.cut_over => note("Applications can keep writing to the source until the cutover."),
+        Some(MigrationMethod::Live) if request.cut_over => {
+            note("Applications can keep writing to the source until the cutover.")
+        }
         Some(MigrationMethod::Live) => note(format!(
             "Applications can keep writing to the source. This command waits for the cutover, which you start in another terminal: \
              mainstay migration cutover {}",
             plan.cluster
         )),
         Some(MigrationMethod::Once) => {
-            note("The source becomes read-only now. Applications that use it get errors until they connect to the cluster.");
+            note(
+                "The source becomes read-only now. Applications that use it get errors until they connect to the cluster.",
+            );
         }
         None => {}
     }
     s.confirm_shown(&plan.cluster).await?;
-    ended(s, s.perform(routes::start_migration(&request).with_if_match(&plan.hash)).await?, &plan.cluster)
+    ended(
+        s,
+        s.perform(routes::start_migration(&request).with_if_match(&plan.hash)).await?,
+        &plan.cluster,
+    )
 }
 
 async fn cut_over(s: &Session, cluster: &str) -> Outcome {
@@ -119,11 +144,15 @@ async fn cut_over(s: &Session, cluster: &str) -> Outcome {
     let begun = s.send(&ask).await?;
     let has_failed = |o: &Operation| failed_at(o).is_some_and(|at| Some(at) != before);
     s.remember(&begun.id);
-    let last = if s.common.no_wait { begun } else { follow::until(&s.client, begun, &has_failed).await? };
+    let last =
+        if s.common.no_wait { begun } else { follow::until(&s.client, begun, &has_failed).await? };
     if !last.status.is_over() && !s.common.no_wait {
         return Err(Failure::new(
             Exit::Failed,
-            format!("{}\nApplications keep using the source, and the migration goes on.", last.sentence),
+            format!(
+                "{}\nApplications keep using the source, and the migration goes on.",
+                last.sentence
+            ),
         ));
     }
     ended(s, s.finish(last).await?, cluster)
@@ -177,16 +206,23 @@ async fn upload(s: &Session, cluster: &str, file: &Path) -> Outcome<()> {
 
 /// A password in the address would be seen by every user of this machine.
 fn source(from: &str, access: Access) -> Outcome<MigrationSource> {
-    let form = || Failure::usage("--from: expected scheme://user@host:port/database, such as postgresql://app@db.example.com:5432/shop");
+    let form = || {
+        Failure::usage(
+            "--from: expected scheme://user@host:port/database, such as postgresql://app@db.example.com:5432/shop",
+        )
+    };
     let (_, rest) = from.split_once("://").ok_or_else(form)?;
-    let (rest, options) = rest.split_once('?').map_or((rest, None), |(rest, options)| (rest, Some(options)));
+    let (rest, options) =
+        rest.split_once('?').map_or((rest, None), |(rest, options)| (rest, Some(options)));
     if options.is_some() {
         note("--from: what follows the question mark is ignored; use --tls and --ca-file");
     }
     let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
     let (host, database) = place.split_once('/').unwrap_or((place, ""));
     if login.contains(':') {
-        return Err(Failure::usage("--from: leave the password out, as other users of this machine can see it; use --password-file"));
+        return Err(Failure::usage(
+            "--from: leave the password out, as other users of this machine can see it; use --password-file",
+        ));
     }
     let user = decoded(login).ok_or_else(form)?;
     let database = decoded(database).ok_or_else(form)?;
@@ -196,7 +232,9 @@ fn source(from: &str, access: Access) -> Outcome<MigrationSource> {
         Some(Tls::Require) => SourceTls::Require,
         Some(Tls::Off) => SourceTls::Off,
     };
-    let password = input::secret(access.password_file.as_deref())?.map(|p| p.reveal().to_string()).unwrap_or_default();
+    let password = input::secret(access.password_file.as_deref())?
+        .map(|p| p.reveal().to_string())
+        .unwrap_or_default();
     Ok(MigrationSource {
         host,
         port,
@@ -223,17 +261,27 @@ fn decoded(text: &str) -> Option<String> {
 impl Show for MigrationSummary {
     fn people(&self) -> String {
         let has_tables = self.tables.is_some_and(|n| n > 0);
-        let mut fields = Vec::from_iter(self.tables.filter(|_| has_tables).map(|n| ("tables", n.to_string())));
-        fields.extend(self.rows.map(|n| (if has_tables { "rows" } else { "rows or keys" }, n.to_string())));
+        let mut fields =
+            Vec::from_iter(self.tables.filter(|_| has_tables).map(|n| ("tables", n.to_string())));
+        fields.extend(
+            self.rows.map(|n| (if has_tables { "rows" } else { "rows or keys" }, n.to_string())),
+        );
         fields.extend(self.paused_seconds.map(|paused| ("writes paused for", seconds(paused))));
         let is_dump = self.to_allow_writes.is_none();
         let mut lines = vec![
-            if is_dump { "The dump is loaded." } else { "The data is copied, and was compared with the source." }.into(),
+            if is_dump {
+                "The dump is loaded."
+            } else {
+                "The data is copied, and was compared with the source."
+            }
+            .into(),
             card(&fields),
         ];
         lines.extend(self.notes.clone());
         if let Some(statement) = &self.to_allow_writes {
-            lines.push(format!("The old database is read-only. To allow writes there again, run:\n  {statement}"));
+            lines.push(format!(
+                "The old database is read-only. To allow writes there again, run:\n  {statement}"
+            ));
         }
         lines.join("\n")
     }
@@ -241,11 +289,21 @@ impl Show for MigrationSummary {
 
 impl Show for MigrationPlan {
     fn people(&self) -> String {
-        let rows = self.checks.iter().map(|c| vec![c.name.clone(), word(&c.result), c.detail.clone(), or_dash(c.fix.clone(), |fix| fix)]);
+        let rows = self.checks.iter().map(|c| {
+            vec![
+                c.name.clone(),
+                word(&c.result),
+                c.detail.clone(),
+                or_dash(c.fix.clone(), |fix| fix),
+            ]
+        });
         let checks = grid(&["check", "result", "found", "solution"], rows);
         match self.tables {
             0 => checks,
-            tables => format!("{checks}\n\n{}", card(&[("tables", tables.to_string()), ("size", bytes(self.bytes))])),
+            tables => format!(
+                "{checks}\n\n{}",
+                card(&[("tables", tables.to_string()), ("size", bytes(self.bytes))])
+            ),
         }
     }
 }
@@ -255,18 +313,44 @@ mod tests {
     use super::*;
 
     fn read(from: &str) -> Outcome<MigrationSource> {
-        source(from, Access { password_file: None, ca_file: None, tls: None, method: None, max_retained: None, trust_source: false })
+        source(
+            from,
+            Access {
+                password_file: None,
+                ca_file: None,
+                tls: None,
+                method: None,
+                max_retained: None,
+                trust_source: false,
+            },
+        )
     }
 
     #[test]
     fn a_source_is_read_from_its_address() {
         let s = read("postgresql://app%40server@db.example.com:5433/shop?sslmode=require").unwrap();
-        assert_eq!((s.user.as_str(), s.host.as_str(), s.port, s.database.as_str()), ("app@server", "db.example.com", Some(5433), "shop"));
-        assert_eq!(read("postgresql://app@[::1]/shop").map(|s| (s.host, s.port)), Ok(("::1".into(), None)));
-        assert_eq!(read("x://cache:7000").map(|s| (s.user, s.port, s.database)), Ok((String::new(), Some(7000), String::new())));
-        for bad in ["db.example.com", "postgresql://app@/shop", "postgresql://app@db:0/shop", "x://a%@b/c"] {
+        assert_eq!(
+            (s.user.as_str(), s.host.as_str(), s.port, s.database.as_str()),
+            ("app@server", "db.example.com", Some(5433), "shop")
+        );
+        assert_eq!(
+            read("postgresql://app@[::1]/shop").map(|s| (s.host, s.port)),
+            Ok(("::1".into(), None))
+        );
+        assert_eq!(
+            read("x://cache:7000").map(|s| (s.user, s.port, s.database)),
+            Ok((String::new(), Some(7000), String::new()))
+        );
+        for bad in
+            ["db.example.com", "postgresql://app@/shop", "postgresql://app@db:0/shop", "x://a%@b/c"]
+        {
             assert_eq!(read(bad).unwrap_err().exit, Exit::Usage, "{bad}");
         }
-        assert!(read("postgresql://app:secret@db/shop").unwrap_err().message.contains("--password-file"));
+        assert!(
+            read("postgresql://app:secret@db/shop")
+                .unwrap_err()
+                .message
+                .contains("--password-file")
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The commands, one file for each noun: their requests to the server, and how the responses are shown.
+//! The commands, one file for each noun: their requests to the server, and how the responses are
+//! shown.
 
 mod access;
 mod activity;
@@ -121,6 +122,8 @@ pub(crate) async fn run(s: &Session, command: Command) -> Outcome {
         | Command::Recover(_)
         | Command::Openapi
         | Command::Completions { .. }
-        | Command::Man { .. } => Err(Error::internal("a command that has no server came here").into()),
+        | Command::Man { .. } => {
+            Err(Error::internal("a command that has no server came here").into())
+        }
     }
 }

@@ -23,7 +23,8 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         }
         Verb::Move { one, host } => move_to(s, &one, PlaceNode { host }).await?,
         Verb::Remove { one, destroy, keep_machine, allow_data_loss } => {
-            remove(s, &one, RemoveNode { confirm: None, destroy, allow_data_loss }, keep_machine).await?
+            remove(s, &one, RemoveNode { confirm: None, destroy, allow_data_loss }, keep_machine)
+                .await?
         }
         Verb::Promote { one, allow_data_loss } => promote(s, &one, allow_data_loss).await?,
         Verb::Reboot(a) => reboot(s, &a).await?,
@@ -74,11 +75,19 @@ async fn remove(s: &Session, a: &One, how: RemoveNode, keep_machine: bool) -> Ou
     let destroy = how.destroy;
     let node = s.get(routes::show_node(&a.cluster, &a.node)).await?;
     let hosts = s.list(routes::list_hosts()).await?;
-    let rented = hosts.into_iter().find(|host| host.name == node.host && host.machine.is_some() && host.node_count == 1 && !host.first);
+    let rented = hosts.into_iter().find(|host| {
+        host.name == node.host && host.machine.is_some() && host.node_count == 1 && !host.first
+    });
     if destroy && rented.is_none() {
-        return Err(Failure::usage("--destroy is only for the last node on a rented machine; nothing was changed"));
+        return Err(Failure::usage(
+            "--destroy is only for the last node on a rented machine; nothing was changed",
+        ));
     }
-    let ask = routes::remove_node(&a.cluster, &a.node, &RemoveNode { confirm: Some(node.name.clone()), ..how });
+    let ask = routes::remove_node(
+        &a.cluster,
+        &a.node,
+        &RemoveNode { confirm: Some(node.name.clone()), ..how },
+    );
     s.confirm(&ask, &node.name).await?;
     if let Some(done) = s.result(ask).await? {
         s.show(&cluster::get(s, &a.cluster).await?)?;
@@ -105,13 +114,21 @@ async fn promote(s: &Session, a: &One, allow_data_loss: bool) -> Outcome<()> {
     if let Some(gap) = done.gap_seconds {
         note(format!("clients had to wait for {}", seconds(gap)));
     }
-    let of_planned = done.planned.into_iter().flat_map(|planned| [planned.connections, planned.lost_slots]);
+    let of_planned =
+        done.planned.into_iter().flat_map(|planned| [planned.connections, planned.lost_slots]);
     of_planned.chain([done.backup_refused, done.emptied]).flatten().for_each(note);
     if let Some(ForcedPromotion { lost, .. }) = done.forced {
         let known = lost.bytes.map_or("an unknown amount".into(), bytes);
-        let unseen = if lost.log_taken { "" } else { ", and all writes after the last contact with the old primary" };
+        let unseen = if lost.log_taken {
+            ""
+        } else {
+            ", and all writes after the last contact with the old primary"
+        };
         note(format!("lost: {known}{unseen}; the old primary is fenced"));
-        note(format!("next: mainstay cluster resync {} --rewind (makes the old primary a replica)", a.cluster));
+        note(format!(
+            "next: mainstay cluster resync {} --rewind (makes the old primary a replica)",
+            a.cluster
+        ));
     }
     if let Some(backup) = done.backup {
         note(format!("backup of the new primary: {backup}"));
@@ -134,7 +151,11 @@ pub fn table(nodes: &[Node]) -> String {
 }
 
 fn role(n: &Node) -> String {
-    format!("{}{}", word(&n.role), n.shard.map(|shard| format!(" of shard {shard}")).unwrap_or_default())
+    format!(
+        "{}{}",
+        word(&n.role),
+        n.shard.map(|shard| format!(" of shard {shard}")).unwrap_or_default()
+    )
 }
 
 fn status(n: &Node) -> String {
@@ -144,7 +165,8 @@ fn status(n: &Node) -> String {
 
 impl Row for Node {
     const NONE: &'static str = "no nodes";
-    const HEADER: &'static [&'static str] = &["node", "role", "status", "host", "address", "lag", "connections", "created"];
+    const HEADER: &'static [&'static str] =
+        &["node", "role", "status", "host", "address", "lag", "connections", "created"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.name.clone(),
@@ -160,7 +182,9 @@ impl Row for Node {
 }
 
 fn lag(node: &Node) -> String {
-    or_dash(node.lag_bytes, |lag| if node.lag_unit.is_bytes() { bytes(lag) } else { node.lag_unit.amount(lag) })
+    or_dash(node.lag_bytes, |lag| {
+        if node.lag_unit.is_bytes() { bytes(lag) } else { node.lag_unit.amount(lag) }
+    })
 }
 
 impl Show for Node {
@@ -191,7 +215,10 @@ impl Show for NodeMetrics {
             ("cpu time", seconds(self.cpu_seconds)),
             ("memory", bytes(self.memory_bytes)),
             ("data", bytes(self.data_bytes)),
-            ("disk", format!("{} free of {}", bytes(self.disk_free_bytes), bytes(self.disk_total_bytes))),
+            (
+                "disk",
+                format!("{} free of {}", bytes(self.disk_free_bytes), bytes(self.disk_total_bytes)),
+            ),
             ("open files", or_dash(self.open_files, |n| n.to_string())),
             ("connections", or_dash(self.connections, |n| n.to_string())),
         ])

@@ -16,8 +16,13 @@ pub fn fields(nodes: &[Node]) -> Vec<(&'static str, String)> {
         (LimitName::Sequence, "fullest sequence"),
     ];
     let field = |(name, title): (LimitName, &'static str)| {
-        let limits = nodes.iter().filter(|node| node.role == NodeRole::Primary).flat_map(|node| &node.limits);
-        let fullest = limits.filter(|limit| limit.name == name).max_by(|a, b| a.percent().total_cmp(&b.percent()))?;
+        let limits = nodes
+            .iter()
+            .filter(|node| node.role == NodeRole::Primary)
+            .flat_map(|node| &node.limits);
+        let fullest = limits
+            .filter(|limit| limit.name == name)
+            .max_by(|a, b| a.percent().total_cmp(&b.percent()))?;
         Some((title, usage(fullest)))
     };
     titles.into_iter().filter_map(field).collect()
@@ -26,14 +31,20 @@ pub fn fields(nodes: &[Node]) -> Vec<(&'static str, String)> {
 fn usage(limit: &NodeLimit) -> String {
     let used = match limit.name {
         LimitName::Connections => format!("{} of {}", limit.used, limit.max),
-        LimitName::Memory | LimitName::Disk => format!("{} of {}", bytes(limit.used), bytes(limit.max)),
-        LimitName::TransactionIds | LimitName::MultixactIds | LimitName::MultixactMembers => format!("{} % used", limit.percent().floor()),
+        LimitName::Memory | LimitName::Disk => {
+            format!("{} of {}", bytes(limit.used), bytes(limit.max))
+        }
+        LimitName::TransactionIds | LimitName::MultixactIds | LimitName::MultixactMembers => {
+            format!("{} % used", limit.percent().floor())
+        }
         LimitName::Sequence => format!("{} % of {}", limit.percent().floor(), limit.subject()),
     };
     match limit.days_to_full {
         Some(days) if days < 1.0 => format!("{used}; full in less than a day"),
         Some(days) => format!("{used}; full in {}", count(days.round() as u64, "day")),
-        None if limit.effect == LimitEffect::Evicts => format!("{used}; keys are evicted at the limit"),
+        None if limit.effect == LimitEffect::Evicts => {
+            format!("{used}; keys are evicted at the limit")
+        }
         None => used,
     }
 }

@@ -16,18 +16,29 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(s: &Session, a: Args) -> Outcome {
     let one = &a.one;
-    let filter = [("grep", a.grep), ("severity", a.severity), ("slow", a.slow.then(|| "true".into()))];
+    let filter =
+        [("grep", a.grep), ("severity", a.severity), ("slow", a.slow.then(|| "true".into()))];
     let filter = [&filter[..], &input::period(a.period)?].concat();
     let filter = input::pairs(&filter);
     if a.all {
-        let (mut chunks, ..) = s.heard(s.client.download(&routes::download_logs(&one.cluster, &one.node).with_query(&filter)).await)?;
+        let (mut chunks, ..) = s.heard(
+            s.client
+                .download(&routes::download_logs(&one.cluster, &one.node).with_query(&filter))
+                .await,
+        )?;
         while let Some(chunk) = chunks.next().await {
             write_raw(chunk?)?;
         }
         return Ok(Exit::Done);
     }
     let lines = a.lines.to_string();
-    let found = s.get(routes::show_logs(&one.cluster, &one.node).with_query(&filter).with_query(&[("lines", &lines)])).await?;
+    let found = s
+        .get(
+            routes::show_logs(&one.cluster, &one.node)
+                .with_query(&filter)
+                .with_query(&[("lines", &lines)]),
+        )
+        .await?;
     if a.follow {
         return follow(s, one, &filter, found).await;
     }
@@ -47,13 +58,19 @@ async fn follow(s: &Session, one: &One, filter: &[(&str, &str)], mut found: Logs
     loop {
         match s.format() {
             Format::Table => s.show(&found)?,
-            _ => found.entries.iter().try_for_each(|entry| write(&serde_json::to_string(entry).map_err(Error::internal)?))?,
+            _ => found.entries.iter().try_for_each(|entry| {
+                write(&serde_json::to_string(entry).map_err(Error::internal)?)
+            })?,
         }
         tokio::time::sleep(FOLLOW_INTERVAL).await;
         let request = routes::show_logs(&one.cluster, &one.node).with_query(filter);
         found = s.get(request.with_query(&[("lines", "5000"), ("cursor", &found.cursor)])).await?;
-        if let Some(skipped) = found.matches.checked_sub(found.entries.len() as u64).filter(|skipped| *skipped > 0) {
-            note(format!("{skipped} entries were skipped, as the log grows too fast; narrow it with --grep"));
+        if let Some(skipped) =
+            found.matches.checked_sub(found.entries.len() as u64).filter(|skipped| *skipped > 0)
+        {
+            note(format!(
+                "{skipped} entries were skipped, as the log grows too fast; narrow it with --grep"
+            ));
         }
     }
 }

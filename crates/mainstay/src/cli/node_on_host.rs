@@ -25,16 +25,24 @@ struct Login {
 }
 
 fn agent(common: &Common, asked: &LocalNode) -> Outcome<Agent> {
-    let dir = asked.data_dir.clone().or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path);
+    let dir =
+        asked.data_dir.clone().or(common.data_dir.clone()).unwrap_or_else(data_dir::default_path);
     let silent = "Mainstay does not answer on this machine; start it with `mainstay up`, or run this as the user that runs it";
-    Ok(Agent::on_socket(data_dir::socket(&data_dir::resolve(&dir)?, "agent.sock")?)?.when_silent(silent))
+    Ok(Agent::on_socket(data_dir::socket(&data_dir::resolve(&dir)?, "agent.sock")?)?
+        .when_silent(silent))
 }
 
 pub(crate) async fn open(common: &Common, asked: &LocalNode) -> Outcome<()> {
     let node = agent(common, asked)?.look(&OpenNode { name: asked.node.clone() }).await?;
     let database = node.database.map(|name| format!("/{}", encoded(&name))).unwrap_or_default();
     let url = format!("{}://{}@{}{database}", node.url_scheme, encoded(&node.user), node.address);
-    let login = Login { node: node.name, engine: node.engine, role: node.role, url, password: node.password.reveal().into() };
+    let login = Login {
+        node: node.name,
+        engine: node.engine,
+        role: node.role,
+        url,
+        password: node.password.reveal().into(),
+    };
     output::show(&login, asked.output.or(common.output).unwrap_or_default())
 }
 
@@ -48,6 +56,12 @@ impl Show for Login {
     fn people(&self) -> String {
         let role = or_dash(self.role, |role| word(&role));
         let Login { node, engine, url, password, .. } = self;
-        card(&[("node", node.clone()), ("engine", engine.clone()), ("role", role), ("URL", url.clone()), ("password", password.clone())])
+        card(&[
+            ("node", node.clone()),
+            ("engine", engine.clone()),
+            ("role", role),
+            ("URL", url.clone()),
+            ("password", password.clone()),
+        ])
     }
 }

@@ -56,7 +56,9 @@ async fn add(s: &Session, a: Add) -> Outcome<()> {
         events: a.events.map(|events| input::list(&events)),
     };
     let would = format!("add notification channel {}", body.name);
-    let Some(notifier) = s.at_once(routes::add_notifier(&body), &would).await? else { return Ok(()) };
+    let Some(notifier) = s.at_once(routes::add_notifier(&body), &would).await? else {
+        return Ok(());
+    };
     let added = Added { notifier, secret: drawn };
     s.show(&added)?;
     if added.secret.is_some() {
@@ -68,13 +70,18 @@ async fn add(s: &Session, a: Add) -> Outcome<()> {
 
 async fn test(s: &Session, name: &str) -> Outcome {
     let ask = routes::test_notifier(name);
-    let Some(report) = s.unchecked(ask, &format!("send a test message to notification channel {name}")).await? else {
+    let Some(report) =
+        s.unchecked(ask, &format!("send a test message to notification channel {name}")).await?
+    else {
         return Ok(Exit::Done);
     };
     s.show(&report)?;
     match report.ok {
         true => Ok(Exit::Done),
-        false => Err(Failure::new(Exit::Failed, format!("the test message was not accepted: {}", report.said))),
+        false => Err(Failure::new(
+            Exit::Failed,
+            format!("the test message was not accepted: {}", report.said),
+        )),
     }
 }
 
@@ -95,7 +102,9 @@ async fn set(s: &Session, a: Set) -> Outcome<()> {
 
 async fn remove(s: &Session, name: &str) -> Outcome<()> {
     let notifier = s.get(routes::show_notifier(name)).await?;
-    let removed = s.at_once(routes::remove_notifier(name), &format!("remove notification channel {name}")).await?;
+    let removed = s
+        .at_once(routes::remove_notifier(name), &format!("remove notification channel {name}"))
+        .await?;
     if removed.is_some() {
         s.show(&notifier)?;
         note(format!("notification channel {} removed", notifier.name));
@@ -115,7 +124,16 @@ fn status(n: &Notifier) -> &'static str {
 
 impl Row for Notifier {
     const NONE: &'static str = "no notification channels; add one with `mainstay notifier add`";
-    const HEADER: &'static [&'static str] = &["name", "kind", "target", "events", "status", "pending", "undeliverable", "last delivered"];
+    const HEADER: &'static [&'static str] = &[
+        "name",
+        "kind",
+        "target",
+        "events",
+        "status",
+        "pending",
+        "undeliverable",
+        "last delivered",
+    ];
     fn cells(&self) -> Vec<String> {
         vec![
             self.name.clone(),
@@ -132,7 +150,14 @@ impl Row for Notifier {
 
 fn row(u: &Undelivered) -> Vec<String> {
     let error = u.error.clone().unwrap_or_else(|| "-".into());
-    vec![local(u.at), u.event.clone(), u.status.clone(), u.tries.to_string(), u.title.clone(), error]
+    vec![
+        local(u.at),
+        u.event.clone(),
+        u.status.clone(),
+        u.tries.to_string(),
+        u.title.clone(),
+        error,
+    ]
 }
 
 impl Show for Notifier {
@@ -154,19 +179,27 @@ impl Show for Notifier {
             return card;
         }
         let header = ["time", "event", "status", "tries", "title", "error"];
-        format!("{card}\n\nundelivered messages:\n{}", grid(&header, self.undelivered.iter().map(row)))
+        format!(
+            "{card}\n\nundelivered messages:\n{}",
+            grid(&header, self.undelivered.iter().map(row))
+        )
     }
 }
 
 impl Show for Added {
     fn people(&self) -> String {
-        let secret = self.secret.as_ref().map(|s| format!("\n\n{}", card(&[("secret", s.clone())])));
+        let secret =
+            self.secret.as_ref().map(|s| format!("\n\n{}", card(&[("secret", s.clone())])));
         format!("{}{}", self.notifier.people(), secret.unwrap_or_default())
     }
 }
 
 impl Show for NotifierTest {
     fn people(&self) -> String {
-        card(&[("notification channel", self.notifier.clone()), ("accepted", yes_no(self.ok)), ("response", self.said.clone())])
+        card(&[
+            ("notification channel", self.notifier.clone()),
+            ("accepted", yes_no(self.ok)),
+            ("response", self.said.clone()),
+        ])
     }
 }

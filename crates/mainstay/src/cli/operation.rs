@@ -17,12 +17,32 @@ pub(crate) async fn run(s: &Session, verb: OperationVerb) -> Outcome {
         OperationVerb::Watch(a) => watch(s, &a.operation).await?,
         OperationVerb::Cancel { one, force: false } => cancel(s, &one.operation).await?,
         OperationVerb::Cancel { one, force: true } => {
-            choose(s, routes::force_cancel_operation, &one.operation, "interrupt", &[OperationStatus::Stuck]).await?
+            choose(
+                s,
+                routes::force_cancel_operation,
+                &one.operation,
+                "interrupt",
+                &[OperationStatus::Stuck],
+            )
+            .await?
         }
-        OperationVerb::Retry(a) => choose(s, routes::retry_operation, &a.operation, "retry", &[OperationStatus::Succeeded]).await?,
-        OperationVerb::Skip(a) => choose(s, routes::skip_operation, &a.operation, "skip", &[OperationStatus::Succeeded]).await?,
+        OperationVerb::Retry(a) => {
+            choose(s, routes::retry_operation, &a.operation, "retry", &[OperationStatus::Succeeded])
+                .await?
+        }
+        OperationVerb::Skip(a) => {
+            choose(s, routes::skip_operation, &a.operation, "skip", &[OperationStatus::Succeeded])
+                .await?
+        }
         OperationVerb::Abandon(a) => {
-            choose(s, routes::abandon_operation, &a.operation, "abandon", &[OperationStatus::Failed, OperationStatus::Cancelled]).await?
+            choose(
+                s,
+                routes::abandon_operation,
+                &a.operation,
+                "abandon",
+                &[OperationStatus::Failed, OperationStatus::Cancelled],
+            )
+            .await?
         }
     }
     Ok(Exit::Done)
@@ -42,8 +62,16 @@ async fn watch(s: &Session, id: &str) -> Outcome<()> {
 }
 
 /// A person's word on an operation; `wanted` is how it then should end.
-async fn choose(s: &Session, route: fn(&str) -> Request<Operation>, id: &str, verb: &str, wanted: &[OperationStatus]) -> Outcome<()> {
-    let Some(operation) = s.unchecked(route(id), &format!("{verb} operation {id}")).await? else { return Ok(()) };
+async fn choose(
+    s: &Session,
+    route: fn(&str) -> Request<Operation>,
+    id: &str,
+    verb: &str,
+    wanted: &[OperationStatus],
+) -> Outcome<()> {
+    let Some(operation) = s.unchecked(route(id), &format!("{verb} operation {id}")).await? else {
+        return Ok(());
+    };
     s.remember(&operation.id);
     if s.common.no_wait {
         s.show(&operation)?;
@@ -54,12 +82,17 @@ async fn choose(s: &Session, route: fn(&str) -> Request<Operation>, id: &str, ve
 }
 
 fn ended(s: &Session, operation: Operation, wanted: &[OperationStatus]) -> Outcome<()> {
-    if wanted.contains(&operation.status) { s.show(&operation) } else { Err(Failure::of_operation(&operation)) }
+    if wanted.contains(&operation.status) {
+        s.show(&operation)
+    } else {
+        Err(Failure::of_operation(&operation))
+    }
 }
 
 impl Row for Operation {
     const NONE: &'static str = "no operations";
-    const HEADER: &'static [&'static str] = &["id", "kind", "cluster", "status", "step", "requested by", "created", "duration"];
+    const HEADER: &'static [&'static str] =
+        &["id", "kind", "cluster", "status", "step", "requested by", "created", "duration"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),
@@ -83,7 +116,10 @@ impl Show for Operation {
             ("status", format!("{} ({} %)", word(&self.status), self.percent)),
             ("requested by", self.requested_by.clone()),
             ("created", local(self.created_at)),
-            ("duration", or_dash(self.finished_at.map(|t| t.seconds_since(self.created_at)), seconds)),
+            (
+                "duration",
+                or_dash(self.finished_at.map(|t| t.seconds_since(self.created_at)), seconds),
+            ),
         ];
         fields.extend((!self.sentence.is_empty()).then(|| ("summary", self.sentence.clone())));
         fields.extend(self.error.as_ref().map(|e| ("error", e.message.clone())));
@@ -92,9 +128,17 @@ impl Show for Operation {
             vec![s.title.clone(), s.status.clone(), or_dash(took, seconds)]
         };
         // Below the table: a sentence in a cell makes every line as long.
-        let errors: String = self.steps.iter().filter_map(|s| Some(format!("\n{}: {}", s.title, s.error.as_ref()?))).collect();
+        let errors: String = self
+            .steps
+            .iter()
+            .filter_map(|s| Some(format!("\n{}: {}", s.title, s.error.as_ref()?)))
+            .collect();
         let gap = if errors.is_empty() { "" } else { "\n" };
         let remedies = super::repair::steps(&self.remedies);
-        format!("{}\n\n{}{gap}{errors}{remedies}", card(&fields), grid(&["step", "status", "duration"], self.steps.iter().map(step)))
+        format!(
+            "{}\n\n{}{gap}{errors}{remedies}",
+            card(&fields),
+            grid(&["step", "status", "duration"], self.steps.iter().map(step))
+        )
     }
 }

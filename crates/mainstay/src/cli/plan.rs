@@ -7,8 +7,13 @@ impl Show for Plan {
     fn people(&self) -> String {
         let mut lines = self.summary.clone();
         // The warnings name each of these primaries and say what it lacks.
-        let numbers = self.numbers.iter().filter(|(name, _)| name.as_str() != "primaries_without_room");
-        lines.extend(numbers.map(|(name, value)| format!("{}: {}", name.replace('_', " "), number(name, *value))));
+        let numbers =
+            self.numbers.iter().filter(|(name, _)| name.as_str() != "primaries_without_room");
+        lines.extend(
+            numbers.map(|(name, value)| {
+                format!("{}: {}", name.replace('_', " "), number(name, *value))
+            }),
+        );
         lines.extend(self.warnings.iter().map(|w| format!("warning: {w}")));
         if !self.steps.is_empty() {
             lines.push("Steps:".into());

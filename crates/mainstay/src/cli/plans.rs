@@ -18,7 +18,8 @@ pub(crate) async fn run(s: &Session, verb: PlanVerb) -> Outcome {
 
 impl Row for SizePlan {
     const NONE: &'static str = "no plans";
-    const HEADER: &'static [&'static str] = &["name", "cpus", "memory", "disk", "price per month", "note"];
+    const HEADER: &'static [&'static str] =
+        &["name", "cpus", "memory", "disk", "price per month", "note"];
     fn cells(&self) -> Vec<String> {
         let shared = self.shared.then(|| "shared by all nodes, without limits".to_string());
         vec![

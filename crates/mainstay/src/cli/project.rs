@@ -20,7 +20,9 @@ pub(crate) async fn run(s: &Session, verb: ProjectVerb) -> Outcome {
 
 async fn create(s: &Session, name: String) -> Outcome<()> {
     let would = format!("create project {name}");
-    if let Some(project) = s.at_once(routes::create_project(&CreateProject { name }), &would).await? {
+    if let Some(project) =
+        s.at_once(routes::create_project(&CreateProject { name }), &would).await?
+    {
         s.show(&project)?;
         note(format!(
             "next, save a recovery key and keep it on another machine: mainstay project recovery-key {} --file FILE",
@@ -34,7 +36,12 @@ impl Row for Project {
     const NONE: &'static str = "no projects";
     const HEADER: &'static [&'static str] = &["name", "id", "created", "recovery key exported"];
     fn cells(&self) -> Vec<String> {
-        vec![self.name.clone(), self.id.clone(), local(self.created_at), yes_no(self.recovery_key_exported)]
+        vec![
+            self.name.clone(),
+            self.id.clone(),
+            local(self.created_at),
+            yes_no(self.recovery_key_exported),
+        ]
     }
 }
 

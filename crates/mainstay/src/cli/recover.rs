@@ -1,4 +1,5 @@
-//! `mainstay recover`: sent to a server if one is named or runs on the data directory, otherwise executed in this process.
+//! `mainstay recover`: sent to a server if one is named or runs on the data directory, otherwise
+//! executed in this process.
 use super::{
     cluster, kit,
     recover_list::listed,
@@ -39,9 +40,14 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
         return super::recover_all::run(common, a, key).await;
     }
     let server = if a.control_plane { None } else { asked(&common)? };
-    let config = up::Config { catalogue: up::catalogue(&a.source)?, ..up::Config::local(data_dir_of(&common), named_dirs(&a.engine_dirs)) };
+    let config = up::Config {
+        catalogue: up::catalogue(&a.source)?,
+        ..up::Config::local(data_dir_of(&common), named_dirs(&a.engine_dirs))
+    };
     let sources = sources(a.from.as_deref(), a.place, key.storages, server.is_some())?;
-    let as_of = input::moment("--as-of", a.as_of)?.map(|time| deleted::past_time(&time, up::now())).transpose()?;
+    let as_of = input::moment("--as-of", a.as_of)?
+        .map(|time| deleted::past_time(&time, up::now()))
+        .transpose()?;
     let backup = a.backup.filter(|backup| !mainstay_model::restore::is_latest(backup));
     let wanted = Wanted { cluster: a.cluster, backup, name: a.name, as_of };
     let looking = Looking { server: server.as_ref(), key: &key.key, as_of };
@@ -51,19 +57,30 @@ pub(crate) async fn run(common: Common, a: Recover) -> Outcome {
     let what = match &wanted.cluster {
         _ if a.control_plane => kit::Wanted::ControlPlane,
         Some(name) => kit::Wanted::Cluster(name),
-        None => return listed(&looking.all(&sources).await?, &key.key, common.output.unwrap_or_default()),
+        None => {
+            return listed(
+                &looking.all(&sources).await?,
+                &key.key,
+                common.output.unwrap_or_default(),
+            );
+        }
     };
     if server.is_none()
         && let kit::Wanted::Cluster(name) = &what
     {
         // Reading may take minutes, and is in vain without the engine.
         let known = key.engines.iter().find(|(cluster, ..)| cluster == name);
-        recover::refuse_missing_engine(known.map(|(_, engine, version)| (engine.as_str(), version.as_str())), &config).await?;
+        recover::refuse_missing_engine(
+            known.map(|(_, engine, version)| (engine.as_str(), version.as_str())),
+            &config,
+        )
+        .await?;
     }
     let from = looking.choose(sources, &what, wanted.backup.as_deref()).await?;
     match &server {
         _ if a.control_plane => {
-            let kit = Kit { key: key.key, made_at: key.made_at, storages: vec![spec(from, as_of)?] };
+            let kit =
+                Kit { key: key.key, made_at: key.made_at, storages: vec![spec(from, as_of)?] };
             control_plane(&common, kit, wanted.backup.as_deref()).await
         }
         Some(s) => at_server(s, from, &wanted, &key.key).await,
@@ -81,7 +98,8 @@ struct Wanted {
 
 /// The server that is meant: named, or at work on the data directory that is.
 fn asked(common: &Common) -> Outcome<Option<Session>> {
-    let named = common.server.is_some() || (common.data_dir.is_none() && std::env::var_os("MAINSTAY_SERVER").is_some());
+    let named = common.server.is_some()
+        || (common.data_dir.is_none() && std::env::var_os("MAINSTAY_SERVER").is_some());
     let serves = data_dir::holder(&data_dir_of(common)).is_some();
     if !named && !serves {
         return Ok(None);
@@ -129,31 +147,54 @@ async fn begin(s: &Session, mut body: mainstay_api_types::Recover) -> Outcome<Op
             return s.perform(ask).await;
         }
         match s.try_send(&ask).await {
-            Err(e) if e.code == ErrorCode::ChooseBackup && body.backup.is_none() => body.backup = Some(choose(e).await?),
+            Err(e) if e.code == ErrorCode::ChooseBackup && body.backup.is_none() => {
+                body.backup = Some(choose(e).await?)
+            }
             Err(e) if e.install.is_some() && installed != e.install => {
                 installed.clone_from(&e.install);
                 // `engine install` needs a server, which may not run here.
-                let needs = e.install.iter().map(|offer| format!("{} ({} to download)", offer.label(), about(offer.download_bytes())));
-                s.install(Error { message: format!("the backup needs {}, which is not installed", String::from_iter(needs)), ..e }).await?;
+                let needs = e.install.iter().map(|offer| {
+                    format!("{} ({} to download)", offer.label(), about(offer.download_bytes()))
+                });
+                s.install(Error {
+                    message: format!(
+                        "the backup needs {}, which is not installed",
+                        String::from_iter(needs)
+                    ),
+                    ..e
+                })
+                .await?;
             }
             answer => return s.finish(s.heard(answer)?).await,
         }
     }
 }
 
-/// A Mainstay in this process brings it back and leaves it for the next `up`. Where nothing came back nothing of it
-/// goes on running.
-async fn here(common: Common, from: Source, wanted: &Wanted, key: &Secret, mut config: up::Config) -> Outcome {
+/// A Mainstay in this process brings it back and leaves it for the next `up`. Where nothing came
+/// back nothing of it goes on running.
+async fn here(
+    common: Common,
+    from: Source,
+    wanted: &Wanted,
+    key: &Secret,
+    mut config: up::Config,
+) -> Outcome {
     // A dry run creates no data directory.
     let is_dry_run = common.dry_run;
-    let scratch = (is_dry_run && !config.data_dir.join("agent").exists()).then(tempfile::tempdir).transpose().map_err(Error::from)?;
+    let scratch = (is_dry_run && !config.data_dir.join("agent").exists())
+        .then(tempfile::tempdir)
+        .transpose()
+        .map_err(Error::from)?;
     if let Some(scratch) = &scratch {
         config.data_dir = scratch.path().join("data");
     }
     let dir = config.data_dir.clone();
     let done = served(common, from, wanted, key, config).await;
     if let Err(e) = recover::end_idle_gateway(&dir).await {
-        note(format!("could not stop the gateway of {}: {e}; to stop it: mainstay down --engines --data-dir {0}", dir.display()));
+        note(format!(
+            "could not stop the gateway of {}: {e}; to stop it: mainstay down --engines --data-dir {0}",
+            dir.display()
+        ));
     }
     let exit = done?;
     if !is_dry_run {
@@ -165,9 +206,20 @@ async fn here(common: Common, from: Source, wanted: &Wanted, key: &Secret, mut c
     Ok(exit)
 }
 
-async fn served(common: Common, from: Source, wanted: &Wanted, key: &Secret, config: up::Config) -> Outcome {
+async fn served(
+    common: Common,
+    from: Source,
+    wanted: &Wanted,
+    key: &Secret,
+    config: up::Config,
+) -> Outcome {
     let server = Server::start(config).await?;
-    let common = Common { server: Some(server.address.clone()), token: Some(server.token.clone()), data_dir: None, ..common };
+    let common = Common {
+        server: Some(server.address.clone()),
+        token: Some(server.token.clone()),
+        data_dir: None,
+        ..common
+    };
     let done = match Session::open(common, Begun::default()) {
         Ok(s) => at_server(&s, from, wanted, key).await,
         Err(e) => Err(e.into()),
@@ -179,14 +231,26 @@ async fn served(common: Common, from: Source, wanted: &Wanted, key: &Secret, con
 async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outcome {
     let from = kit.storages.first().ok_or_else(|| Failure::usage("no storage is given"))?;
     if common.server.is_some() {
-        return Err(Failure::usage("--control-plane restores Mainstay itself on this machine; use --data-dir instead of --server"));
+        return Err(Failure::usage(
+            "--control-plane restores Mainstay itself on this machine; use --data-dir instead of --server",
+        ));
     }
     if common.dry_run {
         let dir = data_dir_of(common);
         let (found, warning) = recover::plan_rebuild(from, &kit.key, backup, &dir).await?;
-        let summary = vec![format!("Mainstay's own backup {}, made {}, is restored to {}", found.backup, found.created_at, dir.display())];
-        let plan =
-            Plan { kind: "immediate".into(), summary, steps: vec![], warnings: Vec::from_iter(warning), numbers: Default::default() };
+        let summary = vec![format!(
+            "Mainstay's own backup {}, made {}, is restored to {}",
+            found.backup,
+            found.created_at,
+            dir.display()
+        )];
+        let plan = Plan {
+            kind: "immediate".into(),
+            summary,
+            steps: vec![],
+            warnings: Vec::from_iter(warning),
+            numbers: Default::default(),
+        };
         return output::show(&plan, common.output.unwrap_or_default()).map(|()| Exit::Done);
     }
     let rebuilt = recover::rebuild(&kit, backup, &data_dir_of(common)).await?;
@@ -210,17 +274,25 @@ async fn control_plane(common: &Common, kit: Kit, backup: Option<&str>) -> Outco
         note(READ_ONLY);
     }
     if !hosts.is_empty() {
-        note("add --host-address and --endpoint-address if this machine has another address, and all other flags that Mainstay had");
+        note(
+            "add --host-address and --endpoint-address if this machine has another address, and all other flags that Mainstay had",
+        );
         note(match has_ca {
-            true => format!("the hosts {hosts} are taken back when they answer; their databases keep running"),
+            true => format!(
+                "the hosts {hosts} are taken back when they answer; their databases keep running"
+            ),
             false => format!(
                 "this backup has no CA, so the hosts {hosts} do not trust this one: run `mainstay host token` for each, and the printed \
                  command there. They keep their names and nodes"
             ),
         });
-        note("then, for each cluster that had a replica on the lost machine: mainstay cluster resync NAME");
+        note(
+            "then, for each cluster that had a replica on the lost machine: mainstay cluster resync NAME",
+        );
     }
-    note("to restore every lost cluster to its newest archived moment, first repeat this command with --all in place of --control-plane");
+    note(
+        "to restore every lost cluster to its newest archived moment, first repeat this command with --all in place of --control-plane",
+    );
     note("or later, for each cluster whose data is lost: mainstay restore run BACKUP --to NAME");
     Ok(Exit::Done)
 }

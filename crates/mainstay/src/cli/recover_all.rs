@@ -5,7 +5,10 @@ use crate::{
     args::{Common, named_dirs, recover::Recover},
     exit::{Exit, Failure, Outcome},
     input,
-    output::{self, Row, Show, bytes, cell, clean, in_local_time, lines, local, note, or_dash, paragraphs, seconds, table, word},
+    output::{
+        self, Row, Show, bytes, cell, clean, in_local_time, lines, local, note, or_dash,
+        paragraphs, seconds, table, word,
+    },
     process::{
         self, data_dir,
         disaster::{self, Planned, Recovered},
@@ -31,16 +34,24 @@ const CONTINUES: &str = "the same command continues the recovery";
 
 pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
     if common.server.is_some() {
-        return Err(Failure::usage("--all recovers Mainstay on this machine; use --data-dir instead of --server"));
+        return Err(Failure::usage(
+            "--all recovers Mainstay on this machine; use --data-dir instead of --server",
+        ));
     }
     if !control_plane_key::is_key(&key.key) {
         return Err(Failure::usage(recover_advice::for_control_plane(&key.key)));
     }
     let until = input::moment("--until", a.all.until.take())?.as_deref().and_then(Time::parse);
     if until.is_some_and(|until| until > up::now()) {
-        return Err(Failure::usage("--until is in the future; leave it out to get the newest data"));
+        return Err(Failure::usage(
+            "--until is in the future; leave it out to get the newest data",
+        ));
     }
-    let options = Options { until, without_storages: a.all.without_storages.clone(), use_installed: common.no_install };
+    let options = Options {
+        until,
+        without_storages: a.all.without_storages.clone(),
+        use_installed: common.no_install,
+    };
     let config = up::Config {
         catalogue: up::catalogue(&a.source)?,
         endpoint_address: a.all.endpoint_address,
@@ -56,14 +67,36 @@ pub(super) async fn run(common: Common, mut a: Recover, key: Key) -> Outcome {
     let has_new_login = a.place.is_some();
     report.as_deref().map_or(Ok(()), rehearsal::refuse_file)?;
     let specs = recover_sources::specs(a, key.storages, &key.key).await?;
-    let storages = specs.into_iter().filter(|(_, is_offsite)| *is_offsite || !is_rehearsal).map(|(spec, _)| spec).collect();
+    let storages = specs
+        .into_iter()
+        .filter(|(_, is_offsite)| *is_offsite || !is_rehearsal)
+        .map(|(spec, _)| spec)
+        .collect();
     let kit = Kit { key: key.key, made_at: key.made_at, storages };
     if is_rehearsal {
-        let request = process::rehearsal::Request { kit, backup, options, builds_from: config.data_dir.clone(), config };
+        let request = process::rehearsal::Request {
+            kit,
+            backup,
+            options,
+            builds_from: config.data_dir.clone(),
+            config,
+        };
         return rehearse(&common, request, report).await;
     }
     note("reading the storages");
-    recover_all(&common, disaster::Request { kit, has_new_login, backup, options, keep_hosts, is_dry_run: common.dry_run, config }).await
+    recover_all(
+        &common,
+        disaster::Request {
+            kit,
+            has_new_login,
+            backup,
+            options,
+            keep_hosts,
+            is_dry_run: common.dry_run,
+            config,
+        },
+    )
+    .await
 }
 
 async fn recover_all(common: &Common, request: disaster::Request) -> Outcome {
@@ -76,26 +109,40 @@ async fn recover_all(common: &Common, request: disaster::Request) -> Outcome {
     }
     note(format!("{}\n", plan.people()));
     if !common.yes && !session::is_agreed("Recover as shown?").await? {
-        return Err(Failure::usage("nothing was changed; to recover as shown without the question, repeat this command with --yes"));
+        return Err(Failure::usage(
+            "nothing was changed; to recover as shown without the question, repeat this command with --yes",
+        ));
     }
     let data_dir = planned.data_dir.clone();
-    let ended = process::shutdown_on_signals()?.run_until_cancelled_owned(planned.run(&Terminal::default())).await;
-    let recovered =
-        ended.ok_or_else(|| Failure::new(Exit::Interrupted, format!("interrupted; {CONTINUES}")))?.map_err(|e| e.with_hint(CONTINUES))?;
+    let ended = process::shutdown_on_signals()?
+        .run_until_cancelled_owned(planned.run(&Terminal::default()))
+        .await;
+    let recovered = ended
+        .ok_or_else(|| Failure::new(Exit::Interrupted, format!("interrupted; {CONTINUES}")))?
+        .map_err(|e| e.with_hint(CONTINUES))?;
     let report = Report::new(recovered, data_dir, began);
     output::show(&report, format)?;
     match report.clusters.iter().filter(|cluster| cluster.result == Result::Failed).count() {
         0 => Ok(Exit::Done),
         failed => {
             let of = count(report.clusters.len(), "cluster");
-            Err(Failure::new(Exit::Failed, format!("{failed} of {of} did not come back; the report says what to do for each")))
+            Err(Failure::new(
+                Exit::Failed,
+                format!("{failed} of {of} did not come back; the report says what to do for each"),
+            ))
         }
     }
 }
 
-async fn rehearse(common: &Common, mut request: process::rehearsal::Request, file: Option<PathBuf>) -> Outcome {
+async fn rehearse(
+    common: &Common,
+    mut request: process::rehearsal::Request,
+    file: Option<PathBuf>,
+) -> Outcome {
     if common.dry_run {
-        return Err(Failure::usage("a rehearsal changes nothing, so it has no dry run; for the plan, leave out --rehearse"));
+        return Err(Failure::usage(
+            "a rehearsal changes nothing, so it has no dry run; for the plan, leave out --rehearse",
+        ));
     }
     if common.data_dir.is_none() {
         let name = format!("mainstay-rehearsal-{:08x}", rand::random::<u32>());
@@ -105,11 +152,18 @@ async fn rehearse(common: &Common, mut request: process::rehearsal::Request, fil
     if is_new {
         data_dir::prepare(&request.config.data_dir)?;
     }
-    let ended = process::rehearsal::run(&request, &Terminal::default(), &process::shutdown_on_signals()?).await;
+    let ended =
+        process::rehearsal::run(&request, &Terminal::default(), &process::shutdown_on_signals()?)
+            .await;
     if is_new {
         let _ = std::fs::remove_dir(&request.config.data_dir);
     }
-    let report = ended?.ok_or_else(|| Failure::new(Exit::Interrupted, "the rehearsal was interrupted, and its directory is deleted"))?;
+    let report = ended?.ok_or_else(|| {
+        Failure::new(
+            Exit::Interrupted,
+            "the rehearsal was interrupted, and its directory is deleted",
+        )
+    })?;
     output::show(&report, common.output.unwrap_or_default())?;
     file.map_or(Ok(()), |file| rehearsal::save(&report.to_markdown(), &file))?;
     rehearsal::exit(&report)
@@ -156,14 +210,27 @@ struct PlannedCluster {
 impl From<&Planned> for Plan {
     fn from(planned: &Planned) -> Plan {
         let mut summary = planned.steps.clone();
-        summary.extend(planned.clusters.iter().any(|plan| plan.best().is_some()).then(|| "missing builds of engines are installed".into()));
+        summary.extend(
+            planned
+                .clusters
+                .iter()
+                .any(|plan| plan.best().is_some())
+                .then(|| "missing builds of engines are installed".into()),
+        );
         let mut warnings = planned.warnings.clone();
-        let keeps_data =
-            planned.until().is_some() && planned.clusters.iter().any(|plan| matches!(plan.action, Action::Leave | Action::Done(_)));
+        let keeps_data = planned.until().is_some()
+            && planned
+                .clusters
+                .iter()
+                .any(|plan| matches!(plan.action, Action::Leave | Action::Done(_)));
         warnings.extend(
             keeps_data.then(|| "--until does not change clusters that have data; for those, use `mainstay restore run --until`".into()),
         );
-        Plan { summary, clusters: planned.clusters.iter().map(PlannedCluster::from).collect(), warnings }
+        Plan {
+            summary,
+            clusters: planned.clusters.iter().map(PlannedCluster::from).collect(),
+            warnings,
+        }
     }
 }
 
@@ -191,19 +258,31 @@ impl From<&ClusterPlan> for PlannedCluster {
 
 impl Row for PlannedCluster {
     const NONE: &'static str = "Mainstay had no clusters";
-    const HEADER: &'static [&'static str] = &["project", "cluster", "engine", "action", "data as of", "storage", "size"];
+    const HEADER: &'static [&'static str] =
+        &["project", "cluster", "engine", "action", "data as of", "storage", "size"];
     fn cells(&self) -> Vec<String> {
         let names = [&self.project, &self.cluster, &self.engine].map(|name| cell(name));
-        let point = [or_dash(self.data_as_of, local), or_dash(self.storage.as_deref(), cell), or_dash(self.data_bytes, bytes)];
+        let point = [
+            or_dash(self.data_as_of, local),
+            or_dash(self.storage.as_deref(), cell),
+            or_dash(self.data_bytes, bytes),
+        ];
         names.into_iter().chain([self.action.replace('_', " ")]).chain(point).collect()
     }
 }
 
 impl Show for Plan {
     fn people(&self) -> String {
-        let notes = self.clusters.iter().flat_map(|plan| plan.notes.iter().map(|note| format!("{}: {note}", plan.cluster)));
+        let notes = self
+            .clusters
+            .iter()
+            .flat_map(|plan| plan.notes.iter().map(|note| format!("{}: {note}", plan.cluster)));
         let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
-        paragraphs(&[lines(self.summary.clone()), table(&self.clusters), lines(notes.chain(warnings))])
+        paragraphs(&[
+            lines(self.summary.clone()),
+            table(&self.clusters),
+            lines(notes.chain(warnings)),
+        ])
     }
 }
 
@@ -218,25 +297,47 @@ pub(crate) struct Report {
 
 impl Report {
     fn new(recovered: Recovered, data_dir: PathBuf, began: Instant) -> Report {
-        let address = recovered.endpoint_address.map(|address| format!(" --endpoint-address {address}")).unwrap_or_default();
+        let address = recovered
+            .endpoint_address
+            .map(|address| format!(" --endpoint-address {address}"))
+            .unwrap_or_default();
         let next = format!("mainstay up --data-dir {}{address}", data_dir.display());
-        Report { data_dir, seconds: began.elapsed().as_secs_f64(), clusters: recovered.clusters, warnings: recovered.warnings, next }
+        Report {
+            data_dir,
+            seconds: began.elapsed().as_secs_f64(),
+            clusters: recovered.clusters,
+            warnings: recovered.warnings,
+            next,
+        }
     }
 }
 
 impl Row for ClusterResult {
     const NONE: &'static str = "Mainstay had no clusters";
-    const HEADER: &'static [&'static str] = &["project", "cluster", "engine", "result", "data as of", "endpoint"];
+    const HEADER: &'static [&'static str] =
+        &["project", "cluster", "engine", "result", "data as of", "endpoint"];
     fn cells(&self) -> Vec<String> {
         let names = [&self.project, &self.cluster, &self.engine].map(|name| cell(name));
-        names.into_iter().chain([word(&self.result).replace('_', " "), or_dash(self.data_as_of, local), self.endpoint.clone()]).collect()
+        names
+            .into_iter()
+            .chain([
+                word(&self.result).replace('_', " "),
+                or_dash(self.data_as_of, local),
+                self.endpoint.clone(),
+            ])
+            .collect()
     }
 }
 
 impl Show for Report {
     fn people(&self) -> String {
         let sentences = |cluster: &ClusterResult| {
-            cluster.reason.iter().chain(&cluster.notes).map(|sentence| format!("{}: {sentence}", cluster.cluster)).collect::<Vec<_>>()
+            cluster
+                .reason
+                .iter()
+                .chain(&cluster.notes)
+                .map(|sentence| format!("{}: {sentence}", cluster.cluster))
+                .collect::<Vec<_>>()
         };
         let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
         let end = [
@@ -244,6 +345,10 @@ impl Show for Report {
             format!("The recovery took {}. The restored databases are running; Mainstay and its backups are not.", seconds(self.seconds)),
             format!("next, with the other options that Mainstay had: {}", self.next),
         ];
-        paragraphs(&[table(&self.clusters), lines(self.clusters.iter().flat_map(sentences).chain(warnings)), lines(end)])
+        paragraphs(&[
+            table(&self.clusters),
+            lines(self.clusters.iter().flat_map(sentences).chain(warnings)),
+            lines(end),
+        ])
     }
 }

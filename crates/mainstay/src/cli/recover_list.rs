@@ -10,7 +10,10 @@ use mainstay_model::{Secret, control_plane_key};
 
 pub(super) fn listed(found: &[Found], key: &Secret, format: output::Format) -> Outcome {
     let mut rows = found.to_vec();
-    for row in rows.iter_mut().filter(|row| !row.opens && row.holds == "nothing" && format == output::Format::Table) {
+    for row in rows
+        .iter_mut()
+        .filter(|row| !row.opens && row.holds == "nothing" && format == output::Format::Table)
+    {
         row.holds = match (row.unchecked, control_plane_key::is_key(key)) {
             (true, _) => "unknown",
             (false, true) => "locked until Mainstay is recovered",
@@ -25,15 +28,23 @@ pub(super) fn listed(found: &[Found], key: &Secret, format: output::Format) -> O
     }
     let unchecked = found.iter().filter(|f| f.unchecked).count();
     if unchecked > 0 {
-        note(format!("warning: {unchecked} of {} repositories could not be checked, so their backups are not listed", found.len()));
+        note(format!(
+            "warning: {unchecked} of {} repositories could not be checked, so their backups are not listed",
+            found.len()
+        ));
     }
-    let own = |opens: bool| found.iter().any(|f| f.holds == "control_plane" && f.opens == opens && !f.unchecked);
+    let own = |opens: bool| {
+        found.iter().any(|f| f.holds == "control_plane" && f.opens == opens && !f.unchecked)
+    };
     if control_plane_key::is_key(key) && own(true) {
-        note("next: to recover Mainstay and all its clusters, repeat this command with --all --data-dir DIR");
+        note(
+            "next: to recover Mainstay and all its clusters, repeat this command with --all --data-dir DIR",
+        );
     } else if own(false) {
         note(recover_advice::for_control_plane(key));
     }
-    if let Some(name) = found.iter().find(|f| f.holds == "cluster").and_then(|f| f.cluster.as_ref()) {
+    if let Some(name) = found.iter().find(|f| f.holds == "cluster").and_then(|f| f.cluster.as_ref())
+    {
         let or_all = if own(true) { " or --control-plane" } else { "" };
         note(format!("next: repeat this command with --cluster {name}{or_all}"));
     }
@@ -50,14 +61,20 @@ fn key_fits(found: &Found) -> String {
 
 impl Row for Found {
     const NONE: &'static str = "no backups found";
-    const HEADER: &'static [&'static str] = &["content", "cluster", "engine", "backups", "newest", "size", "key fits", "id", "storage"];
+    const HEADER: &'static [&'static str] =
+        &["content", "cluster", "engine", "backups", "newest", "size", "key fits", "id", "storage"];
     fn cells(&self) -> Vec<String> {
         let good: Vec<_> = self.backups.iter().filter(|b| b.error.is_none()).collect();
-        let engine = self.engine.as_deref().map(|e| format!("{e} {}", self.engine_version.as_deref().unwrap_or_default()));
+        let engine = self
+            .engine
+            .as_deref()
+            .map(|e| format!("{e} {}", self.engine_version.as_deref().unwrap_or_default()));
         let bad = self.backups.len() - good.len();
         let doubtful = good.iter().filter(|b| b.doubt.is_some()).count();
-        let less = [(bad, "unusable"), (doubtful, "suspicious")].into_iter().filter(|(n, _)| *n > 0);
-        let count = less.fold(good.len().to_string(), |text, (n, word)| format!("{text}, {n} {word}"));
+        let less =
+            [(bad, "unusable"), (doubtful, "suspicious")].into_iter().filter(|(n, _)| *n > 0);
+        let count =
+            less.fold(good.len().to_string(), |text, (n, word)| format!("{text}, {n} {word}"));
         vec![
             self.holds.replace('_', " "),
             clean(self.cluster.as_deref().unwrap_or("-")),

@@ -1,4 +1,5 @@
-//! The storages that `mainstay recover` reads and the data directory that it fills, with or without `--all`.
+//! The storages that `mainstay recover` reads and the data directory that it fills, with or without
+//! `--all`.
 
 use super::kit;
 use crate::{
@@ -29,8 +30,13 @@ impl Looking<'_> {
     async fn incidents(&self, from: Source) -> Outcome<Vec<Incident>> {
         let Some(s) = self.server else { return Ok(recover::incidents(&spec(from, None)?).await?) };
         let (storage, place) = from.parts();
-        let found = s.send(&routes::look_for_deletions(&LookForDeletions { storage, place })).await?;
-        Ok(found.items.into_iter().map(|item| Incident { as_of: item.as_of, detail: item.detail }).collect())
+        let found =
+            s.send(&routes::look_for_deletions(&LookForDeletions { storage, place })).await?;
+        Ok(found
+            .items
+            .into_iter()
+            .map(|item| Incident { as_of: item.as_of, detail: item.detail })
+            .collect())
     }
 
     /// What is left after a deletion may look like a complete, but older, set of backups.
@@ -38,13 +44,20 @@ impl Looking<'_> {
         if matches!(from, Source::Place(place) if place.kind != "s3") {
             return;
         }
-        let named = if is_one_of_several { format!("--from {} ", from.name()) } else { String::new() };
+        let named =
+            if is_one_of_several { format!("--from {} ", from.name()) } else { String::new() };
         match self.incidents(from.clone()).await {
             Err(why) => note(format!("could not search for deleted backups: {}", why.message)),
             Ok(found) => {
-                for Incident { as_of, detail } in found.into_iter().filter(|i| self.as_of.is_none_or(|time| i.as_of < time)).take(3) {
+                for Incident { as_of, detail } in found
+                    .into_iter()
+                    .filter(|i| self.as_of.is_none_or(|time| i.as_of < time))
+                    .take(3)
+                {
                     let flag = deletions::flag(as_of);
-                    note(format!("warning: {detail}. To read the bucket as it was before, repeat this command with {named}{flag}"));
+                    note(format!(
+                        "warning: {detail}. To read the bucket as it was before, repeat this command with {named}{flag}"
+                    ));
                 }
             }
         }
@@ -52,10 +65,19 @@ impl Looking<'_> {
 
     async fn at(&self, from: Source) -> Outcome<Vec<Found>> {
         let Some(s) = self.server else {
-            return Ok(recover::look(&spec(from, self.as_of)?, self.key).await?.into_iter().map(mainstay_api::found).collect());
+            return Ok(recover::look(&spec(from, self.as_of)?, self.key)
+                .await?
+                .into_iter()
+                .map(mainstay_api::found)
+                .collect());
         };
         let (storage, place) = from.parts();
-        let body = LookForBackups { storage, place, key: self.key.reveal().to_string(), as_of: self.as_of.map(|time| time.to_string()) };
+        let body = LookForBackups {
+            storage,
+            place,
+            key: self.key.reveal().to_string(),
+            as_of: self.as_of.map(|time| time.to_string()),
+        };
         Ok(s.send(&routes::look_for_backups(&body)).await?.items)
     }
 
@@ -89,14 +111,27 @@ impl Looking<'_> {
     }
 
     /// The one there is, else the one with the newest of what is wanted.
-    pub async fn choose(&self, mut sources: Vec<Source>, what: &kit::Wanted<'_>, backup: Option<&str>) -> Outcome<Source> {
+    pub async fn choose(
+        &self,
+        mut sources: Vec<Source>,
+        what: &kit::Wanted<'_>,
+        backup: Option<&str>,
+    ) -> Outcome<Source> {
         if sources.len() > 1 {
-            let at = kit::newest(&self.each(&sources).await?, what, backup).map_err(|none| match what {
-                kit::Wanted::ControlPlane => {
-                    Failure::new(none.exit, format!("{}; {}", none.message, recover_advice::for_control_plane(self.key)))
-                }
-                kit::Wanted::Cluster(_) => none,
-            })?;
+            let at =
+                kit::newest(&self.each(&sources).await?, what, backup).map_err(
+                    |none| match what {
+                        kit::Wanted::ControlPlane => Failure::new(
+                            none.exit,
+                            format!(
+                                "{}; {}",
+                                none.message,
+                                recover_advice::for_control_plane(self.key)
+                            ),
+                        ),
+                        kit::Wanted::Cluster(_) => none,
+                    },
+                )?;
             sources = vec![sources.swap_remove(at)];
             note(format!("restoring from storage {}", sources[0].name()));
         }
@@ -129,7 +164,12 @@ impl Source {
 }
 
 /// What was named; with a kit and nothing named, every storage of it.
-pub(super) fn sources(from: Option<&str>, place: Option<Place>, kit: Vec<AddStorage>, of_a_server: bool) -> Outcome<Vec<Source>> {
+pub(super) fn sources(
+    from: Option<&str>,
+    place: Option<Place>,
+    kit: Vec<AddStorage>,
+    of_a_server: bool,
+) -> Outcome<Vec<Source>> {
     if let Some(named) = kit.iter().find(|s| from == Some(s.name.as_str())) {
         return Ok(vec![Source::Place(Box::new(named.clone()))]);
     }
@@ -137,16 +177,25 @@ pub(super) fn sources(from: Option<&str>, place: Option<Place>, kit: Vec<AddStor
         return Ok(vec![source(from, place, of_a_server)?]);
     }
     if kit.is_empty() {
-        return Err(Failure::usage("the location of the backups is missing: use --from or --kind, or a recovery kit as --key"));
+        return Err(Failure::usage(
+            "the location of the backups is missing: use --from or --kind, or a recovery kit as --key",
+        ));
     }
     Ok(kit.into_iter().map(|s| Source::Place(Box::new(s))).collect())
 }
 
-/// For `--all`: each storage to try, and whether it is off-site. One that the user names counts as such.
-pub(super) async fn specs(a: Recover, kit: Vec<AddStorage>, key: &Secret) -> Outcome<Vec<(StorageSpec, bool)>> {
+/// For `--all`: each storage to try, and whether it is off-site. One that the user names counts as
+/// such.
+pub(super) async fn specs(
+    a: Recover,
+    kit: Vec<AddStorage>,
+    key: &Secret,
+) -> Outcome<Vec<(StorageSpec, bool)>> {
     let is_named = a.from.is_some() || a.place.is_some();
     let sources = sources(a.from.as_deref(), a.place, kit, false)?;
-    let as_of = input::moment("--as-of", a.as_of)?.map(|time| deleted::past_time(&time, up::now())).transpose()?;
+    let as_of = input::moment("--as-of", a.as_of)?
+        .map(|time| deleted::past_time(&time, up::now()))
+        .transpose()?;
     let mut specs = vec![];
     for source in &sources {
         let Source::Place(place) = source else { continue };
@@ -154,7 +203,10 @@ pub(super) async fn specs(a: Recover, kit: Vec<AddStorage>, key: &Secret) -> Out
             continue;
         }
         let spec = spec(source.clone(), as_of)?;
-        let is_offsite = is_named || place.offsite.unwrap_or_else(|| mainstay_control::plan::storages::place::is_remote(&spec.place));
+        let is_offsite = is_named
+            || place
+                .offsite
+                .unwrap_or_else(|| mainstay_control::plan::storages::place::is_remote(&spec.place));
         // The kit also names the storages on the lost disk.
         if is_offsite || spec.place.directory().is_none_or(Path::exists) {
             Looking { server: None, key, as_of }.warn_of_deletions(source, sources.len() > 1).await;
@@ -176,7 +228,12 @@ fn source(from: Option<&str>, place: Option<Place>, of_a_server: bool) -> Outcom
         true => from.into(),
         false => directory(from)?.to_string_lossy().into_owned(),
     };
-    Ok(Source::Place(Box::new(AddStorage { name, kind: "local".into(), path: Some(path), ..AddStorage::default() })))
+    Ok(Source::Place(Box::new(AddStorage {
+        name,
+        kind: "local".into(),
+        path: Some(path),
+        ..AddStorage::default()
+    })))
 }
 
 pub(super) fn spec(from: Source, as_of: Option<Time>) -> Outcome<StorageSpec> {
@@ -185,15 +242,17 @@ pub(super) fn spec(from: Source, as_of: Option<Time>) -> Outcome<StorageSpec> {
             let spec = storages::unlisted(&mainstay_api::new_storage(*place)?)?;
             Ok(StorageSpec { place: spec.place.at(as_of)?, ..spec })
         }
-        Source::Storage(name) => {
-            Err(Failure::usage(format!("{name} is not a directory on this machine; if it is a storage of a server, use --server")))
-        }
+        Source::Storage(name) => Err(Failure::usage(format!(
+            "{name} is not a directory on this machine; if it is a storage of a server, use --server"
+        ))),
     }
 }
 
 fn directory(from: &str) -> Outcome<PathBuf> {
     if !from.contains('/') && !Path::new(from).is_dir() {
-        return Err(Failure::usage(format!("{from} is not a directory on this machine; if it is a storage of a server, use --server")));
+        return Err(Failure::usage(format!(
+            "{from} is not a directory on this machine; if it is a storage of a server, use --server"
+        )));
     }
     Ok(std::path::absolute(from).map_err(Error::from)?)
 }

@@ -28,7 +28,9 @@ pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
     }
     if let Some(name) = &a.remove {
         let ask = routes::remove_recovery_key(&a.name, name);
-        let Some(done) = s.at_once(ask, &format!("remove recovery key {name} of project {}", a.name)).await? else {
+        let Some(done) =
+            s.at_once(ask, &format!("remove recovery key {name} of project {}", a.name)).await?
+        else {
             return Ok(Exit::Done);
         };
         if s.finish(done).await?.is_some() {
@@ -36,7 +38,9 @@ pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
         }
         return Ok(Exit::Done);
     }
-    let file = a.file.clone().ok_or_else(|| Failure::usage("--file is missing: it names the file to write the key to"))?;
+    let file = a.file.clone().ok_or_else(|| {
+        Failure::usage("--file is missing: it names the file to write the key to")
+    })?;
     refuse_existing(&file)?;
     match (&a.add, a.rotate) {
         (None, false) if a.with_storages => kit(s, &a.name, file).await,
@@ -47,7 +51,8 @@ pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
         }
         (None, true) => {
             let ask = routes::rotate_recovery_key(&a.name);
-            make(s, ask, &format!("replace the first recovery key of project {}", a.name), file).await
+            make(s, ask, &format!("replace the first recovery key of project {}", a.name), file)
+                .await
         }
     }
 }
@@ -55,7 +60,10 @@ pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
 /// The file is refused before the server is asked, so that no look at the key is recorded in vain.
 pub(super) fn refuse_existing(file: &Path) -> Outcome<()> {
     if file.symlink_metadata().is_ok() {
-        return Err(Failure::new(Exit::Conflict, format!("{} already exists and is not overwritten; name another file", file.display())));
+        return Err(Failure::new(
+            Exit::Conflict,
+            format!("{} already exists and is not overwritten; name another file", file.display()),
+        ));
     }
     Ok(())
 }
@@ -70,12 +78,19 @@ async fn export(s: &Session, name: &str, file: PathBuf) -> Outcome {
 
 async fn kit(s: &Session, name: &str, file: PathBuf) -> Outcome {
     let ask = routes::export_recovery_kit(name);
-    let would = format!("write a recovery kit of project {name}, with the credentials of its storages, to {}", file.display());
+    let would = format!(
+        "write a recovery kit of project {name}, with the credentials of its storages, to {}",
+        file.display()
+    );
     let Some(kit) = s.unchecked(ask, &would).await? else { return Ok(Exit::Done) };
     write_key(&file, &serde_json::to_string_pretty(&kit).map_err(Error::internal)?)?;
     for key in kit.borg.iter().filter(|k| k.key_export.is_none()) {
         let why = key.error.as_deref().unwrap_or("unknown reason");
-        note(format!("the recovery kit does not contain the Borg key of {}: {}", clean(&key.repository), clean(why)));
+        note(format!(
+            "the recovery kit does not contain the Borg key of {}: {}",
+            clean(&key.repository),
+            clean(why)
+        ));
     }
     let names: Vec<&str> = kit.storages.iter().map(|s| s.name.as_str()).collect();
     note(format!(
@@ -111,18 +126,22 @@ pub(super) fn warn_if_in_data_dir(s: &Session, file: &Path) {
     if let (Ok(file), Ok(dir)) = (file.canonicalize(), dir.canonicalize())
         && file.starts_with(&dir)
     {
-        note(format!("warning: the file is inside the data directory {}, and would be lost with it", dir.display()));
+        note(format!(
+            "warning: the file is inside the data directory {}, and would be lost with it",
+            dir.display()
+        ));
     }
 }
 
 /// Mode 0600, whole or not at all, and never over another file.
 pub(super) fn write_key(file: &Path, key: &str) -> Outcome<()> {
     let dir = file.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let written = tempfile::Builder::new().prefix(".mainstay-").tempfile_in(dir).and_then(|mut f| {
-        writeln!(f, "{key}")?;
-        f.as_file().sync_all()?;
-        f.persist_noclobber(file).map_err(|e| e.error)
-    });
+    let written =
+        tempfile::Builder::new().prefix(".mainstay-").tempfile_in(dir).and_then(|mut f| {
+            writeln!(f, "{key}")?;
+            f.as_file().sync_all()?;
+            f.persist_noclobber(file).map_err(|e| e.error)
+        });
     written.map(drop).map_err(|e| Error::from(e).context(file.display()).into())
 }
 
@@ -134,12 +153,18 @@ impl Show for KeyWritten {
 
 impl Show for RecoveryKeys {
     fn people(&self) -> String {
-        let rows = grid(&["name", "created"], self.items.iter().map(|k| vec![k.name.clone(), or_dash(k.created_at, local)]));
+        let rows = grid(
+            &["name", "created"],
+            self.items.iter().map(|k| vec![k.name.clone(), or_dash(k.created_at, local)]),
+        );
         let tried = match &self.check {
             None => "not tested yet".into(),
             Some(c) => format!("{}: {}", local(c.at), c.detail),
         };
-        format!("{}\n\n{rows}", card(&[("in every repository", yes_no(self.in_place)), ("last test", tried)]))
+        format!(
+            "{}\n\n{rows}",
+            card(&[("in every repository", yes_no(self.in_place)), ("last test", tried)])
+        )
     }
 }
 
@@ -157,6 +182,10 @@ mod tests {
         assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
         assert!(write_key(&file, "other").is_err());
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "secret\n");
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "nothing half-written is left");
+        assert_eq!(
+            std::fs::read_dir(dir.path()).unwrap().count(),
+            1,
+            "nothing half-written is left"
+        );
     }
 }

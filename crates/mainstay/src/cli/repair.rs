@@ -20,7 +20,10 @@ pub(super) async fn run(s: &Session, name: &str) -> Outcome {
     if !s.common.yes || s.is_dry_run() {
         s.show(&repair)?;
         if remedy::next_unattended(&repair.remedies, &[]).is_some() {
-            note(format!("to perform the steps that lose nothing: mainstay cluster repair {} --yes", repair.cluster));
+            note(format!(
+                "to perform the steps that lose nothing: mainstay cluster repair {} --yes",
+                repair.cluster
+            ));
         }
         return Ok(Exit::Done);
     }
@@ -28,30 +31,47 @@ pub(super) async fn run(s: &Session, name: &str) -> Outcome {
     for _ in 0..MAX_STEPS {
         let Some(next) = remedy::next_unattended(&repair.remedies, &tried).cloned() else { break };
         note(clean(&format!("{}, as {}", next.title, next.reason)));
-        let is_spent = if next.action == RemedyAction::Wait { wait(s, name, &next).await? } else { perform(s, name, &next).await? };
+        let is_spent = if next.action == RemedyAction::Wait {
+            wait(s, name, &next).await?
+        } else {
+            perform(s, name, &next).await?
+        };
         tried.extend(is_spent.then_some(next));
         repair = s.get(routes::show_repair(name)).await?;
     }
     s.show(&repair)?;
     match repair.remedies.is_empty() {
         true => Ok(Exit::Done),
-        false => {
-            Err(Failure::new(Exit::Failed, format!("{name} is not healthy yet, and the next step is your decision; see the list above")))
-        }
+        false => Err(Failure::new(
+            Exit::Failed,
+            format!(
+                "{name} is not healthy yet, and the next step is your decision; see the list above"
+            ),
+        )),
     }
 }
 
-/// Returns whether the remedy was tried. One that fails is reported, and the repair goes on with the next.
+/// Returns whether the remedy was tried. One that fails is reported, and the repair goes on with
+/// the next.
 async fn perform(s: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
     let operation = match s.try_send(&routes::repair_cluster(name, &remedy.into())).await {
-        Err(e) if matches!(e.code, ErrorCode::RemedyChanged | ErrorCode::OperationInProgress | ErrorCode::ClusterChanged) => {
+        Err(e)
+            if matches!(
+                e.code,
+                ErrorCode::RemedyChanged
+                    | ErrorCode::OperationInProgress
+                    | ErrorCode::ClusterChanged
+            ) =>
+        {
             return Ok(false);
         }
         answer => s.heard(answer)?,
     };
     s.remember(&operation.id);
     let ended = follow::to_the_end(&s.client, operation).await?;
-    if let Some(failure) = ended.failure.filter(|_| ended.status != OperationStatus::Succeeded && remedy.action != RemedyAction::Abandon) {
+    if let Some(failure) = ended.failure.filter(|_| {
+        ended.status != OperationStatus::Succeeded && remedy.action != RemedyAction::Abandon
+    }) {
         note(format!("warning: {}", clean(&failure)));
     }
     Ok(true)
@@ -78,16 +98,33 @@ async fn wait(s: &Session, name: &str, remedy: &Remedy) -> Outcome<bool> {
 impl Show for Repair {
     fn people(&self) -> String {
         let hint = format!("; {}", remedy::hint(&self.cluster));
-        let reason = self.status_reason.as_ref().map(|reason| format!(": {}", reason.replace(&hint, ""))).unwrap_or_default();
-        let steps = if self.remedies.is_empty() { "\nnothing needs repair".into() } else { steps(&self.remedies) };
-        format!("{} is {}{}{steps}", self.cluster, word(&self.status), in_local_time(&clean(&reason)))
+        let reason = self
+            .status_reason
+            .as_ref()
+            .map(|reason| format!(": {}", reason.replace(&hint, "")))
+            .unwrap_or_default();
+        let steps = if self.remedies.is_empty() {
+            "\nnothing needs repair".into()
+        } else {
+            steps(&self.remedies)
+        };
+        format!(
+            "{} is {}{}{steps}",
+            self.cluster,
+            word(&self.status),
+            in_local_time(&clean(&reason))
+        )
     }
 }
 
 /// A numbered list after an empty line, or nothing.
 pub(super) fn steps(remedies: &[Remedy]) -> String {
     let step = |(n, remedy): (usize, &Remedy)| {
-        let command = remedy.command.as_ref().map(|command| format!("\n     {}", clean(command))).unwrap_or_default();
+        let command = remedy
+            .command
+            .as_ref()
+            .map(|command| format!("\n     {}", clean(command)))
+            .unwrap_or_default();
         let sentence = format!("{} ({}): {}", remedy.title, remedy.loss_in_words(), remedy.reason);
         format!("\n  {}. {}{command}", n + 1, in_local_time(&clean(&sentence)))
     };

@@ -11,7 +11,9 @@ use mainstay_api_types::{NodeSize, PlanMaintenance, SizePlan, routes};
 
 pub(crate) async fn resize(s: &Session, a: Resize) -> Outcome {
     match (a.size.given(), a.when.cancel) {
-        (None, false) => Err(Failure::usage("choose a size with --plan, or with --cpus, --memory and --disk")),
+        (None, false) => {
+            Err(Failure::usage("choose a size with --plan, or with --cpus, --memory and --disk"))
+        }
         (Some(_), true) => Err(Failure::usage("--cancel takes no size")),
         (size, _) => run(s, &a.cluster, size, a.when).await,
     }
@@ -22,10 +24,15 @@ pub(crate) async fn run(s: &Session, name: &str, size: Option<NodeSize>, when: W
     let is_done = match (when.window, size) {
         _ if when.cancel => {
             let ask = routes::cancel_maintenance(name);
-            s.at_once(ask, &format!("cancel the planned restart or resize of {name}")).await?.is_some()
+            s.at_once(ask, &format!("cancel the planned restart or resize of {name}"))
+                .await?
+                .is_some()
         }
         (Some(window), size) => {
-            let ask = routes::plan_maintenance(name, &PlanMaintenance { window, time_zone: when.time_zone, size });
+            let ask = routes::plan_maintenance(
+                name,
+                &PlanMaintenance { window, time_zone: when.time_zone, size },
+            );
             s.warn(&ask).await?;
             match s.is_dry_run() {
                 true => s.show(&s.plan(&ask).await?).map(|()| false)?,
@@ -49,5 +56,9 @@ pub(crate) async fn run(s: &Session, name: &str, size: Option<NodeSize>, when: W
 
 pub fn in_words(size: &SizePlan) -> String {
     let [memory, disk] = [size.memory_bytes, size.storage_bytes].map(crate::output::bytes);
-    format!("{} ({}, {memory} of memory, {disk} of disk space)", size.name, mainstay_model::text::count(size.cpus, "CPU"))
+    format!(
+        "{} ({}, {memory} of memory, {disk} of disk space)",
+        size.name,
+        mainstay_model::text::count(size.cpus, "CPU")
+    )
 }

@@ -5,7 +5,9 @@ use crate::{
     args::restore::{Verb, Wanted},
     exit::{Exit, Outcome},
     input,
-    output::{Row, Show, bytes, card, clean, in_local_time, local, note, or_dash, seconds, status_word},
+    output::{
+        Row, Show, bytes, card, clean, in_local_time, local, note, or_dash, seconds, status_word,
+    },
     session::Session,
 };
 use mainstay_api_types::{Confirm, Restore, RestorePlan, RestoreRequest, routes};
@@ -17,10 +19,13 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Plan(a) => s.show(&plan(s, &request(s, a)?).await?)?,
         Verb::Run(a) => restore(s, request(s, a)?).await?,
         Verb::Extract(a) => extract::run(s, a).await?,
-        Verb::Steps(a) => super::attached::steps(s, &super::backup_selector::resolve(s, a).await?).await?,
+        Verb::Steps(a) => {
+            super::attached::steps(s, &super::backup_selector::resolve(s, a).await?).await?
+        }
         Verb::List { of } => {
             let cluster = of.name();
-            let query: Vec<(&str, &str)> = cluster.iter().map(|c| ("cluster", c.as_str())).collect();
+            let query: Vec<(&str, &str)> =
+                cluster.iter().map(|c| ("cluster", c.as_str())).collect();
             s.show(&s.list(routes::list_restores().with_query(&query)).await?)?;
         }
         Verb::Show(a) => s.show(&get(s, &a.restore).await?)?,
@@ -34,7 +39,18 @@ async fn get(s: &Session, id: &str) -> Outcome<Restore> {
 }
 
 fn request(s: &Session, a: Wanted) -> Outcome<RestoreRequest> {
-    let Wanted { backup, until, from_cluster, to, new, shards, storage, accept_differences, delta, skip_safety_backup } = a;
+    let Wanted {
+        backup,
+        until,
+        from_cluster,
+        to,
+        new,
+        shards,
+        storage,
+        accept_differences,
+        delta,
+        skip_safety_backup,
+    } = a;
     input::check_source(backup.as_deref(), until.as_deref(), from_cluster.as_deref())?;
     let until = input::moment("--until", until)?;
     Ok(RestoreRequest {
@@ -68,13 +84,20 @@ async fn restore(s: &Session, mut request: RestoreRequest) -> Outcome<()> {
         s.confirm_shown(&plan.target).await?;
         request.confirm = Some(plan.target.clone());
     }
-    let Some(done) = s.result(routes::run_restore(&request).with_if_match(&plan.hash)).await? else { return Ok(()) };
+    let Some(done) = s.result(routes::run_restore(&request).with_if_match(&plan.hash)).await?
+    else {
+        return Ok(());
+    };
     s.show(&get(s, done.restore.as_str()).await?)?;
     if let Some(away) = done.away_seconds {
         note(format!("the cluster was unavailable for {}", seconds(away)));
     }
     if let Some(delta) = done.delta {
-        note(format!("{} were fetched; {} were already on the disk", bytes(delta.fetched_bytes), bytes(delta.kept_bytes)));
+        note(format!(
+            "{} were fetched; {} were already on the disk",
+            bytes(delta.fetched_bytes),
+            bytes(delta.kept_bytes)
+        ));
     }
     done.emptied.iter().for_each(note);
     tell_notes(&done.notes);
@@ -106,7 +129,8 @@ async fn undo(s: &Session, id: &str) -> Outcome<()> {
     s.show(&Undone { restore: get(s, done.restore.as_str()).await?, duration })
 }
 
-/// Scripts get the restore that was undone. People see the duration of the undo in place of its times.
+/// Scripts get the restore that was undone. People see the duration of the undo in place of its
+/// times.
 #[derive(Serialize)]
 struct Undone {
     #[serde(flatten)]
@@ -129,13 +153,15 @@ impl Show for Undone {
 
 impl Row for Restore {
     const NONE: &'static str = "no restores";
-    const HEADER: &'static [&'static str] = &["id", "backup", "cluster", "status", "started", "finished", "old data kept until"];
+    const HEADER: &'static [&'static str] =
+        &["id", "backup", "cluster", "status", "started", "finished", "old data kept until"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),
             self.backup.clone(),
             self.target_cluster.clone(),
-            status_word(&self.status, self.cancelled) + if self.undoes.is_some() { " (undo)" } else { "" },
+            status_word(&self.status, self.cancelled)
+                + if self.undoes.is_some() { " (undo)" } else { "" },
             local(self.started_at),
             or_dash(self.finished_at, local),
             or_dash(self.previous_data_until, local),
@@ -151,13 +177,18 @@ impl Show for Restore {
             ("cluster", self.target_cluster.clone()),
             ("status", status_word(&self.status, self.cancelled)),
             ("started", local(self.started_at)),
-            ("duration", or_dash(self.finished_at.map(|t| t.seconds_since(self.started_at)), seconds)),
+            (
+                "duration",
+                or_dash(self.finished_at.map(|t| t.seconds_since(self.started_at)), seconds),
+            ),
             ("old data kept until", or_dash(self.previous_data_until, local)),
             ("safety backup", self.safety_backup.clone().unwrap_or_else(|| "-".into())),
         ];
         fields.extend(self.undoes.clone().map(|id| ("undo of", id)));
         fields.extend(self.until.map(|t| ("point in time", local(t))));
-        fields.extend(self.differences.iter().map(|difference| ("accepted difference", difference.clone())));
+        fields.extend(
+            self.differences.iter().map(|difference| ("accepted difference", difference.clone())),
+        );
         fields.extend(self.error.clone().filter(|_| !self.cancelled).map(|e| ("error", e)));
         card(&fields)
     }
@@ -171,18 +202,36 @@ impl Show for RestorePlan {
             ("engine", format!("{} {}", self.engine, self.engine_version)),
             ("data as of", local(self.recovery_point)),
             ("position", self.position.clone().unwrap_or_else(|| "-".into())),
-            ("space needed", if self.space_needed_bytes == 0 { "no additional space".into() } else { bytes(self.space_needed_bytes) }),
+            (
+                "space needed",
+                if self.space_needed_bytes == 0 {
+                    "no additional space".into()
+                } else {
+                    bytes(self.space_needed_bytes)
+                },
+            ),
         ];
         let mut lines = vec![card(&fields)];
         if let Some((earliest, latest)) = self.earliest.zip(self.latest) {
-            lines.push(format!("point-in-time recovery: from {} to {}", local(earliest), local(latest)));
+            lines.push(format!(
+                "point-in-time recovery: from {} to {}",
+                local(earliest),
+                local(latest)
+            ));
         }
-        lines.extend(self.gaps.iter().map(|g| format!("gap, not available: from {} to {}", local(g.from), local(g.to))));
+        lines.extend(
+            self.gaps
+                .iter()
+                .map(|g| format!("gap, not available: from {} to {}", local(g.from), local(g.to))),
+        );
         lines.extend(self.loses.iter().map(|l| format!("data loss: {}", clean(&in_local_time(l)))));
-        lines.extend(self.warnings.iter().map(|w| format!("warning: {}", clean(&in_local_time(w)))));
+        lines
+            .extend(self.warnings.iter().map(|w| format!("warning: {}", clean(&in_local_time(w)))));
         lines.extend(self.notes.iter().map(|n| format!("note: {}", clean(&in_local_time(n)))));
         lines.push("Steps:".into());
-        lines.extend(self.steps.iter().enumerate().map(|(i, step)| format!("{:>3}. {}", i + 1, clean(step))));
+        lines.extend(
+            self.steps.iter().enumerate().map(|(i, step)| format!("{:>3}. {}", i + 1, clean(step))),
+        );
         lines.join("\n")
     }
 }

@@ -6,7 +6,9 @@ use crate::{
     output::{Row, Show, card, grid, in_zone, local, note, or_dash, word, yes_no},
     session::Session,
 };
-use mainstay_api_types::{List, Schedule, SchedulePreview, ScheduleRun, SetSchedule, request::Request, routes};
+use mainstay_api_types::{
+    List, Schedule, SchedulePreview, ScheduleRun, SetSchedule, request::Request, routes,
+};
 use mainstay_model::{
     Error, ScheduleId,
     retention::Retention,
@@ -26,7 +28,11 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         }
         Verb::List { of: cluster, group } => {
             let cluster = cluster.name();
-            let request = if cluster.is_none() && group.is_none() { routes::list_schedules() } else { list_request(&cluster, &group) };
+            let request = if cluster.is_none() && group.is_none() {
+                routes::list_schedules()
+            } else {
+                list_request(&cluster, &group)
+            };
             s.show(&s.list(request).await?)?;
         }
         Verb::Pause(a) => switch(s, routes::pause_schedule, &a, "pause").await?,
@@ -68,9 +74,14 @@ async fn name_others(s: &Session, a: &One, chosen: &Schedule) -> Outcome<()> {
         return Ok(());
     }
     let all = s.list(list_request(&a.cluster, &a.group)).await?;
-    let others: Vec<String> = all.into_iter().filter(|other| other.id != chosen.id).map(|other| other.name).collect();
+    let others: Vec<String> =
+        all.into_iter().filter(|other| other.id != chosen.id).map(|other| other.name).collect();
     if !others.is_empty() {
-        note(format!("{} has other schedules too, which --name selects: {}", owner(chosen), others.join(", ")));
+        note(format!(
+            "{} has other schedules too, which --name selects: {}",
+            owner(chosen),
+            others.join(", ")
+        ));
     }
     Ok(())
 }
@@ -86,20 +97,32 @@ fn choose(mut all: Vec<Schedule>, named: Option<&str>) -> Result<Schedule, Error
     }
     let none = Error::not_found("schedule", name);
     let others: Vec<&str> = all.iter().map(|x| x.name.as_str()).collect();
-    Err(if others.is_empty() { none } else { none.with_hint(format!("use --name with one of: {}", others.join(", "))) })
+    Err(if others.is_empty() {
+        none
+    } else {
+        none.with_hint(format!("use --name with one of: {}", others.join(", ")))
+    })
 }
 
 /// With the rules that were named, in what the schedule has, or a new one would.
 async fn body(s: &Session, a: &Set) -> Outcome<SetSchedule> {
     let mut body = without_retention(a);
     let k = &a.keep;
-    if k.gfs.is_none() && k.max_size.is_none() && k.retention_days != Some(Rule(None)) && k.keep_last != Some(Rule(None)) {
-        (body.retention_days, body.keep_last) = (k.retention_days.and_then(|r| r.0), k.keep_last.and_then(|r| r.0));
+    if k.gfs.is_none()
+        && k.max_size.is_none()
+        && k.retention_days != Some(Rule(None))
+        && k.keep_last != Some(Rule(None))
+    {
+        (body.retention_days, body.keep_last) =
+            (k.retention_days.and_then(|r| r.0), k.keep_last.and_then(|r| r.0));
         return Ok(body);
     }
     let there = s.list(list_request(&a.cluster, &a.group)).await?;
     let name = a.name.as_deref().unwrap_or(DEFAULT);
-    let mut r = there.into_iter().find(|x| x.name == name).map_or_else(|| Retention::days(7), |x| x.retention);
+    let mut r = there
+        .into_iter()
+        .find(|x| x.name == name)
+        .map_or_else(|| Retention::days(7), |x| x.retention);
     r.days = k.retention_days.map_or(r.days, |rule| rule.0);
     r.keep_last = k.keep_last.map_or(r.keep_last, |rule| rule.0);
     r.gfs = k.gfs.map_or(r.gfs, |rule| rule.0);
@@ -144,7 +167,12 @@ async fn preview(s: &Session, a: Set, count: u32) -> Outcome<()> {
     s.show(&s.get(ask.with_query(&[("count", &count.to_string())])).await?)
 }
 
-async fn switch(s: &Session, route: fn(&str) -> Request<Schedule>, a: &One, verb: &str) -> Outcome<()> {
+async fn switch(
+    s: &Session,
+    route: fn(&str) -> Request<Schedule>,
+    a: &One,
+    verb: &str,
+) -> Outcome<()> {
     let schedule = find(s, a).await?;
     let would = format!("{verb} schedule {} of {}", schedule.name, owner(&schedule));
     if let Some(now) = s.at_once(route(&schedule.id), &would).await? {
@@ -159,7 +187,11 @@ async fn remove(s: &Session, a: &One) -> Outcome<()> {
     let would = format!("remove schedule {} of {}", schedule.name, owner(&schedule));
     if s.at_once(routes::remove_schedule(&schedule.id), &would).await?.is_some() {
         s.show(&schedule)?;
-        note(format!("schedule {} of {} removed; its backups are kept", schedule.name, owner(&schedule)));
+        note(format!(
+            "schedule {} of {} removed; its backups are kept",
+            schedule.name,
+            owner(&schedule)
+        ));
     }
     Ok(())
 }
@@ -167,7 +199,11 @@ async fn remove(s: &Session, a: &One) -> Outcome<()> {
 fn timing(s: &Schedule) -> String {
     // A server that knows no minutes names hours alone.
     let hours = s.hours.iter().filter_map(|hour| TimeOfDay::of_hour(*hour));
-    let timing = Timing::at(s.days.iter().copied().collect(), s.times.iter().copied().chain(hours).collect(), &s.time_zone);
+    let timing = Timing::at(
+        s.days.iter().copied().collect(),
+        s.times.iter().copied().chain(hours).collect(),
+        &s.time_zone,
+    );
     timing.map_or_else(|_| "never".into(), |timing| timing.to_string())
 }
 
@@ -176,9 +212,12 @@ fn kept(r: &Retention) -> String {
     let mut rules = Vec::new();
     rules.extend(r.days.map(|d| count(d, "day")));
     rules.extend(r.keep_last.map(|n| format!("the newest {n}")));
-    rules.extend(
-        r.gfs.map(|g| format!("{} hourly, {} daily, {} weekly, {} monthly, {} yearly", g.hourly, g.daily, g.weekly, g.monthly, g.yearly)),
-    );
+    rules.extend(r.gfs.map(|g| {
+        format!(
+            "{} hourly, {} daily, {} weekly, {} monthly, {} yearly",
+            g.hourly, g.daily, g.weekly, g.monthly, g.yearly
+        )
+    }));
     rules.extend(r.max_bytes.map(|b| format!("the newest {}", crate::output::bytes(b))));
     if rules.is_empty() { "until deleted manually".into() } else { rules.join(", ") }
 }
@@ -194,8 +233,16 @@ fn places(s: &Schedule) -> String {
 
 impl Row for Schedule {
     const NONE: &'static str = "no schedules; create one with `mainstay schedule set CLUSTER`";
-    const HEADER: &'static [&'static str] =
-        &["cluster or group", "name", "enabled", "runs", "retention", "storages", "next run", "last run"];
+    const HEADER: &'static [&'static str] = &[
+        "cluster or group",
+        "name",
+        "enabled",
+        "runs",
+        "retention",
+        "storages",
+        "next run",
+        "last run",
+    ];
     fn cells(&self) -> Vec<String> {
         vec![
             owner(self),
@@ -232,7 +279,14 @@ impl Show for Schedule {
             ("retention", kept(&self.retention)),
             ("storages", places(self)),
             ("overlap", self.overlap.as_str().into()),
-            ("next runs", if next.is_empty() { "none".into() } else { format!("{} ({})", next.join(", "), self.time_zone) }),
+            (
+                "next runs",
+                if next.is_empty() {
+                    "none".into()
+                } else {
+                    format!("{} ({})", next.join(", "), self.time_zone)
+                },
+            ),
         ];
         fields.extend(self.waiting.clone().map(|why| ("waiting", why)));
         if self.last_runs.is_empty() {
@@ -240,26 +294,50 @@ impl Show for Schedule {
         }
         let row = |r: &ScheduleRun| {
             let why = r.reason.clone().unwrap_or_default();
-            vec![local(r.at), result(r), r.backup.clone().or(r.group_backup.clone()).unwrap_or_else(|| "-".into()), why]
+            vec![
+                local(r.at),
+                result(r),
+                r.backup.clone().or(r.group_backup.clone()).unwrap_or_else(|| "-".into()),
+                why,
+            ]
         };
-        format!("{}\n\n{}", card(&fields), grid(&["run", "result", "backup", "reason"], self.last_runs.iter().map(row)))
+        format!(
+            "{}\n\n{}",
+            card(&fields),
+            grid(&["run", "result", "backup", "reason"], self.last_runs.iter().map(row))
+        )
     }
 }
 
 fn of_preview(p: &SchedulePreview) -> String {
-    p.group.as_ref().map_or_else(|| p.cluster.clone().unwrap_or_default(), |group| format!("group {group}"))
+    p.group
+        .as_ref()
+        .map_or_else(|| p.cluster.clone().unwrap_or_default(), |group| format!("group {group}"))
 }
 
 impl Show for SchedulePreview {
     fn people(&self) -> String {
-        let mut fields = vec![("cluster or group", of_preview(self)), ("schedule", self.name.clone()), ("runs", self.sentence.clone())];
-        fields.extend(
-            self.in_a_year
-                .as_ref()
-                .map(|y| ("after one year", format!("{}, the oldest {} old", count(y.backups, "backup"), count(y.oldest_days, "day")))),
-        );
+        let mut fields = vec![
+            ("cluster or group", of_preview(self)),
+            ("schedule", self.name.clone()),
+            ("runs", self.sentence.clone()),
+        ];
+        fields.extend(self.in_a_year.as_ref().map(|y| {
+            (
+                "after one year",
+                format!(
+                    "{}, the oldest {} old",
+                    count(y.backups, "backup"),
+                    count(y.oldest_days, "day")
+                ),
+            )
+        }));
         let head = card(&fields);
-        let runs = self.next_runs.iter().zip(&self.on_the_wall).map(|(at, wall)| vec![wall.clone(), local(*at)]);
+        let runs = self
+            .next_runs
+            .iter()
+            .zip(&self.on_the_wall)
+            .map(|(at, wall)| vec![wall.clone(), local(*at)]);
         format!("{head}\n\n{}", grid(&[self.time_zone.as_str(), "this machine"], runs))
     }
 }

@@ -7,7 +7,8 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{
-    ChangeSecondFactor, ConfirmSecondFactor, SecondFactor, SecondFactorPolicy, SecondFactorSetup, SetSecondFactorPolicy, routes,
+    ChangeSecondFactor, ConfirmSecondFactor, SecondFactor, SecondFactorPolicy, SecondFactorSetup,
+    SetSecondFactorPolicy, routes,
 };
 use mainstay_model::{Error, ErrorCode, text::count};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
@@ -26,19 +27,35 @@ pub(crate) async fn run(s: &Session, verb: SecondFactorVerb) -> Outcome {
                 note("the second factor is disabled");
             }
         }
-        SecondFactorVerb::Require { switch: None } => s.show(&s.get(routes::show_second_factor_policy()).await?)?,
+        SecondFactorVerb::Require { switch: None } => {
+            s.show(&s.get(routes::show_second_factor_policy()).await?)?
+        }
         SecondFactorVerb::Require { switch: Some(switch) } => {
             let required = switch == "on";
-            let would =
-                if required { "require a second factor, and sign out users without one" } else { "make the second factor optional" };
-            if let Some(policy) = s.at_once(routes::set_second_factor_policy(&SetSecondFactorPolicy { required }), would).await? {
+            let would = if required {
+                "require a second factor, and sign out users without one"
+            } else {
+                "make the second factor optional"
+            };
+            if let Some(policy) = s
+                .at_once(
+                    routes::set_second_factor_policy(&SetSecondFactorPolicy { required }),
+                    would,
+                )
+                .await?
+            {
                 s.show(&policy)?;
             }
         }
         SecondFactorVerb::Reset(a) => {
-            let would = format!("remove the second factor of user {}, and sign the user out", a.user);
+            let would =
+                format!("remove the second factor of user {}, and sign the user out", a.user);
             if let Some(done) = s.at_once(routes::reset_second_factor(&a.user), &would).await? {
-                note(format!("user {} has no second factor now; {} ended", a.user, count(done.ended, "session")));
+                note(format!(
+                    "user {} has no second factor now; {} ended",
+                    a.user,
+                    count(done.ended, "session")
+                ));
             }
         }
     }
@@ -48,17 +65,25 @@ pub(crate) async fn run(s: &Session, verb: SecondFactorVerb) -> Outcome {
 async fn enable(s: &Session) -> Outcome<()> {
     let ask = routes::set_up_second_factor(&ask_for_proof(s).await?);
     if s.is_dry_run() {
-        return s.unchecked(ask, "set up a second factor, and end your other sessions").await.map(drop);
+        return s
+            .unchecked(ask, "set up a second factor, and end your other sessions")
+            .await
+            .map(drop);
     }
     // Without an idempotency key, for which the server would store a fast hash of the password.
     s.show(&s.get(ask).await?)?;
-    note("add the secret to your authenticator app, and keep the recovery codes in a safe place; they are shown only once");
+    note(
+        "add the secret to your authenticator app, and keep the recovery codes in a safe place; they are shown only once",
+    );
     loop {
         let code = read_line("Enter the code of the app to finish:").await?;
         match s.client.send(&routes::confirm_second_factor(&ConfirmSecondFactor { code })).await {
             Err(e) if e.code == ErrorCode::WrongCode => note(e.message),
             answer => {
-                note(format!("the second factor is enabled; {} ended", count(s.heard(answer)?.ended, "other session")));
+                note(format!(
+                    "the second factor is enabled; {} ended",
+                    count(s.heard(answer)?.ended, "other session")
+                ));
                 return Ok(());
             }
         }
@@ -73,14 +98,21 @@ async fn ask_for_proof(s: &Session) -> Outcome<ChangeSecondFactor> {
     }
     let _hidden = HiddenInput::begin();
     let password = read_line("Enter your password:").await?;
-    let code = if current.enabled { Some(read_line("Enter a code of your current app, or a recovery code:").await?) } else { None };
+    let code = if current.enabled {
+        Some(read_line("Enter a code of your current app, or a recovery code:").await?)
+    } else {
+        None
+    };
     Ok(ChangeSecondFactor { password, code })
 }
 
 async fn read_line(prompt: &str) -> Outcome<String> {
     note(prompt);
-    let line = tokio::task::spawn_blocking(|| stdin().lines().next()).await.map_err(Error::internal)?;
-    let line = line.ok_or_else(|| Failure::usage("standard input has ended; the second factor was not changed"))?;
+    let line =
+        tokio::task::spawn_blocking(|| stdin().lines().next()).await.map_err(Error::internal)?;
+    let line = line.ok_or_else(|| {
+        Failure::usage("standard input has ended; the second factor was not changed")
+    })?;
     line.map_err(|e| Failure::usage(format!("the answer could not be read: {e}")))
 }
 
@@ -115,13 +147,21 @@ impl Show for SecondFactor {
 
 impl Show for SecondFactorSetup {
     fn people(&self) -> String {
-        card(&[("secret", self.secret.clone()), ("address", self.uri.clone()), ("recovery codes", self.recovery_codes.join(" "))])
+        card(&[
+            ("secret", self.secret.clone()),
+            ("address", self.uri.clone()),
+            ("recovery codes", self.recovery_codes.join(" ")),
+        ])
     }
 }
 
 impl Show for SecondFactorPolicy {
     fn people(&self) -> String {
-        let without = if self.users_without.is_empty() { "none".into() } else { self.users_without.join(", ") };
+        let without = if self.users_without.is_empty() {
+            "none".into()
+        } else {
+            self.users_without.join(", ")
+        };
         card(&[("required", yes_no(self.required)), ("users without a second factor", without)])
     }
 }

@@ -1,4 +1,5 @@
-//! `mainstay cluster settings`: configured values, effective values, and changes that wait for a restart.
+//! `mainstay cluster settings`: configured values, effective values, and changes that wait for a
+//! restart.
 
 use super::engine;
 use crate::{
@@ -28,13 +29,18 @@ pub(crate) async fn run(s: &Session, a: Wanted) -> Outcome {
         return Ok(Exit::Done);
     }
     let before = s.get(routes::show_settings(&a.name)).await?;
-    let ask = routes::patch_settings(&a.name, &PatchSettings { settings: changes.clone(), recommended: applies });
+    let ask = routes::patch_settings(
+        &a.name,
+        &PatchSettings { settings: changes.clone(), recommended: applies },
+    );
     s.agree_if_planned(&ask, "primaries_without_room", &a.name).await?;
     if s.perform(ask).await?.is_none() {
         return Ok(Exit::Done);
     }
     let now = s.get(routes::show_settings(&a.name)).await?;
-    let asked = |p: &Parameter| changes.contains_key(&p.name) || before.settings.get(&p.name) != now.settings.get(&p.name);
+    let asked = |p: &Parameter| {
+        changes.contains_key(&p.name) || before.settings.get(&p.name) != now.settings.get(&p.name)
+    };
     let names = now.parameters.iter().filter(|p| asked(p)).map(|p| p.name.clone()).collect();
     s.show(&Changed { now, names })?;
     Ok(Exit::Done)
@@ -49,7 +55,9 @@ async fn recommended(s: &Session, name: &str, alone: bool) -> Outcome {
     let any = !now.recommended.is_empty();
     s.show(&Recommended(now))?;
     if any {
-        note(format!("to apply the recommended settings: mainstay cluster settings {name} --recommended --yes"));
+        note(format!(
+            "to apply the recommended settings: mainstay cluster settings {name} --recommended --yes"
+        ));
     }
     Ok(Exit::Done)
 }
@@ -69,7 +77,11 @@ impl Serialize for Changed {
 impl Show for Changed {
     fn people(&self) -> String {
         let row = |name: &String| match self.now.waiting.iter().find(|w| &w.name == name) {
-            Some(w) => vec![name.clone(), w.value.clone(), format!("after a restart; until then {}", w.in_force)],
+            Some(w) => vec![
+                name.clone(),
+                w.value.clone(),
+                format!("after a restart; until then {}", w.in_force),
+            ],
             None => vec![name.clone(), in_force(&self.now, name), "immediately".into()],
         };
         with_notes(grid(&["parameter", "value", "applies"], self.names.iter().map(row)), &self.now)
@@ -89,7 +101,9 @@ impl Show for Recommended {
         if self.0.recommended.is_empty() {
             return "no recommendations: the settings are suitable for this machine".into();
         }
-        let row = |r: &RecommendedSetting| vec![r.name.clone(), in_force(&self.0, &r.name), r.value.clone(), r.reason.clone()];
+        let row = |r: &RecommendedSetting| {
+            vec![r.name.clone(), in_force(&self.0, &r.name), r.value.clone(), r.reason.clone()]
+        };
         grid(&["parameter", "current", "recommended", "reason"], self.0.recommended.iter().map(row))
     }
 }
@@ -111,7 +125,12 @@ impl Show for Settings {
 /// As it is, or as it would be where nobody answers.
 fn in_force(s: &Settings, name: &str) -> String {
     let default = || s.parameters.iter().find(|p| p.name == name).map(|p| p.default.clone());
-    s.in_force.get(name).or_else(|| s.settings.get(name)).cloned().or_else(default).unwrap_or_default()
+    s.in_force
+        .get(name)
+        .or_else(|| s.settings.get(name))
+        .cloned()
+        .or_else(default)
+        .unwrap_or_default()
 }
 
 fn with_notes(table: String, s: &Settings) -> String {

@@ -35,10 +35,15 @@ pub fn table(shards: &[Shard]) -> String {
 
 impl Row for Shard {
     const NONE: &'static str = "the cluster has no shards; if its engine has them, `--set 3 --dry-run` shows what a conversion would do";
-    const HEADER: &'static [&'static str] = &["shard", "primary", "replicas", "slots", "keys", "memory"];
+    const HEADER: &'static [&'static str] =
+        &["shard", "primary", "replicas", "slots", "keys", "memory"];
     fn cells(&self) -> Vec<String> {
-        let replicas: Vec<&str> = self.nodes.iter().filter(|node| **node != self.primary).map(String::as_str).collect();
-        let limit = self.memory_limit_bytes.map(|limit| format!(" of {}", bytes(limit))).unwrap_or_default();
+        let replicas: Vec<&str> =
+            self.nodes.iter().filter(|node| **node != self.primary).map(String::as_str).collect();
+        let limit = self
+            .memory_limit_bytes
+            .map(|limit| format!(" of {}", bytes(limit)))
+            .unwrap_or_default();
         vec![
             self.number.to_string(),
             self.primary.clone(),

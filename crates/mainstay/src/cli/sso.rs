@@ -7,20 +7,33 @@ use crate::{
     output::{Row, Show, card, grid, local, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{Confirm, MapGroup, RequireSso, SetSso, Sso, SsoAccount, SsoMapping, request::Request, routes};
+use mainstay_api_types::{
+    Confirm, MapGroup, RequireSso, SetSso, Sso, SsoAccount, SsoMapping, request::Request, routes,
+};
 use mainstay_model::{Role, project};
 
 pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
     match verb {
-        Verb::Set(options) => change(s, routes::set_sso(&read_options(options)?), "save the identity provider").await?,
+        Verb::Set(options) => {
+            change(s, routes::set_sso(&read_options(options)?), "save the identity provider")
+                .await?
+        }
         Verb::Show => s.show(&s.get(routes::show_sso()).await?)?,
         Verb::Map { group, role, administrator } => {
             if administrator && s.common.project.is_some() {
-                return Err(Failure::usage("an administrator has all rights in all projects; for one project, use --role"));
+                return Err(Failure::usage(
+                    "an administrator has all rights in all projects; for one project, use --role",
+                ));
             }
-            let would = format!("map the group {group} to {}", role.as_deref().unwrap_or("administrator"));
+            let would =
+                format!("map the group {group} to {}", role.as_deref().unwrap_or("administrator"));
             let role = role.as_deref().and_then(Role::parse);
-            change(s, routes::map_sso_group(&MapGroup { role, ..mapping(s, group, administrator) }), &would).await?;
+            change(
+                s,
+                routes::map_sso_group(&MapGroup { role, ..mapping(s, group, administrator) }),
+                &would,
+            )
+            .await?;
         }
         Verb::Unmap { group, administrator } => {
             let would = format!("remove the mapping of the group {group}");
@@ -29,7 +42,11 @@ pub(crate) async fn run(s: &Session, verb: Verb) -> Outcome {
         Verb::Accounts => s.show(&s.list(routes::list_sso_accounts()).await?)?,
         Verb::Require { switch } => {
             let required = switch == "on";
-            let would = if required { "refuse passwords, and sign out all users who are not linked" } else { "accept passwords" };
+            let would = if required {
+                "refuse passwords, and sign out all users who are not linked"
+            } else {
+                "accept passwords"
+            };
             change(s, routes::require_sso(&RequireSso { required }), would).await?;
         }
         Verb::Remove => remove(s).await?,
@@ -51,7 +68,12 @@ fn read_options(options: ProviderOptions) -> Outcome<SetSso> {
 
 fn mapping(s: &Session, group: String, administrator: bool) -> MapGroup {
     let name = s.common.project.as_deref().unwrap_or(project::DEFAULT);
-    MapGroup { group, project: (!administrator).then(|| name.to_string()), role: None, administrator }
+    MapGroup {
+        group,
+        project: (!administrator).then(|| name.to_string()),
+        role: None,
+        administrator,
+    }
 }
 
 async fn change(s: &Session, request: Request<Sso>, would: &str) -> Outcome<()> {
@@ -68,7 +90,13 @@ async fn remove(s: &Session) -> Outcome<()> {
         note(lost);
         s.confirm_shown(name).await?;
     }
-    if s.at_once(routes::remove_sso(&Confirm { confirm: name }), &format!("remove single sign-on; {lost}")).await?.is_some() {
+    if s.at_once(
+        routes::remove_sso(&Confirm { confirm: name }),
+        &format!("remove single sign-on; {lost}"),
+    )
+    .await?
+    .is_some()
+    {
         note("single sign-on removed");
     }
     Ok(())
@@ -77,7 +105,10 @@ async fn remove(s: &Session) -> Outcome<()> {
 impl Show for Sso {
     fn people(&self) -> String {
         let Some(provider) = &self.provider else {
-            return card(&[("provider", "none; set one up with `mainstay sso set`".into()), ("redirect URI", self.redirect_uri.clone())]);
+            return card(&[
+                ("provider", "none; set one up with `mainstay sso set`".into()),
+                ("redirect URI", self.redirect_uri.clone()),
+            ]);
         };
         let settings = card(&[
             ("name", provider.name.clone()),
@@ -90,19 +121,29 @@ impl Show for Sso {
             ("required", yes_no(self.required)),
         ]);
         if self.mappings.is_empty() {
-            return format!("{settings}\n\nNo group has a role yet; give one with `mainstay sso map`.");
+            return format!(
+                "{settings}\n\nNo group has a role yet; give one with `mainstay sso map`."
+            );
         }
         let cells = |mapping: &SsoMapping| {
             let role = mapping.role.map_or("administrator", Role::as_str);
-            vec![mapping.group.clone(), or_dash(mapping.project.clone(), |name| name), role.to_string()]
+            vec![
+                mapping.group.clone(),
+                or_dash(mapping.project.clone(), |name| name),
+                role.to_string(),
+            ]
         };
-        format!("{settings}\n\n{}", grid(&["group", "project", "role"], self.mappings.iter().map(cells)))
+        format!(
+            "{settings}\n\n{}",
+            grid(&["group", "project", "role"], self.mappings.iter().map(cells))
+        )
     }
 }
 
 impl Row for SsoAccount {
     const NONE: &'static str = "no user has signed in with single sign-on";
-    const HEADER: &'static [&'static str] = &["user", "groups", "confirmed", "access until", "problem"];
+    const HEADER: &'static [&'static str] =
+        &["user", "groups", "confirmed", "access until", "problem"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.name.clone(),

@@ -21,7 +21,9 @@ pub(crate) async fn copy(s: &Session, a: Copy) -> Outcome {
         plan: a.plan,
         expires: a.expires,
     };
-    let Some(done) = s.result(routes::copy_cluster(&a.name, &body)).await? else { return Ok(Exit::Done) };
+    let Some(done) = s.result(routes::copy_cluster(&a.name, &body)).await? else {
+        return Ok(Exit::Done);
+    };
     s.show(&cluster::get(s, done.cluster.as_str()).await?)?;
     tell_shared(done.delta);
     done.emptied.iter().for_each(note);
@@ -42,7 +44,8 @@ pub(crate) async fn refresh(s: &Session, a: Refresh) -> Outcome {
     }
     let ask = routes::refresh_copy(&found.id);
     if !s.common.yes && !s.is_dry_run() {
-        // A refusal comes before the question. The offer to install an engine is part of the question.
+        // A refusal comes before the question. The offer to install an engine is part of the
+        // question.
         if let Some(refusal) = s.try_plan(&ask).await.err().filter(|e| e.install.is_none()) {
             return Err(refusal.into());
         }
@@ -59,7 +62,10 @@ pub(crate) async fn refresh(s: &Session, a: Refresh) -> Outcome {
 
 pub(crate) async fn expire(s: &Session, a: Expire) -> Outcome {
     let body = PatchCluster { expires: Some(a.expires), ..PatchCluster::default() };
-    if let Some(changed) = s.at_once(routes::patch_cluster(&a.name, &body), &format!("change when {} expires", a.name)).await? {
+    if let Some(changed) = s
+        .at_once(routes::patch_cluster(&a.name, &body), &format!("change when {} expires", a.name))
+        .await?
+    {
         s.show(&changed)?;
     }
     Ok(Exit::Done)
@@ -76,6 +82,10 @@ pub fn fields(copy: &ClusterCopy) -> [(&'static str, String); 3] {
 
 fn tell_shared(delta: Option<DeltaBytes>) {
     if let Some(DeltaBytes { fetched_bytes, kept_bytes }) = delta {
-        note(format!("{} share their disk blocks; {} were fetched from the backup", bytes(kept_bytes), bytes(fetched_bytes)));
+        note(format!(
+            "{} share their disk blocks; {} were fetched from the backup",
+            bytes(kept_bytes),
+            bytes(fetched_bytes)
+        ));
     }
 }

@@ -8,8 +8,8 @@ use crate::{
     session::Session,
 };
 use mainstay_api_types::{
-    AddStorage, PatchStorage, PostponedRead, Storage, StorageCheck, StorageReads, StorageTraffic, UndeleteStorage, output::StorageRepair,
-    routes,
+    AddStorage, PatchStorage, PostponedRead, Storage, StorageCheck, StorageReads, StorageTraffic,
+    UndeleteStorage, output::StorageRepair, routes,
 };
 use mainstay_model::{
     Secret, amount,
@@ -27,7 +27,9 @@ pub(crate) async fn run(s: &Session, verb: StorageVerb) -> Outcome {
         StorageVerb::Set(a) => set(s, *a).await?,
         StorageVerb::Rekey(a) => rekey(s, &a.storage).await?,
         StorageVerb::Repair(a) => repair(s, &a.storage).await?,
-        StorageVerb::Undelete(a) => return undelete(s, &a.storage, input::moment("--as-of", a.as_of)?).await,
+        StorageVerb::Undelete(a) => {
+            return undelete(s, &a.storage, input::moment("--as-of", a.as_of)?).await;
+        }
         StorageVerb::Use(a) => return super::offsite::use_storage(s, a).await,
         StorageVerb::Retire(a) => return super::offsite::retire(s, &a.storage).await,
         StorageVerb::Remove(a) => remove(s, &a.storage).await?,
@@ -70,11 +72,17 @@ fn rate(text: &str) -> Result<u64, Failure> {
 }
 
 fn number(text: &str) -> Result<u32, Failure> {
-    text.parse().map_err(|_| Failure::usage(format!("--parallel: \"{text}\" is neither a number nor {}", limits::NONE)))
+    text.parse().map_err(|_| {
+        Failure::usage(format!("--parallel: \"{text}\" is neither a number nor {}", limits::NONE))
+    })
 }
 
 fn read_budget(text: Option<&str>) -> Result<Option<Option<u32>>, Failure> {
-    let refuse = |text: &str| Failure::usage(format!("--read-budget: \"{text}\" is neither a number of full reads a month nor none"));
+    let refuse = |text: &str| {
+        Failure::usage(format!(
+            "--read-budget: \"{text}\" is neither a number of full reads a month nor none"
+        ))
+    };
     text.map(|text| limit(text, |text| text.parse().map_err(|_| refuse(text)))).transpose()
 }
 
@@ -104,9 +112,14 @@ async fn set(s: &Session, a: SetStorage) -> Outcome<()> {
              `mainstay storage set --help`",
         ));
     }
-    let logs_in_otherwise = [&body.access_key, &body.ca, &body.host_key].iter().any(|v| v.is_some());
-    let logs_in_otherwise = logs_in_otherwise || body.secret_key.is_some() || body.ssh_key.is_some();
-    if let Some(storage) = s.at_once(routes::set_storage(&a.storage, &body), &format!("change storage {}", a.storage)).await? {
+    let logs_in_otherwise =
+        [&body.access_key, &body.ca, &body.host_key].iter().any(|v| v.is_some());
+    let logs_in_otherwise =
+        logs_in_otherwise || body.secret_key.is_some() || body.ssh_key.is_some();
+    if let Some(storage) = s
+        .at_once(routes::set_storage(&a.storage, &body), &format!("change storage {}", a.storage))
+        .await?
+    {
         s.show(&storage)?;
         if logs_in_otherwise {
             let project = s.common.project.as_deref().unwrap_or("default");
@@ -153,13 +166,21 @@ fn looked(last: Option<&LastCheck>) -> String {
         Some(l) if l.ok => format!("healthy at {}", local(l.at)),
         Some(l) => {
             let bad = l.rows.iter().find(|r| r.failed());
-            format!("unhealthy at {}{}", local(l.at), bad.map(|r| format!(": {}: {}", r.name, r.detail)).unwrap_or_default())
+            format!(
+                "unhealthy at {}{}",
+                local(l.at),
+                bad.map(|r| format!(": {}: {}", r.name, r.detail)).unwrap_or_default()
+            )
         }
     }
 }
 
 async fn add(s: &Session, a: nouns::AddStorage) -> Outcome<()> {
-    let body = AddStorage { offsite: a.offsite, read_budget: read_budget(a.read_budget.as_deref())?, ..body(a.name, a.place)? };
+    let body = AddStorage {
+        offsite: a.offsite,
+        read_budget: read_budget(a.read_budget.as_deref())?,
+        ..body(a.name, a.place)?
+    };
     let would = format!("add storage {}", body.name);
     if let Some(storage) = s.at_once(routes::add_storage(&body), &would).await? {
         s.show(&storage)?;
@@ -180,7 +201,10 @@ async fn note_next_steps(s: &Session, storage: &Storage) {
     if !storage.offsite {
         return note(format!("next: mainstay backup create CLUSTER --storage {name}"));
     }
-    note(format!("existing recovery kits cannot reach {name}, so save them again: {}", kit_commands(s)));
+    note(format!(
+        "existing recovery kits cannot reach {name}, so save them again: {}",
+        kit_commands(s)
+    ));
     // The storage was added, so a list that cannot be read must not fail the command.
     if s.list(routes::list_clusters()).await.is_ok_and(|clusters| clusters.is_empty()) {
         return note(format!("new clusters store their backups in {name} too"));
@@ -189,24 +213,31 @@ async fn note_next_steps(s: &Session, storage: &Storage) {
     note(format!("next: mainstay storage use {name}"));
 }
 
-/// The storages of the project `default` also hold Mainstay's own backups, which have a kit of their own.
+/// The storages of the project `default` also hold Mainstay's own backups, which have a kit of
+/// their own.
 fn kit_commands(s: &Session) -> String {
     let project = s.common.project.as_deref().unwrap_or("default");
-    let of_project = format!("`mainstay project recovery-key {project} --file recovery.kit --with-storages`");
+    let of_project =
+        format!("`mainstay project recovery-key {project} --file recovery.kit --with-storages`");
     match project {
-        "default" => format!("{of_project}, and as an administrator `mainstay backup control-plane --save-kit FILE`"),
+        "default" => format!(
+            "{of_project}, and as an administrator `mainstay backup control-plane --save-kit FILE`"
+        ),
         _ => of_project,
     }
 }
 
 async fn check(s: &Session, name: &str) -> Outcome {
     let ask = routes::check_storage(name);
-    let Some(report) = s.unchecked(ask, &format!("check storage {name}")).await? else { return Ok(Exit::Done) };
+    let Some(report) = s.unchecked(ask, &format!("check storage {name}")).await? else {
+        return Ok(Exit::Done);
+    };
     s.show(&report)?;
     match report.rows.iter().find(|r| r.failed()) {
         None if report.ok => Ok(Exit::Done),
         bad => {
-            let why = bad.map_or("the storage is unhealthy".into(), |r| format!("{}: {}", r.name, r.detail));
+            let why = bad
+                .map_or("the storage is unhealthy".into(), |r| format!("{}: {}", r.name, r.detail));
             Err(Failure::new(Exit::Failed, format!("storage {name} failed the check: {why}")))
         }
     }
@@ -216,7 +247,10 @@ async fn rekey(s: &Session, name: &str) -> Outcome<()> {
     let before = s.get(routes::show_storage(name)).await?;
     if s.perform(routes::rekey_storage(name)).await?.is_some() {
         s.show(&s.get(routes::show_storage(before.name.as_str())).await?)?;
-        note(format!("existing backups are in storage {}-edition-{} until they expire", before.name, before.edition));
+        note(format!(
+            "existing backups are in storage {}-edition-{} until they expire",
+            before.name, before.edition
+        ));
         note(format!("next: mainstay backup create CLUSTER --storage {}", before.name));
     }
     Ok(())
@@ -228,33 +262,52 @@ async fn repair(s: &Session, name: &str) -> Outcome<()> {
 }
 
 async fn undelete(s: &Session, name: &str, as_of: Option<String>) -> Outcome {
-    let Some(done) = s.result(routes::undelete_storage(name, &UndeleteStorage { as_of })).await? else {
+    let Some(done) = s.result(routes::undelete_storage(name, &UndeleteStorage { as_of })).await?
+    else {
         return Ok(Exit::Done);
     };
     match done.objects {
-        0 => note("no object of that time was missing or changed; if backups are still missing, use an earlier time"),
-        objects => note(format!("{} came back; next: mainstay backup verify BACKUP", text::count(objects as usize, "object"))),
+        0 => note(
+            "no object of that time was missing or changed; if backups are still missing, use an earlier time",
+        ),
+        objects => note(format!(
+            "{} came back; next: mainstay backup verify BACKUP",
+            text::count(objects as usize, "object")
+        )),
     }
     check(s, name).await
 }
 
 async fn remove(s: &Session, name: &str) -> Outcome<()> {
     let storage = s.get(routes::show_storage(name)).await?;
-    let removed = s.at_once(routes::remove_storage(name), &format!("remove storage {name}")).await?;
+    let removed =
+        s.at_once(routes::remove_storage(name), &format!("remove storage {name}")).await?;
     if removed.is_some() {
         s.show(&storage)?;
-        note(format!("storage {} removed; the files in {} were not deleted", storage.name, storage.location));
+        note(format!(
+            "storage {} removed; the files in {} were not deleted",
+            storage.name, storage.location
+        ));
     }
     Ok(())
 }
 
 impl Row for Storage {
     const NONE: &'static str = "no backup storages";
-    const HEADER: &'static [&'static str] = &["name", "kind", "region", "off-site", "location", "added", "last check"];
+    const HEADER: &'static [&'static str] =
+        &["name", "kind", "region", "off-site", "location", "added", "last check"];
     fn cells(&self) -> Vec<String> {
         let region = self.region.clone().unwrap_or_else(|| "-".into());
         let health = checked(self.last_check.as_ref());
-        vec![self.name.clone(), self.kind.clone(), region, yes_no(self.offsite), self.location.clone(), local(self.created_at), health]
+        vec![
+            self.name.clone(),
+            self.kind.clone(),
+            region,
+            yes_no(self.offsite),
+            self.location.clone(),
+            local(self.created_at),
+            health,
+        ]
     }
 }
 
@@ -270,7 +323,12 @@ impl Show for Storage {
             ("new backups", takes_backups(self)),
             ("bandwidth", self.bandwidth.map_or("no limit".into(), amount::write_rate)),
             ("parallel backups", self.parallel.map_or("no limit".into(), |n| n.to_string())),
-            ("read budget", self.read_budget.map_or("no limit".into(), |n| format!("{} a month", text::count(n as usize, "full read")))),
+            (
+                "read budget",
+                self.read_budget.map_or("no limit".into(), |n| {
+                    format!("{} a month", text::count(n as usize, "full read"))
+                }),
+            ),
             ("added", local(self.created_at)),
             ("last check", looked(self.last_check.as_ref())),
         ];
@@ -281,18 +339,31 @@ impl Show for Storage {
 
 fn takes_backups(storage: &Storage) -> String {
     match storage.as_of {
-        Some(time) => format!("no: it shows the bucket as of {}, until `storage undelete`", local(time)),
-        None if storage.rekeyed => "no: after `storage rekey`, it only keeps its existing backups".into(),
+        Some(time) => {
+            format!("no: it shows the bucket as of {}, until `storage undelete`", local(time))
+        }
+        None if storage.rekeyed => {
+            "no: after `storage rekey`, it only keeps its existing backups".into()
+        }
         None => "yes".into(),
     }
 }
 
 fn traffic(t: &StorageTraffic) -> Vec<(&'static str, String)> {
-    let mut rows = vec![("traffic since", local(t.since)), ("sent", bytes(t.sent_bytes)), ("received", bytes(t.received_bytes))];
-    if let (Some(writes), Some(reads), Some(deletes)) = (t.write_requests, t.read_requests, t.delete_requests) {
+    let mut rows = vec![
+        ("traffic since", local(t.since)),
+        ("sent", bytes(t.sent_bytes)),
+        ("received", bytes(t.received_bytes)),
+    ];
+    if let (Some(writes), Some(reads), Some(deletes)) =
+        (t.write_requests, t.read_requests, t.delete_requests)
+    {
         rows.push(("requests", format!("{writes} write or list, {reads} read, {deletes} delete")));
     }
-    rows.push(("last 31 days", format!("{} sent, {} received", bytes(t.month_sent_bytes), bytes(t.month_received_bytes))));
+    rows.push((
+        "last 31 days",
+        format!("{} sent, {} received", bytes(t.month_sent_bytes), bytes(t.month_received_bytes)),
+    ));
     rows
 }
 
@@ -302,12 +373,26 @@ fn reads(r: &StorageReads) -> Vec<(&'static str, String)> {
     let mut rows = vec![
         (
             "expected reads",
-            format!("about {} a month for scrubs and restore tests, besides reading new data back", bytes(r.expected_bytes)),
+            format!(
+                "about {} a month for scrubs and restore tests, besides reading new data back",
+                bytes(r.expected_bytes)
+            ),
         ),
-        ("used reads", format!("about {} in the last 31 days, by {scrubs} and {tests}", bytes(r.used_bytes))),
+        (
+            "used reads",
+            format!("about {} in the last 31 days, by {scrubs} and {tests}", bytes(r.used_bytes)),
+        ),
     ];
-    let until = |read: &PostponedRead| format!("{} until {}", read.cluster, read.until.map_or("the budget is raised".into(), local));
-    for (label, postponed) in [("postponed scrubs", &r.postponed_scrubs), ("postponed tests", &r.postponed_restore_tests)] {
+    let until = |read: &PostponedRead| {
+        format!(
+            "{} until {}",
+            read.cluster,
+            read.until.map_or("the budget is raised".into(), local)
+        )
+    };
+    for (label, postponed) in
+        [("postponed scrubs", &r.postponed_scrubs), ("postponed tests", &r.postponed_restore_tests)]
+    {
         if !postponed.is_empty() {
             rows.push((label, postponed.iter().map(until).collect::<Vec<_>>().join(", ")));
         }
@@ -317,21 +402,40 @@ fn reads(r: &StorageReads) -> Vec<(&'static str, String)> {
 
 impl Show for StorageCheck {
     fn people(&self) -> String {
-        let rows = grid(&["check", "passed", "detail"], self.rows.iter().map(|r| vec![r.name.clone(), verdict(r), r.detail.clone()]));
-        let space = format!("{} free of {}", or_dash(self.free_bytes, bytes), or_dash(self.total_bytes, bytes));
-        format!("{}\n\n{rows}", card(&[("storage", self.storage.clone()), ("healthy", yes_no(self.ok)), ("space", space)]))
+        let rows = grid(
+            &["check", "passed", "detail"],
+            self.rows.iter().map(|r| vec![r.name.clone(), verdict(r), r.detail.clone()]),
+        );
+        let space = format!(
+            "{} free of {}",
+            or_dash(self.free_bytes, bytes),
+            or_dash(self.total_bytes, bytes)
+        );
+        format!(
+            "{}\n\n{rows}",
+            card(&[
+                ("storage", self.storage.clone()),
+                ("healthy", yes_no(self.ok)),
+                ("space", space)
+            ])
+        )
     }
 }
 
 impl Show for StorageRepair {
     fn people(&self) -> String {
-        if self.damaged_files.is_empty() && self.repaired.is_empty() && self.repaired_wal_parts == 0 {
+        if self.damaged_files.is_empty() && self.repaired.is_empty() && self.repaired_wal_parts == 0
+        {
             return "All data was read. No damage was found.".into();
         }
         let list = |all: &[String]| if all.is_empty() { "none".into() } else { all.join(", ") };
-        let files = (!self.damaged_files.is_empty()).then(|| ("damaged files", list(&self.damaged_files)));
+        let files =
+            (!self.damaged_files.is_empty()).then(|| ("damaged files", list(&self.damaged_files)));
         let backups: Vec<String> = self.repaired.iter().map(ToString::to_string).collect();
-        let repaired = [("repaired backups", list(&backups)), ("repaired parts of WAL archives", self.repaired_wal_parts.to_string())];
+        let repaired = [
+            ("repaired backups", list(&backups)),
+            ("repaired parts of WAL archives", self.repaired_wal_parts.to_string()),
+        ];
         let found = card(&files.into_iter().chain(repaired).collect::<Vec<_>>());
         format!("{found}\n\nAll backups and WAL archives in the storage are good now.")
     }

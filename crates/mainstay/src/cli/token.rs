@@ -13,7 +13,8 @@ use mainstay_model::role::Role;
 pub(crate) async fn run(s: &Session, verb: TokenVerb) -> Outcome {
     match verb {
         TokenVerb::Create { name, role, expires, limits } => {
-            create(s, name, role.as_deref().and_then(Role::parse), expires.flatten(), *limits).await?
+            create(s, name, role.as_deref().and_then(Role::parse), expires.flatten(), *limits)
+                .await?
         }
         TokenVerb::List => s.show(&s.list(routes::list_tokens()).await?)?,
         TokenVerb::Revoke { id } => revoke(s, &find_id(s, id).await?).await?,
@@ -21,14 +22,31 @@ pub(crate) async fn run(s: &Session, verb: TokenVerb) -> Outcome {
     Ok(Exit::Done)
 }
 
-async fn create(s: &Session, name: String, role: Option<Role>, expires: Option<i64>, limits: TokenLimits) -> Outcome<()> {
+async fn create(
+    s: &Session,
+    name: String,
+    role: Option<Role>,
+    expires: Option<i64>,
+    limits: TokenLimits,
+) -> Outcome<()> {
     let TokenLimits { copies_of, script, prefix, plan, latest, max_expires, max_copies } = limits;
     let would = match role {
         Some(role) => format!("create token {name} with the role {}", role.as_str()),
-        None => format!("create token {name} for masked copies of {}", copies_of.as_deref().unwrap_or_default()),
+        None => format!(
+            "create token {name} for masked copies of {}",
+            copies_of.as_deref().unwrap_or_default()
+        ),
     };
     let script = input::optional(script)?.unwrap_or_default();
-    let copies = copies_of.map(|cluster| CopyLimits { cluster, script, prefix, plan, latest, max_expires, max_copies });
+    let copies = copies_of.map(|cluster| CopyLimits {
+        cluster,
+        script,
+        prefix,
+        plan,
+        latest,
+        max_expires,
+        max_copies,
+    });
     let body = CreateToken { name, role, copies, project: s.common.project.clone(), expires };
     if let Some(created) = s.at_once(routes::create_token(&body), &would).await? {
         s.show(&created)?;
@@ -44,7 +62,8 @@ async fn create(s: &Session, name: String, role: Option<Role>, expires: Option<i
     Ok(())
 }
 
-/// Revoked tokens do not count, nor do those outside `--project`. What is no token's name is left for the server to judge.
+/// Revoked tokens do not count, nor do those outside `--project`. What is no token's name is left
+/// for the server to judge.
 async fn find_id(s: &Session, id_or_name: String) -> Outcome<String> {
     // Only IDs have an underscore.
     if id_or_name.contains('_') {
@@ -53,11 +72,16 @@ async fn find_id(s: &Session, id_or_name: String) -> Outcome<String> {
     let mut tokens = s.list(routes::list_tokens()).await?;
     tokens.retain(|token| token.name == id_or_name && token.revoked_at.is_none());
     if s.common.project.is_some() {
-        tokens.retain(|token| token.project == s.common.project || token.project_name == s.common.project);
+        tokens.retain(|token| {
+            token.project == s.common.project || token.project_name == s.common.project
+        });
     }
     if tokens.len() > 1 {
         let ids: Vec<&str> = tokens.iter().map(|token| token.id.as_str()).collect();
-        return Err(Failure::usage(format!("several tokens are named {id_or_name}; use one of their IDs: {}", ids.join(", "))));
+        return Err(Failure::usage(format!(
+            "several tokens are named {id_or_name}; use one of their IDs: {}",
+            ids.join(", ")
+        )));
     }
     Ok(tokens.pop().map_or(id_or_name, |token| token.id))
 }
@@ -75,7 +99,10 @@ async fn revoke(s: &Session, id: &str) -> Outcome<()> {
 }
 
 fn rights(token: &Token) -> String {
-    token.copies.as_ref().map_or_else(|| token.role.as_str().into(), |limits| format!("copies of {}", limits.cluster))
+    token.copies.as_ref().map_or_else(
+        || token.role.as_str().into(),
+        |limits| format!("copies of {}", limits.cluster),
+    )
 }
 
 /// Older servers send only the ID.
@@ -85,7 +112,8 @@ fn project(token: &Token) -> String {
 
 impl Row for Token {
     const NONE: &'static str = "no tokens";
-    const HEADER: &'static [&'static str] = &["id", "name", "role", "project", "created", "expires", "last used", "revoked"];
+    const HEADER: &'static [&'static str] =
+        &["id", "name", "role", "project", "created", "expires", "last used", "revoked"];
     fn cells(&self) -> Vec<String> {
         vec![
             self.id.clone(),

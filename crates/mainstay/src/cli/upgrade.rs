@@ -30,8 +30,16 @@ pub(crate) async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
         return Ok(Exit::Done);
     }
     let UpgradeArgs { to, with, rehearse, window, time_zone, .. } = a.clone();
-    let ask =
-        routes::upgrade_cluster(&found.id, &UpgradeCluster { to: with.version(to), rehearse_only: rehearse, window, time_zone, confirm });
+    let ask = routes::upgrade_cluster(
+        &found.id,
+        &UpgradeCluster {
+            to: with.version(to),
+            rehearse_only: rehearse,
+            window,
+            time_zone,
+            confirm,
+        },
+    );
     // A minor version only restarts the nodes.
     if a.with.version(a.to.clone()).is_some() && !a.rehearse {
         s.confirm(&ask, &found.name).await?;
@@ -51,9 +59,14 @@ pub(crate) async fn run(s: &Session, a: UpgradeArgs) -> Outcome {
     }
     tell_warnings(&upgrade.warnings);
     match (a.with.version(a.to.clone()), a.rehearse) {
-        (Some(to), true) => note(format!("to upgrade: mainstay cluster upgrade {} --to {to}", found.name)),
+        (Some(to), true) => {
+            note(format!("to upgrade: mainstay cluster upgrade {} --to {to}", found.name))
+        }
         (Some(_), false) if a.window.is_some() || done.kind == "update_cluster" => {}
-        (Some(_), false) => note(format!("to return to the old version within 3 days: mainstay cluster upgrade {} --undo", found.name)),
+        (Some(_), false) => note(format!(
+            "to return to the old version within 3 days: mainstay cluster upgrade {} --undo",
+            found.name
+        )),
         (None, _) => {}
     }
     Ok(Exit::Done)

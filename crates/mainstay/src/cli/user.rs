@@ -6,7 +6,9 @@ use crate::{
     output::{Row, Show, card, local, note, or_dash, yes_no},
     session::Session,
 };
-use mainstay_api_types::{Confirm, LinkMade, Me, PatchUser, ProjectRole, User, request::Request, routes};
+use mainstay_api_types::{
+    Confirm, LinkMade, Me, PatchUser, ProjectRole, User, request::Request, routes,
+};
 
 pub(crate) async fn run(s: &Session, verb: UserVerb) -> Outcome {
     match verb {
@@ -15,16 +17,26 @@ pub(crate) async fn run(s: &Session, verb: UserVerb) -> Outcome {
         UserVerb::Me => s.show(&s.get(routes::show_me()).await?)?,
         UserVerb::Administrator { user, switch } => {
             let on = switch == "on";
-            let would = format!("{} {user}", if on { "grant administrator rights to" } else { "revoke the administrator rights of" });
-            patch(s, &user, PatchUser { administrator: Some(on), ..PatchUser::default() }, &would).await?;
+            let would = format!(
+                "{} {user}",
+                if on {
+                    "grant administrator rights to"
+                } else {
+                    "revoke the administrator rights of"
+                }
+            );
+            patch(s, &user, PatchUser { administrator: Some(on), ..PatchUser::default() }, &would)
+                .await?;
         }
         UserVerb::Disable(a) => {
             let would = format!("disable user {}", a.user);
-            patch(s, &a.user, PatchUser { disabled: Some(true), ..PatchUser::default() }, &would).await?;
+            patch(s, &a.user, PatchUser { disabled: Some(true), ..PatchUser::default() }, &would)
+                .await?;
         }
         UserVerb::Enable(a) => {
             let would = format!("enable user {}", a.user);
-            patch(s, &a.user, PatchUser { disabled: Some(false), ..PatchUser::default() }, &would).await?;
+            patch(s, &a.user, PatchUser { disabled: Some(false), ..PatchUser::default() }, &would)
+                .await?;
         }
         UserVerb::Remove(a) => remove(s, &a.user).await?,
         UserVerb::ResetPassword(a) => {
@@ -32,7 +44,8 @@ pub(crate) async fn run(s: &Session, verb: UserVerb) -> Outcome {
             link(s, routes::create_password_link(&a.user), &would).await?;
         }
         UserVerb::FirstLink => {
-            link(s, routes::create_first_link(), "create a new link for the first administrator").await?;
+            link(s, routes::create_first_link(), "create a new link for the first administrator")
+                .await?;
         }
     }
     Ok(Exit::Done)
@@ -47,7 +60,8 @@ async fn patch(s: &Session, user: &str, body: PatchUser, would: &str) -> Outcome
 
 async fn remove(s: &Session, user: &str) -> Outcome<()> {
     let found = s.get(routes::show_user(user)).await?;
-    let lost = format!("all sessions, memberships and tokens of user {} are deleted too", found.name);
+    let lost =
+        format!("all sessions, memberships and tokens of user {} are deleted too", found.name);
     if !s.is_dry_run() {
         note(&lost);
     }
@@ -73,8 +87,18 @@ fn roles(all: &[ProjectRole]) -> String {
 }
 
 impl Row for User {
-    const NONE: &'static str = "no users; `mainstay user first-link` creates a link for the first administrator";
-    const HEADER: &'static [&'static str] = &["name", "e-mail", "administrator", "roles", "last seen", "disabled", "second factor", "id"];
+    const NONE: &'static str =
+        "no users; `mainstay user first-link` creates a link for the first administrator";
+    const HEADER: &'static [&'static str] = &[
+        "name",
+        "e-mail",
+        "administrator",
+        "roles",
+        "last seen",
+        "disabled",
+        "second factor",
+        "id",
+    ];
     fn cells(&self) -> Vec<String> {
         vec![
             self.name.clone(),

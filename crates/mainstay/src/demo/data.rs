@@ -47,7 +47,8 @@ impl Data {
                 for from in (0..rows).step_by(CHUNK as usize) {
                     let mut pipe = redis::pipe();
                     for n in from..rows.min(from + CHUNK) {
-                        pipe.set(key(n), format!("cart of customer {}", n.wrapping_mul(7919))).ignore();
+                        pipe.set(key(n), format!("cart of customer {}", n.wrapping_mul(7919)))
+                            .ignore();
                     }
                     pipe.query_async::<()>(&mut keys).await.map_err(failed)?;
                 }
@@ -60,9 +61,17 @@ impl Data {
     pub async fn damage(self, c: &Credentials, rows: u32) -> Result<()> {
         match self {
             Data::Rows => {
-                Sql::connect(c).await?.run(&format!("delete from orders where id > {}; update orders set cents = 0", rows / 10)).await
+                Sql::connect(c)
+                    .await?
+                    .run(&format!(
+                        "delete from orders where id > {}; update orders set cents = 0",
+                        rows / 10
+                    ))
+                    .await
             }
-            Data::Keys => redis::cmd("FLUSHALL").query_async(&mut connect(c).await?).await.map_err(failed),
+            Data::Keys => {
+                redis::cmd("FLUSHALL").query_async(&mut connect(c).await?).await.map_err(failed)
+            }
         }
     }
 
@@ -80,7 +89,11 @@ fn key(n: u32) -> String {
 
 async fn connect(c: &Credentials) -> Result<redis::aio::MultiplexedConnection> {
     let url = format!("redis://{}:{}@{}:{}/", c.user, c.password, c.host, c.port);
-    redis::Client::open(url).map_err(failed)?.get_multiplexed_async_connection().await.map_err(failed)
+    redis::Client::open(url)
+        .map_err(failed)?
+        .get_multiplexed_async_connection()
+        .await
+        .map_err(failed)
 }
 
 async fn keys_now(c: &Credentials, rows: u32) -> Result<Fingerprint> {
@@ -121,7 +134,11 @@ impl Sql {
         let sql = "select count(*), coalesce(md5(string_agg(md5(o::text), '' order by id)), '') from orders o";
         let row = self.0.query_one(sql, &[]).await.map_err(refused)?;
         let count: i64 = row.try_get(0).map_err(refused)?;
-        Ok(Fingerprint { count: count.unsigned_abs(), what: "rows", sum: row.try_get(1).map_err(refused)? })
+        Ok(Fingerprint {
+            count: count.unsigned_abs(),
+            what: "rows",
+            sum: row.try_get(1).map_err(refused)?,
+        })
     }
 }
 

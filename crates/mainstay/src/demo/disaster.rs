@@ -1,4 +1,5 @@
-//! The end of the demo: its data directory is deleted, and everything comes back from the off-site storage and the kit.
+//! The end of the demo: its data directory is deleted, and everything comes back from the off-site
+//! storage and the kit.
 
 use super::{
     CLUSTERS, compare, credentials,
@@ -14,7 +15,9 @@ use crate::{
     process::{disaster, own_backup::Kit, up},
     session::Session,
 };
-use mainstay_api_types::{AddStorage, ConfirmControlPlaneKit, CreateBackup, SetPointInTime, routes};
+use mainstay_api_types::{
+    AddStorage, ConfirmControlPlaneKit, CreateBackup, SetPointInTime, routes,
+};
 use mainstay_control::requests::storages;
 use mainstay_model::{Error, Secret, Time};
 use std::{
@@ -24,19 +27,30 @@ use std::{
 
 const OFFSITE_WITHIN: Duration = Duration::from_secs(120);
 
-/// Adds the off-site storage and saves the kit. A directory beside the data directory stands in for a bucket.
+/// Adds the off-site storage and saves the kit. A directory beside the data directory stands in for
+/// a bucket.
 pub(super) async fn prepare(s: &Session, place: &Place) -> Outcome<Kit> {
     let path = Some(place.dir().join("offsite").to_string_lossy().into_owned());
-    let storage = AddStorage { name: "offsite".into(), kind: "local".into(), path, offsite: Some(true), ..AddStorage::default() };
+    let storage = AddStorage {
+        name: "offsite".into(),
+        kind: "local".into(),
+        path,
+        offsite: Some(true),
+        ..AddStorage::default()
+    };
     s.send(&routes::add_storage(&storage)).await?;
     let kit = s.send(&routes::export_control_plane_kit()).await?;
-    s.send(&routes::confirm_control_plane_kit(&ConfirmControlPlaneKit { key: kit.key.clone() })).await?;
-    say("Added the storage offsite, a directory that stands in for a bucket, and saved the control-plane kit.")?;
+    s.send(&routes::confirm_control_plane_kit(&ConfirmControlPlaneKit { key: kit.key.clone() }))
+        .await?;
+    say(
+        "Added the storage offsite, a directory that stands in for a bucket, and saved the control-plane kit.",
+    )?;
     let spec = storages::unlisted(&mainstay_api::new_storage(storage)?)?;
     Ok(Kit { key: Secret::new(kit.key), made_at: Some(kit.made_at), storages: vec![spec] })
 }
 
-/// Returns the server of the recovered machine, what differs from before the loss, and the result in words.
+/// Returns the server of the recovered machine, what differs from before the loss, and the result
+/// in words.
 pub(super) async fn play(
     place: &Place,
     server: Server,
@@ -55,7 +69,10 @@ pub(super) async fn play(
     for (name, .., changed_at) in &before {
         wait_until_offsite(&s, name, *changed_at).await?;
     }
-    say(&format!("\nLosing the machine: all processes end, and {} is deleted.", place.data_dir().display()))?;
+    say(&format!(
+        "\nLosing the machine: all processes end, and {} is deleted.",
+        place.data_dir().display()
+    ))?;
     drop((s, server));
     place.lose_machine().await?;
 
@@ -63,37 +80,72 @@ pub(super) async fn play(
     let began = Instant::now();
     let config = up::Config::local(place.data_dir(), engine_dirs.clone());
     let options = Default::default();
-    let request = disaster::Request { kit, has_new_login: false, backup: None, options, keep_hosts: false, is_dry_run: false, config };
+    let request = disaster::Request {
+        kit,
+        has_new_login: false,
+        backup: None,
+        options,
+        keep_hosts: false,
+        is_dry_run: false,
+        config,
+    };
     let recovered = disaster::plan(request).await?.run(&Terminal::default()).await?;
     let server = place.serve(engine_dirs).await?;
     let took = seconds(began.elapsed().as_secs_f64());
 
-    let mut faults: Vec<String> =
-        recovered.clusters.iter().filter_map(|c| Some(format!("{}: {}", c.cluster, c.reason.as_ref()?))).collect();
+    let mut faults: Vec<String> = recovered
+        .clusters
+        .iter()
+        .filter_map(|c| Some(format!("{}: {}", c.cluster, c.reason.as_ref()?)))
+        .collect();
     let mut lines = vec![];
-    for (name, data, expected, login, _) in before.into_iter().filter(|_| recovered.clusters.iter().all(|c| c.reason.is_none())) {
+    for (name, data, expected, login, _) in
+        before.into_iter().filter(|_| recovered.clusters.iter().all(|c| c.reason.is_none()))
+    {
         let found = data.look(&login, rows).await?;
-        let at = recovered.clusters.iter().find(|cluster| cluster.cluster == name).and_then(|cluster| cluster.data_as_of);
+        let at = recovered
+            .clusters
+            .iter()
+            .find(|cluster| cluster.cluster == name)
+            .and_then(|cluster| cluster.data_as_of);
         lines.push(vec![name.to_string(), or_dash(at, local), found.to_string()]);
         compare(&mut faults, &format!("{name} after the recovery"), &expected, found);
     }
-    let table = grid(&["recovered cluster", "data as of", "read with the old login"], lines.into_iter());
-    Ok((server, faults, format!("{table}\n\nThe data directory was deleted. Mainstay and all data were back after {took}.")))
+    let table =
+        grid(&["recovered cluster", "data as of", "read with the old login"], lines.into_iter());
+    Ok((
+        server,
+        faults,
+        format!(
+            "{table}\n\nThe data directory was deleted. Mainstay and all data were back after {took}."
+        ),
+    ))
 }
 
-/// Changes the data. It reaches the off-site storage in the WAL archive if the engine has one, else in a backup.
+/// Changes the data. It reaches the off-site storage in the WAL archive if the engine has one, else
+/// in a backup.
 async fn change(s: &Session, cluster: &str, rows: u32) -> Outcome<(Data, Time)> {
-    let engine = s.get(routes::show_engine(&s.get(routes::show_cluster(cluster)).await?.engine)).await?;
+    let engine =
+        s.get(routes::show_engine(&s.get(routes::show_cluster(cluster)).await?.engine)).await?;
     let has_wal = engine.capabilities.iter().any(|capability| capability == "point_in_time");
     let data = Data::of(&engine.name);
     if !has_wal {
         let backup = s.result(routes::create_backup(cluster, &CreateBackup::default())).await?;
         let id = backup.ok_or_else(|| Error::internal("the demo waits for its operations"))?.backup;
         // Some engines note the time of a backup in whole seconds.
-        return Ok((data, s.get(routes::show_backup(id.as_str())).await?.created_at.plus_seconds(-1)));
+        return Ok((
+            data,
+            s.get(routes::show_backup(id.as_str())).await?.created_at.plus_seconds(-1),
+        ));
     }
-    say(&format!("\n{cluster}: enabling point-in-time recovery, and changing the data after its backup"))?;
-    s.perform(routes::set_point_in_time(cluster, &SetPointInTime { on: true, ..SetPointInTime::default() })).await?;
+    say(&format!(
+        "\n{cluster}: enabling point-in-time recovery, and changing the data after its backup"
+    ))?;
+    s.perform(routes::set_point_in_time(
+        cluster,
+        &SetPointInTime { on: true, ..SetPointInTime::default() },
+    ))
+    .await?;
     data.damage(&credentials(s, cluster).await?, rows).await?;
     Ok((data, up::now()))
 }
@@ -103,13 +155,17 @@ async fn wait_until_offsite(s: &Session, cluster: &str, time: Time) -> Outcome<(
     loop {
         let offsite = s.get(routes::show_cluster(cluster)).await?.offsite;
         let own_backups = s.get(routes::list_control_plane_backups()).await?.items;
-        if offsite.to >= Some(time) && own_backups.iter().all(|backup| backup.last_at >= Some(time)) {
+        if offsite.to >= Some(time) && own_backups.iter().all(|backup| backup.last_at >= Some(time))
+        {
             return say(&format!("{cluster}: {}", crate::output::in_local_time(&offsite.sentence)));
         }
         if began.elapsed() > OFFSITE_WITHIN {
             return Err(Failure::new(
                 Exit::Failed,
-                format!("the last change of {cluster} did not reach the storage. {}", offsite.sentence),
+                format!(
+                    "the last change of {cluster} did not reach the storage. {}",
+                    offsite.sentence
+                ),
             ));
         }
         tokio::time::sleep(Duration::from_millis(300)).await;

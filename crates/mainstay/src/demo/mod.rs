@@ -1,5 +1,6 @@
-//! `mainstay demo`: creates, backs up, damages and restores clusters on real engines, through the same API and endpoints as any user. The
-//! figures that it prints at the end are measured during the run.
+//! `mainstay demo`: creates, backs up, damages and restores clusters on real engines, through the
+//! same API and endpoints as any user. The figures that it prints at the end are measured during
+//! the run.
 
 mod data;
 mod disaster;
@@ -13,8 +14,8 @@ use crate::{
 };
 use data::{Data, Fingerprint};
 use mainstay_api_types::{
-    Backup, CreateBackup, CreateCluster, Credentials, DeleteCluster, Engine, Operation, RestoreRequest, output::RestoredInPlace,
-    request::Request, routes,
+    Backup, CreateBackup, CreateCluster, Credentials, DeleteCluster, Engine, Operation,
+    RestoreRequest, output::RestoredInPlace, request::Request, routes,
 };
 use mainstay_model::Error;
 use place::{Place, Server};
@@ -61,13 +62,21 @@ pub(crate) async fn run(a: Demo) -> Outcome {
 }
 
 fn open_session(server: &Server) -> Outcome<Session> {
-    let common = Common { server: Some(server.address.clone()), token: Some(server.token.clone()), yes: true, ..Common::default() };
+    let common = Common {
+        server: Some(server.address.clone()),
+        token: Some(server.token.clone()),
+        yes: true,
+        ..Common::default()
+    };
     Ok(Session::open(common, Begun::default())?)
 }
 
 /// Returns the server of the recovered machine, and the result in words.
 async fn play(place: &Place, a: &Demo) -> Outcome<(Server, String)> {
-    say(&format!("Mainstay demo in {}: it starts its own server and databases, and deletes them at the end.", place.dir().display()))?;
+    say(&format!(
+        "Mainstay demo in {}: it starts its own server and databases, and deletes them at the end.",
+        place.dir().display()
+    ))?;
     let engine_dirs = crate::args::named_dirs(&a.engine_dirs);
     let server = place.serve(engine_dirs.clone()).await?;
     let session = open_session(&server)?;
@@ -78,14 +87,21 @@ async fn play(place: &Place, a: &Demo) -> Outcome<(Server, String)> {
         all.push(story(&session, name, installed(&engines, wanted)?, a.rows).await?);
         remove(&server, &format!("{name}-copy")).await?;
     }
-    let (server, mut faults, recovery) = disaster::play(place, server, kit, engine_dirs, a.rows).await?;
+    let (server, mut faults, recovery) =
+        disaster::play(place, server, kit, engine_dirs, a.rows).await?;
     faults.extend(all.iter().flat_map(|m| m.faults.clone()));
     if !faults.is_empty() {
         write(&format!("\n{}", table(&all)))?;
         faults.iter().for_each(|fault| note(format!("error: {fault}")));
         return Err(Failure::new(Exit::Integrity, "the restored clusters differ from the backup"));
     }
-    Ok((server, format!("\n{}\n\nAll rows and keys were restored, in place and in the new clusters.\n\n{recovery}", table(&all))))
+    Ok((
+        server,
+        format!(
+            "\n{}\n\nAll rows and keys were restored, in place and in the new clusters.\n\n{recovery}",
+            table(&all)
+        ),
+    ))
 }
 
 async fn farewell(place: &Place, server: &Server, result: String) -> Outcome<String> {
@@ -96,11 +112,18 @@ async fn farewell(place: &Place, server: &Server, result: String) -> Outcome<Str
     Ok(result)
 }
 
-/// As a person would: with it go the traces that are not in the demo's directory. Its steps are not shown.
+/// As a person would: with it go the traces that are not in the demo's directory. Its steps are not
+/// shown.
 async fn remove(server: &Server, cluster: &str) -> Outcome<()> {
-    let body = DeleteCluster { skip_final_backup: true, delete_backups: true, confirm: Some(cluster.into()), ..DeleteCluster::default() };
+    let body = DeleteCluster {
+        skip_final_backup: true,
+        delete_backups: true,
+        confirm: Some(cluster.into()),
+        ..DeleteCluster::default()
+    };
     let begun = open_session(server)?.send(&routes::delete_cluster(cluster, &body)).await?;
-    let id = mainstay_model::OperationId::parse(&begun.id).ok_or_else(|| Error::internal("an operation has no valid ID"))?;
+    let id = mainstay_model::OperationId::parse(&begun.id)
+        .ok_or_else(|| Error::internal("an operation has no valid ID"))?;
     server.app.runner.wait(&id).await?.error.map_or(Ok(()), |e| Err(e.into()))
 }
 
@@ -110,7 +133,9 @@ async fn linger(place: &Place, address: &str, result: &str) -> Outcome<()> {
         return Ok(());
     }
     say(result)?;
-    say(&format!("\nThe demo is still running at {address}. You can use it from another terminal:"))?;
+    say(&format!(
+        "\nThe demo is still running at {address}. You can use it from another terminal:"
+    ))?;
     say(&format!("  mainstay cluster list --data-dir {}", place.data_dir().display()))?;
     say("To stop the demo and delete everything, press Ctrl-C here.")?;
     place::told_to_stop().await;
@@ -125,20 +150,34 @@ fn installed<'a>(engines: &'a [Engine], wanted: &[&str]) -> Outcome<&'a Engine> 
     let named = |name: &&str| engines.iter().find(|e| e.name == **name);
     let found: Vec<&Engine> = wanted.iter().filter_map(named).collect();
     found.iter().find(|e| e.available).copied().ok_or_else(|| {
-        let how: Vec<String> = found.iter().map(|e| format!("{}: {}", e.title, e.install_hint)).collect();
-        Failure::new(Exit::Failed, format!("the demo needs one of {} on this machine; {}", wanted.join(", "), how.join("; or ")))
+        let how: Vec<String> =
+            found.iter().map(|e| format!("{}: {}", e.title, e.install_hint)).collect();
+        Failure::new(
+            Exit::Failed,
+            format!(
+                "the demo needs one of {} on this machine; {}",
+                wanted.join(", "),
+                how.join("; or ")
+            ),
+        )
     })
 }
 
 /// One cluster's whole story.
 async fn story(s: &Session, cluster: &str, engine: &Engine, rows: u32) -> Outcome<Measured> {
-    let mut m = Measured { cluster: cluster.into(), engine: engine.title.clone(), ..Measured::default() };
+    let mut m =
+        Measured { cluster: cluster.into(), engine: engine.title.clone(), ..Measured::default() };
     say(&format!(
         "\n{cluster}: creating a {} {} cluster with one replica",
         engine.title,
         engine.versions.first().map_or("", |v| v.as_str())
     ))?;
-    let body = CreateCluster { name: cluster.into(), engine: engine.name.clone(), replicas: Some(1), ..CreateCluster::default() };
+    let body = CreateCluster {
+        name: cluster.into(),
+        engine: engine.name.clone(),
+        replicas: Some(1),
+        ..CreateCluster::default()
+    };
     (m.deploy, _) = timed(s, routes::create_cluster(&body)).await?;
 
     let data = Data::of(&engine.name);
@@ -161,7 +200,11 @@ async fn story(s: &Session, cluster: &str, engine: &Engine, rows: u32) -> Outcom
 
     let copy = format!("{cluster}-copy");
     say(&format!("{cluster}: restoring the same backup to the new cluster {copy}"))?;
-    let request = RestoreRequest { backup: Some(backup.id), new: Some(copy.clone()), ..RestoreRequest::default() };
+    let request = RestoreRequest {
+        backup: Some(backup.id),
+        new: Some(copy.clone()),
+        ..RestoreRequest::default()
+    };
     (m.restore_new, _) = restore(s, request).await?;
     compare(&mut m.faults, &copy, &before, data.look(&credentials(s, &copy).await?, rows).await?);
     Ok(m)
@@ -174,11 +217,20 @@ async fn back_up(s: &Session, cluster: &str, m: &mut Measured) -> Outcome<Backup
     m.backup = took;
     m.data_bytes = backup.data_bytes.unwrap_or(0);
     m.added_bytes = backup.copies.iter().filter_map(|c| c.added_bytes).sum();
-    say(&format!("{cluster}: backed up {}, stored as {}, read back and checked", bytes(m.data_bytes), bytes(m.added_bytes)))?;
+    say(&format!(
+        "{cluster}: backed up {}, stored as {}, read back and checked",
+        bytes(m.data_bytes),
+        bytes(m.added_bytes)
+    ))?;
     Ok(backup)
 }
 
-async fn restore_in_place(s: &Session, cluster: &str, backup: &Backup, m: &mut Measured) -> Outcome<()> {
+async fn restore_in_place(
+    s: &Session,
+    cluster: &str,
+    backup: &Backup,
+    m: &mut Measured,
+) -> Outcome<()> {
     let request = RestoreRequest {
         backup: Some(backup.id.clone()),
         to: Some(cluster.into()),
@@ -204,7 +256,8 @@ fn compare(faults: &mut Vec<String>, what: &str, before: &Fingerprint, after: Fi
 
 async fn all_nodes_run(s: &Session, cluster: &str, faults: &mut Vec<String>) -> Outcome<()> {
     let seen = s.get(routes::show_cluster(cluster)).await?;
-    let unwell = seen.nodes.iter().filter(|n| n.status != mainstay_model::node::NodeStatus::Running);
+    let unwell =
+        seen.nodes.iter().filter(|n| n.status != mainstay_model::node::NodeStatus::Running);
     faults.extend(unwell.map(|n| format!("{} is not running after the restore", n.name)));
     Ok(())
 }
@@ -215,12 +268,23 @@ async fn credentials(s: &Session, cluster: &str) -> Outcome<Credentials> {
 
 async fn timed<O: DeserializeOwned>(s: &Session, ask: Request<Operation, O>) -> Outcome<(f64, O)> {
     let began = Instant::now();
-    let result = s.result(ask).await?.ok_or_else(|| Error::internal("the demo waits for its operations"))?;
+    let result =
+        s.result(ask).await?.ok_or_else(|| Error::internal("the demo waits for its operations"))?;
     Ok((began.elapsed().as_secs_f64(), result))
 }
 
 fn table(all: &[Measured]) -> String {
-    let header = ["cluster", "engine", "create", "backup", "data", "stored", "restore in place", "unavailable", "restore to new"];
+    let header = [
+        "cluster",
+        "engine",
+        "create",
+        "backup",
+        "data",
+        "stored",
+        "restore in place",
+        "unavailable",
+        "restore to new",
+    ];
     let row = |m: &Measured| {
         vec![
             m.cluster.clone(),

@@ -39,12 +39,15 @@ pub struct Server {
 impl Place {
     /// Only an empty or new directory: it will be removed with all that is in it.
     pub fn choose(wanted: Option<PathBuf>) -> Result<Place> {
-        let random = || std::env::temp_dir().join(format!("mainstay-demo-{:08x}", rand::random::<u32>()));
+        let random =
+            || std::env::temp_dir().join(format!("mainstay-demo-{:08x}", rand::random::<u32>()));
         let dir = wanted.unwrap_or_else(random);
         let made = !dir.exists();
         if !made && std::fs::read_dir(&dir)?.next().is_some() {
-            let why =
-                format!("{} is not empty, and the demo deletes everything in its directory; use an empty or new directory", dir.display());
+            let why = format!(
+                "{} is not empty, and the demo deletes everything in its directory; use an empty or new directory",
+                dir.display()
+            );
             return Err(Error::invalid("data_dir", why));
         }
         let dir = data_dir::prepare(&dir)?;
@@ -72,7 +75,11 @@ impl Place {
         // Kept at once: whoever cleans up has to find it, even where this is not waited for.
         *self.server.lock() = Some((shutdown, tokio::spawn(serving)));
         let Ok((address, app)) = told.await else {
-            return Err(self.stop().await.err().unwrap_or_else(|| Error::internal("the server stopped immediately")));
+            return Err(self
+                .stop()
+                .await
+                .err()
+                .unwrap_or_else(|| Error::internal("the server stopped immediately")));
         };
         let token = std::fs::read_to_string(up::token_path(&self.data_dir()))?.trim().to_string();
         Ok(Server { address: format!("http://{address}"), token, app })
@@ -91,7 +98,9 @@ impl Place {
     /// something after the first look.
     async fn stop_engines(&self) -> Result<()> {
         for _ in 0..5 {
-            if down::stop_engines(&self.data_dir()).await? == (Stopped { nodes: 0, engines: 0, gateways: 0 }) {
+            if down::stop_engines(&self.data_dir()).await?
+                == (Stopped { nodes: 0, engines: 0, gateways: 0 })
+            {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(300)).await;
@@ -107,7 +116,11 @@ impl Place {
         if self.data_dir().join("agent").exists() {
             self.stop_engines().await?;
         }
-        if self.data_dir().exists() { Ok(std::fs::remove_dir_all(self.data_dir())?) } else { Ok(()) }
+        if self.data_dir().exists() {
+            Ok(std::fs::remove_dir_all(self.data_dir())?)
+        } else {
+            Ok(())
+        }
     }
 
     pub async fn clean_up(self) -> Result<()> {
@@ -117,7 +130,11 @@ impl Place {
         } else {
             for entry in std::fs::read_dir(&self.dir)? {
                 let path = entry?.path();
-                if path.is_dir() { std::fs::remove_dir_all(path)? } else { std::fs::remove_file(path)? }
+                if path.is_dir() {
+                    std::fs::remove_dir_all(path)?
+                } else {
+                    std::fs::remove_file(path)?
+                }
             }
         }
         Ok(())

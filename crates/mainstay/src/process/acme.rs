@@ -1,9 +1,11 @@
-//! `mainstay up --acme`: orders the public certificate whenever that is due, and stores it with the account.
+//! `mainstay up --acme`: orders the public certificate whenever that is due, and stores it with the
+//! account.
 
 use super::{data_dir, tls, up};
 use crate::args::process::Up;
 use mainstay_control::{
-    App, plan::monitoring::public_certificate::PublicCertificate, requests::monitoring::public_certificate, tasks::supervisor,
+    App, plan::monitoring::public_certificate::PublicCertificate,
+    requests::monitoring::public_certificate, tasks::supervisor,
 };
 use mainstay_identity::acme::{self, Certificates, Failure, Flags, Issued, Record, Settings};
 use mainstay_model::{Error, Result, text};
@@ -27,7 +29,9 @@ pub fn settings(up: &Up) -> Result<Option<Settings>> {
     }
     let read = |file: &Path| {
         let content = std::fs::read(file).map_err(Error::from).and_then(|bytes| text::read(&bytes));
-        content.map_err(|e| Error::invalid("acme_directory_ca", format!("{} cannot be read: {e}", file.display())))
+        content.map_err(|e| {
+            Error::invalid("acme_directory_ca", format!("{} cannot be read: {e}", file.display()))
+        })
     };
     let directory_ca = up.acme.acme_directory_ca.as_deref().map(read).transpose()?;
     let flags = Flags {
@@ -41,13 +45,21 @@ pub fn settings(up: &Up) -> Result<Option<Settings>> {
     Settings::new(flags).map(Some)
 }
 
-/// Puts the stored certificate into use, and renews it until `shutdown`. Call it before the background tasks start, so that an open
-/// alert outlasts a restart.
-pub(super) fn start(app: &Arc<App>, config: &up::Config, served: Option<&tls::Served>, data_dir: &Path, shutdown: &CancellationToken) {
+/// Puts the stored certificate into use, and renews it until `shutdown`. Call it before the
+/// background tasks start, so that an open alert outlasts a restart.
+pub(super) fn start(
+    app: &Arc<App>,
+    config: &up::Config,
+    served: Option<&tls::Served>,
+    data_dir: &Path,
+    shutdown: &CancellationToken,
+) {
     let Some(settings) = config.acme.clone() else { return };
     let Some(certificates) = served.and_then(|served| served.acme.clone()) else { return };
     let file = tls::authority_dir(data_dir).join("acme.json");
-    let stored = read_record(&file).inspect_err(|e| tracing::error!("{} cannot be read, and is replaced: {e}", file.display()));
+    let stored = read_record(&file).inspect_err(|e| {
+        tracing::error!("{} cannot be read, and is replaced: {e}", file.display())
+    });
     let mut record = Record::resume(stored.unwrap_or_default(), settings, up::now());
     if let Some(issued) = &record.issued
         && let Err(failure) = certificates.load(&issued.chain, &issued.key)
@@ -55,7 +67,14 @@ pub(super) fn start(app: &Arc<App>, config: &up::Config, served: Option<&tls::Se
         tracing::error!("the certificate in {} is replaced: {}", file.display(), failure.reason);
         record.issued = None;
     }
-    let renewal = Renewal { app: app.clone(), certificates, address: config.listen.ip(), file, record, is_saved: true };
+    let renewal = Renewal {
+        app: app.clone(),
+        certificates,
+        address: config.listen.ip(),
+        file,
+        record,
+        is_saved: true,
+    };
     public_certificate::report(app, renewal.state());
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(renewal.run()));
 }
@@ -86,7 +105,8 @@ impl Renewal {
             public_certificate::report(&app, self.state());
             let now = up::now();
             let seconds = self.record.next_order(now).seconds_since(now);
-            tokio::time::sleep(Duration::from_secs_f64(seconds.clamp(1.0, LONGEST_SLEEP_SECONDS))).await;
+            tokio::time::sleep(Duration::from_secs_f64(seconds.clamp(1.0, LONGEST_SLEEP_SECONDS)))
+                .await;
         }
     }
 
@@ -107,7 +127,8 @@ impl Renewal {
 
     /// The CA is not asked unless a restart would know of the attempt.
     async fn order(&mut self) -> Result<Issued, Failure> {
-        self.save().map_err(|e| Failure::new(format!("{e}; check the disk of the data directory")))?;
+        self.save()
+            .map_err(|e| Failure::new(format!("{e}; check the disk of the data directory")))?;
         acme::order(&mut self.record, &self.certificates, self.address, up::now).await
     }
 

@@ -1,4 +1,5 @@
-//! Checks the control plane's claim for `mainstay up`: it either leads, or was replaced and then serves without changing anything.
+//! Checks the control plane's claim for `mainstay up`: it either leads, or was replaced and then
+//! serves without changing anything.
 
 use super::{clones, data_dir, network, serving::Serving};
 use mainstay_control::{App, requests::hosts::claims, state::hosts};
@@ -25,19 +26,30 @@ pub(super) fn is_marked_replaced(data_dir: &Path) -> bool {
     marker(data_dir).exists()
 }
 
-pub(super) async fn settle(app: &Arc<App>, serving: &Serving, data_dir: &Path, shutdown: &CancellationToken) -> Result<Standing> {
+pub(super) async fn settle(
+    app: &Arc<App>,
+    serving: &Serving,
+    data_dir: &Path,
+    shutdown: &CancellationToken,
+) -> Result<Standing> {
     let first = hosts::first(app).await?;
-    let missing = first.address.filter(|_| first.local_address().is_some_and(mainstay_agent::lacks_address));
+    let missing =
+        first.address.filter(|_| first.local_address().is_some_and(mainstay_agent::lacks_address));
     if let Some(address) = claims::former_address(app).await?.or(missing)
         && clones::is_original_at(data_dir, address).await
     {
         app.leadership.step_down(Replaced::CloneOf { address });
     }
-    // A host decides once for each connection whether the caller is a control plane. A former standby has only a host's certificate.
+    // A host decides once for each connection whether the caller is a control plane. A former
+    // standby has only a host's certificate.
     network::renew_certificate(data_dir, &first);
     claims::start(app).await?;
     if missing.is_some() {
-        tokio::spawn(shutdown.clone().run_until_cancelled_owned(clones::watch_as_first_host(app.clone(), first, data_dir.into())));
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(clones::watch_as_first_host(
+            app.clone(),
+            first,
+            data_dir.into(),
+        )));
     }
     match app.leadership.replaced() {
         Some(replaced) => step_down(app, &replaced, serving, data_dir).await,
@@ -52,15 +64,26 @@ pub(super) async fn settle(app: &Arc<App>, serving: &Serving, data_dir: &Path, s
     }
 }
 
-async fn step_down(app: &App, replaced: &Replaced, serving: &Serving, data_dir: &Path) -> Result<Standing> {
+async fn step_down(
+    app: &App,
+    replaced: &Replaced,
+    serving: &Serving,
+    data_dir: &Path,
+) -> Result<Standing> {
     claims::record_replacement(app, replaced).await?;
     if !is_marked_replaced(data_dir) {
         data_dir::write_secret(&marker(data_dir), b"")?;
         return Ok(Standing::MustRestart);
     }
-    tracing::error!("{}; `mainstay status` says how to save its data and stop it", replaced.refusal());
+    tracing::error!(
+        "{}; `mainstay status` says how to save its data and stop it",
+        replaced.refusal()
+    );
     if let Err(e) = serving.agent.retire().await {
-        tracing::error!(inside = e.inside, "nodes of this machine may still reach other hosts; run `mainstay down --engines`: {e}");
+        tracing::error!(
+            inside = e.inside,
+            "nodes of this machine may still reach other hosts; run `mainstay down --engines`: {e}"
+        );
     }
     Ok(Standing::Replaced)
 }

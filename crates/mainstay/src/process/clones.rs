@@ -1,5 +1,5 @@
-//! Detects cloned machines. A machine that lacks its host's address reports that to the first host. If the host is running elsewhere, this
-//! machine is a clone.
+//! Detects cloned machines. A machine that lacks its host's address reports that to the first host.
+//! If the host is running elsewhere, this machine is a clone.
 
 use mainstay_agent::lacks_address;
 use mainstay_control::App;
@@ -23,9 +23,13 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 pub(super) async fn watch_as_member(first: Agent, name: String, address: IpAddr) {
     let mut is_logged = false;
     while lacks_address(address) {
-        if matches!(timeout(REPORT_EVERY, first.look(&ReportMissingAddress {})).await, Ok(Ok(true))) && !is_logged {
+        if matches!(timeout(REPORT_EVERY, first.look(&ReportMissingAddress {})).await, Ok(Ok(true)))
+            && !is_logged
+        {
             is_logged = true;
-            tracing::error!("this machine is a clone of host {name}, which runs at {address}; stop it with `mainstay down --engines`");
+            tracing::error!(
+                "this machine is a clone of host {name}, which runs at {address}; stop it with `mainstay down --engines`"
+            );
         }
         sleep(REPORT_EVERY).await;
     }
@@ -33,7 +37,10 @@ pub(super) async fn watch_as_member(first: Agent, name: String, address: IpAddr)
 
 /// Whether a control plane of this installation answers at the address.
 pub(super) async fn is_original_at(data_dir: &Path, address: IpAddr) -> bool {
-    let original = Agent::dialing(mainstay_agent::dial(data_dir, (address, AGENT_PORT).into(), None), "no answer");
+    let original = Agent::dialing(
+        mainstay_agent::dial(data_dir, (address, AGENT_PORT).into(), None),
+        "no answer",
+    );
     matches!(timeout(ANSWERS_WITHIN, original.look(&ReportMissingAddress {})).await, Ok(Ok(true)))
 }
 

@@ -19,16 +19,32 @@ pub fn default_path() -> PathBuf {
     if rustix::process::geteuid().is_root() {
         return "/var/lib/mainstay".into();
     }
-    let home = || PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/".into())).join(".local/share");
-    std::env::var_os("XDG_DATA_HOME").map(PathBuf::from).filter(|p| p.is_absolute()).unwrap_or_else(home).join("mainstay")
+    let home = || {
+        PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/".into())).join(".local/share")
+    };
+    std::env::var_os("XDG_DATA_HOME")
+        .map(PathBuf::from)
+        .filter(|p| p.is_absolute())
+        .unwrap_or_else(home)
+        .join("mainstay")
 }
 
-/// Created if necessary. Engine users can pass through the top directory, but only Mainstay's user can list it.
+/// Created if necessary. Engine users can pass through the top directory, but only Mainstay's user
+/// can list it.
 pub fn prepare(path: &Path) -> Result<PathBuf> {
     let absolute = std::path::absolute(path)?;
     let mut builder = std::fs::DirBuilder::new();
-    let made = builder.recursive(true).mode(0o755).create(&absolute).and_then(|()| set_mode(&absolute, 0o711));
-    made.map_err(|e| Error::failed(ErrorCode::DataDir, format!("cannot create or open the data directory {}: {e}", absolute.display())))?;
+    let made = builder
+        .recursive(true)
+        .mode(0o755)
+        .create(&absolute)
+        .and_then(|()| set_mode(&absolute, 0o711));
+    made.map_err(|e| {
+        Error::failed(
+            ErrorCode::DataDir,
+            format!("cannot create or open the data directory {}: {e}", absolute.display()),
+        )
+    })?;
     Ok(absolute.canonicalize()?)
 }
 
@@ -90,7 +106,8 @@ impl Lock {
                 None => LOOKS_WITHIN,
             };
             if begun.elapsed() >= patience {
-                let by = held.map_or("another process".into(), |held| format!("process {}", held.pid));
+                let by =
+                    held.map_or("another process".into(), |held| format!("process {}", held.pid));
                 let why = format!(
                     "the data directory {} is in use by {by}; stop that process with `mainstay down`, or use another --data-dir",
                     data_dir.display()
@@ -101,7 +118,8 @@ impl Lock {
         }
     }
 
-    /// Ends when the data directory was deleted or replaced: another process may have locked the new one.
+    /// Ends when the data directory was deleted or replaced: another process may have locked the
+    /// new one.
     pub fn lost(&self, data_dir: &Path) -> impl Future<Output = Error> + use<> {
         let inode = |m: &Metadata| (m.dev(), m.ino());
         let ours = self.0.metadata().ok().map(|m| inode(&m));
@@ -129,7 +147,13 @@ impl Lock {
     }
 
     fn try_take(data_dir: &Path, how: &str) -> Result<Option<Lock>> {
-        let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(lock_path(data_dir))?;
+        let mut file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(lock_path(data_dir))?;
         if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
             return Ok(None);
         }
@@ -171,21 +195,29 @@ fn held_by(data_dir: &Path) -> Option<Held> {
     Some(Held { pid, meanwhile: words.next() == Some(MEANWHILE) })
 }
 
-/// The key that encrypts secrets: 32 random bytes that only Mainstay's user can read. If it is missing or damaged next
-/// to an existing store, that is an error: without it the secrets are lost, and a new key would hide that.
+/// The key that encrypts secrets: 32 random bytes that only Mainstay's user can read. If it is
+/// missing or damaged next to an existing store, that is an error: without it the secrets are lost,
+/// and a new key would hide that.
 pub fn sealer(data_dir: &Path) -> Result<Sealer> {
     let path = data_dir.join("key");
     match std::fs::read(&path) {
         Ok(bytes) => {
             let mode = std::fs::metadata(&path)?.mode() & 0o777;
             if mode & 0o077 != 0 {
-                let why = format!("other users can read {} (mode {mode:o}); to fix this: chmod 600 {}", path.display(), path.display());
+                let why = format!(
+                    "other users can read {} (mode {mode:o}); to fix this: chmod 600 {}",
+                    path.display(),
+                    path.display()
+                );
                 return Err(Error::failed(ErrorCode::KeyExposed, why));
             }
             let key: [u8; 32] = bytes.try_into().map_err(|_| {
                 Error::failed(
                     ErrorCode::KeyDamaged,
-                    format!("{} is damaged: a key has 32 bytes; restore the file from your backup", path.display()),
+                    format!(
+                        "{} is damaged: a key has 32 bytes; restore the file from your backup",
+                        path.display()
+                    ),
                 )
             })?;
             Ok(Sealer::from_key(key))
@@ -216,7 +248,9 @@ pub fn write_secret(path: &Path, content: &[u8]) -> Result<()> {
     file.write_all(content)?;
     file.sync_all()?;
     std::fs::rename(&tmp, path)?;
-    let parent = path.parent().ok_or_else(|| Error::new(Kind::Internal, ErrorCode::Internal, "a file without a directory"))?;
+    let parent = path.parent().ok_or_else(|| {
+        Error::new(Kind::Internal, ErrorCode::Internal, "a file without a directory")
+    })?;
     File::open(parent)?.sync_all()?;
     Ok(())
 }
@@ -228,7 +262,10 @@ pub fn sockets_root() -> Result<PathBuf> {
     }
     match std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from).filter(|p| p.is_absolute()) {
         Some(dir) => Ok(dir.join("mainstay")),
-        None => Ok(std::env::temp_dir().join(format!("mainstay-{}", rustix::process::geteuid().as_raw()))),
+        None => {
+            Ok(std::env::temp_dir()
+                .join(format!("mainstay-{}", rustix::process::geteuid().as_raw())))
+        }
     }
 }
 
@@ -253,7 +290,8 @@ mod tests {
     use super::*;
 
     fn scratch(name: &str) -> PathBuf {
-        let dir = std::env::temp_dir().join(format!("mainstay-data-dir-{name}-{}", std::process::id()));
+        let dir =
+            std::env::temp_dir().join(format!("mainstay-data-dir-{name}-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&dir);
         prepare(&dir).unwrap()
     }

@@ -1,7 +1,9 @@
-//! Keeps Mainstay from starting without its data, as when the disk of the data directory is mounted late.
+//! Keeps Mainstay from starting without its data, as when the disk of the data directory is mounted
+//! late.
 //!
-//! The service notes outside the data directory that it has an installation there, and on which mount point. Nothing else writes
-//! that marker, so a temporary data directory leaves nothing behind.
+//! The service notes outside the data directory that it has an installation there, and on which
+//! mount point. Nothing else writes that marker, so a temporary data directory leaves nothing
+//! behind.
 
 use super::{data_dir, member};
 use crate::output;
@@ -13,7 +15,8 @@ use std::{
     time::Duration,
 };
 
-/// The unit sets it to [`DEFAULT_MARKER`]. It is no flag, so that the unit can also start an older program.
+/// The unit sets it to [`DEFAULT_MARKER`]. It is no flag, so that the unit can also start an older
+/// program.
 const SERVICE_MARKER: &str = "MAINSTAY_SERVICE_MARKER";
 const DEFAULT_MARKER: &str = "/etc/mainstay/installation.json";
 /// What the packages look for in the log.
@@ -39,21 +42,30 @@ fn read_marker() -> Option<Marker> {
     serde_json::from_slice(&std::fs::read(marker_file()).ok()?).ok()
 }
 
-/// The data directory that a command means: the named one, or else the one that the service of this machine had last.
+/// The data directory that a command means: the named one, or else the one that the service of this
+/// machine had last.
 pub fn local_data_dir(named: Option<&Path>) -> PathBuf {
-    named.map(PathBuf::from).or_else(|| Some(read_marker()?.data_dir)).unwrap_or_else(data_dir::default_path)
+    named
+        .map(PathBuf::from)
+        .or_else(|| Some(read_marker()?.data_dir))
+        .unwrap_or_else(data_dir::default_path)
 }
 
 /// True also for a directory that cannot be read: opening it says why.
 pub fn has_installation(dir: &Path) -> bool {
-    [DATABASE, STANDBY].iter().any(|file| dir.join(file).try_exists().unwrap_or(true)) || member::has_joined(dir)
+    [DATABASE, STANDBY].iter().any(|file| dir.join(file).try_exists().unwrap_or(true))
+        || member::has_joined(dir)
 }
 
 /// The second column of /etc/fstab or /proc/self/mounts.
 fn mount_points(table: &str) -> Vec<PathBuf> {
     let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let unescape = |path: &str| path.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
-    entries.filter_map(|line| line.split_whitespace().nth(1)).map(|path| PathBuf::from(unescape(path))).collect()
+    let unescape =
+        |path: &str| path.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
+    entries
+        .filter_map(|line| line.split_whitespace().nth(1))
+        .map(|path| PathBuf::from(unescape(path)))
+        .collect()
 }
 
 fn read_mount_points(file: &str) -> Option<Vec<PathBuf>> {
@@ -77,9 +89,13 @@ enum Missing {
     Installation,
 }
 
-/// An installation below a mount point that is not mounted is an old copy, or the empty one that the package started with.
+/// An installation below a mount point that is not mounted is an old copy, or the empty one that
+/// the package started with.
 fn judge(facts: &Facts) -> Option<Missing> {
-    let is_missing = |point: &&PathBuf| point.parent().is_some() && facts.mounted.as_ref().is_some_and(|mounted| !mounted.contains(point));
+    let is_missing = |point: &&PathBuf| {
+        point.parent().is_some()
+            && facts.mounted.as_ref().is_some_and(|mounted| !mounted.contains(point))
+    };
     if let Some(point) = facts.expected.iter().find(is_missing) {
         return Some(Missing::FstabMount(point.clone()));
     }
@@ -98,7 +114,9 @@ pub fn why_missing(dir: &Path) -> Option<String> {
     // A person who starts an installation that is there is not held to /etc/fstab.
     let uses_fstab = !has_installation || marker.is_some() || marker_of_service().is_some();
     let fstab = read_mount_points("/etc/fstab").filter(|_| uses_fstab).unwrap_or_default();
-    let above = fstab.into_iter().filter(|point| point.is_absolute() && (given.starts_with(point) || real.starts_with(point)));
+    let above = fstab.into_iter().filter(|point| {
+        point.is_absolute() && (given.starts_with(point) || real.starts_with(point))
+    });
     let facts = Facts {
         has_installation,
         marked: marker.map(|marker| marker.mount_point),
@@ -130,7 +148,8 @@ fn describe(missing: &Missing, dir: &Path) -> String {
     }
 }
 
-/// The service waits until the data is there, and holds no lock meanwhile, so that `recover` can bring it. Other starts fail at once.
+/// The service waits until the data is there, and holds no lock meanwhile, so that `recover` can
+/// bring it. Other starts fail at once.
 pub(crate) async fn wait(dir: &Path) -> Result<()> {
     let mut told = None;
     while let Some(why) = why_missing(dir) {
@@ -146,19 +165,29 @@ pub(crate) async fn wait(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Writes the marker, if this is the service and the directory has an installation. A failure keeps no database down.
+/// Writes the marker, if this is the service and the directory has an installation. A failure keeps
+/// no database down.
 pub fn remember(dir: &Path) {
     let Some(file) = marker_of_service().filter(|_| has_installation(dir)) else { return };
     if let Err(e) = write_marker(&file, dir) {
-        tracing::warn!("{} could not be written, so only /etc/fstab tells Mainstay to wait for its disk: {e}", file.display());
+        tracing::warn!(
+            "{} could not be written, so only /etc/fstab tells Mainstay to wait for its disk: {e}",
+            file.display()
+        );
     }
 }
 
 fn write_marker(file: &Path, dir: &Path) -> Result<()> {
     let real = dir.canonicalize()?;
     let mounted = read_mount_points("/proc/self/mounts").unwrap_or_default();
-    let deepest = mounted.into_iter().filter(|point| real.starts_with(point)).max_by_key(|point| point.components().count());
-    let marker = Marker { data_dir: std::path::absolute(dir)?, mount_point: deepest.unwrap_or_else(|| "/".into()) };
+    let deepest = mounted
+        .into_iter()
+        .filter(|point| real.starts_with(point))
+        .max_by_key(|point| point.components().count());
+    let marker = Marker {
+        data_dir: std::path::absolute(dir)?,
+        mount_point: deepest.unwrap_or_else(|| "/".into()),
+    };
     if read_marker().as_ref() == Some(&marker) {
         return Ok(());
     }
@@ -183,9 +212,17 @@ mod tests {
             // The data was moved to a disk of its own.
             (true, Some("/"), vec![], vec!["/", "/srv"], None),
         ] {
-            let facts =
-                Facts { has_installation, marked: marked.map(PathBuf::from), expected: paths(&expected), mounted: Some(paths(&mounted)) };
-            assert_eq!(judge(&facts), missing, "{has_installation} {marked:?} {expected:?} {mounted:?}");
+            let facts = Facts {
+                has_installation,
+                marked: marked.map(PathBuf::from),
+                expected: paths(&expected),
+                mounted: Some(paths(&mounted)),
+            };
+            assert_eq!(
+                judge(&facts),
+                missing,
+                "{has_installation} {marked:?} {expected:?} {mounted:?}"
+            );
         }
     }
 
@@ -197,7 +234,10 @@ mod tests {
 
     #[test]
     fn packages_know_the_marker_and_the_line_that_says_it_waits() {
-        assert!(include_str!("../../../../packaging/mainstay.service").contains(&format!("{SERVICE_MARKER}={DEFAULT_MARKER}")));
+        assert!(
+            include_str!("../../../../packaging/mainstay.service")
+                .contains(&format!("{SERVICE_MARKER}={DEFAULT_MARKER}"))
+        );
         assert!(include_str!("../../../../packaging/deb/postrm").contains(DEFAULT_MARKER));
         assert!(include_str!("../../../../packaging/install.sh").contains(DEFAULT_MARKER));
         assert!(include_str!("../../../../packaging/started.sh").contains(WAITS));

@@ -1,6 +1,8 @@
-//! `mainstay recover --all`: plans the recovery of Mainstay and all its clusters, and runs it in this process.
+//! `mainstay recover --all`: plans the recovery of Mainstay and all its clusters, and runs it in
+//! this process.
 //!
-//! Until the plan is run, nothing but a staging directory is written. A data directory that an earlier run has filled is continued.
+//! Until the plan is run, nothing but a staging directory is written. A data directory that an
+//! earlier run has filled is continued.
 
 use super::{
     data_dir,
@@ -25,12 +27,15 @@ use mainstay_control::{
     tasks::backups::self_backup,
 };
 use mainstay_drivers::storage::Storages;
-use mainstay_model::{Error, ErrorCode, OptionalExtension, Result, Time, amount::about, fleet::Host, node::Node};
+use mainstay_model::{
+    Error, ErrorCode, OptionalExtension, Result, Time, amount::about, fleet::Host, node::Node,
+};
 use mainstay_storages::ReadOnly;
 use mainstay_store::{self as store, Store};
 use std::{net::IpAddr, path::PathBuf};
 
-/// These tasks would delete what the recovery may need, compete with it, or raise alerts about clusters that it is about to restore.
+/// These tasks would delete what the recovery may need, compete with it, or raise alerts about
+/// clusters that it is about to restore.
 const PAUSED_TASKS: [&str; 19] = [
     "schedule",
     "drill",
@@ -103,7 +108,11 @@ pub struct Recovered {
 pub(crate) async fn plan(request: Request) -> Result<Planned> {
     let opened = recover::open_storages(ReadOnly::default())?;
     let is_continued = request.config.data_dir.join(DATABASE).exists();
-    let mut planned = if is_continued { continued(request, &opened.storages).await? } else { staged(request, &opened.storages).await? };
+    let mut planned = if is_continued {
+        continued(request, &opened.storages).await?
+    } else {
+        staged(request, &opened.storages).await?
+    };
     planned.plan_clusters().await?;
     planned.plan_addresses().await?;
     Ok(planned)
@@ -113,7 +122,8 @@ async fn staged(request: Request, storages: &dyn Storages) -> Result<Planned> {
     recover::refuse_another(&request.config.data_dir)?;
     let candidates = own_backup::find(storages, &request.kit, request.backup.as_deref()).await?;
     let (dir, lock, staging) = if request.is_dry_run {
-        let staging = std::env::temp_dir().join(format!("mainstay-plan-{:016x}", rand::random::<u64>()));
+        let staging =
+            std::env::temp_dir().join(format!("mainstay-plan-{:016x}", rand::random::<u64>()));
         (data_dir::resolve(&request.config.data_dir)?, None, staging)
     } else {
         let dir = data_dir::prepare(&request.config.data_dir)?;
@@ -131,13 +141,28 @@ async fn staged(request: Request, storages: &dyn Storages) -> Result<Planned> {
     let storage = staged.storage_name().await;
     let at = staged.backup.created_at;
     let mut steps = vec![
-        format!("Mainstay's own data of {at} comes from storage {storage}, and goes to {}", dir.display()),
+        format!(
+            "Mainstay's own data of {at} comes from storage {storage}, and goes to {}",
+            dir.display()
+        ),
         "passwords, database users, schedules and settings are those of that time".into(),
     ];
-    steps.extend(prepare::retire_lost_storages(&staged.store, &up::local_storage(&dir), up::now()).await?);
+    steps.extend(
+        prepare::retire_lost_storages(&staged.store, &up::local_storage(&dir), up::now()).await?,
+    );
     let unknown = unknown_clusters(&staged).await?;
-    let warnings = staged.warnings.into_iter().chain(unknown.iter().filter_map(|cluster| cluster.reason.clone())).collect();
-    Ok(Planned { steps, warnings, staging: Some(staging), unknown, ..Planned::new(request, dir, staged.store, lock) })
+    let warnings = staged
+        .warnings
+        .into_iter()
+        .chain(unknown.iter().filter_map(|cluster| cluster.reason.clone()))
+        .collect();
+    Ok(Planned {
+        steps,
+        warnings,
+        staging: Some(staging),
+        unknown,
+        ..Planned::new(request, dir, staged.store, lock)
+    })
 }
 
 async fn continued(request: Request, storages: &dyn Storages) -> Result<Planned> {
@@ -154,9 +179,13 @@ async fn continued(request: Request, storages: &dyn Storages) -> Result<Planned>
     let store = own_backup::open(&dir).await?;
     if !control_plane_key::was_recovered_with(&store, &request.kit.key).await? {
         store.close().await;
-        return recover::refuse_another(&dir).and(Err(Error::internal("the database has vanished")));
+        return recover::refuse_another(&dir)
+            .and(Err(Error::internal("the database has vanished")));
     }
-    let mut steps = vec![format!("Mainstay itself is already recovered in {}; the recovery of its clusters continues", dir.display())];
+    let mut steps = vec![format!(
+        "Mainstay itself is already recovered in {}; the recovery of its clusters continues",
+        dir.display()
+    )];
     if !request.is_dry_run {
         let local = up::local_storage(&dir);
         reconcile::search_again(&store, storages, &local, recovery::backup, up::now()).await?;
@@ -165,14 +194,22 @@ async fn continued(request: Request, storages: &dyn Storages) -> Result<Planned>
     Ok(Planned { steps, ..Planned::new(request, dir, store, Some(lock)) })
 }
 
-/// The repositories of clusters that were created after Mainstay's own backup. The key of their project opens them.
+/// The repositories of clusters that were created after Mainstay's own backup. The key of their
+/// project opens them.
 pub(super) async fn unknown_clusters(staged: &Staged) -> Result<Vec<ClusterResult>> {
     let mut conn = staged.store.read().await?;
     let mut unknown: Vec<ClusterResult> = vec![];
-    for found in staged.found.iter().filter(|found| found.cluster.made_at() > staged.backup.created_at) {
-        let Some(project) = store::projects::get(&mut conn, &found.project).await.optional()? else { continue };
+    for found in
+        staged.found.iter().filter(|found| found.cluster.made_at() > staged.backup.created_at)
+    {
+        let Some(project) = store::projects::get(&mut conn, &found.project).await.optional()?
+        else {
+            continue;
+        };
         let id = found.cluster.to_string();
-        if unknown.iter().any(|known| known.cluster == id) || store::clusters::get(&mut conn, &found.cluster).await.optional()?.is_some() {
+        if unknown.iter().any(|known| known.cluster == id)
+            || store::clusters::get(&mut conn, &found.cluster).await.optional()?.is_some()
+        {
             continue;
         }
         let name = &project.name;
@@ -185,15 +222,43 @@ pub(super) async fn unknown_clusters(staged: &Staged) -> Result<Vec<ClusterResul
         let endpoint = String::new();
         let result = Outcome::Failed;
         let reason = Some(reason);
-        unknown.push(ClusterResult { project, cluster: id, engine, result, data_as_of: None, endpoint, reason, notes: vec![] });
+        unknown.push(ClusterResult {
+            project,
+            cluster: id,
+            engine,
+            result,
+            data_as_of: None,
+            endpoint,
+            reason,
+            notes: vec![],
+        });
     }
     Ok(unknown)
 }
 
 impl Planned {
-    fn new(request: Request, data_dir: PathBuf, store: Store, lock: Option<data_dir::Lock>) -> Planned {
-        let (steps, warnings, clusters, moves, lost_hosts, silent_hosts, unknown) = Default::default();
-        Planned { data_dir, steps, warnings, clusters, request, store, staging: None, lock, moves, lost_hosts, silent_hosts, unknown }
+    fn new(
+        request: Request,
+        data_dir: PathBuf,
+        store: Store,
+        lock: Option<data_dir::Lock>,
+    ) -> Planned {
+        let (steps, warnings, clusters, moves, lost_hosts, silent_hosts, unknown) =
+            Default::default();
+        Planned {
+            data_dir,
+            steps,
+            warnings,
+            clusters,
+            request,
+            store,
+            staging: None,
+            lock,
+            moves,
+            lost_hosts,
+            silent_hosts,
+            unknown,
+        }
     }
 
     async fn plan_clusters(&mut self) -> Result<()> {
@@ -202,13 +267,19 @@ impl Planned {
         self.silent_hosts = new_machine::silent_hosts(hosts.clone()).await;
         let is_lost = |node: &Node| match &node.host {
             None => !new_machine::has_data(&self.data_dir, &node.id),
-            Some(id) => !self.request.keep_hosts && self.silent_hosts.iter().any(|host| host.id == *id),
+            Some(id) => {
+                !self.request.keep_hosts && self.silent_hosts.iter().any(|host| host.id == *id)
+            }
         };
         self.clusters = plan::plan(&self.store, &self.request.options, &is_lost).await?;
         for host in hosts {
             let name = &host.name;
-            let is_needed =
-                self.clusters.iter().filter(|plan| plan.is_lost()).flat_map(|plan| &plan.nodes).any(|node| node.host == host.key());
+            let is_needed = self
+                .clusters
+                .iter()
+                .filter(|plan| plan.is_lost())
+                .flat_map(|plan| &plan.nodes)
+                .any(|node| node.host == host.key());
             if is_needed {
                 self.warnings.push(format!(
                     "host {name} does not answer. It will be removed, and newer data on it will not be used. If it is only down, start it \
@@ -219,21 +290,33 @@ impl Planned {
                 self.warnings
                     .push(format!("host {name} does not answer; if it is lost, run `mainstay host remove {name} --gone` afterwards"));
             } else {
-                self.steps.push(format!("host {name} is taken back, and refuses the previous Mainstay from then on"));
+                self.steps.push(format!(
+                    "host {name} is taken back, and refuses the previous Mainstay from then on"
+                ));
             }
         }
-        let lacks_primary =
-            |plan: &&ClusterPlan| plan.nodes.iter().any(|node| Some(&node.id) == plan.cluster.primary.as_ref() && is_lost(node));
-        for plan in
-            self.clusters.iter().filter(|plan| plan.action == plan::Action::Leave && plan.cluster.auto_failover).filter(lacks_primary)
+        let lacks_primary = |plan: &&ClusterPlan| {
+            plan.nodes
+                .iter()
+                .any(|node| Some(&node.id) == plan.cluster.primary.as_ref() && is_lost(node))
+        };
+        for plan in self
+            .clusters
+            .iter()
+            .filter(|plan| plan.action == plan::Action::Leave && plan.cluster.auto_failover)
+            .filter(lacks_primary)
         {
             self.steps.push(format!(
                 "{} has lost its primary; unless a replica has taken over, the one with the most data does",
                 plan.cluster.name
             ));
         }
-        let size =
-            |plan: &ClusterPlan| Some(plan.best()?.1.data_bytes? * (plan.nodes.len() / plan.cluster.setup.shards.len().max(1)) as u64);
+        let size = |plan: &ClusterPlan| {
+            Some(
+                plan.best()?.1.data_bytes?
+                    * (plan.nodes.len() / plan.cluster.setup.shards.len().max(1)) as u64,
+            )
+        };
         let needed: u64 = self.clusters.iter().filter_map(size).sum();
         if let Some(free) = new_machine::free_bytes(&self.data_dir).filter(|free| *free < needed) {
             self.warnings.push(format!(
@@ -246,15 +329,34 @@ impl Planned {
     }
 
     async fn plan_addresses(&mut self) -> Result<()> {
-        let given = Given { host: self.request.config.host_address, endpoints: self.request.config.endpoint_address };
-        if let Some(address) = given.endpoints.filter(|address| !address.is_unspecified() && mainstay_agent::lacks_address(*address)) {
-            return Err(Error::invalid("endpoint_address", format!("this machine does not have the address {address}")));
+        let given = Given {
+            host: self.request.config.host_address,
+            endpoints: self.request.config.endpoint_address,
+        };
+        if let Some(address) = given
+            .endpoints
+            .filter(|address| !address.is_unspecified() && mainstay_agent::lacks_address(*address))
+        {
+            return Err(Error::invalid(
+                "endpoint_address",
+                format!("this machine does not have the address {address}"),
+            ));
         }
-        let towards = |old| if mainstay_agent::lacks_address(old) { new_machine::address_towards(old) } else { Some(old) };
-        self.moves = new_machine::choose_addresses(&prepare::addresses(&self.store).await?, given, towards);
-        self.steps.extend(self.moves.host.map(|address| format!("other hosts reach this machine at {address}")));
+        let towards = |old| {
+            if mainstay_agent::lacks_address(old) {
+                new_machine::address_towards(old)
+            } else {
+                Some(old)
+            }
+        };
+        self.moves =
+            new_machine::choose_addresses(&prepare::addresses(&self.store).await?, given, towards);
+        self.steps.extend(
+            self.moves.host.map(|address| format!("other hosts reach this machine at {address}")),
+        );
         for (from, to) in &self.moves.endpoints {
-            self.steps.push(format!("the endpoints move from {from} to {to}, and keep their ports"));
+            self.steps
+                .push(format!("the endpoints move from {from} to {to}, and keep their ports"));
             if to.is_loopback() && given.endpoints.is_none() {
                 self.warnings.push(format!("only clients on this machine reach {to}; to choose another address, add --endpoint-address"));
             }
@@ -272,20 +374,40 @@ impl Planned {
             prepare::move_endpoints(&self.store, *from, *to).await?;
         }
         self.store.close().await;
-        if self.staging.is_some() && !recover::publish(&self.data_dir)? && !self.silent_hosts.is_empty() {
+        if self.staging.is_some()
+            && !recover::publish(&self.data_dir)?
+            && !self.silent_hosts.is_empty()
+        {
             self.warnings.push("this backup has no CA, so other hosts do not trust this one; run `mainstay host token` for each".into());
         }
         drop(self.lock.take());
-        let mut config = up::Config { endpoint_address: None, host_address: self.moves.host, ..self.request.config };
+        let mut config = up::Config {
+            endpoint_address: None,
+            host_address: self.moves.host,
+            ..self.request.config
+        };
         config.tasks.disabled.extend(PAUSED_TASKS.map(String::from));
         config.tasks.disabled.insert(super::rehearsal::TASK.into());
         let server = Server::start(config).await?;
-        let restored = restore::all(&server.app, &self.request.options, &self.lost_hosts, &self.silent_hosts, watcher).await;
+        let restored = restore::all(
+            &server.app,
+            &self.request.options,
+            &self.lost_hosts,
+            &self.silent_hosts,
+            watcher,
+        )
+        .await;
         let mut warnings = vec![];
-        let backed_up = self_backup::check(&server.app, &self.data_dir.join(COPIES), &mut None, true).await;
-        let failed =
-            self_backup::list(&server.app).await.unwrap_or_default().into_iter().filter_map(|copy| Some((copy.storage_name, copy.error?)));
-        warnings.extend(failed.map(|(storage, why)| format!("Mainstay could not back itself up to storage {storage}: {why}")));
+        let backed_up =
+            self_backup::check(&server.app, &self.data_dir.join(COPIES), &mut None, true).await;
+        let failed = self_backup::list(&server.app)
+            .await
+            .unwrap_or_default()
+            .into_iter()
+            .filter_map(|copy| Some((copy.storage_name, copy.error?)));
+        warnings.extend(failed.map(|(storage, why)| {
+            format!("Mainstay could not back itself up to storage {storage}: {why}")
+        }));
         warnings.extend(backed_up.err().map(|e| format!("Mainstay could not back itself up: {e}")));
         let stopped = server.stop().await;
         let clusters = [restored?, self.unknown].concat();

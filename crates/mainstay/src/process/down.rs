@@ -1,5 +1,5 @@
-//! `mainstay down`: stops `up`, and with `--engines` also every database and the gateway. The desired state of clusters does not change, so
-//! the next `up` starts those that should run.
+//! `mainstay down`: stops `up`, and with `--engines` also every database and the gateway. The
+//! desired state of clusters does not change, so the next `up` starts those that should run.
 
 use super::{data_dir, hand_over, member, orphans, up};
 use crate::output::note;
@@ -31,7 +31,9 @@ pub(crate) async fn run(data_dir: &Path, engines: bool, hands_over: bool) -> Res
             data_dir.display()
         ));
         if data_dir.join("agent/lead/setup.json").exists() {
-            note("unless Mainstay is back within 3 s, replicas on other hosts may take over from the primaries on this host");
+            note(
+                "unless Mainstay is back within 3 s, replicas on other hosts may take over from the primaries on this host",
+            );
         }
         return Ok(());
     }
@@ -41,9 +43,14 @@ pub(crate) async fn run(data_dir: &Path, engines: bool, hands_over: bool) -> Res
     }
     let stopped = stop_engines(&data_dir).await?;
     let plural = if stopped.nodes == 1 { "" } else { "s" };
-    note(format!("{} database{plural} and all endpoints stopped; the next `mainstay up` starts them again", stopped.nodes));
+    note(format!(
+        "{} database{plural} and all endpoints stopped; the next `mainstay up` starts them again",
+        stopped.nodes
+    ));
     if has_other_hosts(&data_dir) {
-        note("that was only this host: databases and endpoints on the other hosts keep running, and replicas there may take over");
+        note(
+            "that was only this host: databases and endpoints on the other hosts keep running, and replicas there may take over",
+        );
     }
     Ok(())
 }
@@ -52,7 +59,8 @@ fn has_other_hosts(data_dir: &Path) -> bool {
     member::has_joined(data_dir) || mainstay_agent::has_other_hosts(data_dir)
 }
 
-/// A Mainstay that hangs must not keep the databases from stopping cleanly. It recovers from a kill.
+/// A Mainstay that hangs must not keep the databases from stopping cleanly. It recovers from a
+/// kill.
 async fn stop_or_kill(data_dir: &Path, pid: i32) -> Result<()> {
     let Err(e) = stop_up(data_dir, pid).await else { return Ok(()) };
     note(format!("warning: {e}; killing it"));
@@ -66,7 +74,8 @@ async fn stop_or_kill(data_dir: &Path, pid: i32) -> Result<()> {
 /// The pid comes from a lock that is held right now, so it is no stranger's.
 pub(super) async fn stop_up(data_dir: &Path, pid: i32) -> Result<()> {
     let target = Pid::from_raw(pid).ok_or_else(|| Error::internal("a lock without a pid"))?;
-    kill_process(target, Signal::TERM).map_err(|e| Error::forbidden(format!("process {pid} cannot be stopped: {e}")))?;
+    kill_process(target, Signal::TERM)
+        .map_err(|e| Error::forbidden(format!("process {pid} cannot be stopped: {e}")))?;
     wait_for_end(data_dir, pid).await
 }
 
@@ -75,7 +84,10 @@ async fn wait_for_end(data_dir: &Path, pid: i32) -> Result<()> {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while data_dir::holder(data_dir) == Some(pid) && test_kill_process(target).is_ok() {
         if tokio::time::Instant::now() > deadline {
-            return Err(Error::timed_out(format!("process {pid} did not stop within {} s", PATIENCE.as_secs())));
+            return Err(Error::timed_out(format!(
+                "process {pid} did not stop within {} s",
+                PATIENCE.as_secs()
+            )));
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -99,16 +111,29 @@ pub(crate) async fn stop_engines(data_dir: &Path) -> Result<Stopped> {
     let _lock = data_dir::Lock::take(data_dir)?;
     let runtime = up::open_runtime(data_dir)?;
     let all = runtime.list().await?;
-    let is_no_engine = |i: &&Instance| mainstay_agent::is_gateway(&i.id) || i.id.0 == "etcd" || i.id.0.starts_with(mainstay_agent::POOLER);
+    let is_no_engine = |i: &&Instance| {
+        mainstay_agent::is_gateway(&i.id)
+            || i.id.0 == "etcd"
+            || i.id.0.starts_with(mainstay_agent::POOLER)
+    };
     let (gateways, engines): (Vec<_>, Vec<_>) = all.iter().partition(is_no_engine);
-    // One that cannot be stopped does not keep the others running. etcd passes its leadership on when it is asked to stop.
-    let mut ends = futures::future::join_all(engines.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful))).await;
-    ends.extend(futures::future::join_all(gateways.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful))).await);
+    // One that cannot be stopped does not keep the others running. etcd passes its leadership on
+    // when it is asked to stop.
+    let mut ends =
+        futures::future::join_all(engines.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful)))
+            .await;
+    ends.extend(
+        futures::future::join_all(gateways.iter().map(|i| runtime.stop(&i.id, StopMode::Graceful)))
+            .await,
+    );
     ends.into_iter().collect::<Result<()>>()?;
     if let Err(e) = mainstay_agent::free_all_ports(&*runtime, &data_dir.canonicalize()?).await {
-        note(format!("warning: could not remove the firewall rules for the ports of the nodes: {e}"));
+        note(format!(
+            "warning: could not remove the firewall rules for the ports of the nodes: {e}"
+        ));
     }
-    let running = |list: &[&Instance]| list.iter().filter(|i| i.state == InstanceState::Running).count();
+    let running =
+        |list: &[&Instance]| list.iter().filter(|i| i.state == InstanceState::Running).count();
     let nodes: Vec<&Instance> = all.iter().filter(|i| NodeId::parse(&i.id.0).is_some()).collect();
     Ok(Stopped { nodes: running(&nodes), engines: running(&engines), gateways: running(&gateways) })
 }

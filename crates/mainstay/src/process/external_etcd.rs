@@ -19,8 +19,15 @@ pub fn read(flags: &EtcdFlags) -> Result<Option<(Vec<String>, EtcdLogin)>> {
         None => None,
     };
     let login = EtcdLogin { ca: file(ca)?, client };
-    Foreign::new(&login).map_err(|why| Error::invalid("etcd", format!("the login for etcd cannot be used: {why}")))?;
-    let mut members = flags.etcd.iter().filter(|url| !url.trim().is_empty()).map(|url| address(url)).collect::<Result<Vec<_>>>()?;
+    Foreign::new(&login).map_err(|why| {
+        Error::invalid("etcd", format!("the login for etcd cannot be used: {why}"))
+    })?;
+    let mut members = flags
+        .etcd
+        .iter()
+        .filter(|url| !url.trim().is_empty())
+        .map(|url| address(url))
+        .collect::<Result<Vec<_>>>()?;
     members.sort();
     members.dedup();
     Ok(Some((members, login)))
@@ -33,9 +40,20 @@ fn address(url: &str) -> Result<String> {
         Some((host, port)) => (host, port.parse().ok()),
         None => (rest, Some(USUAL_PORT)),
     };
-    let is_v6 = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).is_some_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok());
-    let is_name = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
-    let wrong = || Error::invalid("etcd", format!("\"{url}\" is not an address of etcd with TLS, such as https://etcd1.example:2379"));
+    let is_v6 = host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'))
+        .is_some_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok());
+    let is_name =
+        !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
+    let wrong = || {
+        Error::invalid(
+            "etcd",
+            format!(
+                "\"{url}\" is not an address of etcd with TLS, such as https://etcd1.example:2379"
+            ),
+        )
+    };
     port.filter(|_| is_v6 || is_name).map(|port: u16| format!("{host}:{port}")).ok_or_else(wrong)
 }
 

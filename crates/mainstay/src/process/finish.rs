@@ -1,9 +1,11 @@
-//! `mainstay finish`: completes operations that have paused client connections, when Mainstay is not running.
+//! `mainstay finish`: completes operations that have paused client connections, when Mainstay is
+//! not running.
 //!
-//! A promotion or a restore pauses new connections briefly. If Mainstay is killed during that pause, nothing would resume them, so the
-//! gateway, which outlives Mainstay, starts this process. It is Mainstay without the API and the dashboard: it takes the same lock,
-//! continues from the same journal, and exits as soon as no client is waiting. A Mainstay that starts meanwhile asks it to exit and takes
-//! over.
+//! A promotion or a restore pauses new connections briefly. If Mainstay is killed during that
+//! pause, nothing would resume them, so the gateway, which outlives Mainstay, starts this process.
+//! It is Mainstay without the API and the dashboard: it takes the same lock, continues from the
+//! same journal, and exits as soon as no client is waiting. A Mainstay that starts meanwhile asks
+//! it to exit and takes over.
 
 use super::{data_dir, shutdown_on_signals, up};
 use mainstay_control::tasks::clusters::keep_running;
@@ -55,7 +57,10 @@ fn file(data_dir: &Path) -> PathBuf {
 pub fn note(config: &up::Config, data_dir: &Path) -> Result<()> {
     let started = Started {
         program: std::env::current_exe()?,
-        env: PLACES.iter().filter_map(|name| Some((name.to_string(), std::env::var(name).ok()?))).collect(),
+        env: PLACES
+            .iter()
+            .filter_map(|name| Some((name.to_string(), std::env::var(name).ok()?)))
+            .collect(),
         endpoint_address: config.endpoint_address,
         host_address: config.host_address,
         host_listen_address: config.host_listen_address,
@@ -70,7 +75,10 @@ pub fn note(config: &up::Config, data_dir: &Path) -> Result<()> {
 
 /// Whether the last start had the same addresses for other hosts.
 pub fn had_host_address(config: &up::Config, data_dir: &Path) -> bool {
-    started(data_dir).is_ok_and(|last| last.host_address == config.host_address && last.host_listen_address == config.host_listen_address)
+    started(data_dir).is_ok_and(|last| {
+        last.host_address == config.host_address
+            && last.host_listen_address == config.host_listen_address
+    })
 }
 
 fn started(data_dir: &Path) -> Result<Started> {
@@ -91,18 +99,27 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     };
     let shutdown = shutdown_on_signals()?;
     let agent = super::serving::serve_agent(&config, &data_dir, None).await?;
-    let store = Store::open(&mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?, data_dir::sealer(&data_dir)?).await?;
-    let app = up::open_app(&config, &data_dir, config.listen, None, store.clone(), &agent, None).await?;
+    let store = Store::open(
+        &mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?,
+        data_dir::sealer(&data_dir)?,
+    )
+    .await?;
+    let app =
+        up::open_app(&config, &data_dir, config.listen, None, store.clone(), &agent, None).await?;
     app.leadership.require()?;
-    super::network::open(app.clone(), agent.agent.clone(), data_dir.clone(), shutdown.clone()).await?;
-    tracing::info!("clients are waiting and Mainstay is not running; finishing the operation that holds them");
+    super::network::open(app.clone(), agent.agent.clone(), data_dir.clone(), shutdown.clone())
+        .await?;
+    tracing::info!(
+        "clients are waiting and Mainstay is not running; finishing the operation that holds them"
+    );
     let finished = keep_running::until_let_in(&app, &shutdown).await;
     agent.end().await;
     store.close().await;
     finished
 }
 
-/// When the next try is due. Only tries after which clients still wait count: once they are let in, all starts anew.
+/// When the next try is due. Only tries after which clients still wait count: once they are let in,
+/// all starts anew.
 #[derive(Default)]
 struct Tries {
     /// Since when clients wait and nobody leads.
@@ -120,18 +137,23 @@ impl Tries {
             self.since = None;
             return false;
         }
-        if now < *self.since.get_or_insert(now) + GRACE || self.last.is_some_and(|(at, pause)| now < at + pause) {
+        if now < *self.since.get_or_insert(now) + GRACE
+            || self.last.is_some_and(|(at, pause)| now < at + pause)
+        {
             return false;
         }
-        self.last = Some((now, self.last.map_or(FIRST_PAUSE, |(_, pause)| (pause * 2).min(LONGEST_PAUSE))));
+        self.last =
+            Some((now, self.last.map_or(FIRST_PAUSE, |(_, pause)| (pause * 2).min(LONGEST_PAUSE))));
         true
     }
 }
 
-/// The gateway's part: starts the process if clients wait and Mainstay does not run. A draining gateway leaves that to the serving one.
+/// The gateway's part: starts the process if clients wait and Mainstay does not run. A draining
+/// gateway leaves that to the serving one.
 pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
     let client = Client::new(&socket);
-    let is_serving = || mainstay_gateway::serving_pid(&socket) == Some(std::process::id().cast_signed());
+    let is_serving =
+        || mainstay_gateway::serving_pid(&socket) == Some(std::process::id().cast_signed());
     let mut tries = Tries::default();
     // Kept, so that what it started is noticed when it ends.
     let mut runtime = None;
@@ -139,7 +161,9 @@ pub(crate) async fn watch(data_dir: PathBuf, socket: PathBuf) {
         tokio::time::sleep(LOOK_EVERY).await;
         let is_led = data_dir::holder(&data_dir).is_some();
         let matters = !is_led || tries.last.is_some();
-        let is_held = matters && is_serving() && client.status().await.is_ok_and(|all| all.values().any(|route| route.held));
+        let is_held = matters
+            && is_serving()
+            && client.status().await.is_ok_and(|all| all.values().any(|route| route.held));
         if tries.is_due(Instant::now(), is_led, is_held)
             && let Err(e) = start(&data_dir, &mut runtime).await
         {
@@ -189,11 +213,14 @@ async fn start(data_dir: &Path, runtime: &mut Option<Arc<dyn Runtime>>) -> Resul
 mod tests {
     use super::*;
 
-    /// The seconds at which it tries, if it looks each second and sees whether Mainstay runs and clients wait.
+    /// The seconds at which it tries, if it looks each second and sees whether Mainstay runs and
+    /// clients wait.
     fn tried(seconds: u64, sees: impl Fn(u64) -> (bool, bool)) -> Vec<u64> {
         let begun = Instant::now();
         let mut tries = Tries::default();
-        (0..seconds).filter(|&s| tries.is_due(begun + Duration::from_secs(s), sees(s).0, sees(s).1)).collect()
+        (0..seconds)
+            .filter(|&s| tries.is_due(begun + Duration::from_secs(s), sees(s).0, sees(s).1))
+            .collect()
     }
 
     #[test]

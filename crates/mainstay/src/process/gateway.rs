@@ -23,7 +23,10 @@ pub(crate) async fn run(data_dir: &Path) -> Result<()> {
     outlive_hangups()?;
     let watching = tokio::spawn(finish::watch(data_dir.into(), socket.clone()));
     let tls = TlsOptions { dir: tls::authority_dir(data_dir), clock: up::now };
-    let tunnels = Some(TunnelOptions { file: data_dir.join("agent/tunnels.json"), identity: Identity::of(data_dir) });
+    let tunnels = Some(TunnelOptions {
+        file: data_dir.join("agent/tunnels.json"),
+        identity: Identity::of(data_dir),
+    });
     let options = Options {
         socket,
         tunnels,

@@ -1,5 +1,6 @@
-//! `mainstay down --hand-over`: asks the control plane to promote replicas on other hosts in place of the primaries here. Other hosts
-//! call it on its port, and the first host on a socket of its own.
+//! `mainstay down --hand-over`: asks the control plane to promote replicas on other hosts in place
+//! of the primaries here. Other hosts call it on its port, and the first host on a socket of its
+//! own.
 
 use super::{data_dir, member};
 use crate::output::note;
@@ -28,18 +29,30 @@ pub(super) async fn run(data_dir: &Path) {
 
 async fn ask(data_dir: &Path) -> Result<Vec<String>> {
     if data_dir::holder(data_dir).is_none() {
-        return Err(Error::unavailable(ErrorCode::AgentUnreachable, "Mainstay is not running here"));
+        return Err(Error::unavailable(
+            ErrorCode::AgentUnreachable,
+            "Mainstay is not running here",
+        ));
     }
     let silent = "the control plane does not answer";
     // A standby that leads has joined too.
     let is_agent = member::has_joined(data_dir) && !data_dir.join("server.json").exists();
-    let control = if is_agent { member::first_host(data_dir, silent)? } else { Agent::on_socket(data_dir::socket(data_dir, SOCKET)?)? };
+    let control = if is_agent {
+        member::first_host(data_dir, silent)?
+    } else {
+        Agent::on_socket(data_dir::socket(data_dir, SOCKET)?)?
+    };
     // Any reply will do, a refusal too.
     let reply = timeout(ANSWERS_WITHIN, control.look(&CoversFirstHost {})).await;
     if reply.ok().is_none_or(|reply| reply.is_err_and(|e| e.code == ErrorCode::AgentUnreachable)) {
         return Err(Error::unavailable(ErrorCode::AgentUnreachable, silent));
     }
-    let late = |_| Error::timed_out(format!("the control plane has not finished within {} s", shutdown::LONGEST.as_secs()));
+    let late = |_| {
+        Error::timed_out(format!(
+            "the control plane has not finished within {} s",
+            shutdown::LONGEST.as_secs()
+        ))
+    };
     timeout(shutdown::LONGEST, control.look(&HandOver {})).await.map_err(late)?
 }
 

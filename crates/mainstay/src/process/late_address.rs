@@ -1,4 +1,5 @@
-//! Addresses that are on no interface when Mainstay starts, as that of a VPN may be after a boot. The databases do not wait for them.
+//! Addresses that are on no interface when Mainstay starts, as that of a VPN may be after a boot.
+//! The databases do not wait for them.
 
 use rustix::net::sockopt;
 use std::{
@@ -17,8 +18,15 @@ pub fn is_missing(address: IpAddr) -> bool {
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
-    if address.is_ipv4() { sockopt::set_ip_freebind(&socket, true) } else { sockopt::set_ipv6_freebind(&socket, true) }?;
+    if address.is_ipv4() {
+        sockopt::set_ip_freebind(&socket, true)
+    } else {
+        sockopt::set_ipv6_freebind(&socket, true)
+    }?;
     socket.bind(address)?;
-    tracing::warn!("{} is not an address of this machine now; Mainstay starts, and answers at {address} as soon as it is", address.ip());
+    tracing::warn!(
+        "{} is not an address of this machine now; Mainstay starts, and answers at {address} as soon as it is",
+        address.ip()
+    );
     socket.listen(BACKLOG)
 }

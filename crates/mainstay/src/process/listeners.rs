@@ -19,11 +19,17 @@ pub(crate) async fn check_host_address(config: &Config, may_be_missing: bool) ->
 
 /// At the first start, a missing address is taken for a mistake.
 pub(crate) async fn for_api(address: SocketAddr, data_dir: &Path) -> Result<TcpListener> {
-    let comes_later = late_address::is_missing(address.ip()) && data_disk::has_installation(data_dir);
-    let bound = if comes_later { late_address::listen(address) } else { TcpListener::bind(address).await };
+    let comes_later =
+        late_address::is_missing(address.ip()) && data_disk::has_installation(data_dir);
+    let bound =
+        if comes_later { late_address::listen(address) } else { TcpListener::bind(address).await };
     bound.map_err(|e| {
-        let holder =
-            mainstay_gateway::holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
-        Error::conflict(ErrorCode::AddressInUse, format!("cannot listen on {address}{holder}: {e}; use another address with --listen"))
+        let holder = mainstay_gateway::holder_of(address)
+            .map(|(pid, name)| format!(", in use by {name} (process {pid})"))
+            .unwrap_or_default();
+        Error::conflict(
+            ErrorCode::AddressInUse,
+            format!("cannot listen on {address}{holder}: {e}; use another address with --listen"),
+        )
     })
 }

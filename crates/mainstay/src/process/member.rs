@@ -1,4 +1,5 @@
-//! `mainstay agent join` and `mainstay agent run`: a machine that runs nodes for a control plane elsewhere.
+//! `mainstay agent join` and `mainstay agent run`: a machine that runs nodes for a control plane
+//! elsewhere.
 
 use super::{clones, data_dir, down, late_address, network, orphans, tls, up};
 use crate::{
@@ -51,15 +52,21 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
     let (dial, own) = connect(server, &token).await?;
     let address = fleet::reachable("address", asked.address.unwrap_or(own))?;
     let running = data_dir::holder(&data_dir);
-    let is_elsewhere = || std::net::UdpSocket::bind((address, 0)).is_err_and(|e| e.kind() == std::io::ErrorKind::AddrNotAvailable);
+    let is_elsewhere = || {
+        std::net::UdpSocket::bind((address, 0))
+            .is_err_and(|e| e.kind() == std::io::ErrorKind::AddrNotAvailable)
+    };
     let listen_address = (asked.nat && is_elsewhere()).then_some(own);
     if running.is_none() {
         let way_out = "use another address with --address, or add --nat if that one is forwarded to this machine";
         network::listen(listen_address.unwrap_or(address), way_out).await?;
     }
     let identity = Identity::of(&data_dir);
-    let name = asked.name.unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
-    let has_nodes = std::fs::read_dir(data_dir.join("agent/nodes")).is_ok_and(|mut nodes| nodes.next().is_some());
+    let name = asked
+        .name
+        .unwrap_or_else(|| rustix::system::uname().nodename().to_string_lossy().into_owned());
+    let has_nodes = std::fs::read_dir(data_dir.join("agent/nodes"))
+        .is_ok_and(|mut nodes| nodes.next().is_some());
     let verb = peers::Join {
         secret: token.secret,
         public_key: identity.public_key()?,
@@ -69,18 +76,33 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
         has_nodes,
         protocol: mainstay_rpc::PROTOCOL,
     };
-    let joined = mainstay_rpc::Agent::dialing(dial, "the connection was lost; run this command again").look(&verb).await?;
+    let joined =
+        mainstay_rpc::Agent::dialing(dial, "the connection was lost; run this command again")
+            .look(&verb)
+            .await?;
     identity.install(&joined.chain)?;
     // It may be of another installation. A standby gets it again.
     let _ = std::fs::remove_file(data_dir.join(mainstay_agent::STANDBY));
     let _ = std::fs::remove_file(data_dir.join(mainstay_agent::CLAIM));
-    let membership = Membership { host: joined.host, name: joined.name, address, listen_address, first_host: server.ip() };
-    data_dir::write_secret(&file(&data_dir), &serde_json::to_vec(&membership).map_err(Error::internal)?)?;
-    let _ = output::write(&format!("This machine is now the host {}, at {address}.", membership.name));
+    let membership = Membership {
+        host: joined.host,
+        name: joined.name,
+        address,
+        listen_address,
+        first_host: server.ip(),
+    };
+    data_dir::write_secret(
+        &file(&data_dir),
+        &serde_json::to_vec(&membership).map_err(Error::internal)?,
+    )?;
+    let _ =
+        output::write(&format!("This machine is now the host {}, at {address}.", membership.name));
     match running {
         Some(pid) => {
             down::stop_up(&data_dir, pid).await?;
-            note("the service starts again by itself, as an agent; without a service, run `mainstay agent run`");
+            note(
+                "the service starts again by itself, as an agent; without a service, run `mainstay agent run`",
+            );
         }
         None => note(format!("next: mainstay agent run --data-dir {}", data_dir.display())),
     }
@@ -90,13 +112,21 @@ pub(crate) async fn join(asked: Join, data_dir: &Path) -> Result<()> {
 /// A URL of the dashboard is taken for its machine.
 async fn resolve(server: &str) -> Result<SocketAddr> {
     let (name, _) = host::with_port("server", host::of_url(server.trim()))?;
-    let found = tokio::net::lookup_host((name.as_str(), AGENT_PORT)).await.ok().and_then(|mut all| all.next());
-    let found =
-        found.ok_or_else(|| Error::invalid("server", format!("the name {name} is unknown; use the IP address of the first host")))?;
+    let found = tokio::net::lookup_host((name.as_str(), AGENT_PORT))
+        .await
+        .ok()
+        .and_then(|mut all| all.next());
+    let found = found.ok_or_else(|| {
+        Error::invalid(
+            "server",
+            format!("the name {name} is unknown; use the IP address of the first host"),
+        )
+    })?;
     fleet::reachable("server", found.ip()).map(|_| found)
 }
 
-/// The package starts an empty installation on every machine. One that was used does not become an agent.
+/// The package starts an empty installation on every machine. One that was used does not become an
+/// agent.
 async fn refuse_installation(data_dir: &Path) -> Result<()> {
     let database = data_dir.join("mainstay.db");
     let mut is_used = data_dir.join(mainstay_agent::STANDBY).exists();
@@ -104,7 +134,8 @@ async fn refuse_installation(data_dir: &Path) -> Result<()> {
         return Ok(());
     }
     if database.exists() {
-        let store = Store::open(&store::sqlite_url(&database)?, data_dir::sealer(data_dir)?).await?;
+        let store =
+            Store::open(&store::sqlite_url(&database)?, data_dir::sealer(data_dir)?).await?;
         is_used |= store::hosts::is_installation_used(&mut *store.read().await?).await?;
         store.close().await;
     }
@@ -115,7 +146,8 @@ async fn refuse_installation(data_dir: &Path) -> Result<()> {
     if is_used { Err(Error::conflict(ErrorCode::InstallationInUse, why)) } else { Ok(()) }
 }
 
-/// The connection, and this machine's address in it. The token is not sent to a server that it is not from.
+/// The connection, and this machine's address in it. The token is not sent to a server that it is
+/// not from.
 async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dial, IpAddr)> {
     let stream = mainstay_gateway::connect_to_join(server, &token.fingerprint).await.map_err(|e| {
         let hint = "check the address, that Mainstay runs there, that no firewall blocks the port, and that both clocks are right";
@@ -128,19 +160,29 @@ async fn connect(server: SocketAddr, token: &JoinToken) -> Result<(Dial, IpAddr)
 }
 
 pub fn require_joined(data_dir: &Path) -> Result<()> {
-    let why = format!("{} has not joined yet; `mainstay host token` on the first host prints the command", data_dir.display());
+    let why = format!(
+        "{} has not joined yet; `mainstay host token` on the first host prints the command",
+        data_dir.display()
+    );
     if has_joined(data_dir) { Ok(()) } else { Err(Error::conflict(ErrorCode::NotJoined, why)) }
 }
 
 /// A connection to the control plane. `silent` is the error if it cannot be reached.
 pub(super) fn first_host(data_dir: &Path, silent: &str) -> Result<mainstay_rpc::Agent> {
-    let membership: Membership = serde_json::from_slice(&std::fs::read(file(data_dir))?).map_err(Error::internal)?;
+    let membership: Membership =
+        serde_json::from_slice(&std::fs::read(file(data_dir))?).map_err(Error::internal)?;
     let address = membership.listen_address.unwrap_or(membership.address);
     if mainstay_agent::lacks_address(address) {
-        let why = format!("this machine lacks the address {address} of host {}, and may be a clone of it", membership.name);
+        let why = format!(
+            "this machine lacks the address {address} of host {}, and may be a clone of it",
+            membership.name
+        );
         return Err(Error::conflict(ErrorCode::OtherHost, why));
     }
-    Ok(mainstay_rpc::Agent::dialing(mainstay_agent::dial_first(data_dir, (membership.first_host, AGENT_PORT).into()), silent))
+    Ok(mainstay_rpc::Agent::dialing(
+        mainstay_agent::dial_first(data_dir, (membership.first_host, AGENT_PORT).into()),
+        silent,
+    ))
 }
 
 /// For a host that may have been the first one. It is told where the first host is now.
@@ -149,17 +191,30 @@ pub(super) fn step_back(data_dir: &Path, own: &Standby) -> Result<()> {
     if has_joined(data_dir) {
         return Ok(());
     }
-    let membership =
-        Membership { host: own.host.clone(), name: own.name.clone(), address: own.address, listen_address: None, first_host: own.address };
-    data_dir::write_secret(&file(data_dir), &serde_json::to_vec(&membership).map_err(Error::internal)?)
+    let membership = Membership {
+        host: own.host.clone(),
+        name: own.name.clone(),
+        address: own.address,
+        listen_address: None,
+        first_host: own.address,
+    };
+    data_dir::write_secret(
+        &file(data_dir),
+        &serde_json::to_vec(&membership).map_err(Error::internal)?,
+    )
 }
 
 /// Serves until `shutdown`. Engines and the gateway go on after it.
-pub(super) async fn run(data_dir: &Path, config: &up::Config, shutdown: tokio_util::sync::CancellationToken) -> Result<()> {
+pub(super) async fn run(
+    data_dir: &Path,
+    config: &up::Config,
+    shutdown: tokio_util::sync::CancellationToken,
+) -> Result<()> {
     let data_dir = data_dir::prepare(data_dir)?;
     orphans::refuse(&data_dir).await?;
     let lock = data_dir::Lock::take(&data_dir)?;
-    let damaged = |_| Error::integrity(format!("{} is damaged; join again", file(&data_dir).display()));
+    let damaged =
+        |_| Error::integrity(format!("{} is damaged; join again", file(&data_dir).display()));
     let Membership { name, address, listen_address, first_host, .. } =
         serde_json::from_slice(&std::fs::read(file(&data_dir))?).map_err(damaged)?;
     // The package's empty installation may have left it.
@@ -167,22 +222,41 @@ pub(super) async fn run(data_dir: &Path, config: &up::Config, shutdown: tokio_ut
     let local = listen_address.unwrap_or(address);
     let way_out = "if this machine has another address now, join again";
     let listener = if mainstay_agent::lacks_address(local) {
-        tracing::warn!("this machine lacks the address {local} of host {name}, so it takes no part in failover; {way_out}");
+        tracing::warn!(
+            "this machine lacks the address {local} of host {name}, so it takes no part in failover; {way_out}"
+        );
         late_address::listen((local, AGENT_PORT).into())?
     } else {
         network::listen(local, way_out).await?
     };
     let [chain, key, _] = Identity::of(&data_dir).files();
-    TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }.write(&tls::authority_dir(&data_dir))?;
+    TlsNotes { names: vec![], given: Some((chain, key)), clients: tls::of_clients() }
+        .write(&tls::authority_dir(&data_dir))?;
     let silent = format!("host {name} cannot reach the first host on port {AGENT_PORT}");
-    let first = mainstay_rpc::Agent::dialing(mainstay_agent::dial_first(&data_dir, (first_host, AGENT_PORT).into()), &silent);
-    tokio::spawn(shutdown.clone().run_until_cancelled_owned(clones::watch_as_member(first.clone(), name.clone(), local)));
+    let first = mainstay_rpc::Agent::dialing(
+        mainstay_agent::dial_first(&data_dir, (first_host, AGENT_PORT).into()),
+        &silent,
+    );
+    tokio::spawn(shutdown.clone().run_until_cancelled_owned(clones::watch_as_member(
+        first.clone(),
+        name.clone(),
+        local,
+    )));
     let serving = super::serving::serve_agent_of(Some(first), &data_dir, config, None).await?;
     let agent = serving.agent.clone();
     let admit = move |peer: &Peer, _| {
-        let other = || agent.peers().into_iter().find(|id| peer.is(Role::Host(id))).map(|host| Arc::new(ForHost(agent.clone(), host)) as _);
-        let performer: Option<Arc<dyn Performer>> =
-            if peer.is(Role::ControlPlane) { Some(Arc::new(ForControlPlane(agent.clone()))) } else { other() };
+        let other = || {
+            agent
+                .peers()
+                .into_iter()
+                .find(|id| peer.is(Role::Host(id)))
+                .map(|host| Arc::new(ForHost(agent.clone(), host)) as _)
+        };
+        let performer: Option<Arc<dyn Performer>> = if peer.is(Role::ControlPlane) {
+            Some(Arc::new(ForControlPlane(agent.clone())))
+        } else {
+            other()
+        };
         performer.map(|performer| (performer, None::<Duration>))
     };
     let _ = output::write(&format!("Mainstay is running as the host {name}, at {address}."));
@@ -196,7 +270,8 @@ pub(super) async fn run(data_dir: &Path, config: &up::Config, shutdown: tokio_ut
     served
 }
 
-/// A control plane, and the agent beside it, may ask for everything unless that control plane was replaced.
+/// A control plane, and the agent beside it, may ask for everything unless that control plane was
+/// replaced.
 struct ForControlPlane(Arc<mainstay_agent::Agent>);
 
 #[async_trait]

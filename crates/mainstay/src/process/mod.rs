@@ -1,4 +1,5 @@
-//! The processes: `up` (control plane and agent in one), `agent run` on other hosts, `gateway`, and `down`, which ends them.
+//! The processes: `up` (control plane and agent in one), `agent run` on other hosts, `gateway`, and
+//! `down`, which ends them.
 
 pub mod acme;
 mod claim;
@@ -63,14 +64,21 @@ pub fn outlive_hangups() -> Result<()> {
 
 /// Logs go to standard error, for people; `filter` as in `RUST_LOG`.
 pub fn log_to_stderr(filter: &str) -> Result<()> {
-    let format = tracing_subscriber::fmt().with_env_filter(parsed(filter)?).with_writer(std::io::stderr).with_target(false);
-    // That a line could not be written, as on a full disk, would be said on stderr, and panic the task that logs.
+    let format = tracing_subscriber::fmt()
+        .with_env_filter(parsed(filter)?)
+        .with_writer(std::io::stderr)
+        .with_target(false);
+    // That a line could not be written, as on a full disk, would be said on stderr, and panic the
+    // task that logs.
     let _ = format.log_internal_errors(false).with_ansi(std::io::stderr().is_terminal()).try_init();
     Ok(())
 }
 
 pub fn log_to_file(filter: &str, file: std::fs::File) -> Result<()> {
-    let format = tracing_subscriber::fmt().with_env_filter(parsed(filter)?).with_writer(Arc::new(file)).with_target(false);
+    let format = tracing_subscriber::fmt()
+        .with_env_filter(parsed(filter)?)
+        .with_writer(Arc::new(file))
+        .with_target(false);
     let _ = format.log_internal_errors(false).with_ansi(false).try_init();
     Ok(())
 }
@@ -80,6 +88,7 @@ pub fn log_to_file(filter: &str, file: std::fs::File) -> Result<()> {
 const QUIET: &str = "rustic_core=error";
 
 fn parsed(filter: &str) -> Result<tracing_subscriber::EnvFilter> {
-    tracing_subscriber::EnvFilter::try_new(format!("{QUIET},{filter}"))
-        .map_err(|e| Error::invalid("log", format!("\"{}\" is not a valid log filter: {e}", shown(filter))))
+    tracing_subscriber::EnvFilter::try_new(format!("{QUIET},{filter}")).map_err(|e| {
+        Error::invalid("log", format!("\"{}\" is not a valid log filter: {e}", shown(filter)))
+    })
 }

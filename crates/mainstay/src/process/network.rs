@@ -1,4 +1,5 @@
-//! The first host's side of several hosts: it calls their agents, signs their certificates, and answers them on its own port.
+//! The first host's side of several hosts: it calls their agents, signs their certificates, and
+//! answers them on its own port.
 
 use super::{hand_over, tls, up};
 use async_trait::async_trait;
@@ -49,7 +50,16 @@ impl Hosts {
     fn sign_own(&self, first: &HostId, address: IpAddr) -> Result<()> {
         let identity = Identity::of(&self.0);
         identity.install(
-            &self.authority()?.sign_host(&identity.public_key()?, address, &[Role::ControlPlane, Role::Host(first)], &[], up::now())?.0,
+            &self
+                .authority()?
+                .sign_host(
+                    &identity.public_key()?,
+                    address,
+                    &[Role::ControlPlane, Role::Host(first)],
+                    &[],
+                    up::now(),
+                )?
+                .0,
         )
     }
 }
@@ -74,9 +84,12 @@ impl Network for Hosts {
         )
     }
 
-    /// Clients reach an endpoint that listens on all addresses at the one that this machine has towards others.
+    /// Clients reach an endpoint that listens on all addresses at the one that this machine has
+    /// towards others.
     fn sign_node(&self, names: &[String]) -> Result<(Secret, Time)> {
-        let is_everywhere = names.iter().any(|name| name.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()));
+        let is_everywhere = names
+            .iter()
+            .any(|name| name.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified()));
         let outward = is_everywhere.then(tls::outward).flatten().map(|address| address.to_string());
         let all: Vec<String> = names.iter().cloned().chain(outward).collect();
         self.authority()?.sign_node(&all, up::now())
@@ -86,12 +99,18 @@ impl Network for Hosts {
 pub(crate) async fn listen(address: IpAddr, way_out: &str) -> Result<TcpListener> {
     let address = SocketAddr::new(address, AGENT_PORT);
     TcpListener::bind(address).await.map_err(|e| {
-        let by = mainstay_gateway::holder_of(address).map(|(pid, name)| format!(", in use by {name} (process {pid})")).unwrap_or_default();
-        Error::conflict(ErrorCode::AddressInUse, format!("cannot listen for other hosts on {address}{by}: {e}; {way_out}"))
+        let by = mainstay_gateway::holder_of(address)
+            .map(|(pid, name)| format!(", in use by {name} (process {pid})"))
+            .unwrap_or_default();
+        Error::conflict(
+            ErrorCode::AddressInUse,
+            format!("cannot listen for other hosts on {address}{by}: {e}; {way_out}"),
+        )
     })
 }
 
-/// Serves each caller with the performer that `admit` has for it, and for at most the time that it says.
+/// Serves each caller with the performer that `admit` has for it, and for at most the time that it
+/// says.
 pub(crate) async fn serve<F>(listener: TcpListener, data_dir: &Path, admit: F) -> Result<()>
 where
     F: Fn(&Peer, IpAddr) -> Option<(Arc<dyn Performer>, Option<Duration>)> + Clone + Send + 'static,
@@ -110,13 +129,22 @@ where
             let admit = admit.clone();
             let admitted = admitted.clone();
             tokio::spawn(async move {
-                let accepted = identity.accept(stream).await.inspect_err(|e| tracing::debug!("{from} could not connect: {e}"));
+                let accepted = identity
+                    .accept(stream)
+                    .await
+                    .inspect_err(|e| tracing::debug!("{from} could not connect: {e}"));
                 let (mut stream, peer) = accepted.ok()?;
                 let (performer, limit) = admit(&peer, from.ip())?;
-                let Some(limit) = limit else { return admitted.send((Box::new(stream) as Box<dyn Io>, performer)).await.ok() };
+                let Some(limit) = limit else {
+                    return admitted.send((Box::new(stream) as Box<dyn Io>, performer)).await.ok();
+                };
                 let (served, mut inner) = tokio::io::duplex(16 << 10);
                 admitted.send((Box::new(served), performer)).await.ok()?;
-                let _ = tokio::time::timeout(limit, tokio::io::copy_bidirectional(&mut stream, &mut inner)).await;
+                let _ = tokio::time::timeout(
+                    limit,
+                    tokio::io::copy_bidirectional(&mut stream, &mut inner),
+                )
+                .await;
                 drop(stranger);
                 Some(())
             });
@@ -125,8 +153,14 @@ where
     tokio::select! { served = mainstay_rpc::serve_connections(connections) => served, never = accept => never }
 }
 
-/// Opens the first host's port, as soon as it has an address. Where that fails, the nodes on this host are still looked after.
-pub(crate) async fn open(app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: PathBuf, shutdown: CancellationToken) -> Result<()> {
+/// Opens the first host's port, as soon as it has an address. Where that fails, the nodes on this
+/// host are still looked after.
+pub(crate) async fn open(
+    app: Arc<App>,
+    agent: Arc<mainstay_agent::Agent>,
+    data_dir: PathBuf,
+    shutdown: CancellationToken,
+) -> Result<()> {
     let mut first = hosts::first(&app).await?;
     if first.address.is_some() {
         open_at(first, app, agent, data_dir, shutdown);
@@ -142,28 +176,59 @@ pub(crate) async fn open(app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_
     Ok(())
 }
 
-/// Gives this machine the certificate of the control plane, if the first host has an address. A failure is only logged.
+/// Gives this machine the certificate of the control plane, if the first host has an address. A
+/// failure is only logged.
 pub(super) fn renew_certificate(data_dir: &Path, first: &Host) {
     let Some(address) = first.address else { return };
     if let Err(e) = Hosts(data_dir.into(), vec![]).sign_own(&first.id, address) {
-        tracing::error!(inside = e.inside, "the certificate of this host could not be renewed: {e}");
+        tracing::error!(
+            inside = e.inside,
+            "the certificate of this host could not be renewed: {e}"
+        );
     }
 }
 
-fn open_at(first: Host, app: Arc<App>, agent: Arc<mainstay_agent::Agent>, data_dir: PathBuf, shutdown: CancellationToken) {
+fn open_at(
+    first: Host,
+    app: Arc<App>,
+    agent: Arc<mainstay_agent::Agent>,
+    data_dir: PathBuf,
+    shutdown: CancellationToken,
+) {
     let Some(local) = first.local_address() else { return };
     let own_dir = data_dir.clone();
     let renew = move || renew_certificate(&own_dir, &first);
     renew();
     let admit = move |peer: &Peer, from| {
-        let host = app.agent.others().into_iter().map(|known| known.host.id).find(|id| peer.is(Role::Host(id)));
+        let host = app
+            .agent
+            .others()
+            .into_iter()
+            .map(|known| known.host.id)
+            .find(|id| peer.is(Role::Host(id)));
         let limit = host.is_none().then_some(TO_JOIN);
         let is_control_plane = peer.is(Role::ControlPlane);
-        Some((Arc::new(ForPeer { app: app.clone(), agent: agent.clone(), host, is_control_plane, from }) as Arc<dyn Performer>, limit))
+        Some((
+            Arc::new(ForPeer {
+                app: app.clone(),
+                agent: agent.clone(),
+                host,
+                is_control_plane,
+                from,
+            }) as Arc<dyn Performer>,
+            limit,
+        ))
     };
     tokio::spawn(shutdown.clone().run_until_cancelled_owned(async move {
         loop {
-            let serving = async { serve(listen(local, "use another address with --host-address").await?, &data_dir, admit.clone()).await };
+            let serving = async {
+                serve(
+                    listen(local, "use another address with --host-address").await?,
+                    &data_dir,
+                    admit.clone(),
+                )
+                .await
+            };
             if let Err(e) = serving.await {
                 tracing::error!(inside = e.inside, "other hosts cannot reach this one: {e}");
             }
@@ -200,10 +265,17 @@ impl Performer for ForPeer {
 
     async fn perform(&self, call: Call, progress: Progress, out: Out) -> Result<String> {
         match &self.host {
-            host if call.verb == ReportMissingAddress::NAME => Ok(clones::report(&self.app, host.as_ref(), self.from).await?.to_string()),
-            Some(host) if call.verb == HandOver::NAME => hand_over::perform(&self.app, Some(host.clone())).await,
-            Some(host) if call.verb != Join::NAME => self.agent.perform_for(host, call, progress, out).await,
-            _ => serde_json::to_string(&join::join(&self.app, call.read()?, self.from).await?).map_err(Error::internal),
+            host if call.verb == ReportMissingAddress::NAME => {
+                Ok(clones::report(&self.app, host.as_ref(), self.from).await?.to_string())
+            }
+            Some(host) if call.verb == HandOver::NAME => {
+                hand_over::perform(&self.app, Some(host.clone())).await
+            }
+            Some(host) if call.verb != Join::NAME => {
+                self.agent.perform_for(host, call, progress, out).await
+            }
+            _ => serde_json::to_string(&join::join(&self.app, call.read()?, self.from).await?)
+                .map_err(Error::internal),
         }
     }
 }

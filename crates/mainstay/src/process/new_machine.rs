@@ -1,4 +1,5 @@
-//! What a recovery finds out about the machine that it runs on: its addresses, its disk, and which other hosts it reaches.
+//! What a recovery finds out about the machine that it runs on: its addresses, its disk, and which
+//! other hosts it reaches.
 
 use mainstay_control::requests::restores::disaster::prepare::Addresses;
 use mainstay_model::{
@@ -26,21 +27,29 @@ pub(super) async fn silent_hosts(hosts: Vec<Host>) -> Vec<Host> {
         };
         timeout(HOSTS_ANSWER_WITHIN, connect).await.is_err().then_some(host)
     };
-    futures::future::join_all(hosts.into_iter().map(is_silent)).await.into_iter().flatten().collect()
+    futures::future::join_all(hosts.into_iter().map(is_silent))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 pub(super) fn has_data(data_dir: &Path, node: &NodeId) -> bool {
-    std::fs::read_dir(data_dir.join("nodes").join(node.as_str()).join("data")).is_ok_and(|mut files| files.next().is_some())
+    std::fs::read_dir(data_dir.join("nodes").join(node.as_str()).join("data"))
+        .is_ok_and(|mut files| files.next().is_some())
 }
 
 /// Of the disk on which the directory is, or would be created.
 pub(super) fn free_bytes(dir: &Path) -> Option<u64> {
-    dir.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok()).map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+    dir.ancestors()
+        .find_map(|dir| rustix::fs::statvfs(dir).ok())
+        .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 /// This machine's address on the route to `other`. No packet is sent.
 pub(super) fn address_towards(other: IpAddr) -> Option<IpAddr> {
-    let any: IpAddr = if other.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr =
+        if other.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).ok()?;
     socket.connect((other, AGENT_PORT)).ok()?;
     Some(socket.local_addr().ok()?.ip())
@@ -62,16 +71,21 @@ pub(super) struct Given {
     pub endpoints: Option<IpAddr>,
 }
 
-/// `towards` gives this machine's address on the route to another one, and the address itself if this machine has it. Unless the user
-/// says so, no endpoint moves to a public address.
-pub(super) fn choose_addresses(old: &Addresses, given: Given, towards: impl Fn(IpAddr) -> Option<IpAddr>) -> Moves {
+/// `towards` gives this machine's address on the route to another one, and the address itself if
+/// this machine has it. Unless the user says so, no endpoint moves to a public address.
+pub(super) fn choose_addresses(
+    old: &Addresses,
+    given: Given,
+    towards: impl Fn(IpAddr) -> Option<IpAddr>,
+) -> Moves {
     let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
     let host = given.host.or_else(|| old.host.map(|old| towards(old).unwrap_or(loopback)));
     let endpoint = |old: IpAddr| {
         let nearby = towards(old).filter(|new| *new == old || is_private(*new));
         (old, given.endpoints.or(nearby).unwrap_or(loopback))
     };
-    let endpoints = old.endpoints.iter().map(|old| endpoint(*old)).filter(|(old, new)| old != new).collect();
+    let endpoints =
+        old.endpoints.iter().map(|old| endpoint(*old)).filter(|(old, new)| old != new).collect();
     Moves { host: host.filter(|new| Some(*new) != old.host), endpoints }
 }
 
@@ -101,7 +115,10 @@ mod tests {
             (Some("203.0.113.9"), Some("10.0.0.1"), None, Some("203.0.113.9")),
         ];
         for (given, here, host, endpoint) in rows {
-            let moves = choose_addresses(&old, Given { host: None, endpoints: given.map(ip) }, |_| here.map(ip));
+            let moves =
+                choose_addresses(&old, Given { host: None, endpoints: given.map(ip) }, |_| {
+                    here.map(ip)
+                });
             let endpoints = Vec::from_iter(endpoint.map(|to| (ip("10.0.0.1"), ip(to))));
             assert_eq!(moves, Moves { host: host.map(ip), endpoints }, "{given:?} {here:?}");
         }

@@ -1,5 +1,5 @@
-//! Databases that still run although their data directory was deleted or replaced. Clients would reach these instead of newly started
-//! databases, so the user has to stop them first.
+//! Databases that still run although their data directory was deleted or replaced. Clients would
+//! reach these instead of newly started databases, so the user has to stop them first.
 
 use super::up;
 use crate::output::note;
@@ -11,7 +11,8 @@ pub fn find(data_dir: &Path) -> Vec<Orphan> {
     mainstay_runtimes::orphans(data_dir, &up::instances(data_dir))
 }
 
-/// Must run before anything is started or restored in the data directory. A gateway without databases is just stopped.
+/// Must run before anything is started or restored in the data directory. A gateway without
+/// databases is just stopped.
 pub(crate) async fn refuse(data_dir: &Path) -> Result<()> {
     let found = find(data_dir);
     if found.iter().all(|o| !is_engine(o)) {
@@ -34,7 +35,10 @@ pub(crate) async fn stop(found: Vec<Orphan>) -> Result<()> {
     // The gateway last, as for other databases.
     let (engines, others): (Vec<_>, Vec<_>) = found.into_iter().partition(is_engine);
     for some in [engines, others] {
-        futures::future::try_join_all(some.into_iter().map(|orphan| async move { orphan.end().await })).await?;
+        futures::future::try_join_all(
+            some.into_iter().map(|orphan| async move { orphan.end().await }),
+        )
+        .await?;
     }
     note(format!("stopped processes of a data directory that was deleted or replaced: {names}"));
     Ok(())
@@ -45,6 +49,7 @@ fn is_engine(orphan: &Orphan) -> bool {
 }
 
 fn list(found: &[Orphan]) -> String {
-    let names: Vec<_> = found.iter().map(|o| format!("{} (process {})", o.program, o.pid)).collect();
+    let names: Vec<_> =
+        found.iter().map(|o| format!("{} (process {})", o.program, o.pid)).collect();
     names.join(", ")
 }

@@ -1,4 +1,5 @@
-//! Finds the newest backup of Mainstay itself in the storages of a kit, and fetches it into a staging directory.
+//! Finds the newest backup of Mainstay itself in the storages of a kit, and fetches it into a
+//! staging directory.
 
 use super::{recover, recover_advice, up};
 use mainstay_agent::{CA, DATABASE, INSTALLATION, KEY, recovery};
@@ -11,7 +12,10 @@ use mainstay_control::{
 };
 use mainstay_drivers::{
     progress::Progress,
-    storage::{FileSink, FoundBackup, FoundRepository, Place, S3Place, Sink, SnapshotEntry, StorageSpec, Storages},
+    storage::{
+        FileSink, FoundBackup, FoundRepository, Place, S3Place, Sink, SnapshotEntry, StorageSpec,
+        Storages,
+    },
 };
 use mainstay_model::{Error, ErrorCode, Kind, Result, Secret, StorageId, Time, error::shown};
 use mainstay_store::{Sealer, Store};
@@ -43,9 +47,16 @@ pub(super) struct Candidates {
     warnings: Vec<String>,
 }
 
-pub(super) async fn find(storages: &dyn Storages, kit: &Kit, backup: Option<&str>) -> Result<Candidates> {
-    let survey =
-        async |spec: &StorageSpec| recover::refuse_unencrypted(spec).map(|()| recovery::survey(storages, spec, &kit.key, up::now()))?.await;
+pub(super) async fn find(
+    storages: &dyn Storages,
+    kit: &Kit,
+    backup: Option<&str>,
+) -> Result<Candidates> {
+    let survey = async |spec: &StorageSpec| {
+        recover::refuse_unencrypted(spec)
+            .map(|()| recovery::survey(storages, spec, &kit.key, up::now()))?
+            .await
+    };
     let surveys = futures::future::join_all(kit.storages.iter().map(survey)).await;
     let mut candidates = Candidates { backups: vec![], found: vec![], warnings: vec![] };
     let mut unread = vec![];
@@ -62,14 +73,23 @@ pub(super) async fn find(storages: &dyn Storages, kit: &Kit, backup: Option<&str
         };
         match recover::choose(&found, &kit.key, backup) {
             Ok((repository, chosen)) => {
-                let usable =
-                    repository.backups.iter().filter(|other| other.error.is_none() && (backup.is_none() || other.backup == chosen.backup));
-                candidates.backups.extend(usable.map(|backup| (spec.clone(), repository.clone(), backup.clone())));
-                let newer =
-                    repository.backups.iter().filter(|other| other.created_at > chosen.created_at).filter_map(|other| other.error.as_ref());
-                candidates
-                    .warnings
-                    .extend(newer.map(|why| format!("a newer backup of Mainstay itself in storage {} is damaged: {why}", spec.name)));
+                let usable = repository.backups.iter().filter(|other| {
+                    other.error.is_none() && (backup.is_none() || other.backup == chosen.backup)
+                });
+                candidates.backups.extend(
+                    usable.map(|backup| (spec.clone(), repository.clone(), backup.clone())),
+                );
+                let newer = repository
+                    .backups
+                    .iter()
+                    .filter(|other| other.created_at > chosen.created_at)
+                    .filter_map(|other| other.error.as_ref());
+                candidates.warnings.extend(newer.map(|why| {
+                    format!(
+                        "a newer backup of Mainstay itself in storage {} is damaged: {why}",
+                        spec.name
+                    )
+                }));
             }
             Err(e) => refusal = Some(e),
         }
@@ -77,12 +97,24 @@ pub(super) async fn find(storages: &dyn Storages, kit: &Kit, backup: Option<&str
     }
     if candidates.backups.is_empty() {
         let unread = unread.into_iter().reduce(|first, next| first.with_hint(next.message));
-        let unread = unread.map(|e| Error { message: format!("{}. {NEW_LOGIN}{}", e.message, example.unwrap_or_default()), ..e });
-        let none =
-            || Error::conflict(ErrorCode::NoBackups, "the kit names no storage that exists here; use a newer kit, or --kind or --from");
+        let unread = unread.map(|e| Error {
+            message: format!("{}. {NEW_LOGIN}{}", e.message, example.unwrap_or_default()),
+            ..e
+        });
+        let none = || {
+            Error::conflict(
+                ErrorCode::NoBackups,
+                "the kit names no storage that exists here; use a newer kit, or --kind or --from",
+            )
+        };
         return Err(unread.or(refusal).unwrap_or_else(none));
     }
-    candidates.warnings.extend(unread.into_iter().map(|e| e.message).chain(recover_advice::warning(&candidates.found, &kit.key)));
+    candidates.warnings.extend(
+        unread
+            .into_iter()
+            .map(|e| e.message)
+            .chain(recover_advice::warning(&candidates.found, &kit.key)),
+    );
     candidates.backups.sort_by_key(|(.., backup)| Reverse(backup.created_at));
     Ok(candidates)
 }
@@ -91,7 +123,9 @@ pub(super) async fn find(storages: &dyn Storages, kit: &Kit, backup: Option<&str
 fn flags_of(spec: &StorageSpec) -> Option<String> {
     let Place::S3(S3Place { endpoint, bucket, prefix, .. }) = &spec.place else { return None };
     let prefix = if prefix.is_empty() { String::new() } else { format!(" --prefix {prefix}") };
-    Some(format!(": --kind s3 --endpoint {endpoint} --bucket {bucket}{prefix} --access-key KEY --secret-key-file FILE"))
+    Some(format!(
+        ": --kind s3 --endpoint {endpoint} --bucket {bucket}{prefix} --access-key KEY --secret-key-file FILE"
+    ))
 }
 
 /// A backup of Mainstay itself whose database is open in the staging directory.
@@ -107,24 +141,51 @@ pub(super) struct Staged {
 
 impl Candidates {
     /// A damaged backup is passed over for the next one.
-    pub(super) async fn fetch(mut self, storages: &dyn Storages, kit: &Kit, staging: &Path) -> Result<Staged> {
+    pub(super) async fn fetch(
+        mut self,
+        storages: &dyn Storages,
+        kit: &Kit,
+        staging: &Path,
+    ) -> Result<Staged> {
         let mut failure = Error::not_found("control plane", "any");
         for (storage, repository, backup) in self.backups {
             recover::remove(staging)?;
             DirBuilder::new().mode(0o700).create(staging)?;
             let there = StorageSpec { edition: repository.edition, ..storage.clone() };
-            let reference = recovery::reference(&there, &repository.project, &repository.cluster, &kit.key);
+            let reference =
+                recovery::reference(&there, &repository.project, &repository.cluster, &kit.key);
             let files = Arc::new(Files { dir: staging.into() });
-            match async { storages.open(&reference, false).await?.get(&backup.snapshot, files, &Progress::default()).await }.await {
+            match async {
+                storages
+                    .open(&reference, false)
+                    .await?
+                    .get(&backup.snapshot, files, &Progress::default())
+                    .await
+            }
+            .await
+            {
                 Ok(_) => {
-                    let is_refused = |other: &FoundRepository| other.cluster == repository.cluster && !other.opens && !other.unchecked;
+                    let is_refused = |other: &FoundRepository| {
+                        other.cluster == repository.cluster && !other.opens && !other.unchecked
+                    };
                     let is_key_refused_elsewhere = self.found.iter().any(is_refused);
                     let store = open(staging).await?;
-                    return Ok(Staged { store, backup, storage, found: self.found, warnings: self.warnings, is_key_refused_elsewhere });
+                    return Ok(Staged {
+                        store,
+                        backup,
+                        storage,
+                        found: self.found,
+                        warnings: self.warnings,
+                        is_key_refused_elsewhere,
+                    });
                 }
                 Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => {
-                    failure = e.context(format!("Mainstay's own backup of {} in storage {} is damaged", backup.created_at, storage.name));
-                    self.warnings.push(format!("{}; an older one or another copy is used", failure.message));
+                    failure = e.context(format!(
+                        "Mainstay's own backup of {} in storage {} is damaged",
+                        backup.created_at, storage.name
+                    ));
+                    self.warnings
+                        .push(format!("{}; an older one or another copy is used", failure.message));
                 }
                 Err(e) => return Err(e),
             }
@@ -135,8 +196,9 @@ impl Candidates {
 
 /// Opens the database in this directory, which checks that the key beside it is its own.
 pub(super) async fn open(dir: &Path) -> Result<Store> {
-    let key: [u8; 32] =
-        std::fs::read(dir.join(KEY))?.try_into().map_err(|_| Error::integrity("the key of Mainstay's database is damaged"))?;
+    let key: [u8; 32] = std::fs::read(dir.join(KEY))?
+        .try_into()
+        .map_err(|_| Error::integrity("the key of Mainstay's database is damaged"))?;
     Store::open(&mainstay_store::sqlite_url(&dir.join(DATABASE))?, Sealer::from_key(key)).await
 }
 
@@ -148,17 +210,44 @@ impl Staged {
 
     /// A storage that the user has described has another name than in the database.
     pub(super) async fn storage_name(&self) -> String {
-        let known = async { mainstay_store::storages::get(&mut *self.store.read().await.ok()?, &self.storage_id()?).await.ok() };
+        let known = async {
+            mainstay_store::storages::get(&mut *self.store.read().await.ok()?, &self.storage_id()?)
+                .await
+                .ok()
+        };
         known.await.map_or_else(|| self.storage.name.clone(), |row| row.name.to_string())
     }
 
-    /// Ends what the database believes to be under way, and adds what the storages got since. `dir` is the new data directory.
-    pub(super) async fn settle(&mut self, storages: &dyn Storages, kit: &Kit, dir: &Path) -> Result<Settled> {
-        let used = UsedKey { key: &kit.key, kit_made_at: kit.made_at, is_refused_elsewhere: self.is_key_refused_elsewhere };
-        self.warnings.extend(control_plane_key::keep_after_recovery(&self.store, &used, self.backup.created_at, up::now()).await?);
+    /// Ends what the database believes to be under way, and adds what the storages got since. `dir`
+    /// is the new data directory.
+    pub(super) async fn settle(
+        &mut self,
+        storages: &dyn Storages,
+        kit: &Kit,
+        dir: &Path,
+    ) -> Result<Settled> {
+        let used = UsedKey {
+            key: &kit.key,
+            kit_made_at: kit.made_at,
+            is_refused_elsewhere: self.is_key_refused_elsewhere,
+        };
+        self.warnings.extend(
+            control_plane_key::keep_after_recovery(
+                &self.store,
+                &used,
+                self.backup.created_at,
+                up::now(),
+            )
+            .await?,
+        );
         prepare::note_lost_storages(&self.store).await?;
         let local = &up::local_storage(dir);
-        let origin = Origin { storage: self.storage_id(), place: &self.storage.place, secret: self.storage.secret.as_ref(), local };
+        let origin = Origin {
+            storage: self.storage_id(),
+            place: &self.storage.place,
+            secret: self.storage.secret.as_ref(),
+            local,
+        };
         reconcile::settle(&self.store, storages, &origin, recovery::backup, up::now()).await
     }
 }
@@ -182,7 +271,10 @@ impl FileSink for Writing {
 fn foreign(entry: &SnapshotEntry) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("unexpected file \"{}\" in a backup of Mainstay itself", shown(&entry.path.to_string_lossy())),
+        format!(
+            "unexpected file \"{}\" in a backup of Mainstay itself",
+            shown(&entry.path.to_string_lossy())
+        ),
     )
 }
 
@@ -194,8 +286,13 @@ impl Sink for Files {
         Err(foreign(entry))
     }
     fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let known = [INSTALLATION, KEY, DATABASE].into_iter().chain(CA).find(|name| entry.path == Path::new(name));
+        let known = [INSTALLATION, KEY, DATABASE]
+            .into_iter()
+            .chain(CA)
+            .find(|name| entry.path == Path::new(name));
         let path = self.dir.join(known.ok_or_else(|| foreign(entry))?);
-        Ok(Box::new(Writing(OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?)))
+        Ok(Box::new(Writing(
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?,
+        )))
     }
 }

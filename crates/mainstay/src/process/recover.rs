@@ -1,8 +1,9 @@
-//! Recovery on an empty machine: lists the contents of a storage, restores the control plane from its own backup, and runs an in-process
-//! server while a cluster is restored.
+//! Recovery on an empty machine: lists the contents of a storage, restores the control plane from
+//! its own backup, and runs an in-process server while a cluster is restored.
 //!
-//! The control plane's backup is fetched into a staging directory and reconciled there, and its database is moved into place last. So after
-//! any interruption, the data directory has either a complete control plane or none.
+//! The control plane's backup is fetched into a staging directory and reconciled there, and its
+//! database is moved into place last. So after any interruption, the data directory has either a
+//! complete control plane or none.
 
 use super::{
     data_dir, orphans,
@@ -18,7 +19,10 @@ use mainstay_control::{
 };
 use mainstay_drivers::{
     install::Distribution,
-    storage::{FoundBackup, FoundRepository, Holds, Place, StorageSpec, Versions, not_opened, refuse_unread_successor},
+    storage::{
+        FoundBackup, FoundRepository, Holds, Place, StorageSpec, Versions, not_opened,
+        refuse_unread_successor,
+    },
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret};
 use mainstay_storages::{Borg, OpenStorages, ReadOnly};
@@ -38,7 +42,8 @@ pub(super) const STAGING: &str = "recovering";
 /// How long the server in this process may take to stop.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Every kind of storage, without a data directory: what a tool needs of one is in a temporary place.
+/// Every kind of storage, without a data directory: what a tool needs of one is in a temporary
+/// place.
 pub(super) struct Opened {
     pub storages: OpenStorages,
     _scratch: tempfile::TempDir,
@@ -48,7 +53,10 @@ pub(super) struct Opened {
 pub(super) fn open_storages(read_only: ReadOnly) -> Result<Opened> {
     let scratch = tempfile::Builder::new().prefix("mainstay-recover-").tempdir()?;
     let borg = Borg::new(up::open_runtime(scratch.path())?, scratch.path().join("borg"));
-    Ok(Opened { storages: OpenStorages::new().with_read_only(Some(read_only)).with_borg(borg), _scratch: scratch })
+    Ok(Opened {
+        storages: OpenStorages::new().with_read_only(Some(read_only)).with_borg(borg),
+        _scratch: scratch,
+    })
 }
 
 pub(crate) async fn look(spec: &StorageSpec, key: &Secret) -> Result<Vec<FoundRepository>> {
@@ -69,7 +77,8 @@ pub struct Rebuilt {
     pub warnings: Vec<String>,
 }
 
-/// The backup that [`rebuild`] would use and its warning, or why it would refuse. Nothing is written.
+/// The backup that [`rebuild`] would use and its warning, or why it would refuse. Nothing is
+/// written.
 pub(crate) async fn plan_rebuild(
     spec: &StorageSpec,
     key: &Secret,
@@ -85,7 +94,10 @@ pub(crate) async fn plan_rebuild(
 /// Every key opens such a storage, so nothing proves who wrote what is there.
 pub(super) fn refuse_unencrypted(spec: &StorageSpec) -> Result<()> {
     match spec.place {
-        Place::Snapshot { .. } => Err(Error::invalid("from", "Mainstay never backs itself up to a reflink storage; use another storage")),
+        Place::Snapshot { .. } => Err(Error::invalid(
+            "from",
+            "Mainstay never backs itself up to a reflink storage; use another storage",
+        )),
         _ => Ok(()),
     }
 }
@@ -106,16 +118,23 @@ pub(crate) async fn rebuild(kit: &Kit, backup: Option<&str>, dir: &Path) -> Resu
     Ok(Rebuilt { data_dir: dir, backup: staged.backup, settled, has_ca, warnings: staged.warnings })
 }
 
-/// The newest copy of the one control plane there is; with several in the place one has to be named.
+/// The newest copy of the one control plane there is; with several in the place one has to be
+/// named.
 pub(super) fn choose<'a>(
     found: &'a [FoundRepository],
     key: &Secret,
     backup: Option<&str>,
 ) -> Result<(&'a FoundRepository, &'a FoundBackup)> {
-    let good = found.iter().filter(|r| r.holds == Holds::ControlPlane).flat_map(|r| r.backups.iter().map(move |b| (r, b)));
+    let good = found
+        .iter()
+        .filter(|r| r.holds == Holds::ControlPlane)
+        .flat_map(|r| r.backups.iter().map(move |b| (r, b)));
     let good: Vec<_> = good.filter(|(_, b)| b.error.is_none()).collect();
     if let Some(id) = backup.filter(|_| !good.is_empty()) {
-        return good.into_iter().find(|(_, b)| b.backup.as_str() == id).ok_or_else(|| Error::not_found("backup", id));
+        return good
+            .into_iter()
+            .find(|(_, b)| b.backup.as_str() == id)
+            .ok_or_else(|| Error::not_found("backup", id));
     }
     let mut newest: Vec<(&FoundRepository, &FoundBackup)> = Vec::new();
     for one in good {
@@ -127,11 +146,15 @@ pub(super) fn choose<'a>(
         [] => {
             let also = not_opened(found);
             let mut e = Error::not_found("control plane", "any");
-            e.message = format!("the storage has no backup of Mainstay itself that this key opens{also}");
+            e.message =
+                format!("the storage has no backup of Mainstay itself that this key opens{also}");
             Err(e.with_hint(recover_advice::for_control_plane(key)))
         }
         several => {
-            let named: Vec<String> = several.iter().map(|(_, b)| format!("{} (of {})", b.backup, b.created_at)).collect();
+            let named: Vec<String> = several
+                .iter()
+                .map(|(_, b)| format!("{} (of {})", b.backup, b.created_at))
+                .collect();
             let why = format!(
                 "the storage has backups of {} Mainstay installations; choose one with --backup: {}",
                 named.len(),
@@ -148,11 +171,15 @@ pub(super) fn refuse_another(dir: &Path) -> Result<()> {
     if !dir.join(DATABASE).exists() && !dir.join(mainstay_agent::STANDBY).exists() {
         return Ok(());
     }
-    let why = format!("{} already has the data of a Mainstay, which is not overwritten; use an empty --data-dir", dir.display());
+    let why = format!(
+        "{} already has the data of a Mainstay, which is not overwritten; use an empty --data-dir",
+        dir.display()
+    );
     Err(Error::conflict(ErrorCode::DataDirUsed, why))
 }
 
-/// Removes what a recovery that was killed left in a data directory that is locked: there are keys in it.
+/// Removes what a recovery that was killed left in a data directory that is locked: there are keys
+/// in it.
 pub fn tidy(dir: &Path) -> Result<()> {
     remove(&dir.join(STAGING))
 }
@@ -164,8 +191,8 @@ pub(super) fn remove(staging: &Path) -> Result<()> {
     }
 }
 
-/// Other hosts and clients trust only this CA. One that an empty installation has made here is kept beside it. Returns whether there
-/// is a CA now that they may know.
+/// Other hosts and clients trust only this CA. One that an empty installation has made here is kept
+/// beside it. Returns whether there is a CA now that they may know.
 fn publish_ca(staging: &Path, tls: &Path) -> Result<bool> {
     if !CA.iter().all(|name| staging.join(name).exists()) {
         return Ok(CA.iter().all(|name| tls.join(name).exists()));
@@ -182,7 +209,8 @@ fn publish_ca(staging: &Path, tls: &Path) -> Result<bool> {
     Ok(true)
 }
 
-/// The database last: with it the control plane is there. Returns whether there is a CA that other hosts may know.
+/// The database last: with it the control plane is there. Returns whether there is a CA that other
+/// hosts may know.
 pub(super) fn publish(dir: &Path) -> Result<bool> {
     let staging = &dir.join(STAGING);
     let has_ca = publish_ca(staging, &super::tls::authority_dir(dir))?;
@@ -192,11 +220,14 @@ pub(super) fn publish(dir: &Path) -> Result<bool> {
     if !agent.join(INSTALLATION).exists() {
         std::fs::rename(staging.join(INSTALLATION), agent.join(INSTALLATION))?;
     }
-    if dir.join(KEY).exists() && std::fs::read(dir.join(KEY))? != std::fs::read(staging.join(KEY))? {
+    if dir.join(KEY).exists() && std::fs::read(dir.join(KEY))? != std::fs::read(staging.join(KEY))?
+    {
         std::fs::rename(dir.join(KEY), dir.join("key.before-recovery"))?;
     }
     std::fs::copy(staging.join(KEY), staging.join("key.new"))?;
-    for (from, to) in [(staging.join("key.new"), dir.join(KEY)), (staging.join(DATABASE), dir.join(DATABASE))] {
+    for (from, to) in
+        [(staging.join("key.new"), dir.join(KEY)), (staging.join(DATABASE), dir.join(DATABASE))]
+    {
         File::open(&from)?.sync_all()?;
         std::fs::rename(&from, &to)?;
         File::open(dir)?.sync_all()?;
@@ -205,11 +236,20 @@ pub(super) fn publish(dir: &Path) -> Result<bool> {
     Ok(has_ca)
 }
 
-/// Refuses where the engine of a cluster is not installed here, as `up` would find it, and cannot be installed; where it is not known
-/// which one that is, where there is none at all.
-pub(crate) async fn refuse_missing_engine(wanted: Option<(&str, &str)>, config: &up::Config) -> Result<()> {
+/// Refuses where the engine of a cluster is not installed here, as `up` would find it, and cannot
+/// be installed; where it is not known which one that is, where there is none at all.
+pub(crate) async fn refuse_missing_engine(
+    wanted: Option<(&str, &str)>,
+    config: &up::Config,
+) -> Result<()> {
     let uploaded = Installs::cache_in(&config.data_dir.join("engines")).entries();
-    let builds: Vec<_> = config.catalogue.builds.iter().chain(&uploaded).filter(|build| build.arch == ARCH).collect();
+    let builds: Vec<_> = config
+        .catalogue
+        .builds
+        .iter()
+        .chain(&uploaded)
+        .filter(|build| build.arch == ARCH)
+        .collect();
     let scratch = tempfile::Builder::new().prefix("mainstay-engines-").tempdir()?;
     let runtime = up::open_runtime(scratch.path())?;
     let mut missing = vec![];
@@ -218,23 +258,47 @@ pub(crate) async fn refuse_missing_engine(wanted: Option<(&str, &str)>, config: 
         if wanted.is_some_and(|(name, _)| name != info.name) {
             continue;
         }
-        let found: Vec<String> = engine.discover(runtime.as_ref(), &config.engine_dirs).await.into_iter().map(|i| i.version).collect();
+        let found: Vec<String> = engine
+            .discover(runtime.as_ref(), &config.engine_dirs)
+            .await
+            .into_iter()
+            .map(|i| i.version)
+            .collect();
         let major = |version: &str| version.split('.').next().map(String::from);
-        let installable = builds.iter().filter(|build| build.name == info.name).map(|build| &build.version);
-        if found.iter().chain(installable).any(|here| wanted.is_none_or(|(_, version)| major(here) == major(version))) {
+        let installable =
+            builds.iter().filter(|build| build.name == info.name).map(|build| &build.version);
+        if found
+            .iter()
+            .chain(installable)
+            .any(|here| wanted.is_none_or(|(_, version)| major(here) == major(version)))
+        {
             return Ok(());
         }
-        let version = wanted.and_then(|(_, version)| major(version)).map(|v| format!(" {v}")).unwrap_or_default();
-        let others = if found.is_empty() { String::new() } else { format!(" (installed: {})", found.join(", ")) };
+        let version = wanted
+            .and_then(|(_, version)| major(version))
+            .map(|v| format!(" {v}"))
+            .unwrap_or_default();
+        let others = if found.is_empty() {
+            String::new()
+        } else {
+            format!(" (installed: {})", found.join(", "))
+        };
         missing.push(format!(
             "{}{version} is not installed on this host{others}: {}",
             info.title,
             info.advice(Distribution::of_this_machine(), false).hint
         ));
     }
-    let why = format!("{}. For unpacked packages, use --engine-dir or MAINSTAY_ENGINE_DIRS", missing.join("; "));
+    let why = format!(
+        "{}. For unpacked packages, use --engine-dir or MAINSTAY_ENGINE_DIRS",
+        missing.join("; ")
+    );
     // An engine that only another version of Mainstay knows is refused with its name, later.
-    if missing.is_empty() { Ok(()) } else { Err(Error::conflict(ErrorCode::EngineNotInstalled, why)) }
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(Error::conflict(ErrorCode::EngineNotInstalled, why))
+    }
 }
 
 /// Ends the gateway of a data directory that has no database.
@@ -268,7 +332,11 @@ impl Server {
         });
         let task = tokio::spawn(serving);
         let Ok((address, app)) = told.await else {
-            return Err(task.await.map_err(Error::internal)?.err().unwrap_or_else(|| Error::internal("the server stopped immediately")));
+            return Err(task
+                .await
+                .map_err(Error::internal)?
+                .err()
+                .unwrap_or_else(|| Error::internal("the server stopped immediately")));
         };
         let token = std::fs::read_to_string(up::token_path(dir))?.trim().to_string();
         Ok(Server { address: format!("http://{address}"), token, app, shutdown, task })
@@ -278,6 +346,8 @@ impl Server {
     pub async fn stop(self) -> Result<()> {
         self.shutdown.cancel();
         let ended = tokio::time::timeout(PATIENCE, self.task).await;
-        ended.map_err(|_| Error::timed_out("the server did not stop in time"))?.map_err(Error::internal)?
+        ended
+            .map_err(|_| Error::timed_out("the server did not stop in time"))?
+            .map_err(Error::internal)?
     }
 }

@@ -22,13 +22,20 @@ pub fn for_control_plane(key: &Secret) -> String {
 pub const FOR_CLUSTERS: &str = "the control-plane kit opens no backups of clusters: use --all, which brings back Mainstay and all \
                                 clusters, or use the recovery key of a cluster's project";
 
-/// The warning for a backup of Mainstay itself that this key has opened. It depends on the key, as anything in the storage may be forged.
+/// The warning for a backup of Mainstay itself that this key has opened. It depends on the key, as
+/// anything in the storage may be forged.
 pub fn warning(found: &[FoundRepository], key: &Secret) -> Option<String> {
     if control_plane_key::is_key(key) {
         return None;
     }
-    let has_newer = found.iter().any(|r| !r.opens && !r.unchecked && control_plane_key::is_repository(&r.cluster));
-    let newer = if has_newer { "The storage also has backups of a newer version. They need" } else { "Backups of newer versions need" };
+    let has_newer = found
+        .iter()
+        .any(|r| !r.opens && !r.unchecked && control_plane_key::is_repository(&r.cluster));
+    let newer = if has_newer {
+        "The storage also has backups of a newer version. They need"
+    } else {
+        "Backups of newer versions need"
+    };
     Some(format!(
         "a project's key opens only backups that an earlier version of Mainstay made of itself, and everybody who has that key could have \
          forged them. {newer} {KIT}; use that kit if you have it"

@@ -1,7 +1,8 @@
-//! A rehearsal: the disaster recovery from a kit and its off-site storages, in a scratch directory that is deleted afterwards.
+//! A rehearsal: the disaster recovery from a kit and its off-site storages, in a scratch directory
+//! that is deleted afterwards.
 //!
-//! It has an identity of its own, storages that refuse every write, no network to other hosts and no background tasks. So it is safe
-//! beside the installation that it recovers.
+//! It has an identity of its own, storages that refuse every write, no network to other hosts and
+//! no background tasks. So it is safe beside the installation that it recovers.
 
 use super::{
     data_dir, disaster, down,
@@ -41,21 +42,32 @@ pub struct Request {
     pub kit: Kit,
     pub backup: Option<String>,
     pub options: Options,
-    /// The scratch directory is made in its data directory, which may be that of a running Mainstay.
+    /// The scratch directory is made in its data directory, which may be that of a running
+    /// Mainstay.
     pub config: up::Config,
     /// The data directory whose downloaded builds are used.
     pub builds_from: PathBuf,
 }
 
 /// `None` if it was cancelled. An error only if the scratch directory cannot be made or deleted.
-pub(crate) async fn run(request: &Request, watcher: &dyn Watcher, cancel: &CancellationToken) -> Result<Option<Rehearsal>> {
+pub(crate) async fn run(
+    request: &Request,
+    watcher: &dyn Watcher,
+    cancel: &CancellationToken,
+) -> Result<Option<Rehearsal>> {
     let scratch = data_dir::prepare(&request.config.data_dir.join(SCRATCH))?;
-    let running = |_| Error::conflict(ErrorCode::Locked, format!("another rehearsal is running in {}", scratch.display()));
+    let running = |_| {
+        Error::conflict(
+            ErrorCode::Locked,
+            format!("another rehearsal is running in {}", scratch.display()),
+        )
+    };
     let _lock = data_dir::Lock::take(&scratch).map_err(running)?;
     let dir = scratch.join("data");
     clean_up(&dir).await?;
     let mut report = blank_report(up::now());
-    let ended = cancel.run_until_cancelled(Box::pin(rehearse(request, &dir, &mut report, watcher))).await;
+    let ended =
+        cancel.run_until_cancelled(Box::pin(rehearse(request, &dir, &mut report, watcher))).await;
     report.seconds = up::now().seconds_since(report.started_at);
     clean_up(&dir).await?;
     recover::remove(&scratch)?;
@@ -81,31 +93,49 @@ fn blank_report(started_at: Time) -> Rehearsal {
     }
 }
 
-async fn rehearse(request: &Request, dir: &Path, report: &mut Rehearsal, watcher: &dyn Watcher) -> Result<()> {
+async fn rehearse(
+    request: &Request,
+    dir: &Path,
+    report: &mut Rehearsal,
+    watcher: &dyn Watcher,
+) -> Result<()> {
     if request.kit.storages.is_empty() {
         let why = "the kit names no off-site storage; add one with `mainstay storage add`, and save the kit again";
         return Err(Error::conflict(ErrorCode::NoBackups, why));
     }
     let read_only = ReadOnly::default();
     let opened = recover::open_storages(read_only.clone())?;
-    let candidates = own_backup::find(&opened.storages, &request.kit, request.backup.as_deref()).await?;
+    let candidates =
+        own_backup::find(&opened.storages, &request.kit, request.backup.as_deref()).await?;
     let mut staged = candidates.fetch(&opened.storages, &request.kit, dir).await?;
     let storage = staged.storage_name().await;
-    (report.storage, report.control_plane_as_of) = (Some(storage.clone()), Some(staged.backup.created_at));
-    watcher.note(&format!("Mainstay's own data of {} comes from storage {storage}", staged.backup.created_at));
+    (report.storage, report.control_plane_as_of) =
+        (Some(storage.clone()), Some(staged.backup.created_at));
+    watcher.note(&format!(
+        "Mainstay's own data of {} comes from storage {storage}",
+        staged.backup.created_at
+    ));
     prepare::isolate(&staged.store).await?;
     staged.settle(&opened.storages, &request.kit, dir).await?;
     let unknown = disaster::unknown_clusters(&staged).await?;
-    report.warnings = staged.warnings.into_iter().chain(unknown.into_iter().filter_map(|cluster| cluster.reason)).collect();
+    report.warnings = staged
+        .warnings
+        .into_iter()
+        .chain(unknown.into_iter().filter_map(|cluster| cluster.reason))
+        .collect();
     data_dir::prepare(dir)?;
     borrow_builds(&request.builds_from, dir)?;
-    let config = up::Config { data_dir: dir.into(), read_only: Some(read_only), ..request.config.clone() };
+    let config =
+        up::Config { data_dir: dir.into(), read_only: Some(read_only), ..request.config.clone() };
     let agent = serve_agent(&config, dir, None).await?;
     let parts = Parts {
         store: staged.store.clone(),
         agent: mainstay_rpc::Agent::on_socket(agent.socket.clone())?,
         clock: Arc::new(SystemClock),
-        options: mainstay_control::Options { default_storage: up::local_storage(dir), ..Default::default() },
+        options: mainstay_control::Options {
+            default_storage: up::local_storage(dir),
+            ..Default::default()
+        },
         runner_options: RunnerOptions::default(),
         // Only tasks and other operations than a restore test use these.
         notifiers: Arc::new(mainstay_notifiers::OpenNotifiers),
@@ -124,9 +154,12 @@ async fn rehearse(request: &Request, dir: &Path, report: &mut Rehearsal, watcher
     clusters.map(|clusters| report.clusters = clusters)
 }
 
-/// Packages that an installation has downloaded are not downloaded again. They are only linked, and never changed.
+/// Packages that an installation has downloaded are not downloaded again. They are only linked, and
+/// never changed.
 fn borrow_builds(from: &Path, to: &Path) -> Result<()> {
-    let Ok(files) = std::fs::read_dir(Installs::cache_in(&from.join("engines")).dir()) else { return Ok(()) };
+    let Ok(files) = std::fs::read_dir(Installs::cache_in(&from.join("engines")).dir()) else {
+        return Ok(());
+    };
     let cache = Installs::cache_in(&to.join("engines"));
     std::fs::create_dir_all(cache.dir())?;
     for file in files.flatten().filter(|file| file.path().is_file()) {
@@ -158,11 +191,19 @@ impl Watcher for Log {
     fn progress(&self, _: View) {}
 }
 
-/// Runs the rehearsals that are requested or scheduled. The task ends after `shutdown`, when it has cleaned up.
-pub(super) fn start(app: Arc<App>, config: up::Config, shutdown: CancellationToken) -> JoinHandle<()> {
+/// Runs the rehearsals that are requested or scheduled. The task ends after `shutdown`, when it has
+/// cleaned up.
+pub(super) fn start(
+    app: Arc<App>,
+    config: up::Config,
+    shutdown: CancellationToken,
+) -> JoinHandle<()> {
     tokio::spawn(async move {
         if let Err(e) = record_interrupted(&app, &config).await {
-            tracing::warn!(inside = e.inside, "could not clean up after an interrupted rehearsal: {e}");
+            tracing::warn!(
+                inside = e.inside,
+                "could not clean up after an interrupted rehearsal: {e}"
+            );
         }
         while shutdown.run_until_cancelled(tokio::time::sleep(POLL)).await.is_some() {
             if let Err(e) = run_if_due(&app, &config, &shutdown).await {
@@ -185,7 +226,9 @@ async fn run_if_due(app: &App, config: &up::Config, shutdown: &CancellationToken
     }
     let started_at = up::now();
     let ran = async { run(&own_request(app, config).await?, &Log, shutdown).await }.await;
-    let Some(report) = ran.unwrap_or_else(|e| Some(Rehearsal { error: Some(e.to_string()), ..blank_report(started_at) })) else {
+    let Some(report) = ran.unwrap_or_else(|e| {
+        Some(Rehearsal { error: Some(e.to_string()), ..blank_report(started_at) })
+    }) else {
         return Ok(());
     };
     rehearsals::record(app, report).await
@@ -193,6 +236,16 @@ async fn run_if_due(app: &App, config: &up::Config, shutdown: &CancellationToken
 
 async fn own_request(app: &App, config: &up::Config) -> Result<Request> {
     let (_, kit) = control_plane_kit::make(app).await?;
-    let kit = Kit { key: kit.key, made_at: Some(kit.made_at), storages: self_backup::offsite_specs(app).await? };
-    Ok(Request { kit, backup: None, options: Options::default(), config: config.clone(), builds_from: config.data_dir.clone() })
+    let kit = Kit {
+        key: kit.key,
+        made_at: Some(kit.made_at),
+        storages: self_backup::offsite_specs(app).await?,
+    };
+    Ok(Request {
+        kit,
+        backup: None,
+        options: Options::default(),
+        config: config.clone(),
+        builds_from: config.data_dir.clone(),
+    })
 }

@@ -1,5 +1,6 @@
-//! Decides whether this process is the first host or only an agent. With a `Seat` (the control plane's database is in PostgreSQL) the role
-//! can change. The process then restarts in the other role as after a crash, and databases and endpoints keep running.
+//! Decides whether this process is the first host or only an agent. With a `Seat` (the control
+//! plane's database is in PostgreSQL) the role can change. The process then restarts in the other
+//! role as after a crash, and databases and endpoints keep running.
 
 use super::{data_dir, data_disk, member, outlive_hangups, seat::Seat, shutdown_on_signals, up};
 use mainstay_gateway::boot_time;
@@ -26,10 +27,13 @@ pub(crate) async fn run(config: up::Config) -> Result<()> {
     outlive_hangups()?;
     let program = std::env::current_exe()?;
     let shutdown = shutdown_on_signals()?;
-    let Some(waited) = shutdown.run_until_cancelled(data_disk::wait(&config.data_dir)).await else { return Ok(()) };
+    let Some(waited) = shutdown.run_until_cancelled(data_disk::wait(&config.data_dir)).await else {
+        return Ok(());
+    };
     waited?;
     data_disk::remember(&config.data_dir);
-    let (seat, term) = match config.store_file.is_some() || Seat::read(&config.data_dir)?.is_some() {
+    let (seat, term) = match config.store_file.is_some() || Seat::read(&config.data_dir)?.is_some()
+    {
         true => resume(&config).await?,
         false => (None, None),
     };
@@ -62,10 +66,15 @@ pub(crate) async fn run(config: up::Config) -> Result<()> {
     };
     tracing::warn!("{why}");
     #[allow(clippy::disallowed_methods, reason = "it replaces this process, and starts no child")]
-    Err(std::process::Command::new(program).args(std::env::args_os().skip(1)).env(BEGUN, begun).exec().into())
+    Err(std::process::Command::new(program)
+        .args(std::env::args_os().skip(1))
+        .env(BEGUN, begun)
+        .exec()
+        .into())
 }
 
-/// The term that this host began last. A copy of the machine has it too, so every start begins another.
+/// The term that this host began last. A copy of the machine has it too, so every start begins
+/// another.
 fn term_file(data_dir: &Path) -> PathBuf {
     data_dir.join("agent/term")
 }
@@ -79,7 +88,9 @@ struct Begun {
 async fn take(lease: &Lease, seen: &Beat, data_dir: &Path) -> Option<Begun> {
     let at = boot_time();
     let term = timeout(ATTEMPT, lease.take(seen)).await.ok()?.ok()??;
-    data_dir::write_secret(&term_file(data_dir), term.to_string().as_bytes()).ok().map(|()| Begun { term, at })
+    data_dir::write_secret(&term_file(data_dir), term.to_string().as_bytes())
+        .ok()
+        .map(|()| Begun { term, at })
 }
 
 fn begun_before_restart() -> Option<Begun> {
@@ -88,20 +99,27 @@ fn begun_before_restart() -> Option<Begun> {
     Some(Begun { term: term.parse().ok()?, at: at.parse().ok()? })
 }
 
-/// An attempt that has to log in first gets more time: one that is cut short would have to begin with the login again.
+/// An attempt that has to log in first gets more time: one that is cut short would have to begin
+/// with the login again.
 fn attempt(is_connected: bool) -> Duration {
     if is_connected { ATTEMPT } else { Duration::from_millis(LEADS_FOR) }
 }
 
-/// A host goes on leading if no other has taken over since. It does not wait for the store: its nodes need their agent.
+/// A host goes on leading if no other has taken over since. It does not wait for the store: its
+/// nodes need their agent.
 async fn resume(config: &up::Config) -> Result<(Option<Seat>, Option<Begun>)> {
     let dir = data_dir::prepare(&config.data_dir)?;
     let _lock = data_dir::Lock::take(&dir)?;
     data_dir::private(&dir.join("agent"))?;
     let Some(seat) = Seat::prepare(config, &dir).await? else { return Ok((None, None)) };
     let lease = Lease::at(seat.shared.url.reveal())?;
-    let last = std::fs::read_to_string(term_file(&dir)).ok().and_then(|term| term.parse().ok()).unwrap_or(0);
-    if let Some(begun) = begun_before_restart().filter(|begun| begun.term == last && boot_time() < begun.at + LEADS_FOR) {
+    let last = std::fs::read_to_string(term_file(&dir))
+        .ok()
+        .and_then(|term| term.parse().ok())
+        .unwrap_or(0);
+    if let Some(begun) = begun_before_restart()
+        .filter(|begun| begun.term == last && boot_time() < begun.at + LEADS_FOR)
+    {
         return Ok((Some(seat), Some(begun)));
     }
     let term = match timeout(ATTEMPT, lease.look()).await {
@@ -131,7 +149,8 @@ async fn keep(lease: Lease, term: i64, mut confirmed: u64) -> &'static str {
     }
 }
 
-/// Returns when this host has begun a term. A host becomes a standby, or stops being one, while it runs.
+/// Returns when this host has begun a term. A host becomes a standby, or stops being one, while it
+/// runs.
 async fn stand_by(data_dir: &Path) -> Begun {
     let mut connected = None;
     let mut seen = None::<(Beat, u64)>;
@@ -140,15 +159,25 @@ async fn stand_by(data_dir: &Path) -> Begun {
         sleep(EVERY).await;
         let Ok(Some(Seat { own, shared })) = Seat::read(data_dir) else { continue };
         let known = connected.take().filter(|(url, _)| *url == shared.url);
-        connected = known.or_else(|| Some((shared.url.clone(), Lease::at(shared.url.reveal()).ok()?)));
+        connected =
+            known.or_else(|| Some((shared.url.clone(), Lease::at(shared.url.reveal()).ok()?)));
         let Some((_, lease)) = &connected else { continue };
-        let looked = timeout(attempt(seen.is_some()), async { lease.watch(&own.host).await.and(lease.look().await) }).await;
-        let looked = looked.unwrap_or_else(|_| Err(Error::timed_out("no answer"))).map_err(|e| e.inside.unwrap_or(e.message));
+        let looked = timeout(attempt(seen.is_some()), async {
+            lease.watch(&own.host).await.and(lease.look().await)
+        })
+        .await;
+        let looked = looked
+            .unwrap_or_else(|_| Err(Error::timed_out("no answer")))
+            .map_err(|e| e.inside.unwrap_or(e.message));
         if std::mem::replace(&mut trouble, looked.clone().err()) != trouble {
-            trouble.iter().for_each(|why| tracing::warn!("this standby does not reach Mainstay's database: {why}"));
+            trouble.iter().for_each(|why| {
+                tracing::warn!("this standby does not reach Mainstay's database: {why}")
+            });
         }
         // After an outage of the store, the last leader gets the whole time to go on.
-        seen = looked.ok().map(|beat| seen.take().filter(|(before, _)| *before == beat).unwrap_or((beat, boot_time())));
+        seen = looked.ok().map(|beat| {
+            seen.take().filter(|(before, _)| *before == beat).unwrap_or((beat, boot_time()))
+        });
         let last = std::fs::read_to_string(term_file(data_dir)).unwrap_or_default();
         if let Some((beat, since)) = &seen
             && (beat.term().to_string() == last || boot_time() > since + STALE_AFTER)

@@ -1,11 +1,13 @@
-//! The seat: the settings and secrets that a host needs to run the control plane when Mainstay's database is in PostgreSQL. The first host
-//! creates the seat and gives it to its standbys.
+//! The seat: the settings and secrets that a host needs to run the control plane when Mainstay's
+//! database is in PostgreSQL. The first host creates the seat and gives it to its standbys.
 
 use super::{data_dir, member, tls, up};
 use mainstay_agent::{DATABASE, STANDBY};
 use mainstay_control::requests::hosts::first;
 use mainstay_gateway::Authority;
-use mainstay_model::{Error, ErrorCode, HostId, Result, Seal, Secret, fleet::Standby, leader::EtcdLogin, text};
+use mainstay_model::{
+    Error, ErrorCode, HostId, Result, Seal, Secret, fleet::Standby, leader::EtcdLogin, text,
+};
 use mainstay_rpc::verbs::peers::Ticket;
 use mainstay_store::{
     Sealer, Store,
@@ -48,13 +50,19 @@ pub struct Shared {
 }
 
 fn ca_files(data_dir: &Path) -> [PathBuf; 2] {
-    [Authority::certificate_file, Authority::key_file].map(|file| file(&tls::authority_dir(data_dir)))
+    [Authority::certificate_file, Authority::key_file]
+        .map(|file| file(&tls::authority_dir(data_dir)))
 }
 
 impl Seat {
     pub fn read(data_dir: &Path) -> Result<Option<Seat>> {
         let file = data_dir.join(STANDBY);
-        let damaged = |_| Error::integrity(format!("{} is damaged; if another host leads, delete the file", file.display()));
+        let damaged = |_| {
+            Error::integrity(format!(
+                "{} is damaged; if another host leads, delete the file",
+                file.display()
+            ))
+        };
         let own: Standby = match std::fs::read(&file) {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             read => serde_json::from_slice(&read?).map_err(damaged)?,
@@ -79,14 +87,17 @@ impl Seat {
             (None, None) => return Ok(None),
             // It may have been the first host once, and its nodes need their agent.
             (None, Some(_)) if member::has_joined(data_dir) => {
-                tracing::warn!("--store-file is ignored on an agent; to make it a standby, run `mainstay host set NAME --standby on`");
+                tracing::warn!(
+                    "--store-file is ignored on an agent; to make it a standby, run `mainstay host set NAME --standby on`"
+                );
                 return Ok(None);
             }
             (None, Some(url)) => share(config, data_dir, url).await?,
             (Some(seat), None) if !seat.is_set_by(config) => return Ok(Some(seat)),
             (Some(mut seat), Some(url)) if !seat.is_set_by(config) => {
                 seat.shared.url = url;
-                seat.own.shared = Secret::new(serde_json::to_string(&seat.shared).map_err(Error::internal)?);
+                seat.own.shared =
+                    Secret::new(serde_json::to_string(&seat.shared).map_err(Error::internal)?);
                 seat
             }
             (Some(Seat { own, shared }), url) => {
@@ -94,15 +105,32 @@ impl Seat {
                 Seat::of(config, own, url.unwrap_or(shared.url), shared.key, shared.ca)?
             }
         };
-        data_dir::write_secret(&data_dir.join(STANDBY), &serde_json::to_vec(&seat.own).map_err(Error::internal)?)?;
+        data_dir::write_secret(
+            &data_dir.join(STANDBY),
+            &serde_json::to_vec(&seat.own).map_err(Error::internal)?,
+        )?;
         if data_dir.join(DATABASE).exists() {
             std::fs::rename(data_dir.join(DATABASE), data_dir.join(format!("{DATABASE}.moved")))?;
         }
         Ok(Some(seat))
     }
 
-    fn of(config: &up::Config, own: Standby, url: Secret, key: Secret, ca: [Secret; 2]) -> Result<Seat> {
-        let up::Config { listen, public_url, log_spool_bytes, copy_again_after, storage_roots, etcd, .. } = config.clone();
+    fn of(
+        config: &up::Config,
+        own: Standby,
+        url: Secret,
+        key: Secret,
+        ca: [Secret; 2],
+    ) -> Result<Seat> {
+        let up::Config {
+            listen,
+            public_url,
+            log_spool_bytes,
+            copy_again_after,
+            storage_roots,
+            etcd,
+            ..
+        } = config.clone();
         let origin = own.host.clone();
         let has_endpoint_address = config.endpoint_address.is_some();
         let origin_dir = (data_dir::resolve(&config.data_dir)?, own.name.clone());
@@ -122,7 +150,13 @@ impl Seat {
             storage_roots,
             etcd,
         };
-        Ok(Seat { own: Standby { shared: Secret::new(serde_json::to_string(&shared).map_err(Error::internal)?), ..own }, shared })
+        Ok(Seat {
+            own: Standby {
+                shared: Secret::new(serde_json::to_string(&shared).map_err(Error::internal)?),
+                ..own
+            },
+            shared,
+        })
     }
 
     /// The data directory and the name of the origin, if that is another host.
@@ -137,10 +171,12 @@ impl Seat {
 
     pub fn sealer(&self) -> Result<Sealer> {
         let key = hex::decode(self.shared.key.reveal()).ok().and_then(|key| key.try_into().ok());
-        key.map(Sealer::from_key).ok_or_else(|| Error::integrity("the key of Mainstay's database is damaged"))
+        key.map(Sealer::from_key)
+            .ok_or_else(|| Error::integrity("the key of Mainstay's database is damaged"))
     }
 
-    /// Makes the data directory that of the first host, and returns the flags for that: those of the origin, with this host's address.
+    /// Makes the data directory that of the first host, and returns the flags for that: those of
+    /// the origin, with this host's address.
     pub fn lead(&self, own: up::Config, data_dir: &Path) -> Result<up::Config> {
         let shared = self.shared.clone();
         let address = self.own.address;
@@ -148,9 +184,20 @@ impl Seat {
             return Ok(own);
         }
         data_dir::private(&tls::authority_dir(data_dir))?;
-        ca_files(data_dir).iter().zip(&shared.ca).try_for_each(|(file, pem)| data_dir::write_secret(file, pem.reveal().as_bytes()))?;
+        ca_files(data_dir)
+            .iter()
+            .zip(&shared.ca)
+            .try_for_each(|(file, pem)| data_dir::write_secret(file, pem.reveal().as_bytes()))?;
         let is_same = shared.listen.ip().is_loopback() || shared.listen.ip().is_unspecified();
-        let Shared { shared_address, public_url, log_spool_bytes, copy_again_after, storage_roots, etcd, .. } = shared;
+        let Shared {
+            shared_address,
+            public_url,
+            log_spool_bytes,
+            copy_again_after,
+            storage_roots,
+            etcd,
+            ..
+        } = shared;
         Ok(up::Config {
             listen: if is_same { shared.listen } else { (address, shared.listen.port()).into() },
             endpoint_address: shared.has_endpoint_address.then_some(address),
@@ -200,14 +247,26 @@ async fn share(config: &up::Config, data_dir: &Path, url: Secret) -> Result<Seat
     tokio::join!(file.close(), shared.close());
     let first = first?;
     Authority::open(&tls::authority_dir(data_dir), up::now())?;
-    let [certificate, private] = ca_files(data_dir).map(|file| std::fs::read_to_string(file).map(Secret::new));
-    let name = if first.name.is_empty() { rustix::system::uname().nodename().to_string_lossy().into_owned() } else { first.name };
+    let [certificate, private] =
+        ca_files(data_dir).map(|file| std::fs::read_to_string(file).map(Secret::new));
+    let name = if first.name.is_empty() {
+        rustix::system::uname().nodename().to_string_lossy().into_owned()
+    } else {
+        first.name
+    };
     let address = first.address.ok_or_else(|| Error::internal("the first host has no address"))?;
     tracing::info!("Mainstay's database was copied to PostgreSQL");
-    Seat::of(config, Standby { host: first.id, name, address, shared: Secret::new("") }, url, key, [certificate?, private?])
+    Seat::of(
+        config,
+        Standby { host: first.id, name, address, shared: Secret::new("") },
+        url,
+        key,
+        [certificate?, private?],
+    )
 }
 
-/// An agent's own key for its files, and the store's for the tickets that the control plane gives other hosts.
+/// An agent's own key for its files, and the store's for the tickets that the control plane gives
+/// other hosts.
 pub struct BothKeys {
     pub own: Sealer,
     pub store: Sealer,

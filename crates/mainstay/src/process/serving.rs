@@ -1,4 +1,5 @@
-//! The agent of this process: it is opened with its runtime, gateway and storages, and served on a Unix socket.
+//! The agent of this process: it is opened with its runtime, gateway and storages, and served on a
+//! Unix socket.
 
 use super::{
     claim, data_dir, gateway,
@@ -47,7 +48,11 @@ impl Drop for Serving {
 }
 
 /// Opens the agent and serves it; what runs already is found again, never restarted.
-pub(super) async fn serve_agent(config: &up::Config, data_dir: &Path, seat: Option<&Seat>) -> Result<Serving> {
+pub(super) async fn serve_agent(
+    config: &up::Config,
+    data_dir: &Path,
+    seat: Option<&Seat>,
+) -> Result<Serving> {
     serve_agent_of(None, data_dir, config, seat).await
 }
 
@@ -59,16 +64,27 @@ pub(super) async fn serve_agent_of(
     seat: Option<&Seat>,
 ) -> Result<Serving> {
     let runtime = up::open_runtime(data_dir)?;
-    let gateways = GatewayProcesses::open(runtime.clone(), std::env::current_exe()?, data_dir, gateway::socket(data_dir)?).await?;
+    let gateways = GatewayProcesses::open(
+        runtime.clone(),
+        std::env::current_exe()?,
+        data_dir,
+        gateway::socket(data_dir)?,
+    )
+    .await?;
     let stop = CancellationToken::new();
     tokio::spawn(stop.clone().run_until_cancelled_owned(gateways.clone().keep()));
     let borg = mainstay_storages::Borg::new(runtime.clone(), data_dir.join("agent/borg"));
-    let own =
-        mainstay_storages::OpenStorages::new().with_read_only(config.read_only.clone()).with_borg(borg).with_nodes(data_dir.join("nodes"));
+    let own = mainstay_storages::OpenStorages::new()
+        .with_read_only(config.read_only.clone())
+        .with_borg(borg)
+        .with_nodes(data_dir.join("nodes"));
     let own = own.with_elsewhere(seat.and_then(Seat::elsewhere));
     let (storages, claims): (Arc<dyn Storages>, Option<Arc<dyn StorageClaims>>) = match &first {
         None => {
-            let guard = Arc::new(ClaimGuard::new(own.with_uploads(data_dir.join("agent/uploads")).with_scratch(data_dir.join("agent"))));
+            let guard = Arc::new(ClaimGuard::new(
+                own.with_uploads(data_dir.join("agent/uploads"))
+                    .with_scratch(data_dir.join("agent")),
+            ));
             (guard.clone(), Some(guard))
         }
         Some(first) => (Arc::new(BorrowedStorages(first.clone())), None),
@@ -115,7 +131,8 @@ pub(super) async fn serve_agent_of(
 
 fn start_failover(agent: &Arc<Agent>, stop: &CancellationToken) {
     let leading = tokio::spawn(stop.clone().run_until_cancelled_owned(agent.clone().lead()));
-    // An agent that answers, but takes no part in failover any more, is worse than one that is restarted.
+    // An agent that answers, but takes no part in failover any more, is worse than one that is
+    // restarted.
     tokio::spawn(async move {
         if leading.await.is_err_and(|e| e.is_panic()) {
             std::process::abort();

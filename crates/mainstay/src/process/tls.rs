@@ -1,8 +1,10 @@
-//! The certificate for HTTPS: supplied by the user, or signed by the installation's own CA. Also writes the gateway's TLS settings.
+//! The certificate for HTTPS: supplied by the user, or signed by the installation's own CA. Also
+//! writes the gateway's TLS settings.
 //!
-//! The CA is created once and stored in the data directory. The server's certificate is issued again at each start, for the server's
-//! current names. A browser must be told once to trust the CA, by its fingerprint. With `--acme`, clients that ask for the public name get
-//! the public certificate instead.
+//! The CA is created once and stored in the data directory. The server's certificate is issued
+//! again at each start, for the server's current names. A browser must be told once to trust the
+//! CA, by its fingerprint. With `--acme`, clients that ask for the public name get the public
+//! certificate instead.
 
 use super::up::{self, Config};
 use mainstay_gateway::{Authority, TlsNotes};
@@ -33,11 +35,17 @@ pub struct Served {
     pub acme: Option<Arc<Certificates>>,
 }
 
-/// `None` where plain HTTP is served: on loopback, and only where no certificate was given or is ordered.
+/// `None` where plain HTTP is served: on loopback, and only where no certificate was given or is
+/// ordered.
 pub fn prepare(config: &Config, data_dir: &Path, host_name: &str) -> Result<Option<Served>> {
     if let Some((cert, key)) = &config.tls {
         let (chain, key) = mainstay_gateway::read_certificate(cert, key)?;
-        return Ok(Some(Served { until: first_end(&chain)?, config: Arc::new(server(chain, key)?), own: None, acme: None }));
+        return Ok(Some(Served {
+            until: first_end(&chain)?,
+            config: Arc::new(server(chain, key)?),
+            own: None,
+            acme: None,
+        }));
     }
     if config.listen.ip().is_loopback() && config.acme.is_none() {
         return Ok(None);
@@ -53,7 +61,8 @@ pub fn prepare(config: &Config, data_dir: &Path, host_name: &str) -> Result<Opti
 }
 
 fn add_public_name(https: &mut ServerConfig, name: &str) -> Arc<Certificates> {
-    let certificates = Arc::new(Certificates::new(name.into(), https.cert_resolver.clone(), up::now));
+    let certificates =
+        Arc::new(Certificates::new(name.into(), https.cert_resolver.clone(), up::now));
     https.cert_resolver = certificates.clone();
     https.alpn_protocols.push(CHALLENGE_PROTOCOL.to_vec());
     certificates
@@ -64,14 +73,18 @@ pub fn authority_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("tls")
 }
 
-/// What the gateway needs to speak TLS with clients: the CA, and the notes that it reads again while it runs. Where the
-/// CA is damaged the endpoints go on without new certificates.
+/// What the gateway needs to speak TLS with clients: the CA, and the notes that it reads again
+/// while it runs. Where the CA is damaged the endpoints go on without new certificates.
 pub fn note_for_gateway(config: &Config, data_dir: &Path, host_name: &str) -> Result<()> {
     if let Err(e) = Authority::open(&authority_dir(data_dir), up::now()) {
         tracing::error!("endpoints of clusters get no new certificates: {e}");
     }
     let absolute = |file: &PathBuf| std::path::absolute(file);
-    let given = config.tls.as_ref().map(|(cert, key)| Ok::<_, Error>((absolute(cert)?, absolute(key)?))).transpose()?;
+    let given = config
+        .tls
+        .as_ref()
+        .map(|(cert, key)| Ok::<_, Error>((absolute(cert)?, absolute(key)?)))
+        .transpose()?;
     let names = names(config, host_name).into_iter().filter(|name| name.is_ascii()).collect();
     TlsNotes { names, given, clients: of_clients() }.write(&authority_dir(data_dir))
 }
@@ -90,15 +103,20 @@ pub fn of_clients() -> ClientTls {
 
 fn first_end(chain: &[CertificateDer<'_>]) -> Result<Time> {
     let end = |certificate: &CertificateDer<'_>| {
-        let (_, read) =
-            X509Certificate::from_der(certificate).map_err(|e| Error::invalid("tls_cert", format!("a certificate does not read: {e}")))?;
+        let (_, read) = X509Certificate::from_der(certificate)
+            .map_err(|e| Error::invalid("tls_cert", format!("a certificate does not read: {e}")))?;
         Ok(Time::from_micros(read.validity().not_after.timestamp().saturating_mul(1_000_000)))
     };
     let ends = chain.iter().map(end).collect::<Result<Vec<_>>>()?;
-    ends.into_iter().min().ok_or_else(|| Error::invalid("tls_cert", "the file holds no certificate"))
+    ends.into_iter()
+        .min()
+        .ok_or_else(|| Error::invalid("tls_cert", "the file holds no certificate"))
 }
 
-fn server(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<ServerConfig> {
+fn server(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<ServerConfig> {
     let mut config = mainstay_gateway::server_config(chain, key)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(config)
@@ -106,22 +124,40 @@ fn server(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> R
 
 /// Pairs of hexadecimal digits, as browsers show it.
 fn fingerprint(certificate: &CertificateDer<'_>) -> String {
-    let pairs: Vec<String> = Sha256::digest(certificate).iter().map(|byte| format!("{byte:02X}")).collect();
+    let pairs: Vec<String> =
+        Sha256::digest(certificate).iter().map(|byte| format!("{byte:02X}")).collect();
     pairs.join(":")
 }
 
 /// What browsers and the command line may call this server.
 fn names(config: &Config, host_name: &str) -> Vec<String> {
-    let public = config.public_url.as_deref().and_then(|url| url.split_once("://")).map(|(_, rest)| rest.split('/').next().unwrap_or(rest));
-    let public =
-        public.map(|authority| authority.rsplit_once(':').map_or(authority, |(host, _)| host).trim_matches(['[', ']']).to_string());
+    let public = config
+        .public_url
+        .as_deref()
+        .and_then(|url| url.split_once("://"))
+        .map(|(_, rest)| rest.split('/').next().unwrap_or(rest));
+    let public = public.map(|authority| {
+        authority
+            .rsplit_once(':')
+            .map_or(authority, |(host, _)| host)
+            .trim_matches(['[', ']'])
+            .to_string()
+    });
     let listen = config.listen.ip();
     let address = if listen.is_unspecified() { outward() } else { Some(listen) };
-    let is_name = |host: &&str| !host.is_empty() && host.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'.');
+    let is_name = |host: &&str| {
+        !host.is_empty()
+            && host.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'.')
+    };
     let host_name = Some(host_name).filter(is_name).map(String::from);
-    let mut names: Vec<String> = public.into_iter().chain(address.map(|a| a.to_string())).chain(host_name).collect();
+    let mut names: Vec<String> =
+        public.into_iter().chain(address.map(|a| a.to_string())).chain(host_name).collect();
     names.extend(config.shared_address.names());
-    names.extend(["localhost".into(), Ipv4Addr::LOCALHOST.to_string(), Ipv6Addr::LOCALHOST.to_string()]);
+    names.extend([
+        "localhost".into(),
+        Ipv4Addr::LOCALHOST.to_string(),
+        Ipv6Addr::LOCALHOST.to_string(),
+    ]);
     names
 }
 

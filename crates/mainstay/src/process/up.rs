@@ -103,16 +103,23 @@ impl Config {
 
 /// The builds of this version of Mainstay, and those of the user's file.
 pub fn catalogue(source: &Source) -> Result<Catalogue> {
-    let mut catalogue = Catalogue::new(mainstay_engines::RECIPES, mainstay_engines::ADVISORIES, source.mirror.clone())?;
+    let mut catalogue = Catalogue::new(
+        mainstay_engines::RECIPES,
+        mainstay_engines::ADVISORIES,
+        source.mirror.clone(),
+    )?;
     catalogue.add(mainstay_engines::CATALOGUE.as_bytes())?;
     if let Some(file) = &source.catalogue {
-        let json = std::fs::read(file).map_err(|e| Error::invalid("engine_catalogue", e.to_string()));
-        json.and_then(|json| catalogue.add(&json)).map_err(|e| e.context(format!("cannot use the catalogue {}", file.display())))?;
+        let json =
+            std::fs::read(file).map_err(|e| Error::invalid("engine_catalogue", e.to_string()));
+        json.and_then(|json| catalogue.add(&json))
+            .map_err(|e| e.context(format!("cannot use the catalogue {}", file.display())))?;
     }
     Ok(catalogue)
 }
 
-/// How long after a signal the process waits for what it is doing before it leaves it to be adopted.
+/// How long after a signal the process waits for what it is doing before it leaves it to be
+/// adopted.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
 #[derive(PartialEq)]
@@ -122,10 +129,16 @@ pub(super) enum Ended {
     ToRestart(&'static str),
 }
 
-const RESTARTS: Ended = Ended::ToRestart("Mainstay restarts, because it was replaced or takes over again; databases keep their data");
+const RESTARTS: Ended = Ended::ToRestart(
+    "Mainstay restarts, because it was replaced or takes over again; databases keep their data",
+);
 
 /// Serves until a signal. Engines and the gateway go on after it.
-pub(super) async fn run(config: Config, leading: Option<(Seat, i64)>, shutdown: CancellationToken) -> Result<Ended> {
+pub(super) async fn run(
+    config: Config,
+    leading: Option<(Seat, i64)>,
+    shutdown: CancellationToken,
+) -> Result<Ended> {
     let data_dir = config.data_dir.clone();
     let on_ready = |ready: Ready<'_>| {
         data_disk::remember(&data_dir);
@@ -156,7 +169,11 @@ pub struct Ready<'a> {
 }
 
 /// Serves until `shutdown`; says once where.
-pub(crate) async fn serve(config: Config, shutdown: CancellationToken, ready: impl FnOnce(Ready<'_>) + Send) -> Result<()> {
+pub(crate) async fn serve(
+    config: Config,
+    shutdown: CancellationToken,
+    ready: impl FnOnce(Ready<'_>) + Send,
+) -> Result<()> {
     let replaced = "another Mainstay has replaced this one; run `mainstay up`, and `mainstay status` then says what to do";
     match serve_as(config, None, shutdown, ready).await? {
         Ended::Stopped => Ok(()),
@@ -166,12 +183,18 @@ pub(crate) async fn serve(config: Config, shutdown: CancellationToken, ready: im
 
 async fn open_store(data_dir: &Path, leading: Option<&(Seat, i64)>) -> Result<Store> {
     let Some((seat, term)) = leading else {
-        return Store::open(&mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?, data_dir::sealer(data_dir)?).await;
+        return Store::open(
+            &mainstay_store::sqlite_url(&data_dir.join("mainstay.db"))?,
+            data_dir::sealer(data_dir)?,
+        )
+        .await;
     };
     let store = Store::open(seat.shared.url.reveal(), seat.sealer()?).await?;
     store.lead_in(*term);
     let public_key = mainstay_gateway::Identity::of(data_dir).public_key()?;
-    hosts::first::become_first(&store, &seat.own.host, (&seat.own.name, &public_key), now()).await.map(|()| store)
+    hosts::first::become_first(&store, &seat.own.host, (&seat.own.name, &public_key), now())
+        .await
+        .map(|()| store)
 }
 
 /// `leading` is set if the store is in PostgreSQL: this host's seat, and its term.
@@ -192,12 +215,28 @@ async fn serve_as(
     tls::note_for_gateway(&config, &data_dir, &host_name)?;
     let listener = listeners::for_api(config.listen, &data_dir).await?;
     // With a standby, a host that others cannot reach leaves the lead to that one.
-    listeners::check_host_address(&config, seat.is_none() && finish::had_host_address(&config, &data_dir)).await?;
+    listeners::check_host_address(
+        &config,
+        seat.is_none() && finish::had_host_address(&config, &data_dir),
+    )
+    .await?;
     let agent = serve_agent(&config, &data_dir, seat).await?;
     finish::note(&config, &data_dir)?;
     let store = open_store(&data_dir, leading.as_ref()).await?;
-    let certificate = tls.as_ref().map(|t| Certificate { until: t.until, file: config.tls.as_ref().map(|(file, _)| file.clone()) });
-    let app = open_app(&config, &data_dir, listener.local_addr()?, certificate, store.clone(), &agent, seat).await?;
+    let certificate = tls.as_ref().map(|t| Certificate {
+        until: t.until,
+        file: config.tls.as_ref().map(|(file, _)| file.clone()),
+    });
+    let app = open_app(
+        &config,
+        &data_dir,
+        listener.local_addr()?,
+        certificate,
+        store.clone(),
+        &agent,
+        seat,
+    )
+    .await?;
     let runner = match claim::settle(&app, &agent, &data_dir, &shutdown).await? {
         Standing::Leads => Some(lead(&app, &agent, &data_dir, &shutdown).await?),
         Standing::Replaced => None,
@@ -205,22 +244,44 @@ async fn serve_as(
     };
     let fatal = stop_without_data(&app, lock.lost(&data_dir), &shutdown);
     acme::start(&app, &config, tls.as_ref(), &data_dir, &shutdown);
-    let rehearsals = start_tasks(&app, Config { data_dir: data_dir.clone(), ..config.clone() }, runner.is_some(), &shutdown)?;
+    let rehearsals = start_tasks(
+        &app,
+        Config { data_dir: data_dir.clone(), ..config.clone() },
+        runner.is_some(),
+        &shutdown,
+    )?;
     write_token(&app, &data_dir).await?;
     let address = listener.local_addr()?;
     let url = url_here(address, tls.is_some());
-    let (authority, fingerprint) = tls.as_ref().and_then(|t| t.own.as_ref()).map(|(file, print)| (file, print.as_str())).unzip();
+    let (authority, fingerprint) = tls
+        .as_ref()
+        .and_then(|t| t.own.as_ref())
+        .map(|(file, print)| (file, print.as_str()))
+        .unzip();
     record_address(&data_dir, &url, authority.map(PathBuf::as_path))?;
     let first_link = people::ensure_first_link(&app).await?;
     let base = config.public_url.clone().unwrap_or(url);
-    ready(Ready { app: &app, address, url: base, data_dir: &data_dir, fingerprint, has_acme: config.acme.is_some(), first_link });
+    ready(Ready {
+        app: &app,
+        address,
+        url: base,
+        data_dir: &data_dir,
+        fingerprint,
+        has_acme: config.acme.is_some(),
+        first_link,
+    });
     if config.endpoint_address.is_some() {
         note_endpoints_elsewhere(&app).await?;
     }
-    let options = mainstay_api::Options { public_url: config.public_url.clone(), tls: tls.map(|t| t.config) };
+    let options =
+        mainstay_api::Options { public_url: config.public_url.clone(), tls: tls.map(|t| t.config) };
     let served = mainstay_api::serve(listener, app.clone(), options, shutdown.clone()).await;
     shutdown.cancel();
-    let _ = tokio::time::timeout(LINGER, futures::future::join_all(runner.into_iter().chain(rehearsals))).await;
+    let _ = tokio::time::timeout(
+        LINGER,
+        futures::future::join_all(runner.into_iter().chain(rehearsals)),
+    )
+    .await;
     // Steps that are ended by the shutdown still speak to the agent, so it outlives them.
     agent.end().await;
     store.close().await;
@@ -232,7 +293,12 @@ async fn serve_as(
 }
 
 /// Returns the task that runs rehearsals, which has to clean up after the shutdown.
-fn start_tasks(app: &Arc<App>, mut config: Config, leads: bool, shutdown: &CancellationToken) -> Result<Option<JoinHandle<()>>> {
+fn start_tasks(
+    app: &Arc<App>,
+    mut config: Config,
+    leads: bool,
+    shutdown: &CancellationToken,
+) -> Result<Option<JoinHandle<()>>> {
     if !leads {
         tasks::start_replaced(app, shutdown);
         return Ok(None);
@@ -243,9 +309,17 @@ fn start_tasks(app: &Arc<App>, mut config: Config, leads: bool, shutdown: &Cance
 }
 
 /// Starts what only a leading control plane does. Returns the runner of operations.
-async fn lead(app: &Arc<App>, agent: &Serving, data_dir: &Path, shutdown: &CancellationToken) -> Result<JoinHandle<()>> {
+async fn lead(
+    app: &Arc<App>,
+    agent: &Serving,
+    data_dir: &Path,
+    shutdown: &CancellationToken,
+) -> Result<JoinHandle<()>> {
     if let Err(e) = stale_database::check(app).await {
-        tracing::warn!(inside = e.inside, "could not check whether the database of Mainstay was set back to an older state: {e}");
+        tracing::warn!(
+            inside = e.inside,
+            "could not check whether the database of Mainstay was set back to an older state: {e}"
+        );
     }
     network::open(app.clone(), agent.agent.clone(), data_dir.into(), shutdown.clone()).await?;
     hand_over::serve(app.clone(), data_dir, shutdown)?;
@@ -255,13 +329,16 @@ async fn lead(app: &Arc<App>, agent: &Serving, data_dir: &Path, shutdown: &Cance
 async fn note_endpoints_elsewhere(app: &App) -> Result<()> {
     for cluster in clusters::elsewhere(app).await? {
         let name = &cluster.name;
-        note(format!("the endpoint of {name} is still {}; to move it: mainstay cluster move-endpoint {name}", cluster.read_write));
+        note(format!(
+            "the endpoint of {name} is still {}; to move it: mainstay cluster move-endpoint {name}",
+            cluster.read_write
+        ));
     }
     Ok(())
 }
 
-/// Without a journal nothing may be acknowledged: when its disk fails or the data directory is `lost`, the process
-/// ends. Databases and their endpoints go on. A restart ends it too.
+/// Without a journal nothing may be acknowledged: when its disk fails or the data directory is
+/// `lost`, the process ends. Databases and their endpoints go on. A restart ends it too.
 fn stop_without_data(
     app: &Arc<App>,
     lost: impl Future<Output = Error> + Send + 'static,
@@ -306,7 +383,10 @@ pub fn instances(data_dir: &Path) -> PathBuf {
 
 /// One that keeps its records in this directory.
 pub(super) fn open_runtime_in(records: &Path) -> Result<Arc<dyn Runtime>> {
-    let driver = mainstay_runtimes::all().into_iter().next().ok_or_else(|| Error::internal("no runtime is built in"))?;
+    let driver = mainstay_runtimes::all()
+        .into_iter()
+        .next()
+        .ok_or_else(|| Error::internal("no runtime is built in"))?;
     Ok(Arc::new(mainstay_runtimes::Traced::new((driver.open)(records.into())?)))
 }
 
@@ -329,14 +409,21 @@ pub(super) async fn open_app(
     seat: Option<&Seat>,
 ) -> Result<Arc<App>> {
     let options = Options {
-        dashboard_url: Some(config.public_url.clone().unwrap_or_else(|| url_here(listen, certificate.is_some()))),
+        dashboard_url: Some(
+            config.public_url.clone().unwrap_or_else(|| url_here(listen, certificate.is_some())),
+        ),
         certificate,
-        ca_certificate: std::fs::read_to_string(Authority::certificate_file(&tls::authority_dir(data_dir))).ok(),
+        ca_certificate: std::fs::read_to_string(Authority::certificate_file(&tls::authority_dir(
+            data_dir,
+        )))
+        .ok(),
         endpoint_address: config.endpoint_address,
         shared_address: config.shared_address.clone(),
         log_spool_bytes: config.log_spool_bytes,
         own_addresses: vec![listen],
-        default_storage: local_storage(&seat.and_then(Seat::elsewhere).map_or(data_dir.into(), |(dir, _)| dir)),
+        default_storage: local_storage(
+            &seat.and_then(Seat::elsewhere).map_or(data_dir.into(), |(dir, _)| dir),
+        ),
         plans_file: Some(data_dir.join(plans_file::NAME)),
         control_plane_copies: Some(data_dir.join(mainstay_agent::COPIES)),
         copy_again_seconds: config.copy_again_after.into(),
@@ -374,7 +461,8 @@ pub fn token_path(data_dir: &Path) -> PathBuf {
 async fn write_token(app: &App, data_dir: &Path) -> Result<()> {
     let path = token_path(data_dir);
     let existing = std::fs::read_to_string(&path).ok();
-    let fresh: Option<Secret> = tokens::ensure_administrator(app, existing.as_deref().map(str::trim)).await?;
+    let fresh: Option<Secret> =
+        tokens::ensure_administrator(app, existing.as_deref().map(str::trim)).await?;
     match fresh {
         Some(token) => data_dir::write_secret(&path, token.reveal().as_bytes()),
         None => Ok(()),
@@ -392,9 +480,15 @@ const RUNNING: &str = "Mainstay is running at";
 
 fn announce(ready: Ready<'_>) {
     let Ready { url, data_dir, fingerprint, has_acme, first_link, .. } = ready;
-    let mut lines = vec![format!("{RUNNING} {url} (data directory: {0}, administrator token: {0}/admin.token)", data_dir.display())];
-    let certificate =
-        if has_acme { "`mainstay status` shows the public certificate. Without it, the certificate" } else { "The certificate" };
+    let mut lines = vec![format!(
+        "{RUNNING} {url} (data directory: {0}, administrator token: {0}/admin.token)",
+        data_dir.display()
+    )];
+    let certificate = if has_acme {
+        "`mainstay status` shows the public certificate. Without it, the certificate"
+    } else {
+        "The certificate"
+    };
     lines.extend(fingerprint.map(|print| {
         format!(
             "{certificate} is signed by Mainstay's own CA, {}/tls/ca.pem. Before you trust it, compare the SHA-256 fingerprint: {print}",

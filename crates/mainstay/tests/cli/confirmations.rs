@@ -16,7 +16,8 @@ fn a_dangerous_verb_without_a_terminal_needs_yes() {
     }
 }
 
-/// Runs `disk free abc --replaced-data` against a disk with these uses. The server frees 2 bytes with the replaced data, otherwise 1.
+/// Runs `disk free abc --replaced-data` against a disk with these uses. The server frees 2 bytes
+/// with the replaced data, otherwise 1.
 fn free_replaced_data(uses: Value, flags: &[&str]) -> Said {
     let disk = json!({ "path": "/", "total_bytes": 9, "free_bytes": 1, "used_percent": 90.0, "reserve_bytes": 0,
         "clusters": ["abc", "other"], "storages": [], "uses": uses });
@@ -32,7 +33,12 @@ fn free_replaced_data(uses: Value, flags: &[&str]) -> Said {
         };
         (200, reply.to_string())
     });
-    run(&[&words("disk free abc --replaced-data --token t --server")[..], &[server.as_str()], flags].concat())
+    run(&[
+        &words("disk free abc --replaced-data --token t --server")[..],
+        &[server.as_str()],
+        flags,
+    ]
+    .concat())
 }
 
 fn disk_use(cluster: &str, kind: &str, bytes: u64) -> Value {
@@ -41,7 +47,10 @@ fn disk_use(cluster: &str, kind: &str, bytes: u64) -> Value {
 
 #[test]
 fn freeing_replaced_data_asks_unless_there_is_none() {
-    let s = free_replaced_data(json!([disk_use("abc", "log", 10), disk_use("other", "replaced_data", 20)]), &[]);
+    let s = free_replaced_data(
+        json!([disk_use("abc", "log", 10), disk_use("other", "replaced_data", 20)]),
+        &[],
+    );
     assert!(s.code == 0, "{} {}", s.out, s.err);
     assert!(s.out.trim() == "freed 1 B", "{} {}", s.out, s.err);
     assert!(s.err.contains("no replaced data"), "{} {}", s.out, s.err);
@@ -55,7 +64,10 @@ fn freeing_replaced_data_asks_unless_there_is_none() {
 
 #[test]
 fn the_dry_run_of_freeing_shows_sizes() {
-    let s = free_replaced_data(json!([disk_use("abc", "log", 10), disk_use("abc", "replaced_data", 20)]), &["--dry-run"]);
+    let s = free_replaced_data(
+        json!([disk_use("abc", "log", 10), disk_use("abc", "replaced_data", 20)]),
+        &["--dry-run"],
+    );
     assert!(s.code == 0, "{} {}", s.out, s.err);
     assert!(s.out.contains("logs take 10 B"), "{} {}", s.out, s.err);
     assert!(s.out.contains("replaced data (20 B)"), "{} {}", s.out, s.err);

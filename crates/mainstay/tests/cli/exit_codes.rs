@@ -16,7 +16,9 @@ fn a_change_that_was_sent_and_not_answered_may_have_been_made() {
     // Receives the request and closes the connection.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let closing = format!("http://{}", listener.local_addr().unwrap());
-    std::thread::spawn(move || listener.incoming().flatten().for_each(|mut stream| drop(stream.read(&mut [0; 4096]))));
+    std::thread::spawn(move || {
+        listener.incoming().flatten().for_each(|mut stream| drop(stream.read(&mut [0; 4096])))
+    });
     let table = [
         (&closing, "project create abc", true),
         (&closing, "cluster start abc", true),
@@ -27,7 +29,12 @@ fn a_change_that_was_sent_and_not_answered_may_have_been_made() {
     for (server, line, unknown) in table {
         let s = run(&[&words(line)[..], &["--server", server, "--token", "t"]].concat());
         assert!(s.code == 7, "{line}: {} {}", s.code, s.err);
-        assert!(s.err.contains(&format!("no answer from {server}")), "{line}: {} {}", s.code, s.err);
+        assert!(
+            s.err.contains(&format!("no answer from {server}")),
+            "{line}: {} {}",
+            s.code,
+            s.err
+        );
         assert_eq!(s.err.contains("may have been carried out"), unknown, "{line}: {}", s.err);
     }
 }

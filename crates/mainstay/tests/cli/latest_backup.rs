@@ -3,7 +3,8 @@
 use crate::support::{Said, mock_server, run, words};
 use serde_json::{Value, json};
 
-/// Runs a command against a server that only answers which backup of `shop` is the latest. Also returns the other requests.
+/// Runs a command against a server that only answers which backup of `shop` is the latest. Also
+/// returns the other requests.
 fn run_with(status: u16, reply: &Value, line: &str) -> (Said, String) {
     let reply = reply.to_string();
     let (sender, requests) = std::sync::mpsc::channel::<String>();
@@ -25,10 +26,17 @@ fn it_is_the_backup_that_the_server_names() {
         "pinned": false, "copies": [] });
     let dir = tempfile::tempdir().unwrap();
     let download = format!("backup download --file {}", dir.path().join("file").display());
-    for verb in
-        ["backup show", "backup verify", "backup test", "backup pin", "backup copy --storage far", "restore steps", download.as_str()]
-    {
-        let (said, requests) = run_with(200, &backup, &format!("{verb} latest --from-cluster shop"));
+    for verb in [
+        "backup show",
+        "backup verify",
+        "backup test",
+        "backup pin",
+        "backup copy --storage far",
+        "restore steps",
+        download.as_str(),
+    ] {
+        let (said, requests) =
+            run_with(200, &backup, &format!("{verb} latest --from-cluster shop"));
         assert!(requests.contains("/backups/bk_2"), "{verb}: {requests} {}", said.err);
         assert!(said.err.contains("using backup bk_2"), "{verb}: {requests} {}", said.err);
     }

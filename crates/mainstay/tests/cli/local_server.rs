@@ -17,7 +17,10 @@ struct Up {
 
 impl Up {
     fn start() -> Up {
-        let home = tempfile::Builder::new().permissions(std::os::unix::fs::PermissionsExt::from_mode(0o755)).tempdir().unwrap();
+        let home = tempfile::Builder::new()
+            .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o755))
+            .tempdir()
+            .unwrap();
         let data = home.path().join("data");
         let child = Up::spawn(home.path(), &data, "127.0.0.1:0");
         Up { child, data, home }
@@ -25,7 +28,10 @@ impl Up {
     /// Returns once it serves.
     fn spawn(home: &Path, data: &Path, listen: &str) -> Child {
         let mut c = command(home);
-        c.args(["up", "--listen", listen, "--data-dir"]).arg(data).stdout(Stdio::piped()).stderr(Stdio::null());
+        c.args(["up", "--listen", listen, "--data-dir"])
+            .arg(data)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
         let mut child = c.spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
@@ -34,20 +40,33 @@ impl Up {
     }
     /// Killed at once, away for a while, and back at the same address.
     fn fall_and_rise(&mut self, away: Duration) {
-        let known: serde_json::Value = serde_json::from_slice(&std::fs::read(self.data.join("server.json")).unwrap()).unwrap();
+        let known: serde_json::Value =
+            serde_json::from_slice(&std::fs::read(self.data.join("server.json")).unwrap()).unwrap();
         self.child.kill().unwrap();
         self.child.wait().unwrap();
         std::thread::sleep(away);
-        self.child = Up::spawn(self.home.path(), &self.data, known["server"].as_str().unwrap().strip_prefix("http://").unwrap());
+        self.child = Up::spawn(
+            self.home.path(),
+            &self.data,
+            known["server"].as_str().unwrap().strip_prefix("http://").unwrap(),
+        );
     }
     fn ask(&self, args: &[&str]) -> Said {
-        said(&command(self.home.path()).args(args).arg("--data-dir").arg(&self.data).output().unwrap())
+        said(
+            &command(self.home.path())
+                .args(args)
+                .arg("--data-dir")
+                .arg(&self.data)
+                .output()
+                .unwrap(),
+        )
     }
 }
 
 impl Drop for Up {
     fn drop(&mut self) {
-        let _ = Command::new(BIN).args(["down", "--engines", "--data-dir"]).arg(&self.data).output();
+        let _ =
+            Command::new(BIN).args(["down", "--engines", "--data-dir"]).arg(&self.data).output();
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -77,7 +96,13 @@ fn a_server_of_this_machine_is_found_and_kept_to_one() {
     let s = up.ask(&["audit", "verify"]);
     assert_eq!(s.code, 0, "{}", s.err);
 
-    let second = said(&command(up.home.path()).args(["up", "--listen", "127.0.0.1:0", "--data-dir"]).arg(&up.data).output().unwrap());
+    let second = said(
+        &command(up.home.path())
+            .args(["up", "--listen", "127.0.0.1:0", "--data-dir"])
+            .arg(&up.data)
+            .output()
+            .unwrap(),
+    );
     assert!(second.code == 4, "{} {}", second.code, second.err);
     assert!(second.err.contains(&up.child.id().to_string()), "{} {}", second.code, second.err);
 }
@@ -85,21 +110,39 @@ fn a_server_of_this_machine_is_found_and_kept_to_one() {
 #[test]
 fn a_token_is_shown_once_and_a_key_written_once() {
     let up = Up::start();
-    let s = up.ask(&["token", "create", "nightly", "--role", "viewer", "--expires", "3", "--output", "json"]);
+    let s = up.ask(&[
+        "token",
+        "create",
+        "nightly",
+        "--role",
+        "viewer",
+        "--expires",
+        "3",
+        "--output",
+        "json",
+    ]);
     let created: serde_json::Value = serde_json::from_str(&s.out).unwrap();
     let token = created["token"].as_str().unwrap();
     assert_eq!(up.ask(&["cluster", "list", "--token", token]).code, 0);
-    assert_eq!(up.ask(&["storage", "add", "second", "--kind", "local", "--path", "/x", "--token", token]).code, 5);
+    assert_eq!(
+        up.ask(&["storage", "add", "second", "--kind", "local", "--path", "/x", "--token", token])
+            .code,
+        5
+    );
     assert!(!up.ask(&["token", "list", "--output", "json"]).out.contains(token));
     assert_eq!(up.ask(&["token", "revoke", created["id"].as_str().unwrap()]).code, 0);
     assert_eq!(up.ask(&["cluster", "list", "--token", token]).code, 5);
 
     let file = up.home.path().join("recovery.key");
-    let key = |up: &Up| up.ask(&["project", "recovery-key", "default", "--file", file.to_str().unwrap()]);
+    let key =
+        |up: &Up| up.ask(&["project", "recovery-key", "default", "--file", file.to_str().unwrap()]);
     assert_eq!(key(&up).code, 0);
     let first = std::fs::read(&file).unwrap();
     assert!(first.len() > 24);
-    assert_eq!(std::os::unix::fs::PermissionsExt::mode(&file.metadata().unwrap().permissions()) & 0o777, 0o600);
+    assert_eq!(
+        std::os::unix::fs::PermissionsExt::mode(&file.metadata().unwrap().permissions()) & 0o777,
+        0o600
+    );
     assert_eq!(key(&up).code, 4, "an existing file is not overwritten");
     assert_eq!(std::fs::read(&file).unwrap(), first);
 }
@@ -107,11 +150,18 @@ fn a_token_is_shown_once_and_a_key_written_once() {
 #[test]
 fn a_key_inside_the_data_directory_gets_a_warning() {
     let up = Up::start();
-    for (name, command) in [("key", "project recovery-key default --file"), ("kit", "backup control-plane --save-kit")] {
+    for (name, command) in
+        [("key", "project recovery-key default --file"), ("kit", "backup control-plane --save-kit")]
+    {
         for (dir, warns) in [(up.data.as_path(), true), (up.home.path(), false)] {
             let file = dir.join(format!("saved.{name}"));
             let s = up.ask(&command.split(' ').chain(file.to_str()).collect::<Vec<_>>());
-            assert_eq!((s.code, s.err.contains("inside the data directory")), (0, warns), "{command}: {}", s.err);
+            assert_eq!(
+                (s.code, s.err.contains("inside the data directory")),
+                (0, warns),
+                "{command}: {}",
+                s.err
+            );
         }
     }
 }
@@ -123,16 +173,30 @@ fn a_waiting_verb_outlives_its_server() {
     // A deployment may be done before the server falls: then another one is tried.
     for name in ["one", "two", "three"] {
         let mut c = command(up.home.path());
-        c.args(["cluster", "create", name, "--replicas", "2", "--output", "json", "--engine", engine, "--data-dir"]).arg(&up.data);
+        c.args([
+            "cluster",
+            "create",
+            name,
+            "--replicas",
+            "2",
+            "--output",
+            "json",
+            "--engine",
+            engine,
+            "--data-dir",
+        ])
+        .arg(&up.data);
         let mut waiting = c.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        // The server lists an operation before it has answered the request. A step is printed only after the answer.
+        // The server lists an operation before it has answered the request. A step is printed only
+        // after the answer.
         let mut lines = BufReader::new(waiting.stderr.take().unwrap()).lines().map(Result::unwrap);
         let is_step = |line: &String| line.starts_with(|c: char| c.is_ascii_digit());
         let _ = lines.by_ref().find(is_step);
         up.fall_and_rise(Duration::from_millis(1500));
         let err = lines.collect::<Vec<_>>().join("\n");
         let s = Said { err, ..said(&waiting.wait_with_output().unwrap()) };
-        let cluster: serde_json::Value = serde_json::from_str(&s.out).unwrap_or_else(|e| panic!("{e}: {} {}", s.code, s.err));
+        let cluster: serde_json::Value =
+            serde_json::from_str(&s.out).unwrap_or_else(|e| panic!("{e}: {} {}", s.code, s.err));
         assert!(s.code == 0, "{} {cluster}", s.code);
         assert!(cluster["status"] == "running", "{} {cluster}", s.code);
         if s.err.contains("connection to the server was lost") {
@@ -145,7 +209,18 @@ fn a_waiting_verb_outlives_its_server() {
 #[test]
 fn a_dry_run_does_nothing() {
     let up = Up::start();
-    let s = up.ask(&["storage", "add", "second", "--kind", "local", "--path", "/x", "--dry-run", "--output", "json"]);
+    let s = up.ask(&[
+        "storage",
+        "add",
+        "second",
+        "--kind",
+        "local",
+        "--path",
+        "/x",
+        "--dry-run",
+        "--output",
+        "json",
+    ]);
     assert!(s.code == 0, "{} {}", s.out, s.err);
     assert!(s.out.contains("would add"), "{} {}", s.out, s.err);
     let s = up.ask(&["token", "create", "abc", "--role", "viewer", "--dry-run"]);
@@ -157,7 +232,17 @@ fn a_dry_run_does_nothing() {
 #[test]
 fn a_token_is_revoked_by_its_name() {
     let up = Up::start();
-    let s = up.ask(&["token", "create", "ci", "--role", "Owner", "--expires", "never", "--output", "JSON"]);
+    let s = up.ask(&[
+        "token",
+        "create",
+        "ci",
+        "--role",
+        "Owner",
+        "--expires",
+        "never",
+        "--output",
+        "JSON",
+    ]);
     assert_eq!(s.code, 0, "{}", s.err);
     let s = up.ask(&["token", "revoke", "ci", "--output", "json"]);
     let token: serde_json::Value = serde_json::from_str(&s.out).unwrap();
@@ -179,5 +264,8 @@ fn messages_name_the_project() {
 
     let s = up.ask(&["token", "create", "reader", "--role", "viewer", "--output", "json"]);
     let created: serde_json::Value = serde_json::from_str(&s.out).unwrap();
-    assert_eq!(up.ask(&["cluster", "list", "--token", created["token"].as_str().unwrap()]).err.trim(), "no clusters");
+    assert_eq!(
+        up.ask(&["cluster", "list", "--token", created["token"].as_str().unwrap()]).err.trim(),
+        "no clusters"
+    );
 }

@@ -18,13 +18,21 @@ pub struct Said {
 
 pub fn said(output: &Output) -> Said {
     let text = |b: &[u8]| String::from_utf8_lossy(b).into_owned();
-    Said { code: output.status.code().unwrap_or(-1), out: text(&output.stdout), err: text(&output.stderr) }
+    Said {
+        code: output.status.code().unwrap_or(-1),
+        out: text(&output.stdout),
+        err: text(&output.stderr),
+    }
 }
 
 /// No server, no token, no files of this machine's user.
 pub fn command(home: &Path) -> Command {
     let mut c = Command::new(BIN);
-    c.env_clear().env("HOME", home).env("XDG_CONFIG_HOME", home).env("XDG_DATA_HOME", home).stdin(Stdio::null());
+    c.env_clear()
+        .env("HOME", home)
+        .env("XDG_CONFIG_HOME", home)
+        .env("XDG_DATA_HOME", home)
+        .stdin(Stdio::null());
     c
 }
 
@@ -43,11 +51,14 @@ pub fn nobody() -> String {
     format!("http://127.0.0.1:{port}")
 }
 
-/// Starts a server and returns its address. `reply` gets the first line and the body of a request, and returns the status and the body.
+/// Starts a server and returns its address. `reply` gets the first line and the body of a request,
+/// and returns the status and the body.
 pub fn mock_server(reply: impl Fn(&str) -> (u16, String) + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| respond(stream, &reply)));
+    std::thread::spawn(move || {
+        listener.incoming().flatten().for_each(|stream| respond(stream, &reply))
+    });
     format!("http://{address}")
 }
 

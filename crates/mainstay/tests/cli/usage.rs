@@ -81,7 +81,12 @@ fn without_a_server_or_a_token_it_says_what_to_give() {
 #[test]
 fn a_reader_that_went_away_is_no_error() {
     let home = tempfile::tempdir().unwrap();
-    let mut child = command(home.path()).arg("openapi").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = command(home.path())
+        .arg("openapi")
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     drop(child.stdout.take());
     let output = child.wait_with_output().unwrap();
     let s = said(&output);

@@ -244,9 +244,16 @@ fn every_verb_has_help_with_an_example() {
         assert!(s.err.is_empty(), "{line}: {}", s.out);
         assert!(s.out.contains("Example"), "{line} has no example: {}", s.out);
     }
-    for line in
-        ["--help", "--version", "up --help", "down --help", "demo --help", "agent join --help", "agent run --help", "cluster --help"]
-    {
+    for line in [
+        "--help",
+        "--version",
+        "up --help",
+        "down --help",
+        "demo --help",
+        "agent join --help",
+        "agent run --help",
+        "cluster --help",
+    ] {
         assert_eq!(run(&words(line)).code, 0, "{line}");
     }
 }
@@ -254,16 +261,32 @@ fn every_verb_has_help_with_an_example() {
 #[test]
 fn the_list_of_verbs_is_whole() {
     let commands = |help: &str| -> Vec<String> {
-        let section = help.split("Commands:\n").nth(1).unwrap_or_default().split("\n\n").next().unwrap_or_default();
-        section.lines().filter_map(|l| l.split_whitespace().next()).filter(|v| *v != "help").map(String::from).collect()
+        let section = help
+            .split("Commands:\n")
+            .nth(1)
+            .unwrap_or_default()
+            .split("\n\n")
+            .next()
+            .unwrap_or_default();
+        section
+            .lines()
+            .filter_map(|l| l.split_whitespace().next())
+            .filter(|v| *v != "help")
+            .map(String::from)
+            .collect()
     };
     // Those without verbs run something here instead of asking a server.
     let nouns = commands(&run(&["--help"]).out);
     assert!(nouns.len() > 12, "{nouns:?}");
     for noun in nouns.iter().filter(|noun| *noun != "agent") {
-        for verb in commands(&run(&[noun, "--help"]).out).into_iter().filter(|verb| (noun.as_str(), verb.as_str()) != ("engine", "bundle"))
+        for verb in commands(&run(&[noun, "--help"]).out)
+            .into_iter()
+            .filter(|verb| (noun.as_str(), verb.as_str()) != ("engine", "bundle"))
         {
-            assert!(VERBS.iter().any(|l| l.starts_with(&format!("{noun} {verb}"))), "{noun} {verb} is not tried here");
+            assert!(
+                VERBS.iter().any(|l| l.starts_with(&format!("{noun} {verb}"))),
+                "{noun} {verb} is not tried here"
+            );
         }
     }
 }
@@ -272,9 +295,16 @@ fn the_list_of_verbs_is_whole() {
 fn an_unreachable_server_is_7_for_every_verb() {
     let server = nobody();
     for line in VERBS {
-        let s = run(&[&words(line)[..], &["--server", &server, "--token", "t", "--output", "json"]].concat());
+        let s =
+            run(&[&words(line)[..], &["--server", &server, "--token", "t", "--output", "json"]]
+                .concat());
         assert!([7, 2].contains(&s.code), "{line}: {} {}", s.code, s.err);
-        assert!(s.code == 7 || line.contains("mainstay-cli-nowhere"), "{line}: {} {}", s.code, s.err);
+        assert!(
+            s.code == 7 || line.contains("mainstay-cli-nowhere"),
+            "{line}: {} {}",
+            s.code,
+            s.err
+        );
         assert!(s.out.is_empty(), "{line}: {} {}", s.out, s.err);
         assert!(s.err.contains("error: "), "{line}: {} {}", s.out, s.err);
     }

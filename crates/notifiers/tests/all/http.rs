@@ -89,7 +89,9 @@ async fn serve(mut stream: TcpStream, does: Does, got: Arc<Mutex<Vec<Request>>>)
         Does::Hang => std::future::pending().await,
         Does::Answer(status) => {
             got.lock().unwrap().push(request);
-            let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 13\r\nConnection: close\r\n\r\nprivate words");
+            let answer = format!(
+                "HTTP/1.1 {status}\r\nContent-Length: 13\r\nConnection: close\r\n\r\nprivate words"
+            );
             let _ = stream.write_all(answer.as_bytes()).await;
         }
     }
@@ -108,8 +110,10 @@ async fn read(stream: &mut TcpStream) -> Option<Request> {
     let text = String::from_utf8_lossy(&bytes[..head]).into_owned();
     let mut lines = text.lines();
     let line = lines.next()?.to_string();
-    let headers: Vec<(String, String)> =
-        lines.filter_map(|l| l.split_once(": ")).map(|(n, v)| (n.to_ascii_lowercase(), v.to_string())).collect();
+    let headers: Vec<(String, String)> = lines
+        .filter_map(|l| l.split_once(": "))
+        .map(|(n, v)| (n.to_ascii_lowercase(), v.to_string()))
+        .collect();
     let length: usize = headers.iter().find(|(n, _)| n == "content-length")?.1.parse().ok()?;
     let mut body = bytes.split_off(head + 4);
     while body.len() < length {

@@ -4,7 +4,9 @@ mod http;
 mod smtp;
 
 use http::Receiver;
-use mainstay_drivers::notifier::{Channel, Chat, Email, Notifier, NotifierSpec, Notifiers, Webhook};
+use mainstay_drivers::notifier::{
+    Channel, Chat, Email, Notifier, NotifierSpec, Notifiers, Webhook,
+};
 use mainstay_model::{
     Error, Kind, NoticeId, ProjectId, Secret, Time,
     notice::{Notice, NoticeKind},
@@ -32,13 +34,19 @@ fn notice() -> Notice {
         object: "bk_1".into(),
         good: false,
         title: "shop: the backup failed".into(),
-        text: "Nothing was stored: naïve \"quotes\" </b>.\r\n.\r\nMAIL FROM:<evil@example.com>".into(),
+        text: "Nothing was stored: naïve \"quotes\" </b>.\r\n.\r\nMAIL FROM:<evil@example.com>"
+            .into(),
     }
 }
 
 fn webhook(url: String) -> Arc<dyn Notifier> {
     let channel = Channel::Webhook(Webhook { url, ca: None, chat: None });
-    OpenNotifiers.open(&NotifierSpec { name: "hook".into(), channel, secret: Some(Secret::new(SECRET)) }, vec![]).unwrap()
+    OpenNotifiers
+        .open(
+            &NotifierSpec { name: "hook".into(), channel, secret: Some(Secret::new(SECRET)) },
+            vec![],
+        )
+        .unwrap()
 }
 
 fn email(smtp: String, ca: Option<String>, login: Option<(&str, &str)>) -> Arc<dyn Notifier> {
@@ -49,7 +57,12 @@ fn email(smtp: String, ca: Option<String>, login: Option<(&str, &str)>) -> Arc<d
         username: login.map(|l| l.0.into()),
         ca,
     });
-    OpenNotifiers.open(&NotifierSpec { name: "mail".into(), channel, secret: login.map(|l| Secret::new(l.1)) }, vec![]).unwrap()
+    OpenNotifiers
+        .open(
+            &NotifierSpec { name: "mail".into(), channel, secret: login.map(|l| Secret::new(l.1)) },
+            vec![],
+        )
+        .unwrap()
 }
 
 fn no_secret_in(e: &Error) {
@@ -73,7 +86,10 @@ async fn a_webhook_is_signed_over_its_time_and_body() {
     assert_eq!(got[0].line, "POST /token-in-path HTTP/1.1");
     assert_eq!(got[0].header("mainstay-signature"), sign(SECRET, NOW, &got[0].body));
     // Sent again, it is signed for the later time and is otherwise the same message.
-    assert_eq!(got[1].header("mainstay-signature"), sign(SECRET, NOW.plus_seconds(60), &got[1].body));
+    assert_eq!(
+        got[1].header("mainstay-signature"),
+        sign(SECRET, NOW.plus_seconds(60), &got[1].body)
+    );
     assert_eq!(got[0].body, got[1].body);
     for request in &got {
         assert_eq!(request.header("mainstay-delivery"), notice.id.as_str());
@@ -87,14 +103,21 @@ async fn a_webhook_is_signed_over_its_time_and_body() {
     );
     let changed = [&got[0].body[..], b" "].concat();
     assert_ne!(got[0].header("mainstay-signature"), sign(SECRET, NOW, &changed), "another body");
-    assert_ne!(got[0].header("mainstay-signature"), sign("another secret, as long", NOW, &got[0].body), "another secret");
+    assert_ne!(
+        got[0].header("mainstay-signature"),
+        sign("another secret, as long", NOW, &got[0].body),
+        "another secret"
+    );
 }
 
 #[tokio::test]
 async fn webhooks_that_fail_say_how_and_whether_to_try_again() {
-    for (answer, kind) in
-        [("500 Oops", Kind::Unavailable), ("429 Slow", Kind::Unavailable), ("404 None", Kind::Failed), ("410 Gone", Kind::Failed)]
-    {
+    for (answer, kind) in [
+        ("500 Oops", Kind::Unavailable),
+        ("429 Slow", Kind::Unavailable),
+        ("404 None", Kind::Failed),
+        ("410 Gone", Kind::Failed),
+    ] {
         let receiver = Receiver::answering(answer).await;
         let e = webhook(receiver.url("/token-in-path")).send(&notice(), NOW).await.unwrap_err();
         assert_eq!(e.kind, kind, "{answer}: {e}");
@@ -107,11 +130,18 @@ async fn webhooks_that_fail_say_how_and_whether_to_try_again() {
 #[tokio::test]
 async fn a_chat_message_that_is_refused_is_sent_again_without_its_link() {
     let receiver = Receiver::answering("400 Bad Request").await;
-    let channel = Channel::Webhook(Webhook { url: receiver.url("/"), ca: None, chat: Some(Chat::Slack) });
-    let chat = OpenNotifiers.open(&NotifierSpec { name: "team".into(), channel, secret: None }, vec![]).unwrap();
+    let channel =
+        Channel::Webhook(Webhook { url: receiver.url("/"), ca: None, chat: Some(Chat::Slack) });
+    let chat = OpenNotifiers
+        .open(&NotifierSpec { name: "team".into(), channel, secret: None }, vec![])
+        .unwrap();
     let linked = Notice { link: Some("https://db_1.example.com/p".into()), ..notice() };
     assert_eq!(chat.send(&linked, NOW).await.unwrap_err().kind, Kind::Failed);
-    let has_link: Vec<bool> = receiver.got().iter().map(|request| String::from_utf8_lossy(&request.body).contains("db_1")).collect();
+    let has_link: Vec<bool> = receiver
+        .got()
+        .iter()
+        .map(|request| String::from_utf8_lossy(&request.body).contains("db_1"))
+        .collect();
     assert_eq!(has_link, [true, false]);
 }
 
@@ -150,7 +180,11 @@ async fn a_webhook_that_hangs_is_given_up() {
 async fn nothing_is_sent_to_mainstay_itself() {
     let receiver = Receiver::answering("200 OK").await;
     let own: SocketAddr = receiver.address;
-    let channel = Channel::Webhook(Webhook { url: format!("http://localhost:{}/", own.port()), ca: None, chat: None });
+    let channel = Channel::Webhook(Webhook {
+        url: format!("http://localhost:{}/", own.port()),
+        ca: None,
+        chat: None,
+    });
     let spec = NotifierSpec { name: "hook".into(), channel, secret: Some(Secret::new(SECRET)) };
     let hook = OpenNotifiers.open(&spec, vec![own]).unwrap();
     for e in [hook.check().await.unwrap_err(), hook.send(&notice(), NOW).await.unwrap_err()] {
@@ -195,18 +229,33 @@ async fn refused_recipients_do_not_keep_the_mail_from_the_others() {
     let sink = Sink::new(Speaks::Plain).start().await;
     let mail_to = |to: &[&str]| {
         let to = to.iter().map(ToString::to_string).collect();
-        let channel = Channel::Email(Email { smtp: sink.url(), from: "mainstay@example.com".into(), to, username: None, ca: None });
-        OpenNotifiers.open(&NotifierSpec { name: "mail".into(), channel, secret: None }, vec![]).unwrap()
+        let channel = Channel::Email(Email {
+            smtp: sink.url(),
+            from: "mainstay@example.com".into(),
+            to,
+            username: None,
+            ca: None,
+        });
+        OpenNotifiers
+            .open(&NotifierSpec { name: "mail".into(), channel, secret: None }, vec![])
+            .unwrap()
     };
     let notice = notice();
-    let mixed = mail_to(&["gone@example.com", "ops@example.com", "full@example.com", "ops@bücher.example", "boss@example.com"]);
+    let mixed = mail_to(&[
+        "gone@example.com",
+        "ops@example.com",
+        "full@example.com",
+        "ops@bücher.example",
+        "boss@example.com",
+    ]);
     let refusals = mixed.send(&notice, NOW).await.unwrap().refusals;
     arrived(&sink, &notice);
     assert_eq!(refusals.len(), 3, "{refusals:?}");
     assert!(refusals[0].starts_with("gone@example.com: "), "{refusals:?}");
     assert!(refusals[0].contains("550 no such user"), "{refusals:?}");
 
-    let e = mail_to(&["gone@example.com", "full@example.com"]).send(&notice, NOW).await.unwrap_err();
+    let e =
+        mail_to(&["gone@example.com", "full@example.com"]).send(&notice, NOW).await.unwrap_err();
     assert!(e.is_transient(), "{e}");
     assert!(e.message.contains("452"), "{e}");
     assert_eq!(sink.got().len(), 1);
@@ -256,7 +305,10 @@ async fn mail_servers_that_refuse_put_off_close_or_hang() {
     assert!(refused(Speaks::Hangs).await.is_transient());
     assert!(begun.elapsed() < Duration::from_secs(40), "{:?}", begun.elapsed());
     let sink = Sink::new(Speaks::Tls).login("mainstay", "other").start().await;
-    let e = email(sink.url(), Some(sink.ca()), Some(("mainstay", "hunter2"))).check().await.unwrap_err();
+    let e = email(sink.url(), Some(sink.ca()), Some(("mainstay", "hunter2")))
+        .check()
+        .await
+        .unwrap_err();
     assert!(e.kind == Kind::Failed, "{e}");
     assert!(e.message.contains("535"), "{e}");
     no_secret_in(&e);

@@ -54,7 +54,8 @@ impl Drop for Ends {
 impl Sink {
     pub fn new(speaks: Speaks) -> Sink {
         let made = rcgen::generate_simple_self_signed(vec!["localhost".into()]).unwrap();
-        let key = rustls::pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+        let key =
+            rustls::pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -63,7 +64,15 @@ impl Sink {
             .with_single_cert(vec![made.cert.der().clone()], key)
             .unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        Sink { speaks, login: None, got: Arc::default(), address: None, pem: made.cert.pem(), acceptor, _task: None }
+        Sink {
+            speaks,
+            login: None,
+            got: Arc::default(),
+            address: None,
+            pem: made.cert.pem(),
+            acceptor,
+            _task: None,
+        }
     }
 
     pub fn login(mut self, user: &str, password: &str) -> Sink {
@@ -122,15 +131,24 @@ fn plain_login(user: &str, password: &str) -> String {
     const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let bytes = format!("\0{user}\0{password}").into_bytes();
     let group = |c: &[u8]| {
-        let n = u32::from(c[0]) << 16 | u32::from(*c.get(1).unwrap_or(&0)) << 8 | u32::from(*c.get(2).unwrap_or(&0));
-        let char = |i: usize| if i > c.len() { '=' } else { ALPHABET[(n >> (18 - 6 * i) & 63) as usize] as char };
+        let n = u32::from(c[0]) << 16
+            | u32::from(*c.get(1).unwrap_or(&0)) << 8
+            | u32::from(*c.get(2).unwrap_or(&0));
+        let char = |i: usize| {
+            if i > c.len() { '=' } else { ALPHABET[(n >> (18 - 6 * i) & 63) as usize] as char }
+        };
         (0..4).map(char).collect::<String>()
     };
     bytes.chunks(3).map(group).collect()
 }
 
 /// Until the end, or until the stream is to be encrypted, which then is given back.
-async fn converse<S: AsyncRead + AsyncWrite + Unpin>(sink: &Sink, stream: S, greet: bool, encrypted: bool) -> Option<S> {
+async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+    sink: &Sink,
+    stream: S,
+    greet: bool,
+    encrypted: bool,
+) -> Option<S> {
     let mut stream = BufReader::new(stream);
     if greet {
         stream.write_all(b"220 sink ESMTP\r\n").await.ok()?;
@@ -146,7 +164,9 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(sink: &Sink, stream: S, gre
         let verb = line.split([' ', ':']).next().unwrap_or_default().to_ascii_uppercase();
         let inside = || line.split(['<', '>']).nth(1).unwrap_or_default().to_string();
         let answer = match verb.as_str() {
-            "EHLO" if sink.speaks == Speaks::StartTls && !encrypted => "250-sink\r\n250 STARTTLS".into(),
+            "EHLO" if sink.speaks == Speaks::StartTls && !encrypted => {
+                "250-sink\r\n250 STARTTLS".into()
+            }
             "EHLO" if sink.login.is_some() => "250-sink\r\n250 AUTH PLAIN".into(),
             "EHLO" => "250 sink".into(),
             "STARTTLS" if sink.speaks == Speaks::StartTls => {
@@ -155,12 +175,15 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(sink: &Sink, stream: S, gre
             }
             "AUTH" => {
                 let expected = sink.login.as_ref().map(|(u, p)| plain_login(u, p));
-                let_in = expected.is_some() && line.strip_prefix("AUTH PLAIN ") == expected.as_deref();
+                let_in =
+                    expected.is_some() && line.strip_prefix("AUTH PLAIN ") == expected.as_deref();
                 if let_in { "235 welcome".into() } else { "535 wrong user or password".into() }
             }
             "NOOP" => "250 here".into(),
             "QUIT" => "221 bye".into(),
-            _ if !let_in || sink.speaks == Speaks::StartTls && !encrypted => "530 not like this".into(),
+            _ if !let_in || sink.speaks == Speaks::StartTls && !encrypted => {
+                "530 not like this".into()
+            }
             "MAIL" => {
                 mail.from = inside();
                 "250 ok".into()

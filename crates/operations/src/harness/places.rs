@@ -1,7 +1,7 @@
 //! Injects a fault at every point that an operation passes.
 //!
-//! One run has faults at several points that are far apart, which saves most runs. If its final state is wrong, each of those points is
-//! tried alone, so that the error names the cause.
+//! One run has faults at several points that are far apart, which saves most runs. If its final
+//! state is wrong, each of those points is tried alone, so that the error names the cause.
 
 use super::{Deepest, Play, Reference, Scenario, Script};
 use crate::{
@@ -35,13 +35,21 @@ pub fn way(seen: Vec<Point>) -> Vec<Place> {
 }
 
 fn pass(way: &mut Vec<Place>, p: &Point) -> Place {
-    let is_same = |o: &&Place| o.kind == p.kind && o.step == p.step && o.undo == p.undo && o.when == p.when;
+    let is_same =
+        |o: &&Place| o.kind == p.kind && o.step == p.step && o.undo == p.undo && o.when == p.when;
     let times = way.iter().filter(is_same).count();
-    way.push(Place { kind: p.kind.clone(), step: p.step.clone(), undo: p.undo, when: p.when, times });
+    way.push(Place {
+        kind: p.kind.clone(),
+        step: p.step.clone(),
+        undo: p.undo,
+        when: p.when,
+        times,
+    });
     way[way.len() - 1].clone()
 }
 
-/// Injects `verdict` at every point that `counts` selects, forward and in the longest rollback. Returns how many points were tried.
+/// Injects `verdict` at every point that `counts` selects, forward and in the longest rollback.
+/// Returns how many points were tried.
 pub async fn each<S: Scenario>(
     scenario: &S,
     reference: &Reference,
@@ -50,7 +58,9 @@ pub async fn each<S: Scenario>(
     counts: impl Fn(&Place, &str) -> bool,
 ) -> Result<usize> {
     let forward = Trial { scenario, reference, name, verdict, deep: None };
-    let mut tried = forward.all(reference.way.iter().filter(|p| counts(p, reference.kind)).cloned().collect()).await?;
+    let mut tried = forward
+        .all(reference.way.iter().filter(|p| counts(p, reference.kind)).cloned().collect())
+        .await?;
     if let Some(deep) = reference.deepest() {
         let back = Trial { deep: Some(deep), ..forward };
         let way = back.back().await?;
@@ -72,7 +82,11 @@ impl<S: Scenario> Trial<'_, S> {
     /// The fault points that the operation passes during its rollback.
     async fn back(&self) -> Result<Vec<Place>> {
         let Some(deep) = self.deep else { return Ok(vec![]) };
-        let mut play = Play::begin(self.scenario, Script::new(move |p, _| if deep.is_at(p) { deep.fail() } else { Verdict::Go })).await?;
+        let mut play = Play::begin(
+            self.scenario,
+            Script::new(move |p, _| if deep.is_at(p) { deep.fail() } else { Verdict::Go }),
+        )
+        .await?;
         let view = play.finish("back").await?;
         play.ended(&view, "back", Status::Failed, &self.reference.before).await?;
         let seen = play.script.seen();
@@ -104,7 +118,8 @@ impl<S: Scenario> Trial<'_, S> {
         Ok(tried)
     }
 
-    /// Runs the operation with one fault at each of these points. Returns the points that it did not reach.
+    /// Runs the operation with one fault at each of these points. Returns the points that it did
+    /// not reach.
     async fn play(&self, places: &[Place]) -> Result<Vec<Place>> {
         let deep = self.deep;
         let verdict = self.verdict.clone();
@@ -123,7 +138,10 @@ impl<S: Scenario> Trial<'_, S> {
                 verdict.clone()
             })
         });
-        let told: Vec<_> = places.iter().map(|p| format!("({} {}{:?})", p.step, if p.undo { "undo " } else { "" }, p.when)).collect();
+        let told: Vec<_> = places
+            .iter()
+            .map(|p| format!("({} {}{:?})", p.step, if p.undo { "undo " } else { "" }, p.when))
+            .collect();
         let back = if self.deep.is_some() { ", unwinding" } else { "" };
         let told = format!("{}{back}: {}", self.name, told.join(", "));
         let (status, world) = match self.deep {

@@ -5,7 +5,9 @@ use crate::{
     toys::Act,
 };
 use mainstay_model::{Error, Kind};
-use mainstay_operations::{Database, Journal, Lock, Point, RunnerOptions, Status, StepStatus, Verdict, When};
+use mainstay_operations::{
+    Database, Journal, Lock, Point, RunnerOptions, Status, StepStatus, Verdict, When,
+};
 use sqlx::Executor;
 use std::sync::{
     Arc,
@@ -36,7 +38,9 @@ async fn a_shutdown_leaves_its_step_to_be_adopted(store: Arc<Store>) {
     let left = bench.runner.get(&id).await.unwrap();
     assert_eq!((left.status, left.step.as_deref()), (Status::Running, Some("tune")));
     bench.world.calm();
-    let next = Bench::with(&store, bench.world.clone(), RunnerOptions { exclusive: false, ..quick() }).await;
+    let next =
+        Bench::with(&store, bench.world.clone(), RunnerOptions { exclusive: false, ..quick() })
+            .await;
     assert_eq!(next.wait(&id).await.status, Status::Succeeded);
     assert_eq!(bench.world.times("make"), 1, "only the unfinished step is repeated");
     assert_eq!(bench.world.times("tune"), 2);
@@ -95,12 +99,22 @@ async fn a_commit_that_fails_is_not_repeated_blindly(store: Arc<Store>) {
         let hits = AtomicUsize::new(0);
         let lost = verdict.clone();
         let faults = move |p: Point| {
-            let hit = p.step == "choose" && p.when == when && hits.fetch_add(1, Ordering::SeqCst) == 0;
+            let hit =
+                p.step == "choose" && p.when == when && hits.fetch_add(1, Ordering::SeqCst) == 0;
             if hit { lost.clone() } else { Verdict::Go }
         };
-        let bench = Bench::with(&store, Arc::default(), RunnerOptions { faults: Arc::new(faults), ..quick() }).await;
+        let bench = Bench::with(
+            &store,
+            Arc::default(),
+            RunnerOptions { faults: Arc::new(faults), ..quick() },
+        )
+        .await;
         assert_eq!(bench.play("draft").await.status, Status::Succeeded);
-        assert_eq!(store.toys().await, ["a chosen", "a recorded"], "exactly once, whatever was heard of the commit");
+        assert_eq!(
+            store.toys().await,
+            ["a chosen", "a recorded"],
+            "exactly once, whatever was heard of the commit"
+        );
         let committed = verdict == Verdict::LoseReply;
         assert_eq!(bench.world.times("choose"), if committed { 1 } else { 2 }, "{when:?}");
         let generations = bench.world.generations.lock().unwrap().clone();
@@ -116,7 +130,11 @@ async fn a_store_that_is_away_is_waited_for(store: Arc<Store>) {
     bench.until("make", |w| w.saw("make")).await;
     store.away.store(8, Ordering::SeqCst);
     assert_eq!(bench.wait(&id).await.status, Status::Succeeded);
-    assert_eq!((store.away.load(Ordering::SeqCst), bench.world.times("make")), (0, 1), "the effect is not repeated for that");
+    assert_eq!(
+        (store.away.load(Ordering::SeqCst), bench.world.times("make")),
+        (0, 1),
+        "the effect is not repeated for that"
+    );
 }
 
 async fn what_the_commit_refuses_is_the_steps_failure(store: Arc<Store>) {
@@ -156,7 +174,10 @@ async fn what_is_not_known_is_stuck(store: Arc<Store>) {
     let changes = [
         ("UPDATE operations SET kind = 'unheard_of' WHERE status = 'queued'", "unheard_of"),
         ("UPDATE operations SET version = 9 WHERE status = 'queued'", "version 9"),
-        ("UPDATE operations SET steps = REPLACE(steps, '\"tune\"', '\"polish\"') WHERE status = 'queued'", "polish"),
+        (
+            "UPDATE operations SET steps = REPLACE(steps, '\"tune\"', '\"polish\"') WHERE status = 'queued'",
+            "polish",
+        ),
         ("UPDATE operations SET state = '{}' WHERE status = 'queued'", "not readable"),
     ];
     for (change, word) in changes {
@@ -197,8 +218,12 @@ async fn a_golden_journal_goes_on(store: Arc<Store>) {
 }
 
 async fn a_dead_runner_acknowledges_nothing(store: Arc<Store>) {
-    let faults = |p: Point| if p.step == "make" && p.when == When::BeforeCommit { Verdict::Crash } else { Verdict::Go };
-    let bench = Bench::with(&store, Arc::default(), RunnerOptions { faults: Arc::new(faults), ..quick() }).await;
+    let faults = |p: Point| {
+        if p.step == "make" && p.when == When::BeforeCommit { Verdict::Crash } else { Verdict::Go }
+    };
+    let bench =
+        Bench::with(&store, Arc::default(), RunnerOptions { faults: Arc::new(faults), ..quick() })
+            .await;
     let id = bench.submit("draft").await;
     assert_eq!(bench.runner.died().await, None);
     bench.runner.stopped().await;
@@ -215,7 +240,16 @@ const INSIDE: &str = "MAINSTAY_TEST_FAILING_DISK";
 #[allow(clippy::disallowed_methods, reason = "a test of itself under strace")]
 fn a_failed_disk_is_fatal() {
     let done = std::process::Command::new("strace")
-        .args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:error=EIO:when=12+"])
+        .args([
+            "-f",
+            "-qq",
+            "-o",
+            "/dev/null",
+            "-e",
+            "trace=fsync,fdatasync",
+            "-e",
+            "inject=fsync,fdatasync:error=EIO:when=12+",
+        ])
         .arg(std::env::current_exe().unwrap())
         .args(["--exact", "adoption::under_a_failing_disk", "--nocapture"])
         .env(INSIDE, "1")
@@ -240,10 +274,16 @@ async fn under_a_failing_disk() {
         refused = bench.try_submit("draft", &format!("k{round}"), Lock::Exclusive).await.err();
         tokio::time::sleep(MS(10)).await;
     }
-    let why = tokio::time::timeout(MS(10_000), bench.runner.died()).await.expect("the runner dies").expect("and says why");
+    let why = tokio::time::timeout(MS(10_000), bench.runner.died())
+        .await
+        .expect("the runner dies")
+        .expect("and says why");
     assert_eq!(why.code, "store_failed");
     assert_eq!(refused.expect("what was not written is not acknowledged").code, "store_failed");
     bench.runner.stopped().await;
-    assert_eq!(bench.try_submit("draft", "later", Lock::Exclusive).await.unwrap_err().code, "store_failed");
+    assert_eq!(
+        bench.try_submit("draft", "later", Lock::Exclusive).await.unwrap_err().code,
+        "store_failed"
+    );
     println!("died of the disk after {round} submits");
 }

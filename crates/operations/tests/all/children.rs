@@ -8,7 +8,11 @@ use mainstay_model::Error;
 use mainstay_operations::{Filter, RunnerOptions, Status};
 use std::sync::Arc;
 
-on_both!(children_work_under_their_parents_lock, a_failed_child_is_the_steps_error, a_cancelled_parent_cancels_its_children,);
+on_both!(
+    children_work_under_their_parents_lock,
+    a_failed_child_is_the_steps_error,
+    a_cancelled_parent_cancels_its_children,
+);
 
 async fn one_at_a_time(store: &Arc<Store>) -> Bench {
     Bench::with(store, Arc::default(), RunnerOptions { max_parallel: 1, ..quick() }).await
@@ -20,10 +24,18 @@ async fn children_work_under_their_parents_lock(store: Arc<Store>) {
     assert_eq!(view.status, Status::Succeeded, "{:?}", view.error);
     assert!(bench.world.saw("got \"one\""));
     assert!(bench.world.saw("got \"two\""));
-    let children = bench.runner.list(Filter { kind: Some("draft".into()), ..Filter::default() }, None, 10).await.unwrap().items;
+    let children = bench
+        .runner
+        .list(Filter { kind: Some("draft".into()), ..Filter::default() }, None, 10)
+        .await
+        .unwrap()
+        .items;
     assert_eq!(children.len(), 2);
     for child in children {
-        assert_eq!((child.parent, child.cluster, child.requested_by), (Some(view.id.clone()), view.cluster.clone(), "ann".into()));
+        assert_eq!(
+            (child.parent, child.cluster, child.requested_by),
+            (Some(view.id.clone()), view.cluster.clone(), "ann".into())
+        );
     }
 }
 
@@ -48,7 +60,12 @@ async fn a_cancelled_parent_cancels_its_children(store: Arc<Store>) {
     bench.runner.cancel(&parent, "ann").await.unwrap();
     assert_eq!(bench.wait(&parent).await.status, Status::Cancelled);
     assert_eq!(bench.world.times("undo make"), 2);
-    let children = bench.runner.list(Filter { status: Some(Status::Cancelled), ..Filter::default() }, None, 10).await.unwrap().items;
+    let children = bench
+        .runner
+        .list(Filter { status: Some(Status::Cancelled), ..Filter::default() }, None, 10)
+        .await
+        .unwrap()
+        .items;
     assert_eq!(children.len(), 3);
     assert!(store.toys().await.is_empty());
     assert!(bench.world.things().is_empty());

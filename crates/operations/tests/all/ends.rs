@@ -44,20 +44,44 @@ async fn succeeds_and_is_watched(store: Arc<Store>) {
     bench.world.when("tune", Act::Talk(60));
     let id = bench.submit("build").await;
     let views: Vec<View> = bench.runner.watch(&id).collect().await;
-    assert!(views.windows(2).all(|w| w[0].percent <= w[1].percent), "{:?}", views.iter().map(|v| v.percent).collect::<Vec<_>>());
-    assert!(views.iter().any(|v| v.step.as_deref() == Some("tune") && v.sentence.starts_with("part ") && v.percent > 40));
+    assert!(
+        views.windows(2).all(|w| w[0].percent <= w[1].percent),
+        "{:?}",
+        views.iter().map(|v| v.percent).collect::<Vec<_>>()
+    );
+    assert!(views.iter().any(|v| v.step.as_deref() == Some("tune")
+        && v.sentence.starts_with("part ")
+        && v.percent > 40));
     let last = views.last().unwrap();
-    assert_eq!((last.status, last.percent, last.sentence.as_str()), (Status::Succeeded, 100, "done"));
+    assert_eq!(
+        (last.status, last.percent, last.sentence.as_str()),
+        (Status::Succeeded, 100, "done")
+    );
     assert_eq!(last.output, serde_json::json!({ "thing": "a" }));
-    assert_eq!((last.requested_by.as_str(), last.cluster.as_deref(), last.project.as_deref()), ("ann", Some("cluster-k1"), Some("shop")));
-    assert!(last.steps.iter().all(|s| s.status == StepStatus::Done && s.started_at.is_some() && s.finished_at >= s.started_at));
+    assert_eq!(
+        (last.requested_by.as_str(), last.cluster.as_deref(), last.project.as_deref()),
+        ("ann", Some("cluster-k1"), Some("shop"))
+    );
+    assert!(last.steps.iter().all(|s| s.status == StepStatus::Done
+        && s.started_at.is_some()
+        && s.finished_at >= s.started_at));
     let tune = &last.steps[2];
-    assert!(tune.finished_at.unwrap().seconds_since(tune.started_at.unwrap()) >= 0.3, "as long as it talked: {tune:?}");
+    assert!(
+        tune.finished_at.unwrap().seconds_since(tune.started_at.unwrap()) >= 0.3,
+        "as long as it talked: {tune:?}"
+    );
     assert!(last.finished_at.unwrap() >= last.created_at);
     assert!(last.point_of_no_return_passed);
-    assert_eq!(bench.world.log(), ["choose", "make", "tune", "switch", "record", "finished", "finished succeeded"]);
+    assert_eq!(
+        bench.world.log(),
+        ["choose", "make", "tune", "switch", "record", "finished", "finished succeeded"]
+    );
     assert_eq!(store.toys().await, ["a chosen", "a recorded"]);
-    assert_eq!(bench.runner.watch(&id).collect::<Vec<_>>().await, std::slice::from_ref(last), "a finished one is shown once");
+    assert_eq!(
+        bench.runner.watch(&id).collect::<Vec<_>>().await,
+        std::slice::from_ref(last),
+        "a finished one is shown once"
+    );
 }
 
 async fn unwinds_in_reverse(store: Arc<Store>) {
@@ -66,9 +90,14 @@ async fn unwinds_in_reverse(store: Arc<Store>) {
     let view = bench.play("draft").await;
     assert_eq!((view.status, view.step.as_deref()), (Status::Failed, Some("switch")));
     let error = view.error.clone().unwrap();
-    assert_eq!((error.code.as_str(), error.inside), ("broken", None), "what is for the log is not shown");
+    assert_eq!(
+        (error.code.as_str(), error.inside),
+        ("broken", None),
+        "what is for the log is not shown"
+    );
     let log = bench.world.log();
-    let undone = ["undo switch", "undo tune", "undo make", "undo choose", "finished", "finished failed"];
+    let undone =
+        ["undo switch", "undo tune", "undo make", "undo choose", "finished", "finished failed"];
     assert_eq!(log[4..], undone, "the failed effect is undone too, and first");
     use StepStatus::*;
     assert_eq!(statuses(&view), [Undone, Undone, Undone, Undone, Pending]);
@@ -83,7 +112,11 @@ async fn transient_failures_are_retried(store: Arc<Store>) {
     bench.world.when("record", Act::FailTimes(2, away()));
     assert_eq!(bench.play("draft").await.status, Status::Succeeded);
     assert_eq!((bench.world.times("make"), bench.world.times("record")), (3, 3));
-    assert_eq!(store.toys().await, ["a chosen", "a recorded"], "a db step that failed left nothing");
+    assert_eq!(
+        store.toys().await,
+        ["a chosen", "a recorded"],
+        "a db step that failed left nothing"
+    );
     bench.world.when("make", Act::Fail(away()));
     let view = bench.play("draft").await;
     assert_eq!((view.status, view.error.unwrap().kind), (Status::Failed, Kind::Unavailable));
@@ -94,7 +127,10 @@ async fn past_the_return_it_is_stuck_until_chosen(store: Arc<Store>) {
     let bench = Bench::new(&store).await;
     bench.world.when("record", Act::Fail(broken()));
     let stuck = bench.play("build").await;
-    assert_eq!((stuck.status, stuck.step.as_deref(), stuck.point_of_no_return_passed), (Status::Stuck, Some("record"), true));
+    assert_eq!(
+        (stuck.status, stuck.step.as_deref(), stuck.point_of_no_return_passed),
+        (Status::Stuck, Some("record"), true)
+    );
     assert!(stuck.sentence.contains("record"), "{}", stuck.sentence);
     assert!(stuck.sentence.contains(&format!("retry {}", stuck.id)), "{}", stuck.sentence);
     assert_eq!(bench.world.times("record"), 3, "tried again although it is no passing error");
@@ -123,7 +159,11 @@ async fn a_stuck_step_can_be_skipped(store: Arc<Store>) {
     let bench = Bench::new(&store).await;
     bench.world.when("switch", Act::Fail(broken()));
     let stuck = bench.play("build").await;
-    assert_eq!((stuck.status, stuck.point_of_no_return_passed), (Status::Stuck, true), "in the point of no return counts");
+    assert_eq!(
+        (stuck.status, stuck.point_of_no_return_passed),
+        (Status::Stuck, true),
+        "in the point of no return counts"
+    );
     bench.runner.skip(&stuck.id, "ann").await.unwrap();
     let done = bench.wait(&stuck.id).await;
     assert_eq!((done.status, done.steps[3].status), (Status::Succeeded, StepStatus::Skipped));
@@ -156,7 +196,11 @@ async fn a_stuck_undo_can_be_retried_and_skipped(store: Arc<Store>) {
     bench.world.calm();
     bench.runner.retry(&stuck.id, "ann").await.unwrap();
     let view = bench.wait(&stuck.id).await;
-    assert_eq!((view.status, view.error.unwrap().code.as_str()), (Status::Failed, "broken"), "the cause is not forgotten");
+    assert_eq!(
+        (view.status, view.error.unwrap().code.as_str()),
+        (Status::Failed, "broken"),
+        "the cause is not forgotten"
+    );
     assert!(store.toys().await.is_empty());
     assert!(bench.world.things().is_empty());
 
@@ -176,7 +220,10 @@ async fn a_cancel_before_the_return_unwinds(store: Arc<Store>) {
     bench.until("tune", |w| w.saw("tune")).await;
     bench.runner.cancel(&id, "bob").await.unwrap();
     let view = bench.wait(&id).await;
-    assert_eq!((view.status, view.error.clone(), view.sentence.as_str()), (Status::Cancelled, None, "cancelled by bob"));
+    assert_eq!(
+        (view.status, view.error.clone(), view.sentence.as_str()),
+        (Status::Cancelled, None, "cancelled by bob")
+    );
     assert!(bench.world.saw("undo tune"));
     assert!(bench.world.saw("finished cancelled"));
     assert!(store.toys().await.is_empty());
@@ -194,7 +241,10 @@ async fn a_cancel_drops_a_deaf_step(store: Arc<Store>) {
     bench.runner.cancel(&id, "bob").await.unwrap();
     assert_eq!(bench.wait(&id).await.status, Status::Cancelled);
     let generations = bench.world.generations.lock().unwrap().clone();
-    assert!(generations[2] > generations[1], "what was dropped is fenced before it is undone: {generations:?}");
+    assert!(
+        generations[2] > generations[1],
+        "what was dropped is fenced before it is undone: {generations:?}"
+    );
 }
 
 async fn a_cancel_past_the_return_is_refused(store: Arc<Store>) {
@@ -208,13 +258,19 @@ async fn a_cancel_past_the_return_is_refused(store: Arc<Store>) {
 }
 
 async fn a_queued_operation_is_cancelled_at_once(store: Arc<Store>) {
-    let bench = Bench::with(&store, Arc::default(), RunnerOptions { max_parallel: 1, ..quick() }).await;
+    let bench =
+        Bench::with(&store, Arc::default(), RunnerOptions { max_parallel: 1, ..quick() }).await;
     bench.world.when("make", Act::UntilCancelled);
     let first = bench.submit("draft").await;
     bench.until("make", |w| w.saw("make")).await;
-    let second = bench.try_submit("draft", "k2", mainstay_operations::Lock::Exclusive).await.unwrap();
+    let second =
+        bench.try_submit("draft", "k2", mainstay_operations::Lock::Exclusive).await.unwrap();
     tokio::time::sleep(MS(100)).await;
-    assert_eq!(bench.runner.get(&second).await.unwrap().status, Status::Queued, "there is room for one");
+    assert_eq!(
+        bench.runner.get(&second).await.unwrap().status,
+        Status::Queued,
+        "there is room for one"
+    );
     bench.runner.cancel(&second, "bob").await.unwrap();
     assert_eq!(bench.wait(&second).await.status, Status::Cancelled);
     assert_eq!(bench.runner.get(&first).await.unwrap().status, Status::Running);
@@ -227,14 +283,19 @@ async fn a_panic_is_a_failure(store: Arc<Store>) {
         bench.world.calm();
         bench.world.when(step, Act::Panic);
         let view = bench.play("draft").await;
-        assert_eq!((view.status, view.error.unwrap().kind), (Status::Failed, Kind::Internal), "{step}");
+        assert_eq!(
+            (view.status, view.error.unwrap().kind),
+            (Status::Failed, Kind::Internal),
+            "{step}"
+        );
         assert!(store.toys().await.is_empty());
         assert!(bench.world.things().is_empty());
     }
 }
 
 async fn a_stall_is_a_timeout(store: Arc<Store>) {
-    let bench = Bench::with(&store, Arc::default(), RunnerOptions { stall: MS(150), ..quick() }).await;
+    let bench =
+        Bench::with(&store, Arc::default(), RunnerOptions { stall: MS(150), ..quick() }).await;
     bench.world.when("make", Act::Hang);
     let view = bench.play("draft").await;
     assert_eq!((view.status, view.error.unwrap().kind), (Status::Failed, Kind::TimedOut));
@@ -242,7 +303,11 @@ async fn a_stall_is_a_timeout(store: Arc<Store>) {
     let generations = bench.world.generations.lock().unwrap().clone();
     assert!(generations[1] < generations[2], "the undo fences the step that was dropped");
     bench.world.when("make", Act::Talk(100));
-    assert_eq!(bench.play("draft").await.status, Status::Succeeded, "half a second, but never silent");
+    assert_eq!(
+        bench.play("draft").await.status,
+        Status::Succeeded,
+        "half a second, but never silent"
+    );
 }
 
 async fn the_last_note_may_fail(store: Arc<Store>) {

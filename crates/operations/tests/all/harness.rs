@@ -48,7 +48,15 @@ impl Stage<World> for Set {
     async fn submit(&self, runner: &Runner<World>) -> Result<OperationId> {
         let subject = Subject { project: "shop".into(), cluster: "one".into(), key: "k1".into() };
         let state = toys::state("a");
-        runner.submit(Submit { kind: self.kind, state, subject: Some(subject), lock: Lock::Exclusive, requested_by: "ann".into() }).await
+        runner
+            .submit(Submit {
+                kind: self.kind,
+                state,
+                subject: Some(subject),
+                lock: Lock::Exclusive,
+                requested_by: "ann".into(),
+            })
+            .await
     }
     async fn snapshot(&self) -> Result<String> {
         Ok(format!("{:?} {:?}", self.world.things(), self.store.toys().await))
@@ -77,7 +85,8 @@ async fn families_survive_everything(store: Arc<Store>) {
 }
 
 async fn known_faults_are_caught(store: Arc<Store>) {
-    let message = |caught: Result<harness::Report>| caught.expect_err("the fault is caught").message;
+    let message =
+        |caught: Result<harness::Report>| caught.expect_err("the fault is caught").message;
     let forgetful = toy("draft_forgetful", &store);
     let calm = harness::undisturbed(&forgetful).await.unwrap();
     let forgetful = message(harness::fail_each_step(&forgetful, &calm).await);

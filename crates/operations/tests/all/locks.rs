@@ -33,7 +33,10 @@ async fn an_exclusive_lock_names_its_holder(store: Arc<Store>) {
     for part in ["cluster-k1", "build", stuck.id.as_str(), "is stuck", "abandon"] {
         assert!(refused.message.contains(part), "{part}: {refused}");
     }
-    assert!(bench.try_submit("draft", "k2", Lock::Exclusive).await.is_ok(), "another cluster is free");
+    assert!(
+        bench.try_submit("draft", "k2", Lock::Exclusive).await.is_ok(),
+        "another cluster is free"
+    );
     assert!(bench.try_submit("draft", "k1", Lock::None).await.is_ok(), "no lock asks nobody");
 }
 
@@ -56,7 +59,10 @@ async fn shared_locks_share(store: Arc<Store>) {
 
 async fn of_many_at_once_one_gets_the_lock(store: Arc<Store>) {
     let bench = Bench::idle(&store, Arc::default(), crate::support::quick()).await;
-    let all = futures::future::join_all((0..12).map(|_| bench.try_submit("draft", "k1", Lock::Exclusive))).await;
+    let all = futures::future::join_all(
+        (0..12).map(|_| bench.try_submit("draft", "k1", Lock::Exclusive)),
+    )
+    .await;
     assert_eq!(all.iter().filter(|r| r.is_ok()).count(), 1);
     for refused in all.into_iter().filter_map(|r| r.err()) {
         assert_eq!(refused.code, "operation_in_progress", "{refused:?}");
@@ -68,7 +74,9 @@ async fn shared_and_exclusive_never_meet(store: Arc<Store>) {
     for round in 0..5 {
         let key = format!("k{round}");
         let locks = (0..8).map(|i| if i % 2 == 0 { Lock::Shared } else { Lock::Exclusive });
-        let all = futures::future::join_all(locks.map(|lock| bench.try_submit("draft", &key, lock))).await;
+        let all =
+            futures::future::join_all(locks.map(|lock| bench.try_submit("draft", &key, lock)))
+                .await;
         let got: Vec<bool> = all.iter().map(|r| r.is_ok()).collect();
         let shared = got.iter().step_by(2).filter(|g| **g).count();
         let exclusive = got.iter().skip(1).step_by(2).filter(|g| **g).count();
@@ -102,7 +110,13 @@ async fn a_lock_is_taken_when_it_is_needed(store: Arc<Store>) {
 
 async fn born_with_the_callers_row(store: Arc<Store>) {
     let bench = Bench::new(&store).await;
-    let submit = || Submit { kind: "draft", state: toys::state("a"), subject: None, lock: Lock::None, requested_by: "ann".into() };
+    let submit = || Submit {
+        kind: "draft",
+        state: toys::state("a"),
+        subject: None,
+        lock: Lock::None,
+        requested_by: "ann".into(),
+    };
     let mut tx = store.begin_write().await.unwrap();
     let lost = bench.runner.submit_in(&mut tx, submit()).await.unwrap();
     tx.rollback().await.unwrap();
@@ -118,7 +132,13 @@ async fn born_with_the_callers_row(store: Arc<Store>) {
 
 async fn bad_submits_are_refused(store: Arc<Store>) {
     let bench = Bench::new(&store).await;
-    let good = Submit { kind: "draft", state: toys::state("a"), subject: None, lock: Lock::None, requested_by: "ann".into() };
+    let good = Submit {
+        kind: "draft",
+        state: toys::state("a"),
+        subject: None,
+        lock: Lock::None,
+        requested_by: "ann".into(),
+    };
     let bad = [
         Submit { kind: "unheard_of", ..good.clone() },
         Submit { state: serde_json::json!({ "nom": 1 }), ..good.clone() },
@@ -147,9 +167,17 @@ async fn lists_are_filtered_and_paged(store: Arc<Store>) {
     assert_eq!(list(Filter::default()).await, ids, "newest first");
     assert_eq!(list(Filter { kind: Some("build".into()), ..Filter::default() }).await.len(), 3);
     assert_eq!(list(Filter { cluster_key: Some("k0".into()), ..Filter::default() }).await.len(), 3);
-    assert_eq!(list(Filter { project: Some("shop".into()), active_only: true, ..Filter::default() }).await.len(), 7);
+    assert_eq!(
+        list(Filter { project: Some("shop".into()), active_only: true, ..Filter::default() })
+            .await
+            .len(),
+        7
+    );
     assert_eq!(list(Filter { project: Some("other".into()), ..Filter::default() }).await.len(), 0);
-    assert_eq!(list(Filter { status: Some(Status::Succeeded), ..Filter::default() }).await.len(), 0);
+    assert_eq!(
+        list(Filter { status: Some(Status::Succeeded), ..Filter::default() }).await.len(),
+        0
+    );
     let mut cursor: Option<String> = None;
     let mut seen: Vec<_> = vec![];
     loop {
@@ -161,7 +189,10 @@ async fn lists_are_filtered_and_paged(store: Arc<Store>) {
         }
     }
     assert_eq!(seen, ids);
-    assert_eq!(bench.runner.list(Filter::default(), Some("x"), 3).await.unwrap_err().kind, Kind::Malformed);
+    assert_eq!(
+        bench.runner.list(Filter::default(), Some("x"), 3).await.unwrap_err().kind,
+        Kind::Malformed
+    );
     bench.start().await;
     for id in &ids {
         assert_eq!(bench.wait(id).await.status, Status::Succeeded);

@@ -40,12 +40,24 @@ impl Server {
         std::os::unix::fs::chown(dir.path(), Some(uid), Some(gid)).unwrap();
         let data = dir.path().join("data");
         let made = as_postgres("initdb", dir.path())
-            .args(["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8", "--locale=C", "-D"])
+            .args([
+                "--no-sync",
+                "--auth=trust",
+                "--username=postgres",
+                "--encoding=UTF8",
+                "--locale=C",
+                "-D",
+            ])
             .arg(&data)
             .output()
             .unwrap();
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        let address = Ipv4Addr::new(127, rand::random_range(64..=127), rand::random(), rand::random_range(1..=254));
+        let address = Ipv4Addr::new(
+            127,
+            rand::random_range(64..=127),
+            rand::random(),
+            rand::random_range(1..=254),
+        );
         let child = as_postgres("postgres", dir.path())
             .arg("-D")
             .arg(&data)
@@ -62,7 +74,8 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         let mut stop = as_postgres("pg_ctl", self.dir.path());
-        let _ = stop.args(["stop", "-m", "immediate", "-D"]).arg(self.dir.path().join("data")).output();
+        let _ =
+            stop.args(["stop", "-m", "immediate", "-D"]).arg(self.dir.path().join("data")).output();
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

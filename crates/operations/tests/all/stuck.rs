@@ -38,7 +38,11 @@ async fn sharers_go_on_beside_it(store: Arc<Store>) {
     let beside = bench.try_submit("draft", "k1", Lock::Shared).await.unwrap();
     bench.until("make", |w| w.times("make") == 2).await;
     let refused = bench.runner.retry(&stuck.id, "ann").await.unwrap_err();
-    assert_eq!(refused.operation.as_deref(), Some(beside.as_str()), "it has the lock for itself again, or does not go on");
+    assert_eq!(
+        refused.operation.as_deref(),
+        Some(beside.as_str()),
+        "it has the lock for itself again, or does not go on"
+    );
     bench.runner.cancel(&beside, "ann").await.unwrap();
     assert_eq!(bench.wait(&beside).await.status, Status::Cancelled);
     bench.world.calm();
@@ -92,7 +96,8 @@ async fn stuck_family(bench: &Bench) -> (View, Vec<View>) {
 }
 
 async fn stuck_drafts(bench: &Bench) -> Vec<View> {
-    let stuck = Filter { kind: Some("draft".into()), status: Some(Status::Stuck), ..Filter::default() };
+    let stuck =
+        Filter { kind: Some("draft".into()), status: Some(Status::Stuck), ..Filter::default() };
     bench.runner.list(stuck, None, 10).await.unwrap().items
 }
 
@@ -101,12 +106,21 @@ async fn a_parent_is_stuck_with_its_child(store: Arc<Store>) {
     let (parent, children) = stuck_family(&bench).await;
     assert_eq!((parent.status, children.len()), (Status::Stuck, 2));
     let error = parent.error.unwrap();
-    assert_eq!((error.code.as_str(), bench.world.times("children")), ("child_stuck", 1), "nothing is tried again");
-    let named = children.iter().find(|c| error.operation.as_deref() == Some(c.id.as_str())).unwrap();
+    assert_eq!(
+        (error.code.as_str(), bench.world.times("children")),
+        ("child_stuck", 1),
+        "nothing is tried again"
+    );
+    let named =
+        children.iter().find(|c| error.operation.as_deref() == Some(c.id.as_str())).unwrap();
     for part in ["draft", named.id.as_str(), "Makes the thing", "the toy jammed"] {
         assert!(error.message.contains(part), "{part}: {error}");
     }
-    assert!(parent.sentence.contains(&format!("operation retry {}", parent.id)), "{}", parent.sentence);
+    assert!(
+        parent.sentence.contains(&format!("operation retry {}", parent.id)),
+        "{}",
+        parent.sentence
+    );
     bench.world.calm();
     bench.runner.retry(&parent.id, "ann").await.unwrap();
     // They were being undone, and are now; so is the parent, whichever ends first.
@@ -154,7 +168,12 @@ async fn a_choice_is_heard_while_the_parent_looks(store: Arc<Store>) {
         }
         let view = bench.wait(&parent).await;
         let code = if given_up { "child_abandoned" } else { "broken" };
-        assert_eq!((view.status, view.error.unwrap().code.as_str()), (Status::Failed, code), "{}", view.sentence);
+        assert_eq!(
+            (view.status, view.error.unwrap().code.as_str()),
+            (Status::Failed, code),
+            "{}",
+            view.sentence
+        );
     }
 }
 
@@ -167,7 +186,10 @@ async fn a_parent_turns_back_when_its_child_is_given_up(store: Arc<Store>) {
     assert_eq!(view.status, Status::Stuck, "the other one is still to be chosen for");
     bench.runner.abandon(&children[1].id, "ann").await.unwrap();
     let view = bench.wait(&parent.id).await;
-    assert_eq!((view.status, view.error.unwrap().code.as_str()), (Status::Failed, "child_abandoned"));
+    assert_eq!(
+        (view.status, view.error.unwrap().code.as_str()),
+        (Status::Failed, "child_abandoned")
+    );
 }
 
 async fn what_is_stuck_below_is_abandoned_too(store: Arc<Store>) {

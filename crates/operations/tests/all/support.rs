@@ -6,7 +6,10 @@ use crate::{
 };
 use async_trait::async_trait;
 use mainstay_model::{Error, ErrorCode, OperationId, Result, Time};
-use mainstay_operations::{Clock, Database, Journal, Lock, Retry, Runner, RunnerOptions, Subject, Submit, SystemClock, View};
+use mainstay_operations::{
+    Clock, Database, Journal, Lock, Retry, Runner, RunnerOptions, Subject, Submit, SystemClock,
+    View,
+};
 use sqlx::{Any, AnyPool, Executor, Row, Transaction, any::AnyPoolOptions};
 use std::{
     sync::{
@@ -52,7 +55,8 @@ impl Database for Store {
         if self.away.try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok() {
             return Err(Error::unavailable(ErrorCode::StoreUnavailable, "the store is away"));
         }
-        // In a task, as the real store does: dropped halfway, sqlx leaves the transaction open for the pool's next reader.
+        // In a task, as the real store does: dropped halfway, sqlx leaves the transaction open for
+        // the pool's next reader.
         let pool = self.pool.clone();
         let begin = self.begin;
         tokio::spawn(async move { pool.begin_with(begin).await })
@@ -75,8 +79,18 @@ impl Store {
                 Ok(())
             })
         });
-        let pool = options.connect(&format!("sqlite://{}?mode=rwc", dir.path().join("store.db").display())).await.unwrap();
-        Store::with_toys(Store { pool, begin: "BEGIN IMMEDIATE", away: AtomicUsize::new(0), _dir: Some(dir), _server: None }).await
+        let pool = options
+            .connect(&format!("sqlite://{}?mode=rwc", dir.path().join("store.db").display()))
+            .await
+            .unwrap();
+        Store::with_toys(Store {
+            pool,
+            begin: "BEGIN IMMEDIATE",
+            away: AtomicUsize::new(0),
+            _dir: Some(dir),
+            _server: None,
+        })
+        .await
     }
 
     pub async fn postgres() -> Arc<Store> {
@@ -94,7 +108,8 @@ impl Store {
         let admin = first.expect("the server answers");
         admin.execute(sqlx::AssertSqlSafe(format!("CREATE DATABASE {name}"))).await.unwrap();
         admin.close().await;
-        let pool = AnyPoolOptions::new().max_connections(5).connect(&server.url(&name)).await.unwrap();
+        let pool =
+            AnyPoolOptions::new().max_connections(5).connect(&server.url(&name)).await.unwrap();
         Store::with_toys(Store {
             pool,
             begin: "BEGIN ISOLATION LEVEL SERIALIZABLE",
@@ -108,12 +123,16 @@ impl Store {
     async fn with_toys(store: Store) -> Arc<Store> {
         store.run("CREATE TABLE toys (name TEXT NOT NULL, note TEXT NOT NULL)").await;
         store.run("CREATE TABLE notes (id TEXT PRIMARY KEY)").await;
-        store.run("CREATE TABLE late (note TEXT REFERENCES notes (id) DEFERRABLE INITIALLY DEFERRED)").await;
+        store
+            .run(
+                "CREATE TABLE late (note TEXT REFERENCES notes (id) DEFERRABLE INITIALLY DEFERRED)",
+            )
+            .await;
         Arc::new(store)
     }
 
-    /// PostgreSQL may refuse a statement beside the last transaction of a runner that was just dropped, and
-    /// asks then to be asked again.
+    /// PostgreSQL may refuse a statement beside the last transaction of a runner that was just
+    /// dropped, and asks then to be asked again.
     pub async fn run(&self, text: &'static str) {
         for _ in 0..50 {
             match self.pool.execute(text).await {
@@ -204,15 +223,32 @@ impl Bench {
         self.try_submit(kind, "k1", Lock::Exclusive).await.unwrap()
     }
 
-    pub async fn try_submit(&self, kind: &'static str, key: &str, lock: Lock) -> Result<OperationId> {
-        let subject = Subject { project: "shop".into(), cluster: format!("cluster-{key}"), key: key.into() };
+    pub async fn try_submit(
+        &self,
+        kind: &'static str,
+        key: &str,
+        lock: Lock,
+    ) -> Result<OperationId> {
+        let subject =
+            Subject { project: "shop".into(), cluster: format!("cluster-{key}"), key: key.into() };
         let state = toys::state("a");
-        self.runner.submit(Submit { kind, state, subject: Some(subject), lock, requested_by: "ann".into() }).await
+        self.runner
+            .submit(Submit {
+                kind,
+                state,
+                subject: Some(subject),
+                lock,
+                requested_by: "ann".into(),
+            })
+            .await
     }
 
     /// Until it has ended or is stuck.
     pub async fn wait(&self, id: &OperationId) -> View {
-        tokio::time::timeout(Duration::from_secs(30), self.runner.wait(id)).await.expect("the operation ends").unwrap()
+        tokio::time::timeout(Duration::from_secs(30), self.runner.wait(id))
+            .await
+            .expect("the operation ends")
+            .unwrap()
     }
 
     pub async fn play(&self, kind: &'static str) -> View {
@@ -221,7 +257,10 @@ impl Bench {
     }
 
     pub async fn until(&self, what: &str, condition: impl Fn(&World) -> bool) {
-        mainstay_testkit::eventually(what, async || condition(&self.world).then_some(()).ok_or_else(|| self.world.log())).await;
+        mainstay_testkit::eventually(what, async || {
+            condition(&self.world).then_some(()).ok_or_else(|| self.world.log())
+        })
+        .await;
     }
 }
 

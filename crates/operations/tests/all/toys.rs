@@ -117,15 +117,23 @@ pub mod build {
 
 const BUILD_WITHOUT_RETURN: &[Step] = &{
     let all = build::Steps::ALL;
-    [all[0], all[1], all[2], Step { undo: Undo::Nothing("no way back"), point_of_no_return: true, ..all[3] }, all[4]]
+    [
+        all[0],
+        all[1],
+        all[2],
+        Step { undo: Undo::Nothing("no way back"), point_of_no_return: true, ..all[3] },
+        all[4],
+    ]
 };
 
 /// Chooses a name, makes a thing, tunes it, switches over to it, records it. With `RETURN` there
 /// is no point of no return.
 pub struct Build<const RETURN: bool, const FAULT: u8>;
 
-const KINDS: [[&str; 4]; 2] =
-    [["build", "build_forgetful", "build_counting", "build_fragile"], ["draft", "draft_forgetful", "draft_counting", "draft_fragile"]];
+const KINDS: [[&str; 4]; 2] = [
+    ["build", "build_forgetful", "build_counting", "build_fragile"],
+    ["draft", "draft_forgetful", "draft_counting", "draft_fragile"],
+];
 
 impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
     type World = World;
@@ -139,7 +147,9 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
         let acted = cx.world.act(&name(step), false, cx).await;
         let mut things = cx.world.things.lock().unwrap();
         match step {
-            build::Effect::Make if FAULT == COUNTING_EFFECT => *things.entry(state.name.clone()).or_default() += 1,
+            build::Effect::Make if FAULT == COUNTING_EFFECT => {
+                *things.entry(state.name.clone()).or_default() += 1
+            }
             build::Effect::Make => drop(things.insert(state.name.clone(), 1)),
             build::Effect::Tune => {
                 state.tuned = true;
@@ -150,7 +160,13 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
         acted
     }
 
-    async fn db(&self, step: build::Db, cx: &Cx<World>, tx: &mut Tx, state: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: build::Db,
+        cx: &Cx<World>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         let acted = cx.world.act(&name(step), false, cx).await;
         match step {
             build::Db::Choose => toy(tx, &state.name, "chosen").await?,
@@ -167,22 +183,40 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
             build::UndoEffect::Tune => format!("{} tuned", state.name),
             build::UndoEffect::Switch => "current".into(),
         };
-        let gone = if step == build::UndoEffect::Make && FAULT == FORGETFUL_UNDO { Some(1) } else { things.remove(&thing) };
+        let gone = if step == build::UndoEffect::Make && FAULT == FORGETFUL_UNDO {
+            Some(1)
+        } else {
+            things.remove(&thing)
+        };
         if step == build::UndoEffect::Tune && FAULT == FRAGILE_UNDO && gone.is_none() {
             return Err(Error::failed("gone".into(), "nothing to remove"));
         }
         Ok(())
     }
 
-    async fn undo_db(&self, step: build::UndoDb, cx: &Cx<World>, tx: &mut Tx, state: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        step: build::UndoDb,
+        cx: &Cx<World>,
+        tx: &mut Tx,
+        state: &mut State,
+    ) -> Result<()> {
         cx.world.act(&name(step), true, cx).await?;
         let note = if step == build::UndoDb::Choose { "chosen" } else { "recorded" };
-        let query = sqlx::query("DELETE FROM toys WHERE name = $1 AND note = $2").bind(&state.name).bind(note);
+        let query = sqlx::query("DELETE FROM toys WHERE name = $1 AND note = $2")
+            .bind(&state.name)
+            .bind(note);
         query.execute(tx).await.map_err(busy)?;
         Ok(())
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<World>, _: &mut Tx, _: &mut State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: End<'_>,
+        cx: &Cx<World>,
+        _: &mut Tx,
+        _: &mut State,
+    ) -> Result<()> {
         cx.world.act("finished", false, cx).await?;
         let word = match end {
             End::Succeeded => "succeeded",
@@ -201,7 +235,12 @@ impl<const RETURN: bool, const FAULT: u8> Operation for Build<RETURN, FAULT> {
 }
 
 async fn toy(tx: &mut Tx, name: &str, note: &str) -> Result<()> {
-    sqlx::query("INSERT INTO toys (name, note) VALUES ($1, $2)").bind(name).bind(note).execute(tx).await.map_err(busy)?;
+    sqlx::query("INSERT INTO toys (name, note) VALUES ($1, $2)")
+        .bind(name)
+        .bind(note)
+        .execute(tx)
+        .await
+        .map_err(busy)?;
     Ok(())
 }
 
@@ -229,7 +268,10 @@ impl Operation for Late {
         match step {}
     }
     async fn db(&self, _: late::Db, _: &Cx<World>, tx: &mut Tx, _: &mut State) -> Result<()> {
-        sqlx::query("INSERT INTO late (note) VALUES ('nowhere')").execute(tx).await.map_err(busy)?;
+        sqlx::query("INSERT INTO late (note) VALUES ('nowhere')")
+            .execute(tx)
+            .await
+            .map_err(busy)?;
         Ok(())
     }
 }
@@ -253,7 +295,10 @@ impl Operation for Family {
     async fn effect(&self, step: family::Effect, cx: &Cx<World>, _: &mut State) -> Result<()> {
         let acted = cx.world.act(&name(step), false, cx).await;
         if step == family::Effect::Children {
-            let (one, two) = futures::join!(cx.child("one", "draft", state("one")), cx.child("two", "draft", state("two")));
+            let (one, two) = futures::join!(
+                cx.child("one", "draft", state("one")),
+                cx.child("two", "draft", state("two"))
+            );
             cx.world.act("heard of them", false, cx).await?;
             cx.world.note(format!("got {}", one?["thing"]));
             cx.world.note(format!("got {}", two?["thing"]));

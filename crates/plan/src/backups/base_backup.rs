@@ -1,8 +1,9 @@
 //! Chooses the earlier backup that a new one reuses data from.
 //!
-//! It must be verified, not suspicious, not being deleted, and have a good copy in one of the new backup's storages. A
-//! backup that is in more of these storages is better than a newer one, as all data must be read if one storage lacks
-//! it. The engine checks whether the node's data still has the same history and directory.
+//! It must be verified, not suspicious, not being deleted, and have a good copy in one of the new
+//! backup's storages. A backup that is in more of these storages is better than a newer one, as all
+//! data must be read if one storage lacks it. The engine checks whether the node's data still has
+//! the same history and directory.
 
 use mainstay_model::{BackupId, StorageId, backup::Backup};
 
@@ -18,11 +19,13 @@ pub struct Choice {
 
 /// `backups` are the cluster's, newest first; `node` is the name of the node to read from.
 pub fn choose(backups: &[Backup], storages: &[StorageId], node: &str) -> Option<Choice> {
-    let of_the_node = |b: &&Backup| b.facts.as_ref().is_some_and(|f| f.captured.is_some() && f.node == node);
+    let of_the_node =
+        |b: &&Backup| b.facts.as_ref().is_some_and(|f| f.captured.is_some() && f.node == node);
     let good = backups.iter().take(LOOKED_AT).filter(|b| b.is_good()).filter(of_the_node);
     let mut best: Option<(usize, Choice)> = None;
     for backup in good {
-        let snapshots: Vec<_> = storages.iter().map(|storage| snapshot_in(backup, storage)).collect();
+        let snapshots: Vec<_> =
+            storages.iter().map(|storage| snapshot_in(backup, storage)).collect();
         let held = snapshots.iter().flatten().count();
         if held > best.as_ref().map_or(0, |(most, _)| *most) {
             best = Some((held, Choice { backup: backup.id.clone(), snapshots }));
@@ -31,14 +34,18 @@ pub fn choose(backups: &[Backup], storages: &[StorageId], node: &str) -> Option<
     best.map(|(_, choice)| choice)
 }
 
-/// The backups that reuse data of `from`, directly or not. A newer backup whose own base is no longer known counts too,
-/// as it may be one of them.
+/// The backups that reuse data of `from`, directly or not. A newer backup whose own base is no
+/// longer known counts too, as it may be one of them.
 pub fn built_on(backups: &[Backup], from: &BackupId) -> Vec<BackupId> {
     let mut tainted = vec![from.clone()];
     let mut oldest_first: Vec<&Backup> = backups.iter().filter(|b| b.id != *from).collect();
     oldest_first.sort_by(|a, b| a.id.cmp(&b.id));
     for backup in oldest_first {
-        let Some(base) = backup.facts.as_ref().and_then(|f| f.captured.as_ref()).and_then(|c| c.base.as_ref()) else { continue };
+        let Some(base) =
+            backup.facts.as_ref().and_then(|f| f.captured.as_ref()).and_then(|c| c.base.as_ref())
+        else {
+            continue;
+        };
         let forgotten = base > from && backups.iter().all(|b| b.id != *base);
         if tainted.contains(base) || forgotten {
             tainted.push(backup.id.clone());
@@ -48,7 +55,11 @@ pub fn built_on(backups: &[Backup], from: &BackupId) -> Vec<BackupId> {
 }
 
 fn snapshot_in(backup: &Backup, storage: &StorageId) -> Option<String> {
-    backup.copies.iter().find(|c| c.storage == *storage && c.is_good()).and_then(|c| c.snapshot.clone())
+    backup
+        .copies
+        .iter()
+        .find(|c| c.storage == *storage && c.is_good())
+        .and_then(|c| c.snapshot.clone())
 }
 
 #[cfg(test)]
@@ -56,14 +67,26 @@ mod tests {
     use super::*;
     use mainstay_testkit::backups::{backup, good_copy};
     use {
-        mainstay_model::Time, mainstay_model::backup::BackupStatus, mainstay_model::backup::Captured, mainstay_model::backup::Copy,
+        mainstay_model::Time, mainstay_model::backup::BackupStatus,
+        mainstay_model::backup::Captured, mainstay_model::backup::Copy,
         mainstay_model::backup::Facts, mainstay_model::backup::Proof,
     };
 
     fn made(node: &str, storages: &[&StorageId]) -> Backup {
-        let captured = Captured { began_at: Time(0), identity: "i".into(), token: "t".into(), base: None, generation: 0, kept_bytes: 0 };
-        let mut made = backup(1, Facts { node: node.into(), captured: Some(captured), ..Facts::default() });
-        let copy = |storage: &&StorageId| Copy { snapshot: Some(made.id.to_string()), ..good_copy(storage) };
+        let captured = Captured {
+            began_at: Time(0),
+            identity: "i".into(),
+            token: "t".into(),
+            base: None,
+            generation: 0,
+            kept_bytes: 0,
+        };
+        let mut made =
+            backup(1, Facts { node: node.into(), captured: Some(captured), ..Facts::default() });
+        let copy = |storage: &&StorageId| Copy {
+            snapshot: Some(made.id.to_string()),
+            ..good_copy(storage)
+        };
         made.copies = storages.iter().map(copy).collect();
         made
     }
@@ -88,7 +111,8 @@ mod tests {
     fn what_was_taken_over_is_followed() {
         let on = |base: Option<&Backup>| {
             let mut made = made("x-1", &[]);
-            made.facts.as_mut().unwrap().captured.as_mut().unwrap().base = base.map(|b| b.id.clone());
+            made.facts.as_mut().unwrap().captured.as_mut().unwrap().base =
+                base.map(|b| b.id.clone());
             std::thread::sleep(std::time::Duration::from_millis(2));
             made
         };
@@ -102,7 +126,11 @@ mod tests {
         let lost = on(Some(&gone));
         let all = [&lost, &other, &second, &full, &first, &bad, &before].map(Clone::clone);
         assert_eq!(built_on(&all, &bad.id), [first.id.clone(), second.id, lost.id.clone()]);
-        assert_eq!(built_on(&all, &other.id), std::slice::from_ref(&lost.id), "its base is unknown, and it was made later");
+        assert_eq!(
+            built_on(&all, &other.id),
+            std::slice::from_ref(&lost.id),
+            "its base is unknown, and it was made later"
+        );
         assert!(built_on(&all, &lost.id).is_empty());
         assert!(built_on(&all, &BackupId::new()).is_empty());
     }

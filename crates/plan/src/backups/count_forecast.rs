@@ -19,7 +19,8 @@ pub struct Outlook {
 pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<Outlook> {
     let at = now.plus_days(365);
     let schedule = ScheduleId::new();
-    let facts = ScheduleFacts { name: String::new(), time_zone: timing.time_zone.clone(), enabled: true };
+    let facts =
+        ScheduleFacts { name: String::new(), time_zone: timing.time_zone.clone(), enabled: true };
     let item = |created_at: Time| Item {
         id: BackupId::new(),
         class: Class::Schedule(schedule.clone()),
@@ -34,10 +35,12 @@ pub fn in_a_year(timing: &Timing, retention: &Retention, now: Time) -> Result<Ou
         places: vec![],
     };
     let items: Vec<Item> = slots(timing, now)?.take_while(|run| *run <= at).map(item).collect();
-    let policy = Policy { schedules: BTreeMap::from([(schedule.clone(), facts)]), ..Policy::default() };
+    let policy =
+        Policy { schedules: BTreeMap::from([(schedule.clone(), facts)]), ..Policy::default() };
     let kept = plan(&policy, &items, &Pins::default(), Clock { now: at, last: Some(at) }).keep;
     let kept: HashSet<BackupId> = kept.into_iter().map(|(id, _)| id).collect();
-    let oldest = items.iter().filter(|item| kept.contains(&item.id)).map(|item| item.created_at).min();
+    let oldest =
+        items.iter().filter(|item| kept.contains(&item.id)).map(|item| item.created_at).min();
     Ok(Outlook { at, backups: kept.len() as u64, oldest })
 }
 

@@ -1,5 +1,5 @@
-//! Describes what a complete backup lacks: pages that were already damaged on the node's disk, and rows of unlogged
-//! and `MEMORY` tables.
+//! Describes what a complete backup lacks: pages that were already damaged on the node's disk, and
+//! rows of unlogged and `MEMORY` tables.
 
 use mainstay_model::backup::{Backup, DamagedTable, Facts, UnloggedTable};
 
@@ -19,13 +19,23 @@ pub fn damaged(facts: &Facts) -> Option<String> {
     let all = &facts.damaged;
     let pages: u64 = all.iter().map(|d| d.count).sum();
     let verb = if pages == 1 { "page is" } else { "pages are" };
-    (pages > 0).then(|| format!("{pages} {verb} damaged on the disk of {}: {}", facts.node, listed(all, damaged_pages)))
+    (pages > 0).then(|| {
+        format!(
+            "{pages} {verb} damaged on the disk of {}: {}",
+            facts.node,
+            listed(all, damaged_pages)
+        )
+    })
 }
 
 fn damaged_pages(d: &DamagedTable) -> String {
     let blocks: Vec<String> = d.blocks.iter().map(u32::to_string).collect();
     let noun = if d.count == 1 { "block" } else { "blocks" };
-    let more = if d.count > blocks.len() as u64 { format!(" and {} more", d.count - blocks.len() as u64) } else { String::new() };
+    let more = if d.count > blocks.len() as u64 {
+        format!(" and {} more", d.count - blocks.len() as u64)
+    } else {
+        String::new()
+    };
     format!("{}, {noun} {}{more}", d.name, blocks.join(", "))
 }
 
@@ -35,7 +45,11 @@ pub fn emptied(tables: &[UnloggedTable]) -> Option<String> {
     let noun = if tables.len() == 1 { "unlogged table is" } else { "unlogged tables are" };
     let names = listed(tables, |t| format!("{} ({})", t.name, size(t.bytes)));
     let sentence = || {
-        format!("{} {noun} empty afterwards, up to {}: {names}; these rows are in no backup and on no replica", tables.len(), size(bytes))
+        format!(
+            "{} {noun} empty afterwards, up to {}: {names}; these rows are in no backup and on no replica",
+            tables.len(),
+            size(bytes)
+        )
     };
     (!tables.is_empty()).then(sentence)
 }
@@ -48,7 +62,11 @@ pub fn emptied_by_restore(facts: &Facts) -> Option<String> {
 /// Lists the tables whose rows a clean stop of the server loses.
 pub fn emptied_by_restart(facts: &Facts) -> Option<String> {
     let names = listed(&facts.memory_tables, String::clone);
-    let sentence = || format!("MEMORY tables are empty afterwards: {names}; their rows are in no backup, and no undo brings them back");
+    let sentence = || {
+        format!(
+            "MEMORY tables are empty afterwards: {names}; their rows are in no backup, and no undo brings them back"
+        )
+    };
     (!names.is_empty()).then(sentence)
 }
 
@@ -57,7 +75,9 @@ pub fn left_out(facts: &Facts) -> Option<String> {
     match (&facts.unlogged[..], &facts.memory_tables[..]) {
         ([], []) => None,
         ([], memory) => Some(format!("rows of MEMORY tables: {}", listed(memory, String::clone))),
-        (unlogged, _) => Some(format!("rows of unlogged tables: {}", listed(unlogged, |t| t.name.clone()))),
+        (unlogged, _) => {
+            Some(format!("rows of unlogged tables: {}", listed(unlogged, |t| t.name.clone())))
+        }
     }
 }
 
@@ -92,16 +112,29 @@ mod tests {
             "{one}"
         );
         let many = emptied(&[0; 7].map(|_| table("a", 40_960))).unwrap();
-        assert!(many.starts_with("7 unlogged tables are empty afterwards, up to 280 KB: a (40 KB); "), "{many}");
+        assert!(
+            many.starts_with("7 unlogged tables are empty afterwards, up to 280 KB: a (40 KB); "),
+            "{many}"
+        );
         assert!(many.contains("and 2 more;"), "{many}");
     }
 
     #[test]
     fn a_restore_names_unlogged_and_memory_tables() {
         let unlogged = vec![UnloggedTable { name: "shop.public.sessions".into(), bytes: 8192 }];
-        assert_eq!(emptied_by_restore(&Facts { unlogged: unlogged.clone(), ..Facts::default() }), emptied(&unlogged));
-        let facts = Facts { memory_tables: vec!["shop.cache".into(), "shop.carts".into()], ..Facts::default() };
-        assert!(emptied_by_restore(&facts).unwrap().starts_with("MEMORY tables are empty afterwards: shop.cache; shop.carts;"));
+        assert_eq!(
+            emptied_by_restore(&Facts { unlogged: unlogged.clone(), ..Facts::default() }),
+            emptied(&unlogged)
+        );
+        let facts = Facts {
+            memory_tables: vec!["shop.cache".into(), "shop.carts".into()],
+            ..Facts::default()
+        };
+        assert!(
+            emptied_by_restore(&facts)
+                .unwrap()
+                .starts_with("MEMORY tables are empty afterwards: shop.cache; shop.carts;")
+        );
         assert_eq!(emptied_by_restore(&Facts::default()), None);
         assert_eq!(left_out(&facts).unwrap(), "rows of MEMORY tables: shop.cache; shop.carts");
         assert_eq!(left_out(&Facts::default()), None);
@@ -113,10 +146,21 @@ mod tests {
         use crate::backups::test_schedule;
         use mainstay_model::{StorageId, backup::Proof};
         use mainstay_testkit::backups;
-        let facts =
-            Facts { damaged: vec![DamagedTable { name: "q".into(), file: "f".into(), blocks: vec![1], count: 1 }], ..Facts::default() };
+        let facts = Facts {
+            damaged: vec![DamagedTable {
+                name: "q".into(),
+                file: "f".into(),
+                blocks: vec![1],
+                count: 1,
+            }],
+            ..Facts::default()
+        };
         let copies = vec![backups::good_copy(&StorageId::new())];
-        let doubtful = |facts| Backup { proof: Proof::Suspicious, copies: copies.clone(), ..backups::backup(1, facts) };
+        let doubtful = |facts| Backup {
+            proof: Proof::Suspicious,
+            copies: copies.clone(),
+            ..backups::backup(1, facts)
+        };
         assert!(is_damaged(&doubtful(facts.clone())));
         assert!(!test_schedule::is_doubtful(&doubtful(facts)));
         assert!(test_schedule::is_doubtful(&doubtful(Facts::default())));
@@ -134,6 +178,10 @@ mod tests {
         assert_eq!(damaged(&facts(vec![])), None);
         let one = damaged(&facts(vec![damaged_of(&[40], 1)])).unwrap();
         assert_eq!(one, "1 page is damaged on the disk of shop-1: table shop.public.q, block 40");
-        assert!(damaged(&facts(vec![damaged_of(&[1, 2], 9)])).unwrap().ends_with("blocks 1, 2 and 7 more"));
+        assert!(
+            damaged(&facts(vec![damaged_of(&[1, 2], 9)]))
+                .unwrap()
+                .ends_with("blocks 1, 2 and 7 more")
+        );
     }
 }

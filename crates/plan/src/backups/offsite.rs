@@ -1,4 +1,5 @@
-//! Computes a cluster's off-site restore point, and whether it is as recent as the cluster's settings promise.
+//! Computes a cluster's off-site restore point, and whether it is as recent as the cluster's
+//! settings promise.
 
 use mainstay_model::{
     Time,
@@ -7,7 +8,8 @@ use mainstay_model::{
 
 /// WAL is uploaded every ten seconds, so an archive that is this far behind has a fault.
 pub const WAL_MAX_AGE_SECONDS: f64 = 300.0;
-/// A new cluster or storage has this long for its first upload, and for Mainstay's own backup, before an alert is raised.
+/// A new cluster or storage has this long for its first upload, and for Mainstay's own backup,
+/// before an alert is raised.
 const GRACE_SECONDS: f64 = 900.0;
 
 /// Why a cluster has no off-site restore point.
@@ -17,7 +19,8 @@ pub enum Obstacle {
     NoBackup,
     KitNotSaved,
     OwnBackupMissing,
-    /// The storage does not answer, or rejects the login that the kit has. Its data may still be there.
+    /// The storage does not answer, or rejects the login that the kit has. Its data may still be
+    /// there.
     StorageUnreachable,
 }
 
@@ -48,9 +51,15 @@ impl Obstacle {
         match self {
             Obstacle::NoStorage => "the project has no off-site storage",
             Obstacle::NoBackup => "no off-site storage has a good backup of the cluster",
-            Obstacle::KitNotSaved => "no saved kit has the current key and login of the off-site storage",
-            Obstacle::OwnBackupMissing => "Mainstay's own off-site backup does not know the cluster or its storage yet",
-            Obstacle::StorageUnreachable => "the off-site storage cannot be reached, or rejects the login that the kit has",
+            Obstacle::KitNotSaved => {
+                "no saved kit has the current key and login of the off-site storage"
+            }
+            Obstacle::OwnBackupMissing => {
+                "Mainstay's own off-site backup does not know the cluster or its storage yet"
+            }
+            Obstacle::StorageUnreachable => {
+                "the off-site storage cannot be reached, or rejects the login that the kit has"
+            }
         }
     }
 }
@@ -58,10 +67,18 @@ impl Obstacle {
 pub fn sentence(offsite: &Offsite) -> String {
     match offsite {
         Ok(OffsitePoint { at, storage, group, .. }) => {
-            let together = group.as_ref().map(|group| format!(", together with the group {group}")).unwrap_or_default();
-            format!("If this machine is lost, the data until {at} comes back from storage {storage}{together}.")
+            let together = group
+                .as_ref()
+                .map(|group| format!(", together with the group {group}"))
+                .unwrap_or_default();
+            format!(
+                "If this machine is lost, the data until {at} comes back from storage {storage}{together}."
+            )
         }
-        Err(obstacle) => format!("If this machine is lost, no data is known to come back: {}.", obstacle.reason()),
+        Err(obstacle) => format!(
+            "If this machine is lost, no data is known to come back: {}.",
+            obstacle.reason()
+        ),
     }
 }
 
@@ -73,33 +90,42 @@ pub struct Assessment {
     pub storage: String,
     /// When that storage was added.
     pub storage_added_at: Time,
-    /// The longest time between two scheduled off-site backups. `None` if no active schedule writes off-site.
+    /// The longest time between two scheduled off-site backups. `None` if no active schedule writes
+    /// off-site.
     pub interval_seconds: Option<f64>,
     pub archives_offsite: bool,
 }
 
 impl Assessment {
-    /// How old the restore point may be. A group that comes back from its backup gains nothing from the WAL of a member.
+    /// How old the restore point may be. A group that comes back from its backup gains nothing from
+    /// the WAL of a member.
     fn max_age_seconds(&self) -> Option<f64> {
-        let is_group_backup = self.offsite.as_ref().is_ok_and(|point| point.group.is_some() && !point.replays_wal);
+        let is_group_backup =
+            self.offsite.as_ref().is_ok_and(|point| point.group.is_some() && !point.replays_wal);
         if self.archives_offsite && !is_group_backup {
             return Some(WAL_MAX_AGE_SECONDS);
         }
         self.interval_seconds.map(|seconds| 2.0 * seconds)
     }
 
-    /// The restore point, if it is older than the settings promise. The data of a stopped cluster does not change.
+    /// The restore point, if it is older than the settings promise. The data of a stopped cluster
+    /// does not change.
     pub fn outdated(&self, cluster: &Cluster, now: Time) -> Option<&OffsitePoint> {
         let limit = self.max_age_seconds().filter(|_| cluster.wanted == Wanted::Running)?;
         self.offsite.as_ref().ok().filter(|point| now.seconds_since(point.at) > limit)
     }
 
-    /// The sentence of the alert. A cluster that is not meant to have off-site backups gets only a finding of `doctor`.
+    /// The sentence of the alert. A cluster that is not meant to have off-site backups gets only a
+    /// finding of `doctor`.
     pub fn alert(&self, cluster: &Cluster, now: Time) -> Option<String> {
         let limit = self.max_age_seconds().filter(|_| cluster.wanted == Wanted::Running)?;
         let age = now.seconds_since(cluster.created_at.max(self.storage_added_at));
         let loss = match &self.offsite {
-            Ok(_) => format!("all writes to cluster {} since {}", cluster.name, self.outdated(cluster, now)?.at),
+            Ok(_) => format!(
+                "all writes to cluster {} since {}",
+                cluster.name,
+                self.outdated(cluster, now)?.at
+            ),
             Err(obstacle @ Obstacle::StorageUnreachable) => {
                 let why = obstacle.reason();
                 return Some(format!(
@@ -109,8 +135,12 @@ impl Assessment {
             }
             Err(Obstacle::NoBackup) if age <= limit.max(GRACE_SECONDS) => return None,
             Err(_) if age <= GRACE_SECONDS => return None,
-            Err(obstacle) => format!("all data of cluster {}, as {}", cluster.name, obstacle.reason()),
+            Err(obstacle) => {
+                format!("all data of cluster {}, as {}", cluster.name, obstacle.reason())
+            }
         };
-        Some(format!("the loss of this machine would lose {loss}; `mainstay doctor` shows what to do"))
+        Some(format!(
+            "the loss of this machine would lose {loss}; `mainstay doctor` shows what to do"
+        ))
     }
 }

@@ -1,8 +1,8 @@
 //! Alerts about missing and failed backups of clusters and groups.
 //!
-//! They are derived from the backups that exist, not from what was tried. A schedule that silently stopped, a job that
-//! reported success without a backup and a Mainstay that was off for a week all look the same: there is no good backup.
-//! If the state is unknown, the alert says so.
+//! They are derived from the backups that exist, not from what was tried. A schedule that silently
+//! stopped, a job that reported success without a backup and a Mainstay that was off for a week all
+//! look the same: there is no good backup. If the state is unknown, the alert says so.
 
 #[cfg(test)]
 mod tests;
@@ -74,7 +74,8 @@ pub struct BackupSummary {
     pub last_good: Option<Time>,
     /// The ID of the last good backup, and when it was finished.
     pub last_finished: Option<(BackupId, Time)>,
-    /// For each schedule, the last backup with a good copy in all its storages. Manual backups count too.
+    /// For each schedule, the last backup with a good copy in all its storages. Manual backups
+    /// count too.
     pub last_whole: HashMap<ScheduleId, Time>,
     /// The latest finished backup, if it is not a complete one.
     pub newest: Option<Backup>,
@@ -105,9 +106,14 @@ pub fn interval(timings: &[&Timing], now: Time) -> Result<Option<f64>> {
 }
 
 /// All conditions that hold now.
-pub fn conditions(clusters: &[WatchedCluster], storages: &[WatchedStorage], now: Time) -> Vec<Condition> {
+pub fn conditions(
+    clusters: &[WatchedCluster],
+    storages: &[WatchedStorage],
+    now: Time,
+) -> Vec<Condition> {
     let mut intervals = Intervals::default();
-    let mut all: Vec<Condition> = clusters.iter().flat_map(|watched| of_cluster(watched, &mut intervals, now)).collect();
+    let mut all: Vec<Condition> =
+        clusters.iter().flat_map(|watched| of_cluster(watched, &mut intervals, now)).collect();
     all.extend(partial(clusters));
     all.extend(storages.iter().filter_map(unwell));
     all
@@ -130,10 +136,16 @@ fn of_cluster(watched: &WatchedCluster, intervals: &mut Intervals, now: Time) ->
     let mut all = vec![];
     all.extend(overdue(watched, intervals, now).map(|s| condition(AlertKind::BackupOverdue, s)));
     all.extend(found.and_then(|f| failed(c, f)).map(|s| condition(AlertKind::BackupFailed, s)));
-    all.extend(found.and_then(|f| drill_failed(c, f)).map(|s| condition(AlertKind::DrillFailed, s)));
-    all.extend(found.and_then(|f| drill_overdue(c, f, now)).map(|s| condition(AlertKind::DrillOverdue, s)));
+    all.extend(
+        found.and_then(|f| drill_failed(c, f)).map(|s| condition(AlertKind::DrillFailed, s)),
+    );
+    all.extend(
+        found.and_then(|f| drill_overdue(c, f, now)).map(|s| condition(AlertKind::DrillOverdue, s)),
+    );
     all.extend(found.and_then(|f| damaged(c, f)).map(|s| condition(AlertKind::DataDamaged, s)));
-    all.extend(found.and_then(|f| clock_behind(c, f, now)).map(|s| condition(AlertKind::ClockBehind, s)));
+    all.extend(
+        found.and_then(|f| clock_behind(c, f, now)).map(|s| condition(AlertKind::ClockBehind, s)),
+    );
     all.extend(watched.log.clone().map(|s| condition(AlertKind::LogBehind, s)));
     let of_schedule = |schedule: &Schedule, kind, sentence| Condition {
         object_kind: "schedule".into(),
@@ -143,7 +155,8 @@ fn of_cluster(watched: &WatchedCluster, intervals: &mut Intervals, now: Time) ->
     };
     let behind = all.iter().any(|c| c.kind == AlertKind::BackupOverdue);
     for (schedule, _) in &watched.schedules {
-        let late = found.filter(|_| !behind).and_then(|f| schedule_overdue(schedule, f, intervals, now));
+        let late =
+            found.filter(|_| !behind).and_then(|f| schedule_overdue(schedule, f, intervals, now));
         all.extend(late.map(|s| of_schedule(schedule, AlertKind::BackupOverdue, s)));
     }
     all.extend(missed_of(&watched.schedules, condition));
@@ -173,25 +186,47 @@ fn of_group(watched: &WatchedGroup, intervals: &mut Intervals, now: Time) -> Vec
     let last_good = watched.backups.as_ref().map(|found| found.last_good);
     let failed = watched.backups.as_ref().ok().and_then(|found| found.failed.as_ref());
     let mut all = vec![];
-    all.extend(late(&what, &watched.schedules, last_good, intervals, now).map(|s| condition(AlertKind::BackupOverdue, s)));
-    all.extend(failed.map(|(id, why)| condition(AlertKind::BackupFailed, format!("the newest backup of {what} ({id}) failed: {why}"))));
+    all.extend(
+        late(&what, &watched.schedules, last_good, intervals, now)
+            .map(|s| condition(AlertKind::BackupOverdue, s)),
+    );
+    all.extend(failed.map(|(id, why)| {
+        condition(
+            AlertKind::BackupFailed,
+            format!("the newest backup of {what} ({id}) failed: {why}"),
+        )
+    }));
     all.extend(missed_of(&watched.schedules, condition));
     all
 }
 
 /// One condition for each schedule whose latest run was missed.
-fn missed_of(schedules: &[(Schedule, Option<ScheduleRun>)], condition: impl Fn(AlertKind, String) -> Condition) -> Vec<Condition> {
+fn missed_of(
+    schedules: &[(Schedule, Option<ScheduleRun>)],
+    condition: impl Fn(AlertKind, String) -> Condition,
+) -> Vec<Condition> {
     let of = |(schedule, run): &(Schedule, Option<ScheduleRun>)| {
         let of_owner = condition(AlertKind::RunMissed, missed(schedule, run.as_ref())?);
         let object_name = format!("{} {}", of_owner.object_name, schedule.name);
-        Some(Condition { object_kind: "schedule".into(), object: schedule.id.to_string(), object_name, ..of_owner })
+        Some(Condition {
+            object_kind: "schedule".into(),
+            object: schedule.id.to_string(),
+            object_name,
+            ..of_owner
+        })
     };
     schedules.iter().filter_map(of).collect()
 }
 
 fn overdue(watched: &WatchedCluster, intervals: &mut Intervals, now: Time) -> Option<String> {
     let last_good = watched.backups.as_ref().map(|found| found.last_good);
-    late(&format!("cluster {}", watched.cluster.name), &watched.schedules, last_good, intervals, now)
+    late(
+        &format!("cluster {}", watched.cluster.name),
+        &watched.schedules,
+        last_good,
+        intervals,
+        now,
+    )
 }
 
 /// A sentence if the last good backup is older than the schedules allow.
@@ -222,27 +257,39 @@ fn late(
     Some(format!("{what} should have a good backup every {}, but {last}", span(interval)))
 }
 
-/// Checks one schedule, as another one may use other storages. Not called if the whole cluster has no good backup,
-/// which is an alert of its own.
-fn schedule_overdue(schedule: &Schedule, found: &BackupSummary, intervals: &mut Intervals, now: Time) -> Option<String> {
+/// Checks one schedule, as another one may use other storages. Not called if the whole cluster has
+/// no good backup, which is an alert of its own.
+fn schedule_overdue(
+    schedule: &Schedule,
+    found: &BackupSummary,
+    intervals: &mut Intervals,
+    now: Time,
+) -> Option<String> {
     // An invalid schedule is already part of the cluster's alert.
     let interval = intervals.of(&[&schedule.timing], now).ok()?.filter(|_| schedule.enabled)?;
     if !stays_for(&schedule.retention, INTERVALS * interval) {
         return None;
     }
     let last = found.last_whole.get(&schedule.id).copied();
-    if now.seconds_since(last.map_or(schedule.created_at, |t| t.max(schedule.created_at))) <= INTERVALS * interval {
+    if now.seconds_since(last.map_or(schedule.created_at, |t| t.max(schedule.created_at)))
+        <= INTERVALS * interval
+    {
         return None;
     }
     let last = last.map_or("there is none".into(), |t| format!("the last one is from {t}"));
     let name = &schedule.name;
     let owner = &schedule.owner;
-    Some(format!("schedule {name} of {owner} should make a good backup in all its storages every {}, but {last}", span(interval)))
+    Some(format!(
+        "schedule {name} of {owner} should make a good backup in all its storages every {}, but {last}",
+        span(interval)
+    ))
 }
 
-/// Whether the latest backup is kept at least this long. Otherwise it is no surprise that it is gone.
+/// Whether the latest backup is kept at least this long. Otherwise it is no surprise that it is
+/// gone.
 fn stays_for(kept: &Retention, seconds: f64) -> bool {
-    let by_rank = kept.keep_last.is_some_and(|n| n > 0) || kept.gfs.is_some() || kept.max_bytes.is_some();
+    let by_rank =
+        kept.keep_last.is_some_and(|n| n > 0) || kept.gfs.is_some() || kept.max_bytes.is_some();
     by_rank || kept.days.is_none_or(|days| (days * 86_400) as f64 >= seconds)
 }
 
@@ -259,12 +306,14 @@ fn span(seconds: f64) -> String {
 fn failed(c: &Cluster, found: &BackupSummary) -> Option<String> {
     let b = found.newest.as_ref().filter(|b| b.status == BackupStatus::Failed)?;
     let why = b.error.as_deref().unwrap_or("no copy was stored");
-    (!matches!(why, "cancelled" | "abandoned")).then(|| format!("the newest backup of cluster {} ({}) failed: {why}", c.name, b.id))
+    (!matches!(why, "cancelled" | "abandoned"))
+        .then(|| format!("the newest backup of cluster {} ({}) failed: {why}", c.name, b.id))
 }
 
 /// No backup is made if the clock is earlier than the end of the last one.
 fn clock_behind(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String> {
-    let (backup, finished) = found.last_finished.as_ref().filter(|(_, finished)| preflight::is_ahead(*finished, now))?;
+    let (backup, finished) =
+        found.last_finished.as_ref().filter(|(_, finished)| preflight::is_ahead(*finished, now))?;
     Some(format!(
         "no backup of cluster {} can be made: its latest backup, {backup}, was finished at {finished}, which is in the future for this \
          host's clock. Check the clock with `timedatectl`. If it is behind, set it with NTP. If it was ahead when the backup was made, \
@@ -278,7 +327,9 @@ fn damaged(c: &Cluster, found: &BackupSummary) -> Option<String> {
     let backup = found.doubtful.as_ref()?;
     let damage = damage::damaged(backup.facts.as_ref()?)?;
     let good = match found.last_good {
-        Some(at) => format!("restore the last good backup, from {at}, as a new cluster and copy the damaged tables from there"),
+        Some(at) => format!(
+            "restore the last good backup, from {at}, as a new cluster and copy the damaged tables from there"
+        ),
         None => "there is no good backup to restore the damaged tables from".into(),
     };
     Some(format!(
@@ -291,7 +342,10 @@ fn damaged(c: &Cluster, found: &BackupSummary) -> Option<String> {
 
 fn drill_failed(c: &Cluster, found: &BackupSummary) -> Option<String> {
     let at = found.last_failed_drill?;
-    Some(format!("a restore or restore test of cluster {0} found at {at} that a backup cannot be restored; see `backup list {0}`", c.name))
+    Some(format!(
+        "a restore or restore test of cluster {0} found at {at} that a backup cannot be restored; see `backup list {0}`",
+        c.name
+    ))
 }
 
 fn drill_overdue(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String> {
@@ -299,13 +353,15 @@ fn drill_overdue(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String
     let good = found.last_good.filter(|_| !c.setup.attached)?;
     let limit = now.plus_days(-DRILL_DAYS);
     match found.last_passed_drill {
-        Some(at) if at < limit => {
-            Some(format!("no restore test of cluster {} has passed since {at}; run one with `mainstay backup test`", c.name))
-        }
+        Some(at) if at < limit => Some(format!(
+            "no restore test of cluster {} has passed since {at}; run one with `mainstay backup test`",
+            c.name
+        )),
         Some(_) => None,
-        None if c.created_at < limit && good.max(c.created_at) <= now => {
-            Some(format!("no backup of cluster {} has passed a restore test yet; run one with `mainstay backup test`", c.name))
-        }
+        None if c.created_at < limit && good.max(c.created_at) <= now => Some(format!(
+            "no backup of cluster {} has passed a restore test yet; run one with `mainstay backup test`",
+            c.name
+        )),
         None => None,
     }
 }
@@ -313,23 +369,37 @@ fn drill_overdue(c: &Cluster, found: &BackupSummary, now: Time) -> Option<String
 fn missed(schedule: &Schedule, run: Option<&ScheduleRun>) -> Option<String> {
     let run = run.filter(|r| schedule.enabled && r.status == RunStatus::Missed)?;
     let why = run.reason.as_deref().unwrap_or("it could not start in time");
-    Some(format!("schedule {} of {} made no backup at {}: {why}", schedule.name, schedule.owner, run.nominal))
+    Some(format!(
+        "schedule {} of {} made no backup at {}: {why}",
+        schedule.name, schedule.owner, run.nominal
+    ))
 }
 
 /// One condition for each storage that is missing copies, however many clusters are affected.
 fn partial(clusters: &[WatchedCluster]) -> Vec<Condition> {
     let mut storages: BTreeMap<String, (Condition, Vec<String>)> = BTreeMap::new();
     for watched in clusters {
-        let newest = watched.backups.as_ref().ok().and_then(|f| f.newest.as_ref()).filter(|b| b.status == BackupStatus::Partial);
+        let newest = watched
+            .backups
+            .as_ref()
+            .ok()
+            .and_then(|f| f.newest.as_ref())
+            .filter(|b| b.status == BackupStatus::Partial);
         let Some(backup) = newest else { continue };
         for copy in backup.copies.iter().filter(|c| c.status == BackupStatus::Failed) {
-            let (_, lacking) = storages.entry(copy.storage.to_string()).or_insert_with(|| (of_storage(watched, copy), vec![]));
+            let (_, lacking) = storages
+                .entry(copy.storage.to_string())
+                .or_insert_with(|| (of_storage(watched, copy), vec![]));
             lacking.push(watched.cluster.name.to_string());
         }
     }
     let said = |(mut condition, lacking): (Condition, Vec<String>)| {
         let why = std::mem::take(&mut condition.sentence);
-        condition.sentence = format!("storage {} is missing the latest backup of {}: {why}", condition.object_name, lacking.join(", "));
+        condition.sentence = format!(
+            "storage {} is missing the latest backup of {}: {why}",
+            condition.object_name,
+            lacking.join(", ")
+        );
         condition
     };
     storages.into_values().map(said).collect()
@@ -338,7 +408,12 @@ fn partial(clusters: &[WatchedCluster]) -> Vec<Condition> {
 /// A new storage is checked within minutes.
 fn unwell(storage: &WatchedStorage) -> Option<Condition> {
     let last = storage.last_check.as_ref().filter(|l| !l.ok)?;
-    let bad: Vec<_> = last.rows.iter().filter(|r| r.failed()).map(|r| format!("{}: {}", r.name, r.detail)).collect();
+    let bad: Vec<_> = last
+        .rows
+        .iter()
+        .filter(|r| r.failed())
+        .map(|r| format!("{}: {}", r.name, r.detail))
+        .collect();
     let why = if bad.is_empty() { "the storage check failed".into() } else { bad.join("; ") };
     Some(Condition {
         project: storage.project.clone(),
@@ -353,10 +428,14 @@ fn unwell(storage: &WatchedStorage) -> Option<Condition> {
     })
 }
 
-/// Merges the two conditions of a storage that fails its check and is missing copies, so that there is one alert. It
-/// keeps the kind that is already open.
-pub fn one_matter_each(holding: Vec<Condition>, is_open: impl Fn(&Condition) -> bool) -> Vec<Condition> {
-    let (mut unwell, mut rest): (Vec<_>, Vec<_>) = holding.into_iter().partition(|c| c.kind == AlertKind::StorageUnwell);
+/// Merges the two conditions of a storage that fails its check and is missing copies, so that there
+/// is one alert. It keeps the kind that is already open.
+pub fn one_matter_each(
+    holding: Vec<Condition>,
+    is_open: impl Fn(&Condition) -> bool,
+) -> Vec<Condition> {
+    let (mut unwell, mut rest): (Vec<_>, Vec<_>) =
+        holding.into_iter().partition(|c| c.kind == AlertKind::StorageUnwell);
     for lacking in rest.iter_mut().filter(|c| c.kind == AlertKind::BackupPartial) {
         let Some(at) = unwell.iter().position(|c| c.object == lacking.object) else { continue };
         let (first, second) = if is_open(&unwell[at]) && !is_open(lacking) {

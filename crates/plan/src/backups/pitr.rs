@@ -1,7 +1,9 @@
-//! Computes to which points in time a cluster can be restored, from its backups and the parts of its WAL archive.
+//! Computes to which points in time a cluster can be restored, from its backups and the parts of
+//! its WAL archive.
 //!
-//! A recovery window starts when a good backup became consistent, and lasts as long as the WAL after it has no gap in
-//! one storage. A restore to a point in time needs the latest backup before it, and the WAL in between.
+//! A recovery window starts when a good backup became consistent, and lasts as long as the WAL
+//! after it has no gap in one storage. A restore to a point in time needs the latest backup before
+//! it, and the WAL in between.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -36,14 +38,24 @@ pub struct Span {
 
 pub fn stretches(parts: &[Part]) -> Vec<Stretch<'_>> {
     let mut sorted: Vec<&Part> = parts.iter().filter(|p| p.damage.is_none()).collect();
-    // A line's ID sorts by its start. Of the same line, a longer part comes after the shorter one that it replaces.
-    sorted.sort_by(|a, b| (&a.storage, &a.line, a.from, a.to).cmp(&(&b.storage, &b.line, b.from, b.to)));
+    // A line's ID sorts by its start. Of the same line, a longer part comes after the shorter one
+    // that it replaces.
+    sorted.sort_by(|a, b| {
+        (&a.storage, &a.line, a.from, a.to).cmp(&(&b.storage, &b.line, b.from, b.to))
+    });
     let mut all: Vec<Stretch<'_>> = Vec::new();
     for part in sorted {
         match all.last_mut() {
-            // The last piece of a part is incomplete, and must not replace the same piece of a part that goes further.
-            Some(last) if last.storage == &part.storage && last.line == part.line && part.to < last.to => {}
-            Some(last) if last.storage == &part.storage && last.line == part.line && part.from <= last.to => {
+            // The last piece of a part is incomplete, and must not replace the same piece of a part
+            // that goes further.
+            Some(last)
+                if last.storage == &part.storage && last.line == part.line && part.to < last.to => {
+            }
+            Some(last)
+                if last.storage == &part.storage
+                    && last.line == part.line
+                    && part.from <= last.to =>
+            {
                 last.parts.push(part);
                 (last.to, last.until) = (last.to.max(part.to), last.until.max(part.until));
             }
@@ -60,7 +72,8 @@ pub fn stretches(parts: &[Part]) -> Vec<Stretch<'_>> {
     all
 }
 
-/// The parts of another storage that have the log of a damaged one, if one has it all. None are needed if its own storage has.
+/// The parts of another storage that have the log of a damaged one, if one has it all. None are
+/// needed if its own storage has.
 pub fn replacements<'a>(parts: &'a [Part], damaged: &Part) -> Option<Vec<&'a Part>> {
     let mut covering = stretches(parts);
     covering.retain(|s| s.line == damaged.line && s.from <= damaged.from && s.to >= damaged.to);
@@ -88,7 +101,8 @@ impl Stretch<'_> {
     pub fn continues(&self, base: &Backup) -> bool {
         let Some(stop) = base.facts.as_ref().and_then(|f| f.stop.as_ref()) else { return false };
         let Some(first) = self.parts.first() else { return false };
-        let fits = system(&stop.history) == system(&first.history) && (self.from..=self.to).contains(&stop.bytes);
+        let fits = system(&stop.history) == system(&first.history)
+            && (self.from..=self.to).contains(&stop.bytes);
         fits && base.created_at >= first.line_started_at && base.created_at <= self.until
     }
 
@@ -96,17 +110,23 @@ impl Stretch<'_> {
     fn will_continue(&self, base: &Backup) -> bool {
         let Some(stop) = base.facts.as_ref().and_then(|f| f.stop.as_ref()) else { return false };
         let Some(first) = self.parts.first() else { return false };
-        system(&stop.history) == system(&first.history) && self.from <= stop.bytes && base.created_at >= first.line_started_at
+        system(&stop.history) == system(&first.history)
+            && self.from <= stop.bytes
+            && base.created_at >= first.line_started_at
     }
 
-    /// The parts from the end of the backup to `until`, and one more: writes of that last moment may be in the next
-    /// part.
+    /// The parts from the end of the backup to `until`, and one more: writes of that last moment
+    /// may be in the next part.
     fn needed(&self, base: &Backup, until: Time) -> Vec<Part> {
         const LATE_SECONDS: i64 = 1;
         let stop = base.facts.as_ref().and_then(|f| f.stop.as_ref()).map_or(0, |p| p.bytes);
         let from = self.parts.iter().rposition(|p| p.from <= stop).unwrap_or(0);
         let enough = until.plus_seconds(LATE_SECONDS);
-        let to = self.parts.iter().position(|p| p.until > enough).unwrap_or(self.parts.len().saturating_sub(1));
+        let to = self
+            .parts
+            .iter()
+            .position(|p| p.until > enough)
+            .unwrap_or(self.parts.len().saturating_sub(1));
         self.parts[from..=to.max(from)].iter().map(|p| (*p).clone()).collect()
     }
 }
@@ -117,7 +137,12 @@ pub fn spans(bases: &[Backup], parts: &[Part]) -> Vec<Span> {
     let mut all: Vec<Span> = Vec::new();
     for base in bases.iter().filter(|b| b.is_good()) {
         let Some(from) = consistent_at(base) else { continue };
-        all.extend(stretches.iter().filter(|s| s.continues(base) && s.until > from).map(|s| Span { from, to: s.until }));
+        all.extend(
+            stretches
+                .iter()
+                .filter(|s| s.continues(base) && s.until > from)
+                .map(|s| Span { from, to: s.until }),
+        );
     }
     all.sort_by_key(|s| (s.from, s.to));
     let mut merged: Vec<Span> = Vec::new();
@@ -133,7 +158,11 @@ pub fn spans(bases: &[Backup], parts: &[Part]) -> Vec<Span> {
 /// The backups with which a recovery window starts.
 pub fn first_bases(bases: &[Backup], parts: &[Part]) -> BTreeSet<BackupId> {
     let starts: BTreeSet<Time> = spans(bases, parts).iter().map(|span| span.from).collect();
-    bases.iter().filter(|b| consistent_at(b).is_some_and(|at| starts.contains(&at))).map(|b| b.id.clone()).collect()
+    bases
+        .iter()
+        .filter(|b| consistent_at(b).is_some_and(|at| starts.contains(&at)))
+        .map(|b| b.id.clone())
+        .collect()
 }
 
 /// The gaps between the windows.
@@ -141,7 +170,8 @@ pub fn gaps(spans: &[Span]) -> Vec<Span> {
     spans.windows(2).map(|pair| Span { from: pair[0].to, to: pair[1].from }).collect()
 }
 
-/// Whether the latest WAL in this storage has no base backup, nor a running one. `None` if there is no WAL yet.
+/// Whether the latest WAL in this storage has no base backup, nor a running one. `None` if there is
+/// no WAL yet.
 pub fn lacks_base(bases: &[Backup], parts: &[Part], storage: &StorageId) -> Option<bool> {
     let stretches = stretches(parts);
     let newest = stretches.iter().filter(|s| s.storage == storage).max_by_key(|s| s.until)?;
@@ -149,12 +179,21 @@ pub fn lacks_base(bases: &[Backup], parts: &[Part], storage: &StorageId) -> Opti
     Some(!bases.iter().any(|b| fits(&b)))
 }
 
-/// The newest base of the storage's latest WAL, if the storage has none, and gets none at the moment.
-pub fn base_to_copy<'a>(bases: &'a [Backup], parts: &[Part], storage: &StorageId) -> Option<&'a Backup> {
+/// The newest base of the storage's latest WAL, if the storage has none, and gets none at the
+/// moment.
+pub fn base_to_copy<'a>(
+    bases: &'a [Backup],
+    parts: &[Part],
+    storage: &StorageId,
+) -> Option<&'a Backup> {
     let stretches = stretches(parts);
     let newest = stretches.iter().filter(|s| s.storage == storage).max_by_key(|s| s.until)?;
     let fitting = || bases.iter().filter(|b| b.is_good() && newest.will_continue(b));
-    let is_there = |b: &Backup| b.copies.iter().any(|c| c.storage == *storage && (c.is_good() || c.status == BackupStatus::Running));
+    let is_there = |b: &Backup| {
+        b.copies
+            .iter()
+            .any(|c| c.storage == *storage && (c.is_good() || c.status == BackupStatus::Running))
+    };
     fitting().max_by_key(|b| b.created_at).filter(|_| !fitting().any(is_there))
 }
 
@@ -168,8 +207,8 @@ pub fn doubtful_base<'a>(bases: &'a [Backup], parts: &[Part]) -> Option<&'a Back
     (newest_base.proof == Proof::Suspicious && !judged).then_some(newest_base)
 }
 
-/// Whether the current line of the archive continues from this backup. Before the first WAL of the line is stored, its
-/// time decides.
+/// Whether the current line of the archive continues from this backup. Before the first WAL of the
+/// line is stored, its time decides.
 fn is_base(base: &Backup, stretches: &[Stretch<'_>], line: &Line) -> bool {
     match stretches.iter().filter(|s| s.line == line.id).max_by_key(|s| s.until) {
         Some(newest) => newest.will_continue(base),
@@ -177,8 +216,8 @@ fn is_base(base: &Backup, stretches: &[Stretch<'_>], line: &Line) -> bool {
     }
 }
 
-/// Whether `until` can be restored as soon as the newest WAL is archived. `line` is `None` if nothing is archived any
-/// more.
+/// Whether `until` can be restored as soon as the newest WAL is archived. `line` is `None` if
+/// nothing is archived any more.
 fn will_reach(bases: &[Backup], parts: &[Part], line: Option<&Line>, until: Time) -> bool {
     let (Some(line), stretches) = (line, stretches(parts)) else { return false };
     let before = |b: &&Backup| b.is_good() && consistent_at(b).is_some_and(|at| at <= until);
@@ -191,8 +230,12 @@ pub fn awaited(bases: &[Backup], parts: &[Part], line: Option<&Line>) -> Option<
     let Some(line) = line else { return Some(FOLLOWS.into()) };
     let stretches = stretches(parts);
     let ours: Vec<&Backup> = bases.iter().filter(|b| is_base(b, &stretches, line)).collect();
-    let opens =
-        |s: &Stretch<'_>| s.line == line.id && ours.iter().any(|b| b.is_good() && s.continues(b) && consistent_at(b) < Some(s.until));
+    let opens = |s: &Stretch<'_>| {
+        s.line == line.id
+            && ours
+                .iter()
+                .any(|b| b.is_good() && s.continues(b) && consistent_at(b) < Some(s.until))
+    };
     if stretches.iter().any(opens) {
         return None;
     }
@@ -202,7 +245,10 @@ pub fn awaited(bases: &[Backup], parts: &[Part], line: Option<&Line>) -> Option<
     } else if bases.iter().any(running) {
         "the recovery window starts when the running backup is complete".into()
     } else if let Some(doubtful) = ours.iter().find(|b| b.is_restorable()) {
-        format!("backup {} is suspicious; the recovery window starts if its restore test succeeds", doubtful.id)
+        format!(
+            "backup {} is suspicious; the recovery window starts if its restore test succeeds",
+            doubtful.id
+        )
     } else {
         FOLLOWS.into()
     })
@@ -217,11 +263,22 @@ pub struct Chosen {
     pub parts: Vec<Part>,
 }
 
-/// The latest backup before `until`, or the given one, and the WAL after it. `line` is the current one of the archive.
-pub fn choose(bases: &[Backup], parts: &[Part], named: Option<&Backup>, line: Option<&Line>, until: Time, now: Time) -> Result<Chosen> {
+/// The latest backup before `until`, or the given one, and the WAL after it. `line` is the current
+/// one of the archive.
+pub fn choose(
+    bases: &[Backup],
+    parts: &[Part],
+    named: Option<&Backup>,
+    line: Option<&Line>,
+    until: Time,
+    now: Time,
+) -> Result<Chosen> {
     let refuse = |code: ErrorCode, why: String| Err(Error::invalid("until", why).with_code(code));
     if until > now {
-        return refuse(ErrorCode::UntilInFuture, format!("{until} is in the future; the current time is {now}"));
+        return refuse(
+            ErrorCode::UntilInFuture,
+            format!("{until} is in the future; the current time is {now}"),
+        );
     }
     if let Some(base) = named {
         may_begin(base, until)?;
@@ -230,13 +287,18 @@ pub fn choose(bases: &[Backup], parts: &[Part], named: Option<&Backup>, line: Op
     let candidates = bases.iter().filter(|b| b.is_good() && named.is_none_or(|n| n.id == b.id));
     let mut found: Vec<(&Backup, &Stretch<'_>)> = Vec::new();
     for base in candidates.filter(|b| consistent_at(b).is_some_and(|at| at <= until)) {
-        found.extend(stretches.iter().filter(|s| s.continues(base) && s.until >= until).map(|s| (base, s)));
+        found.extend(
+            stretches.iter().filter(|s| s.continues(base) && s.until >= until).map(|s| (base, s)),
+        );
     }
     if let Some((base, stretch)) = found.into_iter().max_by_key(|(b, s)| (b.created_at, s.until)) {
         let parts = stretch.needed(base, until);
         // Otherwise less would be replayed without an error, as missing WAL looks like the end.
         if parts.iter().all(|p| p.until < until) {
-            return refuse(ErrorCode::LogDoesNotFollow, format!("the WAL archive of the selected backup does not reach {until}"));
+            return refuse(
+                ErrorCode::LogDoesNotFollow,
+                format!("the WAL archive of the selected backup does not reach {until}"),
+            );
         }
         return Ok(Chosen { base: base.clone(), storage: stretch.storage.clone(), parts });
     }
@@ -244,7 +306,10 @@ pub fn choose(bases: &[Backup], parts: &[Part], named: Option<&Backup>, line: Op
     let comes = will_reach(bases, parts, line, until);
     let (Some(first), Some(last)) = (spans.first(), spans.last()) else {
         if comes {
-            return refuse(ErrorCode::UntilAfterWindow, format!("the WAL of {until} is not archived yet; {AGAIN}"));
+            return refuse(
+                ErrorCode::UntilAfterWindow,
+                format!("the WAL of {until} is not archived yet; {AGAIN}"),
+            );
         }
         let why = "no point-in-time recovery is possible yet: it needs a good backup made after point-in-time recovery was turned on \
                    (`mainstay cluster pitr on CLUSTER`)";
@@ -255,17 +320,28 @@ pub fn choose(bases: &[Backup], parts: &[Part], named: Option<&Backup>, line: Op
         return refuse(ErrorCode::UntilBeforeWindow, format!("{until} is too early: {range}"));
     }
     if until > last.to && comes {
-        return refuse(ErrorCode::UntilAfterWindow, format!("the WAL archive does not reach {until} yet: {range}; {AGAIN}"));
+        return refuse(
+            ErrorCode::UntilAfterWindow,
+            format!("the WAL archive does not reach {until} yet: {range}; {AGAIN}"),
+        );
     }
     if until > last.to {
-        let why = format!("{until} is in a gap of the WAL archive that began at {}, and cannot be restored: {range}", last.to);
+        let why = format!(
+            "{until} is in a gap of the WAL archive that began at {}, and cannot be restored: {range}",
+            last.to
+        );
         return refuse(ErrorCode::UntilInGap, why);
     }
     if let Some(gap) = gaps(&spans).iter().find(|g| g.from < until && until < g.to) {
-        return refuse(ErrorCode::UntilInGap, format!("{until} is in a gap of the WAL archive, from {} to {}: {range}", gap.from, gap.to));
+        return refuse(
+            ErrorCode::UntilInGap,
+            format!(
+                "{until} is in a gap of the WAL archive, from {} to {}: {range}",
+                gap.from, gap.to
+            ),
+        );
     }
-    let why =
-        "the WAL archive has a gap between that backup and this time; do not choose a backup, and Mainstay uses the latest one that fits";
+    let why = "the WAL archive has a gap between that backup and this time; do not choose a backup, and Mainstay uses the latest one that fits";
     refuse(ErrorCode::LogDoesNotFollow, format!("{until}: {why}"))
 }
 
@@ -273,7 +349,10 @@ const AGAIN: &str = "try again in 10 seconds; if it still fails, `mainstay clust
 
 fn may_begin(base: &Backup, until: Time) -> Result<()> {
     if !base.is_good() {
-        let why = format!("backup {} cannot be used (it is suspicious, or a copy is missing); check it with `backup test`", base.id);
+        let why = format!(
+            "backup {} cannot be used (it is suspicious, or a copy is missing); check it with `backup test`",
+            base.id
+        );
         return Err(Error::invalid("backup", why).with_code(ErrorCode::BaseDoesNotCount));
     }
     match consistent_at(base) {
@@ -290,23 +369,34 @@ fn may_begin(base: &Backup, until: Time) -> Result<()> {
 }
 
 /// What is wrong with WAL archiving: any time until just now should be restorable.
-pub fn behind(cluster: &Cluster, bases: &[Backup], parts: &[Part], archive: Option<&Archive>, now: Time) -> Option<String> {
+pub fn behind(
+    cluster: &Cluster,
+    bases: &[Backup],
+    parts: &[Part],
+    archive: Option<&Archive>,
+    now: Time,
+) -> Option<String> {
     const PATIENCE_SECONDS: i64 = 300;
     let keeping = cluster.log.as_ref().filter(|_| cluster.wanted == Wanted::Running)?;
     let archive = archive?;
     let late = now.plus_seconds(-PATIENCE_SECONDS);
     let name = &cluster.name;
-    let of_storages = keeping.storages.iter().filter_map(|storage| archive.places.get(storage)?.trouble.as_ref());
+    let of_storages =
+        keeping.storages.iter().filter_map(|storage| archive.places.get(storage)?.trouble.as_ref());
     let trouble = archive.trouble.iter().chain(of_storages).min_by_key(|t| t.since);
     let why = trouble.map(|t| format!(": since {} {}", t.since, t.sentence)).unwrap_or_default();
     let begun = archive.line.as_ref().map_or(late, |l| l.started_at);
     match spans(bases, parts).last() {
-        Some(span) if span.to > late => {
-            trouble.filter(|t| t.since <= late).map(|_| format!("the WAL archive of {name} is incomplete in at least one storage{why}"))
+        Some(span) if span.to > late => trouble.filter(|t| t.since <= late).map(|_| {
+            format!("the WAL archive of {name} is incomplete in at least one storage{why}")
+        }),
+        Some(span) => {
+            Some(format!("{name} can only be restored to {}, not to a later time{why}", span.to))
         }
-        Some(span) => Some(format!("{name} can only be restored to {}, not to a later time{why}", span.to)),
         None if begun > late => None,
-        None => Some(format!("point-in-time recovery of {name} is not possible: no good backup has a matching WAL archive{why}")),
+        None => Some(format!(
+            "point-in-time recovery of {name} is not possible: no good backup has a matching WAL archive{why}"
+        )),
     }
 }
 

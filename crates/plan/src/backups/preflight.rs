@@ -2,16 +2,20 @@
 
 use mainstay_model::{Error, ErrorCode, Result, StorageId, Time, backup::Backup};
 
-/// How much earlier than the end of the latest backup the clock may be. Hosts with NTP differ by less.
+/// How much earlier than the end of the latest backup the clock may be. Hosts with NTP differ by
+/// less.
 const BEHIND_SECONDS: f64 = 300.0;
 
 /// For the repository's own files, and for other writers.
 const FLOOR: u64 = 64 << 20;
 
-/// The bytes that the next backup will add to the storage: one and a half times what the last one added, or a tenth of
-/// the first one, which added everything. `None` without a previous backup.
+/// The bytes that the next backup will add to the storage: one and a half times what the last one
+/// added, or a tenth of the first one, which added everything. `None` without a previous backup.
 pub fn expected(newest_first: &[Backup], storage: &StorageId) -> Option<u64> {
-    let copies = newest_first.iter().flat_map(|b| &b.copies).filter(|c| c.storage == *storage && c.is_good());
+    let copies = newest_first
+        .iter()
+        .flat_map(|b| &b.copies)
+        .filter(|c| c.storage == *storage && c.is_good());
     let mut added = copies.filter_map(|c| c.added_bytes);
     let last = added.next()?;
     Some(match added.next() {
@@ -30,10 +34,12 @@ pub fn is_ahead(finished: Time, now: Time) -> bool {
     finished.seconds_since(now) > BEHIND_SECONDS
 }
 
-/// An error if the clock is earlier than the end of the latest good backup. A backup with too early a date would expire
-/// first, would not be chosen as the latest, and would hide overdue backups.
+/// An error if the clock is earlier than the end of the latest good backup. A backup with too early
+/// a date would expire first, would not be chosen as the latest, and would hide overdue backups.
 pub fn clock_is_sane(now: Time, newest: Option<&Backup>) -> Result<()> {
-    let Some((newest, finished)) = newest.and_then(|b| Some((b, b.finished_at?))) else { return Ok(()) };
+    let Some((newest, finished)) = newest.and_then(|b| Some((b, b.finished_at?))) else {
+        return Ok(());
+    };
     if !is_ahead(finished, now) {
         return Ok(());
     }
@@ -49,14 +55,15 @@ pub fn clock_is_sane(now: Time, newest: Option<&Backup>) -> Result<()> {
 mod tests {
     use super::*;
     use mainstay_testkit::backups::{backup, good_copy};
-    use {mainstay_model::backup::BackupStatus, mainstay_model::backup::Copy, mainstay_model::backup::Facts};
+    use {
+        mainstay_model::backup::BackupStatus, mainstay_model::backup::Copy,
+        mainstay_model::backup::Facts,
+    };
 
     fn stored(copies: &[(&StorageId, Option<u64>, BackupStatus)]) -> Backup {
         let mut made = backup(1, Facts::default());
-        let copy = |(storage, added_bytes, status): &(&StorageId, Option<u64>, BackupStatus)| Copy {
-            status: *status,
-            added_bytes: *added_bytes,
-            ..good_copy(storage)
+        let copy = |(storage, added_bytes, status): &(&StorageId, Option<u64>, BackupStatus)| {
+            Copy { status: *status, added_bytes: *added_bytes, ..good_copy(storage) }
         };
         made.copies = copies.iter().map(copy).collect();
         made
@@ -71,7 +78,11 @@ mod tests {
         let second = stored(&[(&a, Some(40), Completed), (&b, None, Failed)]);
         let all = [second.clone(), first.clone()];
         assert_eq!((expected(&[], &a), expected(&all, &StorageId::new())), (None, None));
-        assert_eq!(expected(std::slice::from_ref(&first), &a), Some(100), "the first brought everything");
+        assert_eq!(
+            expected(std::slice::from_ref(&first), &a),
+            Some(100),
+            "the first brought everything"
+        );
         assert_eq!(expected(&all, &a), Some(60));
         assert_eq!(expected(&all, &b), Some(90), "what failed there says nothing");
         let huge = stored(&[(&a, Some(u64::MAX), Completed)]);
@@ -85,12 +96,16 @@ mod tests {
         let mut newest = backup(1, Facts::default());
         let finished = Time::parse("2026-11-30T12:00:00Z").unwrap();
         newest.finished_at = Some(finished);
-        for (seconds, sane) in [(3600, true), (0, true), (-299, true), (-300, true), (-301, false), (-86_400, false)] {
+        for (seconds, sane) in
+            [(3600, true), (0, true), (-299, true), (-300, true), (-301, false), (-86_400, false)]
+        {
             let now = finished.plus_seconds(seconds);
             let verdict = clock_is_sane(now, Some(&newest));
             assert_eq!(verdict.is_ok(), sane, "{seconds}");
             if let Err(e) = verdict {
-                let told = [now.to_string(), finished.to_string(), newest.id.to_string()].iter().all(|word| e.message.contains(word));
+                let told = [now.to_string(), finished.to_string(), newest.id.to_string()]
+                    .iter()
+                    .all(|word| e.message.contains(word));
                 assert!(told, "{e:?}");
                 assert!(!e.is_transient(), "{e:?}");
             }

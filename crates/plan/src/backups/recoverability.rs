@@ -18,7 +18,8 @@ pub struct Recoverability {
     /// Of the latest good backup, where backups differ in that.
     pub contents: Option<String>,
     pub sentence: String,
-    /// What is missing for the 3-2-1 rule: three copies, on two kinds of storage, one on another host.
+    /// What is missing for the 3-2-1 rule: three copies, on two kinds of storage, one on another
+    /// host.
     pub three_two_one: String,
 }
 
@@ -41,11 +42,13 @@ pub struct Drills {
     pub passed: Option<DrillRecord>,
 }
 
-/// How much older than the newest good backup a copy elsewhere may be to count: not every backup has to leave the host.
+/// How much older than the newest good backup a copy elsewhere may be to count: not every backup
+/// has to leave the host.
 pub const RECENT_DAYS: i64 = 7;
 
-/// `newest_good` is the latest good backup, `recent` the storages with a good copy of it or of one made at most
-/// [`RECENT_DAYS`] before, `storages` those of the project, `moment` the latest restorable point in time.
+/// `newest_good` is the latest good backup, `recent` the storages with a good copy of it or of one
+/// made at most [`RECENT_DAYS`] before, `storages` those of the project, `moment` the latest
+/// restorable point in time.
 pub fn recoverability(
     newest_good: Option<&Backup>,
     recent: &[StorageId],
@@ -56,8 +59,10 @@ pub fn recoverability(
     let places: Vec<&Kept> = storages.iter().filter(|s| recent.contains(&s.storage)).collect();
     let drill = drills.passed.as_ref();
     let to = newest_good.map(Backup::data_as_of).max(moment);
-    let verified = newest_good.map_or(0, |b| b.copies.iter().filter(|c| c.is_good()).count() as u32);
-    let copies = newest_good.map_or(0, |b| b.copies.iter().filter(|c| !c.is_let_go()).count() as u32);
+    let verified =
+        newest_good.map_or(0, |b| b.copies.iter().filter(|c| c.is_good()).count() as u32);
+    let copies =
+        newest_good.map_or(0, |b| b.copies.iter().filter(|c| !c.is_let_go()).count() as u32);
     let contents = newest_good.and_then(|b| b.facts.as_ref()?.contents.clone());
     Recoverability {
         to,
@@ -71,22 +76,44 @@ pub fn recoverability(
     }
 }
 
-fn sentence(to: Option<Time>, contents: Option<&str>, verified: u32, copies: u32, drills: &Drills) -> String {
+fn sentence(
+    to: Option<Time>,
+    contents: Option<&str>,
+    verified: u32,
+    copies: u32,
+    drills: &Drills,
+) -> String {
     let Some(to) = to else {
         return "No good backup yet, so the cluster cannot be restored.".into();
     };
     let contents = contents.map(|contents| format!(" ({contents})")).unwrap_or_default();
-    format!("The latest restore point is {to}{contents}. {verified} of {copies} copies verified; {}.", drilled(drills))
+    format!(
+        "The latest restore point is {to}{contents}. {verified} of {copies} copies verified; {}.",
+        drilled(drills)
+    )
 }
 
 /// If a later test did not pass, the sentence says so.
 fn drilled(drills: &Drills) -> String {
     let restored = |d: &DrillRecord| format!("{:.0} s", d.seconds.unwrap_or_default());
-    let why = |d: &DrillRecord| d.reason.as_deref().and_then(|r| r.split([':', ';']).next()).unwrap_or("it could not run").to_string();
+    let why = |d: &DrillRecord| {
+        d.reason
+            .as_deref()
+            .and_then(|r| r.split([':', ';']).next())
+            .unwrap_or("it could not run")
+            .to_string()
+    };
     match (&drills.newest, &drills.passed) {
-        (Some(n), _) if n.result == DrillResult::Failed => format!("the last restore or restore test, at {}, failed", n.at),
+        (Some(n), _) if n.result == DrillResult::Failed => {
+            format!("the last restore or restore test, at {}, failed", n.at)
+        }
         (Some(n), Some(p)) if n.result == DrillResult::NotDone => {
-            format!("restore not tested since {} ({}); the last successful test took {}", p.at, why(n), restored(p))
+            format!(
+                "restore not tested since {} ({}); the last successful test took {}",
+                p.at,
+                why(n),
+                restored(p)
+            )
         }
         (Some(n), None) => format!("restore not tested yet ({})", why(n)),
         (_, Some(p)) => format!("restore tested in {}", restored(p)),
@@ -94,20 +121,23 @@ fn drilled(drills: &Drills) -> String {
     }
 }
 
-/// Counts the live data as one copy. Storages in a directory are on this host, whatever their region label says.
-/// Snapshots are on the same disk as the data and are no additional copy.
+/// Counts the live data as one copy. Storages in a directory are on this host, whatever their
+/// region label says. Snapshots are on the same disk as the data and are no additional copy.
 fn three_two_one(all: &[&Kept]) -> String {
     const HERE: &str = "local";
     let copies: Vec<&Kept> = all.iter().copied().filter(|c| c.kind != SNAPSHOT).collect();
     let elsewhere: Vec<&&Kept> = copies.iter().filter(|c| !c.is_here).collect();
     if copies.is_empty() && !all.is_empty() {
-        return "There are only snapshots on the same disk as the data. Add off-site storage.".into();
+        return "There are only snapshots on the same disk as the data. Add off-site storage."
+            .into();
     }
     if copies.is_empty() {
         return "No good backup yet.".into();
     }
     if elsewhere.is_empty() {
-        return format!("All backups of the last {RECENT_DAYS} days are on this host. Add off-site storage.");
+        return format!(
+            "All backups of the last {RECENT_DAYS} days are on this host. Add off-site storage."
+        );
     }
     let far = elsewhere.iter().find_map(|c| c.region.as_deref());
     let count = copies.len() + 1;
@@ -117,7 +147,11 @@ fn three_two_one(all: &[&Kept]) -> String {
         far.is_none().then_some("a region label on the off-site storage (`storage set --region`)"),
     ];
     let missing: Vec<&str> = missing.into_iter().flatten().collect();
-    let has = format!("{count} copies including the live data, on {} ({})", kinds_of(kinds.len()), Vec::from_iter(kinds).join(", "));
+    let has = format!(
+        "{count} copies including the live data, on {} ({})",
+        kinds_of(kinds.len()),
+        Vec::from_iter(kinds).join(", ")
+    );
     match far.filter(|_| missing.is_empty()) {
         Some(region) => format!("3-2-1: {has}, one in {region}."),
         None => format!("The 3-2-1 rule is not met: {has}; missing: {}.", missing.join(" and ")),
@@ -131,7 +165,10 @@ fn kinds_of(count: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use {mainstay_model::BackupId, mainstay_model::ClusterId, mainstay_model::DrillId, mainstay_model::ProjectId};
+    use {
+        mainstay_model::BackupId, mainstay_model::ClusterId, mainstay_model::DrillId,
+        mainstay_model::ProjectId,
+    };
 
     #[test]
     fn without_a_good_backup_nothing_sounds_good() {
@@ -155,25 +192,43 @@ mod tests {
             reason: reason.map(Into::into),
             checks: vec![],
         };
-        let said =
-            |newest: Option<DrillRecord>, passed: Option<DrillRecord>| sentence(Some(Time(0)), None, 1, 2, &Drills { newest, passed });
+        let said = |newest: Option<DrillRecord>, passed: Option<DrillRecord>| {
+            sentence(Some(Time(0)), None, 1, 2, &Drills { newest, passed })
+        };
         let passed = Some(drill(DrillResult::Passed, Some(41.2), None));
         let s = said(passed.clone(), passed.clone());
         assert!(s.contains("1 of 2 copies verified"), "{s}");
         assert!(s.ends_with("restore tested in 41 s."), "{s}");
         assert!(said(None, None).contains("restore not tested yet"));
-        let full = Some(drill(DrillResult::NotDone, None, Some("not enough disk space on the host: 9 bytes are needed")));
-        assert!(said(full.clone(), None).contains("restore not tested yet (not enough disk space on the host)"));
+        let full = Some(drill(
+            DrillResult::NotDone,
+            None,
+            Some("not enough disk space on the host: 9 bytes are needed"),
+        ));
+        assert!(
+            said(full.clone(), None)
+                .contains("restore not tested yet (not enough disk space on the host)")
+        );
         let s = said(full, passed.clone());
         assert!(s.contains("restore not tested since"), "{s}");
-        assert!(s.contains("(not enough disk space on the host); the last successful test took 41 s"), "{s}");
-        assert!(said(Some(drill(DrillResult::Failed, None, Some("rows"))), passed).contains("failed"));
+        assert!(
+            s.contains("(not enough disk space on the host); the last successful test took 41 s"),
+            "{s}"
+        );
+        assert!(
+            said(Some(drill(DrillResult::Failed, None, Some("rows"))), passed).contains("failed")
+        );
     }
 
     /// The newest backup may be on this host alone, as that of a schedule that runs more often.
     #[test]
     fn a_recent_copy_elsewhere_counts() {
-        let kept = |kind: &str| Kept { storage: StorageId::new(), kind: kind.into(), is_here: kind == "local", region: Some("eu".into()) };
+        let kept = |kind: &str| Kept {
+            storage: StorageId::new(),
+            kind: kind.into(),
+            is_here: kind == "local",
+            region: Some("eu".into()),
+        };
         let storages = [kept("local"), kept("s3")];
         let of = |recent: &[Kept]| {
             let recent: Vec<_> = recent.iter().map(|s| s.storage.clone()).collect();
@@ -202,10 +257,16 @@ mod tests {
         let beside = at(SNAPSHOT, Some("eu"));
         assert!(three_two_one(&[&beside]).contains("only snapshots on the same disk as the data"));
         assert!(three_two_one(&[&beside, &here]).contains("are on this host"));
-        assert!(three_two_one(&[&beside, &far]).contains("missing: one more copy."), "a snapshot is no copy of its own");
+        assert!(
+            three_two_one(&[&beside, &far]).contains("missing: one more copy."),
+            "a snapshot is no copy of its own"
+        );
         assert!(three_two_one(&[&far]).contains("missing: one more copy."));
         assert!(three_two_one(&[&here, &nowhere]).contains("missing: a region label"));
         let whole = three_two_one(&[&here, &far]);
-        assert_eq!(whole, "3-2-1: 3 copies including the live data, on 2 storage types (local, s3), one in eu.");
+        assert_eq!(
+            whole,
+            "3-2-1: 3 copies including the live data, on 2 storage types (local, s3), one in eu."
+        );
     }
 }

@@ -1,12 +1,13 @@
 //! Retention: decides for all backups of a cluster which are kept and which are deleted.
 //!
-//! A backup is deleted only if no rule, minimum, hold or doubt keeps it. The first reason that keeps it is the one that
-//! users see.
+//! A backup is deleted only if no rule, minimum, hold or doubt keeps it. The first reason that
+//! keeps it is the one that users see.
 //!
-//! Good backups, doubtful ones (a copy failed, or the size is suspicious) and failed ones are counted separately. So a
-//! week of failures never removes the last good backup, and a suspicious backup never replaces an older good one.
-//! Backups are always selected from the newest to the oldest. So a new backup can only replace older ones, and a plan
-//! that was interrupted can be made again.
+//! Good backups, doubtful ones (a copy failed, or the size is suspicious) and failed ones are
+//! counted separately. So a week of failures never removes the last good backup, and a suspicious
+//! backup never replaces an older good one. Backups are always selected from the newest to the
+//! oldest. So a new backup can only replace older ones, and a plan that was interrupted can be made
+//! again.
 //!
 //! The members' backups of a group backup are kept or deleted together ([`together`]).
 
@@ -35,8 +36,8 @@ pub struct Policy {
     /// At least this many of the latest good full backups are kept, whatever the rules say.
     pub min_keep: u32,
     pub schedules: BTreeMap<ScheduleId, ScheduleFacts>,
-    /// Every point in time since then should be restorable. This keeps the latest good full backup before that time, or
-    /// the oldest one if there is none.
+    /// Every point in time since then should be restorable. This keeps the latest good full backup
+    /// before that time, or the oldest one if there is none.
     pub window_from: Option<Time>,
     /// The backups with which a recovery window starts. After a gap, no older one can replace them.
     pub first_bases: BTreeSet<BackupId>,
@@ -111,7 +112,9 @@ impl Clock {
         match self.last {
             None => Some("Mainstay has just started"),
             Some(last) if self.now < last => Some("the clock was set back"),
-            Some(last) if self.now > last.plus_seconds(LEAP_SECONDS) => Some("the clock has moved forward by more than 48 hours"),
+            Some(last) if self.now > last.plus_seconds(LEAP_SECONDS) => {
+                Some("the clock has moved forward by more than 48 hours")
+            }
             Some(_) => None,
         }
     }
@@ -209,7 +212,9 @@ impl<'a> Decision<'a> {
             Some(Hold::Pinned) => Some(Kept::Pinned),
             Some(Hold::InUse) => Some(Kept::InUse),
             Some(Hold::Locked(until)) => Some(Kept::Locked(*until)),
-            None if i.is_final() && i.rules.until.is_none_or(|t| t > now) => Some(Kept::Final(i.rules.until)),
+            None if i.is_final() && i.rules.until.is_none_or(|t| t > now) => {
+                Some(Kept::Final(i.rules.until))
+            }
             None => None,
         });
     }
@@ -232,13 +237,18 @@ impl<'a> Decision<'a> {
         }
     }
 
-    /// Keeps the latest good backup, the latest one that passed a restore test, and a newer doubtful one.
+    /// Keeps the latest good backup, the latest one that passed a restore test, and a newer
+    /// doubtful one.
     fn newest_good(&mut self) {
         let first = |of: &dyn Fn(&Item) -> bool| self.items.iter().position(|i| of(i));
         let good = first(&|i| i.lane == Lane::Good);
         let drilled = first(&|i| i.lane == Lane::Good && i.drilled);
         let doubtful = first(&|i| i.lane == Lane::Doubtful).filter(|d| good.is_none_or(|g| *d < g));
-        for (at, why) in [(good, Kept::NewestGood), (drilled, Kept::NewestDrilled), (doubtful, Kept::NewestDoubtful)] {
+        for (at, why) in [
+            (good, Kept::NewestGood),
+            (drilled, Kept::NewestDrilled),
+            (doubtful, Kept::NewestDoubtful),
+        ] {
             if let Some(at) = at {
                 self.keep(at, why);
             }
@@ -248,7 +258,8 @@ impl<'a> Decision<'a> {
     /// Keeps the minimum number. Only full backups count, as others depend on them.
     fn floors(&mut self) {
         let min_keep = self.policy.min_keep.max(1);
-        let full: Vec<usize> = (0..self.items.len()).filter(|at| self.items[*at].is_full()).collect();
+        let full: Vec<usize> =
+            (0..self.items.len()).filter(|at| self.items[*at].is_full()).collect();
         for at in full.iter().take(min_keep as usize) {
             self.keep(*at, Kept::MinKeep(min_keep));
         }
@@ -274,19 +285,28 @@ impl<'a> Decision<'a> {
             self.keep(at, Kept::Window(from));
         }
         let first_bases = &self.policy.first_bases;
-        self.keep_where(|i| (i.created_at > from && first_bases.contains(&i.id)).then_some(Kept::Window(from)));
+        self.keep_where(|i| {
+            (i.created_at > from && first_bases.contains(&i.id)).then_some(Kept::Window(from))
+        });
     }
 
     /// Keeps what must not be deleted now.
     fn doubts(&mut self, pins: &Pins, clock: Clock) {
         let doubt = clock.doubt();
         let frozen = pins.frozen.then_some(Kept::Frozen);
-        self.keep_where(|i| doubt.map(Kept::Clock).or_else(|| frozen.clone()).or_else(|| pins.suspended_for(i).map(Kept::Suspended)));
+        self.keep_where(|i| {
+            doubt
+                .map(Kept::Clock)
+                .or_else(|| frozen.clone())
+                .or_else(|| pins.suspended_for(i).map(Kept::Suspended))
+        });
     }
 
     /// Keeps members of a group backup that is kept.
     fn groups(&mut self, pins: &Pins) {
-        self.keep_where(|i| i.group.as_ref().filter(|g| pins.groups.contains(g)).cloned().map(Kept::PartOf));
+        self.keep_where(|i| {
+            i.group.as_ref().filter(|g| pins.groups.contains(g)).cloned().map(Kept::PartOf)
+        });
     }
 
     /// Keeps the backups that a kept one depends on, directly or not.
@@ -294,8 +314,10 @@ impl<'a> Decision<'a> {
         if self.items.iter().all(|i| i.parent.is_none()) {
             return;
         }
-        let places: HashMap<&BackupId, usize> = self.items.iter().enumerate().map(|(at, i)| (&i.id, at)).collect();
-        let mut todo: Vec<usize> = (0..self.items.len()).filter(|at| self.kept[*at].is_some()).collect();
+        let places: HashMap<&BackupId, usize> =
+            self.items.iter().enumerate().map(|(at, i)| (&i.id, at)).collect();
+        let mut todo: Vec<usize> =
+            (0..self.items.len()).filter(|at| self.kept[*at].is_some()).collect();
         while let Some(child) = todo.pop() {
             let parent = self.items[child].parent.as_ref().and_then(|p| places.get(p)).copied();
             if let Some(parent) = parent.filter(|p| self.kept[*p].is_none()) {

@@ -1,11 +1,13 @@
 //! Computes when schedules are due, and what happens with each run.
 //!
-//! A time of day becomes one instant, its *slot*. If the clock is put forward over it, that is the first instant after
-//! the change; if the time occurs twice, the first one. Each slot is used at most once.
+//! A time of day becomes one instant, its *slot*. If the clock is put forward over it, that is the
+//! first instant after the change; if the time occurs twice, the first one. Each slot is used at
+//! most once.
 //!
-//! A schedule remembers up to which time its slots were handled. After a downtime, only the latest missed slot gets a
-//! backup, if it is not too long ago; the others are recorded as missed. If the clock was set back, slots that were
-//! used before are not used again, and missed ones get their backup.
+//! A schedule remembers up to which time its slots were handled. After a downtime, only the latest
+//! missed slot gets a backup, if it is not too long ago; the others are recorded as missed. If the
+//! clock was set back, slots that were used before are not used again, and missed ones get their
+//! backup.
 
 use jiff::{
     civil::{Date, DateTime},
@@ -45,7 +47,10 @@ pub struct Decision {
 /// Finds a time zone of the IANA database.
 pub fn zone(name: &str) -> Result<TimeZone> {
     let unknown = |_| {
-        let why = format!("\"{}\" is not a time zone; use a name such as Europe/Berlin or UTC", shown(name));
+        let why = format!(
+            "\"{}\" is not a time zone; use a name such as Europe/Berlin or UTC",
+            shown(name)
+        );
         Error::invalid("time_zone", why)
     };
     let name = if name.len() > LONGEST_NAME { "" } else { name };
@@ -68,7 +73,14 @@ pub fn slots(timing: &Timing, after: Time) -> Result<Slots<'_>> {
     // If a time zone moved across the date line, a date may occur twice or not at all.
     let today = zone.to_datetime(at).date();
     let date = today.checked_sub(jiff::Span::new().days(2)).unwrap_or(today);
-    Ok(Slots { days: &timing.days, times: timing.times(), zone, date: Some(date), last: after, of_day: VecDeque::new() })
+    Ok(Slots {
+        days: &timing.days,
+        times: timing.times(),
+        zone,
+        date: Some(date),
+        last: after,
+        of_day: VecDeque::new(),
+    })
 }
 
 impl Iterator for Slots<'_> {
@@ -103,9 +115,11 @@ pub(crate) fn instant(zone: &TimeZone, at: DateTime) -> Option<Time> {
     let found = match zone.to_ambiguous_timestamp(at).offset() {
         AmbiguousOffset::Unambiguous { offset } => by(offset),
         AmbiguousOffset::Fold { before, .. } => by(before),
-        // With the offset after the change, the time is before the change; so the change is the next one.
+        // With the offset after the change, the time is before the change; so the change is the
+        // next one.
         AmbiguousOffset::Gap { before, after } => {
-            let changed = by(after).and_then(|t| zone.following(t).next().map(|change| change.timestamp()));
+            let changed =
+                by(after).and_then(|t| zone.following(t).next().map(|change| change.timestamp()));
             changed.or_else(|| by(before))
         }
     };
@@ -122,17 +136,21 @@ pub fn window(window: &Window, now: Time) -> Result<Option<Time>> {
     Ok(slots(&window.begins, now.plus_seconds(-60 * window.minutes))?.next())
 }
 
-/// Whether work that takes so many seconds ends in the window if it begins now. What takes about as long as the window has the
-/// first two minutes to begin.
+/// Whether work that takes so many seconds ends in the window if it begins now. What takes about as
+/// long as the window has the first two minutes to begin.
 pub fn has_time(window: &Window, now: Time, seconds: f64) -> Result<bool> {
     let spare = (60.0 * window.minutes as f64 - seconds).max(120.0);
-    Ok(self::window(window, now)?.is_some_and(|begins| begins <= now && now.seconds_since(begins) <= spare))
+    Ok(self::window(window, now)?
+        .is_some_and(|begins| begins <= now && now.seconds_since(begins) <= spare))
 }
 
 /// How many seconds after its slots this schedule runs. Always the same for a schedule.
 pub fn jitter(schedule: &ScheduleId, most: i64) -> i64 {
     // FNV-1a: spread well enough, and the same in every version.
-    let hash = schedule.as_str().bytes().fold(0xcbf2_9ce4_8422_2325u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x100_0000_01b3));
+    let hash = schedule
+        .as_str()
+        .bytes()
+        .fold(0xcbf2_9ce4_8422_2325u64, |h, b| (h ^ u64::from(b)).wrapping_mul(0x100_0000_01b3));
     ((hash >> 11) % (most.max(0) as u64 + 1)) as i64
 }
 
@@ -157,11 +175,13 @@ pub fn decide(now: Time, schedule: &Schedule, rules: Rules) -> Result<Decision> 
     let late = jitter(&schedule.id, rules.jitter_seconds);
     let (mut due, uncounted) = due(schedule, after, now.plus_seconds(-late))?;
     let newest = due.back().copied();
-    let run = newest.filter(|slot| now.seconds_since(*slot) <= (rules.catch_up_seconds + late) as f64);
+    let run =
+        newest.filter(|slot| now.seconds_since(*slot) <= (rules.catch_up_seconds + late) as f64);
     if run.is_some() {
         due.pop_back();
     }
-    let mut missed: Vec<_> = due.into_iter().map(|slot| (slot, why_missed(schedule, run, rules))).collect();
+    let mut missed: Vec<_> =
+        due.into_iter().map(|slot| (slot, why_missed(schedule, run, rules))).collect();
     if let Some((_, why)) = missed.first_mut().filter(|_| uncounted > 0) {
         why.push_str(&format!("; {uncounted} earlier runs were missed too"));
     }
@@ -207,7 +227,8 @@ mod tests {
         // 2026-01-04 is a Sunday.
         let at = |time: &str| Time::parse(&format!("2026-01-04T{time}Z")).unwrap();
         let window = Window::parse("sun 03:00-05:00", "UTC").unwrap();
-        let begins = |time: &str, minutes: f64| has_time(&window, at(time), minutes * 60.0).unwrap();
+        let begins =
+            |time: &str, minutes: f64| has_time(&window, at(time), minutes * 60.0).unwrap();
         for (time, minutes, expected) in [
             ("02:59:59", 1.0, false),
             ("03:00:00", 1.0, true),

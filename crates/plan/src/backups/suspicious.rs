@@ -1,8 +1,9 @@
-//! Decides whether a backup is so different from the previous one that only a restore test can clear it, and which
-//! backup in a storage is restored by default.
+//! Decides whether a backup is so different from the previous one that only a restore test can
+//! clear it, and which backup in a storage is restored by default.
 //!
-//! Only numbers that both backups have are compared: a number that an engine cannot tell is unknown, not 0. Backups
-//! before and after a restore are not compared, as the data was replaced: the one that was restored takes their place.
+//! Only numbers that both backups have are compared: a number that an engine cannot tell is
+//! unknown, not 0. Backups before and after a restore are not compared, as the data was replaced:
+//! the one that was restored takes their place.
 
 use mainstay_drivers::{
     storage::{CONTROL_PLANE, FoundBackup, LOG},
@@ -17,12 +18,18 @@ use std::collections::BTreeMap;
 
 /// The reason, if the backup is suspicious. `previous` comes from [`measure`].
 pub fn suspicious(data_bytes: u64, facts: &Facts, previous: Option<&Backup>) -> Option<String> {
-    let previous = previous.filter(|p| p.facts.as_ref().is_none_or(|was| was.contents == facts.contents))?;
+    let previous =
+        previous.filter(|p| p.facts.as_ref().is_none_or(|was| was.contents == facts.contents))?;
     let smaller = previous.data_bytes.and_then(|before| fewer_bytes(data_bytes, before));
     let was = previous.facts.as_ref();
     let other = || {
-        let was = was.filter(|was| !was.engine_version.is_empty() && was.engine_version != facts.engine_version)?;
-        Some(format!("made by version {}, the previous one by {}", facts.engine_version, was.engine_version))
+        let was = was.filter(|was| {
+            !was.engine_version.is_empty() && was.engine_version != facts.engine_version
+        })?;
+        Some(format!(
+            "made by version {}, the previous one by {}",
+            facts.engine_version, was.engine_version
+        ))
     };
     smaller.or_else(other).or_else(|| fewer(facts, was?))
 }
@@ -33,12 +40,15 @@ pub fn measure(last_good: Option<Backup>, restores: &[Restore]) -> Option<Backup
         let done = matches!(r.status, RestoreStatus::Completed | RestoreStatus::Undone);
         r.target == b.cluster && done && r.finished_at.is_none_or(|t| t >= b.created_at)
     };
-    last_good.filter(|b| b.kind != BackupKind::PreRestore && !restores.iter().any(|r| replaced(b, r)))
+    last_good
+        .filter(|b| b.kind != BackupKind::PreRestore && !restores.iter().any(|r| replaced(b, r)))
 }
 
 /// The restore that the data of a cluster comes from.
 pub fn source(restores: &[Restore]) -> Option<&Restore> {
-    let ended = restores.iter().filter(|r| matches!(r.status, RestoreStatus::Completed | RestoreStatus::Undone));
+    let ended = restores
+        .iter()
+        .filter(|r| matches!(r.status, RestoreStatus::Completed | RestoreStatus::Undone));
     ended.max_by_key(|r| r.finished_at).filter(|r| r.status == RestoreStatus::Completed)
 }
 
@@ -46,11 +56,14 @@ pub use mainstay_model::backup::PLAUSIBLE;
 
 fn fewer_bytes(bytes: u64, before: u64) -> Option<String> {
     let much = bytes.saturating_mul(2) < before;
-    much.then(|| format!("{bytes} bytes, less than half of the {before} bytes of the previous backup"))
+    much.then(|| {
+        format!("{bytes} bytes, less than half of the {before} bytes of the previous backup")
+    })
 }
 
 /// The prefix and name of each number, and whether a missing one is 0 or unknown.
-const COUNTED: [(&str, &str, bool); 3] = [("keys.", "keys", true), ("tables.", "tables", false), ("live_rows.", "rows", false)];
+const COUNTED: [(&str, &str, bool); 3] =
+    [("keys.", "keys", true), ("tables.", "tables", false), ("live_rows.", "rows", false)];
 
 fn fewer(facts: &Facts, was: &Facts) -> Option<String> {
     COUNTED.iter().find_map(|(prefix, noun, none_is_zero)| {
@@ -63,28 +76,38 @@ fn fewer(facts: &Facts, was: &Facts) -> Option<String> {
             (rows, before) = (rows.saturating_add(now), before.saturating_add(*count));
         }
         // The keys may have moved to a database that had none.
-        let new = now.iter().filter(|(name, _)| *none_is_zero && !then.contains_key(*name)).map(|(_, n)| n);
+        let new = now
+            .iter()
+            .filter(|(name, _)| *none_is_zero && !then.contains_key(*name))
+            .map(|(_, n)| n);
         let rows = rows.saturating_add(new.sum());
         let much = before > 0 && rows.saturating_mul(2) < before;
-        much.then(|| format!("about {rows} {noun}, less than half of the {before} of the previous backup"))
+        much.then(|| {
+            format!("about {rows} {noun}, less than half of the {before} of the previous backup")
+        })
     })
 }
 
 /// The exact numbers if there are any, else the estimates.
 fn counts<'a>(facts: &'a Facts, prefix: &str) -> BTreeMap<&'a str, u64> {
     let all = facts.estimates.iter().chain(&facts.exact);
-    all.filter(|(name, _)| name.starts_with(prefix)).map(|(name, count)| (name.as_str(), *count)).collect()
+    all.filter(|(name, _)| name.starts_with(prefix))
+        .map(|(name, count)| (name.as_str(), *count))
+        .collect()
 }
 
 // ---- found in a storage ----
 
-/// The suspicious backups among those found in a storage, oldest first: they failed a restore test, or are much smaller
-/// than the previous backup that is not suspicious, and no restore test has cleared them.
+/// The suspicious backups among those found in a storage, oldest first: they failed a restore test,
+/// or are much smaller than the previous backup that is not suspicious, and no restore test has
+/// cleared them.
 pub fn doubts(found: &[FoundBackup]) -> BTreeMap<BackupId, String> {
     let mut doubts = BTreeMap::new();
     let mut measure: Option<&FoundBackup> = None;
     for backup in found.iter().filter(|b| is_a_clusters(b)) {
-        let smaller = |m: &FoundBackup| fewer_bytes(backup.data_bytes, m.data_bytes).or_else(|| fewer(&backup.facts, &m.facts));
+        let smaller = |m: &FoundBackup| {
+            fewer_bytes(backup.data_bytes, m.data_bytes).or_else(|| fewer(&backup.facts, &m.facts))
+        };
         let doubt = match &backup.tested {
             Some(Tested::Passed) => None,
             Some(Tested::Damaged(why) | Tested::Doubtful(why)) => Some(why.clone()),
@@ -124,12 +147,24 @@ pub fn choose(found: &[FoundBackup]) -> Option<Choice<'_>> {
     let mut doubts = doubts(found);
     let whole: Vec<&FoundBackup> = found.iter().filter(|b| is_a_clusters(b)).collect();
     let newest = *whole.last()?;
-    // A safety backup contains the data that a restore replaced. A final backup counts only if it is the latest one.
-    let aside = |b: &FoundBackup| is_of(b, BackupKind::PreRestore) || is_of(b, BackupKind::Final) && b.backup != newest.backup;
+    // A safety backup contains the data that a restore replaced. A final backup counts only if it
+    // is the latest one.
+    let aside = |b: &FoundBackup| {
+        is_of(b, BackupKind::PreRestore) || is_of(b, BackupKind::Final) && b.backup != newest.backup
+    };
     let sound = |b: &&&FoundBackup| !doubts.contains_key(&b.backup);
-    let sound = whole.iter().rev().filter(sound).find(|b| !aside(b)).or_else(|| whole.iter().rev().find(sound));
-    let Some(older) = sound.copied().filter(|b| b.backup != newest.backup) else { return Some(Choice::Newest(newest)) };
-    let why = doubts.remove(&newest.backup).unwrap_or_else(|| "it contains the data that a restore replaced right after it".into());
+    let sound = whole
+        .iter()
+        .rev()
+        .filter(sound)
+        .find(|b| !aside(b))
+        .or_else(|| whole.iter().rev().find(sound));
+    let Some(older) = sound.copied().filter(|b| b.backup != newest.backup) else {
+        return Some(Choice::Newest(newest));
+    };
+    let why = doubts
+        .remove(&newest.backup)
+        .unwrap_or_else(|| "it contains the data that a restore replaced right after it".into());
     Some(Choice::Asks { newest, why, older })
 }
 
@@ -163,7 +198,11 @@ mod tests {
     use mainstay_testkit::backups::backup;
 
     fn facts(version: &str, keys: u64) -> Facts {
-        Facts { engine_version: version.into(), exact: [("keys.db0".into(), keys)].into(), ..Facts::default() }
+        Facts {
+            engine_version: version.into(),
+            exact: [("keys.db0".into(), keys)].into(),
+            ..Facts::default()
+        }
     }
 
     #[test]
@@ -185,14 +224,23 @@ mod tests {
 
     #[test]
     fn what_is_unknown_is_not_none_and_nothing_is_counted_twice() {
-        let whole = counted(&[("tables.shop", 4)], &[("live_rows.shop.public.a", 5000), ("live_rows.shop.public.b", 10)]);
-        let fewer = |now: &Facts, was: &Facts| suspicious(1, now, Some(&backup(1, was.clone()))).is_some();
+        let whole = counted(
+            &[("tables.shop", 4)],
+            &[("live_rows.shop.public.a", 5000), ("live_rows.shop.public.b", 10)],
+        );
+        let fewer =
+            |now: &Facts, was: &Facts| suspicious(1, now, Some(&backup(1, was.clone()))).is_some();
         assert!(!fewer(&counted(&[("tables.shop", 4)], &[]), &whole), "no statistics yet");
         assert!(!fewer(&counted(&[], &[("live_rows.shop.public.b", 9)]), &whole));
-        assert!(fewer(&counted(&[], &[("live_rows.shop.public.a", 0), ("live_rows.shop.public.b", 10)]), &whole));
+        assert!(fewer(
+            &counted(&[], &[("live_rows.shop.public.a", 0), ("live_rows.shop.public.b", 10)]),
+            &whole
+        ));
         assert!(fewer(&counted(&[("tables.shop", 1)], &[]), &whole));
         // Earlier versions recorded 0 if PostgreSQL did not know the number.
-        let earlier = |rows| counted(&[("tables.shop", 4)], &[("rows.shop", rows), ("rows.shop.public.a", rows)]);
+        let earlier = |rows| {
+            counted(&[("tables.shop", 4)], &[("rows.shop", rows), ("rows.shop.public.a", rows)])
+        };
         assert!(!fewer(&earlier(0), &earlier(5000)));
         // The numbers of a busy server are estimates, those of a quiet one are exact too.
         let quiet = counted(&[("keys.db0", 100)], &[("keys.db0", 100)]);
@@ -238,8 +286,15 @@ mod tests {
 
         let first = restore(11, RestoreStatus::Completed);
         let second = restore(12, RestoreStatus::Completed);
-        assert_eq!(source(&[first.clone(), second.clone(), restore(13, RestoreStatus::Failed)]), Some(&second));
-        assert_eq!(source(&[first, restore(12, RestoreStatus::Undone)]), None, "what was there before is unknown");
+        assert_eq!(
+            source(&[first.clone(), second.clone(), restore(13, RestoreStatus::Failed)]),
+            Some(&second)
+        );
+        assert_eq!(
+            source(&[first, restore(12, RestoreStatus::Undone)]),
+            None,
+            "what was there before is unknown"
+        );
     }
 
     fn found(bytes: u64, version: &str, error: Option<&str>) -> FoundBackup {
@@ -279,7 +334,10 @@ mod tests {
         assert_eq!(doubts(&all).len(), 2);
         let refused = chosen(&all, "shop").unwrap_err();
         assert_eq!(refused.choices, [all[4].backup.to_string(), all[1].backup.to_string()]);
-        assert!(refused.choices.iter().all(|id| refused.message.contains(&format!("--backup {id}"))), "{refused}");
+        assert!(
+            refused.choices.iter().all(|id| refused.message.contains(&format!("--backup {id}"))),
+            "{refused}"
+        );
         assert!(refused.message.contains("less than half of the 900 bytes"), "{refused}");
         // A passed restore test clears the backup, and later ones are compared with it.
         all[3].tested = Some(Tested::Passed);
@@ -295,11 +353,23 @@ mod tests {
         let of = |kind: &str, bytes| FoundBackup { kind: kind.into(), ..found(bytes, "1", None) };
         let all = [of("manual", 100), of("pre_restore", 1000), of("manual", 100)];
         assert_eq!(choose(&all), Some(Choice::Newest(&all[2])), "it is measured by nothing");
-        assert_eq!(asks(&all[..2]), Some((&all[1].backup, &all[0].backup)), "lost right after the restore");
+        assert_eq!(
+            asks(&all[..2]),
+            Some((&all[1].backup, &all[0].backup)),
+            "lost right after the restore"
+        );
         assert_eq!(choose(&all[1..2]), Some(Choice::Newest(&all[1])), "there is no other");
         let shrunk = [of("manual", 900), of("final", 1000), of("manual", 100)];
         assert_eq!(asks(&shrunk), Some((&shrunk[2].backup, &shrunk[0].backup)));
-        assert_eq!(choose(&shrunk[..2]), Some(Choice::Newest(&shrunk[1])), "the cluster's last word");
-        assert_eq!(asks(&shrunk[1..]), Some((&shrunk[2].backup, &shrunk[1].backup)), "where nothing else is left");
+        assert_eq!(
+            choose(&shrunk[..2]),
+            Some(Choice::Newest(&shrunk[1])),
+            "the cluster's last word"
+        );
+        assert_eq!(
+            asks(&shrunk[1..]),
+            Some((&shrunk[2].backup, &shrunk[1].backup)),
+            "where nothing else is left"
+        );
     }
 }

@@ -21,32 +21,48 @@ pub struct Rules {
     pub again_seconds: i64,
 }
 
-/// The backup to test: the latest suspicious one if no newer good one exists, because newer backups are compared with
-/// the one before it, and only a test can clear it. Else the latest good one that is old enough.
+/// The backup to test: the latest suspicious one if no newer good one exists, because newer backups
+/// are compared with the one before it, and only a test can clear it. Else the latest good one that
+/// is old enough.
 pub fn candidate(now: Time, newest_first: &[Backup], rules: Rules) -> Option<&Backup> {
-    let rested = |b: &&Backup| b.finished_at.is_some_and(|t| now.seconds_since(t) >= rules.quiet_seconds as f64);
+    let rested = |b: &&Backup| {
+        b.finished_at.is_some_and(|t| now.seconds_since(t) >= rules.quiet_seconds as f64)
+    };
     let newest = newest_first.iter().find(|b| b.is_good() || is_doubtful(b));
-    newest.filter(|b| is_doubtful(b)).or_else(|| newest_first.iter().filter(|b| b.is_good()).find(rested))
+    newest
+        .filter(|b| is_doubtful(b))
+        .or_else(|| newest_first.iter().filter(|b| b.is_good()).find(rested))
 }
 
-/// Whether the backup is suspicious, and a restore test can clear it. A backup with damaged pages cannot pass.
+/// Whether the backup is suspicious, and a restore test can clear it. A backup with damaged pages
+/// cannot pass.
 pub fn is_doubtful(backup: &Backup) -> bool {
     backup.is_restorable() && backup.proof == Proof::Suspicious && !is_damaged(backup)
 }
 
-/// Why a restore test is due: a suspicious backup, no test yet, the last one is too long ago or failed, or the engine
-/// version or the keys have changed.
-pub fn due(now: Time, backup: &Backup, newest_first: &[DrillRecord], keys_changed: Option<Time>, rules: Rules) -> Option<&'static str> {
+/// Why a restore test is due: a suspicious backup, no test yet, the last one is too long ago or
+/// failed, or the engine version or the keys have changed.
+pub fn due(
+    now: Time,
+    backup: &Backup,
+    newest_first: &[DrillRecord],
+    keys_changed: Option<Time>,
+    rules: Rules,
+) -> Option<&'static str> {
     if rules.interval_days <= 0 {
         return None;
     }
     if is_doubtful(backup) {
         let tried = newest_first.iter().find(|d| d.backup == backup.id && d.at <= now);
         let waits = tried.is_some_and(|d| now.seconds_since(d.at) < rules.again_seconds as f64);
-        return (!waits).then_some("it is very different from the previous backup and must pass a restore test first");
+        return (!waits).then_some(
+            "it is very different from the previous backup and must pass a restore test first",
+        );
     }
     // Tests with a date in the future were recorded with a wrong clock.
-    let Some(last) = newest_first.iter().find(|d| d.at <= now) else { return Some("the first restore test of this cluster") };
+    let Some(last) = newest_first.iter().find(|d| d.at <= now) else {
+        return Some("the first restore test of this cluster");
+    };
     let since = now.seconds_since(last.at);
     if keys_changed.is_some_and(|t| last.at < t && t <= now) && last.result == DrillResult::Passed {
         return Some("the encryption keys changed since the last restore test");
@@ -57,8 +73,12 @@ pub fn due(now: Time, backup: &Backup, newest_first: &[DrillRecord], keys_change
     match last.result {
         DrillResult::NotDone => Some("the last restore test could not run"),
         DrillResult::Failed => Some("the last restore test failed"),
-        _ if since >= (rules.interval_days * 86_400) as f64 => Some("the next regular restore test is due"),
-        _ if last.engine_version != backup.engine_version => Some("the engine version changed since the last restore test"),
+        _ if since >= (rules.interval_days * 86_400) as f64 => {
+            Some("the next regular restore test is due")
+        }
+        _ if last.engine_version != backup.engine_version => {
+            Some("the engine version changed since the last restore test")
+        }
         _ => None,
     }
 }
@@ -69,10 +89,22 @@ pub fn turn<'a>(backup: &'a Backup, newest_first: &[DrillRecord]) -> Option<&'a 
 }
 
 /// The same among the copies that `is_allowed` selects.
-pub fn turn_among<'a>(backup: &'a Backup, newest_first: &[DrillRecord], is_allowed: impl Fn(&Copy) -> bool) -> Option<&'a Copy> {
-    let last = |copy: &Copy| newest_first.iter().position(|d| d.storage.as_ref().is_some_and(|(storage, _)| *storage == copy.storage));
+pub fn turn_among<'a>(
+    backup: &'a Backup,
+    newest_first: &[DrillRecord],
+    is_allowed: impl Fn(&Copy) -> bool,
+) -> Option<&'a Copy> {
+    let last = |copy: &Copy| {
+        newest_first
+            .iter()
+            .position(|d| d.storage.as_ref().is_some_and(|(storage, _)| *storage == copy.storage))
+    };
     // The position in `newest_first` is smaller for a newer test.
-    backup.copies.iter().filter(|c| c.is_good() && is_allowed(c)).min_by_key(|c| last(c).map_or(0, |n| usize::MAX - n))
+    backup
+        .copies
+        .iter()
+        .filter(|c| c.is_good() && is_allowed(c))
+        .min_by_key(|c| last(c).map_or(0, |n| usize::MAX - n))
 }
 
 /// Why retention deletes nothing after a failed restore test.
@@ -85,19 +117,29 @@ pub fn frozen(failed: &DrillRecord) -> String {
     )
 }
 
-/// Whether a cluster needs a new backup after a failed restore test: there is no good or running one since, and the
-/// last attempt is long enough ago.
+/// Whether a cluster needs a new backup after a failed restore test: there is no good or running
+/// one since, and the last attempt is long enough ago.
 pub fn needs_another(now: Time, failed: &DrillRecord, newest_first: &[Backup]) -> bool {
     const AGAIN_SECONDS: f64 = 3600.0;
     let mut since = newest_first.iter().take_while(|b| b.created_at >= failed.at);
-    since.all(|b| b.status != BackupStatus::Running && !b.is_good() && now.seconds_since(b.created_at) >= AGAIN_SECONDS)
+    since.all(|b| {
+        b.status != BackupStatus::Running
+            && !b.is_good()
+            && now.seconds_since(b.created_at) >= AGAIN_SECONDS
+    })
 }
 
 /// Space that a restore test leaves free on the host.
 const SPARE: u64 = 512 << 20;
 
-/// `None` if there is space for a second copy of the data; else a sentence that also names the last passed test.
-pub fn no_room(now: Time, backup: &Backup, free: u64, newest_first: &[DrillRecord]) -> Option<String> {
+/// `None` if there is space for a second copy of the data; else a sentence that also names the last
+/// passed test.
+pub fn no_room(
+    now: Time,
+    backup: &Backup,
+    free: u64,
+    newest_first: &[DrillRecord],
+) -> Option<String> {
     let data = backup.data_bytes.unwrap_or_default();
     let needed = data.saturating_add(data / 10).saturating_add(SPARE);
     if free >= needed {
@@ -105,12 +147,18 @@ pub fn no_room(now: Time, backup: &Backup, free: u64, newest_first: &[DrillRecor
     }
     let passed = newest_first.iter().find(|d| d.result == DrillResult::Passed && d.at <= now);
     let age = passed.map_or("no restore test of this cluster has passed yet".into(), |d| {
-        format!("the last successful restore test was {} ago", count(now.seconds_since(d.at) as i64 / 86_400, "day"))
+        format!(
+            "the last successful restore test was {} ago",
+            count(now.seconds_since(d.at) as i64 / 86_400, "day")
+        )
     });
-    Some(format!("not enough disk space on the host: {needed} bytes are needed, but only {free} are free; {age}"))
+    Some(format!(
+        "not enough disk space on the host: {needed} bytes are needed, but only {free} are free; {age}"
+    ))
 }
 
-/// What one shard's restore test has found: its number, its checks, and its answers to the assertions that name no key.
+/// What one shard's restore test has found: its number, its checks, and its answers to the
+/// assertions that name no key.
 pub type ShardResult = (u32, Vec<Check>, BTreeMap<String, String>);
 
 /// One check of each name, which passes if it did in all shards.
@@ -121,16 +169,25 @@ pub fn of_shards(results: Vec<ShardResult>, assertions: &[Assertion]) -> Vec<Che
             let detail = format!("shard {number}: {}", check.detail);
             match all.iter_mut().find(|known| known.name == check.name) {
                 None => all.push(Check { detail, ..check.clone() }),
-                Some(known) if (known.ok, known.failed()) == (check.ok, check.failed()) => known.detail += &format!("; {detail}"),
-                Some(known) if known.ok || check.failed() => *known = Check { detail, ..check.clone() },
+                Some(known) if (known.ok, known.failed()) == (check.ok, check.failed()) => {
+                    known.detail += &format!("; {detail}")
+                }
+                Some(known) if known.ok || check.failed() => {
+                    *known = Check { detail, ..check.clone() }
+                }
                 Some(_) => {}
             }
         }
     }
     for assertion in assertions {
-        let answers: Option<Vec<String>> = results.iter().map(|(_, _, answers)| answers.get(assertion.name.as_str()).cloned()).collect();
+        let answers: Option<Vec<String>> = results
+            .iter()
+            .map(|(_, _, answers)| answers.get(assertion.name.as_str()).cloned())
+            .collect();
         all.extend(
-            answers.map(|answers| assertion.expect.judge(&total(&answers))).map(|(ok, detail)| Check::new(&assertion.check(), ok, detail)),
+            answers
+                .map(|answers| assertion.expect.judge(&total(&answers)))
+                .map(|(ok, detail)| Check::new(&assertion.check(), ok, detail)),
         );
     }
     all

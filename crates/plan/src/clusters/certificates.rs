@@ -1,4 +1,5 @@
-//! Decides the names in the certificate of a node that terminates TLS itself, and when the certificate is replaced.
+//! Decides the names in the certificate of a node that terminates TLS itself, and when the
+//! certificate is replaced.
 
 use crate::clusters::topology::{address_on, listen_on};
 use mainstay_model::{
@@ -24,8 +25,8 @@ impl NodeCertificate {
     }
 }
 
-/// The addresses of these endpoints on every host, and the names for all hosts. The engine holds the key, so no other name of
-/// the machine or the dashboard is among them.
+/// The addresses of these endpoints on every host, and the names for all hosts. The engine holds
+/// the key, so no other name of the machine or the dashboard is among them.
 pub fn names(endpoints: &[&SocketAddress], hosts: &[Host], shared: &SharedAddress) -> Vec<String> {
     let mut names = BTreeSet::new();
     for endpoint in endpoints {
@@ -40,7 +41,8 @@ pub fn names(endpoints: &[&SocketAddress], hosts: &[Host], shared: &SharedAddres
 
 fn addresses_on(endpoint: &SocketAddress, host: &Host) -> Vec<String> {
     let listens = listen_on(endpoint, host).host;
-    let is_own = |address: IpAddr| address.is_unspecified() || Some(address) == host.local_address();
+    let is_own =
+        |address: IpAddr| address.is_unspecified() || Some(address) == host.local_address();
     if listens.parse::<IpAddr>().is_ok_and(is_own) {
         host.address.iter().chain(&host.listen_address).map(ToString::to_string).collect()
     } else {
@@ -58,7 +60,8 @@ mod tests {
 
     fn host(address: &str, listen_address: Option<&str>, has_joined: bool) -> Host {
         let now = Time::from_micros(NOW);
-        let member = has_joined.then(|| Member { public_key: String::new(), certificate_until: now });
+        let member =
+            has_joined.then(|| Member { public_key: String::new(), certificate_until: now });
         let host = json!({
             "id": HostId::new(), "name": "a", "address": address, "listen_address": listen_address, "drained": false,
             "member": member, "joined_at": now,
@@ -68,15 +71,24 @@ mod tests {
 
     #[test]
     fn a_node_has_the_names_of_its_endpoints_and_no_others() {
-        let hosts = [host("192.0.2.1", Some("10.0.0.1"), false), host("10.0.0.2", None, true), host("192.0.2.3", Some("10.0.0.3"), true)];
-        let shared = SharedAddress { name: Some("db.example".into()), floating: Some([10, 0, 0, 9].into()) };
+        let hosts = [
+            host("192.0.2.1", Some("10.0.0.1"), false),
+            host("10.0.0.2", None, true),
+            host("192.0.2.3", Some("10.0.0.3"), true),
+        ];
+        let shared =
+            SharedAddress { name: Some("db.example".into()), floating: Some([10, 0, 0, 9].into()) };
         for (endpoints, expected) in [
             (["127.64.0.2", "127.64.0.3"], "127.64.0.2 127.64.0.3"),
             (["10.0.0.1"; 2], "10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.9 192.0.2.1 192.0.2.3 db.example"),
             (["10.1.0.1"; 2], "10.0.0.2 10.0.0.3 10.0.0.9 10.1.0.1 192.0.2.3 db.example"),
-            (["0.0.0.0"; 2], "0.0.0.0 10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.9 192.0.2.1 192.0.2.3 db.example"),
+            (
+                ["0.0.0.0"; 2],
+                "0.0.0.0 10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.9 192.0.2.1 192.0.2.3 db.example",
+            ),
         ] {
-            let [read_write, read_only] = endpoints.map(|host| SocketAddress { host: host.into(), port: 3306 });
+            let [read_write, read_only] =
+                endpoints.map(|host| SocketAddress { host: host.into(), port: 3306 });
             assert_eq!(names(&[&read_write, &read_only], &hosts, &shared).join(" "), expected);
         }
     }
@@ -85,7 +97,11 @@ mod tests {
     fn it_is_replaced_a_month_before_its_end_and_for_other_names() {
         let now = Time::from_micros(NOW);
         let names = vec!["10.0.0.1".to_string()];
-        let certificate = NodeCertificate { names: names.clone(), pem: Secret::new(""), until: now.plus_days(90) };
+        let certificate = NodeCertificate {
+            names: names.clone(),
+            pem: Secret::new(""),
+            until: now.plus_days(90),
+        };
         assert!(certificate.is_current(&names, now.plus_days(59)));
         assert!(!certificate.is_current(&names, now.plus_days(60)));
         assert!(!certificate.is_current(&["10.0.0.1".into(), "10.0.0.2".into()], now));

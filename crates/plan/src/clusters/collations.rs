@@ -9,11 +9,16 @@ use mainstay_model::{
 /// How many collations a sentence names.
 const NAMED: usize = 3;
 
-/// What is wrong and what to do. Reindexing the primary comes first, as it decides what is right for the replicas.
+/// What is wrong and what to do. Reindexing the primary comes first, as it decides what is right
+/// for the replicas.
 pub fn changed(cluster: &Cluster, nodes: &[(&Node, &Observed)]) -> Option<String> {
-    let affected = nodes.iter().filter_map(|(node, seen)| Some((node, seen.changed_collations.as_ref().filter(|all| !all.is_empty())?)));
-    let (node, all) = affected.min_by_key(|(node, _)| cluster.role_of(&node.id) != NodeRole::Primary)?;
-    let more = if all.len() > NAMED { format!("; and {} more", all.len() - NAMED) } else { String::new() };
+    let affected = nodes.iter().filter_map(|(node, seen)| {
+        Some((node, seen.changed_collations.as_ref().filter(|all| !all.is_empty())?))
+    });
+    let (node, all) =
+        affected.min_by_key(|(node, _)| cluster.role_of(&node.id) != NodeRole::Primary)?;
+    let more =
+        if all.len() > NAMED { format!("; and {} more", all.len() - NAMED) } else { String::new() };
     let name = &node.name;
     let which = format!("{}{more}", all[..all.len().min(NAMED)].join("; "));
     Some(match cluster.role_of(&node.id) {
@@ -30,10 +35,17 @@ pub fn changed(cluster: &Cluster, nodes: &[(&Node, &Observed)]) -> Option<String
 }
 
 /// An open alert stays while a node cannot say.
-pub fn condition(cluster: &Cluster, nodes: &[(&Node, &Observed)], open: &[Alert]) -> Option<Condition> {
+pub fn condition(
+    cluster: &Cluster,
+    nodes: &[(&Node, &Observed)],
+    open: &[Alert],
+) -> Option<Condition> {
     if let Some(sentence) = changed(cluster, nodes) {
         return Some(Condition::of_cluster(cluster, AlertKind::CollationChanged, sentence));
     }
-    let is_unknown = nodes.iter().any(|(node, seen)| seen.changed_collations.is_none() && !node.is_fenced());
-    open.iter().find(|a| is_unknown && a.condition.is(AlertKind::CollationChanged, cluster.id.as_str())).map(|a| a.condition.clone())
+    let is_unknown =
+        nodes.iter().any(|(node, seen)| seen.changed_collations.is_none() && !node.is_fenced());
+    open.iter()
+        .find(|a| is_unknown && a.condition.is(AlertKind::CollationChanged, cluster.id.as_str()))
+        .map(|a| a.condition.clone())
 }

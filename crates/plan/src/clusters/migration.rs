@@ -11,14 +11,21 @@ const TOOLS: &str = "tools";
 
 /// Whoever trusts a source does not need tools that are safe from it.
 pub fn judged(mut checks: Vec<MigrationCheck>, trusts_source: bool) -> Vec<MigrationCheck> {
-    for check in checks.iter_mut().filter(|c| trusts_source && c.name == TOOLS && c.result == CheckResult::Stop) {
+    for check in checks
+        .iter_mut()
+        .filter(|c| trusts_source && c.name == TOOLS && c.result == CheckResult::Stop)
+    {
         check.result = CheckResult::Warning;
     }
     checks
 }
 
 /// How the source is copied. That a chosen way is not possible is one more check.
-pub fn method(chosen: Option<MigrationMethod>, is_live: bool, checks: &mut Vec<MigrationCheck>) -> MigrationMethod {
+pub fn method(
+    chosen: Option<MigrationMethod>,
+    is_live: bool,
+    checks: &mut Vec<MigrationCheck>,
+) -> MigrationMethod {
     match chosen {
         Some(MigrationMethod::Live) if !is_live => {
             checks.push(MigrationCheck::stop(
@@ -35,11 +42,16 @@ pub fn method(chosen: Option<MigrationMethod>, is_live: bool, checks: &mut Vec<M
 }
 
 pub fn may_start(checks: &[MigrationCheck]) -> Result<()> {
-    obstacles(checks)
-        .map_or(Ok(()), |why| Err(Error::conflict(ErrorCode::MigrationNotPossible, format!("the migration cannot start: {why}"))))
+    obstacles(checks).map_or(Ok(()), |why| {
+        Err(Error::conflict(
+            ErrorCode::MigrationNotPossible,
+            format!("the migration cannot start: {why}"),
+        ))
+    })
 }
 
-/// What a user confirms: where the data comes from and what was found, without numbers that change all the time.
+/// What a user confirms: where the data comes from and what was found, without numbers that change
+/// all the time.
 pub fn hash(basis: &[&str], checks: &[MigrationCheck]) -> String {
     let mut h = Sha256::new();
     let found = checks.iter().map(|c| format!("{}/{:?}", c.name, c.result));
@@ -60,7 +72,10 @@ mod tests {
         assert!(may_start(&judged(vec![old.clone()], false)).is_err());
         assert!(may_start(&judged(vec![old.clone()], true)).is_ok());
         let full = MigrationCheck::stop("disk", "it is full", "free some space");
-        assert!(may_start(&judged(vec![old, full], true)).is_err_and(|e| e.message.contains("it is full") && !e.message.contains("old")));
+        assert!(
+            may_start(&judged(vec![old, full], true))
+                .is_err_and(|e| e.message.contains("it is full") && !e.message.contains("old"))
+        );
     }
 
     #[test]
@@ -81,7 +96,10 @@ mod tests {
     #[test]
     fn a_confirmation_is_for_what_was_shown() {
         let check = |detail: &str| vec![MigrationCheck::ok("disk", detail)];
-        assert_eq!(hash(&["a", "b"], &check("5 GB are free")), hash(&["a", "b"], &check("4 GB are free")));
+        assert_eq!(
+            hash(&["a", "b"], &check("5 GB are free")),
+            hash(&["a", "b"], &check("4 GB are free"))
+        );
         assert_ne!(hash(&["a", "b"], &check("")), hash(&["ab"], &check("")));
         assert_ne!(hash(&["a"], &check("")), hash(&["a"], &[MigrationCheck::stop("disk", "", "")]));
     }

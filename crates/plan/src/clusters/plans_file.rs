@@ -1,4 +1,5 @@
-//! The operator's file of plans, in TOML: a table for each plan, in the order in which they are shown.
+//! The operator's file of plans, in TOML: a table for each plan, in the order in which they are
+//! shown.
 
 use super::sizes::{MACHINE, sized};
 use mainstay_model::{
@@ -45,7 +46,10 @@ fn plans(text: &str) -> Result<Vec<SizePlan>, Fault> {
 
 fn plan(name: &str, item: &Item) -> Result<SizePlan, Fault> {
     let Some(table) = item.as_table() else {
-        let why = format!("\"{}\" belongs to no plan; a plan begins with its name in brackets, such as [small]", shown(name));
+        let why = format!(
+            "\"{}\" belongs to no plan; a plan begins with its name in brackets, such as [small]",
+            shown(name)
+        );
         return Err(Fault::of(item, why));
     };
     Name::parse(name).map_err(|e| Fault::of(item, e.message))?;
@@ -53,7 +57,9 @@ fn plan(name: &str, item: &Item) -> Result<SizePlan, Fault> {
         return Err(Fault::of(item, format!("{MACHINE} is always there; choose another name")));
     }
     if let Some((field, value)) = table.iter().find(|(field, _)| !FIELDS.contains(field)) {
-        let meant = nearest(field, FIELDS.into_iter()).map(|near| format!("; did you mean {near}?")).unwrap_or_default();
+        let meant = nearest(field, FIELDS.into_iter())
+            .map(|near| format!("; did you mean {near}?"))
+            .unwrap_or_default();
         return Err(Fault::of(value, format!("a plan has no \"{}\"{meant}", shown(field))));
     }
     let memory = size(table, "memory")?;
@@ -68,7 +74,12 @@ fn needed<'a>(table: &'a Table, field: &str) -> Result<&'a Item, Fault> {
 fn cpus(table: &Table) -> Result<u64, Fault> {
     let value = needed(table, "cpus")?;
     let number = value.as_integer().filter(|n| CPUS.contains(n));
-    let why = || Fault::of(value, format!("cpus must be a whole number from {} to {}", CPUS.start(), CPUS.end()));
+    let why = || {
+        Fault::of(
+            value,
+            format!("cpus must be a whole number from {} to {}", CPUS.start(), CPUS.end()),
+        )
+    };
     number.map(i64::unsigned_abs).ok_or_else(why)
 }
 
@@ -86,7 +97,10 @@ fn price(table: &Table) -> Result<Option<f64>, Fault> {
     let number = value.as_float().or_else(|| value.as_integer().map(|n| n as f64));
     match number.filter(|n| PRICE.contains(n)) {
         Some(price) => Ok(Some(price)),
-        None => Err(Fault::of(value, format!("price_per_month must be a number from {} to {}", PRICE.start(), PRICE.end()))),
+        None => Err(Fault::of(
+            value,
+            format!("price_per_month must be a number from {} to {}", PRICE.start(), PRICE.end()),
+        )),
     }
 }
 
@@ -98,12 +112,22 @@ mod tests {
     fn plans_are_read_in_their_order() {
         let text = "# Prices in euros\n[tiny]\ncpus = 1\nmemory = \"512MB\"\ndisk = \"5 GiB\"\nprice_per_month = 2.5\n\n\
                     [big-one]\ndisk = \"1TB\"\nmemory = \"64G\"\ncpus = 16\n";
-        let found: Vec<_> =
-            read(text).unwrap().into_iter().map(|p| (p.title, p.cpus, p.memory_bytes, p.storage_bytes, p.price_per_month)).collect();
-        let expected = [("Tiny".to_string(), 1, 512 << 20, 5 << 30, Some(2.5)), ("Big-one".to_string(), 16, 64 << 30, 1 << 40, None)];
+        let found: Vec<_> = read(text)
+            .unwrap()
+            .into_iter()
+            .map(|p| (p.title, p.cpus, p.memory_bytes, p.storage_bytes, p.price_per_month))
+            .collect();
+        let expected = [
+            ("Tiny".to_string(), 1, 512 << 20, 5 << 30, Some(2.5)),
+            ("Big-one".to_string(), 16, 64 << 30, 1 << 40, None),
+        ];
         assert_eq!(found, expected);
         assert!(read("").unwrap().is_empty());
-        assert_eq!(read("[a1]\ncpus=1\nmemory='1GB'\ndisk='1GB'\nprice_per_month=0").unwrap()[0].price_per_month, Some(0.0));
+        assert_eq!(
+            read("[a1]\ncpus=1\nmemory='1GB'\ndisk='1GB'\nprice_per_month=0").unwrap()[0]
+                .price_per_month,
+            Some(0.0)
+        );
     }
 
     /// Each text follows a good plan of four lines.
@@ -116,16 +140,36 @@ mod tests {
             ("[large]\nmemory = \"8GB\"\ndisk = \"80GB\"\n", 5, "cpus is missing"),
             ("[large]\ncpus = 4\ndisk = \"80GB\"\n", 5, "memory is missing"),
             ("[large]\ncpus = 4\nmemory = \"8GB\"\n", 5, "disk is missing"),
-            ("[large]\ncpus = 0\nmemory = \"8GB\"\ndisk = \"80GB\"\n", 6, "a whole number from 1 to 1024"),
+            (
+                "[large]\ncpus = 0\nmemory = \"8GB\"\ndisk = \"80GB\"\n",
+                6,
+                "a whole number from 1 to 1024",
+            ),
             ("[large]\ncpus = 1.5\nmemory = \"8GB\"\ndisk = \"80GB\"\n", 6, "a whole number"),
-            ("[large]\ncpus = 4\nmemory = 8\ndisk = \"80GB\"\n", 7, "memory must be a size in quotes"),
+            (
+                "[large]\ncpus = 4\nmemory = 8\ndisk = \"80GB\"\n",
+                7,
+                "memory must be a size in quotes",
+            ),
             ("[large]\ncpus = 4\nmemory = \"8\"\ndisk = \"80GB\"\n", 7, "at least 256MB"),
             ("[large]\ncpus = 4\nmemory = \"8GB\"\ndisk = \"much\"\n", 8, "disk must be a size"),
             ("[large]\nram = \"8GB\"\n", 6, "a plan has no \"ram\""),
             ("[large]\ncpu = 4\n", 6, "did you mean cpus?"),
-            ("[large]\ncpus = 4\nmemory = \"8GB\"\ndisk = \"80GB\"\nprice_per_month = -1\n", 9, "a number from 0 to 1000000"),
-            ("[large]\ncpus = 4\nmemory = \"8GB\"\ndisk = \"80GB\"\nprice_per_month = nan\n", 9, "price_per_month"),
-            ("[large]\ncpus = 4\nmemory = \"8GB\"\ndisk = \"80GB\"\nprice_per_month = \"5\"\n", 9, "price_per_month"),
+            (
+                "[large]\ncpus = 4\nmemory = \"8GB\"\ndisk = \"80GB\"\nprice_per_month = -1\n",
+                9,
+                "a number from 0 to 1000000",
+            ),
+            (
+                "[large]\ncpus = 4\nmemory = \"8GB\"\ndisk = \"80GB\"\nprice_per_month = nan\n",
+                9,
+                "price_per_month",
+            ),
+            (
+                "[large]\ncpus = 4\nmemory = \"8GB\"\ndisk = \"80GB\"\nprice_per_month = \"5\"\n",
+                9,
+                "price_per_month",
+            ),
             ("[Large]\n", 5, "not a valid name"),
             ("[this-machine]\n", 5, "choose another name"),
             ("[large.disks]\n", 5, ""),

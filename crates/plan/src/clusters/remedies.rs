@@ -1,5 +1,5 @@
-//! Derives the next steps for an unhealthy cluster from what is observed. These are candidates: the dry run of each request decides
-//! whether it is offered, so no precondition is repeated here.
+//! Derives the next steps for an unhealthy cluster from what is observed. These are candidates: the
+//! dry run of each request decides whether it is offered, so no precondition is repeated here.
 
 mod operation;
 mod outage;
@@ -28,7 +28,8 @@ pub struct Facts<'a> {
     pub restore_points: Vec<RestorePoint>,
     /// The restore that has closed the cluster.
     pub abandoned_restore: Option<RestoreId>,
-    /// For how many seconds a node may be unhealthy before Mainstay is expected to have repaired it.
+    /// For how many seconds a node may be unhealthy before Mainstay is expected to have repaired
+    /// it.
     pub settle_seconds: f64,
     pub now: Time,
 }
@@ -55,7 +56,8 @@ pub struct Holder {
     pub is_rolling_back: bool,
     /// Whether it keeps a start of the cluster waiting, unlike a backup.
     pub is_exclusive: bool,
-    /// Whether it replaces or deletes the cluster's data, which clients may have written to since it was requested.
+    /// Whether it replaces or deletes the cluster's data, which clients may have written to since
+    /// it was requested.
     pub replaces_data: bool,
     pub choices: Choices,
     /// By then it has made progress, or has stalled.
@@ -80,19 +82,27 @@ pub fn candidates(facts: &Facts) -> Vec<Remedy> {
         Some(holder) if holder.is_stuck => {
             all.extend(of_state(facts));
             // Most operations fail again until every node has data.
-            let at = if facts.nodes.iter().any(|node| node.seen.lacks_data()) { all.len() } else { 0 };
+            let at =
+                if facts.nodes.iter().any(|node| node.seen.lacks_data()) { all.len() } else { 0 };
             all.splice(at..at, operation::retry(holder));
             all.extend(operation::abandon(holder));
         }
         Some(holder) if holder.is_exclusive => all.extend(operation::running(facts, holder)),
-        Some(holder) => all.extend(of_state(facts).into_iter().chain(operation::running(facts, holder))),
+        Some(holder) => {
+            all.extend(of_state(facts).into_iter().chain(operation::running(facts, holder)))
+        }
         None => all.extend(of_state(facts)),
     }
     all.extend(silent_hosts(facts));
-    all.sort_by_key(|remedy| (remedy.loss != RemedyLoss::None, remedy.action != RemedyAction::Wait && !is_gentle(remedy)));
+    all.sort_by_key(|remedy| {
+        (remedy.loss != RemedyLoss::None, remedy.action != RemedyAction::Wait && !is_gentle(remedy))
+    });
     let mut unique: Vec<Remedy> = vec![];
     for remedy in all {
-        if !unique.iter().any(|known| (known.action, &known.target, known.until) == (remedy.action, &remedy.target, remedy.until)) {
+        if !unique.iter().any(|known| {
+            (known.action, &known.target, known.until)
+                == (remedy.action, &remedy.target, remedy.until)
+        }) {
             unique.push(remedy);
         }
     }
@@ -100,14 +110,24 @@ pub fn candidates(facts: &Facts) -> Vec<Remedy> {
 }
 
 fn is_gentle(remedy: &Remedy) -> bool {
-    !remedy.action.needs_decision() || remedy.loss != RemedyLoss::None && remedy.action == RemedyAction::RemoveHost
+    !remedy.action.needs_decision()
+        || remedy.loss != RemedyLoss::None && remedy.action == RemedyAction::RemoveHost
 }
 
-/// What is left if no candidate is accepted: a full disk, for example, or a replica that cannot keep up.
+/// What is left if no candidate is accepted: a full disk, for example, or a replica that cannot
+/// keep up.
 pub fn last_resort(facts: &Facts) -> Option<Remedy> {
-    let node = facts.nodes.iter().find(|node| !node.is_well()).or(facts.nodes.first()).filter(|_| facts.needs_repair())?;
+    let node = facts
+        .nodes
+        .iter()
+        .find(|node| !node.is_well())
+        .or(facts.nodes.first())
+        .filter(|_| facts.needs_repair())?;
     let reason = facts.status_reason.unwrap_or("the cluster is not healthy");
-    let title = format!("Remove the cause; `mainstay node logs {} {}` may name it", facts.cluster.name, node.node.name);
+    let title = format!(
+        "Remove the cause; `mainstay node logs {} {}` may name it",
+        facts.cluster.name, node.node.name
+    );
     Some(remedy(RemedyAction::Manual, None, title, reason, None))
 }
 
@@ -121,9 +141,15 @@ fn of_state(facts: &Facts) -> Vec<Remedy> {
     if facts.has_outage() {
         return outage::remedies(facts);
     }
-    let start = facts.cluster.setup.is_start_due.then(|| facts.start("an operation was left unfinished, and may have locked clients out"));
+    let start =
+        facts.cluster.setup.is_start_due.then(|| {
+            facts.start("an operation was left unfinished, and may have locked clients out")
+        });
     let reachable = facts.nodes.iter().filter(|node| node.silent_host.is_none());
-    start.into_iter().chain(reachable.flat_map(|node| unhealthy_node::remedies(facts, node))).collect()
+    start
+        .into_iter()
+        .chain(reachable.flat_map(|node| unhealthy_node::remedies(facts, node)))
+        .collect()
 }
 
 fn silent_hosts(facts: &Facts) -> Vec<Remedy> {
@@ -131,11 +157,26 @@ fn silent_hosts(facts: &Facts) -> Vec<Remedy> {
     for host in facts.nodes.iter().filter_map(|node| node.silent_host.as_ref()) {
         let name = &host.name;
         let reason = format!("host {name} does not answer");
-        all.push(remedy(RemedyAction::Manual, Some(name), format!("Bring host {name} back"), &reason, None));
-        let mut there = facts.nodes.iter().filter(|node| node.silent_host.as_ref().is_some_and(|other| other.name == *name));
+        all.push(remedy(
+            RemedyAction::Manual,
+            Some(name),
+            format!("Bring host {name} back"),
+            &reason,
+            None,
+        ));
+        let mut there = facts
+            .nodes
+            .iter()
+            .filter(|node| node.silent_host.as_ref().is_some_and(|other| other.name == *name));
         let is_covered = !host.has_other_clusters && there.all(NodeFacts::is_covered);
         let title = format!("Give up host {name} and all data on it");
-        let removal = remedy(RemedyAction::RemoveHost, Some(name), title, &reason, Some(format!("host remove {name} --gone")));
+        let removal = remedy(
+            RemedyAction::RemoveHost,
+            Some(name),
+            title,
+            &reason,
+            Some(format!("host remove {name} --gone")),
+        );
         all.push(if is_covered { removal } else { with_unknown_loss(removal) });
     }
     all
@@ -144,7 +185,10 @@ fn silent_hosts(facts: &Facts) -> Vec<Remedy> {
 impl Facts<'_> {
     fn needs_repair(&self) -> bool {
         let is_stuck = self.holder.as_ref().is_some_and(|holder| holder.is_stuck);
-        let is_healthy = matches!(self.status, ClusterStatus::Running | ClusterStatus::Stopped | ClusterStatus::Deleted);
+        let is_healthy = matches!(
+            self.status,
+            ClusterStatus::Running | ClusterStatus::Stopped | ClusterStatus::Deleted
+        );
         is_stuck || !is_healthy && !self.cluster.setup.attached
     }
 
@@ -157,39 +201,68 @@ impl Facts<'_> {
     }
 
     fn failed_primaries(&self) -> impl Iterator<Item = &NodeFacts<'_>> {
-        self.nodes.iter().filter(|node| self.cluster.depends_on(&node.node.id) && !node.accepts_writes())
+        self.nodes
+            .iter()
+            .filter(|node| self.cluster.depends_on(&node.node.id) && !node.accepts_writes())
     }
 
     fn start(&self, reason: &str) -> Remedy {
         let name = &self.cluster.name;
-        remedy(RemedyAction::Start, None, format!("Start {name}"), reason, Some(format!("cluster start {name}")))
+        remedy(
+            RemedyAction::Start,
+            None,
+            format!("Start {name}"),
+            reason,
+            Some(format!("cluster start {name}")),
+        )
     }
 
     fn restart(&self, node: &NodeFacts, reason: &str) -> Remedy {
         let name = &node.node.name;
         let command = format!("node restart {} {name}", self.cluster.name);
-        remedy(RemedyAction::RestartNode, Some(name), format!("Restart {name}"), reason, Some(command))
+        remedy(
+            RemedyAction::RestartNode,
+            Some(name),
+            format!("Restart {name}"),
+            reason,
+            Some(command),
+        )
     }
 
     /// Its loss is unknown.
     fn promote(&self, node: &NodeFacts, reason: &str) -> Remedy {
         let name = &node.node.name;
         let command = format!("node promote {} {name} --allow-data-loss", self.cluster.name);
-        with_unknown_loss(remedy(RemedyAction::Promote, Some(name), format!("Promote {name}"), reason, Some(command)))
+        with_unknown_loss(remedy(
+            RemedyAction::Promote,
+            Some(name),
+            format!("Promote {name}"),
+            reason,
+            Some(command),
+        ))
     }
 
     fn remove(&self, node: &NodeFacts, reason: &str) -> Remedy {
         let name = &node.node.name;
         let option = if node.is_covered() { "" } else { " --allow-data-loss" };
         let command = format!("node remove {} {name}{option}", self.cluster.name);
-        node.with_its_loss(remedy(RemedyAction::RemoveNode, Some(name), format!("Remove {name}"), reason, Some(command)))
+        node.with_its_loss(remedy(
+            RemedyAction::RemoveNode,
+            Some(name),
+            format!("Remove {name}"),
+            reason,
+            Some(command),
+        ))
     }
 
     /// `None` once the node has been unhealthy for `seconds`.
     fn wait(&self, node: &NodeFacts, seconds: f64, reason: &str) -> Option<Remedy> {
         let until = node.unhealthy_since?.plus_seconds(seconds.ceil() as i64);
         let title = format!("Wait for {}", node.node.name);
-        (until > self.now).then(|| Remedy { until: Some(until), ..remedy(RemedyAction::Wait, Some(&node.node.name), title, reason, None) })
+        (until > self.now).then(|| Remedy {
+            until: Some(until),
+            ..remedy(RemedyAction::Wait, Some(&node.node.name), title, reason, None)
+        })
     }
 }
 
@@ -210,7 +283,8 @@ impl NodeFacts<'_> {
         self.seen.serves() && self.seen.link_up != Some(false) && self.node.phase.is_none()
     }
 
-    /// Without details that change from probe to probe, as a repair recognises by it what it has tried.
+    /// Without details that change from probe to probe, as a repair recognises by it what it has
+    /// tried.
     fn condition(&self) -> String {
         use mainstay_model::node::EngineState::{Crashed, Ready, Starting, Stopped, Unknown};
         let what = match self.seen.state {
@@ -228,7 +302,13 @@ impl NodeFacts<'_> {
 }
 
 /// It loses nothing.
-fn remedy(action: RemedyAction, target: Option<&str>, title: String, reason: &str, command: Option<String>) -> Remedy {
+fn remedy(
+    action: RemedyAction,
+    target: Option<&str>,
+    title: String,
+    reason: &str,
+    command: Option<String>,
+) -> Remedy {
     Remedy {
         action,
         target: target.map(Into::into),

@@ -1,7 +1,9 @@
 //! Resolves the size that a resize asks for, and the settings that change with it.
 
 use super::sizes;
-use mainstay_model::{Error, Result, amount::about, cluster::Cluster, engine::RecommendedSetting, size_plan::SizePlan};
+use mainstay_model::{
+    Error, Result, amount::about, cluster::Cluster, engine::RecommendedSetting, size_plan::SizePlan,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MIN_MEMORY_BYTES: u64 = 256 << 20;
@@ -27,27 +29,46 @@ impl SizeWish {
         let base = match (&self.plan, current.or(offered.first())) {
             (Some(name), _) if !has_amounts => return sizes::choose(offered, name),
             (None, Some(_)) if has_amounts && current.is_none() && self.memory_bytes.is_none() => {
-                return Err(Error::invalid("memory_bytes", "the nodes share the machine now, so give the memory of each node too"));
+                return Err(Error::invalid(
+                    "memory_bytes",
+                    "the nodes share the machine now, so give the memory of each node too",
+                ));
             }
             (None, Some(base)) if has_amounts => base,
-            _ => return Err(Error::invalid("plan", "choose either a plan, or some of CPUs, memory and disk space")),
+            _ => {
+                return Err(Error::invalid(
+                    "plan",
+                    "choose either a plan, or some of CPUs, memory and disk space",
+                ));
+            }
         };
         let at_least = |field: &str, amount: u64, least: u64| match amount >= least {
             true => Ok(amount),
             false => {
                 let hint = if amount < 1 << 20 { "; add a unit, as in 4GB" } else { "" };
-                Err(Error::invalid(field, format!("a node needs at least {}, not {}{hint}", about(least), about(amount))))
+                Err(Error::invalid(
+                    field,
+                    format!("a node needs at least {}, not {}{hint}", about(least), about(amount)),
+                ))
             }
         };
         let cpus = Some(self.cpus.unwrap_or(base.cpus))
             .filter(|cpus| *cpus > 0)
             .ok_or_else(|| Error::invalid("cpus", "the number of CPUs must be at least 1"))?;
-        let memory = at_least("memory_bytes", self.memory_bytes.unwrap_or(base.memory_bytes), MIN_MEMORY_BYTES)?;
+        let memory = at_least(
+            "memory_bytes",
+            self.memory_bytes.unwrap_or(base.memory_bytes),
+            MIN_MEMORY_BYTES,
+        )?;
         Ok(sizes::sized(
             "custom",
             cpus,
             memory,
-            at_least("storage_bytes", self.storage_bytes.unwrap_or(base.storage_bytes), MIN_STORAGE_BYTES)?,
+            at_least(
+                "storage_bytes",
+                self.storage_bytes.unwrap_or(base.storage_bytes),
+                MIN_STORAGE_BYTES,
+            )?,
             None,
         ))
     }
@@ -58,14 +79,24 @@ pub fn in_words(size: &SizePlan) -> String {
     let cpus = mainstay_model::text::count(size.cpus, "CPU");
     let memory = about(size.memory_bytes);
     let disk = about(size.storage_bytes);
-    let amounts = if size.shared { "no limits".into() } else { format!("{cpus}, {memory} of memory, {disk} of disk space") };
+    let amounts = if size.shared {
+        "no limits".into()
+    } else {
+        format!("{cpus}, {memory} of memory, {disk} of disk space")
+    };
     format!("the plan {} ({amounts})", size.name)
 }
 
-/// What changes from the recommendations for the `old` size to those for the `new` one; `None` is the default. What a user chose stays,
-/// and so does the lack of a recommendation that is the same for both.
-pub fn changes(cluster: &Cluster, old: &[RecommendedSetting], new: &[RecommendedSetting]) -> BTreeMap<String, Option<RecommendedSetting>> {
-    let names: BTreeSet<&String> = old.iter().chain(new).map(|r| &r.name).chain(cluster.setup.reasons.keys()).collect();
+/// What changes from the recommendations for the `old` size to those for the `new` one; `None` is
+/// the default. What a user chose stays, and so does the lack of a recommendation that is the same
+/// for both.
+pub fn changes(
+    cluster: &Cluster,
+    old: &[RecommendedSetting],
+    new: &[RecommendedSetting],
+) -> BTreeMap<String, Option<RecommendedSetting>> {
+    let names: BTreeSet<&String> =
+        old.iter().chain(new).map(|r| &r.name).chain(cluster.setup.reasons.keys()).collect();
     let change = |name: &String| {
         let [old, new] = [old, new].map(|all| all.iter().find(|r| r.name == *name));
         let now = cluster.settings.get(name);
@@ -83,9 +114,16 @@ mod tests {
     #[test]
     fn a_size_is_a_plan_or_amounts_that_replace_those_of_now() {
         let choose = |wish: SizeWish| wish.choose(sizes::defaults(), Some(&sizes::defaults()[1]));
-        assert_eq!(choose(SizeWish { plan: Some("Large".into()), ..SizeWish::default() }).unwrap().cpus, 4);
-        let custom = choose(SizeWish { memory_bytes: Some(1 << 30), ..SizeWish::default() }).unwrap();
-        assert_eq!((custom.name.as_str(), custom.cpus, custom.memory_bytes, custom.storage_bytes), ("custom", 2, 1 << 30, 40 << 30));
+        assert_eq!(
+            choose(SizeWish { plan: Some("Large".into()), ..SizeWish::default() }).unwrap().cpus,
+            4
+        );
+        let custom =
+            choose(SizeWish { memory_bytes: Some(1 << 30), ..SizeWish::default() }).unwrap();
+        assert_eq!(
+            (custom.name.as_str(), custom.cpus, custom.memory_bytes, custom.storage_bytes),
+            ("custom", 2, 1 << 30, 40 << 30)
+        );
         let refused = [
             (SizeWish::default(), "plan"),
             (SizeWish { plan: Some("small".into()), cpus: Some(1), ..SizeWish::default() }, "plan"),
@@ -93,7 +131,10 @@ mod tests {
             (SizeWish { memory_bytes: Some(4), ..SizeWish::default() }, "memory_bytes"),
         ];
         let only_disk = SizeWish { storage_bytes: Some(1 << 30), ..SizeWish::default() };
-        assert_eq!(only_disk.choose(sizes::defaults(), None).unwrap_err().field.as_deref(), Some("memory_bytes"));
+        assert_eq!(
+            only_disk.choose(sizes::defaults(), None).unwrap_err().field.as_deref(),
+            Some("memory_bytes")
+        );
         for (wish, field) in refused {
             assert_eq!(choose(wish).unwrap_err().field.as_deref(), Some(field));
         }

@@ -9,9 +9,16 @@ use mainstay_model::{
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// The settings as they are stored, or the first error. Settings with the value `null` were removed before.
-pub fn read(engine: &EngineEntry, settings: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
-    settings.iter().map(|(name, value)| Ok((name.clone(), checked_value(engine, name, value)?))).collect()
+/// The settings as they are stored, or the first error. Settings with the value `null` were removed
+/// before.
+pub fn read(
+    engine: &EngineEntry,
+    settings: &BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>> {
+    settings
+        .iter()
+        .map(|(name, value)| Ok((name.clone(), checked_value(engine, name, value)?)))
+        .collect()
 }
 
 /// How numbers without a unit are read, where one is meant.
@@ -19,7 +26,9 @@ pub fn assumed_units(parameters: &[Parameter], settings: &BTreeMap<String, Strin
     let assumed = |(name, value): (&String, &String)| {
         let number = value.trim().parse::<u64>().ok().filter(|n| *n > 0)?;
         let (read, more) = match &parameters.iter().find(|p| &p.name == name)?.kind {
-            ParameterKind::Duration { .. } if number < 1000 => (write_duration(number), format!("; for seconds, write {number}s")),
+            ParameterKind::Duration { .. } if number < 1000 => {
+                (write_duration(number), format!("; for seconds, write {number}s"))
+            }
             ParameterKind::Duration { .. } => (write_duration(number), String::new()),
             ParameterKind::Size { .. } => (write_size(number), String::new()),
             ParameterKind::Integer { unit: Some(unit), .. } => (unit.write(number), String::new()),
@@ -33,16 +42,31 @@ pub fn assumed_units(parameters: &[Parameter], settings: &BTreeMap<String, Strin
 fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String> {
     let field = format!("settings.{}", shown(name));
     let Some(parameter) = engine.parameters.iter().find(|p| p.name == name) else {
-        let meant = nearest(name, engine.parameters.iter().map(|p| p.name.as_str())).map(|near| format!("did you mean {near}?"));
+        let meant = nearest(name, engine.parameters.iter().map(|p| p.name.as_str()))
+            .map(|near| format!("did you mean {near}?"));
         let listed = || "`mainstay cluster settings` lists those that can".to_string();
         let hint = meant.or_else(|| engine.other_parameters.clone()).unwrap_or_else(listed);
-        return Err(Error::invalid(&field, format!("\"{}\" is not a setting that can be changed here", shown(name)))
-            .with_hint(hint)
-            .with_code(ErrorCode::SettingNotAllowed));
+        return Err(Error::invalid(
+            &field,
+            format!("\"{}\" is not a setting that can be changed here", shown(name)),
+        )
+        .with_hint(hint)
+        .with_code(ErrorCode::SettingNotAllowed));
     };
     let unfit = || {
-        let meant = if parameter.description.is_empty() { String::new() } else { format!(" ({})", parameter.description) };
-        Error::invalid(&field, format!("\"{}\" is not valid for {name}: {}{meant}", shown(value), range(&parameter.kind)))
+        let meant = if parameter.description.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", parameter.description)
+        };
+        Error::invalid(
+            &field,
+            format!(
+                "\"{}\" is not valid for {name}: {}{meant}",
+                shown(value),
+                range(&parameter.kind)
+            ),
+        )
     };
     fitting(&parameter.kind, value.trim()).ok_or_else(unfit)
 }
@@ -51,21 +75,29 @@ fn checked_value(engine: &EngineEntry, name: &str, value: &str) -> Result<String
 fn fitting(kind: &ParameterKind, value: &str) -> Option<String> {
     match kind {
         ParameterKind::Integer { min, max, unit } => {
-            let number = value.parse::<i64>().ok().or_else(|| unit.and_then(|unit| unit.count(value)));
+            let number =
+                value.parse::<i64>().ok().or_else(|| unit.and_then(|unit| unit.count(value)));
             number.filter(|v| (*min..=*max).contains(v)).map(|v| v.to_string())
         }
         // No exponent and no infinity.
         ParameterKind::Decimal { min, max } => {
             let is_plain = value.chars().all(|c| c.is_ascii_digit() || c == '.');
-            (is_plain && value.parse::<f64>().is_ok_and(|v| (*min..=*max).contains(&v))).then(|| value.into())
+            (is_plain && value.parse::<f64>().is_ok_and(|v| (*min..=*max).contains(&v)))
+                .then(|| value.into())
         }
-        ParameterKind::Size { min, max } => size(value).filter(|v| (*min..=*max).contains(v)).and_then(|_| plain_size(value)),
-        ParameterKind::Duration { min, max } => duration(value).filter(|v| (*min..=*max).contains(v)).and_then(|_| plain_duration(value)),
+        ParameterKind::Size { min, max } => {
+            size(value).filter(|v| (*min..=*max).contains(v)).and_then(|_| plain_size(value))
+        }
+        ParameterKind::Duration { min, max } => duration(value)
+            .filter(|v| (*min..=*max).contains(v))
+            .and_then(|_| plain_duration(value)),
         ParameterKind::Boolean => switch(value).map(|on| if on { "on" } else { "off" }.into()),
         // It gets into configuration files, and into commands that people run.
         ParameterKind::Text { form } => {
-            let is_safe = value.chars().count() <= 500 && !value.contains(|c: char| c.is_control() || "'\"`\\$".contains(c));
-            (is_safe && form.is_none_or(|form| value.is_empty() || has_form(form, value))).then(|| value.into())
+            let is_safe = value.chars().count() <= 500
+                && !value.contains(|c: char| c.is_control() || "'\"`\\$".contains(c));
+            (is_safe && form.is_none_or(|form| value.is_empty() || has_form(form, value)))
+                .then(|| value.into())
         }
         ParameterKind::OneOf { values } => {
             let same = |v: &&String| v.eq_ignore_ascii_case(value);
@@ -76,7 +108,10 @@ fn fitting(kind: &ParameterKind, value: &str) -> Option<String> {
 
 fn has_form(form: TextForm, value: &str) -> bool {
     match form {
-        TextForm::Host => value.parse::<IpAddr>().is_ok() || value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)),
+        TextForm::Host => {
+            value.parse::<IpAddr>().is_ok()
+                || value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        }
         TextForm::Url => host_and_port("url", value).is_ok(),
     }
 }
@@ -89,15 +124,29 @@ fn range(kind: &ParameterKind) -> String {
         }
         ParameterKind::Decimal { min, max } => format!("a number from {min} to {max}"),
         ParameterKind::Size { min, max } => {
-            format!("a size such as 64MB (without a unit: bytes), from {} to {}", write_size(*min), write_size(*max))
+            format!(
+                "a size such as 64MB (without a unit: bytes), from {} to {}",
+                write_size(*min),
+                write_size(*max)
+            )
         }
         ParameterKind::Duration { min, max } => {
-            format!("a duration such as 500ms or 30s, from {} to {}", write_duration(*min), write_duration(*max))
+            format!(
+                "a duration such as 500ms or 30s, from {} to {}",
+                write_duration(*min),
+                write_duration(*max)
+            )
         }
         ParameterKind::Boolean => "on or off".into(),
-        ParameterKind::Text { form: Some(TextForm::Host) } => "a host name or an address, without a port".into(),
-        ParameterKind::Text { form: Some(TextForm::Url) } => "a URL that begins with http:// or https://".into(),
-        ParameterKind::Text { form: None } => "at most 500 characters, without quotes, `, \\, $ and control characters".into(),
+        ParameterKind::Text { form: Some(TextForm::Host) } => {
+            "a host name or an address, without a port".into()
+        }
+        ParameterKind::Text { form: Some(TextForm::Url) } => {
+            "a URL that begins with http:// or https://".into()
+        }
+        ParameterKind::Text { form: None } => {
+            "at most 500 characters, without quotes, `, \\, $ and control characters".into()
+        }
         ParameterKind::OneOf { values } => format!("one of {}", values.join(", ")),
     }
 }
@@ -117,8 +166,14 @@ mod tests {
         };
         vec![
             p("max_connections", ParameterKind::Integer { min: 10, max: 1000, unit: None }),
-            p("log_after", ParameterKind::Integer { min: -1, max: 60_000, unit: Some(Unit::Milliseconds) }),
-            p("log_files", ParameterKind::Integer { min: -1, max: 60_000, unit: Some(Unit::Kilobytes) }),
+            p(
+                "log_after",
+                ParameterKind::Integer { min: -1, max: 60_000, unit: Some(Unit::Milliseconds) },
+            ),
+            p(
+                "log_files",
+                ParameterKind::Integer { min: -1, max: 60_000, unit: Some(Unit::Kilobytes) },
+            ),
             p("idle", ParameterKind::Integer { min: 0, max: 600, unit: Some(Unit::Seconds) }),
             p("work_mem", ParameterKind::Size { min: 1 << 16, max: 1 << 30 }),
             p("timeout", ParameterKind::Duration { min: 0, max: 60_000 }),
@@ -154,17 +209,40 @@ mod tests {
 
     #[test]
     fn a_text_has_its_form_or_is_empty() {
-        let fits = |form, value| fitting(&ParameterKind::Text { form: Some(form) }, value).is_some();
-        assert!(["", "kafka.example.com", "10.0.0.1", "::1"].iter().all(|host| fits(TextForm::Host, host)));
-        assert!(!["kafka:9092", "http://kafka", "a b"].iter().any(|host| fits(TextForm::Host, host)));
-        assert!(["", "https://login.example.com", "http://login:8080/auth"].iter().all(|url| fits(TextForm::Url, url)));
-        assert!(!["login.example.com", "https://", "https://a/$b"].iter().any(|url| fits(TextForm::Url, url)));
+        let fits =
+            |form, value| fitting(&ParameterKind::Text { form: Some(form) }, value).is_some();
+        assert!(
+            ["", "kafka.example.com", "10.0.0.1", "::1"]
+                .iter()
+                .all(|host| fits(TextForm::Host, host))
+        );
+        assert!(
+            !["kafka:9092", "http://kafka", "a b"].iter().any(|host| fits(TextForm::Host, host))
+        );
+        assert!(
+            ["", "https://login.example.com", "http://login:8080/auth"]
+                .iter()
+                .all(|url| fits(TextForm::Url, url))
+        );
+        assert!(
+            !["login.example.com", "https://", "https://a/$b"]
+                .iter()
+                .any(|url| fits(TextForm::Url, url))
+        );
     }
 
     #[test]
     fn a_number_alone_is_told_its_unit() {
-        let typed = [("timeout", "30"), ("timeout", "30000"), ("work_mem", "1048576"), ("idle", "7"), ("log_files", "10")];
-        let told = typed.map(|(name, value)| assumed_units(&parameters(), &[(name.to_string(), value.to_string())].into()).concat());
+        let typed = [
+            ("timeout", "30"),
+            ("timeout", "30000"),
+            ("work_mem", "1048576"),
+            ("idle", "7"),
+            ("log_files", "10"),
+        ];
+        let told = typed.map(|(name, value)| {
+            assumed_units(&parameters(), &[(name.to_string(), value.to_string())].into()).concat()
+        });
         assert_eq!(
             told,
             [
@@ -175,8 +253,18 @@ mod tests {
                 "log_files=10 has no unit and means 10kB",
             ]
         );
-        for clear in [("timeout", "30s"), ("timeout", "0"), ("max_connections", "100"), ("log_after", "-1"), ("unknown", "7")] {
-            assert!(assumed_units(&parameters(), &[(clear.0.to_string(), clear.1.to_string())].into()).is_empty(), "{clear:?}");
+        for clear in [
+            ("timeout", "30s"),
+            ("timeout", "0"),
+            ("max_connections", "100"),
+            ("log_after", "-1"),
+            ("unknown", "7"),
+        ] {
+            assert!(
+                assumed_units(&parameters(), &[(clear.0.to_string(), clear.1.to_string())].into())
+                    .is_empty(),
+                "{clear:?}"
+            );
         }
     }
 

@@ -1,7 +1,9 @@
 //! Plans: how large the nodes of a new cluster are, and whether the host has room for them.
 
 use mainstay_drivers::runtime::HostFacts;
-use mainstay_model::{Error, ErrorCode, Result, amount::about, error::shown, size_plan::SizePlan, text::count};
+use mainstay_model::{
+    Error, ErrorCode, Result, amount::about, error::shown, size_plan::SizePlan, text::count,
+};
 
 /// The plan without limits: nodes share the machine. Clusters have it if no other plan is chosen.
 pub const MACHINE: &str = "this-machine";
@@ -11,11 +13,19 @@ const HOURS_PER_MONTH: f64 = 730.0;
 
 /// The plans of an installation whose operator has written none.
 pub fn defaults() -> Vec<SizePlan> {
-    [("small", 1), ("medium", 2), ("large", 4)].map(|(name, cpus)| sized(name, cpus, 2 * cpus * GB, 20 * cpus * GB, None)).into()
+    [("small", 1), ("medium", 2), ("large", 4)]
+        .map(|(name, cpus)| sized(name, cpus, 2 * cpus * GB, 20 * cpus * GB, None))
+        .into()
 }
 
 /// `name` has the form of all names, so its first byte is a letter.
-pub fn sized(name: &str, cpus: u64, memory_bytes: u64, storage_bytes: u64, price_per_month: Option<f64>) -> SizePlan {
+pub fn sized(
+    name: &str,
+    cpus: u64,
+    memory_bytes: u64,
+    storage_bytes: u64,
+    price_per_month: Option<f64>,
+) -> SizePlan {
     let (first, rest) = name.split_at(1);
     SizePlan {
         name: name.into(),
@@ -38,18 +48,24 @@ pub fn machine(host: &HostFacts) -> SizePlan {
 /// What of this plan the host does not have, for a single node.
 pub fn lacks(plan: &SizePlan, host: &HostFacts) -> Option<String> {
     let of = |what: &str, wanted: u64, there: u64| {
-        (!fits(wanted, there)).then(|| format!("needs {} of {what}, but this host has {}", about(wanted), about(there)))
+        (!fits(wanted, there)).then(|| {
+            format!("needs {} of {what}, but this host has {}", about(wanted), about(there))
+        })
     };
     let cpus = || {
         let there = u64::from(host.cpus);
-        (plan.cpus > there).then(|| format!("needs {}, but this host has {there}", count(plan.cpus, "CPU")))
+        (plan.cpus > there)
+            .then(|| format!("needs {}, but this host has {there}", count(plan.cpus, "CPU")))
     };
-    of("memory", plan.memory_bytes, host.memory_bytes).or_else(|| of("disk space", plan.storage_bytes, host.disk_total_bytes)).or_else(cpus)
+    of("memory", plan.memory_bytes, host.memory_bytes)
+        .or_else(|| of("disk space", plan.storage_bytes, host.disk_total_bytes))
+        .or_else(cpus)
 }
 
 /// Why no host can run a node of this plan.
 pub fn all_lack(plan: &SizePlan, first: &HostFacts, others: &[HostFacts]) -> Option<String> {
-    let why = lacks(plan, first).filter(|_| others.iter().all(|host| lacks(plan, host).is_some()))?;
+    let why =
+        lacks(plan, first).filter(|_| others.iter().all(|host| lacks(plan, host).is_some()))?;
     Some(if others.is_empty() { why } else { format!("{why}, and no other host is large enough") })
 }
 
@@ -64,14 +80,21 @@ pub fn together(plan: &SizePlan, nodes: u32, host: &HostFacts) -> Option<String>
     (nodes > 1 && !fits(all, host.memory_bytes)).then(|| {
         let all = about(all);
         let there = about(host.memory_bytes);
-        format!("{nodes} nodes of the plan {} need {all} of memory together, but this host has {there}", plan.name)
+        format!(
+            "{nodes} nodes of the plan {} need {all} of memory together, but this host has {there}",
+            plan.name
+        )
     })
 }
 
 pub fn choose(plans: Vec<SizePlan>, name: &str) -> Result<SizePlan> {
     let names = plans.iter().map(|p| p.name.as_str()).collect::<Vec<_>>().join(", ");
-    let missing = Error::invalid("plan", format!("plan \"{}\" not found; available plans: {names}", shown(name)));
-    let plan = plans.into_iter().find(|p| p.name.eq_ignore_ascii_case(name.trim())).ok_or(missing)?;
+    let missing = Error::invalid(
+        "plan",
+        format!("plan \"{}\" not found; available plans: {names}", shown(name)),
+    );
+    let plan =
+        plans.into_iter().find(|p| p.name.eq_ignore_ascii_case(name.trim())).ok_or(missing)?;
     match &plan.unavailable {
         Some(why) => {
             let sentence = format!("the plan {} {why}; choose a smaller plan", plan.name);
@@ -104,7 +127,13 @@ mod tests {
             (2, 4, 40, host(2, 4 * GB), None),
             (2, 4, 40, host(2, 15 * GB / 4), None),
             (2, 4, 40, host(2, 3 * GB), Some("needs 4GB of memory, but this host has 3GB")),
-            (2, 4, 200, host(2, 4 * GB), Some("needs 200GB of disk space, but this host has 100GB")),
+            (
+                2,
+                4,
+                200,
+                host(2, 4 * GB),
+                Some("needs 200GB of disk space, but this host has 100GB"),
+            ),
             (4, 4, 40, host(2, 4 * GB), Some("needs 4 CPUs, but this host has 2")),
         ] {
             let plan = sized("some", cpus, memory * GB, disk * GB, None);
@@ -116,25 +145,48 @@ mod tests {
     fn nodes_that_need_more_together_are_a_warning() {
         let plan = sized("small", 1, 2 * GB, 20 * GB, None);
         for (nodes, memory, warns) in [(1, 2, false), (2, 4, false), (2, 3, true), (3, 4, true)] {
-            assert_eq!(together(&plan, nodes, &host(2, memory * GB)).is_some(), warns, "{nodes} in {memory}GB");
+            assert_eq!(
+                together(&plan, nodes, &host(2, memory * GB)).is_some(),
+                warns,
+                "{nodes} in {memory}GB"
+            );
         }
         let warning = together(&plan, 3, &host(2, 4 * GB)).unwrap();
-        assert_eq!(warning, "3 nodes of the plan small need 6GB of memory together, but this host has 4GB");
+        assert_eq!(
+            warning,
+            "3 nodes of the plan small need 6GB of memory together, but this host has 4GB"
+        );
     }
 
     #[test]
     fn only_what_is_there_and_has_room_is_chosen() {
         let there = host(2, 4 * GB);
-        let all = || defaults().into_iter().map(|p| SizePlan { unavailable: lacks(&p, &there), ..p }).collect::<Vec<_>>();
+        let all = || {
+            defaults()
+                .into_iter()
+                .map(|p| SizePlan { unavailable: lacks(&p, &there), ..p })
+                .collect::<Vec<_>>()
+        };
         for (typed, found) in [("small", "small"), (" Medium ", "medium")] {
             assert_eq!(choose(all(), typed).unwrap().name, found);
         }
         for (typed, code, why) in [
-            ("huge", "invalid_field", "plan \"huge\" not found; available plans: small, medium, large"),
-            ("large", "machine_too_small", "the plan large needs 8GB of memory, but this host has 4GB; choose a smaller plan"),
+            (
+                "huge",
+                "invalid_field",
+                "plan \"huge\" not found; available plans: small, medium, large",
+            ),
+            (
+                "large",
+                "machine_too_small",
+                "the plan large needs 8GB of memory, but this host has 4GB; choose a smaller plan",
+            ),
         ] {
             let e = choose(all(), typed).unwrap_err();
-            assert_eq!((e.field.as_deref(), e.code.as_str(), e.message.as_str()), (Some("plan"), code, why));
+            assert_eq!(
+                (e.field.as_deref(), e.code.as_str(), e.message.as_str()),
+                (Some("plan"), code, why)
+            );
         }
     }
 

@@ -18,9 +18,15 @@ pub fn usable(slots: &[ReplicationSlot]) -> Vec<String> {
     slots.iter().filter(|slot| !slot.lost).map(|slot| slot.name.clone()).collect()
 }
 
-/// The slots that were lost in between, each with the sentence of its alert. A slot that disappears from the same data was dropped by its
-/// consumer. `copied` has the slots that a new primary got as a replica: any other was created anew, and starts after a gap.
-pub fn lost(cluster: &str, before: &SeenSlots, now: &SeenSlots, copied: Option<&[String]>) -> Vec<(String, String)> {
+/// The slots that were lost in between, each with the sentence of its alert. A slot that disappears
+/// from the same data was dropped by its consumer. `copied` has the slots that a new primary got as
+/// a replica: any other was created anew, and starts after a gap.
+pub fn lost(
+    cluster: &str,
+    before: &SeenSlots,
+    now: &SeenSlots,
+    copied: Option<&[String]>,
+) -> Vec<(String, String)> {
     let cause = if before.restores != now.restores {
         "a restore replaced the data"
     } else if before.primary != now.primary {
@@ -30,7 +36,9 @@ pub fn lost(cluster: &str, before: &SeenSlots, now: &SeenSlots, copied: Option<&
     } else {
         return vec![];
     };
-    let is_kept = |name: &String| now.names.contains(name) && copied.is_none_or(|copied| copied.contains(name));
+    let is_kept = |name: &String| {
+        now.names.contains(name) && copied.is_none_or(|copied| copied.contains(name))
+    };
     let sentence = |name: &String| {
         let ends = if now.names.contains(name) {
             "A new slot has the same name, but not those changes. Acknowledge this alert to end it"
@@ -42,14 +50,21 @@ pub fn lost(cluster: &str, before: &SeenSlots, now: &SeenSlots, copied: Option<&
              again from a new snapshot. {ends}"
         )
     };
-    before.names.iter().filter(|name| !is_kept(name)).map(|name| (name.clone(), sentence(name))).collect()
+    before
+        .names
+        .iter()
+        .filter(|name| !is_kept(name))
+        .map(|name| (name.clone(), sentence(name)))
+        .collect()
 }
 
 /// The warning of a plan that loses these slots.
 pub fn will_be_lost(names: &[String]) -> Option<String> {
     match names {
         [] => None,
-        [name] => Some(format!("the replication slot {name} will be lost, so its consumer must start again from a new snapshot")),
+        [name] => Some(format!(
+            "the replication slot {name} will be lost, so its consumer must start again from a new snapshot"
+        )),
         _ => Some(format!(
             "the replication slots {} will be lost, so their consumers must start again from a new snapshot",
             names.join(", ")
@@ -87,7 +102,8 @@ mod tests {
             (&undone, "b", None, "a", "a restore replaced the data"),
         ] {
             let now = SeenSlots { names: names(present), ..data.clone() };
-            let (found, sentences): (Vec<_>, Vec<_>) = lost("shop", &same, &now, copied.map(names).as_deref()).into_iter().unzip();
+            let (found, sentences): (Vec<_>, Vec<_>) =
+                lost("shop", &same, &now, copied.map(names).as_deref()).into_iter().unzip();
             assert_eq!(found, names(expected), "{now:?}");
             assert!(sentences.iter().all(|sentence| sentence.contains(phrase)), "{sentences:?}");
         }

@@ -1,6 +1,7 @@
 //! Computes the status of a cluster and its nodes from what is wanted and what was observed.
 //!
-//! An old observation counts as unknown, and a cluster whose primary is unknown is unreachable, never running.
+//! An old observation counts as unknown, and a cluster whose primary is unknown is unreachable,
+//! never running.
 
 use mainstay_model::{
     Time,
@@ -14,9 +15,16 @@ pub const STALE_SECONDS: f64 = 15.0;
 /// A replica further behind than this, in bytes, is lagging.
 pub const LAG_BYTES: u64 = 64 * 1024 * 1024;
 
-const FENCED: &str = "another node is the primary now, and this node may have writes that no other node has";
+const FENCED: &str =
+    "another node is the primary now, and this node may have writes that no other node has";
 
-pub fn node_status(node: &Node, role: NodeRole, wanted: Wanted, seen: &Observed, now: Time) -> (NodeStatus, Option<String>) {
+pub fn node_status(
+    node: &Node,
+    role: NodeRole,
+    wanted: Wanted,
+    seen: &Observed,
+    now: Time,
+) -> (NodeStatus, Option<String>) {
     if node.is_fenced() {
         return (NodeStatus::Fenced, Some(FENCED.into()));
     }
@@ -29,17 +37,25 @@ pub fn node_status(node: &Node, role: NodeRole, wanted: Wanted, seen: &Observed,
     match seen.state {
         EngineState::Unknown if seen.slow => (NodeStatus::Running, seen.detail.clone()),
         EngineState::Unknown => (NodeStatus::Unknown, seen.detail.clone()),
-        EngineState::Crashed => (NodeStatus::Failed, seen.detail.clone().or(Some("the database process exited".into()))),
+        EngineState::Crashed => {
+            (NodeStatus::Failed, seen.detail.clone().or(Some("the database process exited".into())))
+        }
         EngineState::Stopped if wanted == Wanted::Stopped => (NodeStatus::Stopped, None),
         EngineState::Stopped => (NodeStatus::Stopped, Some("stopped, but it should run".into())),
-        EngineState::Starting => (NodeStatus::Seeding, seen.detail.clone().or(Some("starting".into()))),
+        EngineState::Starting => {
+            (NodeStatus::Seeding, seen.detail.clone().or(Some("starting".into())))
+        }
         EngineState::Ready => ready(role, seen),
     }
 }
 
 fn ready(role: NodeRole, seen: &Observed) -> (NodeStatus, Option<String>) {
     if seen.role.is_some_and(|r| r != role) {
-        let is = if role == NodeRole::Primary { "read-only, although it is the primary" } else { "writable, although it is a replica" };
+        let is = if role == NodeRole::Primary {
+            "read-only, although it is the primary"
+        } else {
+            "writable, although it is a replica"
+        };
         return (NodeStatus::Failed, Some(format!("the database is {is}")));
     }
     if role == NodeRole::Primary {
@@ -52,16 +68,20 @@ fn ready(role: NodeRole, seen: &Observed) -> (NodeStatus, Option<String>) {
         return (NodeStatus::Lagging, Some(format!("stopped applying changes: {error}")));
     }
     match (seen.link_up, seen.lag_bytes) {
-        (Some(true), Some(lag)) if lag > LAG_BYTES => {
-            (NodeStatus::Lagging, Some(format!("{} behind the primary", seen.lag_unit().amount(lag))))
-        }
+        (Some(true), Some(lag)) if lag > LAG_BYTES => (
+            NodeStatus::Lagging,
+            Some(format!("{} behind the primary", seen.lag_unit().amount(lag))),
+        ),
         (Some(true), _) => (NodeStatus::Running, None),
         _ => (NodeStatus::Lagging, Some("not connected to the primary".into())),
     }
 }
 
 /// `nodes` are the results of [`node_status`], with each node's name and role.
-pub fn cluster_status(cluster: &Cluster, nodes: &[(String, NodeRole, NodeStatus, Option<String>)]) -> (ClusterStatus, Option<String>) {
+pub fn cluster_status(
+    cluster: &Cluster,
+    nodes: &[(String, NodeRole, NodeStatus, Option<String>)],
+) -> (ClusterStatus, Option<String>) {
     if cluster.wanted == Wanted::Deleted && cluster.phase.is_none() {
         return (ClusterStatus::Deleted, cluster.phase_reason.clone());
     }
@@ -69,7 +89,10 @@ pub fn cluster_status(cluster: &Cluster, nodes: &[(String, NodeRole, NodeStatus,
         return (phase, cluster.phase_reason.clone());
     }
     if cluster.wanted == Wanted::Stopped {
-        return (ClusterStatus::Stopped, Some("stopped by a user; start it with `cluster start`".into()));
+        return (
+            ClusterStatus::Stopped,
+            Some("stopped by a user; start it with `cluster start`".into()),
+        );
     }
     let (status, reason) = match if cluster.has_own_failover() { equals(nodes) } else { with_one_primary(nodes) } {
         (ClusterStatus::Running, _) if cluster.setup.is_start_due => {
@@ -80,40 +103,69 @@ pub fn cluster_status(cluster: &Cluster, nodes: &[(String, NodeRole, NodeStatus,
     (status, reason.map(|reason| format!("{reason}; {}", remedy::hint(cluster.name.as_str()))))
 }
 
-fn with_one_primary(nodes: &[(String, NodeRole, NodeStatus, Option<String>)]) -> (ClusterStatus, Option<String>) {
+fn with_one_primary(
+    nodes: &[(String, NodeRole, NodeStatus, Option<String>)],
+) -> (ClusterStatus, Option<String>) {
     let Some(primary) = nodes.iter().find(|n| n.1 == NodeRole::Primary) else {
         return (ClusterStatus::Failed, Some("there is no primary".into()));
     };
     match primary.2 {
         NodeStatus::Running => replicas(nodes),
         NodeStatus::Unknown => {
-            let connected = nodes.iter().find(|n| n.1 == NodeRole::Replica && n.2 == NodeStatus::Running && n.3.is_none());
-            let but = connected.map(|n| format!("; {} is still connected to it, so it may be running", n.0)).unwrap_or_default();
-            (ClusterStatus::Unreachable, Some(format!("{} {}{but}", primary.0, why(&primary.3, "does not answer"))))
+            let connected = nodes
+                .iter()
+                .find(|n| n.1 == NodeRole::Replica && n.2 == NodeStatus::Running && n.3.is_none());
+            let but = connected
+                .map(|n| format!("; {} is still connected to it, so it may be running", n.0))
+                .unwrap_or_default();
+            (
+                ClusterStatus::Unreachable,
+                Some(format!("{} {}{but}", primary.0, why(&primary.3, "does not answer"))),
+            )
         }
-        NodeStatus::Seeding => (ClusterStatus::Degraded, Some(format!("{} is starting{}", primary.0, tail(&primary.3)))),
-        _ => (ClusterStatus::Failed, Some(format!("{} is not running correctly{}", primary.0, tail(&primary.3)))),
+        NodeStatus::Seeding => (
+            ClusterStatus::Degraded,
+            Some(format!("{} is starting{}", primary.0, tail(&primary.3))),
+        ),
+        _ => (
+            ClusterStatus::Failed,
+            Some(format!("{} is not running correctly{}", primary.0, tail(&primary.3))),
+        ),
     }
 }
 
 /// Where all nodes are primaries, one that runs is enough to serve clients.
-fn equals(nodes: &[(String, NodeRole, NodeStatus, Option<String>)]) -> (ClusterStatus, Option<String>) {
-    let missing: Vec<_> = nodes.iter().filter(|n| n.2 != NodeStatus::Running && !is_added(&n.2, &n.3)).collect();
-    let names = missing.iter().map(|n| format!("{}{}", n.0, tail(&n.3))).collect::<Vec<_>>().join(", ");
+fn equals(
+    nodes: &[(String, NodeRole, NodeStatus, Option<String>)],
+) -> (ClusterStatus, Option<String>) {
+    let missing: Vec<_> =
+        nodes.iter().filter(|n| n.2 != NodeStatus::Running && !is_added(&n.2, &n.3)).collect();
+    let names =
+        missing.iter().map(|n| format!("{}{}", n.0, tail(&n.3))).collect::<Vec<_>>().join(", ");
     let runs = nodes.iter().any(|n| n.2 == NodeStatus::Running);
     match missing.iter().all(|n| n.2 == NodeStatus::Unknown) {
         _ if runs && missing.is_empty() => (ClusterStatus::Running, None),
-        _ if runs => (ClusterStatus::Degraded, Some(format!("clients are served, but not all nodes are running: {names}"))),
+        _ if runs => (
+            ClusterStatus::Degraded,
+            Some(format!("clients are served, but not all nodes are running: {names}")),
+        ),
         true => (ClusterStatus::Unreachable, Some(format!("no node answers: {names}"))),
         false => (ClusterStatus::Failed, Some(format!("no node accepts clients: {names}"))),
     }
 }
 
 /// A cluster that cannot write is not healthy, whatever its nodes' status is.
-pub fn with_disk((status, reason): (ClusterStatus, Option<String>), full: Option<String>) -> (ClusterStatus, Option<String>) {
+pub fn with_disk(
+    (status, reason): (ClusterStatus, Option<String>),
+    full: Option<String>,
+) -> (ClusterStatus, Option<String>) {
     match (status, full) {
-        (ClusterStatus::Running | ClusterStatus::Degraded, Some(full)) => (ClusterStatus::Degraded, Some(full)),
-        (ClusterStatus::Failed, Some(full)) => (status, Some(format!("{full}. {}", reason.unwrap_or_default()))),
+        (ClusterStatus::Running | ClusterStatus::Degraded, Some(full)) => {
+            (ClusterStatus::Degraded, Some(full))
+        }
+        (ClusterStatus::Failed, Some(full)) => {
+            (status, Some(format!("{full}. {}", reason.unwrap_or_default())))
+        }
         _ => (status, reason),
     }
 }
@@ -123,15 +175,21 @@ fn is_added(status: &NodeStatus, why: &Option<String>) -> bool {
     matches!(status, NodeStatus::Creating | NodeStatus::Seeding) && why.is_none()
 }
 
-fn replicas(nodes: &[(String, NodeRole, NodeStatus, Option<String>)]) -> (ClusterStatus, Option<String>) {
+fn replicas(
+    nodes: &[(String, NodeRole, NodeStatus, Option<String>)],
+) -> (ClusterStatus, Option<String>) {
     let is_bad = |n: &&(String, NodeRole, NodeStatus, Option<String>)| {
         n.1 == NodeRole::Replica && n.2 != NodeStatus::Running && !is_added(&n.2, &n.3)
     };
-    let bad: Vec<String> = nodes.iter().filter(is_bad).map(|n| format!("{}{}", n.0, tail(&n.3))).collect();
+    let bad: Vec<String> =
+        nodes.iter().filter(is_bad).map(|n| format!("{}{}", n.0, tail(&n.3))).collect();
     if bad.is_empty() {
         return (ClusterStatus::Running, None);
     }
-    (ClusterStatus::Degraded, Some(format!("the primary is running, but not all replicas are: {}", bad.join(", "))))
+    (
+        ClusterStatus::Degraded,
+        Some(format!("the primary is running, but not all replicas are: {}", bad.join(", "))),
+    )
 }
 
 fn why(detail: &Option<String>, otherwise: &str) -> String {
@@ -146,8 +204,8 @@ fn tail(detail: &Option<String>) -> String {
 mod tests {
     use super::*;
     use {
-        mainstay_model::ClusterId, mainstay_model::ClusterName, mainstay_model::NodeId, mainstay_model::ProjectId,
-        mainstay_model::cluster::*,
+        mainstay_model::ClusterId, mainstay_model::ClusterName, mainstay_model::NodeId,
+        mainstay_model::ProjectId, mainstay_model::cluster::*,
     };
 
     fn cluster(wanted: Wanted) -> Cluster {
@@ -194,7 +252,14 @@ mod tests {
     }
 
     fn seen(state: EngineState, role: NodeRole, link: Option<bool>, lag: Option<u64>) -> Observed {
-        Observed { state, role: Some(role), link_up: link, lag_bytes: lag, detail: None, ..Observed::unknown(Time(0), "") }
+        Observed {
+            state,
+            role: Some(role),
+            link_up: link,
+            lag_bytes: lag,
+            detail: None,
+            ..Observed::unknown(Time(0), "")
+        }
     }
 
     #[test]
@@ -210,15 +275,27 @@ mod tests {
             (Replica, seen(Ready, Replica, Some(true), Some(LAG_BYTES + 1)), NodeStatus::Lagging),
             (Replica, seen(Ready, Replica, Some(false), Some(0)), NodeStatus::Lagging),
             (Replica, seen(Ready, Replica, None, None), NodeStatus::Lagging),
-            (Replica, Observed { is_ahead: true, ..seen(Ready, Replica, Some(false), None) }, NodeStatus::Ahead),
+            (
+                Replica,
+                Observed { is_ahead: true, ..seen(Ready, Replica, Some(false), None) },
+                NodeStatus::Ahead,
+            ),
             (Primary, seen(Starting, Primary, None, None), NodeStatus::Seeding),
             (Primary, seen(Crashed, Primary, None, None), NodeStatus::Failed),
             (Primary, seen(Stopped, Primary, None, None), NodeStatus::Stopped),
             (Primary, seen(Unknown, Primary, None, None), NodeStatus::Unknown),
-            (Primary, Observed { slow: true, ..seen(Unknown, Primary, None, None) }, NodeStatus::Running),
+            (
+                Primary,
+                Observed { slow: true, ..seen(Unknown, Primary, None, None) },
+                NodeStatus::Running,
+            ),
         ];
         for (role, seen, expected) in cases {
-            assert_eq!(node_status(&node(), role, Wanted::Running, &seen, Time(0)).0, expected, "{role:?} {seen:?}");
+            assert_eq!(
+                node_status(&node(), role, Wanted::Running, &seen, Time(0)).0,
+                expected,
+                "{role:?} {seen:?}"
+            );
         }
     }
 
@@ -229,14 +306,20 @@ mod tests {
         assert_eq!(with_disk((Running, None), full()), (Degraded, full()));
         assert_eq!(with_disk((Running, None), None), (Running, None));
         assert_eq!(with_disk((Stopped, None), full()), (Stopped, None));
-        assert_eq!(with_disk((Failed, Some("shop-1 is down".into())), full()).1.unwrap(), "the disk /srv is full. shop-1 is down");
+        assert_eq!(
+            with_disk((Failed, Some("shop-1 is down".into())), full()).1.unwrap(),
+            "the disk /srv is full. shop-1 is down"
+        );
     }
 
     #[test]
     fn an_old_look_is_unknown_however_good_it_was() {
         let good = seen(EngineState::Ready, NodeRole::Primary, None, None);
         let later = Time(0).plus_seconds(60);
-        assert_eq!(node_status(&node(), NodeRole::Primary, Wanted::Running, &good, later).0, NodeStatus::Unknown);
+        assert_eq!(
+            node_status(&node(), NodeRole::Primary, Wanted::Running, &good, later).0,
+            NodeStatus::Unknown
+        );
     }
 
     #[test]
@@ -246,11 +329,30 @@ mod tests {
         let r = NodeRole::Replica;
         let cases = [
             (vec![row(p, NodeStatus::Running)], ClusterStatus::Running),
-            (vec![row(p, NodeStatus::Running), row(r, NodeStatus::Running)], ClusterStatus::Running),
-            (vec![row(p, NodeStatus::Running), row(r, NodeStatus::Unknown)], ClusterStatus::Degraded),
-            (vec![row(p, NodeStatus::Running), row(r, NodeStatus::Creating)], ClusterStatus::Running),
-            (vec![row(p, NodeStatus::Running), row(r, NodeStatus::Seeding), row(r, NodeStatus::Lagging)], ClusterStatus::Degraded),
-            (vec![row(p, NodeStatus::Unknown), row(r, NodeStatus::Running)], ClusterStatus::Unreachable),
+            (
+                vec![row(p, NodeStatus::Running), row(r, NodeStatus::Running)],
+                ClusterStatus::Running,
+            ),
+            (
+                vec![row(p, NodeStatus::Running), row(r, NodeStatus::Unknown)],
+                ClusterStatus::Degraded,
+            ),
+            (
+                vec![row(p, NodeStatus::Running), row(r, NodeStatus::Creating)],
+                ClusterStatus::Running,
+            ),
+            (
+                vec![
+                    row(p, NodeStatus::Running),
+                    row(r, NodeStatus::Seeding),
+                    row(r, NodeStatus::Lagging),
+                ],
+                ClusterStatus::Degraded,
+            ),
+            (
+                vec![row(p, NodeStatus::Unknown), row(r, NodeStatus::Running)],
+                ClusterStatus::Unreachable,
+            ),
             (vec![row(p, NodeStatus::Failed), row(r, NodeStatus::Running)], ClusterStatus::Failed),
             (vec![row(p, NodeStatus::Stopped)], ClusterStatus::Failed),
             (vec![row(r, NodeStatus::Running)], ClusterStatus::Failed),
@@ -258,20 +360,43 @@ mod tests {
         for (nodes, expected) in cases {
             let (status, reason) = cluster_status(&cluster(Wanted::Running), &nodes);
             assert_eq!(status, expected, "{nodes:?}");
-            assert_eq!(reason.is_none(), status == ClusterStatus::Running, "every status but running says why");
+            assert_eq!(
+                reason.is_none(),
+                status == ClusterStatus::Running,
+                "every status but running says why"
+            );
         }
         let equals = Cluster { mode: Mode::MultiPrimary, ..cluster(Wanted::Running) };
         for (nodes, expected) in [
-            (vec![row(p, NodeStatus::Running), row(p, NodeStatus::Running)], ClusterStatus::Running),
-            (vec![row(p, NodeStatus::Failed), row(p, NodeStatus::Running)], ClusterStatus::Degraded),
+            (
+                vec![row(p, NodeStatus::Running), row(p, NodeStatus::Running)],
+                ClusterStatus::Running,
+            ),
+            (
+                vec![row(p, NodeStatus::Failed), row(p, NodeStatus::Running)],
+                ClusterStatus::Degraded,
+            ),
             (vec![row(p, NodeStatus::Seeding), row(p, NodeStatus::Failed)], ClusterStatus::Failed),
-            (vec![row(p, NodeStatus::Unknown), row(p, NodeStatus::Unknown)], ClusterStatus::Unreachable),
+            (
+                vec![row(p, NodeStatus::Unknown), row(p, NodeStatus::Unknown)],
+                ClusterStatus::Unreachable,
+            ),
         ] {
             assert_eq!(cluster_status(&equals, &nodes).0, expected, "{nodes:?}");
         }
         assert_eq!(cluster_status(&cluster(Wanted::Stopped), &[]).0, ClusterStatus::Stopped);
-        let restarts = node_status(&node(), r, Wanted::Running, &seen(EngineState::Starting, r, None, None), Time(0));
+        let restarts = node_status(
+            &node(),
+            r,
+            Wanted::Running,
+            &seen(EngineState::Starting, r, None, None),
+            Time(0),
+        );
         let nodes = [row(p, NodeStatus::Running), ("abc-2".into(), r, restarts.0, restarts.1)];
-        assert_eq!(cluster_status(&cluster(Wanted::Running), &nodes).0, ClusterStatus::Degraded, "a replica that starts again is missed");
+        assert_eq!(
+            cluster_status(&cluster(Wanted::Running), &nodes).0,
+            ClusterStatus::Degraded,
+            "a replica that starts again is missed"
+        );
     }
 }

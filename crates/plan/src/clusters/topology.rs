@@ -54,7 +54,8 @@ impl Topology {
         self.node(&shard.ok_or_else(|| Error::not_found("shard", &number.to_string()))?.primary)
     }
 
-    /// The nodes that replicate from the primary, or should. A fenced node is not a replica until it was seeded again.
+    /// The nodes that replicate from the primary, or should. A fenced node is not a replica until
+    /// it was seeded again.
     pub fn replicas(&self) -> impl Iterator<Item = &Node> {
         self.beside_primary().filter(|n| !n.is_fenced())
     }
@@ -81,8 +82,12 @@ impl Topology {
             .iter()
             .filter(|other| other.host != node.host)
             .filter_map(|other| Some((other.id.clone(), host_of(other)?.id.clone())));
-        let on_its_host = |endpoint: &SocketAddress| host_of(node).map_or(endpoint.clone(), |host| address_on(endpoint, host));
-        let shard = |shard: &Shard| Ok::<_, Error>(ShardPlan { number: shard.number, others: self.peers_of(node)? });
+        let on_its_host = |endpoint: &SocketAddress| {
+            host_of(node).map_or(endpoint.clone(), |host| address_on(endpoint, host))
+        };
+        let shard = |shard: &Shard| {
+            Ok::<_, Error>(ShardPlan { number: shard.number, others: self.peers_of(node)? })
+        };
         Ok(NodePlan {
             id: node.id.clone(),
             name: node.name.clone(),
@@ -101,8 +106,16 @@ impl Topology {
             shard: self.cluster.shard_of(&node.id).map(shard).transpose()?,
             far: far.collect(),
             endpoint: self.cluster.setup.node_endpoints.get(&node.name).map(on_its_host),
-            limits: self.cluster.setup.size_of(&node.id).map(|size| Limits { cpus: size.cpus, memory_bytes: size.memory_bytes }),
-            allow_list: if self.cluster.phase.is_some() { self.cluster.allow_list.clone() } else { vec![] },
+            limits: self
+                .cluster
+                .setup
+                .size_of(&node.id)
+                .map(|size| Limits { cpus: size.cpus, memory_bytes: size.memory_bytes }),
+            allow_list: if self.cluster.phase.is_some() {
+                self.cluster.allow_list.clone()
+            } else {
+                vec![]
+            },
         })
     }
 
@@ -120,7 +133,12 @@ impl Topology {
 
     /// `node` as the other side of a replication.
     pub fn peer(&self, node: &Node) -> Result<Upstream> {
-        Ok(Upstream { node: node.id.clone(), name: node.name.clone(), address: address(node)?, port: node.address.port })
+        Ok(Upstream {
+            node: node.id.clone(),
+            name: node.name.clone(),
+            address: address(node)?,
+            port: node.address.port,
+        })
     }
 
     pub fn peer_of(&self, node: &NodeId) -> Result<Upstream> {
@@ -129,7 +147,11 @@ impl Topology {
 
     /// The other nodes that have an address already.
     fn peers_of(&self, node: &Node) -> Result<Vec<Upstream>> {
-        self.nodes.iter().filter(|n| n.id != node.id && !n.address.host.is_empty()).map(|n| self.peer(n)).collect()
+        self.nodes
+            .iter()
+            .filter(|n| n.id != node.id && !n.address.host.is_empty())
+            .map(|n| self.peer(n))
+            .collect()
     }
 
     /// The nodes that accept writes.
@@ -139,13 +161,18 @@ impl Topology {
 
     /// The nodes that may replicate from `node`.
     pub fn others(&self, node: &NodeId) -> Result<Vec<Upstream>> {
-        self.nodes.iter().filter(|n| &n.id != node && !n.is_fenced()).map(|n| self.peer(n)).collect()
+        self.nodes
+            .iter()
+            .filter(|n| &n.id != node && !n.is_fenced())
+            .map(|n| self.peer(n))
+            .collect()
     }
 }
 
 /// An endpoint for other machines is at each host's own address.
 pub fn address_on(address: &SocketAddress, host: &Host) -> SocketAddress {
-    let is_local = address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
+    let is_local =
+        address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
     let own = host.address.filter(|_| host.member.is_some() && !is_local);
     own.map_or(address.clone(), |own| SocketAddress { host: own.to_string(), port: address.port })
 }
@@ -156,7 +183,10 @@ pub fn listen_on(address: &SocketAddress, host: &Host) -> SocketAddress {
 }
 
 fn address(node: &Node) -> Result<IpAddr> {
-    node.address.host.parse().map_err(|_| Error::internal(format!("node {} has no address yet", node.name)))
+    node.address
+        .host
+        .parse()
+        .map_err(|_| Error::internal(format!("node {} has no address yet", node.name)))
 }
 
 fn no_primary(cluster: &Cluster) -> Error {

@@ -1,4 +1,5 @@
-//! Decides which updates are pending for a cluster, and which of them its maintenance window applies.
+//! Decides which updates are pending for a cluster, and which of them its maintenance window
+//! applies.
 
 use crate::hosts::build_updates;
 use mainstay_drivers::upgrade::same_series;
@@ -32,7 +33,8 @@ pub struct Pending {
     pub end_of_life: Option<Time>,
 }
 
-/// `engine` and `facts` are as the first host has them. `builds` are those of the engine and of what it needs, such as Java.
+/// `engine` and `facts` are as the first host has them. `builds` are those of the engine and of
+/// what it needs, such as Java.
 pub fn pending(
     cluster: &Cluster,
     nodes: &[(&Node, &Observed)],
@@ -45,9 +47,15 @@ pub fn pending(
     let is_on_first_host = nodes.iter().all(|(node, _)| node.host.is_none());
     let has_packages = engine.versions.iter().any(|installed| !is_pinned(installed));
     Pending {
-        new_build: build_updates::newest(builds, &cluster.engine, version).filter(|to| same_series(version, to, series)),
-        replaced_file: nodes.iter().find_map(|(node, seen)| Some((node.name.clone(), seen.health.replaced_files.first()?.clone()))),
-        is_package_gone: is_on_first_host && has_packages && !is_pinned(version) && !engine.versions.contains(version),
+        new_build: build_updates::newest(builds, &cluster.engine, version)
+            .filter(|to| same_series(version, to, series)),
+        replaced_file: nodes.iter().find_map(|(node, seen)| {
+            Some((node.name.clone(), seen.health.replaced_files.first()?.clone()))
+        }),
+        is_package_gone: is_on_first_host
+            && has_packages
+            && !is_pinned(version)
+            && !engine.versions.contains(version),
         settings_wait: nodes.iter().any(|(_, seen)| !seen.waiting.is_empty()),
         end_of_life: end_of_life(&facts.end_of_life, version),
     }
@@ -91,21 +99,35 @@ impl Pending {
         let window = cluster.setup.maintenance_window.as_ref();
         let upgrades = window.is_some_and(|wanted| wanted.auto_upgrade);
         let way = |is_automatic: bool, command: &str| match is_automatic {
-            true => format!("the next maintenance window applies that, or now: mainstay cluster {command}"),
+            true => format!(
+                "the next maintenance window applies that, or now: mainstay cluster {command}"
+            ),
             false => format!("to apply that: mainstay cluster {command}"),
         };
         let restart = format!("restart {name}");
         let upgrade = format!("upgrade {name}");
         let new_build = self.new_build.as_ref().map(|to| {
             let is_automatic = upgrades && bad_build(cluster, self).is_none();
-            format!("{} is available; {}", target(version, to), way(is_automatic, &format!("{upgrade} --to {to}")))
+            format!(
+                "{} is available; {}",
+                target(version, to),
+                way(is_automatic, &format!("{upgrade} --to {to}"))
+            )
         });
         let replaced = match &self.replaced_file {
-            _ if self.is_package_gone => Some(format!("the package of version {version} was replaced; {}", way(upgrades, &upgrade))),
-            Some((node, file)) => Some(format!("{file} was replaced, and {node} still runs the old file; {}", way(upgrades, &restart))),
+            _ if self.is_package_gone => Some(format!(
+                "the package of version {version} was replaced; {}",
+                way(upgrades, &upgrade)
+            )),
+            Some((node, file)) => Some(format!(
+                "{file} was replaced, and {node} still runs the old file; {}",
+                way(upgrades, &restart)
+            )),
             None => None,
         };
-        let settings = self.settings_wait.then(|| format!("changed settings need a restart; {}", way(window.is_some(), &restart)));
+        let settings = self.settings_wait.then(|| {
+            format!("changed settings need a restart; {}", way(window.is_some(), &restart))
+        });
         let end_of_life = self.end_of_life.filter(|at| *at <= now.plus_days(NOTICE_DAYS)).map(|at| {
             let ends = if at <= now { "reached" } else { "reaches" };
             let state = format!("version {} {ends} the end of its life on {}", plain(version), day(at));
@@ -117,7 +139,9 @@ impl Pending {
             (PendingUpdateKind::Restart, settings),
             (PendingUpdateKind::EndOfLife, end_of_life),
         ];
-        all.into_iter().filter_map(|(kind, sentence)| Some(PendingUpdate { kind, sentence: sentence? })).collect()
+        all.into_iter()
+            .filter_map(|(kind, sentence)| Some(PendingUpdate { kind, sentence: sentence? }))
+            .collect()
     }
 }
 
@@ -146,10 +170,17 @@ impl Work {
 pub fn work(cluster: &Cluster, pending: &Pending, begins: Time) -> Option<Work> {
     let wanted = cluster.setup.maintenance_window.as_ref()?;
     let restarted_in = cluster.setup.maintenance_log.as_ref().and_then(|log| log.restarted_in);
-    let is_week_over = restarted_in.is_none_or(|last| begins.seconds_since(last) >= RESTART_SECONDS);
+    let is_week_over =
+        restarted_in.is_none_or(|last| begins.seconds_since(last) >= RESTART_SECONDS);
     match &pending.new_build {
-        Some(to) if wanted.auto_upgrade && bad_build(cluster, pending).is_none() => Some(Work::NewBuild(to.clone())),
-        _ if wanted.auto_upgrade && (pending.replaced_file.is_some() || pending.is_package_gone) => Some(Work::ReplacedPackage),
+        Some(to) if wanted.auto_upgrade && bad_build(cluster, pending).is_none() => {
+            Some(Work::NewBuild(to.clone()))
+        }
+        _ if wanted.auto_upgrade
+            && (pending.replaced_file.is_some() || pending.is_package_gone) =>
+        {
+            Some(Work::ReplacedPackage)
+        }
         _ if pending.settings_wait => Some(Work::Settings),
         _ => (wanted.weekly_restart && is_week_over).then_some(Work::WeeklyRestart),
     }
@@ -178,7 +209,12 @@ mod tests {
         });
         let mut cluster: Cluster = serde_json::from_value(row).unwrap();
         let window = Window::parse("3-5", "UTC").unwrap();
-        cluster.setup.maintenance_window = Some(Box::new(MaintenanceWindow { window, auto_upgrade, weekly_restart, done_until: Time(0) }));
+        cluster.setup.maintenance_window = Some(Box::new(MaintenanceWindow {
+            window,
+            auto_upgrade,
+            weekly_restart,
+            done_until: Time(0),
+        }));
         cluster.setup.maintenance_log = Some(Box::new(log));
         cluster
     }
@@ -195,11 +231,18 @@ mod tests {
     fn a_window_does_only_what_was_asked_for() {
         let now = Time(0).plus_days(100);
         let build = |short: &str| Pending { new_build: Some(full(short)), ..Pending::default() };
-        let replaced = Pending { replaced_file: Some(("shop-1".into(), "/usr/bin/memo".into())), ..Pending::default() };
+        let replaced = Pending {
+            replaced_file: Some(("shop-1".into(), "/usr/bin/memo".into())),
+            ..Pending::default()
+        };
         let settings = Pending { settings_wait: true, ..build("9.1.1b") };
-        let bad_build = Some(BadBuild { from: full("9.1.0a"), to: full("9.1.1b"), why: String::new() });
+        let bad_build =
+            Some(BadBuild { from: full("9.1.0a"), to: full("9.1.1b"), why: String::new() });
         let bad = MaintenanceLog { bad_build, ..MaintenanceLog::default() };
-        let restarted = |days: i64| MaintenanceLog { restarted_in: Some(now.plus_days(-days).plus_seconds(3600)), ..Default::default() };
+        let restarted = |days: i64| MaintenanceLog {
+            restarted_in: Some(now.plus_days(-days).plus_seconds(3600)),
+            ..Default::default()
+        };
         let fresh = MaintenanceLog::default;
         for (cluster, pending, expected) in [
             (shop(true, false, fresh()), Pending::default(), None),
@@ -215,7 +258,12 @@ mod tests {
             (shop(false, true, restarted(6)), Pending::default(), None),
             (shop(false, true, restarted(7)), Pending::default(), Some(Work::WeeklyRestart)),
         ] {
-            assert_eq!(work(&cluster, &pending, now), expected, "{pending:?} with {:?}", cluster.setup);
+            assert_eq!(
+                work(&cluster, &pending, now),
+                expected,
+                "{pending:?} with {:?}",
+                cluster.setup
+            );
         }
     }
 
@@ -223,11 +271,18 @@ mod tests {
     fn the_end_of_life_is_shown_when_it_is_near_and_known() {
         let days = BTreeMap::from([("9.1".to_string(), "2027-11-11".to_string())]);
         assert_eq!(end_of_life(&days, "9.10.1"), None);
-        let pending = Pending { end_of_life: end_of_life(&days, &full("9.1.0a")), ..Pending::default() };
+        let pending =
+            Pending { end_of_life: end_of_life(&days, &full("9.1.0a")), ..Pending::default() };
         let cluster = shop(false, false, MaintenanceLog::default());
-        let shown = |day: &str| pending.sentences(&cluster, Time::parse(&format!("{day}T12:00:00Z")).unwrap());
+        let shown = |day: &str| {
+            pending.sentences(&cluster, Time::parse(&format!("{day}T12:00:00Z")).unwrap())
+        };
         assert_eq!(shown("2027-05-01"), []);
-        assert!(shown("2027-06-01")[0].sentence.starts_with("version 9.1.0 reaches the end of its life on 2027-11-11"));
+        assert!(
+            shown("2027-06-01")[0]
+                .sentence
+                .starts_with("version 9.1.0 reaches the end of its life on 2027-11-11")
+        );
         assert!(shown("2027-11-12")[0].sentence.contains("reached"));
     }
 }

@@ -18,7 +18,8 @@ impl UrlForm {
 
     /// The same with further options, which begin with `?`.
     pub fn and(&self, options: &str) -> UrlForm {
-        let options = if self.0.contains('?') { options.replacen('?', "&", 1) } else { options.into() };
+        let options =
+            if self.0.contains('?') { options.replacen('?', "&", 1) } else { options.into() };
         UrlForm(format!("{}{options}", self.0))
     }
 }
@@ -40,9 +41,14 @@ impl UrlForms {
 
 fn choose(facts: &EngineFacts, is_required: bool, ca: Option<&str>) -> UrlForms {
     let plain = UrlForm(format!("{}://{{}}", facts.url_scheme));
-    let unverified = Some(UrlForm(facts.unverified_tls_url.clone())).filter(|form| !form.0.is_empty());
+    let unverified =
+        Some(UrlForm(facts.unverified_tls_url.clone())).filter(|form| !form.0.is_empty());
     let verified = verified(&facts.tls_url, ca);
-    let with_tls = if is_required { verified.clone().or(unverified) } else { unverified.filter(|_| facts.needs_tls) };
+    let with_tls = if is_required {
+        verified.clone().or(unverified)
+    } else {
+        unverified.filter(|_| facts.needs_tls)
+    };
     UrlForms { usual: with_tls.unwrap_or(plain), verified }
 }
 
@@ -57,7 +63,13 @@ fn verified(form: &str, ca: Option<&str>) -> Option<UrlForm> {
 /// For a part of a URL.
 pub fn encoded(name: &str) -> String {
     name.bytes()
-        .map(|b| if b.is_ascii_alphanumeric() || b"-._~".contains(&b) { char::from(b).into() } else { format!("%{b:02X}") })
+        .map(|b| {
+            if b.is_ascii_alphanumeric() || b"-._~".contains(&b) {
+                char::from(b).into()
+            } else {
+                format!("%{b:02X}")
+            }
+        })
         .collect()
 }
 

@@ -9,14 +9,21 @@ use mainstay_model::{
 
 /// `installed` are the versions of its engine on the host.
 pub fn notes(cluster: &Cluster, installed: &[String], now: Time) -> Vec<String> {
-    [package(cluster, installed), planned(cluster, now), maintenance(cluster, now), previous(cluster), stale(cluster)]
-        .into_iter()
-        .flatten()
-        .chain(overdue(cluster, now))
-        .collect()
+    [
+        package(cluster, installed),
+        planned(cluster, now),
+        maintenance(cluster, now),
+        previous(cluster),
+        stale(cluster),
+    ]
+    .into_iter()
+    .flatten()
+    .chain(overdue(cluster, now))
+    .collect()
 }
 
-/// For a cluster without an active schedule. Restored ones begin like that, as most of them are temporary.
+/// For a cluster without an active schedule. Restored ones begin like that, as most of them are
+/// temporary.
 pub fn unscheduled(cluster: &Cluster) -> Option<String> {
     let is_live = cluster.wanted != Wanted::Deleted && cluster.setup.copy.is_none();
     let way_out = format!("mainstay schedule resume {}", cluster.name);
@@ -27,12 +34,15 @@ pub fn unscheduled(cluster: &Cluster) -> Option<String> {
 fn package(cluster: &Cluster, installed: &[String]) -> Option<String> {
     let name = &cluster.name;
     let version = &cluster.version;
-    let installed: Vec<&str> = installed.iter().map(String::as_str).filter(|version| !is_pinned(version)).collect();
+    let installed: Vec<&str> =
+        installed.iter().map(String::as_str).filter(|version| !is_pinned(version)).collect();
     if is_pinned(version) || installed.is_empty() || installed.contains(&version.as_str()) {
         return None;
     }
     let there = installed.join(", ");
-    Some(format!("version {version} is no longer installed on the host, which has {there}; to use that: mainstay cluster upgrade {name}"))
+    Some(format!(
+        "version {version} is no longer installed on the host, which has {there}; to use that: mainstay cluster upgrade {name}"
+    ))
 }
 
 fn planned(cluster: &Cluster, now: Time) -> Option<String> {
@@ -40,7 +50,9 @@ fn planned(cluster: &Cluster, now: Time) -> Option<String> {
     let begins = schedule::window(&planned.window, now).ok()??;
     let version = &planned.version;
     let name = &cluster.name;
-    Some(format!("upgrades to version {version} at {begins}; to cancel: mainstay cluster upgrade {name} --cancel"))
+    Some(format!(
+        "upgrades to version {version} at {begins}; to cancel: mainstay cluster upgrade {name} --cancel"
+    ))
 }
 
 pub fn maintenance_at(cluster: &Cluster, now: Time) -> Option<Time> {
@@ -50,21 +62,34 @@ pub fn maintenance_at(cluster: &Cluster, now: Time) -> Option<Time> {
 fn maintenance(cluster: &Cluster, now: Time) -> Option<String> {
     let planned = cluster.setup.maintenance.as_ref()?;
     let begins = maintenance_at(cluster, now)?;
-    let (verb, what) =
-        planned.size.as_ref().map_or(("restart", String::new()), |size| ("resize", format!(" to {}", super::resize::in_words(size))));
-    let problem = planned.problem.as_ref().map(|why| format!(", as it could not start before ({why})")).unwrap_or_default();
-    Some(format!("a {verb}{what} is planned for {begins}{problem}; to cancel: mainstay cluster {verb} {} --cancel", cluster.name))
+    let (verb, what) = planned.size.as_ref().map_or(("restart", String::new()), |size| {
+        ("resize", format!(" to {}", super::resize::in_words(size)))
+    });
+    let problem = planned
+        .problem
+        .as_ref()
+        .map(|why| format!(", as it could not start before ({why})"))
+        .unwrap_or_default();
+    Some(format!(
+        "a {verb}{what} is planned for {begins}{problem}; to cancel: mainstay cluster {verb} {} --cancel",
+        cluster.name
+    ))
 }
 
 fn previous(cluster: &Cluster) -> Option<String> {
     let old = cluster.setup.previous_version.as_ref()?;
-    let kept = format!("the data of version {} from {} is kept until {}", old.release.version, old.since, old.until);
+    let kept = format!(
+        "the data of version {} from {} is kept until {}",
+        old.release.version, old.since, old.until
+    );
     Some(format!("{kept}; to return to it: mainstay cluster upgrade {} --undo", cluster.name))
 }
 
 fn overdue(cluster: &Cluster, now: Time) -> Option<String> {
     let at = cluster.expires_at().filter(|at| cluster.protected && *at <= now)?;
-    Some(format!("this copy expired at {at}, and will be deleted as soon as its termination protection is turned off"))
+    Some(format!(
+        "this copy expired at {at}, and will be deleted as soon as its termination protection is turned off"
+    ))
 }
 
 fn stale(cluster: &Cluster) -> Option<String> {

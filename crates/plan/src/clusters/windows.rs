@@ -1,7 +1,7 @@
 //! Computes when a cluster's maintenance window is open.
 //!
-//! The window begins and ends by local time, so a daylight saving change can make it shorter or longer. If the change skips the whole
-//! window, it begins at the change and has its usual length.
+//! The window begins and ends by local time, so a daylight saving change can make it shorter or
+//! longer. If the change skips the whole window, it begins at the change and has its usual length.
 
 use crate::backups::schedule;
 use mainstay_model::{Error, Result, Time, cluster::Cluster, timing::Window};
@@ -41,12 +41,15 @@ fn end(window: &Window, begins: Time) -> Result<Time> {
     let stamp = jiff::Timestamp::from_microsecond(begins.micros()).map_err(Error::internal)?;
     let date = zone.to_datetime(stamp).date();
     let length = jiff::SignedDuration::from_mins(window.minutes);
-    let on_the_wall = window.begins.times().first().and_then(|from| from.on(date).checked_add(length).ok());
-    let ends = on_the_wall.and_then(|at| schedule::instant(&zone, at)).filter(|ends| *ends > begins);
+    let on_the_wall =
+        window.begins.times().first().and_then(|from| from.on(date).checked_add(length).ok());
+    let ends =
+        on_the_wall.and_then(|at| schedule::instant(&zone, at)).filter(|ends| *ends > begins);
     Ok(ends.unwrap_or(begins.plus_seconds(60 * window.minutes)))
 }
 
-/// The first window of the cluster that was not handled yet. It is in the past if Mainstay did not run.
+/// The first window of the cluster that was not handled yet. It is in the past if Mainstay did not
+/// run.
 pub fn unhandled(cluster: &Cluster) -> Result<Option<Span>> {
     let Some(wanted) = &cluster.setup.maintenance_window else { return Ok(None) };
     // A restored cluster has the window of its origin.
@@ -66,7 +69,8 @@ mod tests {
     #[test]
     fn a_window_follows_the_clock_on_the_wall() {
         let at = |time: &str| Time::parse(&format!("2026-{time}:00Z")).unwrap();
-        // January 4 is a Sunday. In Berlin, 02:00 becomes 03:00 on March 29, and 03:00 becomes 02:00 on October 25.
+        // January 4 is a Sunday. In Berlin, 02:00 becomes 03:00 on March 29, and 03:00 becomes
+        // 02:00 on October 25.
         for (window, zone, after, begins, ends) in [
             ("sun 3-5", "UTC", "01-01T12:00", "01-04T03:00", "01-04T05:00"),
             ("sun 3-5", "UTC", "01-04T04:54", "01-04T03:00", "01-04T05:00"),
@@ -83,7 +87,11 @@ mod tests {
             ("sun 2-2:30", "Europe/Berlin", "10-25T00:30", "11-01T01:00", "11-01T01:30"),
         ] {
             let found = first_after(&Window::parse(window, zone).unwrap(), at(after)).unwrap();
-            assert_eq!(found, Some(Span { begins: at(begins), ends: at(ends) }), "{window} in {zone} after {after}");
+            assert_eq!(
+                found,
+                Some(Span { begins: at(begins), ends: at(ends) }),
+                "{window} in {zone} after {after}"
+            );
         }
     }
 }

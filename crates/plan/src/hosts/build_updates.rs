@@ -5,11 +5,13 @@ use mainstay_model::{
     build::{self, EngineBuild, ids, pin, plain},
 };
 
-/// How many replaced builds stay behind the newest one although nothing needs them, so that there is a way back.
+/// How many replaced builds stay behind the newest one although nothing needs them, so that there
+/// is a way back.
 const KEPT_REPLACED: usize = 2;
 
-/// The pinned version that a cluster of `engine` with `version` gets by a patch: each of its builds is exchanged for the newest one
-/// that replaces it. `None` if there is none, and for packages. `builds` are all known builds, as an engine may use those of others.
+/// The pinned version that a cluster of `engine` with `version` gets by a patch: each of its builds
+/// is exchanged for the newest one that replaces it. `None` if there is none, and for packages.
+/// `builds` are all known builds, as an engine may use those of others.
 pub fn newest(builds: &[EngineBuild], engine: &str, version: &str) -> Option<String> {
     let mut number = plain(version);
     let mut newest = ids(version);
@@ -29,8 +31,13 @@ fn replacement<'a>(builds: &'a [EngineBuild], id: &str) -> Option<&'a EngineBuil
     builds.iter().find(|build| build.id == *next)
 }
 
-/// The newest known successor of each build that is installed or in use. If `spec` names only others, of those.
-pub fn to_search(builds: &[EngineBuild], in_use: &[&str], spec: Option<&str>) -> Result<Vec<String>> {
+/// The newest known successor of each build that is installed or in use. If `spec` names only
+/// others, of those.
+pub fn to_search(
+    builds: &[EngineBuild],
+    in_use: &[&str],
+    spec: Option<&str>,
+) -> Result<Vec<String>> {
     let named = match spec {
         Some(spec) => build::choose(spec, builds).map(|_| build::matching(spec, builds))?,
         None => builds.to_vec(),
@@ -53,7 +60,8 @@ pub fn outdated<'a>(builds: &[EngineBuild], found: &[&'a str]) -> Vec<&'a str> {
     let mut outdated = vec![];
     for (at, id) in found.iter().enumerate() {
         let Some(newest) = successor(id) else { continue };
-        let later = found[at + 1..].iter().filter(|other| successor(other).as_ref() == Some(&newest));
+        let later =
+            found[at + 1..].iter().filter(|other| successor(other).as_ref() == Some(&newest));
         if later.count() >= KEPT_REPLACED {
             outdated.push(*id);
         }
@@ -118,6 +126,9 @@ mod tests {
     #[test]
     fn the_newest_builds_stay() {
         let found = ['b', 'c', 'd', 'e', '2'].map(id);
-        assert_eq!(outdated(&builds(), &Vec::from_iter(found.iter().map(String::as_str))), [id('b')]);
+        assert_eq!(
+            outdated(&builds(), &Vec::from_iter(found.iter().map(String::as_str))),
+            [id('b')]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Which version of an engine a cluster gets, among the installed ones and those that Mainstay can install.
+//! Which version of an engine a cluster gets, among the installed ones and those that Mainstay can
+//! install.
 
 use mainstay_model::{
     build::{EngineBuild, Wanted, ids, is_pinned, order, plain},
@@ -30,24 +31,36 @@ fn missing(engine: &EngineEntry, wanted: &Wanted) -> Option<Choice> {
     wanted.best(&engine.builds).filter(|build| !build.installed).cloned().map(Choice::Missing)
 }
 
-/// For data that the version `made_by` wrote: the same builds, else a package for the data of a package, else any that reads it.
+/// For data that the version `made_by` wrote: the same builds, else a package for the data of a
+/// package, else any that reads it.
 pub fn for_data(engine: &EngineEntry, made_by: &str, needs_same_version: bool) -> Option<Choice> {
     let version = if needs_same_version { plain(made_by) } else { major(made_by) };
     let wanted = Wanted { version: version.into(), tags: vec![] };
-    let same = engine.versions.iter().find(|version| wanted.has_version(version) && ids(version) == ids(made_by));
+    let same = engine
+        .versions
+        .iter()
+        .find(|version| wanted.has_version(version) && ids(version) == ids(made_by));
     let with_extensions = Wanted { tags: extensions(engine, made_by), ..wanted.clone() };
     let is_installed = |choice: &Choice| matches!(choice, Choice::Installed(_));
-    let others = [for_new(engine, &with_extensions), for_new(engine, &wanted)].into_iter().flatten();
-    same.cloned().map(Choice::Installed).or_else(|| others.min_by_key(|choice| !is_installed(choice)))
+    let others =
+        [for_new(engine, &with_extensions), for_new(engine, &wanted)].into_iter().flatten();
+    same.cloned()
+        .map(Choice::Installed)
+        .or_else(|| others.min_by_key(|choice| !is_installed(choice)))
 }
 
-/// The extensions that the builds of `made_by` have, and those of `read_by` lack. What a package has is not known.
+/// The extensions that the builds of `made_by` have, and those of `read_by` lack. What a package
+/// has is not known.
 pub fn lost_extensions(engine: &EngineEntry, made_by: &str, read_by: &str) -> Vec<String> {
     let kept = extensions(engine, read_by);
-    extensions(engine, made_by).into_iter().filter(|name| is_pinned(read_by) && !kept.contains(name)).collect()
+    extensions(engine, made_by)
+        .into_iter()
+        .filter(|name| is_pinned(read_by) && !kept.contains(name))
+        .collect()
 }
 
-/// A pinned version for the upgrade of a cluster that has `current`. It keeps its extensions, and without a number its major version.
+/// A pinned version for the upgrade of a cluster that has `current`. It keeps its extensions, and
+/// without a number its major version.
 pub fn for_upgrade(engine: &EngineEntry, current: &str, typed: Option<&str>) -> Option<String> {
     let mut wanted = Wanted::parse(typed.unwrap_or_default());
     wanted.tags.extend(extensions(engine, current));
@@ -55,15 +68,32 @@ pub fn for_upgrade(engine: &EngineEntry, current: &str, typed: Option<&str>) -> 
     if !names_version {
         wanted.version = major(current).into();
     }
-    let is_newer = |version: &&String| is_pinned(version) && wanted.matches(version, &engine.builds) && order(version, current).is_gt();
+    let is_newer = |version: &&String| {
+        is_pinned(version)
+            && wanted.matches(version, &engine.builds)
+            && order(version, current).is_gt()
+    };
     let newer: Vec<&String> = engine.versions.iter().filter(is_newer).collect();
     // Of one version, that which changes the fewest other builds, such as Java.
-    let shared = |version: &&&String| ids(version).iter().filter(|id| ids(current).contains(id)).count();
-    let installed = newer.iter().rev().filter(|version| order(version, newer[0]).is_eq()).max_by_key(shared).map(|v| v.to_string());
+    let shared =
+        |version: &&&String| ids(version).iter().filter(|id| ids(current).contains(id)).count();
+    let installed = newer
+        .iter()
+        .rev()
+        .filter(|version| order(version, newer[0]).is_eq())
+        .max_by_key(shared)
+        .map(|v| v.to_string());
     match (installed, wanted.best(&engine.builds)) {
-        (Some(installed), Some(best)) if !names_version && order(&best.version, &installed).is_gt() => Some(best.pinned()),
+        (Some(installed), Some(best))
+            if !names_version && order(&best.version, &installed).is_gt() =>
+        {
+            Some(best.pinned())
+        }
         (Some(installed), _) => Some(installed),
-        (None, Some(best)) if ids(current).contains(&best.id.as_str()) || order(&best.version, current).is_lt() && !names_version => {
+        (None, Some(best))
+            if ids(current).contains(&best.id.as_str())
+                || order(&best.version, current).is_lt() && !names_version =>
+        {
             Some(current.into())
         }
         (None, best) => best.map(EngineBuild::pinned),
@@ -112,7 +142,9 @@ mod tests {
     fn short(choice: Option<Choice>) -> String {
         match choice {
             None => "none".into(),
-            Some(Choice::Installed(version)) => format!("{}{}", plain(&version), ids(&version).first().map_or("", |id| &id[..1])),
+            Some(Choice::Installed(version)) => {
+                format!("{}{}", plain(&version), ids(&version).first().map_or("", |id| &id[..1]))
+            }
             Some(Choice::Missing(build)) => format!("get {}{}", build.version, &build.id[..1]),
         }
     }
@@ -130,7 +162,11 @@ mod tests {
             (&["15.18"], "16", "none"),
             (&["15.18"], "15.1", "none"),
         ] {
-            assert_eq!(short(for_new(&engine(installed), &Wanted::parse(wanted))), chosen, "{wanted} with {installed:?}");
+            assert_eq!(
+                short(for_new(&engine(installed), &Wanted::parse(wanted))),
+                chosen,
+                "{wanted} with {installed:?}"
+            );
         }
     }
 
@@ -145,7 +181,11 @@ mod tests {
             (&[], "18.6e", "get 18.6e"),
             (&[], "15.18", "none"),
         ] {
-            assert_eq!(short(for_data(&engine(installed), &full(made_by), false)), chosen, "{made_by} with {installed:?}");
+            assert_eq!(
+                short(for_data(&engine(installed), &full(made_by), false)),
+                chosen,
+                "{made_by} with {installed:?}"
+            );
         }
         assert_eq!(short(for_data(&engine(&["18.6d"]), "18.5", true)), "none");
     }
@@ -162,7 +202,11 @@ mod tests {
             (&["18.4c"], "18.4c", Some("18.6+dddddddddddd"), None),
             (&["18.9f"], "18.9f", None, Some("18.9f")),
         ] {
-            assert_eq!(for_upgrade(&engine(installed), &full(current), typed), chosen.map(full), "{current} to {typed:?}");
+            assert_eq!(
+                for_upgrade(&engine(installed), &full(current), typed),
+                chosen.map(full),
+                "{current} to {typed:?}"
+            );
         }
     }
 }

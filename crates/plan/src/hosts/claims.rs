@@ -1,4 +1,5 @@
-//! Decides with which claim a control plane starts. The control plane with the highest claim leads the installation.
+//! Decides with which claim a control plane starts. The control plane with the highest claim leads
+//! the installation.
 
 use mainstay_model::{
     Time,
@@ -12,19 +13,34 @@ pub enum Start {
     /// The first host has another address. It may be a copy of a machine that comes back.
     Moved,
     Recovered,
-    /// A version without claims recovered it at this time, and has run since. It may have been replaced in turn.
+    /// A version without claims recovered it at this time, and has run since. It may have been
+    /// replaced in turn.
     RecoveredEarlier(Time),
 }
 
-/// A claim that is higher than `highest`. The clock also puts it above those that could not be read, as far as clocks agree.
+/// A claim that is higher than `highest`. The clock also puts it above those that could not be
+/// read, as far as clocks agree.
 pub fn outrank(highest: &Claim, now: Time, machine: &str) -> Claim {
     Claim::new(highest.number.saturating_add(1).max(now.micros()), now, machine)
 }
 
-/// The claim to lead with. `found` is the highest one of the hosts and storages that answered, with its source.
-pub fn decide(start: Start, own: &Claim, found: Option<(Claim, String)>, now: Time, machine: &str) -> Result<Claim, Replaced> {
+/// The claim to lead with. `found` is the highest one of the hosts and storages that answered, with
+/// its source.
+pub fn decide(
+    start: Start,
+    own: &Claim,
+    found: Option<(Claim, String)>,
+    now: Time,
+    machine: &str,
+) -> Result<Claim, Replaced> {
     let claim = match start {
-        Start::Recovered => return Ok(outrank(found.as_ref().map_or(own, |(claim, _)| claim.max(own)), now, machine)),
+        Start::Recovered => {
+            return Ok(outrank(
+                found.as_ref().map_or(own, |(claim, _)| claim.max(own)),
+                now,
+                machine,
+            ));
+        }
         Start::RecoveredEarlier(at) => outrank(own, at, machine),
         Start::Usual | Start::Moved => own.clone(),
     };
@@ -61,8 +77,18 @@ mod tests {
             (Start::RecoveredEarlier(Time(70)), 0, Some(80), None),
         ];
         for (start, own, found, expected) in rows {
-            let decided = decide(start, &claim(own), found.map(|number| (claim(number), "host b".into())), now, "new");
-            assert_eq!(decided.ok().map(|claim| claim.number), expected, "{start:?} {own} {found:?}");
+            let decided = decide(
+                start,
+                &claim(own),
+                found.map(|number| (claim(number), "host b".into())),
+                now,
+                "new",
+            );
+            assert_eq!(
+                decided.ok().map(|claim| claim.number),
+                expected,
+                "{start:?} {own} {found:?}"
+            );
         }
     }
 }

@@ -20,19 +20,29 @@ pub struct Duties {
 pub fn obstacle(duties: &Duties) -> Option<String> {
     match &duties.storage {
         _ if duties.is_first_host => Some("it runs the control plane".into()),
-        _ if duties.other_nodes > 0 => Some(format!("it has {}", count(duties.other_nodes, "other node"))),
+        _ if duties.other_nodes > 0 => {
+            Some(format!("it has {}", count(duties.other_nodes, "other node")))
+        }
         _ if duties.is_standby => Some("it is a standby of the control plane".into()),
         Some(storage) => Some(format!("the backup storage {storage} is on it")),
-        None if duties.has_needed_vote => Some("other clusters need its member of etcd to fail over".into()),
+        None if duties.has_needed_vote => {
+            Some("other clusters need its member of etcd to fail over".into())
+        }
         None => {
             let storage = duties.unresolved_storage.as_ref()?;
-            Some(format!("the backup storage {storage} may be on it (its address could not be looked up)"))
+            Some(format!(
+                "the backup storage {storage} may be on it (its address could not be looked up)"
+            ))
         }
     }
 }
 
 pub fn stays(machine: &Machine, obstacle: &str) -> String {
-    format!("machine {} stays, because {obstacle}, and still costs {}", machine.name, machine.cost())
+    format!(
+        "machine {} stays, because {obstacle}, and still costs {}",
+        machine.name,
+        machine.cost()
+    )
 }
 
 #[cfg(test)]

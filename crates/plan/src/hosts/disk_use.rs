@@ -1,4 +1,5 @@
-//! Decides when the size limits of logs and temporary files are enforced, and which WAL or other replication log is still needed.
+//! Decides when the size limits of logs and temporary files are enforced, and which WAL or other
+//! replication log is still needed.
 
 use mainstay_drivers::disk_limits::LogReader;
 use mainstay_model::{NodeId, Time};
@@ -18,11 +19,13 @@ pub struct LimitRound {
 /// The less space is free, the smaller is the change that makes a new round due.
 pub fn is_due(last: &LimitRound, now: &LimitRound) -> bool {
     let is_old = !(0.0..PERIOD_SECONDS).contains(&now.at.seconds_since(last.at));
-    let has_changed = now.free_bytes.abs_diff(last.free_bytes) >= (last.free_bytes / 8).max(LEAST_CHANGE_BYTES);
+    let has_changed =
+        now.free_bytes.abs_diff(last.free_bytes) >= (last.free_bytes / 8).max(LEAST_CHANGE_BYTES);
     is_old || has_changed || now.nodes != last.nodes
 }
 
-/// All that may read the logs of a cluster. Positions are in bytes, and zero where they are unknown.
+/// All that may read the logs of a cluster. Positions are in bytes, and zero where they are
+/// unknown.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterReaders {
     /// With their names and positions.
@@ -37,10 +40,15 @@ pub struct ClusterReaders {
 impl ClusterReaders {
     /// A replica has the same readers as the primary, as it can become the primary at any time.
     pub fn of_node(&self, node: &NodeId) -> Vec<LogReader> {
-        let reader = |name: &str, reached| LogReader { name: name.into(), reached, is_archive: false };
+        let reader =
+            |name: &str, reached| LogReader { name: name.into(), reached, is_archive: false };
         let others = self.nodes.iter().filter(|(id, ..)| id != node);
-        let mut all: Vec<LogReader> = others.map(|(_, name, reached)| reader(name, *reached)).collect();
-        all.extend(self.archive.map(|stored| LogReader { is_archive: true, ..reader("the WAL archive", stored) }));
+        let mut all: Vec<LogReader> =
+            others.map(|(_, name, reached)| reader(name, *reached)).collect();
+        all.extend(
+            self.archive
+                .map(|stored| LogReader { is_archive: true, ..reader("the WAL archive", stored) }),
+        );
         all.extend(self.has_consumers.then(|| reader("consumers of changes", 0)));
         all.extend(self.has_operation.then(|| reader("a running operation", 0)));
         all
@@ -55,7 +63,11 @@ mod tests {
 
     #[test]
     fn a_round_is_due_after_a_while_or_a_change() {
-        let round = |seconds, free, clusters| LimitRound { at: Time(0).plus_seconds(seconds), free_bytes: free * MB, nodes: (1, clusters) };
+        let round = |seconds, free, clusters| LimitRound {
+            at: Time(0).plus_seconds(seconds),
+            free_bytes: free * MB,
+            nodes: (1, clusters),
+        };
         for (last, now, expected) in [
             (round(0, 800, 1), round(29, 701, 1), false),
             (round(0, 800, 1), round(30, 800, 1), true),
@@ -73,8 +85,13 @@ mod tests {
     fn everything_but_the_node_itself_reads_its_log() {
         let first = NodeId::new();
         let second = NodeId::new();
-        let reached = |readers: &ClusterReaders| readers.of_node(&first).iter().map(|reader| reader.reached).collect::<Vec<_>>();
-        let mut readers = ClusterReaders { nodes: vec![(first.clone(), "shop-1".into(), 9)], ..ClusterReaders::default() };
+        let reached = |readers: &ClusterReaders| {
+            readers.of_node(&first).iter().map(|reader| reader.reached).collect::<Vec<_>>()
+        };
+        let mut readers = ClusterReaders {
+            nodes: vec![(first.clone(), "shop-1".into(), 9)],
+            ..ClusterReaders::default()
+        };
         assert!(reached(&readers).is_empty());
         readers.nodes.push((second, "shop-2".into(), 7));
         readers.archive = Some(5);

@@ -1,4 +1,5 @@
-//! The requirements for a machine to become a host, its cloud-init configuration, and the firewall rules at providers.
+//! The requirements for a machine to become a host, its cloud-init configuration, and the firewall
+//! rules at providers.
 
 use mainstay_drivers::{
     provider::FirewallRule,
@@ -50,62 +51,94 @@ pub fn check(facts: &MachineFacts, architecture: &str) -> Result<()> {
         }
         _ => return Ok(()),
     };
-    Err(Error::conflict(ErrorCode::MachineUnfit, format!("Mainstay cannot be installed on this machine: {why}")))
+    Err(Error::conflict(
+        ErrorCode::MachineUnfit,
+        format!("Mainstay cannot be installed on this machine: {why}"),
+    ))
 }
 
-/// An error unless the machine has, or will get, an etcd that failover can rely on. An installed program is used before a build.
+/// An error unless the machine has, or will get, an etcd that failover can rely on. An installed
+/// program is used before a build.
 pub fn check_etcd(etcd: &MachineEtcd, has_build: bool) -> Result<()> {
     let by_build = "download etcd from etcd.io and run `mainstay engine install --from FILE` first";
     let why = match &etcd.installed {
         Some(version) => etcd_flaw(version).map(|flaw| format!("its {flaw}")),
         None if has_build => None,
         None if !etcd.has_apt => Some(format!("it has neither etcd nor apt; {by_build}")),
-        None => etcd.package.as_deref().and_then(etcd_flaw).map(|flaw| format!("its package of {flaw}: {by_build}")),
+        None => etcd
+            .package
+            .as_deref()
+            .and_then(etcd_flaw)
+            .map(|flaw| format!("its package of {flaw}: {by_build}")),
     };
     let Some(why) = why else { return Ok(()) };
-    let message = format!("this machine cannot run etcd, which failover needs: {why}, or do without it with --no-etcd");
+    let message = format!(
+        "this machine cannot run etcd, which failover needs: {why}, or do without it with --no-etcd"
+    );
     Err(Error::conflict(ErrorCode::MachineUnfit, message))
 }
 
-/// The address that a machine announces, if it is reached at `reached`. `None`: the one from which it reaches the first host.
+/// The address that a machine announces, if it is reached at `reached`. `None`: the one from which
+/// it reaches the first host.
 pub fn announced(first: IpAddr, reached: IpAddr) -> Option<IpAddr> {
     Some(reached).filter(|_| is_public(first) && is_public(reached))
 }
 
-/// It brings only keys. The host key is replaced after the first connection, because user data stays readable.
+/// It brings only keys. The host key is replaced after the first connection, because user data
+/// stays readable.
 pub fn cloud_config(logins: &[String], host_key: &Secret, public: &PublicKey) -> Secret {
     let user = serde_json::json!({
         "name": USER, "primary_group": PRIMARY_GROUP, "shell": "/bin/bash", "sudo": "ALL=(ALL) NOPASSWD:ALL", "lock_passwd": true,
         "ssh_authorized_keys": logins,
     });
-    let keys = serde_json::json!({ "ed25519_private": host_key.reveal(), "ed25519_public": public.line });
+    let keys =
+        serde_json::json!({ "ed25519_private": host_key.reveal(), "ed25519_public": public.line });
     let config = serde_json::json!({ "users": [user], "ssh_keys": keys, "ssh_deletekeys": true, "ssh_pwauth": false });
     Secret::new(format!("#cloud-config\n{config}\n"))
 }
 
 /// The same for all machines, as every host has every endpoint. An empty allow-list opens nothing.
-pub fn firewall<'a>(hosts: &[Host], machines: &[Machine], clusters: impl Iterator<Item = &'a Cluster>) -> Vec<FirewallRule> {
+pub fn firewall<'a>(
+    hosts: &[Host],
+    machines: &[Machine],
+    clusters: impl Iterator<Item = &'a Cluster>,
+) -> Vec<FirewallRule> {
     let mut ports = BTreeMap::<u16, BTreeSet<String>>::new();
     let single = |address: IpAddr| ipnet::IpNet::from(address).to_string();
     let leading = hosts.iter().filter(|host| host.member.is_none() || host.standby);
     ports.entry(SSH_PORT).or_default().extend(leading.filter_map(|host| host.address).map(single));
-    let peers = hosts.iter().filter_map(|host| host.address).chain(machines.iter().filter_map(|machine| machine.address));
+    let peers = hosts
+        .iter()
+        .filter_map(|host| host.address)
+        .chain(machines.iter().filter_map(|machine| machine.address));
     for port in AGENT_PORT..=TUNNEL_PORT {
         ports.entry(port).or_default().extend(peers.clone().map(single));
     }
     for cluster in clusters.filter(|cluster| !cluster.setup.attached) {
         let pooled = cluster.setup.pooling.iter().map(|pooling| &pooling.route.listen);
-        let endpoints =
-            [&cluster.read_write].into_iter().chain(&cluster.read_only).chain(pooled).chain(cluster.setup.node_endpoints.values());
-        for endpoint in endpoints.filter(|endpoint| !endpoint.host.is_empty() && !endpoint.is_local()) {
-            ports.entry(endpoint.port).or_default().extend(cluster.allow_list.iter().map(|entry| entry.cidr.trunc().to_string()));
+        let endpoints = [&cluster.read_write]
+            .into_iter()
+            .chain(&cluster.read_only)
+            .chain(pooled)
+            .chain(cluster.setup.node_endpoints.values());
+        for endpoint in
+            endpoints.filter(|endpoint| !endpoint.host.is_empty() && !endpoint.is_local())
+        {
+            ports
+                .entry(endpoint.port)
+                .or_default()
+                .extend(cluster.allow_list.iter().map(|entry| entry.cidr.trunc().to_string()));
         }
     }
     let mut rules: Vec<FirewallRule> = vec![];
     for (port, sources) in ports.into_iter().filter(|(_, sources)| !sources.is_empty()) {
-        match rules.last_mut().filter(|last| last.ports.end() + 1 == port && last.sources.iter().eq(&sources)) {
+        match rules
+            .last_mut()
+            .filter(|last| last.ports.end() + 1 == port && last.sources.iter().eq(&sources))
+        {
             Some(last) => last.ports = *last.ports.start()..=port,
-            None => rules.push(FirewallRule { ports: port..=port, sources: sources.into_iter().collect() }),
+            None => rules
+                .push(FirewallRule { ports: port..=port, sources: sources.into_iter().collect() }),
         }
     }
     rules
@@ -113,8 +146,13 @@ pub fn firewall<'a>(hosts: &[Host], machines: &[Machine], clusters: impl Iterato
 
 /// Names such as `hz-fsn1-1` that are not taken.
 pub fn names(provider: &str, region: &str, taken: &[String], count: usize) -> Vec<String> {
-    let stem: String = format!("{provider}-{region}").to_ascii_lowercase().chars().take(56).collect();
-    (1..).map(|number| format!("{stem}-{number}")).filter(|name| !taken.contains(name)).take(count).collect()
+    let stem: String =
+        format!("{provider}-{region}").to_ascii_lowercase().chars().take(56).collect();
+    (1..)
+        .map(|number| format!("{stem}-{number}"))
+        .filter(|name| !taken.contains(name))
+        .take(count)
+        .collect()
 }
 
 #[cfg(test)]
@@ -123,10 +161,23 @@ mod tests {
 
     #[test]
     fn each_obstacle_is_named() {
-        let fit = MachineFacts { architecture: "x86_64".into(), glibc: Some("2.36".into()), has_systemd: true, ..Default::default() };
+        let fit = MachineFacts {
+            architecture: "x86_64".into(),
+            glibc: Some("2.36".into()),
+            has_systemd: true,
+            ..Default::default()
+        };
         for (facts, word) in [
             (fit.clone(), None),
-            (MachineFacts { is_packaged: true, has_program: true, clock_seconds: -60, ..fit.clone() }, None),
+            (
+                MachineFacts {
+                    is_packaged: true,
+                    has_program: true,
+                    clock_seconds: -60,
+                    ..fit.clone()
+                },
+                None,
+            ),
             (MachineFacts { architecture: "aarch64".into(), ..fit.clone() }, Some("aarch64")),
             (MachineFacts { glibc: None, ..fit.clone() }, Some("GNU C")),
             (MachineFacts { glibc: Some("2.4".into()), ..fit.clone() }, Some("older")),
@@ -136,7 +187,10 @@ mod tests {
         ] {
             let why = check(&facts, "x86_64").err().map(|e| e.message);
             assert!(why.is_some() == word.is_some(), "{facts:?}: {why:?}");
-            assert!(why.iter().zip(word).all(|(why, word)| why.contains(word)), "{facts:?}: {why:?}");
+            assert!(
+                why.iter().zip(word).all(|(why, word)| why.contains(word)),
+                "{facts:?}: {why:?}"
+            );
         }
     }
 
@@ -152,10 +206,17 @@ mod tests {
             (Some("3.5.21"), false, None, false, None),
             (Some("3.5.1"), true, Some("3.5.21-1"), true, Some("corrupt")),
         ] {
-            let etcd = MachineEtcd { installed: installed.map(String::from), has_apt, package: package.map(String::from) };
+            let etcd = MachineEtcd {
+                installed: installed.map(String::from),
+                has_apt,
+                package: package.map(String::from),
+            };
             let why = check_etcd(&etcd, has_build).err().map(|e| e.message);
             assert!(why.is_some() == word.is_some(), "{etcd:?}: {why:?}");
-            assert!(why.iter().zip(word).all(|(why, word)| why.contains(word)), "{etcd:?}: {why:?}");
+            assert!(
+                why.iter().zip(word).all(|(why, word)| why.contains(word)),
+                "{etcd:?}: {why:?}"
+            );
         }
     }
 
@@ -164,7 +225,10 @@ mod tests {
         let public = [203, 0, 113, 1].into();
         let other = [198, 51, 100, 1].into();
         let private = [10, 0, 0, 1].into();
-        assert_eq!([announced(public, other), announced(private, other), announced(public, private)], [Some(other), None, None]);
+        assert_eq!(
+            [announced(public, other), announced(private, other), announced(public, private)],
+            [Some(other), None, None]
+        );
     }
 
     #[test]

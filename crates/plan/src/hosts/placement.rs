@@ -1,6 +1,6 @@
-//! Chooses hosts for new nodes: hosts that have none of the cluster's nodes, then those that were not rented for another node, then
-//! regions that have none, then hosts with enough memory left, then for a primary those with the fewest primaries, then the
-//! emptiest.
+//! Chooses hosts for new nodes: hosts that have none of the cluster's nodes, then those that were
+//! not rented for another node, then regions that have none, then hosts with enough memory left,
+//! then for a primary those with the fewest primaries, then the emptiest.
 
 use mainstay_model::{Error, ErrorCode, HostId, Result, error::shown};
 
@@ -40,9 +40,13 @@ pub struct Placement {
 
 pub fn place(rooms: &[Room], wish: &Wish) -> Result<Placement> {
     if wish.named.len() > 1 && wish.named.len() != wish.count {
-        return Err(Error::invalid("hosts", format!("name one host for all nodes, or one for each of the {} nodes", wish.count)));
+        return Err(Error::invalid(
+            "hosts",
+            format!("name one host for all nodes, or one for each of the {} nodes", wish.count),
+        ));
     }
-    let mut taken: Vec<&Room> = wish.beside.iter().filter_map(|key| rooms.iter().find(|room| &room.key == key)).collect();
+    let mut taken: Vec<&Room> =
+        wish.beside.iter().filter_map(|key| rooms.iter().find(|room| &room.key == key)).collect();
     let before = taken.len();
     for n in 0..wish.count {
         let with = taken.first().filter(|_| wish.together);
@@ -52,36 +56,59 @@ pub fn place(rooms: &[Room], wish: &Wish) -> Result<Placement> {
             (None, None) => best(rooms, &taken, before)?,
         };
         if with.is_some_and(|with| with.key != room.key) {
-            return Err(Error::invalid("hosts", "with this engine, all nodes of a multi-primary cluster must be on one host"));
+            return Err(Error::invalid(
+                "hosts",
+                "with this engine, all nodes of a multi-primary cluster must be on one host",
+            ));
         }
         taken.push(room);
     }
-    let mut warnings = if wish.named.is_empty() && !wish.together { passed_over(rooms, &taken) } else { vec![] };
+    let mut warnings =
+        if wish.named.is_empty() && !wish.together { passed_over(rooms, &taken) } else { vec![] };
     if rooms.len() > 1 {
-        warnings.extend(shared_hosts(&taken.iter().map(|room| room.name.as_str()).collect::<Vec<_>>()));
+        warnings
+            .extend(shared_hosts(&taken.iter().map(|room| room.name.as_str()).collect::<Vec<_>>()));
     }
-    let (hosts, names) = taken[before..].iter().map(|room| (room.key.clone(), room.name.clone())).unzip();
+    let (hosts, names) =
+        taken[before..].iter().map(|room| (room.key.clone(), room.name.clone())).unzip();
     Ok(Placement { hosts, names, warnings })
 }
 
-/// Hosts for `shards` new shards with `nodes` nodes each, shard by shard and the primary first. `primaries` are the hosts of those that
-/// the cluster has. `names` limits the choice to these hosts.
-pub fn place_shards(rooms: &[Room], names: &[String], primaries: &[Option<HostId>], shards: usize, nodes: usize) -> Result<Placement> {
-    let mut ring: Vec<&Room> = names.iter().map(|name| named(rooms, name)).collect::<Result<_>>()?;
-    while names.is_empty() && (ring.is_empty() || ring.len() < rooms.iter().filter(|room| room.unfit.is_none()).count()) {
+/// Hosts for `shards` new shards with `nodes` nodes each, shard by shard and the primary first.
+/// `primaries` are the hosts of those that the cluster has. `names` limits the choice to these
+/// hosts.
+pub fn place_shards(
+    rooms: &[Room],
+    names: &[String],
+    primaries: &[Option<HostId>],
+    shards: usize,
+    nodes: usize,
+) -> Result<Placement> {
+    let mut ring: Vec<&Room> =
+        names.iter().map(|name| named(rooms, name)).collect::<Result<_>>()?;
+    while names.is_empty()
+        && (ring.is_empty()
+            || ring.len() < rooms.iter().filter(|room| room.unfit.is_none()).count())
+    {
         ring.push(best(rooms, &ring, 0)?);
     }
     let mut primaries = primaries.to_vec();
     let mut taken = Vec::<&Room>::new();
     for _ in 0..shards {
-        let first = (0..ring.len()).min_by_key(|n| primaries.iter().filter(|key| **key == ring[*n].key).count()).unwrap_or(0);
+        let first = (0..ring.len())
+            .min_by_key(|n| primaries.iter().filter(|key| **key == ring[*n].key).count())
+            .unwrap_or(0);
         primaries.push(ring[first].key.clone());
         taken.extend(ring.iter().cycle().skip(first).take(nodes));
     }
     let mut warnings = if names.is_empty() { passed_over(rooms, &taken) } else { vec![] };
-    if rooms.len() > 1 && ring.iter().map(|room| &room.key).collect::<std::collections::BTreeSet<_>>().len() < 3 {
-        warnings.push("on fewer than three hosts, the loss of one can stop a sharded cluster".into());
-    } else if let Some(most) = ring.iter().map(|room| primaries.iter().filter(|key| **key == room.key).count()).max()
+    if rooms.len() > 1
+        && ring.iter().map(|room| &room.key).collect::<std::collections::BTreeSet<_>>().len() < 3
+    {
+        warnings
+            .push("on fewer than three hosts, the loss of one can stop a sharded cluster".into());
+    } else if let Some(most) =
+        ring.iter().map(|room| primaries.iter().filter(|key| **key == room.key).count()).max()
         && (rooms.len() > 1 && shards > 0 && most > 1 && most * 2 >= primaries.len())
     {
         let count = primaries.len();
@@ -92,13 +119,22 @@ pub fn place_shards(rooms: &[Room], names: &[String], primaries: &[Option<HostId
 }
 
 fn named<'a>(rooms: &'a [Room], name: &str) -> Result<&'a Room> {
-    let is_meant = |room: &&Room| room.name.eq_ignore_ascii_case(name.trim()) || room.key.as_ref().is_some_and(|id| id.as_str() == name);
+    let is_meant = |room: &&Room| {
+        room.name.eq_ignore_ascii_case(name.trim())
+            || room.key.as_ref().is_some_and(|id| id.as_str() == name)
+    };
     let Some(room) = rooms.iter().find(is_meant) else {
         let all: Vec<&str> = rooms.iter().map(|room| room.name.as_str()).collect();
-        return Err(Error::invalid("hosts", format!("there is no host \"{}\"; the hosts are {}", shown(name), all.join(", "))));
+        return Err(Error::invalid(
+            "hosts",
+            format!("there is no host \"{}\"; the hosts are {}", shown(name), all.join(", ")),
+        ));
     };
     match &room.unfit {
-        Some(why) => Err(Error::conflict(ErrorCode::NoHost, format!("host {} cannot take the node: {why}", room.name))),
+        Some(why) => Err(Error::conflict(
+            ErrorCode::NoHost,
+            format!("host {} cannot take the node: {why}", room.name),
+        )),
         None => Ok(room),
     }
 }
@@ -109,11 +145,24 @@ fn best<'a>(rooms: &'a [Room], taken: &[&Room], before: usize) -> Result<&'a Roo
         let on = |some: &[&Room]| some.iter().filter(|other| other.key == room.key).count();
         let in_region = taken.iter().filter(|other| other.region == room.region).count();
         let primaries = if taken.is_empty() { room.primaries } else { 0 };
-        (on(taken), room.is_rented && room.nodes > 0, in_region, on(&taken[before..]) >= room.room_for, primaries, room.nodes)
+        (
+            on(taken),
+            room.is_rented && room.nodes > 0,
+            in_region,
+            on(&taken[before..]) >= room.room_for,
+            primaries,
+            room.nodes,
+        )
     };
     rooms.iter().filter(|room| room.unfit.is_none()).min_by_key(crowding).ok_or_else(|| {
-        let all: Vec<String> = rooms.iter().map(|room| format!("{}: {}", room.name, room.unfit.as_deref().unwrap_or_default())).collect();
-        Error::conflict(ErrorCode::NoHost, format!("no host can take the node ({})", all.join("; ")))
+        let all: Vec<String> = rooms
+            .iter()
+            .map(|room| format!("{}: {}", room.name, room.unfit.as_deref().unwrap_or_default()))
+            .collect();
+        Error::conflict(
+            ErrorCode::NoHost,
+            format!("no host can take the node ({})", all.join("; ")),
+        )
     })
 }
 
@@ -121,7 +170,8 @@ fn best<'a>(rooms: &'a [Room], taken: &[&Room], before: usize) -> Result<&'a Roo
 fn passed_over(rooms: &[Room], taken: &[&Room]) -> Vec<String> {
     let count = |room: &Room| taken.iter().filter(|other| other.key == room.key).count();
     let is_shared = rooms.iter().any(|room| count(room) > 1);
-    let why = |room: &Room| Some(format!("host {} is not used: {}", room.name, room.unfit.as_ref()?));
+    let why =
+        |room: &Room| Some(format!("host {} is not used: {}", room.name, room.unfit.as_ref()?));
     rooms.iter().filter(|room| is_shared && count(room) == 0).filter_map(why).collect()
 }
 
@@ -131,7 +181,9 @@ pub fn shared_hosts(hosts: &[&str]) -> Option<String> {
     let (most, host) = hosts.iter().map(|host| (count(host), host)).max()?;
     match most {
         1 => None,
-        _ if most == hosts.len() => Some("all nodes are on one host; if it fails, the cluster is down".into()),
+        _ if most == hosts.len() => {
+            Some("all nodes are on one host; if it fails, the cluster is down".into())
+        }
         _ => Some(format!("{most} nodes are on host {host}; if it fails, they fail together")),
     }
 }
@@ -141,7 +193,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// `name/region/nodes/primaries`; a `!` in front cannot take the node, a `-` has no memory left, a `$` is rented.
+    /// `name/region/nodes/primaries`; a `!` in front cannot take the node, a `-` has no memory
+    /// left, a `$` is rented.
     fn rooms(text: &str) -> Vec<Room> {
         let room = |text: &str| {
             let parts: Vec<&str> = text.trim_start_matches(['!', '-', '$']).split('/').collect();
@@ -163,7 +216,9 @@ mod tests {
         let named: Vec<String> = named.split_whitespace().map(Into::into).collect();
         match place(&rooms(hosts), &Wish { count, beside: &[], named: &named, together }) {
             Ok(Placement { names, warnings, .. }) => {
-                [names, warnings.into_iter().filter(|w| !w.contains("if it fails")).collect()].concat().join(" ")
+                [names, warnings.into_iter().filter(|w| !w.contains("if it fails")).collect()]
+                    .concat()
+                    .join(" ")
             }
             Err(e) => e.message,
         }
@@ -172,7 +227,10 @@ mod tests {
     #[test]
     fn a_machine_that_was_rented_for_a_node_is_shared_last() {
         let second = |hosts| placed(hosts, 2, "", false).split(' ').nth(1).map(String::from);
-        assert_eq!([second("a/eu $r/us/1 b/eu/5"), second("a/eu $r/us/0 b/eu/5")], [Some("b".into()), Some("r".into())]);
+        assert_eq!(
+            [second("a/eu $r/us/1 b/eu/5"), second("a/eu $r/us/0 b/eu/5")],
+            [Some("b".into()), Some("r".into())]
+        );
     }
 
     #[test]
@@ -196,7 +254,14 @@ mod tests {
 
     #[test]
     fn named_hosts_and_several_primaries() {
-        assert_eq!([placed("a b", 2, "B", false), placed("a b", 2, "b a", false), placed("a/x/3 b", 3, "", true)], ["b b", "b a", "b b b"]);
+        assert_eq!(
+            [
+                placed("a b", 2, "B", false),
+                placed("a b", 2, "b a", false),
+                placed("a/x/3 b", 3, "", true)
+            ],
+            ["b b", "b a", "b b b"]
+        );
         assert_eq!(placed("a b", 1, "c", false), "there is no host \"c\"; the hosts are a, b");
         assert_eq!(placed("a !b", 1, "b", false), "host b cannot take the node: it is drained");
         assert!(placed("a b", 3, "a b", false).contains("one for each"));
@@ -212,7 +277,8 @@ mod tests {
             ("a b c", 4, "a b b c c a a b", "2 of the 4 primaries"),
             ("a b c", 5, "a b b c c a a b b c", ""),
         ] {
-            let Placement { names, warnings, .. } = place_shards(&rooms(hosts), &[], &[], shards, 2).unwrap();
+            let Placement { names, warnings, .. } =
+                place_shards(&rooms(hosts), &[], &[], shards, 2).unwrap();
             assert_eq!(names.join(" "), expected);
             assert!(warnings.concat().contains(warning), "{hosts}: {warnings:?}");
             assert!(warnings.is_empty() == warning.is_empty(), "{hosts}: {warnings:?}");

@@ -1,4 +1,5 @@
-//! Chooses groups or zones for new machines, so that one physical server does not carry two copies of the same data.
+//! Chooses groups or zones for new machines, so that one physical server does not carry two copies
+//! of the same data.
 
 use mainstay_drivers::provider::Spread;
 use mainstay_model::MachineId;
@@ -6,7 +7,8 @@ use mainstay_model::MachineId;
 /// The machines of an order, and those that the provider has in the region already.
 pub struct Order<'a> {
     pub new: &'a [MachineId],
-    /// So many new machines in a row hold the same data: the nodes of a cluster, or of one of its shards.
+    /// So many new machines in a row hold the same data: the nodes of a cluster, or of one of its
+    /// shards.
     pub copies: usize,
     /// The placements of the existing machines that the new ones should be apart from.
     pub peers: &'a [Option<String>],
@@ -27,14 +29,23 @@ fn occurrences(placements: &[Option<String>], name: &str) -> usize {
     placements.iter().filter(|placement| placement.as_deref() == Some(name)).count()
 }
 
-/// A new group is named after its first machine. The copies of a shard are not divided between groups.
+/// A new group is named after its first machine. The copies of a shard are not divided between
+/// groups.
 fn in_groups(size: usize, order: &Order<'_>) -> Vec<Option<String>> {
-    let with_room = order.peers.iter().flatten().filter(|group| occurrences(order.taken, group) + order.new.len() <= size);
+    let with_room = order
+        .peers
+        .iter()
+        .flatten()
+        .filter(|group| occurrences(order.taken, group) + order.new.len() <= size);
     if let Some(group) = with_room.max_by_key(|group| occurrences(order.peers, group)) {
         return vec![Some(group.clone()); order.new.len()];
     }
     let filled = if order.copies > size { size } else { size - size % order.copies };
-    order.new.chunks(filled).flat_map(|machines| vec![Some(machines[0].as_str().to_string()); machines.len()]).collect()
+    order
+        .new
+        .chunks(filled)
+        .flat_map(|machines| vec![Some(machines[0].as_str().to_string()); machines.len()])
+        .collect()
 }
 
 fn in_zones(zones: &[String], order: &Order<'_>) -> Vec<Option<String>> {
@@ -47,7 +58,11 @@ fn in_zones(zones: &[String], order: &Order<'_>) -> Vec<Option<String>> {
 }
 
 /// Whether all machines that should be apart are sure to be. `None` if there is only one.
-pub fn are_apart(spread: &Spread, order: &Order<'_>, placements: &[Option<String>]) -> Option<bool> {
+pub fn are_apart(
+    spread: &Spread,
+    order: &Order<'_>,
+    placements: &[Option<String>],
+) -> Option<bool> {
     let is_apart = |one: &Option<String>, other: &Option<String>| match (spread, one, other) {
         (Spread::Groups(_), Some(one), Some(other)) => one == other,
         (Spread::Zones(_), Some(one), Some(other)) => one != other,
@@ -56,7 +71,9 @@ pub fn are_apart(spread: &Spread, order: &Order<'_>, placements: &[Option<String
     let mut pairs = vec![];
     for copies in placements.chunks(order.copies) {
         for (index, one) in copies.iter().enumerate() {
-            pairs.extend(copies[..index].iter().chain(order.peers).map(|other| is_apart(one, other)));
+            pairs.extend(
+                copies[..index].iter().chain(order.peers).map(|other| is_apart(one, other)),
+            );
         }
     }
     (!pairs.is_empty()).then(|| !pairs.contains(&false))
@@ -73,8 +90,13 @@ pub fn promise(spread: &Spread) -> &'static str {
 /// For the plan, if they may not be.
 pub fn warning(spread: &Spread, provider: &str, region: &str) -> String {
     let why = match spread {
-        Spread::Groups(size) => format!("they are not all in one placement group, which takes {size}"),
-        Spread::Zones(zones) => format!("they are not known to be in different zones, of which {} offer this plan", zones.len()),
+        Spread::Groups(size) => {
+            format!("they are not all in one placement group, which takes {size}")
+        }
+        Spread::Zones(zones) => format!(
+            "they are not known to be in different zones, of which {} offer this plan",
+            zones.len()
+        ),
         Spread::Unsupported => "this provider cannot keep them apart".into(),
     };
     format!(
@@ -86,15 +108,26 @@ pub fn warning(spread: &Spread, provider: &str, region: &str) -> String {
 mod tests {
     use super::*;
 
-    /// One letter for each machine: `-` has no placement, and a new group is the number of its first machine.
-    fn outcome(spread: &Spread, (new, copies): (usize, usize), peers: &str, others: &str) -> (String, Option<bool>) {
-        let read = |text: &str| text.chars().map(|c| (c != '-').then(|| c.to_string())).collect::<Vec<_>>();
+    /// One letter for each machine: `-` has no placement, and a new group is the number of its
+    /// first machine.
+    fn outcome(
+        spread: &Spread,
+        (new, copies): (usize, usize),
+        peers: &str,
+        others: &str,
+    ) -> (String, Option<bool>) {
+        let read = |text: &str| {
+            text.chars().map(|c| (c != '-').then(|| c.to_string())).collect::<Vec<_>>()
+        };
         let new: Vec<MachineId> = (0..new).map(|_| MachineId::new()).collect();
         let taken = read(&format!("{peers}{others}"));
         let peers = read(peers);
         let order = Order { new: &new, copies, peers: &peers, taken: &taken };
         let placements = place(spread, &order);
-        let letter = |placement: &Option<String>| match new.iter().position(|id| placement.as_deref() == Some(id.as_str())) {
+        let letter = |placement: &Option<String>| match new
+            .iter()
+            .position(|id| placement.as_deref() == Some(id.as_str()))
+        {
             Some(index) => index.to_string(),
             None => placement.as_deref().unwrap_or("-").to_string(),
         };
@@ -121,7 +154,11 @@ mod tests {
             (&Spread::Unsupported, (1, 1), "", "-", "-", None),
             (&Spread::Unsupported, (2, 2), "", "", "--", Some(false)),
         ] {
-            assert_eq!(outcome(spread, new, peers, others), (placed.to_string(), apart), "{spread:?} {new:?} beside {peers}");
+            assert_eq!(
+                outcome(spread, new, peers, others),
+                (placed.to_string(), apart),
+                "{spread:?} {new:?} beside {peers}"
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Computes a gateway's tunnel table: the nodes on other hosts that it forwards to, and the hosts that it accepts. It accepts all hosts, as
-//! every host has every endpoint.
+//! Computes a gateway's tunnel table: the nodes on other hosts that it forwards to, and the hosts
+//! that it accepts. It accepts all hosts, as every host has every endpoint.
 
 use mainstay_model::{
     ClusterId,
@@ -13,7 +13,10 @@ use std::{
 
 pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> Tunnels {
     let mut table = Tunnels {
-        listen: host.local_address().filter(|_| hosts.len() > 1).map(|address| (address, TUNNEL_PORT).into()),
+        listen: host
+            .local_address()
+            .filter(|_| hosts.len() > 1)
+            .map(|address| (address, TUNNEL_PORT).into()),
         ..Tunnels::default()
     };
     for node in nodes {
@@ -21,26 +24,49 @@ pub fn table(host: &Host, hosts: &[Host], nodes: &[Node]) -> Tunnels {
         let address = SocketAddr::new(ip, node.address.port);
         let Some(there) = hosts.iter().find(|other| other.key() == node.host) else { continue };
         if there.id == host.id {
-            let from: Vec<_> = hosts.iter().filter(|other| other.id != host.id).map(|other| other.id.clone()).collect();
+            let from: Vec<_> = hosts
+                .iter()
+                .filter(|other| other.id != host.id)
+                .map(|other| other.id.clone())
+                .collect();
             table.near.extend((!from.is_empty()).then_some(NearNode { address, from }));
         } else if let Some(gateway) = gateway(there) {
-            table.far.push(FarNode { cluster: node.cluster.clone(), node: node.id.clone(), address, host: there.id.clone(), gateway });
+            table.far.push(FarNode {
+                cluster: node.cluster.clone(),
+                node: node.id.clone(),
+                address,
+                host: there.id.clone(),
+                gateway,
+            });
         }
     }
     table
 }
 
-/// The nodes of those clusters that have a node on this host and one elsewhere. `engines` has the clusters whose nodes use further
-/// ports.
+/// The nodes of those clusters that have a node on this host and one elsewhere. `engines` has the
+/// clusters whose nodes use further ports.
 pub fn peers(host: &Host, nodes: &[Node], engines: &BTreeMap<ClusterId, String>) -> Vec<Peer> {
-    let with = |is_here: bool| nodes.iter().filter(|n| (n.host == host.key()) == is_here).map(|n| &n.cluster).collect::<BTreeSet<_>>();
+    let with = |is_here: bool| {
+        nodes
+            .iter()
+            .filter(|n| (n.host == host.key()) == is_here)
+            .map(|n| &n.cluster)
+            .collect::<BTreeSet<_>>()
+    };
     let here = with(true);
     let elsewhere = with(false);
     let peer = |node: &Node| {
         let address = SocketAddr::new(node.address.host.parse().ok()?, node.address.port);
-        Some((node.created_at, Peer { engine: engines.get(&node.cluster)?.clone(), node: node.id.clone(), address }))
+        Some((
+            node.created_at,
+            Peer { engine: engines.get(&node.cluster)?.clone(), node: node.id.clone(), address },
+        ))
     };
-    let mut all: Vec<_> = nodes.iter().filter(|n| here.contains(&n.cluster) && elsewhere.contains(&n.cluster)).filter_map(peer).collect();
+    let mut all: Vec<_> = nodes
+        .iter()
+        .filter(|n| here.contains(&n.cluster) && elsewhere.contains(&n.cluster))
+        .filter_map(peer)
+        .collect();
     // The older node keeps a port that two need.
     all.sort_by_key(|(created_at, _)| *created_at);
     all.into_iter().map(|(_, peer)| peer).collect()
@@ -66,7 +92,8 @@ mod tests {
             labels: Default::default(),
             drained: false,
             standby: false,
-            member: (n > 0).then(|| Member { public_key: String::new(), certificate_until: Time(0) }),
+            member: (n > 0)
+                .then(|| Member { public_key: String::new(), certificate_until: Time(0) }),
             to_fence: vec![],
             joined_at: Time(0),
         }
@@ -75,7 +102,16 @@ mod tests {
     fn node(cluster: &ClusterId, host: &Host, port: u16) -> Node {
         let id = NodeId::new();
         let address = SocketAddress { host: "127.64.0.2".into(), port };
-        Node { id, cluster: cluster.clone(), name: String::new(), number: 1, host: host.key(), address, phase: None, created_at: Time(0) }
+        Node {
+            id,
+            cluster: cluster.clone(),
+            name: String::new(),
+            number: 1,
+            host: host.key(),
+            address,
+            phase: None,
+            created_at: Time(0),
+        }
     }
 
     #[test]
@@ -84,10 +120,21 @@ mod tests {
         let shop = ClusterId::new();
         let nodes = [node(&shop, &hosts[1], 1), node(&shop, &hosts[0], 2)];
         let tables = hosts.each_ref().map(|host| table(host, &hosts, &nodes));
-        let far = tables.each_ref().map(|table| table.far.iter().map(|far| far.address.port()).collect::<Vec<_>>());
+        let far = tables
+            .each_ref()
+            .map(|table| table.far.iter().map(|far| far.address.port()).collect::<Vec<_>>());
         assert_eq!(far, [vec![1], vec![2], vec![1, 2]]);
-        let from = tables.each_ref().map(|table| table.near.iter().flat_map(|near| &near.from).collect::<Vec<_>>());
-        assert_eq!(from, [vec![&hosts[1].id, &hosts[2].id], vec![&hosts[0].id, &hosts[2].id], vec![]]);
-        assert_eq!(table(&hosts[0], &hosts[..1], &nodes[1..]), Tunnels::default(), "a host that is alone opens nothing");
+        let from = tables
+            .each_ref()
+            .map(|table| table.near.iter().flat_map(|near| &near.from).collect::<Vec<_>>());
+        assert_eq!(
+            from,
+            [vec![&hosts[1].id, &hosts[2].id], vec![&hosts[0].id, &hosts[2].id], vec![]]
+        );
+        assert_eq!(
+            table(&hosts[0], &hosts[..1], &nodes[1..]),
+            Tunnels::default(),
+            "a host that is alone opens nothing"
+        );
     }
 }

@@ -15,8 +15,8 @@ pub struct Event {
     /// `operation`, `alert` or `node`.
     pub noun: &'static str,
     pub kind: String,
-    /// Of an operation, its status. An alert is `open`, or `raised` if it is over, and its end is `cleared`. A crash is
-    /// `recovered`.
+    /// Of an operation, its status. An alert is `open`, or `raised` if it is over, and its end is
+    /// `cleared`. A crash is `recovered`.
     pub status: String,
     /// The duration of an operation that has ended.
     pub seconds: Option<f64>,
@@ -29,7 +29,12 @@ pub const KILLED: &str = "engineKilled";
 pub const OUT_OF_MEMORY: &str = "engineOutOfMemory";
 
 /// The latest events, newest first. Child operations are left out.
-pub fn latest(operations: &[View], alerts: &[Alert], crashes: &[AuditEntry], most: usize) -> Vec<Event> {
+pub fn latest(
+    operations: &[View],
+    alerts: &[Alert],
+    crashes: &[AuditEntry],
+    most: usize,
+) -> Vec<Event> {
     let is_part = |o: &View| operations.iter().any(|whole| o.parent.as_ref() == Some(&whole.id));
     let mut all: Vec<Event> = operations.iter().filter(|o| !is_part(o)).map(of_operation).collect();
     all.extend(alerts.iter().flat_map(of_alert));
@@ -40,7 +45,10 @@ pub fn latest(operations: &[View], alerts: &[Alert], crashes: &[AuditEntry], mos
 }
 
 fn of_operation(o: &View) -> Event {
-    let status = serde_json::to_value(o.status).ok().and_then(|v| v.as_str().map(String::from)).unwrap_or_default();
+    let status = serde_json::to_value(o.status)
+        .ok()
+        .and_then(|v| v.as_str().map(String::from))
+        .unwrap_or_default();
     let seconds = o.finished_at.map(|end| end.seconds_since(o.created_at));
     let took = seconds.map(|s| format!(" in {s:.0} s")).unwrap_or_default();
     let state = match o.status {
@@ -49,11 +57,22 @@ fn of_operation(o: &View) -> Event {
         Status::Unwinding => "is being rolled back".into(),
         _ => format!("is {status}"),
     };
-    let sentence = o.failure().or_else(|| named_result(o)).unwrap_or_else(|| format!("{} {state}", operation_title(&o.kind)));
-    Event { at: o.finished_at.unwrap_or(o.created_at), noun: "operation", kind: o.kind.clone(), status, seconds, sentence }
+    let sentence = o
+        .failure()
+        .or_else(|| named_result(o))
+        .unwrap_or_else(|| format!("{} {state}", operation_title(&o.kind)));
+    Event {
+        at: o.finished_at.unwrap_or(o.created_at),
+        noun: "operation",
+        kind: o.kind.clone(),
+        status,
+        seconds,
+        sentence,
+    }
 }
 
-/// What happened to a user, a database or an extension. Only an operation that has succeeded has a result.
+/// What happened to a user, a database or an extension. Only an operation that has succeeded has a
+/// result.
 fn named_result(o: &View) -> Option<String> {
     match o.kind.as_str() {
         "set_db_user" => {
@@ -88,15 +107,30 @@ fn of_alert(a: &Alert) -> impl Iterator<Item = Event> {
         Event { at, noun: "alert", kind, status: status.into(), seconds: None, sentence }
     };
     let is_over = a.cleared_at.is_some();
-    let raised = event(a.raised_at, if is_over { "raised" } else { "open" }, a.condition.sentence.clone());
-    let cleared = a.cleared_at.map(|at| event(at, "cleared", format!("alert resolved: {}", a.condition.sentence)));
+    let raised =
+        event(a.raised_at, if is_over { "raised" } else { "open" }, a.condition.sentence.clone());
+    let cleared = a
+        .cleared_at
+        .map(|at| event(at, "cleared", format!("alert resolved: {}", a.condition.sentence)));
     std::iter::once(raised).chain(cleared)
 }
 
 fn of_crash(entry: &AuditEntry) -> Event {
-    let sentence = entry.detail["message"].as_str().unwrap_or("a node crashed and is running again").into();
-    let (kind, status) = if [KILLED, OUT_OF_MEMORY].contains(&entry.action.as_str()) { ("kill", "killed") } else { ("crash", "recovered") };
-    Event { at: entry.at, noun: "node", kind: kind.into(), status: status.into(), seconds: None, sentence }
+    let sentence =
+        entry.detail["message"].as_str().unwrap_or("a node crashed and is running again").into();
+    let (kind, status) = if [KILLED, OUT_OF_MEMORY].contains(&entry.action.as_str()) {
+        ("kill", "killed")
+    } else {
+        ("crash", "recovered")
+    };
+    Event {
+        at: entry.at,
+        noun: "node",
+        kind: kind.into(),
+        status: status.into(),
+        seconds: None,
+        sentence,
+    }
 }
 
 #[cfg(test)]
@@ -104,15 +138,20 @@ mod tests {
     use super::*;
     use serde_json::json;
     use {
-        mainstay_model::AuditId, mainstay_model::AuditResult, mainstay_model::ClusterId, mainstay_model::OperationId,
-        mainstay_model::ProjectId, mainstay_model::alert::AlertKind,
+        mainstay_model::AuditId, mainstay_model::AuditResult, mainstay_model::ClusterId,
+        mainstay_model::OperationId, mainstay_model::ProjectId, mainstay_model::alert::AlertKind,
     };
 
     fn at(seconds: i64) -> Time {
         Time::from_micros(0).plus_seconds(seconds)
     }
 
-    fn operation(kind: &str, parent: Option<&View>, status: Status, (from, to): (i64, Option<i64>)) -> View {
+    fn operation(
+        kind: &str,
+        parent: Option<&View>,
+        status: Status,
+        (from, to): (i64, Option<i64>),
+    ) -> View {
         View {
             facts: Default::default(),
             id: OperationId::new(),
@@ -128,7 +167,8 @@ mod tests {
             requested_by: String::new(),
             created_at: at(from),
             finished_at: to.map(at),
-            error: (status == Status::Failed).then(|| mainstay_model::Error::failed("x".into(), "no space")),
+            error: (status == Status::Failed)
+                .then(|| mainstay_model::Error::failed("x".into(), "no space")),
             output: json!(null),
             steps: vec![],
             point_of_no_return_passed: false,
@@ -138,7 +178,8 @@ mod tests {
     #[test]
     fn an_event_names_the_database_user() {
         let output = json!({ "cluster": ClusterId::new(), "user": "web", "change": "create", "restart_needed": false });
-        let created = View { output, ..operation("set_db_user", None, Status::Succeeded, (0, Some(1))) };
+        let created =
+            View { output, ..operation("set_db_user", None, Status::Succeeded, (0, Some(1))) };
         assert_eq!(of_operation(&created).sentence, "database user web was created");
         let cancelled = operation("back_up", None, Status::Cancelled, (0, Some(1)));
         assert_eq!(of_operation(&cancelled).sentence, "backup was cancelled");
@@ -168,7 +209,12 @@ mod tests {
             detail: json!({ "message": "shop-1 was terminated by signal 9" }),
         };
         let operations = [failed, safety, restore];
-        let all = latest(&operations, &[serde_json::from_value(alert).unwrap()], std::slice::from_ref(&crash), 10);
+        let all = latest(
+            &operations,
+            &[serde_json::from_value(alert).unwrap()],
+            std::slice::from_ref(&crash),
+            10,
+        );
         let said: Vec<&str> = all.iter().map(|e| e.sentence.as_str()).collect();
         assert_eq!(
             said,

@@ -1,5 +1,5 @@
-//! Delays alerts: a problem must last before it is an alert, and must stay away before the alert ends. So a problem
-//! that comes and goes causes one alert or none.
+//! Delays alerts: a problem must last before it is an alert, and must stay away before the alert
+//! ends. So a problem that comes and goes causes one alert or none.
 
 use mainstay_model::{Time, alert::AlertKind};
 use std::collections::HashMap;
@@ -31,8 +31,8 @@ struct Trouble {
 pub struct Pending(HashMap<AlertKind, HashMap<String, Trouble>>);
 
 impl Pending {
-    /// Records the current state. Returns since when the problem lasts if there should be an alert. `bad` is `None` if
-    /// the state is unknown; `open` is when the open alert was raised.
+    /// Records the current state. Returns since when the problem lasts if there should be an alert.
+    /// `bad` is `None` if the state is unknown; `open` is when the open alert was raised.
     pub fn lasts(
         &mut self,
         (kind, object): (AlertKind, &str),
@@ -42,14 +42,27 @@ impl Pending {
         now: Time,
     ) -> Option<Time> {
         // After a restart, only the open alert is known.
-        let before =
-            self.0.get(&kind).and_then(|troubles| troubles.get(object)).copied().or(open.map(|since| Trouble { since, seen: now }));
-        let recent = |t: &Trouble, seconds: f64| (0.0..=seconds).contains(&now.seconds_since(t.seen));
+        let before = self
+            .0
+            .get(&kind)
+            .and_then(|troubles| troubles.get(object))
+            .copied()
+            .or(open.map(|since| Trouble { since, seen: now }));
+        let recent =
+            |t: &Trouble, seconds: f64| (0.0..=seconds).contains(&now.seconds_since(t.seen));
         let trouble = match (bad, before) {
             (None, before) => return open.map(|raised| before.map_or(raised, |t| t.since)),
-            (Some(true), Some(t)) if open.is_some() || recent(&t, delays.pause.max(LONGEST_GAP)) => Trouble { seen: now, ..t },
+            (Some(true), Some(t))
+                if open.is_some() || recent(&t, delays.pause.max(LONGEST_GAP)) =>
+            {
+                Trouble { seen: now, ..t }
+            }
             (Some(true), _) => Trouble { since: now, seen: now },
-            (Some(false), Some(t)) if recent(&t, if open.is_some() { delays.clear } else { delays.pause }) => t,
+            (Some(false), Some(t))
+                if recent(&t, if open.is_some() { delays.clear } else { delays.pause }) =>
+            {
+                t
+            }
             (Some(false), None) => return None,
             (Some(false), Some(_)) => {
                 self.0.entry(kind).or_default().remove(object);
@@ -123,7 +136,15 @@ mod tests {
     fn a_restart_of_mainstay_neither_ends_nor_repeats_an_alert() {
         let raised = Time::from_micros(0);
         let mut fresh = Pending::default();
-        let mut look = |seconds, bad| fresh.lasts((AlertKind::NodeDown, "n"), bad, DELAYS, Some(raised), raised.plus_seconds(seconds));
+        let mut look = |seconds, bad| {
+            fresh.lasts(
+                (AlertKind::NodeDown, "n"),
+                bad,
+                DELAYS,
+                Some(raised),
+                raised.plus_seconds(seconds),
+            )
+        };
         assert_eq!(look(100, None), Some(raised));
         assert_eq!(look(105, Some(false)), Some(raised), "it has not been good for long enough");
         assert_eq!(look(110, Some(true)), Some(raised));
@@ -134,8 +155,15 @@ mod tests {
     #[test]
     fn a_clock_that_is_set_back_begins_anew() {
         let mut pending = Pending::default();
-        let mut look =
-            |seconds, bad| pending.lasts((AlertKind::NodeDown, "n"), Some(bad), DELAYS, None, Time::from_micros(0).plus_seconds(seconds));
+        let mut look = |seconds, bad| {
+            pending.lasts(
+                (AlertKind::NodeDown, "n"),
+                Some(bad),
+                DELAYS,
+                None,
+                Time::from_micros(0).plus_seconds(seconds),
+            )
+        };
         assert_eq!(look(1000, true), None);
         assert_eq!((look(10, true), look(35, true)), (None, None));
         assert!(look(40, true).is_some());

@@ -14,7 +14,12 @@ pub struct Certificate {
 }
 
 /// Raised from `days` before the end.
-pub fn expiring(certificate: &Certificate, project: &ProjectId, days: u64, now: Time) -> Option<Condition> {
+pub fn expiring(
+    certificate: &Certificate,
+    project: &ProjectId,
+    days: u64,
+    now: Time,
+) -> Option<Condition> {
     let until = certificate.until;
     if now.plus_days(days.cast_signed()) < until {
         return None;
@@ -48,12 +53,20 @@ mod tests {
     fn two_weeks_before_its_end() {
         let until = Time::parse("2026-11-30T00:00:00Z").unwrap();
         let certificate = Certificate { until, file: Some("/etc/tls/cert.pem".into()) };
-        let said = |days: i64| expiring(&certificate, &ProjectId::new(), 14, until.plus_days(-days)).map(|c| c.sentence);
+        let said = |days: i64| {
+            expiring(&certificate, &ProjectId::new(), 14, until.plus_days(-days))
+                .map(|c| c.sentence)
+        };
         assert_eq!(said(15), None);
         assert!(said(14).unwrap().contains("expires at 2026-11-30"));
         assert!(said(0).unwrap().contains("expired"));
         assert!(said(1).unwrap().contains("/etc/tls/cert.pem"));
         let own = Certificate { file: None, ..certificate.clone() };
-        assert!(expiring(&own, &ProjectId::new(), 14, until).unwrap().sentence.contains("create a new one"));
+        assert!(
+            expiring(&own, &ProjectId::new(), 14, until)
+                .unwrap()
+                .sentence
+                .contains("create a new one")
+        );
     }
 }

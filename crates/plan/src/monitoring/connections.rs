@@ -17,7 +17,11 @@ pub type HostConnections = (String, ConnectionReport);
 
 /// By the address of the node, and the address that the node sees as that of its client.
 pub fn session_clients(reports: &[HostConnections]) -> HashMap<(String, String), SessionClient> {
-    let tunnels: HashMap<_, _> = reports.iter().flat_map(|(_, report)| &report.tunnels).map(|end| (end.id, end.from)).collect();
+    let tunnels: HashMap<_, _> = reports
+        .iter()
+        .flat_map(|(_, report)| &report.tunnels)
+        .map(|end| (end.id, end.from))
+        .collect();
     let mut clients = HashMap::new();
     for (host, report) in reports {
         for open in &report.open {
@@ -26,7 +30,12 @@ pub fn session_clients(reports: &[HostConnections]) -> HashMap<(String, String),
                 NodeLink::Tunnel(id) => tunnels.get(&id).copied(),
             };
             let Some(peer) = peer else { continue };
-            let client = SessionClient { address: open.client, tls: open.tls, endpoint: open.endpoint, host: host.clone() };
+            let client = SessionClient {
+                address: open.client,
+                tls: open.tls,
+                endpoint: open.endpoint,
+                host: host.clone(),
+            };
             clients.insert((open.node.to_string(), peer.to_string()), client);
         }
     }
@@ -38,10 +47,13 @@ pub fn plain_text_clients(reports: &[HostConnections], now: Time) -> Vec<PlainTe
     let mut clients: BTreeMap<IpAddr, PlainTextClient> = BTreeMap::new();
     let new = |address| PlainTextClient { address, open: 0, last_at: None };
     for (_, report) in reports {
-        for address in report.open.iter().filter(|open| open.tls == Some(false)).filter_map(|open| open.client) {
+        for address in
+            report.open.iter().filter(|open| open.tls == Some(false)).filter_map(|open| open.client)
+        {
             clients.entry(address).or_insert(new(address)).open += 1;
         }
-        for entry in report.log.iter().filter(|entry| entry.last_at >= now.plus_days(-RECENT_DAYS)) {
+        for entry in report.log.iter().filter(|entry| entry.last_at >= now.plus_days(-RECENT_DAYS))
+        {
             let attempt = entry.attempt;
             if attempt.outcome == ConnectionOutcome::Accepted && attempt.tls == Some(false) {
                 let client = clients.entry(attempt.address).or_insert(new(attempt.address));
@@ -59,7 +71,9 @@ mod tests {
     use super::*;
     use mainstay_model::{
         cluster::SocketAddress,
-        connection::{ConnectionAttempt, EndpointKind, LoggedConnections, OpenConnection, TunnelEnd},
+        connection::{
+            ConnectionAttempt, EndpointKind, LoggedConnections, OpenConnection, TunnelEnd,
+        },
     };
 
     const NODE: &str = "127.64.0.1:5432";
@@ -67,27 +81,55 @@ mod tests {
 
     fn open(client: Option<&str>, tls: Option<bool>, link: NodeLink) -> OpenConnection {
         let node = SocketAddress { host: "127.64.0.1".into(), port: 5432 };
-        OpenConnection { client: client.map(|address| address.parse().unwrap()), tls, endpoint: EndpointKind::ReadWrite, node, link }
+        OpenConnection {
+            client: client.map(|address| address.parse().unwrap()),
+            tls,
+            endpoint: EndpointKind::ReadWrite,
+            node,
+            link,
+        }
     }
 
     fn local(port: u16) -> NodeLink {
         NodeLink::Local(([127, 0, 0, 1], port).into())
     }
 
-    fn logged(address: &str, tls: bool, outcome: ConnectionOutcome, days_ago: i64) -> LoggedConnections {
-        let attempt = ConnectionAttempt { address: address.parse().unwrap(), endpoint: EndpointKind::ReadWrite, tls: Some(tls), outcome };
-        LoggedConnections { attempt, first_at: NOW.plus_days(-days_ago), last_at: NOW.plus_days(-days_ago), count: 1 }
+    fn logged(
+        address: &str,
+        tls: bool,
+        outcome: ConnectionOutcome,
+        days_ago: i64,
+    ) -> LoggedConnections {
+        let attempt = ConnectionAttempt {
+            address: address.parse().unwrap(),
+            endpoint: EndpointKind::ReadWrite,
+            tls: Some(tls),
+            outcome,
+        };
+        LoggedConnections {
+            attempt,
+            first_at: NOW.plus_days(-days_ago),
+            last_at: NOW.plus_days(-days_ago),
+            count: 1,
+        }
     }
 
     #[test]
     fn a_session_is_traced_through_the_gateway_of_another_host() {
         let near = ConnectionReport {
             open: vec![open(Some("10.0.0.1"), Some(true), local(1)), open(None, None, local(2))],
-            tunnels: vec![TunnelEnd { id: [7; 16], node: NODE.parse().unwrap(), from: ([127, 0, 0, 1], 3).into() }],
+            tunnels: vec![TunnelEnd {
+                id: [7; 16],
+                node: NODE.parse().unwrap(),
+                from: ([127, 0, 0, 1], 3).into(),
+            }],
             ..ConnectionReport::default()
         };
         let through = |id| open(Some("10.0.0.2"), Some(false), NodeLink::Tunnel(id));
-        let far = ConnectionReport { open: vec![through([7; 16]), through([8; 16])], ..ConnectionReport::default() };
+        let far = ConnectionReport {
+            open: vec![through([7; 16]), through([8; 16])],
+            ..ConnectionReport::default()
+        };
         let clients = session_clients(&[("near".into(), near), ("far".into(), far)]);
         let at = |port: u16| {
             let client = &clients[&(NODE.to_string(), format!("127.0.0.1:{port}"))];
@@ -117,8 +159,18 @@ mod tests {
             ],
             ..ConnectionReport::default()
         };
-        let found = plain_text_clients(&[("one".into(), report.clone()), ("two".into(), report)], NOW);
-        let found: Vec<_> = found.iter().map(|client| (client.address.to_string(), client.open, client.last_at)).collect();
-        assert_eq!(found, [("10.0.0.9".to_string(), 2, None), ("10.0.0.2".to_string(), 0, Some(NOW.plus_days(-1)))]);
+        let found =
+            plain_text_clients(&[("one".into(), report.clone()), ("two".into(), report)], NOW);
+        let found: Vec<_> = found
+            .iter()
+            .map(|client| (client.address.to_string(), client.open, client.last_at))
+            .collect();
+        assert_eq!(
+            found,
+            [
+                ("10.0.0.9".to_string(), 2, None),
+                ("10.0.0.2".to_string(), 0, Some(NOW.plus_days(-1)))
+            ]
+        );
     }
 }

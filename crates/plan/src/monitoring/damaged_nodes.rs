@@ -1,4 +1,5 @@
-//! Alerts about nodes whose server has read a damaged page. Damage that a backup finds is an alert of the cluster.
+//! Alerts about nodes whose server has read a damaged page. Damage that a backup finds is an alert
+//! of the cluster.
 
 use crate::monitoring::health::{ClusterHealth, NodeHealth};
 use mainstay_model::alert::{Alert, AlertKind, Condition};
@@ -8,14 +9,22 @@ pub fn decides(condition: &Condition) -> bool {
     condition.kind == AlertKind::DataDamaged && condition.object_kind == "node"
 }
 
-/// A page that is no longer read may still be damaged, so an alert ends only after a user has acknowledged it.
+/// A page that is no longer read may still be damaged, so an alert ends only after a user has
+/// acknowledged it.
 pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<Condition> {
     let of_node = |node: &NodeHealth| {
         let report = node.seen.health.report.as_ref();
         if let Some(damage) = report.and_then(|report| report.damage.as_ref()) {
-            return Some(Condition::of_node(&health.cluster, &node.node, AlertKind::DataDamaged, sentence(health, node, damage)));
+            return Some(Condition::of_node(
+                &health.cluster,
+                &node.node,
+                AlertKind::DataDamaged,
+                sentence(health, node, damage),
+            ));
         }
-        let alert = open.iter().find(|alert| alert.condition.is(AlertKind::DataDamaged, node.node.id.as_str()))?;
+        let alert = open
+            .iter()
+            .find(|alert| alert.condition.is(AlertKind::DataDamaged, node.node.id.as_str()))?;
         (report.is_none() || alert.acknowledged_at.is_none()).then(|| alert.condition.clone())
     };
     health.nodes.iter().filter_map(of_node).collect()
@@ -24,11 +33,17 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert]) -> Vec<Condition> {
 fn sentence(health: &ClusterHealth, node: &NodeHealth, damage: &str) -> String {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
-    let resync = format!("rebuild this node with `mainstay cluster resync {cluster} --node {name}`");
+    let resync =
+        format!("rebuild this node with `mainstay cluster resync {cluster} --node {name}`");
     let advice = if health.nodes.len() == 1 {
-        "Restore the last good backup as a new cluster, and copy the damaged table from there".into()
-    } else if health.cluster.primary_of(&node.node.id) == Some(&node.node.id) && !health.cluster.is_multi_primary() {
-        format!("A replica has its own pages, so do not rebuild one now: promote one with `mainstay node promote`, then {resync}")
+        "Restore the last good backup as a new cluster, and copy the damaged table from there"
+            .into()
+    } else if health.cluster.primary_of(&node.node.id) == Some(&node.node.id)
+        && !health.cluster.is_multi_primary()
+    {
+        format!(
+            "A replica has its own pages, so do not rebuild one now: promote one with `mainstay node promote`, then {resync}"
+        )
     } else {
         format!("The other nodes have their own pages, so {resync}")
     };
@@ -49,9 +64,15 @@ mod tests {
 
     #[test]
     fn damage_stays_an_alert_until_it_is_acknowledged_and_no_longer_read() {
-        let report = |damage: Option<&str>| Some(Box::new(HealthReport { damage: damage.map(Into::into), ..HealthReport::default() }));
+        let report = |damage: Option<&str>| {
+            Some(Box::new(HealthReport {
+                damage: damage.map(Into::into),
+                ..HealthReport::default()
+            }))
+        };
         let nodes = vec![node(NodeRole::Primary, None, EngineState::Ready)];
-        let mut health = ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false };
+        let mut health =
+            ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false };
         assert_eq!(conditions(&health, &[]), []);
         health.nodes[0].seen.health.report = report(Some("database shop"));
         let alert = raised_at(conditions(&health, &[]).remove(0), at(0));
@@ -65,7 +86,12 @@ mod tests {
         ] {
             health.nodes[0].seen.health.report = reported;
             let open = [Alert { acknowledged_at, ..alert.clone() }];
-            assert_eq!(conditions(&health, &open).len(), usize::from(stays), "{:?} {acknowledged_at:?}", health.nodes[0].seen.health);
+            assert_eq!(
+                conditions(&health, &open).len(),
+                usize::from(stays),
+                "{:?} {acknowledged_at:?}",
+                health.nodes[0].seen.health
+            );
         }
     }
 }

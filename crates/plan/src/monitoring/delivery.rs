@@ -1,7 +1,7 @@
 //! Decides when a notification that could not be delivered is sent again, and when it is given up.
 //!
-//! A server that refuses a notification will refuse it again, so the next ones must not wait long for it. If the server
-//! does not respond, they would all fail: they wait, in order.
+//! A server that refuses a notification will refuse it again, so the next ones must not wait long
+//! for it. If the server does not respond, they would all fail: they wait, in order.
 
 use mainstay_model::{Time, notice::Notice};
 
@@ -20,7 +20,8 @@ pub enum Next {
     GiveUp,
 }
 
-/// `tries` counts the attempts for this notification, `failures` the failures in a row for the notifier.
+/// `tries` counts the attempts for this notification, `failures` the failures in a row for the
+/// notifier.
 pub fn after_failure(notice: &Notice, tries: u32, failures: u32, passes: bool, now: Time) -> Next {
     let old = now.seconds_since(notice.at) >= PATIENCE_SECONDS;
     if if passes { old } else { tries >= REFUSALS } {
@@ -70,7 +71,8 @@ mod tests {
     #[test]
     fn a_refused_message_soon_makes_way() {
         let n = notice();
-        let gives_up = |tries, failures| after_failure(&n, tries, failures, false, THEN) == Next::GiveUp;
+        let gives_up =
+            |tries, failures| after_failure(&n, tries, failures, false, THEN) == Next::GiveUp;
         assert!(!gives_up(4, 4));
         assert!(gives_up(5, 5));
         assert!(!gives_up(1, 100));

@@ -9,13 +9,15 @@ use mainstay_model::{
 use mainstay_rpc::verbs::Disk;
 
 /// The alerts that [`conditions`] decides about, worst first.
-pub const KINDS: [AlertKind; 3] = [AlertKind::DiskFull, AlertKind::DiskCritical, AlertKind::DiskFilling];
+pub const KINDS: [AlertKind; 3] =
+    [AlertKind::DiskFull, AlertKind::DiskCritical, AlertKind::DiskFilling];
 
 /// PostgreSQL needs this much to create its next WAL file.
 const FULL_BYTES: u64 = 16 << 20;
 /// An alert ends when the disk is this far below the threshold.
 const MARGIN_PERCENT: f64 = 2.0;
-/// Steady growth raises an alert if it fills the disk within these days. The alert ends at twice as many.
+/// Steady growth raises an alert if it fills the disk within these days. The alert ends at twice as
+/// many.
 const FORECAST_DAYS: f64 = 3.0;
 
 /// The clusters and storages of a project on a disk.
@@ -31,9 +33,19 @@ pub struct Tenant {
 
 impl Tenant {
     /// Finds or adds the project's entry, and lowers its thresholds to these.
-    pub fn among<'a>(all: &'a mut Vec<Tenant>, project: &ProjectId, held: &Thresholds) -> &'a mut Tenant {
+    pub fn among<'a>(
+        all: &'a mut Vec<Tenant>,
+        project: &ProjectId,
+        held: &Thresholds,
+    ) -> &'a mut Tenant {
         let at = all.iter().position(|t| &t.project == project).unwrap_or_else(|| {
-            all.push(Tenant { project: project.clone(), clusters: vec![], storages: vec![], first: 100, second: 100 });
+            all.push(Tenant {
+                project: project.clone(),
+                clusters: vec![],
+                storages: vec![],
+                first: 100,
+                second: 100,
+            });
             all.len() - 1
         });
         let tenant = &mut all[at];
@@ -55,7 +67,11 @@ pub struct DiskUsage {
 
 /// Percentage of the space that users other than root can write to.
 pub fn percent(disk: &Disk) -> f64 {
-    if disk.total_bytes == 0 { 0.0 } else { (1.0 - disk.free_bytes as f64 / disk.total_bytes as f64) * 100.0 }
+    if disk.total_bytes == 0 {
+        0.0
+    } else {
+        (1.0 - disk.free_bytes as f64 / disk.total_bytes as f64) * 100.0
+    }
 }
 
 pub fn is_full(disk: &Disk) -> bool {
@@ -63,22 +79,34 @@ pub fn is_full(disk: &Disk) -> bool {
 }
 
 pub fn full(disk: &Disk) -> String {
-    format!("the disk {} is full; databases on it refuse writes or stop{}", disk.path.display(), way_out(disk))
+    format!(
+        "the disk {} is full; databases on it refuse writes or stop{}",
+        disk.path.display(),
+        way_out(disk)
+    )
 }
 
 fn way_out(disk: &Disk) -> String {
     let reserve = match disk.reserve_bytes {
         0 => String::new(),
-        kept => format!("`mainstay disk release` frees {} of reserved space; then ", amount::about(kept)),
+        kept => format!(
+            "`mainstay disk release` frees {} of reserved space; then ",
+            amount::about(kept)
+        ),
     };
     format!(": {reserve}delete data or backups on it, or enlarge the disk")
 }
 
-/// One alert for each project and disk: the worst one. `is_open` tells which alerts are open, as these end at a lower
-/// value than they start.
-pub fn conditions(disks: &[DiskUsage], is_open: impl Fn(AlertKind, &str) -> bool) -> Vec<Condition> {
+/// One alert for each project and disk: the worst one. `is_open` tells which alerts are open, as
+/// these end at a lower value than they start.
+pub fn conditions(
+    disks: &[DiskUsage],
+    is_open: impl Fn(AlertKind, &str) -> bool,
+) -> Vec<Condition> {
     let mut all = vec![];
-    for (usage, tenant) in disks.iter().flat_map(|usage| usage.tenants.iter().map(move |t| (usage, t))) {
+    for (usage, tenant) in
+        disks.iter().flat_map(|usage| usage.tenants.iter().map(move |t| (usage, t)))
+    {
         let object = format!("{}:{}", tenant.project, usage.disk.path.display());
         let mut is_worse = false;
         for kind in KINDS {
@@ -104,7 +132,9 @@ fn reaches(kind: AlertKind, usage: &DiskUsage, tenant: &Tenant, open: bool) -> b
 }
 
 fn is_full_soon(usage: &DiskUsage, open: bool) -> bool {
-    usage.steady_days_to_full.is_some_and(|days| days <= if open { 2.0 * FORECAST_DAYS } else { FORECAST_DAYS })
+    usage
+        .steady_days_to_full
+        .is_some_and(|days| days <= if open { 2.0 * FORECAST_DAYS } else { FORECAST_DAYS })
 }
 
 fn condition(kind: AlertKind, usage: &DiskUsage, tenant: &Tenant, object: String) -> Condition {
@@ -120,8 +150,13 @@ fn condition(kind: AlertKind, usage: &DiskUsage, tenant: &Tenant, object: String
             tenant.second,
             way_out(&usage.disk)
         ),
-        _ if is_forecast => format!("the disk {path} has grown for hours{left}; `mainstay disk list` shows what uses the space. {there}"),
-        _ => format!("the disk {path} is more than {} % full{left}; `mainstay disk list` shows what uses the space. {there}", tenant.first),
+        _ if is_forecast => format!(
+            "the disk {path} has grown for hours{left}; `mainstay disk list` shows what uses the space. {there}"
+        ),
+        _ => format!(
+            "the disk {path} is more than {} % full{left}; `mainstay disk list` shows what uses the space. {there}",
+            tenant.first
+        ),
     };
     Condition {
         project: tenant.project.clone(),
@@ -154,7 +189,8 @@ fn what_is_there(tenant: &Tenant) -> String {
         more => Some(format!("the {what}s {}", more.join(", "))),
     };
     let storages: Vec<&str> = tenant.storages.iter().map(String::as_str).collect();
-    let all: Vec<String> = named("cluster", &clusters).into_iter().chain(named("storage", &storages)).collect();
+    let all: Vec<String> =
+        named("cluster", &clusters).into_iter().chain(named("storage", &storages)).collect();
     format!("On it: {}", all.join(" and "))
 }
 
@@ -168,7 +204,14 @@ mod tests {
         let mut held = Thresholds::default();
         thresholds.iter().for_each(|(name, value)| held.set(name, Some(*value)).unwrap());
         let free_bytes = ((100.0 - used_percent) * GIB as f64) as u64;
-        let disk = Disk { path: "/srv".into(), total_bytes: 100 * GIB, free_bytes, nodes: vec![], places: vec![], reserve_bytes: GIB };
+        let disk = Disk {
+            path: "/srv".into(),
+            total_bytes: 100 * GIB,
+            free_bytes,
+            nodes: vec![],
+            places: vec![],
+            reserve_bytes: GIB,
+        };
         let mut tenants = vec![];
         let shop = (ClusterId::new(), "shop".to_string());
         Tenant::among(&mut tenants, &ProjectId::new(), &held).clusters.push(shop);
@@ -209,7 +252,11 @@ mod tests {
         assert_eq!(kinds(growing(6.1), &filling), []);
         assert_eq!(kinds(DiskUsage { days_to_full: Some(0.1), ..usage(40.0, &[]) }, &[]), []);
         let sentence = conditions(&[growing(2.0)], |_, _| false).remove(0).sentence;
-        assert!(sentence.starts_with("the disk /srv has grown for hours, and will be full in about 2 days"), "{sentence}");
+        assert!(
+            sentence
+                .starts_with("the disk /srv has grown for hours, and will be full in about 2 days"),
+            "{sentence}"
+        );
     }
 
     #[test]
@@ -223,7 +270,10 @@ mod tests {
     fn it_says_which_disk_how_long_and_what_to_type() {
         let said = |usage: DiskUsage| conditions(&[usage], |_, _| false).remove(0).sentence;
         let soon = said(DiskUsage { days_to_full: Some(2.6), ..usage(81.0, &[]) });
-        assert!(soon.contains("/srv is more than 80 % full, and will be full in about 3 days"), "{soon}");
+        assert!(
+            soon.contains("/srv is more than 80 % full, and will be full in about 3 days"),
+            "{soon}"
+        );
         assert!(soon.ends_with("On it: the cluster shop"), "{soon}");
         assert!(said(usage(100.0, &[])).contains("/srv is full"));
         assert!(said(usage(100.0, &[])).contains("`mainstay disk release` frees 1GB"));

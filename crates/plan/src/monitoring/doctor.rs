@@ -1,4 +1,5 @@
-//! Production readiness (`mainstay doctor`): runs every check on every object, and groups the findings.
+//! Production readiness (`mainstay doctor`): runs every check on every object, and groups the
+//! findings.
 
 pub mod checks;
 mod clusters;
@@ -64,7 +65,12 @@ pub fn examine(facts: &Facts, accepted: &HashSet<String>) -> Vec<Finding> {
     for check in CHECKS {
         let mut objects = failing(check, facts);
         objects.sort_by(|a, b| (&a.project, &a.name).cmp(&(&b.project, &b.name)));
-        let mut groups = [State::Open, State::Unknown, State::Accepted].map(|state| Finding { check, state, count: 0, objects: vec![] });
+        let mut groups = [State::Open, State::Unknown, State::Accepted].map(|state| Finding {
+            check,
+            state,
+            count: 0,
+            objects: vec![],
+        });
         for object in objects {
             let [open, unknown, on_purpose] = &mut groups;
             let group = match () {
@@ -92,18 +98,41 @@ fn failing(check: &Check, facts: &Facts) -> Vec<Object> {
     match check.test {
         Test::Cluster(test) => {
             let clusters = facts.clusters.iter();
-            clusters.filter_map(|f| Some(object(test(f)?, f.cluster.id.as_str(), f.cluster.name.as_str(), Some(f.project)))).collect()
+            clusters
+                .filter_map(|f| {
+                    Some(object(
+                        test(f)?,
+                        f.cluster.id.as_str(),
+                        f.cluster.name.as_str(),
+                        Some(f.project),
+                    ))
+                })
+                .collect()
         }
-        Test::Project(test) => {
-            facts.projects.iter().filter_map(|f| Some(object(test(f)?, &f.id, &f.name, Some(f.name.as_str())))).collect()
-        }
-        Test::Host(test) => facts.hosts.iter().filter_map(|f| Some(object(test(f)?, &f.id, &f.name, None))).collect(),
-        Test::Installation(test) => {
-            facts.installation.iter().filter_map(|f| Some(object(test(f)?, INSTALLATION, INSTALLATION, None))).collect()
-        }
+        Test::Project(test) => facts
+            .projects
+            .iter()
+            .filter_map(|f| Some(object(test(f)?, &f.id, &f.name, Some(f.name.as_str()))))
+            .collect(),
+        Test::Host(test) => facts
+            .hosts
+            .iter()
+            .filter_map(|f| Some(object(test(f)?, &f.id, &f.name, None)))
+            .collect(),
+        Test::Installation(test) => facts
+            .installation
+            .iter()
+            .filter_map(|f| Some(object(test(f)?, INSTALLATION, INSTALLATION, None)))
+            .collect(),
     }
 }
 
 fn object(gap: Gap, id: &str, name: &str, project: Option<&str>) -> Object {
-    Object { id: id.into(), name: name.into(), project: project.map(String::from), gap, acceptance: None }
+    Object {
+        id: id.into(),
+        name: name.into(),
+        project: project.map(String::from),
+        gap,
+        acceptance: None,
+    }
 }

@@ -16,7 +16,8 @@ use mainstay_model::{
 use mainstay_operations::View;
 
 /// The alerts that [`nodes_down`], [`nodes_slow`] and [`stuck`] decide about.
-pub const KINDS: [AlertKind; 3] = [AlertKind::NodeDown, AlertKind::NodeSlow, AlertKind::OperationStuck];
+pub const KINDS: [AlertKind; 3] =
+    [AlertKind::NodeDown, AlertKind::NodeSlow, AlertKind::OperationStuck];
 
 /// A node restarts by itself after a crash, which takes less than this.
 const DOWN_SECONDS: f64 = 30.0;
@@ -42,28 +43,47 @@ pub struct ClusterHealth {
     pub is_worked_on: bool,
 }
 
-/// One alert for each node that should run and does not. The sentence of an open alert does not change.
-pub fn nodes_down(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+/// One alert for each node that should run and does not. The sentence of an open alert does not
+/// change.
+pub fn nodes_down(
+    clusters: &[ClusterHealth],
+    open: &[Alert],
+    pending: &mut Pending,
+    now: Time,
+) -> Vec<Condition> {
     let mut all = vec![];
-    for (health, node) in clusters.iter().flat_map(|health| health.nodes.iter().map(move |n| (health, n))) {
+    for (health, node) in
+        clusters.iter().flat_map(|health| health.nodes.iter().map(move |n| (health, n)))
+    {
         let (bad, delay, why) = assess(health, node, now);
         let told = open.iter().find(|a| a.condition.is(AlertKind::NodeDown, node.node.id.as_str()));
         let delays = Delays { raise: delay, pause: 10.0, clear: 30.0 };
         let key = (AlertKind::NodeDown, node.node.id.as_str());
         if let Some(since) = pending.lasts(key, bad, delays, told.map(|a| a.raised_at), now) {
-            all.push(told.map_or_else(|| down(health, node, &why, (since, now)), |a| a.condition.clone()));
+            all.push(
+                told.map_or_else(
+                    || down(health, node, &why, (since, now)),
+                    |a| a.condition.clone(),
+                ),
+            );
         }
     }
     all
 }
 
 /// One alert for each node that keeps answering too late.
-pub fn nodes_slow(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+pub fn nodes_slow(
+    clusters: &[ClusterHealth],
+    open: &[Alert],
+    pending: &mut Pending,
+    now: Time,
+) -> Vec<Condition> {
     let one = |(health, NodeHealth { node, seen, .. }): (&ClusterHealth, &NodeHealth)| {
         let kind = AlertKind::NodeSlow;
         let cluster = &health.cluster.name;
         let name = &node.name;
-        let raised = open.iter().find(|a| a.condition.is(kind, node.id.as_str())).map(|a| a.raised_at);
+        let raised =
+            open.iter().find(|a| a.condition.is(kind, node.id.as_str())).map(|a| a.raised_at);
         let delays = Delays { raise: STARTING_SECONDS, pause: 30.0, clear: 60.0 };
         pending.lasts((kind, node.id.as_str()), Some(seen.slow), delays, raised, now)?;
         let sentence = format!(
@@ -71,12 +91,22 @@ pub fn nodes_slow(clusters: &[ClusterHealth], open: &[Alert], pending: &mut Pend
              `mainstay node metrics {cluster}` and `mainstay node logs {cluster} {name}`"
         );
         let of_cluster = Condition::of_cluster(&health.cluster, kind, sentence);
-        Some(Condition { object_kind: "node".into(), object: node.id.to_string(), object_name: name.clone(), ..of_cluster })
+        Some(Condition {
+            object_kind: "node".into(),
+            object: node.id.to_string(),
+            object_name: name.clone(),
+            ..of_cluster
+        })
     };
-    clusters.iter().flat_map(|health| health.nodes.iter().map(move |node| (health, node))).filter_map(one).collect()
+    clusters
+        .iter()
+        .flat_map(|health| health.nodes.iter().map(move |node| (health, node)))
+        .filter_map(one)
+        .collect()
 }
 
-/// One alert for `project`, which is for what concerns the whole installation, and for each one with nodes on the host.
+/// One alert for `project`, which is for what concerns the whole installation, and for each one
+/// with nodes on the host.
 pub fn host_unreachable(
     host: &Host,
     (is_silent, answered_at): (Option<bool>, Option<Time>),
@@ -85,13 +115,24 @@ pub fn host_unreachable(
     (open, pending, now): (&[Alert], &mut Pending, Time),
 ) -> Vec<Condition> {
     // A call that fails just after a pause of this machine says nothing of the other one.
-    let raise = if answered_at.is_some_and(|at| now.seconds_since(at) >= SILENT_SECONDS) { 3.0 } else { SILENT_SECONDS };
-    let projects: std::collections::BTreeSet<&ProjectId> = there.iter().map(|c| &c.project).chain([project]).collect();
+    let raise = if answered_at.is_some_and(|at| now.seconds_since(at) >= SILENT_SECONDS) {
+        3.0
+    } else {
+        SILENT_SECONDS
+    };
+    let projects: std::collections::BTreeSet<&ProjectId> =
+        there.iter().map(|c| &c.project).chain([project]).collect();
     let one = |project: &ProjectId| {
         let kind = AlertKind::HostUnreachable;
         let object = format!("{project}:{}", host.id);
         let raised = open.iter().find(|a| a.condition.is(kind, &object)).map(|a| a.raised_at);
-        pending.lasts((kind, &object), is_silent, Delays { raise, pause: 10.0, clear: 10.0 }, raised, now)?;
+        pending.lasts(
+            (kind, &object),
+            is_silent,
+            Delays { raise, pause: 10.0, clear: 10.0 },
+            raised,
+            now,
+        )?;
         Some(Condition {
             project: project.clone(),
             kind,
@@ -100,8 +141,15 @@ pub fn host_unreachable(
             object_name: host.name.clone(),
             cluster: None,
             cluster_name: None,
-            clusters: there.iter().filter(|c| &c.project == project).map(|c| c.id.clone()).collect(),
-            sentence: format!("host {0} does not answer, so the state of its nodes is unknown; see `mainstay host show {0}`", host.name),
+            clusters: there
+                .iter()
+                .filter(|c| &c.project == project)
+                .map(|c| c.id.clone())
+                .collect(),
+            sentence: format!(
+                "host {0} does not answer, so the state of its nodes is unknown; see `mainstay host show {0}`",
+                host.name
+            ),
         })
     };
     projects.into_iter().filter_map(one).collect()
@@ -116,7 +164,13 @@ pub fn etcd_unwell(
     let kind = AlertKind::EtcdUnwell;
     let etcd = String::from("etcd");
     let told = open.iter().find(|a| a.condition.is(kind, &etcd));
-    pending.lasts((kind, &etcd), Some(is_unwell), Delays { raise: 30.0, pause: 10.0, clear: 10.0 }, told.map(|a| a.raised_at), now)?;
+    pending.lasts(
+        (kind, &etcd),
+        Some(is_unwell),
+        Delays { raise: 30.0, pause: 10.0, clear: 10.0 },
+        told.map(|a| a.raised_at),
+        now,
+    )?;
     let sentence = told.filter(|_| !is_unwell).map_or(sentence, |a| a.condition.sentence.clone());
     let object_kind = "coordination".into();
     let object = etcd.clone();
@@ -135,65 +189,121 @@ pub fn etcd_unwell(
 }
 
 /// `why` is set while it is so.
-pub fn writes_blocked(cluster: &Cluster, why: Option<&String>, (open, pending, now): (&[Alert], &mut Pending, Time)) -> Option<Condition> {
+pub fn writes_blocked(
+    cluster: &Cluster,
+    why: Option<&String>,
+    (open, pending, now): (&[Alert], &mut Pending, Time),
+) -> Option<Condition> {
     let kind = AlertKind::WritesBlocked;
     let object = cluster.id.as_str();
     let told = open.iter().find(|a| a.condition.is(kind, object));
-    pending.lasts((kind, object), Some(why.is_some()), Delays { raise: 5.0, pause: 5.0, clear: 5.0 }, told.map(|a| a.raised_at), now)?;
+    pending.lasts(
+        (kind, object),
+        Some(why.is_some()),
+        Delays { raise: 5.0, pause: 5.0, clear: 5.0 },
+        told.map(|a| a.raised_at),
+        now,
+    )?;
     Some(Condition::of_cluster(cluster, kind, why.or(told.map(|a| &a.condition.sentence))?.clone()))
 }
 
 /// The same alert for an engine that runs and refuses writes, as etcd does at its quota.
-pub fn writes_refused(health: &ClusterHealth, (open, pending, now): (&[Alert], &mut Pending, Time)) -> Option<Condition> {
+pub fn writes_refused(
+    health: &ClusterHealth,
+    (open, pending, now): (&[Alert], &mut Pending, Time),
+) -> Option<Condition> {
     let cluster = &health.cluster;
     let kind = AlertKind::WritesBlocked;
-    let answers = |n: &&NodeHealth| n.seen.state == EngineState::Ready && now.seconds_since(n.seen.at) <= status::STALE_SECONDS;
+    let answers = |n: &&NodeHealth| {
+        n.seen.state == EngineState::Ready && now.seconds_since(n.seen.at) <= status::STALE_SECONDS
+    };
     let mut known = health.nodes.iter().filter(answers).peekable();
     let is_known = known.peek().is_some();
-    let why =
-        known.find_map(|n| Some(format!("node {} of cluster {} refuses writes: {}", n.node.name, cluster.name, n.seen.write_refusal()?)));
-    let bad = if cluster.wanted == Wanted::Running { is_known.then_some(why.is_some()) } else { Some(false) };
+    let why = known.find_map(|n| {
+        Some(format!(
+            "node {} of cluster {} refuses writes: {}",
+            n.node.name,
+            cluster.name,
+            n.seen.write_refusal()?
+        ))
+    });
+    let bad = if cluster.wanted == Wanted::Running {
+        is_known.then_some(why.is_some())
+    } else {
+        Some(false)
+    };
     let told = open.iter().find(|a| a.condition.is(kind, cluster.id.as_str()));
-    let delays = Delays { raise: if health.is_worked_on { WORKED_ON_SECONDS } else { DOWN_SECONDS }, pause: 10.0, clear: 10.0 };
+    let delays = Delays {
+        raise: if health.is_worked_on { WORKED_ON_SECONDS } else { DOWN_SECONDS },
+        pause: 10.0,
+        clear: 10.0,
+    };
     pending.lasts((kind, cluster.id.as_str()), bad, delays, told.map(|a| a.raised_at), now)?;
     told.map(|a| a.condition.clone()).or_else(|| Some(Condition::of_cluster(cluster, kind, why?)))
 }
 
-/// Whether the node is down (`None` if unknown), for how many seconds that is normal, and the reason.
+/// Whether the node is down (`None` if unknown), for how many seconds that is normal, and the
+/// reason.
 fn assess(health: &ClusterHealth, node: &NodeHealth, now: Time) -> (Option<bool>, f64, String) {
     let cluster = &health.cluster;
     if cluster.wanted != Wanted::Running {
         return (Some(false), 0.0, String::new());
     }
-    let is_made = cluster.phase.is_some() || node.node.phase.is_some_and(|phase| phase != NodeStatus::Fenced);
+    let is_made =
+        cluster.phase.is_some() || node.node.phase.is_some_and(|phase| phase != NodeStatus::Fenced);
     let is_old = now.seconds_since(node.seen.at) > status::STALE_SECONDS && !node.node.is_fenced();
     if is_made || is_old {
         return (None, 0.0, String::new());
     }
     let (status, why) = status::node_status(&node.node, node.role, cluster.wanted, &node.seen, now);
     let delay = match status {
-        NodeStatus::Running | NodeStatus::Lagging | NodeStatus::Ahead if node.seen.trouble.is_none() => {
+        NodeStatus::Running | NodeStatus::Lagging | NodeStatus::Ahead
+            if node.seen.trouble.is_none() =>
+        {
             return (Some(false), 0.0, String::new());
         }
         _ if health.is_worked_on => WORKED_ON_SECONDS,
         NodeStatus::Unknown | NodeStatus::Seeding | NodeStatus::Running => STARTING_SECONDS,
         _ => DOWN_SECONDS,
     };
-    (Some(true), delay, why.or(node.seen.trouble.clone()).unwrap_or_else(|| "it does not answer".into()))
+    (
+        Some(true),
+        delay,
+        why.or(node.seen.trouble.clone()).unwrap_or_else(|| "it does not answer".into()),
+    )
 }
 
-fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Time, Time)) -> Condition {
+fn down(
+    health: &ClusterHealth,
+    node: &NodeHealth,
+    why: &str,
+    (since, now): (Time, Time),
+) -> Condition {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
-    let follows =
-        |n: &&NodeHealth| n.role == NodeRole::Replica && health.cluster.shard_of(&n.node.id) == health.cluster.shard_of(&node.node.id);
-    let replicas: Vec<_> = health.nodes.iter().filter(follows).filter(|n| !n.node.is_fenced()).map(|n| (&n.node, &n.seen)).collect();
-    let is_silent_primary = node.role == NodeRole::Primary && node.seen.state == EngineState::Unknown && !health.cluster.is_multi_primary();
-    let is_fed = |seen: &Observed| seen.link_up == Some(true) && now.seconds_since(seen.at) <= status::STALE_SECONDS;
+    let follows = |n: &&NodeHealth| {
+        n.role == NodeRole::Replica
+            && health.cluster.shard_of(&n.node.id) == health.cluster.shard_of(&node.node.id)
+    };
+    let replicas: Vec<_> = health
+        .nodes
+        .iter()
+        .filter(follows)
+        .filter(|n| !n.node.is_fenced())
+        .map(|n| (&n.node, &n.seen))
+        .collect();
+    let is_silent_primary = node.role == NodeRole::Primary
+        && node.seen.state == EngineState::Unknown
+        && !health.cluster.is_multi_primary();
+    let is_fed = |seen: &Observed| {
+        seen.link_up == Some(true) && now.seconds_since(seen.at) <= status::STALE_SECONDS
+    };
     let fed = replicas.iter().find(|(_, seen)| is_silent_primary && is_fed(seen));
     let what = match node.role {
         _ if node.node.is_fenced() => "a former primary",
-        _ if health.cluster.is_multi_primary() && health.nodes.len() > 1 => "one of several primaries",
+        _ if health.cluster.is_multi_primary() && health.nodes.len() > 1 => {
+            "one of several primaries"
+        }
         NodeRole::Replica if node.seen.is_ahead => "a replica with writes that the primary lacks",
         NodeRole::Replica => "a replica",
         NodeRole::Primary if !replicas.is_empty() => "the primary",
@@ -205,7 +315,9 @@ fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Tim
         false => format!("for details, run `mainstay node logs {cluster} {name}`"),
     };
     let sentence = if health.cluster.setup.attached {
-        format!("the attached cluster {cluster} has been unhealthy since {since}: {why}. Check it on the machines where it runs")
+        format!(
+            "the attached cluster {cluster} has been unhealthy since {since}: {why}. Check it on the machines where it runs"
+        )
     } else if let Some((replica, _)) = fed {
         format!(
             "Mainstay has had no answer from node {name}, the primary of cluster {cluster}, since {since}: {why}. It still feeds {}, so it \
@@ -226,14 +338,20 @@ fn down(health: &ClusterHealth, node: &NodeHealth, why: &str, (since, now): (Tim
     }
 }
 
-/// One alert for each operation that needs a decision. If a child operation is stuck, the alert is about its parent.
+/// One alert for each operation that needs a decision. If a child operation is stuck, the alert is
+/// about its parent.
 pub fn stuck(operations: &[View]) -> Vec<Condition> {
     let is_part = |o: &View| operations.iter().any(|whole| o.parent.as_ref() == Some(&whole.id));
     operations.iter().filter(|o| !is_part(o)).filter_map(undecided).collect()
 }
 
 fn undecided(o: &View) -> Option<Condition> {
-    let of = o.cluster.as_ref().filter(|name| !name.is_empty()).map(|name| format!(" of {name}")).unwrap_or_default();
+    let of = o
+        .cluster
+        .as_ref()
+        .filter(|name| !name.is_empty())
+        .map(|name| format!(" of {name}"))
+        .unwrap_or_default();
     let kind = mainstay_model::text::operation_title(&o.kind);
     let cluster = o.cluster_key.as_deref().and_then(ClusterId::parse);
     Some(Condition {
@@ -275,12 +393,24 @@ pub(crate) mod tests {
             "id": NodeId::new(), "cluster": ClusterId::new(), "name": format!("shop-{role:?}").to_lowercase(), "number": 1,
             "address": {"host": "127.70.1.2", "port": 1}, "phase": phase, "created_at": at(0),
         });
-        let seen = Observed { state, role: Some(role), link_up: Some(true), ..Observed::unknown(at(0), "exit code 1") };
+        let seen = Observed {
+            state,
+            role: Some(role),
+            link_up: Some(true),
+            ..Observed::unknown(at(0), "exit code 1")
+        };
         NodeHealth { node: serde_json::from_value(text).unwrap(), role, seen }
     }
 
     pub fn raised_at(condition: Condition, raised_at: Time) -> Alert {
-        Alert { id: mainstay_model::AlertId::new(), condition, raised_at, acknowledged_at: None, acknowledged_by: None, cleared_at: None }
+        Alert {
+            id: mainstay_model::AlertId::new(),
+            condition,
+            raised_at,
+            acknowledged_at: None,
+            acknowledged_by: None,
+            cleared_at: None,
+        }
     }
 
     /// The alert, and after how many seconds it is raised.
@@ -288,7 +418,9 @@ pub(crate) mod tests {
         let mut pending = Pending::default();
         for seconds in (0..600).step_by(5) {
             health.nodes[0].seen.at = at(seconds);
-            if let Some(c) = nodes_down(std::slice::from_ref(&health), &[], &mut pending, at(seconds)).pop() {
+            if let Some(c) =
+                nodes_down(std::slice::from_ref(&health), &[], &mut pending, at(seconds)).pop()
+            {
                 return Some((seconds, c.sentence));
             }
         }
@@ -299,8 +431,11 @@ pub(crate) mod tests {
     fn a_node_that_should_serve_and_does_not_is_told_of() {
         use EngineState::{Crashed, Ready, Starting, Stopped, Unknown};
         let primary = |state| node(NodeRole::Primary, None, state);
-        let health =
-            |wanted: &str, phase, node, is_worked_on| ClusterHealth { cluster: cluster(wanted, phase), nodes: vec![node], is_worked_on };
+        let health = |wanted: &str, phase, node, is_worked_on| ClusterHealth {
+            cluster: cluster(wanted, phase),
+            nodes: vec![node],
+            is_worked_on,
+        };
         let fenced = node(NodeRole::Replica, Some(NodeStatus::Fenced), Stopped);
         let mut half = primary(Ready);
         half.seen.trouble = Some("its second process does not answer".into());
@@ -315,7 +450,16 @@ pub(crate) mod tests {
             ("serves", health("running", None, primary(Ready), false), None),
             ("stopped on request", health("stopped", None, primary(Stopped), false), None),
             ("being created", health("running", Some("creating"), primary(Stopped), true), None),
-            ("being seeded", health("running", None, node(NodeRole::Replica, Some(NodeStatus::Seeding), Stopped), false), None),
+            (
+                "being seeded",
+                health(
+                    "running",
+                    None,
+                    node(NodeRole::Replica, Some(NodeStatus::Seeding), Stopped),
+                    false,
+                ),
+                None,
+            ),
         ] {
             assert_eq!(raised(health).map(|(seconds, _)| seconds), after, "{what}");
         }
@@ -330,7 +474,8 @@ pub(crate) mod tests {
             ("stopped", Some("it is full"), true, None),
         ] {
             let nodes = vec![node(NodeRole::Primary, None, EngineState::Ready)];
-            let mut health = ClusterHealth { cluster: cluster(wanted, None), nodes, is_worked_on: false };
+            let mut health =
+                ClusterHealth { cluster: cluster(wanted, None), nodes, is_worked_on: false };
             let mut pending = Pending::default();
             health.nodes[0].seen.blocked = blocked.map(Into::into);
             let raised = (0..600).step_by(5).find_map(|seconds| {
@@ -338,17 +483,27 @@ pub(crate) mod tests {
                 Some((seconds, writes_refused(&health, (&[], &mut pending, at(seconds)))?.sentence))
             });
             let sentence = "node shop-primary of cluster shop refuses writes: it is full";
-            assert_eq!(raised, after.map(|seconds| (seconds, sentence.into())), "{wanted} {blocked:?} {is_probed}");
+            assert_eq!(
+                raised,
+                after.map(|seconds| (seconds, sentence.into())),
+                "{wanted} {blocked:?} {is_probed}"
+            );
         }
     }
 
     #[test]
     fn a_slow_primary_is_not_down_and_no_promotion_is_advised() {
-        let mut nodes = vec![node(NodeRole::Primary, None, EngineState::Unknown), node(NodeRole::Replica, None, EngineState::Ready)];
+        let mut nodes = vec![
+            node(NodeRole::Primary, None, EngineState::Unknown),
+            node(NodeRole::Replica, None, EngineState::Ready),
+        ];
         nodes[0].seen.slow = true;
-        let health = [ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false }];
+        let health =
+            [ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false }];
         let mut pending = Pending::default();
-        let slow = (0..600).step_by(5).find_map(|seconds| Some((seconds, nodes_slow(&health, &[], &mut pending, at(seconds)).pop()?)));
+        let slow = (0..600).step_by(5).find_map(|seconds| {
+            Some((seconds, nodes_slow(&health, &[], &mut pending, at(seconds)).pop()?))
+        });
         let (after, alert) = slow.unwrap();
         assert!(after == 120, "{alert:?}");
         assert!(alert.sentence.contains("responds slowly"), "{alert:?}");
@@ -366,7 +521,10 @@ pub(crate) mod tests {
         };
         let mut pending = Pending::default();
         for seconds in (20..600).step_by(5) {
-            assert_eq!(nodes_down(std::slice::from_ref(&health), &[], &mut pending, at(seconds)), []);
+            assert_eq!(
+                nodes_down(std::slice::from_ref(&health), &[], &mut pending, at(seconds)),
+                []
+            );
         }
     }
 
@@ -383,7 +541,10 @@ pub(crate) mod tests {
         assert!(alone.contains("exit code 1"), "{alone}");
         assert!(alone.contains("`mainstay node logs shop shop-primary`"), "{alone}");
         let replica = node(NodeRole::Replica, None, EngineState::Ready);
-        assert!(said(health(NodeRole::Primary, vec![replica])).ends_with("`mainstay cluster repair shop` shows what to do"));
+        assert!(
+            said(health(NodeRole::Primary, vec![replica]))
+                .ends_with("`mainstay cluster repair shop` shows what to do")
+        );
         let mut attached = health(NodeRole::Primary, vec![]);
         attached.cluster.setup.attached = true;
         assert!(said(attached).ends_with("exit code 1. Check it on the machines where it runs"));
@@ -393,14 +554,20 @@ pub(crate) mod tests {
     fn no_promotion_is_advised_while_the_primary_feeds_a_replica() {
         let replica = |name: &str, link_up, bytes| {
             let mut replica = node(NodeRole::Replica, None, EngineState::Ready);
-            replica.seen.position = Some(mainstay_model::node::Position::in_bytes("h", String::new(), bytes));
-            (replica.node.name, replica.seen.link_up, replica.seen.at) = (name.into(), Some(link_up), at(120));
+            replica.seen.position =
+                Some(mainstay_model::node::Position::in_bytes("h", String::new(), bytes));
+            (replica.node.name, replica.seen.link_up, replica.seen.at) =
+                (name.into(), Some(link_up), at(120));
             replica
         };
         let said = |link_up| {
-            let nodes =
-                vec![node(NodeRole::Primary, None, EngineState::Unknown), replica("shop-2", false, 1), replica("shop-3", link_up, 9)];
-            let health = ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false };
+            let nodes = vec![
+                node(NodeRole::Primary, None, EngineState::Unknown),
+                replica("shop-2", false, 1),
+                replica("shop-3", link_up, 9),
+            ];
+            let health =
+                ClusterHealth { cluster: cluster("running", None), nodes, is_worked_on: false };
             down(&health, &health.nodes[0], "its host does not answer", (at(0), at(120))).sentence
         };
         assert!(said(true).contains("still feeds shop-3"), "{}", said(true));
@@ -420,7 +587,9 @@ pub(crate) mod tests {
             status: Status::Stuck,
             step: None,
             percent: 0,
-            sentence: "stuck at Start the node: exit code 1; `mainstay operation retry op_1` tries again".into(),
+            sentence:
+                "stuck at Start the node: exit code 1; `mainstay operation retry op_1` tries again"
+                    .into(),
             requested_by: String::new(),
             created_at: at(0),
             finished_at: None,

@@ -12,25 +12,35 @@ use mainstay_model::{
     node::Crash,
 };
 
-pub const KINDS: [AlertKind; 3] = [AlertKind::FirewallRulesMissing, AlertKind::LimitsMissing, AlertKind::OutOfMemory];
+pub const KINDS: [AlertKind; 3] =
+    [AlertKind::FirewallRulesMissing, AlertKind::LimitsMissing, AlertKind::OutOfMemory];
 
 /// The agent tries again every few seconds.
 const MISSING: Delays = Delays { raise: 15.0, pause: 10.0, clear: 10.0 };
 const AT_ONCE: Delays = Delays { raise: 0.0, pause: 0.0, clear: 0.0 };
 
 /// An alert stays as it is while the node's host has not reported.
-pub fn conditions(health: &ClusterHealth, open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+pub fn conditions(
+    health: &ClusterHealth,
+    open: &[Alert],
+    pending: &mut Pending,
+    now: Time,
+) -> Vec<Condition> {
     let mut all = vec![];
     for node in &health.nodes {
         for kind in KINDS {
             let key = (kind, node.node.id.as_str());
             let told = open.iter().find(|alert| alert.condition.is(kind, key.1));
             let report = node.seen.kernel.as_deref();
-            let sentence = report.and_then(|report| problem(kind, &health.cluster, node, report, now));
+            let sentence =
+                report.and_then(|report| problem(kind, &health.cluster, node, report, now));
             let is_bad = report.map(|_| sentence.is_some());
             let delays = if kind == AlertKind::OutOfMemory { AT_ONCE } else { MISSING };
-            if pending.lasts(key, is_bad, delays, told.map(|alert| alert.raised_at), now).is_some() {
-                let condition = sentence.map(|sentence| Condition::of_node(&health.cluster, &node.node, kind, sentence));
+            if pending.lasts(key, is_bad, delays, told.map(|alert| alert.raised_at), now).is_some()
+            {
+                let condition = sentence.map(|sentence| {
+                    Condition::of_node(&health.cluster, &node.node, kind, sentence)
+                });
                 all.extend(condition.or_else(|| told.map(|alert| alert.condition.clone())));
             }
         }
@@ -38,7 +48,13 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert], pending: &mut Pending,
     all
 }
 
-fn problem(kind: AlertKind, cluster: &Cluster, node: &NodeHealth, report: &KernelReport, now: Time) -> Option<String> {
+fn problem(
+    kind: AlertKind,
+    cluster: &Cluster,
+    node: &NodeHealth,
+    report: &KernelReport,
+    now: Time,
+) -> Option<String> {
     let name = &node.node.name;
     match kind {
         AlertKind::FirewallRulesMissing => report.firewall_problem.as_ref().map(|why| {
@@ -71,13 +87,20 @@ fn problem(kind: AlertKind, cluster: &Cluster, node: &NodeHealth, report: &Kerne
 /// The node's last kill as an event, whose sentence begins with the node's name.
 pub fn last_kill(cluster: &Cluster, node: &NodeHealth) -> Option<Crash> {
     let kill = node.seen.kernel.as_ref()?.memory_kills.last()?;
-    let detail = format!("had a process killed by the kernel because {}; {}", kill.cause(), advice(cluster, kill));
+    let detail = format!(
+        "had a process killed by the kernel because {}; {}",
+        kill.cause(),
+        advice(cluster, kill)
+    );
     Some(Crash { at: kill.at, detail, is_noticed_late: false })
 }
 
 fn advice(cluster: &Cluster, kill: &MemoryKill) -> String {
     match kill.limit_bytes {
-        Some(_) => format!("give it more memory with `mainstay cluster resize {}`, or lower its load", cluster.name),
+        Some(_) => format!(
+            "give it more memory with `mainstay cluster resize {}`, or lower its load",
+            cluster.name
+        ),
         None => "free memory on that host, or move a node away with `mainstay node move`".into(),
     }
 }
@@ -95,7 +118,8 @@ mod tests {
     }
 
     fn killed(seconds: &[i64], limit_bytes: Option<u64>) -> ClusterHealth {
-        let memory_kills = seconds.iter().map(|seconds| MemoryKill { at: at(*seconds), limit_bytes }).collect();
+        let memory_kills =
+            seconds.iter().map(|seconds| MemoryKill { at: at(*seconds), limit_bytes }).collect();
         reporting(Some(KernelReport { memory_kills, ..KernelReport::default() }))
     }
 
@@ -112,14 +136,22 @@ mod tests {
             // The cluster has another size by now.
             (vec![80_000, 90_000], Some(512 << 20), 0),
         ] {
-            let found = conditions(&killed(&seconds, limit_bytes), &[], &mut Pending::default(), at(90_001));
+            let found = conditions(
+                &killed(&seconds, limit_bytes),
+                &[],
+                &mut Pending::default(),
+                at(90_001),
+            );
             assert_eq!(found.len(), alerts, "{seconds:?} {limit_bytes:?}");
         }
     }
 
     #[test]
     fn rules_that_stay_missing_are_an_alert_until_the_host_has_them() {
-        let mut health = reporting(Some(KernelReport { firewall_problem: Some("nft: no".into()), ..KernelReport::default() }));
+        let mut health = reporting(Some(KernelReport {
+            firewall_problem: Some("nft: no".into()),
+            ..KernelReport::default()
+        }));
         let mut pending = Pending::default();
         assert_eq!(conditions(&health, &[], &mut pending, at(0)), []);
         let open = [raised_at(conditions(&health, &[], &mut pending, at(15)).remove(0), at(15))];

@@ -1,4 +1,5 @@
-//! Metrics over time: the ranges that can be shown, and the averages and maxima that are stored for older data.
+//! Metrics over time: the ranges that can be shown, and the averages and maxima that are stored for
+//! older data.
 
 use mainstay_model::{
     Error, NodeId, Result,
@@ -10,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub const STEP_SECONDS: i64 = 5;
 /// So long measurements are in memory, one by one.
 pub const RECENT_SECONDS: i64 = HOUR;
-/// What is stored is averages and maxima of five minutes, and of an hour where that is older than two days.
+/// What is stored is averages and maxima of five minutes, and of an hour where that is older than
+/// two days.
 pub const BUCKET_SECONDS: i64 = 300;
 pub const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
@@ -36,7 +38,8 @@ fn joined(known: &[f64], join: Join) -> Option<f64> {
 /// One value for each metric.
 fn joined_rows(rows: &[&[Option<f64>]], join: Join) -> Vec<Option<f64>> {
     let metrics = rows.iter().map(|r| r.len()).max().unwrap_or(0);
-    let known = |i: usize| rows.iter().filter_map(|r| r.get(i).copied().flatten()).collect::<Vec<_>>();
+    let known =
+        |i: usize| rows.iter().filter_map(|r| r.get(i).copied().flatten()).collect::<Vec<_>>();
     (0..metrics).map(|i| joined(&known(i), join)).collect()
 }
 
@@ -98,7 +101,10 @@ impl Range {
     /// From `since` to `until`, in the finest steps that are known of that time.
     pub fn between(since: i64, until: i64, now: i64) -> Result<Range> {
         if since >= until.min(now) {
-            return Err(Error::invalid("since", "the start of the period must be before its end, and in the past"));
+            return Err(Error::invalid(
+                "since",
+                "the start of the period must be before its end, and in the past",
+            ));
         }
         let since = since.max(stored_since(now));
         let until = until.min(now);
@@ -109,7 +115,10 @@ impl Range {
             _ => HOUR,
         };
         match until.div_euclid(step) - since.div_euclid(step) + 1 {
-            ..=0 => Err(Error::invalid("until", format!("measurements are kept for {} days", STORED_SECONDS / DAY))),
+            ..=0 => Err(Error::invalid(
+                "until",
+                format!("measurements are kept for {} days", STORED_SECONDS / DAY),
+            )),
             steps => Ok(Range { seconds: steps * step, step }),
         }
     }
@@ -130,7 +139,12 @@ impl Range {
     }
 
     /// What is known of each step, as one value.
-    pub fn curve(&self, to: i64, points: impl Iterator<Item = (i64, f64)>, join: Join) -> Vec<Option<f64>> {
+    pub fn curve(
+        &self,
+        to: i64,
+        points: impl Iterator<Item = (i64, f64)>,
+        join: Join,
+    ) -> Vec<Option<f64>> {
         let mut steps = vec![vec![]; self.slots()];
         for (at, value) in points {
             let slot = (at - (to - self.seconds)).div_euclid(self.step);
@@ -150,14 +164,19 @@ mod tests {
     type Of<'a> = (&'a NodeId, [Option<f64>; 2], [Option<f64>; 2]);
 
     fn bucket(at: i64, nodes: &[Of<'_>]) -> Bucket {
-        let usage = |(id, average, maximum): &Of<'_>| ((*id).clone(), Usage { average: average.to_vec(), maximum: maximum.to_vec() });
+        let usage = |(id, average, maximum): &Of<'_>| {
+            ((*id).clone(), Usage { average: average.to_vec(), maximum: maximum.to_vec() })
+        };
         Bucket { at, seconds: BUCKET_SECONDS, nodes: nodes.iter().map(usage).collect() }
     }
 
     #[test]
     fn measurements_become_averages_and_maxima_and_the_unknown_stays_unknown() {
         let rows: [&[Option<f64>]; 3] = [&[Some(1.0), None], &[Some(2.0), None], &[None, None]];
-        assert_eq!(usage(&rows), Usage { average: vec![Some(1.5), None], maximum: vec![Some(2.0), None] });
+        assert_eq!(
+            usage(&rows),
+            Usage { average: vec![Some(1.5), None], maximum: vec![Some(2.0), None] }
+        );
         assert_eq!(usage(&[]), Usage::default());
     }
 
@@ -167,12 +186,24 @@ mod tests {
         let b = NodeId::new();
         let fine = [
             bucket(HOUR, &[(&a, [Some(1.0), None], [Some(7.0), None])]),
-            bucket(HOUR + 300, &[(&a, [Some(3.0), Some(5.0)], [Some(4.0), Some(6.0)]), (&b, [Some(0.0); 2], [Some(0.0); 2])]),
+            bucket(
+                HOUR + 300,
+                &[
+                    (&a, [Some(3.0), Some(5.0)], [Some(4.0), Some(6.0)]),
+                    (&b, [Some(0.0); 2], [Some(0.0); 2]),
+                ],
+            ),
             bucket(2 * HOUR, &[(&b, [None; 2], [None; 2])]),
         ];
         let hours = hourly(&fine);
-        assert_eq!(hours.iter().map(|h| (h.at, h.seconds, h.nodes.len())).collect::<Vec<_>>(), [(HOUR, HOUR, 2), (2 * HOUR, HOUR, 1)]);
-        assert_eq!(hours[0].nodes[&a], Usage { average: vec![Some(2.0), Some(5.0)], maximum: vec![Some(7.0), Some(6.0)] });
+        assert_eq!(
+            hours.iter().map(|h| (h.at, h.seconds, h.nodes.len())).collect::<Vec<_>>(),
+            [(HOUR, HOUR, 2), (2 * HOUR, HOUR, 1)]
+        );
+        assert_eq!(
+            hours[0].nodes[&a],
+            Usage { average: vec![Some(2.0), Some(5.0)], maximum: vec![Some(7.0), Some(6.0)] }
+        );
         assert_eq!(hours[1].nodes[&b].average, [None, None]);
     }
 
@@ -184,7 +215,10 @@ mod tests {
             let range = Range::parse(text).unwrap();
             assert!(range.times(now).1[0] >= stored_since(now), "{text}");
         }
-        assert!(Range::parse("24h").unwrap().times(now).1[0] >= fine_since(now), "an hour does not fit its steps");
+        assert!(
+            Range::parse("24h").unwrap().times(now).1[0] >= fine_since(now),
+            "an hour does not fit its steps"
+        );
     }
 
     #[test]

@@ -15,10 +15,12 @@ use mainstay_model::{
     node_limit::{LimitEffect, LimitName, NodeLimit},
 };
 
-/// The alerts that [`conditions`] decides about. A limit that stops all writes raises `writes_blocked`, and disks have their own alerts.
+/// The alerts that [`conditions`] decides about. A limit that stops all writes raises
+/// `writes_blocked`, and disks have their own alerts.
 pub const KINDS: [AlertKind; 2] = [AlertKind::LimitNear, AlertKind::LimitReached];
 
-/// The use in percent from which a limit is near. The longer the cure takes, the earlier the warning comes.
+/// The use in percent from which a limit is near. The longer the cure takes, the earlier the
+/// warning comes.
 const NEAR_PERCENT: [(LimitName, f64); 6] = [
     (LimitName::Connections, 90.0),
     (LimitName::Memory, 90.0),
@@ -42,7 +44,12 @@ pub fn refusal(node_name: &str, seen: &Observed) -> Option<String> {
 }
 
 /// One alert for each limit of each node. An open alert stays while its limit cannot be measured.
-pub fn conditions(health: &ClusterHealth, open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+pub fn conditions(
+    health: &ClusterHealth,
+    open: &[Alert],
+    pending: &mut Pending,
+    now: Time,
+) -> Vec<Condition> {
     let mut all = vec![];
     if health.cluster.wanted != Wanted::Running {
         return all;
@@ -51,19 +58,27 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert], pending: &mut Pending,
         for (name, percent) in NEAR_PERCENT {
             let object = [node.node.id.as_str(), name.as_str()].join(":");
             let limit = node.seen.health.all_limits().find(|limit| limit.name == name);
-            let is_known = now.seconds_since(node.seen.at) <= STALE_SECONDS && (limit.is_some() || is_measured(&node.seen, name));
+            let is_known = now.seconds_since(node.seen.at) <= STALE_SECONDS
+                && (limit.is_some() || is_measured(&node.seen, name));
             let near = limit.and_then(|limit| near(health, node, limit, percent));
             let reached = limit.and_then(|limit| reached(health, node, limit));
             // At the limit, the warning is neither raised nor resolved.
             let is_near_known = is_known && !limit.is_some_and(NodeLimit::refuses);
-            for (kind, delays, is_known, sentence) in
-                [(AlertKind::LimitNear, NEAR, is_near_known, near), (AlertKind::LimitReached, REACHED, is_known, reached)]
-            {
+            for (kind, delays, is_known, sentence) in [
+                (AlertKind::LimitNear, NEAR, is_near_known, near),
+                (AlertKind::LimitReached, REACHED, is_known, reached),
+            ] {
                 let alert = open.iter().find(|alert| alert.condition.is(kind, &object));
                 let is_bad = is_known.then_some(sentence.is_some());
-                if pending.lasts((kind, &object), is_bad, delays, alert.map(|alert| alert.raised_at), now).is_some() {
-                    let current = sentence.map(|sentence| Condition::of_node(&health.cluster, &node.node, kind, sentence));
-                    let current = current.map(|condition| Condition { object: object.clone(), ..condition });
+                if pending
+                    .lasts((kind, &object), is_bad, delays, alert.map(|alert| alert.raised_at), now)
+                    .is_some()
+                {
+                    let current = sentence.map(|sentence| {
+                        Condition::of_node(&health.cluster, &node.node, kind, sentence)
+                    });
+                    let current =
+                        current.map(|condition| Condition { object: object.clone(), ..condition });
                     all.extend(current.or_else(|| alert.map(|alert| alert.condition.clone())));
                 }
             }
@@ -75,13 +90,22 @@ pub fn conditions(health: &ClusterHealth, open: &[Alert], pending: &mut Pending,
 /// Whether the node would have reported this limit if it had one.
 fn is_measured(seen: &Observed, name: LimitName) -> bool {
     match name {
-        LimitName::TransactionIds | LimitName::MultixactIds | LimitName::MultixactMembers => seen.health.report.is_some(),
+        LimitName::TransactionIds | LimitName::MultixactIds | LimitName::MultixactMembers => {
+            seen.health.report.is_some()
+        }
         LimitName::Sequence => seen.health.sequences.is_some(),
-        LimitName::Connections | LimitName::Memory | LimitName::Disk => seen.state == EngineState::Ready,
+        LimitName::Connections | LimitName::Memory | LimitName::Disk => {
+            seen.state == EngineState::Ready
+        }
     }
 }
 
-fn near(health: &ClusterHealth, node: &NodeHealth, limit: &NodeLimit, percent: f64) -> Option<String> {
+fn near(
+    health: &ClusterHealth,
+    node: &NodeHealth,
+    limit: &NodeLimit,
+    percent: f64,
+) -> Option<String> {
     (limit.effect != LimitEffect::Evicts && limit.percent() >= percent).then(|| {
         format!(
             "node {} of cluster {} has used {} % of {}. At 100 %, it will {}; {}",
@@ -96,8 +120,15 @@ fn near(health: &ClusterHealth, node: &NodeHealth, limit: &NodeLimit, percent: f
 }
 
 fn reached(health: &ClusterHealth, node: &NodeHealth, limit: &NodeLimit) -> Option<String> {
-    (limit.refuses() && limit.effect != LimitEffect::RefusesWrites)
-        .then(|| format!("node {} of cluster {} {}: {}", node.node.name, health.cluster.name, limit.effect.in_words(), limit.reason()))
+    (limit.refuses() && limit.effect != LimitEffect::RefusesWrites).then(|| {
+        format!(
+            "node {} of cluster {} {}: {}",
+            node.node.name,
+            health.cluster.name,
+            limit.effect.in_words(),
+            limit.reason()
+        )
+    })
 }
 
 #[cfg(test)]
@@ -111,8 +142,13 @@ mod tests {
 
     fn with_limit(name: LimitName, used: u64, effect: LimitEffect) -> ClusterHealth {
         let mut primary = node(NodeRole::Primary, None, EngineState::Ready);
-        primary.seen.health.limits = vec![NodeLimit::new(name, used, 100, effect, "raise it".into())];
-        ClusterHealth { cluster: cluster("running", None), nodes: vec![primary], is_worked_on: false }
+        primary.seen.health.limits =
+            vec![NodeLimit::new(name, used, 100, effect, "raise it".into())];
+        ClusterHealth {
+            cluster: cluster("running", None),
+            nodes: vec![primary],
+            is_worked_on: false,
+        }
     }
 
     /// The conditions after a minute without a change.
@@ -145,10 +181,15 @@ mod tests {
             (Sequence, 100, RefusesInserts, Some(LimitReached)),
         ] {
             let mut health = with_limit(name, used, effect);
-            let kinds: Vec<_> = after_a_minute(&mut health, &[]).iter().map(|condition| condition.kind).collect();
+            let kinds: Vec<_> =
+                after_a_minute(&mut health, &[]).iter().map(|condition| condition.kind).collect();
             assert_eq!(kinds, Vec::from_iter(alert), "{name:?} {used} {effect:?}");
             let is_degraded = refusal("shop-1", &health.nodes[0].seen).is_some();
-            assert_eq!(is_degraded, matches!(alert, Some(LimitReached | WritesBlocked)), "{name:?} {used} {effect:?}");
+            assert_eq!(
+                is_degraded,
+                matches!(alert, Some(LimitReached | WritesBlocked)),
+                "{name:?} {used} {effect:?}"
+            );
         }
     }
 

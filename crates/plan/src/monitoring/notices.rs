@@ -1,7 +1,7 @@
 //! The texts of notifications about operations.
 //!
-//! A title is one line. The text names the object, its state now, and what the user can do. Reasons are the public
-//! messages of errors, which may contain text of users and tools.
+//! A title is one line. The text names the object, its state now, and what the user can do. Reasons
+//! are the public messages of errors, which may contain text of users and tools.
 
 use crate::backups::damage::is_damaged;
 use mainstay_model::{
@@ -40,32 +40,49 @@ pub fn backup(b: &Backup, end: End<'_>) -> Option<Draft> {
     let ended = reason(end)?;
     let name = &b.cluster_name;
     let good = b.copies.iter().filter(|c| c.is_good()).count();
-    let copies = format!("{good} of {} copies stored and verified", b.copies.iter().filter(|c| !c.is_let_go()).count());
+    let copies = format!(
+        "{good} of {} copies stored and verified",
+        b.copies.iter().filter(|c| !c.is_let_go()).count()
+    );
     let missing = || {
-        b.copies
-            .iter()
-            .filter(|c| !c.is_good() && !c.is_let_go())
-            .map(|c| format!("\n{}: {}", c.storage_name, c.error.as_deref().unwrap_or("not stored")))
+        b.copies.iter().filter(|c| !c.is_good() && !c.is_let_go()).map(|c| {
+            format!("\n{}: {}", c.storage_name, c.error.as_deref().unwrap_or("not stored"))
+        })
     };
     let (kind, fine, title, text) = match (ended, b.status) {
         (Ok(()), BackupStatus::Completed) if b.proof == Proof::Suspicious => {
-            let why = b.checks.iter().rev().find(|c| !c.ok).map(|c| c.detail.clone()).unwrap_or_default();
+            let why =
+                b.checks.iter().rev().find(|c| !c.ok).map(|c| c.detail.clone()).unwrap_or_default();
             let (title, until) = match is_damaged(b) {
                 true => ("the backup contains damaged data", ""),
                 false => ("the backup looks suspicious", " until a restore test passes"),
             };
-            let text = format!("Backup {} of {name}: {copies}, but it is not considered good{until}: {why}.", b.id);
+            let text = format!(
+                "Backup {} of {name}: {copies}, but it is not considered good{until}: {why}.",
+                b.id
+            );
             (NoticeKind::BackupSucceeded, false, format!("{name}: {title}"), text)
         }
-        (Ok(()), BackupStatus::Completed) => {
-            (NoticeKind::BackupSucceeded, true, format!("{name}: the backup is complete"), format!("Backup {} of {name}: {copies}.", b.id))
-        }
+        (Ok(()), BackupStatus::Completed) => (
+            NoticeKind::BackupSucceeded,
+            true,
+            format!("{name}: the backup is complete"),
+            format!("Backup {} of {name}: {copies}.", b.id),
+        ),
         (Ok(()), BackupStatus::Partial) => {
-            let text = format!("Backup {} of {name}: {copies}. Missing copies:{}", b.id, missing().collect::<String>());
+            let text = format!(
+                "Backup {} of {name}: {copies}. Missing copies:{}",
+                b.id,
+                missing().collect::<String>()
+            );
             (NoticeKind::BackupPartial, false, format!("{name}: the backup is partial"), text)
         }
         (ended, _) => {
-            let why = ended.err().map(|(_, e)| e.message.clone()).or(b.error.clone()).unwrap_or_else(|| "no copy was stored".into());
+            let why = ended
+                .err()
+                .map(|(_, e)| e.message.clone())
+                .or(b.error.clone())
+                .unwrap_or_else(|| "no copy was stored".into());
             let text = format!("Backup {} of {name} failed: {why}", b.id);
             (NoticeKind::BackupFailed, false, format!("{name}: the backup failed"), text)
         }
@@ -76,7 +93,10 @@ pub fn backup(b: &Backup, end: End<'_>) -> Option<Draft> {
 /// Whether the backup of a group's member failed only because of the other members.
 pub fn met_nobody(end: End<'_>) -> bool {
     match end {
-        End::Failed(e) | End::Stuck(e) => matches!(e.code, ErrorCode::GroupIncomplete | ErrorCode::GroupBroken | ErrorCode::HoldLost),
+        End::Failed(e) | End::Stuck(e) => matches!(
+            e.code,
+            ErrorCode::GroupIncomplete | ErrorCode::GroupBroken | ErrorCode::HoldLost
+        ),
         _ => false,
     }
 }
@@ -84,26 +104,50 @@ pub fn met_nobody(end: End<'_>) -> bool {
 /// For the backup of a group.
 pub fn group_backup(group: &str, id: &str, whole: &GroupBackup, end: End<'_>) -> Option<Draft> {
     let ended = reason(end)?;
-    let lacks = whole.error.as_deref().filter(|_| ended.is_ok() && whole.status != GroupBackupStatus::Completed);
+    let lacks = whole
+        .error
+        .as_deref()
+        .filter(|_| ended.is_ok() && whole.status != GroupBackupStatus::Completed);
     let (kind, title, text) = match &ended {
         Ok(()) if let Some(why) = lacks => {
-            let text = format!("The backup of group {group} can be restored, but some copies are missing: {why}");
+            let text = format!(
+                "The backup of group {group} can be restored, but some copies are missing: {why}"
+            );
             (NoticeKind::BackupPartial, format!("{group}: the group backup is partial"), text)
         }
         Ok(()) => {
-            let text = format!("The backup of group {group} is complete: all members at the same point in time.");
+            let text = format!(
+                "The backup of group {group} is complete: all members at the same point in time."
+            );
             (NoticeKind::BackupSucceeded, format!("{group}: the group backup is complete"), text)
         }
         Err((how, e)) => {
-            let text = format!("The backup of group {group} {how} and cannot be used: {}", e.message);
+            let text =
+                format!("The backup of group {group} {how} and cannot be used: {}", e.message);
             (NoticeKind::BackupFailed, format!("{group}: the group backup {how}"), text)
         }
     };
-    Some(Draft { kind, cluster: None, object_kind: "group", object: id.into(), good: ended.is_ok() && lacks.is_none(), title, text })
+    Some(Draft {
+        kind,
+        cluster: None,
+        object_kind: "group",
+        object: id.into(),
+        good: ended.is_ok() && lacks.is_none(),
+        title,
+        text,
+    })
 }
 
 fn about_backup(b: &Backup, kind: NoticeKind, good: bool, title: String, text: String) -> Draft {
-    Draft { kind, cluster: Some(b.cluster_name.to_string()), object_kind: "backup", object: b.id.to_string(), good, title, text }
+    Draft {
+        kind,
+        cluster: Some(b.cluster_name.to_string()),
+        object_kind: "backup",
+        object: b.id.to_string(),
+        good,
+        title,
+        text,
+    }
 }
 
 /// For a verification of a backup.
@@ -129,7 +173,10 @@ pub fn drill(b: &Backup, end: End<'_>) -> Option<Draft> {
             "The backup cannot be restored and is no longer considered good. Mainstay is making a new backup now. No backup of this \
              cluster is deleted until a restore test passes.",
         ),
-        _ => (format!("{name}: the restore test could not run"), "It is unknown whether the backup can be restored."),
+        _ => (
+            format!("{name}: the restore test could not run"),
+            "It is unknown whether the backup can be restored.",
+        ),
     };
     Some(about_backup(
         b,
@@ -143,7 +190,9 @@ pub fn drill(b: &Backup, end: End<'_>) -> Option<Draft> {
 pub fn restore(r: &Restore, undo: bool, end: End<'_>) -> Option<Draft> {
     let name = &r.target_name;
     let what = match (undo, r.in_place) {
-        (true, _) => format!("Undoing the restore of {name} that started at {}", r.started_at.in_utc()),
+        (true, _) => {
+            format!("Undoing the restore of {name} that started at {}", r.started_at.in_utc())
+        }
         (false, true) => format!("The restore of backup {} into {name}", r.backup),
         (false, false) => format!("The restore of backup {} as the new cluster {name}", r.backup),
     };
@@ -152,26 +201,47 @@ pub fn restore(r: &Restore, undo: bool, end: End<'_>) -> Option<Draft> {
 }
 
 pub fn cluster_copy(r: &Restore, end: End<'_>) -> Option<Draft> {
-    restore_draft(r, "creating the copy", &format!("Creating the copy {} from backup {}", r.target_name, r.backup), end)
+    restore_draft(
+        r,
+        "creating the copy",
+        &format!("Creating the copy {} from backup {}", r.target_name, r.backup),
+        end,
+    )
 }
 
 fn restore_draft(r: &Restore, short: &str, what: &str, end: End<'_>) -> Option<Draft> {
     let ended = reason(end)?;
     let name = &r.target_name;
     let (title, text) = match &ended {
-        Ok(()) => (format!("{name}: {short} succeeded"), format!("{what} succeeded; {name} accepts clients.")),
-        Err((how, e)) => (format!("{name}: {short} {how}"), format!("{what} {how}: {}{}", e.message, stands(end))),
+        Ok(()) => (
+            format!("{name}: {short} succeeded"),
+            format!("{what} succeeded; {name} accepts clients."),
+        ),
+        Err((how, e)) => (
+            format!("{name}: {short} {how}"),
+            format!("{what} {how}: {}{}", e.message, stands(end)),
+        ),
     };
     let cluster = Some(name.clone());
     let object = r.id.to_string();
-    Some(Draft { kind: NoticeKind::RestoreDone, cluster, object_kind: "restore", object, good: ended.is_ok(), title, text })
+    Some(Draft {
+        kind: NoticeKind::RestoreDone,
+        cluster,
+        object_kind: "restore",
+        object,
+        good: ended.is_ok(),
+        title,
+        text,
+    })
 }
 
 /// What to do after an operation that did not succeed.
 fn stands(end: End<'_>) -> &'static str {
     match end {
         End::Failed(_) => "\nAll changes were rolled back; the data is as it was before.",
-        End::Stuck(_) => "\nIt needs attention: see `mainstay operation show`, then retry, skip or abandon it.",
+        End::Stuck(_) => {
+            "\nIt needs attention: see `mainstay operation show`, then retry, skip or abandon it."
+        }
         _ => "",
     }
 }
@@ -180,18 +250,33 @@ fn stands(end: End<'_>) -> &'static str {
 pub fn verb(kind: NoticeKind, cluster: &str, id: &str, what: &str, end: End<'_>) -> Option<Draft> {
     let ended = reason(end)?;
     let (title, text) = match &ended {
-        Ok(()) => (format!("{cluster}: the {what} succeeded"), format!("The {what} of cluster {cluster} succeeded.")),
-        Err((how, e)) => {
-            (format!("{cluster}: the {what} {how}"), format!("The {what} of cluster {cluster} {how}: {}{}", e.message, stands(end)))
-        }
+        Ok(()) => (
+            format!("{cluster}: the {what} succeeded"),
+            format!("The {what} of cluster {cluster} succeeded."),
+        ),
+        Err((how, e)) => (
+            format!("{cluster}: the {what} {how}"),
+            format!("The {what} of cluster {cluster} {how}: {}{}", e.message, stands(end)),
+        ),
     };
-    Some(Draft { kind, cluster: Some(cluster.into()), object_kind: "cluster", object: id.into(), good: ended.is_ok(), title, text })
+    Some(Draft {
+        kind,
+        cluster: Some(cluster.into()),
+        object_kind: "cluster",
+        object: id.into(),
+        good: ended.is_ok(),
+        title,
+        text,
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use {mainstay_model::BackupId, mainstay_model::StorageId, mainstay_model::Time, mainstay_model::backup::Copy};
+    use {
+        mainstay_model::BackupId, mainstay_model::StorageId, mainstay_model::Time,
+        mainstay_model::backup::Copy,
+    };
 
     fn made(statuses: &[BackupStatus]) -> Backup {
         let copy = |s: &BackupStatus| Copy {
@@ -218,7 +303,8 @@ mod tests {
         let mut b: Backup = serde_json::from_value(text).unwrap();
         b.copies = statuses.iter().map(copy).collect();
         let good = b.copies.iter().filter(|c| c.is_good()).count();
-        b.status = if good == b.copies.len() { BackupStatus::Completed } else { BackupStatus::Partial };
+        b.status =
+            if good == b.copies.len() { BackupStatus::Completed } else { BackupStatus::Partial };
         b
     }
 
@@ -227,8 +313,14 @@ mod tests {
         use BackupStatus::{Completed, Failed};
         let e = Error::failed("x".into(), "no space");
         let of = |b: &Backup, end| backup(b, end).map(|d| (d.kind, d.good));
-        assert_eq!(of(&made(&[Completed]), End::Succeeded), Some((NoticeKind::BackupSucceeded, true)));
-        assert_eq!(of(&made(&[Completed, Failed]), End::Succeeded), Some((NoticeKind::BackupPartial, false)));
+        assert_eq!(
+            of(&made(&[Completed]), End::Succeeded),
+            Some((NoticeKind::BackupSucceeded, true))
+        );
+        assert_eq!(
+            of(&made(&[Completed, Failed]), End::Succeeded),
+            Some((NoticeKind::BackupPartial, false))
+        );
         let doubtful = Backup { proof: Proof::Suspicious, ..made(&[Completed]) };
         assert_eq!(of(&doubtful, End::Succeeded), Some((NoticeKind::BackupSucceeded, false)));
         let none = Backup { status: Failed, ..made(&[Failed]) };
@@ -236,7 +328,12 @@ mod tests {
             assert_eq!(of(&none, end), Some((NoticeKind::BackupFailed, false)), "{end:?}");
         }
         assert_eq!((of(&none, End::Cancelled), of(&none, End::Abandoned)), (None, None));
-        assert!(backup(&made(&[Completed, Failed]), End::Succeeded).unwrap().text.contains("far: far\r\nis away"));
+        assert!(
+            backup(&made(&[Completed, Failed]), End::Succeeded)
+                .unwrap()
+                .text
+                .contains("far: far\r\nis away")
+        );
     }
 
     #[test]
@@ -291,8 +388,14 @@ mod tests {
     #[test]
     fn a_verb_says_what_stands() {
         let e = Error::failed("x".into(), "it broke");
-        let of = |end| verb(NoticeKind::PromotionDone, "shop", "cl_1", "promotion of shop-2", end).map(|d| (d.good, d.text));
-        assert_eq!(of(End::Succeeded).unwrap(), (true, "The promotion of shop-2 of cluster shop succeeded.".into()));
+        let of = |end| {
+            verb(NoticeKind::PromotionDone, "shop", "cl_1", "promotion of shop-2", end)
+                .map(|d| (d.good, d.text))
+        };
+        assert_eq!(
+            of(End::Succeeded).unwrap(),
+            (true, "The promotion of shop-2 of cluster shop succeeded.".into())
+        );
         assert!(of(End::Failed(&e)).unwrap().1.contains("rolled back"));
         assert!(of(End::Stuck(&e)).unwrap().1.contains("needs attention"));
         assert_eq!(of(End::Cancelled), None);

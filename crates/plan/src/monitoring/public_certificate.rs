@@ -26,12 +26,16 @@ impl PublicCertificate {
         let PublicCertificate { name, ca, next_order, .. } = self;
         let own = "Mainstay uses the certificate of its own CA, which browsers do not trust";
         let present = match self.until {
-            Some(until) if now < until => format!("The public certificate for {name} is valid until {until}."),
+            Some(until) if now < until => {
+                format!("The public certificate for {name} is valid until {until}.")
+            }
             Some(until) => format!("The public certificate for {name} expired at {until}. {own}."),
             None => format!("There is no public certificate for {name} yet. {own}."),
         };
         let next = match &self.failure {
-            Some(failure) => format!("The last order failed: {failure}. The next attempt is at {next_order}."),
+            Some(failure) => {
+                format!("The last order failed: {failure}. The next attempt is at {next_order}.")
+            }
             None if now < *next_order => format!("Mainstay renews it at {next_order}."),
             None => format!("Mainstay is ordering a certificate from {ca}."),
         };
@@ -41,7 +45,14 @@ impl PublicCertificate {
     /// It holds from a failed order until one succeeds.
     pub fn condition(&self, project: &ProjectId, now: Time) -> Option<Condition> {
         let object = ("certificate", "public", self.name.as_str());
-        self.failure.is_some().then(|| Condition::of_object(project, AlertKind::CertificateOrderFailed, object, self.sentence(now)))
+        self.failure.is_some().then(|| {
+            Condition::of_object(
+                project,
+                AlertKind::CertificateOrderFailed,
+                object,
+                self.sentence(now),
+            )
+        })
     }
 }
 
@@ -53,8 +64,20 @@ mod tests {
     fn the_sentence_says_what_is_served_and_only_a_failure_is_an_alert() {
         let now = Time::parse("2027-01-01T00:00:00Z").unwrap();
         for (days_left, days_to_order, failure, is_valid, words) in [
-            (None, 0, None, false, ["no public certificate for db.test yet", "ordering a certificate from ca.test"]),
-            (None, 1, Some("refused"), false, ["its own CA", "failed: refused. The next attempt is at 2027-01-02"]),
+            (
+                None,
+                0,
+                None,
+                false,
+                ["no public certificate for db.test yet", "ordering a certificate from ca.test"],
+            ),
+            (
+                None,
+                1,
+                Some("refused"),
+                false,
+                ["its own CA", "failed: refused. The next attempt is at 2027-01-02"],
+            ),
             (Some(90), 60, None, true, ["valid until 2027-04-01", "renews it at 2027-03-02"]),
             (Some(29), 1, Some("refused"), true, ["valid until 2027-01-30", "failed: refused"]),
             (Some(0), 1, Some("refused"), false, ["expired at 2027-01-01", "its own CA"]),
@@ -69,7 +92,11 @@ mod tests {
             let sentence = certificate.sentence(now);
             assert!(words.iter().all(|part| sentence.contains(part)), "{sentence}");
             assert_eq!(certificate.is_valid(now), is_valid, "{sentence}");
-            assert_eq!(certificate.condition(&ProjectId::new(), now).is_some(), failure.is_some(), "{sentence}");
+            assert_eq!(
+                certificate.condition(&ProjectId::new(), now).is_some(),
+                failure.is_some(),
+                "{sentence}"
+            );
         }
     }
 }

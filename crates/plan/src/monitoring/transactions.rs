@@ -1,4 +1,5 @@
-//! Alerts about transactions that last long, wait long for a lock, or were prepared and then forgotten.
+//! Alerts about transactions that last long, wait long for a lock, or were prepared and then
+//! forgotten.
 
 use crate::monitoring::{
     alert_delays::{Delays, Pending},
@@ -15,13 +16,20 @@ use mainstay_model::{
 };
 
 /// The alerts that [`conditions`] decides about.
-pub const KINDS: [AlertKind; 3] = [AlertKind::PreparedTransaction, AlertKind::LongTransaction, AlertKind::LongLockWait];
+pub const KINDS: [AlertKind; 3] =
+    [AlertKind::PreparedTransaction, AlertKind::LongTransaction, AlertKind::LongLockWait];
 
 /// The server has measured how long the problem lasts.
 const DELAYS: Delays = Delays { raise: 0.0, pause: 0.0, clear: 20.0 };
 
 /// One alert of each kind for each node. An open alert stays while its node cannot be checked.
-pub fn conditions(health: &ClusterHealth, held: &Thresholds, open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+pub fn conditions(
+    health: &ClusterHealth,
+    held: &Thresholds,
+    open: &[Alert],
+    pending: &mut Pending,
+    now: Time,
+) -> Vec<Condition> {
     let mut all = vec![];
     if health.cluster.wanted != Wanted::Running {
         return all;
@@ -32,8 +40,19 @@ pub fn conditions(health: &ClusterHealth, held: &Thresholds, open: &[Alert], pen
             let sentence = report.and_then(|report| problem(kind, health, node, report, held));
             let alert = open.iter().find(|alert| alert.condition.is(kind, node.node.id.as_str()));
             let is_bad = report.map(|_| sentence.is_some());
-            if pending.lasts((kind, node.node.id.as_str()), is_bad, DELAYS, alert.map(|alert| alert.raised_at), now).is_some() {
-                let current = sentence.map(|sentence| Condition::of_node(&health.cluster, &node.node, kind, sentence));
+            if pending
+                .lasts(
+                    (kind, node.node.id.as_str()),
+                    is_bad,
+                    DELAYS,
+                    alert.map(|alert| alert.raised_at),
+                    now,
+                )
+                .is_some()
+            {
+                let current = sentence.map(|sentence| {
+                    Condition::of_node(&health.cluster, &node.node, kind, sentence)
+                });
                 all.extend(current.or_else(|| alert.map(|alert| alert.condition.clone())));
             }
         }
@@ -41,12 +60,19 @@ pub fn conditions(health: &ClusterHealth, held: &Thresholds, open: &[Alert], pen
     all
 }
 
-fn problem(kind: AlertKind, health: &ClusterHealth, node: &NodeHealth, report: &HealthReport, held: &Thresholds) -> Option<String> {
+fn problem(
+    kind: AlertKind,
+    health: &ClusterHealth,
+    node: &NodeHealth,
+    report: &HealthReport,
+    held: &Thresholds,
+) -> Option<String> {
     let cluster = &health.cluster.name;
     let name = &node.node.name;
     let beyond = |slow: Option<SlowSession>, threshold: Threshold| {
         let minutes = held.value(threshold);
-        slow.filter(|slow| slow.seconds >= minutes * 60).map(|slow| (slow, count(minutes, "minute")))
+        slow.filter(|slow| slow.seconds >= minutes * 60)
+            .map(|slow| (slow, count(minutes, "minute")))
     };
     match kind {
         AlertKind::LongTransaction => beyond(report.longest_transaction, Threshold::TransactionMinutes).map(|(slow, time)| {
@@ -87,10 +113,17 @@ fn advice(cluster: &str, slow: SlowSession, is_waiting: bool) -> String {
              --terminate {holder}`"
         ),
         Some(LockHolder::PreparedTransaction) => {
-            format!("It waits for a prepared transaction, which holds the lock. See that transaction with `{activity}`")
+            format!(
+                "It waits for a prepared transaction, which holds the lock. See that transaction with `{activity}`"
+            )
         }
-        None if is_waiting => format!("`{activity}` shows what blocks it, and `--terminate` ends a session"),
-        None => format!("See it with `{activity}`, and end it with `{activity} --terminate {}`", slow.session),
+        None if is_waiting => {
+            format!("`{activity}` shows what blocks it, and `--terminate` ends a session")
+        }
+        None => format!(
+            "See it with `{activity}`, and end it with `{activity} --terminate {}`",
+            slow.session
+        ),
     }
 }
 
@@ -102,7 +135,9 @@ mod tests {
 
     #[test]
     fn the_advice_ends_the_holder_of_a_lock_and_not_a_session_that_waits() {
-        let advised = |lock_holder, is_waiting| advice("shop", SlowSession { session: 7, seconds: 0, lock_holder }, is_waiting);
+        let advised = |lock_holder, is_waiting| {
+            advice("shop", SlowSession { session: 7, seconds: 0, lock_holder }, is_waiting)
+        };
         assert!(advised(None, false).contains("--terminate 7"));
         assert!(!advised(None, true).contains("--terminate 7"));
         assert!(advised(Some(LockHolder::Session(3)), true).contains("--terminate 3"));
@@ -112,22 +147,57 @@ mod tests {
     #[test]
     fn only_what_lasts_beyond_its_threshold_is_an_alert() {
         let slow = |seconds| Some(SlowSession { session: 7, seconds, lock_holder: None });
-        let prepared = |seconds| vec![PreparedTransaction { name: "'a'".into(), seconds: Some(seconds), ..PreparedTransaction::default() }];
+        let prepared = |seconds| {
+            vec![PreparedTransaction {
+                name: "'a'".into(),
+                seconds: Some(seconds),
+                ..PreparedTransaction::default()
+            }]
+        };
         let none = HealthReport::default;
         for (role, report, alert) in [
             (NodeRole::Primary, none(), None),
-            (NodeRole::Primary, HealthReport { longest_transaction: slow(3599), longest_lock_wait: slow(119), ..none() }, None),
-            (NodeRole::Replica, HealthReport { longest_transaction: slow(3600), ..none() }, Some(AlertKind::LongTransaction)),
-            (NodeRole::Primary, HealthReport { longest_lock_wait: slow(120), ..none() }, Some(AlertKind::LongLockWait)),
+            (
+                NodeRole::Primary,
+                HealthReport {
+                    longest_transaction: slow(3599),
+                    longest_lock_wait: slow(119),
+                    ..none()
+                },
+                None,
+            ),
+            (
+                NodeRole::Replica,
+                HealthReport { longest_transaction: slow(3600), ..none() },
+                Some(AlertKind::LongTransaction),
+            ),
+            (
+                NodeRole::Primary,
+                HealthReport { longest_lock_wait: slow(120), ..none() },
+                Some(AlertKind::LongLockWait),
+            ),
             (NodeRole::Primary, HealthReport { prepared: prepared(299), ..none() }, None),
-            (NodeRole::Primary, HealthReport { prepared: prepared(300), ..none() }, Some(AlertKind::PreparedTransaction)),
+            (
+                NodeRole::Primary,
+                HealthReport { prepared: prepared(300), ..none() },
+                Some(AlertKind::PreparedTransaction),
+            ),
             (NodeRole::Replica, HealthReport { prepared: prepared(300), ..none() }, None),
         ] {
             let mut checked = node(role, None, EngineState::Ready);
             checked.seen.health.report = Some(Box::new(report.clone()));
-            let health = ClusterHealth { cluster: cluster("running", None), nodes: vec![checked], is_worked_on: false };
-            let found = conditions(&health, &Thresholds::default(), &[], &mut Pending::default(), at(0));
-            assert_eq!(found.iter().map(|condition| condition.kind).collect::<Vec<_>>(), Vec::from_iter(alert), "{role:?} {report:?}");
+            let health = ClusterHealth {
+                cluster: cluster("running", None),
+                nodes: vec![checked],
+                is_worked_on: false,
+            };
+            let found =
+                conditions(&health, &Thresholds::default(), &[], &mut Pending::default(), at(0));
+            assert_eq!(
+                found.iter().map(|condition| condition.kind).collect::<Vec<_>>(),
+                Vec::from_iter(alert),
+                "{role:?} {report:?}"
+            );
         }
     }
 }

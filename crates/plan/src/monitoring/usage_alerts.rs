@@ -17,7 +17,8 @@ use mainstay_model::{
 };
 
 /// The alerts that [`machine`] and [`lagging`] decide about.
-pub const KINDS: [AlertKind; 3] = [AlertKind::CpuHigh, AlertKind::MemoryHigh, AlertKind::ReplicationLag];
+pub const KINDS: [AlertKind; 3] =
+    [AlertKind::CpuHigh, AlertKind::MemoryHigh, AlertKind::ReplicationLag];
 
 /// Resource use of a machine in percent; `None` is unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -28,7 +29,8 @@ pub struct Use {
 
 const MINUTE: f64 = 60.0;
 const CLEAR_SECONDS: f64 = 300.0;
-/// A replica that has stopped for an error will not catch up, so its alert does not wait for `lag_minutes`.
+/// A replica that has stopped for an error will not catch up, so its alert does not wait for
+/// `lag_minutes`.
 const STOPPED_SECONDS: f64 = 10.0;
 
 /// A cluster with its thresholds.
@@ -43,35 +45,64 @@ fn open_alert<'a>(open: &'a [Alert], kind: AlertKind, object: &str) -> Option<&'
 }
 
 /// One alert for each project, with the lowest thresholds of its clusters. `name` is the machine's.
-pub fn machine(clusters: &[Held<'_>], name: &str, used: Use, open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
-    let mut projects: Vec<&ProjectId> = clusters.iter().map(|(health, _)| &health.cluster.project).collect();
+pub fn machine(
+    clusters: &[Held<'_>],
+    name: &str,
+    used: Use,
+    open: &[Alert],
+    pending: &mut Pending,
+    now: Time,
+) -> Vec<Condition> {
+    let mut projects: Vec<&ProjectId> =
+        clusters.iter().map(|(health, _)| &health.cluster.project).collect();
     projects.sort();
     projects.dedup();
     let mut all = vec![];
     for project in projects {
-        let own: Vec<&Held<'_>> = clusters.iter().filter(|(health, _)| &health.cluster.project == project).collect();
-        let lowest = |threshold| own.iter().map(|(_, held)| held.value(threshold)).min().unwrap_or(100);
+        let own: Vec<&Held<'_>> =
+            clusters.iter().filter(|(health, _)| &health.cluster.project == project).collect();
+        let lowest =
+            |threshold| own.iter().map(|(_, held)| held.value(threshold)).min().unwrap_or(100);
         for (kind, threshold, used, what) in [
             (AlertKind::CpuHigh, Threshold::CpuPercent, used.processors, "CPU"),
-            (AlertKind::MemoryHigh, Threshold::MemoryPercent, used.memory, "memory (without caches)"),
+            (
+                AlertKind::MemoryHigh,
+                Threshold::MemoryPercent,
+                used.memory,
+                "memory (without caches)",
+            ),
         ] {
             let percent = lowest(threshold);
             let object = format!("{project}:{name}");
             let told = open_alert(open, kind, &object);
             let bad = used.map(|used| used > percent as f64);
             let delays = delays(lowest(Threshold::UsageMinutes));
-            let Some(since) = pending.lasts((kind, &object), bad, delays, told.map(|a| a.raised_at), now) else { continue };
+            let Some(since) =
+                pending.lasts((kind, &object), bad, delays, told.map(|a| a.raised_at), now)
+            else {
+                continue;
+            };
             let sentence = format!(
                 "{what} above {percent} % on host {name} since {since}; `mainstay node metrics` shows the use of \
                  each node. Move load to another host, or add resources"
             );
-            all.push(told.map_or_else(|| of_machine(project, kind, name, object, &own, sentence), |a| a.condition.clone()));
+            all.push(told.map_or_else(
+                || of_machine(project, kind, name, object, &own, sentence),
+                |a| a.condition.clone(),
+            ));
         }
     }
     all
 }
 
-fn of_machine(project: &ProjectId, kind: AlertKind, name: &str, object: String, clusters: &[&Held<'_>], sentence: String) -> Condition {
+fn of_machine(
+    project: &ProjectId,
+    kind: AlertKind,
+    name: &str,
+    object: String,
+    clusters: &[&Held<'_>],
+    sentence: String,
+) -> Condition {
     Condition {
         project: project.clone(),
         kind,
@@ -86,7 +117,12 @@ fn of_machine(project: &ProjectId, kind: AlertKind, name: &str, object: String, 
 }
 
 /// One alert for each replica that stays behind.
-pub fn lagging(clusters: &[Held<'_>], open: &[Alert], pending: &mut Pending, now: Time) -> Vec<Condition> {
+pub fn lagging(
+    clusters: &[Held<'_>],
+    open: &[Alert],
+    pending: &mut Pending,
+    now: Time,
+) -> Vec<Condition> {
     let replicas = clusters.iter().flat_map(|(health, held)| {
         let replicas = health.nodes.iter().filter(|n| n.role == NodeRole::Replica);
         replicas.map(move |node| (*health, node, held))
@@ -94,19 +130,35 @@ pub fn lagging(clusters: &[Held<'_>], open: &[Alert], pending: &mut Pending, now
     let mut all = vec![];
     for (health, node, held) in replicas {
         let cluster = &health.cluster;
-        let error = stopped_replicas::reason(&node.node, &node.seen, health.nodes.iter().map(|other| &other.seen));
+        let error = stopped_replicas::reason(
+            &node.node,
+            &node.seen,
+            health.nodes.iter().map(|other| &other.seen),
+        );
         let kind = AlertKind::ReplicationLag;
         let id = node.node.id.as_str();
         let told = open_alert(open, kind, id);
         let usual = delays(held.value(Threshold::LagMinutes));
-        let delays = if error.is_some() || node.seen.is_ahead { Delays { raise: STOPPED_SECONDS, ..usual } } else { usual };
-        let Some(since) = pending.lasts((kind, id), is_behind(cluster, node, held), delays, told.map(|a| a.raised_at), now) else {
+        let delays = if error.is_some() || node.seen.is_ahead {
+            Delays { raise: STOPPED_SECONDS, ..usual }
+        } else {
+            usual
+        };
+        let Some(since) = pending.lasts(
+            (kind, id),
+            is_behind(cluster, node, held),
+            delays,
+            told.map(|a| a.raised_at),
+            now,
+        ) else {
             continue;
         };
         all.push(match error {
             _ if node.seen.is_ahead => ahead(cluster, node),
             Some(error) => stopped(cluster, node, &error),
-            None => told.map_or_else(|| behind(cluster, node, held, since), |a| a.condition.clone()),
+            None => {
+                told.map_or_else(|| behind(cluster, node, held, since), |a| a.condition.clone())
+            }
         });
     }
     all
@@ -122,7 +174,8 @@ fn is_behind(cluster: &Cluster, node: &NodeHealth, held: &Thresholds) -> Option<
         return None;
     }
     let bytes = seen.lag_bytes.map(|bytes| bytes > held.value(Threshold::LagBytes));
-    let seconds = seen.lag_seconds.map(|seconds| seconds > held.value(Threshold::LagSeconds) as f64);
+    let seconds =
+        seen.lag_seconds.map(|seconds| seconds > held.value(Threshold::LagSeconds) as f64);
     match (seen.link_up, bytes, seconds) {
         (Some(false), ..) => Some(true),
         (_, None, None) => None,
@@ -134,7 +187,9 @@ fn ahead(cluster: &Cluster, node: &NodeHealth) -> Condition {
     let cluster_name = cluster.name.as_str();
     let name = &node.node.name;
     let hint = mainstay_model::remedy::hint(cluster_name);
-    let sentence = format!("the replica {name} of cluster {cluster_name} has writes that the primary lacks; {hint}");
+    let sentence = format!(
+        "the replica {name} of cluster {cluster_name} has writes that the primary lacks; {hint}"
+    );
     Condition::of_node(cluster, &node.node, AlertKind::ReplicationLag, sentence)
 }
 
@@ -189,7 +244,9 @@ mod tests {
         let health = health(vec![]);
         let mut pending = Pending::default();
         let one = [(&health, held)];
-        (0..40).find(|minute| !machine(&one, "vm", used, &[], &mut pending, at(minute * 60)).is_empty())
+        (0..40).find(|minute| {
+            !machine(&one, "vm", used, &[], &mut pending, at(minute * 60)).is_empty()
+        })
     }
 
     #[test]
@@ -199,7 +256,10 @@ mod tests {
         assert_eq!(minutes(used(None, Some(91.0)), &[]), Some(15));
         assert_eq!(minutes(used(Some(90.0), Some(89.0)), &[]), None);
         assert_eq!(minutes(used(None, None), &[]), None, "what cannot be measured is no trouble");
-        assert_eq!(minutes(used(Some(60.0), None), &[("cpu_percent", 50), ("usage_minutes", 5)]), Some(5));
+        assert_eq!(
+            minutes(used(Some(60.0), None), &[("cpu_percent", 50), ("usage_minutes", 5)]),
+            Some(5)
+        );
     }
 
     #[test]
@@ -210,7 +270,9 @@ mod tests {
         let health = health(vec![replica]);
         let mut pending = Pending::default();
         let clusters = [(&health, Thresholds::default())];
-        let raised = (0..60).find_map(|seconds| Some((seconds, lagging(&clusters, &[], &mut pending, at(seconds)).pop()?)));
+        let raised = (0..60).find_map(|seconds| {
+            Some((seconds, lagging(&clusters, &[], &mut pending, at(seconds)).pop()?))
+        });
         let (seconds, alert) = raised.unwrap();
         assert!(seconds == 10, "{seconds} {alert:?}");
         assert!(alert.sentence.contains("Duplicate entry"), "{seconds} {alert:?}");
@@ -239,10 +301,15 @@ mod tests {
             );
             let mut pending = Pending::default();
             let clusters = [(&health, Thresholds::default())];
-            let after = (0..20).find(|minute| !lagging(&clusters, &[], &mut pending, at(minute * 60)).is_empty());
+            let after = (0..20)
+                .find(|minute| !lagging(&clusters, &[], &mut pending, at(minute * 60)).is_empty());
             assert_eq!(after, behind.filter(|b| *b).map(|_| 5));
         }
         let down = health(vec![node(NodeRole::Replica, None, EngineState::Crashed)]);
-        assert_eq!(is_behind(&down.cluster, &down.nodes[0], &Thresholds::default()), None, "that is another alert");
+        assert_eq!(
+            is_behind(&down.cluster, &down.nodes[0], &Thresholds::default()),
+            None,
+            "that is another alert"
+        );
     }
 }

@@ -7,18 +7,28 @@ use mainstay_model::{
 
 /// A connected replica only seems ahead, as the two are not probed at the same moment.
 pub fn is_ahead(id: &NodeId, replica: &Observed, primary: &Observed) -> bool {
-    let lead = primary.position.as_ref().zip(replica.position.as_ref()).and_then(|(primary, replica)| primary.behind(replica));
+    let lead = primary
+        .position
+        .as_ref()
+        .zip(replica.position.as_ref())
+        .and_then(|(primary, replica)| primary.behind(replica));
     primary.held_back_for.contains(id) || replica.link_up == Some(false) && lead > Some(0)
 }
 
-/// Whether a node that should be a replica accepts writes. Positions cannot tell whether it has any, as the histories have parted.
+/// Whether a node that should be a replica accepts writes. Positions cannot tell whether it has
+/// any, as the histories have parted.
 pub fn is_writable_replica(role: NodeRole, node: &Node, seen: &Observed) -> bool {
-    role == NodeRole::Replica && !node.is_fenced() && seen.state == EngineState::Ready && seen.role == Some(NodeRole::Primary)
+    role == NodeRole::Replica
+        && !node.is_fenced()
+        && seen.state == EngineState::Ready
+        && seen.role == Some(NodeRole::Primary)
 }
 
 /// How the writes of a replica that accepts some are saved.
 pub fn how_to_save_writes(node: &str) -> String {
-    format!("to save its writes, dump them at the URL that `mainstay agent open-node {node}` prints on its host")
+    format!(
+        "to save its writes, dump them at the URL that `mainstay agent open-node {node}` prints on its host"
+    )
 }
 
 #[cfg(test)]
@@ -33,16 +43,35 @@ mod tests {
             (NodeRole::Replica, None, EngineState::Ready, NodeRole::Primary, true),
             (NodeRole::Replica, None, EngineState::Ready, NodeRole::Replica, false),
             (NodeRole::Replica, None, EngineState::Crashed, NodeRole::Primary, false),
-            (NodeRole::Replica, Some(NodeStatus::Fenced), EngineState::Ready, NodeRole::Primary, false),
+            (
+                NodeRole::Replica,
+                Some(NodeStatus::Fenced),
+                EngineState::Ready,
+                NodeRole::Primary,
+                false,
+            ),
             (NodeRole::Primary, None, EngineState::Ready, NodeRole::Primary, false),
         ];
         for (role, phase, state, seen_role, expected) in rows {
             let address = SocketAddress { host: String::new(), port: 1 };
             let id = NodeId::new();
             let cluster = ClusterId::new();
-            let node = Node { id, cluster, name: "shop-2".into(), number: 2, host: None, address, phase, created_at: Time(0) };
+            let node = Node {
+                id,
+                cluster,
+                name: "shop-2".into(),
+                number: 2,
+                host: None,
+                address,
+                phase,
+                created_at: Time(0),
+            };
             let seen = Observed { state, role: Some(seen_role), ..Observed::unknown(Time(0), "") };
-            assert_eq!(is_writable_replica(role, &node, &seen), expected, "{role:?} {phase:?} {state:?} {seen_role:?}");
+            assert_eq!(
+                is_writable_replica(role, &node, &seen),
+                expected,
+                "{role:?} {phase:?} {state:?} {seen_role:?}"
+            );
         }
     }
 
@@ -54,13 +83,24 @@ mod tests {
             link_up,
             ..Observed::unknown(Time(0), "")
         };
-        for (history, bytes, link_up, expected) in
-            [("h", 101, false, true), ("h", 100, false, false), ("h", 101, true, false), ("g", 101, false, false)]
-        {
-            assert_eq!(is_ahead(&id, &at(history, bytes, Some(link_up)), &at("h", 100, None)), expected, "{history} {bytes} {link_up}");
+        for (history, bytes, link_up, expected) in [
+            ("h", 101, false, true),
+            ("h", 100, false, false),
+            ("h", 101, true, false),
+            ("g", 101, false, false),
+        ] {
+            assert_eq!(
+                is_ahead(&id, &at(history, bytes, Some(link_up)), &at("h", 100, None)),
+                expected,
+                "{history} {bytes} {link_up}"
+            );
         }
         let unknown = Observed::unknown(Time(0), "");
-        assert!(is_ahead(&id, &unknown, &Observed { held_back_for: vec![id.clone()], ..unknown.clone() }));
+        assert!(is_ahead(
+            &id,
+            &unknown,
+            &Observed { held_back_for: vec![id.clone()], ..unknown.clone() }
+        ));
         assert!(!is_ahead(&id, &at("h", 101, Some(false)), &unknown));
     }
 }

@@ -11,27 +11,48 @@ use mainstay_model::{
 use std::cmp::Reverse;
 
 /// What to do if data may be lost.
-const ANYWAY: &str = "; use --allow-data-loss to promote it anyway (you see the possible data loss first)";
+const ANYWAY: &str =
+    "; use --allow-data-loss to promote it anyway (you see the possible data loss first)";
 
-/// Whether the error of [`may_promote`] is only about data loss, so that [`may_force`] may ignore it.
+/// Whether the error of [`may_promote`] is only about data loss, so that [`may_force`] may ignore
+/// it.
 pub fn is_about_loss(refused: &Error) -> bool {
     matches!(
         refused.code,
-        ErrorCode::PrimaryUnreachable | ErrorCode::CandidateDisconnected | ErrorCode::PositionUnknown | ErrorCode::CandidateBehind
+        ErrorCode::PrimaryUnreachable
+            | ErrorCode::CandidateDisconnected
+            | ErrorCode::PositionUnknown
+            | ErrorCode::CandidateBehind
     )
 }
 
 /// An error with numbers if the node is unhealthy, too far behind, or has another history.
-pub fn may_promote(name: &str, candidate: &Observed, primary: &Observed, max_lag: u64) -> Result<u64> {
-    let refuse = |code: ErrorCode, why: String| Err(Error::conflict(code, format!("{name} cannot be promoted: {why}")));
+pub fn may_promote(
+    name: &str,
+    candidate: &Observed,
+    primary: &Observed,
+    max_lag: u64,
+) -> Result<u64> {
+    let refuse = |code: ErrorCode, why: String| {
+        Err(Error::conflict(code, format!("{name} cannot be promoted: {why}")))
+    };
     if candidate.state != EngineState::Ready {
-        return refuse(ErrorCode::CandidateUnhealthy, format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase());
+        return refuse(
+            ErrorCode::CandidateUnhealthy,
+            format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase(),
+        );
     }
     if candidate.role == Some(NodeRole::Primary) {
-        return refuse(ErrorCode::CandidateDiverged, "the database on it accepts writes, so its data may differ from the primary's".into());
+        return refuse(
+            ErrorCode::CandidateDiverged,
+            "the database on it accepts writes, so its data may differ from the primary's".into(),
+        );
     }
     if let Some(error) = &candidate.apply_error {
-        return refuse(ErrorCode::CandidateDisconnected, format!("{}{ANYWAY}", stopped_applying(error)));
+        return refuse(
+            ErrorCode::CandidateDisconnected,
+            format!("{}{ANYWAY}", stopped_applying(error)),
+        );
     }
     if primary.state != EngineState::Ready {
         let why = format!(
@@ -41,19 +62,29 @@ pub fn may_promote(name: &str, candidate: &Observed, primary: &Observed, max_lag
         return refuse(ErrorCode::PrimaryUnreachable, why);
     }
     if candidate.link_up != Some(true) {
-        return refuse(ErrorCode::CandidateDisconnected, format!("it is not connected to the primary{ANYWAY}"));
+        return refuse(
+            ErrorCode::CandidateDisconnected,
+            format!("it is not connected to the primary{ANYWAY}"),
+        );
     }
     let (Some(theirs), Some(ours)) = (&candidate.position, &primary.position) else {
-        return refuse(ErrorCode::PositionUnknown, format!("its replication position is unknown{ANYWAY}"));
+        return refuse(
+            ErrorCode::PositionUnknown,
+            format!("its replication position is unknown{ANYWAY}"),
+        );
     };
     match theirs.behind(ours) {
         None => refuse(
             ErrorCode::CandidateDiverged,
-            format!("its history (timeline) is {}, but the primary's is {}", theirs.history, ours.history),
+            format!(
+                "its history (timeline) is {}, but the primary's is {}",
+                theirs.history, ours.history
+            ),
         ),
-        Some(lag) if lag > max_lag => {
-            refuse(ErrorCode::CandidateBehind, format!("it is {lag} bytes behind the primary; {max_lag} are allowed{ANYWAY}"))
-        }
+        Some(lag) if lag > max_lag => refuse(
+            ErrorCode::CandidateBehind,
+            format!("it is {lag} bytes behind the primary; {max_lag} are allowed{ANYWAY}"),
+        ),
         Some(lag) => Ok(lag),
     }
 }
@@ -62,20 +93,39 @@ pub fn may_promote(name: &str, candidate: &Observed, primary: &Observed, max_lag
 pub type LastKnown = (Position, Time);
 
 /// What may be lost if the node is promoted; an error if it cannot be promoted at all.
-pub fn may_force(node: &Node, candidate: &Observed, primary: Option<&LastKnown>, now: Time) -> Result<Loss> {
-    let refuse = |code: ErrorCode, why: String| Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)));
+pub fn may_force(
+    node: &Node,
+    candidate: &Observed,
+    primary: Option<&LastKnown>,
+    now: Time,
+) -> Result<Loss> {
+    let refuse = |code: ErrorCode, why: String| {
+        Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)))
+    };
     if node.is_fenced() {
-        return refuse(ErrorCode::Fenced, "it is fenced and may have writes that no other node has".into());
+        return refuse(
+            ErrorCode::Fenced,
+            "it is fenced and may have writes that no other node has".into(),
+        );
     }
     if candidate.state != EngineState::Ready {
-        return refuse(ErrorCode::CandidateUnhealthy, format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase());
+        return refuse(
+            ErrorCode::CandidateUnhealthy,
+            format!("it is {:?}{}", candidate.state, detail(candidate)).to_lowercase(),
+        );
     }
     if candidate.role == Some(NodeRole::Primary) {
-        return refuse(ErrorCode::CandidateDiverged, "the database on it accepts writes, so its data may differ from the primary's".into());
+        return refuse(
+            ErrorCode::CandidateDiverged,
+            "the database on it accepts writes, so its data may differ from the primary's".into(),
+        );
     }
     let here = candidate.position.as_ref();
     Ok(Loss {
-        bytes: here.zip(primary).and_then(|(here, (there, _))| here.behind(there)).filter(|_| candidate.apply_error.is_none()),
+        bytes: here
+            .zip(primary)
+            .and_then(|(here, (there, _))| here.behind(there))
+            .filter(|_| candidate.apply_error.is_none()),
         seconds: primary.map(|(_, at)| now.seconds_since(*at).max(0.0)),
         primary: primary.map(|(p, _)| p.text.clone()),
         node: here.map(|p| p.text.clone()),
@@ -85,48 +135,79 @@ pub fn may_force(node: &Node, candidate: &Observed, primary: Option<&LastKnown>,
     })
 }
 
-/// Whether the node may be started and promoted whatever its role is: it has data, and either the records do not say which node has
-/// the right data, or neither the primary nor a replica can serve. `looks` are all nodes with their probes.
+/// Whether the node may be started and promoted whatever its role is: it has data, and either the
+/// records do not say which node has the right data, or neither the primary nor a replica can
+/// serve. `looks` are all nodes with their probes.
 pub fn may_reinstate(cluster: &Cluster, node: &Node, looks: &[(&Node, Observed)]) -> bool {
-    let seen_of = |id: &NodeId| looks.iter().find(|(other, _)| other.id == *id).map(|(_, seen)| seen);
-    let (Some(seen), Some(primary)) = (seen_of(&node.id), cluster.primary.as_ref().and_then(seen_of)) else { return false };
-    if cluster.has_own_failover() || seen.lacks_data() || !matches!(seen.state, EngineState::Ready | EngineState::Stopped) {
+    let seen_of =
+        |id: &NodeId| looks.iter().find(|(other, _)| other.id == *id).map(|(_, seen)| seen);
+    let (Some(seen), Some(primary)) =
+        (seen_of(&node.id), cluster.primary.as_ref().and_then(seen_of))
+    else {
+        return false;
+    };
+    if cluster.has_own_failover()
+        || seen.lacks_data()
+        || !matches!(seen.state, EngineState::Ready | EngineState::Stopped)
+    {
         return false;
     }
-    let is_read_only = primary.state == EngineState::Ready && primary.role == Some(NodeRole::Replica);
+    let is_read_only =
+        primary.state == EngineState::Ready && primary.role == Some(NodeRole::Replica);
     let is_down = !primary.serves() && cluster.primary.as_ref() != Some(&node.id);
     let all: Vec<_> = looks.iter().map(|(node, seen)| (*node, seen)).collect();
     cluster.setup.interrupted_by.is_some() || is_read_only || is_down && best(&all).is_none()
 }
 
-/// Of the replicas that answer, the one with the most of the primary's data. One that has stopped applying comes last.
+/// Of the replicas that answer, the one with the most of the primary's data. One that has stopped
+/// applying comes last.
 pub fn best<'n, 'o>(replicas: &[(&'n Node, &'o Observed)]) -> Option<(&'n Node, &'o Observed)> {
     let is_able = |(node, seen): &(&Node, &Observed)| {
-        node.phase.is_none() && seen.state == EngineState::Ready && seen.role == Some(NodeRole::Replica)
+        node.phase.is_none()
+            && seen.state == EngineState::Ready
+            && seen.role == Some(NodeRole::Replica)
     };
     let rank = |(node, seen): &(&Node, &Observed)| {
-        (seen.apply_error.is_none(), seen.position.as_ref().map(|position| position.bytes), Reverse(node.number))
+        (
+            seen.apply_error.is_none(),
+            seen.position.as_ref().map(|position| position.bytes),
+            Reverse(node.number),
+        )
     };
     replicas.iter().copied().filter(is_able).max_by_key(rank)
 }
 
-/// An error that names the better replica, if a promotion of `node` would lose what that one has. Replicas that are connected
-/// are not probed at the same moment, so one of them may be `max_lag` behind.
-pub fn no_better(cluster: &str, (node, seen): (&Node, &Observed), replicas: &[(&Node, &Observed)], max_lag: u64) -> Result<()> {
-    let comparable: Vec<_> =
-        replicas.iter().copied().filter(|(_, other)| seen.apply_error.is_some() || behind(seen, other).is_some()).collect();
-    let Some((better, theirs)) = best(&comparable).filter(|(other, theirs)| other.id != node.id && theirs.apply_error.is_none()) else {
+/// An error that names the better replica, if a promotion of `node` would lose what that one has.
+/// Replicas that are connected are not probed at the same moment, so one of them may be `max_lag`
+/// behind.
+pub fn no_better(
+    cluster: &str,
+    (node, seen): (&Node, &Observed),
+    replicas: &[(&Node, &Observed)],
+    max_lag: u64,
+) -> Result<()> {
+    let comparable: Vec<_> = replicas
+        .iter()
+        .copied()
+        .filter(|(_, other)| seen.apply_error.is_some() || behind(seen, other).is_some())
+        .collect();
+    let Some((better, theirs)) = best(&comparable)
+        .filter(|(other, theirs)| other.id != node.id && theirs.apply_error.is_none())
+    else {
         return Ok(());
     };
     let tolerated = if seen.link_up == Some(true) { max_lag } else { 0 };
     let why = match (&seen.apply_error, behind(seen, theirs)) {
         (Some(error), _) => stopped_applying(error),
-        (None, Some(bytes)) if bytes > tolerated => format!("{} has writes that it lacks", better.name),
+        (None, Some(bytes)) if bytes > tolerated => {
+            format!("{} has writes that it lacks", better.name)
+        }
         _ => return Ok(()),
     };
     let name = &node.name;
     let better = &better.name;
-    let sentence = format!("{name} cannot be promoted: {why}. The better choice in {cluster} is {better}");
+    let sentence =
+        format!("{name} cannot be promoted: {why}. The better choice in {cluster} is {better}");
     Err(Error::conflict(ErrorCode::BetterCandidate, sentence))
 }
 
@@ -138,14 +219,25 @@ fn detail(o: &Observed) -> String {
     o.detail.as_ref().map(|d| format!(" ({d})")).unwrap_or_default()
 }
 
-/// Replicas that get no reads: those that are known to be disconnected, while another one is known to be connected.
+/// Replicas that get no reads: those that are known to be disconnected, while another one is known
+/// to be connected.
 pub fn outdated(replicas: &[(&Node, Observed)], now: Time) -> Vec<NodeId> {
-    let link = |seen: &Observed| seen.link_up.filter(|_| seen.state == EngineState::Ready && now.seconds_since(seen.at) <= STALE_SECONDS);
-    let has_current = replicas.iter().any(|(node, seen)| node.phase.is_none() && link(seen) == Some(true));
-    replicas.iter().filter(|(_, seen)| has_current && link(seen) == Some(false)).map(|(node, _)| node.id.clone()).collect()
+    let link = |seen: &Observed| {
+        seen.link_up.filter(|_| {
+            seen.state == EngineState::Ready && now.seconds_since(seen.at) <= STALE_SECONDS
+        })
+    };
+    let has_current =
+        replicas.iter().any(|(node, seen)| node.phase.is_none() && link(seen) == Some(true));
+    replicas
+        .iter()
+        .filter(|(_, seen)| has_current && link(seen) == Some(false))
+        .map(|(node, _)| node.id.clone())
+        .collect()
 }
 
-/// Whether the replica is connected and has the primary's history, so that a backup can read from it.
+/// Whether the replica is connected and has the primary's history, so that a backup can read from
+/// it.
 pub fn may_capture(replica: &Observed, primary: &Observed) -> bool {
     replica.state == EngineState::Ready
         && replica.role == Some(NodeRole::Replica)
@@ -160,7 +252,14 @@ mod tests {
 
     fn look(state: EngineState, role: NodeRole, link: bool, history: &str, bytes: u64) -> Observed {
         let position = Some(Position::in_bytes(history, bytes.to_string(), bytes));
-        Observed { state, role: Some(role), link_up: Some(link), position, detail: None, ..Observed::unknown(Time(0), "") }
+        Observed {
+            state,
+            role: Some(role),
+            link_up: Some(link),
+            position,
+            detail: None,
+            ..Observed::unknown(Time(0), "")
+        }
     }
 
     #[test]
@@ -175,7 +274,11 @@ mod tests {
             (look(Ready, Replica, false, "h", 990), &primary, Some("candidate_disconnected")),
             (look(Ready, Replica, true, "other", 990), &primary, Some("candidate_diverged")),
             (look(Ready, Replica, true, "h", 100), &primary, Some("candidate_behind")),
-            (look(Ready, Replica, true, "h", 990), &look(Unknown, Primary, false, "h", 0), Some("primary_unreachable")),
+            (
+                look(Ready, Replica, true, "h", 990),
+                &look(Unknown, Primary, false, "h", 0),
+                Some("primary_unreachable"),
+            ),
         ];
         for (candidate, primary, code) in cases {
             let got = may_promote("abc-2", &candidate, primary, 500);
@@ -197,10 +300,13 @@ mod tests {
             phase,
             created_at: Time(0),
         };
-        let known = |history: &str, bytes: u64| (Position::in_bytes(history, bytes.to_string(), bytes), Time(0));
+        let known = |history: &str, bytes: u64| {
+            (Position::in_bytes(history, bytes.to_string(), bytes), Time(0))
+        };
         let here = look(Ready, Replica, false, "h", 900);
         let now = Time(0).plus_seconds(40);
-        let said = |primary: Option<&LastKnown>| may_force(&node(None), &here, primary, now).unwrap();
+        let said =
+            |primary: Option<&LastKnown>| may_force(&node(None), &here, primary, now).unwrap();
         let some = said(Some(&known("h", 1000)));
         assert_eq!((some.bytes, some.seconds), (Some(100), Some(40.0)));
         assert_eq!(
@@ -211,7 +317,11 @@ mod tests {
         let counted = Loss { unit: PositionUnit::Transactions, bytes: Some(4 * 1024), ..some };
         assert!(counted.sentence("abc-2").starts_with("4 transactions will be lost"));
         assert!(counted.outcome().starts_with("4 transactions"));
-        assert!(said(Some(&known("h", 900))).sentence("abc-2").starts_with("the data loss is unknown: abc-2 has everything"));
+        assert!(
+            said(Some(&known("h", 900)))
+                .sentence("abc-2")
+                .starts_with("the data loss is unknown: abc-2 has everything")
+        );
         for unknown in [said(Some(&known("other", 1000))), said(None)] {
             assert!(unknown.bytes.is_none());
             assert!(unknown.sentence("abc-2").starts_with("the data loss is unknown"));
@@ -236,7 +346,8 @@ mod tests {
             serde_json::from_value(value).unwrap()
         };
         let at = |link, bytes| look(Ready, Replica, link, "h", bytes);
-        let broken = |bytes| Observed { apply_error: Some("Duplicate entry".into()), ..at(false, bytes) };
+        let broken =
+            |bytes| Observed { apply_error: Some("Duplicate entry".into()), ..at(false, bytes) };
         let chosen = node(2);
         let other = node(3);
         for (what, seen, theirs, refusal) in [
@@ -244,13 +355,25 @@ mod tests {
             ("behind", at(false, 899), at(true, 900), Some("shop-3 has writes")),
             ("both are connected", at(true, 899), at(true, 900), None),
             ("connected, but far behind", at(true, 100), at(true, 900), Some("shop-3 has writes")),
-            ("the other does not answer", at(false, 1), look(Unknown, Replica, false, "h", 900), None),
-            ("the other has another history", at(false, 1), look(Ready, Replica, false, "x", 900), None),
+            (
+                "the other does not answer",
+                at(false, 1),
+                look(Unknown, Replica, false, "h", 900),
+                None,
+            ),
+            (
+                "the other has another history",
+                at(false, 1),
+                look(Ready, Replica, false, "x", 900),
+                None,
+            ),
             ("the other has stopped applying", at(false, 1), broken(900), None),
             ("it has stopped applying", broken(900), at(false, 1), Some("Duplicate entry")),
             ("both have", broken(1), broken(900), None),
         ] {
-            let refused = no_better("shop", (&chosen, &seen), &[(&chosen, &seen), (&other, &theirs)], 500).err();
+            let refused =
+                no_better("shop", (&chosen, &seen), &[(&chosen, &seen), (&other, &theirs)], 500)
+                    .err();
             assert_eq!(refused.is_some(), refusal.is_some(), "{what}: {refused:?}");
             for (refused, why) in refused.iter().zip(refusal) {
                 assert!(refused.message.contains(why), "{what}: {refused}");
@@ -260,7 +383,13 @@ mod tests {
         let without_reads = |seen, theirs| outdated(&[(&chosen, seen), (&other, theirs)], Time(0));
         assert_eq!(without_reads(at(false, 1), at(true, 9)), std::slice::from_ref(&chosen.id));
         assert_eq!(without_reads(at(false, 1), at(false, 9)), [], "old data is better than none");
-        let loss = may_force(&chosen, &broken(900), Some(&(at(false, 900).position.unwrap(), Time(0))), Time(0)).unwrap();
+        let loss = may_force(
+            &chosen,
+            &broken(900),
+            Some(&(at(false, 900).position.unwrap(), Time(0))),
+            Time(0),
+        )
+        .unwrap();
         assert!(loss.bytes.is_none(), "{loss:?}");
         assert!(loss.sentence("shop-2").contains("Duplicate entry"), "{loss:?}");
     }

@@ -1,7 +1,9 @@
-//! Decides what happens after a primary crashed. It is started again, several times if necessary. If that does not
-//! help, a replica takes its place, unless it would fail in the same way. Without enough information, nothing happens.
+//! Decides what happens after a primary crashed. It is started again, several times if necessary.
+//! If that does not help, a replica takes its place, unless it would fail in the same way. Without
+//! enough information, nothing happens.
 //!
-//! A primary that is held back for a replica with more data is not waited for, and only such a replica takes over.
+//! A primary that is held back for a replica with more data is not waited for, and only such a
+//! replica takes over.
 //!
 //! Refused settings cause no failover: the node starts with its previous settings instead.
 
@@ -59,7 +61,9 @@ impl Outage {
     }
 
     fn is_final(&self, now: Time) -> bool {
-        self.since.is_some_and(|since| self.failed_starts >= FAILED_STARTS || now.seconds_since(since) >= SILENT_SECONDS)
+        self.since.is_some_and(|since| {
+            self.failed_starts >= FAILED_STARTS || now.seconds_since(since) >= SILENT_SECONDS
+        })
     }
 }
 
@@ -127,8 +131,12 @@ fn may_take_over(f: &Facts, c: &Candidate) -> Result<(), String> {
     }
     let loss = may_force(c.node, &c.seen, f.position.as_ref(), f.now).map_err(|e| e.message)?;
     match (loss.bytes, c.free_bytes) {
-        (None, _) if f.outage.held_back_for.is_empty() => Err(format!("it is unknown how much data {name} is missing")),
-        (Some(bytes), _) if bytes > f.max_loss_bytes => Err(format!("{name} is missing more than {} bytes", f.max_loss_bytes)),
+        (None, _) if f.outage.held_back_for.is_empty() => {
+            Err(format!("it is unknown how much data {name} is missing"))
+        }
+        (Some(bytes), _) if bytes > f.max_loss_bytes => {
+            Err(format!("{name} is missing more than {} bytes", f.max_loss_bytes))
+        }
         (_, None) => Err(format!("the free disk space of {name} is unknown")),
         (_, Some(free)) if free < ROOM_BYTES => Err(format!("the disk of {name} is full")),
         _ => Ok(()),
@@ -143,7 +151,10 @@ fn without_failover(f: &Facts, why: &str) -> String {
     } else {
         "has less data than a replica and is held back"
     };
-    format!("{primary}, the primary of {cluster}, {what}. No automatic failover: {why}. {}", remedy::hint(cluster))
+    format!(
+        "{primary}, the primary of {cluster}, {what}. No automatic failover: {why}. {}",
+        remedy::hint(cluster)
+    )
 }
 
 /// The sentence after a failover.
@@ -197,18 +208,67 @@ mod tests {
         use EngineState::*;
         let cases = [
             ("it serves", vec![seen(Ready, Some(7), 0)], 100, false),
-            ("it was stopped, or is started for the first time", vec![seen(Ready, Some(7), 0), seen(Stopped, Some(7), 1)], 100, false),
-            ("it recovers after a power cut", vec![seen(Crashed, Some(7), 0), seen(Starting, Some(7), 1)], 100, false),
+            (
+                "it was stopped, or is started for the first time",
+                vec![seen(Ready, Some(7), 0), seen(Stopped, Some(7), 1)],
+                100,
+                false,
+            ),
+            (
+                "it recovers after a power cut",
+                vec![seen(Crashed, Some(7), 0), seen(Starting, Some(7), 1)],
+                100,
+                false,
+            ),
             ("it hangs", vec![seen(Ready, Some(0), 0), seen(Unknown, Some(0), 1)], 100, false),
             ("unknown", vec![seen(Ready, Some(0), 0), seen(Unknown, None, 1)], 100, false),
-            ("it crashed and starts", vec![seen(Ready, Some(7), 0), seen(Starting, Some(8), 1)], 10, false),
-            ("it crashed and has not answered since", vec![seen(Ready, Some(7), 0), seen(Starting, Some(8), 1)], 11, true),
-            ("new settings were refused once, and old ones are tried", vec![seen(Ready, Some(7), 0), seen(Starting, Some(9), 1)], 2, false),
-            ("the third start runs", vec![seen(Ready, Some(7), 0), seen(Starting, Some(10), 1)], 2, false),
-            ("the third start failed", vec![seen(Ready, Some(7), 0), seen(Starting, Some(11), 1)], 2, true),
+            (
+                "it crashed and starts",
+                vec![seen(Ready, Some(7), 0), seen(Starting, Some(8), 1)],
+                10,
+                false,
+            ),
+            (
+                "it crashed and has not answered since",
+                vec![seen(Ready, Some(7), 0), seen(Starting, Some(8), 1)],
+                11,
+                true,
+            ),
+            (
+                "new settings were refused once, and old ones are tried",
+                vec![seen(Ready, Some(7), 0), seen(Starting, Some(9), 1)],
+                2,
+                false,
+            ),
+            (
+                "the third start runs",
+                vec![seen(Ready, Some(7), 0), seen(Starting, Some(10), 1)],
+                2,
+                false,
+            ),
+            (
+                "the third start failed",
+                vec![seen(Ready, Some(7), 0), seen(Starting, Some(11), 1)],
+                2,
+                true,
+            ),
             ("it was given up", vec![seen(Ready, Some(7), 0), seen(Crashed, Some(13), 1)], 2, true),
-            ("it came back", vec![seen(Ready, Some(7), 0), seen(Starting, Some(11), 1), seen(Ready, Some(11), 2)], 100, false),
-            ("its record began anew", vec![seen(Ready, Some(7), 0), seen(Starting, Some(0), 1)], 100, false),
+            (
+                "it came back",
+                vec![
+                    seen(Ready, Some(7), 0),
+                    seen(Starting, Some(11), 1),
+                    seen(Ready, Some(11), 2),
+                ],
+                100,
+                false,
+            ),
+            (
+                "its record began anew",
+                vec![seen(Ready, Some(7), 0), seen(Starting, Some(0), 1)],
+                100,
+                false,
+            ),
         ];
         for (what, looks, now, is_final) in cases {
             assert_eq!(outage(&looks).is_final(at(now)), is_final, "{what}");
@@ -219,10 +279,15 @@ mod tests {
     fn only_the_replica_that_a_primary_is_held_back_for_takes_over() {
         let primary = node(1);
         let nodes = [node(2), node(3)];
-        let held = Observed { held_back_for: vec![nodes[1].id.clone()], ..seen(EngineState::Crashed, Some(0), 0) };
+        let held = Observed {
+            held_back_for: vec![nodes[1].id.clone()],
+            ..seen(EngineState::Crashed, Some(0), 0)
+        };
         let decision = |best: Observed, is_on, second| {
-            let candidates =
-                nodes.iter().zip([replica("h", 700), best]).map(|(node, seen)| Candidate { node, seen, free_bytes: Some(1 << 40) });
+            let candidates = nodes
+                .iter()
+                .zip([replica("h", 700), best])
+                .map(|(node, seen)| Candidate { node, seen, free_bytes: Some(1 << 40) });
             let outage = outage(std::slice::from_ref(&held));
             let candidates = candidates.collect();
             decide(&Facts {
@@ -243,12 +308,15 @@ mod tests {
         assert!(
             matches!(decision(starting(), true, 11), Decision::Tell(text) if text.contains("held back") && !text.contains("promote shop"))
         );
-        assert!(matches!(decision(replica("h", 800), false, 0), Decision::Tell(text) if text.contains("turned off")));
+        assert!(
+            matches!(decision(replica("h", 800), false, 0), Decision::Tell(text) if text.contains("turned off"))
+        );
     }
 
     #[test]
     fn a_replica_takes_over_where_it_is_able_and_does_not_share_the_cause() {
-        let gone = outage(&[seen(EngineState::Ready, Some(0), 0), seen(EngineState::Crashed, Some(6), 1)]);
+        let gone =
+            outage(&[seen(EngineState::Ready, Some(0), 0), seen(EngineState::Crashed, Some(6), 1)]);
         let primary = node(1);
         let nodes = [node(2), node(3)];
         let room = Some(1 << 40);
@@ -265,19 +333,45 @@ mod tests {
             (once, &known, one(replica("h", 900), room), Ok("shop-2")),
             (on, &known, both.clone(), Ok("shop-3")),
             (on, &Some((position("h", 600), at(0))), both, Ok("shop-3")),
-            (on, &known, one(Observed { apply_error: Some("Duplicate entry".into()), ..replica("h", 900) }, room), Err("Duplicate entry")),
+            (
+                on,
+                &known,
+                one(
+                    Observed { apply_error: Some("Duplicate entry".into()), ..replica("h", 900) },
+                    room,
+                ),
+                Err("Duplicate entry"),
+            ),
             (off, &known, one(replica("h", 900), room), Err("turned off")),
             (lately, &known, one(replica("h", 900), room), Err("less than 10 minutes ago")),
             (on, &known, one(replica("h", 900), Some(1 << 20)), Err("the disk of shop-2 is full")),
             (on, &known, one(replica("h", 900), None), Err("unknown")),
-            (on, &known, one(replica("other", 900), room), Err("it is unknown how much data shop-2 is missing")),
-            (on, &None, one(replica("h", 900), room), Err("it is unknown how much data shop-2 is missing")),
-            (on, &Some((position("h", 9000), at(0))), one(replica("h", 900), room), Err("is missing more than 1000 bytes")),
+            (
+                on,
+                &known,
+                one(replica("other", 900), room),
+                Err("it is unknown how much data shop-2 is missing"),
+            ),
+            (
+                on,
+                &None,
+                one(replica("h", 900), room),
+                Err("it is unknown how much data shop-2 is missing"),
+            ),
+            (
+                on,
+                &Some((position("h", 9000), at(0))),
+                one(replica("h", 900), room),
+                Err("is missing more than 1000 bytes"),
+            ),
             (on, &known, one(stopped, room), Err("it is stopped")),
             (on, &known, vec![], Err("no replica is connected")),
         ];
         for ((is_on, last), position, candidates, expected) in cases {
-            let candidates = candidates.into_iter().map(|(node, seen, free_bytes)| Candidate { node, seen, free_bytes }).collect();
+            let candidates = candidates
+                .into_iter()
+                .map(|(node, seen, free_bytes)| Candidate { node, seen, free_bytes })
+                .collect();
             let facts = Facts {
                 cluster: "shop",
                 is_on,
@@ -301,13 +395,17 @@ mod tests {
     fn who_is_told_to_decide_is_told_what_to_type() {
         let primary = node(1);
         let other = node(2);
-        let candidates = vec![Candidate { node: &other, seen: replica("h", 1), free_bytes: Some(0) }];
+        let candidates =
+            vec![Candidate { node: &other, seen: replica("h", 1), free_bytes: Some(0) }];
         let facts = Facts {
             cluster: "shop",
             is_on: true,
             last: None,
             primary: &primary,
-            outage: outage(&[seen(EngineState::Ready, Some(0), 0), seen(EngineState::Crashed, Some(6), 1)]),
+            outage: outage(&[
+                seen(EngineState::Ready, Some(0), 0),
+                seen(EngineState::Crashed, Some(6), 1),
+            ]),
             position: Some((position("h", 1), at(0))),
             candidates,
             max_loss_bytes: MAX,

@@ -1,4 +1,5 @@
-//! Failover between hosts: where etcd runs, which clusters the agents fail over by themselves, and the status shown to users.
+//! Failover between hosts: where etcd runs, which clusters the agents fail over by themselves, and
+//! the status shown to users.
 
 use mainstay_model::{
     HostId, NodeId, Time,
@@ -10,19 +11,28 @@ use mainstay_model::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Three of these hosts, those that are members now first, then in different regions. None if there are fewer.
+/// Three of these hosts, those that are members now first, then in different regions. None if there
+/// are fewer.
 pub fn etcd_members(able: &[&Host], now: &[HostId]) -> Vec<HostId> {
     let mut chosen: Vec<&Host> = vec![];
     while chosen.len() < 3 {
-        let rank = |host: &&&Host| (!now.contains(&host.id), chosen.iter().any(|other| other.region == host.region));
-        let Some(next) = able.iter().filter(|host| !chosen.contains(host)).min_by_key(rank) else { return vec![] };
+        let rank = |host: &&&Host| {
+            (!now.contains(&host.id), chosen.iter().any(|other| other.region == host.region))
+        };
+        let Some(next) = able.iter().filter(|host| !chosen.contains(host)).min_by_key(rank) else {
+            return vec![];
+        };
         chosen.push(next);
     }
     chosen.into_iter().map(|host| host.id.clone()).collect()
 }
 
 pub fn replication(cluster: &Cluster, can_wait: bool) -> Replication {
-    cluster.setup.replication.filter(|_| can_wait).unwrap_or(if can_wait { Replication::Sync } else { Replication::Async })
+    cluster.setup.replication.filter(|_| can_wait).unwrap_or(if can_wait {
+        Replication::Sync
+    } else {
+        Replication::Async
+    })
 }
 
 /// Whether a write can have a second copy on another host, now or once all nodes are rebuilt.
@@ -39,7 +49,9 @@ pub fn why_not(cluster: &Cluster, nodes: &[&Node], has_etcd: bool) -> Option<&'s
         _ if cluster.wanted != Wanted::Running => "the cluster is stopped",
         _ if cluster.phase.is_some() => "an operation is working on the cluster",
         _ if cluster.has_own_failover() => "its engine fails over by itself",
-        Some(primary) if nodes.iter().any(|node| node.host != primary.host) => return (!has_etcd).then_some(NO_ETCD),
+        Some(primary) if nodes.iter().any(|node| node.host != primary.host) => {
+            return (!has_etcd).then_some(NO_ETCD);
+        }
         _ => "no replica with all data is on another host",
     })
 }
@@ -76,9 +88,14 @@ pub struct Takeover {
 impl Takeover {
     /// Each with its seconds, once it has ended.
     pub fn steps(&self) -> [(&'static str, Option<f64>); 3] {
-        let seconds = |part: fn(Timeline) -> Option<u64>| self.timeline.and_then(part).map(|ms| ms as f64 / 1000.0);
+        let seconds = |part: fn(Timeline) -> Option<u64>| {
+            self.timeline.and_then(part).map(|ms| ms as f64 / 1000.0)
+        };
         [
-            ("Wait until the old primary cannot accept writes", seconds(|timeline| Some(timeline.noticed_ms))),
+            (
+                "Wait until the old primary cannot accept writes",
+                seconds(|timeline| Some(timeline.noticed_ms)),
+            ),
             ("Choose the replica with the most data", seconds(|timeline| timeline.chosen_ms)),
             ("Promote the replica", seconds(|timeline| timeline.promoted_ms)),
         ]
@@ -87,10 +104,23 @@ impl Takeover {
 
 fn under_way(f: &Facts) -> Option<Takeover> {
     let key = f.key.filter(|key| !key.paused && key.phase != Phase::Open)?;
-    let name = |id: &NodeId| f.nodes.iter().find(|(node, _)| node.id == *id).map(|(node, _)| node.name.clone());
-    let old = key.replaced.last().filter(|_| key.phase == Phase::Held).map_or(&key.by, |replaced| &replaced.node);
+    let name = |id: &NodeId| {
+        f.nodes.iter().find(|(node, _)| node.id == *id).map(|(node, _)| node.name.clone())
+    };
+    let old = key
+        .replaced
+        .last()
+        .filter(|_| key.phase == Phase::Held)
+        .map_or(&key.by, |replaced| &replaced.node);
     let to = name(&key.node).filter(|_| matches!(key.phase, Phase::Given | Phase::Held));
-    Some(Takeover { epoch: key.epoch, at: None, from: name(old)?, to, timeline: key.timeline, lost: None })
+    Some(Takeover {
+        epoch: key.epoch,
+        at: None,
+        from: name(old)?,
+        to,
+        timeline: key.timeline,
+        lost: None,
+    })
 }
 
 /// Why the cluster accepts no writes though its primary's host answers, and what to do.
@@ -102,11 +132,16 @@ fn blockage(f: &Facts) -> Option<String> {
     };
     let (primary, _) = f.nodes.iter().find(|(node, answers)| node.id == *id && *answers)?;
     let can_confirm = |(node, answers): &(&Node, bool)| {
-        *answers && node.phase.is_none() && node.host != primary.host && !f.disconnected.contains(&node.id)
+        *answers
+            && node.phase.is_none()
+            && node.host != primary.host
+            && !f.disconnected.contains(&node.id)
     };
     let name = &f.cluster.name;
     if f.etcd_answers == Some(false)
-        && f.nodes.iter().any(|(node, answers)| key.is_some_and(|key| key.heirs.contains(&node.id)) && !answers)
+        && f.nodes
+            .iter()
+            .any(|(node, answers)| key.is_some_and(|key| key.heirs.contains(&node.id)) && !answers)
     {
         return Some(format!(
             "the primary of {name} was stopped, because it reaches neither etcd nor the hosts of all replicas. It starts by itself when one \
@@ -140,14 +175,28 @@ pub struct Facts<'a> {
 }
 
 pub fn outlook(f: &Facts) -> Outlook {
-    let whole: Vec<&Node> = f.nodes.iter().map(|(node, _)| *node).filter(|node| node.phase.is_none()).collect();
-    let silent = |key: &Key| f.nodes.iter().filter(|(n, answers)| key.heirs.contains(&n.id) && !answers).count();
-    let hindrance = match (why_not(f.cluster, &whole, f.etcd_answers.is_some()), f.key.filter(|key| !key.paused)) {
+    let whole: Vec<&Node> =
+        f.nodes.iter().map(|(node, _)| *node).filter(|node| node.phase.is_none()).collect();
+    let silent = |key: &Key| {
+        f.nodes.iter().filter(|(n, answers)| key.heirs.contains(&n.id) && !answers).count()
+    };
+    let hindrance = match (
+        why_not(f.cluster, &whole, f.etcd_answers.is_some()),
+        f.key.filter(|key| !key.paused),
+    ) {
         (Some(why), _) => Some(why),
-        _ if f.etcd_answers == Some(false) => Some("etcd does not answer; see `mainstay coordination show`"),
-        (_, None) => Some("failover is paused during an operation and for some seconds after it, or until the primary answers"),
-        (_, Some(key)) if key.phase != Phase::Open => Some("a failover is under way, or waits for a host that does not answer"),
-        (_, Some(key)) if !key.can_be_taken() || key.heirs.iter().all(|heir| f.broken.contains(heir)) => {
+        _ if f.etcd_answers == Some(false) => {
+            Some("etcd does not answer; see `mainstay coordination show`")
+        }
+        (_, None) => Some(
+            "failover is paused during an operation and for some seconds after it, or until the primary answers",
+        ),
+        (_, Some(key)) if key.phase != Phase::Open => {
+            Some("a failover is under way, or waits for a host that does not answer")
+        }
+        (_, Some(key))
+            if !key.can_be_taken() || key.heirs.iter().all(|heir| f.broken.contains(heir)) =>
+        {
             Some("no replica on another host is up to date")
         }
         (_, Some(key)) if silent(key) == key.heirs.len() || key.confirmed && silent(key) > 0 => {
@@ -155,25 +204,50 @@ pub fn outlook(f: &Facts) -> Outlook {
         }
         _ => None,
     };
-    let primary = f.nodes.iter().find(|(node, _)| f.cluster.primary.as_ref() == Some(&node.id)).map(|(node, _)| &node.host);
+    let primary = f
+        .nodes
+        .iter()
+        .find(|(node, _)| f.cluster.primary.as_ref() == Some(&node.id))
+        .map(|(node, _)| &node.host);
     let one = |(node, answers): &(&Node, bool)| {
         let why = match hindrance {
             _ if node.is_fenced() => Some("it is fenced; rebuild it with `cluster resync`"),
             _ if node.phase.is_some() => Some("it does not have all data yet"),
             _ if Some(&node.host) == primary => Some("it is on the host of the primary"),
             _ if !answers => Some("its host does not answer"),
-            _ if f.broken.contains(&node.id) => Some("it has stopped applying changes; rebuild it with `cluster resync`"),
-            None if f.key.is_some_and(|key| !key.heirs.contains(&node.id)) => Some("it is not connected to the primary, or is behind"),
+            _ if f.broken.contains(&node.id) => {
+                Some("it has stopped applying changes; rebuild it with `cluster resync`")
+            }
+            None if f.key.is_some_and(|key| !key.heirs.contains(&node.id)) => {
+                Some("it is not connected to the primary, or is behind")
+            }
             other => other,
         };
-        (node.name.clone(), why.is_none(), why.unwrap_or("it is connected to the primary and on another host").to_string())
+        (
+            node.name.clone(),
+            why.is_none(),
+            why.unwrap_or("it is connected to the primary and on another host").to_string(),
+        )
     };
     let sentence = match (hindrance, f.replication) {
-        (Some(why), _) => format!("no replica takes over by itself if the host of the primary is lost: {why}"),
-        (None, Replication::Async) => "a replica takes over if the host of the primary is lost; the last writes may be lost".into(),
-        (None, _) => "a replica takes over if the host of the primary is lost; no acknowledged write is lost".into(),
+        (Some(why), _) => {
+            format!("no replica takes over by itself if the host of the primary is lost: {why}")
+        }
+        (None, Replication::Async) => {
+            "a replica takes over if the host of the primary is lost; the last writes may be lost"
+                .into()
+        }
+        (None, _) => {
+            "a replica takes over if the host of the primary is lost; no acknowledged write is lost"
+                .into()
+        }
     };
-    let nodes = f.nodes.iter().filter(|(node, _)| f.cluster.primary.as_ref() != Some(&node.id)).map(one).collect();
+    let nodes = f
+        .nodes
+        .iter()
+        .filter(|(node, _)| f.cluster.primary.as_ref() != Some(&node.id))
+        .map(one)
+        .collect();
     let blockage = blockage(f);
     let takeover = under_way(f).or_else(|| f.last.cloned());
     let is_ready = hindrance.is_none() && blockage.is_none();
@@ -183,7 +257,15 @@ pub fn outlook(f: &Facts) -> Outlook {
         (Replication::Async, Some(true)) => Some(Replication::Sync),
         (mode, waits) => waits.map(|_| mode),
     };
-    Outlook { in_force, replication: f.replication, is_ready, sentence: blockage.unwrap_or(sentence), nodes, is_blocked, takeover }
+    Outlook {
+        in_force,
+        replication: f.replication,
+        is_ready,
+        sentence: blockage.unwrap_or(sentence),
+        nodes,
+        is_blocked,
+        takeover,
+    }
 }
 
 pub fn lost(replaced: &Replaced, unit: PositionUnit) -> String {
@@ -233,7 +315,10 @@ mod tests {
         let chosen = |able: usize, now: &[usize]| {
             let now: Vec<_> = now.iter().map(|n| all[*n].id.clone()).collect();
             let members = etcd_members(&all[..able].iter().collect::<Vec<_>>(), &now);
-            members.iter().map(|id| all.iter().position(|host| host.id == *id).unwrap()).collect::<Vec<_>>()
+            members
+                .iter()
+                .map(|id| all.iter().position(|host| host.id == *id).unwrap())
+                .collect::<Vec<_>>()
         };
         assert_eq!(
             [chosen(2, &[]), chosen(3, &[]), chosen(5, &[]), chosen(5, &[1, 2])],

@@ -1,4 +1,5 @@
-//! Decisions about multi-primary clusters: which node bootstraps the cluster after all were stopped, and which node may leave.
+//! Decisions about multi-primary clusters: which node bootstraps the cluster after all were
+//! stopped, and which node may leave.
 
 use mainstay_model::{
     Error, ErrorCode, NodeId, Result,
@@ -10,8 +11,12 @@ const IS_COPY: [ErrorCode; 2] = [ErrorCode::NotInitialised, ErrorCode::CopyIncom
 
 /// What an even number of nodes is worth, for people who choose it.
 pub fn too_few(nodes: u32) -> Option<String> {
-    let survives =
-        |failed: u32| format!("{nodes} nodes survive the crash of {failed}, as many as {} nodes do; choose an odd number", nodes - 1);
+    let survives = |failed: u32| {
+        format!(
+            "{nodes} nodes survive the crash of {failed}, as many as {} nodes do; choose an odd number",
+            nodes - 1
+        )
+    };
     match nodes {
         2 => Some("with two nodes, the crash of one stops writes on the other, which has no majority; choose at least three".into()),
         _ if nodes.is_multiple_of(2) => Some(survives(nodes / 2 - 1)),
@@ -19,21 +24,31 @@ pub fn too_few(nodes: u32) -> Option<String> {
     }
 }
 
-/// An error if a node does not answer: it may serve clients all the same, and a cluster that serves is not started anew.
+/// An error if a node does not answer: it may serve clients all the same, and a cluster that serves
+/// is not started anew.
 pub fn refuse_silent(cluster: &str, looks: &[(&Node, Observed)]) -> Result<()> {
-    let is_silent = |(node, seen): &&(&Node, Observed)| !node.is_fenced() && !seen.missing && seen.state == EngineState::Unknown;
+    let is_silent = |(node, seen): &&(&Node, Observed)| {
+        !node.is_fenced() && !seen.missing && seen.state == EngineState::Unknown
+    };
     let Some((node, seen)) = looks.iter().find(is_silent) else { return Ok(()) };
     let name = &node.name;
     let why = seen.detail.as_deref().unwrap_or("no answer");
-    let sentence = format!("it is unknown whether {name} serves clients, so {cluster} is not started anew: {why}");
+    let sentence = format!(
+        "it is unknown whether {name} serves clients, so {cluster} is not started anew: {why}"
+    );
     Err(Error::unavailable(ErrorCode::NodeSilent, sentence))
 }
 
-/// The node with the newest data, the first of several. An error unless that is known of every node: one that is left out
-/// may have writes that no other node has. Only an unfinished copy has none.
+/// The node with the newest data, the first of several. An error unless that is known of every
+/// node: one that is left out may have writes that no other node has. Only an unfinished copy has
+/// none.
 pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<Position>)]) -> Result<&'a Node> {
-    let refuse =
-        |why: String| Err(Error::conflict(ErrorCode::NewestUnknown, format!("the node with the newest data must start first, but {why}")));
+    let refuse = |why: String| {
+        Err(Error::conflict(
+            ErrorCode::NewestUnknown,
+            format!("the node with the newest data must start first, but {why}"),
+        ))
+    };
     let mut known = vec![];
     for (node, position) in found {
         let name = &node.name;
@@ -41,31 +56,45 @@ pub fn newest<'a>(cluster: &str, found: &[(&'a Node, Result<Position>)]) -> Resu
             Ok(position) => known.push((*node, position)),
             Err(e) if IS_COPY.contains(&e.code) => {}
             Err(e) => {
-                return refuse(format!("it is unknown how new the data of {name} is: {}", e.message));
+                return refuse(format!(
+                    "it is unknown how new the data of {name} is: {}",
+                    e.message
+                ));
             }
         }
     }
     let Some((first, newest)) = known.first().copied() else {
         return refuse(format!("{cluster} has no node with complete data"));
     };
-    if let Some((other, _)) = known.iter().find(|(_, position)| position.history != newest.history) {
+    if let Some((other, _)) = known.iter().find(|(_, position)| position.history != newest.history)
+    {
         let one = &first.name;
         let two = &other.name;
-        return refuse(format!("{one} and {two} have data of different histories, which cannot be compared"));
+        return refuse(format!(
+            "{one} and {two} have data of different histories, which cannot be compared"
+        ));
     }
     // Of equal ones the last would win.
-    Ok(known.iter().rev().max_by_key(|(_, position)| position.bytes).map_or(first, |(node, _)| *node))
+    Ok(known
+        .iter()
+        .rev()
+        .max_by_key(|(_, position)| position.bytes)
+        .map_or(first, |(node, _)| *node))
 }
 
-/// An error if the other nodes would not be a majority without this one. `nodes` have their names and whether they serve.
+/// An error if the other nodes would not be a majority without this one. `nodes` have their names
+/// and whether they serve.
 pub fn may_leave(node: &str, nodes: &[(&str, bool)]) -> Result<()> {
     let others: Vec<_> = nodes.iter().filter(|(name, _)| *name != node).collect();
     let serves = nodes.iter().any(|(name, serves)| *name == node && *serves);
-    let refuse = |why: String| Err(Error::conflict(ErrorCode::MajorityLost, format!("{node} cannot be removed: {why}")));
+    let refuse = |why: String| {
+        Err(Error::conflict(ErrorCode::MajorityLost, format!("{node} cannot be removed: {why}")))
+    };
     if others.is_empty() {
         return refuse("it is the only node; delete the cluster instead".into());
     }
-    let missing: Vec<&str> = others.iter().filter(|(_, serves)| !serves).map(|(name, _)| *name).collect();
+    let missing: Vec<&str> =
+        others.iter().filter(|(_, serves)| !serves).map(|(name, _)| *name).collect();
     match serves && (others.len() - missing.len()) * 2 <= others.len() {
         true => refuse(format!(
             "the remaining nodes would have no majority, because {} do not run; start or remove them first",
@@ -75,15 +104,26 @@ pub fn may_leave(node: &str, nodes: &[(&str, bool)]) -> Result<()> {
     }
 }
 
-/// The nodes that clients should not be sent to while others serve. One that does not answer may serve as long as the others see it.
+/// The nodes that clients should not be sent to while others serve. One that does not answer may
+/// serve as long as the others see it.
 pub fn absent(looks: &[(&Node, Observed)]) -> Vec<NodeId> {
-    let serving: Vec<_> = looks.iter().map(|(_, seen)| seen).filter(|seen| seen.state == EngineState::Ready).collect();
+    let serving: Vec<_> = looks
+        .iter()
+        .map(|(_, seen)| seen)
+        .filter(|seen| seen.state == EngineState::Ready)
+        .collect();
     let is_absent = |node: &Node, seen: &Observed| match seen.state {
         EngineState::Ready => false,
-        EngineState::Unknown => !seen.slow && !serving.iter().any(|other| other.replicas.contains(&node.name)),
+        EngineState::Unknown => {
+            !seen.slow && !serving.iter().any(|other| other.replicas.contains(&node.name))
+        }
         EngineState::Starting | EngineState::Stopped | EngineState::Crashed => true,
     };
-    looks.iter().filter(|(node, seen)| !serving.is_empty() && is_absent(node, seen)).map(|(node, _)| node.id.clone()).collect()
+    looks
+        .iter()
+        .filter(|(node, seen)| !serving.is_empty() && is_absent(node, seen))
+        .map(|(node, _)| node.id.clone())
+        .collect()
 }
 
 #[cfg(test)]
@@ -110,14 +150,32 @@ mod tests {
             newest("shop", &found).map(|n| n.name.clone())
         };
         assert_eq!(with([at("h", 7), at("h", 9), at("h", 8)]).unwrap(), "shop-2");
-        assert_eq!(with([at("h", 9), at("h", 9), at("h", 8)]).unwrap(), "shop-1", "clients are sent there");
-        let unknown = with([at("h", 7), Err(Error::unavailable("gone".into(), "its disk is missing")), at("h", 8)]).unwrap_err();
+        assert_eq!(
+            with([at("h", 9), at("h", 9), at("h", 8)]).unwrap(),
+            "shop-1",
+            "clients are sent there"
+        );
+        let unknown = with([
+            at("h", 7),
+            Err(Error::unavailable("gone".into(), "its disk is missing")),
+            at("h", 8),
+        ])
+        .unwrap_err();
         assert!(unknown.code == "newest_unknown", "{unknown}");
         assert!(unknown.message.contains("the data of shop-2"), "{unknown}");
-        assert!(with([at("h", 7), at("x", 9), at("h", 8)]).unwrap_err().message.contains("shop-1 and shop-2"));
+        assert!(
+            with([at("h", 7), at("x", 9), at("h", 8)])
+                .unwrap_err()
+                .message
+                .contains("shop-1 and shop-2")
+        );
         assert_eq!(newest("shop", &[]).unwrap_err().code, "newest_unknown");
         let copy = |code: &str| Err(Error::conflict(code.into(), "it was being copied"));
-        assert_eq!(with([copy("not_initialised"), at("h", 7), copy("copy_incomplete")]).unwrap(), "shop-2", "others have what it lacks");
+        assert_eq!(
+            with([copy("not_initialised"), at("h", 7), copy("copy_incomplete")]).unwrap(),
+            "shop-2",
+            "others have what it lacks"
+        );
     }
 
     #[test]
@@ -137,7 +195,12 @@ mod tests {
     fn an_even_number_of_nodes_is_told_of() {
         let said = [1, 2, 3, 4, 5].map(too_few);
         assert_eq!(said.each_ref().map(Option::is_some), [false, true, false, true, false]);
-        assert!(said[3].as_ref().unwrap().starts_with("4 nodes survive the crash of 1, as many as 3 nodes do"));
+        assert!(
+            said[3]
+                .as_ref()
+                .unwrap()
+                .starts_with("4 nodes survive the crash of 1, as many as 3 nodes do")
+        );
     }
 
     #[test]

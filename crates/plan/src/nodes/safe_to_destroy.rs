@@ -1,4 +1,5 @@
-//! Decides whether the data of a node exists elsewhere too. Whatever is not known counts against its deletion.
+//! Decides whether the data of a node exists elsewhere too. Whatever is not known counts against
+//! its deletion.
 
 use crate::nodes::better_copy;
 use mainstay_model::{
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize};
 pub enum Coverage {
     /// A node that stays has all of its writes.
     Covered,
-    /// What only this node had is lost already, or was announced as lost when another node took over.
+    /// What only this node had is lost already, or was announced as lost when another node took
+    /// over.
     GivenUp,
     /// Names what would be lost.
     OnlyCopy(String),
@@ -21,19 +23,26 @@ pub enum Coverage {
 }
 
 impl Coverage {
-    /// A sentence about what a deletion of the node's data would risk. `None` if it risks nothing new.
+    /// A sentence about what a deletion of the node's data would risk. `None` if it risks nothing
+    /// new.
     pub fn risk(&self, node: &str) -> Option<String> {
         match self {
             Coverage::Covered | Coverage::GivenUp => None,
             Coverage::OnlyCopy(what) => Some(format!("{node} has the only copy of {what}")),
-            Coverage::Unknown(why) => Some(format!("{node} may have writes that no other node has, as {why}")),
+            Coverage::Unknown(why) => {
+                Some(format!("{node} may have writes that no other node has, as {why}"))
+            }
         }
     }
 
     /// An error unless the node can be deleted without a new loss.
     pub fn allow_removal(&self, node: &str) -> Result<()> {
         let Some(risk) = self.risk(node) else { return Ok(()) };
-        let code = if matches!(self, Coverage::OnlyCopy(_)) { ErrorCode::OnlyCopy } else { ErrorCode::CoverageUnknown };
+        let code = if matches!(self, Coverage::OnlyCopy(_)) {
+            ErrorCode::OnlyCopy
+        } else {
+            ErrorCode::CoverageUnknown
+        };
         Err(Error::conflict(code, risk).with_hint("to remove it anyway, use --allow-data-loss"))
     }
 }
@@ -48,20 +57,34 @@ pub struct Replica<'a> {
     pub failed_over_at: Option<Time>,
 }
 
-/// A replica that is not connected is covered if its primary has had all of its own data ever since.
-pub fn of_replica(Replica { node, seen, primary, connected_at, failed_over_at }: &Replica) -> Coverage {
+/// A replica that is not connected is covered if its primary has had all of its own data ever
+/// since.
+pub fn of_replica(
+    Replica { node, seen, primary, connected_at, failed_over_at }: &Replica,
+) -> Coverage {
     let unknown = |why: &str| Coverage::Unknown(why.into());
-    let primary_has_data = primary.serves() || primary.state == EngineState::Stopped && !primary.lacks_data();
+    let primary_has_data =
+        primary.serves() || primary.state == EngineState::Stopped && !primary.lacks_data();
     let incidents = [primary.crash.as_ref().map(|crash| crash.at), *failed_over_at];
-    let histories = seen.position.as_ref().zip(primary.position.as_ref()).map(|(own, theirs)| (&own.history, &theirs.history));
+    let histories = seen
+        .position
+        .as_ref()
+        .zip(primary.position.as_ref())
+        .map(|(own, theirs)| (&own.history, &theirs.history));
     match without_data(seen) {
         Some(coverage) => coverage,
-        None if seen.is_ahead && !node.is_fenced() => Coverage::OnlyCopy("writes that the primary lacks".into()),
+        None if seen.is_ahead && !node.is_fenced() => {
+            Coverage::OnlyCopy("writes that the primary lacks".into())
+        }
         None if !primary_has_data => unknown("the primary does not answer"),
         None if node.is_fenced() => Coverage::GivenUp,
-        None if better_copy::is_writable_replica(NodeRole::Replica, node, seen) => unknown("it accepts writes of its own"),
+        None if better_copy::is_writable_replica(NodeRole::Replica, node, seen) => {
+            unknown("it accepts writes of its own")
+        }
         None if seen.state == EngineState::Ready && seen.link_up == Some(true) => Coverage::Covered,
-        None if histories.is_some_and(|(own, theirs)| own != theirs) => unknown("its history differs from the primary's"),
+        None if histories.is_some_and(|(own, theirs)| own != theirs) => {
+            unknown("its history differs from the primary's")
+        }
         None if incidents.into_iter().max().flatten() > *connected_at => {
             unknown("the primary has failed since the two were last connected")
         }
@@ -69,8 +92,13 @@ pub fn of_replica(Replica { node, seen, primary, connected_at, failed_over_at }:
     }
 }
 
-/// For one of several primaries. `sole_copies` is what a node that serves and stays says of it, or `None` if there is no such node.
-pub fn of_member(node: &Node, seen: &Observed, sole_copies: Option<Result<Option<String>>>) -> Coverage {
+/// For one of several primaries. `sole_copies` is what a node that serves and stays says of it, or
+/// `None` if there is no such node.
+pub fn of_member(
+    node: &Node,
+    seen: &Observed,
+    sole_copies: Option<Result<Option<String>>>,
+) -> Coverage {
     without_data(seen).unwrap_or_else(|| match sole_copies {
         None => Coverage::Unknown("no other node serves clients".into()),
         Some(_) if node.is_fenced() => Coverage::GivenUp,
@@ -81,7 +109,11 @@ pub fn of_member(node: &Node, seen: &Observed, sole_copies: Option<Result<Option
 }
 
 fn without_data(seen: &Observed) -> Option<Coverage> {
-    seen.lacks_data().then_some(if seen.is_data_lost { Coverage::GivenUp } else { Coverage::Covered })
+    seen.lacks_data().then_some(if seen.is_data_lost {
+        Coverage::GivenUp
+    } else {
+        Coverage::Covered
+    })
 }
 
 #[cfg(test)]
@@ -102,10 +134,16 @@ mod tests {
 
     #[test]
     fn a_replica_is_covered_only_if_its_primary_is_known_to_have_its_writes() {
-        let primary = |state| Observed { position: Some(Position::in_bytes("h", "", 9)), ..node(NodeRole::Primary, None, state).seen };
-        let replica = |state, link_up| Observed { link_up, ..node(NodeRole::Replica, None, state).seen };
-        let crashed_at =
-            |at| Observed { crash: Some(Crash { at: Time(at), detail: String::new(), is_noticed_late: false }), ..primary(Ready) };
+        let primary = |state| Observed {
+            position: Some(Position::in_bytes("h", "", 9)),
+            ..node(NodeRole::Primary, None, state).seen
+        };
+        let replica =
+            |state, link_up| Observed { link_up, ..node(NodeRole::Replica, None, state).seen };
+        let crashed_at = |at| Observed {
+            crash: Some(Crash { at: Time(at), detail: String::new(), is_noticed_late: false }),
+            ..primary(Ready)
+        };
         let connected = replica(Ready, Some(true));
         let dead = replica(Crashed, None);
         let cut_off = replica(Ready, Some(false));
@@ -116,16 +154,46 @@ mod tests {
             ("both are stopped", replica(Stopped, None), primary(Stopped), "covered"),
             ("the primary is dead", cut_off.clone(), primary(Crashed), "unknown"),
             ("the primary does not answer", connected, primary(Unknown), "unknown"),
-            ("the primary has lost its data", dead.clone(), Observed { is_data_lost: true, ..primary(Stopped) }, "unknown"),
+            (
+                "the primary has lost its data",
+                dead.clone(),
+                Observed { is_data_lost: true, ..primary(Stopped) },
+                "unknown",
+            ),
             ("ahead", Observed { is_ahead: true, ..cut_off.clone() }, primary(Ready), "only copy"),
-            ("writable", Observed { role: Some(NodeRole::Primary), ..cut_off.clone() }, primary(Ready), "unknown"),
-            ("of another history", Observed { position: Some(Position::in_bytes("g", "", 1)), ..cut_off }, primary(Ready), "unknown"),
-            ("without data", Observed { missing: true, ..dead.clone() }, primary(Crashed), "covered"),
-            ("with remains of its data", Observed { is_data_lost: true, ..dead }, primary(Crashed), "given up"),
+            (
+                "writable",
+                Observed { role: Some(NodeRole::Primary), ..cut_off.clone() },
+                primary(Ready),
+                "unknown",
+            ),
+            (
+                "of another history",
+                Observed { position: Some(Position::in_bytes("g", "", 1)), ..cut_off },
+                primary(Ready),
+                "unknown",
+            ),
+            (
+                "without data",
+                Observed { missing: true, ..dead.clone() },
+                primary(Crashed),
+                "covered",
+            ),
+            (
+                "with remains of its data",
+                Observed { is_data_lost: true, ..dead },
+                primary(Crashed),
+                "given up",
+            ),
         ] {
             let node = node(NodeRole::Replica, None, Ready).node;
-            let found =
-                of_replica(&Replica { node: &node, seen: &seen, primary: &primary, connected_at: Some(Time(5)), failed_over_at: None });
+            let found = of_replica(&Replica {
+                node: &node,
+                seen: &seen,
+                primary: &primary,
+                connected_at: Some(Time(5)),
+                failed_over_at: None,
+            });
             assert_eq!(word(&found), expected, "{what}");
         }
     }
@@ -135,8 +203,13 @@ mod tests {
         let fenced = node(NodeRole::Replica, Some(NodeStatus::Fenced), Stopped);
         for (state, expected) in [(Ready, "given up"), (Crashed, "unknown")] {
             let primary = node(NodeRole::Primary, None, state).seen;
-            let replica =
-                Replica { node: &fenced.node, seen: &fenced.seen, primary: &primary, connected_at: None, failed_over_at: Some(Time(1)) };
+            let replica = Replica {
+                node: &fenced.node,
+                seen: &fenced.seen,
+                primary: &primary,
+                connected_at: None,
+                failed_over_at: Some(Time(1)),
+            };
             assert_eq!(word(&of_replica(&replica)), expected, "{state:?}");
         }
     }

@@ -1,4 +1,5 @@
-//! Decisions about sharded clusters: who the primaries are, whether the nodes agree, and where primaries should be.
+//! Decisions about sharded clusters: who the primaries are, whether the nodes agree, and where
+//! primaries should be.
 
 use mainstay_drivers::sharding::LargeKeys;
 use mainstay_model::{
@@ -31,13 +32,23 @@ pub fn state<'a>(shard: &Shard, looks: &'a Looks) -> Option<&'a ShardState> {
     state_as(seen(looks, &shard.primary)?, NodeRole::Primary)
 }
 
-/// The shards with the primaries that the engine has elected. A node without slots counts for nothing: every node begins as such a
-/// primary.
+/// The shards with the primaries that the engine has elected. A node without slots counts for
+/// nothing: every node begins as such a primary.
 pub fn with_elected(shards: &[Shard], seen: impl Fn(&NodeId) -> Observed) -> Vec<Shard> {
-    let epoch = |node: &NodeId| state_as(&seen(node), NodeRole::Primary).filter(|state| !state.slots.is_empty()).map(|state| state.epoch);
+    let epoch = |node: &NodeId| {
+        state_as(&seen(node), NodeRole::Primary)
+            .filter(|state| !state.slots.is_empty())
+            .map(|state| state.epoch)
+    };
     let one = |shard: &Shard| {
-        let claims = shard.nodes.iter().filter_map(|node| Some((epoch(node)?, *node == shard.primary, node)));
-        Shard { primary: claims.max().map_or(&shard.primary, |(_, _, node)| node).clone(), ..shard.clone() }
+        let claims = shard
+            .nodes
+            .iter()
+            .filter_map(|node| Some((epoch(node)?, *node == shard.primary, node)));
+        Shard {
+            primary: claims.max().map_or(&shard.primary, |(_, _, node)| node).clone(),
+            ..shard.clone()
+        }
     };
     shards.iter().map(one).collect()
 }
@@ -46,20 +57,32 @@ pub fn with_elected(shards: &[Shard], seen: impl Fn(&NodeId) -> Observed) -> Vec
 pub fn down(cluster: &Cluster, looks: &Looks) -> Option<String> {
     cluster.setup.shards.iter().find_map(|shard| match state(shard, looks) {
         None => Some(format!("shard {} has no running primary", shard.number)),
-        Some(state) => (!state.is_up).then(|| format!("the primary of shard {} reaches no majority of the primaries", shard.number)),
+        Some(state) => (!state.is_up).then(|| {
+            format!("the primary of shard {} reaches no majority of the primaries", shard.number)
+        }),
     })
 }
 
 fn uncovered(cluster: &Cluster, looks: &Looks) -> Option<String> {
-    let slots = cluster.setup.shards.iter().filter_map(|shard| state(shard, looks)).map(|state| &state.slots);
-    (!HashSlots::is_partition(slots)).then(|| "the primaries do not have every slot exactly once".into())
+    let slots = cluster
+        .setup
+        .shards
+        .iter()
+        .filter_map(|shard| state(shard, looks))
+        .map(|state| &state.slots);
+    (!HashSlots::is_partition(slots))
+        .then(|| "the primaries do not have every slot exactly once".into())
 }
 
 /// The same, or that the running nodes do not agree on roles and slots.
 pub fn unsettled(cluster: &Cluster, looks: &Looks) -> Option<String> {
-    let mut views = looks.iter().filter_map(|(node, seen)| Some((&node.name, &seen.shard.as_ref()?.view)));
-    let differing = views.next().and_then(|(one, view)| Some((one, views.find(|(_, other)| *other != view)?.0)));
-    let differing = differing.map(|(one, other)| format!("{one} and {other} do not agree on the nodes and their slots"));
+    let mut views =
+        looks.iter().filter_map(|(node, seen)| Some((&node.name, &seen.shard.as_ref()?.view)));
+    let differing = views
+        .next()
+        .and_then(|(one, view)| Some((one, views.find(|(_, other)| *other != view)?.0)));
+    let differing = differing
+        .map(|(one, other)| format!("{one} and {other} do not agree on the nodes and their slots"));
     down(cluster, looks).or(differing).or_else(|| uncovered(cluster, looks))
 }
 
@@ -72,29 +95,39 @@ pub fn status(
 ) -> (ClusterStatus, Option<String>) {
     let name = &cluster.name;
     let shards = &cluster.setup.shards;
-    if !cluster.is_sharded() || !matches!(status, ClusterStatus::Running | ClusterStatus::Degraded) {
+    if !cluster.is_sharded() || !matches!(status, ClusterStatus::Running | ClusterStatus::Degraded)
+    {
         return (status, reason);
     }
-    let is_new = |shard: &Shard| looks.iter().any(|(node, _)| node.id == shard.primary && node.phase.is_some());
+    let is_new = |shard: &Shard| {
+        looks.iter().any(|(node, _)| node.id == shard.primary && node.phase.is_some())
+    };
     let mut serving = cluster.clone();
     serving.setup.shards.retain(|shard| !is_new(shard));
     if let Some(why) = down(&serving, looks) {
         let any = shards.iter().any(|shard| state(shard, looks).is_some_and(|state| state.is_up));
-        let sentence =
-            format!("{why}, so {} keys are unavailable; {}", if any { "its" } else { "all" }, mainstay_model::remedy::hint(name.as_str()));
+        let sentence = format!(
+            "{why}, so {} keys are unavailable; {}",
+            if any { "its" } else { "all" },
+            mainstay_model::remedy::hint(name.as_str())
+        );
         return (if any { ClusterStatus::Degraded } else { ClusterStatus::Failed }, Some(sentence));
     }
     match (unfinished_move(cluster, looks), uncovered(cluster, looks)) {
         _ if is_resharding => (status, reason),
         (Some(why), _) => (ClusterStatus::Degraded, Some(why)),
-        (None, Some(why)) => (ClusterStatus::Degraded, Some(format!("{why}; if this lasts, restore a backup"))),
+        (None, Some(why)) => {
+            (ClusterStatus::Degraded, Some(format!("{why}; if this lasts, restore a backup")))
+        }
         (None, None) => (status, reason),
     }
 }
 
 /// Why no backup can be made now, if so.
 pub fn unreadable(cluster: &Cluster, looks: &Looks) -> Option<String> {
-    down(cluster, looks).or_else(|| unfinished_move(cluster, looks)).or_else(|| uncovered(cluster, looks))
+    down(cluster, looks)
+        .or_else(|| unfinished_move(cluster, looks))
+        .or_else(|| uncovered(cluster, looks))
 }
 
 pub fn unfinished_move(cluster: &Cluster, looks: &Looks) -> Option<String> {
@@ -105,29 +138,53 @@ pub fn unfinished_move(cluster: &Cluster, looks: &Looks) -> Option<String> {
     })
 }
 
-/// An error unless the replica's slots are known to be no other shard's. One that has missed a move would take the slot back, and
-/// its present shard would delete the keys.
+/// An error unless the replica's slots are known to be no other shard's. One that has missed a move
+/// would take the slot back, and its present shard would delete the keys.
 pub fn may_force(cluster: &Cluster, node: &Node, looks: &Looks) -> Result<()> {
-    let refuse = |code, why: String| Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)));
+    let refuse = |code, why: String| {
+        Err(Error::conflict(code, format!("{} cannot be promoted: {why}", node.name)))
+    };
     let Some(own) = seen(looks, &node.id).and_then(|seen| state_as(seen, NodeRole::Replica)) else {
         return refuse(ErrorCode::CandidateUnhealthy, "it is not running as a replica".into());
     };
-    let position = |id: &NodeId| seen(looks, id).filter(|seen| state_as(seen, NodeRole::Replica).is_some())?.position.as_ref();
-    let is_ahead = |other: &Node| position(&node.id).zip(position(&other.id)).is_some_and(|(own, theirs)| own.behind(theirs) > Some(0));
-    let mut siblings = looks.iter().map(|(other, _)| *other).filter(|other| cluster.shard_of(&other.id) == cluster.shard_of(&node.id));
+    let position = |id: &NodeId| {
+        seen(looks, id)
+            .filter(|seen| state_as(seen, NodeRole::Replica).is_some())?
+            .position
+            .as_ref()
+    };
+    let is_ahead = |other: &Node| {
+        position(&node.id)
+            .zip(position(&other.id))
+            .is_some_and(|(own, theirs)| own.behind(theirs) > Some(0))
+    };
+    let mut siblings = looks
+        .iter()
+        .map(|(other, _)| *other)
+        .filter(|other| cluster.shard_of(&other.id) == cluster.shard_of(&node.id));
     if let Some(better) = siblings.find(|other| is_ahead(other)) {
-        return refuse(ErrorCode::CandidateUnhealthy, format!("{} has newer data; promote that one", better.name));
+        return refuse(
+            ErrorCode::CandidateUnhealthy,
+            format!("{} has newer data; promote that one", better.name),
+        );
     }
     for shard in cluster.setup.shards.iter().filter(|shard| !shard.nodes.contains(&node.id)) {
-        let of_replica = || shard.nodes.iter().find_map(|node| state_as(seen(looks, node)?, NodeRole::Replica));
+        let of_replica =
+            || shard.nodes.iter().find_map(|node| state_as(seen(looks, node)?, NodeRole::Replica));
         let Some(other) = state(shard, looks).or_else(of_replica) else {
             return refuse(
                 ErrorCode::ShardDown,
-                format!("no node of shard {} runs, so its slots are unknown; start one first", shard.number),
+                format!(
+                    "no node of shard {} runs, so its slots are unknown; start one first",
+                    shard.number
+                ),
             );
         };
         if let both @ 1.. = own.slots.intersection(&other.slots).len() {
-            let why = format!("it would take {both} slots from shard {}, which would delete their keys; restore a backup", shard.number);
+            let why = format!(
+                "it would take {both} slots from shard {}, which would delete their keys; restore a backup",
+                shard.number
+            );
             return refuse(ErrorCode::SlotsOutdated, why);
         }
     }
@@ -135,22 +192,44 @@ pub fn may_force(cluster: &Cluster, node: &Node, looks: &Looks) -> Result<()> {
 }
 
 fn primaries_on(cluster: &Cluster, looks: &Looks, host: &Option<HostId>) -> usize {
-    looks.iter().filter(|(node, _)| node.host == *host && cluster.role_of(&node.id) == NodeRole::Primary).count()
+    looks
+        .iter()
+        .filter(|(node, _)| node.host == *host && cluster.role_of(&node.id) == NodeRole::Primary)
+        .count()
 }
 
-/// The host with the most primaries, and how many it has. `None` if all nodes are on one host, or there is no failover anyway.
-pub fn fullest_host<'a>(cluster: &Cluster, looks: &'a Looks) -> Option<(&'a Option<HostId>, usize)> {
-    let counts = cluster.setup.shards.len() >= LEAST_FOR_FAILOVER && super::leader::spans_hosts(looks.iter().map(|(node, _)| *node));
-    looks.iter().filter(|_| counts).map(|(node, _)| (&node.host, primaries_on(cluster, looks, &node.host))).max_by_key(|(_, count)| *count)
+/// The host with the most primaries, and how many it has. `None` if all nodes are on one host, or
+/// there is no failover anyway.
+pub fn fullest_host<'a>(
+    cluster: &Cluster,
+    looks: &'a Looks,
+) -> Option<(&'a Option<HostId>, usize)> {
+    let counts = cluster.setup.shards.len() >= LEAST_FOR_FAILOVER
+        && super::leader::spans_hosts(looks.iter().map(|(node, _)| *node));
+    looks
+        .iter()
+        .filter(|_| counts)
+        .map(|(node, _)| (&node.host, primaries_on(cluster, looks, &node.host)))
+        .max_by_key(|(_, count)| *count)
 }
 
-/// While the loss of one host would leave no majority of the primaries: a replica whose promotion takes one from that host.
+/// While the loss of one host would leave no majority of the primaries: a replica whose promotion
+/// takes one from that host.
 pub fn to_spread<'a>(cluster: &Cluster, looks: &Looks<'a>) -> Option<&'a Node> {
-    let (host, most) = fullest_host(cluster, looks).filter(|(_, most)| most * 2 >= cluster.setup.shards.len())?;
-    let follows_there = |node: &Node| looks.iter().any(|(other, _)| cluster.primary_of(&node.id) == Some(&other.id) && other.host == *host);
-    let fit = looks.iter().filter(|(node, seen)| node.phase.is_none() && seen.link_up == Some(true) && follows_there(node));
+    let (host, most) =
+        fullest_host(cluster, looks).filter(|(_, most)| most * 2 >= cluster.setup.shards.len())?;
+    let follows_there = |node: &Node| {
+        looks.iter().any(|(other, _)| {
+            cluster.primary_of(&node.id) == Some(&other.id) && other.host == *host
+        })
+    };
+    let fit = looks.iter().filter(|(node, seen)| {
+        node.phase.is_none() && seen.link_up == Some(true) && follows_there(node)
+    });
     let load = fit.map(|(node, _)| (primaries_on(cluster, looks, &node.host), *node));
-    load.filter(|(count, _)| count + 1 < most && unsettled(cluster, looks).is_none()).min_by_key(|(count, _)| *count).map(|(_, node)| node)
+    load.filter(|(count, _)| count + 1 < most && unsettled(cluster, looks).is_none())
+        .min_by_key(|(count, _)| *count)
+        .map(|(_, node)| node)
 }
 
 /// What people should know of a cluster of this shape.
@@ -163,8 +242,12 @@ pub fn warnings(shards: usize, replicas: usize) -> Vec<String> {
     vec!["applications need a cluster client; only database 0 exists, and the keys of one command must be in one slot".into(), failover]
 }
 
-/// Of the sizes that suit a node when the new nodes share the machine: those that are lower than the cluster's.
-pub fn lower_sizes(cluster: &Cluster, mut recommended: Vec<RecommendedSetting>) -> Vec<RecommendedSetting> {
+/// Of the sizes that suit a node when the new nodes share the machine: those that are lower than
+/// the cluster's.
+pub fn lower_sizes(
+    cluster: &Cluster,
+    mut recommended: Vec<RecommendedSetting>,
+) -> Vec<RecommendedSetting> {
     recommended.retain(|setting| {
         let now = cluster.settings.get(&setting.name).and_then(|value| size(value));
         size(&setting.value).zip(now).is_some_and(|(suitable, now)| suitable < now)
@@ -191,10 +274,16 @@ pub fn size_warning(cluster: &Cluster, setting: &RecommendedSetting) -> String {
 pub fn large_key_warnings(node: &str, found: Result<LargeKeys>) -> Vec<String> {
     let LargeKeys { mut keys, is_partial } = match found {
         Ok(found) => found,
-        Err(e) => return vec![format!("{node} could not be searched for large keys: {}", e.message)],
+        Err(e) => {
+            return vec![format!("{node} could not be searched for large keys: {}", e.message)];
+        }
     };
     keys.sort_by_key(|key| std::cmp::Reverse(key.bytes));
-    let mut names: Vec<String> = keys.iter().take(NAMED_KEYS).map(|key| format!("{} ({})", key.name, about(key.bytes))).collect();
+    let mut names: Vec<String> = keys
+        .iter()
+        .take(NAMED_KEYS)
+        .map(|key| format!("{} ({})", key.name, about(key.bytes)))
+        .collect();
     if keys.len() > NAMED_KEYS {
         names.push(format!("and {} more", keys.len() - NAMED_KEYS));
     }
@@ -207,7 +296,9 @@ pub fn large_key_warnings(node: &str, found: Result<LargeKeys>) -> Vec<String> {
         ));
     }
     if is_partial {
-        warnings.push(format!("only some keys of {node} were measured; clients wait while a large key moves"));
+        warnings.push(format!(
+            "only some keys of {node} were measured; clients wait while a large key moves"
+        ));
     }
     warnings
 }
@@ -224,17 +315,36 @@ pub(crate) mod tests {
         let mut all = vec![];
         let hosts = [(); 8].map(|()| HostId::new());
         let mut shards = vec![];
-        for ((number, on), slots) in (1..).zip(layout.split(' ')).zip(HashSlots::even(layout.split(' ').count())) {
+        for ((number, on), slots) in
+            (1..).zip(layout.split(' ')).zip(HashSlots::even(layout.split(' ').count()))
+        {
             let first = all.len();
             for (n, host) in on.bytes().enumerate() {
                 let role = if n == 0 { NodeRole::Primary } else { NodeRole::Replica };
                 let made = node(role, None, EngineState::Ready);
-                let shard =
-                    Some(Box::new(ShardState { slots: slots.clone(), epoch: u64::from(number), is_up: true, ..ShardState::default() }));
-                let seen = Observed { role: Some(role), link_up: (n > 0).then_some(true), shard, ..made.seen };
-                all.push((Node { id: NodeId::new(), host: Some(hosts[usize::from(host - b'a')].clone()), ..made.node }, seen));
+                let shard = Some(Box::new(ShardState {
+                    slots: slots.clone(),
+                    epoch: u64::from(number),
+                    is_up: true,
+                    ..ShardState::default()
+                }));
+                let seen = Observed {
+                    role: Some(role),
+                    link_up: (n > 0).then_some(true),
+                    shard,
+                    ..made.seen
+                };
+                all.push((
+                    Node {
+                        id: NodeId::new(),
+                        host: Some(hosts[usize::from(host - b'a')].clone()),
+                        ..made.node
+                    },
+                    seen,
+                ));
             }
-            let nodes: Vec<NodeId> = all[first..].iter().map(|(node, _): &(Node, Observed)| node.id.clone()).collect();
+            let nodes: Vec<NodeId> =
+                all[first..].iter().map(|(node, _): &(Node, Observed)| node.id.clone()).collect();
             shards.push(Shard { number, primary: nodes[0].clone(), nodes });
         }
         cluster.set_shards(shards);
@@ -247,38 +357,63 @@ pub(crate) mod tests {
 
     #[test]
     fn the_claim_with_the_highest_epoch_counts_and_an_empty_node_never() {
-        for (epoch, has_slots, old_runs, elected) in [(9, true, true, 1), (0, true, true, 0), (9, false, false, 0), (0, true, false, 1)] {
+        for (epoch, has_slots, old_runs, elected) in
+            [(9, true, true, 1), (0, true, true, 0), (9, false, false, 0), (0, true, false, 1)]
+        {
             let (cluster, mut all) = sharded("ab");
             all[0].1.state = if old_runs { EngineState::Ready } else { EngineState::Unknown };
             let slots = if has_slots { HashSlots::all() } else { HashSlots::default() };
-            (all[1].1.role, all[1].1.shard) =
-                (Some(NodeRole::Primary), Some(Box::new(ShardState { slots, epoch, ..ShardState::default() })));
-            let shards = with_elected(&cluster.setup.shards, |id| seen(&looks(&all), id).unwrap().clone());
+            (all[1].1.role, all[1].1.shard) = (
+                Some(NodeRole::Primary),
+                Some(Box::new(ShardState { slots, epoch, ..ShardState::default() })),
+            );
+            let shards =
+                with_elected(&cluster.setup.shards, |id| seen(&looks(&all), id).unwrap().clone());
             assert_eq!(shards[0].primary, all[elected].0.id, "{epoch} {has_slots} {old_runs}");
         }
     }
 
     #[test]
     fn only_a_size_that_is_too_high_is_lowered() {
-        let suitable = RecommendedSetting { name: "memory".into(), value: "1GB".into(), reason: String::new() };
-        for (now, is_lowered) in [(Some("3GB"), true), (Some("1GB"), false), (Some("0MB"), false), (None, false)] {
+        let suitable = RecommendedSetting {
+            name: "memory".into(),
+            value: "1GB".into(),
+            reason: String::new(),
+        };
+        for (now, is_lowered) in
+            [(Some("3GB"), true), (Some("1GB"), false), (Some("0MB"), false), (None, false)]
+        {
             let (mut cluster, _) = sharded("a");
             cluster.settings.extend(now.map(|now| ("memory".to_string(), now.to_string())));
-            assert_eq!(lower_sizes(&cluster, vec![suitable.clone()]).len(), usize::from(is_lowered), "{now:?}");
+            assert_eq!(
+                lower_sizes(&cluster, vec![suitable.clone()]).len(),
+                usize::from(is_lowered),
+                "{now:?}"
+            );
         }
     }
 
     #[test]
     fn large_keys_are_named_and_an_unfinished_search_is_told() {
         let found = |keys: u64, is_partial| {
-            let keys = (1..=keys).map(|n| mainstay_drivers::sharding::LargeKey { name: format!("k{n}"), bytes: n << 24 }).collect();
+            let keys = (1..=keys)
+                .map(|n| mainstay_drivers::sharding::LargeKey {
+                    name: format!("k{n}"),
+                    bytes: n << 24,
+                })
+                .collect();
             large_key_warnings("cache-1", Ok(LargeKeys { keys, is_partial })).join("\n")
         };
         assert_eq!(found(0, false), "");
-        for (keys, is_partial, words) in [(2, false, "cache-1: k2 ("), (12, false, "and 2 more"), (0, true, "only some keys")] {
+        for (keys, is_partial, words) in
+            [(2, false, "cache-1: k2 ("), (12, false, "and 2 more"), (0, true, "only some keys")]
+        {
             assert!(found(keys, is_partial).contains(words), "{words}");
         }
-        assert!(large_key_warnings("cache-1", Err(Error::timed_out("no answer")))[0].contains("could not be searched"));
+        assert!(
+            large_key_warnings("cache-1", Err(Error::timed_out("no answer")))[0]
+                .contains("could not be searched")
+        );
     }
 
     #[test]
@@ -287,9 +422,15 @@ pub(crate) mod tests {
         all[0].1.state = EngineState::Unknown;
         may_force(&cluster, &all[1].0, &looks(&all)).unwrap();
         all[1].1.shard.as_mut().unwrap().slots = "0-5461".parse().unwrap();
-        assert_eq!(may_force(&cluster, &all[1].0, &looks(&all)).unwrap_err().code, ErrorCode::SlotsOutdated);
+        assert_eq!(
+            may_force(&cluster, &all[1].0, &looks(&all)).unwrap_err().code,
+            ErrorCode::SlotsOutdated
+        );
         (all[2].1.state, all[3].1.state) = (EngineState::Unknown, EngineState::Stopped);
-        assert_eq!(may_force(&cluster, &all[1].0, &looks(&all)).unwrap_err().code, ErrorCode::ShardDown);
+        assert_eq!(
+            may_force(&cluster, &all[1].0, &looks(&all)).unwrap_err().code,
+            ErrorCode::ShardDown
+        );
     }
 
     #[test]
@@ -297,16 +438,27 @@ pub(crate) mod tests {
         let (cluster, mut all) = sharded("abc");
         all[0].1.state = EngineState::Unknown;
         for (n, bytes) in [(1, 5), (2, 6)] {
-            all[n].1.position = Some(mainstay_model::node::Position::in_bytes("one".to_string(), bytes.to_string(), bytes));
+            all[n].1.position = Some(mainstay_model::node::Position::in_bytes(
+                "one".to_string(),
+                bytes.to_string(),
+                bytes,
+            ));
         }
-        assert_eq!([1, 2].map(|n| may_force(&cluster, &all[n].0, &looks(&all)).is_ok()), [false, true]);
+        assert_eq!(
+            [1, 2].map(|n| may_force(&cluster, &all[n].0, &looks(&all)).is_ok()),
+            [false, true]
+        );
     }
 
     #[test]
     fn primaries_are_spread_only_where_that_helps() {
-        for (layout, promoted) in
-            [("ab bc ca", None), ("ba bc ca", Some(1)), ("ab ab ba", None), ("aa aa aa", None), ("ab ac bc bc", Some(3))]
-        {
+        for (layout, promoted) in [
+            ("ab bc ca", None),
+            ("ba bc ca", Some(1)),
+            ("ab ab ba", None),
+            ("aa aa aa", None),
+            ("ab ac bc bc", Some(3)),
+        ] {
             let (cluster, all) = sharded(layout);
             let chosen = to_spread(&cluster, &looks(&all)).map(|node| &node.host);
             assert_eq!(chosen, promoted.map(|n: usize| &all[n].0.host), "{layout}");
@@ -316,10 +468,15 @@ pub(crate) mod tests {
     #[test]
     fn a_shard_without_a_primary_or_with_an_open_slot_is_not_well() {
         let (cluster, mut all) = sharded("a b c");
-        let status = |all: &[_], is_resharding| status(&cluster, &looks(all), is_resharding, (ClusterStatus::Running, None)).0;
+        let status = |all: &[_], is_resharding| {
+            status(&cluster, &looks(all), is_resharding, (ClusterStatus::Running, None)).0
+        };
         assert_eq!(status(&all, false), ClusterStatus::Running);
         all[1].1.shard.as_mut().unwrap().open = "7".parse().unwrap();
-        assert_eq!((status(&all, false), status(&all, true)), (ClusterStatus::Degraded, ClusterStatus::Running));
+        assert_eq!(
+            (status(&all, false), status(&all, true)),
+            (ClusterStatus::Degraded, ClusterStatus::Running)
+        );
         all[0].1.state = EngineState::Crashed;
         assert_eq!(status(&all, true), ClusterStatus::Degraded);
         all[1..].iter_mut().for_each(|(_, seen)| seen.shard.as_mut().unwrap().is_up = false);

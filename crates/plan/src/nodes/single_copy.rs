@@ -1,4 +1,5 @@
-//! The alert for a primary that acknowledges writes alone, although its replication mode requires a second copy.
+//! The alert for a primary that acknowledges writes alone, although its replication mode requires a
+//! second copy.
 
 use crate::{
     clusters::status::STALE_SECONDS,
@@ -16,7 +17,10 @@ use mainstay_model::{
     node::{Node, NodeRole, NodeStatus},
 };
 
-pub fn condition(health: &ClusterHealth, (open, pending, now): (&[Alert], &mut Pending, Time)) -> Option<Condition> {
+pub fn condition(
+    health: &ClusterHealth,
+    (open, pending, now): (&[Alert], &mut Pending, Time),
+) -> Option<Condition> {
     let cluster = &health.cluster;
     let kind = AlertKind::SingleCopy;
     let is_spread = spans_hosts(health.nodes.iter().map(|n| &n.node));
@@ -25,13 +29,21 @@ pub fn condition(health: &ClusterHealth, (open, pending, now): (&[Alert], &mut P
         Some(Replication::Strict) => true,
         Some(Replication::Sync) | None => is_spread,
     };
-    let primary = health.nodes.iter().find(|n| n.role == NodeRole::Primary && now.seconds_since(n.seen.at) <= STALE_SECONDS);
+    let primary = health
+        .nodes
+        .iter()
+        .find(|n| n.role == NodeRole::Primary && now.seconds_since(n.seen.at) <= STALE_SECONDS);
     // A replica that is being added has not been lost.
-    let is_built = |node: &Node| matches!(node.phase, Some(NodeStatus::Creating | NodeStatus::Seeding));
-    let is_worked_on =
-        cluster.phase.is_some() || is_spread && !spans_hosts(health.nodes.iter().map(|n| &n.node).filter(|node| !is_built(node)));
+    let is_built =
+        |node: &Node| matches!(node.phase, Some(NodeStatus::Creating | NodeStatus::Seeding));
+    let is_worked_on = cluster.phase.is_some()
+        || is_spread
+            && !spans_hosts(health.nodes.iter().map(|n| &n.node).filter(|node| !is_built(node)));
     let is_alone = match is_asked_for && cluster.wanted == Wanted::Running {
-        true => primary.filter(|_| !is_worked_on).and_then(|n| n.seen.waits_for_replica).map(|waits| !waits),
+        true => primary
+            .filter(|_| !is_worked_on)
+            .and_then(|n| n.seen.waits_for_replica)
+            .map(|waits| !waits),
         false => Some(false),
     };
     let told = open.iter().find(|a| a.condition.is(kind, cluster.id.as_str()));
@@ -45,8 +57,17 @@ pub fn condition(health: &ClusterHealth, (open, pending, now): (&[Alert], &mut P
     let name = &cluster.name;
     let why = match is_spread {
         true => format!("no replica on another host keeps up; see `mainstay node list {name}`"),
-        false => format!("it has no replica on another host; add one with `mainstay node add {name} --host HOST`"),
+        false => format!(
+            "it has no replica on another host; add one with `mainstay node add {name} --host HOST`"
+        ),
     };
-    let sentence = format!("since {since}, the writes of {name} are acknowledged without a second copy, as {why}");
-    Some(told.map_or_else(|| Condition::of_cluster(cluster, kind, sentence), |a| a.condition.clone()))
+    let sentence = format!(
+        "since {since}, the writes of {name} are acknowledged without a second copy, as {why}"
+    );
+    Some(
+        told.map_or_else(
+            || Condition::of_cluster(cluster, kind, sentence),
+            |a| a.condition.clone(),
+        ),
+    )
 }

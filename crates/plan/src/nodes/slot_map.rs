@@ -35,33 +35,57 @@ pub fn numbers(existing: impl Iterator<Item = u32> + Clone, count: u32) -> Vec<u
 pub fn balanced(now: &SlotMap, numbers: &[u32]) -> SlotMap {
     let mut by_size = numbers.to_vec();
     by_size.sort_by_key(|number| std::cmp::Reverse(now.get(number).map_or(0, HashSlots::len)));
-    let mut quotas: Vec<usize> = HashSlots::even(numbers.len()).iter().map(HashSlots::len).collect();
+    let mut quotas: Vec<usize> =
+        HashSlots::even(numbers.len()).iter().map(HashSlots::len).collect();
     quotas.sort_by(|a, b| b.cmp(a));
-    let keep =
-        |(number, quota): (u32, usize)| (number, quota, now.get(&number).into_iter().flat_map(HashSlots::iter).take(quota).collect());
+    let keep = |(number, quota): (u32, usize)| {
+        (
+            number,
+            quota,
+            now.get(&number).into_iter().flat_map(HashSlots::iter).take(quota).collect(),
+        )
+    };
     let kept: Vec<(u32, usize, HashSlots)> = by_size.into_iter().zip(quotas).map(keep).collect();
     let free = kept.iter().fold(HashSlots::all(), |free, (_, _, slots)| free.without(slots));
     let mut free = free.iter();
-    kept.iter().map(|(number, quota, slots)| (*number, slots.iter().chain(free.by_ref().take(quota - slots.len())).collect())).collect()
+    kept.iter()
+        .map(|(number, quota, slots)| {
+            (*number, slots.iter().chain(free.by_ref().take(quota - slots.len())).collect())
+        })
+        .collect()
 }
 
 pub fn moves(now: &SlotMap, wanted: &SlotMap) -> Vec<Move> {
-    let between =
-        |(from, has): (&u32, &HashSlots), (to, gets): (&u32, &HashSlots)| Move { from: *from, to: *to, slots: has.intersection(gets) };
-    let all = now.iter().flat_map(|from| wanted.iter().filter(move |to| to.0 != from.0).map(move |to| between(from, to)));
+    let between = |(from, has): (&u32, &HashSlots), (to, gets): (&u32, &HashSlots)| Move {
+        from: *from,
+        to: *to,
+        slots: has.intersection(gets),
+    };
+    let all = now.iter().flat_map(|from| {
+        wanted.iter().filter(move |to| to.0 != from.0).map(move |to| between(from, to))
+    });
     all.filter(|one| !one.slots.is_empty()).collect()
 }
 
 /// About how much of `amount` of its source goes with a move, if keys are spread evenly.
 pub fn share(states: &States, one: &Move, amount: fn(&ShardState) -> u64) -> u64 {
-    states.get(&one.from).map_or(0, |from| amount(from) * one.slots.len() as u64 / from.slots.len().max(1) as u64)
+    states
+        .get(&one.from)
+        .map_or(0, |from| amount(from) * one.slots.len() as u64 / from.slots.len().max(1) as u64)
 }
 
 /// An error if a shard would need more than its memory: it would refuse writes, or evict keys.
 pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
     for (number, state) in states {
-        let gained: u64 = moves.iter().filter(|one| one.to == *number).map(|one| share(states, one, |from| from.memory_bytes)).sum();
-        if let Some(limit) = state.memory_limit_bytes.filter(|limit| gained > 0 && state.memory_bytes + gained > limit / 10 * 9) {
+        let gained: u64 = moves
+            .iter()
+            .filter(|one| one.to == *number)
+            .map(|one| share(states, one, |from| from.memory_bytes))
+            .sum();
+        if let Some(limit) = state
+            .memory_limit_bytes
+            .filter(|limit| gained > 0 && state.memory_bytes + gained > limit / 10 * 9)
+        {
             let needed = about(state.memory_bytes + gained);
             let limit = about(limit);
             let sentence = format!(
@@ -74,7 +98,8 @@ pub fn refuse_without_memory(states: &States, moves: &[Move]) -> Result<()> {
     Ok(())
 }
 
-/// The primaries of a sharded cluster, each with the slots that it gets: those of the backup, if that has as many shards.
+/// The primaries of a sharded cluster, each with the slots that it gets: those of the backup, if
+/// that has as many shards.
 pub fn for_restore(cluster: &Cluster, backup: Option<&Facts>) -> Vec<(NodeId, HashSlots)> {
     let shards = &cluster.setup.shards;
     let had = backup.into_iter().flat_map(|facts| &facts.shards).map(ShardFacts::slots);
@@ -94,9 +119,19 @@ mod tests {
         for count in [3, 5, 3, 3, 4, MAX_SHARDS, 7, 1] {
             let wanted = balanced(&now, &numbers(now.keys().copied(), count));
             assert!(HashSlots::is_partition(wanted.values()));
-            assert!(wanted.values().all(|slots| slots.len().abs_diff(usize::from(SLOT_COUNT) / count as usize) <= 1), "{count}");
+            assert!(
+                wanted
+                    .values()
+                    .all(
+                        |slots| slots.len().abs_diff(usize::from(SLOT_COUNT) / count as usize) <= 1
+                    ),
+                "{count}"
+            );
             let moves = moves(&now, &wanted);
-            assert!(moves.iter().all(|one| moves.iter().all(|other| other.to != one.from)), "{count}: a shard gives and takes");
+            assert!(
+                moves.iter().all(|one| moves.iter().all(|other| other.to != one.from)),
+                "{count}: a shard gives and takes"
+            );
             assert_eq!(moves.is_empty(), now.len() == wanted.len());
             now = wanted;
         }
@@ -104,10 +139,22 @@ mod tests {
 
     #[test]
     fn shards_are_not_merged_beyond_their_memory() {
-        for (each, limit, fits) in [(400, Some(1000), true), (460, Some(1000), false), (900, None, true)] {
-            let state = |slots| ShardState { slots, memory_bytes: each, memory_limit_bytes: limit, ..ShardState::default() };
+        for (each, limit, fits) in
+            [(400, Some(1000), true), (460, Some(1000), false), (900, None, true)]
+        {
+            let state = |slots| ShardState {
+                slots,
+                memory_bytes: each,
+                memory_limit_bytes: limit,
+                ..ShardState::default()
+            };
             let states: States = (1..).zip(HashSlots::even(2).into_iter().map(state)).collect();
-            let to = |numbers: &[u32]| refuse_without_memory(&states, &moves(&of(&states), &balanced(&of(&states), numbers)));
+            let to = |numbers: &[u32]| {
+                refuse_without_memory(
+                    &states,
+                    &moves(&of(&states), &balanced(&of(&states), numbers)),
+                )
+            };
             assert_eq!((to(&[1]).is_ok(), to(&[1, 2, 3]).is_ok()), (fits, true), "{each}");
         }
     }

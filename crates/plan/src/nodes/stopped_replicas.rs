@@ -5,8 +5,13 @@ use mainstay_model::{
     node::{Node, Observed},
 };
 
-/// Why the replica has stopped. `cluster` has the probes of all nodes, as only a primary knows which WAL it has deleted.
-pub fn reason<'a>(node: &Node, seen: &Observed, mut cluster: impl Iterator<Item = &'a Observed>) -> Option<String> {
+/// Why the replica has stopped. `cluster` has the probes of all nodes, as only a primary knows
+/// which WAL it has deleted.
+pub fn reason<'a>(
+    node: &Node,
+    seen: &Observed,
+    mut cluster: impl Iterator<Item = &'a Observed>,
+) -> Option<String> {
     if seen.link_up == Some(true) {
         return None;
     }
@@ -15,7 +20,8 @@ pub fn reason<'a>(node: &Node, seen: &Observed, mut cluster: impl Iterator<Item 
     seen.apply_error.clone().or_else(|| seen.health.receive_error.clone()).or(lost)
 }
 
-/// Whether this probe may show that a replica is disconnected or has stopped. Without such a probe, all replicas get reads.
+/// Whether this probe may show that a replica is disconnected or has stopped. Without such a probe,
+/// all replicas get reads.
 pub fn shows_trouble(seen: &Observed) -> bool {
     seen.link_up == Some(false)
         || seen.apply_error.is_some()
@@ -25,15 +31,24 @@ pub fn shows_trouble(seen: &Observed) -> bool {
 
 /// `nodes` are all nodes of a cluster with their probes.
 pub fn all(nodes: &[(&Node, Observed)]) -> Vec<NodeId> {
-    let stopped = nodes.iter().filter(|(node, seen)| reason(node, seen, nodes.iter().map(|(_, other)| other)).is_some());
+    let stopped = nodes
+        .iter()
+        .filter(|(node, seen)| reason(node, seen, nodes.iter().map(|(_, other)| other)).is_some());
     stopped.map(|(node, _)| node.id.clone()).collect()
 }
 
-/// The replicas that the read-only endpoint has to leave out, or `None` if it needs no change. One that is left out gets reads again
-/// only when it is known to be connected.
-pub fn without_reads(replicas: &[(&Node, Observed)], stopped: &[NodeId], gets_reads: impl Fn(&Node) -> bool) -> Option<Vec<NodeId>> {
-    let should_get_reads = |node: &Node, seen: &Observed| !stopped.contains(&node.id) && (gets_reads(node) || seen.link_up == Some(true));
-    let needs_change = replicas.iter().any(|(node, seen)| should_get_reads(node, seen) != gets_reads(node));
+/// The replicas that the read-only endpoint has to leave out, or `None` if it needs no change. One
+/// that is left out gets reads again only when it is known to be connected.
+pub fn without_reads(
+    replicas: &[(&Node, Observed)],
+    stopped: &[NodeId],
+    gets_reads: impl Fn(&Node) -> bool,
+) -> Option<Vec<NodeId>> {
+    let should_get_reads = |node: &Node, seen: &Observed| {
+        !stopped.contains(&node.id) && (gets_reads(node) || seen.link_up == Some(true))
+    };
+    let needs_change =
+        replicas.iter().any(|(node, seen)| should_get_reads(node, seen) != gets_reads(node));
     let left_out = replicas.iter().filter(|(node, seen)| !should_get_reads(node, seen));
     needs_change.then(|| left_out.map(|(node, _)| node.id.clone()).collect())
 }
@@ -55,9 +70,17 @@ mod tests {
             let mut primary = node(NodeRole::Primary, None, EngineState::Ready);
             let replica = node(NodeRole::Replica, None, EngineState::Ready);
             primary.seen.health.lost_replicas.extend(is_lost.then(|| replica.node.name.clone()));
-            let seen = Observed { link_up, apply_error: apply_error.map(Into::into), ..replica.seen.clone() };
+            let seen = Observed {
+                link_up,
+                apply_error: apply_error.map(Into::into),
+                ..replica.seen.clone()
+            };
             let stopped = all(&[(&primary.node, primary.seen.clone()), (&replica.node, seen)]);
-            assert_eq!(stopped.contains(&replica.node.id), has_stopped, "{link_up:?} {apply_error:?} {is_lost}");
+            assert_eq!(
+                stopped.contains(&replica.node.id),
+                has_stopped,
+                "{link_up:?} {apply_error:?} {is_lost}"
+            );
         }
     }
 
@@ -75,7 +98,11 @@ mod tests {
             let stopped = Vec::from_iter(has_stopped.then(|| replica.node.id.clone()));
             let replicas = [(&replica.node, Observed { link_up, ..replica.seen.clone() })];
             let found = without_reads(&replicas, &stopped, |_| gets_reads);
-            assert_eq!(found.map(|nodes| nodes.len()), left_out, "{has_stopped} {link_up:?} {gets_reads}");
+            assert_eq!(
+                found.map(|nodes| nodes.len()),
+                left_out,
+                "{has_stopped} {link_up:?} {gets_reads}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Whether a cluster whose engine fails over by itself survives the loss of any one host, as its nodes run now.
+//! Whether a cluster whose engine fails over by itself survives the loss of any one host, as its
+//! nodes run now.
 
 use crate::nodes::{
     leader::{Outlook, spans_hosts},
@@ -16,17 +17,29 @@ pub fn outlook(cluster: &Cluster, looks: &Looks, partitions_data: bool) -> Outlo
     let hosts = || looks.iter().map(|(node, _)| &node.host);
     let hindrance = match () {
         () if cluster.wanted != Wanted::Running => Some("the cluster is stopped".into()),
-        () if !spans_hosts(looks.iter().map(|(node, _)| *node)) => Some("all nodes are on one host".into()),
+        () if !spans_hosts(looks.iter().map(|(node, _)| *node)) => {
+            Some("all nodes are on one host".into())
+        }
         () if cluster.is_sharded() => hosts().find_map(|host| without_shards(cluster, looks, host)),
         () => hosts().find_map(|host| without_members(looks, host, partitions_data)),
     };
     let sentence = match &hindrance {
         Some(why) => format!("the loss of one host can stop the cluster: {why}"),
-        None if cluster.is_sharded() => "replicas take over if a host is lost; the last writes may be lost".into(),
+        None if cluster.is_sharded() => {
+            "replicas take over if a host is lost; the last writes may be lost".into()
+        }
         None => "a majority of the nodes continues if a host is lost".into(),
     };
     let is_ready = hindrance.is_none();
-    Outlook { replication: Replication::Async, in_force: None, is_ready, sentence, nodes: vec![], is_blocked: false, takeover: None }
+    Outlook {
+        replication: Replication::Async,
+        in_force: None,
+        is_ready,
+        sentence,
+        nodes: vec![],
+        is_blocked: false,
+        takeover: None,
+    }
 }
 
 fn stays((node, seen): &(&Node, Observed), lost: &Option<HostId>) -> bool {
@@ -34,11 +47,16 @@ fn stays((node, seen): &(&Node, Observed), lost: &Option<HostId>) -> bool {
 }
 
 fn without_members(looks: &Looks, lost: &Option<HostId>, partitions_data: bool) -> Option<String> {
-    let there: Vec<&str> = looks.iter().filter(|(node, _)| node.host == *lost).map(|(node, _)| node.name.as_str()).collect();
+    let there: Vec<&str> = looks
+        .iter()
+        .filter(|(node, _)| node.host == *lost)
+        .map(|(node, _)| node.name.as_str())
+        .collect();
     match looks.iter().filter(|look| stays(look, lost)).count() * 2 > looks.len() {
         false => Some(format!("without {}, no majority of the nodes runs", there.join(" and "))),
-        true => (partitions_data && there.len() > 1)
-            .then(|| format!("{} are on one host, and may have all copies of some data", there.join(" and "))),
+        true => (partitions_data && there.len() > 1).then(|| {
+            format!("{} are on one host, and may have all copies of some data", there.join(" and "))
+        }),
     }
 }
 
@@ -47,12 +65,22 @@ fn without_shards(cluster: &Cluster, looks: &Looks, lost: &Option<HostId>) -> Op
     if shards.len() < LEAST_FOR_FAILOVER {
         return Some(format!("a failover needs {LEAST_FOR_FAILOVER} shards"));
     }
-    let left: Vec<_> = looks.iter().filter(|look| stays(look, lost) && look.1.link_up != Some(false)).map(|(node, _)| &node.id).collect();
-    if let Some(shard) = shards.iter().find(|shard| !shard.nodes.iter().any(|node| left.contains(&node))) {
-        return Some(format!("shard {} has no running replica on another host than its primary", shard.number));
+    let left: Vec<_> = looks
+        .iter()
+        .filter(|look| stays(look, lost) && look.1.link_up != Some(false))
+        .map(|(node, _)| &node.id)
+        .collect();
+    if let Some(shard) =
+        shards.iter().find(|shard| !shard.nodes.iter().any(|node| left.contains(&node)))
+    {
+        return Some(format!(
+            "shard {} has no running replica on another host than its primary",
+            shard.number
+        ));
     }
     let voters = left.iter().filter(|node| cluster.role_of(node) == NodeRole::Primary).count();
-    (voters * 2 <= shards.len()).then(|| format!("after that, only {voters} of {} primaries could vote", shards.len()))
+    (voters * 2 <= shards.len())
+        .then(|| format!("after that, only {voters} of {} primaries could vote", shards.len()))
 }
 
 #[cfg(test)]
@@ -63,7 +91,13 @@ mod tests {
 
     #[test]
     fn shards_need_a_majority_of_primaries_and_a_replica_elsewhere() {
-        for (layout, survives) in [("ab bc ca", true), ("ab ac cb", false), ("aa bc cb", false), ("ab ba", false), ("ab bc ca ac", false)] {
+        for (layout, survives) in [
+            ("ab bc ca", true),
+            ("ab ac cb", false),
+            ("aa bc cb", false),
+            ("ab ba", false),
+            ("ab bc ca ac", false),
+        ] {
             let (cluster, all) = sharded(layout);
             assert_eq!(outlook(&cluster, &looks(&all), false).is_ready, survives, "{layout}");
         }
@@ -82,7 +116,11 @@ mod tests {
             let (cluster, mut all) = sharded(hosts);
             all[..down].iter_mut().for_each(|(_, seen)| seen.state = EngineState::Unknown);
             let cluster = Cluster { mode: Mode::MultiPrimary, ..cluster };
-            assert_eq!(outlook(&cluster, &looks(&all), partitions).is_ready, survives, "{hosts} {down} {partitions}");
+            assert_eq!(
+                outlook(&cluster, &looks(&all), partitions).is_ready,
+                survives,
+                "{hosts} {down} {partitions}"
+            );
         }
     }
 }

@@ -16,13 +16,23 @@ pub struct Origin {
     pub deleted: Vec<Deleted>,
 }
 
-/// The users of the moment `at`. `recorded` are those of its backup. One that the origin has deleted since is disabled.
+/// The users of the moment `at`. `recorded` are those of its backup. One that the origin has
+/// deleted since is disabled.
 pub fn in_data(origin: Option<&Origin>, recorded: &[DbUser], at: Time) -> Vec<DbUser> {
     let Some(origin) = origin else { return recorded.to_vec() };
     let was_recorded = |user: &DbUser| recorded.iter().any(|known| known.name == user.name);
-    let mut all: Vec<DbUser> = origin.users.iter().filter(|user| user.created_at <= at || was_recorded(user)).cloned().collect();
-    let deleted =
-        origin.deleted.iter().rev().filter(|deleted| deleted.user.created_at <= at && at < deleted.at).map(|deleted| &deleted.user);
+    let mut all: Vec<DbUser> = origin
+        .users
+        .iter()
+        .filter(|user| user.created_at <= at || was_recorded(user))
+        .cloned()
+        .collect();
+    let deleted = origin
+        .deleted
+        .iter()
+        .rev()
+        .filter(|deleted| deleted.user.created_at <= at && at < deleted.at)
+        .map(|deleted| &deleted.user);
     for user in deleted.chain(recorded) {
         if all.iter().all(|known| known.name != user.name) {
             all.push(DbUser { disabled: true, ..user.clone() });
@@ -49,8 +59,10 @@ mod tests {
     #[test]
     fn data_has_the_users_of_its_moment_and_deleted_ones_are_disabled() {
         let deleted = |name, created, at| Deleted { user: user(name, created), at: Time(at) };
-        let origin =
-            Origin { users: vec![user("stays", 1), user("later", 9)], deleted: vec![deleted("early", 1, 3), deleted("left", 4, 7)] };
+        let origin = Origin {
+            users: vec![user("stays", 1), user("later", 9)],
+            deleted: vec![deleted("early", 1, 3), deleted("left", 4, 7)],
+        };
         let found = |origin, recorded: &[DbUser], at| -> Vec<_> {
             in_data(origin, recorded, Time(at))
                 .into_iter()
@@ -58,7 +70,10 @@ mod tests {
                 .collect()
         };
         assert_eq!(found(Some(&origin), &[], 2), ["stays", "early-"]);
-        assert_eq!(found(Some(&origin), &[user("left", 4), user("forgotten", 1)], 5), ["stays", "left-", "forgotten-"]);
+        assert_eq!(
+            found(Some(&origin), &[user("left", 4), user("forgotten", 1)], 5),
+            ["stays", "left-", "forgotten-"]
+        );
         assert_eq!(found(Some(&origin), &[], 9), ["stays", "later"]);
         assert_eq!(found(None, &[user("left", 4)], 5), ["left"]);
     }

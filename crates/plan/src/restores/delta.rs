@@ -7,14 +7,17 @@ const MARGIN_BYTES: u64 = 64 << 20;
 
 pub const SKIP_SAFETY: &str = "restore without --delta, which keeps the current files, or give up the undo with --skip-safety-backup";
 
-/// The space that is needed in addition to that of the current files. It is an error if less is free.
+/// The space that is needed in addition to that of the current files. It is an error if less is
+/// free.
 pub fn space_needed(restored_bytes: u64, current_bytes: u64, free_bytes: u64) -> Result<u64> {
     let needed = restored_bytes.saturating_add(MARGIN_BYTES).saturating_sub(current_bytes);
     if needed <= free_bytes {
         return Ok(needed);
     }
     let missing = (needed - free_bytes).div_ceil(1 << 20);
-    let why = format!("the restored data does not fit on the disk, even in place of the current data; free {missing} MiB first");
+    let why = format!(
+        "the restored data does not fit on the disk, even in place of the current data; free {missing} MiB first"
+    );
     Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, why))
 }
 
@@ -26,8 +29,7 @@ pub fn warnings(compares: bool) -> Vec<String> {
         }
     };
     let outage = "the outage is longer than in an ordinary restore: clients cannot connect until the data is restored and checked";
-    let forward =
-        "once files are changed, the restore cannot be cancelled; if it fails then, the cluster stays down until a restore succeeds";
+    let forward = "once files are changed, the restore cannot be cancelled; if it fails then, the cluster stays down until a restore succeeds";
     [files, outage, forward].map(String::from).into()
 }
 
@@ -37,11 +39,19 @@ mod tests {
 
     #[test]
     fn only_growth_needs_space() {
-        for (restored, current, free, needed) in
-            [(700, 700, 300, Some(64)), (700, 1000, 0, Some(0)), (700, 100, 664, Some(664)), (700, 100, 663, None), (700, 700, 10, None)]
-        {
+        for (restored, current, free, needed) in [
+            (700, 700, 300, Some(64)),
+            (700, 1000, 0, Some(0)),
+            (700, 100, 664, Some(664)),
+            (700, 100, 663, None),
+            (700, 700, 10, None),
+        ] {
             let found = space_needed(restored << 20, current << 20, free << 20).ok();
-            assert_eq!(found.map(|bytes| bytes >> 20), needed, "{restored} MiB over {current} MiB with {free} MiB free");
+            assert_eq!(
+                found.map(|bytes| bytes >> 20),
+                needed,
+                "{restored} MiB over {current} MiB with {free} MiB free"
+            );
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The plan of a restore. Its hash covers the decisions, not numbers that change by themselves, so that the user
-//! confirms exactly this restore.
+//! The plan of a restore. Its hash covers the decisions, not numbers that change by themselves, so
+//! that the user confirms exactly this restore.
 
 use crate::backups::pitr::Span;
 use mainstay_model::{
@@ -52,9 +52,15 @@ impl RestorePlan {
     pub fn hash(&self, basis: &str) -> String {
         let mut h = Sha256::new();
         let until = self.until.map(|t| t.to_string()).unwrap_or_default();
-        for part in
-            [self.backup.as_str(), self.storage.as_str(), &self.snapshot, &self.target, &format!("{:?}", self.action), basis, &until]
-        {
+        for part in [
+            self.backup.as_str(),
+            self.storage.as_str(),
+            &self.snapshot,
+            &self.target,
+            &format!("{:?}", self.action),
+            basis,
+            &until,
+        ] {
             h.update((part.len() as u64).to_be_bytes());
             h.update(part.as_bytes());
         }
@@ -64,9 +70,20 @@ impl RestorePlan {
 
 /// A warning if a build and a package of the machine take each other's place.
 pub fn other_build(made_by: &str, read_by: &str) -> Option<String> {
-    let kind = |version: &str| if is_pinned(version) { format!("the build {version}") } else { format!("a package of version {version}") };
-    let sentence =
-        || format!("the backup was made by {}, and is restored with {}, which may have other extensions", kind(made_by), kind(read_by));
+    let kind = |version: &str| {
+        if is_pinned(version) {
+            format!("the build {version}")
+        } else {
+            format!("a package of version {version}")
+        }
+    };
+    let sentence = || {
+        format!(
+            "the backup was made by {}, and is restored with {}, which may have other extensions",
+            kind(made_by),
+            kind(read_by)
+        )
+    };
     (is_pinned(made_by) != is_pinned(read_by)).then(sentence)
 }
 
@@ -87,13 +104,17 @@ pub fn add_heritage(plan: &mut RestorePlan, of: &str, origin: Option<&Cluster>) 
         return;
     };
     let tls = if origin.setup.require_tls { "; it requires TLS" } else { "" };
-    let replicas = if origin.mode == Mode::Single { "" } else { "; it has no replicas until you add them" };
-    plan.notes.push(format!("the new cluster gets the settings and the allow-list of {of}{tls}{replicas}"));
+    let replicas =
+        if origin.mode == Mode::Single { "" } else { "; it has no replicas until you add them" };
+    plan.notes.push(format!(
+        "the new cluster gets the settings and the allow-list of {of}{tls}{replicas}"
+    ));
     if origin.is_open_to_all() {
         plan.warnings.push("any IP address can connect to the new cluster".into());
     }
     if origin.deleted_at.is_none() {
-        plan.warnings.push("the backup schedules are copied, but paused until you resume them".into());
+        plan.warnings
+            .push("the backup schedules are copied, but paused until you resume them".into());
     }
 }
 
@@ -137,7 +158,10 @@ mod tests {
         let moved = RestorePlan { space_needed_bytes: 2, ..a.clone() };
         assert_eq!(a.hash("n1"), moved.hash("n1"));
         assert_ne!(a.hash("n1"), a.hash("n2"));
-        assert_ne!(a.hash("n1"), RestorePlan { action: Action::OtherCluster, ..a.clone() }.hash("n1"));
+        assert_ne!(
+            a.hash("n1"),
+            RestorePlan { action: Action::OtherCluster, ..a.clone() }.hash("n1")
+        );
         assert_ne!(a.hash("n1"), RestorePlan { until: Some(Time(1)), ..a.clone() }.hash("n1"));
         assert_ne!(a.hash("n1"), RestorePlan { target: "abd".into(), ..a.clone() }.hash("n1"));
     }

@@ -1,4 +1,5 @@
-//! Describes the deletions found in a versioned bucket, each with the point in time from which its objects can be recovered.
+//! Describes the deletions found in a versioned bucket, each with the point in time from which its
+//! objects can be recovered.
 
 use mainstay_drivers::versions::Deletion;
 use mainstay_model::{Time, backup::Check, text::count};
@@ -17,19 +18,36 @@ pub struct Incident {
 
 fn incident(deletions: &[Deletion]) -> Option<Incident> {
     let began = deletions.iter().map(|deletion| deletion.at).min()?;
-    let clusters: BTreeSet<&str> = deletions.iter().map(|deletion| deletion.cluster.as_str()).collect();
-    let more = if clusters.len() > 1 { format!(" and {}", count(clusters.len() - 1, "other")) } else { String::new() };
+    let clusters: BTreeSet<&str> =
+        deletions.iter().map(|deletion| deletion.cluster.as_str()).collect();
+    let more = if clusters.len() > 1 {
+        format!(" and {}", count(clusters.len() - 1, "other"))
+    } else {
+        String::new()
+    };
     let first = clusters.first()?;
-    let what: Vec<&str> = deletions.iter().filter(|d| d.cluster.as_str() == *first).map(|d| d.what.as_str()).collect();
-    let detail = format!("backups were deleted or overwritten at {began} in the repository {first} ({}){more}", what.join(", "));
+    let what: Vec<&str> = deletions
+        .iter()
+        .filter(|d| d.cluster.as_str() == *first)
+        .map(|d| d.what.as_str())
+        .collect();
+    let detail = format!(
+        "backups were deleted or overwritten at {began} in the repository {first} ({}){more}",
+        what.join(", ")
+    );
     // Servers give times in milliseconds at best.
     Some(Incident { as_of: Time(began.micros() - 1000), detail })
 }
 
-/// Newest first. An old deletion, perhaps an intended one, must not push the time for a new one back.
+/// Newest first. An old deletion, perhaps an intended one, must not push the time for a new one
+/// back.
 pub fn incidents(mut deletions: Vec<Deletion>) -> Vec<Incident> {
     deletions.sort_by_key(|deletion| deletion.at);
-    deletions.chunk_by(|a, b| b.at.seconds_since(a.at) < PAUSE_SECONDS).rev().filter_map(incident).collect()
+    deletions
+        .chunk_by(|a, b| b.at.seconds_since(a.at) < PAUSE_SECONDS)
+        .rev()
+        .filter_map(incident)
+        .collect()
 }
 
 /// With an offset: a time that ends with Z is rewritten for people, and loses its fraction.
@@ -37,12 +55,15 @@ pub fn flag(as_of: Time) -> String {
     format!("--as-of {}", as_of.for_flag())
 }
 
-/// The row for a storage's check. To undelete takes nothing away, so the earliest time is the best one.
+/// The row for a storage's check. To undelete takes nothing away, so the earliest time is the best
+/// one.
 pub fn row(storage: &str, deletions: &[Deletion]) -> Check {
     match incident(deletions) {
         None => Check::new(CHECK, true, "no sign that somebody else deleted or overwrote backups"),
         Some(Incident { as_of, detail }) => {
-            let act = format!("Replace the access key, and act before the old versions expire: mainstay storage undelete {storage}");
+            let act = format!(
+                "Replace the access key, and act before the old versions expire: mainstay storage undelete {storage}"
+            );
             Check::new(CHECK, false, format!("{detail}. {act} {}", flag(as_of)))
         }
     }
@@ -55,11 +76,21 @@ mod tests {
 
     #[test]
     fn each_incident_has_a_time_just_before_it() {
-        let at = |seconds| Deletion { cluster: ClusterId::new(), what: "the config was deleted".into(), at: Time(0).plus_seconds(seconds) };
+        let at = |seconds| Deletion {
+            cluster: ClusterId::new(),
+            what: "the config was deleted".into(),
+            at: Time(0).plus_seconds(seconds),
+        };
         let found = incidents(vec![at(90_060), at(100), at(90_000)]);
-        assert_eq!(found.iter().map(|incident| incident.as_of.micros()).collect::<Vec<_>>(), [89_999_999_000, 99_999_000]);
+        assert_eq!(
+            found.iter().map(|incident| incident.as_of.micros()).collect::<Vec<_>>(),
+            [89_999_999_000, 99_999_000]
+        );
         assert!(found[0].detail.ends_with("(the config was deleted) and 1 other"), "{found:?}");
         let typed = flag(found[1].as_of).replace("--as-of ", "");
-        assert_eq!(Time::from(moment::parse(&typed, Time(0), None).unwrap().timestamp()), found[1].as_of);
+        assert_eq!(
+            Time::from(moment::parse(&typed, Time(0), None).unwrap().timestamp()),
+            found[1].as_of
+        );
     }
 }

@@ -20,13 +20,21 @@ impl Drift {
     }
 }
 
-/// `expected` is read before the storage is listed and `known` after it, so that backups made or deleted in between are
-/// neither missing nor unknown.
+/// `expected` is read before the storage is listed and `known` after it, so that backups made or
+/// deleted in between are neither missing nor unknown.
 pub fn drift(expected: &[Held], found: &[Held], known: &BTreeSet<BackupId>) -> Drift {
     let there: BTreeSet<&str> = found.iter().map(|(snapshot, _)| snapshot.as_str()).collect();
-    let unknown = found.iter().filter(|(_, backup)| !known.contains(backup)).map(|(snapshot, _)| snapshot.clone());
-    let missing = expected.iter().filter(|(snapshot, backup)| !there.contains(snapshot.as_str()) && known.contains(backup));
-    Drift { unknown: unknown.collect(), missing: missing.map(|(_, backup)| backup.clone()).collect() }
+    let unknown = found
+        .iter()
+        .filter(|(_, backup)| !known.contains(backup))
+        .map(|(snapshot, _)| snapshot.clone());
+    let missing = expected
+        .iter()
+        .filter(|(snapshot, backup)| !there.contains(snapshot.as_str()) && known.contains(backup));
+    Drift {
+        unknown: unknown.collect(),
+        missing: missing.map(|(_, backup)| backup.clone()).collect(),
+    }
 }
 
 #[cfg(test)]
@@ -42,7 +50,10 @@ mod tests {
         let known = BTreeSet::from([a.clone(), b.clone()]);
         let expected = [held("1", &a), held("2", &b)];
         let found = [held("1", &a), held("3", &c)];
-        assert_eq!(drift(&expected, &found, &known), Drift { unknown: vec!["3".into()], missing: vec![b.clone()] });
+        assert_eq!(
+            drift(&expected, &found, &known),
+            Drift { unknown: vec!["3".into()], missing: vec![b.clone()] }
+        );
         assert!(drift(&expected, &expected, &known).is_none());
         // Deleted by hand while the storage was asked, and published after it was read.
         assert!(drift(&[held("9", &c)], &[], &known).is_none());

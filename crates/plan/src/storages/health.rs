@@ -1,4 +1,5 @@
-//! Decides a storage's health from its last check and the uploads that have failed, and when it is checked again.
+//! Decides a storage's health from its last check and the uploads that have failed, and when it is
+//! checked again.
 
 use mainstay_model::{
     Time,
@@ -8,8 +9,19 @@ use mainstay_model::{
 /// The name of the row that reports failed uploads.
 const UPLOADS_ROW: &str = "uploads";
 /// The rows that fail if the storage takes no data. They fail before the check has uploaded much.
-const OUTAGE_ROWS: [&str; 9] = ["reach", "reachable", "borg", "backups", "directory", "write", "writable", "multipart", "space"];
-/// The rows that fail if the storage cannot be read either: it does not answer, or it rejects the login.
+const OUTAGE_ROWS: [&str; 9] = [
+    "reach",
+    "reachable",
+    "borg",
+    "backups",
+    "directory",
+    "write",
+    "writable",
+    "multipart",
+    "space",
+];
+/// The rows that fail if the storage cannot be read either: it does not answer, or it rejects the
+/// login.
 const REACH_ROWS: [&str; 3] = ["reach", "reachable", "directory"];
 const DAY_SECONDS: f64 = 86_400.0;
 const OUTAGE_SECONDS: f64 = 120.0;
@@ -17,7 +29,8 @@ const OUTAGE_SECONDS: f64 = 120.0;
 #[derive(Debug, Clone, PartialEq)]
 pub struct FailedUpload {
     pub at: Time,
-    /// Whether it is tried again every few seconds. Then it still fails, whatever a check has found since.
+    /// Whether it is tried again every few seconds. Then it still fails, whatever a check has found
+    /// since.
     pub is_ongoing: bool,
     pub sentence: String,
 }
@@ -30,11 +43,15 @@ pub fn is_unreachable(rows: &[Check]) -> bool {
     rows.iter().any(|row| row.failed() && REACH_ROWS.contains(&row.name.as_str()))
 }
 
-/// The last check, with a failed row for the uploads that have failed since the storage last took data in a check.
+/// The last check, with a failed row for the uploads that have failed since the storage last took
+/// data in a check.
 pub fn with_uploads(last: Option<&LastCheck>, failures: &[FailedUpload]) -> Option<LastCheck> {
     let worked_at = last.filter(|check| !is_outage(check)).map(|check| check.at);
-    let current: Vec<&FailedUpload> = failures.iter().filter(|f| f.is_ongoing || worked_at.is_none_or(|at| at <= f.at)).collect();
-    let Some(newest) = current.iter().max_by_key(|failure| failure.at) else { return last.cloned() };
+    let current: Vec<&FailedUpload> =
+        failures.iter().filter(|f| f.is_ongoing || worked_at.is_none_or(|at| at <= f.at)).collect();
+    let Some(newest) = current.iter().max_by_key(|failure| failure.at) else {
+        return last.cloned();
+    };
     let detail = match current.len() {
         1 => newest.sentence.clone(),
         count => format!("{count} uploads failed, the latest: {}", newest.sentence),
@@ -44,11 +61,13 @@ pub fn with_uploads(last: Option<&LastCheck>, failures: &[FailedUpload]) -> Opti
     Some(LastCheck { at: last.map_or(newest.at, |check| check.at.max(newest.at)), ok: false, rows })
 }
 
-/// Daily, every two minutes during an outage, after a backup to the storage has failed, and if the clock was set back.
+/// Daily, every two minutes during an outage, after a backup to the storage has failed, and if the
+/// clock was set back.
 pub fn is_check_due(last: Option<&LastCheck>, backup_failed_at: Option<Time>, now: Time) -> bool {
     let Some(last) = last else { return true };
     let period = if is_outage(last) { OUTAGE_SECONDS } else { DAY_SECONDS };
-    !(0.0..period).contains(&now.seconds_since(last.at)) || backup_failed_at.is_some_and(|at| last.at < at && at <= now)
+    !(0.0..period).contains(&now.seconds_since(last.at))
+        || backup_failed_at.is_some_and(|at| last.at < at && at <= now)
 }
 
 #[cfg(test)]
@@ -60,13 +79,20 @@ mod tests {
     }
 
     fn check(seconds: i64, failed: Option<&str>) -> LastCheck {
-        LastCheck { at: at(seconds), ok: failed.is_none(), rows: failed.map(|name| Check::new(name, false, "no")).into_iter().collect() }
+        LastCheck {
+            at: at(seconds),
+            ok: failed.is_none(),
+            rows: failed.map(|name| Check::new(name, false, "no")).into_iter().collect(),
+        }
     }
 
     #[test]
     fn a_later_check_clears_a_failed_upload_unless_it_still_fails() {
-        let failure = |is_ongoing| [FailedUpload { at: at(10), is_ongoing, sentence: "no space".into() }];
-        let is_healthy = |last: Option<LastCheck>, is_ongoing| with_uploads(last.as_ref(), &failure(is_ongoing)).unwrap().ok;
+        let failure =
+            |is_ongoing| [FailedUpload { at: at(10), is_ongoing, sentence: "no space".into() }];
+        let is_healthy = |last: Option<LastCheck>, is_ongoing| {
+            with_uploads(last.as_ref(), &failure(is_ongoing)).unwrap().ok
+        };
         assert!(!is_healthy(None, false));
         assert!(!is_healthy(Some(check(5, None)), false));
         assert!(is_healthy(Some(check(15, None)), false));
@@ -76,7 +102,9 @@ mod tests {
 
     #[test]
     fn checks_are_daily_but_follow_a_failure_and_an_outage() {
-        let is_due = |last: LastCheck, failed_at: Option<i64>, now| is_check_due(Some(&last), failed_at.map(at), at(now));
+        let is_due = |last: LastCheck, failed_at: Option<i64>, now| {
+            is_check_due(Some(&last), failed_at.map(at), at(now))
+        };
         assert!(is_check_due(None, None, at(0)));
         assert!(!is_due(check(0, None), None, 86_399));
         assert!(is_due(check(0, None), None, 86_400));

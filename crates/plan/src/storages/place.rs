@@ -29,7 +29,8 @@ pub fn takes_backups(row: &StorageRow) -> bool {
     row.followed_by.is_none() && as_of(row).is_none()
 }
 
-/// Whether the storage survives the loss of this machine: S3, SFTP and remote Borg do, unless the owner says otherwise.
+/// Whether the storage survives the loss of this machine: S3, SFTP and remote Borg do, unless the
+/// owner says otherwise.
 pub fn is_offsite(row: &StorageRow) -> bool {
     row.offsite.unwrap_or_else(|| place_of(row).is_ok_and(|place| is_remote(&place)))
 }

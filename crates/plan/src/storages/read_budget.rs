@@ -1,7 +1,8 @@
 //! Decides when a storage's read budget allows a scrub or an automatic restore test.
 //!
-//! The budget is a number of full reads a month. It applies to each cluster's data in the storage separately, so the storage as a
-//! whole is read no more often. Reads are spaced evenly, and a restore test counts as a full read.
+//! The budget is a number of full reads a month. It applies to each cluster's data in the storage
+//! separately, so the storage as a whole is read no more often. Reads are spaced evenly, and a
+//! restore test counts as a full read.
 
 use mainstay_model::Time;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,8 @@ use serde::{Deserialize, Serialize};
 /// The longest calendar month, so that no bill covers more reads than the budget has.
 pub const MONTH_DAYS: i64 = 31;
 const MONTH_SECONDS: u64 = MONTH_DAYS as u64 * 86_400;
-/// The reader that had the last turn waits this much longer, so that scrubs and tests alternate if both are due.
+/// The reader that had the last turn waits this much longer, so that scrubs and tests alternate if
+/// both are due.
 const HANDOVER_SECONDS: i64 = 6 * 3600;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +41,8 @@ pub struct ReadHistory {
 }
 
 impl ReadHistory {
-    /// The earliest time of the reader's next read, or `None` if the budget is 0. Reads in the future had a wrong clock.
+    /// The earliest time of the reader's next read, or `None` if the budget is 0. Reads in the
+    /// future had a wrong clock.
     pub fn next_turn(&self, reader: Reader, budget: Option<u32>, now: Time) -> Option<Time> {
         let Some(budget) = budget else { return Some(now) };
         let interval = interval_seconds(budget)?;
@@ -64,7 +67,10 @@ impl ReadHistory {
     }
 
     pub fn last_month(&self, now: Time) -> impl Iterator<Item = FullRead> + '_ {
-        self.reads.iter().copied().filter(move |read| now.plus_days(-MONTH_DAYS) < read.at && read.at <= now)
+        self.reads
+            .iter()
+            .copied()
+            .filter(move |read| now.plus_days(-MONTH_DAYS) < read.at && read.at <= now)
     }
 }
 
@@ -72,7 +78,8 @@ fn interval_seconds(budget: u32) -> Option<i64> {
     (budget > 0).then(|| MONTH_SECONDS.div_ceil(budget.into()) as i64)
 }
 
-/// The longest time between two restore tests that this budget causes: every other turn goes to a scrub.
+/// The longest time between two restore tests that this budget causes: every other turn goes to a
+/// scrub.
 pub fn longest_test_interval_seconds(budget: u32) -> Option<i64> {
     interval_seconds(budget).map(|interval| 2 * interval)
 }
@@ -116,7 +123,8 @@ mod tests {
             let reads = year(&[Reader::RestoreTest, Reader::Scrub], budget);
             assert!(reads.len() >= 11 * budget as usize, "{budget}: {}", reads.len());
             assert!(reads.windows(2).all(|pair| pair[0].reader != pair[1].reader), "{budget}");
-            let spans_a_month = |some: &[FullRead]| some[0].at.plus_days(MONTH_DAYS) <= some[budget as usize].at;
+            let spans_a_month =
+                |some: &[FullRead]| some[0].at.plus_days(MONTH_DAYS) <= some[budget as usize].at;
             assert!(reads.windows(budget as usize + 1).all(spans_a_month), "{budget}");
         }
         assert_eq!(year(&[Reader::Scrub], 1).len(), 12);

@@ -15,8 +15,11 @@ pub struct Place<'a> {
 pub fn two<'a>(storages: &[Place<'a>]) -> Result<(&'a str, &'a str)> {
     let mut storages = storages.to_vec();
     storages.sort_by_key(|place| place.is_here);
-    let labelled: Vec<(&'a str, &str)> = storages.iter().filter_map(|place| Some((place.name, place.region?))).collect();
-    let pair = labelled.first().and_then(|(one, here)| Some((*one, labelled.iter().find(|(_, region)| region != here)?.0)));
+    let labelled: Vec<(&'a str, &str)> =
+        storages.iter().filter_map(|place| Some((place.name, place.region?))).collect();
+    let pair = labelled.first().and_then(|(one, here)| {
+        Some((*one, labelled.iter().find(|(_, region)| region != here)?.0))
+    });
     pair.ok_or_else(|| {
         let found = match labelled.is_empty() {
             true => "none of the storages has a region label".into(),
@@ -33,11 +36,21 @@ mod tests {
 
     #[test]
     fn two_storages_with_different_labels() {
-        let all = [("local", None), ("a", Some("eu")), ("b", Some("eu")), ("c", Some("us")), ("d", Some("asia"))];
+        let all = [
+            ("local", None),
+            ("a", Some("eu")),
+            ("b", Some("eu")),
+            ("c", Some("us")),
+            ("d", Some("asia")),
+        ];
         let all = all.map(|(name, region)| Place { name, region, is_here: false });
         assert_eq!(two(&all).unwrap(), ("a", "c"));
         let mostly_here = [0, 1, 2, 3, 4].map(|at| Place { is_here: at < 3, ..all[at] });
-        assert_eq!(two(&mostly_here).unwrap(), ("c", "d"), "a disk of this host is no other region where there is one");
+        assert_eq!(
+            two(&mostly_here).unwrap(),
+            ("c", "d"),
+            "a disk of this host is no other region where there is one"
+        );
         assert_eq!(two(&mostly_here[..4]).unwrap(), ("c", "a"));
         let e = two(&all[..3]).unwrap_err();
         assert!(e.message.contains("a is in eu, b is in eu"), "{e}");

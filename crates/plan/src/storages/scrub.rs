@@ -11,7 +11,8 @@ use mainstay_store::storages::StorageRow;
 /// After a failed attempt, or one that found damage.
 const AGAIN_SECONDS: f64 = 86_400.0;
 
-/// When the wait for the first scrub began. New data was read back, so a storage with a budget does not pay for it again at once.
+/// When the wait for the first scrub began. New data was read back, so a storage with a budget does
+/// not pay for it again at once.
 pub fn known_since(cluster: &Cluster, storage: &StorageRow) -> Time {
     match storage.limits.read_budget {
         Some(_) => cluster.created_at.max(storage.created_at),
@@ -19,8 +20,8 @@ pub fn known_since(cluster: &Cluster, storage: &StorageRow) -> Time {
     }
 }
 
-/// `known_since` is when the first reading was possible. Readings with a date in the future were recorded with a wrong
-/// clock.
+/// `known_since` is when the first reading was possible. Readings with a date in the future were
+/// recorded with a wrong clock.
 pub fn is_due(now: Time, known_since: Time, last: Option<&Reading>, days: i64) -> bool {
     let whole = (days * 86_400) as f64;
     match last.filter(|r| r.at <= now) {
@@ -31,14 +32,16 @@ pub fn is_due(now: Time, known_since: Time, last: Option<&Reading>, days: i64) -
     }
 }
 
-/// One condition for each cluster with data that could not be read. `readings` are sorted by cluster.
+/// One condition for each cluster with data that could not be read. `readings` are sorted by
+/// cluster.
 pub fn conditions(readings: &[Reading]) -> Vec<Condition> {
     readings.chunk_by(|a, b| a.cluster == b.cluster).filter_map(condition).collect()
 }
 
 fn condition(of_cluster: &[Reading]) -> Option<Condition> {
     let first = of_cluster.first()?;
-    let bad: Vec<String> = of_cluster.iter().filter_map(|r| Some(sentence(r, r.error.as_deref()?))).collect();
+    let bad: Vec<String> =
+        of_cluster.iter().filter_map(|r| Some(sentence(r, r.error.as_deref()?))).collect();
     (!bad.is_empty()).then(|| Condition {
         project: first.project.clone(),
         kind: AlertKind::CopyUnreadable,
@@ -48,12 +51,18 @@ fn condition(of_cluster: &[Reading]) -> Option<Condition> {
         cluster: Some(first.cluster.clone()),
         cluster_name: Some(first.cluster_name.clone()),
         clusters: vec![],
-        sentence: format!("stored backups of cluster {} could not be verified: {}", first.cluster_name, bad.join("; ")),
+        sentence: format!(
+            "stored backups of cluster {} could not be verified: {}",
+            first.cluster_name,
+            bad.join("; ")
+        ),
     })
 }
 
 fn sentence(reading: &Reading, why: &str) -> String {
-    let good = reading.good_at.map_or("it was never verified before".into(), |t| format!("it was last verified at {t}"));
+    let good = reading
+        .good_at
+        .map_or("it was never verified before".into(), |t| format!("it was last verified at {t}"));
     format!(
         "backup {0} in storage {1}: {why}; {good}; to read it again now, run `mainstay storage repair {1}`",
         reading.backup, reading.storage_name
@@ -63,7 +72,10 @@ fn sentence(reading: &Reading, why: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use {mainstay_model::BackupId, mainstay_model::ClusterId, mainstay_model::ProjectId, mainstay_model::StorageId};
+    use {
+        mainstay_model::BackupId, mainstay_model::ClusterId, mainstay_model::ProjectId,
+        mainstay_model::StorageId,
+    };
 
     fn reading(cluster: &ClusterId, at: i64, error: Option<&str>) -> Reading {
         Reading {
@@ -94,7 +106,10 @@ mod tests {
         assert!(due(17, Some(reading(&cluster, 10, None))));
         assert!(!due(10, Some(reading(&cluster, 10, Some("x")))));
         assert!(due(11, Some(reading(&cluster, 10, Some("x")))));
-        assert!(due(20, Some(reading(&cluster, 400, None))), "what a wrong clock dated is not believed");
+        assert!(
+            due(20, Some(reading(&cluster, 400, None))),
+            "what a wrong clock dated is not believed"
+        );
         assert!(!is_due(days(900), days(0), None, 0), "switched off");
     }
 
@@ -102,7 +117,12 @@ mod tests {
     fn a_cluster_is_one_condition() {
         let one = ClusterId::new();
         let other = ClusterId::new();
-        let all = [reading(&one, 1, Some("damaged")), reading(&one, 1, None), reading(&one, 1, Some("away")), reading(&other, 1, None)];
+        let all = [
+            reading(&one, 1, Some("damaged")),
+            reading(&one, 1, None),
+            reading(&one, 1, Some("away")),
+            reading(&other, 1, None),
+        ];
         let held = conditions(&all);
         assert_eq!(held.len(), 1, "{held:?}");
         assert!(held[0].object == one.as_str());

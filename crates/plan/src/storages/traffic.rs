@@ -1,4 +1,5 @@
-//! Computes a storage's traffic in the last 24 hours and the last month, from counters that restart at zero with each process.
+//! Computes a storage's traffic in the last 24 hours and the last month, from counters that restart
+//! at zero with each process.
 
 use super::read_budget::MONTH_DAYS;
 use mainstay_drivers::traffic::{MeterReading, Traffic};
@@ -33,7 +34,8 @@ fn window(now: Time) -> std::ops::RangeInclusive<i64> {
 }
 
 impl History {
-    /// Returns whether there was new traffic. A reading that is repeated, or older than the last one, adds nothing.
+    /// Returns whether there was new traffic. A reading that is repeated, or older than the last
+    /// one, adds nothing.
     pub fn record(&mut self, reading: &MeterReading, now: Time) -> bool {
         let before = if reading.meter == self.meter { self.total } else { Traffic::default() };
         let new = reading.total.minus(before);
@@ -58,7 +60,12 @@ impl History {
     /// Since when it was counted, and the sum. `None` if nothing was ever counted.
     pub fn last_day(&self, now: Time) -> Option<(Time, Traffic)> {
         let since = self.began?.max(Time(window(now).start() * SLOT_MICROS));
-        Some((since, self.slots.range(window(now)).fold(Traffic::default(), |sum, (_, slot)| sum.plus(*slot))))
+        Some((
+            since,
+            self.slots
+                .range(window(now))
+                .fold(Traffic::default(), |sum, (_, slot)| sum.plus(*slot)),
+        ))
     }
 }
 
@@ -69,7 +76,11 @@ mod tests {
 
     #[test]
     fn a_day_is_kept_across_restarts_and_no_more() {
-        let reading = |meter, reads| MeterReading { storage: StorageId::new(), meter, total: Traffic { reads, ..Traffic::default() } };
+        let reading = |meter, reads| MeterReading {
+            storage: StorageId::new(),
+            meter,
+            total: Traffic { reads, ..Traffic::default() },
+        };
         let minute = |n: u64| Time(0).plus_seconds(n as i64 * 60);
         let mut history = History::default();
         assert_eq!(history.last_day(minute(0)), None);

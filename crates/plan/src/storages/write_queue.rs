@@ -1,8 +1,9 @@
 //! Decides which operations may write to a storage when more are waiting than its limit allows.
 //!
-//! First come, first served, by the IDs of the operations; but what a user requested comes before scheduled backups. A
-//! backup gets all its storages at once or waits, so two backups never wait for each other. One that waits for a slow
-//! storage does not block others that do not need that storage.
+//! First come, first served, by the IDs of the operations; but what a user requested comes before
+//! scheduled backups. A backup gets all its storages at once or waits, so two backups never wait
+//! for each other. One that waits for a slow storage does not block others that do not need that
+//! storage.
 
 use mainstay_model::StorageId;
 use std::collections::{HashMap, HashSet};
@@ -38,8 +39,8 @@ pub struct Waits {
     pub before: usize,
 }
 
-/// The positions of the tickets that may write now. `tickets` are in order; `limit` is how many may write to a storage
-/// at once.
+/// The positions of the tickets that may write now. `tickets` are in order; `limit` is how many may
+/// write to a storage at once.
 pub fn next(tickets: &[Ticket], limit: impl Fn(&StorageId) -> Option<u32>) -> Vec<usize> {
     let mut used: HashMap<&StorageId, u32> = HashMap::new();
     let mut host = 0;
@@ -51,7 +52,10 @@ pub fn next(tickets: &[Ticket], limit: impl Fn(&StorageId) -> Option<u32>) -> Ve
     let mut come = vec![];
     for (at, ticket) in tickets.iter().enumerate().filter(|(_, t)| !t.taken) {
         let limited: Vec<_> = ticket.storages.iter().filter_map(|s| Some((s, limit(s)?))).collect();
-        if limited.iter().any(|(s, most)| reserved.contains(s) || used.get(s).copied().unwrap_or(0) >= *most) {
+        if limited
+            .iter()
+            .any(|(s, most)| reserved.contains(s) || used.get(s).copied().unwrap_or(0) >= *most)
+        {
             reserved.extend(limited.into_iter().map(|(s, _)| s));
             continue;
         }
@@ -72,7 +76,8 @@ pub fn waits(tickets: &[Ticket], at: usize, limit: impl Fn(&StorageId) -> Option
         tickets.iter().enumerate().filter(comes_first).count()
     };
     let of = |s: &StorageId| first(&|t: &Ticket| t.storages.contains(s));
-    let full = tickets[at].storages.iter().filter(|s| limit(s).is_some_and(|most| of(s) >= most as usize));
+    let full =
+        tickets[at].storages.iter().filter(|s| limit(s).is_some_and(|most| of(s) >= most as usize));
     match full.map(|s| (of(s), s)).max_by_key(|(before, _)| *before) {
         Some((before, storage)) => Waits { storage: Some(storage.clone()), before },
         None => Waits { storage: None, before: first(&|_| true) },
@@ -93,7 +98,12 @@ mod tests {
         let slow = StorageId::new();
         let quick = StorageId::new();
         let limit = |s: &StorageId| (*s == slow).then_some(1);
-        let tickets = [ticket(&[&slow], true), ticket(&[&slow, &quick], false), ticket(&[&slow], false), ticket(&[&quick], false)];
+        let tickets = [
+            ticket(&[&slow], true),
+            ticket(&[&slow, &quick], false),
+            ticket(&[&slow], false),
+            ticket(&[&quick], false),
+        ];
         assert_eq!(next(&tickets, limit), [3]);
         assert_eq!(waits(&tickets, 1, limit), Waits { storage: Some(slow.clone()), before: 1 });
         assert_eq!(waits(&tickets, 2, limit), Waits { storage: Some(slow), before: 2 });
@@ -105,13 +115,18 @@ mod tests {
         let b = StorageId::new();
         let limit = |_: &StorageId| None;
         let tickets = [ticket(&[&a, &b], true), ticket(&[&a, &b], false), ticket(&[&a], false)];
-        assert_eq!(next(&tickets, limit), Vec::<usize>::new(), "the larger one is not passed by the smaller for ever");
+        assert_eq!(
+            next(&tickets, limit),
+            Vec::<usize>::new(),
+            "the larger one is not passed by the smaller for ever"
+        );
         assert_eq!(waits(&tickets, 2, limit), Waits { storage: None, before: 2 });
         assert_eq!(next(&tickets[1..], limit), [0, 1]);
     }
 
     proptest! {
-        /// No limit is ever exceeded, the first to wait for a storage gets it first, and everyone gets a turn.
+        /// No limit is ever exceeded, the first to wait for a storage gets it first, and everyone
+        /// gets a turn.
         #[test]
         fn limits_hold_and_everybody_has_a_turn(
             wants in prop::collection::vec(prop::collection::vec(0usize..4, 1..4), 1..40),

@@ -44,9 +44,14 @@ impl Query {
 
     pub fn tags(self, number: usize, resource: &str, tags: &[(&str, &str)]) -> Self {
         let prefix = format!("TagSpecification.{number}");
-        tags.iter().zip(1..).fold(self.with(&format!("{prefix}.ResourceType"), resource), |query, ((key, value), n): (_, usize)| {
-            query.with(&format!("{prefix}.Tag.{n}.Key"), key).with(&format!("{prefix}.Tag.{n}.Value"), value)
-        })
+        tags.iter().zip(1..).fold(
+            self.with(&format!("{prefix}.ResourceType"), resource),
+            |query, ((key, value), n): (_, usize)| {
+                query
+                    .with(&format!("{prefix}.Tag.{n}.Key"), key)
+                    .with(&format!("{prefix}.Tag.{n}.Value"), value)
+            },
+        )
     }
 }
 
@@ -67,9 +72,21 @@ impl Api {
         let spec = &self.http.spec;
         let name = url.host_str().unwrap_or_default();
         let host = url.port().map_or_else(|| name.to_owned(), |port| format!("{name}:{port}"));
-        let signer = Signer { access_key: spec.account.access_key.as_deref().unwrap_or_default(), secret: &spec.secret, region, service };
+        let signer = Signer {
+            access_key: spec.account.access_key.as_deref().unwrap_or_default(),
+            secret: &spec.secret,
+            region,
+            service,
+        };
         let payload = hex::encode(Sha256::digest(&body));
-        let what = Signed { method: "POST", host: &host, path: url.path(), query: "", headers, payload: &payload };
+        let what = Signed {
+            method: "POST",
+            host: &host,
+            path: url.path(),
+            query: "",
+            headers,
+            payload: &payload,
+        };
         let mut all = signer.headers(&what, Timestamp::now());
         all.extend_from_slice(headers);
         Request { effect, method: Method::POST, url, headers: all, body: Some(body) }
@@ -77,28 +94,46 @@ impl Api {
 
     pub async fn send(&self, effect: Effect, region: &str, query: Query) -> Result<Reply> {
         // The region becomes a part of the host name.
-        if region.is_empty() || !region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')) {
+        if region.is_empty()
+            || !region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        {
             return Err(names::unknown_region(self.http.name(), region));
         }
         let url = self.http.url(&format!("https://ec2.{region}.amazonaws.com"), "/")?;
-        let headers = [("content-type", "application/x-www-form-urlencoded; charset=utf-8".to_owned())];
+        let headers =
+            [("content-type", "application/x-www-form-urlencoded; charset=utf-8".to_owned())];
         self.http.send(&self.signed(effect, "ec2", region, url, &headers, query.form)).await
     }
 
-    /// For a query that names a security group. EC2 has done nothing while it does not know the group, so an order may be repeated too.
-    pub async fn send_with_group(&self, effect: Effect, region: &str, query: Query) -> Result<Reply> {
+    /// For a query that names a security group. EC2 has done nothing while it does not know the
+    /// group, so an order may be repeated too.
+    pub async fn send_with_group(
+        &self,
+        effect: Effect,
+        region: &str,
+        query: Query,
+    ) -> Result<Reply> {
         let deadline = Instant::now() + GROUP_TIMEOUT;
         loop {
             let reply = self.send(effect, region, query.clone()).await?;
-            if Instant::now() >= deadline || !reply.as_ref().is_err_and(|refusal| refusal.code == UNKNOWN_GROUP) {
+            if Instant::now() >= deadline
+                || !reply.as_ref().is_err_and(|refusal| refusal.code == UNKNOWN_GROUP)
+            {
                 return Ok(reply);
             }
             sleep(GROUP_POLL).await;
         }
     }
 
-    /// The items of `set` on all pages, as `read` reads them. An item that it cannot read is an error.
-    pub async fn list<T>(&self, region: &str, query: Query, set: &str, read: fn(Node) -> Option<T>) -> Result<Vec<T>> {
+    /// The items of `set` on all pages, as `read` reads them. An item that it cannot read is an
+    /// error.
+    pub async fn list<T>(
+        &self,
+        region: &str,
+        query: Query,
+        set: &str,
+        read: fn(Node) -> Option<T>,
+    ) -> Result<Vec<T>> {
         let mut all = vec![];
         let mut next = query.clone();
         for _ in 0..MAX_PAGES {
@@ -112,20 +147,40 @@ impl Api {
     }
 
     /// The same for a query that names one ID. The list is empty if EC2 does not know the ID.
-    pub async fn by_id<T>(&self, region: &str, query: Query, set: &str, read: fn(Node) -> Option<T>) -> Result<Vec<T>> {
+    pub async fn by_id<T>(
+        &self,
+        region: &str,
+        query: Query,
+        set: &str,
+        read: fn(Node) -> Option<T>,
+    ) -> Result<Vec<T>> {
         let action = query.action;
-        match self.http.accept_unless(Cause::NotFound, self.send(Effect::Read, region, query).await?)? {
+        match self
+            .http
+            .accept_unless(Cause::NotFound, self.send(Effect::Read, region, query).await?)?
+        {
             Some(body) => Ok(self.page(&body, action, set, read)?.0),
             None => Ok(vec![]),
         }
     }
 
-    fn page<T>(&self, body: &[u8], action: &str, set: &str, read: fn(Node) -> Option<T>) -> Result<(Vec<T>, Option<String>)> {
+    fn page<T>(
+        &self,
+        body: &[u8],
+        action: &str,
+        set: &str,
+        read: fn(Node) -> Option<T>,
+    ) -> Result<(Vec<T>, Option<String>)> {
         let page = parse(body, |root| {
             child(root, set)?;
-            Some((items(root, set).into_iter().map(read).collect::<Option<Vec<T>>>()?, text(root, "nextToken")))
+            Some((
+                items(root, set).into_iter().map(read).collect::<Option<Vec<T>>>()?,
+                text(root, "nextToken"),
+            ))
         });
-        page.ok_or_else(|| self.http.unreadable(format!("{action}: {set} is missing or incomplete")))
+        page.ok_or_else(|| {
+            self.http.unreadable(format!("{action}: {set} is missing or incomplete"))
+        })
     }
 }
 
@@ -136,7 +191,8 @@ pub fn parse<T>(body: &[u8], read: impl FnOnce(Node) -> Option<T>) -> Option<T> 
 
 /// `path` is names with `/` between them. Namespaces are ignored.
 pub fn child<'a, 'input>(node: Node<'a, 'input>, path: &str) -> Option<Node<'a, 'input>> {
-    path.split('/').try_fold(node, |node, name| node.children().find(|child| child.tag_name().name() == name))
+    path.split('/')
+        .try_fold(node, |node, name| node.children().find(|child| child.tag_name().name() == name))
 }
 
 /// `None` also for an empty element.
@@ -145,11 +201,18 @@ pub fn text(node: Node, path: &str) -> Option<String> {
 }
 
 pub fn items<'a, 'input>(node: Node<'a, 'input>, path: &str) -> Vec<Node<'a, 'input>> {
-    child(node, path).map(|set| set.children().filter(|item| item.is_element()).collect()).unwrap_or_default()
+    child(node, path)
+        .map(|set| set.children().filter(|item| item.is_element()).collect())
+        .unwrap_or_default()
 }
 
 pub fn read_refusal(status: u16, body: &[u8]) -> Refusal {
-    let error = parse(body, |root| Some((text(root, "Errors/Error/Code")?, text(root, "Errors/Error/Message").unwrap_or_default())));
+    let error = parse(body, |root| {
+        Some((
+            text(root, "Errors/Error/Code")?,
+            text(root, "Errors/Error/Message").unwrap_or_default(),
+        ))
+    });
     let (code, message) = error.unwrap_or_else(|| {
         // The Price List API answers in JSON.
         let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
@@ -157,14 +220,20 @@ pub fn read_refusal(status: u16, body: &[u8]) -> Refusal {
         (field("__type"), field("Message"))
     });
     let cause = match code.rsplit('#').next().unwrap_or_default() {
-        "AuthFailure" | "InvalidClientTokenId" | "SignatureDoesNotMatch" => Some(Cause::Credentials),
+        "AuthFailure" | "InvalidClientTokenId" | "SignatureDoesNotMatch" => {
+            Some(Cause::Credentials)
+        }
         "UnauthorizedOperation" | "AccessDenied" => Some(Cause::Permission),
         "RequestLimitExceeded" | "Throttling" | "ThrottlingException" => Some(Cause::RateLimit),
-        "InvalidInstanceID.NotFound" | "InvalidAMIID.NotFound" | "InvalidAMIID.Unavailable" => Some(Cause::NotFound),
+        "InvalidInstanceID.NotFound" | "InvalidAMIID.NotFound" | "InvalidAMIID.Unavailable" => {
+            Some(Cause::NotFound)
+        }
         "IdempotentParameterMismatch" | "InvalidGroup.Duplicate" => Some(Cause::Exists),
         // A new security group is not visible everywhere at once.
         UNKNOWN_GROUP => Some(Cause::Busy),
-        code if code.starts_with("Insufficient") && code.ends_with("Capacity") => Some(Cause::SoldOut),
+        code if code.starts_with("Insufficient") && code.ends_with("Capacity") => {
+            Some(Cause::SoldOut)
+        }
         code if code.ends_with("LimitExceeded") => Some(Cause::Quota),
         _ => None,
     };
@@ -187,7 +256,9 @@ mod tests {
             (400, "InvalidInstanceID.Malformed", Cause::Other),
             (500, "InternalError", Cause::Server),
         ] {
-            let body = format!("<Response><Errors><Error><Code>{code}</Code><Message>m</Message></Error></Errors></Response>");
+            let body = format!(
+                "<Response><Errors><Error><Code>{code}</Code><Message>m</Message></Error></Errors></Response>"
+            );
             assert_eq!(read_refusal(status, body.as_bytes()).cause, cause, "{code}");
         }
     }

@@ -21,8 +21,7 @@ const ATTEMPTS: u32 = 12;
 /// Of inbound rules in a group, for IPv4 and for IPv6 each, unless the account has a higher quota.
 const DEFAULT_QUOTA: usize = 60;
 const GROUP_FULL: &str = "RulesPerSecurityGroupLimitExceeded";
-const MAKE_ROOM: &str =
-    "shorten the clusters' allow-lists, or raise \"Inbound or outbound rules per security group\" in the Service Quotas of Amazon VPC";
+const MAKE_ROOM: &str = "shorten the clusters' allow-lists, or raise \"Inbound or outbound rules per security group\" in the Service Quotas of Amazon VPC";
 const IPV4: &str = "IpRanges.1.CidrIp";
 const IPV6: &str = "Ipv6Ranges.1.CidrIpv6";
 /// The list and its field in a reply, and the parameter in a request.
@@ -49,7 +48,12 @@ struct Group {
 }
 
 fn all_outbound() -> BTreeSet<Permission> {
-    BTreeSet::from([Permission { protocol: "-1".into(), ports: None, parameter: IPV4, peer: "0.0.0.0/0".into() }])
+    BTreeSet::from([Permission {
+        protocol: "-1".into(),
+        ports: None,
+        parameter: IPV4,
+        peer: "0.0.0.0/0".into(),
+    }])
 }
 
 fn wanted_permissions(rules: &[FirewallRule]) -> BTreeSet<Permission> {
@@ -57,7 +61,12 @@ fn wanted_permissions(rules: &[FirewallRule]) -> BTreeSet<Permission> {
     for rule in rules {
         for peer in names::canonical_networks(&rule.sources) {
             let ports = Some((rule.ports.start().to_string(), rule.ports.end().to_string()));
-            all.insert(Permission { protocol: "tcp".into(), ports, parameter: if peer.contains(':') { IPV6 } else { IPV4 }, peer });
+            all.insert(Permission {
+                protocol: "tcp".into(),
+                ports,
+                parameter: if peer.contains(':') { IPV6 } else { IPV4 },
+                peer,
+            });
         }
     }
     all
@@ -86,7 +95,12 @@ fn read_permissions(group: Node, set: &str) -> Option<BTreeSet<Permission>> {
         let ports = text(rule, "fromPort").zip(text(rule, "toPort"));
         for (list, field, parameter) in PEERS {
             for peer in items(rule, list) {
-                all.insert(Permission { protocol: protocol.clone(), ports: ports.clone(), parameter, peer: text(peer, field)? });
+                all.insert(Permission {
+                    protocol: protocol.clone(),
+                    ports: ports.clone(),
+                    parameter,
+                    peer: text(peer, field)?,
+                });
             }
         }
     }
@@ -112,7 +126,9 @@ fn changes(group: &Group, wanted: &BTreeSet<Permission>) -> Vec<Query> {
         for (index, permission) in permissions.enumerate() {
             let name = |field: &str| format!("IpPermissions.{}.{field}", index + 1);
             let mut query = change.unwrap_or_else(|| Query::new(action).with("GroupId", &group.id));
-            query = query.with(&name("IpProtocol"), &permission.protocol).with(&name(permission.parameter), &permission.peer);
+            query = query
+                .with(&name("IpProtocol"), &permission.protocol)
+                .with(&name(permission.parameter), &permission.peer);
             if let Some((from, to)) = &permission.ports {
                 query = query.with(&name("FromPort"), from).with(&name("ToPort"), to);
             }
@@ -144,12 +160,20 @@ impl Ec2 {
                 return Ok(id);
             }
         }
-        let message = format!("the security group of provider {} in {region} was changed by another request", http.name());
+        let message = format!(
+            "the security group of provider {} in {region} was changed by another request",
+            http.name()
+        );
         Err(Error::unavailable(ErrorCode::ProviderRefused, message).with_hint("try again later"))
     }
 
     /// `None` if what EC2 listed was out of date.
-    async fn try_set_group(&self, region: &str, vpc: &str, wanted: &BTreeSet<Permission>) -> Result<Option<String>> {
+    async fn try_set_group(
+        &self,
+        region: &str,
+        vpc: &str,
+        wanted: &BTreeSet<Permission>,
+    ) -> Result<Option<String>> {
         let group = match self.group(region, vpc).await? {
             None => self.create_group(region, vpc).await?,
             found => found,
@@ -160,13 +184,21 @@ impl Ec2 {
         while let Some(query) = queries.pop_front() {
             match self.api.send_with_group(Effect::Write, region, query.clone()).await? {
                 Ok(_) => {}
-                // The old rules go first then. They must not stay open, also if the new ones never fit.
+                // The old rules go first then. They must not stay open, also if the new ones never
+                // fit.
                 Err(refusal) if refusal.code == GROUP_FULL && !was_full => {
                     was_full = true;
                     queries.push_back(query);
                 }
-                Err(refusal) if refusal.code == GROUP_FULL => return Err(self.group_full(region, wanted, &refusal)),
-                Err(refusal) if matches!(refusal.code.as_str(), "InvalidPermission.Duplicate" | "InvalidPermission.NotFound") => {
+                Err(refusal) if refusal.code == GROUP_FULL => {
+                    return Err(self.group_full(region, wanted, &refusal));
+                }
+                Err(refusal)
+                    if matches!(
+                        refusal.code.as_str(),
+                        "InvalidPermission.Duplicate" | "InvalidPermission.NotFound"
+                    ) =>
+                {
                     return Ok(None);
                 }
                 Err(refusal) => return Err(self.api.http.refused(&refusal)),
@@ -192,8 +224,9 @@ impl Ec2 {
     }
 
     async fn group(&self, region: &str, vpc: &str) -> Result<Option<Group>> {
-        let query =
-            Query::new("DescribeSecurityGroups").filter("group-name", &names::firewall_name(&self.installation)).filter("vpc-id", vpc);
+        let query = Query::new("DescribeSecurityGroups")
+            .filter("group-name", &names::firewall_name(&self.installation))
+            .filter("vpc-id", vpc);
         Ok(self.api.list(region, query, "securityGroupInfo", read_group).await?.pop())
     }
 
@@ -205,8 +238,11 @@ impl Ec2 {
             .with("VpcId", vpc)
             .tags(1, "security-group", &[(INSTALLATION_LABEL, self.installation.as_str())]);
         let reply = self.api.send(Effect::Write, region, query).await?;
-        let Some(body) = self.api.http.accept_unless(Cause::Exists, reply)? else { return Ok(None) };
-        let id = parse(&body, |root| text(root, "groupId")).ok_or_else(|| self.api.http.unreadable("groupId is missing"))?;
+        let Some(body) = self.api.http.accept_unless(Cause::Exists, reply)? else {
+            return Ok(None);
+        };
+        let id = parse(&body, |root| text(root, "groupId"))
+            .ok_or_else(|| self.api.http.unreadable("groupId is missing"))?;
         Ok(Some(Group { id, inbound: BTreeSet::new(), outbound: all_outbound() }))
     }
 }
@@ -222,8 +258,12 @@ mod tests {
         <ipRanges><item><cidrIp>10.0.0.0/8</cidrIp></item></ipRanges></item></ipPermissions></item>";
 
     fn forms(source: &str) -> Vec<String> {
-        let wanted = wanted_permissions(&[FirewallRule { ports: 22..=22, sources: vec![source.into()] }]);
-        changes(&parse(GROUP.as_bytes(), read_group).unwrap(), &wanted).into_iter().map(|query| query.form).collect()
+        let wanted =
+            wanted_permissions(&[FirewallRule { ports: 22..=22, sources: vec![source.into()] }]);
+        changes(&parse(GROUP.as_bytes(), read_group).unwrap(), &wanted)
+            .into_iter()
+            .map(|query| query.form)
+            .collect()
     }
 
     #[test]
@@ -233,7 +273,9 @@ mod tests {
 
     #[test]
     fn each_ip_version_has_its_own_quota() {
-        let sources = (1..=58).flat_map(|n| [format!("192.0.2.{n}/32"), format!("2001:db8::{n}/128")]).collect();
+        let sources = (1..=58)
+            .flat_map(|n| [format!("192.0.2.{n}/32"), format!("2001:db8::{n}/128")])
+            .collect();
         let rules = [FirewallRule { ports: 22..=22, sources }];
         assert_eq!(quota_warning(&rules, 2), None);
         assert!(quota_warning(&rules, 3).unwrap().contains("needs 61 inbound rules"));

@@ -14,7 +14,8 @@ use async_trait::async_trait;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use futures::future::try_join_all;
 use mainstay_drivers::provider::{
-    AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine, Provider, ProviderSpec, Spread,
+    AcceptedOrder, FirewallRule, FoundMachine, INSTALLATION_LABEL, MACHINE_LABEL, NewMachine,
+    Provider, ProviderSpec, Spread,
 };
 use mainstay_model::{
     Result,
@@ -33,11 +34,16 @@ const GLOBAL_REGION: &str = "us-east-1";
 const DEBIAN_OWNER: &str = "136693071363";
 const REGIONS_AT_ONCE: usize = 6;
 /// EC2's names, ours, and Debian's.
-const ARCHITECTURES: [(&str, &str, &str); 2] = [("x86_64", X86_64, "amd64"), ("arm64", AARCH64, "arm64")];
-const ACCELERATORS: [&str; 5] = ["gpuInfo", "fpgaInfo", "inferenceAcceleratorInfo", "mediaAcceleratorInfo", "neuronInfo"];
+const ARCHITECTURES: [(&str, &str, &str); 2] =
+    [("x86_64", X86_64, "amd64"), ("arm64", AARCH64, "arm64")];
+const ACCELERATORS: [&str; 5] =
+    ["gpuInfo", "fpgaInfo", "inferenceAcceleratorInfo", "mediaAcceleratorInfo", "neuronInfo"];
 
 pub(crate) fn open(spec: &ProviderSpec) -> Result<Arc<dyn Provider>> {
-    Ok(Arc::new(Ec2 { api: Api { http: Http::new(spec, true, api::read_refusal)? }, installation: spec.installation.clone() }))
+    Ok(Arc::new(Ec2 {
+        api: Api { http: Http::new(spec, true, api::read_refusal)? },
+        installation: spec.installation.clone(),
+    }))
 }
 
 struct Ec2 {
@@ -65,7 +71,8 @@ fn disk_gib(cpus: u64) -> u64 {
     cpus.saturating_mul(20).max(40)
 }
 
-/// The families T2, T3, T4g and so on, but not Trn1. Other plans refuse an order that mentions CPU credits.
+/// The families T2, T3, T4g and so on, but not Trn1. Other plans refuse an order that mentions CPU
+/// credits.
 fn has_cpu_credits(plan: &str) -> bool {
     plan.strip_prefix('t').is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }
@@ -74,22 +81,39 @@ fn has_cpu_credits(plan: &str) -> bool {
 fn read_region(region: Node) -> Option<Option<ProviderRegion>> {
     let name = text(region, "regionName")?;
     let title = text(region, "geographySet/item/name").unwrap_or_else(|| name.clone());
-    Some((text(region, "optInStatus").as_deref() != Some("not-opted-in")).then_some(ProviderRegion { name, title }))
+    Some(
+        (text(region, "optInStatus").as_deref() != Some("not-opted-in"))
+            .then_some(ProviderRegion { name, title }),
+    )
 }
 
 /// `Some(None)` for a type that Mainstay does not offer.
 fn read_plan(info: Node) -> Option<Option<MachinePlan>> {
     let name = text(info, "instanceType")?;
-    let lists = |path: &str, value: &str| items(info, path).iter().any(|item| item.text() == Some(value));
-    let is_special = text(info, "bareMetal").as_deref() == Some("true") || ACCELERATORS.iter().any(|path| !items(info, path).is_empty());
+    let lists =
+        |path: &str, value: &str| items(info, path).iter().any(|item| item.text() == Some(value));
+    let is_special = text(info, "bareMetal").as_deref() == Some("true")
+        || ACCELERATORS.iter().any(|path| !items(info, path).is_empty());
     let is_offered = !is_special && lists("supportedUsageClasses", "on-demand");
-    let architecture = ARCHITECTURES.iter().find(|(theirs, ..)| lists("processorInfo/supportedArchitectures", theirs));
-    let Some(&(_, architecture, _)) = architecture.filter(|_| is_offered) else { return Some(None) };
+    let architecture = ARCHITECTURES
+        .iter()
+        .find(|(theirs, ..)| lists("processorInfo/supportedArchitectures", theirs));
+    let Some(&(_, architecture, _)) = architecture.filter(|_| is_offered) else {
+        return Some(None);
+    };
     let number = |path: &str| text(info, path)?.parse::<u64>().ok();
     let cpus = number("vCpuInfo/defaultVCpus")?;
     let memory_bytes = number("memoryInfo/sizeInMiB")?.saturating_mul(MIB);
     let storage_bytes = disk_gib(cpus).saturating_mul(GIB);
-    Some(Some(MachinePlan { name, cpus, memory_bytes, storage_bytes, architecture: architecture.into(), price: None, unavailable: None }))
+    Some(Some(MachinePlan {
+        name,
+        cpus,
+        memory_bytes,
+        storage_bytes,
+        architecture: architecture.into(),
+        price: None,
+        unavailable: None,
+    }))
 }
 
 fn read_image(image: Node) -> Option<Image> {
@@ -108,7 +132,10 @@ fn read_instance(instance: Node) -> Option<Instance> {
         plan: text(instance, "instanceType")?,
         state: text(instance, "instanceState/name")?,
         address: text(instance, "ipAddress").and_then(|address| address.parse().ok()),
-        tags: items(instance, "tagSet").into_iter().filter_map(|tag| text(tag, "key").zip(text(tag, "value"))).collect(),
+        tags: items(instance, "tagSet")
+            .into_iter()
+            .filter_map(|tag| text(tag, "key").zip(text(tag, "value")))
+            .collect(),
     })
 }
 
@@ -117,7 +144,8 @@ fn read_reservation(reservation: Node) -> Option<Vec<Instance>> {
     items(reservation, "instancesSet").into_iter().map(read_instance).collect()
 }
 
-/// Release, day and build of a name such as `debian-13-amd64-20260105-2345`. Names of other images have more words.
+/// Release, day and build of a name such as `debian-13-amd64-20260105-2345`. Names of other images
+/// have more words.
 fn debian_release(name: &str, architecture: &str) -> Option<(u32, u32, u32)> {
     match name.split('-').collect::<Vec<_>>()[..] {
         ["debian", release, found, day, build] if found == architecture => {
@@ -137,42 +165,84 @@ impl Ec2 {
         let Instance { id, plan, state, address, tags } = instance;
         let name = tags.get("Name").unwrap_or(&id).clone();
         let is_ours = tags.get(INSTALLATION_LABEL) == Some(&self.installation);
-        let (machine, is_labelled) = names::identify(&self.installation, &name, is_ours, tags.get(MACHINE_LABEL).map(String::as_str));
-        let found = FoundMachine { remote_id: id, name, region: region.into(), plan, state, address, machine, is_labelled };
+        let (machine, is_labelled) = names::identify(
+            &self.installation,
+            &name,
+            is_ours,
+            tags.get(MACHINE_LABEL).map(String::as_str),
+        );
+        let found = FoundMachine {
+            remote_id: id,
+            name,
+            region: region.into(),
+            plan,
+            state,
+            address,
+            machine,
+            is_labelled,
+        };
         (found.state != "terminated").then_some(found)
     }
 
     async fn find_in(&self, region: &str) -> Result<Vec<FoundMachine>> {
         let query = self.labelled("DescribeInstances").with("MaxResults", "1000");
         let reservations = self.api.list(region, query, "reservationSet", read_reservation).await?;
-        Ok(reservations.into_iter().flatten().filter_map(|instance| self.found(region, instance)).collect())
+        Ok(reservations
+            .into_iter()
+            .flatten()
+            .filter_map(|instance| self.found(region, instance))
+            .collect())
     }
 
     async fn leftovers_in(&self, region: &str) -> Result<Vec<String>> {
-        let query = self.labelled("DescribeVolumes").filter("status", "available").with("MaxResults", "500");
-        let volumes = self.api.list(region, query, "volumeSet", |volume| text(volume, "volumeId")).await?;
-        let read: fn(Node) -> Option<(String, bool)> =
-            |address| Some((text(address, "publicIp")?, text(address, "associationId").or(text(address, "instanceId")).is_some()));
-        let addresses = self.api.list(region, self.labelled("DescribeAddresses"), "addressesSet", read).await?;
-        let unused = addresses.iter().filter(|(_, is_used)| !is_used).map(|(address, _)| format!("address {address} in {region}"));
+        let query = self
+            .labelled("DescribeVolumes")
+            .filter("status", "available")
+            .with("MaxResults", "500");
+        let volumes =
+            self.api.list(region, query, "volumeSet", |volume| text(volume, "volumeId")).await?;
+        let read: fn(Node) -> Option<(String, bool)> = |address| {
+            Some((
+                text(address, "publicIp")?,
+                text(address, "associationId").or(text(address, "instanceId")).is_some(),
+            ))
+        };
+        let addresses =
+            self.api.list(region, self.labelled("DescribeAddresses"), "addressesSet", read).await?;
+        let unused = addresses
+            .iter()
+            .filter(|(_, is_used)| !is_used)
+            .map(|(address, _)| format!("address {address} in {region}"));
         Ok(volumes.iter().map(|id| format!("volume {id} in {region}")).chain(unused).collect())
     }
 
     async fn find_image(&self, region: &str, architecture: &str) -> Result<Image> {
         let missing = || self.api.http.no_image(region, architecture);
-        let &(theirs, _, debian) = ARCHITECTURES.iter().find(|(_, ours, _)| *ours == architecture).ok_or_else(missing)?;
-        let fits = |image: &Image| image.is_available && image.architecture.as_deref().is_none_or(|found| found == theirs);
+        let &(theirs, _, debian) =
+            ARCHITECTURES.iter().find(|(_, ours, _)| *ours == architecture).ok_or_else(missing)?;
+        let fits = |image: &Image| {
+            image.is_available && image.architecture.as_deref().is_none_or(|found| found == theirs)
+        };
         let query = Query::new("DescribeImages");
         if let Some(chosen) = &self.api.http.spec.account.image {
             if !chosen.starts_with("ami-") {
                 return Err(missing());
             }
-            let images = self.api.by_id(region, query.with("ImageId.1", chosen), "imagesSet", read_image).await?;
+            let images = self
+                .api
+                .by_id(region, query.with("ImageId.1", chosen), "imagesSet", read_image)
+                .await?;
             return images.into_iter().find(fits).ok_or_else(missing);
         }
-        let query = query.with("Owner.1", DEBIAN_OWNER).filter("name", &format!("debian-*-{debian}-*")).with("MaxResults", "1000");
+        let query = query
+            .with("Owner.1", DEBIAN_OWNER)
+            .filter("name", &format!("debian-*-{debian}-*"))
+            .with("MaxResults", "1000");
         let images = self.api.list(region, query, "imagesSet", read_image).await?;
-        let releases = images.into_iter().filter(fits).filter_map(|image| Some((debian_release(&image.name, debian)?, image)));
+        let releases = images
+            .into_iter()
+            .filter(fits)
+            .filter_map(|image| Some((debian_release(&image.name, debian)?, image)));
         releases.max_by_key(|(release, _)| *release).map(|(_, image)| image).ok_or_else(missing)
     }
 }
@@ -180,7 +250,10 @@ impl Ec2 {
 #[async_trait]
 impl Provider for Ec2 {
     async fn regions(&self) -> Result<Vec<ProviderRegion>> {
-        let regions = self.api.list(GLOBAL_REGION, Query::new("DescribeRegions"), "regionInfo", read_region).await?;
+        let regions = self
+            .api
+            .list(GLOBAL_REGION, Query::new("DescribeRegions"), "regionInfo", read_region)
+            .await?;
         let mut regions: Vec<ProviderRegion> = regions.into_iter().flatten().collect();
         regions.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(regions)
@@ -188,17 +261,34 @@ impl Provider for Ec2 {
 
     async fn plans(&self, region: &str) -> Result<Vec<MachinePlan>> {
         names::check_region(self.api.http.name(), &self.regions().await?, region)?;
-        let offerings = Query::new("DescribeInstanceTypeOfferings").with("LocationType", "region").with("MaxResults", "1000");
-        let types = Query::new("DescribeInstanceTypes").filter("current-generation", "true").with("MaxResults", "100");
-        let offered = self.api.list(region, offerings, "instanceTypeOfferingSet", |offering| text(offering, "instanceType")).await?;
+        let offerings = Query::new("DescribeInstanceTypeOfferings")
+            .with("LocationType", "region")
+            .with("MaxResults", "1000");
+        let types = Query::new("DescribeInstanceTypes")
+            .filter("current-generation", "true")
+            .with("MaxResults", "100");
+        let offered = self
+            .api
+            .list(region, offerings, "instanceTypeOfferingSet", |offering| {
+                text(offering, "instanceType")
+            })
+            .await?;
         let offered: HashSet<String> = offered.into_iter().collect();
-        let (types, prices) = tokio::join!(self.api.list(region, types, "instanceTypeSet", read_plan), Prices::fetch(&self.api, region));
-        let prices = prices.inspect_err(|e| tracing::warn!("the prices of EC2 are unknown: {e}")).ok();
-        let mut plans: Vec<MachinePlan> = types?.into_iter().flatten().filter(|plan| offered.contains(&plan.name)).collect();
+        let (types, prices) = tokio::join!(
+            self.api.list(region, types, "instanceTypeSet", read_plan),
+            Prices::fetch(&self.api, region)
+        );
+        let prices =
+            prices.inspect_err(|e| tracing::warn!("the prices of EC2 are unknown: {e}")).ok();
+        let mut plans: Vec<MachinePlan> =
+            types?.into_iter().flatten().filter(|plan| offered.contains(&plan.name)).collect();
         for plan in &mut plans {
-            plan.price = prices.as_ref().and_then(|prices| prices.price(&plan.name, disk_gib(plan.cpus)));
+            plan.price =
+                prices.as_ref().and_then(|prices| prices.price(&plan.name, disk_gib(plan.cpus)));
         }
-        plans.sort_by(|a, b| (a.cpus, a.memory_bytes, &a.name).cmp(&(b.cpus, b.memory_bytes, &b.name)));
+        plans.sort_by(|a, b| {
+            (a.cpus, a.memory_bytes, &a.name).cmp(&(b.cpus, b.memory_bytes, &b.name))
+        });
         Ok(plans)
     }
 
@@ -219,11 +309,21 @@ impl Provider for Ec2 {
         Ok(all)
     }
 
-    /// For an instance that was terminated some time ago, EC2 may send an empty list in place of its error.
+    /// For an instance that was terminated some time ago, EC2 may send an empty list in place of
+    /// its error.
     async fn get(&self, region: &str, remote_id: &str) -> Result<Option<FoundMachine>> {
         let query = Query::new("DescribeInstances").with("InstanceId.1", remote_id);
-        match self.api.by_id(region, query, "reservationSet", read_reservation).await?.into_iter().flatten().next() {
-            Some(instance) if instance.id != remote_id => Err(self.api.http.unreadable("the reply is about another instance")),
+        match self
+            .api
+            .by_id(region, query, "reservationSet", read_reservation)
+            .await?
+            .into_iter()
+            .flatten()
+            .next()
+        {
+            Some(instance) if instance.id != remote_id => {
+                Err(self.api.http.unreadable("the reply is about another instance"))
+            }
             instance => Ok(instance.and_then(|instance| self.found(region, instance))),
         }
     }
@@ -247,10 +347,17 @@ impl Provider for Ec2 {
     }
 
     async fn create(&self, new: &NewMachine) -> Result<AcceptedOrder> {
-        let image = self.find_image(&new.region, &new.plan.architecture).await.map_err(not_ordered)?;
-        let root_device = image.root_device.ok_or_else(|| self.api.http.unreadable("the image has no root device"))?;
+        let image =
+            self.find_image(&new.region, &new.plan.architecture).await.map_err(not_ordered)?;
+        let root_device = image
+            .root_device
+            .ok_or_else(|| self.api.http.unreadable("the image has no root device"))?;
         let name = names::machine_name(&self.installation, new);
-        let tags = [("Name", name.as_str()), (INSTALLATION_LABEL, self.installation.as_str()), (MACHINE_LABEL, new.id.as_str())];
+        let tags = [
+            ("Name", name.as_str()),
+            (INSTALLATION_LABEL, self.installation.as_str()),
+            (MACHINE_LABEL, new.id.as_str()),
+        ];
         let mut query = Query::new("RunInstances")
             .with("ClientToken", new.id.as_str())
             .with("ImageId", &image.id)
@@ -280,12 +387,21 @@ impl Provider for Ec2 {
             query = query.with("NetworkInterface.1.SubnetId", &subnet);
         }
         let reply = self.api.send_with_group(Effect::CreateMachine, &new.region, query).await?;
-        let remote_id = self.api.http.created(reply, &new.region, |body| parse(body, |root| text(root, "instancesSet/item/instanceId")))?;
+        let remote_id = self.api.http.created(reply, &new.region, |body| {
+            parse(body, |root| text(root, "instancesSet/item/instanceId"))
+        })?;
         Ok(AcceptedOrder { remote_id, actions: vec![] })
     }
 
     async fn destroy(&self, region: &str, remote_id: &str) -> Result<()> {
-        let reply = self.api.send(Effect::Write, region, Query::new("TerminateInstances").with("InstanceId.1", remote_id)).await?;
+        let reply = self
+            .api
+            .send(
+                Effect::Write,
+                region,
+                Query::new("TerminateInstances").with("InstanceId.1", remote_id),
+            )
+            .await?;
         self.api.http.accept_unless(Cause::NotFound, reply).map(drop)
     }
 
@@ -304,12 +420,18 @@ mod tests {
 
     #[test]
     fn only_burstable_plans_have_cpu_credits() {
-        assert_eq!(["t3.small", "t4g.medium", "trn1.2xlarge", "m7i.large"].map(has_cpu_credits), [true, true, false, false]);
+        assert_eq!(
+            ["t3.small", "t4g.medium", "trn1.2xlarge", "m7i.large"].map(has_cpu_credits),
+            [true, true, false, false]
+        );
     }
 
     #[test]
     fn only_stable_debian_images_count() {
-        assert_eq!(debian_release("debian-13-amd64-20260105-2345", "amd64"), Some((13, 20260105, 2345)));
+        assert_eq!(
+            debian_release("debian-13-amd64-20260105-2345", "amd64"),
+            Some((13, 20260105, 2345))
+        );
         for other in [
             "debian-13-arm64-20260105-2345",
             "debian-13-backports-amd64-20260105-2345",

@@ -43,32 +43,60 @@ impl Prices {
     pub async fn fetch(api: &Api, region: &str) -> Result<Self> {
         let usd = |products: Vec<Product>, usage: &str| {
             let found = products.iter().find(|product| product.usage.ends_with(usage));
-            found.map(|product| product.usd).ok_or_else(|| api.http.unreadable(format!("the price of {usage} is missing")))
+            found
+                .map(|product| product.usd)
+                .ok_or_else(|| api.http.unreadable(format!("the price of {usage} is missing")))
         };
-        let gib_per_month = usd(products(api, "AmazonEC2", region, &[("volumeApiName", "gp3")]).await?, "EBS:VolumeUsage.gp3")?;
-        let address_per_hour = usd(products(api, "AmazonVPC", region, &[]).await?, "PublicIPv4:InUseAddress")?;
+        let gib_per_month = usd(
+            products(api, "AmazonEC2", region, &[("volumeApiName", "gp3")]).await?,
+            "EBS:VolumeUsage.gp3",
+        )?;
+        let address_per_hour =
+            usd(products(api, "AmazonVPC", region, &[]).await?, "PublicIPv4:InUseAddress")?;
         let instances = products(api, "AmazonEC2", region, &LINUX_ON_DEMAND).await?;
-        let by_type = instances.iter().filter_map(|product| Some((product.usage.split_once("BoxUsage:")?.1.to_owned(), product.usd)));
+        let by_type = instances.iter().filter_map(|product| {
+            Some((product.usage.split_once("BoxUsage:")?.1.to_owned(), product.usd))
+        });
         Ok(Prices { instances_per_hour: by_type.collect(), address_per_hour, gib_per_month })
     }
 
     pub fn price(&self, instance_type: &str, disk_gib: u64) -> Option<Price> {
         let instance = self.instances_per_hour.get(instance_type).filter(|usd| **usd > 0.0)?;
-        let per_month = (instance + self.address_per_hour) * HOURS_PER_MONTH + self.gib_per_month * disk_gib as f64;
-        Some(Price { per_hour: per_month / HOURS_PER_MONTH, per_month, currency: "USD".into(), includes_vat: false })
+        let per_month = (instance + self.address_per_hour) * HOURS_PER_MONTH
+            + self.gib_per_month * disk_gib as f64;
+        Some(Price {
+            per_hour: per_month / HOURS_PER_MONTH,
+            per_month,
+            currency: "USD".into(),
+            includes_vat: false,
+        })
     }
 }
 
-async fn products(api: &Api, service: &str, region: &str, filters: &[(&str, &str)]) -> Result<Vec<Product>> {
+async fn products(
+    api: &Api,
+    service: &str,
+    region: &str,
+    filters: &[(&str, &str)],
+) -> Result<Vec<Product>> {
     let term = |(field, value): &(&str, &str)| json!({ "Type": "TERM_MATCH", "Field": field, "Value": value });
     let filters: Vec<Value> = [("regionCode", region)].iter().chain(filters).map(term).collect();
     let mut body = json!({ "ServiceCode": service, "Filters": filters, "FormatVersion": "aws_v1", "MaxResults": 100 });
     let url = api.http.url(&format!("https://api.pricing.{GLOBAL_REGION}.amazonaws.com"), "/")?;
-    let headers =
-        [("content-type", "application/x-amz-json-1.1".to_owned()), ("x-amz-target", "AWSPriceListService.GetProducts".to_owned())];
+    let headers = [
+        ("content-type", "application/x-amz-json-1.1".to_owned()),
+        ("x-amz-target", "AWSPriceListService.GetProducts".to_owned()),
+    ];
     let mut all = vec![];
     for _ in 0..MAX_PAGES {
-        let request = api.signed(Effect::Read, "pricing", GLOBAL_REGION, url.clone(), &headers, body.to_string());
+        let request = api.signed(
+            Effect::Read,
+            "pricing",
+            GLOBAL_REGION,
+            url.clone(),
+            &headers,
+            body.to_string(),
+        );
         let reply = api.http.accept(api.http.send(&request).await?)?;
         let page: Page = serde_json::from_slice(&reply).map_err(|e| api.http.unreadable(e))?;
         all.extend(page.price_list.iter().filter_map(|document| read_product(document)));
@@ -87,7 +115,10 @@ fn read_product(document: &str) -> Option<Product> {
     }
     let term = document["terms"]["OnDemand"].as_object()?.values().next()?;
     let dimension = term["priceDimensions"].as_object()?.values().next()?;
-    Some(Product { usage: attributes["usagetype"].as_str()?.into(), usd: dimension["pricePerUnit"]["USD"].as_str()?.parse().ok()? })
+    Some(Product {
+        usage: attributes["usagetype"].as_str()?.into(),
+        usd: dimension["pricePerUnit"]["USD"].as_str()?.parse().ok()?,
+    })
 }
 
 #[cfg(test)]
@@ -96,7 +127,11 @@ mod tests {
 
     #[test]
     fn a_price_includes_disk_and_address() {
-        let prices = Prices { instances_per_hour: HashMap::from([("small".into(), 0.75)]), address_per_hour: 0.25, gib_per_month: 0.5 };
+        let prices = Prices {
+            instances_per_hour: HashMap::from([("small".into(), 0.75)]),
+            address_per_hour: 0.25,
+            gib_per_month: 0.5,
+        };
         assert_eq!(prices.price("small", 40).map(|price| price.per_month), Some(750.0));
         assert_eq!(prices.price("large", 40), None);
     }

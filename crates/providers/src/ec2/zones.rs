@@ -1,4 +1,5 @@
-//! The availability zones of a region. An instance gets into a zone by that zone's subnet in the default VPC.
+//! The availability zones of a region. An instance gets into a zone by that zone's subnet in the
+//! default VPC.
 
 use super::{
     Ec2,
@@ -19,8 +20,13 @@ fn read_subnet(subnet: Node) -> Option<Subnet> {
 impl Ec2 {
     /// Those that have a default subnet and offer the plan, sorted by name.
     pub(super) async fn zones(&self, region: &str, plan: &str) -> Result<Vec<String>> {
-        let query = Query::new("DescribeInstanceTypeOfferings").with("LocationType", "availability-zone").filter("instance-type", plan);
-        let mut zones = self.api.list(region, query, "instanceTypeOfferingSet", |offering| text(offering, "location")).await?;
+        let query = Query::new("DescribeInstanceTypeOfferings")
+            .with("LocationType", "availability-zone")
+            .filter("instance-type", plan);
+        let mut zones = self
+            .api
+            .list(region, query, "instanceTypeOfferingSet", |offering| text(offering, "location"))
+            .await?;
         let subnets = self.default_subnets(region).await?;
         zones.retain(|zone| subnets.iter().any(|subnet| subnet.zone == *zone));
         zones.sort();
@@ -30,8 +36,11 @@ impl Ec2 {
     pub(super) async fn default_subnet(&self, region: &str, zone: &str) -> Result<String> {
         let subnets = self.default_subnets(region).await?;
         let Some(subnet) = subnets.into_iter().find(|subnet| subnet.zone == zone) else {
-            let message = format!("provider {} has no default subnet in {zone}", self.api.http.name());
-            let hint = format!("create one with `aws ec2 create-default-subnet --region {region} --availability-zone {zone}`");
+            let message =
+                format!("provider {} has no default subnet in {zone}", self.api.http.name());
+            let hint = format!(
+                "create one with `aws ec2 create-default-subnet --region {region} --availability-zone {zone}`"
+            );
             return Err(Error::failed(ErrorCode::ProviderRefused, message).with_hint(hint));
         };
         Ok(subnet.id)

@@ -1,4 +1,5 @@
-//! The other resources of a server order: the SSH key, the placement group, and Hetzner's asynchronous actions.
+//! The other resources of a server order: the SSH key, the placement group, and Hetzner's
+//! asynchronous actions.
 
 use super::{Action, Hetzner};
 use crate::names;
@@ -28,7 +29,8 @@ impl Hetzner {
     pub(super) async fn ensure_key(&self, public_key: &str) -> Result<String> {
         let name = names::ssh_key_name(&self.installation);
         let registered = self.ensure("ssh_key", &name, json!({ "public_key": public_key })).await;
-        registered.map_err(|e| e.context("the SSH key for new machines could not be registered"))?;
+        registered
+            .map_err(|e| e.context("the SSH key for new machines could not be registered"))?;
         Ok(name)
     }
 
@@ -38,7 +40,8 @@ impl Hetzner {
         created.map_err(|e| e.context("the placement group for new machines could not be created"))
     }
 
-    /// The ID of the object of this kind and name. If there is none, it is created with the fields of `body`.
+    /// The ID of the object of this kind and name. If there is none, it is created with the fields
+    /// of `body`.
     async fn ensure(&self, kind: &str, name: &str, mut body: Value) -> Result<u64> {
         let plural = format!("{kind}s");
         let path = format!("/{plural}");
@@ -55,7 +58,10 @@ impl Hetzner {
 
     pub(super) async fn delete_empty_groups(&self) -> Result<()> {
         let selector = self.selector();
-        let groups: Vec<Group> = self.api.list("/placement_groups", "placement_groups", &[("label_selector", selector.as_str())]).await?;
+        let groups: Vec<Group> = self
+            .api
+            .list("/placement_groups", "placement_groups", &[("label_selector", selector.as_str())])
+            .await?;
         for group in groups {
             if group.servers.is_empty() {
                 self.api.delete(&format!("/placement_groups/{}", group.id)).await?;
@@ -66,14 +72,18 @@ impl Hetzner {
 
     pub(super) async fn delete_keys(&self) -> Result<()> {
         let selector = self.selector();
-        let keys: Vec<Listed> = self.api.list("/ssh_keys", "ssh_keys", &[("label_selector", selector.as_str())]).await?;
+        let keys: Vec<Listed> = self
+            .api
+            .list("/ssh_keys", "ssh_keys", &[("label_selector", selector.as_str())])
+            .await?;
         for key in keys {
             self.api.delete(&format!("/ssh_keys/{}", key.id)).await?;
         }
         Ok(())
     }
 
-    /// An action that Hetzner no longer knows counts as ended; the boot shows whether the server runs.
+    /// An action that Hetzner no longer knows counts as ended; the boot shows whether the server
+    /// runs.
     pub(super) async fn have_succeeded(&self, actions: &[String]) -> Result<bool> {
         let http = &self.api.http;
         for id in actions {
@@ -83,9 +93,15 @@ impl Hetzner {
                 return Ok(false);
             }
             if action.status != "success" {
-                let why = http.clean(&action.error.map_or(action.status, |e| format!("{}: {}", e.code, e.message)));
-                let message = format!("provider {} accepted the order, but could not create or start the machine ({why})", http.name());
-                return Err(Error::failed(ErrorCode::MachineSilent, message).with_hint("try again, or choose another region or plan"));
+                let why = http.clean(
+                    &action.error.map_or(action.status, |e| format!("{}: {}", e.code, e.message)),
+                );
+                let message = format!(
+                    "provider {} accepted the order, but could not create or start the machine ({why})",
+                    http.name()
+                );
+                return Err(Error::failed(ErrorCode::MachineSilent, message)
+                    .with_hint("try again, or choose another region or plan"));
             }
         }
         Ok(true)

@@ -18,7 +18,10 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 
 /// By this user's `~/.ssh/known_hosts`.
 pub fn known_fingerprint(login: &SshLogin) -> Option<String> {
-    known_hosts::known_host_keys(&login.host, login.port).ok()?.last().map(|(_, key)| ssh::fingerprint(key))
+    known_hosts::known_host_keys(&login.host, login.port)
+        .ok()?
+        .last()
+        .map(|(_, key)| ssh::fingerprint(key))
 }
 
 pub struct OpenSsh;
@@ -26,36 +29,63 @@ pub struct OpenSsh;
 #[async_trait]
 impl Ssh for OpenSsh {
     fn new_key(&self) -> Result<Secret> {
-        let key = PrivateKey::random(&mut rand::rng(), Algorithm::Ed25519).map_err(Error::internal)?;
+        let key =
+            PrivateKey::random(&mut rand::rng(), Algorithm::Ed25519).map_err(Error::internal)?;
         Ok(Secret::new(key.to_openssh(LineEnding::LF).map_err(Error::internal)?.as_str()))
     }
 
     fn public_key(&self, private: &Secret) -> Result<PublicKey> {
         let key = ssh::private_key(private.reveal())?;
         let line = key.public_key().to_openssh().map_err(Error::internal)?;
-        Ok(PublicKey { line: format!("{} mainstay", line.trim()), fingerprint: ssh::fingerprint(key.public_key()) })
+        Ok(PublicKey {
+            line: format!("{} mainstay", line.trim()),
+            fingerprint: ssh::fingerprint(key.public_key()),
+        })
     }
 
-    async fn connect(&self, to: &SshLogin, with: &SignIn, own: Vec<SocketAddr>) -> Result<Box<dyn Remote>> {
+    async fn connect(
+        &self,
+        to: &SshLogin,
+        with: &SignIn,
+        own: Vec<SocketAddr>,
+    ) -> Result<Box<dyn Remote>> {
         let addresses = Outgoing::new(own).resolve("ssh", &to.host, to.port).await?;
-        let silent = |_| unreachable(to, format!("no answer within {} s", CONNECT_TIMEOUT.as_secs()));
+        let silent =
+            |_| unreachable(to, format!("no answer within {} s", CONNECT_TIMEOUT.as_secs()));
         tokio::time::timeout(CONNECT_TIMEOUT, sign_in(to, with, addresses)).await.map_err(silent)?
     }
 }
 
-async fn sign_in(to: &SshLogin, with: &SignIn, addresses: Vec<SocketAddr>) -> Result<Box<dyn Remote>> {
+async fn sign_in(
+    to: &SshLogin,
+    with: &SignIn,
+    addresses: Vec<SocketAddr>,
+) -> Result<Box<dyn Remote>> {
     // Hosts talk IPv4 to each other where they can.
-    let peer = addresses.into_iter().min_by_key(SocketAddr::is_ipv6).ok_or_else(|| unreachable(to, "it has no address"))?;
-    let (mut connection, _) = ssh::connect(&[peer], to.fingerprint.as_deref(), None, Some(KEEPALIVE)).await.map_err(|e| match e {
-        NotConnected::OtherKeys(shown) => other_key(to, shown),
-        NotConnected::Failed(e) => unreachable(to, e),
-    })?;
+    let peer = addresses
+        .into_iter()
+        .min_by_key(SocketAddr::is_ipv6)
+        .ok_or_else(|| unreachable(to, "it has no address"))?;
+    let (mut connection, _) =
+        ssh::connect(&[peer], to.fingerprint.as_deref(), None, Some(KEEPALIVE)).await.map_err(
+            |e| match e {
+                NotConnected::OtherKeys(shown) => other_key(to, shown),
+                NotConnected::Failed(e) => unreachable(to, e),
+            },
+        )?;
     let (fits, what) = match with {
-        SignIn::Key(key) => (ssh::key_fits(&mut connection, &to.user, ssh::private_key(key.reveal())?).await, "key"),
-        SignIn::Password(password) => (ssh::password_fits(&mut connection, &to.user, password.reveal()).await, "password"),
+        SignIn::Key(key) => {
+            (ssh::key_fits(&mut connection, &to.user, ssh::private_key(key.reveal())?).await, "key")
+        }
+        SignIn::Password(password) => {
+            (ssh::password_fits(&mut connection, &to.user, password.reveal()).await, "password")
+        }
     };
     if !fits.map_err(|e| unreachable(to, e))? {
-        return Err(Error::conflict(ErrorCode::SshRefused, format!("{to} does not accept the {what}")));
+        return Err(Error::conflict(
+            ErrorCode::SshRefused,
+            format!("{to} does not accept the {what}"),
+        ));
     }
     Ok(Box::new(remote::Machine::new(connection, to.clone(), peer)?))
 }
@@ -64,12 +94,18 @@ fn other_key(to: &SshLogin, mut shown: Vec<String>) -> Error {
     shown.truncate(1);
     let host = &to.host;
     let has = shown.first().map_or("of an unknown type", String::as_str);
-    let compare = "compare it with `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on that machine";
+    let compare =
+        "compare it with `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on that machine";
     let refusal = match &to.fingerprint {
-        None => Error::conflict(ErrorCode::HostKeyUnknown, format!("the host key of {host} is {has}; {compare}")),
+        None => Error::conflict(
+            ErrorCode::HostKeyUnknown,
+            format!("the host key of {host} is {has}; {compare}"),
+        ),
         Some(wanted) => Error::conflict(
             ErrorCode::HostKeyChanged,
-            format!("the host key of {host} is {has}, not {wanted}. This may be a man-in-the-middle attack; {compare}"),
+            format!(
+                "the host key of {host} is {has}, not {wanted}. This may be a man-in-the-middle attack; {compare}"
+            ),
         ),
     };
     Error { choices: shown, ..refusal }

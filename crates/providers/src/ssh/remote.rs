@@ -1,4 +1,5 @@
-//! Runs the functions of `host.sh` on a machine. The command line is a fixed text; the script and its values go through standard input.
+//! Runs the functions of `host.sh` on a machine. The command line is a fixed text; the script and
+//! its values go through standard input.
 
 use async_trait::async_trait;
 use mainstay_drivers::{
@@ -39,14 +40,29 @@ pub(super) struct Machine {
 }
 
 pub(super) fn unreachable(to: &SshLogin, why: impl std::fmt::Display) -> Error {
-    let hint = "check the address, that sshd runs there, and that no firewall blocks the first host";
-    Error::unavailable(ErrorCode::SshUnreachable, format!("no SSH connection to {to}: {why}; {hint}"))
+    let hint =
+        "check the address, that sshd runs there, and that no firewall blocks the first host";
+    Error::unavailable(
+        ErrorCode::SshUnreachable,
+        format!("no SSH connection to {to}: {why}; {hint}"),
+    )
 }
 
 impl Machine {
-    pub(super) fn new(connection: Connection, login: SshLogin, peer: SocketAddr) -> Result<Machine> {
+    pub(super) fn new(
+        connection: Connection,
+        login: SshLogin,
+        peer: SocketAddr,
+    ) -> Result<Machine> {
         // The socket only asks for the route; nothing is sent.
-        let socket = UdpSocket::bind((if peer.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() }, 0))?;
+        let socket = UdpSocket::bind((
+            if peer.is_ipv4() {
+                IpAddr::from(Ipv4Addr::UNSPECIFIED)
+            } else {
+                Ipv6Addr::UNSPECIFIED.into()
+            },
+            0,
+        ))?;
         socket.connect(peer)?;
         Ok(Machine { connection, login, addresses: (socket.local_addr()?.ip(), peer.ip()) })
     }
@@ -56,20 +72,35 @@ impl Machine {
     }
 
     async fn call(&self, function: &str, values: &[&str]) -> Result<String> {
-        self.run(&self.as_root("sh -s"), script(function, values).as_bytes(), &Progress::default()).await
+        self.run(&self.as_root("sh -s"), script(function, values).as_bytes(), &Progress::default())
+            .await
     }
 
     /// Its output. An error has the end of that.
-    async fn run(&self, command: &str, mut input: impl AsyncRead + Unpin + Send, progress: &Progress) -> Result<String> {
+    async fn run(
+        &self,
+        command: &str,
+        mut input: impl AsyncRead + Unpin + Send,
+        progress: &Progress,
+    ) -> Result<String> {
         let lost = |e: russh::Error| unreachable(&self.login, e);
-        let silent = |_| unreachable(&self.login, format!("no progress for {} s", TIMEOUT.as_secs()));
-        let (mut from, to) = timeout(TIMEOUT, self.connection.channel_open_session()).await.map_err(silent)?.map_err(lost)?.split();
+        let silent =
+            |_| unreachable(&self.login, format!("no progress for {} s", TIMEOUT.as_secs()));
+        let (mut from, to) = timeout(TIMEOUT, self.connection.channel_open_session())
+            .await
+            .map_err(silent)?
+            .map_err(lost)?
+            .split();
         to.exec(true, command).await.map_err(lost)?;
         let send = async {
             let mut part = vec![0; 256 << 10];
             while let read @ 1.. = input.read(&mut part).await? {
                 // A command that has ended says why.
-                if timeout(TIMEOUT, to.data_bytes(part[..read].to_vec())).await.map_err(silent)?.is_err() {
+                if timeout(TIMEOUT, to.data_bytes(part[..read].to_vec()))
+                    .await
+                    .map_err(silent)?
+                    .is_err()
+                {
                     break;
                 }
                 progress.add(read as u64);
@@ -82,7 +113,9 @@ impl Machine {
             let mut status = None;
             while let Some(message) = from.wait().await {
                 match message {
-                    ChannelMsg::Data { data } | ChannelMsg::ExtendedData { data, .. } if output.len() < MAX_OUTPUT => {
+                    ChannelMsg::Data { data } | ChannelMsg::ExtendedData { data, .. }
+                        if output.len() < MAX_OUTPUT =>
+                    {
                         output.extend(&data[..])
                     }
                     ChannelMsg::ExitStatus { exit_status } => status = Some(exit_status),
@@ -93,21 +126,32 @@ impl Machine {
         };
         match tokio::select! { failed = send => return Err(failed?), ended = receive => ended } {
             (output, Some(0)) => Ok(output),
-            (output, Some(status)) => Err(Error::failed(ErrorCode::SshFailed, format!("{}: {}", self.login, last_lines(&output, status)))),
+            (output, Some(status)) => Err(Error::failed(
+                ErrorCode::SshFailed,
+                format!("{}: {}", self.login, last_lines(&output, status)),
+            )),
             (_, None) => Err(unreachable(&self.login, "the connection was lost")),
         }
     }
 }
 
 fn script(function: &str, values: &[&str]) -> String {
-    let quoted: String = values.iter().map(|value| format!(" '{}'", value.replace('\'', r"'\''"))).collect();
+    let quoted: String =
+        values.iter().map(|value| format!(" '{}'", value.replace('\'', r"'\''"))).collect();
     format!("{SCRIPT}\n{function}{quoted}\n")
 }
 
 fn last_lines(output: &str, status: u32) -> String {
-    let lines: Vec<String> = output.lines().map(|line| line.chars().filter(|c| !c.is_control()).take(400).collect()).collect();
+    let lines: Vec<String> = output
+        .lines()
+        .map(|line| line.chars().filter(|c| !c.is_control()).take(400).collect())
+        .collect();
     let last = lines[lines.len().saturating_sub(4)..].join(" ");
-    if last.trim().is_empty() { format!("exit status {status}") } else { last.trim().trim_start_matches("error: ").into() }
+    if last.trim().is_empty() {
+        format!("exit status {status}")
+    } else {
+        last.trim().trim_start_matches("error: ").into()
+    }
 }
 
 async fn own_sha256() -> Result<&'static str> {
@@ -121,12 +165,17 @@ async fn own_sha256() -> Result<&'static str> {
         }
         Ok(hex::encode(hash.finalize()))
     };
-    SUM.get_or_try_init(|| async { tokio::task::spawn_blocking(compute).await.map_err(Error::internal)? }).await.map(String::as_str)
+    SUM.get_or_try_init(|| async {
+        tokio::task::spawn_blocking(compute).await.map_err(Error::internal)?
+    })
+    .await
+    .map(String::as_str)
 }
 
 /// The user's shell may print other lines too.
 fn facts(output: &str, own: &str, now: i64) -> Option<MachineFacts> {
-    let said: HashMap<&str, &str> = output.lines().filter_map(|line| line.trim().split_once('=')).collect();
+    let said: HashMap<&str, &str> =
+        output.lines().filter_map(|line| line.trim().split_once('=')).collect();
     let has = |name: &str| said.get(name).copied().filter(|value| !value.is_empty());
     Some(MachineFacts {
         architecture: has("architecture")?.into(),
@@ -156,23 +205,45 @@ impl Remote for Machine {
                 .with_hint("sign in as root, or as a user who may use sudo without a password"),
             _ => e,
         })?;
-        let unread = || Error::conflict(ErrorCode::MachineUnfit, format!("{login} does not run commands: {}", last_lines(&output, 0)));
+        let unread = || {
+            Error::conflict(
+                ErrorCode::MachineUnfit,
+                format!("{login} does not run commands: {}", last_lines(&output, 0)),
+            )
+        };
         facts(&output, own, jiff::Timestamp::now().as_second()).ok_or_else(unread)
     }
 
     async fn etcd(&self) -> Result<MachineEtcd> {
         let output = self.call("etcd_facts", &[]).await?;
-        let value = |prefix: &str| output.lines().find_map(|line| line.trim().strip_prefix(prefix)).map(|value| last_lines(value, 0));
-        Ok(MachineEtcd { installed: value("installed="), has_apt: value("apt=").is_some(), package: value("package=") })
+        let value = |prefix: &str| {
+            output
+                .lines()
+                .find_map(|line| line.trim().strip_prefix(prefix))
+                .map(|value| last_lines(value, 0))
+        };
+        Ok(MachineEtcd {
+            installed: value("installed="),
+            has_apt: value("apt=").is_some(),
+            package: value("package="),
+        })
     }
 
     async fn authorize(&self, key: &PublicKey) -> Result<()> {
-        self.run("sh -s", script("authorize", &[&key.line]).as_bytes(), &Progress::default()).await.map(drop)
+        self.run("sh -s", script("authorize", &[&key.line]).as_bytes(), &Progress::default())
+            .await
+            .map(drop)
     }
 
     async fn revoke(&self, key: &PublicKey) -> Result<()> {
-        let text = key.line.split_whitespace().nth(1).ok_or_else(|| Error::internal("the public key has no Base64 text"))?;
-        self.run("sh -s", script("revoke", &[text]).as_bytes(), &Progress::default()).await.map(drop)
+        let text = key
+            .line
+            .split_whitespace()
+            .nth(1)
+            .ok_or_else(|| Error::internal("the public key has no Base64 text"))?;
+        self.run("sh -s", script("revoke", &[text]).as_bytes(), &Progress::default())
+            .await
+            .map(drop)
     }
 
     async fn replace_host_key(&self, private: &Secret) -> Result<()> {
@@ -189,8 +260,13 @@ impl Remote for Machine {
             self.call("replace_program", &[own_sha256().await?]).await?;
         }
         let unit = UNIT.replace("ExecStart=/usr/bin/", "ExecStart=/usr/local/bin/");
-        let shutdown_unit = SHUTDOWN_UNIT.replace(" /usr/bin/mainstay ", " /usr/local/bin/mainstay ");
-        if is_packaged { Ok(()) } else { self.call("add_service", &[&unit, OPTIONS, &shutdown_unit]).await.map(drop) }
+        let shutdown_unit =
+            SHUTDOWN_UNIT.replace(" /usr/bin/mainstay ", " /usr/local/bin/mainstay ");
+        if is_packaged {
+            Ok(())
+        } else {
+            self.call("add_service", &[&unit, OPTIONS, &shutdown_unit]).await.map(drop)
+        }
     }
 
     async fn roll_back(&self) -> Result<()> {
@@ -228,7 +304,12 @@ mod tests {
     fn facts_are_found_among_other_output() {
         let found =
             facts("Welcome\r\narchitecture=x86_64\nlibc=glibc 2.36\nnodes=\ninstalled=ab\nrunning=cd\ntime=90\n", "ab", 100).unwrap();
-        let expected = MachineFacts { architecture: "x86_64".into(), glibc: Some("2.36".into()), clock_seconds: -10, ..Default::default() };
+        let expected = MachineFacts {
+            architecture: "x86_64".into(),
+            glibc: Some("2.36".into()),
+            clock_seconds: -10,
+            ..Default::default()
+        };
         assert_eq!(found, MachineFacts { has_program: true, ..expected });
         assert_eq!(facts("Please login as the user \"admin\"", "ab", 0), None);
     }

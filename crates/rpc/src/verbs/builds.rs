@@ -12,22 +12,26 @@ verbs! {
     ListBuilds {} -> Vec<EngineBuild>;
     /// Returns the names of the builds that must be installed before this one.
     BuildLacks { id: String } -> Vec<String>;
-    /// Installs the build, or repairs its changed files. Only the first host downloads; other hosts fetch from it. Returns how many files
-    /// were repaired.
+    /// Installs the build, or repairs its changed files. Only the first host downloads; other hosts
+    /// fetch from it. Returns how many files were repaired.
     InstallBuild { id: String } -> u64;
     /// Reports how the installed files differ from those that were unpacked, one sentence each.
     VerifyBuild { id: String } -> Vec<String>;
     /// Deletes the build. Refused while something on this host runs with it.
     RemoveBuild { id: String } -> Done;
-    /// Searches the package channel for a successor of each of these builds, and keeps nothing. With `checks_packages`, new packages are
-    /// downloaded and checked. Only for the first host, as are the next two verbs.
+    /// Searches the package channel for a successor of each of these builds, and keeps nothing.
+    /// With `checks_packages`, new packages are downloaded and checked. Only for the first host, as
+    /// are the next two verbs.
     SearchBuilds { ids: Vec<String>, checks_packages: bool } -> Vec<BuildSearch>;
-    /// Checks a backup's list of packages against the channel. The build can then be installed until the agent restarts.
+    /// Checks a backup's list of packages against the channel. The build can then be installed
+    /// until the agent restarts.
     ResolveBuild { id: String, packages: Vec<String> } -> Done;
-    /// Sets the builds that the host knows besides its catalogue. Returns those that it has installed for a backup and that `found` lacks.
+    /// Sets the builds that the host knows besides its catalogue. Returns those that it has
+    /// installed for a backup and that `found` lacks.
     ShareBuilds { found: Vec<Build> } -> Vec<Build>;
     /// Writes one piece of an uploaded bundle or archive. Offset 0 starts a new file.
     StoreUpload { upload: String, offset: u64, #[serde(with = "mainstay_model::console::base64_text")] data: Vec<u8> } -> Done;
-    /// Imports the complete upload, and returns its builds, which can now be installed without a download.
+    /// Imports the complete upload, and returns its builds, which can now be installed without a
+    /// download.
     ImportUpload { upload: String } -> Vec<EngineBuild>;
 }

@@ -1,4 +1,5 @@
-//! Verbs for the aftermath of a recovery: a replaced control plane, and nodes that the recovered one does not know.
+//! Verbs for the aftermath of a recovery: a replaced control plane, and nodes that the recovered
+//! one does not know.
 
 use super::{Done, Verb};
 use mainstay_model::{ClusterId, NodeId, Secret, claim::Claim, node::NodeRole};
@@ -10,9 +11,11 @@ verbs! {
     ShowClaim {} -> Claim;
     /// Lists the nodes of this host that other hosts may have to reach.
     ListHostedNodes {} -> Vec<HostedNode>;
-    /// Starts the node with this name or ID unless it runs, and returns its address and login. Sent by this host's command line.
+    /// Starts the node with this name or ID unless it runs, and returns its address and login. Sent
+    /// by this host's command line.
     OpenNode { name: String } -> OpenedNode;
-    /// Stops the node with this name or ID. Sent by this host's command line. A control plane that wants the node running restarts it.
+    /// Stops the node with this name or ID. Sent by this host's command line. A control plane that
+    /// wants the node running restarts it.
     CloseNode { name: String } -> Done;
 }
 
@@ -22,7 +25,8 @@ pub struct HostedNode {
     pub cluster: ClusterId,
     pub engine: String,
     pub address: SocketAddr,
-    /// Whether the node's cluster is sharded or multi-primary, so that the engine fails over by itself.
+    /// Whether the node's cluster is sharded or multi-primary, so that the engine fails over by
+    /// itself.
     pub has_own_failover: bool,
 }
 

@@ -6,9 +6,10 @@ use mainstay_model::NodeId;
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// Opens a console session on the running node, and streams its output: each chunk is one `ConsoleSaid` as JSON. `console` is a session
-    /// ID that the caller generates and keeps secret. When the caller stops reading, the session ends, and with it the running statement
-    /// and any open transaction.
+    /// Opens a console session on the running node, and streams its output: each chunk is one
+    /// `ConsoleSaid` as JSON. `console` is a session ID that the caller generates and keeps secret.
+    /// When the caller stops reading, the session ends, and with it the running statement and any
+    /// open transaction.
     OpenConsole {
         plan: NodePlan,
         console: String,

@@ -84,7 +84,8 @@ pub struct Replay {
 pub struct KeptLog {
     /// All WAL up to this position is in the spool.
     pub position: Position,
-    /// Every write acknowledged up to this time is before `position`. `None` if the spool lags behind.
+    /// Every write acknowledged up to this time is before `position`. `None` if the spool lags
+    /// behind.
     pub at: Option<Time>,
     /// Why the WAL can never continue from where the spool ended.
     pub broken: Option<String>,
@@ -158,7 +159,8 @@ pub struct Watch {
     /// The name of the first host. `own` is that of this host.
     pub first: String,
     pub own: String,
-    /// The other host that watches the first host, and whether it sends the alert before this host does.
+    /// The other host that watches the first host, and whether it sends the alert before this host
+    /// does.
     pub partner: Option<(HostId, bool)>,
     pub channels: Vec<WatchChannel>,
 }
@@ -200,7 +202,8 @@ pub struct ReportedPrimary {
     pub address: Option<IpAddr>,
     /// Whether the primary accepts writes; `false` during a failover.
     pub is_open: bool,
-    /// The former primaries that this one replaced, and that the control plane has not dealt with yet.
+    /// The former primaries that this one replaced, and that the control plane has not dealt with
+    /// yet.
     pub replaced: Vec<String>,
 }
 
@@ -241,12 +244,14 @@ pub struct EngineFacts {
     /// Settings that must have the same value on all nodes.
     #[serde(default)]
     pub shared_settings: Vec<String>,
-    /// Whether the engine has a write barrier, so that it can be backed up at one point with the other members of a group.
+    /// Whether the engine has a write barrier, so that it can be backed up at one point with the
+    /// other members of a group.
     pub consistent: bool,
     /// Whether the engine needs a quorum: no node of a cluster serves before a majority runs.
     #[serde(default)]
     pub votes: bool,
-    /// Whether the engine declares its ports between nodes, so that nodes can be on different hosts in every mode.
+    /// Whether the engine declares its ports between nodes, so that nodes can be on different hosts
+    /// in every mode.
     #[serde(default)]
     pub has_peer_ports: bool,
     /// As in [`mainstay_drivers::engine::Info`].
@@ -341,7 +346,8 @@ pub struct Measured {
     #[serde(default = "first_protocol")]
     pub protocol: u32,
     pub nodes: BTreeMap<String, NodeMeasured>,
-    /// The host's resources. The disk figures are for the file system of the agent's data directory.
+    /// The host's resources. The disk figures are for the file system of the agent's data
+    /// directory.
     #[serde(default)]
     pub host: Option<HostFacts>,
     /// The traffic through this host's gateway, by node address.
@@ -352,7 +358,8 @@ pub struct Measured {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct FoundQueries {
     pub queries: Vec<mainstay_model::workload::QueryStats>,
-    /// The first and last moment that the figures cover. `None` if nothing was recorded in the period.
+    /// The first and last moment that the figures cover. `None` if nothing was recorded in the
+    /// period.
     pub covers: Option<(Time, Time)>,
     /// The `NAME=VALUE` that turns recording on, if it is off.
     pub needs_setting: Option<String>,
@@ -361,7 +368,8 @@ pub struct FoundQueries {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeMeasured {
     pub usage: Usage,
-    /// The resources of the node's host. The disk figures are for the file system of the node's data.
+    /// The resources of the node's host. The disk figures are for the file system of the node's
+    /// data.
     pub host: HostFacts,
     #[serde(default)]
     pub rates: mainstay_model::workload::Rates,
@@ -387,10 +395,12 @@ pub struct RestoredBeside {
     pub seconds: f64,
     /// From the start of the isolated engine until it answered.
     pub start_seconds: f64,
-    /// The additional checks of a restore test, failed ones included: the engine's own tools, its server log and the user's assertions.
+    /// The additional checks of a restore test, failed ones included: the engine's own tools, its
+    /// server log and the user's assertions.
     #[serde(default)]
     pub proof: Vec<Check>,
-    /// For the restore test of a shard: its results for the assertions that name no key, by assertion name.
+    /// For the restore test of a shard: its results for the assertions that name no key, by
+    /// assertion name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub answers: BTreeMap<String, String>,
     /// `None` unless the restore began with existing files.
@@ -411,7 +421,8 @@ pub struct EtcdHealth {
     pub is_set_back: bool,
     /// Why etcd cannot be relied on although it answers.
     pub doubt: Option<String>,
-    /// The incarnation of etcd that this host knows, which grows each time etcd is rebuilt. Older hosts do not report it.
+    /// The incarnation of etcd that this host knows, which grows each time etcd is rebuilt. Older
+    /// hosts do not report it.
     #[serde(default)]
     pub life: Option<i64>,
 }

@@ -10,27 +10,32 @@ use mainstay_model::{NodeId, backup::Facts, restore::DeltaBytes};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// Reports the node's support for delta restores. With `facts`, fails if the node's binaries cannot read that backup.
+    /// Reports the node's support for delta restores. With `facts`, fails if the node's binaries
+    /// cannot read that backup.
     CheckDelta { plan: NodePlan, facts: Option<Facts> } -> DeltaSupport where on plan.id;
     /// Performs `restore`, but begins with existing files and fetches only what differs from them.
     RestoreDelta { restore: RestoreBeside, basis: Basis } -> RestoredBeside where on restore.plan.id, using of_delta;
     /// Makes `upstream` retain its WAL for the stopped replica from now on.
     ReserveLog { plan: NodePlan, upstream: Upstream } -> Done where on plan.id;
-    /// Overwrites the files of a stopped replica with a backup of `upstream` that was made after `ReserveLog`. `JoinNode` then starts
-    /// the replica, or copies everything if this verb has not finished.
+    /// Overwrites the files of a stopped replica with a backup of `upstream` that was made after
+    /// `ReserveLog`. `JoinNode` then starts the replica, or copies everything if this verb has not
+    /// finished.
     RestoreReplica { plan: NodePlan, upstream: Upstream, repository: RepositoryRef, snapshot: String } -> DeltaBytes where on plan.id, using of_replica;
 }
 
 /// The files that a delta restore begins with.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Basis {
-    /// Reflinks of the data of this node of the same host, which may run. What cannot be cloned is fetched.
+    /// Reflinks of the data of this node of the same host, which may run. What cannot be cloned is
+    /// fetched.
     Clone(NodeId),
-    /// The stopped node's own data. It is moved to the staging directory, and stays there if the restore fails.
+    /// The stopped node's own data. It is moved to the staging directory, and stays there if the
+    /// restore fails.
     Overwrite,
 }
 
-/// The staging directory's label for [`Basis::Overwrite`]. It is fixed, so that a later restore finds the files of an abandoned one.
+/// The staging directory's label for [`Basis::Overwrite`]. It is fixed, so that a later restore
+/// finds the files of an abandoned one.
 pub const OVERWRITTEN: &str = "overwritten";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -46,9 +51,14 @@ pub struct DeltaSupport {
 }
 
 impl DeltaSupport {
-    /// The space that the agent requires for restored files of this size. Like every full fetch, a replacement needs a tenth more.
+    /// The space that the agent requires for restored files of this size. Like every full fetch, a
+    /// replacement needs a tenth more.
     pub fn space_for(&self, bytes: u64) -> u64 {
-        if self.method == Some(DeltaMethod::Replace) { bytes.saturating_add(bytes / 10) } else { bytes }
+        if self.method == Some(DeltaMethod::Replace) {
+            bytes.saturating_add(bytes / 10)
+        } else {
+            bytes
+        }
     }
 
     /// Whether [`Basis::Clone`] saves anything.

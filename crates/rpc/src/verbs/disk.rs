@@ -6,9 +6,11 @@ use mainstay_model::{Error, NodeId, disk::DiskUseKind};
 use serde::{Deserialize, Serialize};
 
 verbs! {
-    /// Measures the WAL, WAL spools, temporary files and replaced data of these nodes. Empty categories are left out.
+    /// Measures the WAL, WAL spools, temporary files and replaced data of these nodes. Empty
+    /// categories are left out.
     MeasureDiskUse { nodes: Vec<NodeId> } -> Vec<NodeDiskUse>;
-    /// Limits the WAL, WAL spools and temporary files of these nodes according to their disks. This may delete WAL and cancel queries.
+    /// Limits the WAL, WAL spools and temporary files of these nodes according to their disks. This
+    /// may delete WAL and cancel queries.
     LimitDiskUse { nodes: Vec<NodeReaders>, goal: LimitGoal } -> DiskUseLimited;
 }
 

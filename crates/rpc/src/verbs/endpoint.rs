@@ -15,26 +15,30 @@ use std::collections::BTreeMap;
 verbs! {
     SetRoute { route: ClusterRoute, #[serde(default)] engine: String } -> RouteStatus;
     RemoveRoute { cluster: ClusterId } -> Done;
-    /// Returns the password verifiers that gateways need to repeat the logins of open sessions. `None` if this engine's sessions cannot
-    /// move.
+    /// Returns the password verifiers that gateways need to repeat the logins of open sessions.
+    /// `None` if this engine's sessions cannot move.
     SessionVerifiers { plan: NodePlan } -> Option<Verifiers> where on plan.id;
-    /// Pauses open sessions where possible, so that they continue at the route's next target. Sent while new connections are held.
+    /// Pauses open sessions where possible, so that they continue at the route's next target. Sent
+    /// while new connections are held.
     PauseSessions { cluster: ClusterId, verifiers: Verifiers, within_ms: u64 } -> Done;
-    /// Reports how many sessions of the last pause were kept and closed. `None` if there was no pause.
+    /// Reports how many sessions of the last pause were kept and closed. `None` if there was no
+    /// pause.
     CountSessions { cluster: ClusterId } -> Option<MovedSessions>;
     /// Reports the cluster's connections. A host that supports this verb can also require TLS.
     ListConnections { cluster: ClusterId } -> ConnectionReport;
     DescribeGateway {} -> GatewayState;
-    /// Closes the cluster's connections that draining gateways hold. A gateway that cannot hand over is replaced if no other cluster
-    /// can have connections through it.
+    /// Closes the cluster's connections that draining gateways hold. A gateway that cannot hand
+    /// over is replaced if no other cluster can have connections through it.
     EndOldConnections { cluster: ClusterId } -> Done;
-    /// Replaces an outdated gateway, also if that closes its connections, and ends all draining gateways.
+    /// Replaces an outdated gateway, also if that closes its connections, and ends all draining
+    /// gateways.
     ReplaceGateway {} -> Done;
     /// An error unless this host can pool connections of this engine.
     CheckPooler { engine: String } -> Done;
     /// Reads the primary's logins, in the format of the pooler's user file.
     PoolerUsers { plan: NodePlan } -> Secret where on plan.id;
-    /// Starts or reconfigures the cluster's pooler. Without `users` it keeps its current users. A route without a pooled port stops it.
+    /// Starts or reconfigures the cluster's pooler. Without `users` it keeps its current users. A
+    /// route without a pooled port stops it.
     KeepPooler { cluster: ClusterId, engine: String, version: String, pooling: Pooling, users: Option<Secret> } -> Done;
     RouteStatuses {} -> BTreeMap<String, RouteStatus>;
 }

@@ -1,6 +1,8 @@
 //! Verbs for the host itself.
 
-use super::{AccountNames, ActedLast, Description, Done, FoundPort, Given, HostReport, Verb, Watch};
+use super::{
+    AccountNames, ActedLast, Description, Done, FoundPort, Given, HostReport, Verb, Watch,
+};
 use mainstay_drivers::engine::NodePlan;
 use mainstay_model::{
     ClusterId, ClusterName, NodeId,
@@ -25,13 +27,17 @@ verbs! {
     Describe {} -> Description;
     /// Returns the names that this engine gives the cluster's user and database.
     NameAccounts { engine: String, cluster: ClusterName } -> AccountNames;
-    /// Fails if the backup cannot be restored under these names. Returns warnings about the effect of these settings on its data.
+    /// Fails if the backup cannot be restored under these names. Returns warnings about the effect
+    /// of these settings on its data.
     CheckTarget { names: AccountNames, settings: BTreeMap<String, String>, facts: Facts } -> Vec<String>;
-    /// Fails if the settings are invalid, or if one in `changed` contributes to needing more memory or disk than this machine allows.
+    /// Fails if the settings are invalid, or if one in `changed` contributes to needing more memory
+    /// or disk than this machine allows.
     CheckSettings { engine: String, version: String, settings: BTreeMap<String, String>, changed: Vec<String> } -> Done;
-    /// Returns a warning if the running node's data does not fit the settings of this plan. Changes nothing.
+    /// Returns a warning if the running node's data does not fit the settings of this plan. Changes
+    /// nothing.
     TrySettings { plan: NodePlan } -> Option<String> where on plan.id;
-    /// Recommends settings for a node of the size `plan`, or without it for one of `nodes` nodes that share this machine.
+    /// Recommends settings for a node of the size `plan`, or without it for one of `nodes` nodes
+    /// that share this machine.
     RecommendSettings { engine: String, version: String, nodes: u32, #[serde(default)] plan: Option<SizePlan> } -> Vec<RecommendedSetting>;
     /// Reads the current value of every listed parameter from the running node.
     ShowSettings { plan: NodePlan } -> BTreeMap<String, String> where on plan.id;
@@ -39,37 +45,47 @@ verbs! {
     ListExtensions { plan: NodePlan } -> Vec<Extension> where on plan.id;
     /// Creates the extension if `wanted`, and otherwise drops it.
     SetExtension { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
-    /// [`ListExtensions`] for another database. An older host would ignore such a field of that verb.
+    /// [`ListExtensions`] for another database. An older host would ignore such a field of that
+    /// verb.
     ListExtensionsIn { plan: NodePlan, database: String } -> Vec<Extension> where on plan.id;
     /// [`SetExtension`] for another database.
     SetExtensionIn { plan: NodePlan, database: String, name: String, wanted: bool } -> Done where on plan.id;
-    /// Rebuilds the running primary's indexes whose collation version differs from the host's. Returns how many.
+    /// Rebuilds the running primary's indexes whose collation version differs from the host's.
+    /// Returns how many.
     Reindex { plan: NodePlan } -> u64 where on plan.id;
-    /// Finds the first free port at `address`, from `port` upward, and names the process that uses `port` if it is taken. A port that
-    /// `node` or the endpoint of `cluster` already uses counts as free.
+    /// Finds the first free port at `address`, from `port` upward, and names the process that uses
+    /// `port` if it is taken. A port that `node` or the endpoint of `cluster` already uses counts
+    /// as free.
     FindPort { address: IpAddr, port: u16, #[serde(default)] node: Option<NodeId>, #[serde(default)] cluster: Option<ClusterId> } -> FoundPort;
     /// Returns the highest generation and the nodes in this agent's own records.
     LastActs {} -> ActedLast;
     /// Reports how the machine is set up. Older hosts refuse this verb.
     ExamineHost {} -> HostSetup;
 
-    /// Fails unless this version of the engine or a data-compatible one is installed, or this host can install its builds.
+    /// Fails unless this version of the engine or a data-compatible one is installed, or this host
+    /// can install its builds.
     CheckEngine { engine: String, version: String } -> Done;
-    /// Replaces the gateway's table of tunnels, through which nodes on this host and on other hosts reach each other.
+    /// Replaces the gateway's table of tunnels, through which nodes on this host and on other hosts
+    /// reach each other.
     SetTunnels { tunnels: Tunnels } -> TunnelProblems;
     /// Installs the host's renewed certificate. `chain` has it and the CA's certificate, in PEM.
     SetCertificate { chain: String } -> Done;
-    /// Stores the data with which this host can take over from the first host, or with `None` deletes it.
+    /// Stores the data with which this host can take over from the first host, or with `None`
+    /// deletes it.
     SetStandby { standby: Option<Standby> } -> Done;
-    /// Stores the channels that this host alerts when the first host is unreachable, or with `None` deletes them.
+    /// Stores the channels that this host alerts when the first host is unreachable, or with `None`
+    /// deletes them.
     SetWatch { watch: Option<Watch> } -> Done;
-    /// Whether this host still hears from the first host, or has already sent the alert that it does not. Sent by another host.
+    /// Whether this host still hears from the first host, or has already sent the alert that it
+    /// does not. Sent by another host.
     CoversFirstHost {} -> bool;
     /// Reports this host's status without the control plane.
     LocalStatus {} -> HostReport;
 
-    /// Allocates a reserve file on the agent's disk, to be released when that disk is full. Does nothing if little space is free.
+    /// Allocates a reserve file on the agent's disk, to be released when that disk is full. Does
+    /// nothing if little space is free.
     KeepReserve {} -> Done;
-    /// Releases this many bytes of the reserve, or with `None` all of it. Returns 0 if there is no reserve.
+    /// Releases this many bytes of the reserve, or with `None` all of it. Returns 0 if there is no
+    /// reserve.
     GiveReserve { bytes: Option<u64> } -> Given;
 }

@@ -23,10 +23,12 @@ verbs! {
     ListLargest { plan: NodePlan } -> Largest where on plan.id;
     BrowseItems { plan: NodePlan, request: PageRequest } -> DataItems where on plan.id;
     BrowseRows { plan: NodePlan, request: PageRequest } -> DataRows where on plan.id;
-    /// Returns the newest `limit` entries that match. With the `cursor` of an earlier reply, only entries written since then.
+    /// Returns the newest `limit` entries that match. With the `cursor` of an earlier reply, only
+    /// entries written since then.
     SearchLogs { plan: NodePlan, filter: LogFilter, limit: u64, cursor: Option<String> } -> FoundEntries where on plan.id;
     /// Streams all entries that match as text (chunks).
     DownloadLogs { plan: NodePlan, filter: LogFilter } -> Done where on plan.id;
-    /// An error unless the data of the running node, and the settings of its plan, fit into a node of this size.
+    /// An error unless the data of the running node, and the settings of its plan, fit into a node
+    /// of this size.
     CheckSize { plan: NodePlan, size: SizePlan } -> Done where on plan.id;
 }

@@ -11,46 +11,51 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, path::PathBuf};
 
 verbs! {
-    /// Creates the node's directories and identity file. Refuses a directory that belongs to another node.
+    /// Creates the node's directories and identity file. Refuses a directory that belongs to
+    /// another node.
     PrepareNode { plan: NodePlan } -> Done where on plan.id;
     /// Applies these CPU and memory limits to the node, also after a reboot of its host.
     LimitNode { node: NodeId, limits: mainstay_drivers::runtime::Limits } -> Done where on node;
-    /// Creates a new, empty primary: initializes its data, starts it, waits until it is ready, and creates its accounts. In a multi-primary
-    /// cluster, the other nodes then join it.
+    /// Creates a new, empty primary: initializes its data, starts it, waits until it is ready, and
+    /// creates its accounts. In a multi-primary cluster, the other nodes then join it.
     BootstrapNode { plan: NodePlan } -> Done where on plan.id;
-    /// Makes the node a replica of `upstream`, or a further member of a multi-primary cluster: copies the data, starts the node, and waits
-    /// until it is connected and has caught up once.
+    /// Makes the node a replica of `upstream`, or a further member of a multi-primary cluster:
+    /// copies the data, starts the node, and waits until it is connected and has caught up once.
     JoinNode {
         plan: NodePlan,
         upstream: Upstream,
         /// The host of `upstream`, if it is not the node's own host.
         #[serde(default)] from: Option<HostId>,
     } -> Done where on plan.id;
-    /// Starts the node and waits until it is ready. Its data directory decides whether it is a primary or a replica.
+    /// Starts the node and waits until it is ready. Its data directory decides whether it is a
+    /// primary or a replica.
     StartNode { plan: NodePlan } -> Done where on plan.id;
-    /// Bootstraps a multi-primary cluster again from the stopped node's data, so that the other nodes can join it. Fails if one of them is
-    /// running.
+    /// Bootstraps a multi-primary cluster again from the stopped node's data, so that the other
+    /// nodes can join it. Fails if one of them is running.
     BeginCluster { plan: NodePlan } -> Done where on plan.id;
     /// Returns the last position in the data of a stopped node of a multi-primary cluster.
     LastPosition { plan: NodePlan } -> Position where on plan.id;
     /// Fails if a quorum-based cluster cannot do without this node now.
     MayStop { plan: NodePlan, purpose: mainstay_drivers::multi_primary::StopFor } -> Done where on plan.id;
-    /// In a quorum-based cluster: describes the data that only `absent` has, as the serving node of `plan` sees it. `None` if the other
-    /// nodes have all of its data.
+    /// In a quorum-based cluster: describes the data that only `absent` has, as the serving node of
+    /// `plan` sees it. `None` if the other nodes have all of its data.
     FindSoleCopies { plan: NodePlan, absent: Upstream } -> Option<String> where on plan.id;
-    /// In a quorum-based cluster: moves the node's data to the other nodes before its removal. Does nothing if the node does not serve.
+    /// In a quorum-based cluster: moves the node's data to the other nodes before its removal. Does
+    /// nothing if the node does not serve.
     EvacuateNode { plan: NodePlan } -> Done where on plan.id;
     /// Undoes `EvacuateNode`.
     EndEvacuation { plan: NodePlan } -> Done where on plan.id;
-    /// Restarts the node after a crash or a power failure, if it was running. A node that was stopped, fenced or never initialized is not
-    /// started, so this verb needs neither a generation nor the cluster's lock.
+    /// Restarts the node after a crash or a power failure, if it was running. A node that was
+    /// stopped, fenced or never initialized is not started, so this verb needs neither a generation
+    /// nor the cluster's lock.
     ResumeNode { node: NodeId } -> Done where on node;
     /// Stops the node. It is not restarted automatically, only by `StartNode`.
     StopNode { node: NodeId } -> Done where on node;
-    /// Moves a stopped node from its package's OS user to its cluster's own OS user. For a running node, that user is only created.
+    /// Moves a stopped node from its package's OS user to its cluster's own OS user. For a running
+    /// node, that user is only created.
     TakeOwnUser { plan: NodePlan } -> Done where on plan.id;
-    /// Kills the node, and keeps it from starting until its data is replaced: another node takes over its role, and may lack some of its
-    /// writes.
+    /// Kills the node, and keeps it from starting until its data is replaced: another node takes
+    /// over its role, and may lack some of its writes.
     FenceNode { node: NodeId } -> Done where on node;
     /// Undoes `FenceNode`, but starts nothing.
     ReleaseFence { node: NodeId } -> Done where on node;
@@ -60,11 +65,13 @@ verbs! {
     LeaveNode { primary: NodePlan, leaving: Upstream } -> Done where on primary.id;
     /// Applies the plan's settings, by a reload if that is enough.
     ConfigureNode { plan: NodePlan } -> Configured where on plan.id;
-    /// Installs the certificate for new connections, without a restart. `pem` has the chain and its private key.
+    /// Installs the certificate for new connections, without a restart. `pem` has the chain and its
+    /// private key.
     SetNodeCertificate { node: NodeId, pem: Secret } -> Done where on node;
     /// Creates or updates the plan's accounts, with their current passwords.
     EnsureAccounts { plan: NodePlan } -> Done where on plan.id;
-    /// Closes the node's own port to clients, including those that bypass the endpoint. `EnsureAccounts` undoes it.
+    /// Closes the node's own port to clients, including those that bypass the endpoint.
+    /// `EnsureAccounts` undoes it.
     RefuseClients { plan: NodePlan } -> Done where on plan.id;
 
     /// Probes these nodes concurrently. Every node gets a result, within a time limit.
@@ -72,9 +79,11 @@ verbs! {
     /// Lists the running primary's tables whose rows no replica and no backup has.
     UnloggedTables { plan: NodePlan } -> Vec<UnloggedTable> where on plan.id;
     NodeUsage { node: NodeId } -> NodeUsageReply where on node;
-    /// Measures the resource usage of these nodes concurrently. Nodes that are stopped or cannot be measured are left out.
+    /// Measures the resource usage of these nodes concurrently. Nodes that are stopped or cannot be
+    /// measured are left out.
     Measure { nodes: Vec<NodeId>, #[serde(default)] with_traffic: bool } -> Measured;
     NodeLogs { node: NodeId, lines: u64 } -> Vec<String> where on node;
-    /// Lists the file systems of the nodes, of the directories `places` and of the agent itself. Unresponsive ones are left out.
+    /// Lists the file systems of the nodes, of the directories `places` and of the agent itself.
+    /// Unresponsive ones are left out.
     Disks { places: Vec<PathBuf> } -> Vec<Disk>;
 }

@@ -1,4 +1,5 @@
-//! Verbs that other machines send to the first host. All but [`Join`] are only for hosts of the installation.
+//! Verbs that other machines send to the first host. All but [`Join`] are only for hosts of the
+//! installation.
 
 use super::{Done, GroupBarrier, Verb};
 use mainstay_drivers::{
@@ -12,15 +13,20 @@ use std::net::IpAddr;
 verbs! {
     /// Registers the caller as a host. A caller with the key of a known host stays that host.
     Join { secret: Secret, public_key: String, name: String, address: IpAddr, #[serde(default)] listen_address: Option<IpAddr>, has_nodes: bool, #[serde(default = "super::first_protocol")] protocol: u32 } -> Joined;
-    /// Switches the caller's primaries over to replicas on other hosts, as the caller is about to shut down. The reply says what happened.
+    /// Switches the caller's primaries over to replicas on other hosts, as the caller is about to
+    /// shut down. The reply says what happened.
     HandOver {} -> Vec<String>;
-    /// Reports that the caller has a host's identity but not its address. Returns whether that host runs elsewhere.
+    /// Reports that the caller has a host's identity but not its address. Returns whether that host
+    /// runs elsewhere.
     ReportMissingAddress {} -> bool;
-    /// Performs `work` in the ticket's repository on behalf of the caller. Input and chunks are frames of the agent's `relay`.
+    /// Performs `work` in the ticket's repository on behalf of the caller. Input and chunks are
+    /// frames of the agent's `relay`.
     UseRepository { ticket: Secret, work: RepositoryWork, #[serde(default)] compress_reply: bool } -> Done;
-    /// Joins a capture on another host to a group's barrier, for as long as the call's input is open.
+    /// Joins a capture on another host to a group's barrier, for as long as the call's input is
+    /// open.
     Meet { barrier: GroupBarrier, waits_for_transactions: bool } -> Done;
-    /// Returns a build's catalogue entry. With `install`, the first host installs the build first, so that it has its packages.
+    /// Returns a build's catalogue entry. With `install`, the first host installs the build first,
+    /// so that it has its packages.
     ProvideBuild { id: String, install: bool } -> Build;
     /// Streams the package of a build that has this checksum (chunks).
     SendPackage { sha256: String } -> Done;
@@ -29,8 +35,13 @@ verbs! {
 pub const ALL: &[&str] = NAMES;
 
 /// The verbs that a host may send to any other host, not only to the first.
-pub const OF_EVERY_HOST: [&str; 5] =
-    [super::Promise::NAME, super::Seal::NAME, super::ReplicasData::NAME, super::CopyNode::NAME, super::CoversFirstHost::NAME];
+pub const OF_EVERY_HOST: [&str; 5] = [
+    super::Promise::NAME,
+    super::Seal::NAME,
+    super::ReplicasData::NAME,
+    super::CopyNode::NAME,
+    super::CoversFirstHost::NAME,
+];
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Joined {
@@ -77,7 +88,8 @@ pub enum RepositoryWork {
         label: SnapshotLabel,
         base: Option<String>,
         expected_bytes: Option<u64>,
-        /// Whether the input offers its chunks before it sends them. This needs a `chunk_rule` in [`Opened`].
+        /// Whether the input offers its chunks before it sends them. This needs a `chunk_rule` in
+        /// [`Opened`].
         #[serde(default)]
         deduplicate: bool,
     },
@@ -89,7 +101,8 @@ pub enum RepositoryWork {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Opened {
-    /// Whether the storage supports incremental backups. This is the reply if either host is too old to compress.
+    /// Whether the storage supports incremental backups. This is the reply if either host is too
+    /// old to compress.
     Plain(bool),
     /// The first host accepts compressed frames.
     Compressed {
@@ -100,8 +113,9 @@ pub enum Opened {
     },
 }
 
-/// Temporary access to one repository. In verbs for other hosts it replaces the repository's own key. Only the first host can decrypt it,
-/// so no other host ever has a storage's credentials or a repository's key.
+/// Temporary access to one repository. In verbs for other hosts it replaces the repository's own
+/// key. Only the first host can decrypt it, so no other host ever has a storage's credentials or a
+/// repository's key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Ticket {
     pub repository: RepositoryRef,
@@ -130,8 +144,14 @@ mod tests {
     #[test]
     fn hosts_that_do_not_compress_are_understood() {
         let work = |json| serde_json::from_str::<RepositoryWork>(json).unwrap();
-        assert!(matches!(work(r#"{"Open":{"create":true}}"#), RepositoryWork::Open { create: true, can_compress: false }));
-        assert!(matches!(work(r#"{"Get":{"snapshot":"a"}}"#), RepositoryWork::Get { compress: false, .. }));
+        assert!(matches!(
+            work(r#"{"Open":{"create":true}}"#),
+            RepositoryWork::Open { create: true, can_compress: false }
+        ));
+        assert!(matches!(
+            work(r#"{"Get":{"snapshot":"a"}}"#),
+            RepositoryWork::Get { compress: false, .. }
+        ));
         assert_eq!(serde_json::from_str::<Opened>("true").unwrap(), Opened::Plain(true));
         assert_eq!(serde_json::to_string(&Opened::Plain(false)).unwrap(), "false");
     }

@@ -1,4 +1,5 @@
-//! Verbs with which the control plane polls all clusters every few seconds. Neither side resends what the other already has.
+//! Verbs with which the control plane polls all clusters every few seconds. Neither side resends
+//! what the other already has.
 
 use super::Verb;
 use mainstay_drivers::engine::NodePlan;
@@ -15,16 +16,19 @@ use std::{
 };
 
 verbs! {
-    /// Probes the nodes with the host's cached plans of these versions, and returns the results in the same order. The reply is `None` if
-    /// the host lacks one of the plans. The caller then repeats the call with all `plans`, in the same order.
+    /// Probes the nodes with the host's cached plans of these versions, and returns the results in
+    /// the same order. The reply is `None` if the host lacks one of the plans. The caller then
+    /// repeats the call with all `plans`, in the same order.
     PollNodes { versions: Vec<(NodeId, u64)>, plans: Vec<NodePlan> } -> Option<Vec<Observed>>;
-    /// Returns the leader keys as last seen, or `None` if they still have this digest. Renewing a lease does not change the digest.
+    /// Returns the leader keys as last seen, or `None` if they still have this digest. Renewing a
+    /// lease does not change the digest.
     PollKeys { digest: Option<u64> } -> Option<Polled<Versioned>>;
     /// Returns the states of the routes, or `None` if they still have this digest.
     PollRoutes { digest: Option<u64> } -> Option<Polled<RouteState>>;
 }
 
-/// A value for each cluster. The digest depends only on the values, so it stays valid when an agent restarts.
+/// A value for each cluster. The digest depends only on the values, so it stays valid when an agent
+/// restarts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Polled<T> {
     pub digest: u64,
@@ -51,8 +55,33 @@ impl Polled<Versioned> {
     pub fn keys(clusters: BTreeMap<ClusterId, Versioned>) -> Self {
         let mut hasher = DefaultHasher::new();
         for (cluster, value) in &clusters {
-            let Key { epoch, phase, node, by, heirs, confirmed, replication, paused, position: _, replaced, timeline } = &value.key;
-            (cluster, epoch, phase, node, by, heirs, confirmed, replication, paused, replaced, timeline).hash(&mut hasher);
+            let Key {
+                epoch,
+                phase,
+                node,
+                by,
+                heirs,
+                confirmed,
+                replication,
+                paused,
+                position: _,
+                replaced,
+                timeline,
+            } = &value.key;
+            (
+                cluster,
+                epoch,
+                phase,
+                node,
+                by,
+                heirs,
+                confirmed,
+                replication,
+                paused,
+                replaced,
+                timeline,
+            )
+                .hash(&mut hasher);
         }
         Polled { digest: hasher.finish(), clusters }
     }
@@ -62,7 +91,10 @@ impl Polled<RouteState> {
     pub fn routes(statuses: BTreeMap<String, RouteStatus>) -> Self {
         let mut clusters = BTreeMap::new();
         for (cluster, RouteStatus { generation, held, require_tls, problem, .. }) in statuses {
-            clusters.extend(ClusterId::parse(&cluster).map(|id| (id, RouteState { generation, held, require_tls, problem })));
+            clusters.extend(
+                ClusterId::parse(&cluster)
+                    .map(|id| (id, RouteState { generation, held, require_tls, problem })),
+            );
         }
         let mut hasher = DefaultHasher::new();
         clusters.hash(&mut hasher);

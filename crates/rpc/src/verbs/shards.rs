@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 verbs! {
     /// An error if the data of the running primary cannot be sharded.
     CheckConversion { plan: NodePlan } -> Done where on plan.id;
-    /// Closes the primary to clients, as `RefuseClients` does, and prepares its data for a start with shards.
+    /// Closes the primary to clients, as `RefuseClients` does, and prepares its data for a start
+    /// with shards.
     PrepareConversion { plan: NodePlan } -> Done where on plan.id;
     /// Assigns these hash slots to a running primary that no other node knows yet.
     ClaimSlots { plan: NodePlan, slots: HashSlots } -> Done where on plan.id;
@@ -27,7 +28,8 @@ verbs! {
     MoveSlots { plan: NodePlan, target: Upstream, slots: HashSlots } -> Done where on plan.id;
     /// Closes a primary's unfinished slot moves. None of their keys may be in transit.
     CloseSlots { plan: NodePlan } -> Done where on plan.id;
-    /// Restores the settings that a move of slots has changed, on all nodes that the running node can reach.
+    /// Restores the settings that a move of slots has changed, on all nodes that the running node
+    /// can reach.
     EndMove { plan: NodePlan } -> Done where on plan.id;
     /// Finds the running primary's large keys in these slots.
     FindLargeKeys { plan: NodePlan, slots: HashSlots } -> LargeKeys where on plan.id;

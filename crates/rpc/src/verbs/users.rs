@@ -13,17 +13,21 @@ verbs! {
     CheckUser { plan: NodePlan, user: DbUser } -> Done where on plan.id;
     /// Fails unless the running primary can change the user in place. Returns the side effects.
     CheckUserChange { plan: NodePlan, before: DbUser, after: DbUser } -> Vec<String> where on plan.id;
-    /// Returns the name of the second login that the user needs to have two valid passwords, if it needs one.
+    /// Returns the name of the second login that the user needs to have two valid passwords, if it
+    /// needs one.
     NameSecondLogin { plan: NodePlan, name: String } -> Option<String> where on plan.id;
     /// Fails if deleting the user would break something. Returns the side effects.
     CheckUserRemoval { plan: NodePlan, name: String } -> Vec<String> where on plan.id;
-    /// Creates or updates the user on the running primary to match the plan, or deletes it if the plan has no such user.
+    /// Creates or updates the user on the running primary to match the plan, or deletes it if the
+    /// plan has no such user.
     ApplyUser { plan: NodePlan, name: String } -> Done where on plan.id;
-    /// Applies the user's per-node state that is not replicated, such as access rules, whether the node runs or not.
+    /// Applies the user's per-node state that is not replicated, such as access rules, whether the
+    /// node runs or not.
     EnforceUser { plan: NodePlan, name: String } -> Done where on plan.id;
     /// Ends the user's sessions on a node, running or not.
     DisconnectUser { plan: NodePlan, name: String } -> Done where on plan.id;
-    /// Grants the running primary's replication users the rights that an earlier version of Mainstay did not grant.
+    /// Grants the running primary's replication users the rights that an earlier version of
+    /// Mainstay did not grant.
     UpdateReplicationRights { plan: NodePlan } -> Done where on plan.id;
     ListDatabases { plan: NodePlan } -> Vec<Database> where on plan.id;
     /// An error unless a new database can have this name.
@@ -31,7 +35,8 @@ verbs! {
     /// Creates the database if `wanted`, and otherwise drops it.
     SetDatabase { plan: NodePlan, name: String, wanted: bool } -> Done where on plan.id;
     ListSlots { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
-    /// Marks the running primary's slots for failover, so that they survive a promotion, and lists them.
+    /// Marks the running primary's slots for failover, so that they survive a promotion, and lists
+    /// them.
     KeepSlots { plan: NodePlan } -> Vec<ReplicationSlot> where on plan.id;
     /// Lists the slots that this node has synced from a primary, and can serve after its promotion.
     SyncedSlots { plan: NodePlan } -> Vec<String> where on plan.id;

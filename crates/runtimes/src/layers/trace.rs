@@ -1,5 +1,5 @@
-//! Logs each change of an instance's state as one sentence for operators. It does not affect the calls, and logs nothing if a call found
-//! the instance in the wanted state already.
+//! Logs each change of an instance's state as one sentence for operators. It does not affect the
+//! calls, and logs nothing if a call found the instance in the wanted state already.
 
 use async_trait::async_trait;
 use mainstay_drivers::{Result, runtime::*};
@@ -50,8 +50,12 @@ async fn listen(mut events: broadcast::Receiver<InstanceEvent>) {
             Ok(InstanceEvent::Exited { id, detail, will_restart: false }) => {
                 tracing::error!(instance = %id, "{id} {detail}; it is not restarted");
             }
-            Ok(InstanceEvent::Restarted { id }) => tracing::info!(instance = %id, "{id} was restarted"),
-            Err(broadcast::error::RecvError::Lagged(missed)) => tracing::warn!("{missed} instance events were missed"),
+            Ok(InstanceEvent::Restarted { id }) => {
+                tracing::info!(instance = %id, "{id} was restarted")
+            }
+            Err(broadcast::error::RecvError::Lagged(missed)) => {
+                tracing::warn!("{missed} instance events were missed")
+            }
             Err(broadcast::error::RecvError::Closed) => return,
         }
     }

@@ -1,6 +1,8 @@
-//! Limits of memory and processor time, by cgroup v2. An instance that has a group is put into it at every start.
+//! Limits of memory and processor time, by cgroup v2. An instance that has a group is put into it
+//! at every start.
 //!
-//! The groups are not below the service's own: systemd before 254 cannot start a service again whose group has limited children.
+//! The groups are not below the service's own: systemd before 254 cannot start a service again
+//! whose group has limited children.
 
 use super::doing::Doing;
 use mainstay_drivers::runtime::{InstanceId, Limits};
@@ -28,17 +30,30 @@ fn put(dir: &Path, file: &str, value: impl ToString) -> Result<()> {
 /// An error if there can be no limits on this host.
 pub(super) fn require() -> Result<()> {
     let has = fs::read_to_string(Path::new(ROOT).join("cgroup.controllers")).unwrap_or_default();
-    if !["cpu", "memory"].iter().all(|wanted| has.split_whitespace().any(|controller| controller == *wanted)) {
-        return Err(Error::conflict(ErrorCode::NoCgroups, "this host has no cgroup v2 with the controllers cpu and memory"));
+    if !["cpu", "memory"]
+        .iter()
+        .all(|wanted| has.split_whitespace().any(|controller| controller == *wanted))
+    {
+        return Err(Error::conflict(
+            ErrorCode::NoCgroups,
+            "this host has no cgroup v2 with the controllers cpu and memory",
+        ));
     }
     if !rustix::process::geteuid().is_root() {
-        return Err(Error::conflict(ErrorCode::NoCgroups, "Mainstay does not run as root on this host"));
+        return Err(Error::conflict(
+            ErrorCode::NoCgroups,
+            "Mainstay does not run as root on this host",
+        ));
     }
     Ok(())
 }
 
 /// Memory that the processes have already is not counted until they start again.
-pub(super) fn limit(id: &InstanceId, limits: Limits, pids: impl FnOnce() -> Vec<i32>) -> Result<()> {
+pub(super) fn limit(
+    id: &InstanceId,
+    limits: Limits,
+    pids: impl FnOnce() -> Vec<i32>,
+) -> Result<()> {
     require()?;
     let group = group(id);
     fs::create_dir_all(&group).doing(|| format!("could not create {}", group.display()))?;
@@ -51,9 +66,14 @@ pub(super) fn limit(id: &InstanceId, limits: Limits, pids: impl FnOnce() -> Vec<
     if group.join("memory.swap.max").exists() {
         put(&group, "memory.swap.max", if limits.memory_bytes == u64::MAX { "max" } else { "0" })?;
     }
-    put(&group, "cpu.max", format!("{} {PERIOD_MICROS}", or_max(limits.cpus.saturating_mul(PERIOD_MICROS))))?;
+    put(
+        &group,
+        "cpu.max",
+        format!("{} {PERIOD_MICROS}", or_max(limits.cpus.saturating_mul(PERIOD_MICROS))),
+    )?;
     let inside = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
-    for pid in pids().into_iter().filter(|pid| !inside.lines().any(|line| line == pid.to_string())) {
+    for pid in pids().into_iter().filter(|pid| !inside.lines().any(|line| line == pid.to_string()))
+    {
         match put(&group, "cgroup.procs", pid) {
             Err(e) if super::procs::look(pid).is_some() => return Err(e),
             _ => {}
@@ -81,7 +101,8 @@ pub(super) struct MemoryEvents {
 /// `None` if the instance has no group.
 pub(super) fn memory_events(id: &InstanceId) -> Option<MemoryEvents> {
     let text = fs::read_to_string(group(id).join("memory.events")).ok()?;
-    let counter = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+    let counter =
+        |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
     let group = format!("{} {}", super::procs::boot_id().ok()?, group(id).metadata().ok()?.ino());
     Some(MemoryEvents { group, limit_reached: counter("oom ")?, kills: counter("oom_kill ")? })
 }

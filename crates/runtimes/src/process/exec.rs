@@ -1,5 +1,6 @@
-//! Runs a tool to completion. The tool is killed if its caller stops waiting: a leftover `pg_basebackup` would keep writing into a
-//! directory that the next attempt uses. Tools left by a killed agent are found by their mark and killed at the next start.
+//! Runs a tool to completion. The tool is killed if its caller stops waiting: a leftover
+//! `pg_basebackup` would keep writing into a directory that the next attempt uses. Tools left by a
+//! killed agent are found by their mark and killed at the next start.
 
 use super::{
     doing::{Doing, blocking},
@@ -34,10 +35,13 @@ pub(crate) async fn run(state_dir: PathBuf, mut exec: Exec, files: Streams) -> R
     let name = exec.program.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let timeout = exec.timeout;
     let stdin = std::mem::take(&mut exec.stdin);
-    let input = files.input.map_or_else(|| if stdin.is_empty() { Stdio::null() } else { Stdio::piped() }, Stdio::from);
+    let input = files
+        .input
+        .map_or_else(|| if stdin.is_empty() { Stdio::null() } else { Stdio::piped() }, Stdio::from);
     let output = files.output.map_or_else(Stdio::piped, Stdio::from);
     let mut tool = blocking(move || Tool::start(&state_dir, &exec, input, output)).await?;
-    let held = Held::new(&tool.main)?.ok_or_else(|| Error::internal("a child that was not waited for is gone"))?;
+    let held = Held::new(&tool.main)?
+        .ok_or_else(|| Error::internal("a child that was not waited for is gone"))?;
     let family = tool.family();
     let ended = tokio::select! {
         ended = converse(&mut tool, &held, stdin, &name) => ended,
@@ -60,7 +64,10 @@ fn status_of(exit: Exit, name: &str) -> Result<i32> {
     match exit {
         Exit::Code(code) => Ok(code),
         Exit::Signal { number, .. } => Ok(-number),
-        Exit::Unseen => Err(Error::failed(ErrorCode::NoExitCode, format!("the exit code of {name} is unknown; try again"))),
+        Exit::Unseen => Err(Error::failed(
+            ErrorCode::NoExitCode,
+            format!("the exit code of {name} is unknown; try again"),
+        )),
     }
 }
 
@@ -93,7 +100,8 @@ impl Tool {
         if exec.background {
             procs::put_behind(pid);
         }
-        let stat = procs::look(pid).ok_or_else(|| Error::internal("a child that was not waited for has no stat"))?;
+        let stat = procs::look(pid)
+            .ok_or_else(|| Error::internal("a child that was not waited for has no stat"))?;
         Ok(Tool { main: Main::of(&stat), mark, child, reaped: false })
     }
 
@@ -130,7 +138,8 @@ impl Drop for Tool {
         let pid = Pid::from_raw(self.main.pid);
         let bury = async move {
             let _ = family.end(END_WITHIN).await; // nobody is left to be told; the next start looks again
-            let _ = pid.map(|pid| waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOHANG));
+            let _ = pid
+                .map(|pid| waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOHANG));
         };
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(bury);
@@ -140,17 +149,45 @@ impl Drop for Tool {
 
 /// Feeds and reads it until it has ended. With its end its group ends too, so that a child that was
 /// left behind cannot keep the pipes open.
-async fn converse(tool: &mut Tool, held: &Held, input: Vec<u8>, name: &str) -> Result<(Vec<u8>, String)> {
-    let stdin = tool.child.stdin().take().map(ChildStdin::from_std).transpose().doing(|| format!("could not send data to {name}"))?;
-    let stdout = tool.child.stdout().take().map(ChildStdout::from_std).transpose().doing(|| format!("could not read from {name}"))?;
-    let stderr = tool.child.stderr().take().map(ChildStderr::from_std).transpose().doing(|| format!("could not read from {name}"))?;
+async fn converse(
+    tool: &mut Tool,
+    held: &Held,
+    input: Vec<u8>,
+    name: &str,
+) -> Result<(Vec<u8>, String)> {
+    let stdin = tool
+        .child
+        .stdin()
+        .take()
+        .map(ChildStdin::from_std)
+        .transpose()
+        .doing(|| format!("could not send data to {name}"))?;
+    let stdout = tool
+        .child
+        .stdout()
+        .take()
+        .map(ChildStdout::from_std)
+        .transpose()
+        .doing(|| format!("could not read from {name}"))?;
+    let stderr = tool
+        .child
+        .stderr()
+        .take()
+        .map(ChildStderr::from_std)
+        .transpose()
+        .doing(|| format!("could not read from {name}"))?;
     let tool = &*tool;
     let over = async {
         held.over().await;
         tool.kill_group();
         Ok(())
     };
-    let (_, _, stdout, stderr) = tokio::try_join!(over, feed(stdin, &input, name), collect(stdout, name), keep_end(stderr, name))?;
+    let (_, _, stdout, stderr) = tokio::try_join!(
+        over,
+        feed(stdin, &input, name),
+        collect(stdout, name),
+        keep_end(stderr, name)
+    )?;
     Ok((stdout, stderr))
 }
 
@@ -158,7 +195,9 @@ async fn converse(tool: &mut Tool, held: &Held, input: Vec<u8>, name: &str) -> R
 async fn feed(stdin: Option<ChildStdin>, input: &[u8], name: &str) -> Result<()> {
     let Some(mut stdin) = stdin else { return Ok(()) };
     match stdin.write_all(input).await {
-        Err(e) if e.kind() != io::ErrorKind::BrokenPipe => Err(e).doing(|| format!("could not send data to {name}")),
+        Err(e) if e.kind() != io::ErrorKind::BrokenPipe => {
+            Err(e).doing(|| format!("could not send data to {name}"))
+        }
         _ => Ok(()),
     }
 }
@@ -166,9 +205,15 @@ async fn feed(stdin: Option<ChildStdin>, input: &[u8], name: &str) -> Result<()>
 async fn collect(pipe: Option<impl AsyncRead + Unpin>, name: &str) -> Result<Vec<u8>> {
     let Some(pipe) = pipe else { return Ok(vec![]) };
     let mut bytes = Vec::new();
-    pipe.take(MOST_STDOUT as u64 + 1).read_to_end(&mut bytes).await.doing(|| format!("could not read from {name}"))?;
+    pipe.take(MOST_STDOUT as u64 + 1)
+        .read_to_end(&mut bytes)
+        .await
+        .doing(|| format!("could not read from {name}"))?;
     if bytes.len() > MOST_STDOUT {
-        let sentence = format!("{name} wrote more than {} MiB of unexpected output and was killed", MOST_STDOUT >> 20);
+        let sentence = format!(
+            "{name} wrote more than {} MiB of unexpected output and was killed",
+            MOST_STDOUT >> 20
+        );
         return Err(Error::new(Kind::TooLarge, ErrorCode::TooMuchOutput, sentence));
     }
     Ok(bytes)

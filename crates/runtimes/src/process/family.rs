@@ -1,8 +1,9 @@
 //! The family of an instance or tool: its main process and all descendants.
 //!
-//! While the main process exists, even as a zombie, its pid cannot be reused, so its session, its process group and its descendants are the
-//! family. Once it is gone, only the mark identifies members. If a process's mark cannot be read, its session or group ID is trusted,
-//! provided that no process has reused the pid.
+//! While the main process exists, even as a zombie, its pid cannot be reused, so its session, its
+//! process group and its descendants are the family. Once it is gone, only the mark identifies
+//! members. If a process's mark cannot be read, its session or group ID is trusted, provided that
+//! no process has reused the pid.
 
 use super::{
     doing::blocking,
@@ -36,10 +37,13 @@ impl Family {
                 || match self.mark.on(p.pid) {
                     Sight::Marked => true,
                     Sight::Unmarked => false,
-                    Sight::Hidden => number_is_free && leader > 0 && (p.session == leader || p.pgrp == leader),
+                    Sight::Hidden => {
+                        number_is_free && leader > 0 && (p.session == leader || p.pgrp == leader)
+                    }
                 }
         };
-        let mut members: Vec<_> = all.iter().filter(|p| self.may_belong(p)).filter(belongs).map(Main::of).collect();
+        let mut members: Vec<_> =
+            all.iter().filter(|p| self.may_belong(p)).filter(belongs).map(Main::of).collect();
         members.sort_by_key(|m| (m.pid != leader, m.start_ticks));
         members
     }
@@ -55,15 +59,28 @@ impl Family {
     /// Ourselves and the machine's first process are nobody's family, nor is who was there before.
     fn may_belong(&self, p: &Stat) -> bool {
         let since = self.main.as_ref().map_or(0, |m| m.start_ticks);
-        procs::lives(p) && p.pid > 1 && p.pid != std::process::id().cast_signed() && p.starttime >= since
+        procs::lives(p)
+            && p.pid > 1
+            && p.pid != std::process::id().cast_signed()
+            && p.starttime >= since
     }
 
     fn near_in(&self, all: &[Stat]) -> BTreeSet<i32> {
-        let Some(main) = self.main.as_ref().filter(|main| all.iter().any(|p| procs::is(p, main))) else { return BTreeSet::new() };
-        let mut near: BTreeSet<i32> =
-            all.iter().filter(|p| p.pid == main.pid || p.session == main.pid || p.pgrp == main.pid).map(|p| p.pid).collect();
+        let Some(main) = self.main.as_ref().filter(|main| all.iter().any(|p| procs::is(p, main)))
+        else {
+            return BTreeSet::new();
+        };
+        let mut near: BTreeSet<i32> = all
+            .iter()
+            .filter(|p| p.pid == main.pid || p.session == main.pid || p.pgrp == main.pid)
+            .map(|p| p.pid)
+            .collect();
         loop {
-            let children: Vec<i32> = all.iter().filter(|p| near.contains(&p.ppid) && !near.contains(&p.pid)).map(|p| p.pid).collect();
+            let children: Vec<i32> = all
+                .iter()
+                .filter(|p| near.contains(&p.ppid) && !near.contains(&p.pid))
+                .map(|p| p.pid)
+                .collect();
             if children.is_empty() {
                 return near;
             }

@@ -1,8 +1,10 @@
 //! Writes files atomically, in directories that other users may write to as well.
 //!
-//! A node's directory belongs to its engine's user, and Mainstay may run as root. So paths are opened one component at a time, and a
-//! symbolic link is followed only inside a directory that only root and Mainstay's user can change. A link planted by an engine's user
-//! cannot redirect a write or a change of owner. All work is then relative to the opened directory, which can no longer be swapped.
+//! A node's directory belongs to its engine's user, and Mainstay may run as root. So paths are
+//! opened one component at a time, and a symbolic link is followed only inside a directory that
+//! only root and Mainstay's user can change. A link planted by an engine's user cannot redirect a
+//! write or a change of owner. All work is then relative to the opened directory, which can no
+//! longer be swapped.
 
 use super::{doing::Doing, owner::Owner};
 use mainstay_model::{Error, ErrorCode, Result};
@@ -27,14 +29,22 @@ const ENTER: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXE
 pub(crate) fn write(path: &Path, content: &[u8], mode: u32, owner: Option<&Owner>) -> Result<()> {
     let (dir, name) = place(path)?;
     let beside = beside(name);
-    let done = fill(&dir, &beside, content, mode, owner).and_then(|()| rfs::renameat(&dir, &beside, &dir, name).map_err(io::Error::from));
+    let done = fill(&dir, &beside, content, mode, owner)
+        .and_then(|()| rfs::renameat(&dir, &beside, &dir, name).map_err(io::Error::from));
     if done.is_err() {
         let _ = rfs::unlinkat(&dir, &beside, AtFlags::empty()); // the first error is the one to tell
     }
-    done.and_then(|()| Ok(rfs::fsync(&dir)?)).doing(|| format!("could not write {}", path.display()))
+    done.and_then(|()| Ok(rfs::fsync(&dir)?))
+        .doing(|| format!("could not write {}", path.display()))
 }
 
-fn fill(dir: &OwnedFd, name: &OsStr, content: &[u8], mode: u32, owner: Option<&Owner>) -> io::Result<()> {
+fn fill(
+    dir: &OwnedFd,
+    name: &OsStr,
+    content: &[u8],
+    mode: u32,
+    owner: Option<&Owner>,
+) -> io::Result<()> {
     let mut file = create(dir, name)?;
     file.write_all(content)?;
     give(file.as_fd(), mode, owner)?;
@@ -66,7 +76,9 @@ pub(crate) fn give(fd: BorrowedFd<'_>, mode: u32, owner: Option<&Owner>) -> io::
 pub(crate) fn remove(path: &Path) -> Result<()> {
     let (dir, name) = place(path)?;
     match rfs::unlinkat(&dir, name, AtFlags::empty()) {
-        Ok(()) | Err(Errno::NOENT) => rfs::fsync(&dir).doing(|| format!("could not remove {}", path.display())),
+        Ok(()) | Err(Errno::NOENT) => {
+            rfs::fsync(&dir).doing(|| format!("could not remove {}", path.display()))
+        }
         Err(e) => Err(e).doing(|| format!("could not remove {}", path.display())),
     }
 }
@@ -88,14 +100,17 @@ pub(crate) fn open_plain(dir: &OwnedFd, name: &OsStr, flags: OFlags) -> io::Resu
     };
     let stat = rfs::fstat(&file)?;
     let plain = FileType::from_raw_mode(stat.st_mode).is_file() && stat.st_nlink == 1;
-    plain.then(|| Some(file.into())).ok_or_else(|| io::Error::other("it is not a regular file, or it has several names"))
+    plain
+        .then(|| Some(file.into()))
+        .ok_or_else(|| io::Error::other("it is not a regular file, or it has several names"))
 }
 
 /// The log file, opened so that every write goes to its end, also after it was truncated.
 pub(crate) fn append(path: &Path, owner: Option<&Owner>) -> Result<File> {
     let (dir, name) = place(path)?;
     let open = || {
-        let file = open_plain(&dir, name, OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?.ok_or(Errno::NOENT)?;
+        let file = open_plain(&dir, name, OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?
+            .ok_or(Errno::NOENT)?;
         give(file.as_fd(), 0o600, owner)?;
         io::Result::Ok(file)
     };
@@ -105,7 +120,8 @@ pub(crate) fn append(path: &Path, owner: Option<&Owner>) -> Result<File> {
 /// The directory of `path`, reached safely, and its last name.
 pub(crate) fn place(path: &Path) -> Result<(OwnedFd, &OsStr)> {
     let parts = path.parent().zip(path.file_name());
-    let (parent, name) = parts.ok_or_else(|| Error::invalid("path", format!("{} is not a file name", path.display())))?;
+    let (parent, name) = parts
+        .ok_or_else(|| Error::invalid("path", format!("{} is not a file name", path.display())))?;
     Ok((open_dir(parent)?, name))
 }
 
@@ -115,7 +131,12 @@ fn open_dir(path: &Path) -> Result<OwnedFd> {
         for name in names(path)? {
             at = enter(&at, name)?;
         }
-        io::Result::Ok(rfs::openat(&at, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
+        io::Result::Ok(rfs::openat(
+            &at,
+            ".",
+            OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
+            Mode::empty(),
+        )?)
     };
     walk().doing(|| format!("could not open the directory {}", path.display()))
 }
@@ -124,21 +145,28 @@ fn open_dir(path: &Path) -> Result<OwnedFd> {
 /// directory it is made in is theirs; else it stays ours and lets others pass but not look
 /// around, so that the first engine does not lock out the second.
 pub(crate) fn put_dir(path: &Path, mode: u32, owner: Option<&Owner>) -> Result<()> {
-    let names = names(path).doing(|| format!("could not create the directory {}", path.display()))?;
+    let names =
+        names(path).doing(|| format!("could not create the directory {}", path.display()))?;
     let mut at = root().doing(|| "could not open /")?;
     let mut here = PathBuf::from("/");
     for (i, name) in names.iter().enumerate() {
         let last = i + 1 == names.len();
         passable(&at, &here, owner)?;
         here.push(name);
-        at = descend(&at, name, last.then_some(mode), owner).doing(|| format!("could not create the directory {}", here.display()))?;
+        at = descend(&at, name, last.then_some(mode), owner)
+            .doing(|| format!("could not create the directory {}", here.display()))?;
     }
     Ok(())
 }
 
 /// One step down, making what is missing. `mode` is given for the directory wanted, not for those
 /// on the way.
-fn descend(at: &OwnedFd, name: &OsStr, mode: Option<u32>, owner: Option<&Owner>) -> io::Result<OwnedFd> {
+fn descend(
+    at: &OwnedFd,
+    name: &OsStr,
+    mode: Option<u32>,
+    owner: Option<&Owner>,
+) -> io::Result<OwnedFd> {
     let made = match rfs::mkdirat(at, name, Mode::from_raw_mode(0o700)) {
         Ok(()) => true,
         Err(Errno::EXIST) => false,
@@ -146,13 +174,24 @@ fn descend(at: &OwnedFd, name: &OsStr, mode: Option<u32>, owner: Option<&Owner>)
         Err(e) => return enter(at, name).map_err(|_| e.into()),
     };
     let dir = enter(at, name)?;
-    let theirs = owner.filter(|o| mode.is_some() || rfs::fstat(at).is_ok_and(|s| s.st_uid == o.uid));
+    let theirs =
+        owner.filter(|o| mode.is_some() || rfs::fstat(at).is_ok_and(|s| s.st_uid == o.uid));
     if mode.is_some() || made {
-        let opened = rfs::openat(&dir, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
+        let opened = rfs::openat(
+            &dir,
+            ".",
+            OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
+            Mode::empty(),
+        )?;
         give(opened.as_fd(), mode.unwrap_or(0o711), theirs)?;
     }
     if made {
-        rfs::fsync(rfs::openat(at, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)?;
+        rfs::fsync(rfs::openat(
+            at,
+            ".",
+            OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC,
+            Mode::empty(),
+        )?)?;
     }
     Ok(dir)
 }
@@ -160,7 +199,8 @@ fn descend(at: &OwnedFd, name: &OsStr, mode: Option<u32>, owner: Option<&Owner>)
 /// Says before anything is built below it that the user would never get there.
 fn passable(dir: &OwnedFd, path: &Path, owner: Option<&Owner>) -> Result<()> {
     let Some(owner) = owner else { return Ok(()) };
-    let stat = rfs::fstat(dir).doing(|| format!("could not read the attributes of {}", path.display()))?;
+    let stat =
+        rfs::fstat(dir).doing(|| format!("could not read the attributes of {}", path.display()))?;
     if may_enter(&stat, owner) {
         return Ok(());
     }
@@ -200,7 +240,9 @@ fn names(path: &Path) -> io::Result<Vec<&OsStr>> {
 
 fn enter(at: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd> {
     match rfs::openat(at, name, ENTER | OFlags::NOFOLLOW, Mode::empty()) {
-        Err(Errno::LOOP | Errno::NOTDIR) if trusted_link(at, name)? => Ok(rfs::openat(at, name, ENTER, Mode::empty())?),
+        Err(Errno::LOOP | Errno::NOTDIR) if trusted_link(at, name)? => {
+            Ok(rfs::openat(at, name, ENTER, Mode::empty())?)
+        }
         other => Ok(other?),
     }
 }

@@ -1,11 +1,14 @@
-//! A process tracked by a pidfd. The kernel reports its exit at once, and a signal can never reach another process that reused the pid.
+//! A process tracked by a pidfd. The kernel reports its exit at once, and a signal can never reach
+//! another process that reused the pid.
 
 use super::{doing::Doing, procs, record::Main};
 use mainstay_model::{Error, ErrorCode, Result};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::Errno,
-    process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, pidfd_open, pidfd_send_signal, waitid},
+    process::{
+        Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, pidfd_open, pidfd_send_signal, waitid,
+    },
 };
 use std::{
     fmt,
@@ -55,7 +58,10 @@ pub(crate) fn open(main: &Main) -> Result<Option<OwnedFd>> {
         // The last two, by the kernel's version: the number is that of a thread now.
         Err(Errno::SRCH | Errno::INVAL | Errno::NOENT) => return Ok(None),
         Err(Errno::NOSYS) => {
-            return Err(Error::failed(ErrorCode::OldKernel, "this kernel has no pidfd_open; Mainstay needs Linux 5.3 or later"));
+            return Err(Error::failed(
+                ErrorCode::OldKernel,
+                "this kernel has no pidfd_open; Mainstay needs Linux 5.3 or later",
+            ));
         }
         Err(e) => return Err(e).doing(|| format!("could not watch process {}", main.pid)),
     };
@@ -75,14 +81,24 @@ impl Held {
     /// all the same as long as it is not reaped.
     pub fn new(main: &Main) -> Result<Option<Held>> {
         let Some(fd) = open(main)? else { return Ok(None) };
-        #[allow(deprecated, reason = "its successor is unsafe for types whose descriptor may change; an OwnedFd's cannot")]
-        let fd = AsyncFd::with_interest(fd, Interest::READABLE).doing(|| format!("could not watch process {}", main.pid))?;
-        Ok(Some(Held { main: main.clone(), fd, exit: OnceLock::new(), oom_kills: procs::oom_kills() }))
+        #[allow(
+            deprecated,
+            reason = "its successor is unsafe for types whose descriptor may change; an OwnedFd's cannot"
+        )]
+        let fd = AsyncFd::with_interest(fd, Interest::READABLE)
+            .doing(|| format!("could not watch process {}", main.pid))?;
+        Ok(Some(Held {
+            main: main.clone(),
+            fd,
+            exit: OnceLock::new(),
+            oom_kills: procs::oom_kills(),
+        }))
     }
 
     pub fn is_over(&self) -> bool {
         let mut fds = [PollFd::new(self.fd.get_ref(), PollFlags::IN)];
-        self.exit.get().is_some() || matches!(poll(&mut fds, Some(&Timespec::default())), Ok(n) if n > 0)
+        self.exit.get().is_some()
+            || matches!(poll(&mut fds, Some(&Timespec::default())), Ok(n) if n > 0)
     }
 
     pub async fn over(&self) {
@@ -108,11 +124,16 @@ impl Held {
     /// what is over.
     pub fn reap(&self) -> Exit {
         *self.exit.get_or_init(|| {
-            let status = waitid(WaitId::PidFd(self.fd.as_fd()), WaitIdOptions::EXITED | WaitIdOptions::NOHANG);
+            let status = waitid(
+                WaitId::PidFd(self.fd.as_fd()),
+                WaitIdOptions::EXITED | WaitIdOptions::NOHANG,
+            );
             let Ok(Some(status)) = status else { return Exit::Unseen };
             match (status.exit_status(), status.terminating_signal()) {
                 (Some(code), _) => Exit::Code(code),
-                (_, Some(number)) => Exit::Signal { number, oom: procs::oom_kills() > self.oom_kills },
+                (_, Some(number)) => {
+                    Exit::Signal { number, oom: procs::oom_kills() > self.oom_kills }
+                }
                 _ => Exit::Unseen,
             }
         })
@@ -125,7 +146,10 @@ mod tests {
 
     #[test]
     fn a_pid_that_a_thread_has_now_is_gone() {
-        let look = || open(&Main::of(&procs::look(rustix::thread::gettid().as_raw_nonzero().get()).unwrap())).unwrap();
+        let look = || {
+            open(&Main::of(&procs::look(rustix::thread::gettid().as_raw_nonzero().get()).unwrap()))
+                .unwrap()
+        };
         assert!(std::thread::spawn(look).join().unwrap().is_none());
     }
 }

@@ -7,9 +7,11 @@ use procfs::{CurrentSI, FromRead, KernelStats, Meminfo};
 use std::path::{Path, PathBuf};
 
 pub(crate) fn look(data_dir: &Path) -> Result<HostFacts> {
-    let space = rustix::fs::statvfs(data_dir).doing(|| format!("could not read the file system of {}", data_dir.display()))?;
-    let memory =
-        Meminfo::from_file("/proc/meminfo").map_err(|e| Error::failed(ErrorCode::Proc, format!("could not read /proc/meminfo: {e}")))?;
+    let space = rustix::fs::statvfs(data_dir)
+        .doing(|| format!("could not read the file system of {}", data_dir.display()))?;
+    let memory = Meminfo::from_file("/proc/meminfo").map_err(|e| {
+        Error::failed(ErrorCode::Proc, format!("could not read /proc/meminfo: {e}"))
+    })?;
     let limit = memory_limit().filter(|(bytes, _)| *bytes < memory.mem_total);
     // What is set aside for root is neither free nor used, as `df` counts.
     let blocks = space.f_blocks.saturating_sub(space.f_bfree).saturating_add(space.f_bavail);
@@ -36,39 +38,50 @@ fn processors() -> Option<ProcessorTime> {
     Some(ProcessorTime { busy, total: busy + time.idle + time.iowait.unwrap_or(0) })
 }
 
-/// The least that a control group around this process allows, and where that is written: containers and services have
-/// less than the machine.
+/// The least that a control group around this process allows, and where that is written: containers
+/// and services have less than the machine.
 fn memory_limit() -> Option<(u64, PathBuf)> {
     let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
-    let read = |file: PathBuf| Some((std::fs::read_to_string(&file).ok()?.trim().parse::<u64>().ok()?, file));
+    let read = |file: PathBuf| {
+        Some((std::fs::read_to_string(&file).ok()?.trim().parse::<u64>().ok()?, file))
+    };
     groups.lines().flat_map(limit_files).filter_map(read).min()
 }
 
 /// What the group with this limit uses, without cached files.
 fn used_in_group(limit: &Path) -> Option<u64> {
     let read = |name: &str| std::fs::read_to_string(limit.with_file_name(name)).ok();
-    let all: u64 = read("memory.current").or_else(|| read("memory.usage_in_bytes"))?.trim().parse().ok()?;
+    let all: u64 =
+        read("memory.current").or_else(|| read("memory.usage_in_bytes"))?.trim().parse().ok()?;
     cached(&read("memory.stat")?).map(|cached| all.saturating_sub(cached))
 }
 
 /// Files, but no shared memory, which databases have their buffers in.
 fn cached(stat: &str) -> Option<u64> {
-    let field = |name: &str| stat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<u64>().ok());
+    let field = |name: &str| {
+        stat.lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse::<u64>().ok())
+    };
     let of = |name: &str| field(&format!("total_{name}")).or_else(|| field(name));
     Some(of("active_file")? + of("inactive_file")?)
 }
 
-/// Where the limits of a line of `/proc/self/cgroup` are: its own group's, and those of all above it. Seen from
-/// inside a container the group may have no such path, and its limit is the topmost.
+/// Where the limits of a line of `/proc/self/cgroup` are: its own group's, and those of all above
+/// it. Seen from inside a container the group may have no such path, and its limit is the topmost.
 fn limit_files(line: &str) -> Vec<PathBuf> {
     let mut parts = line.splitn(3, ':').skip(1);
     let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { return vec![] };
     let (top, file) = match controllers {
         "" => ("/sys/fs/cgroup", "memory.max"),
-        c if c.split(',').any(|c| c == "memory") => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+        c if c.split(',').any(|c| c == "memory") => {
+            ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+        }
         _ => return vec![],
     };
-    Path::new(path.trim_start_matches('/')).ancestors().map(|group| Path::new(top).join(group).join(file)).collect()
+    Path::new(path.trim_start_matches('/'))
+        .ancestors()
+        .map(|group| Path::new(top).join(group).join(file))
+        .collect()
 }
 
 #[cfg(test)]
@@ -77,8 +90,14 @@ mod tests {
 
     #[test]
     fn shared_memory_is_no_cache() {
-        assert_eq!(cached("anon 5\nfile 100\nshmem 60\ninactive_file 30\nactive_file 10"), Some(40));
-        assert_eq!(cached("active_file 1\ninactive_file 2\ntotal_active_file 3\ntotal_inactive_file 4"), Some(7));
+        assert_eq!(
+            cached("anon 5\nfile 100\nshmem 60\ninactive_file 30\nactive_file 10"),
+            Some(40)
+        );
+        assert_eq!(
+            cached("active_file 1\ninactive_file 2\ntotal_active_file 3\ntotal_inactive_file 4"),
+            Some(7)
+        );
         assert_eq!(cached("anon 5"), None);
     }
 
@@ -93,8 +112,16 @@ mod tests {
 
     #[test]
     fn every_group_above_may_limit() {
-        let files = |line| limit_files(line).iter().map(|f| f.display().to_string()).collect::<Vec<_>>();
-        assert_eq!(files("0::/a/b"), ["/sys/fs/cgroup/a/b/memory.max", "/sys/fs/cgroup/a/memory.max", "/sys/fs/cgroup/memory.max"]);
+        let files =
+            |line| limit_files(line).iter().map(|f| f.display().to_string()).collect::<Vec<_>>();
+        assert_eq!(
+            files("0::/a/b"),
+            [
+                "/sys/fs/cgroup/a/b/memory.max",
+                "/sys/fs/cgroup/a/memory.max",
+                "/sys/fs/cgroup/memory.max"
+            ]
+        );
         assert_eq!(files("4:memory:/"), ["/sys/fs/cgroup/memory/memory.limit_in_bytes"]);
         assert_eq!(files("3:cpuset:/a"), [""; 0]);
     }

@@ -30,7 +30,9 @@ pub(crate) struct Core {
     pub records: Records,
     pub options: Options,
     pub events: broadcast::Sender<InstanceEvent>,
-    pub guard: tokio::sync::watch::Sender<Option<std::sync::Weak<dyn mainstay_drivers::runtime::RestartGuard>>>,
+    pub guard: tokio::sync::watch::Sender<
+        Option<std::sync::Weak<dyn mainstay_drivers::runtime::RestartGuard>>,
+    >,
     boot_id: String,
     slots: Mutex<HashMap<InstanceId, Arc<Slot>>>,
 }
@@ -38,10 +40,21 @@ pub(crate) struct Core {
 impl Core {
     pub fn new(records: Records, options: Options) -> Result<Self> {
         let (events, _) = broadcast::channel(256);
-        Ok(Core { records, options, events, guard: Default::default(), boot_id: procs::boot_id()?, slots: Mutex::default() })
+        Ok(Core {
+            records,
+            options,
+            events,
+            guard: Default::default(),
+            boot_id: procs::boot_id()?,
+            slots: Mutex::default(),
+        })
     }
 
-    pub async fn ensure(self: &Arc<Self>, id: &InstanceId, spec: &InstanceSpec) -> Result<Instance> {
+    pub async fn ensure(
+        self: &Arc<Self>,
+        id: &InstanceId,
+        spec: &InstanceSpec,
+    ) -> Result<Instance> {
         let slot = self.slot(id)?;
         let turn = slot.turn().await;
         let core = self.clone();
@@ -84,7 +97,8 @@ impl Core {
             let id = slot.id.clone();
             blocking(move || records.forget(&id)).await?;
             slot.forget();
-            // A slot without a record that nobody holds is the same as a new one. This one goes with the next removal.
+            // A slot without a record that nobody holds is the same as a new one. This one goes
+            // with the next removal.
             core.slots.lock().retain(|_, other| Arc::strong_count(other) > 1 || other.has_record());
             Ok(())
         })
@@ -129,14 +143,27 @@ impl Core {
     /// The log files to keep small, each once, and whose they are.
     pub fn logs(&self) -> HashMap<PathBuf, Option<Owner>> {
         let records = self.slots().into_iter().filter_map(|slot| slot.record());
-        let files = records.flat_map(|r| r.spec.slow_log_file.into_iter().chain([r.spec.log_file]).map(move |f| (f, r.spec.user.clone())));
-        files.filter_map(|(file, user)| Some((file, owner::resolve(user.as_deref()).ok()?))).collect()
+        let files = records.flat_map(|r| {
+            r.spec
+                .slow_log_file
+                .into_iter()
+                .chain([r.spec.log_file])
+                .map(move |f| (f, r.spec.user.clone()))
+        });
+        files
+            .filter_map(|(file, user)| Some((file, owner::resolve(user.as_deref()).ok()?)))
+            .collect()
     }
 
     fn slot(&self, id: &InstanceId) -> Result<Arc<Slot>> {
         record::check(id)?;
         let mut slots = self.slots.lock();
-        Ok(slots.entry(id.clone()).or_insert_with(|| Arc::new(Slot::new(id.clone(), Limiter::new(self.records.dir(), id)))).clone())
+        Ok(slots
+            .entry(id.clone())
+            .or_insert_with(|| {
+                Arc::new(Slot::new(id.clone(), Limiter::new(self.records.dir(), id)))
+            })
+            .clone())
     }
 
     fn slots(&self) -> Vec<Arc<Slot>> {
@@ -151,7 +178,8 @@ impl Core {
         let records = self.records.clone();
         let id = slot.id.clone();
         let boot_id = self.boot_id.clone();
-        let found = blocking(move || Ok(records.load(&id)?.map(|record| find(record, &boot_id)))).await?;
+        let found =
+            blocking(move || Ok(records.load(&id)?.map(|record| find(record, &boot_id)))).await?;
         let Some(mut record) = found else {
             slot.loaded(None);
             return Ok(());
@@ -160,7 +188,9 @@ impl Core {
         let (held, gone) = match held {
             Some(held) if held.is_over() => (None, Some(held.reap().to_string())),
             Some(held) => (Some(held), None),
-            None if record.boot_id != self.boot_id => (None, Some("stopped when the host was restarted".into())),
+            None if record.boot_id != self.boot_id => {
+                (None, Some("stopped when the host was restarted".into()))
+            }
             None => (None, Some("stopped while Mainstay was not running".into())),
         };
         if let (Phase::Running, Some(how)) = (&record.phase, &gone) {
@@ -185,8 +215,8 @@ impl Core {
         match record.phase {
             Phase::Running if record.spec == spec => Ok(()),
             Phase::Running => {
-                // A newer version of Mainstay may start it in a slightly different way. That is no reason to close all
-                // sessions: to apply the change, stop it first.
+                // A newer version of Mainstay may start it in a slightly different way. That is no
+                // reason to close all sessions: to apply the change, stop it first.
                 tracing::info!(instance = %slot.id, "{} is already running; changes take effect at its next start", slot.id);
                 record.spec = spec;
                 self.save(slot, record).await
@@ -196,11 +226,18 @@ impl Core {
                 self.end(slot, StopMode::Graceful).await?;
                 self.start(slot, spec, 0).await
             }
-            Phase::Starting | Phase::Crashed { .. } | Phase::Stopped => self.start(slot, spec, 0).await,
+            Phase::Starting | Phase::Crashed { .. } | Phase::Stopped => {
+                self.start(slot, spec, 0).await
+            }
         }
     }
 
-    pub async fn start(self: &Arc<Self>, slot: &Arc<Slot>, spec: InstanceSpec, restarted: u32) -> Result<()> {
+    pub async fn start(
+        self: &Arc<Self>,
+        slot: &Arc<Slot>,
+        spec: InstanceSpec,
+        restarted: u32,
+    ) -> Result<()> {
         let mut record = Record::intent(&slot.id, spec, &self.boot_id, restarted);
         if let Some(old) = slot.record() {
             self.end_family(&old).await?; // two incarnations never touch the same data
@@ -237,7 +274,10 @@ impl Core {
             Ok(started)
         });
         *record = launched.await?;
-        let main = record.main.as_ref().ok_or_else(|| Error::internal("a started instance has no process"))?;
+        let main = record
+            .main
+            .as_ref()
+            .ok_or_else(|| Error::internal("a started instance has no process"))?;
         match Held::new(main) {
             Ok(Some(held)) => Ok(held),
             Ok(None) => Err(Error::internal("a child that was not waited for is gone")),
@@ -361,7 +401,9 @@ fn spawn_main(record: &Record) -> Result<Main> {
         procs::put_behind(child.id().cast_signed());
     }
     let stat = procs::look(child.id().cast_signed());
-    stat.as_ref().map(Main::of).ok_or_else(|| Error::internal("a child that was not waited for has no stat"))
+    stat.as_ref()
+        .map(Main::of)
+        .ok_or_else(|| Error::internal("a child that was not waited for has no stat"))
 }
 
 /// Ends a child that was not registered yet. It was not reaped, so the pid is still its own.

@@ -1,5 +1,6 @@
-//! The limits of one instance, kept in a file beside its record: they are set again before each start, also after a reboot.
-//! The file also has the kills for lack of memory, so that none is counted twice.
+//! The limits of one instance, kept in a file beside its record: they are set again before each
+//! start, also after a reboot. The file also has the kills for lack of memory, so that none is
+//! counted twice.
 
 use super::{
     cgroup::{self, MemoryEvents},
@@ -38,7 +39,8 @@ impl Saved {
         if events.kills <= kills_before {
             return false;
         }
-        let limit_bytes = (events.limit_reached > reached_before).then_some(self.limits.memory_bytes);
+        let limit_bytes =
+            (events.limit_reached > reached_before).then_some(self.limits.memory_bytes);
         self.kills.push(MemoryKill { at, limit_bytes });
         if self.kills.len() > KILLS_KEPT {
             self.kills.remove(0);
@@ -58,20 +60,27 @@ pub(crate) struct Limiter {
 
 impl Limiter {
     pub fn new(records: &Path, id: &InstanceId) -> Limiter {
-        Limiter { id: id.clone(), file: records.join(format!("{id}.limits")), changing: Arc::default() }
+        Limiter {
+            id: id.clone(),
+            file: records.join(format!("{id}.limits")),
+            changing: Arc::default(),
+        }
     }
 
-    /// All processes of `record` are moved into the group, also those that were forked before their parent was in it.
+    /// All processes of `record` are moved into the group, also those that were forked before their
+    /// parent was in it.
     pub async fn set(&self, limits: Limits, record: Option<Record>) -> Result<()> {
         self.locked(move |limiter| {
             cgroup::require()?;
             // Kills from before there was a file have no time, so they are not reported.
-            let first = || Saved { limits, counted: cgroup::memory_events(&limiter.id), kills: vec![] };
+            let first =
+                || Saved { limits, counted: cgroup::memory_events(&limiter.id), kills: vec![] };
             let before = limiter.read().ok().flatten();
             let mut saved = before.clone().unwrap_or_else(first);
             limiter.count_kills(&mut saved);
             saved.limits = limits;
-            let written = if before.as_ref() == Some(&saved) { Ok(()) } else { limiter.write(&saved) };
+            let written =
+                if before.as_ref() == Some(&saved) { Ok(()) } else { limiter.write(&saved) };
             if written.is_err() {
                 // On a full disk, no check must put the old limits back.
                 let _ = files::remove(&limiter.file);
@@ -86,17 +95,24 @@ impl Limiter {
         let checked = self.locked(move |limiter| {
             let Some(mut saved) = limiter.read()? else { return Ok(None) };
             // A kill that could not be saved is reported by the first check that can save it.
-            let written = if limiter.count_kills(&mut saved) { limiter.write(&saved) } else { Ok(()) };
-            // Children are born in the group of their parent, so a check searches for them only if the main process is outside.
-            let outside = record.filter(|record| record.main.as_ref().is_some_and(|main| !cgroup::contains(&limiter.id, main.pid)));
+            let written =
+                if limiter.count_kills(&mut saved) { limiter.write(&saved) } else { Ok(()) };
+            // Children are born in the group of their parent, so a check searches for them only if
+            // the main process is outside.
+            let outside = record.filter(|record| {
+                record.main.as_ref().is_some_and(|main| !cgroup::contains(&limiter.id, main.pid))
+            });
             let applied = limiter.apply(saved.limits, outside.as_ref());
-            let problem = applied.err().filter(|e| e.code != ErrorCode::NoCgroups).map(|e| e.message);
+            let problem =
+                applied.err().filter(|e| e.code != ErrorCode::NoCgroups).map(|e| e.message);
             if written.is_err() {
                 saved.kills.pop();
             }
             Ok(Some(LimitsReport { problem, kills: saved.kills }))
         });
-        checked.await.unwrap_or_else(|e| Some(LimitsReport { problem: Some(e.message), kills: vec![] }))
+        checked
+            .await
+            .unwrap_or_else(|e| Some(LimitsReport { problem: Some(e.message), kills: vec![] }))
     }
 
     /// The kill that has just ended the main process, if there was one.
@@ -113,7 +129,10 @@ impl Limiter {
         .await
     }
 
-    async fn locked<T: Send + 'static>(&self, work: impl FnOnce(&Limiter) -> Result<T> + Send + 'static) -> Result<T> {
+    async fn locked<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Limiter) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         let limiter = self.clone();
         blocking(move || {
             let _changing = limiter.changing.lock();
@@ -128,7 +147,13 @@ impl Limiter {
 
     fn apply(&self, limits: Limits, record: Option<&Record>) -> Result<()> {
         let running = record.filter(|record| record.phase == Phase::Running);
-        cgroup::limit(&self.id, limits, || running.iter().flat_map(|record| record.family().members()).map(|member| member.pid).collect())
+        cgroup::limit(&self.id, limits, || {
+            running
+                .iter()
+                .flat_map(|record| record.family().members())
+                .map(|member| member.pid)
+                .collect()
+        })
     }
 
     fn read(&self) -> Result<Option<Saved>> {
@@ -136,11 +161,18 @@ impl Limiter {
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(None),
             read => read.doing(|| format!("could not read {}", self.file.display()))?,
         };
-        serde_json::from_slice(&bytes).map(Some).map_err(|e| Error::integrity(format!("{} is damaged", self.file.display())).with_inside(e))
+        serde_json::from_slice(&bytes).map(Some).map_err(|e| {
+            Error::integrity(format!("{} is damaged", self.file.display())).with_inside(e)
+        })
     }
 
     fn write(&self, saved: &Saved) -> Result<()> {
-        files::write(&self.file, &serde_json::to_vec_pretty(saved).map_err(Error::internal)?, 0o600, None)
+        files::write(
+            &self.file,
+            &serde_json::to_vec_pretty(saved).map_err(Error::internal)?,
+            0o600,
+            None,
+        )
     }
 }
 
@@ -150,7 +182,8 @@ mod tests {
 
     #[test]
     fn each_kill_is_counted_once_with_its_cause() {
-        let mut saved = Saved { limits: Limits { cpus: 1, memory_bytes: 512 }, counted: None, kills: vec![] };
+        let mut saved =
+            Saved { limits: Limits { cpus: 1, memory_bytes: 512 }, counted: None, kills: vec![] };
         for (group, limit_reached, kills, expected) in [
             ("a", 0, 0, None),
             // The kernel counts the limit first.
@@ -163,11 +196,21 @@ mod tests {
             ("b", 1, 1, Some(Some(512))),
         ] {
             saved = serde_json::from_slice(&serde_json::to_vec(&saved).unwrap()).unwrap();
-            let is_new = saved.count(MemoryEvents { group: group.into(), limit_reached, kills }, Time::from_micros(0));
-            assert_eq!(is_new.then(|| saved.kills.last().unwrap().limit_bytes), expected, "{group} {limit_reached} {kills}");
+            let is_new = saved.count(
+                MemoryEvents { group: group.into(), limit_reached, kills },
+                Time::from_micros(0),
+            );
+            assert_eq!(
+                is_new.then(|| saved.kills.last().unwrap().limit_bytes),
+                expected,
+                "{group} {limit_reached} {kills}"
+            );
         }
         for kills in 2..20 {
-            saved.count(MemoryEvents { group: "b".into(), limit_reached: kills, kills }, Time::from_micros(0));
+            saved.count(
+                MemoryEvents { group: "b".into(), limit_reached: kills, kills },
+                Time::from_micros(0),
+            );
         }
         assert_eq!(saved.kills.len(), KILLS_KEPT);
     }

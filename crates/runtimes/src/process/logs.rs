@@ -1,7 +1,8 @@
 //! Reads the last lines of log files, and rotates them.
 //!
-//! An engine keeps its log open while it runs, so the file cannot be rotated by renaming. Its end is copied to another file, and the log is
-//! truncated. Lines written between these two steps are lost; in return, there is no pipe that could block the engine's output.
+//! An engine keeps its log open while it runs, so the file cannot be rotated by renaming. Its end
+//! is copied to another file, and the log is truncated. Lines written between these two steps are
+//! lost; in return, there is no pipe that could block the engine's output.
 
 use super::{
     doing::{Doing, blocking},
@@ -102,12 +103,22 @@ pub(crate) fn rotate(path: &Path, limit: u64, owner: Option<&Owner>) -> Result<(
     let (dir, name) = files::place(path)?;
     let work = || {
         let Some(log) = files::open_plain(&dir, name, OFlags::RDWR)? else { return Ok(()) };
-        if log.metadata()?.len() <= limit { Ok(()) } else { move_aside(&dir, name, &log, limit, owner) }
+        if log.metadata()?.len() <= limit {
+            Ok(())
+        } else {
+            move_aside(&dir, name, &log, limit, owner)
+        }
     };
     work().doing(|| format!("could not rotate {}", path.display()))
 }
 
-fn move_aside(dir: &OwnedFd, name: &OsStr, log: &File, limit: u64, owner: Option<&Owner>) -> io::Result<()> {
+fn move_aside(
+    dir: &OwnedFd,
+    name: &OsStr,
+    log: &File,
+    limit: u64,
+    owner: Option<&Owner>,
+) -> io::Result<()> {
     let beside = files::beside(name);
     let copied = copy_end(dir, &beside, log, limit, owner);
     if copied.is_err() {
@@ -122,7 +133,13 @@ fn move_aside(dir: &OwnedFd, name: &OsStr, log: &File, limit: u64, owner: Option
     log.set_len(0)
 }
 
-fn copy_end(dir: &OwnedFd, beside: &OsStr, mut log: &File, limit: u64, owner: Option<&Owner>) -> io::Result<()> {
+fn copy_end(
+    dir: &OwnedFd,
+    beside: &OsStr,
+    mut log: &File,
+    limit: u64,
+    owner: Option<&Owner>,
+) -> io::Result<()> {
     let mut copy = files::create(dir, beside)?;
     let length = log.metadata()?.len();
     log.seek(SeekFrom::Start(length.saturating_sub(limit)))?;
@@ -159,7 +176,10 @@ mod tests {
         let many: String = (0..100_000).map(|i| format!("line {i}\n")).collect();
         fs::write(&log, many).expect("write");
         let lines = tail(&log, 20_000).expect("tail");
-        assert_eq!((lines.len(), lines[0].as_str(), lines[19_999].as_str()), (20_000, "line 80000", "line 99999"));
+        assert_eq!(
+            (lines.len(), lines[0].as_str(), lines[19_999].as_str()),
+            (20_000, "line 80000", "line 99999")
+        );
     }
 
     #[test]
@@ -175,7 +195,10 @@ mod tests {
         writer.write_all(b"now").expect("write");
         rotate(&log, 100, None).expect("rotate");
         let read = |name: &str| fs::read_to_string(dir.path().join(name)).expect("read");
-        assert_eq!((read("x.log"), read("x.log.1"), read("x.log.2")), ("now".into(), "3".repeat(100), "2".repeat(100)));
+        assert_eq!(
+            (read("x.log"), read("x.log.1"), read("x.log.2")),
+            ("now".into(), "3".repeat(100), "2".repeat(100))
+        );
         assert_eq!(fs::read_dir(dir.path()).expect("dir").count(), 3);
     }
 }

@@ -1,9 +1,11 @@
-//! A mark identifies Mainstay's processes when their pid is unknown: after a crash between a start and the write of its record, or when a
-//! child has left its parent's session (all PostgreSQL backends do).
+//! A mark identifies Mainstay's processes when their pid is unknown: after a crash between a start
+//! and the write of its record, or when a child has left its parent's session (all PostgreSQL
+//! backends do).
 //!
-//! An instance carries the mark in two ways, because programs can destroy either. One is an environment variable, which Redis and
-//! PostgreSQL overwrite with their process title. The other is the standard input: an empty, sealed memfd named after the mark. It reads
-//! like `/dev/null` and children inherit it, but some children are given another input.
+//! An instance carries the mark in two ways, because programs can destroy either. One is an
+//! environment variable, which Redis and PostgreSQL overwrite with their process title. The other
+//! is the standard input: an empty, sealed memfd named after the mark. It reads like `/dev/null`
+//! and children inherit it, but some children are given another input.
 
 use super::{doing::Doing, record};
 use mainstay_drivers::runtime::InstanceId;
@@ -72,7 +74,8 @@ impl Mark {
     /// An empty standard input that carries the mark.
     pub fn stdin(&self) -> Result<OwnedFd> {
         let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
-        let file = memfd_create(self.file_name(), flags).doing(|| "could not create an empty standard input")?;
+        let file = memfd_create(self.file_name(), flags)
+            .doing(|| "could not create an empty standard input")?;
         let seals = SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL;
         fcntl_add_seals(&file, seals).doing(|| "could not seal an empty standard input")?;
         Ok(file)
@@ -94,7 +97,11 @@ impl Mark {
     fn is_in(&self, environ: &[u8]) -> bool {
         let value = self.value.clone().into_vec();
         let mut variables = environ.split(|b| *b == 0);
-        variables.any(|v| v.strip_prefix(self.key.as_bytes()).and_then(|v| v.strip_prefix(b"=")).is_some_and(|v| v.starts_with(&value)))
+        variables.any(|v| {
+            v.strip_prefix(self.key.as_bytes())
+                .and_then(|v| v.strip_prefix(b"="))
+                .is_some_and(|v| v.starts_with(&value))
+        })
     }
 
     fn file_name(&self) -> String {
@@ -127,6 +134,9 @@ mod tests {
 
     #[test]
     fn this_process_carries_no_mark() {
-        assert_eq!(Mark::instance(&InstanceId("nd_a".into()), "1").on(std::process::id().cast_signed()), Sight::Unmarked);
+        assert_eq!(
+            Mark::instance(&InstanceId("nd_a".into()), "1").on(std::process::id().cast_signed()),
+            Sight::Unmarked
+        );
     }
 }

@@ -1,8 +1,9 @@
-//! Finds processes that still run although the directory they were started for was deleted or replaced.
+//! Finds processes that still run although the directory they were started for was deleted or
+//! replaced.
 //!
-//! Their records are gone with the directory. What remains is in `/proc`: the runtime's mark says that a process was
-//! started by Mainstay, and its working directory says for which data directory. Both are required, as such a process
-//! may be killed.
+//! Their records are gone with the directory. What remains is in `/proc`: the runtime's mark says
+//! that a process was started by Mainstay, and its working directory says for which data directory.
+//! Both are required, as such a process may be killed.
 
 use super::{
     family::Family,
@@ -33,13 +34,18 @@ pub struct Orphan {
 /// The orphans of a data directory. Processes that have a record in `state_dir` are none.
 pub fn orphans(data_dir: &Path, state_dir: &Path) -> Vec<Orphan> {
     let records = Records::new(state_dir.into());
-    let is_recorded = |(_, id, mark): &(Stat, InstanceId, Mark)| records.load(id).ok().flatten().is_some_and(|r| r.mark() == *mark);
+    let is_recorded = |(_, id, mark): &(Stat, InstanceId, Mark)| {
+        records.load(id).ok().flatten().is_some_and(|r| r.mark() == *mark)
+    };
     let marked = procs::all().into_iter().filter(procs::lives).filter_map(|stat| {
         let (id, mark) = Mark::carried_by(stat.pid)?;
         Some((stat, id, mark))
     });
-    let marked: Vec<_> = marked.filter(|m| lost_directory(m.0.pid, data_dir) && !is_recorded(m)).collect();
-    let is_child = |stat: &Stat, mark: &Mark| marked.iter().any(|(parent, _, same)| parent.pid == stat.ppid && same == mark);
+    let marked: Vec<_> =
+        marked.filter(|m| lost_directory(m.0.pid, data_dir) && !is_recorded(m)).collect();
+    let is_child = |stat: &Stat, mark: &Mark| {
+        marked.iter().any(|(parent, _, same)| parent.pid == stat.ppid && same == mark)
+    };
     let first = marked.iter().filter(|(stat, _, mark)| !is_child(stat, mark));
     let orphan = |(stat, id, mark): &(Stat, InstanceId, Mark)| Orphan {
         id: id.clone(),
@@ -61,8 +67,8 @@ impl Orphan {
     }
 }
 
-/// Whether the working directory of a process was in `data_dir`, and is not there any more. Processes in containers
-/// have paths of their own.
+/// Whether the working directory of a process was in `data_dir`, and is not there any more.
+/// Processes in containers have paths of their own.
 fn lost_directory(pid: i32, data_dir: &Path) -> bool {
     let cwd = format!("/proc/{pid}/cwd");
     let Ok(path) = fs::read_link(&cwd) else { return false };
@@ -120,7 +126,10 @@ mod tests {
         fs::remove_dir_all(&data).unwrap();
         fs::create_dir_all(&data).unwrap();
         let found = orphans(&data, &state);
-        assert_eq!(found.iter().map(|o| (o.pid, o.program.as_str())).collect::<Vec<_>>(), [(pid, "sleep")]);
+        assert_eq!(
+            found.iter().map(|o| (o.pid, o.program.as_str())).collect::<Vec<_>>(),
+            [(pid, "sleep")]
+        );
         assert!(orphans(&base.join("dat"), &state).is_empty());
         drop(runtimes.remove(0));
         found[0].end().await.unwrap();

@@ -1,4 +1,5 @@
-//! The OS user that files and processes are given to. Only root can do this; otherwise the user in a spec is ignored.
+//! The OS user that files and processes are given to. Only root can do this; otherwise the user in
+//! a spec is ignored.
 
 use mainstay_model::{Error, ErrorCode, Result, error::shown};
 use nix::unistd::User;
@@ -18,7 +19,9 @@ pub(crate) fn is_root() -> bool {
 pub(crate) fn resolve(user: Option<&str>) -> Result<Option<Owner>> {
     let Some(name) = user.filter(|_| is_root()) else { return Ok(None) };
     match User::from_name(name) {
-        Ok(Some(user)) => Ok(Some(Owner { name: name.into(), uid: user.uid.as_raw(), gid: user.gid.as_raw() })),
+        Ok(Some(user)) => {
+            Ok(Some(Owner { name: name.into(), uid: user.uid.as_raw(), gid: user.gid.as_raw() }))
+        }
         Ok(None) => Err(Error::failed(
             ErrorCode::NoSuchUser,
             format!(
@@ -26,6 +29,9 @@ pub(crate) fn resolve(user: Option<&str>) -> Result<Option<Owner>> {
                 shown(name)
             ),
         )),
-        Err(e) => Err(Error::failed(ErrorCode::NoSuchUser, format!("could not look up the user \"{}\": {e}", shown(name)))),
+        Err(e) => Err(Error::failed(
+            ErrorCode::NoSuchUser,
+            format!("could not look up the user \"{}\": {e}", shown(name)),
+        )),
     }
 }

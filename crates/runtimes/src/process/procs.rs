@@ -30,7 +30,8 @@ pub(crate) fn is(stat: &Stat, main: &Main) -> bool {
 
 /// Changes with every start of the machine; pids and start times mean nothing across it.
 pub(crate) fn boot_id() -> Result<String> {
-    let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").doing(|| "could not read the boot id of the host")?;
+    let text = fs::read_to_string("/proc/sys/kernel/random/boot_id")
+        .doing(|| "could not read the boot id of the host")?;
     Ok(text.trim().into())
 }
 
@@ -48,7 +49,8 @@ pub(crate) fn is_offline(pid: i32) -> bool {
     network(&pid.to_string()).is_some_and(|its| network("self").is_some_and(|ours| ours != its))
 }
 
-/// The process, and what it starts from now on, is the first to be killed when memory runs out. Where that is not allowed, it runs anyway.
+/// The process, and what it starts from now on, is the first to be killed when memory runs out.
+/// Where that is not allowed, it runs anyway.
 pub(crate) fn put_behind(pid: i32) {
     let _ = fs::write(format!("/proc/{pid}/oom_score_adj"), "1000");
 }

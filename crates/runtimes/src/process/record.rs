@@ -1,5 +1,5 @@
-//! The records by which instances are found again after a restart: one small file each, written atomically and synced before the action
-//! that it describes.
+//! The records by which instances are found again after a restart: one small file each, written
+//! atomically and synced before the action that it describes.
 
 use super::{
     doing::Doing,
@@ -72,13 +72,24 @@ impl Record {
     pub fn intent(id: &InstanceId, spec: InstanceSpec, boot_id: &str, restarted: u32) -> Self {
         let id = id.clone();
         let boot_id = boot_id.into();
-        Record { id, spec, nonce: mark::nonce(), boot_id, main: None, restarted, crashes: 0, crash: None, phase: Phase::Starting }
+        Record {
+            id,
+            spec,
+            nonce: mark::nonce(),
+            boot_id,
+            main: None,
+            restarted,
+            crashes: 0,
+            crash: None,
+            phase: Phase::Starting,
+        }
     }
 
     /// Records that it ended by itself. The exact time is unknown, so now is used.
     pub fn crashed(&mut self, detail: &str) {
         self.crashes += 1;
-        self.crash = Some(Crash { at: procs::now(), detail: detail.into(), is_noticed_late: false });
+        self.crash =
+            Some(Crash { at: procs::now(), detail: detail.into(), is_noticed_late: false });
     }
 
     /// The same for an end at an unknown time before this runtime was opened.
@@ -152,7 +163,8 @@ impl Records {
     }
 
     pub fn ids(&self) -> Result<Vec<InstanceId>> {
-        let entries = fs::read_dir(&self.dir).doing(|| format!("could not read {}", self.dir.display()))?;
+        let entries =
+            fs::read_dir(&self.dir).doing(|| format!("could not read {}", self.dir.display()))?;
         let names = entries.flatten().filter_map(|e| e.file_name().into_string().ok());
         let ids = names.filter_map(|n| n.strip_suffix(".json").map(|id| InstanceId(id.into())));
         Ok(ids.filter(|id| check(id).is_ok()).collect())
@@ -168,7 +180,13 @@ pub(crate) fn check(id: &InstanceId) -> Result<()> {
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'-' | b'.');
     let fine = (1..=100).contains(&id.0.len()) && id.0.bytes().all(plain) && !id.0.starts_with('.');
     let say = || {
-        Error::invalid("id", format!("\"{}\" is not a valid instance id; use letters, digits, _ - and . only, at most 100", shown(&id.0)))
+        Error::invalid(
+            "id",
+            format!(
+                "\"{}\" is not a valid instance id; use letters, digits, _ - and . only, at most 100",
+                shown(&id.0)
+            ),
+        )
     };
     fine.then_some(()).ok_or_else(say)
 }

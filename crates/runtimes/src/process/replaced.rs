@@ -1,19 +1,29 @@
-//! Finds programs and libraries that were replaced on disk while a process runs them, as a package manager does.
+//! Finds programs and libraries that were replaced on disk while a process runs them, as a package
+//! manager does.
 
 use super::doing::Doing;
 use mainstay_model::Result;
 use std::{collections::BTreeSet, fs, path::Path};
 
 pub(crate) fn of(pid: i32) -> Result<Vec<String>> {
-    let maps = fs::read(format!("/proc/{pid}/maps")).doing(|| format!("could not read the memory map of process {pid}"))?;
+    let maps = fs::read(format!("/proc/{pid}/maps"))
+        .doing(|| format!("could not read the memory map of process {pid}"))?;
     Ok(in_maps(&String::from_utf8_lossy(&maps), |path| Path::new(path).exists()))
 }
 
-/// Code that a server makes or unpacks for itself has no file either, but no package has put another one in its place.
+/// Code that a server makes or unpacks for itself has no file either, but no package has put
+/// another one in its place.
 fn in_maps(maps: &str, exists: impl Fn(&str) -> bool) -> Vec<String> {
-    let code = maps.lines().filter(|line| line.split(' ').nth(1).is_some_and(|rights| rights.contains('x')));
-    let deleted: BTreeSet<&str> = code.filter_map(|line| line[line.find('/')?..].strip_suffix(" (deleted)")).collect();
-    let is_packaged = |path: &&str| path.starts_with("/usr/") || path.starts_with("/lib") || !path.starts_with("/dev/") && exists(path);
+    let code = maps
+        .lines()
+        .filter(|line| line.split(' ').nth(1).is_some_and(|rights| rights.contains('x')));
+    let deleted: BTreeSet<&str> =
+        code.filter_map(|line| line[line.find('/')?..].strip_suffix(" (deleted)")).collect();
+    let is_packaged = |path: &&str| {
+        path.starts_with("/usr/")
+            || path.starts_with("/lib")
+            || !path.starts_with("/dev/") && exists(path)
+    };
     deleted.into_iter().filter(is_packaged).map(String::from).collect()
 }
 
@@ -34,8 +44,10 @@ mod tests {
             ("r-xs", "/memfd:jit (deleted)", None),
             ("r-xp", "", None),
         ] {
-            let line = format!("55d0c8a00000-55d0c8b00000 {rights} 00001000 fe:01 1234      {file}\n");
-            let found = in_maps(&line.repeat(2), |path| path.starts_with("/opt/") || path == "/dev/zero");
+            let line =
+                format!("55d0c8a00000-55d0c8b00000 {rights} 00001000 fe:01 1234      {file}\n");
+            let found =
+                in_maps(&line.repeat(2), |path| path.starts_with("/opt/") || path == "/dev/zero");
             assert_eq!(found, Vec::from_iter(expected), "{file}");
         }
     }

@@ -1,7 +1,10 @@
-//! Limits the files that a process may use, with Landlock. Landlock has only allow rules, so a directory is hidden by allowing each of its
-//! siblings, and each sibling of its ancestors.
+//! Limits the files that a process may use, with Landlock. Landlock has only allow rules, so a
+//! directory is hidden by allowing each of its siblings, and each sibling of its ancestors.
 
-use landlock::{ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetStatus, make_bitflags, path_beneath_rules};
+use landlock::{
+    ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetCreatedAttr, RulesetStatus, make_bitflags,
+    path_beneath_rules,
+};
 use mainstay_drivers::runtime::Sandbox;
 use std::{
     io,
@@ -16,14 +19,27 @@ const SHARED: [&str; 3] = ["/dev", "/tmp", "/var/tmp"];
 
 /// Restricts the calling thread, and the processes that it starts, for good.
 pub(super) fn enter(sandbox: &Sandbox) -> io::Result<()> {
-    let hidden: Vec<PathBuf> = sandbox.hidden.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
-    let shared = SHARED.iter().filter_map(|dir| Path::new(dir).canonicalize().ok()).flat_map(|dir| visible(&dir, &hidden));
+    let hidden: Vec<PathBuf> =
+        sandbox.hidden.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
+    let shared = SHARED
+        .iter()
+        .filter_map(|dir| Path::new(dir).canonicalize().ok())
+        .flat_map(|dir| visible(&dir, &hidden));
     let readable = visible(Path::new("/"), &hidden);
     let writable = sandbox.writable.iter().cloned().chain(shared);
     let rules = path_beneath_rules(["/"], AccessFs::ReadDir)
-        .chain(path_beneath_rules(readable.iter().chain(&sandbox.readable), make_bitflags!(AccessFs::{Execute | ReadFile | ResolveUnix})))
+        .chain(path_beneath_rules(
+            readable.iter().chain(&sandbox.readable),
+            make_bitflags!(AccessFs::{Execute | ReadFile | ResolveUnix}),
+        ))
         .chain(path_beneath_rules(writable, AccessFs::from_all(ABI)));
-    let restrict = || Ruleset::default().handle_access(AccessFs::from_all(ABI))?.create()?.add_rules(rules)?.restrict_self();
+    let restrict = || {
+        Ruleset::default()
+            .handle_access(AccessFs::from_all(ABI))?
+            .create()?
+            .add_rules(rules)?
+            .restrict_self()
+    };
     if restrict().map_err(io::Error::other)?.ruleset == RulesetStatus::NotEnforced {
         static WARNED: Once = Once::new();
         WARNED.call_once(|| tracing::warn!("this kernel has no Landlock, so engines can read Mainstay's keys and each other's files"));
@@ -31,7 +47,8 @@ pub(super) fn enter(sandbox: &Sandbox) -> io::Result<()> {
     Ok(())
 }
 
-/// What is below `dir` and has nothing hidden. Links are left out: their targets are judged where they are.
+/// What is below `dir` and has nothing hidden. Links are left out: their targets are judged where
+/// they are.
 fn visible(dir: &Path, hidden: &[PathBuf]) -> Vec<PathBuf> {
     if !hidden.iter().any(|hidden| hidden.starts_with(dir)) {
         return vec![dir.into()];

@@ -1,5 +1,5 @@
-//! The in-memory state of one instance. A call that changes the instance holds its `turn` lock. The state can be read without that lock, so
-//! a reader never waits for a slow stop.
+//! The in-memory state of one instance. A call that changes the instance holds its `turn` lock. The
+//! state can be read without that lock, so a reader never waits for a slow stop.
 
 use super::{
     held::Held,

@@ -35,7 +35,12 @@ pub(crate) fn spawn(launch: Launch<'_>) -> Result<Box<dyn ChildWrapper>> {
     #[allow(clippy::disallowed_methods, reason = "the one place that spawns")]
     let mut command = Command::new(launch.program);
     let (key, value) = launch.mark.env();
-    command.args(launch.args).env_clear().envs(launch.env).env(key, value).current_dir(launch.working_dir);
+    command
+        .args(launch.args)
+        .env_clear()
+        .envs(launch.env)
+        .env(key, value)
+        .current_dir(launch.working_dir);
     command.stdin(launch.stdin).stdout(launch.stdout).stderr(launch.stderr);
     if let Some(owner) = launch.owner {
         command.gid(owner.gid).uid(owner.uid);
@@ -53,20 +58,34 @@ pub(crate) fn spawn(launch: Launch<'_>) -> Result<Box<dyn ChildWrapper>> {
     spawned.map_err(|e| refused(program, dir, owner, &e))
 }
 
-/// A child is born into the network of the thread that starts it: so a thread of its own leaves ours for
-/// one that has nothing but its own loopback, starts the child and ends. Where we may not do that
-/// (without root) the child has our network, and whoever asked sees that from the instance. It inherits the thread's sandbox in the same way.
-fn spawn_apart(command: &mut CommandWrap, offline: bool, sandbox: Option<&Sandbox>) -> io::Result<Box<dyn ChildWrapper>> {
+/// A child is born into the network of the thread that starts it: so a thread of its own leaves
+/// ours for one that has nothing but its own loopback, starts the child and ends. Where we may not
+/// do that (without root) the child has our network, and whoever asked sees that from the instance.
+/// It inherits the thread's sandbox in the same way.
+fn spawn_apart(
+    command: &mut CommandWrap,
+    offline: bool,
+    sandbox: Option<&Sandbox>,
+) -> io::Result<Box<dyn ChildWrapper>> {
     let start = || {
         match offline.then(|| nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)) {
             None => {}
-            Some(Ok(())) => drop(raise_loopback().inspect_err(|e| tracing::warn!("an isolated network has no loopback: {e}"))),
-            Some(Err(e)) => tracing::debug!("could not create an isolated network for a process: {e}"),
+            Some(Ok(())) => drop(
+                raise_loopback()
+                    .inspect_err(|e| tracing::warn!("an isolated network has no loopback: {e}")),
+            ),
+            Some(Err(e)) => {
+                tracing::debug!("could not create an isolated network for a process: {e}")
+            }
         }
         sandbox.map(super::sandbox::enter).transpose()?;
         command.spawn()
     };
-    std::thread::scope(|s| s.spawn(start).join().unwrap_or_else(|_| Err(io::Error::other("the thread that starts a child ended early"))))
+    std::thread::scope(|s| {
+        s.spawn(start)
+            .join()
+            .unwrap_or_else(|_| Err(io::Error::other("the thread that starts a child ended early")))
+    })
 }
 
 /// For servers that cannot listen on a Unix socket. The kernel does it before the request returns.
@@ -76,9 +95,16 @@ fn raise_loopback() -> io::Result<()> {
     const NLM_F_REQUEST: u16 = 1;
     const LOOPBACK: u32 = 1;
     const IFF_UP: u32 = 1;
-    // `nlmsghdr`: length, type, flags, number, sender. `ifinfomsg`: family and type, index, flags, and which of them change.
+    // `nlmsghdr`: length, type, flags, number, sender. `ifinfomsg`: family and type, index, flags,
+    // and which of them change.
     let rest = [0, 0, 0, LOOPBACK, IFF_UP, IFF_UP].map(u32::to_ne_bytes).concat();
-    let request = [&32_u32.to_ne_bytes()[..], &RTM_NEWLINK.to_ne_bytes(), &NLM_F_REQUEST.to_ne_bytes(), &rest].concat();
+    let request = [
+        &32_u32.to_ne_bytes()[..],
+        &RTM_NEWLINK.to_ne_bytes(),
+        &NLM_F_REQUEST.to_ne_bytes(),
+        &rest,
+    ]
+    .concat();
     let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     Ok(send(socket, &request, SendFlags::empty()).map(drop)?)
 }
@@ -91,15 +117,22 @@ fn check(launch: &Launch<'_>) -> Result<()> {
     whole(launch.program, "program")?;
     whole(launch.working_dir, "working_dir")?;
     let bad_key = launch.env.keys().find(|key| key.is_empty() || key.contains('='));
-    bad_key.map_or(Ok(()), |_| Err(Error::invalid("env", "the name of a variable is empty or contains an equals sign")))
+    bad_key.map_or(Ok(()), |_| {
+        Err(Error::invalid("env", "the name of a variable is empty or contains an equals sign"))
+    })
 }
 
 fn refused(program: &Path, dir: &Path, owner: Option<&Owner>, e: &io::Error) -> Error {
     let who = owner.map(|o| format!(" as {}", o.name)).unwrap_or_default();
     let hint = match e.kind() {
         io::ErrorKind::NotFound => "the program or the directory does not exist",
-        io::ErrorKind::PermissionDenied => "the user may not run the program or access the directory",
+        io::ErrorKind::PermissionDenied => {
+            "the user may not run the program or access the directory"
+        }
         _ => "the system refused it",
     };
-    Error::failed(ErrorCode::NotStarted, format!("could not start {}{who} in {}: {hint} ({e})", program.display(), dir.display()))
+    Error::failed(
+        ErrorCode::NotStarted,
+        format!("could not start {}{who} in {}: {hint} ({e})", program.display(), dir.display()),
+    )
 }

@@ -1,6 +1,7 @@
-//! Decides when a stopping database or a running tool is killed: when it makes no progress, never because it is slow. A shutdown
-//! checkpoint, or a tool that reads all data, can take very long on a slow disk. A database that is killed meanwhile needs crash recovery,
-//! and loses its unlogged data.
+//! Decides when a stopping database or a running tool is killed: when it makes no progress, never
+//! because it is slow. A shutdown checkpoint, or a tool that reads all data, can take very long on
+//! a slow disk. A database that is killed meanwhile needs crash recovery, and loses its unlogged
+//! data.
 
 use super::{doing::blocking, family::Family, held::Held, usage};
 use mainstay_drivers::runtime::{InstanceSpec, Signal};
@@ -11,8 +12,8 @@ use std::time::{Duration, Instant};
 /// A write to a working disk takes less than this.
 const ONE_WRITE: Duration = Duration::from_secs(15 * 60);
 
-/// The polite half of a stop: the signal goes to the main process alone, which knows the order in which its
-/// children end. Returns when it has ended, or has done nothing for the spec's grace.
+/// The polite half of a stop: the signal goes to the main process alone, which knows the order in
+/// which its children end. Returns when it has ended, or has done nothing for the spec's grace.
 pub(crate) async fn ask_to_end(held: &Held, family: &Family, spec: &InstanceSpec) -> Result<()> {
     held.signal(match spec.stop_signal {
         Signal::Term => Sig::TERM,
@@ -37,7 +38,10 @@ async fn keep_thawed(family: &Family, main: i32) -> Result<()> {
         if super::procs::look(main).is_some_and(|stat| stat.state == 'T') {
             let family = family.clone();
             let members = blocking(move || Ok(family.near())).await?;
-            members.iter().filter_map(|stat| Pid::from_raw(stat.pid)).for_each(|pid| _ = kill_process(pid, Sig::CONT));
+            members
+                .iter()
+                .filter_map(|stat| Pid::from_raw(stat.pid))
+                .for_each(|pid| _ = kill_process(pid, Sig::CONT));
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -46,8 +50,8 @@ async fn keep_thawed(family: &Family, main: i32) -> Result<()> {
 /// What counts as work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// The bytes it reads from and writes to a disk. A process that ignores a request to stop may still be busy with
-    /// that.
+    /// The bytes it reads from and writes to a disk. A process that ignores a request to stop may
+    /// still be busy with that.
     Disk,
     /// Processor time as well, for tools that read what the system has in memory.
     Any,
@@ -94,7 +98,8 @@ impl Stillness {
         if moved || !look.waits_for_disk {
             self.waiting = None;
         }
-        let patient = look.waits_for_disk && now.duration_since(*self.waiting.get_or_insert(now)) < ONE_WRITE;
+        let patient =
+            look.waits_for_disk && now.duration_since(*self.waiting.get_or_insert(now)) < ONE_WRITE;
         if moved || patient {
             self.since = now;
         }
@@ -111,9 +116,23 @@ mod tests {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut stillness = Stillness::new(start);
-        let mut lasts = |done, waits_for_disk, seconds| stillness.lasts(Moves { done, waits_for_disk }, at(seconds)).as_secs();
-        assert_eq!([lasts(5, false, 10), lasts(6, false, 50), lasts(6, false, 80)], [10, 0, 30], "it writes, then it does not");
-        assert_eq!([lasts(6, true, 100), lasts(6, true, 900), lasts(6, false, 930)], [0, 0, 30], "a long flush");
-        assert_eq!([lasts(6, true, 1000), lasts(6, true, 1899), lasts(6, true, 1960)], [0, 0, 61], "a disk that does not answer");
+        let mut lasts = |done, waits_for_disk, seconds| {
+            stillness.lasts(Moves { done, waits_for_disk }, at(seconds)).as_secs()
+        };
+        assert_eq!(
+            [lasts(5, false, 10), lasts(6, false, 50), lasts(6, false, 80)],
+            [10, 0, 30],
+            "it writes, then it does not"
+        );
+        assert_eq!(
+            [lasts(6, true, 100), lasts(6, true, 900), lasts(6, false, 930)],
+            [0, 0, 30],
+            "a long flush"
+        );
+        assert_eq!(
+            [lasts(6, true, 1000), lasts(6, true, 1899), lasts(6, true, 1960)],
+            [0, 0, 61],
+            "a disk that does not answer"
+        );
     }
 }

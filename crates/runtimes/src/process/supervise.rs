@@ -1,4 +1,5 @@
-//! Handles an instance's unexpected exit: records the crash, and restarts the instance with backoff or gives up.
+//! Handles an instance's unexpected exit: records the crash, and restarts the instance with backoff
+//! or gives up.
 
 use super::{
     Options,
@@ -27,12 +28,13 @@ fn judge(allowed: u32, restarted: u32, ran: Duration, options: &Options) -> Verd
     if restarted >= allowed {
         return Verdict::GiveUp;
     }
-    let after = options.first_backoff.saturating_mul(1 << restarted.min(16)).min(options.longest_backoff);
+    let after =
+        options.first_backoff.saturating_mul(1 << restarted.min(16)).min(options.longest_backoff);
     Verdict::StartAgain { attempt: restarted + 1, after }
 }
 
-/// Watches a process until it ends. The reference to the runtime is weak: after the runtime was dropped, the processes
-/// continue alone.
+/// Watches a process until it ends. The reference to the runtime is weak: after the runtime was
+/// dropped, the processes continue alone.
 pub(crate) async fn watch(core: Weak<Core>, slot: Arc<Slot>, held: Arc<Held>) {
     held.over().await;
     held.reap();
@@ -48,11 +50,15 @@ async fn note_under_turn(core: &Weak<Core>, slot: &Slot, held: &Arc<Held>) -> Op
     core.upgrade()?.note_end(slot, held).await
 }
 
-/// The exit status of an adopted process is unknown, but its group has counted a kill for lack of memory.
+/// The exit status of an adopted process is unknown, but its group has counted a kill for lack of
+/// memory.
 async fn describe(exit: Exit, slot: &Slot) -> String {
     let may_be_killed = matches!(exit, Exit::Signal { number: 9, .. } | Exit::Unseen);
     let kill = if may_be_killed { slot.limiter.recent_kill().await } else { None };
-    kill.map_or_else(|| exit.to_string(), |kill| format!("was killed by the kernel because {}", kill.cause()))
+    kill.map_or_else(
+        || exit.to_string(),
+        |kill| format!("was killed by the kernel because {}", kill.cause()),
+    )
 }
 
 impl Core {
@@ -83,7 +89,11 @@ impl Core {
         }
         slot.know(record.clone());
         if record.phase != Phase::Stopped {
-            let _ = self.events.send(InstanceEvent::Exited { id: slot.id.clone(), detail, will_restart: after.is_some() });
+            let _ = self.events.send(InstanceEvent::Exited {
+                id: slot.id.clone(),
+                detail,
+                will_restart: after.is_some(),
+            });
         }
         self.save_if_possible(&record).await;
         after
@@ -97,7 +107,9 @@ impl Core {
             None => None,
         };
         let _turn = slot.turn().await;
-        let waits = |r: &Record| matches!(r.phase, Phase::Restarting { .. }) && r.main.as_ref() == Some(&ended.main);
+        let waits = |r: &Record| {
+            matches!(r.phase, Phase::Restarting { .. }) && r.main.as_ref() == Some(&ended.main)
+        };
         let Some(record) = slot.record().filter(waits) else { return };
         if let Some(objection) = objection {
             return self.give_up(slot, record, objection).await;
@@ -113,7 +125,11 @@ impl Core {
     async fn give_up(&self, slot: &Slot, mut record: Record, detail: String) {
         record.phase = Phase::Crashed { detail: detail.clone() };
         slot.know(record.clone());
-        let _ = self.events.send(InstanceEvent::Exited { id: slot.id.clone(), detail, will_restart: false });
+        let _ = self.events.send(InstanceEvent::Exited {
+            id: slot.id.clone(),
+            detail,
+            will_restart: false,
+        });
         self.save_if_possible(&record).await;
     }
 }
@@ -138,6 +154,8 @@ mod tests {
         assert_eq!(judge(0, 0, soon, &options), Verdict::GiveUp);
         let again = judge(3, 3, options.steady_after, &options);
         assert_eq!(again, Verdict::StartAgain { attempt: 1, after: options.first_backoff });
-        assert!(matches!(judge(u32::MAX, 1000, soon, &options), Verdict::StartAgain { after, .. } if after == options.longest_backoff));
+        assert!(
+            matches!(judge(u32::MAX, 1000, soon, &options), Verdict::StartAgain { after, .. } if after == options.longest_backoff)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! A test's directory and processes, cleaned up even if the test fails. Only pids from the records, or registered by the test, are killed.
+//! A test's directory and processes, cleaned up even if the test fails. Only pids from the records,
+//! or registered by the test, are killed.
 
 #![allow(dead_code, reason = "each test binary uses a part of it")]
 
@@ -20,7 +21,8 @@ impl Place {
     pub fn new() -> Self {
         let place = Place { dir: tempfile::tempdir().expect("a directory"), pids: vec![] };
         // Engines of other users must get through to what is theirs in it.
-        std::fs::set_permissions(place.path(), std::os::unix::fs::PermissionsExt::from_mode(0o711)).expect("mode");
+        std::fs::set_permissions(place.path(), std::os::unix::fs::PermissionsExt::from_mode(0o711))
+            .expect("mode");
         place
     }
     pub fn path(&self) -> &Path {
@@ -70,10 +72,14 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         let records = std::fs::read_dir(self.state()).into_iter().flatten().flatten();
-        for record in records.filter_map(|e| serde_json::from_slice::<serde_json::Value>(&std::fs::read(e.path()).ok()?).ok()) {
+        for record in records.filter_map(|e| {
+            serde_json::from_slice::<serde_json::Value>(&std::fs::read(e.path()).ok()?).ok()
+        }) {
             let pid = record["main"]["pid"].as_i64();
             let ticks = record["main"]["start_ticks"].as_u64();
-            if let Some(pid) = pid.filter(|pid| ticks.is_some() && start_ticks(*pid as i32) == ticks) {
+            if let Some(pid) =
+                pid.filter(|pid| ticks.is_some() && start_ticks(*pid as i32) == ticks)
+            {
                 kill_process_group(Pid::from_raw(pid as i32).expect("pid"), Sig::KILL).ok();
             }
         }
@@ -113,20 +119,25 @@ pub fn lives(pid: i32) -> bool {
     !has_ended(pid) && !is_exiting(pid)
 }
 
-/// Whether the process has finished exiting. Until then, a runtime that is opened takes it for running.
+/// Whether the process has finished exiting. Until then, a runtime that is opened takes it for
+/// running.
 pub fn has_ended(pid: i32) -> bool {
     matches!(saw(state(pid)), None | Some('Z' | 'X'))
 }
 
-/// The kernel's flag `PF_EXITING`: the process runs none of its own code any more, and its environment may be gone.
+/// The kernel's flag `PF_EXITING`: the process runs none of its own code any more, and its
+/// environment may be gone.
 fn is_exiting(pid: i32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let flags = stat.rsplit_once(") ").and_then(|(_, fields)| fields.split(' ').nth(6)?.parse::<u32>().ok());
+    let flags = stat
+        .rsplit_once(") ")
+        .and_then(|(_, fields)| fields.split(' ').nth(6)?.parse::<u32>().ok());
     flags.is_none_or(|flags| flags & 4 != 0)
 }
 
 pub fn children(pid: i32) -> Vec<i32> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
+    let text =
+        std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap_or_default();
     saw(text.split_whitespace().filter_map(|p| p.parse().ok()).collect())
 }
 

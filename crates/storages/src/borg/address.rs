@@ -1,7 +1,8 @@
-//! Parses the address of a Borg storage, and validates the user input that becomes part of a command's arguments.
+//! Parses the address of a Borg storage, and validates the user input that becomes part of a
+//! command's arguments.
 //!
-//! Borg expands `{...}` in repository names and reads `::` as the start of an archive name; ssh reads a leading dash as an option. An
-//! address may contain none of these.
+//! Borg expands `{...}` in repository names and reads `::` as the start of an archive name; ssh
+//! reads a leading dash as an option. An address may contain none of these.
 
 use crate::place::sftp;
 use mainstay_drivers::storage::BorgPlace;
@@ -14,14 +15,19 @@ pub enum Address {
 }
 
 fn refused(why: &str) -> Error {
-    Error::invalid("repository", format!("{why}; use ssh://user@host[:port]/path or an absolute directory"))
+    Error::invalid(
+        "repository",
+        format!("{why}; use ssh://user@host[:port]/path or an absolute directory"),
+    )
 }
 
 impl Address {
     pub fn parse(place: &BorgPlace) -> Result<Address> {
         let text = place.repository.trim_end_matches('/');
         if text.contains(['{', '}']) || text.chars().any(char::is_control) {
-            return Err(refused("the address of a repository cannot contain braces or control characters"));
+            return Err(refused(
+                "the address of a repository cannot contain braces or control characters",
+            ));
         }
         match text.strip_prefix("ssh://") {
             Some(rest) => Self::ssh(rest, place.host_key.as_deref()),
@@ -31,9 +37,11 @@ impl Address {
     }
 
     fn ssh(rest: &str, host_key: Option<&str>) -> Result<Address> {
-        let (authority, path) = rest.split_once('/').ok_or_else(|| refused("the address has no path"))?;
+        let (authority, path) =
+            rest.split_once('/').ok_or_else(|| refused("the address has no path"))?;
         let path = plain_path(&format!("/{path}"))?;
-        let (user, at) = authority.rsplit_once('@').ok_or_else(|| refused("the address has no user"))?;
+        let (user, at) =
+            authority.rsplit_once('@').ok_or_else(|| refused("the address has no user"))?;
         let (host, port) = host::with_port("repository", at)?;
         let port = port.unwrap_or(22);
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
@@ -106,7 +114,9 @@ fn plain_key(key: Option<&str>) -> Result<String> {
     let one_line = key.is_some_and(|k| k.trim().lines().count() == 1);
     match words[..] {
         [fingerprint] if sftp::is_fingerprint(fingerprint) => Ok(fingerprint.to_owned()),
-        [kind, data, ..] if one_line && !kind.starts_with(['#', '@', '|']) => Ok(format!("{kind} {data}")),
+        [kind, data, ..] if one_line && !kind.starts_with(['#', '@', '|']) => {
+            Ok(format!("{kind} {data}"))
+        }
         _ => Err(say()),
     }
 }
@@ -116,7 +126,10 @@ mod tests {
     use super::*;
 
     fn parse(repository: &str) -> Result<Address> {
-        Address::parse(&BorgPlace { repository: repository.into(), host_key: Some("ssh-ed25519 AAAA me@there".into()) })
+        Address::parse(&BorgPlace {
+            repository: repository.into(),
+            host_key: Some("ssh-ed25519 AAAA me@there".into()),
+        })
     }
 
     #[test]
@@ -142,15 +155,31 @@ mod tests {
         }
         assert_eq!(parse("/srv/borg/").unwrap().url("p/c"), "/srv/borg/p/c");
         assert_eq!(parse("ssh://u@h/srv").unwrap().url("p/c"), "ssh://u@h:22/srv/p/c");
-        assert_eq!(parse("ssh://u@h:2222/srv").unwrap().known_host("ssh-ed25519 AAAA").unwrap(), "[h]:2222 ssh-ed25519 AAAA\n");
+        assert_eq!(
+            parse("ssh://u@h:2222/srv").unwrap().known_host("ssh-ed25519 AAAA").unwrap(),
+            "[h]:2222 ssh-ed25519 AAAA\n"
+        );
         assert_eq!(parse("ssh://u@[::1]:23/srv").unwrap().url("c"), "ssh://u@[::1]:23/srv/c");
     }
 
     #[test]
     fn without_the_hosts_key_nobody_is_believed() {
-        let place = |host_key: Option<&str>| BorgPlace { repository: "ssh://u@h/srv".into(), host_key: host_key.map(String::from) };
-        for bad in [None, Some(""), Some("AAAA"), Some("ssh-ed25519 A\n* ssh-rsa B"), Some("@cert-authority * ssh-rsa B")] {
-            assert_eq!(Address::parse(&place(bad)).err().unwrap().field.as_deref(), Some("host_key"), "{bad:?}");
+        let place = |host_key: Option<&str>| BorgPlace {
+            repository: "ssh://u@h/srv".into(),
+            host_key: host_key.map(String::from),
+        };
+        for bad in [
+            None,
+            Some(""),
+            Some("AAAA"),
+            Some("ssh-ed25519 A\n* ssh-rsa B"),
+            Some("@cert-authority * ssh-rsa B"),
+        ] {
+            assert_eq!(
+                Address::parse(&place(bad)).err().unwrap().field.as_deref(),
+                Some("host_key"),
+                "{bad:?}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Lists and names a repository's archives. A backup is an archive named after the backup's id, with the label as its comment.
+//! Lists and names a repository's archives. A backup is an archive named after the backup's id,
+//! with the label as its comment.
 
 use super::{child::QUICK, repo::Repo};
 use mainstay_drivers::{
@@ -82,14 +83,18 @@ pub fn published(all: &[Archive]) -> Result<Vec<Snapshot>> {
         let label: SnapshotLabel = serde_json::from_str(&archive.comment)
             .ok()
             .filter(|label: &SnapshotLabel| label.backup == backup)
-            .ok_or_else(|| Error::integrity(format!("the comment of archive {} was changed", archive.name)))?;
+            .ok_or_else(|| {
+                Error::integrity(format!("the comment of archive {} was changed", archive.name))
+            })?;
         list.push(Snapshot { id: archive.name.clone(), label, time: archive.time()? });
     }
     Ok(oldest_first(list))
 }
 
 pub fn oldest_first(mut list: Vec<Snapshot>) -> Vec<Snapshot> {
-    list.sort_by(|a, b| (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup)));
+    list.sort_by(|a, b| {
+        (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup))
+    });
     list
 }
 

@@ -1,7 +1,8 @@
-//! The health check of a Borg storage. It does what backups do: a small unencrypted repository is created, written, read and deleted.
+//! The health check of a Borg storage. It does what backups do: a small unencrypted repository is
+//! created, written, read and deleted.
 //!
-//! If the server refuses the deletion, the storage is append-only. It passes the check, but its old backups must be deleted by hand. The
-//! next check then reuses the test repository.
+//! If the server refuses the deletion, the storage is append-only. It passes the check, but its old
+//! backups must be deleted by hand. The next check then reuses the test repository.
 
 use super::{address::Address, child::Borg, index::Index, plain::Plain, trouble};
 use crate::{
@@ -16,7 +17,12 @@ const PROBE: &str = "mainstay-probe";
 
 struct Probe(Plain);
 
-pub async fn check(borg: &Arc<Borg>, pool: &Pool, spec: &StorageSpec, place: &BorgPlace) -> Result<StorageReport> {
+pub async fn check(
+    borg: &Arc<Borg>,
+    pool: &Pool,
+    spec: &StorageSpec,
+    place: &BorgPlace,
+) -> Result<StorageReport> {
     let mut report = StorageReport { rows: Vec::new(), free_bytes: None, total_bytes: None };
     let address = match Address::parse(place) {
         Ok(address) => Arc::new(address),
@@ -33,7 +39,8 @@ pub async fn check(borg: &Arc<Borg>, pool: &Pool, spec: &StorageSpec, place: &Bo
         return Ok(report);
     }
     let url = address.url(PROBE);
-    let plain = Plain { borg: borg.clone(), pool: pool.clone(), url, address, login: spec.secret.clone() };
+    let plain =
+        Plain { borg: borg.clone(), pool: pool.clone(), url, address, login: spec.secret.clone() };
     let index = Index::of(&plain);
     report.rows.extend(Probe(plain).rows(&spec.name).await);
     if let Some(index) = index
@@ -64,14 +71,24 @@ impl Probe {
                 ErrorCode::HostKeyMismatch | ErrorCode::HostKeyChanged => {
                     Some(directory::wrong_setting_row("host_key", storage, "--host-key KEY"))
                 }
-                ErrorCode::LoginRefused => Some(directory::wrong_setting_row("ssh_key", storage, "--ssh-key-file FILE")),
+                ErrorCode::LoginRefused => {
+                    Some(directory::wrong_setting_row("ssh_key", storage, "--ssh-key-file FILE"))
+                }
                 _ => None,
             });
             return rows;
         }
-        rows.push(Check::new("reachable", true, format!("repositories can be created at {}", self.0.url)));
+        rows.push(Check::new(
+            "reachable",
+            true,
+            format!("repositories can be created at {}", self.0.url),
+        ));
         match self.exercise().await {
-            Ok(()) => rows.push(Check::new("writable", true, "a test archive was written, read back and compared")),
+            Ok(()) => rows.push(Check::new(
+                "writable",
+                true,
+                "a test archive was written, read back and compared",
+            )),
             Err(e) => rows.push(Check::new("writable", false, e.message)),
         }
         rows.push(self.lets_go().await);
@@ -81,12 +98,15 @@ impl Probe {
     async fn version(&self) -> Result<String> {
         let room = self.0.borg.room(&self.0.pool, &self.0.address, self.0.login.clone()).await?;
         let version = self.0.borg.version(room).await?;
-        let mut numbers = version.trim_start_matches("borg ").split('.').map(|n| n.parse::<u32>().unwrap_or(0));
+        let mut numbers =
+            version.trim_start_matches("borg ").split('.').map(|n| n.parse::<u32>().unwrap_or(0));
         match (numbers.next(), numbers.next()) {
             (Some(1), Some(minor)) if minor >= 2 => Ok(version),
             _ => Err(Error::failed(
                 ErrorCode::BorgVersion,
-                format!("this host has \"{version}\", but Borg 1.2 or a later 1.x is required; run: apt-get install borgbackup"),
+                format!(
+                    "this host has \"{version}\", but Borg 1.2 or a later 1.x is required; run: apt-get install borgbackup"
+                ),
             )),
         }
     }
@@ -94,18 +114,25 @@ impl Probe {
     async fn exercise(&self) -> Result<()> {
         let content = format!("probe {:032x}", rand::random::<u128>());
         let archive = format!("{}::{:016x}", self.0.url, rand::random::<u64>());
-        self.0.run(&["create", "--stdin-name=probe"], &[archive.clone(), "-".into()], &content).await?;
+        self.0
+            .run(&["create", "--stdin-name=probe"], &[archive.clone(), "-".into()], &content)
+            .await?;
         let out = self.0.run(&["extract", "--stdout"], &[archive], "").await?;
         match out.stdout == content.as_bytes() {
             true => Ok(()),
-            false => Err(Error::integrity(format!("{} returned different data than was written; check its disk", self.0.url))),
+            false => Err(Error::integrity(format!(
+                "{} returned different data than was written; check its disk",
+                self.0.url
+            ))),
         }
     }
 
     async fn lets_go(&self) -> Check {
         match self.0.run(&["delete"], std::slice::from_ref(&self.0.url), "").await {
             Ok(_) => Check::new("deletion", true, "the test archive was deleted"),
-            Err(e) if e.kind == Kind::NotFound => Check::new("deletion", true, "the test archive was already deleted"),
+            Err(e) if e.kind == Kind::NotFound => {
+                Check::new("deletion", true, "the test archive was already deleted")
+            }
             Err(e) if trouble::is_append_only(&e) => Check::new(
                 "deletion",
                 true,

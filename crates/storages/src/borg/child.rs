@@ -21,7 +21,8 @@ use std::{
 
 /// Includes waiting for another's lock.
 pub const QUICK: Duration = Duration::from_secs(30 * 60);
-/// Moving data ends by itself or is cancelled; this only keeps a forgotten run from lasting for ever.
+/// Moving data ends by itself or is cancelled; this only keeps a forgotten run from lasting for
+/// ever.
 pub const LONG: Duration = Duration::from_secs(7 * 24 * 3600);
 /// How long Borg waits for a lock another process holds. It breaks a lock by itself only when its
 /// owner was on this very host and is gone; after that it sleeps a tenth of this before it goes on.
@@ -31,8 +32,8 @@ pub const LOCK_PATIENCE: Duration = Duration::from_secs(300);
 
 const PLACES: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/bin"];
 
-/// Only the one key, only the one host, and nobody to ask. Borg takes them as one line of words, and
-/// runs below the room that holds both files.
+/// Only the one key, only the one host, and nobody to ask. Borg takes them as one line of words,
+/// and runs below the room that holds both files.
 const SSH: [&str; 20] = [
     "-F",
     "none",
@@ -80,7 +81,8 @@ pub struct Borg {
 }
 
 impl Borg {
-    /// `base` is a directory of its own for Borg's caches and for pipes; one process at a time uses it.
+    /// `base` is a directory of its own for Borg's caches and for pipes; one process at a time uses
+    /// it.
     pub fn new(runtime: Arc<dyn Runtime>, base: PathBuf) -> Self {
         Borg {
             runtime,
@@ -107,8 +109,7 @@ impl Borg {
     }
 
     fn program(&self) -> Result<&Path> {
-        let say =
-            "Borg is not installed on this host; run: apt-get install borgbackup (version 1.2 or a later 1.x), then restart the agent";
+        let say = "Borg is not installed on this host; run: apt-get install borgbackup (version 1.2 or a later 1.x), then restart the agent";
         self.program.as_deref().ok_or_else(|| Error::unavailable(ErrorCode::BorgMissing, say))
     }
 
@@ -120,7 +121,9 @@ impl Borg {
         }
         let runs = self.runs();
         match fs::remove_dir_all(&runs) {
-            Err(e) if e.kind() != std::io::ErrorKind::NotFound => return Err(io_trouble("removing", &runs, &e)),
+            Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+                return Err(io_trouble("removing", &runs, &e));
+            }
             _ => {}
         }
         private_dir(&runs)?;
@@ -145,11 +148,20 @@ impl Borg {
         self.base.join("runs")
     }
 
-    pub async fn room(&self, pool: &Pool, address: &Arc<Address>, login: Option<Secret>) -> Result<Arc<Room>> {
+    pub async fn room(
+        &self,
+        pool: &Pool,
+        address: &Arc<Address>,
+        login: Option<Secret>,
+    ) -> Result<Arc<Room>> {
         self.program()?;
         self.host_id()?;
-        let (runs, address, host_key) = (self.runs(), address.clone(), self.host_key(address).await?);
-        pool.run(Lane::Ask, move |_| Ok(Arc::new(Room::open(&runs, &address, &host_key, login.as_ref())?))).await
+        let (runs, address, host_key) =
+            (self.runs(), address.clone(), self.host_key(address).await?);
+        pool.run(Lane::Ask, move |_| {
+            Ok(Arc::new(Room::open(&runs, &address, &host_key, login.as_ref())?))
+        })
+        .await
     }
 
     /// ssh wants the whole key; where only its fingerprint is known the host is asked for it, once.
@@ -162,7 +174,8 @@ impl Borg {
         if let Some(known) = self.host_keys.lock().get(&of) {
             return Ok(known.clone());
         }
-        let key = sftp::pinned(None, host, port, pin).await?.to_openssh().map_err(Error::internal)?;
+        let key =
+            sftp::pinned(None, host, port, pin).await?.to_openssh().map_err(Error::internal)?;
         self.host_keys.lock().insert(of, key.clone());
         Ok(key)
     }
@@ -192,8 +205,8 @@ impl Borg {
         Ok(env)
     }
 
-    /// When the program was installed. It tests itself at each start, which takes a third of a short run: once after that
-    /// is enough, as its manual has it for those who run it often.
+    /// When the program was installed. It tests itself at each start, which takes a third of a
+    /// short run: once after that is enough, as its manual has it for those who run it often.
     fn installed(&self) -> Option<SystemTime> {
         self.program.as_deref()?.metadata().ok()?.modified().ok()
     }
@@ -244,10 +257,17 @@ impl Borg {
 
     /// Borg tells that a connection was closed, and only with luck why: ssh itself does.
     async fn why_closed(&self, room: &Room) -> Result<String> {
-        let (Some(login), Some(program)) = (&room.login, find("ssh")) else { return Ok(String::new()) };
+        let (Some(login), Some(program)) = (&room.login, find("ssh")) else {
+            return Ok(String::new());
+        };
         let exec = Exec {
             program,
-            args: SSH.iter().map(|&word| word.to_owned()).chain(login.iter().cloned()).chain(["borg".into(), "--version".into()]).collect(),
+            args: SSH
+                .iter()
+                .map(|&word| word.to_owned())
+                .chain(login.iter().cloned())
+                .chain(["borg".into(), "--version".into()])
+                .collect(),
             env: self.env(true)?,
             working_dir: room.tree(),
             user: None,

@@ -1,4 +1,5 @@
-//! Claims on a Borg server. It stores no plain files, so each claim is an empty archive in a repository without encryption.
+//! Claims on a Borg server. It stores no plain files, so each claim is an empty archive in a
+//! repository without encryption.
 
 use super::{Repositories, address::Address, plain::Plain};
 use crate::claim_files::DIRECTORY;
@@ -10,12 +11,19 @@ impl Repositories {
     fn claims(&self, spec: &StorageSpec, place: &BorgPlace) -> Result<Plain> {
         let address = Address::parse(place)?;
         let url = address.url(DIRECTORY);
-        Ok(Plain { borg: self.borg.clone(), pool: self.pool.clone(), address: Arc::new(address), login: spec.secret.clone(), url })
+        Ok(Plain {
+            borg: self.borg.clone(),
+            pool: self.pool.clone(),
+            address: Arc::new(address),
+            login: spec.secret.clone(),
+            url,
+        })
     }
 
     pub async fn list_claims(&self, spec: &StorageSpec, place: &BorgPlace) -> Result<Vec<String>> {
         match self.claims(spec, place)?.archives().await {
-            // If the server does not allow this path, a recovered Mainstay cannot have written there either.
+            // If the server does not allow this path, a recovered Mainstay cannot have written
+            // there either.
             Err(e) if e.kind == Kind::NotFound || e.code == ErrorCode::Forbidden => Ok(vec![]),
             archives => Ok(archives?.into_iter().map(|archive| archive.name).collect()),
         }
@@ -24,6 +32,9 @@ impl Repositories {
     pub async fn add_claim(&self, spec: &StorageSpec, place: &BorgPlace, name: &str) -> Result<()> {
         let claims = self.claims(spec, place)?;
         claims.make().await?;
-        claims.run(&["create", "--files-cache=disabled"], &[claims.archive(name), ".".into()], "").await.map(drop)
+        claims
+            .run(&["create", "--files-cache=disabled"], &[claims.archive(name), ".".into()], "")
+            .await
+            .map(drop)
     }
 }

@@ -1,9 +1,10 @@
 //! Keeps repositories usable on a full disk.
 //!
-//! Borg needs to write in order to read (a lock) and to delete (a log entry, an index, and free space for a whole segment of half a
-//! gigabyte). So on a full disk it reads without a lock, as no other process can write there. Each local repository also has a reserve
-//! file. A deletion that runs out of space frees it, and uses small segments meanwhile. On a remote host, its administrator must free
-//! space.
+//! Borg needs to write in order to read (a lock) and to delete (a log entry, an index, and free
+//! space for a whole segment of half a gigabyte). So on a full disk it reads without a lock, as no
+//! other process can write there. Each local repository also has a reserve file. A deletion that
+//! runs out of space frees it, and uses small segments meanwhile. On a remote host, its
+//! administrator must free space.
 
 use super::{address::Address, child::LONG, repo::Repo};
 use crate::{
@@ -34,7 +35,11 @@ impl Repo {
     /// Runs what gives space back, on a full disk too.
     pub async fn make_room(&self, head: &[&str], tail: &[String]) -> Result<ExecOutput> {
         let done = self.run(head, tail, LONG).await;
-        let Some(at) = self.here().filter(|_| done.as_ref().is_err_and(|e| e.kind == Kind::NoSpace)) else { return done };
+        let Some(at) =
+            self.here().filter(|_| done.as_ref().is_err_and(|e| e.kind == Kind::NoSpace))
+        else {
+            return done;
+        };
         if let Err(e) = fs::remove_file(at.join(NAME)) {
             tracing::info!("no space could be reserved in {}: {e}", at.display());
         }
@@ -56,7 +61,8 @@ impl Repo {
             }
             let mut content = vec![0; RESERVE];
             rand::rng().fill_bytes(&mut content);
-            let written = File::create(&path).and_then(|mut file| file.write_all(&content).and_then(|()| file.sync_all()));
+            let written = File::create(&path)
+                .and_then(|mut file| file.write_all(&content).and_then(|()| file.sync_all()));
             written.map_err(|e| trouble("writing", &path, e))
         };
         if let Err(e) = self.pool.run(Lane::Ask, write).await {
@@ -70,12 +76,22 @@ fn segments_of(repository: &Path, size: &str) -> Result<String> {
     let path = repository.join("config");
     let new = repository.join("config.new");
     let text = fs::read_to_string(&path).map_err(|e| trouble("reading", &path, e))?;
-    let value = |line: &str| line.split_once('=').filter(|(name, _)| name.trim() == SEGMENT).map(|(_, value)| value.trim().to_owned());
+    let value = |line: &str| {
+        line.split_once('=')
+            .filter(|(name, _)| name.trim() == SEGMENT)
+            .map(|(_, value)| value.trim().to_owned())
+    };
     let Some(before) = text.lines().find_map(value) else { return Ok(size.to_owned()) };
-    let lines = text.lines().map(|line| if value(line).is_some() { format!("{SEGMENT} = {size}\n") } else { format!("{line}\n") });
+    let lines = text.lines().map(|line| {
+        if value(line).is_some() { format!("{SEGMENT} = {size}\n") } else { format!("{line}\n") }
+    });
     let changed: String = lines.collect();
     let mode = fs::metadata(&path).map(|meta| meta.permissions());
-    let write = || fs::write(&new, changed).and_then(|()| fs::set_permissions(&new, mode?)).and_then(|()| fs::rename(&new, &path));
+    let write = || {
+        fs::write(&new, changed)
+            .and_then(|()| fs::set_permissions(&new, mode?))
+            .and_then(|()| fs::rename(&new, &path))
+    };
     write().map_err(|e| trouble("writing", &path, e))?;
     Ok(before)
 }
@@ -91,7 +107,11 @@ mod tests {
         let text = "[repository]\nversion = 1\nmax_segment_size = 524288000\nkey = a\n\tb\n\n";
         fs::write(&path, text).unwrap();
         assert_eq!(segments_of(dir.path(), SMALL).unwrap(), "524288000");
-        assert!(fs::read_to_string(&path).unwrap().contains("\nmax_segment_size = 1048576\nkey = a\n\tb\n"));
+        assert!(
+            fs::read_to_string(&path)
+                .unwrap()
+                .contains("\nmax_segment_size = 1048576\nkey = a\n\tb\n")
+        );
         segments_of(dir.path(), "524288000").unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), text);
     }

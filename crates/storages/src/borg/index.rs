@@ -1,6 +1,7 @@
-//! The list of repositories on a Borg server. `borg serve` cannot list them, and disaster recovery has only the storage's address and a
-//! key. So a small unencrypted repository next to them holds an empty archive for each, named `<project>.<cluster>`. That reveals no more
-//! than their paths do. The list is not trusted: each repository in it must still be opened with a key.
+//! The list of repositories on a Borg server. `borg serve` cannot list them, and disaster recovery
+//! has only the storage's address and a key. So a small unencrypted repository next to them holds
+//! an empty archive for each, named `<project>.<cluster>`. That reveals no more than their paths
+//! do. The list is not trusted: each repository in it must still be opened with a key.
 
 use super::{address::Address, plain::Plain, trouble};
 use mainstay_drivers::storage::{Spot, directory_name, parse_directory};
@@ -15,12 +16,14 @@ impl Index {
     pub fn of(there: &Plain) -> Option<Index> {
         match *there.address {
             Address::Local(_) => None,
-            Address::Ssh { .. } => Some(Index(Plain { url: there.address.url(NAME), ..there.clone() })),
+            Address::Ssh { .. } => {
+                Some(Index(Plain { url: there.address.url(NAME), ..there.clone() }))
+            }
         }
     }
 
-    /// A place without one holds no repositories of ours, or only such that were not written to since
-    /// there are indexes.
+    /// A place without one holds no repositories of ours, or only such that were not written to
+    /// since there are indexes.
     pub async fn list(&self) -> Result<Vec<Spot>> {
         match self.0.archives().await {
             Ok(all) => Ok(all.iter().filter_map(|archive| parse(&archive.name)).collect()),
@@ -39,12 +42,21 @@ impl Index {
     /// Written down once; what is there already is done.
     pub async fn note(&self, at: &Spot) -> Result<()> {
         match self.0.archives().await {
-            Ok(all) if all.iter().any(|archive| parse(&archive.name).as_ref() == Some(at)) => return Ok(()),
+            Ok(all) if all.iter().any(|archive| parse(&archive.name).as_ref() == Some(at)) => {
+                return Ok(());
+            }
             Err(e) if e.kind == Kind::NotFound => self.0.make().await?,
             found => drop(found?),
         }
         // Of the empty directory it runs in: only the name matters.
-        self.0.run(&["create", "--files-cache=disabled"], &[self.0.archive(&name(at)), ".".into()], "").await.map(drop)
+        self.0
+            .run(
+                &["create", "--files-cache=disabled"],
+                &[self.0.archive(&name(at)), ".".into()],
+                "",
+            )
+            .await
+            .map(drop)
     }
 
     pub async fn forget(&self, at: &Spot) -> Result<()> {
@@ -56,10 +68,19 @@ impl Index {
 
     pub async fn row(&self) -> Check {
         match self.list().await {
-            Ok(all) => Check::new("index", true, format!("the list that disaster recovery needs has {}", count(all.len(), "repository"))),
-            Err(e) if e.code == ErrorCode::NotListable => {
-                Check::new("index", true, "the list of repositories is created with the first backup")
-            }
+            Ok(all) => Check::new(
+                "index",
+                true,
+                format!(
+                    "the list that disaster recovery needs has {}",
+                    count(all.len(), "repository")
+                ),
+            ),
+            Err(e) if e.code == ErrorCode::NotListable => Check::new(
+                "index",
+                true,
+                "the list of repositories is created with the first backup",
+            ),
             Err(e) => Check::new(
                 "index",
                 false,

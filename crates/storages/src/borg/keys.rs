@@ -1,8 +1,10 @@
-//! Additional keys of a repository. Borg allows one passphrase per repository, so each additional key gets a small repository next to it,
-//! `<repository>.key-<mark>`, which opens with that key and holds the passphrase. A recovery key and stock Borg are enough to restore.
+//! Additional keys of a repository. Borg allows one passphrase per repository, so each additional
+//! key gets a small repository next to it, `<repository>.key-<mark>`, which opens with that key and
+//! holds the passphrase. A recovery key and stock Borg are enough to restore.
 //!
-//! `borg serve` cannot list repositories, so the main repository records each key as an archive named `key-<mark>`. Removing a key deletes
-//! that archive and the small repository. Anyone who has read the passphrase still knows it, as with the master key of any repository.
+//! `borg serve` cannot list repositories, so the main repository records each key as an archive
+//! named `key-<mark>`. Removing a key deletes that archive and the small repository. Anyone who has
+//! read the passphrase still knows it, as with the master key of any repository.
 
 use super::{
     archives::Archive,
@@ -27,15 +29,24 @@ pub const FILE: &str = "passphrase";
 const EXPORT: &str = "key-export";
 
 impl Repo {
-    /// Tells keys apart without telling anything about them: they are random, and as long as hashes.
+    /// Tells keys apart without telling anything about them: they are random, and as long as
+    /// hashes.
     fn mark(&self, key: &Secret) -> String {
-        let hash = Sha256::new().chain_update("borg key\0").chain_update(self.cluster.as_str()).chain_update(key.reveal()).finalize();
+        let hash = Sha256::new()
+            .chain_update("borg key\0")
+            .chain_update(self.cluster.as_str())
+            .chain_update(key.reveal())
+            .finalize();
         format!("{MARK}{}", hex::encode(&hash[..10]))
     }
 
     /// The small repository that `key` opens.
     fn beside_for(&self, key: &Secret) -> Repo {
-        Repo { url: format!("{}.{}", self.url, self.mark(key)), passphrase: key.clone(), ..self.clone() }
+        Repo {
+            url: format!("{}.{}", self.url, self.mark(key)),
+            passphrase: key.clone(),
+            ..self.clone()
+        }
     }
 
     /// `<repository>::<archive>` of the passphrase for a person with `key`.
@@ -46,23 +57,38 @@ impl Repo {
     /// `NotFound` where the key opens nothing.
     async fn passphrase_by(&self, key: &Secret) -> Result<Secret> {
         let small = self.beside_for(key);
-        let out = small.run(&["extract", "--stdout"], &[small.archive(ARCHIVE), FILE.into()], QUICK).await?;
-        let text = String::from_utf8(out.stdout).map_err(|_| Error::integrity(format!("{} has no passphrase", small.url)))?;
+        let out = small
+            .run(&["extract", "--stdout"], &[small.archive(ARCHIVE), FILE.into()], QUICK)
+            .await?;
+        let text = String::from_utf8(out.stdout)
+            .map_err(|_| Error::integrity(format!("{} has no passphrase", small.url)))?;
         Ok(Secret::new(text.trim_end_matches('\n')))
     }
 
     /// The same repository, opened by a further key.
     pub async fn opened_by(&self, key: &Secret) -> Result<Repo> {
-        let none = || Error::forbidden(format!("the Borg repository at {} cannot be opened with this key", self.url)).with_code(WRONG_KEY);
-        let passphrase = self.passphrase_by(key).await.map_err(|e| if e.kind == Kind::NotFound { none() } else { e })?;
+        let none = || {
+            Error::forbidden(format!(
+                "the Borg repository at {} cannot be opened with this key",
+                self.url
+            ))
+            .with_code(WRONG_KEY)
+        };
+        let passphrase = self
+            .passphrase_by(key)
+            .await
+            .map_err(|e| if e.kind == Kind::NotFound { none() } else { e })?;
         Ok(Repo { passphrase, ..self.clone() })
     }
 
-    /// As Borg writes it down for people: sealed with the passphrase, and all there is to do without the
-    /// repository's own copy.
+    /// As Borg writes it down for people: sealed with the passphrase, and all there is to do
+    /// without the repository's own copy.
     pub async fn key_export(&self) -> Result<Secret> {
         let room = self.room().await?;
-        let args = ["key", "export"].map(String::from).into_iter().chain([self.url.clone(), format!("../{EXPORT}")]);
+        let args = ["key", "export"]
+            .map(String::from)
+            .into_iter()
+            .chain([self.url.clone(), format!("../{EXPORT}")]);
         let out = self.borg.exec(self.call(&room, args.collect(), QUICK)).await?;
         judge("key export", &self.url, &out)?;
         room.read(EXPORT).map(Secret::new)
@@ -77,7 +103,12 @@ impl Repo {
             }
             self.beside_for(key).hold(&self.passphrase).await?;
             // Of the empty directory it runs in: only the name matters.
-            self.run(&["create", "--files-cache=disabled"], &[self.archive(&mark), ".".into()], QUICK).await?;
+            self.run(
+                &["create", "--files-cache=disabled"],
+                &[self.archive(&mark), ".".into()],
+                QUICK,
+            )
+            .await?;
         }
         Ok(())
     }
@@ -114,13 +145,15 @@ impl Repo {
         let url = format!("{}.{mark}", self.url);
         match self.run(&["delete", "--force"], &[url], QUICK).await {
             Err(e) if e.kind == Kind::NotFound => Ok(()),
-            Err(e) if says_append_only(&e) => Err(upkeep::append_only(self, "keys cannot be removed")),
+            Err(e) if says_append_only(&e) => {
+                Err(upkeep::append_only(self, "keys cannot be removed"))
+            }
             done => done.map(drop),
         }
     }
 
-    /// Writes the passphrase into a small repository and reads it again: a recovery key that was never
-    /// tried is none.
+    /// Writes the passphrase into a small repository and reads it again: a recovery key that was
+    /// never tried is none.
     async fn hold(&self, passphrase: &Secret) -> Result<()> {
         match self.archives().await {
             Err(e) if e.kind == Kind::NotFound => self.create().await?,
@@ -142,10 +175,15 @@ impl Repo {
             out.write_all(format!("{}\n", content.reveal()).as_bytes()).map_err(broken)
         };
         self.beside(&room, args, (Lane::Ask, over), write).await?;
-        let out = self.run(&["extract", "--stdout"], &[self.archive(ARCHIVE), FILE.into()], QUICK).await?;
+        let out = self
+            .run(&["extract", "--stdout"], &[self.archive(ARCHIVE), FILE.into()], QUICK)
+            .await?;
         match out.stdout == format!("{}\n", passphrase.reveal()).as_bytes() {
             true => Ok(()),
-            false => Err(Error::integrity(format!("{} returned different data than was written; check its disk", self.url))),
+            false => Err(Error::integrity(format!(
+                "{} returned different data than was written; check its disk",
+                self.url
+            ))),
         }
     }
 }

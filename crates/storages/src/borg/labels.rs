@@ -1,5 +1,6 @@
-//! A cache of the labels of a repository's archives, one file for each. Borg needs a round trip for each label, during which no WAL
-//! can be stored. Whatever is missing here is read from the repository again, so errors only cost time.
+//! A cache of the labels of a repository's archives, one file for each. Borg needs a round trip for
+//! each label, during which no WAL can be stored. Whatever is missing here is read from the
+//! repository again, so errors only cost time.
 
 use super::room::private_dir;
 use mainstay_drivers::storage::Snapshot;
@@ -29,7 +30,9 @@ impl Labels {
         let names: HashSet<&String> = names.iter().collect();
         let mut known = HashMap::new();
         for file in fs::read_dir(&self.0).into_iter().flatten().flatten() {
-            let snapshot = fs::read(file.path()).ok().and_then(|json| serde_json::from_slice::<Snapshot>(&json).ok());
+            let snapshot = fs::read(file.path())
+                .ok()
+                .and_then(|json| serde_json::from_slice::<Snapshot>(&json).ok());
             match snapshot.filter(|snapshot| names.contains(&snapshot.id)) {
                 Some(snapshot) => drop(known.insert(snapshot.id.clone(), snapshot)),
                 None => drop(fs::remove_file(file.path())),

@@ -1,7 +1,9 @@
-//! The WAL archive has a repository of its own, `<repository>.log`, with the same passphrase. Borg allows one writer, and
-//! rewrites the index of the whole repository at each change: beside the backups, an upload would wait for them and grow with them.
+//! The WAL archive has a repository of its own, `<repository>.log`, with the same passphrase. Borg
+//! allows one writer, and rewrites the index of the whole repository at each change: beside the
+//! backups, an upload would wait for them and grow with them.
 //!
-//! Its archives are named `log-<id>`, so the id of a snapshot tells where it is. Earlier versions stored parts beside the backups.
+//! Its archives are named `log-<id>`, so the id of a snapshot tells where it is. Earlier versions
+//! stored parts beside the backups.
 
 use super::{
     archives::{self, LIST, PART, PENDING, all_of},
@@ -30,7 +32,8 @@ const OTHER_CHUNKS: Chunking = Chunking::Fixed(32 << 10);
 /// Each change adds two files to the repository, and only a compaction removes them.
 const DELETIONS_PER_COMPACTION: usize = 30;
 const DELETIONS_AT_ONCE: usize = 50;
-/// The traffic of a part up to this size is charged to the bandwidth afterwards, as most of its bytes are never sent.
+/// The traffic of a part up to this size is charged to the bandwidth afterwards, as most of its
+/// bytes are never sent.
 const UNPACED_BYTES: u64 = 128 << 20;
 
 pub struct Log {
@@ -53,7 +56,11 @@ impl Log {
         let url = format!("{}{SUFFIX}", backups.url);
         let site = backups.site.log.get_or_init(Arc::default).clone();
         let labels = Labels::new(backups.borg.labels(), &url);
-        Log { state: site.parts.clone(), labels, repo: Repo { url, site, is_log: true, chunking: CHUNKS, ..backups.clone() } }
+        Log {
+            state: site.parts.clone(),
+            labels,
+            repo: Repo { url, site, is_log: true, chunking: CHUNKS, ..backups.clone() },
+        }
     }
 
     fn url(&self) -> &[String] {
@@ -84,7 +91,9 @@ impl Log {
             Ok(names) => state.names = Some(names),
             Err(e) if is_refusal(&e) => {
                 if !std::mem::replace(&mut state.is_refused, true) {
-                    tracing::warn!("the WAL archive is stored with the backups and waits for them, until the server allows this path: {e}");
+                    tracing::warn!(
+                        "the WAL archive is stored with the backups and waits for them, until the server allows this path: {e}"
+                    );
                 }
                 return Ok(false);
             }
@@ -101,29 +110,42 @@ impl Log {
         Ok(true)
     }
 
-    pub async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+    pub async fn put(
+        &self,
+        label: &SnapshotLabel,
+        source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<Stored> {
         let mut state = self.state.lock().await;
         let mut names = self.take_names(&mut state).await?;
         let name = self.repo.name_of(&label.backup);
         if names.contains(&name) {
             return put::already(&self.repo, label).await;
         }
-        let unfinished: Vec<String> = names.extract_if(.., |name| name.starts_with(PENDING)).collect();
+        let unfinished: Vec<String> =
+            names.extract_if(.., |name| name.starts_with(PENDING)).collect();
         upkeep::drop_archives(&self.repo, &unfinished).await?;
         let is_paced = source.expected_bytes().is_none_or(|bytes| bytes > UNPACED_BYTES);
         let repo = if is_paced { self.repo.clone() } else { self.unpaced() };
-        let repo = Repo { chunking: if state.has_other_chunks { OTHER_CHUNKS } else { CHUNKS }, ..repo };
+        let repo =
+            Repo { chunking: if state.has_other_chunks { OTHER_CHUNKS } else { CHUNKS }, ..repo };
         let written = put::write(&repo, label, source, progress).await;
-        // Borg would refer to a damaged chunk again at every attempt, and the archive would never go on.
+        // Borg would refer to a damaged chunk again at every attempt, and the archive would never
+        // go on.
         state.has_other_chunks ^= written.as_ref().is_err_and(|e| e.kind == Kind::Integrity);
         let (stored, compressed_bytes) = written?;
-        self.labels.write(&Snapshot { id: name.clone(), label: label.clone(), time: stored.verified_at });
+        self.labels.write(&Snapshot {
+            id: name.clone(),
+            label: label.clone(),
+            time: stored.verified_at,
+        });
         names.push(name);
         state.names = Some(names);
         drop(state);
         if !is_paced {
             // On this host, what earlier uploads wrote is not counted again.
-            let read_back = if self.repo.address.is_far() { compressed_bytes } else { stored.added_bytes };
+            let read_back =
+                if self.repo.address.is_far() { compressed_bytes } else { stored.added_bytes };
             self.charge(stored.added_bytes + read_back, progress).await;
         }
         Ok(stored)
@@ -165,9 +187,13 @@ impl Log {
         let labels = self.labels.clone();
         let there = names.clone();
         let mut known = self.repo.pool.run(Lane::Ask, move |_| Ok(labels.retain(&there))).await?;
-        if let Some(first) = names.iter().position(|name| archives::is_part(name) && !known.contains_key(name)) {
+        if let Some(first) =
+            names.iter().position(|name| archives::is_part(name) && !known.contains_key(name))
+        {
             let newest = [format!("--last={}", names.len() - first), self.repo.url.clone()];
-            for snapshot in archives::published(&all_of(&self.repo.run(&LIST, &newest, QUICK).await?)?)? {
+            for snapshot in
+                archives::published(&all_of(&self.repo.run(&LIST, &newest, QUICK).await?)?)?
+            {
                 self.labels.write(&snapshot);
                 known.insert(snapshot.id.clone(), snapshot);
             }
@@ -175,8 +201,9 @@ impl Log {
         Ok(known.into_values().collect())
     }
 
-    /// Also in an append-only repository, where the data stays until somebody compacts it on the server. Otherwise every upload
-    /// would stay in the manifest, which Borg writes anew at each change.
+    /// Also in an append-only repository, where the data stays until somebody compacts it on the
+    /// server. Otherwise every upload would stay in the manifest, which Borg writes anew at each
+    /// change.
     pub async fn delete(&self, snapshots: &[String]) -> Result<()> {
         for some in snapshots.chunks(DELETIONS_AT_ONCE) {
             let mut state = self.state.lock().await;
@@ -192,7 +219,10 @@ impl Log {
             if state.deletions >= DELETIONS_PER_COMPACTION {
                 state.deletions = 0;
                 if let Err(e) = self.compact().await {
-                    tracing::warn!(inside = e.inside, "replaced parts of the WAL archive still take space: {e}");
+                    tracing::warn!(
+                        inside = e.inside,
+                        "replaced parts of the WAL archive still take space: {e}"
+                    );
                 }
             }
         }
@@ -211,8 +241,13 @@ impl Log {
 
     pub async fn usage(&self) -> Result<StorageUsage> {
         let usage = async {
-            let snapshots = self.read_names().await?.iter().filter(|name| name.starts_with(PART)).count() as u64;
-            Ok(StorageUsage { repository_bytes: upkeep::stored_bytes(&self.repo).await?, snapshots })
+            let snapshots =
+                self.read_names().await?.iter().filter(|name| name.starts_with(PART)).count()
+                    as u64;
+            Ok(StorageUsage {
+                repository_bytes: upkeep::stored_bytes(&self.repo).await?,
+                snapshots,
+            })
         };
         Ok(self.if_present(usage).await?.unwrap_or_default())
     }

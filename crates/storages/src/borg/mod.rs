@@ -1,15 +1,18 @@
 //! Borg repositories, written and read by the `borg` program, on this host or over ssh.
 //!
-//! Borg has no library, so the program is run and its work is verified. It runs without a shell, and with no secret in its arguments or
-//! environment: the passphrase goes to its standard input (`BORG_PASSPHRASE_FD=0`), and all data through named pipes in a private directory
-//! that is removed after each run. A backup is written as `pending-<id>` and read back completely, and each file's hash is compared with
-//! the source's. Only then is the archive renamed to its id, which publishes it. An archive with any other name is not a backup.
+//! Borg has no library, so the program is run and its work is verified. It runs without a shell,
+//! and with no secret in its arguments or environment: the passphrase goes to its standard input
+//! (`BORG_PASSPHRASE_FD=0`), and all data through named pipes in a private directory that is
+//! removed after each run. A backup is written as `pending-<id>` and read back completely, and each
+//! file's hash is compared with the source's. Only then is the archive renamed to its id, which
+//! publishes it. An archive with any other name is not a backup.
 //!
-//! Metadata that cannot pass through pipes (the source's modes and times, and Mainstay's hashes) is stored with the data in
-//! `mainstay.files`, which Mainstay's restores use. `borg extract` gives the same file contents.
+//! Metadata that cannot pass through pipes (the source's modes and times, and Mainstay's hashes) is
+//! stored with the data in `mainstay.files`, which Mainstay's restores use. `borg extract` gives
+//! the same file contents.
 //!
-//! A repository has one passphrase: Mainstay's own key for it. See [`keys`] for how a recovery key opens it too. The WAL archive has a
-//! repository of its own: see [`log`].
+//! A repository has one passphrase: Mainstay's own key for it. See [`keys`] for how a recovery key
+//! opens it too. The WAL archive has a repository of its own: see [`log`].
 
 mod address;
 mod archives;
@@ -47,8 +50,9 @@ use log::Log;
 use mainstay_drivers::{
     progress::Progress,
     storage::{
-        BorgPlace, Depth, Described, Keys, LOG, RepositoryKeys, RepositoryRef, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source, Spot,
-        Storage, StorageReport, StorageSpec, StorageUsage, Stored,
+        BorgPlace, Depth, Described, Keys, LOG, RepositoryKeys, RepositoryRef, Sink, Snapshot,
+        SnapshotEntry, SnapshotLabel, Source, Spot, Storage, StorageReport, StorageSpec,
+        StorageUsage, Stored,
     },
 };
 use mainstay_model::{Error, Kind, Result, Secret, backup::Facts};
@@ -87,14 +91,25 @@ impl Repositories {
             return self.pool.run(Lane::Ask, move |_| local::repositories(&path)).await;
         }
         let url = address.url("");
-        let plain = Plain { borg: self.borg.clone(), pool: self.pool.clone(), address: Arc::new(address), login: spec.secret.clone(), url };
+        let plain = Plain {
+            borg: self.borg.clone(),
+            pool: self.pool.clone(),
+            address: Arc::new(address),
+            login: spec.secret.clone(),
+            url,
+        };
         match Index::of(&plain) {
             Some(index) => index.list().await,
             None => Ok(vec![]),
         }
     }
 
-    fn repo(&self, repository: &RepositoryRef, place: &BorgPlace, pace: Arc<RateLimiter>) -> Result<Repo> {
+    fn repo(
+        &self,
+        repository: &RepositoryRef,
+        place: &BorgPlace,
+        pace: Arc<RateLimiter>,
+    ) -> Result<Repo> {
         let address = Address::parse(place)?;
         if let Address::Local(root) = &address {
             directory(root, repository)?;
@@ -117,7 +132,13 @@ impl Repositories {
         })
     }
 
-    pub async fn open(&self, repository: &RepositoryRef, place: &BorgPlace, pace: Arc<RateLimiter>, way: Way) -> Result<Arc<dyn Storage>> {
+    pub async fn open(
+        &self,
+        repository: &RepositoryRef,
+        place: &BorgPlace,
+        pace: Arc<RateLimiter>,
+        way: Way,
+    ) -> Result<Arc<dyn Storage>> {
         let repo = self.repo(repository, place, pace)?;
         let handle = handle_of(repository)?;
         let keys = repository.keys.clone();
@@ -131,21 +152,33 @@ impl Repositories {
             self.noted(&repo, repository).await;
             repo.set_aside().await;
         }
-        repo.site.opened.lock().insert(handle, Opened { key: keys.own.clone(), passphrase: repo.passphrase.clone() });
+        repo.site
+            .opened
+            .lock()
+            .insert(handle, Opened { key: keys.own.clone(), passphrase: repo.passphrase.clone() });
         drop(alone);
         Ok(Arc::new(BorgStorage::new(repo, keys)))
     }
 
-    /// A backup that is missing in the index still works, but is harder to find after a disaster. The next opening
-    /// tries again, and `storage check` reports it.
+    /// A backup that is missing in the index still works, but is harder to find after a disaster.
+    /// The next opening tries again, and `storage check` reports it.
     async fn noted(&self, repo: &Repo, repository: &RepositoryRef) {
         let Some(index) = Index::of(&repo.plain()) else { return };
         if let Err(e) = index.note(&spot(repository)).await {
-            tracing::warn!(inside = e.inside, "the repository at {} could not be added to the list of repositories: {e}", repo.url);
+            tracing::warn!(
+                inside = e.inside,
+                "the repository at {} could not be added to the list of repositories: {e}",
+                repo.url
+            );
         }
     }
 
-    pub async fn remove(&self, repository: &RepositoryRef, place: &BorgPlace, pace: Arc<RateLimiter>) -> Result<()> {
+    pub async fn remove(
+        &self,
+        repository: &RepositoryRef,
+        place: &BorgPlace,
+        pace: Arc<RateLimiter>,
+    ) -> Result<()> {
         let repo = self.repo(repository, place, pace)?;
         let _alone = repo.site.gate.clone().write_owned().await;
         repo.site.opened.lock().clear();
@@ -155,7 +188,10 @@ impl Repositories {
         if let Some(index) = index
             && let Err(e) = index.forget(&spot(repository)).await
         {
-            tracing::warn!(inside = e.inside, "a deleted repository is still in the list of repositories: {e}");
+            tracing::warn!(
+                inside = e.inside,
+                "a deleted repository is still in the list of repositories: {e}"
+            );
         }
         Ok(())
     }
@@ -174,7 +210,10 @@ impl Repo {
 
     /// Whatever is found missing makes the next opening look afresh.
     fn noticed<T>(&self, outcome: Result<T>) -> Result<T> {
-        if outcome.as_ref().is_err_and(|e| e.kind == Kind::NotFound && e.code == trouble::NO_REPOSITORY) {
+        if outcome
+            .as_ref()
+            .is_err_and(|e| e.kind == Kind::NotFound && e.code == trouble::NO_REPOSITORY)
+        {
             self.site.opened.lock().clear();
         }
         outcome
@@ -188,7 +227,10 @@ impl Repo {
                 (self, Vec::new())
             }
             Err(e) if e.code == trouble::WRONG_KEY => {
-                let repo = self.opened_by_any(keys).await.map_err(|by| if by.code == trouble::WRONG_KEY { e } else { by })?;
+                let repo = self
+                    .opened_by_any(keys)
+                    .await
+                    .map_err(|by| if by.code == trouble::WRONG_KEY { e } else { by })?;
                 let there = repo.archives().await?;
                 (repo, there)
             }
@@ -197,7 +239,9 @@ impl Repo {
                 (self, there)
             }
         };
-        repo.site.old_parts.lock().extend(there.iter().filter(|archive| archive.has_wal()).map(|archive| archive.name.clone()));
+        repo.site.old_parts.lock().extend(
+            there.iter().filter(|archive| archive.has_wal()).map(|archive| archive.name.clone()),
+        );
         if way != Way::AsItIs {
             repo.add(keys, &there).await?;
         }
@@ -248,7 +292,12 @@ impl BorgStorage {
 
 #[async_trait]
 impl Storage for BorgStorage {
-    async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+    async fn put(
+        &self,
+        label: &SnapshotLabel,
+        source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<Stored> {
         admit_label(label)?;
         if label.kind == LOG && self.repo.noticed(self.log.prepare(&self.repo).await)? {
             return self.log.put(label, source, progress).await;
@@ -291,15 +340,25 @@ impl Storage for BorgStorage {
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
-        let (parts, rest): (Vec<String>, Vec<String>) = snapshots.iter().cloned().partition(|snapshot| archives::is_part(snapshot));
+        let (parts, rest): (Vec<String>, Vec<String>) =
+            snapshots.iter().cloned().partition(|snapshot| archives::is_part(snapshot));
         self.log.delete(&parts).await?;
         if rest.is_empty() {
             return Ok(());
         }
         // An upload of WAL deletes the part that it replaced, and must not wait for a backup.
         let is_wal = rest.iter().all(|snapshot| self.repo.site.old_parts.lock().contains(snapshot));
-        let busy = |_| Error::unavailable(trouble::LOCKED, format!("{} is in use; old WAL is deleted from it later", self.repo.url));
-        let _alone = if is_wal { self.repo.site.gate.try_write().map_err(busy)? } else { self.repo.site.gate.write().await };
+        let busy = |_| {
+            Error::unavailable(
+                trouble::LOCKED,
+                format!("{} is in use; old WAL is deleted from it later", self.repo.url),
+            )
+        };
+        let _alone = if is_wal {
+            self.repo.site.gate.try_write().map_err(busy)?
+        } else {
+            self.repo.site.gate.write().await
+        };
         self.repo.noticed(upkeep::delete(&self.repo, &rest).await)
     }
 
@@ -313,7 +372,10 @@ impl Storage for BorgStorage {
         let _with_others = self.repo.site.gate.read().await;
         let backups = self.repo.noticed(upkeep::usage(&self.repo).await)?;
         let log = self.log.usage().await?;
-        Ok(StorageUsage { repository_bytes: backups.repository_bytes + log.repository_bytes, snapshots: backups.snapshots + log.snapshots })
+        Ok(StorageUsage {
+            repository_bytes: backups.repository_bytes + log.repository_bytes,
+            snapshots: backups.snapshots + log.snapshots,
+        })
     }
 
     /// Of a repository on another host nothing is known: Borg has no word for it.
@@ -335,7 +397,9 @@ impl Storage for BorgStorage {
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String> {
         let repo = &self.repo;
         let target = quoted(target);
-        let open_with = |file: &str| format!("export BORG_PASSCOMMAND={}", quoted(&format!("cat {}", quoted(file))));
+        let open_with = |file: &str| {
+            format!("export BORG_PASSCOMMAND={}", quoted(&format!("cat {}", quoted(file))))
+        };
         let mut lines = match repo.address.login() {
             // The key file is the user's own.
             Some(_) => vec!["export BORG_RSH='ssh -i SSH_KEY_FILE'".to_owned()],
@@ -345,13 +409,23 @@ impl Storage for BorgStorage {
         if let Some(recovery) = self.keys.recovery.first() {
             let passphrase = format!("{key_file}.borg");
             let from = quoted(&repo.passphrase_for(recovery));
-            lines.push(format!("(umask 077 && borg extract --stdout {from} {} > {})", keys::FILE, quoted(&passphrase)));
+            lines.push(format!(
+                "(umask 077 && borg extract --stdout {from} {} > {})",
+                keys::FILE,
+                quoted(&passphrase)
+            ));
             lines.push(open_with(&passphrase));
         }
         let repo = self.repo_of(snapshot);
         lines.push(format!("borg check --verify-data {}", quoted(&repo.url)));
-        lines.push(format!("mkdir -p {target} && (cd {target} && borg extract {})", quoted(&repo.archive(snapshot))));
-        lines.push(format!("# With point-in-time recovery, the same passphrase opens the WAL archive in {}", self.log.repo.url));
+        lines.push(format!(
+            "mkdir -p {target} && (cd {target} && borg extract {})",
+            quoted(&repo.archive(snapshot))
+        ));
+        lines.push(format!(
+            "# With point-in-time recovery, the same passphrase opens the WAL archive in {}",
+            self.log.repo.url
+        ));
         lines
     }
 
@@ -394,8 +468,8 @@ impl Keys for BorgStorage {
     }
 }
 
-/// Removes the whole repository, its WAL archive and its further keys first. On this host that needs no key, and each is
-/// renamed before it is removed.
+/// Removes the whole repository, its WAL archive and its further keys first. On this host that
+/// needs no key, and each is renamed before it is removed.
 async fn destroy(repo: Repo, keys: &RepositoryKeys) -> Result<()> {
     if let Address::Local(_) = *repo.address {
         if !upkeep::is_append_only_here(&repo) {

@@ -1,4 +1,5 @@
-//! An unencrypted repository for data that is not secret, such as the health check's test archive and the list of repositories.
+//! An unencrypted repository for data that is not secret, such as the health check's test archive
+//! and the list of repositories.
 
 use super::{
     address::Address,
@@ -35,16 +36,30 @@ impl Plain {
 
     async fn run_once(&self, head: &[&str], tail: &[String], stdin: &str) -> Result<ExecOutput> {
         let room = self.borg.room(&self.pool, &self.address, self.login.clone()).await?;
-        let call = Call { room, args: words(head, tail), input: Input::Bytes(stdin.into()), timeout: QUICK, background: false };
+        let call = Call {
+            room,
+            args: words(head, tail),
+            input: Input::Bytes(stdin.into()),
+            timeout: QUICK,
+            background: false,
+        };
         let out = self.borg.exec(call).await?;
         trouble::judge(head[0], &self.url, &out).map(|()| out)
     }
 
     /// One that is there is done.
     pub async fn make(&self) -> Result<()> {
-        let made = self.run(&["init", "--make-parent-dirs", "--encryption=none"], std::slice::from_ref(&self.url), "").await;
+        let made = self
+            .run(
+                &["init", "--make-parent-dirs", "--encryption=none"],
+                std::slice::from_ref(&self.url),
+                "",
+            )
+            .await;
         match made {
-            Err(e) if e.inside.as_deref().is_some_and(|text| text.contains("already exists")) => Ok(()),
+            Err(e) if e.inside.as_deref().is_some_and(|text| text.contains("already exists")) => {
+                Ok(())
+            }
             done => done.map(drop),
         }
     }

@@ -1,15 +1,17 @@
 //! Writes a backup: streams the files to Borg, reads the archive back, and renames it.
 //!
-//! `borg create` gets the paths one at a time through a pipe. Each file is a named pipe too (`--read-special`), so that a stream of unknown
-//! length can be stored.
+//! `borg create` gets the paths one at a time through a pipe. Each file is a named pipe too
+//! (`--read-special`), so that a stream of unknown length can be stored.
 //!
-//! Borg reads paths in blocks of 4096 characters and waits until a block is full. So every path is padded to that length with `./././`,
-//! which Borg strips. Otherwise Borg would deadlock with a source that waits for a file to be read.
+//! Borg reads paths in blocks of 4096 characters and waits until a block is full. So every path is
+//! padded to that length with `./././`, which Borg strips. Otherwise Borg would deadlock with a
+//! source that waits for a file to be read.
 //!
 //! Borg follows symbolic links to pipes, so links are passed last, when no pipe is left.
 //!
-//! Killing a run closes its pipes, and a closed pipe looks like the end of a file. So Borg's exit status alone never counts as success, and
-//! the archive has only a temporary name until it is verified.
+//! Killing a run closes its pipes, and a closed pipe looks like the end of a file. So Borg's exit
+//! status alone never counts as success, and the archive has only a temporary name until it is
+//! verified.
 
 use super::{
     archives::{self, pending},
@@ -54,7 +56,12 @@ impl Drop for Abandon {
     }
 }
 
-pub async fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+pub async fn put(
+    repo: &Repo,
+    label: &SnapshotLabel,
+    source: Box<dyn Source>,
+    progress: &Progress,
+) -> Result<Stored> {
     let provisional = pending(&label.backup);
     let there = repo.archives().await?;
     if there.iter().any(|a| a.name == label.backup.as_str()) {
@@ -67,15 +74,23 @@ pub async fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, pr
     written.map(|(stored, _)| stored)
 }
 
-/// Stores a snapshot of which the repository has no archive yet. Also returns the compressed size of all its chunks.
-pub async fn write(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<(Stored, u64)> {
+/// Stores a snapshot of which the repository has no archive yet. Also returns the compressed size
+/// of all its chunks.
+pub async fn write(
+    repo: &Repo,
+    label: &SnapshotLabel,
+    source: Box<dyn Source>,
+    progress: &Progress,
+) -> Result<(Stored, u64)> {
     let provisional = pending(&label.backup);
     let abandon = Abandon(Arc::default());
     let tally = Tally::new(progress, abandon.0.clone());
     progress.say("reading");
     progress.total(source.expected_bytes().unwrap_or(0));
     let fed = create(repo, label, source, &tally).await?;
-    let checked = read_back(repo, &provisional, &fed, progress, &tally).await.map_err(|e| with_remedy(repo, e));
+    let checked = read_back(repo, &provisional, &fed, progress, &tally)
+        .await
+        .map_err(|e| with_remedy(repo, e));
     if let Err(e) = checked.as_ref().map_err(Clone::clone).and(tally.verdict()) {
         // It counts for nothing as it is; taking it away is only tidy.
         if let Err(left) = upkeep::drop_archives(repo, &[provisional]).await {
@@ -84,16 +99,22 @@ pub async fn write(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, 
         return Err(e);
     }
     let verified_at = Time::from(jiff::Timestamp::now());
-    repo.run(&["rename"], &[repo.archive(&provisional), repo.name_of(&label.backup)], QUICK).await?;
-    let mut stored = stored(repo.name_of(&label.backup), &fed.record, fed.stats.deduplicated_size, verified_at);
+    repo.run(&["rename"], &[repo.archive(&provisional), repo.name_of(&label.backup)], QUICK)
+        .await?;
+    let mut stored =
+        stored(repo.name_of(&label.backup), &fed.record, fed.stats.deduplicated_size, verified_at);
     stored.checks.push(checked?);
     Ok((stored, fed.stats.compressed_size))
 }
 
-/// Borg does not store a chunk again that it believes it has, so another attempt would fail in the same way.
+/// Borg does not store a chunk again that it believes it has, so another attempt would fail in the
+/// same way.
 fn with_remedy(repo: &Repo, mut e: Error) -> Error {
     if e.kind == Kind::Integrity && !repo.is_log {
-        let remedy = format!("New backups reuse damaged data and fail until you run: borg check --repair --verify-data {}", repo.url);
+        let remedy = format!(
+            "New backups reuse damaged data and fail until you run: borg check --repair --verify-data {}",
+            repo.url
+        );
         e.message = format!("{}. {remedy}", e.message);
     }
     e
@@ -106,8 +127,17 @@ pub async fn already(repo: &Repo, label: &SnapshotLabel) -> Result<Stored> {
     let out = repo.run(&["info", "--json"], &[repo.archive(&name)], QUICK).await?;
     let info: Info = serde_json::from_slice(&out.stdout).map_err(Error::internal)?;
     let archive = info.archives.first().ok_or_else(|| Error::not_found("snapshot", &name))?;
-    let mut stored = stored(name, &contents.record, archive.stats.deduplicated_size, archives::parse_time(&archive.end)?);
-    stored.checks.push(Check::new("read_back", true, "read back and compared by an earlier attempt"));
+    let mut stored = stored(
+        name,
+        &contents.record,
+        archive.stats.deduplicated_size,
+        archives::parse_time(&archive.end)?,
+    );
+    stored.checks.push(Check::new(
+        "read_back",
+        true,
+        "read back and compared by an earlier attempt",
+    ));
     Ok(stored)
 }
 
@@ -153,7 +183,12 @@ pub struct Fed {
     stats: Stats,
 }
 
-async fn create(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, tally: &Arc<Tally>) -> Result<Fed> {
+async fn create(
+    repo: &Repo,
+    label: &SnapshotLabel,
+    source: Box<dyn Source>,
+    tally: &Arc<Tally>,
+) -> Result<Fed> {
     let room = repo.room().await?;
     room.pipe("paths")?;
     let mut args = vec![
@@ -209,8 +244,8 @@ fn over(tally: &Arc<Tally>) -> Over {
     Arc::new(move || tally.is_over())
 }
 
-/// Borg's chunker for pieces of one size cannot read pipes. The one that looks at content, told that
-/// size for its middle, finds unchanged pages as well.
+/// Borg's chunker for pieces of one size cannot read pipes. The one that looks at content, told
+/// that size for its middle, finds unchanged pages as well.
 fn chunker(chunking: Chunking) -> String {
     match chunking {
         Chunking::Fixed(bytes) => {
@@ -243,7 +278,11 @@ impl<'a> Feed<'a> {
         Ok(Feed { repo, tree, line, tally, paths, files: Vec::new(), links: Vec::new() })
     }
 
-    fn run(mut self, label: SnapshotLabel, source: Box<dyn Source>) -> Result<(Record, Vec<Listed>)> {
+    fn run(
+        mut self,
+        label: SnapshotLabel,
+        source: Box<dyn Source>,
+    ) -> Result<(Record, Vec<Listed>)> {
         match self.all(label, source) {
             Ok(record) => Ok((record, self.files)),
             Err(e) => {
@@ -266,7 +305,8 @@ impl<'a> Feed<'a> {
         self.tally.verdict()?;
         let data_bytes = self.tally.bytes();
         let files = self.tally.files();
-        let record = Record { version: 1, label, facts, data_bytes, files, checks: self.tally.checks() };
+        let record =
+            Record { version: 1, label, facts, data_bytes, files, checks: self.tally.checks() };
         let at = record.label.created_at;
         self.own(record::LIST, &record::to_lines(&self.files)?, at)?;
         self.own(record::NAME, &record.to_json()?, at)?;
@@ -292,21 +332,36 @@ impl<'a> Feed<'a> {
                 (SnapshotEntryKind::Symlink { target }, None)
             }
             EntryKind::File { may_vanish, open, .. } => {
-                let pending = Pending { path: path.clone(), may_vanish, open, kept: 0, ticket: Ticket::new(self.tally) };
-                let Some(mut reader) = pending.open().map_err(|e| self.tally.verdict().err().unwrap_or_else(|| e.into()))? else {
+                let pending = Pending {
+                    path: path.clone(),
+                    may_vanish,
+                    open,
+                    kept: 0,
+                    ticket: Ticket::new(self.tally),
+                };
+                let Some(mut reader) = pending
+                    .open()
+                    .map_err(|e| self.tally.verdict().err().unwrap_or_else(|| e.into()))?
+                else {
                     return Ok(());
                 };
                 let (size, sha256) = self.file(&path, mode, &mut reader)?;
                 (SnapshotEntryKind::File { size }, Some(sha256))
             }
         };
-        self.files.push(Listed { entry: SnapshotEntry { path, mode, mtime: entry.mtime, kind }, sha256 });
+        self.files
+            .push(Listed { entry: SnapshotEntry { path, mode, mtime: entry.mtime, kind }, sha256 });
         Ok(())
     }
 
     fn own(&mut self, name: &str, content: &[u8], mtime: Time) -> Result<()> {
         let (size, sha256) = self.file(Path::new(name), OUR_MODE, &mut &content[..])?;
-        let entry = SnapshotEntry { path: name.into(), mode: OUR_MODE, mtime, kind: SnapshotEntryKind::File { size } };
+        let entry = SnapshotEntry {
+            path: name.into(),
+            mode: OUR_MODE,
+            mtime,
+            kind: SnapshotEntryKind::File { size },
+        };
         self.files.push(Listed { entry, sha256: Some(sha256) });
         Ok(())
     }
@@ -315,7 +370,8 @@ impl<'a> Feed<'a> {
     fn make_dir(&self, path: &Path, mode: Option<u32>) -> Result<()> {
         let full = self.tree.join(path);
         private_dir(&full)?;
-        let set = |mode: u32| fs::set_permissions(&full, Permissions::from_mode(mode & 0o777 | 0o700));
+        let set =
+            |mode: u32| fs::set_permissions(&full, Permissions::from_mode(mode & 0o777 | 0o700));
         mode.map_or(Ok(()), set).map_err(|e| io_trouble("making", &full, &e))
     }
 
@@ -356,7 +412,10 @@ impl<'a> Feed<'a> {
         symlink(target, &full).map_err(|e| io_trouble("making", &full, &e))?;
         let kind = fs::metadata(&full).map(|m| m.file_type());
         if kind.is_ok_and(|t| t.is_fifo() || t.is_char_device() || t.is_block_device()) {
-            let why = format!("\"{}\" is a link to a device or a pipe, which Borg cannot back up", path.display());
+            let why = format!(
+                "\"{}\" is a link to a device or a pipe, which Borg cannot back up",
+                path.display()
+            );
             return Err(Error::failed(ErrorCode::SourceInvalid, why));
         }
         self.say(path)
@@ -387,10 +446,21 @@ fn padded(path: &str) -> String {
 }
 
 /// Reads the whole archive out of the repository again and holds every file against what was fed.
-async fn read_back(repo: &Repo, archive: &str, fed: &Fed, progress: &Progress, tally: &Arc<Tally>) -> Result<Check> {
+async fn read_back(
+    repo: &Repo,
+    archive: &str,
+    fed: &Fed,
+    progress: &Progress,
+    tally: &Arc<Tally>,
+) -> Result<Check> {
     progress.say("verifying");
-    let (count, bytes) = read::compare(repo, archive, fed.files.clone(), progress, (Lane::Write, over(tally))).await?;
-    let detail = format!("{}, {bytes} bytes, read back from Borg and identical to the source", text::count(count, "file"));
+    let (count, bytes) =
+        read::compare(repo, archive, fed.files.clone(), progress, (Lane::Write, over(tally)))
+            .await?;
+    let detail = format!(
+        "{}, {bytes} bytes, read back from Borg and identical to the source",
+        text::count(count, "file")
+    );
     Ok(Check::new("read_back", true, detail))
 }
 
@@ -404,7 +474,10 @@ mod tests {
             let block = padded(path);
             assert_eq!(block.chars().count(), BLOCK, "{path}");
             assert!(block.starts_with("./"), "an absolute path would leave the tree");
-            let normal: PathBuf = Path::new(block.trim_end_matches('\0')).components().filter(|c| c.as_os_str() != ".").collect();
+            let normal: PathBuf = Path::new(block.trim_end_matches('\0'))
+                .components()
+                .filter(|c| c.as_os_str() != ".")
+                .collect();
             assert_eq!(normal, Path::new(path));
         }
     }
@@ -418,9 +491,12 @@ mod tests {
 
     #[test]
     fn chunks_are_of_a_size_that_borg_takes() {
-        for (bytes, said) in
-            [(8 << 10, "13,16,14,4095"), (64 << 10, "15,18,16,4095"), (1 << 20, "19,22,20,4095"), (64 << 20, "20,23,21,4095")]
-        {
+        for (bytes, said) in [
+            (8 << 10, "13,16,14,4095"),
+            (64 << 10, "15,18,16,4095"),
+            (1 << 20, "19,22,20,4095"),
+            (64 << 20, "20,23,21,4095"),
+        ] {
             assert_eq!(chunker(Chunking::Fixed(bytes)), said);
         }
     }

@@ -1,5 +1,6 @@
-//! Reads archives, always as one ordered stream from `borg export-tar`. The data is checked by Borg's authentication and by Mainstay's own
-//! hashes, which also detect an archive that was "repaired" with zeroes.
+//! Reads archives, always as one ordered stream from `borg export-tar`. The data is checked by
+//! Borg's authentication and by Mainstay's own hashes, which also detect an archive that was
+//! "repaired" with zeroes.
 
 use super::{
     archives::backup_of,
@@ -61,7 +62,8 @@ fn until_cancelled(progress: &Progress) -> (Over, Gone) {
     (Arc::new(move || progress.is_cancelled() || gone()), guard)
 }
 
-/// Gives every file of the archive (or those that Borg's arguments `names` select) to `each`, in the archive's order.
+/// Gives every file of the archive (or those that Borg's arguments `names` select) to `each`, in
+/// the archive's order.
 async fn export<T: Send + 'static>(
     repo: &Repo,
     archive: &str,
@@ -71,7 +73,8 @@ async fn export<T: Send + 'static>(
     each: impl Fn(&mut T, &Path, &mut dyn Read) -> Result<()> + Send + 'static,
 ) -> Result<T> {
     // Uploads wait for this run, so it must not queue behind the reading of backups.
-    let lane = if repo.is_log && matches!(lane, Lane::Read | Lane::Quiet) { Lane::Ask } else { lane };
+    let lane =
+        if repo.is_log && matches!(lane, Lane::Read | Lane::Quiet) { Lane::Ask } else { lane };
     let room = repo.room().await?;
     let pipe = room.pipe("out")?;
     let mut args = vec!["export-tar".to_owned(), repo.archive(archive), "../out".into()];
@@ -143,26 +146,41 @@ fn read_error(e: io::Error) -> Error {
 }
 
 pub async fn contents(repo: &Repo, snapshot: &str) -> Result<Contents> {
-    // Each run of Borg costs a login and two starts of Python: that there is such an archive is not asked before.
+    // Each run of Borg costs a login and two starts of Python: that there is such an archive is not
+    // asked before.
     let missing = || Error::not_found("snapshot", snapshot);
     let backup = backup_of(snapshot).ok_or_else(missing)?;
     let names = [record::LIST, record::NAME];
     let (over, _guard) = to_its_end();
-    let found = export(repo, snapshot, &names, (Lane::Ask, over), HashMap::<PathBuf, Vec<u8>>::new(), |found, path, file| {
-        let mut bytes = Vec::new();
-        file.read_to_end(&mut bytes).map_err(read_error)?;
-        found.insert(path.to_owned(), bytes);
-        Ok(())
-    })
+    let found = export(
+        repo,
+        snapshot,
+        &names,
+        (Lane::Ask, over),
+        HashMap::<PathBuf, Vec<u8>>::new(),
+        |found, path, file| {
+            let mut bytes = Vec::new();
+            file.read_to_end(&mut bytes).map_err(read_error)?;
+            found.insert(path.to_owned(), bytes);
+            Ok(())
+        },
+    )
     .await
     .map_err(|e| if e.kind == Kind::NotFound && e.code != NO_REPOSITORY { missing() } else { e })?;
     let part = |name: &str| {
-        let none = || Error::integrity(format!("snapshot {snapshot} has no {name}: it was not made by Mainstay, or it is damaged"));
+        let none = || {
+            Error::integrity(format!(
+                "snapshot {snapshot} has no {name}: it was not made by Mainstay, or it is damaged"
+            ))
+        };
         found.get(Path::new(name)).ok_or_else(none)
     };
     let record = Record::from_json(part(record::NAME)?)?;
     if record.label.backup != backup {
-        return Err(Error::integrity(format!("archive {snapshot} has the record of backup {}", record.label.backup)));
+        return Err(Error::integrity(format!(
+            "archive {snapshot} has the record of backup {}",
+            record.label.backup
+        )));
     }
     let files = record::from_lines(part(record::LIST)?, snapshot)?;
     let own = found.iter().map(|(path, bytes)| own(path, bytes, &record)).collect();
@@ -171,7 +189,8 @@ pub async fn contents(repo: &Repo, snapshot: &str) -> Result<Contents> {
 
 fn own(path: &Path, bytes: &[u8], record: &Record) -> Listed {
     let kind = SnapshotEntryKind::File { size: bytes.len() as u64 };
-    let entry = SnapshotEntry { path: path.to_owned(), mode: 0o600, mtime: record.label.created_at, kind };
+    let entry =
+        SnapshotEntry { path: path.to_owned(), mode: 0o600, mtime: record.label.created_at, kind };
     Listed { entry, sha256: Some(hex::encode(Sha256::digest(bytes))) }
 }
 
@@ -202,31 +221,47 @@ fn differs(archive: &str, path: &Path, why: &str) -> Error {
 }
 
 fn same(archive: &str, listed: &Listed, (size, sha256): (u64, String)) -> Result<()> {
-    match listed.entry.kind == (SnapshotEntryKind::File { size }) && listed.sha256.as_ref() == Some(&sha256) {
+    match listed.entry.kind == (SnapshotEntryKind::File { size })
+        && listed.sha256.as_ref() == Some(&sha256)
+    {
         true => Ok(()),
-        false => Err(differs(archive, &listed.entry.path, &format!("has changed: it now has {size} bytes with SHA-256 {sha256}"))),
+        false => Err(differs(
+            archive,
+            &listed.entry.path,
+            &format!("has changed: it now has {size} bytes with SHA-256 {sha256}"),
+        )),
     }
 }
 
 /// Reads the whole archive and holds every file against `files`: how many, and how many bytes.
-pub async fn compare(repo: &Repo, archive: &str, files: Vec<Listed>, progress: &Progress, on: (Lane, Over)) -> Result<(usize, u64)> {
+pub async fn compare(
+    repo: &Repo,
+    archive: &str,
+    files: Vec<Listed>,
+    progress: &Progress,
+    on: (Lane, Over),
+) -> Result<(usize, u64)> {
     let is_file = |l: &Listed| matches!(l.entry.kind, SnapshotEntryKind::File { .. });
-    let expected: HashMap<PathBuf, Listed> = files.into_iter().filter(is_file).map(|l| (l.entry.path.clone(), l)).collect();
+    let expected: HashMap<PathBuf, Listed> =
+        files.into_iter().filter(is_file).map(|l| (l.entry.path.clone(), l)).collect();
     progress.total(expected.values().map(size_of).sum());
     let name = archive.to_owned();
     let count = expected.len();
     let progress = progress.clone();
     let state = (expected, 0u64);
-    let (missing, bytes) = export(repo, archive, &[], on, state, move |(expected, bytes), path, file| {
-        let listed = expected.remove(path).ok_or_else(|| differs(&name, path, "was not in the backup, or is there twice"))?;
-        let got = drain(file, |block| {
-            progress.add(block.len() as u64);
-            Ok(())
-        })?;
-        *bytes += got.0;
-        same(&name, &listed, got)
-    })
-    .await?;
+    let (missing, bytes) =
+        export(repo, archive, &[], on, state, move |(expected, bytes), path, file| {
+            let listed = expected
+                .remove(path)
+                .ok_or_else(|| differs(&name, path, "was not in the backup, or is there twice"))?;
+            let got = drain(file, |block| {
+                progress.add(block.len() as u64);
+                Ok(())
+            })?;
+            *bytes += got.0;
+            same(&name, &listed, got)
+        })
+        .await?;
     match missing.keys().min() {
         None => Ok((count, bytes)),
         Some(path) => Err(differs(archive, path, "is missing")),
@@ -238,9 +273,15 @@ pub async fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progre
     progress.say("checking the structure");
     let contents = contents(repo, snapshot).await?;
     let only = format!("--glob-archives={snapshot}");
-    // It needs room to write; there all data is read instead. It goes through the whole index, for which uploads of WAL cannot wait.
+    // It needs room to write; there all data is read instead. It goes through the whole index, for
+    // which uploads of WAL cannot wait.
     if !repo.is_full() && !repo.is_log {
-        repo.run(&["check", "--archives-only", &only], std::slice::from_ref(&repo.url), super::child::LONG).await?;
+        repo.run(
+            &["check", "--archives-only", &only],
+            std::slice::from_ref(&repo.url),
+            super::child::LONG,
+        )
+        .await?;
     }
     if depth == Depth::Structure {
         return Ok(contents.own.iter().map(size_of).sum());
@@ -269,7 +310,9 @@ impl Writer {
                 SnapshotEntryKind::File { .. } => return Ok(Some(listed)),
                 _ if !self.sink.wants(entry) => {}
                 SnapshotEntryKind::Dir => self.sink.dir(entry).map_err(named)?,
-                SnapshotEntryKind::Symlink { target } => self.sink.symlink(entry, target).map_err(named)?,
+                SnapshotEntryKind::Symlink { target } => {
+                    self.sink.symlink(entry, target).map_err(named)?
+                }
             }
         }
         Ok(None)
@@ -280,11 +323,13 @@ impl Writer {
             return Ok(());
         }
         let listed = self.next_file()?.filter(|l| l.entry.path == path);
-        let listed = listed.ok_or_else(|| differs(&self.archive, path, "is not where the list of files says"))?;
+        let listed = listed
+            .ok_or_else(|| differs(&self.archive, path, "is not where the list of files says"))?;
         if !self.sink.wants(&listed.entry) {
             return Ok(());
         }
-        let mut out: Box<dyn FileSink> = self.sink.file(&listed.entry).map_err(|e| write_error(path, e))?;
+        let mut out: Box<dyn FileSink> =
+            self.sink.file(&listed.entry).map_err(|e| write_error(path, e))?;
         let got = drain(file, |block| {
             self.progress.add(block.len() as u64);
             out.write(block).map_err(|e| write_error(path, e))
@@ -298,20 +343,33 @@ fn write_error(path: &Path, e: io::Error) -> Error {
     Error::from(e).context(format!("restoring {}", path.display()))
 }
 
-/// Takes the largest files that the sink does not want off the list, and returns the arguments that keep Borg from reading them.
+/// Takes the largest files that the sink does not want off the list, and returns the arguments that
+/// keep Borg from reading them.
 fn exclude_unwanted(files: &mut Vec<Listed>, sink: &dyn Sink) -> Vec<String> {
     // These many arguments of this length fit into a command line.
     const MOST: usize = 5000;
     const LONGEST: usize = 100;
-    let is_plain = |path: &Path| path.to_str().is_some_and(|path| path.len() <= LONGEST && path.bytes().all(|b| b.is_ascii_graphic()));
-    let mut unwanted: Vec<&Listed> = files.iter().filter(|l| size_of(l) > 0 && is_plain(&l.entry.path) && !sink.wants(&l.entry)).collect();
+    let is_plain = |path: &Path| {
+        path.to_str()
+            .is_some_and(|path| path.len() <= LONGEST && path.bytes().all(|b| b.is_ascii_graphic()))
+    };
+    let mut unwanted: Vec<&Listed> = files
+        .iter()
+        .filter(|l| size_of(l) > 0 && is_plain(&l.entry.path) && !sink.wants(&l.entry))
+        .collect();
     unwanted.sort_by_key(|listed| Reverse(size_of(listed)));
-    let excluded: HashSet<PathBuf> = unwanted.iter().take(MOST).map(|listed| listed.entry.path.clone()).collect();
+    let excluded: HashSet<PathBuf> =
+        unwanted.iter().take(MOST).map(|listed| listed.entry.path.clone()).collect();
     files.retain(|listed| !excluded.contains(&listed.entry.path));
     excluded.iter().map(|path| format!("--exclude=pf:{}", path.display())).collect()
 }
 
-pub async fn get(repo: &Repo, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+pub async fn get(
+    repo: &Repo,
+    snapshot: &str,
+    sink: Arc<dyn Sink>,
+    progress: &Progress,
+) -> Result<()> {
     if progress.is_cancelled() {
         return Err(cancelled());
     }
@@ -321,8 +379,15 @@ pub async fn get(repo: &Repo, snapshot: &str, sink: Arc<dyn Sink>, progress: &Pr
     progress.say("restoring");
     progress.total(record.data_bytes);
     let (over, _guard) = until_cancelled(progress);
-    let writer = Writer { archive: snapshot.into(), rest: files.into_iter(), sink, progress: progress.clone() };
-    let mut writer = export(repo, snapshot, &excludes, (Lane::reading(progress), over), writer, Writer::file).await?;
+    let writer = Writer {
+        archive: snapshot.into(),
+        rest: files.into_iter(),
+        sink,
+        progress: progress.clone(),
+    };
+    let mut writer =
+        export(repo, snapshot, &excludes, (Lane::reading(progress), over), writer, Writer::file)
+            .await?;
     match writer.next_file()? {
         None => Ok(()),
         Some(listed) => Err(differs(snapshot, &listed.entry.path, "is missing")),

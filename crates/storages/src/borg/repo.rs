@@ -51,10 +51,12 @@ pub struct Opened {
 }
 
 impl Site {
-    /// With other credentials a repository is opened anew, but not while a backup uses it: the WAL archive would wait for that.
+    /// With other credentials a repository is opened anew, but not while a backup uses it: the WAL
+    /// archive would wait for that.
     pub fn passphrase(&self, handle: &[u8; 32], key: &Secret) -> Option<Secret> {
         let opened = self.opened.lock();
-        let by_key = || opened.values().find(|opened| opened.key == *key && self.gate.try_write().is_err());
+        let by_key =
+            || opened.values().find(|opened| opened.key == *key && self.gate.try_write().is_err());
         opened.get(handle).or_else(by_key).map(|opened| opened.passphrase.clone())
     }
 }
@@ -94,7 +96,13 @@ impl Repo {
     }
 
     pub async fn create(&self) -> Result<()> {
-        self.run(&["init", "--make-parent-dirs", "--encryption=repokey-blake2"], std::slice::from_ref(&self.url), QUICK).await.map(|_| ())
+        self.run(
+            &["init", "--make-parent-dirs", "--encryption=repokey-blake2"],
+            std::slice::from_ref(&self.url),
+            QUICK,
+        )
+        .await
+        .map(|_| ())
     }
 
     pub fn is_full(&self) -> bool {
@@ -106,19 +114,35 @@ impl Repo {
     }
 
     pub fn call(&self, room: &Arc<Room>, mut args: Vec<String>, timeout: Duration) -> Call {
-        if (self.is_full() || self.borg.is_read_only) && args.first().is_some_and(|verb| reads(verb)) {
+        if (self.is_full() || self.borg.is_read_only)
+            && args.first().is_some_and(|verb| reads(verb))
+        {
             args.insert(1, "--bypass-lock".into());
         }
-        Call { room: room.clone(), args, input: Input::Passphrase(self.passphrase.clone()), timeout, background: false }
+        Call {
+            room: room.clone(),
+            args,
+            input: Input::Passphrase(self.passphrase.clone()),
+            timeout,
+            background: false,
+        }
     }
 
     /// Runs Borg to a good end.
-    pub async fn run(&self, head: &[&str], tail: &[String], timeout: Duration) -> Result<ExecOutput> {
+    pub async fn run(
+        &self,
+        head: &[&str],
+        tail: &[String],
+        timeout: Duration,
+    ) -> Result<ExecOutput> {
         let begun = Instant::now();
         loop {
             match self.run_once(head, tail, timeout).await {
                 Err(e) if e.code == trouble::LOCKED && begun.elapsed() < LOCK_PATIENCE => {}
-                Err(e) if e.kind == Kind::NoSpace && reads(head[0]) && !self.site.full.swap(true, Ordering::Relaxed) => {}
+                Err(e)
+                    if e.kind == Kind::NoSpace
+                        && reads(head[0])
+                        && !self.site.full.swap(true, Ordering::Relaxed) => {}
                 done => {
                     let wrote = done.is_ok() && !reads(head[0]);
                     self.site.full.fetch_and(!wrote, Ordering::Relaxed);
@@ -128,15 +152,20 @@ impl Repo {
         }
     }
 
-    async fn run_once(&self, head: &[&str], tail: &[String], timeout: Duration) -> Result<ExecOutput> {
+    async fn run_once(
+        &self,
+        head: &[&str],
+        tail: &[String],
+        timeout: Duration,
+    ) -> Result<ExecOutput> {
         let room = self.room().await?;
         let out = self.borg.exec(self.call(&room, words(head, tail), timeout)).await?;
         trouble::judge(head[0], &self.url, &out)?;
         Ok(out)
     }
 
-    /// Runs Borg while `work`, on a thread, talks with it through pipes of `room`; both must come to
-    /// a good end. When either fails the other is ended.
+    /// Runs Borg while `work`, on a thread, talks with it through pipes of `room`; both must come
+    /// to a good end. When either fails the other is ended.
     pub async fn beside<T: Send + 'static>(
         &self,
         room: &Arc<Room>,
@@ -148,7 +177,8 @@ impl Repo {
         let line = Line::new(over);
         let talking = line.clone();
         let worker = self.pool.run(lane, move |_| work(&talking));
-        let child = self.borg.exec(Call { background: lane.is_last(), ..self.call(room, args, LONG) });
+        let child =
+            self.borg.exec(Call { background: lane.is_last(), ..self.call(room, args, LONG) });
         tokio::pin!(worker, child);
         let mut worked = None;
         let mut ran = None;
@@ -186,7 +216,12 @@ impl Repo {
 }
 
 /// The first cause: our side's own error, then what Borg says, then that the two lost each other.
-fn verdict<T>(verb: &str, url: &str, worked: Option<Result<T>>, ran: Option<Result<ExecOutput>>) -> Result<(T, ExecOutput)> {
+fn verdict<T>(
+    verb: &str,
+    url: &str,
+    worked: Option<Result<T>>,
+    ran: Option<Result<ExecOutput>>,
+) -> Result<(T, ExecOutput)> {
     match worked {
         Some(Err(e)) if !trouble::is_broken_pipe(&e) => return Err(e),
         _ => {}

@@ -1,5 +1,6 @@
-//! A private directory for one run of Borg: its pipes, its SSH key, and the empty tree that a backup is fed through. It
-//! is deleted after the run; what a crash left is deleted at the next start.
+//! A private directory for one run of Borg: its pipes, its SSH key, and the empty tree that a
+//! backup is fed through. It is deleted after the run; what a crash left is deleted at the next
+//! start.
 
 use super::{address::Address, pipe};
 use mainstay_model::{Error, ErrorCode, Result, Secret};
@@ -17,7 +18,11 @@ pub struct Room {
 }
 
 pub fn private_dir(path: &Path) -> Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|e| trouble("making", path, &e))
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(|e| trouble("making", path, &e))
 }
 
 pub fn trouble(doing: &str, path: &Path, e: &io::Error) -> Error {
@@ -26,12 +31,24 @@ pub fn trouble(doing: &str, path: &Path, e: &io::Error) -> Error {
 
 impl Room {
     /// In `runs`, with what is needed to log in there.
-    pub fn open(runs: &Path, address: &Address, host_key: &str, login: Option<&Secret>) -> Result<Room> {
-        let room = Room { path: runs.join(format!("{:016x}", rand::random::<u64>())), login: address.login() };
+    pub fn open(
+        runs: &Path,
+        address: &Address,
+        host_key: &str,
+        login: Option<&Secret>,
+    ) -> Result<Room> {
+        let room = Room {
+            path: runs.join(format!("{:016x}", rand::random::<u64>())),
+            login: address.login(),
+        };
         private_dir(&room.tree())?;
         if let Some(known) = address.known_host(host_key) {
-            let key =
-                login.ok_or_else(|| Error::invalid("ssh_key", "a repository over SSH needs a private key; set one with --ssh-key-file"))?;
+            let key = login.ok_or_else(|| {
+                Error::invalid(
+                    "ssh_key",
+                    "a repository over SSH needs a private key; set one with --ssh-key-file",
+                )
+            })?;
             room.write("known_hosts", known.as_bytes())?;
             // ssh refuses a key file whose last line is not ended.
             room.write("key", format!("{}\n", key.reveal().trim()).as_bytes())?;

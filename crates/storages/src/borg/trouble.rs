@@ -1,5 +1,6 @@
-//! Converts Borg's error output into Mainstay's errors. Borg writes one JSON object per line (`--log-json`), and exits with 1 after
-//! warnings. A warning counts as a failure here, because it may mean that a file was skipped.
+//! Converts Borg's error output into Mainstay's errors. Borg writes one JSON object per line
+//! (`--log-json`), and exits with 1 after warnings. A warning counts as a failure here, because it
+//! may mean that a file was skipped.
 
 use mainstay_drivers::runtime::ExecOutput;
 use mainstay_model::{Error, ErrorCode, Kind, Result};
@@ -24,7 +25,9 @@ struct Said {
 /// The other side of a pipe went away: an echo of its own trouble.
 pub fn broken(e: io::Error) -> Error {
     match e.kind() {
-        io::ErrorKind::BrokenPipe => Error::failed(BROKEN, "Borg closed the connection during the transfer"),
+        io::ErrorKind::BrokenPipe => {
+            Error::failed(BROKEN, "Borg closed the connection during the transfer")
+        }
         _ => Error::from(e).context("talking with Borg"),
     }
 }
@@ -67,9 +70,19 @@ pub fn judge(verb: &str, url: &str, out: &ExecOutput) -> Result<()> {
         return Ok(());
     }
     let all = said(&out.stderr);
-    let told: Vec<&Said> = all.iter().filter(|s| !matches!(s.levelname.as_str(), "INFO" | "DEBUG")).collect();
-    let id = told.iter().map(|s| s.msgid.as_str()).find(|id| !id.is_empty() && *id != "Exception").unwrap_or_default();
-    let text = told.iter().map(|s| s.message.trim()).filter(|m| !m.is_empty()).collect::<Vec<_>>().join("; ");
+    let told: Vec<&Said> =
+        all.iter().filter(|s| !matches!(s.levelname.as_str(), "INFO" | "DEBUG")).collect();
+    let id = told
+        .iter()
+        .map(|s| s.msgid.as_str())
+        .find(|id| !id.is_empty() && *id != "Exception")
+        .unwrap_or_default();
+    let text = told
+        .iter()
+        .map(|s| s.message.trim())
+        .filter(|m| !m.is_empty())
+        .collect::<Vec<_>>()
+        .join("; ");
     Err(error(verb, url, id, &text, out.status).with_inside(text))
 }
 
@@ -82,8 +95,10 @@ fn error(verb: &str, url: &str, id: &str, text: &str, status: i32) -> Error {
         return Error::forbidden(format!("{url}: {why}")).with_code(ErrorCode::HostKeyMismatch);
     }
     if has("Permission denied (") {
-        return Error::forbidden(format!("{url}: the host rejected this SSH key; add its public key to authorized_keys there"))
-            .with_code(ErrorCode::LoginRefused);
+        return Error::forbidden(format!(
+            "{url}: the host rejected this SSH key; add its public key to authorized_keys there"
+        ))
+        .with_code(ErrorCode::LoginRefused);
     }
     let class = id.rsplit('.').next().unwrap_or(id);
     match class {
@@ -124,8 +139,22 @@ fn error(verb: &str, url: &str, id: &str, text: &str, status: i32) -> Error {
 
 fn is_damage(class: &str, text: &str) -> bool {
     class.contains("Integrity")
-        || matches!(class, "ObjectNotFound" | "CheckNeeded" | "InvalidRepository" | "NoManifestError" | "FileIntegrityError")
-        || ["Data integrity error", "IntegrityError", "checksum mismatch", "not found in repository"].iter().any(|w| text.contains(w))
+        || matches!(
+            class,
+            "ObjectNotFound"
+                | "CheckNeeded"
+                | "InvalidRepository"
+                | "NoManifestError"
+                | "FileIntegrityError"
+        )
+        || [
+            "Data integrity error",
+            "IntegrityError",
+            "checksum mismatch",
+            "not found in repository",
+        ]
+        .iter()
+        .any(|w| text.contains(w))
 }
 
 #[cfg(test)]
@@ -133,13 +162,13 @@ mod tests {
     use super::*;
 
     fn judged(line: &str) -> Error {
-        judge("list", "/r", &ExecOutput { status: 2, stdout: vec![], stderr: line.into() }).unwrap_err()
+        judge("list", "/r", &ExecOutput { status: 2, stdout: vec![], stderr: line.into() })
+            .unwrap_err()
     }
 
     #[test]
     fn borgs_words_become_kinds() {
-        let gone =
-            r#"{"type":"log_message","message":"Repository /r does not exist.","levelname":"ERROR","msgid":"Repository.DoesNotExist"}"#;
+        let gone = r#"{"type":"log_message","message":"Repository /r does not exist.","levelname":"ERROR","msgid":"Repository.DoesNotExist"}"#;
         assert_eq!((judged(gone).kind, judged(gone).code), (Kind::NotFound, NO_REPOSITORY));
         let wrong = r#"{"message":"passphrase supplied ... is incorrect.","levelname":"ERROR","msgid":"PassphraseWrong"}"#;
         assert_eq!(judged(wrong).code, "wrong_key");

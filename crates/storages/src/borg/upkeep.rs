@@ -1,7 +1,8 @@
 //! Deletes archives and frees their space, unless the repository is append-only.
 //!
-//! In an append-only repository, a deletion only appends an entry: the archive is no longer listed, but its record and data stay, and can
-//! be recovered, until the repository is compacted on the server. The archive would be neither kept nor gone, so the deletion is refused.
+//! In an append-only repository, a deletion only appends an entry: the archive is no longer listed,
+//! but its record and data stay, and can be recovered, until the repository is compacted on the
+//! server. The archive would be neither kept nor gone, so the deletion is refused.
 
 use super::{address::Address, archives::Archive, child::QUICK, repo::Repo, trouble};
 use crate::{
@@ -18,8 +19,13 @@ const STALE_MICROS: i64 = 24 * 3600 * 1_000_000;
 
 pub async fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
     let wanted: HashSet<&String> = ids.iter().collect();
-    let there: Vec<String> =
-        repo.archives().await?.into_iter().filter(|a| a.backup().is_some() && wanted.contains(&a.name)).map(|a| a.name).collect();
+    let there: Vec<String> = repo
+        .archives()
+        .await?
+        .into_iter()
+        .filter(|a| a.backup().is_some() && wanted.contains(&a.name))
+        .map(|a| a.name)
+        .collect();
     if there.is_empty() {
         return Ok(());
     }
@@ -31,7 +37,8 @@ pub async fn delete(repo: &Repo, ids: &[String]) -> Result<()> {
 
 pub async fn drop_archives(repo: &Repo, names: &[String]) -> Result<()> {
     for some in names.chunks(50) {
-        let tail: Vec<String> = std::iter::once(repo.url.clone()).chain(some.iter().cloned()).collect();
+        let tail: Vec<String> =
+            std::iter::once(repo.url.clone()).chain(some.iter().cloned()).collect();
         repo.make_room(&["delete"], &tail).await?;
     }
     Ok(())
@@ -53,7 +60,11 @@ pub async fn is_append_only(repo: &Repo) -> Result<bool> {
     if let Address::Local(_) = *repo.address {
         return Ok(is_append_only_here(repo));
     }
-    let found = repo.site.append_only.get_or_try_init(|| async { compact(repo).await.map(|freed| freed.is_none()) }).await?;
+    let found = repo
+        .site
+        .append_only
+        .get_or_try_init(|| async { compact(repo).await.map(|freed| freed.is_none()) })
+        .await?;
     Ok(*found)
 }
 
@@ -63,12 +74,16 @@ pub fn is_append_only_here(repo: &Repo) -> bool {
 
 fn says_append_only(path: &Path) -> bool {
     let config = fs::read_to_string(path.join("config")).unwrap_or_default();
-    let value = config.lines().find_map(|line| line.strip_prefix("append_only")?.trim_start().strip_prefix('='));
-    value.is_some_and(|v| matches!(v.trim().to_ascii_lowercase().as_str(), "1" | "yes" | "true" | "on"))
+    let value = config
+        .lines()
+        .find_map(|line| line.strip_prefix("append_only")?.trim_start().strip_prefix('='));
+    value.is_some_and(|v| {
+        matches!(v.trim().to_ascii_lowercase().as_str(), "1" | "yes" | "true" | "on")
+    })
 }
 
-/// How often a server says nothing before that counts. Borg ends when it has the server's answer, and what the server said before
-/// that may still be on its way.
+/// How often a server says nothing before that counts. Borg ends when it has the server's answer,
+/// and what the server said before that may still be on its way.
 const SILENT: u32 = 8;
 
 /// Bytes given back; `None` where nothing was compacted because that is not allowed.
@@ -108,8 +123,11 @@ pub async fn prune(repo: &Repo) -> Result<u64> {
         return Err(append_only(repo, "no space can be freed"));
     }
     let now = Time::from(jiff::Timestamp::now());
-    let stale = |a: &Archive| a.is_pending() && a.time().is_ok_and(|t| now.micros() - t.micros() > STALE_MICROS);
-    let left: Vec<String> = repo.archives().await?.into_iter().filter(stale).map(|a| a.name).collect();
+    let stale = |a: &Archive| {
+        a.is_pending() && a.time().is_ok_and(|t| now.micros() - t.micros() > STALE_MICROS)
+    };
+    let left: Vec<String> =
+        repo.archives().await?.into_iter().filter(stale).map(|a| a.name).collect();
     drop_archives(repo, &left).await?;
     let freed = compact(repo).await?.ok_or_else(|| append_only(repo, "no space can be freed"))?;
     repo.set_aside().await;
@@ -154,7 +172,13 @@ pub async fn destroy_here(repo: &Repo) -> Result<()> {
 fn remove_directories(path: &Path) -> Result<()> {
     let named = |name: &OsStr| path.with_file_name(name);
     let mark = format!("{}.key-", path.file_name().unwrap_or_default().to_string_lossy());
-    let beside = path.parent().and_then(|dir| fs::read_dir(dir).ok()).into_iter().flatten().flatten().map(|e| e.file_name());
+    let beside = path
+        .parent()
+        .and_then(|dir| fs::read_dir(dir).ok())
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|e| e.file_name());
     for name in beside.filter(|name| name.to_string_lossy().starts_with(&mark)) {
         Local::new(named(&name), Arc::default()).destroy()?;
     }
@@ -168,7 +192,8 @@ mod tests {
     #[test]
     fn freed_space_is_read_from_what_borg_says() {
         let out = |text: &str| ExecOutput { status: 0, stdout: vec![], stderr: text.into() };
-        let line = r#"{"message":"compaction freed about 12.50 MB repository space.","levelname":"INFO"}"#;
+        let line =
+            r#"{"message":"compaction freed about 12.50 MB repository space.","levelname":"INFO"}"#;
         assert_eq!(freed(&out(line)), Some(12_500_000));
         assert_eq!(freed(&out("")), None);
     }

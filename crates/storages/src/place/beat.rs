@@ -1,4 +1,5 @@
-//! The time of a transfer's last progress. A transfer times out when it stalls, however long it takes in total.
+//! The time of a transfer's last progress. A transfer times out when it stalls, however long it
+//! takes in total.
 
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};

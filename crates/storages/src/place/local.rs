@@ -43,13 +43,19 @@ impl Local {
     fn scan(dir: &Path, into: &mut Vec<Object>) -> Result<()> {
         for entry in fs::read_dir(dir).map_err(|e| trouble("listing", dir, e))? {
             let entry = entry.map_err(|e| trouble("listing", dir, e))?;
-            let Some(id) = entry.file_name().to_str().and_then(|n| n.parse().ok()) else { continue };
+            let Some(id) = entry.file_name().to_str().and_then(|n| n.parse().ok()) else {
+                continue;
+            };
             let meta = match entry.metadata() {
                 Ok(meta) => meta,
                 Err(e) if e.kind() == ErrorKind::NotFound => continue,
                 Err(e) => return Err(trouble("reading", &entry.path(), e)),
             };
-            into.push(Object { id, size: meta.len(), modified: meta.modified().unwrap_or(SystemTime::UNIX_EPOCH) });
+            into.push(Object {
+                id,
+                size: meta.len(),
+                modified: meta.modified().unwrap_or(SystemTime::UNIX_EPOCH),
+            });
         }
         Ok(())
     }
@@ -57,7 +63,8 @@ impl Local {
     fn stage(&self, content: &[Bytes]) -> Result<PathBuf> {
         let path = self.root.join(TMP).join(format!("{:032x}", rand::random::<u128>()));
         let write = || -> io::Result<()> {
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+            let mut file =
+                OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
             for piece in content.iter().flat_map(|c| c.chunks(PIECE)) {
                 self.pace.pass_blocking(piece.len());
                 file.write_all(piece)?;
@@ -161,7 +168,11 @@ impl Objects for Local {
         let mut found = Vec::new();
         match kind {
             FileType::Config => match fs::metadata(self.root.join("config")) {
-                Ok(m) => found.push(Object { id: Id::default(), size: m.len(), modified: m.modified().unwrap_or(SystemTime::UNIX_EPOCH) }),
+                Ok(m) => found.push(Object {
+                    id: Id::default(),
+                    size: m.len(),
+                    modified: m.modified().unwrap_or(SystemTime::UNIX_EPOCH),
+                }),
                 Err(e) if e.kind() == ErrorKind::NotFound => {}
                 Err(e) => return Err(trouble("reading", &self.root.join("config"), e)),
             },
@@ -194,9 +205,10 @@ impl Objects for Local {
         self.pace.pass_blocking(length);
         self.pace.meter.received(length);
         file.read_exact_at(&mut buffer, offset).map_err(|e| match e.kind() {
-            ErrorKind::UnexpectedEof => {
-                Error::integrity(format!("{} is incomplete: {length} bytes at {offset} are missing", path.display()))
-            }
+            ErrorKind::UnexpectedEof => Error::integrity(format!(
+                "{} is incomplete: {length} bytes at {offset} are missing",
+                path.display()
+            )),
             _ => trouble("reading", &path, e),
         })?;
         Ok(buffer.into())
@@ -252,7 +264,9 @@ impl Objects for Local {
 
     /// Renamed first: a removal that is interrupted never looks like a repository.
     fn destroy(&self) -> Result<()> {
-        let (Some(project), Some(name)) = (self.root.parent(), self.root.file_name()) else { return Ok(()) };
+        let (Some(project), Some(name)) = (self.root.parent(), self.root.file_name()) else {
+            return Ok(());
+        };
         let prefix = format!(".removed-{}-", name.to_string_lossy());
         if self.root.exists() {
             let aside = project.join(format!("{prefix}{:016x}", rand::random::<u64>()));
@@ -260,7 +274,9 @@ impl Objects for Local {
             sync_dir(project)?;
         }
         let left = match fs::read_dir(project) {
-            Ok(entries) => entries.flatten().filter(|e| e.file_name().to_string_lossy().starts_with(&prefix)),
+            Ok(entries) => {
+                entries.flatten().filter(|e| e.file_name().to_string_lossy().starts_with(&prefix))
+            }
             Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
             Err(e) => return Err(trouble("listing", project, e)),
         };
@@ -273,13 +289,18 @@ impl Objects for Local {
     }
 }
 
-/// The repositories below `root`, sorted by path. Directories whose names are not IDs do not belong to Mainstay.
+/// The repositories below `root`, sorted by path. Directories whose names are not IDs do not belong
+/// to Mainstay.
 pub fn repositories(root: &Path) -> Result<Vec<Spot>> {
     let mut found = Vec::new();
     for project in names(root)?.iter().filter_map(|name| ProjectId::parse(name)) {
         let clusters = names(&root.join(project.as_str()))?;
-        found
-            .extend(clusters.iter().filter_map(|name| parse_directory(name)).map(|(cluster, edition)| (project.clone(), cluster, edition)));
+        found.extend(
+            clusters
+                .iter()
+                .filter_map(|name| parse_directory(name))
+                .map(|(cluster, edition)| (project.clone(), cluster, edition)),
+        );
     }
     found.sort();
     Ok(found)
@@ -288,13 +309,16 @@ pub fn repositories(root: &Path) -> Result<Vec<Spot>> {
 /// Of the directories in `dir`; links are not followed.
 fn names(dir: &Path) -> Result<Vec<String>> {
     let entries = fs::read_dir(dir).map_err(|e| trouble("listing", dir, e))?;
-    let name = |e: fs::DirEntry| e.file_type().is_ok_and(|t| t.is_dir()).then(|| e.file_name().into_string().ok()).flatten();
+    let name = |e: fs::DirEntry| {
+        e.file_type().is_ok_and(|t| t.is_dir()).then(|| e.file_name().into_string().ok()).flatten()
+    };
     Ok(entries.flatten().filter_map(name).collect())
 }
 
 /// The free space in the file system of `path` for users other than root.
 pub fn free(path: &Path) -> Result<u64> {
-    let space = rustix::fs::statvfs(path).map_err(|e| trouble("reading the free space of", path, e.into()))?;
+    let space = rustix::fs::statvfs(path)
+        .map_err(|e| trouble("reading the free space of", path, e.into()))?;
     Ok(space.f_bavail.saturating_mul(space.f_frsize))
 }
 
@@ -316,12 +340,19 @@ fn same_content(path: &Path, content: &[Bytes]) -> Result<()> {
     if there == content.concat() {
         return Ok(());
     }
-    Err(Error::integrity(format!("{} already exists with different content; move it away and try again", path.display())))
+    Err(Error::integrity(format!(
+        "{} already exists with different content; move it away and try again",
+        path.display()
+    )))
 }
 
 /// A directory only its owner can enter, with its missing parents.
 pub fn make_dir(path: &Path) -> Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|e| trouble("creating", path, e))
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(|e| trouble("creating", path, e))
 }
 
 pub fn sync_dir(path: &Path) -> Result<()> {

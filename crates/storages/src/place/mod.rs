@@ -1,8 +1,9 @@
-//! The backends that store a repository's objects. [`Objects`] is the only interface between the repository format and a backend, so a new
-//! kind of backend only has to implement it.
+//! The backends that store a repository's objects. [`Objects`] is the only interface between the
+//! repository format and a backend, so a new kind of backend only has to implement it.
 //!
-//! The contract is small because objects are written once, under the hash of their content, and never changed. A write is durable and never
-//! replaces an object, and a backend needs neither append nor rename.
+//! The contract is small because objects are written once, under the hash of their content, and
+//! never changed. A write is durable and never replaces an object, and a backend needs neither
+//! append nor rename.
 
 mod beat;
 pub mod check;
@@ -45,7 +46,8 @@ pub trait SideFiles: Send + Sync + 'static {
     fn remove_in(&self, dir: &str, id: &Id) -> Result<()>;
 }
 
-/// What a repository sets aside on a disk, so that a full one still takes a key, a lock or a smaller index.
+/// What a repository sets aside on a disk, so that a full one still takes a key, a lock or a
+/// smaller index.
 const RESERVE: usize = 256 << 10;
 const RESERVE_NAME: &str = "reserve";
 /// With less room than this nothing is set aside.
@@ -78,7 +80,8 @@ pub trait Objects: SideFiles {
     fn write(&self, kind: FileType, id: &Id, content: &[Bytes]) -> Result<()>;
     /// Absent is done.
     fn remove(&self, kind: FileType, id: &Id) -> Result<()>;
-    /// Removes them in any order, with few requests where the place can. After an error some may be gone.
+    /// Removes them in any order, with few requests where the place can. After an error some may be
+    /// gone.
     fn remove_all(&self, kind: FileType, ids: &[Id]) -> Result<()> {
         ids.iter().try_for_each(|id| self.remove(kind, id))
     }
@@ -115,8 +118,8 @@ pub trait Objects: SideFiles {
     fn moved(&self) -> u64 {
         0
     }
-    /// Whether each request takes a while to come and go, so that few large ones are better than many
-    /// small ones.
+    /// Whether each request takes a while to come and go, so that few large ones are better than
+    /// many small ones.
     fn is_far(&self) -> bool {
         false
     }

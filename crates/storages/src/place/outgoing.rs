@@ -1,5 +1,6 @@
-//! Refuses link-local addresses for storages, because clouds serve the machine's credentials there. The check runs when the connection is
-//! made, so that a host name cannot resolve to another address in between.
+//! Refuses link-local addresses for storages, because clouds serve the machine's credentials there.
+//! The check runs when the connection is made, so that a host name cannot resolve to another
+//! address in between.
 
 use mainstay_drivers::outgoing::Outgoing;
 use mainstay_model::{Error, ErrorCode, Result};
@@ -9,8 +10,10 @@ use std::net::{IpAddr, SocketAddr};
 pub fn admit(address: IpAddr) -> Result<()> {
     // The port matters only for Mainstay's own addresses, which the control plane checks.
     Outgoing::default().judge("host", SocketAddr::new(address, 0)).map_err(|_| {
-        Error::forbidden(format!("{address} is not allowed as a storage address (link-local, metadata or invalid)"))
-            .with_code(ErrorCode::AddressRefused)
+        Error::forbidden(format!(
+            "{address} is not allowed as a storage address (link-local, metadata or invalid)"
+        ))
+        .with_code(ErrorCode::AddressRefused)
     })
 }
 
@@ -28,8 +31,14 @@ impl Resolve for Guarded {
 
 /// What `host` is, as far as it may be connected to.
 pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>> {
-    let unknown = |e: std::io::Error| Error::unavailable(ErrorCode::UnknownHost, format!("the host name {host} cannot be resolved: {e}"));
-    let all: Vec<SocketAddr> = tokio::net::lookup_host((host, port)).await.map_err(unknown)?.collect();
+    let unknown = |e: std::io::Error| {
+        Error::unavailable(
+            ErrorCode::UnknownHost,
+            format!("the host name {host} cannot be resolved: {e}"),
+        )
+    };
+    let all: Vec<SocketAddr> =
+        tokio::net::lookup_host((host, port)).await.map_err(unknown)?.collect();
     admitted(host, &all)
 }
 
@@ -38,8 +47,13 @@ fn admitted(host: &str, all: &[SocketAddr]) -> Result<Vec<SocketAddr>> {
     let good: Vec<SocketAddr> = all.iter().copied().filter(|a| admit(a.ip()).is_ok()).collect();
     match (good.is_empty(), all.first()) {
         (false, _) => Ok(good),
-        (true, Some(first)) => Err(admit(first.ip()).err().unwrap_or_else(|| Error::internal("an address changed"))),
-        (true, None) => Err(Error::unavailable(ErrorCode::UnknownHost, format!("the host name {host} has no address"))),
+        (true, Some(first)) => {
+            Err(admit(first.ip()).err().unwrap_or_else(|| Error::internal("an address changed")))
+        }
+        (true, None) => Err(Error::unavailable(
+            ErrorCode::UnknownHost,
+            format!("the host name {host} has no address"),
+        )),
     }
 }
 

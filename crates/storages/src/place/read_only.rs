@@ -1,7 +1,8 @@
 //! Repositories that are only read, while another Mainstay goes on writing to them.
 //!
-//! That one replaces the newest part of a WAL archive every few seconds. So the snapshots of a repository are kept in memory as they
-//! were when they were first listed. Their data outlives them by at least 23 hours.
+//! That one replaces the newest part of a WAL archive every few seconds. So the snapshots of a
+//! repository are kept in memory as they were when they were first listed. Their data outlives them
+//! by at least 23 hours.
 
 use super::{Manual, Object, Objects, SideFiles};
 use bytes::Bytes;
@@ -45,7 +46,8 @@ impl View {
             let listed = self.inner.list(FileType::Snapshot)?;
             for object in &listed {
                 if !read.contains_key(&object.id)
-                    && let Some(bytes) = self.inner.read(FileType::Snapshot, &object.id).optional()?
+                    && let Some(bytes) =
+                        self.inner.read(FileType::Snapshot, &object.id).optional()?
                 {
                     read.insert(object.id, (*object, bytes));
                 }
@@ -82,12 +84,18 @@ impl Objects for View {
     }
     fn list(&self, kind: FileType) -> Result<Vec<Object>> {
         match kind {
-            FileType::Snapshot => Ok(self.snapshots()?.values().map(|(object, _)| *object).collect()),
+            FileType::Snapshot => {
+                Ok(self.snapshots()?.values().map(|(object, _)| *object).collect())
+            }
             _ => self.inner.list(kind),
         }
     }
     fn read(&self, kind: FileType, id: &Id) -> Result<Bytes> {
-        let frozen = if kind == FileType::Snapshot { self.snapshots()?.get(id).map(|(_, bytes)| bytes.clone()) } else { None };
+        let frozen = if kind == FileType::Snapshot {
+            self.snapshots()?.get(id).map(|(_, bytes)| bytes.clone())
+        } else {
+            None
+        };
         frozen.map_or_else(|| self.inner.read(kind, id), Ok)
     }
     fn read_at(&self, kind: FileType, id: &Id, offset: u64, length: usize) -> Result<Bytes> {

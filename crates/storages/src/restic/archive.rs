@@ -1,5 +1,6 @@
-//! Stores the content of files. One thread reads and cuts them, others hash, compress and encrypt the chunks, and the blobs go into
-//! packs in the order of the files, so that a restore reads long stretches.
+//! Stores the content of files. One thread reads and cuts them, others hash, compress and encrypt
+//! the chunks, and the blobs go into packs in the order of the files, so that a restore reads long
+//! stretches.
 
 use super::{
     blobs::Blobs,
@@ -79,12 +80,23 @@ impl<'a> Archiver<'a> {
         let chunker = chunker::from_config(&repo.config)?;
         let blobs = blobs.clone();
         let threads = processors();
-        let workers = Workers::new(threads, 2 * threads + 4, move |batch| seal(&blobs, batch))?.with_spare_processor()?;
+        let workers = Workers::new(threads, 2 * threads + 4, move |batch| seal(&blobs, batch))?
+            .with_spare_processor()?;
         let batch = Batch { bytes: vec![0; chunker.buffer_size()], chunks: vec![] };
-        Ok(Archiver { chunker, packer, workers, batch, unused: vec![], uncut: 0..0, count: 0, ids: Spool::new(repo.scratch.as_deref()) })
+        Ok(Archiver {
+            chunker,
+            packer,
+            workers,
+            batch,
+            unused: vec![],
+            uncut: 0..0,
+            count: 0,
+            ids: Spool::new(repo.scratch.as_deref()),
+        })
     }
 
-    /// Reads a file to its end. Returns its size, and where the IDs of its chunks will be in the result of [`Archiver::finish`].
+    /// Reads a file to its end. Returns its size, and where the IDs of its chunks will be in the
+    /// result of [`Archiver::finish`].
     pub fn file(&mut self, reader: &mut impl Read) -> Result<(u64, Range<u64>)> {
         let mut size = 0;
         let first = self.count;
@@ -99,7 +111,10 @@ impl<'a> Archiver<'a> {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 Err(e) => return Err(e.into()),
             }
-            while let Some(length) = self.chunker.cut(&self.batch.bytes[self.uncut.clone()], std::mem::take(&mut searched)) {
+            while let Some(length) = self
+                .chunker
+                .cut(&self.batch.bytes[self.uncut.clone()], std::mem::take(&mut searched))
+            {
                 self.cut(length, None);
             }
         }
@@ -118,7 +133,9 @@ impl<'a> Archiver<'a> {
                 return Err(invalid_chunk("has an invalid size"));
             }
             let length = if head.has_content { head.size as usize } else { 0 };
-            if self.uncut.end + length > self.batch.bytes.len() || self.batch.chunks.len() >= MOST_IN_BATCH {
+            if self.uncut.end + length > self.batch.bytes.len()
+                || self.batch.chunks.len() >= MOST_IN_BATCH
+            {
                 self.submit()?;
                 self.batch.bytes.resize(length.max(self.batch.bytes.len()), 0);
             }
@@ -154,13 +171,19 @@ impl<'a> Archiver<'a> {
     fn submit(&mut self) -> Result<()> {
         let rest = &self.batch.bytes[self.uncut.clone()];
         let size = self.chunker.buffer_size().max(2 * rest.len());
-        let mut bytes = if self.unused.len() >= size { std::mem::take(&mut self.unused) } else { vec![0; size] };
+        let mut bytes = if self.unused.len() >= size {
+            std::mem::take(&mut self.unused)
+        } else {
+            vec![0; size]
+        };
         bytes[..rest.len()].copy_from_slice(rest);
         self.uncut = 0..rest.len();
         let batch = std::mem::replace(&mut self.batch, Batch { bytes, chunks: vec![] });
         let Some((done, chunks)) = self.workers.push(batch)? else { return Ok(()) };
-        self.unused =
-            Arc::into_inner(done).map(|batch| batch.bytes).filter(|bytes| bytes.len() == self.chunker.buffer_size()).unwrap_or_default();
+        self.unused = Arc::into_inner(done)
+            .map(|batch| batch.bytes)
+            .filter(|bytes| bytes.len() == self.chunker.buffer_size())
+            .unwrap_or_default();
         self.pack(chunks)
     }
 
@@ -169,7 +192,9 @@ impl<'a> Archiver<'a> {
             self.ids.push(&id);
             match content {
                 Content::Sealed(sealed) => self.packer.add(BlobType::Data, id, sealed, size)?,
-                Content::Earlier if self.packer.size_of(BlobType::Data, &id)? != Some(u64::from(size)) => {
+                Content::Earlier
+                    if self.packer.size_of(BlobType::Data, &id)? != Some(u64::from(size)) =>
+                {
                     return Err(invalid_chunk("was left out, but the repository does not have it"));
                 }
                 Content::Earlier | Content::Stored => {}
@@ -187,7 +212,9 @@ fn seal(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
         let chunk = match (claim, chunks.last()) {
             (Some(head), _) if !head.has_content => find_left_out(blobs, head)?,
             // Files of databases have long runs of zeros.
-            (_, Some(last)) if plain == previous => Chunk { id: last.id, size: last.size, content: Content::Stored },
+            (_, Some(last)) if plain == previous => {
+                Chunk { id: last.id, size: last.size, content: Content::Stored }
+            }
             _ => seal_if_new(blobs, plain)?,
         };
         if claim.is_some_and(|head| head.id != chunk.id) {
@@ -203,16 +230,25 @@ fn seal(blobs: &Blobs, batch: &Batch) -> Result<Vec<Chunk>> {
 fn seal_if_new(blobs: &Blobs, plain: &[u8]) -> Result<Chunk> {
     let id = hash(plain);
     let is_new = blobs.index.find(BlobType::Data, &id)?.is_none();
-    let content = if is_new { Content::Sealed(blobs.repo.seal.close_blob(plain)?) } else { Content::Stored };
+    let content =
+        if is_new { Content::Sealed(blobs.repo.seal.close_blob(plain)?) } else { Content::Stored };
     Ok(Chunk { id, size: plain.len() as u32, content })
 }
 
 fn find_left_out(blobs: &Blobs, head: &ChunkHead) -> Result<Chunk> {
-    let is_stored = blobs.index.find(BlobType::Data, &head.id)?.is_some_and(|(_, blob)| blob.size() == u64::from(head.size));
-    Ok(Chunk { id: head.id, size: head.size, content: if is_stored { Content::Stored } else { Content::Earlier } })
+    let is_stored = blobs
+        .index
+        .find(BlobType::Data, &head.id)?
+        .is_some_and(|(_, blob)| blob.size() == u64::from(head.size));
+    Ok(Chunk {
+        id: head.id,
+        size: head.size,
+        content: if is_stored { Content::Stored } else { Content::Earlier },
+    })
 }
 
 fn invalid_chunk(why: &str) -> Error {
-    let advice = "the backup was discarded, so make a new one, and check that host if it happens again";
+    let advice =
+        "the backup was discarded, so make a new one, and check that host if it happens again";
     Error::failed(ErrorCode::SourceInvalid, format!("a chunk from the node's host {why}; {advice}"))
 }

@@ -1,5 +1,6 @@
-//! Writes the trees of a snapshot, once its files are stored. Unchanged data, which was not read, gets the chunks of the earlier snapshot
-//! here. Chunks are named by the hash of their content, so the only thing taken on trust is what the engine reports about each file.
+//! Writes the trees of a snapshot, once its files are stored. Unchanged data, which was not read,
+//! gets the chunks of the earlier snapshot here. Chunks are named by the hash of their content, so
+//! the only thing taken on trust is what the engine reports about each file.
 
 use super::{
     base::LOST,
@@ -49,25 +50,35 @@ pub struct Assembler<'a> {
 }
 
 impl Assembler<'_> {
-    /// Stores the directory `path`. `base` is the same one in the earlier snapshot; if that cannot be read, it counts as empty.
+    /// Stores the directory `path`. `base` is the same one in the earlier snapshot; if that cannot
+    /// be read, it counts as empty.
     pub fn tree(&mut self, path: &Path, base: Option<TreeId>) -> Result<TreeId> {
         let base = base.and_then(|id| self.blobs.tree(&id).ok());
-        let earlier: HashMap<&str, _> = base.iter().flat_map(Tree::nodes).map(|found| (found.0.name.as_str(), found)).collect();
+        let earlier: HashMap<&str, _> =
+            base.iter().flat_map(Tree::nodes).map(|found| (found.0.name.as_str(), found)).collect();
         let mut entries = vec![];
         while let Some(mut entry) = self.next_in(path) {
             if entry.node.is_dir() {
-                let below = earlier.get(entry.node.name.as_str()).and_then(|(node, _)| node.subtree);
+                let below =
+                    earlier.get(entry.node.name.as_str()).and_then(|(node, _)| node.subtree);
                 entry.node.subtree = Some(self.tree(&entry.path, below)?);
             }
             entries.push(entry);
         }
         entries.sort_by(|a, b| a.node.name.cmp(&b.node.name));
-        if let Some([twice, _]) = entries.array_windows().find(|[a, b]| a.node.name == b.node.name) {
-            return Err(Error::failed(ErrorCode::SourceInvalid, format!("the source has entries below the file {}", twice.path.display())));
+        if let Some([twice, _]) = entries.array_windows().find(|[a, b]| a.node.name == b.node.name)
+        {
+            return Err(Error::failed(
+                ErrorCode::SourceInvalid,
+                format!("the source has entries below the file {}", twice.path.display()),
+            ));
         }
         let mut writer = TreeWriter::new()?;
         for entry in entries {
-            let old = earlier.get(entry.node.name.as_str()).filter(|(node, _)| node.is_file()).map(|(_, content)| content.clone());
+            let old = earlier
+                .get(entry.node.name.as_str())
+                .filter(|(node, _)| node.is_file())
+                .map(|(_, content)| content.clone());
             let size = entry.node.meta.size;
             self.add(&mut writer, entry, old)?;
             self.progress.add(size);
@@ -84,13 +95,22 @@ impl Assembler<'_> {
         let next = &self.listed.peek()?.path;
         let name = next.strip_prefix(dir).ok()?.iter().next()?;
         let path = dir.join(name);
-        if *next == path { self.listed.next() } else { Some(Listed::without_content(path, nodes::implied_dir(name))) }
+        if *next == path {
+            self.listed.next()
+        } else {
+            Some(Listed::without_content(path, nodes::implied_dir(name)))
+        }
     }
 
     fn add(&self, writer: &mut TreeWriter, entry: Listed, old: Option<Content>) -> Result<()> {
         let fresh = Content::new(self.ids, entry.fresh);
         let size = entry.node.meta.size;
-        let lost = || Error::failed(LOST, format!("{} is missing in the previous backup", entry.path.display()));
+        let lost = || {
+            Error::failed(
+                LOST,
+                format!("{} is missing in the previous backup", entry.path.display()),
+            )
+        };
         let mut total = 0;
         match &entry.keep {
             Keep::Nothing => return writer.add(entry.node, fresh),
@@ -109,11 +129,16 @@ impl Assembler<'_> {
         }
         match total == size {
             true => Ok(()),
-            false => Err(Error::integrity(format!("{} does not have the expected {size} bytes", entry.path.display())).with_code(LOST)),
+            false => Err(Error::integrity(format!(
+                "{} does not have the expected {size} bytes",
+                entry.path.display()
+            ))
+            .with_code(LOST)),
         }
     }
 
-    /// Adds a file whose `changed` stretches are the fresh chunks. All others are the old chunks at the same place.
+    /// Adds a file whose `changed` stretches are the fresh chunks. All others are the old chunks at
+    /// the same place.
     fn weave(
         &self,
         writer: &mut TreeWriter,
@@ -125,13 +150,17 @@ impl Assembler<'_> {
         let (mut old, mut fresh) = chunks;
         let size = node.meta.size;
         let mut changed = changed.iter().peekable();
-        let piece = self.size_of(&old.clone().next().ok_or_else(lost)??)?.filter(|piece| *piece > 0).ok_or_else(lost)?;
+        let piece = self
+            .size_of(&old.clone().next().ok_or_else(lost)??)?
+            .filter(|piece| *piece > 0)
+            .ok_or_else(lost)?;
         let woven = (0..size.div_ceil(piece)).map(|number| {
             let start = number * piece;
             let end = size.min((number + 1) * piece);
             let kept = old.next();
             while changed.next_if(|stretch| stretch.end <= start).is_some() {}
-            let is_fresh = changed.peek().is_some_and(|stretch| stretch.start <= start && end <= stretch.end);
+            let is_fresh =
+                changed.peek().is_some_and(|stretch| stretch.start <= start && end <= stretch.end);
             let id = if is_fresh { fresh.next() } else { kept }.ok_or_else(lost)??;
             if self.size_of(&id)? == Some(end - start) { Ok(id) } else { Err(lost()) }
         });

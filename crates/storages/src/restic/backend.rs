@@ -1,10 +1,12 @@
-//! Adapts a storage's objects to the backend traits of `rustic_core`, for opening and creating a repository.
+//! Adapts a storage's objects to the backend traits of `rustic_core`, for opening and creating a
+//! repository.
 
 use crate::place::Objects;
 use bytes::Bytes;
 use mainstay_model::Error;
 use rustic_core::{
-    BytesList, ErrorKind, FileType, Id, ReadBackend, RepositoryBackends, RepositoryOptions, RusticError, RusticResult, WriteBackend,
+    BytesList, ErrorKind, FileType, Id, ReadBackend, RepositoryBackends, RepositoryOptions,
+    RusticError, RusticResult, WriteBackend,
 };
 use std::sync::Arc;
 
@@ -36,7 +38,14 @@ impl ReadBackend for Backend {
         self.objects.read(tpe, id).map_err(wrapped)
     }
 
-    fn read_partial(&self, tpe: FileType, id: &Id, _cacheable: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
+    fn read_partial(
+        &self,
+        tpe: FileType,
+        id: &Id,
+        _cacheable: bool,
+        offset: u32,
+        length: u32,
+    ) -> RusticResult<Bytes> {
         self.objects.read_at(tpe, id, offset.into(), length as usize).map_err(wrapped)
     }
 
@@ -50,7 +59,13 @@ impl WriteBackend for Backend {
         self.objects.create().map_err(wrapped)
     }
 
-    fn write_bytes(&self, tpe: FileType, id: &Id, _cacheable: bool, content: BytesList) -> RusticResult<()> {
+    fn write_bytes(
+        &self,
+        tpe: FileType,
+        id: &Id,
+        _cacheable: bool,
+        content: BytesList,
+    ) -> RusticResult<()> {
         self.objects.write(tpe, id, content.slice()).map_err(wrapped)
     }
 

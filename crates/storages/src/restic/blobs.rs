@@ -25,7 +25,8 @@ use std::{
 pub struct Blobs {
     pub repo: Repo,
     pub index: Index,
-    /// Read when no copy that `index` names could be read: a prune may have moved the blob, or an index file may be damaged.
+    /// Read when no copy that `index` names could be read: a prune may have moved the blob, or an
+    /// index file may be damaged.
     later: Mutex<Option<Arc<Index>>>,
     windows: Windows,
 }
@@ -37,7 +38,12 @@ impl Blobs {
     }
 
     pub fn new(repo: &Repo, index: Index) -> Self {
-        Blobs { repo: repo.clone(), index, later: Mutex::default(), windows: Windows::new(repo.objects.clone()) }
+        Blobs {
+            repo: repo.clone(),
+            index,
+            later: Mutex::default(),
+            windows: Windows::new(repo.objects.clone()),
+        }
     }
 
     /// A copy that counts as good. An error says why there is none.
@@ -52,34 +58,67 @@ impl Blobs {
 
     fn lost(&self, index: &Index, kind: BlobType, id: &BlobId) -> Error {
         let objects = &self.repo.objects;
-        let state = |pack: &Pack| if pack.standing == Standing::Missing { "missing" } else { "damaged" };
-        let packs = index.copies(kind, id).unwrap_or_default().into_iter().map(|row| &index.packs[row.pack as usize]);
-        let mut causes: Vec<_> = packs.map(|pack| format!("{} ({})", objects.name(FileType::Pack, &pack.id), state(pack))).collect();
-        causes.extend(index.damaged_files.iter().take(8).map(|file| format!("{} (damaged)", objects.name(FileType::Index, file))));
+        let state =
+            |pack: &Pack| if pack.standing == Standing::Missing { "missing" } else { "damaged" };
+        let packs = index
+            .copies(kind, id)
+            .unwrap_or_default()
+            .into_iter()
+            .map(|row| &index.packs[row.pack as usize]);
+        let mut causes: Vec<_> = packs
+            .map(|pack| format!("{} ({})", objects.name(FileType::Pack, &pack.id), state(pack)))
+            .collect();
+        causes.extend(
+            index
+                .damaged_files
+                .iter()
+                .take(8)
+                .map(|file| format!("{} (damaged)", objects.name(FileType::Index, file))),
+        );
         let cause = if causes.is_empty() { "it is in no index".into() } else { causes.join(", ") };
-        Error::integrity(format!("{}: some data of this backup is lost: {cause}. {ADVICE} (blob {})", objects.location(), hex::encode(id)))
+        Error::integrity(format!(
+            "{}: some data of this backup is lost: {cause}. {ADVICE} (blob {})",
+            objects.location(),
+            hex::encode(id)
+        ))
     }
 
-    /// Calls `open` with one copy after the other, until one is good. Only an index that was read after the failure can show that
-    /// there is none.
-    fn with_any_copy<T>(&self, kind: BlobType, id: &BlobId, open: impl Fn(&Id, &IndexBlob) -> Result<T>) -> Result<T> {
+    /// Calls `open` with one copy after the other, until one is good. Only an index that was read
+    /// after the failure can show that there is none.
+    fn with_any_copy<T>(
+        &self,
+        kind: BlobType,
+        id: &BlobId,
+        open: impl Fn(&Id, &IndexBlob) -> Result<T>,
+    ) -> Result<T> {
         let earlier = self.later.lock().clone();
-        let failure = match self.try_copies(earlier.as_deref().unwrap_or(&self.index), kind, id, &open) {
-            Err(e) if !e.is_transient() && self.index.scope != Scope::Everything => e,
-            done => return done,
-        };
+        let failure =
+            match self.try_copies(earlier.as_deref().unwrap_or(&self.index), kind, id, &open) {
+                Err(e) if !e.is_transient() && self.index.scope != Scope::Everything => e,
+                done => return done,
+            };
         let later = {
             let mut later = self.later.lock();
             // Another thread may have read it in the meantime.
-            match later.clone().filter(|later| earlier.as_ref().is_none_or(|earlier| !Arc::ptr_eq(earlier, later))) {
+            match later
+                .clone()
+                .filter(|later| earlier.as_ref().is_none_or(|earlier| !Arc::ptr_eq(earlier, later)))
+            {
                 Some(index) => index,
                 None => later.insert(Arc::new(Index::read(&self.repo, Scope::Everything)?)).clone(),
             }
         };
-        self.try_copies(&later, kind, id, &open).map_err(|e| if e.kind == Kind::Integrity { failure } else { e })
+        self.try_copies(&later, kind, id, &open)
+            .map_err(|e| if e.kind == Kind::Integrity { failure } else { e })
     }
 
-    fn try_copies<T>(&self, index: &Index, kind: BlobType, id: &BlobId, open: impl Fn(&Id, &IndexBlob) -> Result<T>) -> Result<T> {
+    fn try_copies<T>(
+        &self,
+        index: &Index,
+        kind: BlobType,
+        id: &BlobId,
+        open: impl Fn(&Id, &IndexBlob) -> Result<T>,
+    ) -> Result<T> {
         let mut failure: Option<Error> = None;
         for row in index.copies(kind, id)? {
             let pack = &index.packs[row.pack as usize];
@@ -88,7 +127,9 @@ impl Blobs {
             }
             match open(&pack.id, &row.blob) {
                 // A copy that could not be read may be good.
-                Err(e) if !e.is_transient() => failure = failure.filter(|first| first.kind != Kind::Integrity).or(Some(e)),
+                Err(e) if !e.is_transient() => {
+                    failure = failure.filter(|first| first.kind != Kind::Integrity).or(Some(e))
+                }
                 done => return done,
             }
         }
@@ -98,7 +139,11 @@ impl Blobs {
     pub fn sealed(&self, pack: &Id, blob: &IndexBlob) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(blob.length as usize);
         for at in (u64::from(blob.offset)..blob.end()).step_by(SLICE as usize) {
-            bytes.extend_from_slice(&self.repo.reading(|| self.windows.read(pack, at, SLICE.min(blob.end() - at) as usize))?);
+            bytes.extend_from_slice(
+                &self
+                    .repo
+                    .reading(|| self.windows.read(pack, at, SLICE.min(blob.end() - at) as usize))?,
+            );
         }
         Ok(bytes)
     }
@@ -115,8 +160,13 @@ impl Blobs {
             });
             tree.map_err(|e| self.repo.found_damaged(pack, &e.message))
         })?;
-        if let Some((node, _)) = tree.nodes().find(|(node, _)| !nodes::is_plain_name(Path::new(&node.name()))) {
-            return Err(Error::integrity(format!("a directory of the snapshot has an invalid name {:?}", node.name)));
+        if let Some((node, _)) =
+            tree.nodes().find(|(node, _)| !nodes::is_plain_name(Path::new(&node.name())))
+        {
+            return Err(Error::integrity(format!(
+                "a directory of the snapshot has an invalid name {:?}",
+                node.name
+            )));
         }
         Ok(tree)
     }
@@ -144,7 +194,11 @@ impl Blobs {
 
     /// Every node below `root` in path order, directories before what they hold. Iterative, so that
     /// no tree is too deep.
-    pub fn walk(&self, root: &TreeId, mut visit: impl FnMut(PathBuf, &Node, Content) -> Result<()>) -> Result<()> {
+    pub fn walk(
+        &self,
+        root: &TreeId,
+        mut visit: impl FnMut(PathBuf, &Node, Content) -> Result<()>,
+    ) -> Result<()> {
         let mut open = vec![(PathBuf::new(), self.tree(root)?, 0)];
         while let Some((dir, tree, place)) = open.last_mut() {
             let Some((node, content)) = tree.get(*place) else {
@@ -155,8 +209,12 @@ impl Blobs {
             let path = dir.join(node.name());
             visit(path.clone(), node, content)?;
             if node.is_dir() {
-                let subtree =
-                    node.subtree.ok_or_else(|| Error::integrity(format!("directory {} of the snapshot has no content", path.display())))?;
+                let subtree = node.subtree.ok_or_else(|| {
+                    Error::integrity(format!(
+                        "directory {} of the snapshot has no content",
+                        path.display()
+                    ))
+                })?;
                 open.push((path, self.tree(&subtree)?, 0));
             }
         }

@@ -13,7 +13,9 @@ pub const ADVICE: &str = "Check the disk and run `mainstay storage repair`, or r
 
 /// The error for an object whose bytes are wrong.
 pub fn damaged(name: &str, why: &str) -> Error {
-    Error::integrity(format!("{name} is damaged: {why}. Backups that use it may be damaged. {ADVICE}"))
+    Error::integrity(format!(
+        "{name} is damaged: {why}. Backups that use it may be damaged. {ADVICE}"
+    ))
 }
 
 /// Reads an object from its place and holds it against the name it was stored under, in slices.

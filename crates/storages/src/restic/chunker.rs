@@ -8,14 +8,22 @@ use rustic_core::repofile::{self, ConfigFile};
 pub fn rule(config: &ConfigFile) -> Option<ChunkRule> {
     let average = config.chunk_size();
     Some(match config.chunker() {
-        repofile::Chunker::FixedSize => ChunkRule { min: average, average, max: average, polynomial: None },
-        repofile::Chunker::Rabin => {
-            ChunkRule { min: config.chunk_min_size(), average, max: config.chunk_max_size(), polynomial: Some(config.poly().ok()?) }
+        repofile::Chunker::FixedSize => {
+            ChunkRule { min: average, average, max: average, polynomial: None }
         }
+        repofile::Chunker::Rabin => ChunkRule {
+            min: config.chunk_min_size(),
+            average,
+            max: config.chunk_max_size(),
+            polynomial: Some(config.poly().ok()?),
+        },
     })
 }
 
 pub fn from_config(config: &ConfigFile) -> Result<Chunker> {
-    let chunker = rule(config).and_then(|rule| Chunker::new(rule.min, rule.average, rule.max, rule.polynomial));
-    chunker.ok_or_else(|| Error::integrity("the repository's config has an invalid chunk size or polynomial"))
+    let chunker = rule(config)
+        .and_then(|rule| Chunker::new(rule.min, rule.average, rule.max, rule.polynomial));
+    chunker.ok_or_else(|| {
+        Error::integrity("the repository's config has an invalid chunk size or polynomial")
+    })
 }

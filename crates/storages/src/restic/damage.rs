@@ -62,7 +62,9 @@ impl Damage {
 
     /// Whether the pack need not be read again at once, for another snapshot that needs it too.
     pub fn was_read_lately(&self, pack: &Id, now: Timestamp) -> bool {
-        self.read.get(pack).is_some_and(|at| (SignedDuration::ZERO..LATELY).contains(&now.duration_since(*at)))
+        self.read
+            .get(pack)
+            .is_some_and(|at| (SignedDuration::ZERO..LATELY).contains(&now.duration_since(*at)))
     }
 
     /// Frees the memory for packs that were deleted.

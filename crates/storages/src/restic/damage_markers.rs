@@ -1,5 +1,6 @@
-//! Records damaged packs durably. Each has a marker in the repository, so that a later process and another installation know of it.
-//! A disk that fails is often read-only or full; then the marker is kept on this host until the storage takes it.
+//! Records damaged packs durably. Each has a marker in the repository, so that a later process and
+//! another installation know of it. A disk that fails is often read-only or full; then the marker
+//! is kept on this host until the storage takes it.
 
 use super::{checked_read::damaged, repo::Repo, seal::hash, table::IndexBlob};
 use crate::place::{
@@ -47,7 +48,9 @@ impl Repo {
         if self.objects.write_in(DAMAGED, pack, Bytes::from_static(MARKER)).is_err()
             && let Err(e) = self.write_local_marker(pack)
         {
-            tracing::error!("that {name} is damaged could not be recorded; run `mainstay storage repair` after a restart: {e}");
+            tracing::error!(
+                "that {name} is damaged could not be recorded; run `mainstay storage repair` after a restart: {e}"
+            );
         }
     }
 
@@ -71,24 +74,39 @@ impl Repo {
     }
 
     /// `plain` has the blob's size.
-    pub fn open_blob(&self, pack: &Id, blob: &IndexBlob, sealed: &[u8], plain: &mut [u8]) -> Result<()> {
-        self.seal.open_blob(sealed, blob.uncompressed_length.is_some(), &blob.id, plain).map_err(|e| self.found_damaged(pack, &e.message))
+    pub fn open_blob(
+        &self,
+        pack: &Id,
+        blob: &IndexBlob,
+        sealed: &[u8],
+        plain: &mut [u8],
+    ) -> Result<()> {
+        self.seal
+            .open_blob(sealed, blob.uncompressed_length.is_some(), &blob.id, plain)
+            .map_err(|e| self.found_damaged(pack, &e.message))
     }
 
     fn local_dir(&self) -> Option<PathBuf> {
         // An old version of an overwritten pack is good, although the current one is not.
         let view = if self.objects.is_past() { "-past" } else { "" };
-        let name = format!("{}{view}", hex::encode(&hash(self.objects.location().as_bytes())[..16]));
+        let name =
+            format!("{}{view}", hex::encode(&hash(self.objects.location().as_bytes())[..16]));
         Some(self.state_dir.as_ref()?.join(DAMAGED).join(name))
     }
 
     fn local_markers(&self) -> Vec<Id> {
         let entries = self.local_dir().and_then(|dir| fs::read_dir(dir).ok());
-        entries.into_iter().flatten().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+        entries
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+            .collect()
     }
 
     fn write_local_marker(&self, pack: &Id) -> Result<()> {
-        let dir = self.local_dir().ok_or_else(|| Error::internal("there is no directory for it"))?;
+        let dir =
+            self.local_dir().ok_or_else(|| Error::internal("there is no directory for it"))?;
         make_dir(&dir)?;
         fs::File::create(dir.join(&*pack.to_hex()))?.sync_all()?;
         dir.ancestors().take(3).try_for_each(sync_dir)

@@ -1,5 +1,5 @@
-//! The entries of a [`Source`], and after them our own record. The source runs in a thread of its own, because it may block until
-//! everything that it handed out was read, or hang.
+//! The entries of a [`Source`], and after them our own record. The source runs in a thread of its
+//! own, because it may block until everything that it handed out was read, or hang.
 
 use crate::{
     record::{self, Record},
@@ -32,12 +32,20 @@ pub struct Feed {
 
 impl Feed {
     /// Every error of the source ends up in `tally`.
-    pub fn start(source: Box<dyn Source>, label: SnapshotLabel, tally: &Arc<Tally>) -> Result<Feed> {
+    pub fn start(
+        source: Box<dyn Source>,
+        label: SnapshotLabel,
+        tally: &Arc<Tally>,
+    ) -> Result<Feed> {
         let (sender, items) = sync_channel(AHEAD);
         let shared = tally.clone();
         let thread = thread::Builder::new().name("backup source".into()).spawn(move || {
             let drained = catch_unwind(AssertUnwindSafe(|| drain(source, label, &sender, &shared)));
-            drained.unwrap_or_else(|_| Err(Error::internal("the source panicked"))).map_err(|e| shared.fail(e)).ok().flatten()
+            drained
+                .unwrap_or_else(|_| Err(Error::internal("the source panicked")))
+                .map_err(|e| shared.fail(e))
+                .ok()
+                .flatten()
         })?;
         Ok(Feed { items, tally: tally.clone(), thread })
     }
@@ -53,8 +61,8 @@ impl Feed {
         None
     }
 
-    /// The record, or the first error of the backup. A source that failed gets a moment to put its things away. One that hangs is
-    /// left behind: it goes when what it waits for does.
+    /// The record, or the first error of the backup. A source that failed gets a moment to put its
+    /// things away. One that hangs is left behind: it goes when what it waits for does.
     pub fn finish(self) -> Result<Record> {
         drop(self.items);
         if let Err(e) = self.tally.verdict() {
@@ -64,12 +72,21 @@ impl Feed {
             }
             return Err(e);
         }
-        self.thread.join().ok().flatten().ok_or_else(|| Error::internal("the source ended without a result"))
+        self.thread
+            .join()
+            .ok()
+            .flatten()
+            .ok_or_else(|| Error::internal("the source ended without a result"))
     }
 }
 
 /// `Ok(None)` when it was told to stop.
-fn drain(mut source: Box<dyn Source>, label: SnapshotLabel, sender: &SyncSender<Item>, tally: &Arc<Tally>) -> Result<Option<Record>> {
+fn drain(
+    mut source: Box<dyn Source>,
+    label: SnapshotLabel,
+    sender: &SyncSender<Item>,
+    tally: &Arc<Tally>,
+) -> Result<Option<Record>> {
     let mut order = Order::on_a_base(source.base().is_some());
     while let Some(entry) = source.next() {
         let entry = entry?;

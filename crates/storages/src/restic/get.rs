@@ -1,5 +1,6 @@
-//! Streaming a snapshot out. The calling thread plans and writes in order; others fetch whole stretches of packs ahead of it, and
-//! others decode them. Memory is bounded by what is under way, not by the snapshot.
+//! Streaming a snapshot out. The calling thread plans and writes in order; others fetch whole
+//! stretches of packs ahead of it, and others decode them. Memory is bounded by what is under way,
+//! not by the snapshot.
 
 use super::{blobs::Blobs, nodes, repo::Repo, snapshots, table::IndexBlob};
 use crate::{
@@ -50,12 +51,17 @@ fn is_ours(entry: &SnapshotEntry) -> bool {
     entry.path == Path::new(record::NAME)
 }
 
-/// Gives each wanted file with the list of its chunks as its content. Only trees and the index are read.
+/// Gives each wanted file with the list of its chunks as its content. Only trees and the index are
+/// read.
 pub fn chunk_sums(repo: &Repo, snapshot: &str, sink: &dyn Sink) -> Result<()> {
     let found = snapshots::get(repo, snapshot)?;
     let blobs = Blobs::open(repo)?;
     blobs.walk(&found.file.tree, |path, node, content| {
-        let Some(entry) = nodes::entry(path, node).filter(|e| node.is_file() && !is_ours(e) && sink.wants(e)) else { return Ok(()) };
+        let Some(entry) =
+            nodes::entry(path, node).filter(|e| node.is_file() && !is_ours(e) && sink.wants(e))
+        else {
+            return Ok(());
+        };
         let mut list = vec![];
         for id in content {
             let (_, blob) = blobs.locate(BlobType::Data, &id?)?;
@@ -74,21 +80,34 @@ fn length(ranges: &[Range<u64>]) -> u64 {
 }
 
 fn covers(ranges: &[Range<u64>], offset: u64) -> bool {
-    ranges.get(ranges.partition_point(|range| range.end <= offset)).is_some_and(|range| range.contains(&offset))
+    ranges
+        .get(ranges.partition_point(|range| range.end <= offset))
+        .is_some_and(|range| range.contains(&offset))
 }
 
 /// With `only`, other files and other parts of files are left out.
-pub fn get(repo: &Repo, snapshot: &str, only: Option<&Ranges>, sink: &dyn Sink, progress: &Progress, abandoned: &AtomicBool) -> Result<()> {
+pub fn get(
+    repo: &Repo,
+    snapshot: &str,
+    only: Option<&Ranges>,
+    sink: &dyn Sink,
+    progress: &Progress,
+    abandoned: &AtomicBool,
+) -> Result<()> {
     let found = snapshots::get(repo, snapshot)?;
     let blobs = Arc::new(Blobs::open(repo)?);
     progress.say("restoring");
     let whole = found.file.summary.as_ref().map_or(0, |s| s.total_bytes_processed);
-    progress.total(only.map_or(whole, |only| only.values().map(|ranges| length(ranges)).fold(0, u64::saturating_add)));
+    progress.total(only.map_or(whole, |only| {
+        only.values().map(|ranges| length(ranges)).fold(0, u64::saturating_add)
+    }));
     let source = repo.clone();
     let opener = blobs.clone();
     let readers = repo.readers();
     let decoders = processors();
-    let fetch = move |batch: &Batch| batch.stretches.iter().map(|(pack, bytes)| fetch(&source, pack, bytes)).collect();
+    let fetch = move |batch: &Batch| {
+        batch.stretches.iter().map(|(pack, bytes)| fetch(&source, pack, bytes)).collect()
+    };
     let mut pipeline = Pipeline {
         batch: Batch::default(),
         batch_bytes: if repo.objects.is_far() { FAR_BATCH_BYTES } else { BATCH_BYTES },
@@ -97,7 +116,9 @@ pub fn get(repo: &Repo, snapshot: &str, only: Option<&Ranges>, sink: &dyn Sink, 
         writer: Writer { sink, only, progress, abandoned, file: None },
     };
     blobs.walk(&found.file.tree, |path, node, content| {
-        let Some(entry) = nodes::entry(path, node).filter(|e| !is_ours(e) && sink.wants(e)) else { return Ok(()) };
+        let Some(entry) = nodes::entry(path, node).filter(|e| !is_ours(e) && sink.wants(e)) else {
+            return Ok(());
+        };
         let ranges = only.and_then(|only| only.get(&entry.path));
         if node.is_file() && only.is_some() && ranges.is_none() {
             return Ok(());
@@ -117,11 +138,14 @@ pub fn get(repo: &Repo, snapshot: &str, only: Option<&Ranges>, sink: &dyn Sink, 
     pipeline.finish()
 }
 
-/// The bytes of a stretch. `None` if they cannot be had from this pack, so that other copies are tried.
+/// The bytes of a stretch. `None` if they cannot be had from this pack, so that other copies are
+/// tried.
 type Fetched = Option<Bytes>;
 
 fn fetch(repo: &Repo, pack: &Id, bytes: &Range<u64>) -> Result<Fetched> {
-    match repo.reading(|| repo.objects.read_at(FileType::Pack, pack, bytes.start, (bytes.end - bytes.start) as usize)) {
+    match repo.reading(|| {
+        repo.objects.read_at(FileType::Pack, pack, bytes.start, (bytes.end - bytes.start) as usize)
+    }) {
         Err(e) if e.is_transient() => Err(e),
         read => Ok(read.ok()),
     }
@@ -133,7 +157,8 @@ enum Step {
     Blob(IndexBlob, usize),
 }
 
-/// The chunks of a later backup lie in the packs of all earlier ones, so a batch has a stretch of each.
+/// The chunks of a later backup lie in the packs of all earlier ones, so a batch has a stretch of
+/// each.
 #[derive(Default)]
 struct Batch {
     steps: Vec<Step>,
@@ -146,7 +171,10 @@ struct Batch {
 impl Batch {
     fn add(&mut self, pack: Id, blob: IndexBlob) {
         let start = u64::from(blob.offset);
-        let is_near = |number: &usize| (self.stretches[*number].1.start..=self.stretches[*number].1.end + HOLE).contains(&start);
+        let is_near = |number: &usize| {
+            (self.stretches[*number].1.start..=self.stretches[*number].1.end + HOLE)
+                .contains(&start)
+        };
         let number = self.last.get(&pack).copied().filter(is_near).unwrap_or(self.stretches.len());
         if number == self.stretches.len() {
             self.stretches.push((pack, start..start));
@@ -188,7 +216,8 @@ fn decode(blobs: &Blobs, part: &Part) -> Result<Vec<u8>> {
         } else {
             let from = (u64::from(blob.offset) - stretch.start) as usize;
             let into = &mut plain[at..at + size];
-            let sealed = part.fetched[*number].as_ref().map(|bytes| &bytes[from..][..blob.length as usize]);
+            let sealed =
+                part.fetched[*number].as_ref().map(|bytes| &bytes[from..][..blob.length as usize]);
             if sealed.is_none_or(|sealed| blobs.repo.open_blob(pack, blob, sealed, into).is_err()) {
                 into.copy_from_slice(&blobs.data(&blob.id)?);
             }
@@ -209,11 +238,17 @@ struct Pipeline<'a> {
 impl Pipeline<'_> {
     /// Passes the batch on if it is full.
     fn advance(&mut self) -> Result<()> {
-        if self.batch.bytes >= self.batch_bytes || self.batch.steps.len() >= BATCH_STEPS { self.fetch() } else { Ok(()) }
+        if self.batch.bytes >= self.batch_bytes || self.batch.steps.len() >= BATCH_STEPS {
+            self.fetch()
+        } else {
+            Ok(())
+        }
     }
 
     fn fetch(&mut self) -> Result<()> {
-        self.fetchers.push(std::mem::take(&mut self.batch))?.map_or(Ok(()), |(batch, fetched)| self.decode(&batch, fetched))
+        self.fetchers
+            .push(std::mem::take(&mut self.batch))?
+            .map_or(Ok(()), |(batch, fetched)| self.decode(&batch, fetched))
     }
 
     fn decode(&mut self, batch: &Arc<Batch>, fetched: Vec<Fetched>) -> Result<()> {
@@ -225,9 +260,16 @@ impl Pipeline<'_> {
                 size += blob.size();
             }
             if size >= PART_BYTES || number + 1 == batch.steps.len() {
-                let part = Part { batch: batch.clone(), fetched: fetched.clone(), steps: first..number + 1, size };
+                let part = Part {
+                    batch: batch.clone(),
+                    fetched: fetched.clone(),
+                    steps: first..number + 1,
+                    size,
+                };
                 (first, size) = (number + 1, 0);
-                self.decoders.push(part)?.map_or(Ok(()), |(part, plain)| self.writer.write(&part, &plain))?;
+                self.decoders
+                    .push(part)?
+                    .map_or(Ok(()), |(part, plain)| self.writer.write(&part, &plain))?;
             }
         }
         Ok(())
@@ -283,7 +325,9 @@ impl Writer<'_> {
         let named = |e| write_error(&entry.path, e);
         match &entry.kind {
             SnapshotEntryKind::Dir => self.sink.dir(&entry).map_err(named),
-            SnapshotEntryKind::Symlink { target } => self.sink.symlink(&entry, target).map_err(named),
+            SnapshotEntryKind::Symlink { target } => {
+                self.sink.symlink(&entry, target).map_err(named)
+            }
             SnapshotEntryKind::File { .. } => {
                 let out = self.sink.file(&entry).map_err(named)?;
                 self.file = Some(Open { entry, out, written: 0 });

@@ -37,7 +37,11 @@ fn decode(mut header: &[u8]) -> Option<Vec<IndexBlob>> {
             _ => return None,
         };
         let length = u32::from_le_bytes(take(&mut header)?);
-        let uncompressed_length = if code & COMPRESSED == 0 { None } else { Some(u32::from_le_bytes(take(&mut header)?)) };
+        let uncompressed_length = if code & COMPRESSED == 0 {
+            None
+        } else {
+            Some(u32::from_le_bytes(take(&mut header)?))
+        };
         blobs.push(IndexBlob { id: take(&mut header)?, kind, offset, length, uncompressed_length });
         offset = offset.checked_add(length)?;
     }
@@ -46,7 +50,9 @@ fn decode(mut header: &[u8]) -> Option<Vec<IndexBlob>> {
 
 /// The blobs of a pack of `size` bytes.
 pub fn read(repo: &Repo, pack: &Id, size: u64) -> Result<Vec<IndexBlob>> {
-    let invalid = || Error::integrity(format!("{} has no valid header", repo.objects.name(FileType::Pack, pack)));
+    let invalid = || {
+        Error::integrity(format!("{} has no valid header", repo.objects.name(FileType::Pack, pack)))
+    };
     let read_end = |length: u64| {
         let offset = size.checked_sub(length).ok_or_else(invalid)?;
         repo.reading(|| repo.objects.read_at(FileType::Pack, pack, offset, length as usize))
@@ -56,7 +62,8 @@ pub fn read(repo: &Repo, pack: &Id, size: u64) -> Result<Vec<IndexBlob>> {
     if length > end.len() {
         end = read_end(length as u64)?;
     }
-    let blobs = decode(&repo.seal.open(&end[end.len() - length..end.len() - 4])?).ok_or_else(invalid)?;
+    let blobs =
+        decode(&repo.seal.open(&end[end.len() - length..end.len() - 4])?).ok_or_else(invalid)?;
     let is_whole = blobs.last().is_some_and(|last| last.end() + length as u64 == size);
     if is_whole { Ok(blobs) } else { Err(invalid()) }
 }
@@ -68,10 +75,27 @@ mod tests {
 
     #[test]
     fn a_header_is_read_as_it_was_written_or_refused() {
-        let blob = |kind, offset, uncompressed_length| IndexBlob { id: [7; 32], kind, offset, length: 40, uncompressed_length };
-        let header = encode(&[blob(BlobType::Data, 0, Some(9)), blob(BlobType::Tree, 40, None), blob(BlobType::Tree, 80, Some(5))]);
-        let read: Vec<_> = decode(&header).unwrap().iter().map(|blob| (blob.kind, blob.offset, blob.size())).collect();
-        assert_eq!(read, [(BlobType::Data, 0, 9), (BlobType::Tree, 40, 8), (BlobType::Tree, 80, 5)]);
+        let blob = |kind, offset, uncompressed_length| IndexBlob {
+            id: [7; 32],
+            kind,
+            offset,
+            length: 40,
+            uncompressed_length,
+        };
+        let header = encode(&[
+            blob(BlobType::Data, 0, Some(9)),
+            blob(BlobType::Tree, 40, None),
+            blob(BlobType::Tree, 80, Some(5)),
+        ]);
+        let read: Vec<_> = decode(&header)
+            .unwrap()
+            .iter()
+            .map(|blob| (blob.kind, blob.offset, blob.size()))
+            .collect();
+        assert_eq!(
+            read,
+            [(BlobType::Data, 0, 9), (BlobType::Tree, 40, 8), (BlobType::Tree, 80, 5)]
+        );
         assert!(decode(&header[..header.len() - 1]).is_none());
         for seed in 0..2000 {
             let mut rng = StdRng::seed_from_u64(seed);

@@ -1,7 +1,7 @@
 //! In which packs each blob lies.
 //!
-//! Readers take no lock, so index files may be replaced while they are read. Their successors are written first, which is why the files
-//! are listed again until none has vanished.
+//! Readers take no lock, so index files may be replaced while they are read. Their successors are
+//! written first, which is why the files are listed again until none has vanished.
 
 use super::{
     header,
@@ -71,7 +71,15 @@ impl Index {
     fn empty(repo: &Repo, scope: Scope) -> Index {
         let table = Table::new(repo.scratch.as_deref());
         let (files, redundant_files, numbers) = Default::default();
-        Index { scope, table, packs: vec![], files, damaged_files: vec![], redundant_files, numbers }
+        Index {
+            scope,
+            table,
+            packs: vec![],
+            files,
+            damaged_files: vec![],
+            redundant_files,
+            numbers,
+        }
     }
 
     /// An index of these packs alone.
@@ -88,16 +96,21 @@ impl Index {
         let uploads = repo.site.uploads.watch();
         let mut failures = HashMap::new();
         let mut listed = index.read_new_files(repo, &mut failures)?;
-        // A pack is written before its index file, so all that are named by now must be in this listing.
+        // A pack is written before its index file, so all that are named by now must be in this
+        // listing.
         let named = index.packs.len();
-        let stored = if scope == Scope::SmallFiles { vec![] } else { repo.objects.list(FileType::Pack)? };
+        let stored =
+            if scope == Scope::SmallFiles { vec![] } else { repo.objects.list(FileType::Pack)? };
         for round in 0.. {
             let before = std::mem::replace(&mut listed, index.read_new_files(repo, &mut failures)?);
             if before.is_subset(&listed) {
                 break;
             }
             if round == MOST_LISTINGS {
-                let why = format!("the index at {} keeps changing; try again later", repo.objects.location());
+                let why = format!(
+                    "the index at {} keeps changing; try again later",
+                    repo.objects.location()
+                );
                 return Err(Error::unavailable(ErrorCode::RepositoryChanged, why));
             }
         }
@@ -108,30 +121,46 @@ impl Index {
             tracing::warn!("{e}");
             index.damaged_files.push(id);
         }
-        let sizes: HashMap<Id, u64> = stored.iter().map(|object| (object.id, object.size)).collect();
+        let sizes: HashMap<Id, u64> =
+            stored.iter().map(|object| (object.id, object.size)).collect();
         if scope != Scope::SmallFiles {
             index.compare(repo, named, &sizes);
         }
         if scope == Scope::Everything {
-            let unnamed = sizes.into_iter().filter(|(id, _)| !index.numbers.contains_key(id) && !uploads.has(id)).collect();
+            let unnamed = sizes
+                .into_iter()
+                .filter(|(id, _)| !index.numbers.contains_key(id) && !uploads.has(id))
+                .collect();
             index.read_headers(repo, unnamed)?;
         }
         let damaged = repo.load_damage()?;
         for pack in index.packs.iter_mut().filter(|pack| damaged.contains(&pack.id)) {
             pack.standing = pack.standing.max(Standing::Damaged);
         }
-        let missing = index.packs.iter().filter(|pack| pack.standing == Standing::Missing && !pack.is_marked).map(|pack| pack.id);
+        let missing = index
+            .packs
+            .iter()
+            .filter(|pack| pack.standing == Standing::Missing && !pack.is_marked)
+            .map(|pack| pack.id);
         repo.site.damage.lock().notice(missing.chain(index.damaged_files.iter().copied()));
         index.table.freeze();
         Ok(index)
     }
 
     /// Returns the files that there are.
-    fn read_new_files(&mut self, repo: &Repo, failures: &mut HashMap<Id, Error>) -> Result<HashSet<Id>> {
+    fn read_new_files(
+        &mut self,
+        repo: &Repo,
+        failures: &mut HashMap<Id, Error>,
+    ) -> Result<HashSet<Id>> {
         let mut listed = repo.objects.list(FileType::Index)?;
         listed.retain(|file| self.scope != Scope::SmallFiles || file.size < SMALL);
         let is_new = |id: &Id| !self.files.contains_key(id) && !failures.contains_key(id);
-        let new: Vec<_> = listed.iter().filter(|file| is_new(&file.id)).map(|file| (file.id, file.size)).collect();
+        let new: Vec<_> = listed
+            .iter()
+            .filter(|file| is_new(&file.id))
+            .map(|file| (file.id, file.size))
+            .collect();
         let source = repo.clone();
         let readers = repo.readers().min(new.len());
         let read = move |&(id, size): &(Id, u64)| Ok((id, size, IndexFile::read(&source, &id)));
@@ -142,7 +171,11 @@ impl Index {
                 Ok(file) => {
                     self.files.insert(id, size);
                     file.packs.iter().for_each(|pack| self.add(pack, Some(id), false));
-                    let marked = if self.scope == Scope::Everything { &file.packs_to_delete[..] } else { &[] };
+                    let marked = if self.scope == Scope::Everything {
+                        &file.packs_to_delete[..]
+                    } else {
+                        &[]
+                    };
                     marked.iter().for_each(|pack| self.add(pack, Some(id), true));
                 }
             }
@@ -162,13 +195,24 @@ impl Index {
             }
         }
         let number = earlier.unwrap_or(self.packs.len());
-        let rows = earlier.map(|number| self.packs[number].rows.clone()).filter(|rows| !rows.is_empty()).unwrap_or_else(|| {
-            let first = self.table.len();
-            self.table.extend(number as u32, &pack.blobs);
-            first..self.table.len()
-        });
+        let rows = earlier
+            .map(|number| self.packs[number].rows.clone())
+            .filter(|rows| !rows.is_empty())
+            .unwrap_or_else(|| {
+                let first = self.table.len();
+                self.table.extend(number as u32, &pack.blobs);
+                first..self.table.len()
+            });
         let standing = if is_marked { Standing::Unnamed } else { Standing::Sound };
-        let new = Pack { id: pack.id, size: pack.size(), standing, file, is_marked, time: pack.time, rows };
+        let new = Pack {
+            id: pack.id,
+            size: pack.size(),
+            standing,
+            file,
+            is_marked,
+            time: pack.time,
+            rows,
+        };
         match earlier {
             Some(number) => self.packs[number] = new,
             None => self.packs.push(new),
@@ -176,7 +220,8 @@ impl Index {
         self.numbers.insert(pack.id, number);
     }
 
-    /// Compares the packs with the storage's listing, which has to contain the first `named` of them.
+    /// Compares the packs with the storage's listing, which has to contain the first `named` of
+    /// them.
     fn compare(&mut self, repo: &Repo, named: usize, sizes: &HashMap<Id, u64>) {
         for (number, pack) in self.packs.iter_mut().enumerate() {
             match sizes.get(&pack.id) {
@@ -214,13 +259,21 @@ impl Index {
 
     /// A copy in a sound pack.
     pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<Option<(&Pack, IndexBlob)>> {
-        let copies = self.table.find(kind, id)?.into_iter().map(|row| (&self.packs[row.pack as usize], row.blob));
+        let copies = self
+            .table
+            .find(kind, id)?
+            .into_iter()
+            .map(|row| (&self.packs[row.pack as usize], row.blob));
         Ok(copies.into_iter().find(|(pack, _)| pack.standing == Standing::Sound))
     }
 
     /// The pack as an index file has it.
     pub fn entry(&self, pack: &Pack) -> Result<IndexPack> {
-        let blobs = pack.rows.clone().map(|number| self.table.row(number).map(|row| row.blob)).collect::<Result<_>>()?;
+        let blobs = pack
+            .rows
+            .clone()
+            .map(|number| self.table.row(number).map(|row| row.blob))
+            .collect::<Result<_>>()?;
         Ok(IndexPack { id: pack.id, blobs, time: pack.time })
     }
 }

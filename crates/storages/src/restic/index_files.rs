@@ -9,7 +9,8 @@ use super::{
 use mainstay_model::{Error, Result};
 use rustic_core::{FileType, Id};
 
-/// Files below this size are merged. A full one has more, as the IDs alone take 32 bytes for each blob.
+/// Files below this size are merged. A full one has more, as the IDs alone take 32 bytes for each
+/// blob.
 pub const SMALL: u64 = 1 << 20;
 
 impl IndexFile {
@@ -20,13 +21,16 @@ impl IndexFile {
         serde_json::from_slice(&plain).map_err(|e| damaged(&e.to_string()))
     }
 
-    /// Returns its name and size. A file that does not read back is deleted again, as restic reads no repository with such a file.
+    /// Returns its name and size. A file that does not read back is deleted again, as restic reads
+    /// no repository with such a file.
     pub fn write(&self, repo: &Repo) -> Result<(Id, u64)> {
         let sealed = repo.seal.close_object(&serde_json::to_vec(self).map_err(Error::internal)?)?;
         let id = name_of(&sealed);
         let size = sealed.len() as u64;
         let write = || {
-            repo.objects.write(FileType::Index, &id, &[sealed.into()]).map_err(|e| e.context("writing to the repository"))?;
+            repo.objects
+                .write(FileType::Index, &id, &[sealed.into()])
+                .map_err(|e| e.context("writing to the repository"))?;
             read_object(repo.objects.as_ref(), FileType::Index, &id).inspect_err(|e| {
                 if !e.is_transient() {
                     let _ = repo.objects.remove(FileType::Index, &id);

@@ -11,7 +11,8 @@ pub const MOST_BLOBS: usize = 50_000;
 pub struct IndexFile {
     #[serde(default, deserialize_with = "or_default")]
     pub packs: Vec<IndexPack>,
-    /// Packs that no snapshot needed at their `time`. This list is rustic's; to restic they are files that no index names.
+    /// Packs that no snapshot needed at their `time`. This list is rustic's; to restic they are
+    /// files that no index names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub packs_to_delete: Vec<IndexPack>,
 }
@@ -26,7 +27,9 @@ pub struct IndexPack {
 }
 
 /// restic writes an empty list as `null`.
-fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(json: D) -> Result<T, D::Error> {
+fn or_default<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    json: D,
+) -> Result<T, D::Error> {
     Ok(Option::deserialize(json)?.unwrap_or_default())
 }
 
@@ -38,14 +41,17 @@ fn any_time<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Timestamp>, D::
 impl IndexPack {
     /// The blobs, the sealed header with a line for each, and the header's length.
     pub fn size(&self) -> u64 {
-        let with_line = |blob: &IndexBlob| u64::from(blob.length) + if blob.uncompressed_length.is_some() { 41 } else { 37 };
+        let with_line = |blob: &IndexBlob| {
+            u64::from(blob.length) + if blob.uncompressed_length.is_some() { 41 } else { 37 }
+        };
         self.blobs.iter().map(with_line).sum::<u64>() + OVERHEAD as u64 + 4
     }
 }
 
 impl IndexFile {
     pub fn is_full(&self) -> bool {
-        self.packs.iter().chain(&self.packs_to_delete).map(|pack| pack.blobs.len()).sum::<usize>() >= MOST_BLOBS
+        self.packs.iter().chain(&self.packs_to_delete).map(|pack| pack.blobs.len()).sum::<usize>()
+            >= MOST_BLOBS
     }
 }
 
@@ -63,7 +69,10 @@ mod tests {
         );
         let file: IndexFile = serde_json::from_str(&text).unwrap();
         assert_eq!((file.packs[0].size(), file.packs[0].time), (40 + 37 + 36, None));
-        assert_eq!(file.packs_to_delete[0].time.unwrap().to_string(), "2026-12-18T17:49:50.123456789Z");
+        assert_eq!(
+            file.packs_to_delete[0].time.unwrap().to_string(),
+            "2026-12-18T17:49:50.123456789Z"
+        );
         assert!(serde_json::from_str::<IndexFile>(r#"{"packs":null}"#).unwrap().packs.is_empty());
     }
 }

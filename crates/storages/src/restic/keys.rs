@@ -1,10 +1,12 @@
-//! A repository's key files: one for each password, all holding the same master key. So keys are added and removed without touching data.
+//! A repository's key files: one for each password, all holding the same master key. So keys are
+//! added and removed without touching data.
 //!
-//! A key file's user name has a fingerprint of its password, keyed with the master key. Without it, finding a password's file would cost a
-//! key derivation for each pair of file and password.
+//! A key file's user name has a fingerprint of its password, keyed with the master key. Without it,
+//! finding a password's file would cost a key derivation for each pair of file and password.
 //!
-//! The library's key derivation is sized for passwords that people choose: half a second and 128 MiB each time. Mainstay generates its
-//! passwords and they cannot be guessed, so these key files use cheap parameters.
+//! The library's key derivation is sized for passwords that people choose: half a second and 128
+//! MiB each time. Mainstay generates its passwords and they cannot be guessed, so these key files
+//! use cheap parameters.
 
 use super::{
     backend::{Backend, options, unwrapped},
@@ -30,9 +32,11 @@ const LOG_N: u8 = 10;
 pub fn write(objects: &dyn Objects, master: &Seal, password: &Secret) -> Result<Id> {
     let mut salt = vec![0; 64];
     rand::rng().fill_bytes(&mut salt);
-    let params = Params::new(LOG_N, Params::RECOMMENDED_R, Params::RECOMMENDED_P).map_err(Error::internal)?;
+    let params = Params::new(LOG_N, Params::RECOMMENDED_R, Params::RECOMMENDED_P)
+        .map_err(Error::internal)?;
     let mut derived = [0; 64];
-    scrypt::scrypt(password.reveal().as_bytes(), &salt, &params, &mut derived).map_err(Error::internal)?;
+    scrypt::scrypt(password.reveal().as_bytes(), &salt, &params, &mut derived)
+        .map_err(Error::internal)?;
     let file = KeyFile {
         hostname: Some("mainstay".into()),
         username: Some(format!("{PREFIX}{}", master.fingerprint(password.reveal()))),
@@ -41,7 +45,8 @@ pub fn write(objects: &dyn Objects, master: &Seal, password: &Secret) -> Result<
         n: 1 << LOG_N,
         r: Params::RECOMMENDED_R,
         p: Params::RECOMMENDED_P,
-        data: Seal::from(derived).close(&serde_json::to_vec(&master.master()).map_err(Error::internal)?)?,
+        data: Seal::from(derived)
+            .close(&serde_json::to_vec(&master.master()).map_err(Error::internal)?)?,
         salt,
     };
     let bytes = serde_json::to_vec(&file).map_err(Error::internal)?;
@@ -65,13 +70,18 @@ pub fn ensure(repo: &Repo, keys: &RepositoryKeys, exact: bool) -> Result<()> {
     if !exact {
         // The library opens no repository with such a file. All keys have a good one by now.
         for id in damaged(repo.objects.as_ref())? {
-            tracing::warn!("replacing the damaged key file {}", repo.objects.name(FileType::Key, &id));
+            tracing::warn!(
+                "replacing the damaged key file {}",
+                repo.objects.name(FileType::Key, &id)
+            );
             let _ = repo.objects.remove(FileType::Key, &id);
         }
         return Ok(());
     }
     let all = repo.objects.list(FileType::Key)?;
-    all.iter().filter(|o| !keep.contains(&o.id)).try_for_each(|o| repo.objects.remove(FileType::Key, &o.id))
+    all.iter()
+        .filter(|o| !keep.contains(&o.id))
+        .try_for_each(|o| repo.objects.remove(FileType::Key, &o.id))
 }
 
 /// The key files whose content is not what their name says.
@@ -89,7 +99,8 @@ pub fn damaged(objects: &dyn Objects) -> Result<Vec<Id>> {
 /// The master key from any good key file that one of the passwords opens.
 pub fn master(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<Option<MasterKey>> {
     let unlock = |file: &KeyFile, password: &Secret| {
-        let params = Params::new(u8::try_from(file.n.checked_ilog2()?).ok()?, file.r, file.p).ok()?;
+        let params =
+            Params::new(u8::try_from(file.n.checked_ilog2()?).ok()?, file.r, file.p).ok()?;
         let mut derived = [0; 64];
         scrypt::scrypt(password.reveal().as_bytes(), &file.salt, &params, &mut derived).ok()?;
         serde_json::from_slice(&Seal::from(derived).open(&file.data).ok()?).ok()
@@ -99,7 +110,11 @@ pub fn master(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<Option<Mas
             Err(e) if e.kind == Kind::Integrity => None,
             bytes => serde_json::from_slice::<KeyFile>(&bytes?).ok(),
         };
-        let master = file.and_then(|file| std::iter::once(&keys.own).chain(&keys.recovery).find_map(|password| unlock(&file, password)));
+        let master = file.and_then(|file| {
+            std::iter::once(&keys.own)
+                .chain(&keys.recovery)
+                .find_map(|password| unlock(&file, password))
+        });
         if master.is_some() {
             return Ok(master);
         }
@@ -111,9 +126,11 @@ pub fn master(objects: &dyn Objects, keys: &RepositoryKeys) -> Result<Option<Mas
 pub fn opens(repo: &Repo, secret: &Secret) -> Result<()> {
     let doing = "opening the repository with a recovery key";
     let backends = Backend::plain(&repo.objects);
-    let open = || Repository::new(&options(), &backends)?.open(&Credentials::password(secret.reveal()));
+    let open =
+        || Repository::new(&options(), &backends)?.open(&Credentials::password(secret.reveal()));
     let opened = open().map_err(|e| match e.is_incorrect_password() {
-        true => Error::forbidden("the repository cannot be opened with this key").with_code(ErrorCode::WrongKey),
+        true => Error::forbidden("the repository cannot be opened with this key")
+            .with_code(ErrorCode::WrongKey),
         false => unwrapped(doing, e),
     })?;
     match Seal::new(opened.key()).fingerprint("") == repo.seal.fingerprint("") {
@@ -129,7 +146,9 @@ fn present(repo: &Repo) -> Result<HashMap<String, Id>> {
         let Ok(file) = key_file(repo, &object.id) else { continue };
         match file.username.as_deref().and_then(|name| name.strip_prefix(PREFIX)) {
             Some(fingerprint) => present.insert(fingerprint.to_owned(), object.id),
-            None if repo.opened.1 == Some(object.id) => present.insert(repo.opened.0.clone(), object.id),
+            None if repo.opened.1 == Some(object.id) => {
+                present.insert(repo.opened.0.clone(), object.id)
+            }
             None => None,
         };
     }
@@ -138,12 +157,15 @@ fn present(repo: &Repo) -> Result<HashMap<String, Id>> {
 
 fn key_file(repo: &Repo, id: &Id) -> Result<KeyFile> {
     let bytes = read_object(repo.objects.as_ref(), FileType::Key, id)?;
-    serde_json::from_slice(&bytes).map_err(|e| Error::integrity(format!("a key file is not readable: {e}")))
+    serde_json::from_slice(&bytes)
+        .map_err(|e| Error::integrity(format!("a key file is not readable: {e}")))
 }
 
 /// Writes a key file and opens it once: a recovery key that was never tried is none.
 fn add(repo: &Repo, password: &Secret) -> Result<Id> {
     let id = write(repo.objects.as_ref(), &repo.seal, password)?;
-    key_file(repo, &id)?.key_from_password(&password.reveal()).map_err(|e| unwrapped("adding a key to the repository", e))?;
+    key_file(repo, &id)?
+        .key_from_password(&password.reveal())
+        .map_err(|e| unwrapped("adding a key to the repository", e))?;
     Ok(id)
 }

@@ -29,13 +29,15 @@ impl Owner {
     pub fn of(dir: &Path) -> Owner {
         let path = dir.join("owner");
         let new = Owner::default();
-        let known = fs::read_to_string(&path).ok().filter(|text| text.len() == new.installation.len());
+        let known =
+            fs::read_to_string(&path).ok().filter(|text| text.len() == new.installation.len());
         let written = || -> io::Result<String> {
             fs::create_dir_all(dir)?;
             fs::write(&path, &new.installation)?;
             Ok(new.installation.clone())
         };
-        let installation = known.or_else(|| written().ok()).unwrap_or_else(|| new.installation.clone());
+        let installation =
+            known.or_else(|| written().ok()).unwrap_or_else(|| new.installation.clone());
         Owner { installation, ..new }
     }
 }
@@ -86,7 +88,13 @@ impl LockFile {
         }
     }
 
-    pub fn standing(&self, me: &Owner, host: &str, now: Timestamp, lives: impl Fn(i64) -> bool) -> Standing {
+    pub fn standing(
+        &self,
+        me: &Owner,
+        host: &str,
+        now: Timestamp,
+        lives: impl Fn(i64) -> bool,
+    ) -> Standing {
         match &self.mainstay {
             Some(owner) if owner.process == me.process => return Standing::Mine,
             Some(owner) if owner.installation == me.installation => return Standing::Left,
@@ -101,7 +109,13 @@ impl LockFile {
 
     pub fn whose(&self) -> String {
         let program = if self.mainstay.is_some() { "another Mainstay" } else { "restic" };
-        format!("{program} ({} on {}, process {}, since {:.0})", shown(&self.username), shown(&self.hostname), self.pid, self.time)
+        format!(
+            "{program} ({} on {}, process {}, since {:.0})",
+            shown(&self.username),
+            shown(&self.hostname),
+            self.pid,
+            self.time
+        )
     }
 }
 
@@ -111,14 +125,24 @@ mod tests {
 
     fn file(mainstay: Option<Owner>, host: &str, minutes: i64) -> LockFile {
         let time = Timestamp::now() - SignedDuration::from_mins(minutes);
-        LockFile { time, hostname: host.into(), mainstay, ..LockFile::new(&Owner::default(), false) }
+        LockFile {
+            time,
+            hostname: host.into(),
+            mainstay,
+            ..LockFile::new(&Owner::default(), false)
+        }
     }
 
     #[test]
     fn a_lock_counts_as_long_as_its_owner_is_alive() {
         let me = Owner::default();
-        let is = |file: LockFile, alive: bool| file.standing(&me, "here", Timestamp::now(), |_| alive);
-        assert_eq!(is(file(None, "there", 29), false), Standing::Holds, "of another host only the time tells");
+        let is =
+            |file: LockFile, alive: bool| file.standing(&me, "here", Timestamp::now(), |_| alive);
+        assert_eq!(
+            is(file(None, "there", 29), false),
+            Standing::Holds,
+            "of another host only the time tells"
+        );
         assert_eq!(is(file(None, "there", 31), true), Standing::Stale);
         assert_eq!(is(file(None, "here", 1), true), Standing::Holds);
         assert_eq!(is(file(None, "here", 1), false), Standing::Stale);
@@ -146,6 +170,10 @@ mod tests {
         let file: LockFile = serde_json::from_str(text).unwrap();
         assert!(file.exclusive);
         assert!(file.mainstay.is_none());
-        assert!(file.whose().starts_with("restic (root on vm, process 4711, since 2026-12-18T17:49:50"), "{}", file.whose());
+        assert!(
+            file.whose().starts_with("restic (root on vm, process 4711, since 2026-12-18T17:49:50"),
+            "{}",
+            file.whose()
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Keeps index files few, and replaces damaged ones. Neither needs to know what snapshots use, so both are safe beside a backup.
+//! Keeps index files few, and replaces damaged ones. Neither needs to know what snapshots use, so
+//! both are safe beside a backup.
 
 use super::{
     index::{Index, Scope, Standing},
@@ -38,7 +39,9 @@ pub fn merge(repo: &Repo) -> Result<bool> {
     let lock = Lock::take(repo, true, |by| Err(repository_lock::locked(repo, by)))?;
     let source = repo.clone();
     let readers = repo.readers();
-    let read = move |id: &Id| Ok((*id, known.get(id).cloned().map_or_else(|| IndexFile::read(&source, id), Ok)));
+    let read = move |id: &Id| {
+        Ok((*id, known.get(id).cloned().map_or_else(|| IndexFile::read(&source, id), Ok)))
+    };
     let mut writer = IndexWriter::new(repo);
     let mut merged = Vec::new();
     let mut seen = HashSet::new();
@@ -50,8 +53,14 @@ pub fn merge(repo: &Repo) -> Result<bool> {
             Ok(file) => file,
         };
         merged.push(id);
-        let entries = file.packs.into_iter().map(|pack| (pack, false)).chain(file.packs_to_delete.into_iter().map(|pack| (pack, true)));
-        entries.filter(|(pack, is_marked)| seen.insert((pack.id, *is_marked))).try_for_each(|(pack, is_marked)| writer.add(pack, is_marked))
+        let entries = file
+            .packs
+            .into_iter()
+            .map(|pack| (pack, false))
+            .chain(file.packs_to_delete.into_iter().map(|pack| (pack, true)));
+        entries
+            .filter(|(pack, is_marked)| seen.insert((pack.id, *is_marked)))
+            .try_for_each(|(pack, is_marked)| writer.add(pack, is_marked))
     })?;
     writer.flush()?;
     if lock.has_lapsed() {
@@ -61,8 +70,8 @@ pub fn merge(repo: &Repo) -> Result<bool> {
     Ok(is_last || removed < BATCH / 2)
 }
 
-/// The smallest files, up to the last one that is no larger than all before it together. So a file is rewritten only when its size
-/// doubles, and few files are left.
+/// The smallest files, up to the last one that is no larger than all before it together. So a file
+/// is rewritten only when its size doubles, and few files are left.
 fn candidates(mut files: Vec<Object>) -> Vec<Id> {
     files.retain(|file| file.size < SMALL);
     files.sort_by_key(|file| file.size);
@@ -77,21 +86,25 @@ fn candidates(mut files: Vec<Object>) -> Vec<Id> {
     files.iter().take(count).map(|file| file.id).collect()
 }
 
-/// Names the packs that no readable index file names, from their headers, and then deletes the damaged index files. Returns how many
-/// there were.
+/// Names the packs that no readable index file names, from their headers, and then deletes the
+/// damaged index files. Returns how many there were.
 pub fn rebuild(repo: &Repo) -> Result<usize> {
     let _one = repo.site.index_files.lock();
     let index = Index::read(repo, Scope::Everything)?;
     repo.site.archive.lock().doubt();
     let mut writer = IndexWriter::new(repo);
-    let unnamed = index.packs.iter().filter(|pack| pack.file.is_none() && !pack.rows.is_empty() && pack.standing != Standing::Missing);
+    let unnamed = index.packs.iter().filter(|pack| {
+        pack.file.is_none() && !pack.rows.is_empty() && pack.standing != Standing::Missing
+    });
     for pack in unnamed {
         repo.site.damage.lock().doubt_all();
         writer.add(index.entry(pack)?, false)?;
     }
     writer.flush()?;
     match repo.objects.remove_all(FileType::Index, &index.damaged_files) {
-        Err(e) if refuses_deletion(&e) => tracing::warn!("a damaged index file stays, and restic cannot read the repository with it: {e}"),
+        Err(e) if refuses_deletion(&e) => tracing::warn!(
+            "a damaged index file stays, and restic cannot read the repository with it: {e}"
+        ),
         done => done?,
     }
     Ok(index.damaged_files.len())
@@ -104,13 +117,15 @@ mod tests {
 
     #[test]
     fn merging_leaves_few_files_and_rewrites_each_byte_a_few_times() {
-        let file = |size| Object { id: Id::new(rand::random()), size, modified: SystemTime::UNIX_EPOCH };
+        let file =
+            |size| Object { id: Id::new(rand::random()), size, modified: SystemTime::UNIX_EPOCH };
         let mut files = vec![file(3 * SMALL)];
         let mut rewritten = 0;
         for _ in 0..1000 {
             files.extend((0..UPLOADS).map(|_| file(400)));
             let merged = candidates(files.clone());
-            let size = files.iter().filter(|file| merged.contains(&file.id)).map(|file| file.size).sum();
+            let size =
+                files.iter().filter(|file| merged.contains(&file.id)).map(|file| file.size).sum();
             files.retain(|file| !merged.contains(&file.id));
             files.push(file(size));
             rewritten += size;

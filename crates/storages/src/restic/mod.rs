@@ -63,8 +63,8 @@ use mainstay_drivers::{
     delta::Selection,
     progress::Progress,
     storage::{
-        Base, Bases, Depth, Described, Keys, LOG, Listing, Locks, RepositoryKeys, Scrubbed, Sink, Snapshot, SnapshotEntry, SnapshotLabel,
-        Source, Storage, StorageUsage, Stored,
+        Base, Bases, Depth, Described, Keys, LOG, Listing, Locks, RepositoryKeys, Scrubbed, Sink,
+        Snapshot, SnapshotEntry, SnapshotLabel, Source, Storage, StorageUsage, Stored,
     },
 };
 use mainstay_model::{Error, ErrorCode, Result, Secret, Time, backup::Facts};
@@ -100,7 +100,8 @@ impl Restic {
         Ok(Restic { repo: opening.run(way)?, pool, patience, described: Arc::default() })
     }
 
-    /// Whether what it was opened from lies there still, and no other repository in its place: disks are swapped.
+    /// Whether what it was opened from lies there still, and no other repository in its place:
+    /// disks are swapped.
     pub async fn is_there(&self) -> Result<bool> {
         self.run(Lane::Ask, |repo, _| match repo.objects.read(FileType::Config, &Id::default()) {
             Ok(config) => Ok(repo.seal.open(&config).is_ok()),
@@ -119,7 +120,8 @@ impl Restic {
         self.pool.run(lane, move |abandoned| work(&repo, abandoned)).await
     }
 
-    /// Like `run`, for work that writes. `held` is kept to the end of the work, not of the call: a caller may go away earlier.
+    /// Like `run`, for work that writes. `held` is kept to the end of the work, not of the call: a
+    /// caller may go away earlier.
     async fn write<T, F>(&self, lane: Lane, held: impl Send + 'static, work: F) -> Result<T>
     where
         T: Send + 'static,
@@ -134,7 +136,10 @@ impl Restic {
     }
 
     /// Never queues, as a backup that comes later would have to wait behind it.
-    async fn without_backups(&self, may_wait: impl Fn(Duration) -> bool) -> Result<OwnedRwLockWriteGuard<()>> {
+    async fn without_backups(
+        &self,
+        may_wait: impl Fn(Duration) -> bool,
+    ) -> Result<OwnedRwLockWriteGuard<()>> {
         let begun = Instant::now();
         loop {
             if let Ok(held) = self.repo.site.backups.clone().try_write_owned() {
@@ -143,7 +148,10 @@ impl Restic {
             }
             if !may_wait(begun.elapsed()) {
                 let location = self.repo.objects.location();
-                return Err(Error::unavailable(ErrorCode::BackupRunning, format!("the repository at {location} is busy with a backup")));
+                return Err(Error::unavailable(
+                    ErrorCode::BackupRunning,
+                    format!("the repository at {location} is busy with a backup"),
+                ));
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -173,7 +181,9 @@ impl Restic {
         self.run(Lane::Ask, move |repo, _| {
             let found = snapshots::get(repo, &snapshot)?;
             let known = described.lock().clone();
-            if let Some(blobs) = known.filter(|blobs| blobs.find(BlobType::Tree, &seal::raw(&found.file.tree)).is_ok()) {
+            if let Some(blobs) = known
+                .filter(|blobs| blobs.find(BlobType::Tree, &seal::raw(&found.file.tree)).is_ok())
+            {
                 return snapshots::record(&blobs, &found);
             }
             let blobs = Arc::new(Blobs::open(repo)?);
@@ -190,12 +200,21 @@ impl Restic {
 
 #[async_trait]
 impl Storage for Restic {
-    async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+    async fn put(
+        &self,
+        label: &SnapshotLabel,
+        source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<Stored> {
         let label = label.clone();
         let progress = progress.clone();
         let site = &self.repo.site;
         if label.kind == LOG {
-            let stored = self.write(Lane::Write, (), move |repo, abandoned| log::put(repo, &label, source, &progress, abandoned)).await?;
+            let stored = self
+                .write(Lane::Write, (), move |repo, abandoned| {
+                    log::put(repo, &label, source, &progress, abandoned)
+                })
+                .await?;
             if site.archive.lock().index_files.len() >= merge::UPLOADS {
                 self.start_merge();
             }
@@ -203,7 +222,10 @@ impl Storage for Restic {
         }
         site.is_wanted.store(true, Ordering::Relaxed);
         let held = site.backups.clone().read_owned().await;
-        self.write(Lane::Write, held, move |repo, abandoned| put::put(repo, &label, source, &progress, abandoned)).await
+        self.write(Lane::Write, held, move |repo, abandoned| {
+            put::put(repo, &label, source, &progress, abandoned)
+        })
+        .await
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
@@ -215,18 +237,28 @@ impl Storage for Restic {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
         self.run(Lane::reading(&progress), move |repo, abandoned| {
-            traffic::shown_while_reading(repo, &progress, || get::get(repo, &snapshot, None, sink.as_ref(), &progress, &abandoned))
+            traffic::shown_while_reading(repo, &progress, || {
+                get::get(repo, &snapshot, None, sink.as_ref(), &progress, &abandoned)
+            })
         })
         .await
     }
 
-    async fn get_selection(&self, snapshot: &str, selection: Selection, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
+    async fn get_selection(
+        &self,
+        snapshot: &str,
+        selection: Selection,
+        sink: Arc<dyn Sink>,
+        progress: &Progress,
+    ) -> Result<()> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
         self.run(Lane::reading(&progress), move |repo, abandoned| {
             traffic::shown_while_reading(repo, &progress, || match &selection {
                 Selection::ChunkSums => get::chunk_sums(repo, &snapshot, sink.as_ref()),
-                Selection::Ranges(ranges) => get::get(repo, &snapshot, Some(ranges), sink.as_ref(), &progress, &abandoned),
+                Selection::Ranges(ranges) => {
+                    get::get(repo, &snapshot, Some(ranges), sink.as_ref(), &progress, &abandoned)
+                }
             })
         })
         .await
@@ -237,7 +269,11 @@ impl Storage for Restic {
     }
 
     async fn describe(&self, snapshot: &str) -> Result<Described> {
-        self.record(snapshot).await.map(|record| Described { label: record.label, facts: record.facts, data_bytes: record.data_bytes })
+        self.record(snapshot).await.map(|record| Described {
+            label: record.label,
+            facts: record.facts,
+            data_bytes: record.data_bytes,
+        })
     }
 
     async fn list(&self) -> Result<Vec<Snapshot>> {
@@ -252,16 +288,25 @@ impl Storage for Restic {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
         self.run(Lane::Quiet, move |repo, abandoned| {
-            traffic::shown_while_reading(repo, &progress, || verify::verify(repo, &snapshot, depth, &progress, abandoned))
+            traffic::shown_while_reading(repo, &progress, || {
+                verify::verify(repo, &snapshot, depth, &progress, abandoned)
+            })
         })
         .await
     }
 
-    async fn scrub(&self, snapshots: &[String], depth: Depth, progress: &Progress) -> Result<Scrubbed> {
+    async fn scrub(
+        &self,
+        snapshots: &[String],
+        depth: Depth,
+        progress: &Progress,
+    ) -> Result<Scrubbed> {
         let snapshots = snapshots.to_vec();
         let progress = progress.clone();
         self.run(Lane::Quiet, move |repo, abandoned| {
-            traffic::shown_while_reading(repo, &progress, || scrub::scrub(repo, &snapshots, depth, &progress, abandoned))
+            traffic::shown_while_reading(repo, &progress, || {
+                scrub::scrub(repo, &snapshots, depth, &progress, abandoned)
+            })
         })
         .await
     }
@@ -269,12 +314,16 @@ impl Storage for Restic {
     async fn repair(&self, progress: &Progress) -> Result<()> {
         let held = self.without_backups(|waited| {
             // Work that says nothing new for long counts as stuck.
-            progress.say(&format!("waiting for a running backup, for {} min", waited.as_secs() / 60));
+            progress
+                .say(&format!("waiting for a running backup, for {} min", waited.as_secs() / 60));
             !progress.is_cancelled()
         });
         let held = held.await?;
         let progress = progress.clone();
-        self.write(Lane::Write, held, move |repo, abandoned| scrub::repair(repo, &progress, abandoned)).await
+        self.write(Lane::Write, held, move |repo, abandoned| {
+            scrub::repair(repo, &progress, abandoned)
+        })
+        .await
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
@@ -287,13 +336,20 @@ impl Storage for Restic {
         let begun = Instant::now();
         loop {
             let held = self.without_backups(|waited| waited < self.patience / 12).await?;
-            match self.write(Lane::Write, held, |repo, abandoned| prune::prune(repo, &Progress::default(), abandoned)).await {
+            match self
+                .write(Lane::Write, held, |repo, abandoned| {
+                    prune::prune(repo, &Progress::default(), abandoned)
+                })
+                .await
+            {
                 Err(e) if e.code == repository_lock::LOCKED && begun.elapsed() < self.patience => {
                     tokio::time::sleep(self.patience / 12).await
                 }
                 Err(e) => return Err(e),
                 Ok(pruned) => {
-                    return pruned.doubt.map_or(Ok(pruned.freed), |e| Err(e.context("no space is freed while a backup cannot be read")));
+                    return pruned.doubt.map_or(Ok(pruned.freed), |e| {
+                        Err(e.context("no space is freed while a backup cannot be read"))
+                    });
                 }
             }
         }
@@ -302,7 +358,8 @@ impl Storage for Restic {
     fn is_prune_due(&self) -> bool {
         let site = &self.repo.site;
         let since = site.pruned_at.lock().map(|at| self.repo.now().duration_since(at));
-        !site.keeps_locks.load(Ordering::Relaxed) && since.is_none_or(|since| since.is_negative() || since >= PRUNE_INTERVAL)
+        !site.keeps_locks.load(Ordering::Relaxed)
+            && since.is_none_or(|since| since.is_negative() || since >= PRUNE_INTERVAL)
     }
 
     async fn usage(&self) -> Result<StorageUsage> {
@@ -323,8 +380,13 @@ impl Storage for Restic {
 
     fn manual_commands(&self, snapshot: &str, key_file: &str, target: &str) -> Vec<String> {
         let Manual { mut before, options } = self.repo.objects.manual();
-        // The lock of a host that died would stop restic, and a key that may only read cannot write one.
-        let restic = format!("restic -r {}{options} --password-file {} --no-lock", quoted(&self.repo.objects.location()), quoted(key_file));
+        // The lock of a host that died would stop restic, and a key that may only read cannot write
+        // one.
+        let restic = format!(
+            "restic -r {}{options} --password-file {} --no-lock",
+            quoted(&self.repo.objects.location()),
+            quoted(key_file)
+        );
         before.extend([
             format!("{restic} snapshots"),
             format!("{restic} check --read-data"),

@@ -27,7 +27,12 @@ pub struct Needs {
 }
 
 impl Needs {
-    pub fn find(blobs: &Blobs, records: &Records, progress: &Progress, tally: &Tally) -> Result<Needs> {
+    pub fn find(
+        blobs: &Blobs,
+        records: &Records,
+        progress: &Progress,
+        tally: &Tally,
+    ) -> Result<Needs> {
         let index = &blobs.index;
         let mut needs = Needs {
             rows: vec![0; index.table.len().div_ceil(64) as usize],
@@ -45,7 +50,9 @@ impl Needs {
             }
         }
         if needs.doubt.is_some() {
-            for number in index.packs.iter().filter(|pack| !pack.is_marked).flat_map(|pack| pack.rows.clone()) {
+            for number in
+                index.packs.iter().filter(|pack| !pack.is_marked).flat_map(|pack| pack.rows.clone())
+            {
                 let blob = index.table.row(number)?.blob;
                 needs.add(blobs, blob.kind, &blob.id)?;
             }
@@ -65,7 +72,13 @@ impl Needs {
         self.rows[row.number as usize / 64] ^= 1 << (row.number % 64);
     }
 
-    fn add_tree(&mut self, blobs: &Blobs, id: &TreeId, below: &mut Vec<TreeId>, progress: &Progress) -> Result<()> {
+    fn add_tree(
+        &mut self,
+        blobs: &Blobs,
+        id: &TreeId,
+        below: &mut Vec<TreeId>,
+        progress: &Progress,
+    ) -> Result<()> {
         self.add(blobs, BlobType::Tree, &raw(id))?;
         let tree = match blobs.tree(id) {
             Err(e) if e.kind == Kind::Integrity => {
@@ -96,12 +109,16 @@ impl Needs {
         Ok(())
     }
 
-    /// Of several copies one stays, and it is read first. It is taken from the pack that has the least to be removed.
+    /// Of several copies one stays, and it is read first. It is taken from the pack that has the
+    /// least to be removed.
     fn choose_copies(&mut self, blobs: &Blobs, progress: &Progress, tally: &Tally) -> Result<()> {
         let index = &blobs.index;
         let packs = index.packs.iter().zip(&self.bytes);
-        let ranks: Vec<_> =
-            packs.map(|(pack, needed)| (pack.standing, Reverse(needed * 100 / pack.size.max(1)), Reverse(pack.size))).collect();
+        let ranks: Vec<_> = packs
+            .map(|(pack, needed)| {
+                (pack.standing, Reverse(needed * 100 / pack.size.max(1)), Reverse(pack.size))
+            })
+            .collect();
         let mut duplicates = std::mem::take(&mut self.duplicates);
         // In the order of the packs, so that neighbours are read together.
         duplicates.sort_unstable();

@@ -1,5 +1,5 @@
-//! Converts between a source's entries and the nodes of a restic tree. Trees use Go's file modes, which have the type and set-id bits in
-//! other positions than Unix.
+//! Converts between a source's entries and the nodes of a restic tree. Trees use Go's file modes,
+//! which have the type and set-id bits in other positions than Unix.
 
 use mainstay_drivers::storage::{Entry, EntryKind, SnapshotEntry, SnapshotEntryKind};
 use mainstay_model::Time;
@@ -17,7 +17,10 @@ const GO_SYMLINK: u32 = 1 << 27;
 const SPECIAL: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
 
 fn go_mode(mode: u32, kind: u32) -> u32 {
-    SPECIAL.iter().filter(|(unix, _)| mode & unix != 0).fold(mode & 0o777 | kind, |m, (_, go)| m | go)
+    SPECIAL
+        .iter()
+        .filter(|(unix, _)| mode & unix != 0)
+        .fold(mode & 0o777 | kind, |m, (_, go)| m | go)
 }
 
 fn unix_mode(mode: u32) -> u32 {
@@ -32,20 +35,32 @@ pub fn node(entry: &Entry) -> Node {
         EntryKind::File { .. } => (NodeType::File, 0),
     };
     let mtime = Timestamp::from_microsecond(entry.mtime.micros()).ok();
-    let meta = Metadata { mode: Some(go_mode(entry.mode, bits)), mtime, atime: mtime, ctime: mtime, ..Default::default() };
+    let meta = Metadata {
+        mode: Some(go_mode(entry.mode, bits)),
+        mtime,
+        atime: mtime,
+        ctime: mtime,
+        ..Default::default()
+    };
     Node::new_node(entry.path.file_name().unwrap_or_default(), kind, meta)
 }
 
 /// A directory that a source did not name.
 pub fn implied_dir(name: &OsStr) -> Node {
-    Node::new_node(name, NodeType::Dir, Metadata { mode: Some(GO_DIR | 0o755), ..Default::default() })
+    Node::new_node(
+        name,
+        NodeType::Dir,
+        Metadata { mode: Some(GO_DIR | 0o755), ..Default::default() },
+    )
 }
 
 /// `None` for kinds of nodes no source of ours yields.
 pub fn entry(path: PathBuf, node: &Node) -> Option<SnapshotEntry> {
     let kind = match &node.node_type {
         NodeType::Dir => SnapshotEntryKind::Dir,
-        NodeType::Symlink { .. } => SnapshotEntryKind::Symlink { target: node.node_type.to_link().to_path_buf() },
+        NodeType::Symlink { .. } => {
+            SnapshotEntryKind::Symlink { target: node.node_type.to_link().to_path_buf() }
+        }
         NodeType::File => SnapshotEntryKind::File { size: node.meta.size },
         _ => return None,
     };
@@ -54,7 +69,8 @@ pub fn entry(path: PathBuf, node: &Node) -> Option<SnapshotEntry> {
     Some(SnapshotEntry { path, mode, mtime, kind })
 }
 
-/// Whether a name from a tree may become part of a path: trees come from a place others may write to.
+/// Whether a name from a tree may become part of a path: trees come from a place others may write
+/// to.
 pub fn is_plain_name(name: &Path) -> bool {
     let mut parts = name.components();
     matches!((parts.next(), parts.next()), (Some(std::path::Component::Normal(n)), None) if n == name.as_os_str())

@@ -1,5 +1,5 @@
-//! Applies object lock to a snapshot, if the storage supports it. Every object needed to read the snapshot is locked, and its record last,
-//! so a locked record implies locked data.
+//! Applies object lock to a snapshot, if the storage supports it. Every object needed to read the
+//! snapshot is locked, and its record last, so a locked record implies locked data.
 
 use super::{
     blobs::Blobs,
@@ -20,13 +20,19 @@ const AT_ONCE: usize = 4;
 pub fn lock(repo: &Repo, snapshot: &str, keep: Duration) -> Result<Option<Time>> {
     let Some(now) = repo.objects.lock_clock()? else { return Ok(None) };
     // Times in a lock have no fractions.
-    let until = now + jiff::SignedDuration::from_secs(i64::try_from(keep.as_secs()).unwrap_or(i64::MAX / 4));
+    let until = now
+        + jiff::SignedDuration::from_secs(i64::try_from(keep.as_secs()).unwrap_or(i64::MAX / 4));
     let found = snapshots::get(repo, snapshot)?;
     let needed = |scope| {
         let blobs = Blobs::new(repo, Index::read(repo, scope)?);
         let packs = survey::take(&blobs, &found.file.tree, &Progress::default())?.packs;
-        let files: HashSet<Id> =
-            blobs.index.packs.iter().filter(|pack| packs.contains_key(&pack.id)).filter_map(|pack| pack.file).collect();
+        let files: HashSet<Id> = blobs
+            .index
+            .packs
+            .iter()
+            .filter(|pack| packs.contains_key(&pack.id))
+            .filter_map(|pack| pack.file)
+            .collect();
         let packs = packs.into_keys().map(|id| (FileType::Pack, id));
         Ok(packs.chain(files.into_iter().map(|id| (FileType::Index, id))).collect())
     };
@@ -38,7 +44,10 @@ pub fn lock(repo: &Repo, snapshot: &str, keep: Duration) -> Result<Option<Time>>
         work.extend(repo.objects.list(kind)?.into_iter().map(|o| (kind, o.id)));
     }
     let objects = repo.objects.clone();
-    Workers::new(AT_ONCE, AT_ONCE, move |(kind, id): &(FileType, Id)| objects.lock(*kind, id, until))?.for_each(work, Ok)?;
+    Workers::new(AT_ONCE, AT_ONCE, move |(kind, id): &(FileType, Id)| {
+        objects.lock(*kind, id, until)
+    })?
+    .for_each(work, Ok)?;
     repo.objects.lock(FileType::Snapshot, &found.id, until)?;
     Ok(Some(until.into()))
 }

@@ -16,7 +16,8 @@ use bytesize::ByteSize;
 use mainstay_drivers::{engine::Chunking, storage::RepositoryKeys};
 use mainstay_model::{Error, ErrorCode, Kind, Result, Secret};
 use rustic_core::{
-    ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, Repository, RepositoryBackends, RusticError,
+    ConfigOptions, Credentials, FileType, Id, KeyOptions, OpenStatus, Repository,
+    RepositoryBackends, RusticError,
     repofile::{Chunker, ConfigFile, MasterKey},
 };
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -32,8 +33,8 @@ pub struct Opening {
     pub site: Arc<Site>,
     pub keep_delete: Duration,
     pub owner: Owner,
-    /// How long space that is not needed any more waits for others to be done with the repository; then it comes
-    /// back with a later deletion.
+    /// How long space that is not needed any more waits for others to be done with the repository;
+    /// then it comes back with a later deletion.
     pub patience: Duration,
     pub scratch: Option<PathBuf>,
     pub state_dir: Option<PathBuf>,
@@ -48,7 +49,11 @@ struct Unlocked {
 
 impl From<Repository<OpenStatus>> for Unlocked {
     fn from(library: Repository<OpenStatus>) -> Self {
-        Unlocked { master: library.key(), config: library.config().clone(), key_file: library.key_id().map(|id| id.into_inner()) }
+        Unlocked {
+            master: library.key(),
+            config: library.config().clone(),
+            key_file: library.key_id().map(|id| id.into_inner()),
+        }
     }
 }
 
@@ -62,14 +67,29 @@ impl Opening {
         let keys = self.keys.clone();
         let backends = Backend::plain(&self.objects);
         let Unlocked { master, config, key_file } = match Self::exists(self.objects.as_ref())? {
-            true => self.open(&backends).map(Unlocked::from).or_else(|e| self.open_damaged(&backends, way, e))?,
+            true => self
+                .open(&backends)
+                .map(Unlocked::from)
+                .or_else(|e| self.open_damaged(&backends, way, e))?,
             false if way == Way::OrNew => self.create(&backends)?.into(),
             false => return Err(Error::not_found("repository", &self.objects.location())),
         };
         let seal = Seal::new(master);
         let opened = (seal.fingerprint(self.keys.own.reveal()), key_file);
         let Opening { objects, scratch, state_dir, clock, site, keep_delete, owner, .. } = self;
-        let repo = Repo { objects, seal, config, scratch, state_dir, clock, site, keep_delete, owner, opened, reads: Arc::default() };
+        let repo = Repo {
+            objects,
+            seal,
+            config,
+            scratch,
+            state_dir,
+            clock,
+            site,
+            keep_delete,
+            owner,
+            opened,
+            reads: Arc::default(),
+        };
         if way != Way::AsItIs {
             keys::ensure(&repo, &keys, false)?;
             repo.set_aside();
@@ -80,9 +100,12 @@ impl Opening {
         Ok(repo)
     }
 
-    /// With its own key, or, where that was never let in (nothing can be written there), with a recovery key.
+    /// With its own key, or, where that was never let in (nothing can be written there), with a
+    /// recovery key.
     fn open(&mut self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
-        let open = |key: &Secret| Repository::new(&options(), backends)?.open(&Credentials::password(key.reveal()));
+        let open = |key: &Secret| {
+            Repository::new(&options(), backends)?.open(&Credentials::password(key.reveal()))
+        };
         let refused = match open(&self.keys.own) {
             Err(e) if e.is_incorrect_password() => e,
             other => return other.map_err(|e| self.refused(e)),
@@ -96,12 +119,19 @@ impl Opening {
         Err(self.refused(refused))
     }
 
-    /// The library gives up at one damaged key file, or a damaged config. Any good key file is enough, and the config is needed only to
-    /// write: it holds nothing that cannot be chosen anew.
-    fn open_damaged(&self, backends: &RepositoryBackends, way: Way, refusal: Error) -> Result<Unlocked> {
+    /// The library gives up at one damaged key file, or a damaged config. Any good key file is
+    /// enough, and the config is needed only to write: it holds nothing that cannot be chosen anew.
+    fn open_damaged(
+        &self,
+        backends: &RepositoryBackends,
+        way: Way,
+        refusal: Error,
+    ) -> Result<Unlocked> {
         let objects = self.objects.as_ref();
         let location = self.objects.location();
-        if refusal.kind != Kind::Integrity && (refusal.code != ErrorCode::WrongKey || keys::damaged(objects)?.is_empty()) {
+        if refusal.kind != Kind::Integrity
+            && (refusal.code != ErrorCode::WrongKey || keys::damaged(objects)?.is_empty())
+        {
             return Err(refusal);
         }
         let Some(master) = keys::master(objects, &self.keys)? else {
@@ -117,15 +147,23 @@ impl Opening {
         };
         let seal = Seal::new(master.clone());
         if let Ok(plain) = seal.open_object(&objects.read(FileType::Config, &Id::default())?) {
-            return Ok(Unlocked { master, config: serde_json::from_slice(&plain).map_err(|_| refusal)?, key_file: None });
+            return Ok(Unlocked {
+                master,
+                config: serde_json::from_slice(&plain).map_err(|_| refusal)?,
+                key_file: None,
+            });
         }
         if way == Way::AsItIs {
             return Ok(Unlocked { master, config: ConfigFile::default(), key_file: None });
         }
         let index_files = objects.list(FileType::Index)?;
-        let opens = |file: &Object| objects.read(FileType::Index, &file.id).is_ok_and(|bytes| seal.open(&bytes).is_ok());
+        let opens = |file: &Object| {
+            objects.read(FileType::Index, &file.id).is_ok_and(|bytes| seal.open(&bytes).is_ok())
+        };
         if !index_files.is_empty() && !index_files.iter().any(opens) {
-            return Err(Error::integrity(format!("neither the config nor the index of the repository at {location} can be decrypted")));
+            return Err(Error::integrity(format!(
+                "neither the config nor the index of the repository at {location} can be decrypted"
+            )));
         }
         tracing::warn!("replacing the damaged config of the repository at {location}");
         objects.remove(FileType::Config, &Id::default())?;
@@ -144,12 +182,14 @@ impl Opening {
     fn refused(&self, e: Box<RusticError>) -> Error {
         match e.is_incorrect_password() {
             true => self.wrong_key(),
-            false => unwrapped(&format!("opening the repository at {}", self.objects.location()), e),
+            false => {
+                unwrapped(&format!("opening the repository at {}", self.objects.location()), e)
+            }
         }
     }
 
-    /// Writes the key first and the config last: without the config it is not a repository yet. What an interrupted
-    /// creation left is deleted, as its master key is lost.
+    /// Writes the key first and the config last: without the config it is not a repository yet.
+    /// What an interrupted creation left is deleted, as its master key is lost.
     fn create(&self, backends: &RepositoryBackends) -> Result<Repository<OpenStatus>> {
         self.objects.create()?;
         for kind in [FileType::Snapshot, FileType::Pack, FileType::Index] {
@@ -168,9 +208,19 @@ impl Opening {
         self.write_config(backends, master)
     }
 
-    fn write_config(&self, backends: &RepositoryBackends, master: MasterKey) -> Result<Repository<OpenStatus>> {
+    fn write_config(
+        &self,
+        backends: &RepositoryBackends,
+        master: MasterKey,
+    ) -> Result<Repository<OpenStatus>> {
         let master = Credentials::Masterkey(master);
-        let init = || Repository::new(&options(), backends)?.init(&master, &KeyOptions::default(), &self.config());
+        let init = || {
+            Repository::new(&options(), backends)?.init(
+                &master,
+                &KeyOptions::default(),
+                &self.config(),
+            )
+        };
         init().map_err(|e| unwrapped("creating the repository", e))
     }
 

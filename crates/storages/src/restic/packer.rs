@@ -1,5 +1,5 @@
-//! Puts new blobs into packs, and the packs into the storage. Each object is read back at once, while the next ones are written, and an
-//! index file names only packs that were read back.
+//! Puts new blobs into packs, and the packs into the storage. Each object is read back at once,
+//! while the next ones are written, and an index file names only packs that were read back.
 
 use super::{
     checked_read::{SLICE, check_object},
@@ -55,7 +55,12 @@ pub struct Uploader {
 
 impl Uploader {
     pub fn new(repo: &Repo, tally: &Arc<Tally>) -> Arc<Uploader> {
-        Arc::new(Uploader { repo: repo.clone(), tally: tally.clone(), written: Mutex::default(), under_way: AtomicUsize::new(0) })
+        Arc::new(Uploader {
+            repo: repo.clone(),
+            tally: tally.clone(),
+            written: Mutex::default(),
+            under_way: AtomicUsize::new(0),
+        })
     }
 
     pub fn is_busy(&self) -> bool {
@@ -81,7 +86,9 @@ impl Uploader {
         self.busy(|| {
             self.repo.site.uploads.begin(id);
             self.written().packs.push((id, size));
-            objects.write(FileType::Pack, &id, std::slice::from_ref(bytes)).map_err(|e| e.context("writing to the repository"))?;
+            objects
+                .write(FileType::Pack, &id, std::slice::from_ref(bytes))
+                .map_err(|e| e.context("writing to the repository"))?;
             self.tally.verdict()?;
             check_object(objects, FileType::Pack, &id, size).map(|()| id)
         })
@@ -102,7 +109,8 @@ impl Uploader {
         })
     }
 
-    /// Deletes the packs of work that failed. Those that an index file names may be used by another backup, and wait for a prune.
+    /// Deletes the packs of work that failed. Those that an index file names may be used by another
+    /// backup, and wait for a prune.
     pub fn abandon(&self) {
         let written = self.written().clone();
         for (id, _) in written.packs.iter().filter(|(id, _)| !written.named.contains(id)) {
@@ -150,13 +158,16 @@ impl Packer {
             uploader: uploader.clone(),
             added: Table::new(repo.scratch.as_deref()),
             open: OpenPack::default(),
-            uploads: Workers::new(count, count, move |(bytes, _): &ClosedPack| shared.upload_pack(bytes))?,
+            uploads: Workers::new(count, count, move |(bytes, _): &ClosedPack| {
+                shared.upload_pack(bytes)
+            })?,
             unnamed: (IndexFile::default(), Instant::now()),
             named: None,
         })
     }
 
-    /// Makes [`Packer::finish`] return the index files. Those of a large backup would not fit into memory.
+    /// Makes [`Packer::finish`] return the index files. Those of a large backup would not fit into
+    /// memory.
     pub fn keeping_index(self) -> Packer {
         Packer { named: Some(vec![]), ..self }
     }
@@ -176,8 +187,13 @@ impl Packer {
         if is_large || self.open.blobs.first().is_some_and(|blob| blob.kind != kind) {
             self.close_pack()?;
         }
-        let blob =
-            IndexBlob { id, kind, offset: self.open.bytes.len() as u32, length: sealed.len() as u32, uncompressed_length: Some(size) };
+        let blob = IndexBlob {
+            id,
+            kind,
+            offset: self.open.bytes.len() as u32,
+            length: sealed.len() as u32,
+            uncompressed_length: Some(size),
+        };
         self.added.insert(0, &blob);
         self.open.blobs.push(blob);
         match is_large {
@@ -188,7 +204,11 @@ impl Packer {
                 self.open.bytes.extend_from_slice(&sealed);
             }
         }
-        if self.open.bytes.len() >= PACK_BYTES || self.open.blobs.len() == MOST_BLOBS_IN_PACK { self.close_pack() } else { Ok(()) }
+        if self.open.bytes.len() >= PACK_BYTES || self.open.blobs.len() == MOST_BLOBS_IN_PACK {
+            self.close_pack()
+        } else {
+            Ok(())
+        }
     }
 
     /// Frees memory for the trees.
@@ -215,17 +235,24 @@ impl Packer {
         let header = self.uploader.repo.seal.close(&header::encode(&blobs))?;
         bytes.extend_from_slice(&header);
         bytes.extend_from_slice(&(header.len() as u32).to_le_bytes());
-        self.uploads.push((bytes.into(), blobs))?.map_or(Ok(()), |(pack, id)| self.note(id, &pack.1))
+        self.uploads
+            .push((bytes.into(), blobs))?
+            .map_or(Ok(()), |(pack, id)| self.note(id, &pack.1))
     }
 
     fn note(&mut self, id: Id, blobs: &[IndexBlob]) -> Result<()> {
         let (file, since) = &mut self.unnamed;
-        file.packs.push(IndexPack { id, blobs: blobs.to_vec(), time: Some(self.uploader.repo.now()) });
+        file.packs.push(IndexPack {
+            id,
+            blobs: blobs.to_vec(),
+            time: Some(self.uploader.repo.now()),
+        });
         if file.is_full() || since.elapsed() >= INDEX_EVERY { self.write_index() } else { Ok(()) }
     }
 
     fn write_index(&mut self) -> Result<()> {
-        let (file, _) = std::mem::replace(&mut self.unnamed, (IndexFile::default(), Instant::now()));
+        let (file, _) =
+            std::mem::replace(&mut self.unnamed, (IndexFile::default(), Instant::now()));
         if file.packs.is_empty() {
             return Ok(());
         }

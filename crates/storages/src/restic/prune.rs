@@ -1,9 +1,11 @@
 //! Frees the space that no snapshot needs, and moves what is still good out of damaged packs.
 //!
-//! A pack is first marked in the index, and deleted by a prune a day later, as a reader or another program may still use it. Where the
-//! disk is nearly full, it is deleted at once. New packs and index files are read back before anything that they replace is removed.
+//! A pack is first marked in the index, and deleted by a prune a day later, as a reader or another
+//! program may still use it. Where the disk is nearly full, it is deleted at once. New packs and
+//! index files are read back before anything that they replace is removed.
 //!
-//! No backup of this process runs meanwhile, but the archive goes on. The packs that it writes or builds on are left alone.
+//! No backup of this process runs meanwhile, but the archive goes on. The packs that it writes or
+//! builds on are left alone.
 
 use super::{
     blobs::Blobs,
@@ -60,7 +62,8 @@ struct Prune<'a> {
     lock: Lock,
     blobs: Blobs,
     needs: Needs,
-    /// The packs of the archive's current part, and the index files that were written during this prune.
+    /// The packs of the archive's current part, and the index files that were written during this
+    /// prune.
     pinned: HashSet<Id>,
     /// The packs whose needed blobs were copied to new ones.
     emptied: HashSet<usize>,
@@ -77,7 +80,15 @@ pub fn prune(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Re
     progress.say("finding the data that is still needed");
     let records = snapshots::all(repo)?;
     let blobs = Blobs::new(repo, Index::read(repo, Scope::Everything)?);
-    pinned.extend(blobs.index.packs.iter().map(|pack| pack.id).chain(blobs.index.files.keys().copied()).filter(|id| uploads.has(id)));
+    pinned.extend(
+        blobs
+            .index
+            .packs
+            .iter()
+            .map(|pack| pack.id)
+            .chain(blobs.index.files.keys().copied())
+            .filter(|id| uploads.has(id)),
+    );
     let needs = Needs::find(&blobs, &records, progress, &tally)?;
     let mut prune = Prune { repo, lock, blobs, needs, pinned, emptied: HashSet::new(), progress };
     let free = repo.objects.free().ok().flatten();
@@ -98,7 +109,8 @@ impl Prune<'_> {
         self.repo.site.damage.lock().has(&pack.id)
     }
 
-    /// The numbers of the packs to rewrite: the damaged ones, the small ones, and those with the most unused data.
+    /// The numbers of the packs to rewrite: the damaged ones, the small ones, and those with the
+    /// most unused data.
     fn candidates(&self, free: Option<u64>) -> Vec<usize> {
         let packs = &self.blobs.index.packs;
         let needed = &self.needs.bytes;
@@ -109,12 +121,16 @@ impl Prune<'_> {
         let is_small = |n: &usize| packs[*n].size < PACK_BYTES as u64 / 16;
         let has_many_small = used.iter().filter(|n| is_small(n)).count() > SMALL_PACKS;
         let mut room = free.map_or(u64::MAX, |free| free / 4);
-        used.sort_by_key(|n| (!self.is_damaged(&packs[*n]), needed[*n] * 1000 / packs[*n].size.max(1)));
+        used.sort_by_key(|n| {
+            (!self.is_damaged(&packs[*n]), needed[*n] * 1000 / packs[*n].size.max(1))
+        });
         used.retain(|n| {
             let pack = &packs[*n];
             let has_unused = pack.rows.clone().any(|row| !self.needs.has(row));
             let is_wasteful = excess > 0 && has_unused || has_many_small && is_small(n);
-            let is_chosen = (self.is_damaged(pack) || is_wasteful && !self.pinned.contains(&pack.id)) && needed[*n] <= room;
+            let is_chosen = (self.is_damaged(pack)
+                || is_wasteful && !self.pinned.contains(&pack.id))
+                && needed[*n] <= room;
             if is_chosen {
                 excess = excess.saturating_sub(unused(n));
                 room -= needed[*n];
@@ -138,14 +154,16 @@ impl Prune<'_> {
             // A pack has blobs of one kind, so the packs of trees come last.
             let mut ordered = Vec::new();
             for number in candidates {
-                let first = self.blobs.index.table.row(self.blobs.index.packs[number].rows.start)?;
+                let first =
+                    self.blobs.index.table.row(self.blobs.index.packs[number].rows.start)?;
                 ordered.push((first.blob.kind == BlobType::Tree, number));
             }
             ordered.sort_by_key(|(is_tree, _)| *is_tree);
             for (_, number) in ordered {
                 tally.verdict()?;
                 let pack = &self.blobs.index.packs[number];
-                let can_wait = self.repo.site.is_wanted.load(Ordering::Relaxed) && !self.is_damaged(pack);
+                let can_wait =
+                    self.repo.site.is_wanted.load(Ordering::Relaxed) && !self.is_damaged(pack);
                 if !can_wait && self.copy(pack, &mut packer)? {
                     emptied.insert(number);
                 }
@@ -164,9 +182,18 @@ impl Prune<'_> {
             let blob = self.blobs.index.table.row(number)?.blob;
             let mut plain = vec![0; blob.size() as usize];
             let sealed = self.blobs.sealed(&pack.id, &blob);
-            match sealed.and_then(|sealed| self.repo.open_blob(&pack.id, &blob, &sealed, &mut plain).map(|()| sealed)) {
-                Ok(sealed) if blob.uncompressed_length.is_some() => packer.add(blob.kind, blob.id, sealed, plain.len() as u32)?,
-                Ok(_) => packer.add(blob.kind, blob.id, self.repo.seal.close_blob(&plain)?, plain.len() as u32)?,
+            match sealed.and_then(|sealed| {
+                self.repo.open_blob(&pack.id, &blob, &sealed, &mut plain).map(|()| sealed)
+            }) {
+                Ok(sealed) if blob.uncompressed_length.is_some() => {
+                    packer.add(blob.kind, blob.id, sealed, plain.len() as u32)?
+                }
+                Ok(_) => packer.add(
+                    blob.kind,
+                    blob.id,
+                    self.repo.seal.close_blob(&plain)?,
+                    plain.len() as u32,
+                )?,
                 Err(e) if e.is_transient() => return Err(e),
                 Err(_) => is_complete = false,
             }
@@ -179,11 +206,19 @@ impl Prune<'_> {
         let pack = &self.blobs.index.packs[number];
         let is_needed = self.needs.bytes[number] > 0 && !self.emptied.contains(&number);
         let age = pack.time.map(|marked| self.repo.now().duration_since(marked));
-        let is_due = age.is_some_and(|age| !age.is_negative() && age.unsigned_abs() >= self.repo.keep_delete);
-        let may_have_lost_data = pack.rows.is_empty() && (self.needs.has_lost || self.needs.doubt.is_some());
+        let is_due = age
+            .is_some_and(|age| !age.is_negative() && age.unsigned_abs() >= self.repo.keep_delete);
+        let may_have_lost_data =
+            pack.rows.is_empty() && (self.needs.has_lost || self.needs.doubt.is_some());
         match pack.standing {
             Standing::Missing => Fate::Forget,
-            _ if is_needed || self.pinned.contains(&pack.id) && !pack.rows.is_empty() && !self.is_damaged(pack) => Fate::Keep,
+            _ if is_needed
+                || self.pinned.contains(&pack.id)
+                    && !pack.rows.is_empty()
+                    && !self.is_damaged(pack) =>
+            {
+                Fate::Keep
+            }
             _ if may_have_lost_data => Fate::Leave,
             _ if at_once || pack.is_marked && is_due => Fate::Delete,
             _ if pack.is_marked && age.is_some() => Fate::Leave,
@@ -195,24 +230,37 @@ impl Prune<'_> {
     fn apply(&self, at_once: bool) -> Result<u64> {
         self.progress.say("deleting unused data");
         let index = &self.blobs.index;
-        let fates: Vec<Fate> = (0..index.packs.len()).map(|number| self.fate(number, at_once)).collect();
-        let with_fate = |wanted: Fate| index.packs.iter().zip(&fates).filter(move |(_, fate)| **fate == wanted).map(|(pack, _)| pack);
+        let fates: Vec<Fate> =
+            (0..index.packs.len()).map(|number| self.fate(number, at_once)).collect();
+        let with_fate = |wanted: Fate| {
+            index
+                .packs
+                .iter()
+                .zip(&fates)
+                .filter(move |(_, fate)| **fate == wanted)
+                .map(|(pack, _)| pack)
+        };
         let doomed: Vec<Id> = with_fate(Fate::Delete).map(|pack| pack.id).collect();
         let mut locked = None;
         match self.rewrite_index(&fates) {
-            // Without room for an index file, the packs have to go first. Until the index is rewritten, `restic check` misses them.
+            // Without room for an index file, the packs have to go first. Until the index is
+            // rewritten, `restic check` misses them.
             Err(e) if e.kind == Kind::NoSpace && at_once => {
                 locked = Some(self.remove(FileType::Pack, &doomed)?);
                 match self.rewrite_index(&fates) {
-                    Err(e) if e.kind == Kind::NoSpace => tracing::warn!("the index can only be reduced when there is free space: {e}"),
+                    Err(e) if e.kind == Kind::NoSpace => tracing::warn!(
+                        "the index can only be reduced when there is free space: {e}"
+                    ),
                     done => done?,
                 }
             }
             done => done?,
         }
-        let locked: HashSet<Id> = locked.map_or_else(|| self.remove(FileType::Pack, &doomed), Ok)?.into_iter().collect();
+        let locked: HashSet<Id> =
+            locked.map_or_else(|| self.remove(FileType::Pack, &doomed), Ok)?.into_iter().collect();
         let deleted = || with_fate(Fate::Delete).filter(|pack| !locked.contains(&pack.id));
-        let gone: HashSet<Id> = deleted().chain(with_fate(Fate::Forget)).map(|pack| pack.id).collect();
+        let gone: HashSet<Id> =
+            deleted().chain(with_fate(Fate::Forget)).map(|pack| pack.id).collect();
         let known = self.repo.load_damage()?;
         known.intersection(&gone).for_each(|pack| self.repo.clear_damage(pack));
         self.repo.site.damage.lock().retain(|pack| !gone.contains(pack));
@@ -225,22 +273,45 @@ impl Prune<'_> {
     /// Replaces the files that are small, damaged or out of date.
     fn rewrite_index(&self, fates: &[Fate]) -> Result<()> {
         let index = &self.blobs.index;
-        let is_unchanged = |pack: &Pack, fate: Fate| fate == Fate::Leave || fate == Fate::Keep && pack.file.is_some() && !pack.is_marked;
-        let changed: Vec<&Pack> =
-            index.packs.iter().zip(fates).filter(|(pack, fate)| !is_unchanged(pack, **fate)).map(|(pack, _)| pack).collect();
-        let mut files: HashSet<Id> =
-            index.files.iter().filter(|(id, size)| **size < SMALL && !self.pinned.contains(id)).map(|(id, _)| *id).collect();
-        if changed.is_empty() && files.len() <= 1 && index.redundant_files.is_empty() && index.damaged_files.is_empty() {
+        let is_unchanged = |pack: &Pack, fate: Fate| {
+            fate == Fate::Leave || fate == Fate::Keep && pack.file.is_some() && !pack.is_marked
+        };
+        let changed: Vec<&Pack> = index
+            .packs
+            .iter()
+            .zip(fates)
+            .filter(|(pack, fate)| !is_unchanged(pack, **fate))
+            .map(|(pack, _)| pack)
+            .collect();
+        let mut files: HashSet<Id> = index
+            .files
+            .iter()
+            .filter(|(id, size)| **size < SMALL && !self.pinned.contains(id))
+            .map(|(id, _)| *id)
+            .collect();
+        if changed.is_empty()
+            && files.len() <= 1
+            && index.redundant_files.is_empty()
+            && index.damaged_files.is_empty()
+        {
             return Ok(());
         }
         files.extend(changed.iter().filter_map(|pack| pack.file));
         files.extend(index.redundant_files.iter().chain(&index.damaged_files));
         let mut writer = IndexWriter::new(self.repo);
-        for (pack, fate) in index.packs.iter().zip(fates).filter(|(pack, _)| pack.file.is_none_or(|file| files.contains(&file))) {
+        for (pack, fate) in index
+            .packs
+            .iter()
+            .zip(fates)
+            .filter(|(pack, _)| pack.file.is_none_or(|file| files.contains(&file)))
+        {
             match fate {
                 Fate::Keep => writer.add(index.entry(pack)?, false)?,
-                Fate::Leave if pack.file.is_some() => writer.add(index.entry(pack)?, pack.is_marked)?,
-                Fate::Mark => writer.add(IndexPack { time: Some(self.repo.now()), ..index.entry(pack)? }, true)?,
+                Fate::Leave if pack.file.is_some() => {
+                    writer.add(index.entry(pack)?, pack.is_marked)?
+                }
+                Fate::Mark => writer
+                    .add(IndexPack { time: Some(self.repo.now()), ..index.entry(pack)? }, true)?,
                 Fate::Leave | Fate::Delete | Fate::Forget => {}
             }
         }
@@ -248,7 +319,8 @@ impl Prune<'_> {
         self.remove(FileType::Index, &Vec::from_iter(files)).map(drop)
     }
 
-    /// After a long pause of this process, another program may have ignored the lock and built on what is to be removed.
+    /// After a long pause of this process, another program may have ignored the lock and built on
+    /// what is to be removed.
     fn remove(&self, kind: FileType, ids: &[Id]) -> Result<Vec<Id>> {
         let mut locked = Vec::new();
         for batch in ids.chunks(1000) {

@@ -1,7 +1,9 @@
-//! Writes a backup: stores the files, writes the trees, verifies the result as a reader sees it, and publishes the snapshot record.
+//! Writes a backup: stores the files, writes the trees, verifies the result as a reader sees it,
+//! and publishes the snapshot record.
 //!
-//! The source must end without an error, everything written must read back from the storage, and the stored trees must have as many files
-//! and bytes as were read. Only then is the record written, which makes the backup exist.
+//! The source must end without an error, everything written must read back from the storage, and
+//! the stored trees must have as many files and bytes as were read. Only then is the record
+//! written, which makes the backup exist.
 
 use super::{
     archive::Archiver,
@@ -58,7 +60,13 @@ pub struct Contents {
     pub index_files: Vec<(Id, IndexFile)>,
 }
 
-pub fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<Stored> {
+pub fn put(
+    repo: &Repo,
+    label: &SnapshotLabel,
+    source: Box<dyn Source>,
+    progress: &Progress,
+    abandoned: Arc<AtomicBool>,
+) -> Result<Stored> {
     admit_label(label)?;
     let earlier = snapshots::ids_in(repo)?;
     if let Some(stored) = find_published(repo, label, earlier.clone())? {
@@ -69,7 +77,8 @@ pub fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress
     let uploader = Uploader::new(repo, &tally);
     let attempt = || {
         let (blobs, rebuilt) = open_mended(repo, progress)?;
-        let contents = store(Arc::new(blobs), Packer::new(repo, &uploader)?, label, source, progress, &tally)?;
+        let contents =
+            store(Arc::new(blobs), Packer::new(repo, &uploader)?, label, source, progress, &tally)?;
         let written = uploader.written().clone();
         let older = check(repo, &contents, &written, progress, &tally)?;
         // Another process may have ignored the lock and deleted data of the unfinished backup.
@@ -86,10 +95,12 @@ pub fn put(repo: &Repo, label: &SnapshotLabel, source: Box<dyn Source>, progress
         let check = read_back(&written, &format!("{older}{rebuilt}"));
         write_record(repo, contents, &written, &tally, check).map(|(_, stored)| stored)
     };
-    traffic::shown(repo, progress, || uploader.is_busy(), attempt).inspect_err(|_| uploader.abandon())
+    traffic::shown(repo, progress, || uploader.is_busy(), attempt)
+        .inspect_err(|_| uploader.abandon())
 }
 
-/// restic could restore no backup beside a damaged index file, so it is replaced first. Returns what is to be said about that.
+/// restic could restore no backup beside a damaged index file, so it is replaced first. Returns
+/// what is to be said about that.
 fn open_mended(repo: &Repo, progress: &Progress) -> Result<(Blobs, String)> {
     let blobs = Blobs::open(repo)?;
     if blobs.index.damaged_files.is_empty() {
@@ -110,7 +121,10 @@ pub fn locked(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
             return Err(repository_lock::locked(repo, by));
         }
         // Said anew each minute: who says nothing for long is taken to hang.
-        progress.say(&format!("waiting for {by}, which has locked the repository, for {} min", begun.elapsed().as_secs() / 60));
+        progress.say(&format!(
+            "waiting for {by}, which has locked the repository, for {} min",
+            begun.elapsed().as_secs() / 60
+        ));
         // Two that gave way to each other come back at different times.
         thread::sleep(LOCK_LOOK.mul_f64(0.5 + rand::random::<f64>()));
         Ok(())
@@ -118,7 +132,10 @@ pub fn locked(repo: &Repo, progress: &Progress, tally: &Tally) -> Result<Lock> {
 }
 
 pub fn lapsed(repo: &Repo) -> Error {
-    let why = format!("the lock on the repository at {} could not be kept, so the work was stopped", repo.objects.location());
+    let why = format!(
+        "the lock on the repository at {} could not be kept, so the work was stopped",
+        repo.objects.location()
+    );
     Error::unavailable(ErrorCode::RepositoryChanged, why)
 }
 
@@ -135,18 +152,27 @@ pub fn store(
     progress.total(source.expected_bytes().unwrap_or(0));
     let mut snapshot = blank(label)?;
     let write = || {
-        let lost = |e: Error| Error::failed(LOST, format!("the previous backup is missing: {}", e.message));
-        let base = source.base().map(|id| snapshots::get(&blobs.repo, id).map(|found| found.file.tree)).transpose().map_err(lost)?;
+        let lost = |e: Error| {
+            Error::failed(LOST, format!("the previous backup is missing: {}", e.message))
+        };
+        let base = source
+            .base()
+            .map(|id| snapshots::get(&blobs.repo, id).map(|found| found.file.tree))
+            .transpose()
+            .map_err(lost)?;
         let archiver = Archiver::new(&blobs.repo, &blobs, &mut packer)?;
         let is_chunked = source.deduplicate(blobs.clone());
         let feed = Feed::start(source, label.clone(), tally)?;
-        let read = read_files(&feed, archiver, is_chunked, tally).inspect_err(|e| tally.fail(e.clone()));
+        let read =
+            read_files(&feed, archiver, is_chunked, tally).inspect_err(|e| tally.fail(e.clone()));
         let record = feed.finish()?;
         let (listed, chunks) = read?;
         progress.say("writing the list of files");
         progress.total(tally.bytes());
         let listed = listed.into_iter().peekable();
-        snapshot.tree = Assembler { blobs: &blobs, packer: &mut packer, ids: &chunks, listed, progress }.tree(Path::new(""), base)?;
+        snapshot.tree =
+            Assembler { blobs: &blobs, packer: &mut packer, ids: &chunks, listed, progress }
+                .tree(Path::new(""), base)?;
         progress.say("uploading and reading back the last packs");
         Ok(Contents { snapshot, record, chunks, index_files: packer.finish()? })
     };
@@ -154,7 +180,12 @@ pub fn store(
 }
 
 /// Returns the entries, and the IDs of their chunks.
-fn read_files(feed: &Feed, mut archiver: Archiver, is_chunked: bool, tally: &Tally) -> Result<(Vec<Listed>, Spool)> {
+fn read_files(
+    feed: &Feed,
+    mut archiver: Archiver,
+    is_chunked: bool,
+    tally: &Tally,
+) -> Result<(Vec<Listed>, Spool)> {
     let mut listed = vec![];
     while let Some((entry, ticket)) = feed.next() {
         let mut node = nodes::node(&entry);
@@ -169,10 +200,16 @@ fn read_files(feed: &Feed, mut archiver: Archiver, is_chunked: bool, tally: &Tal
         let no_size = || Error::failed(ErrorCode::SourceInvalid, "an unchanged file has no size");
         let kept_size = (keep != Keep::Nothing).then(|| size.ok_or_else(no_size)).transpose()?;
         let kept = keep.bytes(kept_size.unwrap_or(0));
-        if let Some(mut reader) = (Pending { path: path.clone(), may_vanish, open, kept, ticket }).open()? {
+        if let Some(mut reader) =
+            (Pending { path: path.clone(), may_vanish, open, kept, ticket }).open()?
+        {
             // Our own record does not come from the source.
             let has_heads = is_chunked && path != Path::new(record::NAME);
-            let archived = if has_heads { archiver.chunked_file(&mut reader) } else { archiver.file(&mut reader) };
+            let archived = if has_heads {
+                archiver.chunked_file(&mut reader)
+            } else {
+                archiver.file(&mut reader)
+            };
             // Before the reader is dropped, which would else be the first error.
             let (read, fresh) = archived.inspect_err(|e| tally.fail(e.clone()))?;
             node.meta.size = kept_size.unwrap_or(read);
@@ -213,8 +250,15 @@ fn compare(survey: &Survey, tally: &Tally) -> Result<()> {
     )))
 }
 
-/// Looks at the new snapshot as a reader does. Returns what is to be said about the older packs that it uses.
-fn check(repo: &Repo, contents: &Contents, written: &Written, progress: &Progress, tally: &Tally) -> Result<String> {
+/// Looks at the new snapshot as a reader does. Returns what is to be said about the older packs
+/// that it uses.
+fn check(
+    repo: &Repo,
+    contents: &Contents,
+    written: &Written,
+    progress: &Progress,
+    tally: &Tally,
+) -> Result<String> {
     progress.say("verifying");
     progress.total(tally.bytes());
     let blobs = Blobs::open(repo)?;
@@ -234,7 +278,8 @@ fn check(repo: &Repo, contents: &Contents, written: &Written, progress: &Progres
     if !doubted.is_empty() {
         progress.say("reading older packs, as this storage had damage");
     }
-    let is_good = doubted.is_empty() || reading.read(&blobs, |pack| doubted.contains(&pack.id), Depth::Data, progress, tally)?;
+    let is_good = doubted.is_empty()
+        || reading.read(&blobs, |pack| doubted.contains(&pack.id), Depth::Data, progress, tally)?;
     if !is_good || survey.packs.keys().any(|id| repo.site.damage.lock().has(id)) {
         // The error is transient: the next attempt stores that data again.
         let why = reading.first_damage.map_or("a pack could not be read".into(), |e| e.message);
@@ -252,51 +297,97 @@ fn check(repo: &Repo, contents: &Contents, written: &Written, progress: &Progres
 pub fn read_back(written: &Written, more: &str) -> Check {
     let packs = count(written.packs.len(), "pack");
     let files = count(written.indexes.len(), "index file");
-    Check::new("read_back", true, format!("{packs} and {files}, {} bytes, read back from the storage and verified{more}", written.bytes()))
+    Check::new(
+        "read_back",
+        true,
+        format!(
+            "{packs} and {files}, {} bytes, read back from the storage and verified{more}",
+            written.bytes()
+        ),
+    )
 }
 
 /// Writes the record, the one step that makes the backup exist, and reads it again.
-pub fn write_record(repo: &Repo, contents: Contents, written: &Written, tally: &Tally, read_back: Check) -> Result<(Id, Stored)> {
+pub fn write_record(
+    repo: &Repo,
+    contents: Contents,
+    written: &Written,
+    tally: &Tally,
+    read_back: Check,
+) -> Result<(Id, Stored)> {
     let Contents { mut snapshot, record, .. } = contents;
     let verified_at = (repo.clock)();
     if let Some(summary) = &mut snapshot.summary {
         summary.data_added_packed = written.bytes();
-        (summary.total_files_processed, summary.total_bytes_processed) = (tally.files(), tally.bytes());
+        (summary.total_files_processed, summary.total_bytes_processed) =
+            (tally.files(), tally.bytes());
         summary.backup_end = repo.now().to_zoned(TimeZone::UTC);
     }
-    let plain = serde_json::to_vec(&SnapshotFile { id: Default::default(), ..snapshot }).map_err(Error::internal)?;
+    let plain = serde_json::to_vec(&SnapshotFile { id: Default::default(), ..snapshot })
+        .map_err(Error::internal)?;
     let sealed = repo.seal.close_object(&plain)?;
     let id = super::seal::name_of(&sealed);
     tally.verdict()?;
     // A write whose reply is lost may have been done: what is called failed must not be visible.
     let published = repo.objects.write(FileType::Snapshot, &id, &[sealed.into()]);
-    published.and_then(|()| read_object(repo.objects.as_ref(), FileType::Snapshot, &id)).inspect_err(|_| {
-        let _ = repo.objects.remove(FileType::Snapshot, &id);
-    })?;
+    published
+        .and_then(|()| read_object(repo.objects.as_ref(), FileType::Snapshot, &id))
+        .inspect_err(|_| {
+            let _ = repo.objects.remove(FileType::Snapshot, &id);
+        })?;
     Ok((id, stored(&id, record, written.bytes(), verified_at, read_back)))
 }
 
-fn stored(snapshot: &Id, record: Record, added_bytes: u64, verified_at: Time, read_back: Check) -> Stored {
+fn stored(
+    snapshot: &Id,
+    record: Record,
+    added_bytes: u64,
+    verified_at: Time,
+    read_back: Check,
+) -> Stored {
     let Record { facts, data_bytes, files, mut checks, .. } = record;
     checks.push(read_back);
-    Stored { snapshot: snapshot.to_hex().to_string(), facts, data_bytes, added_bytes, files, checks, verified_at }
+    Stored {
+        snapshot: snapshot.to_hex().to_string(),
+        facts,
+        data_bytes,
+        added_bytes,
+        files,
+        checks,
+        verified_at,
+    }
 }
 
 /// The same backup among these snapshots, when an earlier call published it and its reply was lost.
 /// If it is damaged by now, it is deleted, to be stored again.
-pub fn find_published(repo: &Repo, label: &SnapshotLabel, candidates: Vec<Id>) -> Result<Option<Stored>> {
+pub fn find_published(
+    repo: &Repo,
+    label: &SnapshotLabel,
+    candidates: Vec<Id>,
+) -> Result<Option<Stored>> {
     if candidates.is_empty() {
         return Ok(None);
     }
     let mut records = snapshots::read_all(repo, candidates)?.sound.into_iter();
-    let Some(found) = records.find(|s| s.label.as_ref().is_some_and(|l| l.backup == label.backup)) else { return Ok(None) };
+    let Some(found) = records.find(|s| s.label.as_ref().is_some_and(|l| l.backup == label.backup))
+    else {
+        return Ok(None);
+    };
     let mut blobs = Blobs::open(repo)?;
     match verify::structure(&mut blobs, &found, &Progress::default()) {
-        Err(e) if e.kind == Kind::Integrity => return repo.objects.remove(FileType::Snapshot, &found.id).map(|()| None),
+        Err(e) if e.kind == Kind::Integrity => {
+            return repo.objects.remove(FileType::Snapshot, &found.id).map(|()| None);
+        }
         checked => drop(checked?),
     }
     let record = snapshots::record(&blobs, &found)?;
     let summary = found.file.summary.unwrap_or_default();
     let read_back = Check::new("read_back", true, "read back and checked by an earlier attempt");
-    Ok(Some(stored(&found.id, record, summary.data_added_packed, summary.backup_end.timestamp().into(), read_back)))
+    Ok(Some(stored(
+        &found.id,
+        record,
+        summary.data_added_packed,
+        summary.backup_end.timestamp().into(),
+        read_back,
+    )))
 }

@@ -1,11 +1,13 @@
 //! Repository locks in restic's format, so that Mainstay and restic respect each other's work.
 //!
-//! A backup holds a shared lock, removing data needs an exclusive one, and neither starts while the other exists. Otherwise a
-//! `restic prune` would delete the packs of a running backup, which no snapshot references yet. The owner refreshes its lock every few
-//! minutes. A lock is stale after half an hour, or if its process ran on this host and is gone.
+//! A backup holds a shared lock, removing data needs an exclusive one, and neither starts while the
+//! other exists. Otherwise a `restic prune` would delete the packs of a running backup, which no
+//! snapshot references yet. The owner refreshes its lock every few minutes. A lock is stale after
+//! half an hour, or if its process ran on this host and is gone.
 //!
-//! Mainstay's locks name their owner, so that those of a killed process are recognised at once. Their host name has a suffix, so that
-//! restic does not take the pid for a local one and send it a signal to see whether it is alive.
+//! Mainstay's locks name their owner, so that those of a killed process are recognised at once.
+//! Their host name has a suffix, so that restic does not take the pid for a local one and send it a
+//! signal to see whether it is alive.
 
 use super::{
     lock_file::{LockFile, Owner, STALE, Standing, host},
@@ -43,7 +45,10 @@ fn in_the_way(repo: &Repo, exclusive: bool) -> Result<Option<String>> {
     let now = Timestamp::now();
     let known = repo.site.lock_files.lock().clone();
     let listed = repo.objects.list_in(LOCKS)?;
-    repo.site.lock_files.lock().retain(|id, _| !known.contains_key(id) || listed.iter().any(|object| object.id == *id));
+    repo.site
+        .lock_files
+        .lock()
+        .retain(|id, _| !known.contains_key(id) || listed.iter().any(|object| object.id == *id));
     for object in listed {
         if object.modified.elapsed().is_ok_and(|age| age > ANCIENT) {
             continue;
@@ -75,7 +80,10 @@ fn read(repo: &Repo, object: &Object) -> Result<Option<LockFile>> {
     let file: Option<LockFile> = plain.and_then(|plain| serde_json::from_slice(&plain).ok());
     repo.site.lock_files.lock().extend(file.clone().map(|file| (object.id, file)));
     if file.is_none() {
-        tracing::warn!("a lock file of the repository at {} is not readable and is ignored", repo.objects.location());
+        tracing::warn!(
+            "a lock file of the repository at {} is not readable and is ignored",
+            repo.objects.location()
+        );
     }
     Ok(file)
 }
@@ -113,7 +121,11 @@ struct State {
 
 impl Lock {
     /// Calls `wait` with the owner of the other lock, as long as there is one.
-    pub fn take(repo: &Repo, exclusive: bool, mut wait: impl FnMut(&str) -> Result<()>) -> Result<Lock> {
+    pub fn take(
+        repo: &Repo,
+        exclusive: bool,
+        mut wait: impl FnMut(&str) -> Result<()>,
+    ) -> Result<Lock> {
         loop {
             let lock = Lock::write(repo, exclusive)?;
             // Two that came at the same moment see each other here.
@@ -135,7 +147,8 @@ impl Lock {
         let owner = repo.owner.clone();
         let site = repo.site.clone();
         let state = Mutex::new(State { written: Timestamp::now(), ..State::default() });
-        let shared = Arc::new(Shared { objects, seal, owner, site, exclusive, state, over: Condvar::new() });
+        let shared =
+            Arc::new(Shared { objects, seal, owner, site, exclusive, state, over: Condvar::new() });
         if repo.site.keeps_locks.load(Ordering::Relaxed) {
             return Ok(Lock { shared, keeper: None });
         }
@@ -143,7 +156,9 @@ impl Lock {
         let written = if exclusive { repo.with_reserve(|| shared.renew()) } else { shared.renew() };
         match written {
             // If there is no space for a lock file, other processes cannot write either.
-            Err(e) if e.kind == Kind::NoSpace && exclusive => return Ok(Lock { shared, keeper: None }),
+            Err(e) if e.kind == Kind::NoSpace && exclusive => {
+                return Ok(Lock { shared, keeper: None });
+            }
             done => done?,
         }
         let kept = shared.clone();
@@ -152,8 +167,8 @@ impl Lock {
         Ok(Lock { shared, keeper: Some(keeper) })
     }
 
-    /// Whether other processes may have ignored the lock: this process was stopped for a while, or the storage did not
-    /// accept the refresh.
+    /// Whether other processes may have ignored the lock: this process was stopped for a while, or
+    /// the storage did not accept the refresh.
     pub fn has_lapsed(&self) -> bool {
         let state = self.shared.state.lock();
         state.lapsed || is_old(state.written)
@@ -168,7 +183,8 @@ impl Shared {
     /// The new one is there before the old one goes.
     fn renew(&self) -> Result<()> {
         let file = LockFile::new(&self.owner, self.exclusive);
-        let sealed = self.seal.close_object(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
+        let sealed =
+            self.seal.close_object(&serde_json::to_vec(&file).map_err(Error::internal)?)?;
         let id = name_of(&sealed);
         self.objects.write_in(LOCKS, &id, sealed.into())?;
         self.site.lock_files.lock().insert(id, file.clone());

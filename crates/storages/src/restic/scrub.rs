@@ -1,4 +1,5 @@
-//! Checks a whole repository in one pass, and repairs what can be repaired from the repository itself.
+//! Checks a whole repository in one pass, and repairs what can be repaired from the repository
+//! itself.
 
 use super::{
     blobs::Blobs,
@@ -20,12 +21,25 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-pub fn scrub(repo: &Repo, wanted: &[String], depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<Scrubbed> {
+pub fn scrub(
+    repo: &Repo,
+    wanted: &[String],
+    depth: Depth,
+    progress: &Progress,
+    abandoned: Arc<AtomicBool>,
+) -> Result<Scrubbed> {
     let was_new = depth == Depth::Structure && std::mem::take(&mut repo.site.damage.lock().is_new);
-    check(repo, wanted, depth, progress, &Tally::new(progress, abandoned)).inspect_err(|_| repo.site.damage.lock().is_new |= was_new)
+    check(repo, wanted, depth, progress, &Tally::new(progress, abandoned))
+        .inspect_err(|_| repo.site.damage.lock().is_new |= was_new)
 }
 
-fn check(repo: &Repo, wanted: &[String], depth: Depth, progress: &Progress, tally: &Tally) -> Result<Scrubbed> {
+fn check(
+    repo: &Repo,
+    wanted: &[String],
+    depth: Depth,
+    progress: &Progress,
+    tally: &Tally,
+) -> Result<Scrubbed> {
     let mut reading = Reading::default();
     let mut blobs = Blobs::open(repo)?;
     if depth != Depth::Structure {
@@ -41,31 +55,45 @@ fn check(repo: &Repo, wanted: &[String], depth: Depth, progress: &Progress, tall
     let mut damaged = HashMap::new();
     for snapshot in wanted {
         tally.verdict()?;
-        let checked = snapshots::get(repo, snapshot).and_then(|found| structure(&mut blobs, &found, progress));
+        let checked = snapshots::get(repo, snapshot)
+            .and_then(|found| structure(&mut blobs, &found, progress));
         match checked {
-            Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => drop(damaged.insert(snapshot.clone(), e.message)),
+            Err(e) if matches!(e.kind, Kind::Integrity | Kind::NotFound) => {
+                drop(damaged.insert(snapshot.clone(), e.message))
+            }
             checked => drop(checked?),
         }
     }
-    let is_bad = |id: &Id, standing| standing == Standing::Missing || repo.site.damage.lock().has(id);
-    let packs = blobs.index.packs.iter().filter(|pack| is_bad(&pack.id, pack.standing)).map(|pack| (FileType::Pack, pack.id));
+    let is_bad =
+        |id: &Id, standing| standing == Standing::Missing || repo.site.damage.lock().has(id);
+    let packs = blobs
+        .index
+        .packs
+        .iter()
+        .filter(|pack| is_bad(&pack.id, pack.standing))
+        .map(|pack| (FileType::Pack, pack.id));
     let index_files = blobs.index.damaged_files.iter().map(|id| (FileType::Index, *id));
     let small_files = if depth == Depth::Data { damaged_small_files(repo)? } else { vec![] };
-    let damaged_files = packs.chain(index_files).chain(small_files).map(|(kind, id)| repo.objects.name(kind, &id)).collect();
+    let damaged_files = packs
+        .chain(index_files)
+        .chain(small_files)
+        .map(|(kind, id)| repo.objects.name(kind, &id))
+        .collect();
     Ok(Scrubbed { bytes: reading.bytes, damaged: damaged.into_iter().collect(), damaged_files })
 }
 
 /// Records, key files and the config.
 fn damaged_small_files(repo: &Repo) -> Result<Vec<(FileType, Id)>> {
-    let mut files: Vec<_> = snapshots::all(repo)?.damaged.into_iter().map(|(id, _)| (FileType::Snapshot, id)).collect();
+    let mut files: Vec<_> =
+        snapshots::all(repo)?.damaged.into_iter().map(|(id, _)| (FileType::Snapshot, id)).collect();
     files.extend(keys::damaged(repo.objects.as_ref())?.into_iter().map(|id| (FileType::Key, id)));
     let config = repo.objects.read(FileType::Config, &Id::default())?;
     files.extend(repo.seal.open(&config).is_err().then_some((FileType::Config, Id::default())));
     Ok(files)
 }
 
-/// Deletes the records that cannot be decrypted, as restic and prune stop at them. A prune then rebuilds the index, and saves the good
-/// blobs of damaged packs.
+/// Deletes the records that cannot be decrypted, as restic and prune stop at them. A prune then
+/// rebuilds the index, and saves the good blobs of damaged packs.
 pub fn repair(repo: &Repo, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<()> {
     let failed = snapshots::all(repo)?.damaged.into_iter().map(|(id, _)| id);
     // One wrong answer of a server is no reason to delete.

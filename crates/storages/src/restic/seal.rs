@@ -26,13 +26,18 @@ thread_local! {
     // Setting these up takes about as long as their work on a small blob.
     static COMPRESSOR: RefCell<Compressor<'static>> = RefCell::default();
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
-    // Fresh memory costs a page fault for every 4 KiB, a fifth of the time of a backup with large chunks.
+    // Fresh memory costs a page fault for every 4 KiB, a fifth of the time of a backup with large
+    // chunks.
     static SEALED: RefCell<Vec<u8>> = RefCell::default();
     static PLAIN: RefCell<Vec<u8>> = RefCell::default();
 }
 
 /// Calls `work` with `size` bytes of a buffer that is used again.
-fn with_buffer<T>(buffer: &'static LocalKey<RefCell<Vec<u8>>>, size: usize, work: impl FnOnce(&mut [u8]) -> T) -> T {
+fn with_buffer<T>(
+    buffer: &'static LocalKey<RefCell<Vec<u8>>>,
+    size: usize,
+    work: impl FnOnce(&mut [u8]) -> T,
+) -> T {
     buffer.with_borrow_mut(|buffer| {
         if buffer.len() < size {
             *buffer = vec![0; size.next_power_of_two()];
@@ -81,8 +86,12 @@ impl Seal {
         let length = sealed.len().checked_sub(OVERHEAD).ok_or_else(broken)?;
         let (nonce, rest) = sealed.split_at_mut(NONCE);
         let (text, tag) = rest.split_at_mut(length);
-        let opened =
-            Aes256CtrPoly1305Aes::new(&self.key).decrypt_in_place_detached(Nonce::from_slice(nonce), &[], text, Tag::from_slice(tag));
+        let opened = Aes256CtrPoly1305Aes::new(&self.key).decrypt_in_place_detached(
+            Nonce::from_slice(nonce),
+            &[],
+            text,
+            Tag::from_slice(tag),
+        );
         opened.map(|()| &*text).map_err(|_| broken())
     }
 
@@ -97,15 +106,29 @@ impl Seal {
     pub fn close_in_place(&self, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
         let (nonce, text) = bytes.split_at_mut(NONCE);
         rand::rng().fill_bytes(nonce);
-        let tag = Aes256CtrPoly1305Aes::new(&self.key).encrypt_in_place_detached(Nonce::from_slice(nonce), &[], text);
+        let tag = Aes256CtrPoly1305Aes::new(&self.key).encrypt_in_place_detached(
+            Nonce::from_slice(nonce),
+            &[],
+            text,
+        );
         bytes.extend_from_slice(&tag.map_err(Error::internal)?);
         Ok(bytes)
     }
 
     /// Opens a blob into `plain`, which has its size, and holds it against its name.
-    pub fn open_blob(&self, sealed: &[u8], is_compressed: bool, id: &BlobId, plain: &mut [u8]) -> Result<()> {
+    pub fn open_blob(
+        &self,
+        sealed: &[u8],
+        is_compressed: bool,
+        id: &BlobId,
+        plain: &mut [u8],
+    ) -> Result<()> {
         self.unpack(sealed, is_compressed, plain)?;
-        if hash(plain) == *id { Ok(()) } else { Err(Error::integrity("its content does not match its hash")) }
+        if hash(plain) == *id {
+            Ok(())
+        } else {
+            Err(Error::integrity("its content does not match its hash"))
+        }
     }
 
     fn unpack(&self, sealed: &[u8], is_compressed: bool, plain: &mut [u8]) -> Result<()> {
@@ -113,29 +136,38 @@ impl Seal {
         let length = with_buffer(&SEALED, sealed.len(), |copy| {
             copy.copy_from_slice(sealed);
             self.open_in_place(copy).map(|mut text| match is_compressed {
-                true => DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress_to_buffer(text, plain)),
+                true => DECOMPRESSOR
+                    .with_borrow_mut(|decompressor| decompressor.decompress_to_buffer(text, plain)),
                 false => text.read(plain),
             })
         })?;
         match length {
             Ok(length) if length == size => Ok(()),
             Ok(length) => Err(Error::integrity(format!("it has {length} bytes instead of {size}"))),
-            Err(e) => Err(Error::integrity(format!("it cannot be decompressed to {size} bytes: {e}"))),
+            Err(e) => {
+                Err(Error::integrity(format!("it cannot be decompressed to {size} bytes: {e}")))
+            }
         }
     }
 
-    /// Compresses and seals a blob. The result is opened again, as faulty memory would else go unnoticed until a restore.
+    /// Compresses and seals a blob. The result is opened again, as faulty memory would else go
+    /// unnoticed until a restore.
     pub fn close_blob(&self, plain: &[u8]) -> Result<Vec<u8>> {
-        let sealed = with_buffer(&SEALED, zstd::zstd_safe::compress_bound(plain.len()), |compressed| {
-            let length = COMPRESSOR.with_borrow_mut(|compressor| {
-                compressor.set_compression_level(LEVEL)?;
-                compressor.compress_to_buffer(plain, compressed)
-            });
-            self.close(&compressed[..length.map_err(Error::internal)?])
-        })?;
-        match with_buffer(&PLAIN, plain.len(), |again| self.unpack(&sealed, true, again).is_ok() && again == plain) {
+        let sealed =
+            with_buffer(&SEALED, zstd::zstd_safe::compress_bound(plain.len()), |compressed| {
+                let length = COMPRESSOR.with_borrow_mut(|compressor| {
+                    compressor.set_compression_level(LEVEL)?;
+                    compressor.compress_to_buffer(plain, compressed)
+                });
+                self.close(&compressed[..length.map_err(Error::internal)?])
+            })?;
+        match with_buffer(&PLAIN, plain.len(), |again| {
+            self.unpack(&sealed, true, again).is_ok() && again == plain
+        }) {
             true => Ok(sealed),
-            false => Err(Error::integrity("data changed while it was compressed and encrypted; check the memory of this host")),
+            false => Err(Error::integrity(
+                "data changed while it was compressed and encrypted; check the memory of this host",
+            )),
         }
     }
 
@@ -144,7 +176,8 @@ impl Seal {
         let bytes = self.open(sealed)?;
         match bytes.first() {
             Some(b'{' | b'[') => Ok(bytes),
-            Some(2) => zstd::decode_all(&bytes[1..]).map_err(|e| Error::integrity(format!("it cannot be decompressed: {e}"))),
+            Some(2) => zstd::decode_all(&bytes[1..])
+                .map_err(|e| Error::integrity(format!("it cannot be decompressed: {e}"))),
             _ => Err(Error::integrity("its format is unknown")),
         }
     }
@@ -157,7 +190,10 @@ impl Seal {
 
     /// A short name for a password that says nothing about it to anyone without the master key.
     pub fn fingerprint(&self, password: &str) -> String {
-        hex::encode(&hash(&[b"mainstay key fingerprint 1", &self.key[..], password.as_bytes()].concat())[..12])
+        hex::encode(
+            &hash(&[b"mainstay key fingerprint 1", &self.key[..], password.as_bytes()].concat())
+                [..12],
+        )
     }
 }
 

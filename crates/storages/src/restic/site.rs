@@ -53,7 +53,8 @@ impl Site {
 
 type Packs = Mutex<HashSet<Id>>;
 
-/// The packs and index files of work that is not finished. No snapshot names them yet, and they are deleted again if the work fails.
+/// The packs and index files of work that is not finished. No snapshot names them yet, and they are
+/// deleted again if the work fails.
 #[derive(Default)]
 pub struct Uploads(Mutex<(HashSet<Id>, Vec<Weak<Packs>>)>);
 

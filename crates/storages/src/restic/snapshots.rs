@@ -45,7 +45,8 @@ fn read(objects: &dyn Objects, seal: &Seal, id: &Id) -> Result<Found> {
     let sealed = read_object(objects, FileType::Snapshot, id)?;
     let name = || objects.name(FileType::Snapshot, id);
     let plain = seal.open_object(&sealed).map_err(|e| damaged(&name(), &e.message))?;
-    let file: SnapshotFile = serde_json::from_slice(&plain).map_err(|e| damaged(&name(), &e.to_string()))?;
+    let file: SnapshotFile =
+        serde_json::from_slice(&plain).map_err(|e| damaged(&name(), &e.to_string()))?;
     Ok(Found { id: *id, label: label(&file), file })
 }
 
@@ -61,7 +62,9 @@ pub fn read_all(repo: &Repo, ids: impl IntoIterator<Item = Id>) -> Result<Record
     let source = repo.clone();
     let readers = repo.readers();
     let mut records = Records::default();
-    let read = move |id: &Id| Ok((*id, source.reading(|| read(source.objects.as_ref(), &source.seal, id))));
+    let read = move |id: &Id| {
+        Ok((*id, source.reading(|| read(source.objects.as_ref(), &source.seal, id))))
+    };
     Workers::new(readers, 2 * readers, read)?.for_each(ids, |(id, found)| {
         match found {
             Ok(found) => records.sound.push(found),
@@ -101,7 +104,9 @@ pub fn list(repo: &Repo) -> Result<Listing> {
         Some(Snapshot { id: found.id.to_hex().to_string(), label, time })
     });
     let mut snapshots: Vec<_> = ours.collect();
-    snapshots.sort_by(|a, b| (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup)));
+    snapshots.sort_by(|a, b| {
+        (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup))
+    });
     Ok(Listing { snapshots, damaged: records.damaged.into_iter().map(|(_, e)| e).collect() })
 }
 
@@ -115,7 +120,9 @@ pub fn parse_id(snapshot: &str) -> Result<Id> {
 pub fn get(repo: &Repo, snapshot: &str) -> Result<Found> {
     let id = parse_id(snapshot)?;
     match read(repo.objects.as_ref(), &repo.seal, &id) {
-        Err(e) if !e.is_transient() && !ids_in(repo)?.contains(&id) => Err(Error::not_found("snapshot", snapshot)),
+        Err(e) if !e.is_transient() && !ids_in(repo)?.contains(&id) => {
+            Err(Error::not_found("snapshot", snapshot))
+        }
         found => found,
     }
 }
@@ -123,8 +130,13 @@ pub fn get(repo: &Repo, snapshot: &str) -> Result<Found> {
 /// Our own file in the snapshot.
 pub fn record(blobs: &Blobs, found: &Found) -> Result<Record> {
     let root = blobs.tree(&found.file.tree)?;
-    let (_, content) = root.nodes().find(|(node, _)| node.name == record::NAME).ok_or_else(|| {
-        Error::integrity(format!("snapshot {} has no {}: it was not made by Mainstay", &found.id.to_hex()[..8], record::NAME))
-    })?;
+    let (_, content) =
+        root.nodes().find(|(node, _)| node.name == record::NAME).ok_or_else(|| {
+            Error::integrity(format!(
+                "snapshot {} has no {}: it was not made by Mainstay",
+                &found.id.to_hex()[..8],
+                record::NAME
+            ))
+        })?;
     Record::from_json(&blobs.read(content)?)
 }

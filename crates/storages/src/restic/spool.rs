@@ -12,7 +12,8 @@ const IN_MEMORY: usize = 8 << 20;
 const RESERVED: u64 = 1 << 30;
 
 pub struct Spool {
-    /// Where the file is made. `None` if nothing more can go there: on a nearly full disk, memory has to do.
+    /// Where the file is made. `None` if nothing more can go there: on a nearly full disk, memory
+    /// has to do.
     dir: Option<PathBuf>,
     file: Option<File>,
     in_file: u64,
@@ -36,7 +37,10 @@ impl Spool {
         if let Some(dir) = self.dir.take() {
             match self.flush(&dir) {
                 Ok(()) => self.dir = Some(dir),
-                Err(e) => tracing::warn!("the repository's index stays in memory, as it cannot be written to {}: {e}", dir.display()),
+                Err(e) => tracing::warn!(
+                    "the repository's index stays in memory, as it cannot be written to {}: {e}",
+                    dir.display()
+                ),
             }
         }
     }
@@ -57,9 +61,11 @@ impl Spool {
     }
 
     pub fn read(&self, at: u64, buffer: &mut [u8]) -> Result<()> {
-        let (of_file, of_tail) = buffer.split_at_mut(self.in_file.saturating_sub(at).min(buffer.len() as u64) as usize);
+        let (of_file, of_tail) =
+            buffer.split_at_mut(self.in_file.saturating_sub(at).min(buffer.len() as u64) as usize);
         if let Some(file) = self.file.as_ref().filter(|_| !of_file.is_empty()) {
-            file.read_exact_at(of_file, at).map_err(|e| Error::from(e).context("reading a temporary file"))?;
+            file.read_exact_at(of_file, at)
+                .map_err(|e| Error::from(e).context("reading a temporary file"))?;
         }
         let from = at.saturating_sub(self.in_file) as usize;
         of_tail.copy_from_slice(&self.tail[from..from + of_tail.len()]);
@@ -75,7 +81,8 @@ mod tests {
     fn bytes_come_back_from_the_file_from_memory_and_from_both() {
         let dir = tempfile::tempdir().unwrap();
         let all = (0..=250u8).collect::<Vec<_>>().repeat(IN_MEMORY / 100);
-        for (dir, has_file) in [(dir.path().to_owned(), true), (dir.path().join("missing"), false)] {
+        for (dir, has_file) in [(dir.path().to_owned(), true), (dir.path().join("missing"), false)]
+        {
             let mut spool = Spool::new(Some(&dir));
             all.chunks(1 << 20).for_each(|bytes| spool.push(bytes));
             assert_eq!((spool.len(), spool.tail.len() < IN_MEMORY), (all.len() as u64, has_file));

@@ -1,4 +1,5 @@
-//! Checks a snapshot's structure as a reader sees it, from trees to chunks to packs, and counts its files, bytes and packs.
+//! Checks a snapshot's structure as a reader sees it, from trees to chunks to packs, and counts its
+//! files, bytes and packs.
 
 use super::{
     blobs::Blobs,
@@ -22,8 +23,8 @@ pub struct Survey {
     pub packs: HashMap<Id, u64>,
 }
 
-/// Walks the whole snapshot: every tree is read and hashed, the pieces of every file add up to its size, and every pack that has
-/// any of them is there and as long as the index says.
+/// Walks the whole snapshot: every tree is read and hashed, the pieces of every file add up to its
+/// size, and every pack that has any of them is there and as long as the index says.
 pub fn take(blobs: &Blobs, root: &TreeId, progress: &Progress) -> Result<Survey> {
     let mut survey = Survey::default();
     survey.tree_bytes += survey.need(blobs, BlobType::Tree, &raw(root))?;

@@ -1,5 +1,5 @@
-//! Blobs by their IDs. A terabyte has 15 million, so a table takes 8 bytes of memory for each while it is filled, and next to nothing
-//! once it is frozen. The rest is in a [`Spool`].
+//! Blobs by their IDs. A terabyte has 15 million, so a table takes 8 bytes of memory for each while
+//! it is filled, and next to nothing once it is frozen. The rest is in a [`Spool`].
 
 use super::{
     seal::{BlobId, OVERHEAD},
@@ -60,12 +60,20 @@ pub struct Table {
 }
 
 fn prefix(kind: BlobType, id: &BlobId) -> u64 {
-    u64::from(u32::from_be_bytes([id[0], id[1], id[2], id[3]]) & !1 | u32::from(kind == BlobType::Tree)) << 32
+    u64::from(
+        u32::from_be_bytes([id[0], id[1], id[2], id[3]]) & !1 | u32::from(kind == BlobType::Tree),
+    ) << 32
 }
 
 impl Table {
     pub fn new(scratch: Option<&Path>) -> Table {
-        Table { sorted: vec![], recent: BTreeSet::new(), records: Spool::new(scratch), frozen: Spool::new(scratch), firsts: vec![] }
+        Table {
+            sorted: vec![],
+            recent: BTreeSet::new(),
+            records: Spool::new(scratch),
+            frozen: Spool::new(scratch),
+            firsts: vec![],
+        }
     }
 
     pub fn insert(&mut self, pack: u32, blob: &IndexBlob) {
@@ -102,7 +110,11 @@ impl Table {
         let key = prefix(blob.kind, &blob.id) | u64::from(self.len());
         let pack = if blob.kind == BlobType::Tree { pack | TREE } else { pack };
         self.records.push(&blob.id);
-        self.records.push([pack, blob.offset, blob.length, blob.uncompressed_length.unwrap_or(0)].map(u32::to_le_bytes).as_flattened());
+        self.records.push(
+            [pack, blob.offset, blob.length, blob.uncompressed_length.unwrap_or(0)]
+                .map(u32::to_le_bytes)
+                .as_flattened(),
+        );
         key
     }
 
@@ -113,13 +125,20 @@ impl Table {
     pub fn row(&self, number: u32) -> Result<Row> {
         let mut record = [0; RECORD];
         self.records.read(u64::from(number) * RECORD as u64, &mut record)?;
-        let [pack, offset, length, plain] = [8, 9, 10, 11].map(|word| u32::from_le_bytes(record.as_chunks().0[word]));
+        let [pack, offset, length, plain] =
+            [8, 9, 10, 11].map(|word| u32::from_le_bytes(record.as_chunks().0[word]));
         let kind = if pack & TREE == 0 { BlobType::Data } else { BlobType::Tree };
         let id = std::array::from_fn(|at| record[at]);
         Ok(Row {
             number,
             pack: pack & !TREE,
-            blob: IndexBlob { id, kind, offset, length, uncompressed_length: (plain > 0).then_some(plain) },
+            blob: IndexBlob {
+                id,
+                kind,
+                offset,
+                length,
+                uncompressed_length: (plain > 0).then_some(plain),
+            },
         })
     }
 
@@ -127,14 +146,18 @@ impl Table {
     pub fn find(&self, kind: BlobType, id: &BlobId) -> Result<Vec<Row>> {
         let first = prefix(kind, id);
         let last = first | u64::from(u32::MAX - 1);
-        let sorted = self.sorted[self.sorted.partition_point(|key| *key < first)..].iter().take_while(|key| **key <= last);
+        let sorted = self.sorted[self.sorted.partition_point(|key| *key < first)..]
+            .iter()
+            .take_while(|key| **key <= last);
         let mut keys: Vec<u64> = sorted.chain(self.recent.range(first..=last)).copied().collect();
         let from = self.firsts.partition_point(|key| *key < first).saturating_sub(1);
         for number in (from..self.firsts.len()).take_while(|number| self.firsts[*number] <= last) {
             let mut block = [[0; 8]; KEYS_IN_BLOCK];
             self.frozen.read((number * size_of_val(&block)) as u64, block.as_flattened_mut())?;
             let rest = &block[block.partition_point(|key| u64::from_le_bytes(*key) < first)..];
-            keys.extend(rest.iter().map(|key| u64::from_le_bytes(*key)).take_while(|key| *key <= last));
+            keys.extend(
+                rest.iter().map(|key| u64::from_le_bytes(*key)).take_while(|key| *key <= last),
+            );
         }
         let mut rows = Vec::new();
         for key in keys {
@@ -154,7 +177,8 @@ mod tests {
             let id = std::array::from_fn(|at| if at == 31 { last } else { first });
             IndexBlob { id, kind, offset: last.into(), length: 40, uncompressed_length: None }
         };
-        let kinds = [(0, BlobType::Data), (7, BlobType::Data), (7, BlobType::Tree), (0xff, BlobType::Tree)];
+        let kinds =
+            [(0, BlobType::Data), (7, BlobType::Data), (7, BlobType::Tree), (0xff, BlobType::Tree)];
         let mut table = Table::new(None);
         for (pack, (first, kind)) in (0..).zip(kinds) {
             table.extend(pack, &(0..150).map(|last| blob(first, last, kind)).collect::<Vec<_>>());
@@ -164,7 +188,11 @@ mod tests {
         for (pack, (first, kind)) in (0..).zip(kinds) {
             table.insert(pack, &blob(first, 151, kind));
             let find = |last| {
-                table.find(kind, &blob(first, last, kind).id).unwrap().first().map(|row| (row.pack, row.blob.offset, row.blob.size()))
+                table
+                    .find(kind, &blob(first, last, kind).id)
+                    .unwrap()
+                    .first()
+                    .map(|row| (row.pack, row.blob.offset, row.blob.size()))
             };
             (0..=151).for_each(|last| assert_eq!(find(last), Some((pack, last.into(), 8))));
             assert_eq!(find(152), None);

@@ -1,5 +1,5 @@
-//! Shows the traffic of a slow storage as progress. Several packs are under way at once, so at the lowest bandwidth none of them is done
-//! within the time after which silent work counts as stuck.
+//! Shows the traffic of a slow storage as progress. Several packs are under way at once, so at the
+//! lowest bandwidth none of them is done within the time after which silent work counts as stuck.
 
 use super::repo::Repo;
 use bytesize::ByteSize;
@@ -16,8 +16,14 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How long traffic alone counts. After that it is probably that of other work.
 const TIMEOUT: Duration = Duration::from_secs(3 * 3600);
 
-/// Runs `work`. The traffic is that of all users of the storage, so it counts only while `is_waiting` says that `work` waits for it.
-pub fn shown<T>(repo: &Repo, progress: &Progress, is_waiting: impl Fn() -> bool + Send, work: impl FnOnce() -> Result<T>) -> Result<T> {
+/// Runs `work`. The traffic is that of all users of the storage, so it counts only while
+/// `is_waiting` says that `work` waits for it.
+pub fn shown<T>(
+    repo: &Repo,
+    progress: &Progress,
+    is_waiting: impl Fn() -> bool + Send,
+    work: impl FnOnce() -> Result<T>,
+) -> Result<T> {
     let (running, ended) = bounded::<()>(0);
     let start = repo.objects.moved();
     let mut done = progress.look().done;
@@ -41,7 +47,11 @@ pub fn shown<T>(repo: &Repo, progress: &Progress, is_waiting: impl Fn() -> bool 
 }
 
 /// The same for work that only reads.
-pub fn shown_while_reading<T>(repo: &Repo, progress: &Progress, work: impl FnOnce() -> Result<T>) -> Result<T> {
+pub fn shown_while_reading<T>(
+    repo: &Repo,
+    progress: &Progress,
+    work: impl FnOnce() -> Result<T>,
+) -> Result<T> {
     shown(repo, progress, || repo.reads.load(Ordering::Relaxed) > 0, work)
 }
 
@@ -57,8 +67,18 @@ mod tests {
 
     #[test]
     fn traffic_alone_is_progress_for_three_hours() {
-        for (seconds, moved, is_shown) in [(0, 1, false), (1, 0, false), (1, 1, true), (3 * 3600 - 1, 1, true), (3 * 3600, 1, false)] {
-            assert_eq!(sentence(Duration::from_secs(seconds), moved).is_some(), is_shown, "after {seconds} s and {moved} bytes");
+        for (seconds, moved, is_shown) in [
+            (0, 1, false),
+            (1, 0, false),
+            (1, 1, true),
+            (3 * 3600 - 1, 1, true),
+            (3 * 3600, 1, false),
+        ] {
+            assert_eq!(
+                sentence(Duration::from_secs(seconds), moved).is_some(),
+                is_shown,
+                "after {seconds} s and {moved} bytes"
+            );
         }
     }
 }

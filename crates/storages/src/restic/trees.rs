@@ -1,5 +1,6 @@
-//! Directories as the format stores them: one blob of JSON that has the IDs of all chunks of all its files. For a database of a
-//! terabyte that is a gigabyte, so it is read and written as a stream, and the IDs lie in a [`Spool`].
+//! Directories as the format stores them: one blob of JSON that has the IDs of all chunks of all
+//! its files. For a database of a terabyte that is a gigabyte, so it is read and written as a
+//! stream, and the IDs lie in a [`Spool`].
 
 use super::{
     seal::{BlobId, Hashing, LEVEL, NONCE, Seal},
@@ -43,7 +44,11 @@ impl Iterator for Content<'_> {
 
     fn next(&mut self) -> Option<Result<BlobId>> {
         if self.block.len() == 0 && !self.unread.is_empty() {
-            let mut block = vec![[0; ID]; BLOCK.min((self.unread.end - self.unread.start) / ID as u64) as usize];
+            let mut block = vec![
+                [0; ID];
+                BLOCK.min((self.unread.end - self.unread.start) / ID as u64)
+                    as usize
+            ];
             if let Err(e) = self.ids.read(self.unread.start, block.as_flattened_mut()) {
                 return Some(Err(e));
             }
@@ -65,10 +70,16 @@ impl Tree {
     pub fn parse(json: impl Read, id: &BlobId, scratch: Option<&Path>) -> Result<Tree> {
         let mut tree = Tree { nodes: vec![], ids: Spool::new(scratch) };
         let mut json = Hashing::new(json);
-        let mut parser = serde_json::Deserializer::from_reader(BufReader::with_capacity(BUFFER, &mut json));
-        let parsed = Parse(&mut tree, Level::Tree).deserialize(&mut parser).and_then(|()| parser.end());
+        let mut parser =
+            serde_json::Deserializer::from_reader(BufReader::with_capacity(BUFFER, &mut json));
+        let parsed =
+            Parse(&mut tree, Level::Tree).deserialize(&mut parser).and_then(|()| parser.end());
         parsed.map_err(|e| Error::integrity(format!("a directory in it is not readable: {e}")))?;
-        if json.finish().1 == *id { Ok(tree) } else { Err(Error::integrity("its content does not match its hash")) }
+        if json.finish().1 == *id {
+            Ok(tree)
+        } else {
+            Err(Error::integrity("its content does not match its hash"))
+        }
     }
 
     pub fn get(&self, place: usize) -> Option<(&Node, Content<'_>)> {
@@ -143,7 +154,10 @@ impl<'de> Visitor<'de> for Parse<'_> {
             }
         }
         if let Level::Node = self.1 {
-            self.0.nodes.push((serde_json::from_value(fields.into()).map_err(de::Error::custom)?, from..self.0.ids.len()));
+            self.0.nodes.push((
+                serde_json::from_value(fields.into()).map_err(de::Error::custom)?,
+                from..self.0.ids.len(),
+            ));
         }
         Ok(())
     }
@@ -164,13 +178,20 @@ pub struct TreeWriter {
 
 impl TreeWriter {
     pub fn new() -> Result<TreeWriter> {
-        let mut json = BufWriter::with_capacity(BUFFER, Hashing::new(zstd::Encoder::new(vec![0; NONCE], LEVEL)?));
+        let mut json = BufWriter::with_capacity(
+            BUFFER,
+            Hashing::new(zstd::Encoder::new(vec![0; NONCE], LEVEL)?),
+        );
         json.write_all(br#"{"nodes":["#)?;
         Ok(TreeWriter { json, has_nodes: false })
     }
 
     /// `content` is for a file.
-    pub fn add(&mut self, mut node: Node, content: impl Iterator<Item = Result<BlobId>>) -> Result<()> {
+    pub fn add(
+        &mut self,
+        mut node: Node,
+        content: impl Iterator<Item = Result<BlobId>>,
+    ) -> Result<()> {
         const CONTENT: &str = r#""content":["#;
         if std::mem::replace(&mut self.has_nodes, true) {
             self.json.write_all(b",")?;
@@ -192,7 +213,12 @@ impl TreeWriter {
     pub fn finish(mut self, seal: &Seal) -> Result<SealedTree> {
         self.json.write_all(b"]}\n")?;
         let json = self.json.into_inner().map_err(|e| e.into_error())?;
-        let too_large = |_| Error::failed(ErrorCode::TooLarge, "a directory has too many files or too much data to be stored");
+        let too_large = |_| {
+            Error::failed(
+                ErrorCode::TooLarge,
+                "a directory has too many files or too much data to be stored",
+            )
+        };
         let size = u32::try_from(json.len()).map_err(too_large)?;
         let (compressing, id) = json.finish();
         Ok(SealedTree { id, bytes: seal.close_in_place(compressing.finish()?)?, size })
@@ -211,12 +237,18 @@ mod tests {
 
     fn sample() -> repofile::Tree {
         let node = |name: &str, kind, ids: Option<u32>| Node {
-            content: ids.map(|count| (0..count).map(|n| Id::new(hash(&n.to_le_bytes())).into()).collect()),
-            ..Node::new_node(name.as_ref(), kind, Metadata { size: 7, mode: Some(0o600), ..Metadata::default() })
+            content: ids
+                .map(|count| (0..count).map(|n| Id::new(hash(&n.to_le_bytes())).into()).collect()),
+            ..Node::new_node(
+                name.as_ref(),
+                kind,
+                Metadata { size: 7, mode: Some(0o600), ..Metadata::default() },
+            )
         };
         let dir = Node { subtree: Some(Id::new([1; 32]).into()), ..node("d", NodeType::Dir, None) };
         let link = node("l", NodeType::from_link(Path::new(r#""content":["#)), None);
-        let files = [("a\"content\":[", 2), ("empty", 0), ("large", 2500)].map(|(name, ids)| node(name, NodeType::File, Some(ids)));
+        let files = [("a\"content\":[", 2), ("empty", 0), ("large", 2500)]
+            .map(|(name, ids)| node(name, NodeType::File, Some(ids)));
         repofile::Tree { nodes: [&files[..], &[dir, link]].concat() }
     }
 
@@ -245,12 +277,21 @@ mod tests {
             let mut json = json.clone();
             let at = rng.random_range(0..json.len());
             json[at] = b"\"[]{},:0an\\"[rng.random_range(0..11)];
-            if let (Ok(ours), Ok(theirs)) = (Tree::parse(&json[..], &hash(&json), None), serde_json::from_slice::<repofile::Tree>(&json)) {
-                let with_content =
-                    |(node, content): (&Node, Content)| (node.name.clone(), content.map(|id| Id::new(id.unwrap())).collect());
-                let wanted =
-                    theirs.nodes.into_iter().map(|n| (n.name, n.content.into_iter().flatten().map(|id| id.into_inner()).collect()));
-                assert_eq!(ours.nodes().map(with_content).collect::<Vec<(_, Vec<_>)>>(), wanted.collect::<Vec<_>>(), "seed {seed}");
+            if let (Ok(ours), Ok(theirs)) = (
+                Tree::parse(&json[..], &hash(&json), None),
+                serde_json::from_slice::<repofile::Tree>(&json),
+            ) {
+                let with_content = |(node, content): (&Node, Content)| {
+                    (node.name.clone(), content.map(|id| Id::new(id.unwrap())).collect())
+                };
+                let wanted = theirs.nodes.into_iter().map(|n| {
+                    (n.name, n.content.into_iter().flatten().map(|id| id.into_inner()).collect())
+                });
+                assert_eq!(
+                    ours.nodes().map(with_content).collect::<Vec<(_, Vec<_>)>>(),
+                    wanted.collect::<Vec<_>>(),
+                    "seed {seed}"
+                );
             }
         }
     }

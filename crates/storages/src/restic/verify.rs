@@ -1,6 +1,7 @@
 //! Whether snapshots could be restored, found out without restoring them.
 //!
-//! Wrong bytes are damage. A pack that is not there may have been pruned meanwhile, so only an index that was read afterwards decides.
+//! Wrong bytes are damage. A pack that is not there may have been pruned meanwhile, so only an
+//! index that was read afterwards decides.
 
 use super::{
     blobs::Blobs,
@@ -24,7 +25,13 @@ use std::{
 /// Each has a whole pack in memory.
 const READERS: usize = 2;
 
-pub fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<u64> {
+pub fn verify(
+    repo: &Repo,
+    snapshot: &str,
+    depth: Depth,
+    progress: &Progress,
+    abandoned: Arc<AtomicBool>,
+) -> Result<u64> {
     let tally = Tally::new(progress, abandoned);
     let mut reading = Reading::default();
     let mut found = snapshots::get(repo, snapshot)?;
@@ -32,7 +39,8 @@ pub fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, ab
     if depth != Depth::Structure && find_repaired(&blobs, depth, progress)? {
         blobs = Blobs::open(repo)?;
     }
-    // Another copy of the data in a bad pack may be good. Each round knows more bad packs than the one before.
+    // Another copy of the data in a bad pack may be good. Each round knows more bad packs than the
+    // one before.
     loop {
         progress.say("checking the structure");
         let survey = match structure(&mut blobs, &found, progress) {
@@ -47,7 +55,13 @@ pub fn verify(repo: &Repo, snapshot: &str, depth: Depth, progress: &Progress, ab
             return Ok(survey.tree_bytes);
         }
         progress.say("reading all data");
-        if reading.read(&blobs, |pack| survey.packs.contains_key(&pack.id), depth, progress, &tally)? {
+        if reading.read(
+            &blobs,
+            |pack| survey.packs.contains_key(&pack.id),
+            depth,
+            progress,
+            &tally,
+        )? {
             return Ok(survey.packs.values().sum());
         }
         found = snapshots::get(repo, snapshot)?;
@@ -65,14 +79,25 @@ pub fn structure(blobs: &mut Blobs, found: &Found, progress: &Progress) -> Resul
     let repo = &blobs.repo.clone();
     let mut survey = attempt(blobs);
     // Reading them may have shown new damage.
-    while survey.as_ref().is_ok_and(|survey| survey.packs.keys().any(|pack| repo.site.damage.lock().has(pack))) {
+    while survey
+        .as_ref()
+        .is_ok_and(|survey| survey.packs.keys().any(|pack| repo.site.damage.lock().has(pack)))
+    {
         *blobs = Blobs::open(repo)?;
         survey = attempt(blobs);
     }
-    // Object lock keeps a snapshot's packs, but not the index files that were merged or pruned later. Nothing can be repaired there.
-    if repo.objects.is_past() && blobs.index.scope != Scope::Everything && survey.as_ref().is_err_and(|e| e.kind == Kind::Integrity) {
+    // Object lock keeps a snapshot's packs, but not the index files that were merged or pruned
+    // later. Nothing can be repaired there.
+    if repo.objects.is_past()
+        && blobs.index.scope != Scope::Everything
+        && survey.as_ref().is_err_and(|e| e.kind == Kind::Integrity)
+    {
         let mut index = Index::read(repo, Scope::Everything)?;
-        index.packs.iter_mut().filter(|pack| pack.standing == Standing::Unnamed).for_each(|pack| pack.standing = Standing::Sound);
+        index
+            .packs
+            .iter_mut()
+            .filter(|pack| pack.standing == Standing::Unnamed)
+            .for_each(|pack| pack.standing = Standing::Sound);
         *blobs = Blobs::new(repo, index);
         survey = attempt(blobs);
     }
@@ -86,7 +111,12 @@ pub fn structure(blobs: &mut Blobs, found: &Found, progress: &Progress) -> Resul
 /// A damaged pack may have been put back from elsewhere. Returns whether one was.
 pub fn find_repaired(blobs: &Blobs, depth: Depth, progress: &Progress) -> Result<bool> {
     let mut is_any = false;
-    for pack in blobs.index.packs.iter().filter(|pack| pack.standing == Standing::Damaged && depth == Depth::Data) {
+    for pack in blobs
+        .index
+        .packs
+        .iter()
+        .filter(|pack| pack.standing == Standing::Damaged && depth == Depth::Data)
+    {
         progress.say("reading damaged packs again");
         match check_pack(&blobs.repo, &blobs.index.entry(pack)?) {
             Err(e) if e.is_transient() => return Err(e),
@@ -110,17 +140,31 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// Reads the wanted packs whole, and returns whether all were good. It goes on after damage, so that the next backup builds on none.
-    pub fn read(&mut self, blobs: &Blobs, wants: impl Fn(&Pack) -> bool, depth: Depth, progress: &Progress, tally: &Tally) -> Result<bool> {
+    /// Reads the wanted packs whole, and returns whether all were good. It goes on after damage, so
+    /// that the next backup builds on none.
+    pub fn read(
+        &mut self,
+        blobs: &Blobs,
+        wants: impl Fn(&Pack) -> bool,
+        depth: Depth,
+        progress: &Progress,
+        tally: &Tally,
+    ) -> Result<bool> {
         let repo: &Repo = &blobs.repo;
         let index: &Index = &blobs.index;
-        let is_known =
-            |id: &Id| self.good.contains(id) || depth == Depth::Unread && repo.site.damage.lock().was_read_lately(id, repo.now());
-        let unread: Vec<&Pack> =
-            index.packs.iter().filter(|pack| pack.standing == Standing::Sound && wants(pack) && !is_known(&pack.id)).collect();
+        let is_known = |id: &Id| {
+            self.good.contains(id)
+                || depth == Depth::Unread && repo.site.damage.lock().was_read_lately(id, repo.now())
+        };
+        let unread: Vec<&Pack> = index
+            .packs
+            .iter()
+            .filter(|pack| pack.standing == Standing::Sound && wants(pack) && !is_known(&pack.id))
+            .collect();
         progress.total(unread.iter().map(|pack| pack.size).sum());
         let source = repo.clone();
-        let mut readers = Workers::new(READERS, READERS, move |pack: &IndexPack| Ok(check_pack(&source, pack)))?;
+        let mut readers =
+            Workers::new(READERS, READERS, move |pack: &IndexPack| Ok(check_pack(&source, pack)))?;
         let mut is_good = true;
         for pack in unread {
             tally.verdict()?;
@@ -134,7 +178,13 @@ impl Reading {
         Ok(is_good)
     }
 
-    fn note(&mut self, repo: &Repo, pack: &IndexPack, result: Result<()>, progress: &Progress) -> Result<bool> {
+    fn note(
+        &mut self,
+        repo: &Repo,
+        pack: &IndexPack,
+        result: Result<()>,
+        progress: &Progress,
+    ) -> Result<bool> {
         progress.add(pack.size());
         let Err(e) = result else {
             repo.site.damage.lock().note_read(pack.id, repo.now());
@@ -159,12 +209,14 @@ impl Reading {
     }
 }
 
-/// The pack's hash covers each byte of it. Each blob is decrypted, decompressed and compared with its own hash too.
+/// The pack's hash covers each byte of it. Each blob is decrypted, decompressed and compared with
+/// its own hash too.
 fn check_pack(repo: &Repo, pack: &IndexPack) -> Result<()> {
     let id = &pack.id;
     let size = pack.size();
     let objects = repo.objects.as_ref();
-    // The survey has opened the snapshot's trees, and those of a large database would not fit into memory twice.
+    // The survey has opened the snapshot's trees, and those of a large database would not fit into
+    // memory twice.
     if size > SLICE && pack.blobs.iter().all(|blob| blob.kind == BlobType::Tree) {
         return repo.reading(|| check_object(objects, FileType::Pack, id, size));
     }
@@ -176,7 +228,8 @@ fn check_pack(repo: &Repo, pack: &IndexPack) -> Result<()> {
     }
     for blob in &pack.blobs {
         let sealed = bytes.get(blob.offset as usize..blob.end() as usize);
-        let sealed = sealed.ok_or_else(|| repo.found_damaged(id, "the index refers to data after its end"))?;
+        let sealed = sealed
+            .ok_or_else(|| repo.found_damaged(id, "the index refers to data after its end"))?;
         repo.open_blob(id, blob, sealed, &mut vec![0; blob.size() as usize])?;
     }
     Ok(())

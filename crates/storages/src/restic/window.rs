@@ -1,5 +1,5 @@
-//! Combines small reads from a remote storage into large ones. A snapshot's trees are adjacent in a pack, and reading them one by one would
-//! take a round trip each.
+//! Combines small reads from a remote storage into large ones. A snapshot's trees are adjacent in a
+//! pack, and reading them one by one would take a round trip each.
 
 use crate::place::Objects;
 use bytes::Bytes;
@@ -30,7 +30,10 @@ impl Windows {
     pub fn read(&self, pack: &Id, offset: u64, length: usize) -> Result<Bytes> {
         let first = offset / WINDOW;
         let end = offset + length as u64;
-        let gathered = self.objects.is_far() && (length as u64) < SMALL && length > 0 && (end - 1) / WINDOW == first;
+        let gathered = self.objects.is_far()
+            && (length as u64) < SMALL
+            && length > 0
+            && (end - 1) / WINDOW == first;
         if gathered {
             let stretch = self.stretch((*pack, first))?;
             let from = (offset - first * WINDOW) as usize;
@@ -48,7 +51,8 @@ impl Windows {
         if let Some(bytes) = &*slot {
             return Ok(bytes.clone());
         }
-        let bytes = self.objects.read_some(FileType::Pack, &at.0, at.1 * WINDOW, WINDOW as usize)?;
+        let bytes =
+            self.objects.read_some(FileType::Pack, &at.0, at.1 * WINDOW, WINDOW as usize)?;
         Ok(slot.insert(bytes).clone())
     }
 

@@ -1,4 +1,5 @@
-//! The health check of a reflink storage. It clones a test file from the databases' directory into the storage.
+//! The health check of a reflink storage. It clones a test file from the databases' directory into
+//! the storage.
 
 use crate::place::{check, local::trouble};
 use mainstay_drivers::storage::StorageReport;
@@ -27,11 +28,18 @@ pub fn check(path: &Path, nodes: Option<&Path>) -> StorageReport {
         Ok(()) => Check::new(
             "reflink",
             true,
-            format!("{} can share disk blocks between the database files and {}", kind_of(path), path.display()),
+            format!(
+                "{} can share disk blocks between the database files and {}",
+                kind_of(path),
+                path.display()
+            ),
         ),
         Err(e) => Check::new("reflink", false, e.message),
     });
-    report.rows.push(Check::absent("encryption", "snapshots are not encrypted: anyone who can read the disk can read them"));
+    report.rows.push(Check::absent(
+        "encryption",
+        "snapshots are not encrypted: anyone who can read the disk can read them",
+    ));
     report.rows.push(Check::absent(
         "disaster_copy",
         "snapshots are on the same disk as the databases and are lost together with it, so they do not count as a separate copy; keep \
@@ -58,7 +66,8 @@ fn probe(dir: &Path) -> PathBuf {
 fn exercise(source: &Path, target: &Path, from: &Path, to: &Path) -> Result<()> {
     let content: Vec<u8> = (0..256 << 10).map(|_| rand::random()).collect();
     let new = |path: &Path| -> Result<File> {
-        let opened = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path);
+        let opened =
+            OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path);
         opened.map_err(|e| trouble("creating", path, e))
     };
     let mut original = new(source)?;
@@ -69,7 +78,10 @@ fn exercise(source: &Path, target: &Path, from: &Path, to: &Path) -> Result<()> 
     copy.read_to_end(&mut there).map_err(|e| trouble("reading", target, e))?;
     match there == content {
         true => Ok(()),
-        false => Err(Error::integrity(format!("{} returned different data than was shared; check the disk", to.display()))),
+        false => Err(Error::integrity(format!(
+            "{} returned different data than was shared; check the disk",
+            to.display()
+        ))),
     }
 }
 
@@ -109,5 +121,8 @@ fn kind_of(path: &Path) -> String {
         (0xCA45_1A4E, "bcachefs"),
     ];
     let magic = u64::from_ne_bytes(found.f_type.to_ne_bytes()) & 0xFFFF_FFFF;
-    known.iter().find(|(number, _)| *number == magic).map_or_else(|| format!("this file system ({magic:#x})"), |(_, name)| (*name).into())
+    known
+        .iter()
+        .find(|(number, _)| *number == magic)
+        .map_or_else(|| format!("this file system ({magic:#x})"), |(_, name)| (*name).into())
 }

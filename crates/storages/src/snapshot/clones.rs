@@ -28,7 +28,11 @@ pub struct Clones {
 
 impl Clones {
     pub fn new(staging: &Staging, tally: &Arc<Tally>) -> Arc<Self> {
-        Arc::new(Clones { files: staging.files(), tally: tally.clone(), kept: Mutex::new(Some(HashSet::new())) })
+        Arc::new(Clones {
+            files: staging.files(),
+            tally: tally.clone(),
+            kept: Mutex::new(Some(HashSet::new())),
+        })
     }
 
     /// Whether this file is there already.
@@ -36,18 +40,24 @@ impl Clones {
         self.kept.lock().as_mut().is_some_and(|kept| kept.remove(path))
     }
 
-    /// Returns when nothing can be kept any more: the directory may go. What was kept and never came
-    /// as an entry is in no list and must not be in the snapshot.
+    /// Returns when nothing can be kept any more: the directory may go. What was kept and never
+    /// came as an entry is in no list and must not be in the snapshot.
     pub fn close(&self) -> Result<()> {
         match self.kept.lock().take().unwrap_or_default().into_iter().next() {
             None => Ok(()),
-            Some(path) => Err(Error::integrity(format!("{} was opened for the backup, but is missing in it", path.display()))),
+            Some(path) => Err(Error::integrity(format!(
+                "{} was opened for the backup, but is missing in it",
+                path.display()
+            ))),
         }
     }
 
     fn share(&self, path: &Path, file: &File, size: u64) -> Result<File> {
         plain(path).map_err(|why| {
-            Error::failed(ErrorCode::SourceInvalid, format!("the source opened an invalid entry \"{}\": {why}", path.display()))
+            Error::failed(
+                ErrorCode::SourceInvalid,
+                format!("the source opened an invalid entry \"{}\": {why}", path.display()),
+            )
         })?;
         let at = self.files.join(path);
         let named = |e| trouble("keeping", &at, e);

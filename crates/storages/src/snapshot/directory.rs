@@ -1,4 +1,5 @@
-//! One cluster's snapshot directory: published snapshots in `snapshots/`, and unfinished ones in `tmp/`.
+//! One cluster's snapshot directory: published snapshots in `snapshots/`, and unfinished ones in
+//! `tmp/`.
 
 use crate::{
     place::{
@@ -9,7 +10,10 @@ use crate::{
 };
 use mainstay_drivers::storage::{Snapshot, StorageUsage};
 use mainstay_model::{Error, Kind, Result, Time, backup::Check};
-use rustix::fs::{AtFlags, CWD, FlockOperation, Mode, OFlags, RenameFlags, ResolveFlags, flock, openat2, renameat_with, statat};
+use rustix::fs::{
+    AtFlags, CWD, FlockOperation, Mode, OFlags, RenameFlags, ResolveFlags, flock, openat2,
+    renameat_with, statat,
+};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::{
@@ -102,7 +106,8 @@ impl SnapshotDirectory {
     }
 
     fn sealed(&self, dir: &Path) -> Result<(Record, Seal)> {
-        let broken = |e| Error::integrity(format!("{} is not readable: {e}", dir.join(SEAL).display()));
+        let broken =
+            |e| Error::integrity(format!("{} is not readable: {e}", dir.join(SEAL).display()));
         let seal: Seal = serde_json::from_slice(&read(&dir.join(SEAL))?).map_err(broken)?;
         let record = Record::from_json(&hashed(&dir.join(record::NAME), &seal.record_sha256)?)?;
         Ok((record, seal))
@@ -112,8 +117,14 @@ impl SnapshotDirectory {
         let dir = self.found(id)?;
         let (record, seal) = self.sealed(&dir)?;
         let files = record::from_lines(&hashed(&dir.join(record::LIST), &seal.list_sha256)?, id)?;
-        match files.iter().find(|f| f.entry.path.components().any(|c| !matches!(c, Component::Normal(_)))) {
-            Some(odd) => Err(Error::integrity(format!("snapshot {id} lists \"{}\", which is not a path in it", odd.entry.path.display()))),
+        match files
+            .iter()
+            .find(|f| f.entry.path.components().any(|c| !matches!(c, Component::Normal(_))))
+        {
+            Some(odd) => Err(Error::integrity(format!(
+                "snapshot {id} lists \"{}\", which is not a path in it",
+                odd.entry.path.display()
+            ))),
             None => Ok(Whole { record, seal, files }),
         }
     }
@@ -123,18 +134,26 @@ impl SnapshotDirectory {
         let mut found = Vec::new();
         for id in self.ids()? {
             match self.sealed(&self.snapshot(&id)) {
-                Ok((record, _)) => found.push(Snapshot { id, time: record.label.created_at, label: record.label }),
+                Ok((record, _)) => {
+                    found.push(Snapshot { id, time: record.label.created_at, label: record.label })
+                }
                 Err(e) => tracing::warn!("{e}"),
             }
         }
-        found.sort_by(|a, b| (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup)));
+        found.sort_by(|a, b| {
+            (a.label.created_at, &a.label.backup).cmp(&(b.label.created_at, &b.label.backup))
+        });
         Ok(found)
     }
 
     fn ids(&self) -> Result<Vec<String>> {
         let named = self.root.join(NAMED);
         let entries = fs::read_dir(&named).map_err(|e| trouble("listing", &named, e))?;
-        Ok(entries.flatten().filter_map(|e| e.file_name().into_string().ok()).filter(|name| is_id(name)).collect())
+        Ok(entries
+            .flatten()
+            .filter_map(|e| e.file_name().into_string().ok())
+            .filter(|name| is_id(name))
+            .collect())
     }
 
     /// Loses its name first: what is interrupted never looks like a snapshot. Absent is done.
@@ -166,13 +185,14 @@ impl SnapshotDirectory {
         Ok(())
     }
 
-    /// What snapshots wrote. Blocks they share cost nothing until the database changes them, and how
-    /// many those are only the file system knows.
+    /// What snapshots wrote. Blocks they share cost nothing until the database changes them, and
+    /// how many those are only the file system knows.
     pub fn usage(&self) -> Result<StorageUsage> {
         let mut usage = StorageUsage::default();
         for id in self.ids()? {
             usage.snapshots += 1;
-            usage.repository_bytes += self.sealed(&self.snapshot(&id)).map_or(0, |(_, seal)| seal.added_bytes);
+            usage.repository_bytes +=
+                self.sealed(&self.snapshot(&id)).map_or(0, |(_, seal)| seal.added_bytes);
         }
         Ok(usage)
     }
@@ -206,7 +226,8 @@ impl SnapshotDirectory {
 pub struct Staging {
     pub path: PathBuf,
     held: File,
-    /// They are synced one by one: a sync of the file system waits for all that databases and restores have written.
+    /// They are synced one by one: a sync of the file system waits for all that databases and
+    /// restores have written.
     has_few_files: bool,
     published: bool,
 }
@@ -217,7 +238,11 @@ impl Staging {
     }
 
     pub fn sync(&self) -> Result<()> {
-        let synced = if self.has_few_files { sync_tree(&self.path) } else { rustix::fs::syncfs(&self.held).map_err(io::Error::from) };
+        let synced = if self.has_few_files {
+            sync_tree(&self.path)
+        } else {
+            rustix::fs::syncfs(&self.held).map_err(io::Error::from)
+        };
         synced.map_err(|e| trouble("syncing", &self.path, e))
     }
 
@@ -234,7 +259,10 @@ impl Drop for Staging {
         if !self.published
             && let Err(e) = fs::remove_dir_all(&self.path)
         {
-            tracing::warn!("data of an unfinished snapshot stays until the next prune: {}", trouble("removing", &self.path, e));
+            tracing::warn!(
+                "data of an unfinished snapshot stays until the next prune: {}",
+                trouble("removing", &self.path, e)
+            );
         }
     }
 }
@@ -262,7 +290,8 @@ fn is_id(name: &str) -> bool {
 
 fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     let named = |e| trouble("writing", path, e);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(named)?;
+    let mut file =
+        OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(named)?;
     file.write_all(bytes).and_then(|()| file.sync_all()).map_err(named)
 }
 
@@ -274,7 +303,10 @@ fn hashed(path: &Path, sha256: &str) -> Result<Vec<u8>> {
     let bytes = read(path)?;
     match hex::encode(Sha256::digest(&bytes)) == sha256 {
         true => Ok(bytes),
-        false => Err(Error::integrity(format!("{} is damaged: it was changed after it was stored", path.display()))),
+        false => Err(Error::integrity(format!(
+            "{} is damaged: it was changed after it was stored",
+            path.display()
+        ))),
     }
 }
 
@@ -287,19 +319,23 @@ pub struct Tree {
 impl Tree {
     pub fn open(path: PathBuf) -> Result<Self> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let root = rustix::fs::open(&path, flags, Mode::empty()).map_err(|e| trouble("opening", &path, e.into()))?;
+        let root = rustix::fs::open(&path, flags, Mode::empty())
+            .map_err(|e| trouble("opening", &path, e.into()))?;
         Ok(Tree { root, shown: path })
     }
 
-    /// Opens a file of the snapshot. Links are not followed, as an attacker with write access could redirect the read.
+    /// Opens a file of the snapshot. Links are not followed, as an attacker with write access could
+    /// redirect the read.
     pub fn file(&self, path: &Path) -> Result<File> {
         let beneath = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-        let opened = openat2(&self.root, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty(), beneath);
+        let opened =
+            openat2(&self.root, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty(), beneath);
         opened.map(File::from).map_err(|e| self.trouble("reading", path, e.into()))
     }
 
     pub fn size(&self, path: &Path) -> Result<u64> {
-        let stat = statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW).map_err(|e| self.trouble("reading", path, e.into()))?;
+        let stat = statat(&self.root, path, AtFlags::SYMLINK_NOFOLLOW)
+            .map_err(|e| self.trouble("reading", path, e.into()))?;
         Ok(stat.st_size.unsigned_abs())
     }
 
@@ -308,7 +344,10 @@ impl Tree {
     }
 
     pub fn damaged(&self, path: &Path, why: &str) -> Error {
-        Error::integrity(format!("{} is damaged: {why}; delete this snapshot and make a new one", self.shown.join(path).display()))
+        Error::integrity(format!(
+            "{} is damaged: {why}; delete this snapshot and make a new one",
+            self.shown.join(path).display()
+        ))
     }
 }
 

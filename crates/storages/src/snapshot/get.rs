@@ -1,4 +1,5 @@
-//! Restores and verifies reflink snapshots. Every restored file is checked against its hash, whether it is cloned or copied.
+//! Restores and verifies reflink snapshots. Every restored file is checked against its hash,
+//! whether it is cloned or copied.
 
 use super::directory::{FILES, SnapshotDirectory, Tree};
 use crate::{
@@ -25,7 +26,10 @@ use std::{
 const OPEN_FILES: usize = 64;
 
 /// Reads to the end, into `to`; size and hash.
-pub fn drain(file: &mut dyn Read, mut to: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<(u64, String)> {
+pub fn drain(
+    file: &mut dyn Read,
+    mut to: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<(u64, String)> {
     let mut size = 0;
     let mut hash = Context::new(&SHA256);
     let mut block = vec![0; 256 << 10];
@@ -57,7 +61,12 @@ impl Reading {
     }
 
     /// Reads `file`, which is the listed one or shares its blocks, and holds it against the list.
-    fn hold(&self, listed: &Listed, mut file: &File, mut to: impl FnMut(&[u8]) -> io::Result<()>) -> Result<u64> {
+    fn hold(
+        &self,
+        listed: &Listed,
+        mut file: &File,
+        mut to: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<u64> {
         let path = &listed.entry.path;
         let mut failed = None;
         let over = || io::Error::other("cancelled");
@@ -78,13 +87,25 @@ impl Reading {
     }
 }
 
-pub fn get(shelf: &SnapshotDirectory, snapshot: &str, sink: &dyn Sink, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<()> {
+pub fn get(
+    shelf: &SnapshotDirectory,
+    snapshot: &str,
+    sink: &dyn Sink,
+    progress: &Progress,
+    abandoned: Arc<AtomicBool>,
+) -> Result<()> {
     progress.say("restoring");
     let whole = shelf.whole(snapshot)?;
-    let reading = Arc::new(Reading { tree: Tree::open(shelf.snapshot(snapshot).join(FILES))?, progress: progress.clone(), abandoned });
+    let reading = Arc::new(Reading {
+        tree: Tree::open(shelf.snapshot(snapshot).join(FILES))?,
+        progress: progress.clone(),
+        abandoned,
+    });
     let checker = reading.clone();
     let mut checks =
-        Workers::new(processors(), OPEN_FILES, move |(listed, shared): &(Listed, File)| checker.hold(listed, shared, |_| Ok(())))?;
+        Workers::new(processors(), OPEN_FILES, move |(listed, shared): &(Listed, File)| {
+            checker.hold(listed, shared, |_| Ok(()))
+        })?;
     for listed in whole.files.into_iter().filter(|f| sink.wants(&f.entry)) {
         reading.going_on()?;
         match &listed.entry.kind {
@@ -101,7 +122,8 @@ pub fn get(shelf: &SnapshotDirectory, snapshot: &str, sink: &dyn Sink, progress:
     Ok(())
 }
 
-/// Returns the sink's file if that shares the blocks. The caller checks that file, as it is the one that will be used.
+/// Returns the sink's file if that shares the blocks. The caller checks that file, as it is the one
+/// that will be used.
 fn give(reading: &Reading, listed: &Listed, sink: &dyn Sink) -> Result<Option<File>> {
     let file = reading.tree.file(&listed.entry.path)?;
     let mut out = sink.file(&listed.entry)?;
@@ -114,10 +136,20 @@ fn give(reading: &Reading, listed: &Listed, sink: &dyn Sink) -> Result<Option<Fi
     Ok(shared)
 }
 
-pub fn verify(shelf: &SnapshotDirectory, snapshot: &str, depth: Depth, progress: &Progress, abandoned: Arc<AtomicBool>) -> Result<u64> {
+pub fn verify(
+    shelf: &SnapshotDirectory,
+    snapshot: &str,
+    depth: Depth,
+    progress: &Progress,
+    abandoned: Arc<AtomicBool>,
+) -> Result<u64> {
     progress.say("verifying");
     let whole = shelf.whole(snapshot)?;
-    let reading = Reading { tree: Tree::open(shelf.snapshot(snapshot).join(FILES))?, progress: progress.clone(), abandoned };
+    let reading = Reading {
+        tree: Tree::open(shelf.snapshot(snapshot).join(FILES))?,
+        progress: progress.clone(),
+        abandoned,
+    };
     progress.total(whole.record.data_bytes);
     let mut read = 0;
     for listed in &whole.files {

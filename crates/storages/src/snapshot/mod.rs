@@ -1,15 +1,18 @@
-//! Local reflink snapshots. Each file of a backup is a clone that shares its blocks with the database's file (`FICLONE`: Btrfs, XFS with
-//! reflink), and a restore clones it back.
+//! Local reflink snapshots. Each file of a backup is a clone that shares its blocks with the
+//! database's file (`FICLONE`: Btrfs, XFS with reflink), and a restore clones it back.
 //!
-//! A snapshot is taken through the engine like every other backup: the engine decides where it begins and ends, and it includes the log in
-//! between. Cloning only replaces copying. Cloned files are read once, for their checksums. Data that is not a file of the engine is
-//! written and read back. A directory is filled in `tmp/`, synced, and renamed last, so every directory in `snapshots/` is complete:
+//! A snapshot is taken through the engine like every other backup: the engine decides where it
+//! begins and ends, and it includes the log in between. Cloning only replaces copying. Cloned files
+//! are read once, for their checksums. Data that is not a file of the engine is written and read
+//! back. A directory is filled in `tmp/`, synced, and renamed last, so every directory in
+//! `snapshots/` is complete:
 //!
 //! ```text
 //! <project>/<cluster>/snapshots/<id>/{files/…, mainstay.json, mainstay.files, mainstay.published}
 //! ```
 //!
-//! A snapshot is not encrypted, and is on the database's disk: it restores within seconds after a mistake, but is lost with that disk.
+//! A snapshot is not encrypted, and is on the database's disk: it restores within seconds after a
+//! mistake, but is lost with that disk.
 
 mod check;
 mod clones;
@@ -27,7 +30,10 @@ use crate::{
 use async_trait::async_trait;
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Depth, Described, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source, Storage, StorageUsage, Stored},
+    storage::{
+        Depth, Described, Sink, Snapshot, SnapshotEntry, SnapshotLabel, Source, Storage,
+        StorageUsage, Stored,
+    },
 };
 use mainstay_model::{Result, backup::Facts};
 use std::sync::{Arc, atomic::AtomicBool};
@@ -55,31 +61,50 @@ impl Snapshots {
 
 #[async_trait]
 impl Storage for Snapshots {
-    async fn put(&self, label: &SnapshotLabel, source: Box<dyn Source>, progress: &Progress) -> Result<Stored> {
+    async fn put(
+        &self,
+        label: &SnapshotLabel,
+        source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<Stored> {
         let label = label.clone();
         let progress = progress.clone();
-        self.run(Lane::Write, move |shelf, abandoned| put::put(shelf, &label, source, &progress, abandoned)).await
+        self.run(Lane::Write, move |shelf, abandoned| {
+            put::put(shelf, &label, source, &progress, abandoned)
+        })
+        .await
     }
 
     async fn entries(&self, snapshot: &str) -> Result<Vec<SnapshotEntry>> {
         let snapshot = snapshot.to_owned();
-        self.run(Lane::Ask, move |shelf, _| Ok(shelf.whole(&snapshot)?.files.into_iter().map(|f| f.entry).collect())).await
+        self.run(Lane::Ask, move |shelf, _| {
+            Ok(shelf.whole(&snapshot)?.files.into_iter().map(|f| f.entry).collect())
+        })
+        .await
     }
 
     async fn get(&self, snapshot: &str, sink: Arc<dyn Sink>, progress: &Progress) -> Result<()> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(Lane::reading(&progress), move |shelf, abandoned| get::get(shelf, &snapshot, sink.as_ref(), &progress, abandoned)).await
+        self.run(Lane::reading(&progress), move |shelf, abandoned| {
+            get::get(shelf, &snapshot, sink.as_ref(), &progress, abandoned)
+        })
+        .await
     }
 
     async fn facts(&self, snapshot: &str) -> Result<(SnapshotLabel, Facts)> {
         let snapshot = snapshot.to_owned();
-        self.run(Lane::Ask, move |shelf, _| shelf.record(&snapshot).map(|r| (r.label, r.facts))).await
+        self.run(Lane::Ask, move |shelf, _| shelf.record(&snapshot).map(|r| (r.label, r.facts)))
+            .await
     }
 
     async fn describe(&self, snapshot: &str) -> Result<Described> {
         let snapshot = snapshot.to_owned();
-        let described = |r: crate::Record| Described { label: r.label, facts: r.facts, data_bytes: r.data_bytes };
+        let described = |r: crate::Record| Described {
+            label: r.label,
+            facts: r.facts,
+            data_bytes: r.data_bytes,
+        };
         self.run(Lane::Ask, move |shelf, _| shelf.record(&snapshot).map(described)).await
     }
 
@@ -90,7 +115,10 @@ impl Storage for Snapshots {
     async fn verify(&self, snapshot: &str, depth: Depth, progress: &Progress) -> Result<u64> {
         let snapshot = snapshot.to_owned();
         let progress = progress.clone();
-        self.run(Lane::Quiet, move |shelf, abandoned| get::verify(shelf, &snapshot, depth, &progress, abandoned)).await
+        self.run(Lane::Quiet, move |shelf, abandoned| {
+            get::verify(shelf, &snapshot, depth, &progress, abandoned)
+        })
+        .await
     }
 
     async fn delete(&self, snapshots: &[String]) -> Result<()> {
@@ -98,7 +126,8 @@ impl Storage for Snapshots {
         self.run(Lane::Ask, move |shelf, _| ids.iter().try_for_each(|id| shelf.delete(id))).await
     }
 
-    /// A snapshot's space comes back with the snapshot. What is left are the remnants of interrupted work.
+    /// A snapshot's space comes back with the snapshot. What is left are the remnants of
+    /// interrupted work.
     async fn prune(&self) -> Result<u64> {
         self.run(Lane::Ask, |shelf, _| shelf.sweep().map(|()| 0)).await
     }
@@ -119,7 +148,11 @@ impl Storage for Snapshots {
         let files = self.shelf.snapshot(snapshot).join(directory::FILES);
         vec![
             format!("mkdir -p -m 700 {}", quoted(target)),
-            format!("cp -a --reflink=auto {}/. {}/", quoted(&files.display().to_string()), quoted(target)),
+            format!(
+                "cp -a --reflink=auto {}/. {}/",
+                quoted(&files.display().to_string()),
+                quoted(target)
+            ),
         ]
     }
 }

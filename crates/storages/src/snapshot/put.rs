@@ -1,4 +1,5 @@
-//! Writes a reflink snapshot: clones and hashes the files, writes and reads back data that cannot be cloned, then seals and publishes it.
+//! Writes a reflink snapshot: clones and hashes the files, writes and reads back data that cannot
+//! be cloned, then seals and publishes it.
 
 use super::{
     clones::{Clones, new_file},
@@ -12,7 +13,9 @@ use crate::{
 };
 use mainstay_drivers::{
     progress::Progress,
-    storage::{Entry, EntryKind, LOG, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Stored},
+    storage::{
+        Entry, EntryKind, LOG, SnapshotEntry, SnapshotEntryKind, SnapshotLabel, Source, Stored,
+    },
 };
 use mainstay_model::{Error, Result, Time, backup::Check, text::count};
 use rustix::fs::{Advice, fadvise};
@@ -41,7 +44,8 @@ pub fn put(
     let clones = Clones::new(&staging, &tally);
     let filled = Filling::new(&staging, &tally, &clones).run(label, source, progress);
     let closed = clones.close();
-    // What went wrong with keeping comes to light as a source that broke off; the tally knows better.
+    // What went wrong with keeping comes to light as a source that broke off; the tally knows
+    // better.
     let filled = filled.map_err(|e| tally.verdict().err().unwrap_or(e))?;
     closed?;
     finish(shelf, staging, &id, filled, progress, &tally)
@@ -88,10 +92,23 @@ struct Filling<'a> {
 
 impl<'a> Filling<'a> {
     fn new(staging: &'a Staging, tally: &'a Arc<Tally>, clones: &'a Arc<Clones>) -> Self {
-        Filling { staging, tally, clones, order: Order::default(), files: vec![], written: vec![], links: vec![] }
+        Filling {
+            staging,
+            tally,
+            clones,
+            order: Order::default(),
+            files: vec![],
+            written: vec![],
+            links: vec![],
+        }
     }
 
-    fn run(mut self, label: &SnapshotLabel, mut source: Box<dyn Source>, progress: &Progress) -> Result<Filled> {
+    fn run(
+        mut self,
+        label: &SnapshotLabel,
+        mut source: Box<dyn Source>,
+        progress: &Progress,
+    ) -> Result<Filled> {
         progress.say("reading");
         progress.total(source.expected_bytes().unwrap_or(0));
         source.offer(self.clones.clone());
@@ -110,7 +127,14 @@ impl<'a> Filling<'a> {
         }
         let data_bytes = self.tally.bytes();
         let files = self.tally.files();
-        let record = Record { version: 1, label: label.clone(), facts, data_bytes, files, checks: self.tally.checks() };
+        let record = Record {
+            version: 1,
+            label: label.clone(),
+            facts,
+            data_bytes,
+            files,
+            checks: self.tally.checks(),
+        };
         Ok(Filled { record, files: self.files, written: self.written })
     }
 
@@ -127,12 +151,21 @@ impl<'a> Filling<'a> {
                 (SnapshotEntryKind::Symlink { target }, None)
             }
             EntryKind::File { may_vanish, open, .. } => {
-                let pending = Pending { path: path.clone(), may_vanish, open, kept: 0, ticket: Ticket::new(self.tally) };
+                let pending = Pending {
+                    path: path.clone(),
+                    may_vanish,
+                    open,
+                    kept: 0,
+                    ticket: Ticket::new(self.tally),
+                };
                 let Some((size, sha256)) = self.file(pending)? else { return Ok(()) };
                 (SnapshotEntryKind::File { size }, Some(sha256))
             }
         };
-        self.files.push(Listed { entry: SnapshotEntry { path, mode: mode & 0o7777, mtime, kind }, sha256 });
+        self.files.push(Listed {
+            entry: SnapshotEntry { path, mode: mode & 0o7777, mtime, kind },
+            sha256,
+        });
         Ok(())
     }
 
@@ -145,10 +178,13 @@ impl<'a> Filling<'a> {
             return drain(&mut reader, |_| Ok(())).map(Some).map_err(echo);
         }
         let at = self.staging.files().join(&path);
-        let mut out = new_file(&self.staging.files(), &path).map_err(|e| trouble("writing", &at, e))?;
+        let mut out =
+            new_file(&self.staging.files(), &path).map_err(|e| trouble("writing", &at, e))?;
         let mut failed = None;
         let read = drain(&mut reader, |bytes| {
-            let refused = |e: &std::io::Error| failed = Some(trouble("writing", &at, std::io::Error::from(e.kind())));
+            let refused = |e: &std::io::Error| {
+                failed = Some(trouble("writing", &at, std::io::Error::from(e.kind())))
+            };
             out.write_all(bytes).inspect_err(refused)
         });
         if let Some(e) = failed {
@@ -160,7 +196,14 @@ impl<'a> Filling<'a> {
     }
 }
 
-fn finish(shelf: &SnapshotDirectory, staging: Staging, id: &str, filled: Filled, progress: &Progress, tally: &Tally) -> Result<Stored> {
+fn finish(
+    shelf: &SnapshotDirectory,
+    staging: Staging,
+    id: &str,
+    filled: Filled,
+    progress: &Progress,
+    tally: &Tally,
+) -> Result<Stored> {
     progress.say("verifying");
     staging.sync()?;
     let (check, bytes) = read_back(&staging, &filled, progress, tally)?;
@@ -180,12 +223,19 @@ fn finish(shelf: &SnapshotDirectory, staging: Staging, id: &str, filled: Filled,
     tally.verdict()?;
     match shelf.publish(staging, id)? {
         true => Ok(stored(id, filled.record, seal)),
-        false => already(shelf, id)?.ok_or_else(|| Error::internal("no name is free for the snapshot")),
+        false => {
+            already(shelf, id)?.ok_or_else(|| Error::internal("no name is free for the snapshot"))
+        }
     }
 }
 
 /// Sizes of all, content of what was written; what was kept was read from where it lies.
-fn read_back(staging: &Staging, filled: &Filled, progress: &Progress, tally: &Tally) -> Result<(Check, u64)> {
+fn read_back(
+    staging: &Staging,
+    filled: &Filled,
+    progress: &Progress,
+    tally: &Tally,
+) -> Result<(Check, u64)> {
     let tree = Tree::open(staging.path.join(FILES))?;
     let mut kept = 0;
     for listed in &filled.files {
@@ -202,7 +252,8 @@ fn read_back(staging: &Staging, filled: &Filled, progress: &Progress, tally: &Ta
         let mut file = tree.file(path)?;
         // From the disk, not from what is still in memory.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
-        let (size, sha256) = drain(&mut file, |_| Ok(())).map_err(|e| tree.trouble("reading", path, e))?;
+        let (size, sha256) =
+            drain(&mut file, |_| Ok(())).map_err(|e| tree.trouble("reading", path, e))?;
         if listed.sha256.as_deref() != Some(sha256.as_str()) {
             return Err(tree.damaged(path, "it returned different data than was written"));
         }

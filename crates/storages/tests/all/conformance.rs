@@ -24,7 +24,8 @@ async fn conforms(storages: &dyn Storages, chunking: Chunking) {
 enum Whole {
     /// Everything, with so many entries that later ones wait for.
     With(usize),
-    /// What the way to a place may change: what is done with sources was tried with another place of the kind.
+    /// What the way to a place may change: what is done with sources was tried with another place
+    /// of the kind.
     Way,
 }
 
@@ -66,7 +67,19 @@ async fn puts_and_gets(storage: &dyn Storage) {
 
     let entries = storage.entries(&stored.snapshot).await.unwrap();
     let paths: Vec<_> = entries.iter().map(|e| e.path.to_str().unwrap()).collect();
-    let expected = ["a", "a/empty", "a/exact", "a/link", "a/zeroes", "a-b", "a-b/with space", "big", "q\"uote\\d", "z", "z/last"];
+    let expected = [
+        "a",
+        "a/empty",
+        "a/exact",
+        "a/link",
+        "a/zeroes",
+        "a-b",
+        "a-b/with space",
+        "big",
+        "q\"uote\\d",
+        "z",
+        "z/last",
+    ];
     assert_eq!(paths, expected);
     assert!(entries.iter().all(|e| e.mtime == MTIME));
     assert_eq!((entries[0].mode, entries[1].mode), (0o700, 0o640));
@@ -85,28 +98,57 @@ async fn puts_and_gets(storage: &dyn Storage) {
 }
 
 async fn is_idempotent(storage: &dyn Storage) {
-    let label = SnapshotLabel { created_at: mainstay_model::Time(1_790_000_001_000_000), ..label() };
+    let label =
+        SnapshotLabel { created_at: mainstay_model::Time(1_790_000_001_000_000), ..label() };
     let first = storage.put(&label, list([file("x", noise(9, 70_000))]), &quiet()).await.unwrap();
-    let never = file_with("y", None, false, Box::new(|| panic!("a published backup is not read again")));
+    let never =
+        file_with("y", None, false, Box::new(|| panic!("a published backup is not read again")));
     let again = storage.put(&label, list([never]), &quiet()).await.unwrap();
     assert_eq!(again.snapshot, first.snapshot);
     assert_eq!((again.data_bytes, again.files), (first.data_bytes, first.files));
     // Borg counts its own record of a backup only afterwards.
-    assert!(again.added_bytes.abs_diff(first.added_bytes) < 1024, "{} and {}", again.added_bytes, first.added_bytes);
+    assert!(
+        again.added_bytes.abs_diff(first.added_bytes) < 1024,
+        "{} and {}",
+        again.added_bytes,
+        first.added_bytes
+    );
     assert_eq!(again.facts, first.facts);
-    let count = storage.list().await.unwrap().iter().filter(|s| s.label.backup == label.backup).count();
+    let count =
+        storage.list().await.unwrap().iter().filter(|s| s.label.backup == label.backup).count();
     assert_eq!(count, 1);
 }
 
 /// Every way a source can go wrong, and that nothing of it is visible after.
 async fn refuses_bad_sources(storage: &dyn Storage) {
     let good = || file("b/good", noise(5, 300_000));
-    let breaks = |at: u64| file_with("c", None, false, Box::new(move || Ok(Box::new(Breaks(Noise { state: 7, left: at })))));
-    let gone = |may: bool| file_with("c", Some(8192), may, Box::new(|| Err(io::Error::from(io::ErrorKind::NotFound))));
-    let denied = file_with("c", Some(1), true, Box::new(|| Err(io::Error::from(io::ErrorKind::PermissionDenied))));
+    let breaks = |at: u64| {
+        file_with(
+            "c",
+            None,
+            false,
+            Box::new(move || Ok(Box::new(Breaks(Noise { state: 7, left: at })))),
+        )
+    };
+    let gone = |may: bool| {
+        file_with("c", Some(8192), may, Box::new(|| Err(io::Error::from(io::ErrorKind::NotFound))))
+    };
+    let denied = file_with(
+        "c",
+        Some(1),
+        true,
+        Box::new(|| Err(io::Error::from(io::ErrorKind::PermissionDenied))),
+    );
     let before = storage.list().await.unwrap();
     let mut bad: Vec<(&str, Box<dyn Source>)> = vec![
-        ("error from next", list([dir("b"), good(), Step::Error(Error::failed("engine_gone".into(), "the engine is gone"))])),
+        (
+            "error from next",
+            list([
+                dir("b"),
+                good(),
+                Step::Error(Error::failed("engine_gone".into(), "the engine is gone")),
+            ]),
+        ),
         ("a vanished file that may not", list([good(), gone(false)])),
         ("a refused file", list([good(), denied])),
         ("out of order", list([file("c", vec![1]), file("a", vec![2])])),
@@ -115,22 +157,34 @@ async fn refuses_bad_sources(storage: &dyn Storage) {
         ("a way out", list([file("../c", vec![1])])),
         (
             "error from finish",
-            Box::new(List { entries: VecDeque::from([good()]), finish: Some(Error::failed("dump_failed".into(), "status 1")), base: None }),
+            Box::new(List {
+                entries: VecDeque::from([good()]),
+                finish: Some(Error::failed("dump_failed".into(), "status 1")),
+                base: None,
+            }),
         ),
     ];
     for at in [0, 1, 65_536, 1_000_000] {
         bad.push(("a reader that breaks", list([good(), breaks(at), file("d", noise(6, 10))])));
     }
     for (what, source) in bad {
-        let error = storage.put(&label(), source, &quiet()).await.err().unwrap_or_else(|| panic!("{what} was accepted"));
+        let error = storage
+            .put(&label(), source, &quiet())
+            .await
+            .err()
+            .unwrap_or_else(|| panic!("{what} was accepted"));
         assert!(!error.message.is_empty(), "{what}: {error:?}");
         assert!(error.kind != Kind::Internal, "{what}: {error:?}");
     }
     assert_eq!(storage.list().await.unwrap(), before);
 
-    let stored = storage.put(&label(), list([good(), gone(true), file("d", noise(6, 10))]), &quiet()).await.unwrap();
+    let stored = storage
+        .put(&label(), list([good(), gone(true), file("d", noise(6, 10))]), &quiet())
+        .await
+        .unwrap();
     assert_eq!(stored.files, 2);
-    let paths: Vec<_> = storage.entries(&stored.snapshot).await.unwrap().into_iter().map(|e| e.path).collect();
+    let paths: Vec<_> =
+        storage.entries(&stored.snapshot).await.unwrap().into_iter().map(|e| e.path).collect();
     assert!(!paths.contains(&"c".into()));
     assert!(paths.contains(&"d".into()));
 }
@@ -140,7 +194,14 @@ async fn builds_on_an_earlier_one(storage: &dyn Storage) {
     const PIECE: usize = 64 << 10;
     let old = noise(31, 5 * PIECE + 17);
     let small = noise(32, 1000);
-    let first = storage.put(&label(), list([dir("d"), file("d/big", old.clone()), file("d/same", small.clone())]), &quiet()).await.unwrap();
+    let first = storage
+        .put(
+            &label(),
+            list([dir("d"), file("d/big", old.clone()), file("d/same", small.clone())]),
+            &quiet(),
+        )
+        .await
+        .unwrap();
     let none = storage.put(&label(), list([kept("d", 1000, Keep::Whole, vec![])]), &quiet()).await;
     assert!(none.is_err(), "kept from nowhere");
     let Some(bases) = storage.bases() else { return };
@@ -151,7 +212,8 @@ async fn builds_on_an_earlier_one(storage: &dyn Storage) {
     assert_eq!((held.size, held.mtime), (old.len() as u64, MTIME));
     let same = |size| kept("d/same", size, Keep::Whole, vec![]);
 
-    // The second and the last piece are new, and the file has grown; where pieces are not all alike it is read.
+    // The second and the last piece are new, and the file has grown; where pieces are not all alike
+    // it is read.
     let mut new = old.clone();
     new.truncate(5 * PIECE);
     new[PIECE..2 * PIECE].copy_from_slice(&noise(33, PIECE));
@@ -166,14 +228,22 @@ async fn builds_on_an_earlier_one(storage: &dyn Storage) {
         }
         None => file("d/big", new.clone()),
     };
-    let second = storage.put(&label(), on(&first.snapshot, [dir("d"), big, same(1000)]), &quiet()).await.unwrap();
+    let second = storage
+        .put(&label(), on(&first.snapshot, [dir("d"), big, same(1000)]), &quiet())
+        .await
+        .unwrap();
     assert_eq!((second.data_bytes, second.files), (size + 1000, 2));
     for (what, step) in [
         ("of another size", same(999)),
         ("that was not there", kept("d/other", 1000, Keep::Whole, vec![])),
         (
             "with too little that is new",
-            kept("d/big", size, Keep::Except(vec![changed.clone(), 5 * PIECE as u64..size]), new[..PIECE].to_vec()),
+            kept(
+                "d/big",
+                size,
+                Keep::Except(vec![changed.clone(), 5 * PIECE as u64..size]),
+                new[..PIECE].to_vec(),
+            ),
         ),
     ] {
         let wrong = storage.put(&label(), on(&first.snapshot, [dir("d"), step]), &quiet()).await;
@@ -196,19 +266,27 @@ async fn waits_for_late_entries(storage: &dyn Storage, entries: usize) {
     let mut steps = vec![dir("base")];
     for n in 0..entries {
         let told = dropped.clone();
-        let open: Opener = Box::new(move || Ok(Box::new(Told(Noise { state: n as u64 + 1, left: 100 }, told))));
+        let open: Opener =
+            Box::new(move || Ok(Box::new(Told(Noise { state: n as u64 + 1, left: 100 }, told))));
         steps.push(file_with(&format!("base/{n:04}"), Some(100), false, open));
     }
     let wait = |count: usize| {
         let dropped = dropped.clone();
         Step::Wait(Box::new(move || {
-            until(&format!("{count} entries are dropped"), || saw(dropped.load(Ordering::SeqCst)) >= count);
+            until(&format!("{count} entries are dropped"), || {
+                saw(dropped.load(Ordering::SeqCst)) >= count
+            });
         }))
     };
     let told = dropped.clone();
     steps.push(wait(entries));
     steps.push(dir("late"));
-    steps.push(file_with("late/one", None, false, Box::new(move || Ok(Box::new(Told(Noise { state: 3, left: 10 }, told))))));
+    steps.push(file_with(
+        "late/one",
+        None,
+        false,
+        Box::new(move || Ok(Box::new(Told(Noise { state: 3, left: 10 }, told)))),
+    ));
     steps.push(wait(entries + 1));
     steps.push(file("late/two", vec![1]));
     let stored = storage.put(&label(), list(steps), &quiet()).await.unwrap();
@@ -221,10 +299,14 @@ async fn cancels(storage: &dyn Storage) {
     let cancel = progress.clone();
     let before = storage.list().await.unwrap();
     let step = Step::Wait(Box::new(move || cancel.cancel()));
-    let error = storage.put(&label(), list([file("a", noise(4, 100_000)), step, file("b", vec![1])]), &progress).await.unwrap_err();
+    let error = storage
+        .put(&label(), list([file("a", noise(4, 100_000)), step, file("b", vec![1])]), &progress)
+        .await
+        .unwrap_err();
     assert_eq!(error.code, "cancelled");
     assert_eq!(storage.list().await.unwrap(), before);
-    let error = storage.get(&before[0].id, Arc::new(Collect::default()), &progress).await.unwrap_err();
+    let error =
+        storage.get(&before[0].id, Arc::new(Collect::default()), &progress).await.unwrap_err();
     assert_eq!(error.code, "cancelled");
 }
 
@@ -232,7 +314,10 @@ async fn deletes(storage: &dyn Storage) {
     let all = storage.list().await.unwrap();
     let ids: Vec<_> = all.iter().map(|s| s.id.clone()).collect();
     assert_eq!(storage.usage().await.unwrap().snapshots, ids.len() as u64);
-    assert!(storage.free().await.unwrap().is_none_or(|bytes| bytes > 0), "it says how much room there is, or nothing");
+    assert!(
+        storage.free().await.unwrap().is_none_or(|bytes| bytes > 0),
+        "it says how much room there is, or nothing"
+    );
     storage.delete(&ids[..1]).await.unwrap();
     storage.delete(&ids[..1]).await.unwrap();
     assert_eq!(storage.list().await.unwrap(), all[1..]);
@@ -252,9 +337,10 @@ async fn local_with_content_defined_chunks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3() {
-    for (chunking, prefix, whole) in
-        [(Chunking::Fixed(64 << 10), "deep/below", Whole::With(2000)), (Chunking::ContentDefined, "", Whole::Way)]
-    {
+    for (chunking, prefix, whole) in [
+        (Chunking::Fixed(64 << 10), "deep/below", Whole::With(2000)),
+        (Chunking::ContentDefined, "", Whole::Way),
+    ] {
         let server = S3Server::start().await;
         conforms_at(&OpenStorages::new(), server.reference(prefix, chunking), whole).await;
         assert_eq!(server.left(), Vec::<String>::new(), "a removed repository leaves nothing");
@@ -267,10 +353,16 @@ async fn borg_in_a_directory() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    let reference = borg::with_recovery(borg::in_directory(&dir.path().join("place"), Chunking::Fixed(64 << 10)));
+    let reference = borg::with_recovery(borg::in_directory(
+        &dir.path().join("place"),
+        Chunking::Fixed(64 << 10),
+    ));
     // Borg takes one after the other, and a while for each.
     conforms_at(&borg::storages(dir.path()), reference, Whole::With(100)).await;
-    assert!(std::fs::read_dir(dir.path().join("place")).unwrap().next().is_none(), "a removed repository leaves nothing");
+    assert!(
+        std::fs::read_dir(dir.path().join("place")).unwrap().next().is_none(),
+        "a removed repository leaves nothing"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -283,10 +375,16 @@ async fn borg_over_ssh() {
 #[tokio::test(flavor = "multi_thread")]
 async fn sftp() {
     let Some(server) = crate::common::sftp::SftpServer::start() else { return };
-    for (chunking, whole) in [(Chunking::Fixed(64 << 10), Whole::With(2000)), (Chunking::ContentDefined, Whole::Way)] {
+    for (chunking, whole) in
+        [(Chunking::Fixed(64 << 10), Whole::With(2000)), (Chunking::ContentDefined, Whole::Way)]
+    {
         conforms_at(&OpenStorages::new(), server.reference(chunking), whole).await;
     }
-    assert_eq!(std::fs::read_dir(server.path()).unwrap().count(), 0, "a removed repository leaves nothing");
+    assert_eq!(
+        std::fs::read_dir(server.path()).unwrap().count(),
+        0,
+        "a removed repository leaves nothing"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -302,7 +400,10 @@ async fn snapshots() {
         let mut reference = reference(&place, Chunking::ContentDefined);
         reference.storage.place = Place::Snapshot { path: place.clone() };
         conforms_at(&OpenStorages::new(), reference, Whole::With(2000)).await;
-        assert!(std::fs::read_dir(&place).unwrap().next().is_none(), "a removed repository leaves nothing");
+        assert!(
+            std::fs::read_dir(&place).unwrap().next().is_none(),
+            "a removed repository leaves nothing"
+        );
     }
 }
 

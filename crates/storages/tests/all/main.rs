@@ -1,4 +1,5 @@
-//! Every kind of storage against the real thing. Tests that measure or kill their own process are beside this folder.
+//! Every kind of storage against the real thing. Tests that measure or kill their own process are
+//! beside this folder.
 
 mod borg;
 #[path = "../common/mod.rs"]

@@ -1,4 +1,5 @@
-//! Buckets of another server: a repository there, and object lock, which the access key cannot remove.
+//! Buckets of another server: a repository there, and object lock, which the access key cannot
+//! remove.
 
 mod deleted;
 
@@ -30,8 +31,15 @@ async fn the_ordinary_life_of_a_repository() {
     storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
     assert!(sink.0.lock().unwrap().files == files, "what came back is not what was stored");
     storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
-    assert_eq!(storages.discover(&reference.storage).await.unwrap(), [(reference.project.clone(), reference.cluster.clone(), 1)]);
-    assert_eq!(storage.locks().unwrap().lock(&stored.snapshot, DAY).await.unwrap(), None, "a bucket without object lock locks nothing");
+    assert_eq!(
+        storages.discover(&reference.storage).await.unwrap(),
+        [(reference.project.clone(), reference.cluster.clone(), 1)]
+    );
+    assert_eq!(
+        storage.locks().unwrap().lock(&stored.snapshot, DAY).await.unwrap(),
+        None,
+        "a bucket without object lock locks nothing"
+    );
     let kept = storage.put(&label(), source(3), &quiet()).await.unwrap();
     storage.delete(std::slice::from_ref(&stored.snapshot)).await.unwrap();
     storage.prune().await.unwrap();
@@ -59,12 +67,22 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
     let probes = server.versions("vault").len();
     let storage = storages.open(&reference, true).await.unwrap();
     let first = storage.put(&label(), source(1), &quiet()).await.unwrap();
-    let until = storage.locks().unwrap().lock(&first.snapshot, 3 * DAY).await.unwrap().expect("this bucket locks");
+    let until = storage
+        .locks()
+        .unwrap()
+        .lock(&first.snapshot, 3 * DAY)
+        .await
+        .unwrap()
+        .expect("this bucket locks");
     let wanted = Timestamp::now().as_second() + 3 * 86_400;
     assert!((until.micros() / 1_000_000 - wanted).abs() < 60, "{until}");
 
     // Every object of the repository: none can be removed for good, though the key may remove.
-    let all: Vec<_> = server.versions("vault").into_iter().filter(|(key, _)| !key.contains("probe") && !key.contains("/locks/")).collect();
+    let all: Vec<_> = server
+        .versions("vault")
+        .into_iter()
+        .filter(|(key, _)| !key.contains("probe") && !key.contains("/locks/"))
+        .collect();
     assert!(all.len() >= 5, "config, keys, pack, index and record: {all:?}");
     assert!(probes > 0, "config, keys, pack, index and record: {all:?}");
     for (key, version) in &all {
@@ -72,18 +90,26 @@ async fn what_is_locked_outlives_whoever_has_the_key() {
         assert!(answer.starts_with("HTTP/1.1 403"), "{key}: {answer}");
     }
     // Longer, never shorter; and a younger backup locks the older packs that it builds on.
-    assert_eq!(storage.locks().unwrap().lock(&first.snapshot, DAY).await.unwrap().map(|t| t < until), Some(true));
+    assert_eq!(
+        storage.locks().unwrap().lock(&first.snapshot, DAY).await.unwrap().map(|t| t < until),
+        Some(true)
+    );
     let held = |key: &str| {
         let head = server.ask("HEAD", &format!("vault/{key}")).to_ascii_lowercase();
-        let until = head.lines().find_map(|line| line.strip_prefix("x-amz-object-lock-retain-until-date: "));
+        let until = head
+            .lines()
+            .find_map(|line| line.strip_prefix("x-amz-object-lock-retain-until-date: "));
         until.unwrap_or_else(|| panic!("{key}: {head}")).parse::<Timestamp>().unwrap().as_second()
     };
-    let packs: Vec<&String> = all.iter().map(|(key, _)| key).filter(|key| key.contains("/data/")).collect();
+    let packs: Vec<&String> =
+        all.iter().map(|(key, _)| key).filter(|key| key.contains("/data/")).collect();
     for pack in &packs {
         assert!(held(pack) >= until.micros() / 1_000_000);
     }
     let second = storage.put(&label(), source(1), &quiet()).await.unwrap();
-    let later = storage.locks().unwrap().lock(&second.snapshot, 9 * DAY).await.unwrap().unwrap().micros() / 1_000_000;
+    let later =
+        storage.locks().unwrap().lock(&second.snapshot, 9 * DAY).await.unwrap().unwrap().micros()
+            / 1_000_000;
     let mut longer = 0;
     for pack in packs {
         longer += usize::from(held(pack) >= later);
@@ -106,14 +132,20 @@ async fn a_longer_lock_keeps_the_mode_of_its_object() {
     server.bucket("vault", true);
     let storage = OpenStorages::new().open(&server.reference("vault"), true).await.unwrap();
     let stored = storage.put(&label(), source(1), &quiet()).await.unwrap();
-    let keys: Vec<String> = server.versions("vault").into_iter().map(|(key, _)| format!("vault/{key}")).collect();
+    let keys: Vec<String> =
+        server.versions("vault").into_iter().map(|(key, _)| format!("vault/{key}")).collect();
     let find = |part: &str| keys.iter().find(|key| key.contains(part)).unwrap();
     // As if the bucket's default had been COMPLIANCE when the config was written.
     let until = Timestamp::now() + DAY;
-    let retention = format!("<Retention><Mode>COMPLIANCE</Mode><RetainUntilDate>{until:.0}</RetainUntilDate></Retention>");
+    let retention = format!(
+        "<Retention><Mode>COMPLIANCE</Mode><RetainUntilDate>{until:.0}</RetainUntilDate></Retention>"
+    );
     let signed = "AWS4-HMAC-SHA256 Credential=AK/20260101/us-east-1/s3/aws4_request, SignedHeaders=host, Signature=0";
-    let put =
-        reqwest::Client::builder().no_proxy().build().unwrap().put(format!("http://{}/{}?retention", server.address, find("/config")));
+    let put = reqwest::Client::builder().no_proxy().build().unwrap().put(format!(
+        "http://{}/{}?retention",
+        server.address,
+        find("/config")
+    ));
     put.header("authorization", signed)
         .header("content-type", "text/xml")
         .body(retention)

@@ -24,7 +24,10 @@ use std::{
 const PAGES: Chunking = Chunking::Fixed(64 << 10);
 
 /// Runs restic with the recovery key; `None` where it is not installed.
-#[expect(clippy::disallowed_methods, reason = "the test is about what the real restic makes of our repository")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the test is about what the real restic makes of our repository"
+)]
 fn restic(place: &Place1, password: &str, args: &[&str]) -> Option<Output> {
     let key = place.dir.path().join("key");
     fs::write(&key, password).unwrap();
@@ -72,7 +75,11 @@ fn files_in(place: &Place1, dir: &str) -> Vec<std::path::PathBuf> {
 }
 
 fn text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,22 +95,35 @@ async fn restic_reads_everything_with_the_recovery_key() {
 
         let listed = restic(&place, RECOVERY, &["snapshots", "--json"]).unwrap();
         let listed = text(&listed);
-        for part in [&stored.snapshot, label.backup.as_str(), label.cluster.as_str(), "kind=manual", "\"hostname\":\"mainstay\""] {
+        for part in [
+            &stored.snapshot,
+            label.backup.as_str(),
+            label.cluster.as_str(),
+            "kind=manual",
+            "\"hostname\":\"mainstay\"",
+        ] {
             assert!(listed.contains(part), "{part} in {listed}");
         }
 
         let target = place.dir.path().join("out");
         let out = target.to_str().unwrap();
-        let restored = restic(&place, RECOVERY, &["restore", &stored.snapshot, "--target", out, "--verify"]).unwrap();
+        let restored =
+            restic(&place, RECOVERY, &["restore", &stored.snapshot, "--target", out, "--verify"])
+                .unwrap();
         assert!(restored.status.success(), "{}", text(&restored));
         for (path, bytes) in &files {
             assert!(&fs::read(target.join(path)).unwrap() == bytes, "{path} differs");
         }
         assert_eq!(fs::read_link(target.join("a/link")).unwrap(), Path::new("exact"));
         let meta = target.join("z/last").metadata().unwrap();
-        assert_eq!((meta.permissions().mode() & 0o7777, meta.mtime(), meta.mtime_nsec()), (0o640, 1_700_000_000, 123_456_000));
+        assert_eq!(
+            (meta.permissions().mode() & 0o7777, meta.mtime(), meta.mtime_nsec()),
+            (0o640, 1_700_000_000, 123_456_000)
+        );
         assert_eq!(target.join("z").metadata().unwrap().permissions().mode() & 0o7777, 0o700);
-        let record = mainstay_storages::Record::from_json(&fs::read(target.join("mainstay.json")).unwrap()).unwrap();
+        let record =
+            mainstay_storages::Record::from_json(&fs::read(target.join("mainstay.json")).unwrap())
+                .unwrap();
         assert_eq!((record.label, record.facts), (label, facts()));
 
         // By name, which needs directories that are sorted.
@@ -118,11 +138,16 @@ async fn restic_reads_everything_with_the_recovery_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_printed_commands_work() {
     let place = local(PAGES).await;
-    let stored = place.storage.put(&label(), list([file("a", vec![1; 5000])]), &quiet()).await.unwrap();
+    let stored =
+        place.storage.put(&label(), list([file("a", vec![1; 5000])]), &quiet()).await.unwrap();
     let target = place.dir.path().join("out");
     let key = place.dir.path().join("key");
     fs::write(&key, RECOVERY).unwrap();
-    let commands = place.storage.manual_commands(&stored.snapshot, key.to_str().unwrap(), target.to_str().unwrap());
+    let commands = place.storage.manual_commands(
+        &stored.snapshot,
+        key.to_str().unwrap(),
+        target.to_str().unwrap(),
+    );
     assert_eq!(commands.len(), 3);
     // The lock of a host that died during a backup.
     let locks = place.repository().join("locks");
@@ -152,16 +177,37 @@ async fn files_whose_size_changed_are_stored_as_they_were_read() {
     let place = local(PAGES).await;
     let lies = |path: &str, said: u64, len: usize| {
         let bytes = noise(11, len);
-        file_with(path, Some(said), false, Box::new(move || Ok(Box::new(std::io::Cursor::new(bytes)))))
+        file_with(
+            path,
+            Some(said),
+            false,
+            Box::new(move || Ok(Box::new(std::io::Cursor::new(bytes)))),
+        )
     };
-    let steps =
-        [dir("d"), lies("d/grew", 8192, 200_000), lies("d/new", 0, 70_000), lies("d/shrank", 1 << 20, 100), lies("d/void", 4096, 0)];
+    let steps = [
+        dir("d"),
+        lies("d/grew", 8192, 200_000),
+        lies("d/new", 0, 70_000),
+        lies("d/shrank", 1 << 20, 100),
+        lies("d/void", 4096, 0),
+    ];
     let stored = place.storage.put(&label(), list(steps), &quiet()).await.unwrap();
-    let sizes: Vec<_> = place.storage.entries(&stored.snapshot).await.unwrap().into_iter().map(|e| e.kind).collect();
+    let sizes: Vec<_> = place
+        .storage
+        .entries(&stored.snapshot)
+        .await
+        .unwrap()
+        .into_iter()
+        .map(|e| e.kind)
+        .collect();
     let file = |size| SnapshotEntryKind::File { size };
     assert_eq!(sizes, [SnapshotEntryKind::Dir, file(200_000), file(70_000), file(100), file(0)]);
     let target = place.dir.path().join("out");
-    let Some(out) = restic(&place, RECOVERY, &["restore", "latest", "--target", target.to_str().unwrap()]) else { return };
+    let Some(out) =
+        restic(&place, RECOVERY, &["restore", "latest", "--target", target.to_str().unwrap()])
+    else {
+        return;
+    };
     assert!(out.status.success(), "{}", text(&out));
     for (name, len) in [("grew", 200_000), ("new", 70_000), ("shrank", 100), ("void", 0)] {
         assert_eq!(fs::read(target.join("d").join(name)).unwrap(), noise(11, len), "{name}");
@@ -173,9 +219,21 @@ async fn files_whose_size_changed_are_stored_as_they_were_read() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_backup_leaves_nothing_behind() {
     let place = local(PAGES).await;
-    let breaks = file_with("b", None, false, Box::new(|| Ok(Box::new(Breaks(Noise { state: 5, left: 40 << 20 })))));
-    place.storage.put(&label(), list([file("a", noise(1, 100_000)), breaks]), &quiet()).await.unwrap_err();
-    assert_eq!((place.packs().len(), place.count("snapshots"), place.count("index"), place.count("tmp")), (0, 0, 0, 0));
+    let breaks = file_with(
+        "b",
+        None,
+        false,
+        Box::new(|| Ok(Box::new(Breaks(Noise { state: 5, left: 40 << 20 })))),
+    );
+    place
+        .storage
+        .put(&label(), list([file("a", noise(1, 100_000)), breaks]), &quiet())
+        .await
+        .unwrap_err();
+    assert_eq!(
+        (place.packs().len(), place.count("snapshots"), place.count("index"), place.count("tmp")),
+        (0, 0, 0, 0)
+    );
     if let Some(out) = restic(&place, RECOVERY, &["snapshots", "--json"]) {
         assert!(matches!(text(&out).trim(), "[]" | "null"), "{}", text(&out));
     }
@@ -204,7 +262,8 @@ async fn an_abandoned_backup_is_invisible_and_can_be_taken_again() {
     place.storage.repair(&quiet()).await.unwrap();
     assert!(place.storage.list().await.unwrap().is_empty());
     assert_eq!(place.count("snapshots"), 0);
-    let stored = place.storage.put(&label, list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
+    let stored =
+        place.storage.put(&label, list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
     place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
 }
 
@@ -213,9 +272,17 @@ async fn an_abandoned_backup_is_invisible_and_can_be_taken_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn remnants_of_a_crash_are_collected() {
     let place = local_keeping(PAGES, Duration::ZERO).await;
-    let kept = place.storage.put(&label(), list([file("keep", noise(1, 2 << 20))]), &quiet()).await.unwrap();
+    let kept = place
+        .storage
+        .put(&label(), list([file("keep", noise(1, 2 << 20))]), &quiet())
+        .await
+        .unwrap();
     let before = place.storage.usage().await.unwrap().repository_bytes;
-    let lost = place.storage.put(&label(), list([file("lost", noise(2, 8 << 20))]), &quiet()).await.unwrap();
+    let lost = place
+        .storage
+        .put(&label(), list([file("lost", noise(2, 8 << 20))]), &quiet())
+        .await
+        .unwrap();
     fs::remove_file(place.repository().join("snapshots").join(&lost.snapshot)).unwrap();
     let stray = place.repository().join("data/ab").join("ab".repeat(32));
     fs::write(&stray, noise(3, 1000)).unwrap();
@@ -237,14 +304,16 @@ async fn remnants_of_a_crash_are_collected() {
 async fn space_that_may_be_in_use_is_not_freed_at_once() {
     let place = local(PAGES).await;
     place.storage.put(&label(), list([file("keep", noise(1, 1 << 20))]), &quiet()).await.unwrap();
-    let stored = place.storage.put(&label(), list([file("a", noise(2, 8 << 20))]), &quiet()).await.unwrap();
+    let stored =
+        place.storage.put(&label(), list([file("a", noise(2, 8 << 20))]), &quiet()).await.unwrap();
     place.storage.delete(&[stored.snapshot]).await.unwrap();
     for _ in 0..3 {
         place.storage.prune().await.unwrap();
     }
     assert!(place.storage.usage().await.unwrap().repository_bytes > 9 << 20);
     // And a backup that needs it finds it.
-    let again = place.storage.put(&label(), list([file("a", noise(2, 8 << 20))]), &quiet()).await.unwrap();
+    let again =
+        place.storage.put(&label(), list([file("a", noise(2, 8 << 20))]), &quiet()).await.unwrap();
     place.storage.prune().await.unwrap();
     place.storage.verify(&again.snapshot, Depth::Data, &quiet()).await.unwrap();
 }
@@ -253,7 +322,8 @@ async fn space_that_may_be_in_use_is_not_freed_at_once() {
 async fn what_is_known_is_not_stored_again() {
     let place = local(PAGES).await;
     let mut data = noise(1, 16 << 20);
-    let first = place.storage.put(&label(), list([file("a", data.clone())]), &quiet()).await.unwrap();
+    let first =
+        place.storage.put(&label(), list([file("a", data.clone())]), &quiet()).await.unwrap();
     assert!(first.added_bytes > 16 << 20);
     data[5 << 20] ^= 1;
     let second = place.storage.put(&label(), list([file("a", data)]), &quiet()).await.unwrap();
@@ -266,7 +336,15 @@ async fn two_backups_at_once() {
     let place = local(PAGES).await;
     let put = |seed| {
         let storage = place.storage.clone();
-        async move { storage.put(&label(), list([file("a", noise(seed, 10 << 20)), file("b", noise(0, 5 << 20))]), &quiet()).await }
+        async move {
+            storage
+                .put(
+                    &label(),
+                    list([file("a", noise(seed, 10 << 20)), file("b", noise(0, 5 << 20))]),
+                    &quiet(),
+                )
+                .await
+        }
     };
     let (a, b) = tokio::join!(put(1), put(2));
     for stored in [a.unwrap(), b.unwrap()] {
@@ -274,7 +352,9 @@ async fn two_backups_at_once() {
     }
     // The same backup twice at once is one backup.
     let twice = label();
-    let put = || async { place.storage.put(&twice, list([file("c", noise(7, 1 << 20))]), &quiet()).await };
+    let put = || async {
+        place.storage.put(&twice, list([file("c", noise(7, 1 << 20))]), &quiet()).await
+    };
     let (a, b) = tokio::join!(put(), put());
     assert_eq!(a.unwrap().snapshot, b.unwrap().snapshot);
     assert_eq!(place.storage.list().await.unwrap().len(), 3);
@@ -286,9 +366,13 @@ async fn two_backups_at_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_come_and_go() {
     let place = local(PAGES).await;
-    let stored = place.storage.put(&label(), list([file("a", vec![1; 100])]), &quiet()).await.unwrap();
+    let stored =
+        place.storage.put(&label(), list([file("a", vec![1; 100])]), &quiet()).await.unwrap();
     let opens = |key: &str| {
-        let reference = RepositoryRef { keys: RepositoryKeys { own: Secret::new(key), recovery: vec![] }, ..place.reference.clone() };
+        let reference = RepositoryRef {
+            keys: RepositoryKeys { own: Secret::new(key), recovery: vec![] },
+            ..place.reference.clone()
+        };
         // A new process: nothing is remembered.
         async move { OpenStorages::new().open(&reference, false).await }
     };
@@ -319,7 +403,10 @@ async fn keys_come_and_go() {
 async fn an_interrupted_creation_is_done_again() {
     let place = local(PAGES).await;
     fs::remove_file(place.repository().join("config")).unwrap();
-    assert_eq!(place.storages.open(&place.reference, false).await.err().unwrap().kind, Kind::NotFound);
+    assert_eq!(
+        place.storages.open(&place.reference, false).await.err().unwrap().kind,
+        Kind::NotFound
+    );
     let storage = place.storages.open(&place.reference, true).await.unwrap();
     assert_eq!(place.count("keys"), 2);
     storage.put(&label(), list([file("a", vec![1])]), &quiet()).await.unwrap();
@@ -328,7 +415,10 @@ async fn an_interrupted_creation_is_done_again() {
     }
     // With data in it, a repository without its config is not made anew.
     fs::remove_file(place.repository().join("config")).unwrap();
-    assert_eq!(place.storages.open(&place.reference, true).await.err().unwrap().kind, Kind::Integrity);
+    assert_eq!(
+        place.storages.open(&place.reference, true).await.err().unwrap().kind,
+        Kind::Integrity
+    );
     assert_eq!(place.count("keys"), 2);
 }
 
@@ -361,7 +451,10 @@ async fn nothing_is_followed_out_of_the_place() {
     let repository = place.repository();
     fs::remove_dir_all(&repository).unwrap();
     std::os::unix::fs::symlink(&elsewhere, &repository).unwrap();
-    assert_eq!(place.storages.open(&place.reference, true).await.err().unwrap().kind, Kind::Forbidden);
+    assert_eq!(
+        place.storages.open(&place.reference, true).await.err().unwrap().kind,
+        Kind::Forbidden
+    );
     assert_eq!(place.storages.remove(&place.reference).await.unwrap_err().kind, Kind::Forbidden);
     assert!(elsewhere.join("file").exists());
     fs::remove_file(&repository).unwrap();
@@ -373,15 +466,18 @@ async fn nothing_is_followed_out_of_the_place() {
     assert!(!repository.parent().unwrap().exists());
 }
 
-/// A disk that is not mounted is no empty one, and another that is mounted in its place is not taken for it.
+/// A disk that is not mounted is no empty one, and another that is mounted in its place is not
+/// taken for it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_went_away_is_missed_and_known_again() {
     let place = local(PAGES).await;
     let stored = place.storage.put(&label(), list(sample().0), &quiet()).await.unwrap();
     let mounted = place.dir.path().join("place");
     let away = place.dir.path().join("away");
-    let known =
-        RepositoryRef { storage: StorageSpec { holds_backups: true, ..place.reference.storage.clone() }, ..place.reference.clone() };
+    let known = RepositoryRef {
+        storage: StorageSpec { holds_backups: true, ..place.reference.storage.clone() },
+        ..place.reference.clone()
+    };
     fs::rename(&mounted, &away).unwrap();
     for is_mount_point in [false, true] {
         if is_mount_point {
@@ -395,9 +491,14 @@ async fn a_disk_that_went_away_is_missed_and_known_again() {
         assert!(rows.len() == 1, "{rows:?}");
         assert!(rows[0].failed(), "{rows:?}");
         assert!(rows[0].detail.contains("Mount its disk again"), "{rows:?}");
-        assert!(if is_mount_point { fs::read_dir(&mounted).unwrap().count() == 0 } else { !mounted.exists() });
+        assert!(if is_mount_point {
+            fs::read_dir(&mounted).unwrap().count() == 0
+        } else {
+            !mounted.exists()
+        });
     }
-    // Another installation, which does not know of them, starts there with the same name and other keys.
+    // Another installation, which does not know of them, starts there with the same name and other
+    // keys.
     let other = place.storages.open(&place.reference, true).await.unwrap();
     other.put(&label(), list(sample().0), &quiet()).await.unwrap();
     fs::rename(&mounted, place.dir.path().join("other")).unwrap();
@@ -425,10 +526,15 @@ async fn old_half_written_files_are_swept() {
 async fn a_place_is_looked_at_before_it_is_used() {
     let dir = tempfile::tempdir().unwrap();
     let look = |path: &Path| {
-        let spec = StorageSpec { place: Place::Local { path: path.into() }, ..reference(path, PAGES).storage };
+        let spec = StorageSpec {
+            place: Place::Local { path: path.into() },
+            ..reference(path, PAGES).storage
+        };
         async move { OpenStorages::new().check(&spec).await.unwrap() }
     };
-    let failed = |report: &StorageReport| report.rows.iter().filter(|r| !r.ok).map(|r| r.name.clone()).collect::<Vec<_>>();
+    let failed = |report: &StorageReport| {
+        report.rows.iter().filter(|r| !r.ok).map(|r| r.name.clone()).collect::<Vec<_>>()
+    };
 
     let good = look(&dir.path().join("new/place")).await;
     assert_eq!(failed(&good), Vec::<String>::new(), "{good:?}");
@@ -462,8 +568,12 @@ async fn a_full_disk_is_read_and_emptied() {
     let reference = reference(&mount, PAGES);
     full::is_read_and_emptied(&OpenStorages::new(), &reference, &mount).await;
     let at = repository_path(&reference);
-    let place =
-        Place1 { dir, storages: OpenStorages::new(), storage: OpenStorages::new().open(&reference, false).await.unwrap(), reference };
+    let place = Place1 {
+        dir,
+        storages: OpenStorages::new(),
+        storage: OpenStorages::new().open(&reference, false).await.unwrap(),
+        reference,
+    };
     let Some(check) = restic(&place, RECOVERY, &["check", "--read-data"]) else { return };
     assert!(check.status.success(), "{}: {}", at.display(), text(&check));
     assert!(text(&check).contains("no errors were found"), "{}: {}", at.display(), text(&check));
@@ -477,9 +587,19 @@ async fn a_full_disk_is_an_error_that_says_so() {
     let Some(_mounted) = Mounted::new(&mount, "size=24m,mode=0700") else { return };
     let reference = reference(&mount, PAGES);
     let storage = OpenStorages::new().open(&reference, true).await.unwrap();
-    assert!(storage.free().await.unwrap().is_some_and(|free| (16 << 20..=24 << 20).contains(&free)));
-    let small = storage.put(&label(), list([file("a", noise(1, 1 << 20))]), &quiet()).await.unwrap();
-    let error = storage.put(&label(), list([file("b", noise(2, 60 << 20)), file("c", noise(3, 1 << 20))]), &quiet()).await.unwrap_err();
+    assert!(
+        storage.free().await.unwrap().is_some_and(|free| (16 << 20..=24 << 20).contains(&free))
+    );
+    let small =
+        storage.put(&label(), list([file("a", noise(1, 1 << 20))]), &quiet()).await.unwrap();
+    let error = storage
+        .put(
+            &label(),
+            list([file("b", noise(2, 60 << 20)), file("c", noise(3, 1 << 20))]),
+            &quiet(),
+        )
+        .await
+        .unwrap_err();
     assert!(error.kind == Kind::NoSpace, "{error:?}");
     assert!(error.message.contains(mount.to_str().unwrap()), "{error:?}");
     let repository = repository_path(&reference);
@@ -490,22 +610,29 @@ async fn a_full_disk_is_an_error_that_says_so() {
     storage.verify(&small.snapshot, Depth::Data, &quiet()).await.unwrap();
 }
 
-/// Two repositories of one cluster beside each other: what opens one says nothing of the other's master key.
+/// Two repositories of one cluster beside each other: what opens one says nothing of the other's
+/// master key.
 #[tokio::test(flavor = "multi_thread")]
 #[expect(clippy::disallowed_methods, reason = "the test asks the real restic for the master keys")]
 async fn another_edition_is_another_repository_with_another_master_key() {
     let place = local(PAGES).await;
-    let next = RepositoryRef { storage: StorageSpec { edition: 2, ..place.reference.storage.clone() }, ..place.reference.clone() };
+    let next = RepositoryRef {
+        storage: StorageSpec { edition: 2, ..place.reference.storage.clone() },
+        ..place.reference.clone()
+    };
     assert!(place.storages.open(&next, false).await.is_err(), "it is not there before it is made");
     let beside = place.storages.open(&next, true).await.unwrap();
-    let one = place.storage.put(&label(), list([file("a", noise(1, 300_000))]), &quiet()).await.unwrap();
+    let one =
+        place.storage.put(&label(), list([file("a", noise(1, 300_000))]), &quiet()).await.unwrap();
     let two = beside.put(&label(), list([file("a", noise(1, 300_000))]), &quiet()).await.unwrap();
     assert!(two.added_bytes > 300_000, "nothing is shared: {}", two.added_bytes);
     let project = next.project.clone();
     let cluster = next.cluster.clone();
     let found = place.storages.discover(&next.storage).await.unwrap();
     assert_eq!(found, [(project.clone(), cluster.clone(), 1), (project, cluster, 2)]);
-    for (storage, snapshot, other) in [(&place.storage, &one.snapshot, &two.snapshot), (&beside, &two.snapshot, &one.snapshot)] {
+    for (storage, snapshot, other) in
+        [(&place.storage, &one.snapshot, &two.snapshot), (&beside, &two.snapshot, &one.snapshot)]
+    {
         storage.verify(snapshot, Depth::Data, &quiet()).await.unwrap();
         assert!(storage.verify(other, Depth::Data, &quiet()).await.is_err());
     }
@@ -515,10 +642,17 @@ async fn another_edition_is_another_repository_with_another_master_key() {
     let key = place.dir.path().join("key");
     std::fs::write(&key, RECOVERY).unwrap();
     let mut masters = vec![];
-    for directory in [place.repository(), place.repository().with_file_name(format!("{}.2", next.cluster))] {
+    for directory in
+        [place.repository(), place.repository().with_file_name(format!("{}.2", next.cluster))]
+    {
         let mut run = std::process::Command::new("restic");
-        run.args(["--no-cache", "cat", "masterkey", "--password-file"]).arg(&key).arg("-r").arg(&directory);
-        let Ok(said) = run.output() else { return mainstay_testkit::missing("the look by restic: it is not installed") };
+        run.args(["--no-cache", "cat", "masterkey", "--password-file"])
+            .arg(&key)
+            .arg("-r")
+            .arg(&directory);
+        let Ok(said) = run.output() else {
+            return mainstay_testkit::missing("the look by restic: it is not installed");
+        };
         assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
         masters.push(said.stdout);
     }

@@ -1,5 +1,5 @@
-//! Repositories in a bucket, checked with restic itself and under server and network faults. In every case, no bad backup may be reported
-//! as good, and nothing may be left behind.
+//! Repositories in a bucket, checked with restic itself and under server and network faults. In
+//! every case, no bad backup may be reported as good, and nothing may be left behind.
 
 mod answers;
 
@@ -24,7 +24,10 @@ use std::{
 const PAGES: Chunking = Chunking::Fixed(64 << 10);
 
 /// Runs restic as `manual_commands` says; `None` where it is not installed.
-#[expect(clippy::disallowed_methods, reason = "the test is about what the real restic makes of our repository")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the test is about what the real restic makes of our repository"
+)]
 async fn restic(dir: &Path, location: &str, args: &[&str]) -> Option<Output> {
     let key = dir.join("key");
     fs::write(&key, RECOVERY).unwrap();
@@ -42,7 +45,11 @@ async fn restic(dir: &Path, location: &str, args: &[&str]) -> Option<Output> {
 }
 
 fn text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
 }
 
 fn location(server: &S3Server, r: &RepositoryRef) -> String {
@@ -61,11 +68,17 @@ async fn restic_reads_everything_in_the_bucket() {
     steps.push(file("zz-large", large.clone()));
     files.insert("zz-large".into(), large);
     let stored = storage.put(&label(), list(steps), &quiet()).await.unwrap();
-    assert!(server.seen().iter().any(|s| s.is("PUT", "partNumber=2")), "a large pack goes up in parts");
+    assert!(
+        server.seen().iter().any(|s| s.is("PUT", "partNumber=2")),
+        "a large pack goes up in parts"
+    );
     let sink = Collect::default();
     storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
     assert!(sink.0.lock().unwrap().files == files, "what came back is not what was stored");
-    assert_eq!(storages.discover(&reference.storage).await.unwrap(), [(reference.project.clone(), reference.cluster.clone(), 1)]);
+    assert_eq!(
+        storages.discover(&reference.storage).await.unwrap(),
+        [(reference.project.clone(), reference.cluster.clone(), 1)]
+    );
 
     let at = location(&server, &reference);
     let commands = storage.manual_commands(&stored.snapshot, "key", "out").join("\n");
@@ -78,7 +91,13 @@ async fn restic_reads_everything_in_the_bucket() {
     assert!(check.status.success(), "{}", text(&check));
     assert!(text(&check).contains("no errors were found"), "{}", text(&check));
     let out = dir.path().join("out");
-    let restored = restic(dir.path(), &at, &["restore", &stored.snapshot, "--target", out.to_str().unwrap(), "--verify"]).await.unwrap();
+    let restored = restic(
+        dir.path(),
+        &at,
+        &["restore", &stored.snapshot, "--target", out.to_str().unwrap(), "--verify"],
+    )
+    .await
+    .unwrap();
     assert!(restored.status.success(), "{}", text(&restored));
     for (path, bytes) in &files {
         assert!(&fs::read(out.join(path)).unwrap() == bytes, "{path} differs");
@@ -157,13 +176,18 @@ async fn damage_on_the_way_back_is_never_taken_for_data() {
         let good = storage.put(&label(), source(), &quiet()).await.unwrap();
         let bad = fault.clone();
         server.script(move |s| if s.is("GET", "/data/") { bad.clone() } else { Fault::None });
-        let error = storage.put(&label(), list([file("c", noise(5, 70_000))]), &quiet()).await.unwrap_err();
+        let error =
+            storage.put(&label(), list([file("c", noise(5, 70_000))]), &quiet()).await.unwrap_err();
         assert_eq!(error.kind, Kind::Integrity, "{error:?}");
         let storage = storages.open(&reference, false).await.unwrap();
         assert_eq!(storage.list().await.unwrap().len(), 1, "only the good one is there");
-        let error = storage.get(&good.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
+        let error =
+            storage.get(&good.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
         assert_eq!(error.kind, Kind::Integrity, "{error:?}");
-        assert_eq!(storage.verify(&good.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind, Kind::Integrity);
+        assert_eq!(
+            storage.verify(&good.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind,
+            Kind::Integrity
+        );
     }
 }
 
@@ -173,7 +197,13 @@ async fn stale_lists_publish_nothing() {
     let server = S3Server::start().await;
     let (_storages, _, storage) = impatient(&server).await;
     const NOTHING: &str = "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>";
-    server.script(|s| if s.is("GET", "list-type=2") && s.what.contains("data") { Fault::Answer(200, NOTHING) } else { Fault::None });
+    server.script(|s| {
+        if s.is("GET", "list-type=2") && s.what.contains("data") {
+            Fault::Answer(200, NOTHING)
+        } else {
+            Fault::None
+        }
+    });
     storage.put(&label(), source(), &quiet()).await.unwrap_err();
     server.script(|_| Fault::None);
     assert!(storage.list().await.unwrap().is_empty());
@@ -204,8 +234,10 @@ async fn an_upload_that_fails_leaves_no_parts() {
     let server = S3Server::start().await;
     let storages = OpenStorages::new().with_patience(Duration::from_secs(3)).with_parts(5 << 20);
     let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
-    server.script(|s| if s.is("PUT", "partNumber=2") { Fault::Answer(503, "") } else { Fault::None });
-    let error = storage.put(&label(), list([file("a", noise(31, 20 << 20))]), &quiet()).await.unwrap_err();
+    server
+        .script(|s| if s.is("PUT", "partNumber=2") { Fault::Answer(503, "") } else { Fault::None });
+    let error =
+        storage.put(&label(), list([file("a", noise(31, 20 << 20))]), &quiet()).await.unwrap_err();
     assert!(error.is_transient(), "{error:?}");
     server.script(|_| Fault::None);
     let parts: Vec<_> = server.left().into_iter().filter(|name| name.contains("upload")).collect();
@@ -217,8 +249,8 @@ async fn an_upload_that_fails_leaves_no_parts() {
     assert!(aborted >= begun, "{begun} begun, {aborted} aborted");
 }
 
-/// Resets in the middle of bodies, up and down, and bodies that drip: each is sat out, what was cut is asked
-/// for again, and what is called a backup is one.
+/// Resets in the middle of bodies, up and down, and bodies that drip: each is sat out, what was cut
+/// is asked for again, and what is called a backup is one.
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_that_break_in_the_middle_are_taken_up_again() {
     let drip = Fault::Drip(Duration::from_millis(40));
@@ -232,18 +264,24 @@ async fn connections_that_break_in_the_middle_are_taken_up_again() {
         ("an object that stops half way", "GET", "/data/", Fault::Dry),
     ] {
         let server = S3Server::start().await;
-        let storages = OpenStorages::new().with_patience(Duration::from_secs(12)).with_parts(5 << 20);
+        let storages =
+            OpenStorages::new().with_patience(Duration::from_secs(12)).with_parts(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let times = Arc::new(AtomicUsize::new(0));
         let bad = fault.clone();
         let count = times.clone();
         // Twice, then the line is good again.
-        server.script(move |s| match s.is(method, part) && count.fetch_add(1, Ordering::SeqCst) < 2 {
-            true => bad.clone(),
-            false => Fault::None,
+        server.script(move |s| {
+            match s.is(method, part) && count.fetch_add(1, Ordering::SeqCst) < 2 {
+                true => bad.clone(),
+                false => Fault::None,
+            }
         });
         let large = || list([file("a", noise(21, 12 << 20)), file("b", noise(22, 1000))]);
-        let stored = storage.put(&label(), large(), &quiet()).await.unwrap_or_else(|e| panic!("{what}: {e:?}"));
+        let stored = storage
+            .put(&label(), large(), &quiet())
+            .await
+            .unwrap_or_else(|e| panic!("{what}: {e:?}"));
         assert!(times.load(Ordering::SeqCst) >= 2, "{what}: it never happened");
         server.script(|_| Fault::None);
         storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
@@ -251,7 +289,8 @@ async fn connections_that_break_in_the_middle_are_taken_up_again() {
         storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
         assert!(sink.0.lock().unwrap().files["a"] == noise(21, 12 << 20), "{what}");
         assert_eq!(storage.list().await.unwrap().len(), 1, "{what}");
-        let parts: Vec<_> = server.left().into_iter().filter(|name| name.contains("upload")).collect();
+        let parts: Vec<_> =
+            server.left().into_iter().filter(|name| name.contains("upload")).collect();
         assert!(parts.is_empty(), "{what}: {parts:?}");
     }
 }
@@ -259,9 +298,11 @@ async fn connections_that_break_in_the_middle_are_taken_up_again() {
 /// A line that breaks every time: the backup fails by the storage's name, and nothing of it counts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_line_that_always_breaks_publishes_nothing() {
-    for (method, part, fault) in
-        [("GET", "/data/", Fault::ResetHalfway), ("PUT", "/data/", Fault::ResetUpload), ("GET", "/data/", Fault::Dry)]
-    {
+    for (method, part, fault) in [
+        ("GET", "/data/", Fault::ResetHalfway),
+        ("PUT", "/data/", Fault::ResetUpload),
+        ("GET", "/data/", Fault::Dry),
+    ] {
         let server = S3Server::start().await;
         let (_storages, _, storage) = impatient(&server).await;
         let bad = fault.clone();
@@ -276,26 +317,34 @@ async fn a_line_that_always_breaks_publishes_nothing() {
     }
 }
 
-/// The upload was put together and the connection reset before it said so: the object is there, is held
-/// against what was sent, and is not taken for another's.
+/// The upload was put together and the connection reset before it said so: the object is there, is
+/// held against what was sent, and is not taken for another's.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_whose_end_was_not_heard_of_is_found() {
     for heard in [false, true] {
         let server = S3Server::start().await;
-        let storages = OpenStorages::new().with_patience(Duration::from_secs(12)).with_parts(5 << 20);
+        let storages =
+            OpenStorages::new().with_patience(Duration::from_secs(12)).with_parts(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let once = AtomicUsize::new(0);
-        server.script(move |s| match s.is("POST", "uploadId=") && once.fetch_add(1, Ordering::SeqCst) == 0 {
-            true if heard => Fault::ResetHalfway,
-            true => Fault::LoseReply,
-            false => Fault::None,
+        server.script(move |s| {
+            match s.is("POST", "uploadId=") && once.fetch_add(1, Ordering::SeqCst) == 0 {
+                true if heard => Fault::ResetHalfway,
+                true => Fault::LoseReply,
+                false => Fault::None,
+            }
         });
-        let stored = storage.put(&label(), list([file("a", noise(33, 12 << 20))]), &quiet()).await.unwrap();
+        let stored =
+            storage.put(&label(), list([file("a", noise(33, 12 << 20))]), &quiet()).await.unwrap();
         let seen = server.seen();
-        assert!(seen.iter().filter(|s| s.is("POST", "uploadId=")).count() >= 2, "it was asked again");
+        assert!(
+            seen.iter().filter(|s| s.is("POST", "uploadId=")).count() >= 2,
+            "it was asked again"
+        );
         server.script(|_| Fault::None);
         storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
-        let parts: Vec<_> = server.left().into_iter().filter(|name| name.contains("upload")).collect();
+        let parts: Vec<_> =
+            server.left().into_iter().filter(|name| name.contains("upload")).collect();
         assert!(parts.is_empty(), "{parts:?}");
     }
 }
@@ -330,7 +379,10 @@ async fn wrong_credentials_and_buckets_are_named() {
     assert!(!error.message.contains("rotated-away"), "{error:?}");
     let mut none = server.reference("", PAGES);
     none.storage.secret = None;
-    assert_eq!(storages.open(&none, true).await.err().unwrap().field.as_deref(), Some("secret_key"));
+    assert_eq!(
+        storages.open(&none, true).await.err().unwrap().field.as_deref(),
+        Some("secret_key")
+    );
     let mut nowhere = server.reference("", PAGES);
     let Place::S3(place) = &mut nowhere.storage.place else { unreachable!() };
     place.bucket = "no-such-bucket".into();
@@ -338,19 +390,43 @@ async fn wrong_credentials_and_buckets_are_named() {
     assert_eq!(error.code, "no_bucket", "{error:?}");
 }
 
-/// Each wrong answer has its own: it names the storage, ends in time, leaves nothing that looks like a backup,
-/// and the next one is fine.
+/// Each wrong answer has its own: it names the storage, ends in time, leaves nothing that looks
+/// like a backup, and the next one is fine.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_wrong_answer_fails_by_name_and_the_next_backup_is_fine() {
     const ROTATED: &str = "<Error><Code>InvalidAccessKeyId</Code></Error>";
     const NO_BUCKET: &str = "<Error><Code>NoSuchBucket</Code></Error>";
     const CUT: &str = "<ListBucketResult><Contents><Key>backups/da";
     let wrong: [(&str, &str, &str, Fault, &str); 6] = [
-        ("the key was rotated away", "PUT", "/data/", Fault::Answer(403, ROTATED), "destination_auth"),
-        ("the key was rotated away before the record", "PUT", "/snapshots/", Fault::Answer(403, ROTATED), "destination_auth"),
+        (
+            "the key was rotated away",
+            "PUT",
+            "/data/",
+            Fault::Answer(403, ROTATED),
+            "destination_auth",
+        ),
+        (
+            "the key was rotated away before the record",
+            "PUT",
+            "/snapshots/",
+            Fault::Answer(403, ROTATED),
+            "destination_auth",
+        ),
         ("the bucket is gone", "PUT", "", Fault::Answer(404, NO_BUCKET), "no_bucket"),
-        ("a list that is cut off", "GET", "list-type=2", Fault::Answer(200, CUT), "storage_protocol"),
-        ("a list that is no list", "GET", "list-type=2", Fault::Answer(200, "<html>login</html>"), "storage_protocol"),
+        (
+            "a list that is cut off",
+            "GET",
+            "list-type=2",
+            Fault::Answer(200, CUT),
+            "storage_protocol",
+        ),
+        (
+            "a list that is no list",
+            "GET",
+            "list-type=2",
+            Fault::Answer(200, "<html>login</html>"),
+            "storage_protocol",
+        ),
         ("no room there", "PUT", "/data/", Fault::Answer(507, ""), "no_space"),
     ];
     for (what, method, part, fault, code) in wrong {
@@ -367,13 +443,20 @@ async fn every_wrong_answer_fails_by_name_and_the_next_backup_is_fine() {
         assert!(asked < 20, "{what}: asked {asked} times");
         server.script(|_| Fault::None);
         assert!(storage.list().await.unwrap().is_empty(), "{what}: something was published");
-        let stored = storage.put(&label(), source(), &quiet()).await.unwrap_or_else(|e| panic!("after {what}: {e:?}"));
+        let stored = storage
+            .put(&label(), source(), &quiet())
+            .await
+            .unwrap_or_else(|e| panic!("after {what}: {e:?}"));
         storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
     }
 }
 
 async fn looked_at(server: &S3Server) -> StorageReport {
-    OpenStorages::new().with_patience(Duration::from_secs(20)).check(&server.spec("backups")).await.unwrap()
+    OpenStorages::new()
+        .with_patience(Duration::from_secs(20))
+        .check(&server.spec("backups"))
+        .await
+        .unwrap()
 }
 
 fn failed(report: &StorageReport) -> Vec<&str> {
@@ -386,14 +469,26 @@ async fn the_doctor_tries_all_a_backup_needs_and_leaves_nothing() {
     let report = looked_at(&server).await;
     assert_eq!(failed(&report), Vec::<&str>::new(), "{report:#?}");
     let good: Vec<_> = report.rows.iter().filter(|r| r.ok).map(|r| r.name.as_str()).collect();
-    for name in
-        ["reach", "clock", "write", "read", "ranged_read", "list_after_write", "conditional_put", "checksums", "multipart", "delete"]
-    {
+    for name in [
+        "reach",
+        "clock",
+        "write",
+        "read",
+        "ranged_read",
+        "list_after_write",
+        "conditional_put",
+        "checksums",
+        "multipart",
+        "delete",
+    ] {
         assert!(good.contains(&name), "{name}: {report:#?}");
     }
     // What this server does not know is never shown as good.
     for name in ["versioning", "object_lock", "space"] {
-        assert!(report.rows.iter().any(|r| r.name == name && !r.ok && r.optional), "{name}: {report:#?}");
+        assert!(
+            report.rows.iter().any(|r| r.name == name && !r.ok && r.optional),
+            "{name}: {report:#?}"
+        );
     }
     assert_eq!(server.left(), Vec::<String>::new());
 }
@@ -404,11 +499,17 @@ async fn the_doctor_names_what_is_wrong() {
     let with = |method: &'static str, part: &'static str, fault: Fault| {
         server.script(move |s| if s.is(method, part) { fault.clone() } else { Fault::None });
     };
-    server.script(|s| if s.is("GET", "probe") && !s.what.contains('?') { Fault::WrongByte } else { Fault::None });
+    server.script(|s| {
+        if s.is("GET", "probe") && !s.what.contains('?') { Fault::WrongByte } else { Fault::None }
+    });
     assert_eq!(failed(&looked_at(&server).await), ["read", "ranged_read"]);
     with("PUT", "probe", Fault::Answer(403, "<Error><Code>AccessDenied</Code></Error>"));
     assert_eq!(failed(&looked_at(&server).await), ["write"]);
-    with("GET", "list-type=2", Fault::Answer(200, "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"));
+    with(
+        "GET",
+        "list-type=2",
+        Fault::Answer(200, "<ListBucketResult><IsTruncated>false</IsTruncated></ListBucketResult>"),
+    );
     assert_eq!(failed(&looked_at(&server).await), ["list_after_write"]);
     with(
         "GET",
@@ -429,13 +530,29 @@ async fn the_doctor_names_what_is_wrong() {
         with("GET", "", Fault::Answer(if setting == "bucket" { 404 } else { 403 }, answer));
         let report = looked_at(&server).await;
         assert_eq!(failed(&report), ["reach", setting], "{report:#?}");
-        assert!(!report.rows[0].detail.contains("storage set"), "a new storage is checked too: {report:#?}");
+        assert!(
+            !report.rows[0].detail.contains("storage set"),
+            "a new storage is checked too: {report:#?}"
+        );
     }
     // An append-only storage is a choice, not a fault.
     with("DELETE", "probe", Fault::Answer(403, "<Error><Code>AccessDenied</Code></Error>"));
     let report = looked_at(&server).await;
-    assert!(report.rows.iter().any(|r| r.name == "delete" && r.optional && r.detail.contains("append-only")), "{report:#?}");
-    with("GET", "versioning", Fault::Answer(200, "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"));
+    assert!(
+        report
+            .rows
+            .iter()
+            .any(|r| r.name == "delete" && r.optional && r.detail.contains("append-only")),
+        "{report:#?}"
+    );
+    with(
+        "GET",
+        "versioning",
+        Fault::Answer(
+            200,
+            "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>",
+        ),
+    );
     let rows = looked_at(&server).await.rows;
     assert!(rows.iter().any(|r| r.name == "versioning" && r.ok), "{rows:#?}");
     assert!(rows.iter().any(|r| r.name == "old_versions" && !r.ok), "{rows:#?}");

@@ -21,7 +21,10 @@ fn repository(server: &SftpServer, r: &RepositoryRef) -> std::path::PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::disallowed_methods, reason = "the test is about what the real restic makes of our repository")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the test is about what the real restic makes of our repository"
+)]
 async fn restic_reads_what_lies_there() {
     let Some(server) = SftpServer::start() else { return };
     let reference = server.reference(PAGES);
@@ -34,7 +37,10 @@ async fn restic_reads_what_lies_there() {
     let sink = Collect::default();
     storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
     assert!(sink.0.lock().unwrap().files == files, "what came back is not what was stored");
-    assert_eq!(storages.discover(&reference.storage).await.unwrap(), [(reference.project.clone(), reference.cluster.clone(), 1)]);
+    assert_eq!(
+        storages.discover(&reference.storage).await.unwrap(),
+        [(reference.project.clone(), reference.cluster.clone(), 1)]
+    );
     let commands = storage.manual_commands(&stored.snapshot, "key", "out").join("\n");
     assert!(commands.contains("sftp://"), "{commands}");
     assert!(!commands.contains("PRIVATE KEY"), "{commands}");
@@ -45,12 +51,29 @@ async fn restic_reads_what_lies_there() {
     let key = server.dir.path().join("key");
     fs::write(&key, RECOVERY).unwrap();
     // The printed way in, with the key of this server and a host nobody has to say yes to.
-    let printed = commands.lines().next().and_then(|l| l.split("sftp.command='").nth(1)?.split('\'').next()).unwrap();
-    let own = format!("-i {} -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=no", server.dir.path().join("user").display());
+    let printed = commands
+        .lines()
+        .next()
+        .and_then(|l| l.split("sftp.command='").nth(1)?.split('\'').next())
+        .unwrap();
+    let own = format!(
+        "-i {} -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=no",
+        server.dir.path().join("user").display()
+    );
     let ssh = printed.replace("-i SSH_KEY_FILE", &own);
     let location = commands.split_whitespace().find(|w| w.starts_with("sftp://")).unwrap();
     let mut run = std::process::Command::new("restic");
-    run.args(["-r", location, "-o", &format!("sftp.command={ssh}"), "--no-cache", "check", "--read-data", "--password-file"]).arg(&key);
+    run.args([
+        "-r",
+        location,
+        "-o",
+        &format!("sftp.command={ssh}"),
+        "--no-cache",
+        "check",
+        "--read-data",
+        "--password-file",
+    ])
+    .arg(&key);
     let Ok(check) = tokio::task::spawn_blocking(move || run.output()).await.unwrap() else {
         return mainstay_testkit::missing("the look by restic: it is not installed");
     };
@@ -84,13 +107,15 @@ async fn a_lost_connection_is_made_again_and_a_dead_server_given_up() {
     let storages = OpenStorages::new().with_patience(Duration::from_secs(20));
     let reference = server.reference(PAGES);
     let storage = storages.open(&reference, true).await.unwrap();
-    let stored = storage.put(&label(), list([file("a", noise(4, 900_000))]), &quiet()).await.unwrap();
+    let stored =
+        storage.put(&label(), list([file("a", noise(4, 900_000))]), &quiet()).await.unwrap();
     server.stop();
     assert!(server.listen());
     storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
     server.stop();
     let start = Instant::now();
-    let error = storage.put(&label(), list([file("b", noise(5, 1000))]), &quiet()).await.unwrap_err();
+    let error =
+        storage.put(&label(), list([file("b", noise(5, 1000))]), &quiet()).await.unwrap_err();
     assert!(error.is_transient(), "{error:?}");
     assert!(error.message.contains("storage far"), "{error:?}");
     assert!(start.elapsed() < Duration::from_secs(120), "{:?}", start.elapsed());
@@ -104,16 +129,23 @@ async fn damage_is_found_and_named() {
     let Some(server) = SftpServer::start() else { return };
     let reference = server.reference(PAGES);
     let storage = OpenStorages::new().open(&reference, true).await.unwrap();
-    let stored = storage.put(&label(), list([file("a", noise(6, 500_000))]), &quiet()).await.unwrap();
+    let stored =
+        storage.put(&label(), list([file("a", noise(6, 500_000))]), &quiet()).await.unwrap();
     let data = repository(&server, &reference).join("data");
-    let packs = fs::read_dir(data).unwrap().flatten().flat_map(|d| fs::read_dir(d.path()).unwrap().flatten());
+    let packs = fs::read_dir(data)
+        .unwrap()
+        .flatten()
+        .flat_map(|d| fs::read_dir(d.path()).unwrap().flatten());
     let pack = packs.map(|e| e.path()).max_by_key(|p| p.metadata().unwrap().len()).unwrap();
     let whole = fs::read(&pack).unwrap();
     let mut changed = whole.clone();
     changed[1000] ^= 1;
     for bytes in [&changed[..], &whole[..whole.len() / 2]] {
         fs::write(&pack, bytes).unwrap();
-        let error = storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
+        let error = storage
+            .get(&stored.snapshot, Arc::new(Collect::default()), &quiet())
+            .await
+            .unwrap_err();
         assert_eq!(error.kind, Kind::Integrity, "{error:?}");
     }
 }
@@ -126,14 +158,27 @@ async fn the_doctor_tries_all_a_backup_needs_and_leaves_nothing() {
     let failed: Vec<_> = report.rows.iter().filter(|r| r.failed()).collect();
     // The machine's disk may well be full.
     assert!(failed.iter().all(|r| r.name == "space"), "{report:#?}");
-    for name in ["reach", "directory", "write", "read", "ranged_read", "list_after_write", "conditional_put", "delete", "sync"] {
+    for name in [
+        "reach",
+        "directory",
+        "write",
+        "read",
+        "ranged_read",
+        "list_after_write",
+        "conditional_put",
+        "delete",
+        "sync",
+    ] {
         assert!(report.rows.iter().any(|r| r.name == name && r.ok), "{name}: {report:#?}");
     }
     assert!(report.free_bytes.is_some());
     assert_eq!(fs::read_dir(server.path()).unwrap().count(), 0);
     server.stop();
     let report = storages.check(&server.spec()).await.unwrap();
-    assert_eq!(report.rows.iter().filter(|r| r.failed()).map(|r| r.name.as_str()).collect::<Vec<_>>(), ["reach"]);
+    assert_eq!(
+        report.rows.iter().filter(|r| r.failed()).map(|r| r.name.as_str()).collect::<Vec<_>>(),
+        ["reach"]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,8 +192,13 @@ async fn a_throttled_backup_lets_small_requests_pass() {
     storages.limit(&reference.storage);
     let before = storage.moved();
     let backups = storage.clone();
-    let backup = tokio::spawn(async move { backups.put(&label(), list([file("big", noise(2, 24 << 20))]), &quiet()).await });
-    mainstay_testkit::eventually("the backup sends packs", async || storage.moved() > before + 200_000).await;
+    let backup = tokio::spawn(async move {
+        backups.put(&label(), list([file("big", noise(2, 24 << 20))]), &quiet()).await
+    });
+    mainstay_testkit::eventually("the backup sends packs", async || {
+        storage.moved() > before + 200_000
+    })
+    .await;
     // One transfer has up to 2 MiB on its way, which take 20 s at this rate.
     let read = tokio::time::timeout(Duration::from_secs(15), storage.facts(&small.snapshot)).await;
     assert!(!backup.is_finished());

@@ -1,5 +1,6 @@
-//! Reflink snapshots on real file systems: a clone keeps the file's content of that moment and takes no space, a restore clones it back,
-//! and a failure leaves nothing that looks like a snapshot.
+//! Reflink snapshots on real file systems: a clone keeps the file's content of that moment and
+//! takes no space, a restore clones it back, and a failure leaves nothing that looks like a
+//! snapshot.
 
 use crate::common::*;
 use mainstay_drivers::{Result, engine::Chunking, progress::Progress, storage::*};
@@ -23,8 +24,8 @@ fn at(path: &Path) -> RepositoryRef {
     r
 }
 
-/// Plain files of a directory, each changed as soon as it was passed to the keeper: whoever reads it after
-/// that must not see the change.
+/// Plain files of a directory, each changed as soon as it was passed to the keeper: whoever reads
+/// it after that must not see the change.
 struct Live {
     dir: PathBuf,
     names: VecDeque<&'static str>,
@@ -54,7 +55,12 @@ impl Source for Live {
             path: name.into(),
             mode: 0o600,
             mtime: MTIME,
-            kind: EntryKind::File { size: Some(size), may_vanish: false, open, keep: Keep::Nothing },
+            kind: EntryKind::File {
+                size: Some(size),
+                may_vanish: false,
+                open,
+                keep: Keep::Nothing,
+            },
         }))
     }
     fn finish(&mut self) -> Result<Facts> {
@@ -79,7 +85,11 @@ impl Sink for Back {
         Ok(())
     }
     fn file(&self, entry: &SnapshotEntry) -> io::Result<Box<dyn FileSink>> {
-        let open = File::options().read(true).write(true).create_new(true).open(self.0.join(&entry.path))?;
+        let open = File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .open(self.0.join(&entry.path))?;
         Ok(Box::new(BackFile(open)))
     }
 }
@@ -101,8 +111,14 @@ impl FileSink for BackFile {
 
 /// What lies in the place beside the snapshots that have a name.
 fn remnants(place: &Path) -> Vec<PathBuf> {
-    let down = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect::<Vec<_>>();
-    down(place).iter().flat_map(|project| down(project)).flat_map(|cluster| down(&cluster.join("tmp"))).collect()
+    let down = |dir: &Path| {
+        fs::read_dir(dir).into_iter().flatten().flatten().map(|e| e.path()).collect::<Vec<_>>()
+    };
+    down(place)
+        .iter()
+        .flat_map(|project| down(project))
+        .flat_map(|cluster| down(&cluster.join("tmp")))
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,11 +138,19 @@ async fn what_is_kept_is_the_moment_and_costs_no_space() {
         let storages = OpenStorages::new().with_nodes(live.clone());
         let storage = storages.open(&at(&place), true).await.unwrap();
         assert!(storage.keeps_files());
-        let stored = storage.put(&label(), Live::new(&live, &["large", "small"]), &quiet()).await.unwrap();
+        let stored =
+            storage.put(&label(), Live::new(&live, &["large", "small"]), &quiet()).await.unwrap();
         assert_eq!(stored.data_bytes, (large.len() + small.len()) as u64);
         assert!(stored.added_bytes < 10_000, "{kind}: {}", stored.added_bytes);
-        assert!(stored.checks.iter().any(|c| c.detail.contains("2 files stored as shared")), "{:?}", stored.checks);
-        assert!(fs::read(live.join("large")).unwrap().starts_with(b"changed since"), "the live file went on");
+        assert!(
+            stored.checks.iter().any(|c| c.detail.contains("2 files stored as shared")),
+            "{:?}",
+            stored.checks
+        );
+        assert!(
+            fs::read(live.join("large")).unwrap().starts_with(b"changed since"),
+            "the live file went on"
+        );
 
         storage.get(&stored.snapshot, Arc::new(Back(back.clone())), &quiet()).await.unwrap();
         assert!(fs::read(back.join("large")).unwrap() == large, "{kind}: not the moment");
@@ -138,7 +162,10 @@ async fn what_is_kept_is_the_moment_and_costs_no_space() {
         storage.delete(std::slice::from_ref(&stored.snapshot)).await.unwrap();
         assert!(storage.list().await.unwrap().is_empty());
         assert!(remnants(&place).is_empty());
-        assert!(fs::read(back.join("large")).unwrap() == large, "what was restored does not hang on it");
+        assert!(
+            fs::read(back.join("large")).unwrap() == large,
+            "what was restored does not hang on it"
+        );
     }
 }
 
@@ -156,7 +183,9 @@ async fn damage_is_found_and_never_restored() {
         let storage = OpenStorages::new().open(&reference, true).await.unwrap();
         let stored = storage.put(&label(), Live::new(&live, &["a", "b"]), &quiet()).await.unwrap();
         let good = storage.put(&label(), Live::new(&live, &["a", "b"]), &quiet()).await.unwrap();
-        let here = PathBuf::from(storage.manual_commands(&stored.snapshot, "", "out")[1].split(' ').nth(3).unwrap());
+        let here = PathBuf::from(
+            storage.manual_commands(&stored.snapshot, "", "out")[1].split(' ').nth(3).unwrap(),
+        );
         let damaged = here.join("b");
         let mut file = File::options().write(true).open(&damaged).unwrap();
         file.write_all(b"rot").unwrap();
@@ -165,22 +194,36 @@ async fn damage_is_found_and_never_restored() {
         let error = storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
         assert!(error.kind == Kind::Integrity, "{error:?}");
         assert!(error.message.contains("/b is damaged"), "{error:?}");
-        let error = storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
+        let error = storage
+            .get(&stored.snapshot, Arc::new(Collect::default()), &quiet())
+            .await
+            .unwrap_err();
         assert_eq!(error.kind, Kind::Integrity, "{error:?}");
         // A new snapshot takes nothing from an earlier one, so a restart has nothing to forget.
         let restarted = OpenStorages::new().open(&reference, true).await.unwrap();
         for kind in ["manual", LOG] {
             let expected = fs::read(live.join("b")).unwrap();
-            let newer = restarted.put(&SnapshotLabel { kind: kind.into(), ..label() }, Live::new(&live, &["b"]), &quiet()).await.unwrap();
+            let newer = restarted
+                .put(
+                    &SnapshotLabel { kind: kind.into(), ..label() },
+                    Live::new(&live, &["b"]),
+                    &quiet(),
+                )
+                .await
+                .unwrap();
             let sink = Collect::default();
             restarted.get(&newer.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap();
             assert!(sink.0.lock().unwrap().files["b"] == expected);
         }
         File::options().write(true).open(&damaged).unwrap().set_len(5).unwrap();
-        assert_eq!(storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err().kind, Kind::Integrity);
+        assert_eq!(
+            storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err().kind,
+            Kind::Integrity
+        );
         // Its own record, in another snapshot.
         let record = here.parent().unwrap().join("mainstay.files");
-        fs::write(&record, fs::read_to_string(&record).unwrap().replace("\"a\"", "\"../../a\"")).unwrap();
+        fs::write(&record, fs::read_to_string(&record).unwrap().replace("\"a\"", "\"../../a\""))
+            .unwrap();
         assert_eq!(storage.entries(&stored.snapshot).await.unwrap_err().kind, Kind::Integrity);
         storage.verify(&good.snapshot, Depth::Data, &quiet()).await.unwrap();
     }
@@ -194,12 +237,19 @@ async fn nothing_is_left_of_what_could_not_be_kept() {
         let elsewhere = tempfile::tempdir().unwrap();
         fs::write(elsewhere.path().join("a"), noise(1, 1000)).unwrap();
         let storage = OpenStorages::new().open(&at(&place), true).await.unwrap();
-        let error = storage.put(&label(), Live::new(elsewhere.path(), &["a"]), &quiet()).await.unwrap_err();
+        let error =
+            storage.put(&label(), Live::new(elsewhere.path(), &["a"]), &quiet()).await.unwrap_err();
         assert!(error.code == "not_shared", "{kind}: {error:?}");
         assert!(error.message.contains("another file system"), "{kind}: {error:?}");
 
-        let older = storage.put(&label(), list([file("a", noise(3, 1000))]), &quiet()).await.unwrap();
-        let endless = file_with("z", None, false, Box::new(|| Ok(Box::new(Noise { state: 5, left: 1 << 40 }))));
+        let older =
+            storage.put(&label(), list([file("a", noise(3, 1000))]), &quiet()).await.unwrap();
+        let endless = file_with(
+            "z",
+            None,
+            false,
+            Box::new(|| Ok(Box::new(Noise { state: 5, left: 1 << 40 }))),
+        );
         let error = storage.put(&label(), list([endless]), &quiet()).await.unwrap_err();
         assert_eq!(error.kind, Kind::NoSpace, "{kind}: {error:?}");
         assert_eq!(storage.list().await.unwrap().len(), 1);
@@ -226,7 +276,10 @@ async fn what_a_killed_process_left_is_swept_and_what_is_filled_is_not() {
     let step = Step::Wait(Box::new(move || {
         swept.block_on(async { other.open(&again, false).await.unwrap().prune().await.unwrap() });
     }));
-    let stored = storage.put(&label(), list([file("a", noise(4, 1000)), step, file("b", noise(5, 1000))]), &quiet()).await.unwrap();
+    let stored = storage
+        .put(&label(), list([file("a", noise(4, 1000)), step, file("b", noise(5, 1000))]), &quiet())
+        .await
+        .unwrap();
     storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
     assert_eq!(remnants(&place), Vec::<PathBuf>::new());
     assert_eq!(storage.list().await.unwrap().len(), 2);
@@ -258,7 +311,12 @@ async fn the_doctor_tries_it_between_the_databases_and_the_place() {
         let report = OpenStorages::new().with_nodes(here.path().into()).check(&spec).await.unwrap();
         assert!(row(&report, "reflink").failed(), "{report:#?}");
         assert!(row(&report, "reflink").detail.contains("another file system"), "{report:#?}");
-        let left: Vec<_> = fs::read_dir(&nodes).unwrap().chain(fs::read_dir(here.path()).unwrap()).flatten().map(|e| e.path()).collect();
+        let left: Vec<_> = fs::read_dir(&nodes)
+            .unwrap()
+            .chain(fs::read_dir(here.path()).unwrap())
+            .flatten()
+            .map(|e| e.path())
+            .collect();
         assert_eq!(left, Vec::<PathBuf>::new());
     }
 }

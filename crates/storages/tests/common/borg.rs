@@ -18,7 +18,9 @@ pub fn command(program: &str) -> Command {
 }
 
 pub fn is_installed(program: &str) -> bool {
-    let there = ["/usr/local/bin", "/usr/bin", "/bin", "/usr/sbin"].iter().any(|dir| Path::new(dir).join(program).exists());
+    let there = ["/usr/local/bin", "/usr/bin", "/bin", "/usr/sbin"]
+        .iter()
+        .any(|dir| Path::new(dir).join(program).exists());
     if !there {
         mainstay_testkit::missing(&format!("Borg: {program} is not installed"));
     }
@@ -26,7 +28,11 @@ pub fn is_installed(program: &str) -> bool {
 }
 
 pub fn text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
 }
 
 /// What an agent has: a runtime, and a directory for Borg.
@@ -57,14 +63,19 @@ pub fn reference_to(place: BorgPlace, secret: Option<Secret>, chunking: Chunking
     }
 }
 
-/// A recovery key is a small repository of its own: five more runs of Borg, for tests that are about it.
+/// A recovery key is a small repository of its own: five more runs of Borg, for tests that are
+/// about it.
 pub fn with_recovery(reference: RepositoryRef) -> RepositoryRef {
     let keys = RepositoryKeys { recovery: vec![Secret::new(RECOVERY)], ..reference.keys };
     RepositoryRef { keys, ..reference }
 }
 
 pub fn in_directory(path: &Path, chunking: Chunking) -> RepositoryRef {
-    reference_to(BorgPlace { repository: path.to_str().unwrap().into(), host_key: None }, None, chunking)
+    reference_to(
+        BorgPlace { repository: path.to_str().unwrap().into(), host_key: None },
+        None,
+        chunking,
+    )
 }
 
 pub fn directory_of(reference: &RepositoryRef) -> PathBuf {
@@ -75,7 +86,10 @@ pub fn directory_of(reference: &RepositoryRef) -> PathBuf {
 /// Borg as a person runs it, with caches of its own.
 pub fn stock(dir: &Path, args: &[&str]) -> Output {
     let mut borg = command("borg");
-    borg.args(args).env("BORG_BASE_DIR", dir.join("person")).env("BORG_PASSPHRASE", OWN).env("BORG_RELOCATED_REPO_ACCESS_IS_OK", "yes");
+    borg.args(args)
+        .env("BORG_BASE_DIR", dir.join("person"))
+        .env("BORG_PASSPHRASE", OWN)
+        .env("BORG_RELOCATED_REPO_ACCESS_IS_OK", "yes");
     borg.env("BORG_SELFTEST", "disabled");
     borg.output().unwrap()
 }
@@ -96,12 +110,21 @@ impl Sshd {
             return None;
         }
         let flag = if append_only { " --append-only" } else { "" };
-        SshServer::start(&[("user", &format!("BORG_SELFTEST=disabled borg serve --restrict-to-path DIR/repositories{flag}"))]).map(Sshd)
+        SshServer::start(&[(
+            "user",
+            &format!("BORG_SELFTEST=disabled borg serve --restrict-to-path DIR/repositories{flag}"),
+        )])
+        .map(Sshd)
     }
 
     pub fn place(&self, host_key: &str) -> BorgPlace {
         BorgPlace {
-            repository: format!("ssh://{}@{}{}", SshServer::user(), self.address, self.file("repositories")),
+            repository: format!(
+                "ssh://{}@{}{}",
+                SshServer::user(),
+                self.address,
+                self.file("repositories")
+            ),
             host_key: Some(self.public_key(host_key)),
         }
     }

@@ -8,7 +8,9 @@ pub mod s3;
 pub mod sftp;
 
 use mainstay_drivers::{Result, engine::Chunking, progress::Progress, storage::*};
-use mainstay_model::{BackupId, ClusterId, Error, ProjectId, Secret, StorageId, Time, backup::Facts};
+use mainstay_model::{
+    BackupId, ClusterId, Error, ProjectId, Secret, StorageId, Time, backup::Facts,
+};
 use mainstay_storages::OpenStorages;
 use std::{
     collections::BTreeMap,
@@ -68,11 +70,20 @@ pub fn kept(path: &str, size: u64, keep: Keep, fresh: Vec<u8>) -> Step {
 }
 
 pub fn on(base: &str, steps: impl IntoIterator<Item = Step>) -> Box<dyn Source> {
-    Box::new(List { entries: steps.into_iter().collect(), base: Some(base.into()), ..List::default() })
+    Box::new(List {
+        entries: steps.into_iter().collect(),
+        base: Some(base.into()),
+        ..List::default()
+    })
 }
 
 pub fn facts() -> Facts {
-    Facts { engine: "test".into(), engine_version: "1".into(), exact: [("rows.t".into(), 42)].into(), ..Facts::default() }
+    Facts {
+        engine: "test".into(),
+        engine_version: "1".into(),
+        exact: [("rows.t".into(), 42)].into(),
+        ..Facts::default()
+    }
 }
 
 pub const MTIME: Time = Time(1_700_000_000_123_456);
@@ -82,7 +93,12 @@ pub fn dir(path: &str) -> Step {
 }
 
 pub fn link(path: &str, target: &str) -> Step {
-    Step::Entry(Entry { path: path.into(), mode: 0o777, mtime: MTIME, kind: EntryKind::Symlink { target: target.into() } })
+    Step::Entry(Entry {
+        path: path.into(),
+        mode: 0o777,
+        mtime: MTIME,
+        kind: EntryKind::Symlink { target: target.into() },
+    })
 }
 
 pub fn file_with(path: &str, size: Option<u64>, may_vanish: bool, open: Opener) -> Step {
@@ -95,7 +111,12 @@ pub fn file_with(path: &str, size: Option<u64>, may_vanish: bool, open: Opener) 
 }
 
 pub fn file(path: &str, bytes: Vec<u8>) -> Step {
-    file_with(path, Some(bytes.len() as u64), false, Box::new(move || Ok(Box::new(io::Cursor::new(bytes)))))
+    file_with(
+        path,
+        Some(bytes.len() as u64),
+        false,
+        Box::new(move || Ok(Box::new(io::Cursor::new(bytes)))),
+    )
 }
 
 pub fn stream(path: &str, bytes: Vec<u8>) -> Step {
@@ -108,7 +129,8 @@ pub fn list(steps: impl IntoIterator<Item = Step>) -> Box<dyn Source> {
 
 /// Bytes no compressor and no deduplication can do anything with.
 pub fn noise(seed: u64, len: usize) -> Vec<u8> {
-    let mut reader = Noise { state: seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1, left: len as u64 };
+    let mut reader =
+        Noise { state: seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1, left: len as u64 };
     let mut out = Vec::with_capacity(len);
     reader.read_to_end(&mut out).unwrap();
     out
@@ -339,7 +361,9 @@ impl Place1 {
 }
 
 pub fn repository_path(r: &RepositoryRef) -> PathBuf {
-    let Place::Local { path } = &r.storage.place else { panic!("{:?} is no directory", r.storage.place) };
+    let Place::Local { path } = &r.storage.place else {
+        panic!("{:?} is no directory", r.storage.place)
+    };
     path.join(r.project.as_str()).join(r.cluster.as_str())
 }
 
@@ -354,7 +378,8 @@ impl Mounted {
     /// `None`, with a line that says so, where that is not allowed.
     pub fn new(path: &Path, options: &str) -> Option<Self> {
         std::fs::create_dir(path).unwrap();
-        let mounted = run("mount", &["-t", "tmpfs", "-o", options, "tmpfs", path.to_str()?]).then(|| Mounted(path.into()));
+        let mounted = run("mount", &["-t", "tmpfs", "-o", options, "tmpfs", path.to_str()?])
+            .then(|| Mounted(path.into()));
         if mounted.is_none() {
             mainstay_testkit::skipped("a full disk: no right to mount a tmpfs");
         }

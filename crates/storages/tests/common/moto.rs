@@ -1,5 +1,6 @@
-//! Repositories in buckets of moto's S3 server. It is a different implementation from the one in `s3.rs`, and supports versioning and
-//! object lock. It checks no signatures, so those are tested elsewhere.
+//! Repositories in buckets of moto's S3 server. It is a different implementation from the one in
+//! `s3.rs`, and supports versioning and object lock. It checks no signatures, so those are tested
+//! elsewhere.
 
 use super::{OWN, RECOVERY};
 use mainstay_drivers::{engine::Chunking, storage::*};
@@ -24,10 +25,14 @@ impl Moto {
     pub fn versions(&self, bucket: &str) -> Vec<(String, String)> {
         let said = self.ask("GET", &format!("{bucket}?versions"));
         let inside = |text: &str, tag: &str| {
-            let rest = text.split_once(&format!("<{tag}>")).unwrap_or_else(|| panic!("{tag}: {text}")).1;
+            let rest =
+                text.split_once(&format!("<{tag}>")).unwrap_or_else(|| panic!("{tag}: {text}")).1;
             rest.split_once(&format!("</{tag}>")).unwrap().0.to_owned()
         };
-        said.split("<Version>").skip(1).map(|v| (inside(v, "Key"), inside(v, "VersionId"))).collect()
+        said.split("<Version>")
+            .skip(1)
+            .map(|v| (inside(v, "Key"), inside(v, "VersionId")))
+            .collect()
     }
 
     pub fn reference(&self, bucket: &str) -> RepositoryRef {

@@ -1,5 +1,5 @@
-//! A real S3 server inside the test process, with signature checks, conditional writes and multipart uploads. Scripted faults can be
-//! injected in front of it.
+//! A real S3 server inside the test process, with signature checks, conditional writes and
+//! multipart uploads. Scripted faults can be injected in front of it.
 
 use super::{OWN, RECOVERY};
 use axum::{
@@ -27,7 +27,8 @@ use tower::ServiceExt;
 
 pub const ACCESS: &str = "AKIATEST";
 pub const SECRET: &str = "a secret access key/of+the=test";
-/// Short, and nothing may lie deep below it: the server keeps an upload's bucket and key in one file name.
+/// Short, and nothing may lie deep below it: the server keeps an upload's bucket and key in one
+/// file name.
 pub const BUCKET: &str = "bak";
 
 pub struct S3Server {
@@ -93,7 +94,11 @@ impl S3Server {
         std::fs::create_dir(dir.path().join(BUCKET)).unwrap();
         let mut builder = S3ServiceBuilder::new(Disk(FileSystem::new(dir.path()).unwrap()));
         builder.set_auth(SimpleAuth::from_single(ACCESS, SECRET));
-        let inside = Inside { service: builder.build(), script: Mutex::new(Arc::new(|_| Fault::None)), seen: Mutex::default() };
+        let inside = Inside {
+            service: builder.build(),
+            script: Mutex::new(Arc::new(|_| Fault::None)),
+            seen: Mutex::default(),
+        };
         let inside = Arc::new(inside);
         let router = Router::new().fallback(serve).with_state(inside.clone());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -150,8 +155,10 @@ impl S3Server {
             p.starts_with(self.dir.path().join(BUCKET)) || name.contains("upload")
         };
         found.retain(interesting);
-        let mut names: Vec<String> =
-            found.iter().map(|p| p.strip_prefix(self.dir.path()).unwrap().to_string_lossy().into_owned()).collect();
+        let mut names: Vec<String> = found
+            .iter()
+            .map(|p| p.strip_prefix(self.dir.path()).unwrap().to_string_lossy().into_owned())
+            .collect();
         names.sort();
         names
     }
@@ -206,11 +213,19 @@ fn files(dir: &Path, into: &mut Vec<PathBuf>) {
 
 async fn serve(State(inside): State<Arc<Inside>>, request: Request) -> Response<Body> {
     let (parts, body) = request.into_parts();
-    let length = parts.headers.get("content-length").and_then(|v| v.to_str().ok()?.parse().ok()).unwrap_or(0);
+    let length = parts
+        .headers
+        .get("content-length")
+        .and_then(|v| v.to_str().ok()?.parse().ok())
+        .unwrap_or(0);
     let what = parts.uri.path_and_query().map_or("", |p| p.as_str());
     let what = what.strip_prefix(&format!("/{BUCKET}")).unwrap_or(what).to_owned();
-    let summed = parts.headers.keys().any(|name| name == "content-md5" || name.as_str().starts_with("x-amz-checksum-"));
-    let token = parts.headers.get("x-amz-security-token").map(|token| token.to_str().unwrap().to_owned());
+    let summed = parts
+        .headers
+        .keys()
+        .any(|name| name == "content-md5" || name.as_str().starts_with("x-amz-checksum-"));
+    let token =
+        parts.headers.get("x-amz-security-token").map(|token| token.to_str().unwrap().to_owned());
     let seen = Seen { method: parts.method.to_string(), what, bytes: length, summed, token };
     let script = inside.script.lock().unwrap().clone();
     inside.seen.lock().unwrap().push(seen.clone());
@@ -224,12 +239,23 @@ async fn serve(State(inside): State<Arc<Inside>>, request: Request) -> Response<
         }
         return broken(vec![], "100");
     }
-    // Taken in first: a client that is refused half way through its body sees a reset, not the answer.
+    // Taken in first: a client that is refused half way through its body sees a reset, not the
+    // answer.
     let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
-    let pass = || async { inside.service.clone().oneshot(Request::from_parts(parts, Body::from(body))).await.unwrap().map(Body::new) };
+    let pass = || async {
+        inside
+            .service
+            .clone()
+            .oneshot(Request::from_parts(parts, Body::from(body)))
+            .await
+            .unwrap()
+            .map(Body::new)
+    };
     match fault {
         Fault::None => pass().await,
-        Fault::Answer(status, text) => Response::builder().status(status).body(Body::from(text)).unwrap(),
+        Fault::Answer(status, text) => {
+            Response::builder().status(status).body(Body::from(text)).unwrap()
+        }
         Fault::Instead(status, text) => {
             pass().await;
             Response::builder().status(status).body(Body::from(text)).unwrap()
@@ -248,16 +274,20 @@ async fn serve(State(inside): State<Arc<Inside>>, request: Request) -> Response<
         }
         Fault::Drip(pause) => {
             let (parts, bytes) = whole(pass().await).await;
-            let pieces: Vec<Bytes> = bytes.chunks(bytes.len().div_ceil(16).max(1)).map(Bytes::copy_from_slice).collect();
-            let drops = futures::StreamExt::then(futures::stream::iter(pieces), move |piece| async move {
-                tokio::time::sleep(pause).await;
-                Ok::<_, std::io::Error>(piece)
-            });
+            let pieces: Vec<Bytes> =
+                bytes.chunks(bytes.len().div_ceil(16).max(1)).map(Bytes::copy_from_slice).collect();
+            let drops =
+                futures::StreamExt::then(futures::stream::iter(pieces), move |piece| async move {
+                    tokio::time::sleep(pause).await;
+                    Ok::<_, std::io::Error>(piece)
+                });
             Response::from_parts(parts, Body::from_stream(drops))
         }
         Fault::Dry => {
             let (parts, bytes) = whole(pass().await).await;
-            let first = futures::stream::once(std::future::ready(Ok::<_, std::io::Error>(bytes.slice(..bytes.len() / 2))));
+            let first = futures::stream::once(std::future::ready(Ok::<_, std::io::Error>(
+                bytes.slice(..bytes.len() / 2),
+            )));
             let then = futures::StreamExt::chain(first, futures::stream::pending());
             Response::from_parts(parts, Body::from_stream(then))
         }

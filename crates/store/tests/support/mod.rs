@@ -3,7 +3,8 @@
 #![allow(clippy::disallowed_methods)]
 
 use mainstay_model::{
-    AuditEntry, AuditId, AuditResult, BackupId, ClusterId, ClusterName, Name, NodeId, Project, ProjectId, RestoreId, StorageId, Time,
+    AuditEntry, AuditId, AuditResult, BackupId, ClusterId, ClusterName, Name, NodeId, Project,
+    ProjectId, RestoreId, StorageId, Time,
     backup::{Backup, BackupKind, BackupStatus, Copy, Proof},
     cluster::{Cluster, Mode, SocketAddress, Wanted},
     node::Node,
@@ -36,7 +37,17 @@ impl Server {
         chown(dir.path(), owner.map(|o| o.0), owner.map(|o| o.1)).unwrap();
         let data = dir.path().join("data");
         let made = as_user(BIN, "initdb", owner, dir.path())
-            .args(["-U", "store", "-A", "trust", "-E", "UTF8", "--locale=C.UTF-8", "--no-sync", "-D"])
+            .args([
+                "-U",
+                "store",
+                "-A",
+                "trust",
+                "-E",
+                "UTF8",
+                "--locale=C.UTF-8",
+                "--no-sync",
+                "-D",
+            ])
             .arg(&data)
             .status();
         assert!(made.unwrap().success(), "initdb");
@@ -45,7 +56,16 @@ impl Server {
         let child = as_user(BIN, "postgres", owner, dir.path())
             .arg("-D")
             .arg(&data)
-            .args(["-h", &host, "-p", &port.to_string(), "-c", "unix_socket_directories=", "-c", "max_connections=60"])
+            .args([
+                "-h",
+                &host,
+                "-p",
+                &port.to_string(),
+                "-c",
+                "unix_socket_directories=",
+                "-c",
+                "max_connections=60",
+            ])
             .spawn()
             .unwrap();
         let mut server = Server { child, port, host, _dir: dir };
@@ -57,7 +77,8 @@ impl Server {
         until("PostgreSQL is ready", || {
             assert_eq!(self.child.try_wait().unwrap(), None, "PostgreSQL ended");
             let mut ask = as_user(BIN, "pg_isready", None, self._dir.path());
-            saw(ask.args(["-q", "-h", &self.host, "-p", &self.port.to_string()]).status().unwrap()).success()
+            saw(ask.args(["-q", "-h", &self.host, "-p", &self.port.to_string()]).status().unwrap())
+                .success()
         });
     }
 
@@ -86,7 +107,12 @@ fn engine_user() -> Option<(u32, u32)> {
         return None;
     }
     let users = std::fs::read_to_string("/etc/passwd").unwrap();
-    let fields: Vec<&str> = users.lines().find(|l| l.starts_with("postgres:")).expect("user postgres").split(':').collect();
+    let fields: Vec<&str> = users
+        .lines()
+        .find(|l| l.starts_with("postgres:"))
+        .expect("user postgres")
+        .split(':')
+        .collect();
     Some((fields[2].parse().unwrap(), fields[3].parse().unwrap()))
 }
 

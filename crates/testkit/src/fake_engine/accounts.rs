@@ -13,13 +13,19 @@ impl AccountKeeper for FakeEngine {
     fn credentials_for(&self, cluster: &ClusterName, password: Secret) -> Credentials {
         match self.style {
             Style::Pausing => Credentials { user: "default".into(), password, database: None },
-            Style::Halting => Credentials { user: cluster.identifier(), password, database: Some(cluster.identifier()) },
+            Style::Halting => Credentials {
+                user: cluster.identifier(),
+                password,
+                database: Some(cluster.identifier()),
+            },
         }
     }
 
     async fn ensure(&self, node: &Node) -> Result<()> {
         self.faults.before("engine.accounts").await?;
-        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
+        let server = self
+            .server_on(&node.paths.data)
+            .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         self.change(&server.data, |db| {
             if db.upstream.is_none() || self.style == Style::Pausing {
                 db.accounts = accounts_of(node);
@@ -31,7 +37,9 @@ impl AccountKeeper for FakeEngine {
 
     async fn refuse_clients(&self, node: &Node) -> Result<()> {
         self.faults.before("engine.refuse_clients").await?;
-        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
+        let server = self
+            .server_on(&node.paths.data)
+            .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         self.runtime.remember(&server.id, REFUSES, Some("yes"));
         self.faults.after("engine.refuse_clients")
     }

@@ -24,7 +24,13 @@ impl FakeEngine {
 pub(super) fn parameters() -> Vec<Parameter> {
     let kind = ParameterKind::Text { form: None };
     let default = "http://127.0.0.1:7001".into();
-    vec![Parameter { name: URL.into(), kind, default, needs_restart: false, description: String::new() }]
+    vec![Parameter {
+        name: URL.into(),
+        kind,
+        default,
+        needs_restart: false,
+        description: String::new(),
+    }]
 }
 
 #[async_trait]

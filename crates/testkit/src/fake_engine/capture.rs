@@ -64,15 +64,26 @@ impl Source for Captured {
             Some(bytes) if path == LOG && self.same_rows.is_some() => {
                 let everywhere = self.same_rows == Some(true);
                 let read = if everywhere { vec![] } else { bytes.clone() };
-                let open = Box::new(move || Ok(Box::new(io::Cursor::new(read)) as Box<dyn io::Read + Send>));
-                EntryKind::File { size: Some(bytes.len() as u64), may_vanish: false, open, keep: Keep::Whole }
+                let open = Box::new(move || {
+                    Ok(Box::new(io::Cursor::new(read)) as Box<dyn io::Read + Send>)
+                });
+                EntryKind::File {
+                    size: Some(bytes.len() as u64),
+                    may_vanish: false,
+                    open,
+                    keep: Keep::Whole,
+                }
             }
             Some(bytes) => EntryKind::File {
                 size: Some(bytes.len() as u64),
                 may_vanish: false,
                 open: Box::new(move || {
                     let bytes = io::Cursor::new(bytes);
-                    Ok(if bad { Box::new(Failing(bytes)) as Box<dyn io::Read + Send> } else { Box::new(bytes) })
+                    Ok(if bad {
+                        Box::new(Failing(bytes)) as Box<dyn io::Read + Send>
+                    } else {
+                        Box::new(bytes)
+                    })
                 }),
                 keep: Keep::Nothing,
             },
@@ -132,7 +143,14 @@ impl FakeEngine {
         }
         let faults = self.faults.clone();
         let bytes = log.len() as u64;
-        Ok(Captured { faults, entries: entries.into_iter(), same_rows: None, facts, at: crate::now(), bytes })
+        Ok(Captured {
+            faults,
+            entries: entries.into_iter(),
+            same_rows: None,
+            facts,
+            at: crate::now(),
+            bytes,
+        })
     }
 }
 
@@ -157,11 +175,18 @@ impl Incremental for FakeEngine {
         progress.say("reading");
         let mut taken = self.take(node)?;
         let before = &known.base.facts;
-        let same = before.start == taken.facts.start && before.exact == taken.facts.exact && before.history == taken.facts.history;
-        let held = known.base.files.get(Path::new(LOG)).is_some_and(|held| held.size == taken.bytes);
+        let same = before.start == taken.facts.start
+            && before.exact == taken.facts.exact
+            && before.history == taken.facts.history;
+        let held =
+            known.base.files.get(Path::new(LOG)).is_some_and(|held| held.size == taken.bytes);
         if same && held && known.base.lists.len() == self.lists().len() {
             taken.same_rows = Some(known.everywhere);
-            taken.facts.captured = taken.facts.captured.map(|how| How { base: Some(known.backup.clone()), kept_bytes: taken.bytes, ..how });
+            taken.facts.captured = taken.facts.captured.map(|how| How {
+                base: Some(known.backup.clone()),
+                kept_bytes: taken.bytes,
+                ..how
+            });
         }
         Ok(Box::new(taken))
     }
@@ -177,18 +202,27 @@ impl Backups for FakeEngine {
 
     async fn prepare(&self, node: &Node, _: &Facts) -> Result<Vec<Check>> {
         self.faults.before("engine.prepare").await?;
-        assert_eq!(node.exposure, Exposure::Isolated, "a restore is prepared for an isolated start only");
+        assert_eq!(
+            node.exposure,
+            Exposure::Isolated,
+            "a restore is prepared for an isolated start only"
+        );
         let mark = std::fs::read_to_string(node.paths.data.join(MARK))?;
         let rows = log_length(&node.paths.data);
         std::fs::write(node.paths.data.join(RECOVERY), "")?;
         self.faults.after("engine.prepare")?;
-        Ok(vec![Check::new("file_list", mark == rows.to_string(), format!("{rows} of {mark} rows"))])
+        Ok(vec![Check::new(
+            "file_list",
+            mark == rows.to_string(),
+            format!("{rows} of {mark} rows"),
+        )])
     }
 
     async fn check(&self, node: &Node, facts: &Facts) -> Result<Vec<Check>> {
         self.faults.before("engine.check").await?;
-        let server =
-            self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "the isolated server does not answer"))?;
+        let server = self.server_on(&node.paths.data).ok_or_else(|| {
+            Error::unavailable("connect".into(), "the isolated server does not answer")
+        })?;
         let rows = log_length(&server.data) as u64;
         self.change(&server.data, |db| {
             db.upstream = None;
@@ -224,7 +258,8 @@ impl Backups for FakeEngine {
     }
 
     fn restored_path(&self, captured: &Path) -> Option<PathBuf> {
-        let inside = captured.strip_prefix("data").or_else(|_| captured.strip_prefix("late")).ok()?;
+        let inside =
+            captured.strip_prefix("data").or_else(|_| captured.strip_prefix("late")).ok()?;
         (inside != Path::new("")).then(|| inside.to_owned())
     }
 

@@ -1,7 +1,8 @@
-//! The console of the fake engine. Statements end with a semicolon and work on the rows of its database.
+//! The console of the fake engine. Statements end with a semicolon and work on the rows of its
+//! database.
 //!
-//! The statements are `rows`, `many N`, `write ROW`, `fail`, `sleep` (until it is interrupted), `begin`, `commit` and `quit`. Rows of an
-//! uncommitted transaction are never written.
+//! The statements are `rows`, `many N`, `write ROW`, `fail`, `sleep` (until it is interrupted),
+//! `begin`, `commit` and `quit`. Rows of an uncommitted transaction are never written.
 
 use super::FakeEngine;
 use async_trait::async_trait;
@@ -12,7 +13,10 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     Error, ErrorCode,
-    console::{ConsoleColumn, ConsoleDone, ConsoleError, ConsoleOpened, ConsolePlace, ConsolePrompt, ConsoleSaid, Language},
+    console::{
+        ConsoleColumn, ConsoleDone, ConsoleError, ConsoleOpened, ConsolePlace, ConsolePrompt,
+        ConsoleSaid, Language,
+    },
 };
 use std::{
     sync::Arc,
@@ -30,7 +34,13 @@ impl Console for FakeEngine {
         self.faults.before("engine.console").await?;
         self.serving(&node.plan.id)?;
         let begun = None;
-        Ok(Box::new(Talk { engine: self.clone(), node: node.clone(), text: String::new(), begun, interrupts: Arc::default() }))
+        Ok(Box::new(Talk {
+            engine: self.clone(),
+            node: node.clone(),
+            text: String::new(),
+            begun,
+            interrupts: Arc::default(),
+        }))
     }
 }
 
@@ -56,7 +66,12 @@ impl Interrupter for Interrupts {
 
 fn failed(message: &str, statement: &str) -> ConsoleSaid {
     let place = Some(ConsolePlace { line: 1, column: 1, text: statement.into() });
-    ConsoleSaid::Error(ConsoleError { message: message.into(), code: Some("42601".into()), place, ..ConsoleError::default() })
+    ConsoleSaid::Error(ConsoleError {
+        message: message.into(),
+        code: Some("42601".into()),
+        place,
+        ..ConsoleError::default()
+    })
 }
 
 impl Talk {
@@ -65,11 +80,15 @@ impl Talk {
     }
 
     async fn rows(&self, rows: Vec<String>, to: &mut dyn Listener) -> Result<ConsoleSaid> {
-        let columns = vec![ConsoleColumn { name: "row".into(), r#type: Some("text".into()), numeric: false }];
+        let columns =
+            vec![ConsoleColumn { name: "row".into(), r#type: Some("text".into()), numeric: false }];
         to.say(ConsoleSaid::Columns { columns }).await?;
         let count = rows.len() as u64;
         for part in rows.chunks(100) {
-            to.say(ConsoleSaid::Rows { rows: part.iter().map(|r| vec![Some(r.clone())]).collect() }).await?;
+            to.say(ConsoleSaid::Rows {
+                rows: part.iter().map(|r| vec![Some(r.clone())]).collect(),
+            })
+            .await?;
         }
         Ok(self.done(format!("ROWS {count}"), Some(count)))
     }
@@ -99,7 +118,8 @@ impl Talk {
 impl Conversation for Talk {
     fn opened(&self) -> ConsoleOpened {
         let user = &self.node.plan.accounts.user;
-        let writable = crate::fake_engine::read_db(&self.node.paths.data).is_ok_and(|db| db.upstream.is_none());
+        let writable = crate::fake_engine::read_db(&self.node.paths.data)
+            .is_ok_and(|db| db.upstream.is_none());
         ConsoleOpened {
             node: self.node.plan.name.clone(),
             engine: self.node.plan.engine.clone(),
@@ -121,7 +141,8 @@ impl Conversation for Talk {
         self.text.push_str(line);
         self.text.push('\n');
         let Some((whole, rest)) = self.text.rsplit_once(';') else { return Ok(vec![]) };
-        let all = whole.split(';').map(|s| s.trim().to_string()).filter(|s| !s.is_empty()).collect();
+        let all =
+            whole.split(';').map(|s| s.trim().to_string()).filter(|s| !s.is_empty()).collect();
         self.text = rest.trim().into();
         Ok(all)
     }
@@ -135,7 +156,10 @@ impl Conversation for Talk {
         let (word, rest) = statement.split_once(' ').unwrap_or((statement, ""));
         let end = match word {
             "rows" => self.rows(self.engine.read(&self.node.plan.id)?, to).await?,
-            "many" => self.rows((0..rest.parse().unwrap_or(0)).map(|n| format!("{n}")).collect(), to).await?,
+            "many" => {
+                self.rows((0..rest.parse().unwrap_or(0)).map(|n| format!("{n}")).collect(), to)
+                    .await?
+            }
             "write" => self.write(rest, statement),
             "begin" => {
                 self.begun = Some(vec![]);

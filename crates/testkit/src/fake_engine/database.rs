@@ -37,7 +37,8 @@ pub struct Database {
 }
 
 pub fn read_db(data: &Path) -> Result<Database> {
-    let text = std::fs::read_to_string(data.join("db.json")).map_err(|e| Error::from(e).context("db.json"))?;
+    let text = std::fs::read_to_string(data.join("db.json"))
+        .map_err(|e| Error::from(e).context("db.json"))?;
     serde_json::from_str(&text).map_err(Error::internal)
 }
 
@@ -48,12 +49,20 @@ pub(crate) fn write_db(data: &Path, db: &Database) -> Result<()> {
 }
 
 pub fn read_log(data: &Path) -> Vec<String> {
-    std::fs::read_to_string(data.join("log")).unwrap_or_default().lines().map(String::from).collect()
+    std::fs::read_to_string(data.join("log"))
+        .unwrap_or_default()
+        .lines()
+        .map(String::from)
+        .collect()
 }
 
 /// How many rows it has.
 pub(crate) fn log_length(data: &Path) -> usize {
-    std::fs::read(data.join("log")).unwrap_or_default().into_iter().filter(|byte| *byte == b'\n').count()
+    std::fs::read(data.join("log"))
+        .unwrap_or_default()
+        .into_iter()
+        .filter(|byte| *byte == b'\n')
+        .count()
 }
 
 /// One row more. Long tests write many.
@@ -68,5 +77,9 @@ pub(crate) fn write_log(data: &Path, rows: &[String]) -> Result<()> {
 }
 
 pub(crate) fn position_of(db: &Database, rows: usize) -> Position {
-    Position::in_bytes(format!("{}/{}", db.history, db.timeline), format!("row {rows}"), rows as u64)
+    Position::in_bytes(
+        format!("{}/{}", db.history, db.timeline),
+        format!("row {rows}"),
+        rows as u64,
+    )
 }

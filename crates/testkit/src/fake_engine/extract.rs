@@ -37,19 +37,34 @@ impl Extract for FakeEngine {
         self.faults.before("engine.extract.check").await?;
         let wanted = part.rename.as_deref().unwrap_or(name(part));
         if !part.replace && read_log(&target.paths.data).iter().any(|row| row == wanted) {
-            return Err(Error::conflict(ErrorCode::TableExists, format!("there is a row {wanted} already")));
+            return Err(Error::conflict(
+                ErrorCode::TableExists,
+                format!("there is a row {wanted} already"),
+            ));
         }
         Ok(facts.exact.get("rows").copied())
     }
 
-    async fn copy(&self, source: &Node, target: &Node, part: &Part, _: &Progress) -> Result<Copied> {
+    async fn copy(
+        &self,
+        source: &Node,
+        target: &Node,
+        part: &Part,
+        _: &Progress,
+    ) -> Result<Copied> {
         self.faults.before("engine.extract.copy").await?;
-        self.server_on(&source.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
-        let found: Vec<String> = read_log(&source.paths.data).into_iter().filter(|row| row.starts_with(name(part))).collect();
+        self.server_on(&source.paths.data)
+            .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
+        let found: Vec<String> = read_log(&source.paths.data)
+            .into_iter()
+            .filter(|row| row.starts_with(name(part)))
+            .collect();
         if found.is_empty() {
             return Err(Error::not_found("row", name(part)));
         }
-        let renamed = |row: &String| part.rename.as_ref().map_or(row.clone(), |new| row.replacen(name(part), new, 1));
+        let renamed = |row: &String| {
+            part.rename.as_ref().map_or(row.clone(), |new| row.replacen(name(part), new, 1))
+        };
         let staged = Staged { rows: found.iter().map(renamed).collect(), is_published: false };
         self.change(&target.paths.data, |db| {
             db.staged.insert(part.stage.clone(), staged);
@@ -65,12 +80,28 @@ impl Extract for FakeEngine {
     }
 
     async fn contents(&self, source: &Node) -> Result<BackupContents> {
-        let item = |name: String| BackupItem { rows: Some(1), query: name.clone(), name, exportable: true };
-        Ok(BackupContents { partial: false, databases: vec![], items: read_log(&source.paths.data).into_iter().map(item).collect() })
+        let item = |name: String| BackupItem {
+            rows: Some(1),
+            query: name.clone(),
+            name,
+            exportable: true,
+        };
+        Ok(BackupContents {
+            partial: false,
+            databases: vec![],
+            items: read_log(&source.paths.data).into_iter().map(item).collect(),
+        })
     }
 
-    async fn export(&self, source: &Node, name: &str, _: ExportFormat, mut output: File) -> Result<()> {
-        let found: Vec<String> = read_log(&source.paths.data).into_iter().filter(|row| row.starts_with(name)).collect();
+    async fn export(
+        &self,
+        source: &Node,
+        name: &str,
+        _: ExportFormat,
+        mut output: File,
+    ) -> Result<()> {
+        let found: Vec<String> =
+            read_log(&source.paths.data).into_iter().filter(|row| row.starts_with(name)).collect();
         Ok(writeln!(output, "{}", found.join("\n"))?)
     }
 }
@@ -82,12 +113,16 @@ impl FakeEngine {
         let mut db = read_db(data)?;
         let mut rows = read_log(data);
         match (placing, db.staged.get_mut(&part.stage)) {
-            (Placing::Publish, None) => return Err(Error::conflict(ErrorCode::CopyGone, "the copy was deleted")),
+            (Placing::Publish, None) => {
+                return Err(Error::conflict(ErrorCode::CopyGone, "the copy was deleted"));
+            }
             (Placing::Publish, Some(staged)) if !staged.is_published => {
                 staged.is_published = true;
                 rows.extend(staged.rows.iter().cloned());
             }
-            (Placing::Withdraw, Some(staged)) if staged.is_published => rows.retain(|row| !staged.rows.contains(row)),
+            (Placing::Withdraw, Some(staged)) if staged.is_published => {
+                rows.retain(|row| !staged.rows.contains(row))
+            }
             _ => {}
         }
         if placing != Placing::Publish {

@@ -1,4 +1,5 @@
-//! Failures of one node. Those that are files in its data outlast a restart, and end when the data is replaced.
+//! Failures of one node. Those that are files in its data outlast a restart, and end when the data
+//! is replaced.
 
 use crate::fake_runtime::Process;
 use mainstay_drivers::engine::Node;

@@ -52,14 +52,18 @@ impl Failover for FakeEngine {
         let deadline = tokio::time::Instant::now() + timeout;
         loop {
             let here = self.position(node).await?;
-            let missing = here.behind(wanted).ok_or_else(|| Error::conflict(ErrorCode::OtherHistory, "the node has another history"))?;
+            let missing = here.behind(wanted).ok_or_else(|| {
+                Error::conflict(ErrorCode::OtherHistory, "the node has another history")
+            })?;
             if missing == 0 {
                 return self.faults.after("engine.wait_for");
             }
             if tokio::time::Instant::now() >= deadline {
-                return Err(
-                    Error::timed_out(format!("{} is still missing {missing} bytes", node.plan.name)).with_code(ErrorCode::ReplicaBehind)
-                );
+                return Err(Error::timed_out(format!(
+                    "{} is still missing {missing} bytes",
+                    node.plan.name
+                ))
+                .with_code(ErrorCode::ReplicaBehind));
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -68,7 +72,10 @@ impl Failover for FakeEngine {
     async fn promote(&self, node: &Node, replicas: &[Upstream]) -> Result<()> {
         self.faults.before("engine.promote").await?;
         if self.server_on(&node.paths.data).is_none() {
-            return Err(Error::unavailable("connect".into(), format!("{}: connection refused", node.plan.name)));
+            return Err(Error::unavailable(
+                "connect".into(),
+                format!("{}: connection refused", node.plan.name),
+            ));
         }
         self.change(&node.paths.data, |db| {
             if db.upstream.take().is_some() {

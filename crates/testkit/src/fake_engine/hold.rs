@@ -24,9 +24,14 @@ impl Consistency for FakeEngine {
 
     async fn hold(&self, node: &Node, _: Duration) -> Result<Box<dyn Held>> {
         self.faults.before("engine.hold").await?;
-        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
+        let server = self
+            .server_on(&node.paths.data)
+            .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         if server.paused {
-            return Err(Error::conflict("read_only".into(), format!("{} takes no writes", node.plan.name)));
+            return Err(Error::conflict(
+                "read_only".into(),
+                format!("{} takes no writes", node.plan.name),
+            ));
         }
         let held = Session { engine: self.clone(), instance: server.id };
         self.runtime.remember(&held.instance, HELD, Some("yes"));
@@ -34,10 +39,21 @@ impl Consistency for FakeEngine {
         Ok(Box::new(held))
     }
 
-    async fn capture_at(&self, node: &Node, gate: Arc<dyn Gate>, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture_at(
+        &self,
+        node: &Node,
+        gate: Arc<dyn Gate>,
+        progress: &Progress,
+    ) -> Result<Box<dyn Source>> {
         // What fails at the beginning of any capture fails here too.
         let expected = self.capture(node, progress).await?.expected_bytes();
-        Ok(Box::new(AtGate { engine: self.clone(), node: node.clone(), gate, expected, taken: None }))
+        Ok(Box::new(AtGate {
+            engine: self.clone(),
+            node: node.clone(),
+            gate,
+            expected,
+            taken: None,
+        }))
     }
 }
 
@@ -56,8 +72,17 @@ impl Drop for Session {
 impl Held for Session {
     async fn confirm(&mut self) -> Result<()> {
         self.engine.faults.before("engine.confirm").await?;
-        let holds = self.engine.runtime.processes().get(&self.instance).is_some_and(|p| p.runs() && p.memory.contains_key(HELD));
-        if holds { Ok(()) } else { Err(Error::unavailable(ErrorCode::HoldLost, "the hold on writes ended before its time")) }
+        let holds = self
+            .engine
+            .runtime
+            .processes()
+            .get(&self.instance)
+            .is_some_and(|p| p.runs() && p.memory.contains_key(HELD));
+        if holds {
+            Ok(())
+        } else {
+            Err(Error::unavailable(ErrorCode::HoldLost, "the hold on writes ended before its time"))
+        }
     }
 
     async fn release(self: Box<Self>) -> Result<()> {

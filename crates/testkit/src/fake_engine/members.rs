@@ -1,5 +1,5 @@
-//! Multi-primary mode. A process is a member of its group once it has bootstrapped the group or found a running member. Writes reach all
-//! members instantly.
+//! Multi-primary mode. A process is a member of its group once it has bootstrapped the group or
+//! found a running member. Writes reach all members instantly.
 
 use super::{
     FakeEngine, accounts_of,
@@ -45,12 +45,17 @@ impl MultiPrimary for FakeEngine {
 
     async fn join(&self, node: &Node, member: &Upstream, _: &Progress) -> Result<()> {
         self.faults.before("engine.join").await?;
-        let source =
-            self.listening(member).ok_or_else(|| Error::unavailable(ErrorCode::Upstream, format!("{} does not answer", member.name)))?;
+        let source = self.listening(member).ok_or_else(|| {
+            Error::unavailable(ErrorCode::Upstream, format!("{} does not answer", member.name))
+        })?;
         std::fs::create_dir_all(&node.paths.data)?;
         write_log(&node.paths.data, &read_log(&source.data))?;
         self.faults.before("engine.join.half").await?;
-        let db = Database { slots: BTreeSet::new(), accounts: accounts_of(node), ..read_db(&source.data)? };
+        let db = Database {
+            slots: BTreeSet::new(),
+            accounts: accounts_of(node),
+            ..read_db(&source.data)?
+        };
         write_db(&node.paths.data, &db)?;
         self.join_council(node, &source.id, &source.data)?;
         self.faults.after("engine.join")
@@ -61,10 +66,22 @@ impl MultiPrimary for FakeEngine {
         let _world = self.world.lock();
         self.replicate()?;
         let belongs = |id: &str| self.belongs(&InstanceId(id.into()));
-        let others = node.plan.peers.iter().flatten().filter(|peer| belongs(peer.node.as_str())).map(|peer| peer.name.clone()).collect();
+        let others = node
+            .plan
+            .peers
+            .iter()
+            .flatten()
+            .filter(|peer| belongs(peer.node.as_str()))
+            .map(|peer| peer.name.clone())
+            .collect();
         let serves = belongs(node.plan.id.as_str());
         let position = Some(position_of(&read_db(&node.paths.data)?, log_length(&node.paths.data)));
-        Ok(Membership { serves, others, position, detail: (!serves).then(|| "it found no other node".into()) })
+        Ok(Membership {
+            serves,
+            others,
+            position,
+            detail: (!serves).then(|| "it found no other node".into()),
+        })
     }
 }
 
@@ -88,18 +105,30 @@ impl FakeEngine {
         self.runtime.processes().get(id).is_some_and(|p| works(p) && p.memory.contains_key(MEMBER))
     }
 
-    /// Lets in whoever runs beside a node that belongs to the group, and gives all the rows of the one that has most.
+    /// Lets in whoever runs beside a node that belongs to the group, and gives all the rows of the
+    /// one that has most.
     pub(super) fn gather(&self) -> Result<()> {
         let program = self.program();
-        let all = self.runtime.processes().into_iter().filter(|(_, p)| works(p) && p.spec.program == program);
-        let all: Vec<(InstanceId, Process)> = all.filter(|(_, p)| p.argument(GROUP).is_some()).collect();
+        let all = self
+            .runtime
+            .processes()
+            .into_iter()
+            .filter(|(_, p)| works(p) && p.spec.program == program);
+        let all: Vec<(InstanceId, Process)> =
+            all.filter(|(_, p)| p.argument(GROUP).is_some()).collect();
         if self.faults.is_on(VOTES) {
             return self.vote(&all);
         }
         let inside = |p: &Process| p.memory.contains_key(MEMBER) || p.argument(FIRST).is_some();
         for (id, process) in &all {
-            let same = all.iter().map(|(_, p)| p).filter(|p| p.argument(GROUP) == process.argument(GROUP) && inside(p));
-            let Some(newest) = same.filter_map(|p| p.argument("--data").map(Path::new)).max_by_key(|data| log_length(data)) else {
+            let same = all
+                .iter()
+                .map(|(_, p)| p)
+                .filter(|p| p.argument(GROUP) == process.argument(GROUP) && inside(p));
+            let Some(newest) = same
+                .filter_map(|p| p.argument("--data").map(Path::new))
+                .max_by_key(|data| log_length(data))
+            else {
                 continue;
             };
             let Some(data) = process.argument("--data").map(Path::new) else { continue };
@@ -115,5 +144,13 @@ pub(super) fn catch_up(data: &Path, newest: &Path) -> Result<()> {
         write_log(data, &read_log(newest))?;
     }
     let theirs = read_db(newest)?;
-    write_db(data, &Database { history: theirs.history, timeline: theirs.timeline, accounts: theirs.accounts, ..read_db(data)? })
+    write_db(
+        data,
+        &Database {
+            history: theirs.history,
+            timeline: theirs.timeline,
+            accounts: theirs.accounts,
+            ..read_db(data)?
+        },
+    )
 }

@@ -1,5 +1,6 @@
-//! Migrations into the fake engine. A source is a directory with rows, and its database name is its path. Copied rows get a prefix, so that
-//! they can be told from rows that clients write to the target.
+//! Migrations into the fake engine. A source is a directory with rows, and its database name is its
+//! path. Copied rows get a prefix, so that they can be told from rows that clients write to the
+//! target.
 
 use super::{FakeEngine, append_to_log, log_length, read_log, write_log};
 use async_trait::async_trait;
@@ -26,7 +27,8 @@ impl FakeEngine {
     fn fill(&self, node: &Node, rows: &[String]) -> Result<()> {
         let _world = self.world.lock();
         let data = &node.paths.data;
-        let own: Vec<String> = read_log(data).into_iter().filter(|row| !row.starts_with(MOVED)).collect();
+        let own: Vec<String> =
+            read_log(data).into_iter().filter(|row| !row.starts_with(MOVED)).collect();
         write_log(data, &own)?;
         rows.iter().try_for_each(|row| append_to_log(data, &format!("{MOVED}{row}")))
     }
@@ -91,7 +93,10 @@ impl Migration for FakeEngine {
     async fn compare(&self, node: &Node, source: &Source, mark: &str, _: bool) -> Result<Arrived> {
         self.faults.before("engine.compare").await?;
         let theirs = read_log(place(source));
-        let ours: Vec<String> = read_log(&node.paths.data).iter().filter_map(|row| row.strip_prefix(MOVED).map(String::from)).collect();
+        let ours: Vec<String> = read_log(&node.paths.data)
+            .iter()
+            .filter_map(|row| row.strip_prefix(MOVED).map(String::from))
+            .collect();
         if mark != theirs.len().to_string() || ours != theirs {
             return Err(Error::integrity(format!("{ours:?} is not {theirs:?}")));
         }
@@ -110,7 +115,14 @@ impl Migration for FakeEngine {
 /// A source knows who follows it by a file of that name.
 #[async_trait]
 impl Live for FakeEngine {
-    async fn follow(&self, node: &Node, source: &Source, name: &str, _: Option<&str>, _: &Progress) -> Result<Vec<String>> {
+    async fn follow(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        _: Option<&str>,
+        _: &Progress,
+    ) -> Result<Vec<String>> {
         self.faults.before("engine.follow_source").await?;
         std::fs::write(place(source).join(name), "")?;
         self.fill(node, &read_log(place(source)))?;
@@ -131,7 +143,13 @@ impl Live for FakeEngine {
         Ok(Verified { arrived: self.count(node).await?, mark: VERIFIED.into() })
     }
 
-    async fn hand_over(&self, node: &Node, source: &Source, _: &str, verified: &str) -> Result<String> {
+    async fn hand_over(
+        &self,
+        node: &Node,
+        source: &Source,
+        _: &str,
+        verified: &str,
+    ) -> Result<String> {
         if verified != VERIFIED {
             return Err(Error::internal("a cutover without a comparison"));
         }

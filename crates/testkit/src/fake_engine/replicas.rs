@@ -25,13 +25,19 @@ impl Replicas for FakeEngine {
         self.change_upstream(upstream, |db| {
             db.slots.insert(node.plan.name.clone());
         })?;
-        let source = self.listening(upstream).ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "it went away"))?;
+        let source = self
+            .listening(upstream)
+            .ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "it went away"))?;
         write_log(&node.paths.data, &read_log(&source.data))?;
         self.faults.before("engine.join.half").await?;
         if progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, "the copy was cancelled"));
         }
-        let mut db = Database { upstream: Some(upstream.clone()), slots: BTreeSet::new(), ..read_db(&source.data)? };
+        let mut db = Database {
+            upstream: Some(upstream.clone()),
+            slots: BTreeSet::new(),
+            ..read_db(&source.data)?
+        };
         db.accounts = accounts_of(node);
         write_db(&node.paths.data, &db)?;
         self.faults.after("engine.join")

@@ -20,12 +20,19 @@ struct Plan {
 
 #[async_trait]
 impl Rewind for FakeEngine {
-    async fn examine(&self, old: &Node, upstream: &Upstream, _: &Progress) -> Result<Box<dyn RewindPlan>> {
+    async fn examine(
+        &self,
+        old: &Node,
+        upstream: &Upstream,
+        _: &Progress,
+    ) -> Result<Box<dyn RewindPlan>> {
         self.faults.before("engine.rewind.examine").await?;
         self.change_upstream(upstream, |db| {
             db.slots.insert(old.plan.name.clone());
         })?;
-        let source = self.listening(upstream).ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "it went away"))?;
+        let source = self
+            .listening(upstream)
+            .ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "it went away"))?;
         Ok(Box::new(Plan { source: source.data }))
     }
 
@@ -36,7 +43,13 @@ impl Rewind for FakeEngine {
 
 #[async_trait]
 impl RewindPlan for Plan {
-    async fn apply(&self, old: &Node, into: &Path, upstream: &Upstream, _: &Progress) -> Result<RebuildMethod> {
+    async fn apply(
+        &self,
+        old: &Node,
+        into: &Path,
+        upstream: &Upstream,
+        _: &Progress,
+    ) -> Result<RebuildMethod> {
         let rows = read_log(&self.source);
         match rows.starts_with(&read_log(&old.paths.data)) {
             true => std::fs::rename(&old.paths.data, into)?,
@@ -45,7 +58,14 @@ impl RewindPlan for Plan {
         // The runtime's faults interrupt the rewind here.
         old.put_dir(into).await?;
         write_log(into, &rows)?;
-        write_db(into, &Database { upstream: Some(upstream.clone()), slots: Default::default(), ..read_db(&self.source)? })?;
+        write_db(
+            into,
+            &Database {
+                upstream: Some(upstream.clone()),
+                slots: Default::default(),
+                ..read_db(&self.source)?
+            },
+        )?;
         Ok(RebuildMethod::Rewind)
     }
 }

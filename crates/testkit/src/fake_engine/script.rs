@@ -15,7 +15,9 @@ impl Scripts for FakeEngine {
     async fn run(&self, node: &Node, script: &str) -> Result<()> {
         self.faults.before("engine.script").await?;
         assert_eq!(node.exposure, Exposure::Isolated, "a script runs before anybody can connect");
-        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
+        let server = self
+            .server_on(&node.paths.data)
+            .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         match script {
             "?" => Err(Error::failed(ErrorCode::ScriptFailed, "what is that?")),
             row => append_to_log(&server.data, row),

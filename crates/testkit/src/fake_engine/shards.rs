@@ -1,5 +1,5 @@
-//! Shards: each row belongs to a slot, and a server passes a write on to the primary that has the slot. Moves are atomic, all nodes
-//! agree at once, and no replica takes over by itself.
+//! Shards: each row belongs to a slot, and a server passes a write on to the primary that has the
+//! slot. Moves are atomic, all nodes agree at once, and no replica takes over by itself.
 
 use super::{
     FakeEngine, Server,
@@ -22,7 +22,9 @@ use mainstay_model::{
 pub const SHARD_OF: &str = "--shard-of";
 
 pub fn slot_of(row: &str) -> u16 {
-    (row.bytes().fold(0u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(2_654_435_761)) >> 18) as u16 % SLOT_COUNT
+    (row.bytes().fold(0u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(2_654_435_761))
+        >> 18) as u16
+        % SLOT_COUNT
 }
 
 impl FakeEngine {
@@ -31,20 +33,30 @@ impl FakeEngine {
         if asked.shard_of.is_none() {
             return Ok(asked);
         }
-        let has_it = |server: &Server| read_db(&server.data).is_ok_and(|db| db.upstream.is_none() && db.hash_slots.contains(slot_of(row)));
-        let found = self.servers().into_iter().find(|server| server.shard_of == asked.shard_of && has_it(server));
+        let has_it = |server: &Server| {
+            read_db(&server.data)
+                .is_ok_and(|db| db.upstream.is_none() && db.hash_slots.contains(slot_of(row)))
+        };
+        let found = self
+            .servers()
+            .into_iter()
+            .find(|server| server.shard_of == asked.shard_of && has_it(server));
         found.ok_or_else(|| Error::unavailable(ErrorCode::ShardDown, "the slot is not served"))
     }
 
     fn running(&self, node: &Node) -> Result<Server> {
-        self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))
+        self.server_on(&node.paths.data)
+            .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))
     }
 }
 
 pub(super) fn state(server: &Server, db: &Database) -> Option<Box<ShardState>> {
     let slots = db.hash_slots.clone();
     let keys = log_length(&server.data) as u64;
-    server.shard_of.as_ref().map(|_| Box::new(ShardState { slots, keys, is_up: true, ..ShardState::default() }))
+    server
+        .shard_of
+        .as_ref()
+        .map(|_| Box::new(ShardState { slots, keys, is_up: true, ..ShardState::default() }))
 }
 
 #[async_trait]
@@ -79,11 +91,19 @@ impl Sharding for FakeEngine {
         let own = self.running(node)?;
         let plan = &node.plan;
         let Some(old) = read_db(&own.data)?.upstream else { return Ok(()) };
-        let new = Upstream { node: plan.id.clone(), name: plan.name.clone(), address: plan.address, port: plan.port };
+        let new = Upstream {
+            node: plan.id.clone(),
+            name: plan.name.clone(),
+            address: plan.address,
+            port: plan.port,
+        };
         for server in self.servers() {
             let db = read_db(&server.data)?;
             if server.id.0 == old.node.as_str() || db.upstream.as_ref() == Some(&old) {
-                write_db(&server.data, &Database { upstream: (server.id != own.id).then(|| new.clone()), ..db })?;
+                write_db(
+                    &server.data,
+                    &Database { upstream: (server.id != own.id).then(|| new.clone()), ..db },
+                )?;
             }
         }
         Ok(())
@@ -97,18 +117,34 @@ impl Sharding for FakeEngine {
         self.running(node).map(|_| HashSlots::default())
     }
 
-    async fn move_slots(&self, node: &Node, target: &Upstream, slots: &HashSlots, _: &Progress) -> Result<()> {
+    async fn move_slots(
+        &self,
+        node: &Node,
+        target: &Upstream,
+        slots: &HashSlots,
+        _: &Progress,
+    ) -> Result<()> {
         let _world = self.world.lock();
         let from = self.running(node)?.data;
-        let to = self.listening(target).ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "the target does not answer"))?.data;
-        let (mut moved, kept): (Vec<_>, Vec<_>) = read_log(&from).into_iter().partition(|row| slots.contains(slot_of(row)));
+        let to = self
+            .listening(target)
+            .ok_or_else(|| Error::unavailable(ErrorCode::Upstream, "the target does not answer"))?
+            .data;
+        let (mut moved, kept): (Vec<_>, Vec<_>) =
+            read_log(&from).into_iter().partition(|row| slots.contains(slot_of(row)));
         moved.extend(read_log(&to));
         moved.sort();
         write_log(&from, &kept).and(write_log(&to, &moved))?;
         let source = read_db(&from)?;
         let target = read_db(&to)?;
         write_db(&from, &Database { hash_slots: source.hash_slots.without(slots), ..source })?;
-        write_db(&to, &Database { hash_slots: target.hash_slots.iter().chain(slots.iter()).collect(), ..target })?;
+        write_db(
+            &to,
+            &Database {
+                hash_slots: target.hash_slots.iter().chain(slots.iter()).collect(),
+                ..target
+            },
+        )?;
         self.replicate()
     }
 
@@ -116,10 +152,20 @@ impl Sharding for FakeEngine {
         Ok(())
     }
 
-    async fn merge(&self, node: &Node, parts: &[RestoredPart], slots: Option<&HashSlots>) -> Result<Vec<Check>> {
-        let mut rows: Vec<String> = parts.iter().flat_map(|part| read_log(&part.directory)).collect();
+    async fn merge(
+        &self,
+        node: &Node,
+        parts: &[RestoredPart],
+        slots: Option<&HashSlots>,
+    ) -> Result<Vec<Check>> {
+        let mut rows: Vec<String> =
+            parts.iter().flat_map(|part| read_log(&part.directory)).collect();
         let captured: u64 = parts.iter().filter_map(|part| part.facts.exact.get("rows")).sum();
-        let check = Check::new("row_counts", rows.len() as u64 == captured, format!("{} rows, {captured} were captured", rows.len()));
+        let check = Check::new(
+            "row_counts",
+            rows.len() as u64 == captured,
+            format!("{} rows, {captured} were captured", rows.len()),
+        );
         rows.retain(|row| slots.is_none_or(|slots| slots.contains(slot_of(row))));
         write_log(&node.paths.data, &rows)?;
         parts[1..].iter().try_for_each(|part| std::fs::remove_dir_all(&part.directory))?;

@@ -37,7 +37,9 @@ pub(super) fn arguments(node: &Node) -> Vec<String> {
 /// Whether the machine carries what the server is started with.
 pub(super) fn fit(spec: &InstanceSpec) -> Result<(), String> {
     match fake_runtime::argument(spec, SHELVES) {
-        Some(shelves) if shelves.len() >= TOO_MANY_DIGITS => Err(format!("this machine has no room for {shelves} shelves")),
+        Some(shelves) if shelves.len() >= TOO_MANY_DIGITS => {
+            Err(format!("this machine has no room for {shelves} shelves"))
+        }
         _ => Ok(()),
     }
 }
@@ -61,9 +63,14 @@ impl FakeEngine {
     }
 
     pub(super) fn in_force(&self, node: &Node) -> BTreeMap<String, String> {
-        let mut settings: BTreeMap<String, String> = parameters().into_iter().map(|p| (p.name, p.default)).collect();
+        let mut settings: BTreeMap<String, String> =
+            parameters().into_iter().map(|p| (p.name, p.default)).collect();
         settings.extend(node.plan.settings.clone());
-        settings.extend(self.waiting(&InstanceId(node.plan.id.to_string()), node).into_iter().map(|w| (w.name, w.in_force)));
+        settings.extend(
+            self.waiting(&InstanceId(node.plan.id.to_string()), node)
+                .into_iter()
+                .map(|w| (w.name, w.in_force)),
+        );
         settings
     }
 }

@@ -13,7 +13,9 @@ impl Upkeep for FakeEngine {
     }
 
     async fn changed_collations(&self, _: &Node) -> Result<Vec<String>> {
-        Ok(Vec::from_iter(self.faults.is_on(CHANGED).then(|| "collation default was version 1 and is 2".into())))
+        Ok(Vec::from_iter(
+            self.faults.is_on(CHANGED).then(|| "collation default was version 1 and is 2".into()),
+        ))
     }
 
     async fn reindex(&self, _: &Node, _: &Progress) -> Result<u64> {

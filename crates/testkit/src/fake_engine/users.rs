@@ -21,7 +21,9 @@ impl FakeEngine {
 
     async fn set_database(&self, node: &Node, name: &str, wanted: bool) -> Result<()> {
         self.faults.before("engine.database").await?;
-        self.change(&node.paths.data, |db| _ = if wanted { db.databases.insert(name.into()) } else { db.databases.remove(name) })?;
+        self.change(&node.paths.data, |db| {
+            _ = if wanted { db.databases.insert(name.into()) } else { db.databases.remove(name) }
+        })?;
         self.faults.after("engine.database")
     }
 }
@@ -36,7 +38,12 @@ impl Users for FakeEngine {
         Ok(())
     }
 
-    async fn check_change(&self, _node: &Node, _before: &DbUser, _after: &DbUser) -> Result<Vec<String>> {
+    async fn check_change(
+        &self,
+        _node: &Node,
+        _before: &DbUser,
+        _after: &DbUser,
+    ) -> Result<Vec<String>> {
         Ok(vec![])
     }
 
@@ -56,8 +63,16 @@ impl Users for FakeEngine {
 #[async_trait]
 impl Databases for FakeEngine {
     async fn list(&self, node: &Node) -> Result<Vec<Database>> {
-        let own = node.plan.accounts.user.database.clone().map(|name| Database { name, size_bytes: None, default: true });
-        let others = read_db(&node.paths.data)?.databases.into_iter().map(|name| Database { name, size_bytes: None, default: false });
+        let own = node.plan.accounts.user.database.clone().map(|name| Database {
+            name,
+            size_bytes: None,
+            default: true,
+        });
+        let others = read_db(&node.paths.data)?.databases.into_iter().map(|name| Database {
+            name,
+            size_bytes: None,
+            default: false,
+        });
         Ok(own.into_iter().chain(others).collect())
     }
 

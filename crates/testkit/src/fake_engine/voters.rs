@@ -1,4 +1,5 @@
-//! With the switch [`VOTES`], nodes serve only while a majority of the members that are recorded in their data is running.
+//! With the switch [`VOTES`], nodes serve only while a majority of the members that are recorded in
+//! their data is running.
 
 use super::{
     FakeEngine,
@@ -28,7 +29,8 @@ impl Council {
         if let Ok(text) = std::fs::read(data.join(FILE)) {
             return serde_json::from_slice(&text).map_err(Error::internal);
         }
-        let own = Council { id: NodeId::new().to_string(), changes: 0, voters: [node.0.clone()].into() };
+        let own =
+            Council { id: NodeId::new().to_string(), changes: 0, voters: [node.0.clone()].into() };
         own.write(data).map(|()| own)
     }
 
@@ -38,13 +40,26 @@ impl Council {
 }
 
 impl FakeEngine {
-    pub(super) fn join_council(&self, node: &Node, member: &InstanceId, theirs: &Path) -> Result<()> {
+    pub(super) fn join_council(
+        &self,
+        node: &Node,
+        member: &InstanceId,
+        theirs: &Path,
+    ) -> Result<()> {
         let _world = self.world.lock();
-        if self.faults.is_on(VOTES) { Council::of(member, theirs)?.write(&node.paths.data) } else { Ok(()) }
+        if self.faults.is_on(VOTES) {
+            Council::of(member, theirs)?.write(&node.paths.data)
+        } else {
+            Ok(())
+        }
     }
 
     /// At a running node; it takes a majority. `change` returns whether it changed anything.
-    pub(super) fn change_voters(&self, node: &Node, change: impl FnOnce(&mut BTreeSet<String>) -> bool) -> Result<()> {
+    pub(super) fn change_voters(
+        &self,
+        node: &Node,
+        change: impl FnOnce(&mut BTreeSet<String>) -> bool,
+    ) -> Result<()> {
         if !self.faults.is_on(VOTES) {
             return Ok(());
         }
@@ -67,14 +82,27 @@ impl FakeEngine {
         }
         for (id, data, own) in &all {
             let same = || all.iter().filter(|(.., council)| council.id == own.id);
-            let council = same().map(|(.., council)| council).max_by_key(|council| council.changes).unwrap_or(own);
-            let votes: Vec<_> = same().filter(|(id, ..)| council.voters.contains(&id.0)).map(|(_, data, _)| *data).collect();
-            let newest = votes.iter().max_by_key(|data| log_length(data)).filter(|_| votes.len() * 2 > council.voters.len());
+            let council = same()
+                .map(|(.., council)| council)
+                .max_by_key(|council| council.changes)
+                .unwrap_or(own);
+            let votes: Vec<_> = same()
+                .filter(|(id, ..)| council.voters.contains(&id.0))
+                .map(|(_, data, _)| *data)
+                .collect();
+            let newest = votes
+                .iter()
+                .max_by_key(|data| log_length(data))
+                .filter(|_| votes.len() * 2 > council.voters.len());
             if let Some(newest) = newest {
                 catch_up(data, newest)?;
             }
             council.write(data)?;
-            self.runtime.remember(id, MEMBER, (newest.is_some() && council.voters.contains(&id.0)).then_some("yes"));
+            self.runtime.remember(
+                id,
+                MEMBER,
+                (newest.is_some() && council.voters.contains(&id.0)).then_some("yes"),
+            );
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
-//! WAL archiving of the fake engine: rows are copied into the spool, each with the time when it was first seen. No receiver process is
-//! needed. A log position is a row count, and each segment is named after the number of its first row.
+//! WAL archiving of the fake engine: rows are copied into the spool, each with the time when it was
+//! first seen. No receiver process is needed. A log position is a row count, and each segment is
+//! named after the number of its first row.
 
 use super::{
     FakeEngine,
@@ -26,7 +27,8 @@ fn segment(dir: &Path, first: usize) -> PathBuf {
 /// The first row of each segment in `dir`, in order.
 fn segments(dir: &Path) -> Vec<usize> {
     let names = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let mut all: Vec<usize> = names.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    let mut all: Vec<usize> =
+        names.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     all.sort();
     all
 }
@@ -34,7 +36,9 @@ fn segments(dir: &Path) -> Vec<usize> {
 /// A segment has `micros row` a line.
 fn seen(file: &Path) -> Vec<(i64, String)> {
     let text = std::fs::read_to_string(file).unwrap_or_default();
-    let row = |line: &str| Some((line.split_once(' ')?.0.parse().ok()?, line.split_once(' ')?.1.to_string()));
+    let row = |line: &str| {
+        Some((line.split_once(' ')?.0.parse().ok()?, line.split_once(' ')?.1.to_string()))
+    };
     text.lines().filter_map(row).collect()
 }
 
@@ -49,7 +53,9 @@ impl WalArchive for FakeEngine {
     async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach> {
         let _world = self.world.lock();
         let at = crate::now();
-        let server = self.server_on(&node.paths.data).ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
+        let server = self
+            .server_on(&node.paths.data)
+            .ok_or_else(|| Error::unavailable("connect".into(), "connection refused"))?;
         let db = read_db(&server.data)?;
         let rows = read_log(&server.data);
         let newest = segments(spool).pop().unwrap_or(0);
@@ -61,7 +67,10 @@ impl WalArchive for FakeEngine {
         kept.extend(new.iter().map(|row| (at.micros(), row.clone())));
         for (n, rows) in kept.chunks(SEGMENT_ROWS).enumerate() {
             let fresh = spool.join("rows.new");
-            std::fs::write(&fresh, rows.iter().map(|(at, row)| format!("{at} {row}\n")).collect::<String>())?;
+            std::fs::write(
+                &fresh,
+                rows.iter().map(|(at, row)| format!("{at} {row}\n")).collect::<String>(),
+            )?;
             std::fs::rename(fresh, segment(spool, newest + n * SEGMENT_ROWS))?;
         }
         Ok(Reach { position: position_of(&db, rows.len()), at: Some(at), broken: None })
@@ -76,7 +85,14 @@ impl WalArchive for FakeEngine {
             if end > from.max(first as u64) {
                 let size = std::fs::metadata(&path)?.len();
                 let range = Some((first as u64, end));
-                pieces.push(Piece { name: format!("{first:010}"), path, completed: None, range, valid: size, size });
+                pieces.push(Piece {
+                    name: format!("{first:010}"),
+                    path,
+                    completed: None,
+                    range,
+                    valid: size,
+                    size,
+                });
             }
         }
         Ok(pieces)
@@ -89,10 +105,15 @@ impl WalArchive for FakeEngine {
 
     async fn replay(&self, node: &Node, fetched: &Path, until: Time) -> Result<()> {
         self.faults.before("engine.replay").await?;
-        let parts: Vec<PathBuf> = (0..).map(|n| fetched.join(n.to_string())).take_while(|part| part.is_dir()).collect();
+        let parts: Vec<PathBuf> =
+            (0..).map(|n| fetched.join(n.to_string())).take_while(|part| part.is_dir()).collect();
         let mut log = BTreeMap::new();
         for dir in parts.iter().map(|part| part.join(PIECES)) {
-            log.extend(segments(&dir).into_iter().flat_map(|first| (first..).zip(seen(&segment(&dir, first)))));
+            log.extend(
+                segments(&dir)
+                    .into_iter()
+                    .flat_map(|first| (first..).zip(seen(&segment(&dir, first)))),
+            );
         }
         let mut rows = read_log(&node.paths.data);
         while let Some((_, row)) = log.remove(&rows.len()).filter(|(at, _)| *at <= until.micros()) {
@@ -105,6 +126,10 @@ impl WalArchive for FakeEngine {
 
     async fn replayed(&self, node: &Node, goal: ReplayGoal) -> Result<Check> {
         self.faults.before("engine.replayed").await?;
-        Ok(Check::new("replay", true, format!("{} rows up to {goal}", read_log(&node.paths.data).len())))
+        Ok(Check::new(
+            "replay",
+            true,
+            format!("{} rows up to {goal}", read_log(&node.paths.data).len()),
+        ))
     }
 }

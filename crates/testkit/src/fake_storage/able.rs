@@ -1,4 +1,5 @@
-//! The optional capabilities of the fake storage: keys, incremental bases, object lock and versioning.
+//! The optional capabilities of the fake storage: keys, incremental bases, object lock and
+//! versioning.
 
 use super::*;
 use mainstay_drivers::{
@@ -18,7 +19,8 @@ impl Keys for FakeStorage {
     async fn add_keys(&self, keys: &RepositoryKeys) -> Result<()> {
         self.faults.before("storage.add_keys").await?;
         let mut all = self.repository.keys.lock();
-        let missing: Vec<Secret> = all_keys(keys).into_iter().filter(|k| !all.contains(k)).collect();
+        let missing: Vec<Secret> =
+            all_keys(keys).into_iter().filter(|k| !all.contains(k)).collect();
         all.extend(missing);
         drop(all);
         self.faults.after("storage.add_keys")
@@ -28,7 +30,8 @@ impl Keys for FakeStorage {
         self.faults.before("storage.try_key").await?;
         match self.repository.keys.lock().contains(key) {
             true => Ok(()),
-            false => Err(Error::forbidden("the key does not open the repository").with_code(ErrorCode::WrongKey)),
+            false => Err(Error::forbidden("the key does not open the repository")
+                .with_code(ErrorCode::WrongKey)),
         }
     }
 }
@@ -38,13 +41,17 @@ impl Bases for FakeStorage {
     async fn base(&self, snapshot: &str, lists: &[&str]) -> Result<Base> {
         self.faults.before("storage.base").await?;
         let found = self.find(snapshot)?;
-        let mut base = Base { facts: found.stored.facts, files: HashMap::new(), lists: HashMap::new() };
+        let mut base =
+            Base { facts: found.stored.facts, files: HashMap::new(), lists: HashMap::new() };
         for piece in found.entries.iter().filter(|p| good(p).is_ok()) {
             let SnapshotEntryKind::File { size } = piece.entry.kind else { continue };
             if lists.iter().any(|list| piece.entry.path == Path::new(list)) {
                 base.lists.insert(piece.entry.path.clone(), piece.bytes.to_vec());
             }
-            base.files.insert(piece.entry.path.clone(), Held { size, mtime: piece.entry.mtime, piece: None });
+            base.files.insert(
+                piece.entry.path.clone(),
+                Held { size, mtime: piece.entry.mtime, piece: None },
+            );
         }
         Ok(base)
     }
@@ -59,7 +66,8 @@ impl Locks for FakeStorage {
         }
         let until = now().plus_seconds(keep.as_secs() as i64);
         let mut snapshots = self.repository.snapshots.lock();
-        let kept = snapshots.get_mut(snapshot).ok_or_else(|| Error::not_found("snapshot", snapshot))?;
+        let kept =
+            snapshots.get_mut(snapshot).ok_or_else(|| Error::not_found("snapshot", snapshot))?;
         kept.locked = kept.locked.max(Some(until));
         Ok(kept.locked)
     }
@@ -67,7 +75,11 @@ impl Locks for FakeStorage {
 
 #[async_trait]
 impl Versions for FakeStorages {
-    async fn deletions(&self, _: &StorageSpec, _: Option<Vec<Expected>>) -> Result<Option<Vec<Deletion>>> {
+    async fn deletions(
+        &self,
+        _: &StorageSpec,
+        _: Option<Vec<Expected>>,
+    ) -> Result<Option<Vec<Deletion>>> {
         Ok(None)
     }
 

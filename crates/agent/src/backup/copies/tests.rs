@@ -55,16 +55,23 @@ impl Source for Numbers {
         let opened = self.opened.clone();
         let open = Box::new(move || {
             opened.fetch_add(1, Ordering::SeqCst);
-            let bytes: Box<dyn Read + Send> = if bad { Box::new(Broken) } else { Box::new(io::Cursor::new(content(n))) };
+            let bytes: Box<dyn Read + Send> =
+                if bad { Box::new(Broken) } else { Box::new(io::Cursor::new(content(n))) };
             if n == 3 { Err(io::ErrorKind::NotFound.into()) } else { Ok(bytes) }
         });
         let kind = EntryKind::File { size: None, may_vanish: n == 3, open, keep: Keep::Nothing };
-        (n < FILES).then(|| Ok(Entry { path: format!("f{n:03}").into(), mode: 0o600, mtime: Time(0), kind }))
+        (n < FILES).then(|| {
+            Ok(Entry { path: format!("f{n:03}").into(), mode: 0o600, mtime: Time(0), kind })
+        })
     }
     fn finish(&mut self) -> Result<Facts> {
         match self.dies {
             Dies::Finishing => Err(Error::failed("source_died".into(), "the footer is missing")),
-            _ => Ok(Facts { engine: "memo".into(), exact: [("rows".into(), self.point)].into(), ..Facts::default() }),
+            _ => Ok(Facts {
+                engine: "memo".into(),
+                exact: [("rows".into(), self.point)].into(),
+                ..Facts::default()
+            }),
         }
     }
     fn expected_bytes(&self) -> Option<u64> {
@@ -123,14 +130,22 @@ impl Bench {
     }
 
     fn source(&self, dies: Dies, point: u64) -> Box<dyn Source> {
-        Box::new(Numbers { next: 0, dies, point, opened: self.opened.clone(), gone: self.gone.clone() })
+        Box::new(Numbers {
+            next: 0,
+            dies,
+            point,
+            opened: self.opened.clone(),
+            gone: self.gone.clone(),
+        })
     }
 
     /// Does the same as `Capture`, and checks when the source was released.
     async fn capture(&self, dies: Dies, point: u64) -> Result<Vec<Result<Stored>>> {
-        let mut copies = Copies::find(&self.storages, &self.repositories, &self.label, &self.progress).await;
+        let mut copies =
+            Copies::find(&self.storages, &self.repositories, &self.label, &self.progress).await;
         copies.patience = Duration::from_secs(1);
-        if !copies.complete_from_a_good_one(&self.label, &self.progress).await && copies.has_open() {
+        if !copies.complete_from_a_good_one(&self.label, &self.progress).await && copies.has_open()
+        {
             copies.read_once(&self.label, self.source(dies, point), &self.progress).await?;
         }
         Ok(copies.results())
@@ -148,9 +163,16 @@ impl Bench {
                 all.push(None);
                 continue;
             };
-            let size = |k: &SnapshotEntryKind| if let SnapshotEntryKind::File { size } = k { *size } else { 0 };
+            let size = |k: &SnapshotEntryKind| {
+                if let SnapshotEntryKind::File { size } = k { *size } else { 0 }
+            };
             let entries = storage.entries(&snapshot.id).await.unwrap();
-            all.push(Some(entries.iter().map(|e| (e.path.to_string_lossy().into_owned(), size(&e.kind))).collect()));
+            all.push(Some(
+                entries
+                    .iter()
+                    .map(|e| (e.path.to_string_lossy().into_owned(), size(&e.kind)))
+                    .collect(),
+            ));
         }
         all
     }
@@ -167,9 +189,16 @@ async fn one_pass_fills_three_storages_with_one_point() {
     let points: Vec<_> = results.into_iter().map(|r| r.unwrap().facts.exact["rows"]).collect();
     assert_eq!(points, [1, 1, 1]);
     assert_eq!(bench.held().await, vec![Some(whole()); 3]);
-    assert_eq!((bench.opened.load(Ordering::SeqCst), bench.gone.load(Ordering::SeqCst)), (FILES, 1), "every file was read once");
+    assert_eq!(
+        (bench.opened.load(Ordering::SeqCst), bench.gone.load(Ordering::SeqCst)),
+        (FILES, 1),
+        "every file was read once"
+    );
     let again = bench.capture(Dies::Never, 2).await.unwrap();
-    assert!(again.iter().all(|r| r.as_ref().unwrap().facts.exact["rows"] == 1), "what is stored is not taken anew");
+    assert!(
+        again.iter().all(|r| r.as_ref().unwrap().facts.exact["rows"] == 1),
+        "what is stored is not taken anew"
+    );
     assert_eq!(bench.opened.load(Ordering::SeqCst), FILES);
 }
 
@@ -186,7 +215,9 @@ async fn a_source_that_dies_leaves_nothing_anywhere() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_storage_that_breaks_or_stalls_or_is_gone_costs_its_own_copy_only() {
-    for (how, code) in [("breaks", "storage_broken"), ("stalls", "storage_stalled"), ("gone", "storage_gone")] {
+    for (how, code) in
+        [("breaks", "storage_broken"), ("stalls", "storage_stalled"), ("gone", "storage_gone")]
+    {
         let bench = Bench::new();
         bench.faults.switch(&format!("storage.{how}.b"), true);
         let results = bench.capture(Dies::Never, 1).await.unwrap();
@@ -194,7 +225,8 @@ async fn a_storage_that_breaks_or_stalls_or_is_gone_costs_its_own_copy_only() {
         assert!(results[2].is_ok(), "{how}");
         assert_eq!(results[1].as_ref().unwrap_err().code, code);
         assert_eq!(bench.held().await, vec![Some(whole()), None, Some(whole())], "{how}");
-        // When the storage works again, it gets a copy of the same point in time, without the engine.
+        // When the storage works again, it gets a copy of the same point in time, without the
+        // engine.
         bench.faults.switch(&format!("storage.{how}.b"), false);
         let later = bench.capture(Dies::Listing, 2).await.unwrap();
         assert_eq!(later[1].as_ref().unwrap().facts.exact["rows"], 1);
@@ -225,7 +257,8 @@ fn what_moves_nothing_for_a_quarter_of_an_hour_is_stuck_and_what_crawls_is_not()
     assert!(stillness.is_stuck(progress.look(), at(last + 46)));
 }
 
-/// A single storage reads the source directly. A stall is still noticed, and a late end publishes nothing.
+/// A single storage reads the source directly. A stall is still noticed, and a late end publishes
+/// nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_only_storage_is_given_up_too_when_it_takes_nothing() {
     let mut bench = Bench::new();
@@ -237,13 +270,22 @@ async fn the_only_storage_is_given_up_too_when_it_takes_nothing() {
     assert!(e.code == "storage_stalled", "{e:?}");
     assert!(!e.is_transient(), "{e:?}");
     assert!(e.message.contains("storage a accepted no data for 1 s"), "{e:?}");
-    mainstay_testkit::assert_fast("giving up a stalled storage", begun.elapsed(), Duration::from_secs(10));
+    mainstay_testkit::assert_fast(
+        "giving up a stalled storage",
+        begun.elapsed(),
+        Duration::from_secs(10),
+    );
     bench.faults.switch("storage.stalls.a", false);
-    mainstay_testkit::eventually("the source is dropped", async || bench.gone.load(Ordering::SeqCst) > 0).await;
+    mainstay_testkit::eventually("the source is dropped", async || {
+        bench.gone.load(Ordering::SeqCst) > 0
+    })
+    .await;
     assert_eq!(bench.held().await, vec![None]);
 
     // A slow storage is waited for.
-    ["stalls", "crawls"].iter().for_each(|how| bench.faults.switch(&format!("storage.{how}.a"), true));
+    ["stalls", "crawls"]
+        .iter()
+        .for_each(|how| bench.faults.switch(&format!("storage.{how}.a"), true));
     let well_again = async {
         tokio::time::sleep(Duration::from_millis(2500)).await;
         bench.faults.switch("storage.stalls.a", false);
@@ -257,7 +299,9 @@ async fn the_only_storage_is_given_up_too_when_it_takes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_storage_that_moves_is_waited_for() {
     let bench = Bench::new();
-    ["stalls", "crawls"].iter().for_each(|how| bench.faults.switch(&format!("storage.{how}.b"), true));
+    ["stalls", "crawls"]
+        .iter()
+        .for_each(|how| bench.faults.switch(&format!("storage.{how}.b"), true));
     let well_again = async {
         tokio::time::sleep(Duration::from_millis(2500)).await;
         bench.faults.switch("storage.stalls.b", false);
@@ -270,11 +314,16 @@ async fn a_storage_that_moves_is_waited_for() {
 #[tokio::test(flavor = "multi_thread")]
 async fn when_all_storages_fail_the_source_is_let_go() {
     let bench = Bench::new();
-    ["a", "b", "c"].iter().for_each(|name| bench.faults.switch(&format!("storage.breaks.{name}"), true));
+    ["a", "b", "c"]
+        .iter()
+        .for_each(|name| bench.faults.switch(&format!("storage.breaks.{name}"), true));
     let results = bench.capture(Dies::Never, 1).await.unwrap();
     assert!(results.iter().all(|r| r.as_ref().unwrap_err().code == "storage_broken"));
     assert_eq!(bench.gone.load(Ordering::SeqCst), 1);
-    assert!(bench.opened.load(Ordering::SeqCst) < FILES, "reading stops when no storage needs the rest");
+    assert!(
+        bench.opened.load(Ordering::SeqCst) < FILES,
+        "reading stops when no storage needs the rest"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -298,7 +347,9 @@ async fn another_point_under_the_same_backup_makes_room() {
     let b = open(1).await.unwrap();
     let one = a.put(&bench.label, bench.source(Dies::Never, 1), &bench.progress).await.unwrap();
     b.put(&bench.label, bench.source(Dies::Never, 2), &bench.progress).await.unwrap();
-    let copied = snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress).await.unwrap();
+    let copied = snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress)
+        .await
+        .unwrap();
     assert_eq!(copied.facts, one.facts);
     assert_eq!(b.list().await.unwrap().len(), 1);
 }
@@ -311,7 +362,11 @@ async fn a_copy_of_damaged_bytes_is_refused() {
     let b = open(1).await.unwrap();
     let one = a.put(&bench.label, bench.source(Dies::Never, 1), &bench.progress).await.unwrap();
     let copy = || snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress);
-    bench.faults.fail("storage.get.half", 1, Error::unavailable("lost".into(), "the connection broke"));
+    bench.faults.fail(
+        "storage.get.half",
+        1,
+        Error::unavailable("lost".into(), "the connection broke"),
+    );
     assert_eq!(copy().await.unwrap_err().code, "lost");
     bench.faults.switch("storage.breaks.b", true);
     assert_eq!(copy().await.unwrap_err().code, "storage_broken");
@@ -328,12 +383,19 @@ async fn a_copy_is_bounded_and_the_same() {
     let a = open(0).await.unwrap();
     let b = open(1).await.unwrap();
     let one = a.put(&bench.label, bench.source(Dies::Never, 1), &bench.progress).await.unwrap();
-    let copied = snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress).await.unwrap();
-    assert_eq!((copied.data_bytes, copied.files, &copied.facts), (one.data_bytes, one.files, &one.facts));
+    let copied = snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress)
+        .await
+        .unwrap();
+    assert_eq!(
+        (copied.data_bytes, copied.files, &copied.facts),
+        (one.data_bytes, one.files, &one.facts)
+    );
     assert_eq!(bench.held().await[..2], vec![Some(whole()); 2]);
     let label = b.facts(&copied.snapshot).await.unwrap().0;
     assert_eq!(label, bench.label);
-    let again = snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress).await.unwrap();
+    let again = snapshot_copy::copy(&a, &one.snapshot, &b, &bench.label.backup, &bench.progress)
+        .await
+        .unwrap();
     assert_eq!(again.snapshot, copied.snapshot);
 }
 
@@ -352,16 +414,24 @@ impl Source for Once {
     }
 }
 
-/// What each of the storages gets of a file of a million bytes. `bases` says which of them have the earlier backup.
+/// What each of the storages gets of a file of a million bytes. `bases` says which of them have the
+/// earlier backup.
 fn passed_on(bases: &[bool], keep: &Keep, read: Vec<u8>) -> Vec<(Keep, Vec<u8>)> {
     let open = Box::new(move || Ok(Box::new(io::Cursor::new(read)) as Box<dyn Read + Send>));
-    let kind = EntryKind::File { size: Some(1_000_000), may_vanish: false, open, keep: keep.clone() };
+    let kind =
+        EntryKind::File { size: Some(1_000_000), may_vanish: false, open, keep: keep.clone() };
     let source = Once(Some(Entry { path: "f".into(), mode: 0o600, mtime: Time(0), kind }));
-    let storing = |has: &bool| Storing { keeps_files: false, base: has.then(|| "snapshot".to_string()) };
-    let (_tee, views) = FanOut::start(Box::new(source), bases.iter().map(storing).collect(), &Progress::default()).unwrap();
+    let storing =
+        |has: &bool| Storing { keeps_files: false, base: has.then(|| "snapshot".to_string()) };
+    let (_tee, views) =
+        FanOut::start(Box::new(source), bases.iter().map(storing).collect(), &Progress::default())
+            .unwrap();
     let readers = views.into_iter().map(|mut view| {
         std::thread::spawn(move || {
-            let Some(Ok(Entry { kind: EntryKind::File { open, keep, .. }, .. })) = view.next() else { panic!("no file") };
+            let Some(Ok(Entry { kind: EntryKind::File { open, keep, .. }, .. })) = view.next()
+            else {
+                panic!("no file")
+            };
             let mut bytes = vec![];
             open().unwrap().read_to_end(&mut bytes).unwrap();
             assert!(view.next().is_none());
@@ -376,10 +446,14 @@ fn passed_on(bases: &[bool], keep: &Keep, read: Vec<u8>) -> Vec<(Keep, Vec<u8>)>
 async fn a_storage_is_given_what_it_lacks() {
     let all: Vec<u8> = (0..1_000_000u32).map(|n| (n % 251) as u8).collect();
     let changed = vec![65_536..131_072, 900_000..1_000_000];
-    let fresh: Vec<u8> = changed.iter().flat_map(|r| all[r.start as usize..r.end as usize].to_vec()).collect();
+    let fresh: Vec<u8> =
+        changed.iter().flat_map(|r| all[r.start as usize..r.end as usize].to_vec()).collect();
     let part = Keep::Except(changed);
     let mixed = passed_on(&[true, false], &part, all.clone());
-    assert!(mixed.iter().all(|given| *given == (Keep::Nothing, all.clone())), "a part that others read is read for all");
+    assert!(
+        mixed.iter().all(|given| *given == (Keep::Nothing, all.clone())),
+        "a part that others read is read for all"
+    );
     let mixed = passed_on(&[false, true], &Keep::Whole, all.clone());
     assert!(mixed[0] == (Keep::Nothing, all.clone()));
     assert!(mixed[1] == (Keep::Whole, vec![]));
@@ -396,10 +470,18 @@ async fn a_base_that_is_spoiled_costs_a_full_read() {
     let b = open(1).await.unwrap();
     let early = SnapshotLabel { backup: BackupId::new(), ..bench.label.clone() };
     let first = a.put(&early, bench.source(Dies::Never, 1), &bench.progress).await.unwrap();
-    let mut copies = Copies::find(&bench.storages, &bench.repositories[..2], &bench.label, &bench.progress).await;
-    let on = BuildOn { backup: early.backup.clone(), snapshots: vec![Some(first.snapshot.clone()), None] };
+    let mut copies =
+        Copies::find(&bench.storages, &bench.repositories[..2], &bench.label, &bench.progress)
+            .await;
+    let on = BuildOn {
+        backup: early.backup.clone(),
+        snapshots: vec![Some(first.snapshot.clone()), None],
+    };
     let known = copies.known(&on, &["f001"]).await.unwrap();
-    assert_eq!((known.everywhere, known.base.lists.len(), known.base.files.len()), (false, 1, FILES - 1));
+    assert_eq!(
+        (known.everywhere, known.base.lists.len(), known.base.files.len()),
+        (false, 1, FILES - 1)
+    );
     // It is deleted after it was checked and before it is used.
     a.delete(&[first.snapshot]).await.unwrap();
     copies.read_once(&bench.label, bench.source(Dies::Never, 2), &bench.progress).await.unwrap();
@@ -408,7 +490,8 @@ async fn a_base_that_is_spoiled_costs_a_full_read() {
     assert_eq!((a.list().await.unwrap().len(), b.list().await.unwrap().len()), (1, 1));
 
     let alone = SnapshotLabel { backup: BackupId::new(), ..bench.label.clone() };
-    let mut copies = Copies::find(&bench.storages, &bench.repositories[..1], &alone, &bench.progress).await;
+    let mut copies =
+        Copies::find(&bench.storages, &bench.repositories[..1], &alone, &bench.progress).await;
     let held = a.list().await.unwrap()[0].clone();
     let on = BuildOn { backup: held.label.backup, snapshots: vec![Some(held.id.clone())] };
     assert!(copies.known(&on, &[]).await.unwrap().everywhere);
@@ -420,6 +503,13 @@ async fn a_base_that_is_spoiled_costs_a_full_read() {
     assert!(copies.results()[0].is_ok());
 
     // An earlier backup that cannot be read.
-    let mut copies = Copies::find(&bench.storages, &bench.repositories[..1], &bench.label, &bench.progress).await;
-    assert!(copies.known(&BuildOn { backup: alone.backup, snapshots: vec![Some("nothing".into())] }, &[]).await.is_none());
+    let mut copies =
+        Copies::find(&bench.storages, &bench.repositories[..1], &bench.label, &bench.progress)
+            .await;
+    assert!(
+        copies
+            .known(&BuildOn { backup: alone.backup, snapshots: vec![Some("nothing".into())] }, &[])
+            .await
+            .is_none()
+    );
 }

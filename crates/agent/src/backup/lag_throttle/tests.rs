@@ -3,7 +3,11 @@ use mainstay_model::{ErrorCode, Time};
 
 fn limits() -> LagLimits {
     LagLimits {
-        primary: mainstay_testkit::FakeWorld::new().plan("memo", &mainstay_model::ClusterId::new(), 1),
+        primary: mainstay_testkit::FakeWorld::new().plan(
+            "memo",
+            &mainstay_model::ClusterId::new(),
+            1,
+        ),
         lag_bytes: 100 << 20,
         lag_seconds: 60.0,
         wait_seconds: 600,
@@ -28,17 +32,25 @@ fn it_stops_beyond_the_limit_and_goes_on_at_half_of_it() {
     let start = Instant::now();
     let at = |s: u64| start + Duration::from_secs(s);
     let paused = |decision: Decision, seconds: u64| {
-        assert!(matches!(decision, Decision::Pause(said) if said.ends_with(&format!("(for {seconds} s)"))))
+        assert!(
+            matches!(decision, Decision::Pause(said) if said.ends_with(&format!("(for {seconds} s)")))
+        )
     };
     assert_eq!(rule.check(unknown(), at(0)), Decision::Go, "an unknown lag changes nothing");
     assert_eq!(rule.check(mib(100), at(1)), Decision::Go);
-    assert_eq!(rule.check(mib(101), at(2)), Decision::Pause("paused: shop-2 is 101 MiB behind its primary (for 0 s)".into()));
+    assert_eq!(
+        rule.check(mib(101), at(2)),
+        Decision::Pause("paused: shop-2 is 101 MiB behind its primary (for 0 s)".into())
+    );
     paused(rule.check(mib(60), at(40)), 30);
     paused(rule.check(unknown(), at(70)), 60);
     assert_eq!(rule.check(mib(50), at(80)), Decision::Go);
     assert_eq!(rule.check(mib(60), at(90)), Decision::Go, "only while it is paused half counts");
     let late = Lag { bytes: Some(0), seconds: Some(61.0) };
-    assert_eq!(rule.check(late, at(100)), Decision::Pause("paused: shop-2 is 0 MiB and 61 s behind its primary (for 0 s)".into()));
+    assert_eq!(
+        rule.check(late, at(100)),
+        Decision::Pause("paused: shop-2 is 0 MiB and 61 s behind its primary (for 0 s)".into())
+    );
 }
 
 #[test]
@@ -61,7 +73,9 @@ fn a_pause_has_an_end_and_each_begins_anew() {
 fn a_reader_waits_until_it_may_go_on_and_ends_when_it_may_not() {
     let progress = Progress::default();
     let throttle = Arc::new(LagThrottle::new(&limits(), "shop-2", &progress));
-    let mut open = throttled(Box::new(|| Ok(Box::new(io::Cursor::new(vec![7; 10])))), throttle.clone())().unwrap();
+    let mut open =
+        throttled(Box::new(|| Ok(Box::new(io::Cursor::new(vec![7; 10])))), throttle.clone())()
+            .unwrap();
     let mut byte = [0];
     open.read_exact(&mut byte).unwrap();
     throttle.apply(Decision::Pause("pauses".into()));

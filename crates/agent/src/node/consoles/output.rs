@@ -1,4 +1,5 @@
-//! The output of one statement: all of it is sent to a script, and the first part to a screen; the rest is counted.
+//! The output of one statement: all of it is sent to a script, and the first part to a screen; the
+//! rest is counted.
 
 use async_trait::async_trait;
 use mainstay_drivers::console::Listener;
@@ -87,7 +88,10 @@ impl Output {
         let cut = match (self.truncated, self.rows_seen) {
             (false, _) => done.cut,
             (true, 0) => Some(format!("truncated: the first {} KiB are shown", SHOWN_BYTES >> 10)),
-            (true, seen) => Some(format!("truncated: the first {} of {seen} rows are shown; use LIMIT to get fewer", self.rows_sent)),
+            (true, seen) => Some(format!(
+                "truncated: the first {} of {seen} rows are shown; use LIMIT to get fewer",
+                self.rows_sent
+            )),
         };
         ConsoleDone { cut, ..done }
     }

@@ -1,7 +1,7 @@
 //! One terminal session: reads lines, runs their statements, and sends the results.
 //!
-//! A session ends with its client, its node or its agent. However it ends, the running statement is cancelled in the
-//! engine first; then the connection closes, which rolls back an open transaction.
+//! A session ends with its client, its node or its agent. However it ends, the running statement is
+//! cancelled in the engine first; then the connection closes, which rolls back an open transaction.
 
 use super::{
     Interrupts,
@@ -11,7 +11,9 @@ use crate::text::clean;
 use mainstay_drivers::console::Conversation;
 use mainstay_model::{
     Error, ErrorCode, Kind, Result,
-    console::{ConsoleEnded, ConsolePrompt, ConsoleSaid, IDLE_SECONDS, STATEMENT_BYTES, STATEMENT_SECONDS},
+    console::{
+        ConsoleEnded, ConsolePrompt, ConsoleSaid, IDLE_SECONDS, STATEMENT_BYTES, STATEMENT_SECONDS,
+    },
 };
 use mainstay_rpc::Out;
 use std::{
@@ -106,7 +108,10 @@ impl Session<'_> {
                 Event::Line(None) | Event::ClientGone => return Err(closed()),
                 Event::Interrupted => return Ok(None),
                 Event::Idle => {
-                    return Err(ConsoleEnded::new(ErrorCode::Idle, format!("closed after {} min without input", IDLE_SECONDS / 60)));
+                    return Err(ConsoleEnded::new(
+                        ErrorCode::Idle,
+                        format!("closed after {} min without input", IDLE_SECONDS / 60),
+                    ));
                 }
                 Event::Engine(Ok(said)) => drop(self.say(said).await),
                 Event::Engine(Err(e)) => return Err(self.connection_ended(&e)),
@@ -128,9 +133,12 @@ impl Session<'_> {
     /// Asks the user to type the cluster's name, as for every deletion.
     async fn confirm_deletion(&mut self) -> Result<bool, ConsoleEnded> {
         let cluster = self.cluster.to_string();
-        let warning = ConsoleSaid::notice(format!("This deletes data of {cluster}. You can only get it back from a backup."));
+        let warning = ConsoleSaid::notice(format!(
+            "This deletes data of {cluster}. You can only get it back from a backup."
+        ));
         let text = format!("Type {cluster} to confirm: ");
-        let prompt = ConsolePrompt { text, confirm: Some(cluster.clone()), ..self.conversation.prompt() };
+        let prompt =
+            ConsolePrompt { text, confirm: Some(cluster.clone()), ..self.conversation.prompt() };
         for said in [warning, ConsoleSaid::Prompt(prompt)] {
             self.say(said).await.map_err(|_| closed())?;
         }
@@ -146,7 +154,11 @@ impl Session<'_> {
     }
 
     async fn run_statements(&mut self, line: &str) -> Option<ConsoleEnded> {
-        let parsed = if line.len() > STATEMENT_BYTES { Err(too_long()) } else { self.conversation.take(line) };
+        let parsed = if line.len() > STATEMENT_BYTES {
+            Err(too_long())
+        } else {
+            self.conversation.take(line)
+        };
         let statements = match parsed {
             Ok(statements) => statements,
             Err(e) => {
@@ -160,9 +172,16 @@ impl Session<'_> {
             let ran = self.run(statement).await;
             match ran {
                 Err(ended) => return Some(ended),
-                Ok(good) if at + 1 < all && (!good || self.interrupts.count.load(Ordering::Acquire) != interrupts) => {
+                Ok(good)
+                    if at + 1 < all
+                        && (!good
+                            || self.interrupts.count.load(Ordering::Acquire) != interrupts) =>
+                {
                     let rest = all - at - 1;
-                    let text = format!("{rest} more of this line {} not run", if rest == 1 { "was" } else { "were" });
+                    let text = format!(
+                        "{rest} more of this line {} not run",
+                        if rest == 1 { "was" } else { "were" }
+                    );
                     return self.say(ConsoleSaid::notice(text)).await.err().map(|_| closed());
                 }
                 Ok(_) => {}
@@ -173,7 +192,10 @@ impl Session<'_> {
 
     /// Runs a statement and returns whether it succeeded. An error ends the session.
     async fn run(&mut self, statement: &str) -> Result<bool, ConsoleEnded> {
-        if self.confirm_deletions && self.conversation.deletes(statement) && !self.confirm_deletion().await? {
+        if self.confirm_deletions
+            && self.conversation.deletes(statement)
+            && !self.confirm_deletion().await?
+        {
             let why = format!("not run: the name {} was not confirmed", self.cluster);
             return self.say(ConsoleSaid::refused(why)).await.map(|()| false).map_err(|_| closed());
         }
@@ -192,7 +214,11 @@ impl Session<'_> {
     }
 
     /// Runs a statement. Cancels it when it takes too long or the client is gone.
-    async fn run_limited(&mut self, statement: &str, output: &mut Output) -> (Result<()>, Option<Cancelled>) {
+    async fn run_limited(
+        &mut self,
+        statement: &str,
+        output: &mut Output,
+    ) -> (Result<()>, Option<Cancelled>) {
         let interrupter = self.conversation.interrupter();
         let client = self.out.clone();
         let running = self.conversation.run(statement, output);
@@ -217,7 +243,10 @@ impl Session<'_> {
     fn connection_ended(&self, e: &Error) -> ConsoleEnded {
         match e.code {
             ErrorCode::ReaderGone | ErrorCode::ConsoleQuit => closed(),
-            _ => ConsoleEnded::new(ErrorCode::NodeGone, format!("{} is no longer reachable: {}", self.node, clean(&e.message))),
+            _ => ConsoleEnded::new(
+                ErrorCode::NodeGone,
+                format!("{} is no longer reachable: {}", self.node, clean(&e.message)),
+            ),
         }
     }
 }
@@ -227,5 +256,9 @@ fn closed() -> ConsoleEnded {
 }
 
 fn too_long() -> Error {
-    Error::new(Kind::TooLarge, ErrorCode::TooLarge, format!("a line can have at most {} KiB", STATEMENT_BYTES >> 10))
+    Error::new(
+        Kind::TooLarge,
+        ErrorCode::TooLarge,
+        format!("a line can have at most {} KiB", STATEMENT_BYTES >> 10),
+    )
 }

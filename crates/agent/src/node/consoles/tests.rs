@@ -5,12 +5,14 @@ use super::{
 use async_trait::async_trait;
 use mainstay_drivers::console::{Conversation, Listener};
 use mainstay_model::console::{
-    ConsoleDone, ConsoleEnded, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, Language, SHOWN_ROWS, STATEMENT_BYTES,
+    ConsoleDone, ConsoleEnded, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, Language,
+    SHOWN_ROWS, STATEMENT_BYTES,
 };
 use mainstay_rpc::{Heard, Out};
 use std::sync::atomic::Ordering;
 
-/// Answers `rows N` and `copy N`, runs `sleep` until it is interrupted, and does not end `stuck` at all.
+/// Answers `rows N` and `copy N`, runs `sleep` until it is interrupted, and does not end `stuck` at
+/// all.
 struct FakeEngine(Arc<Interrupted>);
 
 #[derive(Default)]
@@ -145,7 +147,10 @@ async fn long_statements_are_cancelled_and_stuck_ones_close_the_connection() {
     client.until_prompt().await;
     client.lines.send("sleep".into()).await.unwrap();
     let said = client.until_prompt().await;
-    assert!(matches!(&said[..], [ConsoleSaid::Error(_), ConsoleSaid::Notice { text }] if text.contains("10 min")), "{said:?}");
+    assert!(
+        matches!(&said[..], [ConsoleSaid::Error(_), ConsoleSaid::Notice { text }] if text.contains("10 min")),
+        "{said:?}"
+    );
     assert_eq!(client.interrupted.count.load(Ordering::Acquire), 1);
     client.lines.send("stuck".into()).await.unwrap();
     assert_eq!(client.serving.await.unwrap().code, "node_gone");
@@ -157,12 +162,19 @@ async fn deletions_need_the_name_of_the_cluster() {
     client.until_prompt().await;
     for (answer, is_run) in [("yes", false), ("shop-1", false), (" shop ", true)] {
         client.lines.send("flush;other".into()).await.unwrap();
-        assert!(matches!(client.said().await, ConsoleSaid::Notice { text } if text.contains("shop")));
-        assert!(matches!(client.said().await, ConsoleSaid::Prompt(p) if p.confirm.as_deref() == Some("shop")));
+        assert!(
+            matches!(client.said().await, ConsoleSaid::Notice { text } if text.contains("shop"))
+        );
+        assert!(
+            matches!(client.said().await, ConsoleSaid::Prompt(p) if p.confirm.as_deref() == Some("shop"))
+        );
         client.lines.send(answer.into()).await.unwrap();
         let said = client.until_prompt().await;
         match is_run {
-            true => assert!(matches!(&said[..], [ConsoleSaid::Done(_), ConsoleSaid::Done(_)]), "{said:?}"),
+            true => assert!(
+                matches!(&said[..], [ConsoleSaid::Done(_), ConsoleSaid::Done(_)]),
+                "{said:?}"
+            ),
             // What was to come after it is not run either.
             false => assert!(
                 matches!(&said[..], [ConsoleSaid::Error(e), ConsoleSaid::Notice { .. }] if e.message.contains("not run")),
@@ -196,11 +208,17 @@ async fn long_output_is_truncated() {
     let ConsoleSaid::Done(done) = &said[1] else { panic!("{said:?}") };
     assert_eq!(
         (rows.len(), done.cut.as_deref()),
-        (SHOWN_ROWS, Some("truncated: the first 1000 of 1005 rows are shown; use LIMIT to get fewer"))
+        (
+            SHOWN_ROWS,
+            Some("truncated: the first 1000 of 1005 rows are shown; use LIMIT to get fewer")
+        )
     );
     client.lines.send("x".repeat(STATEMENT_BYTES + 1)).await.unwrap();
     let said = client.until_prompt().await;
-    assert!(matches!(&said[..], [ConsoleSaid::Error(e)] if e.message.contains("64 KiB")), "{said:?}");
+    assert!(
+        matches!(&said[..], [ConsoleSaid::Error(e)] if e.message.contains("64 KiB")),
+        "{said:?}"
+    );
 }
 
 #[tokio::test]
@@ -209,11 +227,19 @@ async fn a_script_gets_all_of_it_and_copies_byte_by_byte() {
     client.until_prompt().await;
     client.lines.send("rows 30000".into()).await.unwrap();
     let said = client.until_prompt().await;
-    assert!(matches!(&said[..], [ConsoleSaid::Rows { rows }, ConsoleSaid::Done(d)] if rows.len() == 30_000 && d.cut.is_none()));
+    assert!(
+        matches!(&said[..], [ConsoleSaid::Rows { rows }, ConsoleSaid::Done(d)] if rows.len() == 30_000 && d.cut.is_none())
+    );
     client.lines.send("copy 500000".into()).await.unwrap();
     let said = client.until_prompt().await;
-    let bytes = |said: &ConsoleSaid| if let ConsoleSaid::Data { bytes } = said { bytes.clone() } else { vec![] };
-    assert!(said.iter().flat_map(bytes).eq(b"a\t\xff\n".repeat(500_000)), "{} messages", said.len());
+    let bytes = |said: &ConsoleSaid| {
+        if let ConsoleSaid::Data { bytes } = said { bytes.clone() } else { vec![] }
+    };
+    assert!(
+        said.iter().flat_map(bytes).eq(b"a\t\xff\n".repeat(500_000)),
+        "{} messages",
+        said.len()
+    );
     assert!(said.len() < 50);
     assert!(matches!(said.last(), Some(ConsoleSaid::Done(d)) if d.cut.is_none()));
 }

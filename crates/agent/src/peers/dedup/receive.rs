@@ -1,4 +1,5 @@
-//! The side of the first host. It answers offers from the index of the running backup, and passes the chunks on to the storage.
+//! The side of the first host. It answers offers from the index of the running backup, and passes
+//! the chunks on to the storage.
 
 use super::wire::{NEXT_CHUNK, OFFER, RECORDS, WANTED, read_record};
 use crate::peers::relay::{Frame, Received, Sender, bytes_frame};
@@ -16,7 +17,8 @@ use std::{
 
 /// A sender is never so many chunks ahead with its offers.
 const MOST_OFFERED: usize = 1 << 16;
-/// The IDs of so many new chunks take 9 MB. A chunk that repeats an earlier one is sent twice, and still stored once.
+/// The IDs of so many new chunks take 9 MB. A chunk that repeats an earlier one is sent twice, and
+/// still stored once.
 const MOST_REMEMBERED: usize = 200_000;
 
 /// The source that `send_new_chunks` reads on another host.
@@ -34,14 +36,27 @@ impl ReceivedChunks {
         progress: &Progress,
     ) -> ReceivedChunks {
         let (index, given) = mpsc::channel();
-        let mut records = Records { next, answer, index: None, offered: VecDeque::new(), wanted: HashSet::new(), unread: VecDeque::new() };
+        let mut records = Records {
+            next,
+            answer,
+            index: None,
+            offered: VecDeque::new(),
+            wanted: HashSet::new(),
+            unread: VecDeque::new(),
+        };
         let frames = move || {
             if records.index.is_none() {
                 records.index = Some(given.recv().ok()?);
             }
-            records.next_frame().inspect_err(|e| tracing::info!("a backup from another host ended early: {e}")).ok()
+            records
+                .next_frame()
+                .inspect_err(|e| tracing::info!("a backup from another host ended early: {e}"))
+                .ok()
         };
-        ReceivedChunks { received: Received::new(frames, base, expected_bytes, progress), index: Some(index) }
+        ReceivedChunks {
+            received: Received::new(frames, base, expected_bytes, progress),
+            index: Some(index),
+        }
     }
 }
 
@@ -87,7 +102,8 @@ impl<F: FnMut() -> Option<Vec<u8>>> Records<F> {
         if record != NEXT_CHUNK {
             return Ok(record);
         }
-        let head = self.offered.pop_front().ok_or_else(|| io::Error::other("a chunk was not offered"))?;
+        let head =
+            self.offered.pop_front().ok_or_else(|| io::Error::other("a chunk was not offered"))?;
         Ok(bytes_frame(0, &head.to_bytes()))
     }
 
@@ -112,7 +128,8 @@ impl<F: FnMut() -> Option<Vec<u8>>> Records<F> {
 impl<F: FnMut() -> Option<Vec<u8>>> Read for Records<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.unread.is_empty() {
-            let message = (self.next)().ok_or_else(|| io::Error::other("the connection was lost"))?;
+            let message =
+                (self.next)().ok_or_else(|| io::Error::other("the connection was lost"))?;
             match Frame::read(&message)? {
                 Frame::Bytes(OFFER, offer) => self.answer_offer(&offer)?,
                 Frame::Bytes(RECORDS, part) => self.unread = part.into(),

@@ -1,4 +1,5 @@
-//! The side of the node's host. One thread reads the source, one cuts and offers its chunks, and one sends what is wanted.
+//! The side of the node's host. One thread reads the source, one cuts and offers its chunks, and
+//! one sends what is wanted.
 
 use super::wire::{NEXT_CHUNK, OFFER, RECORDS, write_record};
 use crate::{
@@ -38,18 +39,36 @@ struct Batch {
     bytes: usize,
 }
 
-/// Reads all of the source, errors included, and sends it. All threads end early when `send` fails or `answers` is closed.
-pub(crate) fn send_new_chunks(source: Box<dyn Source>, chunker: Chunker, send: &Sender, answers: &Receiver<Vec<u8>>) -> io::Result<()> {
+/// Reads all of the source, errors included, and sends it. All threads end early when `send` fails
+/// or `answers` is closed.
+pub(crate) fn send_new_chunks(
+    source: Box<dyn Source>,
+    chunker: Chunker,
+    send: &Sender,
+    answers: &Receiver<Vec<u8>>,
+) -> io::Result<()> {
     leave_a_processor();
     let (read, frames) = sync_channel(FRAMES_AHEAD);
     let read: Sender = Arc::new(move |frame| read.send(frame).map_err(|_| ended()));
-    thread::Builder::new().name("backup source".into()).spawn(move || send_source(source, &read))?;
+    thread::Builder::new()
+        .name("backup source".into())
+        .spawn(move || send_source(source, &read))?;
     let (offered, batches) = sync_channel(BATCHES_AHEAD);
-    let cutter = Cutter { chunker, uncut: vec![], batch: Batch::default(), begun: Instant::now(), send: send.clone(), offered };
+    let cutter = Cutter {
+        chunker,
+        uncut: vec![],
+        batch: Batch::default(),
+        begun: Instant::now(),
+        send: send.clone(),
+        offered,
+    };
     thread::Builder::new().name("backup chunks".into()).spawn(move || cutter.run(&frames))?;
     for batch in batches {
-        let wanted = if batch.offer.is_empty() { vec![] } else { answers.recv().map_err(|_| ended())? };
-        records(batch, wanted)?.chunks(CHUNK).try_for_each(|part| send(bytes_frame(RECORDS, part)))?;
+        let wanted =
+            if batch.offer.is_empty() { vec![] } else { answers.recv().map_err(|_| ended())? };
+        records(batch, wanted)?
+            .chunks(CHUNK)
+            .try_for_each(|part| send(bytes_frame(RECORDS, part)))?;
     }
     Ok(())
 }
@@ -66,8 +85,14 @@ fn records(batch: Batch, wanted: Vec<u8>) -> io::Result<Vec<u8>> {
             Item::Frame(frame) => write_record(&mut records, &frame),
             Item::Chunk(content) => {
                 write_record(&mut records, NEXT_CHUNK);
-                if wanted.next().ok_or_else(|| io::Error::other("the answer to an offer is too short"))? != 0 {
-                    content.chunks(CHUNK).for_each(|part| write_record(&mut records, &bytes_frame(0, part)));
+                if wanted
+                    .next()
+                    .ok_or_else(|| io::Error::other("the answer to an offer is too short"))?
+                    != 0
+                {
+                    content
+                        .chunks(CHUNK)
+                        .for_each(|part| write_record(&mut records, &bytes_frame(0, part)));
                 }
             }
         }
@@ -112,7 +137,9 @@ impl Cutter {
         let mut searched = self.uncut.len();
         self.uncut.extend_from_slice(bytes);
         let mut start = 0;
-        while let Some(length) = self.chunker.cut(&self.uncut[start..], std::mem::take(&mut searched)) {
+        while let Some(length) =
+            self.chunker.cut(&self.uncut[start..], std::mem::take(&mut searched))
+        {
             self.add(Item::Chunk(self.uncut[start..start + length].to_vec()))?;
             start += length;
         }
@@ -123,11 +150,17 @@ impl Cutter {
     fn add(&mut self, item: Item) -> io::Result<()> {
         if let Item::Chunk(content) = &item {
             let id = digest(&SHA256, content).as_ref().try_into().map_err(io::Error::other)?;
-            self.batch.offer.extend(ChunkHead { id, size: content.len() as u32, has_content: false }.to_bytes());
+            self.batch.offer.extend(
+                ChunkHead { id, size: content.len() as u32, has_content: false }.to_bytes(),
+            );
             self.batch.bytes += content.len();
         }
         self.batch.items.push(item);
-        if self.batch.bytes >= BATCH_BYTES || self.batch.items.len() >= BATCH_ITEMS { self.offer() } else { Ok(()) }
+        if self.batch.bytes >= BATCH_BYTES || self.batch.items.len() >= BATCH_ITEMS {
+            self.offer()
+        } else {
+            Ok(())
+        }
     }
 
     fn offer(&mut self) -> io::Result<()> {

@@ -29,7 +29,12 @@ impl Source for Files {
         let content = self.0.next()?;
         let open: Opener = Box::new(move || Ok(Box::new(io::Cursor::new(content))));
         let kind = EntryKind::File { size: None, may_vanish: false, open, keep: Keep::Nothing };
-        Some(Ok(Entry { path: format!("file-{}", self.0.len()).into(), mode: 0o600, mtime: Time(1), kind }))
+        Some(Ok(Entry {
+            path: format!("file-{}", self.0.len()).into(),
+            mode: 0o600,
+            mtime: Time(1),
+            kind,
+        }))
     }
     fn finish(&mut self) -> Result<Facts> {
         Ok(Facts::default())
@@ -72,25 +77,41 @@ impl Repository {
     /// Returns the messages of the node's host.
     fn back_up(&mut self, files: Vec<Vec<u8>>, chunker: Chunker) -> Vec<Vec<u8>> {
         let (link, messages) = mpsc::sync_channel(1);
-        let send = compressing(Arc::new(move |message| link.send(message).map_err(io::Error::other)), true);
+        let send = compressing(
+            Arc::new(move |message| link.send(message).map_err(io::Error::other)),
+            true,
+        );
         let (answered, answers) = mpsc::channel();
         let answer: Sender = Arc::new(move |message| {
-            let Frame::Bytes(WANTED, wanted) = Frame::read(&message)? else { panic!("this is no answer") };
+            let Frame::Bytes(WANTED, wanted) = Frame::read(&message)? else {
+                panic!("this is no answer")
+            };
             answered.send(wanted).map_err(io::Error::other)
         });
         let source = Box::new(Files(files.clone().into_iter()));
         thread::spawn(move || send_new_chunks(source, chunker, &send, &answers));
         let seen = Arc::<Mutex<Vec<Vec<u8>>>>::default();
         let shared = seen.clone();
-        let next = move || messages.recv().ok().inspect(|message| shared.lock().push(message.clone()));
-        assert!(self.store(ReceivedChunks::new(next, answer, None, None, &Progress::default())).unwrap() == files);
+        let next =
+            move || messages.recv().ok().inspect(|message| shared.lock().push(message.clone()));
+        assert!(
+            self.store(ReceivedChunks::new(next, answer, None, None, &Progress::default()))
+                .unwrap()
+                == files
+        );
         seen.lock().clone()
     }
 }
 
 fn replayed(messages: Vec<Vec<u8>>) -> ReceivedChunks {
     let mut messages = messages.into_iter();
-    ReceivedChunks::new(move || messages.next(), Arc::new(|_| Ok(())), None, None, &Progress::default())
+    ReceivedChunks::new(
+        move || messages.next(),
+        Arc::new(|_| Ok(())),
+        None,
+        None,
+        &Progress::default(),
+    )
 }
 
 fn noise(length: usize) -> Vec<u8> {
@@ -107,7 +128,8 @@ fn fixed() -> Chunker {
 fn a_chunk_crosses_the_link_once() {
     let mut repository = Repository::default();
     let mut file = noise(200 * PIECE + 7);
-    let first = repository.back_up(vec![file.clone(), vec![], file.clone()], fixed()).concat().len();
+    let first =
+        repository.back_up(vec![file.clone(), vec![], file.clone()], fixed()).concat().len();
     assert!((200 * PIECE..201 * PIECE).contains(&first), "{first}");
     file[70 * PIECE] ^= 1;
     let next = repository.back_up(vec![file], fixed()).concat().len();
@@ -116,7 +138,8 @@ fn a_chunk_crosses_the_link_once() {
 
 #[test]
 fn an_insertion_costs_its_chunk_if_the_content_decides_the_cuts() {
-    let by_content = || Chunker::new(4 * PIECE, 4 * PIECE, 16 * PIECE, Some(0x003D_A335_8B4D_C173)).unwrap();
+    let by_content =
+        || Chunker::new(4 * PIECE, 4 * PIECE, 16 * PIECE, Some(0x003D_A335_8B4D_C173)).unwrap();
     let mut repository = Repository::default();
     let mut file = noise(100 * PIECE);
     repository.back_up(vec![file.clone()], by_content());
@@ -135,7 +158,11 @@ fn the_entries_of_many_files_are_compressed_together() {
 fn a_lost_link_never_looks_like_the_end() {
     let all = Repository::default().back_up(vec![noise(9 * PIECE), vec![1]], fixed());
     for cut in 0..=all.len() {
-        assert_eq!(Repository::default().store(replayed(all[..cut].to_vec())).is_ok(), cut == all.len(), "after {cut} messages");
+        assert_eq!(
+            Repository::default().store(replayed(all[..cut].to_vec())).is_ok(),
+            cut == all.len(),
+            "after {cut} messages"
+        );
     }
 }
 
@@ -143,7 +170,10 @@ fn a_lost_link_never_looks_like_the_end() {
 fn a_sender_without_answers_ends() {
     let send: Sender = Arc::new(|_| Ok(()));
     let (_, answers) = mpsc::channel();
-    assert!(send_new_chunks(Box::new(Files(vec![vec![1]].into_iter())), fixed(), &send, &answers).is_err());
+    assert!(
+        send_new_chunks(Box::new(Files(vec![vec![1]].into_iter())), fixed(), &send, &answers)
+            .is_err()
+    );
 }
 
 #[test]
@@ -158,7 +188,10 @@ fn malformed_messages_are_refused() {
         ("plain bytes", bytes_frame(0, &[1])),
     ];
     for (name, bad) in cases {
-        assert!(Repository::default().store(replayed([vec![bad], good.clone()].concat())).is_err(), "{name}");
+        assert!(
+            Repository::default().store(replayed([vec![bad], good.clone()].concat())).is_err(),
+            "{name}"
+        );
     }
 }
 

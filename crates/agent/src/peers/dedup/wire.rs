@@ -1,4 +1,5 @@
-//! The messages of a deduplicated source. Each is a frame of bytes, whose number says what it holds.
+//! The messages of a deduplicated source. Each is a frame of bytes, whose number says what it
+//! holds.
 
 use std::io::{self, Read};
 
@@ -6,10 +7,12 @@ use std::io::{self, Read};
 pub(crate) const OFFER: u32 = 1;
 /// The answer to an offer has a byte for each chunk, which is zero if its content is not wanted.
 pub(crate) const WANTED: u32 = 2;
-/// A part of the stream of records. A record is a frame of the relay or [`NEXT_CHUNK`], so that small frames are compressed together.
+/// A part of the stream of records. A record is a frame of the relay or [`NEXT_CHUNK`], so that
+/// small frames are compressed together.
 pub(crate) const RECORDS: u32 = 3;
 
-/// This record stands for the head of the next chunk that was offered, so an ID crosses the link only once.
+/// This record stands for the head of the next chunk that was offered, so an ID crosses the link
+/// only once.
 pub(crate) const NEXT_CHUNK: &[u8] = &[];
 /// No frame could be longer as a message of its own.
 const MAX_RECORD: usize = 8 << 20;

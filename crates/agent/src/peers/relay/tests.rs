@@ -40,7 +40,10 @@ fn recorded(write: impl FnOnce(&Sender)) -> Vec<Vec<u8>> {
 fn sent(is_compressed: bool) -> Vec<Vec<u8>> {
     let whole = file("whole", Box::new(|| Ok(Box::new(io::Cursor::new(content())))));
     let gone = file("gone", Box::new(|| Err(io::ErrorKind::NotFound.into())));
-    recorded(|send| send_source(Box::new(Files(vec![whole, gone])), &compressing(send.clone(), is_compressed)).unwrap())
+    recorded(|send| {
+        send_source(Box::new(Files(vec![whole, gone])), &compressing(send.clone(), is_compressed))
+            .unwrap()
+    })
 }
 
 /// What a storage makes of these messages.
@@ -81,7 +84,10 @@ fn bytes_are_compressed_only_if_that_is_agreed_and_shorter() {
 
 #[test]
 fn a_compressed_frame_that_is_cut_or_too_long_is_refused() {
-    let packed = |length| recorded(|send| compressing(send.clone(), true)(bytes_frame(7, &vec![9; length])).unwrap()).concat();
+    let packed = |length| {
+        recorded(|send| compressing(send.clone(), true)(bytes_frame(7, &vec![9; length])).unwrap())
+            .concat()
+    };
     let whole = packed(CHUNK);
     assert!(matches!(Frame::read(&whole), Ok(Frame::Bytes(7, bytes)) if bytes == vec![9; CHUNK]));
     assert!((0..whole.len()).all(|cut| Frame::read(&whole[..cut]).is_err()));
@@ -90,7 +96,12 @@ fn a_compressed_frame_that_is_cut_or_too_long_is_refused() {
 
 #[test]
 fn what_is_written_arrives_whole_or_fails() {
-    let entry = SnapshotEntry { path: "a".into(), mode: 0o600, mtime: Time(1), kind: SnapshotEntryKind::File { size: 1 } };
+    let entry = SnapshotEntry {
+        path: "a".into(),
+        mode: 0o600,
+        mtime: Time(1),
+        kind: SnapshotEntryKind::File { size: 1 },
+    };
     let messages = recorded(|send| {
         let mut file = Sending::new(send.clone()).file(&entry).unwrap();
         file.write(&content()).unwrap();
@@ -99,7 +110,12 @@ fn what_is_written_arrives_whole_or_fails() {
     });
     for cut in 0..=messages.len() {
         let mut some = messages[..cut].iter().cloned();
-        let again = recorded(|send| assert_eq!(write_all(|| Ok(some.next()), &Sending::new(send.clone())).is_ok(), cut == messages.len()));
+        let again = recorded(|send| {
+            assert_eq!(
+                write_all(|| Ok(some.next()), &Sending::new(send.clone())).is_ok(),
+                cut == messages.len()
+            )
+        });
         assert!(again == messages[..cut.min(messages.len() - 1)]);
     }
 }
@@ -109,7 +125,8 @@ fn messages_in_any_order_end_without_bytes_that_were_not_sent() {
     let all = sent(false);
     for seed in 0..200 {
         let mut random = StdRng::seed_from_u64(seed);
-        let mut messages: Vec<_> = (0..8).map(|_| all[random.random_range(0..all.len())].clone()).collect();
+        let mut messages: Vec<_> =
+            (0..8).map(|_| all[random.random_range(0..all.len())].clone()).collect();
         messages[random.random_range(0..8)].truncate(random.random_range(0..12));
         let most = messages.iter().map(Vec::len).sum::<usize>();
         assert!(stored(messages).map_or(0, |(bytes, _)| bytes.len()) <= most, "seed {seed}");

@@ -1,10 +1,14 @@
-//! Finds the chunks of a file that differ from those of a backup. The engine checks the file in the same pass.
+//! Finds the chunks of a file that differ from those of a backup. The engine checks the file in the
+//! same pass.
 
 use super::layout::{Layout, PlacedFile};
 use crate::node::locks::cancelled;
 use aws_lc_rs::digest::{SHA256, digest};
 use mainstay_checksums::sha256::{LANES, digests};
-use mainstay_drivers::{delta::ChunkSum, direct_reader::DirectReader, engine::Restore, progress::Progress, storage::FileSink};
+use mainstay_drivers::{
+    delta::ChunkSum, direct_reader::DirectReader, engine::Restore, progress::Progress,
+    storage::FileSink,
+};
 use mainstay_model::{Error, Result};
 use std::{io, ops::Range, sync::Arc};
 
@@ -21,7 +25,10 @@ impl Comparer {
     /// The ranges that differ. If there are none, the engine has seen the whole file.
     pub fn differences(&self, file: &PlacedFile, chunks: &[ChunkSum]) -> Result<Vec<Range<u64>>> {
         if total_size(chunks) != file.size {
-            return Err(Error::integrity(format!("the chunks of {} do not have the size that it was stored with", file.path.display())));
+            return Err(Error::integrity(format!(
+                "the chunks of {} do not have the size that it was stored with",
+                file.path.display()
+            )));
         }
         let mut reader = DirectReader::open(&self.layout.root.join(&file.path))?;
         let mut engine = self.engine_check(file)?;
@@ -33,7 +40,10 @@ impl Comparer {
             let bytes: &[u8] = match reader.read(offset..offset + total_size(group)) {
                 Ok(bytes) => bytes,
                 Err(e) => {
-                    tracing::warn!("{} cannot be read at byte {offset}, so the rest of it is fetched: {e}", file.path.display());
+                    tracing::warn!(
+                        "{} cannot be read at byte {offset}, so the rest of it is fetched: {e}",
+                        file.path.display()
+                    );
                     self.layout.edit(file)?.set_len(offset)?;
                     differing.push(offset..file.size);
                     break;
@@ -89,7 +99,8 @@ fn total_size(chunks: &[ChunkSum]) -> u64 {
 
 /// Whether `bytes` has each of the chunks, one after the other.
 fn equal_chunks(chunks: &[ChunkSum], mut bytes: &[u8]) -> Vec<bool> {
-    let fills_lanes = chunks.len() == LANES && chunks.iter().all(|chunk| chunk.size as usize * LANES == bytes.len());
+    let fills_lanes = chunks.len() == LANES
+        && chunks.iter().all(|chunk| chunk.size as usize * LANES == bytes.len());
     if fills_lanes && let Some(found) = digests(bytes) {
         return chunks.iter().zip(found).map(|(chunk, found)| chunk.sha256 == found).collect();
     }

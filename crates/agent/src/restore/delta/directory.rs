@@ -1,5 +1,6 @@
-//! Makes the files of a directory equal to those of a snapshot. First all are compared, so that the needed space is known; then the
-//! differences are fetched. The result does not depend on what the files had before, so an interrupted run is simply repeated.
+//! Makes the files of a directory equal to those of a snapshot. First all are compared, so that the
+//! needed space is known; then the differences are fetched. The result does not depend on what the
+//! files had before, so an interrupted run is simply repeated.
 
 use super::{compare::Comparer, parallel::in_parallel, patch::Patch};
 use crate::host::files::blocking;
@@ -28,12 +29,17 @@ pub(super) struct Differences {
     comparer: Arc<Comparer>,
     /// The keys are the paths in the snapshot.
     ranges: BTreeMap<PathBuf, Vec<Range<u64>>>,
-    /// A storage without the sums of chunks sends everything, and the files are compared while they arrive.
+    /// A storage without the sums of chunks sends everything, and the files are compared while they
+    /// arrive.
     has_sums: bool,
 }
 
 impl Differences {
-    pub async fn find(comparer: Arc<Comparer>, storage: &dyn Storage, snapshot: &str) -> Result<Differences> {
+    pub async fn find(
+        comparer: Arc<Comparer>,
+        storage: &dyn Storage,
+        snapshot: &str,
+    ) -> Result<Differences> {
         comparer.progress.say("comparing the files with the backup");
         comparer.progress.total(comparer.layout.bytes());
         let (done, lists) = sync_channel(LISTS_AHEAD);
@@ -43,16 +49,25 @@ impl Differences {
         let sink = Arc::new(Files { comparer: comparer.clone(), open });
         let own = comparer.clone();
         let comparing = blocking(move || {
-            in_parallel(lists.into_iter(), &own.progress, |(captured, chunks): (PathBuf, Vec<ChunkSum>)| {
-                let differing = own.differences(own.layout.file(&captured)?, &chunks)?;
-                Ok((captured, differing))
-            })
+            in_parallel(
+                lists.into_iter(),
+                &own.progress,
+                |(captured, chunks): (PathBuf, Vec<ChunkSum>)| {
+                    let differing = own.differences(own.layout.file(&captured)?, &chunks)?;
+                    Ok((captured, differing))
+                },
+            )
         });
         // The block drops the sink when the storage is done, which ends the comparing threads.
-        let listing = async { storage.get_selection(snapshot, Selection::ChunkSums, sink, &comparer.progress).await };
+        let listing = async {
+            storage.get_selection(snapshot, Selection::ChunkSums, sink, &comparer.progress).await
+        };
         let (listed, compared) = tokio::join!(listing, comparing);
         // A file differs as a whole unless it was compared.
-        let whole = comparer.layout.files.iter().map(|(captured, file)| (captured.clone(), std::iter::once(0..file.size).collect()));
+        let whole =
+            comparer.layout.files.iter().map(|(captured, file)| {
+                (captured.clone(), std::iter::once(0..file.size).collect())
+            });
         let mut ranges: BTreeMap<PathBuf, Vec<Range<u64>>> = whole.collect();
         ranges.extend(compared?);
         ranges.retain(|_, ranges| !ranges.is_empty());
@@ -78,17 +93,26 @@ impl Differences {
         };
         let sink = Arc::new(Files { comparer: this.comparer.clone(), open });
         match this.has_sums {
-            true => storage.get_selection(snapshot, Selection::Ranges(this.ranges.clone()), sink, progress).await?,
+            true => {
+                storage
+                    .get_selection(snapshot, Selection::Ranges(this.ranges.clone()), sink, progress)
+                    .await?
+            }
             false => storage.get(snapshot, sink, progress).await?,
         }
         let fetched_bytes = received.load(Ordering::Relaxed);
         if fetched_bytes != this.bytes() {
-            return Err(Error::internal(format!("the storage sent {fetched_bytes} of the {} bytes that differ", this.bytes())));
+            return Err(Error::internal(format!(
+                "the storage sent {fetched_bytes} of the {} bytes that differ",
+                this.bytes()
+            )));
         }
         progress.say("checking the changed files");
         blocking(move || {
             let comparer = &this.comparer;
-            in_parallel(this.ranges.keys(), &comparer.progress, |captured| comparer.check_changed(comparer.layout.file(captured)?))?;
+            in_parallel(this.ranges.keys(), &comparer.progress, |captured| {
+                comparer.check_changed(comparer.layout.file(captured)?)
+            })?;
             Ok(DeltaBytes { fetched_bytes, kept_bytes: comparer.layout.bytes() - fetched_bytes })
         })
         .await

@@ -36,8 +36,17 @@ pub(super) struct Layout {
 
 impl Layout {
     /// `place` maps a path in the snapshot to one below `root`; `None` skips the entry.
-    pub fn new(root: &Path, entries: Vec<SnapshotEntry>, place: impl Fn(&Path) -> Option<PathBuf>) -> Result<Layout> {
-        let mut layout = Layout { root: root.into(), files: BTreeMap::new(), file_paths: BTreeSet::new(), directories: BTreeSet::new() };
+    pub fn new(
+        root: &Path,
+        entries: Vec<SnapshotEntry>,
+        place: impl Fn(&Path) -> Option<PathBuf>,
+    ) -> Result<Layout> {
+        let mut layout = Layout {
+            root: root.into(),
+            files: BTreeMap::new(),
+            file_paths: BTreeSet::new(),
+            directories: BTreeSet::new(),
+        };
         for entry in entries {
             let Some(path) = place(&entry.path) else { continue };
             if !path.components().all(|name| matches!(name, Component::Normal(_))) {
@@ -47,7 +56,9 @@ impl Layout {
             match entry.kind {
                 SnapshotEntryKind::Dir => _ = layout.directories.insert(path),
                 SnapshotEntryKind::Symlink { .. } => return Err(unsafe_entry(&path, "is a link")),
-                SnapshotEntryKind::File { .. } if layout.file_paths.contains(&path) => return Err(unsafe_entry(&path, "exists twice")),
+                SnapshotEntryKind::File { .. } if layout.file_paths.contains(&path) => {
+                    return Err(unsafe_entry(&path, "exists twice"));
+                }
                 SnapshotEntryKind::File { size } => {
                     layout.file_paths.insert(path.clone());
                     layout.files.insert(entry.path, PlacedFile { path, size });
@@ -62,16 +73,27 @@ impl Layout {
     }
 
     pub fn file(&self, captured: &Path) -> io::Result<&PlacedFile> {
-        self.files.get(captured).ok_or_else(|| io::Error::other("the storage sent a file that was not asked for"))
+        self.files
+            .get(captured)
+            .ok_or_else(|| io::Error::other("the storage sent a file that was not asked for"))
     }
 
-    /// Deletes what the snapshot lacks, and creates what it has. Files are clones of those in `basis`, as far as that works. No file is
-    /// longer than in the snapshot afterwards, so all space that can be freed is free before anything is fetched.
-    pub fn arrange(&self, basis: Option<&Path>, owner: Option<&Owner>, progress: &Progress) -> Result<()> {
+    /// Deletes what the snapshot lacks, and creates what it has. Files are clones of those in
+    /// `basis`, as far as that works. No file is longer than in the snapshot afterwards, so all
+    /// space that can be freed is free before anything is fetched.
+    pub fn arrange(
+        &self,
+        basis: Option<&Path>,
+        owner: Option<&Owner>,
+        progress: &Progress,
+    ) -> Result<()> {
         self.prune(Path::new("")).map_err(|e| at(&self.root, e))?;
         for directory in &self.directories {
-            let Some((parent, name)) = directory.parent().zip(directory.file_name()) else { continue };
-            let made = files::open(self.root.join(parent)).and_then(|parent| make_dir(&parent.into(), name, owner));
+            let Some((parent, name)) = directory.parent().zip(directory.file_name()) else {
+                continue;
+            };
+            let made = files::open(self.root.join(parent))
+                .and_then(|parent| make_dir(&parent.into(), name, owner));
             made.map_err(|e| at(&self.root.join(directory), e))?;
         }
         let ensure = |file: &PlacedFile| {
@@ -95,15 +117,23 @@ impl Layout {
         Ok(())
     }
 
-    fn ensure_file(&self, placed: &PlacedFile, basis: Option<&Path>, owner: Option<&Owner>) -> io::Result<()> {
+    fn ensure_file(
+        &self,
+        placed: &PlacedFile,
+        basis: Option<&Path>,
+        owner: Option<&Owner>,
+    ) -> io::Result<()> {
         let file = self.edit(placed)?;
         rustix::fs::fchmod(&file, Mode::RUSR | Mode::WUSR)?;
         if let Some((uid, gid)) = owner.map(Owner::ids) {
             rustix::fs::fchown(&file, uid, gid)?;
         }
         let original = basis.and_then(|basis| files::open(basis.join(&placed.path)).ok());
-        let original = original.filter(|original| original.metadata().is_ok_and(|found| is_own_file(&found)));
-        if let Some(Err(e @ (Errno::NOSPC | Errno::DQUOT))) = original.map(|original| rustix::fs::ioctl_ficlone(&file, original)) {
+        let original =
+            original.filter(|original| original.metadata().is_ok_and(|found| is_own_file(&found)));
+        if let Some(Err(e @ (Errno::NOSPC | Errno::DQUOT))) =
+            original.map(|original| rustix::fs::ioctl_ficlone(&file, original))
+        {
             return Err(e.into());
         }
         if file.metadata()?.len() > placed.size { file.set_len(placed.size) } else { Ok(()) }
@@ -111,7 +141,11 @@ impl Layout {
 
     pub fn edit(&self, placed: &PlacedFile) -> io::Result<File> {
         let file = files::edit_or_create(self.root.join(&placed.path))?;
-        if is_own_file(&file.metadata()?) { Ok(file) } else { Err(io::Error::other("the file was replaced during the restore")) }
+        if is_own_file(&file.metadata()?) {
+            Ok(file)
+        } else {
+            Err(io::Error::other("the file was replaced during the restore"))
+        }
     }
 }
 
@@ -121,5 +155,6 @@ fn is_own_file(found: &Metadata) -> bool {
 }
 
 fn unsafe_entry(path: &Path, why: &str) -> Error {
-    Error::invalid("snapshot", format!("the entry \"{}\" {why}", shown(&path.to_string_lossy()))).with_code(ErrorCode::UnsafeArchive)
+    Error::invalid("snapshot", format!("the entry \"{}\" {why}", shown(&path.to_string_lossy())))
+        .with_code(ErrorCode::UnsafeArchive)
 }

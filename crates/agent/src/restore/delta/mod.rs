@@ -1,4 +1,5 @@
-//! Restores that begin with existing files and fetch only what differs. Files are judged by their content alone.
+//! Restores that begin with existing files and fetch only what differs. Files are judged by their
+//! content alone.
 
 mod compare;
 mod directory;

@@ -15,7 +15,8 @@ pub(super) fn in_parallel<I, O: Send>(
     work: impl Fn(I) -> Result<O> + Sync,
 ) -> Result<Vec<O>> {
     // One thread of each processor computes while the other one waits for the disk.
-    let threads = thread::available_parallelism().map_or(2, |count| MOST_THREADS.min(2 * count.get()));
+    let threads =
+        thread::available_parallelism().map_or(2, |count| MOST_THREADS.min(2 * count.get()));
     let items = Mutex::new(items);
     let results = Mutex::new(vec![]);
     let failure = OnceLock::new();
@@ -28,6 +29,8 @@ pub(super) fn in_parallel<I, O: Send>(
             }
         }
     };
-    thread::scope(|scope| (0..threads).try_for_each(|_| thread::Builder::new().spawn_scoped(scope, serve).map(drop)))?;
+    thread::scope(|scope| {
+        (0..threads).try_for_each(|_| thread::Builder::new().spawn_scoped(scope, serve).map(drop))
+    })?;
     failure.into_inner().map_or(Ok(results.into_inner()), Err)
 }

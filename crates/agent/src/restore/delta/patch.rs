@@ -29,8 +29,12 @@ impl FileSink for Patch {
     fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         self.received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         while !bytes.is_empty() {
-            let range = self.ranges.front_mut().ok_or_else(|| io::Error::other("the storage sent more than was asked for"))?;
-            let (block, rest) = bytes.split_at(bytes.len().min(BLOCK_BYTES.min(range.end - range.start) as usize));
+            let range = self
+                .ranges
+                .front_mut()
+                .ok_or_else(|| io::Error::other("the storage sent more than was asked for"))?;
+            let (block, rest) =
+                bytes.split_at(bytes.len().min(BLOCK_BYTES.min(range.end - range.start) as usize));
             if !(self.skips_equal && has_block(&self.file, block, range.start)) {
                 self.file.write_all_at(block, range.start)?;
             }

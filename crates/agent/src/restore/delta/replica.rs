@@ -14,11 +14,17 @@ use std::sync::Arc;
 impl Agent {
     pub(crate) async fn reserve_log(&self, verb: ReserveLog, act: &Act) -> Result<Done> {
         let _held = self.enter(&verb.plan, act, Entry::Known).await?;
-        self.replicas_from_backups(&verb.plan)?.reserve_log(&self.node(&verb.plan).await?, &verb.upstream).await?;
+        self.replicas_from_backups(&verb.plan)?
+            .reserve_log(&self.node(&verb.plan).await?, &verb.upstream)
+            .await?;
         Ok(Done {})
     }
 
-    pub(crate) async fn restore_replica(&self, verb: RestoreReplica, act: &Act) -> Result<DeltaBytes> {
+    pub(crate) async fn restore_replica(
+        &self,
+        verb: RestoreReplica,
+        act: &Act,
+    ) -> Result<DeltaBytes> {
         let RestoreReplica { plan, upstream, repository, snapshot } = &verb;
         let _held = self.enter(plan, act, Entry::Known).await?;
         let replicas = self.replicas_from_backups(plan)?;
@@ -33,9 +39,15 @@ impl Agent {
         let directory = files::open(&node.paths.data)?;
         let engine = backups.begin_restore(&node);
         let layout = self.arrange(&node, storage.as_ref(), snapshot, None, &act.progress).await?;
-        let comparer = Arc::new(Comparer { layout, engine: engine.clone(), progress: act.progress.clone() });
-        let delta = Differences::find(comparer, storage.as_ref(), snapshot).await?.fetch(storage.as_ref(), snapshot).await?;
-        let preparing = engine.as_deref().map_or_else(|| backups.prepare(&node, &facts), |engine| engine.prepare(&facts));
+        let comparer =
+            Arc::new(Comparer { layout, engine: engine.clone(), progress: act.progress.clone() });
+        let delta = Differences::find(comparer, storage.as_ref(), snapshot)
+            .await?
+            .fetch(storage.as_ref(), snapshot)
+            .await?;
+        let preparing = engine
+            .as_deref()
+            .map_or_else(|| backups.prepare(&node, &facts), |engine| engine.prepare(&facts));
         first_failure(&going_on(&act.progress, "checking the files", preparing).await?)?;
         replicas.make_replica(&node, upstream).await?;
         blocking(move || Ok(rustix::fs::syncfs(&directory).map_err(std::io::Error::from)?)).await?;
@@ -44,7 +56,12 @@ impl Agent {
     }
 
     fn replicas_from_backups(&self, plan: &NodePlan) -> Result<&dyn ReplicasFromBackups> {
-        let unable = || Error::conflict(ErrorCode::NotSupported, format!("a replica of {} cannot begin with a backup", plan.engine));
+        let unable = || {
+            Error::conflict(
+                ErrorCode::NotSupported,
+                format!("a replica of {} cannot begin with a backup", plan.engine),
+            )
+        };
         self.backups(&plan.engine)?.replicas_from_backups().ok_or_else(unable)
     }
 }

@@ -13,7 +13,12 @@ use std::{fs, path::Path};
 
 fn layout(root: &Path, paths: &[&str], size: usize) -> Result<Layout> {
     let kind = SnapshotEntryKind::File { size: size as u64 };
-    let entry = |path: &&str| SnapshotEntry { path: path.into(), mode: 0, mtime: Time::default(), kind: kind.clone() };
+    let entry = |path: &&str| SnapshotEntry {
+        path: path.into(),
+        mode: 0,
+        mtime: Time::default(),
+        kind: kind.clone(),
+    };
     Layout::new(root, paths.iter().map(entry).collect(), |path| Some(path.into()))
 }
 
@@ -25,8 +30,12 @@ fn content(size: usize) -> Vec<u8> {
 fn lanes_give_the_digests_of_the_library() {
     for size in [64, 192, 64 << 10] {
         let bytes = content(LANES * size);
-        let wanted: Vec<[u8; 32]> = bytes.chunks(size).map(|part| Sha256::digest(part).into()).collect();
-        assert!(digests(&bytes).is_none_or(|found| found.to_vec() == wanted), "parts of {size} bytes");
+        let wanted: Vec<[u8; 32]> =
+            bytes.chunks(size).map(|part| Sha256::digest(part).into()).collect();
+        assert!(
+            digests(&bytes).is_none_or(|found| found.to_vec() == wanted),
+            "parts of {size} bytes"
+        );
     }
     assert_eq!(digests(&content(LANES * 65)), None);
 }
@@ -35,15 +44,23 @@ fn lanes_give_the_digests_of_the_library() {
 fn only_chunks_that_differ_are_written() {
     for chunk in [4096, 1000] {
         let wanted = content(40 * chunk + 7);
-        let sum = |bytes: &[u8]| ChunkSum { size: bytes.len() as u32, sha256: Sha256::digest(bytes).into() };
+        let sum = |bytes: &[u8]| ChunkSum {
+            size: bytes.len() as u32,
+            sha256: Sha256::digest(bytes).into(),
+        };
         let sums: Vec<_> = wanted.chunks(chunk).map(sum).collect();
         let mut damaged = wanted.clone();
         for at in [16 * chunk - 1, 16 * chunk, 40 * chunk] {
             damaged[at] ^= 1;
         }
         let shorter = content(30 * chunk + 1);
-        let cases =
-            [(wanted.clone(), 0), (content(50 * chunk), 0), (damaged, 2 * chunk + 7), (shorter, 10 * chunk + 7), (vec![], wanted.len())];
+        let cases = [
+            (wanted.clone(), 0),
+            (content(50 * chunk), 0),
+            (damaged, 2 * chunk + 7),
+            (shorter, 10 * chunk + 7),
+            (vec![], wanted.len()),
+        ];
         for (before, differing) in cases {
             let dir = tempfile::tempdir().unwrap();
             fs::write(dir.path().join("file"), before).unwrap();
@@ -52,10 +69,19 @@ fn only_chunks_that_differ_are_written() {
             let comparer = Comparer { layout, engine: None, progress: Progress::default() };
             let placed = comparer.layout.file(Path::new("file")).unwrap();
             let ranges = comparer.differences(placed, &sums).unwrap();
-            let fetched: Vec<u8> = ranges.iter().flat_map(|range| &wanted[range.start as usize..range.end as usize]).copied().collect();
+            let fetched: Vec<u8> = ranges
+                .iter()
+                .flat_map(|range| &wanted[range.start as usize..range.end as usize])
+                .copied()
+                .collect();
             assert_eq!(fetched.len(), differing, "{ranges:?}");
             let file = comparer.layout.edit(placed).unwrap();
-            let mut patch = Patch { file, ranges: ranges.into(), skips_equal: true, received: Default::default() };
+            let mut patch = Patch {
+                file,
+                ranges: ranges.into(),
+                skips_equal: true,
+                received: Default::default(),
+            };
             fetched.chunks(3001).for_each(|bytes| patch.write(bytes).unwrap());
             assert!(patch.write(b"more").is_err());
             assert!(fs::read(dir.path().join("file")).unwrap() == wanted);
@@ -80,6 +106,9 @@ fn links_and_other_files_are_removed_and_nothing_outside_changes() {
     assert!(!root.join("extra").exists());
     assert_eq!(fs::read_to_string(&outside).unwrap(), "unchanged");
     for bad in ["../outside", outside.to_str().unwrap(), "twice"] {
-        assert!(layout(&root, &["twice", bad], 1).is_err_and(|e| e.code == ErrorCode::UnsafeArchive), "{bad}");
+        assert!(
+            layout(&root, &["twice", bad], 1).is_err_and(|e| e.code == ErrorCode::UnsafeArchive),
+            "{bad}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The delta restore of a node. Files that are being changed never have the name `data`, so nothing can start from them.
+//! The delta restore of a node. Files that are being changed never have the name `data`, so nothing
+//! can start from them.
 
 use super::{compare::Comparer, directory::Differences, layout::Layout};
 use crate::{
@@ -24,7 +25,9 @@ use mainstay_drivers::{
     storage::Storage,
 };
 use mainstay_model::Result;
-use mainstay_rpc::verbs::{Basis, CheckDelta, DeltaSupport, OVERWRITTEN, RestoreBeside, RestoreDelta, RestoredBeside};
+use mainstay_rpc::verbs::{
+    Basis, CheckDelta, DeltaSupport, OVERWRITTEN, RestoreBeside, RestoreDelta, RestoredBeside,
+};
 use rustix::fs::{Mode, OFlags};
 use std::{
     path::{Path, PathBuf},
@@ -36,7 +39,9 @@ const MOVING: &str = "moving";
 
 impl Agent {
     pub(crate) async fn check_delta(&self, verb: CheckDelta, _: &Act) -> Result<DeltaSupport> {
-        let Some(backups) = self.engine(&verb.plan.engine)?.abilities().backups else { return Ok(DeltaSupport::default()) };
+        let Some(backups) = self.engine(&verb.plan.engine)?.abilities().backups else {
+            return Ok(DeltaSupport::default());
+        };
         if let Some(facts) = &verb.facts {
             backups.check_compatible(&self.node(&verb.plan).await?, facts).await?;
         }
@@ -46,23 +51,43 @@ impl Agent {
         let disk = if files::is_dir(&root) { root.clone() } else { self.parts.data_dir.clone() };
         let free_bytes = self.parts.runtime.host(&disk).await?.disk_free_bytes;
         blocking(move || {
-            let data_bytes = [DATA, MOVING, OVERWRITTEN].iter().map(|name| tree_bytes(&root.join(name))).sum();
-            Ok(DeltaSupport { method, restores_replicas, has_reflinks: has_reflinks(&disk), data_bytes, free_bytes })
+            let data_bytes =
+                [DATA, MOVING, OVERWRITTEN].iter().map(|name| tree_bytes(&root.join(name))).sum();
+            Ok(DeltaSupport {
+                method,
+                restores_replicas,
+                has_reflinks: has_reflinks(&disk),
+                data_bytes,
+                free_bytes,
+            })
         })
         .await
     }
 
-    pub(crate) async fn restore_delta(&self, verb: RestoreDelta, act: &Act) -> Result<RestoredBeside> {
+    pub(crate) async fn restore_delta(
+        &self,
+        verb: RestoreDelta,
+        act: &Act,
+    ) -> Result<RestoredBeside> {
         let RestoreDelta { restore, basis } = verb;
-        let compares = self.backups(&restore.plan.engine)?.delta_method() == Some(DeltaMethod::Compare) && restore.slots.is_none();
+        let compares = self.backups(&restore.plan.engine)?.delta_method()
+            == Some(DeltaMethod::Compare)
+            && restore.slots.is_none();
         match basis {
-            Basis::Clone(node) if compares => self.restore_from(restore, Start::Clone(self.volumes.served(&node).data), act).await,
+            Basis::Clone(node) if compares => {
+                self.restore_from(restore, Start::Clone(self.volumes.served(&node).data), act).await
+            }
             Basis::Clone(_) => self.restore_from(restore, Start::Empty, act).await,
             Basis::Overwrite => self.overwrite(&restore, compares, act).await,
         }
     }
 
-    async fn overwrite(&self, verb: &RestoreBeside, compares: bool, act: &Act) -> Result<RestoredBeside> {
+    async fn overwrite(
+        &self,
+        verb: &RestoreBeside,
+        compares: bool,
+        act: &Act,
+    ) -> Result<RestoredBeside> {
         let label = Label::parse(&verb.label)?;
         let held = self.enter(&verb.plan, act, Entry::Known).await?;
         let _beside = self.locks.hold(beside_key(&verb.plan.id), &act.progress).await?;
@@ -77,13 +102,18 @@ impl Agent {
         })
         .await?;
         drop(held);
-        self.restore(verb, &label, &if compares { Start::Existing } else { Start::Empty }, act).await
+        self.restore(verb, &label, &if compares { Start::Existing } else { Start::Empty }, act)
+            .await
     }
 
     /// Deletes the files of an abandoned delta restore.
     pub(crate) async fn clear_overwritten(&self, plan: &NodePlan) -> Result<()> {
         let label = Label::parse(OVERWRITTEN)?;
-        if self.markers.get(&plan.id, &label)?.is_some() { self.clear_beside(plan, &label).await } else { Ok(()) }
+        if self.markers.get(&plan.id, &label)?.is_some() {
+            self.clear_beside(plan, &label).await
+        } else {
+            Ok(())
+        }
     }
 
     /// The result is `None` if an ordinary fetch is as good.
@@ -109,9 +139,17 @@ impl Agent {
         let comparer = Arc::new(Comparer { layout, engine: beside.restore.clone(), progress });
         let differences = Differences::find(comparer, storage, &verb.snapshot).await?;
         if matches!(start, Start::Clone(_)) {
-            self.require_space(differences.bytes(), verb.replay.as_ref().map_or(0, |replay| replay.bytes)).await?;
+            self.require_space(
+                differences.bytes(),
+                verb.replay.as_ref().map_or(0, |replay| replay.bytes),
+            )
+            .await?;
         }
-        Ok(Some(Fetched { sink, bytes, delta: Some(differences.fetch(storage, &verb.snapshot).await?) }))
+        Ok(Some(Fetched {
+            sink,
+            bytes,
+            delta: Some(differences.fetch(storage, &verb.snapshot).await?),
+        }))
     }
 
     /// Gives `paths.data` of the node the names that the snapshot has.
@@ -124,17 +162,23 @@ impl Agent {
         progress: &Progress,
     ) -> Result<Layout> {
         let backups = self.backups(&node.plan.engine)?;
-        let layout = Layout::new(&node.paths.data, storage.entries(snapshot).await?, |captured| backups.restored_path(captured))?;
+        let layout = Layout::new(&node.paths.data, storage.entries(snapshot).await?, |captured| {
+            backups.restored_path(captured)
+        })?;
         let owner = self.owner_of(&node.plan).await?;
         let progress = progress.clone();
         progress.say("preparing the files");
         progress.total(layout.bytes());
-        blocking(move || layout.arrange(basis.as_deref(), owner.as_ref(), &progress).map(|()| layout)).await
+        blocking(move || {
+            layout.arrange(basis.as_deref(), owner.as_ref(), &progress).map(|()| layout)
+        })
+        .await
     }
 }
 
-/// Moves the content of `data` into a new directory `to`, or goes on with that. A rename would not do: incremental backups recognize a
-/// data directory by its inode, and must not take the restored data for the earlier one.
+/// Moves the content of `data` into a new directory `to`, or goes on with that. A rename would not
+/// do: incremental backups recognize a data directory by its inode, and must not take the restored
+/// data for the earlier one.
 pub(super) fn move_data(root: &Root, to: &str) -> Result<()> {
     if root.stands(DATA)? == Stands::Filled {
         root.discard(MOVING)?;
@@ -156,6 +200,12 @@ pub(super) fn move_data(root: &Root, to: &str) -> Result<()> {
 
 /// Tries it with two files that have no names, so nothing is left behind.
 fn has_reflinks(directory: &Path) -> bool {
-    let create = || rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR);
+    let create = || {
+        rustix::fs::open(
+            directory,
+            OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC,
+            Mode::RUSR | Mode::WUSR,
+        )
+    };
     create().and_then(|original| rustix::fs::ioctl_ficlone(create()?, original)).is_ok()
 }

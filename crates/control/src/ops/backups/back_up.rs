@@ -1,10 +1,10 @@
 //! Back up: choose a node, read its data once into all storages, record what was verified.
 //!
-//! All copies are of the same point in time. If a storage does not respond, its copy is made later from a good copy,
-//! not from the node, whose data has changed since.
+//! All copies are of the same point in time. If a storage does not respond, its copy is made later
+//! from a good copy, not from the node, whose data has changed since.
 //!
-//! The backup's row is written together with the operation. It ends as completed if every copy was verified, as partial
-//! if some were, else as failed.
+//! The backup's row is written together with the operation. It ends as completed if every copy was
+//! verified, as partial if some were, else as failed.
 
 pub(crate) use crate::state::backups::settle;
 
@@ -42,12 +42,15 @@ use mainstay_model::{
     output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{BuildOn, Cancel, Capture, CopySnapshot, GroupBarrier, LagLimits, WaitFor};
+use mainstay_rpc::verbs::{
+    BuildOn, Cancel, Capture, CopySnapshot, GroupBarrier, LagLimits, WaitFor,
+};
 use mainstay_store as store;
 use mainstay_store::{Paging, restores::RestoreFilter};
 use serde::{Deserialize, Serialize};
 
-/// How long a replica may take to reach the primary's position. After it, the backup reads from the primary.
+/// How long a replica may take to reach the primary's position. After it, the backup reads from the
+/// primary.
 const REPLICA_CATCH_UP_MS: u64 = 5_000;
 /// How often a storage that does not respond is tried before the backup goes on without it.
 const TRIES: u32 = 3;
@@ -128,7 +131,12 @@ impl Operation for BackUp {
         record(cx, tx, s).await
     }
 
-    async fn undo(&self, UndoEffect::Capture: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Capture: UndoEffect,
+        cx: &Cx<App>,
+        s: &mut State,
+    ) -> Result<()> {
         undo_capture(cx, s).await
     }
 
@@ -136,7 +144,8 @@ impl Operation for BackUp {
         cx.world.dirty.nudge(&s.cluster);
         let Some(why) = end.failure() else { return Ok(()) };
         let mut backup = store::backups::get(tx, &s.backup).await?;
-        (backup.status, backup.error, backup.finished_at) = (BackupStatus::Failed, Some(why.clone()), Some(cx.world.now()));
+        (backup.status, backup.error, backup.finished_at) =
+            (BackupStatus::Failed, Some(why.clone()), Some(cx.world.now()));
         for copy in &mut backup.copies {
             (copy.status, copy.snapshot) = (BackupStatus::Failed, None);
             copy.error.get_or_insert(why.clone());
@@ -157,7 +166,9 @@ async fn last_good(cx: &Cx<App>, s: &State) -> Result<Option<Backup>> {
 async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = topology::load(&cx.world, &s.cluster).await?;
     if topology.cluster.is_sharded() {
-        return shard_steps::readable(cx, &topology).await.map(|()| s.source = topology.cluster.primary.clone());
+        return shard_steps::readable(cx, &topology)
+            .await
+            .map(|()| s.source = topology.cluster.primary.clone());
     }
     let seen = source_node::wait_for_primary(cx, &topology).await?;
     let primary = topology.primary()?.clone();
@@ -169,12 +180,19 @@ async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
     }
     if seen.missing {
         // Only a restore can help, and it must not wait for this backup.
-        return Err(Error::conflict(ErrorCode::NoData, format!("{} {}", primary.name, seen.detail.unwrap_or_default())));
+        return Err(Error::conflict(
+            ErrorCode::NoData,
+            format!("{} {}", primary.name, seen.detail.unwrap_or_default()),
+        ));
     }
-    let Some(position) = seen.position.clone().filter(|_| s.from == ReadFrom::Replica && !s.from_primary) else {
+    let Some(position) =
+        seen.position.clone().filter(|_| s.from == ReadFrom::Replica && !s.from_primary)
+    else {
         return Ok(());
     };
-    let fit = topology.replicas().filter(|n| n.phase.is_none() && candidate::may_capture(&cx.world.observed(&n.id), &seen));
+    let fit = topology
+        .replicas()
+        .filter(|n| n.phase.is_none() && candidate::may_capture(&cx.world.observed(&n.id), &seen));
     for replica in fit {
         if reaches(cx, &topology, replica, &position).await {
             s.source = Some(replica.id.clone());
@@ -184,20 +202,30 @@ async fn choose_source(cx: &Cx<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// Whether the replica reaches the primary's current position. The backup must contain everything that was written
-/// before it was requested.
-async fn reaches(cx: &Cx<App>, topology: &Topology, replica: &mainstay_model::node::Node, position: &Position) -> bool {
+/// Whether the replica reaches the primary's current position. The backup must contain everything
+/// that was written before it was requested.
+async fn reaches(
+    cx: &Cx<App>,
+    topology: &Topology,
+    replica: &mainstay_model::node::Node,
+    position: &Position,
+) -> bool {
     let Ok(plan) = topology.plan(replica) else { return false };
-    act(cx, WaitFor { plan, position: position.clone(), timeout_ms: REPLICA_CATCH_UP_MS }).await.is_ok()
+    act(cx, WaitFor { plan, position: position.clone(), timeout_ms: REPLICA_CATCH_UP_MS })
+        .await
+        .is_ok()
 }
 
 async fn capture(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let backup = backups::get(&cx.world, &s.backup).await?;
     s.results.retain(|(_, r)| r.is_ok());
     let missing = |c: &&Copy| !s.results.iter().any(|(storage, _)| *storage == c.storage);
-    let missing: Vec<StorageId> = backup.copies.iter().filter(missing).map(|c| c.storage.clone()).collect();
+    let missing: Vec<StorageId> =
+        backup.copies.iter().filter(missing).map(|c| c.storage.clone()).collect();
     let by_itself = backup.schedule.is_some();
-    let turn = write_queue::take(cx, by_itself, s.barrier.as_ref().map(|p| p.id.as_str()), &missing).await?;
+    let turn =
+        write_queue::take(cx, by_itself, s.barrier.as_ref().map(|p| p.id.as_str()), &missing)
+            .await?;
     let mut topology = topology::load(&cx.world, &s.cluster).await?;
     probe::look(&cx.world, &topology).await?;
     let is_up = s.source.as_ref().is_some_and(|source| cx.world.observed(source).serves());
@@ -210,9 +238,14 @@ async fn capture(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let source = s.source.clone().unwrap_or(topology.primary()?.id.clone());
     let plan = topology.plan_of(&source)?;
     s.tries += 1;
-    let good = s.results.iter().find_map(|(storage, r)| Some((storage.clone(), r.as_ref().ok()?.snapshot.clone())));
+    let good = s
+        .results
+        .iter()
+        .find_map(|(storage, r)| Some((storage.clone(), r.as_ref().ok()?.snapshot.clone())));
     let results = match good {
-        None => read_once(cx, s, &topology, plan, &backup, &missing).await.inspect_err(|e| s.look_elsewhere(e, &topology))?,
+        None => read_once(cx, s, &topology, plan, &backup, &missing)
+            .await
+            .inspect_err(|e| s.look_elsewhere(e, &topology))?,
         Some((storage, snapshot)) => copy_from(cx, &backup, &storage, &snapshot, &missing).await?,
     };
     s.results.extend(missing.into_iter().zip(results));
@@ -243,28 +276,40 @@ async fn read_once(
     let verb = Capture { plan, repositories, label, barrier, base, giving_way, expected, shards };
     let mut results = or_cancelled(cx, ask_agent(cx, verb)).await?;
     // Unlogged tables are always empty on a replica: only the primary knows whether they have rows.
-    let unlogged = if is_replica { unlogged::find(&cx.world, topology).await.unwrap_or_default() } else { vec![] };
+    let unlogged = if is_replica {
+        unlogged::find(&cx.world, topology).await.unwrap_or_default()
+    } else {
+        vec![]
+    };
     if !unlogged.is_empty() {
         results.iter_mut().flatten().for_each(|stored| stored.facts.unlogged.clone_from(&unlogged));
     }
     Ok(results)
 }
 
-/// Some operations, such as a change of users, begin while a backup waits and give the node a newer generation. A backup that
-/// has not ended still has its lock, so they do it no harm, and it asks again without a generation.
+/// Some operations, such as a change of users, begin while a backup waits and give the node a newer
+/// generation. A backup that has not ended still has its lock, so they do it no harm, and it asks
+/// again without a generation.
 async fn ask_agent(cx: &Cx<App>, verb: Capture) -> Result<Vec<Result<Stored>>> {
     if !verb.shards.is_empty() {
         return act_on(cx, None, verb).await;
     }
     match act(cx, verb.clone()).await {
-        Err(e) if e.code == ErrorCode::StaleGeneration && !cx.world.runner.get(&cx.operation).await?.status.is_final() => {
-            cx.world.agent.perform(cx.operation.as_str(), 0, &verb, |progress| report(cx, &progress)).await
+        Err(e)
+            if e.code == ErrorCode::StaleGeneration
+                && !cx.world.runner.get(&cx.operation).await?.status.is_final() =>
+        {
+            cx.world
+                .agent
+                .perform(cx.operation.as_str(), 0, &verb, |progress| report(cx, &progress))
+                .await
         }
         answer => answer,
     }
 }
 
-/// How far the node may fall behind while it is read. `None` for a primary, or if the primary is down.
+/// How far the node may fall behind while it is read. `None` for a primary, or if the primary is
+/// down.
 fn giving_way(cx: &Cx<App>, topology: &Topology, plan: &NodePlan) -> Result<Option<LagLimits>> {
     let primary = topology.primary()?;
     let options = &cx.world.options;
@@ -279,12 +324,23 @@ fn giving_way(cx: &Cx<App>, topology: &Topology, plan: &NodePlan) -> Result<Opti
     }))
 }
 
-async fn copy_from(cx: &Cx<App>, backup: &Backup, good: &StorageId, snapshot: &str, storages: &[StorageId]) -> Result<Vec<Result<Stored>>> {
+async fn copy_from(
+    cx: &Cx<App>,
+    backup: &Backup,
+    good: &StorageId,
+    snapshot: &str,
+    storages: &[StorageId],
+) -> Result<Vec<Result<Stored>>> {
     let from = repositories::repository_of(&cx.world, backup, good).await?;
     let mut results = vec![];
     for storage in storages {
         let to = repositories::repository_of(&cx.world, backup, storage).await?;
-        let verb = CopySnapshot { from: from.clone(), snapshot: snapshot.into(), to, backup: backup.id.clone() };
+        let verb = CopySnapshot {
+            from: from.clone(),
+            snapshot: snapshot.into(),
+            to,
+            backup: backup.id.clone(),
+        };
         results.push(or_cancelled(cx, async { Ok(act(cx, verb).await) }).await?);
     }
     Ok(results)
@@ -297,15 +353,17 @@ async fn or_cancelled<T>(cx: &Cx<App>, work: impl Future<Output = Result<T>>) ->
     }
 }
 
-/// Whether the capture is over or must be repeated. A storage that does not respond is tried again, up to `TRIES`
-/// times; then the backup goes on without it if another storage has a copy. A storage that was silent for a minute is
-/// not tried again.
+/// Whether the capture is over or must be repeated. A storage that does not respond is tried again,
+/// up to `TRIES` times; then the backup goes on without it if another storage has a copy. A storage
+/// that was silent for a minute is not tried again.
 fn verdict(s: &State) -> Result<()> {
     let passes = |e: &Error| e.is_transient() && e.code != ErrorCode::StorageSilent;
     let errors: Vec<&Error> = s.results.iter().filter_map(|(_, r)| r.as_ref().err()).collect();
     let none = errors.len() == s.results.len();
     match errors.iter().find(|e| passes(e)).or(errors.first()) {
-        Some(e) if e.code == ErrorCode::StorageSilent && none => Err(Error::failed(ErrorCode::StorageSilent, e.message.clone())),
+        Some(e) if e.code == ErrorCode::StorageSilent && none => {
+            Err(Error::failed(ErrorCode::StorageSilent, e.message.clone()))
+        }
         Some(e) if e.code == ErrorCode::StorageStuck && none && s.tries >= TRIES => {
             Err(Error::failed(ErrorCode::StorageStuck, format!("{}, {TRIES} times", e.message)))
         }
@@ -321,7 +379,8 @@ async fn undo_capture(cx: &Cx<App>, s: &State) -> Result<()> {
     }
     let backup = backups::get(&cx.world, &s.backup).await?;
     for copy in &backup.copies {
-        let stored = s.results.iter().any(|(storage, result)| *storage == copy.storage && result.is_ok());
+        let stored =
+            s.results.iter().any(|(storage, result)| *storage == copy.storage && result.is_ok());
         delete_unfinished(cx, &backup, &copy.storage, stored).await?;
     }
     Ok(())
@@ -333,7 +392,8 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let restores = store::restores::list(tx, &restored, &Paging::default()).await?.items;
     let last_good = store::backups::last_good(tx, &s.cluster).await?;
     // Data that a running restore has just brought may differ from that of any earlier backup.
-    let is_restoring = store::clusters::get(tx, &s.cluster).await?.phase == Some(ClusterStatus::Restoring);
+    let is_restoring =
+        store::clusters::get(tx, &s.cluster).await?.phase == Some(ClusterStatus::Restoring);
     let is_new_data = is_restoring && backup.kind != BackupKind::PreRestore;
     let previous = backups::compared_with(tx, last_good, &restores).await?.filter(|_| !is_new_data);
     for (storage, result) in &s.results {
@@ -347,13 +407,18 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
         backup.checks.clone_from(&stored.checks);
         let doubt = suspicious::suspicious(stored.data_bytes, &stored.facts, previous.as_ref());
         let damage = damage::damaged(&stored.facts);
-        backup.proof = if doubt.is_some() || damage.is_some() { Proof::Suspicious } else { Proof::Verified };
+        backup.proof =
+            if doubt.is_some() || damage.is_some() { Proof::Suspicious } else { Proof::Verified };
         if let Some(damage) = damage {
             backup.checks.push(mainstay_model::backup::Check::new(damage::PAGES, false, damage));
         } else if let Some(why) = doubt {
             // Only a restore test can confirm or clear the suspicion, so one is started now.
             cx.world.signals.drill_ended.notify_one();
-            backup.checks.push(mainstay_model::backup::Check::new(suspicious::PLAUSIBLE, false, why));
+            backup.checks.push(mainstay_model::backup::Check::new(
+                suspicious::PLAUSIBLE,
+                false,
+                why,
+            ));
         }
         backup.facts = Some(stored.facts.clone());
     }
@@ -363,16 +428,23 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     release_schedule(cx, tx, &backup).await
 }
 
-/// Lets a scheduled run start that waits for this backup. Runs of a group's schedule wait for all members.
+/// Lets a scheduled run start that waits for this backup. Runs of a group's schedule wait for all
+/// members.
 async fn release_schedule(cx: &Cx<App>, tx: &mut Tx, backup: &Backup) -> Result<()> {
-    schedules::release_next_run(&cx.world, tx, backup.schedule.as_ref().filter(|_| backup.part_of.is_none())).await
+    schedules::release_next_run(
+        &cx.world,
+        tx,
+        backup.schedule.as_ref().filter(|_| backup.part_of.is_none()),
+    )
+    .await
 }
 
 pub(crate) fn record_copy(copy: &mut Copy, result: &Result<Stored, Error>) {
     match result {
         Ok(stored) => {
             (copy.status, copy.snapshot) = (BackupStatus::Completed, Some(stored.snapshot.clone()));
-            (copy.added_bytes, copy.verified_at, copy.error) = (Some(stored.added_bytes), Some(stored.verified_at), None);
+            (copy.added_bytes, copy.verified_at, copy.error) =
+                (Some(stored.added_bytes), Some(stored.verified_at), None);
         }
         Err(e) => (copy.status, copy.error) = (BackupStatus::Failed, Some(e.message.clone())),
     }

@@ -1,7 +1,8 @@
 //! Back up a group: one backup of each member, all at the same point in time.
 //!
-//! Each member's backup is an operation with its own cluster lock. All are submitted in one transaction, so either all
-//! start or none. The agent synchronizes them. This operation waits for all, and cancels the others if one fails.
+//! Each member's backup is an operation with its own cluster lock. All are submitted in one
+//! transaction, so either all start or none. The agent synchronizes them. This operation waits for
+//! all, and cancels the others if one fails.
 
 use crate::{
     App,
@@ -25,25 +26,42 @@ use mainstay_rpc::verbs::GroupBarrier;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
-pub(crate) async fn begin_parts(app: &App, tx: &mut Tx, whole: &mut GroupBackup, rows: Vec<(Cluster, Backup)>, by: &str) -> Result<()> {
+pub(crate) async fn begin_parts(
+    app: &App,
+    tx: &mut Tx,
+    whole: &mut GroupBackup,
+    rows: Vec<(Cluster, Backup)>,
+    by: &str,
+) -> Result<()> {
     let id = format!("{}/{}", whole.id, whole.round);
     let members = rows.iter().map(|(cluster, _)| cluster.setup.shards.len().max(1)).sum();
-    let barrier = GroupBarrier { id, members, gather_ms: app.options.group_gather_ms, hold_ms: HOLD_MS };
+    let barrier =
+        GroupBarrier { id, members, gather_ms: app.options.group_gather_ms, hold_ms: HOLD_MS };
     whole.parts.clear();
     for (cluster, mut backup) in rows {
         backup.part_of = Some(whole.id.clone());
-        let operation = child_backup::begin_in_group(app, tx, &cluster, &backup, by, barrier.clone()).await?;
-        whole.parts.push(Part { cluster: cluster.id, cluster_name: cluster.name.to_string(), backup: backup.id, operation });
+        let operation =
+            child_backup::begin_in_group(app, tx, &cluster, &backup, by, barrier.clone()).await?;
+        whole.parts.push(Part {
+            cluster: cluster.id,
+            cluster_name: cluster.name.to_string(),
+            backup: backup.id,
+            operation,
+        });
     }
     Ok(())
 }
 
-/// Starts again with all members after they could not be synchronized. Finished backups of the previous round stay, as
-/// normal backups of their clusters.
+/// Starts again with all members after they could not be synchronized. Finished backups of the
+/// previous round stay, as normal backups of their clusters.
 pub(crate) async fn begin_anew(app: &App, whole: &GroupBackup, by: &str) -> Result<GroupBackup> {
     let group = store::groups::get(&mut *app.store.read().await?, &whole.group).await?;
     let mut rows = groups::rows(app, &group, whole).await?;
-    let by_storage = whole.copy_retention.iter().filter_map(|(id, days)| Some((StorageId::parse(id)?, *days))).collect();
+    let by_storage = whole
+        .copy_retention
+        .iter()
+        .filter_map(|(id, days)| Some((StorageId::parse(id)?, *days)))
+        .collect();
     for (_, backup) in rows.iter_mut().filter(|_| whole.schedule.is_some()) {
         (backup.kind, backup.schedule) = (BackupKind::Scheduled, whole.schedule.clone());
         backup.retention.clone_from(&whole.retention);
@@ -73,7 +91,8 @@ pub struct BackUpGroup;
 /// How often the members are started.
 const ROUNDS: u32 = 3;
 /// Errors of a member that only failed because the others did not arrive.
-const MISSED: [ErrorCode; 3] = [ErrorCode::GroupIncomplete, ErrorCode::GroupBroken, ErrorCode::HoldLost];
+const MISSED: [ErrorCode; 3] =
+    [ErrorCode::GroupIncomplete, ErrorCode::GroupBroken, ErrorCode::HoldLost];
 
 impl Operation for BackUpGroup {
     type World = App;
@@ -109,13 +128,15 @@ async fn load(cx: &Cx<App>, s: &State) -> Result<GroupBackup> {
     store::groups::backup(&mut *cx.world.store.read().await?, &s.backup).await
 }
 
-/// Waits for all members, and starts again if they could not be synchronized, for example because Mainstay was
-/// restarted in between.
+/// Waits for all members, and starts again if they could not be synchronized, for example because
+/// Mainstay was restarted in between.
 async fn parts(cx: &Cx<App>, s: &State) -> Result<()> {
     let mut whole = load(cx, s).await?;
     loop {
         let members: Vec<_> = whole.parts.iter().map(|part| part.operation.clone()).collect();
-        let Err(e) = group_barrier::waiting(cx, &members, together(cx, &whole)).await else { return Ok(()) };
+        let Err(e) = group_barrier::waiting(cx, &members, together(cx, &whole)).await else {
+            return Ok(());
+        };
         end_all(cx, &whole).await?;
         if !MISSED.contains(&e.code) || whole.round + 1 >= ROUNDS {
             return Err(Error::failed(ErrorCode::PartFailed, e.message));
@@ -149,7 +170,9 @@ async fn outcome(cx: &Cx<App>, part: &Part) -> Result<()> {
 
 /// Cancels all members and waits until they have ended.
 async fn end_all(cx: &Cx<App>, whole: &GroupBackup) -> Result<()> {
-    try_join_all(whole.parts.iter().map(|part| group_barrier::end(cx, &part.operation))).await.map(drop)
+    try_join_all(whole.parts.iter().map(|part| group_barrier::end(cx, &part.operation)))
+        .await
+        .map(drop)
 }
 
 async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {

@@ -4,7 +4,9 @@ use crate::{
     App,
     ops::{backups::back_up, submit},
     state::{
-        backups::{DEFAULT_RETENTION_DAYS, cluster_storages, copies, copies_in, copy_queue, get, row},
+        backups::{
+            DEFAULT_RETENTION_DAYS, cluster_storages, copies, copies_in, copy_queue, get, row,
+        },
         storages,
     },
 };
@@ -23,7 +25,12 @@ use mainstay_store::storages::StorageRow;
 pub(crate) const BEGINS_WINDOW: &str = "base backup for point-in-time recovery";
 
 /// Starts the base backup that point-in-time recovery needs, into the storages of the WAL archive.
-pub(crate) async fn begin_for_log(app: &App, tx: &mut Tx, cluster: &Cluster, keeping: &Keeping) -> Result<BackupId> {
+pub(crate) async fn begin_for_log(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+    keeping: &Keeping,
+) -> Result<BackupId> {
     let copies = copies_in(tx, &keeping.storages).await?;
     let days = keeping.keep_days.max(DEFAULT_RETENTION_DAYS);
     let backup = row(app, cluster, BackupKind::Scheduled, BEGINS_WINDOW.into(), Some(days), copies);
@@ -40,12 +47,29 @@ pub(crate) async fn begin_for_new_primary(
     description: &str,
 ) -> Result<()> {
     let copies = copies_in(tx, storages).await?;
-    let backup = row(app, cluster, BackupKind::Promotion, description.into(), Some(DEFAULT_RETENTION_DAYS), copies);
+    let backup = row(
+        app,
+        cluster,
+        BackupKind::Promotion,
+        description.into(),
+        Some(DEFAULT_RETENTION_DAYS),
+        copies,
+    );
     queue_offsite_copies(tx, cluster, &backup).await?;
-    write(app, tx, cluster, &backup, "mainstay", back_up::State::new(&cluster.id, &backup.id, ReadFrom::Primary)).await.map(drop)
+    write(
+        app,
+        tx,
+        cluster,
+        &backup,
+        "mainstay",
+        back_up::State::new(&cluster.id, &backup.id, ReadFrom::Primary),
+    )
+    .await
+    .map(drop)
 }
 
-/// The cluster's off-site storages get a copy of the backup afterwards, if it does not go there anyway.
+/// The cluster's off-site storages get a copy of the backup afterwards, if it does not go there
+/// anyway.
 async fn queue_offsite_copies(tx: &mut Tx, cluster: &Cluster, backup: &Backup) -> Result<()> {
     let mut storages = cluster_storages::offsite(tx, cluster).await?;
     storages.retain(|storage| backup.copies.iter().all(|copy| copy.storage != *storage));
@@ -63,8 +87,9 @@ pub(crate) struct Child {
     pub optional: Vec<StorageId>,
 }
 
-/// Makes a backup as part of another operation. It uses the first of the cluster's usual storages that works, and is copied
-/// off-site afterwards. A repeated step with the same `key` continues the same backup. An error unless the backup completes.
+/// Makes a backup as part of another operation. It uses the first of the cluster's usual storages
+/// that works, and is copied off-site afterwards. A repeated step with the same `key` continues the
+/// same backup. An error unless the backup completes.
 pub(crate) async fn child(
     cx: &Cx<App>,
     cluster: &ClusterId,
@@ -75,9 +100,16 @@ pub(crate) async fn child(
     from: ReadFrom,
 ) -> Result<BackupId> {
     let places = copies::first_places(&cx.world, cluster).await?;
-    let child =
-        |storage: &StorageRow| Child { kind, description: description.clone(), days, storages: vec![storage.id.clone()], optional: vec![] };
-    let own_key = |n: usize, row: &StorageRow| if n == 0 { key.to_string() } else { format!("{key}/{}", row.id) };
+    let child = |storage: &StorageRow| Child {
+        kind,
+        description: description.clone(),
+        days,
+        storages: vec![storage.id.clone()],
+        optional: vec![],
+    };
+    let own_key = |n: usize, row: &StorageRow| {
+        if n == 0 { key.to_string() } else { format!("{key}/{}", row.id) }
+    };
     // A backup that was started before this step was interrupted is continued first.
     let mut begun = vec![];
     let mut fresh = vec![];
@@ -93,20 +125,29 @@ pub(crate) async fn child(
             Err(e) => Err(e),
         };
         match made {
-            Err(e) if !cx.is_cancelled() => failed.push(Error { message: format!("in storage {}, {}", row.name, e.message), ..e }),
+            Err(e) if !cx.is_cancelled() => failed
+                .push(Error { message: format!("in storage {}, {}", row.name, e.message), ..e }),
             made => return made,
         }
     }
     let all: Vec<String> = failed.iter().map(|e| e.message.clone()).collect();
-    let last = failed.pop().ok_or_else(|| Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup"))?;
+    let last = failed.pop().ok_or_else(|| {
+        Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup")
+    })?;
     Err(Error { message: format!("no backup was made; {}", all.join("; ")), ..last })
 }
 
-/// After the cluster's data was replaced by other data, which no earlier backup has. The cluster serves already, so a storage
-/// that fails now is a warning.
-pub(crate) async fn of_new_data(cx: &Cx<App>, cluster: &ClusterId, why: String, warnings: &mut Vec<String>) -> Option<BackupId> {
+/// After the cluster's data was replaced by other data, which no earlier backup has. The cluster
+/// serves already, so a storage that fails now is a warning.
+pub(crate) async fn of_new_data(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    why: String,
+    warnings: &mut Vec<String>,
+) -> Option<BackupId> {
     let days = Some(cx.world.options.final_backup_days);
-    match child(cx, cluster, "new-data", BackupKind::Scheduled, why, days, ReadFrom::Primary).await {
+    match child(cx, cluster, "new-data", BackupKind::Scheduled, why, days, ReadFrom::Primary).await
+    {
         Ok(backup) => Some(backup),
         Err(e) => {
             warnings.push(format!("back up the cluster now: {}", e.message));
@@ -124,9 +165,10 @@ async fn answers(cx: &Cx<App>, row: &StorageRow, choice: usize) -> Result<()> {
     let report = cx.world.agent.look(&CheckStorage { storage }).await?;
     match report.rows.iter().find(|r| r.failed()) {
         None => Ok(()),
-        Some(bad) => {
-            Err(Error::unavailable(ErrorCode::StorageUnwell, format!("the storage failed the check \"{}\": {}", bad.name, bad.detail)))
-        }
+        Some(bad) => Err(Error::unavailable(
+            ErrorCode::StorageUnwell,
+            format!("the storage failed the check \"{}\": {}", bad.name, bad.detail),
+        )),
     }
 }
 
@@ -140,7 +182,13 @@ async fn is_begun(cx: &Cx<App>, key: &str) -> Result<bool> {
 }
 
 /// Makes a backup into all these storages as part of another operation.
-pub(crate) async fn child_into(cx: &Cx<App>, cluster: &ClusterId, key: &str, new: Child, from: ReadFrom) -> Result<BackupId> {
+pub(crate) async fn child_into(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    key: &str,
+    new: Child,
+    from: ReadFrom,
+) -> Result<BackupId> {
     let optional = new.optional.clone();
     let requested = new.storages.clone();
     let id = reserve_child(cx, cluster, key, new).await?;
@@ -148,11 +196,19 @@ pub(crate) async fn child_into(cx: &Cx<App>, cluster: &ClusterId, key: &str, new
     submit::child::<back_up::BackUp>(cx, key, &state).await?;
     let backup = get(&cx.world, &id).await?;
     // A queued copy may have begun already.
-    let is_optional = |storage: &StorageId| optional.contains(storage) || !requested.contains(storage);
+    let is_optional =
+        |storage: &StorageId| optional.contains(storage) || !requested.contains(storage);
     match backup.status {
         BackupStatus::Completed => Ok(id),
-        BackupStatus::Partial if backup.copies.iter().all(|copy| copy.is_good() || is_optional(&copy.storage)) => Ok(id),
-        _ => Err(Error::failed(ErrorCode::BackupFailed, backup.error.unwrap_or_else(|| "the backup did not complete".into()))),
+        BackupStatus::Partial
+            if backup.copies.iter().all(|copy| copy.is_good() || is_optional(&copy.storage)) =>
+        {
+            Ok(id)
+        }
+        _ => Err(Error::failed(
+            ErrorCode::BackupFailed,
+            backup.error.unwrap_or_else(|| "the backup did not complete".into()),
+        )),
     }
 }
 
@@ -164,7 +220,12 @@ fn owner(cx: &Cx<App>, key: &str) -> String {
 }
 
 /// Creates the backup's row, or finds it when the step is repeated. A failed backup gets a new row.
-async fn reserve_child(cx: &Cx<App>, cluster: &ClusterId, key: &str, new: Child) -> Result<BackupId> {
+async fn reserve_child(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    key: &str,
+    new: Child,
+) -> Result<BackupId> {
     let app = &cx.world;
     let owner = owner(cx, key);
     let mut tx = app.store.begin_write().await?;
@@ -183,9 +244,15 @@ async fn reserve_child(cx: &Cx<App>, cluster: &ClusterId, key: &str, new: Child)
     Ok(backup.id)
 }
 
-/// Writes the backup's row and submits its operation in the caller's transaction. The caller wakes the runner after the
-/// commit.
-pub(crate) async fn begin(app: &App, tx: &mut Tx, cluster: &Cluster, backup: &Backup, by: &str) -> Result<OperationId> {
+/// Writes the backup's row and submits its operation in the caller's transaction. The caller wakes
+/// the runner after the commit.
+pub(crate) async fn begin(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+    backup: &Backup,
+    by: &str,
+) -> Result<OperationId> {
     let from = store::retention::policy(tx, &cluster.id).await?.from;
     write(app, tx, cluster, backup, by, back_up::State::new(&cluster.id, &backup.id, from)).await
 }
@@ -211,7 +278,12 @@ pub(crate) async fn write(
     by: &str,
     state: back_up::State,
 ) -> Result<OperationId> {
-    let submit = submit::submission::<back_up::BackUp>(&state, Some(submit::subject(cluster)), Lock::Shared, by)?;
+    let submit = submit::submission::<back_up::BackUp>(
+        &state,
+        Some(submit::subject(cluster)),
+        Lock::Shared,
+        by,
+    )?;
     store::backups::insert(tx, backup).await?;
     app.runner.submit_in(tx, submit).await
 }

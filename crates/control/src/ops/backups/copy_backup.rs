@@ -1,7 +1,7 @@
 //! Copy a backup to another storage, or again to one where it failed.
 //!
-//! The data comes from a good copy, so the cluster does not have to exist. If the copying fails, the backup stays as it
-//! was.
+//! The data comes from a good copy, so the cluster does not have to exist. If the copying fails,
+//! the backup stays as it was.
 
 use crate::{
     Actor, App,
@@ -44,7 +44,14 @@ pub struct State {
 
 impl State {
     pub fn new(backup: &BackupId, storage: &StorageId) -> State {
-        State { backup: backup.clone(), storage: storage.clone(), before: None, stored: None, siblings: vec![], is_required: false }
+        State {
+            backup: backup.clone(),
+            storage: storage.clone(),
+            before: None,
+            stored: None,
+            siblings: vec![],
+            is_required: false,
+        }
     }
 }
 
@@ -77,13 +84,24 @@ impl Operation for CopyBackup {
         undo_copy(cx, s).await
     }
 
-    /// If the operation does not succeed, the copies stay as they were, unless the copy is required.
-    async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    /// If the operation does not succeed, the copies stay as they were, unless the copy is
+    /// required.
+    async fn finished(
+        &self,
+        end: End<'_>,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         if matches!(end, End::Succeeded) {
             return Ok(());
         }
         let mut backup = store::backups::get(tx, &s.backup).await?;
-        if let Some(at) = backup.copies.iter().position(|c| c.storage == s.storage && c.status == BackupStatus::Running) {
+        if let Some(at) = backup
+            .copies
+            .iter()
+            .position(|c| c.storage == s.storage && c.status == BackupStatus::Running)
+        {
             match s.before.clone() {
                 Some(before) => backup.copies[at] = before,
                 None if s.is_required => {
@@ -107,9 +125,10 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let row = store::storages::get(tx, &s.storage).await?;
     copies::may_add(&backup, &row)?;
     let mut running = backups::copy(&row);
-    // The replacement of a failed copy expires when that one would have. A copy that had expired and is requested again
-    // is kept as long as its backup.
-    let failed = backup.copies.iter().find(|c| c.storage == s.storage && c.status == BackupStatus::Failed);
+    // The replacement of a failed copy expires when that one would have. A copy that had expired
+    // and is requested again is kept as long as its backup.
+    let failed =
+        backup.copies.iter().find(|c| c.storage == s.storage && c.status == BackupStatus::Failed);
     running.expires_at = failed.and_then(|c| c.expires_at).filter(|t| *t > cx.world.now());
     match backup.copies.iter_mut().find(|c| c.storage == s.storage) {
         Some(old) => s.before = Some(std::mem::replace(old, running)),
@@ -120,7 +139,13 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
 
 async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
     // Automatic retries wait for copies that a user requested.
-    let _turn = write_queue::take(cx, cx.requested_by == Actor::mainstay().name, None, std::slice::from_ref(&s.storage)).await?;
+    let _turn = write_queue::take(
+        cx,
+        cx.requested_by == Actor::mainstay().name,
+        None,
+        std::slice::from_ref(&s.storage),
+    )
+    .await?;
     let backup = backups::get(&cx.world, &s.backup).await?;
     let to = repositories::repository_of(&cx.world, &backup, &s.storage).await?;
     let damaged = s.before.as_ref().and_then(|b| b.snapshot.clone());
@@ -130,7 +155,11 @@ async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let stored = from_any(cx, &backup, &to).await?;
     if damaged.is_some() {
         // The new copy shares data with what was already there, and some of that was damaged.
-        let verb = VerifySnapshot { repository: to, snapshot: stored.snapshot.clone(), depth: back_up::DEPTH };
+        let verb = VerifySnapshot {
+            repository: to,
+            snapshot: stored.snapshot.clone(),
+            depth: back_up::DEPTH,
+        };
         act(cx, verb).await?;
         s.siblings = shared_damage::mended(cx, &backup, &s.storage).await?;
     }
@@ -138,20 +167,31 @@ async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// Reads the damaged copy again. If it is still damaged, it is deleted, and the storage will not reuse its damaged
-/// data.
+/// Reads the damaged copy again. If it is still damaged, it is deleted, and the storage will not
+/// reuse its damaged data.
 async fn make_room(cx: &Cx<App>, to: &RepositoryRef, old: &str) -> Result<()> {
-    match act(cx, VerifySnapshot { repository: to.clone(), snapshot: old.into(), depth: back_up::DEPTH }).await {
+    match act(
+        cx,
+        VerifySnapshot { repository: to.clone(), snapshot: old.into(), depth: back_up::DEPTH },
+    )
+    .await
+    {
         Ok(_) => return Ok(()),
         Err(e) if !condemns(&e) => return Err(e),
         Err(_) => {}
     }
-    match act(cx, DeleteSnapshots { repository: to.clone(), snapshots: vec![old.into()], prune: false }).await {
+    match act(
+        cx,
+        DeleteSnapshots { repository: to.clone(), snapshots: vec![old.into()], prune: false },
+    )
+    .await
+    {
         Err(e) if e.kind != Kind::NotFound => Err(e),
         // The new copy would have the same name.
-        Ok(Deleted { stays: Some(why) }) => {
-            Err(Error::conflict(ErrorCode::AppendOnly, format!("the damaged copy cannot be replaced, because it cannot be deleted: {why}")))
-        }
+        Ok(Deleted { stays: Some(why) }) => Err(Error::conflict(
+            ErrorCode::AppendOnly,
+            format!("the damaged copy cannot be replaced, because it cannot be deleted: {why}"),
+        )),
         _ => Ok(()),
     }
 }
@@ -159,7 +199,9 @@ async fn make_room(cx: &Cx<App>, to: &RepositoryRef, old: &str) -> Result<()> {
 /// Copies from the first good copy that can be read.
 async fn from_any(cx: &Cx<App>, backup: &Backup, to: &RepositoryRef) -> Result<Stored> {
     let mut last = backups::not_restorable(backup);
-    for (good, snapshot) in backup.copies.iter().filter(|c| c.is_good()).filter_map(|c| Some((c, c.snapshot.clone()?))) {
+    for (good, snapshot) in
+        backup.copies.iter().filter(|c| c.is_good()).filter_map(|c| Some((c, c.snapshot.clone()?)))
+    {
         let from = repositories::repository_of(&cx.world, backup, &good.storage).await?;
         let verb = CopySnapshot { from, snapshot, to: to.clone(), backup: backup.id.clone() };
         let copied = tokio::select! {
@@ -168,7 +210,10 @@ async fn from_any(cx: &Cx<App>, backup: &Backup, to: &RepositoryRef) -> Result<S
         };
         match copied {
             Ok(stored) => return Ok(stored),
-            Err(e) => last = e.context(format!("copying from {} to {}", good.storage_name, to.storage.name)),
+            Err(e) => {
+                last =
+                    e.context(format!("copying from {} to {}", good.storage_name, to.storage.name))
+            }
         }
     }
     Err(last)
@@ -183,14 +228,18 @@ async fn undo_copy(cx: &Cx<App>, s: &State) -> Result<()> {
 
 async fn record(tx: &mut Tx, s: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &s.backup).await?;
-    let stored = s.stored.clone().ok_or_else(|| Error::internal("recording a copy that was not made"))?;
+    let stored =
+        s.stored.clone().ok_or_else(|| Error::internal("recording a copy that was not made"))?;
     if let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == s.storage) {
         record_copy(copy, &Ok(stored));
         (copy.tries, copy.tried_at) = (0, None);
         let name = copy.storage_name.clone();
         backup.checks.retain(|c| c.name != "verify" || c.ok || c.storage_name() != Some(&name));
     }
-    if matches!(backup.status, BackupStatus::Completed | BackupStatus::Partial | BackupStatus::Failed) {
+    if matches!(
+        backup.status,
+        BackupStatus::Completed | BackupStatus::Partial | BackupStatus::Failed
+    ) {
         settle(&mut backup);
     }
     backups::update(tx, &backup).await?;

@@ -1,4 +1,5 @@
-//! Delete one backup: first from every storage, then from the list. The deletion of its cluster may remove the backup meanwhile.
+//! Delete one backup: first from every storage, then from the list. The deletion of its cluster may
+//! remove the backup meanwhile.
 
 use crate::{
     App,
@@ -58,13 +59,21 @@ impl Operation for DeleteBackup {
                 set_status(tx, s, BackupStatus::Deleting, None).await
             }
             Db::Forget => {
-                let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
+                let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else {
+                    return Ok(());
+                };
                 undeletable::forget(tx, &backup, &s.stays, cx.world.now()).await
             }
         }
     }
 
-    async fn undo_db(&self, UndoDb::Mark: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Mark: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         set_status(tx, s, s.status_before, s.deleting_before.clone()).await
     }
 
@@ -73,8 +82,15 @@ impl Operation for DeleteBackup {
     }
 }
 
-async fn set_status(tx: &mut Tx, s: &State, status: BackupStatus, deleting: Option<Deleting>) -> Result<()> {
-    let Some(mut backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
+async fn set_status(
+    tx: &mut Tx,
+    s: &State,
+    status: BackupStatus,
+    deleting: Option<Deleting>,
+) -> Result<()> {
+    let Some(mut backup) = store::backups::get(tx, &s.backup).await.optional()? else {
+        return Ok(());
+    };
     (backup.status, backup.deleting) = (status, deleting);
     store::backups::update(tx, &backup).await
 }

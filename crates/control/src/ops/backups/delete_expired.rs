@@ -1,7 +1,9 @@
-//! Delete the backups that retention announced, unless a user cancelled it: from every storage first, from the list
-//! last. Only backups in Mainstay's list are deleted, never what a storage happens to contain.
+//! Delete the backups that retention announced, unless a user cancelled it: from every storage
+//! first, from the list last. Only backups in Mainstay's list are deleted, never what a storage
+//! happens to contain.
 //!
-//! Also deletes single copies that expire before their backup does. Such a backup keeps another good copy.
+//! Also deletes single copies that expire before their backup does. Such a backup keeps another
+//! good copy.
 
 use crate::{
     App,
@@ -40,7 +42,14 @@ pub struct State {
 
 impl State {
     pub fn of(cluster: &ClusterId) -> State {
-        State { cluster: cluster.clone(), backups: vec![], copies: vec![], taken: vec![], copies_taken: vec![], stays: Refusals::new() }
+        State {
+            cluster: cluster.clone(),
+            backups: vec![],
+            copies: vec![],
+            taken: vec![],
+            copies_taken: vec![],
+            stays: Refusals::new(),
+        }
     }
 }
 
@@ -71,45 +80,60 @@ impl Operation for ExpireBackups {
         }
     }
 
-    async fn undo_db(&self, UndoDb::Take: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Take: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         undo_take(tx, s).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
         let backups = s.taken.iter().map(|(id, _)| id.clone()).collect();
-        let copies = s.copies_taken.iter().map(|(id, storage, _)| (id.clone(), storage.clone())).collect();
+        let copies =
+            s.copies_taken.iter().map(|(id, storage, _)| (id.clone(), storage.clone())).collect();
         output::BackupsExpired { backups, copies, stays: s.stays.clone() }
     }
 }
 
-/// Selects the backups to delete. From here on a user can no longer cancel it; those cancelled before are left alone.
+/// Selects the backups to delete. From here on a user can no longer cancel it; those cancelled
+/// before are left alone.
 async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     s.taken.clear();
     for id in &s.backups {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
         let free = !backup.pinned && backup.locked_until(cx.world.now()).is_none();
         let due = free && backup.status == BackupStatus::Deleting;
-        let Some(deleting) = backup.deleting.take().filter(|d| due && d.until <= cx.world.now()) else { continue };
+        let Some(deleting) = backup.deleting.take().filter(|d| due && d.until <= cx.world.now())
+        else {
+            continue;
+        };
         store::backups::update(tx, &backup).await?;
         s.taken.push((backup.id, deleting));
     }
     take_copies(cx, tx, s).await
 }
 
-/// Selects single copies to delete: only if another good copy stays, and the backup is neither in use nor pinned.
+/// Selects single copies to delete: only if another good copy stays, and the backup is neither in
+/// use nor pinned.
 async fn take_copies(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     s.copies_taken.clear();
     let now = cx.world.now();
     let in_use = store::restores::in_use(tx).await?;
     for (id, storage) in &s.copies {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
-        let read = in_use.contains(id) || backup.copies.iter().any(|c| c.status == BackupStatus::Running);
+        let read =
+            in_use.contains(id) || backup.copies.iter().any(|c| c.status == BackupStatus::Running);
         let other_good = |c: &Copy| c.storage != *storage && c.is_good() && c.kind != SNAPSHOT;
         if read || backup.pinned || !backup.is_good() || !backup.copies.iter().any(other_good) {
             continue;
         }
         let free = |c: &Copy| c.lock.as_ref().and_then(|l| l.until).is_none_or(|t| t <= now);
-        let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == *storage && free(c)) else { continue };
+        let Some(copy) = backup.copies.iter_mut().find(|c| c.storage == *storage && free(c)) else {
+            continue;
+        };
         let Some(until) = copy.deleting_until.take_if(|t| *t <= now) else { continue };
         s.copies_taken.push((backup.id.clone(), storage.clone(), until));
         store::backups::update(tx, &backup).await?;
@@ -126,7 +150,11 @@ async fn undo_take(tx: &mut Tx, s: &State) -> Result<()> {
     }
     for (id, storage, until) in &s.copies_taken {
         let Some(mut backup) = store::backups::get(tx, id).await.optional()? else { continue };
-        for copy in backup.copies.iter_mut().filter(|c| c.storage == *storage && c.status == BackupStatus::Deleting) {
+        for copy in backup
+            .copies
+            .iter_mut()
+            .filter(|c| c.storage == *storage && c.status == BackupStatus::Deleting)
+        {
             copy.deleting_until = Some(*until);
         }
         store::backups::update(tx, &backup).await?;
@@ -142,10 +170,13 @@ async fn remove(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let mut single = vec![];
     for (id, storage, _) in &s.copies_taken {
         // A user may have deleted the backup since, with all its copies.
-        single.extend(backups::get(&cx.world, id).await.optional()?.map(|backup| (backup, storage)));
+        single
+            .extend(backups::get(&cx.world, id).await.optional()?.map(|backup| (backup, storage)));
     }
     let all = whole.iter().flat_map(|b| b.copies.iter().map(move |c| (b, c)));
-    let one = single.iter().flat_map(|(b, storage)| b.copies.iter().filter(move |c| c.storage == **storage).map(move |c| (b, c)));
+    let one = single.iter().flat_map(|(b, storage)| {
+        b.copies.iter().filter(move |c| c.storage == **storage).map(move |c| (b, c))
+    });
     let copies: Vec<_> = all.chain(one).collect();
     delete_snapshots::delete_copies(cx, &copies, &mut s.stays).await
 }

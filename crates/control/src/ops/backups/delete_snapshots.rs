@@ -1,7 +1,7 @@
 //! Deletes snapshots from storages, for all operations that delete backups.
 //!
-//! A storage may refuse deletions. The backup is removed from the list all the same; [`Refusals`] records what remains
-//! where, so that it is deleted later.
+//! A storage may refuse deletions. The backup is removed from the list all the same; [`Refusals`]
+//! records what remains where, so that it is deleted later.
 
 use crate::{
     App,
@@ -24,8 +24,13 @@ use mainstay_rpc::verbs::{DeleteSnapshots, ListSnapshots, RemoveRepository};
 use mainstay_store as store;
 use std::collections::BTreeMap;
 
-/// Deletes these copies of backups of one cluster: all of a storage together, so that it frees the space only once.
-pub(crate) async fn delete_copies(cx: &Cx<App>, copies: &[(&Backup, &Copy)], refusals: &mut Refusals) -> Result<()> {
+/// Deletes these copies of backups of one cluster: all of a storage together, so that it frees the
+/// space only once.
+pub(crate) async fn delete_copies(
+    cx: &Cx<App>,
+    copies: &[(&Backup, &Copy)],
+    refusals: &mut Refusals,
+) -> Result<()> {
     let mut by_storage: BTreeMap<&StorageId, (&Backup, Vec<String>)> = BTreeMap::new();
     for &(backup, copy) in copies {
         if let Some(snapshot) = &copy.snapshot {
@@ -39,12 +44,22 @@ pub(crate) async fn delete_copies(cx: &Cx<App>, copies: &[(&Backup, &Copy)], ref
     Ok(())
 }
 
-/// Deletes all backups of the cluster and its WAL archive from every storage, except the backup `kept`.
-pub(crate) async fn delete_all_but(cx: &Cx<App>, cluster: &ClusterId, kept: &BackupId, refusals: &mut Refusals) -> Result<()> {
+/// Deletes all backups of the cluster and its WAL archive from every storage, except the backup
+/// `kept`.
+pub(crate) async fn delete_all_but(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    kept: &BackupId,
+    refusals: &mut Refusals,
+) -> Result<()> {
     let (row, backups, parts) = {
         let mut conn = cx.world.store.read().await?;
         let backups = store::backups::of_cluster(&mut conn, cluster).await?;
-        (store::clusters::get(&mut conn, cluster).await?, backups, store::log::parts(&mut conn, cluster).await?)
+        (
+            store::clusters::get(&mut conn, cluster).await?,
+            backups,
+            store::log::parts(&mut conn, cluster).await?,
+        )
     };
     let mut by_storage: BTreeMap<StorageId, Vec<String>> = BTreeMap::new();
     for copy in backups.into_iter().filter(|b| &b.id != kept).flat_map(|b| b.copies) {
@@ -61,12 +76,19 @@ pub(crate) async fn delete_all_but(cx: &Cx<App>, cluster: &ClusterId, kept: &Bac
     Ok(())
 }
 
-/// Deletes the cluster's whole repository from every storage. Storages that were removed from Mainstay keep theirs:
-/// Mainstay has no login there any more.
-pub(crate) async fn delete_repositories(cx: &Cx<App>, cluster: &ClusterId, refusals: &mut Refusals) -> Result<()> {
+/// Deletes the cluster's whole repository from every storage. Storages that were removed from
+/// Mainstay keep theirs: Mainstay has no login there any more.
+pub(crate) async fn delete_repositories(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    refusals: &mut Refusals,
+) -> Result<()> {
     let row = store::clusters::get(&mut *cx.world.store.read().await?, cluster).await?;
     for storage in backups::storages_used(&cx.world, cluster).await? {
-        let Some(repository) = repositories::repository_there(&cx.world, &row, &storage).await? else { continue };
+        let Some(repository) = repositories::repository_there(&cx.world, &row, &storage).await?
+        else {
+            continue;
+        };
         undeletable::note(refusals, &storage, act(cx, RemoveRepository { repository }).await?);
     }
     Ok(())
@@ -80,23 +102,37 @@ async fn delete(
     refusals: &mut Refusals,
 ) -> Result<()> {
     if let Some(repository) = repository {
-        undeletable::note(refusals, storage, act(cx, DeleteSnapshots { repository, snapshots, prune: true }).await?);
+        undeletable::note(
+            refusals,
+            storage,
+            act(cx, DeleteSnapshots { repository, snapshots, prune: true }).await?,
+        );
     }
     Ok(())
 }
 
-/// Deletes what an unfinished backup has already published in a storage. A storage that cannot be listed is skipped,
-/// unless it has confirmed the backup (`stored`).
-pub(crate) async fn delete_unfinished(cx: &Cx<App>, backup: &Backup, storage: &StorageId, stored: bool) -> Result<()> {
+/// Deletes what an unfinished backup has already published in a storage. A storage that cannot be
+/// listed is skipped, unless it has confirmed the backup (`stored`).
+pub(crate) async fn delete_unfinished(
+    cx: &Cx<App>,
+    backup: &Backup,
+    storage: &StorageId,
+    stored: bool,
+) -> Result<()> {
     let repository = repositories::repository_of(&cx.world, backup, storage).await?;
     let published = match act(cx, ListSnapshots { repository: repository.clone() }).await {
-        Ok(all) => all.into_iter().filter(|p| p.label.backup == backup.id).map(|p| p.id).collect::<Vec<_>>(),
+        Ok(all) => all
+            .into_iter()
+            .filter(|p| p.label.backup == backup.id)
+            .map(|p| p.id)
+            .collect::<Vec<_>>(),
         Err(e) if stored && e.kind != Kind::NotFound => return Err(e),
         Err(_) => return Ok(()),
     };
     if published.is_empty() {
         return Ok(());
     }
-    let deleted = act(cx, DeleteSnapshots { repository, snapshots: published.clone(), prune: false }).await?;
+    let deleted =
+        act(cx, DeleteSnapshots { repository, snapshots: published.clone(), prune: false }).await?;
     undeletable::note_published(&cx.world, backup, storage, &published, deleted).await
 }

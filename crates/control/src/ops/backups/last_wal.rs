@@ -1,5 +1,6 @@
-//! Archives the last WAL of data that is about to be replaced, so that its recovery window ends when clients were paused. The
-//! regular archiving runs only every few seconds, and not at all while a cluster is restored or upgraded.
+//! Archives the last WAL of data that is about to be replaced, so that its recovery window ends
+//! when clients were paused. The regular archiving runs only every few seconds, and not at all
+//! while a cluster is restored or upgraded.
 
 use crate::{
     App,
@@ -27,10 +28,15 @@ const LIMIT: Duration = Duration::from_secs(10);
 /// For an off-site storage that the cluster uses by default.
 const OFFSITE_LIMIT: Duration = Duration::from_secs(3);
 
-/// Stops all nodes of a cluster whose clients are paused. A failure to archive stops nothing: the replaced data is kept anyway.
+/// Stops all nodes of a cluster whose clients are paused. A failure to archive stops nothing: the
+/// replaced data is kept anyway.
 pub(crate) async fn archive_and_stop(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     if let Err(e) = archive(&cx.world, topology, Instant::now() + LIMIT).await {
-        tracing::warn!(inside = e.inside, "the recovery window of {} ends before the data was replaced: {e}", topology.cluster.name);
+        tracing::warn!(
+            inside = e.inside,
+            "the recovery window of {} ends before the data was replaced: {e}",
+            topology.cluster.name
+        );
     }
     node_steps::stop_nodes(cx, topology.replicas_first()).await
 }
@@ -40,14 +46,28 @@ async fn archive(app: &App, topology: &Topology, deadline: Instant) -> Result<()
     let Some(keeping) = &cluster.log else { return Ok(()) };
     let archive = store::log::archive(&mut *app.store.read().await?, &cluster.id).await?;
     let Some(archive) = archive.filter(|archive| archive.line.is_some()) else { return Ok(()) };
-    let (line, kept) = timeout_at(deadline, archive_wal::keep(app, cluster)).await.map_err(|_| too_late())??;
-    let behind = || Error::unavailable(ErrorCode::LogMissing, "WAL archiving is behind or not connected");
+    let (line, kept) =
+        timeout_at(deadline, archive_wal::keep(app, cluster)).await.map_err(|_| too_late())??;
+    let behind =
+        || Error::unavailable(ErrorCode::LogMissing, "WAL archiving is behind or not connected");
     let until = kept.at.filter(|_| kept.broken.is_none()).ok_or_else(behind)?;
-    let works = |storage: &&StorageId| archive.places.get(*storage).is_none_or(|place| place.trouble.is_none());
+    let works = |storage: &&StorageId| {
+        archive.places.get(*storage).is_none_or(|place| place.trouble.is_none())
+    };
     let end = End { app, topology, line: &line, position: &kept.position, until };
     let offsite = cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
-    let deadline_of = |storage| if offsite.contains(storage) { deadline.min(Instant::now() + OFFSITE_LIMIT) } else { deadline };
-    let stored = keeping.storages.iter().filter(works).map(|storage| end.store_alone(storage, deadline_of(storage)));
+    let deadline_of = |storage| {
+        if offsite.contains(storage) {
+            deadline.min(Instant::now() + OFFSITE_LIMIT)
+        } else {
+            deadline
+        }
+    };
+    let stored = keeping
+        .storages
+        .iter()
+        .filter(works)
+        .map(|storage| end.store_alone(storage, deadline_of(storage)));
     futures::future::join_all(stored).await.into_iter().collect()
 }
 
@@ -87,16 +107,28 @@ impl End<'_> {
     }
 
     async fn store(&self, storage: &StorageId) -> Result<()> {
-        let parts = store::log::parts(&mut *self.app.store.read().await?, &self.topology.cluster.id).await?;
-        let last = parts.into_iter().filter(|part| part.storage == *storage && part.line == self.line.id).max_by_key(|part| part.to);
+        let parts =
+            store::log::parts(&mut *self.app.store.read().await?, &self.topology.cluster.id)
+                .await?;
+        let last = parts
+            .into_iter()
+            .filter(|part| part.storage == *storage && part.line == self.line.id)
+            .max_by_key(|part| part.to);
         let (part, end) = match last {
-            Some(last) if last.to >= self.position.bytes => (Part { until: self.until.max(last.until), ..last }, None),
-            last => self.upload(storage, last.map_or(0, |last| last.to)).await.map(|(part, end)| (part, Some(end)))?,
+            Some(last) if last.to >= self.position.bytes => {
+                (Part { until: self.until.max(last.until), ..last }, None)
+            }
+            last => self
+                .upload(storage, last.map_or(0, |last| last.to))
+                .await
+                .map(|(part, end)| (part, Some(end)))?,
         };
         let mut tx = self.app.store.begin_write().await?;
         store::log::put_part(&mut tx, &part).await?;
         // If the operation is undone, archiving goes on from here.
-        if let (Some(end), Some(mut archive)) = (end, store::log::archive(&mut tx, &part.cluster).await?) {
+        if let (Some(end), Some(mut archive)) =
+            (end, store::log::archive(&mut tx, &part.cluster).await?)
+        {
             archive.stored = Some(end);
             store::log::put_archive(&mut tx, &part.cluster, &archive).await?;
         }

@@ -1,8 +1,9 @@
-//! Restore test (called drill in the API): restore a backup into a temporary instance without network access, start the
-//! engine, compare the data with what was recorded, and delete the instance.
+//! Restore test (called drill in the API): restore a backup into a temporary instance without
+//! network access, start the engine, compare the data with what was recorded, and delete the
+//! instance.
 //!
-//! The result is one of three: *passed*; *damaged*, if the engine or the storage found damage, which fails the backup;
-//! or *not checked*, which changes nothing and is retried.
+//! The result is one of three: *passed*; *damaged*, if the engine or the storage found damage,
+//! which fails the backup; or *not checked*, which changes nothing and is retried.
 
 use crate::{
     App,
@@ -71,13 +72,18 @@ impl Operation for Drill {
         record(cx, tx, s).await
     }
 
-    async fn undo(&self, UndoEffect::Restore: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Restore: UndoEffect,
+        cx: &Cx<App>,
+        s: &mut State,
+    ) -> Result<()> {
         destroy::remove_own_node(cx, &s.node).await
     }
 
-    /// If the data was damaged, the backup fails: [`crate::tasks::backups::restore_tests`] then makes a new one, and retention deletes
-    /// nothing until a restore test passes. If the test could not run, for example without free space, the backup stays
-    /// as it was.
+    /// If the data was damaged, the backup fails: [`crate::tasks::backups::restore_tests`] then
+    /// makes a new one, and retention deletes nothing until a restore test passes. If the test
+    /// could not run, for example without free space, the backup stays as it was.
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         cx.world.signals.drill_ended.notify_one();
         remember(cx, tx, s, &end).await?;
@@ -88,7 +94,9 @@ impl Operation for Drill {
         }
         let mut backup = store::backups::get(tx, &s.backup).await?;
         put_checks(&mut backup, s);
-        let backup = condemn(cx, tx, backup, s.seconds, format!("the restore test failed: {}", e.message)).await?;
+        let backup =
+            condemn(cx, tx, backup, s.seconds, format!("the restore test failed: {}", e.message))
+                .await?;
         blame_damaged_copy(tx, backup).await
     }
 
@@ -98,7 +106,13 @@ impl Operation for Drill {
 }
 
 /// Marks the backup as failed until a restore test of it, or a restore from another copy, passes.
-async fn condemn(cx: &Cx<App>, tx: &mut Tx, mut backup: Backup, seconds: Option<f64>, why: String) -> Result<Backup> {
+async fn condemn(
+    cx: &Cx<App>,
+    tx: &mut Tx,
+    mut backup: Backup,
+    seconds: Option<f64>,
+    why: String,
+) -> Result<Backup> {
     backup.drill = Some(Outcome { at: cx.world.now(), ok: false, seconds: seconds.unwrap_or(0.0) });
     backup.error = Some(why);
     back_up::settle(&mut backup);
@@ -116,25 +130,43 @@ pub struct Refused {
 
 impl Refused {
     /// With a point in time, the WAL archive may be damaged instead of the backup: then `None`.
-    pub(crate) fn by<T>(done: &Result<T>, storage: &StorageId, until: Option<Time>) -> Option<Refused> {
-        let damaged = done.as_ref().err().filter(|e| e.kind == Kind::Integrity && until.is_none())?;
+    pub(crate) fn by<T>(
+        done: &Result<T>,
+        storage: &StorageId,
+        until: Option<Time>,
+    ) -> Option<Refused> {
+        let damaged =
+            done.as_ref().err().filter(|e| e.kind == Kind::Integrity && until.is_none())?;
         Some(Refused { storage: storage.clone(), why: damaged.message.clone() })
     }
 }
 
 /// Such a restore counts like a failed restore test.
-pub(crate) async fn refused(cx: &Cx<App>, tx: &mut Tx, id: &BackupId, refused: &Refused) -> Result<()> {
+pub(crate) async fn refused(
+    cx: &Cx<App>,
+    tx: &mut Tx,
+    id: &BackupId,
+    refused: &Refused,
+) -> Result<()> {
     let Some(backup) = store::backups::get(tx, id).await.optional()? else { return Ok(()) };
-    let backup = condemn(cx, tx, backup, None, format!("the restore was refused: {}", refused.why)).await?;
+    let backup =
+        condemn(cx, tx, backup, None, format!("the restore was refused: {}", refused.why)).await?;
     let copy = backup.copies.iter().find(|c| c.storage == refused.storage);
     let storage = copy.map(|c| (c.storage.clone(), c.storage_name.clone()));
-    let record = restore_tests::record(&cx.world, &backup, DrillResult::Failed, None, Some(refused.why.clone()));
+    let record = restore_tests::record(
+        &cx.world,
+        &backup,
+        DrillResult::Failed,
+        None,
+        Some(refused.why.clone()),
+    );
     store::drills::insert(tx, &DrillRecord { storage, ..record }).await?;
     cx.world.signals.drill_ended.notify_one();
     blame_damaged_copy(tx, backup).await
 }
 
-/// The damage of the copy that was read may have been recorded before the failure was. Another copy then keeps the backup usable.
+/// The damage of the copy that was read may have been recorded before the failure was. Another copy
+/// then keeps the backup usable.
 async fn blame_damaged_copy(tx: &mut Tx, mut backup: Backup) -> Result<()> {
     if !backup.copies.iter().any(|copy| copy.is_good()) {
         return Ok(());
@@ -145,38 +177,64 @@ async fn blame_damaged_copy(tx: &mut Tx, mut backup: Backup) -> Result<()> {
     backups::update(tx, &backup).await
 }
 
-/// A restore from this storage passed all checks. If the backup had failed before, the damage is in the copies that were read then.
+/// A restore from this storage passed all checks. If the backup had failed before, the damage is in
+/// the copies that were read then.
 pub(crate) async fn restored(tx: &mut Tx, id: &BackupId, storage: &StorageId) -> Result<()> {
-    let Some(mut backup) = store::backups::get(tx, id).await.optional()?.filter(Backup::may_have_sound_copy) else { return Ok(()) };
+    let Some(mut backup) =
+        store::backups::get(tx, id).await.optional()?.filter(Backup::may_have_sound_copy)
+    else {
+        return Ok(());
+    };
     fail_other_copies(tx, &mut backup, storage).await?;
     backup.drill = None;
-    backup.proof = if backup.checks.iter().any(|c| c.name == PLAUSIBLE && c.failed()) { Proof::Suspicious } else { Proof::Verified };
+    backup.proof = if backup.checks.iter().any(|c| c.name == PLAUSIBLE && c.failed()) {
+        Proof::Suspicious
+    } else {
+        Proof::Verified
+    };
     back_up::settle(&mut backup);
     backups::update(tx, &backup).await
 }
 
-/// Marks the copies as damaged that failed since the backup last passed a test, except the one in the `sound` storage. A test with
-/// a failed check says nothing about its copy: an assertion may have been wrong.
+/// Marks the copies as damaged that failed since the backup last passed a test, except the one in
+/// the `sound` storage. A test with a failed check says nothing about its copy: an assertion may
+/// have been wrong.
 async fn fail_other_copies(tx: &mut Tx, backup: &mut Backup, sound: &StorageId) -> Result<()> {
-    let history = store::drills::list(tx, &backup.cluster, &Paging::new(Some(500), None)?).await?.items;
-    let since_passed = history.into_iter().filter(|test| test.backup == backup.id).take_while(|test| test.result != DrillResult::Passed);
-    for test in since_passed.filter(|test| test.result == DrillResult::Failed && !test.checks.iter().any(Check::failed)) {
-        let Some((storage, _)) = test.storage.filter(|(storage, _)| storage != sound) else { continue };
-        if let Some(copy) = backup.copies.iter_mut().find(|copy| copy.storage == storage && copy.is_good()) {
+    let history =
+        store::drills::list(tx, &backup.cluster, &Paging::new(Some(500), None)?).await?.items;
+    let since_passed = history
+        .into_iter()
+        .filter(|test| test.backup == backup.id)
+        .take_while(|test| test.result != DrillResult::Passed);
+    for test in since_passed
+        .filter(|test| test.result == DrillResult::Failed && !test.checks.iter().any(Check::failed))
+    {
+        let Some((storage, _)) = test.storage.filter(|(storage, _)| storage != sound) else {
+            continue;
+        };
+        if let Some(copy) =
+            backup.copies.iter_mut().find(|copy| copy.storage == storage && copy.is_good())
+        {
             (copy.status, copy.verified_at, copy.error) = (BackupStatus::Failed, None, test.reason);
         }
     }
     Ok(())
 }
 
-/// Backups that reuse data of the failed one may be damaged too. They are suspicious until a restore test of them
-/// passes.
+/// Backups that reuse data of the failed one may be damaged too. They are suspicious until a
+/// restore test of them passes.
 async fn doubt(tx: &mut Tx, failed: &Backup) -> Result<()> {
     let all = store::backups::of_cluster(tx, &failed.cluster).await?;
     let built = base_backup::built_on(&all, &failed.id);
-    for mut backup in all.into_iter().filter(|b| b.proof == Proof::Verified && built.contains(&b.id)) {
+    for mut backup in
+        all.into_iter().filter(|b| b.proof == Proof::Verified && built.contains(&b.id))
+    {
         backup.proof = Proof::Suspicious;
-        backup.checks.push(Check::new("base", false, format!("based on backup {}, which failed its restore test", failed.id)));
+        backup.checks.push(Check::new(
+            "base",
+            false,
+            format!("based on backup {}, which failed its restore test", failed.id),
+        ));
         store::backups::update(tx, &backup).await?;
     }
     Ok(())
@@ -184,19 +242,41 @@ async fn doubt(tx: &mut Tx, failed: &Backup) -> Result<()> {
 
 async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let backup = backups::get(&cx.world, &s.backup).await?;
-    let history = store::drills::list(&mut *cx.world.store.read().await?, &backup.cluster, &Paging::default()).await?.items;
+    let history = store::drills::list(
+        &mut *cx.world.store.read().await?,
+        &backup.cluster,
+        &Paging::default(),
+    )
+    .await?
+    .items;
     if s.storage.is_none() {
-        s.storage = test_schedule::turn(&backup, &history).map(|copy| (copy.storage.clone(), copy.storage_name.clone()));
+        s.storage = test_schedule::turn(&backup, &history)
+            .map(|copy| (copy.storage.clone(), copy.storage_name.clone()));
     }
     let storage = s.storage.as_ref().map(|(id, _)| id);
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, storage).await?;
     let began = cx.world.now();
-    let plan = temporary_node(&topology::load(&cx.world, &backup.cluster).await?, &s.node, &backup.engine_version, "drill");
-    let assertions = store::assertions::of_cluster(&mut *cx.world.store.read().await?, &backup.cluster).await?;
+    let plan = temporary_node(
+        &topology::load(&cx.world, &backup.cluster).await?,
+        &s.node,
+        &backup.engine_version,
+        "drill",
+    );
+    let assertions =
+        store::assertions::of_cluster(&mut *cx.world.store.read().await?, &backup.cluster).await?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
     let (drill, label) = (Some(Asked { assertions: assertions.clone() }), "drill".to_string());
     let replay = restore_tests::replay(&cx.world, &backup, storage, s.until).await?;
-    let verb = RestoreBeside { plan, repository, snapshot, label, drill, replay, accept_differences: false, slots: None };
+    let verb = RestoreBeside {
+        plan,
+        repository,
+        snapshot,
+        label,
+        drill,
+        replay,
+        accept_differences: false,
+        slots: None,
+    };
     s.checks = match backup.facts.as_ref().map_or(&[][..], |facts| &facts.shards) {
         [] => act(cx, verb).await.map(|done| [done.checks, done.proof].concat())?,
         shards => restore_shards(cx, verb, shards, &assertions).await?,
@@ -206,32 +286,50 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 /// One after the other, as all together may not fit into the memory of one host.
-async fn restore_shards(cx: &Cx<App>, verb: RestoreBeside, shards: &[ShardFacts], assertions: &[Assertion]) -> Result<Vec<Check>> {
+async fn restore_shards(
+    cx: &Cx<App>,
+    verb: RestoreBeside,
+    shards: &[ShardFacts],
+    assertions: &[Assertion],
+) -> Result<Vec<Check>> {
     let mut results = vec![];
     for shard in shards.iter().filter(|shard| !shard.slots().is_empty()) {
         let label = format!("{}-{}", verb.label, shard.number);
-        let done = act(cx, RestoreBeside { label: label.clone(), slots: Some(shard.slots()), ..verb.clone() }).await?;
+        let done = act(
+            cx,
+            RestoreBeside { label: label.clone(), slots: Some(shard.slots()), ..verb.clone() },
+        )
+        .await?;
         destroy::drop_own(cx, &verb.plan.id, label).await?;
         results.push((shard.number, [done.checks, done.proof].concat(), done.answers));
     }
     Ok(test_schedule::of_shards(results, assertions))
 }
 
-/// Fails with the first failed check. Also fails if an assertion could not run, as then nothing is proven.
+/// Fails with the first failed check. Also fails if an assertion could not run, as then nothing is
+/// proven.
 pub(crate) fn first_failure(checks: &[Check]) -> Result<()> {
     mainstay_model::backup::first_failure(checks)?;
     match checks.iter().find(|c| c.name.starts_with(assertion::CHECK) && !c.ok) {
         None => Ok(()),
         Some(open) => {
             let why = open.detail.trim_start_matches("not checked: ");
-            Err(Error::failed(ErrorCode::NotChecked, format!("no damage was found, but the check {} could not run: {why}", open.name)))
+            Err(Error::failed(
+                ErrorCode::NotChecked,
+                format!("no damage was found, but the check {} could not run: {why}", open.name),
+            ))
         }
     }
 }
 
-/// A node with the cluster's settings and accounts, and without an address to connect to. `version` is the one that made the
-/// backup, which may be older than the cluster's.
-pub(crate) fn temporary_node(topology: &Topology, node: &NodeId, version: &str, suffix: &str) -> NodePlan {
+/// A node with the cluster's settings and accounts, and without an address to connect to. `version`
+/// is the one that made the backup, which may be older than the cluster's.
+pub(crate) fn temporary_node(
+    topology: &Topology,
+    node: &NodeId,
+    version: &str,
+    suffix: &str,
+) -> NodePlan {
     let cluster = &topology.cluster;
     NodePlan {
         id: node.clone(),
@@ -261,7 +359,8 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     if let Some((storage, _)) = s.storage.as_ref().filter(|_| backup.may_have_sound_copy()) {
         fail_other_copies(tx, &mut backup, storage).await?;
     }
-    backup.drill = Some(Outcome { at: cx.world.now(), ok: true, seconds: s.seconds.unwrap_or(0.0) });
+    backup.drill =
+        Some(Outcome { at: cx.world.now(), ok: true, seconds: s.seconds.unwrap_or(0.0) });
     backup.proof = Proof::Drilled;
     put_checks(&mut backup, s);
     back_up::settle(&mut backup);
@@ -270,7 +369,8 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
 
 /// Results of assertions that were removed since the last test are dropped.
 fn put_checks(backup: &mut Backup, s: &State) {
-    let is_of_assertions = |c: &Check| c.name.starts_with(assertion::CHECK) || c.name == assertion::SKIPPED;
+    let is_of_assertions =
+        |c: &Check| c.name.starts_with(assertion::CHECK) || c.name == assertion::SKIPPED;
     backup.checks.retain(|c| !is_of_assertions(c) && !s.checks.iter().any(|n| n.name == c.name));
     backup.checks.extend(s.checks.iter().cloned());
 }
@@ -286,5 +386,9 @@ async fn remember(cx: &Cx<App>, tx: &mut Tx, s: &State, end: &End<'_>) -> Result
     let Some(backup) = store::backups::get(tx, &s.backup).await.optional()? else { return Ok(()) };
     let seconds = s.seconds.filter(|_| result == DrillResult::Passed);
     let record = restore_tests::record(&cx.world, &backup, result, seconds, end.failure());
-    store::drills::insert(tx, &DrillRecord { checks: s.checks.clone(), storage: s.storage.clone(), ..record }).await
+    store::drills::insert(
+        tx,
+        &DrillRecord { checks: s.checks.clone(), storage: s.storage.clone(), ..record },
+    )
+    .await
 }

@@ -1,5 +1,5 @@
-//! Enable or disable point-in-time recovery: save the setting, start WAL archiving, and make a base backup. The base
-//! backup shows at once whether it works.
+//! Enable or disable point-in-time recovery: save the setting, start WAL archiving, and make a base
+//! backup. The base backup shows at once whether it works.
 
 use crate::{
     App,
@@ -66,7 +66,13 @@ impl Operation for SetLog {
         apply(cx, s, s.before.is_some()).await
     }
 
-    async fn undo_db(&self, UndoDb::Record: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Record: UndoDb,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(cx, tx, s, s.before.clone()).await.map(drop)
     }
 
@@ -75,14 +81,23 @@ impl Operation for SetLog {
     }
 }
 
-/// Saves the setting and returns the previous one. If archiving is disabled, the task `archive_wal` removes the
-/// archive.
-async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State, keeping: Option<Keeping>) -> Result<Option<Keeping>> {
+/// Saves the setting and returns the previous one. If archiving is disabled, the task `archive_wal`
+/// removes the archive.
+async fn record(
+    cx: &Cx<App>,
+    tx: &mut Tx,
+    s: &State,
+    keeping: Option<Keeping>,
+) -> Result<Option<Keeping>> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     if keeping.is_some() {
         let mut archive = store::log::archive(tx, &s.cluster).await?.unwrap_or_default();
         if cluster.log.is_none() {
-            archive = Archive { line: Some(wal_archive::new_line(cx.world.now())), breaks: archive.breaks, ..Archive::default() };
+            archive = Archive {
+                line: Some(wal_archive::new_line(cx.world.now())),
+                breaks: archive.breaks,
+                ..Archive::default()
+            };
         }
         store::log::put_archive(tx, &s.cluster, &archive).await?;
     }
@@ -102,14 +117,20 @@ async fn apply(cx: &Cx<App>, s: &State, on: bool) -> Result<()> {
     archive_wal::release(&cx.world, &s.cluster, topology.plans()?).await
 }
 
-/// Makes the base backup if point-in-time recovery was just enabled. Storages that are added later get theirs from the
-/// task `archive_wal`.
+/// Makes the base backup if point-in-time recovery was just enabled. Storages that are added later
+/// get theirs from the task `archive_wal`.
 async fn base(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let Some(keeping) = s.keeping.as_ref().filter(|_| s.began) else { return Ok(()) };
     let description = child_backup::BEGINS_WINDOW.to_string();
     let days = Some(keeping.keep_days.max(backups::DEFAULT_RETENTION_DAYS));
     let storages = keeping.storages.clone();
-    let new = child_backup::Child { kind: BackupKind::Scheduled, description, days, storages, optional: s.optional.clone() };
+    let new = child_backup::Child {
+        kind: BackupKind::Scheduled,
+        description,
+        days,
+        storages,
+        optional: s.optional.clone(),
+    };
     s.base = Some(child_backup::child_into(cx, &s.cluster, "base", new, ReadFrom::Primary).await?);
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Chooses the node for a backup while the primary is down.
 //!
-//! After a power failure, an interrupted backup waits until its cluster runs again. If the primary does not start, the
-//! backup reads from the best replica.
+//! After a power failure, an interrupted backup waits until its cluster runs again. If the primary
+//! does not start, the backup reads from the best replica.
 
 use crate::{
     App,
@@ -26,7 +26,11 @@ pub async fn wait_for_primary(cx: &Cx<App>, topology: &Topology) -> Result<Obser
     loop {
         probe::look(&cx.world, topology).await?;
         let seen = cx.world.observed(&primary.id);
-        if seen.serves() || seen.lacks_data() || topology.cluster.wanted != Wanted::Running || cx.is_cancelled() {
+        if seen.serves()
+            || seen.lacks_data()
+            || topology.cluster.wanted != Wanted::Running
+            || cx.is_cancelled()
+        {
             return Ok(seen);
         }
         let sign = Some((seen.state, seen.detail.clone()));
@@ -38,14 +42,20 @@ pub async fn wait_for_primary(cx: &Cx<App>, topology: &Topology) -> Result<Obser
         if since.elapsed() > patience {
             return Ok(seen);
         }
-        cx.progress(None, &format!("waiting until {} is running ({} s)", primary.name, since.elapsed().as_secs()));
+        cx.progress(
+            None,
+            &format!("waiting until {} is running ({} s)", primary.name, since.elapsed().as_secs()),
+        );
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
 /// The running replica with the most data.
 pub fn best_replica(app: &App, topology: &Topology) -> Option<NodeId> {
-    let running = topology.replicas().filter(|n| n.phase.is_none()).map(|n| (n, app.observed(&n.id)));
+    let running =
+        topology.replicas().filter(|n| n.phase.is_none()).map(|n| (n, app.observed(&n.id)));
     let running = running.filter(|(_, seen)| seen.state == EngineState::Ready);
-    running.max_by_key(|(_, seen)| seen.position.as_ref().map(|p| p.bytes)).map(|(node, _)| node.id.clone())
+    running
+        .max_by_key(|(_, seen)| seen.position.as_ref().map(|p| p.bytes))
+        .map(|(node, _)| node.id.clone())
 }

@@ -1,7 +1,7 @@
 //! Verify a backup: read all data of every copy again.
 //!
-//! Damaged copies are recorded even if the operation fails. A copy that cannot be read right now keeps its state, and
-//! the operation fails at the end.
+//! Damaged copies are recorded even if the operation fails. A copy that cannot be read right now
+//! keeps its state, and the operation fails at the end.
 
 use crate::{
     App,
@@ -33,8 +33,8 @@ pub struct State {
     pub results: Vec<(StorageId, Result<u64, Error>, Time)>,
     #[serde(default)]
     pub tries: u32,
-    /// Only the copies in these storages; empty means all. In these, all else of the cluster is read too, and the time is recorded (see
-    /// [`crate::tasks::storages::scrub`]).
+    /// Only the copies in these storages; empty means all. In these, all else of the cluster is
+    /// read too, and the time is recorded (see [`crate::tasks::storages::scrub`]).
     #[serde(default)]
     pub only: Vec<StorageId>,
     /// Changes for other backups that use the same data.
@@ -90,12 +90,20 @@ async fn read_back(cx: &Cx<App>, s: &mut State) -> Result<()> {
     s.tries += 1;
     // Copies that were read in an earlier attempt are not read again.
     s.results.retain(|(_, result, _)| is_conclusive(result));
-    for (copy, snapshot) in backup.copies.iter().filter(|c| !c.is_let_go()).filter_map(|c| Some((c, c.snapshot.clone()?))) {
+    for (copy, snapshot) in backup
+        .copies
+        .iter()
+        .filter(|c| !c.is_let_go())
+        .filter_map(|c| Some((c, c.snapshot.clone()?)))
+    {
         if !s.asks_for(copy) || s.results.iter().any(|(storage, ..)| *storage == copy.storage) {
             continue;
         }
-        let result =
-            if s.only.is_empty() { verify_copy(cx, &backup, copy, snapshot).await } else { scrub(cx, &backup, copy, &snapshot, s).await };
+        let result = if s.only.is_empty() {
+            verify_copy(cx, &backup, copy, snapshot).await
+        } else {
+            scrub(cx, &backup, copy, &snapshot, s).await
+        };
         if let Some(e) = result.as_ref().err().filter(|e| e.code == ErrorCode::Cancelled) {
             return Err(e.clone());
         }
@@ -104,7 +112,8 @@ async fn read_back(cx: &Cx<App>, s: &mut State) -> Result<()> {
     if s.only.is_empty() {
         check_siblings(cx, &backup, s).await?;
     }
-    let waits = s.results.iter().filter_map(|(_, r, _)| r.as_ref().err()).find(|e| e.is_transient());
+    let waits =
+        s.results.iter().filter_map(|(_, r, _)| r.as_ref().err()).find(|e| e.is_transient());
     waits.filter(|_| s.tries < TRIES).map_or(Ok(()), |e| Err(e.clone()))
 }
 
@@ -112,9 +121,12 @@ async fn read_back(cx: &Cx<App>, s: &mut State) -> Result<()> {
 async fn check_siblings(cx: &Cx<App>, backup: &Backup, s: &mut State) -> Result<()> {
     s.siblings.clear();
     for (storage, result, _) in &s.results {
-        let was_bad = backup.copies.iter().any(|c| &c.storage == storage && c.status == BackupStatus::Failed);
+        let was_bad =
+            backup.copies.iter().any(|c| &c.storage == storage && c.status == BackupStatus::Failed);
         s.siblings.extend(match result {
-            Err(e) if shared_damage::condemns(e) => shared_damage::damaged(cx, backup, storage).await?,
+            Err(e) if shared_damage::condemns(e) => {
+                shared_damage::damaged(cx, backup, storage).await?
+            }
             Ok(_) if was_bad => shared_damage::mended(cx, backup, storage).await?,
             _ => vec![],
         });
@@ -123,22 +135,40 @@ async fn check_siblings(cx: &Cx<App>, backup: &Backup, s: &mut State) -> Result<
 }
 
 async fn verify_copy(cx: &Cx<App>, backup: &Backup, copy: &Copy, snapshot: String) -> Result<u64> {
-    let repository = repositories::repository_of(&cx.world, backup, &copy.storage).await.map_err(|e| removed(copy, e))?;
+    let repository = repositories::repository_of(&cx.world, backup, &copy.storage)
+        .await
+        .map_err(|e| removed(copy, e))?;
     Ok(act(cx, VerifySnapshot { repository, snapshot, depth: back_up::DEPTH }).await?.bytes)
 }
 
 /// Reads all that the storage has of the cluster, and returns the result for this copy.
-async fn scrub(cx: &Cx<App>, backup: &Backup, copy: &Copy, snapshot: &str, s: &mut State) -> Result<u64> {
-    let scrub = Scrub::new(&cx.world, &backup.cluster, &copy.storage, Which::All, back_up::DEPTH).await.map_err(|e| removed(copy, e))?;
+async fn scrub(
+    cx: &Cx<App>,
+    backup: &Backup,
+    copy: &Copy,
+    snapshot: &str,
+    s: &mut State,
+) -> Result<u64> {
+    let scrub = Scrub::new(&cx.world, &backup.cluster, &copy.storage, Which::All, back_up::DEPTH)
+        .await
+        .map_err(|e| removed(copy, e))?;
     let mut scrubbed = act(cx, scrub.verb.clone()).await?;
-    s.siblings.extend(scrub.changes(&scrubbed, cx.world.now()).into_iter().filter(|other| other.backup != backup.id));
+    s.siblings.extend(
+        scrub
+            .changes(&scrubbed, cx.world.now())
+            .into_iter()
+            .filter(|other| other.backup != backup.id),
+    );
     scrubbed.damaged.remove(snapshot).map_or(Ok(scrubbed.bytes), |why| Err(Error::integrity(why)))
 }
 
 /// The storage was removed from Mainstay, which says nothing about the copy in it.
 fn removed(copy: &Copy, e: Error) -> Error {
     match e.kind {
-        Kind::NotFound => Error::conflict(ErrorCode::StorageRemoved, format!("storage {} was removed", copy.storage_name)),
+        Kind::NotFound => Error::conflict(
+            ErrorCode::StorageRemoved,
+            format!("storage {} was removed", copy.storage_name),
+        ),
         _ => e,
     }
 }
@@ -149,31 +179,46 @@ fn is_conclusive(result: &Result<u64, Error>) -> bool {
 
 async fn record(tx: &mut Tx, s: &State) -> Result<()> {
     let mut backup = store::backups::get(tx, &s.backup).await?;
-    let storages: Vec<&str> = backup.copies.iter().filter(|c| s.asks_for(c)).map(|c| c.storage_name.as_str()).collect();
-    let other = |c: &&Check| c.name != "verify" || !s.only.is_empty() && !c.storage_name().is_some_and(|name| storages.contains(&name));
+    let storages: Vec<&str> =
+        backup.copies.iter().filter(|c| s.asks_for(c)).map(|c| c.storage_name.as_str()).collect();
+    let other = |c: &&Check| {
+        c.name != "verify"
+            || !s.only.is_empty() && !c.storage_name().is_some_and(|name| storages.contains(&name))
+    };
     let stays: Vec<Check> = backup.checks.iter().filter(other).cloned().collect();
     backup.checks = stays;
     for (storage, result, at) in &s.results {
         // A copy that expired in the meantime is ignored.
-        let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage && !c.is_let_go()) else { continue };
+        let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage && !c.is_let_go())
+        else {
+            continue;
+        };
         if !is_conclusive(result) {
             let why = result.as_ref().err().map(|e| e.message.clone()).unwrap_or_default();
             backup.checks.push(
-                Check::absent("verify", format!("{}: it could not be read: {why}", copy.storage_name)).of_storage(&copy.storage_name),
+                Check::absent(
+                    "verify",
+                    format!("{}: it could not be read: {why}", copy.storage_name),
+                )
+                .of_storage(&copy.storage_name),
             );
             continue;
         }
         let detail = match result {
             Ok(bytes) => {
-                (copy.verified_at, copy.status, copy.error) = (Some(*at), BackupStatus::Completed, None);
+                (copy.verified_at, copy.status, copy.error) =
+                    (Some(*at), BackupStatus::Completed, None);
                 format!("{}: {bytes} bytes read, no damage found", copy.storage_name)
             }
             Err(e) => {
-                (copy.verified_at, copy.status, copy.error) = (None, BackupStatus::Failed, Some(e.message.clone()));
+                (copy.verified_at, copy.status, copy.error) =
+                    (None, BackupStatus::Failed, Some(e.message.clone()));
                 format!("{}: {}", copy.storage_name, e.message)
             }
         };
-        backup.checks.push(Check::new("verify", result.is_ok(), detail).of_storage(&copy.storage_name));
+        backup
+            .checks
+            .push(Check::new("verify", result.is_ok(), detail).of_storage(&copy.storage_name));
     }
     back_up::settle(&mut backup);
     let read = s.results.iter().all(|(_, result, _)| result.is_ok());
@@ -192,7 +237,8 @@ async fn record(tx: &mut Tx, s: &State) -> Result<()> {
 async fn remember(tx: &mut Tx, s: &State, backup: &Backup) -> Result<()> {
     for (storage, result, at) in s.results.iter().filter(|(storage, ..)| s.only.contains(storage)) {
         let Some(copy) = backup.copies.iter().find(|c| &c.storage == storage) else { continue };
-        let before = store::readings::get(tx, &backup.cluster, storage).await?.and_then(|r| r.good_at);
+        let before =
+            store::readings::get(tx, &backup.cluster, storage).await?.and_then(|r| r.good_at);
         let reading = Reading {
             project: backup.project.clone(),
             cluster: backup.cluster.clone(),
@@ -219,7 +265,10 @@ fn conclude(s: &State) -> Result<()> {
         Some(bad) => Err(Error { kind: Kind::Integrity, ..bad.clone() }),
         // Not retried: the storages were tried often enough.
         None => errors().next().map_or(Ok(()), |e| {
-            Err(Error::failed(ErrorCode::CopyUnreadable, format!("a copy could not be read, so its status did not change: {e}")))
+            Err(Error::failed(
+                ErrorCode::CopyUnreadable,
+                format!("a copy could not be read, so its status did not change: {e}"),
+            ))
         }),
     }
 }

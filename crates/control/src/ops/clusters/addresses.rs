@@ -1,5 +1,5 @@
-//! Assigns addresses to new nodes and endpoints: numbers from the store, free ports from the agent. They are recorded
-//! before anything listens.
+//! Assigns addresses to new nodes and endpoints: numbers from the store, free ports from the agent.
+//! They are recorded before anything listens.
 
 use crate::{
     App,
@@ -36,7 +36,8 @@ const POOLED_PORT: u16 = 6432;
 const POOLER_PORTS: u16 = 16432;
 /// The same for the endpoints of single nodes.
 const NODE_PORTS: u16 = 19101;
-/// The cluster bus of a shard's node is 10,000 ports higher, which must be below the ports that the kernel assigns.
+/// The cluster bus of a shard's node is 10,000 ports higher, which must be below the ports that the
+/// kernel assigns.
 const LAST_NODE_PORT: u16 = 22_700;
 
 /// Addresses that are being assigned. Part of an operation's state.
@@ -53,14 +54,25 @@ pub fn endpoint_owner(cluster: &ClusterId, which: &str) -> String {
 
 impl Placing {
     /// Assigns an address to every node, and to these endpoints.
-    pub async fn take(&mut self, cx: &Cx<App>, tx: &mut Tx, cluster: &ClusterId, port: u16, endpoints: &[&str]) -> Result<()> {
+    pub async fn take(
+        &mut self,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        cluster: &ClusterId,
+        port: u16,
+        endpoints: &[&str],
+    ) -> Result<()> {
         let description = cx.world.description().await?;
         for (node, address) in &mut self.nodes {
             let n = number(tx, node.as_str()).await?;
             *address = Some(SocketAddress { host: in_block(description.block, n)?, port });
         }
         let row = store::clusters::get(tx, cluster).await?;
-        let by_role = !row.is_sharded() && description.facts.get(&row.engine).is_none_or(|facts| facts.clients == Clients::ByRole);
+        let by_role = !row.is_sharded()
+            && description
+                .facts
+                .get(&row.engine)
+                .is_none_or(|facts| facts.clients == Clients::ByRole);
         for which in endpoints.iter().filter(|which| by_role || **which == "rw") {
             let n = number(tx, &endpoint_owner(cluster, which)).await?;
             let host = match cx.world.options.endpoint_address {
@@ -73,9 +85,15 @@ impl Placing {
         Ok(())
     }
 
-    /// Like [`Placing::take`] for a deleted cluster that is restored: its endpoints get their previous addresses if
-    /// these are free.
-    pub async fn take_again(&mut self, cx: &Cx<App>, tx: &mut Tx, was: &Cluster, port: u16) -> Result<()> {
+    /// Like [`Placing::take`] for a deleted cluster that is restored: its endpoints get their
+    /// previous addresses if these are free.
+    pub async fn take_again(
+        &mut self,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        was: &Cluster,
+        port: u16,
+    ) -> Result<()> {
         let block = cx.world.description().await?.block;
         let had = [("rw", Some(&was.read_write)), ("ro", was.read_only.as_ref())];
         for (which, address) in &had {
@@ -95,26 +113,45 @@ impl Placing {
         Ok(())
     }
 
-    /// Replaces ports that are in use by the next free ones. The addresses of clusters in the recycle bin stay
-    /// reserved, and so do those of clusters that are being created.
+    /// Replaces ports that are in use by the next free ones. The addresses of clusters in the
+    /// recycle bin stay reserved, and so do those of clusters that are being created.
     pub async fn find_ports(&mut self, cx: &Cx<App>) -> Result<()> {
         let mut claims = cx.world.claims.lock().await;
         let alive = store::clusters::all_alive(&mut *cx.world.store.read().await?).await?;
         claims.retain(|_, holder| alive.iter().any(|cluster| cluster.id == *holder));
         let bin = store::clusters::in_bin(&mut *cx.world.store.read().await?).await?;
-        let mut taken: Vec<SocketAddress> = bin.into_iter().flat_map(|c| std::iter::once(c.read_write).chain(c.read_only)).collect();
+        let mut taken: Vec<SocketAddress> = bin
+            .into_iter()
+            .flat_map(|c| std::iter::once(c.read_write).chain(c.read_only))
+            .collect();
         let cluster = match self.nodes.first() {
-            Some((node, _)) => Some(store::nodes::get(&mut *cx.world.store.read().await?, node).await?.cluster),
+            Some((node, _)) => {
+                Some(store::nodes::get(&mut *cx.world.store.read().await?, node).await?.cluster)
+            }
             None => None,
         };
         if let Some(own) = &cluster {
-            taken.extend(claims.iter().filter(|(_, holder)| *holder != own).map(|(address, _)| address.clone()));
+            taken.extend(
+                claims
+                    .iter()
+                    .filter(|(_, holder)| *holder != own)
+                    .map(|(address, _)| address.clone()),
+            );
         }
-        // For a read-only endpoint that is added later, the port that the cluster listens on is taken like any other.
+        // For a read-only endpoint that is added later, the port that the cluster listens on is
+        // taken like any other.
         let may_reuse = self.read_write.is_some();
-        let nodes = self.nodes.iter_mut().filter_map(|(node, a)| Some((Some(node.clone()), None, a.as_mut()?)));
-        let endpoints = self.read_write.iter_mut().chain(&mut self.read_only).map(|a| (None, cluster.clone(), a));
-        let all: Vec<(Option<NodeId>, Option<ClusterId>, &mut SocketAddress)> = nodes.chain(endpoints).collect();
+        let nodes = self
+            .nodes
+            .iter_mut()
+            .filter_map(|(node, a)| Some((Some(node.clone()), None, a.as_mut()?)));
+        let endpoints = self
+            .read_write
+            .iter_mut()
+            .chain(&mut self.read_only)
+            .map(|a| (None, cluster.clone(), a));
+        let all: Vec<(Option<NodeId>, Option<ClusterId>, &mut SocketAddress)> =
+            nodes.chain(endpoints).collect();
         for (node, cluster, address) in all {
             find_port(cx, address, node, cluster.clone().filter(|_| may_reuse), &taken).await?;
             claims.extend(cluster.map(|cluster| (address.clone(), cluster)));
@@ -129,15 +166,24 @@ impl Placing {
     }
 }
 
-/// The ports behind the pooled one are at the loopback address that the read-write endpoint has, or would have.
+/// The ports behind the pooled one are at the loopback address that the read-write endpoint has, or
+/// would have.
 pub async fn pooled_route(cx: &Cx<App>, cluster: &Cluster) -> Result<PooledRoute> {
     let numbers = store::addresses::all(&mut *cx.world.store.read().await?).await?;
     let own = numbers.iter().find(|(owner, _)| *owner == endpoint_owner(&cluster.id, "rw"));
-    let inner = in_block(cx.world.description().await?.block, own.ok_or_else(|| Error::internal("the endpoint has no number"))?.1)?;
-    let mut all = [(&cluster.read_write.host, POOLED_PORT), (&inner, POOLER_PORTS), (&inner, POOLER_PORTS)]
-        .map(|(host, port)| SocketAddress { host: host.clone(), port });
+    let inner = in_block(
+        cx.world.description().await?.block,
+        own.ok_or_else(|| Error::internal("the endpoint has no number"))?.1,
+    )?;
+    let mut all =
+        [(&cluster.read_write.host, POOLED_PORT), (&inner, POOLER_PORTS), (&inner, POOLER_PORTS)]
+            .map(|(host, port)| SocketAddress { host: host.clone(), port });
     let mut claims = cx.world.claims.lock().await;
-    let mut taken: Vec<_> = claims.iter().filter(|(_, holder)| **holder != cluster.id).map(|(address, _)| address.clone()).collect();
+    let mut taken: Vec<_> = claims
+        .iter()
+        .filter(|(_, holder)| **holder != cluster.id)
+        .map(|(address, _)| address.clone())
+        .collect();
     for address in &mut all {
         find_port(cx, address, None, None, &taken).await?;
         claims.insert(address.clone(), cluster.id.clone());
@@ -147,28 +193,42 @@ pub async fn pooled_route(cx: &Cx<App>, cluster: &Cluster) -> Result<PooledRoute
     Ok(PooledRoute { listen, pooler, back })
 }
 
-/// Where clients connect to every node: gives each one a port at the address of the cluster's endpoint, unless it has one there.
-/// The node of a shard listens at the same port, and keeps it. Returns whether any is new.
+/// Where clients connect to every node: gives each one a port at the address of the cluster's
+/// endpoint, unless it has one there. The node of a shard listens at the same port, and keeps it.
+/// Returns whether any is new.
 pub async fn node_endpoints(cx: &Cx<App>, cluster: &ClusterId) -> Result<bool> {
     let Topology { cluster, nodes, .. } = topology::load(&cx.world, cluster).await?;
-    if !cluster.is_sharded() && engines::clients(&cx.world, &cluster.engine).await? != Clients::EveryNode {
+    if !cluster.is_sharded()
+        && engines::clients(&cx.world, &cluster.engine).await? != Clients::EveryNode
+    {
         return Ok(false);
     }
     let mut claims = cx.world.claims.lock().await;
     let mut all = cluster.setup.node_endpoints.clone();
     let host = &cluster.read_write.host;
-    all.retain(|name, at| (at.host == *host || cluster.is_sharded()) && nodes.iter().any(|node| node.name == *name));
+    all.retain(|name, at| {
+        (at.host == *host || cluster.is_sharded()) && nodes.iter().any(|node| node.name == *name)
+    });
     all.values_mut().for_each(|at| at.host.clone_from(host));
     // Ports that cannot change must be free at every address that the endpoint may move to.
     let others = census(&cx.world).await?;
-    let others = others.clusters().filter(|other| other.id != cluster.id && other.is_sharded() && cluster.is_sharded());
-    let fixed: BTreeSet<u16> = others.flat_map(|other| other.setup.node_endpoints.values().map(|at| at.port)).collect();
+    let others = others
+        .clusters()
+        .filter(|other| other.id != cluster.id && other.is_sharded() && cluster.is_sharded());
+    let fixed: BTreeSet<u16> =
+        others.flat_map(|other| other.setup.node_endpoints.values().map(|at| at.port)).collect();
     for node in &nodes {
         if !all.contains_key(&node.name) {
-            let claimed = claims.iter().filter(|(_, holder)| **holder != cluster.id).map(|(address, _)| address);
-            let taken: Vec<_> = claimed.chain(all.values()).chain([&cluster.read_write]).cloned().collect();
-            let port = (NODE_PORTS..LAST_NODE_PORT).find(|port| !fixed.contains(port) && all.values().all(|at| at.port != *port));
-            let mut address = SocketAddress { host: host.clone(), port: port.unwrap_or(NODE_PORTS) };
+            let claimed = claims
+                .iter()
+                .filter(|(_, holder)| **holder != cluster.id)
+                .map(|(address, _)| address);
+            let taken: Vec<_> =
+                claimed.chain(all.values()).chain([&cluster.read_write]).cloned().collect();
+            let port = (NODE_PORTS..LAST_NODE_PORT)
+                .find(|port| !fixed.contains(port) && all.values().all(|at| at.port != *port));
+            let mut address =
+                SocketAddress { host: host.clone(), port: port.unwrap_or(NODE_PORTS) };
             find_port(cx, &mut address, None, None, &taken).await?;
             claims.insert(address.clone(), cluster.id.clone());
             all.insert(node.name.clone(), address);
@@ -181,7 +241,8 @@ pub async fn node_endpoints(cx: &Cx<App>, cluster: &ClusterId) -> Result<bool> {
         }
     }
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
-    let is_changed = std::mem::replace(&mut row.setup.node_endpoints, all) != row.setup.node_endpoints;
+    let is_changed =
+        std::mem::replace(&mut row.setup.node_endpoints, all) != row.setup.node_endpoints;
     store::clusters::update(&mut tx, &row).await?;
     store::commit(tx).await.map(|()| is_changed)
 }
@@ -206,18 +267,29 @@ async fn find_port(
     cluster: Option<ClusterId>,
     taken: &[SocketAddress],
 ) -> Result<()> {
-    let ip: IpAddr = address.host.parse().map_err(|_| Error::internal("an address is not readable"))?;
-    // Every host listens on the addresses of nodes and endpoints, and on its own in place of the first host's.
+    let ip: IpAddr =
+        address.host.parse().map_err(|_| Error::internal("an address is not readable"))?;
+    // Every host listens on the addresses of nodes and endpoints, and on its own in place of the
+    // first host's.
     let hosts = cx.world.agent.answering();
     loop {
         let wished = address.port;
         for host in &hosts {
             let known = host.as_ref().and_then(|host| cx.world.agent.known(host));
-            let there = known.and_then(|known| routes::listen_on(address, &known.host).host.parse().ok());
-            let verb = FindPort { address: there.unwrap_or(ip), port: address.port, node: node.clone(), cluster: cluster.clone() };
+            let there =
+                known.and_then(|known| routes::listen_on(address, &known.host).host.parse().ok());
+            let verb = FindPort {
+                address: there.unwrap_or(ip),
+                port: address.port,
+                node: node.clone(),
+                cluster: cluster.clone(),
+            };
             let found = act_on(cx, host.as_ref(), verb).await?;
             if let Some(holder) = found.holder.filter(|_| found.port != address.port) {
-                tracing::warn!("{address} is in use by {holder}; port {} is used instead", found.port);
+                tracing::warn!(
+                    "{address} is in use by {holder}; port {} is used instead",
+                    found.port
+                );
             }
             address.port = found.port;
         }
@@ -227,11 +299,14 @@ async fn find_port(
         if !taken.contains(address) {
             return Ok(());
         }
-        address.port = address.port.checked_add(1).ok_or_else(|| Error::unavailable(ErrorCode::NoPort, format!("no free port at {ip}")))?;
+        address.port = address.port.checked_add(1).ok_or_else(|| {
+            Error::unavailable(ErrorCode::NoPort, format!("no free port at {ip}"))
+        })?;
     }
 }
 
-/// The next free host number. If there is none, clusters in the recycle bin lose theirs, the oldest first.
+/// The next free host number. If there is none, clusters in the recycle bin lose theirs, the oldest
+/// first.
 async fn number(tx: &mut Tx, owner: &str) -> Result<i64> {
     let mut bin = store::clusters::in_bin(tx).await?;
     bin.sort_by_key(|c| std::cmp::Reverse(c.deleted_at));
@@ -256,31 +331,57 @@ pub async fn is_free(app: &App, was: &Cluster) -> Result<bool> {
         (None, None) => false,
         (None, Some(n)) => {
             let owner = endpoint_owner(&was.id, "rw");
-            store::addresses::all(&mut *app.store.read().await?).await?.iter().all(|(o, taken)| *taken != n || *o == owner)
+            store::addresses::all(&mut *app.store.read().await?)
+                .await?
+                .iter()
+                .all(|(o, taken)| *taken != n || *o == owner)
         }
     };
-    Ok(may && app.agent.look(&FindPort { address: ip, port: address.port, node: None, cluster: None }).await?.port == address.port)
+    Ok(may
+        && app
+            .agent
+            .look(&FindPort { address: ip, port: address.port, node: None, cluster: None })
+            .await?
+            .port
+            == address.port)
 }
 
 /// The reverse of [`in_block`].
 fn number_in(block: IpAddr, host: &str) -> Option<i64> {
-    let (IpAddr::V4(first), IpAddr::V4(address)) = (block, host.parse::<IpAddr>().ok()?) else { return None };
-    let n = i64::from(address.octets()[2].wrapping_sub(first.octets()[2])) * IN_A_BLOCK + i64::from(address.octets()[3]);
+    let (IpAddr::V4(first), IpAddr::V4(address)) = (block, host.parse::<IpAddr>().ok()?) else {
+        return None;
+    };
+    let n = i64::from(address.octets()[2].wrapping_sub(first.octets()[2])) * IN_A_BLOCK
+        + i64::from(address.octets()[3]);
     (in_block(block, n).ok()? == host).then_some(n)
 }
 
-/// After `127.A.B.0/24` come the other blocks of `127.A+64.0.0/16`, where no installation has its first.
+/// After `127.A.B.0/24` come the other blocks of `127.A+64.0.0/16`, where no installation has its
+/// first.
 fn in_block(block: IpAddr, n: i64) -> Result<String> {
-    let IpAddr::V4(v4) = block else { return Err(Error::internal("the address block is not IPv4")) };
+    let IpAddr::V4(v4) = block else {
+        return Err(Error::internal("the address block is not IPv4"));
+    };
     let [a, b, c, _] = v4.octets();
     let outside = |_| Error::internal("the address number is outside the address blocks");
     let further = u8::try_from((n - 1) / IN_A_BLOCK).map_err(outside)?;
     let last = u8::try_from((n - 1) % IN_A_BLOCK + 1).map_err(outside)?;
-    Ok(Ipv4Addr::new(a, if further == 0 { b } else { b.wrapping_add(64) }, c.wrapping_add(further), last).to_string())
+    Ok(Ipv4Addr::new(
+        a,
+        if further == 0 { b } else { b.wrapping_add(64) },
+        c.wrapping_add(further),
+        last,
+    )
+    .to_string())
 }
 
 /// Frees the addresses of these nodes and endpoints.
-pub async fn release(tx: &mut Tx, cluster: &ClusterId, nodes: &[NodeId], endpoints: &[&str]) -> Result<()> {
+pub async fn release(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    nodes: &[NodeId],
+    endpoints: &[&str],
+) -> Result<()> {
     for node in nodes {
         store::addresses::release(tx, node.as_str()).await?;
     }
@@ -302,6 +403,10 @@ mod tests {
         for n in 1..=store::addresses::LAST {
             assert_eq!(number_in(block, &in_block(block, n).unwrap()), Some(n));
         }
-        assert!(["10.70.255.2", "127.70.0.1", "127.134.255.2", "::1"].iter().all(|other| number_in(block, other).is_none()));
+        assert!(
+            ["10.70.255.2", "127.70.0.1", "127.134.255.2", "::1"]
+                .iter()
+                .all(|other| number_in(block, other).is_none())
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Attach a cluster that runs without Mainstay, or change its address. The rows are written together with the operation.
+//! Attach a cluster that runs without Mainstay, or change its address. The rows are written
+//! together with the operation.
 
 use crate::{
     App,
@@ -21,7 +22,12 @@ pub struct State {
 
 impl State {
     fn as_created(&self) -> create_cluster::State {
-        create_cluster::State { cluster: self.cluster.clone(), default_port: 0, placing: Default::default(), with_read_only: false }
+        create_cluster::State {
+            cluster: self.cluster.clone(),
+            default_port: 0,
+            placing: Default::default(),
+            with_read_only: false,
+        }
     }
 }
 
@@ -48,13 +54,26 @@ impl Operation for AttachCluster {
         create_cluster::ready(tx, &s.as_created()).await
     }
 
-    async fn undo(&self, UndoEffect::Register: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Register: UndoEffect,
+        cx: &Cx<App>,
+        s: &mut State,
+    ) -> Result<()> {
         if s.is_new { destroy::remove_own_node(cx, &s.node).await } else { Ok(()) }
     }
 
-    async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: End<'_>,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         match end {
-            End::Failed(_) | End::Cancelled | End::Abandoned if s.is_new => create_cluster::forget(tx, &s.as_created()).await,
+            End::Failed(_) | End::Cancelled | End::Abandoned if s.is_new => {
+                create_cluster::forget(tx, &s.as_created()).await
+            }
             _ => Ok(()),
         }
     }

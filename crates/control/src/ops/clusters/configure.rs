@@ -31,8 +31,8 @@ pub struct State {
     pub settings: BTreeMap<String, String>,
     pub before: BTreeMap<String, String>,
     pub restart_needed: bool,
-    /// Whether settings that are not set use the server's own defaults instead of Mainstay's; `None` keeps this as it
-    /// is.
+    /// Whether settings that are not set use the server's own defaults instead of Mainstay's;
+    /// `None` keeps this as it is.
     #[serde(default)]
     pub server_defaults: Option<bool>,
     /// Why Mainstay chose these values; `None` keeps the reasons as they are.
@@ -40,7 +40,8 @@ pub struct State {
     pub reasons: Option<BTreeMap<String, String>>,
     #[serde(default)]
     pub before_setup: Option<Setup>,
-    /// Settings that the servers refused to start with, if this operation returns to the previous ones.
+    /// Settings that the servers refused to start with, if this operation returns to the previous
+    /// ones.
     #[serde(default)]
     pub refused: Option<RefusedTuning>,
 }
@@ -89,7 +90,13 @@ impl Operation for Configure {
         restore_settings(cx, s).await
     }
 
-    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Record: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         forget(tx, s).await
     }
 
@@ -124,8 +131,8 @@ async fn forget(tx: &mut Tx, s: &State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-/// Replicas first: some engines refuse a replica whose limits are lower than its primary's. Returns whether a setting
-/// needs a restart.
+/// Replicas first: some engines refuse a replica whose limits are lower than its primary's. Returns
+/// whether a setting needs a restart.
 async fn apply(cx: &Cx<App>, s: &State) -> Result<bool> {
     configure(cx, &topology::load(&cx.world, &s.cluster).await?).await
 }
@@ -140,7 +147,8 @@ async fn restore_settings(cx: &Cx<App>, s: &State) -> Result<()> {
 pub(crate) async fn configure(cx: &Cx<App>, topology: &Topology) -> Result<bool> {
     let mut restart = false;
     for node in topology.replicas_first() {
-        restart |= act(cx, ConfigureNode { plan: topology.plan(node)? }).await? == Configured::RestartNeeded;
+        restart |= act(cx, ConfigureNode { plan: topology.plan(node)? }).await?
+            == Configured::RestartNeeded;
     }
     Ok(restart)
 }
@@ -149,7 +157,9 @@ pub(crate) async fn configure(cx: &Cx<App>, topology: &Topology) -> Result<bool>
 async fn update_alert(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let kind = AlertKind::SettingsRefused;
     let now = cx.world.now();
-    let Some(refused) = &s.refused else { return alerts::over(tx, now, kind, s.cluster.as_str()).await };
+    let Some(refused) = &s.refused else {
+        return alerts::over(tx, now, kind, s.cluster.as_str()).await;
+    };
     let cluster = store::clusters::get(tx, &s.cluster).await?;
     let condition = Condition::of_cluster(&cluster, kind, settings::refusal(&cluster, refused));
     alerts::hold(tx, now, &condition).await

@@ -1,7 +1,8 @@
-//! Create a cluster: assign addresses, create directories, start the primary and its replicas, open the endpoint.
+//! Create a cluster: assign addresses, create directories, start the primary and its replicas, open
+//! the endpoint.
 //!
-//! The cluster's rows are written together with the operation, so that a taken name is refused at once. If a step fails, the rows and
-//! everything else of the cluster are removed.
+//! The cluster's rows are written together with the operation, so that a taken name is refused at
+//! once. If a step fails, the rows and everything else of the cluster are removed.
 
 use crate::{
     App,
@@ -76,7 +77,13 @@ impl Operation for CreateCluster {
         }
     }
 
-    async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: End<'_>,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         match end {
             End::Failed(_) | End::Cancelled | End::Abandoned => forget(tx, s).await,
             End::Succeeded | End::Stuck(_) => Ok(()),
@@ -145,7 +152,11 @@ pub(crate) async fn seed_replicas(cx: &Cx<App>, cluster: &ClusterId) -> Result<(
         return Ok(());
     }
     futures::future::try_join_all(joins.into_iter().map(|j| act(cx, j))).await?;
-    if topology.cluster.is_sharded() { shard_steps::settled(cx, cluster).await.map(drop) } else { Ok(()) }
+    if topology.cluster.is_sharded() {
+        shard_steps::settled(cx, cluster).await.map(drop)
+    } else {
+        Ok(())
+    }
 }
 
 /// The endpoint leads to nodes without a phase; those of a cluster being created get theirs taken

@@ -1,7 +1,9 @@
-//! Migrate a database into a new cluster: make the source read-only, copy it, compare both, and let clients in. A live migration copies
-//! first and then replicates from the source, which stays writable until the cutover. A dump is loaded in the same way, without a source.
+//! Migrate a database into a new cluster: make the source read-only, copy it, compare both, and let
+//! clients in. A live migration copies first and then replicates from the source, which stays
+//! writable until the cutover. A dump is loaded in the same way, without a source.
 //!
-//! Until clients are let in, everything can be undone: the cluster is emptied and the source takes writes again.
+//! Until clients are let in, everything can be undone: the cluster is emptied and the source takes
+//! writes again.
 
 use crate::{
     App,
@@ -26,14 +28,16 @@ use mainstay_model::{
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{
-    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase, DropDump, EmptyDatabase, FollowSource,
-    LeaveSource, SourceLag, StopSourceWrites, TakeOverSource, VerifySource,
+    AllowSourceWrites, CheckMigration, CleanSource, CompareSource, CopySource, CountDatabase,
+    DropDump, EmptyDatabase, FollowSource, LeaveSource, SourceLag, StopSourceWrites,
+    TakeOverSource, VerifySource,
 };
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The kind of secret that the password of a source is, until the migration has ended. The cluster owns it.
+/// The kind of secret that the password of a source is, until the migration has ended. The cluster
+/// owns it.
 pub const PASSWORD: &str = "migration source";
 
 /// The step that ends when a user says so.
@@ -45,7 +49,8 @@ const NEAR_BYTES: u64 = 16 << 20;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Every so many looks the source is asked how far behind the cluster is.
 const ASK_EVERY: u64 = 10;
-/// A source that is away may only be restarting, and keeps its log for the migration until it is clean.
+/// A source that is away may only be restarting, and keeps its log for the migration until it is
+/// clean.
 const CLEAN_TRIES: u32 = 12;
 const CLEAN_EVERY: Duration = Duration::from_secs(5);
 
@@ -155,7 +160,12 @@ impl Operation for Migrate {
             Effect::CloseEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
             Effect::Check => check(cx, s).await,
             Effect::Follow => {
-                let verb = FollowSource { plan, source: source(cx, s).await?, name: name(&cx.operation), before: s.before.clone() };
+                let verb = FollowSource {
+                    plan,
+                    source: source(cx, s).await?,
+                    name: name(&cx.operation),
+                    before: s.before.clone(),
+                };
                 s.notes = act(cx, verb).await?;
                 Ok(())
             }
@@ -188,7 +198,13 @@ impl Operation for Migrate {
             Effect::CleanSource => clean(cx, s, &topology).await,
             Effect::DropDump => drop_dump(cx, s).await,
             Effect::BackUp => {
-                child_backup::of_new_data(cx, &s.cluster, "after the migration".into(), &mut s.notes).await;
+                child_backup::of_new_data(
+                    cx,
+                    &s.cluster,
+                    "after the migration".into(),
+                    &mut s.notes,
+                )
+                .await;
                 Ok(())
             }
         }
@@ -197,8 +213,10 @@ impl Operation for Migrate {
     async fn db(&self, step: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
-                let sentence = "data is being migrated into this cluster; clients cannot connect yet";
-                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence))).await
+                let sentence =
+                    "data is being migrated into this cluster; clients cannot connect yet";
+                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence)))
+                    .await
             }
             Db::Finish => node_steps::set_phase(tx, &s.cluster, None).await,
         }
@@ -216,16 +234,35 @@ impl Operation for Migrate {
                 act(cx, LeaveSource { plan: plan.clone(), name: name.clone() }).await?;
                 act(cx, EmptyDatabase { plan: plan.clone() }).await?;
                 // Last, as it needs the source.
-                act(cx, CleanSource { plan, source: source(cx, s).await?, name, before: s.before.clone() }).await.map(drop)
+                act(
+                    cx,
+                    CleanSource {
+                        plan,
+                        source: source(cx, s).await?,
+                        name,
+                        before: s.before.clone(),
+                    },
+                )
+                .await
+                .map(drop)
             }
-            UndoEffect::StopWrites => {
-                act(cx, AllowSourceWrites { plan, source: source(cx, s).await?, before: s.before.clone() }).await.map(drop)
-            }
+            UndoEffect::StopWrites => act(
+                cx,
+                AllowSourceWrites { plan, source: source(cx, s).await?, before: s.before.clone() },
+            )
+            .await
+            .map(drop),
             UndoEffect::Copy => act(cx, EmptyDatabase { plan }).await.map(drop),
         }
     }
 
-    async fn undo_db(&self, UndoDb::Mark: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Mark: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         node_steps::set_phase(tx, &s.cluster, None).await
     }
 
@@ -239,7 +276,8 @@ impl Operation for Migrate {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        let paused_seconds = s.open_since.zip(s.read_only_since).map(|(until, from)| until.seconds_since(from));
+        let paused_seconds =
+            s.open_since.zip(s.read_only_since).map(|(until, from)| until.seconds_since(from));
         let summary = output::MigrationSummary {
             tables: s.tables,
             rows: s.rows,
@@ -255,7 +293,9 @@ impl Operation for Migrate {
 async fn source(cx: &Cx<App>, s: &State) -> Result<Source> {
     let source = s.source.clone().ok_or_else(|| Error::internal("a dump has no source"))?;
     let mut conn = cx.world.store.read().await?;
-    let password = store::secrets::get(&mut conn, cx.world.store.sealer(), s.cluster.as_str(), PASSWORD).await?;
+    let password =
+        store::secrets::get(&mut conn, cx.world.store.sealer(), s.cluster.as_str(), PASSWORD)
+            .await?;
     Ok(Source { password: password.unwrap_or_else(|| Secret::new("")), ..source })
 }
 
@@ -272,7 +312,11 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
 async fn compare(cx: &Cx<App>, s: &mut State, plan: NodePlan) -> Result<Arrived> {
     let mark = s.mark.clone();
     let before = s.before.clone();
-    let compared = act(cx, CompareSource { plan, source: source(cx, s).await?, mark, quickly: s.is_live, before }).await?;
+    let compared = act(
+        cx,
+        CompareSource { plan, source: source(cx, s).await?, mark, quickly: s.is_live, before },
+    )
+    .await?;
     s.to_allow_writes = Some(compared.to_allow_writes);
     Ok(compared.arrived)
 }
@@ -287,21 +331,39 @@ pub fn cutover_key(operation: &OperationId) -> String {
     format!("cutover/{operation}")
 }
 
-/// May take days. The cluster follows by itself meanwhile. `failed` is when and why the last cutover failed.
-async fn wait(cx: &Cx<App>, s: &State, topology: &Topology, mut failed: Option<(Time, String)>) -> Result<()> {
+/// May take days. The cluster follows by itself meanwhile. `failed` is when and why the last
+/// cutover failed.
+async fn wait(
+    cx: &Cx<App>,
+    s: &State,
+    topology: &Topology,
+    mut failed: Option<(Time, String)>,
+) -> Result<()> {
     let _aside = cx.aside();
-    let verb = SourceLag { plan: topology.primary_plan()?, source: source(cx, s).await?, name: name(&cx.operation) };
+    let verb = SourceLag {
+        plan: topology.primary_plan()?,
+        source: source(cx, s).await?,
+        name: name(&cx.operation),
+    };
     for look in 0u64.. {
-        let is_asked_for = store::kv::get(&mut *cx.world.store.read().await?, &cutover_key(&cx.operation)).await?.is_some();
+        let is_asked_for =
+            store::kv::get(&mut *cx.world.store.read().await?, &cutover_key(&cx.operation))
+                .await?
+                .is_some();
         let is_wanted = s.cuts_over || is_asked_for;
         if is_wanted || look.is_multiple_of(ASK_EVERY) {
             let lag = cx.world.agent.look(&verb).await;
             let is_offered = !is_wanted && lag.is_ok();
             let now = match lag {
                 Ok(bytes) if is_wanted && bytes < NEAR_BYTES => break,
-                Ok(bytes) if is_wanted => format!("waiting for the last {} MB before the cutover", bytes >> 20),
+                Ok(bytes) if is_wanted => {
+                    format!("waiting for the last {} MB before the cutover", bytes >> 20)
+                }
                 Ok(bytes) => {
-                    let next = format!("to cut over: mainstay migration cutover {}", topology.cluster.name);
+                    let next = format!(
+                        "to cut over: mainstay migration cutover {}",
+                        topology.cluster.name
+                    );
                     format!("the cluster follows the source, {} MB behind; {next}", bytes >> 20)
                 }
                 Err(e) if !e.is_transient() => return Err(e),
@@ -324,8 +386,9 @@ async fn wait(cx: &Cx<App>, s: &State, topology: &Topology, mut failed: Option<(
     Ok(())
 }
 
-/// Where somebody is in the way, the source goes on as before and the cluster follows, until the next try. Each begins with
-/// a look whether it is wanted: after a restart of Mainstay it may be one that nobody has asked for again.
+/// Where somebody is in the way, the source goes on as before and the cluster follows, until the
+/// next try. Each begins with a look whether it is wanted: after a restart of Mainstay it may be
+/// one that nobody has asked for again.
 async fn take_over(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
     let plan = topology.primary_plan()?;
     let source = source(cx, s).await?;
@@ -334,11 +397,24 @@ async fn take_over(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<(
         wait(cx, s, topology, failed).await?;
         let name = name(&cx.operation);
         let taken = async {
-            let verified = act(cx, VerifySource { plan: plan.clone(), source: source.clone(), name: name.clone() }).await?;
+            let verified = act(
+                cx,
+                VerifySource { plan: plan.clone(), source: source.clone(), name: name.clone() },
+            )
+            .await?;
             // The cluster may have fallen behind during the comparison.
             wait(cx, s, topology, None).await?;
             s.read_only_since = Some(cx.world.now());
-            s.mark = act(cx, TakeOverSource { plan: plan.clone(), source: source.clone(), name, verified: verified.mark }).await?;
+            s.mark = act(
+                cx,
+                TakeOverSource {
+                    plan: plan.clone(),
+                    source: source.clone(),
+                    name,
+                    verified: verified.mark,
+                },
+            )
+            .await?;
             let last = compare(cx, s, plan.clone()).await?;
             s.record(verified.arrived);
             s.add_notes(last.notes);
@@ -346,10 +422,20 @@ async fn take_over(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<(
         };
         let refused = match taken.await {
             Ok(()) => return Ok(()),
-            Err(e) if s.cuts_over || cx.is_cancelled() || e.kind == Kind::Integrity => return Err(e),
+            Err(e) if s.cuts_over || cx.is_cancelled() || e.kind == Kind::Integrity => {
+                return Err(e);
+            }
             Err(e) => e,
         };
-        act(cx, AllowSourceWrites { plan: plan.clone(), source: source.clone(), before: s.before.clone() }).await?;
+        act(
+            cx,
+            AllowSourceWrites {
+                plan: plan.clone(),
+                source: source.clone(),
+                before: s.before.clone(),
+            },
+        )
+        .await?;
         failed = Some(call_off(cx, refused).await?);
     }
 }
@@ -366,14 +452,23 @@ async fn call_off(cx: &Cx<App>, why: Error) -> Result<(Time, String)> {
 /// Clients already use the cluster, so a source that is gone is no failure.
 async fn clean(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
     let name = name(&cx.operation);
-    let verb = CleanSource { plan: topology.primary_plan()?, source: source(cx, s).await?, name: name.clone(), before: s.before.clone() };
+    let verb = CleanSource {
+        plan: topology.primary_plan()?,
+        source: source(cx, s).await?,
+        name: name.clone(),
+        before: s.before.clone(),
+    };
     let mut tries = 1;
     loop {
         match act(cx, verb.clone()).await {
             Err(e) if !e.code.is_about_source() => return Err(e),
-            Err(e) if e.is_transient() && tries < CLEAN_TRIES => tokio::time::sleep(CLEAN_EVERY).await,
+            Err(e) if e.is_transient() && tries < CLEAN_TRIES => {
+                tokio::time::sleep(CLEAN_EVERY).await
+            }
             Err(e) => {
-                s.notes.push(format!("the replication slot and the publication {name} are left at the source: {e}"));
+                s.notes.push(format!(
+                    "the replication slot and the publication {name} are left at the source: {e}"
+                ));
                 return Ok(());
             }
             Ok(_) => return Ok(()),

@@ -1,5 +1,5 @@
-//! Move a cluster's endpoint to the address that new clusters get: that of `up --endpoint-address`, or a loopback
-//! address without it. Open sessions end.
+//! Move a cluster's endpoint to the address that new clusters get: that of `up --endpoint-address`,
+//! or a loopback address without it. Open sessions end.
 
 use crate::{
     App,
@@ -28,7 +28,10 @@ pub struct State {
 
 impl State {
     fn put_back(&self, cluster: &mut Cluster) -> Result<()> {
-        let before = self.before.clone().ok_or_else(|| Error::internal("the previous addresses were not recorded"))?;
+        let before = self
+            .before
+            .clone()
+            .ok_or_else(|| Error::internal("the previous addresses were not recorded"))?;
         (cluster.read_write, cluster.read_only) = before;
         cluster.setup.node_endpoints = self.nodes_before.clone();
         Ok(())
@@ -68,15 +71,23 @@ impl Operation for MoveEndpoint {
         let mut cluster = store::clusters::get(tx, &s.cluster).await?;
         match step {
             Db::TakeAddresses => {
-                let endpoints: &[&str] = if cluster.read_only.is_some() { &["rw", "ro"] } else { &["rw"] };
+                let endpoints: &[&str] =
+                    if cluster.read_only.is_some() { &["rw", "ro"] } else { &["rw"] };
                 s.placing.take(cx, tx, &s.cluster, cluster.read_write.port, endpoints).await
             }
             Db::Record => {
                 s.nodes_before = cluster.setup.node_endpoints.clone();
-                let new = s.placing.read_write.clone().ok_or_else(|| Error::internal("no address was assigned"))?;
+                let new = s
+                    .placing
+                    .read_write
+                    .clone()
+                    .ok_or_else(|| Error::internal("no address was assigned"))?;
                 let read_write = &mut cluster.read_write;
                 let read_only = &mut cluster.read_only;
-                s.before = Some((std::mem::replace(read_write, new), std::mem::replace(read_only, s.placing.read_only.clone())));
+                s.before = Some((
+                    std::mem::replace(read_write, new),
+                    std::mem::replace(read_only, s.placing.read_only.clone()),
+                ));
                 store::clusters::update(tx, &cluster).await
             }
         }
@@ -88,7 +99,13 @@ impl Operation for MoveEndpoint {
         routes::lead_as_wanted(cx, &topology).await
     }
 
-    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Record: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         let mut cluster = store::clusters::get(tx, &s.cluster).await?;
         s.put_back(&mut cluster)?;
         store::clusters::update(tx, &cluster).await

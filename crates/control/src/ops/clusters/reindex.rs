@@ -1,4 +1,5 @@
-//! Rebuild the indexes that were built with other collation rules than the primary's host has now. Replicas get them by replication.
+//! Rebuild the indexes that were built with other collation rules than the primary's host has now.
+//! Replicas get them by replication.
 
 use crate::{
     App,

@@ -1,4 +1,5 @@
-//! Change the size of all nodes. While their settings change, they may use the larger of both sizes.
+//! Change the size of all nodes. While their settings change, they may use the larger of both
+//! sizes.
 
 use crate::{
     App,
@@ -70,7 +71,9 @@ impl Operation for Resize {
                 Ok(())
             }
             Effect::Restart if s.restart_needed => {
-                child::<restart::RestartCluster>(cx, "restart", &restart::State::new(&s.cluster)).await.map(drop)
+                child::<restart::RestartCluster>(cx, "restart", &restart::State::new(&s.cluster))
+                    .await
+                    .map(drop)
             }
             Effect::Lower => limit(cx, s, |_, new| new).await,
             Effect::Restart => Ok(()),
@@ -83,10 +86,10 @@ impl Operation for Resize {
             s.size_before = std::mem::replace(&mut setup.plan, s.size.clone());
             s.node_sizes_before = std::mem::take(&mut setup.node_sizes);
             // The planned resize that this one carries out is not tried again.
-            s.maintenance_before = setup
-                .maintenance
-                .take_if(|planned| planned.size.is_some())
-                .filter(|planned| planned.size.as_ref().filter(|size| !size.shared) != s.size.as_ref());
+            s.maintenance_before =
+                setup.maintenance.take_if(|planned| planned.size.is_some()).filter(|planned| {
+                    planned.size.as_ref().filter(|size| !size.shared) != s.size.as_ref()
+                });
             setup.is_resizing = true;
         })
         .await
@@ -98,18 +101,34 @@ impl Operation for Resize {
             UndoEffect::Configure => {
                 // The nodes get their own settings back with the others.
                 let mut tx = cx.world.store.begin_write().await?;
-                change(&mut tx, &s.cluster, |setup| setup.node_sizes.clone_from(&s.node_sizes_before)).await?;
+                change(&mut tx, &s.cluster, |setup| {
+                    setup.node_sizes.clone_from(&s.node_sizes_before)
+                })
+                .await?;
                 store::commit(tx).await?;
                 configure(cx, "configure-back", &s.configured_before).await?;
                 if s.restart_needed { restart_back(cx, &s.cluster).await } else { Ok(()) }
             }
             UndoEffect::Restart => {
-                restart::hand_back(cx, &restart::State { primary: s.primary_before.clone(), ..restart::State::new(&s.cluster) }).await
+                restart::hand_back(
+                    cx,
+                    &restart::State {
+                        primary: s.primary_before.clone(),
+                        ..restart::State::new(&s.cluster)
+                    },
+                )
+                .await
             }
         }
     }
 
-    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Record: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         change(tx, &s.cluster, |setup| {
             (setup.plan, setup.node_sizes) = (s.size_before.clone(), s.node_sizes_before.clone());
             setup.maintenance = setup.maintenance.take().or_else(|| s.maintenance_before.clone());
@@ -118,7 +137,11 @@ impl Operation for Resize {
     }
 
     async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if matches!(end, End::Stuck(_)) { Ok(()) } else { change(tx, &s.cluster, |setup| setup.is_resizing = false).await }
+        if matches!(end, End::Stuck(_)) {
+            Ok(())
+        } else {
+            change(tx, &s.cluster, |setup| setup.is_resizing = false).await
+        }
     }
 
     fn output(&self, s: &State) -> impl Serialize {
@@ -126,7 +149,11 @@ impl Operation for Resize {
     }
 }
 
-pub(crate) async fn change(tx: &mut Tx, cluster: &ClusterId, change: impl FnOnce(&mut Setup)) -> Result<()> {
+pub(crate) async fn change(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    change: impl FnOnce(&mut Setup),
+) -> Result<()> {
     let mut cluster = store::clusters::get(tx, cluster).await?;
     change(&mut cluster.setup);
     store::clusters::update(tx, &cluster).await
@@ -142,26 +169,43 @@ async fn configure(cx: &Cx<App>, key: &str, state: &configure::State) -> Result<
 async fn restart_back(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(&cx.world, cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
-    for (node, _) in topology.nodes.iter().zip(looks).filter(|(node, seen)| !node.is_fenced() && !seen.waiting.is_empty()) {
+    for (node, _) in topology
+        .nodes
+        .iter()
+        .zip(looks)
+        .filter(|(node, seen)| !node.is_fenced() && !seen.waiting.is_empty())
+    {
         let state = restart_node::State::new(cluster, &node.id);
-        child::<restart_node::RestartNode>(cx, &format!("restart-back-{}", node.id), &state).await?;
+        child::<restart_node::RestartNode>(cx, &format!("restart-back-{}", node.id), &state)
+            .await?;
     }
     Ok(())
 }
 
 pub(crate) fn limits(size: Option<&SizePlan>) -> Limits {
-    size.filter(|size| !size.shared).map_or(Limits::NONE, |size| Limits { cpus: size.cpus, memory_bytes: size.memory_bytes })
+    size.filter(|size| !size.shared)
+        .map_or(Limits::NONE, |size| Limits { cpus: size.cpus, memory_bytes: size.memory_bytes })
 }
 
 fn larger(old: Limits, new: Limits) -> Limits {
     Limits { cpus: old.cpus.max(new.cpus), memory_bytes: old.memory_bytes.max(new.memory_bytes) }
 }
 
-/// `choose` gets the old and the new limits of a node. A host that cannot set limits is reported by the task `limits`.
+/// `choose` gets the old and the new limits of a node. A host that cannot set limits is reported by
+/// the task `limits`.
 async fn limit(cx: &Cx<App>, s: &State, choose: fn(Limits, Limits) -> Limits) -> Result<()> {
     for node in &topology::load(&cx.world, &s.cluster).await?.nodes {
-        let old = s.node_sizes_before.get(&node.id).map(|size| &size.plan).or(s.size_before.as_ref());
-        match cx.world.agent.look(&LimitNode { node: node.id.clone(), limits: choose(limits(old), limits(s.size.as_ref())) }).await {
+        let old =
+            s.node_sizes_before.get(&node.id).map(|size| &size.plan).or(s.size_before.as_ref());
+        match cx
+            .world
+            .agent
+            .look(&LimitNode {
+                node: node.id.clone(),
+                limits: choose(limits(old), limits(s.size.as_ref())),
+            })
+            .await
+        {
             Err(e) if e.is_transient() => return Err(e),
             Err(e) => tracing::info!("the limits of {} were not changed: {e}", node.name),
             Ok(_) => {}

@@ -11,13 +11,15 @@ use mainstay_rpc::verbs::EnsureAccounts;
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
-/// Without the passwords, as the journal must not contain secrets. The previous one is encrypted in the store.
+/// Without the passwords, as the journal must not contain secrets. The previous one is encrypted in
+/// the store.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct State {
     pub cluster: ClusterId,
 }
 
-// From the first step on, the stored password differs from the nodes'. If the operation is left unfinished, a start applies it.
+// From the first step on, the stored password differs from the nodes'. If the operation is left
+// unfinished, a start applies it.
 steps! {
     Draw = db("draw", "Generate a new password", undo).disrupts(),
     Apply = effect("apply", "Set it on every node", undo).disrupts(),
@@ -53,11 +55,20 @@ impl Operation for Rotate {
         match step {
             Db::Draw => {
                 let mut accounts = store::accounts::get(tx, sealer, &s.cluster).await?;
-                store::secrets::put(tx, sealer, s.cluster.as_str(), BEFORE, &accounts.user.password).await?;
+                store::secrets::put(
+                    tx,
+                    sealer,
+                    s.cluster.as_str(),
+                    BEFORE,
+                    &accounts.user.password,
+                )
+                .await?;
                 accounts.user.password = app::new_password();
                 store::accounts::put(tx, sealer, &s.cluster, &accounts).await
             }
-            Db::ForgetOld => store::secrets::put(tx, sealer, s.cluster.as_str(), BEFORE, &Secret::new("")).await,
+            Db::ForgetOld => {
+                store::secrets::put(tx, sealer, s.cluster.as_str(), BEFORE, &Secret::new("")).await
+            }
         }
     }
 
@@ -68,7 +79,13 @@ impl Operation for Rotate {
         apply(cx, s, accounts).await
     }
 
-    async fn undo_db(&self, UndoDb::Draw: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Draw: UndoDb,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         let accounts = before(cx, tx, s).await?;
         store::accounts::put(tx, cx.world.store.sealer(), &s.cluster, &accounts).await
     }
@@ -82,7 +99,8 @@ async fn before(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Accounts> {
     let sealer = cx.world.store.sealer();
     let mut accounts = store::accounts::get(tx, sealer, &s.cluster).await?;
     let password = store::secrets::get(tx, sealer, s.cluster.as_str(), BEFORE).await?;
-    accounts.user.password = password.ok_or_else(|| Error::internal("the old password is missing"))?;
+    accounts.user.password =
+        password.ok_or_else(|| Error::internal("the old password is missing"))?;
     Ok(accounts)
 }
 

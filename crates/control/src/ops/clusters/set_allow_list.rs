@@ -1,4 +1,5 @@
-//! Set the allow list: save it, then apply it at the gateway. Sessions from addresses that are no longer allowed end.
+//! Set the allow list: save it, then apply it at the gateway. Sessions from addresses that are no
+//! longer allowed end.
 
 use crate::{
     App,
@@ -45,7 +46,13 @@ impl Operation for SetAllowList {
         apply(cx, s, s.before.clone()).await
     }
 
-    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Record: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(tx, s, s.before.clone()).await.map(drop)
     }
 

@@ -41,13 +41,26 @@ impl Operation for SetDatabase {
             Effect::BackUp => {
                 let why = format!("before database {} was deleted", shown(&s.name));
                 let days = Some(cx.world.options.final_backup_days);
-                let made = child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, why, days, ReadFrom::Primary).await;
-                s.backup = Some(made.map_err(|e| e.with_hint("to delete the database without a backup, add --skip-backup"))?);
+                let made = child_backup::child(
+                    cx,
+                    &s.cluster,
+                    "safety",
+                    BackupKind::PreRestore,
+                    why,
+                    days,
+                    ReadFrom::Primary,
+                )
+                .await;
+                s.backup = Some(made.map_err(|e| {
+                    e.with_hint("to delete the database without a backup, add --skip-backup")
+                })?);
                 Ok(())
             }
             Effect::Create | Effect::Delete => {
                 let plan = topology::load(&cx.world, &s.cluster).await?.primary_plan()?;
-                act(cx, verbs::SetDatabase { plan, name: s.name.clone(), wanted: s.wanted }).await.map(drop)
+                act(cx, verbs::SetDatabase { plan, name: s.name.clone(), wanted: s.wanted })
+                    .await
+                    .map(drop)
             }
         }
     }
@@ -61,6 +74,11 @@ impl Operation for SetDatabase {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::DatabaseSet { cluster: s.cluster.clone(), database: s.name.clone(), created: s.wanted, backup: s.backup.clone() }
+        output::DatabaseSet {
+            cluster: s.cluster.clone(),
+            database: s.name.clone(),
+            created: s.wanted,
+            backup: s.backup.clone(),
+        }
     }
 }

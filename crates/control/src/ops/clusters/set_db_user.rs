@@ -50,7 +50,8 @@ pub struct Overlap {
     pub second_login: Option<String>,
 }
 
-// From the first step on, the stored user differs from the nodes'. If the operation is left unfinished, a start applies it.
+// From the first step on, the stored user differs from the nodes'. If the operation is left
+// unfinished, a start applies it.
 steps! {
     Record = db("record", "Save the user", undo).disrupts(),
     Apply = effect("apply", "Apply it to every node", undo),
@@ -74,7 +75,8 @@ impl Operation for SetDbUser {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first()).await
+        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
+            .await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -84,7 +86,9 @@ impl Operation for SetDbUser {
                 Ok(()) if s.disconnects => disconnect(cx, &topology, &s.user.name).await,
                 applied => applied,
             },
-            (Effect::Configure, Some(state)) => configure::Configure.effect(configure::Effect::Apply, cx, state).await,
+            (Effect::Configure, Some(state)) => {
+                configure::Configure.effect(configure::Effect::Apply, cx, state).await
+            }
             (Effect::Remove, _) => apply_as(cx, topology, &s.user.name, None).await,
             (Effect::Configure, None) => Ok(()),
         };
@@ -94,9 +98,14 @@ impl Operation for SetDbUser {
     async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match (step, &mut s.configure) {
             (Db::Record, _) => record(&cx.world, tx, s).await,
-            (Db::RecordSettings, Some(state)) => configure::Configure.db(configure::Db::Record, cx, tx, state).await,
+            (Db::RecordSettings, Some(state)) => {
+                configure::Configure.db(configure::Db::Record, cx, tx, state).await
+            }
             (Db::Forget, _) => {
-                db_users::change(&cx.world, tx, &s.cluster, |accounts| accounts.set(&s.user.name, None)).await?;
+                db_users::change(&cx.world, tx, &s.cluster, |accounts| {
+                    accounts.set(&s.user.name, None)
+                })
+                .await?;
                 db_users::note_deleted(&cx.world, tx, &s.cluster, s.user.clone()).await
             }
             (Db::RecordSettings, None) => Ok(()),
@@ -106,10 +115,14 @@ impl Operation for SetDbUser {
     async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match (step, &mut s.configure) {
             (UndoEffect::Apply, _) => {
-                let account = before(&cx.world, &mut *cx.world.store.read().await?, &s.cluster).await?;
-                apply_as(cx, topology::load(&cx.world, &s.cluster).await?, &s.user.name, account).await
+                let account =
+                    before(&cx.world, &mut *cx.world.store.read().await?, &s.cluster).await?;
+                apply_as(cx, topology::load(&cx.world, &s.cluster).await?, &s.user.name, account)
+                    .await
             }
-            (UndoEffect::Configure, Some(state)) => configure::Configure.undo(configure::UndoEffect::Apply, cx, state).await,
+            (UndoEffect::Configure, Some(state)) => {
+                configure::Configure.undo(configure::UndoEffect::Apply, cx, state).await
+            }
             (UndoEffect::Configure, None) => Ok(()),
         }
     }
@@ -118,15 +131,24 @@ impl Operation for SetDbUser {
         match (step, &mut s.configure) {
             (UndoDb::Record, _) => {
                 let account = before(&cx.world, tx, &s.cluster).await?;
-                db_users::change(&cx.world, tx, &s.cluster, |accounts| accounts.set(&s.user.name, account)).await
+                db_users::change(&cx.world, tx, &s.cluster, |accounts| {
+                    accounts.set(&s.user.name, account)
+                })
+                .await
             }
-            (UndoDb::RecordSettings, Some(state)) => configure::Configure.undo_db(configure::UndoDb::Record, cx, tx, state).await,
+            (UndoDb::RecordSettings, Some(state)) => {
+                configure::Configure.undo_db(configure::UndoDb::Record, cx, tx, state).await
+            }
             (UndoDb::RecordSettings, None) => Ok(()),
         }
     }
 
     async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if matches!(end, End::Stuck(_)) { Ok(()) } else { store::secrets::delete(tx, s.cluster.as_str(), BEFORE).await }
+        if matches!(end, End::Stuck(_)) {
+            Ok(())
+        } else {
+            store::secrets::delete(tx, s.cluster.as_str(), BEFORE).await
+        }
     }
 
     fn needs(&self, step: Steps, s: &State) -> bool {
@@ -139,7 +161,12 @@ impl Operation for SetDbUser {
 
     fn output(&self, s: &State) -> impl Serialize {
         let restart_needed = s.configure.as_ref().is_some_and(|state| state.restart_needed);
-        output::DbUserSet { cluster: s.cluster.clone(), user: s.user.name.clone(), change: s.change, restart_needed }
+        output::DbUserSet {
+            cluster: s.cluster.clone(),
+            user: s.user.name.clone(),
+            change: s.change,
+            restart_needed,
+        }
     }
 }
 
@@ -150,7 +177,14 @@ fn name_user(error: Error, user: &str) -> Error {
 
 impl State {
     pub(crate) fn new(cluster: &ClusterId, user: DbUser, change: Change) -> State {
-        State { cluster: cluster.clone(), user, change, configure: None, overlap: None, disconnects: false }
+        State {
+            cluster: cluster.clone(),
+            user,
+            change,
+            configure: None,
+            overlap: None,
+            disconnects: false,
+        }
     }
 
     /// For a plan: the steps that have nothing to do.
@@ -159,7 +193,11 @@ impl State {
     }
 
     /// With these settings among those of the cluster, as if a user had chosen them.
-    pub(crate) fn with_settings(self, cluster: &mainstay_model::cluster::Cluster, needed: BTreeMap<String, String>) -> State {
+    pub(crate) fn with_settings(
+        self,
+        cluster: &mainstay_model::cluster::Cluster,
+        needed: BTreeMap<String, String>,
+    ) -> State {
         let mut configure = configure::State::of(cluster);
         configure.settings.extend(needed);
         State { configure: Some(configure), ..self }
@@ -167,7 +205,8 @@ impl State {
 }
 
 async fn record(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
-    let before = store::accounts::get(tx, app.store.sealer(), &s.cluster).await?.find(&s.user.name).cloned();
+    let before =
+        store::accounts::get(tx, app.store.sealer(), &s.cluster).await?.find(&s.user.name).cloned();
     let kept = Secret::new(serde_json::to_string(&before).map_err(Error::internal)?);
     store::secrets::put(tx, app.store.sealer(), s.cluster.as_str(), BEFORE, &kept).await?;
     let account = match (s.change, before) {
@@ -183,29 +222,52 @@ async fn record(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
             }
             before.without_old_password()
         }
-        (change, Some(before)) => Account { user: DbUser { disabled: change != Change::Enable, ..before.user }, ..before },
+        (change, Some(before)) => {
+            Account { user: DbUser { disabled: change != Change::Enable, ..before.user }, ..before }
+        }
     };
-    db_users::change(app, tx, &s.cluster, |accounts| accounts.set(&s.user.name, Some(account))).await
+    db_users::change(app, tx, &s.cluster, |accounts| accounts.set(&s.user.name, Some(account)))
+        .await
 }
 
 fn with_rights_and_limits(before: Account, wanted: DbUser) -> Account {
     let DbUser { access, databases, keys, connection_limit, statement_timeout_ms, .. } = wanted;
-    Account { user: DbUser { access, databases, keys, connection_limit, statement_timeout_ms, ..before.user }, ..before }
+    Account {
+        user: DbUser {
+            access,
+            databases,
+            keys,
+            connection_limit,
+            statement_timeout_ms,
+            ..before.user
+        },
+        ..before
+    }
 }
 
 /// Without an overlap every earlier password ends at once.
 fn rotated(before: Account, overlap: Option<&Overlap>, now: Time) -> Result<Account> {
     let password = app::new_password();
-    let Some(overlap) = overlap else { return Ok(Account { password, ..before.without_old_password() }) };
+    let Some(overlap) = overlap else {
+        return Ok(Account { password, ..before.without_old_password() });
+    };
     check_no_overlap(&before.user)?;
-    Ok(before.with_overlap(password, now.plus_seconds(overlap.seconds.into()), overlap.second_login.clone()))
+    Ok(before.with_overlap(
+        password,
+        now.plus_seconds(overlap.seconds.into()),
+        overlap.second_login.clone(),
+    ))
 }
 
 /// A user has at most two passwords, and clients may still use the old one.
 pub(crate) fn check_no_overlap(user: &DbUser) -> Result<()> {
     let Some(until) = user.old_password_until else { return Ok(()) };
-    let sentence = format!("user {} still has the old password of its last rotation, until {until}", shown(&user.name));
-    Err(Error::conflict(ErrorCode::OverlapRunning, sentence).with_hint("wait until then, or end it with `mainstay db-user end-overlap`"))
+    let sentence = format!(
+        "user {} still has the old password of its last rotation, until {until}",
+        shown(&user.name)
+    );
+    Err(Error::conflict(ErrorCode::OverlapRunning, sentence)
+        .with_hint("wait until then, or end it with `mainstay db-user end-overlap`"))
 }
 
 pub(crate) fn exists(name: &str) -> Error {
@@ -213,17 +275,28 @@ pub(crate) fn exists(name: &str) -> Error {
     Error::conflict(ErrorCode::NameTaken, sentence).with_field("name")
 }
 
-async fn before(app: &App, conn: &mut sqlx::AnyConnection, cluster: &ClusterId) -> Result<Option<Account>> {
+async fn before(
+    app: &App,
+    conn: &mut sqlx::AnyConnection,
+    cluster: &ClusterId,
+) -> Result<Option<Account>> {
     let kept = store::secrets::get(conn, app.store.sealer(), cluster.as_str(), BEFORE).await?;
-    kept.and_then(|kept| serde_json::from_str(kept.reveal()).ok()).ok_or_else(|| Error::internal("the previous account is missing"))
+    kept.and_then(|kept| serde_json::from_str(kept.reveal()).ok())
+        .ok_or_else(|| Error::internal("the previous account is missing"))
 }
 
-async fn apply_as(cx: &Cx<App>, mut topology: Topology, name: &str, account: Option<Account>) -> Result<()> {
+async fn apply_as(
+    cx: &Cx<App>,
+    mut topology: Topology,
+    name: &str,
+    account: Option<Account>,
+) -> Result<()> {
     topology.accounts.set(name, account);
     apply(cx, &topology, name).await
 }
 
-/// The rules of each node limit a user before it exists, and until it is gone. Sessions are ended when it can no longer log in.
+/// The rules of each node limit a user before it exists, and until it is gone. Sessions are ended
+/// when it can no longer log in.
 async fn apply(cx: &Cx<App>, topology: &Topology, name: &str) -> Result<()> {
     if topology.accounts.find(name).is_some_and(|account| !account.user.disabled) {
         enforce(cx, topology, name).await?;

@@ -1,5 +1,5 @@
-//! Create or remove a database extension. Some extensions must be loaded when the server starts; this setting waits for
-//! a restart.
+//! Create or remove a database extension. Some extensions must be loaded when the server starts;
+//! this setting waits for a restart.
 
 use crate::{App, app::act, ops::clusters::configure, state::clusters::topology};
 use mainstay_drivers::engine::NodePlan;
@@ -66,7 +66,13 @@ impl Operation for SetExtension {
         }
     }
 
-    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Record: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         let Some(before) = s.before.clone() else { return Ok(()) };
         let mut cluster = store::clusters::get(tx, &s.cluster).await?;
         cluster.settings = before;
@@ -74,14 +80,20 @@ impl Operation for SetExtension {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::ExtensionSet { cluster: s.cluster.clone(), extension: s.name.clone(), restart_needed: s.before.is_some() }
+        output::ExtensionSet {
+            cluster: s.cluster.clone(),
+            extension: s.name.clone(),
+            restart_needed: s.before.is_some(),
+        }
     }
 }
 
 /// Asks the primary of `plan`.
 pub async fn list(app: &App, plan: NodePlan, database: Option<&str>) -> Result<Vec<Extension>> {
     match database {
-        Some(database) => app.agent.look(&ListExtensionsIn { plan, database: database.into() }).await,
+        Some(database) => {
+            app.agent.look(&ListExtensionsIn { plan, database: database.into() }).await
+        }
         None => app.agent.look(&ListExtensions { plan }).await,
     }
 }
@@ -108,7 +120,9 @@ async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
         s.before = Some(cluster.settings.clone());
         match loaded.is_empty() {
             true => cluster.settings.remove(PRELOAD),
-            false => cluster.settings.insert(PRELOAD.into(), loaded.into_iter().collect::<Vec<_>>().join(",")),
+            false => cluster
+                .settings
+                .insert(PRELOAD.into(), loaded.into_iter().collect::<Vec<_>>().join(",")),
         };
         store::clusters::update(tx, &cluster).await?;
     }
@@ -116,7 +130,11 @@ async fn record(tx: &mut Tx, s: &mut State) -> Result<()> {
 }
 
 /// Sends the stored settings to all nodes, or `others`.
-async fn tell_nodes(cx: &Cx<App>, s: &State, others: Option<&BTreeMap<String, String>>) -> Result<()> {
+async fn tell_nodes(
+    cx: &Cx<App>,
+    s: &State,
+    others: Option<&BTreeMap<String, String>>,
+) -> Result<()> {
     if s.before.is_none() {
         return Ok(());
     }

@@ -57,7 +57,13 @@ impl Operation for SetPooling {
         lead(cx, &s.cluster, &s.before).await.map(drop)
     }
 
-    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Record: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(tx, &s.cluster, &s.before).await
     }
 
@@ -72,7 +78,9 @@ async fn choose(cx: &Cx<App>, s: &mut State) -> Result<()> {
     s.after = match (s.wanted, s.before.clone()) {
         (None, _) => None,
         (Some((mode, size)), Some(before)) => Some(Pooling { mode, size, ..before }),
-        (Some((mode, size)), None) => Some(Pooling { mode, size, route: addresses::pooled_route(cx, &cluster).await? }),
+        (Some((mode, size)), None) => {
+            Some(Pooling { mode, size, route: addresses::pooled_route(cx, &cluster).await? })
+        }
     };
     Ok(())
 }

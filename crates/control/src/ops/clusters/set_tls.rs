@@ -1,4 +1,5 @@
-//! Require TLS, or allow plain text: save the setting, then apply it at the gateways. Requiring TLS ends the sessions without it.
+//! Require TLS, or allow plain text: save the setting, then apply it at the gateways. Requiring TLS
+//! ends the sessions without it.
 
 use crate::{
     App,
@@ -34,7 +35,11 @@ impl Operation for SetTls {
 
     async fn effect(&self, Effect::Apply: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         apply(cx, &s.cluster, s.require_tls).await?;
-        if s.require_tls { gateways::confirm_tls_required(&cx.world, &s.cluster).await } else { Ok(()) }
+        if s.require_tls {
+            gateways::confirm_tls_required(&cx.world, &s.cluster).await
+        } else {
+            Ok(())
+        }
     }
 
     async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
@@ -46,7 +51,13 @@ impl Operation for SetTls {
         apply(cx, &s.cluster, s.before).await
     }
 
-    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Record: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(tx, &s.cluster, s.before).await.map(drop)
     }
 

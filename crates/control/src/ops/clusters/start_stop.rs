@@ -26,6 +26,8 @@ impl State {
     }
 
     async fn reset_wanted(&self, tx: &mut Tx) -> Result<()> {
-        node_steps::set_wanted(tx, &self.cluster, self.wanted_before.unwrap_or(Wanted::Running)).await.map(drop)
+        node_steps::set_wanted(tx, &self.cluster, self.wanted_before.unwrap_or(Wanted::Running))
+            .await
+            .map(drop)
     }
 }

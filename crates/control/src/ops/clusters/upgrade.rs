@@ -1,4 +1,5 @@
-//! Upgrades: a rehearsal with a backup, the upgrade to another major version and its undo, and minor versions.
+//! Upgrades: a rehearsal with a backup, the upgrade to another major version and its undo, and
+//! minor versions.
 
 pub mod major;
 pub mod minor;
@@ -41,13 +42,24 @@ struct Replaced<'a> {
 }
 
 /// Records what was replaced, so that it can be brought back, and ends the WAL archive of its data.
-async fn keep(cx: &Cx<App>, tx: &mut Tx, cluster: &ClusterId, replaced: Replaced<'_>) -> Result<()> {
+async fn keep(
+    cx: &Cx<App>,
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    replaced: Replaced<'_>,
+) -> Result<()> {
     let now = cx.world.now();
     let Replaced { release: replaced, node, label, since } = replaced;
     let since = since.unwrap_or(now);
     let until = now.plus_days(cx.world.options.previous_days);
     let mut row = store::clusters::get(tx, cluster).await?;
-    row.setup.previous_version = Some(PreviousVersion { release: replaced.clone(), node: node.clone(), label, since, until });
+    row.setup.previous_version = Some(PreviousVersion {
+        release: replaced.clone(),
+        node: node.clone(),
+        label,
+        since,
+        until,
+    });
     let why = format!("the cluster changed from version {} to {}", replaced.version, row.version);
     store::clusters::update(tx, &row).await?;
     wal_archive::end_line(tx, cluster, now, &why).await?;

@@ -11,7 +11,10 @@ use mainstay_drivers::{
     progress::Progress,
     ssh::{Joining, Remote},
 };
-use mainstay_model::{Error, ErrorCode, HostId, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin, output, provider::Machine};
+use mainstay_model::{
+    Error, ErrorCode, HostId, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin,
+    output, provider::Machine,
+};
 use mainstay_operations::{Cx, End, Lock, Operation, Tx, steps};
 use mainstay_rpc::verbs::{InstallBuild, InstallEtcd};
 use mainstay_store as store;
@@ -31,7 +34,8 @@ pub struct State {
     /// `None`: the one from which it reaches the first host.
     pub address: Option<IpAddr>,
     pub installs_etcd: bool,
-    /// Whether the request has added Mainstay's key to the machine. A key that a person has put there is not taken away.
+    /// Whether the request has added Mainstay's key to the machine. A key that a person has put
+    /// there is not taken away.
     #[serde(default)]
     pub adds_key: bool,
 }
@@ -46,7 +50,11 @@ impl State {
     }
 
     async fn connect(&self, app: &App) -> Result<Box<dyn Remote>> {
-        ssh::connect(app, self.ssh.as_ref().ok_or_else(|| Error::internal("the machine has no login"))?).await
+        ssh::connect(
+            app,
+            self.ssh.as_ref().ok_or_else(|| Error::internal("the machine has no login"))?,
+        )
+        .await
     }
 }
 
@@ -76,9 +84,14 @@ impl Operation for AddHost {
         let app = &*cx.world;
         let done = match step {
             Effect::FirstEtcd => install_etcd(cx, None).await,
-            Effect::Firewall => {
-                firewalls::update(app, &s.machine()?.provider, &s.machine()?.region, firewalls::Send::Always).await.map(drop)
-            }
+            Effect::Firewall => firewalls::update(
+                app,
+                &s.machine()?.provider,
+                &s.machine()?.region,
+                firewalls::Send::Always,
+            )
+            .await
+            .map(drop),
             Effect::Create => machine::create(cx, s.machine_id()?).await,
             Effect::Boot => machine::boot(cx, s.machine_id()?).await,
             Effect::HostKey => {
@@ -89,11 +102,17 @@ impl Operation for AddHost {
             Effect::Install => check_and_install(cx, s).await,
             Effect::Join => join(cx, s).await,
             Effect::Etcd => install_etcd(cx, Some(&s.host)).await,
-            Effect::Open => hosts::change(app, &s.host, |host| (host.drained, host.ssh) = (false, s.ssh.clone())).await,
+            Effect::Open => {
+                hosts::change(app, &s.host, |host| {
+                    (host.drained, host.ssh) = (false, s.ssh.clone())
+                })
+                .await
+            }
         };
-        let hint =
-            "while the machine cannot be reached, Mainstay's key (`mainstay host ssh-key`) stays in that user's ~/.ssh/authorized_keys";
-        done.map_err(|e| if s.adds_key && e.code == ErrorCode::SshUnreachable { e.with_hint(hint) } else { e })
+        let hint = "while the machine cannot be reached, Mainstay's key (`mainstay host ssh-key`) stays in that user's ~/.ssh/authorized_keys";
+        done.map_err(|e| {
+            if s.adds_key && e.code == ErrorCode::SshUnreachable { e.with_hint(hint) } else { e }
+        })
     }
 
     async fn db(&self, Db::Record: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
@@ -111,12 +130,20 @@ impl Operation for AddHost {
         }
     }
 
-    async fn undo_db(&self, UndoDb::Record: UndoDb, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Record: UndoDb,
+        _: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         store::machines::delete(tx, s.machine_id()?).await
     }
 
     async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let Some(Machine { id, .. }) = s.machine.as_ref().filter(|_| end == End::Succeeded) else { return Ok(()) };
+        let Some(Machine { id, .. }) = s.machine.as_ref().filter(|_| end == End::Succeeded) else {
+            return Ok(());
+        };
         if let Some(machine) = store::machines::get(tx, id).await.optional()? {
             store::machines::put(tx, &Machine { is_set_up: true, ..machine }).await?;
         }
@@ -127,7 +154,9 @@ impl Operation for AddHost {
     fn needs(&self, step: Steps, s: &State) -> bool {
         match step {
             Steps::FirstEtcd | Steps::Etcd => s.installs_etcd,
-            Steps::Record | Steps::Firewall | Steps::Create | Steps::Boot | Steps::HostKey => s.machine.is_some(),
+            Steps::Record | Steps::Firewall | Steps::Create | Steps::Boot | Steps::HostKey => {
+                s.machine.is_some()
+            }
             _ => true,
         }
     }
@@ -146,13 +175,18 @@ async fn check_and_install(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 pub(crate) async fn check_etcd(app: &App, remote: &dyn Remote) -> Result<()> {
-    let has_build = builds::known(app).await?.iter().any(|build| build.installed && build.name == "etcd");
+    let has_build =
+        builds::known(app).await?.iter().any(|build| build.installed && build.name == "etcd");
     plan::hosts::machines::check_etcd(&remote.etcd().await?, has_build)
 }
 
-/// The build of the first host if it has one, so that all members have one version, and else the machine's package.
+/// The build of the first host if it has one, so that all members have one version, and else the
+/// machine's package.
 async fn install_etcd(cx: &Cx<App>, host: Option<&HostId>) -> Result<()> {
-    let build = builds::known(&cx.world).await?.into_iter().find(|build| build.installed && build.name == "etcd");
+    let build = builds::known(&cx.world)
+        .await?
+        .into_iter()
+        .find(|build| build.installed && build.name == "etcd");
     let installed = match (build, host) {
         (Some(_), None) => return Ok(()),
         (Some(build), Some(_)) => act_on(cx, host, InstallBuild { id: build.id }).await.map(drop),
@@ -160,11 +194,15 @@ async fn install_etcd(cx: &Cx<App>, host: Option<&HostId>) -> Result<()> {
     };
     let place = if host.is_some() { "new" } else { "first" };
     let hint = "download it from etcd.io and run `mainstay engine install --from FILE`, or do without it with --no-etcd";
-    installed.map_err(|e| e.context(format!("etcd, which failover needs, could not be installed on the {place} host")).with_hint(hint))
+    installed.map_err(|e| {
+        e.context(format!("etcd, which failover needs, could not be installed on the {place} host"))
+            .with_hint(hint)
+    })
 }
 
 pub(crate) async fn install(cx: &Cx<App>, remote: &dyn Remote, name: &str) -> Result<()> {
-    plan::hosts::machines::check(&remote.facts().await?, plan::hosts::machines::ARCH).map_err(|e| e.context(name))?;
+    plan::hosts::machines::check(&remote.facts().await?, plan::hosts::machines::ARCH)
+        .map_err(|e| e.context(name))?;
     let progress = Progress::default();
     progress.say(&format!("copying Mainstay to {name}"));
     let tell = async {
@@ -181,14 +219,32 @@ async fn join(cx: &Cx<App>, s: &State) -> Result<()> {
     update_firewalls(app).await?;
     let remote = s.connect(app).await?;
     if app.agent.known(&s.host).is_none() || remote.facts().await?.host.as_ref() != Some(&s.host) {
-        let invited = host_tokens::issue(app, &cx.requested_by, s.region.clone(), s.labels.clone(), Some(s.host.clone())).await?;
+        let invited = host_tokens::issue(
+            app,
+            &cx.requested_by,
+            s.region.clone(),
+            s.labels.clone(),
+            Some(s.host.clone()),
+        )
+        .await?;
         let token = Secret::new(invited.token.reveal());
-        remote.join(&Joining { server: invited.address, token, name: s.name.clone(), address: s.address }).await?;
+        remote
+            .join(&Joining {
+                server: invited.address,
+                token,
+                name: s.name.clone(),
+                address: s.address,
+            })
+            .await?;
     }
     update_firewalls(app).await?;
     remote.restart().await?;
     wait_until_ready(cx, &*remote, &s.host).await?;
-    tunnels::update(app).await?.into_iter().find(|trouble| trouble.host.id == s.host).map_or(Ok(()), |trouble| Err(trouble.error))
+    tunnels::update(app)
+        .await?
+        .into_iter()
+        .find(|trouble| trouble.host.id == s.host)
+        .map_or(Ok(()), |trouble| Err(trouble.error))
 }
 
 async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
@@ -196,15 +252,24 @@ async fn leave(cx: &Cx<App>, s: &State) -> Result<()> {
     if s.machine.is_none()
         && let Err(e) = async { s.connect(&cx.world).await?.leave(&s.host).await }.await
     {
-        tracing::warn!(inside = e.inside, "Mainstay may still run on {}, which is no host: {e}", s.name);
+        tracing::warn!(
+            inside = e.inside,
+            "Mainstay may still run on {}, which is no host: {e}",
+            s.name
+        );
     }
     Ok(())
 }
 
-/// A machine that cannot be reached keeps the key, and the log says what to do. So does one that another request has made a host.
+/// A machine that cannot be reached keeps the key, and the log says what to do. So does one that
+/// another request has made a host.
 pub(crate) async fn take_key_back(app: &App, s: &State) -> Result<()> {
     let Some(login) = s.ssh.as_ref().filter(|_| s.adds_key) else { return Ok(()) };
-    if hosts::all(app).await?.iter().any(|host| host.id != s.host && host.ssh.as_ref() == Some(login)) {
+    if hosts::all(app)
+        .await?
+        .iter()
+        .any(|host| host.id != s.host && host.ssh.as_ref() == Some(login))
+    {
         return Ok(());
     }
     if let Some(why) = ssh::revoke(app, login).await? {
@@ -214,13 +279,24 @@ pub(crate) async fn take_key_back(app: &App, s: &State) -> Result<()> {
 }
 
 async fn update_firewalls(app: &App) -> Result<()> {
-    firewalls::update_all(app, firewalls::Send::IfNeeded).await?.into_iter().try_for_each(|(_, result)| result.map(drop))
+    firewalls::update_all(app, firewalls::Send::IfNeeded)
+        .await?
+        .into_iter()
+        .try_for_each(|(_, result)| result.map(drop))
 }
 
-pub(crate) async fn wait_until_ready(cx: &Cx<App>, remote: &dyn Remote, host: &HostId) -> Result<()> {
+pub(crate) async fn wait_until_ready(
+    cx: &Cx<App>,
+    remote: &dyn Remote,
+    host: &HostId,
+) -> Result<()> {
     let app = &*cx.world;
     let waiting = Waiting::new(cx, 1);
-    let known = || app.agent.known(host).ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "the host was removed"));
+    let known = || {
+        app.agent
+            .known(host)
+            .ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "the host was removed"))
+    };
     loop {
         let mut before = known()?;
         before.seen.description = None;
@@ -228,9 +304,20 @@ pub(crate) async fn wait_until_ready(cx: &Cx<App>, remote: &dyn Remote, host: &H
         let Some(why) = known()?.seen.silent else { return Ok(()) };
         let name = &before.host.name;
         let address = before.host.address.map(|address| address.to_string()).unwrap_or_default();
-        let why = format!("it does not answer at {address} ({why}); hosts must reach each other on the ports 8421 to 8424");
-        if let Err(e) = waiting.pause(&format!("waiting for host {name}"), Error::failed(ErrorCode::MachineSilent, why)).await {
-            return Err(e.with_hint(format!("its log says: {}", remote.log().await.unwrap_or_else(|e| e.message))));
+        let why = format!(
+            "it does not answer at {address} ({why}); hosts must reach each other on the ports 8421 to 8424"
+        );
+        if let Err(e) = waiting
+            .pause(
+                &format!("waiting for host {name}"),
+                Error::failed(ErrorCode::MachineSilent, why),
+            )
+            .await
+        {
+            return Err(e.with_hint(format!(
+                "its log says: {}",
+                remote.log().await.unwrap_or_else(|e| e.message)
+            )));
         }
     }
 }

@@ -45,9 +45,9 @@ impl Operation for InstallEngine {
             }
             Effect::Copy => {
                 for (host, name) in &s.hosts {
-                    s.repaired += install(cx, Some(host), &s.builds)
-                        .await
-                        .map_err(|e| e.context(format!("the first host has it, but host {name} not")))?;
+                    s.repaired += install(cx, Some(host), &s.builds).await.map_err(|e| {
+                        e.context(format!("the first host has it, but host {name} not"))
+                    })?;
                 }
                 Ok(())
             }

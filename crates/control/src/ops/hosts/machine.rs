@@ -1,4 +1,5 @@
-//! Creates and destroys a machine at its provider. No machine may be billed without a record, and no other machine may be destroyed.
+//! Creates and destroys a machine at its provider. No machine may be billed without a record, and
+//! no other machine may be destroyed.
 
 use crate::{
     App,
@@ -6,7 +7,10 @@ use crate::{
     state::hosts::{firewalls, providers, ssh},
 };
 use mainstay_drivers::provider::{AcceptedOrder, FoundMachine, NewMachine, Provider};
-use mainstay_model::{Error, ErrorCode, Kind, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin, provider::Machine};
+use mainstay_model::{
+    Error, ErrorCode, Kind, MachineId, OptionalExtension, Result, Secret, fleet::SshLogin,
+    provider::Machine,
+};
 use mainstay_operations::{Cx, Tx};
 use mainstay_store as store;
 use std::time::Duration;
@@ -33,7 +37,8 @@ impl<'a> Waiting<'a> {
     /// Returns `otherwise` once the time is over.
     pub(crate) async fn pause(&self, sentence: &str, otherwise: Error) -> Result<()> {
         if self.since.elapsed() > self.limit {
-            let message = format!("{sentence} ended after {} s: {}", self.limit.as_secs(), otherwise.message);
+            let message =
+                format!("{sentence} ended after {} s: {}", self.limit.as_secs(), otherwise.message);
             // Not transient, as the waiting is done.
             return Err(Error::failed(otherwise.code, message));
         }
@@ -46,7 +51,11 @@ impl<'a> Waiting<'a> {
 }
 
 /// An error unless the provider may have so many more.
-pub(crate) fn check_limit(account: &mainstay_model::provider::Account, all: &[Machine], more: usize) -> Result<()> {
+pub(crate) fn check_limit(
+    account: &mainstay_model::provider::Account,
+    all: &[Machine],
+    more: usize,
+) -> Result<()> {
     let name = &account.name;
     let most = account.max_machines;
     let has = all.iter().filter(|machine| machine.provider == account.id).count();
@@ -55,17 +64,25 @@ pub(crate) fn check_limit(account: &mainstay_model::provider::Account, all: &[Ma
          {name} --max-machines {}`",
         has + more
     );
-    if has + more <= most as usize { Ok(()) } else { Err(Error::conflict(ErrorCode::MachineLimit, why)) }
+    if has + more <= most as usize {
+        Ok(())
+    } else {
+        Err(Error::conflict(ErrorCode::MachineLimit, why))
+    }
 }
 
 pub(crate) async fn record(app: &App, tx: &mut Tx, machine: &Machine) -> Result<()> {
     let all = store::machines::all(tx).await?;
     check_limit(&store::providers::get(tx, &machine.provider).await?, &all, 1)?;
     if all.iter().any(|other| other.name == machine.name) {
-        return Err(Error::conflict(ErrorCode::NameTaken, format!("another request has just taken the name {}; try again", machine.name)));
+        return Err(Error::conflict(
+            ErrorCode::NameTaken,
+            format!("another request has just taken the name {}; try again", machine.name),
+        ));
     }
     for kind in [BOOT_KEY, HOST_KEY] {
-        store::secrets::put(tx, app.store.sealer(), machine.id.as_str(), kind, &app.ssh.new_key()?).await?;
+        store::secrets::put(tx, app.store.sealer(), machine.id.as_str(), kind, &app.ssh.new_key()?)
+            .await?;
     }
     store::machines::put(tx, machine).await
 }
@@ -83,17 +100,22 @@ async fn change(app: &App, id: &MachineId, change: impl FnOnce(&mut Machine)) ->
 }
 
 async fn key(app: &App, id: &MachineId, kind: &str) -> Result<Secret> {
-    let found = store::secrets::get(&mut *app.store.read().await?, app.store.sealer(), id.as_str(), kind).await?;
+    let found =
+        store::secrets::get(&mut *app.store.read().await?, app.store.sealer(), id.as_str(), kind)
+            .await?;
     found.ok_or_else(|| Error::internal(format!("machine {id} has no {kind}")))
 }
 
 /// Whether a machine that was asked for may still appear in the provider's answers.
 fn may_appear(app: &App, machine: &Machine) -> bool {
     let is_recent = |at| app.now().seconds_since(at) < app.options.machine_timeout.as_secs_f64();
-    machine.address.is_none() && !machine.has_failed_to_start && machine.requested_at.is_some_and(is_recent)
+    machine.address.is_none()
+        && !machine.has_failed_to_start
+        && machine.requested_at.is_some_and(is_recent)
 }
 
-/// The row once it is known whether the provider has made a machine for it. `remote_id` is `None` if it has not.
+/// The row once it is known whether the provider has made a machine for it. `remote_id` is `None`
+/// if it has not.
 async fn settled(cx: &Cx<App>, provider: &dyn Provider, id: &MachineId) -> Result<Machine> {
     let app = &*cx.world;
     let waiting = Waiting::new(cx, 2);
@@ -106,14 +128,25 @@ async fn settled(cx: &Cx<App>, provider: &dyn Provider, id: &MachineId) -> Resul
         let may_appear = may_appear(app, &machine);
         let why = match provider.find(Some(&machine.region)).await {
             Ok(all) => match all.into_iter().find(|found| found.machine.as_ref() == Some(id)) {
-                Some(found) => return change(app, id, |machine| machine.remote_id = Some(found.remote_id)).await,
+                Some(found) => {
+                    return change(app, id, |machine| machine.remote_id = Some(found.remote_id))
+                        .await;
+                }
                 None if !may_appear => return Ok(machine),
                 None => Error::failed(ErrorCode::MachineSilent, "the provider does not list it"),
             },
             Err(e) if e.is_transient() => e,
             Err(e) => return Err(e),
         };
-        waiting.pause(&format!("looking for machine {}, as the provider has not confirmed it", machine.name), why).await?;
+        waiting
+            .pause(
+                &format!(
+                    "looking for machine {}, as the provider has not confirmed it",
+                    machine.name
+                ),
+                why,
+            )
+            .await?;
     }
 }
 
@@ -128,7 +161,8 @@ pub(crate) async fn create(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     let user_data = cloud_config(&logins, &boot_key, &app.ssh.public_key(&boot_key)?);
     // Not Mainstay's own key, which `host remove` could not take from root.
     let root_key = app.ssh.public_key(&app.ssh.new_key()?)?.line;
-    let new = NewMachine { id: id.clone(), name, region, plan, firewall, user_data, placement, root_key };
+    let new =
+        NewMachine { id: id.clone(), name, region, plan, firewall, user_data, placement, root_key };
     let mut unanswered = vec![];
     while settled(cx, &*provider, id).await?.remote_id.is_none() {
         if let Some(Error { code, message, .. }) = unanswered.get(MAX_REQUESTS - 1).cloned() {
@@ -137,23 +171,37 @@ pub(crate) async fn create(cx: &Cx<App>, id: &MachineId) -> Result<()> {
         change(app, id, |machine| machine.requested_at = Some(app.now())).await?;
         match provider.create(&new).await {
             Ok(AcceptedOrder { remote_id, actions }) => {
-                change(app, id, |machine| (machine.remote_id, machine.actions) = (Some(remote_id), actions)).await?;
+                change(app, id, |machine| {
+                    (machine.remote_id, machine.actions) = (Some(remote_id), actions)
+                })
+                .await?;
             }
             Err(e) if e.is_transient() && e.kind != Kind::TooMany => unanswered.push(e),
-            Err(refused) => return change(app, id, |machine| machine.requested_at = None).await.and(Err(refused)),
+            Err(refused) => {
+                return change(app, id, |machine| machine.requested_at = None)
+                    .await
+                    .and(Err(refused));
+            }
         }
     }
     Ok(())
 }
 
 async fn login(app: &App, machine: &Machine, host_key: &str) -> Result<SshLogin> {
-    let host = machine.address.ok_or_else(|| Error::internal("the machine has no address"))?.to_string();
-    let fingerprint = Some(app.ssh.public_key(&key(app, &machine.id, host_key).await?)?.fingerprint);
+    let host =
+        machine.address.ok_or_else(|| Error::internal("the machine has no address"))?.to_string();
+    let fingerprint =
+        Some(app.ssh.public_key(&key(app, &machine.id, host_key).await?)?.fingerprint);
     Ok(SshLogin { user: USER.into(), host, port: SSH_PORT, fingerprint })
 }
 
 /// A provider may fail to create or start a machine after it has accepted the order.
-async fn wait_for_actions(app: &App, provider: &dyn Provider, machine: &Machine, waiting: &Waiting<'_>) -> Result<()> {
+async fn wait_for_actions(
+    app: &App,
+    provider: &dyn Provider,
+    machine: &Machine,
+    waiting: &Waiting<'_>,
+) -> Result<()> {
     loop {
         let why = match provider.has_started(&machine.actions).await {
             Ok(true) => return Ok(()),
@@ -169,7 +217,8 @@ async fn wait_for_actions(app: &App, provider: &dyn Provider, machine: &Machine,
     }
 }
 
-/// Returns when commands run on it. Until then, its address may be that of another machine, and its user may be missing.
+/// Returns when commands run on it. Until then, its address may be that of another machine, and its
+/// user may be missing.
 pub(crate) async fn boot(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.world;
     let waiting = Waiting::new(cx, 2);
@@ -178,12 +227,20 @@ pub(crate) async fn boot(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     let sentence = format!("waiting for machine {} to boot", machine.name);
     wait_for_actions(app, &*provider, &machine, &waiting).await?;
     while machine.address.is_none() {
-        match provider.get(&machine.region, machine.remote_id.as_deref().unwrap_or_default()).await {
+        match provider.get(&machine.region, machine.remote_id.as_deref().unwrap_or_default()).await
+        {
             Ok(Some(FoundMachine { address: Some(address), .. })) => {
                 let address = mainstay_model::fleet::reachable("address", address)?;
                 machine = change(app, id, |machine| machine.address = Some(address)).await?;
             }
-            Ok(_) => waiting.pause(&sentence, Error::failed(ErrorCode::MachineSilent, "it has no public address")).await?,
+            Ok(_) => {
+                waiting
+                    .pause(
+                        &sentence,
+                        Error::failed(ErrorCode::MachineSilent, "it has no public address"),
+                    )
+                    .await?
+            }
             Err(e) if e.is_transient() => waiting.pause(&sentence, e).await?,
             Err(e) => return Err(e),
         }
@@ -230,7 +287,9 @@ pub(crate) fn check_labels(machine: &Machine, found: &FoundMachine) -> Result<()
 /// Returns when the provider says that it is gone, or never was. The row stays.
 pub(crate) async fn destroy(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     let app = &*cx.world;
-    let Some(Machine { provider, host, name, .. }) = row(app, id).await.optional()? else { return Ok(()) };
+    let Some(Machine { provider, host, name, .. }) = row(app, id).await.optional()? else {
+        return Ok(());
+    };
     if store::hosts::get(&mut *app.store.read().await?, &host).await.optional()?.is_some() {
         return Err(Error::conflict(
             ErrorCode::MachineInUse,
@@ -245,7 +304,9 @@ pub(crate) async fn destroy(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     while let Some(remote_id) = &machine.remote_id {
         let may_appear = !was_seen && may_appear(app, &machine);
         let attempt = async {
-            let Some(found) = provider.get(&machine.region, remote_id).await? else { return Ok(!may_appear) };
+            let Some(found) = provider.get(&machine.region, remote_id).await? else {
+                return Ok(!may_appear);
+            };
             was_seen = true;
             // Labels may come late, and go before the machine does.
             if asked_at.is_none_or(|at| at.elapsed() > app.options.machine_timeout / 5) {
@@ -257,8 +318,16 @@ pub(crate) async fn destroy(cx: &Cx<App>, id: &MachineId) -> Result<()> {
         };
         let why = match attempt.await {
             Ok(true) => break,
-            Ok(false) => Error::failed(ErrorCode::MachineSilent, "the provider does not confirm that it is gone"),
-            Err(e) if e.is_transient() || e.code == ErrorCode::MachineNotOurs && self::may_appear(app, &machine) => e,
+            Ok(false) => Error::failed(
+                ErrorCode::MachineSilent,
+                "the provider does not confirm that it is gone",
+            ),
+            Err(e)
+                if e.is_transient()
+                    || e.code == ErrorCode::MachineNotOurs && self::may_appear(app, &machine) =>
+            {
+                e
+            }
             Err(e) => return Err(e),
         };
         waiting.pause(&format!("waiting for machine {name} to be destroyed"), why).await?;
@@ -266,11 +335,15 @@ pub(crate) async fn destroy(cx: &Cx<App>, id: &MachineId) -> Result<()> {
     if machine.requested_at.is_none() || provider.has_firewall(&machine.region).await? {
         // They cost nothing, and the next machine that is destroyed takes them along.
         if let Err(e) = provider.clean_up().await {
-            tracing::warn!(inside = e.inside, "an unused SSH key or placement group of Mainstay may be left at the provider: {e}");
+            tracing::warn!(
+                inside = e.inside,
+                "an unused SSH key or placement group of Mainstay may be left at the provider: {e}"
+            );
         }
         return Ok(());
     }
-    let why =
-        format!("the provider shows neither machine {name} nor Mainstay's firewall, so its credentials may be those of another account");
+    let why = format!(
+        "the provider shows neither machine {name} nor Mainstay's firewall, so its credentials may be those of another account"
+    );
     Err(Error::conflict(ErrorCode::ProviderCredentials, why))
 }

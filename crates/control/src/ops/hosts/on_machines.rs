@@ -1,4 +1,5 @@
-//! Create a cluster, or add a node, on newly rented machines: rent them, place the nodes, then run the wrapped operation's steps.
+//! Create a cluster, or add a node, on newly rented machines: rent them, place the nodes, then run
+//! the wrapped operation's steps.
 //!
 //! After a failure, the machines are destroyed only if no node was placed on them yet.
 
@@ -17,7 +18,9 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{ErrorCode, NodeId, Result, node::Node};
-use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, Operation, Tx, UndoDbOf, UndoEffectOf, steps};
+use mainstay_operations::{
+    Chain, Cx, DbOf, EffectOf, End, Operation, Tx, UndoDbOf, UndoEffectOf, steps,
+};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -56,26 +59,47 @@ impl<O: Placed> Operation for OnMachines<O> {
     const KIND: &'static str = O::KIND_ON_MACHINES;
     const VERSION: i64 = O::VERSION;
 
-    async fn effect(&self, step: Chain<Effect, EffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+    async fn effect(
+        &self,
+        step: Chain<Effect, EffectOf<O>>,
+        cx: &Cx<App>,
+        s: &mut Self::State,
+    ) -> Result<()> {
         match step {
             Chain::Own(Effect::Machines) => {
-                let added = join_all(s.hosts.iter().map(|host| submit::child::<AddHost>(cx, host.host.as_str(), host))).await;
+                let added = join_all(
+                    s.hosts
+                        .iter()
+                        .map(|host| submit::child::<AddHost>(cx, host.host.as_str(), host)),
+                )
+                .await;
                 added.into_iter().try_for_each(|added| added.map(drop))
             }
             Chain::Then(step) => {
-                let names = s.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
-                let hint =
-                    format!("the new hosts ({names}) stay and are paid for; use them with --host, or see `mainstay provider machines`");
+                let names =
+                    s.hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
+                let hint = format!(
+                    "the new hosts ({names}) stay and are paid for; use them with --host, or see `mainstay provider machines`"
+                );
                 self.0.effect(step, cx, &mut s.then).await.map_err(|e| e.with_hint(hint))
             }
         }
     }
 
-    async fn db(&self, step: Chain<Db, DbOf<O>>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Chain<Db, DbOf<O>>,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut Self::State,
+    ) -> Result<()> {
         match step {
             Chain::Own(Db::Place) => {
                 for (node, host) in s.nodes.iter().zip(&s.hosts) {
-                    let node = Node { host: store::hosts::get(tx, &host.host).await?.key(), ..store::nodes::get(tx, node).await? };
+                    let node = Node {
+                        host: store::hosts::get(tx, &host.host).await?.key(),
+                        ..store::nodes::get(tx, node).await?
+                    };
                     store::nodes::update(tx, &node).await?;
                 }
                 s.is_placed = true;
@@ -85,21 +109,41 @@ impl<O: Placed> Operation for OnMachines<O> {
         }
     }
 
-    async fn undo(&self, step: Chain<UndoEffect, UndoEffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+    async fn undo(
+        &self,
+        step: Chain<UndoEffect, UndoEffectOf<O>>,
+        cx: &Cx<App>,
+        s: &mut Self::State,
+    ) -> Result<()> {
         match step {
             Chain::Own(UndoEffect::Machines) => {
-                join_all(s.hosts.iter().filter(|_| !s.is_placed).map(|host| give_back(cx, host))).await.into_iter().collect()
+                join_all(s.hosts.iter().filter(|_| !s.is_placed).map(|host| give_back(cx, host)))
+                    .await
+                    .into_iter()
+                    .collect()
             }
             Chain::Then(step) => self.0.undo(step, cx, &mut s.then).await,
         }
     }
 
-    async fn undo_db(&self, step: Chain<UndoDb, UndoDbOf<O>>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        step: Chain<UndoDb, UndoDbOf<O>>,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut Self::State,
+    ) -> Result<()> {
         let Chain::Then(step) = step;
         self.0.undo_db(step, cx, tx, &mut s.then).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: End<'_>,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut Self::State,
+    ) -> Result<()> {
         self.0.finished(end, cx, tx, &mut s.then).await
     }
 

@@ -1,4 +1,5 @@
-//! Remove a build of an engine from hosts. The first host comes last, as the others could get the build back from it.
+//! Remove a build of an engine from hosts. The first host comes last, as the others could get the
+//! build back from it.
 
 use crate::{App, app::act_on};
 use mainstay_model::{HostId, Result, output};

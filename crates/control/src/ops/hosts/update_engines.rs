@@ -1,4 +1,5 @@
-//! Search the package channel for newer engine builds, and remove unused old ones. No cluster is changed.
+//! Search the package channel for newer engine builds, and remove unused old ones. No cluster is
+//! changed.
 
 use crate::{
     App,
@@ -41,7 +42,11 @@ impl Operation for UpdateEngines {
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            Effect::Search => s.searches = act_on(cx, None, SearchBuilds { ids: s.builds.clone(), checks_packages: true }).await?,
+            Effect::Search => {
+                s.searches =
+                    act_on(cx, None, SearchBuilds { ids: s.builds.clone(), checks_packages: true })
+                        .await?
+            }
             Effect::RemoveOld => s.removed = remove_old(cx).await?,
             Effect::Offer => {
                 found_builds::share(&cx.world).await?;
@@ -53,12 +58,22 @@ impl Operation for UpdateEngines {
     }
 
     async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        found_builds::change(tx, s.searches.iter().filter_map(BuildSearch::found).cloned().collect(), &s.removed).await
+        found_builds::change(
+            tx,
+            s.searches.iter().filter_map(BuildSearch::found).cloned().collect(),
+            &s.removed,
+        )
+        .await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
         output::EnginesUpdated {
-            builds: s.searches.iter().filter_map(BuildSearch::found).map(|build| build.id.clone()).collect(),
+            builds: s
+                .searches
+                .iter()
+                .filter_map(BuildSearch::found)
+                .map(|build| build.id.clone())
+                .collect(),
             summary: s.searches.iter().map(BuildSearch::sentence).collect(),
             removed: s.removed.clone(),
         }
@@ -95,7 +110,9 @@ async fn remove_old(cx: &Cx<App>) -> Result<Vec<String>> {
 /// The first host comes last, as the others get their builds from it.
 async fn remove_everywhere(cx: &Cx<App>, id: &str) -> Result<()> {
     let mut all = hosts::all(&cx.world).await?;
-    all.retain(|host| cx.world.agent.require(host.key().as_ref(), since(RemoveBuild::NAME)).is_ok());
+    all.retain(|host| {
+        cx.world.agent.require(host.key().as_ref(), since(RemoveBuild::NAME)).is_ok()
+    });
     for host in all.into_iter().rev() {
         act_on(cx, host.key().as_ref(), RemoveBuild { id: id.into() }).await?;
     }

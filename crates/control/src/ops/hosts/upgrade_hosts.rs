@@ -1,5 +1,5 @@
-//! Install the first host's Mainstay binary on other hosts, one at a time. If a host fails after the install, it gets its old binary back
-//! and the operation fails.
+//! Install the first host's Mainstay binary on other hosts, one at a time. If a host fails after
+//! the install, it gets its old binary back and the operation fails.
 
 use crate::{
     App,
@@ -33,7 +33,9 @@ impl Operation for UpgradeHosts {
     async fn effect(&self, Effect::Upgrade: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         for id in &s.hosts {
             let host = store::hosts::get(&mut *cx.world.store.read().await?, id).await?;
-            upgrade(cx, &host).await.map_err(|e| e.context(format!("host {} and those after it were not upgraded", host.name)))?;
+            upgrade(cx, &host).await.map_err(|e| {
+                e.context(format!("host {} and those after it were not upgraded", host.name))
+            })?;
         }
         Ok(())
     }
@@ -42,18 +44,34 @@ impl Operation for UpgradeHosts {
 /// An error unless the machine there is this host.
 pub(crate) async fn connect(app: &App, host: &Host) -> Result<(Box<dyn Remote>, MachineFacts)> {
     let hint = format!("set its login with `mainstay host set {} --ssh USER@ADDRESS`", host.name);
-    let missing = || Error::conflict(ErrorCode::SshRefused, format!("Mainstay has no SSH login for host {}; {hint}", host.name));
-    let remote = ssh::connect(app, host.ssh.as_ref().ok_or_else(missing)?).await.map_err(|e| match e.code {
-        ErrorCode::HostKeyChanged | ErrorCode::SshRefused => e.with_hint(format!("if that was changed on purpose, {hint}")),
-        _ => e,
+    let missing = || {
+        Error::conflict(
+            ErrorCode::SshRefused,
+            format!("Mainstay has no SSH login for host {}; {hint}", host.name),
+        )
+    };
+    let remote = ssh::connect(app, host.ssh.as_ref().ok_or_else(missing)?).await.map_err(|e| {
+        match e.code {
+            ErrorCode::HostKeyChanged | ErrorCode::SshRefused => {
+                e.with_hint(format!("if that was changed on purpose, {hint}"))
+            }
+            _ => e,
+        }
     })?;
     let facts = remote.facts().await?;
     check_identity(host, &facts).map(|()| (remote, facts))
 }
 
 pub(crate) fn check_identity(host: &Host, facts: &MachineFacts) -> Result<()> {
-    let why = format!("this machine is not host {}, or its data directory is not /var/lib/mainstay", host.name);
-    if facts.host.as_ref() == Some(&host.id) { Ok(()) } else { Err(Error::conflict(ErrorCode::OtherHost, why)) }
+    let why = format!(
+        "this machine is not host {}, or its data directory is not /var/lib/mainstay",
+        host.name
+    );
+    if facts.host.as_ref() == Some(&host.id) {
+        Ok(())
+    } else {
+        Err(Error::conflict(ErrorCode::OtherHost, why))
+    }
 }
 
 async fn upgrade(cx: &Cx<App>, host: &Host) -> Result<()> {
@@ -72,12 +90,14 @@ async fn upgrade(cx: &Cx<App>, host: &Host) -> Result<()> {
     Err(match roll_back(&cx.world, host, remote).await {
         Ok(true) => e.with_hint("it has its previous version again"),
         Ok(false) => e,
-        Err(also) => e.with_hint(format!("its previous version could not be restored and started: {also}")),
+        Err(also) => {
+            e.with_hint(format!("its previous version could not be restored and started: {also}"))
+        }
     })
 }
 
-/// Returns whether the new program was installed. If it was not, the host's previous program is that of an earlier upgrade, and stays
-/// where it is.
+/// Returns whether the new program was installed. If it was not, the host's previous program is
+/// that of an earlier upgrade, and stays where it is.
 async fn roll_back(app: &App, host: &Host, remote: Box<dyn Remote>) -> Result<bool> {
     // The failure may have been that of the connection.
     let asked = remote.facts().await;

@@ -1,7 +1,8 @@
-//! Delete a cluster, or remove a node, and then destroy the rented machines that are left empty. Three steps for that follow those of the
-//! wrapped operation.
+//! Delete a cluster, or remove a node, and then destroy the rented machines that are left empty.
+//! Three steps for that follow those of the wrapped operation.
 //!
-//! They run after the final backup and the point of no return. A machine that was put to other use since the request is kept.
+//! They run after the final backup and the point of no return. A machine that was put to other use
+//! since the request is kept.
 
 use crate::{
     App,
@@ -19,7 +20,9 @@ use crate::{
 };
 use futures::future::join_all;
 use mainstay_model::{ErrorCode, Result, provider::Machine};
-use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, Lock, Operation, Tx, UndoDbOf, UndoEffectOf, steps};
+use mainstay_operations::{
+    Chain, Cx, DbOf, EffectOf, End, Lock, Operation, Tx, UndoDbOf, UndoEffectOf, steps,
+};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -70,7 +73,8 @@ impl Vacating for RemoveNode {
     const VOTES: Votes = Votes::MayGo;
 }
 
-/// The result of the operation itself, and the fields that `ClusterDeleted` and `NodeRemoved` have for machines.
+/// The result of the operation itself, and the fields that `ClusterDeleted` and `NodeRemoved` have
+/// for machines.
 #[derive(Serialize)]
 struct Output<T> {
     #[serde(flatten)]
@@ -92,15 +96,28 @@ impl<O: Vacating> Operation for WithMachines<O> {
         self.0.check(app, &s.first).await
     }
 
-    async fn effect(&self, step: Chain<EffectOf<O>, Effect>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+    async fn effect(
+        &self,
+        step: Chain<EffectOf<O>, Effect>,
+        cx: &Cx<App>,
+        s: &mut Self::State,
+    ) -> Result<()> {
         match step {
             Chain::Own(step) => self.0.effect(step, cx, &mut s.first).await,
-            Chain::Then(Effect::RemoveHosts) => remove_hosts(&cx.world, &mut s.machines, O::VOTES).await,
+            Chain::Then(Effect::RemoveHosts) => {
+                remove_hosts(&cx.world, &mut s.machines, O::VOTES).await
+            }
             Chain::Then(Effect::Destroy) => destroy_all(cx, &mut s.machines).await,
         }
     }
 
-    async fn db(&self, step: Chain<DbOf<O>, Db>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Chain<DbOf<O>, Db>,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut Self::State,
+    ) -> Result<()> {
         match step {
             Chain::Own(step) => self.0.db(step, cx, tx, &mut s.first).await,
             Chain::Then(Db::Forget) => {
@@ -112,17 +129,34 @@ impl<O: Vacating> Operation for WithMachines<O> {
         }
     }
 
-    async fn undo(&self, step: Chain<UndoEffectOf<O>, UndoEffect>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+    async fn undo(
+        &self,
+        step: Chain<UndoEffectOf<O>, UndoEffect>,
+        cx: &Cx<App>,
+        s: &mut Self::State,
+    ) -> Result<()> {
         let Chain::Own(step) = step;
         self.0.undo(step, cx, &mut s.first).await
     }
 
-    async fn undo_db(&self, step: Chain<UndoDbOf<O>, UndoDb>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        step: Chain<UndoDbOf<O>, UndoDb>,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut Self::State,
+    ) -> Result<()> {
         let Chain::Own(step) = step;
         self.0.undo_db(step, cx, tx, &mut s.first).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: End<'_>,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut Self::State,
+    ) -> Result<()> {
         self.0.finished(end, cx, tx, &mut s.first).await
     }
 
@@ -134,8 +168,13 @@ impl<O: Vacating> Operation for WithMachines<O> {
     }
 
     fn output(&self, s: &Self::State) -> impl Serialize {
-        let destroyed_machines = s.machines.destroyed.iter().map(|machine| machine.name.clone()).collect();
-        Output { first: self.0.output(&s.first), destroyed_machines, kept_machines: s.machines.kept.clone() }
+        let destroyed_machines =
+            s.machines.destroyed.iter().map(|machine| machine.name.clone()).collect();
+        Output {
+            first: self.0.output(&s.first),
+            destroyed_machines,
+            kept_machines: s.machines.kept.clone(),
+        }
     }
 }
 
@@ -157,10 +196,13 @@ async fn remove_host(app: &App, machine: &Machine, votes: Votes) -> Result<Optio
         return Ok(Some(obstacle));
     }
     match add_host::remove_host(app, &host.id).await {
-        Err(e) if e.code == ErrorCode::HostInUse => return Ok(Some("a node was just placed on it".into())),
+        Err(e) if e.code == ErrorCode::HostInUse => {
+            return Ok(Some("a node was just placed on it".into()));
+        }
         removed => removed?,
     }
-    // The machine outlives its host if the provider does not destroy it. Otherwise a key that is left does not matter.
+    // The machine outlives its host if the provider does not destroy it. Otherwise a key that is
+    // left does not matter.
     if let Some(login) = &host.ssh {
         ssh::revoke(app, login).await?;
     }
@@ -172,8 +214,10 @@ async fn destroy_all(cx: &Cx<App>, machines: &mut Machines) -> Result<()> {
     let recorded = providers::machines(&cx.world).await?;
     for machine in machines.destroyed.clone() {
         if !recorded.iter().any(|row| row.id == machine.id) {
-            let sentence =
-                format!("another request has removed the record of machine {}; check at the provider that it is gone", machine.name);
+            let sentence = format!(
+                "another request has removed the record of machine {}; check at the provider that it is gone",
+                machine.name
+            );
             machines.keep(&machine, sentence);
         }
     }
@@ -183,5 +227,11 @@ async fn destroy_all(cx: &Cx<App>, machines: &mut Machines) -> Result<()> {
 
 async fn destroy(cx: &Cx<App>, rented: &Machine) -> Result<()> {
     let destroyed = machine::destroy(cx, &rented.id).await;
-    destroyed.map_err(|e| e.context(format!("machine {} is not destroyed yet, and may still cost {}", rented.name, rented.cost())))
+    destroyed.map_err(|e| {
+        e.context(format!(
+            "machine {} is not destroyed yet, and may still cost {}",
+            rented.name,
+            rented.cost()
+        ))
+    })
 }

@@ -9,17 +9,24 @@ use crate::{
             promote::{self, forced},
             resync, resync_node, shards,
         },
-        restores::{extract, latest, recover_cluster, restore_delta, restore_in_place, restore_new, undo_restore},
+        restores::{
+            extract, latest, recover_cluster, restore_delta, restore_in_place, restore_new,
+            undo_restore,
+        },
     },
     plan::{self, monitoring::notices::Draft},
     state,
 };
-use mainstay_model::{BackupId, Error, GroupBackupId, OptionalExtension, ProjectId, RestoreId, Result, notice::NoticeKind};
+use mainstay_model::{
+    BackupId, Error, GroupBackupId, OptionalExtension, ProjectId, RestoreId, Result,
+    notice::NoticeKind,
+};
 use mainstay_operations::{End, Ended, Operation, Tx};
 use mainstay_store as store;
 use sqlx::Connection;
 
-/// An error here is logged and does not affect the operation: only what was written here is rolled back.
+/// An error here is logged and does not affect the operation: only what was written here is rolled
+/// back.
 pub(crate) async fn send(ended: &Ended<'_>, app: &App, tx: &mut Tx) -> Result<()> {
     app.signals.something_ended.notify_one();
     let mut inner = tx.begin().await.map_err(store::error)?;
@@ -40,29 +47,46 @@ async fn notify(ended: &Ended<'_>, app: &App, tx: &mut Tx) -> Result<()> {
         return Ok(());
     }
     match about(ended, tx).await?.map(|draft| with_emptied(draft, ended)) {
-        Some(draft) => state::monitoring::notices::post(tx, &state::monitoring::notices::notice(&project, draft, app.now()), None).await,
+        Some(draft) => {
+            state::monitoring::notices::post(
+                tx,
+                &state::monitoring::notices::notice(&project, draft, app.now()),
+                None,
+            )
+            .await
+        }
         None => Ok(()),
     }
 }
 
 /// Adds the sentence about tables that are empty now.
 fn with_emptied(draft: Draft, ended: &Ended<'_>) -> Draft {
-    match ended.state.get("emptied").and_then(|v| v.as_str()).filter(|_| matches!(ended.end, End::Succeeded)) {
+    match ended
+        .state
+        .get("emptied")
+        .and_then(|v| v.as_str())
+        .filter(|_| matches!(ended.end, End::Succeeded))
+    {
         Some(emptied) => Draft { text: format!("{}\n{emptied}.", draft.text), ..draft },
         None => draft,
     }
 }
 
-/// The notification for this end, if there is one. This lists all operations that send notifications.
+/// The notification for this end, if there is one. This lists all operations that send
+/// notifications.
 async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
     let kind = ended.kind;
     let end = ended.end;
     let cluster = ended.cluster.unwrap_or_default();
     let id = ended.key.unwrap_or_default();
     Ok(match kind {
-        // If a member of a group failed only because of the others, the notification is about the group, which may try
-        // again.
-        back_up::BackUp::KIND if ended.parent.is_some() && plan::monitoring::notices::met_nobody(end) => None,
+        // If a member of a group failed only because of the others, the notification is about the
+        // group, which may try again.
+        back_up::BackUp::KIND
+            if ended.parent.is_some() && plan::monitoring::notices::met_nobody(end) =>
+        {
+            None
+        }
         back_up::BackUp::KIND => plan::monitoring::notices::backup(&backup(ended, tx).await?, end),
         restore_in_place::RestoreInPlace::KIND
         | restore_delta::DeltaRestore::KIND
@@ -70,49 +94,106 @@ async fn about(ended: &Ended<'_>, tx: &mut Tx) -> Result<Option<Draft>> {
         | latest::CopyLatest::KIND
         | latest::RefreshLatest::KIND
         | undo_restore::UndoRestore::KIND => {
-            let restore = store::restores::get(tx, &id_in(ended.state, "restore", ended, RestoreId::parse)?).await?;
+            let restore =
+                store::restores::get(tx, &id_in(ended.state, "restore", ended, RestoreId::parse)?)
+                    .await?;
             if kind == latest::CopyLatest::KIND || ended.state["is_copy"] == true {
                 return Ok(plan::monitoring::notices::cluster_copy(&restore, end));
             }
-            plan::monitoring::notices::restore(&restore, kind == undo_restore::UndoRestore::KIND, end)
+            plan::monitoring::notices::restore(
+                &restore,
+                kind == undo_restore::UndoRestore::KIND,
+                end,
+            )
         }
         // Other child operations send no notification of their own.
         _ if ended.parent.is_some() => None,
         recover_cluster::RecoverCluster::KIND => {
             let restore = id_in(&ended.state["new"], "restore", ended, RestoreId::parse)?;
-            plan::monitoring::notices::restore(&store::restores::get(tx, &restore).await?, false, end)
+            plan::monitoring::notices::restore(
+                &store::restores::get(tx, &restore).await?,
+                false,
+                end,
+            )
         }
         back_up_group::BackUpGroup::KIND => {
-            let whole = store::groups::backup(tx, &id_in(ended.state, "backup", ended, GroupBackupId::parse)?).await?;
+            let whole = store::groups::backup(
+                tx,
+                &id_in(ended.state, "backup", ended, GroupBackupId::parse)?,
+            )
+            .await?;
             plan::monitoring::notices::group_backup(cluster, id, &whole, end)
         }
-        verify::Verify::KIND => plan::monitoring::notices::verification(&backup(ended, tx).await?, end),
-        restore_test::Drill::KIND => plan::monitoring::notices::drill(&backup(ended, tx).await?, end),
-        // The alert about the failover is enough.
-        forced::ForcePromote::KIND if ended.state["automatic"] == true && matches!(end, End::Succeeded) => None,
-        promote::Promote::KIND | forced::ForcePromote::KIND | shards::promote::PromoteInShard::KIND => {
-            plan::monitoring::notices::verb(NoticeKind::PromotionDone, cluster, id, &promotion(ended, tx).await?, end)
+        verify::Verify::KIND => {
+            plan::monitoring::notices::verification(&backup(ended, tx).await?, end)
         }
+        restore_test::Drill::KIND => {
+            plan::monitoring::notices::drill(&backup(ended, tx).await?, end)
+        }
+        // The alert about the failover is enough.
+        forced::ForcePromote::KIND
+            if ended.state["automatic"] == true && matches!(end, End::Succeeded) =>
+        {
+            None
+        }
+        promote::Promote::KIND
+        | forced::ForcePromote::KIND
+        | shards::promote::PromoteInShard::KIND => plan::monitoring::notices::verb(
+            NoticeKind::PromotionDone,
+            cluster,
+            id,
+            &promotion(ended, tx).await?,
+            end,
+        ),
         extract::Extract::KIND => {
-            let what =
-                format!("restore of {}", ended.state["part"]["name"].as_str().map_or("a database".into(), mainstay_model::error::shown));
+            let what = format!(
+                "restore of {}",
+                ended.state["part"]["name"]
+                    .as_str()
+                    .map_or("a database".into(), mainstay_model::error::shown)
+            );
             plan::monitoring::notices::verb(NoticeKind::RestoreDone, cluster, id, &what, end)
         }
-        resize::Resize::KIND => plan::monitoring::notices::verb(NoticeKind::UpgradeDone, cluster, id, "resize", end),
-        shards::reshard::Reshard::KIND | shards::convert::ConvertToShards::KIND => {
-            plan::monitoring::notices::verb(NoticeKind::UpgradeDone, cluster, id, "change of shards", end)
+        resize::Resize::KIND => {
+            plan::monitoring::notices::verb(NoticeKind::UpgradeDone, cluster, id, "resize", end)
         }
-        migrate::Migrate::KIND => plan::monitoring::notices::verb(NoticeKind::MigrationDone, cluster, id, "migration", end),
+        shards::reshard::Reshard::KIND | shards::convert::ConvertToShards::KIND => {
+            plan::monitoring::notices::verb(
+                NoticeKind::UpgradeDone,
+                cluster,
+                id,
+                "change of shards",
+                end,
+            )
+        }
+        migrate::Migrate::KIND => plan::monitoring::notices::verb(
+            NoticeKind::MigrationDone,
+            cluster,
+            id,
+            "migration",
+            end,
+        ),
         resync::Resync::KIND | resync_node::ResyncNode::KIND => {
             plan::monitoring::notices::verb(NoticeKind::ResyncDone, cluster, id, "resync", end)
         }
-        major::UpgradeCluster::KIND => plan::monitoring::notices::verb(NoticeKind::UpgradeDone, cluster, id, &upgrade(ended.state), end),
+        major::UpgradeCluster::KIND => plan::monitoring::notices::verb(
+            NoticeKind::UpgradeDone,
+            cluster,
+            id,
+            &upgrade(ended.state),
+            end,
+        ),
         _ => None,
     })
 }
 
 /// Reads an ID from the operation's state.
-fn id_in<T>(state: &serde_json::Value, field: &str, ended: &Ended<'_>, parse: impl Fn(&str) -> Option<T>) -> Result<T> {
+fn id_in<T>(
+    state: &serde_json::Value,
+    field: &str,
+    ended: &Ended<'_>,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<T> {
     let found = state.get(field).and_then(|v| v.as_str()).and_then(parse);
     found.ok_or_else(|| Error::internal(format!("{} {} has no {field}", ended.kind, ended.id)))
 }

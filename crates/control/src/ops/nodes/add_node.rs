@@ -89,11 +89,23 @@ impl Operation for AddNode {
         }
     }
 
-    async fn undo_db(&self, UndoDb::Ready: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Ready: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         set_node_phase(tx, s, Some(NodeStatus::Seeding)).await
     }
 
-    async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: End<'_>,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         match end {
             End::Failed(_) | End::Cancelled | End::Abandoned => forget(tx, s).await,
             End::Succeeded | End::Stuck(_) => Ok(()),
@@ -117,11 +129,20 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     if cluster.is_sharded() {
         let shard = cluster.setup.shards.iter_mut().find(|shard| Some(shard.number) == s.shard);
         shard
-            .ok_or_else(|| Error::conflict(ErrorCode::ClusterChanged, "the shards have changed; reload and retry"))?
+            .ok_or_else(|| {
+                Error::conflict(
+                    ErrorCode::ClusterChanged,
+                    "the shards have changed; reload and retry",
+                )
+            })?
             .nodes
             .push(s.node.clone());
     } else if !cluster.is_multi_primary() {
-        cluster.mode = if engines::votes(&cx.world, &cluster.engine).await? { Mode::MultiPrimary } else { Mode::PrimaryReplica };
+        cluster.mode = if engines::votes(&cx.world, &cluster.engine).await? {
+            Mode::MultiPrimary
+        } else {
+            Mode::PrimaryReplica
+        };
     }
     store::clusters::update(tx, &cluster).await?;
     let node = Node {
@@ -156,14 +177,23 @@ async fn prepare(cx: &Cx<App>, s: &State) -> Result<()> {
     let plan = topology.plan_of(&s.node)?;
     tunnels::connect(&cx.world, &s.cluster).await?;
     act(cx, PrepareNode { plan }).await?;
-    certificates::install(&cx.world, &topology.cluster, std::slice::from_ref(topology.node(&s.node)?)).await
+    certificates::install(
+        &cx.world,
+        &topology.cluster,
+        std::slice::from_ref(topology.node(&s.node)?),
+    )
+    .await
 }
 
 async fn unprepare(cx: &Cx<App>, s: &State) -> Result<()> {
     destroy::remove_own_node(cx, &s.node).await?;
     let mut topology = topology::load(&cx.world, &s.cluster).await?;
     topology.nodes.retain(|node| node.id != s.node);
-    if topology.cluster.setup.node_endpoints.is_empty() { Ok(()) } else { routes::lead_as_wanted(cx, &topology).await }
+    if topology.cluster.setup.node_endpoints.is_empty() {
+        Ok(())
+    } else {
+        routes::lead_as_wanted(cx, &topology).await
+    }
 }
 
 async fn seed(cx: &Cx<App>, s: &State) -> Result<()> {

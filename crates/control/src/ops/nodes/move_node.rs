@@ -1,5 +1,6 @@
-//! Move nodes to other hosts: for each one, add a replica there, promote it if the node is the primary, and remove the node.
-//! Where all nodes are primaries, clients are sent to the new one in place of a promotion.
+//! Move nodes to other hosts: for each one, add a replica there, promote it if the node is the
+//! primary, and remove the node. Where all nodes are primaries, clients are sent to the new one in
+//! place of a promotion.
 
 use crate::{
     App,
@@ -78,9 +79,13 @@ impl Operation for MoveNode {
         let topology = shards::load(&cx.world, &s.cluster).await?;
         match (step, s.successor()) {
             (Effect::Add, _) => add(cx, s).await,
-            (Effect::Check, _) if topology.cluster.has_own_failover() => check_own(cx, s, &topology).await,
+            (Effect::Check, _) if topology.cluster.has_own_failover() => {
+                check_own(cx, s, &topology).await
+            }
             (Effect::Promote, _) if topology.cluster.is_sharded() => {
-                for one in s.moves.iter().filter(|one| [&one.old, &one.new].map(Some).contains(&topology.cluster.primary_of(&one.new))) {
+                for one in s.moves.iter().filter(|one| {
+                    [&one.old, &one.new].map(Some).contains(&topology.cluster.primary_of(&one.new))
+                }) {
                     in_shard::as_child(cx, &s.cluster, &one.new).await?;
                 }
                 Ok(())
@@ -92,7 +97,9 @@ impl Operation for MoveNode {
             }
             (Effect::Check, Some(new)) => promote::is_ready_for(&cx.world, &topology, new).await,
             (Effect::Promote, Some(new)) => {
-                child::<Promote>(cx, "promote", &promote::State::new(&s.cluster, new, &s.primary)).await.map(drop)
+                child::<Promote>(cx, "promote", &promote::State::new(&s.cluster, new, &s.primary))
+                    .await
+                    .map(drop)
             }
             (Effect::Check | Effect::Promote, None) => Ok(()),
             (Effect::Remove, _) => remove(cx, s, |m| &m.old).await,
@@ -114,7 +121,10 @@ impl Operation for MoveNode {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::NodeMoved { cluster: s.cluster.clone(), node: s.moves.first().map(|m| m.new.clone()) }
+        output::NodeMoved {
+            cluster: s.cluster.clone(),
+            node: s.moves.first().map(|m| m.new.clone()),
+        }
     }
 }
 
@@ -152,7 +162,11 @@ async fn remove(cx: &Cx<App>, s: &State, which: fn(&Move) -> &NodeId) -> Result<
     for node in s.moves.iter().map(which) {
         let topology = topology::load(&cx.world, &s.cluster).await?;
         // Without a row it is gone already, but its removal may not have ended, and is waited for.
-        let nobody = Upstream { node: node.clone(), name: node.to_string(), ..topology.peer(topology.primary()?)? };
+        let nobody = Upstream {
+            node: node.clone(),
+            name: node.to_string(),
+            ..topology.peer(topology.primary()?)?
+        };
         let key = format!("remove-{node}");
         let peer = topology.peer_of(node).unwrap_or(nobody);
         let state = remove_node::State {

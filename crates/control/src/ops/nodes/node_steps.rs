@@ -1,4 +1,5 @@
-//! Steps that several operations share: start and stop nodes, wait until all run, change a cluster's phase.
+//! Steps that several operations share: start and stop nodes, wait until all run, change a
+//! cluster's phase.
 
 use crate::{
     App,
@@ -26,7 +27,11 @@ use std::{collections::HashMap, time::Duration};
 use tokio::time::Instant;
 
 /// Starts the nodes one after the other.
-pub async fn start_nodes<'a>(cx: &Cx<App>, topology: &Topology, nodes: impl Iterator<Item = &'a Node>) -> Result<()> {
+pub async fn start_nodes<'a>(
+    cx: &Cx<App>,
+    topology: &Topology,
+    nodes: impl Iterator<Item = &'a Node>,
+) -> Result<()> {
     for node in nodes {
         act(cx, StartNode { plan: topology.plan(node)? }).await?;
     }
@@ -48,7 +53,8 @@ pub async fn end_interruption(tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
     store::clusters::update(tx, &row).await
 }
 
-/// Records that the node must not run before its data was replaced. If its host does not answer, it is fenced when that is back.
+/// Records that the node must not run before its data was replaced. If its host does not answer, it
+/// is fenced when that is back.
 pub async fn record_fence(cx: &Cx<App>, tx: &mut Tx, node: Node) -> Result<()> {
     if let Some(host) = &node.host {
         let mut host = store::hosts::get(tx, host).await?;
@@ -58,14 +64,19 @@ pub async fn record_fence(cx: &Cx<App>, tx: &mut Tx, node: Node) -> Result<()> {
     store::nodes::update(tx, &Node { phase: Some(NodeStatus::Fenced), ..node }).await
 }
 
-/// Waits until every node of the cluster runs in its role, except fenced ones and replicas whose host does not answer. An error
-/// names those that do not.
+/// Waits until every node of the cluster runs in its role, except fenced ones and replicas whose
+/// host does not answer. An error names those that do not.
 pub async fn wait_running(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     wait_for(cx, cluster, &|_, _| true).await
 }
 
-/// The same for the nodes that are `wanted`. The wait goes on for as long as their lag reaches new lows.
-pub async fn wait_for(cx: &Cx<App>, cluster: &ClusterId, wanted: &(dyn Fn(&Node, &Observed) -> bool + Sync)) -> Result<()> {
+/// The same for the nodes that are `wanted`. The wait goes on for as long as their lag reaches new
+/// lows.
+pub async fn wait_for(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    wanted: &(dyn Fn(&Node, &Observed) -> bool + Sync),
+) -> Result<()> {
     let mut lowest_lags = HashMap::new();
     let mut moved = Instant::now();
     let mut pause = Duration::from_millis(10);
@@ -81,10 +92,14 @@ pub async fn wait_for(cx: &Cx<App>, cluster: &ClusterId, wanted: &(dyn Fn(&Node,
             }
         }
         // A server that recovers its data reports no position meanwhile.
-        let patience = cx.world.options.settle * if missing.iter().any(|one| one.is_starting) { 5 } else { 2 };
+        let patience =
+            cx.world.options.settle * if missing.iter().any(|one| one.is_starting) { 5 } else { 2 };
         let names = missing.iter().map(|one| one.text.as_str()).collect::<Vec<_>>().join(", ");
         if moved.elapsed() > patience {
-            return Err(cx.stalled(format!("still not running after {} s without progress: {names}", patience.as_secs())));
+            return Err(cx.stalled(format!(
+                "still not running after {} s without progress: {names}",
+                patience.as_secs()
+            )));
         }
         cx.progress(None, &format!("waiting for {names}"));
         tokio::time::sleep(pause).await;
@@ -101,19 +116,37 @@ struct Awaited {
     is_starting: bool,
 }
 
-async fn not_running(cx: &Cx<App>, cluster: &ClusterId, wanted: &(dyn Fn(&Node, &Observed) -> bool + Sync)) -> Result<Vec<Awaited>> {
+async fn not_running(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    wanted: &(dyn Fn(&Node, &Observed) -> bool + Sync),
+) -> Result<Vec<Awaited>> {
     let mut topology = topology::load(&cx.world, cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
     topology.cluster = shards::as_seen(&cx.world, topology.cluster);
     let now = cx.world.now();
     let mut missing = Vec::new();
-    let is_lost =
-        |n: &Node| cx.world.agent.is_silent(n.host.as_ref()) || topology.cluster.has_own_failover() && cx.world.observed(&n.id).missing;
+    let is_lost = |n: &Node| {
+        cx.world.agent.is_silent(n.host.as_ref())
+            || topology.cluster.has_own_failover() && cx.world.observed(&n.id).missing
+    };
     let counts = |n: &Node| !n.is_fenced() && (topology.cluster.depends_on(&n.id) || !is_lost(n));
-    for (node, seen) in topology.nodes.iter().zip(&looks).filter(|(n, seen)| counts(n) && wanted(n, seen)) {
-        let (status, why) = status::node_status(node, topology.cluster.role_of(&node.id), Wanted::Running, seen, now);
+    for (node, seen) in
+        topology.nodes.iter().zip(&looks).filter(|(n, seen)| counts(n) && wanted(n, seen))
+    {
+        let (status, why) = status::node_status(
+            node,
+            topology.cluster.role_of(&node.id),
+            Wanted::Running,
+            seen,
+            now,
+        );
         if status != NodeStatus::Running {
-            let text = format!("{} ({})", node.name, why.unwrap_or_else(|| format!("{status:?}").to_lowercase()));
+            let text = format!(
+                "{} ({})",
+                node.name,
+                why.unwrap_or_else(|| format!("{status:?}").to_lowercase())
+            );
             missing.push(Awaited {
                 text,
                 node: Some(node.id.clone()),
@@ -124,16 +157,23 @@ async fn not_running(cx: &Cx<App>, cluster: &ClusterId, wanted: &(dyn Fn(&Node, 
     }
     if topology.cluster.is_sharded() && missing.is_empty() {
         missing.extend(
-            plan::nodes::shards::unsettled(&topology.cluster, &shards::looks(&cx.world, &topology.nodes))
-                .map(|why| Awaited { text: format!("the shards ({why})"), ..Awaited::default() }),
+            plan::nodes::shards::unsettled(
+                &topology.cluster,
+                &shards::looks(&cx.world, &topology.nodes),
+            )
+            .map(|why| Awaited { text: format!("the shards ({why})"), ..Awaited::default() }),
         );
     }
     Ok(missing)
 }
 
-/// Sets the cluster's phase with the sentence that explains it, or clears it. A cluster that an abandoned operation has closed
-/// stays failed.
-pub async fn set_phase(tx: &mut Tx, cluster: &ClusterId, phase: Option<(ClusterStatus, &str)>) -> Result<()> {
+/// Sets the cluster's phase with the sentence that explains it, or clears it. A cluster that an
+/// abandoned operation has closed stays failed.
+pub async fn set_phase(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    phase: Option<(ClusterStatus, &str)>,
+) -> Result<()> {
     let mut row = store::clusters::get(tx, cluster).await?;
     let interruption = row.setup.interrupted_by.as_deref().map(preconditions::interruption);
     let phase = phase.or(interruption.as_deref().map(|why| (ClusterStatus::Failed, why)));
@@ -150,7 +190,8 @@ pub async fn set_wanted(tx: &mut Tx, cluster: &ClusterId, wanted: Wanted) -> Res
     Ok(before)
 }
 
-/// As [`lead_past`], for a node whose data is to go. It may have taken over since that was asked for.
+/// As [`lead_past`], for a node whose data is to go. It may have taken over since that was asked
+/// for.
 pub async fn lead_past_replica(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let topology = shards::load(&cx.world, cluster).await?;
     if topology.cluster.depends_on(node) {
@@ -165,7 +206,8 @@ pub async fn lead_past_replica(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId)
 /// Sends clients to the other nodes. If `node` is the only primary, new connections wait.
 pub async fn lead_past(cx: &Cx<App>, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let topology = topology::load(&cx.world, cluster).await?;
-    let waits = topology.cluster.primary.as_ref() == Some(node) && !topology.cluster.has_own_failover();
+    let waits =
+        topology.cluster.primary.as_ref() == Some(node) && !topology.cluster.has_own_failover();
     let lead = if waits { Lead::HoldAndCut } else { Lead::Roles { without: vec![node.clone()] } };
     routes::lead(cx, &topology, &lead).await
 }

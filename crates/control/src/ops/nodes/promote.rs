@@ -1,8 +1,9 @@
-//! Planned promotion: stop writes, wait until the new primary has them all, promote it, connect the others to it,
-//! back up.
+//! Planned promotion: stop writes, wait until the new primary has them all, promote it, connect the
+//! others to it, back up.
 //!
-//! The node is promoted last, so that no acknowledged write is lost: the old primary takes no writes from the moment
-//! its position is recorded. Until `promote` everything can be undone; to go back after it, promote the old primary.
+//! The node is promoted last, so that no acknowledged write is lost: the old primary takes no
+//! writes from the moment its position is recorded. Until `promote` everything can be undone; to go
+//! back after it, promote the old primary.
 
 pub mod forced;
 mod new_primary;
@@ -32,7 +33,9 @@ use mainstay_model::{
     route::MovedSessions,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{PrepareStop, Promote as PromoteVerb, ResumeWrites, StopNode, StopWrites, WaitFor};
+use mainstay_rpc::verbs::{
+    PrepareStop, Promote as PromoteVerb, ResumeWrites, StopNode, StopWrites, WaitFor,
+};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -126,9 +129,17 @@ impl Operation for Promote {
             Effect::OpenEndpoint => open(cx, s).await,
             Effect::Follow => follow(cx, s).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
-            Effect::BackUp if s.backs_up_later => new_primary::back_up_later(&cx.world, &s.cluster).await,
+            Effect::BackUp if s.backs_up_later => {
+                new_primary::back_up_later(&cx.world, &s.cluster).await
+            }
             Effect::BackUp => {
-                s.backup = new_primary::back_up(cx, &s.cluster, "after the promotion", &mut s.backup_refused).await?;
+                s.backup = new_primary::back_up(
+                    cx,
+                    &s.cluster,
+                    "after the promotion",
+                    &mut s.backup_refused,
+                )
+                .await?;
                 Ok(())
             }
         }
@@ -152,7 +163,10 @@ impl Operation for Promote {
 
     /// An old primary that does not follow yet would take writes again at its next start.
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned && cx.has_passed(Steps::Record) && cx.world.observed(&s.old).role != Some(NodeRole::Replica) {
+        if end == End::Abandoned
+            && cx.has_passed(Steps::Record)
+            && cx.world.observed(&s.old).role != Some(NodeRole::Replica)
+        {
             let old = store::nodes::get(tx, &s.old).await?;
             node_steps::record_fence(cx, tx, old).await?;
         }
@@ -168,7 +182,11 @@ impl Operation for Promote {
             backup: s.backup.clone(),
             emptied: s.emptied.clone(),
             backup_refused: s.backup_refused.clone(),
-            planned: Some(output::PlannedPromotion { lost_slots: s.lost_slots.clone(), sessions: s.sessions.clone(), connections }),
+            planned: Some(output::PlannedPromotion {
+                lost_slots: s.lost_slots.clone(),
+                sessions: s.sessions.clone(),
+                connections,
+            }),
             forced: None,
         }
     }
@@ -191,22 +209,36 @@ async fn prepare_stop(cx: &Cx<App>, verb: PrepareStop) {
     }
 }
 
-/// As [`may_promote`], for a step: it is tried again while the agent of another host does not answer, as when it restarts.
+/// As [`may_promote`], for a step: it is tried again while the agent of another host does not
+/// answer, as when it restarts.
 pub(crate) async fn is_ready_for(app: &App, topology: &Topology, node: &NodeId) -> Result<()> {
     let checked = may_promote(app, topology, node).await.map(drop);
-    let unknown = topology.primary_first().find(|n| n.host.is_some() && app.observed(&n.id).state == EngineState::Unknown);
-    let why = |n: &Node| format!("the state of {} is unknown: {}", n.name, app.observed(&n.id).detail.unwrap_or_default());
+    let unknown = topology
+        .primary_first()
+        .find(|n| n.host.is_some() && app.observed(&n.id).state == EngineState::Unknown);
+    let why = |n: &Node| {
+        format!(
+            "the state of {} is unknown: {}",
+            n.name,
+            app.observed(&n.id).detail.unwrap_or_default()
+        )
+    };
     unknown.map_or(checked, |n| Err(Error::unavailable(ErrorCode::NodeUnknown, why(n))))
 }
 
-/// Checks whether the node can be promoted, and returns how many bytes it lags behind. Also called before the
-/// operation is submitted.
+/// Checks whether the node can be promoted, and returns how many bytes it lags behind. Also called
+/// before the operation is submitted.
 pub async fn may_promote(app: &App, topology: &Topology, node: &NodeId) -> Result<u64> {
     probe::look(app, topology).await?;
     let candidate = topology.node(node)?;
     shutdowns::refuse_promotion(app, candidate)?;
     let primary = topology.primary()?;
-    candidate::may_promote(&candidate.name, &app.observed(&candidate.id), &app.observed(&primary.id), app.options.promote_max_lag_bytes)
+    candidate::may_promote(
+        &candidate.name,
+        &app.observed(&candidate.id),
+        &app.observed(&primary.id),
+        app.options.promote_max_lag_bytes,
+    )
 }
 
 async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -220,8 +252,8 @@ async fn hold(cx: &Cx<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// Also closes the client connections that have not paused: an engine allows writes again after a while, or after a restart, and this
-/// operation may be interrupted for longer than that.
+/// Also closes the client connections that have not paused: an engine allows writes again after a
+/// while, or after a restart, and this operation may be interrupted for longer than that.
 async fn stop_writes(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = topology::load(&cx.world, &s.cluster).await?;
     routes::lead(cx, &topology, &Lead::HoldAndCutWriters).await?;
@@ -245,7 +277,8 @@ async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
     act(cx, PromoteVerb { plan, replicas: topology.others(&s.node)? }).await.map(drop)
 }
 
-/// During an update, an old primary that does not start with the new version follows with the old one.
+/// During an update, an old primary that does not start with the new version follows with the old
+/// one.
 async fn follow(cx: &Cx<App>, s: &State) -> Result<()> {
     let Err(e) = new_primary::follow(cx, &s.cluster).await else { return Ok(()) };
     let did_not_start = matches!(e.code, ErrorCode::StartFailed | ErrorCode::EngineHangs);

@@ -1,4 +1,5 @@
-//! Remove a replica: stop sending clients to it, delete it, and remove its replication state from the primary.
+//! Remove a replica: stop sending clients to it, delete it, and remove its replication state from
+//! the primary.
 
 use crate::{
     App,
@@ -63,7 +64,14 @@ impl Operation for RemoveNode {
             Effect::Drain => drain(cx, s).await,
             Effect::Remove => {
                 let topology = shards::load(&cx.world, &s.cluster).await?;
-                destroy::remove_node(cx, &topology, &s.node, s.accepts_loss, cold_start::leave_early(cx, &s.cluster, &s.node)).await
+                destroy::remove_node(
+                    cx,
+                    &topology,
+                    &s.node,
+                    s.accepts_loss,
+                    cold_start::leave_early(cx, &s.cluster, &s.node),
+                )
+                .await
             }
             Effect::CleanUp => clean_up(cx, s).await,
             Effect::OpenEndpoint => open_endpoint(cx, s).await,
@@ -82,7 +90,8 @@ impl Operation for RemoveNode {
     }
 
     async fn undo(&self, UndoEffect::Drain: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
-        cold_start::evacuate(cx, &topology::load(&cx.world, &s.cluster).await?, &s.node, false).await?;
+        cold_start::evacuate(cx, &topology::load(&cx.world, &s.cluster).await?, &s.node, false)
+            .await?;
         open_endpoint(cx, s).await
     }
 

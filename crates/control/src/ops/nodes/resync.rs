@@ -1,4 +1,5 @@
-//! Rebuild replicas: delete the data of the selected ones and copy it again from the primary, or rewind it, one at a time.
+//! Rebuild replicas: delete the data of the selected ones and copy it again from the primary, or
+//! rewind it, one at a time.
 
 use crate::{
     App,
@@ -40,15 +41,21 @@ impl Operation for Resync {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::Resynced { cluster: s.cluster.clone(), nodes: s.nodes.clone(), rebuilt: s.rebuilt.clone() }
+        output::Resynced {
+            cluster: s.cluster.clone(),
+            nodes: s.nodes.clone(),
+            rebuilt: s.rebuilt.clone(),
+        }
     }
 }
 
 async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
     s.rebuilt.clear();
     for node in &s.nodes {
-        let state = resync_node::State { rewinds: s.rewinds, ..resync_node::State::new(&s.cluster, node) };
-        let result = child::<resync_node::ResyncNode>(cx, &format!("resync-{node}"), &state).await?;
+        let state =
+            resync_node::State { rewinds: s.rewinds, ..resync_node::State::new(&s.cluster, node) };
+        let result =
+            child::<resync_node::ResyncNode>(cx, &format!("resync-{node}"), &state).await?;
         s.rebuilt.push(serde_json::from_value(result).map_err(Error::internal)?);
     }
     Ok(())

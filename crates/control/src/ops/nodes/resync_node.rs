@@ -1,6 +1,7 @@
-//! Rebuild one replica. Its old data is kept until the new copy is complete, and for some days unless other nodes are known to have all of
-//! it. A former primary can be rewound instead, which overwrites its old data: if the operation fails after that, the node stays fenced and
-//! needs a full copy.
+//! Rebuild one replica. Its old data is kept until the new copy is complete, and for some days
+//! unless other nodes are known to have all of it. A former primary can be rewound instead, which
+//! overwrites its old data: if the operation fails after that, the node stays fenced and needs a
+//! full copy.
 
 use crate::{
     App,
@@ -70,9 +71,13 @@ impl State {
     /// A rewind keeps only what it could not use.
     fn coverage_of_old_data(&self) -> Coverage {
         match &self.coverage {
-            _ if self.rebuild.method != RebuildMethod::Copy && self.rebuild.kept_in.is_none() => Coverage::Covered,
+            _ if self.rebuild.method != RebuildMethod::Copy && self.rebuild.kept_in.is_none() => {
+                Coverage::Covered
+            }
             Some(coverage) if self.rebuild.kept_in.is_none() => coverage.clone(),
-            None if self.rebuild.kept_in.is_none() && !self.was_fenced => Coverage::Unknown("it was not checked before the rebuild".into()),
+            None if self.rebuild.kept_in.is_none() && !self.was_fenced => {
+                Coverage::Unknown("it was not checked before the rebuild".into())
+            }
             Some(coverage @ (Coverage::OnlyCopy(_) | Coverage::Unknown(_))) => coverage.clone(),
             _ => Coverage::GivenUp,
         }
@@ -108,18 +113,31 @@ impl Operation for ResyncNode {
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
             Effect::Drain => {
-                placement::place_anew(&cx.world, &topology::load(&cx.world, &s.cluster).await?, |node| node.id == s.node).await?;
+                placement::place_anew(
+                    &cx.world,
+                    &topology::load(&cx.world, &s.cluster).await?,
+                    |node| node.id == s.node,
+                )
+                .await?;
                 cold_start::may_stop(cx, &s.cluster, &s.node, StopFor::Resync).await?;
                 node_steps::lead_past_replica(cx, &s.cluster, &s.node).await
             }
             Effect::Stop => stop(cx, s).await,
             Effect::PutAside => put_aside(cx, s).await,
             Effect::Seed => seed(cx, s).await,
-            Effect::WaitRunning => node_steps::wait_for(cx, &s.cluster, &|node, _| node.id == s.node).await,
+            Effect::WaitRunning => {
+                node_steps::wait_for(cx, &s.cluster, &|node, _| node.id == s.node).await
+            }
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
             Effect::DropOld => {
                 let topology = topology::load(&cx.world, &s.cluster).await?;
-                destroy::dispose(cx, topology.node(&s.node)?, label("old", &cx.operation), &s.coverage_of_old_data()).await
+                destroy::dispose(
+                    cx,
+                    topology.node(&s.node)?,
+                    label("old", &cx.operation),
+                    &s.coverage_of_old_data(),
+                )
+                .await
             }
         }
     }
@@ -134,7 +152,13 @@ impl Operation for ResyncNode {
         Ok(())
     }
 
-    async fn undo_db(&self, UndoDb::LetBack: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::LetBack: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         if !s.was_fenced {
             return Ok(());
         }
@@ -150,7 +174,9 @@ impl Operation for ResyncNode {
             // A fenced node was not running.
             UndoEffect::Stop if topology.node(&s.node)?.is_fenced() => Ok(()),
             UndoEffect::Stop => act(cx, StartNode { plan }).await.map(drop),
-            UndoEffect::PutAside => destroy::drop_own_copy(cx, plan, label("old", &cx.operation)).await,
+            UndoEffect::PutAside => {
+                destroy::drop_own_copy(cx, plan, label("old", &cx.operation)).await
+            }
             UndoEffect::Seed => undo_seed(cx, &topology, s).await,
         }
     }
@@ -158,9 +184,23 @@ impl Operation for ResyncNode {
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         if end == End::Abandoned && cx.has_begun(Steps::PutAside) {
             let node = store::nodes::get(tx, &s.node).await?;
-            destroy::keep_aside(&cx.world, tx, &node, label("old", &cx.operation), &s.coverage_of_old_data()).await?;
+            destroy::keep_aside(
+                &cx.world,
+                tx,
+                &node,
+                label("old", &cx.operation),
+                &s.coverage_of_old_data(),
+            )
+            .await?;
             if s.rewinds {
-                destroy::keep_aside(&cx.world, tx, &node, label("rewind", &cx.operation), &Coverage::Covered).await?;
+                destroy::keep_aside(
+                    &cx.world,
+                    tx,
+                    &node,
+                    label("rewind", &cx.operation),
+                    &Coverage::Covered,
+                )
+                .await?;
             }
         }
         Ok(())
@@ -179,16 +219,27 @@ pub(super) async fn require_hosts(app: &App, cluster: &ClusterId, nodes: &[NodeI
     for node in nodes {
         needed.push(topology.node(node)?);
         // Of several primaries, the request chooses one that serves.
-        needed.extend(Some(topology.primary_of(node)?).filter(|_| !topology.cluster.is_multi_primary()));
+        needed.extend(
+            Some(topology.primary_of(node)?).filter(|_| !topology.cluster.is_multi_primary()),
+        );
     }
     preconditions::require_hosts(app, needed).await
 }
 
 /// An error if the node has data that its new copy would lack.
-pub fn allow_rebuild(cluster: &Cluster, node: &Node, seen: &Observed, coverage: &Coverage) -> Result<()> {
+pub fn allow_rebuild(
+    cluster: &Cluster,
+    node: &Node,
+    seen: &Observed,
+    coverage: &Coverage,
+) -> Result<()> {
     if better_copy::is_writable_replica(cluster.role_of(&node.id), node, seen) {
-        let sentence = format!("{} is writable and may have writes of its own, which a resync would replace", node.name);
-        return Err(Error::conflict(ErrorCode::NotAReplica, sentence).with_hint(better_copy::how_to_save_writes(&node.name)));
+        let sentence = format!(
+            "{} is writable and may have writes of its own, which a resync would replace",
+            node.name
+        );
+        return Err(Error::conflict(ErrorCode::NotAReplica, sentence)
+            .with_hint(better_copy::how_to_save_writes(&node.name)));
     }
     let Coverage::OnlyCopy(what) = coverage else { return Ok(()) };
     let code = if seen.is_ahead { ErrorCode::BetterCandidate } else { ErrorCode::OnlyCopy };
@@ -210,7 +261,9 @@ async fn put_aside(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = topology::load(&cx.world, &s.cluster).await?;
     let plan = topology.plan_of(&s.node)?;
     act(cx, ReclaimNode { plan: plan.clone() }).await?;
-    act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop)
+    act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) })
+        .await
+        .map(drop)
 }
 
 async fn seed(cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -234,16 +287,28 @@ async fn rewind(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<Rebuil
     let primary = topology.primary_of(&node.id)?;
     let source = topology.plan(primary)?;
     let plan = topology.plan(node)?;
-    // The result of an earlier attempt at this step counts, so the node is asked also if the primary refuses.
+    // The result of an earlier attempt at this step counts, so the node is asked also if the
+    // primary refuses.
     let refusal = allow_rewind(cx, source.clone(), true).await?;
-    let rewound = destroy::rewind(cx, plan.clone(), topology.peer(primary)?, aside.clone(), label("rewind", &cx.operation)).await;
+    let rewound = destroy::rewind(
+        cx,
+        plan.clone(),
+        topology.peer(primary)?,
+        aside.clone(),
+        label("rewind", &cx.operation),
+    )
+    .await;
     if let Some(e) = allow_rewind(cx, source, false).await?.filter(|_| refusal.is_none()) {
         tracing::warn!("the primary allows rewinds until the next one has ended: {e}");
     }
     match (rewound, refusal) {
-        (Ok(rebuild), Some(e)) if rebuild.method == RebuildMethod::Copy => Ok(Rebuild::copy(&e.message, rebuild.kept_in)),
+        (Ok(rebuild), Some(e)) if rebuild.method == RebuildMethod::Copy => {
+            Ok(Rebuild::copy(&e.message, rebuild.kept_in))
+        }
         (Ok(_), _) => act(cx, StartRewound { plan, aside }).await,
-        (Err(e), _) if e.code == ErrorCode::HostOutdated => Ok(Rebuild::copy(&e.message, Some(aside))),
+        (Err(e), _) if e.code == ErrorCode::HostOutdated => {
+            Ok(Rebuild::copy(&e.message, Some(aside)))
+        }
         (Err(e), _) => Err(e),
     }
 }
@@ -261,10 +326,19 @@ async fn undo_seed(cx: &Cx<App>, topology: &Topology, s: &State) -> Result<()> {
     if s.rewinds && topology.node(&s.node)?.is_fenced() {
         destroy::drop_own(cx, &s.node, label("rewind", &cx.operation)).await?;
         // A complete rewind is not taken back, so what it has kept aside must expire.
-        destroy::dispose(cx, topology.node(&s.node)?, label("old", &cx.operation), &Coverage::GivenUp).await?;
+        destroy::dispose(
+            cx,
+            topology.node(&s.node)?,
+            label("old", &cx.operation),
+            &Coverage::GivenUp,
+        )
+        .await?;
         // The loss of the primary may be the reason for the undo, and must not block it.
         let plan = topology.plan(topology.primary_of(&s.node)?)?;
-        if !matches!(timeout(PRIMARY_ANSWERS, act(cx, AllowRewind { plan, is_allowed: false })).await, Ok(Ok(_))) {
+        if !matches!(
+            timeout(PRIMARY_ANSWERS, act(cx, AllowRewind { plan, is_allowed: false })).await,
+            Ok(Ok(_))
+        ) {
             tracing::info!("the primary may still allow rewinds; the next rewind ends that");
         }
     }

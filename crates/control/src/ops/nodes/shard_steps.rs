@@ -23,14 +23,25 @@ use tokio::time::{Instant, sleep};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until `hindrance` finds nothing, and returns the cluster as it is then.
-pub async fn until(cx: &Cx<App>, cluster: &ClusterId, hindrance: fn(&Cluster, &Looks) -> Option<String>) -> Result<Topology> {
+pub async fn until(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    hindrance: fn(&Cluster, &Looks) -> Option<String>,
+) -> Result<Topology> {
     let deadline = Instant::now() + TIMEOUT;
     let mut pause = Duration::from_millis(10);
     loop {
         let topology = state::nodes::shards::load(&cx.world, cluster).await?;
-        let Some(why) = hindrance(&topology.cluster, &state::nodes::shards::looks(&cx.world, &topology.nodes)) else { return Ok(topology) };
+        let Some(why) =
+            hindrance(&topology.cluster, &state::nodes::shards::looks(&cx.world, &topology.nodes))
+        else {
+            return Ok(topology);
+        };
         if Instant::now() > deadline || cx.is_cancelled() {
-            return Err(Error::failed(ErrorCode::ShardDown, format!("{why}; see `mainstay node list {}`", topology.cluster.name)));
+            return Err(Error::failed(
+                ErrorCode::ShardDown,
+                format!("{why}; see `mainstay node list {}`", topology.cluster.name),
+            ));
         }
         cx.progress(None, &format!("waiting, because {why}"));
         sleep(pause).await;
@@ -57,7 +68,11 @@ pub async fn form(cx: &Cx<App>, topology: &Topology, parts: &[(NodeId, HashSlots
 }
 
 /// Starts the nodes at once, as none depends on another. An error if none starts.
-pub async fn start_any<'a>(cx: &Cx<App>, topology: &Topology, nodes: impl Iterator<Item = &'a Node>) -> Result<()> {
+pub async fn start_any<'a>(
+    cx: &Cx<App>,
+    topology: &Topology,
+    nodes: impl Iterator<Item = &'a Node>,
+) -> Result<()> {
     let plans = nodes.map(|node| topology.plan(node)).collect::<Result<Vec<_>>>()?;
     let started = join_all(plans.into_iter().map(|plan| act(cx, StartNode { plan }))).await;
     started.into_iter().reduce(Result::or).transpose().map(drop)
@@ -65,8 +80,15 @@ pub async fn start_any<'a>(cx: &Cx<App>, topology: &Topology, nodes: impl Iterat
 
 /// On all other nodes. One that does not hear it is told by the task `shards` when it is back.
 pub async fn forget(cx: &Cx<App>, topology: &Topology, leaving: &[Upstream]) -> Result<()> {
-    for node in topology.nodes.iter().filter(|node| !leaving.iter().any(|gone| gone.node == node.id)) {
-        if let Err(e) = cx.world.agent.look(&ForgetNodes { plan: topology.plan(node)?, leaving: leaving.to_vec() }).await {
+    for node in
+        topology.nodes.iter().filter(|node| !leaving.iter().any(|gone| gone.node == node.id))
+    {
+        if let Err(e) = cx
+            .world
+            .agent
+            .look(&ForgetNodes { plan: topology.plan(node)?, leaving: leaving.to_vec() })
+            .await
+        {
             tracing::info!("{} does not forget the removed nodes yet: {e}", node.name);
         }
     }
@@ -90,12 +112,24 @@ pub async fn readable(cx: &Cx<App>, topology: &Topology) -> Result<()> {
 pub fn sources(topology: &Topology) -> Result<Vec<ShardSource>> {
     let source = |shard: &Shard| {
         let primary = topology.node(&shard.primary)?;
-        Ok(ShardSource { number: shard.number, plan: topology.plan(primary)?, host: primary.host.clone() })
+        Ok(ShardSource {
+            number: shard.number,
+            plan: topology.plan(primary)?,
+            host: primary.host.clone(),
+        })
     };
     topology.cluster.setup.shards.iter().map(source).collect()
 }
 
-/// The nodes that get restored data, each with its slots. Without shards that is `node`, with all keys.
-pub fn receivers(node: &NodeId, shards: &[(NodeId, HashSlots)]) -> Vec<(NodeId, Option<HashSlots>)> {
-    if shards.is_empty() { vec![(node.clone(), None)] } else { shards.iter().cloned().map(|(node, slots)| (node, Some(slots))).collect() }
+/// The nodes that get restored data, each with its slots. Without shards that is `node`, with all
+/// keys.
+pub fn receivers(
+    node: &NodeId,
+    shards: &[(NodeId, HashSlots)],
+) -> Vec<(NodeId, Option<HashSlots>)> {
+    if shards.is_empty() {
+        vec![(node.clone(), None)]
+    } else {
+        shards.iter().cloned().map(|(node, slots)| (node, Some(slots))).collect()
+    }
 }

@@ -1,5 +1,6 @@
-//! Copy one table, or some keys, from a backup to a running cluster. The backup runs as a temporary instance. The copy gets its final name
-//! in one step, and the data that it replaces can be put back until the operation ends.
+//! Copy one table, or some keys, from a backup to a running cluster. The backup runs as a temporary
+//! instance. The copy gets its final name in one step, and the data that it replaces can be put
+//! back until the operation ends.
 
 use crate::{
     App,
@@ -79,7 +80,11 @@ impl Operation for Extract {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::Extracted { backup: s.backup.clone(), copied: s.copied.clone(), restored: s.restored.clone() }
+        output::Extracted {
+            backup: s.backup.clone(),
+            copied: s.copied.clone(),
+            restored: s.restored.clone(),
+        }
     }
 }
 
@@ -108,7 +113,8 @@ async fn remove(cx: &Cx<App>, s: &State) -> Result<()> {
     destroy::remove_own_node_on(cx, s.host.as_ref(), &s.node).await
 }
 
-/// A node without an address. It has the accounts of the target, so that owners have the same names on both sides.
+/// A node without an address. It has the accounts of the target, so that owners have the same names
+/// on both sides.
 async fn temporary(cx: &Cx<App>, s: &State) -> Result<NodePlan> {
     Ok(temporary_node(&topology::load(&cx.world, &s.target).await?, &s.node, &s.version, "extract"))
 }
@@ -116,7 +122,8 @@ async fn temporary(cx: &Cx<App>, s: &State) -> Result<NodePlan> {
 async fn copy(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let plan = temporary(cx, s).await?;
     let target = topology::load(&cx.world, &s.target).await?.primary_plan()?;
-    let copy = CopyPart { plan, label: label("extract", &cx.operation), target, part: s.part.clone() };
+    let copy =
+        CopyPart { plan, label: label("extract", &cx.operation), target, part: s.part.clone() };
     s.copied = Some(act(cx, copy).await?);
     Ok(())
 }

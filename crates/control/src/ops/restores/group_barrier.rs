@@ -1,10 +1,10 @@
 //! Synchronizes the restores of a group, so that clients see either all members restored or none.
 //!
-//! Each member restores next to its current data and waits for the others. Then each switches to the restored data
-//! while its clients are paused, and waits again. Then all let clients in.
+//! Each member restores next to its current data and waits for the others. Then each switches to
+//! the restored data while its clients are paused, and waits again. Then all let clients in.
 //!
-//! The group's operation writes each decision to the store. Until it has written that clients may come in, every member
-//! can return to its old data; after that, none does.
+//! The group's operation writes each decision to the store. Until it has written that clients may
+//! come in, every member can return to its old data; after that, none does.
 
 use crate::App;
 use mainstay_model::{Error, ErrorCode, OperationId, Result};
@@ -41,11 +41,19 @@ pub async fn wait(cx: &Cx<App>, group: Option<&str>, step: &str) -> Result<()> {
         match decided(&cx.world, group).await?.as_deref() {
             Some(GO) => return Ok(()),
             Some(SWAP) if step == GATHER => return Ok(()),
-            Some(ABORT) => return Err(Error::failed(ErrorCode::GroupGivenUp, "the group restore was abandoned; the data was not changed")),
+            Some(ABORT) => {
+                return Err(Error::failed(
+                    ErrorCode::GroupGivenUp,
+                    "the group restore was abandoned; the data was not changed",
+                ));
+            }
             _ => {}
         }
         if looks.is_multiple_of(SAY_EVERY) {
-            cx.progress(None, &format!("waiting for the other members of the group ({} s)", looks / SAY_EVERY));
+            cx.progress(
+                None,
+                &format!("waiting for the other members of the group ({} s)", looks / SAY_EVERY),
+            );
         }
         looks += 1;
         tokio::select! {
@@ -80,7 +88,14 @@ pub async fn all_at(cx: &Cx<App>, members: &[OperationId], step: &str) -> Result
             break;
         }
         if looks.is_multiple_of(SAY_EVERY) {
-            cx.progress(None, &format!("{waiting} of {} members are still running ({} s)", members.len(), looks / SAY_EVERY));
+            cx.progress(
+                None,
+                &format!(
+                    "{waiting} of {} members are still running ({} s)",
+                    members.len(),
+                    looks / SAY_EVERY
+                ),
+            );
         }
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
@@ -102,12 +117,16 @@ fn alive(view: &View) -> Result<()> {
         return Ok(());
     }
     let cluster = view.cluster.as_deref().unwrap_or("a member");
-    Err(Error::failed(ErrorCode::MemberFailed, format!("the restore into {cluster} ({}) {}", view.id, view.ending())))
+    Err(Error::failed(
+        ErrorCode::MemberFailed,
+        format!("the restore into {cluster} ({}) {}", view.id, view.ending()),
+    ))
 }
 
 /// A restore to a new cluster has only the second of the two steps.
 fn is_at(view: &View, step: &str) -> bool {
-    let begun = |s: &StepView| (s.name == step || s.name == MEET) && s.status != StepStatus::Pending;
+    let begun =
+        |s: &StepView| (s.name == step || s.name == MEET) && s.status != StepStatus::Pending;
     view.status == Status::Succeeded || view.steps.iter().any(begun)
 }
 
@@ -125,7 +144,10 @@ pub async fn waiting<T>(cx: &Cx<App>, members: &[OperationId], done: impl Future
             let over = cx.world.runner.get(member).await.is_ok_and(|view| view.status.is_final());
             left += usize::from(!over);
         }
-        cx.progress(None, &format!("{left} of {} members are still running ({seconds} s)", members.len()));
+        cx.progress(
+            None,
+            &format!("{left} of {} members are still running ({seconds} s)", members.len()),
+        );
         tokio::select! {
             outcome = &mut done => return outcome,
             () = tokio::time::sleep(Duration::from_secs(1)) => seconds += 1,
@@ -136,7 +158,9 @@ pub async fn waiting<T>(cx: &Cx<App>, members: &[OperationId], done: impl Future
 /// An error if the restore was abandoned: members may have returned to their old data.
 pub async fn must_go_on(tx: &mut Tx, group: &str) -> Result<()> {
     match store::kv::get(tx, &key(group)).await?.as_deref() {
-        Some(ABORT) => Err(Error::failed(ErrorCode::GroupGivenUp, "the group restore was abandoned")),
+        Some(ABORT) => {
+            Err(Error::failed(ErrorCode::GroupGivenUp, "the group restore was abandoned"))
+        }
         _ => store::kv::put(tx, &key(group), GO).await,
     }
 }

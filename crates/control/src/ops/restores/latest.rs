@@ -1,6 +1,8 @@
-//! Give a copy of a cluster the current data of its source: wait for a new backup, then run the steps of a restore.
+//! Give a copy of a cluster the current data of its source: wait for a new backup, then run the
+//! steps of a restore.
 //!
-//! The backup is an operation of its own, as it needs the lock of the source. Both are submitted in one transaction.
+//! The backup is an operation of its own, as it needs the lock of the source. Both are submitted in
+//! one transaction.
 
 use crate::{
     App,
@@ -9,7 +11,9 @@ use crate::{
     state::backups,
 };
 use mainstay_model::{BackupId, Error, ErrorCode, OperationId, Result};
-use mainstay_operations::{Chain, Cx, DbOf, EffectOf, End, Operation, Status, Tx, UndoDbOf, UndoEffectOf, View, steps};
+use mainstay_operations::{
+    Chain, Cx, DbOf, EffectOf, End, Operation, Status, Tx, UndoDbOf, UndoEffectOf, View, steps,
+};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -66,31 +70,63 @@ impl<O: Restoring> Operation for Latest<O> {
         self.0.check(app, &s.then).await
     }
 
-    async fn effect(&self, step: Chain<Effect, EffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+    async fn effect(
+        &self,
+        step: Chain<Effect, EffectOf<O>>,
+        cx: &Cx<App>,
+        s: &mut Self::State,
+    ) -> Result<()> {
         match step {
-            Chain::Own(Effect::BackUp) => require_backup(cx, &s.backup_operation, O::backup(&s.then)).await,
+            Chain::Own(Effect::BackUp) => {
+                require_backup(cx, &s.backup_operation, O::backup(&s.then)).await
+            }
             Chain::Then(step) => self.0.effect(step, cx, &mut s.then).await,
         }
     }
 
-    async fn db(&self, step: Chain<Db, DbOf<O>>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Chain<Db, DbOf<O>>,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut Self::State,
+    ) -> Result<()> {
         let Chain::Then(step) = step;
         self.0.db(step, cx, tx, &mut s.then).await
     }
 
-    async fn undo(&self, step: Chain<UndoEffect, UndoEffectOf<O>>, cx: &Cx<App>, s: &mut Self::State) -> Result<()> {
+    async fn undo(
+        &self,
+        step: Chain<UndoEffect, UndoEffectOf<O>>,
+        cx: &Cx<App>,
+        s: &mut Self::State,
+    ) -> Result<()> {
         match step {
-            Chain::Own(UndoEffect::BackUp) => group_barrier::end(cx, &s.backup_operation).await.map(drop),
+            Chain::Own(UndoEffect::BackUp) => {
+                group_barrier::end(cx, &s.backup_operation).await.map(drop)
+            }
             Chain::Then(step) => self.0.undo(step, cx, &mut s.then).await,
         }
     }
 
-    async fn undo_db(&self, step: Chain<UndoDb, UndoDbOf<O>>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        step: Chain<UndoDb, UndoDbOf<O>>,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut Self::State,
+    ) -> Result<()> {
         let Chain::Then(step) = step;
         self.0.undo_db(step, cx, tx, &mut s.then).await
     }
 
-    async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut Self::State) -> Result<()> {
+    async fn finished(
+        &self,
+        end: End<'_>,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut Self::State,
+    ) -> Result<()> {
         self.0.finished(end, cx, tx, &mut s.then).await
     }
 
@@ -112,11 +148,16 @@ async fn require_backup(cx: &Cx<App>, operation: &OperationId, backup: &BackupId
     let backup = backups::get(&cx.world, backup).await?;
     let problem = match ended.status {
         Status::Succeeded => backup.facts.as_ref().and_then(damage::damaged),
-        _ => Some(format!("its backup did not complete: {}", backup.error.as_ref().unwrap_or(&ended.sentence))),
+        _ => Some(format!(
+            "its backup did not complete: {}",
+            backup.error.as_ref().unwrap_or(&ended.sentence)
+        )),
     };
     let Some(problem) = problem else { return Ok(()) };
-    let sentence = format!("the present data of {} cannot be copied: {problem}", backup.cluster_name);
-    Err(Error::failed(ErrorCode::BackupFailed, sentence).with_hint("use the newest good backup instead of the present data"))
+    let sentence =
+        format!("the present data of {} cannot be copied: {problem}", backup.cluster_name);
+    Err(Error::failed(ErrorCode::BackupFailed, sentence)
+        .with_hint("use the newest good backup instead of the present data"))
 }
 
 /// Shows the progress of the other operation until that has ended or is stuck.
@@ -131,6 +172,9 @@ async fn follow(cx: &Cx<App>, operation: &OperationId) -> Result<View> {
             () = tokio::time::sleep(REPORT_EVERY) => seconds += REPORT_EVERY.as_secs(),
         }
         let view = cx.world.runner.get(operation).await?;
-        cx.progress(Some(f64::from(view.percent) / 100.0), &format!("backing up the source ({seconds} s): {}", view.sentence));
+        cx.progress(
+            Some(f64::from(view.percent) / 100.0),
+            &format!("backing up the source ({seconds} s): {}", view.sentence),
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Open a backup to browse it: it runs as a temporary instance for a while, and is deleted then. Cancelling the operation
-//! closes it earlier.
+//! Open a backup to browse it: it runs as a temporary instance for a while, and is deleted then.
+//! Cancelling the operation closes it earlier.
 
 use crate::{
     App,
@@ -12,7 +12,9 @@ use crate::{
     },
 };
 use mainstay_drivers::{engine::NodePlan, partial::Subset};
-use mainstay_model::{BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time, output};
+use mainstay_model::{
+    BackupId, ClusterId, Error, NodeId, OperationId, Result, StorageId, Time, output,
+};
 use mainstay_operations::{Cx, Lock, Operation, steps};
 use mainstay_rpc::verbs::{KeepOpen, PrepareNode, RestoreBeside};
 use serde::{Deserialize, Serialize};
@@ -60,7 +62,12 @@ impl Operation for OpenBackup {
         }
     }
 
-    async fn undo(&self, UndoEffect::Restore: UndoEffect, cx: &Cx<App>, _: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Restore: UndoEffect,
+        cx: &Cx<App>,
+        _: &mut State,
+    ) -> Result<()> {
         remove(cx).await
     }
 
@@ -69,23 +76,39 @@ impl Operation for OpenBackup {
     }
 }
 
-/// The temporary node and the directory of its data. Both follow from the operation, so that requests find them.
-pub(crate) fn opened(topology: &Topology, version: &str, operation: &OperationId) -> Result<(NodePlan, String)> {
+/// The temporary node and the directory of its data. Both follow from the operation, so that
+/// requests find them.
+pub(crate) fn opened(
+    topology: &Topology,
+    version: &str,
+    operation: &OperationId,
+) -> Result<(NodePlan, String)> {
     Ok((temporary_node(topology, &node(operation)?, version, "browse"), label("browse", operation)))
 }
 
 fn node(operation: &OperationId) -> Result<NodeId> {
     let same = operation.as_str().replacen(OperationId::PREFIX, NodeId::PREFIX, 1);
-    NodeId::parse(&same).ok_or_else(|| Error::internal(format!("operation {operation} has an unusual ID")))
+    NodeId::parse(&same)
+        .ok_or_else(|| Error::internal(format!("operation {operation} has an unusual ID")))
 }
 
 async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
-    let (plan, label) = opened(&topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
+    let (plan, label) =
+        opened(&topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
-    let restore = RestoreBeside { plan, repository, snapshot, label, drill: None, replay, accept_differences: false, slots: None };
+    let restore = RestoreBeside {
+        plan,
+        repository,
+        snapshot,
+        label,
+        drill: None,
+        replay,
+        accept_differences: false,
+        slots: None,
+    };
     match s.subset.clone() {
         Some(subset) => drop(partial::restore(cx, None, restore, subset).await?),
         None => drop(act(cx, restore).await?),
@@ -96,7 +119,8 @@ async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
 
 /// After a restart of Mainstay it is open for the rest of the time.
 async fn open(cx: &Cx<App>, s: &State) -> Result<()> {
-    let (plan, label) = opened(&topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
+    let (plan, label) =
+        opened(&topology::load(&cx.world, &s.cluster).await?, &s.version, &cx.operation)?;
     let seconds = s.closes_at.map_or(0.0, |at| at.seconds_since(cx.world.now()).max(0.0)) as u64;
     let _aside = cx.aside();
     act(cx, KeepOpen { plan, label, seconds }).await.map(drop)

@@ -6,9 +6,16 @@ use mainstay_model::{ErrorCode, HostId, Result, output::RestoredFiles};
 use mainstay_operations::Cx;
 use mainstay_rpc::verbs::{RestoreBeside, RestorePart};
 
-pub(super) async fn restore(cx: &Cx<App>, host: Option<&HostId>, restore: RestoreBeside, subset: Subset) -> Result<RestoredFiles> {
+pub(super) async fn restore(
+    cx: &Cx<App>,
+    host: Option<&HostId>,
+    restore: RestoreBeside,
+    subset: Subset,
+) -> Result<RestoredFiles> {
     let restored = match act_on(cx, host, RestorePart { restore: restore.clone(), subset }).await {
-        Err(e) if e.code == ErrorCode::HostOutdated => RestoredFiles::full("the host runs an older version of Mainstay"),
+        Err(e) if e.code == ErrorCode::HostOutdated => {
+            RestoredFiles::full("the host runs an older version of Mainstay")
+        }
         restored => restored?,
     };
     if let RestoredFiles::Full { reason } = &restored {

@@ -1,9 +1,9 @@
-//! Recover a cluster from a storage of another installation: list the backups in its repository, then restore the
-//! latest good one to a new cluster, with the WAL that follows it.
+//! Recover a cluster from a storage of another installation: list the backups in its repository,
+//! then restore the latest good one to a new cluster, with the WAL that follows it.
 //!
-//! Only the recovery key is needed. This installation's own key is added to the repository; no key is removed, as the
-//! other installation may still exist. The listed backups stay even if the restore fails, so that another one can be
-//! tried without the key.
+//! Only the recovery key is needed. This installation's own key is added to the repository; no key
+//! is removed, as the other installation may still exist. The listed backups stay even if the
+//! restore fails, so that another one can be tried without the key.
 
 use crate::{
     App,
@@ -61,21 +61,37 @@ impl Operation for RecoverCluster {
     const KIND: &'static str = "recover_cluster";
     const VERSION: i64 = 2;
 
-    async fn effect(&self, step: Chain<Effect, restore_new::Effect>, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        step: Chain<Effect, restore_new::Effect>,
+        cx: &Cx<App>,
+        s: &mut State,
+    ) -> Result<()> {
         match step {
             Chain::Own(Effect::Adopt) => adopt(cx, s).await,
             Chain::Then(step) => RestoreNew.effect(step, cx, &mut s.new).await,
         }
     }
 
-    async fn db(&self, step: Chain<Db, restore_new::Db>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        step: Chain<Db, restore_new::Db>,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         match step {
             Chain::Own(Db::Catalogue) => catalogue(cx, tx, s).await,
             Chain::Then(step) => RestoreNew.db(step, cx, tx, &mut s.new).await,
         }
     }
 
-    async fn undo(&self, step: Chain<UndoEffect, restore_new::UndoEffect>, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        step: Chain<UndoEffect, restore_new::UndoEffect>,
+        cx: &Cx<App>,
+        s: &mut State,
+    ) -> Result<()> {
         let Chain::Then(step) = step;
         RestoreNew.undo(step, cx, &mut s.new).await
     }
@@ -88,21 +104,28 @@ impl Operation for RecoverCluster {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        let newest_first = s.found.iter().filter(|_| !s.exactly).flat_map(|f| f.backups.iter().rev());
+        let newest_first =
+            s.found.iter().filter(|_| !s.exactly).flat_map(|f| f.backups.iter().rev());
         let newer = newest_first.take_while(|b| b.backup != s.new.backup);
-        let skipped = newer.filter_map(|b| Some(output::SkippedBackup { backup: b.backup.clone(), doubt: b.error.clone()? }));
+        let skipped = newer.filter_map(|b| {
+            Some(output::SkippedBackup { backup: b.backup.clone(), doubt: b.error.clone()? })
+        });
         output::RestoredToNew { passed_over: skipped.collect(), ..s.new.output() }
     }
 }
 
 async fn adopt(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let key = recovery_keys::key(&cx.world, &s.new.restore).await?;
-    let found = act(cx, AdoptRepository { repository: repository(cx, s).await?, recovery: key.clone() }).await?;
+    let found =
+        act(cx, AdoptRepository { repository: repository(cx, s).await?, recovery: key.clone() })
+            .await?;
     if !found.takes_keys {
         repositories::keep_only_key(&cx.world, &s.cluster, &s.storage, &key).await?;
     }
     if let Some(why) = &found.error {
-        return Err(Error::integrity(format!("the repository was opened, but its backups cannot be listed: {why}")));
+        return Err(Error::integrity(format!(
+            "the repository was opened, but its backups cannot be listed: {why}"
+        )));
     }
     s.new.backup = choose(&found, s)?.backup.clone();
     s.found = Some(found);
@@ -126,17 +149,22 @@ async fn repository(cx: &Cx<App>, s: &State) -> Result<RepositoryRef> {
     })
 }
 
-/// The backup that was requested, or the latest complete one. If that one is suspicious, the user has to choose.
+/// The backup that was requested, or the latest complete one. If that one is suspicious, the user
+/// has to choose.
 fn choose<'a>(found: &'a FoundRepository, s: &State) -> Result<&'a FoundBackup> {
     if !s.exactly {
-        let none = || Error::integrity("the repository has no complete backup; try another storage");
+        let none =
+            || Error::integrity("the repository has no complete backup; try another storage");
         return suspicious::chosen(&found.backups, &found.name)?.ok_or_else(none);
     }
     let named = found.backups.iter().find(|b| b.backup == s.new.backup);
     let named = named.ok_or_else(|| Error::not_found("backup", s.new.backup.as_str()))?;
     match &named.error {
         None => Ok(named),
-        Some(why) => Err(Error::integrity(format!("backup {} is not complete: {why}; choose another one", named.backup))),
+        Some(why) => Err(Error::integrity(format!(
+            "backup {} is not complete: {why}; choose another one",
+            named.backup
+        ))),
     }
 }
 
@@ -147,7 +175,9 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let source = Cluster { id: s.cluster.clone(), name: ClusterName::parse(&found.name)?, ..new };
     let mut doubts = suspicious::doubts(&found.backups);
     for backup in found.backups.iter().filter(|b| b.error.is_none()) {
-        let Ok(kind) = serde_json::from_value::<BackupKind>(backup.kind.clone().into()) else { continue };
+        let Ok(kind) = serde_json::from_value::<BackupKind>(backup.kind.clone().into()) else {
+            continue;
+        };
         let mut row = backups::adopted(cx.world.now(), &source, kind, backup, &storage);
         if let Some(why) = doubts.remove(&row.id) {
             row.proof = Proof::Suspicious;
@@ -156,7 +186,11 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match store::backups::get(tx, &row.id).await.optional()? {
             None => store::backups::insert(tx, &row).await?,
             // The backup is known and has a copy here, or had one that expired.
-            Some(known) if known.copies.iter().any(|c| c.storage == storage.id && (c.is_good() || c.is_let_go())) => {}
+            Some(known)
+                if known
+                    .copies
+                    .iter()
+                    .any(|c| c.storage == storage.id && (c.is_good() || c.is_let_go())) => {}
             Some(mut known) => {
                 known.copies.retain(|c| c.storage != storage.id);
                 known.copies.extend(row.copies);
@@ -171,11 +205,23 @@ async fn catalogue(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     new.setup.recovered_from = Some(s.cluster.clone());
     store::clusters::update(tx, &new).await?;
     if !s.exactly {
-        let mut inventory = offsite::inventory(tx, &s.cluster).await?.within(std::slice::from_ref(&s.storage));
-        inventory.backups.iter_mut().filter(|backup| backup.id == s.new.backup).for_each(wal_archive::accept_unverified);
+        let mut inventory =
+            offsite::inventory(tx, &s.cluster).await?.within(std::slice::from_ref(&s.storage));
+        inventory
+            .backups
+            .iter_mut()
+            .filter(|backup| backup.id == s.new.backup)
+            .for_each(wal_archive::accept_unverified);
         let points = inventory.restore_points(None);
-        s.new.until = points.iter().find(|point| point.backup == s.new.backup && point.replays_wal).map(|point| point.at);
+        s.new.until = points
+            .iter()
+            .find(|point| point.backup == s.new.backup && point.replays_wal)
+            .map(|point| point.at);
     }
     let restore = store::restores::get(tx, &s.new.restore).await?;
-    store::restores::update(tx, &Restore { backup: s.new.backup.clone(), until: s.new.until, ..restore }).await
+    store::restores::update(
+        tx,
+        &Restore { backup: s.new.backup.clone(), until: s.new.until, ..restore },
+    )
+    .await
 }

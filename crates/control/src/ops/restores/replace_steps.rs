@@ -1,5 +1,5 @@
-//! Steps that the operations which replace a cluster's data share: restores in place, major upgrades, their undos, and the conversion
-//! to shards. The step `reseed` is in `replicas.rs`.
+//! Steps that the operations which replace a cluster's data share: restores in place, major
+//! upgrades, their undos, and the conversion to shards. The step `reseed` is in `replicas.rs`.
 
 use crate::{
     App,
@@ -24,13 +24,24 @@ use mainstay_rpc::verbs::{BeginCluster, EnsureAccounts, StartNode};
 use mainstay_store as store;
 
 /// Sets the cluster's phase, and adds the database users that come with the data.
-pub async fn mark(cx: &Cx<App>, tx: &mut Tx, cluster: &ClusterId, returning: &mut Vec<DbUser>, phase: (ClusterStatus, &str)) -> Result<()> {
+pub async fn mark(
+    cx: &Cx<App>,
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    returning: &mut Vec<DbUser>,
+    phase: (ClusterStatus, &str),
+) -> Result<()> {
     db_users::add(&cx.world, tx, cluster, returning).await?;
     set_phase(tx, cluster, Some(phase)).await
 }
 
 /// Undoes [`mark`].
-pub async fn unmark(cx: &Cx<App>, tx: &mut Tx, cluster: &ClusterId, returning: &[DbUser]) -> Result<()> {
+pub async fn unmark(
+    cx: &Cx<App>,
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    returning: &[DbUser],
+) -> Result<()> {
     db_users::take_back(&cx.world, tx, cluster, returning).await?;
     set_phase(tx, cluster, None).await
 }
@@ -40,13 +51,15 @@ pub async fn hold(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     routes::lead(cx, topology, &Lead::HoldAndCut).await
 }
 
-/// Notes whether the primary has all writes of each replica, archives the last WAL, and stops all nodes.
+/// Notes whether the primary has all writes of each replica, archives the last WAL, and stops all
+/// nodes.
 pub async fn stop(cx: &Cx<App>, topology: &Topology, coverages: &mut Coverages) -> Result<()> {
     coverages.judge(cx, topology).await?;
     last_wal::archive_and_stop(cx, topology).await
 }
 
-/// Starts a node whose data was replaced, and gives it the cluster's current credentials. The other nodes are stopped.
+/// Starts a node whose data was replaced, and gives it the cluster's current credentials. The other
+/// nodes are stopped.
 pub async fn start_restored(cx: &Cx<App>, plan: NodePlan) -> Result<()> {
     match plan.peers {
         Some(_) => act(cx, BeginCluster { plan: plan.clone() }).await?,
@@ -55,13 +68,19 @@ pub async fn start_restored(cx: &Cx<App>, plan: NodePlan) -> Result<()> {
     act(cx, EnsureAccounts { plan }).await.map(drop)
 }
 
-/// Lets clients at the primary whose data was just replaced. That data counts from now on, also in a cluster that was closed.
+/// Lets clients at the primary whose data was just replaced. That data counts from now on, also in
+/// a cluster that was closed.
 pub async fn serve_replaced_data(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     let mut topology = topology::load(&cx.world, cluster).await?;
     if topology.cluster.setup.interrupted_by.take().is_some() {
         let mut tx = cx.world.store.begin_write().await?;
         end_interruption(&mut tx, cluster).await?;
-        set_phase(&mut tx, cluster, Some((ClusterStatus::Restoring, "the replicas are being rebuilt"))).await?;
+        set_phase(
+            &mut tx,
+            cluster,
+            Some((ClusterStatus::Restoring, "the replicas are being rebuilt")),
+        )
+        .await?;
         store::commit(tx).await?;
     }
     routes::lead(cx, &topology, &Lead::PrimaryOnly).await

@@ -1,4 +1,5 @@
-//! Rebuilds the replicas after the data of their primary was replaced: their own data has another history now.
+//! Rebuilds the replicas after the data of their primary was replaced: their own data has another
+//! history now.
 
 use crate::{
     App,
@@ -43,7 +44,8 @@ pub struct Reseeded {
     pub notes: Vec<String>,
 }
 
-/// For each replica, whether the primary had all of its writes when the nodes were stopped. The primary's old data is kept.
+/// For each replica, whether the primary had all of its writes when the nodes were stopped. The
+/// primary's old data is kept.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Coverages(BTreeMap<NodeId, Coverage>);
 
@@ -53,43 +55,67 @@ impl Coverages {
         if self.0.is_empty() && topology.replicas().next().is_some() {
             probe::look(&cx.world, topology).await?;
             for replica in topology.replicas() {
-                self.0.insert(replica.id.clone(), destroy::coverage_as_seen(&cx.world, topology, replica).await?);
+                self.0.insert(
+                    replica.id.clone(),
+                    destroy::coverage_as_seen(&cx.world, topology, replica).await?,
+                );
             }
         }
         Ok(())
     }
 
-    /// Call it when clients were cut off. Several primaries can only be judged while they serve, and a stop that is repeated after
-    /// a crash finds them stopped.
+    /// Call it when clients were cut off. Several primaries can only be judged while they serve,
+    /// and a stop that is repeated after a crash finds them stopped.
     pub(crate) async fn judge_members(&mut self, cx: &Cx<App>, topology: &Topology) -> Result<()> {
         if topology.cluster.is_multi_primary() { self.judge(cx, topology).await } else { Ok(()) }
     }
 
     /// For a request that has accepted the loss of all present data.
     pub(crate) fn give_up(&mut self, topology: &Topology) {
-        self.0 = topology.replicas().map(|replica| (replica.id.clone(), Coverage::Covered)).collect();
+        self.0 =
+            topology.replicas().map(|replica| (replica.id.clone(), Coverage::Covered)).collect();
     }
 
     fn get(&self, node: &Node) -> Coverage {
-        self.0.get(&node.id).cloned().unwrap_or_else(|| Coverage::Unknown("it was not checked before the rebuild".into()))
+        self.0
+            .get(&node.id)
+            .cloned()
+            .unwrap_or_else(|| Coverage::Unknown("it was not checked before the rebuild".into()))
     }
 
-    /// After the operation was abandoned with the primary's data replaced: replicas that do not follow must not serve their old data.
-    pub(crate) async fn fence_unrebuilt(&self, cx: &Cx<App>, tx: &mut Tx, cluster: &ClusterId) -> Result<()> {
+    /// After the operation was abandoned with the primary's data replaced: replicas that do not
+    /// follow must not serve their old data.
+    pub(crate) async fn fence_unrebuilt(
+        &self,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        cluster: &ClusterId,
+    ) -> Result<()> {
         let primary = store::clusters::get(tx, cluster).await?.primary;
         let nodes = store::nodes::of_cluster(tx, cluster).await?;
-        for node in nodes.into_iter().filter(|node| Some(&node.id) != primary.as_ref() && !node.is_fenced()) {
-            destroy::keep_aside(&cx.world, tx, &node, label("old", &cx.operation), &self.get(&node)).await?;
+        for node in
+            nodes.into_iter().filter(|node| Some(&node.id) != primary.as_ref() && !node.is_fenced())
+        {
+            destroy::keep_aside(
+                &cx.world,
+                tx,
+                &node,
+                label("old", &cx.operation),
+                &self.get(&node),
+            )
+            .await?;
             node_steps::record_fence(cx, tx, node).await?;
         }
         Ok(())
     }
 }
 
-/// Copies all data to every replica. A replica's old data is kept until the new copy is complete, and longer unless it is covered.
+/// Copies all data to every replica. A replica's old data is kept until the new copy is complete,
+/// and longer unless it is covered.
 pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology, coverages: &Coverages) -> Result<()> {
     if topology.cluster.is_multi_primary() {
-        // All at once: should all nodes go down before the end, the old data of one would be taken for the newest.
+        // All at once: should all nodes go down before the end, the old data of one would be taken
+        // for the newest.
         for node in topology.replicas() {
             put_aside(cx, topology, node).await?;
         }
@@ -101,21 +127,29 @@ pub(crate) async fn reseed(cx: &Cx<App>, topology: &Topology, coverages: &Covera
     Ok(())
 }
 
-/// Where the primary was restored by its differences, the replicas fetch theirs from a new backup of it. The restored backup would
-/// not do: recovery, a point in time or a script have changed the data since. A replica for which that fails is copied.
-pub(crate) async fn reseed_by_delta(cx: &Cx<App>, topology: &Topology, old: OldData, coverages: &Coverages) -> Result<Reseeded> {
+/// Where the primary was restored by its differences, the replicas fetch theirs from a new backup
+/// of it. The restored backup would not do: recovery, a point in time or a script have changed the
+/// data since. A replica for which that fails is copied.
+pub(crate) async fn reseed_by_delta(
+    cx: &Cx<App>,
+    topology: &Topology,
+    old: OldData,
+    coverages: &Coverages,
+) -> Result<Reseeded> {
     let mut reseeded = Reseeded::default();
     if topology.cluster.is_multi_primary() || topology.replicas().next().is_none() {
         return reseed(cx, topology, coverages).await.map(|()| reseeded);
     }
     let support = support(&cx.world, topology.primary_plan()?).await;
-    let by_delta = support.restores_replicas && (old == OldData::Overwrite || support.shares_blocks());
+    let by_delta =
+        support.restores_replicas && (old == OldData::Overwrite || support.shares_blocks());
     let mut left = vec![];
     if by_delta {
         probe::look(&cx.world, topology).await?;
     }
     for replica in topology.replicas() {
-        // All replicas were stopped, so one that follows was rebuilt before this step was interrupted.
+        // All replicas were stopped, so one that follows was rebuilt before this step was
+        // interrupted.
         let seen = cx.world.observed(&replica.id);
         let coverage = coverages.get(replica);
         if !by_delta || coverage != Coverage::Covered {
@@ -134,7 +168,10 @@ pub(crate) async fn reseed_by_delta(cx: &Cx<App>, topology: &Topology, old: OldD
                 drop_old(cx, replica, &coverage).await?;
             }
             Err(e) => {
-                let note = format!("{} got a full copy, as it could not fetch only what differs: {}", replica.name, e.message);
+                let note = format!(
+                    "{} got a full copy, as it could not fetch only what differs: {}",
+                    replica.name, e.message
+                );
                 tracing::warn!(inside = e.inside, "{note}");
                 reseeded.notes.push(note);
                 copy(cx, topology, replica, old, &coverage).await?;
@@ -152,16 +189,36 @@ async fn reserve_log(cx: &Cx<App>, topology: &Topology, replica: &Node) -> Resul
 }
 
 /// All replicas use the backup that is made for the first one.
-async fn restore(cx: &Cx<App>, topology: &Topology, join: JoinNode, coverage: &Coverage) -> Result<DeltaBytes> {
+async fn restore(
+    cx: &Cx<App>,
+    topology: &Topology,
+    join: JoinNode,
+    coverage: &Coverage,
+) -> Result<DeltaBytes> {
     let why = "after a restore, to rebuild the replicas".to_string();
     let days = Some(cx.world.options.final_backup_days);
-    let id = child_backup::child(cx, &topology.cluster.id, "replicas", BackupKind::Scheduled, why, days, ReadFrom::Primary).await?;
+    let id = child_backup::child(
+        cx,
+        &topology.cluster.id,
+        "replicas",
+        BackupKind::Scheduled,
+        why,
+        days,
+        ReadFrom::Primary,
+    )
+    .await?;
     let delta = destroy::overwrite_replica(cx, &join, &id, coverage).await?;
     act(cx, join).await?;
     Ok(delta)
 }
 
-async fn copy(cx: &Cx<App>, topology: &Topology, replica: &Node, old: OldData, coverage: &Coverage) -> Result<()> {
+async fn copy(
+    cx: &Cx<App>,
+    topology: &Topology,
+    replica: &Node,
+    old: OldData,
+    coverage: &Coverage,
+) -> Result<()> {
     put_aside(cx, topology, replica).await?;
     if old == OldData::Overwrite {
         drop_old(cx, replica, coverage).await?;
@@ -174,7 +231,9 @@ async fn put_aside(cx: &Cx<App>, topology: &Topology, node: &Node) -> Result<()>
     let plan = topology.plan(node)?;
     act(cx, StopNode { node: node.id.clone() }).await?;
     act(cx, ReclaimNode { plan: plan.clone() }).await?;
-    act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) }).await.map(drop)
+    act(cx, SwapData { plan, label: String::new(), aside: label("old", &cx.operation) })
+        .await
+        .map(drop)
 }
 
 async fn drop_old(cx: &Cx<App>, node: &Node, coverage: &Coverage) -> Result<()> {

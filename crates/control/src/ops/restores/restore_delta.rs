@@ -1,5 +1,6 @@
-//! Restore over the files of an existing cluster, without space for a second copy: stop the writes, make a safety backup, stop the
-//! nodes, and change what differs. From the first changed file on, the operation only goes forward.
+//! Restore over the files of an existing cluster, without space for a second copy: stop the writes,
+//! make a safety backup, stop the nodes, and change what differs. From the first changed file on,
+//! the operation only goes forward.
 
 use crate::{
     App,
@@ -34,7 +35,9 @@ use mainstay_model::{
     restore::{Restore, RestoreStatus},
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{CheckDelta, OVERWRITTEN, RefuseClients, StartNode, SwapData, VerifySnapshot};
+use mainstay_rpc::verbs::{
+    CheckDelta, OVERWRITTEN, RefuseClients, StartNode, SwapData, VerifySnapshot,
+};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -101,10 +104,17 @@ impl Operation for DeltaRestore {
                 return done.map_err(|e| e.with_hint(way_out(cx, s, &topology)));
             }
             Effect::Swap => {
-                return act(cx, SwapData { plan: topology.plan_of(&s.node)?, label: OVERWRITTEN.into(), aside }).await.map(drop);
+                return act(
+                    cx,
+                    SwapData { plan: topology.plan_of(&s.node)?, label: OVERWRITTEN.into(), aside },
+                )
+                .await
+                .map(drop);
             }
             Effect::Reseed => {
-                return replicas::reseed_by_delta(cx, &topology, OldData::Overwrite, &s.coverages).await.map(|done| s.reseeded = done);
+                return replicas::reseed_by_delta(cx, &topology, OldData::Overwrite, &s.coverages)
+                    .await
+                    .map(|done| s.reseeded = done);
             }
             Effect::Start => {
                 destroy::drop_own(cx, &s.node, aside).await?;
@@ -112,7 +122,10 @@ impl Operation for DeltaRestore {
             }
             Effect::Hold => in_place::Effect::Hold,
             Effect::Stop if topology.cluster.primary.as_ref() != Some(&s.node) => {
-                return Err(Error::conflict(ErrorCode::PrimaryChanged, "another node has become the primary; run the restore again"));
+                return Err(Error::conflict(
+                    ErrorCode::PrimaryChanged,
+                    "another node has become the primary; run the restore again",
+                ));
             }
             Effect::Stop => {
                 backing.allow_overwrite()?;
@@ -142,14 +155,21 @@ impl Operation for DeltaRestore {
             UndoEffect::Stop => in_place::UndoEffect::Stop,
             UndoEffect::SafetyBackup if s.skip_safety_backup => return Ok(()),
             UndoEffect::SafetyBackup => {
-                let plan = topology::load(&cx.world, &s.base.cluster).await?.plan_of(&s.base.node)?;
+                let plan =
+                    topology::load(&cx.world, &s.base.cluster).await?.plan_of(&s.base.node)?;
                 return replace_steps::start_restored(cx, plan).await;
             }
         };
         RestoreInPlace.undo(shared, cx, &mut s.base).await
     }
 
-    async fn undo_db(&self, UndoDb::Mark: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Mark: UndoDb,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         RestoreInPlace.undo_db(in_place::UndoDb::Mark, cx, tx, &mut s.base).await
     }
 
@@ -161,7 +181,11 @@ impl Operation for DeltaRestore {
         if matches!(end, End::Stuck(_)) && s.base.away_until.is_none() {
             // Retention keeps the backup and the WAL of a running restore, and a retry needs them.
             let row = store::restores::get(tx, &s.base.restore).await?;
-            store::restores::update(tx, &Restore { status: RestoreStatus::Running, finished_at: None, ..row }).await?;
+            store::restores::update(
+                tx,
+                &Restore { status: RestoreStatus::Running, finished_at: None, ..row },
+            )
+            .await?;
         }
         Ok(())
     }
@@ -171,12 +195,20 @@ impl Operation for DeltaRestore {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::RestoredInPlace { restore: s.undoes.as_ref().unwrap_or(&s.base.restore).clone(), ..s.base.output() }
+        output::RestoredInPlace {
+            restore: s.undoes.as_ref().unwrap_or(&s.base.restore).clone(),
+            ..s.base.output()
+        }
     }
 }
 
 /// Damage must be found while clients are still served, and before any file is changed.
-async fn read_backups(cx: &Cx<App>, s: &mut in_place::State, topology: &Topology, skips_safety_backup: bool) -> Result<()> {
+async fn read_backups(
+    cx: &Cx<App>,
+    s: &mut in_place::State,
+    topology: &Topology,
+    skips_safety_backup: bool,
+) -> Result<()> {
     placement::place_anew(&cx.world, topology, |_| true).await?;
     let backup = backups::get(&cx.world, &s.backup).await?;
     let read = read_copy(cx, &backup, Some(&s.storage), Depth::Data).await;
@@ -184,7 +216,15 @@ async fn read_backups(cx: &Cx<App>, s: &mut in_place::State, topology: &Topology
     read.map_err(|e| e.with_hint("no data was changed"))?;
     if let Some(replay) = wal_archive::replay_of(&cx.world, &backup, s.until).await? {
         for snapshot in replay.parts {
-            act(cx, VerifySnapshot { repository: replay.repository.clone(), snapshot, depth: Depth::Data }).await?;
+            act(
+                cx,
+                VerifySnapshot {
+                    repository: replay.repository.clone(),
+                    snapshot,
+                    depth: Depth::Data,
+                },
+            )
+            .await?;
         }
     }
     let newest = store::backups::last_good(&mut *cx.world.store.read().await?, &s.cluster).await?;
@@ -192,14 +232,23 @@ async fn read_backups(cx: &Cx<App>, s: &mut in_place::State, topology: &Topology
         // The storage notes what is damaged, and the safety backup stores that again.
         match read_copy(cx, &newest, None, Depth::Data).await {
             Err(e) if cx.is_cancelled() => return Err(e),
-            Err(e) => tracing::warn!(inside = e.inside, "the safety backup cannot reuse all of backup {}: {e}", newest.id),
+            Err(e) => tracing::warn!(
+                inside = e.inside,
+                "the safety backup cannot reuse all of backup {}: {e}",
+                newest.id
+            ),
             Ok(()) => {}
         }
     }
     Ok(())
 }
 
-async fn read_copy(cx: &Cx<App>, backup: &Backup, storage: Option<&StorageId>, depth: Depth) -> Result<()> {
+async fn read_copy(
+    cx: &Cx<App>,
+    backup: &Backup,
+    storage: Option<&StorageId>,
+    depth: Depth,
+) -> Result<()> {
     let (repository, snapshot) = backups::good_copy(&cx.world, backup, storage).await?;
     act(cx, VerifySnapshot { repository, snapshot, depth }).await.map(drop)
 }
@@ -212,29 +261,50 @@ async fn safety_backup(cx: &Cx<App>, s: &mut in_place::State, topology: &Topolog
     act(cx, RefuseClients { plan: plan.clone() }).await?;
     let why = "before a restore overwrote the data".to_string();
     let days = Some(cx.world.options.final_backup_days.max(cx.world.options.previous_days));
-    let made = child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, why, days, ReadFrom::Primary).await;
-    let id = made.map_err(|e| e.with_hint(format!("no data was changed. Try again, {SKIP_SAFETY}")))?;
+    let made = child_backup::child(
+        cx,
+        &s.cluster,
+        "safety",
+        BackupKind::PreRestore,
+        why,
+        days,
+        ReadFrom::Primary,
+    )
+    .await;
+    let id =
+        made.map_err(|e| e.with_hint(format!("no data was changed. Try again, {SKIP_SAFETY}")))?;
     let safety = backups::get(&cx.world, &id).await?;
     let damage = match read_copy(cx, &safety, None, Depth::Unread).await {
         Err(e) if e.kind == Kind::Integrity => Some(e.message),
         read => read.map(|()| safety.facts.as_ref().and_then(damage::damaged))?,
     };
     if let Some(damage) = damage {
-        let why = format!("no data was changed, as an undo could not restore the safety backup {id}: {damage}");
+        let why = format!(
+            "no data was changed, as an undo could not restore the safety backup {id}: {damage}"
+        );
         return Err(Error::conflict(ErrorCode::NotRestorable, why).with_hint(SKIP_SAFETY));
     }
     s.safety = Some(id);
     // The safety backup may have taken space on the same disk.
     let backup = backups::get(&cx.world, &s.backup).await?;
-    let log_bytes = wal_archive::replay_of(&cx.world, &backup, s.until).await?.map_or(0, |replay| replay.bytes);
+    let log_bytes =
+        wal_archive::replay_of(&cx.world, &backup, s.until).await?.map_or(0, |replay| replay.bytes);
     let disk = cx.world.agent.look(&CheckDelta { plan, facts: None }).await?;
-    space_needed(disk.space_for(backup.data_bytes.unwrap_or(0) + log_bytes), disk.data_bytes, disk.free_bytes).map(drop)
+    space_needed(
+        disk.space_for(backup.data_bytes.unwrap_or(0) + log_bytes),
+        disk.data_bytes,
+        disk.free_bytes,
+    )
+    .map(drop)
 }
 
 fn way_out(cx: &Cx<App>, s: &in_place::State, topology: &Topology) -> String {
     let name = &topology.cluster.name;
     let operation = &cx.operation;
-    let (goal, backup) = s.safety.as_ref().map_or(("use another backup", "BACKUP"), |id| ("return to the old data", id.as_str()));
+    let (goal, backup) = s
+        .safety
+        .as_ref()
+        .map_or(("use another backup", "BACKUP"), |id| ("return to the old data", id.as_str()));
     format!(
         "{name} stays down. Remove the cause and run `mainstay operation retry {operation}`. To {goal}, run `mainstay operation abandon \
          {operation}`, then `mainstay restore run {backup} --to {name} --delta --skip-safety-backup`"
@@ -246,11 +316,20 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     for id in std::iter::once(&s.base.restore).chain(&s.undoes) {
         let mut row = store::restores::get(tx, id).await?;
         row.previous_backup.clone_from(&s.base.safety);
-        row.previous_until = s.base.safety.as_ref().map(|_| cx.world.now().plus_days(cx.world.options.previous_days));
+        row.previous_until = s
+            .base
+            .safety
+            .as_ref()
+            .map(|_| cx.world.now().plus_days(cx.world.options.previous_days));
         if *id != s.base.restore {
-            row.status = if row.status == RestoreStatus::Undone { RestoreStatus::Completed } else { RestoreStatus::Undone };
+            row.status = if row.status == RestoreStatus::Undone {
+                RestoreStatus::Completed
+            } else {
+                RestoreStatus::Undone
+            };
         }
         store::restores::update(tx, &row).await?;
     }
-    wal_archive::end_line(tx, &s.base.cluster, cx.world.now(), "the data was replaced by a restore").await
+    wal_archive::end_line(tx, &s.base.cluster, cx.world.now(), "the data was replaced by a restore")
+        .await
 }

@@ -1,8 +1,10 @@
-//! Restore a group: clients see either all members at the point of the group's backup, or all as they were.
+//! Restore a group: clients see either all members at the point of the group's backup, or all as
+//! they were.
 //!
-//! Each member's restore is an operation with its own cluster lock. All are submitted in one transaction and
-//! synchronized by [`super::group_barrier`]. Until this operation has recorded that all continue, every member can be
-//! undone. New clusters keep their endpoints closed until then, and are deleted if another member fails.
+//! Each member's restore is an operation with its own cluster lock. All are submitted in one
+//! transaction and synchronized by [`super::group_barrier`]. Until this operation has recorded that
+//! all continue, every member can be undone. New clusters keep their endpoints closed until then,
+//! and are deleted if another member fails.
 
 use crate::{
     App,
@@ -67,7 +69,9 @@ impl Operation for RestoreGroup {
 
     async fn undo(&self, step: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            UndoEffect::Beside | UndoEffect::Swapped => try_join_all(s.restores.iter().map(|one| turn_back(cx, one))).await.map(drop),
+            UndoEffect::Beside | UndoEffect::Swapped => {
+                try_join_all(s.restores.iter().map(|one| turn_back(cx, one))).await.map(drop)
+            }
         }
     }
 
@@ -75,12 +79,17 @@ impl Operation for RestoreGroup {
         match end {
             // A stuck operation may be retried: the members keep waiting.
             End::Succeeded | End::Stuck(_) => Ok(()),
-            End::Failed(_) | End::Cancelled | End::Abandoned => group_barrier::give_up(tx, &s.group).await,
+            End::Failed(_) | End::Cancelled | End::Abandoned => {
+                group_barrier::give_up(tx, &s.group).await
+            }
         }
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::GroupRestored { group_backup: s.backup.clone(), restores: s.restores.iter().map(|r| r.restore.clone()).collect() }
+        output::GroupRestored {
+            group_backup: s.backup.clone(),
+            restores: s.restores.iter().map(|r| r.restore.clone()).collect(),
+        }
     }
 }
 
@@ -102,7 +111,11 @@ async fn turn_back(cx: &Cx<App>, one: &One) -> Result<()> {
     if view.status != Status::Stuck {
         return Ok(());
     }
-    let sentence =
-        format!("the restore into {} ({}) {}; resolve that operation first, then retry this one", one.target, one.operation, view.ending());
+    let sentence = format!(
+        "the restore into {} ({}) {}; resolve that operation first, then retry this one",
+        one.target,
+        one.operation,
+        view.ending()
+    );
     Err(Error::failed(ErrorCode::MemberStuck, sentence))
 }

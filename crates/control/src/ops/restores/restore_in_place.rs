@@ -1,5 +1,5 @@
-//! Restore into an existing cluster: make a safety backup, restore and check the data next to the current data, switch
-//! over, and rebuild the replicas. The previous data is kept.
+//! Restore into an existing cluster: make a safety backup, restore and check the data next to the
+//! current data, switch over, and rebuild the replicas. The previous data is kept.
 //!
 //! Until clients can connect again, everything can be undone by renaming the previous data back.
 
@@ -94,7 +94,8 @@ pub struct State {
     /// Database users that come with the data, and that the cluster did not have.
     #[serde(default)]
     pub returning: Vec<DbUser>,
-    /// Of a sharded cluster: the nodes that get the data in place of `node`, with their slots. All shards switch, or none.
+    /// Of a sharded cluster: the nodes that get the data in place of `node`, with their slots. All
+    /// shards switch, or none.
     #[serde(default)]
     pub shards: Vec<(NodeId, HashSlots)>,
     /// `None` unless the restore began with the node's files.
@@ -111,7 +112,10 @@ impl State {
         output::RestoredInPlace {
             restore: self.restore.clone(),
             cluster: self.cluster.clone(),
-            away_seconds: self.away_until.zip(self.away_from).map(|(until, from)| until.seconds_since(from)),
+            away_seconds: self
+                .away_until
+                .zip(self.away_from)
+                .map(|(until, from)| until.seconds_since(from)),
             safety_backup: self.safety.clone(),
             emptied: self.emptied.clone(),
             delta: self.delta,
@@ -158,7 +162,8 @@ impl Operation for RestoreInPlace {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first()).await
+        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
+            .await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -182,7 +187,9 @@ impl Operation for RestoreInPlace {
                 replace_steps::stop(cx, &topology, &mut s.coverages).await
             }
             Effect::Swap => swap(cx, s, &topology).await,
-            Effect::Start if !s.shards.is_empty() => shard_steps::form(cx, &topology, &s.shards).await,
+            Effect::Start if !s.shards.is_empty() => {
+                shard_steps::form(cx, &topology, &s.shards).await
+            }
             Effect::Start => replace_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
             Effect::Serve => {
                 replace_steps::serve_replaced_data(cx, &s.cluster).await?;
@@ -192,7 +199,9 @@ impl Operation for RestoreInPlace {
             Effect::Reseed => {
                 s.voters = voters(cx, &topology, std::slice::from_ref(&s.node)).await?;
                 match s.voters.is_empty() {
-                    true => replicas::reseed_by_delta(cx, &topology, OldData::Keep, &s.coverages).await.map(|done| s.reseeded = done),
+                    true => replicas::reseed_by_delta(cx, &topology, OldData::Keep, &s.coverages)
+                        .await
+                        .map(|done| s.reseeded = done),
                     false => create_cluster::seed_replicas(cx, &s.cluster).await,
                 }
             }
@@ -205,9 +214,17 @@ impl Operation for RestoreInPlace {
         match step {
             Db::Mark => {
                 let sentence = "a backup is being restored; client connections are paused";
-                s.was_stopped = node_steps::set_wanted(tx, &s.cluster, Wanted::Running).await? == Wanted::Stopped;
+                s.was_stopped = node_steps::set_wanted(tx, &s.cluster, Wanted::Running).await?
+                    == Wanted::Stopped;
                 make_primaries(tx, s).await?;
-                replace_steps::mark(cx, tx, &s.cluster, &mut s.returning, (ClusterStatus::Restoring, sentence)).await
+                replace_steps::mark(
+                    cx,
+                    tx,
+                    &s.cluster,
+                    &mut s.returning,
+                    (ClusterStatus::Restoring, sentence),
+                )
+                .await
             }
             Db::Finish => finish(cx, tx, s).await,
         }
@@ -242,15 +259,35 @@ impl Operation for RestoreInPlace {
                     destroy::drop_own_copy(cx, topology.plan_of(&voter)?, old.clone()).await?;
                 }
                 for node in s.receivers() {
-                    act(cx, SwapBack { plan: topology.plan_of(&node)?, label: new.clone(), aside: old.clone() }).await?;
+                    act(
+                        cx,
+                        SwapBack {
+                            plan: topology.plan_of(&node)?,
+                            label: new.clone(),
+                            aside: old.clone(),
+                        },
+                    )
+                    .await?;
                 }
                 Ok(())
             }
-            UndoEffect::Start => node_steps::stop_nodes(cx, topology.nodes.iter().filter(|node| s.receivers().contains(&node.id))).await,
+            UndoEffect::Start => {
+                node_steps::stop_nodes(
+                    cx,
+                    topology.nodes.iter().filter(|node| s.receivers().contains(&node.id)),
+                )
+                .await
+            }
         }
     }
 
-    async fn undo_db(&self, UndoDb::Mark: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Mark: UndoDb,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         if s.was_stopped {
             node_steps::set_wanted(tx, &s.cluster, Wanted::Stopped).await?;
         }
@@ -280,15 +317,32 @@ impl Operation for RestoreInPlace {
 pub(super) async fn end_row(end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let row = store::restores::get(tx, &s.restore).await?;
     store::restores::update(tx, &Restore { safety_backup: s.safety.clone(), ..row }).await?;
-    restore_new::end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone()).await
+    restore_new::end_restore(
+        end,
+        cx,
+        tx,
+        &s.restore,
+        &s.storage,
+        s.refused.as_ref(),
+        s.accepted.clone(),
+    )
+    .await
 }
 
-/// Records what was moved aside so far. After the switch, `restore undo` still returns to the previous data.
+/// Records what was moved aside so far. After the switch, `restore undo` still returns to the
+/// previous data.
 async fn abandon(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     if cx.has_begun(Steps::Restore) && !cx.has_passed(Steps::Swap) {
         for id in s.receivers() {
             let node = store::nodes::get(tx, &id).await?;
-            destroy::keep_aside(&cx.world, tx, &node, label("restored", &cx.operation), &Coverage::Covered).await?;
+            destroy::keep_aside(
+                &cx.world,
+                tx,
+                &node,
+                label("restored", &cx.operation),
+                &Coverage::Covered,
+            )
+            .await?;
         }
     }
     if !cx.has_begun(Steps::Swap) {
@@ -305,40 +359,70 @@ async fn safety_backup(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Resu
     probe::look(&cx.world, topology).await?;
     let cluster = shards::as_seen(&cx.world, topology.cluster.clone());
     let is_readable = match cluster.is_sharded() {
-        true => plan::nodes::shards::unreadable(&cluster, &shards::looks(&cx.world, &topology.nodes)).is_none(),
+        true => {
+            plan::nodes::shards::unreadable(&cluster, &shards::looks(&cx.world, &topology.nodes))
+                .is_none()
+        }
         false => cx.world.observed(&s.node).serves(),
     };
     if !is_readable {
-        cx.progress(None, "the database cannot be read, so its data files are kept instead of a safety backup");
+        cx.progress(
+            None,
+            "the database cannot be read, so its data files are kept instead of a safety backup",
+        );
         return Ok(());
     }
     let description = "before a restore replaced the data".to_string();
     let days = Some(cx.world.options.final_backup_days);
-    let id = child_backup::child(cx, &s.cluster, "safety", BackupKind::PreRestore, description, days, ReadFrom::Primary).await?;
+    let id = child_backup::child(
+        cx,
+        &s.cluster,
+        "safety",
+        BackupKind::PreRestore,
+        description,
+        days,
+        ReadFrom::Primary,
+    )
+    .await?;
     s.safety = Some(id);
     Ok(())
 }
 
 /// With `overwrites`, the data of the node is overwritten, instead of restoring next to it.
-pub(super) async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology, overwrites: Option<&Backing<'_>>) -> Result<()> {
+pub(super) async fn restore(
+    cx: &Cx<App>,
+    s: &mut State,
+    topology: &Topology,
+    overwrites: Option<&Backing<'_>>,
+) -> Result<()> {
     let plan = restored_plan(s, topology, &s.node)?;
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, Some(&s.storage)).await?;
     let replay = wal_archive::replay_of(&cx.world, &backup, s.until).await?;
     s.emptied = backup.facts.as_ref().and_then(damage::emptied_by_restore);
-    let restored = if overwrites.is_some() { OVERWRITTEN.into() } else { label("restored", &cx.operation) };
+    let restored =
+        if overwrites.is_some() { OVERWRITTEN.into() } else { label("restored", &cx.operation) };
     let accept_differences = s.accepted.is_some();
     let mut checks = vec![];
     let source_node = copy_basis::beside(&cx.world, topology, &backup).await?;
-    let verb =
-        RestoreBeside { plan: plan.clone(), repository, snapshot, label: restored, drill: None, replay, accept_differences, slots: None };
+    let verb = RestoreBeside {
+        plan: plan.clone(),
+        repository,
+        snapshot,
+        label: restored,
+        drill: None,
+        replay,
+        accept_differences,
+        slots: None,
+    };
     for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
         let plan = restored_plan(s, topology, &node)?;
         act(cx, ReclaimNode { plan: plan.clone() }).await?;
         let restore = RestoreBeside { plan, slots, ..verb.clone() };
         let done = match overwrites {
             Some(backing) => destroy::overwrite(cx, restore, backing).await,
-            // A success clears the doubt about this copy of the backup, so all of it has to be read.
+            // A success clears the doubt about this copy of the backup, so all of it has to be
+            // read.
             None if backup.may_have_sound_copy() => act(cx, restore).await,
             None => delta::restore_beside(cx, restore, source_node.as_ref().unwrap_or(&node)).await,
         };
@@ -349,8 +433,11 @@ pub(super) async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology, ov
     }
     s.notes = restore_new::findings(checks, &mut s.accepted);
     s.returning = db_users::returning(&cx.world, &backup, s.until, &topology.accounts).await?;
-    s.notes.extend(plan::restores::db_users::returning(topology.cluster.name.as_str(), &s.returning));
-    s.notes.extend(s.refresh.then(|| format!("the data is that of backup {}, from {}", backup.id, backup.data_as_of())));
+    s.notes
+        .extend(plan::restores::db_users::returning(topology.cluster.name.as_str(), &s.returning));
+    s.notes.extend(s.refresh.then(|| {
+        format!("the data is that of backup {}, from {}", backup.id, backup.data_as_of())
+    }));
     s.notes.extend(restore_new::run_script(cx, topology, &backup, plan, verb.label).await?);
     Ok(())
 }
@@ -359,7 +446,9 @@ pub(super) async fn restore(cx: &Cx<App>, s: &mut State, topology: &Topology, ov
 fn restored_plan(s: &State, topology: &Topology, node: &NodeId) -> Result<NodePlan> {
     let plan = topology.plan_of(node)?;
     Ok(match &s.upgrade {
-        Some((_, to)) => NodePlan { version: to.version.clone(), settings: to.settings.clone(), ..plan },
+        Some((_, to)) => {
+            NodePlan { version: to.version.clone(), settings: to.settings.clone(), ..plan }
+        }
         None => plan,
     })
 }
@@ -368,7 +457,11 @@ async fn set_release(cx: &Cx<App>, cluster: &ClusterId, release: Option<&Release
     let Some(release) = release else { return Ok(()) };
     let mut tx = cx.world.store.begin_write().await?;
     let row = store::clusters::get(&mut tx, cluster).await?;
-    store::clusters::update(&mut tx, &Cluster { version: release.version.clone(), settings: release.settings.clone(), ..row }).await?;
+    store::clusters::update(
+        &mut tx,
+        &Cluster { version: release.version.clone(), settings: release.settings.clone(), ..row },
+    )
+    .await?;
     store::commit(tx).await
 }
 
@@ -381,24 +474,44 @@ async fn swap(cx: &Cx<App>, s: &State, topology: &Topology) -> Result<()> {
         act(cx, SwapData { plan, label: String::new(), aside: aside.clone() }).await?;
     }
     for node in s.receivers() {
-        act(cx, SwapData { plan: restored_plan(s, topology, &node)?, label: label("restored", &cx.operation), aside: aside.clone() })
-            .await?;
+        act(
+            cx,
+            SwapData {
+                plan: restored_plan(s, topology, &node)?,
+                label: label("restored", &cx.operation),
+                aside: aside.clone(),
+            },
+        )
+        .await?;
     }
     Ok(())
 }
 
-/// The nodes that got the data are the primaries of their shards, whichever the engine has elected meanwhile.
+/// The nodes that got the data are the primaries of their shards, whichever the engine has elected
+/// meanwhile.
 async fn make_primaries(tx: &mut Tx, s: &State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    let shards = cluster.setup.shards.iter().zip(&s.shards).map(|(shard, (node, _))| Shard { primary: node.clone(), ..shard.clone() });
+    let shards = cluster
+        .setup
+        .shards
+        .iter()
+        .zip(&s.shards)
+        .map(|(shard, (node, _))| Shard { primary: node.clone(), ..shard.clone() });
     cluster.set_shards(shards.collect());
     store::clusters::update(tx, &cluster).await
 }
 
-/// The other nodes, where nodes vote or form shards. The previous data of one is of no use without theirs, so they keep it too.
+/// The other nodes, where nodes vote or form shards. The previous data of one is of no use without
+/// theirs, so they keep it too.
 async fn voters(cx: &Cx<App>, topology: &Topology, except: &[NodeId]) -> Result<Vec<NodeId>> {
-    let vote = topology.cluster.is_sharded() || crate::state::nodes::multi_primary::vote(&cx.world, &topology.cluster).await?;
-    Ok(topology.nodes.iter().map(|n| n.id.clone()).filter(|id| vote && !except.contains(id)).collect())
+    let vote = topology.cluster.is_sharded()
+        || crate::state::nodes::multi_primary::vote(&cx.world, &topology.cluster).await?;
+    Ok(topology
+        .nodes
+        .iter()
+        .map(|n| n.id.clone())
+        .filter(|id| vote && !except.contains(id))
+        .collect())
 }
 
 async fn finish(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
@@ -406,8 +519,10 @@ async fn finish(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     row.previous_label = Some(label("previous", &cx.operation));
     row.previous_node = Some(s.node.clone());
     row.previous_voters.clone_from(&s.voters);
-    row.previous_until = Some(cx.world.now().plus_days(if s.refresh { 0 } else { cx.world.options.previous_days }));
+    row.previous_until =
+        Some(cx.world.now().plus_days(if s.refresh { 0 } else { cx.world.options.previous_days }));
     store::restores::update(tx, &row).await?;
-    wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the data was replaced by a restore").await?;
+    wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the data was replaced by a restore")
+        .await?;
     node_steps::set_phase(tx, &s.cluster, None).await
 }

@@ -135,9 +135,12 @@ impl Operation for RestoreNew {
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone()).await?;
+        end_restore(end, cx, tx, &s.restore, &s.storage, s.refused.as_ref(), s.accepted.clone())
+            .await?;
         match end {
-            End::Failed(_) | End::Cancelled | End::Abandoned => create_cluster::forget(tx, &s.create).await,
+            End::Failed(_) | End::Cancelled | End::Abandoned => {
+                create_cluster::forget(tx, &s.create).await
+            }
             End::Succeeded | End::Stuck(_) => Ok(()),
         }
     }
@@ -169,14 +172,28 @@ pub(crate) async fn end_restore(
     store::restores::update(tx, &row).await?;
     match refused.filter(|_| matches!(end, End::Failed(_) | End::Abandoned)) {
         Some(refused) => restore_test::refused(cx, tx, &row.backup, refused).await,
-        None if end == End::Succeeded && row.differences.is_empty() => restore_test::restored(tx, &row.backup, storage).await,
+        None if end == End::Succeeded && row.differences.is_empty() => {
+            restore_test::restored(tx, &row.backup, storage).await
+        }
         None => Ok(()),
     }
 }
 
 impl State {
-    pub fn new(cluster: ClusterId, node: NodeId, default_port: u16, restore: RestoreId, backup: BackupId, storage: StorageId) -> Self {
-        let create = create_cluster::State { cluster, default_port, placing: Placing::default(), with_read_only: false };
+    pub fn new(
+        cluster: ClusterId,
+        node: NodeId,
+        default_port: u16,
+        restore: RestoreId,
+        backup: BackupId,
+        storage: StorageId,
+    ) -> Self {
+        let create = create_cluster::State {
+            cluster,
+            default_port,
+            placing: Placing::default(),
+            with_read_only: false,
+        };
         State {
             create,
             restore,
@@ -218,14 +235,22 @@ async fn inherit_users(app: &App, tx: &mut Tx, s: &State) -> Result<()> {
     let accounts = store::accounts::get(tx, app.store.sealer(), &cluster.id).await?;
     let users = db_users::of_backup(app, tx, &backup, s.until, &accounts).await?;
     let is_masked = cluster.setup.copy.is_some_and(|copy| copy.script.is_some());
-    db_users::add(app, tx, &cluster.id, &mut if is_masked { db_users::disabled(users) } else { users }).await
+    db_users::add(
+        app,
+        tx,
+        &cluster.id,
+        &mut if is_masked { db_users::disabled(users) } else { users },
+    )
+    .await
 }
 
 /// The time that a copy took to be created does not count towards its expiry.
 async fn postpone_expiry(tx: &mut Tx, id: &ClusterId, now: Time) -> Result<()> {
     let mut cluster = store::clusters::get(tx, id).await?;
     let seconds = now.seconds_since(cluster.created_at).max(0.0) as i64;
-    let Some(at) = cluster.setup.copy.as_mut().and_then(|copy| copy.expires_at.as_mut()) else { return Ok(()) };
+    let Some(at) = cluster.setup.copy.as_mut().and_then(|copy| copy.expires_at.as_mut()) else {
+        return Ok(());
+    };
     *at = at.plus_seconds(seconds);
     store::clusters::update(tx, &cluster).await
 }
@@ -242,7 +267,16 @@ pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let plan = topology.primary_plan()?;
     let accept_differences = s.accepted.is_some();
     let mut checks = vec![];
-    let verb = RestoreBeside { plan, repository, snapshot, label: LABEL.into(), drill: None, replay, accept_differences, slots: None };
+    let verb = RestoreBeside {
+        plan,
+        repository,
+        snapshot,
+        label: LABEL.into(),
+        drill: None,
+        replay,
+        accept_differences,
+        slots: None,
+    };
     let source_node = copy_basis::beside(&cx.world, &topology, &backup).await?;
     for (node, slots) in shard_steps::receivers(&s.node, &s.shards) {
         let restore = RestoreBeside { plan: topology.plan_of(&node)?, slots, ..verb.clone() };
@@ -261,30 +295,55 @@ pub(crate) async fn restore(cx: &Cx<App>, s: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// Records the differences that were accepted, and returns the warnings and how far a log was replayed.
+/// Records the differences that were accepted, and returns the warnings and how far a log was
+/// replayed.
 pub(crate) fn findings(checks: Vec<Check>, accepted: &mut Option<Vec<String>>) -> Vec<String> {
     if let Some(differences) = accepted {
-        *differences = checks.iter().filter(|c| c.failed()).map(|c| format!("{}: {}", c.name, c.detail)).collect();
+        *differences = checks
+            .iter()
+            .filter(|c| c.failed())
+            .map(|c| format!("{}: {}", c.name, c.detail))
+            .collect();
     }
-    checks.into_iter().filter(|c| c.name == COLLATIONS && !c.ok || c.name == "replay").map(|c| c.detail).collect()
+    checks
+        .into_iter()
+        .filter(|c| c.name == COLLATIONS && !c.ok || c.name == "replay")
+        .map(|c| c.detail)
+        .collect()
 }
 
-/// If the cluster is a copy, its script changes the restored data before anybody can connect. Data of other clusters is left
-/// as it is. Returns what was left out.
-pub(crate) async fn run_script(cx: &Cx<App>, topology: &Topology, backup: &Backup, plan: NodePlan, label: String) -> Result<Vec<String>> {
+/// If the cluster is a copy, its script changes the restored data before anybody can connect. Data
+/// of other clusters is left as it is. Returns what was left out.
+pub(crate) async fn run_script(
+    cx: &Cx<App>,
+    topology: &Topology,
+    backup: &Backup,
+    plan: NodePlan,
+    label: String,
+) -> Result<Vec<String>> {
     let copy = topology.cluster.setup.copy.as_ref().filter(|copy| copy.source == backup.cluster);
-    let Some((copy, script)) = copy.and_then(|copy| Some((copy, copy.script.clone()?))) else { return Ok(vec![]) };
-    match act(cx, MaskBeside { plan, label, script, keep_databases: copy.keep_databases.clone() }).await {
+    let Some((copy, script)) = copy.and_then(|copy| Some((copy, copy.script.clone()?))) else {
+        return Ok(vec![]);
+    };
+    match act(cx, MaskBeside { plan, label, script, keep_databases: copy.keep_databases.clone() })
+        .await
+    {
         // An error with a field is about the text of the script, so newer data would not help.
-        Err(e) if e.code == ErrorCode::ScriptFailed && e.field.is_none() && !copy.latest => {
-            Err(e.with_hint(format!("{}, so make a new backup first if the script needs newer tables", data_age(backup))))
-        }
+        Err(e) if e.code == ErrorCode::ScriptFailed && e.field.is_none() && !copy.latest => Err(e
+            .with_hint(format!(
+                "{}, so make a new backup first if the script needs newer tables",
+                data_age(backup)
+            ))),
         done => done,
     }
 }
 
 fn data_age(backup: &Backup) -> String {
-    format!("the data comes from the backup of {} from {}", backup.cluster_name, backup.data_as_of())
+    format!(
+        "the data comes from the backup of {} from {}",
+        backup.cluster_name,
+        backup.data_as_of()
+    )
 }
 
 /// The name for the new node's empty directory, which the restored data replaces.
@@ -293,12 +352,14 @@ const EMPTY: &str = "before-restore";
 pub(crate) async fn swap_in(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = topology::load(&cx.world, &s.create.cluster).await?;
     for node in topology.primaries() {
-        act(cx, SwapData { plan: topology.plan(node)?, label: LABEL.into(), aside: EMPTY.into() }).await?;
+        act(cx, SwapData { plan: topology.plan(node)?, label: LABEL.into(), aside: EMPTY.into() })
+            .await?;
     }
     Ok(())
 }
 
-/// The empty directory is deleted only here: a repeated `swap_in` step recognizes by it that the switch is done.
+/// The empty directory is deleted only here: a repeated `swap_in` step recognizes by it that the
+/// switch is done.
 pub(crate) async fn start(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = topology::load(&cx.world, &s.create.cluster).await?;
     for node in topology.primaries() {

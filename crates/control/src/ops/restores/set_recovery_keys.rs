@@ -1,7 +1,7 @@
 //! Apply a project's recovery keys to all its repositories: only these keys can open them.
 //!
-//! If a storage does not respond, the others still get the keys. The operation then fails with the name of that storage
-//! and is retried automatically.
+//! If a storage does not respond, the others still get the keys. The operation then fails with the
+//! name of that storage and is retried automatically.
 
 use crate::{
     App,
@@ -57,7 +57,10 @@ async fn bring(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let mut failed: Vec<(String, Error)> = Vec::new();
     let mut all = Vec::new();
     for repository in repositories(&cx.world, &s.project).await? {
-        all.push((RepositoryKeys { own: repository.keys.own.clone(), recovery: wanted.clone() }, repository));
+        all.push((
+            RepositoryKeys { own: repository.keys.own.clone(), recovery: wanted.clone() },
+            repository,
+        ));
     }
     // Mainstay's own backups are in the project's storages, but do not get its keys.
     for repository in self_backup::repositories(&cx.world, &s.project).await? {
@@ -73,8 +76,14 @@ async fn bring(cx: &Cx<App>, s: &mut State) -> Result<()> {
         }
     }
     let Some((storage, first)) = failed.first() else { return Ok(()) };
-    let others = if failed.len() > 1 { format!(" ({} repositories in all)", failed.len()) } else { String::new() };
-    Err(first.clone().context(format!("storage {storage} does not have the new recovery keys yet; Mainstay will retry{others}")))
+    let others = if failed.len() > 1 {
+        format!(" ({} repositories in all)", failed.len())
+    } else {
+        String::new()
+    };
+    Err(first.clone().context(format!(
+        "storage {storage} does not have the new recovery keys yet; Mainstay will retry{others}"
+    )))
 }
 
 /// The repositories of the project's clusters.

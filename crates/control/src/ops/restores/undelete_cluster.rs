@@ -1,8 +1,9 @@
-//! Restore a deleted cluster from the recycle bin: its data comes from the latest good backup. It gets as many nodes as
-//! before, and its own ID, address, settings, allow list, credentials and schedules.
+//! Restore a deleted cluster from the recycle bin: its data comes from the latest good backup. It
+//! gets as many nodes as before, and its own ID, address, settings, allow list, credentials and
+//! schedules.
 //!
-//! The cluster's row is restored together with the submission, so that a taken name is refused at once. If the
-//! operation fails, the cluster returns to the recycle bin.
+//! The cluster's row is restored together with the submission, so that a taken name is refused at
+//! once. If the operation fails, the cluster returns to the recycle bin.
 
 use crate::{
     App,
@@ -64,7 +65,11 @@ impl Operation for UndeleteCluster {
         match step {
             Db::TakeAddresses => {
                 let create = &mut s.restore.create;
-                create.placing.nodes = store::nodes::of_cluster(tx, &s.was.id).await?.into_iter().map(|n| (n.id, None)).collect();
+                create.placing.nodes = store::nodes::of_cluster(tx, &s.was.id)
+                    .await?
+                    .into_iter()
+                    .map(|n| (n.id, None))
+                    .collect();
                 create.placing.take_again(cx, tx, &s.was, create.default_port).await
             }
             Db::RecordAddresses => create_cluster::record(tx, &s.restore.create).await,
@@ -80,7 +85,16 @@ impl Operation for UndeleteCluster {
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        restore_new::end_restore(end, cx, tx, &s.restore.restore, &s.restore.storage, s.restore.refused.as_ref(), None).await?;
+        restore_new::end_restore(
+            end,
+            cx,
+            tx,
+            &s.restore.restore,
+            &s.restore.storage,
+            s.restore.refused.as_ref(),
+            None,
+        )
+        .await?;
         match end {
             End::Failed(_) | End::Cancelled | End::Abandoned => return_to_bin(tx, s).await,
             End::Succeeded => {
@@ -95,7 +109,12 @@ impl Operation for UndeleteCluster {
         let restore_new::State { restore, create, .. } = &s.restore;
         let address = create.placing.read_write.as_ref().map(ToString::to_string);
         let address_before = s.was.read_write.to_string();
-        output::ClusterUndeleted { restore: restore.clone(), cluster: create.cluster.clone(), address, address_before }
+        output::ClusterUndeleted {
+            restore: restore.clone(),
+            cluster: create.cluster.clone(),
+            address,
+            address_before,
+        }
     }
 }
 
@@ -134,7 +153,8 @@ async fn wake_schedules(tx: &mut Tx, cluster: &ClusterId, now: Time) -> Result<(
 
 /// Returns the cluster to the recycle bin. Node numbers are not used again.
 async fn return_to_bin(tx: &mut Tx, s: &State) -> Result<()> {
-    let nodes: Vec<NodeId> = store::nodes::of_cluster(tx, &s.was.id).await?.into_iter().map(|n| n.id).collect();
+    let nodes: Vec<NodeId> =
+        store::nodes::of_cluster(tx, &s.was.id).await?.into_iter().map(|n| n.id).collect();
     for node in &nodes {
         store::nodes::delete(tx, node).await?;
     }

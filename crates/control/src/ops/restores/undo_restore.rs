@@ -1,5 +1,5 @@
-//! Undo a restore: return to the data that it replaced. The restored data is kept as well, so that the undo can be
-//! undone.
+//! Undo a restore: return to the data that it replaced. The restored data is kept as well, so that
+//! the undo can be undone.
 
 use crate::{
     App,
@@ -22,7 +22,10 @@ use crate::{
     },
 };
 use mainstay_drivers::engine::NodePlan;
-use mainstay_model::{ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, output, restore::RestoreStatus};
+use mainstay_model::{
+    ClusterId, NodeId, RestoreId, Result, cluster::ClusterStatus, db_user::DbUser, output,
+    restore::RestoreStatus,
+};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::{EnsureAccounts, SwapBack, SwapData};
 use mainstay_store as store;
@@ -76,7 +79,8 @@ impl Operation for UndoRestore {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first()).await
+        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
+            .await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -90,11 +94,21 @@ impl Operation for UndoRestore {
             Effect::Stop => replace_steps::stop(cx, &topology, &mut s.coverages).await,
             Effect::Swap => {
                 for plan in s.plans(&topology)? {
-                    act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;
+                    act(
+                        cx,
+                        SwapBack {
+                            plan,
+                            label: label("undone", &cx.operation),
+                            aside: s.aside.clone(),
+                        },
+                    )
+                    .await?;
                 }
                 Ok(())
             }
-            Effect::Start if topology.cluster.is_sharded() => cold_start::start_all(cx, &topology).await,
+            Effect::Start if topology.cluster.is_sharded() => {
+                cold_start::start_all(cx, &topology).await
+            }
             Effect::Start if s.voters.is_empty() => replace_steps::start_restored(cx, plan).await,
             Effect::Start => {
                 cold_start::start(cx, &topology, topology.node(&s.node)?).await?;
@@ -106,7 +120,11 @@ impl Operation for UndoRestore {
                 }
                 replace_steps::serve_replaced_data(cx, &s.cluster).await
             }
-            Effect::Reseed if s.voters.is_empty() => replicas::reseed_by_delta(cx, &topology, OldData::Keep, &s.coverages).await.map(drop),
+            Effect::Reseed if s.voters.is_empty() => {
+                replicas::reseed_by_delta(cx, &topology, OldData::Keep, &s.coverages)
+                    .await
+                    .map(drop)
+            }
             Effect::Reseed => cold_start::start_all(cx, &topology).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::OpenEndpoint => routes::lead_by_role(cx, &s.cluster).await,
@@ -117,7 +135,14 @@ impl Operation for UndoRestore {
         match step {
             Db::Mark => {
                 let sentence = "a restore is being undone; client connections are paused";
-                replace_steps::mark(cx, tx, &s.cluster, &mut s.returning, (ClusterStatus::Restoring, sentence)).await
+                replace_steps::mark(
+                    cx,
+                    tx,
+                    &s.cluster,
+                    &mut s.returning,
+                    (ClusterStatus::Restoring, sentence),
+                )
+                .await
             }
             Db::Finish => finish(cx, tx, s).await,
         }
@@ -130,7 +155,15 @@ impl Operation for UndoRestore {
             UndoEffect::Stop => cold_start::start_all(cx, &topology).await,
             UndoEffect::Swap => {
                 for plan in s.plans(&topology)? {
-                    act(cx, SwapData { plan, label: label("undone", &cx.operation), aside: s.aside.clone() }).await?;
+                    act(
+                        cx,
+                        SwapData {
+                            plan,
+                            label: label("undone", &cx.operation),
+                            aside: s.aside.clone(),
+                        },
+                    )
+                    .await?;
                 }
                 Ok(())
             }
@@ -138,7 +171,13 @@ impl Operation for UndoRestore {
         }
     }
 
-    async fn undo_db(&self, UndoDb::Mark: UndoDb, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Mark: UndoDb,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         replace_steps::unmark(cx, tx, &s.cluster, &s.returning).await
     }
 
@@ -150,9 +189,22 @@ impl Operation for UndoRestore {
             let coverage = Coverage::Unknown("the undo of a restore was abandoned halfway".into());
             for id in std::iter::once(&s.node).chain(&s.voters) {
                 let node = store::nodes::get(tx, id).await?;
-                destroy::keep_aside(&cx.world, tx, &node, label("undone", &cx.operation), &coverage).await?;
+                destroy::keep_aside(
+                    &cx.world,
+                    tx,
+                    &node,
+                    label("undone", &cx.operation),
+                    &coverage,
+                )
+                .await?;
             }
-            return wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the undo of a restore was abandoned").await;
+            return wal_archive::end_line(
+                tx,
+                &s.cluster,
+                cx.world.now(),
+                "the undo of a restore was abandoned",
+            )
+            .await;
         }
         if s.voters.is_empty() && !cx.has_passed(Steps::Reseed) {
             s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;

@@ -1,14 +1,16 @@
 //! Change the encryption key of a storage: new backups go to new repositories next to the old ones.
 //!
-//! The storage is checked first. Then one transaction switches all backups to the new repositories. Existing
-//! repositories are not changed.
+//! The storage is checked first. Then one transaction switches all backups to the new repositories.
+//! Existing repositories are not changed.
 
 use crate::{
     App,
     app::act,
     state::storages::{self, EDITION, SECRET},
 };
-use mainstay_model::{Error, ErrorCode, Name, Result, StorageId, backup::Check, output, schedule::Owner};
+use mainstay_model::{
+    Error, ErrorCode, Name, Result, StorageId, backup::Check, output, schedule::Owner,
+};
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
 use mainstay_rpc::verbs::CheckStorage;
 use mainstay_store as store;
@@ -56,7 +58,11 @@ impl Operation for RekeyStorage {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::StorageRekeyed { storage: s.new.clone(), before: s.old.clone(), clusters: s.clusters }
+        output::StorageRekeyed {
+            storage: s.new.clone(),
+            before: s.old.clone(),
+            clusters: s.clusters,
+        }
     }
 }
 
@@ -66,9 +72,10 @@ async fn check_storage(cx: &Cx<App>, s: &State) -> Result<()> {
     let report = act(cx, CheckStorage { storage }).await?;
     match report.rows.iter().find(|row| Check::failed(row)) {
         None => Ok(()),
-        Some(bad) => {
-            Err(Error::failed(ErrorCode::StorageUnwell, format!("storage {name} failed the check \"{}\": {}", bad.name, bad.detail)))
-        }
+        Some(bad) => Err(Error::failed(
+            ErrorCode::StorageUnwell,
+            format!("storage {name} failed the check \"{}\": {}", bad.name, bad.detail),
+        )),
     }
 }
 
@@ -76,14 +83,19 @@ async fn check_storage(cx: &Cx<App>, s: &State) -> Result<()> {
 pub(crate) async fn may(conn: &mut Tx, row: &StorageRow) -> Result<()> {
     storages::takes_backups(row)?;
     if row.kind == mainstay_drivers::storage::SNAPSHOT {
-        return Err(Error::invalid("storage", format!("storage {} is not encrypted, so it has no encryption key to change", row.name))
-            .with_code(ErrorCode::NoKey));
+        return Err(Error::invalid(
+            "storage",
+            format!("storage {} is not encrypted, so it has no encryption key to change", row.name),
+        )
+        .with_code(ErrorCode::NoKey));
     }
     let old = old_name(row)?;
     match store::storages::by_name(conn, &row.project, old.as_str()).await {
         Ok(_) => Err(Error::conflict(
             ErrorCode::NameTaken,
-            format!("a storage {old} already exists, but the old repositories need this name; rename or remove that storage first"),
+            format!(
+                "a storage {old} already exists, but the old repositories need this name; rename or remove that storage first"
+            ),
         )),
         Err(e) if e.kind == mainstay_model::Kind::NotFound => Ok(()),
         Err(e) => Err(e),
@@ -99,14 +111,25 @@ pub(crate) fn old_name(row: &StorageRow) -> Result<Name> {
     Name::parse(&format!("{}{end}", kept.trim_end_matches('-')))
 }
 
-/// Renames the old storage, gives its name to the new one, and moves everything that uses the old one to the new one.
-/// Returns the number of clusters.
-pub(crate) async fn switch(app: &App, tx: &mut Tx, old: &StorageId, new: &StorageId) -> Result<u64> {
+/// Renames the old storage, gives its name to the new one, and moves everything that uses the old
+/// one to the new one. Returns the number of clusters.
+pub(crate) async fn switch(
+    app: &App,
+    tx: &mut Tx,
+    old: &StorageId,
+    new: &StorageId,
+) -> Result<u64> {
     let row = store::storages::get(tx, old).await?;
     may(tx, &row).await?;
-    let before = StorageRow { name: old_name(&row)?, followed_by: Some(new.clone()), ..row.clone() };
+    let before =
+        StorageRow { name: old_name(&row)?, followed_by: Some(new.clone()), ..row.clone() };
     store::storages::update(tx, &before).await?;
-    let after = StorageRow { id: new.clone(), edition: row.edition + 1, created_at: app.now(), ..row.clone() };
+    let after = StorageRow {
+        id: new.clone(),
+        edition: row.edition + 1,
+        created_at: app.now(),
+        ..row.clone()
+    };
     store::storages::insert(tx, &after).await?;
     if let Some(secret) = store::secrets::get(tx, app.store.sealer(), old.as_str(), SECRET).await? {
         store::secrets::put(tx, app.store.sealer(), new.as_str(), SECRET, &secret).await?;
@@ -121,7 +144,9 @@ pub(crate) async fn switch(app: &App, tx: &mut Tx, old: &StorageId, new: &Storag
         }
         match &schedule.owner {
             Owner::Cluster { cluster, .. } => drop(concerned.insert(cluster.clone())),
-            Owner::Group { group, .. } => concerned.extend(store::groups::get(tx, group).await?.members),
+            Owner::Group { group, .. } => {
+                concerned.extend(store::groups::get(tx, group).await?.members)
+            }
         }
         store::schedules::update(tx, &schedule).await?;
     }
@@ -143,7 +168,11 @@ async fn rename_copies(tx: &mut Tx, old: &StorageId, row: &StorageRow) -> Result
     loop {
         let page = store::backups::list(tx, &filter, &paging).await?;
         for mut backup in page.items {
-            backup.copies.iter_mut().filter(|c| &c.storage == old).for_each(|c| c.storage_name = row.name.to_string());
+            backup
+                .copies
+                .iter_mut()
+                .filter(|c| &c.storage == old)
+                .for_each(|c| c.storage_name = row.name.to_string());
             store::backups::update(tx, &backup).await?;
         }
         let Some(next) = page.next else { return Ok(()) };
@@ -151,8 +180,16 @@ async fn rename_copies(tx: &mut Tx, old: &StorageId, row: &StorageRow) -> Result
     }
 }
 
-/// The new storage, before it is saved. Its repositories do not exist yet, and the old ones may be lost.
-pub(crate) async fn new_spec(app: &App, s: &State) -> Result<mainstay_drivers::storage::StorageSpec> {
+/// The new storage, before it is saved. Its repositories do not exist yet, and the old ones may be
+/// lost.
+pub(crate) async fn new_spec(
+    app: &App,
+    s: &State,
+) -> Result<mainstay_drivers::storage::StorageSpec> {
     let row = store::storages::get(&mut *app.store.read().await?, &s.old).await?;
-    Ok(mainstay_drivers::storage::StorageSpec { edition: s.edition, holds_backups: false, ..storages::spec(&app.store, &row).await? })
+    Ok(mainstay_drivers::storage::StorageSpec {
+        edition: s.edition,
+        holds_backups: false,
+        ..storages::spec(&app.store, &row).await?
+    })
 }

@@ -1,6 +1,8 @@
-//! Repair a storage: read all its data, rebuild what it can rebuild itself, and copy the rest from other storages.
+//! Repair a storage: read all its data, rebuild what it can rebuild itself, and copy the rest from
+//! other storages.
 //!
-//! Each finding is recorded at once, so the backup catalogue stays accurate if the operation is cancelled or fails.
+//! Each finding is recorded at once, so the backup catalogue stays accurate if the operation is
+//! cancelled or fails.
 
 use crate::{
     App,
@@ -71,7 +73,12 @@ impl State {
 
     fn note(&mut self, damaged: &[Found]) {
         self.damaged.extend(damaged.iter().map(|found| found.backup.clone()));
-        self.parts.extend(damaged.iter().filter(|found| found.part_of.is_some()).map(|found| found.backup.clone()));
+        self.parts.extend(
+            damaged
+                .iter()
+                .filter(|found| found.part_of.is_some())
+                .map(|found| found.backup.clone()),
+        );
     }
 }
 
@@ -98,9 +105,17 @@ impl Operation for RepairStorage {
 
     fn output(&self, s: &State) -> impl Serialize {
         let lost: Vec<BackupId> = s.lost.iter().map(|(id, _)| id.clone()).collect();
-        let (parts, repaired): (Vec<_>, Vec<_>) =
-            s.damaged.iter().filter(|id| !lost.contains(id)).cloned().partition(|id| s.parts.contains(id));
-        let summary = output::StorageRepair { damaged_files: s.files.iter().cloned().collect(), repaired, repaired_wal_parts: parts.len() };
+        let (parts, repaired): (Vec<_>, Vec<_>) = s
+            .damaged
+            .iter()
+            .filter(|id| !lost.contains(id))
+            .cloned()
+            .partition(|id| s.parts.contains(id));
+        let summary = output::StorageRepair {
+            damaged_files: s.files.iter().cloned().collect(),
+            repaired,
+            repaired_wal_parts: parts.len(),
+        };
         output::StorageRepaired { storage: s.storage.clone(), summary, lost }
     }
 }
@@ -131,7 +146,9 @@ async fn repair_all(cx: &Cx<App>, s: &mut State) -> Result<()> {
 /// One failure does not keep the rest from being repaired.
 fn note_failure(s: &mut State, cluster: &Cluster, result: Result<()>) -> Result<()> {
     match result {
-        Err(e) if e.is_transient() || matches!(e.code, ErrorCode::Cancelled | ErrorCode::Stuck) => return Err(e),
+        Err(e) if e.is_transient() || matches!(e.code, ErrorCode::Cancelled | ErrorCode::Stuck) => {
+            return Err(e);
+        }
         Err(e) => s.failures.push(format!("cluster {}: {}", cluster.name, e.message)),
         Ok(()) => {}
     }
@@ -158,32 +175,59 @@ async fn repair(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
     note_failure(s, cluster, mended)?;
     let left = damaged().await?;
     for one in &left {
-        let copied = if one.part_of.is_some() { copy_part(cx, cluster, one).await } else { copy_backup(cx, one).await };
+        let copied = if one.part_of.is_some() {
+            copy_part(cx, cluster, one).await
+        } else {
+            copy_backup(cx, one).await
+        };
         note_failure(s, cluster, copied)?;
     }
     // The damaged packs that the new copies have replaced are removed.
     if damaged().await?.len() < left.len() { mend(cx, cluster, &storage).await } else { Ok(()) }
 }
 
-/// All data was read, which ends the alert about a scrub that failed. The read budget may not allow another scrub for weeks.
-async fn count_as_scrub(app: &App, cluster: &Cluster, storage: &StorageId, is_good: bool) -> Result<()> {
+/// All data was read, which ends the alert about a scrub that failed. The read budget may not allow
+/// another scrub for weeks.
+async fn count_as_scrub(
+    app: &App,
+    cluster: &Cluster,
+    storage: &StorageId,
+    is_good: bool,
+) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let last = store::readings::get(&mut tx, &cluster.id, storage).await?;
     let Some(last) = last.filter(|reading| reading.error.is_some()) else { return Ok(()) };
     let good_at = if is_good { Some(app.now()) } else { last.good_at };
-    store::readings::put(&mut tx, &Reading { at: app.now(), good_at, error: None, found_damage: false, ..last }).await?;
+    store::readings::put(
+        &mut tx,
+        &Reading { at: app.now(), good_at, error: None, found_damage: false, ..last },
+    )
+    .await?;
     let all = store::readings::all(&mut tx).await?;
     store::commit(tx).await?;
-    alerts::settle(app, &[AlertKind::CopyUnreadable], &plan::storages::scrub::conditions(&all)).await
+    alerts::settle(app, &[AlertKind::CopyUnreadable], &plan::storages::scrub::conditions(&all))
+        .await
 }
 
-async fn scrub(cx: &Cx<App>, cluster: &Cluster, storage: &StorageId, which: Which, depth: Depth) -> Result<Scrubbed> {
+async fn scrub(
+    cx: &Cx<App>,
+    cluster: &Cluster,
+    storage: &StorageId,
+    which: Which,
+    depth: Depth,
+) -> Result<Scrubbed> {
     let scrub = Scrub::new(&cx.world, &cluster.id, storage, which, depth).await?;
     let scrubbed = match act(cx, scrub.verb.clone()).await {
         // The whole repository is gone, and copies from other storages begin a new one.
-        Err(e) if e.kind == Kind::NotFound => {
-            Scrubbed { damaged: scrub.verb.snapshots.iter().map(|id| (id.clone(), e.message.clone())).collect(), ..Scrubbed::default() }
-        }
+        Err(e) if e.kind == Kind::NotFound => Scrubbed {
+            damaged: scrub
+                .verb
+                .snapshots
+                .iter()
+                .map(|id| (id.clone(), e.message.clone()))
+                .collect(),
+            ..Scrubbed::default()
+        },
         scrubbed => scrubbed?,
     };
     scrub.record(&cx.world, &scrubbed).await.map(|()| scrubbed)
@@ -191,7 +235,14 @@ async fn scrub(cx: &Cx<App>, cluster: &Cluster, storage: &StorageId, which: Whic
 
 /// Lets the storage repair what it can without others.
 async fn mend(cx: &Cx<App>, cluster: &Cluster, storage: &StorageId) -> Result<()> {
-    act(cx, RepairRepository { repository: repositories::repository(&cx.world, cluster, storage).await? }).await.optional()?;
+    act(
+        cx,
+        RepairRepository {
+            repository: repositories::repository(&cx.world, cluster, storage).await?,
+        },
+    )
+    .await
+    .optional()?;
     scrub(cx, cluster, storage, Which::Damaged, Depth::Unread).await.map(drop)
 }
 
@@ -208,9 +259,14 @@ async fn acquit(app: &App, damaged: &Found) -> Result<()> {
 async fn copy_missing(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<()> {
     let all = store::backups::of_cluster(&mut *cx.world.store.read().await?, &cluster.id).await?;
     for backup in all {
-        let Some(copy) = backup.copies.iter().find(|copy| copy.storage == s.storage) else { continue };
+        let Some(copy) = backup.copies.iter().find(|copy| copy.storage == s.storage) else {
+            continue;
+        };
         let is_missing = copy.status == BackupStatus::Failed && copy.snapshot.is_none();
-        if is_missing && backup.is_restorable() && copy.expires_at.is_none_or(|end| end > cx.world.now()) {
+        if is_missing
+            && backup.is_restorable()
+            && copy.expires_at.is_none_or(|end| end > cx.world.now())
+        {
             let copied = copy_from_another(cx, backup.id.clone(), &s.storage).await;
             s.damaged.extend(copied.is_ok().then_some(backup.id));
             note_failure(s, cluster, copied)?;
@@ -219,10 +275,13 @@ async fn copy_missing(cx: &Cx<App>, cluster: &Cluster, s: &mut State) -> Result<
     Ok(())
 }
 
-/// Waits for a copy that this operation began before a restart. While it runs, its backup does not show as damaged.
+/// Waits for a copy that this operation began before a restart. While it runs, its backup does not
+/// show as damaged.
 async fn wait_for_own_copy(cx: &Cx<App>) -> Result<()> {
-    let copies = || Filter { kind: Some(CopyBackup::KIND.into()), active_only: true, ..Filter::default() };
-    let is_own = |copy: &View| copy.parent.as_ref() == Some(&cx.operation) && copy.status != Status::Stuck;
+    let copies =
+        || Filter { kind: Some(CopyBackup::KIND.into()), active_only: true, ..Filter::default() };
+    let is_own =
+        |copy: &View| copy.parent.as_ref() == Some(&cx.operation) && copy.status != Status::Stuck;
     while !cx.is_cancelled() {
         let active = cx.world.runner.list(copies(), None, ACTIVE_COPIES).await?.items;
         let Some(copy) = active.into_iter().find(is_own) else { break };
@@ -233,7 +292,9 @@ async fn wait_for_own_copy(cx: &Cx<App>) -> Result<()> {
 }
 
 async fn copy_backup(cx: &Cx<App>, damaged: &Found) -> Result<()> {
-    let Some(backup) = backups::get(&cx.world, &damaged.backup).await.optional()? else { return Ok(()) };
+    let Some(backup) = backups::get(&cx.world, &damaged.backup).await.optional()? else {
+        return Ok(());
+    };
     // The copy of an earlier backup may have stored the data again.
     let is_still_damaged = |copy: &Copy| copy.storage == damaged.storage && copy.is_damaged();
     if !backup.is_restorable() || !backup.copies.iter().any(is_still_damaged) {
@@ -248,23 +309,41 @@ async fn copy_from_another(cx: &Cx<App>, backup: BackupId, storage: &StorageId) 
     submit::child::<CopyBackup>(cx, &key, &state).await.map(drop)
 }
 
-/// Storages cut their archives into parts at different places, so all parts of another one that overlap are copied.
+/// Storages cut their archives into parts at different places, so all parts of another one that
+/// overlap are copied.
 async fn copy_part(cx: &Cx<App>, cluster: &Cluster, damaged: &Found) -> Result<()> {
     let app = &cx.world;
     let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
-    let Some(part) = parts.iter().find(|part| part.id == damaged.backup && part.damage.is_some()) else { return Ok(()) };
+    let Some(part) = parts.iter().find(|part| part.id == damaged.backup && part.damage.is_some())
+    else {
+        return Ok(());
+    };
     let Some(sources) = pitr::replacements(&parts, part) else { return Ok(()) };
     let to = repositories::repository(app, cluster, &part.storage).await?;
     for source in sources {
         let from = repositories::repository(app, cluster, &source.storage).await?;
         let id = BackupId::new();
-        let stored = act(cx, CopyLog { from, snapshot: source.snapshot.clone(), to: to.clone(), part: id.clone() }).await?;
-        let copy = Part { id, storage: part.storage.clone(), snapshot: stored.snapshot, lock: None, ..source.clone() };
+        let stored = act(
+            cx,
+            CopyLog { from, snapshot: source.snapshot.clone(), to: to.clone(), part: id.clone() },
+        )
+        .await?;
+        let copy = Part {
+            id,
+            storage: part.storage.clone(),
+            snapshot: stored.snapshot,
+            lock: None,
+            ..source.clone()
+        };
         let mut tx = app.store.begin_write().await?;
         store::log::put_part(&mut tx, &copy).await?;
         store::commit(tx).await?;
     }
-    act(cx, DeleteSnapshots { repository: to, snapshots: vec![part.snapshot.clone()], prune: false }).await?;
+    act(
+        cx,
+        DeleteSnapshots { repository: to, snapshots: vec![part.snapshot.clone()], prune: false },
+    )
+    .await?;
     let mut tx = app.store.begin_write().await?;
     store::log::remove_part(&mut tx, &part.id).await?;
     store::commit(tx).await
@@ -273,25 +352,48 @@ async fn copy_part(cx: &Cx<App>, cluster: &Cluster, damaged: &Found) -> Result<(
 /// `None` for a backup that has expired, which is no loss.
 async fn describe(app: &App, cluster: &Cluster, lost: &Found) -> Result<Option<String>> {
     let mut conn = app.store.read().await?;
-    if let Some(part) = store::log::parts(&mut conn, &cluster.id).await?.into_iter().find(|part| part.id == lost.backup) {
-        return Ok(Some(format!("the WAL archive of {} from about {} to {}", cluster.name, part.stored_at, part.until)));
+    if let Some(part) = store::log::parts(&mut conn, &cluster.id)
+        .await?
+        .into_iter()
+        .find(|part| part.id == lost.backup)
+    {
+        return Ok(Some(format!(
+            "the WAL archive of {} from about {} to {}",
+            cluster.name, part.stored_at, part.until
+        )));
     }
     let backup = store::backups::get(&mut conn, &lost.backup).await.optional()?;
-    let Some(backup) = backup.filter(|backup| backup.status != BackupStatus::Deleting) else { return Ok(None) };
-    let other = backup.copies.iter().find(|copy| copy.is_good()).map(|copy| format!(", good in storage {}", copy.storage_name));
-    Ok(Some(format!("backup {} ({}, {}{})", backup.id, cluster.name, backup.created_at, other.unwrap_or_default())))
+    let Some(backup) = backup.filter(|backup| backup.status != BackupStatus::Deleting) else {
+        return Ok(None);
+    };
+    let other = backup
+        .copies
+        .iter()
+        .find(|copy| copy.is_good())
+        .map(|copy| format!(", good in storage {}", copy.storage_name));
+    Ok(Some(format!(
+        "backup {} ({}, {}{})",
+        backup.id,
+        cluster.name,
+        backup.created_at,
+        other.unwrap_or_default()
+    )))
 }
 
 fn conclude(s: &State) -> Result<()> {
     let failures = s.failures.join("; ");
     if s.lost.is_empty() {
-        let incomplete = Error::failed(ErrorCode::CopyUnreadable, format!("the repair is incomplete: {failures}"));
+        let incomplete = Error::failed(
+            ErrorCode::CopyUnreadable,
+            format!("the repair is incomplete: {failures}"),
+        );
         return if failures.is_empty() { Ok(()) } else { Err(incomplete) };
     }
     let mut lost: Vec<String> = s.lost.iter().take(NAMED).map(|(_, what)| what.clone()).collect();
     lost.extend((s.lost.len() > NAMED).then(|| format!("and {} more", s.lost.len() - NAMED)));
     let repaired = s.damaged.iter().filter(|id| s.lost.iter().all(|(lost, _)| lost != *id)).count();
-    let why = if failures.is_empty() { String::new() } else { format!(" What failed: {failures}.") };
+    let why =
+        if failures.is_empty() { String::new() } else { format!(" What failed: {failures}.") };
     Err(Error::integrity(format!(
         "{repaired} of {} could be repaired. Still damaged: {}.{why} Make a new backup; it stores the damaged data again if the \
          database still has it. Then repeat the repair, and delete the backups that are good in no storage with `mainstay backup delete`",

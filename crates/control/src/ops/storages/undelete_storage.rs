@@ -1,5 +1,5 @@
-//! Recover deleted or overwritten objects in a versioned bucket. A storage that showed the bucket as of an earlier time becomes an ordinary
-//! one.
+//! Recover deleted or overwritten objects in a versioned bucket. A storage that showed the bucket
+//! as of an earlier time becomes an ordinary one.
 
 use crate::{App, app::act, plan::storages::place, state::storages};
 use mainstay_drivers::versions::Undeleted;
@@ -38,13 +38,21 @@ impl Operation for UndeleteStorage {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        output::StorageUndeleted { storage: s.storage.clone(), as_of: s.as_of, objects: s.done.objects }
+        output::StorageUndeleted {
+            storage: s.storage.clone(),
+            as_of: s.as_of,
+            objects: s.done.objects,
+        }
     }
 }
 
 async fn undelete(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let row = store::storages::get(&mut *cx.world.store.read().await?, &s.storage).await?;
-    s.done = act(cx, UndeleteObjects { storage: storages::spec(&cx.world.store, &row).await?, as_of: s.as_of }).await?;
+    s.done = act(
+        cx,
+        UndeleteObjects { storage: storages::spec(&cx.world.store, &row).await?, as_of: s.as_of },
+    )
+    .await?;
     if s.done.skipped.is_empty() {
         return Ok(());
     }
@@ -61,8 +69,16 @@ async fn undelete(cx: &Cx<App>, s: &mut State) -> Result<()> {
 async fn reopen(tx: &mut Tx, s: &State) -> Result<()> {
     let row = store::storages::get(tx, &s.storage).await?;
     let place = serde_json::to_value(place::place_of(&row)?.at(None)?).map_err(Error::internal)?;
-    for other in store::storages::list(tx, &row.project).await?.into_iter().filter(|other| other.place == row.place) {
-        store::storages::update(tx, &StorageRow { place: place.clone(), last_check: None, ..other }).await?;
+    for other in store::storages::list(tx, &row.project)
+        .await?
+        .into_iter()
+        .filter(|other| other.place == row.place)
+    {
+        store::storages::update(
+            tx,
+            &StorageRow { place: place.clone(), last_check: None, ..other },
+        )
+        .await?;
     }
     Ok(())
 }

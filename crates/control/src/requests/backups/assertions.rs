@@ -1,5 +1,5 @@
-//! Assertions: queries with an expected result, which users define for a cluster. Every restore test runs them; users
-//! can also run them on the live data.
+//! Assertions: queries with an expected result, which users define for a cluster. Every restore
+//! test runs them; users can also run them on the live data.
 
 use crate::{
     App,
@@ -30,7 +30,12 @@ pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<Assertion>> {
 pub async fn form(app: &App, cluster: &Cluster) -> Result<String> {
     let description = app.description().await?;
     let facts = description.facts.get(&cluster.engine);
-    let none = || Error::conflict(ErrorCode::NoQuestions, format!("{} does not support assertions", cluster.engine));
+    let none = || {
+        Error::conflict(
+            ErrorCode::NoQuestions,
+            format!("{} does not support assertions", cluster.engine),
+        )
+    };
     facts.and_then(|f| f.questions.clone()).ok_or_else(none)
 }
 
@@ -42,10 +47,20 @@ pub async fn checked(app: &App, cluster: &Cluster, wishes: &[Wish]) -> Result<Ve
     }
     let mut all: Vec<Assertion> = Vec::new();
     for wish in wishes {
-        let named = |e: Error| Error { message: format!("assertion {}: {}", mainstay_model::error::shown(&wish.name), e.message), ..e };
+        let named = |e: Error| Error {
+            message: format!(
+                "assertion {}: {}",
+                mainstay_model::error::shown(&wish.name),
+                e.message
+            ),
+            ..e
+        };
         let one = Assertion::new(&wish.name, &wish.query, &wish.expect).map_err(named)?;
         if all.iter().any(|a| a.name == one.name) {
-            return Err(Error::invalid("name", format!("two assertions have the name {}", one.name)));
+            return Err(Error::invalid(
+                "name",
+                format!("two assertions have the name {}", one.name),
+            ));
         }
         all.push(one);
     }
@@ -56,7 +71,8 @@ pub async fn checked(app: &App, cluster: &Cluster, wishes: &[Wish]) -> Result<Ve
 pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Result<()> {
     clusters::alive(cluster)?;
     let known = list(app, cluster).await?;
-    let new: Vec<Assertion> = assertions.iter().filter(|a| !known.iter().any(|k| k.query == a.query)).cloned().collect();
+    let new: Vec<Assertion> =
+        assertions.iter().filter(|a| !known.iter().any(|k| k.query == a.query)).cloned().collect();
     if !new.is_empty()
         && clusters::running(cluster).is_ok()
         && let Ok(plan) = topology::load(app, &cluster.id).await?.primary_plan()
@@ -71,7 +87,11 @@ pub async fn set(app: &App, cluster: &Cluster, assertions: &[Assertion]) -> Resu
 }
 
 /// Runs the assertions on the live data and returns one check for each, in order. Nothing is saved.
-pub async fn try_now(app: &App, cluster: &Cluster, assertions: Vec<Assertion>) -> Result<Vec<Check>> {
+pub async fn try_now(
+    app: &App,
+    cluster: &Cluster,
+    assertions: Vec<Assertion>,
+) -> Result<Vec<Check>> {
     clusters::running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
     let plan = topology.plan(topology.primary()?)?;

@@ -18,12 +18,18 @@ pub(crate) fn submission(backup: &Backup, storage: &StorageId, by: &str) -> Resu
     with_state(backup, &copy_backup::State::new(&backup.id, storage), by)
 }
 
-/// The same for a copy that the backup must have. If it fails, the backup is partial, and the copy is retried.
+/// The same for a copy that the backup must have. If it fails, the backup is partial, and the copy
+/// is retried.
 pub(crate) fn required(backup: &Backup, storage: &StorageId, by: &str) -> Result<Submit> {
-    with_state(backup, &copy_backup::State { is_required: true, ..copy_backup::State::new(&backup.id, storage) }, by)
+    with_state(
+        backup,
+        &copy_backup::State { is_required: true, ..copy_backup::State::new(&backup.id, storage) },
+        by,
+    )
 }
 
 fn with_state(backup: &Backup, state: &copy_backup::State, by: &str) -> Result<Submit> {
-    let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
+    let subject =
+        submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
     submit::submission::<copy_backup::CopyBackup>(state, Some(subject), Lock::Exclusive, by)
 }

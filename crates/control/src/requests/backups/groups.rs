@@ -19,7 +19,8 @@ use crate::{
     },
 };
 use mainstay_model::{
-    ClusterId, Error, ErrorCode, GroupBackupId, GroupId, Kind, Name, OperationId, ProjectId, RestoreId, Result,
+    ClusterId, Error, ErrorCode, GroupBackupId, GroupId, Kind, Name, OperationId, ProjectId,
+    RestoreId, Result,
     backup::Backup,
     cluster::Cluster,
     group::{Group, GroupBackup, GroupBackupStatus, MOST_MEMBERS},
@@ -38,10 +39,21 @@ pub struct GroupView {
     pub newest: Option<GroupBackupView>,
 }
 
-pub async fn create(app: &App, project: &ProjectId, name: &str, members: &[String]) -> Result<GroupView> {
+pub async fn create(
+    app: &App,
+    project: &ProjectId,
+    name: &str,
+    members: &[String],
+) -> Result<GroupView> {
     let name = Name::parse(name)?;
     let members = chosen(app, project, members).await?;
-    let group = Group { id: GroupId::new(), project: project.clone(), name, members, created_at: app.now() };
+    let group = Group {
+        id: GroupId::new(),
+        project: project.clone(),
+        name,
+        members,
+        created_at: app.now(),
+    };
     let mut tx = app.store.begin_write().await?;
     store::groups::insert(&mut tx, &group).await?;
     store::commit(tx).await?;
@@ -61,14 +73,22 @@ pub async fn set_members(app: &App, group: &Group, members: &[String]) -> Result
 /// The clusters with these names, if they can be members of one group.
 async fn chosen(app: &App, project: &ProjectId, members: &[String]) -> Result<Vec<ClusterId>> {
     if !(2..=MOST_MEMBERS).contains(&members.len()) {
-        return Err(Error::invalid("members", format!("a group must have 2 to {MOST_MEMBERS} members")));
+        return Err(Error::invalid(
+            "members",
+            format!("a group must have 2 to {MOST_MEMBERS} members"),
+        ));
     }
     let mut ids: Vec<ClusterId> = vec![];
     for member in members {
-        let cluster = requests::clusters::resolve(app, project, member).await.map_err(|e| e.with_field("members"))?;
+        let cluster = requests::clusters::resolve(app, project, member)
+            .await
+            .map_err(|e| e.with_field("members"))?;
         state::clusters::alive(&cluster).map_err(|e| e.with_field("members"))?;
         if ids.contains(&cluster.id) {
-            return Err(Error::invalid("members", format!("cluster {} is listed twice", cluster.name)));
+            return Err(Error::invalid(
+                "members",
+                format!("cluster {} is listed twice", cluster.name),
+            ));
         }
         able(app, &cluster).await?;
         ids.push(cluster.id);
@@ -81,7 +101,10 @@ async fn able(app: &App, cluster: &Cluster) -> Result<()> {
     if app.description().await?.facts.get(&cluster.engine).is_some_and(|f| f.consistent) {
         return Ok(());
     }
-    let why = format!("{} uses the engine {}, which does not support group backups", cluster.name, cluster.engine);
+    let why = format!(
+        "{} uses the engine {}, which does not support group backups",
+        cluster.name, cluster.engine
+    );
     Err(Error::invalid("members", why).with_code(ErrorCode::NoGroup))
 }
 
@@ -89,10 +112,16 @@ async fn view(app: &App, group: Group) -> Result<GroupView> {
     let mut conn = app.store.read().await?;
     let mut members = vec![];
     for id in &group.members {
-        members.extend(store::clusters::get(&mut conn, id).await.ok().filter(|c| state::clusters::alive(c).is_ok()));
+        members.extend(
+            store::clusters::get(&mut conn, id)
+                .await
+                .ok()
+                .filter(|c| state::clusters::alive(c).is_ok()),
+        );
     }
     let one = Paging { limit: 1, ..Paging::default() };
-    let newest = store::groups::backups(&mut conn, &group.project, Some(&group.id), &one).await?.items.pop();
+    let newest =
+        store::groups::backups(&mut conn, &group.project, Some(&group.id), &one).await?.items.pop();
     drop(conn);
     let newest = match newest {
         Some(whole) => Some(backup_view(app, whole).await?),
@@ -132,9 +161,15 @@ pub async fn delete(app: &App, group: &Group) -> Result<()> {
 }
 
 /// Backs up all members at the same point in time. An error names a member that is in use.
-pub async fn back_up(app: &App, by: &Actor, group: &Group, new: NewBackup) -> Result<(GroupBackup, OperationId)> {
+pub async fn back_up(
+    app: &App,
+    by: &Actor,
+    group: &Group,
+    new: NewBackup,
+) -> Result<(GroupBackup, OperationId)> {
     let mut whole = group_backups::row(app, group, new.description);
-    (whole.retention_days, whole.storages, whole.copy_retention) = (new.retention_days, new.storages, new.copy_retention);
+    (whole.retention_days, whole.storages, whole.copy_retention) =
+        (new.retention_days, new.storages, new.copy_retention);
     if new.dual_region {
         whole.storages = copies::in_two_regions(app, &group.project, &whole.storages).await?;
     }
@@ -147,12 +182,20 @@ pub async fn back_up(app: &App, by: &Actor, group: &Group, new: NewBackup) -> Re
 }
 
 /// Starts a scheduled backup, in the transaction that marks the run as used.
-pub(crate) async fn begin_scheduled(app: &App, tx: &mut Tx, group: &GroupId, schedule: &Schedule) -> Result<GroupBackupId> {
+pub(crate) async fn begin_scheduled(
+    app: &App,
+    tx: &mut Tx,
+    group: &GroupId,
+    schedule: &Schedule,
+) -> Result<GroupBackupId> {
     let group = store::groups::get(tx, group).await?;
     let mut whole = group_backups::row(app, &group, format!("schedule {}", schedule.name));
-    (whole.schedule, whole.retention) = (Some(schedule.id.clone()), Some(schedule.retention.clone()));
-    (whole.retention_days, whole.storages) = (schedule.retention.days, schedule.storages.iter().map(ToString::to_string).collect());
-    whole.copy_retention = schedule.copy_retention.iter().map(|(id, days)| (id.to_string(), *days)).collect();
+    (whole.schedule, whole.retention) =
+        (Some(schedule.id.clone()), Some(schedule.retention.clone()));
+    (whole.retention_days, whole.storages) =
+        (schedule.retention.days, schedule.storages.iter().map(ToString::to_string).collect());
+    whole.copy_retention =
+        schedule.copy_retention.iter().map(|(id, days)| (id.to_string(), *days)).collect();
     let mut rows = vec![];
     for cluster in groups::members(tx, &group).await? {
         let backup = requests::backups::scheduled(app, tx, &cluster, schedule).await?;
@@ -163,12 +206,24 @@ pub(crate) async fn begin_scheduled(app: &App, tx: &mut Tx, group: &GroupId, sch
 }
 
 /// Submits the members' backups and the group's operation in one transaction.
-async fn begin(app: &App, tx: &mut Tx, whole: &mut GroupBackup, rows: Vec<(Cluster, Backup)>, by: &str) -> Result<OperationId> {
+async fn begin(
+    app: &App,
+    tx: &mut Tx,
+    whole: &mut GroupBackup,
+    rows: Vec<(Cluster, Backup)>,
+    by: &str,
+) -> Result<OperationId> {
     back_up_group::begin_parts(app, tx, whole, rows, by).await?;
     store::groups::insert_backup(tx, whole).await?;
     let state = back_up_group::State { backup: whole.id.clone() };
-    let subject = submit::subject_of(&whole.project, whole.group_name.as_str(), whole.group.as_str());
-    let submit = submit::submission::<back_up_group::BackUpGroup>(&state, Some(subject), Lock::Exclusive, by)?;
+    let subject =
+        submit::subject_of(&whole.project, whole.group_name.as_str(), whole.group.as_str());
+    let submit = submit::submission::<back_up_group::BackUpGroup>(
+        &state,
+        Some(subject),
+        Lock::Exclusive,
+        by,
+    )?;
     app.runner.submit_in(tx, submit).await
 }
 
@@ -196,7 +251,8 @@ pub(crate) async fn found(conn: &mut Tx, group: &Group) -> Result<GroupSummary> 
         }
         if is_newest && view.whole.status == GroupBackupStatus::Failed {
             let why = view.whole.error.unwrap_or_else(|| "some parts are missing".into());
-            found.failed = (!matches!(why.as_str(), "cancelled" | "abandoned")).then_some((view.whole.id, why));
+            found.failed = (!matches!(why.as_str(), "cancelled" | "abandoned"))
+                .then_some((view.whole.id, why));
         }
         is_newest = is_newest && view.whole.status == GroupBackupStatus::Running;
     }
@@ -204,7 +260,11 @@ pub(crate) async fn found(conn: &mut Tx, group: &Group) -> Result<GroupSummary> 
 }
 
 /// Pins or unpins the backups of all members.
-pub async fn set_pinned(app: &App, whole: &GroupBackupView, pinned: bool) -> Result<GroupBackupView> {
+pub async fn set_pinned(
+    app: &App,
+    whole: &GroupBackupView,
+    pinned: bool,
+) -> Result<GroupBackupView> {
     let mut tx = app.store.begin_write().await?;
     for (part, _) in &whole.parts {
         match store::backups::get(&mut tx, &part.backup).await {
@@ -217,8 +277,14 @@ pub async fn set_pinned(app: &App, whole: &GroupBackupView, pinned: bool) -> Res
     backup_view(app, whole.whole.clone()).await
 }
 
-pub async fn backups(app: &App, project: &ProjectId, group: Option<&GroupId>, paging: &Paging) -> Result<Page<GroupBackupView>> {
-    let page = store::groups::backups(&mut *app.store.read().await?, project, group, paging).await?;
+pub async fn backups(
+    app: &App,
+    project: &ProjectId,
+    group: Option<&GroupId>,
+    paging: &Paging,
+) -> Result<Page<GroupBackupView>> {
+    let page =
+        store::groups::backups(&mut *app.store.read().await?, project, group, paging).await?;
     let mut items = vec![];
     for whole in page.items {
         items.push(backup_view(app, whole).await?);
@@ -235,32 +301,59 @@ pub enum Into {
     New { suffix: String },
 }
 
-/// Plans the restore of each member. An error unless all their backups are good and of the same point in time.
-pub async fn plan_restore(app: &App, project: &ProjectId, from: &GroupBackupView, into: &Into) -> Result<Vec<Planned>> {
+/// Plans the restore of each member. An error unless all their backups are good and of the same
+/// point in time.
+pub async fn plan_restore(
+    app: &App,
+    project: &ProjectId,
+    from: &GroupBackupView,
+    into: &Into,
+) -> Result<Vec<Planned>> {
     if !from.is_restorable() {
-        let why = from.whole.error.clone().unwrap_or_else(|| "one of its backups was deleted or is damaged".into());
-        let backup = format!("the backup of group {} from {}", from.whole.group_name, from.whole.created_at.in_utc());
-        let sentence = format!("{backup} cannot be restored as a group: {why}; restore its backups one by one instead");
+        let why = from
+            .whole
+            .error
+            .clone()
+            .unwrap_or_else(|| "one of its backups was deleted or is damaged".into());
+        let backup = format!(
+            "the backup of group {} from {}",
+            from.whole.group_name,
+            from.whole.created_at.in_utc()
+        );
+        let sentence = format!(
+            "{backup} cannot be restored as a group: {why}; restore its backups one by one instead"
+        );
         return Err(Error::conflict(ErrorCode::NotRestorable, sentence));
     }
     let mut plans = vec![];
     for (part, _) in &from.parts {
-        let mut request = RestoreRequest { backup: Some(part.backup.to_string()), ..RestoreRequest::default() };
+        let mut request =
+            RestoreRequest { backup: Some(part.backup.to_string()), ..RestoreRequest::default() };
         match into {
             Into::Members => request.to = Some(part.cluster.to_string()),
             Into::New { suffix } => request.new = Some(format!("{}{suffix}", part.cluster_name)),
         }
-        plans.push(restores::plan(app, project, &request).await.map_err(|e| e.context(part.cluster_name.clone()))?);
+        plans.push(
+            restores::plan(app, project, &request)
+                .await
+                .map_err(|e| e.context(part.cluster_name.clone()))?,
+        );
     }
     Ok(plans)
 }
 
 /// Restores all members together. An error names a member that is in use.
-pub async fn restore(app: &App, by: &Actor, from: &GroupBackupView, plans: Vec<Planned>) -> Result<OperationId> {
+pub async fn restore(
+    app: &App,
+    by: &Actor,
+    from: &GroupBackupView,
+    plans: Vec<Planned>,
+) -> Result<OperationId> {
     let mut prepared = vec![];
     let group = RestoreId::new().to_string();
     for planned in plans {
-        prepared.push(restores::prepare(app, by, &from.whole.project, planned, Some(&group)).await?);
+        prepared
+            .push(restores::prepare(app, by, &from.whole.project, planned, Some(&group)).await?);
     }
     let mut tx = app.store.begin_write().await?;
     let mut all = vec![];
@@ -270,8 +363,17 @@ pub async fn restore(app: &App, by: &Actor, from: &GroupBackupView, plans: Vec<P
         all.push(restore_group::One { restore, target, operation: one.write(app, &mut tx).await? });
     }
     let state = restore_group::State { backup: from.whole.id.clone(), group, restores: all };
-    let subject = submit::subject_of(&from.whole.project, from.whole.group_name.as_str(), from.whole.group.as_str());
-    let submit = submit::submission::<restore_group::RestoreGroup>(&state, Some(subject), Lock::Exclusive, &by.name)?;
+    let subject = submit::subject_of(
+        &from.whole.project,
+        from.whole.group_name.as_str(),
+        from.whole.group.as_str(),
+    );
+    let submit = submit::submission::<restore_group::RestoreGroup>(
+        &state,
+        Some(subject),
+        Lock::Exclusive,
+        &by.name,
+    )?;
     let operation = app.runner.submit_in(&mut tx, submit).await?;
     store::commit(tx).await?;
     app.runner.wake();

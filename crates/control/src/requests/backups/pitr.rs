@@ -64,7 +64,11 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
 }
 
 /// The same for a cluster that may exist only in backups.
-pub(crate) async fn view_of(app: &App, cluster: &ClusterId, keeping: Option<Keeping>) -> Result<View> {
+pub(crate) async fn view_of(
+    app: &App,
+    cluster: &ClusterId,
+    keeping: Option<Keeping>,
+) -> Result<View> {
     let mut conn = app.store.read().await?;
     let all = Catalogue::load(&mut conn, cluster).await?;
     let archive = all.archive.unwrap_or_default();
@@ -72,12 +76,24 @@ pub(crate) async fn view_of(app: &App, cluster: &ClusterId, keeping: Option<Keep
     for storage in keeping.iter().flat_map(|k| &k.storages) {
         let row = store::storages::get(&mut conn, storage).await?;
         let to = all.parts.iter().filter(|p| &p.storage == storage).map(|p| p.until).max();
-        let trouble = archive.places.get(storage).and_then(|p| p.trouble.as_ref()).map(|t| t.sentence.clone());
+        let trouble = archive
+            .places
+            .get(storage)
+            .and_then(|p| p.trouble.as_ref())
+            .map(|t| t.sentence.clone());
         places.push(PlaceView { storage_name: row.name.to_string(), to, trouble });
     }
-    let waiting = keeping.as_ref().and_then(|_| pitr::awaited(&all.bases, &all.parts, archive.line.as_ref()));
+    let waiting =
+        keeping.as_ref().and_then(|_| pitr::awaited(&all.bases, &all.parts, archive.line.as_ref()));
     let trouble = archive.trouble.filter(|_| keeping.is_some()).map(|t| t.sentence);
-    Ok(View { spans: pitr::spans(&all.bases, &all.parts), keeping, places, waiting, trouble, breaks: archive.breaks })
+    Ok(View {
+        spans: pitr::spans(&all.bases, &all.parts),
+        keeping,
+        places,
+        waiting,
+        trouble,
+        breaks: archive.breaks,
+    })
 }
 
 /// The options of `cluster pitr`.
@@ -97,7 +113,10 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
     }
     if !wanted.on {
         if wanted.keep_days.is_some() || !wanted.storages.is_empty() {
-            return Err(Error::invalid("on", "storages and days can only be set when point-in-time recovery is turned on"));
+            return Err(Error::invalid(
+                "on",
+                "storages and days can only be set when point-in-time recovery is turned on",
+            ));
         }
         return Ok(None);
     }
@@ -115,10 +134,15 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
         chosen.clone_from(&before.storages);
     } else {
         for name in &copies::named_or_usual(app, cluster, &wanted.storages).await? {
-            let row = storages::resolve(app, &cluster.project, name).await.map_err(|e| e.with_field("storage"))?;
+            let row = storages::resolve(app, &cluster.project, name)
+                .await
+                .map_err(|e| e.with_field("storage"))?;
             storages::takes_backups(&row)?;
             if chosen.contains(&row.id) {
-                return Err(Error::invalid("storage", format!("storage {} is listed twice", row.name)));
+                return Err(Error::invalid(
+                    "storage",
+                    format!("storage {} is listed twice", row.name),
+                ));
             }
             chosen.push(row.id);
         }
@@ -129,8 +153,19 @@ pub async fn wanted(app: &App, cluster: &Cluster, wanted: &Wanted) -> Result<Opt
 pub async fn set(app: &App, by: &Actor, cluster: &Cluster, asked: &Wanted) -> Result<OperationId> {
     let keeping = wanted(app, cluster, asked).await?;
     let is_unnamed = asked.storages.is_empty();
-    let optional = if is_unnamed { cluster_storages::offsite(&mut *app.store.read().await?, cluster).await? } else { vec![] };
-    let state = set_pitr::State { cluster: cluster.id.clone(), keeping, before: None, began: false, base: None, optional };
+    let optional = if is_unnamed {
+        cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?
+    } else {
+        vec![]
+    };
+    let state = set_pitr::State {
+        cluster: cluster.id.clone(),
+        keeping,
+        before: None,
+        began: false,
+        base: None,
+        optional,
+    };
     submit::submit::<set_pitr::SetLog>(app, by, cluster, &state).await
 }
 
@@ -153,13 +188,19 @@ pub async fn expire(app: &App, cluster: &Cluster) -> Result<usize> {
     for (storage, parts) in gone {
         let snapshots = parts.iter().map(|p| p.snapshot.clone()).collect();
         let deleted = match repositories::repository_there(app, cluster, &storage).await? {
-            Some(repository) => app.agent.look(&DeleteSnapshots { repository, snapshots, prune: true }).await?,
+            Some(repository) => {
+                app.agent.look(&DeleteSnapshots { repository, snapshots, prune: true }).await?
+            }
             None => Deleted::default(),
         };
         let mut tx = app.store.begin_write().await?;
         for part in &parts {
             if let Some(why) = &deleted.stays {
-                store::left_behind::put(&mut tx, &undeletable::of_part(part, cluster.name.as_str(), why, app.now())).await?;
+                store::left_behind::put(
+                    &mut tx,
+                    &undeletable::of_part(part, cluster.name.as_str(), why, app.now()),
+                )
+                .await?;
             }
             store::log::remove_part(&mut tx, &part.id).await?;
         }

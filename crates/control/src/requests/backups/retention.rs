@@ -33,7 +33,8 @@ pub struct Explained {
     pub keep_reason: String,
     pub expires_at: Option<Time>,
     pub deleting_until: Option<Time>,
-    /// For copies with a shorter retention, by storage: why they are still kept, or that they were deleted.
+    /// For copies with a shorter retention, by storage: why they are still kept, or that they were
+    /// deleted.
     pub copies: BTreeMap<StorageId, String>,
 }
 
@@ -44,16 +45,23 @@ impl Explained {
             _ if b.status == BackupStatus::Running => Kept::Running.to_string(),
             _ if b.deleting.is_some() => leaving(b),
             (true, _) => Kept::Pinned.to_string(),
-            (false, Some(t)) => format!("kept at least until {t}, unless the cluster's policy is different"),
+            (false, Some(t)) => {
+                format!("kept at least until {t}, unless the cluster's policy is different")
+            }
             (false, None) => "kept by the cluster's retention policy".into(),
         };
         let deleting_until = b.deleting.as_ref().map(|d| d.until);
-        Explained { keep_reason, expires_at: b.expires_at, deleting_until, copies: copies::explained(b, None) }
+        Explained {
+            keep_reason,
+            expires_at: b.expires_at,
+            deleting_until,
+            copies: copies::explained(b, None),
+        }
     }
 }
 
-/// An exact explanation needs all backups of a cluster. For a list with backups of more clusters than this, it would
-/// take too long.
+/// An exact explanation needs all backups of a cluster. For a list with backups of more clusters
+/// than this, it would take too long.
 const EXPLAINED: usize = 8;
 
 /// Explains each backup, in the same order.
@@ -74,8 +82,17 @@ pub async fn explain(app: &App, all: &[Backup]) -> Result<Vec<Explained>> {
     }
     let unknown = |b: &Backup| {
         let found = b.checks.iter().any(|c| c.name == backups::ADOPTED);
-        let keep_reason = if found { "kept until deleted: found in a storage, its cluster is not here" } else { "kept until deleted" };
-        Explained { keep_reason: keep_reason.into(), expires_at: b.expires_at, deleting_until: None, copies: BTreeMap::new() }
+        let keep_reason = if found {
+            "kept until deleted: found in a storage, its cluster is not here"
+        } else {
+            "kept until deleted"
+        };
+        Explained {
+            keep_reason: keep_reason.into(),
+            expires_at: b.expires_at,
+            deleting_until: None,
+            copies: BTreeMap::new(),
+        }
     };
     Ok(all.iter().map(|b| said.remove(&b.id).unwrap_or_else(|| unknown(b))).collect())
 }
@@ -83,23 +100,39 @@ pub async fn explain(app: &App, all: &[Backup]) -> Result<Vec<Explained>> {
 fn explained(catalogue: &Catalogue, now: Time) -> Vec<(BackupId, Explained)> {
     let plan = catalogue.plan(Clock { now, last: Some(now) });
     let copies = catalogue.copies(&catalogue.policy, &plan, Clock { now, last: Some(now) });
-    let waits =
-        if plan.to_confirm.is_some() { "a user to confirm that this many backups are deleted at once" } else { "the next retention run" };
+    let waits = if plan.to_confirm.is_some() {
+        "a user to confirm that this many backups are deleted at once"
+    } else {
+        "the next retention run"
+    };
     let kept = plan.keep.iter().map(|(id, why)| (id, kept_words(catalogue, id, why)));
-    let gone = plan.delete.iter().map(|(id, why)| (id, format!("to be deleted: {why}; waiting for {waits}")));
-    let of = |(id, keep_reason): (&BackupId, String)| Some((id.clone(), of_backup(catalogue, catalogue.get(id)?, keep_reason, &copies)));
+    let gone = plan
+        .delete
+        .iter()
+        .map(|(id, why)| (id, format!("to be deleted: {why}; waiting for {waits}")));
+    let of = |(id, keep_reason): (&BackupId, String)| {
+        Some((id.clone(), of_backup(catalogue, catalogue.get(id)?, keep_reason, &copies)))
+    };
     kept.chain(gone).filter_map(of).collect()
 }
 
-fn of_backup(catalogue: &Catalogue, b: &Backup, keep_reason: String, going: &CopyPlan) -> Explained {
-    let in_bin = catalogue.cluster.bin.as_ref().filter(|_| !catalogue.is_held()).and_then(|bin| bin.until);
+fn of_backup(
+    catalogue: &Catalogue,
+    b: &Backup,
+    keep_reason: String,
+    going: &CopyPlan,
+) -> Explained {
+    let in_bin =
+        catalogue.cluster.bin.as_ref().filter(|_| !catalogue.is_held()).and_then(|bin| bin.until);
     let expires_at = in_bin.or(rules(b, &catalogue.policy).until);
     let deleting_until = b.deleting.as_ref().map(|d| d.until);
     Explained { keep_reason, expires_at, deleting_until, copies: copies::explained(b, Some(going)) }
 }
 
 fn leaving(b: &Backup) -> String {
-    let of = |d: &Deleting| format!("being deleted: {}; `backup undelete` cancels this until {}", d.reason, d.until);
+    let of = |d: &Deleting| {
+        format!("being deleted: {}; `backup undelete` cancels this until {}", d.reason, d.until)
+    };
     b.deleting.as_ref().map(of).unwrap_or_else(|| Kept::Leaving.to_string())
 }
 
@@ -139,7 +172,11 @@ pub async fn preview(app: &App, cluster: &ClusterId, policy: &BackupPolicy) -> R
 
 fn previewed(catalogue: &Catalogue, plan: Plan, copies: CopyPlan) -> Preview {
     let of = catalogue.backups.iter().filter(|b| b.is_good()).count();
-    let deletes = plan.delete.iter().filter_map(|(id, why)| Some((catalogue.get(id)?.clone(), why.to_string()))).collect();
+    let deletes = plan
+        .delete
+        .iter()
+        .filter_map(|(id, why)| Some((catalogue.get(id)?.clone(), why.to_string())))
+        .collect();
     let copy = |(id, storage): &retention::CopyId| {
         let backup = catalogue.get(id)?;
         Some((backup.clone(), backup.copies.iter().find(|c| &c.storage == storage)?.clone()))
@@ -154,16 +191,25 @@ pub async fn policy(app: &App, cluster: &ClusterId) -> Result<BackupPolicy> {
 /// How long a manual backup is kept by default.
 pub async fn manual_default(app: &App, cluster: &ClusterId) -> Result<String> {
     let days = || format!("{} days", backups::DEFAULT_RETENTION_DAYS);
-    Ok(policy(app, cluster).await?.manual_keep_last.map_or_else(days, |n| format!("while it is one of the newest {n}")))
+    Ok(policy(app, cluster)
+        .await?
+        .manual_keep_last
+        .map_or_else(days, |n| format!("while it is one of the newest {n}")))
 }
 
 pub fn check(policy: &BackupPolicy) -> Result<()> {
     let range = 1..=1000;
     if policy.manual_keep_last.is_some_and(|n| !range.contains(&n)) {
-        return Err(Error::invalid("manual_keep_last", "the number of manual backups to keep must be 1 to 1000, or empty"));
+        return Err(Error::invalid(
+            "manual_keep_last",
+            "the number of manual backups to keep must be 1 to 1000, or empty",
+        ));
     }
     if !range.contains(&policy.min_keep) {
-        return Err(Error::invalid("min_keep", "the number of backups that are always kept must be 1 to 1000"));
+        return Err(Error::invalid(
+            "min_keep",
+            "the number of backups that are always kept must be 1 to 1000",
+        ));
     }
     Ok(())
 }
@@ -176,7 +222,11 @@ pub async fn set_policy(app: &App, cluster: &Cluster, policy: &BackupPolicy) -> 
     store::commit(tx).await?;
     // If a storage does not respond, the hourly run does it later.
     if let Err(e) = apply(app, cluster).await {
-        tracing::warn!(inside = e.inside, "retention did not run for {} after a policy change: {e}", cluster.name);
+        tracing::warn!(
+            inside = e.inside,
+            "retention did not run for {} after a policy change: {e}",
+            cluster.name
+        );
     }
     Ok(())
 }
@@ -192,8 +242,9 @@ pub async fn due(app: &App, cluster: &ClusterId) -> Result<Preview> {
     preview(app, cluster, &policy).await
 }
 
-/// Cancels the announced deletion of a backup and pins it, as the policy would delete it again. For a member of a group
-/// backup, the other members' backups too. If only copies were to be deleted, they stay as long as the backup.
+/// Cancels the announced deletion of a backup and pins it, as the policy would delete it again. For
+/// a member of a group backup, the other members' backups too. If only copies were to be deleted,
+/// they stay as long as the backup.
 pub async fn undelete(app: &App, backup: &Backup) -> Result<Backup> {
     let mut tx = app.store.begin_write().await?;
     let row = store::backups::get(&mut tx, &backup.id).await?;
@@ -202,8 +253,15 @@ pub async fn undelete(app: &App, backup: &Backup) -> Result<Backup> {
             store::commit(tx).await?;
             return Ok(row);
         }
-        let why = if row.status == BackupStatus::Deleting { "it is too late to cancel its deletion" } else { "it is not being deleted" };
-        return Err(Error::conflict(ErrorCode::NothingToUndelete, format!("cannot undelete backup {}: {why}", row.id)));
+        let why = if row.status == BackupStatus::Deleting {
+            "it is too late to cancel its deletion"
+        } else {
+            "it is not being deleted"
+        };
+        return Err(Error::conflict(
+            ErrorCode::NothingToUndelete,
+            format!("cannot undelete backup {}: {why}", row.id),
+        ));
     };
     for other in other_parts(&mut tx, &row).await? {
         cancel_deletion(app, &mut tx, other).await?;
@@ -213,7 +271,9 @@ pub async fn undelete(app: &App, backup: &Backup) -> Result<Backup> {
 }
 
 async fn cancel_deletion(app: &App, tx: &mut Tx, mut row: Backup) -> Result<Option<Backup>> {
-    let Some(deleting) = row.deleting.take().filter(|d| d.until > app.now()) else { return Ok(None) };
+    let Some(deleting) = row.deleting.take().filter(|d| d.until > app.now()) else {
+        return Ok(None);
+    };
     (row.status, row.pinned) = (deleting.was, true);
     row.bring_copies_back();
     store::backups::update(tx, &row).await?;
@@ -224,7 +284,9 @@ async fn cancel_deletion(app: &App, tx: &mut Tx, mut row: Backup) -> Result<Opti
 pub async fn whole_of(app: &App, backup: &Backup) -> Result<Option<GroupBackup>> {
     let Some(id) = &backup.part_of else { return Ok(None) };
     let whole = group_backups::find_backup(&mut *app.store.read().await?, id).await?;
-    let is_part = |v: &group_backups::GroupBackupView| v.is_restorable() && v.parts.iter().any(|(part, _)| part.backup == backup.id);
+    let is_part = |v: &group_backups::GroupBackupView| {
+        v.is_restorable() && v.parts.iter().any(|(part, _)| part.backup == backup.id)
+    };
     Ok(whole.filter(is_part).map(|v| v.whole))
 }
 

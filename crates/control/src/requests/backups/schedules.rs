@@ -1,7 +1,7 @@
 //! Schedules: create, change, pause and list them. A task starts the backups.
 //!
-//! After a change of the times, runs that were due by the old times are not made up for. Existing backups are not
-//! affected.
+//! After a change of the times, runs that were due by the old times are not made up for. Existing
+//! backups are not affected.
 
 use crate::{
     App,
@@ -13,7 +13,8 @@ use crate::{
 };
 use jiff::tz::TimeZone;
 use mainstay_model::{
-    BackupId, ClusterId, Error, ErrorCode, Name, OptionalExtension, ProjectId, Result, ScheduleId, StorageId, Time,
+    BackupId, ClusterId, Error, ErrorCode, Name, OptionalExtension, ProjectId, Result, ScheduleId,
+    StorageId, Time,
     backup::BackupStatus,
     cluster::Cluster,
     retention::{Gfs, Retention},
@@ -35,7 +36,8 @@ const MOST: usize = 20;
 const NEXT: usize = 5;
 const LAST: i64 = 10;
 
-/// The options of `schedule set`. `None` keeps the current value, or means the default for a new schedule.
+/// The options of `schedule set`. `None` keeps the current value, or means the default for a new
+/// schedule.
 #[derive(Debug, Clone, Default)]
 pub struct SetSchedule {
     pub name: Option<String>,
@@ -74,7 +76,10 @@ pub struct ScheduleView {
 }
 
 pub(crate) fn rules(app: &App) -> schedule::Rules {
-    schedule::Rules { catch_up_seconds: app.options.schedule_catch_up_seconds, jitter_seconds: app.options.schedule_jitter_seconds }
+    schedule::Rules {
+        catch_up_seconds: app.options.schedule_catch_up_seconds,
+        jitter_seconds: app.options.schedule_jitter_seconds,
+    }
 }
 
 /// The time zone of the server's machine; UTC if it has none.
@@ -87,32 +92,54 @@ pub fn machine_zone() -> String {
 
 /// The schedule of a new cluster.
 pub fn default_timing() -> Timing {
-    Timing { days: Timing::every_day(), hours: [DEFAULT_HOUR].into(), between: BTreeSet::new(), time_zone: machine_zone() }
+    Timing {
+        days: Timing::every_day(),
+        hours: [DEFAULT_HOUR].into(),
+        between: BTreeSet::new(),
+        time_zone: machine_zone(),
+    }
 }
 
 /// The schedule a new cluster would get, for the summary of its creation.
-pub(crate) async fn first_sentence(app: &App, cluster: &Cluster, wish: SetSchedule) -> Result<String> {
+pub(crate) async fn first_sentence(
+    app: &App,
+    cluster: &Cluster,
+    wish: SetSchedule,
+) -> Result<String> {
     // Never committed.
     let mut tx = app.store.begin_write().await?;
-    let usual = cluster_storages::ids(&mut tx, cluster).await?.iter().map(ToString::to_string).collect();
+    let usual =
+        cluster_storages::ids(&mut tx, cluster).await?.iter().map(ToString::to_string).collect();
     let wish = SetSchedule { storages: wish.storages.or(Some(usual)), ..wish };
     let (schedule, _) = merged(app, &mut tx, &cluster.project, cluster.into(), wish).await?;
     drop(tx);
     let ScheduleView { schedule, storages, .. } = view(app, schedule).await?;
-    let kept = schedule.retention.days.map_or("backups are kept".into(), |days| format!("each backup is kept {days} days"));
+    let kept = schedule
+        .retention
+        .days
+        .map_or("backups are kept".into(), |days| format!("each backup is kept {days} days"));
     Ok(format!("backed up {}; {kept} in storage {}", schedule.timing, storages.join(" and ")))
 }
 
 /// The schedule a new cluster gets, in the write that makes the cluster.
-pub(crate) async fn insert_first(app: &App, tx: &mut Tx, cluster: &Cluster, wish: SetSchedule) -> Result<()> {
+pub(crate) async fn insert_first(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+    wish: SetSchedule,
+) -> Result<()> {
     assign_storages(tx, cluster, wish.storages.as_deref()).await?;
     let (schedule, _) = merged(app, tx, &cluster.project, cluster.into(), wish).await?;
     store::schedules::insert(tx, &schedule).await
 }
 
-/// Gives a new cluster the default list of storages, unless it has one. The data of a copy comes from its source, so a copy gets no
-/// list and uses `local`.
-async fn assign_storages(tx: &mut Tx, cluster: &Cluster, of_schedule: Option<&[String]>) -> Result<()> {
+/// Gives a new cluster the default list of storages, unless it has one. The data of a copy comes
+/// from its source, so a copy gets no list and uses `local`.
+async fn assign_storages(
+    tx: &mut Tx,
+    cluster: &Cluster,
+    of_schedule: Option<&[String]>,
+) -> Result<()> {
     let mut row = store::clusters::get(tx, &cluster.id).await?;
     if row.setup.copy.is_some() {
         row.setup.storages.clear();
@@ -122,17 +149,27 @@ async fn assign_storages(tx: &mut Tx, cluster: &Cluster, of_schedule: Option<&[S
     store::clusters::update(tx, &row).await
 }
 
-/// Copies the schedules and assertions to a restored cluster. The schedules are paused, so that a temporary cluster
-/// does not fill the storages. If the source was deleted, the new cluster gets the default schedule.
-pub(crate) async fn insert_copies(app: &App, tx: &mut Tx, from: &ClusterId, cluster: &Cluster) -> Result<()> {
-    let is_gone = store::clusters::get(tx, from).await.optional()?.is_none_or(|source| source.deleted_at.is_some());
+/// Copies the schedules and assertions to a restored cluster. The schedules are paused, so that a
+/// temporary cluster does not fill the storages. If the source was deleted, the new cluster gets
+/// the default schedule.
+pub(crate) async fn insert_copies(
+    app: &App,
+    tx: &mut Tx,
+    from: &ClusterId,
+    cluster: &Cluster,
+) -> Result<()> {
+    let is_gone = store::clusters::get(tx, from)
+        .await
+        .optional()?
+        .is_none_or(|source| source.deleted_at.is_some());
     if is_gone {
         return insert_first(app, tx, cluster, SetSchedule::default()).await;
     }
     assign_storages(tx, cluster, None).await?;
     for source in store::schedules::of_cluster(tx, from).await? {
         let mut copy = row(app, &cluster.project, cluster.into(), source.name, source.storages);
-        (copy.enabled, copy.timing, copy.retention, copy.overlap) = (false, source.timing, source.retention, source.overlap);
+        (copy.enabled, copy.timing, copy.retention, copy.overlap) =
+            (false, source.timing, source.retention, source.overlap);
         copy.copy_retention = source.copy_retention;
         store::schedules::insert(tx, &copy).await?;
     }
@@ -142,7 +179,13 @@ pub(crate) async fn insert_copies(app: &App, tx: &mut Tx, from: &ClusterId, clus
     }
 }
 
-fn row(app: &App, project: &ProjectId, owner: Owner, name: Name, storages: Vec<StorageId>) -> Schedule {
+fn row(
+    app: &App,
+    project: &ProjectId,
+    owner: Owner,
+    name: Name,
+    storages: Vec<StorageId>,
+) -> Schedule {
     Schedule {
         id: ScheduleId::new(),
         project: project.clone(),
@@ -191,7 +234,12 @@ async fn project_of(tx: &mut Tx, owner: &Owner) -> Result<ProjectId> {
 }
 
 /// The next `count` runs of a schedule that is not saved.
-pub async fn preview(app: &App, owner: impl Into<Owner>, wish: SetSchedule, count: usize) -> Result<(Schedule, Vec<Time>)> {
+pub async fn preview(
+    app: &App,
+    owner: impl Into<Owner>,
+    wish: SetSchedule,
+    count: usize,
+) -> Result<(Schedule, Vec<Time>)> {
     if !(1..=100).contains(&count) {
         return Err(Error::invalid("count", "a preview can show 1 to 100 runs"));
     }
@@ -206,12 +254,21 @@ pub async fn preview(app: &App, owner: impl Into<Owner>, wish: SetSchedule, coun
 }
 
 /// The new state of the schedule, and whether it is new.
-async fn merged(app: &App, tx: &mut Tx, project: &ProjectId, owner: Owner, wish: SetSchedule) -> Result<(Schedule, bool)> {
+async fn merged(
+    app: &App,
+    tx: &mut Tx,
+    project: &ProjectId,
+    owner: Owner,
+    wish: SetSchedule,
+) -> Result<(Schedule, bool)> {
     let name = Name::parse(wish.name.as_deref().unwrap_or(DEFAULT))?;
     let all = store::schedules::of(tx, owner.id()).await?;
     let old = all.iter().find(|s| s.name == name).cloned();
     if old.is_none() && all.len() >= MOST {
-        return Err(Error::conflict(ErrorCode::TooManySchedules, format!("{owner} already has {MOST} schedules")));
+        return Err(Error::conflict(
+            ErrorCode::TooManySchedules,
+            format!("{owner} already has {MOST} schedules"),
+        ));
     }
     let storages = match (&wish.storages, &old) {
         (Some(named), _) => cluster_storages::resolve(tx, project, named).await?,
@@ -219,13 +276,15 @@ async fn merged(app: &App, tx: &mut Tx, project: &ProjectId, owner: Owner, wish:
         (None, None) => usual_storages(tx, project, &owner).await?,
     };
     let is_new = old.is_none();
-    let mut schedule = Schedule { storages, ..old.unwrap_or_else(|| row(app, project, owner, name, vec![])) };
+    let mut schedule =
+        Schedule { storages, ..old.unwrap_or_else(|| row(app, project, owner, name, vec![])) };
     let before = schedule.timing.clone();
     let days = wish.days.unwrap_or_else(|| before.days.clone());
     let zone = wish.time_zone.as_deref().unwrap_or(&before.time_zone);
     schedule.timing = match wish.times {
         Some(Times::All(times)) => Timing::at(days, times, zone)?,
-        // An older client that sends back the hours that it has read does not mean to remove the minutes.
+        // An older client that sends back the hours that it has read does not mean to remove the
+        // minutes.
         Some(Times::Hours(hours)) if hours != before.hours => Timing::new(days, hours, zone)?,
         _ => Timing::at(days, before.times(), zone)?,
     };
@@ -246,21 +305,28 @@ async fn merged(app: &App, tx: &mut Tx, project: &ProjectId, owner: Owner, wish:
 }
 
 /// The retention of copies, where it is shorter than that of the backups.
-async fn shorter(tx: &mut Tx, of: &Schedule, wish: Option<BTreeMap<String, i64>>) -> Result<BTreeMap<StorageId, i64>> {
+async fn shorter(
+    tx: &mut Tx,
+    of: &Schedule,
+    wish: Option<BTreeMap<String, i64>>,
+) -> Result<BTreeMap<StorageId, i64>> {
     let mut places = vec![];
     for id in &of.storages {
         places.extend(store::storages::get(tx, id).await.optional()?);
     }
     let named = wish.unwrap_or_else(|| {
         // Values that no longer apply after a change of storages or retention are dropped.
-        let says =
-            |(id, days): &(&StorageId, &i64)| of.storages.contains(id) && copies::at_most(&of.retention).is_none_or(|most| **days < most);
+        let says = |(id, days): &(&StorageId, &i64)| {
+            of.storages.contains(id)
+                && copies::at_most(&of.retention).is_none_or(|most| **days < most)
+        };
         of.copy_retention.iter().filter(says).map(|(id, days)| (id.to_string(), *days)).collect()
     });
     copies::shorter(&places.iter().collect::<Vec<_>>(), &named, Some(&of.retention))
 }
 
-/// The storages of a new schedule that names none: those of its cluster, or those that all members of its group use.
+/// The storages of a new schedule that names none: those of its cluster, or those that all members
+/// of its group use.
 async fn usual_storages(tx: &mut Tx, project: &ProjectId, owner: &Owner) -> Result<Vec<StorageId>> {
     match owner {
         Owner::Cluster { cluster, .. } => {
@@ -282,8 +348,10 @@ fn check(retention: &Retention) -> Result<()> {
     if retention.keep_last.is_some_and(|n| !(1..=100_000).contains(&n)) {
         return Err(Error::invalid("keep_last", "the number to keep must be 1 to 100000 backups"));
     }
-    if retention.gfs.is_some_and(|g| g == Gfs::default() || [g.hourly, g.daily, g.weekly, g.monthly, g.yearly].iter().any(|n| *n > 10_000))
-    {
+    if retention.gfs.is_some_and(|g| {
+        g == Gfs::default()
+            || [g.hourly, g.daily, g.weekly, g.monthly, g.yearly].iter().any(|n| *n > 10_000)
+    }) {
         return Err(Error::invalid(
             "retention.gfs",
             "at least one of hourly, daily, weekly, monthly and yearly must be 1 or more, and none above 10000",
@@ -328,8 +396,19 @@ pub async fn resolve(app: &App, project: &ProjectId, id: &str) -> Result<Schedul
 }
 
 /// The schedules of the project, or of one cluster or group.
-pub async fn list(app: &App, project: &ProjectId, owner: Option<&Owner>, paging: &Paging) -> Result<Page<ScheduleView>> {
-    let page = store::schedules::list(&mut *app.store.read().await?, project, owner.map(Owner::id), paging).await?;
+pub async fn list(
+    app: &App,
+    project: &ProjectId,
+    owner: Option<&Owner>,
+    paging: &Paging,
+) -> Result<Page<ScheduleView>> {
+    let page = store::schedules::list(
+        &mut *app.store.read().await?,
+        project,
+        owner.map(Owner::id),
+        paging,
+    )
+    .await?;
     let mut items = Vec::with_capacity(page.items.len());
     for schedule in page.items {
         items.push(view(app, schedule).await?);
@@ -342,7 +421,10 @@ pub async fn view(app: &App, schedule: Schedule) -> Result<ScheduleView> {
     let mut names = Vec::new();
     let mut copy_retention = BTreeMap::new();
     for id in &schedule.storages {
-        let name = store::storages::get(&mut conn, id).await.optional()?.map_or(id.to_string(), |row| row.name.to_string());
+        let name = store::storages::get(&mut conn, id)
+            .await
+            .optional()?
+            .map_or(id.to_string(), |row| row.name.to_string());
         copy_retention.extend(schedule.copy_retention.get(id).map(|days| (name.clone(), *days)));
         names.push(name);
     }
@@ -360,7 +442,10 @@ pub async fn view(app: &App, schedule: Schedule) -> Result<ScheduleView> {
 }
 
 /// The status of the backup that the run started, if it still exists.
-pub(crate) async fn backup_status(conn: &mut sqlx::AnyConnection, run: &ScheduleRun) -> Result<Option<BackupStatus>> {
+pub(crate) async fn backup_status(
+    conn: &mut sqlx::AnyConnection,
+    run: &ScheduleRun,
+) -> Result<Option<BackupStatus>> {
     match (&run.backup, &run.group_backup) {
         (Some(id), _) => status_of(conn, id).await,
         (None, Some(id)) => Ok(group_backups::find_backup(conn, id).await?.map(|v| v.as_backup())),

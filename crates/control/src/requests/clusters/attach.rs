@@ -1,4 +1,5 @@
-//! Attaching a cluster that runs without Mainstay, so that it is backed up. Attaching it again changes its settings or its login.
+//! Attaching a cluster that runs without Mainstay, so that it is backed up. Attaching it again
+//! changes its settings or its login.
 
 use crate::{
     Actor, App,
@@ -35,7 +36,8 @@ use std::collections::BTreeMap;
 pub struct Attachment {
     pub name: String,
     pub engine: String,
-    /// Those of a cluster that is attached already stay, unless they are named. An empty value removes one.
+    /// Those of a cluster that is attached already stay, unless they are named. An empty value
+    /// removes one.
     pub settings: BTreeMap<String, String>,
     pub login: Option<(String, Secret)>,
     /// Of a new cluster.
@@ -47,14 +49,24 @@ pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<
     let name = ClusterName::parse(&wish.name)?;
     let (entry, version) = engines::choose(app, &wish.engine, None, Mode::Single, false).await?;
     if !entry.is_attached() {
-        return Err(Error::invalid("engine", format!("Mainstay runs {} itself; use `mainstay cluster create`", entry.title)));
+        return Err(Error::invalid(
+            "engine",
+            format!("Mainstay runs {} itself; use `mainstay cluster create`", entry.title),
+        ));
     }
-    let found = store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str()).await.optional()?;
+    let found = store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str())
+        .await
+        .optional()?;
     let mut topology = match &found {
         None => new_rows(app, project, name, &entry, version).await?,
-        Some(cluster) if cluster.engine == entry.name => clusters::alive(cluster).and(topology::load(app, &cluster.id).await)?,
+        Some(cluster) if cluster.engine == entry.name => {
+            clusters::alive(cluster).and(topology::load(app, &cluster.id).await)?
+        }
         Some(_) => {
-            return Err(Error::conflict(ErrorCode::NameTaken, format!("project {} already has a cluster named {name}", project.name)));
+            return Err(Error::conflict(
+                ErrorCode::NameTaken,
+                format!("project {} already has a cluster named {name}", project.name),
+            ));
         }
     };
     let cluster = &mut topology.cluster;
@@ -68,7 +80,13 @@ pub async fn examine(app: &App, project: &Project, wish: &Attachment) -> Result<
     Ok((topology, found.is_none()))
 }
 
-async fn new_rows(app: &App, project: &Project, name: ClusterName, entry: &EngineEntry, version: String) -> Result<Topology> {
+async fn new_rows(
+    app: &App,
+    project: &Project,
+    name: ClusterName,
+    entry: &EngineEntry,
+    version: String,
+) -> Result<Topology> {
     let deployment = Deployment {
         name,
         engine: entry.name.clone(),
@@ -92,7 +110,11 @@ async fn new_rows(app: &App, project: &Project, name: ClusterName, entry: &Engin
 }
 
 /// Users decide where this connects to. Returns the main address.
-async fn judge_addresses(app: &App, entry: &EngineEntry, settings: &BTreeMap<String, String>) -> Result<SocketAddress> {
+async fn judge_addresses(
+    app: &App,
+    entry: &EngineEntry,
+    settings: &BTreeMap<String, String>,
+) -> Result<SocketAddress> {
     let mut main = None;
     for parameter in entry.parameters.iter().filter(|parameter| parameter.name.ends_with(URL)) {
         let field = format!("settings.{}", parameter.name);
@@ -104,23 +126,46 @@ async fn judge_addresses(app: &App, entry: &EngineEntry, settings: &BTreeMap<Str
         }
     }
     main.ok_or_else(|| {
-        Error::invalid("settings.url", format!("the setting url is missing; `mainstay engine show {}` lists the settings", entry.name))
+        Error::invalid(
+            "settings.url",
+            format!(
+                "the setting url is missing; `mainstay engine show {}` lists the settings",
+                entry.name
+            ),
+        )
     })
 }
 
-pub async fn attach(app: &App, by: &Actor, project: &Project, wish: Attachment) -> Result<(Topology, OperationId)> {
+pub async fn attach(
+    app: &App,
+    by: &Actor,
+    project: &Project,
+    wish: Attachment,
+) -> Result<(Topology, OperationId)> {
     let (topology, is_new) = examine(app, project, &wish).await?;
     let Topology { cluster, nodes, accounts, .. } = &topology;
     let mut schedule = wish.schedule;
     let keeps = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.keeps);
-    let state = attach::State { cluster: cluster.id.clone(), node: topology.primary()?.id.clone(), is_new };
-    let submit = submit::submission::<attach::AttachCluster>(&state, Some(submit::subject(cluster)), Lock::Exclusive, &by.name)?;
+    let state =
+        attach::State { cluster: cluster.id.clone(), node: topology.primary()?.id.clone(), is_new };
+    let submit = submit::submission::<attach::AttachCluster>(
+        &state,
+        Some(submit::subject(cluster)),
+        Lock::Exclusive,
+        &by.name,
+    )?;
     let mut tx = app.store.begin_write().await?;
     if is_new {
         clusters::insert_rows(app, &mut tx, cluster, nodes, accounts).await?;
         if keeps.is_some() {
-            schedule.retention.get_or_insert(Retention { keep_last: keeps, ..Retention::default() });
-            let policy = BackupPolicy { manual_keep_last: keeps, manual_limit: true, ..BackupPolicy::default() };
+            schedule
+                .retention
+                .get_or_insert(Retention { keep_last: keeps, ..Retention::default() });
+            let policy = BackupPolicy {
+                manual_keep_last: keeps,
+                manual_limit: true,
+                ..BackupPolicy::default()
+            };
             store::retention::put_policy(&mut tx, &cluster.id, &policy).await?;
         }
         schedules::insert_first(app, &mut tx, cluster, schedule).await?;

@@ -18,17 +18,28 @@ pub async fn set(app: &App, cluster: &Cluster, seconds: Option<i64>) -> Result<C
     reload_unless_deleted(app, cluster).await
 }
 
-/// The copy stays for at least so many seconds. One whose expiry was removed does not get a new one.
+/// The copy stays for at least so many seconds. One whose expiry was removed does not get a new
+/// one.
 pub(crate) async fn extend(app: &App, cluster: &Cluster, seconds: i64) -> Result<()> {
     let earliest = app.now().plus_seconds(seconds);
-    change_copy(app, cluster, |copy| copy.expires_at = copy.expires_at.map(|at| at.max(earliest))).await?;
+    change_copy(app, cluster, |copy| copy.expires_at = copy.expires_at.map(|at| at.max(earliest)))
+        .await?;
     reload_unless_deleted(app, cluster).await.map(drop)
 }
 
-/// A deletion that was submitted before the change goes on, so the caller must not hear that the copy stays.
+/// A deletion that was submitted before the change goes on, so the caller must not hear that the
+/// copy stays.
 async fn reload_unless_deleted(app: &App, cluster: &Cluster) -> Result<Cluster> {
-    if app.runner.holder(cluster.id.as_str()).await?.is_some_and(|holder| holder.kind == DeleteCluster::KIND) {
-        let sentence = format!("the copy {} is already being deleted; create it again in a moment", cluster.name);
+    if app
+        .runner
+        .holder(cluster.id.as_str())
+        .await?
+        .is_some_and(|holder| holder.kind == DeleteCluster::KIND)
+    {
+        let sentence = format!(
+            "the copy {} is already being deleted; create it again in a moment",
+            cluster.name
+        );
         return Err(Error::conflict(ErrorCode::ClusterDeleted, sentence));
     }
     let row = store::clusters::get(&mut *app.store.read().await?, &cluster.id).await?;

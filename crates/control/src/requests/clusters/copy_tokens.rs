@@ -26,12 +26,25 @@ pub struct NewScope {
 }
 
 /// Checks the limits of a new token, and fills in the defaults.
-pub async fn new_scope(app: &App, token: &str, source: &Cluster, new: NewScope) -> Result<CopyScope> {
+pub async fn new_scope(
+    app: &App,
+    token: &str,
+    source: &Cluster,
+    new: NewScope,
+) -> Result<CopyScope> {
     alive(source)?;
     managed(source)?;
     test_copies::check_scripts(app, source).await?;
-    if new.script.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with("--") || line.starts_with(['#', '\\'])) {
-        return Err(Error::invalid("script", "the masking script has no statement, so the token could read all data"));
+    if new
+        .script
+        .lines()
+        .map(str::trim)
+        .all(|line| line.is_empty() || line.starts_with("--") || line.starts_with(['#', '\\']))
+    {
+        return Err(Error::invalid(
+            "script",
+            "the masking script has no statement, so the token could read all data",
+        ));
     }
     let prefix = new.prefix.unwrap_or_else(|| format!("{}-pr-", source.name));
     if ClusterName::parse(&format!("{prefix}1")).is_err() {
@@ -41,8 +54,11 @@ pub async fn new_scope(app: &App, token: &str, source: &Cluster, new: NewScope) 
         ));
     }
     plans::choose(app, new.plan.as_deref()).await?;
-    let lifetime = parse_lifetime(new.max_expires.as_deref().unwrap_or(DEFAULT_LIFETIME)).map_err(|e| e.with_field("max_expires"))?;
-    let lifetime_seconds = lifetime.ok_or_else(|| Error::invalid("max_expires", "the copies of a limited token always expire"))?;
+    let lifetime = parse_lifetime(new.max_expires.as_deref().unwrap_or(DEFAULT_LIFETIME))
+        .map_err(|e| e.with_field("max_expires"))?;
+    let lifetime_seconds = lifetime.ok_or_else(|| {
+        Error::invalid("max_expires", "the copies of a limited token always expire")
+    })?;
     let max_copies = new.max_copies.unwrap_or(DEFAULT_MAX_COPIES);
     if !(1..=1000).contains(&max_copies) {
         return Err(Error::invalid("max_copies", "a token can have 1 to 1000 copies at a time"));
@@ -60,7 +76,8 @@ pub async fn new_scope(app: &App, token: &str, source: &Cluster, new: NewScope) 
     })
 }
 
-/// Returns the actor under whose name operations are submitted. A limited token recognizes its own operations by that name.
+/// Returns the actor under whose name operations are submitted. A limited token recognizes its own
+/// operations by that name.
 pub fn requester(by: &Actor) -> Actor {
     let name = by.copies.as_deref().map_or_else(|| by.name.clone(), CopyScope::requester);
     Actor { name, ..by.clone() }
@@ -68,7 +85,8 @@ pub fn requester(by: &Actor) -> Actor {
 
 /// Returns the cluster that the token may copy, if the request names that one.
 pub async fn resolve_source(app: &App, scope: &CopyScope, id_or_name: &str) -> Result<Cluster> {
-    let source = store::clusters::get(&mut *app.store.read().await?, &scope.source).await.optional()?;
+    let source =
+        store::clusters::get(&mut *app.store.read().await?, &scope.source).await.optional()?;
     let source = source.ok_or_else(|| Error::not_found("cluster", &scope.source_name))?;
     if id_or_name != source.id.as_str() && id_or_name != source.name.as_str() {
         return Err(scope.refusal());
@@ -77,14 +95,23 @@ pub async fn resolve_source(app: &App, scope: &CopyScope, id_or_name: &str) -> R
     Ok(source)
 }
 
-/// Finds one of the token's copies. Any other cluster is reported like one that does not exist, and no similar name is suggested.
-pub async fn resolve_copy(app: &App, scope: &CopyScope, project: &ProjectId, id_or_name: &str) -> Result<Cluster> {
+/// Finds one of the token's copies. Any other cluster is reported like one that does not exist, and
+/// no similar name is suggested.
+pub async fn resolve_copy(
+    app: &App,
+    scope: &CopyScope,
+    project: &ProjectId,
+    id_or_name: &str,
+) -> Result<Cluster> {
     let mut conn = app.store.read().await?;
     let found = match ClusterId::parse(id_or_name) {
         Some(id) => store::clusters::get(&mut conn, &id).await,
         None => store::clusters::by_name(&mut conn, project, id_or_name).await,
     };
-    let missing = || Error::not_found("cluster", id_or_name).with_hint("this token sees only the copies that it has created");
+    let missing = || {
+        Error::not_found("cluster", id_or_name)
+            .with_hint("this token sees only the copies that it has created")
+    };
     found.optional()?.filter(|cluster| scope.owns(cluster)).ok_or_else(missing)
 }
 
@@ -93,29 +120,59 @@ pub async fn list_copies(app: &App, scope: &CopyScope) -> Result<Vec<Cluster>> {
     Ok(all.into_iter().filter(|cluster| scope.owns(cluster)).collect())
 }
 
-/// Returns the names of the copies that earlier tokens with this name and source have made with another script.
+/// Returns the names of the copies that earlier tokens with this name and source have made with
+/// another script.
 pub async fn copies_left_behind(app: &App, scope: &CopyScope) -> Result<Vec<String>> {
     let all = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     let is_of_namesake = |cluster: &Cluster| {
-        cluster.setup.copy.as_ref().is_some_and(|copy| copy.token.as_ref() == Some(&scope.token) && copy.source == scope.source)
+        cluster.setup.copy.as_ref().is_some_and(|copy| {
+            copy.token.as_ref() == Some(&scope.token) && copy.source == scope.source
+        })
     };
-    Ok(all.into_iter().filter(|cluster| is_of_namesake(cluster) && !scope.owns(cluster)).map(|cluster| cluster.name.to_string()).collect())
+    Ok(all
+        .into_iter()
+        .filter(|cluster| is_of_namesake(cluster) && !scope.owns(cluster))
+        .map(|cluster| cluster.name.to_string())
+        .collect())
 }
 
-/// Returns the copy that the token gets for this request. What goes beyond its limits is refused, and not changed silently.
+/// Returns the copy that the token gets for this request. What goes beyond its limits is refused,
+/// and not changed silently.
 pub fn restrict(scope: &CopyScope, asked: NewCopy) -> Result<NewCopy> {
-    let NewCopy { name, latest, script, keep_databases, refresh, plan, lifetime_seconds, .. } = asked;
+    let NewCopy { name, latest, script, keep_databases, refresh, plan, lifetime_seconds, .. } =
+        asked;
     let lifetime_seconds = lifetime_seconds.unwrap_or(scope.lifetime_seconds);
     let longest = amount::write_duration(scope.lifetime_seconds.unsigned_abs() * 1000);
-    let has_other_plan = plan.as_ref().zip(scope.plan.as_ref()).is_some_and(|(asked, fixed)| !asked.eq_ignore_ascii_case(fixed));
+    let has_other_plan = plan
+        .as_ref()
+        .zip(scope.plan.as_ref())
+        .is_some_and(|(asked, fixed)| !asked.eq_ignore_ascii_case(fixed));
     let refusals = [
-        (!name.starts_with(&scope.prefix), format!("can only create copies whose names begin with {}", scope.prefix)),
+        (
+            !name.starts_with(&scope.prefix),
+            format!("can only create copies whose names begin with {}", scope.prefix),
+        ),
         (script.is_some(), "always runs its own masking script, and accepts no other".into()),
-        (!keep_databases.is_empty(), "cannot keep other databases, as they would not be masked".into()),
-        (refresh.is_some(), "cannot schedule refreshes; delete the copy and create it again for newer data".into()),
+        (
+            !keep_databases.is_empty(),
+            "cannot keep other databases, as they would not be masked".into(),
+        ),
+        (
+            refresh.is_some(),
+            "cannot schedule refreshes; delete the copy and create it again for newer data".into(),
+        ),
         (latest && !scope.latest, "can only copy the newest backup, not the present data".into()),
-        (has_other_plan, format!("can only create copies with the plan {}", scope.plan.as_deref().unwrap_or_default())),
-        (lifetime_seconds > scope.lifetime_seconds, format!("can only create copies that expire within {longest}")),
+        (
+            has_other_plan,
+            format!(
+                "can only create copies with the plan {}",
+                scope.plan.as_deref().unwrap_or_default()
+            ),
+        ),
+        (
+            lifetime_seconds > scope.lifetime_seconds,
+            format!("can only create copies that expire within {longest}"),
+        ),
     ];
     if let Some((_, why)) = refusals.into_iter().find(|(applies, _)| *applies) {
         return Err(Error::forbidden(format!("this token {why}")));

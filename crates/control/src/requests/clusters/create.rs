@@ -78,48 +78,84 @@ async fn shape(app: &App, new: &NewCluster) -> Result<(Mode, u32)> {
     let replicas = new.replicas.unwrap_or(usual);
     let known = engines::get(app, &new.engine).await.ok();
     if let Some(entry) = known.as_ref().filter(|entry| entry.is_attached()) {
-        let why = format!("Mainstay does not run {}; to back up a cluster that runs already, use `mainstay cluster attach`", entry.title);
+        let why = format!(
+            "Mainstay does not run {}; to back up a cluster that runs already, use `mainstay cluster attach`",
+            entry.title
+        );
         return Err(Error::invalid("engine", why));
     }
     let modes = known.map(|entry| entry.modes).unwrap_or_default();
-    let several = if modes == [Mode::Single, Mode::MultiPrimary] { Mode::MultiPrimary } else { Mode::PrimaryReplica };
+    let several = if modes == [Mode::Single, Mode::MultiPrimary] {
+        Mode::MultiPrimary
+    } else {
+        Mode::PrimaryReplica
+    };
     let mode = new.mode.unwrap_or(if replicas > 0 { several } else { Mode::Single });
     if replicas > MAX_REPLICAS {
-        return Err(Error::invalid("replicas", format!("the number of replicas must be 0 to {MAX_REPLICAS}")));
+        return Err(Error::invalid(
+            "replicas",
+            format!("the number of replicas must be 0 to {MAX_REPLICAS}"),
+        ));
     }
     match (is_sharded, new.mode, new.auto_failover) {
         (false, ..) => {}
         (true, Some(mode), _) if mode != Mode::Sharded => {
-            return Err(Error::invalid("mode", "a cluster with shards has the mode sharded; leave the mode out"));
+            return Err(Error::invalid(
+                "mode",
+                "a cluster with shards has the mode sharded; leave the mode out",
+            ));
         }
-        (true, _, Some(false)) => return Err(Error::invalid("auto_failover", "shards always fail over by themselves")),
+        (true, _, Some(false)) => {
+            return Err(Error::invalid("auto_failover", "shards always fail over by themselves"));
+        }
         (true, ..) => return Ok((Mode::Sharded, replicas)),
     }
     if mode == Mode::Single && replicas > 0 {
-        return Err(Error::invalid("replicas", format!("a single cluster has no replicas; use the mode {}", several.as_str())));
+        return Err(Error::invalid(
+            "replicas",
+            format!("a single cluster has no replicas; use the mode {}", several.as_str()),
+        ));
     }
     if mode != Mode::Single && replicas == 0 {
-        return Err(Error::invalid("replicas", format!("the mode {} needs at least one node besides the first", mode.as_str())));
+        return Err(Error::invalid(
+            "replicas",
+            format!("the mode {} needs at least one node besides the first", mode.as_str()),
+        ));
     }
     Ok((mode, replicas))
 }
 
-pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Result<(Deployment, Option<Ordered>)> {
+pub async fn plan_create(
+    app: &App,
+    project: &Project,
+    new: &NewCluster,
+) -> Result<(Deployment, Option<Ordered>)> {
     let name = ClusterName::parse(&new.name)?;
     let (mode, replicas) = shape(app, new).await?;
     let mut new = new.clone();
     if new.machines.is_some() {
-        new.version = Some(engines::choose_build(app, &new.engine, new.version.as_deref(), mode).await?);
+        new.version =
+            Some(engines::choose_build(app, &new.engine, new.version.as_deref(), mode).await?);
     }
     let new = &new;
-    let (entry, version) = engines::choose(app, &new.engine, new.version.as_deref(), mode, true).await?;
+    let (entry, version) =
+        engines::choose(app, &new.engine, new.version.as_deref(), mode, true).await?;
     if new.locale.is_some() && !entry.capabilities.iter().any(|c| c == "locale") {
-        return Err(Error::invalid("locale", format!("{} sorts by bytes and does not support a locale", entry.title)));
+        return Err(Error::invalid(
+            "locale",
+            format!("{} sorts by bytes and does not support a locale", entry.title),
+        ));
     }
     new.locale.as_deref().map(locale::parse).transpose()?;
     let set = plan::clusters::settings::read(&entry, &new.settings)?;
-    if store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str()).await.is_ok() {
-        return Err(Error::conflict(ErrorCode::NameTaken, format!("project {} already has a cluster named {name}", project.name)));
+    if store::clusters::by_name(&mut *app.store.read().await?, &project.id, name.as_str())
+        .await
+        .is_ok()
+    {
+        return Err(Error::conflict(
+            ErrorCode::NameTaken,
+            format!("project {} already has a cluster named {name}", project.name),
+        ));
     }
     if new.require_tls {
         gateways::check_can_require_tls(app, &ClusterId::new()).await?;
@@ -134,14 +170,18 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         version,
         mode,
         replicas,
-        shards: (mode == Mode::Sharded).then(|| new.shards.unwrap_or(plan::nodes::shards::LEAST_FOR_FAILOVER as u32)),
+        shards: (mode == Mode::Sharded)
+            .then(|| new.shards.unwrap_or(plan::nodes::shards::LEAST_FOR_FAILOVER as u32)),
         port: entry.default_port,
         plan,
         hosts: vec![],
         warnings: vec![],
     };
     let (ordered, mut warnings) = match &new.machines {
-        Some(order) => (Some(on_new_machines(app, &mut deployment, new, order).await?), closed_to_clients(app, new)),
+        Some(order) => (
+            Some(on_new_machines(app, &mut deployment, new, order).await?),
+            closed_to_clients(app, new),
+        ),
         None => (None, on_hosts(app, project, &mut deployment, new, &set).await?),
     };
     warnings.extend(ordered.iter().flat_map(|ordered| ordered.warnings.clone()));
@@ -150,7 +190,12 @@ pub async fn plan_create(app: &App, project: &Project, new: &NewCluster) -> Resu
         warnings.extend(multi_primary::too_few(replicas + 1));
         warnings.extend(entry.multi_primary_notes.clone());
     }
-    warnings.extend(deployment.shards.into_iter().flat_map(|shards| plan::nodes::shards::warnings(shards as usize, replicas as usize)));
+    warnings.extend(
+        deployment
+            .shards
+            .into_iter()
+            .flat_map(|shards| plan::nodes::shards::warnings(shards as usize, replicas as usize)),
+    );
     warnings.extend(entry.backup_note.into_iter().chain(experimental));
     deployment.warnings = warnings;
     Ok((deployment, ordered))
@@ -165,19 +210,42 @@ async fn on_hosts(
     set: &BTreeMap<String, String>,
 ) -> Result<Vec<String>> {
     let Placement { mut warnings, hosts, .. } = hosts(app, project, deployment, new).await?;
-    requests::clusters::settings::check(app, (&deployment.engine, &deployment.version), &hosts, set, set).await?;
+    requests::clusters::settings::check(
+        app,
+        (&deployment.engine, &deployment.version),
+        &hosts,
+        set,
+        set,
+    )
+    .await?;
     deployment.hosts = hosts;
     if app.agent.is_alone() {
         let host = app.description().await?.host;
-        warnings.extend(deployment.plan.as_ref().and_then(|p| sizes::together(p, deployment.hosts.len() as u32, &host)));
-        warnings.extend((deployment.mode != Mode::Single).then(|| "all nodes run on this host: if it fails, the cluster is down".into()));
+        warnings.extend(
+            deployment
+                .plan
+                .as_ref()
+                .and_then(|p| sizes::together(p, deployment.hosts.len() as u32, &host)),
+        );
+        warnings.extend(
+            (deployment.mode != Mode::Single)
+                .then(|| "all nodes run on this host: if it fails, the cluster is down".into()),
+        );
     }
     Ok(warnings)
 }
 
-async fn on_new_machines(app: &App, deployment: &mut Deployment, new: &NewCluster, order: &Order) -> Result<Ordered> {
+async fn on_new_machines(
+    app: &App,
+    deployment: &mut Deployment,
+    new: &NewCluster,
+    order: &Order,
+) -> Result<Ordered> {
     if !new.hosts.is_empty() || new.plan.is_some() {
-        return Err(Error::invalid("machines", "new machines take the place of hosts and plan; leave those out"));
+        return Err(Error::invalid(
+            "machines",
+            "new machines take the place of hosts and plan; leave those out",
+        ));
     }
     deployment.shards.map_or(Ok(()), |shards| clusters::check_shards(app, shards))?;
     let copies = deployment.replicas as usize + 1;
@@ -197,8 +265,14 @@ fn closed_to_clients(app: &App, new: &NewCluster) -> Vec<String> {
     }
 }
 
-/// What is said of a build that is missing. It is offered only after all other checks, so that no download is in vain.
-async fn installs(app: &App, new: &NewCluster, mode: Mode, missing: Option<&EngineBuild>) -> Result<Option<String>> {
+/// What is said of a build that is missing. It is offered only after all other checks, so that no
+/// download is in vain.
+async fn installs(
+    app: &App,
+    new: &NewCluster,
+    mode: Mode,
+    missing: Option<&EngineBuild>,
+) -> Result<Option<String>> {
     let Some(build) = missing else { return Ok(None) };
     engines::choose(app, &new.engine, new.version.as_deref(), mode, new.install).await?;
     Ok(Some(format!(
@@ -211,12 +285,22 @@ async fn installs(app: &App, new: &NewCluster, mode: Mode, missing: Option<&Engi
 }
 
 /// Where its nodes would be.
-pub async fn hosts(app: &App, project: &Project, deployment: &Deployment, new: &NewCluster) -> Result<Placement> {
+pub async fn hosts(
+    app: &App,
+    project: &Project,
+    deployment: &Deployment,
+    new: &NewCluster,
+) -> Result<Placement> {
     let cluster = clusters::cluster_row(app, project, deployment);
     clusters::place(app, &cluster, deployment.shards, deployment.replicas + 1, &new.hosts).await
 }
 
-pub async fn create(app: &App, by: &Actor, project: &Project, new: NewCluster) -> Result<(Cluster, OperationId)> {
+pub async fn create(
+    app: &App,
+    by: &Actor,
+    project: &Project,
+    new: NewCluster,
+) -> Result<(Cluster, OperationId)> {
     let planned = plan_create(app, project, &new).await?;
     submit_planned(app, by, project, new, planned).await
 }
@@ -235,19 +319,30 @@ pub async fn submit_planned(
         cluster.settings.insert(fitting.name.clone(), fitting.value);
         cluster.setup.reasons.insert(fitting.name, fitting.reason);
     }
-    cluster.settings.extend(plan::clusters::settings::read(&engines::get(app, &deployment.engine).await?, &new.settings)?);
+    cluster.settings.extend(plan::clusters::settings::read(
+        &engines::get(app, &deployment.engine).await?,
+        &new.settings,
+    )?);
     cluster.setup.storages = storages(app, project, &new).await?;
     cluster.log = wal_archive(app, &cluster, &new).await?;
     cluster.allow_list = new.allow_list;
     cluster.setup.require_tls = new.require_tls;
-    cluster.setup.maintenance_window = maintenance_window::for_new(app, &cluster.engine, &new.maintenance_window).await?.map(Box::new);
+    cluster.setup.maintenance_window =
+        maintenance_window::for_new(app, &cluster.engine, &new.maintenance_window)
+            .await?
+            .map(Box::new);
     let shards = deployment.shards;
     let count = deployment.replicas + 1;
     let nodes = match &ordered {
-        // On hosts that never exist, until the machines are ready: one that fails must not seem to have a node.
-        Some(ordered) => {
-            clusters::node_rows_on(app, &mut cluster, shards, count, ordered.hosts.iter().map(|_| Some(HostId::new())).collect())
-        }
+        // On hosts that never exist, until the machines are ready: one that fails must not seem to
+        // have a node.
+        Some(ordered) => clusters::node_rows_on(
+            app,
+            &mut cluster,
+            shards,
+            count,
+            ordered.hosts.iter().map(|_| Some(HostId::new())).collect(),
+        ),
         None => clusters::node_rows(app, &mut cluster, shards, count, &new.hosts).await?,
     };
     let accounts = clusters::new_accounts(app, &cluster).await?;
@@ -260,9 +355,18 @@ pub async fn submit_planned(
     let subject = Some(submit::subject(&cluster));
     let submit = match ordered {
         Some(Ordered { hosts, .. }) => {
-            let state =
-                on_machines::State { hosts, nodes: nodes.iter().map(|node| node.id.clone()).collect(), is_placed: false, then: state };
-            submit::submission::<OnMachines<CreateCluster>>(&state, subject, Lock::Exclusive, &by.name)?
+            let state = on_machines::State {
+                hosts,
+                nodes: nodes.iter().map(|node| node.id.clone()).collect(),
+                is_placed: false,
+                then: state,
+            };
+            submit::submission::<OnMachines<CreateCluster>>(
+                &state,
+                subject,
+                Lock::Exclusive,
+                &by.name,
+            )?
         }
         None => submit::submission::<CreateCluster>(&state, subject, Lock::Exclusive, &by.name)?,
     };
@@ -279,12 +383,15 @@ async fn storages(app: &App, project: &Project, new: &NewCluster) -> Result<Vec<
     let mut conn = app.store.read().await?;
     match &new.storages {
         Some(named) => cluster_storages::resolve(&mut conn, &project.id, named).await,
-        None => cluster_storages::for_new(&mut conn, &project.id, new.schedule.storages.as_deref()).await,
+        None => {
+            cluster_storages::for_new(&mut conn, &project.id, new.schedule.storages.as_deref())
+                .await
+        }
     }
 }
 
-/// WAL archiving begins by itself when the cluster runs, and goes on trying where a storage cannot be reached: that is
-/// no reason to have no cluster.
+/// WAL archiving begins by itself when the cluster runs, and goes on trying where a storage cannot
+/// be reached: that is no reason to have no cluster.
 async fn wal_archive(app: &App, cluster: &Cluster, new: &NewCluster) -> Result<Option<Keeping>> {
     let mut wanted = new.pitr.clone();
     if !wanted.on {
@@ -297,7 +404,12 @@ async fn wal_archive(app: &App, cluster: &Cluster, new: &NewCluster) -> Result<O
 }
 
 /// How it would be backed up, in words.
-pub async fn plan_backups(app: &App, project: &Project, deployment: &Deployment, new: &NewCluster) -> Result<Vec<String>> {
+pub async fn plan_backups(
+    app: &App,
+    project: &Project,
+    deployment: &Deployment,
+    new: &NewCluster,
+) -> Result<Vec<String>> {
     let mut cluster = clusters::cluster_row(app, project, deployment);
     cluster.setup.storages = storages(app, project, new).await?;
     let mut sentences = vec![schedules::first_sentence(app, &cluster, new.schedule.clone()).await?];
@@ -308,9 +420,19 @@ pub async fn plan_backups(app: &App, project: &Project, deployment: &Deployment,
 }
 
 /// What suits the plan or the machine, for settings of a new cluster that were not chosen.
-pub async fn for_new(app: &App, deployment: &Deployment, new: &NewCluster) -> Result<Vec<RecommendedSetting>> {
+pub async fn for_new(
+    app: &App,
+    deployment: &Deployment,
+    new: &NewCluster,
+) -> Result<Vec<RecommendedSetting>> {
     let Deployment { engine, version, plan, hosts, .. } = deployment;
-    let mut all = requests::clusters::settings::recommended(app, (engine, version, plan.as_ref()), hosts, true).await?;
+    let mut all = requests::clusters::settings::recommended(
+        app,
+        (engine, version, plan.as_ref()),
+        hosts,
+        true,
+    )
+    .await?;
     all.retain(|r| !new.settings.contains_key(&r.name));
     Ok(all)
 }

@@ -22,21 +22,36 @@ use mainstay_model::{
     db_user::{Account, Database, DbUser, MAX_USERS, ReplicationSlot, check_name, check_overlap},
     error::{nearest, shown},
 };
-use mainstay_rpc::verbs::{CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, ListDatabases, NameSecondLogin, RemoveSlot};
+use mainstay_rpc::verbs::{
+    CheckDatabase, CheckUser, CheckUserChange, CheckUserRemoval, ListDatabases, NameSecondLogin,
+    RemoveSlot,
+};
 
 pub async fn list(app: &App, cluster: &Cluster) -> Result<Vec<DbUser>> {
     managed(cluster)?;
-    Ok(topology::load(app, &cluster.id).await?.accounts.users.into_iter().map(|account| account.user).collect())
+    Ok(topology::load(app, &cluster.id)
+        .await?
+        .accounts
+        .users
+        .into_iter()
+        .map(|account| account.user)
+        .collect())
 }
 
 fn missing<'a>(noun: &str, name: &str, known: impl Iterator<Item = &'a String>) -> Error {
     match nearest(name, known.map(String::as_str)) {
-        Some(near) => Error::not_found(noun, name).with_hint(format!("did you mean {}?", shown(near))),
+        Some(near) => {
+            Error::not_found(noun, name).with_hint(format!("did you mean {}?", shown(near)))
+        }
         None => Error::not_found(noun, name),
     }
 }
 
-pub(crate) fn find<'a>(cluster: &Cluster, accounts: &'a Accounts, name: &str) -> Result<&'a Account> {
+pub(crate) fn find<'a>(
+    cluster: &Cluster,
+    accounts: &'a Accounts,
+    name: &str,
+) -> Result<&'a Account> {
     if name == accounts.user.user {
         let sentence = format!(
             "{name} is the cluster's own user; see `mainstay cluster credentials {0}` and `mainstay cluster rotate {0}`",
@@ -44,11 +59,18 @@ pub(crate) fn find<'a>(cluster: &Cluster, accounts: &'a Accounts, name: &str) ->
         );
         return Err(Error::invalid("name", sentence));
     }
-    if let Some(owner) = accounts.users.iter().find(|account| account.second_login.as_deref() == Some(name)) {
-        let hint = format!("{name} is the second login of the user {0}; name {0} instead", owner.user.name);
+    if let Some(owner) =
+        accounts.users.iter().find(|account| account.second_login.as_deref() == Some(name))
+    {
+        let hint = format!(
+            "{name} is the second login of the user {0}; name {0} instead",
+            owner.user.name
+        );
         return accounts.find(name).ok_or_else(|| Error::not_found("user", name).with_hint(hint));
     }
-    accounts.find(name).ok_or_else(|| missing("user", name, accounts.users.iter().map(|account| &account.user.name)))
+    accounts.find(name).ok_or_else(|| {
+        missing("user", name, accounts.users.iter().map(|account| &account.user.name))
+    })
 }
 
 /// Each node has rules of its own, so all hosts must answer.
@@ -56,13 +78,19 @@ async fn with_all_hosts(app: &App, cluster: &Cluster) -> Result<Topology> {
     let topology = serving(app, cluster).await?;
     crate::state::clusters::preconditions::require_hosts(app, topology.primary_first()).await?;
     for node in topology.primary_first() {
-        app.agent.require(node.host.as_ref(), mainstay_rpc::verbs::since(<CheckUser as mainstay_rpc::Verb>::NAME))?;
+        app.agent.require(
+            node.host.as_ref(),
+            mainstay_rpc::verbs::since(<CheckUser as mainstay_rpc::Verb>::NAME),
+        )?;
     }
     Ok(topology)
 }
 
 fn require_user_options(app: &App, topology: &Topology) -> Result<()> {
-    topology.nodes.iter().try_for_each(|node| app.agent.require(node.host.as_ref(), KNOWS_USER_OPTIONS))
+    topology
+        .nodes
+        .iter()
+        .try_for_each(|node| app.agent.require(node.host.as_ref(), KNOWS_USER_OPTIONS))
 }
 
 pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<set_db_user::State> {
@@ -72,17 +100,32 @@ pub async fn plan_create(app: &App, cluster: &Cluster, user: DbUser) -> Result<s
         return Err(set_db_user::exists(&user.name));
     }
     if topology.accounts.users.len() >= MAX_USERS {
-        return Err(Error::conflict(ErrorCode::TooManyUsers, format!("a cluster can have at most {MAX_USERS} users; delete one first")));
+        return Err(Error::conflict(
+            ErrorCode::TooManyUsers,
+            format!("a cluster can have at most {MAX_USERS} users; delete one first"),
+        ));
     }
     if user.has_limits() {
         require_user_options(app, &topology)?;
     }
     app.agent.look(&CheckUser { plan: topology.primary_plan()?, user: user.clone() }).await?;
-    with_replication_settings(app, cluster, set_db_user::State::new(&cluster.id, user, Change::Create)).await
+    with_replication_settings(
+        app,
+        cluster,
+        set_db_user::State::new(&cluster.id, user, Change::Create),
+    )
+    .await
 }
 
-async fn with_replication_settings(app: &App, cluster: &Cluster, state: set_db_user::State) -> Result<set_db_user::State> {
-    let needed = engines::facts(app, &cluster.engine).await?.map(|facts| facts.replication_settings).filter(|_| state.user.replicates());
+async fn with_replication_settings(
+    app: &App,
+    cluster: &Cluster,
+    state: set_db_user::State,
+) -> Result<set_db_user::State> {
+    let needed = engines::facts(app, &cluster.engine)
+        .await?
+        .map(|facts| facts.replication_settings)
+        .filter(|_| state.user.replicates());
     Ok(match needed.filter(|needed| !needed.is_empty()) {
         Some(needed) => state.with_settings(cluster, needed),
         None => state,
@@ -103,19 +146,36 @@ pub async fn plan_set(
     after.check()?;
     let disconnects = !before.has_same_rights(&after);
     let did_replicate = before.replicates();
-    let notes = app.agent.look(&CheckUserChange { plan: topology.primary_plan()?, before, after: after.clone() }).await?;
-    let state = set_db_user::State { disconnects, ..set_db_user::State::new(&cluster.id, after, Change::Set) };
-    Ok((if did_replicate { state } else { with_replication_settings(app, cluster, state).await? }, notes))
+    let notes = app
+        .agent
+        .look(&CheckUserChange { plan: topology.primary_plan()?, before, after: after.clone() })
+        .await?;
+    let state = set_db_user::State {
+        disconnects,
+        ..set_db_user::State::new(&cluster.id, after, Change::Set)
+    };
+    Ok((
+        if did_replicate { state } else { with_replication_settings(app, cluster, state).await? },
+        notes,
+    ))
 }
 
 /// A rotation after which the old password works for so many seconds.
-pub async fn plan_overlap(app: &App, cluster: &Cluster, name: &str, seconds: u32) -> Result<set_db_user::State> {
+pub async fn plan_overlap(
+    app: &App,
+    cluster: &Cluster,
+    name: &str,
+    seconds: u32,
+) -> Result<set_db_user::State> {
     check_overlap(seconds)?;
     let topology = with_all_hosts(app, cluster).await?;
     require_user_options(app, &topology)?;
     let user = find(cluster, &topology.accounts, name)?.user.clone();
     set_db_user::check_no_overlap(&user)?;
-    let second_login = app.agent.look(&NameSecondLogin { plan: topology.primary_plan()?, name: name.into() }).await?;
+    let second_login = app
+        .agent
+        .look(&NameSecondLogin { plan: topology.primary_plan()?, name: name.into() })
+        .await?;
     Ok(set_db_user::State {
         overlap: Some(Overlap { seconds, second_login }),
         ..set_db_user::State::new(&cluster.id, user, Change::Rotate)
@@ -123,7 +183,12 @@ pub async fn plan_overlap(app: &App, cluster: &Cluster, name: &str, seconds: u32
 }
 
 /// With what changes besides the user.
-pub async fn plan_change(app: &App, cluster: &Cluster, name: &str, change: Change) -> Result<(set_db_user::State, Vec<String>)> {
+pub async fn plan_change(
+    app: &App,
+    cluster: &Cluster,
+    name: &str,
+    change: Change,
+) -> Result<(set_db_user::State, Vec<String>)> {
     let topology = with_all_hosts(app, cluster).await?;
     let account = find(cluster, &topology.accounts, name)?;
     if account.has_options() {
@@ -131,18 +196,36 @@ pub async fn plan_change(app: &App, cluster: &Cluster, name: &str, change: Chang
     }
     let user = account.user.clone();
     let notes = match change {
-        Change::Rotate if account.old_password.is_some() => vec!["the old password of the last rotation ends too".into()],
+        Change::Rotate if account.old_password.is_some() => {
+            vec!["the old password of the last rotation ends too".into()]
+        }
         // Nothing is to be checked but that the primary answers.
         Change::EndOverlap => {
-            app.agent.look(&CheckUserChange { plan: topology.primary_plan()?, before: user.clone(), after: user.clone() }).await?
+            app.agent
+                .look(&CheckUserChange {
+                    plan: topology.primary_plan()?,
+                    before: user.clone(),
+                    after: user.clone(),
+                })
+                .await?
         }
-        Change::Delete => app.agent.look(&CheckUserRemoval { plan: topology.primary_plan()?, name: name.into() }).await?,
+        Change::Delete => {
+            app.agent
+                .look(&CheckUserRemoval { plan: topology.primary_plan()?, name: name.into() })
+                .await?
+        }
         _ => vec![],
     };
     Ok((set_db_user::State::new(&cluster.id, user, change), notes))
 }
 
-pub async fn set(app: &App, by: &Actor, cluster: &Cluster, state: &set_db_user::State, confirm: Option<&str>) -> Result<OperationId> {
+pub async fn set(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    state: &set_db_user::State,
+    confirm: Option<&str>,
+) -> Result<OperationId> {
     if state.change == Change::Delete {
         app::confirmed(confirm, &state.user.name)?;
     }
@@ -159,23 +242,51 @@ pub async fn check_new_database(app: &App, cluster: &Cluster, name: &str) -> Res
         let sentence = format!("the cluster has a database \"{}\" already", shown(name));
         return Err(Error::conflict(ErrorCode::DatabaseExists, sentence).with_field("name"));
     }
-    app.agent.look(&CheckDatabase { plan: serving(app, cluster).await?.primary_plan()?, name: name.into() }).await.map(drop)
+    app.agent
+        .look(&CheckDatabase {
+            plan: serving(app, cluster).await?.primary_plan()?,
+            name: name.into(),
+        })
+        .await
+        .map(drop)
 }
 
 /// Returns the database, and the users that are limited to it.
-pub async fn removable_database(app: &App, cluster: &Cluster, name: &str) -> Result<(Database, Vec<String>)> {
+pub async fn removable_database(
+    app: &App,
+    cluster: &Cluster,
+    name: &str,
+) -> Result<(Database, Vec<String>)> {
     let all = databases(app, cluster).await?;
-    let found = all.iter().find(|database| database.name == name).ok_or_else(|| missing("database", name, all.iter().map(|d| &d.name)))?;
+    let found = all
+        .iter()
+        .find(|database| database.name == name)
+        .ok_or_else(|| missing("database", name, all.iter().map(|d| &d.name)))?;
     if found.default {
-        let sentence = format!("{} is the database in the cluster's connection URL and cannot be deleted", shown(name));
+        let sentence = format!(
+            "{} is the database in the cluster's connection URL and cannot be deleted",
+            shown(name)
+        );
         return Err(Error::conflict(ErrorCode::DefaultDatabase, sentence));
     }
-    let users = list(app, cluster).await?.into_iter().filter(|user| user.databases.contains(&found.name));
+    let users =
+        list(app, cluster).await?.into_iter().filter(|user| user.databases.contains(&found.name));
     Ok((found.clone(), users.map(|user| user.name).collect()))
 }
 
-pub async fn create_database(app: &App, by: &Actor, cluster: &Cluster, name: &str) -> Result<OperationId> {
-    let state = set_database::State { cluster: cluster.id.clone(), name: name.into(), wanted: true, backup: None, skips_backup: false };
+pub async fn create_database(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    name: &str,
+) -> Result<OperationId> {
+    let state = set_database::State {
+        cluster: cluster.id.clone(),
+        name: name.into(),
+        wanted: true,
+        backup: None,
+        skips_backup: false,
+    };
     submit::<SetDatabase>(app, by, cluster, &state).await
 }
 
@@ -188,7 +299,13 @@ pub async fn delete_database(
     confirm: Option<&str>,
 ) -> Result<OperationId> {
     app::confirmed(confirm, name)?;
-    let state = set_database::State { cluster: cluster.id.clone(), name: name.into(), wanted: false, backup: None, skips_backup };
+    let state = set_database::State {
+        cluster: cluster.id.clone(),
+        name: name.into(),
+        wanted: false,
+        backup: None,
+        skips_backup,
+    };
     submit::<SetDatabase>(app, by, cluster, &state).await
 }
 
@@ -196,12 +313,19 @@ pub async fn slots(app: &App, cluster: &Cluster) -> Result<Vec<ReplicationSlot>>
     slots::list(app, &serving(app, cluster).await?).await
 }
 
-pub async fn remove_slot(app: &App, cluster: &Cluster, name: &str, confirm: Option<&str>) -> Result<()> {
+pub async fn remove_slot(
+    app: &App,
+    cluster: &Cluster,
+    name: &str,
+    confirm: Option<&str>,
+) -> Result<()> {
     let all = slots(app, cluster).await?;
     if all.iter().all(|slot| slot.name != name) {
         return Err(missing("replication slot", name, all.iter().map(|slot| &slot.name)));
     }
     app::confirmed(confirm, name)?;
-    app.agent.look(&RemoveSlot { plan: serving(app, cluster).await?.primary_plan()?, name: name.into() }).await?;
+    app.agent
+        .look(&RemoveSlot { plan: serving(app, cluster).await?.primary_plan()?, name: name.into() })
+        .await?;
     slots::forget(app, &cluster.id, name).await
 }

@@ -23,8 +23,8 @@ pub struct Deletion {
     pub skip_final_backup: bool,
     /// The earlier ones go too; a final one that was made stays.
     pub delete_backups: bool,
-    /// Without a final backup: the earlier ones stay without an end, and not as long as the cluster can be
-    /// brought back.
+    /// Without a final backup: the earlier ones stay without an end, and not as long as the cluster
+    /// can be brought back.
     pub keep_backups: bool,
     /// The rented machines that are destroyed afterwards, as planned. `None`: all stay.
     pub machines: Option<Machines>,
@@ -37,7 +37,10 @@ pub async fn may_delete(app: &App, cluster: &Cluster, how: &Deletion) -> Result<
     alive(cluster)?;
     unprotected(cluster, "deleted")?;
     if how.delete_backups && how.keep_backups {
-        return Err(Error::invalid("delete_backups", "choose to either delete or keep the backups, not both"));
+        return Err(Error::invalid(
+            "delete_backups",
+            "choose to either delete or keep the backups, not both",
+        ));
     }
     if how.delete_backups {
         backups::all_unread(&mut *app.store.read().await?, &cluster.id).await?;
@@ -47,10 +50,15 @@ pub async fn may_delete(app: &App, cluster: &Cluster, how: &Deletion) -> Result<
     }
     if cluster.wanted == Wanted::Stopped {
         let way_out = match crate::requests::backups::may_create(app, cluster).await {
-            Ok(()) => "back it up as it is with `mainstay backup create`, then delete it with `--skip-final-backup`",
+            Ok(()) => {
+                "back it up as it is with `mainstay backup create`, then delete it with `--skip-final-backup`"
+            }
             Err(_) => "start it, or delete it without a final backup (`--skip-final-backup`)",
         };
-        let why = format!("cluster {} is stopped, so no final backup can be made; {way_out}", cluster.name);
+        let why = format!(
+            "cluster {} is stopped, so no final backup can be made; {way_out}",
+            cluster.name
+        );
         return Err(Error::conflict(ErrorCode::ClusterStopped, why));
     }
     match app.runner.blocker(cluster.id.as_str(), cluster::DeleteCluster::LOCK).await? {
@@ -60,14 +68,20 @@ pub async fn may_delete(app: &App, cluster: &Cluster, how: &Deletion) -> Result<
     }
 }
 
-pub async fn delete(app: &App, by: &Actor, cluster: &Cluster, how: Deletion) -> Result<OperationId> {
+pub async fn delete(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    how: Deletion,
+) -> Result<OperationId> {
     may_delete(app, cluster, &how).await?;
     app::confirmed(how.confirm.as_deref(), cluster.name.as_str())?;
     let state = cluster::State {
         cluster: cluster.id.clone(),
         final_backup: !how.skip_final_backup,
         keep_backups: !how.delete_backups,
-        bin_days: (!how.skip_final_backup || !how.keep_backups).then_some(app.options.final_backup_days),
+        bin_days: (!how.skip_final_backup || !how.keep_backups)
+            .then_some(app.options.final_backup_days),
         wanted_before: None,
         nodes: vec![],
         backup: None,
@@ -82,12 +96,14 @@ pub async fn delete(app: &App, by: &Actor, cluster: &Cluster, how: Deletion) -> 
         }
         None => idle_machines(app, cluster).await?,
     };
-    submit::<cluster::DeleteCluster>(app, by, cluster, &cluster::State { kept_machines, ..state }).await
+    submit::<cluster::DeleteCluster>(app, by, cluster, &cluster::State { kept_machines, ..state })
+        .await
 }
 
 /// A sentence for each rented machine that has no node without the cluster.
 pub async fn idle_machines(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
-    let nodes = mainstay_store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+    let nodes =
+        mainstay_store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
     let leaving: Vec<_> = nodes.into_iter().map(|node| node.id).collect();
     machines::left_idle(app, &leaving).await
 }

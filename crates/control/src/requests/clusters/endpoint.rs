@@ -1,4 +1,5 @@
-//! Moves a cluster's endpoint to the address that new clusters get, and finds the clusters whose endpoint is elsewhere.
+//! Moves a cluster's endpoint to the address that new clusters get, and finds the clusters whose
+//! endpoint is elsewhere.
 
 use crate::{
     Actor, App,
@@ -24,8 +25,12 @@ pub fn is_in_place(app: &App, cluster: &Cluster) -> bool {
 
 pub async fn move_endpoint(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     may_move_endpoint(app, cluster)?;
-    let state =
-        move_endpoint::State { cluster: cluster.id.clone(), placing: Default::default(), before: None, nodes_before: Default::default() };
+    let state = move_endpoint::State {
+        cluster: cluster.id.clone(),
+        placing: Default::default(),
+        before: None,
+        nodes_before: Default::default(),
+    };
     submit::<move_endpoint::MoveEndpoint>(app, by, cluster, &state).await
 }
 
@@ -35,13 +40,21 @@ pub fn may_move_endpoint(app: &App, cluster: &Cluster) -> Result<()> {
         crate::state::nodes::shards::check_endpoint_address(app.options.endpoint_address)?;
     }
     match is_in_place(app, cluster) {
-        false if !cluster.setup.node_endpoints.is_empty() && cluster.wanted == Wanted::Running => Err(Error::conflict(
-            ErrorCode::ClusterRuns,
-            format!("the nodes of {0} learn their addresses when they start; first run `mainstay cluster stop {0}`", cluster.name),
-        )),
+        false if !cluster.setup.node_endpoints.is_empty() && cluster.wanted == Wanted::Running => {
+            Err(Error::conflict(
+                ErrorCode::ClusterRuns,
+                format!(
+                    "the nodes of {0} learn their addresses when they start; first run `mainstay cluster stop {0}`",
+                    cluster.name
+                ),
+            ))
+        }
         false if cluster.setup.pooling.is_some() => Err(Error::conflict(
             ErrorCode::PoolingIsOn,
-            format!("the pooled port of {0} cannot move; first run `mainstay cluster pooling {0} off`", cluster.name),
+            format!(
+                "the pooled port of {0} cannot move; first run `mainstay cluster pooling {0} off`",
+                cluster.name
+            ),
         )),
         false => Ok(()),
         true => Err(Error::conflict(

@@ -6,7 +6,9 @@ use crate::{
     requests::submit::submit,
     state::clusters::{running, topology},
 };
-use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster, engine::Extension, error::shown};
+use mainstay_model::{
+    Error, ErrorCode, OperationId, Result, cluster::Cluster, engine::Extension, error::shown,
+};
 
 /// An extension to create or to remove.
 #[derive(Debug, Clone, Copy)]
@@ -19,7 +21,12 @@ pub struct Change<'a> {
 
 pub async fn list(app: &App, cluster: &Cluster, database: Option<&str>) -> Result<Vec<Extension>> {
     running(cluster)?;
-    let not_yet = |_| Error::conflict(ErrorCode::ClusterCreating, format!("cluster {} is still being created", cluster.name));
+    let not_yet = |_| {
+        Error::conflict(
+            ErrorCode::ClusterCreating,
+            format!("cluster {} is still being created", cluster.name),
+        )
+    };
     let plan = topology::load(app, &cluster.id).await?.primary_plan().map_err(not_yet)?;
     set_extension::list(app, plan, database).await
 }
@@ -27,15 +34,28 @@ pub async fn list(app: &App, cluster: &Cluster, database: Option<&str>) -> Resul
 /// An error if the extension is not available; it says how to install it.
 pub async fn check(app: &App, cluster: &Cluster, change: Change<'_>) -> Result<Extension> {
     let all = list(app, cluster, change.database).await?;
-    let available = || all.iter().filter(|e| e.available.is_some()).map(|e| e.name.as_str()).collect::<Vec<_>>().join(", ");
+    let available = || {
+        all.iter()
+            .filter(|e| e.available.is_some())
+            .map(|e| e.name.as_str())
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
     let unknown = || {
-        let sentence = format!("extension \"{}\" cannot be installed here; available extensions: {}", shown(change.name), available());
+        let sentence = format!(
+            "extension \"{}\" cannot be installed here; available extensions: {}",
+            shown(change.name),
+            available()
+        );
         Error::invalid("name", sentence)
     };
     let found = named(&all, change.name).ok_or_else(unknown)?;
     match &found.install_hint {
         Some(hint) if change.wanted => {
-            let sentence = format!("extension {} is not installed on this host: {hint}, then try again", found.name);
+            let sentence = format!(
+                "extension {} is not installed on this host: {hint}, then try again",
+                found.name
+            );
             Err(Error::conflict(ErrorCode::ExtensionNotInstalled, sentence))
         }
         _ => Ok(found.clone()),
@@ -44,10 +64,18 @@ pub async fn check(app: &App, cluster: &Cluster, change: Change<'_>) -> Result<E
 
 /// People know some by the name of their project, such as `pgvector` for `vector`.
 fn named<'a>(all: &'a [Extension], name: &str) -> Option<&'a Extension> {
-    [Some(name), name.strip_prefix("pg")].into_iter().flatten().find_map(|name| all.iter().find(|e| e.name == name))
+    [Some(name), name.strip_prefix("pg")]
+        .into_iter()
+        .flatten()
+        .find_map(|name| all.iter().find(|e| e.name == name))
 }
 
-pub async fn set(app: &App, by: &Actor, cluster: &Cluster, change: Change<'_>) -> Result<OperationId> {
+pub async fn set(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    change: Change<'_>,
+) -> Result<OperationId> {
     let name = check(app, cluster, change).await?.name;
     let database = change.database.map(String::from);
     let state = set_extension::State {

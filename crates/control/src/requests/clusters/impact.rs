@@ -5,7 +5,10 @@ use crate::{
     requests::nodes,
     state::{clusters::topology::Topology, monitoring::probe},
 };
-use mainstay_model::{ClusterId, NodeId, Result, backup::BackupStatus, cluster::Cluster, group::Group, route::RouteStatus};
+use mainstay_model::{
+    ClusterId, NodeId, Result, backup::BackupStatus, cluster::Cluster, group::Group,
+    route::RouteStatus,
+};
 use mainstay_rpc::verbs::RouteStatuses;
 use mainstay_store as store;
 
@@ -14,7 +17,10 @@ pub async fn broken_groups(app: &App, cluster: &Cluster) -> Result<Vec<String>> 
     let mut groups = store::groups::list(&mut *app.store.read().await?, &cluster.project).await?;
     groups.retain(|group| group.members.contains(&cluster.id));
     let sentence = |group: &Group| {
-        format!("cluster {} is a member of group {}, which cannot be backed up until you change its members", cluster.name, group.name)
+        format!(
+            "cluster {} is a member of group {}, which cannot be backed up until you change its members",
+            cluster.name, group.name
+        )
     };
     Ok(groups.iter().map(sentence).collect())
 }
@@ -22,15 +28,19 @@ pub async fn broken_groups(app: &App, cluster: &Cluster) -> Result<Vec<String>> 
 /// The sessions of the cluster's endpoints, on all hosts that answer.
 pub async fn route(app: &App, cluster: &ClusterId) -> Option<RouteStatus> {
     let hosts = app.agent.answering();
-    let mut each =
-        futures::future::join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&RouteStatuses {}))).await.into_iter();
+    let mut each = futures::future::join_all(
+        hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&RouteStatuses {})),
+    )
+    .await
+    .into_iter();
     let mut all = each.next()?.ok()?.remove(cluster.as_str())?;
     for statuses in each {
         let Some(other) = statuses.ok()?.remove(cluster.as_str()) else { continue };
         all.read_write_sessions += other.read_write_sessions;
         all.read_only_sessions += other.read_only_sessions;
         all.peers = all.peers.zip(other.peers).map(|(mut peers, more)| {
-            more.into_iter().for_each(|(peer, sessions)| *peers.entry(peer).or_default() += sessions);
+            more.into_iter()
+                .for_each(|(peer, sessions)| *peers.entry(peer).or_default() += sessions);
             peers
         });
     }
@@ -58,11 +68,17 @@ pub async fn clients(app: &App, topology: &Topology, nodes: &[NodeId]) -> Option
 
 /// The number of replicas without this node, in its shard if there are shards.
 pub fn replicas_without(topology: &Topology, node: &NodeId) -> u64 {
-    topology.replicas().filter(|n| &n.id != node && topology.cluster.shard_of(&n.id) == topology.cluster.shard_of(node)).count() as u64
+    topology
+        .replicas()
+        .filter(|n| {
+            &n.id != node && topology.cluster.shard_of(&n.id) == topology.cluster.shard_of(node)
+        })
+        .count() as u64
 }
 
 /// The number of backups that can be restored.
 pub async fn restorable(app: &App, cluster: &ClusterId) -> Result<u64> {
     let all = store::backups::of_cluster(&mut *app.store.read().await?, cluster).await?;
-    Ok(all.iter().filter(|b| b.is_restorable() && b.status != BackupStatus::Deleting).count() as u64)
+    Ok(all.iter().filter(|b| b.is_restorable() && b.status != BackupStatus::Deleting).count()
+        as u64)
 }

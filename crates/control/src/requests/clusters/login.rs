@@ -40,15 +40,27 @@ pub async fn credentials(app: &App, cluster: &Cluster) -> Result<Login> {
 /// The same for a database user, or for the cluster's own.
 pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) -> Result<Login> {
     crate::state::clusters::managed(cluster)?;
-    let mut accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id).await?;
+    let mut accounts =
+        store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &cluster.id)
+            .await?;
     let mut disabled = None;
     let mut is_pooled = true;
     if let Some(name) = name {
-        let Account { user, password, .. } = crate::requests::clusters::db_users::find(cluster, &accounts, name)?.clone();
+        let Account { user, password, .. } =
+            crate::requests::clusters::db_users::find(cluster, &accounts, name)?.clone();
         is_pooled = !user.replicates();
-        disabled = user.disabled.then(|| format!("this user is disabled; to enable it: mainstay db-user enable {} {name}", cluster.name));
+        disabled = user.disabled.then(|| {
+            format!(
+                "this user is disabled; to enable it: mainstay db-user enable {} {name}",
+                cluster.name
+            )
+        });
         let login = user.login_name().to_string();
-        accounts.user = Credentials { user: login, password, database: user.databases.into_iter().next().or(accounts.user.database) };
+        accounts.user = Credentials {
+            user: login,
+            password,
+            database: user.databases.into_iter().next().or(accounts.user.database),
+        };
     }
     let facts = app.description().await?.facts;
     let facts = facts.get(&cluster.engine);
@@ -62,7 +74,11 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
     let pooling = cluster.setup.pooling.as_ref().filter(|_| is_pooled);
     let offers_tls = impact::route(app, &cluster.id).await.is_some_and(|route| route.tls);
     let offers_tls = offers_tls || facts.is_some_and(|f| f.has_node_certificates);
-    let mut all: Vec<_> = hosts::all(app).await?.iter().map(|host| routes::address_on(&cluster.read_write, host)).collect();
+    let mut all: Vec<_> = hosts::all(app)
+        .await?
+        .iter()
+        .map(|host| routes::address_on(&cluster.read_write, host))
+        .collect();
     all.dedup();
     let named = all.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let options = facts.and_then(|f| f.multi_host_options.as_ref()).filter(|_| all.len() > 1);
@@ -71,9 +87,16 @@ pub async fn credentials_of(app: &App, cluster: &Cluster, name: Option<&str>) ->
         all_hosts_url: options.map(|options| url_at(&forms.usual.and(options), named)),
         addresses: if all.len() > 1 { all } else { vec![] },
         url: url_at(&forms.usual, endpoint.to_string()),
-        pooled_url: pooling.map(|pooling| url_at(&forms.usual, shared.of(&pooling.route.listen).to_string())),
-        tls_url: forms.verified.as_ref().filter(|_| offers_tls).map(|form| url_at(form, endpoint.to_string())),
-        note: disabled.or_else(|| certificates::problem(app, &nodes)).or_else(|| facts.and_then(|f| f.login_note.clone())),
+        pooled_url: pooling
+            .map(|pooling| url_at(&forms.usual, shared.of(&pooling.route.listen).to_string())),
+        tls_url: forms
+            .verified
+            .as_ref()
+            .filter(|_| offers_tls)
+            .map(|form| url_at(form, endpoint.to_string())),
+        note: disabled
+            .or_else(|| certificates::problem(app, &nodes))
+            .or_else(|| facts.and_then(|f| f.login_note.clone())),
         endpoint,
         user: accounts.user,
     })

@@ -6,7 +6,10 @@ use crate::{
     requests::backups::schedules,
     state::{clusters, hosts::engines},
 };
-use mainstay_model::{Error, Result, amount::write_duration, cluster::Cluster, maintenance::MaintenanceWindow, timing::Window};
+use mainstay_model::{
+    Error, Result, amount::write_duration, cluster::Cluster, maintenance::MaintenanceWindow,
+    timing::Window,
+};
 use mainstay_store as store;
 
 const DEFAULT_WINDOW: &str = "sun 03:00-05:00";
@@ -31,7 +34,10 @@ pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<
     let wanted = changed(app, row.setup.maintenance_window.as_deref(), change)?;
     if let Some(log) = &mut row.setup.maintenance_log {
         log.last.iter_mut().for_each(|last| last.alert_for = None);
-        log.bad_build = log.bad_build.take().filter(|_| wanted.as_ref().is_some_and(|wanted| wanted.auto_upgrade));
+        log.bad_build = log
+            .bad_build
+            .take()
+            .filter(|_| wanted.as_ref().is_some_and(|wanted| wanted.auto_upgrade));
     }
     row.setup.maintenance_window = wanted.map(Box::new);
     store::clusters::update(&mut tx, &row).await?;
@@ -40,7 +46,11 @@ pub async fn set(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<
 }
 
 /// The window that [`set`] would leave, and whether it is open now.
-pub fn preview(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<(Option<MaintenanceWindow>, bool)> {
+pub fn preview(
+    app: &App,
+    cluster: &Cluster,
+    change: &WindowChange,
+) -> Result<(Option<MaintenanceWindow>, bool)> {
     let wanted = changed(app, cluster.setup.maintenance_window.as_deref(), change)?;
     let mut after = cluster.clone();
     after.setup.maintenance_window = wanted.clone().map(Box::new);
@@ -49,7 +59,11 @@ pub fn preview(app: &App, cluster: &Cluster, change: &WindowChange) -> Result<(O
 }
 
 /// The window of a new cluster.
-pub async fn for_new(app: &App, engine: &str, change: &WindowChange) -> Result<Option<MaintenanceWindow>> {
+pub async fn for_new(
+    app: &App,
+    engine: &str,
+    change: &WindowChange,
+) -> Result<Option<MaintenanceWindow>> {
     check_engine(app, engine, change).await?;
     changed(app, None, change)
 }
@@ -59,21 +73,32 @@ async fn check_engine(app: &App, engine: &str, change: &WindowChange) -> Result<
         return Ok(());
     }
     let title = engines::get(app, engine).await?.title;
-    let why =
-        format!("Mainstay does not update {title} by itself, as it could not go back after a failure; use `mainstay cluster upgrade`");
+    let why = format!(
+        "Mainstay does not update {title} by itself, as it could not go back after a failure; use `mainstay cluster upgrade`"
+    );
     Err(Error::invalid("auto_upgrade", why))
 }
 
 /// If anything changes, a window that is open now counts as not handled.
-fn changed(app: &App, before: Option<&MaintenanceWindow>, change: &WindowChange) -> Result<Option<MaintenanceWindow>> {
+fn changed(
+    app: &App,
+    before: Option<&MaintenanceWindow>,
+    change: &WindowChange,
+) -> Result<Option<MaintenanceWindow>> {
     let turns_on = change.auto_upgrade == Some(true) || change.weekly_restart == Some(true);
     let is_off = match &change.window {
         Some(typed) => ["off", "none"].iter().any(|word| typed.trim().eq_ignore_ascii_case(word)),
         None => before.is_none() && !turns_on,
     };
     if is_off {
-        let sentence = format!("automatic upgrades, weekly restarts and a time zone need a window, such as {DEFAULT_WINDOW}");
-        return if turns_on || change.time_zone.is_some() { Err(Error::invalid("window", sentence)) } else { Ok(None) };
+        let sentence = format!(
+            "automatic upgrades, weekly restarts and a time zone need a window, such as {DEFAULT_WINDOW}"
+        );
+        return if turns_on || change.time_zone.is_some() {
+            Err(Error::invalid("window", sentence))
+        } else {
+            Ok(None)
+        };
     }
     let zone = change.time_zone.clone().or_else(|| Some(before?.window.begins.time_zone.clone()));
     let zone = zone.unwrap_or_else(|| schedules::default_timing().time_zone);
@@ -81,21 +106,39 @@ fn changed(app: &App, before: Option<&MaintenanceWindow>, change: &WindowChange)
     let typed = change.window.clone().or_else(|| Some(before?.window.to_string()));
     let window = Window::parse(typed.as_deref().unwrap_or(DEFAULT_WINDOW), &zone)?;
     if window.minutes < SHORTEST_MINUTES {
-        return Err(Error::invalid("window", format!("a maintenance window must last at least {SHORTEST_MINUTES} minutes")));
+        return Err(Error::invalid(
+            "window",
+            format!("a maintenance window must last at least {SHORTEST_MINUTES} minutes"),
+        ));
     }
     let wanted = MaintenanceWindow {
         window,
-        auto_upgrade: change.auto_upgrade.unwrap_or(before.is_some_and(|before| before.auto_upgrade)),
-        weekly_restart: change.weekly_restart.unwrap_or(before.is_some_and(|before| before.weekly_restart)),
+        auto_upgrade: change
+            .auto_upgrade
+            .unwrap_or(before.is_some_and(|before| before.auto_upgrade)),
+        weekly_restart: change
+            .weekly_restart
+            .unwrap_or(before.is_some_and(|before| before.weekly_restart)),
         done_until: before.map_or(app.now(), |before| before.done_until),
     };
-    Ok(Some(if before == Some(&wanted) { wanted } else { MaintenanceWindow { done_until: app.now(), ..wanted } }))
+    Ok(Some(if before == Some(&wanted) {
+        wanted
+    } else {
+        MaintenanceWindow { done_until: app.now(), ..wanted }
+    }))
 }
 
 /// For plans.
 pub fn in_words(wanted: &MaintenanceWindow) -> String {
-    let upgrades = if wanted.auto_upgrade { "patch releases are installed in it" } else { "no updates are installed in it" };
+    let upgrades = if wanted.auto_upgrade {
+        "patch releases are installed in it"
+    } else {
+        "no updates are installed in it"
+    };
     let restart = if wanted.weekly_restart { ", and the nodes restart every week" } else { "" };
     let length = write_duration(wanted.window.minutes.unsigned_abs() * 60_000);
-    format!("the maintenance window is {} ({}), {length} long; {upgrades}{restart}", wanted.window, wanted.window.begins.time_zone)
+    format!(
+        "the maintenance window is {} ({}), {length} long; {upgrades}{restart}",
+        wanted.window, wanted.window.begins.time_zone
+    )
 }

@@ -1,4 +1,5 @@
-//! Migrations: checks a migration, and starts it only if the checks still have the confirmed result.
+//! Migrations: checks a migration, and starts it only if the checks still have the confirmed
+//! result.
 
 use crate::{
     Actor, App,
@@ -73,7 +74,8 @@ pub struct Checked {
 pub async fn check(app: &App, project: &ProjectId, request: &MigrationRequest) -> Result<Checked> {
     let cluster = clusters::resolve(app, project, &request.cluster).await?;
     running(&cluster)?;
-    crate::state::clusters::accepts_unmasked(&cluster, None).map_err(|e| e.with_field("cluster"))?;
+    crate::state::clusters::accepts_unmasked(&cluster, None)
+        .map_err(|e| e.with_field("cluster"))?;
     crate::state::clusters::accepts_other_data(&cluster).map_err(|e| e.with_field("cluster"))?;
     crate::state::nodes::shards::refuse(
         &cluster,
@@ -88,16 +90,32 @@ pub async fn check(app: &App, project: &ProjectId, request: &MigrationRequest) -
     let verb = CheckMigration { plan: topology.primary_plan()?, source };
     let survey = app.agent.look(&verb).await?;
     let mut checks = migration::judged(survey.checks, request.trusts_source);
-    let method = verb.source.as_ref().map(|_| migration::method(request.method, survey.is_live, &mut checks));
+    let method = verb
+        .source
+        .as_ref()
+        .map(|_| migration::method(request.method, survey.is_live, &mut checks));
     let survey = Survey { checks, ..survey };
-    let from = verb.source.as_ref().map(|s| format!("{}@{}:{}/{} {:?}", s.user, s.host, s.port, s.database, s.tls));
-    let hash = migration::hash(&[cluster.id.as_str(), &from.unwrap_or_default(), &format!("{method:?}")], &survey.checks);
+    let from = verb
+        .source
+        .as_ref()
+        .map(|s| format!("{}@{}:{}/{} {:?}", s.user, s.host, s.port, s.database, s.tls));
+    let hash = migration::hash(
+        &[cluster.id.as_str(), &from.unwrap_or_default(), &format!("{method:?}")],
+        &survey.checks,
+    );
     Ok(Checked { cluster, survey, method, hash, source: verb.source })
 }
 
 /// Starts what was confirmed. An error if the checks have another result now.
-pub async fn start(app: &App, by: &Actor, project: &ProjectId, request: &MigrationRequest, hash: &str) -> Result<(Cluster, OperationId)> {
-    let Checked { cluster, survey, method, hash: now, source } = check(app, project, request).await?;
+pub async fn start(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    request: &MigrationRequest,
+    hash: &str,
+) -> Result<(Cluster, OperationId)> {
+    let Checked { cluster, survey, method, hash: now, source } =
+        check(app, project, request).await?;
     if now != hash {
         let sentence = "the result of a check has just changed, for example because a session began or ended at the source; start again";
         return Err(Error::new(Kind::Stale, ErrorCode::Stale, sentence));
@@ -111,12 +129,18 @@ pub async fn start(app: &App, by: &Actor, project: &ProjectId, request: &Migrati
         cuts_over: request.cuts_over,
         ..State::new(cluster.id.clone(), source)
     };
-    let submission = submit::submission::<Migrate>(&state, Some(submit::subject(&cluster)), Migrate::LOCK, &by.name)?;
+    let submission = submit::submission::<Migrate>(
+        &state,
+        Some(submit::subject(&cluster)),
+        Migrate::LOCK,
+        &by.name,
+    )?;
     let mut tx = app.store.begin_write().await?;
     let operation = app.runner.submit_in(&mut tx, submission).await?;
     unchanged(&mut tx, &cluster).await?;
     if let Some(password) = password {
-        store::secrets::put(&mut tx, app.store.sealer(), cluster.id.as_str(), PASSWORD, &password).await?;
+        store::secrets::put(&mut tx, app.store.sealer(), cluster.id.as_str(), PASSWORD, &password)
+            .await?;
     }
     store::commit(tx).await?;
     app.runner.wake();
@@ -126,10 +150,12 @@ pub async fn start(app: &App, by: &Actor, project: &ProjectId, request: &Migrati
 /// Lets a live migration change over to the cluster, as soon as the last changes are near.
 pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
     let holder = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await?;
-    let waits = |v: &View| v.kind == Migrate::KIND && matches!(v.step.as_deref(), Some(WAIT | STOP));
+    let waits =
+        |v: &View| v.kind == Migrate::KIND && matches!(v.step.as_deref(), Some(WAIT | STOP));
     let why = format!("no migration into cluster {} is ready for its cutover", cluster.name);
     let none = || {
-        Error::conflict(ErrorCode::NoCutover, why).with_hint("`mainstay operation list` shows whether one is still copying or has failed")
+        Error::conflict(ErrorCode::NoCutover, why)
+            .with_hint("`mainstay operation list` shows whether one is still copying or has failed")
     };
     let operation = holder.filter(waits).ok_or_else(none)?.id;
     let mut tx = app.store.begin_write().await?;
@@ -142,26 +168,47 @@ pub async fn cut_over(app: &App, cluster: &Cluster) -> Result<OperationId> {
 pub async fn store_dump(app: &App, cluster: &Cluster, offset: u64, data: Vec<u8>) -> Result<()> {
     running(cluster)?;
     if let Some(holder) = app.runner.blocker(cluster.id.as_str(), Migrate::LOCK).await? {
-        let why = format!("operation {} is running on cluster {}; upload the dump when it has ended", holder.id, cluster.name);
+        let why = format!(
+            "operation {} is running on cluster {}; upload the dump when it has ended",
+            holder.id, cluster.name
+        );
         return Err(Error::conflict(ErrorCode::OperationInProgress, why));
     }
     let host = crate::state::hosts::of_primary(app, &cluster.id).await?;
-    app.agent.on(host.as_ref()).look(&StoreDump { cluster: cluster.id.clone(), offset, data }).await.map(drop)
+    app.agent
+        .on(host.as_ref())
+        .look(&StoreDump { cluster: cluster.id.clone(), offset, data })
+        .await
+        .map(drop)
 }
 
 /// The source with the address that is connected to from now on.
 async fn judged(app: &App, target: &Topology, new: &NewSource) -> Result<Source> {
     let host = host::parse("host", &new.host)?;
-    for (field, text) in [("user", new.user.as_str()), ("database", new.database.as_str()), ("password", new.password.reveal())] {
+    for (field, text) in [
+        ("user", new.user.as_str()),
+        ("database", new.database.as_str()),
+        ("password", new.password.reveal()),
+    ] {
         if text.len() > 1024 || text.contains(char::is_control) {
             return Err(Error::invalid(field, "must be one line of at most 1024 bytes"));
         }
         // An engine without named databases is migrated as a whole, and has a default user.
-        if text.is_empty() && field != "password" && target.primary_plan()?.accounts.user.database.is_some() {
-            return Err(Error::invalid(field, format!("name the {field} of the source, as in scheme://user@host:port/database")));
+        if text.is_empty()
+            && field != "password"
+            && target.primary_plan()?.accounts.user.database.is_some()
+        {
+            return Err(Error::invalid(
+                field,
+                format!("name the {field} of the source, as in scheme://user@host:port/database"),
+            ));
         }
     }
-    if new.ca.as_ref().is_some_and(|ca| !ca.trim_start().starts_with("-----BEGIN ") || ca.len() > 256 << 10) {
+    if new
+        .ca
+        .as_ref()
+        .is_some_and(|ca| !ca.trim_start().starts_with("-----BEGIN ") || ca.len() > 256 << 10)
+    {
         return Err(Error::invalid("ca", "not a certificate in PEM format"));
     }
     let port = match new.port {
@@ -174,11 +221,22 @@ async fn judged(app: &App, target: &Topology, new: &NewSource) -> Result<Source>
     Ok(Source { host, address, port, database, user, password, tls, ca, max_retained })
 }
 
-/// Users decide where this connects to: never to Mainstay itself, nor to the cluster that is to be filled.
+/// Users decide where this connects to: never to Mainstay itself, nor to the cluster that is to be
+/// filled.
 async fn address(own: &[SocketAddr], target: &Topology, host: &str, port: u16) -> Result<IpAddr> {
     let cluster = &target.cluster;
-    let addresses = target.nodes.iter().map(|n| &n.address).chain([&cluster.read_write]).chain(&cluster.read_only);
+    let addresses = target
+        .nodes
+        .iter()
+        .map(|n| &n.address)
+        .chain([&cluster.read_write])
+        .chain(&cluster.read_only);
     let of_target = addresses.filter_map(|a| Some(SocketAddr::new(a.host.parse().ok()?, a.port)));
-    let found = Outgoing::new(own.iter().copied().chain(of_target).collect()).resolve("host", host, port).await?;
-    found.first().map(SocketAddr::ip).ok_or_else(|| Error::internal("a host without an address was accepted"))
+    let found = Outgoing::new(own.iter().copied().chain(of_target).collect())
+        .resolve("host", host, port)
+        .await?;
+    found
+        .first()
+        .map(SocketAddr::ip)
+        .ok_or_else(|| Error::internal("a host without an address was accepted"))
 }

@@ -14,23 +14,47 @@ use mainstay_model::{
 use mainstay_rpc::verbs::CheckPooler;
 
 /// What the request comes to. Without a mode, pooling is turned off.
-pub async fn check(app: &App, cluster: &Cluster, mode: Option<PoolMode>, size: Option<u32>) -> Result<Option<(PoolMode, u32)>> {
+pub async fn check(
+    app: &App,
+    cluster: &Cluster,
+    mode: Option<PoolMode>,
+    size: Option<u32>,
+) -> Result<Option<(PoolMode, u32)>> {
     alive(cluster)?;
     let Some(mode) = mode else {
-        return size.map_or(Ok(None), |_| Err(Error::invalid("size", "a pool size needs a mode: transaction or session")));
+        return size.map_or(Ok(None), |_| {
+            Err(Error::invalid("size", "a pool size needs a mode: transaction or session"))
+        });
     };
     let size = size.or(cluster.setup.pooling.as_ref().map(|now| now.size)).unwrap_or(DEFAULT_SIZE);
     if !(1..=MAX_SIZE).contains(&size) {
-        return Err(Error::invalid("size", format!("the pool size must be between 1 and {MAX_SIZE}, not {size}")));
+        return Err(Error::invalid(
+            "size",
+            format!("the pool size must be between 1 and {MAX_SIZE}, not {size}"),
+        ));
     }
     for host in app.agent.answering() {
-        app.agent.on(host.as_ref()).look(&CheckPooler { engine: cluster.engine.clone() }).await.map_err(|e| on_host(app, &host, e))?;
+        app.agent
+            .on(host.as_ref())
+            .look(&CheckPooler { engine: cluster.engine.clone() })
+            .await
+            .map_err(|e| on_host(app, &host, e))?;
     }
     Ok(Some((mode, size)))
 }
 
-pub async fn set(app: &App, by: &Actor, cluster: &Cluster, mode: Option<PoolMode>, size: Option<u32>) -> Result<OperationId> {
-    let state =
-        set_pooling::State { cluster: cluster.id.clone(), wanted: check(app, cluster, mode, size).await?, before: None, after: None };
+pub async fn set(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    mode: Option<PoolMode>,
+    size: Option<u32>,
+) -> Result<OperationId> {
+    let state = set_pooling::State {
+        cluster: cluster.id.clone(),
+        wanted: check(app, cluster, mode, size).await?,
+        before: None,
+        after: None,
+    };
     submit::<set_pooling::SetPooling>(app, by, cluster, &state).await
 }

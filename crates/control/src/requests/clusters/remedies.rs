@@ -1,4 +1,5 @@
-//! Finds the remedies of a cluster, and performs one. A remedy is offered only if the dry run of its request passes.
+//! Finds the remedies of a cluster, and performs one. A remedy is offered only if the dry run of
+//! its request passes.
 
 use crate::{
     Actor, App,
@@ -6,8 +7,9 @@ use crate::{
         clusters::{delete::cluster::DeleteCluster, upgrade::undo::UndoUpgrade},
         hosts::with_machines::WithMachines,
         restores::{
-            extract::Extract, latest::RefreshLatest, restore_delta::DeltaRestore, restore_group::RestoreGroup,
-            restore_in_place::RestoreInPlace, undo_restore::UndoRestore,
+            extract::Extract, latest::RefreshLatest, restore_delta::DeltaRestore,
+            restore_group::RestoreGroup, restore_in_place::RestoreInPlace,
+            undo_restore::UndoRestore,
         },
     },
     plan::{
@@ -55,7 +57,8 @@ const REPLACING: [&str; 9] = [
 ];
 
 /// Operations that record a restore, which can be undone.
-const RESTORES: [&str; 4] = [RestoreInPlace::KIND, DeltaRestore::KIND, RefreshLatest::KIND, UndoRestore::KIND];
+const RESTORES: [&str; 4] =
+    [RestoreInPlace::KIND, DeltaRestore::KIND, RefreshLatest::KIND, UndoRestore::KIND];
 
 /// By the probes that `view` was made of. Empty if the cluster is healthy.
 pub async fn find(app: &App, view: &ClusterView) -> Result<Vec<Remedy>> {
@@ -64,15 +67,19 @@ pub async fn find(app: &App, view: &ClusterView) -> Result<Vec<Remedy>> {
         return Ok(vec![]);
     }
     let holder = holder(app, cluster).await?;
-    if view.status == ClusterStatus::Running && holder.as_ref().is_none_or(|holder| !holder.is_stuck) {
+    if view.status == ClusterStatus::Running
+        && holder.as_ref().is_none_or(|holder| !holder.is_stuck)
+    {
         return Ok(vec![]);
     }
     let topology = shards::load(app, &cluster.id).await?;
     let facts = Box::pin(facts(app, view, &topology, holder)).await?;
     let candidates = remedies::candidates(&facts);
-    let verdicts = join_all(candidates.iter().map(|remedy| is_accepted(app, cluster, remedy))).await;
+    let verdicts =
+        join_all(candidates.iter().map(|remedy| is_accepted(app, cluster, remedy))).await;
     let mut offered: Vec<Remedy> = vec![];
-    for (remedy, _) in candidates.into_iter().zip(verdicts).filter(|(_, is_accepted)| *is_accepted) {
+    for (remedy, _) in candidates.into_iter().zip(verdicts).filter(|(_, is_accepted)| *is_accepted)
+    {
         let is_older_backup = is_plain_restore(&remedy) && offered.iter().any(is_plain_restore);
         offered.extend((!is_older_backup).then_some(remedy));
     }
@@ -94,34 +101,59 @@ pub struct Choice<'a> {
 
 impl<'a> From<&'a Remedy> for Choice<'a> {
     fn from(remedy: &'a Remedy) -> Self {
-        Choice { action: remedy.action, target: remedy.target.as_deref(), loss: remedy.loss, loses_after: remedy.loses_after }
+        Choice {
+            action: remedy.action,
+            target: remedy.target.as_deref(),
+            loss: remedy.loss,
+            loses_after: remedy.loses_after,
+        }
     }
 }
 
-/// Probes the nodes again. An error if the remedy is no longer offered, or would lose more than was announced.
-pub async fn perform(app: &App, by: &Actor, cluster: &Cluster, choice: &Choice<'_>) -> Result<OperationId> {
+/// Probes the nodes again. An error if the remedy is no longer offered, or would lose more than was
+/// announced.
+pub async fn perform(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    choice: &Choice<'_>,
+) -> Result<OperationId> {
     if !choice.action.is_request() || choice.action == RemedyAction::RemoveHost {
-        return Err(Error::invalid("action", "this remedy is not a request about the cluster; follow its title or run its command"));
+        return Err(Error::invalid(
+            "action",
+            "this remedy is not a request about the cluster; follow its title or run its command",
+        ));
     }
     let view = clusters::show(app, cluster).await?;
     let offered = find(app, &view).await?;
-    let same: Vec<_> =
-        offered.iter().filter(|remedy| remedy.action == choice.action && remedy.target.as_deref() == choice.target).collect();
+    let same: Vec<_> = offered
+        .iter()
+        .filter(|remedy| {
+            remedy.action == choice.action && remedy.target.as_deref() == choice.target
+        })
+        .collect();
     let why = match same.first() {
-        Some(remedy) => format!("this remedy now {}, which is more than was announced", remedy.loss_in_words()),
+        Some(remedy) => {
+            format!("this remedy now {}, which is more than was announced", remedy.loss_in_words())
+        }
         None => "this remedy is no longer offered".into(),
     };
-    let chosen = same.into_iter().find(|remedy| !remedy.loses_more_than(choice.loss, choice.loses_after));
+    let chosen =
+        same.into_iter().find(|remedy| !remedy.loses_more_than(choice.loss, choice.loses_after));
     match chosen {
         Some(remedy) => submit(app, by, cluster, remedy).await,
-        None => Err(Error::conflict(ErrorCode::RemedyChanged, format!("the state of {} has changed: {why}", cluster.name))),
+        None => Err(Error::conflict(
+            ErrorCode::RemedyChanged,
+            format!("the state of {} has changed: {why}", cluster.name),
+        )),
     }
 }
 
 async fn is_accepted(app: &App, cluster: &Cluster, remedy: &Remedy) -> bool {
     use RemedyAction::{Abandon, Cancel, ForceCancel, Manual, RemoveHost, Retry, Wait};
     // The runner has said which decisions it accepts, and any silent host can be removed.
-    if matches!(remedy.action, Wait | Manual | RemoveHost | Retry | Cancel | ForceCancel | Abandon) {
+    if matches!(remedy.action, Wait | Manual | RemoveHost | Retry | Cancel | ForceCancel | Abandon)
+    {
         return true;
     }
     let by = Actor::mainstay();
@@ -139,29 +171,53 @@ async fn submit(app: &App, by: &Actor, cluster: &Cluster, remedy: &Remedy) -> Re
     let target = remedy.target.as_deref().unwrap_or_default();
     let name = Some(cluster.name.as_str());
     let node = [target.to_string()];
-    let operation = || OperationId::parse(target).ok_or_else(|| Error::not_found("operation", target));
+    let operation =
+        || OperationId::parse(target).ok_or_else(|| Error::not_found("operation", target));
     match remedy.action {
         RemedyAction::Start => Box::pin(clusters::start(app, by, cluster)).await,
         RemedyAction::StartEmpty => Box::pin(start_empty::start(app, by, cluster, name)).await,
         RemedyAction::RestartNode => Box::pin(nodes::reboot(app, by, cluster, target)).await,
-        RemedyAction::Promote => Box::pin(nodes::promote(app, by, cluster, target, true, Some(target))).await,
-        RemedyAction::Resync => Box::pin(nodes::rebuild(app, by, cluster, &node, name, false)).await,
+        RemedyAction::Promote => {
+            Box::pin(nodes::promote(app, by, cluster, target, true, Some(target))).await
+        }
+        RemedyAction::Resync => {
+            Box::pin(nodes::rebuild(app, by, cluster, &node, name, false)).await
+        }
         RemedyAction::Rewind => Box::pin(nodes::rebuild(app, by, cluster, &node, name, true)).await,
         RemedyAction::RemoveNode => {
-            let how = Removal { confirm: Some(target), allow_data_loss: remedy.loss != RemedyLoss::None, machines: None };
+            let how = Removal {
+                confirm: Some(target),
+                allow_data_loss: remedy.loss != RemedyLoss::None,
+                machines: None,
+            };
             Box::pin(nodes::remove_with(app, by, cluster, target, how)).await
         }
         RemedyAction::Restore => Box::pin(restore(app, by, cluster, target, remedy.until)).await,
-        RemedyAction::UndoRestore => Box::pin(restores::undo(app, by, &restores::resolve(app, &cluster.project, target).await?)).await,
+        RemedyAction::UndoRestore => {
+            Box::pin(restores::undo(
+                app,
+                by,
+                &restores::resolve(app, &cluster.project, target).await?,
+            ))
+            .await
+        }
         RemedyAction::Retry => Ok(app.runner.retry(&operation()?, &by.name).await?.id),
         RemedyAction::Cancel => Ok(app.runner.cancel(&operation()?, &by.name).await?.id),
         RemedyAction::ForceCancel => Ok(app.runner.force_cancel(&operation()?, &by.name).await?.id),
         RemedyAction::Abandon => Ok(app.runner.abandon(&operation()?, &by.name).await?.id),
-        RemedyAction::RemoveHost | RemedyAction::Wait | RemedyAction::Manual => Err(Error::internal("this remedy has no request")),
+        RemedyAction::RemoveHost | RemedyAction::Wait | RemedyAction::Manual => {
+            Err(Error::internal("this remedy has no request"))
+        }
     }
 }
 
-async fn restore(app: &App, by: &Actor, cluster: &Cluster, backup: &str, until: Option<Time>) -> Result<OperationId> {
+async fn restore(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    backup: &str,
+    until: Option<Time>,
+) -> Result<OperationId> {
     let request = RestoreRequest {
         backup: Some(backup.into()),
         until: until.map(|until| until.to_string()),
@@ -192,8 +248,14 @@ async fn holder(app: &App, cluster: &Cluster) -> Result<Option<Holder>> {
     }))
 }
 
-async fn facts<'a>(app: &App, view: &'a ClusterView, topology: &'a Topology, holder: Option<Holder>) -> Result<Facts<'a>> {
-    let nodes = join_all(topology.nodes.iter().map(|node| node_facts(app, view, topology, node))).await;
+async fn facts<'a>(
+    app: &App,
+    view: &'a ClusterView,
+    topology: &'a Topology,
+    holder: Option<Holder>,
+) -> Result<Facts<'a>> {
+    let nodes =
+        join_all(topology.nodes.iter().map(|node| node_facts(app, view, topology, node))).await;
     let mut facts = Facts {
         cluster: &topology.cluster,
         status: view.status,
@@ -206,22 +268,38 @@ async fn facts<'a>(app: &App, view: &'a ClusterView, topology: &'a Topology, hol
         settle_seconds: app.options.settle.as_secs_f64(),
         now: app.now(),
     };
-    if facts.cluster.wanted == Wanted::Running && (facts.has_outage() || facts.cluster.setup.interrupted_by.is_some()) {
+    if facts.cluster.wanted == Wanted::Running
+        && (facts.has_outage() || facts.cluster.setup.interrupted_by.is_some())
+    {
         facts.restore_points = restore_points(app, view).await?;
     }
     if facts.cluster.setup.interrupted_by.as_deref().is_some_and(|kind| RESTORES.contains(&kind)) {
-        let filter = RestoreFilter { target: Some(facts.cluster.id.clone()), ..RestoreFilter::default() };
-        let restores = store::restores::list(&mut *app.store.read().await?, &filter, &Paging::new(Some(1), None)?).await?;
+        let filter =
+            RestoreFilter { target: Some(facts.cluster.id.clone()), ..RestoreFilter::default() };
+        let restores = store::restores::list(
+            &mut *app.store.read().await?,
+            &filter,
+            &Paging::new(Some(1), None)?,
+        )
+        .await?;
         facts.abandoned_restore = restores.items.into_iter().next().map(|restore| restore.id);
     }
     Ok(facts)
 }
 
-async fn node_facts<'a>(app: &App, view: &ClusterView, topology: &Topology, node: &'a Node) -> Result<NodeFacts<'a>> {
-    let is_running = view.nodes.iter().any(|seen| seen.node.id == node.id && seen.status == NodeStatus::Running);
+async fn node_facts<'a>(
+    app: &App,
+    view: &ClusterView,
+    topology: &Topology,
+    node: &'a Node,
+) -> Result<NodeFacts<'a>> {
+    let is_running =
+        view.nodes.iter().any(|seen| seen.node.id == node.id && seen.status == NodeStatus::Running);
     let coverage = match is_running && !topology.cluster.depends_on(&node.id) {
         true => Coverage::Covered,
-        false => destroy::coverage_as_seen(app, topology, node).await.unwrap_or_else(|e| Coverage::Unknown(e.message)),
+        false => destroy::coverage_as_seen(app, topology, node)
+            .await
+            .unwrap_or_else(|e| Coverage::Unknown(e.message)),
     };
     Ok(NodeFacts {
         node,
@@ -237,20 +315,34 @@ async fn silent_host(app: &App, node: &Node) -> Result<Option<SilentHost>> {
     let known = node.host.as_ref().and_then(|id| app.agent.known(id));
     let Some(known) = known.filter(|known| known.seen.silent.is_some()) else { return Ok(None) };
     let is_neighbour = |other: &Node| other.host == node.host && other.cluster != node.cluster;
-    let has_other_clusters = census(app).await?.all().any(|topology| topology.nodes.iter().any(is_neighbour));
+    let has_other_clusters =
+        census(app).await?.all().any(|topology| topology.nodes.iter().any(is_neighbour));
     Ok(Some(SilentHost { name: known.host.name, has_other_clusters }))
 }
 
 async fn restore_points(app: &App, view: &ClusterView) -> Result<Vec<RestorePoint>> {
     let mut backups = vec![];
     for source in std::iter::once(&view.cluster.id).chain(&view.cluster.setup.recovered_from) {
-        backups.extend(store::backups::newest_good(&mut *app.store.read().await?, source, BACKUPS).await?);
+        backups.extend(
+            store::backups::newest_good(&mut *app.store.read().await?, source, BACKUPS).await?,
+        );
     }
-    let mut points: Vec<_> =
-        backups.iter().map(|backup| RestorePoint { backup: backup.id.clone(), until: None, as_of: backup.data_as_of() }).collect();
-    let end = view.log.window().map(|window| window.to).filter(|end| points.first().is_none_or(|newest| newest.as_of < *end));
+    let mut points: Vec<_> = backups
+        .iter()
+        .map(|backup| RestorePoint {
+            backup: backup.id.clone(),
+            until: None,
+            as_of: backup.data_as_of(),
+        })
+        .collect();
+    let end = view
+        .log
+        .window()
+        .map(|window| window.to)
+        .filter(|end| points.first().is_none_or(|newest| newest.as_of < *end));
     if let Some(end) = end
-        && let Ok(Some(chosen)) = wal_archive::choose(app, &view.cluster.id, None, end).await.optional()
+        && let Ok(Some(chosen)) =
+            wal_archive::choose(app, &view.cluster.id, None, end).await.optional()
     {
         points.insert(0, RestorePoint { backup: chosen.base.id, until: Some(end), as_of: end });
     }

@@ -47,16 +47,33 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
     running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
     let on: Vec<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
-    let others = topology.nodes.iter().filter(|node| cluster.setup.node_sizes.contains_key(&node.id));
-    let mut warnings: Vec<_> = others.map(|node| format!("{} has a size of its own now, and gets the new one too", node.name)).collect();
-    for host in hosts::all(app).await?.iter().filter(|host| !size.shared && on.contains(&host.key())) {
-        let facts = app.agent.on(host.key().as_ref()).look(&Measure { nodes: vec![], with_traffic: false }).await?.host;
+    let others =
+        topology.nodes.iter().filter(|node| cluster.setup.node_sizes.contains_key(&node.id));
+    let mut warnings: Vec<_> = others
+        .map(|node| format!("{} has a size of its own now, and gets the new one too", node.name))
+        .collect();
+    for host in
+        hosts::all(app).await?.iter().filter(|host| !size.shared && on.contains(&host.key()))
+    {
+        let facts = app
+            .agent
+            .on(host.key().as_ref())
+            .look(&Measure { nodes: vec![], with_traffic: false })
+            .await?
+            .host;
         let Some(facts) = facts else { continue };
         if let Some(why) = sizes::lacks(&size, &facts) {
-            let sentence = format!("host {} is too small: a node of this size {why}; choose a smaller size", host.name);
+            let sentence = format!(
+                "host {} is too small: a node of this size {why}; choose a smaller size",
+                host.name
+            );
             return Err(Error::invalid("plan", sentence).with_code(ErrorCode::MachineTooSmall));
         }
-        warnings.extend(sizes::together(&size, on.iter().filter(|other| **other == host.key()).count() as u32, &facts));
+        warnings.extend(sizes::together(
+            &size,
+            on.iter().filter(|other| **other == host.key()).count() as u32,
+            &facts,
+        ));
     }
     let mut settings = cluster.settings.clone();
     let mut reasons = cluster.setup.reasons.clone();
@@ -70,15 +87,31 @@ pub async fn plan(app: &App, cluster: &Cluster, size: SizePlan) -> Result<Planne
     }
     check(app, &topology, &size, &settings).await?;
     let parameters = engines::get(app, &cluster.engine).await?.parameters;
-    let differs = |name: &String| topology.nodes.iter().any(|node| cluster.settings_of(&node.id).get(name) != settings.get(name));
-    let needs_restart = parameters.iter().any(|p| p.needs_restart && differs(&p.name)) || !settings::waiting(app, cluster).is_empty();
-    let tuning = |settings: &BTreeMap<String, String>| Tuning { settings: settings.clone(), server_defaults: false };
+    let differs = |name: &String| {
+        topology
+            .nodes
+            .iter()
+            .any(|node| cluster.settings_of(&node.id).get(name) != settings.get(name))
+    };
+    let needs_restart = parameters.iter().any(|p| p.needs_restart && differs(&p.name))
+        || !settings::waiting(app, cluster).is_empty();
+    let tuning = |settings: &BTreeMap<String, String>| Tuning {
+        settings: settings.clone(),
+        server_defaults: false,
+    };
     let changes = tuning(&settings).changes_from(&tuning(&cluster.settings));
     let state = resize::State {
         cluster: cluster.id.clone(),
         size: Some(size.clone()).filter(|size| !size.shared),
-        configure: configure::State { settings, reasons: Some(reasons), ..configure::State::of(cluster) },
-        configured_before: configure::State { reasons: Some(cluster.setup.reasons.clone()), ..configure::State::of(cluster) },
+        configure: configure::State {
+            settings,
+            reasons: Some(reasons),
+            ..configure::State::of(cluster)
+        },
+        configured_before: configure::State {
+            reasons: Some(cluster.setup.reasons.clone()),
+            ..configure::State::of(cluster)
+        },
         size_before: None,
         node_sizes_before: BTreeMap::new(),
         maintenance_before: None,
@@ -96,30 +129,64 @@ async fn changes(
 ) -> Result<BTreeMap<String, Option<RecommendedSetting>>> {
     let engine = cluster.engine.as_str();
     let version = cluster.version.as_str();
-    let old = settings::recommended(app, (engine, version, cluster.setup.plan.as_ref()), on, false).await?;
-    let new = settings::recommended(app, (engine, version, Some(size).filter(|size| !size.shared)), on, false).await?;
+    let old = settings::recommended(app, (engine, version, cluster.setup.plan.as_ref()), on, false)
+        .await?;
+    let new = settings::recommended(
+        app,
+        (engine, version, Some(size).filter(|size| !size.shared)),
+        on,
+        false,
+    )
+    .await?;
     Ok(plan::clusters::resize::changes(cluster, &old, &new))
 }
 
-async fn check(app: &App, topology: &Topology, size: &SizePlan, settings: &BTreeMap<String, String>) -> Result<()> {
-    let plan = mainstay_drivers::engine::NodePlan { settings: settings.clone(), ..topology.primary_plan()? };
-    if size.shared { Ok(()) } else { app.agent.look(&CheckSize { plan, size: size.clone() }).await.map(drop) }
+async fn check(
+    app: &App,
+    topology: &Topology,
+    size: &SizePlan,
+    settings: &BTreeMap<String, String>,
+) -> Result<()> {
+    let plan = mainstay_drivers::engine::NodePlan {
+        settings: settings.clone(),
+        ..topology.primary_plan()?
+    };
+    if size.shared {
+        Ok(())
+    } else {
+        app.agent.look(&CheckSize { plan, size: size.clone() }).await.map(drop)
+    }
 }
 
-pub async fn resize(app: &App, by: &Actor, cluster: &Cluster, planned: Planned) -> Result<OperationId> {
+pub async fn resize(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    planned: Planned,
+) -> Result<OperationId> {
     submit::<resize::Resize>(app, by, cluster, &planned.state).await
 }
 
-/// Returns the source as a copy with this plan inherits it. Settings that depend on the size follow the plan, also if a user chose them.
+/// Returns the source as a copy with this plan inherits it. Settings that depend on the size follow
+/// the plan, also if a user chose them.
 pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<Cluster> {
     let size = plans::choose(app, Some(plan)).await?;
     let engine = source.engine.as_str();
-    let old = settings::recommended(app, (engine, source.version.as_str(), source.setup.plan.as_ref()), &[None], false).await?;
-    let new = settings::recommended(app, (engine, source.version.as_str(), size.as_ref()), &[None], true).await?;
+    let old = settings::recommended(
+        app,
+        (engine, source.version.as_str(), source.setup.plan.as_ref()),
+        &[None],
+        false,
+    )
+    .await?;
+    let new =
+        settings::recommended(app, (engine, source.version.as_str(), size.as_ref()), &[None], true)
+            .await?;
     let mut sized = source.clone();
     // No recommendation means that the engine's default fits.
     sized.settings.retain(|name, _| {
-        let becomes_default = old.iter().any(|r| r.name == *name) && !new.iter().any(|r| r.name == *name);
+        let becomes_default =
+            old.iter().any(|r| r.name == *name) && !new.iter().any(|r| r.name == *name);
         source.is_chosen(name) && !becomes_default
     });
     sized.setup.reasons.clear();
@@ -132,7 +199,8 @@ pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<
     }
     if let Some(size) = size.as_ref().filter(|_| running(source).is_ok()) {
         // A source that does not answer can still be copied from its backup.
-        let checked = check(app, &topology::load(app, &source.id).await?, size, &sized.settings).await;
+        let checked =
+            check(app, &topology::load(app, &source.id).await?, size, &sized.settings).await;
         if let Some(too_small) = checked.err().filter(|e| e.code == ErrorCode::DoesNotFit) {
             return Err(too_small);
         }
@@ -142,7 +210,11 @@ pub(crate) async fn for_copy(app: &App, source: &Cluster, plan: &str) -> Result<
 }
 
 /// For one more node. `None` if it is like the others.
-pub async fn of_new_node(app: &App, cluster: &Cluster, wish: &SizeWish) -> Result<Option<NodeSize>> {
+pub async fn of_new_node(
+    app: &App,
+    cluster: &Cluster,
+    wish: &SizeWish,
+) -> Result<Option<NodeSize>> {
     if wish.is_empty() {
         return Ok(None);
     }
@@ -151,10 +223,18 @@ pub async fn of_new_node(app: &App, cluster: &Cluster, wish: &SizeWish) -> Resul
 
 pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Result<NodeSize> {
     let topology = topology::load(app, &cluster.id).await?;
-    let shared = engines::facts(app, &cluster.engine).await?.map(|facts| facts.shared_settings).unwrap_or_default();
-    let own =
-        changes(app, cluster, &size, &[topology.primary()?.host.clone()]).await?.into_iter().filter(|(name, _)| !shared.contains(name));
-    let own = NodeSize { plan: size, settings: own.map(|(name, recommended)| (name, recommended.map(|r| r.value))).collect() };
+    let shared = engines::facts(app, &cluster.engine)
+        .await?
+        .map(|facts| facts.shared_settings)
+        .unwrap_or_default();
+    let own = changes(app, cluster, &size, &[topology.primary()?.host.clone()])
+        .await?
+        .into_iter()
+        .filter(|(name, _)| !shared.contains(name));
+    let own = NodeSize {
+        plan: size,
+        settings: own.map(|(name, recommended)| (name, recommended.map(|r| r.value))).collect(),
+    };
     let mut with_node = cluster.clone();
     let node = mainstay_model::NodeId::new();
     with_node.setup.node_sizes.insert(node.clone(), own.clone());
@@ -162,19 +242,37 @@ pub(crate) async fn of_size(app: &App, cluster: &Cluster, size: SizePlan) -> Res
 }
 
 /// Replaces what was planned before. Without a size it is a restart.
-pub async fn plan_maintenance(app: &App, by: &Actor, cluster: &Cluster, window: Window, size: Option<SizePlan>) -> Result<()> {
+pub async fn plan_maintenance(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    window: Window,
+    size: Option<SizePlan>,
+) -> Result<()> {
     running(cluster)?;
-    set_maintenance(app, cluster, Some(Maintenance { window, size, requested_by: by.name.clone(), problem: None })).await
+    set_maintenance(
+        app,
+        cluster,
+        Some(Maintenance { window, size, requested_by: by.name.clone(), problem: None }),
+    )
+    .await
 }
 
 pub async fn cancel_maintenance(app: &App, cluster: &Cluster) -> Result<()> {
     match cluster.setup.maintenance {
         Some(_) => set_maintenance(app, cluster, None).await,
-        None => Err(Error::conflict(ErrorCode::NothingPlanned, format!("cluster {} has no planned restart or resize", cluster.name))),
+        None => Err(Error::conflict(
+            ErrorCode::NothingPlanned,
+            format!("cluster {} has no planned restart or resize", cluster.name),
+        )),
     }
 }
 
-pub(crate) async fn set_maintenance(app: &App, cluster: &Cluster, maintenance: Option<Maintenance>) -> Result<()> {
+pub(crate) async fn set_maintenance(
+    app: &App,
+    cluster: &Cluster,
+    maintenance: Option<Maintenance>,
+) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     resize::change(&mut tx, &cluster.id, |setup| setup.maintenance = maintenance).await?;
     store::commit(tx).await

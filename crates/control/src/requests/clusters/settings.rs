@@ -51,7 +51,9 @@ pub async fn view(app: &App, cluster: &Cluster) -> Result<View> {
         let topology = topology::load(app, &cluster.id).await?;
         probe::look(app, &topology).await?;
         if let Ok(plan) = topology.primary_plan() {
-            let shown = tokio::time::timeout(unlogged::ANSWERS, app.agent.look(&ShowSettings { plan })).await;
+            let shown =
+                tokio::time::timeout(unlogged::ANSWERS, app.agent.look(&ShowSettings { plan }))
+                    .await;
             in_force = shown.ok().and_then(Result::ok).unwrap_or_default();
         }
     }
@@ -65,7 +67,8 @@ pub fn waiting(app: &App, cluster: &Cluster) -> Vec<WaitingSetting> {
     cluster.primary.iter().flat_map(|primary| app.observed(primary).waiting).collect()
 }
 
-/// Recommendations for nodes of this plan, or without one for the smallest of their hosts. With `are_new`, the nodes have no rows yet.
+/// Recommendations for nodes of this plan, or without one for the smallest of their hosts. With
+/// `are_new`, the nodes have no rows yet.
 pub async fn recommended(
     app: &App,
     (engine, version, plan): (&str, &str, Option<&SizePlan>),
@@ -75,34 +78,74 @@ pub async fn recommended(
     let host = crate::state::hosts::smallest(app, hosts).await?;
     let there = {
         let mut conn = app.store.read().await?;
-        let alive: BTreeSet<_> = store::clusters::all_alive(&mut conn).await?.into_iter().map(|c| c.id).collect();
-        store::nodes::all(&mut conn).await?.iter().filter(|n| alive.contains(&n.cluster) && n.host == host).count()
+        let alive: BTreeSet<_> =
+            store::clusters::all_alive(&mut conn).await?.into_iter().map(|c| c.id).collect();
+        store::nodes::all(&mut conn)
+            .await?
+            .iter()
+            .filter(|n| alive.contains(&n.cluster) && n.host == host)
+            .count()
     };
-    let nodes = u32::try_from(there + hosts.iter().filter(|other| are_new && **other == host).count()).unwrap_or(u32::MAX);
+    let nodes =
+        u32::try_from(there + hosts.iter().filter(|other| are_new && **other == host).count())
+            .unwrap_or(u32::MAX);
     app.agent
         .on(host.as_ref())
-        .look(&RecommendSettings { engine: engine.into(), version: version.into(), nodes, plan: plan.cloned() })
+        .look(&RecommendSettings {
+            engine: engine.into(),
+            version: version.into(),
+            nodes,
+            plan: plan.cloned(),
+        })
         .await
 }
 
 async fn recommended_for(app: &App, cluster: &Cluster) -> Result<Vec<RecommendedSetting>> {
-    recommended(app, (&cluster.engine, &cluster.version, cluster.setup.plan.as_ref()), &hosts_of(app, cluster).await?, false).await
+    recommended(
+        app,
+        (&cluster.engine, &cluster.version, cluster.setup.plan.as_ref()),
+        &hosts_of(app, cluster).await?,
+        false,
+    )
+    .await
 }
 
 async fn hosts_of(app: &App, cluster: &Cluster) -> Result<Vec<Option<HostId>>> {
-    Ok(store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id).await?.into_iter().map(|node| node.host).collect())
+    Ok(store::nodes::of_cluster(&mut *app.store.read().await?, &cluster.id)
+        .await?
+        .into_iter()
+        .map(|node| node.host)
+        .collect())
 }
 
 /// An error if the smallest of the hosts does not have the resources for these settings.
-pub async fn check(app: &App, (engine, version): (&str, &str), hosts: &[Option<HostId>], all: &Settings, changed: &Settings) -> Result<()> {
+pub async fn check(
+    app: &App,
+    (engine, version): (&str, &str),
+    hosts: &[Option<HostId>],
+    all: &Settings,
+    changed: &Settings,
+) -> Result<()> {
     let changed = changed.keys().cloned().collect();
-    let verb = CheckSettings { engine: engine.into(), version: version.into(), settings: all.clone(), changed };
-    app.agent.on(crate::state::hosts::smallest(app, hosts).await?.as_ref()).look(&verb).await.map(drop)
+    let verb = CheckSettings {
+        engine: engine.into(),
+        version: version.into(),
+        settings: all.clone(),
+        changed,
+    };
+    app.agent
+        .on(crate::state::hosts::smallest(app, hosts).await?.as_ref())
+        .look(&verb)
+        .await
+        .map(drop)
 }
 
 /// How the values without a unit are read.
 pub async fn assumed_units(app: &App, engine: &str, settings: &Settings) -> Result<Vec<String>> {
-    Ok(plan::clusters::settings::assumed_units(&engines::get(app, engine).await?.parameters, settings))
+    Ok(plan::clusters::settings::assumed_units(
+        &engines::get(app, engine).await?.parameters,
+        settings,
+    ))
 }
 
 /// The settings after the change.
@@ -125,23 +168,47 @@ pub async fn planned(app: &App, cluster: &Cluster, change: &Change) -> Result<co
     let set = changes.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
     let set = plan::clusters::settings::read(&engine, &set)?;
     settings.extend(set.clone());
-    check(app, (&cluster.engine, &cluster.version), &hosts_of(app, cluster).await?, &settings, &set).await?;
+    check(
+        app,
+        (&cluster.engine, &cluster.version),
+        &hosts_of(app, cluster).await?,
+        &settings,
+        &set,
+    )
+    .await?;
     let server_defaults = change.recommended.then_some(true);
-    Ok(configure::State { settings, server_defaults, reasons: Some(reasons), ..configure::State::of(cluster) })
+    Ok(configure::State {
+        settings,
+        server_defaults,
+        reasons: Some(reasons),
+        ..configure::State::of(cluster)
+    })
 }
 
-/// What the planned settings would do to the data. Settings can also be changed while the primary does not answer.
+/// What the planned settings would do to the data. Settings can also be changed while the primary
+/// does not answer.
 pub async fn data_warnings(app: &App, planned: &configure::State) -> Vec<String> {
     let asking = state::clusters::settings::data_warnings(app, &planned.cluster, &planned.settings);
     let late = |_| Err(Error::timed_out("the primary does not answer"));
     let warnings = tokio::time::timeout(unlogged::ANSWERS, asking).await.unwrap_or_else(late);
-    warnings.unwrap_or_else(|e| vec![format!("what these settings do to the data could not be checked: {e}")])
+    warnings.unwrap_or_else(|e| {
+        vec![format!("what these settings do to the data could not be checked: {e}")]
+    })
 }
 
-pub async fn change(app: &App, by: &Actor, cluster: &Cluster, change: &Change) -> Result<OperationId> {
+pub async fn change(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    change: &Change,
+) -> Result<OperationId> {
     let state = planned(app, cluster, change).await?;
-    let submission =
-        submit::submission::<configure::Configure>(&state, Some(submit::subject(cluster)), configure::Configure::LOCK, &by.name)?;
+    let submission = submit::submission::<configure::Configure>(
+        &state,
+        Some(submit::subject(cluster)),
+        configure::Configure::LOCK,
+        &by.name,
+    )?;
     let mut tx = app.store.begin_write().await?;
     let operation = app.runner.submit_in(&mut tx, submission).await?;
     unchanged(&mut tx, cluster).await?;
@@ -161,6 +228,10 @@ pub fn notes(cluster: &Cluster, waiting: &[WaitingSetting]) -> Vec<String> {
         };
         format!("{}={} needs a restart to take effect ({now}): {restart}", w.name, w.value)
     };
-    let refused = cluster.setup.refused.as_ref().map(|refused| state::clusters::settings::refusal(cluster, refused));
+    let refused = cluster
+        .setup
+        .refused
+        .as_ref()
+        .map(|refused| state::clusters::settings::refusal(cluster, refused));
     refused.into_iter().chain(waiting.iter().map(wait)).collect()
 }

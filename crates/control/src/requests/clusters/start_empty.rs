@@ -16,10 +16,16 @@ pub async fn check(app: &App, cluster: &Cluster) -> Result<()> {
     start_empty::refuse_with_data(app, &topology::load(app, &cluster.id).await?).await
 }
 
-pub async fn start(app: &App, by: &Actor, cluster: &Cluster, confirm: Option<&str>) -> Result<OperationId> {
+pub async fn start(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    confirm: Option<&str>,
+) -> Result<OperationId> {
     check(app, cluster).await?;
     app::confirmed(confirm, cluster.name.as_str())?;
-    submit::<StartEmpty>(app, by, cluster, &start_empty::State { cluster: cluster.id.clone() }).await
+    submit::<StartEmpty>(app, by, cluster, &start_empty::State { cluster: cluster.id.clone() })
+        .await
 }
 
 /// For a usual start, by the latest probes.

@@ -19,7 +19,8 @@ use mainstay_model::{
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, storages::StorageRow};
 
-/// Replaces the list. Schedules and the WAL archive that had the same storages as the list follow it.
+/// Replaces the list. Schedules and the WAL archive that had the same storages as the list follow
+/// it.
 pub async fn set(app: &App, cluster: &Cluster, named: &[String]) -> Result<Cluster> {
     clusters::alive(cluster)?;
     let mut tx = app.store.begin_write().await?;
@@ -33,13 +34,20 @@ pub async fn set(app: &App, cluster: &Cluster, named: &[String]) -> Result<Clust
 /// Finds a storage that the cluster can use.
 pub async fn resolve(app: &App, cluster: &Cluster, storage: &str) -> Result<StorageRow> {
     clusters::alive(cluster)?;
-    let row = state::storages::resolve(app, &cluster.project, storage).await.map_err(|e| e.with_field("storage"))?;
+    let row = state::storages::resolve(app, &cluster.project, storage)
+        .await
+        .map_err(|e| e.with_field("storage"))?;
     state::storages::takes_backups(&row).map(|()| row)
 }
 
-/// Adds the storage to the list, to the WAL archive and to a schedule, and starts the first backup there. A stopped cluster gets a
-/// copy of its latest backup there, if it has one.
-pub async fn add(app: &App, by: &Actor, cluster: &Cluster, storage: &StorageRow) -> Result<(BackupId, OperationId)> {
+/// Adds the storage to the list, to the WAL archive and to a schedule, and starts the first backup
+/// there. A stopped cluster gets a copy of its latest backup there, if it has one.
+pub async fn add(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    storage: &StorageRow,
+) -> Result<(BackupId, OperationId)> {
     let existing = match backups::may_create(app, cluster).await {
         Ok(()) => None,
         Err(stopped) => Some(backups::latest(app, &cluster.id, None).await.map_err(|_| stopped)?),
@@ -54,7 +62,13 @@ pub async fn add(app: &App, by: &Actor, cluster: &Cluster, storage: &StorageRow)
             (backup.id, app.runner.submit_in(&mut tx, submit).await?)
         }
         None => {
-            let backup = first_backup(app, &mut tx, &cluster, format!("first backup in storage {}", storage.name)).await?;
+            let backup = first_backup(
+                app,
+                &mut tx,
+                &cluster,
+                format!("first backup in storage {}", storage.name),
+            )
+            .await?;
             let operation = child_backup::begin(app, &mut tx, &cluster, &backup, &by.name).await?;
             (backup.id, operation)
         }
@@ -65,7 +79,12 @@ pub async fn add(app: &App, by: &Actor, cluster: &Cluster, storage: &StorageRow)
 }
 
 /// The row of an automatic backup into all storages of the cluster.
-pub(crate) async fn first_backup(app: &App, tx: &mut Tx, cluster: &Cluster, description: String) -> Result<Backup> {
+pub(crate) async fn first_backup(
+    app: &App,
+    tx: &mut Tx,
+    cluster: &Cluster,
+    description: String,
+) -> Result<Backup> {
     let storages = cluster_storages::ids(tx, cluster).await?;
     let copies = copies_in(tx, &storages).await?;
     Ok(row(app, cluster, BackupKind::Scheduled, description, Some(DEFAULT_RETENTION_DAYS), copies))
@@ -80,7 +99,11 @@ async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId)
     store::clusters::update(tx, cluster).await?;
     let schedules = store::schedules::of_cluster(tx, &cluster.id).await?;
     add_to_a_schedule(tx, schedules, storage).await?;
-    for group in store::groups::list(tx, &cluster.project).await?.iter().filter(|group| group.members.contains(&cluster.id)) {
+    for group in store::groups::list(tx, &cluster.project)
+        .await?
+        .iter()
+        .filter(|group| group.members.contains(&cluster.id))
+    {
         let members = cluster_storages::members(tx, group).await?;
         if cluster_storages::shared_by(tx, &cluster.project, &members).await?.contains(storage) {
             let schedules = store::schedules::of(tx, group.id.as_str()).await?;
@@ -90,14 +113,23 @@ async fn add_everywhere(tx: &mut Tx, cluster: &mut Cluster, storage: &StorageId)
     Ok(())
 }
 
-/// Unless an active schedule writes to the storage, the one with the fewest runs does from now on. A frequent schedule is often meant
-/// for a storage nearby.
-async fn add_to_a_schedule(tx: &mut Tx, schedules: Vec<Schedule>, storage: &StorageId) -> Result<()> {
+/// Unless an active schedule writes to the storage, the one with the fewest runs does from now on.
+/// A frequent schedule is often meant for a storage nearby.
+async fn add_to_a_schedule(
+    tx: &mut Tx,
+    schedules: Vec<Schedule>,
+    storage: &StorageId,
+) -> Result<()> {
     if schedules.iter().any(|schedule| schedule.enabled && schedule.storages.contains(storage)) {
         return Ok(());
     }
-    let runs_in_a_week = |schedule: &Schedule| schedule.timing.days.len() * schedule.timing.times().len();
-    let Some(schedule) = schedules.into_iter().min_by_key(|schedule| (!schedule.enabled, runs_in_a_week(schedule))) else { return Ok(()) };
+    let runs_in_a_week =
+        |schedule: &Schedule| schedule.timing.days.len() * schedule.timing.times().len();
+    let Some(schedule) =
+        schedules.into_iter().min_by_key(|schedule| (!schedule.enabled, runs_in_a_week(schedule)))
+    else {
+        return Ok(());
+    };
     let storages = with(schedule.storages.clone(), storage);
     cluster_storages::store_in(tx, schedule, storages).await
 }

@@ -1,7 +1,7 @@
 //! Terminals: limits, and the connection to the agent.
 //!
-//! Input and output are neither stored nor logged. Dropping a terminal ends it: the agent notices, cancels the
-//! statement and closes the connection.
+//! Input and output are neither stored nor logged. Dropping a terminal ends it: the agent notices,
+//! cancels the statement and closes the connection.
 
 use crate::{
     Actor, App,
@@ -49,7 +49,10 @@ pub async fn check(app: &App, cluster: &Cluster, node: &str) -> Result<(Topology
     clusters::running(cluster)?;
     let engine = engines::get(app, &cluster.engine).await?;
     if !engine.capabilities.iter().any(|c| c == "terminal") {
-        return Err(Error::conflict(ErrorCode::NoTerminal, format!("{} does not support terminals", engine.title)));
+        return Err(Error::conflict(
+            ErrorCode::NoTerminal,
+            format!("{} does not support terminals", engine.title),
+        ));
     }
     Ok((topology, node))
 }
@@ -77,11 +80,19 @@ pub async fn open(
     let mut plan = topology.plan(&node)?;
     if let Some(database) = database {
         mainstay_model::db_user::check_name("database", database)?;
-        let unnamed = || Error::invalid("database", "this engine has no named databases; use SELECT in the terminal");
+        let unnamed = || {
+            Error::invalid(
+                "database",
+                "this engine has no named databases; use SELECT in the terminal",
+            )
+        };
         *plan.accounts.user.database.as_mut().ok_or_else(unnamed)? = database.into();
     }
-    let mut said = app.agent.chunks(&OpenConsole { plan, console: seat.id.clone(), asks, full }).await?;
-    let ConsoleSaid::Opened(opened) = next(&mut said).await?.ok_or_else(silent)? else { return Err(silent()) };
+    let mut said =
+        app.agent.chunks(&OpenConsole { plan, console: seat.id.clone(), asks, full }).await?;
+    let ConsoleSaid::Opened(opened) = next(&mut said).await?.ok_or_else(silent)? else {
+        return Err(silent());
+    };
     let line = Line { agent: app.agent.agent(node.host.as_ref())?, console: seat.id.clone() };
     Ok(Terminal { opened, said, line, _seat: seat })
 }
@@ -92,7 +103,9 @@ fn silent() -> Error {
 
 async fn next(said: &mut Chunks) -> Result<Option<ConsoleSaid>> {
     let Some(chunk) = said.next().await else { return Ok(None) };
-    serde_json::from_slice(&chunk?).map(Some).map_err(|e| Error::internal(format!("the console's answer is not readable: {e}")))
+    serde_json::from_slice(&chunk?)
+        .map(Some)
+        .map_err(|e| Error::internal(format!("the console's answer is not readable: {e}")))
 }
 
 impl Terminal {

@@ -1,4 +1,5 @@
-//! Copies of a cluster for tests: made from its newest backup or a new one, changed by a script, and refreshed.
+//! Copies of a cluster for tests: made from its newest backup or a new one, changed by a script,
+//! and refreshed.
 
 use crate::{
     Actor, App,
@@ -59,53 +60,101 @@ fn timing(refresh: Option<&str>) -> Result<Option<Timing>> {
     let Some(text) = refresh.filter(|text| *text != OFF) else { return Ok(None) };
     let bad = |_| {
         let examples = "hourly, daily, weekly, mon-fri 06:00, off";
-        Error::invalid("refresh", format!("\"{}\" is not a valid time to refresh a copy; examples: {examples}", shown(text)))
+        Error::invalid(
+            "refresh",
+            format!(
+                "\"{}\" is not a valid time to refresh a copy; examples: {examples}",
+                shown(text)
+            ),
+        )
     };
     Timing::parse(text, &schedules::default_timing().time_zone).map(Some).map_err(bad)
 }
 
 fn next(timing: Option<&Timing>, now: Time) -> Result<Option<Time>> {
-    Ok(timing.map(|timing| schedule::upcoming(timing, now, 1)).transpose()?.and_then(|all| all.into_iter().next()))
+    Ok(timing
+        .map(|timing| schedule::upcoming(timing, now, 1))
+        .transpose()?
+        .and_then(|all| all.into_iter().next()))
 }
 
 async fn newest_backup(app: &App, source: &Cluster) -> Result<Backup> {
     let good = store::backups::last_good(&mut *app.store.read().await?, &source.id).await?;
     let name = &source.name;
-    let sentence = format!("cluster {name} has no backup to copy; run `mainstay backup create {name}` first, or make a copy with --latest");
+    let sentence = format!(
+        "cluster {name} has no backup to copy; run `mainstay backup create {name}` first, or make a copy with --latest"
+    );
     good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence))
 }
 
-/// Chooses among the usual storages of the source and its reflink snapshots. One that has the last backup needs only what has changed
-/// since, but a snapshot reads all data again.
+/// Chooses among the usual storages of the source and its reflink snapshots. One that has the last
+/// backup needs only what has changed since, but a snapshot reads all data again.
 async fn storage_for_latest(app: &App, source: &Cluster) -> Result<StorageRow> {
     let last = store::backups::last_good(&mut *app.store.read().await?, &source.id).await?;
-    let has_last = |row: &StorageRow| last.iter().flat_map(|backup| &backup.copies).any(|copy| copy.storage == row.id && copy.is_good());
+    let has_last = |row: &StorageRow| {
+        last.iter()
+            .flat_map(|backup| &backup.copies)
+            .any(|copy| copy.storage == row.id && copy.is_good())
+    };
     let is_down = |row: &StorageRow| row.last_check.as_ref().is_some_and(|check| !check.ok);
     let mut rows = copies::first_places(app, &source.id).await?;
-    rows.extend(storages::list(app, &source.project).await?.into_iter().filter(|row| row.kind == SNAPSHOT && has_last(row)));
-    let usable = rows.into_iter().filter(|row| storages::takes_backups(row).is_ok()).min_by_key(|row| (is_down(row), !has_last(row)));
-    usable
-        .ok_or_else(|| Error::conflict(ErrorCode::NoStorage, "no storage is available for the backup; add one with `mainstay storage add`"))
+    rows.extend(
+        storages::list(app, &source.project)
+            .await?
+            .into_iter()
+            .filter(|row| row.kind == SNAPSHOT && has_last(row)),
+    );
+    let usable = rows
+        .into_iter()
+        .filter(|row| storages::takes_backups(row).is_ok())
+        .min_by_key(|row| (is_down(row), !has_last(row)));
+    usable.ok_or_else(|| {
+        Error::conflict(
+            ErrorCode::NoStorage,
+            "no storage is available for the backup; add one with `mainstay storage add`",
+        )
+    })
 }
 
-/// Plans to restore the newest backup of the source to the copy `name`, or with `latest` a backup that [`submit`] starts.
-async fn plan_restore(app: &App, source: &Cluster, name: &str, latest: bool, request: RestoreRequest) -> Result<Planned> {
+/// Plans to restore the newest backup of the source to the copy `name`, or with `latest` a backup
+/// that [`submit`] starts.
+async fn plan_restore(
+    app: &App,
+    source: &Cluster,
+    name: &str,
+    latest: bool,
+    request: RestoreRequest,
+) -> Result<Planned> {
     if !latest {
         let backup = Some(newest_backup(app, source).await?.id.to_string());
         return restores::plan(app, &source.project, &RestoreRequest { backup, ..request }).await;
     }
     may_create(app, source).await?;
     let copies = vec![backups::copy(&storage_for_latest(app, source).await?)];
-    let backup = backups::row(app, source, BackupKind::Scheduled, format!("for the copy {name}"), Some(BACKUP_DAYS), copies);
+    let backup = backups::row(
+        app,
+        source,
+        BackupKind::Scheduled,
+        format!("for the copy {name}"),
+        Some(BACKUP_DAYS),
+        copies,
+    );
     let shards = Some(source.setup.shards.len() as u32);
     planning::plan_ahead(app, backup, &RestoreRequest { shards, ..request }).await
 }
 
 /// Starts the restore, together with the new backup that it needs.
-async fn submit(app: &App, by: &Actor, source: &Cluster, new_backup: Option<Backup>, prepared: Prepared) -> Result<OperationId> {
+async fn submit(
+    app: &App,
+    by: &Actor,
+    source: &Cluster,
+    new_backup: Option<Backup>,
+    prepared: Prepared,
+) -> Result<OperationId> {
     let mut tx = app.store.begin_write().await?;
     let prepared = match new_backup {
-        Some(backup) => prepared.after_backup(child_backup::begin(app, &mut tx, source, &backup, &by.name).await?)?,
+        Some(backup) => prepared
+            .after_backup(child_backup::begin(app, &mut tx, source, &backup, &by.name).await?)?,
         None => prepared,
     };
     let operation = prepared.write(app, &mut tx).await?;
@@ -117,13 +166,18 @@ async fn submit(app: &App, by: &Actor, source: &Cluster, new_backup: Option<Back
     Ok(operation)
 }
 
-/// The new copy is counted in its own transaction, so that simultaneous requests cannot exceed the limit.
+/// The new copy is counted in its own transaction, so that simultaneous requests cannot exceed the
+/// limit.
 async fn check_quota(tx: &mut Tx, scope: &CopyScope) -> Result<()> {
-    let count = store::clusters::all_alive(tx).await?.iter().filter(|cluster| scope.owns(cluster)).count();
+    let count =
+        store::clusters::all_alive(tx).await?.iter().filter(|cluster| scope.owns(cluster)).count();
     if count <= scope.max_copies as usize {
         return Ok(());
     }
-    let sentence = format!("this token has reached its limit of copies, which is {}; delete one first", scope.max_copies);
+    let sentence = format!(
+        "this token has reached its limit of copies, which is {}; delete one first",
+        scope.max_copies
+    );
     Err(Error::conflict(ErrorCode::TooManyCopies, sentence))
 }
 
@@ -134,7 +188,10 @@ pub(crate) async fn check_scripts(app: &App, source: &Cluster) -> Result<()> {
     }
     Err(Error::conflict(
         ErrorCode::NoScripts,
-        format!("{} does not support scripts on a copy, so its copies cannot be masked", engine.title),
+        format!(
+            "{} does not support scripts on a copy, so its copies cannot be masked",
+            engine.title
+        ),
     ))
 }
 
@@ -144,7 +201,10 @@ pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(Planned
         check_scripts(app, source).await?;
     }
     if new.script.is_none() && !new.keep_databases.is_empty() {
-        return Err(Error::invalid("keep_databases", "a copy without a script has all databases; give a script, or name no database"));
+        return Err(Error::invalid(
+            "keep_databases",
+            "a copy without a script has all databases; give a script, or name no database",
+        ));
     }
     let refresh = timing(new.refresh.as_deref())?;
     let next_at = next(refresh.as_ref(), app.now())?;
@@ -159,7 +219,8 @@ pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(Planned
         expires_at: new.lifetime_seconds.map(|seconds| app.now().plus_seconds(seconds)),
         token: new.token.clone(),
     };
-    let request = RestoreRequest { new: Some(new.name.clone()), is_copy: true, ..RestoreRequest::default() };
+    let request =
+        RestoreRequest { new: Some(new.name.clone()), is_copy: true, ..RestoreRequest::default() };
     let mut planned = plan_restore(app, source, &new.name, new.latest, request).await?;
     if let Some(plan) = &new.plan {
         planned.origin = Some(Box::pin(resize::for_copy(app, source, plan)).await?);
@@ -167,9 +228,12 @@ pub async fn plan(app: &App, source: &Cluster, new: &NewCopy) -> Result<(Planned
     Ok((planned, copy))
 }
 
-/// Finds the copy that the same request has made before. Only a request with an expiry can be repeated.
+/// Finds the copy that the same request has made before. Only a request with an expiry can be
+/// repeated.
 pub async fn find_repeated(app: &App, source: &Cluster, new: &NewCopy) -> Result<Option<Cluster>> {
-    let found = store::clusters::by_name(&mut *app.store.read().await?, &source.project, &new.name).await.optional()?;
+    let found = store::clusters::by_name(&mut *app.store.read().await?, &source.project, &new.name)
+        .await
+        .optional()?;
     let Some(cluster) = found.filter(|_| new.lifetime_seconds.is_some()) else { return Ok(None) };
     let has_same_data = cluster.setup.copy.as_ref().is_some_and(|copy| {
         (&copy.source, &copy.script, &copy.keep_databases, &copy.token, copy.latest)
@@ -179,12 +243,21 @@ pub async fn find_repeated(app: &App, source: &Cluster, new: &NewCopy) -> Result
         running(&cluster)?;
         return Ok(Some(cluster));
     }
-    let sentence = format!("a cluster {} already exists, and was not made by the same request; choose another name", cluster.name);
+    let sentence = format!(
+        "a cluster {} already exists, and was not made by the same request; choose another name",
+        cluster.name
+    );
     Err(Error::conflict(ErrorCode::NameTaken, sentence).with_field("new"))
 }
 
-/// Creates the copy. A repeated request extends the copy's life instead, and gets the operation of the first request.
-pub async fn create(app: &App, by: &Actor, source: &Cluster, new: &NewCopy) -> Result<(ClusterId, OperationId)> {
+/// Creates the copy. A repeated request extends the copy's life instead, and gets the operation of
+/// the first request.
+pub async fn create(
+    app: &App,
+    by: &Actor,
+    source: &Cluster,
+    new: &NewCopy,
+) -> Result<(ClusterId, OperationId)> {
     if let Some(cluster) = find_repeated(app, source, new).await? {
         return repeat(app, &cluster, new).await;
     }
@@ -201,18 +274,31 @@ pub async fn create(app: &App, by: &Actor, source: &Cluster, new: &NewCopy) -> R
 async fn repeat(app: &App, cluster: &Cluster, new: &NewCopy) -> Result<(ClusterId, OperationId)> {
     copy_expiry::extend(app, cluster, new.lifetime_seconds.unwrap_or_default()).await?;
     let kind = if new.latest { CopyLatest::KIND } else { RestoreNew::KIND };
-    let filter = Filter { cluster_key: Some(cluster.id.to_string()), kind: Some(kind.into()), ..Filter::default() };
+    let filter = Filter {
+        cluster_key: Some(cluster.id.to_string()),
+        kind: Some(kind.into()),
+        ..Filter::default()
+    };
     let Some(first) = app.runner.list(filter, None, 1).await?.items.pop() else {
-        let sentence = format!("the copy {} is too old for its request to be repeated; delete it, and create it again", cluster.name);
+        let sentence = format!(
+            "the copy {} is too old for its request to be repeated; delete it, and create it again",
+            cluster.name
+        );
         return Err(Error::conflict(ErrorCode::NameTaken, sentence));
     };
     Ok((cluster.id.clone(), first.id))
 }
 
-async fn create_first(app: &App, by: &Actor, source: &Cluster, new: &NewCopy) -> Result<(ClusterId, OperationId)> {
+async fn create_first(
+    app: &App,
+    by: &Actor,
+    source: &Cluster,
+    new: &NewCopy,
+) -> Result<(ClusterId, OperationId)> {
     let (planned, copy) = plan(app, source, new).await?;
     let new_backup = new.latest.then(|| planned.backup.clone());
-    let prepared = restores::prepare(app, by, &source.project, planned, None).await?.into_copy(copy);
+    let prepared =
+        restores::prepare(app, by, &source.project, planned, None).await?.into_copy(copy);
     let target = prepared.row.target.clone();
     Ok((target, submit(app, by, source, new_backup, prepared).await?))
 }
@@ -228,7 +314,11 @@ pub async fn refresh(app: &App, by: &Actor, cluster: &Cluster) -> Result<Operati
     running(cluster)?;
     let source = source(app, cluster).await?;
     let latest = cluster.setup.copy.as_ref().is_some_and(|copy| copy.latest);
-    let request = RestoreRequest { to: Some(cluster.id.to_string()), follow_version: true, ..RestoreRequest::default() };
+    let request = RestoreRequest {
+        to: Some(cluster.id.to_string()),
+        follow_version: true,
+        ..RestoreRequest::default()
+    };
     let planned = plan_restore(app, &source, cluster.name.as_str(), latest, request).await?;
     let new_backup = latest.then(|| planned.backup.clone());
     let target = planned.target.clone().unwrap_or_else(|| cluster.clone());
@@ -253,6 +343,7 @@ pub async fn set_refresh(app: &App, cluster: &Cluster, wanted: &str) -> Result<C
 
 /// Notes that a refresh was due now, whatever comes of it.
 pub(crate) async fn pass(app: &App, cluster: &Cluster) -> Result<()> {
-    let next_at = next(cluster.setup.copy.as_ref().and_then(|copy| copy.refresh.as_ref()), app.now())?;
+    let next_at =
+        next(cluster.setup.copy.as_ref().and_then(|copy| copy.refresh.as_ref()), app.now())?;
     change_copy(app, cluster, |copy| copy.next_at = next_at).await.map(drop)
 }

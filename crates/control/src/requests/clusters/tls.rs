@@ -7,10 +7,13 @@ use crate::{
     requests::submit::submit,
     state::clusters::{alive, gateways},
 };
-use mainstay_model::{Error, ErrorCode, OperationId, Result, cluster::Cluster, connection::PlainTextClient};
+use mainstay_model::{
+    Error, ErrorCode, OperationId, Result, cluster::Cluster, connection::PlainTextClient,
+};
 
 pub struct TlsView {
-    /// A sentence for each host that does not confirm that it requires TLS, although the cluster does.
+    /// A sentence for each host that does not confirm that it requires TLS, although the cluster
+    /// does.
     pub gaps: Vec<String>,
     pub plain_text_clients: Vec<PlainTextClient>,
     /// A sentence for each host whose clients are unknown.
@@ -30,9 +33,18 @@ pub async fn check(app: &App, cluster: &Cluster, require_tls: bool) -> Result<()
     if require_tls { gateways::check_can_require_tls(app, &cluster.id).await } else { Ok(()) }
 }
 
-pub async fn set(app: &App, by: &Actor, cluster: &Cluster, require_tls: bool) -> Result<OperationId> {
+pub async fn set(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    require_tls: bool,
+) -> Result<OperationId> {
     check(app, cluster, require_tls).await?;
-    let state = set_tls::State { cluster: cluster.id.clone(), require_tls, before: cluster.setup.require_tls };
+    let state = set_tls::State {
+        cluster: cluster.id.clone(),
+        require_tls,
+        before: cluster.setup.require_tls,
+    };
     submit::<set_tls::SetTls>(app, by, cluster, &state).await
 }
 

@@ -42,7 +42,8 @@ pub enum How {
     Copy { node: NodeId, backup: Box<Backup> },
 }
 
-/// `version` may be only the beginning of one. `None` is the newest version that serves the same data.
+/// `version` may be only the beginning of one. `None` is the newest version that serves the same
+/// data.
 pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result<Planned> {
     running(cluster)?;
     let topology = topology::load(app, &cluster.id).await?;
@@ -55,14 +56,21 @@ pub async fn plan(app: &App, cluster: &Cluster, version: Option<&str>) -> Result
         true => How::Restart,
         false => How::Copy { node, backup: Box::new(newest_backup(app, cluster).await?) },
     };
-    Ok(Planned { to: Release { version: found.version, settings: found.settings }, warnings: found.warnings, how })
+    Ok(Planned {
+        to: Release { version: found.version, settings: found.settings },
+        warnings: found.warnings,
+        how,
+    })
 }
 
 /// A cluster that runs on packages stays with packages wherever one matches.
 async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<UpgradePlan> {
     let cluster = &topology.cluster;
     let plan = topology.primary_plan()?;
-    let ask = |version: Option<&str>| PlanUpgrade { plan: plan.clone(), version: version.map(Into::into) };
+    let ask = |version: Option<&str>| PlanUpgrade {
+        plan: plan.clone(),
+        version: version.map(Into::into),
+    };
     if !is_pinned(&cluster.version) && !typed.is_some_and(|typed| typed.contains('+')) {
         match app.agent.look(&ask(typed)).await {
             Err(e) if e.code == ErrorCode::EngineNotInstalled && typed.is_some() => {}
@@ -71,7 +79,8 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
     }
     let entry = engines::get(app, &cluster.engine).await?;
     let chosen = crate::plan::hosts::builds::for_upgrade(&entry, &cluster.version, typed);
-    // Only a patch knows of newer libraries, and of a newer build that the engine needs, such as Java.
+    // Only a patch knows of newer libraries, and of a newer build that the engine needs, such as
+    // Java.
     let is_meant = |patch: &String| match typed {
         Some(typed) => typed == patch,
         None => chosen.as_ref().is_none_or(|chosen| order(chosen, patch).is_le()),
@@ -81,67 +90,134 @@ async fn target(app: &App, topology: &Topology, typed: Option<&str>) -> Result<U
         if typed.is_some_and(|typed| typed.contains('+')) {
             return Err(no_build(&entry, cluster, typed));
         }
-        return app.agent.look(&ask(typed.or(Some(&cluster.version)))).await.map_err(|e| match e.code {
-            ErrorCode::EngineNotInstalled if !entry.builds.is_empty() => Error { message: no_build(&entry, cluster, typed).message, ..e },
-            _ => e,
+        return app.agent.look(&ask(typed.or(Some(&cluster.version)))).await.map_err(|e| {
+            match e.code {
+                ErrorCode::EngineNotInstalled if !entry.builds.is_empty() => {
+                    Error { message: no_build(&entry, cluster, typed).message, ..e }
+                }
+                _ => e,
+            }
         });
     };
     if order(&version, &cluster.version).is_lt() {
         let to = plain(&version);
         let from = plain(&cluster.version);
-        return Err(Error::invalid("to", format!("version {to} is older than {from}; only an upgrade can be undone")));
+        return Err(Error::invalid(
+            "to",
+            format!("version {to} is older than {from}; only an upgrade can be undone"),
+        ));
     }
     // Checked before the download that it would waste.
-    if engines::facts(app, &cluster.engine).await?.is_some_and(|facts| !same_series(&cluster.version, &version, facts.series_numbers)) {
+    if engines::facts(app, &cluster.engine)
+        .await?
+        .is_some_and(|facts| !same_series(&cluster.version, &version, facts.series_numbers))
+    {
         newest_backup(app, cluster).await?;
     }
-    builds::require(app, &version, &Vec::from_iter(topology.primary_first().map(|node| node.host.clone()))).await?;
+    builds::require(
+        app,
+        &version,
+        &Vec::from_iter(topology.primary_first().map(|node| node.host.clone())),
+    )
+    .await?;
     app.agent.look(&ask(Some(&version))).await
 }
 
 fn no_build(entry: &EngineEntry, cluster: &Cluster, typed: Option<&str>) -> Error {
     let Wanted { version, tags } = Wanted::parse(typed.unwrap_or_default());
-    let version = if version.is_empty() { cluster.version.split('.').next().unwrap_or_default() } else { &version };
-    let with = if tags.is_empty() { String::new() } else { format!(" with {}", shown(&tags.join(", "))) };
+    let version = if version.is_empty() {
+        cluster.version.split('.').next().unwrap_or_default()
+    } else {
+        &version
+    };
+    let with =
+        if tags.is_empty() { String::new() } else { format!(" with {}", shown(&tags.join(", "))) };
     let hint = match entry.builds.is_empty() {
         true => entry.install_hint.clone(),
-        false => format!("with --to you can choose from {}; a cluster keeps its extensions, and {OTHER_VERSIONS}", summary(&entry.builds)),
+        false => format!(
+            "with --to you can choose from {}; a cluster keeps its extensions, and {OTHER_VERSIONS}",
+            summary(&entry.builds)
+        ),
     };
-    Error::invalid("to", format!("{} {}{with} is not installed, and Mainstay has no such build; {hint}", entry.title, shown(version)))
+    Error::invalid(
+        "to",
+        format!(
+            "{} {}{with} is not installed, and Mainstay has no such build; {hint}",
+            entry.title,
+            shown(version)
+        ),
+    )
 }
 
 fn same_version(cluster: &Cluster, entry: &EngineEntry) -> Error {
     let name = &cluster.name;
     let has = plain(&cluster.version);
-    let extensions = entry.builds.iter().find(|build| build.pinned() == cluster.version).map(|build| build.extensions.join(" and "));
-    let with = extensions.filter(|names| !names.is_empty()).map(|names| format!(" with {names}")).unwrap_or_default();
+    let extensions = entry
+        .builds
+        .iter()
+        .find(|build| build.pinned() == cluster.version)
+        .map(|build| build.extensions.join(" and "));
+    let with = extensions
+        .filter(|names| !names.is_empty())
+        .map(|names| format!(" with {names}"))
+        .unwrap_or_default();
     let mut installed = entry.plain_versions();
     installed.extend(entry.builds.iter().map(|build| build.version.clone()));
     installed.sort_by(|a, b| order(b, a));
     installed.dedup();
-    let newer: Vec<_> = installed.iter().filter(|version| order(version, has).is_gt()).map(|version| format!("`--to {version}`")).collect();
-    let search = if is_pinned(&cluster.version) { "; `mainstay engine update` searches for newer builds" } else { "" };
+    let newer: Vec<_> = installed
+        .iter()
+        .filter(|version| order(version, has).is_gt())
+        .map(|version| format!("`--to {version}`"))
+        .collect();
+    let search = if is_pinned(&cluster.version) {
+        "; `mainstay engine update` searches for newer builds"
+    } else {
+        ""
+    };
     let sentence = match newer.is_empty() {
-        true => format!("cluster {name} already has version {has}{with}, and no newer one is installed{search}"),
-        false => format!("cluster {name} has version {has}{with}; to upgrade, choose a newer one: {}", newer.join(" or ")),
+        true => format!(
+            "cluster {name} already has version {has}{with}, and no newer one is installed{search}"
+        ),
+        false => format!(
+            "cluster {name} has version {has}{with}; to upgrade, choose a newer one: {}",
+            newer.join(" or ")
+        ),
     };
     Error::conflict(ErrorCode::SameVersion, sentence)
 }
 
 async fn newest_backup(app: &App, cluster: &Cluster) -> Result<Backup> {
     let name = &cluster.name;
-    let sentence = format!("an upgrade is rehearsed with a backup, and {name} has none; run `mainstay backup create {name}` first");
+    let sentence = format!(
+        "an upgrade is rehearsed with a backup, and {name} has none; run `mainstay backup create {name}` first"
+    );
     let good = store::backups::last_good(&mut *app.store.read().await?, &cluster.id).await?;
     good.ok_or_else(|| Error::conflict(ErrorCode::NoBackup, sentence))
 }
 
-/// With `rehearse` the upgrade is first tried with the backup. Other work on the cluster goes on meanwhile.
-pub async fn upgrade(app: &App, by: &Actor, cluster: &Cluster, planned: Planned, rehearse: bool) -> Result<OperationId> {
+/// With `rehearse` the upgrade is first tried with the backup. Other work on the cluster goes on
+/// meanwhile.
+pub async fn upgrade(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    planned: Planned,
+    rehearse: bool,
+) -> Result<OperationId> {
     let id = cluster.id.clone();
     let from = release_of(cluster);
     let to = planned.to;
     match planned.how {
-        How::Restart => submit::<minor::UpdateCluster>(app, by, cluster, &minor::State::new(app, cluster, to).await?).await,
+        How::Restart => {
+            submit::<minor::UpdateCluster>(
+                app,
+                by,
+                cluster,
+                &minor::State::new(app, cluster, to).await?,
+            )
+            .await
+        }
         How::Copy { node, backup } => {
             refuse_second(app, cluster).await?;
             let rehearsal = rehearse.then(|| rehearse::State::new(&id, &backup.id, &to));
@@ -171,32 +247,64 @@ pub async fn upgrade(app: &App, by: &Actor, cluster: &Cluster, planned: Planned,
 /// A second one would rehearse for nothing.
 async fn refuse_second(app: &App, cluster: &Cluster) -> Result<()> {
     let kind = Some(major::UpgradeCluster::KIND.into());
-    let others = Filter { kind, cluster_key: Some(cluster.id.to_string()), active_only: true, ..Filter::default() };
-    match app.runner.list(others, None, 10).await?.items.iter().find(|other| other.status != Status::Stuck) {
+    let others = Filter {
+        kind,
+        cluster_key: Some(cluster.id.to_string()),
+        active_only: true,
+        ..Filter::default()
+    };
+    match app
+        .runner
+        .list(others, None, 10)
+        .await?
+        .items
+        .iter()
+        .find(|other| other.status != Status::Stuck)
+    {
         None => Ok(()),
         Some(other) => {
-            let sentence = format!("cluster {} is already being upgraded ({}); wait for that, or cancel it", cluster.name, other.id);
-            Err(Error::conflict(ErrorCode::OperationInProgress, sentence).with_operation(other.id.as_str()))
+            let sentence = format!(
+                "cluster {} is already being upgraded ({}); wait for that, or cancel it",
+                cluster.name, other.id
+            );
+            Err(Error::conflict(ErrorCode::OperationInProgress, sentence)
+                .with_operation(other.id.as_str()))
         }
     }
 }
 
-/// Only the rehearsal. If that succeeds, the cluster is upgraded in the next `window`. A minor version needs neither.
-pub async fn rehearse(app: &App, by: &Actor, cluster: &Cluster, planned: &Planned, window: Option<Window>) -> Result<OperationId> {
-    let How::Copy { backup, .. } = &planned.how else { return Err(nothing_to_rehearse(&planned.to)) };
-    let state = rehearse::State { window, ..rehearse::State::new(&cluster.id, &backup.id, &planned.to) };
+/// Only the rehearsal. If that succeeds, the cluster is upgraded in the next `window`. A minor
+/// version needs neither.
+pub async fn rehearse(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    planned: &Planned,
+    window: Option<Window>,
+) -> Result<OperationId> {
+    let How::Copy { backup, .. } = &planned.how else {
+        return Err(nothing_to_rehearse(&planned.to));
+    };
+    let state =
+        rehearse::State { window, ..rehearse::State::new(&cluster.id, &backup.id, &planned.to) };
     submit::<rehearse::RehearseUpgrade>(app, by, cluster, &state).await
 }
 
 pub fn nothing_to_rehearse(to: &Release) -> Error {
-    let sentence = format!("version {} uses the same data, so a restart is enough: upgrade without a rehearsal or a window", to.version);
+    let sentence = format!(
+        "version {} uses the same data, so a restart is enough: upgrade without a rehearsal or a window",
+        to.version
+    );
     Error::conflict(ErrorCode::NothingToRehearse, sentence)
 }
 
 /// The upgrade that waits for its window does not start any more.
 pub async fn cancel(app: &App, cluster: &Cluster) -> Result<()> {
     if cluster.setup.planned_upgrade.is_none() {
-        return Err(Error::conflict(ErrorCode::NothingPlanned, format!("no upgrade of cluster {} waits for its window", cluster.name)));
+        return Err(Error::conflict(
+            ErrorCode::NothingPlanned,
+            format!("no upgrade of cluster {} waits for its window", cluster.name),
+        ));
     }
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
@@ -234,19 +342,31 @@ async fn refuse_missing(app: &App, engine: &str, version: &str) -> Result<()> {
     let entry = engines::get(app, engine).await?;
     let needs_same = engines::facts(app, engine).await?.is_some_and(|facts| facts.pinned);
     let serves = |installed: &String| {
-        installed == version || !needs_same && !is_pinned(installed) && installed.split('.').next() == version.split('.').next()
+        installed == version
+            || !needs_same
+                && !is_pinned(installed)
+                && installed.split('.').next() == version.split('.').next()
     };
     if entry.versions.iter().any(serves) {
         return Ok(());
     }
-    let sentence = format!("{} {version} is no longer installed on this host; {}", entry.title, entry.install_hint);
+    let sentence = format!(
+        "{} {version} is no longer installed on this host; {}",
+        entry.title, entry.install_hint
+    );
     Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence))
 }
 
 pub async fn undo(app: &App, by: &Actor, cluster: &Cluster) -> Result<OperationId> {
     let old = undoable(app, cluster).await?;
     let new = release_of(cluster);
-    let returning = crate::state::restores::db_users::returning_from(app, &cluster.id, &cluster.engine, old.since).await?;
+    let returning = crate::state::restores::db_users::returning_from(
+        app,
+        &cluster.id,
+        &cluster.engine,
+        old.since,
+    )
+    .await?;
     let state = undo::State {
         cluster: cluster.id.clone(),
         returning,

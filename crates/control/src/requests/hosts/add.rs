@@ -54,16 +54,22 @@ async fn authorize(app: &App, login: &SshLogin, reached: &Reached) -> Result<()>
     if !reached.has_own_key {
         reached.remote.authorize(&ssh::public_key(app).await?).await?;
         let hint = "it was added to ~/.ssh/authorized_keys, which sshd does not seem to read; `mainstay host ssh-key` prints it";
-        ssh::connect(app, login).await.map_err(|e| if e.code == ErrorCode::SshRefused { e.with_hint(hint) } else { e })?;
+        ssh::connect(app, login)
+            .await
+            .map_err(|e| if e.code == ErrorCode::SshRefused { e.with_hint(hint) } else { e })?;
     }
     Ok(())
 }
 
 pub async fn set_login(app: &App, host: &Host, mut access: Access) -> Result<()> {
     if host.member.is_none() {
-        return Err(Error::conflict(ErrorCode::FirstHost, format!("{} runs Mainstay itself and needs no login", host.name)));
+        return Err(Error::conflict(
+            ErrorCode::FirstHost,
+            format!("{} runs Mainstay itself and needs no login", host.name),
+        ));
     }
-    access.login.fingerprint = access.login.fingerprint.or(host.ssh.as_ref().and_then(|login| login.fingerprint.clone()));
+    access.login.fingerprint =
+        access.login.fingerprint.or(host.ssh.as_ref().and_then(|login| login.fingerprint.clone()));
     let reached = reach(app, &access).await?;
     check_identity(host, &reached.facts)?;
     authorize(app, &access.login, &reached).await?;
@@ -74,14 +80,19 @@ pub async fn set_login(app: &App, host: &Host, mut access: Access) -> Result<()>
 pub async fn free_name(app: &App, name: &str) -> Result<String> {
     let name = fleet::word("name", name)?;
     match taken_names(app).await?.contains(&name) {
-        true => Err(Error::conflict(ErrorCode::NameTaken, format!("a host or a machine named {name} already exists; choose another name"))),
+        true => Err(Error::conflict(
+            ErrorCode::NameTaken,
+            format!("a host or a machine named {name} already exists; choose another name"),
+        )),
         false => Ok(name),
     }
 }
 
 pub(crate) async fn taken_names(app: &App) -> Result<Vec<String>> {
     let hosts = hosts::all(app).await?.into_iter().map(|host| host.name.to_ascii_lowercase());
-    Ok(hosts.chain(providers::machines(app).await?.into_iter().map(|machine| machine.name)).collect())
+    Ok(hosts
+        .chain(providers::machines(app).await?.into_iter().map(|machine| machine.name))
+        .collect())
 }
 
 #[derive(Default)]
@@ -114,7 +125,10 @@ pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
     refuse_used(&all, &reached.facts, (here, there), given)?;
     plan::hosts::machines::check(&reached.facts, plan::hosts::machines::ARCH)?;
     let known = all.first().and_then(|first| first.address);
-    if known.is_none() && (fleet::reachable("ssh", here).is_err() || fleet::is_public(there) && !fleet::is_public(here)) {
+    if known.is_none()
+        && (fleet::reachable("ssh", here).is_err()
+            || fleet::is_public(there) && !fleet::is_public(here))
+    {
         let why = "Mainstay does not know where that machine reaches it; start it once with `mainstay up --host-address IP`";
         return Err(Error::conflict(ErrorCode::NoHostAddress, why));
     }
@@ -123,12 +137,22 @@ pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
     if installs_etcd {
         add_host::check_etcd(app, &*reached.remote).await?;
     }
-    let mut summary = vec![format!("Mainstay will be installed on {} as a service, and will join as host {name}", access.login)];
+    let mut summary = vec![format!(
+        "Mainstay will be installed on {} as a service, and will join as host {name}",
+        access.login
+    )];
     summary.extend(
         (!reached.has_own_key).then(|| "Mainstay's SSH key will be added there; the key or password that you gave is not stored".into()),
     );
-    summary.extend(known.is_none().then(|| format!("other hosts will reach the first host at {here}")));
-    let warnings = reached.facts.host.iter().map(|_| "the machine was a host before, here or in another installation".into()).collect();
+    summary.extend(
+        known.is_none().then(|| format!("other hosts will reach the first host at {here}")),
+    );
+    let warnings = reached
+        .facts
+        .host
+        .iter()
+        .map(|_| "the machine was a host before, here or in another installation".into())
+        .collect();
     let state = add_host::State {
         host: HostId::new(),
         name,
@@ -140,20 +164,40 @@ pub async fn plan(app: &App, wish: Wish, access: Access) -> Result<Planned> {
         installs_etcd,
         adds_key: !reached.has_own_key,
     };
-    Ok(Planned { state, summary, warnings, reached, first_address: known.is_none().then_some(here) })
+    Ok(Planned {
+        state,
+        summary,
+        warnings,
+        reached,
+        first_address: known.is_none().then_some(here),
+    })
 }
 
 pub(crate) fn installs_etcd(app: &App, is_refused: bool) -> bool {
     !is_refused && app.options.external_etcd.is_none()
 }
 
-fn refuse_used(all: &[Host], facts: &MachineFacts, (here, there): (IpAddr, IpAddr), given: Option<IpAddr>) -> Result<()> {
+fn refuse_used(
+    all: &[Host],
+    facts: &MachineFacts,
+    (here, there): (IpAddr, IpAddr),
+    given: Option<IpAddr>,
+) -> Result<()> {
     let is_first = |host: &Host| host.member.is_none() && here == there && !there.is_loopback();
-    if let Some(Host { name, .. }) = all.iter().find(|host| facts.host.as_ref() == Some(&host.id) || is_first(host)) {
-        return Err(Error::conflict(ErrorCode::AlreadyMember, format!("this machine is already the host {name}")));
+    if let Some(Host { name, .. }) =
+        all.iter().find(|host| facts.host.as_ref() == Some(&host.id) || is_first(host))
+    {
+        return Err(Error::conflict(
+            ErrorCode::AlreadyMember,
+            format!("this machine is already the host {name}"),
+        ));
     }
-    if let Some(Host { name, .. }) = all.iter().find(|host| host.address == Some(given.unwrap_or(there))) {
-        let why = format!("host {name} has this address; if this machine replaces it, run `mainstay host remove {name}` first");
+    if let Some(Host { name, .. }) =
+        all.iter().find(|host| host.address == Some(given.unwrap_or(there)))
+    {
+        let why = format!(
+            "host {name} has this address; if this machine replaces it, run `mainstay host remove {name}` first"
+        );
         return Err(Error::conflict(ErrorCode::AddressTaken, why));
     }
     let why = "this machine has nodes of a host that was removed, or of another installation; stop them there with `mainstay down \
@@ -185,13 +229,21 @@ async fn set_address_and_submit(
     first_address: Option<IpAddr>,
 ) -> Result<OperationId> {
     if let Some(address) = first_address {
-        hosts::change(app, &hosts::first(app).await?.id, |first| _ = first.address.get_or_insert(address)).await?;
+        hosts::change(app, &hosts::first(app).await?.id, |first| {
+            _ = first.address.get_or_insert(address)
+        })
+        .await?;
         app.signals.host_address_set.notify_one();
     }
     submit(app, by, project, state).await
 }
 
-pub async fn submit(app: &App, by: &Actor, project: &ProjectId, state: &add_host::State) -> Result<OperationId> {
+pub async fn submit(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    state: &add_host::State,
+) -> Result<OperationId> {
     let subject = subject_of(project, "", &format!("host {}", state.name));
     app.runner.submit(submission::<AddHost>(state, Some(subject), Lock::Exclusive, &by.name)?).await
 }

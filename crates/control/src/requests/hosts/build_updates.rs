@@ -14,11 +14,13 @@ use mainstay_operations::Lock;
 use mainstay_rpc::verbs::SearchBuilds;
 use mainstay_store as store;
 
-/// The IDs of the builds to start from. `engine` is a name with an optional version; without it, all engines are meant.
+/// The IDs of the builds to start from. `engine` is a name with an optional version; without it,
+/// all engines are meant.
 pub async fn plan(app: &App, engine: Option<&str>) -> Result<Vec<String>> {
     let known = builds::known(app).await?;
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
-    let in_use: Vec<&str> = clusters.iter().flat_map(|cluster| build::ids(&cluster.version)).collect();
+    let in_use: Vec<&str> =
+        clusters.iter().flat_map(|cluster| build::ids(&cluster.version)).collect();
     plan::hosts::build_updates::to_search(&known, &in_use, engine)
 }
 
@@ -27,9 +29,26 @@ pub async fn preview(app: &App, ids: Vec<String>) -> Result<Vec<BuildSearch>> {
     app.agent.look(&SearchBuilds { ids, checks_packages: false }).await
 }
 
-/// Submits the search for newer builds of `engine`, or of all builds that are installed or in use. It changes no cluster. The
-/// operation fails if any build could not be updated; what it found for the others is kept.
-pub async fn search(app: &App, by: &Actor, project: &ProjectId, engine: Option<&str>) -> Result<OperationId> {
-    let state = update_engines::State { builds: plan(app, engine).await?, searches: vec![], removed: vec![] };
-    app.runner.submit(submission::<UpdateEngines>(&state, Some(subject_of(project, "", "engines")), Lock::None, &by.name)?).await
+/// Submits the search for newer builds of `engine`, or of all builds that are installed or in use.
+/// It changes no cluster. The operation fails if any build could not be updated; what it found for
+/// the others is kept.
+pub async fn search(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    engine: Option<&str>,
+) -> Result<OperationId> {
+    let state = update_engines::State {
+        builds: plan(app, engine).await?,
+        searches: vec![],
+        removed: vec![],
+    };
+    app.runner
+        .submit(submission::<UpdateEngines>(
+            &state,
+            Some(subject_of(project, "", "engines")),
+            Lock::None,
+            &by.name,
+        )?)
+        .await
 }

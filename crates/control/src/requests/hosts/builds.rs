@@ -40,7 +40,11 @@ pub struct Placed {
 pub async fn list(app: &App) -> Result<Vec<Placed>> {
     let mut all = hosts::all(app).await?;
     all.retain(|host| app.agent.require(host.key().as_ref(), since(ListBuilds::NAME)).is_ok());
-    let lists = join_all(all.iter().map(|host| async { app.agent.on(host.key().as_ref()).look(&ListBuilds {}).await })).await;
+    let lists = join_all(
+        all.iter()
+            .map(|host| async { app.agent.on(host.key().as_ref()).look(&ListBuilds {}).await }),
+    )
+    .await;
     let mut known = builds::known(app).await?;
     for other in lists.iter().flatten().flatten().filter(|build| build.installed) {
         if known.iter().all(|build| build.id != other.id) {
@@ -49,10 +53,20 @@ pub async fn list(app: &App) -> Result<Vec<Placed>> {
     }
     known.sort_by(|a, b| a.name.cmp(&b.name).then(build::order(&b.version, &a.version)));
     let place = |build: EngineBuild| {
-        let has = |list: &Vec<EngineBuild>| list.iter().any(|found| found.id == build.id && found.installed);
-        let hosts = all.iter().zip(&lists).filter(|(_, list)| list.as_ref().is_ok_and(has)).map(|(host, _)| host.clone()).collect();
-        let unknown =
-            all.iter().zip(&lists).filter_map(|(host, list)| Some((host.clone(), list.as_ref().err()?.message.clone()))).collect();
+        let has = |list: &Vec<EngineBuild>| {
+            list.iter().any(|found| found.id == build.id && found.installed)
+        };
+        let hosts = all
+            .iter()
+            .zip(&lists)
+            .filter(|(_, list)| list.as_ref().is_ok_and(has))
+            .map(|(host, _)| host.clone())
+            .collect();
+        let unknown = all
+            .iter()
+            .zip(&lists)
+            .filter_map(|(host, list)| Some((host.clone(), list.as_ref().err()?.message.clone())))
+            .collect();
         Placed { build, hosts, unknown }
     };
     Ok(known.into_iter().map(place).collect())
@@ -86,7 +100,10 @@ pub struct Install {
 
 pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) -> Result<Install> {
     if specs.is_empty() {
-        return Err(Error::invalid("engines", "name an engine to install; `mainstay engine list --available` shows the builds"));
+        return Err(Error::invalid(
+            "engines",
+            "name an engine to install; `mainstay engine list --available` shows the builds",
+        ));
     }
     let known = builds::known(app).await?;
     let mut install = Install { builds: vec![], hosts: vec![] };
@@ -94,15 +111,23 @@ pub async fn plan_install(app: &App, specs: &[String], host_names: &[String]) ->
         let host = requests::hosts::resolve(app, name).await?;
         app.agent.require(host.key().as_ref(), since(ListBuilds::NAME))?;
         app.agent.agent(host.key().as_ref())?;
-        install.hosts.extend(host.key().map(|key| (key, host.name)).filter(|host| !install.hosts.contains(host)));
+        install.hosts.extend(
+            host.key().map(|key| (key, host.name)).filter(|host| !install.hosts.contains(host)),
+        );
     }
     for spec in specs {
         let chosen = choose(app, spec, &known).await?;
         let mut needed = vec![];
-        for host in std::iter::once(None).chain(install.hosts.iter().map(|(key, _)| Some(key))).filter(|_| chosen.download_bytes == 0) {
+        for host in std::iter::once(None)
+            .chain(install.hosts.iter().map(|(key, _)| Some(key)))
+            .filter(|_| chosen.download_bytes == 0)
+        {
             for name in app.agent.on(host).look(&BuildLacks { id: chosen.id.clone() }).await? {
-                let installed: Vec<EngineBuild> = known.iter().filter(|build| build.installed).cloned().collect();
-                needed.push(build::choose(&name, &installed).or_else(|_| build::choose(&name, &known))?);
+                let installed: Vec<EngineBuild> =
+                    known.iter().filter(|build| build.installed).cloned().collect();
+                needed.push(
+                    build::choose(&name, &installed).or_else(|_| build::choose(&name, &known))?,
+                );
             }
         }
         for build in needed.into_iter().chain([chosen]) {
@@ -119,21 +144,45 @@ async fn choose(app: &App, spec: &str, known: &[EngineBuild]) -> Result<EngineBu
         Err(refusal) => refusal,
     };
     match engines::get(app, build::read_spec(spec).0).await {
-        Ok(entry) if entry.builds.is_empty() => {
-            Err(Error::invalid("engines", format!("Mainstay has no build of {} for this host; {}", entry.title, entry.install_hint)))
-        }
+        Ok(entry) if entry.builds.is_empty() => Err(Error::invalid(
+            "engines",
+            format!(
+                "Mainstay has no build of {} for this host; {}",
+                entry.title, entry.install_hint
+            ),
+        )),
         _ => Err(refusal),
     }
 }
 
-pub async fn install(app: &App, by: &Actor, project: &ProjectId, install: Install) -> Result<OperationId> {
-    let state =
-        install_engine::State { builds: install.builds.into_iter().map(|build| build.id).collect(), hosts: install.hosts, repaired: 0 };
+pub async fn install(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    install: Install,
+) -> Result<OperationId> {
+    let state = install_engine::State {
+        builds: install.builds.into_iter().map(|build| build.id).collect(),
+        hosts: install.hosts,
+        repaired: 0,
+    };
     submit::<InstallEngine>(app, by, project, &state).await
 }
 
-async fn submit<O: Operation>(app: &App, by: &Actor, project: &ProjectId, state: &O::State) -> Result<OperationId> {
-    app.runner.submit(submission::<O>(state, Some(subject_of(project, "", "engines")), Lock::None, &by.name)?).await
+async fn submit<O: Operation>(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    state: &O::State,
+) -> Result<OperationId> {
+    app.runner
+        .submit(submission::<O>(
+            state,
+            Some(subject_of(project, "", "engines")),
+            Lock::None,
+            &by.name,
+        )?)
+        .await
 }
 
 /// For each host that has the build or may have it: the differences, or why they are unknown.
@@ -158,15 +207,31 @@ pub async fn refuse_in_use(app: &App, build: &EngineBuild) -> Result<()> {
         return Ok(());
     }
     let more = if users.len() > NAMED { " and more" } else { "" };
-    let sentence = format!("{} cannot be removed; it is needed by {}{more}", build.label(), users[..users.len().min(NAMED)].join(", "));
+    let sentence = format!(
+        "{} cannot be removed; it is needed by {}{more}",
+        build.label(),
+        users[..users.len().min(NAMED)].join(", ")
+    );
     let hint = "upgrade or delete these first; `mainstay cluster delete NAME --now` deletes the backups of a deleted cluster";
     Err(Error::conflict(ErrorCode::BuildInUse, sentence).with_hint(hint))
 }
 
-pub async fn remove(app: &App, by: &Actor, project: &ProjectId, placed: Placed) -> Result<OperationId> {
+pub async fn remove(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    placed: Placed,
+) -> Result<OperationId> {
     refuse_in_use(app, &placed.build).await?;
-    let hosts = placed.hosts.into_iter().filter_map(|host| Some((host.key()?, host.name))).collect();
-    submit::<RemoveEngine>(app, by, project, &remove_engine::State { build: placed.build.id, hosts }).await
+    let hosts =
+        placed.hosts.into_iter().filter_map(|host| Some((host.key()?, host.name))).collect();
+    submit::<RemoveEngine>(
+        app,
+        by,
+        project,
+        &remove_engine::State { build: placed.build.id, hosts },
+    )
+    .await
 }
 
 pub async fn store_upload(app: &App, upload: &str, offset: u64, data: Vec<u8>) -> Result<()> {

@@ -1,4 +1,5 @@
-//! Decides at each start whether this control plane leads, and lets an administrator make a replaced one lead again.
+//! Decides at each start whether this control plane leads, and lets an administrator make a
+//! replaced one lead again.
 
 use crate::{
     App, app,
@@ -24,7 +25,8 @@ use mainstay_model::{
 use mainstay_store as store;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-/// How long a usual start waits for hosts and storages. A storage that is slower is checked before its first use.
+/// How long a usual start waits for hosts and storages. A storage that is slower is checked before
+/// its first use.
 const AT_START: Duration = Duration::from_secs(2);
 /// How long they are waited for before a new claim, which has to be higher than all of theirs.
 const BEFORE_CLAIM: Duration = Duration::from_secs(10);
@@ -54,8 +56,11 @@ async fn load(app: &App) -> Result<(Start, Record)> {
     } else {
         // A recovery revokes this token, and the first start after it makes a new one.
         let tokens = store::tokens::list(&mut conn).await?;
-        let has_run = tokens.iter().any(|token| token.is_administrator && token.name == tokens::FILE && token.revoked_at.is_none());
-        let earlier = recovered_at.as_deref().and_then(Time::parse).filter(|_| has_run && stored.is_none());
+        let has_run = tokens.iter().any(|token| {
+            token.is_administrator && token.name == tokens::FILE && token.revoked_at.is_none()
+        });
+        let earlier =
+            recovered_at.as_deref().and_then(Time::parse).filter(|_| has_run && stored.is_none());
         earlier.map_or(Start::Recovered, Start::RecoveredEarlier)
     };
     Ok((start, Record { recovered_at, ..record }))
@@ -69,26 +74,34 @@ pub(super) async fn note_move(app: &App, former: IpAddr) -> Result<()> {
     store::commit(tx).await
 }
 
-/// The address that the first host had until this start. A machine that still answers there is the original of this one.
+/// The address that the first host had until this start. A machine that still answers there is the
+/// original of this one.
 pub async fn former_address(app: &App) -> Result<Option<IpAddr>> {
     let (start, record) = load(app).await?;
     Ok(record.moved_from.filter(|_| start == Start::Moved))
 }
 
-/// Call it before the runner and the tasks start. Afterwards this control plane has made its claim known, or has stepped down.
+/// Call it before the runner and the tasks start. Afterwards this control plane has made its claim
+/// known, or has stepped down.
 pub async fn start(app: &App) -> Result<()> {
     if app.leadership.replaced().is_some() {
         return Ok(());
     }
     let (start, record) = load(app).await?;
-    let found = claims::find_highest(app, if start == Start::Recovered { BEFORE_CLAIM } else { AT_START }).await?;
+    let found =
+        claims::find_highest(app, if start == Start::Recovered { BEFORE_CLAIM } else { AT_START })
+            .await?;
     let machine = app.description().await?.host_name;
     match decide(start, &record.claim, found, app.now(), &machine) {
         Err(replaced) => app.leadership.step_down(replaced),
         Ok(_) if start == Start::Usual => {}
         Ok(claim) => {
             let mut tx = app.store.begin_write().await?;
-            claims::write(&mut tx, &Record { claim: claim.clone(), moved_from: None, replaced: None, ..record }).await?;
+            claims::write(
+                &mut tx,
+                &Record { claim: claim.clone(), moved_from: None, replaced: None, ..record },
+            )
+            .await?;
             store::commit(tx).await?;
             claims::enforce(app, &claim);
             // The hosts get it with the first call.
@@ -109,7 +122,12 @@ pub async fn record_replacement(app: &App, replaced: &Replaced) -> Result<()> {
          down --engines`, and disable its service. If this Mainstay is to lead, run `mainstay host take-over` here",
         replaced.cause()
     );
-    let condition = Condition::of_object(&project, AlertKind::ControlPlaneReplaced, ("control_plane", ALERT_OBJECT, &name), sentence);
+    let condition = Condition::of_object(
+        &project,
+        AlertKind::ControlPlaneReplaced,
+        ("control_plane", ALERT_OBJECT, &name),
+        sentence,
+    );
     let mut tx = app.store.begin_write().await?;
     claims::write(&mut tx, &Record { replaced: Some(replaced.clone()), ..record }).await?;
     alerts::hold_only(&mut tx, app.now(), &condition).await?;
@@ -118,11 +136,20 @@ pub async fn record_replacement(app: &App, replaced: &Replaced) -> Result<()> {
 
 /// Makes a claim above all others, and restarts Mainstay. `confirm` is the name of the first host.
 pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result<()> {
-    let leads = || Error::conflict(ErrorCode::FirstHost, "this Mainstay leads already; run the command on the machine that was replaced");
+    let leads = || {
+        Error::conflict(
+            ErrorCode::FirstHost,
+            "this Mainstay leads already; run the command on the machine that was replaced",
+        )
+    };
     let replaced = app.leadership.replaced().ok_or_else(leads)?;
     app::confirmed(confirm, &first.name)?;
     let (_, record) = load(app).await?;
-    let mut highest = claims::find_highest(app, BEFORE_CLAIM).await?.map(|(claim, _)| claim).unwrap_or_default().max(record.claim.clone());
+    let mut highest = claims::find_highest(app, BEFORE_CLAIM)
+        .await?
+        .map(|(claim, _)| claim)
+        .unwrap_or_default()
+        .max(record.claim.clone());
     if let Replaced::By { claim, .. } = replaced {
         highest = highest.max(claim);
     }
@@ -130,7 +157,8 @@ pub async fn take_over(app: &App, first: &Host, confirm: Option<&str>) -> Result
     let mut tx = app.store.begin_write().await?;
     claims::write(&mut tx, &Record { claim, moved_from: None, replaced: None, ..record }).await?;
     // The other control plane has rebuilt etcd without this machine.
-    leaders::change_in(&mut tx, |stored| stored.is_rebuilding |= stored.coordination.has_etcd()).await?;
+    leaders::change_in(&mut tx, |stored| stored.is_rebuilding |= stored.coordination.has_etcd())
+        .await?;
     alerts::over(&mut tx, app.now(), AlertKind::ControlPlaneReplaced, ALERT_OBJECT).await?;
     store::commit(tx).await?;
     app.leadership.restart.cancel();

@@ -28,11 +28,16 @@ pub async fn show(app: &App) -> Result<View> {
     let stored = leaders::stored(app).await?;
     let all = hosts::all(app).await?;
     let name = |id: &mainstay_model::HostId| {
-        all.iter().find(|host| host.id == *id).map_or("a host that was removed".into(), |host| host.name.clone())
+        all.iter()
+            .find(|host| host.id == *id)
+            .map_or("a host that was removed".into(), |host| host.name.clone())
     };
     let Coordination { etcd, external, .. } = &stored.coordination;
     let names = etcd.iter().map(name).chain(external.iter().cloned());
-    let members: Vec<_> = names.zip(stored.coordination.members()).map(|(name, id)| (name, app.leaders.answers(&id))).collect();
+    let members: Vec<_> = names
+        .zip(stored.coordination.members())
+        .map(|(name, id)| (name, app.leaders.answers(&id)))
+        .collect();
     let (is_set_back, doubt, silence) = {
         let all = app.leaders.etcd.lock();
         (
@@ -41,9 +46,16 @@ pub async fn show(app: &App) -> Result<View> {
             all.values().filter_map(|etcd| etcd.silence.clone()).min(),
         )
     };
-    let silent: Vec<&str> = members.iter().filter(|(_, answers)| *answers == Some(false)).map(|(name, _)| name.as_str()).collect();
-    let is_available = !stored.is_rebuilding && members.iter().any(|(_, answers)| *answers == Some(true));
-    let lacks = |host: &&mainstay_model::fleet::Host| app.leaders.etcd.lock().get(&host.id).is_some_and(|etcd| !etcd.is_installed);
+    let silent: Vec<&str> = members
+        .iter()
+        .filter(|(_, answers)| *answers == Some(false))
+        .map(|(name, _)| name.as_str())
+        .collect();
+    let is_available =
+        !stored.is_rebuilding && members.iter().any(|(_, answers)| *answers == Some(true));
+    let lacks = |host: &&mainstay_model::fleet::Host| {
+        app.leaders.etcd.lock().get(&host.id).is_some_and(|etcd| !etcd.is_installed)
+    };
     let lacking: Vec<&str> = all.iter().filter(lacks).map(|host| host.name.as_str()).collect();
     let mend = match external.is_empty() {
         true => "if its host is gone for good, remove that host; if only etcd does not start (see agent/etcd.log in the data directory), \
@@ -69,7 +81,13 @@ pub async fn show(app: &App) -> Result<View> {
         _ => format!("etcd has no majority, so no primary can be replaced or promoted. For each member that is down: {mend}"),
     };
     let lease_ms = stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms());
-    Ok(View { lease_ms, is_available, is_unwell: stored.is_rebuilding || !silent.is_empty() || doubt.is_some(), sentence, members })
+    Ok(View {
+        lease_ms,
+        is_available,
+        is_unwell: stored.is_rebuilding || !silent.is_empty() || doubt.is_some(),
+        sentence,
+        members,
+    })
 }
 
 /// It is done in the background. Databases go on meanwhile.
@@ -85,7 +103,10 @@ pub async fn rebuild(app: &App) -> Result<()> {
 pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
     let lease_ms = (seconds * 1000.0).round() as u64;
     if !(DEFAULT_LEASE_MS..=LONGEST_LEASE_MS).contains(&lease_ms) {
-        return Err(Error::invalid("lease_seconds", "the lease must be between 4.5 and 60 seconds"));
+        return Err(Error::invalid(
+            "lease_seconds",
+            "the lease must be between 4.5 and 60 seconds",
+        ));
     }
     let stored = leaders::stored(app).await?;
     if stored.next_lease_ms.unwrap_or(stored.coordination.lease_ms()) == lease_ms {
@@ -106,7 +127,12 @@ pub async fn set_lease(app: &App, seconds: f64) -> Result<()> {
 /// An error if a host of this protocol would take over before the primary's lease has ended.
 pub(crate) async fn admit(app: &App, protocol: u32) -> Result<()> {
     let stored = leaders::stored(app).await?;
-    if protocol < KNOWS_LEASE && [stored.next_lease_ms, stored.coordination.lease_ms].iter().flatten().any(|ms| *ms != DEFAULT_LEASE_MS) {
+    if protocol < KNOWS_LEASE
+        && [stored.next_lease_ms, stored.coordination.lease_ms]
+            .iter()
+            .flatten()
+            .any(|ms| *ms != DEFAULT_LEASE_MS)
+    {
         return Err(Error::conflict(
             ErrorCode::HostOutdated,
             "this version of Mainstay is too old for the lease of the other hosts; upgrade it first",
@@ -118,15 +144,22 @@ pub(crate) async fn admit(app: &App, protocol: u32) -> Result<()> {
 fn require_all_hosts(app: &App) -> Result<()> {
     for known in app.agent.others() {
         let hint = "etcd can only be rebuilt with all hosts; remove those that are gone for good";
-        app.agent.agent(Some(&known.host.id)).map_err(|e| Error::conflict(ErrorCode::HostUnreachable, e.message).with_hint(hint))?;
+        app.agent
+            .agent(Some(&known.host.id))
+            .map_err(|e| Error::conflict(ErrorCode::HostUnreachable, e.message).with_hint(hint))?;
     }
     Ok(())
 }
 
 /// Failover works with older versions of etcd than its clusters need.
 fn how_to_install(hosts: &[&str]) -> String {
-    match (Packages { names: "etcd-server", on: Distribution::ALL }).command(Distribution::of_this_machine()) {
+    match (Packages { names: "etcd-server", on: Distribution::ALL })
+        .command(Distribution::of_this_machine())
+    {
         Some(command) => format!("run `{command}` on {}", hosts.join(", ")),
-        None => format!("download it from etcd.io, and run `mainstay engine install --from FILE --host {}`", hosts.join(",")),
+        None => format!(
+            "download it from etcd.io, and run `mainstay engine install --from FILE --host {}`",
+            hosts.join(",")
+        ),
     }
 }

@@ -27,11 +27,19 @@ pub async fn with_cluster(app: &App, by: &Actor, cluster: &Cluster) -> Result<Ma
 pub async fn with_node(app: &App, by: &Actor, node: &Node) -> Result<(Machines, Vec<String>)> {
     let machines = plan(app, by, std::slice::from_ref(node), RemoveNode::VOTES).await?;
     if let Some(sentence) = machines.kept.first() {
-        return Err(Error::conflict(ErrorCode::MachineInUse, format!("{sentence}; remove the node without destroying its machine")));
+        return Err(Error::conflict(
+            ErrorCode::MachineInUse,
+            format!("{sentence}; remove the node without destroying its machine"),
+        ));
     }
     let all = hosts::all(app).await?;
-    let Some(host) = all.iter().find(|host| machines.destroyed.iter().any(|machine| machine.host == host.id)) else {
-        return Err(Error::invalid("destroy", format!("{} is not on a machine that Mainstay rents", node.name)));
+    let Some(host) =
+        all.iter().find(|host| machines.destroyed.iter().any(|machine| machine.host == host.id))
+    else {
+        return Err(Error::invalid(
+            "destroy",
+            format!("{} is not on a machine that Mainstay rents", node.name),
+        ));
     };
     let warnings = remove::ends_failover(app, host).await?.into_iter().collect();
     Ok((machines, warnings))
@@ -40,7 +48,9 @@ pub async fn with_node(app: &App, by: &Actor, node: &Node) -> Result<(Machines, 
 /// An error if the provider cannot be asked, or would not let Mainstay destroy one of them.
 async fn plan(app: &App, by: &Actor, nodes: &[Node], votes: Votes) -> Result<Machines> {
     if !by.administrator {
-        return Err(Error::forbidden("only an administrator can destroy machines; leave that out, or ask one"));
+        return Err(Error::forbidden(
+            "only an administrator can destroy machines; leave that out, or ask one",
+        ));
     }
     let leaving: Vec<NodeId> = nodes.iter().map(|node| node.id.clone()).collect();
     let all = hosts::all(app).await?;
@@ -65,7 +75,11 @@ async fn plan(app: &App, by: &Actor, nodes: &[Node], votes: Votes) -> Result<Mac
 /// The lines of a plan: one for each machine that is destroyed.
 pub fn summary(machines: &Machines) -> Vec<String> {
     let lines = machines.destroyed.iter().map(|machine| {
-        format!("machine {} and its disk will be destroyed and its host removed, which saves {}", machine.name, machine.cost())
+        format!(
+            "machine {} and its disk will be destroyed and its host removed, which saves {}",
+            machine.name,
+            machine.cost()
+        )
     });
     lines.collect()
 }

@@ -13,7 +13,9 @@ use crate::{
     },
 };
 use mainstay_drivers::disk_limits::LimitGoal;
-use mainstay_model::{Error, ErrorCode, HostId, Result, cluster::Cluster, disk::DiskUseKind, node::Node};
+use mainstay_model::{
+    Error, ErrorCode, HostId, Result, cluster::Cluster, disk::DiskUseKind, node::Node,
+};
 use mainstay_rpc::verbs::{Disk, LimitDiskUse, MeasureDiskUse, NodeUsage};
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
@@ -36,7 +38,13 @@ pub async fn on_disk(app: &App, disk: &Disk, tenant: &Tenant) -> Result<Option<V
     let mut nodes: Vec<(&Topology, &Node)> = vec![];
     for (id, _) in &tenant.clusters {
         let Some(topology) = census.get(id) else { continue };
-        nodes.extend(topology.nodes.iter().filter(|node| disk.nodes.contains(&node.id)).map(|node| (topology, node)));
+        nodes.extend(
+            topology
+                .nodes
+                .iter()
+                .filter(|node| disk.nodes.contains(&node.id))
+                .map(|node| (topology, node)),
+        );
     }
     Ok(tokio::time::timeout(MEASURE_TIMEOUT, measure(app, &nodes)).await.ok().and_then(Result::ok))
 }
@@ -49,10 +57,20 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
     let mut all = vec![];
     for &(topology, node) in nodes {
         let cluster = topology.cluster.name.as_str();
-        let row = |kind, bytes, command| DiskUse { cluster: cluster.into(), node: node.name.clone(), kind, bytes, command };
+        let row = |kind, bytes, command| DiskUse {
+            cluster: cluster.into(),
+            node: node.name.clone(),
+            kind,
+            bytes,
+            command,
+        };
         if node.is_fenced() {
             let usage = app.agent.look(&NodeUsage { node: node.id.clone() }).await?;
-            all.push(row(DiskUseKind::ReplacedData, usage.data_bytes, Some(format!("mainstay node remove {cluster} {}", node.name))));
+            all.push(row(
+                DiskUseKind::ReplacedData,
+                usage.data_bytes,
+                Some(format!("mainstay node remove {cluster} {}", node.name)),
+            ));
         }
         let has_slots = app.engine_can(&topology.cluster.engine, "slots").await?;
         for found in measured.iter().filter(|found| found.node == node.id) {
@@ -62,11 +80,16 @@ async fn measure(app: &App, nodes: &[(&Topology, &Node)]) -> Result<Vec<DiskUse>
                 // The server deletes or reuses all other WAL by itself.
                 DiskUseKind::Log if has_slots => delete_slot_command(app, &topology.cluster),
                 // All of a binary log counts as needed where a consumer may read it.
-                DiskUseKind::Log => (!topology.accounts.has_replication_user()).then(|| format!("mainstay disk free {cluster}")),
+                DiskUseKind::Log => (!topology.accounts.has_replication_user())
+                    .then(|| format!("mainstay disk free {cluster}")),
                 DiskUseKind::WalBuffer => Some(format!("mainstay cluster pitr off {cluster}")),
                 DiskUseKind::TemporaryFiles if found.bytes < LEAST_BYTES => None,
-                DiskUseKind::TemporaryFiles => Some(format!("mainstay cluster activity {cluster} --cancel SESSION")),
-                DiskUseKind::ReplacedData => Some(format!("mainstay disk free {cluster} --replaced-data")),
+                DiskUseKind::TemporaryFiles => {
+                    Some(format!("mainstay cluster activity {cluster} --cancel SESSION"))
+                }
+                DiskUseKind::ReplacedData => {
+                    Some(format!("mainstay disk free {cluster} --replaced-data"))
+                }
             };
             all.push(row(found.kind, found.bytes, command));
         }
@@ -82,25 +105,42 @@ fn delete_slot_command(app: &App, cluster: &Cluster) -> Option<String> {
     is_worth_it.then(|| format!("mainstay cluster slots {} --delete {}", cluster.name, slot.name))
 }
 
-/// Deletes the log that nothing needs, and if asked for all replaced data. Returns how many bytes that has freed.
-pub async fn free(app: &App, cluster: &Cluster, with_replaced_data: bool, confirm: Option<&str>) -> Result<u64> {
+/// Deletes the log that nothing needs, and if asked for all replaced data. Returns how many bytes
+/// that has freed.
+pub async fn free(
+    app: &App,
+    cluster: &Cluster,
+    with_replaced_data: bool,
+    confirm: Option<&str>,
+) -> Result<u64> {
     managed(cluster)?;
     if with_replaced_data {
         app::confirmed(confirm, cluster.name.as_str())?;
     }
     let topology = topology::load(app, &cluster.id).await?;
-    let hosts: BTreeSet<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
-    let hosts: Vec<Option<HostId>> = hosts.into_iter().filter(|host| !app.agent.is_silent(host.as_ref())).collect();
+    let hosts: BTreeSet<Option<HostId>> =
+        topology.nodes.iter().map(|node| node.host.clone()).collect();
+    let hosts: Vec<Option<HostId>> =
+        hosts.into_iter().filter(|host| !app.agent.is_silent(host.as_ref())).collect();
     let before = total_bytes(app, &topology, &hosts).await?;
     let mut failures: Vec<Error> = vec![];
     for host in &hosts {
         let nodes = state::hosts::disk_use::readers(app, &[&topology], host.as_ref()).await?;
-        failures.extend(app.agent.on(host.as_ref()).look(&LimitDiskUse { nodes, goal: LimitGoal::DeleteSpare }).await?.failures);
+        failures.extend(
+            app.agent
+                .on(host.as_ref())
+                .look(&LimitDiskUse { nodes, goal: LimitGoal::DeleteSpare })
+                .await?
+                .failures,
+        );
     }
     if with_replaced_data {
         for replaced in replaced_data::of_cluster(app, cluster).await? {
             if !replaced.delete(app).await? {
-                let sentence = format!("an operation is running on cluster {}; try again when it has ended", cluster.name);
+                let sentence = format!(
+                    "an operation is running on cluster {}; try again when it has ended",
+                    cluster.name
+                );
                 return Err(Error::conflict(ErrorCode::OperationInProgress, sentence));
             }
         }
@@ -108,7 +148,10 @@ pub async fn free(app: &App, cluster: &Cluster, with_replaced_data: bool, confir
     let freed = before.saturating_sub(total_bytes(app, &topology, &hosts).await?);
     match failures.into_iter().next() {
         Some(e) if freed == 0 => Err(e),
-        Some(e) => Err(e.context(format!("{} were freed, but a log stays", mainstay_model::amount::about(freed)))),
+        Some(e) => Err(e.context(format!(
+            "{} were freed, but a log stays",
+            mainstay_model::amount::about(freed)
+        ))),
         None => Ok(freed),
     }
 }
@@ -116,7 +159,12 @@ pub async fn free(app: &App, cluster: &Cluster, with_replaced_data: bool, confir
 async fn total_bytes(app: &App, topology: &Topology, hosts: &[Option<HostId>]) -> Result<u64> {
     let mut total = 0;
     for host in hosts {
-        let nodes = topology.nodes.iter().filter(|node| node.host == *host).map(|node| node.id.clone()).collect();
+        let nodes = topology
+            .nodes
+            .iter()
+            .filter(|node| node.host == *host)
+            .map(|node| node.id.clone())
+            .collect();
         let measured = app.agent.on(host.as_ref()).look(&MeasureDiskUse { nodes }).await?;
         total += measured.iter().map(|found| found.bytes).sum::<u64>();
     }

@@ -31,12 +31,24 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
         let mut conn = app.store.read().await?;
         (store::storages::all(&mut conn).await?, AllThresholds::read(&mut conn).await?)
     };
-    let places: Vec<(PathBuf, StorageRow)> = storages.into_iter().filter_map(|row| Some((directory(&row)?, row))).collect();
+    let places: Vec<(PathBuf, StorageRow)> =
+        storages.into_iter().filter_map(|row| Some((directory(&row)?, row))).collect();
     let now = app.now();
-    let mut found = app.agent.look(&verbs::Disks { places: places.iter().map(|(path, _)| path.clone()).collect() }).await?;
+    let mut found = app
+        .agent
+        .look(&verbs::Disks { places: places.iter().map(|(path, _)| path.clone()).collect() })
+        .await?;
     for known in app.agent.others() {
-        let there = app.agent.on(Some(&known.host.id)).look(&verbs::Disks { places: vec![] }).await.unwrap_or_default();
-        found.extend(there.into_iter().map(|disk| Disk { path: format!("{}:{}", known.host.name, disk.path.display()).into(), ..disk }));
+        let there = app
+            .agent
+            .on(Some(&known.host.id))
+            .look(&verbs::Disks { places: vec![] })
+            .await
+            .unwrap_or_default();
+        found.extend(there.into_iter().map(|disk| Disk {
+            path: format!("{}:{}", known.host.name, disk.path.display()).into(),
+            ..disk
+        }));
     }
     app.disks.note(found, now);
     let staying: Vec<_> = census.staying().collect();
@@ -46,7 +58,8 @@ pub async fn list(app: &App) -> Result<Vec<DiskUsage>> {
     }
     let tenants = |disk: &Disk| {
         let mut all = vec![];
-        let there: BTreeSet<usize> = disk.nodes.iter().filter_map(|node| owners.get(node).copied()).collect();
+        let there: BTreeSet<usize> =
+            disk.nodes.iter().filter_map(|node| owners.get(node).copied()).collect();
         for cluster in there.into_iter().map(|n| &staying[n].cluster) {
             let held = thresholds.holding(&cluster.project, Some(&cluster.id));
             let tenant = Tenant::among(&mut all, &cluster.project, &held);
@@ -96,7 +109,8 @@ pub(crate) async fn keep_reserve(app: &App) -> Result<()> {
     app.agent.look(&KeepReserve {}).await.map(drop)
 }
 
-/// Releases this many bytes of the first host's reserved space, or all of it on every host. Returns how many were released.
+/// Releases this many bytes of the first host's reserved space, or all of it on every host. Returns
+/// how many were released.
 pub async fn release(app: &App, bytes: Option<u64>) -> Result<u64> {
     let mut released = 0;
     for host in if bytes.is_some() { vec![None] } else { app.agent.answering() } {
@@ -105,15 +119,19 @@ pub async fn release(app: &App, bytes: Option<u64>) -> Result<u64> {
     Ok(released)
 }
 
-/// Releases enough of the reserved space for Mainstay's database to record one request. `false` if none is left.
+/// Releases enough of the reserved space for Mainstay's database to record one request. `false` if
+/// none is left.
 pub async fn release_for_request(app: &App) -> bool {
     release(app, Some(SPACE_FOR_REQUEST)).await.is_ok_and(|bytes| bytes > 0)
 }
 
-/// The same before a request, if the disk with the first host's reserve had no room for it at the latest measurement.
+/// The same before a request, if the disk with the first host's reserve had no room for it at the
+/// latest measurement.
 pub async fn make_room_for_request(app: &App) {
     // The disks of other hosts are named `host:path`.
-    let has_no_room = |disk: &Disk| disk.path.is_absolute() && disk.reserve_bytes > 0 && disk.free_bytes < SPACE_FOR_REQUEST;
+    let has_no_room = |disk: &Disk| {
+        disk.path.is_absolute() && disk.reserve_bytes > 0 && disk.free_bytes < SPACE_FOR_REQUEST
+    };
     let is_needed = app.disks.lock().iter().any(|known| has_no_room(&known.disk));
     if is_needed {
         release_for_request(app).await;

@@ -1,4 +1,5 @@
-//! Makes this host the first host, the one that runs the active control plane. It runs before the control plane is opened.
+//! Makes this host the first host, the one that runs the active control plane. It runs before the
+//! control plane is opened.
 
 use crate::state::journal;
 use mainstay_model::{
@@ -13,12 +14,30 @@ use std::net::IpAddr;
 /// Of the first host. It needs it when it is no longer the first.
 const PUBLIC_KEY: &str = "first_host_key";
 
-/// Copies an installation from its file to an empty store that several control planes can use, and returns its first host.
-pub async fn share(file: &Store, shared: &Store, address: Option<IpAddr>, now: Time) -> Result<Host> {
-    let known = store::hosts::all(&mut *file.read().await?).await?.into_iter().find(|host| host.member.is_none());
+/// Copies an installation from its file to an empty store that several control planes can use, and
+/// returns its first host.
+pub async fn share(
+    file: &Store,
+    shared: &Store,
+    address: Option<IpAddr>,
+    now: Time,
+) -> Result<Host> {
+    let known = store::hosts::all(&mut *file.read().await?)
+        .await?
+        .into_iter()
+        .find(|host| host.member.is_none());
     let known = known.unwrap_or_else(|| crate::state::hosts::row_at(now, String::new()));
-    let missing = || Error::invalid("host_address", "a database in PostgreSQL is for several hosts; add --host-address");
-    let first = Host { address: Some(address.or(known.address).ok_or_else(missing)?), standby: true, ..known };
+    let missing = || {
+        Error::invalid(
+            "host_address",
+            "a database in PostgreSQL is for several hosts; add --host-address",
+        )
+    };
+    let first = Host {
+        address: Some(address.or(known.address).ok_or_else(missing)?),
+        standby: true,
+        ..known
+    };
     journal::transfer(file, shared).await?;
     let mut tx = shared.begin_write().await?;
     store::hosts::put(&mut tx, &first).await?;
@@ -26,23 +45,40 @@ pub async fn share(file: &Store, shared: &Store, address: Option<IpAddr>, now: T
 }
 
 /// Makes this host the first one, if it is not.
-pub async fn become_first(shared: &Store, id: &HostId, (name, public_key): (&str, &str), now: Time) -> Result<()> {
+pub async fn become_first(
+    shared: &Store,
+    id: &HostId,
+    (name, public_key): (&str, &str),
+    now: Time,
+) -> Result<()> {
     let mut tx = shared.begin_write().await?;
     let new = store::hosts::get(&mut tx, id).await?;
-    let old = store::hosts::all(&mut tx).await?.into_iter().find(|host| host.member.is_none() && host.id != *id);
+    let old = store::hosts::all(&mut tx)
+        .await?
+        .into_iter()
+        .find(|host| host.member.is_none() && host.id != *id);
     for mut node in store::nodes::all(&mut tx).await? {
-        let host = node.host.clone().or(old.as_ref().map(|old| old.id.clone())).filter(|host| host != id);
+        let host =
+            node.host.clone().or(old.as_ref().map(|old| old.id.clone())).filter(|host| host != id);
         if std::mem::replace(&mut node.host, host) != node.host {
             store::nodes::update(&mut tx, &node).await?;
         }
     }
     if let Some(old) = old {
         // Its certificate is renewed at once, for a host that is not the first.
-        let member = Member { public_key: store::kv::get(&mut tx, PUBLIC_KEY).await?.unwrap_or_default(), certificate_until: now };
+        let member = Member {
+            public_key: store::kv::get(&mut tx, PUBLIC_KEY).await?.unwrap_or_default(),
+            certificate_until: now,
+        };
         move_endpoints(&mut tx, &new).await?;
-        // This host may not reach what the other one did. Storages without a check are checked at once.
+        // This host may not reach what the other one did. Storages without a check are checked at
+        // once.
         for storage in store::storages::all(&mut tx).await? {
-            store::storages::update(&mut tx, &store::storages::StorageRow { last_check: None, ..storage }).await?;
+            store::storages::update(
+                &mut tx,
+                &store::storages::StorageRow { last_check: None, ..storage },
+            )
+            .await?;
         }
         store::audit::append(&mut tx, &entry(&old, &new, now)).await?;
         store::hosts::put(&mut tx, &Host { member: Some(member), ..old }).await?;
@@ -56,7 +92,9 @@ pub async fn become_first(shared: &Store, id: &HostId, (name, public_key): (&str
 
 /// A cluster's row names its endpoints as they are on the first host.
 async fn move_endpoints(tx: &mut Tx, first: &Host) -> Result<()> {
-    for mut cluster in store::clusters::all_alive(tx).await?.into_iter().filter(|cluster| !cluster.setup.attached) {
+    for mut cluster in
+        store::clusters::all_alive(tx).await?.into_iter().filter(|cluster| !cluster.setup.attached)
+    {
         let pooled = cluster.setup.pooling.iter_mut().map(|pooling| &mut pooling.route.listen);
         for address in std::iter::once(&mut cluster.read_write)
             .chain(&mut cluster.read_only)
@@ -71,7 +109,10 @@ async fn move_endpoints(tx: &mut Tx, first: &Host) -> Result<()> {
 }
 
 fn entry(old: &Host, new: &Host, at: Time) -> AuditEntry {
-    let sentence = format!("the control plane on host {} stopped leading; host {} is now the first host", old.name, new.name);
+    let sentence = format!(
+        "the control plane on host {} stopped leading; host {} is now the first host",
+        old.name, new.name
+    );
     AuditEntry {
         id: AuditId::new(),
         at,

@@ -20,17 +20,35 @@ use mainstay_rpc::verbs::peers::{Join, Joined};
 use mainstay_store as store;
 use std::{collections::BTreeMap, net::IpAddr};
 
-pub async fn invite(app: &App, by: &str, region: Option<&str>, labels: BTreeMap<String, String>) -> Result<Invitation> {
-    host_tokens::issue(app, by, region.map(self::region).transpose()?.flatten(), fleet::labels(labels)?, None).await
+pub async fn invite(
+    app: &App,
+    by: &str,
+    region: Option<&str>,
+    labels: BTreeMap<String, String>,
+) -> Result<Invitation> {
+    host_tokens::issue(
+        app,
+        by,
+        region.map(self::region).transpose()?.flatten(),
+        fleet::labels(labels)?,
+        None,
+    )
+    .await
 }
 
 pub(super) fn region(text: &str) -> Result<Option<String>> {
-    Some(text).filter(|text| !text.trim().is_empty()).map(|text| fleet::word("region", text)).transpose()
+    Some(text)
+        .filter(|text| !text.trim().is_empty())
+        .map(|text| fleet::word("region", text))
+        .transpose()
 }
 
 pub(super) fn refuse_taken(all: &[Host], name: &str, own: Option<&HostId>) -> Result<()> {
     match all.iter().any(|host| host.name.eq_ignore_ascii_case(name) && Some(&host.id) != own) {
-        true => Err(Error::conflict(ErrorCode::NameTaken, format!("a host named {name} already exists; choose another name with --name"))),
+        true => Err(Error::conflict(
+            ErrorCode::NameTaken,
+            format!("a host named {name} already exists; choose another name with --name"),
+        )),
         false => Ok(()),
     }
 }
@@ -42,8 +60,15 @@ pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut tx = app.store.begin_write().await?;
     let mut tokens = tokens(&mut tx, app.now()).await?;
-    let fits = |kept: &&mut Kept| kept.hash == hash(&asked.secret) && kept.used_by.as_ref().is_none_or(|key| *key == asked.public_key);
-    let spent = || Error::forbidden("the token has expired or was used already; get a new one with `mainstay host token`");
+    let fits = |kept: &&mut Kept| {
+        kept.hash == hash(&asked.secret)
+            && kept.used_by.as_ref().is_none_or(|key| *key == asked.public_key)
+    };
+    let spent = || {
+        Error::forbidden(
+            "the token has expired or was used already; get a new one with `mainstay host token`",
+        )
+    };
     let token = tokens.iter_mut().find(fits).ok_or_else(spent)?;
     token.used_by = Some(asked.public_key.clone());
     let others = store::hosts::all(&mut tx).await?.into_iter().filter(|host| host.id != first.id);
@@ -52,7 +77,11 @@ pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
     leaders::change_in(&mut tx, |stored| _ = stored.removed.remove(&asked.public_key)).await?;
     host.member = Some(Member { public_key: asked.public_key, certificate_until });
     store::hosts::put(&mut tx, &host).await?;
-    store::audit::append(&mut tx, &AuditEntry { project: Some(project), ..entry(app.now(), &host, &token.by, from) }).await?;
+    store::audit::append(
+        &mut tx,
+        &AuditEntry { project: Some(project), ..entry(app.now(), &host, &token.by, from) },
+    )
+    .await?;
     keep(&mut tx, &tokens).await?;
     store::commit(tx).await?;
     app.agent.remember(&host)?;
@@ -62,12 +91,16 @@ pub async fn join(app: &App, asked: Join, from: IpAddr) -> Result<Joined> {
 fn row(app: &App, asked: &Join, token: &Kept, all: &[Host]) -> Result<Host> {
     let address = Some(fleet::reachable("address", asked.address)?);
     let listen_address = asked.listen_address;
-    let before = all.iter().find(|host| host.member.as_ref().is_some_and(|member| member.public_key == asked.public_key));
+    let before = all.iter().find(|host| {
+        host.member.as_ref().is_some_and(|member| member.public_key == asked.public_key)
+    });
     let own = before.map(|host| &host.id);
     if let Some(other) = all.iter().find(|host| host.address == address && Some(&host.id) != own) {
         let address = asked.address;
         let name = &other.name;
-        let why = format!("{address} is the address of host {name}; if this machine replaces it, run `mainstay host remove {name}` first");
+        let why = format!(
+            "{address} is the address of host {name}; if this machine replaces it, run `mainstay host remove {name}` first"
+        );
         return Err(Error::conflict(ErrorCode::AddressTaken, why));
     }
     if let Some(before) = before {

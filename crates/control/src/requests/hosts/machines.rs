@@ -61,18 +61,31 @@ pub enum Apart {
 }
 
 /// Everything that can be known before paying. Without a name, the machines get names of their own.
-pub async fn plan(app: &App, order: &Order, machines: usize, name: Option<&str>, apart: &Apart) -> Result<Ordered> {
+pub async fn plan(
+    app: &App,
+    order: &Order,
+    machines: usize,
+    name: Option<&str>,
+    apart: &Apart,
+) -> Result<Ordered> {
     let account = providers::resolve(app, &order.provider).await?;
     check_limit(&account, &providers::machines(app).await?, machines)?;
     hosts::all(app).await?.iter().try_for_each(refuse_private)?;
     let provider = providers::open(app, &account.id).await?;
-    let (region, plans) = requests::hosts::provider_accounts::plans(app, &account.id, &order.region).await?;
-    let plan =
-        choose(plans, order).map_err(|e| e.with_hint(format!("see `mainstay provider plans {} --region {region}`", account.name)))?;
+    let (region, plans) =
+        requests::hosts::provider_accounts::plans(app, &account.id, &order.region).await?;
+    let plan = choose(plans, order).map_err(|e| {
+        e.with_hint(format!("see `mainstay provider plans {} --region {region}`", account.name))
+    })?;
     provider.image(&region, &plan.architecture).await?;
     let names = match name {
         Some(name) => vec![add::free_name(app, name).await?],
-        None => plan::hosts::machines::names(&account.name, &region, &add::taken_names(app).await?, machines),
+        None => plan::hosts::machines::names(
+            &account.name,
+            &region,
+            &add::taken_names(app).await?,
+            machines,
+        ),
     };
     let sentence = format!(
         "{} of the plan {} will be rented from {} in {region}, for {}",
@@ -89,14 +102,22 @@ pub async fn plan(app: &App, order: &Order, machines: usize, name: Option<&str>,
     let mut existing = providers::machines(app).await?;
     existing.retain(|machine| machine.provider == account.id && machine.region == region);
     match keep_apart(&spread, &mut ordered.hosts, &existing, apart) {
-        Some(true) => ordered.sentence = format!("{}; {}", ordered.sentence, spread::promise(&spread)),
+        Some(true) => {
+            ordered.sentence = format!("{}; {}", ordered.sentence, spread::promise(&spread))
+        }
         Some(false) => ordered.warnings.push(spread::warning(&spread, &account.name, &region)),
         None => {}
     }
     Ok(ordered)
 }
 
-fn unordered(app: &App, account: &Account, name: String, region: &str, plan: &MachinePlan) -> Machine {
+fn unordered(
+    app: &App,
+    account: &Account,
+    name: String,
+    region: &str,
+    plan: &MachinePlan,
+) -> Machine {
     Machine {
         id: MachineId::new(),
         provider: account.id.clone(),
@@ -127,15 +148,22 @@ fn host_to_add(app: &App, order: &Order, machine: Machine) -> add_host::State {
 }
 
 /// Gives the new machines their groups or zones. Returns what [`spread::are_apart`] says of them.
-fn keep_apart(how: &Spread, hosts: &mut [add_host::State], existing: &[Machine], apart: &Apart) -> Option<bool> {
+fn keep_apart(
+    how: &Spread,
+    hosts: &mut [add_host::State],
+    existing: &[Machine],
+    apart: &Apart,
+) -> Option<bool> {
     let is_peer = |machine: &&Machine| match apart {
         Apart::InRowsOf(_) => false,
         Apart::FromHosts(hosts) => hosts.contains(&machine.host),
         Apart::FromAll => true,
     };
-    let peers: Vec<_> = existing.iter().filter(is_peer).map(|machine| machine.placement.clone()).collect();
+    let peers: Vec<_> =
+        existing.iter().filter(is_peer).map(|machine| machine.placement.clone()).collect();
     let taken: Vec<_> = existing.iter().map(|machine| machine.placement.clone()).collect();
-    let machines: Vec<&mut Machine> = hosts.iter_mut().filter_map(|host| host.machine.as_mut()).collect();
+    let machines: Vec<&mut Machine> =
+        hosts.iter_mut().filter_map(|host| host.machine.as_mut()).collect();
     let new: Vec<_> = machines.iter().map(|machine| machine.id.clone()).collect();
     let copies = if let Apart::InRowsOf(copies) = apart { *copies } else { new.len() };
     let order = spread::Order { new: &new, copies: copies.max(1), peers: &peers, taken: &taken };
@@ -148,22 +176,44 @@ fn keep_apart(how: &Spread, hosts: &mut [add_host::State], existing: &[Machine],
 
 fn refuse_private(host: &Host) -> Result<()> {
     let way_out = match host.member {
-        _ if host.address.is_some_and(|address| address.is_ipv4() && fleet::is_public(address)) => return Ok(()),
+        _ if host.address.is_some_and(|address| address.is_ipv4() && fleet::is_public(address)) => {
+            return Ok(());
+        }
         None => "start Mainstay once with `mainstay up --host-address IP`",
         Some(_) => "let it join again with --address IP, or remove it",
     };
-    let why = format!("a provider's machines must reach host {}, but it has no public IPv4 address; {way_out}", host.name);
+    let why = format!(
+        "a provider's machines must reach host {}, but it has no public IPv4 address; {way_out}",
+        host.name
+    );
     Err(Error::conflict(ErrorCode::NoHostAddress, why))
 }
 
 fn choose(plans: Vec<MachinePlan>, order: &Order) -> Result<MachinePlan> {
-    let missing = || Error::invalid("plan", format!("there is no plan \"{}\" in this region", shown(&order.plan)));
-    let plan = plans.into_iter().find(|plan| plan.name.eq_ignore_ascii_case(order.plan.trim())).ok_or_else(missing)?;
+    let missing = || {
+        Error::invalid(
+            "plan",
+            format!("there is no plan \"{}\" in this region", shown(&order.plan)),
+        )
+    };
+    let plan = plans
+        .into_iter()
+        .find(|plan| plan.name.eq_ignore_ascii_case(order.plan.trim()))
+        .ok_or_else(missing)?;
     if let Some(why) = &plan.unavailable {
-        return Err(Error::conflict(ErrorCode::SoldOut, format!("the plan {} cannot be chosen: {why}", plan.name)));
+        return Err(Error::conflict(
+            ErrorCode::SoldOut,
+            format!("the plan {} cannot be chosen: {why}", plan.name),
+        ));
     }
-    if order.price_per_month.is_some_and(|seen| plan.price.as_ref().is_none_or(|price| (price.per_month - seen).abs() >= 0.005)) {
-        let why = format!("the price has changed; the plan {} now costs {}", plan.name, Price::in_words(plan.price.as_ref(), 1));
+    if order.price_per_month.is_some_and(|seen| {
+        plan.price.as_ref().is_none_or(|price| (price.per_month - seen).abs() >= 0.005)
+    }) {
+        let why = format!(
+            "the price has changed; the plan {} now costs {}",
+            plan.name,
+            Price::in_words(plan.price.as_ref(), 1)
+        );
         return Err(Error::new(Kind::Stale, ErrorCode::PriceChanged, why));
     }
     Ok(plan)
@@ -190,7 +240,8 @@ pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, 
     for (account, answer) in accounts.iter().zip(&answers) {
         let listed = answer.as_deref().unwrap_or_default();
         for row in rows.iter().filter(|row| row.provider == account.id) {
-            let found = listed.iter().find(|found| row.is(found.machine.as_ref(), &found.remote_id));
+            let found =
+                listed.iter().find(|found| row.is(found.machine.as_ref(), &found.remote_id));
             let host = hosts.iter().find(|host| host.id == row.host);
             let has_nodes = match host {
                 Some(host) => Some(!nodes_on(app, host).await?.is_empty()),
@@ -203,13 +254,29 @@ pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, 
             let row = Some(row.clone());
             let found = found.cloned();
             let host = host.cloned();
-            all.push(MachineView { row, found, provider: account.name.clone(), host, status, reason });
+            all.push(MachineView {
+                row,
+                found,
+                provider: account.name.clone(),
+                host,
+                status,
+                reason,
+            });
         }
-        for found in listed.iter().filter(|found| !rows.iter().any(|row| row.is(found.machine.as_ref(), &found.remote_id))) {
+        for found in listed.iter().filter(|found| {
+            !rows.iter().any(|row| row.is(found.machine.as_ref(), &found.remote_id))
+        }) {
             let reason = Some("Mainstay has no record of it, and never destroys it; delete it at the provider if it is not needed".into());
             let found = Some(found.clone());
             let provider = account.name.clone();
-            all.push(MachineView { row: None, found, provider, host: None, status: MachineStatus::Foreign, reason });
+            all.push(MachineView {
+                row: None,
+                found,
+                provider,
+                host: None,
+                status: MachineStatus::Foreign,
+                reason,
+            });
         }
     }
     Ok((all, answers.into_iter().filter_map(Result::err).collect()))
@@ -217,12 +284,21 @@ pub async fn list(app: &App, accounts: &[Account]) -> Result<(Vec<MachineView>, 
 
 /// An operation that adds a host.
 async fn adding(app: &App) -> Result<Option<OperationId>> {
-    let active = app.runner.list(Filter { active_only: true, ..Filter::default() }, None, 500).await?.items;
-    Ok(active.into_iter().find(|operation| operation.kind == add_host::AddHost::KIND).map(|operation| operation.id))
+    let active =
+        app.runner.list(Filter { active_only: true, ..Filter::default() }, None, 500).await?.items;
+    Ok(active
+        .into_iter()
+        .find(|operation| operation.kind == add_host::AddHost::KIND)
+        .map(|operation| operation.id))
 }
 
 /// `has_nodes` is `None` without a host.
-fn status(row: &Machine, found: Option<&FoundMachine>, has_nodes: Option<bool>, is_adding: bool) -> (MachineStatus, Option<String>) {
+fn status(
+    row: &Machine,
+    found: Option<&FoundMachine>,
+    has_nodes: Option<bool>,
+    is_adding: bool,
+) -> (MachineStatus, Option<String>) {
     let name = &row.name;
     let way_out = match has_nodes {
         Some(_) => format!("`mainstay host remove {name} --destroy`"),
@@ -231,10 +307,16 @@ fn status(row: &Machine, found: Option<&FoundMachine>, has_nodes: Option<bool>, 
     let unused = Some(format!("it costs {}; to end that, run {way_out}", row.cost()));
     match (found, has_nodes) {
         _ if is_adding && !row.is_set_up => (MachineStatus::Creating, None),
-        (None, _) => (MachineStatus::Missing, Some(format!("it was deleted or lost its labels; to remove its record, run {way_out}"))),
+        (None, _) => (
+            MachineStatus::Missing,
+            Some(format!("it was deleted or lost its labels; to remove its record, run {way_out}")),
+        ),
         (Some(found), Some(has_nodes)) if found.address != row.address => (
             if has_nodes { MachineStatus::InUse } else { MachineStatus::Idle },
-            Some(format!("it is {} and has another address now; see `mainstay host show {name}`", found.state)),
+            Some(format!(
+                "it is {} and has another address now; see `mainstay host show {name}`",
+                found.state
+            )),
         ),
         (_, Some(true)) => (MachineStatus::InUse, None),
         (_, Some(false)) => (MachineStatus::Idle, unused),
@@ -243,15 +325,27 @@ fn status(row: &Machine, found: Option<&FoundMachine>, has_nodes: Option<bool>, 
 }
 
 pub async fn resolve(app: &App, id_or_name: &str) -> Result<Machine> {
-    let is_meant = |machine: &Machine| machine.id.as_str() == id_or_name || machine.name.eq_ignore_ascii_case(id_or_name);
-    let hint = "`mainstay provider machines` lists them; Mainstay destroys none that it has no record of";
-    providers::machines(app).await?.into_iter().find(is_meant).ok_or_else(|| Error::not_found("machine", id_or_name).with_hint(hint))
+    let is_meant = |machine: &Machine| {
+        machine.id.as_str() == id_or_name || machine.name.eq_ignore_ascii_case(id_or_name)
+    };
+    let hint =
+        "`mainstay provider machines` lists them; Mainstay destroys none that it has no record of";
+    providers::machines(app)
+        .await?
+        .into_iter()
+        .find(is_meant)
+        .ok_or_else(|| Error::not_found("machine", id_or_name).with_hint(hint))
 }
 
-/// An error if the provider cannot be asked, or the machine has lost its labels or may hold backups.
+/// An error if the provider cannot be asked, or the machine has lost its labels or may hold
+/// backups.
 pub async fn check_destroy(app: &App, machine: &Machine) -> Result<()> {
     let Some(remote_id) = &machine.remote_id else { return Ok(()) };
-    let Some(found) = providers::open(app, &machine.provider).await?.get(&machine.region, remote_id).await? else { return Ok(()) };
+    let Some(found) =
+        providers::open(app, &machine.provider).await?.get(&machine.region, remote_id).await?
+    else {
+        return Ok(());
+    };
     check_labels(machine, &found)?;
     let host = hosts::all(app).await?.into_iter().find(|host| host.id == machine.host);
     let mut addresses = vec![found.address, machine.address];
@@ -267,24 +361,39 @@ pub async fn check_destroy(app: &App, machine: &Machine) -> Result<()> {
 
 /// For a machine that is no host.
 pub async fn plan_destroy(app: &App, machine: &Machine) -> Result<()> {
-    if let Some(Host { name, .. }) = hosts::all(app).await?.iter().find(|host| host.id == machine.host) {
+    if let Some(Host { name, .. }) =
+        hosts::all(app).await?.iter().find(|host| host.id == machine.host)
+    {
         return Err(Error::conflict(
             ErrorCode::MachineInUse,
             format!("this machine is a host; run `mainstay host remove {name} --destroy`"),
         ));
     }
     if let Some(adding) = adding(app).await?.filter(|_| !machine.is_set_up) {
-        let why = format!("a host is being added; wait for {0}, or end it with `mainstay operation cancel {0}`", adding);
-        return Err(Error::conflict(ErrorCode::OperationInProgress, why).with_operation(adding.as_str()));
+        let why = format!(
+            "a host is being added; wait for {0}, or end it with `mainstay operation cancel {0}`",
+            adding
+        );
+        return Err(
+            Error::conflict(ErrorCode::OperationInProgress, why).with_operation(adding.as_str())
+        );
     }
     check_destroy(app, machine).await
 }
 
-pub async fn destroy(app: &App, by: &Actor, project: &ProjectId, machine: &Machine, confirm: Option<&str>) -> Result<OperationId> {
+pub async fn destroy(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    machine: &Machine,
+    confirm: Option<&str>,
+) -> Result<OperationId> {
     app::confirmed(confirm, &machine.name)?;
     let state = destroy_machine::State { machine: machine.id.clone() };
     let subject = subject_of(project, "", machine.id.as_str());
-    app.runner.submit(submission::<DestroyMachine>(&state, Some(subject), Lock::Exclusive, &by.name)?).await
+    app.runner
+        .submit(submission::<DestroyMachine>(&state, Some(subject), Lock::Exclusive, &by.name)?)
+        .await
 }
 
 /// A sentence for each rented machine that has no node once these are gone.
@@ -296,8 +405,10 @@ pub async fn left_idle(app: &App, leaving: &[NodeId]) -> Result<Vec<String>> {
     let nodes = store::nodes::all(&mut *app.store.read().await?).await?;
     let hosts = hosts::all(app).await?;
     let sentence = |machine: &Machine| {
-        let Host { name, .. } = hosts.iter().find(|host| host.id == machine.host && host.member.is_some())?;
-        let there: Vec<_> = nodes.iter().filter(|node| node.host.as_ref() == Some(&machine.host)).collect();
+        let Host { name, .. } =
+            hosts.iter().find(|host| host.id == machine.host && host.member.is_some())?;
+        let there: Vec<_> =
+            nodes.iter().filter(|node| node.host.as_ref() == Some(&machine.host)).collect();
         (!there.is_empty() && there.iter().all(|node| leaving.contains(&node.id))).then(|| {
             format!("host {name} is left without nodes, and costs {} until its machine is destroyed, as by `mainstay host remove {name} --destroy`", machine.cost())
         })

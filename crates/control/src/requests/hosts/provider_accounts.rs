@@ -36,41 +36,93 @@ impl Wish {
     fn apply(self, account: Account) -> Result<(Account, Option<Secret>)> {
         let access_key = self.access_key.map(|key| key.trim().to_string()).or(account.access_key);
         let secret = match (&access_key, self.token, self.secret_key) {
-            (Some(_), Some(_), _) => return Err(Error::invalid("token", "an access key goes with a secret key, and not with a token")),
-            (None, _, Some(_)) => return Err(Error::invalid("access_key", "a secret key needs the ID of its access key")),
-            (_, token, secret_key) => token.or(secret_key).map(|secret| Secret::new(secret.reveal().trim().trim_start_matches("Bearer "))),
+            (Some(_), Some(_), _) => {
+                return Err(Error::invalid(
+                    "token",
+                    "an access key goes with a secret key, and not with a token",
+                ));
+            }
+            (None, _, Some(_)) => {
+                return Err(Error::invalid(
+                    "access_key",
+                    "a secret key needs the ID of its access key",
+                ));
+            }
+            (_, token, secret_key) => token
+                .or(secret_key)
+                .map(|secret| Secret::new(secret.reveal().trim().trim_start_matches("Bearer "))),
         };
-        if secret.as_ref().is_some_and(|secret| secret.reveal().is_empty() || !secret.reveal().bytes().all(|b| b.is_ascii_graphic())) {
-            return Err(Error::invalid("token", "a token or secret key is one word; copy it again"));
+        if secret.as_ref().is_some_and(|secret| {
+            secret.reveal().is_empty() || !secret.reveal().bytes().all(|b| b.is_ascii_graphic())
+        }) {
+            return Err(Error::invalid(
+                "token",
+                "a token or secret key is one word; copy it again",
+            ));
         }
         let max_machines = self.max_machines.unwrap_or(account.max_machines);
         if max_machines > MAX_MACHINES {
-            return Err(Error::invalid("max_machines", format!("the limit of machines must be 0 to {MAX_MACHINES}")));
+            return Err(Error::invalid(
+                "max_machines",
+                format!("the limit of machines must be 0 to {MAX_MACHINES}"),
+            ));
         }
-        let image = self.image.map(|image| image.trim().to_string()).or(account.image).filter(|image| !image.is_empty());
-        let ssh_keys = self.ssh_keys.map_or(Ok(account.ssh_keys), |keys| keys.iter().map(|key| public_key(key)).collect())?;
+        let image = self
+            .image
+            .map(|image| image.trim().to_string())
+            .or(account.image)
+            .filter(|image| !image.is_empty());
+        let ssh_keys = self.ssh_keys.map_or(Ok(account.ssh_keys), |keys| {
+            keys.iter().map(|key| public_key(key)).collect()
+        })?;
         Ok((Account { access_key, image, ssh_keys, max_machines, ..account }, secret))
     }
 }
 
 fn public_key(line: &str) -> Result<String> {
-    let is_key = ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| line.trim().starts_with(kind)) && line.contains(" AAAA");
+    let is_key = ["ssh-", "ecdsa-", "sk-"].iter().any(|kind| line.trim().starts_with(kind))
+        && line.contains(" AAAA");
     match is_key && line.len() < 2000 && !line.trim().contains(char::is_control) {
         true => Ok(line.trim().into()),
-        false => Err(Error::invalid("ssh_public_keys", "this is not a public key; use a file such as ~/.ssh/id_ed25519.pub")),
+        false => Err(Error::invalid(
+            "ssh_public_keys",
+            "this is not a public key; use a file such as ~/.ssh/id_ed25519.pub",
+        )),
     }
 }
 
-pub async fn add(app: &App, name: &str, kind: &str, endpoint: Option<&str>, wish: Wish) -> Result<Account> {
+pub async fn add(
+    app: &App,
+    name: &str,
+    kind: &str,
+    endpoint: Option<&str>,
+    wish: Wish,
+) -> Result<Account> {
     let id = ProviderId::new();
     let name = fleet::word("name", name)?;
     let kind = kind.trim().to_ascii_lowercase();
     let endpoint = endpoint.map(|url| url.trim().trim_end_matches('/').to_string());
     let (access_key, image, ssh_keys) = Default::default();
-    let new = Account { id, name, kind, endpoint, access_key, image, ssh_keys, max_machines: DEFAULT_MAX_MACHINES, created_at: app.now() };
+    let new = Account {
+        id,
+        name,
+        kind,
+        endpoint,
+        access_key,
+        image,
+        ssh_keys,
+        max_machines: DEFAULT_MAX_MACHINES,
+        created_at: app.now(),
+    };
     let (account, secret) = wish.apply(new)?;
-    let secret = secret.ok_or_else(|| Error::invalid("token", "a provider needs a token, or an access key and its secret key"))?;
-    providers::open_with(app, account.clone(), secret.clone()).await?.regions().await.map_err(|e| e.with_hint("nothing was saved"))?;
+    let secret = secret.ok_or_else(|| {
+        Error::invalid("token", "a provider needs a token, or an access key and its secret key")
+    })?;
+    providers::open_with(app, account.clone(), secret.clone())
+        .await?
+        .regions()
+        .await
+        .map_err(|e| e.with_hint("nothing was saved"))?;
     save(app, account, &secret).await
 }
 
@@ -86,7 +138,8 @@ async fn save(app: &App, account: Account, secret: &Secret) -> Result<Account> {
 /// New credentials must see what the old ones have created, or machines would seem to be gone.
 pub async fn change(app: &App, old: Account, wish: Wish) -> Result<Account> {
     let old_key = old.access_key.clone();
-    let kept = store::providers::secret(&mut *app.store.read().await?, app.store.sealer(), &old.id).await?;
+    let kept = store::providers::secret(&mut *app.store.read().await?, app.store.sealer(), &old.id)
+        .await?;
     let (account, secret) = wish.apply(old)?;
     let is_new = secret.is_some() || account.access_key != old_key;
     let secret = secret.unwrap_or(kept);
@@ -97,7 +150,10 @@ pub async fn change(app: &App, old: Account, wish: Wish) -> Result<Account> {
         if let Some(machine) = machines.iter().find(|machine| machine.provider == account.id)
             && !provider.has_firewall(&machine.region).await?
         {
-            let why = format!("these credentials are of another account or project than machine {}; nothing was changed", machine.name);
+            let why = format!(
+                "these credentials are of another account or project than machine {}; nothing was changed",
+                machine.name
+            );
             return Err(Error::conflict(ErrorCode::ProviderCredentials, why));
         }
     }
@@ -107,10 +163,21 @@ pub async fn change(app: &App, old: Account, wish: Wish) -> Result<Account> {
 }
 
 /// Returns a warning for each machine that is left behind.
-pub async fn remove(app: &App, account: &Account, keeps_machines: bool, confirm: Option<&str>) -> Result<Vec<String>> {
+pub async fn remove(
+    app: &App,
+    account: &Account,
+    keeps_machines: bool,
+    confirm: Option<&str>,
+) -> Result<Vec<String>> {
     let mut tx = app.store.begin_write().await?;
-    let machines: Vec<_> = store::machines::all(&mut tx).await?.into_iter().filter(|machine| machine.provider == account.id).collect();
-    if !machines.is_empty() && (!keeps_machines || machines.iter().any(|machine| !machine.is_set_up)) {
+    let machines: Vec<_> = store::machines::all(&mut tx)
+        .await?
+        .into_iter()
+        .filter(|machine| machine.provider == account.id)
+        .collect();
+    if !machines.is_empty()
+        && (!keeps_machines || machines.iter().any(|machine| !machine.is_set_up))
+    {
         let why = format!(
             "provider {0} has {1}; see `mainstay provider machines {0}`. To leave machines that run to you, add --keep-machines",
             account.name,
@@ -124,7 +191,12 @@ pub async fn remove(app: &App, account: &Account, keeps_machines: bool, confirm:
     }
     store::providers::delete(&mut tx, &account.id).await?;
     store::commit(tx).await?;
-    Ok(machines.iter().map(|machine| format!("machine {} keeps running, and costs {}", machine.name, machine.cost())).collect())
+    Ok(machines
+        .iter()
+        .map(|machine| {
+            format!("machine {} keeps running, and costs {}", machine.name, machine.cost())
+        })
+        .collect())
 }
 
 /// The region as the provider writes it, and its plans, the cheapest first.
@@ -139,16 +211,32 @@ pub async fn plans(app: &App, id: &ProviderId, region: &str) -> Result<(String, 
 }
 
 async fn ask_plans(provider: &dyn Provider, region: &str) -> Result<(String, Vec<MachinePlan>)> {
-    let regions: Vec<String> = provider.regions().await?.into_iter().map(|region| region.name).collect();
-    let Some(region) = regions.iter().find(|known| known.eq_ignore_ascii_case(region.trim())) else {
-        return Err(Error::invalid("region", format!("there is no region \"{}\"; the regions are {}", shown(region), regions.join(", "))));
+    let regions: Vec<String> =
+        provider.regions().await?.into_iter().map(|region| region.name).collect();
+    let Some(region) = regions.iter().find(|known| known.eq_ignore_ascii_case(region.trim()))
+    else {
+        return Err(Error::invalid(
+            "region",
+            format!(
+                "there is no region \"{}\"; the regions are {}",
+                shown(region),
+                regions.join(", ")
+            ),
+        ));
     };
     let mut plans = provider.plans(region).await?;
     for plan in plans.iter_mut().filter(|plan| plan.architecture != ARCH) {
-        plan.unavailable = Some(format!("its processor is {}, and the first host's is {ARCH}", plan.architecture));
+        plan.unavailable =
+            Some(format!("its processor is {}, and the first host's is {ARCH}", plan.architecture));
     }
     let price = |plan: &MachinePlan| plan.price.as_ref().map_or(f64::MAX, |price| price.per_month);
-    plans.sort_by(|a, b| price(a).total_cmp(&price(b)).then((a.memory_bytes, a.cpus, &a.name).cmp(&(b.memory_bytes, b.cpus, &b.name))));
+    plans.sort_by(|a, b| {
+        price(a).total_cmp(&price(b)).then((a.memory_bytes, a.cpus, &a.name).cmp(&(
+            b.memory_bytes,
+            b.cpus,
+            &b.name,
+        )))
+    });
     Ok((region.clone(), plans))
 }
 
@@ -158,21 +246,43 @@ pub async fn check(app: &App, account: &Account) -> Result<Vec<(&'static str, Re
     let regions = provider.regions().await;
     let first = regions.as_ref().ok().and_then(|all| all.first()).map(|region| region.name.clone());
     let none = || Error::failed(ErrorCode::ProviderProtocol, "the provider lists no region");
-    let mut calls = vec![("regions", regions.and_then(|all| if all.is_empty() { Err(none()) } else { Ok(count(all.len(), "region")) }))];
+    let mut calls = vec![(
+        "regions",
+        regions.and_then(
+            |all| if all.is_empty() { Err(none()) } else { Ok(count(all.len(), "region")) },
+        ),
+    )];
     let Some(region) = first else { return Ok(calls) };
     let describe = |(_, plans): (String, Vec<MachinePlan>)| {
         let cheapest = plans.iter().find(|plan| plan.unavailable.is_none());
-        let from = cheapest.map(|plan| format!("; {} costs {}", plan.name, Price::in_words(plan.price.as_ref(), 1))).unwrap_or_default();
+        let from = cheapest
+            .map(|plan| {
+                format!("; {} costs {}", plan.name, Price::in_words(plan.price.as_ref(), 1))
+            })
+            .unwrap_or_default();
         format!("{} in {region}{from}", count(plans.len(), "plan"))
     };
     calls.push(("plans", ask_plans(&*provider, &region).await.map(describe)));
     calls.push(("image", provider.image(&region, ARCH).await));
-    calls.push(("machines", provider.find(None).await.map(|all| format!("{} of this installation", count(all.len(), "machine")))));
-    calls.push(("disks and addresses", provider.leftovers().await.map(|all| format!("{} without a machine", all.len()))));
-    let obstacles = |warnings: Vec<String>| if warnings.is_empty() { "no obstacle is known".to_string() } else { warnings.join(". ") };
+    calls.push((
+        "machines",
+        provider
+            .find(None)
+            .await
+            .map(|all| format!("{} of this installation", count(all.len(), "machine"))),
+    ));
+    calls.push((
+        "disks and addresses",
+        provider.leftovers().await.map(|all| format!("{} without a machine", all.len())),
+    ));
+    let obstacles = |warnings: Vec<String>| {
+        if warnings.is_empty() { "no obstacle is known".to_string() } else { warnings.join(". ") }
+    };
     let rules = crate::state::hosts::firewalls::rules(app).await?;
     calls.push(("orders", provider.check_order(&rules, 1).await.map(obstacles)));
-    let firewall = |exists| format!("{} in {region}", if exists { "exists" } else { "comes with the first machine" });
+    let firewall = |exists| {
+        format!("{} in {region}", if exists { "exists" } else { "comes with the first machine" })
+    };
     calls.push(("firewall", provider.has_firewall(&region).await.map(firewall)));
     Ok(calls)
 }

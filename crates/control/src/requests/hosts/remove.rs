@@ -26,16 +26,25 @@ pub async fn plan_remove(app: &App, host: &Host, is_gone: bool) -> Result<Vec<St
         let names: Vec<&str> = nodes.iter().map(|(_, node)| node.name.as_str()).collect();
         let way = match seen.silent {
             None => format!("move them with `mainstay host drain {name}`"),
-            Some(_) => "it does not answer; if the machine and its data are gone for good, add --gone".into(),
+            Some(_) => {
+                "it does not answer; if the machine and its data are gone for good, add --gone"
+                    .into()
+            }
         };
-        return Err(Error::conflict(ErrorCode::HostInUse, format!("host {name} has the nodes {}; {way}", names.join(", "))));
+        return Err(Error::conflict(
+            ErrorCode::HostInUse,
+            format!("host {name} has the nodes {}; {way}", names.join(", ")),
+        ));
     }
     Ok(nodes.iter().map(what_is_lost).collect())
 }
 
 fn refuse_first(host: &Host) -> Result<()> {
     match host.member {
-        None => Err(Error::conflict(ErrorCode::FirstHost, format!("{} runs Mainstay itself and cannot be removed", host.name))),
+        None => Err(Error::conflict(
+            ErrorCode::FirstHost,
+            format!("{} runs Mainstay itself and cannot be removed", host.name),
+        )),
         Some(_) => Ok(()),
     }
 }
@@ -44,7 +53,10 @@ fn what_is_lost((cluster, node): &(Cluster, Node)) -> String {
     match (&cluster.name, &node.name) {
         (_, node) if cluster.wanted == Wanted::Deleted => format!("{node} loses its data"),
         (of, name) if cluster.depends_on(&node.id) => {
-            format!("{name}, the primary of {of}, loses its data; afterwards, {}", remedy::hint(of.as_str()))
+            format!(
+                "{name}, the primary of {of}, loses its data; afterwards, {}",
+                remedy::hint(of.as_str())
+            )
         }
         (of, name) => format!("{name} loses its data; afterwards, {}", remedy::hint(of.as_str())),
     }
@@ -58,8 +70,14 @@ pub struct Removal {
     pub ssh_key_left: Option<String>,
 }
 
-/// Its certificate is good for nothing from now on. Nodes of a host that is gone are placed anew when they get data again.
-pub async fn remove(app: &App, host: &Host, is_gone: bool, confirm: Option<&str>) -> Result<Removal> {
+/// Its certificate is good for nothing from now on. Nodes of a host that is gone are placed anew
+/// when they get data again.
+pub async fn remove(
+    app: &App,
+    host: &Host,
+    is_gone: bool,
+    confirm: Option<&str>,
+) -> Result<Removal> {
     let lost = plan_remove(app, host, is_gone).await?;
     app::confirmed(confirm, &host.name)?;
     let ssh_key_left = revoke_ssh_key(app, host).await?;
@@ -67,7 +85,8 @@ pub async fn remove(app: &App, host: &Host, is_gone: bool, confirm: Option<&str>
     Ok(Removal { lost, ssh_key_left })
 }
 
-/// Call it while the host has its row, so that an interrupted request can be repeated. A dry run does not wait for a lost machine.
+/// Call it while the host has its row, so that an interrupted request can be repeated. A dry run
+/// does not wait for a lost machine.
 async fn revoke_ssh_key(app: &App, host: &Host) -> Result<Option<String>> {
     match &host.ssh {
         Some(login) if !mainstay_store::dry_run::is_active() => ssh::revoke(app, login).await,
@@ -77,7 +96,8 @@ async fn revoke_ssh_key(app: &App, host: &Host) -> Result<Option<String>> {
 
 /// What replacing a host has begun.
 pub struct Replacement {
-    /// For each cluster with nodes there: the operation that fills those of the new host, or what is left to do.
+    /// For each cluster with nodes there: the operation that fills those of the new host, or what
+    /// is left to do.
     pub begun: Vec<(Cluster, Result<OperationId>)>,
     /// A host that answers stays until its nodes have moved.
     pub is_removed: bool,
@@ -89,10 +109,18 @@ pub struct Replacement {
 pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> Result<HostView> {
     refuse_first(old)?;
     if old.id == new.id {
-        return Err(Error::invalid("with", format!("host {} cannot replace itself; add the new host with `mainstay host add`", old.name)));
+        return Err(Error::invalid(
+            "with",
+            format!(
+                "host {} cannot replace itself; add the new host with `mainstay host add`",
+                old.name
+            ),
+        ));
     }
     let view = show(app, old.clone()).await?;
-    for (cluster, node) in view.nodes.iter().filter(|(cluster, _)| cluster.wanted != Wanted::Deleted) {
+    for (cluster, node) in
+        view.nodes.iter().filter(|(cluster, _)| cluster.wanted != Wanted::Deleted)
+    {
         if view.seen.silent.is_some() && !is_gone && cluster.depends_on(&node.id) {
             let of = &cluster.name;
             let name = &node.name;
@@ -108,23 +136,38 @@ pub async fn plan_replace(app: &App, old: &Host, new: &Host, is_gone: bool) -> R
     Ok(view)
 }
 
-pub async fn replace(app: &App, by: &Actor, (old, new): (&Host, &Host), is_gone: bool, confirm: Option<&str>) -> Result<Replacement> {
+pub async fn replace(
+    app: &App,
+    by: &Actor,
+    (old, new): (&Host, &Host),
+    is_gone: bool,
+    confirm: Option<&str>,
+) -> Result<Replacement> {
     let HostView { nodes, seen, .. } = plan_replace(app, old, new, is_gone).await?;
     app::confirmed(confirm, &old.name)?;
     if seen.silent.is_none() {
-        return Ok(Replacement { begun: drain_to(app, by, old, Some(&new.name)).await?, is_removed: false, ssh_key_left: None });
+        return Ok(Replacement {
+            begun: drain_to(app, by, old, Some(&new.name)).await?,
+            is_removed: false,
+            ssh_key_left: None,
+        });
     }
     let ssh_key_left = revoke_ssh_key(app, old).await?;
     forget(app, old, true, Some(new)).await?;
     let mut begun = vec![];
-    for there in nodes.chunk_by(|a, b| a.0.id == b.0.id).filter(|there| there[0].0.wanted != Wanted::Deleted) {
+    for there in
+        nodes.chunk_by(|a, b| a.0.id == b.0.id).filter(|there| there[0].0.wanted != Wanted::Deleted)
+    {
         let cluster = &there[0].0;
         let names = there.iter().map(|(_, node)| node.name.clone()).collect::<Vec<_>>();
         let rebuilt = match there.iter().find(|(_, node)| cluster.depends_on(&node.id)) {
             Some(primary) => Err(Error::conflict(ErrorCode::NoData, what_is_lost(primary))),
             None => nodes::resync(app, by, cluster, &names, Some(cluster.name.as_str()))
                 .await
-                .map_err(|e| Error { message: format!("{}; {}", e.message, remedy::hint(cluster.name.as_str())), ..e }),
+                .map_err(|e| Error {
+                    message: format!("{}; {}", e.message, remedy::hint(cluster.name.as_str())),
+                    ..e
+                }),
         };
         begun.push((cluster.clone(), rebuilt));
     }
@@ -133,6 +176,9 @@ pub async fn replace(app: &App, by: &Actor, (old, new): (&Host, &Host), is_gone:
 
 /// A warning if failover between hosts would end without this host.
 pub async fn ends_failover(app: &App, host: &Host) -> Result<Option<String>> {
-    let is_needed = leaders::stored(app).await?.coordination.etcd.contains(&host.id) && app.agent.others().len() < 3;
-    Ok(is_needed.then(|| "fewer than three hosts are left, so that no cluster fails over between hosts".into()))
+    let is_needed = leaders::stored(app).await?.coordination.etcd.contains(&host.id)
+        && app.agent.others().len() < 3;
+    Ok(is_needed.then(|| {
+        "fewer than three hosts are left, so that no cluster fails over between hosts".into()
+    }))
 }

@@ -1,6 +1,8 @@
-//! A host is about to shut down: its primaries are handed over by planned promotions, and the other hosts stop relying on its replicas.
+//! A host is about to shut down: its primaries are handed over by planned promotions, and the other
+//! hosts stop relying on its replicas.
 //!
-//! The host shuts down in any case, so a cluster that cannot be handed over is reported in the reply, not as an error.
+//! The host shuts down in any case, so a cluster that cannot be handed over is reported in the
+//! reply, not as an error.
 
 use crate::{
     Actor, App,
@@ -14,7 +16,8 @@ use crate::{
 };
 use futures::{StreamExt, stream};
 use mainstay_model::{
-    AuditEntry, AuditId, AuditResult, ClusterId, Error, ErrorCode, HostId, NodeId, OperationId, Result,
+    AuditEntry, AuditId, AuditResult, ClusterId, Error, ErrorCode, HostId, NodeId, OperationId,
+    Result,
     cluster::Wanted,
     fleet::Host,
     leader::{Key, Replication},
@@ -51,7 +54,10 @@ struct Announced<'a> {
 /// `key` is `None` for the first host. Returns sentences for the host's journal.
 pub async fn hand_over(app: &App, key: Option<HostId>) -> Result<Vec<String>> {
     let all = hosts::all(app).await?;
-    let host = all.iter().find(|host| host.key() == key).ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "this host was removed"))?;
+    let host = all
+        .iter()
+        .find(|host| host.key() == key)
+        .ok_or_else(|| Error::conflict(ErrorCode::HostRemoved, "this host was removed"))?;
     let mut sentences = if app.agent.is_alone() {
         vec!["no primary is handed over, as there is no other host".to_string()]
     } else {
@@ -81,11 +87,17 @@ impl Announced<'_> {
             if is_concerned && !topology.cluster.setup.attached {
                 each.push(Box::pin(async move {
                     let done = self.cluster(&topology.cluster.id).await;
-                    done.unwrap_or_else(|e| vec![format!("cluster {} was not handed over: {e}", topology.cluster.name)])
+                    done.unwrap_or_else(|e| {
+                        vec![format!("cluster {} was not handed over: {e}", topology.cluster.name)]
+                    })
                 }));
             }
         }
-        let mut sentences = stream::iter(each).buffer_unordered(AT_ONCE).collect::<Vec<Vec<String>>>().await.concat();
+        let mut sentences = stream::iter(each)
+            .buffer_unordered(AT_ONCE)
+            .collect::<Vec<Vec<String>>>()
+            .await
+            .concat();
         if sentences.is_empty() {
             sentences.push("no primary had to be handed over".into());
         }
@@ -105,7 +117,9 @@ impl Announced<'_> {
         for old in &topology.nodes {
             if old.host == self.host.key() && topology.is_primary(old) {
                 let done = self.replace(id, &old.id).await;
-                sentences.push(done.unwrap_or_else(|e| format!("the primary {} was not handed over: {e}", old.name)));
+                sentences.push(done.unwrap_or_else(|e| {
+                    format!("the primary {} was not handed over: {e}", old.name)
+                }));
             }
         }
         Ok(sentences)
@@ -124,14 +138,21 @@ impl Announced<'_> {
         // A running backup must not keep the primary on a host that goes down.
         let operation = if stored.is_sharded() {
             let state = in_shard::State { cluster: id.clone(), node: new.id.clone(), force: false };
-            submit_with::<in_shard::PromoteInShard>(app, &by, &stored, &state, Lock::Joining).await?
+            submit_with::<in_shard::PromoteInShard>(app, &by, &stored, &state, Lock::Joining)
+                .await?
         } else {
-            let state = promote::State { backs_up_later: true, ..promote::State::new(id, &new.id, &old.id) };
+            let state = promote::State {
+                backs_up_later: true,
+                ..promote::State::new(id, &new.id, &old.id)
+            };
             submit_with::<promote::Promote>(app, &by, &stored, &state, Lock::Joining).await?
         };
         outcome(app, &operation, &by).await.map(|outcome| match outcome {
             None => format!("{} has taken over from {}", new.name, old.name),
-            Some(why) => format!("the promotion of {} in place of {} ({operation}) {why}", new.name, old.name),
+            Some(why) => format!(
+                "the promotion of {} in place of {} ({operation}) {why}",
+                new.name, old.name
+            ),
         })
     }
 
@@ -143,20 +164,31 @@ impl Announced<'_> {
         if self.at.elapsed() > LAST_BEGIN {
             return Some(format!("other clusters took more than {} s", LAST_BEGIN.as_secs()));
         }
-        let is_needed = |host: &Host| host.key().is_none() || topology.nodes.iter().any(|node| node.host == host.key());
-        let mut others = self.hosts.iter().filter(|host| host.id != self.host.id && is_needed(host));
-        others.find(|host| shutdowns::is_under_way(self.app, &host.key())).map(|host| format!("host {} is shutting down too", host.name))
+        let is_needed = |host: &Host| {
+            host.key().is_none() || topology.nodes.iter().any(|node| node.host == host.key())
+        };
+        let mut others =
+            self.hosts.iter().filter(|host| host.id != self.host.id && is_needed(host));
+        others
+            .find(|host| shutdowns::is_under_way(self.app, &host.key()))
+            .map(|host| format!("host {} is shutting down too", host.name))
     }
 
-    /// The first replica on another host that can be promoted without loss. Drained hosts come last, and other regions before them.
+    /// The first replica on another host that can be promoted without loss. Drained hosts come
+    /// last, and other regions before them.
     async fn successor<'t>(&self, topology: &'t Topology, old: &Node) -> Result<&'t Node> {
         let mut replicas: Vec<&Node> = topology.replicas().collect();
-        replicas.retain(|node| node.host != old.host && node.phase.is_none() && topology.cluster.primary_of(&node.id) == Some(&old.id));
+        replicas.retain(|node| {
+            node.host != old.host
+                && node.phase.is_none()
+                && topology.cluster.primary_of(&node.id) == Some(&old.id)
+        });
         replicas.sort_by_key(|node| {
             let host = self.hosts.iter().find(|host| host.key() == node.host);
             (host.map(|host| (host.drained, host.region != self.host.region)), node.number)
         });
-        let mut refusal = Error::conflict(ErrorCode::NoReplicaElsewhere, "it has no replica on another host");
+        let mut refusal =
+            Error::conflict(ErrorCode::NoReplicaElsewhere, "it has no replica on another host");
         for replica in replicas {
             match nodes::promotion(self.app, topology, replica, false).await {
                 Ok(_) => return Ok(replica),
@@ -173,7 +205,10 @@ impl Announced<'_> {
             let census = census(self.app).await?;
             let mut unsettled = vec![];
             for topology in census.serving() {
-                if self.has_node(topology) && !topology.cluster.setup.attached && !is_settled(self.app, topology) {
+                if self.has_node(topology)
+                    && !topology.cluster.setup.attached
+                    && !is_settled(self.app, topology)
+                {
                     unsettled.push(topology.cluster.name.to_string());
                 }
             }
@@ -181,7 +216,10 @@ impl Announced<'_> {
                 return Ok(None);
             }
             if began.elapsed() > FOR_HOSTS {
-                return Ok(Some(format!("other hosts may still rely on nodes of {} here, so clients may pause", unsettled.join(", "))));
+                return Ok(Some(format!(
+                    "other hosts may still rely on nodes of {} here, so clients may pause",
+                    unsettled.join(", ")
+                )));
             }
             sleep(CHECK_EVERY).await;
         }
@@ -189,24 +227,35 @@ impl Announced<'_> {
 }
 
 async fn is_worked_on(app: &App, cluster: &ClusterId) -> Result<bool> {
-    Ok(app.runner.blocker(cluster.as_str(), Lock::Joining).await?.is_some_and(|holder| holder.status != Status::Stuck))
+    Ok(app
+        .runner
+        .blocker(cluster.as_str(), Lock::Joining)
+        .await?
+        .is_some_and(|holder| holder.status != Status::Stuck))
 }
 
-/// `None` if the promotion has succeeded. One that takes too long is cancelled, so that it holds no clients while the host is down.
+/// `None` if the promotion has succeeded. One that takes too long is cancelled, so that it holds no
+/// clients while the host is down.
 async fn outcome(app: &App, operation: &OperationId, by: &Actor) -> Result<Option<String>> {
-    if timeout(FOR_PROMOTION, app.runner.wait(operation)).await.is_err() && app.runner.cancel(operation, &by.name).await.is_ok() {
+    if timeout(FOR_PROMOTION, app.runner.wait(operation)).await.is_err()
+        && app.runner.cancel(operation, &by.name).await.is_ok()
+    {
         let _ = timeout(FOR_UNDO, app.runner.wait(operation)).await;
     }
     let view = app.runner.get(operation).await?;
     let why = view.error.map(|e| format!(": {e}")).unwrap_or_default();
-    Ok((view.status != Status::Succeeded).then(|| format!("has the status {}{why}", view.status.as_str())))
+    Ok((view.status != Status::Succeeded)
+        .then(|| format!("has the status {}{why}", view.status.as_str())))
 }
 
-/// Whether all hosts have the cluster's roles and routes, and no leaving replica can confirm a write or take over.
+/// Whether all hosts have the cluster's roles and routes, and no leaving replica can confirm a
+/// write or take over.
 fn is_settled(app: &App, topology: &Topology) -> bool {
     let leaving = shutdowns::leaving(app, topology);
     // In strict mode the primary never gives up its last replica.
-    let does_without = |key: &Key| key.paused || key.replication == Replication::Strict || key.heirs.is_disjoint(&leaving);
+    let does_without = |key: &Key| {
+        key.paused || key.replication == Replication::Strict || key.heirs.is_disjoint(&leaving)
+    };
     let settled = app.leaders.settled.lock();
     let Some(standing) = settled.clusters.get(&topology.cluster.id) else { return false };
     standing.leaving == leaving

@@ -20,21 +20,33 @@ pub struct Planned {
     pub warnings: Vec<String>,
 }
 
-/// Those of these hosts, or of all, that run another program. Each of them is signed in to, so that the operation does not end half way.
+/// Those of these hosts, or of all, that run another program. Each of them is signed in to, so that
+/// the operation does not end half way.
 pub async fn plan(app: &App, names: &[String]) -> Result<Planned> {
     let mut planned = Planned::default();
     let mut chosen = hosts::all(app).await?;
     let named = try_join_all(names.iter().map(|name| resolve(app, name))).await?;
     if let Some(Host { name, .. }) = named.iter().find(|host| host.member.is_none()) {
-        return Err(Error::conflict(ErrorCode::FirstHost, format!("{name} is the first host; install the new version there yourself")));
+        return Err(Error::conflict(
+            ErrorCode::FirstHost,
+            format!("{name} is the first host; install the new version there yourself"),
+        ));
     }
-    chosen.retain(|host| host.member.is_some() && (named.is_empty() || named.iter().any(|other| other.id == host.id)));
+    chosen.retain(|host| {
+        host.member.is_some() && (named.is_empty() || named.iter().any(|other| other.id == host.id))
+    });
     for Host { name, .. } in chosen.extract_if(.., |host| named.is_empty() && host.ssh.is_none()) {
         planned.warnings.push(format!("host {name} is left out; give it a login with `mainstay host set {name} --ssh USER@ADDRESS`"));
     }
-    for (host, is_outdated) in chosen.iter().zip(try_join_all(chosen.iter().map(|host| is_outdated(app, host))).await?) {
+    for (host, is_outdated) in
+        chosen.iter().zip(try_join_all(chosen.iter().map(|host| is_outdated(app, host))).await?)
+    {
         let nodes = nodes_on(app, host).await?;
-        let primaries: Vec<_> = nodes.iter().filter(|(cluster, node)| cluster.depends_on(&node.id)).map(|(_, node)| &*node.name).collect();
+        let primaries: Vec<_> = nodes
+            .iter()
+            .filter(|(cluster, node)| cluster.depends_on(&node.id))
+            .map(|(_, node)| &*node.name)
+            .collect();
         if is_outdated && !primaries.is_empty() {
             let name = &host.name;
             let primaries = primaries.join(", ");
@@ -46,16 +58,33 @@ pub async fn plan(app: &App, names: &[String]) -> Result<Planned> {
 }
 
 async fn is_outdated(app: &App, host: &Host) -> Result<bool> {
-    if app.agent.known(&host.id).and_then(|known| known.seen.protocol()) > Some(mainstay_rpc::PROTOCOL) {
-        let why = format!("host {} runs a newer version of Mainstay; upgrade the first host", host.name);
+    if app.agent.known(&host.id).and_then(|known| known.seen.protocol())
+        > Some(mainstay_rpc::PROTOCOL)
+    {
+        let why =
+            format!("host {} runs a newer version of Mainstay; upgrade the first host", host.name);
         return Err(Error::conflict(ErrorCode::VersionMismatch, why));
     }
     let (_, facts) = upgrade_hosts::connect(app, host).await?;
-    plan::hosts::machines::check(&facts, plan::hosts::machines::ARCH).map_err(|e| e.context(&host.name))?;
+    plan::hosts::machines::check(&facts, plan::hosts::machines::ARCH)
+        .map_err(|e| e.context(&host.name))?;
     Ok(!facts.runs_program)
 }
 
-pub async fn upgrade(app: &App, by: &Actor, project: &ProjectId, planned: &Planned) -> Result<OperationId> {
-    let state = upgrade_hosts::State { hosts: planned.hosts.iter().map(|host| host.id.clone()).collect() };
-    app.runner.submit(submission::<UpgradeHosts>(&state, Some(subject_of(project, "", "hosts")), UpgradeHosts::LOCK, &by.name)?).await
+pub async fn upgrade(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    planned: &Planned,
+) -> Result<OperationId> {
+    let state =
+        upgrade_hosts::State { hosts: planned.hosts.iter().map(|host| host.id.clone()).collect() };
+    app.runner
+        .submit(submission::<UpgradeHosts>(
+            &state,
+            Some(subject_of(project, "", "hosts")),
+            UpgradeHosts::LOCK,
+            &by.name,
+        )?)
+        .await
 }

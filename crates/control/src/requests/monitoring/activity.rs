@@ -23,7 +23,13 @@ const MOST: usize = 10;
 const OPERATIONS: usize = 50;
 
 /// Records a crash or a kill in the audit log, unless it is there.
-pub(crate) async fn note_crash(app: &App, cluster: &Cluster, node: &Node, action: &str, crash: &Crash) -> Result<()> {
+pub(crate) async fn note_crash(
+    app: &App,
+    cluster: &Cluster,
+    node: &Node,
+    action: &str,
+    crash: &Crash,
+) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     // It may have been recorded before Mainstay was restarted.
     let known = entries(&mut tx, cluster, action).await?;
@@ -58,9 +64,16 @@ pub(crate) async fn note_crash(app: &App, cluster: &Cluster, node: &Node, action
     store::commit(tx).await
 }
 
-async fn entries(conn: &mut sqlx::AnyConnection, cluster: &Cluster, action: &str) -> Result<Vec<AuditEntry>> {
-    let filter =
-        AuditFilter { action: Some(action.into()), object: Some(ObjectFilter::Id(cluster.id.to_string())), ..AuditFilter::default() };
+async fn entries(
+    conn: &mut sqlx::AnyConnection,
+    cluster: &Cluster,
+    action: &str,
+) -> Result<Vec<AuditEntry>> {
+    let filter = AuditFilter {
+        action: Some(action.into()),
+        object: Some(ObjectFilter::Id(cluster.id.to_string())),
+        ..AuditFilter::default()
+    };
     let newest = Paging { limit: MOST as u32, cursor: None };
     Ok(store::audit::list(conn, &filter, &newest).await?.items)
 }
@@ -83,7 +96,11 @@ pub async fn latest(app: &App, cluster: &Cluster) -> Result<Vec<Event>> {
 }
 
 /// What a graph marks, oldest first: when it happened, and its kind.
-pub async fn marks(app: &App, cluster: &Cluster, period: std::ops::RangeInclusive<Time>) -> Result<Vec<(Time, &'static str)>> {
+pub async fn marks(
+    app: &App,
+    cluster: &Cluster,
+    period: std::ops::RangeInclusive<Time>,
+) -> Result<Vec<(Time, &'static str)>> {
     const MARKED: [(&str, &str); 10] = [
         ("back_up", "backup"),
         ("promote", "promotion"),
@@ -97,15 +114,26 @@ pub async fn marks(app: &App, cluster: &Cluster, period: std::ops::RangeInclusiv
         ("resize", "resize"),
     ];
     let crashes = entries(&mut *app.store.read().await?, cluster, CRASHED).await?;
-    let mut all: Vec<_> =
-        crashes.iter().map(|crash| (crash.at, "crash")).chain(cluster.failover.as_ref().map(|last| (last.at, "promotion"))).collect();
-    let filter = Filter { cluster_key: Some(cluster.id.to_string()), status: Some(Status::Succeeded), ..Filter::default() };
+    let mut all: Vec<_> = crashes
+        .iter()
+        .map(|crash| (crash.at, "crash"))
+        .chain(cluster.failover.as_ref().map(|last| (last.at, "promotion")))
+        .collect();
+    let filter = Filter {
+        cluster_key: Some(cluster.id.to_string()),
+        status: Some(Status::Succeeded),
+        ..Filter::default()
+    };
     let mut cursor: Option<String> = None;
     // Enough for a month of hourly backups.
     for _ in 0..20 {
         let page = app.runner.list(filter.clone(), cursor.as_deref(), 100).await?;
-        all.extend(page.items.iter().filter_map(|o| Some((o.created_at, MARKED.iter().find(|(kind, _)| *kind == o.kind)?.1))));
-        cursor = page.next.filter(|_| page.items.last().is_some_and(|oldest| oldest.created_at >= *period.start()));
+        all.extend(page.items.iter().filter_map(|o| {
+            Some((o.created_at, MARKED.iter().find(|(kind, _)| *kind == o.kind)?.1))
+        }));
+        cursor = page.next.filter(|_| {
+            page.items.last().is_some_and(|oldest| oldest.created_at >= *period.start())
+        });
         if cursor.is_none() {
             break;
         }

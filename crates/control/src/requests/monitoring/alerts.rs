@@ -1,7 +1,7 @@
 //! Alerts: problems that are active now.
 //!
-//! Tasks report conditions as often as they like. Users are notified only when an alert is raised and when it is
-//! cleared.
+//! Tasks report conditions as often as they like. Users are notified only when an alert is raised
+//! and when it is cleared.
 
 use crate::{Actor, App};
 use mainstay_model::{AlertId, Error, ProjectId, Result, alert::Alert};

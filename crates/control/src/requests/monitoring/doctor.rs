@@ -33,15 +33,22 @@ pub struct Target {
     pub name: String,
 }
 
-/// The findings of `only`, or of all projects that the caller sees. Those of hosts and the installation are for administrators.
+/// The findings of `only`, or of all projects that the caller sees. Those of hosts and the
+/// installation are for administrators.
 pub async fn examine(app: &App, by: &Actor, only: Option<&ProjectId>) -> Result<Vec<Finding>> {
     let accepted = accepted_keys(app).await?;
-    let mut findings = with_facts(app, by, only, |facts| planner::examine(facts, &accepted)).await?;
+    let mut findings =
+        with_facts(app, by, only, |facts| planner::examine(facts, &accepted)).await?;
     add_acceptances(app, &mut findings).await?;
     Ok(findings)
 }
 
-async fn with_facts<T>(app: &App, by: &Actor, only: Option<&ProjectId>, judge: impl FnOnce(&Facts) -> T) -> Result<T> {
+async fn with_facts<T>(
+    app: &App,
+    by: &Actor,
+    only: Option<&ProjectId>,
+    judge: impl FnOnce(&Facts) -> T,
+) -> Result<T> {
     let mut visible = store::projects::list(&mut *app.store.read().await?).await?;
     visible.retain(|project| by.sees(&project.id) && only.is_none_or(|id| *id == project.id));
     let census = census(app).await?;
@@ -80,11 +87,19 @@ fn stored_key(object: &str, check: &Check) -> String {
 }
 
 /// `name` is that of a cluster or a host. The object need not have the finding now.
-pub async fn resolve(app: &App, by: &Actor, project: &Project, code: &str, name: Option<&str>) -> Result<Target> {
+pub async fn resolve(
+    app: &App,
+    by: &Actor,
+    project: &Project,
+    code: &str,
+    name: Option<&str>,
+) -> Result<Target> {
     let check = check_with(code)?;
     let kind = check.test.object_kind();
     if !by.administrator && matches!(check.test, Test::Host(_) | Test::Installation(_)) {
-        return Err(Error::forbidden(format!("the finding {code} requires an administrator of the installation")));
+        return Err(Error::forbidden(format!(
+            "the finding {code} requires an administrator of the installation"
+        )));
     }
     let (id, name) = match (check.test, name) {
         (Test::Cluster(_), Some(name)) => {
@@ -92,17 +107,26 @@ pub async fn resolve(app: &App, by: &Actor, project: &Project, code: &str, name:
             (cluster.id.to_string(), cluster.name.to_string())
         }
         (Test::Host(_), Some(name)) => {
-            let host = hosts::all(app).await?.into_iter().find(|host| host.name == name || host.id.as_str() == name);
+            let host = hosts::all(app)
+                .await?
+                .into_iter()
+                .find(|host| host.name == name || host.id.as_str() == name);
             let host = host.ok_or_else(|| Error::not_found("host", name))?;
             (host.id.to_string(), host.name)
         }
         (Test::Cluster(_) | Test::Host(_), None) => {
-            return Err(Error::invalid("name", format!("the finding {code} is about a {kind}; give its name")));
+            return Err(Error::invalid(
+                "name",
+                format!("the finding {code} is about a {kind}; give its name"),
+            ));
         }
         (Test::Project(_), None) => (project.id.to_string(), project.name.to_string()),
         (Test::Installation(_), None) => (INSTALLATION.to_string(), INSTALLATION.to_string()),
         (Test::Project(_) | Test::Installation(_), Some(_)) => {
-            return Err(Error::invalid("name", format!("the finding {code} is about the whole {kind}; leave out the name")));
+            return Err(Error::invalid(
+                "name",
+                format!("the finding {code} is about the whole {kind}; leave out the name"),
+            ));
         }
     };
     Ok(Target { check, id, name })
@@ -122,14 +146,24 @@ fn check_with(code: &str) -> Result<&'static Check> {
 /// Also deletes the acceptances of clusters and hosts that no longer exist.
 pub async fn accept(app: &App, by: &Actor, target: &Target, reason: Option<&str>) -> Result<()> {
     let reason = reason.map(str::trim).filter(|reason| !reason.is_empty());
-    if reason.is_some_and(|reason| reason.chars().count() > REASON_MAX || reason.contains(char::is_control)) {
-        return Err(Error::invalid("reason", format!("the reason must be one line of at most {REASON_MAX} characters")));
+    if reason.is_some_and(|reason| {
+        reason.chars().count() > REASON_MAX || reason.contains(char::is_control)
+    }) {
+        return Err(Error::invalid(
+            "reason",
+            format!("the reason must be one line of at most {REASON_MAX} characters"),
+        ));
     }
-    if !with_facts(app, by, None, |facts| planner::applies(target.check, facts, &target.id)).await? {
-        let why = format!("{} does not have the finding {}, so there is nothing to accept", target.name, target.check.code);
+    if !with_facts(app, by, None, |facts| planner::applies(target.check, facts, &target.id)).await?
+    {
+        let why = format!(
+            "{} does not have the finding {}, so there is nothing to accept",
+            target.name, target.check.code
+        );
         return Err(Error::invalid("code", why).with_hint("`mainstay doctor` shows the findings"));
     }
-    let acceptance = Acceptance { by: by.name.clone(), at: app.now(), reason: reason.map(String::from) };
+    let acceptance =
+        Acceptance { by: by.name.clone(), at: app.now(), reason: reason.map(String::from) };
     let text = serde_json::to_string(&acceptance).map_err(Error::internal)?;
     let orphans = orphaned_keys(app).await?;
     let mut tx = app.store.begin_write().await?;
@@ -147,8 +181,10 @@ async fn orphaned_keys(app: &App) -> Result<HashSet<String>> {
     let hosts = hosts::all(app).await?;
     keys.retain(|key| {
         let object = key.split('/').next().unwrap_or_default();
-        let is_deleted_cluster = ClusterId::parse(object).is_some_and(|id| census.get(&id).is_none());
-        let is_removed_host = HostId::parse(object).is_some_and(|id| hosts.iter().all(|host| host.id != id));
+        let is_deleted_cluster =
+            ClusterId::parse(object).is_some_and(|id| census.get(&id).is_none());
+        let is_removed_host =
+            HostId::parse(object).is_some_and(|id| hosts.iter().all(|host| host.id != id));
         is_deleted_cluster || is_removed_host
     });
     Ok(keys)

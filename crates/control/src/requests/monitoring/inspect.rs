@@ -19,8 +19,8 @@ use mainstay_model::{
 use mainstay_rpc::{
     Chunks, Verb,
     verbs::{
-        BrowseItems, BrowseRows, DownloadLogs, EndSession, FoundQueries, ListLargest, ListPrepared, ListSessions, NodeLogs, SearchLogs,
-        TopQueries, since,
+        BrowseItems, BrowseRows, DownloadLogs, EndSession, FoundQueries, ListLargest, ListPrepared,
+        ListSessions, NodeLogs, SearchLogs, TopQueries, since,
     },
 };
 
@@ -28,14 +28,22 @@ use mainstay_rpc::{
 const MAX_LOG_ENTRIES: u64 = 5_000;
 const TOP_QUERIES: usize = 50;
 
-/// The replies of the nodes that answer, primary first, and a sentence for each of the others. An error if none answers.
-async fn ask_all<V: Verb>(app: &App, cluster: &Cluster, verb: impl Fn(NodePlan) -> V) -> Result<(Vec<V::Reply>, Vec<String>)> {
+/// The replies of the nodes that answer, primary first, and a sentence for each of the others. An
+/// error if none answers.
+async fn ask_all<V: Verb>(
+    app: &App,
+    cluster: &Cluster,
+    verb: impl Fn(NodePlan) -> V,
+) -> Result<(Vec<V::Reply>, Vec<String>)> {
     let topology = clusters::serving(app, cluster).await?;
     let nodes: Vec<_> = topology.primary_first().filter(|node| node.phase.is_none()).collect();
-    let verbs = nodes.iter().map(|node| topology.plan(node).map(&verb)).collect::<Result<Vec<V>>>()?;
+    let verbs =
+        nodes.iter().map(|node| topology.plan(node).map(&verb)).collect::<Result<Vec<V>>>()?;
     let mut replies = vec![];
     let mut failures = vec![];
-    for (node, reply) in nodes.iter().zip(join_all(verbs.iter().map(|verb| app.agent.look(verb))).await) {
+    for (node, reply) in
+        nodes.iter().zip(join_all(verbs.iter().map(|verb| app.agent.look(verb))).await)
+    {
         match reply {
             Ok(reply) => replies.push(reply),
             Err(e) => failures.push((&node.name, e)),
@@ -43,12 +51,19 @@ async fn ask_all<V: Verb>(app: &App, cluster: &Cluster, verb: impl Fn(NodePlan) 
     }
     match failures.first().filter(|_| replies.is_empty()) {
         Some((_, e)) => Err(e.clone()),
-        None => Ok((replies, failures.iter().map(|(node, e)| format!("{node} is left out: {}", e.message)).collect())),
+        None => Ok((
+            replies,
+            failures.iter().map(|(node, e)| format!("{node} is left out: {}", e.message)).collect(),
+        )),
     }
 }
 
 /// With warnings about nodes and hosts that did not answer.
-pub async fn sessions(app: &App, cluster: &Cluster, hides_queries: bool) -> Result<(Vec<DbSession>, Vec<String>)> {
+pub async fn sessions(
+    app: &App,
+    cluster: &Cluster,
+    hides_queries: bool,
+) -> Result<(Vec<DbSession>, Vec<String>)> {
     let (replies, warnings) = ask_all(app, cluster, |plan| ListSessions { plan }).await?;
     // After the nodes, so that the gateways know every session that is still open.
     let (reports, left_out) = gateways::connections(app, &cluster.id).await?;
@@ -58,37 +73,69 @@ pub async fn sessions(app: &App, cluster: &Cluster, hides_queries: bool) -> Resu
         let node = topology.nodes.iter().find(|node| node.name == session.node)?;
         clients.get(&(node.address.to_string(), session.peer.clone()?)).cloned()
     };
-    let shown = |session: DbSession| DbSession { client: client(&session), query: session.query.filter(|_| !hides_queries), ..session };
+    let shown = |session: DbSession| DbSession {
+        client: client(&session),
+        query: session.query.filter(|_| !hides_queries),
+        ..session
+    };
     Ok((replies.into_iter().flatten().map(shown).collect(), [warnings, left_out].concat()))
 }
 
-/// Those of the primaries that answer probes, with warnings about the ones that could not list them.
-pub async fn prepared_transactions(app: &App, cluster: &Cluster) -> Result<(Vec<PreparedTransaction>, Vec<String>)> {
+/// Those of the primaries that answer probes, with warnings about the ones that could not list
+/// them.
+pub async fn prepared_transactions(
+    app: &App,
+    cluster: &Cluster,
+) -> Result<(Vec<PreparedTransaction>, Vec<String>)> {
     let topology = clusters::serving(app, cluster).await?;
-    let primaries: Vec<_> = topology.writable().filter(|node| app.observed(&node.id).state == EngineState::Ready).collect();
+    let primaries: Vec<_> = topology
+        .writable()
+        .filter(|node| app.observed(&node.id).state == EngineState::Ready)
+        .collect();
     let mut all = vec![];
     let mut warnings = vec![];
     for node in primaries {
         match app.agent.look(&ListPrepared { plan: topology.plan(node)? }).await {
             Ok(found) => all.extend(found),
-            Err(e) => warnings.push(format!("the prepared transactions of {} are left out: {}", node.name, e.message)),
+            Err(e) => warnings.push(format!(
+                "the prepared transactions of {} are left out: {}",
+                node.name, e.message
+            )),
         }
     }
     Ok((all, warnings))
 }
 
-pub async fn end_session(app: &App, cluster: &Cluster, node: &str, session: u64, terminates: bool) -> Result<()> {
+pub async fn end_session(
+    app: &App,
+    cluster: &Cluster,
+    node: &str,
+    session: u64,
+    terminates: bool,
+) -> Result<()> {
     let topology = clusters::serving(app, cluster).await?;
     let plan = topology.plan(nodes::find(&topology, node)?)?;
-    let gone =
-        Error::new(Kind::NotFound, ErrorCode::SessionEnded, format!("{} has no client session {session}; it may have ended", plan.name));
+    let gone = Error::new(
+        Kind::NotFound,
+        ErrorCode::SessionEnded,
+        format!("{} has no client session {session}; it may have ended", plan.name),
+    );
     // So that a dry run is refused too.
     if mainstay_store::dry_run::is_active()
-        && app.agent.look(&ListSessions { plan: plan.clone() }).await?.iter().all(|known| known.id != session)
+        && app
+            .agent
+            .look(&ListSessions { plan: plan.clone() })
+            .await?
+            .iter()
+            .all(|known| known.id != session)
     {
         return Err(gone);
     }
-    if app.agent.look(&EndSession { plan, session, terminates }).await? { Ok(()) } else { Err(gone) }
+    if app.agent.look(&EndSession { plan, session, terminates }).await? {
+        Ok(())
+    } else {
+        Err(gone)
+    }
 }
 
 /// Of all nodes together, with warnings about those that did not answer.
@@ -99,16 +146,23 @@ pub async fn top_queries(
     hides_queries: bool,
 ) -> Result<(FoundQueries, Vec<String>)> {
     if since >= until {
-        return Err(Error::invalid("since", "the start of the period must be before its end, and in the past"));
+        return Err(Error::invalid(
+            "since",
+            "the start of the period must be before its end, and in the past",
+        ));
     }
-    let (replies, warnings) = ask_all(app, cluster, |plan| TopQueries { plan, since, until }).await?;
-    let covers = replies.iter().filter_map(|found| found.covers).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+    let (replies, warnings) =
+        ask_all(app, cluster, |plan| TopQueries { plan, since, until }).await?;
+    let covers =
+        replies.iter().filter_map(|found| found.covers).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
     let needs_setting = replies.iter().find_map(|found| found.needs_setting.clone());
     let mut queries: Vec<QueryStats> = vec![];
     for query in replies.into_iter().flat_map(|found| found.queries) {
         match queries.iter_mut().find(|sum| sum.id == query.id) {
             Some(sum) => sum.add(&query),
-            None => queries.push(QueryStats { query: query.query.filter(|_| !hides_queries), ..query }),
+            None => {
+                queries.push(QueryStats { query: query.query.filter(|_| !hides_queries), ..query })
+            }
         }
     }
     queries.sort_by(|a, b| b.total_seconds.total_cmp(&a.total_seconds));
@@ -119,12 +173,20 @@ pub async fn top_queries(
 /// The name of a key can be a secret, such as a session token.
 pub async fn largest(app: &App, cluster: &Cluster, hides_keys: bool) -> Result<Largest> {
     let mut found = app.agent.look(&ListLargest { plan: primary(app, cluster).await? }).await?;
-    found.items.iter_mut().filter(|item| hides_keys && item.kind != LargeItem::TABLE).for_each(|item| item.name = None);
+    found
+        .items
+        .iter_mut()
+        .filter(|item| hides_keys && item.kind != LargeItem::TABLE)
+        .for_each(|item| item.name = None);
     Ok(found)
 }
 
 async fn primary(app: &App, cluster: &Cluster) -> Result<NodePlan> {
-    crate::state::nodes::shards::refuse(cluster, "its keys cannot be listed here", "use the terminal, or a cluster client")?;
+    crate::state::nodes::shards::refuse(
+        cluster,
+        "its keys cannot be listed here",
+        "use the terminal, or a cluster client",
+    )?;
     clusters::serving(app, cluster).await?.primary_plan()
 }
 
@@ -139,10 +201,12 @@ pub async fn rows(app: &App, cluster: &Cluster, request: PageRequest) -> Result<
     Ok(page)
 }
 
-/// Queries and values can be hidden only in a log whose format Mainstay knows. It is decided here, as an older agent returns any other
-/// log unchanged.
+/// Queries and values can be hidden only in a log whose format Mainstay knows. It is decided here,
+/// as an older agent returns any other log unchanged.
 async fn refuse_unfiltered(app: &App, cluster: &Cluster, filter: &LogFilter) -> Result<()> {
-    if !filter.hides_queries || (!cluster.setup.attached && app.engine_can(&cluster.engine, "log_filters").await?) {
+    if !filter.hides_queries
+        || (!cluster.setup.attached && app.engine_can(&cluster.engine, "log_filters").await?)
+    {
         return Ok(());
     }
     let name = &cluster.name;
@@ -161,23 +225,40 @@ pub async fn logs(
     cursor: Option<String>,
 ) -> Result<(String, FoundEntries)> {
     if !(1..=MAX_LOG_ENTRIES).contains(&limit) {
-        return Err(Error::invalid("lines", format!("the number of lines must be 1 to {MAX_LOG_ENTRIES}")));
+        return Err(Error::invalid(
+            "lines",
+            format!("the number of lines must be 1 to {MAX_LOG_ENTRIES}"),
+        ));
     }
     refuse_unfiltered(app, cluster, &filter).await?;
     let topology = topology::load(app, &cluster.id).await?;
     let node = nodes::find(&topology, node)?;
-    let is_plain = cursor.is_none() && filter == LogFilter { hides_queries: filter.hides_queries, ..LogFilter::default() };
-    let is_old_host = app.agent.require(node.host.as_ref(), since(SearchLogs::NAME)).is_err() && !filter.hides_queries;
+    let is_plain = cursor.is_none()
+        && filter == LogFilter { hides_queries: filter.hides_queries, ..LogFilter::default() };
+    let is_old_host = app.agent.require(node.host.as_ref(), since(SearchLogs::NAME)).is_err()
+        && !filter.hides_queries;
     if is_plain && (is_old_host || cluster.setup.attached) {
         let lines = app.agent.look(&NodeLogs { node: node.id.clone(), lines: limit }).await?;
-        let entries: Vec<_> = lines.into_iter().map(|text| LogEntry { text, ..LogEntry::default() }).collect();
-        return Ok((node.name.clone(), FoundEntries { matches: entries.len() as u64, entries, cursor: String::new() }));
+        let entries: Vec<_> =
+            lines.into_iter().map(|text| LogEntry { text, ..LogEntry::default() }).collect();
+        return Ok((
+            node.name.clone(),
+            FoundEntries { matches: entries.len() as u64, entries, cursor: String::new() },
+        ));
     }
-    Ok((node.name.clone(), app.agent.look(&SearchLogs { plan: topology.plan(node)?, filter, limit, cursor }).await?))
+    Ok((
+        node.name.clone(),
+        app.agent.look(&SearchLogs { plan: topology.plan(node)?, filter, limit, cursor }).await?,
+    ))
 }
 
 /// With the name of the node.
-pub async fn download_logs(app: &App, cluster: &Cluster, node: &str, filter: LogFilter) -> Result<(String, Chunks)> {
+pub async fn download_logs(
+    app: &App,
+    cluster: &Cluster,
+    node: &str,
+    filter: LogFilter,
+) -> Result<(String, Chunks)> {
     refuse_unfiltered(app, cluster, &filter).await?;
     let topology = topology::load(app, &cluster.id).await?;
     let plan = topology.plan(nodes::find(&topology, node)?)?;

@@ -1,6 +1,7 @@
 //! Node metrics: the last hour from memory, longer ranges from the stored averages.
 //!
-//! Counters (CPU seconds, disk bytes) become rates between two measurements. A value that could not be measured is unknown, never zero.
+//! Counters (CPU seconds, disk bytes) become rates between two measurements. A value that could not
+//! be measured is unknown, never zero.
 
 use crate::{
     App,
@@ -30,7 +31,18 @@ pub async fn until(app: &App, cluster: &Cluster, range: Range, end: Time) -> Res
         let node = n.id.clone();
         let name = n.name.clone();
         let is_primary = topology.is_primary(n);
-        NodeCurves { node, name, is_primary, series, maxima, days_to_full: app.measures.days_to_full(&n.id) }
+        NodeCurves {
+            node,
+            name,
+            is_primary,
+            series,
+            maxima,
+            days_to_full: app.measures.days_to_full(&n.id),
+        }
     };
-    Ok(Curves { step_seconds: range.step, times, nodes: topology.nodes.iter().map(curves).collect() })
+    Ok(Curves {
+        step_seconds: range.step,
+        times,
+        nodes: topology.nodes.iter().map(curves).collect(),
+    })
 }

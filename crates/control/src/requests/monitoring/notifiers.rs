@@ -51,7 +51,8 @@ pub struct NotifierView {
     pub undelivered: Vec<Delivery>,
 }
 
-/// Returns where the channel sends to. A server that does not respond is accepted, but not an address that is not allowed.
+/// Returns where the channel sends to. A server that does not respond is accepted, but not an
+/// address that is not allowed.
 async fn check_target(app: &App, spec: &NotifierSpec) -> Result<String> {
     let notifier = app.notifiers.open(spec, own_addresses(app).await?)?;
     match notifier.check().await {
@@ -94,7 +95,9 @@ pub async fn add(app: &App, project: &ProjectId, new: NewNotifier) -> Result<Not
 
 fn check_events(kind: &str, events: &Events) -> Result<()> {
     match kind != "webhook" && events.wants(NoticeKind::Heartbeat) {
-        true => Err(Error::invalid("events", "a heartbeat is sent every minute, and only to a webhook")),
+        true => {
+            Err(Error::invalid("events", "a heartbeat is sent every minute, and only to a webhook"))
+        }
         false => Ok(()),
     }
 }
@@ -104,9 +107,12 @@ fn sealed(spec: &NotifierSpec) -> Result<Secret> {
 }
 
 pub(crate) async fn spec(app: &App, id: &NotifierId) -> Result<NotifierSpec> {
-    let text = store::notifiers::spec(&mut *app.store.read().await?, app.store.sealer(), id).await?;
+    let text =
+        store::notifiers::spec(&mut *app.store.read().await?, app.store.sealer(), id).await?;
     // Without the original error, as that would quote the secret.
-    serde_json::from_str(text.reveal()).map_err(|_| Error::integrity(format!("the address of notification channel {id} is not readable")))
+    serde_json::from_str(text.reveal()).map_err(|_| {
+        Error::integrity(format!("the address of notification channel {id} is not readable"))
+    })
 }
 
 /// The notifier, ready to send.
@@ -123,16 +129,24 @@ pub(crate) async fn send(app: &App, id: &NotifierId, notice: &Notice) -> Result<
         (None, "group") => "groups".into(),
         (None, _) => "alerts".into(),
     };
-    let link = app.options.dashboard_url.as_ref().map(|base| format!("{}/p/{project}/{page}", base.trim_end_matches('/')));
+    let link = app
+        .options
+        .dashboard_url
+        .as_ref()
+        .map(|base| format!("{}/p/{project}/{page}", base.trim_end_matches('/')));
     let sent = open(app, id).await?.send(&Notice { link, ..notice.clone() }, app.now()).await?;
     // The message is delivered. An error would send it again.
     if let Err(e) = report_refusals(app, id, &sent.refusals).await {
-        tracing::warn!(inside = e.inside, "the alert about the recipients of notification channel {id} was not saved: {e}");
+        tracing::warn!(
+            inside = e.inside,
+            "the alert about the recipients of notification channel {id} was not saved: {e}"
+        );
     }
     Ok([vec![sent.answer], sent.refusals].concat().join("; "))
 }
 
-/// The object of the alert about refused recipients. It is not the notifier itself, so the other recipients get this alert too.
+/// The object of the alert about refused recipients. It is not the notifier itself, so the other
+/// recipients get this alert too.
 fn recipients_of(id: &NotifierId) -> String {
     format!("{id}/recipients")
 }
@@ -140,7 +154,9 @@ fn recipients_of(id: &NotifierId) -> String {
 /// Keeps an alert open for as long as the latest message did not reach all recipients.
 async fn report_refusals(app: &App, id: &NotifierId, refusals: &[String]) -> Result<()> {
     let object = recipients_of(id);
-    let open_alert = store::alerts::open(&mut *app.store.read().await?, AlertKind::NotifierUnwell, &object).await?;
+    let open_alert =
+        store::alerts::open(&mut *app.store.read().await?, AlertKind::NotifierUnwell, &object)
+            .await?;
     if refusals.is_empty() && open_alert.is_none() {
         return Ok(());
     }
@@ -155,8 +171,12 @@ async fn report_refusals(app: &App, id: &NotifierId, refusals: &[String]) -> Res
              or remove the channel and add it again without the address",
             refusals.join("; ")
         );
-        let condition =
-            Condition::of_object(&row.project, AlertKind::NotifierUnwell, ("notifier", object.as_str(), name.as_str()), sentence);
+        let condition = Condition::of_object(
+            &row.project,
+            AlertKind::NotifierUnwell,
+            ("notifier", object.as_str(), name.as_str()),
+            sentence,
+        );
         alerts::hold(&mut tx, app.now(), &condition).await?;
     }
     store::commit(tx).await
@@ -168,7 +188,9 @@ async fn own_addresses(app: &App) -> Result<Vec<SocketAddr>> {
     let mut conn = app.store.read().await?;
     for cluster in store::clusters::all_alive(&mut conn).await? {
         let nodes = store::nodes::of_cluster(&mut conn, &cluster.id).await?;
-        let all = std::iter::once(&cluster.read_write).chain(&cluster.read_only).chain(nodes.iter().map(|n| &n.address));
+        let all = std::iter::once(&cluster.read_write)
+            .chain(&cluster.read_only)
+            .chain(nodes.iter().map(|n| &n.address));
         own.extend(all.filter_map(|a| Some(SocketAddr::new(a.host.parse().ok()?, a.port))));
     }
     Ok(own)
@@ -180,7 +202,11 @@ pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result
         Some(id) => store::notifiers::get(&mut conn, &id).await?,
         None => store::notifiers::by_name(&mut conn, project, id_or_name).await?,
     };
-    if &row.project == project { Ok(row) } else { Err(Error::not_found("notification channel", id_or_name)) }
+    if &row.project == project {
+        Ok(row)
+    } else {
+        Err(Error::not_found("notification channel", id_or_name))
+    }
 }
 
 pub async fn view(app: &App, row: NotifierRow) -> Result<NotifierView> {
@@ -204,20 +230,32 @@ pub(crate) async fn wanting(app: &App, kind: NoticeKind) -> Result<Vec<NotifierR
     let mut conn = app.store.read().await?;
     let mut all = vec![];
     for project in store::projects::list(&mut conn).await? {
-        all.extend(store::notifiers::list(&mut conn, &project.id).await?.into_iter().filter(|row| row.enabled && row.events.wants(kind)));
+        all.extend(
+            store::notifiers::list(&mut conn, &project.id)
+                .await?
+                .into_iter()
+                .filter(|row| row.enabled && row.events.wants(kind)),
+        );
     }
     Ok(all)
 }
 
 /// The channel with its new URL or secret, or `None` if neither changes.
-async fn changed_spec(app: &App, row: &NotifierRow, changes: &Changes) -> Result<Option<NotifierSpec>> {
+async fn changed_spec(
+    app: &App,
+    row: &NotifierRow,
+    changes: &Changes,
+) -> Result<Option<NotifierSpec>> {
     if changes.url.is_none() && changes.secret.is_none() {
         return Ok(None);
     }
     let mut changed = spec(app, &row.id).await?;
     if let Some(url) = &changes.url {
         let Channel::Webhook(webhook) = &mut changed.channel else {
-            return Err(Error::invalid("url", "an e-mail channel has no URL; for another mail server, add a new channel"));
+            return Err(Error::invalid(
+                "url",
+                "an e-mail channel has no URL; for another mail server, add a new channel",
+            ));
         };
         if changed.secret.is_some() && changes.secret.is_none() {
             let why = "a stored secret is never used with another URL; give the same secret or a new one together with the URL";
@@ -243,7 +281,10 @@ pub async fn set(app: &App, row: &NotifierRow, changes: Changes) -> Result<Notif
     let mut row = store::notifiers::get(&mut tx, &row.id).await?;
     if spec.is_some() {
         if row.revision != seen_revision {
-            let why = format!("notification channel {} was changed by another request; reload and retry", row.name);
+            let why = format!(
+                "notification channel {} was changed by another request; reload and retry",
+                row.name
+            );
             return Err(Error::new(Kind::Stale, ErrorCode::Stale, why));
         }
         row.revision += 1;

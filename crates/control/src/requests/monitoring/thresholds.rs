@@ -19,7 +19,9 @@ pub struct AllThresholds(BTreeMap<String, Thresholds>);
 impl AllThresholds {
     pub async fn read(conn: &mut AnyConnection) -> Result<AllThresholds> {
         let kept = store::kv::get(conn, NAME).await?;
-        kept.map_or(Ok(AllThresholds::default()), |text| serde_json::from_str(&text).map(AllThresholds).map_err(Error::internal))
+        kept.map_or(Ok(AllThresholds::default()), |text| {
+            serde_json::from_str(&text).map(AllThresholds).map_err(Error::internal)
+        })
     }
 
     fn set_by(&self, id: &str) -> Thresholds {
@@ -48,16 +50,22 @@ pub async fn view(app: &App, project: &ProjectId, cluster: Option<&Cluster>) -> 
     let all = AllThresholds::read(&mut *app.store.read().await?).await?;
     let of_cluster = cluster.map(|c| all.set_by(c.id.as_str())).unwrap_or_default();
     let of_project = all.set_by(project.as_str());
-    let one = |row: &'static Row| match (of_cluster.get(row.threshold), of_project.get(row.threshold)) {
-        (Some(value), _) => View { row, value, from: "cluster" },
-        (_, Some(value)) => View { row, value, from: "project" },
-        _ => View { row, value: row.default, from: "default" },
-    };
+    let one =
+        |row: &'static Row| match (of_cluster.get(row.threshold), of_project.get(row.threshold)) {
+            (Some(value), _) => View { row, value, from: "cluster" },
+            (_, Some(value)) => View { row, value, from: "project" },
+            _ => View { row, value: row.default, from: "default" },
+        };
     Ok(ALL.iter().map(one).collect())
 }
 
 /// Sets thresholds of the cluster, or of the project without one. `None` resets a threshold.
-pub async fn set(app: &App, project: &ProjectId, cluster: Option<&Cluster>, changes: &BTreeMap<String, Option<u64>>) -> Result<()> {
+pub async fn set(
+    app: &App,
+    project: &ProjectId,
+    cluster: Option<&Cluster>,
+    changes: &BTreeMap<String, Option<u64>>,
+) -> Result<()> {
     let id = cluster.map_or(project.as_str(), |c| c.id.as_str());
     let mut tx = app.store.begin_write().await?;
     let mut all = AllThresholds::read(&mut tx).await?;

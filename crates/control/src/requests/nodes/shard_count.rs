@@ -46,34 +46,62 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
     let topology = shards::load(app, &cluster.id).await?;
     let cluster = &topology.cluster;
     let converts = !topology.cluster.is_sharded();
-    let states =
-        if converts { check_conversion(app, &topology).await.map(|()| Default::default())? } else { shards::states(app, &topology)? };
+    let states = if converts {
+        check_conversion(app, &topology).await.map(|()| Default::default())?
+    } else {
+        shards::states(app, &topology)?
+    };
     let now = if converts { [(1, HashSlots::all())].into() } else { slot_map::of(&states) };
     let numbers = slot_map::numbers(now.keys().copied(), count);
     let moves = slot_map::moves(&now, &slot_map::balanced(&now, &numbers));
     slot_map::refuse_without_memory(&states, &moves)?;
-    let added: Vec<u32> = numbers.iter().copied().filter(|number| !now.contains_key(number)).collect();
+    let added: Vec<u32> =
+        numbers.iter().copied().filter(|number| !now.contains_key(number)).collect();
     let each = cluster.setup.shards.first().map_or(topology.nodes.len(), |shard| shard.nodes.len());
-    let placed = placement::choose_shards(app, &Cluster { mode: Mode::Sharded, ..cluster.clone() }, added.len(), each, &[]).await?;
-    let new =
-        added.into_iter().zip(placed.hosts.chunks(each)).map(|(n, hosts)| (n, hosts.iter().map(|h| (NodeId::new(), h.clone())).collect()));
+    let placed = placement::choose_shards(
+        app,
+        &Cluster { mode: Mode::Sharded, ..cluster.clone() },
+        added.len(),
+        each,
+        &[],
+    )
+    .await?;
+    let new = added
+        .into_iter()
+        .zip(placed.hosts.chunks(each))
+        .map(|(n, hosts)| (n, hosts.iter().map(|h| (NodeId::new(), h.clone())).collect()));
     let new: BTreeMap<_, _> = new.collect();
-    let goes = |node: &NodeId| cluster.shard_of(node).is_some_and(|shard| !numbers.contains(&shard.number));
+    let goes = |node: &NodeId| {
+        cluster.shard_of(node).is_some_and(|shard| !numbers.contains(&shard.number))
+    };
     let mut warnings = plan::nodes::shards::warnings(count as usize, each - 1);
     // A sharded cluster has its clients, and loses only its failover.
     if !converts {
-        warnings = warnings.split_off(if count < plan::nodes::shards::LEAST_FOR_FAILOVER as u32 { 1 } else { warnings.len() });
+        warnings = warnings.split_off(if count < plan::nodes::shards::LEAST_FOR_FAILOVER as u32 {
+            1
+        } else {
+            warnings.len()
+        });
     }
     warnings.extend(placed.warnings);
     warnings.extend(large_key_warnings(app, &topology, &moves).await?);
-    let lower_sizes = if converts { lower_sizes(app, cluster, &placed.hosts).await? } else { vec![] };
-    warnings.extend(lower_sizes.iter().map(|setting| plan::nodes::shards::size_warning(cluster, setting)));
+    let lower_sizes =
+        if converts { lower_sizes(app, cluster, &placed.hosts).await? } else { vec![] };
+    warnings.extend(
+        lower_sizes.iter().map(|setting| plan::nodes::shards::size_warning(cluster, setting)),
+    );
     Ok(Planned {
         converts,
         lower_sizes,
         slots_to_move: moves.iter().map(|one| one.slots.len() as u64).sum(),
-        keys_to_move: (!converts).then(|| moves.iter().map(|one| slot_map::share(&states, one, |from| from.keys)).sum()),
-        removed: topology.nodes.iter().filter(|node| goes(&node.id)).map(|node| node.name.clone()).collect(),
+        keys_to_move: (!converts)
+            .then(|| moves.iter().map(|one| slot_map::share(&states, one, |from| from.keys)).sum()),
+        removed: topology
+            .nodes
+            .iter()
+            .filter(|node| goes(&node.id))
+            .map(|node| node.name.clone())
+            .collect(),
         warnings,
         state: reshard::State {
             cluster: cluster.id.clone(),
@@ -90,7 +118,11 @@ pub async fn plan(app: &App, cluster: &Cluster, count: u32) -> Result<Planned> {
 }
 
 /// `hosts` are those of the new nodes.
-async fn lower_sizes(app: &App, cluster: &Cluster, hosts: &[Option<HostId>]) -> Result<Vec<RecommendedSetting>> {
+async fn lower_sizes(
+    app: &App,
+    cluster: &Cluster,
+    hosts: &[Option<HostId>],
+) -> Result<Vec<RecommendedSetting>> {
     if hosts.is_empty() {
         return Ok(vec![]);
     }
@@ -103,17 +135,28 @@ async fn large_key_warnings(app: &App, topology: &Topology, moves: &[Move]) -> R
     let mut searches = vec![];
     // The moves of one shard follow each other.
     for of_shard in moves.chunk_by(|one, next| one.from == next.from) {
-        let source = if topology.cluster.is_sharded() { topology.shard_primary(of_shard[0].from)? } else { topology.primary()? };
+        let source = if topology.cluster.is_sharded() {
+            topology.shard_primary(of_shard[0].from)?
+        } else {
+            topology.primary()?
+        };
         let slots = of_shard.iter().flat_map(|one| one.slots.iter()).collect();
         let verb = FindLargeKeys { plan: topology.plan(source)?, slots };
-        searches.push(async move { plan::nodes::shards::large_key_warnings(&source.name, app.agent.look(&verb).await) });
+        searches.push(async move {
+            plan::nodes::shards::large_key_warnings(&source.name, app.agent.look(&verb).await)
+        });
     }
     Ok(join_all(searches).await.concat())
 }
 
 async fn check_conversion(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster;
-    let refuse = |why: String| Err(Error::conflict(ErrorCode::NotShardable, format!("{} cannot be sharded: {why}", cluster.name)));
+    let refuse = |why: String| {
+        Err(Error::conflict(
+            ErrorCode::NotShardable,
+            format!("{} cannot be sharded: {why}", cluster.name),
+        ))
+    };
     if let Some(node) = topology.nodes.iter().find(|node| node.phase.is_some()) {
         return refuse(format!("{} does not have all data", node.name));
     }
@@ -125,11 +168,22 @@ async fn check_conversion(app: &App, topology: &Topology) -> Result<()> {
 }
 
 /// A conversion must be confirmed, as clients that know no shards stop working.
-pub async fn set(app: &App, by: &Actor, cluster: &Cluster, planned: Planned, confirm: Option<&str>) -> Result<OperationId> {
+pub async fn set(
+    app: &App,
+    by: &Actor,
+    cluster: &Cluster,
+    planned: Planned,
+    confirm: Option<&str>,
+) -> Result<OperationId> {
     if !planned.converts {
         return submit::<reshard::Reshard>(app, by, cluster, &planned.state).await;
     }
     app::confirmed(confirm, cluster.name.as_str())?;
-    let state = convert::State { reshard: planned.state, before: None, lower_sizes: planned.lower_sizes, coverages: Default::default() };
+    let state = convert::State {
+        reshard: planned.state,
+        before: None,
+        lower_sizes: planned.lower_sizes,
+        coverages: Default::default(),
+    };
     submit::<convert::ConvertToShards>(app, by, cluster, &state).await
 }

@@ -1,4 +1,5 @@
-//! `mainstay login`: a signed-in user approves a short code, and the command line that shows it gets a session of that user.
+//! `mainstay login`: a signed-in user approves a short code, and the command line that shows it
+//! gets a session of that user.
 
 use crate::{
     App,
@@ -26,10 +27,24 @@ const CLIENT_MAX: usize = 100;
 /// Returns the secret for [`poll`] too.
 pub fn start(app: &App, client: &str, from: IpAddr, network: IpAddr) -> Result<(CliLogin, Secret)> {
     let secret = tokens::draw(POLL_PREFIX);
-    let code = (0..CODE_LENGTH).map(|_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())])).collect();
+    let code = (0..CODE_LENGTH)
+        .map(|_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]))
+        .collect();
     // A stranger writes this text, and a user reads it: it has no room for sentences or links.
-    let client = client.chars().filter(|c| c.is_alphanumeric() || "@.-_".contains(*c)).take(CLIENT_MAX).collect();
-    let login = CliLogin { code, hash: tokens::hash(secret.reveal()), client, from, network, created_at: app.now(), decision: None };
+    let client = client
+        .chars()
+        .filter(|c| c.is_alphanumeric() || "@.-_".contains(*c))
+        .take(CLIENT_MAX)
+        .collect();
+    let login = CliLogin {
+        code,
+        hash: tokens::hash(secret.reveal()),
+        client,
+        from,
+        network,
+        created_at: app.now(),
+        decision: None,
+    };
     app.cli_logins.add(login.clone())?;
     Ok((login, secret))
 }
@@ -45,7 +60,8 @@ pub fn find(app: &App, typed: &str) -> Result<CliLogin> {
 }
 
 pub fn decide(app: &App, person: &Person, typed: &str, approves: bool) -> Result<CliLogin> {
-    let decision = if approves { Decision::Approved(person.session.id.clone()) } else { Decision::Denied };
+    let decision =
+        if approves { Decision::Approved(person.session.id.clone()) } else { Decision::Denied };
     app.cli_logins.decide(&normalized(typed), decision, app.now()).ok_or_else(unknown_code)
 }
 
@@ -54,21 +70,36 @@ pub async fn poll(app: &App, secret: &str) -> Result<Option<(User, Session, Secr
     let login = app.cli_logins.collect(&tokens::hash(secret), app.now()).ok_or_else(expired)?;
     match &login.decision {
         None => Ok(None),
-        Some(Decision::Denied) => Err(Error::forbidden("the login was denied in the browser").with_code(ErrorCode::LoginDenied)),
+        Some(Decision::Denied) => Err(Error::forbidden("the login was denied in the browser")
+            .with_code(ErrorCode::LoginDenied)),
         Some(Decision::Approved(by)) => begin_session(app, &login, by).await.map(Some),
     }
 }
 
-/// The new session expires with the one that approved it. Otherwise one sign-in could be prolonged for ever.
-async fn begin_session(app: &App, login: &CliLogin, approved_by: &SessionId) -> Result<(User, Session, Secret)> {
+/// The new session expires with the one that approved it. Otherwise one sign-in could be prolonged
+/// for ever.
+async fn begin_session(
+    app: &App,
+    login: &CliLogin,
+    approved_by: &SessionId,
+) -> Result<(User, Session, Secret)> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
     let approving = store::sessions::get(&mut tx, approved_by).await?;
-    let approving = approving.filter(|session| sessions::is_good(session, now)).ok_or_else(approver_signed_out)?;
+    let approving = approving
+        .filter(|session| sessions::is_good(session, now))
+        .ok_or_else(approver_signed_out)?;
     let user = store::users::get(&mut tx, &approving.user).await?;
     let secret = tokens::draw(SESSION_PREFIX);
     let agent = format!("Command line of {}", login.client);
-    let session = Session { id: SessionId::new(), created_at: now, last_seen_at: now, from: login.from.to_string(), agent, ..approving };
+    let session = Session {
+        id: SessionId::new(),
+        created_at: now,
+        last_seen_at: now,
+        from: login.from.to_string(),
+        agent,
+        ..approving
+    };
     store::sessions::insert(&mut tx, &session, &tokens::hash(secret.reveal())).await?;
     store::commit(tx).await?;
     Ok((user, session, secret))
@@ -79,7 +110,8 @@ fn normalized(typed: &str) -> String {
 }
 
 fn unknown_code() -> Error {
-    let why = "no command line is waiting with this code; check the code, or run `mainstay login` again";
+    let why =
+        "no command line is waiting with this code; check the code, or run `mainstay login` again";
     Error::new(Kind::NotFound, ErrorCode::NotFound, why)
 }
 
@@ -89,5 +121,6 @@ fn expired() -> Error {
 }
 
 fn approver_signed_out() -> Error {
-    Error::forbidden("the session that approved the login has ended; run `mainstay login` again").with_code(ErrorCode::LoginDenied)
+    Error::forbidden("the session that approved the login has ended; run `mainstay login` again")
+        .with_code(ErrorCode::LoginDenied)
 }

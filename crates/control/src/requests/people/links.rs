@@ -47,7 +47,8 @@ fn used() -> Error {
     Error::new(Kind::NotFound, ErrorCode::LinkUsed, why)
 }
 
-/// The sign-in that would ask for the second factor is refused too, so the link would only lock its user out.
+/// The sign-in that would ask for the second factor is refused too, so the link would only lock its
+/// user out.
 fn cannot_sign_in() -> Error {
     let why = "this link cannot sign you in, because you need a second factor and single sign-on is required. The link stays valid; ask \
                an administrator to accept passwords with `mainstay sso require off`";
@@ -81,7 +82,8 @@ pub async fn ensure_first_link(app: &App) -> Result<Option<Secret>> {
     if store::users::count(&mut tx).await? > 0 {
         return Ok(None);
     }
-    for old in store::links::of_nobody(&mut tx).await?.iter().filter(|l| l.kind == LinkKind::First) {
+    for old in store::links::of_nobody(&mut tx).await?.iter().filter(|l| l.kind == LinkKind::First)
+    {
         store::links::remove(&mut tx, &old.id).await?;
     }
     let secret = put(&mut tx, &new(app, LinkKind::First, FIRST_SECONDS, "mainstay")).await?;
@@ -89,7 +91,14 @@ pub async fn ensure_first_link(app: &App) -> Result<Option<Secret>> {
     Ok(Some(secret))
 }
 
-pub async fn invite(app: &App, actor: &Actor, project: &Project, email: &str, role: Role, days: Option<i64>) -> Result<(Link, Secret)> {
+pub async fn invite(
+    app: &App,
+    actor: &Actor,
+    project: &Project,
+    email: &str,
+    role: Role,
+    days: Option<i64>,
+) -> Result<(Link, Secret)> {
     let days = days.unwrap_or(INVITATION_DAYS);
     if !(1..=30).contains(&days) {
         return Err(Error::invalid("expires", "1 to 30 days"));
@@ -121,7 +130,11 @@ pub async fn withdraw(app: &App, project: &Project, id: &str) -> Result<Link> {
     let missing = || Error::not_found("invitation", id);
     let id = LinkId::parse(id).ok_or_else(missing)?;
     let mut tx = app.store.begin_write().await?;
-    let found = store::links::of_project(&mut tx, &project.id, app.now()).await?.into_iter().find(|l| l.id == id).ok_or_else(missing)?;
+    let found = store::links::of_project(&mut tx, &project.id, app.now())
+        .await?
+        .into_iter()
+        .find(|l| l.id == id)
+        .ok_or_else(missing)?;
     store::links::remove(&mut tx, &id).await?;
     store::commit(tx).await?;
     Ok(found)
@@ -129,10 +142,15 @@ pub async fn withdraw(app: &App, project: &Project, id: &str) -> Result<Link> {
 
 /// A link for a user who forgot the password. The old password works until the link is used.
 pub async fn password_link(app: &App, actor: &Actor, of: &User) -> Result<(Link, Secret)> {
-    let link =
-        Link { user: Some(of.id.clone()), email: Some(of.email.clone()), ..new(app, LinkKind::Password, PASSWORD_SECONDS, &actor.name) };
+    let link = Link {
+        user: Some(of.id.clone()),
+        email: Some(of.email.clone()),
+        ..new(app, LinkKind::Password, PASSWORD_SECONDS, &actor.name)
+    };
     let mut tx = app.store.begin_write().await?;
-    for old in store::links::of_nobody(&mut tx).await?.iter().filter(|l| l.user.as_ref() == Some(&of.id)) {
+    for old in
+        store::links::of_nobody(&mut tx).await?.iter().filter(|l| l.user.as_ref() == Some(&of.id))
+    {
         store::links::remove(&mut tx, &old.id).await?;
     }
     let secret = put(&mut tx, &link).await?;
@@ -142,27 +160,40 @@ pub async fn password_link(app: &App, actor: &Actor, of: &User) -> Result<(Link,
 
 pub async fn link_info(app: &App, token: &str) -> Result<LinkInfo> {
     let mut conn = app.store.read().await?;
-    let link = store::links::by_hash(&mut conn, &tokens::hash(token), app.now()).await?.ok_or_else(used)?;
+    let link = store::links::by_hash(&mut conn, &tokens::hash(token), app.now())
+        .await?
+        .ok_or_else(used)?;
     let project = match &link.project {
         Some(id) => Some(store::projects::get(&mut conn, id).await?.name.to_string()),
         None => None,
     };
     let known = match (&link.kind, &link.email) {
-        (LinkKind::Invitation, Some(email)) => store::users::named(&mut conn, email).await?.is_some(),
+        (LinkKind::Invitation, Some(email)) => {
+            store::users::named(&mut conn, email).await?.is_some()
+        }
         _ => false,
     };
     Ok(LinkInfo { kind: link.kind, project, role: link.role, email: link.email, known })
 }
 
 /// Does what the link is for, and signs the user in unless that needs a second factor.
-pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User, Option<(Session, Secret)>)> {
-    let link = store::links::by_hash(&mut *app.store.read().await?, &tokens::hash(token), app.now()).await?.ok_or_else(used)?;
+pub async fn accept(
+    app: &App,
+    token: &str,
+    answer: Accept<'_>,
+) -> Result<(User, Option<(Session, Secret)>)> {
+    let link =
+        store::links::by_hash(&mut *app.store.read().await?, &tokens::hash(token), app.now())
+            .await?
+            .ok_or_else(used)?;
     // The other links come from administrators, and are the way in if the identity provider fails.
     if link.kind == LinkKind::Invitation {
         sso::refuse_if_sso_required(app).await?;
     }
     let known = match (&link.kind, &link.email) {
-        (LinkKind::Invitation, Some(email)) => store::users::named(&mut *app.store.read().await?, email).await?,
+        (LinkKind::Invitation, Some(email)) => {
+            store::users::named(&mut *app.store.read().await?, email).await?
+        }
         _ => None,
     };
     if let Some((user, hash)) = &known {
@@ -172,7 +203,8 @@ pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User,
     } else {
         check_new_password(app, &link, &answer).await?;
     }
-    let hash = if known.is_some() { String::new() } else { passwords::hash(answer.password).await? };
+    let hash =
+        if known.is_some() { String::new() } else { passwords::hash(answer.password).await? };
     let mut tx = app.store.begin_write().await?;
     // If the link is used twice at the same time, the second one fails.
     if !store::links::remove(&mut tx, &link.id).await? {
@@ -188,7 +220,9 @@ pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User,
     }
     join(app, &mut tx, &link, &user).await?;
     let session = match second_factors::is_needed(app, &mut tx, &user.id).await? {
-        true if store::sso::settings(&mut tx).await?.is_some_and(|settings| settings.required) => return Err(cannot_sign_in()),
+        true if store::sso::settings(&mut tx).await?.is_some_and(|settings| settings.required) => {
+            return Err(cannot_sign_in());
+        }
         true => None,
         false => Some(sessions::begin(app, &mut tx, &user.id, answer.from, answer.agent).await?),
     };
@@ -199,13 +233,24 @@ pub async fn accept(app: &App, token: &str, answer: Accept<'_>) -> Result<(User,
 async fn check_new_password(app: &App, link: &Link, answer: &Accept<'_>) -> Result<()> {
     let Some(id) = &link.user else {
         let email = link.email.as_deref().or(answer.email);
-        return passwords::check_new(answer.password, answer.name.unwrap_or_default(), email.unwrap_or_default()).await;
+        return passwords::check_new(
+            answer.password,
+            answer.name.unwrap_or_default(),
+            email.unwrap_or_default(),
+        )
+        .await;
     };
     let user = store::users::get(&mut *app.store.read().await?, id).await?;
     passwords::check_new(answer.password, &user.name, &user.email).await
 }
 
-async fn newcomer(app: &App, tx: &mut Tx, link: &Link, answer: &Accept<'_>, hash: &str) -> Result<User> {
+async fn newcomer(
+    app: &App,
+    tx: &mut Tx,
+    link: &Link,
+    answer: &Accept<'_>,
+    hash: &str,
+) -> Result<User> {
     let needed = |field: &str| Error::invalid(field, "this field is required");
     if link.kind == LinkKind::First && store::users::count(tx).await? > 0 {
         return Err(used());
@@ -244,10 +289,17 @@ async fn renewed(tx: &mut Tx, link: &Link, hash: &str) -> Result<User> {
 /// The first administrator owns the first project. An invitation never takes rights away.
 pub(super) async fn join(app: &App, tx: &mut Tx, link: &Link, user: &User) -> Result<()> {
     let (project, role) = match (link.kind, &link.project, link.role) {
-        (LinkKind::First, ..) => (store::projects::by_name(tx, projects::DEFAULT).await?.id, Role::Owner),
+        (LinkKind::First, ..) => {
+            (store::projects::by_name(tx, projects::DEFAULT).await?.id, Role::Owner)
+        }
         (LinkKind::Invitation, Some(project), Some(role)) => (project.clone(), role),
         _ => return Ok(()),
     };
-    let held = store::members::of_user(tx, &user.id).await?.into_iter().find(|(p, _)| p == &project).map(|(_, role)| role);
-    store::members::put(tx, &project, &user.id, held.map_or(role, |held| held.max(role)), app.now()).await
+    let held = store::members::of_user(tx, &user.id)
+        .await?
+        .into_iter()
+        .find(|(p, _)| p == &project)
+        .map(|(_, role)| role);
+    store::members::put(tx, &project, &user.id, held.map_or(role, |held| held.max(role)), app.now())
+        .await
 }

@@ -17,8 +17,12 @@ pub async fn members(app: &App, project: &ProjectId) -> Result<Vec<Member>> {
 /// Adds an existing user to the project.
 pub async fn add(app: &App, project: &Project, user: &User, role: Role) -> Result<Member> {
     let mut tx = app.store.begin_write().await?;
-    if store::members::of_project(&mut tx, &project.id).await?.iter().any(|m| m.user.id == user.id) {
-        let why = format!("{} is already a member of {}; change the role with `member role`", user.name, project.name);
+    if store::members::of_project(&mut tx, &project.id).await?.iter().any(|m| m.user.id == user.id)
+    {
+        let why = format!(
+            "{} is already a member of {}; change the role with `member role`",
+            user.name, project.name
+        );
         return Err(Error::conflict(ErrorCode::AlreadyMember, why));
     }
     store::members::put(&mut tx, &project.id, &user.id, role, app.now()).await?;
@@ -33,14 +37,22 @@ async fn found(app: &App, project: &ProjectId, named: &str) -> Result<Member> {
         return Ok(member);
     }
     let mapped = sso_accounts::mapped_members(app, project).await?;
-    let member = mapped.iter().find(|m| is(&m.user, named)).ok_or_else(|| Error::not_found("member", named))?;
-    let why = format!("{} has this role through a group of the identity provider; change the group or its mapping", member.user.name);
+    let member = mapped
+        .iter()
+        .find(|m| is(&m.user, named))
+        .ok_or_else(|| Error::not_found("member", named))?;
+    let why = format!(
+        "{} has this role through a group of the identity provider; change the group or its mapping",
+        member.user.name
+    );
     Err(Error::conflict(ErrorCode::NotAllowed, why))
 }
 
 async fn keep_an_owner(tx: &mut Tx, project: &Project, leaving: &Member) -> Result<()> {
     let owners = store::members::of_project(tx, &project.id).await?;
-    let others = owners.iter().any(|m| m.role == Role::Owner && m.user.id != leaving.user.id && m.user.disabled_at.is_none());
+    let others = owners.iter().any(|m| {
+        m.role == Role::Owner && m.user.id != leaving.user.id && m.user.disabled_at.is_none()
+    });
     if leaving.role != Role::Owner || others {
         return Ok(());
     }
@@ -55,7 +67,8 @@ pub async fn set_role(app: &App, project: &Project, named: &str, role: Role) -> 
         keep_an_owner(&mut tx, project, &member).await?;
     }
     store::members::put(&mut tx, &project.id, &member.user.id, role, app.now()).await?;
-    store::tokens::revoke_above(&mut tx, &project.id, &member.user.id, Some(role), app.now()).await?;
+    store::tokens::revoke_above(&mut tx, &project.id, &member.user.id, Some(role), app.now())
+        .await?;
     store::commit(tx).await?;
     Ok(Member { role, ..member })
 }
@@ -67,7 +80,9 @@ pub async fn remove(app: &App, project: &Project, named: &str) -> Result<Member>
     keep_an_owner(&mut tx, project, &member).await?;
     store::members::remove(&mut tx, &project.id, &member.user.id).await?;
     store::tokens::revoke_above(&mut tx, &project.id, &member.user.id, None, app.now()).await?;
-    if !member.user.administrator && store::members::of_user(&mut tx, &member.user.id).await?.is_empty() {
+    if !member.user.administrator
+        && store::members::of_user(&mut tx, &member.user.id).await?.is_empty()
+    {
         store::sessions::end_of_user(&mut tx, &member.user.id, None).await?;
     }
     store::commit(tx).await?;

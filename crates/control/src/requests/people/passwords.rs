@@ -1,5 +1,5 @@
-//! Passwords, hashed with Argon2id. Each check needs 19 MiB of memory, so only two run at a time: many sign-in attempts
-//! must not use up the machine's memory.
+//! Passwords, hashed with Argon2id. Each check needs 19 MiB of memory, so only two run at a time:
+//! many sign-in attempts must not use up the machine's memory.
 
 use argon2::{
     Argon2,
@@ -37,13 +37,23 @@ pub fn is_set(hash: &str) -> bool {
 
 pub async fn hash(password: &str) -> Result<String> {
     let password = password.to_string();
-    in_turn(move || Argon2::default().hash_password(password.as_bytes()).map(|h| h.to_string()).map_err(Error::internal)).await?
+    in_turn(move || {
+        Argon2::default()
+            .hash_password(password.as_bytes())
+            .map(|h| h.to_string())
+            .map_err(Error::internal)
+    })
+    .await?
 }
 
-/// `None` if the user does not exist: always `false`, after the same time. Texts that are too long are not hashed.
+/// `None` if the user does not exist: always `false`, after the same time. Texts that are too long
+/// are not hashed.
 pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
     if password.chars().nth(PASSWORD_MAX).is_some() {
-        return Err(Error::invalid("password", format!("a password can have at most {PASSWORD_MAX} characters")));
+        return Err(Error::invalid(
+            "password",
+            format!("a password can have at most {PASSWORD_MAX} characters"),
+        ));
     }
     let hash = hash.filter(|hash| is_set(hash));
     let known = hash.is_some();
@@ -53,15 +63,24 @@ pub async fn verify(password: &str, hash: Option<&str>) -> Result<bool> {
     };
     let password = password.to_string();
     let right = in_turn(move || -> Result<bool> {
-        let hash = PasswordHash::new(&hash).map_err(|e| Error::integrity(format!("the password hash is not readable: {e}")))?;
+        let hash = PasswordHash::new(&hash)
+            .map_err(|e| Error::integrity(format!("the password hash is not readable: {e}")))?;
         Ok(Argon2::default().verify_password(password.as_bytes(), &hash).is_ok())
     });
     Ok(right.await?? && known)
 }
 
 async fn in_turn<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    let busy = || Error::unavailable(ErrorCode::SignInBusy, "too many sign-ins at the same time; try again in a moment");
-    let turn = tokio::time::timeout(PATIENCE, TURNS.acquire()).await.map_err(|_| busy())?.map_err(Error::internal)?;
+    let busy = || {
+        Error::unavailable(
+            ErrorCode::SignInBusy,
+            "too many sign-ins at the same time; try again in a moment",
+        )
+    };
+    let turn = tokio::time::timeout(PATIENCE, TURNS.acquire())
+        .await
+        .map_err(|_| busy())?
+        .map_err(Error::internal)?;
     let done = tokio::task::spawn_blocking(work).await.map_err(Error::internal);
     drop(turn);
     done
@@ -84,7 +103,10 @@ mod tests {
         }
         assert!(verify("correct horse", Some("$argon2id$broken")).await.is_err());
         for hash in [None, Some(one.as_str())] {
-            assert_eq!(verify(&"x".repeat(1025), hash).await.unwrap_err().field.as_deref(), Some("password"));
+            assert_eq!(
+                verify(&"x".repeat(1025), hash).await.unwrap_err().field.as_deref(),
+                Some("password")
+            );
         }
     }
 }

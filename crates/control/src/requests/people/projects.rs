@@ -29,8 +29,13 @@ pub async fn create(app: &App, actor: &Actor, name: &str) -> Result<Project> {
     Ok(project)
 }
 
-/// Created with the project, so that every repository can be opened with it from the first backup on.
-async fn ensure_recovery_key(app: &App, tx: &mut mainstay_operations::Tx, project: &ProjectId) -> Result<()> {
+/// Created with the project, so that every repository can be opened with it from the first backup
+/// on.
+async fn ensure_recovery_key(
+    app: &App,
+    tx: &mut mainstay_operations::Tx,
+    project: &ProjectId,
+) -> Result<()> {
     if store::secrets::get(tx, app.store.sealer(), project.as_str(), RECOVERY).await?.is_none() {
         let key = recovery_keys::new_key();
         store::secrets::put(tx, app.store.sealer(), project.as_str(), RECOVERY, &key).await?;
@@ -45,6 +50,7 @@ pub async fn list(app: &App) -> Result<Vec<Project>> {
 /// The restic password that opens every repository of the project.
 pub async fn recovery_key(app: &App, project: &ProjectId) -> Result<Secret> {
     let mut conn = app.store.read().await?;
-    let key = store::secrets::get(&mut conn, app.store.sealer(), project.as_str(), RECOVERY).await?;
+    let key =
+        store::secrets::get(&mut conn, app.store.sealer(), project.as_str(), RECOVERY).await?;
     key.ok_or_else(|| Error::internal("the project has no recovery key"))
 }

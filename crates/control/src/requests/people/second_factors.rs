@@ -1,7 +1,8 @@
-//! The second factor of a password. It is asked for where a password starts a session, so a session needs no further checks.
+//! The second factor of a password. It is asked for where a password starts a session, so a session
+//! needs no further checks.
 //!
-//! A user's state is one encrypted secret. It is read and written in one write transaction, and writers take turns: of two
-//! requests with the same code, only one succeeds.
+//! A user's state is one encrypted secret. It is read and written in one write transaction, and
+//! writers take turns: of two requests with the same code, only one succeeds.
 
 use crate::{
     App,
@@ -51,7 +52,12 @@ pub async fn status(app: &App, user: &UserId) -> Result<Status> {
     let factor = load(app, &mut conn, user).await?;
     let required = is_required(&mut conn).await?;
     let has_password = passwords::is_set(&store::users::password(&mut conn, user).await?);
-    Ok(Status { enabled: factor.is_enabled(), required, has_password, recovery_codes_left: factor.recovery_codes_left() })
+    Ok(Status {
+        enabled: factor.is_enabled(),
+        required,
+        has_password,
+        recovery_codes_left: factor.recovery_codes_left(),
+    })
 }
 
 /// Whether the user's password is not enough to start a session.
@@ -59,9 +65,14 @@ pub(super) async fn is_needed(app: &App, tx: &mut Tx, user: &UserId) -> Result<b
     Ok(is_required(tx).await? || load(app, tx, user).await?.is_enabled())
 }
 
-/// The second step of a sign-in with the right password. The inner error is the refusal: commit before you return it, or
-/// wrong codes are not counted.
-pub(super) async fn admit(app: &App, tx: &mut Tx, user: &UserId, code: Option<&str>) -> Result<Result<Option<Proof>>> {
+/// The second step of a sign-in with the right password. The inner error is the refusal: commit
+/// before you return it, or wrong codes are not counted.
+pub(super) async fn admit(
+    app: &App,
+    tx: &mut Tx,
+    user: &UserId,
+    code: Option<&str>,
+) -> Result<Result<Option<Proof>>> {
     let mut factor = load(app, tx, user).await?;
     let required = is_required(tx).await?;
     let verdict = match (factor.is_enabled(), required, given(code)) {
@@ -75,16 +86,21 @@ pub(super) async fn admit(app: &App, tx: &mut Tx, user: &UserId, code: Option<&s
     Ok(verdict.map(Some))
 }
 
-/// For a user who gets no session without a second factor. The next sign-in with a code confirms it.
+/// For a user who gets no session without a second factor. The next sign-in with a code confirms
+/// it.
 pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<Enrolment> {
     sso::refuse_if_sso_required(app).await?;
     let found = store::users::named(&mut *app.store.read().await?, name).await?;
     let right = passwords::verify(password, found.as_ref().map(|(_, hash)| hash.as_str())).await?;
-    let (user, _) = found.filter(|(user, _)| right && user.disabled_at.is_none()).ok_or_else(wrong)?;
+    let (user, _) =
+        found.filter(|(user, _)| right && user.disabled_at.is_none()).ok_or_else(wrong)?;
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, &user.id).await?;
     if factor.is_enabled() || !is_required(&mut tx).await? {
-        return Err(Error::conflict(ErrorCode::NotAllowed, "no second factor needs to be set up now; sign in again"));
+        return Err(Error::conflict(
+            ErrorCode::NotAllowed,
+            "no second factor needs to be set up now; sign in again",
+        ));
     }
     let setup = factor.set_up(app.now());
     save(app, &mut tx, &user.id, &factor).await?;
@@ -93,7 +109,12 @@ pub async fn set_up_at_sign_in(app: &App, name: &str, password: &str) -> Result<
 }
 
 /// Replacing a second factor needs one of its codes. It stays in force until [`confirm`].
-pub async fn set_up(app: &App, user: &User, password: &str, code: Option<&str>) -> Result<Enrolment> {
+pub async fn set_up(
+    app: &App,
+    user: &User,
+    password: &str,
+    code: Option<&str>,
+) -> Result<Enrolment> {
     users::prove(app, &user.id, password).await?;
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, &user.id).await?;
@@ -103,14 +124,19 @@ pub async fn set_up(app: &App, user: &User, password: &str, code: Option<&str>) 
     enrolment(app, user, setup?).await
 }
 
-/// Ends the user's other sessions, which began without this second factor. Returns how many there were.
+/// Ends the user's other sessions, which began without this second factor. Returns how many there
+/// were.
 pub async fn confirm(app: &App, person: &Person, code: &str) -> Result<u64> {
     let user = person.user_id();
     let mut tx = app.store.begin_write().await?;
     let mut factor = load(app, &mut tx, user).await?;
     let verdict = factor.confirm(code, app.now());
     save(app, &mut tx, user, &factor).await?;
-    let ended = if verdict.is_ok() { store::sessions::end_of_user(&mut tx, user, Some(person.session_id())).await? } else { 0 };
+    let ended = if verdict.is_ok() {
+        store::sessions::end_of_user(&mut tx, user, Some(person.session_id())).await?
+    } else {
+        0
+    };
     store::commit(tx).await?;
     verdict.map(|_| ended)
 }
@@ -119,7 +145,8 @@ pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str
     users::prove(app, user, password).await?;
     let mut tx = app.store.begin_write().await?;
     if is_required(&mut tx).await? {
-        let why = "an administrator requires a second factor; you can replace yours, but not disable it";
+        let why =
+            "an administrator requires a second factor; you can replace yours, but not disable it";
         return Err(Error::conflict(ErrorCode::SecondFactorRequired, why));
     }
     let mut factor = load(app, &mut tx, user).await?;
@@ -132,7 +159,8 @@ pub async fn disable(app: &App, user: &UserId, password: &str, code: Option<&str
     verdict
 }
 
-/// For a user who has lost the device and the recovery codes. The sessions end too, as one may be on that device.
+/// For a user who has lost the device and the recovery codes. The sessions end too, as one may be
+/// on that device.
 pub async fn reset(app: &App, user: &UserId) -> Result<u64> {
     let mut tx = app.store.begin_write().await?;
     delete(&mut tx, user).await?;
@@ -195,11 +223,17 @@ async fn is_required(conn: &mut Tx) -> Result<bool> {
 }
 
 async fn load(app: &App, conn: &mut Tx, user: &UserId) -> Result<SecondFactor> {
-    let Some(stored) = store::secrets::get(conn, app.store.sealer(), user.as_str(), SECRET_KIND).await? else {
+    let Some(stored) =
+        store::secrets::get(conn, app.store.sealer(), user.as_str(), SECRET_KIND).await?
+    else {
         return Ok(SecondFactor::default());
     };
     // The parser's message could quote the secret.
-    let unreadable = |_| Error::integrity(format!("the second factor of user {user} is not readable; an administrator can reset it"));
+    let unreadable = |_| {
+        Error::integrity(format!(
+            "the second factor of user {user} is not readable; an administrator can reset it"
+        ))
+    };
     serde_json::from_str(stored.reveal()).map_err(unreadable)
 }
 
@@ -223,5 +257,6 @@ fn code_needed() -> Error {
 }
 
 fn setup_needed() -> Error {
-    Error::forbidden("an administrator requires a second factor; set one up to sign in").with_code(ErrorCode::SecondFactorRequired)
+    Error::forbidden("an administrator requires a second factor; set one up to sign in")
+        .with_code(ErrorCode::SecondFactorRequired)
 }

@@ -25,7 +25,8 @@ const DAYS: i64 = 7;
 /// How much of the browser's name is stored.
 const AGENT_MAX: usize = 200;
 
-/// Returns the session and its secret, which is not stored, and the second factor if one was needed.
+/// Returns the session and its secret, which is not stored, and the second factor if one was
+/// needed.
 pub async fn sign_in(
     app: &App,
     name: &str,
@@ -37,7 +38,8 @@ pub async fn sign_in(
     sso::refuse_if_sso_required(app).await?;
     let found = store::users::named(&mut *app.store.read().await?, name).await?;
     let right = passwords::verify(password, found.as_ref().map(|(_, hash)| hash.as_str())).await?;
-    let (user, _) = found.filter(|(user, _)| right && user.disabled_at.is_none()).ok_or_else(wrong)?;
+    let (user, _) =
+        found.filter(|(user, _)| right && user.disabled_at.is_none()).ok_or_else(wrong)?;
     let mut tx = app.store.begin_write().await?;
     let proof = match second_factors::admit(app, &mut tx, &user.id, code).await? {
         Ok(proof) => proof,
@@ -80,7 +82,13 @@ pub(super) fn is_good(session: &Session, now: Time) -> bool {
 
 /// The user of the session with this secret. For the role in a project, see [`Actor::role_in`].
 pub async fn authenticate(app: &App, secret: &str, from: Option<IpAddr>) -> Result<Actor> {
-    let ended = || Error::new(Kind::Unauthenticated, ErrorCode::SessionEnded, "the session has ended; sign in again");
+    let ended = || {
+        Error::new(
+            Kind::Unauthenticated,
+            ErrorCode::SessionEnded,
+            "the session has ended; sign in again",
+        )
+    };
     let mut conn = app.store.read().await?;
     let session = store::sessions::by_hash(&mut conn, &tokens::hash(secret)).await?;
     let session = session.filter(|s| is_good(s, app.now())).ok_or_else(ended)?;
@@ -102,23 +110,35 @@ pub async fn authenticate(app: &App, secret: &str, from: Option<IpAddr>) -> Resu
     })
 }
 
-/// Whether an open stream or terminal of this user may continue: the session has not ended, and the user still has the
-/// role that is needed.
-pub async fn stays(app: &App, actor: &Actor, project: &mainstay_model::ProjectId, needed: Role) -> Result<bool> {
+/// Whether an open stream or terminal of this user may continue: the session has not ended, and the
+/// user still has the role that is needed.
+pub async fn stays(
+    app: &App,
+    actor: &Actor,
+    project: &mainstay_model::ProjectId,
+    needed: Role,
+) -> Result<bool> {
     let mut conn = app.store.read().await?;
     if let Some(token) = &actor.token {
         let all = store::tokens::list(&mut conn).await?;
-        let Some(row) = all.iter().find(|row| &row.id == token && row.is_valid(app.now())) else { return Ok(false) };
+        let Some(row) = all.iter().find(|row| &row.id == token && row.is_valid(app.now())) else {
+            return Ok(false);
+        };
         let maker = match &row.made_by {
             Some(person) => Some(store::users::get(&mut conn, person).await?),
             None => None,
         };
-        return Ok(maker.is_none_or(|user| user.disabled_at.is_none()) && sso::allows_token(&mut conn, row, app.now()).await?);
+        return Ok(maker.is_none_or(|user| user.disabled_at.is_none())
+            && sso::allows_token(&mut conn, row, app.now()).await?);
     }
     let Some(person) = &actor.person else { return Ok(false) };
-    let Some(session) = store::sessions::get(&mut conn, &person.session.id).await? else { return Ok(false) };
+    let Some(session) = store::sessions::get(&mut conn, &person.session.id).await? else {
+        return Ok(false);
+    };
     let user = store::users::get(&mut conn, &session.user).await?;
-    let covers = sso::current_rights(&mut conn, &user, app.now()).await?.is_some_and(|rights| rights.covers(project, needed));
+    let covers = sso::current_rights(&mut conn, &user, app.now())
+        .await?
+        .is_some_and(|rights| rights.covers(project, needed));
     // An open stream counts as use, so only the end of the session matters.
     Ok(user.disabled_at.is_none() && covers && app.now() < session.expires_at)
 }

@@ -22,11 +22,13 @@ pub async fn is_linked(app: &App, user: &UserId) -> Result<bool> {
     Ok(store::sso::account(&mut *app.store.read().await?, user).await?.is_some())
 }
 
-/// Whether the user is an administrator, and the user's roles: those given by hand and those of the last known groups.
+/// Whether the user is an administrator, and the user's roles: those given by hand and those of the
+/// last known groups.
 pub async fn all_rights(app: &App, user: &User) -> Result<(bool, Vec<(Project, Role)>)> {
     let mut conn = app.store.read().await?;
     let account = store::sso::account(&mut conn, &user.id).await?;
-    let UserRights { administrator, roles } = sso::rights_with(&mut conn, user, account.as_ref()).await?;
+    let UserRights { administrator, roles } =
+        sso::rights_with(&mut conn, user, account.as_ref()).await?;
     let mut named = Vec::new();
     for (project, role) in roles {
         named.push((store::projects::get(&mut conn, &project).await?, role));
@@ -42,7 +44,11 @@ pub async fn mapped_members(app: &App, project: &ProjectId) -> Result<Vec<Member
         let rights = settings.mapped_rights(&account);
         let role = *rights.roles.get(project)?;
         let added_at = user.created_at;
-        Some(Member { user: User { administrator: user.administrator || rights.administrator, ..user }, role, added_at })
+        Some(Member {
+            user: User { administrator: user.administrator || rights.administrator, ..user },
+            role,
+            added_at,
+        })
     };
     let accounts = list(app).await?;
     Ok(accounts.into_iter().filter_map(member).collect())

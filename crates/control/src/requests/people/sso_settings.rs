@@ -1,4 +1,5 @@
-//! The single sign-on settings: the identity provider, the mappings of its groups, and whether it is required.
+//! The single sign-on settings: the identity provider, the mappings of its groups, and whether it
+//! is required.
 
 use crate::{App, app::confirmed, state::people::sso};
 use mainstay_model::{
@@ -31,11 +32,14 @@ pub async fn get(app: &App) -> Result<Option<SsoSettings>> {
     store::sso::settings(&mut *app.store.read().await?).await
 }
 
-/// Saves the provider after its configuration was read. Another issuer or client suspends all linked accounts.
+/// Saves the provider after its configuration was read. Another issuer or client suspends all
+/// linked accounts.
 pub async fn set_provider(app: &App, change: ProviderChange) -> Result<()> {
     let before = get(app).await?;
     let mut after = changed(before.as_ref(), &change)?;
-    let is_new_client = before.as_ref().is_none_or(|before| before.issuer != after.issuer || before.client_id != after.client_id);
+    let is_new_client = before
+        .as_ref()
+        .is_none_or(|before| before.issuer != after.issuer || before.client_id != after.client_id);
     if is_new_client && after.required {
         let why = "another issuer or client could lock everybody out; first allow passwords with `mainstay sso require off`";
         return Err(Error::conflict(ErrorCode::SsoRequired, why));
@@ -43,8 +47,15 @@ pub async fn set_provider(app: &App, change: ProviderChange) -> Result<()> {
     // The stored secret is never sent to another provider.
     let secret = match change.client_secret.filter(|secret| !secret.reveal().is_empty()) {
         Some(secret) => secret,
-        None if is_new_client => return Err(Error::invalid("client_secret", "a new issuer or client ID needs its client secret")),
-        None => store::sso::client_secret(&mut *app.store.read().await?, app.store.sealer()).await?,
+        None if is_new_client => {
+            return Err(Error::invalid(
+                "client_secret",
+                "a new issuer or client ID needs its client secret",
+            ));
+        }
+        None => {
+            store::sso::client_secret(&mut *app.store.read().await?, app.store.sealer()).await?
+        }
     };
     let provider = sso::discover(app, &after, &secret).await.map_err(as_invalid_issuer)?;
     if change.scopes.map_or(is_new_client, |scopes| scopes.is_empty()) {
@@ -52,7 +63,10 @@ pub async fn set_provider(app: &App, change: ProviderChange) -> Result<()> {
     }
     let mut tx = app.store.begin_write().await?;
     if store::sso::settings(&mut tx).await? != before {
-        return Err(Error::conflict(ErrorCode::Stale, "single sign-on was changed by another request; reload and retry"));
+        return Err(Error::conflict(
+            ErrorCode::Stale,
+            "single sign-on was changed by another request; reload and retry",
+        ));
     }
     if is_new_client {
         suspend_all(app, &mut tx, "the issuer or client of single sign-on was changed").await?;
@@ -78,19 +92,30 @@ fn changed(before: Option<&SsoSettings>, change: &ProviderChange) -> Result<SsoS
         mappings: vec![],
     });
     settings.issuer = line("issuer", change.issuer.as_ref().unwrap_or(&settings.issuer))?;
-    settings.client_id = line("client_id", change.client_id.as_ref().unwrap_or(&settings.client_id))?;
+    settings.client_id =
+        line("client_id", change.client_id.as_ref().unwrap_or(&settings.client_id))?;
     settings.name = line("name", change.name.as_ref().unwrap_or(&settings.name))?;
-    settings.groups_claim = line("groups_claim", change.groups_claim.as_ref().unwrap_or(&settings.groups_claim))?;
+    settings.groups_claim =
+        line("groups_claim", change.groups_claim.as_ref().unwrap_or(&settings.groups_claim))?;
     if let Some(scopes) = &change.scopes {
-        let is_word = |scope: &String| (1..=TEXT_MAX).contains(&scope.len()) && scope.bytes().all(|byte| byte.is_ascii_graphic());
+        let is_word = |scope: &String| {
+            (1..=TEXT_MAX).contains(&scope.len())
+                && scope.bytes().all(|byte| byte.is_ascii_graphic())
+        };
         if scopes.len() > SCOPES_MAX || !scopes.iter().all(is_word) {
-            return Err(Error::invalid("scopes", format!("give at most {SCOPES_MAX} scopes, each of them one word")));
+            return Err(Error::invalid(
+                "scopes",
+                format!("give at most {SCOPES_MAX} scopes, each of them one word"),
+            ));
         }
         settings.scopes = scopes.iter().filter(|scope| *scope != "openid").cloned().collect();
     }
     if let Some(ca) = &change.ca {
         if ca.contains("PRIVATE KEY") {
-            return Err(Error::invalid("ca", "this contains a private key; give only the certificate of the CA"));
+            return Err(Error::invalid(
+                "ca",
+                "this contains a private key; give only the certificate of the CA",
+            ));
         }
         settings.ca = Some(ca.clone()).filter(|ca| !ca.trim().is_empty());
     }
@@ -103,7 +128,10 @@ fn line(field: &str, text: &str) -> Result<String> {
         return Err(Error::invalid(field, "this field is required"));
     }
     if text.chars().count() > TEXT_MAX || text.contains(char::is_control) {
-        return Err(Error::invalid(field, format!("must be one line of at most {TEXT_MAX} characters")));
+        return Err(Error::invalid(
+            field,
+            format!("must be one line of at most {TEXT_MAX} characters"),
+        ));
     }
     Ok(text.into())
 }
@@ -128,7 +156,8 @@ pub async fn remove(app: &App, typed: Option<&str>) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Requiring it signs out everybody who signed in with a password. Neither direction asks the provider, which may be down.
+/// Requiring it signs out everybody who signed in with a password. Neither direction asks the
+/// provider, which may be down.
 pub async fn set_required(app: &App, required: bool) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let settings = sso::settings(&mut tx).await?;
@@ -138,11 +167,16 @@ pub async fn set_required(app: &App, required: bool) -> Result<()> {
             if store::sso::account(&mut tx, &user.id).await?.is_none() {
                 store::sessions::end_of_user(&mut tx, &user.id, None).await?;
             } else if user.disabled_at.is_none() {
-                has_administrator |= sso::current_rights(&mut tx, &user, app.now()).await?.is_some_and(|rights| rights.administrator);
+                has_administrator |= sso::current_rights(&mut tx, &user, app.now())
+                    .await?
+                    .is_some_and(|rights| rights.administrator);
             }
         }
         if !has_administrator {
-            let why = format!("an administrator must sign in with {} before it can be required", settings.name);
+            let why = format!(
+                "an administrator must sign in with {} before it can be required",
+                settings.name
+            );
             return Err(Error::conflict(ErrorCode::SsoUntested, why));
         }
     }
@@ -155,9 +189,14 @@ pub async fn map_group(app: &App, mapping: GroupMapping) -> Result<()> {
     let mapping = GroupMapping { group: line("group", &mapping.group)?, grant: mapping.grant };
     let mut tx = app.store.begin_write().await?;
     let mut settings = sso::settings(&mut tx).await?;
-    settings.mappings.retain(|old| old.group != mapping.group || old.grant.project() != mapping.grant.project());
+    settings
+        .mappings
+        .retain(|old| old.group != mapping.group || old.grant.project() != mapping.grant.project());
     if settings.mappings.len() >= MAPPINGS_MAX {
-        return Err(Error::invalid("group", format!("there can be at most {MAPPINGS_MAX} mappings; remove one first")));
+        return Err(Error::invalid(
+            "group",
+            format!("there can be at most {MAPPINGS_MAX} mappings; remove one first"),
+        ));
     }
     settings.mappings.push(mapping);
     store::sso::put_settings(&mut tx, &settings).await?;
@@ -168,9 +207,16 @@ pub async fn map_group(app: &App, mapping: GroupMapping) -> Result<()> {
 pub async fn unmap_group(app: &App, group: &str, project: Option<&ProjectId>) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let mut settings = sso::settings(&mut tx).await?;
-    let Some(at) = settings.mappings.iter().position(|old| old.group == group && old.grant.project() == project) else {
+    let Some(at) = settings
+        .mappings
+        .iter()
+        .position(|old| old.group == group && old.grant.project() == project)
+    else {
         let target = if project.is_some() { "a role in this project" } else { "administrator" };
-        let why = format!("the group \"{}\" is not mapped to {target}; `mainstay sso show` lists the mappings", shown(group));
+        let why = format!(
+            "the group \"{}\" is not mapped to {target}; `mainstay sso show` lists the mappings",
+            shown(group)
+        );
         return Err(Error::new(Kind::NotFound, ErrorCode::NotFound, why));
     };
     settings.mappings.remove(at);

@@ -1,7 +1,7 @@
 //! Signing in at the identity provider.
 //!
-//! Between its start and its end, a sign-in is kept only by the browser, encrypted. So it is bound to that browser, survives a restart,
-//! and sign-ins that are never finished take no room.
+//! Between its start and its end, a sign-in is kept only by the browser, encrypted. So it is bound
+//! to that browser, survives a restart, and sign-ins that are never finished take no room.
 
 use crate::{
     App,
@@ -87,18 +87,31 @@ pub async fn link_purpose(app: &App, person: &Person, password: &Secret) -> Resu
 }
 
 /// Returns the provider's URL, and what the browser must bring back to [`finish`].
-pub async fn start(app: &App, redirect_uri: &str, next: &str, purpose: Purpose) -> Result<(String, Secret)> {
+pub async fn start(
+    app: &App,
+    redirect_uri: &str,
+    next: &str,
+    purpose: Purpose,
+) -> Result<(String, Secret)> {
     check_return_address(next)?;
     let (settings, provider) = sso::provider(app).await?;
     let (url, authorization) = provider.authorize(redirect_uri)?;
-    let pending = PendingSignIn { authorization, issuer: settings.issuer, started_at: app.now(), next: next.into(), purpose };
+    let pending = PendingSignIn {
+        authorization,
+        issuer: settings.issuer,
+        started_at: app.now(),
+        next: next.into(),
+        purpose,
+    };
     let plain = serde_json::to_vec(&pending).map_err(Error::internal)?;
     Ok((url, Secret::new(app.store.sealer().seal(SEAL_OWNER, SEAL_KIND, &plain)?)))
 }
 
 pub async fn finish(app: &App, callback: Callback<'_>) -> Result<SignedIn> {
     let pending = open_pending(app, &callback)?;
-    let code = callback.code.ok_or_else(|| oidc::refused_by_provider(callback.error.unwrap_or("it sent no code")))?;
+    let code = callback
+        .code
+        .ok_or_else(|| oidc::refused_by_provider(callback.error.unwrap_or("it sent no code")))?;
     let (settings, provider) = sso::provider(app).await?;
     // The code of one provider is never sent to another one.
     if settings.issuer != pending.issuer {
@@ -126,21 +139,31 @@ pub async fn finish(app: &App, callback: Callback<'_>) -> Result<SignedIn> {
         store::commit(tx).await?;
         return Err(no_role(&identity, &current));
     }
-    let (session, secret) = sessions::begin(app, &mut tx, &user.id, callback.from, callback.agent).await?;
+    let (session, secret) =
+        sessions::begin(app, &mut tx, &user.id, callback.from, callback.agent).await?;
     store::commit(tx).await?;
     Ok(SignedIn { user, session, secret, next: pending.next })
 }
 
 fn open_pending(app: &App, callback: &Callback<'_>) -> Result<PendingSignIn> {
-    let plain = callback.pending.and_then(|sealed| app.store.sealer().open(SEAL_OWNER, SEAL_KIND, sealed).ok());
+    let plain = callback
+        .pending
+        .and_then(|sealed| app.store.sealer().open(SEAL_OWNER, SEAL_KIND, sealed).ok());
     let pending = plain.and_then(|plain| serde_json::from_slice::<PendingSignIn>(&plain).ok());
-    let is_open = |pending: &PendingSignIn| app.now() < pending.started_at.plus_seconds(PENDING_SECONDS);
-    let pending = pending.filter(|pending| pending.authorization.state == callback.state && is_open(pending));
+    let is_open =
+        |pending: &PendingSignIn| app.now() < pending.started_at.plus_seconds(PENDING_SECONDS);
+    let pending =
+        pending.filter(|pending| pending.authorization.state == callback.state && is_open(pending));
     let minutes = PENDING_SECONDS / 60;
-    pending.ok_or_else(|| start_again(&format!("this sign-in was not started in this browser, or took more than {minutes} minutes")))
+    pending.ok_or_else(|| {
+        start_again(&format!(
+            "this sign-in was not started in this browser, or took more than {minutes} minutes"
+        ))
+    })
 }
 
-/// Only issuer and subject find an account. Without one, the signed-in user is linked, or a new user is created.
+/// Only issuer and subject find an account. Without one, the signed-in user is linked, or a new
+/// user is created.
 async fn find_account(
     app: &App,
     tx: &mut Tx,
@@ -163,13 +186,15 @@ async fn find_account(
         confirmed_at: None,
         problem: None,
     };
-    let has_mapped_role = !settings.mapped_rights(&new_account(UserId::new(), identity.groups.clone())).is_empty();
+    let has_mapped_role =
+        !settings.mapped_rights(&new_account(UserId::new(), identity.groups.clone())).is_empty();
     let user = match &pending.purpose {
         Purpose::Link(session) => drop_password(app, tx, session).await?,
         Purpose::SignIn if !has_mapped_role => return Err(no_role(identity, settings)),
         Purpose::SignIn | Purpose::Join(_) => create_user(app, tx, identity).await?,
     };
-    let message = format!("the user is linked to the subject {} of {}", identity.subject, settings.issuer);
+    let message =
+        format!("the user is linked to the subject {} of {}", identity.subject, settings.issuer);
     sso::audit(tx, "linkSsoAccount", &user, &message, app.now()).await?;
     // It has no groups yet, so that its first roles are recorded as a change.
     let account = new_account(user.id.clone(), vec![]);
@@ -182,19 +207,28 @@ fn check_known(user: &User, account: &LinkedAccount, pending: &PendingSignIn) ->
         return Err(start_again("this sign-in was already used, or a later one has replaced it"));
     }
     if matches!(pending.purpose, Purpose::Link(_)) {
-        let why = format!("this person is already linked to the user {}; an administrator must remove that user first", user.name);
+        let why = format!(
+            "this person is already linked to the user {}; an administrator must remove that user first",
+            user.name
+        );
         return Err(Error::conflict(ErrorCode::UserTaken, why));
     }
     if user.disabled_at.is_some() {
-        return Err(Error::forbidden(format!("the user {} is disabled in Mainstay; ask an administrator", user.name)));
+        return Err(Error::forbidden(format!(
+            "the user {} is disabled in Mainstay; ask an administrator",
+            user.name
+        )));
     }
     Ok(())
 }
 
-/// From now on the provider alone decides who gets in as the session's user, so password, second factor and sessions end.
+/// From now on the provider alone decides who gets in as the session's user, so password, second
+/// factor and sessions end.
 async fn drop_password(app: &App, tx: &mut Tx, session: &SessionId) -> Result<User> {
-    let session = store::sessions::get(tx, session).await?.filter(|session| app.now() < session.expires_at);
-    let session = session.ok_or_else(|| start_again("the session that began to link the account has ended"))?;
+    let session =
+        store::sessions::get(tx, session).await?.filter(|session| app.now() < session.expires_at);
+    let session = session
+        .ok_or_else(|| start_again("the session that began to link the account has ended"))?;
     let user = store::users::get(tx, &session.user).await?;
     refuse_if_linked(tx, &user).await?;
     store::users::set_password(tx, &user.id, NO_PASSWORD).await?;
@@ -205,12 +239,16 @@ async fn drop_password(app: &App, tx: &mut Tx, session: &SessionId) -> Result<Us
 
 async fn refuse_if_linked(conn: &mut Tx, user: &User) -> Result<()> {
     match store::sso::account(conn, &user.id).await? {
-        Some(_) => Err(Error::conflict(ErrorCode::AlreadyExists, format!("the user {} is already linked", user.name))),
+        Some(_) => Err(Error::conflict(
+            ErrorCode::AlreadyExists,
+            format!("the user {} is already linked", user.name),
+        )),
         None => Ok(()),
     }
 }
 
-/// An equal address links nothing: Mainstay never verified the address of the existing user, who may have claimed somebody else's.
+/// An equal address links nothing: Mainstay never verified the address of the existing user, who
+/// may have claimed somebody else's.
 async fn create_user(app: &App, tx: &mut Tx, identity: &Identity) -> Result<User> {
     let id = UserId::new();
     let verified = identity.verified_email.as_deref().and_then(|email| user::email(email).ok());
@@ -239,7 +277,14 @@ async fn create_user(app: &App, tx: &mut Tx, identity: &Identity) -> Result<User
 
 /// The person's name at the provider, with a number if it is taken.
 async fn free_name(tx: &mut Tx, identity: &Identity) -> Result<String> {
-    let wanted: String = identity.name.as_deref().unwrap_or_default().chars().take_while(|c| *c != '@').take(56).collect();
+    let wanted: String = identity
+        .name
+        .as_deref()
+        .unwrap_or_default()
+        .chars()
+        .take_while(|c| *c != '@')
+        .take(56)
+        .collect();
     let base = user::name(&wanted).unwrap_or_else(|_| "user".into());
     let mut name = base.clone();
     let mut number = 1;
@@ -251,14 +296,24 @@ async fn free_name(tx: &mut Tx, identity: &Identity) -> Result<String> {
 }
 
 async fn invitation(app: &App, conn: &mut Tx, hash: &str) -> Result<Link> {
-    let link = store::links::by_hash(conn, hash, app.now()).await?.filter(|link| link.kind == LinkKind::Invitation);
+    let link = store::links::by_hash(conn, hash, app.now())
+        .await?
+        .filter(|link| link.kind == LinkKind::Invitation);
     link.ok_or_else(|| {
-        Error::new(Kind::NotFound, ErrorCode::LinkUsed, "this invitation was already used or has expired; ask for a new one")
+        Error::new(
+            Kind::NotFound,
+            ErrorCode::LinkUsed,
+            "this invitation was already used or has expired; ask for a new one",
+        )
     })
 }
 
 fn start_again(why: &str) -> Error {
-    Error::new(Kind::Unauthenticated, ErrorCode::SsoStateInvalid, format!("{why}; start again on the sign-in page"))
+    Error::new(
+        Kind::Unauthenticated,
+        ErrorCode::SsoStateInvalid,
+        format!("{why}; start again on the sign-in page"),
+    )
 }
 
 /// Names some of the groups, so that an administrator sees how the provider spells them.
@@ -270,5 +325,6 @@ fn no_role(identity: &Identity, settings: &SsoSettings) -> Error {
     } else {
         format!("none of the groups is mapped to a role ({})", groups.join(", "))
     };
-    Error::forbidden(format!("{name} has no role in Mainstay: {why}; ask an administrator")).with_code(ErrorCode::NoProject)
+    Error::forbidden(format!("{name} has no role in Mainstay: {why}; ask an administrator"))
+        .with_code(ErrorCode::NoProject)
 }

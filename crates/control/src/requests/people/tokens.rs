@@ -1,7 +1,9 @@
 //! API tokens: shown once, kept as a hash.
 
 use crate::{Actor, App, state::people::sso};
-use mainstay_model::{Error, ErrorCode, Name, ProjectId, Result, Secret, TokenId, UserId, copy::CopyScope, role::Role};
+use mainstay_model::{
+    Error, ErrorCode, Name, ProjectId, Result, Secret, TokenId, UserId, copy::CopyScope, role::Role,
+};
 use mainstay_store as store;
 use mainstay_store::tokens::TokenRow;
 use sha2::{Digest, Sha256};
@@ -17,7 +19,8 @@ pub fn hash(token: &str) -> String {
     hex::encode(Sha256::digest(token.as_bytes()))
 }
 
-/// An older control plane that has the store open already does not find a limited token, whose limits it would ignore.
+/// An older control plane that has the store open already does not find a limited token, whose
+/// limits it would ignore.
 fn stored_hash(token: &str) -> String {
     if token.starts_with(LIMITED_PREFIX) { format!("copies:{}", hash(token)) } else { hash(token) }
 }
@@ -36,7 +39,11 @@ pub async fn create(app: &App, new: NewToken) -> Result<(TokenRow, Secret)> {
     create_with_scope(app, new, None).await
 }
 
-pub async fn create_with_scope(app: &App, new: NewToken, copies: Option<CopyScope>) -> Result<(TokenRow, Secret)> {
+pub async fn create_with_scope(
+    app: &App,
+    new: NewToken,
+    copies: Option<CopyScope>,
+) -> Result<(TokenRow, Secret)> {
     let name = Name::parse(&new.name)?;
     if new.expires_days.is_some_and(|d| !(1..=3650).contains(&d)) {
         return Err(Error::invalid("expires", "a token can expire after 1 to 3650 days"));
@@ -71,8 +78,9 @@ async fn insert(app: &App, row: &TokenRow) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Creates the administrator's token if necessary. `existing` is the content of its file. It is replaced if the store
-/// does not know it, because the file was lost or belongs to another installation.
+/// Creates the administrator's token if necessary. `existing` is the content of its file. It is
+/// replaced if the store does not know it, because the file was lost or belongs to another
+/// installation.
 pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<Option<Secret>> {
     if let Some(token) = existing
         && authenticate(app, token, None).await.is_ok_and(|a| a.administrator)
@@ -100,8 +108,13 @@ pub async fn ensure_administrator(app: &App, existing: Option<&str>) -> Result<O
 
 /// Looked up by its hash, so that the time does not depend on how much of a token is right.
 pub async fn authenticate(app: &App, token: &str, from: Option<IpAddr>) -> Result<Actor> {
-    let refused =
-        || Error::new(mainstay_model::Kind::Unauthenticated, ErrorCode::Unauthenticated, "the token is unknown, revoked or expired");
+    let refused = || {
+        Error::new(
+            mainstay_model::Kind::Unauthenticated,
+            ErrorCode::Unauthenticated,
+            "the token is unknown, revoked or expired",
+        )
+    };
     let mut conn = app.store.read().await?;
     let row = store::tokens::by_hash(&mut conn, &stored_hash(token)).await?.ok_or_else(refused)?;
     if row.revoked_at.is_some() || row.expires_at.is_some_and(|t| t <= app.now()) {

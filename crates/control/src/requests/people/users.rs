@@ -24,7 +24,8 @@ pub struct Change {
 pub struct Profile {
     pub name: Option<String>,
     pub email: Option<String>,
-    /// Needed to change the e-mail address, so that an unattended browser is not enough to take over the account.
+    /// Needed to change the e-mail address, so that an unattended browser is not enough to take
+    /// over the account.
     pub password: Option<String>,
     pub preferences: Option<Map<String, Value>>,
 }
@@ -34,19 +35,27 @@ pub async fn list(app: &App) -> Result<Vec<User>> {
 }
 
 pub async fn find(app: &App, named: &str) -> Result<User> {
-    list(app).await?.into_iter().find(|u| members::is(u, named)).ok_or_else(|| Error::not_found("user", named))
+    list(app)
+        .await?
+        .into_iter()
+        .find(|u| members::is(u, named))
+        .ok_or_else(|| Error::not_found("user", named))
 }
 
 async fn keep_an_administrator(tx: &mut Tx, leaving: &User) -> Result<()> {
     let others = store::users::list(tx).await?;
-    let others = others.iter().any(|u| u.administrator && u.disabled_at.is_none() && u.id != leaving.id);
+    let others =
+        others.iter().any(|u| u.administrator && u.disabled_at.is_none() && u.id != leaving.id);
     if !leaving.administrator || leaving.disabled_at.is_some() || others {
         return Ok(());
     }
     Err(Error::new(
         Kind::Conflict,
         ErrorCode::LastAdmin,
-        format!("{} is the last administrator; make another user an administrator first", leaving.name),
+        format!(
+            "{} is the last administrator; make another user an administrator first",
+            leaving.name
+        ),
     ))
 }
 
@@ -58,7 +67,11 @@ pub async fn change(app: &App, id: &UserId, change: Change) -> Result<User> {
         Some(false) => None,
         None => before.disabled_at,
     };
-    let after = User { administrator: change.administrator.unwrap_or(before.administrator), disabled_at, ..before.clone() };
+    let after = User {
+        administrator: change.administrator.unwrap_or(before.administrator),
+        disabled_at,
+        ..before.clone()
+    };
     let is_off = after.disabled_at.is_some();
     if is_off || !after.administrator {
         keep_an_administrator(&mut tx, &before).await?;
@@ -86,9 +99,11 @@ pub async fn delete(app: &App, id: &UserId) -> Result<()> {
 
 pub async fn set_profile(app: &App, id: &UserId, new: Profile) -> Result<User> {
     let before = store::users::get(&mut *app.store.read().await?, id).await?;
-    let email = new.email.as_deref().map(user::email).transpose()?.unwrap_or_else(|| before.email.clone());
+    let email =
+        new.email.as_deref().map(user::email).transpose()?.unwrap_or_else(|| before.email.clone());
     if email != before.email {
-        let needed = || Error::invalid("password", "enter your password to change the e-mail address");
+        let needed =
+            || Error::invalid("password", "enter your password to change the e-mail address");
         prove(app, id, new.password.as_deref().ok_or_else(needed)?).await?;
     }
     let mut tx = app.store.begin_write().await?;
@@ -96,7 +111,11 @@ pub async fn set_profile(app: &App, id: &UserId, new: Profile) -> Result<User> {
     let after = User {
         name: new.name.as_deref().map(user::name).transpose()?.unwrap_or_else(|| now.name.clone()),
         email,
-        preferences: new.preferences.map(user::preferences).transpose()?.unwrap_or_else(|| now.preferences.clone()),
+        preferences: new
+            .preferences
+            .map(user::preferences)
+            .transpose()?
+            .unwrap_or_else(|| now.preferences.clone()),
         ..now
     };
     store::users::update(&mut tx, &after).await?;
@@ -109,11 +128,20 @@ pub(super) async fn prove(app: &App, id: &UserId, password: &str) -> Result<()> 
     if passwords::verify(password, Some(&hash)).await? { Ok(()) } else { Err(wrong()) }
 }
 
-/// Ends all other sessions, as someone with the old password may be using one. Returns how many were ended.
-pub async fn set_password(app: &App, id: &UserId, session: &SessionId, current: &str, new: &str) -> Result<u64> {
+/// Ends all other sessions, as someone with the old password may be using one. Returns how many
+/// were ended.
+pub async fn set_password(
+    app: &App,
+    id: &UserId,
+    session: &SessionId,
+    current: &str,
+    new: &str,
+) -> Result<u64> {
     prove(app, id, current).await?;
     let user = store::users::get(&mut *app.store.read().await?, id).await?;
-    passwords::check_new(new, &user.name, &user.email).await.map_err(|e| if e.field.is_some() { e.with_field("new") } else { e })?;
+    passwords::check_new(new, &user.name, &user.email)
+        .await
+        .map_err(|e| if e.field.is_some() { e.with_field("new") } else { e })?;
     let hash = passwords::hash(new).await?;
     let mut tx = app.store.begin_write().await?;
     store::users::set_password(&mut tx, id, &hash).await?;

@@ -1,4 +1,5 @@
-//! The control-plane kit: the key of Mainstay's own backups, and the storages that have them. It is for administrators only.
+//! The control-plane kit: the key of Mainstay's own backups, and the storages that have them. It is
+//! for administrators only.
 
 use crate::{
     Actor, App,
@@ -13,7 +14,9 @@ use crate::{
         people::projects,
     },
 };
-use mainstay_model::{Error, ErrorCode, OperationId, Result, Secret, alert::AlertKind, project::Project};
+use mainstay_model::{
+    Error, ErrorCode, OperationId, Result, Secret, alert::AlertKind, project::Project,
+};
 use mainstay_rpc::verbs::RemoveRepository;
 use mainstay_store as store;
 
@@ -30,17 +33,27 @@ pub async fn make(app: &App) -> Result<(Project, Kit)> {
 pub async fn confirm_saved(app: &App, key: &Secret) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     if control_plane_key::keys_in(app, &mut tx).await?.key != *key {
-        return Err(Error::invalid("key", "this is not the current control-plane key; export the kit again"));
+        return Err(Error::invalid(
+            "key",
+            "this is not the current control-plane key; export the kit again",
+        ));
     }
     control_plane_key::note_saved(&mut tx, app.now()).await?;
-    alerts::over(&mut tx, app.now(), AlertKind::ControlPlaneKeyUnsaved, control_plane_key::ALERT_OBJECT).await?;
+    alerts::over(
+        &mut tx,
+        app.now(),
+        AlertKind::ControlPlaneKeyUnsaved,
+        control_plane_key::ALERT_OBJECT,
+    )
+    .await?;
     store::commit(tx).await?;
     // A check that is under way may raise the alert again.
     app.signals.something_ended.notify_one();
     Ok(())
 }
 
-/// The operation that applies the recovery keys of the project `default` also gives the repositories this key.
+/// The operation that applies the recovery keys of the project `default` also gives the
+/// repositories this key.
 pub async fn rotate_key(app: &App, by: &Actor) -> Result<OperationId> {
     let project = projects::resolve(app, projects::DEFAULT).await?;
     let mut tx = app.store.begin_write().await?;
@@ -48,23 +61,41 @@ pub async fn rotate_key(app: &App, by: &Actor) -> Result<OperationId> {
     recovery_keys::submit(app, by, &project, tx).await
 }
 
-/// Deletes the backups that earlier versions made of Mainstay, which the owners of the project `default` can read. A storage must
-/// have a newer backup first, and its key must be saved.
+/// Deletes the backups that earlier versions made of Mainstay, which the owners of the project
+/// `default` can read. A storage must have a newer backup first, and its key must be saved.
 pub async fn delete_earlier_backups(app: &App) -> Result<()> {
     if control_plane_key::saved_at(app).await?.is_none() {
         let why = "nobody has saved the key of the newer backups; first run `mainstay backup control-plane --save-kit FILE`";
         return Err(Error::conflict(ErrorCode::NoBackups, why));
     }
-    for row in self_backup::all_storages(app).await?.iter().filter(|row| place::as_of(row).is_none()) {
-        let Some(repository) = self_backup::earlier_repository(app, row).await? else { return Ok(()) };
-        if place::takes_backups(row) && self_backup::standing(app, row).await?.last.is_none_or(|last| last.repository.is_none()) {
-            let why = format!("storage {} has no newer backup of Mainstay; first run `mainstay backup control-plane --now`", row.name);
+    for row in
+        self_backup::all_storages(app).await?.iter().filter(|row| place::as_of(row).is_none())
+    {
+        let Some(repository) = self_backup::earlier_repository(app, row).await? else {
+            return Ok(());
+        };
+        if place::takes_backups(row)
+            && self_backup::standing(app, row)
+                .await?
+                .last
+                .is_none_or(|last| last.repository.is_none())
+        {
+            let why = format!(
+                "storage {} has no newer backup of Mainstay; first run `mainstay backup control-plane --now`",
+                row.name
+            );
             return Err(Error::conflict(ErrorCode::NoBackups, why));
         }
         let id = OperationId::new();
-        let deleted = app.agent.perform(id.as_str(), app.now().micros(), &RemoveRepository { repository }, |_| {}).await;
+        let deleted = app
+            .agent
+            .perform(id.as_str(), app.now().micros(), &RemoveRepository { repository }, |_| {})
+            .await;
         if let Some(why) = deleted.map_err(|e| e.context(format!("storage {}", row.name)))?.stays {
-            return Err(Error::conflict(ErrorCode::Locked, format!("storage {} refuses to delete them: {why}", row.name)));
+            return Err(Error::conflict(
+                ErrorCode::Locked,
+                format!("storage {} refuses to delete them: {why}", row.name),
+            ));
         }
     }
     let mut tx = app.store.begin_write().await?;

@@ -21,37 +21,70 @@ pub(super) struct Overwrite {
 }
 
 impl Overwrite {
-    /// Turns the plan of an ordinary restore in place into that of this one, or says why this one is not possible.
-    pub async fn complete(&self, app: &App, topology: &Topology, backup: &Backup, plan: &mut RestorePlan) -> Result<()> {
+    /// Turns the plan of an ordinary restore in place into that of this one, or says why this one
+    /// is not possible.
+    pub async fn complete(
+        &self,
+        app: &App,
+        topology: &Topology,
+        backup: &Backup,
+        plan: &mut RestorePlan,
+    ) -> Result<()> {
         let cluster = &topology.cluster;
-        let refused =
-            |why: &str| Error::conflict(ErrorCode::NotSupported, format!("{why}; use an ordinary restore instead of a delta restore"));
+        let refused = |why: &str| {
+            Error::conflict(
+                ErrorCode::NotSupported,
+                format!("{why}; use an ordinary restore instead of a delta restore"),
+            )
+        };
         if cluster.is_multi_primary() || cluster.is_sharded() {
             return Err(refused("a delta restore needs a cluster with one primary"));
         }
         if cluster.setup.copy.as_ref().is_some_and(|copy| copy.token.is_some()) {
-            return Err(refused("a limited token can read this copy, and its files would be overwritten before they are masked"));
+            return Err(refused(
+                "a limited token can read this copy, and its files would be overwritten before they are masked",
+            ));
         }
         if damage::is_damaged(backup) || backup.may_have_sound_copy() && !self.skip_safety_backup {
-            return Err(refused("this backup may fail the checks of a restore, after the current files were overwritten"));
+            return Err(refused(
+                "this backup may fail the checks of a restore, after the current files were overwritten",
+            ));
         }
-        let support = app.agent.look(&CheckDelta { plan: topology.primary_plan()?, facts: backup.facts.clone() }).await?;
-        let method = support.method.ok_or_else(|| refused(&format!("{} has no delta restores", cluster.engine)))?;
+        let support = app
+            .agent
+            .look(&CheckDelta { plan: topology.primary_plan()?, facts: backup.facts.clone() })
+            .await?;
+        let method = support
+            .method
+            .ok_or_else(|| refused(&format!("{} has no delta restores", cluster.engine)))?;
         if self.skip_safety_backup {
-            plan.loses.push(format!("no safety backup of {} will be made, so this restore cannot be undone", cluster.name));
+            plan.loses.push(format!(
+                "no safety backup of {} will be made, so this restore cannot be undone",
+                cluster.name
+            ));
         } else {
             if !app.observed(&topology.primary()?.id).serves() {
-                let why = format!("{} does not run, so no safety backup can be made; start it, {}", cluster.name, delta::SKIP_SAFETY);
+                let why = format!(
+                    "{} does not run, so no safety backup can be made; start it, {}",
+                    cluster.name,
+                    delta::SKIP_SAFETY
+                );
                 return Err(Error::conflict(ErrorCode::NotRunning, why));
             }
         }
-        let steps = DeltaRestore::STEPS.iter().filter(|step| step.name != SAFETY_BACKUP || !self.skip_safety_backup);
+        let steps = DeltaRestore::STEPS
+            .iter()
+            .filter(|step| step.name != SAFETY_BACKUP || !self.skip_safety_backup);
         plan.steps = steps.map(|step| step.title.to_string()).collect();
         // Replicas on the same host grow as much.
         let host = &topology.primary()?.host;
         let nodes = topology.nodes.iter().filter(|node| node.host == *host).count() as u64;
         let restored_bytes = support.space_for(plan.space_needed_bytes);
-        plan.space_needed_bytes = delta::space_needed(nodes * restored_bytes, nodes * support.data_bytes, support.free_bytes)?;
+        plan.space_needed_bytes = delta::space_needed(
+            nodes * restored_bytes,
+            nodes * support.data_bytes,
+            support.free_bytes,
+        )?;
         if support.has_reflinks {
             plan.warnings.push(
                 "blocks that the data shares with copies or snapshots need new space when they are overwritten; this is not counted".into(),
@@ -62,8 +95,11 @@ impl Overwrite {
             let days = app.options.previous_days;
             plan.notes
                 .push(format!("a safety backup will be made after writes have stopped; with it, you can undo the restore for {days} days"));
-            let volatile = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.volatile_tables);
-            plan.warnings.extend(volatile.map(|tables| format!("an undo does not bring back the rows of {tables}, as no backup has them")));
+            let volatile =
+                engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.volatile_tables);
+            plan.warnings.extend(volatile.map(|tables| {
+                format!("an undo does not bring back the rows of {tables}, as no backup has them")
+            }));
         }
         Ok(())
     }

@@ -1,7 +1,9 @@
-//! Disaster recovery: every cluster comes back after the loss of the machine, or is restored for a rehearsal.
+//! Disaster recovery: every cluster comes back after the loss of the machine, or is restored for a
+//! rehearsal.
 //!
-//! [`prepare`] and [`plan`] work on the recovered database alone, so that the plan is shown before Mainstay starts and takes over its
-//! hosts and storages. No progress is stored: what is still to do follows from which nodes have data.
+//! [`prepare`] and [`plan`] work on the recovered database alone, so that the plan is shown before
+//! Mainstay starts and takes over its hosts and storages. No progress is stored: what is still to
+//! do follows from which nodes have data.
 
 mod engine;
 pub mod plan;
@@ -44,13 +46,17 @@ async fn finish(app: &App, watcher: &dyn Watcher, operation: &OperationId) -> Re
     watcher.progress(ended.clone());
     match ended.status {
         Status::Succeeded => Ok(()),
-        _ => Err(ended.error.unwrap_or_else(|| Error::failed(ErrorCode::Cancelled, format!("operation {operation} was cancelled")))),
+        _ => Err(ended.error.unwrap_or_else(|| {
+            Error::failed(ErrorCode::Cancelled, format!("operation {operation} was cancelled"))
+        })),
     }
 }
 
 /// Waits for what Mainstay has started by itself, such as the start of a cluster's endpoint.
 async fn wait_until_free(app: &App, cluster: &ClusterId) -> Result<()> {
-    while let Some(holder) = app.runner.holder(cluster.as_str()).await?.filter(|holder| holder.status != Status::Stuck) {
+    while let Some(holder) =
+        app.runner.holder(cluster.as_str()).await?.filter(|holder| holder.status != Status::Stuck)
+    {
         app.runner.wait(&holder.id).await?;
     }
     Ok(())

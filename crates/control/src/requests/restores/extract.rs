@@ -18,7 +18,9 @@ use crate::{
     },
 };
 use mainstay_drivers::{extract::Part, storage::SNAPSHOT};
-use mainstay_model::{Error, ErrorCode, NodeId, OperationId, ProjectId, Result, Time, cluster::Cluster};
+use mainstay_model::{
+    Error, ErrorCode, NodeId, OperationId, ProjectId, Result, Time, cluster::Cluster,
+};
 use mainstay_rpc::verbs::CheckPart;
 use mainstay_store as store;
 
@@ -51,7 +53,10 @@ pub(super) async fn supported(app: &App, engine: &str) -> Result<()> {
     if entry.capabilities.iter().any(|c| c == "extract") {
         return Ok(());
     }
-    let why = format!("parts of {} backups cannot be restored or browsed; restore the backup to a new cluster instead", entry.title);
+    let why = format!(
+        "parts of {} backups cannot be restored or browsed; restore the backup to a new cluster instead",
+        entry.title
+    );
     Err(Error::conflict(ErrorCode::NoExtract, why))
 }
 
@@ -61,19 +66,34 @@ pub(super) async fn restores_in_part(app: &App, engine: &str) -> Result<bool> {
 }
 
 pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> Result<Extraction> {
-    let to = request.source.to.as_deref().ok_or_else(|| Error::invalid("to", "choose the cluster that gets the copy"))?;
-    let target = requests::clusters::resolve(app, project, to).await.map_err(|e| e.with_field("to"))?;
+    let to = request
+        .source
+        .to
+        .as_deref()
+        .ok_or_else(|| Error::invalid("to", "choose the cluster that gets the copy"))?;
+    let target =
+        requests::clusters::resolve(app, project, to).await.map_err(|e| e.with_field("to"))?;
     running(&target)?;
-    crate::state::nodes::shards::refuse(&target, "single keys cannot be restored into it", "restore them into a cluster without shards")?;
+    crate::state::nodes::shards::refuse(
+        &target,
+        "single keys cannot be restored into it",
+        "restore them into a cluster without shards",
+    )?;
     let Source { backup, replay } = source::find(app, project, &request.source).await?;
     crate::state::clusters::accepts_unmasked(&target, Some(&backup.cluster))?;
     crate::state::clusters::accepts_backup_of(&target, &backup.cluster)?;
     check_engine_for_rows(&backup, &target.engine, &target.version)?;
     supported(app, &backup.engine).await?;
-    let copy = source::choose_copy(app, project, &backup, request.source.storage.as_deref()).await?;
+    let copy =
+        source::choose_copy(app, project, &backup, request.source.storage.as_deref()).await?;
     let host = hosts::of_primary(app, &target.id).await?;
     if copy.kind != SNAPSHOT && !restores_in_part(app, &backup.engine).await? {
-        refuse_without_space(app, host.as_ref(), backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes)).await?;
+        refuse_without_space(
+            app,
+            host.as_ref(),
+            backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes),
+        )
+        .await?;
     }
     let node = NodeId::new();
     let part = Part {
@@ -114,7 +134,12 @@ pub async fn plan(app: &App, project: &ProjectId, request: &ExtractRequest) -> R
 }
 
 /// What is replaced has to be confirmed with the cluster's name.
-pub async fn run(app: &App, by: &Actor, project: &ProjectId, request: &ExtractRequest) -> Result<(Cluster, OperationId)> {
+pub async fn run(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    request: &ExtractRequest,
+) -> Result<(Cluster, OperationId)> {
     let Extraction { target, state, .. } = plan(app, project, request).await?;
     if request.replace {
         app::confirmed(request.source.confirm.as_deref(), target.name.as_str())?;

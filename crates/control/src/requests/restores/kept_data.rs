@@ -1,4 +1,5 @@
-//! Describes in the plan of an in-place restore what happens to the current data, based on the latest probes.
+//! Describes in the plan of an in-place restore what happens to the current data, based on the
+//! latest probes.
 
 use crate::{
     App,
@@ -12,26 +13,48 @@ pub(super) async fn describe(app: &App, topology: &Topology, plan: &mut RestoreP
     let target = &topology.cluster;
     let primary = topology.primary()?;
     if !target.has_own_failover() && app.observed(&primary.id).lacks_data() {
-        plan.warnings.push(format!("{} has no data, so no safety backup can be made, and the restore cannot be undone", primary.name));
+        plan.warnings.push(format!(
+            "{} has no data, so no safety backup can be made, and the restore cannot be undone",
+            primary.name
+        ));
         return Ok(());
     }
-    plan.notes.push(format!("the current data will be kept for {} days; undo the restore to return to it", app.options.previous_days));
+    plan.notes.push(format!(
+        "the current data will be kept for {} days; undo the restore to return to it",
+        app.options.previous_days
+    ));
     if target.wanted == Wanted::Stopped {
-        plan.warnings.push(format!("{} is stopped, so no safety backup can be made; the cluster runs after the restore", target.name));
+        plan.warnings.push(format!(
+            "{} is stopped, so no safety backup can be made; the cluster runs after the restore",
+            target.name
+        ));
         return Ok(());
     }
     plan.notes.push("a safety backup will be made first if the database can be read; to get back later writes, undo the restore".into());
     let note = engines::backup_note(app, &target.engine).await?;
-    plan.warnings.extend(note.map(|note| format!("the safety backup is made of the running cluster. {note}")));
+    plan.warnings.extend(
+        note.map(|note| format!("the safety backup is made of the running cluster. {note}")),
+    );
     Ok(())
 }
 
-/// A warning for each replica that may have more than the primary. Nodes that vote or form shards keep their data like the primary.
-pub(super) async fn of_replicas(app: &App, topology: &Topology, is_given_up: bool) -> Result<Vec<String>> {
-    if topology.cluster.is_sharded() || crate::state::nodes::multi_primary::vote(app, &topology.cluster).await? {
+/// A warning for each replica that may have more than the primary. Nodes that vote or form shards
+/// keep their data like the primary.
+pub(super) async fn of_replicas(
+    app: &App,
+    topology: &Topology,
+    is_given_up: bool,
+) -> Result<Vec<String>> {
+    if topology.cluster.is_sharded()
+        || crate::state::nodes::multi_primary::vote(app, &topology.cluster).await?
+    {
         return Ok(vec![]);
     }
-    let fate = if is_given_up { "overwritten".into() } else { format!("kept for {} days", app.options.previous_days) };
+    let fate = if is_given_up {
+        "overwritten".into()
+    } else {
+        format!("kept for {} days", app.options.previous_days)
+    };
     let mut warnings = vec![];
     for replica in topology.replicas() {
         let risk = destroy::coverage_as_seen(app, topology, replica).await?.risk(&replica.name);

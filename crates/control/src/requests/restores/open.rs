@@ -43,13 +43,27 @@ pub async fn open(
     let Source { backup, replay } = source::find(app, project, request).await?;
     supported(app, &backup.engine).await?;
     let missing = || {
-        Error::conflict(ErrorCode::NoCluster, format!("cluster {} is not here; restore the backup to a new cluster", backup.cluster_name))
+        Error::conflict(
+            ErrorCode::NoCluster,
+            format!(
+                "cluster {} is not here; restore the backup to a new cluster",
+                backup.cluster_name
+            ),
+        )
     };
-    let cluster = store::clusters::get(&mut *app.store.read().await?, &backup.cluster).await.optional()?.ok_or_else(missing)?;
+    let cluster = store::clusters::get(&mut *app.store.read().await?, &backup.cluster)
+        .await
+        .optional()?
+        .ok_or_else(missing)?;
     let copy = source::choose_copy(app, project, &backup, request.storage.as_deref()).await?;
     let is_partial = subset.is_some() && restores_in_part(app, &backup.engine).await?;
     if copy.kind != SNAPSHOT && !is_partial {
-        refuse_without_space(app, None, backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes)).await?;
+        refuse_without_space(
+            app,
+            None,
+            backup.data_bytes.unwrap_or(0) + replay.as_ref().map_or(0, |r| r.bytes),
+        )
+        .await?;
     }
     let until = replay.map(|r| r.until);
     let state = open_backup::State {
@@ -62,7 +76,12 @@ pub async fn open(
         seconds,
         closes_at: None,
     };
-    let submit = submit::submission::<open_backup::OpenBackup>(&state, Some(submit::subject(&cluster)), Lock::None, &by.name)?;
+    let submit = submit::submission::<open_backup::OpenBackup>(
+        &state,
+        Some(submit::subject(&cluster)),
+        Lock::None,
+        &by.name,
+    )?;
     Ok((cluster, app.runner.submit(submit).await?))
 }
 
@@ -73,11 +92,18 @@ pub struct Opened {
     label: String,
 }
 
-pub async fn opened(app: &App, project: &ProjectId, id: &str, database: Option<&str>) -> Result<Opened> {
+pub async fn opened(
+    app: &App,
+    project: &ProjectId,
+    id: &str,
+    database: Option<&str>,
+) -> Result<Opened> {
     let missing = || Error::not_found("opened backup", id);
     let operation = OperationId::parse(id).ok_or_else(missing)?;
     let view = app.runner.get(&operation).await?;
-    if view.kind != open_backup::OpenBackup::KIND || view.project.as_deref() != Some(project.as_str()) {
+    if view.kind != open_backup::OpenBackup::KIND
+        || view.project.as_deref() != Some(project.as_str())
+    {
         return Err(missing());
     }
     let cluster = view.cluster_key.as_deref().and_then(ClusterId::parse).ok_or_else(missing)?;
@@ -101,7 +127,10 @@ impl Opened {
                 answer => return answer,
             };
             let view = app.runner.get(&self.operation).await?;
-            if view.status.is_final() || view.step.as_deref() != Some("open") || Instant::now() >= until {
+            if view.status.is_final()
+                || view.step.as_deref() != Some("open")
+                || Instant::now() >= until
+            {
                 return Err(error);
             }
             sleep(Duration::from_millis(200)).await;
@@ -115,7 +144,10 @@ impl Opened {
 
     /// Returns when the first part is there, so that a wrong name is an error and no file.
     pub async fn export(self, app: &App, name: String, format: ExportFormat) -> Result<Chunks> {
-        let mut chunks = app.agent.chunks(&ExportPart { plan: self.plan, label: self.label, name, format }).await?;
+        let mut chunks = app
+            .agent
+            .chunks(&ExportPart { plan: self.plan, label: self.label, name, format })
+            .await?;
         let first = chunks.next().await.transpose()?;
         Ok(Box::pin(futures::stream::iter(first.map(Ok)).chain(chunks)))
     }

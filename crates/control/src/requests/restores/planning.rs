@@ -52,7 +52,8 @@ pub struct Planned {
     copy_kind: String,
     pub(super) until: Option<Time>,
     pub(crate) target: Option<Cluster>,
-    /// The cluster that was backed up, if this installation has it. A new cluster gets its settings.
+    /// The cluster that was backed up, if this installation has it. A new cluster gets its
+    /// settings.
     pub(crate) origin: Option<Cluster>,
     pub(super) accept_differences: bool,
     /// The version that the target gets together with the data.
@@ -66,21 +67,29 @@ pub struct Planned {
 }
 
 pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Planned> {
-    let neither_nor_both = || Error::invalid("to", "choose either an existing cluster (to) or a new one (new)");
+    let neither_nor_both =
+        || Error::invalid("to", "choose either an existing cluster (to) or a new one (new)");
     if request.to.is_some() == request.new.is_some() {
         return Err(neither_nor_both());
     }
     if request.to.is_some() && request.shards.is_some() {
-        return Err(Error::invalid("shards", "an existing cluster keeps its number of shards; change it with `mainstay cluster shards`"));
+        return Err(Error::invalid(
+            "shards",
+            "an existing cluster keeps its number of shards; change it with `mainstay cluster shards`",
+        ));
     }
     if request.delta && request.to.is_none() {
         return Err(Error::invalid("delta", "a delta restore needs an existing cluster (to)"));
     }
     if request.skip_safety_backup && !request.delta {
-        return Err(Error::invalid("skip_safety_backup", "only a delta restore can skip the safety backup"));
+        return Err(Error::invalid(
+            "skip_safety_backup",
+            "only a delta restore can skip the safety backup",
+        ));
     }
     let source = source::find(app, project, request).await?;
-    let copy = source::choose_copy(app, project, &source.backup, request.storage.as_deref()).await?;
+    let copy =
+        source::choose_copy(app, project, &source.backup, request.storage.as_deref()).await?;
     let mut planned = match (&request.to, &request.new) {
         (Some(to), None) => plan_into(app, project, source, copy, to, request).await,
         (None, Some(new)) => plan_new(app, project, source, copy, new, request).await,
@@ -88,12 +97,24 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
     }?;
     planned.plan.warnings.extend(source::time_warning(app, &planned.backup.engine, request).await);
     if request.undoes.is_none() && !request.is_copy {
-        let inventory = state::backups::offsite::inventory(&mut *app.store.read().await?, &planned.backup.cluster).await?;
-        planned.plan.warnings.extend(inventory.newer_than(planned.plan.recovery_point, &planned.backup.cluster_name));
+        let inventory = state::backups::offsite::inventory(
+            &mut *app.store.read().await?,
+            &planned.backup.cluster,
+        )
+        .await?;
+        planned.plan.warnings.extend(
+            inventory.newer_than(planned.plan.recovery_point, &planned.backup.cluster_name),
+        );
     }
     if request.accept_differences {
         planned.accept_differences = true;
-        planned.plan.warnings.extend(planned.backup.error.as_ref().map(|why| format!("this backup has failed before: {why}")));
+        planned.plan.warnings.extend(
+            planned
+                .backup
+                .error
+                .as_ref()
+                .map(|why| format!("this backup has failed before: {why}")),
+        );
         planned.plan.warnings.push("counts that differ from those of the backup are accepted and listed; other checks must pass".into());
     }
     // Data restored from a snapshot on this host shares its disk blocks.
@@ -103,7 +124,13 @@ pub async fn plan(app: &App, project: &ProjectId, request: &RestoreRequest) -> R
     Ok(planned)
 }
 
-fn base(source: &Source, copy: &Copy, target: &str, action: Action, steps: &[mainstay_operations::Step]) -> RestorePlan {
+fn base(
+    source: &Source,
+    copy: &Copy,
+    target: &str,
+    action: Action,
+    steps: &[mainstay_operations::Step],
+) -> RestorePlan {
     let backup = &source.backup;
     let replay = source.replay.as_ref();
     let suspicious = backup.proof == mainstay_model::backup::Proof::Suspicious;
@@ -118,7 +145,11 @@ fn base(source: &Source, copy: &Copy, target: &str, action: Action, steps: &[mai
         action,
         loses: vec![],
         // Only the restore of a group has to wait for other members.
-        steps: steps.iter().filter(|s| !matches!(s.name, GATHER | MEET)).map(|s| s.title.to_string()).collect(),
+        steps: steps
+            .iter()
+            .filter(|s| !matches!(s.name, GATHER | MEET))
+            .map(|s| s.title.to_string())
+            .collect(),
         recovery_point: replay.map_or(backup.data_as_of(), |r| r.until),
         position: backup.facts.as_ref().and_then(|f| f.stop.clone()).filter(|_| replay.is_none()),
         until: replay.map(|r| r.until),
@@ -128,14 +159,25 @@ fn base(source: &Source, copy: &Copy, target: &str, action: Action, steps: &[mai
         space_needed_bytes: backup.data_bytes.unwrap_or(0) + replay.map_or(0, |r| r.bytes),
         notes: vec![],
         warnings: match backup.facts.as_ref().and_then(damage::damaged) {
-            Some(damage) => vec![format!("this backup will fail the checks of a restore: {damage}; choose an older one")],
-            None if suspicious => vec!["this backup is suspicious: it is very different from the previous one".into()],
+            Some(damage) => vec![format!(
+                "this backup will fail the checks of a restore: {damage}; choose an older one"
+            )],
+            None if suspicious => {
+                vec!["this backup is suspicious: it is very different from the previous one".into()]
+            }
             None => vec![],
         },
     }
 }
 
-async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, to: &str, request: &RestoreRequest) -> Result<Planned> {
+async fn plan_into(
+    app: &App,
+    project: &ProjectId,
+    source: Source,
+    copy: Copy,
+    to: &str,
+    request: &RestoreRequest,
+) -> Result<Planned> {
     let backup = &source.backup;
     let target = requests::clusters::resolve(app, project, to).await?;
     state::clusters::alive(&target)?;
@@ -143,39 +185,70 @@ async fn plan_into(app: &App, project: &ProjectId, source: Source, copy: Copy, t
     state::clusters::accepts_backup_of(&target, &backup.cluster)?;
     let topology = topology::load(app, &target.id).await?;
     preconditions::require_hosts(app, topology.primary_first()).await?;
-    let upgrade = if request.follow_version { newer_release(app, &topology, backup).await? } else { None };
+    let upgrade =
+        if request.follow_version { newer_release(app, &topology, backup).await? } else { None };
     if upgrade.is_none() {
         refuse_unreadable(app, backup, &target).await?;
     }
     refuse_lost_extensions(app, backup, &target, upgrade.as_ref()).await?;
     let action = if target.id == backup.cluster { Action::InPlace } else { Action::OtherCluster };
-    let mut plan = base(&source, &copy, target.name.as_str(), action, restore_in_place::RestoreInPlace::STEPS);
+    let mut plan =
+        base(&source, &copy, target.name.as_str(), action, restore_in_place::RestoreInPlace::STEPS);
     if request.undoes.is_none() {
-        plan.loses.push(format!("all changes to {} since {} will be lost", target.name, plan.recovery_point));
+        plan.loses.push(format!(
+            "all changes to {} since {} will be lost",
+            target.name, plan.recovery_point
+        ));
     }
     plan.loses.extend(lost_with_data(app, &source, &target).await?);
-    plan.warnings.extend(restore::other_build(&backup.engine_version, upgrade.as_ref().map_or(&target.version, |to| &to.version)));
+    plan.warnings.extend(restore::other_build(
+        &backup.engine_version,
+        upgrade.as_ref().map_or(&target.version, |to| &to.version),
+    ));
     if action == Action::OtherCluster {
-        plan.loses.push(format!("all data of {} will be replaced by the data of {}", target.name, backup.cluster_name));
+        plan.loses.push(format!(
+            "all data of {} will be replaced by the data of {}",
+            target.name, backup.cluster_name
+        ));
     }
     if topology.replicas().next().is_some() {
         plan.notes.push("the replicas will be rebuilt from the restored primary".into());
     }
     let is_stopped = target.wanted == Wanted::Stopped;
-    let overwrite = request.delta.then(|| Overwrite { skip_safety_backup: request.skip_safety_backup, undoes: request.undoes.clone() });
+    let overwrite = request.delta.then(|| Overwrite {
+        skip_safety_backup: request.skip_safety_backup,
+        undoes: request.undoes.clone(),
+    });
     probe::look(app, &topology).await?;
     match &overwrite {
         Some(overwrite) => overwrite.complete(app, &topology, backup, &mut plan).await?,
         None => kept_data::describe(app, &topology, &mut plan).await?,
     }
     plan.warnings.extend(kept_data::of_replicas(app, &topology, request.skip_safety_backup).await?);
-    let accounts = store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
-    let returning = state::restores::db_users::returning(app, backup, plan.until, &accounts).await?;
-    plan.warnings.extend(crate::plan::restores::db_users::returning(target.name.as_str(), &returning));
+    let accounts =
+        store::accounts::get(&mut *app.store.read().await?, app.store.sealer(), &target.id).await?;
+    let returning =
+        state::restores::db_users::returning(app, backup, plan.until, &accounts).await?;
+    plan.warnings
+        .extend(crate::plan::restores::db_users::returning(target.name.as_str(), &returning));
     let names = AccountNames { user: accounts.user.user, database: accounts.user.database };
-    plan.warnings.extend(engine_warnings(app, backup, names, &target.settings, target.setup.shards.len().max(1) as u32).await?);
-    let basis = format!("{:?}/{is_stopped}/{:?}", target.primary, topology.nodes.iter().map(|n| &n.id).collect::<Vec<_>>());
-    let basis = if request.delta { format!("{basis}/delta/{}", request.skip_safety_backup) } else { basis };
+    plan.warnings.extend(
+        engine_warnings(
+            app,
+            backup,
+            names,
+            &target.settings,
+            target.setup.shards.len().max(1) as u32,
+        )
+        .await?,
+    );
+    let basis = format!(
+        "{:?}/{is_stopped}/{:?}",
+        target.primary,
+        topology.nodes.iter().map(|n| &n.id).collect::<Vec<_>>()
+    );
+    let basis =
+        if request.delta { format!("{basis}/delta/{}", request.skip_safety_backup) } else { basis };
     let until = source.replay.map(|r| r.until);
     let hash = plan.hash(&basis);
     let backup = source.backup;
@@ -209,12 +282,23 @@ async fn lost_with_data(app: &App, source: &Source, target: &Cluster) -> Result<
 async fn refuse_unreadable(app: &App, backup: &Backup, target: &Cluster) -> Result<()> {
     match engines::facts(app, &target.engine).await? {
         Some(facts) if facts.reads_backups_of.contains(&backup.engine) => Ok(()),
-        Some(facts) if facts.pinned && backup.engine == target.engine && plain(&backup.engine_version) != plain(&target.version) => {
+        Some(facts)
+            if facts.pinned
+                && backup.engine == target.engine
+                && plain(&backup.engine_version) != plain(&target.version) =>
+        {
             let made = &backup.engine_version;
             let has = &target.version;
-            let can_undo = target.setup.previous_version.as_ref().is_some_and(|previous| previous.release.version == *made);
+            let can_undo = target
+                .setup
+                .previous_version
+                .as_ref()
+                .is_some_and(|previous| previous.release.version == *made);
             let or = if can_undo { ", or run `cluster upgrade --undo` first" } else { "" };
-            let why = format!("the backup needs exactly version {made}, but {} has {has}; restore it to a new cluster{or}", target.name);
+            let why = format!(
+                "the backup needs exactly version {made}, but {} has {has}; restore it to a new cluster{or}",
+                target.name
+            );
             Err(Error::invalid("to", why).with_code(ErrorCode::WrongVersion))
         }
         _ => check_engine(backup, &target.engine, &target.version),
@@ -222,82 +306,152 @@ async fn refuse_unreadable(app: &App, backup: &Backup, target: &Cluster) -> Resu
 }
 
 /// The restore would succeed, and the tables that use the extension could not be read.
-async fn refuse_lost_extensions(app: &App, backup: &Backup, target: &Cluster, upgrade: Option<&Release>) -> Result<()> {
+async fn refuse_lost_extensions(
+    app: &App,
+    backup: &Backup,
+    target: &Cluster,
+    upgrade: Option<&Release>,
+) -> Result<()> {
     let version = upgrade.map_or(&target.version, |to| &to.version);
-    let lost = lost_extensions(&engines::get(app, &target.engine).await?, &backup.engine_version, version).join(",");
+    let lost =
+        lost_extensions(&engines::get(app, &target.engine).await?, &backup.engine_version, version)
+            .join(",");
     if lost.is_empty() {
         return Ok(());
     }
     let name = &target.name;
-    let why = format!("the backup may need {lost}, which {name} lacks; run `mainstay cluster upgrade {name} --with {lost}` first");
-    Err(Error::invalid("to", why).with_hint("or restore it to a new cluster").with_code(ErrorCode::WrongVersion))
+    let why = format!(
+        "the backup may need {lost}, which {name} lacks; run `mainstay cluster upgrade {name} --with {lost}` first"
+    );
+    Err(Error::invalid("to", why)
+        .with_hint("or restore it to a new cluster")
+        .with_code(ErrorCode::WrongVersion))
 }
 
-/// Plans the restore of a backup that has yet to be made. Whatever depends on its content is checked by the restore itself.
-pub(crate) async fn plan_ahead(app: &App, backup: Backup, request: &RestoreRequest) -> Result<Planned> {
+/// Plans the restore of a backup that has yet to be made. Whatever depends on its content is
+/// checked by the restore itself.
+pub(crate) async fn plan_ahead(
+    app: &App,
+    backup: Backup,
+    request: &RestoreRequest,
+) -> Result<Planned> {
     engines::refuse_attached(app, &backup).await?;
     let project = backup.project.clone();
-    let copy = backup.copies.first().cloned().ok_or_else(|| Error::internal("a backup has no storage"))?;
+    let copy =
+        backup.copies.first().cloned().ok_or_else(|| Error::internal("a backup has no storage"))?;
     let source = Source { backup, replay: None };
     match &request.to {
         Some(to) => plan_into(app, &project, source, copy, to, request).await,
-        None => plan_new(app, &project, source, copy, request.new.as_deref().unwrap_or_default(), request).await,
+        None => {
+            plan_new(
+                app,
+                &project,
+                source,
+                copy,
+                request.new.as_deref().unwrap_or_default(),
+                request,
+            )
+            .await
+        }
     }
 }
 
-/// The version and the settings that the cluster needs for the data of a backup, if it has an older major version.
+/// The version and the settings that the cluster needs for the data of a backup, if it has an older
+/// major version.
 async fn newer_release(app: &App, topology: &Topology, backup: &Backup) -> Result<Option<Release>> {
     let cluster = &topology.cluster;
     let made = &backup.engine_version;
     if backup.engine != cluster.engine || order(made, &cluster.version).is_le() {
         return Ok(None);
     }
-    let (_, version) = engines::choose_for_data(app, &backup.engine, made, Mode::Single, false).await?;
+    let (_, version) =
+        engines::choose_for_data(app, &backup.engine, made, Mode::Single, false).await?;
     if version == cluster.version {
         return Ok(None);
     }
     state::hosts::builds::require(app, &version, &[topology.primary()?.host.clone()]).await?;
-    let found = app.agent.look(&PlanUpgrade { plan: topology.primary_plan()?, version: Some(version) }).await?;
+    let found = app
+        .agent
+        .look(&PlanUpgrade { plan: topology.primary_plan()?, version: Some(version) })
+        .await?;
     Ok(Some(Release { version: found.version, settings: found.settings }))
 }
 
-async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, new: &str, request: &RestoreRequest) -> Result<Planned> {
+async fn plan_new(
+    app: &App,
+    project: &ProjectId,
+    source: Source,
+    copy: Copy,
+    new: &str,
+    request: &RestoreRequest,
+) -> Result<Planned> {
     let name = ClusterName::parse(new).map_err(|e| e.with_field("new"))?;
-    if store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await.is_ok() {
-        let way_out = if request.is_copy { "refresh it if it is a copy" } else { "restore into the existing cluster" };
+    if store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await.is_ok()
+    {
+        let way_out = if request.is_copy {
+            "refresh it if it is a copy"
+        } else {
+            "restore into the existing cluster"
+        };
         let why = format!("a cluster {name} already exists; choose another name, or {way_out}");
         return Err(Error::conflict(ErrorCode::NameTaken, why).with_field("new"));
     }
-    let shards = request.shards.or(source.backup.facts.as_ref().map(|facts| facts.shards.len() as u32)).filter(|shards| *shards > 0);
+    let shards = request
+        .shards
+        .or(source.backup.facts.as_ref().map(|facts| facts.shards.len() as u32))
+        .filter(|shards| *shards > 0);
     shards.map_or(Ok(()), |shards| state::clusters::check_shards(app, shards))?;
     let mode = if shards.is_some() { Mode::Sharded } else { Mode::Single };
     if let Some(facts) = source.backup.facts.as_ref().filter(|_| !request.use_installed) {
         hosts::found_builds::learn_from_backup(app, facts).await?;
     }
-    let (_, version) =
-        engines::choose_for_data(app, &source.backup.engine, &source.backup.engine_version, mode, request.use_installed).await?;
+    let (_, version) = engines::choose_for_data(
+        app,
+        &source.backup.engine,
+        &source.backup.engine_version,
+        mode,
+        request.use_installed,
+    )
+    .await?;
     check_engine(&source.backup, &source.backup.engine, &version)?;
-    let mut plan = base(&source, &copy, name.as_str(), Action::NewCluster, restore_new::RestoreNew::STEPS);
+    let mut plan =
+        base(&source, &copy, name.as_str(), Action::NewCluster, restore_new::RestoreNew::STEPS);
     plan.warnings.extend(source.emptied());
     plan.warnings.extend(restore::other_build(&source.backup.engine_version, &version));
-    let origin = store::clusters::get(&mut *app.store.read().await?, &source.backup.cluster).await.optional()?;
+    let origin = store::clusters::get(&mut *app.store.read().await?, &source.backup.cluster)
+        .await
+        .optional()?;
     restore::add_heritage(&mut plan, source.backup.cluster_name.as_str(), origin.as_ref());
     if source.backup.facts.as_ref().is_some_and(|facts| !facts.users.is_empty()) {
-        plan.notes.push("the database users get new passwords, and deleted ones are disabled".into());
+        plan.notes
+            .push("the database users get new passwords, and deleted ones are disabled".into());
     }
-    let names = app.agent.look(&NameAccounts { engine: source.backup.engine.clone(), cluster: name }).await?;
+    let names = app
+        .agent
+        .look(&NameAccounts { engine: source.backup.engine.clone(), cluster: name })
+        .await?;
     let settings = origin.as_ref().map(|c| c.settings.clone()).unwrap_or_default();
-    plan.warnings.extend(engine_warnings(app, &source.backup, names, &settings, shards.unwrap_or(1)).await?);
+    plan.warnings
+        .extend(engine_warnings(app, &source.backup, names, &settings, shards.unwrap_or(1)).await?);
     if let Some(shards) = shards {
-        plan.notes.push(format!("{} gets {}, each with one node", plan.target, mainstay_model::text::count(shards, "shard")));
+        plan.notes.push(format!(
+            "{} gets {}, each with one node",
+            plan.target,
+            mainstay_model::text::count(shards, "shard")
+        ));
         plan.warnings.extend(crate::plan::nodes::shards::warnings(shards as usize, 0));
     }
-    let shares_with = if request.is_copy { state::restores::copy_basis::for_new_copy(app, &source.backup).await? } else { None };
+    let shares_with = if request.is_copy {
+        state::restores::copy_basis::for_new_copy(app, &source.backup).await?
+    } else {
+        None
+    };
     if let Some(node) = &shares_with {
         plan.notes.push(format!("the copy runs on the host of {} if that has room, and shares unchanged disk blocks with it", node.name));
     }
     let basis = origin.as_ref().map(|c| format!("{:?}/{:?}", c.settings, c.allow_list));
-    let hash = plan.hash(&(basis.unwrap_or_default() + &shards.map(|n| format!("/{n}")).unwrap_or_default()));
+    let hash = plan
+        .hash(&(basis.unwrap_or_default() + &shards.map(|n| format!("/{n}")).unwrap_or_default()));
     let until = source.replay.map(|r| r.until);
     Ok(Planned {
         hash,
@@ -315,7 +469,8 @@ async fn plan_new(app: &App, project: &ProjectId, source: Source, copy: Copy, ne
     })
 }
 
-/// Asks the engine for warnings about restoring this data into a cluster with these names and settings.
+/// Asks the engine for warnings about restoring this data into a cluster with these names and
+/// settings.
 async fn engine_warnings(
     app: &App,
     backup: &Backup,
@@ -328,8 +483,8 @@ async fn engine_warnings(
     app.agent.look(&CheckTarget { names, settings: settings.clone(), facts }).await
 }
 
-/// An error if rows of the backup cannot be copied to the server. The backup runs with its own version, and a newer server reads
-/// what an older one writes.
+/// An error if rows of the backup cannot be copied to the server. The backup runs with its own
+/// version, and a newer server reads what an older one writes.
 pub(super) fn check_engine_for_rows(backup: &Backup, engine: &str, version: &str) -> Result<()> {
     let is_older = backup.engine == engine && order(&backup.engine_version, version).is_lt();
     if is_older { Ok(()) } else { check_engine(backup, engine, version) }
@@ -338,19 +493,28 @@ pub(super) fn check_engine_for_rows(backup: &Backup, engine: &str, version: &str
 /// An error if the server cannot read the backup: another engine or another major version.
 fn check_engine(backup: &Backup, engine: &str, version: &str) -> Result<()> {
     if backup.engine != engine {
-        return Err(Error::invalid("to", format!("the backup is from {}, but the cluster uses {engine}", backup.engine))
-            .with_code(ErrorCode::WrongEngine));
+        return Err(Error::invalid(
+            "to",
+            format!("the backup is from {}, but the cluster uses {engine}", backup.engine),
+        )
+        .with_code(ErrorCode::WrongEngine));
     }
     if !compatible(&backup.engine_version, version) {
-        let why = format!("the backup was made by version {}, which version {version} cannot read", backup.engine_version);
-        return Err(Error::invalid("to", why).with_hint("restore it to a new cluster").with_code(ErrorCode::WrongVersion));
+        let why = format!(
+            "the backup was made by version {}, which version {version} cannot read",
+            backup.engine_version
+        );
+        return Err(Error::invalid("to", why)
+            .with_hint("restore it to a new cluster")
+            .with_code(ErrorCode::WrongVersion));
     }
     Ok(())
 }
 
 /// Whether both have the same major version.
 fn compatible(made_by: &str, read_by: &str) -> bool {
-    let parts = |v: &str| -> Vec<u32> { plain(v).split('.').map_while(|p| p.parse().ok()).collect() };
+    let parts =
+        |v: &str| -> Vec<u32> { plain(v).split('.').map_while(|p| p.parse().ok()).collect() };
     let made = parts(made_by);
     let read = parts(read_by);
     !made.is_empty() && made.first() == read.first()
@@ -362,9 +526,13 @@ mod tests {
 
     #[test]
     fn versions_that_read_each_other() {
-        for (made, read, ok) in
-            [("15.18", "15.20", true), ("15.18", "16.1", false), ("7.0.15", "7.0.15", true), ("8.0.1", "7.0.15", false), ("", "", false)]
-        {
+        for (made, read, ok) in [
+            ("15.18", "15.20", true),
+            ("15.18", "16.1", false),
+            ("7.0.15", "7.0.15", true),
+            ("8.0.1", "7.0.15", false),
+            ("", "", false),
+        ] {
             assert_eq!(compatible(made, read), ok, "{made} {read}");
         }
     }

@@ -1,11 +1,12 @@
 //! Corrects Mainstay's own database after it was restored from a backup.
 //!
-//! The backup describes the past. Since then, databases may have changed or failed over, and backups may have been lost
-//! with the machine. So unfinished operations are ended, decisions from that time are dropped, and missing copies of
-//! backups are marked as lost. The actual state of the nodes is found out later by probes.
+//! The backup describes the past. Since then, databases may have changed or failed over, and
+//! backups may have been lost with the machine. So unfinished operations are ended, decisions from
+//! that time are dropped, and missing copies of backups are marked as lost. The actual state of the
+//! nodes is found out later by probes.
 //!
-//! Backups that were made in the meantime are added from the storages ([`adopt`]). Everything in a storage is complete,
-//! as a snapshot is published only after it was verified.
+//! Backups that were made in the meantime are added from the storages ([`adopt`]). Everything in a
+//! storage is complete, as a snapshot is published only after it was verified.
 
 pub mod adopt;
 pub mod found;
@@ -31,7 +32,9 @@ use mainstay_model::{
 };
 use mainstay_operations::{Journal, Tx};
 use mainstay_store as store;
-use mainstay_store::{Paging, Store, backups::BackupFilter, restores::RestoreFilter, storages::StorageRow};
+use mainstay_store::{
+    Paging, Store, backups::BackupFilter, restores::RestoreFilter, storages::StorageRow,
+};
 use std::{collections::HashSet, path::Path, sync::Arc};
 
 /// The key for the time when Mainstay's own database was last restored.
@@ -51,13 +54,24 @@ pub struct Origin<'a> {
 }
 
 /// Corrects the restored database. Can be repeated safely.
-pub async fn settle(opened: &Store, storages: &dyn Storages, origin: &Origin<'_>, believe: Believe, now: Time) -> Result<Settled> {
+pub async fn settle(
+    opened: &Store,
+    storages: &dyn Storages,
+    origin: &Origin<'_>,
+    believe: Believe,
+    now: Time,
+) -> Result<Settled> {
     let journal = Journal::open(Arc::new(StoreDatabase(opened.clone()))).await?;
     let why = Error::failed(
         ErrorCode::Recovered,
-        format!("{WHY}, and it will not continue; check the current state and start it again if needed"),
+        format!(
+            "{WHY}, and it will not continue; check the current state and start it again if needed"
+        ),
     );
-    let mut settled = Settled { interrupted_operations: journal.interrupt_all(&why, now).await?, ..Settled::default() };
+    let mut settled = Settled {
+        interrupted_operations: journal.interrupt_all(&why, now).await?,
+        ..Settled::default()
+    };
     let mut tx = opened.begin_write().await?;
     settled.to_old_folders = move_storages(opened, &mut tx, origin).await?;
     revoke_the_file(&mut tx, now).await?;
@@ -67,9 +81,18 @@ pub async fn settle(opened: &Store, storages: &dyn Storages, origin: &Origin<'_>
         settled.clusters.push(cluster.name.to_string());
         release(&mut tx, cluster).await?;
     }
-    settled.hosts = store::hosts::all(&mut tx).await?.into_iter().filter(|host| host.member.is_some()).map(|host| host.name).collect();
-    // This host's member of etcd has lost its data, and primaries may have changed since the copy was made.
-    crate::state::nodes::leaders::change_in(&mut tx, |stored| stored.is_rebuilding |= stored.coordination.has_etcd()).await?;
+    settled.hosts = store::hosts::all(&mut tx)
+        .await?
+        .into_iter()
+        .filter(|host| host.member.is_some())
+        .map(|host| host.name)
+        .collect();
+    // This host's member of etcd has lost its data, and primaries may have changed since the copy
+    // was made.
+    crate::state::nodes::leaders::change_in(&mut tx, |stored| {
+        stored.is_rebuilding |= stored.coordination.has_etcd()
+    })
+    .await?;
     store::kv::put(&mut tx, RECOVERED_AT, &now.to_string()).await?;
     store::commit(tx).await?;
     let rows = store::storages::all(&mut *opened.read().await?).await?;
@@ -81,8 +104,15 @@ pub async fn settle(opened: &Store, storages: &dyn Storages, origin: &Origin<'_>
 }
 
 /// Searches the storages that could not be read when the database was recovered.
-pub async fn search_again(opened: &Store, storages: &dyn Storages, local: &Path, believe: Believe, now: Time) -> Result<()> {
-    let mut settled = Settled { gaps: Gaps::load(&mut *opened.read().await?).await?, ..Settled::default() };
+pub async fn search_again(
+    opened: &Store,
+    storages: &dyn Storages,
+    local: &Path,
+    believe: Believe,
+    now: Time,
+) -> Result<()> {
+    let mut settled =
+        Settled { gaps: Gaps::load(&mut *opened.read().await?).await?, ..Settled::default() };
     let unread = std::mem::take(&mut settled.gaps.unread);
     let mut rows = store::storages::all(&mut *opened.read().await?).await?;
     rows.retain(|row| unread.iter().any(|unread| unread.storage == row.id));
@@ -95,37 +125,57 @@ pub async fn search_again(opened: &Store, storages: &dyn Storages, local: &Path,
     settled.gaps.save(opened).await
 }
 
-/// The storage `local` is in the data directory. The old one becomes a storage for the folder that the backup came
-/// from, or for its previous folder, and a new, empty `local` replaces it.
+/// The storage `local` is in the data directory. The old one becomes a storage for the folder that
+/// the backup came from, or for its previous folder, and a new, empty `local` replaces it.
 async fn move_storages(opened: &Store, tx: &mut Tx, origin: &Origin<'_>) -> Result<Vec<String>> {
     let mut left = vec![];
-    let named = store::storages::all(tx).await?.into_iter().find(|row| origin.storage.as_ref() == Some(&row.id));
+    let named = store::storages::all(tx)
+        .await?
+        .into_iter()
+        .find(|row| origin.storage.as_ref() == Some(&row.id));
     for project in store::projects::list(tx).await? {
         for row in store::storages::list(tx, &project.id).await? {
             let old: Place = serde_json::from_value(row.place.clone()).map_err(Error::internal)?;
             // The editions of a bucket need the new login too.
-            let is_edition = |named: &StorageRow| matches!(old, Place::S3(_)) && named.project == row.project && named.place == row.place;
-            let is_origin = named.as_ref().is_some_and(|named| named.id == row.id || is_edition(named));
+            let is_edition = |named: &StorageRow| {
+                matches!(old, Place::S3(_))
+                    && named.project == row.project
+                    && named.place == row.place
+            };
+            let is_origin =
+                named.as_ref().is_some_and(|named| named.id == row.id || is_edition(named));
             if let Some(secret) = origin.secret.filter(|_| is_origin) {
-                store::secrets::put(tx, opened.sealer(), row.id.as_str(), storages::SECRET, secret).await?;
+                store::secrets::put(tx, opened.sealer(), row.id.as_str(), storages::SECRET, secret)
+                    .await?;
             }
             let place = if is_origin { origin.place.clone() } else { old };
             let here = matches!(&place, Place::Local { path } if path == origin.local);
-            let name = if row.name.as_str() == storages::DEFAULT && !here { unused(tx, &row).await? } else { row.name.clone() };
+            let name = if row.name.as_str() == storages::DEFAULT && !here {
+                unused(tx, &row).await?
+            } else {
+                row.name.clone()
+            };
             if let Some(path) = place.directory().filter(|_| name != row.name) {
                 for s in store::schedules::of_storage(tx, &project.id, &row.id).await? {
-                    left.push(format!("schedule {} of {} goes to {name}, {}", s.name, s.owner, path.display()));
+                    left.push(format!(
+                        "schedule {} of {} goes to {name}, {}",
+                        s.name,
+                        s.owner,
+                        path.display()
+                    ));
                 }
             }
             let place = serde_json::to_value(place).map_err(Error::internal)?;
             // The last check was made on another machine.
-            store::storages::update(tx, &StorageRow { name, place, last_check: None, ..row }).await?;
+            store::storages::update(tx, &StorageRow { name, place, last_check: None, ..row })
+                .await?;
         }
     }
     Ok(left)
 }
 
-/// The administrator's token was in a file on the lost machine, where it may be found. A new one is created.
+/// The administrator's token was in a file on the lost machine, where it may be found. A new one is
+/// created.
 async fn revoke_the_file(tx: &mut Tx, now: Time) -> Result<()> {
     for token in store::tokens::list(tx).await? {
         if token.is_administrator && token.name == tokens::FILE && token.revoked_at.is_none() {
@@ -136,8 +186,10 @@ async fn revoke_the_file(tx: &mut Tx, now: Time) -> Result<()> {
 }
 
 async fn unused(tx: &mut Tx, row: &StorageRow) -> Result<Name> {
-    let taken: HashSet<String> = store::storages::list(tx, &row.project).await?.iter().map(|r| r.name.to_string()).collect();
-    let names = (1..).map(|n| if n == 1 { "local-before".to_string() } else { format!("local-before-{n}") });
+    let taken: HashSet<String> =
+        store::storages::list(tx, &row.project).await?.iter().map(|r| r.name.to_string()).collect();
+    let names = (1..)
+        .map(|n| if n == 1 { "local-before".to_string() } else { format!("local-before-{n}") });
     let free = names.take(taken.len() + 1).find(|n| !taken.contains(n));
     Name::parse(&free.ok_or_else(|| Error::internal("no free name was found"))?)
 }
@@ -150,7 +202,8 @@ async fn end_backups(tx: &mut Tx, now: Time) -> Result<()> {
             return Ok(());
         }
         for mut backup in page {
-            (backup.status, backup.error, backup.finished_at) = (BackupStatus::Failed, Some(WHY.into()), Some(now));
+            (backup.status, backup.error, backup.finished_at) =
+                (BackupStatus::Failed, Some(WHY.into()), Some(now));
             for copy in backup.copies.iter_mut().filter(|c| c.status == BackupStatus::Running) {
                 (copy.status, copy.error) = (BackupStatus::Failed, Some(WHY.into()));
             }
@@ -167,16 +220,18 @@ async fn end_restores(tx: &mut Tx, now: Time) -> Result<()> {
             return Ok(());
         }
         for mut restore in page {
-            (restore.status, restore.error, restore.finished_at) = (RestoreStatus::Failed, Some(WHY.into()), Some(now));
+            (restore.status, restore.error, restore.finished_at) =
+                (RestoreStatus::Failed, Some(WHY.into()), Some(now));
             store::restores::update(tx, &restore).await?;
         }
     }
 }
 
-/// Removes the phases that operations had set. A cluster that was being created or deleted has to be created or deleted
-/// again.
+/// Removes the phases that operations had set. A cluster that was being created or deleted has to
+/// be created or deleted again.
 async fn release(tx: &mut Tx, mut cluster: Cluster) -> Result<()> {
-    let unfinished = matches!(cluster.phase, Some(ClusterStatus::Creating | ClusterStatus::Deleting));
+    let unfinished =
+        matches!(cluster.phase, Some(ClusterStatus::Creating | ClusterStatus::Deleting));
     if cluster.wanted == Wanted::Deleted {
         cluster.wanted = Wanted::Running;
     }
@@ -209,7 +264,8 @@ async fn look_for_copies(
         let spec = storages::spec(opened, row).await?;
         match content(storages, &spec, place::is_offsite(row)).await {
             Ok(found) => {
-                if found.is_empty() && matches!(&spec.place, Place::Local { path } if path == local) {
+                if found.is_empty() && matches!(&spec.place, Place::Local { path } if path == local)
+                {
                     emptied.insert(row.id.clone());
                 }
                 seen.insert(row.id.clone(), found);
@@ -237,32 +293,51 @@ async fn look_for_copies(
 /// A missing directory is empty, unless it is off-site; a storage that does not respond is unknown.
 async fn content(storages: &dyn Storages, spec: &StorageSpec, is_offsite: bool) -> Result<Lying> {
     match spec.place.directory().filter(|path| !path.exists()) {
-        Some(path) if is_offsite => Err(Error::unavailable(STORAGE_EMPTY, format!("{} does not exist; mount it", path.display()))),
+        Some(path) if is_offsite => Err(Error::unavailable(
+            STORAGE_EMPTY,
+            format!("{} does not exist; mount it", path.display()),
+        )),
         Some(_) => Ok(Lying::new()),
         None => {
             let there = storages.discover(spec).await?.into_iter();
-            Ok(there.filter(|(_, _, edition)| *edition == spec.edition).map(|(project, cluster, _)| (project, cluster)).collect())
+            Ok(there
+                .filter(|(_, _, edition)| *edition == spec.edition)
+                .map(|(project, cluster, _)| (project, cluster))
+                .collect())
         }
     }
 }
 
-/// Marks missing copies as failed. Those in `emptied` storages are gone for good: new backups may go there at once.
-async fn lost(tx: &mut Tx, mut backup: Backup, seen: &Seen, emptied: &HashSet<StorageId>) -> Result<u64> {
+/// Marks missing copies as failed. Those in `emptied` storages are gone for good: new backups may
+/// go there at once.
+async fn lost(
+    tx: &mut Tx,
+    mut backup: Backup,
+    seen: &Seen,
+    emptied: &HashSet<StorageId>,
+) -> Result<u64> {
     let at = (found::path(tx, &backup.project, &backup.cluster).await?, backup.cluster.clone());
-    let is_lost = |c: &Copy| c.is_good() && seen.get(&c.storage).is_some_and(|lying| !lying.contains(&at));
+    let is_lost =
+        |c: &Copy| c.is_good() && seen.get(&c.storage).is_some_and(|lying| !lying.contains(&at));
     let mut count = 0;
     for copy in backup.copies.iter_mut().filter(|c| is_lost(c)) {
         let why = "not found when Mainstay's own database was recovered; if the storage is available again, run `backup verify`";
-        (copy.status, copy.verified_at, copy.error) = (BackupStatus::Failed, None, Some(why.into()));
+        (copy.status, copy.verified_at, copy.error) =
+            (BackupStatus::Failed, None, Some(why.into()));
         count += 1;
     }
     let mut forgotten = false;
     for copy in backup.copies.iter_mut().filter(|c| emptied.contains(&c.storage)) {
         forgotten |= copy.snapshot.take().is_some();
     }
-    // The operation that deleted the backup is gone. So the deletion is announced again, and is due at once.
+    // The operation that deleted the backup is gone. So the deletion is announced again, and is due
+    // at once.
     let mut resumed = 0;
-    for copy in backup.copies.iter_mut().filter(|c| c.status == BackupStatus::Deleting && c.deleting_until.is_none()) {
+    for copy in backup
+        .copies
+        .iter_mut()
+        .filter(|c| c.status == BackupStatus::Deleting && c.deleting_until.is_none())
+    {
         copy.deleting_until = copy.expires_at;
         resumed += usize::from(copy.expires_at.is_some());
     }

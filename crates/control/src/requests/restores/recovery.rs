@@ -1,5 +1,5 @@
-//! Recovery with nothing but a storage and a recovery key: lists the backups in the storage, and restores a cluster
-//! from there.
+//! Recovery with nothing but a storage and a recovery key: lists the backups in the storage, and
+//! restores a cluster from there.
 
 use crate::{
     Actor, App,
@@ -22,9 +22,12 @@ use crate::{
         restores::recovery_keys::{self, KEY},
     },
 };
-use mainstay_drivers::storage::{FoundRepository, Holds, Place, StorageSpec, not_opened, refuse_unread_successor};
+use mainstay_drivers::storage::{
+    FoundRepository, Holds, Place, StorageSpec, not_opened, refuse_unread_successor,
+};
 use mainstay_model::{
-    BackupId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result, Secret, StorageId, Time,
+    BackupId, ClusterName, Error, ErrorCode, OperationId, OptionalExtension, ProjectId, Result,
+    Secret, StorageId, Time,
     cluster::{Cluster, Mode},
     control_plane_key,
     error::shown,
@@ -50,8 +53,16 @@ impl From {
         let new = match self {
             From::Place(new) => *new,
             From::Storage(row) => {
-                let StorageSpec { place, secret, limits, .. } = state::storages::spec(&app.store, &row).await?;
-                NewStorage { name: row.name.to_string(), place, region: row.region, secret, limits, offsite: row.offsite }
+                let StorageSpec { place, secret, limits, .. } =
+                    state::storages::spec(&app.store, &row).await?;
+                NewStorage {
+                    name: row.name.to_string(),
+                    place,
+                    region: row.region,
+                    secret,
+                    limits,
+                    offsite: row.offsite,
+                }
             }
         };
         Ok(From::Place(Box::new(NewStorage { place: new.place.at(Some(time))?, ..new })))
@@ -72,8 +83,8 @@ pub struct Request {
     pub key: Secret,
     /// The cluster's name, or its ID if two clusters have the same name.
     pub cluster: String,
-    /// Default: the latest complete backup. If that one is suspicious and there is an older one, the user has to
-    /// choose.
+    /// Default: the latest complete backup. If that one is suspicious and there is an older one,
+    /// the user has to choose.
     pub backup: Option<String>,
     /// The name of the new cluster. Default: that of the old one.
     pub name: Option<String>,
@@ -87,7 +98,12 @@ pub async fn list(app: &App, from: &From, key: &Secret) -> Result<Vec<FoundRepos
 
 /// What somebody deleted or overwrote there, newest first.
 pub async fn incidents(app: &App, from: &From) -> Result<Vec<Incident>> {
-    Ok(deletions::incidents(app.agent.look(&FindDeletions { storage: from.spec(app).await?, expected: None }).await?.unwrap_or_default()))
+    Ok(deletions::incidents(
+        app.agent
+            .look(&FindDeletions { storage: from.spec(app).await?, expected: None })
+            .await?
+            .unwrap_or_default(),
+    ))
 }
 
 /// The project's storage at this place, or a new one.
@@ -113,7 +129,14 @@ async fn storage(app: &App, project: &ProjectId, from: From, edition: u32) -> Re
         From::Storage(row) => {
             let spec = state::storages::spec(&app.store, &row).await?;
             let name = format!("{}{}{edition}", row.name, state::storages::EDITION);
-            NewStorage { name, place, region: row.region.clone(), secret: spec.secret, limits: row.limits, offsite: row.offsite }
+            NewStorage {
+                name,
+                place,
+                region: row.region.clone(),
+                secret: spec.secret,
+                limits: row.limits,
+                offsite: row.offsite,
+            }
         }
     };
     requests::storages::add_edition(app, project, new, edition).await
@@ -123,19 +146,33 @@ fn same_place(row: &StorageRow, place: &Place) -> Result<bool> {
     Ok(serde_json::from_value::<Place>(row.place.clone()).map_err(Error::internal)? == *place)
 }
 
-pub async fn recover(app: &App, by: &Actor, project: &ProjectId, request: Request) -> Result<(Restore, OperationId)> {
+pub async fn recover(
+    app: &App,
+    by: &Actor,
+    project: &ProjectId,
+    request: Request,
+) -> Result<(Restore, OperationId)> {
     let found = list(app, &request.from, &request.key).await?;
     let (repository, backup) = choose(&found, &request.cluster, request.backup.as_deref())?;
     refuse_anothers(app, project, repository).await?;
-    let name = ClusterName::parse(request.name.as_deref().unwrap_or(&repository.name)).map_err(|e| e.with_field("as"))?;
-    if let Ok(there) = store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await {
+    let name = ClusterName::parse(request.name.as_deref().unwrap_or(&repository.name))
+        .map_err(|e| e.with_field("as"))?;
+    if let Ok(there) =
+        store::clusters::by_name(&mut *app.store.read().await?, project, name.as_str()).await
+    {
         return repeated(app, &there, repository).await;
     }
     if !request.use_installed {
         state::hosts::found_builds::learn_from_backup(app, &backup.facts).await?;
     }
-    let (entry, version) =
-        engines::choose_for_data(app, &backup.facts.engine, &backup.facts.pinned_version(), Mode::Single, request.use_installed).await?;
+    let (entry, version) = engines::choose_for_data(
+        app,
+        &backup.facts.engine,
+        &backup.facts.pinned_version(),
+        Mode::Single,
+        request.use_installed,
+    )
+    .await?;
     let storage = storage(app, project, request.from, repository.edition).await?;
     let project = projects::resolve(app, project.as_str()).await?;
     let deployment = clusters::Deployment {
@@ -150,7 +187,12 @@ pub async fn recover(app: &App, by: &Actor, project: &ProjectId, request: Reques
         plan: None,
         warnings: vec![],
     };
-    let source = Source { repository, backup: &backup.backup, exactly: request.backup.is_some(), storage: &storage.id };
+    let source = Source {
+        repository,
+        backup: &backup.backup,
+        exactly: request.backup.is_some(),
+        storage: &storage.id,
+    };
     submit(app, by, &project, deployment, source, &request.key).await
 }
 
@@ -177,19 +219,32 @@ async fn submit(
     let row = restores::begun(app, source.backup, &cluster, false);
     let ids = (cluster.id.clone(), nodes[0].id.clone());
     let state = recover_cluster::State {
-        new: restore_new::State::new(ids.0, ids.1, deployment.port, row.id.clone(), row.backup.clone(), source.storage.clone()),
+        new: restore_new::State::new(
+            ids.0,
+            ids.1,
+            deployment.port,
+            row.id.clone(),
+            row.backup.clone(),
+            source.storage.clone(),
+        ),
         storage: source.storage.clone(),
         project: source.repository.project.clone(),
         cluster: source.repository.cluster.clone(),
         exactly: source.exactly,
         found: None,
     };
-    let submit = submit::submission::<recover_cluster::RecoverCluster>(&state, Some(submit::subject(&cluster)), Lock::Exclusive, &by.name)?;
+    let submit = submit::submission::<recover_cluster::RecoverCluster>(
+        &state,
+        Some(submit::subject(&cluster)),
+        Lock::Exclusive,
+        &by.name,
+    )?;
     let mut tx = app.store.begin_write().await?;
     clusters::insert_rows(app, &mut tx, &cluster, &nodes, &accounts).await?;
     schedules::insert_first(app, &mut tx, &cluster, schedules::SetSchedule::default()).await?;
     store::restores::insert(&mut tx, &row).await?;
-    store::secrets::put(&mut tx, app.store.sealer(), &recovery_keys::key_owner(&row.id), KEY, key).await?;
+    store::secrets::put(&mut tx, app.store.sealer(), &recovery_keys::key_owner(&row.id), KEY, key)
+        .await?;
     let operation = app.runner.submit_in(&mut tx, submit).await?;
     store::commit(tx).await?;
     app.runner.wake();
@@ -202,20 +257,38 @@ pub fn choose<'a>(
     cluster: &str,
     backup: Option<&str>,
 ) -> Result<(&'a FoundRepository, &'a mainstay_drivers::storage::FoundBackup)> {
-    let named = |r: &&FoundRepository| r.holds == Holds::Cluster && (r.name == cluster || r.cluster.as_str() == cluster);
+    let named = |r: &&FoundRepository| {
+        r.holds == Holds::Cluster && (r.name == cluster || r.cluster.as_str() == cluster)
+    };
     // A cluster with such an ID would share its place in every storage with Mainstay's own backups.
-    let all: Vec<&FoundRepository> = found.iter().filter(named).filter(|r| !control_plane_key::is_repository(&r.cluster)).collect();
-    // After a change of the encryption key, a cluster has several repositories: the latest one counts.
-    let holds = |r: &&&FoundRepository| backup.is_none_or(|id| r.backups.iter().any(|b| b.backup.as_str() == id));
-    let newest = |r: &FoundRepository| r.backups.iter().rev().find(|b| b.error.is_none()).map(|b| b.created_at);
+    let all: Vec<&FoundRepository> = found
+        .iter()
+        .filter(named)
+        .filter(|r| !control_plane_key::is_repository(&r.cluster))
+        .collect();
+    // After a change of the encryption key, a cluster has several repositories: the latest one
+    // counts.
+    let holds = |r: &&&FoundRepository| {
+        backup.is_none_or(|id| r.backups.iter().any(|b| b.backup.as_str() == id))
+    };
+    let newest = |r: &FoundRepository| {
+        r.backups.iter().rev().find(|b| b.error.is_none()).map(|b| b.created_at)
+    };
     let one_cluster = all.windows(2).all(|two| two[0].cluster == two[1].cluster);
     let repository = match all.as_slice() {
         [one] => *one,
         [] => return Err(nothing_of(found, cluster)),
-        several if one_cluster => several.iter().filter(holds).max_by_key(|r| newest(r)).copied().unwrap_or(several[0]),
+        several if one_cluster => {
+            several.iter().filter(holds).max_by_key(|r| newest(r)).copied().unwrap_or(several[0])
+        }
         several => {
             let ids: Vec<&str> = several.iter().map(|r| r.cluster.as_str()).collect();
-            let why = format!("the storage has {} clusters named {}; use an id instead: {}", ids.len(), shown(cluster), ids.join(", "));
+            let why = format!(
+                "the storage has {} clusters named {}; use an id instead: {}",
+                ids.len(),
+                shown(cluster),
+                ids.join(", ")
+            );
             return Err(Error::invalid("cluster", why).with_code(ErrorCode::Ambiguous));
         }
     };
@@ -224,7 +297,12 @@ pub fn choose<'a>(
             refuse_unread_successor(found, repository)?;
             suspicious::chosen(&repository.backups, &repository.name)?
         }
-        Some(id) => repository.backups.iter().rev().filter(|b| b.error.is_none()).find(|b| b.backup.as_str() == id),
+        Some(id) => repository
+            .backups
+            .iter()
+            .rev()
+            .filter(|b| b.error.is_none())
+            .find(|b| b.backup.as_str() == id),
     };
     let missing = || Error::not_found("backup", backup.unwrap_or("any"));
     Ok((repository, chosen.ok_or_else(missing)?))
@@ -238,31 +316,59 @@ fn nothing_of(found: &[FoundRepository], cluster: &str) -> Error {
 }
 
 /// An error if the cluster belongs to another project of this installation.
-async fn refuse_anothers(app: &App, project: &ProjectId, repository: &FoundRepository) -> Result<()> {
+async fn refuse_anothers(
+    app: &App,
+    project: &ProjectId,
+    repository: &FoundRepository,
+) -> Result<()> {
     let mut conn = app.store.read().await?;
     let owner = match store::clusters::get(&mut conn, &repository.cluster).await.optional()? {
         Some(known) => Some(known.project),
-        None => store::backups::of_cluster(&mut conn, &repository.cluster).await?.into_iter().next().map(|b| b.project),
+        None => store::backups::of_cluster(&mut conn, &repository.cluster)
+            .await?
+            .into_iter()
+            .next()
+            .map(|b| b.project),
     };
     match owner {
         Some(other) if &other != project => Err(Error::conflict(
             ErrorCode::OtherProject,
-            format!("{} belongs to another project of this installation; recover it in that project", repository.name),
+            format!(
+                "{} belongs to another project of this installation; recover it in that project",
+                repository.name
+            ),
         )),
         _ => Ok(()),
     }
 }
 
 /// Returns the running recovery if the request is repeated.
-async fn repeated(app: &App, there: &Cluster, repository: &FoundRepository) -> Result<(Restore, OperationId)> {
-    let taken =
-        || Error::conflict(ErrorCode::NameTaken, format!("a cluster {} already exists; choose another name", there.name)).with_field("as");
-    let filter =
-        Filter { cluster_key: Some(there.id.to_string()), kind: Some(recover_cluster::RecoverCluster::KIND.into()), ..Filter::default() };
+async fn repeated(
+    app: &App,
+    there: &Cluster,
+    repository: &FoundRepository,
+) -> Result<(Restore, OperationId)> {
+    let taken = || {
+        Error::conflict(
+            ErrorCode::NameTaken,
+            format!("a cluster {} already exists; choose another name", there.name),
+        )
+        .with_field("as")
+    };
+    let filter = Filter {
+        cluster_key: Some(there.id.to_string()),
+        kind: Some(recover_cluster::RecoverCluster::KIND.into()),
+        ..Filter::default()
+    };
     let operation = app.runner.list(filter, None, 1).await?.items.into_iter().next();
-    let operation = operation.filter(|o| o.status == Status::Succeeded || o.status.is_active()).ok_or_else(taken)?;
+    let operation = operation
+        .filter(|o| o.status == Status::Succeeded || o.status.is_active())
+        .ok_or_else(taken)?;
     let filter = RestoreFilter { target: Some(there.id.clone()), ..RestoreFilter::default() };
-    let restores = store::restores::list(&mut *app.store.read().await?, &filter, &Paging::default()).await?.items;
+    let restores =
+        store::restores::list(&mut *app.store.read().await?, &filter, &Paging::default())
+            .await?
+            .items;
     let same = |r: &&Restore| repository.backups.iter().any(|b| b.backup == r.backup);
     let restore = restores.iter().rfind(same).cloned().ok_or_else(taken)?;
     Ok((restore, operation.id))

@@ -1,16 +1,19 @@
-//! Recovery keys: they open a project's repositories without Mainstay. A project can have several, each with a name.
-//! All are restic passwords.
+//! Recovery keys: they open a project's repositories without Mainstay. A project can have several,
+//! each with a name. All are restic passwords.
 //!
-//! The keys are saved here, and an operation applies them to every repository. If a storage does not respond,
-//! [`crate::tasks::restores::recovery_keys`] does it later. No data is encrypted again: a removed key no longer opens a
-//! repository, but someone who used it before may have kept the repository's master key.
+//! The keys are saved here, and an operation applies them to every repository. If a storage does
+//! not respond, [`crate::tasks::restores::recovery_keys`] does it later. No data is encrypted
+//! again: a removed key no longer opens a repository, but someone who used it before may have kept
+//! the repository's master key.
 
 use crate::{
     Actor, App,
     ops::{restores::set_recovery_keys, submit},
     state::restores::recovery_keys::{self, FIRST, Named, RECOVERY},
 };
-use mainstay_model::{Error, ErrorCode, Name, OperationId, ProjectId, Result, Secret, Time, project::Project};
+use mainstay_model::{
+    Error, ErrorCode, Name, OperationId, ProjectId, Result, Secret, Time, project::Project,
+};
 use mainstay_operations::{Lock, Submit, Tx};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
@@ -40,18 +43,32 @@ fn checked_key(project: &ProjectId) -> String {
 }
 
 async fn keep(tx: &mut Tx, project: &ProjectId, named: &[Named]) -> Result<()> {
-    store::kv::put(tx, &recovery_keys::list_key(project), &serde_json::to_string(named).map_err(Error::internal)?).await
+    store::kv::put(
+        tx,
+        &recovery_keys::list_key(project),
+        &serde_json::to_string(named).map_err(Error::internal)?,
+    )
+    .await
 }
 
 /// When the keys last changed. Restore tests before that used the old ones.
-pub(crate) async fn changed_at(conn: &mut sqlx::AnyConnection, project: &ProjectId) -> Result<Option<Time>> {
-    Ok(store::kv::get(conn, &recovery_keys::changed_key(project)).await?.as_deref().and_then(Time::parse))
+pub(crate) async fn changed_at(
+    conn: &mut sqlx::AnyConnection,
+    project: &ProjectId,
+) -> Result<Option<Time>> {
+    Ok(store::kv::get(conn, &recovery_keys::changed_key(project))
+        .await?
+        .as_deref()
+        .and_then(Time::parse))
 }
 
 pub async fn view(app: &App, project: &ProjectId) -> Result<KeysView> {
     let in_place = is_in_place(app, project).await?;
     let mut conn = app.store.read().await?;
-    let named = recovery_keys::further(&mut conn, project).await?.into_iter().map(|n| (n.name.to_string(), Some(n.created_at)));
+    let named = recovery_keys::further(&mut conn, project)
+        .await?
+        .into_iter()
+        .map(|n| (n.name.to_string(), Some(n.created_at)));
     let checked = store::kv::get(&mut conn, &checked_key(project)).await?;
     Ok(KeysView {
         names: std::iter::once((FIRST.to_string(), None)).chain(named).collect(),
@@ -67,12 +84,16 @@ pub async fn note_checked(app: &App, project: &ProjectId, checked: &Checked) -> 
     store::commit(tx).await
 }
 
-/// New repositories get the current keys when they are created. Only a change must be applied to existing ones.
+/// New repositories get the current keys when they are created. Only a change must be applied to
+/// existing ones.
 pub(crate) async fn is_in_place(app: &App, project: &ProjectId) -> Result<bool> {
-    let applied = store::kv::get(&mut *app.store.read().await?, &recovery_keys::applied_key(project)).await?;
+    let applied =
+        store::kv::get(&mut *app.store.read().await?, &recovery_keys::applied_key(project)).await?;
     match applied {
         None => Ok(true),
-        Some(applied) => Ok(applied == recovery_keys::mark(&recovery_keys::all(app, project).await?)),
+        Some(applied) => {
+            Ok(applied == recovery_keys::mark(&recovery_keys::all(app, project).await?))
+        }
     }
 }
 
@@ -82,11 +103,19 @@ async fn changed(tx: &mut Tx, project: &ProjectId) -> Result<()> {
 }
 
 /// Adds a key. Its secret is shown only now.
-pub async fn add(app: &App, by: &Actor, project: &Project, name: &str) -> Result<(Secret, OperationId)> {
+pub async fn add(
+    app: &App,
+    by: &Actor,
+    project: &Project,
+    name: &str,
+) -> Result<(Secret, OperationId)> {
     let name = Name::parse(name)?;
     let taken = || {
-        Error::conflict(ErrorCode::NameTaken, format!("project {} already has a recovery key named {name}", project.name))
-            .with_field("name")
+        Error::conflict(
+            ErrorCode::NameTaken,
+            format!("project {} already has a recovery key named {name}", project.name),
+        )
+        .with_field("name")
     };
     if name.as_str() == FIRST {
         return Err(taken());
@@ -97,10 +126,20 @@ pub async fn add(app: &App, by: &Actor, project: &Project, name: &str) -> Result
         return Err(taken());
     }
     if named.len() + 1 >= MOST {
-        return Err(Error::conflict(ErrorCode::TooManyKeys, format!("a project can have at most {MOST} recovery keys; remove one first")));
+        return Err(Error::conflict(
+            ErrorCode::TooManyKeys,
+            format!("a project can have at most {MOST} recovery keys; remove one first"),
+        ));
     }
     let key = new_key();
-    store::secrets::put(&mut tx, app.store.sealer(), project.id.as_str(), &recovery_keys::kind(name.as_str()), &key).await?;
+    store::secrets::put(
+        &mut tx,
+        app.store.sealer(),
+        project.id.as_str(),
+        &recovery_keys::kind(name.as_str()),
+        &key,
+    )
+    .await?;
     named.push(Named { name, created_at: app.now() });
     keep(&mut tx, &project.id, &named).await?;
     Ok((key, submit(app, by, project, tx).await?))
@@ -138,7 +177,12 @@ pub(crate) fn new_key() -> Secret {
     Secret::generate(48, rand::random::<u8>)
 }
 
-pub(super) async fn submit(app: &App, by: &Actor, project: &Project, mut tx: sqlx::Transaction<'static, sqlx::Any>) -> Result<OperationId> {
+pub(super) async fn submit(
+    app: &App,
+    by: &Actor,
+    project: &Project,
+    mut tx: sqlx::Transaction<'static, sqlx::Any>,
+) -> Result<OperationId> {
     changed(&mut tx, &project.id).await?;
     let operation = app.runner.submit_in(&mut tx, submission(project, &by.name)?).await?;
     store::commit(tx).await?;
@@ -147,7 +191,16 @@ pub(super) async fn submit(app: &App, by: &Actor, project: &Project, mut tx: sql
 }
 
 pub(crate) fn submission(project: &Project, by: &str) -> Result<Submit> {
-    let state = set_recovery_keys::State { project: project.id.clone(), mark: String::new(), repositories: 0 };
+    let state = set_recovery_keys::State {
+        project: project.id.clone(),
+        mark: String::new(),
+        repositories: 0,
+    };
     let subject = submit::subject_of(&project.id, "", project.id.as_str());
-    submit::submission::<set_recovery_keys::SetRecoveryKeys>(&state, Some(subject), Lock::Exclusive, by)
+    submit::submission::<set_recovery_keys::SetRecoveryKeys>(
+        &state,
+        Some(subject),
+        Lock::Exclusive,
+        by,
+    )
 }

@@ -1,5 +1,6 @@
-//! The recovery kit: a document with everything that is needed to restore without Mainstay. It contains the keys to all
-//! backups and the credentials of all storages, so it is a secret itself. It is created on request and never stored.
+//! The recovery kit: a document with everything that is needed to restore without Mainstay. It
+//! contains the keys to all backups and the credentials of all storages, so it is a secret itself.
+//! It is created on request and never stored.
 
 use crate::{
     App,
@@ -52,14 +53,25 @@ pub async fn make(app: &App, project: &Project) -> Result<Kit> {
     for repository in set_recovery_keys::repositories(app, &project.id).await? {
         borg.extend(borg_keys(app, repository).await);
     }
-    Ok(Kit { made_at: app.now(), key, storages: places, borg, by_hand: by_hand(app, project).await? })
+    Ok(Kit {
+        made_at: app.now(),
+        key,
+        storages: places,
+        borg,
+        by_hand: by_hand(app, project).await?,
+    })
 }
 
-pub(super) async fn places(app: &App, rows: &[StorageRow]) -> Result<Vec<(StorageRow, StorageSpec)>> {
+pub(super) async fn places(
+    app: &App,
+    rows: &[StorageRow],
+) -> Result<Vec<(StorageRow, StorageSpec)>> {
     let mut places = Vec::new();
-    // After a change of the encryption key, only the latest of the storages in one place is listed: its entry leads to
-    // the others too.
-    let is_followed = |row: &StorageRow| row.followed_by.as_ref().is_some_and(|next| rows.iter().any(|r| &r.id == next));
+    // After a change of the encryption key, only the latest of the storages in one place is listed:
+    // its entry leads to the others too.
+    let is_followed = |row: &StorageRow| {
+        row.followed_by.as_ref().is_some_and(|next| rows.iter().any(|r| &r.id == next))
+    };
     for row in rows {
         if !is_followed(row) {
             places.push((row.clone(), storages::spec(&app.store, row).await?));
@@ -68,13 +80,19 @@ pub(super) async fn places(app: &App, rows: &[StorageRow]) -> Result<Vec<(Storag
     Ok(places)
 }
 
-/// The keys of the repository with the backups, and of the one with the WAL archive if there is one.
+/// The keys of the repository with the backups, and of the one with the WAL archive if there is
+/// one.
 async fn borg_keys(app: &App, repository: RepositoryRef) -> Vec<BorgKey> {
     let Place::Borg(place) = &repository.storage.place else { return vec![] };
     let at = format!("{}/{}", place.repository.trim_end_matches('/'), repository.below());
-    let key =
-        |at, export| BorgKey { storage: repository.storage.name.clone(), repository: at, passphrase: repository.keys.own.clone(), export };
-    let of_backups = app.agent.look(&ExportKey { repository: repository.clone(), of_log: false }).await;
+    let key = |at, export| BorgKey {
+        storage: repository.storage.name.clone(),
+        repository: at,
+        passphrase: repository.keys.own.clone(),
+        export,
+    };
+    let of_backups =
+        app.agent.look(&ExportKey { repository: repository.clone(), of_log: false }).await;
     let of_log = app.agent.look(&ExportKey { repository: repository.clone(), of_log: true }).await;
     let missing = || mainstay_model::Error::internal("the Borg repository has no key to export");
     let mut keys = vec![key(at.clone(), of_backups.and_then(|export| export.ok_or_else(missing)))];
@@ -88,13 +106,20 @@ async fn by_hand(app: &App, project: &Project) -> Result<Vec<ByHand>> {
         let copies = backups::commands(app, &backup).await?;
         let engine = backup.engine;
         let engine_version = backup.engine_version;
-        all.push(ByHand { cluster: backup.cluster_name, backup: backup.id, engine, engine_version, made_at: backup.created_at, copies });
+        all.push(ByHand {
+            cluster: backup.cluster_name,
+            backup: backup.id,
+            engine,
+            engine_version,
+            made_at: backup.created_at,
+            copies,
+        });
     }
     Ok(all)
 }
 
-/// The latest good backup of each cluster. A safety backup only if there is no other, as it contains the data that a
-/// restore replaced.
+/// The latest good backup of each cluster. A safety backup only if there is no other, as it
+/// contains the data that a restore replaced.
 async fn newest(app: &App, project: &Project) -> Result<Vec<Backup>> {
     let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
     let mut all: Vec<Backup> = Vec::new();
@@ -103,7 +128,12 @@ async fn newest(app: &App, project: &Project) -> Result<Vec<Backup>> {
         let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
         for backup in page.items.into_iter().filter(|b| b.is_restorable()) {
             match all.iter_mut().find(|b| b.cluster == backup.cluster) {
-                Some(known) if known.kind == BackupKind::PreRestore && backup.kind != BackupKind::PreRestore => *known = backup,
+                Some(known)
+                    if known.kind == BackupKind::PreRestore
+                        && backup.kind != BackupKind::PreRestore =>
+                {
+                    *known = backup
+                }
                 Some(_) => {}
                 None => all.push(backup),
             }

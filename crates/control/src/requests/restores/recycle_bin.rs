@@ -22,29 +22,45 @@ use mainstay_store as store;
 pub async fn resolve(app: &App, project: &ProjectId, id_or_name: &str) -> Result<Cluster> {
     let mut conn = app.store.read().await?;
     let mut found: Vec<Cluster> = match ClusterId::parse(id_or_name) {
-        Some(id) => store::clusters::get(&mut conn, &id).await.optional()?.into_iter().filter(|c| &c.project == project).collect(),
-        None => store::clusters::deleted_by_name(&mut conn, project, id_or_name).await?.into_iter().filter(|c| c.bin.is_some()).collect(),
+        Some(id) => store::clusters::get(&mut conn, &id)
+            .await
+            .optional()?
+            .into_iter()
+            .filter(|c| &c.project == project)
+            .collect(),
+        None => store::clusters::deleted_by_name(&mut conn, project, id_or_name)
+            .await?
+            .into_iter()
+            .filter(|c| c.bin.is_some())
+            .collect(),
     };
     if found.len() > 1 {
         let ids: Vec<_> = found.iter().map(|c| c.id.to_string()).collect();
-        let why = format!("{} deleted clusters have the name {id_or_name}; use an ID instead: {}", found.len(), ids.join(", "));
+        let why = format!(
+            "{} deleted clusters have the name {id_or_name}; use an ID instead: {}",
+            found.len(),
+            ids.join(", ")
+        );
         return Err(Error::conflict(ErrorCode::AmbiguousName, why));
     }
     match found.pop() {
         Some(c) if c.deleted_at.is_some() => Ok(c),
         Some(c) => Err(purge::not_in_bin(&c)),
-        None if store::clusters::by_name(&mut conn, project, id_or_name).await.is_ok() => Err(Error::conflict(
-            ErrorCode::NotInBin,
-            format!("cluster {id_or_name} is not in the recycle bin; `cluster list --deleted` lists deleted clusters"),
-        )),
-        None => {
-            Err(Error::not_found("deleted cluster", id_or_name).with_hint("the recycle bin holds only clusters that still have backups"))
+        None if store::clusters::by_name(&mut conn, project, id_or_name).await.is_ok() => {
+            Err(Error::conflict(
+                ErrorCode::NotInBin,
+                format!(
+                    "cluster {id_or_name} is not in the recycle bin; `cluster list --deleted` lists deleted clusters"
+                ),
+            ))
         }
+        None => Err(Error::not_found("deleted cluster", id_or_name)
+            .with_hint("the recycle bin holds only clusters that still have backups")),
     }
 }
 
-/// The backup to restore from: the latest of the final backup and the good ones. Safety backups do not count, as they
-/// contain data that a restore replaced.
+/// The backup to restore from: the latest of the final backup and the good ones. Safety backups do
+/// not count, as they contain data that a restore replaced.
 pub async fn source(app: &App, cluster: &Cluster) -> Result<Backup> {
     let all = store::backups::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
     let counts = |b: &&Backup| match b.kind {
@@ -53,13 +69,21 @@ pub async fn source(app: &App, cluster: &Cluster) -> Result<Backup> {
         _ => b.is_good(),
     };
     let last = all.iter().find(counts);
-    let found = last.or_else(|| all.iter().find(|b| b.is_good())).or_else(|| all.iter().find(|b| b.is_restorable()));
-    let none = || Error::conflict(ErrorCode::NothingToBringBack, format!("cluster {} has no backup left to restore it from", cluster.name));
+    let found = last
+        .or_else(|| all.iter().find(|b| b.is_good()))
+        .or_else(|| all.iter().find(|b| b.is_restorable()));
+    let none = || {
+        Error::conflict(
+            ErrorCode::NothingToBringBack,
+            format!("cluster {} has no backup left to restore it from", cluster.name),
+        )
+    };
     let found = found.ok_or_else(none)?;
     crate::state::hosts::engines::refuse_attached(app, found).await.map(|()| found.clone())
 }
 
-/// Whether the cluster gets its previous address again. Otherwise clients need a new connection URL.
+/// Whether the cluster gets its previous address again. Otherwise clients need a new connection
+/// URL.
 pub async fn keeps_address(app: &App, cluster: &Cluster) -> Result<bool> {
     addresses::is_free(app, cluster).await
 }
@@ -70,26 +94,49 @@ pub async fn name(app: &App, cluster: &Cluster, wanted: Option<&str>) -> Result<
         Some(name) => ClusterName::parse(name).map_err(|e| e.with_field("as"))?,
         None => cluster.name.clone(),
     };
-    match store::clusters::by_name(&mut *app.store.read().await?, &cluster.project, name.as_str()).await.optional()? {
+    match store::clusters::by_name(&mut *app.store.read().await?, &cluster.project, name.as_str())
+        .await
+        .optional()?
+    {
         Some(_) => Err(name_taken(&name)),
         None => Ok(name),
     }
 }
 
 fn name_taken(name: &ClusterName) -> Error {
-    let why = format!("a cluster named {name} already exists; choose another name for the restored one");
+    let why =
+        format!("a cluster named {name} already exists; choose another name for the restored one");
     Error::conflict(ErrorCode::NameTaken, why).with_field("as")
 }
 
-pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&str>) -> Result<(Cluster, OperationId)> {
+pub async fn undelete(
+    app: &App,
+    by: &Actor,
+    deleted: &Cluster,
+    wanted: Option<&str>,
+) -> Result<(Cluster, OperationId)> {
     let name = name(app, deleted, wanted).await?;
     let backup = source(app, deleted).await?;
-    let copy = backup.copies.iter().find(|c| c.is_good()).ok_or_else(|| backups::not_restorable(&backup))?;
-    let (entry, version) = engines::choose_for_data(app, &deleted.engine, &deleted.version, deleted.mode, false).await?;
+    let copy = backup
+        .copies
+        .iter()
+        .find(|c| c.is_good())
+        .ok_or_else(|| backups::not_restorable(&backup))?;
+    let (entry, version) =
+        engines::choose_for_data(app, &deleted.engine, &deleted.version, deleted.mode, false)
+            .await?;
     let shards = deleted.bin.as_ref().and_then(|b| b.shards);
     let count = deleted.bin.as_ref().map_or(1, |b| (b.nodes / shards.unwrap_or(1)).max(1));
-    let mut cluster = Cluster { name, version, wanted: Wanted::Running, deleted_at: None, bin: None, ..deleted.clone() };
-    (cluster.phase, cluster.phase_reason) = (Some(ClusterStatus::Restoring), Some("being restored from the recycle bin".into()));
+    let mut cluster = Cluster {
+        name,
+        version,
+        wanted: Wanted::Running,
+        deleted_at: None,
+        bin: None,
+        ..deleted.clone()
+    };
+    (cluster.phase, cluster.phase_reason) =
+        (Some(ClusterStatus::Restoring), Some("being restored from the recycle bin".into()));
     cluster.read_write.port = entry.default_port;
     // It is no copy any more: its backups are of data that was changed already.
     (cluster.read_only, cluster.setup) = (None, deleted.setup.clone().for_new_nodes());
@@ -132,7 +179,8 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
             format!("cluster {} was changed by another request; reload and retry", deleted.name),
         ));
     }
-    let taken = |e: Error| if e.code == ErrorCode::NameTaken { name_taken(&cluster.name) } else { e };
+    let taken =
+        |e: Error| if e.code == ErrorCode::NameTaken { name_taken(&cluster.name) } else { e };
     store::clusters::update(&mut tx, &cluster).await.map_err(taken)?;
     for node in &nodes {
         store::nodes::insert(&mut tx, node).await?;
@@ -144,10 +192,20 @@ pub async fn undelete(app: &App, by: &Actor, deleted: &Cluster, wanted: Option<&
 }
 
 /// Deletes the cluster permanently, with its backups.
-pub async fn purge(app: &App, by: &Actor, deleted: &Cluster, confirm: Option<&str>) -> Result<OperationId> {
+pub async fn purge(
+    app: &App,
+    by: &Actor,
+    deleted: &Cluster,
+    confirm: Option<&str>,
+) -> Result<OperationId> {
     may_purge(app, deleted).await?;
     app::confirmed(confirm, deleted.name.as_str())?;
-    let state = purge::State { cluster: deleted.id.clone(), due_only: false, bin: None, stays: Default::default() };
+    let state = purge::State {
+        cluster: deleted.id.clone(),
+        due_only: false,
+        bin: None,
+        stays: Default::default(),
+    };
     requests::submit::submit::<purge::PurgeCluster>(app, by, deleted, &state).await
 }
 

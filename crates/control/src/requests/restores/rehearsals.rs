@@ -1,4 +1,5 @@
-//! Disaster recovery rehearsals while Mainstay is running: their schedule and reports. The process that hosts the control plane runs them.
+//! Disaster recovery rehearsals while Mainstay is running: their schedule and reports. The process
+//! that hosts the control plane runs them.
 
 use crate::{
     App,
@@ -23,10 +24,15 @@ const REPORTS_KEPT: usize = 24;
 const MAX_DAYS: u32 = 366;
 
 async fn read(conn: &mut Tx) -> Result<Rehearsals> {
-    store::kv::get(conn, KEY).await?.map_or(Ok(Rehearsals::default()), |json| serde_json::from_str(&json).map_err(Error::internal))
+    store::kv::get(conn, KEY).await?.map_or(Ok(Rehearsals::default()), |json| {
+        serde_json::from_str(&json).map_err(Error::internal)
+    })
 }
 
-async fn change(app: &App, change: impl FnOnce(&mut Rehearsals) -> Result<()>) -> Result<Rehearsals> {
+async fn change(
+    app: &App,
+    change: impl FnOnce(&mut Rehearsals) -> Result<()>,
+) -> Result<Rehearsals> {
     let mut tx = app.store.begin_write().await?;
     let mut all = read(&mut tx).await?;
     change(&mut all)?;
@@ -40,8 +46,14 @@ pub async fn list(app: &App) -> Result<Rehearsals> {
 
 /// `id` may be `latest`.
 pub async fn get(app: &App, id: &str) -> Result<Rehearsal> {
-    let is_meant = |report: &Rehearsal| mainstay_model::restore::is_latest(id) || report.id.as_str() == id;
-    list(app).await?.items.into_iter().find(is_meant).ok_or_else(|| Error::no_such_id("rehearsal", id, "rehearsal list"))
+    let is_meant =
+        |report: &Rehearsal| mainstay_model::restore::is_latest(id) || report.id.as_str() == id;
+    list(app)
+        .await?
+        .items
+        .into_iter()
+        .find(is_meant)
+        .ok_or_else(|| Error::no_such_id("rehearsal", id, "rehearsal list"))
 }
 
 async fn require_offsite_storage(app: &App) -> Result<()> {
@@ -56,18 +68,26 @@ async fn require_offsite_storage(app: &App) -> Result<()> {
 pub async fn request(app: &App) -> Result<Rehearsals> {
     require_offsite_storage(app).await?;
     change(app, |all| match all.requested_at.replace(app.now()) {
-        Some(at) => {
-            Err(Error::conflict(ErrorCode::Locked, format!("a rehearsal has been running since {at}; see `mainstay rehearsal list`")))
-        }
+        Some(at) => Err(Error::conflict(
+            ErrorCode::Locked,
+            format!("a rehearsal has been running since {at}; see `mainstay rehearsal list`"),
+        )),
         None => Ok(()),
     })
     .await
 }
 
 /// `None` ends the schedule. Without `first_at`, the first rehearsal begins at once.
-pub async fn schedule(app: &App, every_days: Option<u32>, first_at: Option<Time>) -> Result<Rehearsals> {
+pub async fn schedule(
+    app: &App,
+    every_days: Option<u32>,
+    first_at: Option<Time>,
+) -> Result<Rehearsals> {
     if every_days.is_some_and(|days| !(1..=MAX_DAYS).contains(&days)) {
-        return Err(Error::invalid("every_days", format!("a rehearsal can be repeated every 1 to {MAX_DAYS} days")));
+        return Err(Error::invalid(
+            "every_days",
+            format!("a rehearsal can be repeated every 1 to {MAX_DAYS} days"),
+        ));
     }
     if first_at.is_some_and(|at| at < app.now().plus_seconds(-60)) {
         return Err(Error::invalid("first_at", "the time of the first rehearsal is in the past"));
@@ -76,7 +96,8 @@ pub async fn schedule(app: &App, every_days: Option<u32>, first_at: Option<Time>
         require_offsite_storage(app).await?;
     }
     change(app, |all| {
-        (all.every_days, all.next_at) = (every_days, every_days.map(|_| first_at.unwrap_or(app.now())));
+        (all.every_days, all.next_at) =
+            (every_days, every_days.map(|_| first_at.unwrap_or(app.now())));
         Ok(())
     })
     .await
@@ -100,11 +121,13 @@ pub async fn begin_if_due(app: &App) -> Result<bool> {
 
 /// Rehearsals keep their time of day, and missed ones are not made up for.
 fn next_after(planned: Time, days: u32, now: Time) -> Time {
-    let mut times = std::iter::successors(Some(planned), |at| Some(at.plus_days(days.max(1).into())));
+    let mut times =
+        std::iter::successors(Some(planned), |at| Some(at.plus_days(days.max(1).into())));
     times.find(|at| *at > now).unwrap_or(planned)
 }
 
-/// The rehearsal saw only Mainstay's own backup, with a kit that was made for it. This Mainstay knows what both lack.
+/// The rehearsal saw only Mainstay's own backup, with a kit that was made for it. This Mainstay
+/// knows what both lack.
 async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
     if !offsite::is_kit_current(app).await? {
         let why = "no saved kit has the key and the login that this rehearsal used; run `mainstay backup control-plane --save-kit FILE`";
@@ -113,10 +136,20 @@ async fn add_what_is_missing(app: &App, report: &mut Rehearsal) -> Result<()> {
     let mut conn = app.store.read().await?;
     for cluster in store::clusters::all_alive(&mut conn).await? {
         let project = store::projects::get(&mut conn, &cluster.project).await?.name.to_string();
-        let is_listed = report.clusters.iter().any(|listed| listed.project == project && listed.cluster == cluster.name.as_str());
-        if !is_listed && cluster.created_at < report.started_at && cluster.setup.copy.is_none() && !cluster.setup.attached {
+        let is_listed = report
+            .clusters
+            .iter()
+            .any(|listed| listed.project == project && listed.cluster == cluster.name.as_str());
+        if !is_listed
+            && cluster.created_at < report.started_at
+            && cluster.setup.copy.is_none()
+            && !cluster.setup.attached
+        {
             let why = "Mainstay's own off-site backup does not know it yet; run `mainstay backup control-plane --now`";
-            report.clusters.push(RehearsedCluster { reason: Some(why.into()), ..disaster::rehearse::failed(project, &cluster) });
+            report.clusters.push(RehearsedCluster {
+                reason: Some(why.into()),
+                ..disaster::rehearse::failed(project, &cluster)
+            });
         }
     }
     report.passed = report.failure().is_none();
@@ -152,6 +185,10 @@ mod tests {
         let planned = Time(0).plus_seconds(3600);
         assert_eq!(next_after(planned, 7, planned), planned.plus_days(7));
         assert_eq!(next_after(planned, 7, planned.plus_days(15)), planned.plus_days(21));
-        assert_eq!(next_after(planned, 7, Time(0)), planned, "a rehearsal by request leaves the schedule alone");
+        assert_eq!(
+            next_after(planned, 7, Time(0)),
+            planned,
+            "a rehearsal by request leaves the schedule alone"
+        );
     }
 }

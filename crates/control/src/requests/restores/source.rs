@@ -21,7 +21,8 @@ use std::time::Duration;
 /// How long a storage may take to say that it has a copy, before another one is preferred.
 const COPY_ANSWERS: Duration = Duration::from_secs(15);
 
-/// The options of `restore plan` and `restore run`: either `to` or `new`, and a backup, a point in time, or both.
+/// The options of `restore plan` and `restore run`: either `to` or `new`, and a backup, a point in
+/// time, or both.
 #[derive(Debug, Clone, Default)]
 pub struct RestoreRequest {
     /// Default with `until` and `from_cluster`: the latest backup before that time.
@@ -35,9 +36,11 @@ pub struct RestoreRequest {
     pub confirm: Option<String>,
     /// Whether the data is used although counts differ from those of the backup.
     pub accept_differences: bool,
-    /// Whether the cluster `to` gets the version of the backup, if that is a newer one. Its data is then not kept.
+    /// Whether the cluster `to` gets the version of the backup, if that is a newer one. Its data is
+    /// then not kept.
     pub follow_version: bool,
-    /// Whether the cluster `new` is a copy for tests, which may share blocks with the cluster that was backed up.
+    /// Whether the cluster `new` is a copy for tests, which may share blocks with the cluster that
+    /// was backed up.
     pub is_copy: bool,
     /// Whether a new cluster may get another build than the one that made the backup.
     pub use_installed: bool,
@@ -72,14 +75,20 @@ pub(super) struct Replay {
     pub view: pitr::View,
 }
 
-pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreRequest) -> Result<Source> {
+pub(super) async fn find(
+    app: &App,
+    project: &ProjectId,
+    request: &RestoreRequest,
+) -> Result<Source> {
     let named = match &request.backup {
         Some(id) if !is_latest(id) => Some(requests::backups::resolve(app, project, id).await?),
         Some(_) if request.until.is_none() => Some(latest_backup(app, project, request).await?),
         _ => None,
     };
     let is_usable = |b: &Backup| {
-        b.is_restorable() || request.accept_differences && b.may_only_differ() || request.storage.is_some() && b.may_have_sound_copy()
+        b.is_restorable()
+            || request.accept_differences && b.may_only_differ()
+            || request.storage.is_some() && b.may_have_sound_copy()
     };
     if let Some(backup) = named.as_ref().filter(|b| !is_usable(b)) {
         let error = state::backups::not_restorable(backup);
@@ -93,10 +102,14 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
         state::hosts::engines::refuse_attached(app, backup).await?;
     }
     let Some(until) = &request.until else {
-        let backup = named.ok_or_else(|| Error::invalid("backup", "choose a backup, or a point in time of a cluster"))?;
+        let backup = named.ok_or_else(|| {
+            Error::invalid("backup", "choose a backup, or a point in time of a cluster")
+        })?;
         return Ok(Source { backup, replay: None });
     };
-    let until = Time::from(moment::parse(until, app.now(), None).map_err(|e| e.with_field("until"))?.timestamp());
+    let until = Time::from(
+        moment::parse(until, app.now(), None).map_err(|e| e.with_field("until"))?.timestamp(),
+    );
     let (cluster, keeping) = from_cluster(app, project, request, named.as_ref()).await?;
     let chosen = wal_archive::choose(app, &cluster, named.as_ref(), until).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
@@ -105,7 +118,8 @@ pub(super) async fn find(app: &App, project: &ProjectId, request: &RestoreReques
     Ok(Source { backup: chosen.base, replay: Some(Replay { until, bytes, parts, view }) })
 }
 
-/// A warning if the engine cannot stop exactly at the point in time of a request that was found valid.
+/// A warning if the engine cannot stop exactly at the point in time of a request that was found
+/// valid.
 pub async fn time_warning(app: &App, engine: &str, request: &RestoreRequest) -> Option<String> {
     let until = moment::parse(request.until.as_deref()?, app.now(), None).ok()?.timestamp();
     let facts = state::hosts::engines::facts(app, engine).await.ok()??;
@@ -118,12 +132,17 @@ async fn latest_backup(app: &App, project: &ProjectId, request: &RestoreRequest)
     requests::backups::latest(app, &cluster, storage.as_ref()).await
 }
 
-async fn storage_id(app: &App, project: &ProjectId, name: Option<&str>) -> Result<Option<StorageId>> {
+async fn storage_id(
+    app: &App,
+    project: &ProjectId,
+    name: Option<&str>,
+) -> Result<Option<StorageId>> {
     let Some(name) = name else { return Ok(None) };
     Ok(Some(storages::resolve(app, project, name).await.map_err(|e| e.with_field("storage"))?.id))
 }
 
-/// The cluster whose data is restored: that of the backup, else the one named by `from_cluster` or `to`.
+/// The cluster whose data is restored: that of the backup, else the one named by `from_cluster` or
+/// `to`.
 async fn from_cluster(
     app: &App,
     project: &ProjectId,
@@ -132,22 +151,40 @@ async fn from_cluster(
 ) -> Result<(ClusterId, Option<Keeping>)> {
     if let Some(backup) = named {
         let name = &backup.cluster_name;
-        if request.from_cluster.as_deref().is_some_and(|c| c != name.as_str() && c != backup.cluster.as_str()) {
-            return Err(Error::invalid("from_cluster", format!("backup {} belongs to cluster {name}", backup.id)));
+        if request
+            .from_cluster
+            .as_deref()
+            .is_some_and(|c| c != name.as_str() && c != backup.cluster.as_str())
+        {
+            return Err(Error::invalid(
+                "from_cluster",
+                format!("backup {} belongs to cluster {name}", backup.id),
+            ));
         }
-        // A backup that was recovered from a storage may belong to a cluster that this installation does not have.
-        let cluster = store::clusters::get(&mut *app.store.read().await?, &backup.cluster).await.optional()?;
+        // A backup that was recovered from a storage may belong to a cluster that this installation
+        // does not have.
+        let cluster = store::clusters::get(&mut *app.store.read().await?, &backup.cluster)
+            .await
+            .optional()?;
         return Ok((backup.cluster.clone(), cluster.and_then(|c| c.log)));
     }
     let name = request.from_cluster.as_deref().or(request.to.as_deref());
-    let missing = || Error::invalid("from_cluster", "name the source cluster, or choose a backup by its ID");
-    let cluster = requests::clusters::resolve(app, project, name.ok_or_else(missing)?).await.map_err(|e| e.with_field("from_cluster"))?;
+    let missing =
+        || Error::invalid("from_cluster", "name the source cluster, or choose a backup by its ID");
+    let cluster = requests::clusters::resolve(app, project, name.ok_or_else(missing)?)
+        .await
+        .map_err(|e| e.with_field("from_cluster"))?;
     Ok((cluster.id, cluster.log))
 }
 
-/// The copy to restore from: the first that its storage can still read. Snapshots on this host come first, as they
-/// need no copying.
-pub(super) async fn choose_copy(app: &App, project: &ProjectId, backup: &Backup, storage: Option<&str>) -> Result<Copy> {
+/// The copy to restore from: the first that its storage can still read. Snapshots on this host come
+/// first, as they need no copying.
+pub(super) async fn choose_copy(
+    app: &App,
+    project: &ProjectId,
+    backup: &Backup,
+    storage: Option<&str>,
+) -> Result<Copy> {
     let wanted = storage_id(app, project, storage).await?;
     let fits = |c: &&Copy| c.is_good() && wanted.as_ref().is_none_or(|s| &c.storage == s);
     let mut copies: Vec<&Copy> = backup.copies.iter().filter(fits).collect();
@@ -165,21 +202,34 @@ pub(super) async fn choose_copy(app: &App, project: &ProjectId, backup: &Backup,
     if let Some(copy) = slow {
         return Ok(copy);
     }
-    let damaged = backup.copies.iter().find(|c| wanted.as_ref() == Some(&c.storage) && c.is_damaged());
+    let damaged =
+        backup.copies.iter().find(|c| wanted.as_ref() == Some(&c.storage) && c.is_damaged());
     if let Some(copy) = damaged {
         let why = copy.error.as_deref().unwrap_or("it failed a check");
-        let sentence = format!("the copy of backup {} in storage {} is damaged: {why}", backup.id, copy.storage_name);
-        return Err(Error::invalid("storage", sentence).with_hint("choose another storage").with_code(ErrorCode::BackupDamaged));
+        let sentence = format!(
+            "the copy of backup {} in storage {} is damaged: {why}",
+            backup.id, copy.storage_name
+        );
+        return Err(Error::invalid("storage", sentence)
+            .with_hint("choose another storage")
+            .with_code(ErrorCode::BackupDamaged));
     }
     Err(match storage {
         _ if !unreadable.is_empty() => {
-            let why = format!("no copy of backup {} can be read: {}", backup.id, unreadable.join("; "));
-            Error::unavailable(ErrorCode::NoReadableCopy, format!("{why}; run `storage check` for details, or choose another backup"))
+            let why =
+                format!("no copy of backup {} can be read: {}", backup.id, unreadable.join("; "));
+            Error::unavailable(
+                ErrorCode::NoReadableCopy,
+                format!("{why}; run `storage check` for details, or choose another backup"),
+            )
         }
         Some(name) => {
             let let_go = |c: &Copy| wanted.as_ref() == Some(&c.storage) && c.is_let_go();
             let why = if backup.copies.iter().any(let_go) { ": it had expired" } else { "" };
-            Error::invalid("storage", format!("backup {} has no good copy in storage {name}{why}", backup.id))
+            Error::invalid(
+                "storage",
+                format!("backup {} has no good copy in storage {name}{why}", backup.id),
+            )
         }
         None => state::backups::not_restorable(backup),
     })
@@ -187,7 +237,8 @@ pub(super) async fn choose_copy(app: &App, project: &ProjectId, backup: &Backup,
 
 /// Asks the storage for the copy. `false` if it does not answer in time.
 async fn readable(app: &App, backup: &Backup, copy: &Copy) -> Result<bool> {
-    let (repository, snapshot) = state::backups::good_copy(app, backup, Some(&copy.storage)).await?;
+    let (repository, snapshot) =
+        state::backups::good_copy(app, backup, Some(&copy.storage)).await?;
     let look = SnapshotFacts { repository, snapshot };
     match tokio::time::timeout(COPY_ANSWERS, app.agent.look(&look)).await {
         Ok(found) => found.map(|_| true),

@@ -9,17 +9,28 @@ use mainstay_drivers::disk_limits::Space;
 use mainstay_model::{Error, ErrorCode, HostId, Kind, Result, cluster::Cluster};
 use mainstay_rpc::verbs::Describe;
 
-/// A restore may use the margin that the databases need, as it may be their only way back. A copy for tests may not.
-pub(super) async fn check(app: &App, target: Option<&Cluster>, plan: &mut RestorePlan, is_copy: bool) -> Result<()> {
+/// A restore may use the margin that the databases need, as it may be their only way back. A copy
+/// for tests may not.
+pub(super) async fn check(
+    app: &App,
+    target: Option<&Cluster>,
+    plan: &mut RestorePlan,
+    is_copy: bool,
+) -> Result<()> {
     let left = match target {
         Some(target) => left_beside(app, target, plan).await?,
-        None if app.agent.is_alone() => Some(refuse_without_space(app, None, plan.space_needed_bytes).await?),
+        None if app.agent.is_alone() => {
+            Some(refuse_without_space(app, None, plan.space_needed_bytes).await?)
+        }
         // The host of a new cluster is not chosen yet; its agent checks that.
         None => None,
     };
     let Some(left) = left.filter(|left| left.is_almost_full()) else { return Ok(()) };
-    let sentence =
-        format!("afterwards the disk is almost full: {} are free, less than its margin of {}", mib(left.free_bytes), mib(left.margin()));
+    let sentence = format!(
+        "afterwards the disk is almost full: {} are free, less than its margin of {}",
+        mib(left.free_bytes),
+        mib(left.margin())
+    );
     if is_copy {
         return Err(Error::new(Kind::NoSpace, ErrorCode::NoSpace, sentence)
             .with_hint(format!("free {} first", mib(left.margin() - left.free_bytes))));
@@ -43,15 +54,24 @@ async fn left_beside(app: &App, target: &Cluster, plan: &mut RestorePlan) -> Res
     let parts = if app.agent.is_alone() { 1 } else { target.setup.shards.len().max(1) };
     let host = hosts::of_primary(app, &target.id).await?;
     match refuse_without_space(app, host.as_ref(), plan.space_needed_bytes / parts as u64).await {
-        Err(e) if e.kind == Kind::NoSpace && support.method.is_some() && !target.is_multi_primary() => {
+        Err(e)
+            if e.kind == Kind::NoSpace
+                && support.method.is_some()
+                && !target.is_multi_primary() =>
+        {
             Err(e.with_hint("or overwrite the current data with `restore run --delta`"))
         }
         checked => checked.map(Some),
     }
 }
 
-/// Returns the space that is left afterwards. The agent wants a tenth more free than the data takes.
-pub(super) async fn refuse_without_space(app: &App, host: Option<&HostId>, bytes: u64) -> Result<Space> {
+/// Returns the space that is left afterwards. The agent wants a tenth more free than the data
+/// takes.
+pub(super) async fn refuse_without_space(
+    app: &App,
+    host: Option<&HostId>,
+    bytes: u64,
+) -> Result<Space> {
     let space = Space::from(&app.agent.on(host).look(&Describe {}).await?.host);
     let free = space.free_bytes;
     let needed = bytes.saturating_add(bytes / 10);

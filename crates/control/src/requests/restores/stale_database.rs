@@ -1,8 +1,9 @@
-//! Detects that Mainstay's own database is older than the agent's state, for example after a virtual machine was set
-//! back to a snapshot.
+//! Detects that Mainstay's own database is older than the agent's state, for example after a
+//! virtual machine was set back to a snapshot.
 //!
-//! Every change and backup of the agent has a generation, which is stored in the database first and grows with the clock. If the agent
-//! knows a higher generation, the database has lost changes. Mainstay continues with what is running, and a warning says what is lost.
+//! Every change and backup of the agent has a generation, which is stored in the database first and
+//! grows with the clock. If the agent knows a higher generation, the database has lost changes.
+//! Mainstay continues with what is running, and a warning says what is lost.
 
 use crate::App;
 use mainstay_model::{
@@ -57,7 +58,10 @@ fn sentence(known: Time, done: Time, unknown: &[String]) -> String {
          STORAGE --key KEY` lists the backups in a storage"
     );
     if !unknown.is_empty() {
-        text.push_str(&format!(". These nodes run here but belong to no known cluster: {}", unknown.join(", ")));
+        text.push_str(&format!(
+            ". These nodes run here but belong to no known cluster: {}",
+            unknown.join(", ")
+        ));
     }
     text
 }

@@ -22,11 +22,13 @@ use std::collections::BTreeMap;
 
 /// A time for `as_of`, as it was typed.
 pub fn past_time(text: &str, now: Time) -> Result<Time> {
-    match Time::from(moment::parse(text, now, None).map_err(|e| e.with_field("as_of"))?.timestamp()) {
+    match Time::from(moment::parse(text, now, None).map_err(|e| e.with_field("as_of"))?.timestamp())
+    {
         // The client's clock may be a little ahead.
-        time if time > now.plus_seconds(60) => {
-            Err(Error::invalid("as_of", format!("{time} is in the future; use a time before the deletion")))
-        }
+        time if time > now.plus_seconds(60) => Err(Error::invalid(
+            "as_of",
+            format!("{time} is in the future; use a time before the deletion"),
+        )),
         time => Ok(time),
     }
 }
@@ -41,12 +43,23 @@ pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> 
     loop {
         let before = expected(app, row).await?;
         looks += 1;
-        let found = match app.agent.look(&FindDeletions { storage: storage.clone(), expected: Some(before.clone()) }).await {
+        let found = match app
+            .agent
+            .look(&FindDeletions { storage: storage.clone(), expected: Some(before.clone()) })
+            .await
+        {
             Ok(found) => found,
-            Err(e) => return Ok(alarm(row).or_else(|| Some(Check::absent(deletions::CHECK, format!("unknown: {}", e.message))))),
+            Err(e) => {
+                return Ok(alarm(row).or_else(|| {
+                    Some(Check::absent(deletions::CHECK, format!("unknown: {}", e.message)))
+                }));
+            }
         };
         // A backup may have expired meanwhile.
-        if found.as_ref().is_none_or(Vec::is_empty) || looks == 3 || expected(app, row).await? == before {
+        if found.as_ref().is_none_or(Vec::is_empty)
+            || looks == 3
+            || expected(app, row).await? == before
+        {
             return Ok(found.map(|found| deletions::row(row.name.as_str(), &found)));
         }
     }
@@ -54,7 +67,11 @@ pub(super) async fn check(app: &App, row: &StorageRow) -> Result<Option<Check>> 
 
 /// What the last check found. It stands until a search finds otherwise.
 pub(super) fn alarm(row: &StorageRow) -> Option<Check> {
-    row.last_check.iter().flat_map(|last| &last.rows).find(|check| check.name == deletions::CHECK && check.failed()).cloned()
+    row.last_check
+        .iter()
+        .flat_map(|last| &last.rows)
+        .find(|check| check.name == deletions::CHECK && check.failed())
+        .cloned()
 }
 
 async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
@@ -64,7 +81,11 @@ async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
     loop {
         let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
         for backup in page.items.iter().filter(|backup| backup.status != BackupStatus::Deleting) {
-            let Some(copy) = backup.copies.iter().find(|copy| copy.storage == row.id && !copy.is_let_go()) else { continue };
+            let Some(copy) =
+                backup.copies.iter().find(|copy| copy.storage == row.id && !copy.is_let_go())
+            else {
+                continue;
+            };
             let Some(snapshot) = &copy.snapshot else { continue };
             let (snapshots, damaged) = copies.entry(backup.cluster.clone()).or_default();
             snapshots.push(snapshot.clone());
@@ -73,7 +94,9 @@ async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
         let Some(next) = page.next else { break };
         paging.cursor = Some(next);
     }
-    if let Some(self_backup::Last { repository: Some(repository), snapshot, .. }) = self_backup::standing(app, row).await?.last {
+    if let Some(self_backup::Last { repository: Some(repository), snapshot, .. }) =
+        self_backup::standing(app, row).await?.last
+    {
         copies.insert(repository, (vec![snapshot], vec![]));
     }
     let mut all = Vec::new();
@@ -88,7 +111,12 @@ async fn expected(app: &App, row: &StorageRow) -> Result<Vec<Expected>> {
 pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> Result<Time> {
     let place = place::place_of(row)?;
     let asked = as_of.map(|text| past_time(text, app.now())).transpose()?;
-    let missing = || Error::invalid("as_of", format!("a time is required; `mainstay storage check {}` suggests one", row.name));
+    let missing = || {
+        Error::invalid(
+            "as_of",
+            format!("a time is required; `mainstay storage check {}` suggests one", row.name),
+        )
+    };
     place.clone().at(Some(app.now())).map_err(|e| e.with_field("storage"))?;
     let time = asked.or(place.as_of()).ok_or_else(missing)?;
     if place.as_of().is_none() {
@@ -97,17 +125,38 @@ pub async fn undelete_time(app: &App, row: &StorageRow, as_of: Option<&str>) -> 
     // Two storages in the same place would delete each other's backups.
     let is_same = |other: &Place| other.as_of().is_none() && other.is_same_as(&place);
     let rows = storages::list(app, &row.project).await?;
-    match rows.iter().find(|other| other.edition == row.edition && place::place_of(other).is_ok_and(|other| is_same(&other))) {
+    match rows.iter().find(|other| {
+        other.edition == row.edition && place::place_of(other).is_ok_and(|other| is_same(&other))
+    }) {
         None => Ok(time),
         Some(other) => {
             let run = format!("mainstay storage undelete {} {}", other.name, deletions::flag(time));
-            Err(Error::conflict(ErrorCode::StorageTwice, format!("storage {} writes to this bucket; run `{run}`", other.name)))
+            Err(Error::conflict(
+                ErrorCode::StorageTwice,
+                format!("storage {} writes to this bucket; run `{run}`", other.name),
+            ))
         }
     }
 }
 
-pub async fn undelete(app: &App, by: &Actor, row: &StorageRow, as_of: Option<&str>) -> Result<OperationId> {
-    let state = undelete_storage::State { storage: row.id.clone(), as_of: undelete_time(app, row, as_of).await?, done: Default::default() };
+pub async fn undelete(
+    app: &App,
+    by: &Actor,
+    row: &StorageRow,
+    as_of: Option<&str>,
+) -> Result<OperationId> {
+    let state = undelete_storage::State {
+        storage: row.id.clone(),
+        as_of: undelete_time(app, row, as_of).await?,
+        done: Default::default(),
+    };
     let subject = submit::subject_of(&row.project, "", row.id.as_str());
-    app.runner.submit(submit::submission::<undelete_storage::UndeleteStorage>(&state, Some(subject), Lock::Exclusive, &by.name)?).await
+    app.runner
+        .submit(submit::submission::<undelete_storage::UndeleteStorage>(
+            &state,
+            Some(subject),
+            Lock::Exclusive,
+            &by.name,
+        )?)
+        .await
 }

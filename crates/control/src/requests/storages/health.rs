@@ -1,5 +1,5 @@
-//! The health of storages as it is shown. Failed uploads are not saved with a storage's check: they are read from the state of
-//! backups and archives, so they end as soon as the uploads work.
+//! The health of storages as it is shown. Failed uploads are not saved with a storage's check: they
+//! are read from the state of backups and archives, so they end as soon as the uploads work.
 
 use crate::{
     App,
@@ -18,14 +18,17 @@ use mainstay_store::{self as store, storages::StorageRow};
 use sqlx::AnyConnection;
 use std::collections::HashMap;
 
-/// WAL archiving tries every 10 seconds, and one failed attempt may have another cause than the storage.
+/// WAL archiving tries every 10 seconds, and one failed attempt may have another cause than the
+/// storage.
 const WAL_GRACE_SECONDS: f64 = 15.0;
 
 /// The rows with failed uploads added to `last_check`. They are for display, and must not be saved.
 pub async fn with_uploads(app: &App, mut rows: Vec<StorageRow>) -> Result<Vec<StorageRow>> {
     let mut failures: HashMap<StorageId, Vec<FailedUpload>> = HashMap::new();
     let mut conn = app.store.read().await?;
-    for (storage, failure) in [of_backups(&mut conn).await?, of_wal(&mut conn, app.now()).await?].concat() {
+    for (storage, failure) in
+        [of_backups(&mut conn).await?, of_wal(&mut conn, app.now()).await?].concat()
+    {
         failures.entry(storage).or_default().push(failure);
     }
     drop(conn);
@@ -45,19 +48,28 @@ pub async fn one_with_uploads(app: &App, row: StorageRow) -> Result<StorageRow> 
 /// Of each cluster, the newest finished backup if it has this status.
 async fn newest_with(conn: &mut AnyConnection, status: BackupStatus) -> Result<Vec<Backup>> {
     let newest = store::backups::newest_bad_of_all(conn).await?;
-    Ok(newest.into_iter().filter_map(|(_, backup)| backup.ok()).filter(|backup| backup.status == status).collect())
+    Ok(newest
+        .into_iter()
+        .filter_map(|(_, backup)| backup.ok())
+        .filter(|backup| backup.status == status)
+        .collect())
 }
 
 /// The copies that were never stored, each with the time of its last attempt.
 fn missing_copies(backup: &Backup) -> impl Iterator<Item = (&Copy, Time)> {
-    let missing = backup.copies.iter().filter(|copy| copy.status == BackupStatus::Failed && copy.snapshot.is_none());
+    let missing = backup
+        .copies
+        .iter()
+        .filter(|copy| copy.status == BackupStatus::Failed && copy.snapshot.is_none());
     missing.map(|copy| (copy, copy.tried_at.or(backup.finished_at).unwrap_or(backup.created_at)))
 }
 
-/// When a backup to each storage last failed as a whole. The database may have been the cause, so only a check can tell.
+/// When a backup to each storage last failed as a whole. The database may have been the cause, so
+/// only a check can tell.
 pub(crate) async fn failed_backups(conn: &mut AnyConnection) -> Result<HashMap<StorageId, Time>> {
     let mut latest: HashMap<StorageId, Time> = HashMap::new();
-    for (copy, at) in newest_with(conn, BackupStatus::Failed).await?.iter().flat_map(missing_copies) {
+    for (copy, at) in newest_with(conn, BackupStatus::Failed).await?.iter().flat_map(missing_copies)
+    {
         let known = latest.entry(copy.storage.clone()).or_insert(at);
         *known = at.max(*known);
     }
@@ -69,7 +81,10 @@ async fn of_backups(conn: &mut AnyConnection) -> Result<Vec<(StorageId, FailedUp
     for backup in newest_with(conn, BackupStatus::Partial).await? {
         for (copy, at) in missing_copies(&backup) {
             let why = copy.error.as_deref().unwrap_or("no reason was recorded");
-            let sentence = format!("backup {} of cluster {} was not stored: {why}", backup.id, backup.cluster_name);
+            let sentence = format!(
+                "backup {} of cluster {} was not stored: {why}",
+                backup.id, backup.cluster_name
+            );
             all.push((copy.storage.clone(), FailedUpload { at, is_ongoing: false, sentence }));
         }
     }
@@ -80,11 +95,21 @@ async fn of_wal(conn: &mut AnyConnection, now: Time) -> Result<Vec<(StorageId, F
     let mut all = vec![];
     for (id, archive) in store::storages::wal_archives(conn).await? {
         for (storage, place) in archive.places {
-            let Some(trouble) = place.trouble.filter(|trouble| now.seconds_since(trouble.since) >= WAL_GRACE_SECONDS) else { continue };
+            let Some(trouble) = place
+                .trouble
+                .filter(|trouble| now.seconds_since(trouble.since) >= WAL_GRACE_SECONDS)
+            else {
+                continue;
+            };
             let cluster = store::clusters::get(conn, &id).await?;
-            if cluster.deleted_at.is_none() && cluster.log.is_some_and(|keeping| keeping.storages.contains(&storage)) {
+            if cluster.deleted_at.is_none()
+                && cluster.log.is_some_and(|keeping| keeping.storages.contains(&storage))
+            {
                 let is_ongoing = cluster.wanted == Wanted::Running && archive.trouble.is_none();
-                let sentence = format!("the WAL of cluster {} was not stored: {}", cluster.name, trouble.sentence);
+                let sentence = format!(
+                    "the WAL of cluster {} was not stored: {}",
+                    cluster.name, trouble.sentence
+                );
                 all.push((storage, FailedUpload { at: trouble.since, is_ongoing, sentence }));
             }
         }
@@ -94,6 +119,10 @@ async fn of_wal(conn: &mut AnyConnection, now: Time) -> Result<Vec<(StorageId, F
 
 async fn of_own_backup(app: &App, row: &StorageRow) -> Result<Option<FailedUpload>> {
     let standing = self_backup::standing(app, row).await?;
-    let failure = |(why, at)| FailedUpload { at, is_ongoing: false, sentence: format!("Mainstay's own backup was not stored: {why}") };
+    let failure = |(why, at)| FailedUpload {
+        at,
+        is_ongoing: false,
+        sentence: format!("Mainstay's own backup was not stored: {why}"),
+    };
     Ok(standing.error.zip(standing.tried_at).map(failure))
 }

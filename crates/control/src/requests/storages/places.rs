@@ -20,9 +20,11 @@ pub fn field(place: &Place) -> &'static str {
     }
 }
 
-/// The field to name if a check of the place has failed. A failed row that is named like a setting points to it.
+/// The field to name if a check of the place has failed. A failed row that is named like a setting
+/// points to it.
 pub fn field_of_failure<'a>(place: &Place, rows: &'a [Check]) -> &'a str {
-    const SETTINGS: [&str; 7] = ["access_key", "secret_key", "session_token", "bucket", "host_key", "ssh_key", "password"];
+    const SETTINGS: [&str; 7] =
+        ["access_key", "secret_key", "session_token", "bucket", "host_key", "ssh_key", "password"];
     let failed = || rows.iter().filter(|row| row.failed()).map(|row| row.name.as_str());
     let setting = failed().find(|name| SETTINGS.contains(name));
     setting.unwrap_or(match (place, failed().next()) {
@@ -35,7 +37,9 @@ pub fn field_of_failure<'a>(place: &Place, rows: &'a [Check]) -> &'a str {
 
 pub fn admit(place: &Place, secret: Option<&Secret>) -> Result<()> {
     match place {
-        Place::Local { path } | Place::Snapshot { path } => admit_directory("path", path).and(unneeded(secret)),
+        Place::Local { path } | Place::Snapshot { path } => {
+            admit_directory("path", path).and(unneeded(secret))
+        }
         Place::S3(place) => s3(place, secret),
         Place::Sftp(place) => sftp(place, secret),
         Place::Borg(place) => borg(place, secret),
@@ -48,10 +52,15 @@ fn unneeded(secret: Option<&Secret>) -> Result<()> {
 
 pub fn admit_directory(field: &str, path: &Path) -> Result<()> {
     let text = path.to_string_lossy();
-    let plain = !text.contains('\0') && text.len() <= 1024 && !path.components().any(|c| c.as_os_str() == "..");
+    let plain = !text.contains('\0')
+        && text.len() <= 1024
+        && !path.components().any(|c| c.as_os_str() == "..");
     match path.is_absolute() && plain {
         true => Ok(()),
-        false => Err(Error::invalid(field, format!("\"{}\" must be an absolute path without ..", shown(&text)))),
+        false => Err(Error::invalid(
+            field,
+            format!("\"{}\" must be an absolute path without ..", shown(&text)),
+        )),
     }
 }
 
@@ -59,16 +68,26 @@ pub fn admit_directory(field: &str, path: &Path) -> Result<()> {
 fn word(field: &str, text: &str, most: usize) -> Result<()> {
     match (1..=most).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic()) {
         true => Ok(()),
-        false => Err(Error::invalid(field, format!("must be 1 to {most} visible ASCII characters without spaces"))),
+        false => Err(Error::invalid(
+            field,
+            format!("must be 1 to {most} visible ASCII characters without spaces"),
+        )),
     }
 }
 
 fn s3(place: &S3Place, secret: Option<&Secret>) -> Result<()> {
     let bad = || {
-        let message = format!("\"{}\" must be http(s)://host[:port], without bucket or path", shown(&place.endpoint));
+        let message = format!(
+            "\"{}\" must be http(s)://host[:port], without bucket or path",
+            shown(&place.endpoint)
+        );
         Error::invalid("endpoint", message)
     };
-    let bare = place.endpoint.strip_prefix("https://").or_else(|| place.endpoint.strip_prefix("http://")).ok_or_else(bad)?;
+    let bare = place
+        .endpoint
+        .strip_prefix("https://")
+        .or_else(|| place.endpoint.strip_prefix("http://"))
+        .ok_or_else(bad)?;
     let bare = bare.strip_suffix('/').unwrap_or(bare);
     if bare.is_empty() || bare.contains(['/', '@', '?', '#']) {
         return Err(bad());
@@ -79,21 +98,30 @@ fn s3(place: &S3Place, secret: Option<&Secret>) -> Result<()> {
         && !place.bucket.starts_with(['.', '-'])
         && !place.bucket.contains("..");
     if !bucket {
-        return Err(Error::invalid("bucket", "a bucket name has 3 to 63 letters, digits, dots and dashes"));
+        return Err(Error::invalid(
+            "bucket",
+            "a bucket name has 3 to 63 letters, digits, dots and dashes",
+        ));
     }
     prefix(&place.prefix)?;
     word("access_key", &place.access_key, 256)?;
     if let Some(region) = &place.s3_region {
         word("s3_region", region, 63)?;
     }
-    let secret = secret.ok_or_else(|| Error::invalid("secret_key", "an S3 storage needs the secret access key"))?;
+    let secret = secret
+        .ok_or_else(|| Error::invalid("secret_key", "an S3 storage needs the secret access key"))?;
     let (key, token) = S3Place::split_secret(secret);
     word("secret_key", key.reveal(), 1024)?;
     token.map_or(Ok(()), |token| word("session_token", token.reveal(), 16_384))
 }
 
 fn prefix(text: &str) -> Result<()> {
-    let part = |p: &str| !p.is_empty() && p != "." && p != ".." && p.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b));
+    let part = |p: &str| {
+        !p.is_empty()
+            && p != "."
+            && p != ".."
+            && p.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
+    };
     match text.is_empty() || text.len() <= 256 && text.split('/').all(part) {
         true => Ok(()),
         false => Err(Error::invalid(
@@ -112,8 +140,12 @@ fn sftp(place: &SftpPlace, secret: Option<&Secret>) -> Result<()> {
     }
     below_home(&place.path)?;
     host_key(&place.host_key)?;
-    let none =
-        || Error::invalid("ssh_key", "an SFTP storage needs a private key (OpenSSH, PEM) or a password: --ssh-key-file or --password-file");
+    let none = || {
+        Error::invalid(
+            "ssh_key",
+            "an SFTP storage needs a private key (OpenSSH, PEM) or a password: --ssh-key-file or --password-file",
+        )
+    };
     let secret = secret.ok_or_else(none)?;
     match secret.reveal().strip_prefix(PASSWORD) {
         Some(password) => one_line(password),
@@ -124,16 +156,23 @@ fn sftp(place: &SftpPlace, secret: Option<&Secret>) -> Result<()> {
 fn one_line(password: &str) -> Result<()> {
     match (1..=1024).contains(&password.len()) && !password.contains(char::is_control) {
         true => Ok(()),
-        false => Err(Error::invalid("password", "the password must be 1 to 1024 bytes on one line")),
+        false => {
+            Err(Error::invalid("password", "the password must be 1 to 1024 bytes on one line"))
+        }
     }
 }
 
 /// A directory on another machine: absolute, or relative to the user's home.
 fn below_home(path: &str) -> Result<()> {
-    let plain = !path.contains(char::is_control) && path.len() <= 1024 && !path.split('/').any(|part| part == "..");
+    let plain = !path.contains(char::is_control)
+        && path.len() <= 1024
+        && !path.split('/').any(|part| part == "..");
     match plain && !path.is_empty() && !path.starts_with('~') {
         true => Ok(()),
-        false => Err(Error::invalid("path", format!("\"{}\" must be a directory path without ..", shown(path)))),
+        false => Err(Error::invalid(
+            "path",
+            format!("\"{}\" must be a directory path without ..", shown(path)),
+        )),
     }
 }
 
@@ -144,17 +183,23 @@ pub fn sftp_path(text: &str) -> String {
     if rest.is_empty() || rest == "~" { ".".into() } else { rest.into() }
 }
 
-/// Accepts a host key as the user has it: the output of ssh-keyscan, lines of known_hosts, a `.pub` file, or a
-/// fingerprint. Of several keys, it takes the one that ssh prefers.
+/// Accepts a host key as the user has it: the output of ssh-keyscan, lines of known_hosts, a `.pub`
+/// file, or a fingerprint. Of several keys, it takes the one that ssh prefers.
 pub fn plain_host_key(text: &str) -> Result<String> {
-    let rank = |kind: &str| ["ssh-ed25519", "ecdsa-sha2-", "ssh-rsa", "rsa-sha2-", "ssh-"].iter().position(|k| kind.starts_with(k));
+    let rank = |kind: &str| {
+        ["ssh-ed25519", "ecdsa-sha2-", "ssh-rsa", "rsa-sha2-", "ssh-"]
+            .iter()
+            .position(|k| kind.starts_with(k))
+    };
     let mut found: Vec<(usize, String)> = vec![];
     for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', '@'])) {
         let words: Vec<&str> = line.split_whitespace().collect();
         if let Some(fingerprint) = words.iter().find(|word| is_fingerprint(word)) {
             found.push((9, fingerprint.trim_end_matches('=').to_owned()));
         }
-        found.extend(words.windows(2).find_map(|w| Some((rank(w[0]).filter(|_| w[1].starts_with("AAAA"))?, format!("{} {}", w[0], w[1])))));
+        found.extend(words.windows(2).find_map(|w| {
+            Some((rank(w[0]).filter(|_| w[1].starts_with("AAAA"))?, format!("{} {}", w[0], w[1])))
+        }));
     }
     let best = found.into_iter().min().map(|(_, key)| key);
     // The check that follows reports what is wrong.
@@ -164,29 +209,45 @@ pub fn plain_host_key(text: &str) -> Result<String> {
 
 fn is_fingerprint(word: &str) -> bool {
     let base64 = |b: u8| b.is_ascii_alphanumeric() || b"+/".contains(&b);
-    word.strip_prefix("SHA256:").map(|hash| hash.trim_end_matches('=')).is_some_and(|hash| hash.len() == 43 && hash.bytes().all(base64))
+    word.strip_prefix("SHA256:")
+        .map(|hash| hash.trim_end_matches('='))
+        .is_some_and(|hash| hash.len() == 43 && hash.bytes().all(base64))
 }
 
 fn borg(place: &BorgPlace, secret: Option<&Secret>) -> Result<()> {
     let Some(address) = place.repository.strip_prefix("ssh://") else {
         admit_directory("repository", Path::new(&place.repository))?;
         return match (&place.host_key, secret) {
-            (Some(_), _) => Err(Error::invalid("host_key", "a repository in a directory needs no host key; leave it empty")),
-            (_, Some(_)) => Err(Error::invalid("ssh_key", "a repository in a directory needs no credentials")),
+            (Some(_), _) => Err(Error::invalid(
+                "host_key",
+                "a repository in a directory needs no host key; leave it empty",
+            )),
+            (_, Some(_)) => {
+                Err(Error::invalid("ssh_key", "a repository in a directory needs no credentials"))
+            }
             _ => Ok(()),
         };
     };
     word("repository", address, 1024)?;
     // A name with a leading dash would be an option of ssh.
-    let login = address.split_once('/').filter(|(_, path)| !path.is_empty()).and_then(|(login, _)| login.rsplit_once('@'));
-    let (_, at) = login
-        .filter(|(user, _)| !user.is_empty() && !user.starts_with('-'))
-        .ok_or_else(|| Error::invalid("repository", "the repository must be ssh://user@host[:port]/path or an absolute directory"))?;
+    let login = address
+        .split_once('/')
+        .filter(|(_, path)| !path.is_empty())
+        .and_then(|(login, _)| login.rsplit_once('@'));
+    let (_, at) =
+        login.filter(|(user, _)| !user.is_empty() && !user.starts_with('-')).ok_or_else(|| {
+            Error::invalid(
+                "repository",
+                "the repository must be ssh://user@host[:port]/path or an absolute directory",
+            )
+        })?;
     host::with_port("repository", at)?;
-    host_key(
-        place.host_key.as_deref().ok_or_else(|| Error::invalid("host_key", "a repository over SSH needs the public key of the host"))?,
-    )?;
-    private_key(secret.ok_or_else(|| Error::invalid("ssh_key", "a repository over SSH needs a private key (OpenSSH, PEM)"))?)
+    host_key(place.host_key.as_deref().ok_or_else(|| {
+        Error::invalid("host_key", "a repository over SSH needs the public key of the host")
+    })?)?;
+    private_key(secret.ok_or_else(|| {
+        Error::invalid("ssh_key", "a repository over SSH needs a private key (OpenSSH, PEM)")
+    })?)
 }
 
 /// `ssh-ed25519 AAAA…` as in `known_hosts`, or its fingerprint.
@@ -199,7 +260,12 @@ fn host_key(text: &str) -> Result<()> {
     let key = words.next().unwrap_or_default();
     let base64 = |b: u8| b.is_ascii_alphanumeric() || b"+/=".contains(&b);
     let known = kind.starts_with("ssh-") || kind.starts_with("ecdsa-sha2-");
-    match known && !text.contains(char::is_control) && key.starts_with("AAAA") && key.bytes().all(base64) && text.len() <= 2048 {
+    match known
+        && !text.contains(char::is_control)
+        && key.starts_with("AAAA")
+        && key.bytes().all(base64)
+        && text.len() <= 2048
+    {
         true => Ok(()),
         false => {
             let why = "not a valid host key; use the output of `ssh-keyscan HOST`, a line of known_hosts, or the fingerprint (SHA256:…) \
@@ -217,8 +283,8 @@ fn private_key(key: &Secret) -> Result<()> {
     }
 }
 
-/// An error if the address is one of Mainstay's own, or one that is not allowed. The agent checks again at each
-/// connection, as a DNS name may change.
+/// An error if the address is one of Mainstay's own, or one that is not allowed. The agent checks
+/// again at each connection, as a DNS name may change.
 pub async fn not_ourselves(place: &Place, own: &[SocketAddr]) -> Result<()> {
     let Some((host, port)) = address(place) else { return Ok(()) };
     let found = tokio::time::timeout(RESOLVE, tokio::net::lookup_host((host.as_str(), port))).await;
@@ -226,7 +292,9 @@ pub async fn not_ourselves(place: &Place, own: &[SocketAddr]) -> Result<()> {
     let Ok(Ok(found)) = found else { return Ok(()) };
     let outgoing = Outgoing::new(own.to_vec());
     for address in found {
-        outgoing.judge(field(place), address).map_err(|e| e.context(format!("{} cannot be used as a storage address", shown(&host))))?;
+        outgoing.judge(field(place), address).map_err(|e| {
+            e.context(format!("{} cannot be used as a storage address", shown(&host)))
+        })?;
     }
     Ok(())
 }
@@ -258,22 +326,49 @@ mod tests {
         let good = bucket("https://s3.example.com:9000");
         assert_eq!(fault(Place::S3(good.clone()), Some("s")), None);
         assert_eq!(fault(Place::S3(good.clone()), None).as_deref(), Some("secret_key"));
-        for endpoint in ["s3.example.com", "https://u:p@h", "https://h/b", "https://", "ftp://h", "http://0x7f.1", "http://2130706433:9000"]
-        {
-            assert_eq!(fault(Place::S3(bucket(endpoint)), Some("s")).as_deref(), Some("endpoint"), "{endpoint}");
+        for endpoint in [
+            "s3.example.com",
+            "https://u:p@h",
+            "https://h/b",
+            "https://",
+            "ftp://h",
+            "http://0x7f.1",
+            "http://2130706433:9000",
+        ] {
+            assert_eq!(
+                fault(Place::S3(bucket(endpoint)), Some("s")).as_deref(),
+                Some("endpoint"),
+                "{endpoint}"
+            );
         }
         for prefix in ["/a", "a/", "a//b", "../a", "a b"] {
-            assert_eq!(fault(Place::S3(S3Place { prefix: prefix.into(), ..good.clone() }), Some("s")).as_deref(), Some("prefix"));
+            assert_eq!(
+                fault(Place::S3(S3Place { prefix: prefix.into(), ..good.clone() }), Some("s"))
+                    .as_deref(),
+                Some("prefix")
+            );
         }
-        assert_eq!(fault(Place::S3(S3Place { bucket: "a/b".into(), ..good }), Some("s")).as_deref(), Some("bucket"));
+        assert_eq!(
+            fault(Place::S3(S3Place { bucket: "a/b".into(), ..good }), Some("s")).as_deref(),
+            Some("bucket")
+        );
         let borg = |repository: &str, host_key: Option<&str>| {
-            Place::Borg(BorgPlace { repository: repository.into(), host_key: host_key.map(Into::into) })
+            Place::Borg(BorgPlace {
+                repository: repository.into(),
+                host_key: host_key.map(Into::into),
+            })
         };
         assert_eq!(fault(borg("/srv/borg", None), None), None);
         assert_eq!(fault(borg("srv", None), None).as_deref(), Some("repository"));
-        assert_eq!(fault(borg("ssh://-oProxyCommand=x@h/p", None), None).as_deref(), Some("repository"));
+        assert_eq!(
+            fault(borg("ssh://-oProxyCommand=x@h/p", None), None).as_deref(),
+            Some("repository")
+        );
         assert_eq!(fault(borg("ssh://u@h/p", None), None).as_deref(), Some("host_key"));
-        assert_eq!(fault(borg("ssh://u@h/p", Some("ssh-ed25519 AAAAC3Nz")), None).as_deref(), Some("ssh_key"));
+        assert_eq!(
+            fault(borg("ssh://u@h/p", Some("ssh-ed25519 AAAAC3Nz")), None).as_deref(),
+            Some("ssh_key")
+        );
     }
 
     #[test]
@@ -283,15 +378,31 @@ mod tests {
         for (given, kept) in [
             (KEY.into(), KEY),
             (format!("{KEY} root@attic\n"), KEY),
-            (format!("# attic:22 SSH-2.0-OpenSSH_9.2\nattic ssh-rsa AAAAB3Nz\n[attic]:23 {KEY}\nattic ecdsa-sha2-nistp256 AAAAE2Vj"), KEY),
+            (
+                format!(
+                    "# attic:22 SSH-2.0-OpenSSH_9.2\nattic ssh-rsa AAAAB3Nz\n[attic]:23 {KEY}\nattic ecdsa-sha2-nistp256 AAAAE2Vj"
+                ),
+                KEY,
+            ),
             (format!("|1|F1E1KeoE/eEWhi10WpGv4OdiO6Y=|3988QV0VE8wmZL7suNrYQLITLCg= {KEY}"), KEY),
             (PRINT.into(), PRINT),
             (format!("256 {PRINT}= attic (ED25519)"), PRINT),
         ] {
             assert_eq!(plain_host_key(&given).as_deref(), Ok(kept), "{given}");
         }
-        for bad in ["", "attic", "ssh-ed25519", "MD5:00:11", "SHA256:short", "@cert-authority * ssh-rsa AAAA"] {
-            assert_eq!(plain_host_key(bad).unwrap_err().field.as_deref(), Some("host_key"), "{bad}");
+        for bad in [
+            "",
+            "attic",
+            "ssh-ed25519",
+            "MD5:00:11",
+            "SHA256:short",
+            "@cert-authority * ssh-rsa AAAA",
+        ] {
+            assert_eq!(
+                plain_host_key(bad).unwrap_err().field.as_deref(),
+                Some("host_key"),
+                "{bad}"
+            );
         }
     }
 
@@ -299,16 +410,31 @@ mod tests {
     fn sftp_takes_paths_and_passwords_as_providers_have_them() {
         let at = |path: &str| {
             let host_key = "ssh-ed25519 AAAAC3Nz".into();
-            Place::Sftp(SftpPlace { host: "attic".into(), port: 23, user: "u1".into(), path: sftp_path(path), host_key })
+            Place::Sftp(SftpPlace {
+                host: "attic".into(),
+                port: 23,
+                user: "u1".into(),
+                path: sftp_path(path),
+                host_key,
+            })
         };
-        for (path, kept) in [("backups", "backups"), ("~/backups", "backups"), ("./a/b", "a/b"), ("~", "."), ("/srv/b", "/srv/b")] {
+        for (path, kept) in [
+            ("backups", "backups"),
+            ("~/backups", "backups"),
+            ("./a/b", "a/b"),
+            ("~", "."),
+            ("/srv/b", "/srv/b"),
+        ] {
             assert_eq!(sftp_path(path), kept);
             assert_eq!(fault(at(path), Some("password:s3cret with spaces")), None, "{path}");
         }
         assert_eq!(fault(at("a/../.."), Some("password:x")).as_deref(), Some("path"));
         assert_eq!(fault(at("~root/x"), Some("password:x")).as_deref(), Some("path"));
         assert_eq!(fault(at("a"), Some("password:two\nlines")).as_deref(), Some("password"));
-        assert_eq!(fault(at("a"), Some("ssh-ed25519 AAAA a public key")).as_deref(), Some("ssh_key"));
+        assert_eq!(
+            fault(at("a"), Some("ssh-ed25519 AAAA a public key")).as_deref(),
+            Some("ssh_key")
+        );
         assert_eq!(fault(at("a"), None).as_deref(), Some("ssh_key"));
     }
 
@@ -316,7 +442,11 @@ mod tests {
     async fn our_own_ports_are_refused() {
         let own = ["127.0.0.1:8420".parse().unwrap()];
         assert_eq!(not_ourselves(&Place::S3(bucket("http://127.0.0.1:9000")), &own).await, Ok(()));
-        let error = not_ourselves(&Place::S3(bucket("http://127.0.0.1:8420")), &own).await.unwrap_err();
-        assert_eq!((error.code.as_str(), error.field.as_deref()), ("address_blocked", Some("endpoint")));
+        let error =
+            not_ourselves(&Place::S3(bucket("http://127.0.0.1:8420")), &own).await.unwrap_err();
+        assert_eq!(
+            (error.code.as_str(), error.field.as_deref()),
+            ("address_blocked", Some("endpoint"))
+        );
     }
 }

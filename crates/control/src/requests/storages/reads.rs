@@ -1,4 +1,5 @@
-//! Reports the downloads of scrubs and automatic restore tests from a storage: the forecast, the last month, and postponed reads.
+//! Reports the downloads of scrubs and automatic restore tests from a storage: the forecast, the
+//! last month, and postponed reads.
 
 use crate::{
     App,
@@ -8,7 +9,9 @@ use crate::{
     },
     state::storages::read_budget,
 };
-use mainstay_model::{Result, StorageId, Time, backup::Backup, cluster::Cluster, drill::DrillResult};
+use mainstay_model::{
+    Result, StorageId, Time, backup::Backup, cluster::Cluster, drill::DrillResult,
+};
 use mainstay_store::{self as store, Paging, storages::StorageRow};
 use sqlx::AnyConnection;
 use std::collections::HashMap;
@@ -38,8 +41,13 @@ pub async fn report(app: &App, row: &StorageRow) -> Result<Option<ReadReport>> {
     let mut conn = app.store.read().await?;
     let budgets = read_budget::budgets(&mut conn, &row.project).await?;
     let with_wal = store::log::clusters_in(&mut conn, &row.id).await?;
-    let clusters = [store::clusters::all_alive(&mut conn).await?, store::clusters::in_bin(&mut conn).await?].concat();
-    let mut report = ReadReport { last_month: read_budget::last_month(&mut conn, &row.id, app.now()).await?, ..ReadReport::default() };
+    let clusters =
+        [store::clusters::all_alive(&mut conn).await?, store::clusters::in_bin(&mut conn).await?]
+            .concat();
+    let mut report = ReadReport {
+        last_month: read_budget::last_month(&mut conn, &row.id, app.now()).await?,
+        ..ReadReport::default()
+    };
     for cluster in clusters.iter().filter(|cluster| cluster.project == row.project) {
         let newest = store::backups::last_good_in(&mut conn, &cluster.id, &row.id).await?;
         if newest.is_none() && !with_wal.contains(&cluster.id) {
@@ -49,15 +57,23 @@ pub async fn report(app: &App, row: &StorageRow) -> Result<Option<ReadReport>> {
         let tested = tested.filter(|_| cluster.deleted_at.is_none() && !cluster.setup.attached);
         let share = tested.map_or(0.0, |backup| share_of_tests(&backup, &row.id, &budgets));
         let tests = share * runs_per_month(app.options.drill_interval_days);
-        let (scrubs, allowed_tests) = allowed_per_month(runs_per_month(app.options.reread_interval_days), tests, row.limits.read_budget);
+        let (scrubs, allowed_tests) = allowed_per_month(
+            runs_per_month(app.options.reread_interval_days),
+            tests,
+            row.limits.read_budget,
+        );
         for (reader, times) in [(Reader::Scrub, scrubs), (Reader::RestoreTest, allowed_tests)] {
             if times > 0.0 {
-                report.expected_bytes += (times * read_budget::estimate(&mut conn, row, &cluster.id, reader).await? as f64) as u64;
+                report.expected_bytes += (times
+                    * read_budget::estimate(&mut conn, row, &cluster.id, reader).await? as f64)
+                    as u64;
             }
         }
         report.postponed.extend(postponed(app, &mut conn, row, cluster, Reader::Scrub).await?);
         if tests > 0.0 {
-            report.postponed.extend(postponed(app, &mut conn, row, cluster, Reader::RestoreTest).await?);
+            report
+                .postponed
+                .extend(postponed(app, &mut conn, row, cluster, Reader::RestoreTest).await?);
         }
     }
     Ok(Some(report))
@@ -65,7 +81,8 @@ pub async fn report(app: &App, row: &StorageRow) -> Result<Option<ReadReport>> {
 
 /// The part of the automatic restore tests of such a backup that read this storage.
 fn share_of_tests(backup: &Backup, storage: &StorageId, budgets: &HashMap<StorageId, u32>) -> f64 {
-    let mut sources: Vec<&StorageId> = backup.copies.iter().filter(|copy| copy.is_good()).map(|copy| &copy.storage).collect();
+    let mut sources: Vec<&StorageId> =
+        backup.copies.iter().filter(|copy| copy.is_good()).map(|copy| &copy.storage).collect();
     if sources.iter().any(|source| !budgets.contains_key(*source)) {
         sources.retain(|source| !budgets.contains_key(*source));
     }
@@ -77,20 +94,39 @@ fn share_of_tests(backup: &Backup, storage: &StorageId, budgets: &HashMap<Storag
     }
 }
 
-async fn postponed(app: &App, conn: &mut AnyConnection, row: &StorageRow, cluster: &Cluster, reader: Reader) -> Result<Option<Postponed>> {
+async fn postponed(
+    app: &App,
+    conn: &mut AnyConnection,
+    row: &StorageRow,
+    cluster: &Cluster,
+    reader: Reader,
+) -> Result<Option<Postponed>> {
     let now = app.now();
-    let until = read_budget::history(conn, &row.id, &cluster.id).await?.next_turn(reader, row.limits.read_budget, now);
+    let until = read_budget::history(conn, &row.id, &cluster.id).await?.next_turn(
+        reader,
+        row.limits.read_budget,
+        now,
+    );
     if until.is_some_and(|turn| turn <= now) {
         return Ok(None);
     }
     let is_due = match reader {
         Reader::Scrub => {
             let last = store::readings::get(conn, &cluster.id, &row.id).await?;
-            scrub::is_due(now, scrub::known_since(cluster, row), last.as_ref(), app.options.reread_interval_days)
+            scrub::is_due(
+                now,
+                scrub::known_since(cluster, row),
+                last.as_ref(),
+                app.options.reread_interval_days,
+            )
         }
         Reader::RestoreTest => {
-            let tests = store::drills::list(conn, &cluster.id, &Paging::new(Some(1), None)?).await?.items;
-            let next = tests.first().filter(|t| t.result == DrillResult::Passed).map(|t| t.at.plus_days(app.options.drill_interval_days));
+            let tests =
+                store::drills::list(conn, &cluster.id, &Paging::new(Some(1), None)?).await?.items;
+            let next = tests
+                .first()
+                .filter(|t| t.result == DrillResult::Passed)
+                .map(|t| t.at.plus_days(app.options.drill_interval_days));
             next.is_none_or(|next| next <= now)
         }
     };

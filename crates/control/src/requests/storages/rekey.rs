@@ -1,8 +1,9 @@
 //! Changes the encryption key for future backups.
 //!
-//! Someone who had a recovery key may have read the master key of a repository, which cannot be changed. So new backups
-//! go to new repositories in the same place. The old ones become a storage with another name. Its backups can be used
-//! as before until they expire. The new storage keeps the name, limits, label, schedules and WAL archives.
+//! Someone who had a recovery key may have read the master key of a repository, which cannot be
+//! changed. So new backups go to new repositories in the same place. The old ones become a storage
+//! with another name. Its backups can be used as before until they expire. The new storage keeps
+//! the name, limits, label, schedules and WAL archives.
 
 use crate::{
     Actor, App,
@@ -30,8 +31,13 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<Plan> {
         row.name
     );
     let warnings = vec![
-        format!("the next backup of every cluster to {} will be a full backup: it shares no data with the old repositories", row.name),
-        format!("the backups in {old} can still be opened with the old master keys; if this is a risk, delete them earlier"),
+        format!(
+            "the next backup of every cluster to {} will be a full backup: it shares no data with the old repositories",
+            row.name
+        ),
+        format!(
+            "the backups in {old} can still be opened with the old master keys; if this is a risk, delete them earlier"
+        ),
     ];
     if schedules > 0 {
         does = format!("{does}; {} will use the new repositories", count(schedules, "schedule"));
@@ -41,7 +47,19 @@ pub async fn plan(app: &App, row: &StorageRow) -> Result<Plan> {
 
 pub async fn rekey(app: &App, by: &Actor, row: &StorageRow) -> Result<OperationId> {
     rekey_storage::may(&mut *app.store.read().await?, row).await?;
-    let state = rekey_storage::State { old: row.id.clone(), new: StorageId::new(), edition: row.edition + 1, clusters: 0 };
+    let state = rekey_storage::State {
+        old: row.id.clone(),
+        new: StorageId::new(),
+        edition: row.edition + 1,
+        clusters: 0,
+    };
     let subject = submit::subject_of(&row.project, "", row.id.as_str());
-    app.runner.submit(submit::submission::<rekey_storage::RekeyStorage>(&state, Some(subject), Lock::Exclusive, &by.name)?).await
+    app.runner
+        .submit(submit::submission::<rekey_storage::RekeyStorage>(
+            &state,
+            Some(subject),
+            Lock::Exclusive,
+            &by.name,
+        )?)
+        .await
 }

@@ -13,5 +13,12 @@ use mainstay_store::storages::StorageRow;
 
 pub async fn repair(app: &App, by: &Actor, row: &StorageRow) -> Result<OperationId> {
     let subject = submit::subject_of(&row.project, "", row.id.as_str());
-    app.runner.submit(submit::submission::<RepairStorage>(&State::new(&row.id), Some(subject), Lock::Exclusive, &by.name)?).await
+    app.runner
+        .submit(submit::submission::<RepairStorage>(
+            &State::new(&row.id),
+            Some(subject),
+            Lock::Exclusive,
+            &by.name,
+        )?)
+        .await
 }

@@ -17,31 +17,49 @@ use std::collections::BTreeSet;
 pub async fn plan(app: &App, row: &StorageRow) -> Result<Vec<String>> {
     let conn = &mut *app.store.read().await?;
     let backups = check(conn, row).await?;
-    let is_only_copy = |backup: &&Backup| backup.is_restorable() && backup.copies.iter().all(|c| c.storage == row.id || !c.is_good());
+    let is_only_copy = |backup: &&Backup| {
+        backup.is_restorable() && backup.copies.iter().all(|c| c.storage == row.id || !c.is_good())
+    };
     let lost: Vec<&Backup> = backups.iter().filter(is_only_copy).collect();
     let mut sentences = vec![];
     if !lost.is_empty() {
-        let names: BTreeSet<&str> = lost.iter().map(|backup| backup.cluster_name.as_str()).collect();
+        let names: BTreeSet<&str> =
+            lost.iter().map(|backup| backup.cluster_name.as_str()).collect();
         let names = Vec::from_iter(names).join(", ");
-        sentences.push(format!("{} of {names} will be forgotten, as no other storage has a copy", count(lost.len(), "backup")));
+        sentences.push(format!(
+            "{} of {names} will be forgotten, as no other storage has a copy",
+            count(lost.len(), "backup")
+        ));
     }
     if !store::log::clusters_in(conn, &row.id).await?.is_empty() {
-        sentences.push(format!("the WAL in storage {} will be forgotten, which may shorten recovery windows", row.name));
+        sentences.push(format!(
+            "the WAL in storage {} will be forgotten, which may shorten recovery windows",
+            row.name
+        ));
     }
     Ok(sentences)
 }
 
 async fn check(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Backup>> {
     if row.name.as_str() == DEFAULT {
-        return Err(Error::conflict(ErrorCode::DefaultStorage, "the storage \"local\" cannot be retired: backups go there by default"));
+        return Err(Error::conflict(
+            ErrorCode::DefaultStorage,
+            "the storage \"local\" cannot be retired: backups go there by default",
+        ));
     }
     let backups = retire::backups_in(conn, row).await?;
     let restored = store::restores::in_use(conn).await?;
-    let is_busy = |backup: &&Backup| restored.contains(&backup.id) || backup.copies.iter().any(|copy| copy.status == BackupStatus::Running);
+    let is_busy = |backup: &&Backup| {
+        restored.contains(&backup.id)
+            || backup.copies.iter().any(|copy| copy.status == BackupStatus::Running)
+    };
     match backups.iter().find(is_busy) {
         None => Ok(backups),
         Some(busy) => {
-            let why = format!("backup {} in storage {} is being written, or is kept for a restore; try again later", busy.id, row.name);
+            let why = format!(
+                "backup {} in storage {} is being written, or is kept for a restore; try again later",
+                busy.id, row.name
+            );
             Err(Error::conflict(ErrorCode::StorageInUse, why))
         }
     }

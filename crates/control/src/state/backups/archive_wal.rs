@@ -16,11 +16,14 @@ use mainstay_model::{
     log::{Archive, Line, Part},
     node::Position,
 };
-use mainstay_rpc::verbs::{HoldLog, KeepLog, KeptLog, ReceiveSpool, ReleaseLog, ResumeLog, SendSpool, StoredLog};
+use mainstay_rpc::verbs::{
+    HoldLog, KeepLog, KeptLog, ReceiveSpool, ReleaseLog, ResumeLog, SendSpool, StoredLog,
+};
 use mainstay_store as store;
 
-/// A part is stored again with newer WAL added, and each time all of it is read. These limits bound that work. The next part begins
-/// with the last piece of this one, so while there is only one piece, nothing is gained by ending it early.
+/// A part is stored again with newer WAL added, and each time all of it is read. These limits bound
+/// that work. The next part begins with the last piece of this one, so while there is only one
+/// piece, nothing is gained by ending it early.
 const PIECES: u64 = 32;
 const GROW_SECONDS: i64 = 3600;
 const BYTES_OF_SEVERAL_PIECES: u64 = 64 << 20;
@@ -34,14 +37,16 @@ pub(crate) async fn keep(app: &App, cluster: &Cluster) -> Result<(Line, KeptLog)
     let topology = topology::load(app, &cluster.id).await?;
     follow_primary(app, &topology).await?;
     resume_if_due(app, &topology).await?;
-    let (kept, ()) = tokio::join!(take_over(app, cluster, &topology), hold_on_replicas(app, &topology));
+    let (kept, ()) =
+        tokio::join!(take_over(app, cluster, &topology), hold_on_replicas(app, &topology));
     let (line, kept) = kept?;
     let primary = &topology.primary()?.id;
     let before = archive(app, &cluster.id).await?.node;
     if before.as_ref() == Some(primary) {
         return Ok((line, kept));
     }
-    // The spool may have WAL of the old primary that the new one never got, and that was not archived either.
+    // The spool may have WAL of the old primary that the new one never got, and that was not
+    // archived either.
     if let Some(why) = kept.broken.as_ref().filter(|_| before.is_some()) {
         change(app, &cluster.id, |archive| archive.resuming = Some(why.clone())).await?;
         resume_if_due(app, &topology).await?;
@@ -65,31 +70,56 @@ async fn change(app: &App, cluster: &ClusterId, change: impl FnOnce(&mut Archive
     store::commit(tx).await
 }
 
-/// Replicas on other hosts hold what is not stored yet. Not for a storage that fails, as that could fill their disks.
+/// Replicas on other hosts hold what is not stored yet. Not for a storage that fails, as that could
+/// fill their disks.
 async fn hold_on_replicas(app: &App, topology: &Topology) {
     let cluster = &topology.cluster;
     let hold = async {
         let primary = topology.primary()?;
-        let elsewhere = hosts::by_host(topology.replicas().filter(|node| node.host != primary.host && node.phase.is_none()));
+        let elsewhere = hosts::by_host(
+            topology.replicas().filter(|node| node.host != primary.host && node.phase.is_none()),
+        );
         if elsewhere.is_empty() {
             return Ok(());
         }
         let archive = archive(app, &cluster.id).await?;
         let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
-        let works = |storage: &&StorageId| archive.places.get(*storage).is_none_or(|place| place.trouble.is_none());
-        let stored = |storage: &StorageId| of_line(&parts, archive.line.as_ref()).filter(|p| p.storage == *storage).map(|p| p.to).max();
-        let least = cluster.log.iter().flat_map(|keeping| &keeping.storages).filter(works).map(|s| stored(s).unwrap_or(0)).min();
+        let works = |storage: &&StorageId| {
+            archive.places.get(*storage).is_none_or(|place| place.trouble.is_none())
+        };
+        let stored = |storage: &StorageId| {
+            of_line(&parts, archive.line.as_ref())
+                .filter(|p| p.storage == *storage)
+                .map(|p| p.to)
+                .max()
+        };
+        let least = cluster
+            .log
+            .iter()
+            .flat_map(|keeping| &keeping.storages)
+            .filter(works)
+            .map(|s| stored(s).unwrap_or(0))
+            .min();
         let from = least.or(archive.reached.as_ref().map(|reached| reached.bytes)).unwrap_or(0);
         let mut asked = vec![];
-        for (host, nodes) in elsewhere.into_iter().filter(|(host, _)| !app.agent.is_silent(host.as_ref())) {
-            let verb =
-                HoldLog { cluster: cluster.id.clone(), replicas: nodes.iter().map(|n| topology.plan(n)).collect::<Result<_>>()?, from };
+        for (host, nodes) in
+            elsewhere.into_iter().filter(|(host, _)| !app.agent.is_silent(host.as_ref()))
+        {
+            let verb = HoldLog {
+                cluster: cluster.id.clone(),
+                replicas: nodes.iter().map(|n| topology.plan(n)).collect::<Result<_>>()?,
+                from,
+            };
             asked.push(async move { app.agent.on(host.as_ref()).look(&verb).await.map(drop) });
         }
         futures::future::join_all(asked).await.into_iter().collect::<Result<()>>()
     };
     if let Ok(Err(e)) = tokio::time::timeout(HOLD_TIMEOUT, hold).await {
-        tracing::debug!(inside = e.inside, "a replica of {} does not hold WAL for the archive: {e}", cluster.name);
+        tracing::debug!(
+            inside = e.inside,
+            "a replica of {} does not hold WAL for the archive: {e}",
+            cluster.name
+        );
     }
 }
 
@@ -97,36 +127,54 @@ fn of_line<'a>(parts: &'a [Part], line: Option<&'a Line>) -> impl Iterator<Item 
     parts.iter().filter(move |part| line.is_some_and(|line| line.id == part.line))
 }
 
-/// Ends the line if the primary cannot continue it. After an error it is still due, as the spool may be half replaced.
+/// Ends the line if the primary cannot continue it. After an error it is still due, as the spool
+/// may be half replaced.
 async fn resume_if_due(app: &App, topology: &Topology) -> Result<()> {
-    let Archive { line: Some(line), resuming: Some(cause), .. } = archive(app, &topology.cluster.id).await? else { return Ok(()) };
+    let Archive { line: Some(line), resuming: Some(cause), .. } =
+        archive(app, &topology.cluster.id).await?
+    else {
+        return Ok(());
+    };
     let refusal = resume(app, topology, &line).await?;
     let primary = topology.primary()?.id.clone();
     let note = |archive: &mut Archive| {
         (archive.node, archive.resuming) = (Some(primary), None);
-        // A part whose reply was lost may have WAL that the new primary lacks, so it is not asked for again.
+        // A part whose reply was lost may have WAL that the new primary lacks, so it is not asked
+        // for again.
         archive.places.values_mut().for_each(|place| place.pending = None);
         if let Some(why) = refusal {
-            tracing::warn!("the WAL archive of cluster {} has a gap: {cause}, and {why}", topology.cluster.name);
+            tracing::warn!(
+                "the WAL archive of cluster {} has a gap: {cause}, and {why}",
+                topology.cluster.name
+            );
             close(archive, app.now(), &format!("{cause}, and {why}"));
         }
     };
     change(app, &topology.cluster.id, note).await
 }
 
-/// Begins the spool anew with the log of the new primary, after the last part that is stored. Says why if that is not possible.
+/// Begins the spool anew with the log of the new primary, after the last part that is stored. Says
+/// why if that is not possible.
 async fn resume(app: &App, topology: &Topology, line: &Line) -> Result<Option<String>> {
     let cluster = &topology.cluster.id;
     if app.storing_logs.has(cluster) {
-        return Err(Error::unavailable(ErrorCode::StillStoring, "the last WAL of the previous primary is still being stored"));
+        return Err(Error::unavailable(
+            ErrorCode::StillStoring,
+            "the last WAL of the previous primary is still being stored",
+        ));
     }
     let parts = store::log::parts(&mut *app.store.read().await?, cluster).await?;
     let Some(last) = of_line(&parts, Some(line)).max_by_key(|part| (part.to, &part.last)) else {
         return Ok(Some("nothing was archived yet".into()));
     };
     let position = archive(app, cluster).await?.stored.filter(|stored| stored.bytes == last.to);
-    let position = position.unwrap_or_else(|| Position::in_bytes(last.history.clone(), String::new(), last.to));
-    let verb = ResumeLog { plan: topology.primary_plan()?, line: line.id.clone(), after: Archived { position, last: last.last.clone() } };
+    let position = position
+        .unwrap_or_else(|| Position::in_bytes(last.history.clone(), String::new(), last.to));
+    let verb = ResumeLog {
+        plan: topology.primary_plan()?,
+        line: line.id.clone(),
+        after: Archived { position, last: last.last.clone() },
+    };
     match app.agent.look(&verb).await {
         Err(e) if e.code == ErrorCode::HostOutdated => Ok(Some(e.message)),
         answer => answer,
@@ -143,11 +191,18 @@ async fn take_over(app: &App, cluster: &Cluster, topology: &Topology) -> Result<
         trim_before = trim_before.min(next_part(&parts, storage, &line, app.now()).0);
     }
     let plan = topology.plan_of(&primary)?;
-    let verb = KeepLog { plan, others, line: line.id.clone(), trim_before, limit_bytes: app.options.log_spool_bytes };
+    let verb = KeepLog {
+        plan,
+        others,
+        line: line.id.clone(),
+        trim_before,
+        limit_bytes: app.options.log_spool_bytes,
+    };
     Ok((line, app.agent.look(&verb).await?))
 }
 
-/// Brings the spool to the host of the primary. If the host that has it does not answer, the new primary supplies what was not stored.
+/// Brings the spool to the host of the primary. If the host that has it does not answer, the new
+/// primary supplies what was not stored.
 async fn follow_primary(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster.id;
     let to = &topology.primary()?.host;
@@ -157,24 +212,49 @@ async fn follow_primary(app: &App, topology: &Topology) -> Result<()> {
     }
     // A line that has not reached anything has no spool worth moving.
     let moved = match before.line.as_ref().filter(|_| before.reached.is_some()) {
-        Some(line) => move_spool(app, before.host.as_ref(), to.as_ref(), topology.primary_plan()?, line).await?,
+        Some(line) => {
+            move_spool(app, before.host.as_ref(), to.as_ref(), topology.primary_plan()?, line)
+                .await?
+        }
         None => Ok(()),
     };
-    let lost = moved.err().map(|e| format!("the primary is on another host now, the latest WAL could not be fetched ({e})"));
-    change(app, cluster, |archive| (archive.host, archive.resuming) = (to.clone(), lost.or(archive.resuming.take()))).await?;
+    let lost = moved.err().map(|e| {
+        format!("the primary is on another host now, the latest WAL could not be fetched ({e})")
+    });
+    change(app, cluster, |archive| {
+        (archive.host, archive.resuming) = (to.clone(), lost.or(archive.resuming.take()))
+    })
+    .await?;
     let nodes = topology.replicas().map(|n| topology.plan(n)).collect::<Result<_>>()?;
-    if let Err(e) = app.agent.on(before.host.as_ref()).look(&ReleaseLog { cluster: cluster.clone(), nodes }).await {
-        tracing::warn!(inside = e.inside, "the WAL of {} stays on the host of its previous primary: {e}", topology.cluster.name);
+    if let Err(e) = app
+        .agent
+        .on(before.host.as_ref())
+        .look(&ReleaseLog { cluster: cluster.clone(), nodes })
+        .await
+    {
+        tracing::warn!(
+            inside = e.inside,
+            "the WAL of {} stays on the host of its previous primary: {e}",
+            topology.cluster.name
+        );
     }
     Ok(())
 }
 
-/// The inner error is that of the host that has the spool; after the outer one it can be tried again.
-async fn move_spool(app: &App, from: Option<&HostId>, to: Option<&HostId>, plan: NodePlan, line: &Line) -> Result<Result<()>> {
+/// The inner error is that of the host that has the spool; after the outer one it can be tried
+/// again.
+async fn move_spool(
+    app: &App,
+    from: Option<&HostId>,
+    to: Option<&HostId>,
+    plan: NodePlan,
+    line: &Line,
+) -> Result<Result<()>> {
     let send = SendSpool { cluster: plan.cluster.clone(), line: line.id.clone() };
     let (frames, input) = tokio::sync::mpsc::channel(4);
     let receive = ReceiveSpool { plan, line: line.id.clone() };
-    let mut received = app.agent.agent(to)?.exchange(&receive, Some(input), &Progress::default()).await?;
+    let mut received =
+        app.agent.agent(to)?.exchange(&receive, Some(input), &Progress::default()).await?;
     let sent = async move {
         let mut chunks = app.agent.agent(from)?.chunks(&send).await?;
         while let Some(chunk) = chunks.next().await {
@@ -190,9 +270,13 @@ async fn move_spool(app: &App, from: Option<&HostId>, to: Option<&HostId>, plan:
     }
 }
 
-/// No host that answers takes over the cluster's WAL any more. Nothing is released if the one with the spool does not answer.
+/// No host that answers takes over the cluster's WAL any more. Nothing is released if the one with
+/// the spool does not answer.
 pub(crate) async fn release(app: &App, cluster: &ClusterId, nodes: Vec<NodePlan>) -> Result<()> {
-    let silent = archive(app, cluster).await?.host.filter(|host| app.agent.known(host).is_some() && app.agent.is_silent(Some(host)));
+    let silent = archive(app, cluster)
+        .await?
+        .host
+        .filter(|host| app.agent.known(host).is_some() && app.agent.is_silent(Some(host)));
     let verb = ReleaseLog { cluster: cluster.clone(), nodes };
     for host in silent.map(Some).into_iter().chain(app.agent.answering()) {
         app.agent.on(host.as_ref()).look(&verb).await?;
@@ -216,9 +300,16 @@ async fn line(app: &App, cluster: &ClusterId) -> Result<Line> {
 }
 
 /// Where the next part begins, and which existing part it replaces.
-pub(crate) fn next_part<'a>(parts: &'a [Part], storage: &StorageId, line: &Line, now: Time) -> (u64, Option<&'a Part>) {
+pub(crate) fn next_part<'a>(
+    parts: &'a [Part],
+    storage: &StorageId,
+    line: &Line,
+    now: Time,
+) -> (u64, Option<&'a Part>) {
     let ours = |p: &&Part| &p.storage == storage && p.line == line.id;
-    let Some(last) = parts.iter().filter(ours).max_by_key(|p| (p.to, p.until)) else { return (0, None) };
+    let Some(last) = parts.iter().filter(ours).max_by_key(|p| (p.to, p.until)) else {
+        return (0, None);
+    };
     match is_grown(last, now) {
         false => (last.from, Some(last)),
         true => (last.to, None),
@@ -228,11 +319,19 @@ pub(crate) fn next_part<'a>(parts: &'a [Part], storage: &StorageId, line: &Line,
 /// Whether the part is final and will not be replaced.
 pub(crate) fn is_grown(part: &Part, now: Time) -> bool {
     let is_older_than = |seconds| now >= part.stored_at.plus_seconds(seconds);
-    let is_costly = part.bytes > BYTES_OF_SEVERAL_PIECES || is_older_than(GROW_SECONDS_OF_SEVERAL_PIECES);
+    let is_costly =
+        part.bytes > BYTES_OF_SEVERAL_PIECES || is_older_than(GROW_SECONDS_OF_SEVERAL_PIECES);
     part.pieces >= PIECES || is_older_than(GROW_SECONDS) || part.pieces > 1 && is_costly
 }
 
-pub(crate) fn part(app: &App, cluster: &Cluster, line: &Line, storage: &StorageId, id: &BackupId, stored: StoredLog) -> Part {
+pub(crate) fn part(
+    app: &App,
+    cluster: &Cluster,
+    line: &Line,
+    storage: &StorageId,
+    id: &BackupId,
+    stored: StoredLog,
+) -> Part {
     Part {
         id: id.clone(),
         cluster: cluster.id.clone(),
@@ -260,7 +359,8 @@ mod tests {
 
     const SEGMENT: u64 = 16 << 20;
 
-    /// Archives a day of WAL in files of this size. Returns the most that an upload read again, and the number of parts.
+    /// Archives a day of WAL in files of this size. Returns the most that an upload read again, and
+    /// the number of parts.
     fn archive_a_day(bytes_per_second: u64, file: u64) -> (u64, usize) {
         let line = new_line(Time(0));
         let storage = StorageId::new();
@@ -269,7 +369,8 @@ mod tests {
         for second in (10..86_400).step_by(10) {
             let now = Time(0).plus_seconds(second);
             let to = second.unsigned_abs() * bytes_per_second;
-            let (from, replaced) = next_part(&parts[parts.len().saturating_sub(1)..], &storage, &line, now);
+            let (from, replaced) =
+                next_part(&parts[parts.len().saturating_sub(1)..], &storage, &line, now);
             let from = from - from % file;
             let stored_at = replaced.map(|part| part.stored_at);
             parts.truncate(parts.len() - usize::from(stored_at.is_some()));
@@ -300,9 +401,14 @@ mod tests {
 
     #[test]
     fn an_upload_reads_little_again_and_parts_are_few() {
-        for (bytes_per_second, most_segments, most_parts) in [(300, 2, 26), (20_000, 2, 144), (200_000, 4, 260), (1_000_000, 4, 1300)] {
+        for (bytes_per_second, most_segments, most_parts) in
+            [(300, 2, 26), (20_000, 2, 144), (200_000, 4, 260), (1_000_000, 4, 1300)]
+        {
             let (read_again, parts) = archive_a_day(bytes_per_second, SEGMENT);
-            assert!(read_again <= most_segments * SEGMENT, "{read_again} bytes at {bytes_per_second} a second");
+            assert!(
+                read_again <= most_segments * SEGMENT,
+                "{read_again} bytes at {bytes_per_second} a second"
+            );
             assert!(parts <= most_parts, "{parts} parts at {bytes_per_second} a second");
         }
     }

@@ -1,9 +1,12 @@
 //! The list of storages that a cluster's backups and its WAL archive use unless they name others.
 //!
-//! Schedules and the WAL archive store their storages themselves. Those that have the same ones as the list follow its changes.
+//! Schedules and the WAL archive store their storages themselves. Those that have the same ones as
+//! the list follow its changes.
 
 use crate::{plan::storages::place, state::storages};
-use mainstay_model::{Error, OptionalExtension, ProjectId, Result, StorageId, cluster::Cluster, schedule::Schedule};
+use mainstay_model::{
+    Error, OptionalExtension, ProjectId, Result, StorageId, cluster::Cluster, schedule::Schedule,
+};
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, storages::StorageRow};
 
@@ -29,34 +32,59 @@ pub(crate) async fn ids(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageI
     Ok(rows(conn, cluster).await?.into_iter().map(|row| row.id).collect())
 }
 
-/// The off-site storages in the list. If one of them fails, its copy is retried, and the operation that needs the backup goes on.
+/// The off-site storages in the list. If one of them fails, its copy is retried, and the operation
+/// that needs the backup goes on.
 pub(crate) async fn offsite(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageId>> {
     Ok(rows(conn, cluster).await?.into_iter().filter(place::is_offsite).map(|row| row.id).collect())
 }
 
-/// The list of a new cluster: `local`, and the project's oldest off-site storage. If its schedule names storages, the off-site ones
-/// among them take the place of the project's.
-pub(crate) async fn for_new(conn: &mut Tx, project: &ProjectId, of_schedule: Option<&[String]>) -> Result<Vec<StorageId>> {
+/// The list of a new cluster: `local`, and the project's oldest off-site storage. If its schedule
+/// names storages, the off-site ones among them take the place of the project's.
+pub(crate) async fn for_new(
+    conn: &mut Tx,
+    project: &ProjectId,
+    of_schedule: Option<&[String]>,
+) -> Result<Vec<StorageId>> {
     let all = store::storages::list(conn, project).await?;
-    let offsite = all.iter().filter(|row| !is_local(row) && place::takes_backups(row) && place::is_offsite(row));
+    let offsite = all
+        .iter()
+        .filter(|row| !is_local(row) && place::takes_backups(row) && place::is_offsite(row));
     let offsite: Vec<&StorageRow> = match of_schedule {
-        Some(names) => offsite.filter(|row| names.iter().any(|name| name == row.name.as_str() || name == row.id.as_str())).collect(),
+        Some(names) => offsite
+            .filter(|row| {
+                names.iter().any(|name| name == row.name.as_str() || name == row.id.as_str())
+            })
+            .collect(),
         None => offsite.take(1).collect(),
     };
     Ok(all.iter().filter(|row| is_local(row)).chain(offsite).map(|row| row.id.clone()).collect())
 }
 
 /// The storages that all of these clusters use, or `local` if there are none.
-pub(crate) async fn shared_by(conn: &mut Tx, project: &ProjectId, clusters: &[Cluster]) -> Result<Vec<StorageId>> {
+pub(crate) async fn shared_by(
+    conn: &mut Tx,
+    project: &ProjectId,
+    clusters: &[Cluster],
+) -> Result<Vec<StorageId>> {
     let all = store::storages::list(conn, project).await?;
-    let is_shared = |row: &&StorageRow| clusters.iter().all(|cluster| select(cluster, &all).contains(row));
+    let is_shared =
+        |row: &&StorageRow| clusters.iter().all(|cluster| select(cluster, &all).contains(row));
     let shared: Vec<&StorageRow> = all.iter().filter(is_shared).collect();
-    let chosen = if shared.is_empty() || clusters.is_empty() { all.iter().filter(|row| is_local(row)).collect() } else { shared };
+    let chosen = if shared.is_empty() || clusters.is_empty() {
+        all.iter().filter(|row| is_local(row)).collect()
+    } else {
+        shared
+    };
     Ok(chosen.into_iter().map(|row| row.id.clone()).collect())
 }
 
-/// Finds storages of the project by name or ID. An error unless each one takes backups and is named once.
-pub(crate) async fn resolve(conn: &mut Tx, project: &ProjectId, named: &[String]) -> Result<Vec<StorageId>> {
+/// Finds storages of the project by name or ID. An error unless each one takes backups and is named
+/// once.
+pub(crate) async fn resolve(
+    conn: &mut Tx,
+    project: &ProjectId,
+    named: &[String],
+) -> Result<Vec<StorageId>> {
     if named.is_empty() {
         return Err(Error::invalid("storages", "choose at least one storage"));
     }
@@ -72,7 +100,10 @@ pub(crate) async fn resolve(conn: &mut Tx, project: &ProjectId, named: &[String]
         }
         storages::takes_backups(&storage).map_err(|e| e.with_field("storages"))?;
         if ids.contains(&storage.id) {
-            return Err(Error::invalid("storages", format!("storage {} is listed twice", storage.name)));
+            return Err(Error::invalid(
+                "storages",
+                format!("storage {} is listed twice", storage.name),
+            ));
         }
         ids.push(storage.id);
     }
@@ -80,10 +111,20 @@ pub(crate) async fn resolve(conn: &mut Tx, project: &ProjectId, named: &[String]
 }
 
 /// Gives the cluster another list. The caller stores the cluster.
-pub(crate) async fn replace(tx: &mut Tx, cluster: &mut Cluster, list: Vec<StorageId>) -> Result<()> {
+pub(crate) async fn replace(
+    tx: &mut Tx,
+    cluster: &mut Cluster,
+    list: Vec<StorageId>,
+) -> Result<()> {
     let old = ids(tx, cluster).await?;
-    let follows = |storages: &[StorageId]| storages.len() == old.len() && storages.iter().all(|id| old.contains(id));
-    for schedule in store::schedules::of_cluster(tx, &cluster.id).await?.into_iter().filter(|schedule| follows(&schedule.storages)) {
+    let follows = |storages: &[StorageId]| {
+        storages.len() == old.len() && storages.iter().all(|id| old.contains(id))
+    };
+    for schedule in store::schedules::of_cluster(tx, &cluster.id)
+        .await?
+        .into_iter()
+        .filter(|schedule| follows(&schedule.storages))
+    {
         store_in(tx, schedule, list.clone()).await?;
     }
     if let Some(pitr) = cluster.log.as_mut().filter(|pitr| follows(&pitr.storages)) {
@@ -94,7 +135,11 @@ pub(crate) async fn replace(tx: &mut Tx, cluster: &mut Cluster, list: Vec<Storag
 }
 
 /// Changes the storages of a schedule. One of them must keep its copies as long as the backup.
-pub(crate) async fn store_in(tx: &mut Tx, mut schedule: Schedule, storages: Vec<StorageId>) -> Result<()> {
+pub(crate) async fn store_in(
+    tx: &mut Tx,
+    mut schedule: Schedule,
+    storages: Vec<StorageId>,
+) -> Result<()> {
     schedule.copy_retention.retain(|id, _| storages.contains(id));
     if schedule.copy_retention.len() == storages.len() {
         schedule.copy_retention.clear();
@@ -103,9 +148,11 @@ pub(crate) async fn store_in(tx: &mut Tx, mut schedule: Schedule, storages: Vec<
     store::schedules::update(tx, &schedule).await
 }
 
-/// Puts the storage `new` in the place of `old` in the lists of all clusters, also of those in the recycle bin.
+/// Puts the storage `new` in the place of `old` in the lists of all clusters, also of those in the
+/// recycle bin.
 pub(crate) async fn substitute(tx: &mut Tx, old: &StorageId, new: &StorageId) -> Result<()> {
-    let clusters = [store::clusters::all_alive(tx).await?, store::clusters::in_bin(tx).await?].concat();
+    let clusters =
+        [store::clusters::all_alive(tx).await?, store::clusters::in_bin(tx).await?].concat();
     for mut cluster in clusters.into_iter().filter(|cluster| cluster.setup.storages.contains(old)) {
         cluster.setup.storages = substituted(&cluster.setup.storages, old, new);
         store::clusters::update(tx, &cluster).await?;
@@ -125,10 +172,18 @@ pub(crate) fn substituted(list: &[StorageId], old: &StorageId, new: &StorageId) 
 }
 
 /// The members of a group that still exist.
-pub(crate) async fn members(conn: &mut Tx, group: &mainstay_model::group::Group) -> Result<Vec<Cluster>> {
+pub(crate) async fn members(
+    conn: &mut Tx,
+    group: &mainstay_model::group::Group,
+) -> Result<Vec<Cluster>> {
     let mut members = vec![];
     for id in &group.members {
-        members.extend(store::clusters::get(conn, id).await.optional()?.filter(|cluster| cluster.deleted_at.is_none()));
+        members.extend(
+            store::clusters::get(conn, id)
+                .await
+                .optional()?
+                .filter(|cluster| cluster.deleted_at.is_none()),
+        );
     }
     Ok(members)
 }

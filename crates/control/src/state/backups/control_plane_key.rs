@@ -1,7 +1,9 @@
-//! The keys of Mainstay's own backups, and whether an administrator has saved the control-plane key.
+//! The keys of Mainstay's own backups, and whether an administrator has saved the control-plane
+//! key.
 //!
-//! They are not stored with the keys of clusters. A recovery adds those to any repository that has the cluster's ID, and the owner of a
-//! project could offer it a repository whose master key is known.
+//! They are not stored with the keys of clusters. A recovery adds those to any repository that has
+//! the cluster's ID, and the owner of a project could offer it a repository whose master key is
+//! known.
 
 use crate::{App, app};
 use mainstay_drivers::storage::RepositoryKeys;
@@ -48,7 +50,11 @@ pub(crate) async fn keys_in(app: &App, tx: &mut Tx) -> Result<Keys> {
     if let Some(keys) = read(app, tx).await? {
         return Ok(keys);
     }
-    let keys = Keys { repository: control_plane_key::new_repository()?, own: app::new_password(), key: new_key() };
+    let keys = Keys {
+        repository: control_plane_key::new_repository()?,
+        own: app::new_password(),
+        key: new_key(),
+    };
     store::kv::put(tx, REPOSITORY, keys.repository.as_str()).await?;
     store::secrets::put(tx, app.store.sealer(), OWNER, OWN_KEY, &keys.own).await?;
     store::secrets::put(tx, app.store.sealer(), OWNER, KEY, &keys.key).await?;
@@ -94,15 +100,22 @@ pub struct UsedKey<'a> {
     pub is_refused_elsewhere: bool,
 }
 
-/// The key that opened the backup goes on, as the administrator has it, unless it was replaced since. Returns a warning if it was.
-pub async fn keep_after_recovery(recovered: &Store, used: &UsedKey<'_>, backup_at: Time, now: Time) -> Result<Option<String>> {
+/// The key that opened the backup goes on, as the administrator has it, unless it was replaced
+/// since. Returns a warning if it was.
+pub async fn keep_after_recovery(
+    recovered: &Store,
+    used: &UsedKey<'_>,
+    backup_at: Time,
+    now: Time,
+) -> Result<Option<String>> {
     if !control_plane_key::is_key(used.key) {
         return Ok(None);
     }
     let mut tx = recovered.begin_write().await?;
     let sealer = recovered.sealer();
     store::secrets::put(&mut tx, sealer, OWNER, RECOVERED_WITH, used.key).await?;
-    let is_another = store::secrets::get(&mut tx, sealer, OWNER, KEY).await?.is_some_and(|key| key != *used.key);
+    let is_another =
+        store::secrets::get(&mut tx, sealer, OWNER, KEY).await?.is_some_and(|key| key != *used.key);
     let warning = if is_another && used.kit_made_at.is_some_and(|at| at < backup_at) {
         Some("the control-plane key was replaced after this kit was made; the newer key stays in force, so keep its kit".into())
     } else if used.is_refused_elsewhere {
@@ -120,7 +133,8 @@ pub async fn keep_after_recovery(recovered: &Store, used: &UsedKey<'_>, backup_a
     store::commit(tx).await.map(|()| warning)
 }
 
-/// Whether this database was recovered, and the key is the one that opened its backup, or its current one.
+/// Whether this database was recovered, and the key is the one that opened its backup, or its
+/// current one.
 pub async fn was_recovered_with(opened: &Store, key: &Secret) -> Result<bool> {
     let mut conn = opened.read().await?;
     let used = store::secrets::get(&mut conn, opened.sealer(), OWNER, RECOVERED_WITH).await?;

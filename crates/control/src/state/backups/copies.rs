@@ -22,18 +22,32 @@ use mainstay_store::storages::StorageRow;
 use std::collections::BTreeMap;
 
 /// The named storages, or else those of the cluster.
-pub(crate) async fn named_or_usual(app: &App, cluster: &Cluster, named: &[String]) -> Result<Vec<String>> {
+pub(crate) async fn named_or_usual(
+    app: &App,
+    cluster: &Cluster,
+    named: &[String],
+) -> Result<Vec<String>> {
     if !named.is_empty() {
         return Ok(named.to_vec());
     }
-    Ok(cluster_storages::ids(&mut *app.store.read().await?, cluster).await?.iter().map(ToString::to_string).collect())
+    Ok(cluster_storages::ids(&mut *app.store.read().await?, cluster)
+        .await?
+        .iter()
+        .map(ToString::to_string)
+        .collect())
 }
 
 /// The named storages, which must be in two regions. Without names, two such storages are chosen.
-pub async fn in_two_regions(app: &App, project: &ProjectId, named: &[String]) -> Result<Vec<String>> {
+pub async fn in_two_regions(
+    app: &App,
+    project: &ProjectId,
+    named: &[String],
+) -> Result<Vec<String>> {
     let mut rows = vec![];
     for name in named {
-        rows.push(storages::resolve(app, project, name).await.map_err(|e| e.with_field("storage"))?);
+        rows.push(
+            storages::resolve(app, project, name).await.map_err(|e| e.with_field("storage"))?,
+        );
     }
     let all = if named.is_empty() { storages::list(app, project).await? } else { rows };
     // Snapshots are on the same host as the data, whatever region the storage names.
@@ -49,8 +63,8 @@ pub async fn in_two_regions(app: &App, project: &ProjectId, named: &[String]) ->
     Ok(if named.is_empty() { vec![one.into(), other.into()] } else { named.to_vec() })
 }
 
-/// The storages of the schedules of a cluster or group, enabled ones first. Without snapshots on this host: they would be
-/// lost together with the data.
+/// The storages of the schedules of a cluster or group, enabled ones first. Without snapshots on
+/// this host: they would be lost together with the data.
 pub(crate) async fn scheduled_places(tx: &mut Tx, owner: &str) -> Result<Vec<StorageRow>> {
     let mut schedules = store::schedules::of(tx, owner).await?;
     schedules.sort_by_key(|s| !s.enabled);
@@ -59,18 +73,23 @@ pub(crate) async fn scheduled_places(tx: &mut Tx, owner: &str) -> Result<Vec<Sto
         if rows.iter().any(|row| row.id == *id) {
             continue;
         }
-        rows.extend(store::storages::get(tx, id).await.optional()?.filter(|row| row.kind != SNAPSHOT));
+        rows.extend(
+            store::storages::get(tx, id).await.optional()?.filter(|row| row.kind != SNAPSHOT),
+        );
     }
     Ok(rows)
 }
 
-/// The storages of the cluster's schedules and of its list. Off-site ones of the list come last, as they are slow and may be down.
+/// The storages of the cluster's schedules and of its list. Off-site ones of the list come last, as
+/// they are slow and may be down.
 async fn usual_places(conn: &mut Tx, cluster: &Cluster) -> Result<Vec<StorageRow>> {
     let mut rows = scheduled_places(conn, cluster.id.as_str()).await?;
     if cluster.setup.storages.is_empty() {
         return Ok(rows);
     }
-    for row in cluster_storages::rows(conn, cluster).await?.into_iter().filter(|row| row.kind != SNAPSHOT) {
+    for row in
+        cluster_storages::rows(conn, cluster).await?.into_iter().filter(|row| row.kind != SNAPSHOT)
+    {
         if !rows.contains(&row) {
             rows.push(row);
         }
@@ -101,20 +120,29 @@ pub(crate) async fn all_places(app: &App, cluster: &ClusterId) -> Result<Vec<Sto
     Ok(rows.into_iter().map(|row| row.id).collect())
 }
 
-/// The upper limit in days for a retention per storage; `None` if the backup's retention is not only in days.
+/// The upper limit in days for a retention per storage; `None` if the backup's retention is not
+/// only in days.
 pub(crate) fn at_most(of: &Retention) -> Option<i64> {
     (*of == Retention { days: of.days, ..Retention::default() }).then_some(of.days).flatten()
 }
 
-/// The retention of copies in days, by storage, where it is shorter than the retention `of` the backup. An error if it is
-/// longer.
-pub(crate) fn shorter(places: &[&StorageRow], named: &BTreeMap<String, i64>, of: Option<&Retention>) -> Result<BTreeMap<StorageId, i64>> {
+/// The retention of copies in days, by storage, where it is shorter than the retention `of` the
+/// backup. An error if it is longer.
+pub(crate) fn shorter(
+    places: &[&StorageRow],
+    named: &BTreeMap<String, i64>,
+    of: Option<&Retention>,
+) -> Result<BTreeMap<StorageId, i64>> {
     let refuse = |why: String| Err(Error::invalid("copy_retention", why));
     let most = of.and_then(at_most);
     let mut days_of: BTreeMap<StorageId, i64> = BTreeMap::new();
     for (name, days) in named {
-        let Some(row) = places.iter().find(|r| r.name.as_str() == name || r.id.as_str() == name) else {
-            return refuse(format!("storage {} is not one of the storages of this backup", mainstay_model::error::shown(name)));
+        let Some(row) = places.iter().find(|r| r.name.as_str() == name || r.id.as_str() == name)
+        else {
+            return refuse(format!(
+                "storage {} is not one of the storages of this backup",
+                mainstay_model::error::shown(name)
+            ));
         };
         if !(1..=36_500).contains(days) {
             return refuse(format!("storage {}: must be 1 to 36500 days", row.name));
@@ -151,7 +179,9 @@ pub(crate) fn lapse(backup: &mut Backup, days_of: &BTreeMap<StorageId, i64>) {
 
 /// The storage, if the backup can be copied to it.
 pub async fn wanted(app: &App, backup: &Backup, storage: &str) -> Result<StorageRow> {
-    let row = storages::resolve(app, &backup.project, storage).await.map_err(|e| e.with_field("storage"))?;
+    let row = storages::resolve(app, &backup.project, storage)
+        .await
+        .map_err(|e| e.with_field("storage"))?;
     may_add(backup, &row)?;
     Ok(row)
 }
@@ -163,17 +193,24 @@ pub(crate) fn may_add(backup: &Backup, row: &StorageRow) -> Result<()> {
         return Err(backups::not_restorable(backup));
     }
     match backup.copies.iter().find(|c| c.storage == row.id) {
-        Some(c) if c.is_good() => {
-            Err(Error::conflict(ErrorCode::CopyExists, format!("storage {} already has a good copy of backup {}", row.name, backup.id)))
-        }
-        Some(c) if c.status == BackupStatus::Running => {
-            Err(Error::conflict(ErrorCode::CopyRunning, format!("backup {} is already being copied to storage {}", backup.id, row.name)))
-        }
+        Some(c) if c.is_good() => Err(Error::conflict(
+            ErrorCode::CopyExists,
+            format!("storage {} already has a good copy of backup {}", row.name, backup.id),
+        )),
+        Some(c) if c.status == BackupStatus::Running => Err(Error::conflict(
+            ErrorCode::CopyRunning,
+            format!("backup {} is already being copied to storage {}", backup.id, row.name),
+        )),
         Some(c) if c.status == BackupStatus::Deleting => {
-            let why = format!("the copy of backup {} in storage {} has expired and is being deleted", backup.id, row.name);
+            let why = format!(
+                "the copy of backup {} in storage {} has expired and is being deleted",
+                backup.id, row.name
+            );
             Err(Error::conflict(
                 ErrorCode::CopyDeleting,
-                format!("{why}; cancel the deletion with `backup undelete`, if it is still possible"),
+                format!(
+                    "{why}; cancel the deletion with `backup undelete`, if it is still possible"
+                ),
             ))
         }
         _ => Ok(()),

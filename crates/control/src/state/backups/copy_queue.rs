@@ -1,4 +1,5 @@
-//! The queue of pending off-site copies of backups. An operation that needs a backup does not wait for them.
+//! The queue of pending off-site copies of backups. An operation that needs a backup does not wait
+//! for them.
 
 use mainstay_model::{BackupId, Error, Result, StorageId};
 use mainstay_operations::Tx;
@@ -9,7 +10,9 @@ const KEY: &str = "copy_queue";
 pub(crate) type Entry = (BackupId, StorageId);
 
 pub(crate) async fn entries(conn: &mut Tx) -> Result<Vec<Entry>> {
-    store::kv::get(conn, KEY).await?.map_or(Ok(vec![]), |json| serde_json::from_str(&json).map_err(Error::internal))
+    store::kv::get(conn, KEY)
+        .await?
+        .map_or(Ok(vec![]), |json| serde_json::from_str(&json).map_err(Error::internal))
 }
 
 pub(crate) async fn push(tx: &mut Tx, backup: &BackupId, storages: &[StorageId]) -> Result<()> {

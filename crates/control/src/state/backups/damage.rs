@@ -1,7 +1,7 @@
 //! Records which copies of backups and which parts of WAL archives are damaged.
 //!
-//! All of a cluster's snapshots in one storage share data. If some of it is damaged, all that use it are damaged; if it is stored again,
-//! all of them are good again.
+//! All of a cluster's snapshots in one storage share data. If some of it is damaged, all that use
+//! it are damaged; if it is stored again, all of them are good again.
 
 use crate::{
     App,
@@ -53,35 +53,78 @@ pub struct Scrub {
 }
 
 /// The cluster's copies and parts in a storage.
-pub async fn in_storage(app: &App, cluster: &ClusterId, storage: &StorageId, which: Which) -> Result<Vec<Found>> {
+pub async fn in_storage(
+    app: &App,
+    cluster: &ClusterId,
+    storage: &StorageId,
+    which: Which,
+) -> Result<Vec<Found>> {
     let mut conn = app.store.read().await?;
-    let found = |backup, snapshot, damage, part_of| Found { backup, storage: storage.clone(), snapshot, at: app.now(), damage, part_of };
+    let found = |backup, snapshot, damage, part_of| Found {
+        backup,
+        storage: storage.clone(),
+        snapshot,
+        at: app.now(),
+        damage,
+        part_of,
+    };
     let mut all = vec![];
     for backup in store::backups::of_cluster(&mut conn, cluster).await? {
-        let Some(copy) = backup.copies.iter().find(|c| &c.storage == storage && (c.is_good() || c.is_damaged())) else { continue };
+        let Some(copy) =
+            backup.copies.iter().find(|c| &c.storage == storage && (c.is_good() || c.is_damaged()))
+        else {
+            continue;
+        };
         let damage = copy.is_damaged().then(|| copy.error.clone().unwrap_or_default());
-        all.extend(copy.snapshot.clone().map(|snapshot| found(backup.id.clone(), snapshot, damage, None)));
+        all.extend(
+            copy.snapshot.clone().map(|snapshot| found(backup.id.clone(), snapshot, damage, None)),
+        );
     }
-    let parts = store::log::parts(&mut conn, cluster).await?.into_iter().filter(|part| &part.storage == storage);
+    let parts = store::log::parts(&mut conn, cluster)
+        .await?
+        .into_iter()
+        .filter(|part| &part.storage == storage);
     all.extend(parts.map(|part| found(part.id, part.snapshot, part.damage, Some(part.cluster))));
     all.retain(|one| which == Which::All || one.damage.is_some() == (which == Which::Damaged));
     Ok(all)
 }
 
 impl Scrub {
-    /// A snapshot is good again only if its data was read, so `Depth::Structure` is for [`Which::Good`].
-    pub async fn new(app: &App, cluster: &ClusterId, storage: &StorageId, which: Which, depth: Depth) -> Result<Scrub> {
+    /// A snapshot is good again only if its data was read, so `Depth::Structure` is for
+    /// [`Which::Good`].
+    pub async fn new(
+        app: &App,
+        cluster: &ClusterId,
+        storage: &StorageId,
+        which: Which,
+        depth: Depth,
+    ) -> Result<Scrub> {
         debug_assert!(depth != Depth::Structure || which == Which::Good);
         let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
         let before = in_storage(app, cluster, storage, which).await?;
         let snapshots = before.iter().map(|one| one.snapshot.clone()).collect();
-        Ok(Scrub { verb: ScrubRepository { repository: repositories::repository(app, &row, storage).await?, snapshots, depth }, before })
+        Ok(Scrub {
+            verb: ScrubRepository {
+                repository: repositories::repository(app, &row, storage).await?,
+                snapshots,
+                depth,
+            },
+            before,
+        })
     }
 
     /// The snapshots whose state is different now.
     pub fn changes(&self, scrubbed: &Scrubbed, at: Time) -> Vec<Found> {
-        let now = |one: &Found| Found { damage: scrubbed.damaged.get(&one.snapshot).cloned(), at, ..one.clone() };
-        self.before.iter().filter(|one| one.damage.is_some() != scrubbed.damaged.contains_key(&one.snapshot)).map(now).collect()
+        let now = |one: &Found| Found {
+            damage: scrubbed.damaged.get(&one.snapshot).cloned(),
+            at,
+            ..one.clone()
+        };
+        self.before
+            .iter()
+            .filter(|one| one.damage.is_some() != scrubbed.damaged.contains_key(&one.snapshot))
+            .map(now)
+            .collect()
     }
 
     /// Records the result in a transaction of its own.
@@ -116,20 +159,34 @@ pub async fn record(tx: &mut Tx, found: &[Found]) -> Result<()> {
 
 async fn record_part(tx: &mut Tx, cluster: &ClusterId, found: &Found) -> Result<()> {
     let mut parts = store::log::parts(tx, cluster).await?.into_iter();
-    let Some(part) = parts.find(|part| part.id == found.backup && part.snapshot == found.snapshot) else { return Ok(()) };
+    let Some(part) = parts.find(|part| part.id == found.backup && part.snapshot == found.snapshot)
+    else {
+        return Ok(());
+    };
     store::log::put_part(tx, &Part { damage: found.damage.clone(), ..part }).await
 }
 
 async fn record_copy(tx: &mut Tx, found: &Found) -> Result<()> {
-    let Some(mut backup) = store::backups::get(tx, &found.backup).await.optional()? else { return Ok(()) };
-    let is_same = |c: &&mut Copy| c.storage == found.storage && c.snapshot.as_ref() == Some(&found.snapshot) && !c.is_let_go();
+    let Some(mut backup) = store::backups::get(tx, &found.backup).await.optional()? else {
+        return Ok(());
+    };
+    let is_same = |c: &&mut Copy| {
+        c.storage == found.storage && c.snapshot.as_ref() == Some(&found.snapshot) && !c.is_let_go()
+    };
     let Some(copy) = backup.copies.iter_mut().find(is_same) else { return Ok(()) };
     let name = copy.storage_name.clone();
     let (status, detail) = match &found.damage {
-        Some(why) => (BackupStatus::Failed, format!("{name}: it uses data that is damaged in this storage: {why}")),
-        None => (BackupStatus::Completed, format!("{name}: the data it uses was damaged and is good again")),
+        Some(why) => (
+            BackupStatus::Failed,
+            format!("{name}: it uses data that is damaged in this storage: {why}"),
+        ),
+        None => (
+            BackupStatus::Completed,
+            format!("{name}: the data it uses was damaged and is good again"),
+        ),
     };
-    (copy.status, copy.verified_at, copy.error) = (status, found.damage.is_none().then_some(found.at), found.damage.clone());
+    (copy.status, copy.verified_at, copy.error) =
+        (status, found.damage.is_none().then_some(found.at), found.damage.clone());
     backup.checks.retain(|c| c.name != "verify" || c.storage_name() != Some(&name));
     backup.checks.push(Check::new("verify", found.damage.is_none(), detail).of_storage(&name));
     backups::settle(&mut backup);
@@ -141,15 +198,19 @@ async fn record_copy(tx: &mut Tx, found: &Found) -> Result<()> {
     backups::update(tx, &backup).await
 }
 
-/// Restores and tests that failed on the damaged copy in this storage say nothing against the backup itself.
+/// Restores and tests that failed on the damaged copy in this storage say nothing against the
+/// backup itself.
 pub async fn acquit(tx: &mut Tx, backup: &mut Backup, damaged: &StorageId) -> Result<()> {
     if backup.drill.as_ref().is_none_or(|drill| drill.ok) {
         return Ok(());
     }
-    let mut tests = store::drills::list(tx, &backup.cluster, &Paging::new(Some(500), None)?).await?.items;
+    let mut tests =
+        store::drills::list(tx, &backup.cluster, &Paging::new(Some(500), None)?).await?.items;
     tests.retain(|test| test.backup == backup.id && test.result == DrillResult::Failed);
     let read_it = |test: &DrillRecord| test.storage.as_ref().is_some_and(|(id, _)| id == damaged);
-    if !tests.is_empty() && tests.iter().all(|test| read_it(test) && !test.checks.iter().any(Check::failed)) {
+    if !tests.is_empty()
+        && tests.iter().all(|test| read_it(test) && !test.checks.iter().any(Check::failed))
+    {
         backup.drill = None;
         backups::settle(backup);
         restore_proof(backup);
@@ -160,7 +221,10 @@ pub async fn acquit(tx: &mut Tx, backup: &mut Backup, damaged: &StorageId) -> Re
 /// Gives a backup whose data was read and is good the proof that it had after it was made.
 fn restore_proof(backup: &mut Backup) {
     if backup.proof == Proof::None && backup.is_restorable() {
-        let is_doubted = backup.checks.iter().any(|c| c.failed() && [PLAUSIBLE, "base"].contains(&c.name.as_str()));
+        let is_doubted = backup
+            .checks
+            .iter()
+            .any(|c| c.failed() && [PLAUSIBLE, "base"].contains(&c.name.as_str()));
         backup.proof = if is_doubted { Proof::Suspicious } else { Proof::Verified };
     }
 }
@@ -170,16 +234,28 @@ pub async fn row(conn: &mut Tx, storage: &StorageRow) -> Result<Option<Check>> {
     let failed = store::backups::with_failed_copy(conn, &storage.id).await?;
     let backups = failed
         .iter()
-        .filter(|b| b.status != BackupStatus::Deleting && b.copies.iter().any(|c| c.storage == storage.id && c.is_damaged()))
+        .filter(|b| {
+            b.status != BackupStatus::Deleting
+                && b.copies.iter().any(|c| c.storage == storage.id && c.is_damaged())
+        })
         .count();
     let mut parts = 0;
     for cluster in store::log::clusters_in(conn, &storage.id).await? {
-        parts += store::log::parts(conn, &cluster).await?.iter().filter(|p| p.storage == storage.id && p.damage.is_some()).count();
+        parts += store::log::parts(conn, &cluster)
+            .await?
+            .iter()
+            .filter(|p| p.storage == storage.id && p.damage.is_some())
+            .count();
     }
-    let counts =
-        [(backups > 0).then(|| count(backups, "backup")), (parts > 0).then(|| format!("{} of WAL archives", count(parts, "part")))];
+    let counts = [
+        (backups > 0).then(|| count(backups, "backup")),
+        (parts > 0).then(|| format!("{} of WAL archives", count(parts, "part"))),
+    ];
     let what = counts.into_iter().flatten().collect::<Vec<_>>().join(" and ");
-    let detail = format!("damaged or missing data affects {what}; check the storage, then run `mainstay storage repair {}`", storage.name);
+    let detail = format!(
+        "damaged or missing data affects {what}; check the storage, then run `mainstay storage repair {}`",
+        storage.name
+    );
     Ok((!what.is_empty()).then(|| Check::new(ROW, false, detail)))
 }
 

@@ -22,7 +22,10 @@ impl GroupBackupView {
     /// Whether all members have a verified backup of the same point in time.
     pub fn is_restorable(&self) -> bool {
         matches!(self.whole.status, GroupBackupStatus::Completed | GroupBackupStatus::Partial)
-            && self.parts.iter().all(|(_, backup)| backup.as_ref().is_some_and(Backup::is_restorable))
+            && self
+                .parts
+                .iter()
+                .all(|(_, backup)| backup.as_ref().is_some_and(Backup::is_restorable))
     }
 
     /// The corresponding status of a cluster's backup.
@@ -70,15 +73,18 @@ pub(crate) async fn with_status(conn: &mut Tx, mut whole: GroupBackup) -> Result
 }
 
 /// `None` if the group backup no longer exists.
-pub(crate) async fn find_backup(conn: &mut Tx, id: &GroupBackupId) -> Result<Option<GroupBackupView>> {
+pub(crate) async fn find_backup(
+    conn: &mut Tx,
+    id: &GroupBackupId,
+) -> Result<Option<GroupBackupView>> {
     match store::groups::backup(conn, id).await.optional()? {
         Some(whole) => with_status(conn, whole).await.map(Some),
         None => Ok(None),
     }
 }
 
-/// Updates the group backup after the backup of a member changed: for example, a partial one is complete after a failed
-/// copy was retried.
+/// Updates the group backup after the backup of a member changed: for example, a partial one is
+/// complete after a failed copy was retried.
 pub(crate) async fn part_changed(tx: &mut Tx, part: &Backup) -> Result<()> {
     let Some(id) = &part.part_of else { return Ok(()) };
     let Some(was) = store::groups::backup(tx, id).await.optional()? else { return Ok(()) };

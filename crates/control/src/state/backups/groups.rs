@@ -23,8 +23,16 @@ use mainstay_store as store;
 pub(crate) const HOLD_MS: u64 = 10_000;
 
 /// The backup row of each member.
-pub(crate) async fn rows(app: &App, group: &Group, whole: &GroupBackup) -> Result<Vec<(Cluster, Backup)>> {
-    let mut new = NewBackup { description: whole.description.clone(), retention_days: whole.retention_days, ..NewBackup::default() };
+pub(crate) async fn rows(
+    app: &App,
+    group: &Group,
+    whole: &GroupBackup,
+) -> Result<Vec<(Cluster, Backup)>> {
+    let mut new = NewBackup {
+        description: whole.description.clone(),
+        retention_days: whole.retention_days,
+        ..NewBackup::default()
+    };
     // For a schedule, this was checked when the schedule was saved.
     if whole.schedule.is_none() {
         new.copy_retention.clone_from(&whole.copy_retention);
@@ -42,9 +50,11 @@ pub(crate) async fn rows(app: &App, group: &Group, whole: &GroupBackup) -> Resul
     Ok(rows)
 }
 
-/// Where a member's backup goes if no storage is named: where the group's schedules say, else where its own do.
+/// Where a member's backup goes if no storage is named: where the group's schedules say, else where
+/// its own do.
 async fn places(app: &App, group: &Group, member: &Cluster) -> Result<Vec<String>> {
-    let of_group = copies::scheduled_places(&mut *app.store.read().await?, group.id.as_str()).await?;
+    let of_group =
+        copies::scheduled_places(&mut *app.store.read().await?, group.id.as_str()).await?;
     let ids = match of_group.is_empty() {
         true => copies::all_places(app, &member.id).await?,
         false => of_group.into_iter().map(|row| row.id).collect(),

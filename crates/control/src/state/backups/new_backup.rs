@@ -36,11 +36,18 @@ pub struct NewBackup {
 
 impl NewBackup {
     fn check(&self) -> Result<()> {
-        if self.description.chars().count() > 500 || self.description.chars().any(char::is_control) {
-            return Err(Error::invalid("description", "a description can have at most 500 characters, and no control characters"));
+        if self.description.chars().count() > 500 || self.description.chars().any(char::is_control)
+        {
+            return Err(Error::invalid(
+                "description",
+                "a description can have at most 500 characters, and no control characters",
+            ));
         }
         if self.retention_days.is_some_and(|d| !(1..=36_500).contains(&d)) {
-            return Err(Error::invalid("retention_days", "the retention must be 1 to 36500 days, or \"keep\""));
+            return Err(Error::invalid(
+                "retention_days",
+                "the retention must be 1 to 36500 days, or \"keep\"",
+            ));
         }
         Ok(())
     }
@@ -56,7 +63,9 @@ pub(crate) async fn wanted(app: &App, cluster: &Cluster, new: &NewBackup) -> Res
         false => copies::named_or_usual(app, cluster, &new.storages).await?,
     };
     for name in &names {
-        let row = storages::resolve(app, &cluster.project, name).await.map_err(|e| e.with_field("storage"))?;
+        let row = storages::resolve(app, &cluster.project, name)
+            .await
+            .map_err(|e| e.with_field("storage"))?;
         storages::takes_backups(&row)?;
         if copies.iter().any(|c: &Copy| c.storage == row.id) {
             return Err(Error::invalid("storage", format!("storage {} is listed twice", row.name)));
@@ -64,9 +73,21 @@ pub(crate) async fn wanted(app: &App, cluster: &Cluster, new: &NewBackup) -> Res
         copies.push(backups::copy(&row));
         rows.push(row);
     }
-    let mut backup = backups::row(app, cluster, BackupKind::Manual, new.description.clone(), new.retention_days, copies);
-    backup.retention = (!new.by_policy).then(|| Retention { days: new.retention_days, ..Retention::default() });
-    let shorter = copies::shorter(&rows.iter().collect::<Vec<_>>(), &new.copy_retention, backup.retention.as_ref())?;
+    let mut backup = backups::row(
+        app,
+        cluster,
+        BackupKind::Manual,
+        new.description.clone(),
+        new.retention_days,
+        copies,
+    );
+    backup.retention =
+        (!new.by_policy).then(|| Retention { days: new.retention_days, ..Retention::default() });
+    let shorter = copies::shorter(
+        &rows.iter().collect::<Vec<_>>(),
+        &new.copy_retention,
+        backup.retention.as_ref(),
+    )?;
     copies::lapse(&mut backup, &shorter);
     Ok(backup)
 }
@@ -78,8 +99,12 @@ pub(crate) async fn within_limit(app: &App, tx: &mut Tx, cluster: &Cluster) -> R
         return Ok(());
     }
     let now = app.now();
-    let Some(last) = store::backups::manual_since(tx, &cluster.id, now.plus_seconds(-HOUR)).await? else { return Ok(()) };
-    let wait = last.created_at.plus_seconds(HOUR).seconds_since(now).ceil().clamp(1.0, HOUR as f64) as u64;
+    let Some(last) = store::backups::manual_since(tx, &cluster.id, now.plus_seconds(-HOUR)).await?
+    else {
+        return Ok(());
+    };
+    let wait =
+        last.created_at.plus_seconds(HOUR).seconds_since(now).ceil().clamp(1.0, HOUR as f64) as u64;
     let why = format!(
         "cluster {} allows one manual backup an hour, and {} was made at {}; try again in {}, or delete that backup first",
         cluster.name,

@@ -56,7 +56,11 @@ pub(crate) async fn all_storages(app: &App) -> Result<Vec<StorageRow>> {
 /// The off-site storages among them. One that has several editions is named once.
 pub async fn offsite_specs(app: &App) -> Result<Vec<StorageSpec>> {
     let mut specs = vec![];
-    for row in all_storages(app).await?.iter().filter(|row| place::is_offsite(row) && place::takes_backups(row)) {
+    for row in all_storages(app)
+        .await?
+        .iter()
+        .filter(|row| place::is_offsite(row) && place::takes_backups(row))
+    {
         specs.push(StorageSpec { holds_backups: false, ..storages::spec(&app.store, row).await? });
     }
     Ok(specs)
@@ -82,8 +86,12 @@ pub(crate) async fn repository(app: &App, row: &StorageRow) -> Result<Repository
     reference(app, row, keys.repository.clone(), keys.of_repository()).await
 }
 
-/// Where earlier versions stored their copies. Nothing is written there, because owners of the project may know its master key.
-pub(crate) async fn earlier_repository(app: &App, row: &StorageRow) -> Result<Option<RepositoryRef>> {
+/// Where earlier versions stored their copies. Nothing is written there, because owners of the
+/// project may know its master key.
+pub(crate) async fn earlier_repository(
+    app: &App,
+    row: &StorageRow,
+) -> Result<Option<RepositoryRef>> {
     let kept = store::kv::get(&mut *app.store.read().await?, EARLIER_REPOSITORY).await?;
     let Some(cluster) = kept.as_deref().and_then(ClusterId::parse) else { return Ok(None) };
     let keys = RepositoryKeys {
@@ -93,12 +101,24 @@ pub(crate) async fn earlier_repository(app: &App, row: &StorageRow) -> Result<Op
     reference(app, row, cluster, keys).await.map(Some)
 }
 
-async fn reference(app: &App, row: &StorageRow, cluster: ClusterId, keys: RepositoryKeys) -> Result<RepositoryRef> {
+async fn reference(
+    app: &App,
+    row: &StorageRow,
+    cluster: ClusterId,
+    keys: RepositoryKeys,
+) -> Result<RepositoryRef> {
     let storage = storages::spec(&app.store, row).await?;
-    Ok(RepositoryRef { storage, project: row.project.clone(), cluster, chunking: Chunking::Fixed(65_536), keys })
+    Ok(RepositoryRef {
+        storage,
+        project: row.project.clone(),
+        cluster,
+        chunking: Chunking::Fixed(65_536),
+        keys,
+    })
 }
 
-/// The repositories that may have copies in the storages of this project, each with exactly the keys that are to open it.
+/// The repositories that may have copies in the storages of this project, each with exactly the
+/// keys that are to open it.
 pub(crate) async fn repositories(app: &App, project: &ProjectId) -> Result<Vec<RepositoryRef>> {
     let mut all = Vec::new();
     for row in all_storages(app).await?.iter().filter(|row| &row.project == project) {

@@ -23,7 +23,8 @@ use std::collections::BTreeSet;
 
 /// How many interruptions are remembered for the user.
 const BREAKS: usize = 10;
-/// A restore to the end of a line replays all of it. Otherwise an engine that logs whole seconds would leave out the last writes.
+/// A restore to the end of a line replays all of it. Otherwise an engine that logs whole seconds
+/// would leave out the last writes.
 const PAST_THE_END_SECONDS: i64 = 10;
 
 /// Everything about one cluster that point-in-time recovery needs.
@@ -49,8 +50,10 @@ pub(crate) async fn has_moments(app: &App, engine: &str) -> Result<()> {
     match entry.capabilities.iter().any(|c| c == "point_in_time") {
         true => Ok(()),
         false => {
-            let why =
-                format!("{} does not support point-in-time recovery in this version; restore one of its backups instead", entry.title);
+            let why = format!(
+                "{} does not support point-in-time recovery in this version; restore one of its backups instead",
+                entry.title
+            );
             Err(Error::conflict(ErrorCode::NoPointInTime, why))
         }
     }
@@ -83,8 +86,10 @@ pub(crate) fn close(archive: &mut Archive, now: Time, why: &str) {
 /// Records the part's lock, if the part still exists.
 pub(crate) async fn note_lock(app: &App, part: &Part, lock: CopyLock) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
-    if let Some(fresh) =
-        store::log::parts(&mut tx, &part.cluster).await?.into_iter().find(|p| p.id == part.id && p.snapshot == part.snapshot)
+    if let Some(fresh) = store::log::parts(&mut tx, &part.cluster)
+        .await?
+        .into_iter()
+        .find(|p| p.id == part.id && p.snapshot == part.snapshot)
     {
         store::log::put_part(&mut tx, &Part { lock: Some(lock), ..fresh }).await?;
     }
@@ -94,14 +99,25 @@ pub(crate) async fn note_lock(app: &App, part: &Part, lock: CopyLock) -> Result<
 // ---- restoring to a moment ----
 
 /// The base backup and the parts for a restore to `until`. The storage must still have them.
-pub async fn choose(app: &App, cluster: &ClusterId, named: Option<&Backup>, until: Time) -> Result<Chosen> {
+pub async fn choose(
+    app: &App,
+    cluster: &ClusterId,
+    named: Option<&Backup>,
+    until: Time,
+) -> Result<Chosen> {
     let mut conn = app.store.read().await?;
     let mut all = Catalogue::load(&mut conn, cluster).await?;
     if let Some(named) = named {
-        all.bases.iter_mut().filter(|base| base.id == named.id).for_each(|base| base.proof = named.proof);
+        all.bases
+            .iter_mut()
+            .filter(|base| base.id == named.id)
+            .for_each(|base| base.proof = named.proof);
     }
     // A recovered backup may be of a cluster that is not here.
-    let is_kept = store::clusters::get(&mut conn, cluster).await.optional()?.is_some_and(|c| c.log.is_some() && c.deleted_at.is_none());
+    let is_kept = store::clusters::get(&mut conn, cluster)
+        .await
+        .optional()?
+        .is_some_and(|c| c.log.is_some() && c.deleted_at.is_none());
     drop(conn);
     let line = all.archive.as_ref().and_then(|a| a.line.as_ref()).filter(|_| is_kept);
     let chosen = pitr::choose(&all.bases, &all.parts, named, line, until, app.now());
@@ -112,8 +128,11 @@ pub async fn choose(app: &App, cluster: &ClusterId, named: Option<&Backup>, unti
     chosen?;
     let mut failure = None;
     for storage in nearest_first(app, &all.parts).await? {
-        let there: Vec<Part> = all.parts.iter().filter(|part| part.storage == storage).cloned().collect();
-        let Ok(chosen) = pitr::choose(&all.bases, &there, named, line, until, app.now()) else { continue };
+        let there: Vec<Part> =
+            all.parts.iter().filter(|part| part.storage == storage).cloned().collect();
+        let Ok(chosen) = pitr::choose(&all.bases, &there, named, line, until, app.now()) else {
+            continue;
+        };
         match all_there(app, &chosen).await {
             Ok(()) => return Ok(chosen),
             Err(e) => failure = failure.or(Some(e)),
@@ -122,7 +141,8 @@ pub async fn choose(app: &App, cluster: &ClusterId, named: Option<&Backup>, unti
     Err(failure.unwrap_or_else(|| Error::internal("no single storage has the chosen WAL")))
 }
 
-/// The storages of these parts. Off-site ones come last, so that one that is down delays no restore.
+/// The storages of these parts. Off-site ones come last, so that one that is down delays no
+/// restore.
 async fn nearest_first(app: &App, parts: &[Part]) -> Result<Vec<StorageId>> {
     let mut rows = store::storages::all(&mut *app.store.read().await?).await?;
     rows.retain(|row| parts.iter().any(|part| part.storage == row.id));
@@ -133,28 +153,44 @@ async fn nearest_first(app: &App, parts: &[Part]) -> Result<Vec<StorageId>> {
 pub(crate) async fn all_there(app: &App, chosen: &Chosen) -> Result<()> {
     let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
     let name = repository.storage.name.clone();
-    let listed = app.agent.look(&ListSnapshots { repository }).await.map_err(|e| e.context(format!("reading storage {name}")))?;
+    let listed = app
+        .agent
+        .look(&ListSnapshots { repository })
+        .await
+        .map_err(|e| e.context(format!("reading storage {name}")))?;
     let there: BTreeSet<String> = listed.into_iter().map(|s| s.id).collect();
-    let missing: Vec<String> =
-        chosen.parts.iter().filter(|p| !there.contains(&p.snapshot)).map(|p| format!("{} to {} ({})", p.first, p.last, p.id)).collect();
+    let missing: Vec<String> = chosen
+        .parts
+        .iter()
+        .filter(|p| !there.contains(&p.snapshot))
+        .map(|p| format!("{} to {} ({})", p.first, p.last, p.id))
+        .collect();
     if missing.is_empty() {
         return Ok(());
     }
-    let why =
-        format!("the WAL archive between backup {} and that time is missing in storage {name}: {}", chosen.base.id, missing.join(", "));
+    let why = format!(
+        "the WAL archive between backup {} and that time is missing in storage {name}: {}",
+        chosen.base.id,
+        missing.join(", ")
+    );
     Err(Error::invalid("until", why).with_code(ErrorCode::LogMissing))
 }
 
-/// What the agent replays. Chosen again at the time of the restore, as a part may have been replaced by a longer one.
-pub(crate) async fn replay_of(app: &App, base: &Backup, until: Option<Time>) -> Result<Option<Replay>> {
+/// What the agent replays. Chosen again at the time of the restore, as a part may have been
+/// replaced by a longer one.
+pub(crate) async fn replay_of(
+    app: &App,
+    base: &Backup,
+    until: Option<Time>,
+) -> Result<Option<Replay>> {
     let Some(until) = until else { return Ok(None) };
     let mut base = base.clone();
     accept_unverified(&mut base);
     replay(app, &choose(app, &base.cluster, Some(&base), until).await?, until).await.map(Some)
 }
 
-/// Lets a backup that was found in a storage be the base of a restore that has begun, which checks every chunk as it reads it. The
-/// result must not be saved.
+/// Lets a backup that was found in a storage be the base of a restore that has begun, which checks
+/// every chunk as it reads it. The result must not be saved.
 pub(crate) fn accept_unverified(base: &mut Backup) {
     if base.proof == Proof::None {
         base.proof = Proof::Verified;
@@ -165,17 +201,38 @@ pub(crate) async fn replay(app: &App, chosen: &Chosen, until: Time) -> Result<Re
     let base = &chosen.base;
     let repository = repositories::repository_of(app, &chosen.base, &chosen.storage).await?;
     let bytes = chosen.parts.iter().map(|p| p.bytes).sum();
-    let line = store::log::archive(&mut *app.store.read().await?, &base.cluster).await?.and_then(|archive| archive.line);
-    let is_end = chosen.parts.last().is_some_and(|last| last.until == until && line.is_none_or(|line| line.id != last.line));
+    let line = store::log::archive(&mut *app.store.read().await?, &base.cluster)
+        .await?
+        .and_then(|archive| archive.line);
+    let is_end = chosen
+        .parts
+        .last()
+        .is_some_and(|last| last.until == until && line.is_none_or(|line| line.id != last.line));
     let until = if is_end { until.plus_seconds(PAST_THE_END_SECONDS) } else { until };
-    Ok(Replay { until, is_end, repository, parts: chosen.parts.iter().map(|p| p.snapshot.clone()).collect(), bytes })
+    Ok(Replay {
+        until,
+        is_end,
+        repository,
+        parts: chosen.parts.iter().map(|p| p.snapshot.clone()).collect(),
+        bytes,
+    })
 }
 
 // ---- found again ----
 
-/// Updates the known parts in a storage after its content was listed. Known parts keep their other fields.
-pub(crate) async fn take_found(tx: &mut Tx, cluster: &ClusterId, storage: &StorageId, found: Vec<FoundLog>) -> Result<u64> {
-    let known: Vec<Part> = store::log::parts(tx, cluster).await?.into_iter().filter(|p| &p.storage == storage).collect();
+/// Updates the known parts in a storage after its content was listed. Known parts keep their other
+/// fields.
+pub(crate) async fn take_found(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    storage: &StorageId,
+    found: Vec<FoundLog>,
+) -> Result<u64> {
+    let known: Vec<Part> = store::log::parts(tx, cluster)
+        .await?
+        .into_iter()
+        .filter(|p| &p.storage == storage)
+        .collect();
     for gone in known.iter().filter(|k| !found.iter().any(|f| f.snapshot == k.snapshot)) {
         store::log::remove_part(tx, &gone.id).await?;
     }

@@ -1,4 +1,5 @@
-//! Gives certificates of the CA to nodes that speak TLS themselves. None is stored: after a restart, every node gets a new one.
+//! Gives certificates of the CA to nodes that speak TLS themselves. None is stored: after a
+//! restart, every node gets a new one.
 
 use crate::{
     App,
@@ -9,9 +10,16 @@ use futures::future::join_all;
 use mainstay_model::{NodeId, Result, cluster::Cluster, fleet::Host, node::Node};
 use mainstay_rpc::verbs::SetNodeCertificate;
 
-/// For an operation. A node that takes no certificate serves all the same: [`problem`] names it, and a task tries again.
+/// For an operation. A node that takes no certificate serves all the same: [`problem`] names it,
+/// and a task tries again.
 pub(crate) async fn install(app: &App, cluster: &Cluster, nodes: &[Node]) -> Result<()> {
-    if app.description().await?.facts.get(&cluster.engine).is_some_and(|facts| facts.has_node_certificates) {
+    if app
+        .description()
+        .await?
+        .facts
+        .get(&cluster.engine)
+        .is_some_and(|facts| facts.has_node_certificates)
+    {
         let nodes: Vec<&Node> = nodes.iter().collect();
         install_on(app, cluster, &nodes, &hosts::all(app).await?).await;
     }
@@ -20,7 +28,8 @@ pub(crate) async fn install(app: &App, cluster: &Cluster, nodes: &[Node]) -> Res
 
 /// A node that has the right certificate keeps it. Nodes of hosts that do not answer are left out.
 pub(crate) async fn install_on(app: &App, cluster: &Cluster, nodes: &[&Node], hosts: &[Host]) {
-    let endpoints: Vec<_> = std::iter::once(&cluster.read_write).chain(&cluster.read_only).collect();
+    let endpoints: Vec<_> =
+        std::iter::once(&cluster.read_write).chain(&cluster.read_only).collect();
     let names = names(&endpoints, hosts, &app.options.shared_address);
     let mut all = vec![];
     for node in nodes {
@@ -34,7 +43,8 @@ pub(crate) async fn install_on(app: &App, cluster: &Cluster, nodes: &[&Node], ho
 async fn install_and_note(app: &App, node: &Node, names: &[String]) {
     let before = app.node_certificates.get(&node.id);
     let is_known_problem = matches!(before, Some(Err(_)));
-    let current = before.and_then(Result::ok).filter(|certificate| certificate.is_current(names, app.now()));
+    let current =
+        before.and_then(Result::ok).filter(|certificate| certificate.is_current(names, app.now()));
     let sent = send(app, &node.id, current, names).await;
     let sent =
         sent.map_err(|e| format!("node {} did not get a certificate of Mainstay's CA, so clients may fail to verify it: {e}", node.name));
@@ -45,9 +55,16 @@ async fn install_and_note(app: &App, node: &Node, names: &[String]) {
 }
 
 /// A current certificate is sent again, as the node's directory may have been created anew.
-async fn send(app: &App, node: &NodeId, current: Option<NodeCertificate>, names: &[String]) -> Result<NodeCertificate> {
+async fn send(
+    app: &App,
+    node: &NodeId,
+    current: Option<NodeCertificate>,
+    names: &[String],
+) -> Result<NodeCertificate> {
     let certificate = current.map_or_else(|| sign(app, names), Ok)?;
-    app.agent.look(&SetNodeCertificate { node: node.clone(), pem: certificate.pem.clone() }).await?;
+    app.agent
+        .look(&SetNodeCertificate { node: node.clone(), pem: certificate.pem.clone() })
+        .await?;
     Ok(certificate)
 }
 

@@ -17,19 +17,26 @@ async fn ask_all<V: Verb>(app: &App, verb: &V) -> Result<Vec<(String, Result<V::
 }
 
 /// The reports of the hosts that answer, and a sentence for each of the others.
-pub async fn connections(app: &App, cluster: &ClusterId) -> Result<(Vec<HostConnections>, Vec<String>)> {
+pub async fn connections(
+    app: &App,
+    cluster: &ClusterId,
+) -> Result<(Vec<HostConnections>, Vec<String>)> {
     let mut reports = vec![];
     let mut warnings = vec![];
     for (host, reply) in ask_all(app, &ListConnections { cluster: cluster.clone() }).await? {
         match reply {
             Ok(report) => reports.push((host, report)),
-            Err(e) => warnings.push(format!("the clients that connect through host {host} are unknown: {}", e.message)),
+            Err(e) => warnings.push(format!(
+                "the clients that connect through host {host} are unknown: {}",
+                e.message
+            )),
         }
     }
     Ok((reports, warnings))
 }
 
-/// An error if a host could not require TLS, or would then let nobody in. A host that does not answer is told when it is back.
+/// An error if a host could not require TLS, or would then let nobody in. A host that does not
+/// answer is told when it is back.
 pub async fn check_can_require_tls(app: &App, cluster: &ClusterId) -> Result<()> {
     for (host, reply) in ask_all(app, &ListConnections { cluster: cluster.clone() }).await? {
         let problem = match reply {
@@ -46,7 +53,8 @@ pub async fn check_can_require_tls(app: &App, cluster: &ClusterId) -> Result<()>
     Ok(())
 }
 
-/// A sentence for each host that does not confirm that it refuses plain text. A host without the cluster's endpoints lets nobody in.
+/// A sentence for each host that does not confirm that it refuses plain text. A host without the
+/// cluster's endpoints lets nobody in.
 pub async fn tls_gaps(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
     if !cluster.setup.require_tls || cluster.deleted_at.is_some() {
         return Ok(vec![]);
@@ -65,12 +73,17 @@ pub async fn tls_gaps(app: &App, cluster: &Cluster) -> Result<Vec<String>> {
     Ok(gaps)
 }
 
-/// An error if a host that answers accepts plain text. An agent or a gateway of an older version takes the route and ignores that part.
+/// An error if a host that answers accepts plain text. An agent or a gateway of an older version
+/// takes the route and ignores that part.
 pub async fn confirm_tls_required(app: &App, cluster: &ClusterId) -> Result<()> {
     for (host, reply) in ask_all(app, &RouteStatuses {}).await? {
         match reply {
-            Ok(statuses) if statuses.get(cluster.as_str()).is_some_and(|status| !status.require_tls) => {
-                let sentence = format!("host {host} runs an older version that cannot require TLS; see `mainstay host show {host}`");
+            Ok(statuses)
+                if statuses.get(cluster.as_str()).is_some_and(|status| !status.require_tls) =>
+            {
+                let sentence = format!(
+                    "host {host} runs an older version that cannot require TLS; see `mainstay host show {host}`"
+                );
                 return Err(Error::conflict(ErrorCode::OldGateway, sentence));
             }
             Err(e) if e.code != ErrorCode::AgentUnreachable => return Err(e),

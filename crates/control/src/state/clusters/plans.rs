@@ -28,12 +28,28 @@ pub async fn offered(app: &App) -> Result<Offered> {
             (plans, None)
         }
         Err(why) => {
-            let previous = last.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_else(sizes::defaults);
-            (previous, Some(format!("{} is not used: {why}; the previous plans stay in use", plans_file::NAME)))
+            let previous = last
+                .and_then(|text| serde_json::from_str(&text).ok())
+                .unwrap_or_else(sizes::defaults);
+            (
+                previous,
+                Some(format!(
+                    "{} is not used: {why}; the previous plans stay in use",
+                    plans_file::NAME
+                )),
+            )
         }
     };
-    let others: Vec<_> = app.agent.others().into_iter().filter(|known| !known.host.drained).filter_map(|known| known.seen.facts).collect();
-    let sized = plans.into_iter().map(|plan| SizePlan { unavailable: sizes::all_lack(&plan, &host, &others), ..plan });
+    let others: Vec<_> = app
+        .agent
+        .others()
+        .into_iter()
+        .filter(|known| !known.host.drained)
+        .filter_map(|known| known.seen.facts)
+        .collect();
+    let sized = plans
+        .into_iter()
+        .map(|plan| SizePlan { unavailable: sizes::all_lack(&plan, &host, &others), ..plan });
     Ok(Offered { plans: std::iter::once(sizes::machine(&host)).chain(sized).collect(), warning })
 }
 
@@ -52,7 +68,9 @@ pub async fn choose(app: &App, name: Option<&str>) -> Result<Option<SizePlan>> {
 async fn read(app: &App) -> Result<Vec<SizePlan>, String> {
     let Some(file) = &app.options.plans_file else { return Ok(sizes::defaults()) };
     match tokio::fs::read(file).await {
-        Ok(bytes) => text::read(&bytes).map_err(|e| e.message).and_then(|text| plans_file::read(&text)),
+        Ok(bytes) => {
+            text::read(&bytes).map_err(|e| e.message).and_then(|text| plans_file::read(&text))
+        }
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(sizes::defaults()),
         Err(e) => Err(format!("it cannot be read: {e}")),
     }

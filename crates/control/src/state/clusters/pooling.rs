@@ -9,12 +9,20 @@ pub(crate) async fn keep(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster;
     let Some(pooling) = cluster.setup.pooling.clone() else { return Ok(()) };
     // While the primary does not answer, the poolers keep the users that they have.
-    let users = app.agent.look(&PoolerUsers { plan: topology.plan(topology.primary()?)? }).await.ok();
-    let verb = KeepPooler { cluster: cluster.id.clone(), engine: cluster.engine.clone(), version: cluster.version.clone(), pooling, users };
+    let users =
+        app.agent.look(&PoolerUsers { plan: topology.plan(topology.primary()?)? }).await.ok();
+    let verb = KeepPooler {
+        cluster: cluster.id.clone(),
+        engine: cluster.engine.clone(),
+        version: cluster.version.clone(),
+        pooling,
+        users,
+    };
     let hosts = app.agent.answering();
     let verb = &verb;
-    let keep =
-        |host: Option<HostId>| async move { app.agent.on(host.as_ref()).look(verb).await.map(drop).map_err(|e| on_host(app, &host, e)) };
+    let keep = |host: Option<HostId>| async move {
+        app.agent.on(host.as_ref()).look(verb).await.map(drop).map_err(|e| on_host(app, &host, e))
+    };
     let kept: Result<()> = join_all(hosts.into_iter().map(keep)).await.into_iter().collect();
     app.pooler_problems.set(cluster.id.clone(), kept.clone().err().map(|e| e.message));
     kept

@@ -5,9 +5,12 @@ use crate::{
     state::{clusters::topology, hosts},
 };
 use futures::future::join_all;
-use mainstay_model::{ClusterId, Error, ErrorCode, Result, cluster::Cluster, node::Node, text::operation_title};
+use mainstay_model::{
+    ClusterId, Error, ErrorCode, Result, cluster::Cluster, node::Node, text::operation_title,
+};
 
-/// The usual precondition: the records are right, and the hosts of all nodes answer, except those of fenced ones.
+/// The usual precondition: the records are right, and the hosts of all nodes answer, except those
+/// of fenced ones.
 pub async fn require_all_hosts(app: &App, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(app, cluster).await?;
     refuse_interrupted(&topology.cluster)?;
@@ -27,9 +30,10 @@ pub async fn require_hosts<'a>(app: &App, nodes: impl IntoIterator<Item = &'a No
 /// An error unless the records say which node has the cluster's data.
 pub fn refuse_interrupted(cluster: &Cluster) -> Result<()> {
     match &cluster.setup.interrupted_by {
-        Some(kind) => {
-            Err(Error::conflict(ErrorCode::Interrupted, format!("cluster {} is closed, as {}", cluster.name, interruption(kind))))
-        }
+        Some(kind) => Err(Error::conflict(
+            ErrorCode::Interrupted,
+            format!("cluster {} is closed, as {}", cluster.name, interruption(kind)),
+        )),
         None => Ok(()),
     }
 }

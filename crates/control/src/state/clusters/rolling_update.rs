@@ -1,4 +1,5 @@
-//! Tracks which nodes run the new version during a rolling update, so that a failure can roll them back.
+//! Tracks which nodes run the new version during a rolling update, so that a failure can roll them
+//! back.
 
 use crate::App;
 use mainstay_model::{ClusterId, NodeId, Result};
@@ -11,14 +12,17 @@ pub(crate) async fn note_start(app: &App, cluster: &ClusterId, node: &NodeId) ->
     }
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, cluster).await?;
-    if let Some(update) = row.setup.rolling_update.as_mut().filter(|update| update.from.version != row.version) {
+    if let Some(update) =
+        row.setup.rolling_update.as_mut().filter(|update| update.from.version != row.version)
+    {
         update.started.insert(node.clone());
     }
     store::clusters::update(&mut tx, &row).await?;
     store::commit(tx).await
 }
 
-/// Gives the cluster its old version again, after the restart of this node has failed. Returns whether the node may run the new one.
+/// Gives the cluster its old version again, after the restart of this node has failed. Returns
+/// whether the node may run the new one.
 pub(crate) async fn turn_back(app: &App, cluster: &ClusterId, node: &NodeId) -> Result<bool> {
     if !is_under_way(app, cluster).await? {
         return Ok(false);

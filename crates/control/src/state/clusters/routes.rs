@@ -22,8 +22,9 @@ use mainstay_rpc::verbs::{RemoveRoute, RouteStatuses, SetRoute};
 /// Where a cluster's endpoints lead right now.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Lead {
-    /// `read_write` leads to the primary, `read_only` to the replicas except `without`. Where all nodes are primaries,
-    /// `read_write` leads to one of them, and to the next one as soon as that does not answer.
+    /// `read_write` leads to the primary, `read_only` to the replicas except `without`. Where all
+    /// nodes are primaries, `read_write` leads to one of them, and to the next one as soon as that
+    /// does not answer.
     Roles {
         without: Vec<NodeId>,
     },
@@ -40,12 +41,22 @@ pub enum Lead {
 
 pub fn route(topology: &Topology, lead: &Lead, generation: i64, hold_ms: u64) -> ClusterRoute {
     let cluster = &topology.cluster;
-    let primary: Vec<SocketAddress> = topology.primary().ok().map(|n| n.address.clone()).into_iter().collect();
+    let primary: Vec<SocketAddress> =
+        topology.primary().ok().map(|n| n.address.clone()).into_iter().collect();
     let replicas = |without: &[NodeId]| -> Vec<SocketAddress> {
-        topology.replicas().filter(|n| serves(n) && !without.contains(&n.id)).map(|n| n.address.clone()).collect()
+        topology
+            .replicas()
+            .filter(|n| serves(n) && !without.contains(&n.id))
+            .map(|n| n.address.clone())
+            .collect()
     };
     let any_of = |nodes: &mut dyn Iterator<Item = &Node>, without: &[NodeId]| {
-        to_or_hold(nodes.filter(|n| serves(n) && !without.contains(&n.id)).map(|n| n.address.clone()).collect())
+        to_or_hold(
+            nodes
+                .filter(|n| serves(n) && !without.contains(&n.id))
+                .map(|n| n.address.clone())
+                .collect(),
+        )
     };
     let writers = |without: &[NodeId]| match cluster.mode {
         Mode::MultiPrimary => any_of(&mut topology.writable(), without),
@@ -104,14 +115,17 @@ pub(crate) fn on_host(mut route: ClusterRoute, host: &Host) -> ClusterRoute {
     route
 }
 
-/// On all hosts. Whatever keeps clients from a node that serves takes the decision about roles from the agents first.
+/// On all hosts. Whatever keeps clients from a node that serves takes the decision about roles from
+/// the agents first.
 pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Result<()> {
     if topology.cluster.setup.attached {
         return Ok(());
     }
-    let is_closed = topology.cluster.setup.interrupted_by.is_some() && matches!(lead, Lead::Roles { .. } | Lead::PrimaryOnly);
+    let is_closed = topology.cluster.setup.interrupted_by.is_some()
+        && matches!(lead, Lead::Roles { .. } | Lead::PrimaryOnly);
     let lead = if is_closed { &Lead::Closed } else { lead };
-    if !matches!(lead, Lead::Roles { without } if !without.iter().any(|node| topology.node(node).is_ok_and(serves))) {
+    if !matches!(lead, Lead::Roles { without } if !without.iter().any(|node| topology.node(node).is_ok_and(serves)))
+    {
         leaders::pause(&cx.world, topology, false).await?;
     }
     if matches!(lead, Lead::Roles { .. } | Lead::PrimaryOnly) {
@@ -120,10 +134,14 @@ pub(crate) async fn lead(cx: &Cx<App>, topology: &Topology, lead: &Lead) -> Resu
     let route = route(topology, lead, cx.generation, cx.world.options.hold_ms);
     let engine = &topology.cluster.engine;
     let others = cx.world.agent.others();
-    let there = |host: &Host| (host.key(), SetRoute { route: on_host(route.clone(), host), engine: engine.clone() });
+    let there = |host: &Host| {
+        (host.key(), SetRoute { route: on_host(route.clone(), host), engine: engine.clone() })
+    };
     let mut all = vec![];
     for (host, verb) in others.iter().map(|known| there(&known.host)) {
-        all.push(async move { act_on(cx, host.as_ref(), verb).await.map(drop).or_else(unless_silent) });
+        all.push(
+            async move { act_on(cx, host.as_ref(), verb).await.map(drop).or_else(unless_silent) },
+        );
     }
     let here = act(cx, SetRoute { route: route.clone(), engine: engine.clone() });
     let (here, there) = tokio::join!(here, futures::future::try_join_all(all));
@@ -155,11 +173,15 @@ pub(crate) async fn lead_as_wanted(cx: &Cx<App>, topology: &Topology) -> Result<
     lead(cx, topology, &way).await
 }
 
-/// An error if another process has the address of an endpoint: clients reach that process, not this cluster.
+/// An error if another process has the address of an endpoint: clients reach that process, not this
+/// cluster.
 pub(crate) async fn check_address(cx: &Cx<App>, cluster: &mainstay_model::ClusterId) -> Result<()> {
     let status = cx.world.agent.look(&RouteStatuses {}).await?.remove(cluster.as_str());
     match status.and_then(|status| status.problem) {
-        Some(problem) => Err(Error::conflict(ErrorCode::EndpointUnavailable, format!("clients cannot reach this cluster: {problem}"))),
+        Some(problem) => Err(Error::conflict(
+            ErrorCode::EndpointUnavailable,
+            format!("clients cannot reach this cluster: {problem}"),
+        )),
         None => Ok(()),
     }
 }
@@ -169,7 +191,10 @@ pub(crate) async fn close(cx: &Cx<App>, cluster: &mainstay_model::ClusterId) -> 
         leaders::pause(&cx.world, &topology::load(&cx.world, cluster).await?, false).await?;
     }
     for known in cx.world.agent.others() {
-        act_on(cx, Some(&known.host.id), RemoveRoute { cluster: cluster.clone() }).await.map(drop).or_else(unless_silent)?;
+        act_on(cx, Some(&known.host.id), RemoveRoute { cluster: cluster.clone() })
+            .await
+            .map(drop)
+            .or_else(unless_silent)?;
     }
     cx.world.leaders.told.lock().values_mut().for_each(|told| _ = told.members.remove(cluster));
     cx.world.leaders.unsettle(cluster);

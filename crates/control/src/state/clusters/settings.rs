@@ -5,8 +5,13 @@ use mainstay_model::{ClusterId, Result, cluster::Cluster, engine::RefusedTuning}
 use mainstay_rpc::verbs::TrySettings;
 use std::collections::BTreeMap;
 
-/// One warning for each primary whose data does not fit these settings. An error if a primary cannot be asked.
-pub async fn data_warnings(app: &App, cluster: &ClusterId, settings: &BTreeMap<String, String>) -> Result<Vec<String>> {
+/// One warning for each primary whose data does not fit these settings. An error if a primary
+/// cannot be asked.
+pub async fn data_warnings(
+    app: &App,
+    cluster: &ClusterId,
+    settings: &BTreeMap<String, String>,
+) -> Result<Vec<String>> {
     let mut topology = shards::load(app, cluster).await?;
     topology.cluster.settings.clone_from(settings);
     let primaries: Vec<_> = topology.primaries().collect();
@@ -21,5 +26,8 @@ pub async fn data_warnings(app: &App, cluster: &ClusterId, settings: &BTreeMap<S
 /// Says which settings the cluster's servers refused to start with, and why.
 pub fn refusal(cluster: &Cluster, refused: &RefusedTuning) -> String {
     let changes = refused.refused.changes_from(&refused.runs_with);
-    format!("{} did not start with {changes} and runs with its previous settings: {}", cluster.name, refused.why)
+    format!(
+        "{} did not start with {changes} and runs with its previous settings: {}",
+        cluster.name, refused.why
+    )
 }

@@ -16,12 +16,14 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The slots of each cluster are stored, because a primary that is lost cannot name them.
 const SEEN: &str = "slots/";
 
-/// A copy is complete only after the consumer has confirmed a later position, which many do every 10 s.
+/// A copy is complete only after the consumer has confirmed a later position, which many do every
+/// 10 s.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Only a replication user can create one.
 pub(crate) async fn may_have(app: &App, topology: &Topology) -> Result<bool> {
-    Ok(topology.accounts.has_replication_user() && app.engine_can(&topology.cluster.engine, "slots").await?)
+    Ok(topology.accounts.has_replication_user()
+        && app.engine_can(&topology.cluster.engine, "slots").await?)
 }
 
 pub(crate) async fn last_seen(app: &App, cluster: &ClusterId) -> Result<Option<SeenSlots>> {
@@ -46,7 +48,9 @@ pub(crate) async fn forget(app: &App, cluster: &ClusterId, name: &str) -> Result
 /// Deletes what is stored about the slots of all other clusters.
 pub(crate) async fn remember_only(app: &App, clusters: &[&Topology]) -> Result<()> {
     let mut keys = store::kv::keys(&mut *app.store.read().await?, SEEN).await?;
-    keys.retain(|key| clusters.iter().all(|topology| key.strip_prefix(SEEN) != Some(topology.cluster.id.as_str())));
+    keys.retain(|key| {
+        clusters.iter().all(|topology| key.strip_prefix(SEEN) != Some(topology.cluster.id.as_str()))
+    });
     if keys.is_empty() {
         return Ok(());
     }
@@ -57,7 +61,8 @@ pub(crate) async fn remember_only(app: &App, clusters: &[&Topology]) -> Result<(
     store::commit(tx).await
 }
 
-/// The usable slots of a node; on a replica, the complete copies. `None` if the node does not answer.
+/// The usable slots of a node; on a replica, the complete copies. `None` if the node does not
+/// answer.
 async fn names_on(app: &App, topology: &Topology, node: &NodeId) -> Option<Vec<String>> {
     let verb = ListSlots { plan: topology.plan_of(node).ok()? };
     let slots = timeout(LIST_TIMEOUT, app.agent.look(&verb)).await.ok()?.ok()?;
@@ -77,7 +82,8 @@ async fn names(app: &App, topology: &Topology) -> Result<Vec<String>> {
     Ok(last_seen(app, &topology.cluster.id).await?.map(|seen| seen.names).unwrap_or_default())
 }
 
-/// The slots of the primary. One follows a promotion only if each replica has a complete copy, as any of them can take over.
+/// The slots of the primary. One follows a promotion only if each replica has a complete copy, as
+/// any of them can take over.
 pub(crate) async fn list(app: &App, topology: &Topology) -> Result<Vec<ReplicationSlot>> {
     let mut slots = app.agent.look(&ListSlots { plan: topology.primary_plan()? }).await?;
     if slots.iter().all(|slot| !slot.failover) {
@@ -86,7 +92,10 @@ pub(crate) async fn list(app: &App, topology: &Topology) -> Result<Vec<Replicati
     let replicas: Vec<&NodeId> = topology.replicas().map(|replica| &replica.id).collect();
     let copies = join_all(replicas.iter().map(|replica| names_on(app, topology, replica))).await;
     for slot in &mut slots {
-        let is_copied = !copies.is_empty() && copies.iter().all(|names| names.as_ref().is_some_and(|names| names.contains(&slot.name)));
+        let is_copied = !copies.is_empty()
+            && copies
+                .iter()
+                .all(|names| names.as_ref().is_some_and(|names| names.contains(&slot.name)));
         slot.failover &= is_copied && !slot.lost;
     }
     Ok(slots)
@@ -99,7 +108,11 @@ pub async fn lost_with_data(app: &App, cluster: &ClusterId) -> Result<Option<Str
 }
 
 /// A sentence about the slots that are deleted together with this database.
-pub async fn lost_with_database(app: &App, cluster: &ClusterId, database: &str) -> Result<Option<String>> {
+pub async fn lost_with_database(
+    app: &App,
+    cluster: &ClusterId,
+    database: &str,
+) -> Result<Option<String>> {
     let topology = topology::load(app, cluster).await?;
     if !may_have(app, &topology).await? {
         return Ok(None);
@@ -109,8 +122,13 @@ pub async fn lost_with_database(app: &App, cluster: &ClusterId, database: &str) 
     Ok(will_be_lost(&usable(&slots)))
 }
 
-/// A sentence about the slots of which this replica has no complete copy. A forced promotion does not wait for one.
-pub async fn lost_by_forced_promotion(app: &App, topology: &Topology, replica: &NodeId) -> Result<Option<String>> {
+/// A sentence about the slots of which this replica has no complete copy. A forced promotion does
+/// not wait for one.
+pub async fn lost_by_forced_promotion(
+    app: &App,
+    topology: &Topology,
+    replica: &NodeId,
+) -> Result<Option<String>> {
     let mut lost = names(app, topology).await?;
     if !lost.is_empty() {
         let copies = names_on(app, topology, replica).await.unwrap_or_default();
@@ -129,16 +147,32 @@ pub async fn lost_by_promotion(app: &App, topology: &Topology) -> Option<String>
     };
     let slots = match listed.await {
         Ok(slots) => slots,
-        Err(e) => return Some(format!("it is unknown whether all replication slots follow a promotion: {e}")),
+        Err(e) => {
+            return Some(format!(
+                "it is unknown whether all replication slots follow a promotion: {e}"
+            ));
+        }
     };
-    let names = slots.into_iter().filter(|slot| !slot.failover && !slot.lost).map(|slot| slot.name).collect::<Vec<_>>().join(", ");
-    let sentence =
-        || format!("these replication slots do not follow a promotion in this version, so their consumers must start again: {names}");
+    let names = slots
+        .into_iter()
+        .filter(|slot| !slot.failover && !slot.lost)
+        .map(|slot| slot.name)
+        .collect::<Vec<_>>()
+        .join(", ");
+    let sentence = || {
+        format!(
+            "these replication slots do not follow a promotion in this version, so their consumers must start again: {names}"
+        )
+    };
     (!names.is_empty()).then(sentence)
 }
 
 /// Returns when the replica has a copy of each slot that can be copied.
-pub(crate) async fn wait_for_copies(app: &App, topology: &Topology, replica: &NodeId) -> Result<()> {
+pub(crate) async fn wait_for_copies(
+    app: &App,
+    topology: &Topology,
+    replica: &NodeId,
+) -> Result<()> {
     if !may_have(app, topology).await? {
         return Ok(());
     }
@@ -146,7 +180,11 @@ pub(crate) async fn wait_for_copies(app: &App, topology: &Topology, replica: &No
     loop {
         let slots = app.agent.look(&KeepSlots { plan: topology.primary_plan()? }).await?;
         let synced = app.agent.look(&SyncedSlots { plan: topology.plan_of(replica)? }).await?;
-        let Some(missing) = slots.iter().find(|slot| slot.failover && !slot.lost && !synced.contains(&slot.name)) else { return Ok(()) };
+        let Some(missing) =
+            slots.iter().find(|slot| slot.failover && !slot.lost && !synced.contains(&slot.name))
+        else {
+            return Ok(());
+        };
         if Instant::now() > deadline {
             let node = &topology.node(replica)?.name;
             let cluster = &topology.cluster.name;

@@ -13,7 +13,8 @@ pub async fn load(app: &App, cluster: &ClusterId) -> Result<Topology> {
     let cluster = store::clusters::get(&mut conn, cluster).await?;
     let nodes = store::nodes::of_cluster(&mut conn, &cluster.id).await?;
     let accounts = store::accounts::get(&mut conn, app.store.sealer(), &cluster.id).await?;
-    let needs_hosts = (cluster.has_own_failover() || !cluster.setup.node_endpoints.is_empty()) && nodes.iter().any(|n| n.host.is_some());
+    let needs_hosts = (cluster.has_own_failover() || !cluster.setup.node_endpoints.is_empty())
+        && nodes.iter().any(|n| n.host.is_some());
     let hosts = if needs_hosts { store::hosts::all(&mut conn).await? } else { vec![] };
     Ok(Topology { cluster, nodes, accounts, hosts })
 }
@@ -22,8 +23,13 @@ pub async fn load(app: &App, cluster: &ClusterId) -> Result<Topology> {
 pub async fn nodes_on(app: &App, host: &Host) -> Result<Vec<(Cluster, Node)>> {
     let census = census(app).await?;
     let key = host.key();
-    let all = census.all().flat_map(|topology| topology.nodes.iter().map(|node| (&topology.cluster, node)));
-    Ok(all.filter(|(_, node)| node.host == key).map(|(cluster, node)| (cluster.clone(), node.clone())).collect())
+    let all = census
+        .all()
+        .flat_map(|topology| topology.nodes.iter().map(|node| (&topology.cluster, node)));
+    Ok(all
+        .filter(|(_, node)| node.host == key)
+        .map(|(cluster, node)| (cluster.clone(), node.clone()))
+        .collect())
 }
 
 /// All clusters as they are now. Only those that have changed since the last call are read.
@@ -58,13 +64,24 @@ async fn changed_since(app: &App, seq: Option<i64>) -> Result<(i64, Vec<ClusterI
     let mut conn = app.store.read().await?;
     let head = store::changes::head(&mut conn).await?;
     let Some(mut seq) = seq else {
-        return Ok((head, store::clusters::all_alive(&mut conn).await?.into_iter().map(|cluster| cluster.id).collect()));
+        return Ok((
+            head,
+            store::clusters::all_alive(&mut conn)
+                .await?
+                .into_iter()
+                .map(|cluster| cluster.id)
+                .collect(),
+        ));
     };
     let mut changed = vec![];
     while seq < head {
         let some = store::changes::since(&mut conn, seq, CHANGES_AT_ONCE).await?;
         seq = some.last().map_or(head, |last| last.seq);
-        changed.extend(some.iter().filter(|change| change.noun == "cluster").filter_map(|change| ClusterId::parse(&change.id)));
+        changed.extend(
+            some.iter()
+                .filter(|change| change.noun == "cluster")
+                .filter_map(|change| ClusterId::parse(&change.id)),
+        );
     }
     Ok((head, changed))
 }

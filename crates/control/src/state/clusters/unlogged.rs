@@ -24,7 +24,9 @@ pub async fn warning(app: &App, topology: &Topology) -> Result<Option<String>> {
     match find(app, topology).await {
         Ok(tables) => Ok(damage::emptied(&tables)),
         Err(e) => {
-            let volatile = engines::facts(app, &topology.cluster.engine).await?.and_then(|facts| facts.volatile_tables);
+            let volatile = engines::facts(app, &topology.cluster.engine)
+                .await?
+                .and_then(|facts| facts.volatile_tables);
             Ok(volatile.map(|tables| format!("if the primary has {tables}, they are empty afterwards; that could not be checked: {e}")))
         }
     }

@@ -15,7 +15,8 @@ pub async fn known(app: &App) -> Result<Vec<EngineBuild>> {
     app.agent.look(&ListBuilds {}).await
 }
 
-/// The pinned version that the cluster gets by a patch, if a newer build is known. `cluster upgrade` takes it as `--to`.
+/// The pinned version that the cluster gets by a patch, if a newer build is known.
+/// `cluster upgrade` takes it as `--to`.
 pub async fn newest(app: &App, cluster: &Cluster) -> Result<Option<String>> {
     if !build::is_pinned(&cluster.version) {
         return Ok(None);
@@ -35,19 +36,29 @@ pub async fn users(app: &App, id: &str) -> Result<Vec<String>> {
         () if setup.previous_version.as_ref().is_some_and(|old| uses(&old.release.version)) => {
             Some(format!("the undo of the upgrade of {name}"))
         }
-        () => setup.planned_upgrade.as_ref().filter(|planned| uses(&planned.version)).map(|_| format!("the planned upgrade of {name}")),
+        () => setup
+            .planned_upgrade
+            .as_ref()
+            .filter(|planned| uses(&planned.version))
+            .map(|_| format!("the planned upgrade of {name}")),
     };
-    let mut users: Vec<String> = store::clusters::all_alive(&mut conn).await?.iter().filter_map(user).collect();
+    let mut users: Vec<String> =
+        store::clusters::all_alive(&mut conn).await?.iter().filter_map(user).collect();
     let backups = store::backups::made_with(&mut conn, id, 100).await?;
-    users.extend(backups.iter().map(|backup| format!("backup {} of {}", backup.id, backup.cluster_name)));
+    users.extend(
+        backups.iter().map(|backup| format!("backup {} of {}", backup.id, backup.cluster_name)),
+    );
     Ok(users)
 }
 
 /// The refusal, with what to install.
 pub fn offer(refusal: Error, builds: Vec<EngineBuild>, hosts: Vec<String>) -> Error {
     let offer = InstallOffer { builds, hosts };
-    let download = Some(offer.download_bytes()).filter(|bytes| *bytes > 0).map(|bytes| format!(" ({} to download)", about(bytes)));
-    let hint = format!("`{}` installs {}{}", offer.command(), offer.label(), download.unwrap_or_default());
+    let download = Some(offer.download_bytes())
+        .filter(|bytes| *bytes > 0)
+        .map(|bytes| format!(" ({} to download)", about(bytes)));
+    let hint =
+        format!("`{}` installs {}{}", offer.command(), offer.label(), download.unwrap_or_default());
     Error { install: Some(Box::new(offer)), ..refusal.with_hint(hint) }
 }
 
@@ -57,19 +68,31 @@ pub async fn require(app: &App, version: &str, on: &[Option<HostId>]) -> Result<
     if ids.is_empty() {
         return Ok(());
     }
-    let needed: Vec<EngineBuild> = known(app).await?.into_iter().filter(|build| ids.contains(&build.id.as_str())).collect();
+    let needed: Vec<EngineBuild> =
+        known(app).await?.into_iter().filter(|build| ids.contains(&build.id.as_str())).collect();
     let mut lacking = vec![];
-    for host in hosts::all(app).await?.into_iter().filter(|host| host.key().is_some() && on.contains(&host.key())) {
+    for host in hosts::all(app)
+        .await?
+        .into_iter()
+        .filter(|host| host.key().is_some() && on.contains(&host.key()))
+    {
         let there = app.agent.on(host.key().as_ref()).look(&ListBuilds {}).await?;
-        if !needed.iter().all(|build| there.iter().any(|found| found.id == build.id && found.installed)) {
+        if !needed
+            .iter()
+            .all(|build| there.iter().any(|found| found.id == build.id && found.installed))
+        {
             lacking.push(host.name);
         }
     }
     match needed.iter().find(|build| !build.installed || !lacking.is_empty()) {
         None => Ok(()),
         Some(build) => {
-            let there = if build.installed { format!(" on {}", lacking.join(", ")) } else { String::new() };
-            let refusal = Error::conflict(ErrorCode::EngineNotInstalled, format!("{} is not installed{there}", build.label()));
+            let there =
+                if build.installed { format!(" on {}", lacking.join(", ")) } else { String::new() };
+            let refusal = Error::conflict(
+                ErrorCode::EngineNotInstalled,
+                format!("{} is not installed{there}", build.label()),
+            );
             Err(offer(refusal, needed, lacking))
         }
     }

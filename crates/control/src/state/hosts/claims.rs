@@ -1,4 +1,5 @@
-//! Reads and stores this control plane's claim to lead, and fetches the claims that hosts and storages have.
+//! Reads and stores this control plane's claim to lead, and fetches the claims that hosts and
+//! storages have.
 
 use crate::{App, app::agents::Known, state::storages};
 use futures::{FutureExt, future::join_all};
@@ -30,7 +31,10 @@ pub(crate) struct Record {
 
 /// `None` in a database that only earlier versions have used.
 pub(crate) async fn read(conn: &mut AnyConnection) -> Result<Option<Record>> {
-    store::kv::get(conn, RECORD).await?.map(|text| serde_json::from_str(&text).map_err(Error::internal)).transpose()
+    store::kv::get(conn, RECORD)
+        .await?
+        .map(|text| serde_json::from_str(&text).map_err(Error::internal))
+        .transpose()
 }
 
 pub(crate) async fn write(conn: &mut AnyConnection, record: &Record) -> Result<()> {
@@ -41,7 +45,10 @@ pub(crate) async fn write(conn: &mut AnyConnection, record: &Record) -> Result<(
 pub(crate) fn enforce(app: &App, claim: &Claim) {
     app.leadership.claim.set(claim.clone());
     // Every recovery has the key of the secrets, and no project's owner has.
-    let key = Sha256::new().chain_update("claims").chain_update(app.store.sealer().reveal_key()).finalize();
+    let key = Sha256::new()
+        .chain_update("claims")
+        .chain_update(app.store.sealer().reveal_key())
+        .finalize();
     app.leadership.storages.get().inspect(|storages| storages.enforce(claim.clone(), key.into()));
 }
 
@@ -66,14 +73,20 @@ pub(crate) async fn find_highest(app: &App, limit: Duration) -> Result<Option<(C
     let specs = all_storages(app).await?;
     let mut asked: Vec<_> = hosts.iter().map(|known| ask_host(known).boxed()).collect();
     for spec in &specs {
-        let ask = async move { Some((app.leadership.storages.get()?.highest(spec).await.ok()??, format!("storage {}", spec.name))) };
+        let ask = async move {
+            Some((
+                app.leadership.storages.get()?.highest(spec).await.ok()??,
+                format!("storage {}", spec.name),
+            ))
+        };
         asked.push(ask.boxed());
     }
     let answers = join_all(asked.into_iter().map(|ask| timeout(limit, ask))).await;
     Ok(answers.into_iter().flatten().flatten().max())
 }
 
-/// Checks each storage that was not checked within `max_age`, and gives it the own claim. One that is slow goes on after `wait`.
+/// Checks each storage that was not checked within `max_age`, and gives it the own claim. One that
+/// is slow goes on after `wait`.
 pub(crate) async fn refresh_storages(app: &App, max_age: Duration, wait: Duration) -> Result<()> {
     let Some(storages) = app.leadership.storages.get() else { return Ok(()) };
     let refresh = |spec: StorageSpec| {

@@ -27,13 +27,23 @@ pub async fn list(app: &App) -> Result<Vec<EngineEntry>> {
 pub async fn get(app: &App, name: &str) -> Result<EngineEntry> {
     let all = list(app).await?;
     let names: Vec<&str> = all.iter().map(|e| e.name.as_str()).collect();
-    let missing = Error::not_found("engine", name).with_hint(format!("available engines: {}", names.join(", ")));
-    let is_named = |e: &&EngineEntry| [&e.name, &e.title].iter().any(|known| known.eq_ignore_ascii_case(name.trim()));
+    let missing = Error::not_found("engine", name)
+        .with_hint(format!("available engines: {}", names.join(", ")));
+    let is_named = |e: &&EngineEntry| {
+        [&e.name, &e.title].iter().any(|known| known.eq_ignore_ascii_case(name.trim()))
+    };
     all.iter().find(is_named).cloned().ok_or(missing)
 }
 
-/// The engine, and its latest installed version that matches the request. With `install`, else a build that its nodes will install.
-pub async fn choose(app: &App, name: &str, version: Option<&str>, mode: Mode, install: bool) -> Result<(EngineEntry, String)> {
+/// The engine, and its latest installed version that matches the request. With `install`, else a
+/// build that its nodes will install.
+pub async fn choose(
+    app: &App,
+    name: &str,
+    version: Option<&str>,
+    mode: Mode,
+    install: bool,
+) -> Result<(EngineEntry, String)> {
     let entry = with_mode(app, name, mode).await?;
     let wanted = Wanted::parse(version.unwrap_or_default());
     let choice = plan::hosts::builds::for_new(&entry, &wanted);
@@ -42,7 +52,11 @@ pub async fn choose(app: &App, name: &str, version: Option<&str>, mode: Mode, in
         && !wanted.has_version(&oldest)
         && order(&wanted.version, &oldest).is_lt()
     {
-        let sentence = format!("{} {} is not supported; choose version {oldest} or later", entry.title, shown(&wanted.version));
+        let sentence = format!(
+            "{} {} is not supported; choose version {oldest} or later",
+            entry.title,
+            shown(&wanted.version)
+        );
         return Err(Error::invalid("version", sentence));
     }
     let version = match choice {
@@ -52,11 +66,21 @@ pub async fn choose(app: &App, name: &str, version: Option<&str>, mode: Mode, in
     Ok((entry, version))
 }
 
-/// The same for a new cluster that gets data of the version `made_by`. It needs the same builds, if they can be had at all, unless
-/// the user wants to `use_installed` ones.
-pub async fn choose_for_data(app: &App, name: &str, made_by: &str, mode: Mode, use_installed: bool) -> Result<(EngineEntry, String)> {
-    if let Some(EngineEntry { title, .. }) = get(app, name).await.ok().filter(EngineEntry::is_attached) {
-        let why = format!("Mainstay does not run {title}; get the backup with restic or Borg, and follow restore-steps.txt in it");
+/// The same for a new cluster that gets data of the version `made_by`. It needs the same builds, if
+/// they can be had at all, unless the user wants to `use_installed` ones.
+pub async fn choose_for_data(
+    app: &App,
+    name: &str,
+    made_by: &str,
+    mode: Mode,
+    use_installed: bool,
+) -> Result<(EngineEntry, String)> {
+    if let Some(EngineEntry { title, .. }) =
+        get(app, name).await.ok().filter(EngineEntry::is_attached)
+    {
+        let why = format!(
+            "Mainstay does not run {title}; get the backup with restic or Borg, and follow restore-steps.txt in it"
+        );
         return Err(Error::conflict(ErrorCode::Attached, why));
     }
     let entry = with_mode(app, name, mode).await?;
@@ -65,10 +89,15 @@ pub async fn choose_for_data(app: &App, name: &str, made_by: &str, mode: Mode, u
     }
     let is_pinned = facts(app, name).await?.is_some_and(|facts| facts.pinned);
     let shown = if is_pinned { Some(build::plain(made_by)) } else { made_by.split('.').next() };
-    let version = installed(&entry, shown, plan::hosts::builds::for_data(&entry, made_by, is_pinned))?;
-    if let lost @ [_, ..] = plan::hosts::builds::lost_extensions(&entry, made_by, &version).as_slice() {
-        let sentence =
-            format!("the backup may need {}, which the installed build lacks; let Mainstay install the backup's build", lost.join(", "));
+    let version =
+        installed(&entry, shown, plan::hosts::builds::for_data(&entry, made_by, is_pinned))?;
+    if let lost @ [_, ..] =
+        plan::hosts::builds::lost_extensions(&entry, made_by, &version).as_slice()
+    {
+        let sentence = format!(
+            "the backup may need {}, which the installed build lacks; let Mainstay install the backup's build",
+            lost.join(", ")
+        );
         return Err(Error::conflict(ErrorCode::EngineNotInstalled, sentence));
     }
     Ok((entry, version))
@@ -83,7 +112,10 @@ pub(crate) async fn with_mode(app: &App, name: &str, mode: Mode) -> Result<Engin
     if mode != Mode::Sharded && !entry.modes.contains(&mode) {
         let modes: Vec<&str> = entry.modes.iter().map(|m| m.label(can("quorum"))).collect();
         let shards = if can("shards") { "; for its cluster mode, use --shards" } else { "" };
-        return Err(Error::invalid("mode", format!("{} supports the modes {}{shards}", entry.title, modes.join(", "))));
+        return Err(Error::invalid(
+            "mode",
+            format!("{} supports the modes {}{shards}", entry.title, modes.join(", ")),
+        ));
     }
     Ok(entry)
 }
@@ -96,7 +128,12 @@ fn installed(entry: &EngineEntry, wanted: Option<&str>, choice: Option<Choice>) 
             let title = &entry.title;
             let wanted = shown(wanted.unwrap_or_default());
             let there = entry.plain_versions().join(", ");
-            Error::invalid("version", format!("{title} \"{wanted}\" is not installed on this host; installed versions: {there}"))
+            Error::invalid(
+                "version",
+                format!(
+                    "{title} \"{wanted}\" is not installed on this host; installed versions: {there}"
+                ),
+            )
         }
     };
     match choice {
@@ -127,19 +164,28 @@ pub async fn clients(app: &App, engine: &str) -> Result<Clients> {
     Ok(facts(app, engine).await?.map(|facts| facts.clients).unwrap_or_default())
 }
 
-/// Whether the cluster's nodes, if it has several, need more of each other than their port for clients.
+/// Whether the cluster's nodes, if it has several, need more of each other than their port for
+/// clients.
 pub fn has_peers(cluster: &Cluster, facts: &EngineFacts) -> bool {
     cluster.has_own_failover() || facts.votes || facts.clients != Clients::ByRole
 }
 
 /// Whether all nodes of the cluster have to be on one host.
 pub async fn stays_together(app: &App, cluster: &Cluster) -> Result<bool> {
-    Ok(facts(app, &cluster.engine).await?.is_some_and(|facts| has_peers(cluster, &facts) && !facts.has_peer_ports))
+    Ok(facts(app, &cluster.engine)
+        .await?
+        .is_some_and(|facts| has_peers(cluster, &facts) && !facts.has_peer_ports))
 }
 
 /// An error for the backup of an attached cluster, which Mainstay cannot start.
 pub async fn refuse_attached(app: &App, backup: &Backup) -> Result<()> {
-    match app.description().await?.engines.iter().find(|entry| entry.name == backup.engine && entry.is_attached()) {
+    match app
+        .description()
+        .await?
+        .engines
+        .iter()
+        .find(|entry| entry.name == backup.engine && entry.is_attached())
+    {
         None => Ok(()),
         Some(EngineEntry { title, .. }) => Err(Error::conflict(
             ErrorCode::Attached,
@@ -153,17 +199,36 @@ pub async fn refuse_attached(app: &App, backup: &Backup) -> Result<()> {
 
 /// What backups of this engine lack, if anything.
 pub async fn backup_note(app: &App, engine: &str) -> Result<Option<String>> {
-    Ok(app.description().await?.engines.into_iter().find(|entry| entry.name == engine).and_then(|entry| entry.backup_note))
+    Ok(app
+        .description()
+        .await?
+        .engines
+        .into_iter()
+        .find(|entry| entry.name == engine)
+        .and_then(|entry| entry.backup_note))
 }
 
 /// The version for nodes on new machines, which have no packages: a build, installed or not.
-pub(crate) async fn choose_build(app: &App, name: &str, version: Option<&str>, mode: Mode) -> Result<String> {
+pub(crate) async fn choose_build(
+    app: &App,
+    name: &str,
+    version: Option<&str>,
+    mode: Mode,
+) -> Result<String> {
     let mut entry = with_mode(app, name, mode).await?;
     entry.versions.retain(|version| build::is_pinned(version));
-    let has = if entry.builds.is_empty() { "has none".into() } else { format!("has {}", build::summary(&entry.builds)) };
-    let why = format!("new machines need a build of {} that Mainstay installs, and it {has}; {BY_HAND}", entry.title);
+    let has = if entry.builds.is_empty() {
+        "has none".into()
+    } else {
+        format!("has {}", build::summary(&entry.builds))
+    };
+    let why = format!(
+        "new machines need a build of {} that Mainstay installs, and it {has}; {BY_HAND}",
+        entry.title
+    );
     let choice = plan::hosts::builds::for_new(&entry, &Wanted::parse(version.unwrap_or_default()));
     choice.map(|choice| choice.version()).ok_or_else(|| Error::invalid("version", why))
 }
 
-pub(crate) const BY_HAND: &str = "to use packages, run `mainstay host add --provider`, install them there, and name that host";
+pub(crate) const BY_HAND: &str =
+    "to use packages, run `mainstay host add --provider`, install them there, and name that host";

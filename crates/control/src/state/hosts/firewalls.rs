@@ -35,7 +35,12 @@ pub(crate) async fn rules(app: &App) -> Result<Vec<FirewallRule>> {
 }
 
 /// Returns the ID of the firewall.
-pub(crate) async fn update(app: &App, provider: &ProviderId, region: &str, send: Send) -> Result<String> {
+pub(crate) async fn update(
+    app: &App,
+    provider: &ProviderId,
+    region: &str,
+    send: Send,
+) -> Result<String> {
     let mut all = app.firewalls.lock().await;
     let key = (provider.clone(), region.to_string());
     let rules = rules(app).await?;
@@ -55,7 +60,11 @@ pub(crate) async fn update(app: &App, provider: &ProviderId, region: &str, send:
 
 /// All that have machines, and the result for each.
 pub(crate) async fn update_all(app: &App, send: Send) -> Result<Vec<(ProviderId, Result<String>)>> {
-    let places: BTreeSet<_> = providers::machines(app).await?.into_iter().map(|machine| (machine.provider, machine.region)).collect();
+    let places: BTreeSet<_> = providers::machines(app)
+        .await?
+        .into_iter()
+        .map(|machine| (machine.provider, machine.region))
+        .collect();
     let mut results = vec![];
     for (provider, region) in places {
         let result = update(app, &provider, &region, send).await;

@@ -1,5 +1,6 @@
-//! Builds that no catalogue has: those that a search found in the channel, and those that came with a backup. They are kept in the
-//! store, which a standby and Mainstay's own backups have too, and the first host's agent has a copy.
+//! Builds that no catalogue has: those that a search found in the channel, and those that came with
+//! a backup. They are kept in the store, which a standby and Mainstay's own backups have too, and
+//! the first host's agent has a copy.
 
 use crate::{App, state::hosts::builds};
 use mainstay_model::{Error, Result, backup::Facts, build::Build};
@@ -46,17 +47,24 @@ pub(crate) async fn share(app: &App) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Looks the backup's unknown builds up in the channel, so that they can be offered for install. Nothing is stored.
+/// Looks the backup's unknown builds up in the channel, so that they can be offered for install.
+/// Nothing is stored.
 pub async fn learn_from_backup(app: &App, facts: &Facts) -> Result<()> {
     if facts.packages.is_empty() {
         return Ok(());
     }
     let known = builds::known(app).await?;
-    let is_unknown = |id: &String| facts.builds.contains(id) && known.iter().all(|build| build.id != *id);
-    for (id, packages) in facts.packages.iter().filter(|(id, _)| is_unknown(id)).take(MAX_PER_BACKUP) {
-        let resolved = app.agent.look(&ResolveBuild { id: id.clone(), packages: packages.clone() }).await;
+    let is_unknown =
+        |id: &String| facts.builds.contains(id) && known.iter().all(|build| build.id != *id);
+    for (id, packages) in
+        facts.packages.iter().filter(|(id, _)| is_unknown(id)).take(MAX_PER_BACKUP)
+    {
+        let resolved =
+            app.agent.look(&ResolveBuild { id: id.clone(), packages: packages.clone() }).await;
         let hint = "to restore with another build, install one with `mainstay engine install`, and add --no-install";
-        resolved.map_err(|e| e.context(format!("the backup's build {id} cannot be installed")).with_hint(hint))?;
+        resolved.map_err(|e| {
+            e.context(format!("the backup's build {id} cannot be installed")).with_hint(hint)
+        })?;
     }
     Ok(())
 }

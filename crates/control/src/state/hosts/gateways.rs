@@ -9,15 +9,20 @@ use std::time::Duration;
 /// A list of hosts does not wait longer for one of them.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
-/// Asks the host now. An error if the host or its gateway does not answer, or if the host runs an older version.
+/// Asks the host now. An error if the host or its gateway does not answer, or if the host runs an
+/// older version.
 pub async fn describe(app: &App, host: &Host) -> Result<GatewayState> {
     let key = host.key();
-    let asked = tokio::time::timeout(ANSWER_LIMIT, app.agent.on(key.as_ref()).look(&DescribeGateway {})).await;
-    asked.map_err(|_| Error::timed_out(format!("the gateway on host {} does not answer", host.name)))?
+    let asked =
+        tokio::time::timeout(ANSWER_LIMIT, app.agent.on(key.as_ref()).look(&DescribeGateway {}))
+            .await;
+    asked.map_err(|_| {
+        Error::timed_out(format!("the gateway on host {} does not answer", host.name))
+    })?
 }
 
-/// Closes the cluster's connections that gateways of earlier versions hold, on all hosts that answer. Without such gateways it does
-/// nothing.
+/// Closes the cluster's connections that gateways of earlier versions hold, on all hosts that
+/// answer. Without such gateways it does nothing.
 pub async fn end_old_connections(app: &App, cluster: &ClusterId) -> Result<()> {
     let verb = EndOldConnections { cluster: cluster.clone() };
     let hosts = app.agent.answering();

@@ -21,7 +21,8 @@ pub(crate) struct Kept {
     pub by: String,
     pub region: Option<String>,
     pub labels: BTreeMap<String, String>,
-    /// The public key that used it. The same machine may ask again, as the reply may have been lost.
+    /// The public key that used it. The same machine may ask again, as the reply may have been
+    /// lost.
     pub used_by: Option<String>,
     /// The ID that the host gets, if an operation sets it up. It is drained until that has ended.
     #[serde(default)]
@@ -43,15 +44,29 @@ pub(crate) async fn issue(
     host: Option<HostId>,
 ) -> Result<Invitation> {
     let unknown = "Mainstay does not know where other machines reach it; start it once with `mainstay up --host-address IP`";
-    let address = hosts::first(app).await?.address.ok_or_else(|| Error::conflict(ErrorCode::NoHostAddress, unknown))?;
-    if let Some(trouble) = tunnels::update(app).await?.into_iter().find(|trouble| trouble.host.member.is_none()) {
+    let address = hosts::first(app)
+        .await?
+        .address
+        .ok_or_else(|| Error::conflict(ErrorCode::NoHostAddress, unknown))?;
+    if let Some(trouble) =
+        tunnels::update(app).await?.into_iter().find(|trouble| trouble.host.member.is_none())
+    {
         return Err(trouble.error);
     }
-    let token = JoinToken { fingerprint: app.agent.network()?.fingerprint()?, secret: app::new_password() };
+    let token =
+        JoinToken { fingerprint: app.agent.network()?.fingerprint()?, secret: app::new_password() };
     let until = app.now().plus_seconds(TOKEN_SECONDS);
     let mut tx = app.store.begin_write().await?;
     let mut all = tokens(&mut tx, app.now()).await?;
-    all.push(Kept { hash: hash(&token.secret), until, by: by.into(), region, labels, used_by: None, host });
+    all.push(Kept {
+        hash: hash(&token.secret),
+        until,
+        by: by.into(),
+        region,
+        labels,
+        used_by: None,
+        host,
+    });
     keep(&mut tx, &all).await?;
     store::commit(tx).await.map(|()| Invitation { token, address, until })
 }
@@ -62,7 +77,11 @@ pub(crate) fn hash(secret: &Secret) -> String {
 
 pub(crate) async fn tokens(tx: &mut Tx, now: Time) -> Result<Vec<Kept>> {
     let text = store::kv::get(tx, TOKENS).await?;
-    let all: Vec<Kept> = text.map(|text| serde_json::from_str(&text)).transpose().map_err(Error::internal)?.unwrap_or_default();
+    let all: Vec<Kept> = text
+        .map(|text| serde_json::from_str(&text))
+        .transpose()
+        .map_err(Error::internal)?
+        .unwrap_or_default();
     Ok(all.into_iter().filter(|kept| now < kept.until).collect())
 }
 

@@ -1,4 +1,5 @@
-//! Polls a host for its routes and leader records, which it sends only if they have changed. A host of an older version always sends them.
+//! Polls a host for its routes and leader records, which it sends only if they have changed. A host
+//! of an older version always sends them.
 
 use crate::{App, app::agents::lacks_verb};
 use mainstay_model::{Error, HostId, Result, fleet::Host};

@@ -9,7 +9,8 @@ use mainstay_model::{
 use mainstay_store as store;
 use std::sync::Arc;
 
-/// The value of the label on everything that this installation creates. It is stored with the first provider.
+/// The value of the label on everything that this installation creates. It is stored with the first
+/// provider.
 pub(crate) const INSTALLATION: &str = "installation_label";
 
 pub async fn all(app: &App) -> Result<Vec<Account>> {
@@ -20,9 +21,14 @@ pub async fn resolve(app: &App, id_or_name: &str) -> Result<Account> {
     let all = all(app).await?;
     let hint = match all.is_empty() {
         true => "add one with `mainstay provider add`".into(),
-        false => format!("the providers are {}", all.iter().map(|account| account.name.as_str()).collect::<Vec<_>>().join(", ")),
+        false => format!(
+            "the providers are {}",
+            all.iter().map(|account| account.name.as_str()).collect::<Vec<_>>().join(", ")
+        ),
     };
-    let found = all.into_iter().find(|account| account.id.as_str() == id_or_name || account.name.eq_ignore_ascii_case(id_or_name.trim()));
+    let found = all.into_iter().find(|account| {
+        account.id.as_str() == id_or_name || account.name.eq_ignore_ascii_case(id_or_name.trim())
+    });
     found.ok_or_else(|| Error::not_found("provider", id_or_name).with_hint(hint))
 }
 
@@ -34,10 +40,22 @@ pub async fn open(app: &App, id: &ProviderId) -> Result<Arc<dyn Provider>> {
     open_with(app, account, secret).await
 }
 
-pub(crate) async fn open_with(app: &App, account: Account, secret: Secret) -> Result<Arc<dyn Provider>> {
-    let installation = store::kv::get(&mut *app.store.read().await?, INSTALLATION).await?.unwrap_or_else(new_label);
+pub(crate) async fn open_with(
+    app: &App,
+    account: Account,
+    secret: Secret,
+) -> Result<Arc<dyn Provider>> {
+    let installation = store::kv::get(&mut *app.store.read().await?, INSTALLATION)
+        .await?
+        .unwrap_or_else(new_label);
     let is_saved = all(app).await?.iter().any(|saved| saved.id == account.id);
-    app.providers.open(&ProviderSpec { account, secret, installation, own_addresses: app.options.own_addresses.clone(), is_saved })
+    app.providers.open(&ProviderSpec {
+        account,
+        secret,
+        installation,
+        own_addresses: app.options.own_addresses.clone(),
+        is_saved,
+    })
 }
 
 pub(crate) fn new_label() -> String {

@@ -1,4 +1,5 @@
-//! Which hosts are shutting down. Such a host gets no new node and no primary, and no primary waits for its replicas.
+//! Which hosts are shutting down. Such a host gets no new node and no primary, and no primary waits
+//! for its replicas.
 
 use crate::{App, app::shutdowns::Shutdown, plan::clusters::topology::Topology};
 use mainstay_model::{Error, ErrorCode, HostId, NodeId, Result, node::Node};
@@ -13,7 +14,11 @@ pub(crate) fn note(app: &App, host: Option<HostId>, seconds: i64) {
 pub(crate) fn is_under_way(app: &App, host: &Option<HostId>) -> bool {
     let mut all = app.shutdowns.0.lock();
     let Some(shutdown) = all.get(host).copied() else { return false };
-    let seen = host.as_ref().and_then(|id| app.agent.known(id)).map(|known| known.seen).unwrap_or_default();
+    let seen = host
+        .as_ref()
+        .and_then(|id| app.agent.known(id))
+        .map(|known| known.seen)
+        .unwrap_or_default();
     let is_over = shutdown.is_over(seen.silent.is_some(), seen.back_at, app.now());
     if is_over {
         all.remove(host);
@@ -23,13 +28,21 @@ pub(crate) fn is_under_way(app: &App, host: &Option<HostId>) -> bool {
 
 /// The cluster's nodes on hosts that are shutting down.
 pub(crate) fn leaving(app: &App, topology: &Topology) -> BTreeSet<NodeId> {
-    topology.nodes.iter().filter(|node| is_under_way(app, &node.host)).map(|node| node.id.clone()).collect()
+    topology
+        .nodes
+        .iter()
+        .filter(|node| is_under_way(app, &node.host))
+        .map(|node| node.id.clone())
+        .collect()
 }
 
 pub(crate) fn refuse_promotion(app: &App, node: &Node) -> Result<()> {
     if !is_under_way(app, &node.host) {
         return Ok(());
     }
-    let sentence = format!("{} cannot be promoted: its host is shutting down; wait until the host is back", node.name);
+    let sentence = format!(
+        "{} cannot be promoted: its host is shutting down; wait until the host is back",
+        node.name
+    );
     Err(Error::conflict(ErrorCode::CandidateUnhealthy, sentence))
 }

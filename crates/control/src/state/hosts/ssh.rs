@@ -13,12 +13,15 @@ const REVOKE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// It is made when it is first needed.
 async fn own_key(app: &App) -> Result<Secret> {
-    let kept = store::secrets::get(&mut *app.store.read().await?, app.store.sealer(), OWNER, KIND).await?;
+    let kept =
+        store::secrets::get(&mut *app.store.read().await?, app.store.sealer(), OWNER, KIND).await?;
     if let Some(key) = kept {
         return Ok(key);
     }
     let mut tx = app.store.begin_write().await?;
-    let key = store::secrets::get(&mut tx, app.store.sealer(), OWNER, KIND).await?.map_or_else(|| app.ssh.new_key(), Ok)?;
+    let key = store::secrets::get(&mut tx, app.store.sealer(), OWNER, KIND)
+        .await?
+        .map_or_else(|| app.ssh.new_key(), Ok)?;
     store::secrets::put(&mut tx, app.store.sealer(), OWNER, KIND, &key).await?;
     store::commit(tx).await.map(|()| key)
 }
@@ -31,7 +34,8 @@ pub(crate) async fn connect(app: &App, to: &SshLogin) -> Result<Box<dyn Remote>>
     app.ssh.connect(to, &SignIn::Key(own_key(app).await?), app.options.own_addresses.clone()).await
 }
 
-/// Removes Mainstay's key from the machine. If the machine may still accept it, returns why, and what to do by hand.
+/// Removes Mainstay's key from the machine. If the machine may still accept it, returns why, and
+/// what to do by hand.
 pub(crate) async fn revoke(app: &App, from: &SshLogin) -> Result<Option<String>> {
     let key = public_key(app).await?;
     let why = match tokio::time::timeout(REVOKE_TIMEOUT, remove_key(app, from, &key)).await {
@@ -52,7 +56,10 @@ async fn remove_key(app: &App, from: &SshLogin, key: &PublicKey) -> Result<()> {
     remote.revoke(key).await?;
     match connect_if_accepted(app, from).await? {
         None => Ok(()),
-        Some(_) => Err(Error::failed(ErrorCode::SshFailed, "sshd also reads it from another file; see AuthorizedKeysFile in sshd_config")),
+        Some(_) => Err(Error::failed(
+            ErrorCode::SshFailed,
+            "sshd also reads it from another file; see AuthorizedKeysFile in sshd_config",
+        )),
     }
 }
 

@@ -33,17 +33,22 @@ pub(crate) async fn update_if_changed(app: &App) -> Result<()> {
         confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
         app.agent.answering().iter().all(|host| confirmed.contains_key(host))
     };
-    if !are_told || !unknown_nodes::unasked_hosts(app).is_empty() || *app.agent.tunnels_of.lock() != made_of {
+    if !are_told
+        || !unknown_nodes::unasked_hosts(app).is_empty()
+        || *app.agent.tunnels_of.lock() != made_of
+    {
         update(app).await?;
         *app.agent.tunnels_of.lock() = made_of;
     }
     Ok(())
 }
 
-/// Sends each host its table unless it has confirmed it. A host that does not answer gets it when it is back.
+/// Sends each host its table unless it has confirmed it. A host that does not answer gets it when
+/// it is back.
 pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
     let mut confirmed = app.agent.tunnels.lock().await;
-    let (all, mut nodes) = (hosts::all(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
+    let (all, mut nodes) =
+        (hosts::all(app).await?, store::nodes::all(&mut *app.store.read().await?).await?);
     // The node of an attached cluster listens nowhere.
     nodes.retain(|node| node.address.port != 0);
     confirmed.retain(|host, _| !app.agent.is_silent(host.as_ref()));
@@ -52,11 +57,16 @@ pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
     if all.len() > 1 {
         let facts = app.description().await?.facts;
         let census = census(app).await?;
-        let clusters =
-            census.clusters().filter(|cluster| facts.get(&cluster.engine).is_some_and(|facts| engines::has_peers(cluster, facts)));
+        let clusters = census.clusters().filter(|cluster| {
+            facts.get(&cluster.engine).is_some_and(|facts| engines::has_peers(cluster, facts))
+        });
         with_peers.extend(clusters.map(|cluster| (cluster.id.clone(), cluster.engine.clone())));
         for (row, node) in unknown_nodes::list(app, &nodes).await? {
-            if node.has_own_failover || facts.get(&node.engine).is_some_and(|facts| facts.votes || facts.clients != Clients::ByRole) {
+            if node.has_own_failover
+                || facts
+                    .get(&node.engine)
+                    .is_some_and(|facts| facts.votes || facts.clients != Clients::ByRole)
+            {
                 with_peers.insert(node.cluster, node.engine);
             }
             nodes.push(row);
@@ -73,8 +83,15 @@ pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
     }
     let mut troubles = vec![];
     for (host, tunnels, answer) in join_all(telling).await {
-        let trouble = trouble(host, &tunnels, answer, nodes.iter().filter(|n| n.host == host.key()).map(|n| n.cluster.clone()).collect());
-        app.agent.note(&host.id, |seen| seen.trouble = trouble.as_ref().map(|t| t.error.message.clone()));
+        let trouble = trouble(
+            host,
+            &tunnels,
+            answer,
+            nodes.iter().filter(|n| n.host == host.key()).map(|n| n.cluster.clone()).collect(),
+        );
+        app.agent.note(&host.id, |seen| {
+            seen.trouble = trouble.as_ref().map(|t| t.error.message.clone())
+        });
         match trouble {
             Some(trouble) => troubles.push(trouble),
             None => drop(confirmed.insert(host.key(), tunnels)),
@@ -83,23 +100,42 @@ pub(crate) async fn update(app: &App) -> Result<Vec<Trouble>> {
     Ok(troubles)
 }
 
-async fn tell<'a>(app: &App, host: &'a Host, verb: SetTunnels) -> (&'a Host, Tunnels, Result<TunnelProblems>) {
+async fn tell<'a>(
+    app: &App,
+    host: &'a Host,
+    verb: SetTunnels,
+) -> (&'a Host, Tunnels, Result<TunnelProblems>) {
     let answer = app.agent.on(host.key().as_ref()).look(&verb).await;
     (host, verb.tunnels, answer)
 }
 
-fn trouble(host: &Host, tunnels: &Tunnels, answer: Result<TunnelProblems>, mut clusters: Vec<ClusterId>) -> Option<Trouble> {
+fn trouble(
+    host: &Host,
+    tunnels: &Tunnels,
+    answer: Result<TunnelProblems>,
+    mut clusters: Vec<ClusterId>,
+) -> Option<Trouble> {
     let of_far = |problems: Option<&TunnelProblems>| {
-        let suffering = tunnels.far.iter().filter(|far| problems.is_none_or(|problems| problems.contains_key(&far.address)));
+        let suffering = tunnels
+            .far
+            .iter()
+            .filter(|far| problems.is_none_or(|problems| problems.contains_key(&far.address)));
         suffering.map(|far| far.cluster.clone()).collect::<Vec<_>>()
     };
     let error = match answer {
         Ok(problems) => {
             let why = problems.values().next()?;
-            let is_near = tunnels.listen.iter().chain(tunnels.near.iter().map(|near| &near.address)).any(|at| problems.contains_key(at));
+            let is_near = tunnels
+                .listen
+                .iter()
+                .chain(tunnels.near.iter().map(|near| &near.address))
+                .any(|at| problems.contains_key(at));
             clusters.retain(|_| is_near);
             clusters.extend(of_far(Some(&problems)));
-            Error::conflict(ErrorCode::AddressInUse, format!("the gateway on host {} {why}", host.name))
+            Error::conflict(
+                ErrorCode::AddressInUse,
+                format!("the gateway on host {} {why}", host.name),
+            )
         }
         Err(e) => {
             clusters.extend(of_far(None));
@@ -109,10 +145,15 @@ fn trouble(host: &Host, tunnels: &Tunnels, answer: Result<TunnelProblems>, mut c
     Some(Trouble { host: host.clone(), error, clusters })
 }
 
-/// Call this when a node has got its address. An error if the cluster's nodes cannot reach each other.
+/// Call this when a node has got its address. An error if the cluster's nodes cannot reach each
+/// other.
 pub(crate) async fn connect(app: &App, cluster: &ClusterId) -> Result<()> {
     if app.agent.is_alone() {
         return Ok(());
     }
-    update(app).await?.into_iter().find(|trouble| trouble.clusters.contains(cluster)).map_or(Ok(()), |trouble| Err(trouble.error))
+    update(app)
+        .await?
+        .into_iter()
+        .find(|trouble| trouble.clusters.contains(cluster))
+        .map_or(Ok(()), |trouble| Err(trouble.error))
 }

@@ -1,4 +1,5 @@
-//! Nodes that hosts have and Mainstay's own database lacks, because it is older than they are. Their tunnels must stay.
+//! Nodes that hosts have and Mainstay's own database lacks, because it is older than they are.
+//! Their tunnels must stay.
 
 use crate::App;
 use futures::future::join_all;
@@ -17,7 +18,8 @@ pub(crate) fn unasked_hosts(app: &App) -> Vec<Option<HostId>> {
     hosts
 }
 
-/// Each host is asked once, as no unknown node appears later. `known` are the rows as they were before this call.
+/// Each host is asked once, as no unknown node appears later. `known` are the rows as they were
+/// before this call.
 pub(crate) async fn list(app: &App, known: &[Node]) -> Result<Vec<(Node, HostedNode)>> {
     let hosts = unasked_hosts(app);
     if !hosts.is_empty() {
@@ -26,12 +28,16 @@ pub(crate) async fn list(app: &App, known: &[Node]) -> Result<Vec<(Node, HostedN
         let after = store::nodes::all(&mut *app.store.read().await?).await?;
         let ids: HashSet<&NodeId> = known.iter().chain(&after).map(|node| &node.id).collect();
         for (host, hosted) in hosts.into_iter().zip(answers) {
-            let unknown = hosted.map(|nodes| (host, nodes.into_iter().filter(|node| !ids.contains(&node.id)).collect::<Vec<_>>()));
+            let unknown = hosted.map(|nodes| {
+                (host, nodes.into_iter().filter(|node| !ids.contains(&node.id)).collect::<Vec<_>>())
+            });
             app.agent.unknown_nodes.lock().extend(unknown);
         }
     }
     let by_host = app.agent.unknown_nodes.lock().clone();
-    let all = by_host.into_iter().flat_map(|(host, nodes)| nodes.into_iter().map(move |node| (as_row(host.clone(), &node), node)));
+    let all = by_host.into_iter().flat_map(|(host, nodes)| {
+        nodes.into_iter().map(move |node| (as_row(host.clone(), &node), node))
+    });
     Ok(all.filter(|(row, _)| known.iter().all(|node| node.address != row.address)).collect())
 }
 

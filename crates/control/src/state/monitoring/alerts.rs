@@ -40,7 +40,9 @@ pub async fn hold(tx: &mut Tx, now: Time, condition: &Condition) -> Result<()> {
     match store::alerts::open(tx, condition.kind, &condition.object).await? {
         Some(alert) if alert.condition == *condition => Ok(()),
         // Only the sentence has changed, so no notification is sent.
-        Some(alert) => store::alerts::update(tx, &Alert { condition: condition.clone(), ..alert }).await,
+        Some(alert) => {
+            store::alerts::update(tx, &Alert { condition: condition.clone(), ..alert }).await
+        }
         None => {
             let alert = Alert {
                 id: AlertId::new(),
@@ -50,26 +52,43 @@ pub async fn hold(tx: &mut Tx, now: Time, condition: &Condition) -> Result<()> {
                 acknowledged_by: None,
                 cleared_at: None,
             };
-            tracing::warn!("alert {} raised: {}", alert.condition.kind.as_str(), alert.condition.sentence);
+            tracing::warn!(
+                "alert {} raised: {}",
+                alert.condition.kind.as_str(),
+                alert.condition.sentence
+            );
             store::alerts::insert(tx, &alert).await?;
             notify(tx, &alert, condition.kind.notice(), now).await
         }
     }
 }
 
-/// Raises the alert in place of all others. Those end without a notification, and notifications that still wait are dropped.
+/// Raises the alert in place of all others. Those end without a notification, and notifications
+/// that still wait are dropped.
 pub(crate) async fn hold_only(tx: &mut Tx, now: Time, condition: &Condition) -> Result<()> {
-    let (same, others): (Vec<_>, Vec<_>) =
-        store::alerts::all_open(tx).await?.into_iter().partition(|a| key(&a.condition) == key(condition));
+    let (same, others): (Vec<_>, Vec<_>) = store::alerts::all_open(tx)
+        .await?
+        .into_iter()
+        .partition(|a| key(&a.condition) == key(condition));
     for alert in others {
         store::alerts::update(tx, &Alert { cleared_at: Some(now), ..alert }).await?;
     }
     for notifier in store::notifiers::waiting(tx).await? {
-        let is_kept = |delivery: &Delivery| same.iter().any(|alert| alert.id.as_str() == delivery.notice.object);
+        let is_kept = |delivery: &Delivery| {
+            same.iter().any(|alert| alert.id.as_str() == delivery.notice.object)
+        };
         let undelivered = store::outbox::undelivered(tx, &notifier.id, i64::MAX).await?;
-        for delivery in undelivered.into_iter().filter(|delivery| delivery.status == DeliveryStatus::Pending && !is_kept(delivery)) {
-            let error = Some(format!("dropped, because of the alert \"{}\"", title(condition.kind)));
-            store::outbox::update(tx, &Delivery { status: DeliveryStatus::Dead, ended_at: Some(now), error, ..delivery }).await?;
+        for delivery in undelivered
+            .into_iter()
+            .filter(|delivery| delivery.status == DeliveryStatus::Pending && !is_kept(delivery))
+        {
+            let error =
+                Some(format!("dropped, because of the alert \"{}\"", title(condition.kind)));
+            store::outbox::update(
+                tx,
+                &Delivery { status: DeliveryStatus::Dead, ended_at: Some(now), error, ..delivery },
+            )
+            .await?;
         }
     }
     hold(tx, now, condition).await
@@ -89,11 +108,26 @@ async fn notify(tx: &mut Tx, alert: &Alert, kind: NoticeKind, now: Time) -> Resu
     let good = kind == NoticeKind::AlertCleared;
     let what = title(c.kind);
     let (title, text) = match good {
-        true => (format!("{}: {what} (resolved)", c.object_name), resolved(tx, alert, &what).await?),
+        true => {
+            (format!("{}: {what} (resolved)", c.object_name), resolved(tx, alert, &what).await?)
+        }
         false => (format!("{}: {what}", c.object_name), c.sentence.clone()),
     };
-    let draft = Draft { kind, cluster: c.cluster_name.clone(), object_kind: "alert", object: alert.id.to_string(), good, title, text };
-    notices::post(tx, &notices::notice(&c.project, draft, now), NotifierId::parse(&c.object).as_ref()).await
+    let draft = Draft {
+        kind,
+        cluster: c.cluster_name.clone(),
+        object_kind: "alert",
+        object: alert.id.to_string(),
+        good,
+        title,
+        text,
+    };
+    notices::post(
+        tx,
+        &notices::notice(&c.project, draft, now),
+        NotifierId::parse(&c.object).as_ref(),
+    )
+    .await
 }
 
 /// Without the advice of the alert, which is of no use now.
@@ -101,7 +135,11 @@ async fn resolved(tx: &mut Tx, alert: &Alert, what: &str) -> Result<String> {
     let name = &alert.condition.object_name;
     let since = alert.raised_at;
     Ok(match alert.condition.kind {
-        AlertKind::NodeDown | AlertKind::HostUnreachable if is_removed(tx, &alert.condition).await? => format!("{name} was removed."),
+        AlertKind::NodeDown | AlertKind::HostUnreachable
+            if is_removed(tx, &alert.condition).await? =>
+        {
+            format!("{name} was removed.")
+        }
         AlertKind::NodeDown => format!("{name} is up again."),
         AlertKind::HostUnreachable => format!("Host {name} answers again."),
         _ => format!("The alert \"{what}\" for {name}, raised at {since}, is resolved."),
@@ -130,9 +168,14 @@ pub async fn settle(app: &App, kinds: &[AlertKind], holding: &[Condition]) -> Re
 }
 
 /// The same for the alerts that `is_decided` selects.
-pub async fn settle_where(app: &App, is_decided: impl Fn(&Condition) -> bool + Send + Sync, holding: &[Condition]) -> Result<()> {
+pub async fn settle_where(
+    app: &App,
+    is_decided: impl Fn(&Condition) -> bool + Send + Sync,
+    holding: &[Condition],
+) -> Result<()> {
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
-    let told: HashMap<_, &Condition> = open.iter().map(|a| (key(&a.condition), &a.condition)).collect();
+    let told: HashMap<_, &Condition> =
+        open.iter().map(|a| (key(&a.condition), &a.condition)).collect();
     let holds: HashSet<_> = holding.iter().map(key).collect();
     let known = |c: &Condition| told.get(&key(c)) == Some(&c);
     let gone = |a: &&Alert| is_decided(&a.condition) && !holds.contains(&key(&a.condition));

@@ -21,10 +21,13 @@ pub(crate) fn notice(project: &ProjectId, draft: Draft, at: Time) -> Notice {
     }
 }
 
-/// Queues the notification for every notifier of the project that wants it, except `except`, which it is about.
+/// Queues the notification for every notifier of the project that wants it, except `except`, which
+/// it is about.
 pub(crate) async fn post(tx: &mut Tx, notice: &Notice, except: Option<&NotifierId>) -> Result<()> {
     let all = store::notifiers::list(tx, &notice.project).await?;
-    for notifier in all.iter().filter(|n| n.enabled && n.events.includes(notice) && Some(&n.id) != except) {
+    for notifier in
+        all.iter().filter(|n| n.enabled && n.events.includes(notice) && Some(&n.id) != except)
+    {
         store::outbox::add(tx, &notifier.id, notice).await?;
     }
     Ok(())

@@ -57,7 +57,8 @@ async fn probe(app: &App, all: &[Subject<'_>]) -> Vec<Vec<Observed>> {
         asked.push(probe_on(app, *host, nodes));
     }
     let replies = futures::future::join_all(asked).await;
-    let mut replies: BTreeMap<_, _> = by_host.into_keys().zip(replies.into_iter().map(Vec::into_iter)).collect();
+    let mut replies: BTreeMap<_, _> =
+        by_host.into_keys().zip(replies.into_iter().map(Vec::into_iter)).collect();
     let mut results = vec![];
     for (topology, _) in all {
         let looks = topology.nodes.iter().map(|node| {
@@ -81,12 +82,18 @@ fn note(app: &App, topology: &Topology, looks: Vec<Observed>, began: Instant) {
 }
 
 /// The results have the order of the nodes.
-async fn probe_on(app: &App, host: Option<&HostId>, nodes: &[(&Node, Subject<'_>)]) -> Vec<Observed> {
+async fn probe_on(
+    app: &App,
+    host: Option<&HostId>,
+    nodes: &[(&Node, Subject<'_>)],
+) -> Vec<Observed> {
     let now = app.now();
     let unknown = |why: String| vec![Observed::unknown(now, why); nodes.len()];
     match tokio::time::timeout(ANSWERS, ask(app, app.agent.on(host), nodes)).await {
         // Times are compared with the clock here.
-        Ok(Ok(seen)) if host.is_some() => seen.into_iter().map(|seen| Observed { at: now, ..seen }).collect(),
+        Ok(Ok(seen)) if host.is_some() => {
+            seen.into_iter().map(|seen| Observed { at: now, ..seen }).collect()
+        }
         Ok(Ok(seen)) => seen,
         Ok(Err(e)) => unknown(e.message),
         Err(_) => unknown(format!("its host did not answer within {} s", ANSWERS.as_secs())),
@@ -94,31 +101,48 @@ async fn probe_on(app: &App, host: Option<&HostId>, nodes: &[(&Node, Subject<'_>
 }
 
 async fn ask(app: &App, agent: On<'_>, nodes: &[(&Node, Subject<'_>)]) -> Result<Vec<Observed>> {
-    let versions: Option<Vec<_>> = nodes.iter().map(|(node, (_, version))| Some((node.id.clone(), (*version)?))).collect();
+    let versions: Option<Vec<_>> =
+        nodes.iter().map(|(node, (_, version))| Some((node.id.clone(), (*version)?))).collect();
     if let Some(versions) = versions {
         let verb = PollNodes { versions, plans: vec![] };
         match agent.look(&verb).await {
             Ok(Some(seen)) => return Ok(seen),
-            Ok(None) => return Ok(agent.look(&PollNodes { plans: plans(nodes)?, ..verb }).await?.unwrap_or_default()),
+            Ok(None) => {
+                return Ok(agent
+                    .look(&PollNodes { plans: plans(nodes)?, ..verb })
+                    .await?
+                    .unwrap_or_default());
+            }
             Err(e) if lacks_verb(&e) => {}
             Err(e) => return Err(e),
         }
     }
     let mut seen = agent.look(&Probe { plans: plans(nodes)? }).await?;
-    Ok(nodes.iter().map(|(node, _)| seen.remove(node.id.as_str()).unwrap_or_else(|| unreported(app))).collect())
+    Ok(nodes
+        .iter()
+        .map(|(node, _)| seen.remove(node.id.as_str()).unwrap_or_else(|| unreported(app)))
+        .collect())
 }
 
 fn plans(nodes: &[(&Node, Subject<'_>)]) -> Result<Vec<NodePlan>> {
     nodes.iter().map(|(node, (topology, _))| topology.plan(node)).collect()
 }
 
-/// Compares each replica with its primary. The lag is computed from the positions where the engine did not report it.
+/// Compares each replica with its primary. The lag is computed from the positions where the engine
+/// did not report it.
 fn with_lag(topology: &Topology, mut looks: Vec<Observed>) -> Vec<Observed> {
     for (n, node) in topology.nodes.iter().enumerate() {
-        let primary = topology.cluster.primary_of(&node.id).and_then(|primary| topology.nodes.iter().position(|n| n.id == *primary));
+        let primary = topology
+            .cluster
+            .primary_of(&node.id)
+            .and_then(|primary| topology.nodes.iter().position(|n| n.id == *primary));
         let Some(primary) = primary.map(|at| &looks[at]) else { continue };
         let is_ahead = better_copy::is_ahead(&node.id, &looks[n], primary);
-        let lag = looks[n].position.as_ref().zip(primary.position.as_ref()).and_then(|(own, primary)| own.behind(primary));
+        let lag = looks[n]
+            .position
+            .as_ref()
+            .zip(primary.position.as_ref())
+            .and_then(|(own, primary)| own.behind(primary));
         let look = &mut looks[n];
         look.is_ahead = is_ahead;
         if look.role == Some(NodeRole::Replica) {

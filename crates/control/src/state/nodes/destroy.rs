@@ -1,5 +1,6 @@
-//! The only module that tells agents to delete or overwrite data, which a test enforces. Data that clients wrote is deleted only if
-//! [`safe_to_destroy`] finds that it exists elsewhere, or if a request has accepted its loss. Otherwise it is moved aside and kept.
+//! The only module that tells agents to delete or overwrite data, which a test enforces. Data that
+//! clients wrote is deleted only if [`safe_to_destroy`] finds that it exists elsewhere, or if a
+//! request has accepted its loss. Otherwise it is moved aside and kept.
 
 pub use crate::plan::nodes::safe_to_destroy::Coverage;
 use crate::{
@@ -26,8 +27,8 @@ use mainstay_model::{
 };
 use mainstay_operations::{Cx, Tx};
 use mainstay_rpc::verbs::{
-    Basis, DropBeside, FindSoleCopies, JoinNode, RemoveNode, RestoreBeside, RestoreDelta, RestoreReplica, RestoredBeside, RewindNode,
-    SwapBack,
+    Basis, DropBeside, FindSoleCopies, JoinNode, RemoveNode, RestoreBeside, RestoreDelta,
+    RestoreReplica, RestoredBeside, RewindNode, SwapBack,
 };
 use mainstay_store as store;
 use std::time::Duration;
@@ -46,11 +47,16 @@ pub async fn coverage_as_seen(app: &App, topology: &Topology, node: &Node) -> Re
     let cluster = &topology.cluster;
     let seen = &app.observed(&node.id);
     if cluster.is_multi_primary() {
-        let staying = topology.nodes.iter().find(|other| other.id != node.id && multi_primary::serves(app, other));
+        let staying = topology
+            .nodes
+            .iter()
+            .find(|other| other.id != node.id && multi_primary::serves(app, other));
         let sole_copies = match staying {
             // Before a node that serves is stopped, it is asked itself.
             Some(_) if seen.serves() || seen.lacks_data() => Some(Ok(None)),
-            Some(staying) => Some(find_sole_copies(app, topology.plan(staying)?, topology.peer(node)?).await),
+            Some(staying) => {
+                Some(find_sole_copies(app, topology.plan(staying)?, topology.peer(node)?).await)
+            }
             None => None,
         };
         return Ok(safe_to_destroy::of_member(node, seen, sole_copies));
@@ -60,26 +66,39 @@ pub async fn coverage_as_seen(app: &App, topology: &Topology, node: &Node) -> Re
     }
     let primary = &app.observed(&topology.primary_of(&node.id)?.id);
     let failed_over_at = cluster.failover.as_ref().map(|failover| failover.at);
-    Ok(safe_to_destroy::of_replica(&Replica { node, seen, primary, connected_at: app.probes.connected_at(&node.id), failed_over_at }))
+    Ok(safe_to_destroy::of_replica(&Replica {
+        node,
+        seen,
+        primary,
+        connected_at: app.probes.connected_at(&node.id),
+        failed_over_at,
+    }))
 }
 
 async fn find_sole_copies(app: &App, plan: NodePlan, absent: Upstream) -> Result<Option<String>> {
     let verb = FindSoleCopies { plan, absent };
-    let late = |_| Err(Error::timed_out(format!("{} does not say which data it has", verb.plan.name)));
+    let late =
+        |_| Err(Error::timed_out(format!("{} does not say which data it has", verb.plan.name)));
     tokio::time::timeout(SOLE_COPIES_TIMEOUT, app.agent.look(&verb)).await.unwrap_or_else(late)
 }
 
 // ---- data that clients wrote ----
 
 /// An error unless the node can be deleted. A node without a row is gone already.
-pub async fn allow_removal(app: &App, topology: &Topology, node: &NodeId, accepts_loss: bool) -> Result<()> {
+pub async fn allow_removal(
+    app: &App,
+    topology: &Topology,
+    node: &NodeId,
+    accepts_loss: bool,
+) -> Result<()> {
     match topology.node(node) {
         Ok(node) if !accepts_loss => coverage(app, topology, node).await?.allow_removal(&node.name),
         _ => Ok(()),
     }
 }
 
-/// Deletes a node of a cluster that stays. `leave` runs between the check and the deletion, as it may stop the node.
+/// Deletes a node of a cluster that stays. `leave` runs between the check and the deletion, as it
+/// may stop the node.
 pub(crate) async fn remove_node(
     cx: &Cx<App>,
     topology: &Topology,
@@ -92,19 +111,30 @@ pub(crate) async fn remove_node(
     act(cx, RemoveNode { node: node.clone() }).await.map(drop)
 }
 
-/// Deletes the nodes of shards that are known to have neither slots nor keys. `topology` was just probed.
-pub(crate) async fn remove_empty_shards(cx: &Cx<App>, topology: &Topology, leaving: &[&Node]) -> Result<()> {
+/// Deletes the nodes of shards that are known to have neither slots nor keys. `topology` was just
+/// probed.
+pub(crate) async fn remove_empty_shards(
+    cx: &Cx<App>,
+    topology: &Topology,
+    leaving: &[&Node],
+) -> Result<()> {
     let state = |node: &Node| cx.world.observed(&node.id).shard;
-    let staying: Vec<_> = topology.primaries().filter(|node| !leaving.contains(node)).filter_map(state).collect();
-    let others_have_all =
-        HashSlots::is_partition(staying.iter().map(|state| &state.slots)) && staying.iter().all(|state| state.open.is_empty());
+    let staying: Vec<_> =
+        topology.primaries().filter(|node| !leaving.contains(node)).filter_map(state).collect();
+    let others_have_all = HashSlots::is_partition(staying.iter().map(|state| &state.slots))
+        && staying.iter().all(|state| state.open.is_empty());
     for node in leaving.iter().filter(|node| topology.is_primary(node)) {
         let why = match state(node) {
             Some(state) if !state.slots.is_empty() || state.keys > 0 => "still has slots or keys",
-            None if !others_have_all && !cx.world.observed(&node.id).has_no_data() => "does not answer and may still have keys",
+            None if !others_have_all && !cx.world.observed(&node.id).has_no_data() => {
+                "does not answer and may still have keys"
+            }
             _ => continue,
         };
-        return Err(Error::failed(ErrorCode::DataPresent, format!("{} {why}, so it is not removed", node.name)));
+        return Err(Error::failed(
+            ErrorCode::DataPresent,
+            format!("{} {why}, so it is not removed", node.name),
+        ));
     }
     for node in leaving {
         act(cx, RemoveNode { node: node.id.clone() }).await?;
@@ -113,9 +143,16 @@ pub(crate) async fn remove_empty_shards(cx: &Cx<App>, topology: &Topology, leavi
 }
 
 /// Deletes the nodes of a cluster whose deletion is recorded.
-pub(crate) async fn remove_cluster_nodes(cx: &Cx<App>, cluster: &Cluster, nodes: &[NodeId]) -> Result<()> {
+pub(crate) async fn remove_cluster_nodes(
+    cx: &Cx<App>,
+    cluster: &Cluster,
+    nodes: &[NodeId],
+) -> Result<()> {
     if cluster.wanted != Wanted::Deleted {
-        return Err(Error::conflict(ErrorCode::ClusterChanged, format!("{} is not marked as deleted, so its data stays", cluster.name)));
+        return Err(Error::conflict(
+            ErrorCode::ClusterChanged,
+            format!("{} is not marked as deleted, so its data stays", cluster.name),
+        ));
     }
     for node in nodes {
         act(cx, RemoveNode { node: node.clone() }).await?;
@@ -124,7 +161,12 @@ pub(crate) async fn remove_cluster_nodes(cx: &Cx<App>, cluster: &Cluster, nodes:
 }
 
 /// Deletes the old data of a rebuilt node if it is covered. Otherwise it stays for some days.
-pub(crate) async fn dispose(cx: &Cx<App>, node: &Node, label: String, coverage: &Coverage) -> Result<()> {
+pub(crate) async fn dispose(
+    cx: &Cx<App>,
+    node: &Node,
+    label: String,
+    coverage: &Coverage,
+) -> Result<()> {
     if *coverage == Coverage::Covered {
         return act(cx, DropBeside { node: node.id.clone(), label }).await.map(drop);
     }
@@ -134,10 +176,23 @@ pub(crate) async fn dispose(cx: &Cx<App>, node: &Node, label: String, coverage: 
 }
 
 /// Records a directory next to the node's data, so that it expires. It need not exist.
-pub(crate) async fn keep_aside(app: &App, tx: &mut Tx, node: &Node, label: String, coverage: &Coverage) -> Result<()> {
-    let aside = Aside { cluster: node.cluster.clone(), node: node.id.clone(), label, since: app.now(), risk: coverage.risk(&node.name) };
+pub(crate) async fn keep_aside(
+    app: &App,
+    tx: &mut Tx,
+    node: &Node,
+    label: String,
+    coverage: &Coverage,
+) -> Result<()> {
+    let aside = Aside {
+        cluster: node.cluster.clone(),
+        node: node.id.clone(),
+        label,
+        since: app.now(),
+        risk: coverage.risk(&node.name),
+    };
     let add = |stored: &mut leaders::Stored| {
-        if !stored.asides.iter().any(|known| known.node == aside.node && known.label == aside.label) {
+        if !stored.asides.iter().any(|known| known.node == aside.node && known.label == aside.label)
+        {
             stored.asides.push(aside);
         }
     };
@@ -145,7 +200,12 @@ pub(crate) async fn keep_aside(app: &App, tx: &mut Tx, node: &Node, label: Strin
 }
 
 /// Deletes replaced data whose time is over. `operation` is the one that does it, if any.
-pub(crate) async fn drop_expired(app: &App, operation: Option<&Cx<App>>, node: &NodeId, label: &str) -> Result<()> {
+pub(crate) async fn drop_expired(
+    app: &App,
+    operation: Option<&Cx<App>>,
+    node: &NodeId,
+    label: &str,
+) -> Result<()> {
     let verb = DropBeside { node: node.clone(), label: label.into() };
     match operation {
         Some(cx) => act(cx, verb).await.map(drop),
@@ -163,31 +223,59 @@ pub(crate) enum Backing<'a> {
 impl Backing<'_> {
     pub fn allow_overwrite(&self) -> Result<()> {
         match self {
-            Backing::SafetyBackup(None) => {
-                Err(Error::conflict(ErrorCode::NoBackup, "no data is overwritten, as no safety backup was made"))
-            }
+            Backing::SafetyBackup(None) => Err(Error::conflict(
+                ErrorCode::NoBackup,
+                "no data is overwritten, as no safety backup was made",
+            )),
             Backing::SafetyBackup(Some(_)) | Backing::LossAccepted => Ok(()),
         }
     }
 }
 
-pub(crate) async fn overwrite(cx: &Cx<App>, restore: RestoreBeside, backing: &Backing<'_>) -> Result<RestoredBeside> {
+pub(crate) async fn overwrite(
+    cx: &Cx<App>,
+    restore: RestoreBeside,
+    backing: &Backing<'_>,
+) -> Result<RestoredBeside> {
     backing.allow_overwrite()?;
     act(cx, RestoreDelta { restore, basis: Basis::Overwrite }).await
 }
 
 /// Overwrites the files of a replica with what differs in a backup of its primary.
-pub(crate) async fn overwrite_replica(cx: &Cx<App>, join: &JoinNode, backup: &BackupId, coverage: &Coverage) -> Result<DeltaBytes> {
+pub(crate) async fn overwrite_replica(
+    cx: &Cx<App>,
+    join: &JoinNode,
+    backup: &BackupId,
+    coverage: &Coverage,
+) -> Result<DeltaBytes> {
     if *coverage != Coverage::Covered {
-        return Err(Error::conflict(ErrorCode::CoverageUnknown, "its old data may have writes that no other node has"));
+        return Err(Error::conflict(
+            ErrorCode::CoverageUnknown,
+            "its old data may have writes that no other node has",
+        ));
     }
     let backup = crate::state::backups::get(&cx.world, backup).await?;
     let (repository, snapshot) = crate::state::backups::good_copy(&cx.world, &backup, None).await?;
-    act(cx, RestoreReplica { plan: join.plan.clone(), upstream: join.upstream.clone(), repository, snapshot }).await
+    act(
+        cx,
+        RestoreReplica {
+            plan: join.plan.clone(),
+            upstream: join.upstream.clone(),
+            repository,
+            snapshot,
+        },
+    )
+    .await
 }
 
 /// Rewinds the data in `aside`. The agent keeps there what only this node has.
-pub(crate) async fn rewind(cx: &Cx<App>, plan: NodePlan, upstream: Upstream, aside: String, work: String) -> Result<Rebuild> {
+pub(crate) async fn rewind(
+    cx: &Cx<App>,
+    plan: NodePlan,
+    upstream: Upstream,
+    aside: String,
+    work: String,
+) -> Result<Rebuild> {
     act(cx, RewindNode { plan, upstream, aside, work }).await
 }
 
@@ -199,7 +287,11 @@ pub(crate) async fn remove_own_node(cx: &Cx<App>, node: &NodeId) -> Result<()> {
 }
 
 /// The same for a node without a row, on this host.
-pub(crate) async fn remove_own_node_on(cx: &Cx<App>, host: Option<&HostId>, node: &NodeId) -> Result<()> {
+pub(crate) async fn remove_own_node_on(
+    cx: &Cx<App>,
+    host: Option<&HostId>,
+    node: &NodeId,
+) -> Result<()> {
     act_on(cx, host, RemoveNode { node: node.clone() }).await.map(drop)
 }
 
@@ -208,7 +300,8 @@ pub(crate) async fn drop_own(cx: &Cx<App>, node: &NodeId, label: String) -> Resu
     act(cx, DropBeside { node: node.clone(), label }).await.map(drop)
 }
 
-/// Deletes the copy that this operation has given the node, and puts the data in `aside` back. It does nothing without `aside`.
+/// Deletes the copy that this operation has given the node, and puts the data in `aside` back. It
+/// does nothing without `aside`.
 pub(crate) async fn drop_own_copy(cx: &Cx<App>, plan: NodePlan, aside: String) -> Result<()> {
     act(cx, SwapBack { plan, label: String::new(), aside }).await.map(drop)
 }

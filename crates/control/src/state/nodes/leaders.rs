@@ -1,8 +1,9 @@
-//! Switches control of a cluster's roles between the agents, which use its leader record (its *key*) in etcd, and the control plane, which
-//! decides while the key is paused.
+//! Switches control of a cluster's roles between the agents, which use its leader record (its
+//! *key*) in etcd, and the control plane, which decides while the key is paused.
 //!
-//! The agents decide whenever they can. An operation pauses the key before it keeps clients from a node, so no failover can happen during
-//! its steps. [`crate::tasks::nodes::leaders`] returns control to the agents after the operation has ended.
+//! The agents decide whenever they can. An operation pauses the key before it keeps clients from a
+//! node, so no failover can happen during its steps. [`crate::tasks::nodes::leaders`] returns
+//! control to the agents after the operation has ended.
 
 pub use crate::app::leaders::{Aside, Stored};
 use crate::{
@@ -35,7 +36,9 @@ fn parsed(text: Option<String>) -> Result<Stored> {
 pub async fn stored(app: &App) -> Result<Arc<Stored>> {
     let mut conn = app.store.read().await?;
     let version = store::kv::get(&mut conn, VERSION).await?;
-    if let Some((_, known)) = app.leaders.stored.lock().as_ref().filter(|(read_at, _)| *read_at == version) {
+    if let Some((_, known)) =
+        app.leaders.stored.lock().as_ref().filter(|(read_at, _)| *read_at == version)
+    {
         return Ok(known.clone());
     }
     let stored = Arc::new(parsed(store::kv::get(&mut conn, STATE).await?)?);
@@ -61,24 +64,44 @@ pub(crate) async fn replication(app: &App, cluster: &Cluster) -> Result<Replicat
 }
 
 /// `None` on one machine.
-pub(crate) async fn outlook(app: &App, stored: &Stored, cluster: &Cluster, nodes: Vec<&Node>) -> Result<Option<Outlook>> {
+pub(crate) async fn outlook(
+    app: &App,
+    stored: &Stored,
+    cluster: &Cluster,
+    nodes: Vec<&Node>,
+) -> Result<Option<Outlook>> {
     if app.agent.is_alone() || cluster.deleted_at.is_some() {
         return Ok(None);
     }
     if cluster.has_own_failover() {
         let looks: Vec<_> = nodes.into_iter().map(|node| (node, app.observed(&node.id))).collect();
-        let partitions_data = crate::state::hosts::engines::facts(app, &cluster.engine).await?.is_some_and(|facts| facts.partitions_data);
+        let partitions_data = crate::state::hosts::engines::facts(app, &cluster.engine)
+            .await?
+            .is_some_and(|facts| facts.partitions_data);
         return Ok(Some(crate::plan::nodes::survival::outlook(cluster, &looks, partitions_data)));
     }
     let key = app.leaders.key(&cluster.id);
     let members = stored.coordination.members();
-    let runs = cluster.primary.as_ref().is_some_and(|id| app.with_observed(id, |seen| seen.state == EngineState::Ready));
-    let is_off =
-        |seen: &Observed| runs && (seen.link_up == Some(false) || matches!(seen.state, EngineState::Stopped | EngineState::Crashed));
-    let disconnected: Vec<_> = nodes.iter().map(|node| node.id.clone()).filter(|id| app.with_observed(id, is_off)).collect();
-    let broken: Vec<_> =
-        nodes.iter().map(|node| node.id.clone()).filter(|id| app.with_observed(id, |seen| seen.apply_error.is_some())).collect();
-    let nodes: Vec<_> = nodes.into_iter().map(|node| (node, !app.agent.is_silent(node.host.as_ref()))).collect();
+    let runs = cluster
+        .primary
+        .as_ref()
+        .is_some_and(|id| app.with_observed(id, |seen| seen.state == EngineState::Ready));
+    let is_off = |seen: &Observed| {
+        runs && (seen.link_up == Some(false)
+            || matches!(seen.state, EngineState::Stopped | EngineState::Crashed))
+    };
+    let disconnected: Vec<_> = nodes
+        .iter()
+        .map(|node| node.id.clone())
+        .filter(|id| app.with_observed(id, is_off))
+        .collect();
+    let broken: Vec<_> = nodes
+        .iter()
+        .map(|node| node.id.clone())
+        .filter(|id| app.with_observed(id, |seen| seen.apply_error.is_some()))
+        .collect();
+    let nodes: Vec<_> =
+        nodes.into_iter().map(|node| (node, !app.agent.is_silent(node.host.as_ref()))).collect();
     Ok(Some(leader::outlook(&Facts {
         cluster,
         nodes: &nodes,
@@ -86,32 +109,49 @@ pub(crate) async fn outlook(app: &App, stored: &Stored, cluster: &Cluster, nodes
         broken: &broken,
         last: stored.takeovers.get(&cluster.id),
         replication: replication(app, cluster).await?,
-        waits: cluster.primary.as_ref().and_then(|id| app.with_observed(id, |seen| seen.waits_for_replica)),
+        waits: cluster
+            .primary
+            .as_ref()
+            .and_then(|id| app.with_observed(id, |seen| seen.waits_for_replica)),
         key: key.as_ref().map(|value| &value.key),
-        etcd_answers: (!members.is_empty()).then(|| members.iter().any(|member| app.leaders.answers(member) == Some(true))),
+        etcd_answers: (!members.is_empty())
+            .then(|| members.iter().any(|member| app.leaders.answers(member) == Some(true))),
     })))
 }
 
-/// From now on only the control plane changes roles. An error if the primary is not the one that the caller has read. With
-/// `may_be_lost`, a primary whose host does not answer is shut out, and this returns when its lease has ended.
+/// From now on only the control plane changes roles. An error if the primary is not the one that
+/// the caller has read. With `may_be_lost`, a primary whose host does not answer is shut out, and
+/// this returns when its lease has ended.
 pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> Result<()> {
     let id = &topology.cluster.id;
     let _turn = app.leaders.locks.acquire(id).await;
     let stored = stored(app).await?;
-    let holder = if stored.overtaken.is_empty() { None } else { app.runner.blocker(id.as_str(), Lock::Joining).await? };
-    if holder.is_some_and(|holder| stored.overtaken.contains(&(id.clone(), holder.id.to_string()))) {
+    let holder = if stored.overtaken.is_empty() {
+        None
+    } else {
+        app.runner.blocker(id.as_str(), Lock::Joining).await?
+    };
+    if holder.is_some_and(|holder| stored.overtaken.contains(&(id.clone(), holder.id.to_string())))
+    {
         return Err(overtaken(&topology.cluster));
     }
     if !stored.led.contains(id) {
         return Ok(());
     }
-    if stored.coordination.has_etcd() && stored.coordination.members().iter().all(|member| app.leaders.answers(member) == Some(false)) {
+    if stored.coordination.has_etcd()
+        && stored
+            .coordination
+            .members()
+            .iter()
+            .all(|member| app.leaders.answers(member) == Some(false))
+    {
         return Err(Error::unavailable(
             ErrorCode::EtcdUnreachable,
             "etcd does not answer, so no node can be stopped or promoted; see `mainstay coordination show`",
         ));
     }
-    let verb = PauseLead { cluster: id.clone(), node: topology.primary()?.id.clone(), is_lost: false };
+    let verb =
+        PauseLead { cluster: id.clone(), node: topology.primary()?.id.clone(), is_lost: false };
     let (value, wait) = match app.agent.look(&verb).await {
         Err(e) if may_be_lost && e.code == ErrorCode::AgentUnreachable => {
             // Longer than a lease that was granted just before.
@@ -128,7 +168,11 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
     }
     for host in app.agent.answering() {
         // One that does not hear it reads it in etcd.
-        let _ = app.agent.on(host.as_ref()).look(&NoteKey { cluster: id.clone(), value: value.clone() }).await;
+        let _ = app
+            .agent
+            .on(host.as_ref())
+            .look(&NoteKey { cluster: id.clone(), value: value.clone() })
+            .await;
     }
     tokio::time::sleep(wait).await;
     change(app, |stored| _ = stored.led.remove(id)).await
@@ -137,17 +181,27 @@ pub(crate) async fn pause(app: &App, topology: &Topology, may_be_lost: bool) -> 
 fn overtaken(cluster: &Cluster) -> Error {
     Error::conflict(
         ErrorCode::FailedOver,
-        format!("another node has just become the primary of {}; check the cluster and try again", cluster.name),
+        format!(
+            "another node has just become the primary of {}; check the cluster and try again",
+            cluster.name
+        ),
     )
 }
 
-/// Records the takeovers that a key which is not paused tells of. The caller has the cluster's turn.
+/// Records the takeovers that a key which is not paused tells of. The caller has the cluster's
+/// turn.
 pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
     let before = store::clusters::get(&mut *app.store.read().await?, id).await?;
     if before.primary.as_ref() == Some(&key.by) {
         return complete_timeline(app, id, key).await;
     }
-    let unit = app.description().await?.facts.get(&before.engine).map(|facts| facts.position_unit).unwrap_or_default();
+    let unit = app
+        .description()
+        .await?
+        .facts
+        .get(&before.engine)
+        .map(|facts| facts.position_unit)
+        .unwrap_or_default();
     let holder = app.runner.blocker(id.as_str(), Lock::Joining).await?;
     let mut tx = app.store.begin_write().await?;
     let mut cluster = store::clusters::get(&mut tx, id).await?;
@@ -165,8 +219,19 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
         let from = old.name.clone();
         let to = Some(new.name.clone());
         let lost = Some(lost);
-        takeover = Some((id.clone(), Takeover { epoch: key.epoch, at: Some(app.now()), from, to, timeline: key.timeline, lost }));
-        cluster.failover = Some(Failover { at: app.now(), from: old.id.clone(), outcome: Some(outcome) });
+        takeover = Some((
+            id.clone(),
+            Takeover {
+                epoch: key.epoch,
+                at: Some(app.now()),
+                from,
+                to,
+                timeline: key.timeline,
+                lost,
+            },
+        ));
+        cluster.failover =
+            Some(Failover { at: app.now(), from: old.id.clone(), outcome: Some(outcome) });
         store::nodes::update(&mut tx, &Node { phase: Some(NodeStatus::Fenced), ..old }).await?;
     }
     // Mainstay's own database may be from before a promotion.
@@ -179,7 +244,11 @@ pub(crate) async fn record(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
         stored.to_back_up.insert(id.clone());
         stored.handed_over.remove(id);
         stored.takeovers.extend(takeover);
-        stored.to_bring_back.extend(key.replaced.iter().map(|old| (old.node.clone(), app.now().plus_seconds(SETTLE_SECONDS))));
+        stored.to_bring_back.extend(
+            key.replaced
+                .iter()
+                .map(|old| (old.node.clone(), app.now().plus_seconds(SETTLE_SECONDS))),
+        );
     };
     change_in(&mut tx, note).await?;
     store::commit(tx).await
@@ -200,7 +269,10 @@ async fn complete_timeline(app: &App, id: &ClusterId, key: &Key) -> Result<()> {
     if key.timeline.is_none() || !stored(app).await?.takeovers.get(id).is_some_and(is_behind) {
         return Ok(());
     }
-    change(app, |stored| stored.takeovers.get_mut(id).into_iter().for_each(|last| last.timeline = key.timeline)).await
+    change(app, |stored| {
+        stored.takeovers.get_mut(id).into_iter().for_each(|last| last.timeline = key.timeline)
+    })
+    .await
 }
 
 /// A failover in the audit log.

@@ -33,8 +33,13 @@ pub fn instead_of<'a>(app: &App, topology: &'a Topology, node: &NodeId) -> Optio
     successor(app, topology, node).filter(|_| goes).map(|next| &next.id)
 }
 
-/// Which node the others copy while these are rebuilt, and clients are sent to: the present one if it can stay.
-pub async fn copied<'a>(app: &App, topology: &'a Topology, rebuilt: &[NodeId]) -> Result<&'a NodeId> {
+/// Which node the others copy while these are rebuilt, and clients are sent to: the present one if
+/// it can stay.
+pub async fn copied<'a>(
+    app: &App,
+    topology: &'a Topology,
+    rebuilt: &[NodeId],
+) -> Result<&'a NodeId> {
     probe::look(app, topology).await?;
     let stays = topology.primary_first().find(|n| !rebuilt.contains(&n.id) && serves(app, n));
     let sentence = "the data is copied from a node that runs and is not rebuilt itself, and there is none; choose fewer nodes, or start \
@@ -42,8 +47,9 @@ pub async fn copied<'a>(app: &App, topology: &'a Topology, rebuilt: &[NodeId]) -
     stays.map(|n| &n.id).ok_or_else(|| Error::conflict(ErrorCode::NothingToCopy, sentence))
 }
 
-/// Sends clients to this node from the next change of the route on. Only together with an operation that has the cluster's lock:
-/// others take the data of the node that clients are sent to for the cluster's.
+/// Sends clients to this node from the next change of the route on. Only together with an operation
+/// that has the cluster's lock: others take the data of the node that clients are sent to for the
+/// cluster's.
 pub async fn send_to(tx: &mut Tx, cluster: &ClusterId, node: &NodeId) -> Result<()> {
     let row = Cluster { primary: Some(node.clone()), ..store::clusters::get(tx, cluster).await? };
     store::clusters::update(tx, &row).await

@@ -1,4 +1,5 @@
-//! Sharded clusters as they are now. The engine changes roles by itself, so the stored primaries may be out of date.
+//! Sharded clusters as they are now. The engine changes roles by itself, so the stored primaries
+//! may be out of date.
 
 use crate::{
     App,
@@ -22,7 +23,8 @@ pub fn as_seen(app: &App, mut cluster: Cluster) -> Cluster {
     cluster
 }
 
-/// [`topology::load`], for whatever depends on the role of a node. A sharded cluster is probed for it.
+/// [`topology::load`], for whatever depends on the role of a node. A sharded cluster is probed for
+/// it.
 pub async fn load(app: &App, cluster: &ClusterId) -> Result<Topology> {
     let topology = topology::load(app, cluster).await?;
     if topology.cluster.is_sharded() {
@@ -39,18 +41,32 @@ pub fn looks<'a>(app: &App, nodes: &'a [Node]) -> Vec<(&'a Node, Observed)> {
 pub fn states(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Result<States> {
     let looks = looks(app, nodes);
     if let Some(why) = shards::down(cluster, &looks) {
-        return Err(Error::unavailable(ErrorCode::ShardDown, format!("{why}; see `mainstay node list {}`", cluster.name)));
+        return Err(Error::unavailable(
+            ErrorCode::ShardDown,
+            format!("{why}; see `mainstay node list {}`", cluster.name),
+        ));
     }
-    Ok(cluster.setup.shards.iter().filter_map(|shard| Some((shard.number, shards::state(shard, &looks)?.clone()))).collect())
+    Ok(cluster
+        .setup
+        .shards
+        .iter()
+        .filter_map(|shard| Some((shard.number, shards::state(shard, &looks)?.clone())))
+        .collect())
 }
 
-/// Stores the primaries of the latest probes. An operation that has set a phase decides them itself. Unless it `is_planned`, a change
-/// is stored as a failover.
+/// Stores the primaries of the latest probes. An operation that has set a phase decides them
+/// itself. Unless it `is_planned`, a change is stored as a failover.
 pub async fn record(app: &App, cluster: &ClusterId, is_planned: bool) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let stored = store::clusters::get(&mut tx, cluster).await?;
     let mut seen = as_seen(app, stored.clone());
-    let changed: Vec<_> = stored.setup.shards.iter().zip(&seen.setup.shards).filter(|(old, new)| !is_planned && old != new).collect();
+    let changed: Vec<_> = stored
+        .setup
+        .shards
+        .iter()
+        .zip(&seen.setup.shards)
+        .filter(|(old, new)| !is_planned && old != new)
+        .collect();
     let mut outcomes = vec![];
     for (old, new) in &changed {
         let from = store::nodes::get(&mut tx, &old.primary).await?;
@@ -87,7 +103,10 @@ pub fn check_endpoint_address(address: Option<IpAddr>) -> Result<()> {
 /// An error for what is done on one primary only.
 pub fn refuse(cluster: &Cluster, what: &str, way_out: &str) -> Result<()> {
     match cluster.is_sharded() {
-        true => Err(Error::conflict(ErrorCode::Sharded, format!("{} is sharded, so {what}; {way_out}", cluster.name))),
+        true => Err(Error::conflict(
+            ErrorCode::Sharded,
+            format!("{} is sharded, so {what}; {way_out}", cluster.name),
+        )),
         false => Ok(()),
     }
 }

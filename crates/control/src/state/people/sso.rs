@@ -1,7 +1,8 @@
 //! The rights of users, and what the identity provider has confirmed of them.
 //!
-//! Mapped roles are never stored. They follow from the account's groups and the mappings at each request, so that memberships given by
-//! hand stay apart, and so that they end by themselves when the provider no longer confirms the account.
+//! Mapped roles are never stored. They follow from the account's groups and the mappings at each
+//! request, so that memberships given by hand stay apart, and so that they end by themselves when
+//! the provider no longer confirms the account.
 
 use crate::{Actor, App};
 use mainstay_drivers::outgoing::Outgoing;
@@ -36,8 +37,17 @@ pub async fn provider(app: &App) -> Result<(SsoSettings, IdentityProvider)> {
 }
 
 /// The endpoints of clusters are allowed, as the provider may be one of them.
-pub async fn discover(app: &App, settings: &SsoSettings, secret: &Secret) -> Result<IdentityProvider> {
-    let provider = IdentityProvider::discover(settings, secret, Outgoing::new(app.options.own_addresses.clone())).await?;
+pub async fn discover(
+    app: &App,
+    settings: &SsoSettings,
+    secret: &Secret,
+) -> Result<IdentityProvider> {
+    let provider = IdentityProvider::discover(
+        settings,
+        secret,
+        Outgoing::new(app.options.own_addresses.clone()),
+    )
+    .await?;
     app.sso_failures.keep_only(|issuer| *issuer != settings.issuer);
     Ok(provider)
 }
@@ -46,7 +56,10 @@ pub async fn discover(app: &App, settings: &SsoSettings, secret: &Secret) -> Res
 pub async fn refuse_if_sso_required(app: &App) -> Result<()> {
     let settings = store::sso::settings(&mut *app.store.read().await?).await?;
     let Some(settings) = settings.filter(|settings| settings.required) else { return Ok(()) };
-    let why = format!("passwords are not accepted, because single sign-on is required; sign in with {}", settings.name);
+    let why = format!(
+        "passwords are not accepted, because single sign-on is required; sign in with {}",
+        settings.name
+    );
     Err(Error::forbidden(why).with_code(ErrorCode::SsoRequired))
 }
 
@@ -60,7 +73,11 @@ pub async fn current_rights(conn: &mut Tx, user: &User, now: Time) -> Result<Opt
 }
 
 /// The rights that were given by hand, and those of the account's last known groups.
-pub async fn rights_with(conn: &mut Tx, user: &User, account: Option<&LinkedAccount>) -> Result<UserRights> {
+pub async fn rights_with(
+    conn: &mut Tx,
+    user: &User,
+    account: Option<&LinkedAccount>,
+) -> Result<UserRights> {
     let mut rights = UserRights::default();
     if let Some(account) = account {
         let settings = store::sso::settings(conn).await?;
@@ -73,7 +90,8 @@ pub async fn rights_with(conn: &mut Tx, user: &User, account: Option<&LinkedAcco
     Ok(rights)
 }
 
-/// A token of a linked account works only while its creator has the token's role. Other tokens do not depend on the provider.
+/// A token of a linked account works only while its creator has the token's role. Other tokens do
+/// not depend on the provider.
 pub async fn allows_token(conn: &mut Tx, token: &TokenRow, now: Time) -> Result<bool> {
     let Some(creator) = &token.made_by else { return Ok(true) };
     let Some(account) = store::sso::account(conn, creator).await? else { return Ok(true) };
@@ -94,7 +112,8 @@ pub async fn check_token(conn: &mut Tx, token: &TokenRow, now: Time) -> Result<(
     Err(Error::new(Kind::Unauthenticated, ErrorCode::Unauthenticated, why))
 }
 
-/// The user whom a new token depends on. A token of a linked account passes its creator on, or its successors would outlast the role.
+/// The user whom a new token depends on. A token of a linked account passes its creator on, or its
+/// successors would outlast the role.
 pub async fn token_creator(app: &App, actor: &Actor) -> Result<Option<UserId>> {
     if let Some(person) = &actor.person {
         return Ok(Some(person.user_id().clone()));
@@ -106,8 +125,14 @@ pub async fn token_creator(app: &App, actor: &Actor) -> Result<Option<UserId>> {
     Ok(store::sso::account(&mut conn, &creator).await?.map(|account| account.user))
 }
 
-/// Stores the groups that the provider has just named, and returns the user's rights with them. A user without any is signed out.
-pub async fn confirm(tx: &mut Tx, before: &LinkedAccount, groups: Vec<String>, now: Time) -> Result<UserRights> {
+/// Stores the groups that the provider has just named, and returns the user's rights with them. A
+/// user without any is signed out.
+pub async fn confirm(
+    tx: &mut Tx,
+    before: &LinkedAccount,
+    groups: Vec<String>,
+    now: Time,
+) -> Result<UserRights> {
     let after = LinkedAccount { groups, confirmed_at: Some(now), problem: None, ..before.clone() };
     store::sso::put_account(tx, &after).await?;
     let settings = settings(tx).await?;
@@ -117,7 +142,14 @@ pub async fn confirm(tx: &mut Tx, before: &LinkedAccount, groups: Vec<String>, n
     if had != has {
         let had = describe(tx, &had).await?;
         let has = describe(tx, &has).await?;
-        audit(tx, "changeSsoRoles", &user, &format!("the user's groups give {has}; before, they gave {had}"), now).await?;
+        audit(
+            tx,
+            "changeSsoRoles",
+            &user,
+            &format!("the user's groups give {has}; before, they gave {had}"),
+            now,
+        )
+        .await?;
     }
     let rights = rights_with(tx, &user, Some(&after)).await?;
     if rights.is_empty() {
@@ -126,9 +158,15 @@ pub async fn confirm(tx: &mut Tx, before: &LinkedAccount, groups: Vec<String>, n
     Ok(rights)
 }
 
-/// Ends the user's sessions and mapped roles, and suspends the user's tokens, until the next sign-in.
+/// Ends the user's sessions and mapped roles, and suspends the user's tokens, until the next
+/// sign-in.
 pub async fn suspend(tx: &mut Tx, account: &LinkedAccount, why: &str, now: Time) -> Result<()> {
-    let after = LinkedAccount { groups: vec![], confirmed_at: None, problem: Some(why.into()), ..account.clone() };
+    let after = LinkedAccount {
+        groups: vec![],
+        confirmed_at: None,
+        problem: Some(why.into()),
+        ..account.clone()
+    };
     store::sso::put_account(tx, &after).await?;
     store::sso::delete_refresh_token(tx, &account.user).await?;
     store::sessions::end_of_user(tx, &account.user, None).await?;
@@ -136,13 +174,21 @@ pub async fn suspend(tx: &mut Tx, account: &LinkedAccount, why: &str, now: Time)
     audit(tx, "suspendSsoAccount", &user, why, now).await
 }
 
-/// Makes a linked account one with a password again. Its tokens are revoked, as nothing would hold them to the user's groups any more.
+/// Makes a linked account one with a password again. Its tokens are revoked, as nothing would hold
+/// them to the user's groups any more.
 pub async fn unlink(tx: &mut Tx, user: &User, now: Time) -> Result<()> {
     if !store::sso::delete_account(tx, &user.id).await? {
         return Ok(());
     }
     store::tokens::revoke_made_by(tx, &user.id, now).await?;
-    audit(tx, "unlinkSsoAccount", user, "the user set a password with a link; mapped roles and API tokens have ended", now).await
+    audit(
+        tx,
+        "unlinkSsoAccount",
+        user,
+        "the user set a password with a link; mapped roles and API tokens have ended",
+        now,
+    )
+    .await
 }
 
 async fn describe(tx: &mut Tx, rights: &UserRights) -> Result<String> {

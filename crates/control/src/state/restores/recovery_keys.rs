@@ -22,7 +22,13 @@ pub(crate) fn key_owner(restore: &RestoreId) -> String {
 }
 
 pub(crate) async fn key(app: &App, restore: &RestoreId) -> Result<Secret> {
-    let kept = store::secrets::get(&mut *app.store.read().await?, app.store.sealer(), &key_owner(restore), KEY).await?;
+    let kept = store::secrets::get(
+        &mut *app.store.read().await?,
+        app.store.sealer(),
+        &key_owner(restore),
+        KEY,
+    )
+    .await?;
     kept.ok_or_else(|| Error::internal("the recovery has no key"))
 }
 
@@ -48,7 +54,10 @@ pub(crate) fn kind(name: &str) -> String {
     if name == FIRST { RECOVERY.into() } else { format!("{RECOVERY}/{name}") }
 }
 
-pub(crate) async fn further(conn: &mut sqlx::AnyConnection, project: &ProjectId) -> Result<Vec<Named>> {
+pub(crate) async fn further(
+    conn: &mut sqlx::AnyConnection,
+    project: &ProjectId,
+) -> Result<Vec<Named>> {
     let kept = store::kv::get(conn, &list_key(project)).await?;
     kept.map_or(Ok(vec![]), |text| serde_json::from_str(&text).map_err(Error::internal))
 }
@@ -59,7 +68,8 @@ pub async fn all(app: &App, project: &ProjectId) -> Result<Vec<Secret>> {
     let names = further(&mut conn, project).await?;
     let mut keys = Vec::new();
     for name in std::iter::once(FIRST).chain(names.iter().map(|n| n.name.as_str())) {
-        let key = store::secrets::get(&mut conn, app.store.sealer(), project.as_str(), &kind(name)).await?;
+        let key = store::secrets::get(&mut conn, app.store.sealer(), project.as_str(), &kind(name))
+            .await?;
         keys.push(key.ok_or_else(|| Error::internal(format!("the recovery key {name} is empty")))?);
     }
     Ok(keys)
@@ -79,7 +89,12 @@ pub(crate) fn mark(keys: &[Secret]) -> String {
 }
 
 /// If the keys have changed in the meantime, their mark differs and they still have to be applied.
-pub(crate) async fn note_applied(tx: &mut Tx, project: &ProjectId, mark: &str, now: Time) -> Result<()> {
+pub(crate) async fn note_applied(
+    tx: &mut Tx,
+    project: &ProjectId,
+    mark: &str,
+    now: Time,
+) -> Result<()> {
     store::kv::put(tx, &changed_key(project), &now.to_string()).await?;
     store::kv::put(tx, &applied_key(project), mark).await
 }

@@ -1,4 +1,5 @@
-//! The data that a restore, an upgrade or the rebuild of a node has replaced, and that is kept for some days.
+//! The data that a restore, an upgrade or the rebuild of a node has replaced, and that is kept for
+//! some days.
 
 use crate::{
     App,
@@ -12,7 +13,8 @@ use mainstay_model::{
 };
 use mainstay_store as store;
 
-/// How the directory of the data before a restore or an upgrade is named. That of an undo has another name.
+/// How the directory of the data before a restore or an upgrade is named. That of an undo has
+/// another name.
 const PREVIOUS: &str = "previous-";
 
 pub(crate) enum ReplacedData {
@@ -23,12 +25,27 @@ pub(crate) enum ReplacedData {
 
 /// All that the cluster has.
 pub(crate) async fn of_cluster(app: &App, cluster: &Cluster) -> Result<Vec<ReplacedData>> {
-    let restores = store::restores::previous_due(&mut *app.store.read().await?, Time(i64::MAX)).await?;
+    let restores =
+        store::restores::previous_due(&mut *app.store.read().await?, Time(i64::MAX)).await?;
     let restores = restores.into_iter().filter(|restore| restore.target == cluster.id);
-    let mut all: Vec<ReplacedData> = restores.map(|restore| ReplacedData::Restore(Box::new(restore))).collect();
-    all.extend(cluster.setup.previous_version.clone().map(|old| ReplacedData::Upgrade(cluster.id.clone(), Box::new(old))));
+    let mut all: Vec<ReplacedData> =
+        restores.map(|restore| ReplacedData::Restore(Box::new(restore))).collect();
+    all.extend(
+        cluster
+            .setup
+            .previous_version
+            .clone()
+            .map(|old| ReplacedData::Upgrade(cluster.id.clone(), Box::new(old))),
+    );
     let stored = leaders::stored(app).await?;
-    all.extend(stored.asides.iter().filter(|aside| aside.cluster == cluster.id).cloned().map(ReplacedData::RebuiltNode));
+    all.extend(
+        stored
+            .asides
+            .iter()
+            .filter(|aside| aside.cluster == cluster.id)
+            .cloned()
+            .map(ReplacedData::RebuiltNode),
+    );
     Ok(all)
 }
 
@@ -43,7 +60,9 @@ impl ReplacedData {
 
     pub fn nodes(&self) -> Vec<NodeId> {
         match self {
-            ReplacedData::Restore(restore) => restore.previous_voters.iter().chain(&restore.previous_node).cloned().collect(),
+            ReplacedData::Restore(restore) => {
+                restore.previous_voters.iter().chain(&restore.previous_node).cloned().collect()
+            }
             ReplacedData::Upgrade(_, old) => vec![old.node.clone()],
             ReplacedData::RebuiltNode(aside) => vec![aside.node.clone()],
         }
@@ -57,7 +76,8 @@ impl ReplacedData {
         }
     }
 
-    /// What its deletion means, if Mainstay may delete it early. `None` where it may be the only copy of some writes.
+    /// What its deletion means, if Mainstay may delete it early. `None` where it may be the only
+    /// copy of some writes.
     pub async fn early_deletion(&self, app: &App) -> Result<Option<String>> {
         if !self.label().is_some_and(|label| label.starts_with(PREVIOUS)) {
             return Ok(None);
@@ -65,11 +85,13 @@ impl ReplacedData {
         // The data before a restore has the writes that came after its safety backup.
         let ReplacedData::Upgrade(cluster, old) = self else { return Ok(None) };
         let newest = store::backups::last_good(&mut *app.store.read().await?, cluster).await?;
-        let sentence = "the data from before the upgrade was deleted, so the upgrade cannot be undone";
+        let sentence =
+            "the data from before the upgrade was deleted, so the upgrade cannot be undone";
         Ok(newest.is_some_and(|backup| backup.created_at > old.since).then(|| sentence.into()))
     }
 
-    /// This runs outside an operation and its lock. So it does nothing, and returns `false`, while the cluster is in use.
+    /// This runs outside an operation and its lock. So it does nothing, and returns `false`, while
+    /// the cluster is in use.
     pub async fn delete(&self, app: &App) -> Result<bool> {
         if app.runner.holder(self.cluster().as_str()).await?.is_some() {
             return Ok(false);
@@ -82,7 +104,11 @@ impl ReplacedData {
         let mut tx = app.store.begin_write().await?;
         match self {
             ReplacedData::Restore(restore) => {
-                let row = Restore { previous_label: None, previous_until: None, ..Restore::clone(restore) };
+                let row = Restore {
+                    previous_label: None,
+                    previous_until: None,
+                    ..Restore::clone(restore)
+                };
                 store::restores::update(&mut tx, &row).await?;
             }
             ReplacedData::Upgrade(cluster, old) => {
@@ -90,7 +116,10 @@ impl ReplacedData {
                 row.setup.previous_version = row.setup.previous_version.filter(|now| *now != **old);
                 store::clusters::update(&mut tx, &row).await?;
             }
-            ReplacedData::RebuiltNode(aside) => leaders::change_in(&mut tx, |stored| stored.asides.retain(|other| other != aside)).await?,
+            ReplacedData::RebuiltNode(aside) => {
+                leaders::change_in(&mut tx, |stored| stored.asides.retain(|other| other != aside))
+                    .await?
+            }
         }
         store::commit(tx).await.map(|()| true)
     }

@@ -34,7 +34,10 @@ pub fn is_counted(row: &StorageRow) -> bool {
 }
 
 /// The budgets of the project's storages that have one.
-pub(crate) async fn budgets(conn: &mut AnyConnection, project: &ProjectId) -> Result<HashMap<StorageId, u32>> {
+pub(crate) async fn budgets(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+) -> Result<HashMap<StorageId, u32>> {
     let rows = store::storages::list(conn, project).await?;
     Ok(rows.into_iter().filter_map(|row| Some((row.id, row.limits.read_budget?))).collect())
 }
@@ -44,19 +47,34 @@ async fn load(conn: &mut AnyConnection, key: &str) -> Result<ReadHistory> {
     serde_json::from_str(&text).map_err(Error::internal)
 }
 
-pub(crate) async fn history(conn: &mut AnyConnection, storage: &StorageId, cluster: &ClusterId) -> Result<ReadHistory> {
+pub(crate) async fn history(
+    conn: &mut AnyConnection,
+    storage: &StorageId,
+    cluster: &ClusterId,
+) -> Result<ReadHistory> {
     load(conn, &key(storage, cluster)).await
 }
 
-async fn change<T>(app: &App, storage: &StorageId, cluster: &ClusterId, apply: impl FnOnce(&mut ReadHistory) -> T) -> Result<T> {
+async fn change<T>(
+    app: &App,
+    storage: &StorageId,
+    cluster: &ClusterId,
+    apply: impl FnOnce(&mut ReadHistory) -> T,
+) -> Result<T> {
     let mut tx = app.store.begin_write().await?;
     let mut history = history(&mut tx, storage, cluster).await?;
     let result = apply(&mut history);
-    store::kv::put(&mut tx, &key(storage, cluster), &serde_json::to_string(&history).map_err(Error::internal)?).await?;
+    store::kv::put(
+        &mut tx,
+        &key(storage, cluster),
+        &serde_json::to_string(&history).map_err(Error::internal)?,
+    )
+    .await?;
     store::commit(tx).await.map(|()| result)
 }
 
-/// Asks the storage for the size of the cluster's repository. An error means that it cannot be read now.
+/// Asks the storage for the size of the cluster's repository. An error means that it cannot be read
+/// now.
 pub(crate) async fn measure(app: &App, storage: &StorageId, cluster: &Cluster) -> Result<()> {
     let repository = repositories::repository(app, cluster, storage).await?;
     let usage = app.agent.look(&RepositoryUsage { repository }).await;
@@ -69,10 +87,22 @@ pub(crate) async fn measure(app: &App, storage: &StorageId, cluster: &Cluster) -
     usage.map(drop)
 }
 
-/// How many bytes one read downloads. Borg reads each backup separately, whatever data it shares with others.
-pub(crate) async fn estimate(conn: &mut AnyConnection, row: &StorageRow, cluster: &ClusterId, reader: Reader) -> Result<u64> {
+/// How many bytes one read downloads. Borg reads each backup separately, whatever data it shares
+/// with others.
+pub(crate) async fn estimate(
+    conn: &mut AnyConnection,
+    row: &StorageRow,
+    cluster: &ClusterId,
+    reader: Reader,
+) -> Result<u64> {
     let measured = history(conn, &row.id, cluster).await?.stored_bytes;
-    let added = |backup: &Backup| backup.copies.iter().find(|c| c.storage == row.id && c.is_good()).map(|c| c.added_bytes.unwrap_or(0));
+    let added = |backup: &Backup| {
+        backup
+            .copies
+            .iter()
+            .find(|c| c.storage == row.id && c.is_good())
+            .map(|c| c.added_bytes.unwrap_or(0))
+    };
     let mut backups = store::backups::of_cluster(conn, cluster).await?;
     backups.retain(|backup| added(backup).is_some());
     // Backups may have been added since the repository was measured.
@@ -85,8 +115,14 @@ pub(crate) async fn estimate(conn: &mut AnyConnection, row: &StorageRow, cluster
     })
 }
 
-/// Counts a read that is about to start. Returns `false`, and counts nothing, if the budget does not allow it now.
-pub(crate) async fn reserve(app: &App, storage: &StorageId, cluster: &ClusterId, reader: Reader) -> Result<bool> {
+/// Counts a read that is about to start. Returns `false`, and counts nothing, if the budget does
+/// not allow it now.
+pub(crate) async fn reserve(
+    app: &App,
+    storage: &StorageId,
+    cluster: &ClusterId,
+    reader: Reader,
+) -> Result<bool> {
     let row = store::storages::get(&mut *app.store.read().await?, storage).await.optional()?;
     let Some(row) = row.filter(is_counted) else { return Ok(true) };
     let bytes = estimate(&mut *app.store.read().await?, &row, cluster, reader).await?;
@@ -102,7 +138,12 @@ pub(crate) async fn reserve(app: &App, storage: &StorageId, cluster: &ClusterId,
 }
 
 /// Gives back a reserved read that downloaded nothing.
-pub(crate) async fn release(app: &App, storage: &StorageId, cluster: &ClusterId, reader: Reader) -> Result<()> {
+pub(crate) async fn release(
+    app: &App,
+    storage: &StorageId,
+    cluster: &ClusterId,
+    reader: Reader,
+) -> Result<()> {
     if store::kv::get(&mut *app.store.read().await?, &key(storage, cluster)).await?.is_none() {
         return Ok(());
     }
@@ -110,7 +151,11 @@ pub(crate) async fn release(app: &App, storage: &StorageId, cluster: &ClusterId,
 }
 
 /// The reads of the last month, also those of clusters that were deleted since.
-pub(crate) async fn last_month(conn: &mut AnyConnection, storage: &StorageId, now: Time) -> Result<Vec<FullRead>> {
+pub(crate) async fn last_month(
+    conn: &mut AnyConnection,
+    storage: &StorageId,
+    now: Time,
+) -> Result<Vec<FullRead>> {
     let mut all = vec![];
     for key in store::kv::keys(conn, &format!("{KEY_PREFIX}{storage}/")).await? {
         all.extend(load(conn, &key).await?.last_month(now));
@@ -118,12 +163,20 @@ pub(crate) async fn last_month(conn: &mut AnyConnection, storage: &StorageId, no
     Ok(all)
 }
 
-/// Deletes the histories of removed storages and clusters, once they have no read of the last month.
-pub(crate) async fn forget_unused(app: &App, storages: &[StorageRow], clusters: &[Cluster]) -> Result<()> {
+/// Deletes the histories of removed storages and clusters, once they have no read of the last
+/// month.
+pub(crate) async fn forget_unused(
+    app: &App,
+    storages: &[StorageRow],
+    clusters: &[Cluster],
+) -> Result<()> {
     let storages: HashSet<&str> = storages.iter().map(|row| row.id.as_str()).collect();
     let clusters: HashSet<&str> = clusters.iter().map(|cluster| cluster.id.as_str()).collect();
-    let is_used =
-        |key: &&String| key[KEY_PREFIX.len()..].split_once('/').is_some_and(|(s, c)| storages.contains(s) && clusters.contains(c));
+    let is_used = |key: &&String| {
+        key[KEY_PREFIX.len()..]
+            .split_once('/')
+            .is_some_and(|(s, c)| storages.contains(s) && clusters.contains(c))
+    };
     let keys = store::kv::keys(&mut *app.store.read().await?, KEY_PREFIX).await?;
     for key in keys.iter().filter(|key| !is_used(key)) {
         let history = load(&mut *app.store.read().await?, key).await?;
@@ -137,7 +190,10 @@ pub(crate) async fn forget_unused(app: &App, storages: &[StorageRow], clusters: 
 }
 
 /// Leaves out the alerts about overdue restore tests that only wait for a read budget.
-pub(crate) async fn without_postponed_tests(app: &App, conditions: Vec<Condition>) -> Result<Vec<Condition>> {
+pub(crate) async fn without_postponed_tests(
+    app: &App,
+    conditions: Vec<Condition>,
+) -> Result<Vec<Condition>> {
     let mut kept = vec![];
     for condition in conditions {
         match condition.cluster.as_ref().filter(|_| condition.kind == AlertKind::DrillOverdue) {
@@ -155,9 +211,12 @@ async fn is_test_postponed(app: &App, id: &ClusterId) -> Result<bool> {
     // A backup that cannot be read excuses nothing.
     let Ok(Some(backup)) = store::backups::last_good(&mut conn, id).await else { return Ok(false) };
     let good_copies = backup.copies.iter().filter(|copy| copy.is_good());
-    let of_copies: Option<Vec<u32>> = good_copies.map(|copy| budgets.get(&copy.storage).copied()).collect();
+    let of_copies: Option<Vec<u32>> =
+        good_copies.map(|copy| budgets.get(&copy.storage).copied()).collect();
     let largest = of_copies.and_then(|all| all.into_iter().max());
-    let Some(interval) = largest.and_then(read_budget::longest_test_interval_seconds) else { return Ok(false) };
+    let Some(interval) = largest.and_then(read_budget::longest_test_interval_seconds) else {
+        return Ok(false);
+    };
     let tests = store::drills::list(&mut conn, id, &Paging::new(Some(1), None)?).await?.items;
     let since = match tests.first() {
         Some(test) if test.result == DrillResult::Passed => test.at,

@@ -16,7 +16,11 @@ pub(crate) async fn backups_in(conn: &mut Tx, row: &StorageRow) -> Result<Vec<Ba
     let mut all = vec![];
     loop {
         let page = store::backups::list(conn, &filter, &paging).await?;
-        all.extend(page.items.into_iter().filter(|backup| backup.copies.iter().any(|copy| copy.storage == row.id)));
+        all.extend(
+            page.items
+                .into_iter()
+                .filter(|backup| backup.copies.iter().any(|copy| copy.storage == row.id)),
+        );
         let Some(next) = page.next else { return Ok(all) };
         paging.cursor = Some(next);
     }
@@ -34,7 +38,9 @@ pub(crate) async fn forget_contents(tx: &mut Tx, row: &StorageRow) -> Result<()>
         }
     }
     for cluster in store::log::clusters_in(tx, &row.id).await? {
-        for part in store::log::parts(tx, &cluster).await?.iter().filter(|part| part.storage == row.id) {
+        for part in
+            store::log::parts(tx, &cluster).await?.iter().filter(|part| part.storage == row.id)
+        {
             store::log::remove_part(tx, &part.id).await?;
         }
     }
@@ -51,14 +57,20 @@ pub(crate) async fn forget_contents(tx: &mut Tx, row: &StorageRow) -> Result<()>
 pub(crate) async fn redirect(tx: &mut Tx, old: &StorageRow, new: &StorageId) -> Result<()> {
     cluster_storages::substitute(tx, &old.id, new).await?;
     for mut schedule in store::schedules::of_storage(tx, &old.project, &old.id).await? {
-        if let Some(days) = schedule.copy_retention.remove(&old.id).filter(|_| !schedule.storages.contains(new)) {
+        if let Some(days) =
+            schedule.copy_retention.remove(&old.id).filter(|_| !schedule.storages.contains(new))
+        {
             schedule.copy_retention.insert(new.clone(), days);
         }
         let storages = cluster_storages::substituted(&schedule.storages, &old.id, new);
         cluster_storages::store_in(tx, schedule, storages).await?;
     }
-    for mut cluster in [store::clusters::all_alive(tx).await?, store::clusters::in_bin(tx).await?].concat() {
-        let Some(pitr) = cluster.log.as_mut().filter(|pitr| pitr.storages.contains(&old.id)) else { continue };
+    for mut cluster in
+        [store::clusters::all_alive(tx).await?, store::clusters::in_bin(tx).await?].concat()
+    {
+        let Some(pitr) = cluster.log.as_mut().filter(|pitr| pitr.storages.contains(&old.id)) else {
+            continue;
+        };
         pitr.storages = cluster_storages::substituted(&pitr.storages, &old.id, new);
         store::clusters::update(tx, &cluster).await?;
     }

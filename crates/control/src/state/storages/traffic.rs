@@ -12,7 +12,10 @@ pub(crate) fn key(storage: &StorageId) -> String {
 }
 
 async fn history(conn: &mut AnyConnection, storage: &StorageId) -> Result<History> {
-    Ok(store::kv::get(conn, &key(storage)).await?.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+    Ok(store::kv::get(conn, &key(storage))
+        .await?
+        .and_then(|text| serde_json::from_str(&text).ok())
+        .unwrap_or_default())
 }
 
 /// Saves what was counted since the last time.
@@ -25,8 +28,15 @@ pub async fn save(app: &App) -> Result<()> {
     for reading in readings {
         let mut history = history(&mut tx, &reading.storage).await?;
         // Places that were only checked or searched have meters too.
-        if history.record(&reading, app.now()) && store::storages::get(&mut tx, &reading.storage).await.optional()?.is_some() {
-            store::kv::put(&mut tx, &key(&reading.storage), &serde_json::to_string(&history).map_err(Error::internal)?).await?;
+        if history.record(&reading, app.now())
+            && store::storages::get(&mut tx, &reading.storage).await.optional()?.is_some()
+        {
+            store::kv::put(
+                &mut tx,
+                &key(&reading.storage),
+                &serde_json::to_string(&history).map_err(Error::internal)?,
+            )
+            .await?;
         }
     }
     store::commit(tx).await

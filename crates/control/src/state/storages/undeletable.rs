@@ -1,4 +1,5 @@
-//! Deleted objects that still exist in a storage, because it refused the deletion. They are deleted later.
+//! Deleted objects that still exist in a storage, because it refused the deletion. They are deleted
+//! later.
 
 use crate::App;
 use mainstay_model::{
@@ -24,27 +25,52 @@ pub(crate) fn note(refusals: &mut Refusals, storage: &StorageId, deleted: Delete
 }
 
 /// Removes the backup from the list, and records the snapshots that still exist.
-pub(crate) async fn forget(tx: &mut Tx, backup: &Backup, refusals: &Refusals, now: Time) -> Result<()> {
+pub(crate) async fn forget(
+    tx: &mut Tx,
+    backup: &Backup,
+    refusals: &Refusals,
+    now: Time,
+) -> Result<()> {
     for copy in &backup.copies {
         if let (Some(snapshot), Some(why)) = (&copy.snapshot, refusals.get(&copy.storage)) {
-            store::left_behind::put(tx, &of_backup(backup, &copy.storage, snapshot, why, now)).await?;
+            store::left_behind::put(tx, &of_backup(backup, &copy.storage, snapshot, why, now))
+                .await?;
         }
     }
     store::backups::delete(tx, &backup.id).await
 }
 
 /// Marks one copy of the backup as expired, and records its snapshot if it still exists.
-pub(crate) async fn forget_copy(tx: &mut Tx, backup: &mut Backup, storage: &StorageId, refusals: &Refusals, now: Time) -> Result<()> {
-    let Some(at) = backup.copies.iter().position(|c| &c.storage == storage && c.status == BackupStatus::Deleting) else { return Ok(()) };
+pub(crate) async fn forget_copy(
+    tx: &mut Tx,
+    backup: &mut Backup,
+    storage: &StorageId,
+    refusals: &Refusals,
+    now: Time,
+) -> Result<()> {
+    let Some(at) = backup
+        .copies
+        .iter()
+        .position(|c| &c.storage == storage && c.status == BackupStatus::Deleting)
+    else {
+        return Ok(());
+    };
     if let (Some(snapshot), Some(why)) = (&backup.copies[at].snapshot, refusals.get(storage)) {
         store::left_behind::put(tx, &of_backup(backup, storage, snapshot, why, now)).await?;
     }
     let copy = &mut backup.copies[at];
-    (copy.status, copy.snapshot, copy.lock, copy.deleting_until) = (BackupStatus::Expired, None, None, None);
+    (copy.status, copy.snapshot, copy.lock, copy.deleting_until) =
+        (BackupStatus::Expired, None, None, None);
     Ok(())
 }
 
-fn of_backup(backup: &Backup, storage: &StorageId, snapshot: &str, why: &str, now: Time) -> LeftBehind {
+fn of_backup(
+    backup: &Backup,
+    storage: &StorageId,
+    snapshot: &str,
+    why: &str,
+    now: Time,
+) -> LeftBehind {
     LeftBehind {
         storage: storage.clone(),
         cluster: backup.cluster.clone(),
@@ -59,11 +85,18 @@ fn of_backup(backup: &Backup, storage: &StorageId, snapshot: &str, why: &str, no
 }
 
 /// Records the snapshots of an unfinished backup that still exist.
-pub(crate) async fn note_published(app: &App, backup: &Backup, storage: &StorageId, published: &[String], deleted: Deleted) -> Result<()> {
+pub(crate) async fn note_published(
+    app: &App,
+    backup: &Backup,
+    storage: &StorageId,
+    published: &[String],
+    deleted: Deleted,
+) -> Result<()> {
     let Some(why) = deleted.stays else { return Ok(()) };
     let mut tx = app.store.begin_write().await?;
     for snapshot in published {
-        store::left_behind::put(&mut tx, &of_backup(backup, storage, snapshot, &why, app.now())).await?;
+        store::left_behind::put(&mut tx, &of_backup(backup, storage, snapshot, &why, app.now()))
+            .await?;
     }
     store::commit(tx).await
 }
@@ -83,9 +116,15 @@ pub(crate) fn of_part(part: &Part, cluster_name: &str, why: &str, now: Time) -> 
     }
 }
 
-/// Records whole repositories that still exist, instead of their single snapshots. `true` if there are any: then the
-/// key that opens them must be kept.
-pub(crate) async fn forget_all(tx: &mut Tx, cluster: &ClusterId, cluster_name: &str, refusals: &Refusals, now: Time) -> Result<bool> {
+/// Records whole repositories that still exist, instead of their single snapshots. `true` if there
+/// are any: then the key that opens them must be kept.
+pub(crate) async fn forget_all(
+    tx: &mut Tx,
+    cluster: &ClusterId,
+    cluster_name: &str,
+    refusals: &Refusals,
+    now: Time,
+) -> Result<bool> {
     for left in store::left_behind::of_cluster(tx, cluster).await? {
         store::left_behind::remove(tx, &left).await?;
     }
@@ -108,21 +147,33 @@ pub(crate) async fn forget_all(tx: &mut Tx, cluster: &ClusterId, cluster_name: &
 
 /// Deleted backups that may still have snapshots.
 pub(crate) async fn backups(tx: &mut Tx, cluster: &ClusterId) -> Result<Vec<BackupId>> {
-    Ok(store::left_behind::of_cluster(tx, cluster).await?.into_iter().filter_map(|l| l.backup).collect())
+    Ok(store::left_behind::of_cluster(tx, cluster)
+        .await?
+        .into_iter()
+        .filter_map(|l| l.backup)
+        .collect())
 }
 
 /// A row about these objects for the storage's check. It is not a fault of the storage.
 pub(crate) fn row(left: &[LeftBehind], control_plane: Option<&str>) -> Option<Check> {
-    let (whole, snapshots): (Vec<&LeftBehind>, Vec<&LeftBehind>) = left.iter().partition(|l| l.snapshot.is_none());
+    let (whole, snapshots): (Vec<&LeftBehind>, Vec<&LeftBehind>) =
+        left.iter().partition(|l| l.snapshot.is_none());
     let mut parts = vec![];
     if !snapshots.is_empty() {
         let bytes: u64 = snapshots.iter().map(|l| l.data_bytes).sum();
         let oldest = snapshots.iter().map(|l| l.at).min().unwrap_or_default();
-        parts.push(format!("{} of {bytes} bytes of data (the oldest from {oldest})", count(snapshots.len(), "snapshot")));
+        parts.push(format!(
+            "{} of {bytes} bytes of data (the oldest from {oldest})",
+            count(snapshots.len(), "snapshot")
+        ));
     }
     if !whole.is_empty() {
         let names: Vec<&str> = whole.iter().map(|l| l.cluster_name.as_str()).collect();
-        parts.push(format!("all backups of the deleted {} {}", if names.len() == 1 { "cluster" } else { "clusters" }, names.join(", ")));
+        parts.push(format!(
+            "all backups of the deleted {} {}",
+            if names.len() == 1 { "cluster" } else { "clusters" },
+            names.join(", ")
+        ));
     }
     if control_plane.is_some() {
         parts.push("older backups of Mainstay's own database".into());
@@ -130,7 +181,10 @@ pub(crate) fn row(left: &[LeftBehind], control_plane: Option<&str>) -> Option<Ch
     let why = left.iter().max_by_key(|l| l.tried_at).map(|l| l.why.as_str()).or(control_plane)?;
     Some(Check::absent(
         "left_behind",
-        format!("deleted, but still using space in the storage: {}: {why}; retried every day", parts.join(", and by ")),
+        format!(
+            "deleted, but still using space in the storage: {}: {why}; retried every day",
+            parts.join(", and by ")
+        ),
     ))
 }
 

@@ -1,7 +1,7 @@
 //! Waits for a turn to write to a storage.
 //!
-//! The queue is only in memory. After a restart, the operations ask again and get the same order, which is that of
-//! their IDs.
+//! The queue is only in memory. After a restart, the operations ask again and get the same order,
+//! which is that of their IDs.
 
 use crate::{App, plan::storages::write_queue::Order};
 use mainstay_model::{Error, ErrorCode, Result, StorageId};
@@ -26,9 +26,14 @@ impl Drop for Turn {
     }
 }
 
-/// Waits for permission to write to all these storages. The members of a group share one permission, as they have to
-/// write at the same time.
-pub(crate) async fn take(cx: &Cx<App>, by_itself: bool, group: Option<&str>, storages: &[StorageId]) -> Result<Turn> {
+/// Waits for permission to write to all these storages. The members of a group share one
+/// permission, as they have to write at the same time.
+pub(crate) async fn take(
+    cx: &Cx<App>,
+    by_itself: bool,
+    group: Option<&str>,
+    storages: &[StorageId],
+) -> Result<Turn> {
     let turns = &cx.world.write_queue;
     for storage in storages {
         turns.limit(&store::storages::get(&mut *cx.world.store.read().await?, storage).await?);

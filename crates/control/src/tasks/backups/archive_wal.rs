@@ -46,13 +46,16 @@ async fn has_temporary_restore(app: &App) -> Result<bool> {
     Ok(false)
 }
 
-/// Updates the archive of every cluster that has one, or had one until now. An error in one cluster does not affect the
-/// others.
+/// Updates the archive of every cluster that has one, or had one until now. An error in one cluster
+/// does not affect the others.
 pub async fn all(app: &Arc<App>) -> Result<()> {
     let clusters = concerned(app).await?;
     futures::future::join_all(clusters.iter().map(|cluster| async move {
         if let Err(e) = update_cluster(app, cluster).await {
-            tracing::warn!(inside = e.inside, "WAL archiving of cluster {cluster} could not be checked and will be retried: {e}");
+            tracing::warn!(
+                inside = e.inside,
+                "WAL archiving of cluster {cluster} could not be checked and will be retried: {e}"
+            );
         }
     }))
     .await;
@@ -61,7 +64,8 @@ pub async fn all(app: &Arc<App>) -> Result<()> {
 
 /// Clusters with WAL archiving, and clusters that still have an archive.
 async fn concerned(app: &App) -> Result<BTreeSet<ClusterId>> {
-    let mut all: BTreeSet<ClusterId> = store::log::clusters(&mut *app.store.read().await?).await?.into_iter().collect();
+    let mut all: BTreeSet<ClusterId> =
+        store::log::clusters(&mut *app.store.read().await?).await?.into_iter().collect();
     all.extend(census(app).await?.clusters().filter(|c| c.log.is_some()).map(|c| c.id.clone()));
     Ok(all)
 }
@@ -86,10 +90,14 @@ async fn find(app: &App, id: &ClusterId) -> Result<Option<Cluster>> {
 }
 
 async fn update_cluster(app: &Arc<App>, id: &ClusterId) -> Result<()> {
-    let Some(cluster) = find(app, id).await?.filter(|c| c.deleted_at.is_none()) else { return forget(app, id, vec![]).await };
+    let Some(cluster) = find(app, id).await?.filter(|c| c.deleted_at.is_none()) else {
+        return forget(app, id, vec![]).await;
+    };
     let Some(keeping) = cluster.log.clone() else { return release(app, &cluster).await };
     // While the final backup is made, the last writes are still archived.
-    if cluster.wanted != Wanted::Running || cluster.phase.is_some_and(|phase| phase != ClusterStatus::Deleting) {
+    if cluster.wanted != Wanted::Running
+        || cluster.phase.is_some_and(|phase| phase != ClusterStatus::Deleting)
+    {
         return Ok(());
     }
     let kept = archive_wal::keep(app, &cluster).await;
@@ -112,19 +120,30 @@ async fn release(app: &App, cluster: &Cluster) -> Result<()> {
         return archive_wal::release(app, &cluster.id, topology.plans()?).await;
     }
     if let Err(e) = delete_replaced(app, cluster).await {
-        tracing::warn!(inside = e.inside, "a replaced part of the WAL archive of {} stays in its storage: {e}", cluster.name);
+        tracing::warn!(
+            inside = e.inside,
+            "a replaced part of the WAL archive of {} stays in its storage: {e}",
+            cluster.name
+        );
     }
     forget(app, &cluster.id, topology.plans()?).await
 }
 
 /// A replaced part is deleted with the next upload, and none follows the last.
 async fn delete_replaced(app: &App, cluster: &Cluster) -> Result<()> {
-    let archive = store::log::archive(&mut *app.store.read().await?, &cluster.id).await?.unwrap_or_default();
+    let archive =
+        store::log::archive(&mut *app.store.read().await?, &cluster.id).await?.unwrap_or_default();
     if wal_archive::in_use(&mut *app.store.read().await?, &cluster.id).await? {
         return Ok(());
     }
-    for (storage, place) in archive.places.into_iter().filter(|(_, place)| !place.garbage.is_empty() && place.trouble.is_none()) {
-        let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else { continue };
+    for (storage, place) in archive
+        .places
+        .into_iter()
+        .filter(|(_, place)| !place.garbage.is_empty() && place.trouble.is_none())
+    {
+        let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else {
+            continue;
+        };
         let snapshots = place.garbage.into_iter().map(|part| part.snapshot).collect();
         app.agent.look(&DeleteSnapshots { repository, snapshots, prune: false }).await?;
     }
@@ -132,7 +151,11 @@ async fn delete_replaced(app: &App, cluster: &Cluster) -> Result<()> {
 }
 
 /// Stops archiving. The existing parts expire with their backups.
-async fn forget(app: &App, id: &ClusterId, nodes: Vec<mainstay_drivers::engine::NodePlan>) -> Result<()> {
+async fn forget(
+    app: &App,
+    id: &ClusterId,
+    nodes: Vec<mainstay_drivers::engine::NodePlan>,
+) -> Result<()> {
     archive_wal::release(app, id, nodes).await?;
     let mut tx = app.store.begin_write().await?;
     // If it was enabled again in the meantime, the archive has a new line.
@@ -143,10 +166,16 @@ async fn forget(app: &App, id: &ClusterId, nodes: Vec<mainstay_drivers::engine::
 }
 
 /// Records the result. `None` if there is nothing to store now.
-async fn note(app: &App, cluster: &Cluster, kept: Result<(Line, KeptLog)>) -> Result<Option<(Line, KeptLog)>> {
+async fn note(
+    app: &App,
+    cluster: &Cluster,
+    kept: Result<(Line, KeptLog)>,
+) -> Result<Option<(Line, KeptLog)>> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
-    let Some(mut archive) = store::log::archive(&mut tx, &cluster.id).await? else { return Ok(None) };
+    let Some(mut archive) = store::log::archive(&mut tx, &cluster.id).await? else {
+        return Ok(None);
+    };
     let before = archive.clone();
     let mut go_on = None;
     match kept {
@@ -162,7 +191,11 @@ async fn note(app: &App, cluster: &Cluster, kept: Result<(Line, KeptLog)>) -> Re
                     archive.reached = Some(Reached { bytes: kept.position.bytes, at });
                     archive.trouble = None;
                 }
-                None => trouble(&mut archive.trouble, now, "WAL archiving is behind or not connected".into()),
+                None => trouble(
+                    &mut archive.trouble,
+                    now,
+                    "WAL archiving is behind or not connected".into(),
+                ),
             }
             go_on = Some((line, kept));
         }
@@ -179,8 +212,16 @@ fn trouble(slot: &mut Option<Trouble>, now: Time, sentence: String) {
     *slot = Some(Trouble { since, sentence });
 }
 
-/// Starts storing new WAL in this storage, in the background. Without new WAL, only the time is updated.
-async fn begin_store(app: &Arc<App>, cluster: &Cluster, line: &Line, storage: &StorageId, kept: &KeptLog, reached: Reached) -> Result<()> {
+/// Starts storing new WAL in this storage, in the background. Without new WAL, only the time is
+/// updated.
+async fn begin_store(
+    app: &Arc<App>,
+    cluster: &Cluster,
+    line: &Line,
+    storage: &StorageId,
+    kept: &KeptLog,
+    reached: Reached,
+) -> Result<()> {
     if !app.storing_logs.begin(&cluster.id, storage) {
         return Ok(());
     }
@@ -190,7 +231,9 @@ async fn begin_store(app: &Arc<App>, cluster: &Cluster, line: &Line, storage: &S
     let storage = storage.clone();
     let kept = kept.clone();
     tokio::spawn(async move {
-        let outcome = catch_panic(&app, NAME, store_one(&app, &cluster, &line, &storage, &kept, &reached)).await;
+        let outcome =
+            catch_panic(&app, NAME, store_one(&app, &cluster, &line, &storage, &kept, &reached))
+                .await;
         if let Err(e) = outcome {
             tracing::warn!(
                 inside = e.inside,
@@ -206,7 +249,14 @@ async fn begin_store(app: &Arc<App>, cluster: &Cluster, line: &Line, storage: &S
     Ok(())
 }
 
-async fn store_one(app: &App, cluster: &Cluster, line: &Line, storage: &StorageId, kept: &KeptLog, reached: &Reached) -> Result<()> {
+async fn store_one(
+    app: &App,
+    cluster: &Cluster,
+    line: &Line,
+    storage: &StorageId,
+    kept: &KeptLog,
+    reached: &Reached,
+) -> Result<()> {
     let parts = store::log::parts(&mut *app.store.read().await?, &cluster.id).await?;
     let ours = |p: &&Part| &p.storage == storage && p.line == line.id;
     let (mut from, grows) = archive_wal::next_part(&parts, storage, line, app.now());
@@ -236,22 +286,49 @@ async fn store_one(app: &App, cluster: &Cluster, line: &Line, storage: &StorageI
     let to = kept.position.clone();
     let removed = garbage.clone();
     let garbage = garbage.into_iter().map(|g| g.snapshot).collect();
-    let verb = StoreLog { plan, line: line.id.clone(), repository, label, from, to, until: reached.at, garbage };
-    let host = store::log::archive(&mut *app.store.read().await?, &cluster.id).await?.and_then(|archive| archive.host);
+    let verb = StoreLog {
+        plan,
+        line: line.id.clone(),
+        repository,
+        label,
+        from,
+        to,
+        until: reached.at,
+        garbage,
+    };
+    let host = store::log::archive(&mut *app.store.read().await?, &cluster.id)
+        .await?
+        .and_then(|archive| archive.host);
     let stored = app.agent.on(host.as_ref()).look(&verb).await?;
     // Parts that could not be deleted are tried again with the next part.
-    let (removed, stays) = stored.garbage.clone().map_or((vec![], None), |done| (removed, done.stays));
+    let (removed, stays) =
+        stored.garbage.clone().map_or((vec![], None), |done| (removed, done.stays));
     let end = stored.to.clone();
     let part = archive_wal::part(app, cluster, line, storage, &pending, stored);
-    record(app, cluster, (&part, end), grows.filter(|g| g.from >= part.from), (&removed, stays.as_deref())).await
+    record(
+        app,
+        cluster,
+        (&part, end),
+        grows.filter(|g| g.from >= part.from),
+        (&removed, stays.as_deref()),
+    )
+    .await
 }
 
 /// The part to store now: one whose reply was lost, or a new one.
-async fn pending(app: &App, cluster: &ClusterId, storage: &StorageId, line: &Line) -> Result<(BackupId, Vec<Outdated>)> {
+async fn pending(
+    app: &App,
+    cluster: &ClusterId,
+    storage: &StorageId,
+    line: &Line,
+) -> Result<(BackupId, Vec<Outdated>)> {
     let mut tx = app.store.begin_write().await?;
     let mut archive = store::log::archive(&mut tx, cluster).await?.unwrap_or_default();
     if archive.line.as_ref() != Some(line) {
-        return Err(Error::conflict(ErrorCode::LineEnded, "the WAL archive was restarted in the meantime"));
+        return Err(Error::conflict(
+            ErrorCode::LineEnded,
+            "the WAL archive was restarted in the meantime",
+        ));
     }
     let in_use = wal_archive::in_use(&mut tx, cluster).await? || has_temporary_restore(app).await?;
     let place = archive.places.entry(storage.clone()).or_default();
@@ -267,8 +344,8 @@ async fn pending(app: &App, cluster: &ClusterId, storage: &StorageId, line: &Lin
     Ok((id, garbage))
 }
 
-/// Records the new part. The part that it replaces is deleted with the next one. Deleted parts are removed from the
-/// list, even if the storage refused the deletion.
+/// Records the new part. The part that it replaces is deleted with the next one. Deleted parts are
+/// removed from the list, even if the storage refused the deletion.
 async fn record(
     app: &App,
     cluster: &Cluster,
@@ -278,11 +355,18 @@ async fn record(
 ) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     for (old, why) in removed.iter().zip(stays.iter().cycle()) {
-        let gone = Part { id: old.part.clone(), snapshot: old.snapshot.clone(), bytes: 0, ..part.clone() };
-        store::left_behind::put(&mut tx, &undeletable::of_part(&gone, cluster.name.as_str(), why, app.now())).await?;
+        let gone =
+            Part { id: old.part.clone(), snapshot: old.snapshot.clone(), bytes: 0, ..part.clone() };
+        store::left_behind::put(
+            &mut tx,
+            &undeletable::of_part(&gone, cluster.name.as_str(), why, app.now()),
+        )
+        .await?;
     }
     let mut archive = store::log::archive(&mut tx, &part.cluster).await?.unwrap_or_default();
-    if archive.line.as_ref().is_some_and(|line| line.id == part.line) && archive.stored.as_ref().is_none_or(|last| last.bytes < end.bytes) {
+    if archive.line.as_ref().is_some_and(|line| line.id == part.line)
+        && archive.stored.as_ref().is_none_or(|last| last.bytes < end.bytes)
+    {
         archive.stored = Some(end);
     }
     let place = archive.places.entry(part.storage.clone()).or_default();
@@ -305,7 +389,9 @@ async fn advance(app: &App, cluster: &Cluster, last: &Part, at: Time) -> Result<
     if last.until < at {
         let mut tx = app.store.begin_write().await?;
         // It may have been locked, or found damaged, in the meantime.
-        if let Some(fresh) = store::log::parts(&mut tx, &cluster.id).await?.into_iter().find(|p| p.id == last.id) {
+        if let Some(fresh) =
+            store::log::parts(&mut tx, &cluster.id).await?.into_iter().find(|p| p.id == last.id)
+        {
             store::log::put_part(&mut tx, &Part { until: at, ..fresh }).await?;
         }
         store::commit(tx).await?;
@@ -313,7 +399,12 @@ async fn advance(app: &App, cluster: &Cluster, last: &Part, at: Time) -> Result<
     place_trouble(app, &cluster.id, &last.storage, None).await
 }
 
-async fn place_trouble(app: &App, cluster: &ClusterId, storage: &StorageId, sentence: Option<String>) -> Result<()> {
+async fn place_trouble(
+    app: &App,
+    cluster: &ClusterId,
+    storage: &StorageId,
+    sentence: Option<String>,
+) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let Some(mut archive) = store::log::archive(&mut tx, cluster).await? else { return Ok(()) };
     let place = archive.places.entry(storage.clone()).or_default();
@@ -331,15 +422,17 @@ async fn place_trouble(app: &App, cluster: &ClusterId, storage: &StorageId, sent
 
 // ---- a backup to begin with ----
 
-/// Makes a base backup if there is none, copies it to off-site storages that have WAL without one, and starts a restore test if the
-/// only one is suspicious.
+/// Makes a base backup if there is none, copies it to off-site storages that have WAL without one,
+/// and starts a restore test if the only one is suspicious.
 async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
     let all = Catalogue::load(&mut *app.store.read().await?, &cluster.id).await?;
     if let Some(doubtful) = doubtful_base(&all.bases, &all.parts) {
         return super::restore_tests::test_now(app, doubtful).await;
     }
     // A storage that takes no WAL takes no backup either.
-    let unwell = |s: &StorageId| all.archive.as_ref().and_then(|a| a.places.get(s)).is_some_and(|p| p.trouble.is_some());
+    let unwell = |s: &StorageId| {
+        all.archive.as_ref().and_then(|a| a.places.get(s)).is_some_and(|p| p.trouble.is_some())
+    };
     let lacks = |s: &StorageId| !unwell(s) && lacks_base(&all.bases, &all.parts, s) == Some(true);
     let running = all.bases.iter().any(|b| b.status == BackupStatus::Running);
     if running || !may_ask(all.archive.as_ref(), app.now()) {
@@ -348,8 +441,10 @@ async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
     let is_needed = keeping.storages.iter().any(lacks);
     let mut listed = cluster_storages::offsite(&mut *app.store.read().await?, cluster).await?;
     listed.retain(|storage| keeping.storages.contains(storage) && !unwell(storage));
-    let to_copy: Vec<_> =
-        listed.into_iter().filter_map(|storage| Some((base_to_copy(&all.bases, &all.parts, &storage)?, storage))).collect();
+    let to_copy: Vec<_> = listed
+        .into_iter()
+        .filter_map(|storage| Some((base_to_copy(&all.bases, &all.parts, &storage)?, storage)))
+        .collect();
     if !is_needed && to_copy.is_empty() {
         return Ok(());
     }
@@ -372,5 +467,6 @@ async fn base(app: &App, cluster: &Cluster, keeping: &Keeping) -> Result<()> {
 }
 
 fn may_ask(archive: Option<&Archive>, now: Time) -> bool {
-    archive.is_some_and(|a| a.base_asked_at.is_none_or(|t| now >= t.plus_seconds(BASE_AGAIN_SECONDS)))
+    archive
+        .is_some_and(|a| a.base_asked_at.is_none_or(|t| now >= t.plus_seconds(BASE_AGAIN_SECONDS)))
 }

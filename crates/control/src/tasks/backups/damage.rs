@@ -1,4 +1,5 @@
-//! Marks everything as damaged that uses data which a restore, a backup or a prune has found damaged.
+//! Marks everything as damaged that uses data which a restore, a backup or a prune has found
+//! damaged.
 
 use crate::{
     App,
@@ -13,7 +14,10 @@ pub async fn all(app: &App) -> Result<()> {
     for (storage, cluster) in app.agent.look(&NewDamage {}).await? {
         // Mainstay's own backups and storages that were only searched are not in the catalogue.
         if let Err(e) = spread(app, &cluster, &storage).await.optional() {
-            tracing::warn!(inside = e.inside, "could not find out which backups use damaged data in storage {storage}: {e}");
+            tracing::warn!(
+                inside = e.inside,
+                "could not find out which backups use damaged data in storage {storage}: {e}"
+            );
         }
     }
     clear(app).await
@@ -27,7 +31,9 @@ async fn spread(app: &App, cluster: &ClusterId, storage: &StorageId) -> Result<(
 /// A storage is healthy again when what was damaged is repaired, deleted or expired.
 async fn clear(app: &App) -> Result<()> {
     let mut rows = store::storages::all(&mut *app.store.read().await?).await?;
-    rows.retain(|row| row.last_check.iter().flat_map(|check| &check.rows).any(|row| row.name == damage::ROW));
+    rows.retain(|row| {
+        row.last_check.iter().flat_map(|check| &check.rows).any(|row| row.name == damage::ROW)
+    });
     for row in rows {
         let mut tx = app.store.begin_write().await?;
         damage::update_health(&mut tx, &row.id).await?;

@@ -1,10 +1,14 @@
-//! Applies retention: deletions are announced, can be cancelled for three days, and are then carried out.
+//! Applies retention: deletions are announced, can be cancelled for three days, and are then
+//! carried out.
 //!
-//! Runs every hour and soon after a backup has ended. In doubt, nothing is deleted: if the clock jumped, if a storage
-//! does not respond or differs from the list of backups, or if unusually many backups would be deleted at once. The
-//! reason is shown as a warning of the cluster.
+//! Runs every hour and soon after a backup has ended. In doubt, nothing is deleted: if the clock
+//! jumped, if a storage does not respond or differs from the list of backups, or if unusually many
+//! backups would be deleted at once. The reason is shown as a warning of the cluster.
 
-use crate::{App, plan::backups::retention::Clock, requests::backups::retention::sweep, tasks::supervisor::activate};
+use crate::{
+    App, plan::backups::retention::Clock, requests::backups::retention::sweep,
+    tasks::supervisor::activate,
+};
 use mainstay_model::{ClusterId, Result, Time};
 use mainstay_store::{self as store, retention::Notes};
 use std::{
@@ -18,7 +22,8 @@ pub(crate) const NAME: &str = "expire";
 const PERIOD: Duration = Duration::from_secs(3600);
 /// After a start, the agent needs a moment.
 const FIRST: Duration = Duration::from_secs(60);
-/// Several backups often end together, and the transaction that woke this task has to be committed first.
+/// Several backups often end together, and the transaction that woke this task has to be committed
+/// first.
 const SOON: Duration = Duration::from_secs(2);
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
@@ -44,15 +49,20 @@ pub async fn all(app: &App) -> Result<()> {
     sweep::empty_bin(app, clock).await
 }
 
-/// Only time and new backups can make a backup expire, and a new backup triggers a check of its cluster. So this
-/// returns clusters with something that has expired, clusters with warnings, and once a day all clusters.
+/// Only time and new backups can make a backup expire, and a new backup triggers a check of its
+/// cluster. So this returns clusters with something that has expired, clusters with warnings, and
+/// once a day all clusters.
 async fn worth_a_look(app: &App) -> Result<BTreeSet<ClusterId>> {
     let now = app.now();
     let mut conn = app.store.read().await?;
     let mut clusters = store::backups::lapsed(&mut conn, now).await?;
-    let notes: HashMap<ClusterId, Notes> = store::retention::all_notes(&mut conn).await?.into_iter().collect();
-    let rests = |id: &ClusterId| notes.get(id).is_some_and(|n| n.warnings.is_empty() && !sweep::is_due(n, now));
-    clusters.extend(store::retention::clusters(&mut conn).await?.into_iter().filter(|id| !rests(id)));
+    let notes: HashMap<ClusterId, Notes> =
+        store::retention::all_notes(&mut conn).await?.into_iter().collect();
+    let rests = |id: &ClusterId| {
+        notes.get(id).is_some_and(|n| n.warnings.is_empty() && !sweep::is_due(n, now))
+    };
+    clusters
+        .extend(store::retention::clusters(&mut conn).await?.into_iter().filter(|id| !rests(id)));
     Ok(clusters)
 }
 

@@ -1,12 +1,14 @@
-//! Locks backups and parts of WAL archives in storages that support it, so that a stolen access key cannot delete them.
+//! Locks backups and parts of WAL archives in storages that support it, so that a stolen access key
+//! cannot delete them.
 //!
-//! A backup that is kept until a certain day is locked until then. Others, for example pinned ones, are locked for
-//! [`SPAN_SECONDS`], and the lock is renewed as long as something else keeps them. So they can be deleted soon after
-//! they expire, and an attacker would have to stop Mainstay for days. Parts of a WAL archive are locked for as long as
-//! the recovery window goes back.
+//! A backup that is kept until a certain day is locked until then. Others, for example pinned ones,
+//! are locked for [`SPAN_SECONDS`], and the lock is renewed as long as something else keeps them.
+//! So they can be deleted soon after they expire, and an attacker would have to stop Mainstay for
+//! days. Parts of a WAL archive are locked for as long as the recovery window goes back.
 //!
-//! The storage's own clock counts. A lock is extended if the backup is kept longer, and never shortened. An error is
-//! shown with the copy and raises an alert for the storage, and the lock is tried again.
+//! The storage's own clock counts. A lock is extended if the backup is kept longer, and never
+//! shortened. An error is shown with the copy and raises an alert for the storage, and the lock is
+//! tried again.
 
 use crate::{
     App,
@@ -52,18 +54,26 @@ pub async fn all(app: &App) -> Result<()> {
     settle_alerts(app).await
 }
 
-/// One alert for each storage with a lock that failed and is still needed. A storage that is down has no check that says it can lock,
-/// so its open alert is decided too.
+/// One alert for each storage with a lock that failed and is still needed. A storage that is down
+/// has no check that says it can lock, so its open alert is decided too.
 async fn settle_alerts(app: &App) -> Result<()> {
     let mut conn = app.store.read().await?;
     let mut conditions = vec![];
     for row in store::storages::all(&mut conn).await? {
-        if !can_lock(&row) && store::alerts::open(&mut conn, AlertKind::ObjectLockFailed, row.id.as_str()).await?.is_none() {
+        if !can_lock(&row)
+            && store::alerts::open(&mut conn, AlertKind::ObjectLockFailed, row.id.as_str())
+                .await?
+                .is_none()
+        {
             continue;
         }
         let mut failed = locks_in(&mut conn, &row.id).await?;
         failed.retain(|lock| lock.error.is_some() && lock.wanted > app.now());
-        let Some(why) = failed.iter().max_by_key(|lock| lock.tried_at).and_then(|lock| lock.error.as_deref()) else { continue };
+        let Some(why) =
+            failed.iter().max_by_key(|lock| lock.tried_at).and_then(|lock| lock.error.as_deref())
+        else {
+            continue;
+        };
         let sentence = format!(
             "{} of backups or WAL in storage {} could not be set or extended, so that data may be deleted early: {why}. Check the \
              bucket's object lock and the access key's permissions; Mainstay tries again every 10 minutes",
@@ -71,7 +81,12 @@ async fn settle_alerts(app: &App) -> Result<()> {
             row.name
         );
         let object = ("storage", row.id.as_str(), row.name.as_str());
-        conditions.push(Condition::of_object(&row.project, AlertKind::ObjectLockFailed, object, sentence));
+        conditions.push(Condition::of_object(
+            &row.project,
+            AlertKind::ObjectLockFailed,
+            object,
+            sentence,
+        ));
     }
     drop(conn);
     alerts::settle(app, &[AlertKind::ObjectLockFailed], &conditions).await
@@ -84,14 +99,21 @@ async fn locks_in(conn: &mut AnyConnection, storage: &StorageId) -> Result<Vec<C
     let mut paging = Paging::default();
     loop {
         let page = store::backups::list(conn, &filter, &paging).await?;
-        let copies = page.items.into_iter().filter(Backup::is_restorable).flat_map(|backup| backup.copies);
-        locks.extend(copies.filter(|copy| &copy.storage == storage && copy.is_good()).filter_map(|copy| copy.lock));
+        let copies =
+            page.items.into_iter().filter(Backup::is_restorable).flat_map(|backup| backup.copies);
+        locks.extend(
+            copies
+                .filter(|copy| &copy.storage == storage && copy.is_good())
+                .filter_map(|copy| copy.lock),
+        );
         let Some(next) = page.next else { break };
         paging.cursor = Some(next);
     }
     for cluster in store::log::clusters_in(conn, storage).await? {
         let parts = store::log::parts(conn, &cluster).await?;
-        locks.extend(parts.into_iter().filter(|part| &part.storage == storage).filter_map(|part| part.lock));
+        locks.extend(
+            parts.into_iter().filter(|part| &part.storage == storage).filter_map(|part| part.lock),
+        );
     }
     Ok(locks)
 }
@@ -122,12 +144,19 @@ async fn parts(app: &App, able: &HashSet<StorageId>) -> Result<()> {
 }
 
 /// Returns the start of the next page.
-async fn page(app: &App, storage: &StorageId, kept: &mut Kept, paging: &Paging) -> Result<Option<String>> {
+async fn page(
+    app: &App,
+    storage: &StorageId,
+    kept: &mut Kept,
+    paging: &Paging,
+) -> Result<Option<String>> {
     let filter = BackupFilter { storage: Some(storage.clone()), ..Default::default() };
     let page = store::backups::list(&mut *app.store.read().await?, &filter, paging).await?;
     for backup in &page.items {
         let copy = backup.copies.iter().find(|c| &c.storage == storage);
-        let Some((copy, due)) = copy.and_then(|c| Some((c, due(backup, c, app.now())?))) else { continue };
+        let Some((copy, due)) = copy.and_then(|c| Some((c, due(backup, c, app.now())?))) else {
+            continue;
+        };
         if due.has_day || kept.is_kept(app, backup).await? {
             lock(app, backup, copy, due.until).await?;
         }
@@ -142,8 +171,14 @@ struct Kept(HashMap<ClusterId, HashSet<BackupId>>);
 impl Kept {
     async fn is_kept(&mut self, app: &App, backup: &Backup) -> Result<bool> {
         if !self.0.contains_key(&backup.cluster) {
-            let catalogue = retention::Catalogue::load(&mut *app.store.read().await?, &backup.cluster, app.now()).await;
-            let ids = catalogue.optional()?.map(|c| c.kept_without_locks(app.now())).unwrap_or_default();
+            let catalogue = retention::Catalogue::load(
+                &mut *app.store.read().await?,
+                &backup.cluster,
+                app.now(),
+            )
+            .await;
+            let ids =
+                catalogue.optional()?.map(|c| c.kept_without_locks(app.now())).unwrap_or_default();
             self.0.insert(backup.cluster.clone(), ids);
         }
         Ok(self.0.get(&backup.cluster).is_some_and(|ids| ids.contains(&backup.id)))
@@ -174,10 +209,13 @@ fn due(backup: &Backup, copy: &Copy, now: Time) -> Option<Due> {
         return None;
     }
     match copy.expires_at.or(backup.expires_at.filter(|t| *t > now)) {
-        Some(until) => is_due(copy.lock.as_ref(), until, now).then_some(Due { until, has_day: true }),
+        Some(until) => {
+            is_due(copy.lock.as_ref(), until, now).then_some(Due { until, has_day: true })
+        }
         None => {
             let least = now.plus_seconds(RENEW_SECONDS);
-            is_due(copy.lock.as_ref(), least, now).then_some(Due { until: now.plus_seconds(SPAN_SECONDS), has_day: false })
+            is_due(copy.lock.as_ref(), least, now)
+                .then_some(Due { until: now.plus_seconds(SPAN_SECONDS), has_day: false })
         }
     }
 }
@@ -191,14 +229,21 @@ fn is_due(lock: Option<&CopyLock>, until: Time, now: Time) -> bool {
 }
 
 async fn lock(app: &App, backup: &Backup, copy: &Copy, until: Time) -> Result<()> {
-    let (repository, snapshot): (RepositoryRef, String) = backups::good_copy(app, backup, Some(&copy.storage)).await?;
+    let (repository, snapshot): (RepositoryRef, String) =
+        backups::good_copy(app, backup, Some(&copy.storage)).await?;
     let made = make(app, repository, snapshot, until).await;
     if let Some(e) = &made.error {
-        tracing::warn!("backup {} could not be locked in storage {}: {e}", backup.id, copy.storage_name);
+        tracing::warn!(
+            "backup {} could not be locked in storage {}: {e}",
+            backup.id,
+            copy.storage_name
+        );
     }
     let mut tx = app.store.begin_write().await?;
     let mut fresh = store::backups::get(&mut tx, &backup.id).await?;
-    if let Some(kept) = fresh.copies.iter_mut().find(|c| c.storage == copy.storage && c.snapshot == copy.snapshot) {
+    if let Some(kept) =
+        fresh.copies.iter_mut().find(|c| c.storage == copy.storage && c.snapshot == copy.snapshot)
+    {
         kept.lock = Some(extended(made, kept.lock.as_ref()));
         store::backups::update(&mut tx, &fresh).await?;
     }
@@ -223,17 +268,26 @@ fn extended(made: CopyLock, before: Option<&CopyLock>) -> CopyLock {
 /// Locks the parts that will not be replaced by longer ones.
 async fn all_parts(app: &App, id: &ClusterId, able: &HashSet<StorageId>) -> Result<()> {
     let now = app.now();
-    let Some(cluster) = store::clusters::get(&mut *app.store.read().await?, id).await.optional()? else { return Ok(()) };
+    let Some(cluster) = store::clusters::get(&mut *app.store.read().await?, id).await.optional()?
+    else {
+        return Ok(());
+    };
     let days = cluster.log.as_ref().map_or(0, |k| k.keep_days);
     let parts = store::log::parts(&mut *app.store.read().await?, id).await?;
-    let due: Vec<(Part, Time)> =
-        parts.into_iter().filter(|p| able.contains(&p.storage) && is_grown(p, now)).filter_map(|p| part_due(p, days, now)).collect();
+    let due: Vec<(Part, Time)> = parts
+        .into_iter()
+        .filter(|p| able.contains(&p.storage) && is_grown(p, now))
+        .filter_map(|p| part_due(p, days, now))
+        .collect();
     if due.is_empty() {
         return Ok(());
     }
     // Parts before the oldest base backup are not locked again.
-    let from = retention::Catalogue::load(&mut *app.store.read().await?, id, now).await?.log_from(now);
-    for (part, until) in due.into_iter().filter(|(part, _)| from.is_none_or(|from| part.until >= from)) {
+    let from =
+        retention::Catalogue::load(&mut *app.store.read().await?, id, now).await?.log_from(now);
+    for (part, until) in
+        due.into_iter().filter(|(part, _)| from.is_none_or(|from| part.until >= from))
+    {
         lock_part(app, &cluster, &part, until).await?;
     }
     Ok(())
@@ -267,7 +321,9 @@ mod tests {
         let mut backup = backup(1, Facts::default());
         (backup.status, backup.expires_at) = (BackupStatus::Completed, Some(Time(2000 * HOUR)));
         let mut copy = good_copy(&StorageId::new());
-        let until = |copy: &Copy, now| due(&backup, copy, Time(now * HOUR)).map(|d| (d.until.0 / HOUR, d.has_day));
+        let until = |copy: &Copy, now| {
+            due(&backup, copy, Time(now * HOUR)).map(|d| (d.until.0 / HOUR, d.has_day))
+        };
         assert_eq!(until(&copy, 100), Some((2000, true)));
         copy.expires_at = Some(Time(500 * HOUR));
         assert_eq!((until(&copy, 100), until(&copy, 500)), (Some((500, true)), None));
@@ -280,13 +336,15 @@ mod tests {
     #[test]
     fn what_has_no_day_is_locked_again_when_half_of_it_is_over() {
         let now = Time(1000 * HOUR);
-        let due = |lock: Option<CopyLock>| is_due(lock.as_ref(), now.plus_seconds(RENEW_SECONDS), now);
+        let due =
+            |lock: Option<CopyLock>| is_due(lock.as_ref(), now.plus_seconds(RENEW_SECONDS), now);
         assert!(due(None));
         assert!(due(Some(locked(1000 * HOUR))));
         assert!(due(Some(locked(1035 * HOUR))));
         assert!(!due(Some(locked(1036 * HOUR))));
         assert!(!due(Some(locked(2000 * HOUR))));
-        let failed = |at: i64| CopyLock { error: Some("away".into()), tried_at: Time(at), ..locked(0) };
+        let failed =
+            |at: i64| CopyLock { error: Some("away".into()), tried_at: Time(at), ..locked(0) };
         assert!(!due(Some(failed(1000 * HOUR - 1))), "it was tried a moment ago");
         assert!(due(Some(failed(999 * HOUR))));
     }

@@ -30,16 +30,25 @@ pub async fn start_copies(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// The entry leaves the queue together with the start of its copy, or if no copy is needed any more.
+/// The entry leaves the queue together with the start of its copy, or if no copy is needed any
+/// more.
 async fn start_copy(app: &App, entry: &copy_queue::Entry) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     let backup = store::backups::get(&mut tx, &entry.0).await.optional()?;
-    let storage = store::storages::get(&mut tx, &entry.1).await.optional()?.filter(place::takes_backups);
+    let storage =
+        store::storages::get(&mut tx, &entry.1).await.optional()?.filter(place::takes_backups);
     if backup.as_ref().is_some_and(|backup| backup.status == BackupStatus::Running) {
         return Ok(());
     }
-    if let Some((backup, storage)) = backup.zip(storage).filter(|(backup, storage)| copies::may_add(backup, storage).is_ok()) {
-        app.runner.submit_in(&mut tx, copy_to_storage::required(&backup, &storage.id, &Actor::mainstay().name)?).await?;
+    if let Some((backup, storage)) =
+        backup.zip(storage).filter(|(backup, storage)| copies::may_add(backup, storage).is_ok())
+    {
+        app.runner
+            .submit_in(
+                &mut tx,
+                copy_to_storage::required(&backup, &storage.id, &Actor::mainstay().name)?,
+            )
+            .await?;
     }
     copy_queue::remove(&mut tx, entry).await?;
     store::commit(tx).await?;
@@ -62,16 +71,31 @@ pub async fn settle_alerts(app: &App) -> Result<()> {
 
 /// No other alert watches the backups of a deleted cluster.
 async fn partial_final_backups(app: &App) -> Result<Vec<Condition>> {
-    let filter = BackupFilter { status: Some(BackupStatus::Partial), kind: Some(BackupKind::Final), ..BackupFilter::default() };
-    let backups = store::backups::list(&mut *app.store.read().await?, &filter, &Paging::default()).await?.items;
+    let filter = BackupFilter {
+        status: Some(BackupStatus::Partial),
+        kind: Some(BackupKind::Final),
+        ..BackupFilter::default()
+    };
+    let backups = store::backups::list(&mut *app.store.read().await?, &filter, &Paging::default())
+        .await?
+        .items;
     let condition = |backup: &Backup| {
-        let copy = backup.copies.iter().find(|copy| copy.status == BackupStatus::Failed && copy.snapshot.is_none())?;
+        let copy = backup
+            .copies
+            .iter()
+            .find(|copy| copy.status == BackupStatus::Failed && copy.snapshot.is_none())?;
         let id = &backup.id;
         let name = &backup.cluster_name;
         let storage = &copy.storage_name;
-        let sentence =
-            format!("the final backup of {name} is not in storage {storage}; run `mainstay backup copy {id} --storage {storage}`");
-        Some(Condition::of_object(&backup.project, AlertKind::OffsiteBehind, ("backup", id.as_str(), name.as_str()), sentence))
+        let sentence = format!(
+            "the final backup of {name} is not in storage {storage}; run `mainstay backup copy {id} --storage {storage}`"
+        );
+        Some(Condition::of_object(
+            &backup.project,
+            AlertKind::OffsiteBehind,
+            ("backup", id.as_str(), name.as_str()),
+            sentence,
+        ))
     };
     Ok(backups.iter().filter_map(condition).collect())
 }

@@ -1,7 +1,7 @@
 //! Checks the backups of all clusters and raises alerts.
 //!
-//! It only reads the rows that schedules and operations leave, so it also works if those do not. It runs every minute,
-//! and soon after an operation has ended.
+//! It only reads the rows that schedules and operations leave, so it also works if those do not. It
+//! runs every minute, and soon after an operation has ended.
 
 use crate::{
     App,
@@ -33,15 +33,27 @@ pub(crate) const NAME: &str = "overdue";
 const PERIOD: Duration = Duration::from_secs(60);
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
-    repeat(&app, NAME, PERIOD, &app.signals.something_ended, shutdown, |app| Box::pin(all(app))).await;
+    repeat(&app, NAME, PERIOD, &app.signals.something_ended, shutdown, |app| Box::pin(all(app)))
+        .await;
 }
 
 pub async fn all(app: &App) -> Result<()> {
     let mut watched = watched_clusters(&mut *app.store.read().await?).await?;
     add_log_state(app, &mut watched).await?;
-    let places = store::storages::all(&mut *app.store.read().await?).await?.into_iter().map(place).collect::<Vec<_>>();
-    let mut holding = read_budget::without_postponed_tests(app, overdue::conditions(&watched, &places, app.now())).await?;
-    holding.extend(overdue::of_groups(&watched_groups(&mut *app.store.read().await?).await?, app.now()));
+    let places = store::storages::all(&mut *app.store.read().await?)
+        .await?
+        .into_iter()
+        .map(place)
+        .collect::<Vec<_>>();
+    let mut holding = read_budget::without_postponed_tests(
+        app,
+        overdue::conditions(&watched, &places, app.now()),
+    )
+    .await?;
+    holding.extend(overdue::of_groups(
+        &watched_groups(&mut *app.store.read().await?).await?,
+        app.now(),
+    ));
     holding.extend(undecided(app, &watched).await?);
     holding.extend(self_backup::late(app).await?);
     holding.extend(self_backup::unsaved_key(app).await?);
@@ -52,15 +64,26 @@ pub async fn all(app: &App) -> Result<()> {
 }
 
 fn place(row: StorageRow) -> WatchedStorage {
-    WatchedStorage { project: row.project, id: row.id, name: row.name.to_string(), last_check: row.last_check }
+    WatchedStorage {
+        project: row.project,
+        id: row.id,
+        name: row.name.to_string(),
+        last_check: row.last_check,
+    }
 }
 
-/// Reads the state of all clusters with a few queries, however many backups there are. A transient error ends the
-/// check, which is repeated later. A backup that cannot be read makes the state of its cluster unknown.
+/// Reads the state of all clusters with a few queries, however many backups there are. A transient
+/// error ends the check, which is repeated later. A backup that cannot be read makes the state of
+/// its cluster unknown.
 async fn watched_clusters(conn: &mut AnyConnection) -> Result<Vec<WatchedCluster>> {
     let clusters = store::clusters::all_alive(conn).await?;
     let mut missed: HashMap<ScheduleId, ScheduleRun> = HashMap::new();
-    missed.extend(store::schedules::newest_missed(conn).await?.into_iter().map(|run| (run.schedule.clone(), run)));
+    missed.extend(
+        store::schedules::newest_missed(conn)
+            .await?
+            .into_iter()
+            .map(|run| (run.schedule.clone(), run)),
+    );
     let mut schedules: HashMap<ClusterId, Vec<(Schedule, Option<ScheduleRun>)>> = HashMap::new();
     for schedule in store::schedules::of_all(conn).await? {
         let run = missed.remove(&schedule.id);
@@ -71,13 +94,24 @@ async fn watched_clusters(conn: &mut AnyConnection) -> Result<Vec<WatchedCluster
         good: store::backups::last_good_of_all(conn).await?.into_iter().collect(),
         bad: store::backups::newest_bad_of_all(conn).await?.into_iter().collect(),
         doubtful: store::backups::newest_doubtful_of_all(conn).await?.into_iter().collect(),
-        passed: store::drills::newest_of_all(conn, DrillResult::Passed).await?.into_iter().collect(),
-        failed: store::drills::newest_of_all(conn, DrillResult::Failed).await?.into_iter().collect(),
+        passed: store::drills::newest_of_all(conn, DrillResult::Passed)
+            .await?
+            .into_iter()
+            .collect(),
+        failed: store::drills::newest_of_all(conn, DrillResult::Failed)
+            .await?
+            .into_iter()
+            .collect(),
         whole: store::backups::last_whole_of_schedules(conn).await?.into_iter().collect(),
     };
     let of = |cluster: Cluster| {
         let schedules = schedules.remove(&cluster.id).unwrap_or_default();
-        WatchedCluster { backups: known.found(&cluster.id, &schedules), schedules, log: None, cluster }
+        WatchedCluster {
+            backups: known.found(&cluster.id, &schedules),
+            schedules,
+            log: None,
+            cluster,
+        }
     };
     Ok(clusters.into_iter().filter(|c| c.wanted != Wanted::Deleted).map(of).collect())
 }
@@ -89,7 +123,12 @@ async fn watched_groups(conn: &mut AnyConnection) -> Result<Vec<WatchedGroup>> {
         return Ok(vec![]);
     }
     let mut missed: HashMap<ScheduleId, ScheduleRun> = HashMap::new();
-    missed.extend(store::schedules::newest_missed(conn).await?.into_iter().map(|run| (run.schedule.clone(), run)));
+    missed.extend(
+        store::schedules::newest_missed(conn)
+            .await?
+            .into_iter()
+            .map(|run| (run.schedule.clone(), run)),
+    );
     let mut watched: Vec<WatchedGroup> = vec![];
     for schedule in all {
         let run = missed.remove(&schedule.id);
@@ -111,7 +150,13 @@ async fn add_log_state(app: &App, watched: &mut [WatchedCluster]) -> Result<()> 
     let mut conn = app.store.read().await?;
     for watched in watched.iter_mut().filter(|w| w.cluster.log.is_some()) {
         let kept = wal_archive::Catalogue::load(&mut conn, &watched.cluster.id).await?;
-        watched.log = pitr::behind(&watched.cluster, &kept.bases, &kept.parts, kept.archive.as_ref(), app.now());
+        watched.log = pitr::behind(
+            &watched.cluster,
+            &kept.bases,
+            &kept.parts,
+            kept.archive.as_ref(),
+            app.now(),
+        );
     }
     Ok(())
 }
@@ -127,15 +172,22 @@ struct Known {
 }
 
 impl Known {
-    fn found(&mut self, cluster: &ClusterId, schedules: &[(Schedule, Option<ScheduleRun>)]) -> Result<BackupSummary> {
+    fn found(
+        &mut self,
+        cluster: &ClusterId,
+        schedules: &[(Schedule, Option<ScheduleRun>)],
+    ) -> Result<BackupSummary> {
         let passed = self.passed.get(cluster).copied();
         let failed = self.failed.get(cluster).copied();
         let failed = failed.filter(|f| passed.is_none_or(|p| p < *f));
         let newest = self.good.remove(cluster).transpose()?;
-        // A manual backup counts for a schedule if it is in all the schedule's storages. Backups of other schedules do
-        // not: they have another retention.
+        // A manual backup counts for a schedule if it is in all the schedule's storages. Backups of
+        // other schedules do not: they have another retention.
         let covers = |b: &&Backup, s: &Schedule| {
-            b.schedule.is_none() && s.storages.iter().all(|at| b.copies.iter().any(|c| c.storage == *at && c.is_good()))
+            b.schedule.is_none()
+                && s.storages
+                    .iter()
+                    .all(|at| b.copies.iter().any(|c| c.storage == *at && c.is_good()))
         };
         let mut whole = |s: &Schedule| {
             let other = newest.as_ref().filter(|b| covers(b, s)).map(|b| b.created_at);
@@ -155,17 +207,22 @@ impl Known {
 
 /// Alerts of clusters whose state is unknown stay open.
 async fn undecided(app: &App, watched: &[WatchedCluster]) -> Result<Vec<Condition>> {
-    let unknown: Vec<&Cluster> = watched.iter().filter(|w| w.backups.is_err()).map(|w| &w.cluster).collect();
+    let unknown: Vec<&Cluster> =
+        watched.iter().filter(|w| w.backups.is_err()).map(|w| &w.cluster).collect();
     if unknown.is_empty() {
         return Ok(vec![]);
     }
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let is_open = |c: &Condition| match c.kind {
-        AlertKind::BackupFailed | AlertKind::DrillFailed | AlertKind::DrillOverdue | AlertKind::DataDamaged | AlertKind::ClockBehind => {
-            unknown.iter().any(|u| c.cluster.as_ref() == Some(&u.id))
-        }
+        AlertKind::BackupFailed
+        | AlertKind::DrillFailed
+        | AlertKind::DrillOverdue
+        | AlertKind::DataDamaged
+        | AlertKind::ClockBehind => unknown.iter().any(|u| c.cluster.as_ref() == Some(&u.id)),
         // The alert for the whole cluster already says that the state is unknown.
-        AlertKind::BackupOverdue => c.object_kind == "schedule" && unknown.iter().any(|u| c.cluster.as_ref() == Some(&u.id)),
+        AlertKind::BackupOverdue => {
+            c.object_kind == "schedule" && unknown.iter().any(|u| c.cluster.as_ref() == Some(&u.id))
+        }
         AlertKind::BackupPartial => unknown.iter().any(|u| u.project == c.project),
         _ => false,
     };

@@ -1,8 +1,8 @@
-//! Runs restore tests, one at a time: regularly for the latest good backup of each cluster, and soon for a suspicious
-//! one.
+//! Runs restore tests, one at a time: regularly for the latest good backup of each cluster, and
+//! soon for a suspicious one.
 //!
-//! A test without enough disk space is skipped with a sentence, and tried again the next day. After a failed test, a
-//! new backup is started at once, as the cluster may have none that works.
+//! A test without enough disk space is skipped with a sentence, and tried again the next day. After
+//! a failed test, a new backup is started at once, as the cluster may have none that works.
 //!
 //! A test that a storage's read budget postpones leaves no record, so it stays due.
 
@@ -48,12 +48,16 @@ pub async fn all(app: &App) -> Result<()> {
 
 // ---- what a failed one means ----
 
-/// Starts a backup of each cluster whose latest restore test failed and that has no good backup since.
+/// Starts a backup of each cluster whose latest restore test failed and that has no good backup
+/// since.
 pub async fn replace_failed(app: &App) -> Result<()> {
     let clusters = store::drills::with_failures(&mut *app.store.read().await?).await?;
     for id in &clusters {
         if let Err(e) = replace(app, id).await {
-            tracing::warn!(inside = e.inside, "cluster {id} has no new backup yet after its restore test failed; retrying: {e}");
+            tracing::warn!(
+                inside = e.inside,
+                "cluster {id} has no new backup yet after its restore test failed; retrying: {e}"
+            );
         }
     }
     Ok(())
@@ -71,7 +75,11 @@ async fn replace(app: &App, id: &ClusterId) -> Result<()> {
     let Some(places) = places.or(newest.into_iter().next()) else { return Ok(()) };
     let begun = requests::backups::begin_after_drill(app, &mut tx, &cluster, &places).await?;
     store::commit(tx).await?;
-    tracing::warn!("starting backup {begun} of {} because the restore test of {} failed", cluster.name, failed.backup);
+    tracing::warn!(
+        "starting backup {begun} of {} because the restore test of {} failed",
+        cluster.name,
+        failed.backup
+    );
     app.runner.wake();
     Ok(())
 }
@@ -122,34 +130,50 @@ pub async fn once(app: &App) -> Result<()> {
 }
 
 async fn is_drilling(app: &App) -> Result<bool> {
-    let drilling = Filter { kind: Some(ops::backups::restore_test::Drill::KIND.into()), active_only: true, ..Filter::default() };
+    let drilling = Filter {
+        kind: Some(ops::backups::restore_test::Drill::KIND.into()),
+        active_only: true,
+        ..Filter::default()
+    };
     Ok(!app.runner.list(drilling, None, 1).await?.items.is_empty())
 }
 
-/// Running clusters: those with a suspicious backup first, then by the time of their last restore test.
+/// Running clusters: those with a suspicious backup first, then by the time of their last restore
+/// test.
 async fn in_turn(app: &App) -> Result<Vec<Cluster>> {
     let mut conn = app.store.read().await?;
-    let last: HashMap<ClusterId, Time> = store::drills::last_tries(&mut conn).await?.into_iter().collect();
+    let last: HashMap<ClusterId, Time> =
+        store::drills::last_tries(&mut conn).await?.into_iter().collect();
     let mut clusters = store::clusters::all_alive(&mut conn).await?;
-    let doubtful: HashSet<ClusterId> = store::backups::with_doubtful(&mut conn).await?.into_iter().collect();
+    let doubtful: HashSet<ClusterId> =
+        store::backups::with_doubtful(&mut conn).await?.into_iter().collect();
     clusters.retain(|cluster| runs(cluster) && !cluster.setup.attached);
-    clusters.sort_by_key(|c| (!doubtful.contains(&c.id), last.get(&c.id).copied().unwrap_or(Time(0))));
+    clusters
+        .sort_by_key(|c| (!doubtful.contains(&c.id), last.get(&c.id).copied().unwrap_or(Time(0))));
     Ok(clusters)
 }
 
 async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<Due>> {
     let mut conn = app.store.read().await?;
     let mut newest = store::backups::newest_good(&mut conn, &cluster.id, NEWEST).await?;
-    newest.extend(store::backups::newest(&mut conn, &cluster.id, NEWEST).await?.into_iter().filter(test_schedule::is_doubtful));
+    newest.extend(
+        store::backups::newest(&mut conn, &cluster.id, NEWEST)
+            .await?
+            .into_iter()
+            .filter(test_schedule::is_doubtful),
+    );
     newest.sort_by(|a, b| (b.created_at, &b.id).cmp(&(a.created_at, &a.id)));
     // A cluster with nothing but safety backups needs no test.
     if newest.iter().any(|b| b.kind != BackupKind::PreRestore) {
         newest.retain(|b| b.kind != BackupKind::PreRestore);
     }
-    let Some(backup) = test_schedule::candidate(app.now(), &newest, rules(app)) else { return Ok(None) };
+    let Some(backup) = test_schedule::candidate(app.now(), &newest, rules(app)) else {
+        return Ok(None);
+    };
     let history = store::drills::list(&mut conn, &cluster.id, &Paging::default()).await?.items;
     let keys_changed = recovery_keys::changed_at(&mut conn, &cluster.project).await?;
-    let why_due = |backup: &Backup| test_schedule::due(app.now(), backup, &history, keys_changed, rules(app));
+    let why_due =
+        |backup: &Backup| test_schedule::due(app.now(), backup, &history, keys_changed, rules(app));
     let Some(why) = why_due(backup) else { return Ok(None) };
     let budgets = read_budget::budgets(&mut conn, &cluster.project).await?;
     drop(conn);
@@ -160,23 +184,37 @@ async fn due_test(app: &App, cluster: &Cluster) -> Result<Option<Due>> {
     if let Some(copy) = choose_copy(app, backup, &history).await? {
         return Ok(Some(due(backup, copy, why)));
     }
-    // While the newest backup waits for a budget, an older one that is untested and costs nothing is better than no test.
+    // While the newest backup waits for a budget, an older one that is untested and costs nothing
+    // is better than no test.
     let is_free = |copy: &Copy| copy.is_good() && !budgets.contains_key(&copy.storage);
     newest.retain(|backup| backup.copies.iter().any(is_free));
-    let older = test_schedule::candidate(app.now(), &newest, rules(app)).filter(|backup| backup.proof != Proof::Drilled);
-    Ok(older.and_then(|backup| Some(due(backup, test_schedule::turn_among(backup, &history, is_free)?.clone(), why_due(backup)?))))
+    let older = test_schedule::candidate(app.now(), &newest, rules(app))
+        .filter(|backup| backup.proof != Proof::Drilled);
+    Ok(older.and_then(|backup| {
+        Some(due(
+            backup,
+            test_schedule::turn_among(backup, &history, is_free)?.clone(),
+            why_due(backup)?,
+        ))
+    }))
 }
 
 /// A copy in a storage without a read budget, or else in one whose budget allows a test now.
 async fn choose_copy(app: &App, backup: &Backup, history: &[DrillRecord]) -> Result<Option<Copy>> {
     let mut conn = app.store.read().await?;
     let budgets = read_budget::budgets(&mut conn, &backup.project).await?;
-    if let Some(free) = test_schedule::turn_among(backup, history, |copy| !budgets.contains_key(&copy.storage)) {
+    if let Some(free) =
+        test_schedule::turn_among(backup, history, |copy| !budgets.contains_key(&copy.storage))
+    {
         return Ok(Some(free.clone()));
     }
     let mut allowed = HashSet::new();
     for (storage, budget) in budgets {
-        if read_budget::history(&mut conn, &storage, &backup.cluster).await?.allows(Reader::RestoreTest, Some(budget), app.now()) {
+        if read_budget::history(&mut conn, &storage, &backup.cluster).await?.allows(
+            Reader::RestoreTest,
+            Some(budget),
+            app.now(),
+        ) {
             allowed.insert(storage);
         }
     }
@@ -186,18 +224,28 @@ async fn choose_copy(app: &App, backup: &Backup, history: &[DrillRecord]) -> Res
 async fn leave_out(app: &App, backup: &Backup, why: String) -> Result<()> {
     tracing::warn!("no restore test of cluster {}: {why}", backup.cluster_name);
     let mut tx = app.store.begin_write().await?;
-    store::drills::insert(&mut tx, &restore_tests::record(app, backup, DrillResult::NotDone, None, Some(why))).await?;
+    store::drills::insert(
+        &mut tx,
+        &restore_tests::record(app, backup, DrillResult::NotDone, None, Some(why)),
+    )
+    .await?;
     store::commit(tx).await
 }
 
-/// Half of the tests, chosen at random, also replay WAL to a random point in time, if there is an archive.
+/// Half of the tests, chosen at random, also replay WAL to a random point in time, if there is an
+/// archive.
 async fn moment(app: &App, backup: &Backup, storage: &StorageId) -> Result<Option<Time>> {
     let parts = restore_tests::allowed_wal(app, backup, Some(storage)).await?;
-    let Some(span) = pitr::span_of(backup, &parts).filter(|_| backup.is_good() && rand::random::<bool>()) else { return Ok(None) };
+    let Some(span) =
+        pitr::span_of(backup, &parts).filter(|_| backup.is_good() && rand::random::<bool>())
+    else {
+        return Ok(None);
+    };
     Ok(Some(Time(rand::random_range(span.from.micros()..=span.to.micros()))))
 }
 
-/// `false` if the test did not start. A storage that is down keeps its budget for the next day's attempt.
+/// `false` if the test did not start. A storage that is down keeps its budget for the next day's
+/// attempt.
 async fn begin(app: &App, cluster: &Cluster, due: &Due) -> Result<bool> {
     if due.has_budget
         && let Err(e) = read_budget::measure(app, &due.copy.storage, cluster).await
@@ -207,24 +255,38 @@ async fn begin(app: &App, cluster: &Cluster, due: &Due) -> Result<bool> {
     }
     let until = moment(app, &due.backup, &due.copy.storage).await?;
     let Some(id) = submit(app, &due.backup, &due.copy, until).await? else { return Ok(false) };
-    tracing::info!("testing the restore of backup {} of {}: {} ({id})", due.backup.id, due.backup.cluster_name, due.why);
+    tracing::info!(
+        "testing the restore of backup {} of {}: {} ({id})",
+        due.backup.id,
+        due.backup.cluster_name,
+        due.why
+    );
     Ok(true)
 }
 
 /// Tests this backup out of turn, if the read budgets allow it and no other operation is using it.
 pub(crate) async fn test_now(app: &App, backup: &Backup) -> Result<()> {
-    let history = store::drills::list(&mut *app.store.read().await?, &backup.cluster, &Paging::default()).await?.items;
+    let history =
+        store::drills::list(&mut *app.store.read().await?, &backup.cluster, &Paging::default())
+            .await?
+            .items;
     let Some(copy) = choose_copy(app, backup, &history).await? else { return Ok(()) };
     submit(app, backup, &copy, None).await.map(drop)
 }
 
 /// `None` if another operation is using the backup, or a scrub has just used the budget.
-async fn submit(app: &App, backup: &Backup, copy: &Copy, until: Option<Time>) -> Result<Option<OperationId>> {
+async fn submit(
+    app: &App,
+    backup: &Backup,
+    copy: &Copy,
+    until: Option<Time>,
+) -> Result<Option<OperationId>> {
     if !read_budget::reserve(app, &copy.storage, &backup.cluster, Reader::RestoreTest).await? {
         return Ok(None);
     }
     let storage = Some((copy.storage.clone(), copy.storage_name.clone()));
-    let submitted = requests::backups::drill_to(app, &Actor::mainstay(), backup, until, storage).await;
+    let submitted =
+        requests::backups::drill_to(app, &Actor::mainstay(), backup, until, storage).await;
     if submitted.is_err() {
         read_budget::release(app, &copy.storage, &backup.cluster, Reader::RestoreTest).await?;
     }

@@ -22,7 +22,8 @@ pub(crate) fn period(app: &App) -> Duration {
 }
 
 pub async fn all(app: &Arc<App>) -> Result<()> {
-    let filter = store::backups::BackupFilter { status: Some(BackupStatus::Partial), ..Default::default() };
+    let filter =
+        store::backups::BackupFilter { status: Some(BackupStatus::Partial), ..Default::default() };
     let mut paging = Paging::default();
     loop {
         let page = store::backups::list(&mut *app.store.read().await?, &filter, &paging).await?;
@@ -38,17 +39,29 @@ pub async fn all(app: &Arc<App>) -> Result<()> {
 
 async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
     let ended = backup.finished_at.unwrap_or(backup.created_at);
-    let due: Vec<&Copy> = backup.copies.iter().filter(|c| is_due(c, ended, app.now(), app.options.copy_again_seconds)).collect();
+    let due: Vec<&Copy> = backup
+        .copies
+        .iter()
+        .filter(|c| is_due(c, ended, app.now(), app.options.copy_again_seconds))
+        .collect();
     if due.is_empty() {
         return Ok(());
     }
     let others = store::backups::of_cluster(&mut *app.store.read().await?, &backup.cluster).await?;
-    let Some(copy) = due.into_iter().find(|c| !is_superseded(c, backup, &others)) else { return Ok(()) };
-    let needed = preflight::room_for_copy(&others, &copy.storage, backup.data_bytes.unwrap_or_default());
+    let Some(copy) = due.into_iter().find(|c| !is_superseded(c, backup, &others)) else {
+        return Ok(());
+    };
+    let needed =
+        preflight::room_for_copy(&others, &copy.storage, backup.data_bytes.unwrap_or_default());
     if let Err(e) = complete(app, backup, copy, needed).await
         && !matches!(e.kind, Kind::Conflict | Kind::NotFound)
     {
-        tracing::warn!(inside = e.inside, "the copy of backup {} in storage {} is still missing: {e}", backup.id, copy.storage_name);
+        tracing::warn!(
+            inside = e.inside,
+            "the copy of backup {} in storage {} is still missing: {e}",
+            backup.id,
+            copy.storage_name
+        );
     }
     Ok(())
 }
@@ -56,7 +69,10 @@ async fn retry_copies_of(app: &Arc<App>, backup: &Backup) -> Result<()> {
 fn is_due(copy: &Copy, ended: Time, now: Time, first_seconds: i64) -> bool {
     let wait = first_seconds * 4_i64.pow(copy.tries.min(TRIES));
     let wanted = copy.expires_at.is_none_or(|t| t > now);
-    let open = wanted && copy.status == BackupStatus::Failed && copy.snapshot.is_none() && copy.tries < TRIES;
+    let open = wanted
+        && copy.status == BackupStatus::Failed
+        && copy.snapshot.is_none()
+        && copy.tries < TRIES;
     open && now.seconds_since(copy.tried_at.unwrap_or(ended)) >= wait as f64
 }
 
@@ -65,7 +81,8 @@ fn is_superseded(copy: &Copy, backup: &Backup, others: &[Backup]) -> bool {
     newer.flat_map(|o| &o.copies).any(|c| c.storage == copy.storage && c.is_good())
 }
 
-/// The attempt is counted when it starts. Even a storage with little free space may have enough for this copy.
+/// The attempt is counted when it starts. Even a storage with little free space may have enough for
+/// this copy.
 async fn complete(app: &Arc<App>, backup: &Backup, copy: &Copy, needed: u64) -> Result<()> {
     let row = store::storages::get(&mut *app.store.read().await?, &copy.storage).await?;
     if !crate::plan::storages::place::takes_backups(&row) {
@@ -82,7 +99,12 @@ async fn complete(app: &Arc<App>, backup: &Backup, copy: &Copy, needed: u64) -> 
         (counted.tries, counted.tried_at) = (counted.tries + 1, Some(app.now()));
     }
     store::backups::update(&mut tx, &fresh).await?;
-    app.runner.submit_in(&mut tx, requests::backups::copy_to_storage::submission(&fresh, &row.id, "mainstay")?).await?;
+    app.runner
+        .submit_in(
+            &mut tx,
+            requests::backups::copy_to_storage::submission(&fresh, &row.id, "mainstay")?,
+        )
+        .await?;
     store::commit(tx).await?;
     app.runner.wake();
     Ok(())

@@ -1,7 +1,7 @@
 //! Starts scheduled backups.
 //!
-//! One transaction marks the run as used and submits its backup, so that a crash never causes two backups or none. Only
-//! schedules that are due are read.
+//! One transaction marks the run as used and submits its backup, so that a crash never causes two
+//! backups or none. Only schedules that are due are read.
 
 use crate::{
     App,
@@ -29,13 +29,14 @@ const PAUSE: Duration = Duration::from_millis(200);
 const AGAIN_SECONDS: i64 = 30;
 /// How many schedules are read at once.
 const BATCH: i64 = 200;
-/// How many runs start in one transaction. Each transaction has to be written to disk, and at 3 a.m. there may be
-/// thousands of runs.
+/// How many runs start in one transaction. Each transaction has to be written to disk, and at 3
+/// a.m. there may be thousands of runs.
 const TOGETHER: usize = 50;
 
 pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
     loop {
-        let wait = activate(&app, NAME, tick(&app)).await.map_or(PERIOD, |next| until(app.now(), next));
+        let wait =
+            activate(&app, NAME, tick(&app)).await.map_or(PERIOD, |next| until(app.now(), next));
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(wait) => {}
@@ -50,8 +51,8 @@ fn until(now: Time, next: Option<Time>) -> Duration {
     Duration::from_secs_f64(seconds.clamp(PAUSE.as_secs_f64(), PERIOD.as_secs_f64()))
 }
 
-/// Starts everything that is due, and returns when the next run is due. An error in one schedule does not affect the
-/// others.
+/// Starts everything that is due, and returns when the next run is due. An error in one schedule
+/// does not affect the others.
 pub async fn tick(app: &App) -> Result<Option<Time>> {
     loop {
         let due = {
@@ -76,8 +77,8 @@ pub async fn tick(app: &App) -> Result<Option<Time>> {
     }
 }
 
-/// Starts several runs in one transaction. `false` if one of them has to wait or failed: then nothing was written, and
-/// each has to be started alone.
+/// Starts several runs in one transaction. `false` if one of them has to wait or failed: then
+/// nothing was written, and each has to be started alone.
 async fn together(app: &App, ids: &[ScheduleId]) -> Result<bool> {
     let mut tx = app.store.begin_write().await?;
     for id in ids {
@@ -109,25 +110,50 @@ async fn handle_alone(app: &App, id: &ScheduleId) -> Result<()> {
 }
 
 async fn handle(app: &App, tx: &mut Tx, id: &ScheduleId) -> Result<Handled> {
-    let Some(mut schedule) = store::schedules::get(tx, id).await.optional()? else { return Ok(Handled::Done) };
+    let Some(mut schedule) = store::schedules::get(tx, id).await.optional()? else {
+        return Ok(Handled::Done);
+    };
     let now = app.now();
     let decision = schedule::decide(now, &schedule, schedules::rules(app))?;
     for (nominal, why) in decision.missed {
-        tracing::warn!("schedule {} of {} missed its run of {nominal}: {why}", schedule.name, schedule.owner);
-        store::schedules::claim(tx, &written(&schedule, nominal, RunStatus::Missed, Some(why), now)).await?;
+        tracing::warn!(
+            "schedule {} of {} missed its run of {nominal}: {why}",
+            schedule.name,
+            schedule.owner
+        );
+        store::schedules::claim(
+            tx,
+            &written(&schedule, nominal, RunStatus::Missed, Some(why), now),
+        )
+        .await?;
     }
     if let Some(nominal) = decision.run
         && let Some(by) = make(app, tx, &schedule, nominal).await?
     {
         return Ok(Handled::Held(by));
     }
-    (schedule.done_until, schedule.next_at, schedule.waiting) = (decision.done_until, decision.next_at, None);
+    (schedule.done_until, schedule.next_at, schedule.waiting) =
+        (decision.done_until, decision.next_at, None);
     store::schedules::update(tx, &schedule).await?;
     Ok(Handled::Done)
 }
 
-fn written(schedule: &Schedule, nominal: Time, status: RunStatus, reason: Option<String>, now: Time) -> ScheduleRun {
-    ScheduleRun { schedule: schedule.id.clone(), nominal, status, reason, backup: None, group_backup: None, recorded_at: now }
+fn written(
+    schedule: &Schedule,
+    nominal: Time,
+    status: RunStatus,
+    reason: Option<String>,
+    now: Time,
+) -> ScheduleRun {
+    ScheduleRun {
+        schedule: schedule.id.clone(),
+        nominal,
+        status,
+        reason,
+        backup: None,
+        group_backup: None,
+        recorded_at: now,
+    }
 }
 
 /// Why a run cannot start.
@@ -136,9 +162,14 @@ enum Obstacle {
     Waits(String),
 }
 
-/// Starts the backup, or records why not. Returns what it has to wait for, and then the transaction must be rolled
-/// back.
-async fn make(app: &App, tx: &mut Tx, schedule: &Schedule, nominal: Time) -> Result<Option<String>> {
+/// Starts the backup, or records why not. Returns what it has to wait for, and then the transaction
+/// must be rolled back.
+async fn make(
+    app: &App,
+    tx: &mut Tx,
+    schedule: &Schedule,
+    nominal: Time,
+) -> Result<Option<String>> {
     let obstacle = match obstacle(app, tx, schedule).await? {
         Some(Obstacle::Waits(why)) => return Ok(Some(why)),
         Some(Obstacle::LeftOut(why)) => Some(why),
@@ -165,7 +196,9 @@ async fn begin(app: &App, tx: &mut Tx, schedule: &Schedule, run: &mut ScheduleRu
             let cluster = store::clusters::get(tx, cluster).await?;
             run.backup = Some(backups::begin_scheduled(app, tx, &cluster, schedule).await?);
         }
-        Owner::Group { group, .. } => run.group_backup = Some(groups::begin_scheduled(app, tx, group, schedule).await?),
+        Owner::Group { group, .. } => {
+            run.group_backup = Some(groups::begin_scheduled(app, tx, group, schedule).await?)
+        }
     }
     Ok(())
 }
@@ -178,14 +211,22 @@ async fn obstacle(app: &App, tx: &mut Tx, schedule: &Schedule) -> Result<Option<
     for id in &schedule.storages {
         match store::storages::get(tx, id).await {
             Err(e) if e.kind == Kind::NotFound => {
-                return Ok(Some(Obstacle::LeftOut(format!("storage {id} was removed; change the storages of the schedule"))));
+                return Ok(Some(Obstacle::LeftOut(format!(
+                    "storage {id} was removed; change the storages of the schedule"
+                ))));
             }
             found => found.map(drop)?,
         }
     }
-    let Some(before) = store::schedules::last_started(tx, &schedule.id).await? else { return Ok(None) };
+    let Some(before) = store::schedules::last_started(tx, &schedule.id).await? else {
+        return Ok(None);
+    };
     let is_running = schedules::backup_status(tx, &before).await? == Some(BackupStatus::Running);
-    let id = before.backup.map(|b| b.to_string()).or(before.group_backup.map(|b| b.to_string())).unwrap_or_default();
+    let id = before
+        .backup
+        .map(|b| b.to_string())
+        .or(before.group_backup.map(|b| b.to_string()))
+        .unwrap_or_default();
     let why = format!("its previous backup {id} was still running");
     let obstacle = match schedule.overlap {
         Overlap::Skip => Obstacle::LeftOut(why),
@@ -194,22 +235,31 @@ async fn obstacle(app: &App, tx: &mut Tx, schedule: &Schedule) -> Result<Option<
     Ok(is_running.then_some(obstacle))
 }
 
-/// A cluster, or a member of the group, that is not supposed to run, or whose data is still to be restored.
+/// A cluster, or a member of the group, that is not supposed to run, or whose data is still to be
+/// restored.
 async fn absent(app: &App, tx: &mut Tx, owner: &Owner) -> Result<Option<String>> {
     let said = |cluster: &Cluster| match cluster.wanted {
-        Wanted::Running => {
-            cluster.primary.as_ref().filter(|node| app.observed(node).missing).map(|_| "has no data until a backup is restored")
-        }
+        Wanted::Running => cluster
+            .primary
+            .as_ref()
+            .filter(|node| app.observed(node).missing)
+            .map(|_| "has no data until a backup is restored"),
         Wanted::Stopped => Some("is stopped"),
         Wanted::Deleted => Some("is deleted"),
     };
     match owner {
-        Owner::Cluster { cluster, .. } => Ok(said(&store::clusters::get(tx, cluster).await?).map(|how| format!("the cluster {how}"))),
+        Owner::Cluster { cluster, .. } => {
+            Ok(said(&store::clusters::get(tx, cluster).await?)
+                .map(|how| format!("the cluster {how}")))
+        }
         Owner::Group { group, .. } => {
             for member in store::groups::get(tx, group).await?.members {
                 let cluster = store::clusters::get(tx, &member).await?;
                 if let Some(how) = said(&cluster) {
-                    return Ok(Some(format!("member {} {how}; start it, or remove it from the group", cluster.name)));
+                    return Ok(Some(format!(
+                        "member {} {how}; start it, or remove it from the group",
+                        cluster.name
+                    )));
                 }
             }
             Ok(None)
@@ -222,7 +272,8 @@ async fn postpone(app: &App, id: &ScheduleId, why: String) -> Result<()> {
     let mut tx = app.store.begin_write().await?;
     match store::schedules::get(&mut tx, id).await {
         Ok(mut schedule) if schedule.enabled => {
-            (schedule.next_at, schedule.waiting) = (Some(app.now().plus_seconds(AGAIN_SECONDS)), Some(why));
+            (schedule.next_at, schedule.waiting) =
+                (Some(app.now().plus_seconds(AGAIN_SECONDS)), Some(why));
             // A time in the future would be found again at once.
             schedule.done_until = schedule.done_until.min(app.now());
             store::schedules::update(&mut tx, &schedule).await?;

@@ -1,9 +1,8 @@
-//! Backs up Mainstay's own database: a consistent copy of it, and the key for its secrets, into every encrypted storage
-//! of the default project. Only the control-plane key opens it there.
+//! Backs up Mainstay's own database: a consistent copy of it, and the key for its secrets, into
+//! every encrypted storage of the default project. Only the control-plane key opens it there.
 //!
-//! It runs after a change, when there was a short pause or the change is urgent, and at least once a day.
-//! The administrator's token is not
-//! included; a recovered Mainstay creates a new one.
+//! It runs after a change, when there was a short pause or the change is urgent, and at least once
+//! a day. The administrator's token is not included; a recovered Mainstay creates a new one.
 //!
 //! This is a task, not an operation, because an operation would change the database that it copies.
 
@@ -49,7 +48,8 @@ const AGAIN_SECONDS: f64 = 300.0;
 const LATE_SECONDS: f64 = 3_600.0;
 /// How many of the latest operations are compared to notice a change.
 const RECENT: usize = 50;
-/// A recovery without these changes would lack a cluster or could not log in to it, so they wait for no pause.
+/// A recovery without these changes would lack a cluster or could not log in to it, so they wait
+/// for no pause.
 const URGENT: [&str; 12] = [
     "create_cluster",
     "create_cluster_on_machines",
@@ -117,8 +117,11 @@ pub async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) 
     for row in taking(app).await? {
         let standing = self_backup::standing(app, &row).await?;
         let copied_at = standing.last.as_ref().map(|last| last.at);
-        let is_urgent = urgent_at > copied_at && copied_at.is_none_or(|at| now.seconds_since(at) >= URGENT_SECONDS);
-        let is_time = ready || is_urgent && place::is_offsite(&row) || standing.last.is_none() && waited >= FIRST_SECONDS;
+        let is_urgent = urgent_at > copied_at
+            && copied_at.is_none_or(|at| now.seconds_since(at) >= URGENT_SECONDS);
+        let is_time = ready
+            || is_urgent && place::is_offsite(&row)
+            || standing.last.is_none() && waited >= FIRST_SECONDS;
         if asked || (is_time && is_due(&standing, &last.mark, now)) {
             due.push((row, standing));
         }
@@ -133,8 +136,12 @@ pub async fn check(app: &App, dir: &Path, seen: &mut Option<Seen>, asked: bool) 
 }
 
 fn is_due(standing: &Standing, mark: &str, now: Time) -> bool {
-    let waits = standing.error.is_some() && standing.tried_at.is_some_and(|t| now.seconds_since(t) < AGAIN_SECONDS);
-    let covered = standing.last.as_ref().is_some_and(|l| l.covers == mark && now.seconds_since(l.at) < DAY_SECONDS);
+    let waits = standing.error.is_some()
+        && standing.tried_at.is_some_and(|t| now.seconds_since(t) < AGAIN_SECONDS);
+    let covered = standing
+        .last
+        .as_ref()
+        .is_some_and(|l| l.covers == mark && now.seconds_since(l.at) < DAY_SECONDS);
     let has_own_key = standing.last.as_ref().is_some_and(|l| l.repository.is_some());
     !(waits || (covered && has_own_key))
 }
@@ -151,8 +158,13 @@ async fn mark(app: &App) -> Result<String> {
 /// When an [`URGENT`] operation last succeeded, or a kit was saved.
 async fn last_urgent_change(app: &App) -> Result<Option<Time>> {
     let recent = app.runner.list(Filter::default(), None, RECENT).await?.items;
-    let urgent = recent.iter().filter(|operation| operation.status == Status::Succeeded && URGENT.contains(&operation.kind.as_str()));
-    Ok(urgent.filter_map(|operation| operation.finished_at).chain(control_plane_key::saved_at(app).await?).max())
+    let urgent = recent.iter().filter(|operation| {
+        operation.status == Status::Succeeded && URGENT.contains(&operation.kind.as_str())
+    });
+    Ok(urgent
+        .filter_map(|operation| operation.finished_at)
+        .chain(control_plane_key::saved_at(app).await?)
+        .max())
 }
 
 /// The storages that get new copies.
@@ -183,11 +195,21 @@ async fn copy(app: &App, dir: &Path, mark: &str, due: Vec<(StorageRow, Standing)
                 standing.stays = stays;
                 let covers = mark.to_string();
                 let repository = Some(repository.clone());
-                standing.last = Some(Last { at: made_at, snapshot: stored.snapshot, data_bytes: stored.data_bytes, covers, repository });
+                standing.last = Some(Last {
+                    at: made_at,
+                    snapshot: stored.snapshot,
+                    data_bytes: stored.data_bytes,
+                    covers,
+                    repository,
+                });
                 standing.error = None;
             }
             Err(e) => {
-                tracing::warn!(inside = e.inside, "Mainstay's own database was not backed up to storage {}: {e}", row.name);
+                tracing::warn!(
+                    inside = e.inside,
+                    "Mainstay's own database was not backed up to storage {}: {e}",
+                    row.name
+                );
                 standing.error = Some(e.message);
             }
         }
@@ -216,7 +238,8 @@ async fn lay(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
     let key = *app.store.sealer().reveal_key();
     blocking(move || {
         DirBuilder::new().recursive(true).mode(0o700).create(&made)?;
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(made.join("key"))?;
+        let mut file =
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(made.join("key"))?;
         file.write_all(&key)
     })
     .await?;
@@ -224,7 +247,8 @@ async fn lay(app: &App, dir: &Path, id: &BackupId) -> Result<()> {
     if app.store.kind() == store::Kind::Sqlite {
         return app.store.copy_to(&file).await;
     }
-    let target = store::Store::open(&store::sqlite_url(&file)?, store::Sealer::from_key(key)).await?;
+    let target =
+        store::Store::open(&store::sqlite_url(&file)?, store::Sealer::from_key(key)).await?;
     let copied = crate::state::journal::transfer(&app.store, &target).await;
     target.close().await;
     copied
@@ -255,7 +279,8 @@ async fn put(app: &App, row: &StorageRow, id: &BackupId, made_at: Time) -> Resul
         created_at: made_at,
     };
     let verb = StoreControlPlane { repository, label, keep: KEEP };
-    // The copy's own ID takes the place of an operation's, so that a repeated request stores it only once.
+    // The copy's own ID takes the place of an operation's, so that a repeated request stores it
+    // only once.
     app.agent.perform(id.as_str(), app.now().micros(), &verb, |_| {}).await
 }
 
@@ -292,7 +317,9 @@ pub(crate) async fn late(app: &App) -> Result<Vec<Condition>> {
 
 /// A condition while there are copies, and no administrator has saved their key.
 pub(crate) async fn unsaved_key(app: &App) -> Result<Option<Condition>> {
-    if app.options.control_plane_copies.is_none() || control_plane_key::saved_at(app).await?.is_some() {
+    if app.options.control_plane_copies.is_none()
+        || control_plane_key::saved_at(app).await?.is_some()
+    {
         return Ok(None);
     }
     let sentence = "no administrator has saved the key of Mainstay's own backups, and recovery keys and kits of projects do not open new \
@@ -301,17 +328,33 @@ pub(crate) async fn unsaved_key(app: &App) -> Result<Option<Condition>> {
     for row in self_backup::all_storages(app).await? {
         if self_backup::standing(app, &row).await?.last.is_some() {
             let object = ("control_plane", control_plane_key::ALERT_OBJECT, "Mainstay");
-            return Ok(Some(Condition::of_object(&row.project, AlertKind::ControlPlaneKeyUnsaved, object, sentence.into())));
+            return Ok(Some(Condition::of_object(
+                &row.project,
+                AlertKind::ControlPlaneKeyUnsaved,
+                object,
+                sentence.into(),
+            )));
         }
     }
     Ok(None)
 }
 
 fn condition(row: &StorageRow, standing: &Standing) -> Condition {
-    let last = standing.last.as_ref().map_or("there is none".into(), |l| format!("the last one is from {}", l.at));
+    let last = standing
+        .last
+        .as_ref()
+        .map_or("there is none".into(), |l| format!("the last one is from {}", l.at));
     let why = standing.error.as_ref().map(|e| format!(": {e}")).unwrap_or_default();
-    let sentence = format!("storage {} should have a newer backup of Mainstay's own database, but {last}{why}", row.name);
-    Condition::of_object(&row.project, AlertKind::ControlPlaneLate, ("storage", row.id.as_str(), row.name.as_str()), sentence)
+    let sentence = format!(
+        "storage {} should have a newer backup of Mainstay's own database, but {last}{why}",
+        row.name
+    );
+    Condition::of_object(
+        &row.project,
+        AlertKind::ControlPlaneLate,
+        ("storage", row.id.as_str(), row.name.as_str()),
+        sentence,
+    )
 }
 
 /// Whether the latest copy is too old. For a new storage, the time counts from when it was added.
@@ -328,7 +371,13 @@ mod tests {
 
     fn standing(at: i64, covers: &str) -> Standing {
         let repository = Some(mainstay_model::ClusterId::new());
-        let last = Last { at: Time(0).plus_seconds(at), snapshot: "s".into(), data_bytes: 1, covers: covers.into(), repository };
+        let last = Last {
+            at: Time(0).plus_seconds(at),
+            snapshot: "s".into(),
+            data_bytes: 1,
+            covers: covers.into(),
+            repository,
+        };
         Standing { last: Some(last), ..Standing::default() }
     }
 
@@ -339,7 +388,11 @@ mod tests {
         assert!(!is_due(&standing(99_000, "a"), "a", now));
         assert!(is_due(&standing(99_000, "a"), "b", now));
         assert!(is_due(&standing(1, "a"), "a", now));
-        let failed = |at| Standing { error: Some("full".into()), tried_at: Some(Time(0).plus_seconds(at)), ..Standing::default() };
+        let failed = |at| Standing {
+            error: Some("full".into()),
+            tried_at: Some(Time(0).plus_seconds(at)),
+            ..Standing::default()
+        };
         assert!(!is_due(&failed(99_900), "a", now));
         assert!(is_due(&failed(99_000), "a", now));
     }

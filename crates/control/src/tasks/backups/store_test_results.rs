@@ -1,5 +1,5 @@
-//! Records the results of restore tests in the storages too. If only the storage is left after a disaster, they help to
-//! choose a backup.
+//! Records the results of restore tests in the storages too. If only the storage is left after a
+//! disaster, they help to choose a backup.
 
 use crate::{
     App,
@@ -32,12 +32,16 @@ pub async fn all(app: &App) -> Result<()> {
             continue;
         }
         let mut is_stored = true;
-        let backups = store::backups::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
+        let backups =
+            store::backups::of_cluster(&mut *app.store.read().await?, &cluster.id).await?;
         for (storage, tests) in by_storage(&backups) {
             if let Err(e) = keep(app, cluster, &storage, &tests).await {
                 is_stored = false;
                 let name = &cluster.name;
-                tracing::warn!(inside = e.inside, "the results of restore tests of {name} could not be saved in storage {storage}: {e}");
+                tracing::warn!(
+                    inside = e.inside,
+                    "the results of restore tests of {name} could not be saved in storage {storage}: {e}"
+                );
             }
         }
         if is_stored {
@@ -81,7 +85,9 @@ async fn keep(app: &App, cluster: &Cluster, storage: &StorageId, tests: &Tests) 
     if known.as_ref().map_or(tests.is_empty(), |known| *known == text) {
         return Ok(());
     }
-    let Some(repository) = repositories::repository_there(app, cluster, storage).await? else { return Ok(()) };
+    let Some(repository) = repositories::repository_there(app, cluster, storage).await? else {
+        return Ok(());
+    };
     let label = SnapshotLabel {
         backup: BackupId::new(),
         cluster: cluster.id.clone(),
@@ -110,8 +116,14 @@ mod tests {
 
     #[test]
     fn a_storage_remembers_why_a_backup_is_suspicious() {
-        let checks = vec![Check::new("files", true, "all are there"), Check::new(PLAUSIBLE, false, "half is gone")];
+        let checks = vec![
+            Check::new("files", true, "all are there"),
+            Check::new(PLAUSIBLE, false, "half is gone"),
+        ];
         let small = Backup { proof: Proof::Suspicious, checks, ..backup(1, Facts::default()) };
-        assert_eq!((shown(&small), shown(&backup(1, Facts::default()))), (Some(Tested::Doubtful("half is gone".into())), None));
+        assert_eq!(
+            (shown(&small), shown(&backup(1, Facts::default()))),
+            (Some(Tested::Doubtful("half is gone".into())), None)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Renews the certificates of nodes, replaces them when a host or a name is added, and gives one to nodes that have none.
+//! Renews the certificates of nodes, replaces them when a host or a name is added, and gives one to
+//! nodes that have none.
 
 use crate::{
     App,
@@ -23,7 +24,8 @@ pub async fn all(app: &App) -> Result<()> {
         let cluster = &topology.cluster;
         if facts.get(&cluster.engine).is_some_and(|facts| facts.has_node_certificates) {
             known.extend(topology.nodes.iter().map(|node| node.id.clone()));
-            let nodes: Vec<&Node> = topology.nodes.iter().filter(|node| can_take_one(app, cluster, node)).collect();
+            let nodes: Vec<&Node> =
+                topology.nodes.iter().filter(|node| can_take_one(app, cluster, node)).collect();
             certificates::install_on(app, cluster, &nodes, &hosts).await;
         }
     }
@@ -34,6 +36,7 @@ pub async fn all(app: &App) -> Result<()> {
 /// A stopped node gets one too, so that it does not start with one that has expired.
 fn can_take_one(app: &App, cluster: &Cluster, node: &Node) -> bool {
     let seen = app.observed(&node.id);
-    let is_settled = cluster.wanted == Wanted::Stopped || matches!(seen.state, EngineState::Ready | EngineState::Stopped);
+    let is_settled = cluster.wanted == Wanted::Stopped
+        || matches!(seen.state, EngineState::Ready | EngineState::Stopped);
     node.phase.is_none() && !seen.missing && is_settled
 }

@@ -11,14 +11,20 @@ use crate::{
 use mainstay_model::{Kind, Result, Time};
 use mainstay_store as store;
 
-/// A restored database of Mainstay may have an expiry that was extended or removed later. Users get this long to repeat that.
+/// A restored database of Mainstay may have an expiry that was extended or removed later. Users get
+/// this long to repeat that.
 const DAYS_AFTER_RECOVERY: i64 = 3;
-/// If a copy is overdue by more than this, the clock may have jumped. The copy then stays this long, so that the clock can be corrected.
+/// If a copy is overdue by more than this, the clock may have jumped. The copy then stays this
+/// long, so that the clock can be corrected.
 const GRACE_SECONDS: i64 = 3600;
 
 pub async fn all(app: &App) -> Result<()> {
     let recovered_at = store::kv::get(&mut *app.store.read().await?, RECOVERED_AT).await?;
-    if recovered_at.as_deref().and_then(Time::parse).is_some_and(|at| app.now() < at.plus_days(DAYS_AFTER_RECOVERY)) {
+    if recovered_at
+        .as_deref()
+        .and_then(Time::parse)
+        .is_some_and(|at| app.now() < at.plus_days(DAYS_AFTER_RECOVERY))
+    {
         return Ok(());
     }
     let mut result = Ok(());
@@ -30,16 +36,29 @@ pub async fn all(app: &App) -> Result<()> {
         }
         if cluster.expires_at().is_some_and(|at| at.plus_seconds(GRACE_SECONDS) < app.now()) {
             let later = app.now().plus_seconds(GRACE_SECONDS);
-            change_copy(app, cluster, |copy| copy.expires_at = copy.expires_at.map(|at| at.max(later))).await?;
+            change_copy(app, cluster, |copy| {
+                copy.expires_at = copy.expires_at.map(|at| at.max(later))
+            })
+            .await?;
             continue;
         }
         // Backups that somebody made of the copy go to the recycle bin with it.
-        let how = Deletion { skip_final_backup: true, confirm: Some(cluster.name.to_string()), ..Deletion::default() };
+        let how = Deletion {
+            skip_final_backup: true,
+            confirm: Some(cluster.name.to_string()),
+            ..Deletion::default()
+        };
         match clusters::delete(app, &Actor::mainstay(), cluster, how).await {
-            Ok(_) => tracing::info!(cluster = %cluster.name, "the copy has expired and is being deleted"),
+            Ok(_) => {
+                tracing::info!(cluster = %cluster.name, "the copy has expired and is being deleted")
+            }
             // It was extended, protected or locked just now.
             Err(e) if e.kind == Kind::Conflict => {}
-            Err(e) => result = Err(e.context(format!("the expired copy {} could not be deleted", cluster.name))),
+            Err(e) => {
+                result =
+                    Err(e
+                        .context(format!("the expired copy {} could not be deleted", cluster.name)))
+            }
         }
     }
     result

@@ -1,8 +1,10 @@
-//! Keeps clusters running that should run, after a power failure, a crash or an abandoned operation.
+//! Keeps clusters running that should run, after a power failure, a crash or an abandoned
+//! operation.
 //!
-//! The nodes are started again as they were. This needs no lock, so an operation that continues after a restart finds
-//! its database running. If that is not enough, for example because the endpoint is closed, an operation starts the
-//! cluster. It waits for other operations and replaces one that is stuck.
+//! The nodes are started again as they were. This needs no lock, so an operation that continues
+//! after a restart finds its database running. If that is not enough, for example because the
+//! endpoint is closed, an operation starts the cluster. It waits for other operations and replaces
+//! one that is stuck.
 
 use crate::{
     Actor, App,
@@ -69,7 +71,11 @@ impl Attempts {
             all.remove(cluster);
         } else if let Some(one) = all.get_mut(cluster) {
             let pause = FIRST_PAUSE.saturating_mul(1 << one.failures.min(10)).min(LONGEST_PAUSE);
-            *one = Attempt { busy: false, failures: one.failures + 1, due: Some(Instant::now() + pause) };
+            *one = Attempt {
+                busy: false,
+                failures: one.failures + 1,
+                due: Some(Instant::now() + pause),
+            };
         }
     }
 }
@@ -87,7 +93,11 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 }
 
 /// Starts with every cluster that does not run as it should. A slow one does not delay the others.
-async fn check_clusters(app: &Arc<App>, turns: &Arc<Semaphore>, attempts: &Arc<Attempts>) -> Result<()> {
+async fn check_clusters(
+    app: &Arc<App>,
+    turns: &Arc<Semaphore>,
+    attempts: &Arc<Attempts>,
+) -> Result<()> {
     let routes = polling::routes(app, None).await?;
     for topology in wanted(app).await? {
         let id = &topology.cluster.id;
@@ -108,7 +118,11 @@ async fn check_clusters(app: &Arc<App>, turns: &Arc<Semaphore>, attempts: &Arc<A
             let _turn = turn;
             let kept = catch_panic(&app, NAME, keep(&app, cluster, route.as_ref())).await;
             if let Err(e) = &kept {
-                tracing::warn!(inside = e.inside, "cluster {} is not running correctly, retrying: {e}", cluster.name);
+                tracing::warn!(
+                    inside = e.inside,
+                    "cluster {} is not running correctly, retrying: {e}",
+                    cluster.name
+                );
             }
             attempts.end(&cluster.id, kept.is_ok_and(|good| good));
         });
@@ -125,11 +139,12 @@ pub async fn once(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// Works until no client waits at an endpoint any more, and the operations that paused them have ended. For a control
-/// plane that was started only for this.
+/// Works until no client waits at an endpoint any more, and the operations that paused them have
+/// ended. For a control plane that was started only for this.
 pub async fn until_let_in(app: &Arc<App>, shutdown: &CancellationToken) -> Result<()> {
     let waits = |(id, route): (String, RouteStatus)| route.held.then_some(id);
-    let held: Vec<String> = app.agent.look(&RouteStatuses {}).await?.into_iter().filter_map(waits).collect();
+    let held: Vec<String> =
+        app.agent.look(&RouteStatuses {}).await?.into_iter().filter_map(waits).collect();
     let done = shutdown.child_token();
     let runner = app.runner.start(done.clone()).await;
     tokio::spawn(run(app.clone(), done.clone()));
@@ -152,12 +167,18 @@ async fn are_let_in(app: &App, held: &[String]) -> Result<bool> {
 }
 
 async fn wanted(app: &App) -> Result<Vec<Arc<Topology>>> {
-    Ok(census(app).await?.all().filter(|topology| topology.cluster.wanted == Wanted::Running).cloned().collect())
+    Ok(census(app)
+        .await?
+        .all()
+        .filter(|topology| topology.cluster.wanted == Wanted::Running)
+        .cloned()
+        .collect())
 }
 
 /// Whether [`keep`] would find nothing to do, by the latest probes.
 fn is_well(app: &App, topology: &Topology, route: Option<&RouteState>) -> bool {
-    let is_served = !topology.cluster.is_multi_primary() || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
+    let is_served = !topology.cluster.is_multi_primary()
+        || topology.nodes.iter().any(|n| multi_primary::serves(app, n));
     is_served
         && !topology.cluster.setup.is_start_due
         && (topology.cluster.setup.attached || route.is_some_and(|route| !route.held))
@@ -165,7 +186,9 @@ fn is_well(app: &App, topology: &Topology, route: Option<&RouteState>) -> bool {
 }
 
 fn all_run(app: &App, topology: &Topology) -> bool {
-    let runs = |seen: &Observed| seen.trouble.is_none() && (seen.serves() || seen.state == EngineState::Starting);
+    let runs = |seen: &Observed| {
+        seen.trouble.is_none() && (seen.serves() || seen.state == EngineState::Starting)
+    };
     topology.nodes.iter().all(|n| n.is_fenced() || app.with_observed(&n.id, runs))
 }
 
@@ -183,7 +206,8 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
             }
         } else if is_worked_on(app, cluster).await? {
             // It may be starting one node, which waits for a majority.
-            futures::future::join_all(down(app, &topology).await?.iter().map(|n| resume(app, n))).await;
+            futures::future::join_all(down(app, &topology).await?.iter().map(|n| resume(app, n)))
+                .await;
         }
         // Which node has the newest data and starts first is for an operation to find out.
         return start(app, cluster).await.map(|()| false);
@@ -192,21 +216,34 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
     let resumed = futures::future::join_all(ended.iter().map(|n| resume(app, n))).await;
     let mut good = true;
     // A cluster with a phase is handled by its operation.
-    // Nothing can be started on a host that does not answer, or without data. The attempt would be in the way of a promotion
-    // or a restore.
-    let is_gone = |node: &Node| app.agent.is_silent(node.host.as_ref()) || app.observed(&node.id).lacks_data();
-    let is_lost = if cluster.is_sharded() { topology.nodes.iter().all(is_gone) } else { topology.primary().is_ok_and(is_gone) };
+    // Nothing can be started on a host that does not answer, or without data. The attempt would be
+    // in the way of a promotion or a restore.
+    let is_gone = |node: &Node| {
+        app.agent.is_silent(node.host.as_ref()) || app.observed(&node.id).lacks_data()
+    };
+    let is_lost = if cluster.is_sharded() {
+        topology.nodes.iter().all(is_gone)
+    } else {
+        topology.primary().is_ok_and(is_gone)
+    };
     // Where the agents decide the roles, they start the primary and open the endpoint.
-    let primary_is_ready = cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).state == EngineState::Ready);
-    let is_led = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused) && route.is_some_and(|r| r.held || !primary_is_ready);
+    let primary_is_ready = cluster
+        .primary
+        .as_ref()
+        .is_some_and(|primary| app.observed(primary).state == EngineState::Ready);
+    let is_led = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused)
+        && route.is_some_and(|r| r.held || !primary_is_ready);
     let is_due = cluster.setup.is_start_due;
     if cluster.phase.is_none() && !is_lost && (is_due || !is_led) && !cluster.setup.attached {
-        // A node that was left stopped needs an operation. One that keeps crashing is started again later; an operation
-        // could not do more.
+        // A node that was left stopped needs an operation. One that keeps crashing is started again
+        // later; an operation could not do more.
         let is_left = |seen: &Observed| seen.state == EngineState::Stopped && !seen.lacks_data();
-        let left = !ended.is_empty() && down(app, &topology).await?.iter().any(|n| app.with_observed(&n.id, is_left));
+        let left = !ended.is_empty()
+            && down(app, &topology).await?.iter().any(|n| app.with_observed(&n.id, is_left));
         // Failover opens the endpoint of a primary that is held back.
-        let is_held_back = cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).is_held_back()) && !cluster.is_sharded();
+        let is_held_back =
+            cluster.primary.as_ref().is_some_and(|primary| app.observed(primary).is_held_back())
+                && !cluster.is_sharded();
         if left || !is_held_back && (is_due || leads_nowhere(app, cluster, route).await?) {
             start(app, cluster).await?;
             good = false;
@@ -218,7 +255,11 @@ async fn keep(app: &App, cluster: &Cluster, route: Option<&RouteState>) -> Resul
 /// Whether no node has served for longer than a restart or an election takes.
 fn is_down_for_good(app: &App, topology: &Topology) -> bool {
     let timeout = app.options.settle.as_secs_f64() / 6.0;
-    topology.primary_first().all(|node| app.probes.unhealthy_since(&node.id).is_some_and(|since| app.now().seconds_since(since) > timeout))
+    topology.primary_first().all(|node| {
+        app.probes
+            .unhealthy_since(&node.id)
+            .is_some_and(|since| app.now().seconds_since(since) > timeout)
+    })
 }
 
 async fn is_served(app: &App, topology: &Topology) -> Result<bool> {
@@ -237,7 +278,10 @@ async fn down(app: &App, topology: &Topology) -> Result<Vec<Node>> {
     }
     probe::look(app, topology).await?;
     let has_trouble = |n: &Node| app.observed(&n.id).trouble.is_some();
-    let gone = |n: &&Node| !n.is_fenced() && (has_trouble(n) || matches!(state(n), EngineState::Stopped | EngineState::Crashed));
+    let gone = |n: &&Node| {
+        !n.is_fenced()
+            && (has_trouble(n) || matches!(state(n), EngineState::Stopped | EngineState::Crashed))
+    };
     Ok(topology.nodes.iter().filter(gone).cloned().collect())
 }
 

@@ -25,13 +25,24 @@ pub async fn all(app: &App) -> Result<()> {
     .await?;
     for cluster in census.serving().map(|topology| &topology.cluster) {
         let Some(planned) = &cluster.setup.maintenance else { continue };
-        if !schedule::has_time(&planned.window, app.now(), EXPECTED_SECONDS)? || app.runner.holder(cluster.id.as_str()).await?.is_some() {
+        if !schedule::has_time(&planned.window, app.now(), EXPECTED_SECONDS)?
+            || app.runner.holder(cluster.id.as_str()).await?.is_some()
+        {
             continue;
         }
         match begin(app, cluster, planned).await {
             Ok(()) => resize::set_maintenance(app, cluster, None).await?,
-            Err(e) if e.code == ErrorCode::OperationInProgress || planned.problem.as_ref() == Some(&e.message) => {}
-            Err(e) => resize::set_maintenance(app, cluster, Some(Maintenance { problem: Some(e.message), ..planned.clone() })).await?,
+            Err(e)
+                if e.code == ErrorCode::OperationInProgress
+                    || planned.problem.as_ref() == Some(&e.message) => {}
+            Err(e) => {
+                resize::set_maintenance(
+                    app,
+                    cluster,
+                    Some(Maintenance { problem: Some(e.message), ..planned.clone() }),
+                )
+                .await?
+            }
         }
     }
     Ok(())
@@ -41,7 +52,9 @@ pub async fn all(app: &App) -> Result<()> {
 async fn begin(app: &App, cluster: &Cluster, planned: &Maintenance) -> Result<()> {
     let by = Actor { name: planned.requested_by.clone(), ..Actor::mainstay() };
     match planned.size.clone() {
-        Some(size) => resize::resize(app, &by, cluster, resize::plan(app, cluster, size).await?).await.map(drop),
+        Some(size) => resize::resize(app, &by, cluster, resize::plan(app, cluster, size).await?)
+            .await
+            .map(drop),
         None => clusters::restart(app, &by, cluster).await.map(drop),
     }
 }
@@ -51,7 +64,8 @@ fn refusal(cluster: &Cluster) -> Option<Condition> {
     let verb = if planned.size.is_some() { "resize" } else { "restart" };
     let name = &cluster.name;
     let problem = planned.problem.as_ref()?;
-    let sentence =
-        format!("the planned {verb} of cluster {name} could not start: {problem}. To cancel it: `mainstay cluster {verb} {name} --cancel`");
+    let sentence = format!(
+        "the planned {verb} of cluster {name} could not start: {problem}. To cancel it: `mainstay cluster {verb} {name} --cancel`"
+    );
     Some(Condition::of_cluster(cluster, AlertKind::MaintenanceRefused, sentence))
 }

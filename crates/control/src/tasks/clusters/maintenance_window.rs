@@ -1,7 +1,8 @@
-//! Applies updates and restarts in each cluster's maintenance window, with one operation at a time in the whole installation.
+//! Applies updates and restarts in each cluster's maintenance window, with one operation at a time
+//! in the whole installation.
 //!
-//! The cluster's row names the operation that is under way, and is written in the transaction that submits it. So a restart of Mainstay
-//! neither repeats nor forgets work.
+//! The cluster's row names the operation that is under way, and is written in the transaction that
+//! submits it. So a restart of Mainstay neither repeats nor forgets work.
 
 mod outcome;
 mod search;
@@ -36,7 +37,8 @@ use std::{
 
 /// The pause after work could not start.
 const RETRY_SECONDS: i64 = 15;
-const NO_TURN: &str = "Mainstay was not running, or the work on other clusters took the whole window";
+const NO_TURN: &str =
+    "Mainstay was not running, or the work on other clusters took the whole window";
 
 #[derive(Default)]
 pub struct Memory {
@@ -50,13 +52,18 @@ pub struct Memory {
 pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     let census = census(app).await?;
     let now = app.now();
-    if memory.idle.as_ref().is_some_and(|(seen, time)| seen.ptr_eq(&Arc::downgrade(&census)) && time.contains(&now)) {
+    if memory
+        .idle
+        .as_ref()
+        .is_some_and(|(seen, time)| seen.ptr_eq(&Arc::downgrade(&census)) && time.contains(&now))
+    {
         return Ok(());
     }
     outcome::settle_alerts(app, &census).await?;
     let (due, next_window) = due(&census, now);
     if due.is_empty() {
-        *memory = Memory { idle: Some((Arc::downgrade(&census), now..next_window)), ..Memory::default() };
+        *memory =
+            Memory { idle: Some((Arc::downgrade(&census), now..next_window)), ..Memory::default() };
         return Ok(());
     }
     // Packages may have been upgraded since the first host was last asked.
@@ -73,7 +80,11 @@ pub async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     }
     for (topology, span) in waiting {
         if let Err(e) = round.visit(topology, span).await {
-            tracing::warn!(inside = e.inside, "the maintenance of cluster {} is tried again: {e}", topology.cluster.name);
+            tracing::warn!(
+                inside = e.inside,
+                "the maintenance of cluster {} is tried again: {e}",
+                topology.cluster.name
+            );
             round.postpone(&topology.cluster, e.message);
         }
     }
@@ -84,15 +95,18 @@ fn run_of(cluster: &Cluster) -> Option<&MaintenanceRun> {
     cluster.setup.maintenance_log.as_ref()?.run.as_ref()
 }
 
-/// The clusters with work under way or with a window that has begun, and when the next other window begins. Work under way comes
-/// first, then the clusters that have waited longest.
+/// The clusters with work under way or with a window that has begun, and when the next other window
+/// begins. Work under way comes first, then the clusters that have waited longest.
 fn due(census: &Census, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
     let mut due = vec![];
     let mut next_window = Time(i64::MAX);
     for topology in census.staying() {
         let cluster = &topology.cluster;
         let span = windows::unhandled(cluster).unwrap_or_else(|e| {
-            tracing::warn!("the maintenance window of cluster {} cannot be found: {e}", cluster.name);
+            tracing::warn!(
+                "the maintenance window of cluster {} cannot be found: {e}",
+                cluster.name
+            );
             None
         });
         let begun = span.filter(|span| span.begins <= now);
@@ -104,7 +118,10 @@ fn due(census: &Census, now: Time) -> (Vec<(&Topology, Option<Span>)>, Time) {
     }
     due.sort_by_key(|(topology, _)| {
         let cluster = &topology.cluster;
-        (run_of(cluster).is_none(), cluster.setup.maintenance_log.as_ref().and_then(|log| log.restarted_in))
+        (
+            run_of(cluster).is_none(),
+            cluster.setup.maintenance_log.as_ref().and_then(|log| log.restarted_in),
+        )
     });
     (due, next_window)
 }
@@ -118,7 +135,8 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Looks at the cluster's operation, if it has one. Returns whether the cluster waits for its next.
+    /// Looks at the cluster's operation, if it has one. Returns whether the cluster waits for its
+    /// next.
     async fn follow(&mut self, cluster: &Cluster) -> Result<bool> {
         let Some(run) = run_of(cluster) else { return Ok(true) };
         let outcome = match self.app.runner.get(&run.operation).await.optional()? {
@@ -129,8 +147,12 @@ impl Round<'_> {
                     return Ok(false);
                 }
                 Status::Succeeded if run.stage != MaintenanceStage::Restart => return Ok(true),
-                Status::Succeeded => Outcome::done(run, self.memory.searches.problem(cluster, &run.from)),
-                Status::Failed | Status::Stuck | Status::Cancelled => Outcome::failed(cluster, run, &operation),
+                Status::Succeeded => {
+                    Outcome::done(run, self.memory.searches.problem(cluster, &run.from))
+                }
+                Status::Failed | Status::Stuck | Status::Cancelled => {
+                    Outcome::failed(cluster, run, &operation)
+                }
             },
         };
         self.finish(cluster, outcome, run.ends).await.map(|()| false)
@@ -140,13 +162,18 @@ impl Round<'_> {
     async fn visit(&mut self, topology: &Topology, span: Option<Span>) -> Result<()> {
         let app = self.app;
         let cluster = &topology.cluster;
-        let Some(span) = span else { return self.finish(cluster, Outcome::withdrawn(), app.now()).await };
-        let pending = state::clusters::updates::pending(app, &self.description, cluster, &topology.nodes);
+        let Some(span) = span else {
+            return self.finish(cluster, Outcome::withdrawn(), app.now()).await;
+        };
+        let pending =
+            state::clusters::updates::pending(app, &self.description, cluster, &topology.nodes);
         let work = updates::work(cluster, &pending, span.begins);
         let obstacle = self.memory.obstacles.get(&cluster.id).cloned();
         if span.is_too_late(app.now()) {
             let why = obstacle.map_or(NO_TURN.into(), |(why, _)| why);
-            return self.finish(cluster, Outcome::skipped(cluster, work.as_ref(), &why), span.ends).await;
+            return self
+                .finish(cluster, Outcome::skipped(cluster, work.as_ref(), &why), span.ends)
+                .await;
         }
         if obstacle.is_some_and(|(_, retry_at)| app.now() < retry_at) {
             return Ok(());
@@ -156,12 +183,19 @@ impl Round<'_> {
             return Ok(());
         }
         if run_of(cluster).is_none() && !self.memory.searches.ensure(app, cluster, span).await? {
-            self.memory.obstacles.insert(cluster.id.clone(), ("the search for new builds took the rest of the window".into(), app.now()));
+            self.memory.obstacles.insert(
+                cluster.id.clone(),
+                ("the search for new builds took the rest of the window".into(), app.now()),
+            );
             return Ok(());
         }
         let Some(work) = work else {
             stages::end_old_connections(app, cluster).await;
-            let outcome = Outcome::idle(cluster, &pending, self.memory.searches.problem(cluster, &cluster.version));
+            let outcome = Outcome::idle(
+                cluster,
+                &pending,
+                self.memory.searches.problem(cluster, &cluster.version),
+            );
             return self.finish(cluster, outcome, span.ends).await;
         };
         if self.is_busy {
@@ -170,16 +204,29 @@ impl Round<'_> {
         }
         let stage = stages::start_next(app, topology, span, &work).await?;
         self.is_busy = true;
-        let why = if stage == MaintenanceStage::Install { "the download of the build" } else { "the backup" };
-        self.memory.obstacles.insert(cluster.id.clone(), (format!("{why} took the rest of the window"), app.now()));
+        let why = if stage == MaintenanceStage::Install {
+            "the download of the build"
+        } else {
+            "the backup"
+        };
+        self.memory
+            .obstacles
+            .insert(cluster.id.clone(), (format!("{why} took the rest of the window"), app.now()));
         Ok(())
     }
 
     fn postpone(&mut self, cluster: &Cluster, why: String) {
-        self.memory.obstacles.insert(cluster.id.clone(), (why, self.app.now().plus_seconds(RETRY_SECONDS)));
+        self.memory
+            .obstacles
+            .insert(cluster.id.clone(), (why, self.app.now().plus_seconds(RETRY_SECONDS)));
     }
 
-    async fn finish(&mut self, cluster: &Cluster, outcome: Outcome, done_until: Time) -> Result<()> {
+    async fn finish(
+        &mut self,
+        cluster: &Cluster,
+        outcome: Outcome,
+        done_until: Time,
+    ) -> Result<()> {
         outcome::record(self.app, cluster, outcome, done_until).await?;
         self.memory.obstacles.remove(&cluster.id);
         Ok(())
@@ -193,12 +240,21 @@ fn unready(app: &App, topology: &Topology) -> Option<String> {
         return Some("the cluster is stopped".into());
     }
     if cluster.phase.is_some() {
-        return Some(format!("the cluster is not ready: {}", cluster.phase_reason.as_deref().unwrap_or("an operation works on it")));
+        return Some(format!(
+            "the cluster is not ready: {}",
+            cluster.phase_reason.as_deref().unwrap_or("an operation works on it")
+        ));
     }
     // The engine may have changed the roles in a shard.
     let as_seen = state::nodes::shards::as_seen(app, cluster.clone());
     topology.nodes.iter().find_map(|node| {
-        let (found, why) = status::node_status(node, as_seen.role_of(&node.id), cluster.wanted, &app.observed(&node.id), app.now());
+        let (found, why) = status::node_status(
+            node,
+            as_seen.role_of(&node.id),
+            cluster.wanted,
+            &app.observed(&node.id),
+            app.now(),
+        );
         let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
         (found != NodeStatus::Running).then(|| format!("node {} is not healthy{why}", node.name))
     })

@@ -6,13 +6,16 @@ use crate::{
     requests::{clusters::db_users, submit::submit_with},
     state::clusters::topology::census,
 };
-use mainstay_model::{ClusterId, ErrorCode, Result, Time, cluster::Cluster, db_user::DbUser, error::shown};
+use mainstay_model::{
+    ClusterId, ErrorCode, Result, Time, cluster::Cluster, db_user::DbUser, error::shown,
+};
 use mainstay_operations::Operation;
 use std::collections::HashMap;
 
 /// After a refusal, as while a host does not answer.
 const RETRY_SECONDS: i64 = 30;
-/// After an operation that did not remove the password, so that such operations do not fill the history.
+/// After an operation that did not remove the password, so that such operations do not fill the
+/// history.
 const REPEAT_SECONDS: i64 = 600;
 
 /// For a cluster, a user and the end of its overlap: when the next attempt is due.
@@ -26,7 +29,9 @@ pub async fn all(app: &App, attempts: &mut Attempts) -> Result<()> {
         let cluster = &topology.cluster;
         for account in &topology.accounts.users {
             let user = &account.user;
-            let Some(until) = user.old_password_until.filter(|until| *until <= now) else { continue };
+            let Some(until) = user.old_password_until.filter(|until| *until <= now) else {
+                continue;
+            };
             let key = (cluster.id.clone(), user.name.clone(), until);
             if attempts.0.contains_key(&key) {
                 continue;
@@ -35,7 +40,11 @@ pub async fn all(app: &App, attempts: &mut Attempts) -> Result<()> {
                 Ok(()) => REPEAT_SECONDS,
                 Err(e) if e.code == ErrorCode::OperationInProgress => 0,
                 Err(e) => {
-                    tracing::warn!("the old password of user {} of {} is removed later: {e}", shown(&user.name), cluster.name);
+                    tracing::warn!(
+                        "the old password of user {} of {} is removed later: {e}",
+                        shown(&user.name),
+                        cluster.name
+                    );
                     RETRY_SECONDS
                 }
             };
@@ -50,5 +59,7 @@ async fn end_overlap(app: &App, cluster: &Cluster, user: &DbUser) -> Result<()> 
     if state.user.old_password_until != user.old_password_until {
         return Ok(());
     }
-    submit_with::<SetDbUser>(app, &Actor::mainstay(), cluster, &state, SetDbUser::LOCK).await.map(drop)
+    submit_with::<SetDbUser>(app, &Actor::mainstay(), cluster, &state, SetDbUser::LOCK)
+        .await
+        .map(drop)
 }

@@ -1,4 +1,5 @@
-//! Applies the CPU and memory limits of each cluster's plan to its nodes, also after a reboot of their host.
+//! Applies the CPU and memory limits of each cluster's plan to its nodes, also after a reboot of
+//! their host.
 
 use crate::{App, ops::clusters::resize::limits, state::clusters::topology::census};
 use futures::future::join_all;
@@ -10,14 +11,34 @@ pub async fn all(app: &App) -> Result<()> {
     let mut problems = HashMap::new();
     for topology in census(app).await?.serving() {
         let cluster = &topology.cluster;
-        let nodes = topology.nodes.iter().filter(|node| node.phase.is_none() && !app.agent.is_silent(node.host.as_ref()));
-        let sized: Vec<_> =
-            nodes.filter_map(|node| Some((node, cluster.setup.size_of(&node.id)?))).filter(|_| !cluster.setup.is_resizing).collect();
-        let verbs: Vec<_> = sized.iter().map(|(node, plan)| LimitNode { node: node.id.clone(), limits: limits(Some(plan)) }).collect();
-        let answers = join_all(sized.iter().zip(&verbs).map(|((node, _), verb)| app.agent.on(node.host.as_ref()).look(verb))).await;
-        let refused = sized.iter().zip(answers).find_map(|((node, plan), answer)| Some((&node.name, &plan.name, answer.err()?)));
-        let problem = refused.map(|(node, plan, why)| format!("node {node} is not limited to the plan {plan}: {why}"));
-        let with_plan = topology.nodes.iter().filter(|node| cluster.setup.size_of(&node.id).is_some()).count();
+        let nodes = topology
+            .nodes
+            .iter()
+            .filter(|node| node.phase.is_none() && !app.agent.is_silent(node.host.as_ref()));
+        let sized: Vec<_> = nodes
+            .filter_map(|node| Some((node, cluster.setup.size_of(&node.id)?)))
+            .filter(|_| !cluster.setup.is_resizing)
+            .collect();
+        let verbs: Vec<_> = sized
+            .iter()
+            .map(|(node, plan)| LimitNode { node: node.id.clone(), limits: limits(Some(plan)) })
+            .collect();
+        let answers = join_all(
+            sized
+                .iter()
+                .zip(&verbs)
+                .map(|((node, _), verb)| app.agent.on(node.host.as_ref()).look(verb)),
+        )
+        .await;
+        let refused = sized
+            .iter()
+            .zip(answers)
+            .find_map(|((node, plan), answer)| Some((&node.name, &plan.name, answer.err()?)));
+        let problem = refused.map(|(node, plan, why)| {
+            format!("node {node} is not limited to the plan {plan}: {why}")
+        });
+        let with_plan =
+            topology.nodes.iter().filter(|node| cluster.setup.size_of(&node.id).is_some()).count();
         if problem.is_some() || (with_plan > 0 && sized.len() == with_plan) {
             problems.insert(cluster.id.clone(), problem);
         }

@@ -7,7 +7,12 @@ use mainstay_operations::Lock;
 pub async fn all(app: &App) -> Result<()> {
     for topology in census(app).await?.serving() {
         let cluster = &topology.cluster;
-        let is_due = cluster.setup.copy.as_ref().and_then(|copy| copy.next_at).is_some_and(|at| at <= app.now());
+        let is_due = cluster
+            .setup
+            .copy
+            .as_ref()
+            .and_then(|copy| copy.next_at)
+            .is_some_and(|at| at <= app.now());
         if !is_due || must_wait(app, cluster).await? {
             continue;
         }
@@ -20,7 +25,8 @@ pub async fn all(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// Whether another operation works on the copy, or keeps its source from the backup that the copy needs.
+/// Whether another operation works on the copy, or keeps its source from the backup that the copy
+/// needs.
 async fn must_wait(app: &App, cluster: &Cluster) -> Result<bool> {
     if let Some(copy) = cluster.setup.copy.as_ref().filter(|copy| copy.latest)
         && app.runner.blocker(copy.source.as_str(), Lock::Shared).await?.is_some()

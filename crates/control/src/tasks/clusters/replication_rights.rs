@@ -1,5 +1,5 @@
-//! Gives replication users the rights that an earlier version of Mainstay did not grant. Nothing is remembered, because hosts are
-//! upgraded one at a time.
+//! Gives replication users the rights that an earlier version of Mainstay did not grant. Nothing is
+//! remembered, because hosts are upgraded one at a time.
 
 use crate::{
     App,
@@ -11,7 +11,11 @@ use mainstay_rpc::verbs::UpdateReplicationRights;
 
 pub async fn all(app: &App) -> Result<()> {
     let census = census(app).await?;
-    let clusters: Vec<&Topology> = census.serving().filter(|topology| topology.accounts.has_replication_user()).map(|t| &**t).collect();
+    let clusters: Vec<&Topology> = census
+        .serving()
+        .filter(|topology| topology.accounts.has_replication_user())
+        .map(|t| &**t)
+        .collect();
     join_all(clusters.iter().map(|topology| update(app, topology))).await;
     Ok(())
 }
@@ -19,6 +23,9 @@ pub async fn all(app: &App) -> Result<()> {
 async fn update(app: &App, topology: &Topology) {
     let Ok(plan) = topology.primary_plan() else { return };
     if let Err(e) = app.agent.look(&UpdateReplicationRights { plan }).await {
-        tracing::debug!("the rights of the replication users of {} are checked again later: {e}", topology.cluster.name);
+        tracing::debug!(
+            "the rights of the replication users of {} are checked again later: {e}",
+            topology.cluster.name
+        );
     }
 }

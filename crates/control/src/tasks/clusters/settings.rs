@@ -1,5 +1,5 @@
-//! Returns a cluster to its previous settings if its nodes did not start with the new ones. The project's owners get an
-//! alert.
+//! Returns a cluster to its previous settings if its nodes did not start with the new ones. The
+//! project's owners get an alert.
 
 use crate::{
     App,
@@ -15,9 +15,13 @@ use mainstay_operations::Operation;
 /// Uses the latest probes.
 pub async fn all(app: &App) -> Result<()> {
     for topology in census(app).await?.serving() {
-        let refused = topology.nodes.iter().find_map(|n| app.with_observed(&n.id, |seen| seen.refused.clone()));
+        let refused = topology
+            .nodes
+            .iter()
+            .find_map(|n| app.with_observed(&n.id, |seen| seen.refused.clone()));
         if let Some(refused) = refused {
-            return_to_previous(app, &topology::load(app, &topology.cluster.id).await?, refused).await?;
+            return_to_previous(app, &topology::load(app, &topology.cluster.id).await?, refused)
+                .await?;
         }
     }
     Ok(())
@@ -26,7 +30,8 @@ pub async fn all(app: &App) -> Result<()> {
 /// If the settings were changed in the meantime, the nodes get those instead, without an alert.
 async fn return_to_previous(app: &App, topology: &Topology, refused: RefusedTuning) -> Result<()> {
     let cluster = &topology.cluster;
-    let is_set = cluster.settings == refused.refused.settings && cluster.setup.server_defaults == refused.refused.server_defaults;
+    let is_set = cluster.settings == refused.refused.settings
+        && cluster.setup.server_defaults == refused.refused.server_defaults;
     let state = if is_set {
         tracing::warn!("{}", settings::refusal(cluster, &refused));
         configure::State {
@@ -38,8 +43,12 @@ async fn return_to_previous(app: &App, topology: &Topology, refused: RefusedTuni
     } else {
         configure::State { refused: cluster.setup.refused.clone(), ..configure::State::of(cluster) }
     };
-    let submit =
-        submit::submission::<configure::Configure>(&state, Some(submit::subject(cluster)), configure::Configure::LOCK, "mainstay")?;
+    let submit = submit::submission::<configure::Configure>(
+        &state,
+        Some(submit::subject(cluster)),
+        configure::Configure::LOCK,
+        "mainstay",
+    )?;
     match app.runner.submit(submit).await {
         // Tried again when the other operation has ended.
         Ok(_) | Err(Error { kind: Kind::Conflict, .. }) => Ok(()),

@@ -1,4 +1,5 @@
-//! Sets replication slots up to survive a promotion, and raises an alert for a slot that retains much WAL or was lost.
+//! Sets replication slots up to survive a promotion, and raises an alert for a slot that retains
+//! much WAL or was lost.
 
 use crate::{
     App,
@@ -40,16 +41,26 @@ struct Findings {
 
 pub async fn all(app: &App) -> Result<()> {
     let census = census(app).await?;
-    let clusters: Vec<&Topology> = census.staying().filter(|topology| topology.accounts.has_replication_user()).map(|t| &**t).collect();
+    let clusters: Vec<&Topology> = census
+        .staying()
+        .filter(|topology| topology.accounts.has_replication_user())
+        .map(|t| &**t)
+        .collect();
     let found = join_all(clusters.iter().map(|topology| check(app, topology))).await;
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let mut holding = vec![];
     let mut listed = HashMap::new();
     for (topology, findings) in clusters.iter().zip(&found) {
         let findings = findings.as_ref().ok();
-        holding.extend(open.iter().filter(|alert| stays(alert, &topology.cluster, findings)).map(|alert| alert.condition.clone()));
+        holding.extend(
+            open.iter()
+                .filter(|alert| stays(alert, &topology.cluster, findings))
+                .map(|alert| alert.condition.clone()),
+        );
         holding.extend(findings.map(|findings| findings.conditions.clone()).unwrap_or_default());
-        listed.extend(findings.map(|findings| (topology.cluster.id.clone(), findings.listed.clone())));
+        listed.extend(
+            findings.map(|findings| (topology.cluster.id.clone(), findings.listed.clone())),
+        );
     }
     app.slots.replace_all(listed);
     // The alerts come first, so that a loss is found again after a crash.
@@ -62,17 +73,22 @@ pub async fn all(app: &App) -> Result<()> {
     slots::remember_only(app, &clusters).await
 }
 
-/// Whether this alert stays open although it was not found again. There are no findings if the primary did not answer.
+/// Whether this alert stays open although it was not found again. There are no findings if the
+/// primary did not answer.
 fn stays(alert: &Alert, cluster: &Cluster, findings: Option<&Findings>) -> bool {
     let known = &alert.condition;
     let is_about = |slot: &String| object(cluster, slot) == known.object;
-    let is_outdated =
-        |findings: &Findings| findings.created.iter().any(is_about) || findings.conditions.iter().any(|c| c.is(known.kind, &known.object));
+    let is_outdated = |findings: &Findings| {
+        findings.created.iter().any(is_about)
+            || findings.conditions.iter().any(|c| c.is(known.kind, &known.object))
+    };
     match known.kind {
         _ if known.cluster.as_ref() != Some(&cluster.id) => false,
         // Unknown is not resolved.
         AlertKind::SlotBehind => findings.is_none(),
-        AlertKind::SlotLost => alert.acknowledged_at.is_none() && !findings.is_some_and(is_outdated),
+        AlertKind::SlotLost => {
+            alert.acknowledged_at.is_none() && !findings.is_some_and(is_outdated)
+        }
         _ => false,
     }
 }
@@ -83,19 +99,29 @@ async fn check(app: &App, topology: &Topology) -> Result<Findings> {
     }
     let cluster = &topology.cluster;
     let listed = app.agent.look(&KeepSlots { plan: topology.primary_plan()? }).await?;
-    let mut conditions: Vec<Condition> = listed.iter().filter_map(|slot| behind(cluster, slot)).collect();
+    let mut conditions: Vec<Condition> =
+        listed.iter().filter_map(|slot| behind(cluster, slot)).collect();
     let is_busy = app.runner.blocker(cluster.id.as_str(), Lock::Shared).await?.is_some();
     let now = with_data(app, cluster, usable(&listed)).await?;
     let Some(before) = slots::last_seen(app, &cluster.id).await? else {
         return Ok(Findings { listed, conditions, created: vec![], seen: Some(now) });
     };
     let has_new_primary = before.primary != now.primary && !now.names.is_empty();
-    let copied = if has_new_primary { Some(app.agent.look(&SyncedSlots { plan: topology.primary_plan()? }).await?) } else { None };
+    let copied = if has_new_primary {
+        Some(app.agent.look(&SyncedSlots { plan: topology.primary_plan()? }).await?)
+    } else {
+        None
+    };
     let losses = lost(cluster.name.as_str(), &before, &now, copied.as_deref());
     let created = now.names.iter().filter(|name| !before.names.contains(name)).cloned().collect();
-    // An operation does not replace the data at the moment at which it records that. Until it ends, a missing slot is not taken as dropped.
+    // An operation does not replace the data at the moment at which it records that. Until it ends,
+    // a missing slot is not taken as dropped.
     let is_settled = !is_busy || !losses.is_empty();
-    conditions.extend(losses.into_iter().map(|(slot, sentence)| condition(cluster, AlertKind::SlotLost, &slot, sentence)));
+    conditions.extend(
+        losses
+            .into_iter()
+            .map(|(slot, sentence)| condition(cluster, AlertKind::SlotLost, &slot, sentence)),
+    );
     let seen = (is_settled && now != before).then_some(now);
     Ok(Findings { listed, conditions, created, seen })
 }
@@ -105,7 +131,12 @@ async fn with_data(app: &App, cluster: &Cluster, names: Vec<String>) -> Result<S
     let paging = Paging { limit: 10, cursor: None };
     let latest = store::restores::list(&mut *app.store.read().await?, &filter, &paging).await?;
     let restores = latest.items.into_iter().map(|restore| (restore.id, restore.status)).collect();
-    Ok(SeenSlots { names, primary: cluster.primary.clone(), version: cluster.version.clone(), restores })
+    Ok(SeenSlots {
+        names,
+        primary: cluster.primary.clone(),
+        version: cluster.version.clone(),
+        restores,
+    })
 }
 
 fn behind(cluster: &Cluster, slot: &ReplicationSlot) -> Option<Condition> {
@@ -130,7 +161,11 @@ fn behind(cluster: &Cluster, slot: &ReplicationSlot) -> Option<Condition> {
 }
 
 fn condition(cluster: &Cluster, kind: AlertKind, slot: &str, sentence: String) -> Condition {
-    Condition { object_kind: "slot".into(), object: object(cluster, slot), ..Condition::of_cluster(cluster, kind, sentence) }
+    Condition {
+        object_kind: "slot".into(),
+        object: object(cluster, slot),
+        ..Condition::of_cluster(cluster, kind, sentence)
+    }
 }
 
 fn object(cluster: &Cluster, slot: &str) -> String {

@@ -1,6 +1,9 @@
 //! Starts rehearsed upgrades in their window.
 
-use crate::{Actor, App, plan::backups::schedule, requests::clusters::upgrades, state::clusters::topology::census};
+use crate::{
+    Actor, App, plan::backups::schedule, requests::clusters::upgrades,
+    state::clusters::topology::census,
+};
 use mainstay_model::{Result, cluster::Cluster};
 
 pub async fn all(app: &App) -> Result<()> {
@@ -13,11 +16,12 @@ pub async fn all(app: &App) -> Result<()> {
     Ok(())
 }
 
-/// While another operation works on the cluster, the upgrade waits, if necessary for the next window. It also waits for that if
-/// it would not end in this one.
+/// While another operation works on the cluster, the upgrade waits, if necessary for the next
+/// window. It also waits for that if it would not end in this one.
 async fn begin(app: &App, cluster: &Cluster) -> Result<()> {
     let Some(wanted) = &cluster.setup.planned_upgrade else { return Ok(()) };
-    let has_time = schedule::has_time(&wanted.window, app.now(), wanted.pause_seconds.unwrap_or(0.0))?;
+    let has_time =
+        schedule::has_time(&wanted.window, app.now(), wanted.pause_seconds.unwrap_or(0.0))?;
     if !has_time || app.runner.holder(cluster.id.as_str()).await?.is_some() {
         return Ok(());
     }

@@ -5,7 +5,8 @@ use mainstay_model::Result;
 use mainstay_operations::{Filter, Status};
 use std::time::Duration;
 
-/// Every use of a storage checks it. These periods are for an idle one, and for one that a long backup or prune is using.
+/// Every use of a storage checks it. These periods are for an idle one, and for one that a long
+/// backup or prune is using.
 const WHEN_IDLE: Duration = Duration::from_secs(600);
 const DURING_OPERATIONS: Duration = Duration::from_secs(60);
 
@@ -13,7 +14,10 @@ pub async fn check_storages(app: &App) -> Result<()> {
     if app.leadership.storages.get().is_none() {
         return Ok(());
     }
-    let running = app.runner.list(Filter { status: Some(Status::Running), ..Filter::default() }, None, 1).await?;
+    let running = app
+        .runner
+        .list(Filter { status: Some(Status::Running), ..Filter::default() }, None, 1)
+        .await?;
     let max_age = if running.items.is_empty() { WHEN_IDLE } else { DURING_OPERATIONS };
     claims::refresh_storages(app, max_age, Duration::ZERO).await
 }

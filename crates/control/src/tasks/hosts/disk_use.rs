@@ -1,8 +1,8 @@
 //! Keeps logs, WAL buffers, temporary files and replaced data from filling a disk.
 //!
-//! Files that nothing needs are always limited in size. If a disk is still almost full, more is freed, the least harmful first: a query
-//! with temporary files, replaced data that also exists elsewhere, and finally replication log that is still needed. Each of these raises
-//! an alert.
+//! Files that nothing needs are always limited in size. If a disk is still almost full, more is
+//! freed, the least harmful first: a query with temporary files, replaced data that also exists
+//! elsewhere, and finally replication log that is still needed. Each of these raises an alert.
 
 use crate::{
     App,
@@ -37,9 +37,21 @@ pub(crate) type LastRounds = HashMap<Option<HostId>, Option<LimitRound>>;
 pub(crate) async fn all(app: &App, last: &mut LastRounds) -> Result<()> {
     let census = census(app).await?;
     let clusters: Vec<&Topology> = census.serving().map(|topology| &**topology).collect();
-    *last = app.agent.answering().into_iter().map(|host| (host.clone(), last.get(&host).copied().flatten())).collect();
-    let rounds: Vec<_> = last.iter_mut().map(|(host, round)| limit_if_due(app, &census, &clusters, host.as_ref(), round)).collect();
-    join_all(rounds).await.into_iter().filter(|done| !matches!(done, Err(e) if e.code == ErrorCode::HostOutdated)).collect()
+    *last = app
+        .agent
+        .answering()
+        .into_iter()
+        .map(|host| (host.clone(), last.get(&host).copied().flatten()))
+        .collect();
+    let rounds: Vec<_> = last
+        .iter_mut()
+        .map(|(host, round)| limit_if_due(app, &census, &clusters, host.as_ref(), round))
+        .collect();
+    join_all(rounds)
+        .await
+        .into_iter()
+        .filter(|done| !matches!(done, Err(e) if e.code == ErrorCode::HostOutdated))
+        .collect()
 }
 
 async fn limit_if_due(
@@ -52,8 +64,14 @@ async fn limit_if_due(
     let measure = Measure { nodes: vec![], with_traffic: false };
     let measured = tokio::time::timeout(MEASURE_TIMEOUT, app.agent.on(host).look(&measure)).await;
     // A host that does not answer has an alert of its own.
-    let Some(facts) = measured.ok().and_then(Result::ok).and_then(|measured| measured.host) else { return Ok(()) };
-    let round = LimitRound { at: app.now(), free_bytes: facts.disk_free_bytes, nodes: (census.nodes_version, clusters.len()) };
+    let Some(facts) = measured.ok().and_then(Result::ok).and_then(|measured| measured.host) else {
+        return Ok(());
+    };
+    let round = LimitRound {
+        at: app.now(),
+        free_bytes: facts.disk_free_bytes,
+        nodes: (census.nodes_version, clusters.len()),
+    };
     if last.is_some_and(|last| !disk_use::is_due(&last, &round)) {
         return Ok(());
     }
@@ -63,13 +81,21 @@ async fn limit_if_due(
         return Ok(());
     }
     if let Err(e) = delete_replaced_data(app, clusters, host, short).await {
-        tracing::warn!(inside = e.inside, "replaced data could not be deleted from a disk that is almost full: {e}");
+        tracing::warn!(
+            inside = e.inside,
+            "replaced data could not be deleted from a disk that is almost full: {e}"
+        );
     }
     limit(app, clusters, host, LimitGoal::Emergency).await.map(drop)
 }
 
 /// Returns the nodes whose disk is still almost full.
-async fn limit(app: &App, clusters: &[&Topology], host: Option<&HostId>, goal: LimitGoal) -> Result<Vec<NodeId>> {
+async fn limit(
+    app: &App,
+    clusters: &[&Topology],
+    host: Option<&HostId>,
+    goal: LimitGoal,
+) -> Result<Vec<NodeId>> {
     let nodes = state::hosts::disk_use::readers(app, clusters, host).await?;
     if nodes.is_empty() {
         return Ok(vec![]);
@@ -78,8 +104,13 @@ async fn limit(app: &App, clusters: &[&Topology], host: Option<&HostId>, goal: L
     for e in &limited.failures {
         match limited.short_of_space.is_empty() {
             // A node that is starting or down is no news.
-            true => tracing::debug!(inside = e.inside, "the limits of disk space were not applied: {e}"),
-            false => tracing::warn!(inside = e.inside, "space could not be freed on a disk that is almost full: {e}"),
+            true => {
+                tracing::debug!(inside = e.inside, "the limits of disk space were not applied: {e}")
+            }
+            false => tracing::warn!(
+                inside = e.inside,
+                "space could not be freed on a disk that is almost full: {e}"
+            ),
         }
     }
     for reclaimed in &limited.reclaimed {
@@ -89,16 +120,28 @@ async fn limit(app: &App, clusters: &[&Topology], host: Option<&HostId>, goal: L
 }
 
 /// One at a time, until the nodes in `short` have space again.
-async fn delete_replaced_data(app: &App, clusters: &[&Topology], host: Option<&HostId>, mut short: Vec<NodeId>) -> Result<()> {
+async fn delete_replaced_data(
+    app: &App,
+    clusters: &[&Topology],
+    host: Option<&HostId>,
+    mut short: Vec<NodeId>,
+) -> Result<()> {
     for topology in clusters {
         if !topology.nodes.iter().any(|node| short.contains(&node.id)) {
             continue;
         }
         for replaced in replaced_data::of_cluster(app, &topology.cluster).await? {
-            let Some(node) = replaced.nodes().into_iter().find(|node| short.contains(node)) else { continue };
+            let Some(node) = replaced.nodes().into_iter().find(|node| short.contains(node)) else {
+                continue;
+            };
             let Some(sentence) = replaced.early_deletion(app).await? else { continue };
             if replaced.delete(app).await? {
-                report(app, clusters, &Reclaimed { node, kind: DiskUseKind::ReplacedData, sentence }).await;
+                report(
+                    app,
+                    clusters,
+                    &Reclaimed { node, kind: DiskUseKind::ReplacedData, sentence },
+                )
+                .await;
                 short = limit(app, clusters, host, LimitGoal::Routine).await?;
             }
         }
@@ -108,23 +151,34 @@ async fn delete_replaced_data(app: &App, clusters: &[&Topology], host: Option<&H
 
 /// An alert that cannot be stored must not keep more space from being freed.
 async fn report(app: &App, clusters: &[&Topology], reclaimed: &Reclaimed) {
-    let Some(topology) = clusters.iter().find(|topology| topology.node(&reclaimed.node).is_ok()) else { return };
+    let Some(topology) = clusters.iter().find(|topology| topology.node(&reclaimed.node).is_ok())
+    else {
+        return;
+    };
     let cluster = &topology.cluster;
     let sentence = format!(
         "a disk of cluster {} is running out of space: {}. Enlarge the disk or delete data; `mainstay disk list` shows what uses it",
         cluster.name, reclaimed.sentence
     );
     let object = format!("{}/{}", reclaimed.node, reclaimed.kind.as_str());
-    let condition = Condition { object, ..Condition::of_cluster(cluster, AlertKind::SpaceReclaimed, sentence) };
+    let condition =
+        Condition { object, ..Condition::of_cluster(cluster, AlertKind::SpaceReclaimed, sentence) };
     if let Err(e) = alerts::settle(app, &[], std::slice::from_ref(&condition)).await {
-        tracing::warn!(inside = e.inside, "this alert could not be saved ({e}): {}", condition.sentence);
+        tracing::warn!(
+            inside = e.inside,
+            "this alert could not be saved ({e}): {}",
+            condition.sentence
+        );
     }
 }
 
 pub async fn clear_alerts(app: &App) -> Result<()> {
     let now = app.now();
     let mut old = store::alerts::all_open(&mut *app.store.read().await?).await?;
-    old.retain(|alert| alert.condition.kind == AlertKind::SpaceReclaimed && alert.raised_at.plus_days(ALERT_DAYS) <= now);
+    old.retain(|alert| {
+        alert.condition.kind == AlertKind::SpaceReclaimed
+            && alert.raised_at.plus_days(ALERT_DAYS) <= now
+    });
     for alert in old {
         let mut tx = app.store.begin_write().await?;
         alerts::over(&mut tx, now, alert.condition.kind, &alert.condition.object).await?;

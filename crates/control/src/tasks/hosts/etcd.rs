@@ -1,8 +1,9 @@
 //! Keeps etcd on three hosts unless the user has one, and tells all hosts where it is.
 //!
-//! A single member is never replaced: etcd is rebuilt empty, as all its contents can be recreated. That needs every host, because one that
-//! is left out could act on an old leader record. First all hosts stop using etcd, so that no failover can begin. Then the leader records
-//! that they have seen are stored. Only then does the new etcd start.
+//! A single member is never replaced: etcd is rebuilt empty, as all its contents can be recreated.
+//! That needs every host, because one that is left out could act on an old leader record. First all
+//! hosts stop using etcd, so that no failover can begin. Then the leader records that they have
+//! seen are stored. Only then does the new etcd start.
 
 use crate::{
     App,
@@ -28,9 +29,14 @@ pub async fn all(app: &App) -> Result<()> {
     }
     let all = hosts::all(app).await?;
     join_all(all.iter().map(|host| check(app, host))).await;
-    let able: Vec<&Host> = all.iter().filter(|host| app.leaders.etcd.lock().get(&host.id).is_some_and(|etcd| etcd.is_installed)).collect();
+    let able: Vec<&Host> = all
+        .iter()
+        .filter(|host| app.leaders.etcd.lock().get(&host.id).is_some_and(|etcd| etcd.is_installed))
+        .collect();
     let now = &stored.coordination;
-    let is_whole = now.etcd.iter().all(|id| all.iter().any(|host| host.id == *id && host.address.as_ref() == now.hosts.get(id)));
+    let is_whole = now.etcd.iter().all(|id| {
+        all.iter().any(|host| host.id == *id && host.address.as_ref() == now.hosts.get(id))
+    });
     let can_begin = !now.has_etcd() && !etcd_members(&able, &[]).is_empty();
     let is_due = stored.is_rebuilding || !is_whole || can_begin || now.external != external(app);
     if is_due && all.iter().all(|host| app.leaders.etcd.lock().contains_key(&host.id)) {
@@ -49,7 +55,8 @@ fn external(app: &App) -> Vec<String> {
 }
 
 async fn check(app: &App, host: &Host) {
-    let health = tokio::time::timeout(ANSWERS, app.agent.on(host.key().as_ref()).look(&CheckEtcd {})).await;
+    let health =
+        tokio::time::timeout(ANSWERS, app.agent.on(host.key().as_ref()).look(&CheckEtcd {})).await;
     let mut all = app.leaders.etcd.lock();
     all.retain(|id, _| *id != host.id && (host.member.is_some() || app.agent.known(id).is_some()));
     all.extend(health.ok().and_then(Result::ok).map(|health| (host.id.clone(), health)));
@@ -59,29 +66,55 @@ async fn tell(app: &App, host: &Host, all: &[Host], stored: &Stored) -> Result<(
     let hosts = all.iter().filter_map(|host| Some((host.id.clone(), host.address?))).collect();
     let first = all.first().and_then(|first| first.address);
     let removed = stored.removed.keys().cloned().collect();
-    let coordination = Coordination { hosts, listen: host.listen_address, first, removed, ..stored.coordination.clone() };
-    if app.leaders.told.lock().get(&host.id).is_some_and(|told| told.coordination.as_ref() == Some(&coordination)) {
+    let coordination = Coordination {
+        hosts,
+        listen: host.listen_address,
+        first,
+        removed,
+        ..stored.coordination.clone()
+    };
+    if app
+        .leaders
+        .told
+        .lock()
+        .get(&host.id)
+        .is_some_and(|told| told.coordination.as_ref() == Some(&coordination))
+    {
         return Ok(());
     }
     let login = app.options.external_etcd.as_ref().map(|(_, login)| login.clone());
     if login.is_none() && !coordination.external.is_empty() {
-        // The hosts go on with the login that they have until all of them answer, and etcd can be rebuilt.
+        // The hosts go on with the login that they have until all of them answer, and etcd can be
+        // rebuilt.
         return Ok(());
     }
-    let verb = SetCoordination { own: host.id.clone(), coordination, primaries: stored.primaries.clone(), login };
+    let verb = SetCoordination {
+        own: host.id.clone(),
+        coordination,
+        primaries: stored.primaries.clone(),
+        login,
+    };
     app.agent.on(host.key().as_ref()).look(&verb).await?;
-    app.leaders.told.lock().entry(host.id.clone()).or_default().coordination = Some(verb.coordination);
+    app.leaders.told.lock().entry(host.id.clone()).or_default().coordination =
+        Some(verb.coordination);
     Ok(())
 }
 
-/// Takes in the keys of the latest life that any host is in. Returns that life, and the primaries of clusters without a row, which
-/// are newer than Mainstay's own database and must keep serving.
+/// Takes in the keys of the latest life that any host is in. Returns that life, and the primaries
+/// of clusters without a row, which are newer than Mainstay's own database and must keep serving.
 async fn collect_keys(app: &App, all: &[Host]) -> Result<(i64, Vec<NodeId>)> {
     let life_of = |host: &Host| app.leaders.etcd.lock().get(&host.id).and_then(|etcd| etcd.life);
     let last_life = all.iter().filter_map(life_of).max().unwrap_or(0);
-    // A first host that takes over again has missed a life. Its keys are older, although their revisions may be higher.
-    let current: Vec<&Host> = all.iter().filter(|host| life_of(host).is_none_or(|life| life == last_life)).collect();
-    let seen = try_join_all(current.iter().map(|host| async { app.agent.on(host.key().as_ref()).look(&Leaders {}).await })).await?;
+    // A first host that takes over again has missed a life. Its keys are older, although their
+    // revisions may be higher.
+    let current: Vec<&Host> =
+        all.iter().filter(|host| life_of(host).is_none_or(|life| life == last_life)).collect();
+    let seen = try_join_all(
+        current
+            .iter()
+            .map(|host| async { app.agent.on(host.key().as_ref()).look(&Leaders {}).await }),
+    )
+    .await?;
     let mut clusters = BTreeSet::new();
     for (cluster, value) in seen.into_iter().flatten() {
         app.leaders.note(&cluster, value);
@@ -89,7 +122,8 @@ async fn collect_keys(app: &App, all: &[Host]) -> Result<(i64, Vec<NodeId>)> {
     }
     let mut primaries = vec![];
     for cluster in clusters {
-        if store::clusters::get(&mut *app.store.read().await?, &cluster).await.optional()?.is_none() {
+        if store::clusters::get(&mut *app.store.read().await?, &cluster).await.optional()?.is_none()
+        {
             primaries.extend(app.leaders.key(&cluster).map(|value| value.key.by));
         }
     }
@@ -98,28 +132,65 @@ async fn collect_keys(app: &App, all: &[Host]) -> Result<(i64, Vec<NodeId>)> {
 
 async fn rebuild(app: &App, all: &[Host], able: &[&Host], before: &Stored) -> Result<()> {
     leaders::change(app, |stored| stored.is_rebuilding = true).await?;
-    let stopped = Stored { coordination: Coordination { etcd: vec![], external: vec![], ..before.coordination.clone() }, ..before.clone() };
-    join_all(all.iter().map(|host| tell(app, host, all, &stopped))).await.into_iter().collect::<Result<()>>()?;
+    let stopped = Stored {
+        coordination: Coordination {
+            etcd: vec![],
+            external: vec![],
+            ..before.coordination.clone()
+        },
+        ..before.clone()
+    };
+    join_all(all.iter().map(|host| tell(app, host, all, &stopped)))
+        .await
+        .into_iter()
+        .collect::<Result<()>>()?;
     let (last_life, mut unknown) = collect_keys(app, all).await?;
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     for cluster in &clusters {
         let _turn = app.leaders.locks.acquire(&cluster.id).await;
         if let Some(value) = app.leaders.key(&cluster.id).filter(|value| !value.key.paused) {
             // Mainstay's own database may be an old copy, which does not have that node.
-            unknown.extend(leaders::record(app, &cluster.id, &value.key).await.optional()?.is_none().then_some(value.key.by));
+            unknown.extend(
+                leaders::record(app, &cluster.id, &value.key)
+                    .await
+                    .optional()?
+                    .is_none()
+                    .then_some(value.key.by),
+            );
         }
     }
     let external = external(app);
-    let etcd = if external.is_empty() { etcd_members(able, &before.coordination.etcd) } else { vec![] };
-    let hosts = all.iter().filter(|host| etcd.contains(&host.id)).filter_map(|host| Some((host.id.clone(), host.address?))).collect();
-    let lease_ms = if before.coordination.life == 0 { app.options.lease_ms } else { before.coordination.lease_ms };
+    let etcd =
+        if external.is_empty() { etcd_members(able, &before.coordination.etcd) } else { vec![] };
+    let hosts = all
+        .iter()
+        .filter(|host| etcd.contains(&host.id))
+        .filter_map(|host| Some((host.id.clone(), host.address?)))
+        .collect();
+    let lease_ms = if before.coordination.life == 0 {
+        app.options.lease_ms
+    } else {
+        before.coordination.lease_ms
+    };
     let life = app.now().micros().max(before.coordination.life.max(last_life) + 1);
     let mut tx = app.store.begin_write().await?;
-    let primaries = store::clusters::all_alive(&mut tx).await?.into_iter().filter_map(|cluster| cluster.primary).chain(unknown).collect();
+    let primaries = store::clusters::all_alive(&mut tx)
+        .await?
+        .into_iter()
+        .filter_map(|cluster| cluster.primary)
+        .chain(unknown)
+        .collect();
     let begin = |stored: &mut Stored| {
         let lease_ms = stored.next_lease_ms.take().or(lease_ms);
-        let coordination = Coordination { life, etcd, external, hosts, lease_ms, ..Coordination::default() };
-        *stored = Stored { coordination, primaries, is_rebuilding: false, led: Default::default(), ..stored.clone() };
+        let coordination =
+            Coordination { life, etcd, external, hosts, lease_ms, ..Coordination::default() };
+        *stored = Stored {
+            coordination,
+            primaries,
+            is_rebuilding: false,
+            led: Default::default(),
+            ..stored.clone()
+        };
     };
     leaders::change_in(&mut tx, begin).await?;
     store::commit(tx).await?;

@@ -1,4 +1,5 @@
-//! Prepares for the loss of the first host: other hosts can report it, and an alert names the backups that depend on it.
+//! Prepares for the loss of the first host: other hosts can report it, and an alert names the
+//! backups that depend on it.
 
 use crate::{
     App,
@@ -25,10 +26,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 const WATCHERS: usize = 2;
 const MOST_NAMED: usize = 20;
 
-/// Gives the hosts that watch the first one the channels for their alert, and takes them from all others.
+/// Gives the hosts that watch the first one the channels for their alert, and takes them from all
+/// others.
 pub async fn appoint_watchers(app: &App) -> Result<()> {
     let mut able = app.agent.others();
-    able.retain(|known| known.seen.silent.is_none() && known.seen.protocol() >= Some(since(SetWatch::NAME)));
+    able.retain(|known| {
+        known.seen.silent.is_none() && known.seen.protocol() >= Some(since(SetWatch::NAME))
+    });
     if able.is_empty() {
         return Ok(());
     }
@@ -41,8 +45,16 @@ pub async fn appoint_watchers(app: &App) -> Result<()> {
     }
     let watchers = &able[..able.len().min(if channels.is_empty() { 0 } else { WATCHERS })];
     let watch = |(rank, known): (usize, &Known)| {
-        let partner = watchers.iter().find(|other| other.host.id != known.host.id).map(|other| (other.host.id.clone(), rank > 0));
-        (rank < watchers.len()).then(|| Watch { first: first.clone(), own: known.host.name.clone(), partner, channels: channels.clone() })
+        let partner = watchers
+            .iter()
+            .find(|other| other.host.id != known.host.id)
+            .map(|other| (other.host.id.clone(), rank > 0));
+        (rank < watchers.len()).then(|| Watch {
+            first: first.clone(),
+            own: known.host.name.clone(),
+            partner,
+            channels: channels.clone(),
+        })
     };
     let told = able.iter().enumerate().map(|(rank, known)| tell(app, known, watch((rank, known))));
     futures::future::join_all(told).await.into_iter().collect()
@@ -56,12 +68,18 @@ async fn tell(app: &App, known: &Known, watch: Option<Watch>) -> Result<()> {
     Ok(())
 }
 
-/// The storages with good backups of each cluster, and the change of the cluster at which they were read.
+/// The storages with good backups of each cluster, and the change of the cluster at which they were
+/// read.
 #[derive(Default)]
 pub(crate) struct UsedStorages(HashMap<ClusterId, (Option<i64>, Vec<StorageId>)>);
 
 impl UsedStorages {
-    async fn get(&mut self, app: &App, conn: &mut AnyConnection, cluster: &ClusterId) -> Result<&[StorageId]> {
+    async fn get(
+        &mut self,
+        app: &App,
+        conn: &mut AnyConnection,
+        cluster: &ClusterId,
+    ) -> Result<&[StorageId]> {
         let change = app.last_changes.get(cluster);
         let (read_at, storages) = self.0.entry(cluster.clone()).or_default();
         if *read_at != change {
@@ -78,16 +96,27 @@ pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<
     let mut exposed = BTreeMap::<&ProjectId, Vec<&Cluster>>::new();
     used.0.retain(|id, _| census.get(id).is_some());
     if !app.agent.is_alone() {
-        let has_standby = app.options.for_standbys.is_some() && app.agent.others().iter().any(|known| known.host.standby);
+        let has_standby = app.options.for_standbys.is_some()
+            && app.agent.others().iter().any(|known| known.host.standby);
         let mut conn = app.store.read().await?;
-        let directories =
-            store::storages::all(&mut conn).await?.into_iter().filter(|row| place_of(row).is_ok_and(|p| p.directory().is_some()));
+        let directories = store::storages::all(&mut conn)
+            .await?
+            .into_iter()
+            .filter(|row| place_of(row).is_ok_and(|p| p.directory().is_some()));
         let directories: BTreeSet<StorageId> = directories.map(|row| row.id).collect();
-        let are_here = |storages: &[StorageId]| !storages.is_empty() && storages.iter().all(|storage| directories.contains(storage));
-        let mut schedules = if has_standby { store::schedules::of_all(&mut conn).await? } else { vec![] };
+        let are_here = |storages: &[StorageId]| {
+            !storages.is_empty() && storages.iter().all(|storage| directories.contains(storage))
+        };
+        let mut schedules =
+            if has_standby { store::schedules::of_all(&mut conn).await? } else { vec![] };
         schedules.retain(|schedule| schedule.enabled && are_here(&schedule.storages));
-        let scheduled_here: BTreeSet<&ClusterId> = schedules.iter().filter_map(|schedule| schedule.owner.cluster()).collect();
-        for cluster in census.staying().map(|topology| &topology.cluster).filter(|cluster| !cluster.setup.attached) {
+        let scheduled_here: BTreeSet<&ClusterId> =
+            schedules.iter().filter_map(|schedule| schedule.owner.cluster()).collect();
+        for cluster in census
+            .staying()
+            .map(|topology| &topology.cluster)
+            .filter(|cluster| !cluster.setup.attached)
+        {
             if are_here(used.get(app, &mut conn, &cluster.id).await?)
                 || cluster.log.as_ref().is_some_and(|log| are_here(&log.storages))
                 || scheduled_here.contains(&cluster.id)
@@ -97,19 +126,30 @@ pub(crate) async fn check_backups(app: &App, used: &mut UsedStorages) -> Result<
         }
     }
     let first = if exposed.is_empty() { String::new() } else { hosts::first(app).await?.name };
-    let holding: Vec<_> = exposed.iter().map(|(project, clusters)| condition(project, &first, clusters)).collect();
+    let holding: Vec<_> =
+        exposed.iter().map(|(project, clusters)| condition(project, &first, clusters)).collect();
     alerts::settle(app, &[AlertKind::BackupsOnFirstHost], &holding).await
 }
 
 fn condition(project: &ProjectId, first: &str, clusters: &[&Cluster]) -> Condition {
     let names: BTreeSet<&str> = clusters.iter().map(|cluster| cluster.name.as_str()).collect();
-    let more = names.len().checked_sub(MOST_NAMED).filter(|more| *more > 0).map(|more| format!(" and {more} more")).unwrap_or_default();
+    let more = names
+        .len()
+        .checked_sub(MOST_NAMED)
+        .filter(|more| *more > 0)
+        .map(|more| format!(" and {more} more"))
+        .unwrap_or_default();
     let sentence = format!(
         "backups or WAL archives of {}{more} are stored only in directories of the first host, {first}. If it is lost, they are lost with \
          it, and a standby cannot continue them. Add a storage elsewhere with `mainstay storage add`, and use it in `mainstay schedule set` \
          and `mainstay cluster pitr`",
         names.into_iter().take(MOST_NAMED).collect::<Vec<_>>().join(", ")
     );
-    let of_host = Condition::of_object(project, AlertKind::BackupsOnFirstHost, ("host", project.as_str(), first), sentence);
+    let of_host = Condition::of_object(
+        project,
+        AlertKind::BackupsOnFirstHost,
+        ("host", project.as_str(), first),
+        sentence,
+    );
     Condition { clusters: clusters.iter().map(|cluster| cluster.id.clone()).collect(), ..of_host }
 }

@@ -1,5 +1,5 @@
-//! Alerts about hosts that do not answer, their clones, and nodes on them that belong to no cluster. This is a separate task because the
-//! checks for other alerts may wait for such a host.
+//! Alerts about hosts that do not answer, their clones, and nodes on them that belong to no
+//! cluster. This is a separate task because the checks for other alerts may wait for such a host.
 
 use crate::{
     App,
@@ -39,16 +39,30 @@ pub(crate) async fn unreachable(app: &App, pending: &mut Pending) -> Result<()> 
         if seen.silent.is_none() && pending.is_empty() && !has_alert {
             continue;
         }
-        let there: Vec<_> = census.staying().filter(|of| of.nodes.iter().any(|node| node.host == key)).map(|of| &of.cluster).collect();
-        let is_silent = (seen.silent.is_some() || seen.answered_at.is_some()).then_some(seen.silent.is_some());
+        let there: Vec<_> = census
+            .staying()
+            .filter(|of| of.nodes.iter().any(|node| node.host == key))
+            .map(|of| &of.cluster)
+            .collect();
+        let is_silent =
+            (seen.silent.is_some() || seen.answered_at.is_some()).then_some(seen.silent.is_some());
         let heard = (is_silent, seen.answered_at);
-        holding.extend(health::host_unreachable(&known.host, heard, &there, &project, (&open, &mut *pending, app.now())));
+        holding.extend(health::host_unreachable(
+            &known.host,
+            heard,
+            &there,
+            &project,
+            (&open, &mut *pending, app.now()),
+        ));
     }
     alerts::settle(app, &[AlertKind::HostUnreachable], &holding).await
 }
 
 pub async fn clones(app: &App) -> Result<()> {
-    app.leadership.clones.lock().retain(|_, (_, heard_at)| app.now().seconds_since(*heard_at).abs() < CLONE_SECONDS);
+    app.leadership
+        .clones
+        .lock()
+        .retain(|_, (_, heard_at)| app.now().seconds_since(*heard_at).abs() < CLONE_SECONDS);
     let clones = app.leadership.clones.lock().clone();
     let mut holding = vec![];
     for host in if clones.is_empty() { vec![] } else { hosts::all(app).await? } {
@@ -59,7 +73,12 @@ pub async fn clones(app: &App) -> Result<()> {
              data and the keys of that host. On that machine, run `mainstay down --engines` and delete the data directory",
             host.name
         );
-        holding.push(Condition::of_object(&project, AlertKind::HostCloned, ("host", host.id.as_str(), &host.name), sentence));
+        holding.push(Condition::of_object(
+            &project,
+            AlertKind::HostCloned,
+            ("host", host.id.as_str(), &host.name),
+            sentence,
+        ));
     }
     alerts::settle(app, &[AlertKind::HostCloned], &holding).await
 }
@@ -69,13 +88,19 @@ pub async fn unknown_nodes(app: &App) -> Result<()> {
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     let project = projects::resolve(app, projects::DEFAULT).await?.id;
     let mut holding = vec![];
-    let was_recovered = store::kv::get(&mut *app.store.read().await?, RECOVERED_AT).await?.is_some();
+    let was_recovered =
+        store::kv::get(&mut *app.store.read().await?, RECOVERED_AT).await?.is_some();
     let cause = match was_recovered {
         true => "They are newer than the backup from which Mainstay was recovered",
-        false => "If Mainstay's own database was lost, stop Mainstay, move mainstay.db away and run `mainstay recover --control-plane`",
+        false => {
+            "If Mainstay's own database was lost, stop Mainstay, move mainstay.db away and run `mainstay recover --control-plane`"
+        }
     };
     for host in hosts::all(app).await? {
-        let before = open.iter().map(|alert| &alert.condition).find(|c| c.is(AlertKind::UnknownNodes, host.id.as_str()));
+        let before = open
+            .iter()
+            .map(|alert| &alert.condition)
+            .find(|c| c.is(AlertKind::UnknownNodes, host.id.as_str()));
         let Ok(Ok(Some(names))) = tokio::time::timeout(TIMEOUT, strangers(app, &host)).await else {
             holding.extend(before.cloned());
             continue;
@@ -89,7 +114,10 @@ pub async fn unknown_nodes(app: &App) -> Result<()> {
             names.join(", ")
         );
         let object = ("host", host.id.as_str(), host.name.as_str());
-        holding.extend((!names.is_empty()).then(|| Condition::of_object(&project, AlertKind::UnknownNodes, object, sentence)));
+        holding
+            .extend((!names.is_empty()).then(|| {
+                Condition::of_object(&project, AlertKind::UnknownNodes, object, sentence)
+            }));
     }
     alerts::settle(app, &[AlertKind::UnknownNodes], &holding).await
 }
@@ -99,9 +127,17 @@ async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
     let key = host.key();
     let there = app.agent.on(key.as_ref()).look(&LastActs {}).await?.nodes;
     let census = census(app).await?;
-    let expected: HashSet<&str> =
-        census.all().flat_map(|topology| &topology.nodes).filter(|node| node.host == key).map(|node| node.id.as_str()).collect();
-    let unexpected: Vec<NodeId> = there.keys().filter(|id| !expected.contains(id.as_str())).filter_map(|id| NodeId::parse(id)).collect();
+    let expected: HashSet<&str> = census
+        .all()
+        .flat_map(|topology| &topology.nodes)
+        .filter(|node| node.host == key)
+        .map(|node| node.id.as_str())
+        .collect();
+    let unexpected: Vec<NodeId> = there
+        .keys()
+        .filter(|id| !expected.contains(id.as_str()))
+        .filter_map(|id| NodeId::parse(id))
+        .collect();
     let mut nodes = vec![];
     for id in unexpected {
         if store::nodes::get(&mut *app.store.read().await?, &id).await.optional()?.is_none() {
@@ -111,9 +147,18 @@ async fn strangers(app: &App, host: &Host) -> Result<Option<Vec<String>>> {
     if nodes.is_empty() {
         return Ok(Some(vec![]));
     }
-    if !app.runner.list(Filter { active_only: true, ..Filter::default() }, None, 1).await?.items.is_empty() {
+    if !app
+        .runner
+        .list(Filter { active_only: true, ..Filter::default() }, None, 1)
+        .await?
+        .items
+        .is_empty()
+    {
         return Ok(None);
     }
-    let running = app.agent.on(key.as_ref()).look(&Measure { nodes, with_traffic: false }).await?.nodes;
-    Ok(Some(running.keys().filter_map(|id| Some(format!("{} (nodes/{id})", there.get(id)?))).collect()))
+    let running =
+        app.agent.on(key.as_ref()).look(&Measure { nodes, with_traffic: false }).await?.nodes;
+    Ok(Some(
+        running.keys().filter_map(|id| Some(format!("{} (nodes/{id})", there.get(id)?))).collect(),
+    ))
 }

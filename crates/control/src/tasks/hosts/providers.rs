@@ -1,5 +1,6 @@
-//! Keeps the firewalls of providers current, and raises alerts about billed resources that Mainstay has no record of. It never deletes
-//! them: after a recovery, Mainstay's own database is older than the provider's state.
+//! Keeps the firewalls of providers current, and raises alerts about billed resources that Mainstay
+//! has no record of. It never deletes them: after a recovery, Mainstay's own database is older than
+//! the provider's state.
 
 use crate::{
     App,
@@ -24,10 +25,15 @@ const UNUSED_SECONDS: f64 = 3600.0;
 pub async fn firewalls(app: &App) -> Result<()> {
     let results = firewalls::update_all(app, firewalls::Send::IfDue).await?;
     let mut holding = vec![];
-    for (provider, e) in results.into_iter().filter_map(|(provider, result)| Some((provider, result.err()?))) {
+    for (provider, e) in
+        results.into_iter().filter_map(|(provider, result)| Some((provider, result.err()?)))
+    {
         let account = providers::resolve(app, provider.as_str()).await?;
         let project = project(app).await?;
-        let sentence = format!("the firewall at {} may not match the hosts and allow-lists: {e}", account.name);
+        let sentence = format!(
+            "the firewall at {} may not match the hosts and allow-lists: {e}",
+            account.name
+        );
         holding.push(condition(&project, AlertKind::FirewallOutdated, &account, sentence));
     }
     holding.dedup_by(|a, b| a.object == b.object);
@@ -41,15 +47,31 @@ pub async fn unused_machines(app: &App) -> Result<()> {
     let hosts = hosts::all(app).await?;
     let census = census(app).await?;
     let project = project(app).await?;
-    for machine in machines.iter().filter(|machine| app.now().seconds_since(machine.created_at) > UNUSED_SECONDS) {
-        let has_nodes = |host: &Host| census.all().any(|cluster| cluster.nodes.iter().any(|node| node.host == host.key()));
+    for machine in machines
+        .iter()
+        .filter(|machine| app.now().seconds_since(machine.created_at) > UNUSED_SECONDS)
+    {
+        let has_nodes = |host: &Host| {
+            census.all().any(|cluster| cluster.nodes.iter().any(|node| node.host == host.key()))
+        };
         let way_out = match hosts.iter().find(|host| host.id == machine.host) {
             Some(host) if host.drained || host.member.is_none() || has_nodes(host) => continue,
-            Some(Host { name, .. }) => format!("run `mainstay host remove {name} --destroy`, or keep it with `mainstay host drain {name}`"),
+            Some(Host { name, .. }) => format!(
+                "run `mainstay host remove {name} --destroy`, or keep it with `mainstay host drain {name}`"
+            ),
             None => format!("run `mainstay provider destroy-machine {}`", machine.name),
         };
-        let sentence = format!("machine {} has no nodes, and costs {}; {way_out}", machine.name, machine.cost());
-        holding.push(Condition::of_object(&project, AlertKind::MachineUnused, ("provider", machine.id.as_str(), &machine.name), sentence));
+        let sentence = format!(
+            "machine {} has no nodes, and costs {}; {way_out}",
+            machine.name,
+            machine.cost()
+        );
+        holding.push(Condition::of_object(
+            &project,
+            AlertKind::MachineUnused,
+            ("provider", machine.id.as_str(), &machine.name),
+            sentence,
+        ));
     }
     alerts::settle(app, &[AlertKind::MachineUnused], &holding).await
 }
@@ -71,7 +93,10 @@ pub async fn unknown_machines(app: &App) -> Result<()> {
                 holding.push(condition(&project, AlertKind::UnknownMachines, &account, sentence));
             }
             Err(e) => {
-                let before = open.iter().map(|alert| &alert.condition).find(|c| c.is(AlertKind::UnknownMachines, account.id.as_str()));
+                let before = open
+                    .iter()
+                    .map(|alert| &alert.condition)
+                    .find(|c| c.is(AlertKind::UnknownMachines, account.id.as_str()));
                 let sentence = format!("the machines at {name} could not be checked: {e}");
                 holding.extend(before.cloned().into_iter().chain([condition(
                     &project,
@@ -82,7 +107,8 @@ pub async fn unknown_machines(app: &App) -> Result<()> {
             }
         }
     }
-    alerts::settle(app, &[AlertKind::UnknownMachines, AlertKind::ProviderUnreachable], &holding).await
+    alerts::settle(app, &[AlertKind::UnknownMachines, AlertKind::ProviderUnreachable], &holding)
+        .await
 }
 
 async fn strangers(app: &App, account: &Account) -> Result<Vec<String>> {
@@ -93,13 +119,22 @@ async fn strangers(app: &App, account: &Account) -> Result<Vec<String>> {
     let leftovers = provider.leftovers().await?;
     rows.extend(providers::machines(app).await?);
     found.retain(|found| !rows.iter().any(|row| row.is(found.machine.as_ref(), &found.remote_id)));
-    Ok(found.iter().map(|found| format!("machine {} ({})", found.name, found.remote_id)).chain(leftovers).collect())
+    Ok(found
+        .iter()
+        .map(|found| format!("machine {} ({})", found.name, found.remote_id))
+        .chain(leftovers)
+        .collect())
 }
 
 async fn project(app: &App) -> Result<ProjectId> {
     Ok(projects::resolve(app, projects::DEFAULT).await?.id)
 }
 
-fn condition(project: &ProjectId, kind: AlertKind, account: &Account, sentence: String) -> Condition {
+fn condition(
+    project: &ProjectId,
+    kind: AlertKind,
+    account: &Account,
+    sentence: String,
+) -> Condition {
     Condition::of_object(project, kind, ("provider", account.id.as_str(), &account.name), sentence)
 }

@@ -1,8 +1,9 @@
 //! Delivers queued notifications, at least once.
 //!
-//! Each notifier has its own queue, so that a slow or broken one does not delay the others. A notification is marked as
-//! delivered afterwards. If Mainstay stops in between, it is sent again with the same ID. While the mark cannot be
-//! written, as on a full disk, the delivery is remembered in memory.
+//! Each notifier has its own queue, so that a slow or broken one does not delay the others. A
+//! notification is marked as delivered afterwards. If Mainstay stops in between, it is sent again
+//! with the same ID. While the mark cannot be written, as on a full disk, the delivery is
+//! remembered in memory.
 
 use crate::{
     App,
@@ -51,7 +52,9 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
         }
         at_work.retain(|_, task| !task.is_finished());
         for id in activate(&app, NAME, due(&app)).await.unwrap_or_default() {
-            at_work.entry(id.clone()).or_insert_with(|| tokio::spawn(drain(app.clone(), unsaved.clone(), id)));
+            at_work
+                .entry(id.clone())
+                .or_insert_with(|| tokio::spawn(drain(app.clone(), unsaved.clone(), id)));
         }
     }
     // They are sent again after the next start.
@@ -60,7 +63,11 @@ pub async fn run(app: Arc<App>, shutdown: CancellationToken) {
 
 /// Sends everything that is due now.
 pub async fn once(app: &Arc<App>, unsaved: &Unsaved) -> Result<()> {
-    let tasks: Vec<_> = due(app).await?.into_iter().map(|id| tokio::spawn(drain(app.clone(), unsaved.clone(), id))).collect();
+    let tasks: Vec<_> = due(app)
+        .await?
+        .into_iter()
+        .map(|id| tokio::spawn(drain(app.clone(), unsaved.clone(), id)))
+        .collect();
     for task in tasks {
         task.await.map_err(Error::internal)?;
     }
@@ -91,7 +98,12 @@ async fn drain(app: Arc<App>, unsaved: Unsaved, id: NotifierId) {
             Ok(false) => return,
             // The notifier was deleted in the meantime.
             Err(e) if e.kind == Kind::NotFound => return,
-            Err(e) => return tracing::warn!(inside = e.inside, "the result of a message to notification channel {id} was not saved: {e}"),
+            Err(e) => {
+                return tracing::warn!(
+                    inside = e.inside,
+                    "the result of a message to notification channel {id} was not saved: {e}"
+                );
+            }
         }
     }
 }
@@ -101,15 +113,25 @@ async fn next(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Result<bool> {
     let delivered = save_remembered(app, unsaved, id).await;
     let (row, head) = {
         let mut conn = app.store.read().await?;
-        (store::notifiers::get(&mut conn, id).await?, store::outbox::head_except(&mut conn, id, &delivered).await?)
+        (
+            store::notifiers::get(&mut conn, id).await?,
+            store::outbox::head_except(&mut conn, id, &delivered).await?,
+        )
     };
     let Some(delivery) = head.filter(|_| is_due(app, &row)) else { return Ok(false) };
-    let sent = tokio::time::timeout(GIVEN_UP_AFTER, notifiers::send(app, id, &delivery.notice)).await;
-    let sent = sent.unwrap_or_else(|_| Err(Error::timed_out(format!("no result within {} s", GIVEN_UP_AFTER.as_secs()))));
+    let sent =
+        tokio::time::timeout(GIVEN_UP_AFTER, notifiers::send(app, id, &delivery.notice)).await;
+    let sent = sent.unwrap_or_else(|_| {
+        Err(Error::timed_out(format!("no result within {} s", GIVEN_UP_AFTER.as_secs())))
+    });
     let is_delivered = sent.is_ok();
     match note(app, delivery.clone(), sent).await {
         Err(e) if e.kind != Kind::NotFound && is_delivered => {
-            tracing::warn!(inside = e.inside, "the delivery of message {} is saved later: {e}", delivery.notice.id);
+            tracing::warn!(
+                inside = e.inside,
+                "the delivery of message {} is saved later: {e}",
+                delivery.notice.id
+            );
             unsaved.0.lock().push(delivery);
         }
         Err(e) if e.kind == Kind::NoSpace => {
@@ -123,7 +145,8 @@ async fn next(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Result<bool> {
 
 /// Saves the notifier's deliveries that are only in memory. Returns those that still are.
 async fn save_remembered(app: &App, unsaved: &Unsaved, id: &NotifierId) -> Vec<NoticeId> {
-    let remembered: Vec<Delivery> = unsaved.0.lock().iter().filter(|d| d.notifier == *id).cloned().collect();
+    let remembered: Vec<Delivery> =
+        unsaved.0.lock().iter().filter(|d| d.notifier == *id).cloned().collect();
     let mut left = vec![];
     for delivery in remembered {
         match note(app, delivery.clone(), Ok(String::new())).await {
@@ -141,13 +164,21 @@ async fn note(app: &App, mut delivery: Delivery, sent: Result<String>) -> Result
     delivery.tries += 1;
     match sent {
         Ok(_) => {
-            (delivery.status, delivery.ended_at, delivery.error) = (DeliveryStatus::Delivered, Some(now), None);
+            (delivery.status, delivery.ended_at, delivery.error) =
+                (DeliveryStatus::Delivered, Some(now), None);
             (row.delivered_at, row.failing) = (Some(now), None);
             alerts::over(&mut tx, now, AlertKind::NotifierUnwell, row.id.as_str()).await?;
         }
         Err(e) => {
-            let (since, failures) = row.failing.as_ref().map_or((now, 1), |f| (f.since, f.failures.saturating_add(1)));
-            let next_at = match delivery::after_failure(&delivery.notice, delivery.tries, failures, e.is_transient(), now) {
+            let (since, failures) =
+                row.failing.as_ref().map_or((now, 1), |f| (f.since, f.failures.saturating_add(1)));
+            let next_at = match delivery::after_failure(
+                &delivery.notice,
+                delivery.tries,
+                failures,
+                e.is_transient(),
+                now,
+            ) {
                 Next::Again(at) => at,
                 Next::GiveUp => {
                     (delivery.status, delivery.ended_at) = (DeliveryStatus::Dead, Some(now));
@@ -177,6 +208,12 @@ pub(crate) fn unwell(row: &NotifierRow) -> Condition {
     let failing = row.failing.as_ref();
     let since = failing.map(|f| f.since.to_string()).unwrap_or_default();
     let why = failing.map(|f| f.error.clone()).unwrap_or_default();
-    let sentence = format!("messages to notification channel {} have failed since {since}: {why}", row.name);
-    Condition::of_object(&row.project, AlertKind::NotifierUnwell, ("notifier", row.id.as_str(), row.name.as_str()), sentence)
+    let sentence =
+        format!("messages to notification channel {} have failed since {since}: {why}", row.name);
+    Condition::of_object(
+        &row.project,
+        AlertKind::NotifierUnwell,
+        ("notifier", row.id.as_str(), row.name.as_str()),
+        sentence,
+    )
 }

@@ -2,13 +2,17 @@
 
 use crate::{
     Actor, App,
-    ops::{backups::back_up::BackUp, clusters::upgrade::rehearse::RehearseUpgrade, restores::extract::Extract},
+    ops::{
+        backups::back_up::BackUp, clusters::upgrade::rehearse::RehearseUpgrade,
+        restores::extract::Extract,
+    },
     plan::{
         clusters::collations,
         monitoring::{
             activity::{KILLED, OUT_OF_MEMORY},
             alert_delays::Pending,
-            certificate, damaged_nodes, disk_alerts, health, kernel, node_limits, transactions, usage_alerts,
+            certificate, damaged_nodes, disk_alerts, health, kernel, node_limits, transactions,
+            usage_alerts,
         },
         nodes::{leader::Outlook, single_copy},
     },
@@ -16,7 +20,9 @@ use crate::{
         hosts::{coordination, disks},
         monitoring::{activity, public_certificate, thresholds::AllThresholds},
     },
-    state::{clusters::topology::census, hosts, monitoring::alerts, nodes::leaders, people::projects},
+    state::{
+        clusters::topology::census, hosts, monitoring::alerts, nodes::leaders, people::projects,
+    },
 };
 use mainstay_model::{
     Kind, NodeId, Result, Time,
@@ -44,7 +50,11 @@ pub(crate) struct Memory {
 
 pub(crate) async fn all(app: &App, memory: &mut Memory) -> Result<()> {
     match check(app, memory).await {
-        Err(e) if e.kind == Kind::NoSpace && disks::release(app, Some(SPACE_TO_TELL)).await? > 0 => check(app, memory).await,
+        Err(e)
+            if e.kind == Kind::NoSpace && disks::release(app, Some(SPACE_TO_TELL)).await? > 0 =>
+        {
+            check(app, memory).await
+        }
         done => done,
     }
 }
@@ -54,7 +64,9 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
     let clusters = clusters(app).await?;
     note_crashes(app, &clusters, memory).await?;
     let found = disks::list(app).await?;
-    let mut holding = disk_alerts::conditions(&found, |kind, object| open.iter().any(|a| a.condition.is(kind, object)));
+    let mut holding = disk_alerts::conditions(&found, |kind, object| {
+        open.iter().any(|a| a.condition.is(kind, object))
+    });
     holding.extend(stuck(app).await?);
     holding.extend(lasting(app, &clusters, &open, &mut memory.pending).await?);
     let kinds = [
@@ -64,21 +76,39 @@ async fn check(app: &App, memory: &mut Memory) -> Result<()> {
         &node_limits::KINDS,
         &kernel::KINDS,
         &transactions::KINDS,
-        &[AlertKind::CertificateExpiring, AlertKind::CertificateOrderFailed, AlertKind::EtcdUnwell, AlertKind::WritesBlocked],
+        &[
+            AlertKind::CertificateExpiring,
+            AlertKind::CertificateOrderFailed,
+            AlertKind::EtcdUnwell,
+            AlertKind::WritesBlocked,
+        ],
         &[AlertKind::CollationChanged, AlertKind::SingleCopy],
     ]
     .concat();
-    alerts::settle_where(app, |c: &Condition| kinds.contains(&c.kind) || damaged_nodes::decides(c), &holding).await?;
+    alerts::settle_where(
+        app,
+        |c: &Condition| kinds.contains(&c.kind) || damaged_nodes::decides(c),
+        &holding,
+    )
+    .await?;
     disks::keep_reserve(app).await
 }
 
 /// Records each crash once, when the engine works again, and each kill.
-async fn note_crashes(app: &App, clusters: &[health::ClusterHealth], memory: &mut Memory) -> Result<()> {
+async fn note_crashes(
+    app: &App,
+    clusters: &[health::ClusterHealth],
+    memory: &mut Memory,
+) -> Result<()> {
     for health in clusters {
         for node in &health.nodes {
             let crash = node.seen.crash.as_ref().filter(|_| node.seen.state == EngineState::Ready);
             let memory_kill = kernel::last_kill(&health.cluster, node);
-            for (action, end) in [(activity::CRASHED, crash), (KILLED, node.seen.kill.as_ref()), (OUT_OF_MEMORY, memory_kill.as_ref())] {
+            for (action, end) in [
+                (activity::CRASHED, crash),
+                (KILLED, node.seen.kill.as_ref()),
+                (OUT_OF_MEMORY, memory_kill.as_ref()),
+            ] {
                 let Some(end) = end else { continue };
                 let key = (node.node.id.clone(), action);
                 if memory.crashes.get(&key) != Some(&end.at) {
@@ -91,14 +121,23 @@ async fn note_crashes(app: &App, clusters: &[health::ClusterHealth], memory: &mu
     Ok(())
 }
 
-/// The conditions of clusters, machines, etcd and certificates. Most must last for a while before they are an alert.
-async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert], pending: &mut Pending) -> Result<Vec<Condition>> {
+/// The conditions of clusters, machines, etcd and certificates. Most must last for a while before
+/// they are an alert.
+async fn lasting(
+    app: &App,
+    clusters: &[health::ClusterHealth],
+    open: &[Alert],
+    pending: &mut Pending,
+) -> Result<Vec<Condition>> {
     let (thresholds, project) = {
         let mut conn = app.store.read().await?;
         (AllThresholds::read(&mut conn).await?, projects::resolve(app, projects::DEFAULT).await?.id)
     };
     let hosts = hosts::all(app).await?;
-    let held: Vec<_> = clusters.iter().map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id)))).collect();
+    let held: Vec<_> = clusters
+        .iter()
+        .map(|c| (c, thresholds.holding(&c.cluster.project, Some(&c.cluster.id))))
+        .collect();
     let etcd = if app.agent.is_alone() { None } else { Some(coordination::show(app).await?) };
     let stored = leaders::stored(app).await?;
     let mut open_by_cluster = HashMap::<_, Vec<Alert>>::new();
@@ -110,7 +149,13 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert], 
     let mut by_host = HashMap::<_, Vec<usage_alerts::Held<'_>>>::new();
     for one in &held {
         let health = one.0;
-        let outlook = leaders::outlook(app, &stored, &health.cluster, health.nodes.iter().map(|n| &n.node).collect()).await?;
+        let outlook = leaders::outlook(
+            app,
+            &stored,
+            &health.cluster,
+            health.nodes.iter().map(|n| &n.node).collect(),
+        )
+        .await?;
         let own = open_by_cluster.get(&Some(&health.cluster.id)).map_or(&[][..], Vec::as_slice);
         all.extend(cluster_conditions(one, outlook, own, pending, now));
         for node in &health.nodes {
@@ -123,12 +168,26 @@ async fn lasting(app: &App, clusters: &[health::ClusterHealth], open: &[Alert], 
     }
     for host in &hosts {
         let there = by_host.remove(&host.key()).unwrap_or_default();
-        all.extend(usage_alerts::machine(&there, &host.name, app.machines.now(&host.key(), now), open, pending, now));
+        all.extend(usage_alerts::machine(
+            &there,
+            &host.name,
+            app.machines.now(&host.key(), now),
+            open,
+            pending,
+            now,
+        ));
     }
-    all.extend(etcd.and_then(|etcd| health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut *pending, now))));
+    all.extend(etcd.and_then(|etcd| {
+        health::etcd_unwell(etcd.is_unwell, etcd.sentence, &project, (open, &mut *pending, now))
+    }));
     pending.forget(now);
     let days = thresholds.holding(&project, None).value(Threshold::CertificateDays);
-    all.extend(app.options.certificate.as_ref().and_then(|c| certificate::expiring(c, &project, days, now)));
+    all.extend(
+        app.options
+            .certificate
+            .as_ref()
+            .and_then(|c| certificate::expiring(c, &project, days, now)),
+    );
     all.extend(public_certificate::show(app).and_then(|public| public.condition(&project, now)));
     Ok(all)
 }
@@ -145,13 +204,19 @@ fn cluster_conditions(
     let cluster = &health.cluster;
     let mut all = health::nodes_down(slice::from_ref(health), open, pending, now);
     let refuses_writes = health.nodes.iter().any(|n| n.seen.write_refusal().is_some());
-    match outlook.filter(|outlook| !cluster.has_own_failover() && (outlook.is_blocked || !refuses_writes)) {
+    match outlook
+        .filter(|outlook| !cluster.has_own_failover() && (outlook.is_blocked || !refuses_writes))
+    {
         Some(outlook) => {
             // The advice for a primary that is down would mislead.
             if let Some(primary) = cluster.primary.as_ref().filter(|_| outlook.is_blocked) {
                 all.retain(|down| down.object != primary.as_str());
             }
-            all.extend(health::writes_blocked(cluster, outlook.is_blocked.then_some(&outlook.sentence), (open, &mut *pending, now)));
+            all.extend(health::writes_blocked(
+                cluster,
+                outlook.is_blocked.then_some(&outlook.sentence),
+                (open, &mut *pending, now),
+            ));
         }
         None => all.extend(health::writes_refused(health, (open, &mut *pending, now))),
     }
@@ -176,18 +241,32 @@ async fn clusters(app: &App) -> Result<Vec<health::ClusterHealth>> {
     Ok(all)
 }
 
-async fn cluster_health(app: &App, cluster: Cluster, nodes: Vec<Node>) -> Result<health::ClusterHealth> {
-    let health = |node: Node| health::NodeHealth { role: cluster.role_of(&node.id), seen: app.observed(&node.id), node };
+async fn cluster_health(
+    app: &App,
+    cluster: Cluster,
+    nodes: Vec<Node>,
+) -> Result<health::ClusterHealth> {
+    let health = |node: Node| health::NodeHealth {
+        role: cluster.role_of(&node.id),
+        seen: app.observed(&node.id),
+        node,
+    };
     let nodes: Vec<_> = nodes.into_iter().map(health).collect();
-    let all_serve = nodes.iter().all(|n| n.seen.state == EngineState::Ready && n.seen.trouble.is_none() && n.seen.blocked.is_none());
-    let is_worked_on = !all_serve && app.runner.holder(cluster.id.as_str()).await?.is_some_and(|h| stops_nodes(&h));
+    let all_serve = nodes.iter().all(|n| {
+        n.seen.state == EngineState::Ready && n.seen.trouble.is_none() && n.seen.blocked.is_none()
+    });
+    let is_worked_on = !all_serve
+        && app.runner.holder(cluster.id.as_str()).await?.is_some_and(|h| stops_nodes(&h));
     Ok(health::ClusterHealth { nodes, is_worked_on, cluster })
 }
 
-/// Operations of users may stop nodes for a while. Mainstay's own attempts to start a node do not delay the alert.
+/// Operations of users may stop nodes for a while. Mainstay's own attempts to start a node do not
+/// delay the alert.
 fn stops_nodes(o: &View) -> bool {
     const NEVER: [&str; 3] = [BackUp::KIND, Extract::KIND, RehearseUpgrade::KIND];
-    o.status != Status::Stuck && !NEVER.contains(&o.kind.as_str()) && o.requested_by != Actor::mainstay().name
+    o.status != Status::Stuck
+        && !NEVER.contains(&o.kind.as_str())
+        && o.requested_by != Actor::mainstay().name
 }
 
 async fn stuck(app: &App) -> Result<Vec<Condition>> {

@@ -1,4 +1,5 @@
-//! Tells a monitoring service that Mainstay runs. Heartbeats are not queued: a late one would say nothing.
+//! Tells a monitoring service that Mainstay runs. Heartbeats are not queued: a late one would say
+//! nothing.
 
 use super::deliver;
 use crate::{
@@ -21,8 +22,15 @@ pub async fn all(app: &App) -> Result<()> {
 async fn send(app: &App, row: &NotifierRow) -> Result<()> {
     let title = "heartbeat".into();
     let text = "Mainstay is running.".into();
-    let draft =
-        Draft { kind: NoticeKind::Heartbeat, cluster: None, object_kind: "notifier", object: row.id.to_string(), good: true, title, text };
+    let draft = Draft {
+        kind: NoticeKind::Heartbeat,
+        cluster: None,
+        object_kind: "notifier",
+        object: row.id.to_string(),
+        good: true,
+        title,
+        text,
+    };
     let notice = notices::notice(&row.project, draft, app.now());
     let sent = async { notifiers::open(app, &row.id).await?.send(&notice, app.now()).await }.await;
     let mut tx = app.store.begin_write().await?;
@@ -34,7 +42,8 @@ async fn send(app: &App, row: &NotifierRow) -> Result<()> {
             alerts::over(&mut tx, now, AlertKind::NotifierUnwell, row.id.as_str()).await?;
         }
         Err(e) => {
-            let (since, failures) = row.failing.as_ref().map_or((now, 1), |f| (f.since, f.failures.saturating_add(1)));
+            let (since, failures) =
+                row.failing.as_ref().map_or((now, 1), |f| (f.since, f.failures.saturating_add(1)));
             row.failing = Some(Failing { since, failures, error: e.message, next_at: now });
             if failures >= delivery::TROUBLE {
                 alerts::hold(&mut tx, now, &deliver::unwell(&row)).await?;

@@ -33,11 +33,15 @@ pub async fn prune(app: &App) -> Result<()> {
     prune_changes(app).await
 }
 
-/// Other deleted clusters keep their rows, but there may be a disposable copy for every pull request.
+/// Other deleted clusters keep their rows, but there may be a disposable copy for every pull
+/// request.
 async fn prune_copies(app: &App) -> Result<()> {
     let before = app.now().plus_days(-DELETED_COPY_DAYS);
-    let mut deleted = store::clusters::deleted_without_data(&mut *app.store.read().await?, before).await?;
-    deleted.retain(|cluster| cluster.bin.is_none() && cluster.setup.copy.as_ref().is_some_and(CopyOf::is_disposable));
+    let mut deleted =
+        store::clusters::deleted_without_data(&mut *app.store.read().await?, before).await?;
+    deleted.retain(|cluster| {
+        cluster.bin.is_none() && cluster.setup.copy.as_ref().is_some_and(CopyOf::is_disposable)
+    });
     for cluster in deleted {
         let groups = store::groups::list(&mut *app.store.read().await?, &cluster.project).await?;
         if groups.iter().any(|group| group.members.contains(&cluster.id)) {
@@ -53,7 +57,8 @@ async fn prune_copies(app: &App) -> Result<()> {
 
 /// Deletes the notes of operations and clusters that were deleted.
 async fn prune_keys(app: &App) -> Result<()> {
-    let of_operations = store::kv::keys(&mut *app.store.read().await?, child_backup::KEY_PREFIX).await?;
+    let of_operations =
+        store::kv::keys(&mut *app.store.read().await?, child_backup::KEY_PREFIX).await?;
     let mut unused = vec![];
     for key in of_operations {
         let Some(operation) = key.split('/').nth(1).and_then(OperationId::parse) else { continue };
@@ -63,10 +68,13 @@ async fn prune_keys(app: &App) -> Result<()> {
     }
     let census = census(app).await?;
     let bin = store::clusters::in_bin(&mut *app.store.read().await?).await?;
-    let is_deleted = |id: ClusterId| census.get(&id).is_none() && bin.iter().all(|cluster| cluster.id != id);
+    let is_deleted =
+        |id: ClusterId| census.get(&id).is_none() && bin.iter().all(|cluster| cluster.id != id);
     for prefix in [store_test_results::KEY_PREFIX, repositories::PRUNED_PREFIX] {
         let keys = store::kv::keys(&mut *app.store.read().await?, prefix).await?;
-        unused.extend(keys.into_iter().filter(|key| key.split('/').nth(1).and_then(ClusterId::parse).is_some_and(is_deleted)));
+        unused.extend(keys.into_iter().filter(|key| {
+            key.split('/').nth(1).and_then(ClusterId::parse).is_some_and(is_deleted)
+        }));
     }
     let mut tx = app.store.begin_write().await?;
     for key in &unused {
@@ -75,11 +83,14 @@ async fn prune_keys(app: &App) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Deletes the changes from before the previous run. The event stream has read them long ago, and the census reads them here.
+/// Deletes the changes from before the previous run. The event stream has read them long ago, and
+/// the census reads them here.
 async fn prune_changes(app: &App) -> Result<()> {
     census(app).await?;
     let mut tx = app.store.begin_write().await?;
-    if let Some(last) = store::kv::get(&mut tx, LAST_CHANGE).await?.and_then(|text| text.parse().ok()) {
+    if let Some(last) =
+        store::kv::get(&mut tx, LAST_CHANGE).await?.and_then(|text| text.parse().ok())
+    {
         store::changes::forget(&mut tx, last).await?;
     }
     let head = store::changes::head(&mut tx).await?;

@@ -1,4 +1,5 @@
-//! Measures every node that runs, keeps the last hour in memory and stores averages. What cannot be measured leaves a gap.
+//! Measures every node that runs, keeps the last hour in memory and stores averages. What cannot be
+//! measured leaves a gap.
 
 use crate::{
     App,
@@ -30,7 +31,8 @@ pub(crate) async fn all(app: &App, meters: &mut Meters) -> Result<()> {
 }
 
 async fn measure(app: &App, nodes: Vec<&Node>, meters: &mut Meters) -> Result<()> {
-    let (Measured { nodes: measured, host, .. }, traffic) = hosts::measure(app, nodes.clone()).await?;
+    let (Measured { nodes: measured, host, .. }, traffic) =
+        hosts::measure(app, nodes.clone()).await?;
     let now = app.now();
     app.machines.note(None, now, host);
     let traffic = traffic_rates(meters, now, traffic);
@@ -43,17 +45,30 @@ async fn measure(app: &App, nodes: Vec<&Node>, meters: &mut Meters) -> Result<()
     Ok(())
 }
 
-/// Bytes received and sent in a second since the last call, by address. A gateway that has restarted since is left out.
-fn traffic_rates(meters: &mut Meters, now: Time, hosts: Vec<(Option<HostId>, Counted)>) -> HashMap<String, [f32; 2]> {
+/// Bytes received and sent in a second since the last call, by address. A gateway that has
+/// restarted since is left out.
+fn traffic_rates(
+    meters: &mut Meters,
+    now: Time,
+    hosts: Vec<(Option<HostId>, Counted)>,
+) -> HashMap<String, [f32; 2]> {
     let mut sums = HashMap::<String, [f32; 2]>::new();
     for (host, counted) in &hosts {
-        let Some((at, before)) = meters.get(host).filter(|(at, _)| now.seconds_since(*at) >= 0.5) else { continue };
+        let Some((at, before)) = meters.get(host).filter(|(at, _)| now.seconds_since(*at) >= 0.5)
+        else {
+            continue;
+        };
         for (address, traffic) in counted {
             let Some(before) = before.get(address) else { continue };
-            let grown = traffic.received.checked_sub(before.received).zip(traffic.sent.checked_sub(before.sent));
+            let grown = traffic
+                .received
+                .checked_sub(before.received)
+                .zip(traffic.sent.checked_sub(before.sent));
             let Some((received, sent)) = grown else { continue };
             let sum = sums.entry(address.clone()).or_default();
-            sum.iter_mut().zip([received, sent]).for_each(|(sum, bytes)| *sum += (bytes as f64 / now.seconds_since(*at)) as f32);
+            sum.iter_mut()
+                .zip([received, sent])
+                .for_each(|(sum, bytes)| *sum += (bytes as f64 / now.seconds_since(*at)) as f32);
         }
     }
     *meters = hosts.into_iter().map(|(host, counted)| (host, (now, counted))).collect();
@@ -72,7 +87,9 @@ async fn record(app: &App) -> Result<()> {
     for bucket in buckets {
         store::metrics::put(&mut tx, &bucket).await?;
     }
-    for hour in hourly(&store::metrics::take_before(&mut tx, BUCKET_SECONDS, fine_since(now)).await?) {
+    for hour in
+        hourly(&store::metrics::take_before(&mut tx, BUCKET_SECONDS, fine_since(now)).await?)
+    {
         store::metrics::put(&mut tx, &hour).await?;
     }
     store::metrics::take_before(&mut tx, HOUR, stored_since(now)).await?;
@@ -91,7 +108,9 @@ mod tests {
         let mut meters = Meters::new();
         let other = Some(HostId::new());
         let mut rates = |second, counts: [u64; 2]| {
-            let counted = |received| Counted::from([("node".into(), Traffic { received, sent: 2 * received })]);
+            let counted = |received| {
+                Counted::from([("node".into(), Traffic { received, sent: 2 * received })])
+            };
             traffic_rates(
                 &mut meters,
                 Time::default().plus_seconds(second),

@@ -12,8 +12,8 @@ use futures::{StreamExt, stream};
 use mainstay_model::{HostId, Result, cluster::Wanted};
 use std::collections::{HashMap, HashSet};
 
-/// How many nodes a host is asked about in one call, and how many such calls may be under way: a node that hangs delays only
-/// those of its own call.
+/// How many nodes a host is asked about in one call, and how many such calls may be under way: a
+/// node that hangs delays only those of its own call.
 const TOGETHER: usize = 12;
 const CALLS: usize = 3;
 
@@ -38,7 +38,9 @@ fn batches(census: &Census) -> Vec<Vec<Subject<'_>>> {
     let mut batches = vec![];
     let mut batch = vec![];
     let mut on_host = HashMap::<Option<&HostId>, usize>::new();
-    for (topology, version) in census.with_versions().filter(|(topology, _)| topology.cluster.wanted != Wanted::Deleted) {
+    for (topology, version) in
+        census.with_versions().filter(|(topology, _)| topology.cluster.wanted != Wanted::Deleted)
+    {
         if on_host.values().any(|nodes| *nodes >= TOGETHER) {
             on_host.clear();
             batches.push(std::mem::take(&mut batch));

@@ -1,5 +1,6 @@
-//! Automatic failover: replaces a primary that crashed and does not come back. If no replica can take over, an alert
-//! says what to do. [`crate::tasks::clusters::keep_running`] keeps trying to start the primary.
+//! Automatic failover: replaces a primary that crashed and does not come back. If no replica can
+//! take over, an alert says what to do. [`crate::tasks::clusters::keep_running`] keeps trying to
+//! start the primary.
 
 use crate::{
     Actor, App,
@@ -54,7 +55,10 @@ impl Outages {
 
 /// The primary, if the cluster should serve and no operation is working on it.
 fn serving(cluster: &Cluster) -> Option<&NodeId> {
-    cluster.primary.as_ref().filter(|_| cluster.wanted == Wanted::Running && cluster.phase.is_none())
+    cluster
+        .primary
+        .as_ref()
+        .filter(|_| cluster.wanted == Wanted::Running && cluster.phase.is_none())
 }
 
 pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
@@ -67,19 +71,34 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
     for topology in census.all() {
         holding.extend(taken_over(app, topology));
         if let Some(primary) = in_doubt(app, outages, &topology.cluster) {
-            looks.push(Box::pin(async move { (&topology.cluster, check_cluster(app, outages, &topology.cluster, primary).await) }));
+            looks.push(Box::pin(async move {
+                (&topology.cluster, check_cluster(app, outages, &topology.cluster, primary).await)
+            }));
         }
     }
     for (cluster, told) in stream::iter(looks).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
         let told = told.unwrap_or_else(|e| {
-            tracing::warn!(inside = e.inside, "could not find out whether cluster {} needs a failover: {e}", cluster.name);
+            tracing::warn!(
+                inside = e.inside,
+                "could not find out whether cluster {} needs a failover: {e}",
+                cluster.name
+            );
             Told::AsBefore
         });
         match told {
             Told::Nothing => {}
-            Told::Lost(sentence) => holding.push(condition(cluster, "cluster", cluster.id.as_str(), cluster.name.as_str(), sentence)),
+            Told::Lost(sentence) => holding.push(condition(
+                cluster,
+                "cluster",
+                cluster.id.as_str(),
+                cluster.name.as_str(),
+                sentence,
+            )),
             Told::AsBefore => {
-                let before = open.iter().map(|a| &a.condition).find(|c| c.is(AlertKind::PrimaryLost, cluster.id.as_str()));
+                let before = open
+                    .iter()
+                    .map(|a| &a.condition)
+                    .find(|c| c.is(AlertKind::PrimaryLost, cluster.id.as_str()));
                 holding.extend(before.cloned());
             }
         }
@@ -91,11 +110,17 @@ pub(crate) async fn all(app: &App, outages: &Outages) -> Result<()> {
 fn in_doubt<'a>(app: &App, outages: &Outages, cluster: &'a Cluster) -> Option<&'a NodeId> {
     let primary = serving(cluster).filter(|_| !cluster.is_sharded())?;
     let now = app.now();
-    let noted = app.with_observed(primary, |seen| seen.serves().then(|| outages.note(primary, seen, now)));
+    let noted =
+        app.with_observed(primary, |seen| seen.serves().then(|| outages.note(primary, seen, now)));
     noted.is_none().then_some(primary)
 }
 
-async fn check_cluster(app: &App, outages: &Outages, cluster: &Cluster, primary: &NodeId) -> Result<Told> {
+async fn check_cluster(
+    app: &App,
+    outages: &Outages,
+    cluster: &Cluster,
+    primary: &NodeId,
+) -> Result<Told> {
     let topology = topology::load(app, &cluster.id).await?;
     if topology.nodes.len() == 1 {
         return Ok(Told::Nothing);
@@ -105,7 +130,9 @@ async fn check_cluster(app: &App, outages: &Outages, cluster: &Cluster, primary:
         return send_past(app, &topology, primary).await.map(|()| Told::Nothing);
     }
     // The agents replace it.
-    if app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused && (value.key.can_be_taken() || value.key.by != *primary)) {
+    if app.leaders.key(&cluster.id).is_some_and(|value| {
+        !value.key.paused && (value.key.can_be_taken() || value.key.by != *primary)
+    }) {
         return Ok(Told::AsBefore);
     }
     let seen = app.observed(primary);
@@ -123,7 +150,8 @@ async fn check_cluster(app: &App, outages: &Outages, cluster: &Cluster, primary:
     }
 }
 
-/// A running failover is recorded as the last one, which would otherwise be reported as the reason that there is none.
+/// A running failover is recorded as the last one, which would otherwise be reported as the reason
+/// that there is none.
 async fn is_failing_over(app: &App, cluster: &Cluster) -> Result<bool> {
     let holder = app.runner.holder(cluster.id.as_str()).await?;
     Ok(holder.is_some_and(|operation| is_running_failover(&operation.kind, operation.status)))
@@ -134,16 +162,24 @@ fn is_running_failover(kind: &str, status: Status) -> bool {
     kind == forced::ForcePromote::KIND && status != Status::Stuck
 }
 
-/// All nodes are primaries, so clients are sent to another one at once. The operation also starts the one that failed.
+/// All nodes are primaries, so clients are sent to another one at once. The operation also starts
+/// the one that failed.
 async fn send_past(app: &App, topology: &Topology, failed: &NodeId) -> Result<()> {
-    let next = multi_primary::successor(app, topology, failed).filter(|next| multi_primary::serves(app, next));
+    let next = multi_primary::successor(app, topology, failed)
+        .filter(|next| multi_primary::serves(app, next));
     let Some(next) = next.filter(|_| !app.observed(failed).serves()) else { return Ok(()) };
     let cluster = &topology.cluster;
     let state = start::State { cluster: cluster.id.clone(), wanted_before: None };
-    let submit = submit::submission::<start::StartCluster>(&state, Some(submit::subject(cluster)), Lock::Joining, &Actor::mainstay().name)?;
+    let submit = submit::submission::<start::StartCluster>(
+        &state,
+        Some(submit::subject(cluster)),
+        Lock::Joining,
+        &Actor::mainstay().name,
+    )?;
     let mut tx = app.store.begin_write().await?;
     match app.runner.submit_in(&mut tx, submit).await {
-        // Tried again when the other operation has ended. Until then the endpoint passes over the node that failed.
+        // Tried again when the other operation has ended. Until then the endpoint passes over the
+        // node that failed.
         Err(Error { kind: Kind::Conflict, .. }) => return Ok(()),
         submitted => _ = submitted?,
     }
@@ -160,8 +196,13 @@ async fn facts<'a>(app: &App, topology: &'a Topology, outage: Outage) -> Result<
     let primary = topology.primary()?;
     let measured = hosts::measure(app, topology.replicas().collect()).await?.0.nodes;
     // Only beside the old primary can a replica get what it lacks.
-    let is_sync = app.leaders.key(&cluster.id).is_some_and(|value| !value.key.paused && value.key.replication != Replication::Async);
-    let may_take_over = |node: &&Node| (!is_sync || node.host == primary.host) && !hosts::shutdowns::is_under_way(app, &node.host);
+    let is_sync = app
+        .leaders
+        .key(&cluster.id)
+        .is_some_and(|value| !value.key.paused && value.key.replication != Replication::Async);
+    let may_take_over = |node: &&Node| {
+        (!is_sync || node.host == primary.host) && !hosts::shutdowns::is_under_way(app, &node.host)
+    };
     let candidate = |node: &'a Node| Candidate {
         node,
         seen: app.observed(&node.id),
@@ -185,10 +226,15 @@ async fn promote(app: &App, topology: &Topology, node: &Node) -> Result<()> {
     let cluster = &topology.cluster;
     let old = topology.primary()?;
     interrupt::make_way_for_failover(app, cluster).await?;
-    let state = forced::State { automatic: true, ..forced::State::new(&cluster.id, &node.id, &old.id) };
+    let state =
+        forced::State { automatic: true, ..forced::State::new(&cluster.id, &node.id, &old.id) };
     // Clients must not wait for a running backup.
-    let submit =
-        submit::submission::<forced::ForcePromote>(&state, Some(submit::subject(cluster)), Lock::Joining, &Actor::mainstay().name)?;
+    let submit = submit::submission::<forced::ForcePromote>(
+        &state,
+        Some(submit::subject(cluster)),
+        Lock::Joining,
+        &Actor::mainstay().name,
+    )?;
     let mut tx = app.store.begin_write().await?;
     let operation = match app.runner.submit_in(&mut tx, submit).await {
         // Tried again when the other operation has ended.
@@ -200,12 +246,17 @@ async fn promote(app: &App, topology: &Topology, node: &Node) -> Result<()> {
     let failover = Some(Failover { at: app.now(), from: old.id.clone(), outcome: None });
     store::clusters::update(&mut tx, &Cluster { failover, ..row }).await?;
     store::commit(tx).await?;
-    tracing::warn!("{} crashed and does not start again: promoting {} ({operation})", old.name, node.name);
+    tracing::warn!(
+        "{} crashed and does not start again: promoting {} ({operation})",
+        old.name,
+        node.name
+    );
     app.runner.wake();
     Ok(())
 }
 
-/// The alert stays open until the old primary is a replica or deleted. That of a shard becomes one by itself, so it stays for an hour.
+/// The alert stays open until the old primary is a replica or deleted. That of a shard becomes one
+/// by itself, so it stays for an hour.
 fn taken_over(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Option<Condition> {
     let Failover { at, from, outcome } = cluster.failover.as_ref()?;
     let is_recent = cluster.is_sharded() && app.now().seconds_since(*at) < 3600.0;
@@ -213,11 +264,22 @@ fn taken_over(app: &App, Topology { cluster, nodes, .. }: &Topology) -> Option<C
     Some(condition(cluster, "node", old.id.as_str(), &old.name, outcome.clone()?))
 }
 
-fn condition(cluster: &Cluster, object_kind: &str, object: &str, name: &str, sentence: String) -> Condition {
+fn condition(
+    cluster: &Cluster,
+    object_kind: &str,
+    object: &str,
+    name: &str,
+    sentence: String,
+) -> Condition {
     let object_kind = object_kind.into();
     let object = object.into();
     let object_name = name.into();
-    Condition { object_kind, object, object_name, ..Condition::of_cluster(cluster, AlertKind::PrimaryLost, sentence) }
+    Condition {
+        object_kind,
+        object,
+        object_name,
+        ..Condition::of_cluster(cluster, AlertKind::PrimaryLost, sentence)
+    }
 }
 
 #[cfg(test)]

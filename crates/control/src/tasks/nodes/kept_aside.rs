@@ -1,5 +1,5 @@
-//! Deletes the old data of rebuilt nodes after some days, once there is a newer backup. Raises an alert about data that may have writes
-//! which exist nowhere else.
+//! Deletes the old data of rebuilt nodes after some days, once there is a newer backup. Raises an
+//! alert about data that may have writes which exist nowhere else.
 
 use crate::{
     App,
@@ -35,8 +35,18 @@ pub async fn all(app: &App) -> Result<()> {
             aside.label
         );
         match holding.iter_mut().find(|condition| condition.object == node.id.as_str()) {
-            Some(condition) => condition.sentence = format!("{}. The directory {} is kept until {until}", condition.sentence, aside.label),
-            None => holding.push(Condition::of_node(&topology.cluster, node, AlertKind::DataKeptAside, sentence)),
+            Some(condition) => {
+                condition.sentence = format!(
+                    "{}. The directory {} is kept until {until}",
+                    condition.sentence, aside.label
+                )
+            }
+            None => holding.push(Condition::of_node(
+                &topology.cluster,
+                node,
+                AlertKind::DataKeptAside,
+                sentence,
+            )),
         }
     }
     alerts::settle(app, &[AlertKind::DataKeptAside], &holding).await
@@ -46,8 +56,10 @@ pub async fn all(app: &App) -> Result<()> {
 async fn expire(app: &App, aside: &Aside) -> Result<bool> {
     let node = store::nodes::get(&mut *app.store.read().await?, &aside.node).await.optional()?;
     if let Some(node) = node {
-        let newest = store::backups::last_good(&mut *app.store.read().await?, &aside.cluster).await?;
-        let is_busy = app.agent.is_silent(node.host.as_ref()) || app.runner.holder(aside.cluster.as_str()).await?.is_some();
+        let newest =
+            store::backups::last_good(&mut *app.store.read().await?, &aside.cluster).await?;
+        let is_busy = app.agent.is_silent(node.host.as_ref())
+            || app.runner.holder(aside.cluster.as_str()).await?.is_some();
         if is_busy || newest.is_none_or(|backup| backup.created_at < aside.since) {
             return Ok(false);
         }

@@ -1,4 +1,5 @@
-//! Hands control of each eligible cluster's roles to the agents, records their failovers, and keeps the endpoints on all hosts up to date.
+//! Hands control of each eligible cluster's roles to the agents, records their failovers, and keeps
+//! the endpoints on all hosts up to date.
 
 use crate::{
     App,
@@ -38,9 +39,11 @@ use std::{
 
 /// A host that has just failed must not delay the news of it.
 const HEARD_WITHIN: Duration = Duration::from_secs(2);
-/// After so long the other clusters wait for the next round, so that new takeovers are recorded first.
+/// After so long the other clusters wait for the next round, so that new takeovers are recorded
+/// first.
 const ROUND: Duration = Duration::from_secs(3);
-/// Every host tells of every cluster. The first one is heard in each round, and of the others as many as stay within this number.
+/// Every host tells of every cluster. The first one is heard in each round, and of the others as
+/// many as stay within this number.
 const HEARD_A_ROUND: usize = 5_000;
 
 pub async fn all(app: &App) -> Result<()> {
@@ -49,7 +52,9 @@ pub async fn all(app: &App) -> Result<()> {
         return Ok(());
     }
     let all = hosts::all(app).await?;
-    app.leaders.told.lock().retain(|id, _| all.iter().any(|host| host.id == *id && !app.agent.is_silent(host.key().as_ref())));
+    app.leaders.told.lock().retain(|id, _| {
+        all.iter().any(|host| host.id == *id && !app.agent.is_silent(host.key().as_ref()))
+    });
     let is_told = |host: &&Host| {
         app.leaders
             .told
@@ -76,14 +81,19 @@ pub async fn all(app: &App) -> Result<()> {
             outdated: without_clients(app, topology),
             leaving: shutdowns::leaving(app, topology),
         };
-        if stored.to_back_up.contains(id) || app.leaders.settled.lock().clusters.get(id) != Some(&standing) {
+        if stored.to_back_up.contains(id)
+            || app.leaders.settled.lock().clusters.get(id) != Some(&standing)
+        {
             open.push((id, route, standing));
         }
     }
     // In any order, or those that are never settled could take up every round.
     open.shuffle(&mut rand::rng());
     open.sort_by_key(|(_, _, standing)| {
-        standing.key.as_ref().is_none_or(|key| standing.topology.cluster.primary.as_ref() == Some(&key.by))
+        standing
+            .key
+            .as_ref()
+            .is_none_or(|key| standing.topology.cluster.primary.as_ref() == Some(&key.by))
     });
     let began = Instant::now();
     for (id, route, standing) in open.into_iter().take_while(|_| began.elapsed() < ROUND) {
@@ -92,14 +102,18 @@ pub async fn all(app: &App) -> Result<()> {
             Ok(false) => drop(app.leaders.settled.lock().clusters.remove(id)),
             Err(e) => {
                 let name = &standing.topology.cluster.name;
-                tracing::warn!(inside = e.inside, "failover and endpoints of {name} are not up to date, retrying: {e}");
+                tracing::warn!(
+                    inside = e.inside,
+                    "failover and endpoints of {name} are not up to date, retrying: {e}"
+                );
             }
         }
     }
     Ok(())
 }
 
-/// An entry of a deleted cluster only takes memory, so the entries are searched only when there are too many.
+/// An entry of a deleted cluster only takes memory, so the entries are searched only when there are
+/// too many.
 fn forget_deleted(app: &App, census: &Census) {
     let mut settled = app.leaders.settled.lock();
     if settled.clusters.len() > census.all().len() {
@@ -118,7 +132,10 @@ async fn hear_in_turn<'a>(app: &App, told: Vec<&'a Host>, census: &Census) -> Ve
     let mut heard = vec![];
     for (n, host) in told.into_iter().enumerate() {
         let is_due = host.key().is_none() || (n + round).is_multiple_of(rounds);
-        heard.push(async move { (!is_due || tokio::time::timeout(HEARD_WITHIN, hear(app, host, census)).await.is_ok()).then_some(host) });
+        heard.push(async move {
+            (!is_due || tokio::time::timeout(HEARD_WITHIN, hear(app, host, census)).await.is_ok())
+                .then_some(host)
+        });
     }
     join_all(heard).await.into_iter().flatten().collect()
 }
@@ -142,10 +159,17 @@ async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
     let mut problem = None;
     for (id, status) in &polling::routes(app, host.key()).await?.clusters {
         if let Some(Topology { cluster, .. }) = census.get(id) {
-            problem = problem.or(status.problem.as_ref().map(|why| format!("clients cannot reach {} on this host: {why}", cluster.name)));
+            problem = problem
+                .or(status.problem.as_ref().map(|why| {
+                    format!("clients cannot reach {} on this host: {why}", cluster.name)
+                }));
             let ignores_tls = cluster.setup.require_tls && !status.require_tls;
-            problem =
-                problem.or(ignores_tls.then(|| format!("this host accepts clients without TLS, although {} requires it", cluster.name)));
+            problem = problem.or(ignores_tls.then(|| {
+                format!(
+                    "this host accepts clients without TLS, although {} requires it",
+                    cluster.name
+                )
+            }));
             continue;
         }
         // One that is unknown may be missing because Mainstay's own database is an old copy.
@@ -159,7 +183,12 @@ async fn hear(app: &App, host: &Host, census: &Census) -> Result<()> {
 }
 
 /// Returns whether nothing is left to do until the cluster, its key, its route or a host changes.
-async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route: Option<&RouteState>) -> Result<bool> {
+async fn keep(
+    app: &App,
+    id: &ClusterId,
+    (all, told): (&[Host], &[&Host]),
+    route: Option<&RouteState>,
+) -> Result<bool> {
     let turn = app.leaders.locks.acquire(id).await;
     let key = app.leaders.key(id).map(|value| value.key).filter(|key| !key.paused);
     let stored = leaders::stored(app).await?;
@@ -176,18 +205,32 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
     if is_idle {
         let_in_again(app, &topology).await?;
     }
-    let route = route.filter(|_| is_idle && cluster.phase.is_none() && cluster.wanted != Wanted::Deleted);
-    // A route that an operation left paused is mended by starting the cluster; one that the key pauses is not meant here.
-    let Some(generation) = route.filter(|route| !route.held || key.is_some()).map(|route| route.generation) else {
+    let route =
+        route.filter(|_| is_idle && cluster.phase.is_none() && cluster.wanted != Wanted::Deleted);
+    // A route that an operation left paused is mended by starting the cluster; one that the key
+    // pauses is not meant here.
+    let Some(generation) =
+        route.filter(|route| !route.held || key.is_some()).map(|route| route.generation)
+    else {
         return Ok(false);
     };
-    let lead = if cluster.wanted == Wanted::Running { Lead::Roles { without: without_clients(app, &topology) } } else { Lead::Closed };
-    let members = Arc::new(replication::members(app, &topology, all, cluster.wanted == Wanted::Running).await?);
+    let lead = if cluster.wanted == Wanted::Running {
+        Lead::Roles { without: without_clients(app, &topology) }
+    } else {
+        Lead::Closed
+    };
+    let members = Arc::new(
+        replication::members(app, &topology, all, cluster.wanted == Wanted::Running).await?,
+    );
     let route = Arc::new(routes::route(&topology, &lead, generation, app.options.hold_ms));
-    let are_told = join_all(told.iter().map(|host| tell(app, host, cluster, &members, &route))).await;
+    let are_told =
+        join_all(told.iter().map(|host| tell(app, host, cluster, &members, &route))).await;
     let are_told = !are_told.into_iter().collect::<Result<Vec<bool>>>()?.contains(&false);
     // A backup would be interrupted with the first host.
-    if stored.to_back_up.contains(id) && serves(app, &topology) && !shutdowns::is_under_way(app, &None) {
+    if stored.to_back_up.contains(id)
+        && serves(app, &topology)
+        && !shutdowns::is_under_way(app, &None)
+    {
         back_up(app, cluster, stored.handed_over.contains(id)).await?;
     }
     let replication = leaders::replication(app, cluster).await?;
@@ -200,12 +243,17 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
         }
         None if is_wanted && serves(app, &topology) && is_told(&topology.primary()?) => {
             leaders::change(app, |stored| _ = stored.led.insert(id.clone())).await?;
-            let value = app.agent.look(&BeginLead { node: topology.primary()?.id.clone(), replication }).await?;
+            let value = app
+                .agent
+                .look(&BeginLead { node: topology.primary()?.id.clone(), replication })
+                .await?;
             value.into_iter().for_each(|value| app.leaders.note(id, value));
             Ok(false)
         }
         Some(_) => Ok(are_told),
-        None => Ok(are_told && !is_wanted && app.leaders.key(id).is_none_or(|value| value.key.phase != Phase::Vacant)),
+        None => Ok(are_told
+            && !is_wanted
+            && app.leaders.key(id).is_none_or(|value| value.key.phase != Phase::Vacant)),
     }
 }
 
@@ -213,24 +261,38 @@ async fn keep(app: &App, id: &ClusterId, (all, told): (&[Host], &[&Host]), route
 async fn let_in_again(app: &App, topology: &Topology) -> Result<()> {
     let cluster = &topology.cluster.id;
     let primary = topology.primary()?;
-    let is_shut_out = app.leaders.key(cluster).is_some_and(|v| v.key.paused && v.key.phase == Phase::Vacant && v.key.by == primary.id);
+    let is_shut_out = app
+        .leaders
+        .key(cluster)
+        .is_some_and(|v| v.key.paused && v.key.phase == Phase::Vacant && v.key.by == primary.id);
     if is_shut_out && !app.agent.is_silent(primary.host.as_ref()) {
-        let value = app.agent.look(&PauseLead { cluster: cluster.clone(), node: primary.id.clone(), is_lost: false }).await?;
+        let value = app
+            .agent
+            .look(&PauseLead { cluster: cluster.clone(), node: primary.id.clone(), is_lost: false })
+            .await?;
         value.into_iter().for_each(|value| app.leaders.note(cluster, value));
     }
     Ok(())
 }
 
-/// The outdated nodes, and those whose host is shutting down if another node can take their clients.
+/// The outdated nodes, and those whose host is shutting down if another node can take their
+/// clients.
 fn without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
     let mut nodes = outdated(app, topology);
     let leaving = shutdowns::leaving(app, topology);
     if leaving.is_empty() || topology.cluster.is_sharded() {
         return nodes;
     }
-    let has_same_role = |node: &Node| topology.cluster.is_multi_primary() || !topology.is_primary(node);
-    let stays = |node: &Node| node.phase.is_none() && !leaving.contains(&node.id) && !nodes.contains(&node.id);
-    if topology.nodes.iter().any(|node| has_same_role(node) && stays(node) && app.observed(&node.id).serves()) {
+    let has_same_role =
+        |node: &Node| topology.cluster.is_multi_primary() || !topology.is_primary(node);
+    let stays = |node: &Node| {
+        node.phase.is_none() && !leaving.contains(&node.id) && !nodes.contains(&node.id)
+    };
+    if topology
+        .nodes
+        .iter()
+        .any(|node| has_same_role(node) && stays(node) && app.observed(&node.id).serves())
+    {
         nodes.extend(leaving);
     }
     nodes
@@ -238,12 +300,22 @@ fn without_clients(app: &App, topology: &Topology) -> Vec<NodeId> {
 
 fn outdated(app: &App, topology: &Topology) -> Vec<NodeId> {
     match topology.cluster.mode {
-        Mode::MultiPrimary => crate::plan::nodes::multi_primary::absent(&crate::state::nodes::shards::looks(app, &topology.nodes)),
+        Mode::MultiPrimary => crate::plan::nodes::multi_primary::absent(
+            &crate::state::nodes::shards::looks(app, &topology.nodes),
+        ),
         Mode::Sharded => vec![],
-        _ if !topology.nodes.iter().any(|node| app.with_observed(&node.id, stopped_replicas::shows_trouble)) => vec![],
+        _ if !topology
+            .nodes
+            .iter()
+            .any(|node| app.with_observed(&node.id, stopped_replicas::shows_trouble)) =>
+        {
+            vec![]
+        }
         _ => {
-            let replicas: Vec<_> = topology.replicas().map(|node| (node, app.observed(&node.id))).collect();
-            let stopped = stopped_replicas::all(&crate::state::nodes::shards::looks(app, &topology.nodes));
+            let replicas: Vec<_> =
+                topology.replicas().map(|node| (node, app.observed(&node.id))).collect();
+            let stopped =
+                stopped_replicas::all(&crate::state::nodes::shards::looks(app, &topology.nodes));
             [candidate::outdated(&replicas, app.now()), stopped].concat()
         }
     }
@@ -256,18 +328,43 @@ fn serves(app: &App, topology: &Topology) -> bool {
         .is_ok_and(|seen| seen.state == EngineState::Ready && seen.role == Some(NodeRole::Primary))
 }
 
-/// What the host has not confirmed of the cluster's nodes and route. Returns whether it has them now.
-async fn tell(app: &App, host: &Host, cluster: &Cluster, members: &Arc<Members>, route: &Arc<ClusterRoute>) -> Result<bool> {
+/// What the host has not confirmed of the cluster's nodes and route. Returns whether it has them
+/// now.
+async fn tell(
+    app: &App,
+    host: &Host,
+    cluster: &Cluster,
+    members: &Arc<Members>,
+    route: &Arc<ClusterRoute>,
+) -> Result<bool> {
     let id = &cluster.id;
     let key = host.key();
     let route = (route.clone(), host.address);
     let agent = app.agent.on(key.as_ref());
-    let is_new = app.leaders.told.lock().get(&host.id).is_none_or(|told| told.members.get(id) != Some(members));
+    let is_new = app
+        .leaders
+        .told
+        .lock()
+        .get(&host.id)
+        .is_none_or(|told| told.members.get(id) != Some(members));
     if is_new {
         agent.look(&SetMembers { members: Members::clone(members), primary: None }).await?;
     }
-    if is_new || app.leaders.told.lock().get(&host.id).is_none_or(|told| told.routes.get(id) != Some(&route)) {
-        match agent.look(&SetRoute { route: routes::on_host(ClusterRoute::clone(&route.0), host), engine: cluster.engine.clone() }).await {
+    if is_new
+        || app
+            .leaders
+            .told
+            .lock()
+            .get(&host.id)
+            .is_none_or(|told| told.routes.get(id) != Some(&route))
+    {
+        match agent
+            .look(&SetRoute {
+                route: routes::on_host(ClusterRoute::clone(&route.0), host),
+                engine: cluster.engine.clone(),
+            })
+            .await
+        {
             // An operation has begun meanwhile.
             Err(e) if e.code == ErrorCode::StaleGeneration => return Ok(false),
             set => drop(set?),
@@ -282,7 +379,12 @@ async fn tell(app: &App, host: &Host, cluster: &Cluster, members: &Arc<Members>,
 
 async fn back_up(app: &App, cluster: &Cluster, was_planned: bool) -> Result<()> {
     let description = if was_planned { "after the promotion" } else { "after a failover" };
-    let storage = copies::first_places(app, &cluster.id).await?.into_iter().take(1).map(|storage| storage.id).collect::<Vec<_>>();
+    let storage = copies::first_places(app, &cluster.id)
+        .await?
+        .into_iter()
+        .take(1)
+        .map(|storage| storage.id)
+        .collect::<Vec<_>>();
     let mut tx = app.store.begin_write().await?;
     match child_backup::begin_for_new_primary(app, &mut tx, cluster, &storage, description).await {
         Err(e) if e.kind == Kind::Conflict => return Ok(()),

@@ -1,4 +1,5 @@
-//! Keeps replicas that have stopped for an error out of the read-only endpoint. With several hosts, the task `leaders` does that.
+//! Keeps replicas that have stopped for an error out of the read-only endpoint. With several hosts,
+//! the task `leaders` does that.
 
 use crate::{
     App,
@@ -31,7 +32,10 @@ pub async fn all(app: &App) -> Result<()> {
         if without_reads(app, topology, status).is_some()
             && let Err(e) = update_route(app, topology, status).await
         {
-            tracing::warn!("the read-only endpoint of {} is not up to date, retrying: {e}", topology.cluster.name);
+            tracing::warn!(
+                "the read-only endpoint of {} is not up to date, retrying: {e}",
+                topology.cluster.name
+            );
         }
     }
     Ok(())
@@ -42,23 +46,31 @@ fn without_reads(app: &App, topology: &Topology, status: &RouteStatus) -> Option
     let cluster = &topology.cluster;
     // The gateway reports traffic for exactly those nodes that it sends clients to.
     let gets_clients = |node: &Node| status.traffic.contains_key(&node.address.to_string());
-    let is_open = cluster.wanted == Wanted::Running && cluster.phase.is_none() && topology.primary().is_ok_and(gets_clients);
+    let is_open = cluster.wanted == Wanted::Running
+        && cluster.phase.is_none()
+        && topology.primary().is_ok_and(gets_clients);
     if !is_open || cluster.mode != Mode::PrimaryReplica || cluster.read_only.is_none() {
         return None;
     }
     let stopped = stopped_replicas::all(&looks(app, &topology.nodes));
-    let replicas: Vec<_> = topology.replicas().filter(|node| node.phase.is_none()).map(|node| (node, app.observed(&node.id))).collect();
+    let replicas: Vec<_> = topology
+        .replicas()
+        .filter(|node| node.phase.is_none())
+        .map(|node| (node, app.observed(&node.id)))
+        .collect();
     stopped_replicas::without_reads(&replicas, &stopped, gets_clients)
 }
 
-/// An operation that works on the cluster owns its route, and one that began since `status` was read has a newer generation.
+/// An operation that works on the cluster owns its route, and one that began since `status` was
+/// read has a newer generation.
 async fn update_route(app: &App, known: &Topology, status: &RouteStatus) -> Result<()> {
     if app.runner.blocker(known.cluster.id.as_str(), Lock::Joining).await?.is_some() {
         return Ok(());
     }
     let topology = topology::load(app, &known.cluster.id).await?;
     let Some(without) = without_reads(app, &topology, status) else { return Ok(()) };
-    let route = routes::route(&topology, &Lead::Roles { without }, status.generation, app.options.hold_ms);
+    let route =
+        routes::route(&topology, &Lead::Roles { without }, status.generation, app.options.hold_ms);
     match app.agent.look(&SetRoute { route, engine: topology.cluster.engine.clone() }).await {
         Err(e) if e.code == ErrorCode::StaleGeneration => Ok(()),
         set => set.map(drop),

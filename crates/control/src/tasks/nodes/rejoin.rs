@@ -38,19 +38,34 @@ async fn attempt(app: &App, node: &Node) -> Result<()> {
     let topology = topology::load(app, &node.cluster).await?;
     let cluster = &topology.cluster;
     let primary = topology.primary()?;
-    let is_there = |node: &Node| !app.observed(&node.id).missing && app.observed(&node.id).state != EngineState::Unknown;
-    let serves = cluster.wanted == Wanted::Running && cluster.phase.is_none() && app.observed(&primary.id).state == EngineState::Ready;
-    if !serves || !is_there(node) || app.runner.blocker(cluster.id.as_str(), Lock::Exclusive).await?.is_some() {
+    let is_there = |node: &Node| {
+        !app.observed(&node.id).missing && app.observed(&node.id).state != EngineState::Unknown
+    };
+    let serves = cluster.wanted == Wanted::Running
+        && cluster.phase.is_none()
+        && app.observed(&primary.id).state == EngineState::Ready;
+    if !serves
+        || !is_there(node)
+        || app.runner.blocker(cluster.id.as_str(), Lock::Exclusive).await?.is_some()
+    {
         return Ok(());
     }
     // A rewind that fails is followed by a copy, which must not fill the disk while nobody watches.
     let needed = app.agent.look(&NodeUsage { node: primary.id.clone() }).await?.data_bytes;
-    if app.agent.look(&NodeUsage { node: node.id.clone() }).await?.disk_free_bytes > needed + needed / 4 {
-        let state = resync_node::State { rewinds: true, ..resync_node::State::new(&cluster.id, &node.id) };
-        match submit_with::<ResyncNode>(app, &Actor::mainstay(), cluster, &state, Lock::Exclusive).await {
+    if app.agent.look(&NodeUsage { node: node.id.clone() }).await?.disk_free_bytes
+        > needed + needed / 4
+    {
+        let state =
+            resync_node::State { rewinds: true, ..resync_node::State::new(&cluster.id, &node.id) };
+        match submit_with::<ResyncNode>(app, &Actor::mainstay(), cluster, &state, Lock::Exclusive)
+            .await
+        {
             Err(e) if e.kind == Kind::Conflict => return Ok(()),
             submitted => _ = submitted?,
         }
     }
-    leaders::change(app, |stored| _ = stored.to_bring_back.insert(node.id.clone(), app.now().plus_seconds(AGAIN_SECONDS))).await
+    leaders::change(app, |stored| {
+        _ = stored.to_bring_back.insert(node.id.clone(), app.now().plus_seconds(AGAIN_SECONDS))
+    })
+    .await
 }

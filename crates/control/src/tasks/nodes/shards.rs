@@ -1,5 +1,6 @@
-//! Reconciles sharded clusters: records the failovers that their engines perform, makes them forget former nodes, cleans up after
-//! interrupted slot moves, and spreads the primaries over the hosts again.
+//! Reconciles sharded clusters: records the failovers that their engines perform, makes them forget
+//! former nodes, cleans up after interrupted slot moves, and spreads the primaries over the hosts
+//! again.
 
 use crate::{
     Actor, App,
@@ -39,41 +40,60 @@ pub(crate) async fn all(app: &App, unspread: &mut Unspread) -> Result<()> {
     let census = census(app).await?;
     let mut holding = vec![];
     unspread.retain(|cluster, _| census.get(cluster).is_some());
-    for topology in census.all().filter(|t| t.cluster.is_sharded() && t.cluster.wanted == Wanted::Running && t.cluster.phase.is_none()) {
+    for topology in census.all().filter(|t| {
+        t.cluster.is_sharded() && t.cluster.wanted == Wanted::Running && t.cluster.phase.is_none()
+    }) {
         let cluster = shards::as_seen(app, topology.cluster.clone());
         let holder = app.runner.holder(cluster.id.as_str()).await?;
         let is_idle = holder.is_none();
         if let Err(e) = keep(app, topology, &cluster, holder.as_ref(), unspread).await {
-            tracing::warn!(inside = e.inside, "the shards of {} are not looked after, retrying: {e}", cluster.name);
+            tracing::warn!(
+                inside = e.inside,
+                "the shards of {} are not looked after, retrying: {e}",
+                cluster.name
+            );
         }
         holding.extend(crowded(app, &cluster, &topology.nodes, is_idle).await?);
     }
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
     for alert in open.iter().filter(|alert| alert.condition.kind == AlertKind::KeysInDoubt) {
-        let is_deleted = alert.condition.cluster.as_ref().is_none_or(|cluster| census.get(cluster).is_none());
+        let is_deleted =
+            alert.condition.cluster.as_ref().is_none_or(|cluster| census.get(cluster).is_none());
         if is_deleted || alert.acknowledged_at.is_some() {
             let mut tx = app.store.begin_write().await?;
-            alerts::over(&mut tx, app.now(), AlertKind::KeysInDoubt, &alert.condition.object).await?;
+            alerts::over(&mut tx, app.now(), AlertKind::KeysInDoubt, &alert.condition.object)
+                .await?;
             store::commit(tx).await?;
         }
     }
     alerts::settle(app, &[AlertKind::PrimariesOnOneHost], &holding).await
 }
 
-async fn keep(app: &App, topology: &Topology, seen: &Cluster, holder: Option<&View>, unspread: &mut Unspread) -> Result<()> {
+async fn keep(
+    app: &App,
+    topology: &Topology,
+    seen: &Cluster,
+    holder: Option<&View>,
+    unspread: &mut Unspread,
+) -> Result<()> {
     let is_idle = holder.is_none();
-    let working = holder.filter(|holder| holder.status != Status::Stuck).map(|holder| holder.kind.as_str());
+    let working =
+        holder.filter(|holder| holder.status != Status::Stuck).map(|holder| holder.kind.as_str());
     let is_moving = working.is_some_and(|kind| MOVES.contains(&kind));
     if *seen != topology.cluster {
         let may_promote = !is_moving && working.is_some_and(|kind| kind != BackUp::KIND);
         shards::record(app, &seen.id, may_promote).await?;
     }
     let looks = shards::looks(app, &topology.nodes);
-    let unreset = looks.iter().find(|(_, seen)| !is_moving && seen.shard.as_ref().is_some_and(|state| state.has_move_settings));
+    let unreset = looks.iter().find(|(_, seen)| {
+        !is_moving && seen.shard.as_ref().is_some_and(|state| state.has_move_settings)
+    });
     if let Some((node, _)) = unreset {
         app.agent.look(&EndMove { plan: topology.plan(node)? }).await?;
     }
-    for (node, _) in looks.iter().filter(|(_, seen)| is_idle && seen.shard.as_ref().is_some_and(|state| state.knows_former_nodes)) {
+    for (node, _) in looks.iter().filter(|(_, seen)| {
+        is_idle && seen.shard.as_ref().is_some_and(|state| state.knows_former_nodes)
+    }) {
         app.agent.look(&ForgetNodes { plan: topology.plan(node)?, leaving: vec![] }).await?;
     }
     let may_move = is_idle && crate::state::hosts::shutdowns::leaving(app, topology).is_empty();
@@ -86,8 +106,12 @@ async fn keep(app: &App, topology: &Topology, seen: &Cluster, holder: Option<&Vi
         return Ok(());
     }
     let state = promote::State { cluster: seen.id.clone(), node: node.id.clone(), force: false };
-    let submit =
-        submit::submission::<promote::PromoteInShard>(&state, Some(submit::subject(seen)), Lock::Exclusive, &Actor::mainstay().name)?;
+    let submit = submit::submission::<promote::PromoteInShard>(
+        &state,
+        Some(submit::subject(seen)),
+        Lock::Exclusive,
+        &Actor::mainstay().name,
+    )?;
     match app.runner.submit(submit).await {
         Ok(_) | Err(Error { kind: Kind::Conflict, .. }) => Ok(()),
         Err(e) => Err(e),
@@ -95,18 +119,33 @@ async fn keep(app: &App, topology: &Topology, seen: &Cluster, holder: Option<&Vi
 }
 
 /// An operation such as a restart moves primaries for a moment, which raises no alert.
-async fn crowded(app: &App, cluster: &Cluster, nodes: &[Node], is_idle: bool) -> Result<Option<Condition>> {
+async fn crowded(
+    app: &App,
+    cluster: &Cluster,
+    nodes: &[Node],
+    is_idle: bool,
+) -> Result<Option<Condition>> {
     let looks = shards::looks(app, nodes);
     let count = cluster.setup.shards.len();
     let name = &cluster.name;
-    let Some((key, most)) = plan::nodes::shards::fullest_host(cluster, &looks).filter(|(_, most)| most * 2 > count) else {
+    let Some((key, most)) =
+        plan::nodes::shards::fullest_host(cluster, &looks).filter(|(_, most)| most * 2 > count)
+    else {
         return Ok(None);
     };
     let open = store::alerts::all_open(&mut *app.store.read().await?).await?;
-    if !is_idle && !open.iter().any(|alert| alert.condition.is(AlertKind::PrimariesOnOneHost, cluster.id.as_str())) {
+    if !is_idle
+        && !open
+            .iter()
+            .any(|alert| alert.condition.is(AlertKind::PrimariesOnOneHost, cluster.id.as_str()))
+    {
         return Ok(None);
     }
-    let host = hosts::all(app).await?.into_iter().find(|host| host.key() == *key).map_or("unknown".into(), |host| host.name);
+    let host = hosts::all(app)
+        .await?
+        .into_iter()
+        .find(|host| host.key() == *key)
+        .map_or("unknown".into(), |host| host.name);
     let sentence = format!(
         "host {host} has {most} of the {count} primaries of cluster {name}. If it is lost, no replica takes over and the cluster is down. \
          Mainstay promotes a replica as soon as one runs on a host with fewer primaries; if there is none, bring the other hosts back, \

@@ -21,7 +21,9 @@ pub async fn upgrades(app: &App) -> Result<()> {
     app.forget_description();
     let clusters = store::clusters::all_alive(&mut *app.store.read().await?).await?;
     for cluster in clusters {
-        let Some(old) = cluster.setup.previous_version.filter(|old| old.until <= app.now()) else { continue };
+        let Some(old) = cluster.setup.previous_version.filter(|old| old.until <= app.now()) else {
+            continue;
+        };
         ReplacedData::Upgrade(cluster.id, Box::new(old)).delete(app).await?;
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Applies changed recovery keys to repositories that did not respond at the time of the change. Also checks once a
-//! month that the latest backup can be opened with a recovery key alone.
+//! Applies changed recovery keys to repositories that did not respond at the time of the change.
+//! Also checks once a month that the latest backup can be opened with a recovery key alone.
 
 use crate::{
     App,
@@ -25,7 +25,9 @@ pub async fn all(app: &App) -> Result<()> {
             bring(app, &project).await?;
         }
         let checked = requests::restores::recovery_keys::view(app, &project.id).await?.checked;
-        let due = |c: &Checked| app.now().seconds_since(c.at) >= if c.ok { MONTH_SECONDS } else { DAY_SECONDS };
+        let due = |c: &Checked| {
+            app.now().seconds_since(c.at) >= if c.ok { MONTH_SECONDS } else { DAY_SECONDS }
+        };
         if checked.as_ref().is_none_or(due) {
             check(app, &project).await?;
         }
@@ -35,39 +37,70 @@ pub async fn all(app: &App) -> Result<()> {
 
 /// Does nothing if such an operation is already running.
 async fn bring(app: &App, project: &Project) -> Result<()> {
-    match app.runner.submit(requests::restores::recovery_keys::submission(project, "mainstay")?).await {
+    match app
+        .runner
+        .submit(requests::restores::recovery_keys::submission(project, "mainstay")?)
+        .await
+    {
         Err(Error { kind: Kind::Conflict, .. }) => Ok(()),
         other => other.map(drop),
     }
 }
 
-/// Opens the latest good backup with each recovery key alone. Does nothing without an encrypted backup.
+/// Opens the latest good backup with each recovery key alone. Does nothing without an encrypted
+/// backup.
 pub async fn check(app: &App, project: &Project) -> Result<()> {
     let filter = BackupFilter { project: Some(project.id.clone()), ..BackupFilter::default() };
-    let page = store::backups::list(&mut *app.store.read().await?, &filter, &Paging::default()).await?;
+    let page =
+        store::backups::list(&mut *app.store.read().await?, &filter, &Paging::default()).await?;
     let sealed = |c: &&Copy| c.is_good() && c.kind != SNAPSHOT;
-    let newest = page.items.iter().filter(|b| b.is_restorable()).find_map(|b| Some((b, b.copies.iter().find(sealed)?)));
+    let newest = page
+        .items
+        .iter()
+        .filter(|b| b.is_restorable())
+        .find_map(|b| Some((b, b.copies.iter().find(sealed)?)));
     let Some((backup, copy)) = newest else { return Ok(()) };
     let outcome = opens(app, project, backup, &copy.storage).await;
     let (ok, detail) = match outcome {
         Ok(storage) => (
             true,
-            format!("backup {} in storage {storage} can be opened with the recovery keys alone, and its files are complete", backup.id),
+            format!(
+                "backup {} in storage {storage} can be opened with the recovery keys alone, and its files are complete",
+                backup.id
+            ),
         ),
-        Err(e) => (false, format!("backup {} cannot be opened with a recovery key alone: {}", backup.id, e.message)),
+        Err(e) => (
+            false,
+            format!(
+                "backup {} cannot be opened with a recovery key alone: {}",
+                backup.id, e.message
+            ),
+        ),
     };
     if !ok {
         tracing::warn!(project = %project.name, "{detail}");
     }
-    requests::restores::recovery_keys::note_checked(app, &project.id, &Checked { at: app.now(), ok, detail }).await
+    requests::restores::recovery_keys::note_checked(
+        app,
+        &project.id,
+        &Checked { at: app.now(), ok, detail },
+    )
+    .await
 }
 
-async fn opens(app: &App, project: &Project, backup: &Backup, storage: &StorageId) -> Result<String> {
+async fn opens(
+    app: &App,
+    project: &Project,
+    backup: &Backup,
+    storage: &StorageId,
+) -> Result<String> {
     let (mut repository, snapshot) = backups::good_copy(app, backup, Some(storage)).await?;
     for recovery in state::restores::recovery_keys::all(app, &project.id).await? {
         repository.keys = RepositoryKeys { own: recovery.clone(), recovery: vec![] };
         app.agent.look(&CheckKey { repository: repository.clone() }).await?;
     }
-    app.agent.look(&VerifySnapshot { repository: repository.clone(), snapshot, depth: Depth::Structure }).await?;
+    app.agent
+        .look(&VerifySnapshot { repository: repository.clone(), snapshot, depth: Depth::Structure })
+        .await?;
     Ok(repository.storage.name)
 }

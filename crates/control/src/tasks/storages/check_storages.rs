@@ -21,9 +21,14 @@ pub async fn all(app: &App, examined: &mut Examined) -> Result<()> {
     let shown = storages::health::with_uploads(app, rows.clone()).await?;
     examined.retain(|id, _| rows.iter().any(|row| row.id == *id));
     for (row, shown) in rows.iter().zip(shown) {
-        let upload_failed_at = shown.last_check.filter(|check| Some(check) != row.last_check.as_ref()).map(|check| check.at);
-        let is_new_failure = upload_failed_at.is_some_and(|at| examined.insert(row.id.clone(), at) != Some(at));
-        let is_due = is_check_due(row.last_check.as_ref(), failed_at.get(&row.id).copied(), app.now());
+        let upload_failed_at = shown
+            .last_check
+            .filter(|check| Some(check) != row.last_check.as_ref())
+            .map(|check| check.at);
+        let is_new_failure =
+            upload_failed_at.is_some_and(|at| examined.insert(row.id.clone(), at) != Some(at));
+        let is_due =
+            is_check_due(row.last_check.as_ref(), failed_at.get(&row.id).copied(), app.now());
         if is_due || (is_new_failure && has_become_unreachable(app, row).await?) {
             check(app, row).await;
         }
@@ -31,12 +36,16 @@ pub async fn all(app: &App, examined: &mut Examined) -> Result<()> {
     Ok(())
 }
 
-/// The result is not saved: a check that passes would hide the failed upload, whose cause may be its size.
+/// The result is not saved: a check that passes would hide the failed upload, whose cause may be
+/// its size.
 async fn has_become_unreachable(app: &App, row: &StorageRow) -> Result<bool> {
     if row.last_check.as_ref().is_some_and(|check| is_unreachable(&check.rows)) {
         return Ok(false);
     }
-    let report = app.agent.look(&CheckStorage { storage: state::storages::spec(&app.store, row).await? }).await;
+    let report = app
+        .agent
+        .look(&CheckStorage { storage: state::storages::spec(&app.store, row).await? })
+        .await;
     Ok(report.map_or(true, |report| is_unreachable(&report.rows)))
 }
 
@@ -44,7 +53,9 @@ async fn has_become_unreachable(app: &App, row: &StorageRow) -> Result<bool> {
 async fn check(app: &App, row: &StorageRow) {
     match storages::check(app, row).await {
         _ if row.last_check.as_ref().is_some_and(|last| !last.ok) => {}
-        Ok(report) if report.rows.iter().any(|r| r.failed()) => tracing::warn!("storage {} is unhealthy", row.name),
+        Ok(report) if report.rows.iter().any(|r| r.failed()) => {
+            tracing::warn!("storage {} is unhealthy", row.name)
+        }
         Ok(_) => {}
         Err(e) => tracing::warn!("storage {} could not be checked: {e}", row.name),
     }

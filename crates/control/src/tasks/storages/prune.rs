@@ -1,5 +1,5 @@
-//! Prunes each repository once a day. A WAL archive leaves unused data behind even when nothing expires, and a prune only marks what
-//! the next one deletes.
+//! Prunes each repository once a day. A WAL archive leaves unused data behind even when nothing
+//! expires, and a prune only marks what the next one deletes.
 
 use crate::{
     App,
@@ -17,7 +17,11 @@ pub async fn all(app: &App) -> Result<()> {
     clusters.extend(store::clusters::in_bin(&mut *app.store.read().await?).await?);
     for cluster in &clusters {
         if let Err(e) = prune_if_due(app, cluster).await {
-            tracing::info!(inside = e.inside, "the repositories of {} will be pruned later: {e}", cluster.name);
+            tracing::info!(
+                inside = e.inside,
+                "the repositories of {} will be pruned later: {e}",
+                cluster.name
+            );
         }
     }
     Ok(())
@@ -26,17 +30,24 @@ pub async fn all(app: &App) -> Result<()> {
 async fn prune_if_due(app: &App, cluster: &Cluster) -> Result<()> {
     let key = repositories::pruned_at(&cluster.id);
     let now = app.now();
-    let last = store::kv::get(&mut *app.store.read().await?, &key).await?.as_deref().and_then(Time::parse);
+    let last =
+        store::kv::get(&mut *app.store.read().await?, &key).await?.as_deref().and_then(Time::parse);
     if (0.0..DAY_SECONDS).contains(&now.seconds_since(last.unwrap_or(cluster.created_at))) {
         return Ok(());
     }
     let mut postponed = Ok(());
     for storage in backups::storages_used(app, &cluster.id).await? {
-        let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else { continue };
+        let Some(repository) = repositories::repository_there(app, cluster, &storage).await? else {
+            continue;
+        };
         let name = repository.storage.name.clone();
         match app.agent.look(&PruneRepository { repository }).await {
             Err(e) if e.is_transient() => postponed = Err(e),
-            Err(e) => tracing::warn!(inside = e.inside, "the repository of {} in storage {name} was not pruned: {e}", cluster.name),
+            Err(e) => tracing::warn!(
+                inside = e.inside,
+                "the repository of {} in storage {name} was not pruned: {e}",
+                cluster.name
+            ),
             Ok(_) => {}
         }
     }

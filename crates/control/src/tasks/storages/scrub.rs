@@ -1,4 +1,5 @@
-//! Regularly reads all stored backups and WAL archives again, to find damage early. A storage's read budget can postpone that.
+//! Regularly reads all stored backups and WAL archives again, to find damage early. A storage's
+//! read budget can postpone that.
 
 use crate::{
     App,
@@ -13,7 +14,8 @@ use crate::{
 };
 use mainstay_drivers::storage::Depth;
 use mainstay_model::{
-    ClusterId, Error, Kind, Result, StorageId, alert::AlertKind, backup::Backup, cluster::Cluster, log::Part, reading::Reading,
+    ClusterId, Error, Kind, Result, StorageId, alert::AlertKind, backup::Backup, cluster::Cluster,
+    log::Part, reading::Reading,
 };
 use mainstay_store::{self as store, storages::StorageRow};
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -33,7 +35,11 @@ pub async fn all(app: &App) -> Result<()> {
     let rows = store::storages::all(&mut *app.store.read().await?).await?;
     let (clusters, last) = {
         let mut conn = app.store.read().await?;
-        let clusters = [store::clusters::all_alive(&mut conn).await?, store::clusters::in_bin(&mut conn).await?].concat();
+        let clusters = [
+            store::clusters::all_alive(&mut conn).await?,
+            store::clusters::in_bin(&mut conn).await?,
+        ]
+        .concat();
         (clusters, store::readings::all(&mut conn).await?)
     };
     let mut known: HashMap<ClusterId, Vec<Reading>> = HashMap::new();
@@ -44,7 +50,11 @@ pub async fn all(app: &App) -> Result<()> {
         let last = known.remove(&cluster.id).unwrap_or_default();
         match of_cluster(app, cluster, &last, &rows).await {
             Ok(()) => {}
-            Err(e) => tracing::warn!(inside = e.inside, "the stored backups of cluster {} could not be verified yet: {e}", cluster.name),
+            Err(e) => tracing::warn!(
+                inside = e.inside,
+                "the stored backups of cluster {} could not be verified yet: {e}",
+                cluster.name
+            ),
         }
     }
     forget(app, known.into_values().flatten().collect()).await?;
@@ -52,7 +62,12 @@ pub async fn all(app: &App) -> Result<()> {
     settle(app).await
 }
 
-async fn of_cluster(app: &App, cluster: &Cluster, last: &[Reading], rows: &[StorageRow]) -> Result<()> {
+async fn of_cluster(
+    app: &App,
+    cluster: &Cluster,
+    last: &[Reading],
+    rows: &[StorageRow],
+) -> Result<()> {
     for (storage, newest) in newest_in_each(app, &cluster.id).await? {
         let reading = last.iter().find(|r| r.storage == storage);
         let row = rows.iter().find(|row| row.id == storage);
@@ -66,7 +81,8 @@ async fn of_cluster(app: &App, cluster: &Cluster, last: &[Reading], rows: &[Stor
         }
     }
     // If a storage has no good copy left, its alert stays open as long as it has any.
-    let used: HashSet<StorageId> = state::backups::storages_used(app, &cluster.id).await?.into_iter().collect();
+    let used: HashSet<StorageId> =
+        state::backups::storages_used(app, &cluster.id).await?.into_iter().collect();
     forget(app, last.iter().filter(|r| !used.contains(&r.storage)).cloned().collect()).await
 }
 
@@ -86,15 +102,28 @@ async fn newest_in_each(app: &App, cluster: &ClusterId) -> Result<BTreeMap<Stora
 
 async fn measure_daily(app: &App, cluster: &Cluster, row: &StorageRow) -> Result<()> {
     let history = read_budget::history(&mut *app.store.read().await?, &row.id, &cluster.id).await?;
-    let is_recent = history.measured_at.is_some_and(|at| (0.0..MEASURE_SECONDS).contains(&app.now().seconds_since(at)));
+    let is_recent = history
+        .measured_at
+        .is_some_and(|at| (0.0..MEASURE_SECONDS).contains(&app.now().seconds_since(at)));
     if !is_recent && let Err(e) = read_budget::measure(app, &row.id, cluster).await {
-        tracing::info!(inside = e.inside, "the size of the backups of {} in storage {} is not known: {e}", cluster.name, row.name);
+        tracing::info!(
+            inside = e.inside,
+            "the size of the backups of {} in storage {} is not known: {e}",
+            cluster.name,
+            row.name
+        );
     }
     Ok(())
 }
 
 /// A scrub that did not start, or found the storage down, does not use the budget.
-async fn read_within_budget(app: &App, cluster: &Cluster, row: &StorageRow, newest: &Newest, last: Option<&Reading>) -> Result<()> {
+async fn read_within_budget(
+    app: &App,
+    cluster: &Cluster,
+    row: &StorageRow,
+    newest: &Newest,
+    last: Option<&Reading>,
+) -> Result<()> {
     let history = read_budget::history(&mut *app.store.read().await?, &row.id, &cluster.id).await?;
     if !history.allows(Reader::Scrub, row.limits.read_budget, app.now()) {
         measure_daily(app, cluster, row).await?;
@@ -112,31 +141,51 @@ async fn read_within_budget(app: &App, cluster: &Cluster, row: &StorageRow, newe
     has_run.map(drop)
 }
 
-/// Damage stays in the storage's health until it is repaired, so the alert about the scrub that found it need not wait for the budget.
+/// Damage stays in the storage's health until it is repaired, so the alert about the scrub that
+/// found it need not wait for the budget.
 async fn postpone(app: &App, last: Option<&Reading>) -> Result<()> {
     match last.filter(|reading| reading.found_damage) {
-        Some(reading) => put(app, &Reading { error: None, found_damage: false, ..reading.clone() }).await,
+        Some(reading) => {
+            put(app, &Reading { error: None, found_damage: false, ..reading.clone() }).await
+        }
         None => Ok(()),
     }
 }
 
 /// Waits until the scrub has ended. Returns `false` if another operation is using the backup.
-async fn read(app: &App, cluster: &Cluster, storage: &StorageId, newest: &Newest, last: Option<&Reading>) -> Result<bool> {
+async fn read(
+    app: &App,
+    cluster: &Cluster,
+    storage: &StorageId,
+    newest: &Newest,
+    last: Option<&Reading>,
+) -> Result<bool> {
     match newest {
         Newest::Wal(part) => read_archive(app, cluster, part, last).await?,
-        Newest::Backup(backup) => match requests::backups::reread(app, backup, vec![storage.clone()]).await {
-            Ok(id) => {
-                tracing::info!("verifying the stored data of backup {} of {} ({id})", backup.id, backup.cluster_name);
-                app.runner.wait(&id).await?;
+        Newest::Backup(backup) => {
+            match requests::backups::reread(app, backup, vec![storage.clone()]).await {
+                Ok(id) => {
+                    tracing::info!(
+                        "verifying the stored data of backup {} of {} ({id})",
+                        backup.id,
+                        backup.cluster_name
+                    );
+                    app.runner.wait(&id).await?;
+                }
+                Err(Error { kind: Kind::Conflict, .. }) => return Ok(false),
+                Err(e) => return Err(e),
             }
-            Err(Error { kind: Kind::Conflict, .. }) => return Ok(false),
-            Err(e) => return Err(e),
-        },
+        }
     }
     settle(app).await.map(|()| true)
 }
 
-async fn read_archive(app: &App, cluster: &Cluster, newest: &Part, last: Option<&Reading>) -> Result<()> {
+async fn read_archive(
+    app: &App,
+    cluster: &Cluster,
+    newest: &Part,
+    last: Option<&Reading>,
+) -> Result<()> {
     let scrub = Scrub::new(app, &cluster.id, &newest.storage, Which::All, Depth::Data).await?;
     let read = async { scrub.record(app, &app.agent.look(&scrub.verb).await?).await }.await;
     let reading = Reading {

@@ -2,7 +2,10 @@
 
 use crate::{App, state::storages::repositories};
 use mainstay_drivers::storage::RepositoryRef;
-use mainstay_model::{ClusterId, Error, Kind, OptionalExtension, Result, StorageId, backup::Copy, left_behind::LeftBehind};
+use mainstay_model::{
+    ClusterId, Error, Kind, OptionalExtension, Result, StorageId, backup::Copy,
+    left_behind::LeftBehind,
+};
 use mainstay_rpc::verbs::{DeleteSnapshots, Deleted, ListSnapshots, RemoveRepository};
 use mainstay_store as store;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,23 +13,36 @@ use std::collections::{BTreeMap, BTreeSet};
 const AGAIN_SECONDS: i64 = 24 * 3600;
 
 pub async fn all(app: &App) -> Result<()> {
-    let due = store::left_behind::tried_before(&mut *app.store.read().await?, app.now().plus_seconds(-AGAIN_SECONDS)).await?;
+    let due = store::left_behind::tried_before(
+        &mut *app.store.read().await?,
+        app.now().plus_seconds(-AGAIN_SECONDS),
+    )
+    .await?;
     let mut places: BTreeMap<(StorageId, ClusterId), Vec<LeftBehind>> = BTreeMap::new();
     for left in due {
         places.entry((left.storage.clone(), left.cluster.clone())).or_default().push(left);
     }
     for ((storage, cluster), left) in places {
         if let Err(e) = again(app, &storage, &cluster, left).await {
-            tracing::warn!(inside = e.inside, "deleted data in storage {storage} could not be removed, retrying later: {e}");
+            tracing::warn!(
+                inside = e.inside,
+                "deleted data in storage {storage} could not be removed, retrying later: {e}"
+            );
         }
     }
     Ok(())
 }
 
-async fn again(app: &App, storage: &StorageId, cluster: &ClusterId, left: Vec<LeftBehind>) -> Result<()> {
+async fn again(
+    app: &App,
+    storage: &StorageId,
+    cluster: &ClusterId,
+    left: Vec<LeftBehind>,
+) -> Result<()> {
     let row = store::clusters::get(&mut *app.store.read().await?, cluster).await?;
     let repository = repositories::repository(app, &row, storage).await?;
-    let (whole, snapshots): (Vec<LeftBehind>, Vec<LeftBehind>) = left.into_iter().partition(|l| l.snapshot.is_none());
+    let (whole, snapshots): (Vec<LeftBehind>, Vec<LeftBehind>) =
+        left.into_iter().partition(|l| l.snapshot.is_none());
     let (alive, snapshots) = lives_again(app, snapshots).await?;
     let mut gone = alive;
     let mut staying = vec![];
@@ -36,11 +52,15 @@ async fn again(app: &App, storage: &StorageId, cluster: &ClusterId, left: Vec<Le
     }
     if !snapshots.is_empty() {
         let ids = snapshots.iter().filter_map(|l| l.snapshot.clone()).collect();
-        let tried = app.agent.look(&DeleteSnapshots { repository: repository.clone(), snapshots: ids, prune: true }).await;
+        let tried = app
+            .agent
+            .look(&DeleteSnapshots { repository: repository.clone(), snapshots: ids, prune: true })
+            .await;
         let refused = matches!(&tried, Ok(Deleted { stays: Some(_) }));
         let there = if refused { listed(app, repository).await? } else { BTreeSet::new() };
-        let (there, vanished): (Vec<_>, Vec<_>) =
-            snapshots.into_iter().partition(|l| !refused || l.snapshot.as_ref().is_some_and(|s| there.contains(s)));
+        let (there, vanished): (Vec<_>, Vec<_>) = snapshots
+            .into_iter()
+            .partition(|l| !refused || l.snapshot.as_ref().is_some_and(|s| there.contains(s)));
         gone.extend(vanished);
         sort(tried, there, &mut gone, &mut staying);
     }
@@ -54,8 +74,12 @@ async fn again(app: &App, storage: &StorageId, cluster: &ClusterId, left: Vec<Le
     store::commit(tx).await
 }
 
-/// Splits off the snapshots that were found in the storage and listed as backups again: they must not be deleted.
-async fn lives_again(app: &App, left: Vec<LeftBehind>) -> Result<(Vec<LeftBehind>, Vec<LeftBehind>)> {
+/// Splits off the snapshots that were found in the storage and listed as backups again: they must
+/// not be deleted.
+async fn lives_again(
+    app: &App,
+    left: Vec<LeftBehind>,
+) -> Result<(Vec<LeftBehind>, Vec<LeftBehind>)> {
     let mut conn = app.store.read().await?;
     let mut alive = vec![];
     let mut rest = vec![];
@@ -65,7 +89,11 @@ async fn lives_again(app: &App, left: Vec<LeftBehind>) -> Result<(Vec<LeftBehind
             None => None,
         };
         let is_copy = |c: &Copy| c.storage == one.storage && c.snapshot == one.snapshot;
-        if backup.is_some_and(|b| b.copies.iter().any(is_copy)) { alive.push(one) } else { rest.push(one) }
+        if backup.is_some_and(|b| b.copies.iter().any(is_copy)) {
+            alive.push(one)
+        } else {
+            rest.push(one)
+        }
     }
     Ok((alive, rest))
 }
@@ -75,11 +103,18 @@ async fn listed(app: &App, repository: RepositoryRef) -> Result<BTreeSet<String>
     Ok(app.agent.look(&ListSnapshots { repository }).await?.into_iter().map(|s| s.id).collect())
 }
 
-fn sort(tried: Result<Deleted, Error>, all: Vec<LeftBehind>, gone: &mut Vec<LeftBehind>, staying: &mut Vec<(LeftBehind, String)>) {
+fn sort(
+    tried: Result<Deleted, Error>,
+    all: Vec<LeftBehind>,
+    gone: &mut Vec<LeftBehind>,
+    staying: &mut Vec<(LeftBehind, String)>,
+) {
     match tried {
         Ok(Deleted { stays: None }) => gone.extend(all),
         Err(e) if e.kind == Kind::NotFound => gone.extend(all),
-        Ok(Deleted { stays: Some(why) }) => staying.extend(all.into_iter().map(|l| (l, why.clone()))),
+        Ok(Deleted { stays: Some(why) }) => {
+            staying.extend(all.into_iter().map(|l| (l, why.clone())))
+        }
         Err(e) => staying.extend(all.into_iter().map(|l| (l, e.message.clone()))),
     }
 }

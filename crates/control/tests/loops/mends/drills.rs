@@ -38,7 +38,13 @@ async fn a_drill_that_finds_loss_fails_the_backup_and_one_that_cannot_be_done_do
 async fn what_users_assert_is_asked_of_each_drill() {
     let s = stand("memo", 0).await;
     let asserted = |all: &[(&str, &str, &str)]| -> Vec<Wish> {
-        all.iter().map(|(name, query, expect)| Wish { name: (*name).into(), query: (*query).into(), expect: (*expect).into() }).collect()
+        all.iter()
+            .map(|(name, query, expect)| Wish {
+                name: (*name).into(),
+                query: (*query).into(),
+                expect: (*expect).into(),
+            })
+            .collect()
     };
     let set = async |all: &[(&str, &str, &str)]| {
         let all = assertions::checked(s.app(), &s.cluster, &asserted(all)).await.unwrap();
@@ -54,9 +60,17 @@ async fn what_users_assert_is_asked_of_each_drill() {
         let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
         let end = s.end(&id).await;
         let found = s.look(&s.backup).await;
-        let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
+        let record = restore_tests::list(s.app(), &s.cluster, &Paging::default())
+            .await
+            .unwrap()
+            .items
+            .remove(0);
         let asked = |checks: &[Check]| -> Vec<(String, bool)> {
-            checks.iter().filter(|c| c.name.starts_with("assertion:")).map(|c| (c.name.clone(), c.ok)).collect()
+            checks
+                .iter()
+                .filter(|c| c.name.starts_with("assertion:"))
+                .map(|c| (c.name.clone(), c.ok))
+                .collect()
         };
         assert_eq!(asked(&found.checks), asked(&record.checks));
         (end, asked(&found.checks), found, record)
@@ -67,8 +81,14 @@ async fn what_users_assert_is_asked_of_each_drill() {
     let live = assertions::try_now(s.app(), &s.cluster, all).await.unwrap();
     assert_eq!(live.iter().map(|c| c.ok).collect::<Vec<_>>(), [false, true], "{live:?}");
     let (end, asked, found, record) = drilled().await;
-    assert_eq!((end.status, found.proof, record.result), (Status::Succeeded, Proof::Drilled, DrillResult::Passed));
-    assert_eq!(asked, [("assertion:one-row".to_string(), true), ("assertion:a-is-there".to_string(), true)]);
+    assert_eq!(
+        (end.status, found.proof, record.result),
+        (Status::Succeeded, Proof::Drilled, DrillResult::Passed)
+    );
+    assert_eq!(
+        asked,
+        [("assertion:one-row".to_string(), true), ("assertion:a-is-there".to_string(), true)]
+    );
 
     // One that cannot be answered now says nothing of the backup.
     s.world.outside.faults.fail("engine.ask", 9, away());
@@ -77,14 +97,21 @@ async fn what_users_assert_is_asked_of_each_drill() {
     let found = s.look(&s.backup).await;
     s.world.outside.faults.clear();
     assert_eq!((end.status, found.is_good()), (Status::Failed, true), "{end:?}");
-    let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
+    let record =
+        restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
     assert_eq!(record.result, DrillResult::NotDone);
 
     // Neither holds, and both are told.
     set(&[("two-rows", "count", "at least 2"), ("understood", "?", "not empty")]).await;
     let (end, asked, found, record) = drilled().await;
-    assert_eq!((end.status, found.status, record.result), (Status::Failed, BackupStatus::Failed, DrillResult::Failed));
-    assert_eq!(asked, [("assertion:two-rows".to_string(), false), ("assertion:understood".to_string(), false)]);
+    assert_eq!(
+        (end.status, found.status, record.result),
+        (Status::Failed, BackupStatus::Failed, DrillResult::Failed)
+    );
+    assert_eq!(
+        asked,
+        [("assertion:two-rows".to_string(), false), ("assertion:understood".to_string(), false)]
+    );
     assert!(record.reason.unwrap().contains("expected: at least 2; result: 1"));
 
     // What only cannot be evaluated takes nothing from the backup, and proves nothing.
@@ -94,8 +121,12 @@ async fn what_users_assert_is_asked_of_each_drill() {
     let id = requests::backups::drill(s.app(), &somebody(), &s.backup).await.unwrap();
     let end = s.end(&id).await;
     let found = s.look(&s.backup).await;
-    let record = restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
-    assert_eq!((end.status, found.is_good(), record.result), (Status::Failed, true, DrillResult::NotDone));
+    let record =
+        restore_tests::list(s.app(), &s.cluster, &Paging::default()).await.unwrap().items.remove(0);
+    assert_eq!(
+        (end.status, found.is_good(), record.result),
+        (Status::Failed, true, DrillResult::NotDone)
+    );
     assert!(record.reason.unwrap().contains("assertion:understood could not run"));
     assert!(record.checks.iter().any(|c| c.name == "assertion:understood"));
 

@@ -47,14 +47,16 @@ impl Failure {
     }
 
     fn name(&self) -> String {
-        let kind: String = format!("{self:?}").chars().take_while(char::is_ascii_alphabetic).collect();
+        let kind: String =
+            format!("{self:?}").chars().take_while(char::is_ascii_alphabetic).collect();
         self.node().map_or(kind.clone(), |node| format!("{kind} {}", node.name))
     }
 
     fn node(&self) -> Option<&Node> {
         use Failure::{Break, Crash, Hang, Loop, LoseData, LoseHost, Partition};
         match self {
-            Crash(node) | Break(node) | Hang(node) | Loop(node) | LoseData(node) | Partition(node) | LoseHost(node) => Some(node),
+            Crash(node) | Break(node) | Hang(node) | Loop(node) | LoseData(node)
+            | Partition(node) | LoseHost(node) => Some(node),
             Failure::DamageBackup(_) | Failure::RestartControlPlane => None,
         }
     }
@@ -112,7 +114,14 @@ impl Failures {
 
     /// The nodes of a host that is lost permanently.
     pub fn lost_with(&self, host: &HostId) -> Vec<Node> {
-        self.state.lock().unwrap().lost.iter().filter(|node| node.host.as_ref() == Some(host)).cloned().collect()
+        self.state
+            .lock()
+            .unwrap()
+            .lost
+            .iter()
+            .filter(|node| node.host.as_ref() == Some(host))
+            .cloned()
+            .collect()
     }
 
     /// The next one that is due, or with `is_forced` any that is left.
@@ -134,7 +143,9 @@ impl Failures {
         match failure {
             Failure::Crash(node) => self.world.outside.runtime.crash(&instance(&node.id)),
             Failure::Break(node) => self.crash_with(&node.id, BROKEN),
-            Failure::Hang(node) => self.world.outside.runtime.remember(&instance(&node.id), HANGS, Some("yes")),
+            Failure::Hang(node) => {
+                self.world.outside.runtime.remember(&instance(&node.id), HANGS, Some("yes"))
+            }
             Failure::Loop(node) => self.crash_with(&node.id, LOOPS),
             Failure::LoseData(node) => {
                 self.crash_with(&node.id, BROKEN);
@@ -152,10 +163,13 @@ impl Failures {
         false
     }
 
-    /// Whether the operation paused clients, and every host that is silent was so before it began to disrupt them.
+    /// Whether the operation paused clients, and every host that is silent was so before it began
+    /// to disrupt them.
     pub fn paused_despite_silence(&self, operation: &OperationId) -> bool {
         let state = self.state.lock().unwrap();
-        state.has_paused.contains(operation) && state.silenced > 0 && state.silenced_before.get(operation) == Some(&state.silenced)
+        state.has_paused.contains(operation)
+            && state.silenced > 0
+            && state.silenced_before.get(operation) == Some(&state.silenced)
     }
 
     fn note_step(&self, point: &Point) {
@@ -197,7 +211,12 @@ impl Faults for Failures {
             return Verdict::Go;
         }
         self.note_step(&point);
-        let place = format!("before {}{} of {}", if point.undo { "the undo of " } else { "" }, point.step, point.kind);
+        let place = format!(
+            "before {}{} of {}",
+            if point.undo { "the undo of " } else { "" },
+            point.step,
+            point.kind
+        );
         match self.take(false) {
             Some(failure) if self.inject(&failure, &place) => Verdict::Crash,
             _ => Verdict::Go,

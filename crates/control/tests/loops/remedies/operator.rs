@@ -52,7 +52,12 @@ fn fail<T>(why: String) -> Result<T> {
 
 async fn start(world: &World, failures: &Arc<Failures>) -> Result<Desk> {
     world
-        .desk_with(RunnerOptions { faults: failures.clone(), stall: Duration::from_secs(5), poll: Duration::from_millis(200), ..hasty() })
+        .desk_with(RunnerOptions {
+            faults: failures.clone(),
+            stall: Duration::from_secs(5),
+            poll: Duration::from_millis(200),
+            ..hasty()
+        })
         .await
 }
 
@@ -61,7 +66,15 @@ impl Operator {
         let failures = Arc::new(Failures::new(world.clone()));
         let desk = start(world, &failures).await?;
         let is_careful = dice.one_in(2);
-        Ok(Operator { world: world.clone(), desk, dice, failures, is_careful, announced: vec![], recoverable: vec![] })
+        Ok(Operator {
+            world: world.clone(),
+            desk,
+            dice,
+            failures,
+            is_careful,
+            announced: vec![],
+            recoverable: vec![],
+        })
     }
 
     pub fn app(&self) -> &App {
@@ -88,7 +101,8 @@ impl Operator {
         Ok(())
     }
 
-    /// Follows a user's own operation. Some users cancel it, and skip or abandon it once it is stuck.
+    /// Follows a user's own operation. Some users cancel it, and skip or abandon it once it is
+    /// stuck.
     pub async fn see_through(&mut self, id: &OperationId) -> Result<()> {
         let decision = self.dice.below(6);
         let after_steps = self.dice.below(12);
@@ -96,27 +110,49 @@ impl Operator {
         self.failures.tell(format!("request {kind}"));
         if decision < 2 {
             let begun = Instant::now();
-            while self.failures.steps() < after_steps && begun.elapsed() < Duration::from_millis(200) {
+            while self.failures.steps() < after_steps
+                && begun.elapsed() < Duration::from_millis(200)
+            {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             let runner = &self.app().runner;
-            let answer = if decision == 0 { runner.cancel(id, "test").await } else { runner.force_cancel(id, "test").await };
-            self.failures.tell(format!("cancel, forced {}: {:?}", decision == 1, answer.map(|view| view.step).map_err(|e| e.code)));
+            let answer = if decision == 0 {
+                runner.cancel(id, "test").await
+            } else {
+                runner.force_cancel(id, "test").await
+            };
+            self.failures.tell(format!(
+                "cancel, forced {}: {:?}",
+                decision == 1,
+                answer.map(|view| view.step).map_err(|e| e.code)
+            ));
         }
         let mut view = self.wait_for(id).await?;
-        if self.failures.paused_despite_silence(id) && view.error.as_ref().is_some_and(|e| e.code == ErrorCode::AgentUnreachable) {
+        if self.failures.paused_despite_silence(id)
+            && view.error.as_ref().is_some_and(|e| e.code == ErrorCode::AgentUnreachable)
+        {
             return fail("clients were paused for an operation that could not finish".into());
         }
         if view.status == Status::Stuck && self.dice.one_in(2) {
             let skips = self.dice.one_in(2);
             let runner = &self.app().runner;
-            let answer = if skips { runner.skip(id, "test").await } else { runner.abandon(id, "test").await };
-            self.failures.tell(format!("{}: {:?}", if skips { "skip" } else { "abandon" }, answer.map(|view| view.sentence)));
+            let answer = if skips {
+                runner.skip(id, "test").await
+            } else {
+                runner.abandon(id, "test").await
+            };
+            self.failures.tell(format!(
+                "{}: {:?}",
+                if skips { "skip" } else { "abandon" },
+                answer.map(|view| view.sentence)
+            ));
             view = self.wait_for(id).await?;
         }
-        // A restore gives up the writes since its backup. After it was abandoned or stuck, either data may be the right one.
+        // A restore gives up the writes since its backup. After it was abandoned or stuck, either
+        // data may be the right one.
         if kind.contains("restore")
-            && (view.status != Status::Cancelled && view.status != Status::Failed || view.sentence.starts_with("abandoned"))
+            && (view.status != Status::Cancelled && view.status != Status::Failed
+                || view.sentence.starts_with("abandoned"))
         {
             self.announced.push((Time(0), mainstay_testkit::now()));
         }
@@ -134,15 +170,29 @@ impl Operator {
     }
 
     pub fn intact_rows(&self, nodes: &[Node]) -> BTreeSet<String> {
-        nodes.iter().filter(|node| self.failures.is_intact(node)).flat_map(|node| self.world.rows(&node.id)).collect()
+        nodes
+            .iter()
+            .filter(|node| self.failures.is_intact(node))
+            .flat_map(|node| self.world.rows(&node.id))
+            .collect()
     }
 
-    /// An error unless each row is in the data of a node, or in a directory that is kept next to it.
+    /// An error unless each row is in the data of a node, or in a directory that is kept next to
+    /// it.
     pub fn check_still_stored(&self, rows: &BTreeSet<String>) -> Result<()> {
-        let list = |dir: PathBuf| std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-        let stored: BTreeSet<_> = list(self.world.outside.data_dir().join("nodes")).flat_map(list).flat_map(|dir| read_log(&dir)).collect();
+        let list = |dir: PathBuf| {
+            std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path())
+        };
+        let stored: BTreeSet<_> = list(self.world.outside.data_dir().join("nodes"))
+            .flat_map(list)
+            .flat_map(|dir| read_log(&dir))
+            .collect();
         let deleted: Vec<_> = rows.difference(&stored).collect();
-        if deleted.is_empty() { Ok(()) } else { fail(format!("the only copy of {deleted:?} was deleted")) }
+        if deleted.is_empty() {
+            Ok(())
+        } else {
+            fail(format!("the only copy of {deleted:?} was deleted"))
+        }
     }
 
     /// Until the operation has ended or is stuck.
@@ -180,8 +230,18 @@ impl Operator {
         }
         keep_running::once(self.app()).await.ok();
         loop {
-            let active = self.app().runner.list(Filter { active_only: true, ..Filter::default() }, None, 50).await?.items;
-            let Some(running) = active.into_iter().find(|view| view.status != Status::Stuck && view.parent.is_none()) else { break };
+            let active = self
+                .app()
+                .runner
+                .list(Filter { active_only: true, ..Filter::default() }, None, 50)
+                .await?
+                .items;
+            let Some(running) = active
+                .into_iter()
+                .find(|view| view.status != Status::Stuck && view.parent.is_none())
+            else {
+                break;
+            };
             self.wait_for(&running.id).await?;
         }
         self.observe().await;
@@ -201,15 +261,29 @@ impl Operator {
             self.settle().await?;
             let (status, offered) = self.offered().await?;
             if offered.is_empty() {
-                return if status == ClusterStatus::Running { Ok(()) } else { fail(format!("the cluster is {status:?} without a remedy")) };
+                return if status == ClusterStatus::Running {
+                    Ok(())
+                } else {
+                    fail(format!("the cluster is {status:?} without a remedy"))
+                };
             }
             let mut possible = vec![];
-            for remedy in offered.iter().filter(|remedy| !tried.iter().any(|earlier| earlier.repeats(remedy))) {
+            for remedy in
+                offered.iter().filter(|remedy| !tried.iter().any(|earlier| earlier.repeats(remedy)))
+            {
                 possible.extend(self.can_follow(remedy).await.then_some(remedy));
             }
             let at = if self.is_careful { 0 } else { self.dice.below(possible.len()) };
-            let Some(remedy) = possible.get(at).copied() else { return fail(format!("no remedy is left of {:?}", titles(&offered))) };
-            self.failures.tell(format!("{} ({}) as {}, of {:?}", remedy.title, remedy.loss_in_words(), remedy.reason, titles(&offered)));
+            let Some(remedy) = possible.get(at).copied() else {
+                return fail(format!("no remedy is left of {:?}", titles(&offered)));
+            };
+            self.failures.tell(format!(
+                "{} ({}) as {}, of {:?}",
+                remedy.title,
+                remedy.loss_in_words(),
+                remedy.reason,
+                titles(&offered)
+            ));
             match remedy.action {
                 RemedyAction::Wait => waits += 1,
                 _ => tried.push(remedy.clone()),
@@ -221,10 +295,13 @@ impl Operator {
 
     /// It declines to bring back a host that is gone, and any other manual work.
     async fn can_follow(&self, remedy: &Remedy) -> bool {
-        let Some(name) = remedy.target.as_ref().filter(|_| remedy.action == RemedyAction::Manual) else {
+        let Some(name) = remedy.target.as_ref().filter(|_| remedy.action == RemedyAction::Manual)
+        else {
             return remedy.action != RemedyAction::Manual;
         };
-        hosts::resolve(self.app(), name).await.is_ok_and(|host| self.failures.lost_with(&host.id).is_empty())
+        hosts::resolve(self.app(), name)
+            .await
+            .is_ok_and(|host| self.failures.lost_with(&host.id).is_empty())
     }
 
     async fn follow(&mut self, remedy: &Remedy) -> Result<()> {
@@ -236,10 +313,18 @@ impl Operator {
                 let seconds = remedy.until.map_or(0.0, |until| until.seconds_since(app.now()));
                 tokio::time::sleep(Duration::from_secs_f64(seconds.clamp(0.0, 2.0))).await;
             }
-            RemedyAction::Manual => self.world.hosts.reconnect(&hosts::resolve(&app, target).await?.id),
+            RemedyAction::Manual => {
+                self.world.hosts.reconnect(&hosts::resolve(&app, target).await?.id)
+            }
             RemedyAction::RemoveHost => self.remove_host(target).await?,
             _ => {
-                let performed = remedies::perform(&app, &somebody(), &cluster(&app, "shop").await?, &remedy.into()).await;
+                let performed = remedies::perform(
+                    &app,
+                    &somebody(),
+                    &cluster(&app, "shop").await?,
+                    &remedy.into(),
+                )
+                .await;
                 operation = Some(performed.map_err(|e| e.context("the remedy was refused"))?);
             }
         }
@@ -259,25 +344,47 @@ impl Operator {
         let app = self.app();
         let host = hosts::resolve(self.app(), name).await?;
         let agent = mainstay_rpc::Agent::on_socket(self.world.socket())?;
-        for node in topology(app, "shop").await?.nodes.into_iter().filter(|node| node.host == host.key()) {
-            agent.perform("loss", app.runner.last_generation().await?, &RemoveNode { node: node.id }, |_| {}).await?;
+        for node in
+            topology(app, "shop").await?.nodes.into_iter().filter(|node| node.host == host.key())
+        {
+            agent
+                .perform(
+                    "loss",
+                    app.runner.last_generation().await?,
+                    &RemoveNode { node: node.id },
+                    |_| {},
+                )
+                .await?;
         }
         remove::remove(app, &host, true, Some(name)).await.map(drop)
     }
 
     async fn note_recoverable(&mut self) -> Result<()> {
         let topology = topology(self.app(), "shop").await?;
-        let acks: Vec<_> = self.world.clients.acks(&topology.cluster.id).into_iter().map(|ack| ack.row).collect();
+        let acks: Vec<_> =
+            self.world.clients.acks(&topology.cluster.id).into_iter().map(|ack| ack.row).collect();
         let has_all = |rows: Vec<String>| acks.iter().all(|row| rows.contains(row));
-        let is_kept =
-            topology.nodes.iter().any(|node| node.phase.is_none() && self.failures.is_intact(node) && has_all(self.world.rows(&node.id)));
-        let is_decided = topology.cluster.setup.interrupted_by.is_none() && self.announced.is_empty();
+        let is_kept = topology.nodes.iter().any(|node| {
+            node.phase.is_none()
+                && self.failures.is_intact(node)
+                && has_all(self.world.rows(&node.id))
+        });
+        let is_decided =
+            topology.cluster.setup.interrupted_by.is_none() && self.announced.is_empty();
         // Without a majority, nodes that vote need a restore.
-        let has_majority =
-            topology.nodes.iter().filter(|node| self.failures.is_intact(node) && !self.world.rows(&node.id).is_empty()).count() * 2
-                > topology.nodes.len();
+        let has_majority = topology
+            .nodes
+            .iter()
+            .filter(|node| self.failures.is_intact(node) && !self.world.rows(&node.id).is_empty())
+            .count()
+            * 2
+            > topology.nodes.len();
         let votes = self.world.outside.faults.is_on(mainstay_testkit::fake_engine::voters::VOTES);
-        self.recoverable = if self.is_careful && is_kept && is_decided && (has_majority || !votes) { acks } else { vec![] };
+        self.recoverable = if self.is_careful && is_kept && is_decided && (has_majority || !votes) {
+            acks
+        } else {
+            vec![]
+        };
         Ok(())
     }
 
@@ -294,21 +401,47 @@ impl Operator {
         let engine = world.outside.engine(&shop.engine);
         let acks = world.clients.acks(&shop.id);
         let rows = engine.read(&primary.id)?;
-        let failed_over = shop.failover.as_ref().zip(self.failures.first_at()).map(|(failover, from)| (from, failover.at));
-        let is_announced = |ack: &Ack| self.announced.iter().chain(&failed_over).any(|(from, to)| *from < ack.at && ack.at <= *to);
+        let failed_over = shop
+            .failover
+            .as_ref()
+            .zip(self.failures.first_at())
+            .map(|(failover, from)| (from, failover.at));
+        let is_announced = |ack: &Ack| {
+            self.announced
+                .iter()
+                .chain(&failed_over)
+                .any(|(from, to)| *from < ack.at && ack.at <= *to)
+        };
         let lost: Vec<_> = acks.iter().filter(|ack| !rows.contains(&ack.row)).collect();
-        let unannounced: Vec<_> = lost.iter().filter(|ack| !is_announced(ack)).map(|ack| &ack.row).collect();
-        let given_up: Vec<_> = lost.iter().filter(|ack| self.recoverable.contains(&ack.row)).map(|ack| &ack.row).collect();
-        let differing: Vec<_> = topology.nodes.iter().filter(|node| world.rows(&node.id) != rows).map(|node| &node.name).collect();
+        let unannounced: Vec<_> =
+            lost.iter().filter(|ack| !is_announced(ack)).map(|ack| &ack.row).collect();
+        let given_up: Vec<_> = lost
+            .iter()
+            .filter(|ack| self.recoverable.contains(&ack.row))
+            .map(|ack| &ack.row)
+            .collect();
+        let differing: Vec<_> = topology
+            .nodes
+            .iter()
+            .filter(|node| world.rows(&node.id) != rows)
+            .map(|node| &node.name)
+            .collect();
         let problems = [
             (acks.len() == before).then(|| "a new client cannot write".into()),
-            (!engine.log_in(&primary.id, &user.user, user.password.reveal())?).then(|| "the password does not work".into()),
-            app.runner.holder(shop.id.as_str()).await?.map(|holder| format!("{} still has the lock", holder.kind)),
+            (!engine.log_in(&primary.id, &user.user, user.password.reveal())?)
+                .then(|| "the password does not work".into()),
+            app.runner
+                .holder(shop.id.as_str())
+                .await?
+                .map(|holder| format!("{} still has the lock", holder.kind)),
             (!differing.is_empty()).then(|| format!("{differing:?} differ from the primary")),
-            (!unannounced.is_empty()).then(|| format!("{unannounced:?} were lost without an announcement")),
-            (!given_up.is_empty()).then(|| format!("{given_up:?} were lost, although an intact node had them")),
+            (!unannounced.is_empty())
+                .then(|| format!("{unannounced:?} were lost without an announcement")),
+            (!given_up.is_empty())
+                .then(|| format!("{given_up:?} were lost, although an intact node had them")),
         ];
-        let problems: Vec<String> = problems.into_iter().flatten().chain(world.clients.seen()).collect();
+        let problems: Vec<String> =
+            problems.into_iter().flatten().chain(world.clients.seen()).collect();
         if problems.is_empty() { Ok(()) } else { fail(problems.join("; ")) }
     }
 }

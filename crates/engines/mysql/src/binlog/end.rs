@@ -19,24 +19,42 @@ pub(crate) struct Kinds {
     pub gtid: u8,
 }
 
-/// Reads the newest log that has its list, and returns that. `note` gets the server and the GTID event of each whole transaction.
-pub(crate) fn read(data: &Path, kinds: &Kinds, mut note: impl FnMut(u32, &[u8])) -> Result<Option<Vec<u8>>> {
-    let numbered = |path: PathBuf| Some((path.file_name()?.to_str()?.strip_prefix("binlog.")?.parse::<u64>().ok()?, path.clone()));
-    let mut logs: Vec<(u64, PathBuf)> = files::read_dir(data)?.flatten().filter_map(|entry| numbered(entry.path())).collect();
+/// Reads the newest log that has its list, and returns that. `note` gets the server and the GTID
+/// event of each whole transaction.
+pub(crate) fn read(
+    data: &Path,
+    kinds: &Kinds,
+    mut note: impl FnMut(u32, &[u8]),
+) -> Result<Option<Vec<u8>>> {
+    let numbered = |path: PathBuf| {
+        Some((
+            path.file_name()?.to_str()?.strip_prefix("binlog.")?.parse::<u64>().ok()?,
+            path.clone(),
+        ))
+    };
+    let mut logs: Vec<(u64, PathBuf)> =
+        files::read_dir(data)?.flatten().filter_map(|entry| numbered(entry.path())).collect();
     logs.sort();
     for (_, log) in logs.iter().rev() {
         let mut list = None;
         let mut begun = None;
-        walk(log, (START, files::metadata(log)?.len()), &[kinds.list, kinds.gtid, QUERY], |event| {
-            if event.kind == kinds.list {
-                list.get_or_insert_with(|| event.body.to_vec());
-            } else if event.kind == kinds.gtid {
-                begun = Some((event.server, event.body.to_vec()));
-            } else if let Some((server, gtid)) = begun.take_if(|_| ends_transaction(event.kind, event.body)) {
-                note(server, &gtid);
-            }
-            Ok(true)
-        })?;
+        walk(
+            log,
+            (START, files::metadata(log)?.len()),
+            &[kinds.list, kinds.gtid, QUERY],
+            |event| {
+                if event.kind == kinds.list {
+                    list.get_or_insert_with(|| event.body.to_vec());
+                } else if event.kind == kinds.gtid {
+                    begun = Some((event.server, event.body.to_vec()));
+                } else if let Some((server, gtid)) =
+                    begun.take_if(|_| ends_transaction(event.kind, event.body))
+                {
+                    note(server, &gtid);
+                }
+                Ok(true)
+            },
+        )?;
         if list.is_some() {
             return Ok(list);
         }
@@ -45,7 +63,8 @@ pub(crate) fn read(data: &Path, kinds: &Kinds, mut note: impl FnMut(u32, &[u8]))
 }
 
 fn ends_transaction(kind: u8, body: &[u8]) -> bool {
-    let is_whole = |statement: &[u8]| !INSIDE_A_TRANSACTION.iter().any(|start| statement.starts_with(start));
+    let is_whole =
+        |statement: &[u8]| !INSIDE_A_TRANSACTION.iter().any(|start| statement.starts_with(start));
     LAST_EVENTS.contains(&kind) || kind == QUERY && statement(body).is_some_and(is_whole)
 }
 
@@ -59,14 +78,23 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let query = |text: &str| written(QUERY, 0, 7, &[&[0; 14][..], text.as_bytes()].concat());
         let gtid = |number: u8| written(33, 0, 7, &[number]);
-        let events = [gtid(1), query("CREATE TABLE t"), gtid(2), query("BEGIN"), written(30, 0, 7, &[1; 50]), written(16, 0, 7, &[0; 8])];
+        let events = [
+            gtid(1),
+            query("CREATE TABLE t"),
+            gtid(2),
+            query("BEGIN"),
+            written(30, 0, 7, &[1; 50]),
+            written(16, 0, 7, &[0; 8]),
+        ];
         let log = [b"\xfebin".to_vec(), written(35, 0, 7, b"list"), events.concat()].concat();
         std::fs::write(dir.path().join("binlog.000010"), b"\xfebin").unwrap();
         std::fs::write(dir.path().join("binlog.index"), "").unwrap();
         let last = |bytes: &[u8]| {
             std::fs::write(dir.path().join("binlog.000009"), bytes).unwrap();
             let mut numbers = vec![];
-            let list = read(dir.path(), &Kinds { list: 35, gtid: 33 }, |_, gtid| numbers.push(gtid[0])).unwrap();
+            let list =
+                read(dir.path(), &Kinds { list: 35, gtid: 33 }, |_, gtid| numbers.push(gtid[0]))
+                    .unwrap();
             list.map(|_| numbers)
         };
         assert_eq!(last(&log), Some(vec![1, 2]));

@@ -1,4 +1,5 @@
-//! Parses a MariaDB binary log: the offset, GTID and timestamp (in whole seconds) of each transaction.
+//! Parses a MariaDB binary log: the offset, GTID and timestamp (in whole seconds) of each
+//! transaction.
 
 use super::walk::{Event, long, number, walk};
 use crate::gtid::Gtid;
@@ -22,7 +23,8 @@ pub(super) struct Transaction {
     pub gtid: Gtid,
     /// The error with which its statement failed after it had changed something.
     pub error: Option<u16>,
-    /// `DROP TABLE present, absent` fails, drops one table, and is logged with both names and without an error.
+    /// `DROP TABLE present, absent` fails, drops one table, and is logged with both names and
+    /// without an error.
     pub drops_several: bool,
     pub has_rows: bool,
     pub xa: Option<Xa>,
@@ -43,7 +45,8 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// The number of the last transaction before the file. The first file of a server does not know it.
+    /// The number of the last transaction before the file. The first file of a server does not know
+    /// it.
     pub fn from(&self) -> Option<u64> {
         let first = self.transactions.first().map(|t| t.gtid.number.saturating_sub(1));
         self.before.map(|gtid| gtid.number).or(first)
@@ -54,7 +57,8 @@ impl Events {
         self.transactions.last().map(|t| t.gtid).or(self.before)
     }
 
-    /// Whether another transaction has the number of this one: one of the two was lost with its primary.
+    /// Whether another transaction has the number of this one: one of the two was lost with its
+    /// primary.
     pub fn contradicts(&self, gtid: Gtid) -> bool {
         let known = self.before.into_iter().chain(self.transactions.iter().map(|t| t.gtid));
         known.filter(|other| other.number == gtid.number).any(|other| other != gtid)
@@ -68,7 +72,9 @@ pub(super) fn read(path: &Path, from: u64, to: u64) -> Result<Events> {
         note(&mut events, &event);
         Ok(true)
     });
-    noted.map(|()| events).map_err(|e| Error::from(e).context(format!("reading the binary log {}", path.display())))
+    noted
+        .map(|()| events)
+        .map_err(|e| Error::from(e).context(format!("reading the binary log {}", path.display())))
 }
 
 /// Of the body of a [`GTID_LIST`].
@@ -76,7 +82,10 @@ pub(crate) fn listed(body: &[u8]) -> Vec<Gtid> {
     // Its four highest bits mean something else.
     let count = number(body) & 0x0fff_ffff;
     let listed = body.get(4..).unwrap_or_default().chunks_exact(16).take(count as usize);
-    listed.filter(|one| number(one) == 0).map(|one| Gtid { server: number(&one[4..]).into(), number: long(&one[8..]) }).collect()
+    listed
+        .filter(|one| number(one) == 0)
+        .map(|one| Gtid { server: number(&one[4..]).into(), number: long(&one[8..]) })
+        .collect()
 }
 
 fn note(events: &mut Events, event: &Event<'_>) {
@@ -98,7 +107,8 @@ fn note(events: &mut Events, event: &Event<'_>) {
         last.has_rows |= event.kind == TABLE_MAP;
         // After the session, the duration and the length of the database's name.
         if let (QUERY, Some(&[low, high])) = (event.kind, body.get(9..11)) {
-            last.error = last.error.or(Some(u16::from_le_bytes([low, high])).filter(|error| *error != 0));
+            last.error =
+                last.error.or(Some(u16::from_le_bytes([low, high])).filter(|error| *error != 0));
             last.drops_several |= statement(body).is_some_and(drops_several);
         }
     }
@@ -114,10 +124,14 @@ pub(super) fn statement(body: &[u8]) -> Option<&[u8]> {
 fn drops_several(statement: &[u8]) -> bool {
     let text = String::from_utf8_lossy(statement).to_ascii_uppercase();
     text.contains(',')
-        && text.split(|c: char| !c.is_ascii_alphabetic()).find(|word| ["DROP", "CREATE", "ALTER"].contains(word)) == Some("DROP")
+        && text
+            .split(|c: char| !c.is_ascii_alphabetic())
+            .find(|word| ["DROP", "CREATE", "ALTER"].contains(word))
+            == Some("DROP")
 }
 
-/// After number and domain come flags, perhaps the id of a group commit, and the XA id: its format, two lengths and its two parts.
+/// After number and domain come flags, perhaps the id of a group commit, and the XA id: its format,
+/// two lengths and its two parts.
 fn xa(body: &[u8]) -> Option<Xa> {
     const IN_GROUP: u8 = 2;
     const PREPARED: u8 = 64;
@@ -133,13 +147,19 @@ fn xa(body: &[u8]) -> Option<Xa> {
 pub(super) mod written {
     use super::{super::walk::written as event, *};
 
-    /// A file that begins after `before` and has these transactions, each written in the second of its number.
+    /// A file that begins after `before` and has these transactions, each written in the second of
+    /// its number.
     pub fn log(before: &[Gtid], transactions: &[Gtid]) -> Vec<u8> {
         let mut list = (before.len() as u32).to_le_bytes().to_vec();
         for gtid in before {
-            list.extend([&[0; 4][..], &(gtid.server as u32).to_le_bytes(), &gtid.number.to_le_bytes()].concat());
+            list.extend(
+                [&[0; 4][..], &(gtid.server as u32).to_le_bytes(), &gtid.number.to_le_bytes()]
+                    .concat(),
+            );
         }
-        let mut all = [b"\xfebin".to_vec(), event(15, 0, 1, &[7; 80]), event(GTID_LIST, 0, 1, &list)].concat();
+        let mut all =
+            [b"\xfebin".to_vec(), event(15, 0, 1, &[7; 80]), event(GTID_LIST, 0, 1, &list)]
+                .concat();
         for gtid in transactions {
             let id = [&gtid.number.to_le_bytes()[..], &[0; 11]].concat();
             all.extend(event(GTID, gtid.number as u32, gtid.server as u32, &id));
@@ -182,7 +202,11 @@ mod tests {
         assert_eq!(first_of_a_copy.from(), Some(5));
         assert_eq!(seen(&log(&[], &[])).unwrap(), Events::default());
         for cut in [1, 30] {
-            assert_eq!(seen(&bytes[..bytes.len() - cut]).unwrap(), found, "a crash has cut the last event off");
+            assert_eq!(
+                seen(&bytes[..bytes.len() - cut]).unwrap(),
+                found,
+                "a crash has cut the last event off"
+            );
         }
     }
 }

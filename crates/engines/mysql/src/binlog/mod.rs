@@ -1,11 +1,12 @@
-//! Point-in-time recovery for MariaDB. The server keeps its binary logs for days and Mainstay runs on the same host, so the logs are
-//! copied from the data directory as they grow, without a receiver process. A log position is a transaction's sequence number.
+//! Point-in-time recovery for MariaDB. The server keeps its binary logs for days and Mainstay runs
+//! on the same host, so the logs are copied from the data directory as they grow, without a
+//! receiver process. A log position is a transaction's sequence number.
 //!
-//! A new primary continues the archive only if it has every transaction that was copied from the previous one. Otherwise its history has
-//! diverged, and it needs a new archive.
+//! A new primary continues the archive only if it has every transaction that was copied from the
+//! previous one. Otherwise its history has diverged, and it needs a new archive.
 //!
-//! For a replay, the logs are placed in the restored data directory. Once the isolated server runs, `mariadb-binlog` turns them into
-//! statements. MySQL's differences are in [`super::mysql`].
+//! For a replay, the logs are placed in the restored data directory. Once the isolated server runs,
+//! `mariadb-binlog` turns them into statements. MySQL's differences are in [`super::mysql`].
 
 pub(super) mod end;
 pub(super) mod events;
@@ -37,11 +38,13 @@ use std::path::Path;
 const FILE_BYTES: u64 = 16 << 20;
 
 const GONE: &str = "the server deleted its binary log before it was archived, because Mainstay was stopped for too long";
-const OTHER_HISTORY: &str = "the primary lacks transactions that were archived already, so its history is another one";
+const OTHER_HISTORY: &str =
+    "the primary lacks transactions that were archived already, so its history is another one";
 
 #[async_trait]
 impl WalArchive for MariaDb {
-    /// An archive begins with a new file, as the last one may be large. The server knows the size until its next start.
+    /// An archive begins with a new file, as the last one may be large. The server knows the size
+    /// until its next start.
     async fn keep(&self, node: &Node, _spool: &Path, fresh: bool) -> Result<Option<Keeper>> {
         const DOING: &str = "preparing its binary log";
         let mut session = admin(node).await?;
@@ -55,7 +58,8 @@ impl WalArchive for MariaDb {
     async fn reach(&self, node: &Node, spool: &Path) -> Result<Reach> {
         let mut session = admin(node).await?;
         if let Some(position) = reached(spool)?
-            && gtid::missing(&session.one("reading its position", gtid::HELD).await?, &position) != Some(0)
+            && gtid::missing(&session.one("reading its position", gtid::HELD).await?, &position)
+                != Some(0)
         {
             return Ok(other_history(position));
         }
@@ -125,23 +129,39 @@ impl Logs {
     pub async fn of(session: &mut Session) -> Result<Logs> {
         let at = Time::from(jiff::Timestamp::now());
         let rows = session.rows("looking for its binary logs", "SHOW BINARY LOGS").await?;
-        let source = |row: &Vec<Option<String>>| Some(Source { file: row.first()?.clone()?, bytes: row.get(1)?.as_ref()?.parse().ok()? });
+        let source = |row: &Vec<Option<String>>| {
+            Some(Source { file: row.first()?.clone()?, bytes: row.get(1)?.as_ref()?.parse().ok()? })
+        };
         Ok(Logs { at, sources: rows.iter().filter_map(source).collect() })
     }
 }
 
 /// Copies what is new in the logs, which are of this format.
-pub(super) async fn take_over(node: &Node, spool: &Path, logs: Logs, format: impl Format + Send + 'static) -> Result<Reach> {
+pub(super) async fn take_over(
+    node: &Node,
+    spool: &Path,
+    logs: Logs,
+    format: impl Format + Send + 'static,
+) -> Result<Reach> {
     let last = reached(spool)?;
     let to = spool.to_owned();
     let id = node.plan.id.clone();
     let data = node.paths.data.clone();
-    let taken = tokio::task::spawn_blocking(move || spool::take_over(&to, &id, &data, &logs.sources, &format)).await;
+    let taken = tokio::task::spawn_blocking(move || {
+        spool::take_over(&to, &id, &data, &logs.sources, &format)
+    })
+    .await;
     match (taken.map_err(Error::internal)??, last) {
-        (Taken::Up { to, is_all }, _) => Ok(Reach { position: to, at: is_all.then_some(logs.at), broken: None }),
-        (Taken::Gone, Some(position)) => Ok(Reach { position, at: None, broken: Some(GONE.into()) }),
+        (Taken::Up { to, is_all }, _) => {
+            Ok(Reach { position: to, at: is_all.then_some(logs.at), broken: None })
+        }
+        (Taken::Gone, Some(position)) => {
+            Ok(Reach { position, at: None, broken: Some(GONE.into()) })
+        }
         (Taken::Cut, Some(position)) => Ok(other_history(position)),
-        (_, None) => Err(Error::unavailable(ErrorCode::PositionUnknown, "the server has no binary log yet")),
+        (_, None) => {
+            Err(Error::unavailable(ErrorCode::PositionUnknown, "the server has no binary log yet"))
+        }
     }
 }
 
@@ -176,13 +196,22 @@ mod tests {
         let id = NodeId::new();
         let names = |sources: &[Source], from: u64, to: u64| {
             spool::take_over(spool.path(), &id, data.path(), sources, &MariaDb).unwrap();
-            let pieces = MariaDb.pieces(spool.path(), from * TRANSACTION_BYTES, to * TRANSACTION_BYTES).unwrap();
+            let pieces = MariaDb
+                .pieces(spool.path(), from * TRANSACTION_BYTES, to * TRANSACTION_BYTES)
+                .unwrap();
             pieces.into_iter().map(|p| p.name).collect::<Vec<_>>()
         };
-        assert_eq!(names(&sources, 0, 2), ["binlog.00000001"], "an archive begins on an idle server, too");
+        assert_eq!(
+            names(&sources, 0, 2),
+            ["binlog.00000001"],
+            "an archive begins on an idle server, too"
+        );
         sources.push(write(2, log(&gtids(7, 2..=2), &gtids(7, 3..=5))));
         sources.push(write(3, log(&gtids(7, 5..=5), &gtids(7, 6..=9))));
-        assert_eq!(names(&sources, 0, 9), ["binlog.00000001", "binlog.00000002", "binlog.00000003"]);
+        assert_eq!(
+            names(&sources, 0, 9),
+            ["binlog.00000001", "binlog.00000002", "binlog.00000003"]
+        );
         assert_eq!(names(&sources, 5, 9), ["binlog.00000003"]);
         assert_eq!(names(&sources, 3, 4), ["binlog.00000002"]);
     }

@@ -52,9 +52,13 @@ pub(crate) async fn purge(node: &Node, request: &LimitRequest<'_>) -> Result<Opt
     if count == 0 {
         return Ok(None);
     }
-    admin(node).await?.run(DOING, &format!("PURGE BINARY LOGS TO {}", literal(&logs[count].name))).await?;
+    admin(node)
+        .await?
+        .run(DOING, &format!("PURGE BINARY LOGS TO {}", literal(&logs[count].name)))
+        .await?;
     // The server keeps a log that it is sending or has not flushed.
-    let oldest = list(&node.paths.data)?.into_iter().next().filter(|oldest| oldest.name != logs[0].name);
+    let oldest =
+        list(&node.paths.data)?.into_iter().next().filter(|oldest| oldest.name != logs[0].name);
     match oldest.filter(|_| request.goal == LimitGoal::Emergency && !readers.is_empty()) {
         Some(oldest) => Ok(loss(node, &oldest, &readers).await),
         None => Ok(None),
@@ -71,7 +75,8 @@ fn list(data: &Path) -> Result<Vec<BinaryLog>> {
     Ok(index.lines().filter_map(log).collect())
 }
 
-/// How many of the oldest logs have to go so that the others fit into `limit`. The newest stays, as the server writes it.
+/// How many of the oldest logs have to go so that the others fit into `limit`. The newest stays, as
+/// the server writes it.
 fn beyond(logs: &[BinaryLog], limit: u64) -> usize {
     let mut rest: u64 = logs.iter().map(|log| log.bytes).sum();
     let mut count = 0;
@@ -83,9 +88,12 @@ fn beyond(logs: &[BinaryLog], limit: u64) -> usize {
 }
 
 fn readers(request: &LimitRequest<'_>) -> Result<Vec<LogReader>> {
-    let spooled = request.spool.map(super::reached).transpose()?.flatten().map(|position| position.bytes);
-    let with_spool =
-        |reader: &LogReader| LogReader { reached: spooled.filter(|_| reader.is_archive).unwrap_or(reader.reached), ..reader.clone() };
+    let spooled =
+        request.spool.map(super::reached).transpose()?.flatten().map(|position| position.bytes);
+    let with_spool = |reader: &LogReader| LogReader {
+        reached: spooled.filter(|_| reader.is_archive).unwrap_or(reader.reached),
+        ..reader.clone()
+    };
     Ok(request.readers.iter().map(with_spool).collect())
 }
 
@@ -93,7 +101,8 @@ fn readers(request: &LimitRequest<'_>) -> Result<Vec<LogReader>> {
 async fn read_by_all(node: &Node, logs: &[BinaryLog], reached: u64) -> Result<usize> {
     let mut session = admin(node).await?;
     let mut count = 0;
-    while count + 1 < logs.len() && start_of(node, &mut session, &logs[count + 1]).await? <= reached {
+    while count + 1 < logs.len() && start_of(node, &mut session, &logs[count + 1]).await? <= reached
+    {
         count += 1;
     }
     Ok(count)
@@ -101,27 +110,42 @@ async fn read_by_all(node: &Node, logs: &[BinaryLog], reached: u64) -> Result<us
 
 /// The position before the first transaction of a log.
 async fn start_of(node: &Node, session: &mut Session, log: &BinaryLog) -> Result<u64> {
-    let unknown = || Error::unavailable(ErrorCode::PositionUnknown, format!("{} does not tell where {} begins", node.plan.name, log.name));
+    let unknown = || {
+        Error::unavailable(
+            ErrorCode::PositionUnknown,
+            format!("{} does not tell where {} begins", node.plan.name, log.name),
+        )
+    };
     let show = format!("SHOW BINLOG EVENTS IN {} LIMIT 3", literal(&log.name));
-    let events = timeout(SHOW_TIMEOUT, session.rows(DOING, &show)).await.map_err(|_| unknown())??;
-    let is_list =
-        |event: &&Vec<Option<String>>| matches!(event.get(2), Some(Some(kind)) if kind == "Gtid_list" || kind == "Previous_gtids");
-    let earlier = events.iter().find(is_list).and_then(|event| event.get(5)?.clone()).ok_or_else(unknown)?;
+    let events =
+        timeout(SHOW_TIMEOUT, session.rows(DOING, &show)).await.map_err(|_| unknown())??;
+    let is_list = |event: &&Vec<Option<String>>| matches!(event.get(2), Some(Some(kind)) if kind == "Gtid_list" || kind == "Previous_gtids");
+    let earlier =
+        events.iter().find(is_list).and_then(|event| event.get(5)?.clone()).ok_or_else(unknown)?;
     if dialect(node).vendor == Vendor::MariaDb {
-        return Ok(gtid::position(earlier.trim_start_matches('[').trim_end_matches(']')).map_or(0, |position| position.bytes));
+        return Ok(gtid::position(earlier.trim_start_matches('[').trim_end_matches(']'))
+            .map_or(0, |position| position.bytes));
     }
     // The transactions that came with the node's data are in no log.
-    let union = format!("SELECT CONCAT(@@GLOBAL.gtid_purged, ',', GTID_SUBTRACT({}, @@GLOBAL.gtid_purged))", literal(&earlier));
+    let union = format!(
+        "SELECT CONCAT(@@GLOBAL.gtid_purged, ',', GTID_SUBTRACT({}, @@GLOBAL.gtid_purged))",
+        literal(&earlier)
+    );
     Ok(mysql::gtid::transactions(&session.one(DOING, &union).await?) * TRANSACTION_BYTES)
 }
 
-/// Names the readers that have not reached the oldest log, or all if the server does not tell where that begins.
+/// Names the readers that have not reached the oldest log, or all if the server does not tell where
+/// that begins.
 async fn loss(node: &Node, oldest: &BinaryLog, readers: &[LogReader]) -> Option<String> {
     let start = match admin(node).await {
         Ok(mut session) => start_of(node, &mut session, oldest).await.unwrap_or(u64::MAX),
         Err(_) => u64::MAX,
     };
-    let names: Vec<&str> = readers.iter().filter(|reader| reader.reached < start).map(|reader| reader.name.as_str()).collect();
+    let names: Vec<&str> = readers
+        .iter()
+        .filter(|reader| reader.reached < start)
+        .map(|reader| reader.name.as_str())
+        .collect();
     (!names.is_empty()).then(|| {
         format!(
             "binary logs of {} were deleted that these may still need: {}. A replica that lacks them needs `mainstay cluster resync {}`, \

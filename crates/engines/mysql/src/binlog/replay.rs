@@ -1,4 +1,5 @@
-//! Replays the archived binary logs after a restored backup on the isolated server, up to the target time in whole seconds.
+//! Replays the archived binary logs after a restored backup on the isolated server, up to the
+//! target time in whole seconds.
 
 use super::{
     events::{self, Events, Transaction, Xa},
@@ -33,8 +34,10 @@ use std::{
 /// Beside the restored databases until it was replayed.
 const LAID: &str = "mainstay_replay";
 
-/// A transaction that changes nothing in a replay is not logged, and leaves its number to the next statement that is.
-const USE_LAST_NUMBER: &str = "EXECUTE IMMEDIATE IF(@@gtid_seq_no > 0, 'FLUSH USER_RESOURCES', 'DO 0');\n";
+/// A transaction that changes nothing in a replay is not logged, and leaves its number to the next
+/// statement that is.
+const USE_LAST_NUMBER: &str =
+    "EXECUTE IMMEDIATE IF(@@gtid_seq_no > 0, 'FLUSH USER_RESOURCES', 'DO 0');\n";
 
 pub(crate) const DOING: &str = "replaying its binary log";
 
@@ -47,17 +50,23 @@ pub(super) fn is_laid(node: &Node) -> bool {
     files::is_dir(laid(node))
 }
 
-/// Puts the newest state of each log into one directory. A part has whatever was in the one before it and grew.
+/// Puts the newest state of each log into one directory. A part has whatever was in the one before
+/// it and grew.
 pub(super) async fn lay(node: &Node, fetched: &Path) -> Result<()> {
     let laid = laid(node);
     node.put_dir(&laid).await?;
     let from = fetched.to_owned();
-    tokio::task::spawn_blocking(move || move_all(&from, &laid)).await.map_err(Error::internal)??;
+    tokio::task::spawn_blocking(move || move_all(&from, &laid))
+        .await
+        .map_err(Error::internal)??;
     remove_dir(fetched).await
 }
 
 fn move_all(fetched: &Path, laid: &Path) -> Result<()> {
-    for part in (0..).map(|n: u32| fetched.join(n.to_string()).join(PIECES)).take_while(|part| files::is_dir(part)) {
+    for part in (0..)
+        .map(|n: u32| fetched.join(n.to_string()).join(PIECES))
+        .take_while(|part| files::is_dir(part))
+    {
         for entry in files::read_dir(part)? {
             let entry = entry?;
             files::rename(entry.path(), laid.join(entry.file_name()))?;
@@ -89,10 +98,17 @@ pub(super) async fn run(node: &Node, goal: ReplayGoal) -> Result<Check> {
     let base = base(node, &mut session).await?;
     let laid = laid(node);
     let from = laid.clone();
-    let plan = tokio::task::spawn_blocking(move || plan(&from, base, goal.until)).await.map_err(Error::internal)??;
+    let plan = tokio::task::spawn_blocking(move || plan(&from, base, goal.until))
+        .await
+        .map_err(Error::internal)??;
     // Numbers go on from the backup's. The largest rows make the largest statements.
     let state = format!("SET GLOBAL gtid_binlog_state = '{}'", base.position().text);
-    session.run_all(DOING, &["SET GLOBAL max_allowed_packet = 1073741824".into(), "RESET MASTER".into(), state]).await?;
+    session
+        .run_all(
+            DOING,
+            &["SET GLOBAL max_allowed_packet = 1073741824".into(), "RESET MASTER".into(), state],
+        )
+        .await?;
     // The log does not say that a session turned this off to create a table.
     session.run(DOING, "SET GLOBAL innodb_strict_mode = OFF").await?;
     if has_memory_tables(&mut session).await? {
@@ -107,33 +123,45 @@ pub(super) async fn run(node: &Node, goal: ReplayGoal) -> Result<Check> {
     session.run_all(DOING, &administrator(node)).await?;
     remove_dir(&laid).await?;
     let last = plan.last.position();
-    // One transaction may take two numbers here: `CREATE TABLE … AS SELECT` is logged as a definition and rows, and the client
-    // commits each of them.
+    // One transaction may take two numbers here: `CREATE TABLE … AS SELECT` is logged as a
+    // definition and rows, and the client commits each of them.
     if reached.as_ref().is_some_and(|reached| reached.bytes >= last.bytes) {
-        let mut check = replayed(&mut session, goal, plan.written.map(|written| (last.text, written))).await?;
+        let mut check =
+            replayed(&mut session, goal, plan.written.map(|written| (last.text, written))).await?;
         check.detail.extend(plan.written.and_then(|second| past_the_target(second, goal.until)));
         return Ok(check);
     }
     let reached = reached.map_or("none".into(), |p| p.text);
     let last = last.text;
-    Ok(Check::new("replay", false, format!("replayed to transaction {reached}, but the log goes to {last}")))
+    Ok(Check::new(
+        "replay",
+        false,
+        format!("replayed to transaction {reached}, but the log goes to {last}"),
+    ))
 }
 
 /// The warning for a target within the `second` of the last transaction.
 fn past_the_target(second: Time, until: Time) -> Option<String> {
-    let sentence = || format!("; the log has only whole seconds, so all of that second was replayed; restore to {second} to leave it out");
+    let sentence = || {
+        format!(
+            "; the log has only whole seconds, so all of that second was replayed; restore to {second} to leave it out"
+        )
+    };
     (until < second.plus_seconds(1)).then(sentence)
 }
 
-/// A backup has no rows of `MEMORY` tables, so the log may change rows that are not there. The servers can pass over such changes
-/// only for all tables at once. That the log has no gap is checked in either case.
+/// A backup has no rows of `MEMORY` tables, so the log may change rows that are not there. The
+/// servers can pass over such changes only for all tables at once. That the log has no gap is
+/// checked in either case.
 pub(crate) async fn has_memory_tables(session: &mut Session) -> Result<bool> {
     Ok(!crate::counts::memory_tables(session).await?.is_empty())
 }
 
-/// The ids of XA transactions that are prepared, as statements take them. Only their coordinator knows how they end.
+/// The ids of XA transactions that are prepared, as statements take them. Only their coordinator
+/// knows how they end.
 async fn prepared(session: &mut Session) -> Result<Vec<String>> {
-    let rows = session.rows(DOING, "XA RECOVER /*M! FORMAT = 'SQL' */ /*!80000 CONVERT XID */").await?;
+    let rows =
+        session.rows(DOING, "XA RECOVER /*M! FORMAT = 'SQL' */ /*!80000 CONVERT XID */").await?;
     let id = |row: &Vec<Option<String>>| {
         let [Some(format), Some(length), _, Some(data)] = row.as_slice() else { return None };
         let Some(digits) = data.strip_prefix("0x") else { return Some(data.clone()) };
@@ -144,13 +172,21 @@ async fn prepared(session: &mut Session) -> Result<Vec<String>> {
 }
 
 /// All went well, up to this transaction of that time.
-pub(crate) async fn replayed(session: &mut Session, goal: ReplayGoal, last: Option<(String, Time)>) -> Result<Check> {
+pub(crate) async fn replayed(
+    session: &mut Session,
+    goal: ReplayGoal,
+    last: Option<(String, Time)>,
+) -> Result<Check> {
     let mut detail = match last {
-        Some((last, written)) => format!("replayed to {goal}: the last transaction is {last}, from {written}"),
+        Some((last, written)) => {
+            format!("replayed to {goal}: the last transaction is {last}, from {written}")
+        }
         None => format!("replayed to {goal}: no transaction was written since the backup"),
     };
     for id in prepared(session).await? {
-        detail += &format!("; an XA transaction was prepared then, and locks its rows until you run XA COMMIT or XA ROLLBACK {id}");
+        detail += &format!(
+            "; an XA transaction was prepared then, and locks its rows until you run XA COMMIT or XA ROLLBACK {id}"
+        );
     }
     Ok(Check::new("replay", true, detail))
 }
@@ -159,13 +195,16 @@ pub(crate) async fn replayed(session: &mut Session, goal: ReplayGoal, last: Opti
 async fn base(node: &Node, session: &mut Session) -> Result<Gtid> {
     let applied = gtid::parse(&session.one(DOING, "SELECT @@gtid_slave_pos").await?);
     let known = last_of_copy(&node.paths.data).await.into_iter().chain(applied);
-    known.max_by_key(|gtid| gtid.number).ok_or_else(|| Error::integrity("the backup does not say which transaction is its last one"))
+    known.max_by_key(|gtid| gtid.number).ok_or_else(|| {
+        Error::integrity("the backup does not say which transaction is its last one")
+    })
 }
 
-/// The server notes seconds. What was written in the last one before `until` is taken, and nothing of a later one.
+/// The server notes seconds. What was written in the last one before `until` is taken, and nothing
+/// of a later one.
 ///
-/// A log is replayed up to where the next one begins. A crash may leave a piece of a transaction at its end, and after a
-/// promotion the new primary's log begins with what the old one's ended with.
+/// A log is replayed up to where the next one begins. A crash may leave a piece of a transaction at
+/// its end, and after a promotion the new primary's log begins with what the old one's ended with.
 fn plan(laid: &Path, base: Gtid, until: Time) -> Result<Plan> {
     let end = until.plus_seconds(1).micros().saturating_sub(1).div_euclid(1_000_000);
     let logs = logs(laid)?;
@@ -185,13 +224,19 @@ fn plan(laid: &Path, base: Gtid, until: Time) -> Result<Plan> {
         }
         let next = logs.peek().and_then(|next| next.as_ref().ok()?.1.from()).unwrap_or(u64::MAX);
         let all = events.transactions.into_iter().map(|t| (t, harmless(&t, &mut without_rows)));
-        let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) = all.filter(|(t, _)| t.gtid.number > plan.last.number).unzip();
+        let (new, errors): (Vec<Transaction>, Vec<Vec<u16>>) =
+            all.filter(|(t, _)| t.gtid.number > plan.last.number).unzip();
         let stop = new.iter().position(|t| is_later(t) || t.gtid.number > next);
         let replayed = &new[..stop.unwrap_or(new.len())];
         let mut first = 0;
         for some in errors[..replayed.len()].chunk_by(|a, b| a.is_empty() && b.is_empty()) {
             let to = new.get(first + some.len()).map(|next| next.at);
-            plan.steps.push(Step { log: log.clone(), from: new[first].at, to, harmless: some[0].clone() });
+            plan.steps.push(Step {
+                log: log.clone(),
+                from: new[first].at,
+                to,
+                harmless: some[0].clone(),
+            });
             first += some.len();
         }
         if let Some(last) = replayed.last() {
@@ -204,8 +249,9 @@ fn plan(laid: &Path, base: Gtid, until: Time) -> Result<Plan> {
     Ok(plan)
 }
 
-/// The errors that a replay of this transaction may have: the one that it had at first, or that there is nothing to commit. That is so
-/// for an XA transaction `without_rows`, which has changed only tables without transactions: their rows are logged apart from it.
+/// The errors that a replay of this transaction may have: the one that it had at first, or that
+/// there is nothing to commit. That is so for an XA transaction `without_rows`, which has changed
+/// only tables without transactions: their rows are logged apart from it.
 fn harmless(transaction: &Transaction, without_rows: &mut BTreeSet<u32>) -> Vec<u16> {
     /// There is no table, view or sequence of that name, or it is of another kind.
     const NOTHING_TO_DROP: [u16; 6] = [1051, 1347, 1965, 4089, 4091, 4092];
@@ -216,7 +262,11 @@ fn harmless(transaction: &Transaction, without_rows: &mut BTreeSet<u32>) -> Vec<
         Some(Xa::Ended(id)) if without_rows.remove(&id) => return vec![XA_UNKNOWN, XA_ROLLED_BACK],
         _ => {}
     }
-    transaction.error.into_iter().chain(NOTHING_TO_DROP.into_iter().filter(|_| transaction.drops_several)).collect()
+    transaction
+        .error
+        .into_iter()
+        .chain(NOTHING_TO_DROP.into_iter().filter(|_| transaction.drops_several))
+        .collect()
 }
 
 fn with_events(log: PathBuf) -> Result<(PathBuf, Events)> {
@@ -226,7 +276,8 @@ fn with_events(log: PathBuf) -> Result<(PathBuf, Events)> {
 
 /// Oldest first.
 pub(crate) fn logs(laid: &Path) -> Result<Vec<PathBuf>> {
-    let mut logs = files::read_dir(laid)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    let mut logs =
+        files::read_dir(laid)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     logs.retain(|log| log.file_stem().is_some_and(|stem| stem == "binlog"));
     logs.sort();
     Ok(logs)
@@ -239,11 +290,16 @@ pub(crate) fn missing(after: &str) -> Error {
 
 /// The backup was made of a primary that was lost right after, with its last transactions.
 pub(crate) fn lost(last: &str) -> Error {
-    let sentence = format!("the backup has transaction {last}, which its cluster lost when another node became the primary");
-    Error::integrity(sentence).with_hint("choose an earlier backup").with_code(ErrorCode::LogDoesNotFollow)
+    let sentence = format!(
+        "the backup has transaction {last}, which its cluster lost when another node became the primary"
+    );
+    Error::integrity(sentence)
+        .with_hint("choose an earlier backup")
+        .with_code(ErrorCode::LogDoesNotFollow)
 }
 
-/// One client for these steps, which have the same harmless errors. Its error is the one that says what went wrong.
+/// One client for these steps, which have the same harmless errors. Its error is the one that says
+/// what went wrong.
 async fn feed(node: &Node, steps: &[Step]) -> Result<()> {
     let login = LoginFile::write(node).await?;
     let harmless = steps.first().map_or(&[][..], |step| &step.harmless);
@@ -252,12 +308,18 @@ async fn feed(node: &Node, steps: &[Step]) -> Result<()> {
     let client = Exec { timeout: LONG, ..tool(node, "mariadb", args)? };
     let (input, output) = io::pipe()?;
     let input = Streams { input: Some(File::from(OwnedFd::from(input))), output: None };
-    let (applied, read) = tokio::join!(node.runtime.exec_on(client, input), print(node, steps, output));
+    let (applied, read) =
+        tokio::join!(node.runtime.exec_on(client, input), print(node, steps, output));
     let applied = applied?;
-    let is_harmless = |line: &&str| harmless.iter().any(|number| line.starts_with(&format!("ERROR {number} ")));
-    let (passed, others): (Vec<&str>, Vec<&str>) = applied.stderr.lines().filter(|line| line.starts_with("ERROR")).partition(is_harmless);
+    let is_harmless =
+        |line: &&str| harmless.iter().any(|number| line.starts_with(&format!("ERROR {number} ")));
+    let (passed, others): (Vec<&str>, Vec<&str>) =
+        applied.stderr.lines().filter(|line| line.starts_with("ERROR")).partition(is_harmless);
     if let Some(error) = others.first() {
-        return Err(Error::failed(ErrorCode::ToolFailed, format!("node {}, {DOING}: {}", node.plan.name, said(error))));
+        return Err(Error::failed(
+            ErrorCode::ToolFailed,
+            format!("node {}, {DOING}: {}", node.plan.name, said(error)),
+        ));
     }
     if passed.is_empty() || applied.status < 0 {
         succeeded("mariadb", node, applied)?;
@@ -267,14 +329,24 @@ async fn feed(node: &Node, steps: &[Step]) -> Result<()> {
 
 async fn print(node: &Node, steps: &[Step], mut output: PipeWriter) -> Result<()> {
     for step in steps {
-        let mut args = vec!["--no-defaults".into(), "--skip-gtid-strict-mode".into(), format!("--start-position={}", step.from)];
+        let mut args = vec![
+            "--no-defaults".into(),
+            "--skip-gtid-strict-mode".into(),
+            format!("--start-position={}", step.from),
+        ];
         args.extend(step.to.map(|to| format!("--stop-position={to}")));
         args.push(arg(&step.log));
         let exec = Exec { timeout: LONG, ..tool(node, "mariadb-binlog", args)? };
         let output = Some(File::from(OwnedFd::from(output.try_clone()?)));
-        succeeded("mariadb-binlog", node, node.runtime.exec_on(exec, Streams { input: None, output }).await?)?;
+        succeeded(
+            "mariadb-binlog",
+            node,
+            node.runtime.exec_on(exec, Streams { input: None, output }).await?,
+        )?;
     }
-    Ok(tokio::task::spawn_blocking(move || output.write_all(USE_LAST_NUMBER.as_bytes())).await.map_err(Error::internal)??)
+    Ok(tokio::task::spawn_blocking(move || output.write_all(USE_LAST_NUMBER.as_bytes()))
+        .await
+        .map_err(Error::internal)??)
 }
 
 #[cfg(test)]
@@ -299,7 +371,9 @@ mod tests {
         let old = log(&gtids(7, 2..=2), &gtids(7, 3..=5));
         let new = log(&gtids(7, 4..=4), &[gtids(7, 5..=6), gtids(9, 7..=8)].concat());
         let newest = log(&gtids(9, 8..=8), &gtids(9, 9..=9));
-        for (name, bytes) in [("binlog.00000001", old), ("binlog.00000002", new), ("binlog.00000003", newest)] {
+        for (name, bytes) in
+            [("binlog.00000001", old), ("binlog.00000002", new), ("binlog.00000003", newest)]
+        {
             std::fs::write(dir.path().join(name), bytes).unwrap();
         }
         dir
@@ -312,8 +386,16 @@ mod tests {
             let plan = plan(dir.path(), gtid(7, 3), until).unwrap();
             (plan.steps.iter().map(|s| s.to.is_some()).collect::<Vec<_>>(), plan.last)
         };
-        assert_eq!(planned(at(60_000_000)), (vec![true, false, false], gtid(9, 9)), "the second log has all after 4");
-        assert_eq!(planned(at(7_000_000)), (vec![true, true], gtid(7, 6)), "the second 7 begins then");
+        assert_eq!(
+            planned(at(60_000_000)),
+            (vec![true, false, false], gtid(9, 9)),
+            "the second log has all after 4"
+        );
+        assert_eq!(
+            planned(at(7_000_000)),
+            (vec![true, true], gtid(7, 6)),
+            "the second 7 begins then"
+        );
         assert_eq!(planned(at(7_000_001)), (vec![true, true], gtid(9, 7)));
         assert_eq!(planned(at(3_500_000)), (vec![], gtid(7, 3)));
     }

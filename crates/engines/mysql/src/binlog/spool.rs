@@ -1,5 +1,6 @@
-//! The spool: copies of the primary's binary logs that wait to be archived. The copies are numbered consecutively, whichever node they
-//! come from, and `list.json` records the transaction range of each.
+//! The spool: copies of the primary's binary logs that wait to be archived. The copies are numbered
+//! consecutively, whichever node they come from, and `list.json` records the transaction range of
+//! each.
 
 use super::walk::START;
 use mainstay_drivers::{Result, files, wal_archive::Archived};
@@ -58,7 +59,8 @@ pub(crate) struct Source {
     pub bytes: u64,
 }
 
-/// What a part of a log has. Transactions are counted through, from the first one that the cluster ever had.
+/// What a part of a log has. Transactions are counted through, from the first one that the cluster
+/// ever had.
 pub(crate) struct Span {
     /// How many transactions come before it; `None` where the log does not tell.
     pub from: Option<u64>,
@@ -68,7 +70,8 @@ pub(crate) struct Span {
 
 /// How a server writes its logs.
 pub(crate) trait Format {
-    /// From one event to the end of another. `before` is how many transactions come before it, where it is not the first event.
+    /// From one event to the end of another. `before` is how many transactions come before it,
+    /// where it is not the first event.
     fn read(&self, log: &Path, from: u64, to: u64, before: Option<u64>) -> Result<Span>;
 }
 
@@ -84,7 +87,10 @@ pub(super) enum Taken {
 
 /// Those that are still there, oldest first.
 pub(super) fn list(spool: &Path) -> Result<Vec<Log>> {
-    Ok(read(spool, LIST)?.into_iter().filter(|log| files::is_file(spool.join(log.name()))).collect())
+    Ok(read(spool, LIST)?
+        .into_iter()
+        .filter(|log| files::is_file(spool.join(log.name())))
+        .collect())
 }
 
 pub(super) fn archived(spool: &Path) -> Result<Option<Log>> {
@@ -92,10 +98,27 @@ pub(super) fn archived(spool: &Path) -> Result<Option<Log>> {
 }
 
 /// Logs are numbered on from the archive's last one, as a replay takes them in that order.
-pub(super) fn resume(spool: &Path, node: &NodeId, Archived { position, last }: &Archived) -> Result<()> {
+pub(super) fn resume(
+    spool: &Path,
+    node: &NodeId,
+    Archived { position, last }: &Archived,
+) -> Result<()> {
     let number = last.rsplit('.').next().and_then(|number| number.parse().ok());
-    let number = number.ok_or_else(|| Error::integrity(format!("the archive ends with {last}, which is no binary log")))?;
-    write(spool, ARCHIVED, &[Log { number, node: node.clone(), file: String::new(), from: 0, last: position.clone(), bytes: 0 }])
+    let number = number.ok_or_else(|| {
+        Error::integrity(format!("the archive ends with {last}, which is no binary log"))
+    })?;
+    write(
+        spool,
+        ARCHIVED,
+        &[Log {
+            number,
+            node: node.clone(),
+            file: String::new(),
+            from: 0,
+            last: position.clone(),
+            bytes: 0,
+        }],
+    )
 }
 
 fn read(spool: &Path, file: &str) -> Result<Vec<Log>> {
@@ -106,14 +129,26 @@ fn read(spool: &Path, file: &str) -> Result<Vec<Log>> {
 }
 
 /// Takes over what is new in the node's logs, which lie in `data` and are in order.
-pub(super) fn take_over(spool: &Path, node: &NodeId, data: &Path, sources: &[Source], format: &impl Format) -> Result<Taken> {
+pub(super) fn take_over(
+    spool: &Path,
+    node: &NodeId,
+    data: &Path,
+    sources: &[Source],
+    format: &impl Format,
+) -> Result<Taken> {
     let mut logs = list(spool)?;
     let archived = archived(spool)?;
-    let is_cut = |log: &Log| sources.iter().any(|source| log.node == *node && log.file == source.file && log.bytes > source.bytes);
+    let is_cut = |log: &Log| {
+        sources
+            .iter()
+            .any(|source| log.node == *node && log.file == source.file && log.bytes > source.bytes)
+    };
     if logs.last().is_some_and(is_cut) {
         return Ok(Taken::Cut);
     }
-    let Some(first) = go_on(logs.last().or(archived.as_ref()), node, data, sources, format)? else { return Ok(Taken::Gone) };
+    let Some(first) = go_on(logs.last().or(archived.as_ref()), node, data, sources, format)? else {
+        return Ok(Taken::Gone);
+    };
     let mut taken = 0;
     let mut is_all = true;
     for source in &sources[first..] {
@@ -123,23 +158,42 @@ pub(super) fn take_over(spool: &Path, node: &NodeId, data: &Path, sources: &[Sou
         }
         let known = logs.pop_if(|log| log.is_of(node, source));
         taken += source.bytes - known.as_ref().map_or(0, |log| log.bytes);
-        let number = known.as_ref().map_or_else(|| logs.last().or(archived.as_ref()).map_or(1, |log| log.number + 1), |log| log.number);
+        let number = known.as_ref().map_or_else(
+            || logs.last().or(archived.as_ref()).map_or(1, |log| log.number + 1),
+            |log| log.number,
+        );
         let begun = known.as_ref().map_or(0, |log| log.bytes);
         append(&data.join(&source.file), &spool.join(name(number)), begun, source.bytes)?;
         let (from, last) = span(&spool.join(name(number)), source, known, format)?;
         if logs.last().is_some_and(|before| from > before.to()) {
-            return Err(Error::integrity(format!("the binary log before {} is damaged: transactions are missing in it", source.file)));
+            return Err(Error::integrity(format!(
+                "the binary log before {} is damaged: transactions are missing in it",
+                source.file
+            )));
         }
-        logs.push(Log { number, node: node.clone(), file: source.file.clone(), from, last, bytes: source.bytes });
+        logs.push(Log {
+            number,
+            node: node.clone(),
+            file: source.file.clone(),
+            from,
+            last,
+            bytes: source.bytes,
+        });
     }
     write(spool, LIST, &logs)?;
     let last = logs.last().ok_or_else(|| Error::internal("a server without a binary log"))?;
     Ok(Taken::Up { to: last.last.clone(), is_all })
 }
 
-/// The first of the node's logs that holds anything new. A spool begins with the newest one. After a promotion the
-/// logs of the new primary overlap with those of the old one.
-fn go_on(last: Option<&Log>, node: &NodeId, data: &Path, sources: &[Source], format: &impl Format) -> Result<Option<usize>> {
+/// The first of the node's logs that holds anything new. A spool begins with the newest one. After
+/// a promotion the logs of the new primary overlap with those of the old one.
+fn go_on(
+    last: Option<&Log>,
+    node: &NodeId,
+    data: &Path,
+    sources: &[Source],
+    format: &impl Format,
+) -> Result<Option<usize>> {
     let Some(last) = last else { return Ok(sources.len().checked_sub(1)) };
     if let Some(at) = sources.iter().position(|source| last.is_of(node, source)) {
         return Ok(Some(at));
@@ -153,11 +207,22 @@ fn go_on(last: Option<&Log>, node: &NodeId, data: &Path, sources: &[Source], for
     Ok(None)
 }
 
-/// How many transactions come before a copied log, and the last one in it. What of it was `known` is not read again.
-fn span(copy: &Path, source: &Source, known: Option<Log>, format: &impl Format) -> Result<(u64, Position)> {
+/// How many transactions come before a copied log, and the last one in it. What of it was `known`
+/// is not read again.
+fn span(
+    copy: &Path,
+    source: &Source,
+    known: Option<Log>,
+    format: &impl Format,
+) -> Result<(u64, Position)> {
     let Some(known) = known else {
         let found = format.read(copy, START, source.bytes, None)?;
-        let unknown = || Error::unavailable(ErrorCode::PositionUnknown, "the server has not written any transaction yet");
+        let unknown = || {
+            Error::unavailable(
+                ErrorCode::PositionUnknown,
+                "the server has not written any transaction yet",
+            )
+        };
         return found.from.zip(found.last).ok_or_else(unknown);
     };
     let found = format.read(copy, known.bytes.max(START), source.bytes, Some(known.to()))?;
@@ -166,13 +231,17 @@ fn span(copy: &Path, source: &Source, known: Option<Log>, format: &impl Format) 
 
 /// What an interrupted call has written beyond `from` is written again.
 fn append(source: &Path, copy: &Path, from: u64, to: u64) -> Result<()> {
-    let mut source = files::open(source).map_err(|e| Error::from(e).context(format!("opening {}", source.display())))?;
+    let mut source = files::open(source)
+        .map_err(|e| Error::from(e).context(format!("opening {}", source.display())))?;
     let mut copy = files::edit_or_create(copy)?;
     copy.set_len(from)?;
     source.seek(SeekFrom::Start(from))?;
     copy.seek(SeekFrom::Start(from))?;
     if io::copy(&mut source.take(to - from), &mut copy)? < to - from {
-        return Err(Error::unavailable(ErrorCode::LogUnreadable, "the binary log is shorter than the server says"));
+        return Err(Error::unavailable(
+            ErrorCode::LogUnreadable,
+            "the binary log is shorter than the server says",
+        ));
     }
     Ok(copy.sync_data()?)
 }
@@ -226,15 +295,26 @@ mod tests {
         let spool = spool.path();
         let old = server.write("binlog.000001", &log(&[], &gtids(7, 1..=3)));
         let begun = log(&gtids(7, 3..=3), &gtids(7, 4..=4));
-        assert_eq!(server.spooled(spool, &[old.clone(), server.write("binlog.000002", &begun)]), up(7, 4));
+        assert_eq!(
+            server.spooled(spool, &[old.clone(), server.write("binlog.000002", &begun)]),
+            up(7, 4)
+        );
         // An interrupted call left something behind.
-        std::fs::write(spool.join("binlog.00000001"), [&begun[..], b"half a trans"].concat()).unwrap();
+        std::fs::write(spool.join("binlog.00000001"), [&begun[..], b"half a trans"].concat())
+            .unwrap();
         let whole = log(&gtids(7, 3..=3), &gtids(7, 4..=6));
-        let sources = [old, server.write("binlog.000002", &whole), server.write("binlog.000003", &log(&gtids(7, 6..=6), &[]))];
+        let sources = [
+            old,
+            server.write("binlog.000002", &whole),
+            server.write("binlog.000003", &log(&gtids(7, 6..=6), &[])),
+        ];
         for _ in 0..2 {
             assert_eq!(server.spooled(spool, &sources), up(7, 6));
         }
-        assert_eq!(spans(spool), [("binlog.00000001".into(), 3, 6), ("binlog.00000002".into(), 6, 6)]);
+        assert_eq!(
+            spans(spool),
+            [("binlog.00000001".into(), 3, 6), ("binlog.00000002".into(), 6, 6)]
+        );
         assert_eq!(std::fs::read(spool.join("binlog.00000001")).unwrap(), whole);
         std::fs::remove_file(spool.join("binlog.00000001")).unwrap();
         assert_eq!(spans(spool).len(), 1);
@@ -252,7 +332,10 @@ mod tests {
         let copied_at_3 = new.write("binlog.000001", &log(&[], &gtids(7, 3..=4)));
         let promoted = [gtids(7, 5..=6), gtids(9, 7..=8)].concat();
         let promoted = new.write("binlog.000002", &log(&gtids(7, 4..=4), &promoted));
-        let later = new.write("binlog.000003", &log(&[gtids(7, 6..=6), gtids(9, 8..=8)].concat(), &gtids(9, 9..=9)));
+        let later = new.write(
+            "binlog.000003",
+            &log(&[gtids(7, 6..=6), gtids(9, 8..=8)].concat(), &gtids(9, 9..=9)),
+        );
         assert_eq!(new.spooled(spool, &[copied_at_3, promoted, later.clone()]), up(9, 9));
         let span = |n: u32, from, to| (name(n), from, to);
         assert_eq!(spans(spool), [span(1, 0, 5), span(2, 4, 8), span(3, 8, 9)]);

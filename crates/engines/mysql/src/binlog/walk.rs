@@ -1,5 +1,6 @@
-//! Iterates over the events of a MariaDB or MySQL binary log. After the file's magic number, each event is a header (timestamp, type,
-//! server ID, size and more) and a body that depends on the type.
+//! Iterates over the events of a MariaDB or MySQL binary log. After the file's magic number, each
+//! event is a header (timestamp, type, server ID, size and more) and a body that depends on the
+//! type.
 
 use mainstay_drivers::files;
 use std::{
@@ -22,7 +23,8 @@ pub(crate) struct Event<'a> {
     pub body: &'a [u8],
 }
 
-/// Passes on all events from one place to another, until `note` wants no more. Those of the kinds in `wanted` have their bodies.
+/// Passes on all events from one place to another, until `note` wants no more. Those of the kinds
+/// in `wanted` have their bodies.
 pub(crate) fn walk(
     path: &Path,
     (from, to): (u64, u64),
@@ -48,7 +50,13 @@ pub(crate) fn walk(
         } else {
             log.seek_relative(rest as i64)?;
         }
-        if !note(Event { at, second: number(&head), kind: head[4], server: number(&head[5..]), body: &body })? {
+        if !note(Event {
+            at,
+            second: number(&head),
+            kind: head[4],
+            server: number(&head[5..]),
+            body: &body,
+        })? {
             break;
         }
         at += size;
@@ -68,5 +76,6 @@ pub(crate) fn long(bytes: &[u8]) -> u64 {
 #[cfg(test)]
 pub(crate) fn written(kind: u8, second: u32, server: u32, body: &[u8]) -> Vec<u8> {
     let size = (HEAD + body.len()) as u32;
-    [&second.to_le_bytes()[..], &[kind], &server.to_le_bytes(), &size.to_le_bytes(), &[0; 6], body].concat()
+    [&second.to_le_bytes()[..], &[kind], &server.to_le_bytes(), &size.to_le_bytes(), &[0; 6], body]
+        .concat()
 }

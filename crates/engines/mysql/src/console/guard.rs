@@ -1,5 +1,6 @@
-//! Refuses statements for things that Mainstay manages, and names the `mainstay` command to use instead. This only improves the error:
-//! the server's privileges are the security boundary. Also handles the console's built-in commands, such as `help`.
+//! Refuses statements for things that Mainstay manages, and names the `mainstay` command to use
+//! instead. This only improves the error: the server's privileges are the security boundary. Also
+//! handles the console's built-in commands, such as `help`.
 
 use crate::{connect::ident, split};
 use mainstay_drivers::{Result, console::Listener};
@@ -25,17 +26,24 @@ pub(super) fn refuses(cluster: &str, statement: &str) -> Option<String> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let instead = |verb: &str| Some(format!("this is not allowed here; use `mainstay {verb}`"));
     match words.as_slice() {
-        ["set", "global" | "persist", ..] => instead(&format!("cluster settings {cluster} --set NAME=VALUE")),
-        ["set", "password", ..] | ["alter", "user", ..] => instead(&format!("cluster rotate {cluster}")),
-        ["create" | "drop", "user", ..] | ["grant" | "revoke", ..] => instead(&format!("db-user create {cluster} NAME --access …")),
-        ["change", "master" | "replication", ..] | ["start" | "stop" | "reset", "slave" | "replica" | "master", ..] => {
+        ["set", "global" | "persist", ..] => {
+            instead(&format!("cluster settings {cluster} --set NAME=VALUE"))
+        }
+        ["set", "password", ..] | ["alter", "user", ..] => {
+            instead(&format!("cluster rotate {cluster}"))
+        }
+        ["create" | "drop", "user", ..] | ["grant" | "revoke", ..] => {
+            instead(&format!("db-user create {cluster} NAME --access …"))
+        }
+        ["change", "master" | "replication", ..]
+        | ["start" | "stop" | "reset", "slave" | "replica" | "master", ..] => {
             instead(&format!("node promote {cluster} NODE"))
         }
         ["shutdown", ..] => instead(&format!("cluster stop {cluster}")),
         ["set", "names" | "character", ..] => Some("a terminal always uses UTF-8".into()),
-        ["load", "data", ..] | ["source", ..] => {
-            Some(format!("a terminal cannot load files; use your own client; `mainstay cluster credentials {cluster}` shows the URL"))
-        }
+        ["load", "data", ..] | ["source", ..] => Some(format!(
+            "a terminal cannot load files; use your own client; `mainstay cluster credentials {cluster}` shows the URL"
+        )),
         _ => None,
     }
 }
@@ -55,7 +63,9 @@ pub(super) fn expand_shortcut(line: &str) -> Option<String> {
         ("dt", "") => "SHOW FULL TABLES WHERE Table_type <> 'VIEW'".to_string(),
         ("dv", "") => "SHOW FULL TABLES WHERE Table_type = 'VIEW'".to_string(),
         ("l", "") => "SHOW DATABASES".to_string(),
-        ("d", table) => format!("DESCRIBE {}", Vec::from_iter(table.split('.').map(quoted)).join(".")),
+        ("d", table) => {
+            format!("DESCRIBE {}", Vec::from_iter(table.split('.').map(quoted)).join("."))
+        }
         ("c" | "u", database) if !database.is_empty() => format!("USE {}", quoted(database)),
         _ => return None,
     })
@@ -93,7 +103,10 @@ pub(super) fn deletes(statement: &str, in_transaction: bool) -> bool {
 /// The words of a statement in lower case, without its comments.
 fn words(statement: &str) -> Vec<String> {
     let text = split::without_comments(statement).join(" ").to_ascii_lowercase();
-    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|w| !w.is_empty()).map(String::from).collect()
+    text.split(|c: char| !c.is_alphanumeric() && c != '_')
+        .filter(|w| !w.is_empty())
+        .map(String::from)
+        .collect()
 }
 
 /// Whether the session may be in another database afterwards.
@@ -115,9 +128,18 @@ mod tests {
             ("shutdown", "cluster stop shop"),
             ("load data infile 'x' into table t", "own client"),
         ] {
-            assert!(refuses("shop", line).unwrap_or_else(|| panic!("{line}")).contains(part), "{line}");
+            assert!(
+                refuses("shop", line).unwrap_or_else(|| panic!("{line}")).contains(part),
+                "{line}"
+            );
         }
-        for fine in ["select 'set global'", "set @a = 1", "start transaction", "reset query cache", "alter table users add a int"] {
+        for fine in [
+            "select 'set global'",
+            "set @a = 1",
+            "start transaction",
+            "reset query cache",
+            "alter table users add a int",
+        ] {
             assert_eq!(refuses("shop", fine), None, "{fine}");
         }
     }

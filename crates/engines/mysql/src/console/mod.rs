@@ -1,5 +1,5 @@
-//! The SQL console. It connects over the network like any client, as the cluster's user to the cluster's database. A user's statements
-//! never run on the administrator's private socket.
+//! The SQL console. It connects over the network like any client, as the cluster's user to the
+//! cluster's database. A user's statements never run on the administrator's private socket.
 
 mod guard;
 
@@ -19,10 +19,13 @@ use mainstay_drivers::{
 use mainstay_model::{
     Error, ErrorCode, Kind,
     console::{
-        ConsoleColumn, ConsoleDone, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, Language, SHOWN_VALUE, STATEMENT_BYTES,
+        ConsoleColumn, ConsoleDone, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid,
+        Language, SHOWN_VALUE, STATEMENT_BYTES,
     },
 };
-use sqlx::{AssertSqlSafe, Column, Either, Executor, Row, SqlSafeStr, Statement, TypeInfo, raw_sql};
+use sqlx::{
+    AssertSqlSafe, Column, Either, Executor, Row, SqlSafeStr, Statement, TypeInfo, raw_sql,
+};
 use sqlx_mysql::{MySqlColumn, MySqlConnection, MySqlRow};
 use std::{
     sync::Arc,
@@ -46,11 +49,23 @@ impl Console for MariaDb {
     async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>> {
         let user = &node.plan.accounts.user;
         let database = user.database.as_deref().unwrap_or_default();
-        let login = connect::login_at(node, &user.user, &user.password).database(database).host(&node.plan.address.to_string());
-        let unreachable = |e| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {}: {}", node.plan.name, words(&e)));
+        let login = connect::login_at(node, &user.user, &user.password)
+            .database(database)
+            .host(&node.plan.address.to_string());
+        let unreachable = |e| {
+            Error::unavailable(
+                ErrorCode::EngineUnreachable,
+                format!("node {}: {}", node.plan.name, words(&e)),
+            )
+        };
         let mut conn = connect::open(login.port(node.plan.port)).await.map_err(unreachable)?;
-        let about = raw_sql("SELECT VERSION(), @@read_only, CONNECTION_ID()").fetch_one(conn.get().map_err(lost)?).await.map_err(lost)?;
-        let [version, read_only, id] = <[Option<String>; 3]>::try_from(cells(&about)).unwrap_or_default().map(Option::unwrap_or_default);
+        let about = raw_sql("SELECT VERSION(), @@read_only, CONNECTION_ID()")
+            .fetch_one(conn.get().map_err(lost)?)
+            .await
+            .map_err(lost)?;
+        let [version, read_only, id] = <[Option<String>; 3]>::try_from(cells(&about))
+            .unwrap_or_default()
+            .map(Option::unwrap_or_default);
         let opened = ConsoleOpened {
             node: node.plan.name.clone(),
             engine: node.plan.engine.clone(),
@@ -62,12 +77,22 @@ impl Console for MariaDb {
         };
         let handle = Arc::new(Handle { node: node.clone(), id });
         let cluster = node.plan.cluster_name.to_string();
-        Ok(Box::new(Talk { conn, opened, cluster, handle, splitter: Splitter::default(), in_transaction: false }))
+        Ok(Box::new(Talk {
+            conn,
+            opened,
+            cluster,
+            handle,
+            splitter: Splitter::default(),
+            in_transaction: false,
+        }))
     }
 }
 
 fn lost(e: sqlx::Error) -> Error {
-    Error::unavailable(ErrorCode::EngineLost, format!("the server closed the connection: {}", words(&e)))
+    Error::unavailable(
+        ErrorCode::EngineLost,
+        format!("the server closed the connection: {}", words(&e)),
+    )
 }
 
 struct Talk {
@@ -91,7 +116,12 @@ impl Conversation for Talk {
         let turn = if more { "-" } else { "=" };
         let mark = if in_transaction { "*" } else { "" };
         let database = self.opened.database.as_deref().unwrap_or_default();
-        ConsolePrompt { text: format!("{database}{turn}{mark}> "), more, in_transaction, confirm: None }
+        ConsolePrompt {
+            text: format!("{database}{turn}{mark}> "),
+            more,
+            in_transaction,
+            confirm: None,
+        }
     }
 
     fn take(&mut self, line: &str) -> Result<Vec<String>> {
@@ -99,7 +129,10 @@ impl Conversation for Talk {
             return Ok(vec![line.trim().to_string()]);
         }
         if self.splitter.len() + line.len() > STATEMENT_BYTES {
-            let why = format!("a statement can have at most {} KiB; load data from your own client", STATEMENT_BYTES >> 10);
+            let why = format!(
+                "a statement can have at most {} KiB; load data from your own client",
+                STATEMENT_BYTES >> 10
+            );
             return Err(Error::new(Kind::TooLarge, ErrorCode::TooLarge, why));
         }
         Ok(self.splitter.line(line))
@@ -126,7 +159,9 @@ impl Conversation for Talk {
         let begun = Instant::now();
         let conn = self.conn.get().map_err(lost)?;
         let end = match answer(conn, statement, to).await {
-            Ok(done) => ConsoleSaid::Done(ConsoleDone { seconds: begun.elapsed().as_secs_f64(), ..done }),
+            Ok(done) => {
+                ConsoleSaid::Done(ConsoleDone { seconds: begun.elapsed().as_secs_f64(), ..done })
+            }
             Err(Ended::Listener(e)) => return Err(e),
             Err(Ended::Server(e)) => match server_error(&e) {
                 Some((code, message)) => {
@@ -139,7 +174,10 @@ impl Conversation for Talk {
         };
         self.in_transaction = self.handle.is_in_transaction(conn).await?;
         if guard::changes_database(statement) {
-            self.opened.database = cells(&raw_sql("SELECT DATABASE()").fetch_one(conn).await.map_err(lost)?).pop().flatten();
+            self.opened.database =
+                cells(&raw_sql("SELECT DATABASE()").fetch_one(conn).await.map_err(lost)?)
+                    .pop()
+                    .flatten();
         }
         to.say(end).await
     }
@@ -148,9 +186,20 @@ impl Conversation for Talk {
     async fn idle(&mut self) -> Result<ConsoleSaid> {
         loop {
             sleep(LOOK_EVERY).await;
-            let there = format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {}", self.handle.id);
-            if admin(&self.handle.node).await?.one("looking for a terminal's session", &there).await? == "0" {
-                return Err(Error::unavailable(ErrorCode::EngineLost, "the server closed the connection"));
+            let there = format!(
+                "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {}",
+                self.handle.id
+            );
+            if admin(&self.handle.node)
+                .await?
+                .one("looking for a terminal's session", &there)
+                .await?
+                == "0"
+            {
+                return Err(Error::unavailable(
+                    ErrorCode::EngineLost,
+                    "the server closed the connection",
+                ));
             }
         }
     }
@@ -191,7 +240,11 @@ impl From<Error> for Ended {
 }
 
 /// Passes on what a statement says, as it comes. A procedure may give several results.
-async fn answer(conn: &mut MySqlConnection, statement: &str, to: &mut dyn Listener) -> std::result::Result<ConsoleDone, Ended> {
+async fn answer(
+    conn: &mut MySqlConnection,
+    statement: &str,
+    to: &mut dyn Listener,
+) -> std::result::Result<ConsoleDone, Ended> {
     let statement = AssertSqlSafe(statement.to_string()).into_sql_str();
     let mut counted = None;
     let mut affected = 0;
@@ -204,7 +257,10 @@ async fn answer(conn: &mut MySqlConnection, statement: &str, to: &mut dyn Listen
         match part {
             Either::Right(row) => {
                 if std::mem::take(&mut is_new) {
-                    to.say(ConsoleSaid::Columns { columns: row.columns().iter().map(column).collect() }).await?;
+                    to.say(ConsoleSaid::Columns {
+                        columns: row.columns().iter().map(column).collect(),
+                    })
+                    .await?;
                 }
                 *counted.get_or_insert(0) += 1;
                 let row = values(&row, to.is_full());
@@ -228,16 +284,26 @@ async fn answer(conn: &mut MySqlConnection, statement: &str, to: &mut dyn Listen
     }
     drop(parts);
     if counted.is_none() && affected == 0 {
-        // A result without rows says nothing of its columns; the statement does, where it can be prepared.
+        // A result without rows says nothing of its columns; the statement does, where it can be
+        // prepared.
         let prepared = conn.prepare(statement).await.ok().filter(|s| !s.columns().is_empty());
         if let Some(prepared) = prepared {
-            to.say(ConsoleSaid::Columns { columns: prepared.columns().iter().map(column).collect() }).await?;
+            to.say(ConsoleSaid::Columns {
+                columns: prepared.columns().iter().map(column).collect(),
+            })
+            .await?;
             counted = Some(0);
         }
     }
-    let tag = counted.is_none().then(|| format!("Query OK, {affected} row{} affected", if affected == 1 { "" } else { "s" }));
-    let too_large =
-        || format!("truncated: a row of {} MiB is too large to show; select fewer columns or part of a value", passed_over >> 20);
+    let tag = counted.is_none().then(|| {
+        format!("Query OK, {affected} row{} affected", if affected == 1 { "" } else { "s" })
+    });
+    let too_large = || {
+        format!(
+            "truncated: a row of {} MiB is too large to show; select fewer columns or part of a value",
+            passed_over >> 20
+        )
+    };
     let cut = (passed_over > 0).then(too_large);
     Ok(ConsoleDone { tag, rows: counted, cut, ..ConsoleDone::default() })
 }
@@ -251,7 +317,9 @@ fn column(of: &MySqlColumn) -> ConsoleColumn {
 /// Shortened for a screen, where a value that is longer says so, or in full.
 fn values(row: &MySqlRow, is_full: bool) -> Vec<Option<String>> {
     let short = |value: String| match value.char_indices().nth(SHOWN_VALUE) {
-        Some((end, _)) if !is_full => format!("{}… ({} bytes in total)", &value[..end], value.len()),
+        Some((end, _)) if !is_full => {
+            format!("{}… ({} bytes in total)", &value[..end], value.len())
+        }
         _ => value,
     };
     cells(row).into_iter().map(|value| value.map(short)).collect()
@@ -281,6 +349,9 @@ impl Handle {
 #[async_trait]
 impl Interrupter for Handle {
     async fn interrupt(&self) -> Result<()> {
-        admin(&self.node).await?.run("cancelling a statement", &format!("KILL QUERY {}", self.id)).await
+        admin(&self.node)
+            .await?
+            .run("cancelling a statement", &format!("KILL QUERY {}", self.id))
+            .await
     }
 }

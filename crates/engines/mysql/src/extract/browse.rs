@@ -28,19 +28,38 @@ pub(super) async fn contents(source: &Node) -> Result<BackupContents> {
     const DATABASES: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA
      WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema') ORDER BY SCHEMA_NAME";
     let mut session = there(source).await?;
-    let databases = session.rows("listing the databases", DATABASES).await?.into_iter().flatten().flatten().collect();
+    let databases = session
+        .rows("listing the databases", DATABASES)
+        .await?
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect();
     let own = literal(database(source));
-    let tables = format!("SELECT TABLE_NAME, TABLE_ROWS {OF_TABLES} AND TABLE_SCHEMA = {own} ORDER BY TABLE_NAME");
+    let tables = format!(
+        "SELECT TABLE_NAME, TABLE_ROWS {OF_TABLES} AND TABLE_SCHEMA = {own} ORDER BY TABLE_NAME"
+    );
     let item = |(name, rows): (String, String)| {
         let query = format!("SELECT * FROM {} LIMIT 50", ident(&name));
         BackupItem { name, rows: rows.parse().ok(), query, exportable: true }
     };
-    let items = session.rows("listing the tables", &tables).await?.into_iter().filter_map(pair).map(item).collect();
+    let items = session
+        .rows("listing the tables", &tables)
+        .await?
+        .into_iter()
+        .filter_map(pair)
+        .map(item)
+        .collect();
     Ok(BackupContents { partial: false, databases, items })
 }
 
 /// Readers of the file learn from the error that it is not complete.
-pub(super) async fn export(source: &Node, name: &str, format: ExportFormat, output: File) -> Result<()> {
+pub(super) async fn export(
+    source: &Node,
+    name: &str,
+    format: ExportFormat,
+    output: File,
+) -> Result<()> {
     let mut session = there(source).await?;
     let all = listed(&mut session, None).await?;
     let table = find(name, &all, database(source))?;
@@ -60,26 +79,42 @@ SET sql_mode = @old_sql_mode, time_zone = @old_time_zone, foreign_key_checks = @
 ];
 
 /// For the engine's client. Triggers belong to whoever loads the file.
-async fn statements(session: &mut Session, source: &Node, table: &Table<()>, output: File) -> Result<()> {
+async fn statements(
+    session: &mut Session,
+    source: &Node,
+    table: &Table<()>,
+    output: File,
+) -> Result<()> {
     let database = &table.schema;
     let name = &table.name;
     let quoted = ident(&table.name);
     let mut output = BufWriter::with_capacity(1 << 16, tokio::fs::File::from_std(output));
     let create = create_table(session, source, database, name).await?;
-    output.write_all(format!("{}DROP TABLE IF EXISTS {quoted};\n{create};\n", FILE_SETTINGS[0]).as_bytes()).await?;
+    output
+        .write_all(
+            format!("{}DROP TABLE IF EXISTS {quoted};\n{create};\n", FILE_SETTINGS[0]).as_bytes(),
+        )
+        .await?;
     let original = tables(session, database, Some(name)).await?.remove(name);
     if original.as_ref().is_some_and(|table| table.is_versioned) {
-        output.write_all(b"-- Left out: the history of the table. These are its current rows.\n").await?;
+        output
+            .write_all(b"-- Left out: the history of the table. These are its current rows.\n")
+            .await?;
     }
     if original.is_none_or(|table| table.has_rows()) {
         let mut columns = columns(session, database, name).await?;
         columns.retain(|column| !column.is_generated);
         let head = insert(&quoted, &columns);
         let mut length = 0;
-        let mut rows = session.stream(select(columns.iter().map(Column::exact), &full(database, name))).map_err(unread)?;
+        let mut rows = session
+            .stream(select(columns.iter().map(Column::exact), &full(database, name)))
+            .map_err(unread)?;
         while let Some(row) = rows.try_next().await.map_err(unread)? {
             // Only texts have these. The client refuses a NUL, and drops a CR before a line end.
-            let row = written(&row, &columns).replace('\0', "\\0").replace('\r', "\\r").replace('\n', "\\n");
+            let row = written(&row, &columns)
+                .replace('\0', "\\0")
+                .replace('\r', "\\r")
+                .replace('\n', "\\n");
             let before = match length {
                 0 => head.clone(),
                 _ if length + row.len() > BATCH / 2 => format!(";\n{head}"),
@@ -92,7 +127,12 @@ async fn statements(session: &mut Session, source: &Node, table: &Table<()>, out
     }
     for trigger in triggers(session, database, name).await? {
         let create = trigger.create(&ident(&trigger.name), &quoted);
-        output.write_all(format!("{};\nDELIMITER ;;\n{create}\n;;\nDELIMITER ;\n", trigger.settings).as_bytes()).await?;
+        output
+            .write_all(
+                format!("{};\nDELIMITER ;;\n{create}\n;;\nDELIMITER ;\n", trigger.settings)
+                    .as_bytes(),
+            )
+            .await?;
     }
     output.write_all(FILE_SETTINGS[1].as_bytes()).await?;
     Ok(output.flush().await?)
@@ -101,11 +141,17 @@ async fn statements(session: &mut Session, source: &Node, table: &Table<()>, out
 async fn rows(session: &mut Session, table: &Table<()>, output: File) -> Result<()> {
     let columns = columns(session, &table.schema, &table.name).await?;
     let mut output = BufWriter::with_capacity(1 << 16, tokio::fs::File::from_std(output));
-    output.write_all(&line(columns.iter().map(|column| Some(column.name.as_bytes().into())))).await?;
+    output
+        .write_all(&line(columns.iter().map(|column| Some(column.name.as_bytes().into()))))
+        .await?;
     let query = select(columns.iter().map(Column::readable), &full(&table.schema, &table.name));
     let mut rows = session.stream(query).map_err(unread)?;
     while let Some(row) = rows.try_next().await.map_err(unread)? {
-        output.write_all(&line(columns.iter().enumerate().map(|(at, column)| column.shown(value(&row, at))))).await?;
+        output
+            .write_all(&line(
+                columns.iter().enumerate().map(|(at, column)| column.shown(value(&row, at))),
+            ))
+            .await?;
     }
     Ok(output.flush().await?)
 }
@@ -119,7 +165,11 @@ fn line<'a>(values: impl Iterator<Item = Option<Cow<'a, [u8]>>>) -> Vec<u8> {
             Some(text) if text.is_empty() || text.iter().any(|byte| b",\"\r\n".contains(byte)) => {
                 line.push(b'"');
                 for byte in text.iter() {
-                    line.extend(if *byte == b'"' { &b"\"\""[..] } else { std::slice::from_ref(byte) });
+                    line.extend(if *byte == b'"' {
+                        &b"\"\""[..]
+                    } else {
+                        std::slice::from_ref(byte)
+                    });
                 }
                 line.push(b'"');
             }

@@ -1,4 +1,5 @@
-//! Reads a database's definitions from `information_schema`, and lists those that are missing or different in a copy.
+//! Reads a database's definitions from `information_schema`, and lists those that are missing or
+//! different in a copy.
 
 use crate::{
     connect::{Session, literal},
@@ -21,7 +22,8 @@ pub(crate) struct Table {
     pub bytes: u64,
     /// The next value of its auto-increment column.
     pub counter: Option<u64>,
-    /// When it was last written to or redefined, in seconds of the server's clock. The server may have forgotten a write.
+    /// When it was last written to or redefined, in seconds of the server's clock. The server may
+    /// have forgotten a write.
     pub changed_at: u64,
 }
 
@@ -33,7 +35,11 @@ impl Table {
 }
 
 /// Those of a database by their names, or `only` one.
-pub(crate) async fn tables(session: &mut Session, database: &str, only: Option<&str>) -> Result<BTreeMap<String, Table>> {
+pub(crate) async fn tables(
+    session: &mut Session,
+    database: &str,
+    only: Option<&str>,
+) -> Result<BTreeMap<String, Table>> {
     let all = format!(
         "SELECT TABLE_NAME, TABLE_TYPE, ENGINE, DATA_LENGTH, AUTO_INCREMENT, UNIX_TIMESTAMP(CREATE_TIME), UNIX_TIMESTAMP(UPDATE_TIME)
            FROM information_schema.TABLES WHERE TABLE_TYPE <> 'VIEW' AND {}",
@@ -56,7 +62,11 @@ pub(crate) async fn tables(session: &mut Session, database: &str, only: Option<&
 }
 
 pub(super) fn within(schema: &str, database: &str, table: &str, only: Option<&str>) -> String {
-    format!("{schema} = {}{}", literal(database), only.map(|name| format!(" AND {table} = {}", literal(name))).unwrap_or_default())
+    format!(
+        "{schema} = {}{}",
+        literal(database),
+        only.map(|name| format!(" AND {table} = {}", literal(name))).unwrap_or_default()
+    )
 }
 
 /// Where the objects of a kind are listed.
@@ -70,15 +80,26 @@ struct Kind {
 
 const NONE: &str = "''";
 
-const fn of_table(name: &'static str, from: &'static str, key: &'static str, definition: &'static str) -> Kind {
+const fn of_table(
+    name: &'static str,
+    from: &'static str,
+    key: &'static str,
+    definition: &'static str,
+) -> Kind {
     Kind { name, from, keys: ["TABLE_SCHEMA", "TABLE_NAME", key], definition }
 }
 
-const fn of_database(name: &'static str, from: &'static str, [schema, key]: [&'static str; 2], definition: &'static str) -> Kind {
+const fn of_database(
+    name: &'static str,
+    from: &'static str,
+    [schema, key]: [&'static str; 2],
+    definition: &'static str,
+) -> Kind {
     Kind { name, from, keys: [schema, NONE, key], definition }
 }
 
-/// Definers are not compared, as everything belongs to the cluster's user. Nor are the names of checks, which follow their table's.
+/// Definers are not compared, as everything belongs to the cluster's user. Nor are the names of
+/// checks, which follow their table's.
 const KINDS: [Kind; 12] = [
     of_table("table", "TABLES WHERE TABLE_TYPE <> 'VIEW' AND", NONE, "TABLE_TYPE, ENGINE, TABLE_COLLATION, TABLE_COMMENT"),
     of_table(
@@ -140,8 +161,12 @@ const KINDS: [Kind; 12] = [
     of_database("default collation of the database", "SCHEMATA WHERE", ["SCHEMA_NAME", NONE], "DEFAULT_COLLATION_NAME"),
 ];
 
-const CHECKS_OF_MARIADB: Kind =
-    Kind { name: "check", from: "CHECK_CONSTRAINTS WHERE", keys: ["CONSTRAINT_SCHEMA", "TABLE_NAME", "CHECK_CLAUSE"], definition: NONE };
+const CHECKS_OF_MARIADB: Kind = Kind {
+    name: "check",
+    from: "CHECK_CONSTRAINTS WHERE",
+    keys: ["CONSTRAINT_SCHEMA", "TABLE_NAME", "CHECK_CLAUSE"],
+    definition: NONE,
+};
 const CHECKS_OF_MYSQL: Kind = of_table(
     "check",
     "CHECK_CONSTRAINTS JOIN information_schema.TABLE_CONSTRAINTS USING (CONSTRAINT_SCHEMA, CONSTRAINT_NAME) WHERE CONSTRAINT_TYPE = 'CHECK' AND",
@@ -172,11 +197,23 @@ impl std::fmt::Display for Object {
 pub(crate) struct Catalog(pub BTreeMap<Object, BTreeSet<String>>);
 
 impl Catalog {
-    /// Of a whole database, or `only` of one table, which is then listed under the second name. `node` tells the engine.
-    pub async fn read(session: &mut Session, node: &Node, database: &str, only: Option<[&str; 2]>) -> Result<Catalog> {
+    /// Of a whole database, or `only` of one table, which is then listed under the second name.
+    /// `node` tells the engine.
+    pub async fn read(
+        session: &mut Session,
+        node: &Node,
+        database: &str,
+        only: Option<[&str; 2]>,
+    ) -> Result<Catalog> {
         let mut catalog = Catalog::default();
-        let checks = if dialect(node).vendor == Vendor::MySql { &CHECKS_OF_MYSQL } else { &CHECKS_OF_MARIADB };
-        for kind in KINDS.iter().chain([checks]).filter(|kind| only.is_none() || kind.keys[1] != NONE) {
+        let checks = if dialect(node).vendor == Vendor::MySql {
+            &CHECKS_OF_MYSQL
+        } else {
+            &CHECKS_OF_MARIADB
+        };
+        for kind in
+            KINDS.iter().chain([checks]).filter(|kind| only.is_none() || kind.keys[1] != NONE)
+        {
             let [schema, table, name] = kind.keys;
             let Kind { from, definition, .. } = kind;
             let within = within(schema, database, table, only.map(|[name, _]| name));
@@ -192,7 +229,12 @@ impl Catalog {
             }
         }
         // The columns of views follow from their definitions.
-        let tables: BTreeSet<String> = catalog.0.keys().filter(|object| object.kind == "table").map(|table| table.table.clone()).collect();
+        let tables: BTreeSet<String> = catalog
+            .0
+            .keys()
+            .filter(|object| object.kind == "table")
+            .map(|table| table.table.clone())
+            .collect();
         catalog.0.retain(|object, _| object.table.is_empty() || tables.contains(&object.table));
         Ok(catalog)
     }
@@ -200,12 +242,26 @@ impl Catalog {
     /// A sentence for each object that the `copy` lacks or defines in another way.
     pub fn lacking_in(&self, copy: &Catalog) -> Vec<String> {
         let sentence = |(object, theirs): (&Object, &BTreeSet<String>)| {
-            let Some(ours) = copy.0.get(object) else { return Some(format!("{object} was not copied")) };
-            let [theirs, ours] = [theirs, ours].map(|parts| parts.iter().cloned().collect::<Vec<_>>().join(", "));
+            let Some(ours) = copy.0.get(object) else {
+                return Some(format!("{object} was not copied"));
+            };
+            let [theirs, ours] =
+                [theirs, ours].map(|parts| parts.iter().cloned().collect::<Vec<_>>().join(", "));
             // Of long definitions, the part where they begin to differ.
-            let same = theirs.chars().zip(ours.chars()).take_while(|(a, b)| a == b).count().saturating_sub(40);
+            let same = theirs
+                .chars()
+                .zip(ours.chars())
+                .take_while(|(a, b)| a == b)
+                .count()
+                .saturating_sub(40);
             let part = |text: &str| said(&text.chars().skip(same).take(120).collect::<String>());
-            (theirs != ours).then(|| format!("{object} differs: the original has \"{}\", the copy \"{}\"", part(&theirs), part(&ours)))
+            (theirs != ours).then(|| {
+                format!(
+                    "{object} differs: the original has \"{}\", the copy \"{}\"",
+                    part(&theirs),
+                    part(&ours)
+                )
+            })
         };
         self.0.iter().filter_map(sentence).collect()
     }

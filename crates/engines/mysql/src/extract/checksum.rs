@@ -1,7 +1,8 @@
-//! A checksum of the rows of a table, in whatever order they are: the sum of the first 64 bits of each row's SHA-256.
+//! A checksum of the rows of a table, in whatever order they are: the sum of the first 64 bits of
+//! each row's SHA-256.
 //!
-//! The server computes it, in a session with [`SETTINGS`](super::SETTINGS), from texts that are the same in all versions.
-//! `CHECKSUM TABLE` depends on the version and on the row format.
+//! The server computes it, in a session with [`SETTINGS`](super::SETTINGS), from texts that are the
+//! same in all versions. `CHECKSUM TABLE` depends on the version and on the row format.
 
 use super::{
     full,
@@ -26,11 +27,17 @@ impl Checksum {
         let mut columns = columns(session, database, table).await?;
         columns.retain(|column| column.is_stored);
         let table = full(database, table);
-        let answer = session.rows(DOING, &format!("SELECT COUNT(*), {} FROM {table}", sum(&columns))).await?;
+        let answer = session
+            .rows(DOING, &format!("SELECT COUNT(*), {} FROM {table}", sum(&columns)))
+            .await?;
         let mut answer = answer.into_iter().flatten().map(Option::unwrap_or_default);
         let rows = answer.next().and_then(|rows| rows.parse().ok());
-        let rows =
-            rows.ok_or_else(|| Error::failed(ErrorCode::TableUnreadable, format!("the rows of {} could not be counted", shown(&table))))?;
+        let rows = rows.ok_or_else(|| {
+            Error::failed(
+                ErrorCode::TableUnreadable,
+                format!("the rows of {} could not be counted", shown(&table)),
+            )
+        })?;
         Ok(Checksum { rows, sum: answer.next().unwrap_or_default(), table, columns })
     }
 
@@ -38,7 +45,9 @@ impl Checksum {
     pub fn brief_difference(&self, copy: &Checksum) -> Option<String> {
         let theirs = self.names();
         let ours = copy.names();
-        if let Some(name) = theirs.iter().chain(&ours).find(|name| !theirs.contains(name) || !ours.contains(name)) {
+        if let Some(name) =
+            theirs.iter().chain(&ours).find(|name| !theirs.contains(name) || !ours.contains(name))
+        {
             return Some(format!("has the column {} on one side only", shown(name)));
         }
         if self.rows != copy.rows {
@@ -47,16 +56,28 @@ impl Checksum {
         (self.sum != copy.sum).then(|| "has other values than its copy".into())
     }
 
-    /// The same with the columns that differ, for which both tables are read again in the sessions of their checksums.
-    pub async fn difference(&self, copy: &Checksum, there: &mut Session, here: &mut Session) -> Result<Option<String>> {
+    /// The same with the columns that differ, for which both tables are read again in the sessions
+    /// of their checksums.
+    pub async fn difference(
+        &self,
+        copy: &Checksum,
+        there: &mut Session,
+        here: &mut Session,
+    ) -> Result<Option<String>> {
         let Some(how) = self.brief_difference(copy) else { return Ok(None) };
         if self.rows != copy.rows || self.names() != copy.names() {
             return Ok(Some(how));
         }
-        let (theirs, ours) = tokio::try_join!(self.sums_by_column(there), copy.sums_by_column(here))?;
+        let (theirs, ours) =
+            tokio::try_join!(self.sums_by_column(there), copy.sums_by_column(here))?;
         let differing = (0..self.columns.len()).filter(|at| theirs.get(*at) != ours.get(*at));
-        let names: Vec<String> = differing.map(|at| shown(&self.columns[at].name)).take(5).collect();
-        Ok(Some(if names.is_empty() { how } else { format!("{how} in the column {}", names.join(", ")) }))
+        let names: Vec<String> =
+            differing.map(|at| shown(&self.columns[at].name)).take(5).collect();
+        Ok(Some(if names.is_empty() {
+            how
+        } else {
+            format!("{how} in the column {}", names.join(", "))
+        }))
     }
 
     fn names(&self) -> Vec<&str> {
@@ -65,22 +86,30 @@ impl Checksum {
 
     async fn sums_by_column(&self, session: &mut Session) -> Result<Vec<Option<String>>> {
         let sums: Vec<String> = self.columns.chunks(1).map(sum).collect();
-        Ok(session.rows(DOING, &format!("SELECT {} FROM {}", sums.join(", "), self.table)).await?.concat())
+        Ok(session
+            .rows(DOING, &format!("SELECT {} FROM {}", sums.join(", "), self.table))
+            .await?
+            .concat())
     }
 }
 
 fn sum(columns: &[Column]) -> String {
-    let values: String = columns.iter().map(|column| format!(", IFNULL({}, 'null')", text(column))).collect();
+    let values: String =
+        columns.iter().map(|column| format!(", IFNULL({}, 'null')", text(column))).collect();
     format!("SUM(CAST(CONV(LEFT(SHA2(CONCAT_WS(',', ''{values}), 256), 16), 16, 10) AS UNSIGNED))")
 }
 
-/// Has no comma, and is short: functions return null in place of a text that is longer than `max_allowed_packet`.
+/// Has no comma, and is short: functions return null in place of a text that is longer than
+/// `max_allowed_packet`.
 fn text(column: &Column) -> String {
     let name = ident(&column.name);
     match column.kind.as_str() {
-        "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year" | "date" | "time" | "datetime" | "timestamp"
-        | "inet4" | "inet6" | "uuid" => format!("CAST({name} AS CHAR)"),
-        // All eight bytes: MySQL rounds a long number that it casts to a text. The sum has no negative zero.
+        "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year" | "date"
+        | "time" | "datetime" | "timestamp" | "inet4" | "inet6" | "uuid" => {
+            format!("CAST({name} AS CHAR)")
+        }
+        // All eight bytes: MySQL rounds a long number that it casts to a text. The sum has no
+        // negative zero.
         "float" | "double" => format!("HEX(ST_AsBinary(POINT({name} + 0e0, 0)))"),
         "bit" => format!("CAST(CAST({name} AS UNSIGNED) AS CHAR)"),
         "enum" | "set" => format!("CONCAT(CAST({name} AS UNSIGNED), ':', HEX(CONCAT({name})))"),

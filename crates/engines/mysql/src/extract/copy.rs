@@ -1,4 +1,5 @@
-//! Copies tables from the isolated instance into the cluster: first definitions and rows, then foreign keys and triggers.
+//! Copies tables from the isolated instance into the cluster: first definitions and rows, then
+//! foreign keys and triggers.
 
 use super::{
     DOING, SETTINGS,
@@ -22,7 +23,8 @@ use mainstay_model::{Error, ErrorCode, error::shown};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How often a lock is waited for that a client has, and how long others may use the table in between.
+/// How often a lock is waited for that a client has, and how long others may use the table in
+/// between.
 const LOCK_TRIES: usize = 10;
 const BETWEEN: Duration = Duration::from_secs(3);
 
@@ -32,7 +34,10 @@ const LATER: [&str; 2] = ["foreign key", "trigger"];
 /// What a database has beside tables, and where it is listed.
 const OTHERS: [(&str, &str); 4] = [
     ("views", "SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_SCHEMA ="),
-    ("sequences", "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SEQUENCE' AND TABLE_SCHEMA ="),
+    (
+        "sequences",
+        "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SEQUENCE' AND TABLE_SCHEMA =",
+    ),
     ("routines", "SELECT ROUTINE_NAME FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA ="),
     ("events", "SELECT EVENT_NAME FROM information_schema.EVENTS WHERE EVENT_SCHEMA ="),
 ];
@@ -55,19 +60,28 @@ struct Copying<'a> {
     progress: &'a Progress,
 }
 
-pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &Progress) -> Result<Copied> {
+pub(super) async fn copy(
+    source: &Node,
+    target: &Node,
+    part: &Part,
+    progress: &Progress,
+) -> Result<Copied> {
     // What an interrupted call has left.
     place::withdraw(target, part).await?;
     let mut there = there(source).await?;
     let (name, from, tables) = wanted(&mut there, database(target, part), part).await?;
     let into = part.rename.clone().filter(|_| part.name.is_none()).unwrap_or_else(|| from.clone());
-    let mut copying = Copying { there, here: here(target).await?, target, from, into, part, progress };
+    let mut copying =
+        Copying { there, here: here(target).await?, target, from, into, part, progress };
     copying.begin().await?;
     let mut rows = 0;
     let mut left_out = vec![];
     for table in &tables {
         progress.say(&format!("copying the rows of {}", shown(&table.table)));
-        rows += copying.table(table, &mut left_out).await.map_err(|e| e.context(format!("table {}", shown(&table.table))))?;
+        rows += copying
+            .table(table, &mut left_out)
+            .await
+            .map_err(|e| e.context(format!("table {}", shown(&table.table))))?;
         left_out.extend(copying.definitions(table).await?);
     }
     progress.say("creating foreign keys and triggers");
@@ -78,13 +92,18 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &P
     if part.name.is_none() {
         left_out.extend(copying.others().await?);
     }
-    let names: Vec<[&str; 2]> = tables.iter().map(|table| [table.copy.as_str(), table.place.as_str()]).collect();
+    let names: Vec<[&str; 2]> =
+        tables.iter().map(|table| [table.copy.as_str(), table.place.as_str()]).collect();
     place::complete(&mut copying.here, &copying.into, part, &names).await?;
     Ok(Copied { name, rows, left_out })
 }
 
 /// What is copied, by its full name, the database that it is in, and its tables.
-async fn wanted(there: &mut Session, own: &str, part: &Part) -> Result<(String, String, Vec<Named>)> {
+async fn wanted(
+    there: &mut Session,
+    own: &str,
+    part: &Part,
+) -> Result<(String, String, Vec<Named>)> {
     let all = listed(there, part.database.as_deref()).await?;
     let named = |number: usize, table: &str, place: &str| Named {
         table: table.into(),
@@ -92,10 +111,16 @@ async fn wanted(there: &mut Session, own: &str, part: &Part) -> Result<(String, 
         place: place.into(),
     };
     let Some(typed) = &part.name else {
-        let tables: Vec<Named> =
-            all.iter().filter(|t| t.schema == own).enumerate().map(|(number, t)| named(number, &t.name, &t.name)).collect();
+        let tables: Vec<Named> = all
+            .iter()
+            .filter(|t| t.schema == own)
+            .enumerate()
+            .map(|(number, t)| named(number, &t.name, &t.name))
+            .collect();
         if tables.is_empty() {
-            return Err(Error::not_found("database", own).with_field("database").with_hint("the backup has no tables in it"));
+            return Err(Error::not_found("database", own)
+                .with_field("database")
+                .with_hint("the backup has no tables in it"));
         }
         return Ok((own.into(), own.into(), tables));
     };
@@ -111,18 +136,27 @@ async fn wanted(there: &mut Session, own: &str, part: &Part) -> Result<(String, 
 /// That a name is no table's, but a view's.
 async fn view(there: &mut Session, typed: &str) -> Result<Option<Error>> {
     let name = literal(&unquoted(typed));
-    let views =
-        format!("SELECT COUNT(*) FROM information_schema.VIEWS WHERE {name} IN (TABLE_NAME, CONCAT(TABLE_SCHEMA, '.', TABLE_NAME))");
-    let why = || format!("{} is a view, which has no rows; copy the tables that it reads", shown(typed));
-    Ok((there.one(DOING, &views).await? != "0").then(|| Error::conflict(ErrorCode::NoRows, why()).with_field("table")))
+    let views = format!(
+        "SELECT COUNT(*) FROM information_schema.VIEWS WHERE {name} IN (TABLE_NAME, CONCAT(TABLE_SCHEMA, '.', TABLE_NAME))"
+    );
+    let why =
+        || format!("{} is a view, which has no rows; copy the tables that it reads", shown(typed));
+    Ok((there.one(DOING, &views).await? != "0")
+        .then(|| Error::conflict(ErrorCode::NoRows, why()).with_field("table")))
 }
 
 impl Copying<'_> {
     async fn begin(&mut self) -> Result<()> {
         let database = ident(&self.into);
-        let is_there = format!("SELECT COUNT(*) FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}", literal(&self.into));
+        let is_there = format!(
+            "SELECT COUNT(*) FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}",
+            literal(&self.into)
+        );
         let is_there = self.here.one(DOING, &is_there).await? != "0";
-        if is_there && self.part.name.is_none() && !place::names(&mut self.here, &self.into).await?.is_empty() {
+        if is_there
+            && self.part.name.is_none()
+            && !place::names(&mut self.here, &self.into).await?.is_empty()
+        {
             return Err(database_exists(&self.into));
         }
         if !is_there {
@@ -142,8 +176,11 @@ impl Copying<'_> {
     async fn table(&mut self, table: &Named, left_out: &mut Vec<String>) -> Result<u64> {
         let name = table.table.as_str();
         let to = full(&self.into, &table.copy);
-        let gone = || Error::failed(ErrorCode::BackupUnreadable, "the table could not be read in the backup");
-        let original = tables(&mut self.there, &self.from, Some(name)).await?.remove(name).ok_or_else(gone)?;
+        let gone = || {
+            Error::failed(ErrorCode::BackupUnreadable, "the table could not be read in the backup")
+        };
+        let original =
+            tables(&mut self.there, &self.from, Some(name)).await?.remove(name).ok_or_else(gone)?;
         let create = self.definition(table, &full(&self.from, name)).await?;
         self.here.try_rows(&create).await.map_err(|e| refused(self.target, &e))?;
         if self.into != self.from && names_database(&create, &self.from) {
@@ -153,53 +190,85 @@ impl Copying<'_> {
                 shown(&self.from)
             ));
         }
-        if let Some(columns) = exact(&mut self.there, self.target, &self.from, Some(name)).await?.get(name) {
-            refuse_inexact(name, columns, exact(&mut self.here, self.target, &self.into, Some(&table.copy)).await?.get(&table.copy))?;
+        if let Some(columns) =
+            exact(&mut self.there, self.target, &self.from, Some(name)).await?.get(name)
+        {
+            refuse_inexact(
+                name,
+                columns,
+                exact(&mut self.here, self.target, &self.into, Some(&table.copy))
+                    .await?
+                    .get(&table.copy),
+            )?;
         }
         if !original.has_rows() {
-            left_out.push(format!("the rows of {}: its engine {} shows those of other tables", shown(name), original.engine));
+            left_out.push(format!(
+                "the rows of {}: its engine {} shows those of other tables",
+                shown(name),
+                original.engine
+            ));
             return Ok(0);
         }
-        left_out.extend(original.is_versioned.then(|| format!("the history of {}: only its current rows are copied", shown(name))));
+        left_out.extend(
+            original.is_versioned.then(|| {
+                format!("the history of {}: only its current rows are copied", shown(name))
+            }),
+        );
         let mut writer = Writer { unread, session: &mut self.here, target: self.target, table: to };
         writer.copy(&mut self.there, &self.from, name, self.progress).await?;
         // MySQL reports a counter that is too low until the table has been opened.
         let counter = counters::read(&mut self.there, &self.from, name).await?;
         counters::raise(&mut self.here, &self.into, &table.copy, counter).await?;
-        let (theirs, ours) =
-            tokio::try_join!(Checksum::read(&mut self.there, &self.from, name), Checksum::read(&mut self.here, &self.into, &table.copy))?;
+        let (theirs, ours) = tokio::try_join!(
+            Checksum::read(&mut self.there, &self.from, name),
+            Checksum::read(&mut self.here, &self.into, &table.copy)
+        )?;
         match theirs.difference(&ours, &mut self.there, &mut self.here).await? {
-            Some(how) => Err(Error::integrity(format!("the table in the backup {how}, so nothing was copied"))),
+            Some(how) => Err(Error::integrity(format!(
+                "the table in the backup {how}, so nothing was copied"
+            ))),
             None => Ok(ours.rows),
         }
     }
 
-    /// What the copy lacks of the table in the backup, and of the one that it replaces. Foreign keys and triggers come later.
+    /// What the copy lacks of the table in the backup, and of the one that it replaces. Foreign
+    /// keys and triggers come later.
     async fn definitions(&mut self, table: &Named) -> Result<Vec<String>> {
         let name = table.table.as_str();
-        let mut original = Catalog::read(&mut self.there, self.target, &self.from, Some([name, name])).await?;
+        let mut original =
+            Catalog::read(&mut self.there, self.target, &self.from, Some([name, name])).await?;
         let mut left_out = vec![];
         if self.part.replace {
-            let current = Catalog::read(&mut self.here, self.target, &self.into, Some([&table.place, name])).await?;
+            let current =
+                Catalog::read(&mut self.here, self.target, &self.into, Some([&table.place, name]))
+                    .await?;
             // An earlier copy has given those other names.
             let is_renamed = |kind: &str| {
-                let [now, then] = [&current, &original].map(|all| all.0.keys().filter(|object| object.kind == kind).count());
+                let [now, then] = [&current, &original]
+                    .map(|all| all.0.keys().filter(|object| object.kind == kind).count());
                 LATER.contains(&kind) && now <= then
             };
             let lost = current.beyond(&original).filter(|object| !is_renamed(object.kind));
             left_out.extend(lost.map(|object| format!("{object}: only the replaced table had it")));
         }
         original.0.retain(|object, _| !LATER.contains(&object.kind));
-        left_out.extend(original.lacking_in(&Catalog::read(&mut self.here, self.target, &self.into, Some([&table.copy, name])).await?));
+        left_out.extend(
+            original.lacking_in(
+                &Catalog::read(&mut self.here, self.target, &self.into, Some([&table.copy, name]))
+                    .await?,
+            ),
+        );
         Ok(left_out)
     }
 
-    /// The statement that creates the copy. A table that is made like another one has all but its foreign keys, and names of
-    /// its own for constraints, which have to differ within a database.
+    /// The statement that creates the copy. A table that is made like another one has all but its
+    /// foreign keys, and names of its own for constraints, which have to differ within a database.
     async fn definition(&mut self, table: &Named, from: &str) -> Result<String> {
         let like = full(&self.from, &table.copy);
         let drop = format!("DROP TABLE IF EXISTS {like}");
-        self.there.run_all(DOING, &[drop.clone(), format!("CREATE TABLE {like} LIKE {from}")]).await?;
+        self.there
+            .run_all(DOING, &[drop.clone(), format!("CREATE TABLE {like} LIKE {from}")])
+            .await?;
         let created = create_table(&mut self.there, self.target, &self.from, &table.copy).await?;
         self.there.run(DOING, &drop).await?;
         Ok(created)
@@ -211,19 +280,31 @@ impl Copying<'_> {
             "SELECT CONSTRAINT_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE CONSTRAINT_SCHEMA = {}",
             literal(&self.into)
         );
-        let taken: Vec<String> = self.here.rows(DOING, &taken).await?.into_iter().flatten().flatten().collect();
+        let taken: Vec<String> =
+            self.here.rows(DOING, &taken).await?.into_iter().flatten().flatten().collect();
         let mut keys = vec![];
         for row in self.there.rows(DOING, &all_keys(&self.from, &table.table)).await? {
             let row: Vec<String> = row.into_iter().map(Option::unwrap_or_default).collect();
-            let [name, columns, schema, referred, others, update, delete] = row.as_slice() else { continue };
+            let [name, columns, schema, referred, others, update, delete] = row.as_slice() else {
+                continue;
+            };
             let is_own = *schema == self.from;
-            let copy = tables.iter().find(|t| is_own && t.table == *referred).map_or(referred, |t| &t.copy);
+            let copy = tables
+                .iter()
+                .find(|t| is_own && t.table == *referred)
+                .map_or(referred, |t| &t.copy);
             let to = full(if is_own { &self.into } else { schema }, copy);
             // A name that the server made follows the table's.
             let keeps_name = !name.contains("_ibfk_") && !taken.contains(name);
-            let constraint = if keeps_name { format!("CONSTRAINT {} ", ident(name)) } else { String::new() };
+            let constraint =
+                if keeps_name { format!("CONSTRAINT {} ", ident(name)) } else { String::new() };
             let rules = format!("ON UPDATE {update} ON DELETE {delete}");
-            keys.push((name.clone(), format!("ADD {constraint}FOREIGN KEY ({columns}) REFERENCES {to} ({others}) {rules}")));
+            keys.push((
+                name.clone(),
+                format!(
+                    "ADD {constraint}FOREIGN KEY ({columns}) REFERENCES {to} ({others}) {rules}"
+                ),
+            ));
         }
         let alter = format!("ALTER TABLE {}", full(&self.into, &table.copy));
         // Each change reads all rows, so one for all is tried first.
@@ -235,15 +316,21 @@ impl Copying<'_> {
         }
         let mut left_out = vec![];
         for (name, key) in keys {
-            left_out.extend(self.refused(&format!("foreign key {name}"), &format!("{alter} {key}")).await?);
+            left_out.extend(
+                self.refused(&format!("foreign key {name}"), &format!("{alter} {key}")).await?,
+            );
         }
         Ok(left_out)
     }
 
     /// They belong to the cluster's user, whoever defined them.
     async fn triggers(&mut self, table: &Named) -> Result<Vec<String>> {
-        let taken = format!("SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}", literal(&self.into));
-        let taken: Vec<String> = self.here.rows(DOING, &taken).await?.into_iter().flatten().flatten().collect();
+        let taken = format!(
+            "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}",
+            literal(&self.into)
+        );
+        let taken: Vec<String> =
+            self.here.rows(DOING, &taken).await?.into_iter().flatten().flatten().collect();
         let mut left_out = vec![];
         for trigger in triggers(&mut self.there, &self.from, &table.table).await? {
             let name = &trigger.name;
@@ -254,7 +341,11 @@ impl Copying<'_> {
                 ));
                 continue;
             }
-            let free = if taken.contains(name) { other_name(name, &self.part.stage) } else { name.clone() };
+            let free = if taken.contains(name) {
+                other_name(name, &self.part.stage)
+            } else {
+                name.clone()
+            };
             self.here.run(DOING, &trigger.settings).await?;
             let create = trigger.create(&full(&self.into, &free), &full(&self.into, &table.copy));
             left_out.extend(self.refused(&format!("trigger {name}"), &create).await?);
@@ -269,13 +360,19 @@ impl Copying<'_> {
         let e = loop {
             let Err(e) = self.here.try_rows(statement).await else { return Ok(None) };
             tries += 1;
-            if tries == LOCK_TRIES || server_error(&e).is_none_or(|(code, _)| code != LOCK_WAIT_TIMEOUT) {
+            if tries == LOCK_TRIES
+                || server_error(&e).is_none_or(|(code, _)| code != LOCK_WAIT_TIMEOUT)
+            {
                 break e;
             }
             sleep(BETWEEN).await;
         };
         let refused = refused(self.target, &e);
-        if refused.code == ErrorCode::DoesNotFit { Ok(Some(format!("{what}: {}", words(&e)))) } else { Err(refused) }
+        if refused.code == ErrorCode::DoesNotFit {
+            Ok(Some(format!("{what}: {}", words(&e))))
+        } else {
+            Err(refused)
+        }
     }
 
     /// What else is in the database stays there.
@@ -292,9 +389,14 @@ impl Copying<'_> {
     }
 }
 
-/// Name, columns, the table and the columns that they refer to, and what happens when those change or go.
+/// Name, columns, the table and the columns that they refer to, and what happens when those change
+/// or go.
 fn all_keys(database: &str, table: &str) -> String {
-    let columns = |name: &str| format!("GROUP_CONCAT(CONCAT('`', REPLACE(k.{name}, '`', '``'), '`') ORDER BY k.ORDINAL_POSITION)");
+    let columns = |name: &str| {
+        format!(
+            "GROUP_CONCAT(CONCAT('`', REPLACE(k.{name}, '`', '``'), '`') ORDER BY k.ORDINAL_POSITION)"
+        )
+    };
     format!(
         "SELECT k.CONSTRAINT_NAME, {}, k.REFERENCED_TABLE_SCHEMA, k.REFERENCED_TABLE_NAME, {}, r.UPDATE_RULE, r.DELETE_RULE
            FROM information_schema.KEY_COLUMN_USAGE k JOIN information_schema.REFERENTIAL_CONSTRAINTS r

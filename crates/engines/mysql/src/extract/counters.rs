@@ -1,5 +1,6 @@
-//! Advances a copy's `AUTO_INCREMENT` counters and MariaDB sequences, so that it never reuses a number. After rolled-back inserts or
-//! deleted rows, a counter is ahead of the rows, and no log records that.
+//! Advances a copy's `AUTO_INCREMENT` counters and MariaDB sequences, so that it never reuses a
+//! number. After rolled-back inserts or deleted rows, a counter is ahead of the rows, and no log
+//! records that.
 
 use super::{
     catalog::{Table, tables},
@@ -11,15 +12,29 @@ use std::collections::BTreeMap;
 
 const DOING: &str = "setting the counters";
 
-pub(super) async fn read(session: &mut Session, database: &str, table: &str) -> Result<Option<u64>> {
+pub(super) async fn read(
+    session: &mut Session,
+    database: &str,
+    table: &str,
+) -> Result<Option<u64>> {
     Ok(tables(session, database, Some(table)).await?.get(table).and_then(|table| table.counter))
 }
 
 /// Moves the counter of a table forward to `wanted`, if it is behind.
-pub(super) async fn raise(session: &mut Session, database: &str, table: &str, wanted: Option<u64>) -> Result<()> {
+pub(super) async fn raise(
+    session: &mut Session,
+    database: &str,
+    table: &str,
+    wanted: Option<u64>,
+) -> Result<()> {
     match read(session, database, table).await?.zip(wanted) {
         Some((now, wanted)) if now < wanted => {
-            session.run(DOING, &format!("ALTER TABLE {} AUTO_INCREMENT = {wanted}", full(database, table))).await
+            session
+                .run(
+                    DOING,
+                    &format!("ALTER TABLE {} AUTO_INCREMENT = {wanted}", full(database, table)),
+                )
+                .await
         }
         _ => Ok(()),
     }
@@ -40,8 +55,16 @@ pub(crate) async fn raise_all(
         if !original.is_sequence {
             continue;
         }
-        let state = there.rows(DOING, &format!("SELECT next_not_cached_value, cycle_count FROM {table}")).await?.concat();
-        if let [next, round] = state.iter().flatten().filter_map(|number| number.parse::<i128>().ok()).collect::<Vec<_>>()[..] {
+        let state = there
+            .rows(DOING, &format!("SELECT next_not_cached_value, cycle_count FROM {table}"))
+            .await?
+            .concat();
+        if let [next, round] = state
+            .iter()
+            .flatten()
+            .filter_map(|number| number.parse::<i128>().ok())
+            .collect::<Vec<_>>()[..]
+        {
             // It never sets a sequence back.
             here.run(DOING, &format!("DO SETVAL({table}, {next}, 0, {round})")).await?;
         }

@@ -1,5 +1,6 @@
-//! Reads exact table and trigger definitions. Servers print `?` for anything outside their three-byte UTF-8, such as an emoji or a binary
-//! value: in `ENUM` and `SET` members, and MariaDB also in defaults. These are read as bytes and patched into the printed definition.
+//! Reads exact table and trigger definitions. Servers print `?` for anything outside their
+//! three-byte UTF-8, such as an emoji or a binary value: in `ENUM` and `SET` members, and MariaDB
+//! also in defaults. These are read as bytes and patched into the printed definition.
 
 use super::{catalog::within, full};
 use crate::{
@@ -23,10 +24,19 @@ pub(crate) struct Exact {
 pub(crate) type Columns = BTreeMap<String, Exact>;
 
 /// By the names of the tables of a database, or of `only` one. `node` tells the engine.
-pub(crate) async fn exact(session: &mut Session, node: &Node, database: &str, only: Option<&str>) -> Result<BTreeMap<String, Columns>> {
-    // MySQL prints such defaults in hexadecimal. So do newer versions of MariaDB, but their copy may be compared with an older one.
-    let in_default =
-        if dialect(node).prints_hexadecimal { "FALSE" } else { "(COLUMN_DEFAULT LIKE '''%?%''' OR COLUMN_DEFAULT LIKE 'x''%')" };
+pub(crate) async fn exact(
+    session: &mut Session,
+    node: &Node,
+    database: &str,
+    only: Option<&str>,
+) -> Result<BTreeMap<String, Columns>> {
+    // MySQL prints such defaults in hexadecimal. So do newer versions of MariaDB, but their copy
+    // may be compared with an older one.
+    let in_default = if dialect(node).prints_hexadecimal {
+        "FALSE"
+    } else {
+        "(COLUMN_DEFAULT LIKE '''%?%''' OR COLUMN_DEFAULT LIKE 'x''%')"
+    };
     let doubtful = format!(
         "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_TYPE, {in_default} FROM information_schema.COLUMNS
           WHERE {} AND DATA_TYPE IN ('enum', 'set', 'char', 'varchar', 'binary', 'varbinary') AND (COLUMN_TYPE LIKE '%?%' OR {in_default})
@@ -41,10 +51,16 @@ pub(crate) async fn exact(session: &mut Session, node: &Node, database: &str, on
         let from = full(database, table);
         let name = ident(column);
         if kind.contains('?') {
-            exact.members = Some(members(session, &from, &name, kind).await?.ok_or_else(|| not_exact(table, column))?);
+            exact.members = Some(
+                members(session, &from, &name, kind)
+                    .await?
+                    .ok_or_else(|| not_exact(table, column))?,
+            );
         }
         if in_default.as_deref() == Some("1") {
-            exact.default = Some(default(session, &from, &name).await?.ok_or_else(|| not_exact(table, column))?);
+            exact.default = Some(
+                default(session, &from, &name).await?.ok_or_else(|| not_exact(table, column))?,
+            );
         }
         tables.entry(table.clone()).or_default().insert(column.clone(), exact);
     }
@@ -54,26 +70,40 @@ pub(crate) async fn exact(session: &mut Session, node: &Node, database: &str, on
 fn not_exact(table: &str, column: &str) -> Error {
     let table = shown(table);
     let column = shown(column);
-    let sentence = format!("the members or the default of the column {column} of {table} cannot be copied exactly");
+    let sentence = format!(
+        "the members or the default of the column {column} of {table} cannot be copied exactly"
+    );
     Error::failed(ErrorCode::DefinitionInexact, sentence)
         .with_hint("give the column a type and a default without emoji, binary values or '?'")
 }
 
 /// An error that names a column of the `table` which its copy has in another way.
-pub(crate) fn refuse_inexact(table: &str, original: &Columns, copy: Option<&Columns>) -> Result<()> {
-    let differing = original.iter().find(|(name, exact)| copy.and_then(|copy| copy.get(*name)) != Some(*exact));
+pub(crate) fn refuse_inexact(
+    table: &str,
+    original: &Columns,
+    copy: Option<&Columns>,
+) -> Result<()> {
+    let differing =
+        original.iter().find(|(name, exact)| copy.and_then(|copy| copy.get(*name)) != Some(*exact));
     differing.map_or(Ok(()), |(column, _)| Err(not_exact(table, column)))
 }
 
-/// The column of a recursive query has the type of its first row, so each number that is put there becomes a member.
-async fn members(session: &mut Session, table: &str, column: &str, kind: &str) -> Result<Option<String>> {
+/// The column of a recursive query has the type of its first row, so each number that is put there
+/// becomes a member.
+async fn members(
+    session: &mut Session,
+    table: &str,
+    column: &str,
+    kind: &str,
+) -> Result<Option<String>> {
     let count = unquoted(kind.as_bytes()).filter(|at| kind.as_bytes()[*at] == b',').count() + 1;
     let number = if kind.starts_with("set") { "1 << n" } else { "n + 1" };
     let all = format!(
         "WITH RECURSIVE members (n, v) AS (SELECT 0, t.{column} FROM (SELECT 1) one LEFT JOIN {table} t ON FALSE
          UNION ALL SELECT n + 1, {number} FROM members WHERE n < {count}) SELECT HEX(v) FROM members WHERE n > 0 ORDER BY n"
     );
-    let found: Vec<String> = session.rows(DOING, &all).await?.into_iter().flatten().filter_map(hexadecimal).collect();
+    let found: Vec<String> =
+        session.rows(DOING, &all).await?.into_iter().flatten().filter_map(hexadecimal).collect();
     // A server that made it a text would return the number.
     let is_of_members = found.len() == count && (found[0] != "x'31'" || kind.contains("('1'"));
     Ok(is_of_members.then(|| found.join(",")))
@@ -81,15 +111,20 @@ async fn members(session: &mut Session, table: &str, column: &str, kind: &str) -
 
 /// `DEFAULT()` needs a row, which an empty table gets from the join.
 async fn default(session: &mut Session, table: &str, column: &str) -> Result<Option<String>> {
-    let value = format!("SELECT HEX(DEFAULT({column})) FROM (SELECT 1) one LEFT JOIN (SELECT {column} FROM {table} LIMIT 1) t ON TRUE");
+    let value = format!(
+        "SELECT HEX(DEFAULT({column})) FROM (SELECT 1) one LEFT JOIN (SELECT {column} FROM {table} LIMIT 1) t ON TRUE"
+    );
     Ok(session.rows(DOING, &value).await?.into_iter().flatten().find_map(hexadecimal))
 }
 
 fn hexadecimal(digits: Option<String>) -> Option<String> {
-    digits.filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit())).map(|digits| format!("x'{digits}'"))
+    digits
+        .filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()))
+        .map(|digits| format!("x'{digits}'"))
 }
 
-/// The places of the bytes outside of texts and quoted names. A doubled quote ends a text and begins another.
+/// The places of the bytes outside of texts and quoted names. A doubled quote ends a text and
+/// begins another.
 fn unquoted(text: &[u8]) -> impl Iterator<Item = usize> {
     let mut quote = None;
     (0..text.len()).filter(move |at| {
@@ -106,10 +141,17 @@ fn unquoted(text: &[u8]) -> impl Iterator<Item = usize> {
 /// A line of `SHOW CREATE TABLE`, with what is known better of its column.
 pub(crate) fn corrected(line: &[u8], columns: &Columns) -> Vec<u8> {
     let mut line = line.to_vec();
-    let Some((_, exact)) = columns.iter().find(|(name, _)| line.starts_with(format!("  {} ", ident(name)).as_bytes())) else { return line };
-    let find = |line: &[u8], from: usize, part: &[u8]| unquoted(line).find(|at| *at >= from && line[*at..].starts_with(part));
+    let Some((_, exact)) =
+        columns.iter().find(|(name, _)| line.starts_with(format!("  {} ", ident(name)).as_bytes()))
+    else {
+        return line;
+    };
+    let find = |line: &[u8], from: usize, part: &[u8]| {
+        unquoted(line).find(|at| *at >= from && line[*at..].starts_with(part))
+    };
     if let Some(members) = &exact.members
-        && let Some((open, close)) = find(&line, 0, b"(").and_then(|open| Some((open, find(&line, open, b")")?)))
+        && let Some((open, close)) =
+            find(&line, 0, b"(").and_then(|open| Some((open, find(&line, open, b")")?)))
     {
         line.splice(open + 1..close, members.bytes());
     }
@@ -123,15 +165,30 @@ pub(crate) fn corrected(line: &[u8], columns: &Columns) -> Vec<u8> {
 }
 
 /// The statement that creates a table of the session's server anew.
-pub(super) async fn create_table(session: &mut Session, node: &Node, database: &str, table: &str) -> Result<String> {
-    let columns = exact(session, node, database, Some(table)).await?.into_values().next().unwrap_or_default();
+pub(super) async fn create_table(
+    session: &mut Session,
+    node: &Node,
+    database: &str,
+    table: &str,
+) -> Result<String> {
+    let columns =
+        exact(session, node, database, Some(table)).await?.into_values().next().unwrap_or_default();
     // MySQL would convert the texts in expressions from its three-byte UTF-8.
     session.run(DOING, "SET SESSION character_set_results = binary").await?;
-    let shown_as = session.rows(DOING, &format!("SHOW CREATE TABLE {}", full(database, table))).await?;
+    let shown_as =
+        session.rows(DOING, &format!("SHOW CREATE TABLE {}", full(database, table))).await?;
     session.run(DOING, "SET SESSION character_set_results = utf8mb4").await?;
-    let missing = || Error::failed(ErrorCode::BackupUnreadable, format!("the definition of {} could not be read", shown(table)));
+    let missing = || {
+        Error::failed(
+            ErrorCode::BackupUnreadable,
+            format!("the definition of {} could not be read", shown(table)),
+        )
+    };
     let printed = shown_as.into_iter().flatten().nth(1).flatten().ok_or_else(missing)?;
-    let lines: Vec<u8> = printed.split_inclusive('\n').flat_map(|line| corrected(line.as_bytes(), &columns)).collect();
+    let lines: Vec<u8> = printed
+        .split_inclusive('\n')
+        .flat_map(|line| corrected(line.as_bytes(), &columns))
+        .collect();
     Ok(String::from_utf8_lossy(&lines).into_owned())
 }
 
@@ -156,24 +213,50 @@ impl Trigger {
 /// So many characters of a trigger's name are in its other name.
 const STEM: usize = 50;
 
-/// Names of triggers differ within a database, so that of a copy gets another one where its own is in use.
+/// Names of triggers differ within a database, so that of a copy gets another one where its own is
+/// in use.
 pub(super) fn other_name(name: &str, stage: &str) -> String {
-    format!("{}_{}", name.chars().take(STEM).collect::<String>(), &stage[stage.len().saturating_sub(6)..])
+    format!(
+        "{}_{}",
+        name.chars().take(STEM).collect::<String>(),
+        &stage[stage.len().saturating_sub(6)..]
+    )
 }
 
-/// Gives the triggers of a table their own names, once the table that had those is gone. Each exists under at least one name all
-/// the time, and writers wait while it has two.
-pub(super) async fn rename_triggers(session: &mut Session, database: &str, table: &str, stage: &str) -> Result<()> {
+/// Gives the triggers of a table their own names, once the table that had those is gone. Each
+/// exists under at least one name all the time, and writers wait while it has two.
+pub(super) async fn rename_triggers(
+    session: &mut Session,
+    database: &str,
+    table: &str,
+    stage: &str,
+) -> Result<()> {
     let suffix = other_name("", stage);
-    let own_name = |trigger: &Trigger| trigger.name.strip_suffix(&suffix).filter(|own| own.chars().count() < STEM).map(String::from);
+    let own_name = |trigger: &Trigger| {
+        trigger
+            .name
+            .strip_suffix(&suffix)
+            .filter(|own| own.chars().count() < STEM)
+            .map(String::from)
+    };
     let all = triggers(session, database, table).await?;
-    let in_use = format!("SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}", literal(database));
-    let in_use: Vec<String> = session.rows(DOING, &in_use).await?.into_iter().flatten().flatten().collect();
+    let in_use = format!(
+        "SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = {}",
+        literal(database)
+    );
+    let in_use: Vec<String> =
+        session.rows(DOING, &in_use).await?.into_iter().flatten().flatten().collect();
     let mut statements = vec![];
     for (trigger, own) in all.iter().filter_map(|trigger| Some((trigger, own_name(trigger)?))) {
         if !in_use.contains(&own) {
-            let next = Trigger { body: format!(" FOLLOWS {}{}", ident(&trigger.name), trigger.body), ..trigger.clone() };
-            statements.extend([trigger.settings.clone(), next.create(&full(database, &own), &full(database, table))]);
+            let next = Trigger {
+                body: format!(" FOLLOWS {}{}", ident(&trigger.name), trigger.body),
+                ..trigger.clone()
+            };
+            statements.extend([
+                trigger.settings.clone(),
+                next.create(&full(database, &own), &full(database, table)),
+            ]);
         } else if all.iter().all(|other| other.name != own) {
             continue;
         }
@@ -182,31 +265,58 @@ pub(super) async fn rename_triggers(session: &mut Session, database: &str, table
     if statements.is_empty() {
         return Ok(());
     }
-    let lock = [format!("USE {}", ident(database)), format!("LOCK TABLES {} WRITE", full(database, table))];
-    session.run_all("renaming the triggers", &[&lock[..], &statements, &["UNLOCK TABLES".into()]].concat()).await
+    let lock = [
+        format!("USE {}", ident(database)),
+        format!("LOCK TABLES {} WRITE", full(database, table)),
+    ];
+    session
+        .run_all(
+            "renaming the triggers",
+            &[&lock[..], &statements, &["UNLOCK TABLES".into()]].concat(),
+        )
+        .await
 }
 
 /// Whether the code has the name of the database before a dot.
 pub(super) fn names_database(code: &str, database: &str) -> bool {
     let is_of_a_name = |c: char| c.is_alphanumeric() || "_$.@".contains(c);
-    let plain = code.match_indices(&format!("{database}.")).any(|(at, _)| !code[..at].ends_with(is_of_a_name));
+    let plain = code
+        .match_indices(&format!("{database}."))
+        .any(|(at, _)| !code[..at].ends_with(is_of_a_name));
     // In a trigger, those two are its rows.
     code.contains(&format!("{}.", ident(database))) || plain && !["old", "new"].contains(&database)
 }
 
 /// In the order in which they run. `information_schema` has their code without escapes and emoji.
-pub(super) async fn triggers(session: &mut Session, database: &str, table: &str) -> Result<Vec<Trigger>> {
+pub(super) async fn triggers(
+    session: &mut Session,
+    database: &str,
+    table: &str,
+) -> Result<Vec<Trigger>> {
     let within = within("EVENT_OBJECT_SCHEMA", database, "EVENT_OBJECT_TABLE", Some(table));
     let names =
         session.rows(DOING, &format!("SELECT TRIGGER_NAME FROM information_schema.TRIGGERS WHERE {within} ORDER BY ACTION_ORDER")).await?;
     let mut triggers = vec![];
     for name in names.into_iter().flatten().flatten() {
-        let row = session.rows(DOING, &format!("SHOW CREATE TRIGGER {}", full(database, &name))).await?.concat();
-        let unreadable =
-            || Error::failed(ErrorCode::BackupUnreadable, format!("the definition of the trigger {} could not be read", shown(&name)));
-        let [_, Some(mode), Some(statement), _, Some(collation), ..] = row.as_slice() else { return Err(unreadable()) };
+        let row = session
+            .rows(DOING, &format!("SHOW CREATE TRIGGER {}", full(database, &name)))
+            .await?
+            .concat();
+        let unreadable = || {
+            Error::failed(
+                ErrorCode::BackupUnreadable,
+                format!("the definition of the trigger {} could not be read", shown(&name)),
+            )
+        };
+        let [_, Some(mode), Some(statement), _, Some(collation), ..] = row.as_slice() else {
+            return Err(unreadable());
+        };
         let (when, body) = trigger_parts(statement).ok_or_else(unreadable)?;
-        let settings = format!("SET SESSION sql_mode = {}, collation_connection = {}", literal(mode), literal(collation));
+        let settings = format!(
+            "SET SESSION sql_mode = {}, collation_connection = {}",
+            literal(mode),
+            literal(collation)
+        );
         triggers.push(Trigger { name, settings, when: when.into(), body: body.into() });
     }
     Ok(triggers)
@@ -215,14 +325,24 @@ pub(super) async fn triggers(session: &mut Session, database: &str, table: &str)
 /// What is between the name and `ON`, and what follows `FOR EACH ROW`.
 fn trigger_parts(statement: &str) -> Option<(&str, &str)> {
     let bytes = statement.as_bytes();
-    let is_of_a_name = |at: usize| bytes.get(at).is_some_and(|b| b.is_ascii_alphanumeric() || b"_$.".contains(b) || !b.is_ascii());
+    let is_of_a_name = |at: usize| {
+        bytes
+            .get(at)
+            .is_some_and(|b| b.is_ascii_alphanumeric() || b"_$.".contains(b) || !b.is_ascii())
+    };
     let is_word = |at: usize, word: &str| {
-        let is_spelled = bytes.get(at..at + word.len()).is_some_and(|some| some.eq_ignore_ascii_case(word.as_bytes()));
+        let is_spelled = bytes
+            .get(at..at + word.len())
+            .is_some_and(|some| some.eq_ignore_ascii_case(word.as_bytes()));
         is_spelled && !is_of_a_name(at.wrapping_sub(1)) && !is_of_a_name(at + word.len())
     };
-    let find = |from: usize, word: &str| unquoted(bytes).find(|at| *at >= from && is_word(*at, word));
-    let event = ["INSERT", "UPDATE", "DELETE"].into_iter().filter_map(|word| find(0, word)).min()?;
-    let timing = unquoted(&bytes[..event]).filter(|at| is_word(*at, "BEFORE") || is_word(*at, "AFTER")).last()?;
+    let find =
+        |from: usize, word: &str| unquoted(bytes).find(|at| *at >= from && is_word(*at, word));
+    let event =
+        ["INSERT", "UPDATE", "DELETE"].into_iter().filter_map(|word| find(0, word)).min()?;
+    let timing = unquoted(&bytes[..event])
+        .filter(|at| is_word(*at, "BEFORE") || is_word(*at, "AFTER"))
+        .last()?;
     let on = find(event, "ON")?;
     let row = find(find(on, "EACH")?, "ROW")?;
     Some((statement[timing..on].trim_end_matches(' '), &statement[row + "ROW".len()..]))
@@ -234,7 +354,10 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     fn columns() -> Columns {
-        Columns::from([("a(`".into(), Exact { members: Some("x'01',x'02'".into()), default: Some("x'02'".into()) })])
+        Columns::from([(
+            "a(`".into(),
+            Exact { members: Some("x'01',x'02'".into()), default: Some("x'02'".into()) },
+        )])
     }
 
     #[test]
@@ -245,7 +368,12 @@ mod tests {
 
     #[test]
     fn a_database_is_named_only_by_its_whole_name() {
-        for (code, is_named) in [("INTO live.a", true), ("nextval(`live`.`s`)", true), ("INTO alive.a", false), ("SET live = 1", false)] {
+        for (code, is_named) in [
+            ("INTO live.a", true),
+            ("nextval(`live`.`s`)", true),
+            ("INTO alive.a", false),
+            ("SET live = 1", false),
+        ] {
             assert_eq!(names_database(code, "live"), is_named, "{code}");
         }
     }
@@ -266,12 +394,31 @@ mod tests {
 
     #[test]
     fn any_text_is_taken_apart_or_left_alone() {
-        let parts = ["  `a(``` ", "(", ")", "'", "`", " DEFAULT '", " AFTER ", "INSERT", " ON ", "EACH ", "ROW", "é"];
+        let parts = [
+            "  `a(``` ",
+            "(",
+            ")",
+            "'",
+            "`",
+            " DEFAULT '",
+            " AFTER ",
+            "INSERT",
+            " ON ",
+            "EACH ",
+            "ROW",
+            "é",
+        ];
         let mut random = StdRng::seed_from_u64(mainstay_testkit::next_seed());
         for _ in 0..20_000 {
-            let text: String = (0..random.random_range(0..12)).map(|_| parts[random.random_range(0..parts.len())]).collect();
+            let text: String = (0..random.random_range(0..12))
+                .map(|_| parts[random.random_range(0..parts.len())])
+                .collect();
             assert!(String::from_utf8(corrected(text.as_bytes(), &columns())).is_ok(), "{text}");
-            assert!(trigger_parts(&text).is_none_or(|(when, body)| text.contains(when) && text.ends_with(body)), "{text}");
+            assert!(
+                trigger_parts(&text)
+                    .is_none_or(|(when, body)| text.contains(when) && text.ends_with(body)),
+                "{text}"
+            );
         }
     }
 }

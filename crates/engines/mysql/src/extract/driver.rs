@@ -21,7 +21,13 @@ impl Extract for MariaDb {
         place::check(target, facts, part).await
     }
 
-    async fn copy(&self, source: &Node, target: &Node, part: &Part, progress: &Progress) -> Result<Copied> {
+    async fn copy(
+        &self,
+        source: &Node,
+        target: &Node,
+        part: &Part,
+        progress: &Progress,
+    ) -> Result<Copied> {
         copy::copy(source, target, part, progress).await
     }
 
@@ -37,7 +43,13 @@ impl Extract for MariaDb {
         browse::contents(source).await
     }
 
-    async fn export(&self, source: &Node, name: &str, format: ExportFormat, output: File) -> Result<()> {
+    async fn export(
+        &self,
+        source: &Node,
+        name: &str,
+        format: ExportFormat,
+        output: File,
+    ) -> Result<()> {
         browse::export(source, name, format, output).await
     }
 }

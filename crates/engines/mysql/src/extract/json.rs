@@ -1,12 +1,13 @@
-//! MySQL's JSON values with their numbers as they are. From a text the server reads every fraction as a `DOUBLE`, and not always
-//! as the nearest: the decimal `1.50` would become `1.5`.
+//! MySQL's JSON values with their numbers as they are. From a text the server reads every fraction
+//! as a `DOUBLE`, and not always as the nearest: the decimal `1.50` would become `1.5`.
 
 use crate::connect::literal;
 
 /// A `DOUBLE` keeps so many digits.
 const DIGITS: usize = 15;
 
-/// An expression that builds the value which the server printed as `text`. `None` if the text itself will do.
+/// An expression that builds the value which the server printed as `text`. `None` if the text
+/// itself will do.
 pub(super) fn expression(text: &str) -> Option<String> {
     let is_number = |token: &str| token.starts_with(|c: char| c == '-' || c.is_ascii_digit());
     if !tokens(text).any(|token| is_number(token) && exact(token).is_some()) {
@@ -19,7 +20,10 @@ pub(super) fn expression(text: &str) -> Option<String> {
         ":" | "," => ", ".into(),
         _ => match serde_json::from_str::<String>(token) {
             Ok(string) => literal(&string),
-            Err(_) => format!("CAST({} AS JSON)", is_number(token).then(|| exact(token)).flatten().unwrap_or_else(|| literal(token))),
+            Err(_) => format!(
+                "CAST({} AS JSON)",
+                is_number(token).then(|| exact(token)).flatten().unwrap_or_else(|| literal(token))
+            ),
         },
     };
     Some(tokens(text).map(part).collect())
@@ -27,16 +31,21 @@ pub(super) fn expression(text: &str) -> Option<String> {
 
 /// The number in SQL, if it would not come back from a text.
 fn exact(number: &str) -> Option<String> {
-    let double: f64 = number.parse().ok().filter(|_| number.bytes().all(|b| b.is_ascii_digit() || b"+-.eE".contains(&b)))?;
+    let double: f64 = number
+        .parse()
+        .ok()
+        .filter(|_| number.bytes().all(|b| b.is_ascii_digit() || b"+-.eE".contains(&b)))?;
     if number.contains(['e', 'E']) {
         return Some(number.into());
     }
     if !number.contains('.') {
-        return (number.parse::<i64>().is_err() && number.parse::<u64>().is_err()).then(|| number.into());
+        return (number.parse::<i64>().is_err() && number.parse::<u64>().is_err())
+            .then(|| number.into());
     }
     // How the server prints a `DOUBLE` of a usual size.
     let printed = if double.fract() == 0.0 { format!("{double:.1}") } else { double.to_string() };
-    let is_double = printed == number && double.abs() < 1e15 && (double == 0.0 || double.abs() >= 1e-15);
+    let is_double =
+        printed == number && double.abs() < 1e15 && (double == 0.0 || double.abs() >= 1e-15);
     match is_double {
         true => (number.len() > DIGITS).then(|| format!("{number}e0")),
         false => Some(number.into()),
@@ -74,7 +83,10 @@ mod tests {
 
     #[test]
     fn only_values_with_numbers_that_would_change_are_built() {
-        assert_eq!(expression(r#"{"a": [1, -1.5, 5.0, "1.50", 18446744073709551615], "\"1.50": null}"#), None);
+        assert_eq!(
+            expression(r#"{"a": [1, -1.5, 5.0, "1.50", 18446744073709551615], "\"1.50": null}"#),
+            None
+        );
         let built = expression(r#"{"it's \"": [1.50, 0.30000000000000004, 2, true]}"#);
         let numbers = "CAST(1.50 AS JSON), CAST(0.30000000000000004e0 AS JSON), CAST('2' AS JSON), CAST('true' AS JSON)";
         assert_eq!(built, Some(format!("JSON_OBJECT('it''s \"', JSON_ARRAY({numbers}))")));
@@ -85,9 +97,14 @@ mod tests {
         let parts = ["{", "}", "[", "]", ":", ",", "\"", "\\", "1.50", "-", "e", "é", "'"];
         let mut random = StdRng::seed_from_u64(mainstay_testkit::next_seed());
         for _ in 0..5000 {
-            let text: String = (0..random.random_range(0..12)).map(|_| parts[random.random_range(0..parts.len())]).collect();
+            let text: String = (0..random.random_range(0..12))
+                .map(|_| parts[random.random_range(0..parts.len())])
+                .collect();
             assert_eq!(tokens(&text).collect::<String>(), text);
-            assert!(expression(&text).is_none_or(|built| built.matches('\'').count().is_multiple_of(2)), "{text}");
+            assert!(
+                expression(&text).is_none_or(|built| built.matches('\'').count().is_multiple_of(2)),
+                "{text}"
+            );
         }
     }
 }

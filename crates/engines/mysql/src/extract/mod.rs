@@ -1,10 +1,11 @@
-//! Restores one table, or all tables of a database, from an isolated instance of a backup into the running cluster.
+//! Restores one table, or all tables of a database, from an isolated instance of a backup into the
+//! running cluster.
 //!
-//! The copies are created under staging names in the target database, with their indexes, foreign keys and triggers. One `RENAME TABLE`
-//! then gives all of them their final names.
+//! The copies are created under staging names in the target database, with their indexes, foreign
+//! keys and triggers. One `RENAME TABLE` then gives all of them their final names.
 //!
-//! All work in the cluster is done as the cluster's user. So code that comes with a table runs with only that user's privileges, and
-//! belongs to that user afterwards, whoever its definer was.
+//! All work in the cluster is done as the cluster's user. So code that comes with a table runs with
+//! only that user's privileges, and belongs to that user afterwards, whoever its definer was.
 
 mod browse;
 pub(super) mod catalog;
@@ -28,18 +29,21 @@ use mainstay_model::{Error, ErrorCode, Kind};
 
 const DOING: &str = "copying tables";
 
-/// Rows are read and written as they are: keys of 0, dates that do not exist, and times by one clock.
+/// Rows are read and written as they are: keys of 0, dates that do not exist, and times by one
+/// clock.
 const SETTINGS: &str = "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', time_zone = '+00:00', lock_wait_timeout = 7, \
                         wait_timeout = 31536000 /*M! , max_statement_time = 0 */ /*!80000 , max_execution_time = 0 */";
 
-/// A reader waits while the cluster writes. Counters are read and not remembered, and an `ENUM` may have 65535 members.
+/// A reader waits while the cluster writes. Counters are read and not remembered, and an `ENUM` may
+/// have 65535 members.
 const OF_READER: &str = "SET SESSION net_write_timeout = 86400, group_concat_max_len = 1048576, sql_select_limit = 18446744073709551615, \
                          sql_big_selects = 1, sql_quote_show_create = 1 \
                          /*M! , max_recursive_iterations = 65536, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0 */ \
                          /*!80003 , information_schema_stats_expiry = 0, cte_max_recursion_depth = 65536 */";
 
 /// The end of a query of users' tables. More conditions may follow.
-const OF_TABLES: &str = "FROM information_schema.TABLES WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')
+const OF_TABLES: &str =
+    "FROM information_schema.TABLES WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')
  AND TABLE_SCHEMA NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')";
 
 /// In the cluster, as its user.
@@ -49,7 +53,8 @@ pub(super) async fn here(target: &Node) -> Result<Session> {
     Ok(session)
 }
 
-/// Whatever is set for everybody, the session reads all values and definitions, and as any other such session does.
+/// Whatever is set for everybody, the session reads all values and definitions, and as any other
+/// such session does.
 pub(super) async fn prepare_reading(session: &mut Session) -> Result<()> {
     session.run_all("preparing the session", &[SETTINGS.into(), OF_READER.into()]).await
 }
@@ -72,8 +77,14 @@ fn full(database: &str, table: &str) -> String {
 
 /// The users' tables, in one database or in all.
 async fn listed(session: &mut Session, within: Option<&str>) -> Result<Vec<Table<()>>> {
-    let all = format!("SELECT TABLE_SCHEMA, TABLE_NAME {OF_TABLES} ORDER BY TABLE_SCHEMA, TABLE_NAME");
-    let tables = session.rows("listing the tables", &all).await?.into_iter().filter_map(pair).map(|(schema, name)| table(&schema, &name));
+    let all =
+        format!("SELECT TABLE_SCHEMA, TABLE_NAME {OF_TABLES} ORDER BY TABLE_SCHEMA, TABLE_NAME");
+    let tables = session
+        .rows("listing the tables", &all)
+        .await?
+        .into_iter()
+        .filter_map(pair)
+        .map(|(schema, name)| table(&schema, &name));
     Ok(tables.filter(|table| within.is_none_or(|database| table.schema == database)).collect())
 }
 
@@ -106,10 +117,14 @@ fn refused(target: &Node, e: &sqlx::Error) -> Error {
     const FULL: [u16; 2] = [1021, 1114];
     let name = &target.plan.name;
     match server_error(e) {
-        Some((code, said)) if FULL.contains(&code) => {
-            Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("the disk of {name} is full, so nothing was copied: {said}"))
+        Some((code, said)) if FULL.contains(&code) => Error::new(
+            Kind::NoSpace,
+            ErrorCode::NoSpace,
+            format!("the disk of {name} is full, so nothing was copied: {said}"),
+        ),
+        Some((_, said)) => {
+            Error::failed(ErrorCode::DoesNotFit, format!("{name} did not accept the copy: {said}"))
         }
-        Some((_, said)) => Error::failed(ErrorCode::DoesNotFit, format!("{name} did not accept the copy: {said}")),
         None => reading(name, DOING, e),
     }
 }
@@ -120,11 +135,17 @@ mod tests {
 
     #[test]
     fn quotes_are_only_those_around_names() {
-        for (typed, plain) in [("app.`Odd Näme`", "app.Odd Näme"), ("`app`.`a``b`", "app.a`b"), ("orders", "orders")] {
+        for (typed, plain) in
+            [("app.`Odd Näme`", "app.Odd Näme"), ("`app`.`a``b`", "app.a`b"), ("orders", "orders")]
+        {
             assert_eq!(unquoted(typed), plain);
         }
         let all = [table("app", "Odd Näme"), table("app", "orders"), table("old", "orders")];
-        for (typed, found) in [("app.`Odd Näme`", "app.Odd Näme"), ("Odd Näme", "app.Odd Näme"), ("`old`.`orders`", "old.orders")] {
+        for (typed, found) in [
+            ("app.`Odd Näme`", "app.Odd Näme"),
+            ("Odd Näme", "app.Odd Näme"),
+            ("`old`.`orders`", "old.orders"),
+        ] {
             assert_eq!(find(typed, &all, "app").unwrap().full(), found, "{typed}");
         }
         assert_eq!(find("orders", &all, "app").unwrap().full(), "app.orders");

@@ -1,6 +1,7 @@
 //! Reads a table's rows, as `INSERT` statements or as readable values.
 //!
-//! The dump tools are not used, because they round `FLOAT` values and write statements only for the table's original name.
+//! The dump tools are not used, because they round `FLOAT` values and write statements only for the
+//! table's original name.
 
 use super::{DOING, SETTINGS, full, json, refused};
 use crate::connect::{Session, ident, literal, words};
@@ -15,15 +16,18 @@ use std::{borrow::Cow, collections::BTreeSet};
 /// About how long a statement gets.
 pub(super) const BATCH: usize = 1 << 20;
 
-/// A value that does not fit is an error. Dates that do not exist, and rows from before a check, are copied as they are.
+/// A value that does not fit is an error. Dates that do not exist, and rows from before a check,
+/// are copied as they are.
 const STRICT: &str = "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES' \
                       /*M! , check_constraint_checks = 0 */";
 
-/// What names of types have in them whose values are not text, and of those whose values are places.
+/// What names of types have in them whose values are not text, and of those whose values are
+/// places.
 const BYTES: [&str; 4] = ["blob", "binary", "bit", "vector"];
 const PLACES: [&str; 4] = ["point", "linestring", "polygon", "geom"];
 
-/// Character sets whose texts come back from UTF-8 as they were. Others have characters twice, or some that it lacks.
+/// Character sets whose texts come back from UTF-8 as they were. Others have characters twice, or
+/// some that it lacks.
 const SAFE: &str = "'latin1', 'utf8', 'utf8mb3', 'utf8mb4'";
 
 pub(crate) struct Column {
@@ -51,8 +55,9 @@ impl Column {
         !self.is_encoded && ![BYTES, PLACES].iter().any(|parts| self.is_one_of(parts))
     }
 
-    /// To be written again. The server shows fewer digits of a `FLOAT` than it has. Members of an `ENUM` go by their numbers,
-    /// as two may have the same name, and one the empty name of the value 0.
+    /// To be written again. The server shows fewer digits of a `FLOAT` than it has. Members of an
+    /// `ENUM` go by their numbers, as two may have the same name, and one the empty name of the
+    /// value 0.
     pub fn exact(&self) -> String {
         let name = ident(&self.name);
         match self.kind.as_str() {
@@ -78,22 +83,37 @@ impl Column {
     pub fn beginning(&self, chars: usize) -> String {
         match self.kind.as_str() {
             "float" => ident(&self.name),
-            _ if self.is_bytes() => format!("CONCAT('0x', HEX(LEFT({}, {chars})))", self.readable()),
+            _ if self.is_bytes() => {
+                format!("CONCAT('0x', HEX(LEFT({}, {chars})))", self.readable())
+            }
             _ => format!("LEFT({}, {chars})", self.readable()),
         }
     }
 
-    /// What people read of a value of `readable`. Of large bytes the server's own functions would make nothing at all.
+    /// What people read of a value of `readable`. Of large bytes the server's own functions would
+    /// make nothing at all.
     pub fn shown<'a>(&self, value: Option<&'a [u8]>) -> Option<Cow<'a, [u8]>> {
-        let float = value.filter(|_| self.kind == "float").and_then(|text| str::from_utf8(text).ok()?.parse::<f64>().ok());
+        let float = value
+            .filter(|_| self.kind == "float")
+            .and_then(|text| str::from_utf8(text).ok()?.parse::<f64>().ok());
         if let Some(float) = float {
             return Some((float as f32).to_string().into_bytes().into());
         }
-        value.map(|bytes| if self.is_bytes() { format!("0x{}", hex::encode_upper(bytes)).into_bytes().into() } else { bytes.into() })
+        value.map(|bytes| {
+            if self.is_bytes() {
+                format!("0x{}", hex::encode_upper(bytes)).into_bytes().into()
+            } else {
+                bytes.into()
+            }
+        })
     }
 }
 
-pub(crate) async fn columns(session: &mut Session, database: &str, table: &str) -> Result<Vec<Column>> {
+pub(crate) async fn columns(
+    session: &mut Session,
+    database: &str,
+    table: &str,
+) -> Result<Vec<Column>> {
     let all = format!(
         "SELECT COLUMN_NAME, DATA_TYPE, COALESCE(GENERATION_EXPRESSION, '') <> '', COALESCE(CHARACTER_SET_NAME, 'latin1') NOT IN ({SAFE}),
                 COALESCE(EXTRA, '') NOT LIKE '%VIRTUAL%' AND COALESCE(GENERATION_EXPRESSION, '') NOT IN ('ROW START', 'ROW END')
@@ -104,14 +124,24 @@ pub(crate) async fn columns(session: &mut Session, database: &str, table: &str) 
     let column = |row: Vec<Option<String>>| {
         let [name, kind, flags @ ..] = <[Option<String>; 5]>::try_from(row).ok()?;
         let [is_generated, is_encoded, is_stored] = flags.map(|flag| flag.as_deref() == Some("1"));
-        Some(Column { name: name?, kind: kind?.to_ascii_lowercase(), is_generated, is_stored, is_encoded })
+        Some(Column {
+            name: name?,
+            kind: kind?.to_ascii_lowercase(),
+            is_generated,
+            is_stored,
+            is_encoded,
+        })
     };
     Ok(session.rows("reading the columns", &all).await?.into_iter().filter_map(column).collect())
 }
 
-/// The library takes a first value of more than 16 MB for the end of the rows, so an empty one is before those of the columns.
+/// The library takes a first value of more than 16 MB for the end of the rows, so an empty one is
+/// before those of the columns.
 pub(super) fn select(columns: impl Iterator<Item = String>, table: &str) -> String {
-    format!("SELECT ''{} FROM {table}", columns.map(|column| format!(", {column}")).collect::<String>())
+    format!(
+        "SELECT ''{} FROM {table}",
+        columns.map(|column| format!(", {column}")).collect::<String>()
+    )
 }
 
 /// The value of a column, counted from 0.
@@ -120,7 +150,10 @@ pub(super) fn value(row: &MySqlRow, at: usize) -> Option<&[u8]> {
 }
 
 pub(super) fn unread(e: sqlx::Error) -> Error {
-    Error::failed(ErrorCode::BackupUnreadable, format!("the table could not be read in the backup: {}", words(&e)))
+    Error::failed(
+        ErrorCode::BackupUnreadable,
+        format!("the table could not be read in the backup: {}", words(&e)),
+    )
 }
 
 /// The side that gets the rows.
@@ -135,13 +168,22 @@ pub(crate) struct Writer<'a> {
 
 impl Writer<'_> {
     /// Each statement is a transaction, so replicas keep up.
-    pub async fn copy(&mut self, from: &mut Session, database: &str, table: &str, progress: &Progress) -> Result<()> {
+    pub async fn copy(
+        &mut self,
+        from: &mut Session,
+        database: &str,
+        table: &str,
+        progress: &Progress,
+    ) -> Result<()> {
         let mut columns = columns(from, database, table).await?;
         columns.retain(|column| !column.is_generated);
         let head = insert(&self.table, &columns);
         self.session.run(DOING, STRICT).await?;
-        let longest = self.session.one(DOING, "SELECT @@max_allowed_packet").await?.parse().unwrap_or(BATCH);
-        let mut rows = from.stream(select(columns.iter().map(Column::exact), &full(database, table))).map_err(self.unread)?;
+        let longest =
+            self.session.one(DOING, "SELECT @@max_allowed_packet").await?.parse().unwrap_or(BATCH);
+        let mut rows = from
+            .stream(select(columns.iter().map(Column::exact), &full(database, table)))
+            .map_err(self.unread)?;
         let mut statement = head.clone();
         let mut empty_enums = 0;
         while let Some(values) = rows.try_next().await.map_err(self.unread)? {
@@ -149,15 +191,19 @@ impl Writer<'_> {
             if statement.len() > head.len() {
                 // A large row is alone.
                 if statement.len() + row.len() > BATCH.min(longest / 2) {
-                    self.write(&statement, std::mem::take(&mut empty_enums), longest, progress).await?;
+                    self.write(&statement, std::mem::take(&mut empty_enums), longest, progress)
+                        .await?;
                     statement.truncate(head.len());
                 } else {
                     statement.push_str(", ");
                 }
             }
             statement.push_str(&row);
-            empty_enums +=
-                columns.iter().enumerate().filter(|(at, column)| column.kind == "enum" && value(&values, *at) == Some(b"0")).count();
+            empty_enums += columns
+                .iter()
+                .enumerate()
+                .filter(|(at, column)| column.kind == "enum" && value(&values, *at) == Some(b"0"))
+                .count();
         }
         if statement.len() > head.len() {
             self.write(&statement, empty_enums, longest, progress).await?;
@@ -165,8 +211,15 @@ impl Writer<'_> {
         self.session.run(DOING, SETTINGS).await
     }
 
-    /// The value 0 of an `ENUM` can be written only without strict mode, and gives one warning. Any other warning is an error.
-    async fn write(&mut self, statement: &str, empty_enums: usize, longest: usize, progress: &Progress) -> Result<()> {
+    /// The value 0 of an `ENUM` can be written only without strict mode, and gives one warning. Any
+    /// other warning is an error.
+    async fn write(
+        &mut self,
+        statement: &str,
+        empty_enums: usize,
+        longest: usize,
+        progress: &Progress,
+    ) -> Result<()> {
         if progress.is_cancelled() {
             return Err(Error::conflict(ErrorCode::Cancelled, "copying the table was cancelled"));
         }
@@ -181,7 +234,9 @@ impl Writer<'_> {
             return Err(Error::conflict(ErrorCode::RowTooLarge, why));
         }
         if empty_enums > 0 {
-            self.session.run(DOING, "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'").await?;
+            self.session
+                .run(DOING, "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'")
+                .await?;
         }
         self.session.try_rows(statement).await.map_err(|e| refused(self.target, &e))?;
         if self.session.one(DOING, "SHOW COUNT(*) WARNINGS").await? != empty_enums.to_string() {
@@ -197,31 +252,55 @@ impl Writer<'_> {
     /// The server's warnings about the last statement, which name the columns.
     async fn changed_value(&mut self) -> Result<Error> {
         let mut warnings = BTreeSet::new();
-        for warning in self.session.rows(DOING, "SHOW WARNINGS").await?.into_iter().filter_map(|row| row.into_iter().nth(2)?) {
+        for warning in self
+            .session
+            .rows(DOING, "SHOW WARNINGS")
+            .await?
+            .into_iter()
+            .filter_map(|row| row.into_iter().nth(2)?)
+        {
             // The number of the row at the end means nothing outside the statement.
-            warnings.insert(warning.rsplit_once(" at row ").map_or(warning.as_str(), |(start, _)| start).to_string());
+            warnings.insert(
+                warning
+                    .rsplit_once(" at row ")
+                    .map_or(warning.as_str(), |(start, _)| start)
+                    .to_string(),
+            );
         }
         let warnings = said(&warnings.into_iter().collect::<Vec<_>>().join("; "));
-        let sentence = format!("{} would store other values than the original has: {warnings}", self.target.plan.name);
+        let sentence = format!(
+            "{} would store other values than the original has: {warnings}",
+            self.target.plan.name
+        );
         Ok(Error::failed(ErrorCode::DoesNotFit, sentence))
     }
 }
 
 /// What comes before the rows.
 pub(super) fn insert(table: &str, columns: &[Column]) -> String {
-    format!("INSERT INTO {table} ({}) VALUES ", columns.iter().map(|column| ident(&column.name)).collect::<Vec<_>>().join(", "))
+    format!(
+        "INSERT INTO {table} ({}) VALUES ",
+        columns.iter().map(|column| ident(&column.name)).collect::<Vec<_>>().join(", ")
+    )
 }
 
 pub(super) fn written(row: &MySqlRow, columns: &[Column]) -> String {
-    let values = columns.iter().enumerate().map(|(at, column)| in_statement(value(row, at), column));
+    let values =
+        columns.iter().enumerate().map(|(at, column)| in_statement(value(row, at), column));
     format!("({})", values.collect::<Vec<_>>().join(", "))
 }
 
 fn in_statement(value: Option<&[u8]>, column: &Column) -> String {
     let Some(bytes) = value else { return "NULL".into() };
     match std::str::from_utf8(bytes) {
-        Ok(number) if ["enum", "set"].contains(&column.kind.as_str()) && number.parse::<u64>().is_ok() => number.into(),
-        Ok(text) if column.kind == "json" => json::expression(text).unwrap_or_else(|| literal(text)),
+        Ok(number)
+            if ["enum", "set"].contains(&column.kind.as_str()) && number.parse::<u64>().is_ok() =>
+        {
+            number.into()
+        }
+        Ok(text) if column.kind == "json" => {
+            json::expression(text).unwrap_or_else(|| literal(text))
+        }
         Ok(text) if text.is_empty() || column.is_text() => literal(text),
         _ => format!("0x{}", hex::encode(bytes)),
     }
@@ -232,7 +311,13 @@ mod tests {
     use super::*;
 
     fn column(kind: &str) -> Column {
-        Column { name: "a`b".into(), kind: kind.into(), is_generated: false, is_stored: true, is_encoded: false }
+        Column {
+            name: "a`b".into(),
+            kind: kind.into(),
+            is_generated: false,
+            is_stored: true,
+            is_encoded: false,
+        }
     }
 
     #[test]
@@ -252,21 +337,36 @@ mod tests {
             assert_eq!(in_statement(value, &column(kind)), expected, "{kind}");
         }
         let encoded = Column { is_encoded: true, ..column("varchar") };
-        assert_eq!((encoded.exact(), in_statement(Some(b"\0a"), &encoded)), ("CAST(`a``b` AS BINARY)".into(), "0x0061".into()));
+        assert_eq!(
+            (encoded.exact(), in_statement(Some(b"\0a"), &encoded)),
+            ("CAST(`a``b` AS BINARY)".into(), "0x0061".into())
+        );
     }
 
     #[test]
     fn columns_are_read_for_the_server_and_for_people() {
         let both = |kind| (column(kind).exact(), column(kind).readable());
-        assert_eq!(both("float"), ("CAST(`a``b` AS DOUBLE)".into(), "CAST(`a``b` AS DOUBLE)".into()));
-        assert_eq!(column("float").shown(Some(b"1234.710693359375")).as_deref(), Some(&b"1234.7107"[..]));
+        assert_eq!(
+            both("float"),
+            ("CAST(`a``b` AS DOUBLE)".into(), "CAST(`a``b` AS DOUBLE)".into())
+        );
+        assert_eq!(
+            column("float").shown(Some(b"1234.710693359375")).as_deref(),
+            Some(&b"1234.7107"[..])
+        );
         assert_eq!(both("bit").1, "`a``b` + 0");
-        assert_eq!(both("vector"), ("CAST(`a``b` AS BINARY)".into(), "CAST(`a``b` AS BINARY)".into()));
+        assert_eq!(
+            both("vector"),
+            ("CAST(`a``b` AS BINARY)".into(), "CAST(`a``b` AS BINARY)".into())
+        );
         assert_eq!(both("multipoint").1, "ST_AsText(`a``b`)");
         assert_eq!(both("mediumblob"), ("`a``b`".into(), "`a``b`".into()));
         for (kind, shown) in [("mediumblob", "0x4A"), ("bit", "J"), ("char", "J")] {
             assert_eq!(column(kind).shown(Some(b"J")).as_deref(), Some(shown.as_bytes()), "{kind}");
         }
-        assert_eq!(select(["a".to_string(), "b".into()].into_iter(), "t"), "SELECT '', a, b FROM t");
+        assert_eq!(
+            select(["a".to_string(), "b".into()].into_iter(), "t"),
+            "SELECT '', a, b FROM t"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Filters the statements that the binary log tool prints for a migration source, before they are applied to the cluster.
+//! Filters the statements that the binary log tool prints for a migration source, before they are
+//! applied to the cluster.
 
 use super::{
     pipe::{Filter, LONGEST, find},
@@ -6,13 +7,16 @@ use super::{
 };
 use std::io::{self, Write};
 
-/// What the tool prints of a log. Statements are passed on whole or not at all: a part of one may be another statement.
+/// What the tool prints of a log. Statements are passed on whole or not at all: a part of one may
+/// be another statement.
 pub(super) struct Changes {
     /// Where the event that is being read ends.
     place: Place,
-    /// Nothing after this is passed on. The tool's own `--stop-position` is not exact for the log of another server.
+    /// Nothing after this is passed on. The tool's own `--stop-position` is not exact for the log
+    /// of another server.
     end: u64,
-    /// Follows the event that describes the log, after which MySQL expects to be told the id of each transaction.
+    /// Follows the event that describes the log, after which MySQL expects to be told the id of
+    /// each transaction.
     after_head: &'static str,
     statement: Vec<u8>,
     /// Rows are passed on as they come, as they take effect only with their commit.
@@ -22,7 +26,14 @@ pub(super) struct Changes {
 
 impl Changes {
     pub fn new(place: Place, end: u64, after_head: &'static str) -> Changes {
-        Changes { place, end, after_head, statement: vec![], is_in_rows: false, is_in_transaction: false }
+        Changes {
+            place,
+            end,
+            after_head,
+            statement: vec![],
+            is_in_rows: false,
+            is_in_transaction: false,
+        }
     }
 }
 
@@ -32,8 +43,9 @@ impl Filter for Changes {
     fn line(&mut self, line: &[u8], to: &mut impl Write) -> io::Result<()> {
         let is_first = !self.is_in_rows && self.statement.is_empty();
         if is_first && (line.starts_with(b"#") || line == b"\n") {
-            let said =
-                find(line, " end_log_pos ").and_then(|at| str::from_utf8(line[at + 13..].split(u8::is_ascii_whitespace).next()?).ok());
+            let said = find(line, " end_log_pos ").and_then(|at| {
+                str::from_utf8(line[at + 13..].split(u8::is_ascii_whitespace).next()?).ok()
+            });
             self.place.at = said.and_then(|at| at.parse().ok()).unwrap_or(0).max(self.place.at);
             return Ok(());
         }
@@ -43,7 +55,11 @@ impl Filter for Changes {
         if self.is_in_rows || is_first && line.starts_with(b"BINLOG '") {
             self.is_in_rows = !line.ends_with(END);
             to.write_all(line)?;
-            return if self.is_in_rows { Ok(()) } else { to.write_all(std::mem::take(&mut self.after_head).as_bytes()) };
+            return if self.is_in_rows {
+                Ok(())
+            } else {
+                to.write_all(std::mem::take(&mut self.after_head).as_bytes())
+            };
         }
         self.statement.extend_from_slice(line);
         if self.statement.len() as u64 > LONGEST {
@@ -59,8 +75,11 @@ impl Filter for Changes {
         }
         match words.split(|c: char| !c.is_ascii_alphabetic()).next() {
             Some("BEGIN" | "START") => self.is_in_transaction = true,
-            Some("COMMIT" | "ROLLBACK") if !words.starts_with("ROLLBACK TO") => self.is_in_transaction = false,
-            // Of `CREATE TABLE … AS SELECT`. In its own form of that, MySQL would allow no note of the place before the commit.
+            Some("COMMIT" | "ROLLBACK") if !words.starts_with("ROLLBACK TO") => {
+                self.is_in_transaction = false
+            }
+            // Of `CREATE TABLE … AS SELECT`. In its own form of that, MySQL would allow no note of
+            // the place before the commit.
             Some("CREATE") => {
                 let create = statement[..statement.len() - END.len()].trim_ascii_end();
                 if let Some(create) = create
@@ -107,7 +126,10 @@ mod tests {
             format!("BEGIN\n/*!*/;\n{create}\n/*!*/;\n")
                 .split_inclusive('\n')
                 .for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
-            assert_eq!(String::from_utf8_lossy(&out), "BEGIN\n/*!*/;\nCREATE TABLE t (a int)\n/*!*/;\nBEGIN/*!*/;\n");
+            assert_eq!(
+                String::from_utf8_lossy(&out),
+                "BEGIN\n/*!*/;\nCREATE TABLE t (a int)\n/*!*/;\nBEGIN/*!*/;\n"
+            );
         }
     }
 
@@ -116,7 +138,8 @@ mod tests {
         let log = "/*M!100001 SET @@session.gtid_seq_no=5*//*!*/;\nSTART TRANSACTION\n/*!*/;\n\nBINLOG '\nabc\n'/*!*/;\n\
                    #261225 22:00:00 server id 1  end_log_pos 812 CRC32 0x1 \tXid = 9\nCOMMIT/*!*/;\n\
                    create user a\n/*!*/;\nALTER DATABASE `a` READ ONLY = 1\n/*!*/;\nALTER TABLE t\n# why\nADD a int\n/*!*/;\nDROP TABLE t\n";
-        let later = "#261225 22:00:01 server id 1  end_log_pos 901 CRC32 0x1\nDROP TABLE t\n/*!*/;\n";
+        let later =
+            "#261225 22:00:01 server id 1  end_log_pos 901 CRC32 0x1\nDROP TABLE t\n/*!*/;\n";
         let mut changes = Changes::new(at("l.1", 4), 900, "");
         let mut out = vec![];
         log.split_inclusive('\n').for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
@@ -126,7 +149,9 @@ mod tests {
         );
         assert_eq!(String::from_utf8_lossy(&out), wanted);
         changes.statement.clear();
-        later.split_inclusive('\n').for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
+        later
+            .split_inclusive('\n')
+            .for_each(|line| changes.line(line.as_bytes(), &mut out).unwrap());
         assert_eq!(String::from_utf8_lossy(&out), wanted);
     }
 }

@@ -1,7 +1,9 @@
-//! Compares the database on both sides. Rows that differ are an error; definitions that differ are listed.
+//! Compares the database on both sides. Rows that differ are an error; definitions that differ are
+//! listed.
 //!
-//! A cutover has no time to compare all rows. They were compared just before, and later writes have arrived through the binary log. To
-//! catch writes that bypass the log, small tables are compared again, and large ones are checked by the time of their last write.
+//! A cutover has no time to compare all rows. They were compared just before, and later writes have
+//! arrived through the binary log. To catch writes that bypass the log, small tables are compared
+//! again, and large ones are checked by the time of their last write.
 
 use super::{server, snapshot};
 use crate::{
@@ -32,7 +34,8 @@ const LISTED: usize = 100;
 
 type Tables = BTreeMap<String, Table>;
 
-/// A session in the cluster that reads as one at the source does. It is the user's, who could put a view in place of a listed table.
+/// A session in the cluster that reads as one at the source does. It is the user's, who could put a
+/// view in place of a listed table.
 pub(super) async fn reader(node: &Node) -> Result<Session> {
     here(node).await
 }
@@ -54,7 +57,9 @@ impl Content {
         let catalog = Catalog::read(&mut session, node, database, None).await?;
         let exact = exact(&mut session, node, database, None).await?;
         for (name, _) in tables.iter().filter(|(_, table)| is_compared(table)) {
-            let checksum = Checksum::read(&mut session, database, name).await.map_err(|e| e.context(format!("table {}", shown(name))))?;
+            let checksum = Checksum::read(&mut session, database, name)
+                .await
+                .map_err(|e| e.context(format!("table {}", shown(name))))?;
             checksums.insert(name.clone(), checksum);
             snapshot::release_tables(&mut session).await?;
         }
@@ -77,21 +82,32 @@ fn is_compared(table: &Table) -> bool {
     table.has_rows() && !table.is_sequence
 }
 
-/// An error unless all rows are the same. The cluster's counters are then at least those of the source.
-pub(super) async fn fully(source: &Source, mut theirs: Content, mut ours: Content) -> Result<Arrived> {
+/// An error unless all rows are the same. The cluster's counters are then at least those of the
+/// source.
+pub(super) async fn fully(
+    source: &Source,
+    mut theirs: Content,
+    mut ours: Content,
+) -> Result<Arrived> {
     let mut differences = missing_tables(&theirs.tables, &ours.tables);
     for (name, original) in &theirs.checksums {
         if differences.len() < 5
             && let Some(copy) = ours.checksums.get(name)
-            && let Some(how) = original.difference(copy, &mut theirs.session, &mut ours.session).await?
+            && let Some(how) =
+                original.difference(copy, &mut theirs.session, &mut ours.session).await?
         {
             differences.push(format!("the table {} {how}", shown(name)));
         }
     }
     refuse(&differences)?;
     // The log of `CREATE TABLE … AS SELECT` has the definition as the server prints it.
-    let inexact = theirs.exact.iter().try_for_each(|(table, columns)| refuse_inexact(table, columns, ours.exact.get(table)));
-    inexact.map_err(|e| e.with_hint("if the table was created during the migration, starting again is enough"))?;
+    let inexact = theirs
+        .exact
+        .iter()
+        .try_for_each(|(table, columns)| refuse_inexact(table, columns, ours.exact.get(table)));
+    inexact.map_err(|e| {
+        e.with_hint("if the table was created during the migration, starting again is enough")
+    })?;
     let there = &mut theirs.session;
     let here = &mut ours.session;
     // MariaDB would write a commit to its log, because of the savepoint.
@@ -102,7 +118,9 @@ pub(super) async fn fully(source: &Source, mut theirs: Content, mut ours: Conten
     counters::raise_all(there, here, &source.database, [&opened, &ours.tables]).await?;
     let mut notes = definitions(&theirs.catalog, &ours.catalog);
     for (name, table) in &theirs.tables {
-        notes.extend(table.is_versioned.then(|| format!("the history of {} was not copied, only its current rows", shown(name))));
+        notes.extend(table.is_versioned.then(|| {
+            format!("the history of {} was not copied, only its current rows", shown(name))
+        }));
     }
     notes.extend(server::accounts(there, source).await?);
     notes.extend(server::settings(there, here).await?);
@@ -112,7 +130,11 @@ pub(super) async fn fully(source: &Source, mut theirs: Content, mut ours: Conten
 
 fn missing_tables(theirs: &Tables, ours: &Tables) -> Vec<String> {
     let only = |these: &Tables, others: &Tables, side: &str| -> Vec<String> {
-        these.keys().filter(|name| !others.contains_key(*name)).map(|name| format!("only {side} has the table {}", shown(name))).collect()
+        these
+            .keys()
+            .filter(|name| !others.contains_key(*name))
+            .map(|name| format!("only {side} has the table {}", shown(name)))
+            .collect()
     };
     [only(theirs, ours, "the source"), only(ours, theirs, "the cluster")].concat()
 }
@@ -131,12 +153,15 @@ fn definitions(theirs: &Catalog, ours: &Catalog) -> Vec<String> {
     notes.extend(ours.beyond(theirs).map(|object| format!("{object} is only in the cluster")));
     if notes.len() > LISTED {
         let more = notes.split_off(LISTED).len();
-        notes.push(format!("{more} more definitions differ; compare dumps of both sides made with --no-data"));
+        notes.push(format!(
+            "{more} more definitions differ; compare dumps of both sides made with --no-data"
+        ));
     }
     notes
 }
 
-/// When the last full comparison began, in seconds by the clock of the source and by that of the cluster.
+/// When the last full comparison began, in seconds by the clock of the source and by that of the
+/// cluster.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Since([u64; 2]);
 
@@ -144,12 +169,17 @@ impl Since {
     /// The cluster's time is a little earlier: the seconds of two clocks do not begin together.
     pub async fn now(there: &mut Session, here: &mut Session) -> Result<Since> {
         let theirs = there.one(DOING, "SELECT UNIX_TIMESTAMP()").await?;
-        Ok(Since::read(&format!("{theirs} {}", here.one(DOING, "SELECT UNIX_TIMESTAMP() - 2").await?)))
+        Ok(Since::read(&format!(
+            "{theirs} {}",
+            here.one(DOING, "SELECT UNIX_TIMESTAMP() - 2").await?
+        )))
     }
 
     /// Without a mark every table counts as changed.
     pub fn read(mark: &str) -> Since {
-        let times = mark.split_once(' ').and_then(|(theirs, ours)| Some([theirs.parse().ok()?, ours.parse().ok()?]));
+        let times = mark
+            .split_once(' ')
+            .and_then(|(theirs, ours)| Some([theirs.parse().ok()?, ours.parse().ok()?]));
         Since(times.unwrap_or_default())
     }
 
@@ -162,38 +192,55 @@ impl Since {
 pub(super) async fn quickly(node: &Node, source: &Source, since: &Since) -> Result<Arrived> {
     let database = &source.database;
     let (mut there, mut here) = tokio::try_join!(snapshot::reader(node, source), reader(node))?;
-    let (theirs, ours) = tokio::try_join!(tables(&mut there, database, None), tables(&mut here, database, None))?;
+    let (theirs, ours) =
+        tokio::try_join!(tables(&mut there, database, None), tables(&mut here, database, None))?;
     refuse(&missing_tables(&theirs, &ours))?;
     counters::raise_all(&mut there, &mut here, database, [&theirs, &ours]).await?;
     let is_changed = |name: &str| theirs[name].changed_at >= since.0[0];
     let is_unlogged = |name: &str| is_changed(name) && ours[name].changed_at < since.0[1];
-    let mut unread: Vec<&str> = theirs.iter().filter(|(_, table)| is_compared(table)).map(|(name, _)| name.as_str()).collect();
+    let mut unread: Vec<&str> = theirs
+        .iter()
+        .filter(|(_, table)| is_compared(table))
+        .map(|(name, _)| name.as_str())
+        .collect();
     unread.sort_by_key(|name| (!is_unlogged(name), !is_changed(name), theirs[*name].bytes));
     let all = unread.len();
     let mut notes = vec![];
-    let small: Vec<&str> = unread.iter().copied().filter(|name| theirs[*name].bytes <= QUICK_BYTES).collect();
+    let small: Vec<&str> =
+        unread.iter().copied().filter(|name| theirs[*name].bytes <= QUICK_BYTES).collect();
     let again = async {
         for session in [&mut there, &mut here] {
             // Else a statement would run on when nobody waits for it.
             session.run(DOING, "SET SESSION /*M! max_statement_time = 2 */ /*!80000 max_execution_time = 2000 */").await?;
         }
         for name in small {
-            let (original, copy) = tokio::try_join!(Checksum::read(&mut there, database, name), Checksum::read(&mut here, database, name))?;
+            let (original, copy) = tokio::try_join!(
+                Checksum::read(&mut there, database, name),
+                Checksum::read(&mut here, database, name)
+            )?;
             if let Some(how) = original.brief_difference(&copy) {
                 return refuse(&[format!("the table {} {how}", shown(name))]);
             }
             unread.retain(|other| *other != name);
         }
-        let catalogs = tokio::try_join!(Catalog::read(&mut there, node, database, None), Catalog::read(&mut here, node, database, None))?;
+        let catalogs = tokio::try_join!(
+            Catalog::read(&mut there, node, database, None),
+            Catalog::read(&mut here, node, database, None)
+        )?;
         notes = definitions(&catalogs.0, &catalogs.1);
         Ok(())
     };
     timeout(QUICK_TIME, again).await.unwrap_or(Ok(()))?;
     if let Some(name) = unread.iter().find(|name| is_unlogged(name)) {
-        let sentence = format!("the table {} was written to at the source, but its binary log has no such change", shown(name));
-        return Err(Error::conflict(ErrorCode::SourceUnlogged, sentence).with_hint("repeat the cutover, which compares all rows again"));
+        let sentence = format!(
+            "the table {} was written to at the source, but its binary log has no such change",
+            shown(name)
+        );
+        return Err(Error::conflict(ErrorCode::SourceUnlogged, sentence)
+            .with_hint("repeat the cutover, which compares all rows again"));
     }
-    let changed: Vec<String> = unread.iter().filter(|name| is_changed(name)).map(|name| shown(name)).collect();
+    let changed: Vec<String> =
+        unread.iter().filter(|name| is_changed(name)).map(|name| shown(name)).collect();
     if !changed.is_empty() {
         let tables = count(changed.len(), "table");
         let names = changed[..changed.len().min(5)].join(", ");

@@ -1,5 +1,5 @@
-//! Copies a database: definitions with the engine's tool, then the rows of one moment, then the triggers. The tool does not
-//! copy the rows, because it rounds numbers of the type `FLOAT`.
+//! Copies a database: definitions with the engine's tool, then the rows of one moment, then the
+//! triggers. The tool does not copy the rows, because it rounds numbers of the type `FLOAT`.
 
 use super::{
     dump::Dump,
@@ -30,15 +30,27 @@ use std::{
 const DOING: &str = "reading the rows";
 const TRIES: usize = 3;
 
-/// Returns what was left out or changed, and `with_place` where the source's binary log was at the moment of the rows.
-pub(super) async fn copy(node: &Node, source: &Source, with_place: bool, progress: &Progress) -> Result<(Vec<String>, Option<Place>)> {
+/// Returns what was left out or changed, and `with_place` where the source's binary log was at the
+/// moment of the rows.
+pub(super) async fn copy(
+    node: &Node,
+    source: &Source,
+    with_place: bool,
+    progress: &Progress,
+) -> Result<(Vec<String>, Option<Place>)> {
     let copying = async {
         for _ in 0..TRIES {
             let before = catalog(node, source).await?;
             match attempt(node, source, with_place.then_some(&before), progress).await {
                 Ok(Some(copied)) => return Ok(copied),
-                Err(e) if !with_place || !catalog(node, source).await.is_ok_and(|now| now != before) => return Err(e),
-                _ => progress.say("definitions at the source have changed; copying the database again"),
+                Err(e)
+                    if !with_place
+                        || !catalog(node, source).await.is_ok_and(|now| now != before) =>
+                {
+                    return Err(e);
+                }
+                _ => progress
+                    .say("definitions at the source have changed; copying the database again"),
             }
         }
         let sentence = "definitions at the source changed during each copy; start again when they no longer change, or use --method once";
@@ -58,11 +70,17 @@ pub(super) async fn copy(node: &Node, source: &Source, with_place: bool, progres
 }
 
 async fn catalog(node: &Node, source: &Source) -> Result<Catalog> {
-    Catalog::read(&mut snapshot::reader(node, source).await?.patient(), node, &source.database, None).await
+    Catalog::read(
+        &mut snapshot::reader(node, source).await?.patient(),
+        node,
+        &source.database,
+        None,
+    )
+    .await
 }
 
-/// `before` are the definitions of a source that takes writes. `None` if those at the moment of the rows were others: the log from
-/// then on would not have the change.
+/// `before` are the definitions of a source that takes writes. `None` if those at the moment of the
+/// rows were others: the log from then on would not have the change.
 async fn attempt(
     node: &Node,
     source: &Source,
@@ -75,13 +93,33 @@ async fn attempt(
     let mut to = here(node).await?;
     if node.plan.accounts.user.database.as_ref() == Some(database) {
         // It exists, so the tool's statement does not give it the source's character set.
-        let of = format!("SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}", literal(database));
-        to.run(DOING, &format!("ALTER DATABASE {} COLLATE {}", ident(database), literal(&from.one(DOING, &of).await?))).await?;
+        let of = format!(
+            "SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}",
+            literal(database)
+        );
+        to.run(
+            DOING,
+            &format!(
+                "ALTER DATABASE {} COLLATE {}",
+                ident(database),
+                literal(&from.one(DOING, &of).await?)
+            ),
+        )
+        .await?;
     }
     let original = exact(&mut from, node, database, None).await?;
-    let mut notes = definitions(node, source, &["--skip-triggers", "--routines", "--events"], original.clone(), progress).await?;
+    let mut notes = definitions(
+        node,
+        source,
+        &["--skip-triggers", "--routines", "--events"],
+        original.clone(),
+        progress,
+    )
+    .await?;
     let copied = exact(&mut to, node, database, None).await?;
-    original.iter().try_for_each(|(table, columns)| refuse_inexact(table, columns, copied.get(table)))?;
+    original
+        .iter()
+        .try_for_each(|(table, columns)| refuse_inexact(table, columns, copied.get(table)))?;
     let place = snapshot::begin(node, &mut from, before.is_some()).await?;
     if let Some(before) = before
         && catalog(node, source).await? != *before
@@ -89,7 +127,14 @@ async fn attempt(
         return Ok(None);
     }
     rows(node, database, &mut from, &mut to, progress).await?;
-    let later = definitions(node, source, &["--triggers", "--no-create-db", "--no-create-info"], BTreeMap::new(), progress).await?;
+    let later = definitions(
+        node,
+        source,
+        &["--triggers", "--no-create-db", "--no-create-info"],
+        BTreeMap::new(),
+        progress,
+    )
+    .await?;
     notes.extend(later.into_iter().filter(|note| !notes.contains(note)).collect::<Vec<_>>());
     Ok(Some((notes, place)))
 }
@@ -104,13 +149,25 @@ async fn definitions(
     let from = login::source_file(node, source).await?;
     let client = login::cluster_user(node).await?;
     let (program, own) = dialect(node).dump;
-    let all = ["--no-data", "--single-transaction", "--no-tablespaces", "--default-character-set=utf8mb4"];
+    let all = [
+        "--no-data",
+        "--single-transaction",
+        "--no-tablespaces",
+        "--default-character-set=utf8mb4",
+    ];
     let mut args = vec![from.argument()];
     args.extend(all.iter().chain(own).chain(which).map(ToString::to_string));
     args.extend(["--databases".into(), "--".into(), source.database.clone()]);
-    let tables = exact.into_iter().map(|(name, columns)| (format!("CREATE TABLE {} (\n", ident(&name)).into_bytes(), columns)).collect();
-    let filter = Definitions { dump: Dump::new(dialect(node).vendor), tables, columns: Columns::new() };
-    Ok(pipe::from_tool(node, tool(node, program, args)?, &client, filter, progress).await?.dump.notes)
+    let tables = exact
+        .into_iter()
+        .map(|(name, columns)| (format!("CREATE TABLE {} (\n", ident(&name)).into_bytes(), columns))
+        .collect();
+    let filter =
+        Definitions { dump: Dump::new(dialect(node).vendor), tables, columns: Columns::new() };
+    Ok(pipe::from_tool(node, tool(node, program, args)?, &client, filter, progress)
+        .await?
+        .dump
+        .notes)
 }
 
 /// The tool's statements, with the exact members and defaults of columns.
@@ -140,12 +197,27 @@ impl Filter for Definitions {
 }
 
 /// The cluster's tables are those of the snapshot; the source may have more by now.
-async fn rows(node: &Node, database: &str, from: &mut Session, to: &mut Session, progress: &Progress) -> Result<()> {
+async fn rows(
+    node: &Node,
+    database: &str,
+    from: &mut Session,
+    to: &mut Session,
+    progress: &Progress,
+) -> Result<()> {
     to.run("preparing the copy", "SET SESSION foreign_key_checks = 0").await?;
-    for (name, _) in tables(to, database, None).await?.iter().filter(|(_, table)| table.has_rows()) {
+    for (name, _) in tables(to, database, None).await?.iter().filter(|(_, table)| table.has_rows())
+    {
         let table = format!("{}.{}", ident(database), ident(name));
-        let mut writer = Writer { session: &mut *to, target: node, table, unread: |e| reading(SOURCE, DOING, &e) };
-        writer.copy(from, database, name, progress).await.map_err(|e| e.context(format!("table {}", shown(name))))?;
+        let mut writer = Writer {
+            session: &mut *to,
+            target: node,
+            table,
+            unread: |e| reading(SOURCE, DOING, &e),
+        };
+        writer
+            .copy(from, database, name, progress)
+            .await
+            .map_err(|e| e.context(format!("table {}", shown(name))))?;
         snapshot::release_tables(from).await?;
     }
     Ok(())

@@ -43,8 +43,13 @@ impl Migration for MariaDb {
             return Ok(());
         }
         let statement = read_only(node, source, false);
-        let allowed = async { login::session(node, source).await?.run("allowing writes", &statement).await };
-        allowed.await.map_err(|e| e.context(format!("the source is still read-only; to allow writes there, run: {statement}")))
+        let allowed =
+            async { login::session(node, source).await?.run("allowing writes", &statement).await };
+        allowed.await.map_err(|e| {
+            e.context(format!(
+                "the source is still read-only; to allow writes there, run: {statement}"
+            ))
+        })
     }
 
     fn to_allow_writes(&self, node: &Node, source: &Source, _before: Option<&str>) -> String {
@@ -67,16 +72,28 @@ impl Migration for MariaDb {
         let mut session = admin(node).await?.patient();
         // A tool that was killed may still have a statement running.
         session.end_clients().await?;
-        let all = format!("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {USERS}");
+        let all = format!(
+            "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {USERS}"
+        );
         session.run("emptying the cluster", "SET SESSION foreign_key_checks = 0").await?;
-        for name in session.rows("listing its databases", &all).await?.into_iter().flatten().flatten() {
-            session.run("emptying the cluster", &format!("DROP DATABASE IF EXISTS {}", ident(&name))).await?;
+        for name in
+            session.rows("listing its databases", &all).await?.into_iter().flatten().flatten()
+        {
+            session
+                .run("emptying the cluster", &format!("DROP DATABASE IF EXISTS {}", ident(&name)))
+                .await?;
         }
         ensure_database(node, &mut session).await?;
         release(node).await
     }
 
-    async fn compare(&self, node: &Node, source: &Source, mark_then: &str, quickly: bool) -> Result<Arrived> {
+    async fn compare(
+        &self,
+        node: &Node,
+        source: &Source,
+        mark_then: &str,
+        quickly: bool,
+    ) -> Result<Arrived> {
         // A cutover adds the mark of its comparison.
         let (mark_then, verified) = mark_then.split_once('\n').unwrap_or((mark_then, ""));
         let compared = match quickly {
@@ -84,7 +101,9 @@ impl Migration for MariaDb {
             false => compare_all(node, source).await,
         };
         let mut from = login::session(node, source).await?;
-        if !is_read_only(node, source, &mut from).await? || mark(node, source, &mut from).await? != mark_then {
+        if !is_read_only(node, source, &mut from).await?
+            || mark(node, source, &mut from).await? != mark_then
+        {
             return Err(source_changed());
         }
         let arrived = compared?;
@@ -101,12 +120,15 @@ impl Migration for MariaDb {
 async fn compare_all(node: &Node, source: &Source) -> Result<Arrived> {
     let mut from = snapshot::reader(node, source).await?.patient();
     snapshot::begin(node, &mut from, false).await?;
-    let (theirs, ours) = tokio::try_join!(Content::read(from, node, &source.database), Content::of_cluster(node, &source.database))?;
+    let (theirs, ours) = tokio::try_join!(
+        Content::read(from, node, &source.database),
+        Content::of_cluster(node, &source.database)
+    )?;
     compare::fully(source, theirs, ours).await
 }
 
-/// MySQL can make one database read-only, for everybody and for good. MariaDB can do that only with the whole server, until
-/// it restarts, and not for administrators.
+/// MySQL can make one database read-only, for everybody and for good. MariaDB can do that only with
+/// the whole server, until it restarts, and not for administrators.
 pub(super) fn read_only(node: &Node, source: &Source, on: bool) -> String {
     match dialect(node).has_read_only_databases {
         true => format!("ALTER DATABASE {} READ ONLY = {}", ident(&source.database), u8::from(on)),
@@ -114,11 +136,14 @@ pub(super) fn read_only(node: &Node, source: &Source, on: bool) -> String {
     }
 }
 
-/// Whoever may make MariaDB read-only can still write to it. The migration's own sessions select no database.
+/// Whoever may make MariaDB read-only can still write to it. The migration's own sessions select no
+/// database.
 async fn refuse_own_sessions(source: &Source, from: &mut Session) -> Result<()> {
     let user = literal(&source.user);
     let database = literal(&source.database);
-    let open = format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = {user} AND DB = {database}");
+    let open = format!(
+        "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = {user} AND DB = {database}"
+    );
     // The one of the checks may still be ending.
     for _ in 0..10 {
         if from.one("looking for sessions", &open).await? == "0" {
@@ -138,6 +163,10 @@ async fn mark(node: &Node, source: &Source, from: &mut Session) -> Result<String
     if dialect(node).has_read_only_databases {
         return Ok(String::new());
     }
-    let last = format!("SELECT MAX(UPDATE_TIME) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}", literal(&source.database));
-    from.one("reading its position", &format!("SELECT IF(@@log_bin, @@gtid_binlog_pos, ({last}))")).await
+    let last = format!(
+        "SELECT MAX(UPDATE_TIME) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
+        literal(&source.database)
+    );
+    from.one("reading its position", &format!("SELECT IF(@@log_bin, @@gtid_binlog_pos, ({last}))"))
+        .await
 }

@@ -22,14 +22,31 @@ const ROUND_BYTES: u64 = 64 << 20;
 
 #[async_trait]
 impl Live for MariaDb {
-    async fn follow(&self, node: &Node, source: &Source, _name: &str, _before: Option<&str>, progress: &Progress) -> Result<Vec<String>> {
-        if let Some((found, fix)) = unlogged::obstacles(&mut login::session(node, source).await?, &source.database).await?.pop() {
-            return Err(Error::conflict(ErrorCode::SourceUnlogged, found).with_hint(format!("{fix}; or use --method once")));
+    async fn follow(
+        &self,
+        node: &Node,
+        source: &Source,
+        _name: &str,
+        _before: Option<&str>,
+        progress: &Progress,
+    ) -> Result<Vec<String>> {
+        if let Some((found, fix)) =
+            unlogged::obstacles(&mut login::session(node, source).await?, &source.database)
+                .await?
+                .pop()
+        {
+            return Err(Error::conflict(ErrorCode::SourceUnlogged, found)
+                .with_hint(format!("{fix}; or use --method once")));
         }
         let (notes, place) = copy::copy(node, source, true, progress).await?;
         let place = place.ok_or_else(no_place)?;
-        let table = format!("CREATE TABLE {NAME}.place (id int PRIMARY KEY, file varchar(512), at bigint) ENGINE = InnoDB");
-        admin(node).await?.run_all(DOING, &[format!("CREATE DATABASE {NAME}"), table, place.noted()]).await?;
+        let table = format!(
+            "CREATE TABLE {NAME}.place (id int PRIMARY KEY, file varchar(512), at bigint) ENGINE = InnoDB"
+        );
+        admin(node)
+            .await?
+            .run_all(DOING, &[format!("CREATE DATABASE {NAME}"), table, place.noted()])
+            .await?;
         Ok(notes)
     }
 
@@ -39,11 +56,23 @@ impl Live for MariaDb {
         Ok(follower.missing(None).await?.iter().map(|(from, to)| to - from.at).sum())
     }
 
-    async fn verify(&self, node: &Node, source: &Source, _name: &str, _progress: &Progress) -> Result<Verified> {
+    async fn verify(
+        &self,
+        node: &Node,
+        source: &Source,
+        _name: &str,
+        _progress: &Progress,
+    ) -> Result<Verified> {
         verify::verify(node, source).await
     }
 
-    async fn hand_over(&self, node: &Node, source: &Source, _name: &str, verified: &str) -> Result<String> {
+    async fn hand_over(
+        &self,
+        node: &Node,
+        source: &Source,
+        _name: &str,
+        verified: &str,
+    ) -> Result<String> {
         let mut follower = Follower::open(node, source).await?;
         let mark = self.stop_writes(node, source).await?;
         follower.apply(None, u64::MAX).await.map(|()| format!("{mark}\n{verified}"))
@@ -55,7 +84,13 @@ impl Live for MariaDb {
     }
 
     /// The source keeps its logs by its own settings.
-    async fn clean(&self, _node: &Node, _source: &Source, _name: &str, _before: Option<&str>) -> Result<()> {
+    async fn clean(
+        &self,
+        _node: &Node,
+        _source: &Source,
+        _name: &str,
+        _before: Option<&str>,
+    ) -> Result<()> {
         Ok(())
     }
 }

@@ -30,29 +30,61 @@ const CHANGED: [u16; 9] = [1048, 1263, 1264, 1265, 1266, 1292, 1299, 1366, 1406]
 
 /// The way out, by the server's number of an error.
 const ADVICE: [(&[u16], &str); 15] = [
-    (&[1044, 1045, 1142, 1227], "a dump is loaded with the rights of the cluster's user; delete this statement from the dump"),
+    (
+        &[1044, 1045, 1142, 1227],
+        "a dump is loaded with the rights of the cluster's user; delete this statement from the dump",
+    ),
     (
         &[1049, 1146],
         "if the statement names the dump's old database, add CREATE DATABASE and USE with that name at the top, or dump with --databases",
     ),
-    (&[1062], "the rows may differ only in a way that the collation ignores, or the dump has them twice; correct the rows or the key"),
-    (&[1064], "if the dump is of another engine or version, change this statement to what the cluster's version knows"),
+    (
+        &[1062],
+        "the rows may differ only in a way that the collation ignores, or the dump has them twice; correct the rows or the key",
+    ),
+    (
+        &[1064],
+        "if the dump is of another engine or version, change this statement to what the cluster's version knows",
+    ),
     (&[1067, 1292], "for zero dates, add SET sql_mode = ''; at the top of the dump"),
-    (&[1075], "InnoDB needs an index that begins with the AUTO_INCREMENT column; add one to the table in the dump"),
-    (&[1100], "a table uses a sequence or another table that the dump does not lock; dump again with --skip-add-locks"),
+    (
+        &[1075],
+        "InnoDB needs an index that begins with the AUTO_INCREMENT column; add one to the table in the dump",
+    ),
+    (
+        &[1100],
+        "a table uses a sequence or another table that the dump does not lock; dump again with --skip-add-locks",
+    ),
     (&[1305], "if the dump lacks its functions and procedures, dump again with --routines"),
-    (&[1906, 3105], "the dump has values for a generated column; dump again without --compact, with the tool of the source's version"),
+    (
+        &[1906, 3105],
+        "the dump has values for a generated column; dump again without --compact, with the tool of the source's version",
+    ),
     (&[1118], "change wide VARCHAR columns of this table to TEXT, or give it ROW_FORMAT=DYNAMIC"),
-    (&[1115, 1273], "replace that name in the dump with one that this server has, such as utf8mb4_unicode_520_ci for a collation"),
+    (
+        &[1115, 1273],
+        "replace that name in the dump with one that this server has, such as utf8mb4_unicode_520_ci for a collation",
+    ),
     (&[1231], "this version does not know that value; remove it from the statement"),
-    (&[1366], "if the dump is not in UTF-8, name its character set at the top, such as SET NAMES latin1;"),
-    (&[1148, 2068, 3948, 4166], "a dump cannot read other files; dump the rows as INSERT statements"),
-    (&[6125], "since MySQL 8.4 a foreign key must refer to a unique key; in the dump, make that key unique or delete the foreign key"),
+    (
+        &[1366],
+        "if the dump is not in UTF-8, name its character set at the top, such as SET NAMES latin1;",
+    ),
+    (
+        &[1148, 2068, 3948, 4166],
+        "a dump cannot read other files; dump the rows as INSERT statements",
+    ),
+    (
+        &[6125],
+        "since MySQL 8.4 a foreign key must refer to a unique key; in the dump, make that key unique or delete the foreign key",
+    ),
 ];
 
 pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
     let path = dump.to_owned();
-    let file = tokio::task::spawn_blocking(move || DumpFile::open(&path, "--result-file")).await.map_err(Error::internal)??;
+    let file = tokio::task::spawn_blocking(move || DumpFile::open(&path, "--result-file"))
+        .await
+        .map_err(Error::internal)??;
     prepare(node).await?;
     let client = login::cluster_user(node).await?;
     let (printed, answers) = io::pipe()?;
@@ -65,8 +97,15 @@ pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Resul
     };
     let home = upload.database.clone();
     let only_innodb = upload.only_innodb;
-    let loading = pipe::feed(node, &client, file.content, Dump::uploaded(dialect(node).vendor, upload), progress);
-    let mut notes = cancellable(progress, "loading the dump", loading).await.map_err(with_advice)?.notes;
+    let loading = pipe::feed(
+        node,
+        &client,
+        file.content,
+        Dump::uploaded(dialect(node).vendor, upload),
+        progress,
+    );
+    let mut notes =
+        cancellable(progress, "loading the dump", loading).await.map_err(with_advice)?.notes;
     notes.extend(warnings.await.map_err(Error::internal)??);
     let mut session = admin(node).await?.patient();
     notes.extend(other_databases(&mut session, &home).await?);
@@ -79,14 +118,20 @@ pub(super) async fn load(node: &Node, dump: &Path, progress: &Progress) -> Resul
 
 /// The client prints an error as `ERROR 1146 (42S02) at line 3: …`.
 fn with_advice(error: Error) -> Error {
-    let number = error.message.split("ERROR ").nth(1).and_then(|rest| rest.split(' ').next()?.parse::<u16>().ok());
-    match ADVICE.iter().find(|(numbers, _)| number.is_some_and(|number| numbers.contains(&number))) {
+    let number = error
+        .message
+        .split("ERROR ")
+        .nth(1)
+        .and_then(|rest| rest.split(' ').next()?.parse::<u16>().ok());
+    match ADVICE.iter().find(|(numbers, _)| number.is_some_and(|number| numbers.contains(&number)))
+    {
         Some((_, advice)) => error.with_hint(advice),
         None => error,
     }
 }
 
-/// Dumps turn strict mode off, so the server only warns where it changes a value: `Warning (Code 1265): Data truncated …`.
+/// Dumps turn strict mode off, so the server only warns where it changes a value:
+/// `Warning (Code 1265): Data truncated …`.
 fn changed_values(printed: impl Read) -> io::Result<Option<String>> {
     let mut printed = BufReader::new(printed);
     let mut line = vec![];
@@ -95,7 +140,8 @@ fn changed_values(printed: impl Read) -> io::Result<Option<String>> {
     // What a dump selects may be endless.
     while printed.by_ref().take(4096).read_until(b'\n', &mut line)? > 0 {
         let text = String::from_utf8_lossy(&line);
-        if let Some((number, words)) = text.strip_prefix("Warning (Code ").and_then(|rest| rest.split_once("): "))
+        if let Some((number, words)) =
+            text.strip_prefix("Warning (Code ").and_then(|rest| rest.split_once("): "))
             && number.parse().is_ok_and(|number: u16| CHANGED.contains(&number))
         {
             count += 1;
@@ -112,12 +158,22 @@ async fn other_databases(session: &mut Session, home: &str) -> Result<Option<Str
         "SELECT TABLE_SCHEMA FROM information_schema.TABLES WHERE TABLE_SCHEMA {USERS} \
          UNION SELECT ROUTINE_SCHEMA FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA {USERS} ORDER BY 1"
     );
-    let used: Vec<String> = session.rows(DOING, &used).await?.into_iter().flatten().flatten().collect();
+    let used: Vec<String> =
+        session.rows(DOING, &used).await?.into_iter().flatten().flatten().collect();
     if used.is_empty() {
-        return Err(Error::invalid("file", "the dump creates no table, view or routine; check that it is of the right database"));
+        return Err(Error::invalid(
+            "file",
+            "the dump creates no table, view or routine; check that it is of the right database",
+        ));
     }
-    let others: Vec<String> = used.iter().filter(|name| *name != home).map(|name| shown(name)).collect();
-    Ok((!others.is_empty()).then(|| format!("databases keep the names that the dump gives them: connect to {}", said(&others.join(", ")))))
+    let others: Vec<String> =
+        used.iter().filter(|name| *name != home).map(|name| shown(name)).collect();
+    Ok((!others.is_empty()).then(|| {
+        format!(
+            "databases keep the names that the dump gives them: connect to {}",
+            said(&others.join(", "))
+        )
+    }))
 }
 
 async fn refuse_other_engines(session: &mut Session) -> Result<()> {
@@ -129,8 +185,12 @@ async fn refuse_other_engines(session: &mut Session) -> Result<()> {
     if table.is_empty() {
         return Ok(());
     }
-    let sentence = format!("this cluster backs up or replicates InnoDB tables only, and would lack {}", shown(&table));
-    Err(Error::invalid("file", sentence).with_hint("give that table ENGINE=InnoDB in the dump, or make a view of a MERGE table"))
+    let sentence = format!(
+        "this cluster backs up or replicates InnoDB tables only, and would lack {}",
+        shown(&table)
+    );
+    Err(Error::invalid("file", sentence)
+        .with_hint("give that table ENGINE=InnoDB in the dump, or make a view of a MERGE table"))
 }
 
 /// As the cluster's user, who could put a view in place of a listed table.
@@ -146,7 +206,12 @@ pub(super) async fn count(node: &Node) -> Result<Arrived> {
         // Tables of those two engines have no rows of their own.
         let [Some(database), Some(name), is_borrowed] = table.as_slice() else { continue };
         if is_borrowed.as_deref() != Some("1") {
-            let counted = session.one("counting rows", &format!("SELECT COUNT(*) FROM {}.{}", ident(database), ident(name))).await?;
+            let counted = session
+                .one(
+                    "counting rows",
+                    &format!("SELECT COUNT(*) FROM {}.{}", ident(database), ident(name)),
+                )
+                .await?;
             rows += counted.parse::<u64>().map_err(Error::internal)?;
         }
     }

@@ -22,13 +22,23 @@ pub(super) async fn each_event(
     mut visit: impl FnMut(Event) -> Result<()>,
 ) -> Result<()> {
     while !part.is_empty() {
-        let listing = format!("SHOW BINLOG EVENTS IN {} FROM {} LIMIT {EVENTS_AT_ONCE}", literal(file), part.start);
+        let listing = format!(
+            "SHOW BINLOG EVENTS IN {} FROM {} LIMIT {EVENTS_AT_ONCE}",
+            literal(file),
+            part.start
+        );
         let begun = part.start;
         let events = server.rows("reading its binary log", &listing).await?;
-        let number = |event: &[Option<String>], column: usize| event.get(column)?.as_ref()?.parse::<u64>().ok().filter(|at| *at > 0);
+        let number = |event: &[Option<String>], column: usize| {
+            event.get(column)?.as_ref()?.parse::<u64>().ok().filter(|at| *at > 0)
+        };
         for (index, event) in events.iter().enumerate() {
             // Within a transaction, MariaDB tells only where events begin.
-            let Some(end) = events.get(index + 1).and_then(|next| number(next, 1)).or_else(|| number(event, 4)) else { break };
+            let Some(end) =
+                events.get(index + 1).and_then(|next| number(next, 1)).or_else(|| number(event, 4))
+            else {
+                break;
+            };
             part.start = end.max(part.start);
             let [_, _, Some(kind), _, _, Some(text)] = event.as_slice() else { continue };
             visit(Event { kind, end: part.start, text })?;

@@ -1,9 +1,12 @@
-//! Follows a source by reading its binary log with the engine's tool, and applying it with the engine's client.
+//! Follows a source by reading its binary log with the engine's tool, and applying it with the
+//! engine's client.
 //!
-//! Built-in replication would add the source's GTIDs to the cluster's history, and run the source's statements with all privileges. Here
-//! they become the cluster's own transactions, run by an account that can change only the migrated database. Each transaction also
-//! records its end position in the source's log, so that none is applied twice or skipped after a crash. DDL commits implicitly, without
-//! such a record, so the cluster's own binary log shows which DDL was applied.
+//! Built-in replication would add the source's GTIDs to the cluster's history, and run the source's
+//! statements with all privileges. Here they become the cluster's own transactions, run by an
+//! account that can change only the migrated database. Each transaction also records its end
+//! position in the source's log, so that none is applied twice or skipped after a crash. DDL
+//! commits implicitly, without such a record, so the cluster's own binary log shows which DDL was
+//! applied.
 
 use super::{
     allow_large_statements,
@@ -44,7 +47,10 @@ pub(super) async fn alone(node: &Node) -> Result<Session> {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
-    Err(Error::unavailable(ErrorCode::MigrationBusy, "earlier changes of the source are still being applied"))
+    Err(Error::unavailable(
+        ErrorCode::MigrationBusy,
+        "earlier changes of the source are still being applied",
+    ))
 }
 
 /// Replicas and backups of the log do not get these.
@@ -63,7 +69,12 @@ pub(super) struct Follower<'a> {
 
 impl<'a> Follower<'a> {
     pub async fn open(node: &'a Node, source: &'a Source) -> Result<Self> {
-        Ok(Follower { node, source, from: login::session(node, source).await?, to: alone(node).await? })
+        Ok(Follower {
+            node,
+            source,
+            from: login::session(node, source).await?,
+            to: alone(node).await?,
+        })
     }
 
     /// The source may have ended a session that was idle during a comparison.
@@ -78,7 +89,9 @@ impl<'a> Follower<'a> {
     }
 
     pub async fn has_definitions_after(&mut self, place: &Place) -> Result<bool> {
-        for (begin, end) in parts(&mut self.from, Some(place.clone()), None).await?.unwrap_or_default() {
+        for (begin, end) in
+            parts(&mut self.from, Some(place.clone()), None).await?.unwrap_or_default()
+        {
             if !self.definitions(&begin, end).await?.is_empty() {
                 return Ok(true);
             }
@@ -87,27 +100,41 @@ impl<'a> Follower<'a> {
     }
 
     async fn note(&mut self, row: u8) -> Result<Option<Place>> {
-        let rows = self.to.rows(DOING, &format!("SELECT file, at FROM {NAME}.place WHERE id = {row}")).await?;
+        let rows = self
+            .to
+            .rows(DOING, &format!("SELECT file, at FROM {NAME}.place WHERE id = {row}"))
+            .await?;
         Ok(rows.first().and_then(|row| Place::read(row)))
     }
 
     /// The parts of the source's logs that the cluster lacks: where each begins and ends.
     pub async fn missing(&mut self, until: Option<&Place>) -> Result<Vec<(Place, u64)>> {
         let reached = self.note(REACHED).await?;
-        let gone = || Error::failed(ErrorCode::SourceLogGone, "the source has deleted binary logs that the cluster still needs");
+        let gone = || {
+            Error::failed(
+                ErrorCode::SourceLogGone,
+                "the source has deleted binary logs that the cluster still needs",
+            )
+        };
         let parts = parts(&mut self.from, reached, until).await?;
-        parts.ok_or_else(|| gone().with_hint("let it keep them for longer, and start the migration again"))
+        parts.ok_or_else(|| {
+            gone().with_hint("let it keep them for longer, and start the migration again")
+        })
     }
 
-    /// Notes the changes of definitions that were applied just before a crash. They are the last events of the cluster's own log,
-    /// after the rows of the last note.
+    /// Notes the changes of definitions that were applied just before a crash. They are the last
+    /// events of the cluster's own log, after the rows of the last note.
     async fn note_definitions(&mut self) -> Result<()> {
         let Some(before) = self.note(BEFORE_DEFINITIONS).await? else { return Ok(()) };
         let database = &self.source.database;
         let mut unnoted = 0;
         for (begin, end) in parts(&mut self.to, Some(before), None).await?.unwrap_or_default() {
             let count = |event: Event| {
-                unnoted = if event.kind == "Table_map" { 0 } else { unnoted + usize::from(changes_definition(&event, database)) };
+                unnoted = if event.kind == "Table_map" {
+                    0
+                } else {
+                    unnoted + usize::from(changes_definition(&event, database))
+                };
                 Ok(())
             };
             each_event(&mut self.to, &begin.file, begin.at..end, count).await?;
@@ -123,15 +150,21 @@ impl<'a> Follower<'a> {
                 self.to.run(DOING, &last.noted()).await?;
             }
         }
-        self.to.run(DOING, &format!("DELETE FROM {NAME}.place WHERE id = {BEFORE_DEFINITIONS}")).await
+        self.to
+            .run(DOING, &format!("DELETE FROM {NAME}.place WHERE id = {BEFORE_DEFINITIONS}"))
+            .await
     }
 
-    /// Where changes of definitions end in this part of the source's log. An error if one of them cannot be followed.
+    /// Where changes of definitions end in this part of the source's log. An error if one of them
+    /// cannot be followed.
     async fn definitions(&mut self, begin: &Place, end: u64) -> Result<Vec<Place>> {
         let database = &self.source.database;
         let mut ends = vec![];
         let collect = |event: Event| {
-            ends.extend(changes_definition(&event, database).then(|| Place { at: event.end, ..begin.clone() }));
+            ends.extend(
+                changes_definition(&event, database)
+                    .then(|| Place { at: event.end, ..begin.clone() }),
+            );
             unfollowed::refuse(&event, database)
         };
         each_event(&mut self.from, &begin.file, begin.at..end, collect).await?;
@@ -154,11 +187,22 @@ impl<'a> Follower<'a> {
             {
                 self.to.run(DOING, &own.noted_in(BEFORE_DEFINITIONS)).await?;
             }
-            let mut args = vec![from.argument(), "--read-from-remote-server".into(), format!("--database={}", self.source.database)];
+            let mut args = vec![
+                from.argument(),
+                "--read-from-remote-server".into(),
+                format!("--database={}", self.source.database),
+            ];
             args.extend(own.iter().map(ToString::to_string));
             args.extend([format!("--start-position={}", begin.at), begin.file.clone()]);
             let changes = Changes::new(begin.clone(), end, dialect(self.node).after_log_head);
-            let applied = pipe::from_tool(self.node, tool(self.node, program, args)?, &client, changes, &Progress::default()).await;
+            let applied = pipe::from_tool(
+                self.node,
+                tool(self.node, program, args)?,
+                &client,
+                changes,
+                &Progress::default(),
+            )
+            .await;
             applied.map_err(|e| {
                 if e.is_transient() {
                     e
@@ -182,7 +226,8 @@ impl<'a> Follower<'a> {
         let who = format!("{NAME}@localhost");
         let rights = dialect(self.node).to_replay_log;
         // In a grant, these two stand for any characters.
-        let database = self.source.database.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
+        let database =
+            self.source.database.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
         let statements = [
             format!("CREATE USER {who} IDENTIFIED BY {}", literal(password.reveal())),
             format!("GRANT {rights} ON *.* TO {who}"),
@@ -198,13 +243,24 @@ impl<'a> Follower<'a> {
 /// Whether it is a statement that is passed on as it is, and not as rows.
 fn changes_definition(event: &Event, database: &str) -> bool {
     let statement = || event.text.strip_prefix(&format!("use {}; ", ident(database)));
-    event.kind.starts_with("Query") && statement().is_some_and(|statement| !is_of_the_server(&statement.to_uppercase()))
+    event.kind.starts_with("Query")
+        && statement().is_some_and(|statement| !is_of_the_server(&statement.to_uppercase()))
 }
 
-/// The parts of a server's logs from `place` to their end, or `until` another. `None` if it no longer has all of them.
-async fn parts(server: &mut Session, place: Option<Place>, until: Option<&Place>) -> Result<Option<Vec<(Place, u64)>>> {
+/// The parts of a server's logs from `place` to their end, or `until` another. `None` if it no
+/// longer has all of them.
+async fn parts(
+    server: &mut Session,
+    place: Option<Place>,
+    until: Option<&Place>,
+) -> Result<Option<Vec<(Place, u64)>>> {
     let end = if until.is_some() { until.cloned() } else { end_of_log(server).await? };
-    let logs: Vec<_> = server.rows(DOING, "SHOW BINARY LOGS").await?.iter().filter_map(|row| Place::read(row)).collect();
+    let logs: Vec<_> = server
+        .rows(DOING, "SHOW BINARY LOGS")
+        .await?
+        .iter()
+        .filter_map(|row| Place::read(row))
+        .collect();
     Ok(place.zip(end).and_then(|(place, end)| between(&logs, &place, &end)))
 }
 
@@ -233,12 +289,22 @@ mod tests {
     fn what_is_missing_lies_between_two_places() {
         let logs = [at("l.1", 900), at("l.2", 500), at("l.3", 800), at("l.4", 200)];
         let missing = |reached, end| between(&logs, &reached, &end);
-        assert_eq!(missing(at("l.1", 700), at("l.3", 300)), Some(vec![(at("l.1", 700), 900), (at("l.2", 4), 500), (at("l.3", 4), 300)]));
+        assert_eq!(
+            missing(at("l.1", 700), at("l.3", 300)),
+            Some(vec![(at("l.1", 700), 900), (at("l.2", 4), 500), (at("l.3", 4), 300)])
+        );
         assert_eq!(missing(at("l.2", 500), at("l.3", 300)), Some(vec![(at("l.3", 4), 300)]));
         assert_eq!(missing(at("l.3", 300), at("l.3", 300)), Some(vec![]));
-        for (reached, end) in [(at("l.0", 4), at("l.3", 9)), (at("l.3", 400), at("l.3", 300)), (at("l.4", 4), at("l.3", 9))] {
+        for (reached, end) in [
+            (at("l.0", 4), at("l.3", 9)),
+            (at("l.3", 400), at("l.3", 300)),
+            (at("l.4", 4), at("l.3", 9)),
+        ] {
             assert_eq!(missing(reached, end), None);
         }
-        assert_eq!([Place::new("a'b", 1), Place::new("--x", 1), Place::new("", 1)], [None, None, None]);
+        assert_eq!(
+            [Place::new("a'b", 1), Place::new("--x", 1), Place::new("", 1)],
+            [None, None, None]
+        );
     }
 }

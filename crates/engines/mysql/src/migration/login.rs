@@ -1,4 +1,5 @@
-//! Credentials for the migration source and the cluster. Tools read them from a file, so that no password is in an argument.
+//! Credentials for the migration source and the cluster. Tools read them from a file, so that no
+//! password is in an argument.
 
 use crate::{
     connect::{self, Session},
@@ -11,17 +12,20 @@ use mainstay_engine_support::{arg, host_files, migrating::trusted_certificates};
 use mainstay_model::migration::SourceTls;
 use sqlx_mysql::MySqlSslMode;
 
-/// The tools verify the name that they connect to, so that has to be the name. Wherever it leads by now, nothing is sent before
-/// a server of this protocol has greeted, and no login before it has shown a certificate for the name.
+/// The tools verify the name that they connect to, so that has to be the name. Wherever it leads by
+/// now, nothing is sent before a server of this protocol has greeted, and no login before it has
+/// shown a certificate for the name.
 fn host(source: &Source) -> String {
     if source.tls == SourceTls::Verify { source.host.clone() } else { source.address.to_string() }
 }
 
 pub(super) async fn session(node: &Node, source: &Source) -> Result<Session> {
-    let login = connect::login(&source.user, &source.password).host(&host(source)).port(source.port);
+    let login =
+        connect::login(&source.user, &source.password).host(&host(source)).port(source.port);
     let login = match source.tls {
         SourceTls::Verify => {
-            let trusted = async { host_files::read_to_string(trusted_certificates()).unwrap_or_default() };
+            let trusted =
+                async { host_files::read_to_string(trusted_certificates()).unwrap_or_default() };
             let pem = if let Some(ca) = &source.ca { ca.clone() } else { trusted.await };
             login.ssl_mode(MySqlSslMode::VerifyIdentity).ssl_ca_from_pem(pem.into_bytes())
         }
@@ -50,19 +54,27 @@ pub(super) async fn source_file(node: &Node, source: &Source) -> Result<SourceFi
         Some(pem) => Some(LoginFile::with(node, pem).await?),
         None => None,
     };
-    let trusted = quoted(&ca.as_ref().map_or(trusted_certificates().into(), |file| arg(file.path())));
+    let trusted =
+        quoted(&ca.as_ref().map_or(trusted_certificates().into(), |file| arg(file.path())));
     let tls = match (dialect(node).vendor, source.tls) {
-        (Vendor::MySql, SourceTls::Verify) => format!("ssl-mode = VERIFY_IDENTITY\nssl-ca = {trusted}"),
+        (Vendor::MySql, SourceTls::Verify) => {
+            format!("ssl-mode = VERIFY_IDENTITY\nssl-ca = {trusted}")
+        }
         (Vendor::MySql, SourceTls::Require) => "ssl-mode = REQUIRED".into(),
         (Vendor::MySql, SourceTls::Off) => "get-server-public-key".into(),
-        (Vendor::MariaDb, SourceTls::Verify) => format!("ssl\nssl-verify-server-cert\nssl-ca = {trusted}"),
+        (Vendor::MariaDb, SourceTls::Verify) => {
+            format!("ssl\nssl-verify-server-cert\nssl-ca = {trusted}")
+        }
         (Vendor::MariaDb, SourceTls::Require) => "ssl\nskip-ssl-verify-server-cert".into(),
         (Vendor::MariaDb, SourceTls::Off) => "skip-ssl".into(),
     };
     let host = quoted(&host(source));
     let user = quoted(&source.user);
     let password = quoted(source.password.reveal());
-    let lines = format!("[client]\nprotocol = tcp\nhost = {host}\nport = {}\nuser = {user}\npassword = {password}\n{tls}\n", source.port);
+    let lines = format!(
+        "[client]\nprotocol = tcp\nhost = {host}\nport = {}\nuser = {user}\npassword = {password}\n{tls}\n",
+        source.port
+    );
     Ok(SourceFile { login: LoginFile::with(node, lines).await?, _ca: ca })
 }
 

@@ -1,6 +1,8 @@
-//! Migration of one database from a MariaDB or MySQL server that runs elsewhere, or from a dump. It keeps its name.
+//! Migration of one database from a MariaDB or MySQL server that runs elsewhere, or from a dump. It
+//! keeps its name.
 //!
-//! It is copied as of one moment: see [`copy`]. Later changes come from the source's binary log: see [`live`].
+//! It is copied as of one moment: see [`copy`]. Later changes come from the source's binary log:
+//! see [`live`].
 
 mod changes;
 mod check;
@@ -62,9 +64,13 @@ async fn is_read_only(node: &Node, source: &Source, from: &mut Session) -> Resul
 /// The copy is complete, so its scheduled events may change it.
 async fn release(node: &Node) -> Result<()> {
     let mut session = admin(node).await?;
-    let usual = chosen((dialect(node).parameters)(), &node.plan.settings).into_iter().find(|(name, _)| *name == "max_allowed_packet");
+    let usual = chosen((dialect(node).parameters)(), &node.plan.settings)
+        .into_iter()
+        .find(|(name, _)| *name == "max_allowed_packet");
     let usual = usual.map_or("DEFAULT".into(), |(_, bytes)| bytes);
-    session.run("changing its settings", &format!("SET GLOBAL max_allowed_packet = {usual}")).await?;
+    session
+        .run("changing its settings", &format!("SET GLOBAL max_allowed_packet = {usual}"))
+        .await?;
     if dialect(node).vendor == Vendor::MySql {
         events::wake_all(&mut session, mysql::failover::ASLEEP).await
     } else {

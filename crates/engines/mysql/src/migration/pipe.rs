@@ -27,12 +27,14 @@ pub(super) trait Filter: Send + 'static {
         Ok(())
     }
 
-    /// Where the client prints its answers, with the server's warnings. `None` if nobody reads them.
+    /// Where the client prints its answers, with the server's warnings. `None` if nobody reads
+    /// them.
     fn answers(&mut self) -> Option<File> {
         None
     }
 
-    /// Whether comments in routines and triggers reach the server, whatever the client's default is.
+    /// Whether comments in routines and triggers reach the server, whatever the client's default
+    /// is.
     fn keeps_comments(&self) -> bool {
         false
     }
@@ -42,7 +44,8 @@ pub(super) fn find(text: &[u8], part: &str) -> Option<usize> {
     text.windows(part.len()).position(|some| some == part.as_bytes())
 }
 
-/// In binary mode the client obeys no command of its own, such as those that start programs or read files.
+/// In binary mode the client obeys no command of its own, such as those that start programs or read
+/// files.
 pub(super) async fn feed<F: Filter>(
     node: &Node,
     login: &LoginFile,
@@ -50,15 +53,27 @@ pub(super) async fn feed<F: Filter>(
     mut filter: F,
     progress: &Progress,
 ) -> Result<F> {
-    let flags = ["--binary-mode", "--local-infile=0", "--skip-reconnect", "--max-allowed-packet=1G", "--default-character-set=utf8mb4"];
+    let flags = [
+        "--binary-mode",
+        "--local-infile=0",
+        "--skip-reconnect",
+        "--max-allowed-packet=1G",
+        "--default-character-set=utf8mb4",
+    ];
     let answers = filter.answers();
     let warnings = answers.as_ref().map(|_| "--show-warnings".into());
     let comments = filter.keeps_comments().then(|| "--comments".into());
-    let args = std::iter::once(login.argument()).chain(flags.map(String::from)).chain(warnings).chain(comments).collect();
+    let args = std::iter::once(login.argument())
+        .chain(flags.map(String::from))
+        .chain(warnings)
+        .chain(comments)
+        .collect();
     let client = Exec { timeout: LONG, ..tool(node, dialect(node).client, args)? };
     let (input, output) = io::pipe()?;
     let progress = progress.clone();
-    let passing = tokio::task::spawn_blocking(move || pass(from, &mut filter, output, &progress).map(|()| filter));
+    let passing = tokio::task::spawn_blocking(move || {
+        pass(from, &mut filter, output, &progress).map(|()| filter)
+    });
     // What a dump selects is of no interest, and may be endless.
     #[allow(clippy::disallowed_methods, reason = "a device")]
     let output = Some(answers.map_or_else(|| File::create("/dev/null"), Ok)?);
@@ -67,25 +82,45 @@ pub(super) async fn feed<F: Filter>(
     match passing.await.map_err(Error::internal)? {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => Err(unreadable(e)),
         Ok(filter) if loaded.status == 0 => Ok(filter),
-        _ => Err(Error::failed(ErrorCode::EngineRefused, format!("the cluster refused a statement: {}", complaint(&loaded)))),
+        _ => Err(Error::failed(
+            ErrorCode::EngineRefused,
+            format!("the cluster refused a statement: {}", complaint(&loaded)),
+        )),
     }
 }
 
 /// The same with what a tool reads from the source.
-pub(super) async fn from_tool<F: Filter>(node: &Node, tool: Exec, login: &LoginFile, filter: F, progress: &Progress) -> Result<F> {
+pub(super) async fn from_tool<F: Filter>(
+    node: &Node,
+    tool: Exec,
+    login: &LoginFile,
+    filter: F,
+    progress: &Progress,
+) -> Result<F> {
     let (input, output) = io::pipe()?;
-    let reading = node.runtime.exec_on(tool, Streams { input: None, output: Some(File::from(OwnedFd::from(output))) });
+    let reading = node
+        .runtime
+        .exec_on(tool, Streams { input: None, output: Some(File::from(OwnedFd::from(output))) });
     let (read, fed) = tokio::join!(reading, feed(node, login, input, filter, progress));
     let read = read?;
     // Where the client gives up, the tool fails at its next write and has nothing more to say.
-    let has_no_reader = read.status < 0 || read.stderr.contains("errno 32") || read.stderr.contains("Broken pipe");
+    let has_no_reader =
+        read.status < 0 || read.stderr.contains("errno 32") || read.stderr.contains("Broken pipe");
     if read.status == 0 || has_no_reader && fed.is_err() {
         return fed;
     }
-    Err(Error::unavailable(ErrorCode::SourceUnreachable, format!("reading from the source failed: {}", complaint(&read))))
+    Err(Error::unavailable(
+        ErrorCode::SourceUnreachable,
+        format!("reading from the source failed: {}", complaint(&read)),
+    ))
 }
 
-fn pass(from: impl Read, filter: &mut impl Filter, to: impl Write, progress: &Progress) -> io::Result<()> {
+fn pass(
+    from: impl Read,
+    filter: &mut impl Filter,
+    to: impl Write,
+    progress: &Progress,
+) -> io::Result<()> {
     let mut from = BufReader::with_capacity(1 << 16, from);
     let mut to = BufWriter::with_capacity(1 << 16, to);
     let mut line = vec![];
@@ -101,5 +136,11 @@ fn pass(from: impl Read, filter: &mut impl Filter, to: impl Write, progress: &Pr
 /// Some clients print the statement, with its data, before the error.
 fn complaint(out: &ExecOutput) -> String {
     let mut lines = out.stderr.lines().rev().filter(|line| !line.trim().is_empty());
-    said(lines.clone().find(|line| line.starts_with("ERROR")).or_else(|| lines.next()).unwrap_or("no output"))
+    said(
+        lines
+            .clone()
+            .find(|line| line.starts_with("ERROR"))
+            .or_else(|| lines.next())
+            .unwrap_or("no output"),
+    )
 }

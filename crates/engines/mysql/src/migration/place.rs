@@ -22,7 +22,8 @@ pub(super) struct Place {
 impl Place {
     /// The name goes into statements and arguments.
     pub fn new(file: &str, at: u64) -> Option<Place> {
-        let is_plain = file.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b)) && !file.starts_with('-');
+        let is_plain = file.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
+            && !file.starts_with('-');
         (is_plain && !file.is_empty()).then(|| Place { file: file.into(), at })
     }
 
@@ -45,7 +46,10 @@ impl Place {
 }
 
 pub(super) fn no_place() -> Error {
-    Error::failed(ErrorCode::SourceUnreadable, "the source does not tell the position of its binary log")
+    Error::failed(
+        ErrorCode::SourceUnreadable,
+        "the source does not tell the position of its binary log",
+    )
 }
 
 /// File, position, `binlog_do_db` and `binlog_ignore_db`.

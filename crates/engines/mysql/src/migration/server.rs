@@ -1,4 +1,5 @@
-//! Reports the source's server settings and accounts. A migration does not copy them, but applications may depend on them.
+//! Reports the source's server settings and accounts. A migration does not copy them, but
+//! applications may depend on them.
 
 use crate::{
     config::pair,
@@ -23,13 +24,18 @@ pub(super) async fn settings(there: &mut Session, here: &mut Session) -> Result<
     let ours = values(here).await?;
     let sentence = |(name, theirs): (&String, &String)| {
         let ours = ours.get(name).filter(|ours| *ours != theirs)?;
-        Some(format!("the setting {name} is '{}' at the source and '{ours}' in the cluster", said(theirs)))
+        Some(format!(
+            "the setting {name} is '{}' at the source and '{ours}' in the cluster",
+            said(theirs)
+        ))
     };
     Ok(theirs.iter().filter_map(sentence).collect())
 }
 
 async fn values(session: &mut Session) -> Result<BTreeMap<String, String>> {
-    let rows = session.rows(DOING, &format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({SETTINGS})")).await?;
+    let rows = session
+        .rows(DOING, &format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({SETTINGS})"))
+        .await?;
     let mut values: BTreeMap<String, String> = rows.into_iter().filter_map(pair).collect();
     let system = values.remove("system_time_zone").unwrap_or_default();
     if let Some(zone) = values.get_mut("time_zone") {
@@ -60,6 +66,11 @@ pub(super) async fn accounts(there: &mut Session, source: &Source) -> Result<Opt
         Err(e) if e.is_transient() => return Err(e),
         Err(_) => return Ok(Some("accounts and their grants were not copied; the source's user is not allowed to list them".into())),
     };
-    let sentence = || format!("these accounts and their grants were not copied, so use the cluster's user: {}", said(&names.join(", ")));
+    let sentence = || {
+        format!(
+            "these accounts and their grants were not copied, so use the cluster's user: {}",
+            said(&names.join(", "))
+        )
+    };
     Ok((!names.is_empty()).then(sentence))
 }

@@ -24,8 +24,13 @@ pub(super) async fn reader(node: &Node, source: &Source) -> Result<Session> {
     Ok(from)
 }
 
-/// From here on the session sees one moment. Returns where the binary log was then, if the source tells that `with_place`.
-pub(super) async fn begin(node: &Node, from: &mut Session, with_place: bool) -> Result<Option<Place>> {
+/// From here on the session sees one moment. Returns where the binary log was then, if the source
+/// tells that `with_place`.
+pub(super) async fn begin(
+    node: &Node,
+    from: &mut Session,
+    with_place: bool,
+) -> Result<Option<Place>> {
     from.run(DOING, "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
     let place = if with_place && !dialect(node).has_snapshot_position {
         begin_under_lock(from).await?
@@ -38,19 +43,22 @@ pub(super) async fn begin(node: &Node, from: &mut Session, with_place: bool) -> 
     Ok(place)
 }
 
-/// Releases the tables that were read. Else an `ALTER TABLE` would wait for the end of the snapshot, and all writes behind it.
+/// Releases the tables that were read. Else an `ALTER TABLE` would wait for the end of the
+/// snapshot, and all writes behind it.
 pub(super) async fn release_tables(from: &mut Session) -> Result<()> {
     from.run(DOING, "ROLLBACK TO SAVEPOINT unlocked").await
 }
 
-/// MySQL tells the place only while nobody can write, which is for three statements. Writers also wait while the lock is waited
-/// for, so that is kept short.
+/// MySQL tells the place only while nobody can write, which is for three statements. Writers also
+/// wait while the lock is waited for, so that is kept short.
 async fn begin_under_lock(from: &mut Session) -> Result<Option<Place>> {
     from.run(DOING, "SET SESSION lock_wait_timeout = 1").await?;
     for tries in 1.. {
         wait_for_statements(from).await?;
         match from.run(DOING, "FLUSH TABLES WITH READ LOCK").await {
-            Err(e) if e.code == ErrorCode::SourceLocked && tries < LOCK_TRIES => sleep(Duration::from_secs(1)).await,
+            Err(e) if e.code == ErrorCode::SourceLocked && tries < LOCK_TRIES => {
+                sleep(Duration::from_secs(1)).await
+            }
             locked => {
                 locked?;
                 break;
@@ -59,13 +67,14 @@ async fn begin_under_lock(from: &mut Session) -> Result<Option<Place>> {
     }
     from.run(DOING, BEGIN).await?;
     let place = end_of_log(from).await?;
-    from.run_all(DOING, &["UNLOCK TABLES", "SET SESSION lock_wait_timeout = 7"].map(String::from)).await?;
+    from.run_all(DOING, &["UNLOCK TABLES", "SET SESSION lock_wait_timeout = 7"].map(String::from))
+        .await?;
     Ok(place)
 }
 
-/// Until each table that is in use now was seen unused. A table that a statement has open during `FLUSH TABLES` is closed to
-/// everybody until that statement ends, also if the lock is given up. A table that is never unused has many short statements,
-/// unless a long one is to be seen.
+/// Until each table that is in use now was seen unused. A table that a statement has open during
+/// `FLUSH TABLES` is closed to everybody until that statement ends, also if the lock is given up. A
+/// table that is never unused has many short statements, unless a long one is to be seen.
 async fn wait_for_statements(from: &mut Session) -> Result<()> {
     const LONG: &str = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND IN ('Query', 'Execute') AND TIME > 10";
     let mut busy = in_use(from).await?;
@@ -78,11 +87,17 @@ async fn wait_for_statements(from: &mut Session) -> Result<()> {
     if busy.is_empty() || from.one(DOING, LONG).await? == "0" {
         return Ok(());
     }
-    let sentence = format!("a long statement at the source uses {}; let it end, and try again", said(&busy.join(", ")));
+    let sentence = format!(
+        "a long statement at the source uses {}; let it end, and try again",
+        said(&busy.join(", "))
+    );
     Err(Error::unavailable(ErrorCode::SourceLocked, sentence))
 }
 
 async fn in_use(from: &mut Session) -> Result<Vec<String>> {
     let tables = from.rows(DOING, "SHOW OPEN TABLES WHERE In_use > 0").await?;
-    Ok(tables.into_iter().map(|row| row.into_iter().take(2).flatten().collect::<Vec<_>>().join(".")).collect())
+    Ok(tables
+        .into_iter()
+        .map(|row| row.into_iter().take(2).flatten().collect::<Vec<_>>().join("."))
+        .collect())
 }

@@ -1,6 +1,7 @@
-//! Fails a live migration on statements that it cannot apply. The binary log tool passes on a statement only if its session had selected
-//! the database, so `TRUNCATE shop.orders` from any other session would be missed. A new view, trigger, routine or event names its
-//! definer, which the account that applies changes is not allowed to do.
+//! Fails a live migration on statements that it cannot apply. The binary log tool passes on a
+//! statement only if its session had selected the database, so `TRUNCATE shop.orders` from any
+//! other session would be missed. A new view, trigger, routine or event names its definer, which
+//! the account that applies changes is not allowed to do.
 
 use super::{changes::is_of_the_server, listing::Event};
 use crate::connect::ident;
@@ -18,15 +19,24 @@ pub(super) fn refuse(event: &Event, database: &str) -> Result<()> {
         true if has_definer(event.text, database) => "it defines a view, trigger, routine or event",
         _ => return Ok(()),
     };
-    let sentence = format!("the source ran a statement that cannot be followed, as {why}: {}", said(event.text));
-    Err(Error::failed(ErrorCode::StatementMissed, sentence).with_hint("start again, and change no definitions until the cutover"))
+    let sentence = format!(
+        "the source ran a statement that cannot be followed, as {why}: {}",
+        said(event.text)
+    );
+    Err(Error::failed(ErrorCode::StatementMissed, sentence)
+        .with_hint("start again, and change no definitions until the cutover"))
 }
 
 /// The server writes these statements anew for its log, with the definer among the first words.
 fn has_definer(text: &str, database: &str) -> bool {
     let statement = text.strip_prefix(&format!("use {}; ", ident(database))).unwrap_or_default();
-    let is_before = |word: &&str| ["CREATE", "ALTER", "OR", "REPLACE"].contains(word) || word.starts_with("ALGORITHM=");
-    statement.split_whitespace().find(|word| !is_before(word)).is_some_and(|word| word.starts_with("DEFINER="))
+    let is_before = |word: &&str| {
+        ["CREATE", "ALTER", "OR", "REPLACE"].contains(word) || word.starts_with("ALGORITHM=")
+    };
+    statement
+        .split_whitespace()
+        .find(|word| !is_before(word))
+        .is_some_and(|word| word.starts_with("DEFINER="))
 }
 
 /// `text` is the statement, after `use NAME; ` if its session had selected a database.
@@ -34,15 +44,25 @@ fn is_missed(text: &str, database: &str) -> bool {
     if text.starts_with(&format!("use {}; ", ident(database))) {
         return false;
     }
-    let statement = text.strip_prefix("use `").and_then(|rest| rest.split_once("`; ")).map_or(text, |(_, statement)| statement);
+    let statement = text
+        .strip_prefix("use `")
+        .and_then(|rest| rest.split_once("`; "))
+        .map_or(text, |(_, statement)| statement);
     let is_of_a_name = |c: char| c.is_alphanumeric() || c == '_' || c == '$';
     let plain = statement.to_lowercase().replace(['`', '"'], "");
     let name = database.to_lowercase().replace(['`', '"'], "");
-    let qualifies = |at: usize| !plain[..at].ends_with(is_of_a_name) && plain[at + name.len()..].trim_start().starts_with('.');
+    let qualifies = |at: usize| {
+        !plain[..at].ends_with(is_of_a_name)
+            && plain[at + name.len()..].trim_start().starts_with('.')
+    };
     // Clients put comments before statements.
-    let changes = statement.split(|c| !is_of_a_name(c)).any(|word| CHANGING.iter().any(|known| known.eq_ignore_ascii_case(word)));
+    let changes = statement
+        .split(|c| !is_of_a_name(c))
+        .any(|word| CHANGING.iter().any(|known| known.eq_ignore_ascii_case(word)));
     // An account's host may begin like the database, and its statement may have a password.
-    changes && !is_of_the_server(&statement.to_uppercase()) && plain.match_indices(&name).any(|(at, _)| qualifies(at))
+    changes
+        && !is_of_the_server(&statement.to_uppercase())
+        && plain.match_indices(&name).any(|(at, _)| qualifies(at))
 }
 
 #[cfg(test)]
@@ -51,9 +71,11 @@ mod tests {
 
     #[test]
     fn only_changes_of_the_database_from_outside_are_missed() {
-        for missed in
-            ["TRUNCATE shop.orders", "use `mysql`; /* by a tool */ alter table `shop` . `t` add n int", "DROP TABLE a.b,`shop`.`t`"]
-        {
+        for missed in [
+            "TRUNCATE shop.orders",
+            "use `mysql`; /* by a tool */ alter table `shop` . `t` add n int",
+            "DROP TABLE a.b,`shop`.`t`",
+        ] {
             assert!(is_missed(missed, "shop"), "{missed}");
         }
         for other in [

@@ -14,19 +14,33 @@ pub(super) type Obstacle = (String, String);
 
 /// For a user who may read the state of the log.
 pub(super) async fn obstacles(from: &mut Session, database: &str) -> Result<Vec<Obstacle>> {
-    let status: Vec<String> = log_status(from).await?.concat().into_iter().map(Option::unwrap_or_default).collect();
+    let status: Vec<String> =
+        log_status(from).await?.concat().into_iter().map(Option::unwrap_or_default).collect();
     let mut obstacles = Vec::from_iter(match status.as_slice() {
         [_, _, only, ignored, ..] => filter(only, ignored, database),
         _ => None,
     });
     let names = "'log_slave_updates', 'log_replica_updates', 'wsrep_on'";
-    let settings = from.rows(DOING, &format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})")).await?;
+    let settings = from
+        .rows(DOING, &format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})"))
+        .await?;
     let settings: BTreeMap<String, String> = settings.into_iter().filter_map(pair).collect();
     let is_on = |name: &str| settings.get(name).is_some_and(|value| value == "ON");
-    if !is_on("log_slave_updates") && !is_on("log_replica_updates") && (is_on("wsrep_on") || is_replica(from).await?) {
-        let name = if settings.contains_key("log_replica_updates") { "log_replica_updates" } else { "log_slave_updates" };
-        let found = "the source gets changes from other servers and does not write them to its binary log";
-        obstacles.push((found.into(), format!("migrate from the primary, or restart the source with {name} = ON")));
+    if !is_on("log_slave_updates")
+        && !is_on("log_replica_updates")
+        && (is_on("wsrep_on") || is_replica(from).await?)
+    {
+        let name = if settings.contains_key("log_replica_updates") {
+            "log_replica_updates"
+        } else {
+            "log_slave_updates"
+        };
+        let found =
+            "the source gets changes from other servers and does not write them to its binary log";
+        obstacles.push((
+            found.into(),
+            format!("migrate from the primary, or restart the source with {name} = ON"),
+        ));
     }
     Ok(obstacles)
 }
@@ -37,19 +51,29 @@ fn filter(only: &str, ignored: &str, database: &str) -> Option<Obstacle> {
         "" => ("binlog_ignore_db", ignored, ignored.split(',').any(|name| name == database)),
         _ => ("binlog_do_db", only, !only.split(',').any(|name| name == database)),
     };
-    let found = format!("the binary log leaves {} out: {setting} is {}", shown(database), said(list));
+    let found =
+        format!("the binary log leaves {} out: {setting} is {}", shown(database), said(list));
     is_left_out.then(|| (found, format!("restart the source without {setting}")))
 }
 
-/// Each server knows one of the statements. MariaDB's needs a privilege; without it only replication that runs is seen.
+/// Each server knows one of the statements. MariaDB's needs a privilege; without it only
+/// replication that runs is seen.
 pub(super) async fn is_replica(from: &mut Session) -> Result<bool> {
     for statement in ["SHOW ALL SLAVES STATUS", "SHOW REPLICA STATUS", "SHOW SLAVE STATUS"] {
         if let Ok(sources) = from.rows(DOING, statement).await {
             return Ok(!sources.is_empty());
         }
     }
-    let running = from.rows(DOING, "SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'Slave_running')").await?;
-    Ok(running.into_iter().filter_map(pair).any(|(_, value)| !["0", "OFF"].contains(&value.as_str())))
+    let running = from
+        .rows(
+            DOING,
+            "SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'Slave_running')",
+        )
+        .await?;
+    Ok(running
+        .into_iter()
+        .filter_map(pair)
+        .any(|(_, value)| !["0", "OFF"].contains(&value.as_str())))
 }
 
 #[cfg(test)]
@@ -58,9 +82,13 @@ mod tests {
 
     #[test]
     fn only_a_filter_that_leaves_the_database_out_is_an_obstacle() {
-        for (only, ignored, is_left_out) in
-            [("", "", false), ("other", "", true), ("a,shop", "shop", false), ("", "a,shop", true), ("", "shops", false)]
-        {
+        for (only, ignored, is_left_out) in [
+            ("", "", false),
+            ("other", "", true),
+            ("a,shop", "shop", false),
+            ("", "a,shop", true),
+            ("", "shops", false),
+        ] {
             assert_eq!(filter(only, ignored, "shop").is_some(), is_left_out, "{only}; {ignored}");
         }
     }

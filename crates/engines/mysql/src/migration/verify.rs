@@ -1,5 +1,5 @@
-//! Compares a source that takes writes with the cluster that follows it: a snapshot of the source, and the cluster with the source's
-//! log applied exactly up to that snapshot.
+//! Compares a source that takes writes with the cluster that follows it: a snapshot of the source,
+//! and the cluster with the source's log applied exactly up to that snapshot.
 
 use super::{
     compare::{self, Content, Since},
@@ -30,7 +30,11 @@ pub(super) async fn verify(node: &Node, source: &Source) -> Result<Verified> {
 }
 
 /// `None` if the two sides were not at the same place.
-async fn attempt(node: &Node, source: &Source, follower: &mut Follower<'_>) -> Result<Option<Verified>> {
+async fn attempt(
+    node: &Node,
+    source: &Source,
+    follower: &mut Follower<'_>,
+) -> Result<Option<Verified>> {
     let mut from = snapshot::reader(node, source).await?;
     let since = Since::now(&mut from, &mut compare::reader(node).await?).await?;
     let place = snapshot::begin(node, &mut from, true).await?.ok_or_else(no_place)?;
@@ -60,9 +64,15 @@ async fn is_redefined(follower: &mut Follower<'_>, place: &Place) -> Result<bool
 
 /// The checks refuse such tables, but one may have been created since.
 fn in_snapshot(content: Content) -> Result<Content> {
-    let Some((name, _)) = content.tables.iter().find(|(_, table)| table.engine != "InnoDB" || table.is_versioned) else {
+    let Some((name, _)) =
+        content.tables.iter().find(|(_, table)| table.engine != "InnoDB" || table.is_versioned)
+    else {
         return Ok(content);
     };
-    let sentence = format!("{} is not a plain InnoDB table, so it cannot be compared while the source takes writes", shown(name));
-    Err(Error::conflict(ErrorCode::SourceNotInnodb, sentence).with_hint("convert it with ALTER TABLE, or start again with --method once"))
+    let sentence = format!(
+        "{} is not a plain InnoDB table, so it cannot be compared while the source takes writes",
+        shown(name)
+    );
+    Err(Error::conflict(ErrorCode::SourceNotInnodb, sentence)
+        .with_hint("convert it with ALTER TABLE, or start again with --method once"))
 }

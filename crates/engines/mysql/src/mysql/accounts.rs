@@ -21,12 +21,18 @@ pub(crate) async fn ensure_all(node: &Node, session: &mut Session) -> Result<()>
     session.run_all("setting up its accounts", &administrator(node)).await
 }
 
-/// `RETAIN CURRENT PASSWORD` makes the first password the second one. Setting the old and then the new one that way leaves these two,
-/// whatever the account had, and a password that worked before and is among them never fails in between.
-pub(crate) fn user_login(node: &Node, Account { user, password, old_password, .. }: &Account) -> Login {
+/// `RETAIN CURRENT PASSWORD` makes the first password the second one. Setting the old and then the
+/// new one that way leaves these two, whatever the account had, and a password that worked before
+/// and is among them never fails in between.
+pub(crate) fn user_login(
+    node: &Node,
+    Account { user, password, old_password, .. }: &Account,
+) -> Login {
     let who = format!("{}@'%'", literal(&user.name));
     let of = format!("{}/{}", node.plan.cluster, user.name);
-    let identified = |password: &Secret| format!("{who} IDENTIFIED WITH caching_sha2_password AS {}", hashed(password, &of));
+    let identified = |password: &Secret| {
+        format!("{who} IDENTIFIED WITH caching_sha2_password AS {}", hashed(password, &of))
+    };
     let options = login_options(user.connection_limit.unwrap_or(0), "", user.disabled);
     let current = identified(password);
     let set = match old_password {
@@ -34,7 +40,10 @@ pub(crate) fn user_login(node: &Node, Account { user, password, old_password, ..
             format!("ALTER USER {} RETAIN CURRENT PASSWORD", identified(old)),
             format!("ALTER USER {current} RETAIN CURRENT PASSWORD {options}"),
         ],
-        None => vec![format!("ALTER USER {current} {options}"), format!("ALTER USER {who} DISCARD OLD PASSWORD")],
+        None => vec![
+            format!("ALTER USER {current} {options}"),
+            format!("ALTER USER {who} DISCARD OLD PASSWORD"),
+        ],
     };
     // An empty password cannot be retained.
     Login { create: format!("CREATE USER IF NOT EXISTS {current} ACCOUNT LOCK"), set }
@@ -47,14 +56,20 @@ fn account(node: &Node, name: &str, host: &str, password: &Secret) -> [String; 2
     let open = login_options(0, "", false);
     [
         format!("CREATE USER IF NOT EXISTS {who} ACCOUNT LOCK"),
-        format!("ALTER USER {who} IDENTIFIED WITH caching_sha2_password AS {} {open}", hashed(password, &of)),
+        format!(
+            "ALTER USER {who} IDENTIFIED WITH caching_sha2_password AS {} {open}",
+            hashed(password, &of)
+        ),
     ]
 }
 
 /// What makes the administrator able to log in, whatever was before.
 pub(super) fn administrator(node: &Node) -> Vec<String> {
     let mut statements = account(node, ADMIN, "localhost", &node.plan.accounts.admin).to_vec();
-    statements.push(format!("GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION", literal(ADMIN)));
+    statements.push(format!(
+        "GRANT ALL PRIVILEGES ON *.* TO {}@localhost WITH GRANT OPTION",
+        literal(ADMIN)
+    ));
     statements
 }
 
@@ -74,15 +89,19 @@ fn others(node: &Node) -> Vec<String> {
     statements
 }
 
-/// The default of MySQL's own builds. Those of conda-forge have others, and one of them cannot store emoji.
+/// The default of MySQL's own builds. Those of conda-forge have others, and one of them cannot
+/// store emoji.
 pub(super) const COLLATION: &str = "utf8mb4_0900_ai_ci";
 
-/// For the first start of a new directory, before anybody can log in: nobody can without a password.
+/// For the first start of a new directory, before anybody can log in: nobody can without a
+/// password.
 pub(super) fn first_statements(node: &Node) -> Vec<String> {
     let mut statements = administrator(node);
     statements.extend(others(node));
     // These statements run with the defaults that the server was built with, not with its settings.
-    let create = |name: &String| format!("CREATE DATABASE IF NOT EXISTS {} COLLATE {COLLATION}", ident(name));
+    let create = |name: &String| {
+        format!("CREATE DATABASE IF NOT EXISTS {} COLLATE {COLLATION}", ident(name))
+    };
     statements.extend(node.plan.accounts.user.database.iter().map(create));
     statements.push("DROP USER IF EXISTS root@localhost".into());
     statements

@@ -1,4 +1,5 @@
-//! Applies binary logs to restored data, and selects the logs between a clone and the consistency point of a group backup.
+//! Applies binary logs to restored data, and selects the logs between a clone and the consistency
+//! point of a group backup.
 
 use super::create_select;
 use crate::{
@@ -22,7 +23,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Its place in a backup. No database is called like this: a `-` is written otherwise in names of files.
+/// Its place in a backup. No database is called like this: a `-` is written otherwise in names of
+/// files.
 pub(super) const DIRECTORY: &str = "binary-log";
 
 const DOING: &str = "reading the place of its binary log";
@@ -31,7 +33,12 @@ const DOING: &str = "reading the place of its binary log";
 async fn end(session: &mut Session) -> Result<(String, u64)> {
     let status = session.named(DOING, "SHOW BINARY LOG STATUS").await?.unwrap_or_default();
     let place = || Some((status.get("File")?.clone(), status.get("Position")?.parse().ok()?));
-    place().ok_or_else(|| Error::failed(ErrorCode::NoPosition, "the server does not report the place of its binary log"))
+    place().ok_or_else(|| {
+        Error::failed(
+            ErrorCode::NoPosition,
+            "the server does not report the place of its binary log",
+        )
+    })
 }
 
 pub(super) async fn current(session: &mut Session) -> Result<String> {
@@ -39,13 +46,24 @@ pub(super) async fn current(session: &mut Session) -> Result<String> {
 }
 
 /// All files from `first` on. Of the last one only a part counts: what is there now.
-pub(super) async fn since(session: &mut Session, first: &str) -> Result<Vec<(String, Option<u64>)>> {
+pub(super) async fn since(
+    session: &mut Session,
+    first: &str,
+) -> Result<Vec<(String, Option<u64>)>> {
     let (last, size) = end(session).await?;
-    let names = session.rows(DOING, "SHOW BINARY LOGS").await?.into_iter().filter_map(|row| row.into_iter().next()?);
-    let mut files: Vec<_> = names.skip_while(|name| name != first).map(|name| (name, None)).collect();
+    let names = session
+        .rows(DOING, "SHOW BINARY LOGS")
+        .await?
+        .into_iter()
+        .filter_map(|row| row.into_iter().next()?);
+    let mut files: Vec<_> =
+        names.skip_while(|name| name != first).map(|name| (name, None)).collect();
     let end = files.iter().position(|(name, _)| *name == last);
     let Some(end) = end else {
-        return Err(Error::failed(ErrorCode::LogRemoved, format!("the binary log {first} was removed before the backup could read it")));
+        return Err(Error::failed(
+            ErrorCode::LogRemoved,
+            format!("the binary log {first} was removed before the backup could read it"),
+        ));
     };
     files.truncate(end + 1);
     files[end].1 = Some(size);
@@ -57,7 +75,8 @@ pub(super) async fn replay(node: &Node) -> Result<()> {
     apply(node, &files(&node.paths.data.join(DIRECTORY))?, None).await
 }
 
-/// Applies logs to the running, isolated instance, the last one up to a place. It passes over what it has already.
+/// Applies logs to the running, isolated instance, the last one up to a place. It passes over what
+/// it has already.
 pub(super) async fn apply(node: &Node, logs: &[PathBuf], stop: Option<u64>) -> Result<()> {
     if logs.is_empty() {
         return Ok(());

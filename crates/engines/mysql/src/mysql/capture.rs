@@ -1,8 +1,10 @@
-//! Takes a MySQL backup: the files of a clone, and a list of them. Each file is unlinked as soon as it is opened for reading.
+//! Takes a MySQL backup: the files of a clone, and a list of them. Each file is unlinked as soon as
+//! it is opened for reading.
 //!
-//! The server chooses a clone's consistency point. So a group backup also includes the binary log from before the clone up to the group's
-//! point, and fixing that point takes milliseconds whatever the size of the data. A restore replays this log, and skips the transactions
-//! that the clone already has.
+//! The server chooses a clone's consistency point. So a group backup also includes the binary log
+//! from before the clone up to the group's point, and fixing that point takes milliseconds whatever
+//! the size of the data. A restore replays this log, and skips the transactions that the clone
+//! already has.
 
 use super::{
     binary_log::{self, DIRECTORY},
@@ -44,7 +46,11 @@ pub(super) fn restored(captured: &Path) -> Option<&Path> {
     (inside != Path::new("")).then_some(inside)
 }
 
-pub(super) async fn capture(node: &Node, gate: Option<Arc<dyn Gate>>, progress: &Progress) -> Result<Box<dyn Source>> {
+pub(super) async fn capture(
+    node: &Node,
+    gate: Option<Arc<dyn Gate>>,
+    progress: &Progress,
+) -> Result<Box<dyn Source>> {
     remove_left_behind(node).await?;
     let mut session = admin(node).await?;
     let is_replica = node.plan.peers.is_none() && status(&mut session).await?.is_some();
@@ -100,7 +106,10 @@ impl Drop for Scratch {
         if let Err(e) = files::remove_dir_all(&self.0)
             && e.kind() != io::ErrorKind::NotFound
         {
-            tracing::warn!("the next backup removes {}, as that was not possible now: {e}", self.0.display());
+            tracing::warn!(
+                "the next backup removes {}, as that was not possible now: {e}",
+                self.0.display()
+            );
         }
     }
 }
@@ -122,7 +131,8 @@ pub(super) struct Item {
 
 impl Item {
     pub fn of(from: PathBuf, path: PathBuf) -> Result<Item> {
-        let metadata = files::metadata(&from).map_err(|e| Error::from(e).context(from.display()))?;
+        let metadata =
+            files::metadata(&from).map_err(|e| Error::from(e).context(from.display()))?;
         let size = if metadata.is_file() { metadata.len() } else { 0 };
         Ok(Item { from, path, metadata, size, is_scratch: false })
     }
@@ -138,7 +148,10 @@ fn files_below(root: &Path) -> Result<Vec<Item>> {
             let path = items[next].path.clone();
             for entry in files::read_dir(&from)? {
                 let name = entry?.file_name();
-                items.push(Item { is_scratch: true, ..Item::of(from.join(&name), path.join(&name))? });
+                items.push(Item {
+                    is_scratch: true,
+                    ..Item::of(from.join(&name), path.join(&name))?
+                });
             }
         }
         next += 1;
@@ -184,7 +197,9 @@ impl Source for Capture {
         }
         let mut facts = self.facts.clone();
         let session = &mut self.session;
-        let counted = async { Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?)) };
+        let counted = async {
+            Ok::<_, Error>((counts::tables(session).await?, counts::rows(session).await?))
+        };
         let (after, rows) = self.handle.block_on(counted)?;
         facts.memory_tables = self.handle.block_on(counts::memory_tables(session))?;
         facts.estimates.extend(rows);
@@ -228,7 +243,10 @@ impl Capture {
 
     fn refuse_cancelled(&self) -> Result<()> {
         if self.progress.is_cancelled() {
-            return Err(Error::failed(ErrorCode::Cancelled, format!("the backup of {} was cancelled", self.node.plan.name)));
+            return Err(Error::failed(
+                ErrorCode::Cancelled,
+                format!("the backup of {} was cancelled", self.node.plan.name),
+            ));
         }
         Ok(())
     }
@@ -241,7 +259,10 @@ impl Capture {
             return Ok(Entry { path, mode, mtime, kind: EntryKind::Dir });
         }
         if !metadata.is_file() {
-            return Err(Error::failed(ErrorCode::OddFile, format!("{} is neither a file nor a directory", from.display())));
+            return Err(Error::failed(
+                ErrorCode::OddFile,
+                format!("{} is neither a file nor a directory", from.display()),
+            ));
         }
         // As it is called after a restore.
         let ticket = self.sums.file(restored(&path).unwrap_or(&path));
@@ -258,11 +279,17 @@ impl Capture {
             };
             Ok(Box::new(Summed::new(file, size, ticket)))
         };
-        let kind = EntryKind::File { size: Some(size), may_vanish: false, open: Box::new(open), keep: Keep::Nothing };
+        let kind = EntryKind::File {
+            size: Some(size),
+            may_vanish: false,
+            open: Box::new(open),
+            keep: Keep::Nothing,
+        };
         Ok(Entry { path, mode, mtime, kind })
     }
 
-    /// The clone was read. Where others wait, the point is decided now, and the log has what leads to it.
+    /// The clone was read. Where others wait, the point is decided now, and the log has what leads
+    /// to it.
     fn conclude(&mut self) -> Result<Vec<Item>> {
         let mut items = vec![Item::of(self.node.paths.root.clone(), LATE.into())?];
         let (Some(gate), Some(first)) = (&self.gate, &self.log) else { return Ok(items) };
@@ -270,7 +297,12 @@ impl Capture {
         let as_of = now();
         let node = &self.node;
         let session = &mut self.session;
-        let point = async { Ok::<_, Error>((binary_log::since(session, first).await?, position(node, session).await?)) };
+        let point = async {
+            Ok::<_, Error>((
+                binary_log::since(session, first).await?,
+                position(node, session).await?,
+            ))
+        };
         let (logs, stop) = self.handle.block_on(point)?;
         gate.passed();
         (self.facts.as_of, self.facts.stopped_at) = (Some(as_of), Some(now()));
@@ -295,7 +327,9 @@ impl Capture {
 }
 
 fn modified(metadata: &Metadata) -> Time {
-    Time::from_micros(metadata.mtime().saturating_mul(1_000_000).saturating_add(metadata.mtime_nsec() / 1000))
+    Time::from_micros(
+        metadata.mtime().saturating_mul(1_000_000).saturating_add(metadata.mtime_nsec() / 1000),
+    )
 }
 
 #[cfg(test)]
@@ -311,7 +345,8 @@ mod tests {
             std::fs::write(dir.path().join(name), name).unwrap();
         }
         let items = files_below(dir.path()).unwrap();
-        let found: Vec<_> = items.iter().map(|i| (i.path.to_str().unwrap(), i.size, i.is_scratch)).collect();
+        let found: Vec<_> =
+            items.iter().map(|i| (i.path.to_str().unwrap(), i.size, i.is_scratch)).collect();
         let expected = [
             ("data", 0, false),
             ("data/ibdata1", 7, true),

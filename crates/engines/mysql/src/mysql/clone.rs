@@ -1,7 +1,9 @@
-//! Runs `CLONE LOCAL`: the server copies its data into a new directory on its host while clients keep working.
+//! Runs `CLONE LOCAL`: the server copies its data into a new directory on its host while clients
+//! keep working.
 //!
-//! A server runs one clone at a time and continues it after its client has gone, so an abandoned clone is killed. A clone has only
-//! InnoDB's rows, so a server with tables of another on-disk storage engine, such as MyISAM, is refused.
+//! A server runs one clone at a time and continues it after its client has gone, so an abandoned
+//! clone is killed. A clone has only InnoDB's rows, so a server with tables of another on-disk
+//! storage engine, such as MyISAM, is refused.
 
 use crate::connect::{Session, admin, ident, literal, peer, reading, server_error};
 use mainstay_drivers::{
@@ -24,7 +26,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// What the logs in a clone need beside its tables.
 const LOGS: u64 = 128 << 20;
 
-const SIZE: &str = "SELECT CAST(SUM(FILE_SIZE) AS UNSIGNED) FROM information_schema.INNODB_TABLESPACES";
+const SIZE: &str =
+    "SELECT CAST(SUM(FILE_SIZE) AS UNSIGNED) FROM information_schema.INNODB_TABLESPACES";
 
 /// Tables of MEMORY are empty after a restart, too.
 const OTHERS: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES
@@ -96,12 +99,20 @@ pub(super) async fn clone_to(node: &Node, of: &Of, to: &Path, progress: &Progres
 async fn run(node: &Node, of: &Of, session: &mut Session, to: &Path) -> Result<()> {
     const DOING: &str = "copying its data";
     let id = session.one(DOING, "SELECT CONNECTION_ID()").await?;
-    let mut running = Running { node: node.clone(), of: of.clone(), id, handle: Handle::current(), has_ended: false };
+    let mut running = Running {
+        node: node.clone(),
+        of: of.clone(),
+        id,
+        handle: Handle::current(),
+        has_ended: false,
+    };
     let statement = format!("CLONE LOCAL DATA DIRECTORY = {}", literal(&to.to_string_lossy()));
     loop {
         remove_dir(to).await?;
         match session.try_rows(&statement).await {
-            Err(e) if server_error(&e).is_some_and(|(code, _)| BUSY.contains(&code)) => sleep(LOOK_EVERY).await,
+            Err(e) if server_error(&e).is_some_and(|(code, _)| BUSY.contains(&code)) => {
+                sleep(LOOK_EVERY).await
+            }
             done => {
                 running.has_ended = true;
                 return done.map(drop).map_err(|e| reading(of.name(node), DOING, &e));
@@ -139,19 +150,38 @@ impl Drop for Running {
 /// Names the tables that a clone would lack, and what converts them.
 async fn refuse_others(session: &mut Session) -> Result<()> {
     let found = session.rows("looking for tables that are not InnoDB's", OTHERS).await?;
-    let tables: Vec<[String; 3]> =
-        found.into_iter().filter_map(|row| row.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().try_into().ok()).collect();
+    let tables: Vec<[String; 3]> = found
+        .into_iter()
+        .filter_map(|row| {
+            row.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().try_into().ok()
+        })
+        .collect();
     if tables.is_empty() { Ok(()) } else { Err(not_copied(&tables)) }
 }
 
 /// Database, name and engine of each.
 fn not_copied(tables: &[[String; 3]]) -> Error {
-    let names: Vec<_> = tables.iter().take(NAMED).map(|[database, name, engine]| format!("{database}.{name} ({engine})")).collect();
-    let convert =
-        tables.iter().take(NAMED).map(|[database, name, _]| format!("ALTER TABLE {}.{} ENGINE = InnoDB;", ident(database), ident(name)));
-    let more = if tables.len() > NAMED { format!(" and {} more", tables.len() - NAMED) } else { String::new() };
-    let sentence = format!("backups and replicas of MySQL have InnoDB tables only, and would lack {}{more}", names.join(", "));
-    Error::conflict(ErrorCode::NotInnodb, format!("{sentence}; convert them: {}", convert.collect::<Vec<_>>().join(" ")))
+    let names: Vec<_> = tables
+        .iter()
+        .take(NAMED)
+        .map(|[database, name, engine]| format!("{database}.{name} ({engine})"))
+        .collect();
+    let convert = tables.iter().take(NAMED).map(|[database, name, _]| {
+        format!("ALTER TABLE {}.{} ENGINE = InnoDB;", ident(database), ident(name))
+    });
+    let more = if tables.len() > NAMED {
+        format!(" and {} more", tables.len() - NAMED)
+    } else {
+        String::new()
+    };
+    let sentence = format!(
+        "backups and replicas of MySQL have InnoDB tables only, and would lack {}{more}",
+        names.join(", ")
+    );
+    Error::conflict(
+        ErrorCode::NotInnodb,
+        format!("{sentence}; convert them: {}", convert.collect::<Vec<_>>().join(" ")),
+    )
 }
 
 async fn refuse_without_room(node: &Node, name: &str, size: u64) -> Result<()> {
@@ -179,8 +209,13 @@ mod tests {
     fn tables_that_would_be_missing_are_named_with_what_converts_them() {
         let table = |name: &str| ["shop".to_string(), name.to_string(), "MyISAM".to_string()];
         let error = not_copied(&[table("a"), table("b`c")]);
-        assert!(error.message.contains("would lack shop.a (MyISAM), shop.b`c (MyISAM);"), "{error:?}");
-        assert!(error.message.ends_with("ALTER TABLE `shop`.`a` ENGINE = InnoDB; ALTER TABLE `shop`.`b``c` ENGINE = InnoDB;"));
+        assert!(
+            error.message.contains("would lack shop.a (MyISAM), shop.b`c (MyISAM);"),
+            "{error:?}"
+        );
+        assert!(error.message.ends_with(
+            "ALTER TABLE `shop`.`a` ENGINE = InnoDB; ALTER TABLE `shop`.`b``c` ENGINE = InnoDB;"
+        ));
         let many: Vec<_> = (0..12).map(|n| table(&n.to_string())).collect();
         assert!(not_copied(&many).message.contains(" and 2 more; convert"));
     }

@@ -51,7 +51,8 @@ pub(super) fn files(node: &Node) -> Vec<FileSpec> {
         Exposure::Isolated => {
             lines.extend(isolated_lines(node));
             // Whatever the accounts in a backup are, Mainstay can log in.
-            let text = administrator(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
+            let text =
+                administrator(node).into_iter().fold(String::new(), |all, s| all + &s + ";\n");
             files.push(private_file(administrator_file(node), text));
         }
     }
@@ -71,7 +72,10 @@ pub(super) fn places(node: &Node) -> Vec<Line> {
     // Some packages name a directory that only they have made.
     lines.push(("secure_file_priv", "NULL".into()));
     lines.push(("mysqlx", "OFF".into()));
-    lines.extend([("character_set_server", "utf8mb4".into()), ("collation_server", super::accounts::COLLATION.into())]);
+    lines.extend([
+        ("character_set_server", "utf8mb4".into()),
+        ("collation_server", super::accounts::COLLATION.into()),
+    ]);
     lines
 }
 
@@ -120,7 +124,10 @@ fn served_lines(node: &Node) -> Vec<Line> {
     let chosen = chosen(parameters::rows(), &node.plan.settings);
     if let Some((_, size)) = chosen.iter().find(|(name, _)| *name == BUFFER_POOL) {
         // Else it would be rounded up to a multiple of other sizes.
-        lines.extend([("innodb_buffer_pool_instances", "1".into()), ("innodb_buffer_pool_chunk_size", size.clone())]);
+        lines.extend([
+            ("innodb_buffer_pool_instances", "1".into()),
+            ("innodb_buffer_pool_chunk_size", size.clone()),
+        ]);
     }
     lines.extend(chosen.into_iter().filter_map(|line| crate::zone_setting::for_file(node, line)));
     lines.extend(start_limits::lines(node));

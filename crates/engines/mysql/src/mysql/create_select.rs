@@ -1,8 +1,9 @@
 //! Makes `CREATE TABLE … SELECT` of a binary log replayable.
 //!
-//! The log has it as one transaction: `BEGIN`, `CREATE TABLE … START TRANSACTION`, rows, `COMMIT`. MySQL 8.4 and 9.6 refuse the comments of
-//! `mysqlbinlog` inside it, and without a log of their own they end its GTID before the rows. So the table is created under the GTID, and
-//! the rows follow in a transaction without one. If the data has that GTID already, the server skips both.
+//! The log has it as one transaction: `BEGIN`, `CREATE TABLE … START TRANSACTION`, rows, `COMMIT`.
+//! MySQL 8.4 and 9.6 refuse the comments of `mysqlbinlog` inside it, and without a log of their own
+//! they end its GTID before the rows. So the table is created under the GTID, and the rows follow
+//! in a transaction without one. If the data has that GTID already, the server skips both.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 
@@ -44,10 +45,17 @@ pub(super) fn split(from: impl Read, to: impl Write) -> io::Result<()> {
 fn in_two(head: &[u8]) -> Option<Vec<u8>> {
     let head = head.strip_suffix(CREATED)?;
     let begin = head.windows(BEGIN.len()).position(|window| window == BEGIN)?;
-    let gtid = String::from_utf8_lossy(head.strip_prefix(GTID)?.split(|byte| *byte == b'\'').next()?);
-    let before = format!("SET @mainstay_has = GTID_SUBSET('{gtid}', @@GLOBAL.gtid_executed)/*!*/;\n");
-    let after = format!("\n/*!*/;\nSET @@SESSION.GTID_NEXT= IF(@mainstay_has, '{gtid}', 'AUTOMATIC')/*!*/;\nBEGIN/*!*/;\n");
-    Some([before.as_bytes(), &head[..=begin], &head[begin + BEGIN.len()..], after.as_bytes()].concat())
+    let gtid =
+        String::from_utf8_lossy(head.strip_prefix(GTID)?.split(|byte| *byte == b'\'').next()?);
+    let before =
+        format!("SET @mainstay_has = GTID_SUBSET('{gtid}', @@GLOBAL.gtid_executed)/*!*/;\n");
+    let after = format!(
+        "\n/*!*/;\nSET @@SESSION.GTID_NEXT= IF(@mainstay_has, '{gtid}', 'AUTOMATIC')/*!*/;\nBEGIN/*!*/;\n"
+    );
+    Some(
+        [before.as_bytes(), &head[..=begin], &head[begin + BEGIN.len()..], after.as_bytes()]
+            .concat(),
+    )
 }
 
 #[cfg(test)]

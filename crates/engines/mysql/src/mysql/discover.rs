@@ -4,8 +4,12 @@ use crate::discover::Server;
 use mainstay_engine_support::{host_files, version_key};
 use std::path::{Path, PathBuf};
 
-pub(super) const MYSQL: Server =
-    Server { program: "mysqld", has_backup: |base| plugins(base).is_some(), version: parse_version, oldest: [8, 4, 0] };
+pub(super) const MYSQL: Server = Server {
+    program: "mysqld",
+    has_backup: |base| plugins(base).is_some(),
+    version: parse_version,
+    oldest: [8, 4, 0],
+};
 
 pub(super) const CLONE: &str = "mysql_clone.so";
 
@@ -24,7 +28,8 @@ fn with(name: &str, base: &Path, places: [&str; 3]) -> Option<PathBuf> {
     places.iter().map(|place| base.join(place)).find(|dir| host_files::exists(dir.join(name)))
 }
 
-/// `mysqld  Ver 9.7.4-2 for Linux on x86_64 ((Debian))` -> `9.7.4`. MariaDB has a program of that name too.
+/// `mysqld  Ver 9.7.4-2 for Linux on x86_64 ((Debian))` -> `9.7.4`. MariaDB has a program of that
+/// name too.
 fn parse_version(text: &str) -> Option<String> {
     let version = text.split(" Ver ").nth(1)?.trim_start();
     let end = version.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(version.len());
@@ -41,7 +46,10 @@ mod tests {
         for (text, version) in [
             ("/x/mysqld  Ver 9.7.4-2 for Linux on x86_64 ((Debian))", Some("9.7.4")),
             ("mysqld  Ver 8.4.3 for Linux on x86_64 (MySQL Community Server - GPL)", Some("8.4.3")),
-            ("mysqld  Ver 11.8.9-MariaDB-0+deb13u1 from Debian for debian-linux-gnu on x86_64", None),
+            (
+                "mysqld  Ver 11.8.9-MariaDB-0+deb13u1 from Debian for debian-linux-gnu on x86_64",
+                None,
+            ),
             ("mysqld: not found", None),
         ] {
             assert_eq!(parse_version(text).as_deref(), version, "{text}");

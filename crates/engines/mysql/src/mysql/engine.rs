@@ -1,4 +1,5 @@
-//! Implements `Engine` for MySQL: its description, its capabilities, and delegation to the other modules.
+//! Implements `Engine` for MySQL: its description, its capabilities, and delegation to the other
+//! modules.
 
 use super::{
     MySql, NAME,
@@ -19,8 +20,8 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, AccountKeeper, Chunking, Configured, Consistency, Engine, Exposure, Held, Info, Installed, Need, Node, Replicas, Server,
-        Service, Settings, Share, Upstream,
+        Abilities, AccountKeeper, Chunking, Configured, Consistency, Engine, Exposure, Held, Info,
+        Installed, Need, Node, Replicas, Server, Service, Settings, Share, Upstream,
     },
     gate::Gate,
     progress::Progress,
@@ -189,7 +190,12 @@ impl Consistency for MySql {
         MariaDb.hold(node, at_most).await
     }
 
-    async fn capture_at(&self, node: &Node, gate: Arc<dyn Gate>, progress: &Progress) -> Result<Box<dyn Source>> {
+    async fn capture_at(
+        &self,
+        node: &Node,
+        gate: Arc<dyn Gate>,
+        progress: &Progress,
+    ) -> Result<Box<dyn Source>> {
         capture::capture(node, Some(gate), progress).await
     }
 }
@@ -208,7 +214,11 @@ impl AccountKeeper for MySql {
             && let Some(status) = status(&mut session).await?
         {
             let password = &node.plan.accounts.replication;
-            let Some((address, port)) = source(&status).filter(|_| !knows(&node.paths.data, password)) else { return Ok(()) };
+            let Some((address, port)) =
+                source(&status).filter(|_| !knows(&node.paths.data, password))
+            else {
+                return Ok(());
+            };
             return role::log_in_anew(node, &mut session, address, port).await;
         }
         ensure_all(node, &mut session).await

@@ -1,4 +1,5 @@
-//! Parses a MySQL binary log: its transactions, and the GTID set of all earlier logs, with which the file begins.
+//! Parses a MySQL binary log: its transactions, and the GTID set of all earlier logs, with which
+//! the file begins.
 
 use crate::binlog::walk::{Event, START, long, walk};
 use mainstay_drivers::Result;
@@ -6,7 +7,8 @@ use mainstay_model::{Error, Time};
 use std::{io, path::Path};
 
 pub(super) const PREVIOUS: u8 = 35;
-/// A transaction begins. It is of another kind if its number has a tag, which only administrators can give it.
+/// A transaction begins. It is of another kind if its number has a tag, which only administrators
+/// can give it.
 pub(super) const GTID: u8 = 33;
 /// The highest bit of a time: the one where the transaction was committed first follows.
 const ELSEWHERE: u64 = 1 << 55;
@@ -64,7 +66,8 @@ fn unread(log: &Path) -> impl Fn(io::Error) -> Error {
     move |e| Error::from(e).context(format!("reading the binary log {}", log.display()))
 }
 
-/// Flags, the server and its number, then the places of two clocks, and when it was committed, in microseconds of 7 bytes.
+/// Flags, the server and its number, then the places of two clocks, and when it was committed, in
+/// microseconds of 7 bytes.
 fn transaction(event: &Event<'_>) -> Option<Transaction> {
     let time = |at: usize| {
         let mut bytes = [0; 8];
@@ -80,12 +83,22 @@ fn transaction(event: &Event<'_>) -> Option<Transaction> {
         // It came from a server that did not tell.
         _ => Time(0).plus_seconds(event.second.into()),
     };
-    Some(Transaction { at: event.at, committed, server: *event.body.get(1..17)?.first_chunk()?, number: long(event.body.get(17..25)?) })
+    Some(Transaction {
+        at: event.at,
+        committed,
+        server: *event.body.get(1..17)?.first_chunk()?,
+        number: long(event.body.get(17..25)?),
+    })
 }
 
 /// As the server writes it: `UUID:1-5:7-7,…`
 pub(super) fn set(bytes: &[u8]) -> io::Result<String> {
-    let cut = || io::Error::new(io::ErrorKind::InvalidData, "the set of earlier transactions is not readable");
+    let cut = || {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the set of earlier transactions is not readable",
+        )
+    };
     let number = |at: usize| bytes.get(at..at + 8).map(long);
     let servers = number(0).filter(|count| *count < 1 << 32).ok_or_else(cut)?;
     let mut at = 8;
@@ -120,15 +133,22 @@ pub(super) mod written {
         numbers.iter().flat_map(|n| n.to_le_bytes()).collect()
     }
 
-    /// A file that begins after the first `before` transactions of a server and has the next `count`, each committed in the second
-    /// of its number.
+    /// A file that begins after the first `before` transactions of a server and has the next
+    /// `count`, each committed in the second of its number.
     pub fn log(server: u8, before: u64, count: u64) -> Vec<u8> {
         let set = [numbers(&[1]), vec![server; 16], numbers(&[1, 1, before + 1])].concat();
         let set = if before == 0 { numbers(&[0]) } else { set };
-        let mut all = [b"\xfebin".to_vec(), event(15, 0, 1, &[7; 80]), event(PREVIOUS, 0, 1, &[set, vec![0; 4]].concat())].concat();
+        let mut all = [
+            b"\xfebin".to_vec(),
+            event(15, 0, 1, &[7; 80]),
+            event(PREVIOUS, 0, 1, &[set, vec![0; 4]].concat()),
+        ]
+        .concat();
         for number in before + 1..=before + count {
             let time = (number * 1_000_000).to_le_bytes();
-            let body = [&[0][..], &[server; 16], &number.to_le_bytes(), &[0; 17], &time[..7], &[9; 12]].concat();
+            let body =
+                [&[0][..], &[server; 16], &number.to_le_bytes(), &[0; 17], &time[..7], &[9; 12]]
+                    .concat();
             all.extend([event(GTID, 5, 1, &body), event(2, 5, 1, b"what was written")].concat());
         }
         all
@@ -148,11 +168,18 @@ mod tests {
         std::fs::write(&path, &bytes).unwrap();
         let found = read(&path, START, bytes.len() as u64).unwrap();
         let server = "abababab-abab-abab-abab-abababababab";
-        assert_eq!((before(&path).unwrap(), found.before.unwrap()), (format!("{server}:1-4"), format!("{server}:1-4")));
+        assert_eq!(
+            (before(&path).unwrap(), found.before.unwrap()),
+            (format!("{server}:1-4"), format!("{server}:1-4"))
+        );
         let seen: Vec<_> = found.transactions.iter().map(|t| (t.gtid(), t.committed)).collect();
         assert_eq!(seen, [5, 6, 7].map(|n| (format!("{server}:{n}"), Time(0).plus_seconds(n))));
         let rest = read(&path, found.transactions[1].at, bytes.len() as u64 - 1).unwrap();
-        assert_eq!((rest.before, rest.transactions.len()), (None, 2), "a crash has cut the last event off, but not its beginning");
+        assert_eq!(
+            (rest.before, rest.transactions.len()),
+            (None, 2),
+            "a crash has cut the last event off, but not its beginning"
+        );
         assert!(set(&[1, 0, 0]).is_err());
     }
 

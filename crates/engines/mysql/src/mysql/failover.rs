@@ -24,7 +24,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Scheduled events, which a replica marks as those of its primary.
-pub(crate) const ASLEEP: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, COLLATION_CONNECTION FROM information_schema.EVENTS
+pub(crate) const ASLEEP: &str =
+    "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, COLLATION_CONNECTION FROM information_schema.EVENTS
  WHERE STATUS IN ('REPLICA_SIDE_DISABLED', 'SLAVESIDE_DISABLED')";
 
 /// What a server says of its position, beside its replication.
@@ -47,8 +48,10 @@ impl Failover for MySql {
     async fn stop_writes(&self, node: &Node) -> Result<WritesStopped> {
         let mut session = admin(node).await?;
         if status(&mut session).await?.is_some() {
-            let sentence =
-                format!("{} is not a primary, so it has no writes to stop; check the current state of the cluster", node.plan.name);
+            let sentence = format!(
+                "{} is not a primary, so it has no writes to stop; check the current state of the cluster",
+                node.plan.name
+            );
             return Err(Error::conflict(ErrorCode::NotAPrimary, sentence));
         }
         refuse_writes(node, &mut session).await?;
@@ -63,8 +66,10 @@ impl Failover for MySql {
     async fn wait_for(&self, node: &Node, wanted: &Position, timeout: Duration) -> Result<()> {
         let deadline = Instant::now() + timeout;
         let mut session = admin(node).await?;
-        let lacking =
-            format!("SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed) AS lacking, @@GLOBAL.gtid_executed AS held", literal(&wanted.text));
+        let lacking = format!(
+            "SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed) AS lacking, @@GLOBAL.gtid_executed AS held",
+            literal(&wanted.text)
+        );
         loop {
             let found = session.named("reading its position", &lacking).await?.unwrap_or_default();
             let text = |key: &str| found.get(key).map(String::as_str).unwrap_or_default();
@@ -73,12 +78,22 @@ impl Failover for MySql {
                 return Ok(());
             }
             if status(&mut session).await?.is_none() {
-                let sentence = format!("{} does not have the writes up to {} and does not follow any more", node.plan.name, wanted.text);
-                return Err(Error::conflict(ErrorCode::OtherHistory, format!("{sentence}; rebuild it")));
+                let sentence = format!(
+                    "{} does not have the writes up to {} and does not follow any more",
+                    node.plan.name, wanted.text
+                );
+                return Err(Error::conflict(
+                    ErrorCode::OtherHistory,
+                    format!("{sentence}; rebuild it"),
+                ));
             }
             if Instant::now() >= deadline {
-                let sentence = format!("{} is still missing about {missing} bytes up to {}", node.plan.name, wanted.text);
-                return Err(Error::timed_out(format!("{sentence} after {timeout:?}")).with_code(ErrorCode::ReplicaBehind));
+                let sentence = format!(
+                    "{} is still missing about {missing} bytes up to {}",
+                    node.plan.name, wanted.text
+                );
+                return Err(Error::timed_out(format!("{sentence} after {timeout:?}"))
+                    .with_code(ErrorCode::ReplicaBehind));
             }
             sleep(LOOK_EVERY).await;
         }
@@ -86,8 +101,10 @@ impl Failover for MySql {
 
     async fn promote(&self, node: &Node, _replicas: &[Upstream]) -> Result<()> {
         let mut session = admin(node).await?;
-        let is_primary = status(&mut session).await?.is_none() && is_replica(&node.paths.data) == Some(false);
-        if is_primary && session.one("reading its role", "SELECT @@GLOBAL.read_only").await? == "0" {
+        let is_primary =
+            status(&mut session).await?.is_none() && is_replica(&node.paths.data) == Some(false);
+        if is_primary && session.one("reading its role", "SELECT @@GLOBAL.read_only").await? == "0"
+        {
             return events::wake_all(&mut session, ASLEEP).await;
         }
         session.run("stopping replication", "STOP REPLICA IO_THREAD").await?;
@@ -117,10 +134,12 @@ pub(super) async fn position(session: &mut Session) -> Result<Position> {
     Ok(position_of(&held, following.as_ref()))
 }
 
-/// A replica that has not reached its primary yet does not know the UUID of that, so its position compares with no other.
+/// A replica that has not reached its primary yet does not know the UUID of that, so its position
+/// compares with no other.
 pub(super) fn position_of(held: &Named, following: Option<&Named>) -> Position {
     let text = |from: &Named, key: &str| from.get(key).cloned().unwrap_or_default();
-    let primary = following.map_or_else(|| text(held, "server"), |status| text(status, "Master_UUID"));
+    let primary =
+        following.map_or_else(|| text(held, "server"), |status| text(status, "Master_UUID"));
     gtid::position(&text(held, "held"), &primary)
 }
 
@@ -130,16 +149,25 @@ async fn apply_all(node: &Node, session: &mut Session) -> Result<()> {
     let mut moved = Instant::now();
     while let Some(status) = status(session).await? {
         let text = |key: &str| status.get(key).cloned().unwrap_or_default();
-        let lacking = format!("SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed)", literal(&text("Retrieved_Gtid_Set")));
+        let lacking = format!(
+            "SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed)",
+            literal(&text("Retrieved_Gtid_Set"))
+        );
         let lacking = session.one("reading its position", &lacking).await?;
         if lacking.is_empty() {
             break;
         }
         if text("Slave_SQL_Running") != "Yes" || moved.elapsed() > STILL {
             let why = text("Last_SQL_Error");
-            let sentence =
-                format!("{} has received changes that it does not apply{}{why}", node.plan.name, if why.is_empty() { "" } else { ": " });
-            return Err(Error::conflict(ErrorCode::ReplicaIncomplete, format!("{sentence}; choose another replica")));
+            let sentence = format!(
+                "{} has received changes that it does not apply{}{why}",
+                node.plan.name,
+                if why.is_empty() { "" } else { ": " }
+            );
+            return Err(Error::conflict(
+                ErrorCode::ReplicaIncomplete,
+                format!("{sentence}; choose another replica"),
+            ));
         }
         if last.as_ref() != Some(&lacking) {
             (last, moved) = (Some(lacking), Instant::now());
@@ -157,11 +185,18 @@ mod tests {
 
     #[test]
     fn replication_is_read_under_shared_names() {
-        let said = [("Replica_IO_Running", "Yes"), ("Source_Host", "127.64.0.1"), ("Source_Port", "3306"), ("Source_UUID", "a")];
+        let said = [
+            ("Replica_IO_Running", "Yes"),
+            ("Source_Host", "127.64.0.1"),
+            ("Source_Port", "3306"),
+            ("Source_UUID", "a"),
+        ];
         let status = renamed(said.map(|(k, v)| (k.to_string(), v.to_string())).into());
         assert_eq!(status["Slave_IO_Running"], "Yes");
         assert_eq!(source(&status), Some(("127.64.0.1".parse().unwrap(), 3306)));
-        let held: Named = [("server", "b"), ("held", "a:1-3,b:1")].map(|(k, v)| (k.to_string(), v.to_string())).into();
+        let held: Named = [("server", "b"), ("held", "a:1-3,b:1")]
+            .map(|(k, v)| (k.to_string(), v.to_string()))
+            .into();
         assert_eq!(position_of(&held, Some(&status)).history, "gtid/a:1");
         assert_eq!(position_of(&held, None).history, "gtid/b:3");
     }

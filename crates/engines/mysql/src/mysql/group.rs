@@ -1,11 +1,13 @@
 //! Group replication: MySQL's multi-primary mode.
 //!
-//! A transaction is sent to all nodes, and commits once a majority has it. All transactions of a group are in one GTID set, so their
-//! number shows how recent a node's data is. For a stopped node, they are counted in its binary log.
+//! A transaction is sent to all nodes, and commits once a majority has it. All transactions of a
+//! group are in one GTID set, so their number shows how recent a node's data is. For a stopped
+//! node, they are counted in its binary log.
 //!
-//! The group communicates on its own port, at an address that must be assigned to a network interface. The nodes' loopback addresses are
-//! not, so the nodes share `127.0.0.1` and use different ports. Before it starts, a node asks the others for theirs. Tunnels between
-//! hosts forward only a node's first-choice port.
+//! The group communicates on its own port, at an address that must be assigned to a network
+//! interface. The nodes' loopback addresses are not, so the nodes share `127.0.0.1` and use
+//! different ports. Before it starts, a node asks the others for theirs. Tunnels between hosts
+//! forward only a node's first-choice port.
 
 use super::{
     MySql, config,
@@ -39,7 +41,8 @@ const PORT: u16 = 33061;
 /// Where nodes that share an address begin to look for a port.
 const SHARED_PORTS: (u16, u16) = (20_000, 10_000);
 
-pub(super) const PEER_PORTS: PeerPorts = PeerPorts { of: |id, at| candidates(id, at.ip()).take(1).collect(), have_login: false };
+pub(super) const PEER_PORTS: PeerPorts =
+    PeerPorts { of: |id, at| candidates(id, at.ip()).take(1).collect(), have_login: false };
 
 const MEMBERS: &str = "SELECT MEMBER_ID = @@server_uuid AS own, MEMBER_HOST AS host, MEMBER_PORT AS port, MEMBER_STATE AS state
  FROM performance_schema.replication_group_members";
@@ -70,12 +73,23 @@ impl MultiPrimary for MySql {
         const DOING: &str = "looking for the other nodes";
         let mut session = admin(node).await?;
         let held = session.named(DOING, HELD).await?.unwrap_or_default();
-        let members: Vec<Named> = session.try_rows(MEMBERS).await.map(|rows| rows.iter().map(by_name).collect()).unwrap_or_default();
+        let members: Vec<Named> = session
+            .try_rows(MEMBERS)
+            .await
+            .map(|rows| rows.iter().map(by_name).collect())
+            .unwrap_or_default();
         let is_online = stands(&members);
         let others = connected(node, &members);
         let serves = is_online && held.get("refuses").is_some_and(|value| value == "0");
-        let detail = (!serves).then(|| "it is not connected to a majority of the nodes, or is still catching up".into());
-        Ok(Membership { serves, others, position: held.get("held").map(|set| position_of(node, transactions(set))), detail })
+        let detail = (!serves).then(|| {
+            "it is not connected to a majority of the nodes, or is still catching up".into()
+        });
+        Ok(Membership {
+            serves,
+            others,
+            position: held.get("held").map(|set| position_of(node, transactions(set))),
+            detail,
+        })
     }
 }
 
@@ -89,25 +103,39 @@ impl Bootstrap for MySql {
 
     async fn last_position(&self, node: &Node) -> Result<Position> {
         let data = node.paths.data.clone();
-        let count = tokio::task::spawn_blocking(move || group_log::transactions(&data)).await.map_err(Error::internal)?;
+        let count = tokio::task::spawn_blocking(move || group_log::transactions(&data))
+            .await
+            .map_err(Error::internal)?;
         count.map(|count| position_of(node, count)).map_err(|e| unreadable(node, e))
     }
 }
 
 /// Whether this node works, together with a majority of those that belong to the group.
 fn stands(members: &[Named]) -> bool {
-    let has = |member: &Named, key: &str, value: &str| member.get(key).is_some_and(|said| said == value);
-    let works = |member: &&Named| has(member, "state", "ONLINE") || has(member, "state", "RECOVERING");
-    let own = members.iter().any(|member| has(member, "own", "1") && has(member, "state", "ONLINE"));
+    let has =
+        |member: &Named, key: &str, value: &str| member.get(key).is_some_and(|said| said == value);
+    let works =
+        |member: &&Named| has(member, "state", "ONLINE") || has(member, "state", "RECOVERING");
+    let own =
+        members.iter().any(|member| has(member, "own", "1") && has(member, "state", "ONLINE"));
     own && members.iter().filter(works).count() * 2 > members.len()
 }
 
 /// The names of the others that work.
 fn connected(node: &Node, members: &[Named]) -> Vec<String> {
-    let at = |member: &Named| Some((member.get("host")?.parse().ok()?, member.get("port")?.parse().ok()?));
-    let works: Vec<_> = members.iter().filter(|m| m.get("state").is_some_and(|state| state == "ONLINE")).filter_map(at).collect();
+    let at = |member: &Named| {
+        Some((member.get("host")?.parse().ok()?, member.get("port")?.parse().ok()?))
+    };
+    let works: Vec<_> = members
+        .iter()
+        .filter(|m| m.get("state").is_some_and(|state| state == "ONLINE"))
+        .filter_map(at)
+        .collect();
     let peers = node.plan.peers.iter().flatten();
-    peers.filter(|peer| works.contains(&(peer.address, peer.port))).map(|peer| peer.name.clone()).collect()
+    peers
+        .filter(|peer| works.contains(&(peer.address, peer.port)))
+        .map(|peer| peer.name.clone())
+        .collect()
 }
 
 fn position_of(node: &Node, count: u64) -> Position {
@@ -128,7 +156,9 @@ pub(super) async fn position(node: &Node, session: &mut Session) -> Result<Posit
 
 /// Before each start: where the node talks with the group, and where the others do.
 pub(super) async fn prepare_start(node: &Node) -> Result<()> {
-    if !is_member(node) || node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
+    if !is_member(node)
+        || node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running
+    {
         return Ok(());
     }
     if !plugins(&base_dir(node)).is_some_and(|dir| host_files::is_file(dir.join(PLUGIN))) {
@@ -142,16 +172,27 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
     for other in node.plan.peers.iter().flatten() {
         // One that does not answer cannot let anybody in either.
         let Ok(mut session) = peer(node, other).await else { continue };
-        let Ok(theirs) = session.one("asking for its address", "SELECT @@GLOBAL.group_replication_local_address").await else { continue };
-        if node.plan.far.contains_key(&other.node) && candidates(&other.node, other.address).next() != theirs.parse().ok() {
-            let sentence =
-                format!("the usual group port of {} was in use at its start, so other hosts cannot reach it; restart it", other.name);
+        let Ok(theirs) = session
+            .one("asking for its address", "SELECT @@GLOBAL.group_replication_local_address")
+            .await
+        else {
+            continue;
+        };
+        if node.plan.far.contains_key(&other.node)
+            && candidates(&other.node, other.address).next() != theirs.parse().ok()
+        {
+            let sentence = format!(
+                "the usual group port of {} was in use at its start, so other hosts cannot reach it; restart it",
+                other.name
+            );
             return Err(Error::conflict(ErrorCode::NoPort, sentence));
         }
         seeds.push(theirs);
     }
-    let mut lines: Vec<Line> =
-        vec![("group_replication_local_address", own.to_string()), ("group_replication_group_seeds", seeds.join(","))];
+    let mut lines: Vec<Line> = vec![
+        ("group_replication_local_address", own.to_string()),
+        ("group_replication_group_seeds", seeds.join(",")),
+    ];
     if own.ip().is_loopback() {
         lines.push(("group_replication_ip_allowlist", "127.0.0.1/32".into()));
     }
@@ -163,19 +204,29 @@ pub(super) async fn prepare_start(node: &Node) -> Result<()> {
 fn candidates(id: &NodeId, address: IpAddr) -> impl Iterator<Item = SocketAddr> {
     let (first, count) = SHARED_PORTS;
     let begin = crc32c::crc32c(id.as_str().as_bytes()) % u32::from(count);
-    let shared = (0..100).map(move |n| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), first + ((begin + n) % u32::from(count)) as u16));
+    let shared = (0..100).map(move |n| {
+        SocketAddr::new(Ipv4Addr::LOCALHOST.into(), first + ((begin + n) % u32::from(count)) as u16)
+    });
     (!address.is_loopback()).then_some(SocketAddr::new(address, PORT)).into_iter().chain(shared)
 }
 
 fn own_address(node: &Node) -> Result<SocketAddr> {
-    let is_free = |at: &SocketAddr| !at.ip().is_loopback() || TcpListener::bind((Ipv4Addr::UNSPECIFIED, at.port())).is_ok();
-    let tried: Vec<_> = candidates(&node.plan.id, node.plan.address).take(if node.plan.far.is_empty() { usize::MAX } else { 1 }).collect();
-    let taken = format!("{} needs the port {} for its group, but another program has it", node.plan.name, tried[0].port());
+    let is_free = |at: &SocketAddr| {
+        !at.ip().is_loopback() || TcpListener::bind((Ipv4Addr::UNSPECIFIED, at.port())).is_ok()
+    };
+    let tried: Vec<_> = candidates(&node.plan.id, node.plan.address)
+        .take(if node.plan.far.is_empty() { usize::MAX } else { 1 })
+        .collect();
+    let taken = format!(
+        "{} needs the port {} for its group, but another program has it",
+        node.plan.name,
+        tried[0].port()
+    );
     tried.into_iter().find(is_free).ok_or_else(|| Error::unavailable(ErrorCode::NoPort, taken))
 }
 
-/// After a start: the server does not begin another group, whatever happens to this one. What its binary logs do not tell when
-/// it is stopped is noted.
+/// After a start: the server does not begin another group, whatever happens to this one. What its
+/// binary logs do not tell when it is stopped is noted.
 pub(super) async fn started(node: &Node) -> Result<()> {
     if !is_member(node) {
         return Ok(());
@@ -187,8 +238,8 @@ pub(super) async fn started(node: &Node) -> Result<()> {
     node.put_files(vec![note]).await
 }
 
-/// Transactions that were never in a binary log of this server: of those that are in none now, all but the ones whose logs were
-/// deleted.
+/// Transactions that were never in a binary log of this server: of those that are in none now, all
+/// but the ones whose logs were deleted.
 async fn copied(node: &Node, session: &mut Session) -> Result<u64> {
     loop {
         let deleted = deleted(node).await?;
@@ -202,7 +253,9 @@ async fn copied(node: &Node, session: &mut Session) -> Result<u64> {
 
 async fn deleted(node: &Node) -> Result<u64> {
     let data = node.paths.data.clone();
-    let count = tokio::task::spawn_blocking(move || group_log::deleted(&data)).await.map_err(Error::internal)?;
+    let count = tokio::task::spawn_blocking(move || group_log::deleted(&data))
+        .await
+        .map_err(Error::internal)?;
     count.map_err(|e| unreadable(node, e))
 }
 
@@ -222,7 +275,11 @@ mod tests {
     #[test]
     fn a_node_stands_with_a_majority_only() {
         let with = |states: &[&str]| {
-            let members: Vec<_> = states.iter().enumerate().map(|(n, state)| member(if n == 0 { "1" } else { "0" }, state)).collect();
+            let members: Vec<_> = states
+                .iter()
+                .enumerate()
+                .map(|(n, state)| member(if n == 0 { "1" } else { "0" }, state))
+                .collect();
             stands(&members)
         };
         assert!(with(&["ONLINE"]));

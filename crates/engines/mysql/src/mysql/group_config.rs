@@ -52,5 +52,7 @@ pub(super) fn include(node: &Node) -> String {
 pub(super) fn login(node: &Node) -> String {
     let user = literal(REPLICATION);
     let password = literal(node.plan.accounts.replication.reveal());
-    format!("CHANGE REPLICATION SOURCE TO SOURCE_USER = {user}, SOURCE_PASSWORD = {password} FOR CHANNEL 'group_replication_recovery'")
+    format!(
+        "CHANGE REPLICATION SOURCE TO SOURCE_USER = {user}, SOURCE_PASSWORD = {password} FOR CHANNEL 'group_replication_recovery'"
+    )
 }

@@ -1,7 +1,9 @@
-//! Counts a stopped server's transactions from its last binary log: the GTID set at the start of the file, plus the transactions in it.
+//! Counts a stopped server's transactions from its last binary log: the GTID set at the start of
+//! the file, plus the transactions in it.
 //!
-//! That set lacks the transactions that came with a clone or a restore, as this server never logged them. Their number differs between
-//! the nodes of a group, so it is saved to a file while the server runs.
+//! That set lacks the transactions that came with a clone or a restore, as this server never logged
+//! them. Their number differs between the nodes of a group, so it is saved to a file while the
+//! server runs.
 
 use super::{
     events::{self, PREVIOUS, set},
@@ -26,13 +28,18 @@ const GTID: [u8; 2] = [events::GTID, 42];
 const END: [u8; 3] = [16, 38, 40];
 
 pub(super) fn transactions(data: &Path) -> io::Result<u64> {
-    let noted = files::read_to_string(data.join(COPIED)).ok().and_then(|text| text.trim().parse::<u64>().ok());
-    let copied = noted.ok_or_else(|| invalid("it is not noted how many transactions the server was copied with"))?;
+    let noted = files::read_to_string(data.join(COPIED))
+        .ok()
+        .and_then(|text| text.trim().parse::<u64>().ok());
+    let copied = noted.ok_or_else(|| {
+        invalid("it is not noted how many transactions the server was copied with")
+    })?;
     let last = log(data, index(data)?.lines().next_back())?;
     Ok(copied + count(&last, Part::All)?)
 }
 
-/// How many transactions came before the first log that is still there, as far as they were in a log.
+/// How many transactions came before the first log that is still there, as far as they were in a
+/// log.
 pub(super) fn deleted(data: &Path) -> io::Result<u64> {
     let first = log(data, index(data)?.lines().next())?;
     count(&first, Part::Before)
@@ -106,14 +113,20 @@ mod tests {
     #[test]
     fn what_a_server_was_copied_with_counts() {
         let dir = tempfile::tempdir().unwrap();
-        let write = |name: &str, content: &[u8]| std::fs::write(dir.path().join(name), content).unwrap();
-        let earlier = |to: u64| event(PREVIOUS, &[numbers(&[1]), vec![7; 16], numbers(&[1, 901, to + 1])].concat());
+        let write =
+            |name: &str, content: &[u8]| std::fs::write(dir.path().join(name), content).unwrap();
+        let earlier = |to: u64| {
+            event(PREVIOUS, &[numbers(&[1]), vec![7; 16], numbers(&[1, 901, to + 1])].concat())
+        };
         let one_more = [event(33, b"gtid"), event(QUERY, b"DROP TABLE t")];
         write("binlog.000002", &log(&[&[earlier(903)][..], &one_more].concat()));
         write("binlog.000003", &log(&[&[earlier(904)][..], &one_more].concat()));
         write("binlog.index", b"./binlog.000002\n./binlog.000003\n");
         assert_eq!(deleted(dir.path()).unwrap(), 3);
-        assert!(transactions(dir.path()).unwrap_err().to_string().contains("not noted"), "nobody guesses");
+        assert!(
+            transactions(dir.path()).unwrap_err().to_string().contains("not noted"),
+            "nobody guesses"
+        );
         write(COPIED, b"900\n");
         assert_eq!(transactions(dir.path()).unwrap(), 905);
     }

@@ -1,7 +1,9 @@
-//! MySQL's replication positions. A position is a GTID set, `UUID:1-5,…`, in which each server numbers its own transactions.
+//! MySQL's replication positions. A position is a GTID set, `UUID:1-5,…`, in which each server
+//! numbers its own transactions.
 //!
-//! A history identifies one term of a primary: its UUID, and the number of transactions from other servers, which is constant during the
-//! term. So a successor has a different history, and so do two primaries that both accepted writes.
+//! A history identifies one term of a primary: its UUID, and the number of transactions from other
+//! servers, which is constant during the term. So a successor has a different history, and so do
+//! two primaries that both accepted writes.
 
 use mainstay_model::node::{Position, TRANSACTION_BYTES};
 
@@ -27,8 +29,15 @@ pub(crate) fn transactions(set: &str) -> u64 {
 
 /// The highest number of one server's transactions in a set, of those without a tag.
 pub(super) fn highest(set: &str, server: &str) -> u64 {
-    let own = set.split(',').filter_map(|member| member.trim().split_once(':')).filter(|(uuid, _)| uuid.eq_ignore_ascii_case(server));
-    own.flat_map(|(_, ranges)| ranges.split([':', '-']).map_while(|number| number.parse::<u64>().ok())).max().unwrap_or(0)
+    let own = set
+        .split(',')
+        .filter_map(|member| member.trim().split_once(':'))
+        .filter(|(uuid, _)| uuid.eq_ignore_ascii_case(server));
+    own.flat_map(|(_, ranges)| {
+        ranges.split([':', '-']).map_while(|number| number.parse::<u64>().ok())
+    })
+    .max()
+    .unwrap_or(0)
 }
 
 /// A set without the line breaks that servers put into it.
@@ -59,7 +68,8 @@ pub(super) fn place(last: String, number: u64) -> Position {
     Position::in_transactions(format!("{SYSTEM}/{server}"), last, number)
 }
 
-/// Bytes that a server lacks of a position, by the set of what is missing and by the set that it has.
+/// Bytes that a server lacks of a position, by the set of what is missing and by the set that it
+/// has.
 pub(super) fn missing(lacking: &str, held: &str, wanted: &Position) -> u64 {
     let lacking = count(lacking, "").0;
     let held = count(held, "").0;
@@ -73,7 +83,10 @@ mod tests {
     #[test]
     fn the_highest_number_is_that_of_one_server() {
         let set = "a-1:1-5:9-12:tag:1-99,\nb-2:40,a-1:13";
-        assert_eq!([highest(set, "a-1"), highest(set, "B-2"), highest(set, "c"), highest("", "")], [13, 40, 0, 0]);
+        assert_eq!(
+            [highest(set, "a-1"), highest(set, "B-2"), highest(set, "c"), highest("", "")],
+            [13, 40, 0, 0]
+        );
     }
 
     const A: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
@@ -89,12 +102,19 @@ mod tests {
     fn positions_compare_within_one_reign() {
         let first = position(&format!("{A}:1-5"), A);
         let later = position(&format!("{A}:1-7"), A);
-        assert_eq!((first.text.as_str(), first.behind(&later)), (&*format!("{A}:1-5"), Some(2 * TRANSACTION_BYTES)));
+        assert_eq!(
+            (first.text.as_str(), first.behind(&later)),
+            (&*format!("{A}:1-5"), Some(2 * TRANSACTION_BYTES))
+        );
         // B took over after the seventh, and A wrote on.
         let promoted = position(&format!("{A}:1-7,\n{B}:1"), B);
         let old = position(&format!("{A}:1-9"), A);
         assert_eq!((promoted.behind(&old), old.behind(&promoted)), (None, None));
-        assert_eq!(position(&format!("{A}:1-7"), B).behind(&promoted), Some(TRANSACTION_BYTES), "its replica is one behind");
+        assert_eq!(
+            position(&format!("{A}:1-7"), B).behind(&promoted),
+            Some(TRANSACTION_BYTES),
+            "its replica is one behind"
+        );
         // And back again.
         assert_ne!(position(&format!("{A}:1-9,{B}:1"), A).history, old.history);
     }
@@ -103,7 +123,17 @@ mod tests {
     fn what_is_missing_is_what_a_set_lacks() {
         let wanted = position(&format!("{A}:1-7"), A);
         assert_eq!(missing("", &format!("{A}:1-7,{B}:1"), &wanted), 0);
-        assert_eq!(missing(&format!("{A}:6-7"), &format!("{A}:1-5,{B}:1-9"), &wanted), 2 * TRANSACTION_BYTES);
-        assert_eq!(missing("", &format!("{A}:1-7"), &Position { bytes: wanted.bytes + 5, ..wanted.clone() }), 5);
+        assert_eq!(
+            missing(&format!("{A}:6-7"), &format!("{A}:1-5,{B}:1-9"), &wanted),
+            2 * TRANSACTION_BYTES
+        );
+        assert_eq!(
+            missing(
+                "",
+                &format!("{A}:1-7"),
+                &Position { bytes: wanted.bytes + 5, ..wanted.clone() }
+            ),
+            5
+        );
     }
 }

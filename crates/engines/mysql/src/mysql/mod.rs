@@ -1,11 +1,14 @@
-//! The MySQL engine, for every installed version from 8.4 on. Code shared with MariaDB is in the parent folder.
+//! The MySQL engine, for every installed version from 8.4 on. Code shared with MariaDB is in the
+//! parent folder.
 //!
-//! Backups and replicas begin with a clone: the server copies its InnoDB data into a directory on this host. A backup reads that
-//! directory into the storage and deletes it. A clone lacks the data of other tables, so a server that has any is refused, and the error
-//! gives the statement that converts them.
+//! Backups and replicas begin with a clone: the server copies its InnoDB data into a directory on
+//! this host. A backup reads that directory into the storage and deletes it. A clone lacks the data
+//! of other tables, so a server that has any is refused, and the error gives the statement that
+//! converts them.
 //!
-//! Replication uses GTID sets. MySQL sends a replica the transactions that it lacks, but ignores extra ones on the replica. So Mainstay
-//! compares both sets before replication starts: see [`role`].
+//! Replication uses GTID sets. MySQL sends a replica the transactions that it lacks, but ignores
+//! extra ones on the replica. So Mainstay compares both sets before replication starts: see
+//! [`role`].
 
 pub(super) mod accounts;
 mod binary_log;

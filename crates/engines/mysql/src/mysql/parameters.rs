@@ -1,13 +1,16 @@
 //! The MySQL parameters that users can set, chosen by the same rules as for MariaDB.
 
 use crate::{
-    parameters::{GB, KB, MB, ON_OFF, YEAR, binary_log_expiry, bytes, count, seconds, sql_mode, time_zone},
+    parameters::{
+        GB, KB, MB, ON_OFF, YEAR, binary_log_expiry, bytes, count, seconds, sql_mode, time_zone,
+    },
     sizing::Log,
 };
 use mainstay_engine_support::Row;
 use mainstay_model::engine::{ParameterKind, Unit};
 
-pub(super) const LOG: Log = Log { name: "innodb_redo_log_capacity", why: "for many changes at a time" };
+pub(super) const LOG: Log =
+    Log { name: "innodb_redo_log_capacity", why: "for many changes at a time" };
 
 pub(crate) fn rows() -> Vec<Row> {
     [memory(), sessions(), watching(), searching()].into_iter().flatten().collect()
@@ -16,12 +19,48 @@ pub(crate) fn rows() -> Vec<Row> {
 fn memory() -> Vec<Row> {
     let flush = ParameterKind::OneOf { values: ["1", "2"].map(String::from).into() };
     vec![
-        Row("innodb_buffer_pool_size", bytes(64 * MB, 16 << 40), "128MB", true, "Memory for cached tables and indexes"),
-        Row("innodb_redo_log_capacity", bytes(16 * MB, 512 * GB), "100MB", true, "Size of the redo log; larger means fewer checkpoints"),
-        Row("tmp_table_size", bytes(MB, 64 * GB), "16MB", false, "Largest temporary table in memory; larger ones go to disk"),
-        Row("max_heap_table_size", bytes(MB, 64 * GB), "16MB", false, "Maximum size of MEMORY tables"),
-        Row("sort_buffer_size", bytes(64 * KB, GB), "256kB", false, "Memory for one sort of one session"),
-        Row("join_buffer_size", bytes(16 * KB, GB), "256kB", false, "Memory for one join without an index"),
+        Row(
+            "innodb_buffer_pool_size",
+            bytes(64 * MB, 16 << 40),
+            "128MB",
+            true,
+            "Memory for cached tables and indexes",
+        ),
+        Row(
+            "innodb_redo_log_capacity",
+            bytes(16 * MB, 512 * GB),
+            "100MB",
+            true,
+            "Size of the redo log; larger means fewer checkpoints",
+        ),
+        Row(
+            "tmp_table_size",
+            bytes(MB, 64 * GB),
+            "16MB",
+            false,
+            "Largest temporary table in memory; larger ones go to disk",
+        ),
+        Row(
+            "max_heap_table_size",
+            bytes(MB, 64 * GB),
+            "16MB",
+            false,
+            "Maximum size of MEMORY tables",
+        ),
+        Row(
+            "sort_buffer_size",
+            bytes(64 * KB, GB),
+            "256kB",
+            false,
+            "Memory for one sort of one session",
+        ),
+        Row(
+            "join_buffer_size",
+            bytes(16 * KB, GB),
+            "256kB",
+            false,
+            "Memory for one join without an index",
+        ),
         Row("max_allowed_packet", bytes(MB, GB), "64MB", false, "Largest statement, row or value"),
         Row(
             "innodb_flush_log_at_trx_commit",
@@ -30,25 +69,88 @@ fn memory() -> Vec<Row> {
             false,
             "When commits are flushed to disk: 1 at once, 2 every second (a crash of the host can then lose the last second)",
         ),
-        Row("innodb_io_capacity", count(100, 20_000), "10000", false, "Number of disk operations per second for background work"),
+        Row(
+            "innodb_io_capacity",
+            count(100, 20_000),
+            "10000",
+            false,
+            "Number of disk operations per second for background work",
+        ),
         binary_log_expiry(),
     ]
 }
 
 fn sessions() -> Vec<Row> {
-    let milliseconds = ParameterKind::Integer { min: 0, max: 4_294_967_295, unit: Some(Unit::Milliseconds) };
+    let milliseconds =
+        ParameterKind::Integer { min: 0, max: 4_294_967_295, unit: Some(Unit::Milliseconds) };
     vec![
-        Row("max_connections", count(10, 100_000), "151", false, "Maximum number of client connections"),
-        Row("wait_timeout", seconds(1, YEAR), "28800", false, "Seconds after which idle clients are disconnected"),
-        Row("interactive_timeout", seconds(1, YEAR), "28800", false, "The same for interactive clients, such as the mysql command"),
-        Row("net_read_timeout", seconds(1, YEAR), "30", false, "Seconds to wait for more data from a client"),
-        Row("net_write_timeout", seconds(1, YEAR), "60", false, "Seconds to wait for a client to take data"),
-        Row("innodb_lock_wait_timeout", seconds(1, 1_073_741_824), "50", false, "Seconds to wait for a row lock"),
-        Row("lock_wait_timeout", seconds(1, YEAR), "31536000", false, "Seconds to wait for a table lock"),
-        Row("max_execution_time", milliseconds, "0", false, "Milliseconds after which a SELECT is cancelled; 0 turns it off"),
-        Row("max_prepared_stmt_count", count(0, 4_194_304), "16382", false, "Maximum number of prepared statements of all clients"),
+        Row(
+            "max_connections",
+            count(10, 100_000),
+            "151",
+            false,
+            "Maximum number of client connections",
+        ),
+        Row(
+            "wait_timeout",
+            seconds(1, YEAR),
+            "28800",
+            false,
+            "Seconds after which idle clients are disconnected",
+        ),
+        Row(
+            "interactive_timeout",
+            seconds(1, YEAR),
+            "28800",
+            false,
+            "The same for interactive clients, such as the mysql command",
+        ),
+        Row(
+            "net_read_timeout",
+            seconds(1, YEAR),
+            "30",
+            false,
+            "Seconds to wait for more data from a client",
+        ),
+        Row(
+            "net_write_timeout",
+            seconds(1, YEAR),
+            "60",
+            false,
+            "Seconds to wait for a client to take data",
+        ),
+        Row(
+            "innodb_lock_wait_timeout",
+            seconds(1, 1_073_741_824),
+            "50",
+            false,
+            "Seconds to wait for a row lock",
+        ),
+        Row(
+            "lock_wait_timeout",
+            seconds(1, YEAR),
+            "31536000",
+            false,
+            "Seconds to wait for a table lock",
+        ),
+        Row(
+            "max_execution_time",
+            milliseconds,
+            "0",
+            false,
+            "Milliseconds after which a SELECT is cancelled; 0 turns it off",
+        ),
+        Row(
+            "max_prepared_stmt_count",
+            count(0, 4_194_304),
+            "16382",
+            false,
+            "Maximum number of prepared statements of all clients",
+        ),
         Row("event_scheduler", ON_OFF, "on", false, "Run scheduled events"),
-        sql_mode("ONLY_FULL_GROUP_BY,STRICT_TRANS_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION"),
+        sql_mode(
+            "ONLY_FULL_GROUP_BY,STRICT_TRANS_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION",
+        ),
         time_zone(),
     ]
 }
@@ -58,15 +160,39 @@ fn watching() -> Vec<Row> {
     vec![
         Row("slow_query_log", ON_OFF, "off", false, "Log slow statements"),
         Row("long_query_time", decimal, "10", false, "Seconds after which a statement is slow"),
-        Row("log_queries_not_using_indexes", ON_OFF, "off", false, "Log statements that use no index, too"),
+        Row(
+            "log_queries_not_using_indexes",
+            ON_OFF,
+            "off",
+            false,
+            "Log statements that use no index, too",
+        ),
         Row("innodb_print_all_deadlocks", ON_OFF, "off", false, "Log all deadlocks"),
-        Row("performance_schema", ON_OFF, "on", true, "Collect statistics of statements, waits and locks (takes memory)"),
+        Row(
+            "performance_schema",
+            ON_OFF,
+            "on",
+            true,
+            "Collect statistics of statements, waits and locks (takes memory)",
+        ),
     ]
 }
 
 fn searching() -> Vec<Row> {
     vec![
-        Row("group_concat_max_len", count(4, 4_294_967_295), "1024", false, "Longest result of GROUP_CONCAT, in bytes"),
-        Row("innodb_ft_min_token_size", count(0, 16), "3", true, "Shortest word in full-text indexes"),
+        Row(
+            "group_concat_max_len",
+            count(4, 4_294_967_295),
+            "1024",
+            false,
+            "Longest result of GROUP_CONCAT, in bytes",
+        ),
+        Row(
+            "innodb_ft_min_token_size",
+            count(0, 16),
+            "3",
+            true,
+            "Shortest word in full-text indexes",
+        ),
     ]
 }

@@ -1,5 +1,5 @@
-//! Passwords as `caching_sha2_password` keeps them, so that no statement, file or log has one in the clear: SHA-256 in
-//! 5000 rounds, the formula of `crypt` for `$5$`, with a salt of 20 bytes.
+//! Passwords as `caching_sha2_password` keeps them, so that no statement, file or log has one in
+//! the clear: SHA-256 in 5000 rounds, the formula of `crypt` for `$5$`, with a salt of 20 bytes.
 
 use mainstay_model::Secret;
 use sha2::{Digest, Sha256};
@@ -7,7 +7,8 @@ use sha2::{Digest, Sha256};
 const ROUNDS: u32 = 5000;
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// As a literal for `IDENTIFIED WITH caching_sha2_password AS`. `of` is whose it is: nobody else has the same salt.
+/// As a literal for `IDENTIFIED WITH caching_sha2_password AS`. `of` is whose it is: nobody else
+/// has the same salt.
 pub(super) fn hashed(password: &Secret, of: &str) -> String {
     let salt = hex::encode(Sha256::digest(of.as_bytes()));
     literal(password.reveal().as_bytes(), &salt.as_bytes()[..20])
@@ -16,7 +17,10 @@ pub(super) fn hashed(password: &Secret, of: &str) -> String {
 fn literal(password: &[u8], salt: &[u8]) -> String {
     // Three digits are thousands of rounds.
     let head = format!("$A${:03X}$", ROUNDS / 1000);
-    format!("0x{}", hex::encode_upper([head.as_bytes(), salt, &encoded(&rounds(password, salt))].concat()))
+    format!(
+        "0x{}",
+        hex::encode_upper([head.as_bytes(), salt, &encoded(&rounds(password, salt))].concat())
+    )
 }
 
 fn sum(parts: &[&[u8]]) -> Vec<u8> {
@@ -24,7 +28,9 @@ fn sum(parts: &[&[u8]]) -> Vec<u8> {
 }
 
 fn rounds(password: &[u8], salt: &[u8]) -> Vec<u8> {
-    let repeated = |bytes: &[u8], length: usize| bytes.iter().copied().cycle().take(length).collect::<Vec<u8>>();
+    let repeated = |bytes: &[u8], length: usize| {
+        bytes.iter().copied().cycle().take(length).collect::<Vec<u8>>()
+    };
     let other = sum(&[password, salt, password]);
     let mut first = [password, salt, &repeated(&other, password.len())].concat();
     let mut length = password.len();
@@ -36,7 +42,8 @@ fn rounds(password: &[u8], salt: &[u8]) -> Vec<u8> {
     let of_password = repeated(&sum(&[&password.repeat(password.len())]), password.len());
     let of_salt = repeated(&sum(&[&salt.repeat(16 + usize::from(last[0]))]), salt.len());
     for round in 0..ROUNDS {
-        let (begin, end) = if round % 2 == 1 { (&of_password, &last) } else { (&last, &of_password) };
+        let (begin, end) =
+            if round % 2 == 1 { (&of_password, &last) } else { (&last, &of_password) };
         let salted: &[u8] = if round % 3 > 0 { &of_salt } else { &[] };
         let again: &[u8] = if round % 7 > 0 { &of_password } else { &[] };
         last = sum(&[begin, salted, again, end]);
@@ -48,7 +55,9 @@ fn rounds(password: &[u8], salt: &[u8]) -> Vec<u8> {
 fn encoded(bytes: &[u8]) -> Vec<u8> {
     let mut text = vec![];
     let mut at = [0, 10, 20];
-    let mut push = |value: u32, characters: u32| text.extend((0..characters).map(|n| ALPHABET[(value >> (6 * n)) as usize & 63]));
+    let mut push = |value: u32, characters: u32| {
+        text.extend((0..characters).map(|n| ALPHABET[(value >> (6 * n)) as usize & 63]))
+    };
     for _ in 0..10 {
         push(at.iter().fold(0, |all, n| (all << 8) | u32::from(bytes[*n])), 4);
         at = [at[2] + 1, at[0] + 1, at[1] + 1];
@@ -61,7 +70,8 @@ fn encoded(bytes: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// What `SHOW CREATE USER` answers in the manual of MySQL for a user with the password `secret`.
+    /// What `SHOW CREATE USER` answers in the manual of MySQL for a user with the password
+    /// `secret`.
     #[test]
     fn passwords_are_stored_as_the_server_stores_them() {
         let stored = "0x244124303035240C7745603626313D613C4C10633E0A104B1E14135A544A7871567245614F4872344643546336546F624F6C\

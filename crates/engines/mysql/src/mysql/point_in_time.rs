@@ -1,10 +1,11 @@
 //! Point-in-time recovery for MySQL. It works as for MariaDB, with these differences.
 //!
-//! A transaction's log position is the number of transactions before it. A server does not log the transactions that came with its
-//! initial data, so their GTID set is archived too, for each primary that has logs in the archive.
+//! A transaction's log position is the number of transactions before it. A server does not log the
+//! transactions that came with its initial data, so their GTID set is archived too, for each
+//! primary that has logs in the archive.
 //!
-//! The log has commit times in microseconds. A replay stops before the first transaction after the target time. The server itself skips
-//! the transactions that the backup already has.
+//! The log has commit times in microseconds. A replay stops before the first transaction after the
+//! target time. The server itself skips the transactions that the backup already has.
 
 use super::{
     MySql,
@@ -35,8 +36,8 @@ use mainstay_engine_support::remove_dir;
 use mainstay_model::{Error, ErrorCode, Time, backup::Check};
 use std::path::{Path, PathBuf};
 
-/// Files beside the logs whose names begin so have the sets of transactions that primaries have in no log, one on each line. Each
-/// primary has its own, as a spool may begin anew with another one.
+/// Files beside the logs whose names begin so have the sets of transactions that primaries have in
+/// no log, one on each line. Each primary has its own, as a spool may begin anew with another one.
 const UNLOGGED: &str = "unlogged";
 
 #[async_trait]
@@ -49,10 +50,15 @@ impl WalArchive for MySql {
         let mut session = admin(node).await?;
         if let Some(position) = binlog::reached(spool)? {
             // Asked first, as a transaction may end in between.
-            let owned = written(&session.one("reading its position", "SELECT @@GLOBAL.gtid_owned").await?);
-            let lacking = subtract(&mut session, &literal(&position.text), "@@GLOBAL.gtid_executed").await?;
+            let owned =
+                written(&session.one("reading its position", "SELECT @@GLOBAL.gtid_owned").await?);
+            let lacking =
+                subtract(&mut session, &literal(&position.text), "@@GLOBAL.gtid_executed").await?;
             if is_owned(&owned, &lacking) {
-                return Err(Error::unavailable(ErrorCode::PositionUnknown, "the server is still committing its last transaction"));
+                return Err(Error::unavailable(
+                    ErrorCode::PositionUnknown,
+                    "the server is still committing its last transaction",
+                ));
             }
             if !lacking.is_empty() {
                 return Ok(binlog::other_history(position));
@@ -61,7 +67,9 @@ impl WalArchive for MySql {
         let logs = Logs::of(&mut session).await?;
         let unlogged = unlogged(node, &mut session, &logs).await?;
         // The common file is the one that earlier versions read.
-        [format!("{UNLOGGED}-{}", node.plan.id), UNLOGGED.into()].iter().try_for_each(|name| note(spool, name, &unlogged))?;
+        [format!("{UNLOGGED}-{}", node.plan.id), UNLOGGED.into()]
+            .iter()
+            .try_for_each(|name| note(spool, name, &unlogged))?;
         binlog::take_over(node, spool, logs, Unlogged(transactions(&unlogged))).await
     }
 
@@ -97,21 +105,27 @@ impl WalArchive for MySql {
 
 /// What one set has and the other has not. Both are expressions.
 async fn subtract(session: &mut Session, set: &str, other: &str) -> Result<String> {
-    Ok(written(&session.one("comparing transactions", &format!("SELECT GTID_SUBTRACT({set}, {other})")).await?))
+    Ok(written(
+        &session
+            .one("comparing transactions", &format!("SELECT GTID_SUBTRACT({set}, {other})"))
+            .await?,
+    ))
 }
 
-/// Whether a session still has this transaction, which is in the log before it counts: on a slow disk for seconds. All that
-/// sessions have is `UUID:NUMBER#SESSION:NUMBER#SESSION`, and the next UUID right behind it.
+/// Whether a session still has this transaction, which is in the log before it counts: on a slow
+/// disk for seconds. All that sessions have is `UUID:NUMBER#SESSION:NUMBER#SESSION`, and the next
+/// UUID right behind it.
 fn is_owned(owned: &str, gtid: &str) -> bool {
     let Some((server, number)) = gtid.split_once(':') else { return false };
     owned.split(server).skip(1).any(|theirs| theirs.contains(&format!(":{number}#")))
 }
 
-/// What came with the server's data. It is told together with what was in logs that the server has deleted, and the first log
-/// that is left has the set of those.
+/// What came with the server's data. It is told together with what was in logs that the server has
+/// deleted, and the first log that is left has the set of those.
 async fn unlogged(node: &Node, session: &mut Session, logs: &Logs) -> Result<String> {
     let Some(first) = logs.sources.first() else { return Ok(String::new()) };
-    // Asked first: if the server deletes that log meanwhile, it cannot be opened, and nothing wrong is counted.
+    // Asked first: if the server deletes that log meanwhile, it cannot be opened, and nothing wrong
+    // is counted.
     let purged = session.one("reading its position", "SELECT @@GLOBAL.gtid_purged").await?;
     let deleted = events::before(&node.paths.data.join(&first.file))?;
     subtract(session, &literal(&purged), &literal(&deleted)).await
@@ -130,12 +144,19 @@ fn note(spool: &Path, name: &str, unlogged: &str) -> Result<()> {
 }
 
 fn unlogged_files(dir: &Path) -> Vec<String> {
-    let names = files::read_dir(dir).into_iter().flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let names = files::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok());
     names.filter(|name| name.starts_with(UNLOGGED) && !name.ends_with(".new")).collect()
 }
 
 fn noted(dir: &Path) -> String {
-    let texts: Vec<String> = unlogged_files(dir).iter().filter_map(|name| files::read_to_string(dir.join(name)).ok()).collect();
+    let texts: Vec<String> = unlogged_files(dir)
+        .iter()
+        .filter_map(|name| files::read_to_string(dir.join(name)).ok())
+        .collect();
     texts.iter().flat_map(|text| text.lines()).collect::<Vec<_>>().join(",")
 }
 
@@ -169,7 +190,8 @@ struct Plan {
 async fn replay(node: &Node, goal: ReplayGoal) -> Result<Check> {
     let mut session = admin(node).await?.patient();
     defaults::try_to_ensure(node).await;
-    // A backup of a group ends with a log of its own. What does not come to a good end is thrown away.
+    // A backup of a group ends with a log of its own. What does not come to a good end is thrown
+    // away.
     binary_log::replay(node).await?;
     // Either log may bring an old password back.
     session.run_all(DOING, &administrator(node)).await?;
@@ -177,22 +199,38 @@ async fn replay(node: &Node, goal: ReplayGoal) -> Result<Check> {
     let dir = laid(node);
     let logs = logs(&dir)?;
     let is_empty = logs.is_empty();
-    let plan = tokio::task::spawn_blocking(move || plan(logs, goal.until)).await.map_err(Error::internal)??;
+    let plan = tokio::task::spawn_blocking(move || plan(logs, goal.until))
+        .await
+        .map_err(Error::internal)??;
     let held = written(&session.one(DOING, "SELECT @@GLOBAL.gtid_executed").await?);
-    if is_empty || !subtract(&mut session, &literal(&plan.before), &union(&[&held, &plan.replayed])).await?.is_empty() {
+    if is_empty
+        || !subtract(&mut session, &literal(&plan.before), &union(&[&held, &plan.replayed]))
+            .await?
+            .is_empty()
+    {
         return Err(missing(&held));
     }
-    let more = subtract(&mut session, &literal(&held), &union(&[&noted(&dir), &plan.before, &plan.replayed])).await?;
+    let more = subtract(
+        &mut session,
+        &literal(&held),
+        &union(&[&noted(&dir), &plan.before, &plan.replayed]),
+    )
+    .await?;
     if !more.is_empty() {
         return Err(lost(&more));
     }
     binary_log::apply(node, &plan.logs, plan.stop).await?;
     session.run_all(DOING, &administrator(node)).await?;
-    let lacking = subtract(&mut session, &literal(&plan.replayed), "@@GLOBAL.gtid_executed").await?;
+    let lacking =
+        subtract(&mut session, &literal(&plan.replayed), "@@GLOBAL.gtid_executed").await?;
     remove_dir(&dir).await?;
     match lacking.is_empty() {
         true => replayed(&mut session, goal, plan.last).await,
-        false => Ok(Check::new("replay", false, format!("transactions of the log were not applied: {lacking}"))),
+        false => Ok(Check::new(
+            "replay",
+            false,
+            format!("transactions of the log were not applied: {lacking}"),
+        )),
     }
 }
 
@@ -215,7 +253,8 @@ fn plan(logs: Vec<PathBuf>, until: Time) -> Result<Plan> {
             for transaction in replayed {
                 ranges.add(transaction);
             }
-            (plan.last, plan.stop) = (Some((last.gtid(), last.committed)), later.map(|at| events.transactions[at].at));
+            (plan.last, plan.stop) =
+                (Some((last.gtid(), last.committed)), later.map(|at| events.transactions[at].at));
             plan.logs.push(log);
         }
         if later.is_some() {
@@ -233,13 +272,17 @@ struct Ranges(Vec<([u8; 16], u64, u64)>);
 impl Ranges {
     fn add(&mut self, t: &Transaction) {
         match self.0.last_mut() {
-            Some((server, _, last)) if *server == t.server && *last + 1 == t.number => *last = t.number,
+            Some((server, _, last)) if *server == t.server && *last + 1 == t.number => {
+                *last = t.number
+            }
             _ => self.0.push((t.server, t.number, t.number)),
         }
     }
 
     fn written(&self) -> String {
-        let one = |(server, first, last): &([u8; 16], u64, u64)| format!("{}:{first}-{last}", events::uuid(server));
+        let one = |(server, first, last): &([u8; 16], u64, u64)| {
+            format!("{}:{first}-{last}", events::uuid(server))
+        };
         self.0.iter().map(one).collect::<Vec<_>>().join(",")
     }
 }
@@ -255,7 +298,11 @@ mod tests {
     /// One primary takes transactions up to its sixth, and then another one goes on.
     fn archive() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
-        for (name, bytes) in [("binlog.00000001", log(1, 2, 4)), ("binlog.00000002", log(2, 6, 3)), (UNLOGGED, vec![])] {
+        for (name, bytes) in [
+            ("binlog.00000001", log(1, 2, 4)),
+            ("binlog.00000002", log(2, 6, 3)),
+            (UNLOGGED, vec![]),
+        ] {
             std::fs::write(dir.path().join(name), bytes).unwrap();
         }
         dir
@@ -264,12 +311,22 @@ mod tests {
     #[test]
     fn a_replay_ends_with_the_last_transaction_before_the_moment() {
         let dir = archive();
-        let planned = |micros: i64| plan(logs(dir.path()).unwrap(), Time::from_micros(micros)).unwrap();
+        let planned =
+            |micros: i64| plan(logs(dir.path()).unwrap(), Time::from_micros(micros)).unwrap();
         let all = planned(60_000_000);
-        assert_eq!((all.logs.len(), all.stop, all.last), (2, None, Some((format!("{B}:9"), Time::from_micros(9_000_000)))));
-        assert_eq!((all.before, all.replayed), (format!("{A}:1-2,{B}:1-6"), format!("{A}:3-6,{B}:7-9")));
+        assert_eq!(
+            (all.logs.len(), all.stop, all.last),
+            (2, None, Some((format!("{B}:9"), Time::from_micros(9_000_000))))
+        );
+        assert_eq!(
+            (all.before, all.replayed),
+            (format!("{A}:1-2,{B}:1-6"), format!("{A}:3-6,{B}:7-9"))
+        );
         let exact = planned(5_000_000);
-        assert_eq!((exact.logs.len(), exact.stop.is_some(), exact.replayed), (1, true, format!("{A}:3-5")));
+        assert_eq!(
+            (exact.logs.len(), exact.stop.is_some(), exact.replayed),
+            (1, true, format!("{A}:3-5"))
+        );
         assert_eq!(planned(4_999_999).replayed, format!("{A}:3-4"));
         assert_eq!(planned(2_000_000).last, None);
     }
@@ -277,7 +334,12 @@ mod tests {
     #[test]
     fn a_transaction_that_is_being_committed_is_not_lost() {
         let owned = format!("{A}:7#12:101#15{B}:5#3");
-        for (gtid, is_its) in [(format!("{A}:101"), true), (format!("{B}:5"), true), (format!("{B}:7"), false), (String::new(), false)] {
+        for (gtid, is_its) in [
+            (format!("{A}:101"), true),
+            (format!("{B}:5"), true),
+            (format!("{B}:7"), false),
+            (String::new(), false),
+        ] {
             assert_eq!(is_owned(&owned, &gtid), is_its, "{gtid}");
         }
         assert!(!is_owned("", &format!("{A}:101")));

@@ -18,13 +18,15 @@ const CLIENTS: &str = "SELECT COUNT(*) AS clients FROM information_schema.PROCES
 pub(crate) async fn seen(node: &Node, session: &mut Session, now: Time) -> sqlx::Result<Observed> {
     let held = session.try_rows(HELD).await?.first().map(by_name).unwrap_or_default();
     let clients = session.try_rows(CLIENTS).await?.first().map(by_name).unwrap_or_default();
-    let following = session.try_rows("SHOW REPLICA STATUS").await?.first().map(by_name).map(renamed);
+    let following =
+        session.try_rows("SHOW REPLICA STATUS").await?.first().map(by_name).map(renamed);
     let following = following.filter(|_| node.plan.peers.is_none());
     let followers = session.try_rows("SHOW REPLICAS").await?;
     let is_served = node.exposure == Exposure::Served;
     // Told to be one, and without replication: its history was not compared yet, or is another one.
     let is_told = is_served && is_replica(&node.paths.data) == Some(true);
-    let is_idle = is_told && following.as_ref().is_none_or(|status| stopped(status) && !has_trouble(status));
+    let is_idle =
+        is_told && following.as_ref().is_none_or(|status| stopped(status) && !has_trouble(status));
     let mut observed = Observed {
         replicas: followers.iter().filter_map(|row| by_name(row).remove("Host")).collect(),
         position: Some(position_of(&held, following.as_ref())),
@@ -37,9 +39,13 @@ pub(crate) async fn seen(node: &Node, session: &mut Session, now: Time) -> sqlx:
 }
 
 fn stopped(status: &Named) -> bool {
-    ["Slave_IO_Running", "Slave_SQL_Running"].iter().all(|thread| status.get(*thread).is_some_and(|said| said == "No"))
+    ["Slave_IO_Running", "Slave_SQL_Running"]
+        .iter()
+        .all(|thread| status.get(*thread).is_some_and(|said| said == "No"))
 }
 
 fn has_trouble(status: &Named) -> bool {
-    ["Last_IO_Error", "Last_SQL_Error"].iter().any(|error| status.get(*error).is_some_and(|why| !why.is_empty()))
+    ["Last_IO_Error", "Last_SQL_Error"]
+        .iter()
+        .any(|error| status.get(*error).is_some_and(|why| !why.is_empty()))
 }

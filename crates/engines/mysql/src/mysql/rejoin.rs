@@ -1,4 +1,5 @@
-//! Rejoins a former primary as a replica, under the same condition as for MariaDB. Its full GTID set is compared again after it starts.
+//! Rejoins a former primary as a replica, under the same condition as for MariaDB. Its full GTID
+//! set is compared again after it starts.
 
 use super::{MySql, gtid, role};
 use crate::{
@@ -20,14 +21,27 @@ const FLUSH: &str = "innodb_flush_log_at_trx_commit";
 
 #[async_trait]
 impl Rewind for MySql {
-    async fn examine(&self, old: &Node, upstream: &Upstream, _: &Progress) -> Result<Box<dyn RewindPlan>> {
+    async fn examine(
+        &self,
+        old: &Node,
+        upstream: &Upstream,
+        _: &Progress,
+    ) -> Result<Box<dyn RewindPlan>> {
         if old.plan.settings.get(FLUSH).is_some_and(|value| value != "1") {
-            let sentence = format!("{FLUSH} is not 1, so its tables may lack transactions of its binary log");
+            let sentence =
+                format!("{FLUSH} is not 1, so its tables may lack transactions of its binary log");
             return Err(Error::conflict(ErrorCode::NotClean, sentence));
         }
         let end = log_of_primary(self.stored(old).await?)?.position;
-        let held = peer(old, upstream).await?.one("comparing histories", "SELECT @@GLOBAL.gtid_executed").await?;
-        require_same_end(gtid::highest(&end.text, &end.history), gtid::highest(&held, &end.history), upstream)?;
+        let held = peer(old, upstream)
+            .await?
+            .one("comparing histories", "SELECT @@GLOBAL.gtid_executed")
+            .await?;
+        require_same_end(
+            gtid::highest(&end.text, &end.history),
+            gtid::highest(&held, &end.history),
+            upstream,
+        )?;
         // It may also have more than the primary from an earlier primary.
         for (server, _) in end.text.split(',').filter_map(|member| member.trim().split_once(':')) {
             let own = gtid::highest(&end.text, server);
@@ -43,8 +57,19 @@ impl Rewind for MySql {
 
 #[async_trait]
 impl RewindPlan for MySql {
-    async fn apply(&self, old: &Node, into: &Path, upstream: &Upstream, _: &Progress) -> Result<RebuildMethod> {
-        role::follow_later(old, &old.paths.data, &role::replica_of(old, upstream.address, upstream.port)).await?;
+    async fn apply(
+        &self,
+        old: &Node,
+        into: &Path,
+        upstream: &Upstream,
+        _: &Progress,
+    ) -> Result<RebuildMethod> {
+        role::follow_later(
+            old,
+            &old.paths.data,
+            &role::replica_of(old, upstream.address, upstream.port),
+        )
+        .await?;
         publish(&old.paths.data, into).await.map(|()| RebuildMethod::Follow)
     }
 }

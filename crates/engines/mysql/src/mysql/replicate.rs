@@ -20,7 +20,9 @@ use mainstay_drivers::{
     files,
     progress::Progress,
 };
-use mainstay_engine_support::{arg as text, private_file, publish, remove_dir, remove_file, sibling, sync_file_system};
+use mainstay_engine_support::{
+    arg as text, private_file, publish, remove_dir, remove_file, sibling, sync_file_system,
+};
 use mainstay_model::{Error, ErrorCode};
 use std::path::{Path, PathBuf};
 
@@ -37,7 +39,11 @@ pub(super) async fn bootstrap(node: &Node) -> Result<()> {
     }
     let config = node.paths.run.join("bootstrap.cnf");
     let mut lines = places(node);
-    lines.extend([("datadir", text(&fresh)), ("tmpdir", text(&node.paths.run)), ("skip_log_bin", "ON".into())]);
+    lines.extend([
+        ("datadir", text(&fresh)),
+        ("tmpdir", text(&node.paths.run)),
+        ("skip_log_bin", "ON".into()),
+    ]);
     // All of it becomes durable at once before it gets its name.
     lines.push(("innodb_flush_method", "nosync".into()));
     node.put_files(vec![private_file(config.clone(), written(&lines))]).await?;
@@ -55,7 +61,11 @@ pub(super) async fn join(node: &Node, upstream: &Upstream, progress: &Progress) 
     match is_replica(data) {
         Some(true) => return role::follow_later(node, data, &role).await,
         Some(false) => {
-            let sentence = format!("{} has the data of a primary; move that data away before {} can join", data.display(), node.plan.name);
+            let sentence = format!(
+                "{} has the data of a primary; move that data away before {} can join",
+                data.display(),
+                node.plan.name
+            );
             return Err(Error::conflict(ErrorCode::DataPresent, sentence));
         }
         None => {}
@@ -72,7 +82,10 @@ impl Seeds for MySql {
         remove_file(&data.join(LIST)).await?;
         match node.plan.peers {
             Some(_) => role::copied(node, data).await?,
-            None => role::settle(node, data, &role::replica_of(node, upstream.address, upstream.port)).await?,
+            None => {
+                role::settle(node, data, &role::replica_of(node, upstream.address, upstream.port))
+                    .await?
+            }
         }
         sync_file_system(data).await
     }
@@ -98,7 +111,13 @@ async fn copy(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<P
         let theirs = scratch(&node.paths.root.with_file_name(upstream.node.as_str()));
         let moved = async {
             remove_dir(&fresh).await.and(clone_to(node, &of, &theirs, progress).await)?;
-            succeeded("mv", node, node.runtime.exec(node.tool("/bin/mv", ["-T", "--", &text(&theirs), &text(&fresh)])).await?)
+            succeeded(
+                "mv",
+                node,
+                node.runtime
+                    .exec(node.tool("/bin/mv", ["-T", "--", &text(&theirs), &text(&fresh)]))
+                    .await?,
+            )
         };
         moved.await.and(remove_dir(&theirs).await)?;
     }
@@ -107,11 +126,14 @@ async fn copy(node: &Node, upstream: &Upstream, progress: &Progress) -> Result<P
 
 /// The primary writes the clone, so both are on one host.
 async fn refuse_other_host(node: &Node, upstream: &Upstream) -> Result<()> {
-    let source = peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;
+    let source =
+        peer(node, upstream).await?.one("looking for its data", "SELECT @@datadir").await?;
     if files::is_file(file(Path::new(&source))) {
         return Ok(());
     }
-    let sentence =
-        format!("the data of {} is not on this host, although Mainstay has both nodes there; see `mainstay cluster show`", upstream.name);
+    let sentence = format!(
+        "the data of {} is not on this host, although Mainstay has both nodes there; see `mainstay cluster show`",
+        upstream.name
+    );
     Err(Error::conflict(ErrorCode::OtherHost, sentence))
 }

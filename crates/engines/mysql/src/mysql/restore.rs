@@ -1,4 +1,5 @@
-//! Restores the files of a clone into a data directory. The server recovers the clone on its first start.
+//! Restores the files of a clone into a data directory. The server recovers the clone on its first
+//! start.
 
 use super::{
     MySql,
@@ -67,7 +68,11 @@ impl Backups for MySql {
         self.ensure(node).await?;
         events::wake_all(&mut session, ASLEEP).await?;
         let version = session.one("reading its version", "SELECT VERSION()").await?;
-        let started = Check::new("started", true, format!("MySQL {version} started and its accounts are set up"));
+        let started = Check::new(
+            "started",
+            true,
+            format!("MySQL {version} started and its accounts are set up"),
+        );
         Ok(vec![started, table_counts(&mut session, facts).await?])
     }
 
@@ -159,7 +164,11 @@ mod tests {
             ("late", None),
             ("mainstay.json", None),
         ] {
-            assert_eq!(MySql.restored_path(Path::new(captured)), place.map(PathBuf::from), "{captured}");
+            assert_eq!(
+                MySql.restored_path(Path::new(captured)),
+                place.map(PathBuf::from),
+                "{captured}"
+            );
         }
     }
 }

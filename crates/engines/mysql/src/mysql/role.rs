@@ -1,8 +1,10 @@
-//! Stores a node's role as for MariaDB: in an SQL file that the server runs before it accepts connections.
+//! Stores a node's role as for MariaDB: in an SQL file that the server runs before it accepts
+//! connections.
 //!
-//! A replica that was once a primary, or followed another primary, may have transactions that its new primary lacks, and the server does
-//! not check that. So replication starts only after both GTID sets were compared. Until then, the file configures the primary but leaves
-//! out `START REPLICA`.
+//! A replica that was once a primary, or followed another primary, may have transactions that its
+//! new primary lacks, and the server does not check that. So replication starts only after both
+//! GTID sets were compared. Until then, the file configures the primary but leaves out
+//! `START REPLICA`.
 
 use super::{
     accounts::first_statements,
@@ -43,10 +45,18 @@ fn statements(role: &Role<'_>) -> Vec<String> {
     }
 }
 
-async fn write(node: &Node, data: &Path, role: &Role<'_>, head: &str, statements: &[String]) -> Result<()> {
+async fn write(
+    node: &Node,
+    data: &Path,
+    role: &Role<'_>,
+    head: &str,
+    statements: &[String],
+) -> Result<()> {
     let head = format!("{}\n{head}", role.first_line());
     let text = match node.plan.peers {
-        Some(_) => written(head, of_member(statements)) + &format!("{};\n", group_config::login(node)),
+        Some(_) => {
+            written(head, of_member(statements)) + &format!("{};\n", group_config::login(node))
+        }
         None => written(head, statements.iter()),
     };
     put(node, data, text).await
@@ -56,14 +66,14 @@ fn written<'a>(head: String, statements: impl Iterator<Item = &'a String>) -> St
     statements.fold(head, |all, s| all + s + ";\n")
 }
 
-/// A node of a group accepts writes once the group lets it. Where it cannot join, the server goes back to what it was before,
-/// and writes that it accepted then would be on no other node.
+/// A node of a group accepts writes once the group lets it. Where it cannot join, the server goes
+/// back to what it was before, and writes that it accepted then would be on no other node.
 fn of_member(statements: &[String]) -> impl Iterator<Item = &String> {
     statements.iter().filter(|statement| *statement != ACCEPT_WRITES)
 }
 
-/// The role of data that is surely of the same history. Where all nodes accept writes, a node keeps what it received from the
-/// others and did not apply yet.
+/// The role of data that is surely of the same history. Where all nodes accept writes, a node keeps
+/// what it received from the others and did not apply yet.
 pub(super) async fn settle(node: &Node, data: &Path, role: &Role<'_>) -> Result<()> {
     let mut all = statements(role);
     if node.plan.peers.is_some() {
@@ -77,14 +87,16 @@ pub(super) async fn copied(node: &Node, data: &Path) -> Result<()> {
     write(node, data, &Role::Primary, &format!("{FIRST}\n"), &statements(&Role::Primary)).await
 }
 
-/// A primary whose accounts are still to be made: a server that is initialised cannot do that by itself.
+/// A primary whose accounts are still to be made: a server that is initialised cannot do that by
+/// itself.
 pub(super) async fn first(node: &Node, data: &Path) -> Result<()> {
     let mut all = first_statements(node);
     all.extend(statements(&Role::Primary));
     write(node, data, &Role::Primary, &format!("{FIRST}\n"), &all).await
 }
 
-/// Whom a stopped node follows when it starts, once its data was compared. One that does so already goes on.
+/// Whom a stopped node follows when it starts, once its data was compared. One that does so already
+/// goes on.
 pub(super) async fn follow_later(node: &Node, data: &Path, role: &Role<'_>) -> Result<()> {
     let all = statements(role);
     let former = read(data).await.unwrap_or_default();
@@ -94,8 +106,14 @@ pub(super) async fn follow_later(node: &Node, data: &Path, role: &Role<'_>) -> R
     write(node, data, role, "", &all[..all.len() - 1]).await
 }
 
-/// Writes the role down and has the running server take it. Where the server says no, the old one stays written.
-pub(super) async fn take(node: &Node, session: &mut Session, doing: &str, role: &Role<'_>) -> Result<()> {
+/// Writes the role down and has the running server take it. Where the server says no, the old one
+/// stays written.
+pub(super) async fn take(
+    node: &Node,
+    session: &mut Session,
+    doing: &str,
+    role: &Role<'_>,
+) -> Result<()> {
     let former = read(&node.paths.data).await?;
     settle(node, &node.paths.data, role).await?;
     let done = session.run_all(doing, &statements(role)).await;
@@ -106,8 +124,14 @@ pub(super) async fn take(node: &Node, session: &mut Session, doing: &str, role: 
     done
 }
 
-/// The same primary with the password of now. One whose history was not compared yet still waits for that.
-pub(super) async fn log_in_anew(node: &Node, session: &mut Session, address: IpAddr, port: u16) -> Result<()> {
+/// The same primary with the password of now. One whose history was not compared yet still waits
+/// for that.
+pub(super) async fn log_in_anew(
+    node: &Node,
+    session: &mut Session,
+    address: IpAddr,
+    port: u16,
+) -> Result<()> {
     let role = replica_of(node, address, port);
     if !read(&node.paths.data).await?.contains(START) {
         return follow_later(node, &node.paths.data, &role).await;
@@ -116,7 +140,8 @@ pub(super) async fn log_in_anew(node: &Node, session: &mut Session, address: IpA
     take(node, session, "changing the login of replication", &role).await
 }
 
-/// After a start: takes the accounts of the first one out of the file, and begins to follow where that is still to be.
+/// After a start: takes the accounts of the first one out of the file, and begins to follow where
+/// that is still to be.
 pub(super) async fn started(node: &Node) -> Result<()> {
     if node.exposure == Exposure::Isolated {
         return Ok(());
@@ -131,9 +156,14 @@ pub(super) async fn started(node: &Node) -> Result<()> {
         return Ok(());
     }
     let mut session = admin(node).await?;
-    let Some((address, port)) = status(&mut session).await?.as_ref().and_then(source) else { return Ok(()) };
+    let Some((address, port)) = status(&mut session).await?.as_ref().and_then(source) else {
+        return Ok(());
+    };
     match refuse_other_history(node, &mut session, address, port).await {
-        Ok(()) => take(node, &mut session, "following its primary", &replica_of(node, address, port)).await,
+        Ok(()) => {
+            take(node, &mut session, "following its primary", &replica_of(node, address, port))
+                .await
+        }
         // The probe says that it does not replicate, and what to do.
         Err(e) => {
             tracing::warn!(node = node.plan.name, "replication does not start: {e}");
@@ -147,11 +177,18 @@ pub(super) fn replica_of(node: &Node, address: IpAddr, port: u16) -> Role<'_> {
 }
 
 /// An error if the node has transactions that its primary lacks.
-pub(super) async fn refuse_other_history(node: &Node, session: &mut Session, address: IpAddr, port: u16) -> Result<()> {
+pub(super) async fn refuse_other_history(
+    node: &Node,
+    session: &mut Session,
+    address: IpAddr,
+    port: u16,
+) -> Result<()> {
     const DOING: &str = "comparing histories";
     let own = session.one(DOING, "SELECT @@GLOBAL.gtid_executed").await?;
     let mut primary = peer_at(node, &format!("{address}:{port}"), address, port).await?;
-    let more = primary.one(DOING, &format!("SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed)", literal(&own))).await?;
+    let more = primary
+        .one(DOING, &format!("SELECT GTID_SUBTRACT({}, @@GLOBAL.gtid_executed)", literal(&own)))
+        .await?;
     if more.is_empty() {
         return Ok(());
     }
@@ -168,7 +205,11 @@ mod tests {
     #[test]
     fn a_replica_starts_to_follow_last() {
         let password = Secret::new("a'b");
-        let all = statements(&Role::ReplicaOf { address: "127.64.0.1".parse().unwrap(), port: 3306, password: &password });
+        let all = statements(&Role::ReplicaOf {
+            address: "127.64.0.1".parse().unwrap(),
+            port: 3306,
+            password: &password,
+        });
         assert!(all[0].contains("SOURCE_HOST = '127.64.0.1'"));
         assert!(all[0].contains("SOURCE_PASSWORD = 'a''b'"));
         assert_eq!(all.last().map(String::as_str), Some(START));
@@ -179,6 +220,9 @@ mod tests {
     fn a_node_without_its_group_accepts_no_writes() {
         let all = statements(&Role::Primary);
         assert!(written(String::new(), all.iter()).contains("read_only = OFF"));
-        assert_eq!(written("-- primary\n".into(), of_member(&all)), "-- primary\nRESET REPLICA ALL;\n");
+        assert_eq!(
+            written("-- primary\n".into(), of_member(&all)),
+            "-- primary\nRESET REPLICA ALL;\n"
+        );
     }
 }

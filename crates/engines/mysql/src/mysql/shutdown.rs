@@ -1,5 +1,6 @@
-//! Turns on `offline_mode` before a stop, which disconnects everyone but administrators and does not survive a restart. Otherwise, while
-//! a replica or the archive reads its binary log, a stopping server first waits 8 seconds without serving clients.
+//! Turns on `offline_mode` before a stop, which disconnects everyone but administrators and does
+//! not survive a restart. Otherwise, while a replica or the archive reads its binary log, a
+//! stopping server first waits 8 seconds without serving clients.
 
 use crate::connect::admin;
 use mainstay_drivers::{

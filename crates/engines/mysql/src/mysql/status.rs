@@ -11,7 +11,12 @@ pub(crate) async fn status(session: &mut Session) -> Result<Option<Named>> {
 
 /// `Replica_IO_Running` -> `Slave_IO_Running`, `Source_Host` -> `Master_Host`
 pub(super) fn renamed(status: Named) -> Named {
-    status.into_iter().map(|(name, value)| (name.replace("Replica_", "Slave_").replace("Source", "Master"), value)).collect()
+    status
+        .into_iter()
+        .map(|(name, value)| {
+            (name.replace("Replica_", "Slave_").replace("Source", "Master"), value)
+        })
+        .collect()
 }
 
 /// Whom a replica follows.

@@ -1,5 +1,5 @@
-//! Reads a data directory's position from its binary logs. They lack the transactions that came with a clone, so a primary is compared
-//! only by its own transactions.
+//! Reads a data directory's position from its binary logs. They lack the transactions that came
+//! with a clone, so a primary is compared only by its own transactions.
 
 use super::{
     events::{GTID, PREVIOUS, set, uuid},
@@ -23,11 +23,16 @@ pub(super) fn log_end(data: &Path) -> Result<Option<LogEnd>> {
     let since = last_of.iter().map(|(server, number)| format!(",{server}:{number}"));
     let text = set(&list)? + &since.collect::<String>();
     let settings = files::read_to_string(data.join("auto.cnf"))?;
-    let server = settings.lines().find_map(|line| line.strip_prefix("server-uuid=")).unwrap_or_default().trim();
+    let server = settings
+        .lines()
+        .find_map(|line| line.strip_prefix("server-uuid="))
+        .unwrap_or_default()
+        .trim();
     let own = gtid::highest(&text, server);
     Ok(Some(LogEnd::at(Position::in_transactions(server.into(), text, own))))
 }
 
 pub(super) fn lacks(end: &LogEnd, replica: &Position) -> u64 {
-    (gtid::highest(&replica.text, &end.position.history) * TRANSACTION_BYTES).saturating_sub(end.position.bytes)
+    (gtid::highest(&replica.text, &end.position.history) * TRANSACTION_BYTES)
+        .saturating_sub(end.position.bytes)
 }

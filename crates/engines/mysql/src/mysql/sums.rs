@@ -1,5 +1,5 @@
-//! The list of a backup's files with their checksums. It is built while the files are read, stored as the last file, and used to verify
-//! them after a restore.
+//! The list of a backup's files with their checksums. It is built while the files are read, stored
+//! as the last file, and used to verify them after a restore.
 
 use mainstay_drivers::{Result, files};
 use mainstay_engine_support::written::WrittenFiles;
@@ -51,7 +51,8 @@ impl Sums {
     /// A line for each. The last one says how many there are.
     pub fn list(&self) -> String {
         let lines = self.state.lock().lines.clone();
-        lines.iter().fold(String::new(), |all, line| all + line + "\n") + &format!("{} files\n", lines.len())
+        lines.iter().fold(String::new(), |all, line| all + line + "\n")
+            + &format!("{} files\n", lines.len())
     }
 }
 
@@ -112,7 +113,10 @@ impl Read for Summed {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         let read = self.file.read(buf)?;
         if read == 0 && !buf.is_empty() && self.file.limit() > 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("{} is shorter than it was", self.ticket.path)));
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                format!("{} is shorter than it was", self.ticket.path),
+            ));
         }
         self.sum = crc32c::crc32c_append(self.sum, &buf[..read]);
         self.end_if_read();
@@ -120,19 +124,34 @@ impl Read for Summed {
     }
 }
 
-/// Whether all files of the list are below `data` as they were. Those that are not in `written` are read.
+/// Whether all files of the list are below `data` as they were. Those that are not in `written` are
+/// read.
 pub(super) fn compare(data: &Path, written: &WrittenFiles) -> Result<Check> {
     let list = files::read_to_string(data.join(LIST)).unwrap_or_default();
     let lines: Vec<&str> = list.lines().collect();
-    let Some((last, files)) = lines.split_last().filter(|(last, files)| **last == format!("{} files", files.len())) else {
-        return Err(Error::integrity(format!("{} has no complete list of its files, so the backup is not complete", data.display())));
+    let Some((last, files)) =
+        lines.split_last().filter(|(last, files)| **last == format!("{} files", files.len()))
+    else {
+        return Err(Error::integrity(format!(
+            "{} has no complete list of its files, so the backup is not complete",
+            data.display()
+        )));
     };
     for listed in files {
         let path = listed.splitn(3, ' ').nth(2).unwrap_or_default();
-        match written.get(Path::new(path)).map_or_else(|| sum_of(&data.join(path)), |file| Ok((file.crc32c, file.size))) {
+        match written
+            .get(Path::new(path))
+            .map_or_else(|| sum_of(&data.join(path)), |file| Ok((file.crc32c, file.size)))
+        {
             Ok((sum, size)) if line(sum, size, path) == **listed => {}
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(Error::from(e).context(format!("reading {path}"))),
-            _ => return Err(Error::integrity(format!("{path} is missing or not as it was when it was backed up"))),
+            Err(e) if e.kind() != io::ErrorKind::NotFound => {
+                return Err(Error::from(e).context(format!("reading {path}")));
+            }
+            _ => {
+                return Err(Error::integrity(format!(
+                    "{path} is missing or not as it was when it was backed up"
+                )));
+            }
         }
     }
     Ok(Check::new("file_list", true, format!("{last} are as listed in the backup")))
@@ -167,12 +186,17 @@ mod tests {
             std::fs::write(data.join(name), content).unwrap();
             let size = content.len().min(6) as u64;
             let mut read = vec![];
-            Summed::new(File::open(data.join(name)).unwrap(), size, sums.file(Path::new(name))).read_to_end(&mut read).unwrap();
+            Summed::new(File::open(data.join(name)).unwrap(), size, sums.file(Path::new(name)))
+                .read_to_end(&mut read)
+                .unwrap();
             std::fs::write(data.join(name), &read).unwrap();
         }
         assert_eq!(sums.is_complete(), Ok(true));
         std::fs::write(data.join(LIST), sums.list()).unwrap();
-        assert_eq!(compare(data, &WrittenFiles::default()).unwrap().detail, "3 files are as listed in the backup");
+        assert_eq!(
+            compare(data, &WrittenFiles::default()).unwrap().detail,
+            "3 files are as listed in the backup"
+        );
         for damage in ["", "pageS", "pages "] {
             std::fs::write(data.join("b.ibd"), damage).unwrap();
             assert!(compare(data, &WrittenFiles::default()).is_err(), "{damage}");

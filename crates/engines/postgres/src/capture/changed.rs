@@ -1,8 +1,8 @@
-//! Finds the blocks that changed between two WAL positions, from the WAL summaries of PostgreSQL 17 and later. A block that no summary
-//! lists is unchanged.
+//! Finds the blocks that changed between two WAL positions, from the WAL summaries of PostgreSQL 17
+//! and later. A block that no summary lists is unchanged.
 //!
-//! Only main forks are considered: the free space map is not WAL-logged, and the visibility map is changed by records that do not
-//! reference its blocks.
+//! Only main forks are considered: the free space map is not WAL-logged, and the visibility map is
+//! changed by records that do not reference its blocks.
 
 use crate::{
     cells::Cells,
@@ -31,12 +31,14 @@ pub(super) struct Relation {
 }
 
 impl Relation {
-    /// The relation a file belongs to, and which of its segments it is. `None` for everything that is
-    /// not a main fork.
+    /// The relation a file belongs to, and which of its segments it is. `None` for everything that
+    /// is not a main fork.
     pub fn of(path: &Path) -> Option<(Relation, u64)> {
         let text = path.to_str()?;
         let (database, file) = match text.strip_prefix("base/") {
-            Some(rest) => rest.split_once('/').and_then(|(database, file)| Some((number(database)?, file)))?,
+            Some(rest) => {
+                rest.split_once('/').and_then(|(database, file)| Some((number(database)?, file)))?
+            }
             None => (0, text.strip_prefix("global/")?),
         };
         let (relation, segment) = file.split_once('.').unwrap_or((file, "0"));
@@ -83,7 +85,11 @@ pub(super) struct Stretch {
 
 impl Changed {
     /// `None` where the server cannot account for the whole stretch.
-    pub async fn between(session: &Session, stretch: Stretch, shape: Shape) -> Result<Option<Changed>> {
+    pub async fn between(
+        session: &Session,
+        stretch: Stretch,
+        shape: Shape,
+    ) -> Result<Option<Changed>> {
         let Some(summaries) = covering(session, stretch).await? else { return Ok(None) };
         let mut changed = Changed { shape, fates: HashMap::new(), databases: HashSet::new() };
         for (start, end) in summaries {
@@ -104,7 +110,8 @@ impl Changed {
         let piece = i64::try_from(self.shape.piece).unwrap_or(i64::MAX);
         let start = lsn(start);
         let end = lsn(end);
-        let arguments: [&(dyn tokio_postgres::types::ToSql + Sync); 4] = [&timeline, &start, &end, &piece];
+        let arguments: [&(dyn tokio_postgres::types::ToSql + Sync); 4] =
+            [&timeline, &start, &end, &piece];
         let rows = session.query_raw(CONTENTS, arguments).await.map_err(sql(doing))?;
         pin_mut!(rows);
         while let Some(row) = rows.try_next().await.map_err(sql(doing))? {
@@ -136,12 +143,15 @@ impl Changed {
         }
     }
 
-    /// The pieces of a file that must be read, by their number in it; `None` where all must. The file
-    /// has `size` bytes now and had `before`.
+    /// The pieces of a file that must be read, by their number in it; `None` where all must. The
+    /// file has `size` bytes now and had `before`.
     pub fn pieces(&self, path: &Path, size: u64, before: u64) -> Option<BTreeSet<u64>> {
         let Shape { block_bytes, segment, piece } = self.shape;
         let (relation, number) = Relation::of(path)?;
-        if self.databases.contains(&relation.database) || !size.is_multiple_of(block_bytes) || size > segment * block_bytes {
+        if self.databases.contains(&relation.database)
+            || !size.is_multiple_of(block_bytes)
+            || size > segment * block_bytes
+        {
             return None;
         }
         let first = number * segment;
@@ -179,7 +189,10 @@ async fn covering(session: &Session, stretch: Stretch) -> Result<Option<Vec<(u64
         let timeline = i64::from(stretch.timeline);
         let from = lsn(stretch.from);
         let to = lsn(stretch.to);
-        let rows = session.query(SUMMARIES, &[&timeline, &from, &to]).await.map_err(sql("looking for WAL summaries"))?;
+        let rows = session
+            .query(SUMMARIES, &[&timeline, &from, &to])
+            .await
+            .map_err(sql("looking for WAL summaries"))?;
         let mut all: Vec<(u64, u64)> = vec![];
         for row in rows {
             all.extend(parse_lsn(row.cell(0)?).zip(parse_lsn(row.cell(1)?)));
@@ -214,9 +227,15 @@ mod tests {
     const PIECE: u64 = 65_536;
 
     fn changed(notes: &[(u32, u32, bool, u64)]) -> Changed {
-        let mut changed = Changed { shape: SHAPE, fates: HashMap::new(), databases: HashSet::new() };
+        let mut changed =
+            Changed { shape: SHAPE, fates: HashMap::new(), databases: HashSet::new() };
         for (database, number, is_limit, place) in notes {
-            changed.note(if *database == 0 { 1664 } else { 1663 }, Relation { database: *database, number: *number }, *is_limit, *place);
+            changed.note(
+                if *database == 0 { 1664 } else { 1663 },
+                Relation { database: *database, number: *number },
+                *is_limit,
+                *place,
+            );
         }
         changed
     }
@@ -231,28 +250,75 @@ mod tests {
         assert_eq!(of("base/5/16384"), Some((5, 16384, 0)));
         assert_eq!(of("base/5/16384.12"), Some((5, 16384, 12)));
         assert_eq!(of("global/1260"), Some((0, 1260, 0)));
-        for other in
-            ["base/5/16384_fsm", "base/5/16384_vm.1", "base/5/16384_init", "base/5/PG_VERSION", "global/pg_filenode.map", "pg_xact/0000"]
-        {
+        for other in [
+            "base/5/16384_fsm",
+            "base/5/16384_vm.1",
+            "base/5/16384_init",
+            "base/5/PG_VERSION",
+            "global/pg_filenode.map",
+            "pg_xact/0000",
+        ] {
             assert_eq!(of(other), None, "{other}");
         }
     }
 
     #[test]
     fn what_changed_what_is_new_and_what_was_cut() {
-        let changed =
-            changed(&[(5, 10, false, 0), (5, 10, false, 3), (5, 11, true, 20), (5, 12, true, 0), (7, 0, true, 0), (5, 13, false, 16_384)]);
+        let changed = changed(&[
+            (5, 10, false, 0),
+            (5, 10, false, 3),
+            (5, 11, true, 20),
+            (5, 12, true, 0),
+            (7, 0, true, 0),
+            (5, 13, false, 16_384),
+        ]);
         assert_eq!(pieces(&changed, "base/5/10", 5 * PIECE, 5 * PIECE), Some(vec![0, 3]));
-        assert_eq!(pieces(&changed, "base/5/9", 5 * PIECE, 5 * PIECE), Some(vec![]), "nothing is said of it");
-        assert_eq!(pieces(&changed, "base/5/10", 6 * PIECE + 8192, 5 * PIECE + 8192), Some(vec![0, 3, 5, 6]), "grown");
-        assert_eq!(pieces(&changed, "base/5/10", 4 * PIECE + 8192, 5 * PIECE), Some(vec![0, 3, 4]), "shorter");
-        assert_eq!(pieces(&changed, "base/5/10", 4 * PIECE, 5 * PIECE), Some(vec![0, 3]), "shorter by a piece");
-        assert_eq!(pieces(&changed, "base/5/9", 4 * PIECE + 8192, 4 * PIECE + 8192), Some(vec![]), "the tail is as it was");
-        assert_eq!(pieces(&changed, "base/5/11", 5 * PIECE, 5 * PIECE), Some(vec![2, 3, 4]), "cut within the third and filled again");
+        assert_eq!(
+            pieces(&changed, "base/5/9", 5 * PIECE, 5 * PIECE),
+            Some(vec![]),
+            "nothing is said of it"
+        );
+        assert_eq!(
+            pieces(&changed, "base/5/10", 6 * PIECE + 8192, 5 * PIECE + 8192),
+            Some(vec![0, 3, 5, 6]),
+            "grown"
+        );
+        assert_eq!(
+            pieces(&changed, "base/5/10", 4 * PIECE + 8192, 5 * PIECE),
+            Some(vec![0, 3, 4]),
+            "shorter"
+        );
+        assert_eq!(
+            pieces(&changed, "base/5/10", 4 * PIECE, 5 * PIECE),
+            Some(vec![0, 3]),
+            "shorter by a piece"
+        );
+        assert_eq!(
+            pieces(&changed, "base/5/9", 4 * PIECE + 8192, 4 * PIECE + 8192),
+            Some(vec![]),
+            "the tail is as it was"
+        );
+        assert_eq!(
+            pieces(&changed, "base/5/11", 5 * PIECE, 5 * PIECE),
+            Some(vec![2, 3, 4]),
+            "cut within the third and filled again"
+        );
         assert_eq!(pieces(&changed, "base/5/12", 5 * PIECE, 5 * PIECE), None, "made anew");
-        assert_eq!(pieces(&changed, "base/5/12.1", 5 * PIECE, 5 * PIECE), None, "with all its segments");
-        assert_eq!(pieces(&changed, "base/7/9", 5 * PIECE, 5 * PIECE), None, "the whole database is new");
-        assert_eq!(pieces(&changed, "base/5/13", 5 * PIECE, 5 * PIECE), Some(vec![]), "another segment's");
+        assert_eq!(
+            pieces(&changed, "base/5/12.1", 5 * PIECE, 5 * PIECE),
+            None,
+            "with all its segments"
+        );
+        assert_eq!(
+            pieces(&changed, "base/7/9", 5 * PIECE, 5 * PIECE),
+            None,
+            "the whole database is new"
+        );
+        assert_eq!(
+            pieces(&changed, "base/5/13", 5 * PIECE, 5 * PIECE),
+            Some(vec![]),
+            "another segment's"
+        );
         assert_eq!(pieces(&changed, "base/5/13.1", 5 * PIECE, 5 * PIECE), Some(vec![0]));
         assert_eq!(pieces(&changed, "base/5/10", 100, 100), None, "not of blocks");
         assert_eq!(pieces(&changed, "base/5/10_vm", 8192, 8192), None);

@@ -13,8 +13,8 @@ use std::{collections::BTreeMap, path::Path};
 /// Blocks that are named one by one. Who has more of them needs a backup and not a list.
 const LISTED: usize = 20;
 
-/// `$1` is the number its files are named after. An index is named with its table; what belongs to a table
-/// and has no name that its owner knows (its long values) is named by it.
+/// `$1` is the number its files are named after. An index is named with its table; what belongs to
+/// a table and has no name that its owner knows (its long values) is named by it.
 const RELATION: &str = "
 SELECT c.relkind::text,
        textsend(n.nspname::text || '.' || coalesce(o.relname, c.relname)::text),
@@ -26,12 +26,17 @@ SELECT c.relkind::text,
   JOIN pg_namespace n ON n.oid = coalesce(o.relnamespace, c.relnamespace)
  WHERE c.oid = pg_filenode_relation(0, $1)";
 
-/// Those that the log of the backup does not bring back: it holds what was written while the backup was made.
+/// Those that the log of the backup does not bring back: it holds what was written while the backup
+/// was made.
 pub(super) fn lasting(found: Vec<Damaged>, start: u64, stop: u64) -> Vec<Damaged> {
     found.into_iter().filter(|d| !(start..=stop).contains(&d.written_at)).collect()
 }
 
-pub(super) async fn named(node: &Node, session: &Session, found: Vec<Damaged>) -> Result<Vec<DamagedTable>> {
+pub(super) async fn named(
+    node: &Node,
+    session: &Session,
+    found: Vec<Damaged>,
+) -> Result<Vec<DamagedTable>> {
     let mut files: BTreeMap<(Relation, String), Vec<Damaged>> = BTreeMap::new();
     for damaged in found {
         files.entry((relation(&damaged.path), fork(&damaged.path))).or_default().push(damaged);
@@ -45,7 +50,9 @@ pub(super) async fn named(node: &Node, session: &Session, found: Vec<Damaged>) -
         pages.sort_by_key(|d| d.page);
         let name = match known.get(&relation.database) {
             Some(database) => name(node, database, relation).await?,
-            None if relation.database == 0 => Some(format!("a shared catalog table ({})", relation.number)),
+            None if relation.database == 0 => {
+                Some(format!("a shared catalog table ({})", relation.number))
+            }
             None => None,
         };
         let file = pages[0].path.clone();
@@ -58,7 +65,10 @@ pub(super) async fn named(node: &Node, session: &Session, found: Vec<Damaged>) -
 
 async fn name(node: &Node, database: &Name, relation: Relation) -> Result<Option<String>> {
     let Some(session) = admin_in(node, database).await? else { return Ok(None) };
-    let row = session.query_opt(RELATION, &[&relation.number]).await.map_err(sql("looking for the damaged table"))?;
+    let row = session
+        .query_opt(RELATION, &[&relation.number])
+        .await
+        .map_err(sql("looking for the damaged table"))?;
     let Some(row) = row else { return Ok(None) };
     let kind = match row.cell::<&str>(0)? {
         "i" => "index",
@@ -72,7 +82,8 @@ async fn name(node: &Node, database: &Name, relation: Relation) -> Result<Option
 
 fn relation(path: &str) -> Relation {
     let (dir, file) = path.rsplit_once('/').unwrap_or(("", path));
-    let number = |text: &str| text.split(['_', '.']).next().and_then(|n| n.parse().ok()).unwrap_or(0);
+    let number =
+        |text: &str| text.split(['_', '.']).next().and_then(|n| n.parse().ok()).unwrap_or(0);
     Relation { database: dir.strip_prefix("base/").map_or(0, number), number: number(file) }
 }
 
@@ -103,6 +114,9 @@ mod tests {
     fn files_are_told_apart_by_relation_and_fork() {
         assert_eq!(relation("base/5/16384_vm.1"), Relation { database: 5, number: 16384 });
         assert_eq!(relation("global/1260"), Relation { database: 0, number: 1260 });
-        assert_eq!((fork("base/5/7.3").as_str(), fork("base/5/7_fsm").as_str()), ("", " (free space map)"));
+        assert_eq!(
+            (fork("base/5/7.3").as_str(), fork("base/5/7_fsm").as_str()),
+            ("", " (free space map)")
+        );
     }
 }

@@ -1,11 +1,13 @@
-//! Incremental backups: finds the files that are certainly unchanged since an earlier backup, and need not be read.
+//! Incremental backups: finds the files that are certainly unchanged since an earlier backup, and
+//! need not be read.
 //!
-//! A file is unchanged if it has the same size and modification time as then, and that time precedes the start of the earlier backup by
-//! more than the timestamp granularity, so that any later write would have changed it. Its checksum is reused from the earlier manifest,
-//! and its content from the storage.
+//! A file is unchanged if it has the same size and modification time as then, and that time
+//! precedes the start of the earlier backup by more than the timestamp granularity, so that any
+//! later write would have changed it. Its checksum is reused from the earlier manifest, and its
+//! content from the storage.
 //!
-//! If the server can list the changed blocks of a relation ([`Changed`]), only the pieces that contain them are read. All other files are
-//! read in full.
+//! If the server can list the changed blocks of a relation ([`Changed`]), only the pieces that
+//! contain them are read. All other files are read in full.
 
 use super::{
     Begun, MANIFEST,
@@ -42,26 +44,44 @@ pub(super) struct Part {
 
 impl Earlier {
     /// The earlier backup, if it may be built on; else why not.
-    pub fn fitting(node: &Node, known: Arc<Known>, begun: &Begun, identity: &str, now: Time) -> Result<Earlier, &'static str> {
+    pub fn fitting(
+        node: &Node,
+        known: Arc<Known>,
+        begun: &Begun,
+        identity: &str,
+        now: Time,
+    ) -> Result<Earlier, &'static str> {
         let facts = &known.base.facts;
         let captured = facts.captured.clone().ok_or("it does not say how it was made")?;
         let start = facts.start.as_ref().map_or(u64::MAX, |p| p.bytes);
         let wrong = [
             (facts.history != begun.system, "it is from another database system"),
-            (captured.identity != identity, "the data directory, its timeline or its format is different"),
+            (
+                captured.identity != identity,
+                "the data directory, its timeline or its format is different",
+            ),
             (!place::remembers(node, identity, &captured.token), "this node has no record of it"),
             (captured.generation + 1 >= LONGEST, "every few backups, all data is read again"),
             (captured.began_at > now, "the clock was set back"),
-            // A replica's begins where it last wrote everything down, which may be where the earlier one did.
+            // A replica's begins where it last wrote everything down, which may be where the
+            // earlier one did.
             (start > begun.start, "it started after this one"),
         ];
         if let Some((_, why)) = wrong.into_iter().find(|(wrong, _)| *wrong) {
             return Err(why);
         }
-        let list = known.base.lists.get(Path::new(MANIFEST)).ok_or("its list of files is missing")?;
+        let list =
+            known.base.lists.get(Path::new(MANIFEST)).ok_or("its list of files is missing")?;
         let lines = manifest::parse(list).ok_or("its list of files is not readable")?;
-        let pieces = known.base.lists.get(Path::new(PIECES)).and_then(|list| AllPieces::parse(list)).unwrap_or_default();
-        let with_pieces = |line: Line| (line.path.clone(), Line { pieces: pieces.files.get(&line.path).cloned(), ..line });
+        let pieces = known
+            .base
+            .lists
+            .get(Path::new(PIECES))
+            .and_then(|list| AllPieces::parse(list))
+            .unwrap_or_default();
+        let with_pieces = |line: Line| {
+            (line.path.clone(), Line { pieces: pieces.files.get(&line.path).cloned(), ..line })
+        };
         let lines = lines.into_iter().map(with_pieces).collect();
         Ok(Earlier { known, captured, lines, pieces, changed: None })
     }
@@ -69,18 +89,26 @@ impl Earlier {
     /// Asks the server which blocks changed since. Only worth it where nobody needs the others.
     pub async fn ask(&mut self, session: &Session, begun: &Begun) {
         let from = self.known.base.facts.start.as_ref().map(|p| p.bytes);
-        let (Some(from), Some(piece), true) = (from, begun.piece, self.known.everywhere) else { return };
+        let (Some(from), Some(piece), true) = (from, begun.piece, self.known.everywhere) else {
+            return;
+        };
         if self.pieces.piece != piece || !piece.is_multiple_of(begun.block_bytes) {
             return;
         }
-        let shape = Shape { block_bytes: begun.block_bytes, segment: begun.segment_blocks, piece: piece / begun.block_bytes };
+        let shape = Shape {
+            block_bytes: begun.block_bytes,
+            segment: begun.segment_blocks,
+            piece: piece / begun.block_bytes,
+        };
         let stretch = Stretch { timeline: begun.timeline, from, to: begun.start };
         match Changed::between(session, stretch, shape).await {
             Ok(changed) => self.changed = changed,
             Err(e) => tracing::warn!("changed tables are read completely: {e}"),
         }
         if self.changed.is_none() {
-            tracing::info!("changed tables are read completely: the server has no WAL summaries since the previous backup");
+            tracing::info!(
+                "changed tables are read completely: the server has no WAL summaries since the previous backup"
+            );
         }
     }
 
@@ -91,11 +119,18 @@ impl Earlier {
         let held = self.known.base.files.get(&Path::new("data").join(&found.path))?;
         let old = self.lines.get(found.path.to_str()?)?.pieces.clone()?;
         let piece = self.pieces.piece;
-        if held.piece != Some(piece) || old.size != held.size || old.sums.len() as u64 != held.size.div_ceil(piece) {
+        if held.piece != Some(piece)
+            || old.size != held.size
+            || old.sums.len() as u64 != held.size.div_ceil(piece)
+        {
             return None;
         }
         let numbers: Vec<u64> = changed.pieces(&found.path, size, held.size)?.into_iter().collect();
-        (numbers.len() as u64 * 10 <= size.div_ceil(piece) * 9).then_some(Part { numbers, piece, old })
+        (numbers.len() as u64 * 10 <= size.div_ceil(piece) * 9).then_some(Part {
+            numbers,
+            piece,
+            old,
+        })
     }
 
     /// The line of a file that is as it was.
@@ -105,6 +140,11 @@ impl Earlier {
         let changed = modified(&found.metadata);
         let settled = changed < self.captured.began_at.plus_seconds(-GRAIN_SECONDS);
         let line = self.lines.get(found.path.to_str()?)?;
-        (settled && held.size == size && held.mtime == changed && line.size == size && line.sum != Sum::default()).then_some(line)
+        (settled
+            && held.size == size
+            && held.mtime == changed
+            && line.size == size
+            && line.sum != Sum::default())
+        .then_some(line)
     }
 }

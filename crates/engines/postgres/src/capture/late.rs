@@ -1,4 +1,5 @@
-//! Ends a backup and produces its last entries: the backup label, the manifest, the control file and the WAL.
+//! Ends a backup and produces its last entries: the backup label, the manifest, the control file
+//! and the WAL.
 
 use super::{
     Begun, MANIFEST, damage,
@@ -65,7 +66,13 @@ pub(super) struct Late {
 }
 
 impl Late {
-    pub async fn gather(node: &Node, session: &Session, begun: &Begun, read: Read, gate: Option<&dyn Gate>) -> Result<Late> {
+    pub async fn gather(
+        node: &Node,
+        session: &Session,
+        begun: &Begun,
+        read: Read,
+        gate: Option<&dyn Gate>,
+    ) -> Result<Late> {
         let mut lines = read.lines;
         let data = node.paths.data.clone();
         let control = read_settled(&data.join(walk::CONTROL)).await?;
@@ -75,14 +82,24 @@ impl Late {
             gate.passed();
         }
         let after = Survey::take(node, session).await?;
-        let damaged = damage::named(node, session, damage::lasting(read.damaged, begun.start, stop)).await?;
+        let damaged =
+            damage::named(node, session, damage::lasting(read.damaged, begun.start, stop)).await?;
         let at = now();
-        for (path, bytes) in [("backup_label", label.as_bytes()), (walk::CONTROL, control.as_slice())] {
+        for (path, bytes) in
+            [("backup_label", label.as_bytes()), (walk::CONTROL, control.as_slice())]
+        {
             let sum = Sum::crc32c(crc32c::crc32c(bytes));
-            lines.push(Line { path: path.into(), size: bytes.len() as u64, modified: at.micros() / 1_000_000, sum, pieces: None });
+            lines.push(Line {
+                path: path.into(),
+                size: bytes.len() as u64,
+                modified: at.micros() / 1_000_000,
+                sum,
+                pieces: None,
+            });
         }
         let pieces = begun.piece.map(|piece| AllPieces::of(piece, &lines));
-        let list = manifest::render(&lines, &Range { timeline: begun.timeline, start: begun.start, stop });
+        let list =
+            manifest::render(&lines, &Range { timeline: begun.timeline, start: begun.start, stop });
         let mut items: BTreeMap<PathBuf, Item> = log(&data.join("pg_wal"), begun, stop)?;
         items.insert("late".into(), Item::Dir);
         items.insert("late/backup_label".into(), Item::Bytes(label.into_bytes()));
@@ -105,17 +122,30 @@ impl Late {
         let Some((path, item)) = self.items.pop_front() else { return Ok(None) };
         let (size, open): (u64, mainstay_drivers::storage::Opener) = match item {
             Item::Dir => return Ok(Some(dir_entry(path, 0o700, self.at))),
-            Item::Bytes(bytes) => (bytes.len() as u64, Box::new(move || Ok(Box::new(Cursor::new(bytes))))),
+            Item::Bytes(bytes) => {
+                (bytes.len() as u64, Box::new(move || Ok(Box::new(Cursor::new(bytes)))))
+            }
             Item::Segment { file, valid, size } => {
                 let ticket = ledger.ticket(&file.to_string_lossy());
-                (size, Box::new(move || Ok(Box::new(Segment::new(files::open(&file)?, valid, size, ticket)) as Box<dyn io::Read + Send>)))
+                (
+                    size,
+                    Box::new(move || {
+                        Ok(Box::new(Segment::new(files::open(&file)?, valid, size, ticket))
+                            as Box<dyn io::Read + Send>)
+                    }),
+                )
             }
         };
         Ok(Some(Entry {
             path,
             mode: 0o600,
             mtime: self.at,
-            kind: EntryKind::File { size: Some(size), may_vanish: false, open, keep: Keep::Nothing },
+            kind: EntryKind::File {
+                size: Some(size),
+                may_vanish: false,
+                open,
+                keep: Keep::Nothing,
+            },
         }))
     }
 
@@ -144,7 +174,9 @@ impl Late {
             damaged: self.damaged.clone(),
             unlogged: self.after.unlogged.clone(),
             memory_tables: vec![],
-            tools: std::iter::once(("postgres".to_string(), begun.version.clone())).chain(self.after.extension.clone()).collect(),
+            tools: std::iter::once(("postgres".to_string(), begun.version.clone()))
+                .chain(self.after.extension.clone())
+                .collect(),
             captured: None,
             stopped_at: Some(self.at),
             as_of: Some(self.as_of),
@@ -152,28 +184,35 @@ impl Late {
     }
 }
 
-/// A replica may lag. It had caught up when the backup began, and has every transaction up to the last that it replayed.
+/// A replica may lag. It had caught up when the backup began, and has every transaction up to the
+/// last that it replayed.
 async fn data_as_of(session: &Session, begun: &Begun) -> Result<Time> {
-    const LAST: &str = "SELECT (extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000000)::bigint";
+    const LAST: &str =
+        "SELECT (extract(epoch FROM pg_last_xact_replay_timestamp()) * 1000000)::bigint";
     if begun.role == NodeRole::Primary {
         return Ok(now());
     }
-    let last: Option<i64> = session.query_one_scalar(LAST, &[]).await.map_err(sql("finishing the backup"))?;
+    let last: Option<i64> =
+        session.query_one_scalar(LAST, &[]).await.map_err(sql("finishing the backup"))?;
     Ok(last.map_or(begun.at, |micros| Time::from_micros(micros).min(now()).max(begun.at)))
 }
 
-/// Ends the backup in the server, and returns how far its log goes. A replica answers with the position where its files are
-/// consistent, which may be long before what it has replayed.
+/// Ends the backup in the server, and returns how far its log goes. A replica answers with the
+/// position where its files are consistent, which may be long before what it has replayed.
 async fn end(session: &Session, begun: &Begun) -> Result<(u64, String)> {
     const END: &str = "SELECT lsn::text, labelfile FROM pg_backup_stop(wait_for_archive := false)";
     let row = session.query_one(END, &[]).await.map_err(sql("finishing the backup"))?;
-    let stop = parse_lsn(row.cell(0)?).ok_or_else(|| Error::internal("pg_backup_stop returned no log position"))?;
+    let stop = parse_lsn(row.cell(0)?)
+        .ok_or_else(|| Error::internal("pg_backup_stop returned no log position"))?;
     let now = Standing::look(session).await.map_err(sql("finishing the backup"))?;
     if now.timeline != Some(begun.timeline) || stop <= begun.start {
         let sentence = "the cluster got a new primary during the backup; start the backup again";
         return Err(Error::failed(ErrorCode::TimelineChanged, sentence));
     }
-    Ok((now.replayed.filter(|_| now.recovering).map_or(stop, |replayed| replayed.max(stop)), row.cell(1)?))
+    Ok((
+        now.replayed.filter(|_| now.recovering).map_or(stop, |replayed| replayed.max(stop)),
+        row.cell(1)?,
+    ))
 }
 
 /// The WAL from the first needed byte to the last, and the histories of all timelines.
@@ -185,7 +224,10 @@ fn log(pg_wal: &Path, begun: &Begun, stop: u64) -> Result<BTreeMap<PathBuf, Item
         let file = pg_wal.join(&name);
         let length = files::metadata(&file).map(|m| m.len()).unwrap_or(0);
         if length != size {
-            let sentence = format!("the server has already deleted WAL segment {name}, which this backup needs up to {}", lsn(stop));
+            let sentence = format!(
+                "the server has already deleted WAL segment {name}, which this backup needs up to {}",
+                lsn(stop)
+            );
             return Err(Error::failed(ErrorCode::LogMissing, sentence));
         }
         let valid = (stop - number * size).min(size);
@@ -194,7 +236,10 @@ fn log(pg_wal: &Path, begun: &Begun, stop: u64) -> Result<BTreeMap<PathBuf, Item
     for entry in files::read_dir(pg_wal)? {
         let entry = entry?;
         if entry.path().extension().is_some_and(|e| e == "history") {
-            items.insert(Path::new("late/pg_wal").join(entry.file_name()), Item::Bytes(files::read(entry.path())?));
+            items.insert(
+                Path::new("late/pg_wal").join(entry.file_name()),
+                Item::Bytes(files::read(entry.path())?),
+            );
         }
     }
     Ok(items)
@@ -217,18 +262,26 @@ async fn read_settled(file: &Path) -> Result<Vec<u8>> {
         }
         last = next;
     }
-    Err(Error::failed(ErrorCode::ControlUnsettled, format!("{} changed every time it was read", file.display())))
+    Err(Error::failed(
+        ErrorCode::ControlUnsettled,
+        format!("{} changed every time it was read", file.display()),
+    ))
 }
 
 /// Whether the slot kept the log to the end: a segment that was recycled while it was read holds
 /// other bytes than its name says.
 pub(super) async fn still_held(session: &Session, slot: &str) -> Result<()> {
     const HELD: &str = "SELECT wal_status FROM pg_replication_slots WHERE slot_name = $1";
-    let status: Option<Option<String>> =
-        session.query_opt_scalar(HELD, &[&slot]).await.map_err(sql("looking for the replication slot of the backup"))?;
+    let status: Option<Option<String>> = session
+        .query_opt_scalar(HELD, &[&slot])
+        .await
+        .map_err(sql("looking for the replication slot of the backup"))?;
     match status.flatten().as_deref() {
         Some("reserved" | "extended" | "unreserved") => Ok(()),
-        _ => Err(Error::failed(ErrorCode::LogMissing, "the server deleted WAL that this backup needs; raise max_slot_wal_keep_size")),
+        _ => Err(Error::failed(
+            ErrorCode::LogMissing,
+            "the server deleted WAL that this backup needs; raise max_slot_wal_keep_size",
+        )),
     }
 }
 
@@ -240,6 +293,9 @@ mod tests {
     fn segments_are_named_as_the_server_names_them() {
         let size = 16 << 20;
         assert_eq!(segment_name(1, 0x200_0028 / size, size), "000000010000000000000002");
-        assert_eq!(segment_name(0x1f, parse_lsn("16/B374D848").unwrap() / size, size), "0000001F00000016000000B3");
+        assert_eq!(
+            segment_name(0x1f, parse_lsn("16/B374D848").unwrap() / size, size),
+            "0000001F00000016000000B3"
+        );
     }
 }

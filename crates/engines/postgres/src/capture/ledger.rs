@@ -1,6 +1,7 @@
-//! Tracks which files of a backup are still being read, and the results. Each file that is handed out holds a [`Ticket`], and the final
-//! phase of the backup starts when all tickets are dropped. A ticket that is dropped before its file was fully read fails the backup,
-//! even if the caller ignores the error.
+//! Tracks which files of a backup are still being read, and the results. Each file that is handed
+//! out holds a [`Ticket`], and the final phase of the backup starts when all tickets are dropped. A
+//! ticket that is dropped before its file was fully read fails the backup, even if the caller
+//! ignores the error.
 
 use super::pieces::Line;
 use parking_lot::{Condvar, Mutex};

@@ -1,5 +1,6 @@
-//! Writes and parses the backup manifest, which lists each file's size and checksum. It has PostgreSQL's own format, so that
-//! `pg_verifybackup` can verify a restored directory without Mainstay.
+//! Writes and parses the backup manifest, which lists each file's size and checksum. It has
+//! PostgreSQL's own format, so that `pg_verifybackup` can verify a restored directory without
+//! Mainstay.
 
 use super::pieces::{Line, Sum};
 use crate::tools::{lsn, parse_lsn};
@@ -69,9 +70,23 @@ pub(crate) fn parse(list: &[u8]) -> Option<Vec<Line>> {
         return None;
     }
     let line = |f: Listed| {
-        let modified = jiff::fmt::strtime::parse("%Y-%m-%d %H:%M:%S", f.last_modified.strip_suffix(" GMT")?).ok()?;
-        let modified = modified.to_datetime().ok()?.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp().as_second();
-        Some(Line { path: f.path, size: f.size, modified, sum: Sum { algorithm: f.algorithm, hex: f.checksum }, pieces: None })
+        let modified =
+            jiff::fmt::strtime::parse("%Y-%m-%d %H:%M:%S", f.last_modified.strip_suffix(" GMT")?)
+                .ok()?;
+        let modified = modified
+            .to_datetime()
+            .ok()?
+            .to_zoned(jiff::tz::TimeZone::UTC)
+            .ok()?
+            .timestamp()
+            .as_second();
+        Some(Line {
+            path: f.path,
+            size: f.size,
+            modified,
+            sum: Sum { algorithm: f.algorithm, hex: f.checksum },
+            pieces: None,
+        })
     };
     serde_json::from_str::<List>(text).ok()?.files.into_iter().map(line).collect()
 }
@@ -83,7 +98,10 @@ pub(crate) fn without(list: &[u8], is_omitted: impl Fn(&str) -> bool) -> Option<
     let Ranges { ranges: [range] } = serde_json::from_slice(list).ok()?;
     let timeline = range["Timeline"].as_u64()?.try_into().ok()?;
     let position = |name: &str| parse_lsn(range[name].as_str()?);
-    Some(render(&files, &Range { timeline, start: position("Start-LSN")?, stop: position("End-LSN")? }))
+    Some(render(
+        &files,
+        &Range { timeline, start: position("Start-LSN")?, stop: position("End-LSN")? },
+    ))
 }
 
 #[derive(Deserialize)]
@@ -110,7 +128,14 @@ mod tests {
             sum: Sum { algorithm: "SHA256".into(), hex: "00".into() },
             pieces: None,
         };
-        let lines = [line.clone(), Line { path: "b".into(), sum: Sum { algorithm: "CRC32C".into(), hex: "01".into() }, ..line }];
+        let lines = [
+            line.clone(),
+            Line {
+                path: "b".into(),
+                sum: Sum { algorithm: "CRC32C".into(), hex: "01".into() },
+                ..line
+            },
+        ];
         let text = render(&lines, &Range { timeline: 1, start: 0x200_0028, stop: 0x200_0100 });
         let json: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!(json["Files"][0]["Path"], "a\"b");
@@ -120,8 +145,15 @@ mod tests {
         assert_eq!(json["Manifest-Checksum"], hex::encode(Sha256::digest(body.as_bytes())));
         assert_eq!(parse(text.as_bytes()).unwrap(), lines, "what is written reads back");
         assert_eq!(without(text.as_bytes(), |_| false).unwrap(), text);
-        assert_eq!(parse(without(text.as_bytes(), |path| path == "b").unwrap().as_bytes()).unwrap(), lines[..1]);
-        for bad in [text.replace("\"Size\": 3", "\"Size\": 4"), text[..text.len() / 2].to_string(), String::new()] {
+        assert_eq!(
+            parse(without(text.as_bytes(), |path| path == "b").unwrap().as_bytes()).unwrap(),
+            lines[..1]
+        );
+        for bad in [
+            text.replace("\"Size\": 3", "\"Size\": 4"),
+            text[..text.len() / 2].to_string(),
+            String::new(),
+        ] {
             assert_eq!(parse(bad.as_bytes()), None);
         }
     }

@@ -1,14 +1,16 @@
 //! Takes a base backup of a running server by reading its files directly.
 //!
-//! The data directory is read while it changes, between `pg_backup_start` and `pg_backup_stop`; the WAL between the two repairs torn
-//! pages. The entries form two trees: `data/…`, and then `late/…` with the files that are available only at the end: the backup label,
-//! the manifest, the control file and the WAL.
+//! The data directory is read while it changes, between `pg_backup_start` and `pg_backup_stop`; the
+//! WAL between the two repairs torn pages. The entries form two trees: `data/…`, and then `late/…`
+//! with the files that are available only at the end: the backup label, the manifest, the control
+//! file and the WAL.
 //!
-//! If an earlier backup of the same directory is known, files that are certainly unchanged are not read ([`earlier`]), but the manifest
-//! still lists them.
+//! If an earlier backup of the same directory is known, files that are certainly unchanged are not
+//! read ([`earlier`]), but the manifest still lists them.
 //!
-//! One session lasts for the whole backup. It holds a temporary replication slot, which keeps the server from recycling the WAL. When the
-//! session ends for any reason, the server ends the backup and drops the slot.
+//! One session lasts for the whole backup. It holds a temporary replication slot, which keeps the
+//! server from recycling the WAL. When the session ends for any reason, the server ends the backup
+//! and drops the slot.
 
 mod changed;
 mod damage;
@@ -44,7 +46,8 @@ const PIECE: u64 = 64 << 10;
 
 pub(crate) async fn bytes(session: &Session) -> Result<u64> {
     const SIZE: &str = "SELECT coalesce(sum(pg_database_size(oid)), 0)::bigint FROM pg_database";
-    let total: i64 = session.query_one_scalar(SIZE, &[]).await.map_err(sql("reading the size of the data"))?;
+    let total: i64 =
+        session.query_one_scalar(SIZE, &[]).await.map_err(sql("reading the size of the data"))?;
     Ok(total.unsigned_abs())
 }
 
@@ -81,14 +84,21 @@ impl Begun {
                                     current_setting('summarize_wal', true) = 'on',
                                     (SELECT setting::bigint FROM pg_settings WHERE name = 'block_size'),
                                     (SELECT setting::bigint FROM pg_settings WHERE name = 'segment_size')";
-        let row = session.query_one(BEGIN, &[&format!("mainstay {}", node.plan.name)]).await.map_err(sql(doing))?;
-        let start = parse_lsn(row.cell(0)?).ok_or_else(|| Error::internal("pg_backup_start returned no log position"))?;
+        let row = session
+            .query_one(BEGIN, &[&format!("mainstay {}", node.plan.name)])
+            .await
+            .map_err(sql(doing))?;
+        let start = parse_lsn(row.cell(0)?)
+            .ok_or_else(|| Error::internal("pg_backup_start returned no log position"))?;
         Ok(Begun {
             at,
             role: if standing.recovering { NodeRole::Replica } else { NodeRole::Primary },
-            timeline: standing
-                .timeline
-                .ok_or_else(|| Error::unavailable(ErrorCode::PositionUnknown, "the server does not report its timeline yet"))?,
+            timeline: standing.timeline.ok_or_else(|| {
+                Error::unavailable(
+                    ErrorCode::PositionUnknown,
+                    "the server does not report its timeline yet",
+                )
+            })?,
             system: standing.system,
             start,
             version: row.cell(1)?,

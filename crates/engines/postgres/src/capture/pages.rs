@@ -1,10 +1,13 @@
-//! Verifies page checksums while files are read for a backup, so that corruption is found early and not only during a restore.
+//! Verifies page checksums while files are read for a backup, so that corruption is found early and
+//! not only during a restore.
 //!
-//! The rules are those of PostgreSQL's own base backup. A new, empty page has no checksum. A page whose LSN is after the start of the
-//! backup may be torn, and the WAL has its full image. Any other page with a wrong checksum is read again first, because it may have been
-//! read during a write; the backup stores the result of that read.
+//! The rules are those of PostgreSQL's own base backup. A new, empty page has no checksum. A page
+//! whose LSN is after the start of the backup may be torn, and the WAL has its full image. Any
+//! other page with a wrong checksum is read again first, because it may have been read during a
+//! write; the backup stores the result of that read.
 //!
-//! A page with a wrong checksum and an LSN after the end of the backup counts as damaged: its LSN itself is corrupt.
+//! A page with a wrong checksum and an LSN after the end of the backup counts as damaged: its LSN
+//! itself is corrupt.
 
 use super::ledger::{Damaged, Ledger};
 use mainstay_checksums::page as checksum;
@@ -94,7 +97,11 @@ impl Pages {
                 _ => self.read_again(file, page, number)?,
             };
             if let Some(written_at) = written_at {
-                self.ledger.damaged(Damaged { path: self.path.clone(), page: self.first.wrapping_add(number), written_at });
+                self.ledger.damaged(Damaged {
+                    path: self.path.clone(),
+                    page: self.first.wrapping_add(number),
+                    written_at,
+                });
             }
         }
         Ok(())
@@ -134,14 +141,18 @@ pub(crate) fn segment(path: &Path) -> Option<u32> {
         None => text.strip_prefix("global/")?,
     };
     let (name, segment) = file.split_once('.').unwrap_or((file, "0"));
-    let number = name.split_once('_').map_or(Some(name), |(number, fork)| ["fsm", "vm", "init"].contains(&fork).then_some(number))?;
+    let number = name.split_once('_').map_or(Some(name), |(number, fork)| {
+        ["fsm", "vm", "init"].contains(&fork).then_some(number)
+    })?;
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
     (is_number(number) && is_number(segment)).then(|| segment.parse().ok())?
 }
 
 /// Positions are two halves of four bytes each, the higher first.
 pub(crate) fn position(page: &[u8]) -> u64 {
-    let half = |at: usize| u64::from(u32::from_le_bytes([page[at], page[at + 1], page[at + 2], page[at + 3]]));
+    let half = |at: usize| {
+        u64::from(u32::from_le_bytes([page[at], page[at + 1], page[at + 2], page[at + 3]]))
+    };
     half(0) << 32 | half(4)
 }
 
@@ -171,7 +182,13 @@ mod tests {
         let ledger = Arc::new(Ledger::default());
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(content).unwrap();
-        let pages = Pages { ledger: ledger.clone(), path: "base/5/7".into(), size: PAGE, first, start: 1000 };
+        let pages = Pages {
+            ledger: ledger.clone(),
+            path: "base/5/7".into(),
+            size: PAGE,
+            first,
+            start: 1000,
+        };
         let mut judged = Judged::new(file).judging(Some(pages));
         let mut out = vec![];
         let mut buf = vec![0; 10_007];
@@ -191,7 +208,11 @@ mod tests {
         bad[19][0] ^= 1;
         bad[3] = vec![0; PAGE];
         let found = read(&[bad.concat(), vec![1; 100]].concat(), 100);
-        assert_eq!(found.iter().map(|d| d.page).collect::<Vec<_>>(), [109, 119], "neither one without content nor half of one");
+        assert_eq!(
+            found.iter().map(|d| d.page).collect::<Vec<_>>(),
+            [109, 119],
+            "neither one without content nor half of one"
+        );
         assert_eq!(found[0].written_at, 7);
         assert_eq!(read(&all.concat(), 0).len(), 20, "a page in another's place is as wrong");
     }
@@ -199,8 +220,18 @@ mod tests {
     #[test]
     fn files_with_pages_are_known_by_their_names() {
         let of = |path: &str| segment(Path::new(path));
-        assert_eq!([of("base/5/16384"), of("base/5/16384_vm.2"), of("global/1260_fsm")], [Some(0), Some(2), Some(0)]);
-        for other in ["base/5/PG_VERSION", "base/5/pg_filenode.map", "global/pg_control", "pg_xact/0000", "base/5/1_new", "base/5/t3_9"] {
+        assert_eq!(
+            [of("base/5/16384"), of("base/5/16384_vm.2"), of("global/1260_fsm")],
+            [Some(0), Some(2), Some(0)]
+        );
+        for other in [
+            "base/5/PG_VERSION",
+            "base/5/pg_filenode.map",
+            "global/pg_control",
+            "pg_xact/0000",
+            "base/5/1_new",
+            "base/5/t3_9",
+        ] {
             assert_eq!(of(other), None, "{other}");
         }
     }

@@ -1,5 +1,6 @@
-//! Checksums of each fixed-size piece of the larger relation files, stored in the snapshot beside the data. They give the checksum of a
-//! whole file when only some pieces were read. CRC-32C is the only algorithm of PostgreSQL's manifest that can be combined this way.
+//! Checksums of each fixed-size piece of the larger relation files, stored in the snapshot beside
+//! the data. They give the checksum of a whole file when only some pieces were read. CRC-32C is the
+//! only algorithm of PostgreSQL's manifest that can be combined this way.
 
 use crc32c::{crc32c_append, crc32c_combine};
 use sha2::{Digest, Sha256};
@@ -22,7 +23,11 @@ impl Pieces {
     /// The checksum of the whole file.
     pub fn sum(&self, piece: u64) -> Sum {
         let length = |number: usize| piece.min(self.size - number as u64 * piece) as usize;
-        let whole = self.sums.iter().enumerate().fold(0, |all, (n, sum)| crc32c_combine(all, *sum, length(n)));
+        let whole = self
+            .sums
+            .iter()
+            .enumerate()
+            .fold(0, |all, (n, sum)| crc32c_combine(all, *sum, length(n)));
         Sum::crc32c(whole)
     }
 }
@@ -36,7 +41,10 @@ pub(super) struct AllPieces {
 
 impl AllPieces {
     pub fn of(piece: u64, lines: &[Line]) -> AllPieces {
-        let files = lines.iter().filter_map(|line| Some((line.path.clone(), line.pieces.clone()?))).collect();
+        let files = lines
+            .iter()
+            .filter_map(|line| Some((line.path.clone(), line.pieces.clone()?)))
+            .collect();
         AllPieces { piece, files }
     }
 
@@ -69,8 +77,14 @@ impl AllPieces {
             let length = u32::from_le_bytes(take(&mut left, 4)?.try_into().ok()?) as usize;
             let path = std::str::from_utf8(take(&mut left, length)?).ok()?.to_string();
             let size = take_u64(&mut left)?;
-            let sums = take(&mut left, usize::try_from(size.div_ceil(piece.max(1))).ok()?.checked_mul(4)?)?;
-            let sums = sums.chunks_exact(4).map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]])).collect();
+            let sums = take(
+                &mut left,
+                usize::try_from(size.div_ceil(piece.max(1))).ok()?.checked_mul(4)?,
+            )?;
+            let sums = sums
+                .chunks_exact(4)
+                .map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]]))
+                .collect();
             files.insert(path, Pieces { size, sums });
         }
         (piece > 0 && left.is_empty()).then_some(AllPieces { piece, files })
@@ -172,8 +186,11 @@ mod tests {
         let pieces = Pieces { size: bytes.len() as u64, sums: summing.finish() };
         assert_eq!(pieces.sums.len(), 4);
         assert_eq!(pieces.sum(65_536).hex, hex::encode(crc32c::crc32c(&bytes).to_le_bytes()));
-        let all =
-            AllPieces { piece: 65_536, files: [("base/1/2".to_string(), pieces), ("global/1".to_string(), Pieces::default())].into() };
+        let all = AllPieces {
+            piece: 65_536,
+            files: [("base/1/2".to_string(), pieces), ("global/1".to_string(), Pieces::default())]
+                .into(),
+        };
         let stored = all.render();
         assert_eq!(AllPieces::parse(&stored), Some(all));
         let mut bad = stored.clone();

@@ -1,9 +1,10 @@
 //! Checks that the data directory is still the one that an earlier backup was taken from.
 //!
-//! File sizes and times are comparable only within that directory. A rebuild, a restore or an undo replaces it under the same name, and a
-//! promotion starts a new timeline. A machine may also be rolled back with its disk, so that the directory looks the same but lacks
-//! changes that a backup has. So each backup records a token beside the data, and only a backup whose token is still there can be the
-//! base of an incremental one.
+//! File sizes and times are comparable only within that directory. A rebuild, a restore or an undo
+//! replaces it under the same name, and a promotion starts a new timeline. A machine may also be
+//! rolled back with its disk, so that the directory looks the same but lacks changes that a backup
+//! has. So each backup records a token beside the data, and only a backup whose token is still
+//! there can be the base of an incremental one.
 
 use super::Begun;
 use mainstay_drivers::{Result, engine::Node, files};
@@ -44,9 +45,13 @@ pub(super) fn identity(data: &Path, begun: &Begun) -> Option<String> {
     ))
 }
 
-/// Whoever may write there could only have more of the data read than needed, or their own data spoiled.
+/// Whoever may write there could only have more of the data read than needed, or their own data
+/// spoiled.
 fn memory(node: &Node) -> Memory {
-    files::read(file(node)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    files::read(file(node))
+        .ok()
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+        .unwrap_or_default()
 }
 
 pub(super) fn remembers(node: &Node, identity: &str, token: &str) -> bool {

@@ -31,16 +31,42 @@ pub(super) struct Measured {
 
 impl Measured {
     /// `fill` says whether the file may have become shorter.
-    pub fn new(file: File, path: &Path, size: u64, modified: i64, fill: bool, ticket: Ticket) -> Measured {
-        let line = Line { path: path.to_string_lossy().into_owned(), size, modified, sum: Sum::default(), pieces: None };
-        let mut reader =
-            Measured { file: Judged::new(file), left: size, crc32c: 0, line, fill, ticket, wanted: None, sha256: None, pieces: None };
+    pub fn new(
+        file: File,
+        path: &Path,
+        size: u64,
+        modified: i64,
+        fill: bool,
+        ticket: Ticket,
+    ) -> Measured {
+        let line = Line {
+            path: path.to_string_lossy().into_owned(),
+            size,
+            modified,
+            sum: Sum::default(),
+            pieces: None,
+        };
+        let mut reader = Measured {
+            file: Judged::new(file),
+            left: size,
+            crc32c: 0,
+            line,
+            fill,
+            ticket,
+            wanted: None,
+            sha256: None,
+            pieces: None,
+        };
         reader.finish_if_read();
         reader
     }
 
     pub fn wanting(self, sum: Option<Sum>) -> Measured {
-        Measured { sha256: sum.as_ref().filter(|sum| sum.algorithm == SHA256).map(|_| Sha256::new()), wanted: sum, ..self }
+        Measured {
+            sha256: sum.as_ref().filter(|sum| sum.algorithm == SHA256).map(|_| Sha256::new()),
+            wanted: sum,
+            ..self
+        }
     }
 
     /// Looks at the checksums of its pages too.
@@ -60,7 +86,10 @@ impl Measured {
             if self.wanted.as_ref().is_some_and(|wanted| *wanted != found) {
                 self.ticket.ledger.differs(&self.line.path);
             }
-            self.line.pieces = self.pieces.take().map(|summing| Pieces { size: self.line.size, sums: summing.finish() });
+            self.line.pieces = self
+                .pieces
+                .take()
+                .map(|summing| Pieces { size: self.line.size, sums: summing.finish() });
             self.ticket.complete(Some(self.line.clone()));
         }
     }
@@ -74,7 +103,10 @@ impl Read for Measured {
         }
         let mut n = self.file.read_at(&mut buf[..room], self.line.size - self.left)?;
         if n == 0 && !self.fill {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("{} was truncated while it was read", self.line.path)));
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                format!("{} was truncated while it was read", self.line.path),
+            ));
         }
         if n == 0 {
             buf[..room].fill(0);
@@ -89,8 +121,8 @@ impl Read for Measured {
     }
 }
 
-/// Reads the pieces of a file that changed. Its checksum is that of the new pieces and of the old ones
-/// together.
+/// Reads the pieces of a file that changed. Its checksum is that of the new pieces and of the old
+/// ones together.
 pub(super) struct Patched {
     changed: Stretches,
     numbers: std::vec::IntoIter<u64>,
@@ -103,15 +135,32 @@ pub(super) struct Patched {
 }
 
 impl Patched {
-    /// `line` has the file's old pieces, as many as it has pieces now; those named by `numbers` are read.
-    pub fn new(file: File, line: Line, mut pieces: Pieces, piece: u64, numbers: Vec<u64>, ticket: Ticket) -> Patched {
+    /// `line` has the file's old pieces, as many as it has pieces now; those named by `numbers` are
+    /// read.
+    pub fn new(
+        file: File,
+        line: Line,
+        mut pieces: Pieces,
+        piece: u64,
+        numbers: Vec<u64>,
+        ticket: Ticket,
+    ) -> Patched {
         let stretches = stretches(numbers.iter().copied(), piece, line.size);
         let left = stretches.iter().map(|r| r.end - r.start).sum();
         pieces.size = line.size;
         pieces.sums.resize(usize::try_from(line.size.div_ceil(piece)).unwrap_or_default(), 0);
         let changed = Stretches::new(file, stretches);
         let numbers = numbers.into_iter();
-        let mut reader = Patched { changed, numbers, piece, summing: Summing::new(piece), left, line, pieces, ticket };
+        let mut reader = Patched {
+            changed,
+            numbers,
+            piece,
+            summing: Summing::new(piece),
+            left,
+            line,
+            pieces,
+            ticket,
+        };
         reader.finish_if_read();
         reader
     }
@@ -170,7 +219,10 @@ impl Read for Segment {
             return Ok(n);
         }
         if self.log.limit() > 0 {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("{} is too short", self.ticket.what)));
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                format!("{} is too short", self.ticket.what),
+            ));
         }
         let n = usize::try_from(self.zeros).unwrap_or(usize::MAX).min(buf.len());
         buf[..n].fill(0);
@@ -207,7 +259,8 @@ impl Read for Stretches {
                 None => return Ok(0),
             }
         }
-        let room = usize::try_from(self.now.end - self.now.start).unwrap_or(usize::MAX).min(buf.len());
+        let room =
+            usize::try_from(self.now.end - self.now.start).unwrap_or(usize::MAX).min(buf.len());
         let mut n = self.file.read_at(&mut buf[..room], self.now.start)?;
         if n == 0 {
             buf[..room].fill(0);
@@ -219,7 +272,11 @@ impl Read for Stretches {
 }
 
 /// Numbers of pieces as stretches of bytes that lie apart from each other.
-pub(super) fn stretches(pieces: impl IntoIterator<Item = u64>, piece: u64, size: u64) -> Vec<Range<u64>> {
+pub(super) fn stretches(
+    pieces: impl IntoIterator<Item = u64>,
+    piece: u64,
+    size: u64,
+) -> Vec<Range<u64>> {
     let mut out: Vec<Range<u64>> = vec![];
     for number in pieces {
         let range = number * piece..size.min((number + 1) * piece);
@@ -247,22 +304,37 @@ mod tests {
     #[test]
     fn a_file_is_as_long_as_it_was_measured() {
         let ledger = Arc::new(Ledger::default());
-        for (content, fill, wanted) in [(&b"abcdef"[..], true, &b"abcd"[..]), (b"ab", true, b"ab\0\0")] {
+        for (content, fill, wanted) in
+            [(&b"abcdef"[..], true, &b"abcd"[..]), (b"ab", true, b"ab\0\0")]
+        {
             let mut out = vec![];
-            Measured::new(file(content), Path::new("f"), 4, 0, fill, ledger.ticket("f")).read_to_end(&mut out).unwrap();
+            Measured::new(file(content), Path::new("f"), 4, 0, fill, ledger.ticket("f"))
+                .read_to_end(&mut out)
+                .unwrap();
             assert_eq!(out, wanted);
         }
         assert!(ledger.idle_within(Duration::ZERO));
         assert!(ledger.failure().is_none());
         assert_eq!(ledger.take_lines()[0].sum, Sum::crc32c(crc32c::crc32c(b"abcd")));
-        assert!(Measured::new(file(b"ab"), Path::new("f"), 4, 0, false, ledger.ticket("f")).read_to_end(&mut vec![]).is_err());
+        assert!(
+            Measured::new(file(b"ab"), Path::new("f"), 4, 0, false, ledger.ticket("f"))
+                .read_to_end(&mut vec![])
+                .is_err()
+        );
         assert!(ledger.failure().is_some());
     }
 
     #[test]
     fn a_file_given_up_half_way_fails_the_backup() {
         let ledger = Arc::new(Ledger::default());
-        let mut reader = Measured::new(file(b"abcd"), Path::new("base/1/2"), 4, 0, true, ledger.ticket("base/1/2"));
+        let mut reader = Measured::new(
+            file(b"abcd"),
+            Path::new("base/1/2"),
+            4,
+            0,
+            true,
+            ledger.ticket("base/1/2"),
+        );
         reader.read_exact(&mut [0; 2]).unwrap();
         assert!(!ledger.idle_within(Duration::ZERO));
         drop(reader);
@@ -275,7 +347,14 @@ mod tests {
         let ledger = Arc::new(Ledger::default());
         let read = |wanted: &[u8]| {
             let sum = Sum { algorithm: "SHA256".into(), hex: hex::encode(Sha256::digest(wanted)) };
-            let reader = Measured::new(file(b"abcd"), Path::new("base/1/2"), 4, 0, true, ledger.ticket("base/1/2"));
+            let reader = Measured::new(
+                file(b"abcd"),
+                Path::new("base/1/2"),
+                4,
+                0,
+                true,
+                ledger.ticket("base/1/2"),
+            );
             reader.wanting(Some(sum)).read_to_end(&mut vec![]).unwrap();
         };
         read(b"abcd");
@@ -291,17 +370,35 @@ mod tests {
         let old = b"aaaabbbbccccdd".as_slice();
         let new = b"aaaaBBBBccccDDDDE".as_slice();
         let mut whole = vec![];
-        Measured::new(file(old), Path::new("f"), 14, 0, true, ledger.ticket("f")).in_pieces(Some(4)).read_to_end(&mut whole).unwrap();
+        Measured::new(file(old), Path::new("f"), 14, 0, true, ledger.ticket("f"))
+            .in_pieces(Some(4))
+            .read_to_end(&mut whole)
+            .unwrap();
         let earlier = ledger.take_lines().remove(0);
-        let line = Line { path: "f".into(), size: new.len() as u64, modified: 1, sum: Sum::default(), pieces: None };
+        let line = Line {
+            path: "f".into(),
+            size: new.len() as u64,
+            modified: 1,
+            sum: Sum::default(),
+            pieces: None,
+        };
         let pieces = earlier.pieces.clone().unwrap();
         let mut fresh = vec![];
-        Patched::new(file(new), line.clone(), pieces.clone(), 4, vec![1, 3, 4], ledger.ticket("f")).read_to_end(&mut fresh).unwrap();
+        Patched::new(file(new), line.clone(), pieces.clone(), 4, vec![1, 3, 4], ledger.ticket("f"))
+            .read_to_end(&mut fresh)
+            .unwrap();
         assert_eq!(fresh, b"BBBBDDDDE");
         let now = ledger.take_lines().remove(0);
         assert_eq!(now.sum.hex, hex::encode(crc32c::crc32c(new).to_le_bytes()));
         // Nothing of it changed, and it is not even looked at.
-        drop(Patched::new(file(b""), Line { size: 14, ..line }, pieces, 4, vec![], ledger.ticket("f")));
+        drop(Patched::new(
+            file(b""),
+            Line { size: 14, ..line },
+            pieces,
+            4,
+            vec![],
+            ledger.ticket("f"),
+        ));
         assert_eq!(ledger.take_lines()[0].sum.hex, hex::encode(crc32c::crc32c(old).to_le_bytes()));
         assert!(ledger.idle_within(Duration::ZERO));
         assert!(ledger.failure().is_none());

@@ -89,15 +89,19 @@ fn fitting(node: &Node, known: Arc<Known>, begun: &Begun, identity: &str) -> Opt
     }
 }
 
-/// Their files lie outside the data directory, and a restore beside the live data would write over them.
+/// Their files lie outside the data directory, and a restore beside the live data would write over
+/// them.
 async fn refuse_tablespaces(session: &Session) -> Result<()> {
     const OWN: &str = "SELECT string_agg(spcname, ', ') FROM pg_tablespace WHERE spcname NOT IN ('pg_default', 'pg_global')";
-    let found: Option<String> = session.query_one_scalar(OWN, &[]).await.map_err(sql("looking for tablespaces"))?;
+    let found: Option<String> =
+        session.query_one_scalar(OWN, &[]).await.map_err(sql("looking for tablespaces"))?;
     match found {
         None => Ok(()),
         Some(names) => Err(Error::failed(
             ErrorCode::Tablespaces,
-            format!("tablespace {names} is outside the data directory and cannot be backed up; move its tables to pg_default and drop it"),
+            format!(
+                "tablespace {names} is outside the data directory and cannot be backed up; move its tables to pg_default and drop it"
+            ),
         )),
     }
 }
@@ -145,11 +149,19 @@ impl Source for Capture {
         }
         self.handle.block_on(late::still_held(&self.session, &self.begun.slot))?;
         let mut facts = late.facts(&self.node, &self.begun, &self.before);
-        facts.captured = self.captured.clone().map(|c| Captured { kept_bytes: self.ledger.kept_bytes(), ..c });
+        facts.captured =
+            self.captured.clone().map(|c| Captured { kept_bytes: self.ledger.kept_bytes(), ..c });
         if let Some(captured) = &facts.captured
-            && let Err(e) = self.handle.block_on(place::remember(&self.node, &captured.identity, &captured.token))
+            && let Err(e) = self.handle.block_on(place::remember(
+                &self.node,
+                &captured.identity,
+                &captured.token,
+            ))
         {
-            tracing::warn!(node = self.node.plan.name, "the next backup will be a full one, because this one could not be recorded: {e}");
+            tracing::warn!(
+                node = self.node.plan.name,
+                "the next backup will be a full one, because this one could not be recorded: {e}"
+            );
         }
         Ok(facts)
     }
@@ -191,14 +203,24 @@ impl Capture {
     /// What has failed so far, so that a long read does not go on for nothing.
     fn healthy(&self) -> Result<()> {
         if let Some(failure) = self.ledger.failure() {
-            let code = if self.ledger.is_of_the_earlier() { ErrorCode::BaseDiffers } else { ErrorCode::CaptureIncomplete };
+            let code = if self.ledger.is_of_the_earlier() {
+                ErrorCode::BaseDiffers
+            } else {
+                ErrorCode::CaptureIncomplete
+            };
             return Err(Error::failed(code, failure));
         }
         if self.progress.is_cancelled() {
-            return Err(Error::failed(ErrorCode::Cancelled, format!("the backup of {} was cancelled", self.node.plan.name)));
+            return Err(Error::failed(
+                ErrorCode::Cancelled,
+                format!("the backup of {} was cancelled", self.node.plan.name),
+            ));
         }
         if self.session.is_closed() {
-            let sentence = format!("{} closed the connection of the backup; it was stopped or it crashed", self.node.plan.name);
+            let sentence = format!(
+                "{} closed the connection of the backup; it was stopped or it crashed",
+                self.node.plan.name
+            );
             return Err(Error::unavailable(ErrorCode::EngineLost, sentence));
         }
         Ok(())
@@ -212,12 +234,18 @@ impl Capture {
             return Ok(dir_entry(path, mode, mtime));
         }
         let may_vanish = found.may_vanish();
-        let same = self.earlier.as_ref().and_then(|e| Some((e.same(&found)?.clone(), e.known.everywhere)));
+        let same =
+            self.earlier.as_ref().and_then(|e| Some((e.same(&found)?.clone(), e.known.everywhere)));
         if let Some((line, true)) = same {
             let size = Some(line.size);
             self.ledger.kept(line);
             let open: Opener = Box::new(|| Ok(Box::new(io::empty())));
-            return Ok(Entry { path, mode, mtime, kind: EntryKind::File { size, may_vanish, open, keep: Keep::Whole } });
+            return Ok(Entry {
+                path,
+                mode,
+                mtime,
+                kind: EntryKind::File { size, may_vanish, open, keep: Keep::Whole },
+            });
         }
         if let Some(part) = self.earlier.as_ref().and_then(|e| e.part(&found)) {
             return Ok(self.in_part(found, part, mode, mtime));
@@ -225,7 +253,12 @@ impl Capture {
         // Read for those that lack it. That the others have the same is seen then, too.
         let keep = if same.is_some() { Keep::Whole } else { Keep::Nothing };
         let (size, open) = self.opener(&path, found, same.map(|(line, _)| line))?;
-        Ok(Entry { path, mode, mtime, kind: EntryKind::File { size: Some(size), may_vanish, open, keep } })
+        Ok(Entry {
+            path,
+            mode,
+            mtime,
+            kind: EntryKind::File { size: Some(size), may_vanish, open, keep },
+        })
     }
 
     /// A relation of which only the changed pieces are read.
@@ -238,18 +271,25 @@ impl Capture {
         let path = found.path.to_string_lossy().into_owned();
         let ticket = self.ledger.ticket(&path);
         let pages = self.pages(&found.path);
-        let line = Line { path, size, modified: found.metadata.mtime(), sum: Sum::default(), pieces: None };
-        let open =
-            move || match files::open(&full) {
-                Ok(file) => Ok(Box::new(Patched::new(file, line, part.old, part.piece, part.numbers, ticket).judging(pages))
-                    as Box<dyn io::Read + Send>),
-                Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                    ticket.vanished();
-                    Err(e)
-                }
-                Err(e) => Err(e),
-            };
-        let kind = EntryKind::File { size: Some(size), may_vanish: true, open: Box::new(open), keep };
+        let line = Line {
+            path,
+            size,
+            modified: found.metadata.mtime(),
+            sum: Sum::default(),
+            pieces: None,
+        };
+        let open = move || match files::open(&full) {
+            Ok(file) => Ok(Box::new(
+                Patched::new(file, line, part.old, part.piece, part.numbers, ticket).judging(pages),
+            ) as Box<dyn io::Read + Send>),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                ticket.vanished();
+                Err(e)
+            }
+            Err(e) => Err(e),
+        };
+        let kind =
+            EntryKind::File { size: Some(size), may_vanish: true, open: Box::new(open), keep };
         Entry { path: Path::new("data").join(&found.path), mode, mtime, kind }
     }
 
@@ -265,12 +305,17 @@ impl Capture {
         let full = self.node.paths.data.join(&found.path);
         let ticket = self.ledger.ticket(&found.path.to_string_lossy());
         let wanted = same.map(|line| line.sum);
-        let piece = self.begun.piece.filter(|piece| found.metadata.len() > *piece && Relation::of(&found.path).is_some());
+        let piece = self
+            .begun
+            .piece
+            .filter(|piece| found.metadata.len() > *piece && Relation::of(&found.path).is_some());
         if !found.may_vanish() {
             let file = files::open(&full).map_err(|e| Error::from(e).context(full.display()))?;
             let metadata = file.metadata()?;
             let file = kept(file, metadata.len());
-            let reader = Measured::new(file, &found.path, metadata.len(), metadata.mtime(), false, ticket).wanting(wanted);
+            let reader =
+                Measured::new(file, &found.path, metadata.len(), metadata.mtime(), false, ticket)
+                    .wanting(wanted);
             return Ok((metadata.len(), Box::new(move || Ok(Box::new(reader)))));
         }
         let size = found.metadata.len();
@@ -278,7 +323,10 @@ impl Capture {
         let pages = self.pages(&found.path);
         let open = move || match files::open(&full) {
             Ok(file) => {
-                let reader = Measured::new(kept(file, size), &found.path, size, mtime, true, ticket).wanting(wanted).in_pieces(piece);
+                let reader =
+                    Measured::new(kept(file, size), &found.path, size, mtime, true, ticket)
+                        .wanting(wanted)
+                        .in_pieces(piece);
                 Ok(Box::new(reader.judging(pages)) as Box<dyn io::Read + Send>)
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
@@ -296,7 +344,13 @@ impl Capture {
         let segment = pages::segment(path).filter(|_| self.begun.checksums == "on")?;
         let size = usize::try_from(begun.block_bytes).ok().filter(|size| size.is_power_of_two())?;
         let first = u32::try_from(begun.segment_blocks).unwrap_or(u32::MAX).wrapping_mul(segment);
-        Some(Pages { ledger: self.ledger.clone(), path: path.to_string_lossy().into_owned(), size, first, start: begun.start })
+        Some(Pages {
+            ledger: self.ledger.clone(),
+            path: path.to_string_lossy().into_owned(),
+            size,
+            first,
+            start: begun.start,
+        })
     }
 
     /// All of `data` was handed out: wait until it was read, then end the backup in the server.
@@ -309,6 +363,12 @@ impl Capture {
             gate.pass()?;
         }
         let read = Read { lines: self.ledger.take_lines(), damaged: self.ledger.take_damaged() };
-        self.handle.block_on(Late::gather(&self.node, &self.session, &self.begun, read, self.gate.as_deref()))
+        self.handle.block_on(Late::gather(
+            &self.node,
+            &self.session,
+            &self.begun,
+            read,
+            self.gate.as_deref(),
+        ))
     }
 }

@@ -1,8 +1,8 @@
-//! Lists the data directory in path order, without the files that a backup must exclude: those that the server rebuilds at startup, those
-//! of sessions, and those specific to this node.
+//! Lists the data directory in path order, without the files that a backup must exclude: those that
+//! the server rebuilds at startup, those of sessions, and those specific to this node.
 //!
-//! The rules are those of PostgreSQL's own base backup. A directory whose contents are excluded is still listed, because the server does
-//! not create it.
+//! The rules are those of PostgreSQL's own base backup. A directory whose contents are excluded is
+//! still listed, because the server does not create it.
 
 use mainstay_drivers::{
     Result, files,
@@ -20,7 +20,16 @@ use std::{
 };
 
 /// Directories captured empty. The log comes later and only as far as it is needed.
-const EMPTIED: [&str; 8] = ["pg_dynshmem", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots", "pg_stat_tmp", "pg_subtrans", "pg_wal"];
+const EMPTIED: [&str; 8] = [
+    "pg_dynshmem",
+    "pg_notify",
+    "pg_replslot",
+    "pg_serial",
+    "pg_snapshots",
+    "pg_stat_tmp",
+    "pg_subtrans",
+    "pg_wal",
+];
 
 /// Files at the top that are of this process, of this node's role, or of an earlier backup.
 const LEFT_OUT: [&str; 12] = [
@@ -75,12 +84,15 @@ impl Walk {
             Err(e) => return Err(Error::from(e).context(full.display())),
         };
         if !metadata.is_dir() && !metadata.is_file() {
-            let sentence =
-                format!("{} is neither a file nor a directory; a data directory with such entries cannot be backed up", full.display());
+            let sentence = format!(
+                "{} is neither a file nor a directory; a data directory with such entries cannot be backed up",
+                full.display()
+            );
             return Err(Error::failed(ErrorCode::OddFile, sentence));
         }
         if metadata.is_dir() {
-            let emptied = path.parent() == Some(Path::new("")) && EMPTIED.iter().any(|name| path == Path::new(name));
+            let emptied = path.parent() == Some(Path::new(""))
+                && EMPTIED.iter().any(|name| path == Path::new(name));
             let names = if emptied { vec![] } else { names_in(&self.data, &path)? };
             self.open.push((path.clone(), names.into_iter()));
         }
@@ -114,7 +126,10 @@ fn names_in(data: &Path, dir: &Path) -> Result<Vec<OsString>> {
         Err(e) => return Err(Error::from(e).context(data.join(dir).display())),
     };
     let unlogged = unlogged(&listed);
-    let mut names: Vec<_> = listed.into_iter().filter(|name| belongs(dir, &name.to_string_lossy(), &unlogged)).collect();
+    let mut names: Vec<_> = listed
+        .into_iter()
+        .filter(|name| belongs(dir, &name.to_string_lossy(), &unlogged))
+        .collect();
     names.sort();
     Ok(names)
 }
@@ -147,7 +162,9 @@ fn relation(name: &str) -> &str {
 fn is_temporary(name: &str) -> bool {
     let parts = name.strip_prefix('t').and_then(|rest| rest.split_once('_'));
     parts.is_some_and(|(backend, rest)| {
-        !backend.is_empty() && backend.bytes().all(|b| b.is_ascii_digit()) && rest.starts_with(|c: char| c.is_ascii_digit())
+        !backend.is_empty()
+            && backend.bytes().all(|b| b.is_ascii_digit())
+            && rest.starts_with(|c: char| c.is_ascii_digit())
     })
 }
 
@@ -156,7 +173,9 @@ pub(super) fn dir_entry(path: PathBuf, mode: u32, mtime: Time) -> Entry {
 }
 
 pub(super) fn modified(metadata: &Metadata) -> Time {
-    Time::from_micros(metadata.mtime().saturating_mul(1_000_000).saturating_add(metadata.mtime_nsec() / 1000))
+    Time::from_micros(
+        metadata.mtime().saturating_mul(1_000_000).saturating_add(metadata.mtime_nsec() / 1000),
+    )
 }
 
 #[cfg(test)]
@@ -192,7 +211,10 @@ mod tests {
         ] {
             put(path);
         }
-        let seen: Vec<_> = Walk::new(dir.path()).unwrap().map(|f| f.unwrap().path.to_string_lossy().into_owned()).collect();
+        let seen: Vec<_> = Walk::new(dir.path())
+            .unwrap()
+            .map(|f| f.unwrap().path.to_string_lossy().into_owned())
+            .collect();
         let wanted = [
             "PG_VERSION",
             "base",

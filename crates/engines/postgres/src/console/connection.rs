@@ -1,5 +1,5 @@
-//! The console's wire-protocol connection: logs in, and reads one message at a time. A message that is too large to show is skipped as it
-//! arrives.
+//! The console's wire-protocol connection: logs in, and reads one message at a time. A message that
+//! is too large to show is skipped as it arrives.
 
 use async_trait::async_trait;
 use bytes::{Buf, Bytes, BytesMut};
@@ -53,17 +53,33 @@ pub(super) enum Came {
     TooLong(usize),
 }
 
-/// Both time-outs are of the session: a user may set others, and Mainstay's own limits hold all the same. With
-/// the last the server itself ends what runs for somebody who is gone, however that came.
+/// Both time-outs are of the session: a user may set others, and Mainstay's own limits hold all the
+/// same. With the last the server itself ends what runs for somebody who is gone, however that
+/// came.
 const OPTIONS: &str = "-c statement_timeout=600000 -c idle_in_transaction_session_timeout=900000 -c client_connection_check_interval=5000";
 
 pub(super) async fn connect(login: &Login<'_>) -> Result<(Wire, Cancel)> {
-    let unreachable = |e: io::Error| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {} does not answer: {e}", login.whom));
+    let unreachable = |e: io::Error| {
+        Error::unavailable(
+            ErrorCode::EngineUnreachable,
+            format!("node {} does not answer: {e}", login.whom),
+        )
+    };
     let late = |_| unreachable(io::ErrorKind::TimedOut.into());
-    let stream = tokio::time::timeout(CONNECT, TcpStream::connect(login.address)).await.map_err(late)?.map_err(unreachable)?;
+    let stream = tokio::time::timeout(CONNECT, TcpStream::connect(login.address))
+        .await
+        .map_err(late)?
+        .map_err(unreachable)?;
     let _ = stream.set_nodelay(true);
-    let mut wire =
-        Wire { stream, buffer: BytesMut::new(), over: 0, passes_on: false, copies_in_parts: false, status: b'I', settings: HashMap::new() };
+    let mut wire = Wire {
+        stream,
+        buffer: BytesMut::new(),
+        over: 0,
+        passes_on: false,
+        copies_in_parts: false,
+        status: b'I',
+        settings: HashMap::new(),
+    };
     let start = [
         ("user", login.user),
         ("database", login.database),
@@ -78,7 +94,10 @@ pub(super) async fn connect(login: &Login<'_>) -> Result<(Wire, Cancel)> {
 }
 
 impl Wire {
-    pub async fn send(&mut self, write: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> Result<()> {
+    pub async fn send(
+        &mut self,
+        write: impl FnOnce(&mut BytesMut) -> io::Result<()>,
+    ) -> Result<()> {
         let mut out = BytesMut::new();
         write(&mut out).map_err(Error::internal)?;
         self.stream.write_all(&out).await.map_err(lost)
@@ -117,7 +136,9 @@ impl Wire {
             }
             return Ok(Some(Came::TooLong(length)));
         }
-        let Some(message) = Message::parse(&mut self.buffer).map_err(lost)? else { return Ok(None) };
+        let Some(message) = Message::parse(&mut self.buffer).map_err(lost)? else {
+            return Ok(None);
+        };
         match &message {
             Message::ReadyForQuery(ready) => self.status = ready.status(),
             Message::ParameterStatus(set) => {
@@ -147,12 +168,19 @@ impl Wire {
             match message {
                 Message::AuthenticationOk => return Ok(()),
                 Message::AuthenticationSasl(body) => {
-                    let offered: Vec<String> = body.mechanisms().map(|m| Ok(m.to_string())).collect().map_err(lost)?;
+                    let offered: Vec<String> =
+                        body.mechanisms().map(|m| Ok(m.to_string())).collect().map_err(lost)?;
                     if !offered.iter().any(|m| m == SCRAM_SHA_256) {
                         return Err(unexpected());
                     }
-                    let begun = ScramSha256::new(login.password.reveal().as_bytes(), ChannelBinding::unsupported());
-                    self.send(|out| frontend::sasl_initial_response(SCRAM_SHA_256, begun.message(), out)).await?;
+                    let begun = ScramSha256::new(
+                        login.password.reveal().as_bytes(),
+                        ChannelBinding::unsupported(),
+                    );
+                    self.send(|out| {
+                        frontend::sasl_initial_response(SCRAM_SHA_256, begun.message(), out)
+                    })
+                    .await?;
                     scram = Some(begun);
                 }
                 Message::AuthenticationSaslContinue(body) => {
@@ -162,9 +190,15 @@ impl Wire {
                     self.send(|out| frontend::sasl_response(scram.message(), out)).await?;
                 }
                 Message::AuthenticationSaslFinal(body) => {
-                    scram.as_mut().ok_or_else(unexpected)?.finish(body.data()).map_err(|_| unexpected())?;
+                    scram
+                        .as_mut()
+                        .ok_or_else(unexpected)?
+                        .finish(body.data())
+                        .map_err(|_| unexpected())?;
                 }
-                Message::ErrorResponse(body) => return Err(refused(login.whom, &super::describe::failure(body.fields(), ""))),
+                Message::ErrorResponse(body) => {
+                    return Err(refused(login.whom, &super::describe::failure(body.fields(), "")));
+                }
                 Message::NoticeResponse(_) => {}
                 _ => return Err(unexpected()),
             }
@@ -175,7 +209,9 @@ impl Wire {
         let mut cancel = Cancel { address: login.address, process: 0, secret: 0 };
         loop {
             match self.next().await? {
-                Came::Message(Message::BackendKeyData(key)) => (cancel.process, cancel.secret) = (key.process_id(), key.secret_key()),
+                Came::Message(Message::BackendKeyData(key)) => {
+                    (cancel.process, cancel.secret) = (key.process_id(), key.secret_key())
+                }
                 Came::Message(Message::ReadyForQuery(_)) => return Ok(cancel),
                 Came::Message(Message::ErrorResponse(body)) => {
                     return Err(refused(login.whom, &super::describe::failure(body.fields(), "")));
@@ -191,16 +227,26 @@ fn refused(whom: &str, said: &mainstay_model::console::ConsoleError) -> Error {
     match said.code.as_deref() {
         // Starting, stopping, or full.
         Some("57P03" | "57P01" | "53300") => Error::unavailable(ErrorCode::EngineBusy, text),
-        _ => Error::failed(ErrorCode::EngineLogin, format!("{text}; set a new password with `mainstay cluster rotate`")),
+        _ => Error::failed(
+            ErrorCode::EngineLogin,
+            format!("{text}; set a new password with `mainstay cluster rotate`"),
+        ),
     }
 }
 
 fn unexpected() -> Error {
-    Error::failed(ErrorCode::EngineLogin, "the server requires a login method that Mainstay does not support")
+    Error::failed(
+        ErrorCode::EngineLogin,
+        "the server requires a login method that Mainstay does not support",
+    )
 }
 
 fn lost(e: io::Error) -> Error {
-    let why = if e.kind() == io::ErrorKind::UnexpectedEof { "the connection was closed".into() } else { e.to_string() };
+    let why = if e.kind() == io::ErrorKind::UnexpectedEof {
+        "the connection was closed".into()
+    } else {
+        e.to_string()
+    };
     Error::unavailable(ErrorCode::EngineLost, why)
 }
 

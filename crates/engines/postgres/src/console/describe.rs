@@ -1,4 +1,5 @@
-//! Converts the server's protocol messages (columns, rows, errors and notices) for display in the console.
+//! Converts the server's protocol messages (columns, rows, errors and notices) for display in the
+//! console.
 
 use fallible_iterator::FallibleIterator;
 use mainstay_model::console::{ConsoleColumn, ConsoleError, ConsolePlace, SHOWN_VALUE};
@@ -14,13 +15,27 @@ pub(super) fn columns(body: &RowDescriptionBody) -> io::Result<Vec<ConsoleColumn
         .map(|field| {
             let known = Type::from_oid(field.type_oid());
             let numeric = known.as_ref().is_some_and(is_numeric);
-            Ok(ConsoleColumn { name: field.name().into(), r#type: known.map(|t| named(&t)), numeric })
+            Ok(ConsoleColumn {
+                name: field.name().into(),
+                r#type: known.map(|t| named(&t)),
+                numeric,
+            })
         })
         .collect()
 }
 
 fn is_numeric(of: &Type) -> bool {
-    [Type::INT2, Type::INT4, Type::INT8, Type::FLOAT4, Type::FLOAT8, Type::NUMERIC, Type::OID, Type::MONEY].contains(of)
+    [
+        Type::INT2,
+        Type::INT4,
+        Type::INT8,
+        Type::FLOAT4,
+        Type::FLOAT8,
+        Type::NUMERIC,
+        Type::OID,
+        Type::MONEY,
+    ]
+    .contains(of)
 }
 
 /// `_int4` is what the catalogue calls `int4[]`.
@@ -65,7 +80,8 @@ pub(super) fn failure(fields: ErrorFields<'_>, statement: &str) -> ConsoleError 
     let of = texts(fields);
     let position = of(b'P').and_then(|p| p.parse().ok());
     ConsoleError {
-        message: of(b'M').unwrap_or_else(|| "the server reported an error without a message".into()),
+        message: of(b'M')
+            .unwrap_or_else(|| "the server reported an error without a message".into()),
         code: of(b'C'),
         detail: of(b'D'),
         hint: of(b'H'),
@@ -75,8 +91,13 @@ pub(super) fn failure(fields: ErrorFields<'_>, statement: &str) -> ConsoleError 
 
 pub(super) fn notice(fields: ErrorFields<'_>) -> String {
     let of = texts(fields);
-    let more = [of(b'D'), of(b'H')].into_iter().flatten().map(|t| format!("; {t}")).collect::<String>();
-    format!("{}: {}{more}", of(b'S').unwrap_or_else(|| "NOTICE".into()), of(b'M').unwrap_or_default())
+    let more =
+        [of(b'D'), of(b'H')].into_iter().flatten().map(|t| format!("; {t}")).collect::<String>();
+    format!(
+        "{}: {}{more}",
+        of(b'S').unwrap_or_else(|| "NOTICE".into()),
+        of(b'M').unwrap_or_default()
+    )
 }
 
 /// The line of the character that the server means, counted from 1 in the whole statement.
@@ -87,7 +108,11 @@ pub(super) fn place(statement: &str, position: usize) -> Option<ConsolePlace> {
         if before <= length {
             let first = before.saturating_sub(EXCERPT / 2);
             let text = line.chars().skip(first).take(EXCERPT).collect();
-            return Some(ConsolePlace { line: at as u32 + 1, column: (before - first) as u32 + 1, text });
+            return Some(ConsolePlace {
+                line: at as u32 + 1,
+                column: (before - first) as u32 + 1,
+                text,
+            });
         }
         before -= length + 1;
     }
@@ -115,16 +140,26 @@ mod tests {
     fn a_refused_client_reads_why() {
         use mainstay_drivers::engine::Engine;
         use postgres_protocol::message::backend::Message;
-        let mut bytes = bytes::BytesMut::from(&(crate::Postgres::PLAIN.info().wire.refusal)("not allowed")[..]);
-        let Ok(Some(Message::ErrorResponse(body))) = Message::parse(&mut bytes) else { panic!("{bytes:?}") };
+        let mut bytes =
+            bytes::BytesMut::from(&(crate::Postgres::PLAIN.info().wire.refusal)("not allowed")[..]);
+        let Ok(Some(Message::ErrorResponse(body))) = Message::parse(&mut bytes) else {
+            panic!("{bytes:?}")
+        };
         let said = failure(body.fields(), "");
-        assert_eq!((said.message.as_str(), said.code.as_deref(), bytes.len()), ("not allowed", Some("28000"), 0));
+        assert_eq!(
+            (said.message.as_str(), said.code.as_deref(), bytes.len()),
+            ("not allowed", Some("28000"), 0)
+        );
     }
 
     #[test]
     fn a_long_value_is_cut_and_says_so() {
         assert_eq!(short("ä"), "ä");
         let cut = short(&"ä".repeat(SHOWN_VALUE + 1));
-        assert!(cut.ends_with(&format!("… ({} bytes in total)", 2 * (SHOWN_VALUE + 1))), "{}", &cut[cut.len() - 60..]);
+        assert!(
+            cut.ends_with(&format!("… ({} bytes in total)", 2 * (SHOWN_VALUE + 1))),
+            "{}",
+            &cut[cut.len() - 60..]
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! Refuses statements that would take the cluster's user or the server out of Mainstay's control, recognised by their keywords. This only
-//! gives a better error, which names the `mainstay` command to use: the server's privileges are the security boundary.
+//! Refuses statements that would take the cluster's user or the server out of Mainstay's control,
+//! recognised by their keywords. This only gives a better error, which names the `mainstay` command
+//! to use: the server's privileges are the security boundary.
 
 use crate::access::{ADMIN, REPLICATION};
 
@@ -16,20 +17,36 @@ pub(super) fn refuses(about: &About, statement: &str) -> Option<String> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let cluster = &about.cluster;
     match words.as_slice() {
-        ["alter", "system", ..] => Some(format!("change server settings with `mainstay cluster settings {cluster} --set NAME=VALUE`")),
-        ["alter", "role" | "user", name, rest @ ..] if is_user(about, name) && touches_login(rest) => Some(format!(
-            "change the password of {} with `mainstay cluster rotate {cluster}`, so that Mainstay knows the new one",
-            about.user
+        ["alter", "system", ..] => Some(format!(
+            "change server settings with `mainstay cluster settings {cluster} --set NAME=VALUE`"
         )),
-        ["alter" | "drop" | "reassign", "role" | "user" | "group" | "owned", rest @ ..] if rest.iter().any(|w| is_ours(w)) => {
+        ["alter", "role" | "user", name, rest @ ..]
+            if is_user(about, name) && touches_login(rest) =>
+        {
+            Some(format!(
+                "change the password of {} with `mainstay cluster rotate {cluster}`, so that Mainstay knows the new one",
+                about.user
+            ))
+        }
+        ["alter" | "drop" | "reassign", "role" | "user" | "group" | "owned", rest @ ..]
+            if rest.iter().any(|w| is_ours(w)) =>
+        {
             Some(KEPT.into())
         }
-        ["grant" | "revoke", rest @ ..] if !rest.contains(&"on") && rest.iter().any(|w| is_ours(w)) => Some(KEPT.into()),
-        ["set", "session", "authorization", ..] => {
-            Some("a terminal always uses the cluster's user; change to one of its roles with SET ROLE".into())
+        ["grant" | "revoke", rest @ ..]
+            if !rest.contains(&"on") && rest.iter().any(|w| is_ours(w)) =>
+        {
+            Some(KEPT.into())
         }
-        ["set", rest @ ..] if takes_role(rest) => Some("Mainstay's own accounts cannot be used here".into()),
-        ["set", "client_encoding" | "names", ..] | ["set", "local" | "session", "client_encoding" | "names", ..] => {
+        ["set", "session", "authorization", ..] => Some(
+            "a terminal always uses the cluster's user; change to one of its roles with SET ROLE"
+                .into(),
+        ),
+        ["set", rest @ ..] if takes_role(rest) => {
+            Some("Mainstay's own accounts cannot be used here".into())
+        }
+        ["set", "client_encoding" | "names", ..]
+        | ["set", "local" | "session", "client_encoding" | "names", ..] => {
             Some("a terminal always uses UTF-8".into())
         }
         ["copy", rest @ ..] => copies(rest, cluster),
@@ -65,13 +82,18 @@ fn copies(rest: &[&str], cluster: &str) -> Option<String> {
         Some("program") => Some("a terminal cannot start programs".into()),
         Some("stdout") => None,
         Some("stdin") => Some(loads(cluster)),
-        _ => Some("a terminal cannot access files on the host; use COPY … TO STDOUT, or your own client".into()),
+        _ => Some(
+            "a terminal cannot access files on the host; use COPY … TO STDOUT, or your own client"
+                .into(),
+        ),
     }
 }
 
 /// Also where somebody pipes a dump in.
 pub(super) fn loads(cluster: &str) -> String {
-    format!("a terminal cannot load data; load a dump with `psql URL <FILE`; `mainstay cluster credentials {cluster}` shows the URL")
+    format!(
+        "a terminal cannot load data; load a dump with `psql URL <FILE`; `mainstay cluster credentials {cluster}` shows the URL"
+    )
 }
 
 fn is_user(about: &About, name: &str) -> bool {
@@ -144,10 +166,22 @@ mod tests {
 
     #[test]
     fn what_empties_a_table_is_asked_about() {
-        for all in ["DROP TABLE t;", "drop /* x */ schema public cascade;", "DROP DATABASE d;", "TRUNCATE t;", "DELETE FROM t;"] {
+        for all in [
+            "DROP TABLE t;",
+            "drop /* x */ schema public cascade;",
+            "DROP DATABASE d;",
+            "TRUNCATE t;",
+            "DELETE FROM t;",
+        ] {
             assert!(deletes(all), "{all}");
         }
-        for fine in ["DELETE FROM t WHERE a = 1;", "DROP INDEX i;", "SELECT 'drop table t';", "INSERT INTO t VALUES (1);", ""] {
+        for fine in [
+            "DELETE FROM t WHERE a = 1;",
+            "DROP INDEX i;",
+            "SELECT 'drop table t';",
+            "INSERT INTO t VALUES (1);",
+            "",
+        ] {
             assert!(!deletes(fine), "{fine}");
         }
     }

@@ -1,8 +1,10 @@
-//! The queries behind `\dt` and its relatives. They run in the terminal's own session, with its rights.
+//! The queries behind `\dt` and its relatives. They run in the terminal's own session, with its
+//! rights.
 
 use crate::connect::literal;
 
-const OWN_SCHEMAS: &str = "schema <> 'information_schema' AND schema !~ '^(pg_(?!temp_)|_timescaledb_|timescaledb_)'";
+const OWN_SCHEMAS: &str =
+    "schema <> 'information_schema' AND schema !~ '^(pg_(?!temp_)|_timescaledb_|timescaledb_)'";
 
 const DATABASES: &str = "SELECT datname AS name, pg_get_userbyid(datdba) AS owner, pg_encoding_to_char(encoding) AS encoding
   FROM pg_database WHERE NOT datistemplate";
@@ -12,11 +14,13 @@ const ROLES: &str = "SELECT rolname AS name, rolcanlogin AS login, rolsuper AS s
        ARRAY(SELECT DISTINCT pg_get_userbyid(roleid) FROM pg_auth_members WHERE member = r.oid ORDER BY 1) AS member_of
   FROM pg_roles r WHERE rolname !~ '^pg_'";
 const EXTENSIONS: &str = "SELECT extname AS name, extversion AS version, extnamespace::regnamespace AS schema FROM pg_extension";
-const FUNCTIONS: &str = "SELECT nspname AS schema, proname AS name, pg_get_function_arguments(p.oid) AS arguments,
+const FUNCTIONS: &str =
+    "SELECT nspname AS schema, proname AS name, pg_get_function_arguments(p.oid) AS arguments,
        pg_get_function_result(p.oid) AS result
   FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace";
 
-/// Returns the query for a line such as `\dt+ public.ord*`, or `None` if the line is no such command.
+/// Returns the query for a line such as `\dt+ public.ord*`, or `None` if the line is no such
+/// command.
 pub(super) fn query(line: &str) -> Option<String> {
     let line = line.trim().trim_end_matches(';').strip_prefix('\\')?;
     let (command, pattern) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
@@ -40,8 +44,16 @@ pub(super) fn query(line: &str) -> Option<String> {
 }
 
 fn relations(kinds: &str, has_sizes: bool) -> String {
-    let table = if kinds.contains('i') { ", (SELECT indrelid::regclass FROM pg_index WHERE indexrelid = c.oid) AS table" } else { "" };
-    let size = if has_sizes { ", pg_size_pretty(pg_table_size(c.oid)) AS size, obj_description(c.oid, 'pg_class') AS comment" } else { "" };
+    let table = if kinds.contains('i') {
+        ", (SELECT indrelid::regclass FROM pg_index WHERE indexrelid = c.oid) AS table"
+    } else {
+        ""
+    };
+    let size = if has_sizes {
+        ", pg_size_pretty(pg_table_size(c.oid)) AS size, obj_description(c.oid, 'pg_class') AS comment"
+    } else {
+        ""
+    };
     format!(
         "SELECT nspname AS schema, relname AS name,
                 CASE relkind WHEN 'r' THEN 'table' WHEN 'p' THEN 'partitioned table' WHEN 'f' THEN 'foreign table' WHEN 'v' THEN 'view'
@@ -52,7 +64,8 @@ fn relations(kinds: &str, has_sizes: bool) -> String {
     )
 }
 
-/// Columns, constraints, indexes and triggers are one result, since scripts get one result for each statement.
+/// Columns, constraints, indexes and triggers are one result, since scripts get one result for each
+/// statement.
 fn definition(name: &str) -> String {
     let table = format!("{}::text::regclass", literal(name));
     format!(
@@ -73,18 +86,28 @@ fn definition(name: &str) -> String {
 }
 
 fn by_name(listing: &str, pattern: &str) -> String {
-    format!("SELECT * FROM ({listing}) listing WHERE name LIKE {} ORDER BY name", literal(&like_patterns(pattern).join(".")))
+    format!(
+        "SELECT * FROM ({listing}) listing WHERE name LIKE {} ORDER BY name",
+        literal(&like_patterns(pattern).join("."))
+    )
 }
 
 /// The system's schemas are listed only if the pattern names a schema.
 fn in_schemas(listing: &str, pattern: &str) -> String {
     let mut parts = like_patterns(pattern);
     let name = literal(&parts.pop().unwrap_or_default());
-    let schemas = if parts.is_empty() { OWN_SCHEMAS.to_string() } else { format!("schema LIKE {}", literal(&parts.join("."))) };
-    format!("SELECT * FROM ({listing}) listing WHERE {schemas} AND name LIKE {name} ORDER BY 1, 2, 3")
+    let schemas = if parts.is_empty() {
+        OWN_SCHEMAS.to_string()
+    } else {
+        format!("schema LIKE {}", literal(&parts.join(".")))
+    };
+    format!(
+        "SELECT * FROM ({listing}) listing WHERE {schemas} AND name LIKE {name} ORDER BY 1, 2, 3"
+    )
 }
 
-/// Translates each part of a dotted pattern of `psql` for `LIKE`. Outside of quotes, `*` and `?` are wildcards and case is folded.
+/// Translates each part of a dotted pattern of `psql` for `LIKE`. Outside of quotes, `*` and `?`
+/// are wildcards and case is folded.
 fn like_patterns(pattern: &str) -> Vec<String> {
     let mut parts = vec![];
     let mut part = String::new();
@@ -115,6 +138,10 @@ mod tests {
         assert_eq!(like_patterns(""), ["%"]);
         assert_eq!(like_patterns("Old.order_?*"), ["old", r"order\__%"]);
         assert_eq!(like_patterns(r#""A.""*""#), [r#"A."*"#]);
-        assert!(["dt", "\\dT", "\\copy t", "select '\\dt'"].into_iter().all(|line| query(line).is_none()));
+        assert!(
+            ["dt", "\\dT", "\\copy t", "select '\\dt'"]
+                .into_iter()
+                .all(|line| query(line).is_none())
+        );
     }
 }

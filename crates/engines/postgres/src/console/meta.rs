@@ -29,8 +29,12 @@ pub(super) fn is_one(line: &str) -> bool {
 pub(super) fn database(line: &str) -> Option<String> {
     let (command, name) = line.trim().split_once(' ')?;
     let name = name.trim_end_matches(';').trim();
-    let unquoted = name.strip_prefix('"').and_then(|name| name.strip_suffix('"')).map(|name| name.replace("\"\"", "\""));
-    (["\\c", "\\connect"].contains(&command) && !name.contains('\0')).then(|| unquoted.unwrap_or_else(|| name.into()))
+    let unquoted = name
+        .strip_prefix('"')
+        .and_then(|name| name.strip_suffix('"'))
+        .map(|name| name.replace("\"\"", "\""));
+    (["\\c", "\\connect"].contains(&command) && !name.contains('\0'))
+        .then(|| unquoted.unwrap_or_else(|| name.into()))
 }
 
 pub(super) async fn answer(line: &str, cluster: &str, to: &mut dyn Listener) -> Result<()> {
@@ -42,10 +46,16 @@ pub(super) async fn answer(line: &str, cluster: &str, to: &mut dyn Listener) -> 
             to.say(ConsoleSaid::Done(ConsoleDone::default())).await
         }
         // The first and the last line of what `pg_dump` writes.
-        dump if dump.starts_with("\\restrict") || dump.starts_with("\\unrestrict") => to.say(ConsoleSaid::refused(loads(cluster))).await,
+        dump if dump.starts_with("\\restrict") || dump.starts_with("\\unrestrict") => {
+            to.say(ConsoleSaid::refused(loads(cluster))).await
+        }
         _ => {
-            let shown = mainstay_model::error::shown(line.split_whitespace().next().unwrap_or_default());
-            to.say(ConsoleSaid::refused(format!("{shown} is not one of the psql commands that this terminal has; `help` lists them"))).await
+            let shown =
+                mainstay_model::error::shown(line.split_whitespace().next().unwrap_or_default());
+            to.say(ConsoleSaid::refused(format!(
+                "{shown} is not one of the psql commands that this terminal has; `help` lists them"
+            )))
+            .await
         }
     }
 }

@@ -1,8 +1,9 @@
-//! The SQL console. It connects over the network like any client, as the cluster's user to the cluster's database, and never uses the
-//! administrator's private socket.
+//! The SQL console. It connects over the network like any client, as the cluster's user to the
+//! cluster's database, and never uses the administrator's private socket.
 //!
-//! It speaks the wire protocol itself instead of using `tokio_postgres`: a result may have any number of rows of any size, and a row that
-//! is too large to show must be skipped as it arrives, without being buffered.
+//! It speaks the wire protocol itself instead of using `tokio_postgres`: a result may have any
+//! number of rows of any size, and a row that is too large to show must be skipped as it arrives,
+//! without being buffered.
 
 mod connection;
 mod describe;
@@ -54,7 +55,8 @@ impl Console for Postgres {
             language: Language::Sql,
             writable,
         };
-        let about = guard::About { cluster: node.plan.cluster_name.to_string(), user: user.user.clone() };
+        let about =
+            guard::About { cluster: node.plan.cluster_name.to_string(), user: user.user.clone() };
         Ok(Box::new(Talk {
             node: node.clone(),
             wire,
@@ -69,7 +71,14 @@ impl Console for Postgres {
 async fn log_in(node: &Node, database: &str) -> Result<(Wire, Cancel)> {
     let user = &node.plan.accounts.user;
     let address = (node.plan.address, port(node)).into();
-    connection::connect(&connection::Login { address, user: &user.user, database, password: &user.password, whom: &node.plan.name }).await
+    connection::connect(&connection::Login {
+        address,
+        user: &user.user,
+        database,
+        password: &user.password,
+        whom: &node.plan.name,
+    })
+    .await
 }
 
 /// Cancels in the connection that the terminal has now.
@@ -124,7 +133,12 @@ impl Conversation for Talk {
         };
         let turn = if more { "-" } else { "=" };
         let database = self.opened.database.as_deref().unwrap_or_default();
-        ConsolePrompt { text: format!("{database}{turn}{mark}> "), more, in_transaction: self.wire.status() != b'I', confirm: None }
+        ConsolePrompt {
+            text: format!("{database}{turn}{mark}> "),
+            more,
+            in_transaction: self.wire.status() != b'I',
+            confirm: None,
+        }
     }
 
     fn take(&mut self, line: &str) -> Result<Vec<String>> {
@@ -132,7 +146,10 @@ impl Conversation for Talk {
             return Ok(vec![line.trim().to_string()]);
         }
         if self.splitter.len() + line.len() > STATEMENT_BYTES {
-            let why = format!("a statement can have at most {} KiB; load data with COPY from your own client", STATEMENT_BYTES >> 10);
+            let why = format!(
+                "a statement can have at most {} KiB; load data with COPY from your own client",
+                STATEMENT_BYTES >> 10
+            );
             return Err(Error::new(Kind::TooLarge, ErrorCode::TooLarge, why));
         }
         Ok(self.splitter.line(line))
@@ -173,7 +190,9 @@ impl Conversation for Talk {
             match came {
                 Came::Message(Message::ReadyForQuery(_)) => break,
                 Came::Message(Message::CopyInResponse(_)) => {
-                    self.wire.send(|out| frontend::copy_fail("a terminal cannot send data", out)).await?;
+                    self.wire
+                        .send(|out| frontend::copy_fail("a terminal cannot send data", out))
+                        .await?;
                 }
                 Came::Message(message) => answer.heard(message).await?,
                 Came::Copied(part) => answer.to.data(&part).await?,
@@ -188,12 +207,20 @@ impl Conversation for Talk {
             match self.wire.next().await? {
                 Came::Message(Message::NotificationResponse(n)) => {
                     let channel = n.channel().unwrap_or_default();
-                    return Ok(ConsoleSaid::notice(format!("notification on \"{channel}\": {}", n.message().unwrap_or_default())));
+                    return Ok(ConsoleSaid::notice(format!(
+                        "notification on \"{channel}\": {}",
+                        n.message().unwrap_or_default()
+                    )));
                 }
-                Came::Message(Message::NoticeResponse(n)) => return Ok(ConsoleSaid::notice(notice(n.fields()))),
+                Came::Message(Message::NoticeResponse(n)) => {
+                    return Ok(ConsoleSaid::notice(notice(n.fields())));
+                }
                 // The last word of a server that stops, or that was told to end this session.
                 Came::Message(Message::ErrorResponse(e)) => {
-                    return Err(Error::unavailable(ErrorCode::EngineLost, failure(e.fields(), "").message));
+                    return Err(Error::unavailable(
+                        ErrorCode::EngineLost,
+                        failure(e.fields(), "").message,
+                    ));
                 }
                 Came::Message(_) | Came::Copied(_) | Came::TooLong(_) => {}
             }
@@ -205,7 +232,8 @@ impl Conversation for Talk {
     }
 }
 
-/// What one statement says, as it comes. It ends with one word, although the server may say several.
+/// What one statement says, as it comes. It ends with one word, although the server may say
+/// several.
 struct Answer<'a> {
     statement: &'a str,
     to: &'a mut dyn Listener,
@@ -221,7 +249,17 @@ struct Answer<'a> {
 
 impl<'a> Answer<'a> {
     fn new(statement: &'a str, to: &'a mut dyn Listener, begun: Instant) -> Self {
-        Answer { statement, to, begun, rows: vec![], bytes: 0, counted: 0, has_rows: false, passed_over: None, end: None }
+        Answer {
+            statement,
+            to,
+            begun,
+            rows: vec![],
+            bytes: 0,
+            counted: 0,
+            has_rows: false,
+            passed_over: None,
+            end: None,
+        }
     }
 
     async fn heard(&mut self, message: Message) -> Result<()> {
@@ -236,13 +274,20 @@ impl<'a> Answer<'a> {
                 let row = values(&body, self.to.is_full())?;
                 self.bytes += row.iter().flatten().map(String::len).sum::<usize>();
                 self.rows.push(row);
-                if self.rows.len() >= BATCH_ROWS || self.bytes >= BATCH_BYTES { self.flush().await } else { Ok(()) }
+                if self.rows.len() >= BATCH_ROWS || self.bytes >= BATCH_BYTES {
+                    self.flush().await
+                } else {
+                    Ok(())
+                }
             }
             Message::CopyData(body) => self.to.data(body.data()).await,
             Message::CommandComplete(body) => {
                 self.flush().await?;
                 let tag = body.tag()?.to_string();
-                self.end = Some(ConsoleSaid::Done(ConsoleDone { tag: Some(tag), ..ConsoleDone::default() }));
+                self.end = Some(ConsoleSaid::Done(ConsoleDone {
+                    tag: Some(tag),
+                    ..ConsoleDone::default()
+                }));
                 Ok(())
             }
             Message::EmptyQueryResponse => {
@@ -254,7 +299,9 @@ impl<'a> Answer<'a> {
                 self.end = Some(ConsoleSaid::Error(failure(body.fields(), self.statement)));
                 Ok(())
             }
-            Message::NoticeResponse(body) => self.to.say(ConsoleSaid::notice(notice(body.fields()))).await,
+            Message::NoticeResponse(body) => {
+                self.to.say(ConsoleSaid::notice(notice(body.fields()))).await
+            }
             _ => Ok(()),
         }
     }

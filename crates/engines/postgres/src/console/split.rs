@@ -1,5 +1,5 @@
-//! Where a statement ends: at a semicolon outside of quotes, comments, parentheses and the body of an SQL
-//! function, as `psql` sees it.
+//! Where a statement ends: at a semicolon outside of quotes, comments, parentheses and the body of
+//! an SQL function, as `psql` sees it.
 
 use std::ops::Range;
 
@@ -50,7 +50,11 @@ impl Splitter {
             let taken = self.step(&chars[at..]);
             self.text.extend(&chars[at..at + taken]);
             at += taken;
-            let ends = taken == 1 && chars[at - 1] == ';' && self.at == Place::Plain && self.parens == 0 && self.blocks == 0;
+            let ends = taken == 1
+                && chars[at - 1] == ';'
+                && self.at == Place::Plain
+                && self.parens == 0
+                && self.blocks == 0;
             if ends {
                 let whole_one = self.reset();
                 // Semicolons with nothing before them are nothing.
@@ -67,7 +71,8 @@ impl Splitter {
         std::mem::replace(self, Splitter { has_escapes: self.has_escapes, ..Splitter::default() })
     }
 
-    /// The words, quoted texts and signs of a statement, without spaces and comments, as ranges of its bytes.
+    /// The words, quoted texts and signs of a statement, without spaces and comments, as ranges of
+    /// its bytes.
     pub fn tokens(&self, statement: &str) -> impl Iterator<Item = Range<usize>> + use<> {
         let mut reader = Splitter { has_escapes: self.has_escapes, ..Splitter::default() };
         let chars = statement.chars().collect::<Vec<_>>();
@@ -126,7 +131,9 @@ impl Splitter {
         let comments = matches!(pair, ('-', '-') | ('/', '*'));
         self.has_code |= !comments && pair.0 != ';' && !pair.0.is_whitespace();
         match pair {
-            ('-', '-') => return next.iter().position(|c| matches!(c, '\n' | '\r')).unwrap_or(next.len()),
+            ('-', '-') => {
+                return next.iter().position(|c| matches!(c, '\n' | '\r')).unwrap_or(next.len());
+            }
             ('/', '*') => {
                 self.at = Place::Block(1);
                 return 2;
@@ -238,19 +245,25 @@ mod tests {
     fn transactions_begin_and_end_as_statements() {
         assert_eq!(split("begin; select 1; end;").0.len(), 3);
         assert_eq!(split("select $1; select 2;").0.len(), 2);
-        assert_eq!(split("select e'a;b'; select rate'x;';").0, ["select e'a;b';", "select rate'x;';"]);
+        assert_eq!(
+            split("select e'a;b'; select rate'x;';").0,
+            ["select e'a;b';", "select rate'x;';"]
+        );
     }
 
     #[test]
     fn tokens_are_whole_and_comments_are_none() {
         let text = "/* a */ SET \"é\"\"x\" -- b\r= E'c''\\'', $d$;$d$;";
-        let tokens: Vec<&str> = Splitter::default().tokens(text).map(|range| &text[range]).collect();
+        let tokens: Vec<&str> =
+            Splitter::default().tokens(text).map(|range| &text[range]).collect();
         assert_eq!(tokens, ["SET", "\"é\"\"x\"", "=", "E'c''\\''", ",", "$d$;$d$"]);
     }
 
     #[test]
     fn what_is_open_stays_open() {
-        for open in ["select 'a;", "select \"a;", "select $a$ ;", "select /* ;", "select (1;", "select"] {
+        for open in
+            ["select 'a;", "select \"a;", "select $a$ ;", "select /* ;", "select (1;", "select"]
+        {
             assert_eq!(split(open), (vec![], true), "{open}");
         }
     }

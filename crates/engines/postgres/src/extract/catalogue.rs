@@ -1,5 +1,6 @@
-//! Lists the objects and properties of a table or database, as `pg_describe_object` names them, to compare a copy with its original.
-//! Objects are compared by name, because the same expression may be printed differently after a copy.
+//! Lists the objects and properties of a table or database, as `pg_describe_object` names them, to
+//! compare a copy with its original. Objects are compared by name, because the same expression may
+//! be printed differently after a copy.
 
 use super::{
     super::connect::{Session, sql},
@@ -18,7 +19,8 @@ const DOING: &str = "comparing the definitions";
 /// Of each list; the rest is counted.
 const NAMED: usize = 50;
 
-/// Constraints that the server names itself: copies for partitions, and from version 18 on `NOT NULL`.
+/// Constraints that the server names itself: copies for partitions, and from version 18 on
+/// `NOT NULL`.
 const IS_DERIVED: &str = "(d.classid = 'pg_constraint'::regclass
     AND EXISTS (SELECT FROM pg_constraint k WHERE k.oid = d.objid AND (k.conparentid <> 0 OR k.contype = 'n')))";
 
@@ -78,8 +80,13 @@ SELECT what FROM (
 }
 
 /// What `wanted` has and `got` lacks, each with the `remark` behind it.
-pub(super) fn missing(wanted: &BTreeSet<String>, got: &BTreeSet<String>, remark: &str) -> Vec<String> {
-    let mut all: Vec<String> = wanted.difference(got).map(|what| format!("{what}{remark}")).collect();
+pub(super) fn missing(
+    wanted: &BTreeSet<String>,
+    got: &BTreeSet<String>,
+    remark: &str,
+) -> Vec<String> {
+    let mut all: Vec<String> =
+        wanted.difference(got).map(|what| format!("{what}{remark}")).collect();
     if all.len() > NAMED {
         let more = all.split_off(NAMED).len() as u64;
         all.push(format!("{}{remark}", count(more, "more object")));
@@ -87,9 +94,14 @@ pub(super) fn missing(wanted: &BTreeSet<String>, got: &BTreeSet<String>, remark:
     all
 }
 
-/// What `DROP TABLE … CASCADE` took with it, such as views and foreign keys of other tables. `placed` turns a name of the copy's
-/// schema into the final one.
-pub(super) async fn dependants(there: &Session, here: &Session, table: u32, placed: impl Fn(&str) -> String) -> Result<Vec<String>> {
+/// What `DROP TABLE … CASCADE` took with it, such as views and foreign keys of other tables.
+/// `placed` turns a name of the copy's schema into the final one.
+pub(super) async fn dependants(
+    there: &Session,
+    here: &Session,
+    table: u32,
+    placed: impl Fn(&str) -> String,
+) -> Result<Vec<String>> {
     let query = format!(
         "WITH tree AS ({TREE}), parts AS (
     SELECT classid, objid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid IN (TABLE tree) AND deptype IN ('a', 'i')
@@ -105,12 +117,21 @@ SELECT DISTINCT pg_describe_object(o.class, o.id, d.objsubid), a.type, a.object_
     here.batch_execute("SET lock_timeout = '1s'").await.map_err(sql(DOING))?;
     let mut missing = vec![];
     for row in there.query(&query, &[&table]).await.map_err(sql(DOING))? {
-        let names = |at: usize| row.cell::<Vec<&str>>(at).map(|names| names.into_iter().map(&placed).collect::<Vec<_>>());
+        let names = |at: usize| {
+            row.cell::<Vec<&str>>(at)
+                .map(|names| names.into_iter().map(&placed).collect::<Vec<_>>())
+        };
         let (kind, names, arguments): (&str, _, _) = (row.cell(1)?, names(2)?, names(3)?);
-        match here.execute("SELECT pg_get_object_address($1, $2, $3)::text", &[&kind, &names, &arguments]).await {
+        match here
+            .execute("SELECT pg_get_object_address($1, $2, $3)::text", &[&kind, &names, &arguments])
+            .await
+        {
             Err(e) if e.code().is_none() => return Err(sql(DOING)(e)),
             Err(e) if e.code() != Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                missing.push(format!("{}, which uses this table in the backup but is not in the cluster", placed(row.cell(0)?)));
+                missing.push(format!(
+                    "{}, which uses this table in the backup but is not in the cluster",
+                    placed(row.cell(0)?)
+                ));
             }
             _ => {}
         }

@@ -25,7 +25,13 @@ impl Extract for Postgres {
         }
     }
 
-    async fn copy(&self, source: &Node, target: &Node, part: &Part, progress: &Progress) -> Result<Copied> {
+    async fn copy(
+        &self,
+        source: &Node,
+        target: &Node,
+        part: &Part,
+        progress: &Progress,
+    ) -> Result<Copied> {
         match &part.name {
             Some(table) => copy::copy(source, target, part, table, progress).await,
             None => whole::copy(source, target, part, progress).await,
@@ -49,7 +55,13 @@ impl Extract for Postgres {
         browse::contents(source).await
     }
 
-    async fn export(&self, source: &Node, name: &str, format: ExportFormat, output: File) -> Result<()> {
+    async fn export(
+        &self,
+        source: &Node,
+        name: &str,
+        format: ExportFormat,
+        output: File,
+    ) -> Result<()> {
         browse::export(source, name, format, output).await
     }
 

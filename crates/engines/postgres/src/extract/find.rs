@@ -18,14 +18,18 @@ pub(crate) async fn tables(session: &Session) -> Result<Vec<Table>> {
        ORDER BY 2, 3";
     let rows = session.query(TABLES, &[]).await.map_err(sql("listing the tables"))?;
     let table = |row: &tokio_postgres::Row| {
-        Ok(Table { id: row.cell(0)?, schema: row.cell(1)?, name: row.cell(2)?, quoted: (row.cell(3)?, row.cell(4)?) })
+        Ok(Table {
+            id: row.cell(0)?,
+            schema: row.cell(1)?,
+            name: row.cell(2)?,
+            quoted: (row.cell(3)?, row.cell(4)?),
+        })
     };
     rows.iter().map(table).collect()
 }
 
 /// The ids of the table `$1` and of all that have rows of it: partitions, and tables that inherit.
-pub(crate) const FAMILY: &str =
-    "WITH RECURSIVE family (id) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id) TABLE family";
+pub(crate) const FAMILY: &str = "WITH RECURSIVE family (id) AS (SELECT $1::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id) TABLE family";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {

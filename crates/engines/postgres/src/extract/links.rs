@@ -1,4 +1,5 @@
-//! A table's links to the rest of its database, which a dump of the table lacks: parent tables, publications and sequences.
+//! A table's links to the rest of its database, which a dump of the table lacks: parent tables,
+//! publications and sequences.
 
 use super::{
     super::connect::{Session, ident, literal, sql},
@@ -19,7 +20,10 @@ impl Parent {
     pub async fn all_of(session: &Session, table: u32) -> Result<Vec<Parent>> {
         const PARENTS: &str = "SELECT i.inhparent::regclass::text, pg_get_expr(c.relpartbound, c.oid)
             FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE c.oid = $1 ORDER BY i.inhseqno";
-        let rows = session.query(PARENTS, &[&table]).await.map_err(sql("looking for the table's parents"))?;
+        let rows = session
+            .query(PARENTS, &[&table])
+            .await
+            .map_err(sql("looking for the table's parents"))?;
         rows.iter().map(|row| Ok(Parent { name: row.cell(0)?, bounds: row.cell(1)? })).collect()
     }
 
@@ -42,11 +46,19 @@ impl Parent {
     }
 
     pub fn relation(&self) -> String {
-        format!("it {} {}", if self.bounds.is_some() { "is a partition of" } else { "inherits from" }, self.name)
+        format!(
+            "it {} {}",
+            if self.bounds.is_some() { "is a partition of" } else { "inherits from" },
+            self.name
+        )
     }
 
     pub fn left_out(&self, table: &str, why: &str) -> String {
-        format!("the table's place in {}, which does not show its rows ({why}); to attach it, run: {}", self.name, self.attach(table))
+        format!(
+            "the table's place in {}, which does not show its rows ({why}); to attach it, run: {}",
+            self.name,
+            self.attach(table)
+        )
     }
 }
 
@@ -55,8 +67,8 @@ pub(super) fn attaching(part: &Part) -> String {
     format!("{}_attach", part.stage)
 }
 
-/// Tries whether the parents take the copy, so that the result can say which do not. `owner` is the cluster's user: attaching runs the
-/// functions of a partition key.
+/// Tries whether the parents take the copy, so that the result can say which do not. `owner` is the
+/// cluster's user: attaching runs the functions of a partition key.
 pub(super) async fn plan_attaching(
     here: &Session,
     owner: &Session,
@@ -70,16 +82,26 @@ pub(super) async fn plan_attaching(
     let mut planned = vec![];
     let mut left_out = vec![];
     for parent in parents {
-        let tried = owner.batch_execute(&format!("BEGIN; SET LOCAL lock_timeout = '10s'; {}", parent.attach(&staged))).await;
+        let tried = owner
+            .batch_execute(&format!(
+                "BEGIN; SET LOCAL lock_timeout = '10s'; {}",
+                parent.attach(&staged)
+            ))
+            .await;
         owner.batch_execute("ROLLBACK").await.map_err(sql(DOING))?;
         match tried {
             Ok(()) => planned.push(parent.attach(&place)),
-            Err(e) => left_out.push(parent.left_out(&place, e.as_db_error().map_or("refused", |db| db.message()))),
+            Err(e) => left_out.push(
+                parent.left_out(&place, e.as_db_error().map_or("refused", |db| db.message())),
+            ),
         }
     }
     if !planned.is_empty() {
         let schema = ident(&attaching(part));
-        let keep = format!("CREATE SCHEMA {schema}; COMMENT ON SCHEMA {schema} IS {}", literal(&planned.join("; ")));
+        let keep = format!(
+            "CREATE SCHEMA {schema}; COMMENT ON SCHEMA {schema} IS {}",
+            literal(&planned.join("; "))
+        );
         here.batch_execute(&keep).await.map_err(sql(DOING))?;
     }
     Ok(left_out)
@@ -87,12 +109,22 @@ pub(super) async fn plan_attaching(
 
 /// The planned statements, unless the table has its parents already.
 pub(super) async fn to_attach(here: &Session, part: &Part, table: u32) -> Result<Option<String>> {
-    if Parent::all_of(here, table).await?.is_empty() { note(here, &attaching(part)).await } else { Ok(None) }
+    if Parent::all_of(here, table).await?.is_empty() {
+        note(here, &attaching(part)).await
+    } else {
+        Ok(None)
+    }
 }
 
-/// Puts the copy into the publications that `table` of the session `from` is in. Nobody writes to it before it has its name, and no
-/// write after that is missed. What is refused shows in the comparison of the catalogues.
-pub(super) async fn publish_like(from: &Session, table: u32, here: &Session, stage: &str) -> Result<Vec<String>> {
+/// Puts the copy into the publications that `table` of the session `from` is in. Nobody writes to
+/// it before it has its name, and no write after that is missed. What is refused shows in the
+/// comparison of the catalogues.
+pub(super) async fn publish_like(
+    from: &Session,
+    table: u32,
+    here: &Session,
+    stage: &str,
+) -> Result<Vec<String>> {
     let memberships = format!(
         "SELECT p.pubname::text, format('ALTER PUBLICATION %I ADD TABLE ONLY %I.%I %s %s', p.pubname, $2::text, c.relname,
         (SELECT '(' || string_agg(quote_ident(attname), ', ') || ')' FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY (r.prattrs)),
@@ -101,7 +133,11 @@ pub(super) async fn publish_like(from: &Session, table: u32, here: &Session, sta
  WHERE c.oid IN ({TREE}) ORDER BY 1"
     );
     let mut notes = vec![];
-    for row in from.query(&memberships, &[&table, &stage]).await.map_err(sql("reading the publications"))? {
+    for row in from
+        .query(&memberships, &[&table, &stage])
+        .await
+        .map_err(sql("reading the publications"))?
+    {
         if here.batch_execute(row.cell(1)?).await.is_ok() {
             let name: &str = row.cell(0)?;
             notes.push(format!(
@@ -113,7 +149,8 @@ pub(super) async fn publish_like(from: &Session, table: u32, here: &Session, sta
     Ok(notes)
 }
 
-/// Which sequence fills which column of the `table`, a parameter such as `$1`, and whether it is dropped with it.
+/// Which sequence fills which column of the `table`, a parameter such as `$1`, and whether it is
+/// dropped with it.
 fn sequences(table: &str) -> String {
     format!(
         "SELECT c.relname, a.attname, s.seqrelid::regclass::text AS name, sign(s.seqincrement::numeric) AS way, bool_or(u.is_own) AS is_own
@@ -126,9 +163,14 @@ fn sequences(table: &str) -> String {
     )
 }
 
-/// Statements after which the sequences of the `new` table give no number that those of the `old` one gave. A sequence that is
-/// not the table's own stays within reach of users, who could put a view in its place, so it is not queried like a table.
-pub(super) async fn advance_sequences(session: &Session, new: u32, old: u32) -> Result<Vec<String>> {
+/// Statements after which the sequences of the `new` table give no number that those of the `old`
+/// one gave. A sequence that is not the table's own stays within reach of users, who could put a
+/// view in its place, so it is not queried like a table.
+pub(super) async fn advance_sequences(
+    session: &Session,
+    new: u32,
+    old: u32,
+) -> Result<Vec<String>> {
     const ADVANCE: &str = "SELECT setval(%L, o.last_value, o.is_called) FROM %s n, %s o
         WHERE (o.last_value * %4$s::numeric, o.is_called) > (n.last_value * %4$s::numeric, n.is_called)";
     const SHARED: &str = "(SELECT pg_sequence_last_value(%L) AS last_value, true AS is_called)";
@@ -138,12 +180,20 @@ pub(super) async fn advance_sequences(session: &Session, new: u32, old: u32) -> 
         sequences("$1"),
         sequences("$2")
     );
-    let rows = session.query(&query, &[&new, &old, &ADVANCE, &SHARED]).await.map_err(sql("reading the sequences"))?;
+    let rows = session
+        .query(&query, &[&new, &old, &ADVANCE, &SHARED])
+        .await
+        .map_err(sql("reading the sequences"))?;
     first_column(&rows)
 }
 
-/// Sequences that the table shares with others are not changed. Those that are behind the backup's would give numbers again.
-pub(super) async fn shared_sequences(there: &Session, here: &Session, table: u32) -> Result<Vec<String>> {
+/// Sequences that the table shares with others are not changed. Those that are behind the backup's
+/// would give numbers again.
+pub(super) async fn shared_sequences(
+    there: &Session,
+    here: &Session,
+    table: u32,
+) -> Result<Vec<String>> {
     const DOING: &str = "reading the sequences";
     const LAST: &str = "SELECT pg_sequence_last_value(to_regclass($1::text))";
     let query = format!(
@@ -152,7 +202,11 @@ pub(super) async fn shared_sequences(there: &Session, here: &Session, table: u32
     );
     let mut notes = vec![];
     for row in there.query(&query, &[&table]).await.map_err(sql(DOING))? {
-        let (name, rises, Some(then)): (&str, bool, Option<i64>) = (row.cell(0)?, row.cell(1)?, row.cell(2)?) else { continue };
+        let (name, rises, Some(then)): (&str, bool, Option<i64>) =
+            (row.cell(0)?, row.cell(1)?, row.cell(2)?)
+        else {
+            continue;
+        };
         let now: Option<i64> = here.query_one_scalar(LAST, &[&name]).await.map_err(sql(DOING))?;
         if now.is_none_or(|now| if rises { now < then } else { now > then }) {
             let advance = format!("SELECT setval({}, {then})", literal(name));

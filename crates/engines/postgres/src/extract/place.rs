@@ -1,7 +1,8 @@
 //! Moves a copied table from its staging schema to its final schema, and undoes that.
 //!
-//! The staging schema's comment names the final schema. A second schema holds the replaced table. It is created in the same transaction
-//! as the move, with the table's final name as its comment, so a repeated call sees that the move is done.
+//! The staging schema's comment names the final schema. A second schema holds the replaced table.
+//! It is created in the same transaction as the move, with the table's final name as its comment,
+//! so a repeated call sees that the move is done.
 
 use super::{
     super::connect::{Session, admin_named, ident, literal, sql},
@@ -20,17 +21,28 @@ fn replaced(part: &Part) -> String {
     format!("{}_old", part.stage)
 }
 
-/// Which table is meant is certain only when the backup runs. Until then its facts, which list the largest, have to do.
-pub(super) async fn check(target: &Node, facts: &Facts, part: &Part, table: &str) -> Result<Option<u64>> {
+/// Which table is meant is certain only when the backup runs. Until then its facts, which list the
+/// largest, have to do.
+pub(super) async fn check(
+    target: &Node,
+    facts: &Facts,
+    part: &Part,
+    table: &str,
+) -> Result<Option<u64>> {
     let database = database(target, part);
     let session = admin_named(target, database).await?;
     let wanted = part.rename.as_deref().unwrap_or(table);
     if [table, wanted].iter().any(|name| name.is_empty() || name.contains('\0')) {
         return Err(Error::invalid("table", "the name of a table cannot be empty"));
     }
-    let then = part.database.as_deref().or_else(|| facts.names.get("database").map(String::as_str)).unwrap_or(database);
+    let then = part
+        .database
+        .as_deref()
+        .or_else(|| facts.names.get("database").map(String::as_str))
+        .unwrap_or(database);
     let listed = listed(facts, then, table);
-    let (schema, name) = listed.map_or(table, |(full, _)| full).split_once('.').unwrap_or(("public", table));
+    let (schema, name) =
+        listed.map_or(table, |(full, _)| full).split_once('.').unwrap_or(("public", table));
     if facts.unlogged.iter().any(|unlogged| unlogged.name == format!("{then}.{schema}.{name}")) {
         return Err(no_rows(&format!("{schema}.{name}"), "it"));
     }
@@ -53,7 +65,10 @@ UNION SELECT pg_describe_object('pg_constraint'::regclass, oid, 0) FROM pg_const
     if let Some(parent) = Parent::all_of(session, table).await?.first() {
         return Err(table_needed(place, &parent.relation()));
     }
-    let others = session.query(NEEDED_BY, &[&table]).await.map_err(sql("looking for what needs the table"))?;
+    let others = session
+        .query(NEEDED_BY, &[&table])
+        .await
+        .map_err(sql("looking for what needs the table"))?;
     let others: Vec<&str> = first_column(&others)?;
     if others.is_empty() { Ok(()) } else { Err(table_needed(place, &others.join(", "))) }
 }
@@ -62,7 +77,9 @@ UNION SELECT pg_describe_object('pg_constraint'::regclass, oid, 0) FROM pg_const
 fn listed<'a>(facts: &'a Facts, database: &str, typed: &str) -> Option<(&'a str, u64)> {
     let prefix = format!("live_rows.{database}.");
     let of = |wanted: &str| {
-        facts.estimates.iter().find_map(|(key, rows)| key.strip_prefix(&prefix).filter(|name| *name == wanted).map(|n| (n, *rows)))
+        facts.estimates.iter().find_map(|(key, rows)| {
+            key.strip_prefix(&prefix).filter(|name| *name == wanted).map(|n| (n, *rows))
+        })
     };
     of(typed).or_else(|| of(&format!("public.{typed}")))
 }
@@ -80,16 +97,21 @@ pub(super) async fn publish(target: &Node, part: &Part) -> Result<()> {
     run(&owner, &["SET lock_timeout = '10s'".into(), attach]).await
 }
 
-/// Everybody sees the old table until the commit, and the new one from then on. The reply is its full name.
+/// Everybody sees the old table until the commit, and the new one from then on. The reply is its
+/// full name.
 async fn give_name(session: &Session, part: &Part) -> Result<String> {
     let stage = part.stage.as_str();
     let old = replaced(part);
-    let gone = || Error::conflict(ErrorCode::CopyGone, "the copy was deleted before it got its name");
+    let gone =
+        || Error::conflict(ErrorCode::CopyGone, "the copy was deleted before it got its name");
     let schema = note(session, stage).await?.ok_or_else(gone)?;
     let (table, name) = only_table(session, stage).await?.ok_or_else(gone)?;
     let place = qualified(&schema, &name);
     // Whoever waits behind this for the old table waits no longer.
-    session.batch_execute("BEGIN; SET LOCAL lock_timeout = '10s'").await.map_err(sql("publishing the copy"))?;
+    session
+        .batch_execute("BEGIN; SET LOCAL lock_timeout = '10s'")
+        .await
+        .map_err(sql("publishing the copy"))?;
     let schemas = [
         format!("CREATE SCHEMA {}", ident(&old)),
         format!("COMMENT ON SCHEMA {} IS {}", ident(&old), literal(&place)),
@@ -123,21 +145,28 @@ fn busy(e: tokio_postgres::Error) -> Error {
     }
 }
 
-/// An error if views, foreign keys or a parent need the table that is replaced: they would be lost with it.
+/// An error if views, foreign keys or a parent need the table that is replaced: they would be lost
+/// with it.
 async fn can_go(session: &Session, table: u32, place: &str) -> Result<()> {
     if let Some(parent) = Parent::all_of(session, table).await?.first() {
         return Err(table_needed(place, &parent.relation()));
     }
-    let tried = session.batch_execute(&format!("SAVEPOINT mainstay; DROP TABLE {place}; ROLLBACK TO SAVEPOINT mainstay")).await;
+    let tried = session
+        .batch_execute(&format!(
+            "SAVEPOINT mainstay; DROP TABLE {place}; ROLLBACK TO SAVEPOINT mainstay"
+        ))
+        .await;
     tried.map_err(|e| match e.as_db_error() {
-        Some(said) if e.code() == Some(&SqlState::DEPENDENT_OBJECTS_STILL_EXIST) => {
-            table_needed(place, &said.detail().unwrap_or(said.message()).lines().collect::<Vec<_>>().join(", "))
-        }
+        Some(said) if e.code() == Some(&SqlState::DEPENDENT_OBJECTS_STILL_EXIST) => table_needed(
+            place,
+            &said.detail().unwrap_or(said.message()).lines().collect::<Vec<_>>().join(", "),
+        ),
         _ => busy(e),
     })
 }
 
-/// Indexes, sequences, partitions and statistics objects whose names others have there already get another one.
+/// Indexes, sequences, partitions and statistics objects whose names others have there already get
+/// another one.
 async fn renames(session: &Session, stage: &str, schema: &str) -> Result<Vec<String>> {
     const TAKEN: &str =
         "SELECT format('ALTER TABLE %s RENAME TO %I', c.oid::regclass, left(c.relname::text, 50) || '_' || right($1::text, 6))
@@ -148,7 +177,8 @@ async fn renames(session: &Session, stage: &str, schema: &str) -> Result<Vec<Str
         FROM pg_statistic_ext c JOIN pg_namespace n ON n.oid = c.stxnamespace
         JOIN pg_statistic_ext t ON t.stxname = c.stxname JOIN pg_namespace s ON s.oid = t.stxnamespace
        WHERE n.nspname = $1::text AND s.nspname = $2::text";
-    let rows = session.query(TAKEN, &[&stage, &schema]).await.map_err(sql("looking for names in use"))?;
+    let rows =
+        session.query(TAKEN, &[&stage, &schema]).await.map_err(sql("looking for names in use"))?;
     first_column(&rows)
 }
 
@@ -163,7 +193,10 @@ pub(super) async fn withdraw(target: &Node, part: &Part) -> Result<()> {
             // Like attaching, this runs the functions of a partition key.
             for parent in Parent::all_of(&session, table).await? {
                 let owner = rows::session(target.clone(), database(target, part)).await?;
-                owner.batch_execute(&parent.detach(&place)).await.map_err(sql("detaching the copy"))?;
+                owner
+                    .batch_execute(&parent.detach(&place))
+                    .await
+                    .map_err(sql("detaching the copy"))?;
             }
         }
         statements.push(format!("DROP TABLE IF EXISTS {place}"));
@@ -172,12 +205,21 @@ pub(super) async fn withdraw(target: &Node, part: &Part) -> Result<()> {
         }
         statements.push(format!("DROP SCHEMA {}", ident(&old)));
     }
-    statements.push(format!("DROP SCHEMA IF EXISTS {}, {} CASCADE", ident(stage), ident(&links::attaching(part))));
+    statements.push(format!(
+        "DROP SCHEMA IF EXISTS {}, {} CASCADE",
+        ident(stage),
+        ident(&links::attaching(part))
+    ));
     at_once(&session, "removing the copy", &statements).await
 }
 
 pub(super) async fn finish(target: &Node, part: &Part) -> Result<()> {
     let session = admin_named(target, database(target, part)).await?;
     let drop = |schema: &str| format!("DROP SCHEMA IF EXISTS {} CASCADE", ident(schema));
-    at_once(&session, "deleting what was replaced", &[drop(&part.stage), drop(&replaced(part)), drop(&links::attaching(part))]).await
+    at_once(
+        &session,
+        "deleting what was replaced",
+        &[drop(&part.stage), drop(&replaced(part)), drop(&links::attaching(part))],
+    )
+    .await
 }

@@ -1,4 +1,5 @@
-//! Compares the rows of a copy with those of the backup. Never as the administrator: planning a query can run a user's functions.
+//! Compares the rows of a copy with those of the backup. Never as the administrator: planning a
+//! query can run a user's functions.
 
 use super::super::{
     connect::{Session, as_owner, sql},
@@ -10,9 +11,14 @@ use mainstay_model::{Error, error::shown};
 
 const DOING: &str = "comparing the rows";
 
-/// The rows of all tables in the `schema`, or else in the database, and a sentence for each table whose generated columns differ.
-/// The cluster's user has to own the copy.
-pub(super) async fn compare(source: &Node, target: &Node, database: &str, schema: Option<&str>) -> Result<(u64, Vec<String>)> {
+/// The rows of all tables in the `schema`, or else in the database, and a sentence for each table
+/// whose generated columns differ. The cluster's user has to own the copy.
+pub(super) async fn compare(
+    source: &Node,
+    target: &Node,
+    database: &str,
+    schema: Option<&str>,
+) -> Result<(u64, Vec<String>)> {
     let there = Reader::open(source, &Name::new(database.as_bytes())).await?.session;
     there.batch_execute(SETTINGS).await.map_err(sql(DOING))?;
     let here = session(target.clone(), database).await?;
@@ -29,7 +35,11 @@ pub(super) async fn compare(source: &Node, target: &Node, database: &str, schema
         let name = shown(if schema.is_some() { row.cell(1)? } else { table });
         let query = checksum::query(&format!("ONLY {table}"), &columns(row.cell(2)?)?);
         // Policies would hide rows from the owner. Nobody else uses the copy yet.
-        let unforce = if is_forced { format!("ALTER TABLE ONLY {table} NO FORCE ROW LEVEL SECURITY") } else { String::new() };
+        let unforce = if is_forced {
+            format!("ALTER TABLE ONLY {table} NO FORCE ROW LEVEL SECURITY")
+        } else {
+            String::new()
+        };
         here.batch_execute(&format!("BEGIN READ WRITE; {unforce}")).await.map_err(sql(DOING))?;
         let (wanted, copied) = tokio::try_join!(sum(&there, &query), sum(&here, &query))?;
         here.batch_execute("ROLLBACK").await.map_err(sql(DOING))?;
@@ -45,7 +55,10 @@ pub(super) async fn compare(source: &Node, target: &Node, database: &str, schema
 /// Both sessions are the administrator's. A copy has zeros where an object had a gap.
 pub(super) async fn compare_large_objects(there: &Session, here: &Session) -> Result<()> {
     const PAGES: &str = r"(SELECT loid, pageno, rtrim(data, '\x00') AS data FROM pg_largeobject) pages WHERE data <> ''";
-    let query = checksum::query(PAGES, &columns(r#"{"written": ["loid", "pageno", "data"], "generated": []}"#)?);
+    let query = checksum::query(
+        PAGES,
+        &columns(r#"{"written": ["loid", "pageno", "data"], "generated": []}"#)?,
+    );
     for session in [there, here] {
         session.batch_execute(SETTINGS).await.map_err(sql(DOING))?;
     }
@@ -57,7 +70,9 @@ fn same(table: &str, wanted: Checksum, copied: Checksum) -> Result<()> {
     let why = if wanted.rows != copied.rows {
         format!("the backup has {} rows of {table}, but {} were copied", wanted.rows, copied.rows)
     } else if wanted.written != copied.written {
-        format!("the copy of {table} has other values than the backup, for example because a type differs in the cluster")
+        format!(
+            "the copy of {table} has other values than the backup, for example because a type differs in the cluster"
+        )
     } else {
         return Ok(());
     };
@@ -80,6 +95,9 @@ pub(super) async fn session(mut node: Node, database: &str) -> Result<Session> {
         SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'transaction_timeout'";
     node.plan.accounts.user.database = Some(database.into());
     let session = as_owner(&node).await?;
-    session.batch_execute(&format!("{SETTINGS} {OWN}")).await.map_err(sql("preparing the session"))?;
+    session
+        .batch_execute(&format!("{SETTINGS} {OWN}"))
+        .await
+        .map_err(sql("preparing the session"))?;
     Ok(session)
 }

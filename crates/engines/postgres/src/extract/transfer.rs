@@ -1,7 +1,9 @@
-//! Pipes `pg_dump` of the isolated instance into `pg_restore` on the cluster, so that no disk has to hold the table twice.
+//! Pipes `pg_dump` of the isolated instance into `pg_restore` on the cluster, so that no disk has
+//! to hold the table twice.
 //!
-//! The rows are written as the cluster's user. Loading them can run that user's code, such as a function in a check constraint, which
-//! must not run as the administrator, who can start programs on this host.
+//! The rows are written as the cluster's user. Loading them can run that user's code, such as a
+//! function in a check constraint, which must not run as the administrator, who can start programs
+//! on this host.
 
 use super::super::{
     own,
@@ -37,19 +39,26 @@ impl Transfer<'_> {
     /// The tables and their rows, completely or not at all.
     pub async fn data(&self) -> Result<()> {
         let sections = ["--section=pre-data", "--section=data"];
-        let out = self.run(&sections, &["--single-transaction", "--exit-on-error"], own::tool(&self.target.installed.version)).await?;
+        let out = self
+            .run(
+                &sections,
+                &["--single-transaction", "--exit-on-error"],
+                own::tool(&self.target.installed.version),
+            )
+            .await?;
         if out.status == 0 { Ok(()) } else { Err(self.refused(&out)) }
     }
 
-    /// Indexes, constraints and triggers, as far as they fit; the reply is what does not. Nobody else waits long for a
-    /// table that they refer to.
+    /// Indexes, constraints and triggers, as far as they fit; the reply is what does not. Nobody
+    /// else waits long for a table that they refer to.
     pub async fn rest(&self) -> Result<Vec<String>> {
         let options = format!("{} -c lock_timeout=5000", own::tool(&self.target.installed.version));
         let out = self.run(&["--section=post-data"], &[], options).await?;
         if is_full(&out.stderr) { Err(self.refused(&out)) } else { Ok(errors(&out.stderr)) }
     }
 
-    /// The whole database, which gets the same name on the other side. All in it belongs to the cluster's user.
+    /// The whole database, which gets the same name on the other side. All in it belongs to the
+    /// cluster's user.
     pub async fn whole(&self) -> Result<()> {
         let all = |how: &[&str], database: &str| -> Vec<String> {
             PLAIN.iter().chain(how).map(|a| a.to_string()).chain([conninfo(database)]).collect()
@@ -62,25 +71,41 @@ impl Transfer<'_> {
 
     async fn run(&self, sections: &[&str], how: &[&str], options: String) -> Result<ExecOutput> {
         let common = |more: &[&str]| -> Vec<String> {
-            PLAIN.iter().chain(sections).chain(more).map(|a| a.to_string()).chain([conninfo(self.database)]).collect()
+            PLAIN
+                .iter()
+                .chain(sections)
+                .chain(more)
+                .map(|a| a.to_string())
+                .chain([conninfo(self.database)])
+                .collect()
         };
         let schema = format!("--schema={}", self.schema);
         self.pipe(common(&["--format=custom", "--compress=0", &schema]), common(how), options).await
     }
 
-    async fn pipe(&self, read: Vec<String>, write: Vec<String>, options: String) -> Result<ExecOutput> {
+    async fn pipe(
+        &self,
+        read: Vec<String>,
+        write: Vec<String>,
+        options: String,
+    ) -> Result<ExecOutput> {
         let (from, to) = io::pipe()?;
         let (from, to) = (File::from(OwnedFd::from(from)), File::from(OwnedFd::from(to)));
         let login = self.login().await?;
-        let reading = tool("pg_dump", read, self.source).run_on(self.source, Streams { input: None, output: Some(to) });
-        let writing = writer(write, self.target, &login, options).run_on(self.target, Streams { input: Some(from), output: None });
+        let reading = tool("pg_dump", read, self.source)
+            .run_on(self.source, Streams { input: None, output: Some(to) });
+        let writing = writer(write, self.target, &login, options)
+            .run_on(self.target, Streams { input: Some(from), output: None });
         let (read, written) = tokio::join!(reading, writing);
         remove_file(&login).await?;
         let read = read?;
         let written = written?;
         // Where the second gives up, the first can write no more: what it says then says little.
         if written.status == 0 && read.status != 0 {
-            return Err(Error::failed(ErrorCode::ToolFailed, format!("pg_dump of the backup failed: {}", last_words(&read))));
+            return Err(Error::failed(
+                ErrorCode::ToolFailed,
+                format!("pg_dump of the backup failed: {}", last_words(&read)),
+            ));
         }
         Ok(written)
     }
@@ -88,7 +113,15 @@ impl Transfer<'_> {
     /// The password of the cluster's user; the isolated instance asks for none.
     async fn login(&self) -> Result<PathBuf> {
         let file = login_file(self.target, self.schema);
-        let password = self.target.plan.accounts.user.password.reveal().replace('\\', "\\\\").replace(':', "\\:");
+        let password = self
+            .target
+            .plan
+            .accounts
+            .user
+            .password
+            .reveal()
+            .replace('\\', "\\\\")
+            .replace(':', "\\:");
         let spec = private_file(file.clone(), format!("*:*:*:*:{password}\n"));
         self.target.put_files(vec![spec]).await?;
         Ok(file)
@@ -98,7 +131,11 @@ impl Transfer<'_> {
         let name = &self.target.plan.name;
         let said = errors(&out.stderr).into_iter().next().unwrap_or_else(|| last_words(out));
         if is_full(&out.stderr) {
-            return Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("the disk of {name} is full, so nothing was copied: {said}"));
+            return Error::new(
+                Kind::NoSpace,
+                ErrorCode::NoSpace,
+                format!("the disk of {name} is full, so nothing was copied: {said}"),
+            );
         }
         Error::failed(ErrorCode::DoesNotFit, format!("{name} did not accept the copy: {said}"))
     }
@@ -120,7 +157,11 @@ pub(super) fn conninfo(database: &str) -> String {
 
 /// As the administrator of an isolated instance, on its own socket.
 pub(super) fn tool<'a>(name: &'a str, args: Vec<String>, node: &Node) -> Tool<'a> {
-    let env = vec![("PGHOST", arg(&node.paths.sockets)), ("PGPORT", port(node).to_string()), ("PGUSER", ADMIN.to_string())];
+    let env = vec![
+        ("PGHOST", arg(&node.paths.sockets)),
+        ("PGPORT", port(node).to_string()),
+        ("PGUSER", ADMIN.to_string()),
+    ];
     Tool { name, args, env, stdin: vec![], timeout: LONG }
 }
 
@@ -143,7 +184,10 @@ fn is_full(said: &str) -> bool {
 
 /// The server's own words, without the statements that the tool repeats.
 fn errors(said: &str) -> Vec<String> {
-    said.lines().filter_map(|line| line.split_once("ERROR:")).map(|(_, error)| error.trim().to_string()).collect()
+    said.lines()
+        .filter_map(|line| line.split_once("ERROR:"))
+        .map(|(_, error)| error.trim().to_string())
+        .collect()
 }
 
 #[cfg(test)]

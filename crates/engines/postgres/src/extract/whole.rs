@@ -1,7 +1,8 @@
 //! Restores a whole database from a backup, as an additional database of the cluster.
 //!
-//! It is created under a staging name by the cluster's user, who owns everything in it, and is then renamed. Until the operation
-//! finishes, its comment holds the staging name, so that a repeated call recognises it.
+//! It is created under a staging name by the cluster's user, who owns everything in it, and is then
+//! renamed. Until the operation finishes, its comment holds the staging name, so that a repeated
+//! call recognises it.
 
 use super::{
     super::{
@@ -41,23 +42,38 @@ pub(super) async fn check(target: &Node, part: &Part) -> Result<()> {
         return Err(database_replaced());
     }
     if let Some(edition) = edition::of(target) {
-        let why = format!("databases with {} cannot be copied alone; restore the backup to a new cluster", edition.title);
+        let why = format!(
+            "databases with {} cannot be copied alone; restore the backup to a new cluster",
+            edition.title
+        );
         return Err(Error::conflict(ErrorCode::NoExtract, why));
     }
     let name = final_name(target, part);
     const THERE: &str = "SELECT EXISTS (SELECT FROM pg_database WHERE datname = $1::text)";
-    let is_there: bool = admin(target).await?.query_one_scalar(THERE, &[&name]).await.map_err(sql("looking for the database"))?;
+    let is_there: bool = admin(target)
+        .await?
+        .query_one_scalar(THERE, &[&name])
+        .await
+        .map_err(sql("looking for the database"))?;
     if is_there { Err(database_exists(name)) } else { Ok(()) }
 }
 
-pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &Progress) -> Result<Copied> {
+pub(super) async fn copy(
+    source: &Node,
+    target: &Node,
+    part: &Part,
+    progress: &Progress,
+) -> Result<Copied> {
     let stage = part.stage.as_str();
     let name = database(target, part);
     let there = admin(source).await?;
     let here = admin(target).await?;
-    const BOTH: &str = "SELECT datname::text FROM pg_database WHERE datname IN ($1::text, $2::text)";
-    let row = there.query_opt(BOTH, &[&name, &stage]).await.map_err(sql("looking for the database"))?;
-    let found: String = row.ok_or_else(|| Error::not_found("database", name).with_field("database"))?.cell(0)?;
+    const BOTH: &str =
+        "SELECT datname::text FROM pg_database WHERE datname IN ($1::text, $2::text)";
+    let row =
+        there.query_opt(BOTH, &[&name, &stage]).await.map_err(sql("looking for the database"))?;
+    let found: String =
+        row.ok_or_else(|| Error::not_found("database", name).with_field("database"))?.cell(0)?;
     // An interrupted call may have renamed it.
     if found != stage {
         let rename = format!("ALTER DATABASE {} RENAME TO {}", ident(name), ident(stage));
@@ -78,7 +94,11 @@ pub(super) async fn copy(source: &Node, target: &Node, part: &Part, progress: &P
     rows::compare_large_objects(&there, &here).await?;
     left_out.extend(notes);
     left_out.extend(listed(&there, "listing what a copy lacks", LOST).await?);
-    left_out.extend(catalogue::missing(&catalogue::of_database(&there).await?, &catalogue::of_database(&here).await?, ""));
+    left_out.extend(catalogue::missing(
+        &catalogue::of_database(&there).await?,
+        &catalogue::of_database(&here).await?,
+        "",
+    ));
     Ok(Copied { name: name.into(), rows, left_out })
 }
 
@@ -86,13 +106,16 @@ async fn listed(session: &Session, doing: &str, query: &str) -> Result<Vec<Strin
     first_column(&session.query(query, &[]).await.map_err(sql(doing))?)
 }
 
-/// Roles that a database needs in one of these ways, by PostgreSQL's own list: `o` owns something, `a` has a privilege, `r`
-/// is named in a policy.
+/// Roles that a database needs in one of these ways, by PostgreSQL's own list: `o` owns something,
+/// `a` has a privilege, `r` is named in a policy.
 async fn roles(there: &Session, database: &str, ways: &[&str]) -> Result<Vec<String>> {
     const NEEDED: &str = "SELECT DISTINCT r.rolname::text FROM pg_shdepend s JOIN pg_roles r ON r.oid = s.refobjid JOIN pg_database d ON d.datname = $1::text
         WHERE s.refclassid = 'pg_authid'::regclass AND s.deptype::text = ANY ($2::text[])
           AND (s.dbid = d.oid OR s.classid = 'pg_database'::regclass AND s.objid = d.oid) ORDER BY 1";
-    let rows = there.query(NEEDED, &[&database, &ways]).await.map_err(sql("listing the roles of the database"))?;
+    let rows = there
+        .query(NEEDED, &[&database, &ways])
+        .await
+        .map_err(sql("listing the roles of the database"))?;
     first_column(&rows)
 }
 
@@ -103,23 +126,29 @@ async fn refuse_without_roles(there: &Session, here: &Session, database: &str) -
     if missing.is_empty() {
         return Ok(());
     }
-    let why =
-        format!("policies in the database name roles that the cluster lacks: {}; create them first with CREATE ROLE", missing.join(", "));
+    let why = format!(
+        "policies in the database name roles that the cluster lacks: {}; create them first with CREATE ROLE",
+        missing.join(", ")
+    );
     Err(Error::conflict(ErrorCode::RolesMissing, why))
 }
 
 async fn other_owners(there: &Session, database: &str, user: &str) -> Result<Option<String>> {
     let mut others = roles(there, database, &["o", "a"]).await?;
     others.retain(|role| ![user, ADMIN, READS, WRITES_LARGE_OBJECTS].contains(&role.as_str()));
-    Ok((!others.is_empty()).then(|| format!("owners and privileges of {}: everything belongs to {user}", others.join(", "))))
+    Ok((!others.is_empty()).then(|| {
+        format!("owners and privileges of {}: everything belongs to {user}", others.join(", "))
+    }))
 }
 
-/// The cluster's user cannot create every extension. Those that nothing in the database needs are left out.
+/// The cluster's user cannot create every extension. Those that nothing in the database needs are
+/// left out.
 async fn leave_extensions(there: &Session, here: &Session) -> Result<Vec<String>> {
     // The user can create PostGIS, but cannot load the rows that a dump has of its tables.
     const CREATABLE: &str = "SELECT DISTINCT name::text FROM pg_available_extension_versions
         WHERE (trusted OR NOT superuser) AND name NOT IN ('postgis', 'postgis_topology', 'pgrouting')";
-    const USED: &str = "SELECT extname::text FROM pg_extension WHERE extname <> 'plpgsql' ORDER BY 1";
+    const USED: &str =
+        "SELECT extname::text FROM pg_extension WHERE extname <> 'plpgsql' ORDER BY 1";
     let creatable = listed(here, "listing the available extensions", CREATABLE).await?;
     let mut left_out = vec![];
     for name in listed(there, "listing the extensions", USED).await? {
@@ -127,7 +156,9 @@ async fn leave_extensions(there: &Session, here: &Session) -> Result<Vec<String>
             continue;
         }
         if there.batch_execute(&format!("DROP EXTENSION {}", ident(&name))).await.is_err() {
-            let why = format!("the database needs the extension {name}, which its user cannot create; restore the backup to a new cluster");
+            let why = format!(
+                "the database needs the extension {name}, which its user cannot create; restore the backup to a new cluster"
+            );
             return Err(Error::conflict(ErrorCode::NoExtract, why));
         }
         left_out.push(format!("extension {name}: create it with `mainstay cluster extensions`"));
@@ -136,11 +167,13 @@ async fn leave_extensions(there: &Session, here: &Session) -> Result<Vec<String>
 }
 
 pub(super) async fn place(target: &Node, part: &Part, placing: Placing) -> Result<()> {
-    const MARKED: &str =
-        "SELECT datname::text FROM pg_database WHERE shobj_description(oid, 'pg_database') = $1::text AND datname <> $1::text";
+    const MARKED: &str = "SELECT datname::text FROM pg_database WHERE shobj_description(oid, 'pg_database') = $1::text AND datname <> $1::text";
     let session = admin(target).await?;
     let stage = part.stage.as_str();
-    let row = session.query_opt(MARKED, &[&stage]).await.map_err(sql("looking for the copied database"))?;
+    let row = session
+        .query_opt(MARKED, &[&stage])
+        .await
+        .map_err(sql("looking for the copied database"))?;
     let published: Option<String> = row.map(|row| row.cell(0)).transpose()?;
     let statements = match (placing, published) {
         (Placing::Publish, Some(_)) | (Placing::Finish, None) => return Ok(()),
@@ -159,7 +192,10 @@ pub(super) async fn place(target: &Node, part: &Part, placing: Placing) -> Resul
             });
         }
         (Placing::Finish, Some(name)) => format!("COMMENT ON DATABASE {} IS NULL", ident(&name)),
-        (Placing::Withdraw, name) => format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", ident(name.as_deref().unwrap_or(stage))),
+        (Placing::Withdraw, name) => format!(
+            "DROP DATABASE IF EXISTS {} WITH (FORCE)",
+            ident(name.as_deref().unwrap_or(stage))
+        ),
     };
     session.batch_execute(&statements).await.map_err(sql("finishing the copy of the database"))
 }

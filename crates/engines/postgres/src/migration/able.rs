@@ -1,4 +1,5 @@
-//! Checks whether a source supports a live migration by logical replication, and what must be changed there first.
+//! Checks whether a source supports a live migration by logical replication, and what must be
+//! changed there first.
 
 use super::{
     Keyless, OWN,
@@ -15,11 +16,11 @@ const OLDEST_SOURCE: u32 = 13;
 pub(super) const MOST_PAUSED_BYTES: u64 = 16 << 20;
 
 /// Each costs some questions to the source, as much as two pages of rows.
-pub(super) const LARGE_OBJECT_BYTES: &str =
-    "(SELECT CASE count(*) WHEN 0 THEN 0 ELSE pg_table_size('pg_largeobject') + 16384 * count(*) END FROM pg_largeobject_metadata)";
+pub(super) const LARGE_OBJECT_BYTES: &str = "(SELECT CASE count(*) WHEN 0 THEN 0 ELSE pg_table_size('pg_largeobject') + 16384 * count(*) END FROM pg_largeobject_metadata)";
 
-/// Whether the table `c` can be published as it is, and still take `UPDATE` and `DELETE`. A deferrable key is no replica identity,
-/// and from version 18 on an identity may have no generated column.
+/// Whether the table `c` can be published as it is, and still take `UPDATE` and `DELETE`. A
+/// deferrable key is no replica identity, and from version 18 on an identity may have no generated
+/// column.
 pub(super) const HAS_IDENTITY: &str = "(
     CASE c.relreplident WHEN 'f' THEN current_setting('server_version_num')::int < 180000
         OR NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped)
@@ -27,8 +28,9 @@ pub(super) const HAS_IDENTITY: &str = "(
         AND CASE c.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
         AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY (indkey) AND attgenerated <> '')) END)";
 
-/// Whether a changed row can be found in the cluster with the identity `FULL`: by a key, or by comparing all of its values, which
-/// `json` and other types do not allow. Generated columns are not sent.
+/// Whether a changed row can be found in the cluster with the identity `FULL`: by a key, or by
+/// comparing all of its values, which `json` and other types do not allow. Generated columns are
+/// not sent.
 const FOUND: &str = "
     NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT attisdropped
         AND (current_setting('server_version_num')::int >= 180000
@@ -89,7 +91,8 @@ struct Able {
     paused_bytes: u64,
     /// Those of them that followed tables have foreign keys to.
     referenced: Vec<String>,
-    /// Tables that an extension stores in its own way, such as columnar ones: their changes are not in the log as rows.
+    /// Tables that an extension stores in its own way, such as columnar ones: their changes are not
+    /// in the log as rows.
     not_heap: Vec<String>,
     long_transactions: u64,
     keyless: Vec<Keyless>,
@@ -97,7 +100,8 @@ struct Able {
     has_hypertables: bool,
 }
 
-/// The checks, whether it can be followed, and the tables whose replica identity has to change for that.
+/// The checks, whether it can be followed, and the tables whose replica identity has to change for
+/// that.
 pub(super) async fn check(
     node: &Node,
     from: Login,
@@ -106,11 +110,14 @@ pub(super) async fn check(
 ) -> Result<(Vec<MigrationCheck>, bool, Vec<Keyless>)> {
     let able: Able = match major < OLDEST_SOURCE {
         true => Able::default(),
-        false => Able { has_hypertables, ..read(node, from, SOURCE, &(with_tables() + QUESTION)).await? },
+        false => {
+            Able { has_hypertables, ..read(node, from, SOURCE, &(with_tables() + QUESTION)).await? }
+        }
     };
     let check = judge(&able, major);
     let is_live = check.fix.is_none();
-    let checks = std::iter::once(check).chain(if is_live { delays(&able) } else { vec![] }).collect();
+    let checks =
+        std::iter::once(check).chain(if is_live { delays(&able) } else { vec![] }).collect();
     Ok((checks, is_live, able.keyless))
 }
 
@@ -123,21 +130,48 @@ fn judge(able: &Able, major: u32) -> MigrationCheck {
         let fix = "set wal_level = logical and restart the source; managed services have a setting for logical replication";
         (format!("wal_level is {}", able.wal_level), fix)
     } else if !able.replicates {
-        ("the user may not replicate".into(), "run ALTER ROLE … REPLICATION, or GRANT rds_replication TO … on Amazon RDS")
+        (
+            "the user may not replicate".into(),
+            "run ALTER ROLE … REPLICATION, or GRANT rds_replication TO … on Amazon RDS",
+        )
     } else if able.slots < 4 || able.senders < 4 {
-        let free = format!("{} replication slots and {} WAL senders are free", able.slots, able.senders);
+        let free =
+            format!("{} replication slots and {} WAL senders are free", able.slots, able.senders);
         (free, "increase max_replication_slots and max_wal_senders, so that 4 of each are free")
     } else if !able.referenced.is_empty() {
-        (format!("foreign keys refer to tables that it leaves out: {}", able.referenced.join(", ")), REPLICATED)
+        (
+            format!(
+                "foreign keys refer to tables that it leaves out: {}",
+                able.referenced.join(", ")
+            ),
+            REPLICATED,
+        )
     } else if !able.not_heap.is_empty() {
-        (format!("it leaves out tables of another access method, such as columnar: {}", able.not_heap.join(", ")), "accept the pause")
+        (
+            format!(
+                "it leaves out tables of another access method, such as columnar: {}",
+                able.not_heap.join(", ")
+            ),
+            "accept the pause",
+        )
     } else if able.paused_bytes > MOST_PAUSED_BYTES {
-        (format!("it leaves out more than {} MB: {}", MOST_PAUSED_BYTES >> 20, able.paused.join(", ")), REPLICATED)
+        (
+            format!(
+                "it leaves out more than {} MB: {}",
+                MOST_PAUSED_BYTES >> 20,
+                able.paused.join(", ")
+            ),
+            REPLICATED,
+        )
     } else {
         let found = "available: applications can keep writing during the copy, and pause for about a second at the end";
         return MigrationCheck::ok("live replication", found);
     };
-    MigrationCheck::warning("live replication", format!("not available: {why}; writes have to stop during the copy"), fix)
+    MigrationCheck::warning(
+        "live replication",
+        format!("not available: {why}; writes have to stop during the copy"),
+        fix,
+    )
 }
 
 const REPLICATED: &str = "accept the longer pause; a logged table is replicated if the user owns it and it has a primary key";
@@ -146,17 +180,33 @@ const REPLICATED: &str = "accept the longer pause; a logged table is replicated 
 fn delays(able: &Able) -> Vec<MigrationCheck> {
     let mut checks = vec![];
     if !able.paused.is_empty() {
-        let found = format!("{} MB are copied while writes pause: {}", able.paused_bytes.div_ceil(1 << 20), able.paused.join(", "));
+        let found = format!(
+            "{} MB are copied while writes pause: {}",
+            able.paused_bytes.div_ceil(1 << 20),
+            able.paused.join(", ")
+        );
         checks.push(MigrationCheck::warning("not replicated", found, REPLICATED));
     }
     if !able.keyless.is_empty() {
-        let names: Vec<&str> = able.keyless.iter().take(10).map(|table| table.name.as_str()).collect();
-        let found = format!("updates and deletes are replicated slowly in tables without a primary key: {}", names.join(", "));
-        checks.push(MigrationCheck::warning("primary keys", found, "add a primary key if such a table is large and its rows change"));
+        let names: Vec<&str> =
+            able.keyless.iter().take(10).map(|table| table.name.as_str()).collect();
+        let found = format!(
+            "updates and deletes are replicated slowly in tables without a primary key: {}",
+            names.join(", ")
+        );
+        checks.push(MigrationCheck::warning(
+            "primary keys",
+            found,
+            "add a primary key if such a table is large and its rows change",
+        ));
     }
     if able.long_transactions > 0 {
         let found = "the copy cannot begin until transactions end that have been open for more than a minute";
-        checks.push(MigrationCheck::warning("long transactions", found, "find them in pg_stat_activity, and end them"));
+        checks.push(MigrationCheck::warning(
+            "long transactions",
+            found,
+            "find them in pg_stat_activity, and end them",
+        ));
     }
     checks
 }
@@ -167,22 +217,41 @@ mod tests {
     use mainstay_model::migration::CheckResult;
 
     fn able() -> Able {
-        Able { wal_level: "logical".into(), replicates: true, slots: 10, senders: 10, ..Able::default() }
+        Able {
+            wal_level: "logical".into(),
+            replicates: true,
+            slots: 10,
+            senders: 10,
+            ..Able::default()
+        }
     }
 
     #[test]
     fn what_cannot_be_followed_is_copied_with_a_pause() {
-        let paused = |paused_bytes| Able { paused: vec!["large objects".into()], paused_bytes, ..able() };
+        let paused =
+            |paused_bytes| Able { paused: vec!["large objects".into()], paused_bytes, ..able() };
         assert_eq!(judge(&paused(MOST_PAUSED_BYTES), 13).result, CheckResult::Ok);
         assert!(delays(&able()).is_empty());
-        assert!(delays(&paused(1))[0].detail.contains("1 MB are copied while writes pause: large objects"));
+        assert!(
+            delays(&paused(1))[0]
+                .detail
+                .contains("1 MB are copied while writes pause: large objects")
+        );
         for (able, major, why) in [
             (able(), 12, "too old"),
             (Able { wal_level: "replica".into(), ..able() }, 17, "wal_level is replica"),
             (Able { replicates: false, ..able() }, 17, "may not replicate"),
             (Able { slots: 3, ..able() }, 17, "3 replication slots"),
-            (Able { referenced: vec!["public.countries".into()], ..able() }, 17, "public.countries"),
-            (Able { not_heap: vec!["public.visits".into()], ..able() }, 17, "columnar: public.visits"),
+            (
+                Able { referenced: vec!["public.countries".into()], ..able() },
+                17,
+                "public.countries",
+            ),
+            (
+                Able { not_heap: vec!["public.visits".into()], ..able() },
+                17,
+                "columnar: public.visits",
+            ),
             (Able { has_hypertables: true, ..able() }, 17, "hypertables"),
             (paused(MOST_PAUSED_BYTES + 1), 17, "large objects"),
         ] {

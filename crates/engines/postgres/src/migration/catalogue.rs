@@ -16,8 +16,8 @@ const NAMED: usize = 50;
 /// What a live migration creates at the source has such a name.
 const OURS: &str = "'^mainstay_op_'";
 
-/// The objects of the database, each with the transaction that last changed it and its definition. Those in the outer query stand
-/// for columns that older servers lack.
+/// The objects of the database, each with the transaction that last changed it and its definition.
+/// Those in the outer query stand for columns that older servers lack.
 const OBJECTS: &str = "
 SELECT 'pg_namespace'::regclass AS class, oid, NULL::text AS part, age(xmin) AS age, ''::text AS definition, nspowner AS owner, nspacl AS acl
   FROM pg_namespace WHERE oid IN (SELECT oid FROM schemas)
@@ -61,7 +61,8 @@ UNION ALL SELECT class, oid, NULL, 0, '', NULL, NULL FROM (
         UNION ALL SELECT 'pg_publication'::regclass, oid, NULL FROM pg_publication WHERE pubname !~ {ours}) others
  WHERE oid >= 16384 AND (schema IS NULL OR schema IN (SELECT oid FROM schemas)) AND (class::oid, oid) NOT IN (SELECT * FROM parts)";
 
-/// Defines `objects`, without the parts of extensions and of other objects. Newer versions quote more names.
+/// Defines `objects`, without the parts of extensions and of other objects. Newer versions quote
+/// more names.
 fn with_objects() -> String {
     let absent = "FROM (SELECT 0::oid AS conparentid, 0::oid AS tgparentid) absent";
     format!(
@@ -80,8 +81,8 @@ objects AS (SELECT o.*, i.type, translate(i.identity, '\"', '') AS identity {abs
     )
 }
 
-/// Versions print the same definition in different ways. So definitions count only where they are younger than the publication,
-/// which is created before they are copied.
+/// Versions print the same definition in different ways. So definitions count only where they are
+/// younger than the publication, which is created before they are copied.
 const DEFINED: &str = "
 SELECT coalesce(json_agg(json_build_array(concat(part, type), identity, md5(convert_to(concat(definition), 'UTF8')), coalesce(age <= (
            SELECT max(age(xmin)) FROM pg_publication WHERE pubname ~ {ours}), false))), '[]')
@@ -90,8 +91,8 @@ SELECT coalesce(json_agg(json_build_array(concat(part, type), identity, md5(conv
           FROM objects o JOIN pg_description d ON d.classoid = o.class AND d.objoid = o.oid
          WHERE part IS NULL AND type NOT IN ('extension', 'schema', 'event trigger', 'publication') GROUP BY type, identity) x;";
 
-/// What belongs to the roles and the server of the source, and is never copied. `PUBLIC` may use functions and types unless that
-/// is revoked.
+/// What belongs to the roles and the server of the source, and is never copied. `PUBLIC` may use
+/// functions and types unless that is revoked.
 const NEVER_COPIED: &str = ",
 grants AS (
     SELECT class, identity, owner, acl FROM objects WHERE acl IS NOT NULL
@@ -117,7 +118,8 @@ SELECT coalesce(json_agg(json_build_array(kind, name)), '[]') FROM (
     UNION SELECT 'security labels', identity FROM objects o JOIN pg_seclabel l ON l.classoid = o.class AND l.objoid = o.oid
     UNION SELECT 'tablespace', spcname::text FROM pg_tablespace WHERE oid IN (SELECT reltablespace FROM pg_class WHERE NOT relisshared)) x;";
 
-/// Tables of extensions to which users have added rows, such as PostGIS' `spatial_ref_sys` and the jobs of `pg_cron`.
+/// Tables of extensions to which users have added rows, such as PostGIS' `spatial_ref_sys` and the
+/// jobs of `pg_cron`.
 const ADDED_ROWS: &str = "
 SELECT coalesce(json_object_agg(name, rows) FILTER (WHERE rows <> '0'), '{}') FROM (
     SELECT c.oid::regclass::text AS name, CASE WHEN has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(c.relnamespace, 'USAGE') THEN
@@ -132,48 +134,67 @@ type Object = (String, String, String, bool);
 /// Names by what is said about them.
 type Listed = BTreeMap<String, BTreeSet<String>>;
 
-/// A word that changes with every object and privilege of the database, and is much cheaper to get than they are. Objects of
-/// other kinds than these have rows in `pg_depend`. The migration itself rewrites the comment of its publication.
+/// A word that changes with every object and privilege of the database, and is much cheaper to get
+/// than they are. Objects of other kinds than these have rows in `pg_depend`. The migration itself
+/// rewrites the comment of its publication.
 pub(super) async fn stamp(session: &mut Dialogue) -> Result<String> {
     const CATALOGUES: &str = "attrdef attribute class constraint database default_acl depend enum index inherits namespace policy proc \
         publication publication_rel rewrite seclabel sequence trigger type";
-    let all = CATALOGUES.split(' ').chain(["description WHERE classoid <> 'pg_publication'::regclass"]);
-    let sums: Vec<String> = all.map(|name| format!("(SELECT concat(count(*), '/', sum(xmin::text::bigint)) FROM pg_{name})")).collect();
+    let all =
+        CATALOGUES.split(' ').chain(["description WHERE classoid <> 'pg_publication'::regclass"]);
+    let sums: Vec<String> = all
+        .map(|name| {
+            format!("(SELECT concat(count(*), '/', sum(xmin::text::bigint)) FROM pg_{name})")
+        })
+        .collect();
     session.ask(&format!("SELECT md5(concat_ws(' ', {}));", sums.join(", "))).await
 }
 
-/// One sentence for each kind of thing that differs. Without `of_objects`, only for what [`stamp`] does not notice.
+/// One sentence for each kind of thing that differs. Without `of_objects`, only for what [`stamp`]
+/// does not notice.
 pub(super) async fn notes(node: &Node, sides: &mut Sides, of_objects: bool) -> Result<Vec<String>> {
     let mut listed = Listed::new();
     let mut never = Vec::<(String, String)>::new();
     if of_objects {
-        let (theirs, ours) = sides.read::<Vec<Object>>(&(with_objects() + &DEFINED.replace("{ours}", OURS))).await?;
+        let (theirs, ours) =
+            sides.read::<Vec<Object>>(&(with_objects() + &DEFINED.replace("{ours}", OURS))).await?;
         listed = differences(&theirs, &ours);
         never = sides.source.read(&(with_objects() + NEVER_COPIED)).await?;
     }
     let (their_rows, our_rows) = sides.read::<BTreeMap<String, String>>(ADDED_ROWS).await?;
     let settings = settings::notes(node, &mut sides.source).await?;
     let rows = their_rows.iter().filter(|(table, rows)| our_rows.get(*table) != Some(*rows));
-    for (kind, name) in never.into_iter().chain(rows.map(|(table, _)| ("rows in tables of extensions".into(), table.clone()))) {
+    for (kind, name) in never
+        .into_iter()
+        .chain(rows.map(|(table, _)| ("rows in tables of extensions".into(), table.clone())))
+    {
         listed.entry(format!("not copied: {}", shown(&kind))).or_default().insert(name);
     }
     Ok(listed.iter().map(|(about, names)| sentence(about, names)).chain(settings).collect())
 }
 
 fn differences(theirs: &[Object], ours: &[Object]) -> Listed {
-    let mut here: BTreeMap<_, _> = ours.iter().map(|(kind, name, definition, _)| ((kind, name), definition)).collect();
+    let mut here: BTreeMap<_, _> =
+        ours.iter().map(|(kind, name, definition, _)| ((kind, name), definition)).collect();
     let mut listed = Listed::new();
-    let mut list = |how: &str, kind: &str, name: &str| listed.entry(format!("{how}: {}", shown(kind))).or_default().insert(name.into());
+    let mut list = |how: &str, kind: &str, name: &str| {
+        listed.entry(format!("{how}: {}", shown(kind))).or_default().insert(name.into())
+    };
     // What is said of an object is not repeated for its columns, options or query.
     let is_part = |kind: &str| kind.contains(" of ");
     for (kind, name, definition, is_changed) in theirs {
         match here.remove(&(kind, name)) {
             None if !is_part(kind) => list("not copied", kind, name),
-            Some(ours) if *is_changed && ours != definition => list("changed at the source after the copy", kind, name),
+            Some(ours) if *is_changed && ours != definition => {
+                list("changed at the source after the copy", kind, name)
+            }
             _ => continue,
         };
     }
-    for (kind, name) in here.into_keys().filter(|(kind, _)| !is_part(kind) && !["extension", "schema"].contains(&kind.as_str())) {
+    for (kind, name) in here
+        .into_keys()
+        .filter(|(kind, _)| !is_part(kind) && !["extension", "schema"].contains(&kind.as_str()))
+    {
         list("only in the cluster", kind, name);
     }
     listed
@@ -181,5 +202,8 @@ fn differences(theirs: &[Object], ours: &[Object]) -> Listed {
 
 fn sentence(about: &str, names: &BTreeSet<String>) -> String {
     let more = (names.len() > NAMED).then(|| format!("and {} more", names.len() - NAMED));
-    format!("{about} ({})", names.iter().take(NAMED).map(|name| shown(name)).chain(more).collect::<Vec<_>>().join(", "))
+    format!(
+        "{about} ({})",
+        names.iter().take(NAMED).map(|name| shown(name)).chain(more).collect::<Vec<_>>().join(", ")
+    )
 }

@@ -23,7 +23,9 @@ use mainstay_engine_support::{
     migrating::{WITHIN, only, room, silent},
     version_key,
 };
-use mainstay_model::{Error, ErrorCode, build::is_pinned, error::shown, migration::MigrationCheck, text::count};
+use mainstay_model::{
+    Error, ErrorCode, build::is_pinned, error::shown, migration::MigrationCheck, text::count,
+};
 use serde::Deserialize;
 use tokio::time::timeout;
 
@@ -33,13 +35,14 @@ const OLDEST: u32 = 10;
 /// Earlier tools can be made to run programs by the server that they read from.
 const SAFE_TOOLS: [(u32, u32); 4] = [(15, 20), (16, 16), (17, 12), (18, 7)];
 
-/// Sessions that this role may end: its own and those of roles it belongs to, and with `pg_signal_backend` all but a
-/// superuser's.
-pub(super) const MAY_END: &str = "(pg_has_role(a.usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')
+/// Sessions that this role may end: its own and those of roles it belongs to, and with
+/// `pg_signal_backend` all but a superuser's.
+pub(super) const MAY_END: &str =
+    "(pg_has_role(a.usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')
     AND NOT EXISTS (SELECT FROM pg_roles r WHERE r.oid = a.usesysid AND r.rolsuper))";
 
-/// Roles that may write and have a session that cannot be ended. Such a session does not become read-only. Managed services
-/// watch every database as a superuser of their own.
+/// Roles that may write and have a session that cannot be ended. Such a session does not become
+/// read-only. Managed services watch every database as a superuser of their own.
 pub(super) fn strangers() -> String {
     format!(
         "SELECT usename FROM (SELECT DISTINCT a.usename, a.usesysid FROM pg_stat_activity a
@@ -50,7 +53,8 @@ pub(super) fn strangers() -> String {
     )
 }
 
-/// Tables, materialized views and sequences that a dump reads. Those of extensions come with the extensions.
+/// Tables, materialized views and sequences that a dump reads. Those of extensions come with the
+/// extensions.
 const FACTS: &str = "
 WITH mine AS (
     SELECT c.oid, c.oid::regclass::text AS name, c.relkind,
@@ -123,7 +127,10 @@ struct Used {
 }
 
 pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey> {
-    let mut checks = vec![empty_target(node).await?, tools(&node.installed.version, is_pinned(&node.plan.version), source.is_some())];
+    let mut checks = vec![
+        empty_target(node).await?,
+        tools(&node.installed.version, is_pinned(&node.plan.version), source.is_some()),
+    ];
     let Some(source) = source else { return Ok(only(checks)) };
     let facts = match timeout(WITHIN, facts(node, source, &mut checks)).await {
         Ok(facts) => facts?,
@@ -141,12 +148,23 @@ pub(super) async fn check(node: &Node, source: Option<&Source>) -> Result<Survey
         checks.push(MigrationCheck::stop("collations", found, icu::OTHER_SERVERS));
     }
     checks.extend(extensions(node, &facts.extensions).await?);
-    let before = serde_json::to_string(&Before { read_only: facts.before, keyless: facts.keyless }).map_err(Error::internal)?;
-    Ok(Survey { checks, bytes: facts.bytes, tables: facts.tables, before: Some(before), is_live: facts.is_live })
+    let before = serde_json::to_string(&Before { read_only: facts.before, keyless: facts.keyless })
+        .map_err(Error::internal)?;
+    Ok(Survey {
+        checks,
+        bytes: facts.bytes,
+        tables: facts.tables,
+        before: Some(before),
+        is_live: facts.is_live,
+    })
 }
 
 /// `None` where a check that failed already says why there are none.
-async fn facts(node: &Node, source: &Source, checks: &mut Vec<MigrationCheck>) -> Result<Option<Facts>> {
+async fn facts(
+    node: &Node,
+    source: &Source,
+    checks: &mut Vec<MigrationCheck>,
+) -> Result<Option<Facts>> {
     let login = login::source(node, source).await?;
     let version = match ask(node, login.clone(), "the source", "SHOW server_version_num;").await {
         Ok(version) => version,
@@ -159,7 +177,8 @@ async fn facts(node: &Node, source: &Source, checks: &mut Vec<MigrationCheck>) -
     };
     checks.push(MigrationCheck::ok("login", format!("{} can log in", shown(&source.user))));
     let major = version.parse::<u32>().unwrap_or_default() / 10_000;
-    let check = versions(major, version_key(&node.installed.version).first().copied().unwrap_or_default());
+    let check =
+        versions(major, version_key(&node.installed.version).first().copied().unwrap_or_default());
     let fits = check.fix.is_none();
     checks.push(check);
     if !fits {
@@ -167,7 +186,10 @@ async fn facts(node: &Node, source: &Source, checks: &mut Vec<MigrationCheck>) -
     }
     let question = FACTS.replace("{strangers}", &strangers()).replace("{uses_icu}", icu::IS_USED);
     let answer = ask(node, login.clone(), "the source", &question).await?;
-    let unread = |e| Error::failed(ErrorCode::SourceUnreadable, "the answer of the source is not understood").with_inside(e);
+    let unread = |e| {
+        Error::failed(ErrorCode::SourceUnreadable, "the answer of the source is not understood")
+            .with_inside(e)
+    };
     let facts: Facts = serde_json::from_str(&answer).map_err(unread)?;
     let hypertables = Hypertables::of(node, &login).await?;
     let (live, is_live, keyless) = able::check(node, login, major, !hypertables.is_empty()).await?;
@@ -180,7 +202,11 @@ fn versions(source: u32, target: u32) -> MigrationCheck {
     if source < OLDEST {
         MigrationCheck::stop("version", found, "upgrade the source to PostgreSQL 10 or later first")
     } else if source > target {
-        MigrationCheck::stop("version", found, "the cluster is older than the source; create a cluster with a newer version")
+        MigrationCheck::stop(
+            "version",
+            found,
+            "the cluster is older than the source; create a cluster with a newer version",
+        )
     } else {
         MigrationCheck::ok("version", found)
     }
@@ -203,8 +229,16 @@ fn tools(version: &str, is_build: bool, has_source: bool) -> MigrationCheck {
     let risk = "a manipulated source could use known weaknesses of this version to run programs on this host";
     match (minor >= since, has_source) {
         (true, _) => MigrationCheck::ok("tools", found),
-        (_, true) => MigrationCheck::stop("tools", format!("{found}; {risk}"), &format!("{update}, or trust the source: --trust-source")),
-        (_, false) => MigrationCheck::warning("tools", format!("{found}; {risk}"), &format!("{update}, or load only dumps you trust")),
+        (_, true) => MigrationCheck::stop(
+            "tools",
+            format!("{found}; {risk}"),
+            &format!("{update}, or trust the source: --trust-source"),
+        ),
+        (_, false) => MigrationCheck::warning(
+            "tools",
+            format!("{found}; {risk}"),
+            &format!("{update}, or load only dumps you trust"),
+        ),
     }
 }
 
@@ -213,29 +247,50 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
     let user = shown(&source.user);
     let mut checks = vec![];
     if facts.standby {
-        checks.push(MigrationCheck::stop("primary", "the source is a replica", "use the address of its primary"));
+        checks.push(MigrationCheck::stop(
+            "primary",
+            "the source is a replica",
+            "use the address of its primary",
+        ));
     } else if let Some(owner) = &facts.owned_by {
-        let found = format!("{user} does not own the database {database}, so its writes cannot be stopped");
+        let found =
+            format!("{user} does not own the database {database}, so its writes cannot be stopped");
         let owner = shown(owner);
-        checks.push(MigrationCheck::stop("owner", found, &format!("log in as {owner}, or run: GRANT {owner} TO {user}")));
+        checks.push(MigrationCheck::stop(
+            "owner",
+            found,
+            &format!("log in as {owner}, or run: GRANT {owner} TO {user}"),
+        ));
     }
     if !facts.unreadable.is_empty() {
         let found = format!("{user} may not read {}", facts.unreadable.join(", "));
-        checks.push(MigrationCheck::stop("privileges", found, &format!("log in as the owner, or run: GRANT pg_read_all_data TO {user}")));
+        checks.push(MigrationCheck::stop(
+            "privileges",
+            found,
+            &format!("log in as the owner, or run: GRANT pg_read_all_data TO {user}"),
+        ));
     }
     if facts.unreadable_large_objects > 0 {
-        let found = format!("{user} may not read {}", count(facts.unreadable_large_objects, "large object"));
-        let fix =
-            format!("log in as their owner, or run GRANT SELECT ON LARGE OBJECT … TO {user} for each; pg_largeobject_metadata lists them");
+        let found = format!(
+            "{user} may not read {}",
+            count(facts.unreadable_large_objects, "large object")
+        );
+        let fix = format!(
+            "log in as their owner, or run GRANT SELECT ON LARGE OBJECT … TO {user} for each; pg_largeobject_metadata lists them"
+        );
         checks.push(MigrationCheck::stop("large objects", found, &fix));
     }
     if !facts.filtered.is_empty() {
-        let found = format!("row-level security hides rows from {user} in {}", facts.filtered.join(", "));
+        let found =
+            format!("row-level security hides rows from {user} in {}", facts.filtered.join(", "));
         let fix = format!("at the source, run: ALTER ROLE {user} BYPASSRLS");
         checks.push(MigrationCheck::stop("row-level security", found, &fix));
     }
     if facts.prepared > 0 {
-        let found = format!("{} could still change the source", count(facts.prepared, "prepared transaction"));
+        let found = format!(
+            "{} could still change the source",
+            count(facts.prepared, "prepared transaction")
+        );
         checks.push(MigrationCheck::stop(
             "prepared transactions",
             found,
@@ -244,11 +299,17 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
     }
     if facts.before.as_deref().is_some_and(|value| !["off", "false"].contains(&value)) {
         let found = "the source is read-only by default_transaction_read_only; the cluster will take writes";
-        checks.push(MigrationCheck::warning("read-only", found, "set it in the cluster too if that is wanted"));
+        checks.push(MigrationCheck::warning(
+            "read-only",
+            found,
+            "set it in the cluster too if that is wanted",
+        ));
     }
     if !facts.strangers.is_empty() {
-        let found =
-            format!("{user} may not end the sessions of {}, so writes cannot be stopped while they are open", facts.strangers.join(", "));
+        let found = format!(
+            "{user} may not end the sessions of {}, so writes cannot be stopped while they are open",
+            facts.strangers.join(", ")
+        );
         checks.push(MigrationCheck::warning(
             "sessions",
             found,
@@ -270,30 +331,48 @@ fn judge(facts: &Facts, source: &Source) -> Vec<MigrationCheck> {
 async fn extensions(node: &Node, used: &[Used]) -> Result<Vec<MigrationCheck>> {
     let here = creatable(node).await?;
     let known = Postgres::PLAIN.list(node, None).await?;
-    let hint = |name: &str| known.iter().find(|e| e.name == name).and_then(|e| e.install_hint.clone());
+    let hint =
+        |name: &str| known.iter().find(|e| e.name == name).and_then(|e| e.install_hint.clone());
     let one = |e: &Used| {
         let name = shown(&e.name);
         let edition = edition::ALL.iter().find(|edition| edition.extension == e.name);
-        let is_created = is_offered(&e.name) || edition.is_some_and(|edition| edition.name == node.plan.engine);
+        let is_created =
+            is_offered(&e.name) || edition.is_some_and(|edition| edition.name == node.plan.engine);
         let (found, fix) = match here.get(&e.name).map(|by_user| *by_user || is_created) {
             Some(true) if known.iter().any(|k| k.name == e.name && k.preload) => {
-                let fix = format!("after the migration, run `mainstay cluster extensions {} --create {name}`", node.plan.cluster_name);
-                return MigrationCheck::warning("extension", format!("{name} is created, but works only if the server loads it"), &fix);
+                let fix = format!(
+                    "after the migration, run `mainstay cluster extensions {} --create {name}`",
+                    node.plan.cluster_name
+                );
+                return MigrationCheck::warning(
+                    "extension",
+                    format!("{name} is created, but works only if the server loads it"),
+                    &fix,
+                );
             }
-            Some(true) => return MigrationCheck::ok("extension", format!("{name} is created in the cluster")),
-            _ if e.name == "timescaledb" => {
-                (format!("extension {name} works only in a TimescaleDB cluster"), "create the cluster with --engine timescaledb".into())
+            Some(true) => {
+                return MigrationCheck::ok("extension", format!("{name} is created in the cluster"));
             }
-            None => {
-                (format!("extension {name} is not installed on this host"), hint(&e.name).unwrap_or_else(|| "install its package".into()))
-            }
-            Some(false) => {
-                (format!("extension {name} can be created only by a superuser"), format!("remove it at the source: DROP EXTENSION {name}"))
-            }
+            _ if e.name == "timescaledb" => (
+                format!("extension {name} works only in a TimescaleDB cluster"),
+                "create the cluster with --engine timescaledb".into(),
+            ),
+            None => (
+                format!("extension {name} is not installed on this host"),
+                hint(&e.name).unwrap_or_else(|| "install its package".into()),
+            ),
+            Some(false) => (
+                format!("extension {name} can be created only by a superuser"),
+                format!("remove it at the source: DROP EXTENSION {name}"),
+            ),
         };
         match e.used {
             true => MigrationCheck::stop("extension", found, &fix),
-            false => MigrationCheck::warning("extension", format!("{found}; it is left out, as no table uses it"), &fix),
+            false => MigrationCheck::warning(
+                "extension",
+                format!("{found}; it is left out, as no table uses it"),
+                &fix,
+            ),
         }
     };
     Ok(used.iter().map(one).collect())
@@ -306,11 +385,18 @@ SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 
 /// An existing database is never overwritten.
 async fn empty_target(node: &Node) -> Result<MigrationCheck> {
-    let objects: i64 = target(node).await?.query_one_scalar(OBJECTS, &[]).await.map_err(sql("counting the tables of the cluster"))?;
+    let objects: i64 = target(node)
+        .await?
+        .query_one_scalar(OBJECTS, &[])
+        .await
+        .map_err(sql("counting the tables of the cluster"))?;
     Ok(match objects {
         0 => MigrationCheck::ok("target", "the database of the cluster is empty"),
         n => {
-            let found = format!("the database of the cluster is not empty: it has {}", count(n.unsigned_abs(), "object"));
+            let found = format!(
+                "the database of the cluster is not empty: it has {}",
+                count(n.unsigned_abs(), "object")
+            );
             MigrationCheck::stop("target", found, "create a new cluster for the migration")
         }
     })
@@ -329,18 +415,23 @@ pub(super) async fn empty(node: &Node) -> Result<()> {
         literal(user)
     );
     // TimescaleDB tidies its catalogue in an event trigger.
-    let with_triggers = "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'event_triggers'".into();
+    let with_triggers =
+        "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'event_triggers'"
+            .into();
     for statement in [end_statements, with_triggers, drop_tables(user)] {
         admin.batch_execute(&statement).await.map_err(sql(DOING))?;
     }
     rest::drop_large_objects(node).await?;
-    admin.batch_execute(&format!("DROP OWNED BY {} CASCADE; {PUBLIC}", ident(user))).await.map_err(sql(DOING))?;
+    admin
+        .batch_execute(&format!("DROP OWNED BY {} CASCADE; {PUBLIC}", ident(user)))
+        .await
+        .map_err(sql(DOING))?;
     policies::undo(node).await?;
     settings::restore(node).await
 }
 
-/// One transaction for each, as the server has room for a few thousand locks. Chunks go with their hypertable. Rows that the user
-/// has added to the tables of extensions are deleted.
+/// One transaction for each, as the server has room for a few thousand locks. Chunks go with their
+/// hypertable. Rows that the user has added to the tables of extensions are deleted.
 fn drop_tables(user: &str) -> String {
     let user = literal(user);
     block(&format!(
@@ -397,14 +488,18 @@ mod tests {
         ] {
             assert_eq!(results(facts)[0], (name.to_string(), CheckResult::Stop));
         }
-        assert_eq!(results(Facts { strangers: vec!["monitoring".into()], ..good() })[0].1, CheckResult::Warning);
+        assert_eq!(
+            results(Facts { strangers: vec!["monitoring".into()], ..good() })[0].1,
+            CheckResult::Warning
+        );
     }
 
     #[test]
     fn versions_and_disk_have_to_fit() {
         let result = |source, target| versions(source, target).result;
         assert_eq!(
-            [result(9, 17), result(10, 17), result(17, 17), result(18, 17)].map(|r| r == CheckResult::Ok),
+            [result(9, 17), result(10, 17), result(17, 17), result(18, 17)]
+                .map(|r| r == CheckResult::Ok),
             [false, true, true, false]
         );
     }

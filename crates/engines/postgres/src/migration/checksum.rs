@@ -1,5 +1,6 @@
-//! The checksum of a table's rows: the sum of a hash of each row as text. It does not depend on the order of rows and columns,
-//! the encoding or the version of the server, and the server computes it without holding the rows.
+//! The checksum of a table's rows: the sum of a hash of each row as text. It does not depend on the
+//! order of rows and columns, the encoding or the version of the server, and the server computes it
+//! without holding the rows.
 
 use crate::connect::ident;
 use serde::Deserialize;
@@ -9,7 +10,8 @@ pub(crate) const SETTINGS: &str = "SET search_path = pg_catalog; SET datestyle =
 SET timezone = 'UTC'; SET extra_float_digits = 3; SET bytea_output = hex; SET lc_monetary = 'C'; SET quote_all_identifiers = off;
 SET row_security = off;";
 
-/// An expression for the [`Columns`] of the table `c` of `pg_class`, as JSON. Servers without `attgenerated` read the outer one.
+/// An expression for the [`Columns`] of the table `c` of `pg_class`, as JSON. Servers without
+/// `attgenerated` read the outer one.
 pub(crate) const COLUMNS: &str = "(SELECT (
     SELECT json_build_object('written', coalesce(json_agg(attname) FILTER (WHERE attgenerated = ''), '[]'),
                              'generated', coalesce(json_agg(attname) FILTER (WHERE attgenerated = 's'), '[]'))
@@ -27,22 +29,34 @@ pub(crate) struct Columns {
 pub(crate) struct Checksum {
     pub rows: u64,
     pub written: u64,
-    /// A copy computes these columns anew, and a function such as `upper` may give other results there.
+    /// A copy computes these columns anew, and a function such as `upper` may give other results
+    /// there.
     pub generated: u64,
 }
 
-/// A query for the [`Checksum`] as JSON in one text. `from` is what follows `FROM`, such as `ONLY "public"."orders"`.
+/// A query for the [`Checksum`] as JSON in one text. `from` is what follows `FROM`, such as
+/// `ONLY "public"."orders"`.
 pub(crate) fn query(from: &str, columns: &Columns) -> String {
     let sum = |names: &[String]| {
         let mut quoted: Vec<String> = names.iter().map(|name| ident(name)).collect();
         quoted.sort();
-        if quoted.is_empty() { "0".into() } else { sum_of(&format!("ROW({})::text", quoted.join(", "))) }
+        if quoted.is_empty() {
+            "0".into()
+        } else {
+            sum_of(&format!("ROW({})::text", quoted.join(", ")))
+        }
     };
-    format!("SELECT json_build_array(count(*), {}, {})::text FROM {from}", sum(&columns.written), sum(&columns.generated))
+    format!(
+        "SELECT json_build_array(count(*), {}, {})::text FROM {from}",
+        sum(&columns.written),
+        sum(&columns.generated)
+    )
 }
 
 /// The sum of 64 bits of the hash of each text, modulo 2^64.
 pub(super) fn sum_of(text: &str) -> String {
     const ALL: &str = "18446744073709551616";
-    format!("(coalesce(sum(('x' || left(md5(convert_to({text}, 'UTF8')), 16))::bit(64)::bigint), 0) % {ALL} + {ALL}) % {ALL}")
+    format!(
+        "(coalesce(sum(('x' || left(md5(convert_to({text}, 'UTF8')), 16))::bit(64)::bigint), 0) % {ALL} + {ALL}) % {ALL}"
+    )
 }

@@ -12,7 +12,8 @@ use mainstay_model::{Error, error::shown, text::count};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-/// A larger table is read in parts of so many pages, so that no statement runs for hours, or long after it was cancelled.
+/// A larger table is read in parts of so many pages, so that no statement runs for hours, or long
+/// after it was cancelled.
 const PART: u64 = 1 << 17;
 /// From then on a server reads a range of pages without the rest of the table.
 const READS_PARTS: u32 = 14;
@@ -34,8 +35,15 @@ pub(super) fn displayed((schema, name): &Name) -> String {
 
 /// A condition that the table `c` in the schema `n` is one of these.
 pub(super) fn among(names: &[Name]) -> String {
-    let pairs: Vec<String> = names.iter().map(|(schema, name)| format!("({}, {})", literal(schema), literal(name))).collect();
-    if pairs.is_empty() { "false".into() } else { format!("(n.nspname::text, c.relname::text) IN (VALUES {})", pairs.join(", ")) }
+    let pairs: Vec<String> = names
+        .iter()
+        .map(|(schema, name)| format!("({}, {})", literal(schema), literal(name)))
+        .collect();
+    if pairs.is_empty() {
+        "false".into()
+    } else {
+        format!("(n.nspname::text, c.relname::text) IN (VALUES {})", pairs.join(", "))
+    }
 }
 
 #[derive(Deserialize)]
@@ -57,7 +65,11 @@ fn tables(which: &str) -> String {
     )
 }
 
-async fn checksum_of(session: &mut Dialogue, parts: Vec<String>, columns: &Columns) -> Result<Checksum> {
+async fn checksum_of(
+    session: &mut Dialogue,
+    parts: Vec<String>,
+    columns: &Columns,
+) -> Result<Checksum> {
     let mut all = Checksum::default();
     for from in parts {
         let part: Checksum = session.read(&format!("{};", checksum::query(&from, columns))).await?;
@@ -90,7 +102,9 @@ fn parts(name: &Name, table: &Table, major: u32) -> Vec<String> {
     let part = |n: u64| match (n * PART, n == last) {
         (0, true) => format!("ONLY {name}"),
         (first, true) => format!("ONLY {name} WHERE ctid >= '({first},0)'"),
-        (first, false) => format!("ONLY {name} WHERE ctid >= '({first},0)' AND ctid < '({},0)'", first + PART),
+        (first, false) => {
+            format!("ONLY {name} WHERE ctid >= '({first},0)' AND ctid < '({},0)'", first + PART)
+        }
     };
     (0..=last).map(part).collect()
 }
@@ -107,12 +121,21 @@ pub(super) struct Comparison {
 impl Comparison {
     pub async fn open(node: &Node, from: &Login) -> Result<Comparison> {
         let mut sides = Sides::open(node, from).await?;
-        let majors: (u32, u32) =
-            sides.read(&format!("{} SELECT current_setting('server_version_num')::int / 10000;", checksum::SETTINGS)).await?;
+        let majors: (u32, u32) = sides
+            .read(&format!(
+                "{} SELECT current_setting('server_version_num')::int / 10000;",
+                checksum::SETTINGS
+            ))
+            .await?;
         if majors.0 < SHORTEST_FLOATS {
             sides.ask("SET extra_float_digits = 0;").await?;
         }
-        Ok(Comparison { sides, majors, arrived: Arrived { rows: Some(0), ..Arrived::default() }, differences: vec![] })
+        Ok(Comparison {
+            sides,
+            majors,
+            arrived: Arrived { rows: Some(0), ..Arrived::default() },
+            differences: vec![],
+        })
     }
 
     /// `which` is a condition on the table `c` in the schema `n`.
@@ -126,8 +149,16 @@ impl Comparison {
                 continue;
             };
             let (there, here) = tokio::try_join!(
-                checksum_of(&mut self.sides.source, parts(name, table, self.majors.0), &table.columns),
-                checksum_of(&mut self.sides.cluster, parts(name, here, self.majors.1), &table.columns)
+                checksum_of(
+                    &mut self.sides.source,
+                    parts(name, table, self.majors.0),
+                    &table.columns
+                ),
+                checksum_of(
+                    &mut self.sides.cluster,
+                    parts(name, here, self.majors.1),
+                    &table.columns
+                )
             )?;
             self.judge(&displayed(name), table.is_view, there, here);
         }
@@ -137,18 +168,26 @@ impl Comparison {
     /// What the cluster computes by itself may differ although everything has arrived.
     fn judge(&mut self, name: &str, is_view: bool, there: Checksum, here: Checksum) {
         if is_view {
-            let note = format!("the materialized view {name} was refreshed, and has other rows than at the source");
+            let note = format!(
+                "the materialized view {name} was refreshed, and has other rows than at the source"
+            );
             self.arrived.notes.extend((there != here).then_some(note));
             return;
         }
         self.count(there.rows);
         if there.rows != here.rows {
-            self.differences.push(format!("{name} has {}, the source {}", count(here.rows, "row"), there.rows));
+            self.differences.push(format!(
+                "{name} has {}, the source {}",
+                count(here.rows, "row"),
+                there.rows
+            ));
         } else if there.written != here.written {
             self.differences.push(format!("{name} has other values than at the source"));
         } else if there.generated != here.generated {
             let why = "the cluster computes them with its own version and locale";
-            self.arrived.notes.push(format!("generated columns of {name} have other values than at the source: {why}"));
+            self.arrived.notes.push(format!(
+                "generated columns of {name} have other values than at the source: {why}"
+            ));
         }
     }
 
@@ -162,13 +201,23 @@ impl Comparison {
     pub async fn large_objects_and_sequences(&mut self) -> Result<()> {
         let (there, here) = self.sides.read::<(u64, u64)>(&large_objects()).await?;
         if there.0 != here.0 {
-            self.differences.push(format!("it has {}, the source {}", count(here.0, "large object"), there.0));
+            self.differences.push(format!(
+                "it has {}, the source {}",
+                count(here.0, "large object"),
+                there.0
+            ));
         } else if there != here {
             self.differences.push("large objects have other content than at the source".into());
         }
-        let (theirs, ours) = tokio::try_join!(sequences(&mut self.sides.source), sequences(&mut self.sides.cluster))?;
+        let (theirs, ours) = tokio::try_join!(
+            sequences(&mut self.sides.source),
+            sequences(&mut self.sides.cluster)
+        )?;
         let differing = theirs.iter().filter(|(name, value)| ours.get(*name) != Some(*value));
-        self.differences.extend(differing.map(|(name, _)| format!("the sequence {} has another value", displayed(name))));
+        self.differences.extend(
+            differing
+                .map(|(name, _)| format!("the sequence {} has another value", displayed(name))),
+        );
         Ok(())
     }
 
@@ -179,7 +228,10 @@ impl Comparison {
         }
         match named.is_empty() {
             true => Ok(self.arrived.clone()),
-            false => Err(Error::integrity(format!("the copy differs from the source: {}", named.join("; ")))),
+            false => Err(Error::integrity(format!(
+                "the copy differs from the source: {}",
+                named.join("; ")
+            ))),
         }
     }
 }
@@ -209,7 +261,10 @@ mod tests {
         let columns = serde_json::from_str(r#"{"written": [], "generated": []}"#).unwrap();
         let name = ("s".into(), "t".into());
         let table = Table { columns, is_view: false, has_chunks: false, pages: PART + 1 };
-        let halves = [r#"ONLY "s"."t" WHERE ctid >= '(0,0)' AND ctid < '(131072,0)'"#, r#"ONLY "s"."t" WHERE ctid >= '(131072,0)'"#];
+        let halves = [
+            r#"ONLY "s"."t" WHERE ctid >= '(0,0)' AND ctid < '(131072,0)'"#,
+            r#"ONLY "s"."t" WHERE ctid >= '(131072,0)'"#,
+        ];
         assert_eq!(parts(&name, &table, 14), halves);
         assert_eq!(parts(&name, &table, 13), [r#"ONLY "s"."t""#]);
     }

@@ -1,5 +1,5 @@
-//! Copying a database with PostgreSQL's own tools: definitions, rows, then indexes and constraints. All of it is created
-//! as the cluster's user, so that nothing of the source runs with more rights.
+//! Copying a database with PostgreSQL's own tools: definitions, rows, then indexes and constraints.
+//! All of it is created as the cluster's user, so that nothing of the source runs with more rights.
 
 use super::{
     OWN,
@@ -36,7 +36,8 @@ const MEASURE_EVERY: u64 = 10;
 pub(super) async fn copy(node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>> {
     let archive = Archive::of(node);
     let from = login::source(node, source).await?;
-    let copied = told(node, progress, "copying the database", copy_parts(node, from, &archive)).await;
+    let copied =
+        told(node, progress, "copying the database", copy_parts(node, from, &archive)).await;
     archive.remove().await?;
     copied
 }
@@ -58,7 +59,8 @@ async fn copy_parts(node: &Node, from: Login, archive: &Archive) -> Result<Vec<S
     Ok([notes, hypertables.left_out()].concat())
 }
 
-/// The definitions of a source on their way to the cluster, and the list of those that are restored.
+/// The definitions of a source on their way to the cluster, and the list of those that are
+/// restored.
 pub(super) struct Archive {
     schema: PathBuf,
     list: PathBuf,
@@ -66,7 +68,10 @@ pub(super) struct Archive {
 
 impl Archive {
     pub fn of(node: &Node) -> Archive {
-        Archive { schema: node.paths.run.join("migration.schema"), list: node.paths.run.join("migration.list") }
+        Archive {
+            schema: node.paths.run.join("migration.schema"),
+            list: node.paths.run.join("migration.list"),
+        }
     }
 
     pub fn exists(&self) -> bool {
@@ -80,41 +85,64 @@ impl Archive {
 
     /// Without chunks, and without the schema that a live migration has created at the source.
     pub async fn fetch(&self, node: &Node, from: Login) -> Result<()> {
-        let definitions = [&["-w", "-Fc", "--schema-only", "-N", CHUNK_SCHEMA, "-N", "mainstay_op_*"][..], &LEFT_OUT, &["-f"]].concat();
+        let definitions = [
+            &["-w", "-Fc", "--schema-only", "-N", CHUNK_SCHEMA, "-N", "mainstay_op_*"][..],
+            &LEFT_OUT,
+            &["-f"],
+        ]
+        .concat();
         let args = definitions.into_iter().map(String::from).chain([arg(&self.schema)]).collect();
-        Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG }.succeed(node).await.map(drop)
+        Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG }
+            .succeed(node)
+            .await
+            .map(drop)
     }
 
-    /// Everything that the cluster's user can create. A hypertable gets its own trigger from TimescaleDB.
+    /// Everything that the cluster's user can create. A hypertable gets its own trigger from
+    /// TimescaleDB.
     pub async fn entries(&self, node: &Node) -> Result<String> {
         let args = vec!["-l".into(), arg(&self.schema)];
-        let listed = Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG }.succeed(node).await?;
+        let listed = Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG }
+            .succeed(node)
+            .await?;
         let (kept, _) = entries(&String::from_utf8_lossy(&listed.stdout), &creatable(node).await?);
-        Ok(without(&kept, |entry| entry.contains(" TRIGGER ") && entry.contains(" ts_insert_blocker ")))
+        Ok(without(&kept, |entry| {
+            entry.contains(" TRIGGER ") && entry.contains(" ts_insert_blocker ")
+        }))
     }
 
-    /// Creates the extensions that Mainstay offers, then all that comes before the rows. Returns the [`Self::entries`].
+    /// Creates the extensions that Mainstay offers, then all that comes before the rows. Returns
+    /// the [`Self::entries`].
     pub async fn restore_tables(&self, node: &Node, from: &Login) -> Result<String> {
         // An extension is younger than those that it requires.
         const QUESTION: &str = "SELECT json_build_array(
     (SELECT coalesce(json_agg(json_build_array(extname, nspname) ORDER BY e.oid), '[]')
        FROM pg_extension e JOIN pg_namespace n ON n.oid = extnamespace),
     (SELECT json_object_agg(nspname, oid::text) FROM pg_namespace));";
-        const SCHEMAS: &str = "SELECT nspname::text, pg_has_role($1::text, nspowner, 'USAGE') FROM pg_namespace";
-        let (mut used, oids): (Vec<Name>, BTreeMap<String, String>) = read(node, from.clone(), SOURCE, QUESTION).await?;
+        const SCHEMAS: &str =
+            "SELECT nspname::text, pg_has_role($1::text, nspowner, 'USAGE') FROM pg_namespace";
+        let (mut used, oids): (Vec<Name>, BTreeMap<String, String>) =
+            read(node, from.clone(), SOURCE, QUESTION).await?;
         let installed = creatable(node).await?;
         used.retain(|(name, _)| extensions::is_offered(name) && installed.contains_key(name));
         for (name, schema) in &used {
             extensions::create_in(node, name, schema).await?;
         }
         let mut present = vec![];
-        for row in target(node).await?.query(SCHEMAS, &[&node.plan.accounts.user.user]).await.map_err(sql("listing the schemas"))? {
+        for row in target(node)
+            .await?
+            .query(SCHEMAS, &[&node.plan.accounts.user.user])
+            .await
+            .map_err(sql("listing the schemas"))?
+        {
             let name: &str = row.cell(0)?;
             let is_own: bool = row.cell(1)?;
             present.extend(oids.get(name).map(|oid| format!("2615 {oid} SCHEMA ")));
             present.extend((!is_own).then(|| format!("0 0 COMMENT - SCHEMA {name} ")));
         }
-        let entries = without(&self.entries(node).await?, |entry| present.iter().any(|start| entry.starts_with(start)));
+        let entries = without(&self.entries(node).await?, |entry| {
+            present.iter().any(|start| entry.starts_with(start))
+        });
         self.restore(node, &entries, "--section=pre-data").await?;
         Ok(entries)
     }
@@ -123,13 +151,19 @@ impl Archive {
         let list = private_file(self.list.clone(), entries);
         node.put_files(vec![list]).await?;
         let jobs = jobs(node).await?.to_string();
-        restore(node, &[section, "-j", &jobs, "-L", &arg(&self.list), &arg(&self.schema)]).succeed(node).await.map(drop)
+        restore(node, &[section, "-j", &jobs, "-L", &arg(&self.list), &arg(&self.schema)])
+            .succeed(node)
+            .await
+            .map(drop)
     }
 }
 
 /// An entry is what follows the number of its line.
 fn without(list: &str, is_left_out: impl Fn(&str) -> bool) -> String {
-    list.lines().filter(|line| !line.split_once("; ").is_some_and(|(_, entry)| is_left_out(entry))).flat_map(|line| [line, "\n"]).collect()
+    list.lines()
+        .filter(|line| !line.split_once("; ").is_some_and(|(_, entry)| is_left_out(entry)))
+        .flat_map(|line| [line, "\n"])
+        .collect()
 }
 
 /// Indexes that `REPLICA IDENTITY USING INDEX` names.
@@ -139,19 +173,25 @@ pub(super) async fn identity_indexes(node: &Node, login: Login, whom: &str) -> R
     read(node, login, whom, INDEXES).await
 }
 
-/// Keys with what attaches them to those of partitioned tables and the indexes that are named, and all other entries.
+/// Keys with what attaches them to those of partitioned tables and the indexes that are named, and
+/// all other entries.
 pub(super) fn split_keys(entries: &str, indexes: &[Name]) -> (String, String) {
     let words = |line: &str| line.split(' ').skip(3).map(String::from).collect::<Vec<_>>();
-    let is = |line: &[String], kind: &[&str]| line.iter().zip(kind).filter(|(a, b)| a == b).count() == kind.len();
+    let is = |line: &[String], kind: &[&str]| {
+        line.iter().zip(kind).filter(|(a, b)| a == b).count() == kind.len()
+    };
     let named = entries.lines().map(words).filter(|line| is(line, &["CONSTRAINT"]));
     let keys: BTreeSet<String> = named.filter_map(|line| line.get(3).cloned()).collect();
     let mut first = String::new();
     let mut rest = String::new();
     for line in entries.lines() {
         let entry = words(line);
-        let is_key =
-            is(&entry, &["CONSTRAINT"]) || is(&entry, &["INDEX", "ATTACH"]) && entry.get(3).is_some_and(|name| keys.contains(name));
-        let is_named = indexes.iter().any(|(schema, name)| entry.join(" ").starts_with(&format!("INDEX {schema} {name} ")));
+        let is_key = is(&entry, &["CONSTRAINT"])
+            || is(&entry, &["INDEX", "ATTACH"])
+                && entry.get(3).is_some_and(|name| keys.contains(name));
+        let is_named = indexes
+            .iter()
+            .any(|(schema, name)| entry.join(" ").starts_with(&format!("INDEX {schema} {name} ")));
         let part = if is_key || is_named { &mut first } else { &mut rest };
         part.extend([line, "\n"]);
     }
@@ -162,12 +202,15 @@ const VIEWS: &str = "
 SELECT coalesce(json_agg(format('%I.%I', n.nspname, c.relname)), '[]')
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.relkind = 'm' AND c.relispopulated";
 
-/// Fills the materialized views that the source has filled. One may read from another, which has to be first.
+/// Fills the materialized views that the source has filled. One may read from another, which has to
+/// be first.
 pub(super) async fn refresh(node: &Node, from: Login) -> Result<usize> {
-    let names = |answer: String| serde_json::from_str::<Vec<String>>(&answer).map_err(Error::internal);
+    let names =
+        |answer: String| serde_json::from_str::<Vec<String>>(&answer).map_err(Error::internal);
     let filled = names(ask(node, from, "the source", &format!("{VIEWS};")).await?)?;
     // The names that are run are the cluster's own.
-    let mut views = names(ask(node, login::target(node), "the cluster", &format!("{VIEWS} = false;")).await?)?;
+    let mut views =
+        names(ask(node, login::target(node), "the cluster", &format!("{VIEWS} = false;")).await?)?;
     views.retain(|view| filled.contains(view));
     let count = views.len();
     let client = login::target_client(node).await?;
@@ -175,7 +218,8 @@ pub(super) async fn refresh(node: &Node, from: Login) -> Result<usize> {
         let mut later = vec![];
         let mut refused = None;
         for view in &views {
-            if let Err(e) = client.batch_execute(&format!("REFRESH MATERIALIZED VIEW {view}")).await {
+            if let Err(e) = client.batch_execute(&format!("REFRESH MATERIALIZED VIEW {view}")).await
+            {
                 later.push(view.clone());
                 refused = Some(sql(&format!("filling the materialized view {}", shown(view)))(e));
             }
@@ -199,22 +243,33 @@ async fn copy_all_rows(node: &Node, from: &Login) -> Result<()> {
     SELECT n.nspname, c.relname, pg_table_size(c.oid) AS bytes {OWN} AND c.relkind = 'r' ORDER BY 3 DESC LIMIT 200) x;"
     );
     let largest: Vec<(String, String, u64)> =
-        serde_json::from_str(&ask(node, from.clone(), "the source", &largest).await?).map_err(Error::internal)?;
-    let largest = largest.into_iter().map(|(schema, name, bytes)| (format!("{}.{}", ident(&schema), ident(&name)), bytes));
+        serde_json::from_str(&ask(node, from.clone(), "the source", &largest).await?)
+            .map_err(Error::internal)?;
+    let largest = largest
+        .into_iter()
+        .map(|(schema, name, bytes)| (format!("{}.{}", ident(&schema), ident(&name)), bytes));
     let mut shares = shares(largest, jobs(node).await?);
     shares[0].extend(rows_left_out(node, from).await?);
-    futures::future::try_join_all(shares.into_iter().map(|which| copy_rows(node, from.clone(), which, login::target(node)))).await.map(drop)
+    futures::future::try_join_all(
+        shares.into_iter().map(|which| copy_rows(node, from.clone(), which, login::target(node))),
+    )
+    .await
+    .map(drop)
 }
 
-/// Arguments of `pg_dump` against chunks, and the tables of extensions that the cluster's user may not write to.
+/// Arguments of `pg_dump` against chunks, and the tables of extensions that the cluster's user may
+/// not write to.
 async fn rows_left_out(node: &Node, from: &Login) -> Result<Vec<String>> {
     const TABLES: &str = "SELECT coalesce(json_agg(json_build_array(extname, json_build_array(n.nspname, c.relname))), '[]')
   FROM pg_extension JOIN pg_class c ON c.oid = ANY (extconfig) JOIN pg_namespace n ON n.oid = c.relnamespace;";
     let tables: Vec<(String, Name)> = read(node, from.clone(), SOURCE, TABLES).await?;
     let here = creatable(node).await?;
-    let is_filled = |name: &str| here.get(name).is_some_and(|by_user| *by_user || extensions::is_offered(name));
-    let others =
-        tables.iter().filter(|(extension, _)| !is_filled(extension)).map(|(_, table)| format!("--exclude-table-data={}", quoted(table)));
+    let is_filled =
+        |name: &str| here.get(name).is_some_and(|by_user| *by_user || extensions::is_offered(name));
+    let others = tables
+        .iter()
+        .filter(|(extension, _)| !is_filled(extension))
+        .map(|(_, table)| format!("--exclude-table-data={}", quoted(table)));
     Ok(others.chain([format!("--exclude-schema={CHUNK_SCHEMA}")]).collect())
 }
 
@@ -229,26 +284,37 @@ fn shares(largest_first: impl Iterator<Item = (String, u64)>, jobs: u32) -> Vec<
     }
     let others = || shares.iter().skip(1).map(|(_, names)| names).filter(|names| !names.is_empty());
     let first = others().flatten().map(|name| format!("--exclude-table-data={name}")).collect();
-    std::iter::once(first).chain(others().map(|names| names.iter().map(|name| format!("--table={name}")).collect())).collect()
+    std::iter::once(first)
+        .chain(others().map(|names| names.iter().map(|name| format!("--table={name}")).collect()))
+        .collect()
 }
 
-/// Only a superuser may create event triggers and some extensions. A table that needs one of those fails later, by name.
+/// Only a superuser may create event triggers and some extensions. A table that needs one of those
+/// fails later, by name.
 pub(super) fn entries(list: &str, creatable: &BTreeMap<String, bool>) -> (String, Vec<String>) {
     let mut kept = String::new();
     let mut notes = vec![];
     for line in list.lines() {
         let entry = line.splitn(4, ' ').nth(3).unwrap_or_default();
-        let (about, entry) = entry.strip_prefix("COMMENT - ").map_or((false, entry), |of| (true, of));
-        let of =
-            |kind: &str| entry.strip_prefix(kind).map(|rest| rest.trim_start_matches(['-', ' ']).split(' ').next().unwrap_or_default());
+        let (about, entry) =
+            entry.strip_prefix("COMMENT - ").map_or((false, entry), |of| (true, of));
+        let of = |kind: &str| {
+            entry.strip_prefix(kind).map(|rest| {
+                rest.trim_start_matches(['-', ' ']).split(' ').next().unwrap_or_default()
+            })
+        };
         let left_out = match (of("EXTENSION "), of("EVENT TRIGGER ")) {
-            (Some(name), _) if creatable.get(name) != Some(&true) => Some(format!("extension {}", shown(name))),
+            (Some(name), _) if creatable.get(name) != Some(&true) => {
+                Some(format!("extension {}", shown(name)))
+            }
             (None, Some(name)) => Some(format!("event trigger {}", shown(name))),
             _ => None,
         };
         match left_out {
             None => kept.extend([line, "\n"]),
-            Some(what) if !about => notes.push(format!("left out: {what}, which only a superuser can create")),
+            Some(what) if !about => {
+                notes.push(format!("left out: {what}, which only a superuser can create"))
+            }
             Some(_) => {}
         }
     }
@@ -256,11 +322,21 @@ pub(super) fn entries(list: &str, creatable: &BTreeMap<String, bool>) -> (String
 }
 
 pub(super) async fn analyze(node: &Node) -> Result<()> {
-    login::target_client(node).await?.batch_execute("ANALYZE").await.map_err(sql("updating the statistics"))
+    login::target_client(node)
+        .await?
+        .batch_execute("ANALYZE")
+        .await
+        .map_err(sql("updating the statistics"))
 }
 
-/// Says for how long `work` has been running and how large the database is, until the work ends or is cancelled.
-pub(super) async fn told<T>(node: &Node, progress: &Progress, doing: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+/// Says for how long `work` has been running and how large the database is, until the work ends or
+/// is cancelled.
+pub(super) async fn told<T>(
+    node: &Node,
+    progress: &Progress,
+    doing: &str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     tokio::select! {
         done = work => done,
         cancelled = tell(node, progress, doing) => Err(cancelled),
@@ -285,7 +361,11 @@ async fn tell(node: &Node, progress: &Progress, doing: &str) -> Error {
 
 async fn size(node: &Node) -> Result<i64> {
     const SIZE: &str = "SELECT pg_database_size($1::name) >> 20";
-    admin(node).await?.query_one_scalar(SIZE, &[&login::database(node)]).await.map_err(sql("measuring the database"))
+    admin(node)
+        .await?
+        .query_one_scalar(SIZE, &[&login::database(node)])
+        .await
+        .map_err(sql("measuring the database"))
 }
 
 #[cfg(test)]
@@ -294,8 +374,13 @@ mod tests {
 
     #[test]
     fn each_table_is_copied_by_one_job() {
-        let tables = |sizes: &[u64]| sizes.iter().map(|size| (format!("t{size}"), *size)).collect::<Vec<_>>().into_iter();
-        assert_eq!(shares(tables(&[9, 5, 3, 2, 1]), 2)[1], ["--table=t5", "--table=t3", "--table=t2"]);
+        let tables = |sizes: &[u64]| {
+            sizes.iter().map(|size| (format!("t{size}"), *size)).collect::<Vec<_>>().into_iter()
+        };
+        assert_eq!(
+            shares(tables(&[9, 5, 3, 2, 1]), 2)[1],
+            ["--table=t5", "--table=t3", "--table=t2"]
+        );
         assert_eq!(shares(tables(&[9, 5]), 4), [["--exclude-table-data=t5"], ["--table=t5"]]);
         assert_eq!(shares(tables(&[]), 4), [[""; 0]]);
     }
@@ -314,7 +399,10 @@ mod tests {
 ";
         let mut all: Vec<&str> = keys.lines().chain(rest.lines()).collect();
         all.sort_by_key(|line| line.split(';').next().and_then(|n| n.parse::<u32>().ok()));
-        assert_eq!(split_keys(&all.join("\n"), &[("public".into(), "by code".into())]), (keys.to_string(), rest.to_string()));
+        assert_eq!(
+            split_keys(&all.join("\n"), &[("public".into(), "by code".into())]),
+            (keys.to_string(), rest.to_string())
+        );
     }
 
     #[test]
@@ -328,9 +416,11 @@ mod tests {
 215; 1259 16401 TABLE public extension app
 4015; 0 0 COMMENT public TABLE extension app
 ";
-        let creatable = [("pg_trgm".to_string(), true), ("pg_stat_statements".to_string(), false)].into();
+        let creatable =
+            [("pg_trgm".to_string(), true), ("pg_stat_statements".to_string(), false)].into();
         let (kept, notes) = entries(list, &creatable);
-        let wanted = list.lines().filter(|l| !l.contains("stat_statements") && !l.contains("watch"));
+        let wanted =
+            list.lines().filter(|l| !l.contains("stat_statements") && !l.contains("watch"));
         assert_eq!(kept.lines().collect::<Vec<_>>(), wanted.collect::<Vec<_>>());
         assert_eq!(notes.len(), 2);
         assert!(notes[0].contains("extension pg_stat_statements"), "{notes:?}");

@@ -1,5 +1,6 @@
-//! The end of a live migration. First all followed tables are compared, in snapshots that both sides take at the same position
-//! of the source's log. Then writes pause, and only what the log has not carried since is copied and compared.
+//! The end of a live migration. First all followed tables are compared, in snapshots that both
+//! sides take at the same position of the source's log. Then writes pause, and only what the log
+//! has not carried since is copied and compared.
 
 use super::{
     OWN,
@@ -38,7 +39,8 @@ const HOLD_TRIES: u32 = 5;
 struct Table {
     name: Name,
     is_published: bool,
-    /// Changes with every statement that could change rows without the log, or keep changes out of the publication.
+    /// Changes with every statement that could change rows without the log, or keep changes out of
+    /// the publication.
     stamp: String,
     bytes: u64,
 }
@@ -57,8 +59,8 @@ async fn tables(session: &mut Dialogue, name: &str) -> Result<(Vec<Table>, u64)>
     session.read(&question).await
 }
 
-/// The tables that are copied or compared while writes pause, as they are not published or have another stamp than was
-/// verified. An error if that would take too long.
+/// The tables that are copied or compared while writes pause, as they are not published or have
+/// another stamp than was verified. An error if that would take too long.
 async fn unverified(session: &mut Dialogue, name: &str, verified: &str) -> Result<Vec<Table>> {
     let verified: BTreeSet<&str> = verified.split(' ').collect();
     let (mut tables, large_objects) = tables(session, name).await?;
@@ -68,8 +70,13 @@ async fn unverified(session: &mut Dialogue, name: &str, verified: &str) -> Resul
     if bytes <= MOST_PAUSED_BYTES {
         return Ok(tables);
     }
-    let largest = tables.iter().take(5).filter(|table| table.bytes > large_objects).map(|table| displayed(&table.name));
-    let names: Vec<String> = largest.chain((large_objects > 0).then(|| "large objects".into())).collect();
+    let largest = tables
+        .iter()
+        .take(5)
+        .filter(|table| table.bytes > large_objects)
+        .map(|table| displayed(&table.name));
+    let names: Vec<String> =
+        largest.chain((large_objects > 0).then(|| "large objects".into())).collect();
     let sentence = format!(
         "{} MB are not replicated, or were altered since the comparison, which is too much for a short pause: {}; run the cutover \
          again, and if it fails again, cancel the migration and use --method once",
@@ -80,13 +87,24 @@ async fn unverified(session: &mut Dialogue, name: &str, verified: &str) -> Resul
 }
 
 /// Whether the cluster has applied all that the source has committed until now.
-async fn caught_up(source: &mut Dialogue, cluster: &Session, name: &str, within: Duration) -> Result<bool> {
+async fn caught_up(
+    source: &mut Dialogue,
+    cluster: &Session,
+    name: &str,
+    within: Duration,
+) -> Result<bool> {
     // The worker notes a position when it begins with a message, so it is done with all before.
     const PASSED: &str = "SELECT EXISTS (SELECT FROM pg_stat_subscription
         WHERE subname = $1::text AND relid IS NULL AND received_lsn > $2::text::pg_lsn)";
     let until = Instant::now() + within;
-    let goal = source.ask(&format!("SELECT pg_current_wal_insert_lsn(); {}", publication::touch(name))).await?;
-    while !cluster.query_one_scalar::<bool, _>(PASSED, &[&name, &goal]).await.map_err(sql("looking at the subscription"))? {
+    let goal = source
+        .ask(&format!("SELECT pg_current_wal_insert_lsn(); {}", publication::touch(name)))
+        .await?;
+    while !cluster
+        .query_one_scalar::<bool, _>(PASSED, &[&name, &goal])
+        .await
+        .map_err(sql("looking at the subscription"))?
+    {
         if Instant::now() > until {
             return Ok(false);
         }
@@ -102,9 +120,10 @@ fn too_slow() -> Error {
     )
 }
 
-/// Begins a transaction in which nobody else writes to a published table. The first locks hold no writer up, and make autovacuum
-/// give way. Writers wait for 300 ms at most for the others, less than it takes to become the victim of a deadlock. A table that
-/// could not be locked comes first in the next try, which leads to the order in which the applications write.
+/// Begins a transaction in which nobody else writes to a published table. The first locks hold no
+/// writer up, and make autovacuum give way. Writers wait for 300 ms at most for the others, less
+/// than it takes to become the victim of a deadlock. A table that could not be locked comes first
+/// in the next try, which leads to the order in which the applications write.
 fn hold_writers(name: &str) -> String {
     let body = format!(
         "DECLARE t regclass; until timestamptz; tables regclass[] := ARRAY(SELECT c.oid {OWN} AND c.relkind = 'r' AND EXISTS (SELECT {}));
@@ -132,8 +151,8 @@ END",
     format!("BEGIN; SET LOCAL idle_in_transaction_session_timeout = '3s'; {}", block(&body))
 }
 
-/// Returns a session that holds the writers, when the cluster has all their changes. They go on when it ends, or is silent for
-/// 3 s. `source` is another session.
+/// Returns a session that holds the writers, when the cluster has all their changes. They go on
+/// when it ends, or is silent for 3 s. `source` is another session.
 async fn hold(node: &Node, from: &Login, source: &mut Dialogue, name: &str) -> Result<Dialogue> {
     let mut holder = Dialogue::open(node, from.clone(), SOURCE).await?;
     let cluster = target(node).await?;
@@ -151,14 +170,25 @@ async fn hold(node: &Node, from: &Login, source: &mut Dialogue, name: &str) -> R
     Err(too_slow())
 }
 
-/// Begins a transaction that sees the tables as they are now. `TRUNCATE` would empty them for it too, so it has to wait.
+/// Begins a transaction that sees the tables as they are now. `TRUNCATE` would empty them for it
+/// too, so it has to wait.
 fn snapshot() -> String {
     let lock = "EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE', t);";
-    let body = format!("DECLARE t regclass; BEGIN FOR t IN SELECT c.oid {OWN} AND c.relkind = 'r' LOOP {lock} END LOOP; END");
-    format!("BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL lock_timeout = '300ms'; {} SET LOCAL lock_timeout = '10s';", block(&body))
+    let body = format!(
+        "DECLARE t regclass; BEGIN FOR t IN SELECT c.oid {OWN} AND c.relkind = 'r' LOOP {lock} END LOOP; END"
+    );
+    format!(
+        "BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL lock_timeout = '300ms'; {} SET LOCAL lock_timeout = '10s';",
+        block(&body)
+    )
 }
 
-pub(super) async fn verify(node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<Verified> {
+pub(super) async fn verify(
+    node: &Node,
+    source: &Source,
+    name: &str,
+    progress: &Progress,
+) -> Result<Verified> {
     let from = login::source(node, source).await?;
     live::lag(node, source, name).await?;
     live::follow_new_tables(node, source, name, progress).await?;
@@ -169,27 +199,44 @@ pub(super) async fn verify(node: &Node, source: &Source, name: &str, progress: &
     // Fails if the session has lost its locks meanwhile.
     holder.ask("COMMIT;").await?;
     drop(holder);
-    let (published, others): (Vec<_>, Vec<_>) = tables(&mut both.sides.source, name).await?.0.into_iter().partition(|t| t.is_published);
+    let (published, others): (Vec<_>, Vec<_>) =
+        tables(&mut both.sides.source, name).await?.0.into_iter().partition(|t| t.is_published);
     let of_catalogue = catalogue::stamp(&mut both.sides.source).await?;
-    let mark = published.iter().map(|table| table.stamp.as_str()).chain([of_catalogue.as_str()]).collect::<Vec<_>>().join(" ");
+    let mark = published
+        .iter()
+        .map(|table| table.stamp.as_str())
+        .chain([of_catalogue.as_str()])
+        .collect::<Vec<_>>()
+        .join(" ");
     unverified(&mut both.sides.source, name, &mark).await?;
     both.tables(&among(&published.into_iter().map(|table| table.name).collect::<Vec<_>>())).await?;
     for table in others {
-        let rows = both.sides.source.read(&format!("SELECT count(*) FROM ONLY {};", quoted(&table.name))).await?;
+        let rows = both
+            .sides
+            .source
+            .read(&format!("SELECT count(*) FROM ONLY {};", quoted(&table.name)))
+            .await?;
         both.count(rows);
     }
     both.sides.ask("COMMIT;").await?;
     // A definition that has changed meanwhile explains a difference, and can be made up for.
     live::same_definitions(node, &mut both.sides).await?;
-    let cause = "replication does not carry changes such as ALTER TABLE … USING; start the migration again";
+    let cause =
+        "replication does not carry changes such as ALTER TABLE … USING; start the migration again";
     let mut arrived = both.result().map_err(|e| e.with_hint(cause))?;
     arrived.notes.extend(catalogue::notes(node, &mut both.sides, true).await?);
     Ok(Verified { arrived, mark })
 }
 
-/// The source becomes read-only in the transaction that holds the writers: where that ends early, nothing has changed.
-/// Sessions that began meanwhile are ended after it, and their changes waited for.
-pub(super) async fn hand_over(node: &Node, source: &Source, name: &str, verified: &str) -> Result<Mark> {
+/// The source becomes read-only in the transaction that holds the writers: where that ends early,
+/// nothing has changed. Sessions that began meanwhile are ended after it, and their changes waited
+/// for.
+pub(super) async fn hand_over(
+    node: &Node,
+    source: &Source,
+    name: &str,
+    verified: &str,
+) -> Result<Mark> {
     let from = login::source(node, source).await?;
     let database = ident(&source.database);
     let refuse = refuse_strangers();
@@ -215,27 +262,37 @@ pub(super) async fn hand_over(node: &Node, source: &Source, name: &str, verified
         tables = unverified(&mut sides.source, name, verified).await?;
     }
     settings::copy(node, &mut sides.source).await?;
-    let unpublished: Vec<Name> = tables.iter().filter(|table| !table.is_published).map(|table| table.name.clone()).collect();
+    let unpublished: Vec<Name> =
+        tables.iter().filter(|table| !table.is_published).map(|table| table.name.clone()).collect();
     tokio::try_join!(rest::copy(node, &from, &unpublished), copy_sequences(&mut sides))?;
     // The worker commits without waiting for the disk, and this commit waits for all before it.
     live::mark_complete(&admin, name).await?;
-    Ok(Mark { written, unverified: tables.into_iter().map(|table| table.name).collect(), is_as_verified })
+    Ok(Mark {
+        written,
+        unverified: tables.into_iter().map(|table| table.name).collect(),
+        is_as_verified,
+    })
 }
 
 /// Replication leaves them out, and the next row would get a number that is taken.
 async fn copy_sequences(sides: &mut Sides) -> Result<()> {
-    let one = |(name, (value, called)): (&Name, &(i64, bool))| format!("SELECT setval({}, {value}, {called});\n", literal(&quoted(name)));
+    let one = |(name, (value, called)): (&Name, &(i64, bool))| {
+        format!("SELECT setval({}, {value}, {called});\n", literal(&quoted(name)))
+    };
     let set: String = content::sequences(&mut sides.source).await?.iter().map(one).collect();
     sides.cluster.ask(&format!("BEGIN; {set} COMMIT;")).await.map(drop)
 }
 
-/// Sessions keep the setting that they began with. The one that sends changes to the cluster goes on.
+/// Sessions keep the setting that they began with. The one that sends changes to the cluster goes
+/// on.
 pub(super) const END_SESSIONS: &str = "SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a
  WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.usesysid IS NOT NULL
    AND a.backend_type IS DISTINCT FROM 'walsender' AND ";
 
-/// How many seconds sessions may take to end, and servers before version 15 to count what those wrote.
-pub(super) const ENDED: &str = "CASE WHEN current_setting('server_version_num')::int < 150000 THEN 1 ELSE 0.2 END";
+/// How many seconds sessions may take to end, and servers before version 15 to count what those
+/// wrote.
+pub(super) const ENDED: &str =
+    "CASE WHEN current_setting('server_version_num')::int < 150000 THEN 1 ELSE 0.2 END";
 
 /// A statement that fails if writes cannot be stopped.
 pub(super) fn refuse_strangers() -> String {
@@ -253,7 +310,8 @@ END $strangers$;",
 }
 
 /// Grows with every row that is written. TimescaleDB goes on keeping a record of its jobs.
-pub(super) const WRITTEN: &str = "SELECT coalesce(sum(n_tup_ins + n_tup_upd + n_tup_del), 0) FROM pg_stat_user_tables
+pub(super) const WRITTEN: &str =
+    "SELECT coalesce(sum(n_tup_ins + n_tup_upd + n_tup_del), 0) FROM pg_stat_user_tables
  WHERE schemaname !~ '^_timescaledb_' OR relname LIKE '%chunk';";
 
 /// The source when its writes stopped.
@@ -270,6 +328,10 @@ pub(super) struct Mark {
 impl Mark {
     /// Without a cutover, a mark is the bare number.
     pub(crate) fn read(text: &str) -> Mark {
-        serde_json::from_str(text).unwrap_or_else(|_| Mark { written: text.into(), unverified: vec![], is_as_verified: false })
+        serde_json::from_str(text).unwrap_or_else(|_| Mark {
+            written: text.into(),
+            unverified: vec![],
+            is_as_verified: false,
+        })
     }
 }

@@ -1,5 +1,5 @@
-//! Replication carries rows, but no changes of definitions. A table, column or constraint that only the source has would
-//! stop it, or be lost at the cutover.
+//! Replication carries rows, but no changes of definitions. A table, column or constraint that only
+//! the source has would stop it, or be lost at the cutover.
 
 use super::{NOT_OF_EXTENSIONS, OWN, OWN_SCHEMA, checksum::SETTINGS, dialogue::Sides};
 use crate::connect::{ident, literal};
@@ -14,7 +14,8 @@ struct Definitions {
     tables: BTreeMap<String, Table>,
     /// The values of each, in their order.
     enums: BTreeMap<String, Vec<String>>,
-    /// The options of each, and the table that it belongs to. Those of identity columns come with their columns.
+    /// The options of each, and the table that it belongs to. Those of identity columns come with
+    /// their columns.
     sequences: BTreeMap<String, (String, Option<String>)>,
 }
 
@@ -24,7 +25,8 @@ struct Table {
     partition: Option<(String, String)>,
     /// Name, type, and what follows that in its definition.
     columns: Vec<(String, String, String)>,
-    /// Names of constraints, indexes and triggers, with the statement for those that do not come with another.
+    /// Names of constraints, indexes and triggers, with the statement for those that do not come
+    /// with another.
     #[serde(default)]
     parts: Vec<(String, Option<String>)>,
     /// Whether row-level security is enabled, and forced.
@@ -47,7 +49,9 @@ SELECT tgname, CASE WHEN tgparentid = 0 THEN pg_get_triggerdef(oid) || ';' END F
 pub(super) async fn missing(sides: &mut Sides) -> Result<Option<String>> {
     let (theirs, ours) = sides.read(&question()).await?;
     let statements = changes(&theirs, &ours);
-    Ok((!statements.is_empty()).then(|| statements.iter().take(10).map(|statement| said(statement)).collect::<Vec<_>>().join(" ")))
+    Ok((!statements.is_empty()).then(|| {
+        statements.iter().take(10).map(|statement| said(statement)).collect::<Vec<_>>().join(" ")
+    }))
 }
 
 fn question() -> String {
@@ -82,18 +86,39 @@ fn is_same(one: &str, other: &str) -> bool {
 }
 
 fn find<'a, T>(all: &'a BTreeMap<String, T>, name: &str) -> Option<&'a T> {
-    all.get(name).or_else(|| all.iter().find(|(other, _)| is_same(name, other)).map(|(_, found)| found))
+    all.get(name)
+        .or_else(|| all.iter().find(|(other, _)| is_same(name, other)).map(|(_, found)| found))
 }
 
 fn changes(theirs: &Definitions, ours: &Definitions) -> Vec<String> {
-    let mut all: Vec<String> = theirs.enums.iter().flat_map(|(name, values)| enum_changes(name, values, find(&ours.enums, name))).collect();
-    for (name, (options, table)) in theirs.sequences.iter().filter(|(name, _)| find(&ours.sequences, name).is_none()) {
+    let mut all: Vec<String> = theirs
+        .enums
+        .iter()
+        .flat_map(|(name, values)| enum_changes(name, values, find(&ours.enums, name)))
+        .collect();
+    for (name, (options, table)) in
+        theirs.sequences.iter().filter(|(name, _)| find(&ours.sequences, name).is_none())
+    {
         all.extend(
-            table.as_ref().is_none_or(|table| find(&ours.tables, table).is_some()).then(|| format!("CREATE SEQUENCE {name} {options};")),
+            table
+                .as_ref()
+                .is_none_or(|table| find(&ours.tables, table).is_some())
+                .then(|| format!("CREATE SEQUENCE {name} {options};")),
         );
     }
-    all.extend(ours.tables.keys().filter(|name| find(&theirs.tables, name).is_none()).map(|name| format!("DROP TABLE {name};")));
-    let place = |table: &Table| table.partition.as_ref().map(|(parent, bounds)| format!("{parent} {bounds}")).unwrap_or_default();
+    all.extend(
+        ours.tables
+            .keys()
+            .filter(|name| find(&theirs.tables, name).is_none())
+            .map(|name| format!("DROP TABLE {name};")),
+    );
+    let place = |table: &Table| {
+        table
+            .partition
+            .as_ref()
+            .map(|(parent, bounds)| format!("{parent} {bounds}"))
+            .unwrap_or_default()
+    };
     for (name, table) in &theirs.tables {
         match (find(&ours.tables, name), &table.partition) {
             (None, Some((parent, bounds))) => all.push(format!("CREATE TABLE {name} PARTITION OF {parent} {bounds};")),
@@ -112,10 +137,16 @@ fn enum_changes(name: &str, theirs: &[String], ours: Option<&Vec<String>>) -> Ve
     let list = || theirs.iter().map(|value| literal(value)).collect::<Vec<_>>().join(", ");
     let Some(ours) = ours else { return vec![format!("CREATE TYPE {name} AS ENUM ({});", list())] };
     if !theirs.iter().filter(|value| ours.contains(value)).eq(ours) {
-        return vec![format!("/* ALTER TYPE {name} RENAME VALUE, until it has the values {} */", list().replace("*/", "* /"))];
+        return vec![format!(
+            "/* ALTER TYPE {name} RENAME VALUE, until it has the values {} */",
+            list().replace("*/", "* /")
+        )];
     }
     let add = |(place, value): (usize, &String)| {
-        let next = theirs[place..].iter().find(|later| ours.contains(later)).map(|later| format!(" BEFORE {}", literal(later)));
+        let next = theirs[place..]
+            .iter()
+            .find(|later| ours.contains(later))
+            .map(|later| format!(" BEFORE {}", literal(later)));
         format!("ALTER TYPE {name} ADD VALUE {}{};", literal(value), next.unwrap_or_default())
     };
     theirs.iter().enumerate().filter(|(_, value)| !ours.contains(value)).map(add).collect()
@@ -123,25 +154,50 @@ fn enum_changes(name: &str, theirs: &[String], ours: Option<&Vec<String>>) -> Ve
 
 /// A constraint that only the cluster has could refuse the source's rows.
 fn table_changes(name: &str, table: &Table, here: &Table) -> Vec<String> {
-    let is_constraint = |statement: &Option<String>| statement.as_ref().is_some_and(|statement| statement.starts_with("ALTER TABLE"));
-    let dropped = here.parts.iter().filter(|old| is_constraint(&old.1) && table.parts.iter().all(|new| new.0 != old.0));
-    let mut all: Vec<String> = dropped.map(|old| format!("ALTER TABLE {name} DROP CONSTRAINT {};", ident(&old.0))).collect();
-    let gone = here.columns.iter().filter(|old| table.columns.iter().all(|new| !is_same(&new.0, &old.0)));
+    let is_constraint = |statement: &Option<String>| {
+        statement.as_ref().is_some_and(|statement| statement.starts_with("ALTER TABLE"))
+    };
+    let dropped = here
+        .parts
+        .iter()
+        .filter(|old| is_constraint(&old.1) && table.parts.iter().all(|new| new.0 != old.0));
+    let mut all: Vec<String> = dropped
+        .map(|old| format!("ALTER TABLE {name} DROP CONSTRAINT {};", ident(&old.0)))
+        .collect();
+    let gone =
+        here.columns.iter().filter(|old| table.columns.iter().all(|new| !is_same(&new.0, &old.0)));
     all.extend(gone.map(|old| format!("ALTER TABLE {name} DROP {};", old.0)));
     let is_required = |rest: &str| rest.ends_with(" NOT NULL");
-    all.extend(table.columns.iter().filter_map(|new| match here.columns.iter().find(|old| is_same(&old.0, &new.0)) {
-        None => Some(format!("ALTER TABLE {name} ADD {} {}{};", new.0, new.1, new.2)),
-        Some(old) if !is_same(&old.1, &new.1) => Some(format!("ALTER TABLE {name} ALTER {} TYPE {};", new.0, new.1)),
-        Some(old) if is_required(&old.2) && !is_required(&new.2) => Some(format!("ALTER TABLE {name} ALTER {} DROP NOT NULL;", new.0)),
-        Some(old) if !is_required(&old.2) && is_required(&new.2) => Some(format!("ALTER TABLE {name} ALTER {} SET NOT NULL;", new.0)),
-        Some(_) => None,
+    all.extend(table.columns.iter().filter_map(|new| {
+        match here.columns.iter().find(|old| is_same(&old.0, &new.0)) {
+            None => Some(format!("ALTER TABLE {name} ADD {} {}{};", new.0, new.1, new.2)),
+            Some(old) if !is_same(&old.1, &new.1) => {
+                Some(format!("ALTER TABLE {name} ALTER {} TYPE {};", new.0, new.1))
+            }
+            Some(old) if is_required(&old.2) && !is_required(&new.2) => {
+                Some(format!("ALTER TABLE {name} ALTER {} DROP NOT NULL;", new.0))
+            }
+            Some(old) if !is_required(&old.2) && is_required(&new.2) => {
+                Some(format!("ALTER TABLE {name} ALTER {} SET NOT NULL;", new.0))
+            }
+            Some(_) => None,
+        }
     }));
-    for (theirs, ours, [off, on]) in
-        [(table.security.0, here.security.0, ["DISABLE", "ENABLE"]), (table.security.1, here.security.1, ["NO FORCE", "FORCE"])]
-    {
-        all.extend((theirs != ours).then(|| format!("ALTER TABLE {name} {} ROW LEVEL SECURITY;", if theirs { on } else { off })));
+    for (theirs, ours, [off, on]) in [
+        (table.security.0, here.security.0, ["DISABLE", "ENABLE"]),
+        (table.security.1, here.security.1, ["NO FORCE", "FORCE"]),
+    ] {
+        all.extend((theirs != ours).then(|| {
+            format!("ALTER TABLE {name} {} ROW LEVEL SECURITY;", if theirs { on } else { off })
+        }));
     }
-    all.extend(table.parts.iter().filter(|new| here.parts.iter().all(|old| old.0 != new.0)).filter_map(|new| new.1.clone()));
+    all.extend(
+        table
+            .parts
+            .iter()
+            .filter(|new| here.parts.iter().all(|old| old.0 != new.0))
+            .filter_map(|new| new.1.clone()),
+    );
     all
 }
 
@@ -152,7 +208,9 @@ mod tests {
 
     #[test]
     fn each_difference_has_its_statement() {
-        let tables = |all: serde_json::Value| serde_json::from_value::<Definitions>(json!({ "tables": all })).unwrap();
+        let tables = |all: serde_json::Value| {
+            serde_json::from_value::<Definitions>(json!({ "tables": all })).unwrap()
+        };
         let ours = tables(
             json!({ "a": { "columns": [["id", "integer", ""], ["old", "text", ""]], "parts": [["k", null]] }, "gone": { "columns": [] } }),
         );
@@ -179,7 +237,10 @@ mod tests {
         let values = |letters: &str| letters.chars().map(String::from).collect::<Vec<_>>();
         let changes = |theirs, ours| enum_changes("e", &values(theirs), Some(&values(ours)));
         assert_eq!(changes("ab", "ab"), [""; 0]);
-        assert_eq!(changes("abc", "b"), ["ALTER TYPE e ADD VALUE 'a' BEFORE 'b';", "ALTER TYPE e ADD VALUE 'c';"]);
+        assert_eq!(
+            changes("abc", "b"),
+            ["ALTER TYPE e ADD VALUE 'a' BEFORE 'b';", "ALTER TYPE e ADD VALUE 'c';"]
+        );
         assert!(changes("ba", "ab")[0].contains("RENAME"));
         assert!(changes("ax", "ab")[0].contains("RENAME"));
     }

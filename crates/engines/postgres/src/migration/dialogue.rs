@@ -1,4 +1,5 @@
-//! A `psql` session that stays open between queries, to hold locks and snapshots while work is done on the other server.
+//! A `psql` session that stays open between queries, to hold locks and snapshots while work is done
+//! on the other server.
 
 use super::login::{self, CLUSTER, Login};
 use mainstay_drivers::{
@@ -32,7 +33,10 @@ impl Dialogue {
     pub async fn open(node: &Node, login: Login, whom: &'static str) -> Result<Dialogue> {
         let (stdin, input) = io::pipe()?;
         let (output, stdout) = io::pipe()?;
-        let streams = Streams { input: Some(File::from(OwnedFd::from(stdin))), output: Some(File::from(OwnedFd::from(stdout))) };
+        let streams = Streams {
+            input: Some(File::from(OwnedFd::from(stdin))),
+            output: Some(File::from(OwnedFd::from(stdout))),
+        };
         let input = Sender::from_owned_fd(input.into())?;
         let output = BufReader::new(Receiver::from_owned_fd(output.into())?);
         let runtime = node.runtime.clone();
@@ -63,18 +67,24 @@ impl Dialogue {
         let (_, length) = tokio::join!(self.input.write_all(sent.as_bytes()), reading);
         match length? {
             Some(length) => Ok(String::from_utf8_lossy(&answer[..length]).trim().to_string()),
-            None if output.limit() == 0 => Err(login::not_understood(self.whom, "the answer is too long")),
-            None => Err(login::failure((&mut self.psql).await.map_err(Error::internal)??, self.whom)),
+            None if output.limit() == 0 => {
+                Err(login::not_understood(self.whom, "the answer is too long"))
+            }
+            None => {
+                Err(login::failure((&mut self.psql).await.map_err(Error::internal)??, self.whom))
+            }
         }
     }
 
     /// The answer is JSON.
     pub async fn read<T: DeserializeOwned>(&mut self, question: &str) -> Result<T> {
-        serde_json::from_str(&self.ask(question).await?).map_err(|e| login::not_understood(self.whom, e))
+        serde_json::from_str(&self.ask(question).await?)
+            .map_err(|e| login::not_understood(self.whom, e))
     }
 }
 
-/// A session on each side. A login takes longer than most questions, which counts while writes pause.
+/// A session on each side. A login takes longer than most questions, which counts while writes
+/// pause.
 pub(super) struct Sides {
     pub source: Dialogue,
     pub cluster: Dialogue,
@@ -82,8 +92,10 @@ pub(super) struct Sides {
 
 impl Sides {
     pub async fn open(node: &Node, from: &Login) -> Result<Sides> {
-        let (source, cluster) =
-            tokio::try_join!(Dialogue::open(node, from.clone(), SOURCE), Dialogue::open(node, login::target(node), CLUSTER))?;
+        let (source, cluster) = tokio::try_join!(
+            Dialogue::open(node, from.clone(), SOURCE),
+            Dialogue::open(node, login::target(node), CLUSTER)
+        )?;
         Ok(Sides { source, cluster })
     }
 

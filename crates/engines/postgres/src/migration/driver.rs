@@ -49,12 +49,19 @@ impl Migration for Postgres {
         let by_hand = self.to_allow_writes(node, source, before);
         let before = Before::read(before);
         let allowed = allow_writes(node, source, before.read_only.as_deref()).await;
-        allowed.map_err(|e| e.context(format!("the source may still be read-only; to allow writes there, run: {by_hand}")))
+        allowed.map_err(|e| {
+            e.context(format!(
+                "the source may still be read-only; to allow writes there, run: {by_hand}"
+            ))
+        })
     }
 
     /// For a session that may itself be read-only.
     fn to_allow_writes(&self, _node: &Node, source: &Source, before: Option<&str>) -> String {
-        format!("BEGIN READ WRITE; {}; COMMIT;", writable(source, Before::read(before).read_only.as_deref()))
+        format!(
+            "BEGIN READ WRITE; {}; COMMIT;",
+            writable(source, Before::read(before).read_only.as_deref())
+        )
     }
 
     async fn copy(&self, node: &Node, source: &Source, progress: &Progress) -> Result<Vec<String>> {
@@ -82,7 +89,13 @@ impl Migration for Postgres {
         Some(self)
     }
 
-    async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<Arrived> {
+    async fn compare(
+        &self,
+        node: &Node,
+        source: &Source,
+        mark: &str,
+        quickly: bool,
+    ) -> Result<Arrived> {
         let from = login::source(node, source).await?;
         let mark = Mark::read(mark);
         policies::bypass(node, true).await?;
@@ -102,12 +115,14 @@ async fn compare(node: &Node, from: &Login, mark: &Mark, quickly: bool) -> Resul
         return Err(source_changed());
     }
     let mut arrived = both.result()?;
-    arrived.notes.extend(catalogue::notes(node, &mut both.sides, !(quickly && mark.is_as_verified)).await?);
+    arrived
+        .notes
+        .extend(catalogue::notes(node, &mut both.sides, !(quickly && mark.is_as_verified)).await?);
     Ok(arrived)
 }
 
-/// Sessions are ended only where they may be read-only: a cutover can fail before it has changed anything. They are ended before
-/// the commit too, as a repeated call finds nothing to do.
+/// Sessions are ended only where they may be read-only: a cutover can fail before it has changed
+/// anything. They are ended before the commit too, as a repeated call finds nothing to do.
 async fn allow_writes(node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
     const SETTING: &str =
         "SELECT substr(s, 31) FROM pg_db_role_setting k JOIN pg_database d ON d.oid = k.setdatabase, unnest(k.setconfig) s
@@ -117,12 +132,22 @@ async fn allow_writes(node: &Node, source: &Source, before: Option<&str>) -> Res
         return Ok(());
     }
     let end = format!("{END_SESSIONS}{MAY_END};");
-    session.ask(&format!("BEGIN; {}; {end} COMMIT; {end}", writable(source, before))).await.map(drop)
+    session
+        .ask(&format!("BEGIN; {}; {end} COMMIT; {end}", writable(source, before)))
+        .await
+        .map(drop)
 }
 
 #[async_trait]
 impl Live for Postgres {
-    async fn follow(&self, node: &Node, source: &Source, name: &str, before: Option<&str>, progress: &Progress) -> Result<Vec<String>> {
+    async fn follow(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        before: Option<&str>,
+        progress: &Progress,
+    ) -> Result<Vec<String>> {
         live::follow(node, source, name, &Before::read(before), progress).await
     }
 
@@ -130,27 +155,50 @@ impl Live for Postgres {
         live::lag(node, source, name).await
     }
 
-    async fn verify(&self, node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<Verified> {
+    async fn verify(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        progress: &Progress,
+    ) -> Result<Verified> {
         cutover::verify(node, source, name, progress).await
     }
 
-    async fn hand_over(&self, node: &Node, source: &Source, name: &str, verified: &str) -> Result<String> {
-        serde_json::to_string(&cutover::hand_over(node, source, name, verified).await?).map_err(Error::internal)
+    async fn hand_over(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        verified: &str,
+    ) -> Result<String> {
+        serde_json::to_string(&cutover::hand_over(node, source, name, verified).await?)
+            .map_err(Error::internal)
     }
 
     async fn detach(&self, node: &Node, name: &str) -> Result<()> {
         live::detach(node, name).await
     }
 
-    async fn clean(&self, node: &Node, source: &Source, name: &str, before: Option<&str>) -> Result<()> {
-        publication::remove(node, &login::source(node, source).await?, name, &Before::read(before)).await
+    async fn clean(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        before: Option<&str>,
+    ) -> Result<()> {
+        publication::remove(node, &login::source(node, source).await?, name, &Before::read(before))
+            .await
     }
 }
 
 fn writable(source: &Source, before: Option<&str>) -> String {
     let database = ident(&source.database);
     match before {
-        Some(value) => format!("ALTER DATABASE {database} SET default_transaction_read_only = {}", literal(value)),
+        Some(value) => format!(
+            "ALTER DATABASE {database} SET default_transaction_read_only = {}",
+            literal(value)
+        ),
         None => format!("ALTER DATABASE {database} RESET default_transaction_read_only"),
     }
 }

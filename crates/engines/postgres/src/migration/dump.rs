@@ -1,4 +1,5 @@
-//! Loading a dump: a script, or an archive of `pg_dump`, of which `pg_restore` makes a script without connecting to anything.
+//! Loading a dump: a script, or an archive of `pg_dump`, of which `pg_restore` makes a script
+//! without connecting to anything.
 
 use super::{OWN, check, copy, login, pipe::ended, policies, script};
 use crate::{
@@ -7,7 +8,9 @@ use crate::{
     monitoring,
     tools::{LONG, Tool},
 };
-use mainstay_drivers::{Result, engine::Node, migration::Arrived, progress::Progress, runtime::Streams};
+use mainstay_drivers::{
+    Result, engine::Node, migration::Arrived, progress::Progress, runtime::Streams,
+};
 use mainstay_engine_support::{
     dump_file::{DumpFile, Encoding},
     host_files,
@@ -30,16 +33,24 @@ enum Format {
 fn format(dump: &DumpFile) -> Result<Format> {
     let head = &dump.head[..];
     let is_archive = head.starts_with(b"PGDMP") || head.get(257..262) == Some(b"ustar".as_slice());
-    let is_of_mysql = ["-- MySQL dump", "-- MariaDB dump", "/*M!", "-- phpMyAdmin"].iter().any(|start| head.starts_with(start.as_bytes()));
+    let is_of_mysql = ["-- MySQL dump", "-- MariaDB dump", "/*M!", "-- phpMyAdmin"]
+        .iter()
+        .any(|start| head.starts_with(start.as_bytes()));
     let why = match is_archive {
         true if dump.encoding != Encoding::Unmarked => {
             "the archive was saved as text, as PowerShell does, which destroys it; create it again with pg_dump --file"
         }
         // The tool that reads it needs it unpacked.
-        true if dump.is_packed => "the file is a compressed archive of pg_dump; unpack it with gunzip first",
+        true if dump.is_packed => {
+            "the file is a compressed archive of pg_dump; unpack it with gunzip first"
+        }
         true => return Ok(Format::Archive),
-        false if is_of_mysql => "the dump is of MySQL or MariaDB; load it into a cluster of that engine",
-        false if head.contains(&0) => "the file is neither SQL nor an archive of pg_dump; create the dump with pg_dump --file",
+        false if is_of_mysql => {
+            "the dump is of MySQL or MariaDB; load it into a cluster of that engine"
+        }
+        false if head.contains(&0) => {
+            "the file is neither SQL nor an archive of pg_dump; create the dump with pg_dump --file"
+        }
         false if !head.contains(&b'\n') && head.trim_ascii_end().contains(&b'\r') => {
             "the lines of the dump end with CR alone; save it with LF line ends"
         }
@@ -50,12 +61,14 @@ fn format(dump: &DumpFile) -> Result<Format> {
 
 pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Result<Vec<String>> {
     let owned = path.to_owned();
-    let dump = tokio::task::spawn_blocking(move || DumpFile::open(&owned, "pg_dump --file")).await.map_err(Error::internal)??;
+    let dump = tokio::task::spawn_blocking(move || DumpFile::open(&owned, "pg_dump --file"))
+        .await
+        .map_err(Error::internal)??;
     let format = format(&dump)?;
     let loading = async {
         check::empty(node).await?;
-        // Dumps are written for a user who may turn triggers off and from whom no policy hides rows. After a load that is cancelled,
-        // `check::empty` takes the latter back.
+        // Dumps are written for a user who may turn triggers off and from whom no policy hides
+        // rows. After a load that is cancelled, `check::empty` takes the latter back.
         monitoring::repair(node).await?;
         policies::bypass(node, true).await?;
         let loaded = match format {
@@ -71,15 +84,21 @@ pub(super) async fn load(node: &Node, path: &Path, progress: &Progress) -> Resul
     copy::told(node, progress, "loading the dump", loading).await
 }
 
-/// The tool gets the open file, as its user may not read where the dump lies. With `--create` it prints the settings of the database.
+/// The tool gets the open file, as its user may not read where the dump lies. With `--create` it
+/// prints the settings of the database.
 async fn load_archive(node: &Node, path: &Path, dump: DumpFile) -> Result<Vec<String>> {
     const WAY_OUT: &str = "the archive is not complete, or a newer pg_dump wrote it: create it again with pg_dump --format=custom --file, \
         and load it into a cluster of at least that version, or create a plain dump";
     let (printed, output) = io::pipe()?;
-    let streams = Streams { input: Some(host_files::open(path)?), output: Some(File::from(OwnedFd::from(output))) };
+    let streams = Streams {
+        input: Some(host_files::open(path)?),
+        output: Some(File::from(OwnedFd::from(output))),
+    };
     let args = ["--create", "--file=-"].map(String::from).into();
-    let printing = Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG }.run_on(node, streams);
-    let loading = script::load(node, DumpFile { content: Box::new(BufReader::new(printed)), ..dump }, true);
+    let printing = Tool { name: "pg_restore", args, env: vec![], stdin: vec![], timeout: LONG }
+        .run_on(node, streams);
+    let loading =
+        script::load(node, DumpFile { content: Box::new(BufReader::new(printed)), ..dump }, true);
     let (printed, loaded) = tokio::join!(printing, loading);
     let printed = printed?;
     // Where a statement fails, the tool fails at its next write and has nothing more to say.
@@ -99,7 +118,11 @@ pub(super) async fn count(node: &Node) -> Result<Arrived> {
         let tables = client.query(&tables, &[]).await.map_err(sql(DOING))?;
         for table in &tables {
             let count = format!("SELECT pg_catalog.count(*) FROM ONLY {}", table.cell::<&str>(0)?);
-            rows += client.query_one_scalar::<i64, _>(&count, &[]).await.map_err(sql(DOING))?.unsigned_abs();
+            rows += client
+                .query_one_scalar::<i64, _>(&count, &[])
+                .await
+                .map_err(sql(DOING))?
+                .unsigned_abs();
         }
         Ok(Arrived { tables: tables.len() as u64, rows: Some(rows), notes: vec![] })
     };

@@ -1,5 +1,6 @@
-//! TimescaleDB's hypertables. Their chunks and the extension's catalogue are not copied, which would need a superuser and the
-//! same version on both sides. Each arrives as an empty table, becomes a hypertable, and takes its rows like new ones.
+//! TimescaleDB's hypertables. Their chunks and the extension's catalogue are not copied, which
+//! would need a superuser and the same version on both sides. Each arrives as an empty table,
+//! becomes a hypertable, and takes its rows like new ones.
 
 use super::{
     checksum::{COLUMNS, Columns, SETTINGS},
@@ -54,7 +55,9 @@ struct Dimension {
 
 impl Hypertables {
     pub async fn of(node: &Node, from: &Login) -> Result<Hypertables> {
-        let has_extension = format!("SELECT to_json(EXISTS (SELECT FROM pg_extension WHERE extname = '{EXTENSION}'));");
+        let has_extension = format!(
+            "SELECT to_json(EXISTS (SELECT FROM pg_extension WHERE extname = '{EXTENSION}'));"
+        );
         if !read::<bool>(node, from.clone(), SOURCE, &has_extension).await? {
             return Ok(Hypertables::default());
         }
@@ -82,7 +85,13 @@ impl Hypertables {
     }
 
     fn names(&self, which: impl Fn(&Hypertable) -> bool) -> Option<String> {
-        let names: Vec<String> = self.tables.iter().filter(|table| which(table)).take(10).map(|table| displayed(&table.name)).collect();
+        let names: Vec<String> = self
+            .tables
+            .iter()
+            .filter(|table| which(table))
+            .take(10)
+            .map(|table| displayed(&table.name))
+            .collect();
         (!names.is_empty()).then(|| names.join(", "))
     }
 
@@ -97,37 +106,70 @@ impl Hypertables {
         if !self.aggregates.is_empty() {
             let names: Vec<String> = self.aggregates.iter().take(10).map(displayed).collect();
             let fix = "at the source, keep their rows with CREATE TABLE … AS SELECT, and drop them";
-            return stop(format!("continuous aggregates cannot be copied: {}", names.join(", ")), fix);
+            return stop(
+                format!("continuous aggregates cannot be copied: {}", names.join(", ")),
+                fix,
+            );
         }
         if let Some(names) = self.names(|table| table.chunk_schema != CHUNK_SCHEMA) {
             let fix = "at the source, move their rows to hypertables that are created without associated_schema_name";
-            return stop(format!("hypertables with chunks in a schema of their own cannot be copied: {names}"), fix);
+            return stop(
+                format!(
+                    "hypertables with chunks in a schema of their own cannot be copied: {names}"
+                ),
+                fix,
+            );
         }
         if let Some(names) = self.names(|table| table.is_referenced) {
             let fix = "drop these foreign keys at the source, and add them in the cluster after the migration";
-            return stop(format!("foreign keys that refer to hypertables cannot be copied: {names}"), fix);
+            return stop(
+                format!("foreign keys that refer to hypertables cannot be copied: {names}"),
+                fix,
+            );
         }
         let fix = "leave disk space for all rows without compression, and schedule the work of jobs elsewhere";
-        let copied = MigrationCheck::ok(NAME, format!("created in the cluster with the same dimensions: {all}"));
-        std::iter::once(copied).chain(self.left_out().into_iter().map(|found| MigrationCheck::warning(NAME, found, fix))).collect()
+        let copied = MigrationCheck::ok(
+            NAME,
+            format!("created in the cluster with the same dimensions: {all}"),
+        );
+        std::iter::once(copied)
+            .chain(
+                self.left_out().into_iter().map(|found| MigrationCheck::warning(NAME, found, fix)),
+            )
+            .collect()
     }
 
     /// One sentence each.
     pub fn left_out(&self) -> Vec<String> {
-        let compressed = self.names(|table| table.is_compressed).map(|names| format!("not copied: compression of hypertables ({names})"));
-        compressed.into_iter().chain(self.jobs.iter().map(|job| format!("not copied: TimescaleDB job ({})", shown(job)))).collect()
+        let compressed = self
+            .names(|table| table.is_compressed)
+            .map(|names| format!("not copied: compression of hypertables ({names})"));
+        compressed
+            .into_iter()
+            .chain(
+                self.jobs.iter().map(|job| format!("not copied: TimescaleDB job ({})", shown(job))),
+            )
+            .collect()
     }
 
-    /// After indexes and constraints: `pg_dump` adds those with `ALTER TABLE ONLY`, which a hypertable refuses.
+    /// After indexes and constraints: `pg_dump` adds those with `ALTER TABLE ONLY`, which a
+    /// hypertable refuses.
     pub async fn copy(&self, node: &Node, from: &Login) -> Result<()> {
         for table in &self.tables {
             ask(node, login::target(node), CLUSTER, &table.statements()).await?;
             let name = quoted(&table.name);
-            let columns = table.columns.written.iter().map(|c| ident(c)).collect::<Vec<_>>().join(", ");
-            let copy = |login, statement: String| psql(login, &["-c", FIRST, "-c", SETTINGS, "-c", &statement]);
-            let reading = copy(from.clone(), format!("COPY (SELECT {columns} FROM {name}) TO STDOUT"));
-            let writing = copy(rest::as_replica(node).await?, format!("COPY {name} ({columns}) FROM STDIN"));
-            pipe(node, reading, writing).await.map_err(|e| e.context(format!("copying the hypertable {}", displayed(&table.name))))?;
+            let columns =
+                table.columns.written.iter().map(|c| ident(c)).collect::<Vec<_>>().join(", ");
+            let copy = |login, statement: String| {
+                psql(login, &["-c", FIRST, "-c", SETTINGS, "-c", &statement])
+            };
+            let reading =
+                copy(from.clone(), format!("COPY (SELECT {columns} FROM {name}) TO STDOUT"));
+            let writing =
+                copy(rest::as_replica(node).await?, format!("COPY {name} ({columns}) FROM STDIN"));
+            pipe(node, reading, writing).await.map_err(|e| {
+                e.context(format!("copying the hypertable {}", displayed(&table.name)))
+            })?;
         }
         Ok(())
     }
@@ -139,18 +181,27 @@ impl Hypertable {
         let table = literal(&quoted(&self.name));
         let one = |(number, dimension): (usize, &Dimension)| {
             let (call, function) = match number {
-                0 => ("create_hypertable", "create_default_indexes => false, time_partitioning_func"),
+                0 => {
+                    ("create_hypertable", "create_default_indexes => false, time_partitioning_func")
+                }
                 _ => ("add_dimension", "partitioning_func"),
             };
             let size = match dimension.interval {
                 Some(interval) => format!("chunk_time_interval => {interval}::bigint"),
                 None => format!("number_partitions => {}", dimension.slices.unwrap_or(1)),
             };
-            let by = dimension.function.as_ref().map_or("NULL".into(), |name| literal(&quoted(name)));
-            let now =
-                dimension.now.iter().map(|name| format!("SELECT public.set_integer_now_func({table}, {});\n", literal(&quoted(name))));
-            format!("SELECT public.{call}({table}, {}::name, {size}, {function} => {by});\n", literal(&dimension.column))
-                + &now.collect::<String>()
+            let by =
+                dimension.function.as_ref().map_or("NULL".into(), |name| literal(&quoted(name)));
+            let now = dimension.now.iter().map(|name| {
+                format!(
+                    "SELECT public.set_integer_now_func({table}, {});\n",
+                    literal(&quoted(name))
+                )
+            });
+            format!(
+                "SELECT public.{call}({table}, {}::name, {size}, {function} => {by});\n",
+                literal(&dimension.column)
+            ) + &now.collect::<String>()
         };
         self.dimensions.iter().enumerate().map(one).collect()
     }

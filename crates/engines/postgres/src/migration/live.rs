@@ -1,7 +1,7 @@
 //! Live migration: follows a source that keeps accepting writes, with logical replication.
 //!
-//! The servers do the initial copy and the replication themselves. The objects created for that are named after the migration on both
-//! sides, so that a repeated call finds them.
+//! The servers do the initial copy and the replication themselves. The objects created for that are
+//! named after the migration on both sides, so that a repeated call finds them.
 
 use super::{
     Before,
@@ -33,27 +33,37 @@ const ASK_EVERY: u64 = 20;
 const MOST_RETAINED: u64 = 50 << 30;
 /// The server tries again by itself.
 const MOST_ERRORS: i64 = 5;
-/// What the comment of a subscription says while it copies, while indexes are created, and after that.
+/// What the comment of a subscription says while it copies, while indexes are created, and after
+/// that.
 const COPYING: &str = "copying";
 const FINISHING: &str = "finishing";
 const COMPLETE: &str = "complete";
 
-pub(super) async fn follow(node: &Node, source: &Source, name: &str, before: &Before, progress: &Progress) -> Result<Vec<String>> {
+pub(super) async fn follow(
+    node: &Node,
+    source: &Source,
+    name: &str,
+    before: &Before,
+    progress: &Progress,
+) -> Result<Vec<String>> {
     let archive = Archive::of(node);
     let from = login::source(node, source).await?;
     match stage(node, name).await? {
         Some(stage) if stage == COMPLETE => return Ok(vec![]),
         Some(stage) if stage == COPYING && archive.exists() => {}
-        // Nobody knows how much of a subscription, or which indexes, an interrupted call had created.
+        // Nobody knows how much of a subscription, or which indexes, an interrupted call had
+        // created.
         _ => {
             detach(node, name).await?;
             publication::remove(node, &from, name, before).await?;
-            told(node, progress, "copying the definitions", begin(node, source, &from, name)).await?;
+            told(node, progress, "copying the definitions", begin(node, source, &from, name))
+                .await?;
         }
     }
     policies::bypass(node, true).await?;
     copied(node, source, name, progress).await?;
-    let notes = told(node, progress, "creating indexes and constraints", finish(node, from, name)).await?;
+    let notes =
+        told(node, progress, "creating indexes and constraints", finish(node, from, name)).await?;
     archive.remove().await?;
     Ok(notes)
 }
@@ -65,7 +75,11 @@ async fn run(session: &Session, statement: &str) -> Result<()> {
 /// The comment of the subscription; `None` where there is none.
 async fn stage(node: &Node, name: &str) -> Result<Option<String>> {
     const STAGE: &str = "SELECT coalesce(obj_description(oid, 'pg_subscription'), '') FROM pg_subscription WHERE subname = $1::text";
-    target(node).await?.query_opt_scalar(STAGE, &[&name]).await.map_err(sql("looking for the subscription"))
+    target(node)
+        .await?
+        .query_opt_scalar(STAGE, &[&name])
+        .await
+        .map_err(sql("looking for the subscription"))
 }
 
 async fn begin(node: &Node, source: &Source, from: &Login, name: &str) -> Result<()> {
@@ -81,8 +95,14 @@ async fn begin(node: &Node, source: &Source, from: &Login, name: &str) -> Result
     subscribe(node, source, name).await
 }
 
-/// Copies and follows tables that were created, exchanged or taken out of the publication since the migration began.
-pub(super) async fn follow_new_tables(node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<()> {
+/// Copies and follows tables that were created, exchanged or taken out of the publication since the
+/// migration began.
+pub(super) async fn follow_new_tables(
+    node: &Node,
+    source: &Source,
+    name: &str,
+    progress: &Progress,
+) -> Result<()> {
     let from = login::source(node, source).await?;
     let session = target(node).await?;
     let tables = publication::unpublished(node, &from, name).await?;
@@ -103,8 +123,15 @@ async fn subscribe(node: &Node, source: &Source, name: &str) -> Result<()> {
     let password = source.password.reveal().replace('\\', "\\\\").replace(':', "\\:");
     let lines = private_file(file.clone(), format!("*:*:*:*:{password}\n"));
     node.put_files(vec![lines]).await?;
-    let parameters = [("PGHOST", "host"), ("PGHOSTADDR", "hostaddr"), ("PGPORT", "port"), ("PGDATABASE", "dbname"), ("PGUSER", "user")];
-    let parameters = parameters.into_iter().chain([("PGSSLMODE", "sslmode"), ("PGSSLROOTCERT", "sslrootcert")]);
+    let parameters = [
+        ("PGHOST", "host"),
+        ("PGHOSTADDR", "hostaddr"),
+        ("PGPORT", "port"),
+        ("PGDATABASE", "dbname"),
+        ("PGUSER", "user"),
+    ];
+    let parameters =
+        parameters.into_iter().chain([("PGSSLMODE", "sslmode"), ("PGSSLROOTCERT", "sslrootcert")]);
     let login = login::source(node, source).await?;
     let value = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"));
     let known = parameters.filter_map(|(variable, parameter)| {
@@ -118,7 +145,10 @@ async fn subscribe(node: &Node, source: &Source, name: &str) -> Result<()> {
     );
     let major = version_key(&node.installed.version).first().copied().unwrap_or_default();
     let session = target(node).await?;
-    let create = format!("CREATE SUBSCRIPTION {name} CONNECTION {} PUBLICATION {name} WITH (enabled = false)", literal(&connection));
+    let create = format!(
+        "CREATE SUBSCRIPTION {name} CONNECTION {} PUBLICATION {name} WITH (enabled = false)",
+        literal(&connection)
+    );
     session.batch_execute(&create).await.map_err(sql("subscribing to the source"))?;
     if major < RUNS_AS_OWNER {
         // Only a superuser can be given a subscription, and it may be none afterwards.
@@ -127,7 +157,10 @@ async fn subscribe(node: &Node, source: &Source, name: &str) -> Result<()> {
             "CREATE ROLE {name} SUPERUSER; ALTER SUBSCRIPTION {name} OWNER TO {name}; GRANT {user} TO {name}; \
              ALTER ROLE {name} NOSUPERUSER LOGIN BYPASSRLS"
         );
-        session.batch_execute(&give).await.map_err(sql("limiting the rights of the subscription"))?;
+        session
+            .batch_execute(&give)
+            .await
+            .map_err(sql("limiting the rights of the subscription"))?;
     }
     run(&session, &format!("ALTER SUBSCRIPTION {name} ENABLE")).await?;
     run(&session, &format!("COMMENT ON SUBSCRIPTION {name} IS '{COPYING}'")).await
@@ -148,7 +181,8 @@ async fn copied(node: &Node, source: &Source, name: &str, progress: &Progress) -
         if done == all {
             break;
         }
-        let errors: i64 = session.query_one_scalar(ERRORS, &[&name]).await.map_err(sql("looking at the copy"))?;
+        let errors: i64 =
+            session.query_one_scalar(ERRORS, &[&name]).await.map_err(sql("looking at the copy"))?;
         let errors = errors - *earlier.get_or_insert(errors);
         if errors >= MOST_ERRORS {
             let why = format!(
@@ -159,7 +193,14 @@ async fn copied(node: &Node, source: &Source, name: &str, progress: &Progress) -
         }
         if (look + 1).is_multiple_of(ASK_EVERY) {
             // The server connects again by itself.
-            let asked = async { behind(&mut Dialogue::open(node, login::source(node, source).await?, SOURCE).await?, source, name).await };
+            let asked = async {
+                behind(
+                    &mut Dialogue::open(node, login::source(node, source).await?, SOURCE).await?,
+                    source,
+                    name,
+                )
+                .await
+            };
             asked.await.map(drop).or_else(|e| if e.is_transient() { Ok(()) } else { Err(e) })?;
         }
         progress.say(&format!("copying tables: {done} of {all}, for {} min", look / 120));
@@ -171,7 +212,8 @@ async fn copied(node: &Node, source: &Source, name: &str, progress: &Progress) -
     Ok(())
 }
 
-/// Constraints between tables would refuse rows that come in another order, and wait for those that are being written.
+/// Constraints between tables would refuse rows that come in another order, and wait for those that
+/// are being written.
 async fn finish(node: &Node, from: Login, name: &str) -> Result<Vec<String>> {
     let session = target(node).await?;
     run(&session, &format!("COMMENT ON SUBSCRIPTION {name} IS '{FINISHING}'")).await?;
@@ -181,7 +223,11 @@ async fn finish(node: &Node, from: Login, name: &str) -> Result<Vec<String>> {
     }
     let archive = Archive::of(node);
     let mut notes = policies::create_roles(node, &from).await?;
-    let others = split_keys(&archive.entries(node).await?, &identity_indexes(node, login::target(node), CLUSTER).await?).1;
+    let others = split_keys(
+        &archive.entries(node).await?,
+        &identity_indexes(node, login::target(node), CLUSTER).await?,
+    )
+    .1;
     archive.restore(node, &others, "--section=post-data").await?;
     run(&session, &format!("ALTER SUBSCRIPTION {name} ENABLE")).await?;
     // What would fail at the cutover fails now.
@@ -235,8 +281,8 @@ pub(super) async fn same_definitions(node: &Node, sides: &mut Sides) -> Result<(
     Err(Error::unavailable(ErrorCode::DefinitionsChanged, sentence))
 }
 
-/// In bytes of the source's log, which keeps them until the cluster has them. An error before that fills its disk, and if
-/// the publication no longer has all changes.
+/// In bytes of the source's log, which keeps them until the cluster has them. An error before that
+/// fills its disk, and if the publication no longer has all changes.
 async fn behind(session: &mut Dialogue, source: &Source, name: &str) -> Result<u64> {
     publication::watch(session, name).await?;
     let question = format!(
@@ -245,18 +291,28 @@ async fn behind(session: &mut Dialogue, source: &Source, name: &str) -> Result<u
            FROM pg_replication_slots WHERE slot_name = '{name}' AND wal_status IS DISTINCT FROM 'lost';"
     );
     let answer = session.ask(&question).await?;
-    let lost = |_| Error::failed(ErrorCode::SlotLost, "the source no longer keeps the changes for this migration; start it again");
+    let lost = |_| {
+        Error::failed(
+            ErrorCode::SlotLost,
+            "the source no longer keeps the changes for this migration; start it again",
+        )
+    };
     let (bytes, retained): (u64, u64) = serde_json::from_str(&answer).map_err(lost)?;
     let most = source.max_retained.unwrap_or(MOST_RETAINED);
     if retained <= most {
         return Ok(bytes);
     }
-    let sentence = format!("the source keeps {} MB of WAL for this migration, but the limit is {} MB", retained >> 20, most >> 20);
+    let sentence = format!(
+        "the source keeps {} MB of WAL for this migration, but the limit is {} MB",
+        retained >> 20,
+        most >> 20
+    );
     Err(Error::failed(ErrorCode::TooMuchRetained, sentence)
         .with_hint("if its disk has room for more, start again with a larger --max-retained"))
 }
 
-/// The cluster follows nobody, whether the source can be reached or not. [`publication::remove`] removes the slot there.
+/// The cluster follows nobody, whether the source can be reached or not. [`publication::remove`]
+/// removes the slot there.
 pub(super) async fn detach(node: &Node, name: &str) -> Result<()> {
     let session = target(node).await?;
     if stage(node, name).await?.is_some() {
@@ -269,11 +325,15 @@ pub(super) async fn detach(node: &Node, name: &str) -> Result<()> {
     remove_file(&node.paths.run.join("migration.pgpass")).await
 }
 
-/// A restored copy must take no changes that are meant for the cluster that was backed up, nor tidy up at its source.
+/// A restored copy must take no changes that are meant for the cluster that was backed up, nor tidy
+/// up at its source.
 pub(crate) async fn forget(node: &Node) -> Result<()> {
-    const NAMES: &str = "SELECT s.subname::text FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
+    const NAMES: &str =
+        "SELECT s.subname::text FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
         WHERE d.datname = current_database() AND s.subname ~ '^mainstay_op_[a-z0-9]+$'";
-    let Some(session) = admin_in(node, &Name::new(login::database(node).as_bytes())).await? else { return Ok(()) };
+    let Some(session) = admin_in(node, &Name::new(login::database(node).as_bytes())).await? else {
+        return Ok(());
+    };
     for row in session.query(NAMES, &[]).await.map_err(sql("looking for subscriptions"))? {
         let name: &str = row.cell(0)?;
         run(&session, &format!("ALTER SUBSCRIPTION {name} CONNECTION 'host=/nowhere'")).await?;

@@ -1,5 +1,6 @@
-//! Connection settings for the migration source and the cluster. PostgreSQL's tools get them as environment variables, so that no
-//! password is in an argument. They connect to the source's validated IP address, and verify the certificate against its host name.
+//! Connection settings for the migration source and the cluster. PostgreSQL's tools get them as
+//! environment variables, so that no password is in an argument. They connect to the source's
+//! validated IP address, and verify the certificate against its host name.
 
 use crate::{
     connect::{literal, sql},
@@ -83,16 +84,25 @@ pub(super) fn database(node: &Node) -> &str {
 pub(super) async fn target_client(node: &Node) -> Result<Client> {
     let user = &node.plan.accounts.user;
     let mut config = Config::new();
-    config.host(node.plan.address.to_string()).port(node.plan.port).user(&user.user).password(user.password.reveal());
-    config.dbname(database(node)).application_name("mainstay migration").connect_timeout(Duration::from_secs(5));
+    config
+        .host(node.plan.address.to_string())
+        .port(node.plan.port)
+        .user(&user.user)
+        .password(user.password.reveal());
+    config
+        .dbname(database(node))
+        .application_name("mainstay migration")
+        .connect_timeout(Duration::from_secs(5));
     config.options(own::tool(&node.installed.version));
-    let (client, connection) = config.connect(NoTls).await.map_err(sql("logging in to the cluster"))?;
+    let (client, connection) =
+        config.connect(NoTls).await.map_err(sql("logging in to the cluster"))?;
     // How the connection ended is told to whoever waits for an answer on it.
     tokio::spawn(async move { drop(connection.await) });
     Ok(client)
 }
 
-/// A role may be read-only or limited in time by its own settings. Compiling a query of the catalogue takes longer than running it.
+/// A role may be read-only or limited in time by its own settings. Compiling a query of the
+/// catalogue takes longer than running it.
 pub(super) const FIRST: &str = "SET default_transaction_read_only = off;
 SET default_transaction_isolation = 'read committed';
 SET search_path = pg_catalog;
@@ -106,7 +116,13 @@ DO $$ BEGIN PERFORM set_config(name, '0', false) FROM unnest('{lock_timeout, idl
 /// Codes of errors are the same in every language.
 pub(super) fn psql(login: Login, more: &[&str]) -> Tool<'static> {
     let args = ["-X", "-w", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=verbose"];
-    Tool { name: "psql", args: args.iter().chain(more).map(|arg| arg.to_string()).collect(), env: login, stdin: vec![], timeout: LONG }
+    Tool {
+        name: "psql",
+        args: args.iter().chain(more).map(|arg| arg.to_string()).collect(),
+        env: login,
+        stdin: vec![],
+        timeout: LONG,
+    }
 }
 
 /// A statement that runs PL/pgSQL, whatever names it has in it.
@@ -114,30 +130,48 @@ pub(super) fn block(body: &str) -> String {
     format!("DO {};", literal(body))
 }
 
-/// Names are the source's own words. `psql` drops the rest of a line at a NUL, with the quote that keeps it from obeying them.
+/// Names are the source's own words. `psql` drops the rest of a line at a NUL, with the quote that
+/// keeps it from obeying them.
 pub(super) fn without_nul(statements: &str) -> Result<&str> {
-    if statements.contains('\0') { Err(not_understood(SOURCE, "a name has a NUL")) } else { Ok(statements) }
+    if statements.contains('\0') {
+        Err(not_understood(SOURCE, "a name has a NUL"))
+    } else {
+        Ok(statements)
+    }
 }
 
 /// What the statements return: one line a row.
 pub(super) async fn ask(node: &Node, login: Login, whom: &str, statements: &str) -> Result<String> {
     let stdin = format!("{FIRST}{}\n", without_nul(statements)?).into_bytes();
     let out = Tool { stdin, ..psql(login, &["-f", "-"]) }.run(node).await?;
-    if out.status == 0 { Ok(String::from_utf8_lossy(&out.stdout).trim().to_string()) } else { Err(failure(out, whom)) }
+    if out.status == 0 {
+        Ok(String::from_utf8_lossy(&out.stdout).trim().to_string())
+    } else {
+        Err(failure(out, whom))
+    }
 }
 
 /// The answer is JSON.
-pub(super) async fn read<T: DeserializeOwned>(node: &Node, login: Login, whom: &str, question: &str) -> Result<T> {
-    serde_json::from_str(&ask(node, login, whom, question).await?).map_err(|e| not_understood(whom, e))
+pub(super) async fn read<T: DeserializeOwned>(
+    node: &Node,
+    login: Login,
+    whom: &str,
+    question: &str,
+) -> Result<T> {
+    serde_json::from_str(&ask(node, login, whom, question).await?)
+        .map_err(|e| not_understood(whom, e))
 }
 
 pub(super) fn not_understood(whom: &str, why: impl Display) -> Error {
-    Error::failed(ErrorCode::SourceUnreadable, format!("the answer of {whom} is not understood")).with_inside(why)
+    Error::failed(ErrorCode::SourceUnreadable, format!("the answer of {whom} is not understood"))
+        .with_inside(why)
 }
 
 /// Why `psql` has ended.
 pub(super) fn failure(mut out: ExecOutput, whom: &str) -> Error {
-    let is_told = |line: &&str| !line.starts_with("LOCATION:") && !line.contains("PL/pgSQL function inline_code_block");
+    let is_told = |line: &&str| {
+        !line.starts_with("LOCATION:") && !line.contains("PL/pgSQL function inline_code_block")
+    };
     out.stderr = out.stderr.lines().filter(is_told).collect::<Vec<_>>().join("\n");
     let said = said(&last_words(&out));
     // What our own statements raise.
@@ -146,8 +180,13 @@ pub(super) fn failure(mut out: ExecOutput, whom: &str) -> Error {
     }
     match out.status {
         // No connection, or no longer.
-        2 => Error::unavailable(ErrorCode::SourceUnreachable, format!("{whom} cannot be reached: {said}")),
-        _ if out.stderr.contains("55P03") => Error::unavailable(ErrorCode::SourceLocked, format!("{whom} is busy: {said}")),
+        2 => Error::unavailable(
+            ErrorCode::SourceUnreachable,
+            format!("{whom} cannot be reached: {said}"),
+        ),
+        _ if out.stderr.contains("55P03") => {
+            Error::unavailable(ErrorCode::SourceLocked, format!("{whom} is busy: {said}"))
+        }
         _ => Error::failed(ErrorCode::SourceRefused, format!("{whom} refused a statement: {said}")),
     }
 }

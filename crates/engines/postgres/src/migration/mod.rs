@@ -1,7 +1,7 @@
 //! Migration from a PostgreSQL server that runs elsewhere, or from a dump of one.
 //!
-//! The source is made read-only with a database setting, which persists after the session that set it. Writes in spite of it, such as a
-//! superuser's, are detected through the table statistics.
+//! The source is made read-only with a database setting, which persists after the session that set
+//! it. Writes in spite of it, such as a superuser's, are detected through the table statistics.
 
 mod able;
 mod catalogue;
@@ -28,11 +28,11 @@ mod target;
 use serde::{Deserialize, Serialize};
 
 /// Whether the schema `n` is neither the server's nor that of TimescaleDB's chunks.
-const OWN_SCHEMA: &str = "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', '_timescaledb_internal')";
+const OWN_SCHEMA: &str =
+    "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', '_timescaledb_internal')";
 
 /// Whether the relation `c` is no part of an extension.
-const NOT_OF_EXTENSIONS: &str =
-    "NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')";
+const NOT_OF_EXTENSIONS: &str = "NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')";
 
 /// The tables that meet both.
 const OWN: &str = "

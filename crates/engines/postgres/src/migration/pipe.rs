@@ -24,13 +24,23 @@ pub(super) const LEFT_OUT: [&str; 7] = [
 
 pub(crate) fn restore(node: &Node, more: &[&str]) -> Tool<'static> {
     let database = login::database(node);
-    let args = [&["-w", "--exit-on-error", "-d", database][..], &LEFT_OUT, more].concat().into_iter().map(String::from).collect();
+    let args = [&["-w", "--exit-on-error", "-d", database][..], &LEFT_OUT, more]
+        .concat()
+        .into_iter()
+        .map(String::from)
+        .collect();
     Tool { name: "pg_restore", args, env: login::target(node), stdin: vec![], timeout: LONG }
 }
 
 /// `which` are arguments of `pg_dump`.
-pub(super) async fn copy_rows(node: &Node, from: Login, which: Vec<String>, into: Login) -> Result<()> {
-    let args = ["-w", "-Fc", "-Z0", "--data-only"].map(String::from).into_iter().chain(which).collect();
+pub(super) async fn copy_rows(
+    node: &Node,
+    from: Login,
+    which: Vec<String>,
+    into: Login,
+) -> Result<()> {
+    let args =
+        ["-w", "-Fc", "-Z0", "--data-only"].map(String::from).into_iter().chain(which).collect();
     let dump = Tool { name: "pg_dump", args, env: from, stdin: vec![], timeout: LONG };
     pipe(node, dump, Tool { env: into, ..restore(node, &["--data-only"]) }).await
 }
@@ -59,6 +69,9 @@ pub(crate) async fn pipe(node: &Node, reader: Tool<'_>, writer: Tool<'_>) -> Res
 pub(super) fn ended(name: &str, out: &ExecOutput) -> Result<()> {
     match out.status {
         0 => Ok(()),
-        status => Err(Error::failed(ErrorCode::ToolFailed, format!("{name} failed (exit status {status}): {}", last_words(out)))),
+        status => Err(Error::failed(
+            ErrorCode::ToolFailed,
+            format!("{name} failed (exit status {status}): {}", last_words(out)),
+        )),
     }
 }

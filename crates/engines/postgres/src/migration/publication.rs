@@ -1,8 +1,9 @@
-//! What a live migration sets up at the source: a publication, and replica identities for tables without a key.
+//! What a live migration sets up at the source: a publication, and replica identities for tables
+//! without a key.
 //!
-//! PostgreSQL refuses `UPDATE` and `DELETE` in a published table without a replica identity. So each table and partition is
-//! published by itself, after it has one, and leaves the publication when it loses it. The comment of the publication has the
-//! identities that were changed.
+//! PostgreSQL refuses `UPDATE` and `DELETE` in a published table without a replica identity. So
+//! each table and partition is published by itself, after it has one, and leaves the publication
+//! when it loses it. The comment of the publication has the identities that were changed.
 
 use super::{
     Before, OWN,
@@ -22,8 +23,9 @@ use std::{collections::BTreeSet, time::Duration};
 const LOCK_TRIES: u32 = 60;
 const TRY_EVERY: Duration = Duration::from_millis(500);
 
-/// The rows `r` of `pg_publication_rel` that publish the table `c`: its own, or that of its partitioned table. `OFFSET` makes the
-/// server look each up by its index: its statistics know nothing of the new rows, and it would read all of them for each table.
+/// The rows `r` of `pg_publication_rel` that publish the table `c`: its own, or that of its
+/// partitioned table. `OFFSET` makes the server look each up by its index: its statistics know
+/// nothing of the new rows, and it would read all of them for each table.
 pub(super) fn memberships(name: &str) -> String {
     format!(
         "FROM (SELECT xmin, prpubid FROM pg_publication_rel WHERE prrelid = c.oid
@@ -32,7 +34,8 @@ pub(super) fn memberships(name: &str) -> String {
     )
 }
 
-/// A statement of PL/pgSQL that takes tables without a replica identity out of the publication. It needs a variable `lost`.
+/// A statement of PL/pgSQL that takes tables without a replica identity out of the publication. It
+/// needs a variable `lost`.
 fn release(name: &str) -> String {
     format!(
         "FOR lost IN SELECT c.oid FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid JOIN pg_class c ON c.oid = r.prrelid
@@ -41,9 +44,13 @@ LOOP EXECUTE format('ALTER PUBLICATION {name} DROP TABLE ONLY %s', lost); END LO
     )
 }
 
-/// Without tables. Where the user may create an event trigger, a table leaves it in the transaction that takes its key away.
+/// Without tables. Where the user may create an event trigger, a table leaves it in the transaction
+/// that takes its key away.
 pub(super) async fn create(node: &Node, from: &Login, name: &str) -> Result<()> {
-    let body = format!("DECLARE lost regclass; BEGIN {} EXCEPTION WHEN OTHERS THEN NULL; END", release(name));
+    let body = format!(
+        "DECLARE lost regclass; BEGIN {} EXCEPTION WHEN OTHERS THEN NULL; END",
+        release(name)
+    );
     let guard = format!(
         "BEGIN
     CREATE SCHEMA {name};
@@ -52,10 +59,13 @@ pub(super) async fn create(node: &Node, from: &Login, name: &str) -> Result<()> 
 EXCEPTION WHEN insufficient_privilege THEN NULL; END",
         literal(&body)
     );
-    ask(node, from.clone(), SOURCE, &format!("CREATE PUBLICATION {name};\n{}", block(&guard))).await.map(drop)
+    ask(node, from.clone(), SOURCE, &format!("CREATE PUBLICATION {name};\n{}", block(&guard)))
+        .await
+        .map(drop)
 }
 
-/// An error if somebody has changed what is published. Does the work of the event trigger, where there is none.
+/// An error if somebody has changed what is published. Does the work of the event trigger, where
+/// there is none.
 pub(super) async fn watch(source: &mut Dialogue, name: &str) -> Result<()> {
     let statements = format!(
         "SET lock_timeout = '2s'; {}
@@ -66,14 +76,20 @@ SELECT to_json(EXISTS (SELECT FROM pg_publication p WHERE pubname = '{name}' AND
     if source.read(&statements).await? {
         return Ok(());
     }
-    let sentence =
-        format!("the publication {name} was changed or dropped at the source, so changes may be missing; start the migration again");
+    let sentence = format!(
+        "the publication {name} was changed or dropped at the source, so changes may be missing; start the migration again"
+    );
     Err(Error::integrity(sentence).with_code(ErrorCode::PublicationChanged))
 }
 
 /// Tables that could be followed and are not.
 pub(super) async fn unpublished(node: &Node, from: &Login, name: &str) -> Result<Vec<Name>> {
-    on_both_sides(node, from, &format!("NOT EXISTS (SELECT {}) AND {}", memberships(name), followable())).await
+    on_both_sides(
+        node,
+        from,
+        &format!("NOT EXISTS (SELECT {}) AND {}", memberships(name), followable()),
+    )
+    .await
 }
 
 pub(super) async fn unfollowable(node: &Node, from: &Login) -> Result<Vec<Name>> {
@@ -82,13 +98,18 @@ pub(super) async fn unfollowable(node: &Node, from: &Login) -> Result<Vec<Name>>
 
 /// The source's tables `c` that meet the condition, as far as the cluster has them.
 async fn on_both_sides(node: &Node, from: &Login, condition: &str) -> Result<Vec<Name>> {
-    let tables = format!("SELECT coalesce(json_agg(json_build_array(n.nspname, c.relname)), '[]') {OWN} AND c.relkind = 'r'");
-    let theirs: Vec<Name> = read(node, from.clone(), SOURCE, &format!("{tables} AND {condition};")).await?;
-    let ours: BTreeSet<Name> = read(node, login::target(node), CLUSTER, &format!("{tables};")).await?;
+    let tables = format!(
+        "SELECT coalesce(json_agg(json_build_array(n.nspname, c.relname)), '[]') {OWN} AND c.relkind = 'r'"
+    );
+    let theirs: Vec<Name> =
+        read(node, from.clone(), SOURCE, &format!("{tables} AND {condition};")).await?;
+    let ours: BTreeSet<Name> =
+        read(node, login::target(node), CLUSTER, &format!("{tables};")).await?;
     Ok(theirs.into_iter().filter(|table| ours.contains(table)).collect())
 }
 
-/// One transaction for each table. The first lock waits long enough for autovacuum to give way, and holds no writer up.
+/// One transaction for each table. The first lock waits long enough for autovacuum to give way, and
+/// holds no writer up.
 pub(super) async fn add(node: &Node, from: &Login, name: &str, tables: &[Name]) -> Result<()> {
     let body = format!(
         "DECLARE t regclass; old text; BEGIN
@@ -113,21 +134,35 @@ END LOOP; END",
 
 /// As JSON: the earlier identity by the OID of its table.
 fn changed_identities(name: &str) -> String {
-    format!("coalesce((SELECT obj_description(oid, 'pg_publication') FROM pg_publication WHERE pubname = '{name}'), '{{}}')::jsonb")
+    format!(
+        "coalesce((SELECT obj_description(oid, 'pg_publication') FROM pg_publication WHERE pubname = '{name}'), '{{}}')::jsonb"
+    )
 }
 
 /// A write that changes nothing. Its commit puts all earlier WAL on disk, and only that is sent.
 pub(super) fn touch(name: &str) -> String {
-    let comment = format!("EXECUTE format('COMMENT ON PUBLICATION {name} IS %L', {});", changed_identities(name));
-    block(&format!("BEGIN SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '2s'; {comment} END"))
+    let comment = format!(
+        "EXECUTE format('COMMENT ON PUBLICATION {name} IS %L', {});",
+        changed_identities(name)
+    );
+    block(&format!(
+        "BEGIN SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '2s'; {comment} END"
+    ))
 }
 
 /// Leaves the source as it was.
 pub(super) async fn remove(node: &Node, from: &Login, name: &str, before: &Before) -> Result<()> {
     const SYSTEM: &str = "SELECT system_identifier::text FROM pg_control_system()";
-    let system: String = target(node).await?.query_one_scalar(SYSTEM, &[]).await.map_err(sql("reading the identity of the cluster"))?;
-    // Each table has a slot of its own while it is copied. Those stay if the source was away when the cluster let go of it.
-    let slot = format!("FROM pg_replication_slots WHERE (slot_name = '{name}' OR slot_name::text ~ '^pg_[0-9]+_sync_[0-9]+_{system}$')");
+    let system: String = target(node)
+        .await?
+        .query_one_scalar(SYSTEM, &[])
+        .await
+        .map_err(sql("reading the identity of the cluster"))?;
+    // Each table has a slot of its own while it is copied. Those stay if the source was away when
+    // the cluster let go of it.
+    let slot = format!(
+        "FROM pg_replication_slots WHERE (slot_name = '{name}' OR slot_name::text ~ '^pg_[0-9]+_sync_[0-9]+_{system}$')"
+    );
     let statements = format!(
         "SET lock_timeout = '2s';
 SELECT pg_terminate_backend(active_pid), pg_sleep(0.5) {slot} AND active_pid IS NOT NULL;
@@ -144,9 +179,12 @@ DROP PUBLICATION IF EXISTS {name};",
     retry(node, from, &statements).await.map_err(|e| e.with_hint(by_hand))
 }
 
-/// The publication first stops to publish, or updates would fail. The survey knows the identities if it is gone.
+/// The publication first stops to publish, or updates would fail. The survey knows the identities
+/// if it is gone.
 fn restore_identities(name: &str, before: &Before) -> String {
-    let surveyed = before.keyless.iter().map(|table| (quoted(&(table.schema.clone(), table.name.clone())), table.identity.clone().into()));
+    let surveyed = before.keyless.iter().map(|table| {
+        (quoted(&(table.schema.clone(), table.name.clone())), table.identity.clone().into())
+    });
     format!(
         "DECLARE t regclass; old text; BEGIN
 IF EXISTS (SELECT FROM pg_publication WHERE pubname = '{name}') THEN ALTER PUBLICATION {name} SET (publish = ''); COMMIT; END IF;
@@ -169,7 +207,9 @@ async fn retry(node: &Node, from: &Login, statements: &str) -> Result<()> {
     let mut tries = 1;
     loop {
         match ask(node, from.clone(), SOURCE, statements).await {
-            Err(e) if e.code == ErrorCode::SourceLocked && tries < LOCK_TRIES => tokio::time::sleep(TRY_EVERY).await,
+            Err(e) if e.code == ErrorCode::SourceLocked && tries < LOCK_TRIES => {
+                tokio::time::sleep(TRY_EVERY).await
+            }
             done => return done.map(drop),
         }
         tries += 1;

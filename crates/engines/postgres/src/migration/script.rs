@@ -1,5 +1,6 @@
-//! A dump in plain SQL. It is read here and sent statement by statement as the cluster's user: `psql` would obey commands in it
-//! that start programs. Each statement runs, is named in a note, or ends the load.
+//! A dump in plain SQL. It is read here and sent statement by statement as the cluster's user:
+//! `psql` would obey commands in it that start programs. Each statement runs, is named in a note,
+//! or ends the load.
 
 mod commands;
 mod lines;
@@ -56,14 +57,17 @@ pub(super) async fn load(node: &Node, dump: DumpFile, is_archive: bool) -> Resul
     };
     while let Some(line) = loader.lines.next().await? {
         let place = loader.lines.number;
-        loader.line(line).await.map_err(|e| if is_archive { e } else { e.context(format!("line {place} of the dump")) })?;
+        loader.line(line).await.map_err(|e| {
+            if is_archive { e } else { e.context(format!("line {place} of the dump")) }
+        })?;
     }
     loader.refuse_unfinished().await?;
     Ok(loader.notes.sentences())
 }
 
 async fn session(node: &Node) -> Result<Client> {
-    // Hundreds of thousands of single rows need not wait for the disk each. The statistics that follow do.
+    // Hundreds of thousands of single rows need not wait for the disk each. The statistics that
+    // follow do.
     const PREPARE: &str = "SET synchronous_commit = off";
     let client = login::target_client(node).await?;
     client.batch_execute(PREPARE).await.map_err(sql("preparing the session"))?;
@@ -82,7 +86,8 @@ struct Loader<'a> {
     node: &'a Node,
     client: Client,
     lines: Lines,
-    /// The file says itself that it is Unicode. An editor that saved it so has left the encoding that it names.
+    /// The file says itself that it is Unicode. An editor that saved it so has left the encoding
+    /// that it names.
     is_marked: bool,
     has_new_line_ends: bool,
     splitter: Splitter,
@@ -134,7 +139,9 @@ impl Loader<'_> {
     async fn obey(&mut self, command: Command<'_>) -> Result<()> {
         match command {
             Command::Nothing => {}
-            Command::Restrict(true) if self.is_restricted => return Err(incomplete("one dump in it ends early, and another follows")),
+            Command::Restrict(true) if self.is_restricted => {
+                return Err(incomplete("one dump in it ends early, and another follows"));
+            }
             Command::Restrict(is_on) => self.is_restricted = is_on,
             Command::Encoding(encoding) => self.decode_from(encoding).await?,
             Command::Copy(text) => self.perform(Statement::new(text, &self.splitter)).await?,
@@ -142,7 +149,10 @@ impl Loader<'_> {
                 self.refuse_open_transaction().await?;
                 if let Some(name) = database.filter(|name| self.database.as_deref() != Some(name)) {
                     if self.has_objects().await? {
-                        return Err(refused(format!("the dump goes on in another database, {}; {ONE_DATABASE}", shown(name))));
+                        return Err(refused(format!(
+                            "the dump goes on in another database, {}; {ONE_DATABASE}",
+                            shown(name)
+                        )));
                     }
                     self.database = Some(name.into());
                     self.notes.leave_out(format!("\\connect {}", shown(name)), DATABASE);
@@ -168,10 +178,15 @@ impl Loader<'_> {
         }
         if self.has_new_line_ends && statement.writes_lines() {
             let why = "a text has a line end, and the dump is in UTF-16, as PowerShell's `>` writes it, which changes line ends";
-            return Err(refused(format!("{why}; create it again with pg_dump --file in place of `>`")));
+            return Err(refused(format!(
+                "{why}; create it again with pg_dump --file in place of `>`"
+            )));
         }
         let how = statement.treat(self.is_first);
-        self.triggers.prepare(&self.client, &statement).await.map_err(sql("disabling the checks of foreign keys"))?;
+        self.triggers
+            .prepare(&self.client, &statement)
+            .await
+            .map_err(sql("disabling the checks of foreign keys"))?;
         if statement.takes_rows() {
             return self.copy(&statement, how).await;
         }
@@ -180,7 +195,9 @@ impl Loader<'_> {
             return Ok(());
         }
         match statement.setting() {
-            Some((name, value)) if name == "client_encoding" => return self.decode_from(&value).await,
+            Some((name, value)) if name == "client_encoding" => {
+                return self.decode_from(&value).await;
+            }
             Some((name, value)) if name == "standard_conforming_strings" => {
                 self.splitter.has_escapes = ["off", "false", "no", "0"].contains(&value.as_str());
             }
@@ -205,20 +222,42 @@ impl Loader<'_> {
     }
 
     /// Mainstay creates the extensions that it offers. `false` if that is left to the statement.
-    async fn provide(&mut self, statement: &Statement, name: &str, schema: Option<String>) -> Result<bool> {
+    async fn provide(
+        &mut self,
+        statement: &Statement,
+        name: &str,
+        schema: Option<String>,
+    ) -> Result<bool> {
         const DOING: &str = "preparing for an extension";
-        let of_other = edition::ALL.iter().find(|edition| edition.extension == name && edition.name != self.node.plan.engine);
+        let of_other = edition::ALL
+            .iter()
+            .find(|edition| edition.extension == name && edition.name != self.node.plan.engine);
         let why = match of_other {
             Some(edition) => format!("it needs a cluster with --engine {}", edition.name),
             None if !extensions::is_offered(name) => return Ok(false),
             None => {
-                // Another session does it, which would wait for this one. A load that fails is undone as a whole anyway.
+                // Another session does it, which would wait for this one. A load that fails is
+                // undone as a whole anyway.
                 if self.is_in_transaction().await.map_err(sql(DOING))? {
                     self.client.batch_execute("COMMIT AND CHAIN").await.map_err(sql(DOING))?;
                 }
-                let current = self.client.query_one_scalar("SELECT coalesce(current_schema()::text, 'public')", &[]).await;
-                match extensions::create_in(self.node, name, &schema.unwrap_or(current.map_err(sql(DOING))?)).await {
-                    Err(e) if e.code == ErrorCode::ExtensionNotInstalled || e.code == ErrorCode::SchemaInUse => e.message,
+                let current = self
+                    .client
+                    .query_one_scalar("SELECT coalesce(current_schema()::text, 'public')", &[])
+                    .await;
+                match extensions::create_in(
+                    self.node,
+                    name,
+                    &schema.unwrap_or(current.map_err(sql(DOING))?),
+                )
+                .await
+                {
+                    Err(e)
+                        if e.code == ErrorCode::ExtensionNotInstalled
+                            || e.code == ErrorCode::SchemaInUse =>
+                    {
+                        e.message
+                    }
                     created => return created.map(|()| true),
                 }
             }
@@ -229,9 +268,11 @@ impl Loader<'_> {
     }
 
     /// Another text, where that of the dump is for a superuser or names what is not here.
-    async fn adapt(&mut self, statement: &Statement) -> Result<Option<String>, tokio_postgres::Error> {
-        const KIND: &str =
-            "SELECT category ~ '^(Reporting and Logging|Statistics)' FROM pg_settings WHERE name = $1 AND context = 'superuser'";
+    async fn adapt(
+        &mut self,
+        statement: &Statement,
+    ) -> Result<Option<String>, tokio_postgres::Error> {
+        const KIND: &str = "SELECT category ~ '^(Reporting and Logging|Statistics)' FROM pg_settings WHERE name = $1 AND context = 'superuser'";
         if let Some((table, is_off, own)) = statement.all_triggers() {
             self.triggers.switch(&self.client, table, is_off).await?;
             return Ok(Some(own));
@@ -241,42 +282,76 @@ impl Loader<'_> {
             let what = format!("SET {} in {}", shown(&name), statement.heading());
             match self.client.query_opt_scalar::<bool, _>(KIND, &[&name]).await? {
                 Some(true) => {
-                    self.notes.others.push(format!("left out: {what} (only a superuser may change what is logged)"));
+                    self.notes.others.push(format!(
+                        "left out: {what} (only a superuser may change what is logged)"
+                    ));
                     dropped.push(clause);
                 }
-                Some(false) => self.notes.others.push(format!("{what} needs a superuser, so calls of that routine will fail")),
+                Some(false) => self
+                    .notes
+                    .others
+                    .push(format!("{what} needs a superuser, so calls of that routine will fail")),
                 None => {}
             }
         }
-        Ok(if dropped.is_empty() { statement.localized(&ident(login::database(self.node))) } else { Some(statement.with(&dropped, "")) })
+        Ok(if dropped.is_empty() {
+            statement.localized(&ident(login::database(self.node)))
+        } else {
+            Some(statement.with(&dropped, ""))
+        })
     }
 
     /// A refusal that the excuse covers becomes a note, and does not end the dump's transaction.
-    async fn attempt(&mut self, statement: &Statement, text: &str, excuse: Excuse) -> Result<(), tokio_postgres::Error> {
+    async fn attempt(
+        &mut self,
+        statement: &Statement,
+        text: &str,
+        excuse: Excuse,
+    ) -> Result<(), tokio_postgres::Error> {
         // These are not allowed after a query or a savepoint.
         let is_guarded = !statement.starts("SET TRANSACTION") && self.is_in_transaction().await?;
         if is_guarded {
             self.client.batch_execute("SAVEPOINT mainstay").await?;
         }
         let Err(e) = self.client.batch_execute(text).await else {
-            return if is_guarded { self.client.batch_execute("RELEASE mainstay").await } else { Ok(()) };
+            return if is_guarded {
+                self.client.batch_execute("RELEASE mainstay").await
+            } else {
+                Ok(())
+            };
         };
         let Some(db) = e.as_db_error() else { return Err(e) };
         let is = |code: SqlState| *db.code() == code;
-        let is_storage = statement.setting().is_some_and(|(name, _)| name == "default_table_access_method");
+        let is_storage =
+            statement.setting().is_some_and(|(name, _)| name == "default_table_access_method");
         let why = match excuse {
             Excuse::Missing if excuse.covers(db.code()) => "there is nothing to drop".into(),
             // What the cluster has before the dump, such as the schema of an extension, stays.
-            Excuse::Missing if self.is_first && (is(SqlState::INSUFFICIENT_PRIVILEGE) || is(SqlState::DEPENDENT_OBJECTS_STILL_EXIST)) => {
+            Excuse::Missing
+                if self.is_first
+                    && (is(SqlState::INSUFFICIENT_PRIVILEGE)
+                        || is(SqlState::DEPENDENT_OBJECTS_STILL_EXIST)) =>
+            {
                 said(db.message())
             }
             _ if excuse.covers(db.code()) || is_storage => said(db.message()),
-            _ if statement.extension().is_some() && is(SqlState::DUPLICATE_OBJECT) => said(db.message()),
+            _ if statement.extension().is_some() && is(SqlState::DUPLICATE_OBJECT) => {
+                said(db.message())
+            }
             _ => return Err(e),
         };
-        self.missing.extend(statement.extension().filter(|_| !is(SqlState::DUPLICATE_OBJECT)).map(|(name, _)| shown(&name)));
+        self.missing.extend(
+            statement
+                .extension()
+                .filter(|_| !is(SqlState::DUPLICATE_OBJECT))
+                .map(|(name, _)| shown(&name)),
+        );
         self.notes.leave_out(statement.heading(), &why);
-        if is_guarded { self.client.batch_execute("ROLLBACK TO mainstay; RELEASE mainstay").await } else { Ok(()) }
+        if is_guarded {
+            self.client.batch_execute("ROLLBACK TO mainstay; RELEASE mainstay").await
+        } else {
+            Ok(())
+        }
     }
 
     /// The server's refusal with a way out.
@@ -313,16 +388,27 @@ impl Loader<'_> {
         if statement.lists_hypertables() && !rows.is_empty() {
             return Err(refused(HYPERTABLES));
         }
-        // Dumps name the tables in which an extension keeps its settings, even without rows, and those are not the user's.
-        let is_idle = is_over && rows.is_empty() && !self.may_write(statement).await.map_err(|e| self.explain(statement, e))?;
+        // Dumps name the tables in which an extension keeps its settings, even without rows, and
+        // those are not the user's.
+        let is_idle = is_over
+            && rows.is_empty()
+            && !self.may_write(statement).await.map_err(|e| self.explain(statement, e))?;
         if is_idle || how != Treat::Run {
             while !is_over {
                 is_over = self.next_rows().await?.1;
             }
-            self.notes.leave_out(statement.heading(), if let Treat::Skip(why) = how { why } else { "it has no rows" });
+            self.notes.leave_out(
+                statement.heading(),
+                if let Treat::Skip(why) = how { why } else { "it has no rows" },
+            );
             return Ok(());
         }
-        let mut sink = pin!(self.client.copy_in::<str, Bytes>(&statement.text).await.map_err(|e| self.explain(statement, e))?);
+        let mut sink = pin!(
+            self.client
+                .copy_in::<str, Bytes>(&statement.text)
+                .await
+                .map_err(|e| self.explain(statement, e))?
+        );
         loop {
             sink.send(rows).await.map_err(|e| self.explain(statement, e))?;
             if is_over {
@@ -333,7 +419,8 @@ impl Loader<'_> {
     }
 
     async fn may_write(&self, statement: &Statement) -> Result<bool, tokio_postgres::Error> {
-        const MAY: &str = "SELECT coalesce(has_table_privilege(to_regclass($1::text), 'INSERT'), $2)";
+        const MAY: &str =
+            "SELECT coalesce(has_table_privilege(to_regclass($1::text), 'INSERT'), $2)";
         self.client.query_one_scalar(MAY, &[&statement.target(), &self.missing.is_empty()]).await
     }
 
@@ -342,7 +429,11 @@ impl Loader<'_> {
         let mut rows = BytesMut::new();
         let mut is_over = false;
         while !is_over && rows.len() < BLOCK {
-            let line = self.lines.next().await?.ok_or_else(|| incomplete("it ends in the middle of a table"))?;
+            let line = self
+                .lines
+                .next()
+                .await?
+                .ok_or_else(|| incomplete("it ends in the middle of a table"))?;
             is_over = matches!(&line[..], b"\\.\n" | b"\\.\r\n" | b"\\.");
             if !is_over {
                 rows.extend_from_slice(&line);
@@ -353,7 +444,10 @@ impl Loader<'_> {
 
     /// The two times are the same only in the first statement of a transaction.
     async fn is_in_transaction(&self) -> Result<bool, tokio_postgres::Error> {
-        let answer = self.client.simple_query("SELECT WHERE pg_catalog.now() <> pg_catalog.statement_timestamp()").await?;
+        let answer = self
+            .client
+            .simple_query("SELECT WHERE pg_catalog.now() <> pg_catalog.statement_timestamp()")
+            .await?;
         Ok(answer.iter().any(|message| matches!(message, SimpleQueryMessage::Row(_))))
     }
 
@@ -376,15 +470,22 @@ impl Loader<'_> {
         }
         if self.begun.is_some() || self.is_restricted {
             let why = format!("it lacks the line with which pg_dump ends, `{END}`");
-            return Err(incomplete(&why).with_hint("if the file was edited and is whole, add that line"));
+            return Err(
+                incomplete(&why).with_hint("if the file was edited and is whole, add that line")
+            );
         }
         self.refuse_open_transaction().await?;
         if let Some(table) = self.triggers.left_off() {
-            return Err(incomplete(&format!("it disables the triggers of {} and has no ENABLE TRIGGER ALL for them", shown(table))));
+            return Err(incomplete(&format!(
+                "it disables the triggers of {} and has no ENABLE TRIGGER ALL for them",
+                shown(table)
+            )));
         }
         match self.has_objects().await? {
             true => Ok(()),
-            false => Err(refused("the dump is empty: it creates no table or other object; check that it is of the right database")),
+            false => Err(refused(
+                "the dump is empty: it creates no table or other object; check that it is of the right database",
+            )),
         }
     }
 }

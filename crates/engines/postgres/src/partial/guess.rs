@@ -1,5 +1,6 @@
-//! Guesses which files are needed, from the catalogues as they were copied. Any catalogue may have been rewritten to another file,
-//! so each call can reveal more: the filenode map leads to `pg_class`, that to `pg_depend`, and that to a table's parts.
+//! Guesses which files are needed, from the catalogues as they were copied. Any catalogue may have
+//! been rewritten to another file, so each call can reveal more: the filenode map leads to
+//! `pg_class`, that to `pg_depend`, and that to a table's parts.
 //!
 //! The offsets of columns follow from PostgreSQL's `src/include/catalog`.
 
@@ -29,16 +30,27 @@ pub(super) struct Wanted {
     pub major: u32,
 }
 
-pub(super) fn next_files(data: &Path, wanted: &Wanted, omitted: &Omitted) -> Result<BTreeSet<PathBuf>> {
+pub(super) fn next_files(
+    data: &Path,
+    wanted: &Wanted,
+    omitted: &Omitted,
+) -> Result<BTreeSet<PathBuf>> {
     let global = data.join("global");
-    let names = scan(&global, filenode_map(&global)?.get(&PG_DATABASE).copied().unwrap_or(PG_DATABASE), oid_and_name)?;
+    let names = scan(
+        &global,
+        filenode_map(&global)?.get(&PG_DATABASE).copied().unwrap_or(PG_DATABASE),
+        oid_and_name,
+    )?;
     let candidates = relations(omitted);
     let mut chosen = BTreeSet::<Relation>::new();
     // Nobody can connect to template0.
     for database in databases(&candidates).into_iter().filter(|database| *database != TEMPLATE0) {
-        let own = candidates.range(Relation { database, filenode: 0 }..=Relation { database, filenode: u32::MAX });
-        let is_wanted = names.iter().any(|(oid, name)| *oid == database && *name == wanted.database);
-        // The restore itself copies template1 if the cluster's database was dropped, and it must not copy a placeholder.
+        let own = candidates
+            .range(Relation { database, filenode: 0 }..=Relation { database, filenode: u32::MAX });
+        let is_wanted =
+            names.iter().any(|(oid, name)| *oid == database && *name == wanted.database);
+        // The restore itself copies template1 if the cluster's database was dropped, and it must
+        // not copy a placeholder.
         if database == TEMPLATE1 || is_wanted && wanted.table.is_none() {
             chosen.extend(own);
             continue;
@@ -47,9 +59,15 @@ pub(super) fn next_files(data: &Path, wanted: &Wanted, omitted: &Omitted) -> Res
         let needs = catalogues.needs(wanted.table.as_deref().filter(|_| is_wanted))?;
         // A file that `pg_class` does not know yet may be anything.
         let if_unknown = |filenode| !catalogues.classes.is_empty() || is_catalogue(filenode);
-        chosen.extend(own.filter(|relation| needs.get(&relation.filenode).copied().unwrap_or(if_unknown(relation.filenode))));
+        chosen.extend(own.filter(|relation| {
+            needs.get(&relation.filenode).copied().unwrap_or(if_unknown(relation.filenode))
+        }));
     }
-    Ok(omitted.keys().filter(|path| Relation::from_path(path).is_none_or(|relation| chosen.contains(&relation))).cloned().collect())
+    Ok(omitted
+        .keys()
+        .filter(|path| Relation::from_path(path).is_none_or(|relation| chosen.contains(&relation)))
+        .cloned()
+        .collect())
 }
 
 fn is_catalogue(oid: u32) -> bool {
@@ -81,15 +99,27 @@ impl Catalogues {
         // Version 18 has added `relallfrozen`.
         let relkind = if major >= 18 { 119 } else { 115 };
         let mapped = filenode_map(&directory)?;
-        let classes = scan(&directory, mapped.get(&PG_CLASS).copied().unwrap_or(PG_CLASS), |row| {
-            let is_sequence = row.byte(relkind)? == b'S';
-            Some(Class { oid: row.oid(0)?, name: row.name(4)?, schema: row.oid(68)?, filenode: row.oid(88)?, is_sequence })
-        })?;
+        let classes =
+            scan(&directory, mapped.get(&PG_CLASS).copied().unwrap_or(PG_CLASS), |row| {
+                let is_sequence = row.byte(relkind)? == b'S';
+                Some(Class {
+                    oid: row.oid(0)?,
+                    name: row.name(4)?,
+                    schema: row.oid(68)?,
+                    filenode: row.oid(88)?,
+                    is_sequence,
+                })
+            })?;
         Ok(Catalogues { directory, mapped, classes })
     }
 
     fn rows<T>(&self, catalogue: u32, read: impl Fn(Tuple) -> Option<T>) -> Result<Vec<T>> {
-        let filenodes: BTreeSet<u32> = self.classes.iter().filter(|class| class.oid == catalogue).map(|class| class.filenode).collect();
+        let filenodes: BTreeSet<u32> = self
+            .classes
+            .iter()
+            .filter(|class| class.oid == catalogue)
+            .map(|class| class.filenode)
+            .collect();
         let mut rows = vec![];
         for filenode in filenodes {
             rows.extend(scan(&self.directory, filenode, &read)?);
@@ -99,13 +129,17 @@ impl Catalogues {
 
     /// Says of each known filenode whether it is needed.
     fn needs(&self, table: Option<&str>) -> Result<BTreeMap<u32, bool>> {
-        let always = self.classes.iter().filter(|class| is_catalogue(class.oid) || table.is_some() && class.is_sequence);
+        let always = self
+            .classes
+            .iter()
+            .filter(|class| is_catalogue(class.oid) || table.is_some() && class.is_sequence);
         let mut roots: Vec<u32> = always.map(|class| class.oid).collect();
         if let Some(table) = table {
             roots.extend(self.find(table)?);
         }
         let needed = self.with_dependants(roots)?;
-        let mut needs: BTreeMap<u32, bool> = self.mapped.values().map(|filenode| (*filenode, true)).collect();
+        let mut needs: BTreeMap<u32, bool> =
+            self.mapped.values().map(|filenode| (*filenode, true)).collect();
         for class in &self.classes {
             *needs.entry(class.filenode).or_default() |= needed.contains(&class.oid);
         }
@@ -116,13 +150,15 @@ impl Catalogues {
     fn find(&self, typed: &str) -> Result<Vec<u32>> {
         let plain = |name: &str| name.replace('"', "").to_lowercase();
         let typed = plain(typed);
-        let schemas: BTreeMap<u32, String> = self.rows(PG_NAMESPACE, oid_and_name)?.into_iter().collect();
+        let schemas: BTreeMap<u32, String> =
+            self.rows(PG_NAMESPACE, oid_and_name)?.into_iter().collect();
         let mut exact = vec![];
         let mut elsewhere = vec![];
         for class in &self.classes {
             let Some(schema) = schemas.get(&class.schema) else { continue };
             let has_name = plain(&class.name) == typed;
-            if has_name && schema == "public" || plain(&format!("{schema}.{}", class.name)) == typed {
+            if has_name && schema == "public" || plain(&format!("{schema}.{}", class.name)) == typed
+            {
                 exact.push(class.oid);
             } else if has_name {
                 elsewhere.push(class.oid);
@@ -131,14 +167,19 @@ impl Catalogues {
         Ok(if exact.is_empty() { elsewhere } else { exact })
     }
 
-    /// Adds the tables of extensions, and then all TOAST tables, indexes, partitions and tables that inherit.
+    /// Adds the tables of extensions, and then all TOAST tables, indexes, partitions and tables
+    /// that inherit.
     fn with_dependants(&self, mut open: Vec<u32>) -> Result<BTreeSet<u32>> {
         let mut dependants = BTreeMap::<u32, Vec<u32>>::new();
-        for dependency in self.rows(PG_DEPEND, |row| Some((row.oid(0)?, row.oid(4)?, row.oid(12)?, row.oid(16)?)))? {
+        for dependency in self
+            .rows(PG_DEPEND, |row| Some((row.oid(0)?, row.oid(4)?, row.oid(12)?, row.oid(16)?)))?
+        {
             match dependency {
                 (PG_CLASS, member, PG_EXTENSION, _) => open.push(member),
                 // The index of a primary key depends on its table through the constraint.
-                (PG_CLASS | PG_CONSTRAINT, part, PG_CLASS | PG_CONSTRAINT, whole) => dependants.entry(whole).or_default().push(part),
+                (PG_CLASS | PG_CONSTRAINT, part, PG_CLASS | PG_CONSTRAINT, whole) => {
+                    dependants.entry(whole).or_default().push(part)
+                }
                 _ => {}
             }
         }

@@ -1,5 +1,5 @@
-//! Reads the leading, fixed-size columns of catalogues without a server. Deleted rows are read too, and a torn page may yield
-//! anything, so the result is only good for a guess.
+//! Reads the leading, fixed-size columns of catalogues without a server. Deleted rows are read too,
+//! and a torn page may yield anything, so the result is only good for a guess.
 
 use mainstay_drivers::{Result, files};
 use std::{
@@ -35,8 +35,13 @@ impl Tuple<'_> {
 }
 
 /// The rows of a relation in `directory`. It has none if it was not fetched.
-pub(super) fn scan<T>(directory: &Path, filenode: u32, read: impl Fn(Tuple) -> Option<T>) -> Result<Vec<T>> {
-    let names = std::iter::once(filenode.to_string()).chain((1..).map(|segment: u32| format!("{filenode}.{segment}")));
+pub(super) fn scan<T>(
+    directory: &Path,
+    filenode: u32,
+    read: impl Fn(Tuple) -> Option<T>,
+) -> Result<Vec<T>> {
+    let names = std::iter::once(filenode.to_string())
+        .chain((1..).map(|segment: u32| format!("{filenode}.{segment}")));
     let mut rows = vec![];
     let mut page = [0; PAGE];
     for path in names.map(|name| directory.join(name)).take_while(|path| files::is_file(path)) {
@@ -60,7 +65,8 @@ fn tuples(page: &[u8; PAGE]) -> impl Iterator<Item = Tuple<'_>> {
     })
 }
 
-/// The filenodes of the catalogues for which `pg_class` has none, by their OIDs. The map is empty if it was not fetched.
+/// The filenodes of the catalogues for which `pg_class` has none, by their OIDs. The map is empty
+/// if it was not fetched.
 pub(super) fn filenode_map(directory: &Path) -> Result<BTreeMap<u32, u32>> {
     let bytes = match files::read(directory.join("pg_filenode.map")) {
         Err(e) if e.kind() == ErrorKind::NotFound => vec![],
@@ -78,15 +84,20 @@ mod tests {
 
     #[test]
     fn pointers_that_lead_nowhere_are_skipped() {
-        let pointers: [(u32, u32, u32); 5] = [(8000, 1, 28), (8000, 3, 28), (8190, 1, 28), (30_000, 1, 28), (8000, 1, 23)];
+        let pointers: [(u32, u32, u32); 5] =
+            [(8000, 1, 28), (8000, 3, 28), (8190, 1, 28), (30_000, 1, 28), (8000, 1, 23)];
         let mut page = [0; PAGE];
         for (n, (offset, state, length)) in pointers.into_iter().enumerate() {
-            page[POINTERS + 4 * n..][..4].copy_from_slice(&(offset | (state << 15) | (length << 17)).to_ne_bytes());
+            page[POINTERS + 4 * n..][..4]
+                .copy_from_slice(&(offset | (state << 15) | (length << 17)).to_ne_bytes());
         }
         page[LOWER] = 44;
         page[8000 + HEADER_LENGTH] = 24;
         page[8024] = 7;
-        assert_eq!(tuples(&page).map(|tuple| (tuple.oid(0), tuple.name(4))).collect::<Vec<_>>(), [(Some(7), None)]);
+        assert_eq!(
+            tuples(&page).map(|tuple| (tuple.oid(0), tuple.name(4))).collect::<Vec<_>>(),
+            [(Some(7), None)]
+        );
         assert_eq!(tuples(&[0; PAGE]).count() + tuples(&[0xff; PAGE]).count(), 0);
     }
 }

@@ -1,7 +1,8 @@
 //! Restores one table or database from its own files and the catalogues.
 //!
-//! The files are chosen by a [`guess`] from catalogues that are not yet consistent. The result does not depend on that guess:
-//! omitted relations have no file once the [`placeholders`] are gone, and the recovered server says what is [`needed`].
+//! The files are chosen by a [`guess`] from catalogues that are not yet consistent. The result does
+//! not depend on that guess: omitted relations have no file once the [`placeholders`] are gone, and
+//! the recovered server says what is [`needed`].
 
 mod guess;
 mod heap;
@@ -26,7 +27,13 @@ use std::{
 
 #[async_trait]
 impl PartialRestores for Postgres {
-    async fn choose(&self, node: &Node, facts: &Facts, subset: &Subset, omitted: &Omitted) -> Result<BTreeSet<PathBuf>> {
+    async fn choose(
+        &self,
+        node: &Node,
+        facts: &Facts,
+        subset: &Subset,
+        omitted: &Omitted,
+    ) -> Result<BTreeSet<PathBuf>> {
         let database = database(node, subset);
         // The cluster's own database gets its present name only after recovery.
         let former_name = facts.names.get("database").filter(|_| database == own_database(node));
@@ -35,14 +42,16 @@ impl PartialRestores for Postgres {
             table: subset.table.clone(),
             major: version_key(&node.installed.version).first().copied().unwrap_or_default(),
         };
-        on_files(node, omitted, move |data, omitted| guess::next_files(data, &wanted, omitted)).await
+        on_files(node, omitted, move |data, omitted| guess::next_files(data, &wanted, omitted))
+            .await
     }
 
     async fn unlist(&self, node: &Node, omitted: &Omitted) -> Result<()> {
         let path = node.paths.data.join("backup_manifest");
         let list = unblocked::read(&path).await?;
         let shorter = manifest::without(&list, |file| omitted.contains_key(Path::new(file)));
-        let shorter = shorter.ok_or_else(|| Error::integrity("the backup's list of files is not readable"))?;
+        let shorter = shorter
+            .ok_or_else(|| Error::integrity("the backup's list of files is not readable"))?;
         node.put_files(vec![private_file(path, shorter)]).await
     }
 
@@ -55,7 +64,12 @@ impl PartialRestores for Postgres {
         on_files(node, omitted, placeholders::remove).await
     }
 
-    async fn missing(&self, node: &Node, subset: &Subset, omitted: &Omitted) -> Result<BTreeSet<PathBuf>> {
+    async fn missing(
+        &self,
+        node: &Node,
+        subset: &Subset,
+        omitted: &Omitted,
+    ) -> Result<BTreeSet<PathBuf>> {
         needed::missing(node, database(node, subset), subset.table.as_deref(), omitted).await
     }
 }

@@ -17,13 +17,21 @@ use std::{
 const DOING: &str = "listing the files that are needed";
 
 /// A database or table that does not exist needs nothing. Whoever reads it next reports that.
-pub(super) async fn missing(node: &Node, database: &str, table: Option<&str>, omitted: &Omitted) -> Result<BTreeSet<PathBuf>> {
+pub(super) async fn missing(
+    node: &Node,
+    database: &str,
+    table: Option<&str>,
+    omitted: &Omitted,
+) -> Result<BTreeSet<PathBuf>> {
     let session = match admin_named(node, database).await {
         Err(e) if e.kind == Kind::NotFound => return Ok(BTreeSet::new()),
         session => session?,
     };
     let Some(typed) = table else {
-        let paths = session.query_scalar("SELECT pg_relation_filepath(oid) FROM pg_class", &[]).await.map_err(sql(DOING))?;
+        let paths = session
+            .query_scalar("SELECT pg_relation_filepath(oid) FROM pg_class", &[])
+            .await
+            .map_err(sql(DOING))?;
         return Ok(omitted_among(paths, omitted));
     };
     let all = tables(&session).await?;
@@ -36,8 +44,9 @@ pub(super) async fn missing(node: &Node, database: &str, table: Option<&str>, om
     Ok(missing)
 }
 
-/// Besides the table `$1`, a copy reads catalogues, sequences and the tables of extensions. Detaching a partition reads the tables
-/// that refer to it, and TimescaleDB keeps compressed rows in tables that do not inherit from the hypertable.
+/// Besides the table `$1`, a copy reads catalogues, sequences and the tables of extensions.
+/// Detaching a partition reads the tables that refer to it, and TimescaleDB keeps compressed rows
+/// in tables that do not inherit from the hypertable.
 fn paths_query() -> String {
     format!(
         "WITH RECURSIVE own AS ({FAMILY}), referring (id) AS (
@@ -55,13 +64,26 @@ SELECT pg_relation_filepath(id) FROM (TABLE toasted UNION SELECT indexrelid FROM
 }
 
 fn omitted_among(paths: Vec<Option<String>>, omitted: &Omitted) -> BTreeSet<PathBuf> {
-    let needed: BTreeSet<Relation> = paths.iter().flatten().filter_map(|path| Relation::from_path(Path::new(path))).collect();
-    omitted.keys().filter(|path| Relation::from_path(path).is_some_and(|relation| needed.contains(&relation))).cloned().collect()
+    let needed: BTreeSet<Relation> =
+        paths.iter().flatten().filter_map(|path| Relation::from_path(Path::new(path))).collect();
+    omitted
+        .keys()
+        .filter(|path| Relation::from_path(path).is_some_and(|relation| needed.contains(&relation)))
+        .cloned()
+        .collect()
 }
 
-/// Planning runs functions of the table's owner, which may read any other table. No catalogue tells that.
+/// Planning runs functions of the table's owner, which may read any other table. No catalogue tells
+/// that.
 async fn plan_reading(node: &Node, database: &str, table: &Table) -> Result<()> {
     let reader = Reader::open(node, &Name::new(database.as_bytes())).await?;
-    let explain = format!("SET lock_timeout = '10s'; EXPLAIN SELECT * FROM {}.{}", table.quoted.0, table.quoted.1);
-    reader.session.batch_execute(&explain).await.map_err(sql("reading the table without the other tables"))
+    let explain = format!(
+        "SET lock_timeout = '10s'; EXPLAIN SELECT * FROM {}.{}",
+        table.quoted.0, table.quoted.1
+    );
+    reader
+        .session
+        .batch_execute(&explain)
+        .await
+        .map_err(sql("reading the table without the other tables"))
 }

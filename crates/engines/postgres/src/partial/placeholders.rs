@@ -1,8 +1,10 @@
-//! Sparse files in place of the omitted ones, for as long as the server recovers. Without them, it would fill each relation with
-//! zeros up to the page that the WAL changes. A placeholder reads as an empty table, so none may remain.
+//! Sparse files in place of the omitted ones, for as long as the server recovers. Without them, it
+//! would fill each relation with zeros up to the page that the WAL changes. A placeholder reads as
+//! an empty table, so none may remain.
 //!
-//! Only `CREATE DATABASE … STRATEGY FILE_COPY` and `ALTER DATABASE … SET TABLESPACE` make recovery copy files. They copy all files
-//! of a database's directory, so a marker that is named after its directory shows where placeholders have gone.
+//! Only `CREATE DATABASE … STRATEGY FILE_COPY` and `ALTER DATABASE … SET TABLESPACE` make recovery
+//! copy files. They copy all files of a database's directory, so a marker that is named after its
+//! directory shows where placeholders have gone.
 
 use super::relation::{Relation, databases, relations};
 use mainstay_drivers::{Result, files, partial::Omitted};
@@ -34,9 +36,14 @@ pub(super) fn remove(data: &Path, omitted: &Omitted) -> Result<()> {
             let path = Path::new("base").join(directory.file_name()).join(&name);
             let marked = name.to_str().and_then(|name| name.strip_prefix(MARKER));
             if marked.is_some_and(|database| directory.file_name() != database) {
-                return Err(Error::conflict(ErrorCode::NoExtract, "the WAL creates a database with STRATEGY FILE_COPY"));
+                return Err(Error::conflict(
+                    ErrorCode::NoExtract,
+                    "the WAL creates a database with STRATEGY FILE_COPY",
+                ));
             }
-            if marked.is_some() || Relation::from_path(&path).is_some_and(|relation| omitted.contains(&relation)) {
+            if marked.is_some()
+                || Relation::from_path(&path).is_some_and(|relation| omitted.contains(&relation))
+            {
                 files::remove_file(data.join(path))?;
             }
         }
@@ -63,7 +70,10 @@ mod tests {
             fs::write(data.join("base/5").join(name), "").unwrap();
         }
         remove(data, &omitted).unwrap();
-        let left: Vec<_> = fs::read_dir(data.join("base/5")).unwrap().map(|file| file.unwrap().file_name()).collect();
+        let left: Vec<_> = fs::read_dir(data.join("base/5"))
+            .unwrap()
+            .map(|file| file.unwrap().file_name())
+            .collect();
         assert_eq!(left, ["170001"]);
 
         add(data, &omitted).unwrap();

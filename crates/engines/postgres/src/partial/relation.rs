@@ -1,4 +1,5 @@
-//! Which relation a file belongs to. A relation is restored with all of its segments and forks, or omitted with all of them.
+//! Which relation a file belongs to. A relation is restored with all of its segments and forks, or
+//! omitted with all of them.
 
 use crate::capture::pages::segment;
 use mainstay_drivers::partial::Omitted;
@@ -16,11 +17,19 @@ pub(super) struct Relation {
 }
 
 impl Relation {
-    /// `None` for files that are never omitted. These include the fork from which recovery resets an unlogged relation.
+    /// `None` for files that are never omitted. These include the fork from which recovery resets
+    /// an unlogged relation.
     pub fn from_path(path: &Path) -> Option<Relation> {
         segment(path)?;
-        let (database, name) = path.to_str().filter(|path| !path.contains("_init"))?.strip_prefix("base/")?.split_once('/')?;
-        Some(Relation { database: database.parse().ok()?, filenode: name.split(['_', '.']).next()?.parse().ok()? })
+        let (database, name) = path
+            .to_str()
+            .filter(|path| !path.contains("_init"))?
+            .strip_prefix("base/")?
+            .split_once('/')?;
+        Some(Relation {
+            database: database.parse().ok()?,
+            filenode: name.split(['_', '.']).next()?.parse().ok()?,
+        })
     }
 }
 
@@ -39,9 +48,20 @@ mod tests {
     #[test]
     fn segments_and_forks_are_one_relation() {
         for path in ["base/5/17000", "base/5/17000.12", "base/5/17000_fsm", "base/5/17000_vm.1"] {
-            assert_eq!(Relation::from_path(Path::new(path)), Some(Relation { database: 5, filenode: 17000 }), "{path}");
+            assert_eq!(
+                Relation::from_path(Path::new(path)),
+                Some(Relation { database: 5, filenode: 17000 }),
+                "{path}"
+            );
         }
-        for path in ["base/5/17000_init", "base/5/PG_VERSION", "base/5/pg_filenode.map", "base/5", "global/1262", "pg_xact/0000"] {
+        for path in [
+            "base/5/17000_init",
+            "base/5/PG_VERSION",
+            "base/5/pg_filenode.map",
+            "base/5",
+            "global/1262",
+            "pg_xact/0000",
+        ] {
             assert_eq!(Relation::from_path(Path::new(path)), None, "{path}");
         }
     }

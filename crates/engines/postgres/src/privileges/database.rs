@@ -1,4 +1,5 @@
-//! The privileges inside one database. No statement here reads a table of a user, or runs a function of one.
+//! The privileges inside one database. No statement here reads a table of a user, or runs a
+//! function of one.
 
 use super::members::{READS, WRITES_LARGE_OBJECTS};
 use crate::connect::literal;
@@ -12,7 +13,8 @@ pub(super) struct Wanted {
 /// Clients queue behind a statement that waits for a lock. The caller's next commit flushes these.
 const SESSION: &str = "SET lock_timeout = '5s'; SET synchronous_commit = off";
 
-/// The statements for the schemas `n` and the relations `c` that meet a condition and lack their grant.
+/// The statements for the schemas `n` and the relations `c` that meet a condition and lack their
+/// grant.
 const MISSING: &str = "
 SELECT format('GRANT USAGE ON SCHEMA %s TO {reads}', n.oid::regnamespace) FROM pg_namespace n
  WHERE {schemas} AND n.nspname !~ '^pg_' AND NOT has_schema_privilege(to_regrole('{reads}')::oid, n.oid, 'USAGE')
@@ -32,7 +34,8 @@ EXCEPTION WHEN OTHERS THEN
     RAISE WARNING 'the members of {reads} cannot read this yet: %', SQLERRM;
 END";
 
-/// As parts of a built-in extension, function and trigger are in no dump, and `pg_upgrade` leaves them out.
+/// As parts of a built-in extension, function and trigger are in no dump, and `pg_upgrade` leaves
+/// them out.
 const INSTALL: &str = "
 BEGIN
     IF (SELECT prosrc FROM pg_proc WHERE oid = to_regprocedure('pg_catalog.mainstay_grant_reads()')) IS DISTINCT FROM {body} THEN
@@ -59,7 +62,8 @@ DECLARE statement text; BEGIN
     END LOOP;
 END";
 
-/// `pg_dump` writes the privileges of built-in functions where they differ from those in `pg_init_privs`.
+/// `pg_dump` writes the privileges of built-in functions where they differ from those in
+/// `pg_init_privs`.
 const LARGE_OBJECTS: &str = "
 DECLARE found regprocedure; BEGIN
     FOR found IN
@@ -75,13 +79,21 @@ DECLARE found regprocedure; BEGIN
 END";
 
 fn missing(schemas: &str, relations: &str) -> String {
-    MISSING.replace("{schemas}", schemas).replace("{relations}", relations).replace("{reads}", READS)
+    MISSING
+        .replace("{schemas}", schemas)
+        .replace("{relations}", relations)
+        .replace("{reads}", READS)
 }
 
-/// Each is a request of its own. The trigger comes before the grants, so that no new table is missed.
+/// Each is a request of its own. The trigger comes before the grants, so that no new table is
+/// missed.
 pub(super) fn statements(wanted: Wanted) -> Vec<String> {
     let is_limited = wanted.has_read_only_users.to_string();
-    let mut blocks = vec![LARGE_OBJECTS.replace("{is_limited}", &is_limited).replace("{writers}", WRITES_LARGE_OBJECTS)];
+    let mut blocks = vec![
+        LARGE_OBJECTS
+            .replace("{is_limited}", &is_limited)
+            .replace("{writers}", WRITES_LARGE_OBJECTS),
+    ];
     if wanted.has_readers {
         let of_statement = missing("n.oid = ANY (schemas)", "c.oid = ANY (relations)");
         let body = ON_CREATE.replace("{missing}", &of_statement).replace("{reads}", READS);

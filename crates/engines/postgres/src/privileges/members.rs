@@ -7,7 +7,8 @@ use mainstay_drivers::engine::Node;
 pub(crate) const READS: &str = "mainstay_read_all_data";
 /// Also reads the catalogues.
 pub(crate) const ALL_READS: &str = "pg_read_all_data";
-/// Has no privileges. It marks the read-only users, as the plan that a probe has may be out of date.
+/// Has no privileges. It marks the read-only users, as the plan that a probe has may be out of
+/// date.
 pub(crate) const READ_ONLY: &str = "mainstay_read_only_users";
 /// PostgreSQL cannot deny a right to one role, so all others get it through this one.
 pub(crate) const WRITES_LARGE_OBJECTS: &str = "mainstay_write_large_objects";
@@ -26,8 +27,9 @@ DECLARE wanted text; BEGIN
     END LOOP;
 END";
 
-/// From version 16 on, the cluster's user needs `ADMIN OPTION` to grant a role, and can revoke only what it has granted.
-/// A role that has to do with a read-only user would pass the right to write large objects on, or is a login of that user.
+/// From version 16 on, the cluster's user needs `ADMIN OPTION` to grant a role, and can revoke only
+/// what it has granted. A role that has to do with a read-only user would pass the right to write
+/// large objects on, or is a login of that user.
 const ADMIT: &str = "
 DECLARE
     owner oid := (SELECT oid FROM pg_roles WHERE rolname = {owner});

@@ -1,7 +1,8 @@
 //! Maintains users' privileges in every database, including databases that are created later.
 //!
-//! `pg_read_all_data` can also read all password verifiers, so only replication users have it. Other users are members of [`READS`],
-//! which is granted access to each table. If Mainstay's roles have no members, nothing is added to the databases.
+//! `pg_read_all_data` can also read all password verifiers, so only replication users have it.
+//! Other users are members of [`READS`], which is granted access to each table. If Mainstay's roles
+//! have no members, nothing is added to the databases.
 
 mod database;
 mod members;
@@ -17,7 +18,8 @@ pub(crate) use members::{ALL_READS, READ_ONLY, READS, WRITES_LARGE_OBJECTS, crea
 
 const DOING: &str = "updating the privileges of the users";
 
-/// On a primary. Writes only what is missing. Nobody loses `pg_read_all_data` before every database has its grants.
+/// On a primary. Writes only what is missing. Nobody loses `pg_read_all_data` before every database
+/// has its grants.
 pub(crate) async fn keep(node: &Node) -> Result<()> {
     const LOCK: &str = "SET synchronous_commit = local; SET lock_timeout = '60s'; SELECT pg_advisory_lock(hashtext('mainstay privileges'))";
     let session = admin(node).await?;
@@ -42,7 +44,8 @@ pub(crate) async fn keep_or_warn(node: &Node) {
     }
 }
 
-/// The templates come first, so that a database that is created meanwhile lacks nothing. One that fails does not stop the others.
+/// The templates come first, so that a database that is created meanwhile lacks nothing. One that
+/// fails does not stop the others.
 async fn in_all_databases(session: &Session, node: &Node, wanted: Wanted) -> Result<()> {
     const DATABASES: &str = "SELECT textsend(datname::text) FROM pg_database
         WHERE datallowconn AND datconnlimit <> -2 AND (datname = 'template1') = $1 ORDER BY datistemplate DESC, datname";
@@ -65,7 +68,8 @@ async fn in_database(node: &Node, name: &Name, wanted: Wanted) -> Result<()> {
     Ok(())
 }
 
-/// What `template0` was last given. Its settings are not copied to new databases, and an upgrade replaces it.
+/// What `template0` was last given. Its settings are not copied to new databases, and an upgrade
+/// replaces it.
 async fn template_mark(session: &Session) -> Result<Option<String>> {
     const MARK: &str =
         "SELECT split_part(setting, '=', 2) FROM pg_db_role_setting s JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) setting
@@ -73,13 +77,17 @@ async fn template_mark(session: &Session) -> Result<Option<String>> {
     session.query_opt_scalar(MARK, &[]).await.map_err(sql(DOING))
 }
 
-/// `pg_restore --create` copies this template. It takes no connections, so it is opened only for a change, and only to superusers.
+/// `pg_restore --create` copies this template. It takes no connections, so it is opened only for a
+/// change, and only to superusers.
 async fn in_template0(session: &Session, node: &Node, wanted: Wanted) -> Result<()> {
     const OPEN: &str = "ALTER DATABASE template0 ALLOW_CONNECTIONS true CONNECTION LIMIT 0; \
                         ALTER DATABASE template0 SET mainstay.privileges = 'unknown'";
     const CLOSE: &str = "ALTER DATABASE template0 ALLOW_CONNECTIONS false CONNECTION LIMIT -1";
     let statements = database::statements(wanted).concat();
-    let mark: String = session.query_one_scalar("SELECT hashtext($1)::text", &[&statements]).await.map_err(sql(DOING))?;
+    let mark: String = session
+        .query_one_scalar("SELECT hashtext($1)::text", &[&statements])
+        .await
+        .map_err(sql(DOING))?;
     if template_mark(session).await?.as_ref() == Some(&mark) {
         return Ok(());
     }
@@ -87,5 +95,8 @@ async fn in_template0(session: &Session, node: &Node, wanted: Wanted) -> Result<
     let changed = in_database(node, &Name::new(b"template0"), wanted).await;
     session.batch_execute(CLOSE).await.map_err(sql(DOING))?;
     changed?;
-    session.batch_execute(&format!("ALTER DATABASE template0 SET mainstay.privileges = '{mark}'")).await.map_err(sql(DOING))
+    session
+        .batch_execute(&format!("ALTER DATABASE template0 SET mainstay.privileges = '{mark}'"))
+        .await
+        .map_err(sql(DOING))
 }

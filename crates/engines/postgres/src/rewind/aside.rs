@@ -1,7 +1,9 @@
-//! Keeps the writes that only the former primary has, in a data directory that PostgreSQL can start.
+//! Keeps the writes that only the former primary has, in a data directory that PostgreSQL can
+//! start.
 //!
-//! With reflinks the old directory stays whole. Otherwise it keeps the catalogues and every table that those transactions may have
-//! changed, and the files of large other tables move to the directory that is rewound.
+//! With reflinks the old directory stays whole. Otherwise it keeps the catalogues and every table
+//! that those transactions may have changed, and the files of large other tables move to the
+//! directory that is rewound.
 
 use super::{
     scan::{Scan, list_tree},
@@ -22,9 +24,11 @@ use std::{
 /// A table whose files are all smaller is always kept.
 const LARGE_BYTES: u64 = 2 << 20;
 
-const DATABASES: &str = "SELECT oid, encode(textsend(datname::text), 'hex') FROM pg_database WHERE datconnlimit <> -2";
+const DATABASES: &str =
+    "SELECT oid, encode(textsend(datname::text), 'hex') FROM pg_database WHERE datconnlimit <> -2";
 
-/// A row for each table of a user: its file, that of its long values, and those of the indexes of both.
+/// A row for each table of a user: its file, that of its long values, and those of the indexes of
+/// both.
 const TABLE_FILES: &str = "
 SELECT concat_ws(' ', pg_relation_filepath(c.oid), pg_relation_filepath(c.reltoastrelid),
          (SELECT string_agg(pg_relation_filepath(indexrelid), ' ') FROM pg_index WHERE indrelid IN (c.oid, c.reltoastrelid)))
@@ -32,7 +36,8 @@ SELECT concat_ws(' ', pg_relation_filepath(c.oid), pg_relation_filepath(c.reltoa
  WHERE c.oid >= 16384 AND c.relkind IN ('r', 'm') AND c.relpersistence = 'p'
    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e')";
 
-/// Gives `into` all files of the old directory. The writes to keep were made after the WAL position `since`.
+/// Gives `into` all files of the old directory. The writes to keep were made after the WAL position
+/// `since`.
 pub(super) async fn split(server: &SingleUser, scan: &Scan, since: u64, into: &Path) -> Result<()> {
     let old = &server.node;
     let unchanged = unchanged_relations(server, scan, since).await?;
@@ -44,13 +49,20 @@ pub(super) async fn split(server: &SingleUser, scan: &Scan, since: u64, into: &P
             old.put_dir(&into.join(&path)).await?;
             continue;
         }
-        // After a clean stop, the server needs only the WAL with its checkpoint, which may reach into the next file.
-        let wal_begin = path.strip_prefix("pg_wal").ok().and_then(|name| begin_of(name.to_str()?, metadata.len()));
-        let is_spare_wal = wal_begin.is_some_and(|begin| begin + metadata.len() <= checkpoint || begin > checkpoint + 8192);
+        // After a clean stop, the server needs only the WAL with its checkpoint, which may reach
+        // into the next file.
+        let wal_begin = path
+            .strip_prefix("pg_wal")
+            .ok()
+            .and_then(|name| begin_of(name.to_str()?, metadata.len()));
+        let is_spare_wal = wal_begin
+            .is_some_and(|begin| begin + metadata.len() <= checkpoint || begin > checkpoint + 8192);
         let is_needed = !is_spare_wal && !unchanged.contains(&relation(&path));
         transfers.push((old.paths.data.join(&path), into.join(&path), is_needed));
     }
-    let transferring = move || transfers.iter().try_for_each(|(from, to, is_needed)| transfer(from, to, *is_needed));
+    let transferring = move || {
+        transfers.iter().try_for_each(|(from, to, is_needed)| transfer(from, to, *is_needed))
+    };
     tokio::task::spawn_blocking(transferring).await.map_err(Error::internal)??;
     give_to(old, into).await
 }
@@ -72,15 +84,32 @@ fn relation(file: &Path) -> PathBuf {
 }
 
 /// The relations of the large tables in which nothing has changed.
-async fn unchanged_relations(server: &SingleUser, scan: &Scan, since: u64) -> Result<BTreeSet<PathBuf>> {
-    let changed: BTreeSet<_> = scan.files.iter().filter(|(_, file)| file.newest >= since).map(|(path, _)| relation(path)).collect();
-    let large: BTreeSet<_> = scan.files.iter().filter(|(_, file)| file.bytes >= LARGE_BYTES).map(|(path, _)| relation(path)).collect();
+async fn unchanged_relations(
+    server: &SingleUser,
+    scan: &Scan,
+    since: u64,
+) -> Result<BTreeSet<PathBuf>> {
+    let changed: BTreeSet<_> = scan
+        .files
+        .iter()
+        .filter(|(_, file)| file.newest >= since)
+        .map(|(path, _)| relation(path))
+        .collect();
+    let large: BTreeSet<_> = scan
+        .files
+        .iter()
+        .filter(|(_, file)| file.bytes >= LARGE_BYTES)
+        .map(|(path, _)| relation(path))
+        .collect();
     let mut unchanged = BTreeSet::new();
     let databases = server.query("postgres", DATABASES).await?;
     for row in databases.lines() {
         let Some((oid, name)) = row.split_once('\t') else { continue };
         // A name that is not UTF-8 cannot be an argument, so such a database is kept whole.
-        let Some(name) = hex::decode(name).ok().and_then(|bytes| String::from_utf8(bytes).ok()) else { continue };
+        let Some(name) = hex::decode(name).ok().and_then(|bytes| String::from_utf8(bytes).ok())
+        else {
+            continue;
+        };
         let dir = Path::new("base").join(oid);
         if !large.difference(&changed).any(|path| path.starts_with(&dir)) {
             continue;

@@ -41,11 +41,23 @@ impl Rewind for Postgres {
         source::allow(primary, is_allowed).await
     }
 
-    async fn examine(&self, old: &Node, upstream: &Upstream, progress: &Progress) -> Result<Box<dyn RewindPlan>> {
-        let (control, stored, source) = tokio::try_join!(ControlData::read(old), stored::read(old), Source::connect(old, upstream))?;
+    async fn examine(
+        &self,
+        old: &Node,
+        upstream: &Upstream,
+        progress: &Progress,
+    ) -> Result<Box<dyn RewindPlan>> {
+        let (control, stored, source) = tokio::try_join!(
+            ControlData::read(old),
+            stored::read(old),
+            Source::connect(old, upstream)
+        )?;
         let log = log_of_primary(Some(stored))?;
         if !control.data_checksums {
-            return Err(Error::conflict(ErrorCode::NotClean, "its pages have no checksums, so they cannot be verified"));
+            return Err(Error::conflict(
+                ErrorCode::NotClean,
+                "its pages have no checksums, so they cannot be verified",
+            ));
         }
         let fork = source.find_fork(&old.paths.data, &log.position).await?;
         source.require_wal_from(control.checkpoint.min(fork.at)).await?;
@@ -58,15 +70,29 @@ impl Rewind for Postgres {
             take_log::last_written(&old.paths.data, fork.timeline, end)
         )?;
         if scan.newest() > end || written > end + log.slack {
-            return Err(Error::integrity("the end of its WAL is damaged, so its last changes are unknown"));
+            return Err(Error::integrity(
+                "the end of its WAL is damaged, so its last changes are unknown",
+            ));
         }
-        Ok(Box::new(Plan { source, fork, scan, may_lack_wal: control.checkpoint >= fork.at, oldest_lost }))
+        Ok(Box::new(Plan {
+            source,
+            fork,
+            scan,
+            may_lack_wal: control.checkpoint >= fork.at,
+            oldest_lost,
+        }))
     }
 }
 
 #[async_trait]
 impl RewindPlan for Plan {
-    async fn apply(&self, old: &Node, into: &Path, upstream: &Upstream, progress: &Progress) -> Result<RebuildMethod> {
+    async fn apply(
+        &self,
+        old: &Node,
+        into: &Path,
+        upstream: &Upstream,
+        progress: &Progress,
+    ) -> Result<RebuildMethod> {
         progress.say("recovering the old data");
         let server = SingleUser::recover(old, self.oldest_lost.is_some()).await?;
         if self.may_lack_wal {
@@ -100,9 +126,20 @@ impl RewindPlan for Plan {
 async fn pg_rewind(node: &Node, data: &Path, upstream: &Upstream) -> Result<u64> {
     node.put_files(vec![pass_file_spec(node)]).await?;
     let source = conninfo(node, upstream.address, upstream.port);
-    let args = ["--no-sync", "--no-ensure-shutdown", "-D", &arg(data), "--source-server", &source].map(String::from);
-    let out = Tool { name: "pg_rewind", args: args.into(), env: vec![], stdin: vec![], timeout: LONG }.succeed(node).await?;
+    let args = ["--no-sync", "--no-ensure-shutdown", "-D", &arg(data), "--source-server", &source]
+        .map(String::from);
+    let out =
+        Tool { name: "pg_rewind", args: args.into(), env: vec![], stdin: vec![], timeout: LONG }
+            .succeed(node)
+            .await?;
     let label = unblocked::read_to_string(data.join("backup_label")).await.unwrap_or_default();
-    let start = label.strip_prefix("START WAL LOCATION: ").and_then(|rest| parse_lsn(rest.split(' ').next()?));
-    start.ok_or_else(|| Error::failed(ErrorCode::ToolFailed, format!("pg_rewind changed nothing: {}", last_words(&out))))
+    let start = label
+        .strip_prefix("START WAL LOCATION: ")
+        .and_then(|rest| parse_lsn(rest.split(' ').next()?));
+    start.ok_or_else(|| {
+        Error::failed(
+            ErrorCode::ToolFailed,
+            format!("pg_rewind changed nothing: {}", last_words(&out)),
+        )
+    })
 }

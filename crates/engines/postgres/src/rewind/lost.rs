@@ -15,18 +15,26 @@ pub(super) async fn oldest_transaction(old: &Node, fork: Fork, end: u64) -> Resu
     if end == fork.at {
         return Ok(None);
     }
-    let committed = read_records(old, fork, "Transaction", fork.at..end, committed_transaction).await?;
-    Ok(committed.into_iter().reduce(|oldest, other| if precedes(other, oldest) { other } else { oldest }))
+    let committed =
+        read_records(old, fork, "Transaction", fork.at..end, committed_transaction).await?;
+    Ok(committed
+        .into_iter()
+        .reduce(|oldest, other| if precedes(other, oldest) { other } else { oldest }))
 }
 
-/// A position before the first write of `transaction`, which may be long before the fork. It is 0 if the WAL does not tell.
+/// A position before the first write of `transaction`, which may be long before the fork. It is 0
+/// if the WAL does not tell.
 pub(super) async fn position_before(old: &Node, fork: Fork, transaction: u32) -> u64 {
     let mut end = fork.at;
     while end > 0 && files::is_file(old.paths.data.join("pg_wal").join(fork.segment(end - 1))) {
         let begin = (end - 1) / fork.segment_bytes * fork.segment_bytes;
         // A file in which no record begins is an error, and an earlier position is always right.
-        let snapshots = read_records(old, fork, "Standby", begin..end, next_transaction).await.unwrap_or_default();
-        if let Some((position, _)) = snapshots.into_iter().rfind(|(_, next)| !precedes(transaction, *next)) {
+        let snapshots = read_records(old, fork, "Standby", begin..end, next_transaction)
+            .await
+            .unwrap_or_default();
+        if let Some((position, _)) =
+            snapshots.into_iter().rfind(|(_, next)| !precedes(transaction, *next))
+        {
             return position;
         }
         end = begin;
@@ -39,7 +47,8 @@ fn precedes(one: u32, other: u32) -> bool {
     one.wrapping_sub(other).cast_signed() < 0
 }
 
-/// What `parse` finds in the lines of `pg_waldump` for one resource manager. They pass through a file, as they may be many.
+/// What `parse` finds in the lines of `pg_waldump` for one resource manager. They pass through a
+/// file, as they may be many.
 async fn read_records<T: Send + 'static>(
     old: &Node,
     fork: Fork,
@@ -51,12 +60,27 @@ async fn read_records<T: Send + 'static>(
     let mut listing = files::create(&path)?;
     files::remove_file(&path)?;
     let dir = arg(&old.paths.data.join("pg_wal"));
-    let args =
-        ["-r", manager, "-p", &dir, "-t", &fork.timeline.to_string(), "-s", &lsn(range.start), "-e", &lsn(range.end)].map(String::from);
-    let tool = Tool { name: "pg_waldump", args: args.into(), env: vec![], stdin: vec![], timeout: LONG };
+    let args = [
+        "-r",
+        manager,
+        "-p",
+        &dir,
+        "-t",
+        &fork.timeline.to_string(),
+        "-s",
+        &lsn(range.start),
+        "-e",
+        &lsn(range.end),
+    ]
+    .map(String::from);
+    let tool =
+        Tool { name: "pg_waldump", args: args.into(), env: vec![], stdin: vec![], timeout: LONG };
     let out = tool.run_on(old, Streams { input: None, output: Some(listing.try_clone()?) }).await?;
     if out.status != 0 {
-        return Err(Error::failed(ErrorCode::ToolFailed, format!("its WAL cannot be read: {}", last_words(&out))));
+        return Err(Error::failed(
+            ErrorCode::ToolFailed,
+            format!("its WAL cannot be read: {}", last_words(&out)),
+        ));
     }
     let reading = move || -> Result<Vec<T>> {
         listing.rewind()?;
@@ -83,7 +107,10 @@ fn committed_transaction(line: &str) -> Option<u32> {
 
 /// The position of a list of running transactions, and the first ID that was unused there.
 fn next_transaction(line: &str) -> Option<(u64, u32)> {
-    Some((parse_lsn(word_after(line, "lsn:")?)?, word_after(line, "RUNNING_XACTS nextXid")?.parse().ok()?))
+    Some((
+        parse_lsn(word_after(line, "lsn:")?)?,
+        word_after(line, "RUNNING_XACTS nextXid")?.parse().ok()?,
+    ))
 }
 
 #[cfg(test)]
@@ -92,8 +119,11 @@ mod tests {
 
     #[test]
     fn records_are_read_from_their_descriptions() {
-        let line =
-            |what: &str| format!("rmgr: Transaction len (rec/tot):  34/  34, tx:    741, lsn: 0/03000148, prev 0/03000108, desc: {what}");
+        let line = |what: &str| {
+            format!(
+                "rmgr: Transaction len (rec/tot):  34/  34, tx:    741, lsn: 0/03000148, prev 0/03000108, desc: {what}"
+            )
+        };
         for (what, expected) in [
             ("COMMIT 2026-01-01 10:00:00.0 UTC", Some(741)),
             ("PREPARE gid desc: ABORT: 2026-01-01", Some(741)),
@@ -102,7 +132,10 @@ mod tests {
         ] {
             assert_eq!(committed_transaction(&line(what)), expected, "{what}");
         }
-        assert_eq!(next_transaction(&line("RUNNING_XACTS nextXid 9 latestCompletedXid 8")), Some((0x300_0148, 9)));
+        assert_eq!(
+            next_transaction(&line("RUNNING_XACTS nextXid 9 latestCompletedXid 8")),
+            Some((0x300_0148, 9))
+        );
         assert!(precedes(u32::MAX, 3));
         assert!(!precedes(3, 3));
     }

@@ -20,7 +20,8 @@ const THREADS: usize = 8;
 pub(super) struct ScannedFile {
     pub bytes: u64,
     modified: SystemTime,
-    /// Up to here all pages have a right checksum. An empty page has none, and may be one that the disk has lost.
+    /// Up to here all pages have a right checksum. An empty page has none, and may be one that the
+    /// disk has lost.
     verified_bytes: u64,
     /// The WAL position of the last change.
     pub newest: u64,
@@ -46,8 +47,17 @@ impl Scan {
         for (path, metadata) in list_tree(data).await? {
             let is_main_fork = metadata.is_file() && !path.to_string_lossy().contains('_');
             let Some(number) = segment(&path).filter(|_| is_main_fork) else { continue };
-            let unread = ScannedFile { bytes: metadata.len(), modified: metadata.modified()?, verified_bytes: 0, newest: 0 };
-            if let Some(known) = self.files.get(&path).filter(|known| known.bytes == unread.bytes && known.modified == unread.modified) {
+            let unread = ScannedFile {
+                bytes: metadata.len(),
+                modified: metadata.modified()?,
+                verified_bytes: 0,
+                newest: 0,
+            };
+            if let Some(known) = self
+                .files
+                .get(&path)
+                .filter(|known| known.bytes == unread.bytes && known.modified == unread.modified)
+            {
                 scan.files.insert(path, *known);
                 continue;
             }
@@ -56,7 +66,10 @@ impl Scan {
             let first_page = number.wrapping_mul(self.file_pages);
             let page_bytes = self.page_bytes;
             let progress = progress.clone();
-            let read = move || read_pages(&full, unread, first_page, page_bytes, &progress).map(|file| (path, file));
+            let read = move || {
+                read_pages(&full, unread, first_page, page_bytes, &progress)
+                    .map(|file| (path, file))
+            };
             reads.push(async move { spawn_blocking(read).await.map_err(Error::internal)? });
         }
         progress.total(total);
@@ -69,16 +82,28 @@ impl Scan {
         self.files.values().map(|file| file.newest).max().unwrap_or(0)
     }
 
-    /// Ends each file before its first page that is not verified. `pg_rewind` then copies the rest from the primary.
+    /// Ends each file before its first page that is not verified. `pg_rewind` then copies the rest
+    /// from the primary.
     pub async fn cut_unverified(self, data: &Path) -> Result<()> {
         let data = data.to_owned();
-        let mut unverified = self.files.into_iter().filter(|(_, file)| file.verified_bytes < file.bytes);
-        let cutting = move || unverified.try_for_each(|(path, file)| files::edit(data.join(path))?.set_len(file.verified_bytes));
+        let mut unverified =
+            self.files.into_iter().filter(|(_, file)| file.verified_bytes < file.bytes);
+        let cutting = move || {
+            unverified.try_for_each(|(path, file)| {
+                files::edit(data.join(path))?.set_len(file.verified_bytes)
+            })
+        };
         Ok(spawn_blocking(cutting).await.map_err(Error::internal)??)
     }
 }
 
-fn read_pages(path: &Path, mut found: ScannedFile, first_page: u32, page_bytes: usize, progress: &Progress) -> Result<ScannedFile> {
+fn read_pages(
+    path: &Path,
+    mut found: ScannedFile,
+    first_page: u32,
+    page_bytes: usize,
+    progress: &Progress,
+) -> Result<ScannedFile> {
     let mut reader = DirectReader::open(path)?;
     let mut number = first_page;
     let mut is_whole = true;
@@ -86,7 +111,10 @@ fn read_pages(path: &Path, mut found: ScannedFile, first_page: u32, page_bytes: 
         let end = found.bytes.min(offset + READ_BYTES);
         let pages = reader.read(offset..end).map_err(|e| Error::from(e).context(path.display()))?;
         if (pages.len() as u64) < end - offset {
-            return Err(Error::failed(ErrorCode::OddFile, format!("{} became shorter while it was read", path.display())));
+            return Err(Error::failed(
+                ErrorCode::OddFile,
+                format!("{} became shorter while it was read", path.display()),
+            ));
         }
         for page in pages.chunks_exact(page_bytes) {
             let is_verified = !is_new(page) && is_intact(page, number);
@@ -116,7 +144,10 @@ pub(super) async fn list_tree(data: &Path) -> Result<Vec<(PathBuf, Metadata)>> {
                 let path = dir.join(entry.file_name());
                 let metadata = entry.metadata()?;
                 if dir == Path::new("pg_tblspc") || !(metadata.is_dir() || metadata.is_file()) {
-                    return Err(Error::failed(ErrorCode::OddFile, format!("its data has a link or a tablespace: {}", path.display())));
+                    return Err(Error::failed(
+                        ErrorCode::OddFile,
+                        format!("its data has a link or a tablespace: {}", path.display()),
+                    ));
                 }
                 dirs.extend(metadata.is_dir().then(|| path.clone()));
                 found.push((path, metadata));

@@ -14,7 +14,8 @@ use mainstay_drivers::{
 use mainstay_engine_support::{arg, remove_dir, remove_file};
 
 /// The checkpoint at the end of each run must not remove the WAL that `pg_rewind` reads.
-const SETTINGS: [&str; 4] = ["--wal_keep_size=1000TB", "--exit_on_error=on", "--search_path=pg_catalog", "--jit=off"];
+const SETTINGS: [&str; 4] =
+    ["--wal_keep_size=1000TB", "--exit_on_error=on", "--search_path=pg_catalog", "--jit=off"];
 
 pub(super) struct SingleUser {
     pub node: Node,
@@ -22,10 +23,12 @@ pub(super) struct SingleUser {
 }
 
 impl SingleUser {
-    /// Completes crash recovery. This also writes a checkpoint after the fork, without which `pg_rewind` would replace no file.
-    /// Data that is not kept needs no fsync, as an interrupted rewind gives it up.
+    /// Completes crash recovery. This also writes a checkpoint after the fork, without which
+    /// `pg_rewind` would replace no file. Data that is not kept needs no fsync, as an interrupted
+    /// rewind gives it up.
     pub async fn recover(old: &Node, is_kept: bool) -> Result<SingleUser> {
-        let node = standby_limits::startable(&Node { exposure: Exposure::Isolated, ..old.clone() }).await?;
+        let node = standby_limits::startable(&Node { exposure: Exposure::Isolated, ..old.clone() })
+            .await?;
         let service = config::service(&node);
         node.put_files(service.files).await?;
         remove_file(&node.paths.data.join("postmaster.pid")).await?;
@@ -44,7 +47,11 @@ impl SingleUser {
     pub async fn query(&self, database: &str, query: &str) -> Result<String> {
         let path = self.node.paths.run.join("rewind.rows");
         // One line is one statement in this mode.
-        self.run(database, format!("COPY ({}) TO {}\n", query.replace('\n', " "), literal(&arg(&path)))).await?;
+        self.run(
+            database,
+            format!("COPY ({}) TO {}\n", query.replace('\n', " "), literal(&arg(&path))),
+        )
+        .await?;
         let rows = unblocked::read_to_string(&path).await?;
         remove_file(&path).await.map(|()| rows)
     }
@@ -59,6 +66,9 @@ impl SingleUser {
     async fn run(&self, database: &str, statements: String) -> Result<()> {
         let mut args = self.args.clone();
         args.extend(["--", database].map(String::from));
-        Tool { name: "postgres", args, env: vec![], stdin: statements.into_bytes(), timeout: LONG }.succeed(&self.node).await.map(drop)
+        Tool { name: "postgres", args, env: vec![], stdin: statements.into_bytes(), timeout: LONG }
+            .succeed(&self.node)
+            .await
+            .map(drop)
     }
 }

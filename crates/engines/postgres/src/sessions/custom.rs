@@ -1,5 +1,6 @@
-//! Finds the names of custom parameters (`SET app.tenant = …`). The server has no list of them, and a session that lost one would
-//! see other rows. So all names count that the session or its database sets or reads: a name too many does no harm.
+//! Finds the names of custom parameters (`SET app.tenant = …`). The server has no list of them, and
+//! a session that lost one would see other rows. So all names count that the session or its
+//! database sets or reads: a name too many does no harm.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +10,8 @@ pub(super) const LOOKAHEAD_BYTES: usize = 2048;
 /// The server cuts a longer identifier.
 const LONGEST_PART: usize = 63;
 
-/// All SQL in a database that may name one. 2077, 3294 and 2078 are the OIDs of `current_setting` and `set_config`. The text is not
-/// converted, as the session's encoding may lack its characters.
+/// All SQL in a database that may name one. 2077, 3294 and 2078 are the OIDs of `current_setting`
+/// and `set_config`. The text is not converted, as the session's encoding may lack its characters.
 pub(super) const SOURCES: &str = r"
 SELECT pg_catalog.convert_to(source, pg_catalog.getdatabaseencoding()) FROM (
   SELECT prosrc FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* $$set_config|current_setting|set\M(?!\s+\w+\s*=)$$
@@ -48,12 +49,16 @@ impl CustomParameters {
                 at += 2;
                 continue;
             }
-            let length = text[at..].iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count();
+            let length = text[at..]
+                .iter()
+                .take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_')
+                .count();
             let (word, rest) = text[at..].split_at(length);
             let is = |keyword: &str| word.eq_ignore_ascii_case(keyword.as_bytes());
             let mut ahead = Ahead(&rest[..rest.len().min(LOOKAHEAD_BYTES)]);
             if is("set") || is("reset") || is("show") {
-                builds_set |= self.after_set(&mut ahead, is("set") && may_begin_statement(&text[..at]));
+                builds_set |=
+                    self.after_set(&mut ahead, is("set") && may_begin_statement(&text[..at]));
             } else if is("set_config") || is("current_setting") {
                 ahead.take("\"");
                 if ahead.take("(") && !self.after_parenthesis(&mut ahead) {
@@ -72,7 +77,8 @@ impl CustomParameters {
     fn after_set(&mut self, ahead: &mut Ahead, is_statement: bool) -> bool {
         let has_space = ahead.0.first().is_some_and(u8::is_ascii_whitespace);
         let mut parts = ahead.name();
-        if matches!(&parts[..], [scope] if scope.eq_ignore_ascii_case(b"session") || scope.eq_ignore_ascii_case(b"local")) {
+        if matches!(&parts[..], [scope] if scope.eq_ignore_ascii_case(b"session") || scope.eq_ignore_ascii_case(b"local"))
+        {
             parts = ahead.name();
         }
         let name = parts.join(&b'.');
@@ -101,7 +107,9 @@ impl CustomParameters {
         if !name.contains(&b'.') || name.ends_with(b".") {
             return;
         }
-        let is_plain = name.is_ascii() && name.len() <= 200 && name.split(|byte| *byte == b'.').all(|part| part.len() <= LONGEST_PART);
+        let is_plain = name.is_ascii()
+            && name.len() <= 200
+            && name.split(|byte| *byte == b'.').all(|part| part.len() <= LONGEST_PART);
         if is_plain && self.names.len() < MOST_NAMES {
             self.names.insert(String::from_utf8_lossy(name).to_ascii_lowercase());
         } else {
@@ -136,7 +144,9 @@ impl<'a> Ahead<'a> {
                     depth -= 1;
                     2
                 }
-                [b'-', b'-', ..] if depth == 0 => self.0.iter().take_while(|byte| !b"\r\n".contains(byte)).count(),
+                [b'-', b'-', ..] if depth == 0 => {
+                    self.0.iter().take_while(|byte| !b"\r\n".contains(byte)).count()
+                }
                 [byte, ..] if depth > 0 || byte.is_ascii_whitespace() || *byte == 0x0b => 1,
                 _ => return,
             };
@@ -166,11 +176,16 @@ impl<'a> Ahead<'a> {
             self.skip_space_and_comments();
             let is_quoted = self.take("\"");
             let is_inside = |(at, byte): &(usize, &u8)| {
-                byte.is_ascii_alphanumeric() || !byte.is_ascii() || **byte == b'_' || (**byte == b'$' && *at > 0)
+                byte.is_ascii_alphanumeric()
+                    || !byte.is_ascii()
+                    || **byte == b'_'
+                    || (**byte == b'$' && *at > 0)
             };
-            let (part, rest) = self.0.split_at(self.0.iter().enumerate().take_while(is_inside).count());
+            let (part, rest) =
+                self.0.split_at(self.0.iter().enumerate().take_while(is_inside).count());
             parts.push(part);
-            self.0 = rest.strip_prefix(b"\"").filter(|_| is_quoted || parts.len() > 1).unwrap_or(rest);
+            self.0 =
+                rest.strip_prefix(b"\"").filter(|_| is_quoted || parts.len() > 1).unwrap_or(rest);
             if !self.take(".") {
                 return parts;
             }
@@ -186,16 +201,44 @@ mod tests {
     fn names_are_found_or_called_unknown() {
         let long_comment = format!("set /* {} */ a.b = 1", "x".repeat(LOOKAHEAD_BYTES));
         for (statement, names, are_unknown) in [
-            ("update t set a = 1; select offset_a.b, asset.id, my_set_config($1) from asset", "", false),
+            (
+                "update t set a = 1; select offset_a.b, asset.id, my_set_config($1) from asset",
+                "",
+                false,
+            ),
             ("SET App.Tenant = 5", "app.tenant", false),
-            ("begin;set\n session \"app\".\"user\" to 'x'; set session.id = 1", "app.user session.id", false),
-            ("set \"rls.id\"=1; set local a.b = 1; reset c.d; show e.f", "a.b c.d e.f rls.id", false),
-            ("SET/* a /* b */ c */app -- d\n . /**/ y = '1'; set session\"a\".b = 1", "a.b app.y", false),
-            ("select pg_catalog.SET_CONFIG ( 'a.b', $1, false), set_config('search_path', '', false)", "a.b", false),
+            (
+                "begin;set\n session \"app\".\"user\" to 'x'; set session.id = 1",
+                "app.user session.id",
+                false,
+            ),
+            (
+                "set \"rls.id\"=1; set local a.b = 1; reset c.d; show e.f",
+                "a.b c.d e.f rls.id",
+                false,
+            ),
+            (
+                "SET/* a /* b */ c */app -- d\n . /**/ y = '1'; set session\"a\".b = 1",
+                "a.b app.y",
+                false,
+            ),
+            (
+                "select pg_catalog.SET_CONFIG ( 'a.b', $1, false), set_config('search_path', '', false)",
+                "a.b",
+                false,
+            ),
             ("RETURN \"set_config\"/**/(/**/'a.b'::text, t, false)", "a.b", false),
             ("select current_setting('a.b'), current_setting($1)", "a.b", false),
-            (r"execute 'select set_config(''a.b'', $1, false)'; execute E'\nset c.d = 1'", "a.b c.d", false),
-            ("execute 'update ' || t || ' set ' || c; execute format('update \"%s\" set %I = 1', t, c)", "", false),
+            (
+                r"execute 'select set_config(''a.b'', $1, false)'; execute E'\nset c.d = 1'",
+                "a.b c.d",
+                false,
+            ),
+            (
+                "execute 'update ' || t || ' set ' || c; execute format('update \"%s\" set %I = 1', t, c)",
+                "",
+                false,
+            ),
             ("execute 'set role ' || r; execute format('set a.b = %L', v)", "a.b", false),
             ("insert into t values ('Set 5%', 'set ')", "", false),
             ("execute 'set ' || name || ' = 1'", "", true),
@@ -210,7 +253,11 @@ mod tests {
         ] {
             let mut found = CustomParameters::default();
             found.scan(statement.as_bytes());
-            assert_eq!((Vec::from_iter(found.names).join(" "), found.are_unknown), (names.into(), are_unknown), "{statement}");
+            assert_eq!(
+                (Vec::from_iter(found.names).join(" "), found.are_unknown),
+                (names.into(), are_unknown),
+                "{statement}"
+            );
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Repeats a client's SCRAM login without its password (RFC 5802).
 //!
-//! A client's proof is its key, masked with a signature by the stored key of the server's verifier. So the login that was seen
-//! and the stored key together give the client's key, and neither alone does. The key exists only during a move.
+//! A client's proof is its key, masked with a signature by the stored key of the server's verifier.
+//! So the login that was seen and the stored key together give the client's key, and neither alone
+//! does. The key exists only during a move.
 
 use super::messages::{Talk, UNTAGGED, message};
 use aws_lc_rs::hmac;
@@ -29,7 +30,13 @@ pub(super) struct Login {
 impl Login {
     pub(super) fn client_said(&mut self, body: &[u8]) {
         // The first follows the mechanism's name, a length, and two fields on channel binding.
-        let bare = || body.splitn(2, |byte| *byte == 0).nth(1)?.get(4..)?.splitn(3, |byte| *byte == b',').nth(2);
+        let bare = || {
+            body.splitn(2, |byte| *byte == 0)
+                .nth(1)?
+                .get(4..)?
+                .splitn(3, |byte| *byte == b',')
+                .nth(2)
+        };
         match self.exchange.len() {
             0 => self.note(bare().unwrap_or_default()),
             2 => self.note(body),
@@ -71,8 +78,20 @@ impl Login {
         let first = format!("n=,r={}", BASE64_STANDARD.encode(rand::random::<[u8; 18]>()));
         node.say(&message(UNTAGGED, &[&self.startup])).await?;
         request(node).await?;
-        node.say(&message(b'p', &[b"SCRAM-SHA-256\0", &(first.len() as u32 + 3).to_be_bytes(), b"n,,", first.as_bytes()])).await?;
-        let answer = String::from_utf8_lossy(request(node).await?.strip_prefix(&SASL_CONTINUE).ok_or(LOGIN_REFUSED)?).into_owned();
+        node.say(&message(
+            b'p',
+            &[
+                b"SCRAM-SHA-256\0",
+                &(first.len() as u32 + 3).to_be_bytes(),
+                b"n,,",
+                first.as_bytes(),
+            ],
+        ))
+        .await?;
+        let answer = String::from_utf8_lossy(
+            request(node).await?.strip_prefix(&SASL_CONTINUE).ok_or(LOGIN_REFUSED)?,
+        )
+        .into_owned();
         let last = format!("c=biws,{}", answer.split(',').next().unwrap_or_default());
         let proof = masked(&key, &Sha256::digest(&key), &format!("{first},{answer},{last}"));
         let last = format!("{last},p={}", BASE64_STANDARD.encode(proof));

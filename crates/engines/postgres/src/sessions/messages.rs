@@ -1,5 +1,6 @@
-//! Messages of the frontend/backend protocol: where they end in bytes that come in any pieces, and the few that the gateway
-//! exchanges with a node itself. `postgres_protocol` cannot frame or write these: it needs whole messages, and statements in UTF-8.
+//! Messages of the frontend/backend protocol: where they end in bytes that come in any pieces, and
+//! the few that the gateway exchanges with a node itself. `postgres_protocol` cannot frame or write
+//! these: it needs whole messages, and statements in UTF-8.
 
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
@@ -33,7 +34,11 @@ impl Frames {
     }
 
     /// Takes from `bytes` what belongs to the message under way, or else to the next one.
-    pub(super) fn take<'a>(&mut self, bytes: &mut &'a [u8], is_tagged: bool) -> Result<Piece<'a>, Obstacle> {
+    pub(super) fn take<'a>(
+        &mut self,
+        bytes: &mut &'a [u8],
+        is_tagged: bool,
+    ) -> Result<Piece<'a>, Obstacle> {
         if self.body_left == 0 {
             if self.header.is_empty() && !is_tagged {
                 self.header.push(UNTAGGED);
@@ -41,8 +46,12 @@ impl Frames {
             let (header, rest) = bytes.split_at(bytes.len().min(5 - self.header.len()));
             self.header.extend_from_slice(header);
             *bytes = rest;
-            let [tag, a, b, c, d] = self.header[..] else { return Ok(Piece { body: &[], is_last: false }) };
-            self.body_left = (u32::from_be_bytes([a, b, c, d]) as usize).checked_sub(4).ok_or(UNKNOWN_PROTOCOL)?;
+            let [tag, a, b, c, d] = self.header[..] else {
+                return Ok(Piece { body: &[], is_last: false });
+            };
+            self.body_left = (u32::from_be_bytes([a, b, c, d]) as usize)
+                .checked_sub(4)
+                .ok_or(UNKNOWN_PROTOCOL)?;
             self.tag = tag;
             self.header.clear();
         }
@@ -58,13 +67,21 @@ pub(super) fn message(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     [head, &(body.len() as u32 + 4).to_be_bytes(), &body].concat()
 }
 
-/// Runs a statement with parameters as text and results in binary form. It has a name, as the unnamed one is the client's.
+/// Runs a statement with parameters as text and results in binary form. It has a name, as the
+/// unnamed one is the client's.
 pub(super) fn run(statement: &[u8], parameters: &[&[u8]]) -> Vec<u8> {
     const NAME: &[u8] = b"mainstay: moving this session\0";
-    let values: Vec<u8> = parameters.iter().flat_map(|value| [&(value.len() as u32).to_be_bytes()[..], value].concat()).collect();
-    let bind = message(b'B', &[b"\0", NAME, &[0; 2], &(parameters.len() as u16).to_be_bytes(), &values, &[0, 1, 0, 1]]);
+    let values: Vec<u8> = parameters
+        .iter()
+        .flat_map(|value| [&(value.len() as u32).to_be_bytes()[..], value].concat())
+        .collect();
+    let bind = message(
+        b'B',
+        &[b"\0", NAME, &[0; 2], &(parameters.len() as u16).to_be_bytes(), &values, &[0, 1, 0, 1]],
+    );
     let close = || message(b'C', &[b"S", NAME]);
-    [close(), message(b'P', &[NAME, statement, &[0; 3]]), bind, message(b'E', &[&[0; 5]]), close()].concat()
+    [close(), message(b'P', &[NAME, statement, &[0; 3]]), bind, message(b'E', &[&[0; 5]]), close()]
+        .concat()
 }
 
 /// NULL is empty.
@@ -73,7 +90,10 @@ pub(super) type Row = Vec<Vec<u8>>;
 fn columns(body: &[u8]) -> Option<Row> {
     let mut framed = BytesMut::from(&message(b'D', &[body])[..]);
     let Ok(Some(Message::DataRow(row))) = Message::parse(&mut framed) else { return None };
-    row.ranges().map(|range| Ok(row.buffer()[range.unwrap_or_default()].to_vec())).collect::<Row>().ok()
+    row.ranges()
+        .map(|range| Ok(row.buffer()[range.unwrap_or_default()].to_vec()))
+        .collect::<Row>()
+        .ok()
 }
 
 #[derive(Default)]
@@ -103,7 +123,10 @@ impl<'a> Talk<'a> {
         loop {
             let tag = self.node.read_u8().await.map_err(|_| NO_ANSWER)?;
             let length = self.node.read_u32().await.map_err(|_| NO_ANSWER)? as usize;
-            self.room = self.room.checked_sub(length).ok_or("more than 16 MB of statements and functions")?;
+            self.room = self
+                .room
+                .checked_sub(length)
+                .ok_or("more than 16 MB of statements and functions")?;
             let mut body = vec![0; length.checked_sub(4).ok_or(UNKNOWN_PROTOCOL)?];
             self.node.read_exact(&mut body).await.map_err(|_| NO_ANSWER)?;
             if !matches!(tag, b'N' | b'S' | b'v') {
@@ -113,7 +136,10 @@ impl<'a> Talk<'a> {
     }
 
     /// Sends messages as one transaction. The inner error is the SQLSTATE of the one that failed.
-    pub(super) async fn ask(&mut self, messages: &[u8]) -> Result<Result<Answer, Vec<u8>>, Obstacle> {
+    pub(super) async fn ask(
+        &mut self,
+        messages: &[u8],
+    ) -> Result<Result<Answer, Vec<u8>>, Obstacle> {
         self.say(&[messages, &message(b'S', &[])].concat()).await?;
         let mut answer = Answer::default();
         let mut failure = None;
@@ -122,7 +148,12 @@ impl<'a> Talk<'a> {
                 (b'D', body) => answer.rows.push(columns(&body).ok_or(UNKNOWN_PROTOCOL)?),
                 (b't' | b'T' | b'n', body) => answer.descriptions.push(body),
                 (b'E', body) => {
-                    failure = Some(body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(b"C")).unwrap_or_default().to_vec());
+                    failure = Some(
+                        body.split(|byte| *byte == 0)
+                            .find_map(|field| field.strip_prefix(b"C"))
+                            .unwrap_or_default()
+                            .to_vec(),
+                    );
                 }
                 (b'1' | b'2' | b'3' | b'C', _) => {}
                 (b'Z', status) if status == b"I" => return Ok(failure.map_or(Ok(answer), Err)),
@@ -133,11 +164,17 @@ impl<'a> Talk<'a> {
     }
 
     /// All must succeed. Returns their descriptions.
-    pub(super) async fn ask_each(&mut self, requests: &[Vec<u8>], obstacle: Obstacle) -> Result<Vec<Vec<u8>>, Obstacle> {
+    pub(super) async fn ask_each(
+        &mut self,
+        requests: &[Vec<u8>],
+        obstacle: Obstacle,
+    ) -> Result<Vec<Vec<u8>>, Obstacle> {
         let mut descriptions = vec![];
-        // So few at once that they or their answers fit into the connection's buffers while nobody reads.
+        // So few at once that they or their answers fit into the connection's buffers while nobody
+        // reads.
         for some in requests.chunks(50) {
-            descriptions.extend(self.ask(&some.concat()).await?.map_err(|_| obstacle)?.descriptions);
+            descriptions
+                .extend(self.ask(&some.concat()).await?.map_err(|_| obstacle)?.descriptions);
         }
         Ok(descriptions)
     }

@@ -1,5 +1,6 @@
-//! Moves a session's settings and role. The values that the session has set are applied on the new primary. All settings, and the values
-//! that `RESET` returns to, must then be equal to those on the old primary.
+//! Moves a session's settings and role. The values that the session has set are applied on the new
+//! primary. All settings, and the values that `RESET` returns to, must then be equal to those on
+//! the old primary.
 
 use super::messages::{CANCELLED, Row, Talk, run};
 use mainstay_drivers::sessions::{Obstacle, UNKNOWN_PROTOCOL};
@@ -21,8 +22,9 @@ SELECT pg_catalog.set_config(pg_catalog.split_part(pair, '=', 1), NULLIF(pg_cata
   FROM pg_catalog.string_to_table($1, ' ') AS pair";
 const SET: &str = "SELECT pg_catalog.set_config($1, $2, false)";
 
-/// Name, value, value after `RESET`, and source. `$1` has the names of custom parameters. The server tells their value after `RESET`
-/// only by resetting them, here until the end of the transaction. The paths of extensions differ between nodes.
+/// Name, value, value after `RESET`, and source. `$1` has the names of custom parameters. The
+/// server tells their value after `RESET` only by resetting them, here until the end of the
+/// transaction. The paths of extensions differ between nodes.
 const ALL: &str = "
 SELECT pg_catalog.lower(name), pg_catalog.current_setting(name), reset_val, source FROM pg_catalog.pg_settings
  WHERE context IN ('user', 'superuser') AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
@@ -42,8 +44,18 @@ pub(super) async fn lift(node: &mut Talk<'_>) -> Result<Limits, Obstacle> {
     for _ in 0..LIFT_ATTEMPTS {
         match node.ask(&run(LIFT.as_bytes(), &[])).await? {
             // Any other answer is to a request of the client.
-            Ok(answer) if answer.rows.first().and_then(|row| row.first()).is_some_and(|name| name == b"statement_timeout") => {
-                let pair = |row: Row| row.try_into().map(|[name, value, _]: [_; 3]| (name, value)).map_err(|_| UNKNOWN_PROTOCOL);
+            Ok(answer)
+                if answer
+                    .rows
+                    .first()
+                    .and_then(|row| row.first())
+                    .is_some_and(|name| name == b"statement_timeout") =>
+            {
+                let pair = |row: Row| {
+                    row.try_into()
+                        .map(|[name, value, _]: [_; 3]| (name, value))
+                        .map_err(|_| UNKNOWN_PROTOCOL)
+                };
                 return answer.rows.into_iter().map(pair).collect::<Result<_, _>>().map(Limits);
             }
             Ok(_) => return Err(UNKNOWN_PROTOCOL),
@@ -56,9 +68,18 @@ pub(super) async fn lift(node: &mut Talk<'_>) -> Result<Limits, Obstacle> {
 
 impl Limits {
     /// In a session that began with `defaults`.
-    pub(super) async fn restore(&self, node: &mut Talk<'_>, defaults: &Limits) -> Result<(), Obstacle> {
+    pub(super) async fn restore(
+        &self,
+        node: &mut Talk<'_>,
+        defaults: &Limits,
+    ) -> Result<(), Obstacle> {
         let pair = |(name, value): (&Vec<u8>, &Vec<u8>)| {
-            [&name[..], b"=", if defaults.0.get(name) == Some(value) { &[][..] } else { &value[..] }].concat()
+            [
+                &name[..],
+                b"=",
+                if defaults.0.get(name) == Some(value) { &[][..] } else { &value[..] },
+            ]
+            .concat()
         };
         let pairs = self.0.iter().map(pair).collect::<Vec<_>>().join(&b' ');
         node.ask(&run(LIMIT.as_bytes(), &[&pairs])).await?.map(drop).map_err(|_| SETTINGS)
@@ -86,31 +107,48 @@ pub(super) struct Settings {
 
 impl Settings {
     pub(super) async fn ask(node: &mut Talk<'_>, names: Vec<u8>) -> Result<Settings, Obstacle> {
-        let answer = node.ask(&[run(ALL.as_bytes(), &[&names]), run(ROLE.as_bytes(), &[])].concat()).await?.map_err(|_| SETTINGS)?;
+        let answer = node
+            .ask(&[run(ALL.as_bytes(), &[&names]), run(ROLE.as_bytes(), &[])].concat())
+            .await?
+            .map_err(|_| SETTINGS)?;
         let mut all = BTreeMap::new();
         for row in answer.rows {
-            let [name, value, after_reset, source] = row.try_into().map_err(|_| UNKNOWN_PROTOCOL)?;
+            let [name, value, after_reset, source] =
+                row.try_into().map_err(|_| UNKNOWN_PROTOCOL)?;
             all.insert(name, Setting { value, after_reset, source });
         }
         Ok(Settings { names, all })
     }
 
     pub(super) async fn set_up(&self, node: &mut Talk<'_>) -> Result<(), Obstacle> {
-        let mut chosen: Vec<_> = self.all.iter().filter(|(_, setting)| setting.source == b"session" || setting.is_custom()).collect();
+        let mut chosen: Vec<_> = self
+            .all
+            .iter()
+            .filter(|(_, setting)| setting.source == b"session" || setting.is_custom())
+            .collect();
         // All else is in that encoding, and the role may not be allowed to set the rest.
         chosen.sort_by_key(|(name, _)| (*name != b"client_encoding", *name == b"role"));
-        let messages: Vec<_> = chosen.iter().map(|(name, setting)| run(SET.as_bytes(), &[name, &setting.value])).collect();
+        let messages: Vec<_> = chosen
+            .iter()
+            .map(|(name, setting)| run(SET.as_bytes(), &[name, &setting.value]))
+            .collect();
         node.ask_each(&messages, SETTINGS).await?;
         let dotted = self.all.keys().filter(|name| name.contains(&b'.'));
         let names = dotted.chain([&self.names]).cloned().collect::<Vec<_>>().join(&b' ');
         self.equals(&Settings::ask(node, names).await?).then_some(()).ok_or(DEFAULTS)
     }
 
-    /// Until a session loads a library, it lacks the library's settings, or has them as custom parameters.
+    /// Until a session loads a library, it lacks the library's settings, or has them as custom
+    /// parameters.
     fn equals(&self, other: &Settings) -> bool {
-        self.all.keys().chain(other.all.keys()).all(|name| match (self.all.get(name), other.all.get(name)) {
-            (Some(a), Some(b)) => a.value == b.value && (a.after_reset == b.after_reset || a.is_custom() != b.is_custom()),
-            (a, b) => a.or(b).is_some_and(|only| only.source == b"default"),
+        self.all.keys().chain(other.all.keys()).all(|name| {
+            match (self.all.get(name), other.all.get(name)) {
+                (Some(a), Some(b)) => {
+                    a.value == b.value
+                        && (a.after_reset == b.after_reset || a.is_custom() != b.is_custom())
+                }
+                (a, b) => a.or(b).is_some_and(|only| only.source == b"default"),
+            }
         })
     }
 }

@@ -1,4 +1,5 @@
-//! A session's server-side state between transactions: read from the old primary, recreated on the new one, and compared.
+//! A session's server-side state between transactions: read from the old primary, recreated on the
+//! new one, and compared.
 
 use super::{
     custom::{CustomParameters, SOURCES},
@@ -28,7 +29,8 @@ pub(super) struct State {
 }
 
 impl State {
-    /// The session is of no use afterwards. `others` are names of custom parameters that other sessions have used.
+    /// The session is of no use afterwards. `others` are names of custom parameters that other
+    /// sessions have used.
     pub(super) async fn ask(
         node: &mut Talk<'_>,
         mut custom: CustomParameters,
@@ -40,7 +42,10 @@ impl State {
         }
         let limits = lift(node).await?;
         if let Some(kind) = first_column(node, BOUND).await?.first() {
-            return Err(OBSTACLES.into_iter().find(|obstacle| obstacle.as_bytes() == kind).unwrap_or(UNKNOWN_PROTOCOL));
+            return Err(OBSTACLES
+                .into_iter()
+                .find(|obstacle| obstacle.as_bytes() == kind)
+                .unwrap_or(UNKNOWN_PROTOCOL));
         }
         first_column(node, SOURCES).await?.iter().for_each(|source| custom.scan(source));
         if custom.are_unknown {

@@ -1,5 +1,6 @@
-//! A session's prepared statements. Its client decodes rows by the description that it once got, and a server refuses to describe or run
-//! a statement whose result has changed since. So the old primary's description is the client's, and the new primary must give the same.
+//! A session's prepared statements. Its client decodes rows by the description that it once got,
+//! and a server refuses to describe or run a statement whose result has changed since. So the old
+//! primary's description is the client's, and the new primary must give the same.
 
 use super::messages::{Row, Talk, message, run};
 use mainstay_drivers::sessions::{Obstacle, UNKNOWN_PROTOCOL};
@@ -21,7 +22,8 @@ struct Statement {
 impl Statement {
     fn prepare(&self) -> Vec<u8> {
         match self.is_from_sql {
-            // The text is the whole query that had the PREPARE. With further statements in it, the server refuses it unexecuted.
+            // The text is the whole query that had the PREPARE. With further statements in it, the
+            // server refuses it unexecuted.
             true => run(&self.text, &[]),
             false => message(b'P', &[&self.name, b"\0", &self.text, b"\0", &self.description[0]]),
         }
@@ -40,33 +42,62 @@ pub(super) struct Statements {
 
 impl Statements {
     /// `unnamed` is the body of the last Parse without a name, which the server does not list.
-    pub(super) async fn ask(node: &mut Talk<'_>, unnamed: Option<&[u8]>) -> Result<Statements, Obstacle> {
+    pub(super) async fn ask(
+        node: &mut Talk<'_>,
+        unnamed: Option<&[u8]>,
+    ) -> Result<Statements, Obstacle> {
         let rows = node.ask(&run(ALL.as_bytes(), &[])).await?.map_err(|_| STATEMENTS)?.rows;
-        let requests: Vec<_> = rows.iter().filter_map(|row| row.first()).map(|name| describe(name)).collect();
+        let requests: Vec<_> =
+            rows.iter().filter_map(|row| row.first()).map(|name| describe(name)).collect();
         let mut descriptions = node.ask_each(&requests, STATEMENTS).await?.into_iter();
         let statement = |row: Row| {
             let [name, text, from_sql] = row.try_into().ok()?;
-            Some(Statement { name, text, is_from_sql: from_sql == [1], description: [descriptions.next()?, descriptions.next()?] })
+            Some(Statement {
+                name,
+                text,
+                is_from_sql: from_sql == [1],
+                description: [descriptions.next()?, descriptions.next()?],
+            })
         };
-        let named = rows.into_iter().map(statement).collect::<Option<_>>().ok_or(UNKNOWN_PROTOCOL)?;
+        let named =
+            rows.into_iter().map(statement).collect::<Option<_>>().ok_or(UNKNOWN_PROTOCOL)?;
         let Some(text) = unnamed.and_then(|parse| parse.split(|byte| *byte == 0).nth(1)) else {
             return Ok(Statements { named, unnamed: None });
         };
-        // It is mostly left over from the last query. One that fails here fails for the client too, with or without a promotion.
-        let description = node.ask(&describe(b"")).await?.ok().and_then(|answer| answer.descriptions.try_into().ok());
-        let unnamed = description.map(|description| Statement { name: vec![], text: text.into(), is_from_sql: false, description });
+        // It is mostly left over from the last query. One that fails here fails for the client too,
+        // with or without a promotion.
+        let description = node
+            .ask(&describe(b""))
+            .await?
+            .ok()
+            .and_then(|answer| answer.descriptions.try_into().ok());
+        let unnamed = description.map(|description| Statement {
+            name: vec![],
+            text: text.into(),
+            is_from_sql: false,
+            description,
+        });
         Ok(Statements { named, unnamed })
     }
 
     /// The server reads a constant such as `'01/02/2030'` when the statement is prepared.
     pub(super) fn have_constants(&self) -> bool {
-        self.named.iter().any(|statement| statement.text.contains(&b'\'') || !statement.text.is_ascii())
+        self.named
+            .iter()
+            .any(|statement| statement.text.contains(&b'\'') || !statement.text.is_ascii())
     }
 
     pub(super) async fn set_up(&self, node: &mut Talk<'_>) -> Result<(), Obstacle> {
-        node.ask_each(&self.named.iter().map(Statement::prepare).collect::<Vec<_>>(), STATEMENTS).await?;
-        let requests: Vec<_> = self.named.iter().map(|statement| describe(&statement.name)).collect();
-        if !node.ask_each(&requests, STATEMENTS).await?.iter().eq(self.named.iter().flat_map(|statement| &statement.description)) {
+        node.ask_each(&self.named.iter().map(Statement::prepare).collect::<Vec<_>>(), STATEMENTS)
+            .await?;
+        let requests: Vec<_> =
+            self.named.iter().map(|statement| describe(&statement.name)).collect();
+        if !node
+            .ask_each(&requests, STATEMENTS)
+            .await?
+            .iter()
+            .eq(self.named.iter().flat_map(|statement| &statement.description))
+        {
             return Err(STATEMENTS);
         }
         if let Some(unnamed) = &self.unnamed

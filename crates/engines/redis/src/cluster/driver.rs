@@ -46,7 +46,13 @@ impl Sharding for RedisFamily {
         moving::incoming(node).await
     }
 
-    async fn move_slots(&self, node: &Node, target: &Upstream, slots: &HashSlots, progress: &Progress) -> Result<()> {
+    async fn move_slots(
+        &self,
+        node: &Node,
+        target: &Upstream,
+        slots: &HashSlots,
+        progress: &Progress,
+    ) -> Result<()> {
         moving::move_slots(node, target, slots, progress).await
     }
 
@@ -62,7 +68,12 @@ impl Sharding for RedisFamily {
         large_keys::find(node, slots).await
     }
 
-    async fn merge(&self, node: &Node, parts: &[RestoredPart], slots: Option<&HashSlots>) -> Result<Vec<Check>> {
+    async fn merge(
+        &self,
+        node: &Node,
+        parts: &[RestoredPart],
+        slots: Option<&HashSlots>,
+    ) -> Result<Vec<Check>> {
         merge::merge(self.flavour, node, parts, slots).await
     }
 

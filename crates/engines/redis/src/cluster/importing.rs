@@ -1,4 +1,5 @@
-//! Reads and writes keys at the target of a move, in slots that it imports. No value there is replaced without a copy.
+//! Reads and writes keys at the target of a move, in slots that it imports. No value there is
+//! replaced without a copy.
 
 use super::slot;
 use crate::{
@@ -24,11 +25,16 @@ pub(super) struct Dumped {
 
 /// Keys that the source does not have are left out.
 pub(super) async fn dump_at_source(source: &mut Session, keys: &[Key]) -> Result<Vec<Dumped>> {
-    let questions = keys.iter().flat_map(|key| [cmd("PEXPIRETIME").arg(key).to_owned(), cmd("DUMP").arg(key).to_owned()]).collect();
+    let questions = keys
+        .iter()
+        .flat_map(|key| [cmd("PEXPIRETIME").arg(key).to_owned(), cmd("DUMP").arg(key).to_owned()])
+        .collect();
     let mut answers = source.ask_each("reading keys", questions, &["ASK"]).await?.into_iter();
     let mut dumped = vec![];
     for key in keys {
-        if let (Some(Value::Int(expires)), Some(Value::BulkString(value))) = (answers.next(), answers.next()) {
+        if let (Some(Value::Int(expires)), Some(Value::BulkString(value))) =
+            (answers.next(), answers.next())
+        {
             dumped.push(Dumped { key: key.clone(), expires: expires.max(0), value });
         }
     }
@@ -63,7 +69,11 @@ pub(super) async fn restore(target: &mut Session, name: &Key, dumped: &Dumped) -
 }
 
 /// Whether the source's value of the key has all that `older`, the target's value, has.
-pub(super) async fn is_contained(source: &mut Session, target: &mut Session, older: &Dumped) -> Result<bool> {
+pub(super) async fn is_contained(
+    source: &mut Session,
+    target: &mut Session,
+    older: &Dumped,
+) -> Result<bool> {
     let key = &older.key;
     let newer = dump_at_source(source, std::slice::from_ref(key)).await?;
     if newer.iter().any(|newer| newer.value == older.value) {
@@ -91,13 +101,19 @@ pub(super) async fn is_contained(source: &mut Session, target: &mut Session, old
 }
 
 /// `words` are the members of a set, or the fields of a hash, each followed by its value.
-async fn has_elements(source: &mut Session, key: &Key, is_hash: bool, words: &[Vec<u8>]) -> Result<bool> {
+async fn has_elements(
+    source: &mut Session,
+    key: &Key,
+    is_hash: bool,
+    words: &[Vec<u8>],
+) -> Result<bool> {
     let mut question = cmd(if is_hash { "HMGET" } else { "SMISMEMBER" });
     question.arg(key);
     let mut expected = vec![];
     for element in words.chunks(if is_hash { 2 } else { 1 }) {
         question.arg(&element[0]);
-        expected.push(element.get(1).map_or(Value::Int(1), |value| Value::BulkString(value.clone())));
+        expected
+            .push(element.get(1).map_or(Value::Int(1), |value| Value::BulkString(value.clone())));
     }
     let answers = source.ask_each("comparing a key", vec![question], &["ASK", "WRONGTYPE"]).await?;
     Ok(answers.first() == Some(&Value::Array(expected)))
@@ -111,7 +127,9 @@ pub(super) async fn keep_aside(target: &mut Session, older: &Dumped) -> Result<(
 /// The same value gets the same name, so a repeated attempt makes no second copy.
 fn conflict_name(older: &Dumped) -> Key {
     let wanted = slot::of_key(&older.key);
-    let tag = (0..u32::MAX).find(|tag| slot::of_key(tag.to_string().as_bytes()) == wanted).unwrap_or_default();
+    let tag = (0..u32::MAX)
+        .find(|tag| slot::of_key(tag.to_string().as_bytes()) == wanted)
+        .unwrap_or_default();
     let digest = hex::encode(&Sha256::digest(&older.value)[..4]);
     let mut name = format!("{CONFLICT_PREFIX}{{{tag}}}:{digest}:").into_bytes();
     name.extend(&older.key);
@@ -141,7 +159,9 @@ mod tests {
     #[test]
     fn a_value_that_is_kept_aside_stays_in_the_slot_of_its_key() {
         for key in ["bigg", "{user7}:cart", "a{}b}", ""] {
-            let name = |value: &str| conflict_name(&Dumped { key: key.into(), expires: 0, value: value.into() });
+            let name = |value: &str| {
+                conflict_name(&Dumped { key: key.into(), expires: 0, value: value.into() })
+            };
             assert_eq!(slot::of_key(&name("old")), slot::of_key(key.as_bytes()), "{key}");
             assert!(name("old").ends_with(key.as_bytes()));
             assert_ne!(name("old"), name("older"));

@@ -25,14 +25,21 @@ const SEARCH_TIME: Duration = Duration::from_secs(3);
 
 /// How much longer than usual a server may be silent while it sends or loads a key of this size.
 pub(super) fn extra_time(bytes: u64) -> Duration {
-    if bytes < LARGE_BYTES { Duration::ZERO } else { Duration::from_secs(bytes / BYTES_PER_SECOND).min(MAX_EXTRA_TIME) }
+    if bytes < LARGE_BYTES {
+        Duration::ZERO
+    } else {
+        Duration::from_secs(bytes / BYTES_PER_SECOND).min(MAX_EXTRA_TIME)
+    }
 }
 
 /// The memory that each key takes. A key that is gone takes none.
 pub(super) async fn sizes(session: &mut Session, keys: &[Key]) -> Result<Vec<u64>> {
     let questions = keys.iter().map(|key| cmd("MEMORY").arg("USAGE").arg(key).to_owned()).collect();
     let answers = session.ask_each("measuring keys", questions, &["ASK"]).await?;
-    Ok(answers.into_iter().map(|answer| if let Value::Int(bytes) = answer { bytes.unsigned_abs() } else { 0 }).collect())
+    Ok(answers
+        .into_iter()
+        .map(|answer| if let Value::Int(bytes) = answer { bytes.unsigned_abs() } else { 0 })
+        .collect())
 }
 
 pub(super) async fn find(node: &Node, slots: &HashSlots) -> Result<LargeKeys> {
@@ -42,7 +49,8 @@ pub(super) async fn find(node: &Node, slots: &HashSlots) -> Result<LargeKeys> {
     let mut found = BTreeMap::new();
     let mut cursor = 0u64;
     loop {
-        let (next, mut keys): (u64, Vec<Key>) = session.ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(1000)).await?;
+        let (next, mut keys): (u64, Vec<Key>) =
+            session.ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(1000)).await?;
         keys.retain(|key| slots.contains(slot::of_key(key)));
         let measured = sizes(&mut session, &keys).await?;
         found.extend(keys.into_iter().zip(measured).filter(|(_, bytes)| *bytes >= LARGE_BYTES));
@@ -51,7 +59,8 @@ pub(super) async fn find(node: &Node, slots: &HashSlots) -> Result<LargeKeys> {
             break;
         }
     }
-    let keys = found.into_iter().map(|(key, bytes)| LargeKey { name: shown_key(&key), bytes }).collect();
+    let keys =
+        found.into_iter().map(|(key, bytes)| LargeKey { name: shown_key(&key), bytes }).collect();
     Ok(LargeKeys { keys, is_partial: cursor != 0 })
 }
 

@@ -1,7 +1,9 @@
-//! Cluster mode. Nodes tell each other of roles and slots over the cluster bus, and elect primaries themselves.
+//! Cluster mode. Nodes tell each other of roles and slots over the cluster bus, and elect primaries
+//! themselves.
 //!
-//! A node listens at the port of its endpoint, as it announces one port to clients and to other nodes. Clients are told the
-//! endpoint's address as the node's host name. `nodes.conf` lies in the directory of the log, and is in no backup.
+//! A node listens at the port of its endpoint, as it announces one port to clients and to other
+//! nodes. Clients are told the endpoint's address as the node's host name. `nodes.conf` lies in the
+//! directory of the log, and is in no backup.
 
 mod driver;
 pub(crate) mod form;
@@ -27,8 +29,10 @@ use table::Table;
 
 /// The bus is at a node's port plus this, as is usual.
 const BUS_OFFSET: u16 = 10_000;
-pub(crate) const PEER_PORTS: PeerPorts =
-    PeerPorts { of: |_, address| PeerPorts::at(address, address.port().checked_add(BUS_OFFSET)), have_login: false };
+pub(crate) const PEER_PORTS: PeerPorts = PeerPorts {
+    of: |_, address| PeerPorts::at(address, address.port().checked_add(BUS_OFFSET)),
+    have_login: false,
+};
 const NODES_FILE: &str = "nodes.conf";
 
 /// Whether the server runs in cluster mode. An isolated one never does.
@@ -47,7 +51,8 @@ pub(crate) fn node_at(node: &Node, port: u16) -> Option<&Upstream> {
 
 pub(crate) fn lines(node: &Node) -> Vec<Line> {
     let address = node.plan.address.to_string();
-    let for_clients = node.plan.endpoint.as_ref().map_or(address.clone(), |endpoint| endpoint.host.clone());
+    let for_clients =
+        node.plan.endpoint.as_ref().map_or(address.clone(), |endpoint| endpoint.host.clone());
     let mut lines = vec![
         ("cluster-enabled", "yes".into()),
         ("cluster-config-file", format!("{LOG_DIR}/{NODES_FILE}")),
@@ -67,12 +72,26 @@ pub(crate) fn lines(node: &Node) -> Vec<Line> {
 }
 
 /// The node's part in the cluster. `None` if it does not say.
-pub(crate) async fn observe(node: &Node, info: &Info, link: &mut redis::aio::MultiplexedConnection) -> Option<ShardState> {
+pub(crate) async fn observe(
+    node: &Node,
+    info: &Info,
+    link: &mut redis::aio::MultiplexedConnection,
+) -> Option<ShardState> {
     let mut questions = redis::pipe();
-    questions.cmd("CLUSTER").arg("INFO").cmd("CLUSTER").arg("NODES").cmd("CONFIG").arg("GET").arg(move_settings::NAMES.as_slice());
-    let (state, nodes, settings): (String, String, BTreeMap<String, String>) = questions.query_async(link).await.ok()?;
+    questions
+        .cmd("CLUSTER")
+        .arg("INFO")
+        .cmd("CLUSTER")
+        .arg("NODES")
+        .cmd("CONFIG")
+        .arg("GET")
+        .arg(move_settings::NAMES.as_slice());
+    let (state, nodes, settings): (String, String, BTreeMap<String, String>) =
+        questions.query_async(link).await.ok()?;
     let table = Table::parse(&nodes).ok()?;
-    let used = info.number::<u64>("used_memory")?.saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
+    let used = info
+        .number::<u64>("used_memory")?
+        .saturating_sub(info.number("mem_not_counted_for_evict").unwrap_or(0));
     Some(ShardState {
         slots: table.slots_of_own_shard(),
         open: if table.own().is_primary() { table.own().open() } else { HashSlots::default() },

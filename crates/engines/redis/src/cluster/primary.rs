@@ -17,7 +17,8 @@ use std::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a server may be silent, and a connected replica may apply nothing, unless a large key moves.
+/// How long a server may be silent, and a connected replica may apply nothing, unless a large key
+/// moves.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// Longer than several elections.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -67,14 +68,21 @@ impl Primary {
         self.session.set_timeout(PATIENCE + extra);
     }
 
-    /// Until the connected replicas have all that the primary has now. `WAIT` knows only of one's own writes. An error if the node is
-    /// no primary any more. From the first call on, a replica that takes over refuses writes.
+    /// Until the connected replicas have all that the primary has now. `WAIT` knows only of one's
+    /// own writes. An error if the node is no primary any more. From the first call on, a replica
+    /// that takes over refuses writes.
     pub async fn wait_for_replicas(&mut self, node: &Node) -> Result<()> {
         let info = replication(&mut self.session).await?;
-        let wanted = info.position().filter(|_| info.role() == Some(NodeRole::Primary)).ok_or_else(|| demoted(&self.name))?;
+        let wanted = info
+            .position()
+            .filter(|_| info.role() == Some(NodeRole::Primary))
+            .ok_or_else(|| demoted(&self.name))?;
         let connected = info.replicas();
         let patience = PATIENCE + self.extra_time;
-        for replica in others(node).iter().filter(|other| connected.contains(&format!("{}:{}", other.address, other.port))) {
+        for replica in others(node)
+            .iter()
+            .filter(|other| connected.contains(&format!("{}:{}", other.address, other.port)))
+        {
             let session = match self.replicas.entry(replica.port) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => {
@@ -112,21 +120,28 @@ impl Primary {
         Ok(())
     }
 
-    /// Waits until the shard has a primary, and returns a session with it. `None` if that is still the same process, at `own`.
+    /// Waits until the shard has a primary, and returns a session with it. `None` if that is still
+    /// the same process, at `own`.
     pub async fn successor(&self, node: &Node, own: &Upstream) -> Result<Option<Session>> {
         // Replicas come first: a primary that was replaced learns of that only later.
-        let mut candidates: Vec<&Upstream> = self.replicas.keys().filter_map(|port| node_at(node, *port)).collect();
+        let mut candidates: Vec<&Upstream> =
+            self.replicas.keys().filter_map(|port| node_at(node, *port)).collect();
         candidates.push(own);
         let deadline = Instant::now() + SUCCESSOR_TIMEOUT;
         while Instant::now() < deadline {
             for candidate in &candidates {
-                if let Ok(Ok(Some((session, info)))) = timeout(LOOK_TIMEOUT, serving_primary(node, candidate)).await {
+                if let Ok(Ok(Some((session, info)))) =
+                    timeout(LOOK_TIMEOUT, serving_primary(node, candidate)).await
+                {
                     return Ok((info.text("run_id") != self.run_id.as_deref()).then_some(session));
                 }
             }
             sleep(Duration::from_millis(50)).await;
         }
-        Err(Error::unavailable(ErrorCode::ShardDown, format!("its shard had no primary for {} s", SUCCESSOR_TIMEOUT.as_secs())))
+        Err(Error::unavailable(
+            ErrorCode::ShardDown,
+            format!("its shard had no primary for {} s", SUCCESSOR_TIMEOUT.as_secs()),
+        ))
     }
 }
 
@@ -134,19 +149,29 @@ async fn serving_primary(node: &Node, candidate: &Upstream) -> Result<Option<(Se
     let mut session = admin_at(node, candidate).await?;
     let info = session.info().await?;
     let state: String = session.ask("reading its state", cmd("CLUSTER").arg("INFO")).await?;
-    let serves = info.role() == Some(NodeRole::Primary) && info.is("loading", "0") && Info::parse(&state).is("cluster_state", "ok");
+    let serves = info.role() == Some(NodeRole::Primary)
+        && info.is("loading", "0")
+        && Info::parse(&state).is("cluster_state", "ok");
     Ok(serves.then_some((session, info)))
 }
 
 pub(super) async fn set_slots(session: &mut Session, slots: &[u16], state: &[&str]) -> Result<()> {
-    let commands = slots.iter().map(|slot| cmd("CLUSTER").arg("SETSLOT").arg(slot).arg(state).to_owned()).collect();
+    let commands = slots
+        .iter()
+        .map(|slot| cmd("CLUSTER").arg("SETSLOT").arg(slot).arg(state).to_owned())
+        .collect();
     session.ask_each("changing slots", commands, &[]).await.map(drop)
 }
 
 async fn replication(session: &mut Session) -> Result<Info> {
-    Ok(Info::parse(&session.ask::<String>("reading its position", cmd("INFO").arg("replication")).await?))
+    Ok(Info::parse(
+        &session.ask::<String>("reading its position", cmd("INFO").arg("replication")).await?,
+    ))
 }
 
 fn demoted(name: &str) -> Error {
-    Error::unavailable(ErrorCode::NotAPrimary, format!("{name} is not the primary of its shard any more"))
+    Error::unavailable(
+        ErrorCode::NotAPrimary,
+        format!("{name} is not the primary of its shard any more"),
+    )
 }

@@ -21,15 +21,29 @@ impl Entry {
     /// `id address:port@bus,hostname flags primary ping pong epoch link slots…`
     fn parse(line: &str) -> Option<Entry> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let [id, address, flags, primary, _, _, epoch, _, slots @ ..] = &words[..] else { return None };
-        let open = |arrow: &str| slots.iter().filter_map(|word| word.strip_prefix('[')?.split_once(arrow)?.0.parse().ok()).collect();
+        let [id, address, flags, primary, _, _, epoch, _, slots @ ..] = &words[..] else {
+            return None;
+        };
+        let open = |arrow: &str| {
+            slots
+                .iter()
+                .filter_map(|word| word.strip_prefix('[')?.split_once(arrow)?.0.parse().ok())
+                .collect()
+        };
         Some(Entry {
             id: id.to_string(),
             port: address.split('@').next()?.rsplit(':').next()?.parse().ok()?,
             flags: flags.split(',').map(String::from).collect(),
             primary: primary.to_string(),
             epoch: epoch.parse().ok()?,
-            slots: slots.iter().copied().filter(|word| !word.starts_with('[')).collect::<Vec<_>>().join(",").parse().ok()?,
+            slots: slots
+                .iter()
+                .copied()
+                .filter(|word| !word.starts_with('['))
+                .collect::<Vec<_>>()
+                .join(",")
+                .parse()
+                .ok()?,
             importing: open("-<-"),
             migrating: open("->-"),
         })
@@ -61,13 +75,23 @@ pub(crate) struct Table(Vec<Entry>);
 
 impl Table {
     pub async fn read(session: &mut Session) -> Result<Table> {
-        Table::parse(&session.ask::<String>("listing the nodes", redis::cmd("CLUSTER").arg("NODES")).await?)
+        Table::parse(
+            &session.ask::<String>("listing the nodes", redis::cmd("CLUSTER").arg("NODES")).await?,
+        )
     }
 
     pub fn parse(text: &str) -> Result<Table> {
-        let unreadable = |what: &str| Error::failed(ErrorCode::UnexpectedAnswer, format!("CLUSTER NODES answered \"{}\"", shown(what)));
-        let lines = text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with("vars "));
-        let mut all = lines.map(|line| Entry::parse(line).ok_or_else(|| unreadable(line))).collect::<Result<Vec<_>>>()?;
+        let unreadable = |what: &str| {
+            Error::failed(
+                ErrorCode::UnexpectedAnswer,
+                format!("CLUSTER NODES answered \"{}\"", shown(what)),
+            )
+        };
+        let lines =
+            text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with("vars "));
+        let mut all = lines
+            .map(|line| Entry::parse(line).ok_or_else(|| unreadable(line)))
+            .collect::<Result<Vec<_>>>()?;
         all.retain(|entry| !entry.has("handshake"));
         all.sort_by_key(|entry| !entry.is_own());
         if all.first().is_some_and(Entry::is_own) { Ok(Table(all)) } else { Err(unreadable(text)) }
@@ -86,20 +110,34 @@ impl Table {
     }
 
     pub fn slots_of_own_shard(&self) -> HashSlots {
-        self.0.iter().find(|entry| entry.id == self.own().primary).unwrap_or(self.own()).slots.clone()
+        self.0
+            .iter()
+            .find(|entry| entry.id == self.own().primary)
+            .unwrap_or(self.own())
+            .slots
+            .clone()
     }
 
-    /// Nodes that were removed or rebuilt. `is_planned` says whether the cluster has a node with that port.
+    /// Nodes that were removed or rebuilt. `is_planned` says whether the cluster has a node with
+    /// that port.
     pub fn former(&self, is_planned: impl Fn(u16) -> bool) -> impl Iterator<Item = &Entry> {
-        let is_replaced = |entry: &Entry| self.0.iter().any(|other| other.port == entry.port && other.answers());
-        let is_gone = move |entry: &Entry| entry.has("noaddr") || !entry.answers() && (!is_planned(entry.port) || is_replaced(entry));
-        self.others().iter().filter(move |entry| is_gone(entry) && entry.slots.is_empty() && entry.id != self.own().primary)
+        let is_replaced =
+            |entry: &Entry| self.0.iter().any(|other| other.port == entry.port && other.answers());
+        let is_gone = move |entry: &Entry| {
+            entry.has("noaddr")
+                || !entry.answers() && (!is_planned(entry.port) || is_replaced(entry))
+        };
+        self.others().iter().filter(move |entry| {
+            is_gone(entry) && entry.slots.is_empty() && entry.id != self.own().primary
+        })
     }
 
     /// A sum of who has which slots, and of the roles of the nodes that answer.
     pub fn view(&self) -> String {
         let counts = self.0.iter().filter(|entry| entry.answers() || !entry.slots.is_empty());
-        let mut lines: Vec<_> = counts.map(|entry| format!("{} {} {}\n", entry.id, entry.primary, entry.slots)).collect();
+        let mut lines: Vec<_> = counts
+            .map(|entry| format!("{} {} {}\n", entry.id, entry.primary, entry.slots))
+            .collect();
         lines.sort();
         hex::encode(&Sha256::digest(lines.concat())[..8])
     }
@@ -124,14 +162,23 @@ g 127.0.0.7:19107@29107 handshake - 0 0 0 disconnected
     fn slots_and_open_moves_are_read() {
         let table = Table::parse(NODES).unwrap();
         let own = table.own();
-        assert_eq!((own.id.as_str(), own.port, own.epoch, own.slots.to_string()), ("a", 19101, 7, "0-8191".into()));
-        assert_eq!((own.importing.to_string(), own.open().to_string()), ("9000".into(), "5,9000".into()));
+        assert_eq!(
+            (own.id.as_str(), own.port, own.epoch, own.slots.to_string()),
+            ("a", 19101, 7, "0-8191".into())
+        );
+        assert_eq!(
+            (own.importing.to_string(), own.open().to_string()),
+            ("9000".into(), "5,9000".into())
+        );
     }
 
     #[test]
     fn a_node_that_is_only_down_is_not_forgotten() {
         let table = Table::parse(NODES).unwrap();
-        assert_eq!(table.former(|port| port != 19105).map(|entry| &*entry.id).collect::<Vec<_>>(), ["d", "e"]);
+        assert_eq!(
+            table.former(|port| port != 19105).map(|entry| &*entry.id).collect::<Vec<_>>(),
+            ["d", "e"]
+        );
     }
 
     #[test]
@@ -149,8 +196,11 @@ g 127.0.0.7:19107@29107 handshake - 0 0 0 disconnected
         let mut read = 0;
         for _ in 0..2000 {
             let mut text = NODES.as_bytes().to_vec();
-            (0..3).for_each(|_| text[rng.random_range(0..NODES.len())] = b" \n-[]9:@,x"[rng.random_range(0..10)]);
-            read += Table::parse(&String::from_utf8_lossy(&text)).map_or(0, |table| usize::from(!table.view().is_empty()));
+            (0..3).for_each(|_| {
+                text[rng.random_range(0..NODES.len())] = b" \n-[]9:@,x"[rng.random_range(0..10)]
+            });
+            read += Table::parse(&String::from_utf8_lossy(&text))
+                .map_or(0, |table| usize::from(!table.view().is_empty()));
         }
         assert!((1..2000).contains(&read), "{read}");
     }

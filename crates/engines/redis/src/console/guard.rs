@@ -1,5 +1,6 @@
-//! Refuses commands for things that Mainstay manages, naming the `mainstay` command to use instead, and commands that would change the
-//! connection's protocol or never return. This only improves the error: the user's ACL is the security boundary.
+//! Refuses commands for things that Mainstay manages, naming the `mainstay` command to use instead,
+//! and commands that would change the connection's protocol or never return. This only improves the
+//! error: the user's ACL is the security boundary.
 
 use mainstay_drivers::{Result, console::Listener};
 use mainstay_model::console::{ConsoleDone, ConsoleSaid};
@@ -28,7 +29,9 @@ pub(super) fn is_script(name: &str) -> bool {
 
 /// The command and what it begins with.
 fn begin(words: &[Vec<u8>]) -> (String, String) {
-    let lower = |word: Option<&Vec<u8>>| word.map(|w| String::from_utf8_lossy(w).to_ascii_lowercase()).unwrap_or_default();
+    let lower = |word: Option<&Vec<u8>>| {
+        word.map(|w| String::from_utf8_lossy(w).to_ascii_lowercase()).unwrap_or_default()
+    };
     (lower(words.first()), lower(words.get(1)))
 }
 
@@ -42,7 +45,9 @@ pub(super) fn deletes(words: &[Vec<u8>]) -> bool {
 pub(super) fn refuses(about: &About, words: &[Vec<u8>]) -> Option<String> {
     let (name, sub) = begin(words);
     let About { cluster, node } = about;
-    let instead = |verb: String| Some(format!("{} is not allowed here; use `mainstay {verb}`", name.to_uppercase()));
+    let instead = |verb: String| {
+        Some(format!("{} is not allowed here; use `mainstay {verb}`", name.to_uppercase()))
+    };
     match name.as_str() {
         "config" => instead(format!("cluster settings {cluster}")),
         "acl" if !matches!(sub.as_str(), "whoami" | "cat" | "help" | "genpass") => {
@@ -51,7 +56,9 @@ pub(super) fn refuses(about: &About, words: &[Vec<u8>]) -> Option<String> {
         "replicaof" | "slaveof" | "failover" => instead(format!("node promote {cluster} NODE")),
         "shutdown" => instead(format!("cluster stop {cluster}")),
         "save" | "bgsave" | "bgrewriteaof" => instead(format!("backup create {cluster}")),
-        "cluster" if !matches!(sub.as_str(), "info" | "keyslot") => instead(format!("node list {cluster}")),
+        "cluster" if !matches!(sub.as_str(), "info" | "keyslot") => {
+            instead(format!("node list {cluster}"))
+        }
         "migrate" | "restore-asking" => Some(format!(
             "{} connects to other servers and is not allowed in a terminal; use `mainstay backup create {cluster}` and `mainstay restore \
              run`",
@@ -63,13 +70,14 @@ pub(super) fn refuses(about: &About, words: &[Vec<u8>]) -> Option<String> {
         "debug" | "module" | "sync" | "psync" | "replconf" | "pfdebug" | "pfselftest" => {
             Some(format!("{} is not allowed for users of a cluster", name.to_uppercase()))
         }
-        "subscribe" | "psubscribe" | "ssubscribe" => {
-            Some("subscriptions never end; use your own client (PUBLISH and PUBSUB work here)".into())
-        }
+        "subscribe" | "psubscribe" | "ssubscribe" => Some(
+            "subscriptions never end; use your own client (PUBLISH and PUBSUB work here)".into(),
+        ),
         "auth" | "hello" | "reset" => Some("a terminal always uses the cluster's user".into()),
-        "client" if matches!(sub.as_str(), "reply" | "tracking" | "caching") => {
-            Some(format!("CLIENT {} is not allowed in a terminal, because it changes the format of the answers", sub.to_uppercase()))
-        }
+        "client" if matches!(sub.as_str(), "reply" | "tracking" | "caching") => Some(format!(
+            "CLIENT {} is not allowed in a terminal, because it changes the format of the answers",
+            sub.to_uppercase()
+        )),
         "client" if matches!(sub.as_str(), "kill" | "pause" | "unpause") => Some(format!(
             "CLIENT {} could interrupt a failover; to control who can connect, use `mainstay cluster allow {cluster}`",
             sub.to_uppercase()
@@ -123,7 +131,16 @@ mod tests {
             let why = refused(line).unwrap_or_else(|| panic!("{line}"));
             assert!(why.contains(part), "{line}: {why}");
         }
-        for fine in ["get config", "acl whoami", "client list", "eval 'return 1' 0", "flushdb", "cluster info", "publish a b", "multi"] {
+        for fine in [
+            "get config",
+            "acl whoami",
+            "client list",
+            "eval 'return 1' 0",
+            "flushdb",
+            "cluster info",
+            "publish a b",
+            "multi",
+        ] {
             assert_eq!(refused(fine), None, "{fine}");
         }
     }

@@ -1,7 +1,8 @@
 //! The console: runs a user's commands as the cluster's user.
 //!
-//! The server enforces that user's ACL. Commands that it would deny are refused here first, with the `mainstay` command to use instead,
-//! as are the few that would change the connection's protocol. Replies are parsed here, because they can be of any size.
+//! The server enforces that user's ACL. Commands that it would deny are refused here first, with
+//! the `mainstay` command to use instead, as are the few that would change the connection's
+//! protocol. Replies are parsed here, because they can be of any size.
 
 mod guard;
 mod reply;
@@ -20,7 +21,10 @@ use mainstay_drivers::{
 };
 use mainstay_model::{
     Error, ErrorCode,
-    console::{ConsoleDone, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, ConsoleValue, Language},
+    console::{
+        ConsoleDone, ConsoleError, ConsoleOpened, ConsolePrompt, ConsoleSaid, ConsoleValue,
+        Language,
+    },
     node::NodeRole,
 };
 use parking_lot::Mutex;
@@ -41,7 +45,8 @@ use tokio::{
 const LOGIN: Duration = Duration::from_secs(5);
 const REDIRECTS: usize = 5;
 /// Commands that look as if they were about all keys.
-const OF_ONE_SHARD: [&str; 7] = ["dbsize", "flushall", "flushdb", "function", "keys", "scan", "script"];
+const OF_ONE_SHARD: [&str; 7] =
+    ["dbsize", "flushall", "flushdb", "function", "keys", "scan", "script"];
 
 #[async_trait]
 impl Console for RedisFamily {
@@ -50,7 +55,12 @@ impl Console for RedisFamily {
     }
 
     async fn open(&self, node: &Node) -> Result<Box<dyn Conversation>> {
-        let late = |_| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {} does not answer", node.plan.name));
+        let late = |_| {
+            Error::unavailable(
+                ErrorCode::EngineUnreachable,
+                format!("node {} does not answer", node.plan.name),
+            )
+        };
         tokio::time::timeout(LOGIN, open(self, node)).await.map_err(late)?
     }
 }
@@ -62,14 +72,22 @@ async fn open(family: &RedisFamily, node: &Node) -> Result<Box<dyn Conversation>
     let opened = ConsoleOpened {
         node: node.plan.name.clone(),
         engine: node.plan.engine.clone(),
-        version: info.text(family.flavour.version_field).unwrap_or(&node.installed.version).to_string(),
+        version: info
+            .text(family.flavour.version_field)
+            .unwrap_or(&node.installed.version)
+            .to_string(),
         user: node.plan.accounts.user.user.clone(),
         database: None,
         language: Language::Commands,
         writable: info.role() == Some(NodeRole::Primary),
     };
-    let handle = Arc::new(Handle { node: node.clone(), at: Mutex::new((None, id)), runs_script: AtomicBool::new(false) });
-    let about = guard::About { cluster: node.plan.cluster_name.to_string(), node: node.plan.name.clone() };
+    let handle = Arc::new(Handle {
+        node: node.clone(),
+        at: Mutex::new((None, id)),
+        runs_script: AtomicBool::new(false),
+    });
+    let about =
+        guard::About { cluster: node.plan.cluster_name.to_string(), node: node.plan.name.clone() };
     Ok(Box::new(Talk { link, opened, about, handle, database: 0, queues: false }))
 }
 
@@ -82,14 +100,26 @@ struct Link {
 impl Link {
     /// At `other`, or without one at the node itself.
     async fn log_in(node: &Node, other: Option<&Upstream>) -> Result<Link> {
-        let unreachable = |e| Error::unavailable(ErrorCode::EngineUnreachable, format!("node {} does not answer: {e}", node.plan.name));
-        let (reader, writer): (Box<dyn AsyncRead + Send + Unpin>, Box<dyn AsyncWrite + Send + Unpin>) = match other {
+        let unreachable = |e| {
+            Error::unavailable(
+                ErrorCode::EngineUnreachable,
+                format!("node {} does not answer: {e}", node.plan.name),
+            )
+        };
+        let (reader, writer): (
+            Box<dyn AsyncRead + Send + Unpin>,
+            Box<dyn AsyncWrite + Send + Unpin>,
+        ) = match other {
             None => {
-                let (reader, writer) = UnixStream::connect(socket(node)).await.map_err(unreachable)?.into_split();
+                let (reader, writer) =
+                    UnixStream::connect(socket(node)).await.map_err(unreachable)?.into_split();
                 (Box::new(reader), Box::new(writer))
             }
             Some(other) => {
-                let (reader, writer) = TcpStream::connect((other.address, other.port)).await.map_err(unreachable)?.into_split();
+                let (reader, writer) = TcpStream::connect((other.address, other.port))
+                    .await
+                    .map_err(unreachable)?
+                    .into_split();
                 (Box::new(reader), Box::new(writer))
             }
         };
@@ -98,8 +128,10 @@ impl Link {
         match link.ask(&["AUTH", &user.user, user.password.reveal()]).await? {
             ConsoleValue::Status(_) => {}
             _ => {
-                let why =
-                    format!("node {} rejected the login of its user; set a new password with `mainstay cluster rotate`", node.plan.name);
+                let why = format!(
+                    "node {} rejected the login of its user; set a new password with `mainstay cluster rotate`",
+                    node.plan.name
+                );
                 return Err(Error::failed(ErrorCode::EngineLogin, why));
             }
         }
@@ -110,7 +142,10 @@ impl Link {
     async fn id(&mut self, node: &Node) -> Result<i64> {
         match self.ask(&["CLIENT", "ID"]).await? {
             ConsoleValue::Integer(id) => Ok(id),
-            _ => Err(Error::failed(ErrorCode::EngineRefused, format!("node {} does not report the id of a connection", node.plan.name))),
+            _ => Err(Error::failed(
+                ErrorCode::EngineRefused,
+                format!("node {} does not report the id of a connection", node.plan.name),
+            )),
         }
     }
 
@@ -120,7 +155,11 @@ impl Link {
     }
 
     /// The answer, and a sentence where not all of it is shown.
-    async fn say(&mut self, words: &[Vec<u8>], is_full: bool) -> Result<(ConsoleValue, Option<String>)> {
+    async fn say(
+        &mut self,
+        words: &[Vec<u8>],
+        is_full: bool,
+    ) -> Result<(ConsoleValue, Option<String>)> {
         let mut out = format!("*{}\r\n", words.len()).into_bytes();
         for word in words {
             out.extend(format!("${}\r\n", word.len()).into_bytes());
@@ -149,9 +188,15 @@ impl Conversation for Talk {
     }
 
     fn prompt(&self) -> ConsolePrompt {
-        let database = if self.database == 0 { String::new() } else { format!("[{}]", self.database) };
+        let database =
+            if self.database == 0 { String::new() } else { format!("[{}]", self.database) };
         let queues = if self.queues { "(TX)" } else { "" };
-        ConsolePrompt { text: format!("{}{database}{queues}> ", self.opened.node), more: false, in_transaction: self.queues, confirm: None }
+        ConsolePrompt {
+            text: format!("{}{database}{queues}> ", self.opened.node),
+            more: false,
+            in_transaction: self.queues,
+            confirm: None,
+        }
     }
 
     fn take(&mut self, line: &str) -> Result<Vec<String>> {
@@ -186,15 +231,24 @@ impl Conversation for Talk {
         self.note(&name, &words, &value);
         if let ConsoleValue::Error(message) = value {
             let code = message.split_whitespace().next().map(String::from);
-            return to.say(ConsoleSaid::Error(ConsoleError { message, code, ..ConsoleError::default() })).await;
+            return to
+                .say(ConsoleSaid::Error(ConsoleError { message, code, ..ConsoleError::default() }))
+                .await;
         }
         if cluster::is_member(&self.handle.node) && OF_ONE_SHARD.contains(&name.as_str()) {
-            let text =
-                format!("this reached only the shard of {}; for another shard, open a terminal on one of its nodes", self.opened.node);
+            let text = format!(
+                "this reached only the shard of {}; for another shard, open a terminal on one of its nodes",
+                self.opened.node
+            );
             to.say(ConsoleSaid::Notice { text }).await?;
         }
         to.say(ConsoleSaid::Reply { value }).await?;
-        to.say(ConsoleSaid::Done(ConsoleDone { cut, seconds: begun.elapsed().as_secs_f64(), ..ConsoleDone::default() })).await
+        to.say(ConsoleSaid::Done(ConsoleDone {
+            cut,
+            seconds: begun.elapsed().as_secs_f64(),
+            ..ConsoleDone::default()
+        }))
+        .await
     }
 
     /// A server says nothing between commands to one that did not subscribe.
@@ -208,27 +262,40 @@ impl Conversation for Talk {
 }
 
 impl Talk {
-    /// A terminal that may write follows a key to its shard and stays there, as `redis-cli -c` does.
-    async fn send(&mut self, words: &[Vec<u8>], is_full: bool) -> Result<(ConsoleValue, Option<String>)> {
+    /// A terminal that may write follows a key to its shard and stays there, as `redis-cli -c`
+    /// does.
+    async fn send(
+        &mut self,
+        words: &[Vec<u8>],
+        is_full: bool,
+    ) -> Result<(ConsoleValue, Option<String>)> {
         let mut said = self.link.say(words, is_full).await?;
         let node = self.handle.node.clone();
         for _ in 0..REDIRECTS {
             let ConsoleValue::Error(message) = &said.0 else { break };
-            let Some((kind @ ("MOVED" | "ASK"), place)) = message.split_once(' ').filter(|_| self.opened.writable && !self.queues) else {
+            let Some((kind @ ("MOVED" | "ASK"), place)) =
+                message.split_once(' ').filter(|_| self.opened.writable && !self.queues)
+            else {
                 break;
             };
-            let Some(port) = place.rsplit(':').next().and_then(|port| port.parse().ok()) else { break };
+            let Some(port) = place.rsplit(':').next().and_then(|port| port.parse().ok()) else {
+                break;
+            };
             let other = cluster::node_at(&node, port);
             if other.is_none() && port != node.plan.port {
                 break;
             }
-            let Ok(Ok(mut link)) = tokio::time::timeout(LOGIN, Link::log_in(&node, other)).await else { break };
+            let Ok(Ok(mut link)) = tokio::time::timeout(LOGIN, Link::log_in(&node, other)).await
+            else {
+                break;
+            };
             let id = link.id(&node).await?;
             if kind == "ASK" {
                 link.ask(&["ASKING"]).await?;
             }
             *self.handle.at.lock() = (other.cloned(), id);
-            (self.link, self.opened.node) = (link, other.map_or(&node.plan.name, |other| &other.name).clone());
+            (self.link, self.opened.node) =
+                (link, other.map_or(&node.plan.name, |other| &other.name).clone());
             said = self.link.say(words, is_full).await?;
         }
         Ok(said)
@@ -242,7 +309,10 @@ impl Talk {
             // An `EXEC` that fails has ended the transaction too.
             "exec" | "discard" => self.queues = false,
             "select" if good && !self.queues => {
-                self.database = words.get(1).and_then(|w| String::from_utf8_lossy(w).parse().ok()).unwrap_or(self.database);
+                self.database = words
+                    .get(1)
+                    .and_then(|w| String::from_utf8_lossy(w).parse().ok())
+                    .unwrap_or(self.database);
             }
             _ => {}
         }
@@ -259,8 +329,8 @@ struct Handle {
 
 #[async_trait]
 impl Interrupter for Handle {
-    /// One that waits (`BLPOP`, `WAIT`) is let go; a script is killed as its user may do, where it has not
-    /// written. Everything else is over before anybody could ask.
+    /// One that waits (`BLPOP`, `WAIT`) is let go; a script is killed as its user may do, where it
+    /// has not written. Everything else is over before anybody could ask.
     async fn interrupt(&self) -> Result<()> {
         let (other, id) = self.at.lock().clone();
         if self.runs_script.load(Ordering::Acquire) {

@@ -1,4 +1,5 @@
-//! Reads a RESP2 reply as a stream. The part beyond the display limits is read and discarded, so that the connection stays in sync.
+//! Reads a RESP2 reply as a stream. The part beyond the display limits is read and discarded, so
+//! that the connection stays in sync.
 
 use mainstay_drivers::Result;
 use mainstay_model::{
@@ -12,7 +13,8 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 const DEPTH: usize = 16;
 /// A script can make lists of any depth; this much is read at all.
 const DEEPEST: usize = 128;
-/// Values of an answer in full, and they have [`SHOWN_BYTES`] in all: it goes to the client in one message.
+/// Values of an answer in full, and they have [`SHOWN_BYTES`] in all: it goes to the client in one
+/// message.
 const FULL_VALUES: usize = 50_000;
 /// A line that is longer is none of this protocol.
 const LINE: usize = 64 << 10;
@@ -49,13 +51,20 @@ impl Budget {
     fn sentence(&self) -> Option<String> {
         self.cut.then(|| match self.shown == self.seen {
             true => format!("truncated: a value is larger than {} KiB", self.value >> 10),
-            false => format!("truncated: {} of {} values are shown; request fewer", self.shown, self.seen),
+            false => format!(
+                "truncated: {} of {} values are shown; request fewer",
+                self.shown, self.seen
+            ),
         })
     }
 }
 
 pub(super) fn lost(e: io::Error) -> Error {
-    let why = if e.kind() == io::ErrorKind::UnexpectedEof { "the connection was closed".into() } else { e.to_string() };
+    let why = if e.kind() == io::ErrorKind::UnexpectedEof {
+        "the connection was closed".into()
+    } else {
+        e.to_string()
+    };
     Error::unavailable(ErrorCode::EngineLost, why)
 }
 
@@ -71,9 +80,11 @@ impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
         Reader { from, budget: Budget::default() }
     }
 
-    /// One answer, and a sentence where not all of it is shown. In full no value is shortened without that sentence.
+    /// One answer, and a sentence where not all of it is shown. In full no value is shortened
+    /// without that sentence.
     pub async fn read(&mut self, is_full: bool) -> Result<(ConsoleValue, Option<String>)> {
-        let (values, value) = if is_full { (FULL_VALUES, SHOWN_BYTES) } else { (SHOWN_ROWS, SHOWN_VALUE) };
+        let (values, value) =
+            if is_full { (FULL_VALUES, SHOWN_BYTES) } else { (SHOWN_ROWS, SHOWN_VALUE) };
         self.budget = Budget { values, bytes: SHOWN_BYTES, value, ..Budget::default() };
         let value = self.value(0).await?.unwrap_or(ConsoleValue::Nil);
         Ok((value, self.budget.sentence()))
@@ -116,7 +127,8 @@ impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
 
     async fn line(&mut self) -> Result<String> {
         let mut bytes = Vec::new();
-        let n = (&mut self.from).take(LINE as u64).read_until(b'\n', &mut bytes).await.map_err(lost)?;
+        let n =
+            (&mut self.from).take(LINE as u64).read_until(b'\n', &mut bytes).await.map_err(lost)?;
         match bytes.strip_suffix(b"\r\n") {
             Some(line) => Ok(String::from_utf8_lossy(line).into_owned()),
             None if n == LINE => Err(strange()),
@@ -127,7 +139,10 @@ impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
     async fn list(&mut self, length: usize, depth: usize) -> Result<Option<ConsoleValue>> {
         let mut items = Vec::new();
         if depth >= DEEPEST {
-            return Err(Error::unavailable(ErrorCode::EngineLost, "the answer has too many nested lists"));
+            return Err(Error::unavailable(
+                ErrorCode::EngineLost,
+                "the answer has too many nested lists",
+            ));
         }
         if depth >= DEPTH {
             self.budget.cut = true;
@@ -168,11 +183,14 @@ impl<R: AsyncBufRead + Unpin + Send> Reader<R> {
 }
 
 fn shown(mut bytes: Vec<u8>, length: usize) -> ConsoleValue {
-    let more = if bytes.len() < length { format!("… ({length} bytes in total)") } else { String::new() };
+    let more =
+        if bytes.len() < length { format!("… ({length} bytes in total)") } else { String::new() };
     if !more.is_empty() {
         // Not in the middle of a character.
-        let whole =
-            std::str::from_utf8(&bytes).map_or_else(|e| if e.error_len().is_none() { e.valid_up_to() } else { bytes.len() }, str::len);
+        let whole = std::str::from_utf8(&bytes).map_or_else(
+            |e| if e.error_len().is_none() { e.valid_up_to() } else { bytes.len() },
+            str::len,
+        );
         bytes.truncate(whole);
     }
     match String::from_utf8(bytes) {
@@ -218,11 +236,16 @@ mod tests {
             (b"$3\r\na\x00\xff\r\n", Bytes("a\\x00\\xff".into())),
             (b"*-1\r\n", Nil),
             (b"*0\r\n", List(vec![])),
-            (b"*2\r\n:1\r\n*1\r\n-E x\r\n", List(vec![Integer(1), List(vec![Error("E x".into())])])),
+            (
+                b"*2\r\n:1\r\n*1\r\n-E x\r\n",
+                List(vec![Integer(1), List(vec![Error("E x".into())])]),
+            ),
         ] {
             assert_eq!(read(bytes).await.unwrap(), (value, None), "{bytes:?}");
         }
-        for broken in [&b""[..], b"+OK", b"$5\r\nab", b"!x\r\n", b"*x\r\n", b"$-2\r\n", b"\r\n", b"$1\r\nabc"] {
+        for broken in
+            [&b""[..], b"+OK", b"$5\r\nab", b"!x\r\n", b"*x\r\n", b"$-2\r\n", b"\r\n", b"$1\r\nabc"]
+        {
             assert!(read(broken).await.is_err(), "{broken:?}");
         }
     }
@@ -235,15 +258,28 @@ mod tests {
         assert!(matches!(value, List(items) if items.len() == SHOWN_ROWS));
         assert_eq!(cut.as_deref(), Some("truncated: 1000 of 1500 values are shown; request fewer"));
         assert_eq!(reader.read(false).await.unwrap(), (Status("NEXT".into()), None));
-        let long = [format!("${}\r\n", 3 << 20).into_bytes(), vec![b'x'; 3 << 20], b"\r\n+NEXT\r\n".to_vec()].concat();
+        let long = [
+            format!("${}\r\n", 3 << 20).into_bytes(),
+            vec![b'x'; 3 << 20],
+            b"\r\n+NEXT\r\n".to_vec(),
+        ]
+        .concat();
         let mut reader = Reader::new(long.as_slice());
         let (value, _) = reader.read(false).await.unwrap();
-        assert!(matches!(value, Text(text) if text.len() < SHOWN_VALUE + 100 && text.ends_with("(3145728 bytes in total)")));
+        assert!(
+            matches!(value, Text(text) if text.len() < SHOWN_VALUE + 100 && text.ends_with("(3145728 bytes in total)"))
+        );
         assert_eq!(reader.read(false).await.unwrap().0, Status("NEXT".into()));
         let mut reader = Reader::new(many.as_slice());
-        assert!(matches!(reader.read(true).await.unwrap(), (List(items), None) if items.len() == 1500), "in full");
+        assert!(
+            matches!(reader.read(true).await.unwrap(), (List(items), None) if items.len() == 1500),
+            "in full"
+        );
         let mut reader = Reader::new(long.as_slice());
-        assert_eq!(reader.read(true).await.unwrap().1.as_deref(), Some("truncated: a value is larger than 1024 KiB"));
+        assert_eq!(
+            reader.read(true).await.unwrap().1.as_deref(),
+            Some("truncated: a value is larger than 1024 KiB")
+        );
         let deep = [b"*1\r\n".repeat(40), b":1\r\n".to_vec()].concat();
         assert!(read(&deep).await.unwrap().1.is_some());
     }

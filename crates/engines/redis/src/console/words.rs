@@ -1,5 +1,5 @@
-//! Splits a typed command into words at spaces, except inside quotes. Double quotes allow the escapes of `redis-cli`, so that any bytes
-//! can be typed; single quotes allow only `\'`.
+//! Splits a typed command into words at spaces, except inside quotes. Double quotes allow the
+//! escapes of `redis-cli`, so that any bytes can be typed; single quotes allow only `\'`.
 
 /// Words of a command.
 const MOST: usize = 4096;
@@ -28,7 +28,9 @@ fn word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
             b'"' | b'\'' => {
                 rest = quoted(*first, tail, &mut word)?;
                 if rest.first().is_some_and(|c| !c.is_ascii_whitespace()) {
-                    return Err("a closing quote must be followed by a space or the end of the line");
+                    return Err(
+                        "a closing quote must be followed by a space or the end of the line",
+                    );
                 }
             }
             c if c.is_ascii_whitespace() => break,
@@ -50,7 +52,9 @@ fn quoted<'a>(quote: u8, mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [
                 word.push(b'\'');
                 tail
             }
-            [b'\\', b'x', high, low, tail @ ..] if quote == b'"' && high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
+            [b'\\', b'x', high, low, tail @ ..]
+                if quote == b'"' && high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
+            {
                 let digits = [*high, *low];
                 word.extend(hex::decode(digits).unwrap_or_default());
                 tail
@@ -80,9 +84,16 @@ mod tests {
 
     #[test]
     fn words_are_what_was_typed() {
-        let of = |line: &str| split(line).map(|words| words.iter().map(|w| String::from_utf8_lossy(w).into_owned()).collect::<Vec<_>>());
+        let of = |line: &str| {
+            split(line).map(|words| {
+                words.iter().map(|w| String::from_utf8_lossy(w).into_owned()).collect::<Vec<_>>()
+            })
+        };
         assert_eq!(of("  SET  a   b ").unwrap(), ["SET", "a", "b"]);
-        assert_eq!(of(r#"set 'a b' "c \"d\"\n" '' "ä""#).unwrap(), ["set", "a b", "c \"d\"\n", "", "ä"]);
+        assert_eq!(
+            of(r#"set 'a b' "c \"d\"\n" '' "ä""#).unwrap(),
+            ["set", "a b", "c \"d\"\n", "", "ä"]
+        );
         assert_eq!(split(r#"set k "\x00\xff\xzz""#).unwrap()[2], b"\x00\xffxzz");
         assert_eq!(of(r"echo 'it\'s \n'").unwrap(), ["echo", r"it's \n"]);
         for bad in ["", "get 'a", "get \"a", "get 'a'b", "'' a", "get \"a\\"] {

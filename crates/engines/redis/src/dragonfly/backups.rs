@@ -1,4 +1,5 @@
-//! A backup: the server's own snapshot, one file for each thread and a summary. Its point is the moment at which it begins.
+//! A backup: the server's own snapshot, one file for each thread and a summary. Its point is the
+//! moment at which it begins.
 
 use super::{
     Dragonfly,
@@ -37,11 +38,16 @@ impl Backups for Dragonfly {
             unblocked::rename(node.paths.data.join(&file), staged.0.join(&file)).await?;
         }
         let after = info(&mut session).await?;
-        (facts.stop, facts.memory_bytes) = (position(&mut session, &after).await?, after.number("used_memory"));
+        (facts.stop, facts.memory_bytes) =
+            (position(&mut session, &after).await?, after.number("used_memory"));
         facts.history = facts.stop.as_ref().map(|stop| stop.history.clone()).unwrap_or_default();
-        // The counts are not exact: the server resets its count of changes when a snapshot ends, so changes during it are unknown.
+        // The counts are not exact: the server resets its count of changes when a snapshot ends, so
+        // changes during it are unknown.
         for (db, keys) in after.keyspace() {
-            facts.estimates.extend([(format!("keys.db{db}"), keys.keys), (format!("expires.db{db}"), keys.expires)]);
+            facts.estimates.extend([
+                (format!("keys.db{db}"), keys.keys),
+                (format!("expires.db{db}"), keys.expires),
+            ]);
         }
         staged.source(facts)
     }
@@ -60,7 +66,9 @@ impl Backups for Dragonfly {
     }
 
     fn is_alarm(&self, line: &str) -> bool {
-        ["Check failed", "Rdb load failed", "Error while loading"].iter().any(|words| line.contains(words))
+        ["Check failed", "Rdb load failed", "Error while loading"]
+            .iter()
+            .any(|words| line.contains(words))
     }
 
     async fn settle(&self, node: &Node) -> Result<()> {
@@ -74,7 +82,9 @@ impl Backups for Dragonfly {
 
     fn manual_steps(&self, version: &str) -> Vec<String> {
         vec![
-            format!("# Dragonfly {version} or later; DIR is the folder to which the backup was restored"),
+            format!(
+                "# Dragonfly {version} or later; DIR is the folder to which the backup was restored"
+            ),
             format!("env -C DIR sha256sum --check --quiet {SUMS}"),
             format!("dragonfly --dir DIR --dbfilename {BACKUP} --bind 127.0.0.1"),
         ]
@@ -82,7 +92,9 @@ impl Backups for Dragonfly {
 }
 
 fn backup_files(node: &Node) -> Result<Vec<String>> {
-    let names = files::read_dir(&node.paths.data)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let names = files::read_dir(&node.paths.data)?
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok());
     Ok(names.filter(|name| name.starts_with(&format!("{BACKUP}-"))).collect())
 }
 

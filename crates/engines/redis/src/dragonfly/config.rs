@@ -26,12 +26,15 @@ use std::{path::PathBuf, time::Duration};
 pub(super) const SNAPSHOT: &str = "dump";
 /// The same in a backup.
 pub(super) const BACKUP: &str = "backup";
-/// In the data directory: flags that share the data's fate. Without the file the server does not start.
+/// In the data directory: flags that share the data's fate. Without the file the server does not
+/// start.
 pub(super) const ROLE: &str = "role.flags";
 /// In the data directory of a primary that has no snapshot yet.
 pub(super) const NEW: &str = "new";
-/// Neither `REPLTAKEOVER` nor `CLIENT`, with its `PAUSE` and `KILL`, counts as administration. Rights cannot name subcommands.
-pub(super) const USER_COMMANDS: &str = "+@ALL -@ADMIN -REPLTAKEOVER -CLIENT +ROLE +LASTSAVE +SLOWLOG";
+/// Neither `REPLTAKEOVER` nor `CLIENT`, with its `PAUSE` and `KILL`, counts as administration.
+/// Rights cannot name subcommands.
+pub(super) const USER_COMMANDS: &str =
+    "+@ALL -@ADMIN -REPLTAKEOVER -CLIENT +ROLE +LASTSAVE +SLOWLOG";
 const MINUTES: &str = "snapshot_minutes";
 const THREADS: &str = "--proactor_threads=";
 /// With a lower `maxmemory` for each thread, the server exits.
@@ -40,8 +43,18 @@ const THREAD_BYTES: u64 = 256 << 20;
 pub(super) fn parameters() -> Vec<Parameter> {
     use ParameterKind::{Boolean, Integer, Size};
     vec![
-        parameter("cache_mode", Boolean, "off", "Delete rarely used keys near the memory limit, instead of refusing writes."),
-        parameter("maxclients", Integer { min: 100, max: 100_000, unit: None }, "64000", "Most client connections."),
+        parameter(
+            "cache_mode",
+            Boolean,
+            "off",
+            "Delete rarely used keys near the memory limit, instead of refusing writes.",
+        ),
+        parameter(
+            "maxclients",
+            Integer { min: 100, max: 100_000, unit: None },
+            "64000",
+            "Most client connections.",
+        ),
         parameter(
             "maxmemory",
             Size { min: 0, max: 1 << 46 },
@@ -67,10 +80,15 @@ pub(super) async fn begin_empty(node: &Node) -> Result<()> {
     write_role(node, None).await
 }
 
-/// One for each processor, as far as `maxmemory` allows. The number never changes: each thread writes a file, and with fewer of
-/// them a file of an older snapshot would be loaded too.
+/// One for each processor, as far as `maxmemory` allows. The number never changes: each thread
+/// writes a file, and with fewer of them a file of an older snapshot would be loaded too.
 pub(super) fn threads(node: &Node) -> Result<u64> {
-    let limit = node.plan.settings.get("maxmemory").and_then(|value| size(value)).filter(|limit| *limit > 0);
+    let limit = node
+        .plan
+        .settings
+        .get("maxmemory")
+        .and_then(|value| size(value))
+        .filter(|limit| *limit > 0);
     let most = limit.map_or(u64::MAX, |limit| limit / THREAD_BYTES);
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
     let threads = fixed_threads(node).unwrap_or(processors.min(most).max(1));
@@ -79,19 +97,32 @@ pub(super) fn threads(node: &Node) -> Result<u64> {
     }
     let name = &node.plan.name;
     let least = write_size(threads * THREAD_BYTES);
-    let why = format!("maxmemory must be 0 or at least {least}: Dragonfly needs 256MB for each thread, and {name} has {threads}");
+    let why = format!(
+        "maxmemory must be 0 or at least {least}: Dragonfly needs 256MB for each thread, and {name} has {threads}"
+    );
     let e = Error::invalid("maxmemory", why);
-    Err(if threads > 1 { e.with_hint("for fewer threads, create a cluster with the lower limit and restore a backup into it") } else { e })
+    Err(if threads > 1 {
+        e.with_hint(
+            "for fewer threads, create a cluster with the lower limit and restore a backup into it",
+        )
+    } else {
+        e
+    })
 }
 
 fn fixed_threads(node: &Node) -> Option<u64> {
-    files::read_to_string(node.paths.data.join(ROLE)).ok()?.lines().find_map(|line| line.strip_prefix(THREADS)?.parse().ok())
+    files::read_to_string(node.paths.data.join(ROLE))
+        .ok()?
+        .lines()
+        .find_map(|line| line.strip_prefix(THREADS)?.parse().ok())
 }
 
 pub(super) async fn write_role(node: &Node, upstream: Option<&Upstream>) -> Result<()> {
     let path = node.paths.data.join(ROLE);
     let threads = fixed_threads(node).map_or_else(|| threads(node), Ok)?;
-    let follows = upstream.map(|upstream| format!("--replicaof={}:{}\n", upstream.address, upstream.port)).unwrap_or_default();
+    let follows = upstream
+        .map(|upstream| format!("--replicaof={}:{}\n", upstream.address, upstream.port))
+        .unwrap_or_default();
     node.put_dir(&node.paths.data).await?;
     node.put_files(vec![private_file(path, format!("{THREADS}{threads}\n{follows}"))]).await
 }
@@ -105,7 +136,11 @@ pub(super) fn access_file(node: &Node) -> FileSpec {
     ];
     private_file(
         node.paths.run.join("users.acl"),
-        users.map(|(name, password, rights)| format!("USER {name} ON {} {rights}\n", hashed(password))).concat(),
+        users
+            .map(|(name, password, rights)| {
+                format!("USER {name} ON {} {rights}\n", hashed(password))
+            })
+            .concat(),
     )
 }
 
@@ -146,7 +181,15 @@ pub(super) fn service(node: &Node) -> Service {
     let spec = InstanceSpec {
         // A primary ends by itself when a replica takes over, and must not come back as one.
         restarts: 0,
-        ..node.instance(super::NAME, vec![format!("--flagfile={},{}", arg(&main.path), arg(&node.paths.data.join(ROLE)))], "dragonfly.log")
+        ..node.instance(
+            super::NAME,
+            vec![format!("--flagfile={},{}", arg(&main.path), arg(&node.paths.data.join(ROLE)))],
+            "dragonfly.log",
+        )
     };
-    Service { files: vec![main, access, at_start::file(&all, node)], spec, ready_within: Duration::from_secs(30) }
+    Service {
+        files: vec![main, access, at_start::file(&all, node)],
+        spec,
+        ready_within: Duration::from_secs(30),
+    }
 }

@@ -1,4 +1,5 @@
-//! Implements `Engine` for Dragonfly: its description, its capabilities, and delegation to the other modules.
+//! Implements `Engine` for Dragonfly: its description, its capabilities, and delegation to the
+//! other modules.
 
 use super::{
     Dragonfly, NAME, config, failover,
@@ -10,14 +11,16 @@ use async_trait::async_trait;
 use mainstay_drivers::{
     Result,
     engine::{
-        Abilities, AccountKeeper, Chunking, Configured, Engine, Exposure, Info, Installed, Node, Replicas, Server, Service, Settings,
-        Upstream,
+        Abilities, AccountKeeper, Chunking, Configured, Engine, Exposure, Info, Installed, Node,
+        Replicas, Server, Service, Settings, Upstream,
     },
     files,
     progress::Progress,
     runtime::Runtime,
 };
-use mainstay_engine_support::{at_start, data_lost, migrating::said, programs, remove_file, version_key, without_server};
+use mainstay_engine_support::{
+    at_start, data_lost, migrating::said, programs, remove_file, version_key, without_server,
+};
 use mainstay_model::{
     ClusterName, ErrorCode, Secret, Time,
     cluster::Mode,
@@ -96,7 +99,8 @@ impl Settings for Dragonfly {
     async fn settings_warning(&self, node: &Node) -> Result<Option<String>> {
         let mut session = admin(node).await?;
         let evicts = node.plan.settings.get("cache_mode").is_some_and(|mode| mode == "on");
-        let warning = sizing::lowered_limit(&info(&mut session).await?, &node.plan.settings, evicts);
+        let warning =
+            sizing::lowered_limit(&info(&mut session).await?, &node.plan.settings, evicts);
         Ok(warning.map(|warning| format!("after the next restart: {warning}")))
     }
 
@@ -116,12 +120,16 @@ impl Server for Dragonfly {
     async fn startable(&self, node: &Node) -> Result<Node> {
         let data = &node.paths.data;
         let summary = config::summary(node, config::SNAPSHOT);
-        let role = files::read_to_string(data.join(config::ROLE)).map_err(|_| data_lost(node, &data.join(config::ROLE)))?;
+        let role = files::read_to_string(data.join(config::ROLE))
+            .map_err(|_| data_lost(node, &data.join(config::ROLE)))?;
         if node.exposure == Exposure::Served {
             config::threads(node)?;
             snapshot_files::complete(node).await?;
         }
-        match role.contains("--replicaof") || files::exists(data.join(config::NEW)) || files::is_file(&summary) {
+        match role.contains("--replicaof")
+            || files::exists(data.join(config::NEW))
+            || files::is_file(&summary)
+        {
             true => Ok(node.clone()),
             false => Err(data_lost(node, &summary)),
         }
@@ -132,7 +140,11 @@ impl Server for Dragonfly {
     }
 
     async fn bootstrap(&self, node: &Node) -> Result<()> {
-        if files::is_file(node.paths.data.join(config::ROLE)) { Ok(()) } else { config::begin_empty(node).await }
+        if files::is_file(node.paths.data.join(config::ROLE)) {
+            Ok(())
+        } else {
+            config::begin_empty(node).await
+        }
     }
 }
 
@@ -149,11 +161,19 @@ impl AccountKeeper for Dragonfly {
         Credentials { user: USER.into(), password, database: None }
     }
 
-    /// The file comes first: a restart in between must not bring an old password back. `ACL LOAD` would end all sessions.
+    /// The file comes first: a restart in between must not bring an old password back. `ACL LOAD`
+    /// would end all sessions.
     async fn ensure(&self, node: &Node) -> Result<()> {
         node.put_files(vec![config::access_file(node)]).await?;
         let password = format!(">{}", node.plan.accounts.user.password.reveal());
-        set_user(node, ["ON", "resetpass", &password].into_iter().chain(config::USER_COMMANDS.split(' ')).collect()).await
+        set_user(
+            node,
+            ["ON", "resetpass", &password]
+                .into_iter()
+                .chain(config::USER_COMMANDS.split(' '))
+                .collect(),
+        )
+        .await
     }
 
     /// Open sessions lose their rights too.
@@ -163,21 +183,31 @@ impl AccountKeeper for Dragonfly {
 }
 
 async fn set_user(node: &Node, rules: Vec<&str>) -> Result<()> {
-    admin(node).await?.ask("setting up its accounts", cmd("ACL").arg("SETUSER").arg(USER).arg(rules)).await
+    admin(node)
+        .await?
+        .ask("setting up its accounts", cmd("ACL").arg("SETUSER").arg(USER).arg(rules))
+        .await
 }
 
-/// `dragonfly v1.37.1-ab12`, with colours where it has them. Before 1.37 a replica forgets its position when it loses its
-/// primary, and could not be promoted.
+/// `dragonfly v1.37.1-ab12`, with colours where it has them. Before 1.37 a replica forgets its
+/// position when it loses its primary, and could not be promoted.
 fn version_in(said: &str) -> Option<String> {
-    let digits = said.split('v').map(|rest| rest.chars().take_while(|c| c.is_ascii_digit() || *c == '.').collect::<String>());
-    digits.into_iter().find(|version| version.contains('.')).filter(|version| version_key(version) >= vec![1, 37])
+    let digits = said.split('v').map(|rest| {
+        rest.chars().take_while(|c| c.is_ascii_digit() || *c == '.').collect::<String>()
+    });
+    digits
+        .into_iter()
+        .find(|version| version.contains('.'))
+        .filter(|version| version_key(version) >= vec![1, 37])
 }
 
-/// Only `BGSAVE` sets `rdb_last_bgsave_status`, and the last error stays after a success. Times are whole seconds.
+/// Only `BGSAVE` sets `rdb_last_bgsave_status`, and the last error stays after a success. Times are
+/// whole seconds.
 fn failed_snapshot(info: &ServerInfo) -> Option<String> {
     let failed = info.number::<u64>("last_failed_save").filter(|at| *at > 0)?;
     let error = said(info.text("last_error").unwrap_or_default());
-    let sentence = format!("its last snapshot failed ({error}), so a restart would lose data; check the disk");
+    let sentence =
+        format!("its last snapshot failed ({error}), so a restart would lose data; check the disk");
     (failed >= info.number("last_success_save").unwrap_or(0)).then_some(sentence)
 }
 
@@ -186,13 +216,25 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
     let info = info(&mut session).await?;
     let unknown = Observed { role: info.role(), ..Observed::unknown(now, "") };
     if !info.is("loading", "0") {
-        return Ok(Observed { state: EngineState::Starting, detail: Some("loading data into memory".into()), ..unknown });
+        return Ok(Observed {
+            state: EngineState::Starting,
+            detail: Some("loading data into memory".into()),
+            ..unknown
+        });
     }
     let position = failover::position(&mut session, &info).await?;
-    let link_up = (info.role() == Some(NodeRole::Replica)).then(|| info.is("master_link_status", "up"));
+    let link_up =
+        (info.role() == Some(NodeRole::Replica)).then(|| info.is("master_link_status", "up"));
     let (state, detail) = match link_up {
-        Some(_) if position.is_none() => (EngineState::Starting, Some("receiving all data from the primary")),
-        Some(false) => (EngineState::Ready, Some("disconnected; if the primary has restarted, this node may have newer data than it")),
+        Some(_) if position.is_none() => {
+            (EngineState::Starting, Some("receiving all data from the primary"))
+        }
+        Some(false) => (
+            EngineState::Ready,
+            Some(
+                "disconnected; if the primary has restarted, this node may have newer data than it",
+            ),
+        ),
         _ => (EngineState::Ready, None),
     };
     Ok(Observed {
@@ -203,7 +245,10 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
         trouble: failed_snapshot(&info).map(|why| format!("{}: {why}", node.plan.name)),
         connections: info.number::<u64>("connected_clients").map(|n| n.saturating_sub(1)),
         replicas: info.replicas(),
-        health: Health { limits: crate::limits::all(&info, &node.plan.cluster_name), ..Health::default() },
+        health: Health {
+            limits: crate::limits::all(&info, &node.plan.cluster_name),
+            ..Health::default()
+        },
         waiting: at_start::waiting(&config::parameters(), node).await.unwrap_or_default(),
         ..unknown
     })
@@ -213,7 +258,11 @@ async fn look(node: &Node, now: Time) -> Result<Observed> {
 mod tests {
     #[test]
     fn the_version_is_found_between_colours() {
-        let said = ["dragonfly \x1b[0;32mv1.37.1-ab12\x1b[m\nbuild time: 1", "dragonfly v1.36.0-ab", "dragonfly dev"];
+        let said = [
+            "dragonfly \x1b[0;32mv1.37.1-ab12\x1b[m\nbuild time: 1",
+            "dragonfly v1.36.0-ab",
+            "dragonfly dev",
+        ];
         assert_eq!(said.map(super::version_in), [Some("1.37.1".into()), None, None]);
     }
 }

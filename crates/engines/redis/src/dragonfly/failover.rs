@@ -1,6 +1,8 @@
-//! The planned promotion: clients lose their rights, the replica catches up and takes over, and the old primary ends by itself.
+//! The planned promotion: clients lose their rights, the replica catches up and takes over, and the
+//! old primary ends by itself.
 //!
-//! `CLIENT PAUSE` is not used, as a takeover waits for paused commands. Positions count records of the journal, not bytes.
+//! `CLIENT PAUSE` is not used, as a takeover waits for paused commands. Positions count records of
+//! the journal, not bytes.
 
 use super::{
     Dragonfly, config,
@@ -34,7 +36,11 @@ pub(super) async fn position(session: &mut Session, info: &Info) -> Result<Optio
     if info.role() != Some(NodeRole::Primary) {
         return Ok(info.position());
     }
-    let records: u64 = session.ask::<Vec<u64>>("reading its position", cmd("DFLY").arg("REPLICAOFFSET")).await?.iter().sum();
+    let records: u64 = session
+        .ask::<Vec<u64>>("reading its position", cmd("DFLY").arg("REPLICAOFFSET"))
+        .await?
+        .iter()
+        .sum();
     Ok(info.text("master_replid").map(|history| Position {
         history: history.into(),
         text: records.to_string(),
@@ -44,14 +50,18 @@ pub(super) async fn position(session: &mut Session, info: &Info) -> Result<Optio
 }
 
 fn incomplete(node: &Node) -> Error {
-    Error::conflict(ErrorCode::ReplicaIncomplete, format!("{} is still receiving its data; choose another replica or wait", node.plan.name))
+    Error::conflict(
+        ErrorCode::ReplicaIncomplete,
+        format!("{} is still receiving its data; choose another replica or wait", node.plan.name),
+    )
 }
 
 #[async_trait]
 impl Failover for Dragonfly {
     async fn stored(&self, node: &Node) -> Result<Option<Stored>> {
         let flags = unblocked::read_to_string(node.paths.data.join(config::ROLE)).await?;
-        let role = if flags.contains("--replicaof") { NodeRole::Replica } else { NodeRole::Primary };
+        let role =
+            if flags.contains("--replicaof") { NodeRole::Replica } else { NodeRole::Primary };
         Ok(Some(Stored { role, data: StoredData::Snapshot }))
     }
 
@@ -81,17 +91,23 @@ impl Failover for Dragonfly {
                 _ if info.role() == Some(NodeRole::Primary) => return Ok(()),
                 Some(0) => return Ok(()),
                 None => {
-                    return Err(Error::conflict(ErrorCode::OtherHistory, format!("{name} does not have the primary's data; rebuild it")));
+                    return Err(Error::conflict(
+                        ErrorCode::OtherHistory,
+                        format!("{name} does not have the primary's data; rebuild it"),
+                    ));
                 }
                 Some(missing) if Instant::now() >= deadline => {
-                    return Err(Error::timed_out(format!("{name} is still missing {missing} writes after {timeout:?}; check its load")));
+                    return Err(Error::timed_out(format!(
+                        "{name} is still missing {missing} writes after {timeout:?}; check its load"
+                    )));
                 }
                 Some(_) => sleep(Duration::from_millis(5)).await,
             }
         }
     }
 
-    /// The role is written last: before that, a restart would bring back an older snapshot as the primary's data.
+    /// The role is written last: before that, a restart would bring back an older snapshot as the
+    /// primary's data.
     async fn promote(&self, node: &Node, _replicas: &[Upstream]) -> Result<()> {
         let mut session = admin_within(node, STILL).await?;
         let info = info(&mut session).await?;
@@ -99,8 +115,12 @@ impl Failover for Dragonfly {
             info.position().ok_or_else(|| incomplete(node))?;
             let takeover = cmd("REPLTAKEOVER").arg(TAKEOVER_SECONDS).arg("SAVE").clone();
             // The old primary takes no writes any more, so nothing is lost without it.
-            if !info.is("master_link_status", "up") || session.ask::<()>("taking over", &takeover).await.is_err() {
-                session.ask::<()>("becoming primary", cmd("REPLICAOF").arg("NO").arg("ONE")).await?;
+            if !info.is("master_link_status", "up")
+                || session.ask::<()>("taking over", &takeover).await.is_err()
+            {
+                session
+                    .ask::<()>("becoming primary", cmd("REPLICAOF").arg("NO").arg("ONE"))
+                    .await?;
             }
         }
         save(node, config::SNAPSHOT).await?;
@@ -113,9 +133,15 @@ impl Failover for Dragonfly {
             && let Ok(info) = info(&mut session).await
             && info.role() == Some(NodeRole::Replica)
         {
-            let is_there = info.is("master_host", &upstream.address.to_string()) && info.is("master_link_status", "up");
-            let follow = cmd("REPLICAOF").arg(upstream.address.to_string()).arg(upstream.port).clone();
-            return if is_there { Ok(()) } else { session.ask("following its primary", &follow).await };
+            let is_there = info.is("master_host", &upstream.address.to_string())
+                && info.is("master_link_status", "up");
+            let follow =
+                cmd("REPLICAOF").arg(upstream.address.to_string()).arg(upstream.port).clone();
+            return if is_there {
+                Ok(())
+            } else {
+                session.ask("following its primary", &follow).await
+            };
         }
         // An old primary may be ending right now.
         node.runtime.stop(&served_instance(node), StopMode::Graceful).await

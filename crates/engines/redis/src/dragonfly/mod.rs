@@ -1,7 +1,7 @@
 //! Dragonfly speaks the protocol of Redis, and has its own ways to store and to replicate.
 //!
-//! It has no append-only file: a node that starts again has its last snapshot. So a replica stops following a primary that has
-//! restarted, rather than give up newer data.
+//! It has no append-only file: a node that starts again has its last snapshot. So a replica stops
+//! following a primary that has restarted, rather than give up newer data.
 
 mod backups;
 mod config;

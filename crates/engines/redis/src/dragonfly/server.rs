@@ -13,7 +13,9 @@ use std::time::Duration;
 
 /// With the section on snapshots, which is hidden otherwise.
 pub(crate) async fn info(session: &mut Session) -> Result<ServerInfo> {
-    Ok(ServerInfo::parse(&session.ask::<String>("reading its state", cmd("INFO").arg("ALL")).await?))
+    Ok(ServerInfo::parse(
+        &session.ask::<String>("reading its state", cmd("INFO").arg("ALL")).await?,
+    ))
 }
 
 /// Returns when the files `<name>-*.dfs` are complete. The server writes one snapshot at a time.
@@ -22,9 +24,14 @@ pub(crate) async fn save(node: &Node, name: &str) -> Result<()> {
     let begun = tokio::time::Instant::now();
     loop {
         match session.ask::<()>("writing a snapshot", cmd("SAVE").arg("DF").arg(name)).await {
-            Err(e) if e.message.contains("SAVING") && begun.elapsed() < STILL => tokio::time::sleep(Duration::from_millis(200)).await,
+            Err(e) if e.message.contains("SAVING") && begun.elapsed() < STILL => {
+                tokio::time::sleep(Duration::from_millis(200)).await
+            }
             Ok(()) if !files::is_file(config::summary(node, name)) => {
-                return Err(Error::failed(ErrorCode::SnapshotFailed, format!("{} reported a snapshot, but wrote none", node.plan.name)));
+                return Err(Error::failed(
+                    ErrorCode::SnapshotFailed,
+                    format!("{} reported a snapshot, but wrote none", node.plan.name),
+                ));
             }
             done => return done,
         }

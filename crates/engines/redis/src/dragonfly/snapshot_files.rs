@@ -1,5 +1,6 @@
-//! The server writes a snapshot to temporary files, and then renames them one by one, the summary last. After a crash in between,
-//! it would load only the files that have the ID of the summary, and say nothing of the others.
+//! The server writes a snapshot to temporary files, and then renames them one by one, the summary
+//! last. After a crash in between, it would load only the files that have the ID of the summary,
+//! and say nothing of the others.
 
 use super::config::SNAPSHOT;
 use mainstay_drivers::{Result, engine::Node, files, runtime::InstanceState};
@@ -10,12 +11,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The first field of a file, after the nine bytes of its format: the name, and the length of the ID.
+/// The first field of a file, after the nine bytes of its format: the name, and the length of the
+/// ID.
 const ID_FIELD: &[u8] = b"\xfa\x0bsnapshot-id\x20";
 const FORMAT_BYTES: usize = 9;
 const ID_BYTES: usize = 32;
 
-/// Finishes an interrupted renaming. An error if the files are of different snapshots after that. Does nothing while the server runs.
+/// Finishes an interrupted renaming. An error if the files are of different snapshots after that.
+/// Does nothing while the server runs.
 pub(super) async fn complete(node: &Node) -> Result<()> {
     if node.runtime.inspect(&served_instance(node)).await?.state == InstanceState::Running {
         return Ok(());
@@ -34,7 +37,9 @@ pub(super) async fn complete(node: &Node) -> Result<()> {
 
 /// The file of the first thread is renamed first, and only when all files are complete.
 fn finish_renaming(data: &Path) -> Result<()> {
-    let Some(newest) = snapshot_id(&data.join(format!("{SNAPSHOT}-0000.dfs"))) else { return Ok(()) };
+    let Some(newest) = snapshot_id(&data.join(format!("{SNAPSHOT}-0000.dfs"))) else {
+        return Ok(());
+    };
     for temporary in snapshot_files(data, ".dfs.tmp")? {
         if snapshot_id(&temporary).as_ref() == Some(&newest) {
             files::rename(&temporary, temporary.with_extension(""))?;
@@ -44,16 +49,23 @@ fn finish_renaming(data: &Path) -> Result<()> {
 }
 
 fn foreign_file(data: &Path) -> Result<Option<PathBuf>> {
-    let Some(summary) = snapshot_id(&data.join(format!("{SNAPSHOT}-summary.dfs"))) else { return Ok(None) };
-    Ok(snapshot_files(data, ".dfs")?.into_iter().find(|file| snapshot_id(file).is_some_and(|id| id != summary)))
+    let Some(summary) = snapshot_id(&data.join(format!("{SNAPSHOT}-summary.dfs"))) else {
+        return Ok(None);
+    };
+    Ok(snapshot_files(data, ".dfs")?
+        .into_iter()
+        .find(|file| snapshot_id(file).is_some_and(|id| id != summary)))
 }
 
 /// The summary comes last.
 fn snapshot_files(data: &Path, ending: &str) -> Result<Vec<PathBuf>> {
     let prefix = format!("{SNAPSHOT}-");
-    let names = files::read_dir(data)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    let mut found: Vec<PathBuf> =
-        names.filter(|name| name.starts_with(&prefix) && name.ends_with(ending)).map(|name| data.join(name)).collect();
+    let names =
+        files::read_dir(data)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let mut found: Vec<PathBuf> = names
+        .filter(|name| name.starts_with(&prefix) && name.ends_with(ending))
+        .map(|name| data.join(name))
+        .collect();
     found.sort();
     Ok(found)
 }
@@ -81,17 +93,26 @@ mod tests {
             ("baa", "---", "baa", true),
         ] {
             let directory = tempfile::tempdir().unwrap();
-            let path = |part: &str, ending: &str| directory.path().join(format!("dump-{part}.{ending}"));
+            let path =
+                |part: &str, ending: &str| directory.path().join(format!("dump-{part}.{ending}"));
             let parts = ["0000", "0001", "summary"];
             for (ids, ending) in [(named, "dfs"), (temporary, "dfs.tmp")] {
                 for (part, id) in parts.into_iter().zip(ids.bytes()).filter(|(_, id)| *id != b'-') {
-                    std::fs::write(path(part, ending), [b"REDIS0009".as_slice(), ID_FIELD, &[id; ID_BYTES]].concat()).unwrap();
+                    std::fs::write(
+                        path(part, ending),
+                        [b"REDIS0009".as_slice(), ID_FIELD, &[id; ID_BYTES]].concat(),
+                    )
+                    .unwrap();
                 }
             }
             finish_renaming(directory.path()).unwrap();
             let ids = parts.map(|part| snapshot_id(&path(part, "dfs")).unwrap()[0]);
             assert_eq!(ids.as_slice(), expected.as_bytes(), "{named} {temporary}");
-            assert_eq!(foreign_file(directory.path()).unwrap().is_some(), is_mixed, "{named} {temporary}");
+            assert_eq!(
+                foreign_file(directory.path()).unwrap().is_some(),
+                is_mixed,
+                "{named} {temporary}"
+            );
         }
     }
 }

@@ -46,12 +46,23 @@ impl Copy {
         let from = Server::new(from).await?;
         let to = Server::new(admin_within(node, ANSWER).await?).await?;
         let (large, streams, unread) = Default::default();
-        Ok(Copy { from, to, tracking: None, unverified: None, large, streams, database: 0, unread, cursor: 0 })
+        Ok(Copy {
+            from,
+            to,
+            tracking: None,
+            unverified: None,
+            large,
+            streams,
+            database: 0,
+            unread,
+            cursor: 0,
+        })
     }
 
     pub async fn following(source: &Source, node: &Node) -> Result<Copy> {
         let tracking = Some(Tracking::open(source).await?);
-        let mut copy = Copy { tracking, ..Copy::between(login::session(source).await?, node).await? };
+        let mut copy =
+            Copy { tracking, ..Copy::between(login::session(source).await?, node).await? };
         copy.begin().await.map(|()| copy)
     }
 
@@ -69,8 +80,13 @@ impl Copy {
         Ok(())
     }
 
-    /// Until the cluster has all that the source had a moment ago, or for so long. Returns about how many bytes it lacks.
-    pub async fn catch_up(&mut self, at_most: Option<Duration>, progress: &Progress) -> Result<u64> {
+    /// Until the cluster has all that the source had a moment ago, or for so long. Returns about
+    /// how many bytes it lacks.
+    pub async fn catch_up(
+        &mut self,
+        at_most: Option<Duration>,
+        progress: &Progress,
+    ) -> Result<u64> {
         let begun = Instant::now();
         loop {
             while let Some(&database) = self.unread.first() {
@@ -93,14 +109,18 @@ impl Copy {
                 // As much again may have changed meanwhile, in as long a time as this took.
                 let copying = Instant::now();
                 let bytes = self.copy_everywhere(changes.keys.into_iter().collect()).await?;
-                return Ok(if copying.elapsed() < Duration::from_secs(1) { 0 } else { bytes.max(FAR) });
+                return Ok(if copying.elapsed() < Duration::from_secs(1) {
+                    0
+                } else {
+                    bytes.max(FAR)
+                });
             }
             self.begin().await?;
         }
     }
 
-    /// What changes without a report, from a source that takes no more writes. To copy a small stream again is faster than
-    /// to ask about its groups.
+    /// What changes without a report, from a source that takes no more writes. To copy a small
+    /// stream again is faster than to ask about its groups.
     pub async fn copy_unreported(&mut self) -> Result<()> {
         for (database, streams) in self.streams.clone() {
             self.select(database).await?;
@@ -109,7 +129,8 @@ impl Copy {
                 if self.large.contains_key(&(database, key.clone())) {
                     let from = &mut self.from.session;
                     let to = &mut self.to.session;
-                    let (theirs, ours) = tokio::try_join!(stream_state(from, &key), stream_state(to, &key))?;
+                    let (theirs, ours) =
+                        tokio::try_join!(stream_state(from, &key), stream_state(to, &key))?;
                     if theirs == ours {
                         continue;
                     }
@@ -148,18 +169,24 @@ impl Copy {
         tokio::try_join!(self.from.select(database), self.to.select(database)).map(drop)
     }
 
-    /// These keys are in the cluster what they are at the source now: also gone. Returns the size of their values.
+    /// These keys are in the cluster what they are at the source now: also gone. Returns the size
+    /// of their values.
     async fn copy(&mut self, keys: &[Key]) -> Result<u64> {
         let mut bytes = 0;
         for batch in keys.chunks(BATCH) {
             let values = self.from.read(batch).await?;
             self.to.write(batch, &values).await?;
             for (key, value) in batch.iter().zip(values) {
-                let (is_stream, size) = value.map_or((false, 0), |value| (value.kind == "stream", value.dump.len()));
+                let (is_stream, size) =
+                    value.map_or((false, 0), |value| (value.kind == "stream", value.dump.len()));
                 let streams = self.streams.entry(self.database).or_default();
                 let place = (self.database, key.clone());
                 let _ = if is_stream { streams.insert(key.clone()) } else { streams.remove(key) };
-                let _ = if size >= LARGE { self.large.insert(place, size) } else { self.large.remove(&place) };
+                let _ = if size >= LARGE {
+                    self.large.insert(place, size)
+                } else {
+                    self.large.remove(&place)
+                };
                 bytes += size as u64;
             }
         }
@@ -170,13 +197,20 @@ impl Copy {
         if !self.from.is_7_or_later {
             return Ok(());
         }
-        let all: Vec<u8> = self.from.session.ask("reading the functions", cmd("FUNCTION").arg("DUMP")).await?;
-        self.to.session.ask("writing the functions", cmd("FUNCTION").arg("RESTORE").arg(all).arg("FLUSH")).await
+        let all: Vec<u8> =
+            self.from.session.ask("reading the functions", cmd("FUNCTION").arg("DUMP")).await?;
+        self.to
+            .session
+            .ask("writing the functions", cmd("FUNCTION").arg("RESTORE").arg(all).arg("FLUSH"))
+            .await
     }
 }
 
 pub(super) async fn scan(server: &mut Server, cursor: u64) -> Result<(u64, Vec<Key>)> {
-    server.session.ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(10 * BATCH)).await
+    server
+        .session
+        .ask("listing the keys", cmd("SCAN").arg(cursor).arg("COUNT").arg(10 * BATCH))
+        .await
 }
 
 /// Evicted keys are counted from here on.

@@ -33,8 +33,10 @@ const ROUND: Duration = Duration::from_secs(15);
 /// With more keys changed since, a comparison is out of date.
 const MOST_UNVERIFIED: usize = 1_000_000;
 
-/// The copies that follow a source, by the name of their migration. After a restart of Mainstay, a copy begins anew.
-static FOLLOWING: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Option<Copy>>>>> = Mutex::new(BTreeMap::new());
+/// The copies that follow a source, by the name of their migration. After a restart of Mainstay, a
+/// copy begins anew.
+static FOLLOWING: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Option<Copy>>>>> =
+    Mutex::new(BTreeMap::new());
 
 /// From the moment when the source stopped taking writes.
 #[derive(Default, Serialize, Deserialize)]
@@ -67,8 +69,13 @@ impl Migration for RedisFamily {
 
     async fn allow_writes(&self, node: &Node, source: &Source, before: Option<&str>) -> Result<()> {
         let by_hand = self.to_allow_writes(node, source, before);
-        let allowed = async { demand(&mut login::session(source).await?, before.unwrap_or("0")).await };
-        allowed.await.map_err(|e| e.context(format!("the source is still read-only; to allow writes there, run: {by_hand}")))
+        let allowed =
+            async { demand(&mut login::session(source).await?, before.unwrap_or("0")).await };
+        allowed.await.map_err(|e| {
+            e.context(format!(
+                "the source is still read-only; to allow writes there, run: {by_hand}"
+            ))
+        })
     }
 
     fn to_allow_writes(&self, _node: &Node, _source: &Source, before: Option<&str>) -> String {
@@ -82,7 +89,12 @@ impl Migration for RedisFamily {
     }
 
     async fn load(&self, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
-        let loaded = cancellable(progress, "loading the dump", file::load(self.flavour, node, dump, progress)).await;
+        let loaded = cancellable(
+            progress,
+            "loading the dump",
+            file::load(self.flavour, node, dump, progress),
+        )
+        .await;
         file::remove(node).await?;
         loaded
     }
@@ -96,7 +108,13 @@ impl Migration for RedisFamily {
         copy::flush(&mut admin_within(node, login::ANSWER).await?).await
     }
 
-    async fn compare(&self, node: &Node, source: &Source, mark: &str, quickly: bool) -> Result<Arrived> {
+    async fn compare(
+        &self,
+        node: &Node,
+        source: &Source,
+        mark: &str,
+        quickly: bool,
+    ) -> Result<Arrived> {
         let mut from = login::session(source).await?;
         if setting(&mut from, DEMANDED).await? != TOO_MANY {
             return Err(source_changed());
@@ -108,7 +126,9 @@ impl Migration for RedisFamily {
             let mut pass = Pass::since(evicted);
             copy.compare_all(&mut pass, &Progress::default()).await?;
             notes = pass.notes();
-            notes.extend(left_out(&mut copy.from.session, &mut copy.to.session, &source.user).await?);
+            notes.extend(
+                left_out(&mut copy.from.session, &mut copy.to.session, &source.user).await?,
+            );
         }
         compare_counts(&copy.from.session.info().await?, &copy.to.session.info().await?, evicted)?;
         arrived(&mut copy.to.session, notes).await
@@ -121,8 +141,16 @@ impl Migration for RedisFamily {
 
 #[async_trait]
 impl Live for RedisFamily {
-    async fn follow(&self, node: &Node, source: &Source, name: &str, _before: Option<&str>, progress: &Progress) -> Result<Vec<String>> {
-        let copying = with_copy(node, source, name, async |copy| copy.catch_up(None, progress).await);
+    async fn follow(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        _before: Option<&str>,
+        progress: &Progress,
+    ) -> Result<Vec<String>> {
+        let copying =
+            with_copy(node, source, name, async |copy| copy.catch_up(None, progress).await);
         cancellable(progress, "copying the keys", copying).await.map(|_| vec![])
     }
 
@@ -134,17 +162,31 @@ impl Live for RedisFamily {
         catching_up.await
     }
 
-    async fn verify(&self, node: &Node, source: &Source, name: &str, progress: &Progress) -> Result<Verified> {
+    async fn verify(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        progress: &Progress,
+    ) -> Result<Verified> {
         let verifying = with_copy(node, source, name, async |copy| {
             let mut notes = copy.verify(progress).await?;
-            notes.extend(left_out(&mut copy.from.session, &mut copy.to.session, &source.user).await?);
+            notes.extend(
+                left_out(&mut copy.from.session, &mut copy.to.session, &source.user).await?,
+            );
             arrived(&mut copy.to.session, notes).await
         });
         Ok(Verified { arrived: verifying.await?, mark: String::new() })
     }
 
     /// The copy itself knows what was compared.
-    async fn hand_over(&self, node: &Node, source: &Source, name: &str, _verified: &str) -> Result<String> {
+    async fn hand_over(
+        &self,
+        node: &Node,
+        source: &Source,
+        name: &str,
+        _verified: &str,
+    ) -> Result<String> {
         let handing_over = with_copy(node, source, name, async |copy| {
             let progress = Progress::default();
             copy.catch_up(None, &progress).await?;
@@ -163,13 +205,24 @@ impl Live for RedisFamily {
     }
 
     /// The source forgets whom it tells of changes when the connection ends.
-    async fn clean(&self, _node: &Node, _source: &Source, _name: &str, _before: Option<&str>) -> Result<()> {
+    async fn clean(
+        &self,
+        _node: &Node,
+        _source: &Source,
+        _name: &str,
+        _before: Option<&str>,
+    ) -> Result<()> {
         Ok(())
     }
 }
 
 /// A copy that failed or was interrupted may have missed changes, so it is not used again.
-async fn with_copy<T>(node: &Node, source: &Source, name: &str, work: impl AsyncFnOnce(&mut Copy) -> Result<T>) -> Result<T> {
+async fn with_copy<T>(
+    node: &Node,
+    source: &Source,
+    name: &str,
+    work: impl AsyncFnOnce(&mut Copy) -> Result<T>,
+) -> Result<T> {
     let place = FOLLOWING.lock().entry(name.into()).or_default().clone();
     let mut place = place.lock().await;
     let mut copy = match place.take() {

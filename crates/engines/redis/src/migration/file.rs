@@ -1,4 +1,5 @@
-//! Migrates from an RDB file: a temporary isolated server loads it, and its keys are then copied as from any other source.
+//! Migrates from an RDB file: a temporary isolated server loads it, and its keys are then copied as
+//! from any other source.
 
 use super::{
     copy::Copy,
@@ -33,17 +34,27 @@ const MAKE: &str = "make an RDB file from the server that has the data: redis-cl
 
 fn reader(node: &Node) -> (Node, InstanceId) {
     let paths = Paths { data: node.paths.root.join("migration"), ..node.paths.clone() };
-    (Node { paths, exposure: Exposure::Isolated, ..node.clone() }, InstanceId(format!("{}.migration", node.plan.id)))
+    (
+        Node { paths, exposure: Exposure::Isolated, ..node.clone() },
+        InstanceId(format!("{}.migration", node.plan.id)),
+    )
 }
 
-pub(super) async fn load(flavour: &Flavour, node: &Node, dump: &Path, progress: &Progress) -> Result<Vec<String>> {
+pub(super) async fn load(
+    flavour: &Flavour,
+    node: &Node,
+    dump: &Path,
+    progress: &Progress,
+) -> Result<Vec<String>> {
     remove(node).await?;
     let (reader, instance) = reader(node);
     node.put_dir(&reader.paths.data).await?;
     let from = dump.to_owned();
     let to = reader.paths.data.join(DUMP);
     let told = progress.clone();
-    let mut notes = tokio::task::spawn_blocking(move || unpack(&from, &to, &told)).await.map_err(Error::internal)??;
+    let mut notes = tokio::task::spawn_blocking(move || unpack(&from, &to, &told))
+        .await
+        .map_err(Error::internal)??;
     notes.extend(lost_member_expiries(reader.paths.data.join(DUMP)).await?);
     give_to(node, &reader.paths.data).await?;
     let service = service(flavour, &reader);
@@ -53,15 +64,19 @@ pub(super) async fn load(flavour: &Flavour, node: &Node, dump: &Path, progress: 
     let mut pass = Pass::default();
     let file = copy.from.session.info().await?;
     let log = unblocked::read(&service.spec.log_file).await.unwrap_or_default();
-    let expired = file.number::<u64>("rdb_last_load_keys_expired").unwrap_or(0) + hashes_not_loaded(&String::from_utf8_lossy(&log));
-    notes.extend((expired > 0).then(|| format!("{} of the file had expired", count(expired, "key"))));
+    let expired = file.number::<u64>("rdb_last_load_keys_expired").unwrap_or(0)
+        + hashes_not_loaded(&String::from_utf8_lossy(&log));
+    notes.extend(
+        (expired > 0).then(|| format!("{} of the file had expired", count(expired, "key"))),
+    );
     copy.once(progress).await?;
     copy.compare_all(&mut pass, progress).await?;
     let file = copy.from.session.info().await?;
     let cluster = copy.to.session.info().await?;
     compare_counts(&file, &cluster, None)?;
     if cluster.keys() == 0 && cluster.number::<u64>("number_of_functions").unwrap_or(0) == 0 {
-        let why = if expired > 0 { "all keys of the file have expired" } else { "the file has no keys" };
+        let why =
+            if expired > 0 { "all keys of the file have expired" } else { "the file has no keys" };
         return Err(Error::invalid("file", format!("{why}, so nothing was loaded")).with_hint(MAKE));
     }
     Ok([notes, pass.notes()].concat())
@@ -90,9 +105,15 @@ fn unpack(dump: &Path, to: &Path, progress: &Progress) -> Result<Vec<String>> {
         Ok(_) if judge.begins_log() => {
             "the file is the base of an append-only file, so it lacks the writes in the .incr.aof files beside it"
         }
-        Err(NO_CHECKSUM) => "the file has no checksum, so damage within its values cannot be noticed",
+        Err(NO_CHECKSUM) => {
+            "the file has no checksum, so damage within its values cannot be noticed"
+        }
         Err(why) if !judge.ends_with_mark() => {
-            return Err(Error::invalid("file", format!("the file is not a complete RDB file: {why}")).with_hint(MAKE));
+            return Err(Error::invalid(
+                "file",
+                format!("the file is not a complete RDB file: {why}"),
+            )
+            .with_hint(MAKE));
         }
         _ => return Ok(vec![]),
     };
@@ -115,7 +136,11 @@ async fn loaded(reader: &Node, instance: &InstanceId, progress: &Progress) -> Re
     }
     let log = reader.runtime.logs(instance, 8).await.unwrap_or_default();
     let why: Vec<&str> = log.iter().filter_map(|line| Some(line.split_once(" # ")?.1)).collect();
-    let sentence = format!("version {} cannot load this file: {}", reader.installed.version, said(&why.join("; ")));
+    let sentence = format!(
+        "version {} cannot load this file: {}",
+        reader.installed.version,
+        said(&why.join("; "))
+    );
     Err(Error::invalid("file", sentence).with_hint(
         "use the engine and version that wrote it: Valkey cannot read files of Redis 7.4 and later, nor Redis those of Valkey 9",
     ))

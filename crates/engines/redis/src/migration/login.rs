@@ -1,4 +1,5 @@
-//! Connects to a migration source at its validated IP address. The certificate is verified against the host name that the user gave.
+//! Connects to a migration source at its validated IP address. The certificate is verified against
+//! the host name that the user gave.
 
 use crate::connect::Session;
 use mainstay_drivers::{Result, migration::Source};
@@ -15,7 +16,9 @@ use tokio_rustls::{
     rustls::{
         self, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
         client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
+        crypto::{
+            WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
+        },
         pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
     },
 };
@@ -33,7 +36,11 @@ pub(super) async fn listening(source: &Source, to: impl AsyncPushSender) -> Resu
     open(source, ProtocolVersion::RESP3, AsyncConnectionConfig::new().set_push_sender(to)).await
 }
 
-async fn open(source: &Source, protocol: ProtocolVersion, config: AsyncConnectionConfig) -> Result<Session> {
+async fn open(
+    source: &Source,
+    protocol: ProtocolVersion,
+    config: AsyncConnectionConfig,
+) -> Result<Session> {
     let mut login = RedisConnectionInfo::default().set_protocol(protocol).set_skip_set_lib_name();
     if !source.user.is_empty() {
         login = login.set_username(&source.user);
@@ -43,28 +50,40 @@ async fn open(source: &Source, protocol: ProtocolVersion, config: AsyncConnectio
     }
     let config = config.set_response_timeout(Some(ANSWER));
     let opening = async {
-        let stream = TcpStream::connect((source.address, source.port)).await.map_err(unreachable)?;
+        let stream =
+            TcpStream::connect((source.address, source.port)).await.map_err(unreachable)?;
         stream.set_nodelay(true)?;
         if source.tls == SourceTls::Off {
             return Session::over(SOURCE, stream, &login, config).await;
         }
         let name = ServerName::try_from(source.host.clone()).map_err(unreachable)?;
-        let stream = TlsConnector::from(Arc::new(tls(source).await?)).connect(name, stream).await.map_err(unreachable)?;
+        let stream = TlsConnector::from(Arc::new(tls(source).await?))
+            .connect(name, stream)
+            .await
+            .map_err(unreachable)?;
         Session::over(SOURCE, stream, &login, config).await
     };
     timeout(CONNECT, opening).await.unwrap_or_else(|_| Err(unreachable("no answer to the login")))
 }
 
 fn unreachable(why: impl Display) -> Error {
-    Error::unavailable(ErrorCode::SourceUnreachable, format!("{SOURCE} cannot be reached: {}", said(&why.to_string())))
+    Error::unavailable(
+        ErrorCode::SourceUnreachable,
+        format!("{SOURCE} cannot be reached: {}", said(&why.to_string())),
+    )
 }
 
 async fn tls(source: &Source) -> Result<ClientConfig> {
     let provider = aws_lc_rs::default_provider();
     let any = AnyCertificate(provider.signature_verification_algorithms);
-    let config = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions().map_err(Error::internal)?;
+    let config = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()
+        .map_err(Error::internal)?;
     if source.tls == SourceTls::Require {
-        return Ok(config.dangerous().with_custom_certificate_verifier(Arc::new(any)).with_no_client_auth());
+        return Ok(config
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(any))
+            .with_no_client_auth());
     }
     let pem = match &source.ca {
         Some(ca) => ca.clone().into_bytes(),
@@ -93,11 +112,21 @@ impl ServerCertVerifier for AnyCertificate {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(&self, of: &[u8], by: &CertificateDer<'_>, is: &DigitallySignedStruct) -> Verdict<HandshakeSignatureValid> {
+    fn verify_tls12_signature(
+        &self,
+        of: &[u8],
+        by: &CertificateDer<'_>,
+        is: &DigitallySignedStruct,
+    ) -> Verdict<HandshakeSignatureValid> {
         verify_tls12_signature(of, by, is, &self.0)
     }
 
-    fn verify_tls13_signature(&self, of: &[u8], by: &CertificateDer<'_>, is: &DigitallySignedStruct) -> Verdict<HandshakeSignatureValid> {
+    fn verify_tls13_signature(
+        &self,
+        of: &[u8],
+        by: &CertificateDer<'_>,
+        is: &DigitallySignedStruct,
+    ) -> Verdict<HandshakeSignatureValid> {
         verify_tls13_signature(of, by, is, &self.0)
     }
 

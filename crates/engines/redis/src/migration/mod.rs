@@ -1,7 +1,8 @@
 //! Migration from a Redis or Valkey server that runs elsewhere, or from a snapshot file.
 //!
-//! Keys are read with `DUMP` and written with `RESTORE`, so the cluster stays a primary with its replicas and runs no command of the
-//! source. The source is made read-only by setting `min-replicas-to-write` higher than its number of replicas.
+//! Keys are read with `DUMP` and written with `RESTORE`, so the cluster stays a primary with its
+//! replicas and runs no command of the source. The source is made read-only by setting
+//! `min-replicas-to-write` higher than its number of replicas.
 
 mod check;
 mod copy;
@@ -19,12 +20,20 @@ use redis::cmd;
 use std::collections::BTreeMap;
 
 pub(crate) async fn setting(session: &mut Session, name: &str) -> Result<String> {
-    let mut found: BTreeMap<String, String> = session.ask(&format!("reading {name}"), cmd("CONFIG").arg("GET").arg(name)).await?;
-    found.remove(name).ok_or_else(|| Error::failed(ErrorCode::SourceRefused, format!("the server does not have the setting {name}")))
+    let mut found: BTreeMap<String, String> =
+        session.ask(&format!("reading {name}"), cmd("CONFIG").arg("GET").arg(name)).await?;
+    found.remove(name).ok_or_else(|| {
+        Error::failed(
+            ErrorCode::SourceRefused,
+            format!("the server does not have the setting {name}"),
+        )
+    })
 }
 
 const DEMANDED: &str = "min-replicas-to-write";
 
 async fn demand(session: &mut Session, replicas: &str) -> Result<()> {
-    session.ask(&format!("setting {DEMANDED}"), cmd("CONFIG").arg("SET").arg(DEMANDED).arg(replicas)).await
+    session
+        .ask(&format!("setting {DEMANDED}"), cmd("CONFIG").arg("SET").arg(DEMANDED).arg(replicas))
+        .await
 }

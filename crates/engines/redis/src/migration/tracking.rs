@@ -1,7 +1,7 @@
 //! Which keys have changed at the source.
 //!
-//! Reports come by `CLIENT TRACKING`, which needs no setting at the source. They do not say in which database a key is,
-//! and they leave out what consumer groups and `SWAPDB` do.
+//! Reports come by `CLIENT TRACKING`, which needs no setting at the source. They do not say in
+//! which database a key is, and they leave out what consumer groups and `SWAPDB` do.
 
 use super::login;
 use crate::{connect::Session, info::Info, values::Key};
@@ -21,7 +21,9 @@ impl Changes {
     fn note(&mut self, report: PushInfo) {
         match (report.kind, report.data.into_iter().next()) {
             (PushKind::Invalidate, Some(Value::Array(keys))) => {
-                self.keys.extend(keys.into_iter().filter_map(|key| if let Value::BulkString(key) = key { Some(key) } else { None }));
+                self.keys.extend(keys.into_iter().filter_map(|key| {
+                    if let Value::BulkString(key) = key { Some(key) } else { None }
+                }));
             }
             (PushKind::Invalidate, _) => self.is_everything = true,
             _ => {}
@@ -45,12 +47,14 @@ impl Tracking {
             Ok::<_, Infallible>(())
         };
         let mut session = login::listening(source, hear).await?;
-        session.ask::<()>("asking for changes", cmd("CLIENT").arg("TRACKING").arg("ON").arg("BCAST")).await?;
+        session
+            .ask::<()>("asking for changes", cmd("CLIENT").arg("TRACKING").arg("ON").arg("BCAST"))
+            .await?;
         Ok(Tracking { swaps: swaps(&mut session).await?, session, changes })
     }
 
-    /// Lends all changes up to now that nobody has taken. The server sends reports after the answers of the same moment,
-    /// hence the second question.
+    /// Lends all changes up to now that nobody has taken. The server sends reports after the
+    /// answers of the same moment, hence the second question.
     pub async fn changes<T>(&mut self, with: impl FnOnce(&mut Changes) -> T) -> Result<T> {
         self.session.ask::<()>("asking for changes", &cmd("PING")).await?;
         let swaps = swaps(&mut self.session).await?;

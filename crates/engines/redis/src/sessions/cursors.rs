@@ -1,5 +1,6 @@
-//! The cursors of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`. Another process takes any number for a cursor, and then leaves out keys. A pool
-//! continues a scan on any of its connections, so the cursors that a process has issued are remembered for the whole cluster.
+//! The cursors of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`. Another process takes any number for a
+//! cursor, and then leaves out keys. A pool continues a scan on any of its connections, so the
+//! cursors that a process has issued are remembered for the whole cluster.
 
 use super::frames::{Frames, words};
 use parking_lot::{Mutex, MutexGuard};
@@ -9,7 +10,8 @@ use std::{
     sync::Arc,
 };
 
-/// At this number, only those are kept that are still to be continued, and of them at most the newest 50,000.
+/// At this number, only those are kept that are still to be continued, and of them at most the
+/// newest 50,000.
 const MOST_CURSORS: usize = 100_000;
 /// The beginning of a reply that has its cursor.
 const REPLY_HEAD_BYTES: usize = 40;
@@ -25,7 +27,11 @@ pub(super) fn find(head: &[u8], place: usize) -> Option<(Scan, u64, usize)> {
     words.next()?.to_ascii_lowercase().hash(&mut scan);
     words.by_ref().take(place - 1).for_each(|key| key.hash(&mut scan));
     let cursor = words.next()?;
-    Some((scan.finish(), number(cursor)?, cursor.as_ptr_range().end.addr() - command.as_ptr().addr()))
+    Some((
+        scan.finish(),
+        number(cursor)?,
+        cursor.as_ptr_range().end.addr() - command.as_ptr().addr(),
+    ))
 }
 
 fn number(word: &[u8]) -> Option<u64> {
@@ -74,7 +80,8 @@ impl Issued {
         if cursor.epoch != *epoch {
             cursor.was_interrupted |= std::mem::take(&mut cursor.waiting) > 0;
         }
-        (cursor.epoch, cursor.serial, cursor.waiting) = (*epoch, *serial, cursor.waiting.saturating_add(1));
+        (cursor.epoch, cursor.serial, cursor.waiting) =
+            (*epoch, *serial, cursor.waiting.saturating_add(1));
     }
 }
 
@@ -94,7 +101,8 @@ pub(super) struct Cursors {
     awaited: VecDeque<Awaited>,
     /// How many commands `MULTI` has queued, and the scans among them.
     queue: (u64, VecDeque<(u64, Scan)>),
-    /// Of the awaited reply under way: its values, how many have ended, and the beginning of the present one.
+    /// Of the awaited reply under way: its values, how many have ended, and the beginning of the
+    /// present one.
     reply: (Frames, u64, Vec<u8>),
 }
 
@@ -108,7 +116,8 @@ impl Cursors {
         known.epoch = known.epoch.max(epoch);
     }
 
-    /// Two processes issue the same numbers: one at which an old scan stopped passes only while a new scan stands there.
+    /// Two processes issue the same numbers: one at which an old scan stopped passes only while a
+    /// new scan stands there.
     pub(super) fn admit(&self, scan: Scan, number: u64) -> bool {
         let Known { epoch, cursors, .. } = &mut *self.issued.lock();
         let Some(cursor) = cursors.get_mut(&(scan, number)) else { return true };
@@ -121,7 +130,11 @@ impl Cursors {
 
     /// A command outside `MULTI`, by its number.
     pub(super) fn sent(&mut self, command: u64, scan: Option<Scan>) {
-        self.await_reply(Awaited { command, scans: scan.map(|scan| (0, scan)).into_iter().collect(), has_header: false });
+        self.await_reply(Awaited {
+            command,
+            scans: scan.map(|scan| (0, scan)).into_iter().collect(),
+            has_header: false,
+        });
     }
 
     pub(super) fn queued(&mut self, scan: Option<Scan>) {
@@ -146,7 +159,10 @@ impl Cursors {
 
     /// A piece of the reply to this command.
     pub(super) fn hear(&mut self, command: u64, mut bytes: &[u8]) {
-        let Some(awaited) = self.awaited.front_mut().filter(|awaited| awaited.command == command) else { return };
+        let Some(awaited) = self.awaited.front_mut().filter(|awaited| awaited.command == command)
+        else {
+            return;
+        };
         if awaited.has_header {
             let Some(end) = bytes.iter().position(|byte| *byte == b'\n') else { return };
             (bytes, awaited.has_header) = (&bytes[end + 1..], false);
@@ -158,7 +174,8 @@ impl Cursors {
             bytes = &bytes[taken..];
             if values.is_between() {
                 if let Some((_, scan)) = awaited.scans.pop_front_if(|(at, _)| at == place)
-                    && let Some(cursor @ 1..) = words(head).next().and_then(number).filter(|_| head.starts_with(b"*"))
+                    && let Some(cursor @ 1..) =
+                        words(head).next().and_then(number).filter(|_| head.starts_with(b"*"))
                 {
                     self.issued.add(scan, cursor);
                 }

@@ -43,7 +43,11 @@ impl Frames {
                     break;
                 }
             }
-            at += if self.string_left > 0 { self.take_string(bytes.len() - at) } else { self.take_line(&bytes[at..])? };
+            at += if self.string_left > 0 {
+                self.take_string(bytes.len() - at)
+            } else {
+                self.take_line(&bytes[at..])?
+            };
         }
         Ok(at)
     }
@@ -60,8 +64,17 @@ impl Frames {
         let line = &bytes[..end.unwrap_or(bytes.len())];
         self.header.extend_from_slice(&line[..line.len().min(LONGEST_HEADER - self.header.len())]);
         let Some(end) = end else { return Ok(bytes.len()) };
-        let count = || str::from_utf8(&self.header[1..]).ok().and_then(|n| n.trim_end().parse::<i32>().ok()).ok_or(Unreadable);
-        let inside = match self.header.first().filter(|kind| !self.is_client || self.is_nested || **kind == b'*') {
+        let count = || {
+            str::from_utf8(&self.header[1..])
+                .ok()
+                .and_then(|n| n.trim_end().parse::<i32>().ok())
+                .ok_or(Unreadable)
+        };
+        let inside = match self
+            .header
+            .first()
+            .filter(|kind| !self.is_client || self.is_nested || **kind == b'*')
+        {
             Some(b'$' | b'=' | b'!') => {
                 self.string_left = usize::try_from(count()?).map_or(0, |length| length + 2);
                 u64::from(self.string_left > 0)
@@ -78,14 +91,17 @@ impl Frames {
     }
 }
 
-/// The length of the string that `bytes` begin with, if it is short and all there. Most of what passes is arrays of these.
+/// The length of the string that `bytes` begin with, if it is short and all there. Most of what
+/// passes is arrays of these.
 #[inline(always)]
 fn whole_string(bytes: &[u8]) -> Option<usize> {
     let digit = |byte: u8| usize::from(byte - b'0');
     let length = match *bytes {
         [b'$', a @ b'0'..=b'9', b'\r', b'\n', ..] => 4 + digit(a),
         [b'$', a @ b'0'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', ..] => 5 + 10 * digit(a) + digit(b),
-        [b'$', a @ b'0'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', b'\n', ..] => 6 + 100 * digit(a) + 10 * digit(b) + digit(c),
+        [b'$', a @ b'0'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            6 + 100 * digit(a) + 10 * digit(b) + digit(c)
+        }
         _ => return None,
     };
     (length + 2 <= bytes.len()).then_some(length + 2)
@@ -94,7 +110,8 @@ fn whole_string(bytes: &[u8]) -> Option<usize> {
 /// The words of a command, as far as its beginning has them.
 pub(super) fn words(command: &[u8]) -> impl Iterator<Item = &[u8]> {
     let is_array = command.starts_with(b"*");
-    let mut rest = if is_array { after_line(command).map_or(&[][..], |(_, rest)| rest) } else { command };
+    let mut rest =
+        if is_array { after_line(command).map_or(&[][..], |(_, rest)| rest) } else { command };
     std::iter::from_fn(move || {
         let (length, from) = if is_array {
             let (header, from) = after_line(rest)?;
@@ -118,8 +135,10 @@ mod tests {
 
     #[test]
     fn a_value_ends_at_the_same_byte_in_any_pieces() {
-        let strings: String =
-            [0, 9, 10, 99, 100, 999, 1000].iter().map(|n| format!("${n}\r\n{}\r\n", &"$1\r\n".repeat(250)[..*n])).collect();
+        let strings: String = [0, 9, 10, 99, 100, 999, 1000]
+            .iter()
+            .map(|n| format!("${n}\r\n{}\r\n", &"$1\r\n".repeat(250)[..*n]))
+            .collect();
         let value = format!("*3\r\n*7\r\n{strings}$-1\r\n$2\r\nab\r\n");
         let bytes = format!("{value}$1\r\nx\r\n").into_bytes();
         for piece in (1..40).chain([bytes.len()]) {

@@ -1,4 +1,5 @@
-//! Lua scripts move with a session. A replica has none, and `EVALSHA` that fails inside `MULTI` leaves the other commands executed.
+//! Lua scripts move with a session. A replica has none, and `EVALSHA` that fails inside `MULTI`
+//! leaves the other commands executed.
 
 use mainstay_drivers::sessions::Obstacle;
 use parking_lot::{Mutex, MutexGuard};
@@ -79,12 +80,19 @@ impl Scripts {
 
     /// A `SCRIPT LOAD` for each.
     pub(super) fn commands(&self) -> Result<Vec<Vec<u8>>, Obstacle> {
-        let bodies: Vec<Option<Arc<[u8]>>> = self.used.iter().map(|sha| self.known.lock().scripts.get(sha).cloned()).collect();
+        let bodies: Vec<Option<Arc<[u8]>>> =
+            self.used.iter().map(|sha| self.known.lock().scripts.get(sha).cloned()).collect();
         if self.calls_by_sha && (self.has_more || bodies.contains(&None)) {
             return Err(UNKNOWN);
         }
-        let load =
-            |body: Arc<[u8]>| [format!("*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n${}\r\n", body.len()).as_bytes(), &body, b"\r\n"].concat();
+        let load = |body: Arc<[u8]>| {
+            [
+                format!("*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n${}\r\n", body.len()).as_bytes(),
+                &body,
+                b"\r\n",
+            ]
+            .concat()
+        };
         Ok(bodies.into_iter().flatten().map(load).collect())
     }
 }

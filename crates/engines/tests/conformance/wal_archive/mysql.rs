@@ -1,4 +1,5 @@
-//! Each shape that a transaction has in the binary log of MariaDB or MySQL is replayed, also as the last one before the moment.
+//! Each shape that a transaction has in the binary log of MariaDB or MySQL is replayed, also as the
+//! last one before the moment.
 
 use super::{SECOND, keep, now, reached, recovered};
 use crate::{
@@ -55,7 +56,10 @@ const LAST: [&str; 3] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_shape_of_transaction_is_replayed() {
     on_every_version(async |bed| {
-        let Some(segments) = bed.engine.abilities().wal_archive.filter(|_| is_of_the_family(bed)) else { return };
+        let Some(segments) = bed.engine.abilities().wal_archive.filter(|_| is_of_the_family(bed))
+        else {
+            return;
+        };
         let node = bed.primary("shapes").await;
         let spool = node.paths.root.join("spool");
         bed.own_dir(&spool).await;
@@ -63,7 +67,11 @@ async fn each_shape_of_transaction_is_replayed() {
         client(&node, BEFORE_THE_BACKUP).await;
         reached(segments, &node, &spool, now()).await;
         let stored = bed.backup(&node).await;
-        assert!(matches!(&stored.facts.memory_tables[..], [table] if table.ends_with(".lost")), "{:?}", stored.facts);
+        assert!(
+            matches!(&stored.facts.memory_tables[..], [table] if table.ends_with(".lost")),
+            "{:?}",
+            stored.facts
+        );
         let snapshot = stored.snapshot;
         for statements in SHAPES.iter().chain(if is_mysql(&node) { OF_MYSQL } else { OF_MARIADB }) {
             client(&node, statements).await;
@@ -80,12 +88,20 @@ async fn each_shape_of_transaction_is_replayed() {
         client(&node, "XA COMMIT 'open'; DELETE FROM t").await;
         let reach = reached(segments, &node, &spool, now()).await;
         for (n, (wanted, until)) in moments.iter().enumerate() {
-            let (copy, said) = recovered(bed, segments, &format!("copy-{n}"), &snapshot, (&spool, &reach), *until).await;
+            let (copy, said) =
+                recovered(bed, segments, &format!("copy-{n}"), &snapshot, (&spool, &reach), *until)
+                    .await;
             assert_eq!(&content(&copy).await, wanted, "moment {n}");
-            let open = said.split("; ").find_map(|clause| clause.split_once("XA ROLLBACK ")).map(|(_, id)| id);
+            let open = said
+                .split("; ")
+                .find_map(|clause| clause.split_once("XA ROLLBACK "))
+                .map(|(_, id)| id);
             assert_eq!(open.is_some(), n + 1 == moments.len(), "{said}");
             if let Some(id) = open {
-                assert_eq!(client(&copy, &format!("XA COMMIT {id}; SELECT COUNT(*) FROM xa")).await, "2");
+                assert_eq!(
+                    client(&copy, &format!("XA COMMIT {id}; SELECT COUNT(*) FROM xa")).await,
+                    "2"
+                );
             }
             bed.stop(&copy).await;
         }

@@ -1,4 +1,5 @@
-//! Tests migration from a read-only source: what is copied, what is listed as left out, and which differences are detected.
+//! Tests migration from a read-only source: what is copied, what is listed as left out, and which
+//! differences are detected.
 
 use super::*;
 
@@ -50,16 +51,31 @@ async fn settings_and_extensions_arrive_and_every_difference_is_told() {
         "not copied: settings of role web (work_mem)",
         "not copied: the setting log_statement = none of the database, which the cluster does not allow",
     ];
-    assert_eq!((arrived.tables, arrived.rows, arrived.notes), (4, Some(5), listed.map(String::from).into()));
+    assert_eq!(
+        (arrived.tables, arrived.rows, arrived.notes),
+        (4, Some(5), listed.map(String::from).into())
+    );
     const FOUND: &str = "SELECT concat_ws(' ', at, span, current_setting('app.tenant')) FROM users WHERE email = 'a@example.com'";
     assert_eq!(answer(&new, FOUND).await, answer(&old, FOUND).await);
 
     for (change, back, named) in [
-        ("UPDATE users SET x = 0.3 WHERE cost IS NOT NULL", "UPDATE users SET x = 0.1::float8 + 0.2 WHERE x = 0.3", "old.users"),
-        ("UPDATE users SET raw = NULL WHERE raw = ''", "UPDATE users SET raw = '' WHERE raw IS NULL", "old.users"),
+        (
+            "UPDATE users SET x = 0.3 WHERE cost IS NOT NULL",
+            "UPDATE users SET x = 0.1::float8 + 0.2 WHERE x = 0.3",
+            "old.users",
+        ),
+        (
+            "UPDATE users SET raw = NULL WHERE raw = ''",
+            "UPDATE users SET raw = '' WHERE raw IS NULL",
+            "old.users",
+        ),
         ("UPDATE child SET m = 2", "UPDATE child SET m = 1", "public.child"),
         ("SELECT lo_put(7, 1099999, 'y')", "SELECT lo_put(7, 1099999, 'x')", "large objects"),
-        (r#"SELECT setval('"users_é\_seq"', 1)"#, r#"SELECT setval('"users_é\_seq"', 2)"#, "sequence"),
+        (
+            r#"SELECT setval('"users_é\_seq"', 1)"#,
+            r#"SELECT setval('"users_é\_seq"', 2)"#,
+            "sequence",
+        ),
     ] {
         run(&new, change).await;
         let differs = migration.compare(&new, &from, &mark, false).await.unwrap_err();
@@ -86,7 +102,9 @@ CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GRO
     const HELD: &str = "SELECT concat((SELECT string_agg(r::text, '' ORDER BY at) FROM readings r), (SELECT count(*) FROM daily),
         (SELECT string_agg(d::text, '' ORDER BY d::text) FROM timescaledb_information.dimensions d), (SELECT count(*) FROM show_chunks('readings')))";
     let bed = Bed::new().await;
-    let Some(old) = newest(&bed, "timescaledb", "old").await else { return mainstay_testkit::skipped("TimescaleDB is not installed") };
+    let Some(old) = newest(&bed, "timescaledb", "old").await else {
+        return mainstay_testkit::skipped("TimescaleDB is not installed");
+    };
     run(&old, MADE).await;
     let mut plain = newest(&bed, "timescaledb", "new").await.unwrap();
     let new = plain.clone();
@@ -95,7 +113,9 @@ CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GRO
     let migration = engine.abilities().migration.unwrap();
     plain.plan.engine = "postgres".into();
     assert!(
-        stops(migration, &old, &plain).await.is_some_and(|why| why.contains("public.readings") && why.contains("--engine timescaledb"))
+        stops(migration, &old, &plain).await.is_some_and(
+            |why| why.contains("public.readings") && why.contains("--engine timescaledb")
+        )
     );
     assert_eq!(stops(migration, &old, &new).await, None);
     let mark = migration.stop_writes(&new, &from).await.unwrap();
@@ -106,14 +126,25 @@ CREATE VIEW daily AS SELECT time_bucket('1 day', at), count(*) FROM readings GRO
     assert_eq!((arrived.tables, arrived.rows, arrived.notes), (3, Some(62), vec![]));
     assert_eq!(answer(&new, HELD).await, answer(&old, HELD).await);
     run(&new, "UPDATE readings SET value = 7 WHERE value = 1").await;
-    assert_eq!(migration.compare(&new, &from, &mark, false).await.unwrap_err().kind, Kind::Integrity);
+    assert_eq!(
+        migration.compare(&new, &from, &mark, false).await.unwrap_err().kind,
+        Kind::Integrity
+    );
     migration.empty(&new).await.unwrap();
     assert_eq!(answer(&new, "SELECT count(*) FROM _timescaledb_catalog.hypertable").await, "0");
     assert_eq!(stops(migration, &old, &new).await, None);
     let without = source(&bed.primary("plain").await);
     let unwritten = migration.stop_writes(&new, &without).await.unwrap();
-    assert_eq!(migration.compare(&new, &without, &unwritten, false).await.unwrap().notes, [""; 0], "the extension is no difference");
+    assert_eq!(
+        migration.compare(&new, &without, &unwritten, false).await.unwrap().notes,
+        [""; 0],
+        "the extension is no difference"
+    );
     migration.allow_writes(&new, &from, None).await.unwrap();
     run(&old, "CREATE TABLE remarks (at timestamptz, device int, FOREIGN KEY (at, device) REFERENCES readings)").await;
-    assert!(stops(migration, &old, &new).await.is_some_and(|why| why.contains("foreign keys") && why.contains("public.readings")));
+    assert!(
+        stops(migration, &old, &new)
+            .await
+            .is_some_and(|why| why.contains("foreign keys") && why.contains("public.readings"))
+    );
 }

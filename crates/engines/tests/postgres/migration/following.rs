@@ -1,4 +1,5 @@
-//! Tests live migration: the source keeps accepting all writes, and changes that replication does not carry are copied or detected.
+//! Tests live migration: the source keeps accepting all writes, and changes that replication does
+//! not carry are copied or detected.
 
 use super::*;
 
@@ -34,17 +35,28 @@ async fn follow(bed: &Bed, old: &Node, new: &Node, made: &str) -> Option<String>
     admin(old).await.batch_execute("ALTER ROLE old SUPERUSER").await.unwrap();
     let survey = migration.check(new, Some(&source(old))).await.unwrap();
     assert!(survey.is_live, "{survey:?}");
-    migration.live().unwrap().follow(new, &source(old), NAME, survey.before.as_deref(), &Progress::default()).await.unwrap();
+    migration
+        .live()
+        .unwrap()
+        .follow(new, &source(old), NAME, survey.before.as_deref(), &Progress::default())
+        .await
+        .unwrap();
     survey.before
 }
 
-/// Writes to two tables in the opposite order of their creation, until it is stopped. Returns the longest wait.
+/// Writes to two tables in the opposite order of their creation, until it is stopped. Returns the
+/// longest wait.
 async fn transfer(node: Node, stop: Arc<AtomicBool>) -> Duration {
     let writer = client(&node).await;
     let mut longest = Duration::ZERO;
     while !stop.load(Ordering::Relaxed) {
         let begun = Instant::now();
-        writer.batch_execute("UPDATE indexed SET v = v - 1; SELECT pg_sleep(0.005); UPDATE plain SET v = v + 1").await.unwrap();
+        writer
+            .batch_execute(
+                "UPDATE indexed SET v = v - 1; SELECT pg_sleep(0.005); UPDATE plain SET v = v + 1",
+            )
+            .await
+            .unwrap();
         longest = longest.max(begun.elapsed());
     }
     longest
@@ -66,14 +78,22 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
         ALTER TYPE mood ADD VALUE 'sad' BEFORE 'glad'; CREATE SEQUENCE numbers; SELECT nextval('numbers');
         ALTER TABLE indexed ALTER v SET NOT NULL, ENABLE ROW LEVEL SECURITY;
         CREATE VIEW later AS SELECT 1 AS n; ALTER TABLE plain ALTER v SET DEFAULT 5; ALTER DATABASE old SET timezone = 'Asia/Tokyo'";
-    eventually("it caught up", async || answer(&new, "SELECT sum(v) FROM parts").await == "2").await;
+    eventually("it caught up", async || answer(&new, "SELECT sum(v) FROM parts").await == "2")
+        .await;
     run(&old, meanwhile).await;
     // From version 18 on such a column is virtual unless it is said to be stored.
-    let stored = if answer(&old, "current_setting('server_version_num')::int < 180000").await == "true" { "STORED" } else { "" };
-    run(&old, &format!("ALTER TABLE indexed ADD twice int GENERATED ALWAYS AS (2 * v) {stored}")).await;
+    let stored =
+        if answer(&old, "current_setting('server_version_num')::int < 180000").await == "true" {
+            "STORED"
+        } else {
+            ""
+        };
+    run(&old, &format!("ALTER TABLE indexed ADD twice int GENERATED ALWAYS AS (2 * v) {stored}"))
+        .await;
     run(&old, UPDATE_ALL).await;
     let blocked = live.verify(&new, &from, NAME, &Progress::default()).await.unwrap_err();
-    run(&new, blocked.message.split_once("they are: ").unwrap_or_else(|| panic!("{blocked:?}")).1).await;
+    run(&new, blocked.message.split_once("they are: ").unwrap_or_else(|| panic!("{blocked:?}")).1)
+        .await;
 
     let stop = Arc::new(AtomicBool::new(false));
     let writers = [(); 3].map(|()| tokio::spawn(transfer(old.clone(), stop.clone())));
@@ -81,23 +101,37 @@ async fn the_source_takes_every_write_and_all_of_them_arrive() {
     migration.allow_writes(&new, &from, before.as_deref()).await.unwrap();
     stop.store(true, Ordering::Relaxed);
     for writer in writers {
-        mainstay_testkit::assert_fast("a write during the comparison", writer.await.unwrap(), Duration::from_secs(1));
+        mainstay_testkit::assert_fast(
+            "a write during the comparison",
+            writer.await.unwrap(),
+            Duration::from_secs(1),
+        );
     }
     run(&old, UPDATE_ALL).await;
     let begun = Instant::now();
     let mark = live.hand_over(&new, &from, NAME, &verified.mark).await.unwrap();
     let notes = migration.compare(&new, &from, &mark, true).await.unwrap().notes;
     live.detach(&new, NAME).await.unwrap();
-    mainstay_testkit::assert_fast("the pause of a cutover", begun.elapsed(), Duration::from_secs(2));
+    mainstay_testkit::assert_fast(
+        "the pause of a cutover",
+        begun.elapsed(),
+        Duration::from_secs(2),
+    );
     live.clean(&new, &from, NAME, before.as_deref()).await.unwrap();
-    let listed = ["changed at the source after the copy: columns of table (public.plain)", "not copied: view (public.later)"];
+    let listed = [
+        "changed at the source after the copy: columns of table (public.plain)",
+        "not copied: view (public.later)",
+    ];
     assert_eq!((verified.arrived.notes, notes), (listed.map(String::from).into(), vec![]));
     assert_eq!((verified.arrived.tables, verified.arrived.rows), (12, Some(21)));
     assert_eq!(dumped(&new, &new).await, dumped(&old, &new).await);
     const GENERATED: &str = "SELECT attgenerated FROM pg_attribute WHERE attname = 'twice'";
     assert_eq!(answer(&new, GENERATED).await, answer(&old, GENERATED).await);
     assert_eq!(answer(&new, "current_setting('timezone')").await, "Asia/Tokyo");
-    assert_eq!(answer(&old, "SELECT relreplident FROM pg_class WHERE relname = 'nothing'").await, "n");
+    assert_eq!(
+        answer(&old, "SELECT relreplident FROM pg_class WHERE relname = 'nothing'").await,
+        "n"
+    );
     nothing_is_left(&old, &new).await;
 }
 
@@ -136,7 +170,10 @@ async fn what_the_log_does_not_carry_is_found() {
     let verified = verify().await.unwrap().mark;
     run(&old, "CREATE FUNCTION late() RETURNS int LANGUAGE sql AS 'SELECT 1'").await;
     let mark = live.hand_over(&new, &from, NAME, &verified).await.unwrap();
-    assert_eq!(migration.compare(&new, &from, &mark, true).await.unwrap().notes, ["not copied: function (public.late())"]);
+    assert_eq!(
+        migration.compare(&new, &from, &mark, true).await.unwrap().notes,
+        ["not copied: function (public.late())"]
+    );
     migration.allow_writes(&new, &from, before.as_deref()).await.unwrap();
 
     let verified = verify().await.unwrap().mark;
@@ -144,7 +181,10 @@ async fn what_the_log_does_not_carry_is_found() {
     let mark = live.hand_over(&new, &from, NAME, &verified).await.unwrap();
     let differs = migration.compare(&new, &from, &mark, true).await.unwrap_err();
     assert!(differs.kind == Kind::Integrity, "{differs:?}");
-    assert!(differs.message.ends_with(": public.small has other values than at the source"), "{differs:?}");
+    assert!(
+        differs.message.ends_with(": public.small has other values than at the source"),
+        "{differs:?}"
+    );
 
     migration.allow_writes(&new, &from, before.as_deref()).await.unwrap();
     run(&old, &format!("ALTER PUBLICATION {NAME} SET (publish = 'insert')")).await;

@@ -12,7 +12,10 @@ struct Example {
     is_whole: bool,
 }
 
-#[allow(clippy::disallowed_methods, reason = "the test parses what the script of the area `manual` finds")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the test parses what the script of the area `manual` finds"
+)]
 fn examples() -> Vec<Example> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/manual/examples.py");
     let output = Command::new("python3").arg(script).output().unwrap();
@@ -22,8 +25,12 @@ fn examples() -> Vec<Example> {
 
 fn is_only_incomplete(error: &clap::Error) -> bool {
     match error.kind() {
-        ErrorKind::InvalidValue => matches!(error.get(ContextKind::InvalidValue), Some(ContextValue::String(value)) if value.is_empty()),
-        ErrorKind::MissingRequiredArgument | ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => true,
+        ErrorKind::InvalidValue => {
+            matches!(error.get(ContextKind::InvalidValue), Some(ContextValue::String(value)) if value.is_empty())
+        }
+        ErrorKind::MissingRequiredArgument
+        | ErrorKind::MissingSubcommand
+        | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => true,
         _ => false,
     }
 }
@@ -32,13 +39,17 @@ fn refusal(example: &Example) -> Option<String> {
     let line = std::iter::once("mainstay").chain(example.arguments.iter().map(String::as_str));
     let error = Args::read(line.map(OsString::from)).err()?;
     let is_accepted = !error.use_stderr() || (!example.is_whole && is_only_incomplete(&error));
-    (!is_accepted).then(|| format!("{}: mainstay {}\n{error}", example.place, example.arguments.join(" ")))
+    (!is_accepted)
+        .then(|| format!("{}: mainstay {}\n{error}", example.place, example.arguments.join(" ")))
 }
 
 #[test]
 fn every_example_is_accepted() {
     let examples = examples();
-    assert!(examples.iter().filter(|example| example.is_whole).count() > 250, "the script misses examples");
+    assert!(
+        examples.iter().filter(|example| example.is_whole).count() > 250,
+        "the script misses examples"
+    );
     let refusals: Vec<String> = examples.iter().filter_map(refusal).collect();
     assert!(refusals.is_empty(), "{}", refusals.join("\n"));
 }
@@ -53,7 +64,12 @@ fn a_wrong_example_is_refused() {
         assert!(is_refused(incomplete, true), "{incomplete}");
         assert!(!is_refused(incomplete, false), "{incomplete}");
     }
-    for wrong in ["cluster grow", "cluster show --everything", "cluster pooling shop sometimes", "up --log-spool much"] {
+    for wrong in [
+        "cluster grow",
+        "cluster show --everything",
+        "cluster pooling shop sometimes",
+        "up --log-spool much",
+    ] {
         assert!(is_refused(wrong, true), "{wrong}");
         assert!(is_refused(wrong, false), "{wrong}");
     }

@@ -1,4 +1,5 @@
-//! Line editing for the console. The history is kept in memory only. The line editor blocks, so it runs on its own thread.
+//! Line editing for the console. The history is kept in memory only. The line editor blocks, so it
+//! runs on its own thread.
 
 use crate::exit::Outcome;
 use mainstay_model::{Error, ErrorCode};
@@ -28,9 +29,16 @@ impl Keyboard {
         let before = tcgetattr(std::io::stdin()).ok();
         let (ask, asked) = std::sync::mpsc::channel::<String>();
         let (say, typed) = mpsc::unbounded_channel();
-        let unusable = |e: ReadlineError| Error::failed(ErrorCode::Terminal, format!("cannot read from this terminal: {e}"));
-        let config = Config::builder().max_history_size(REMEMBERED).map_err(unusable)?.auto_add_history(false).build();
-        let mut editor = Editor::<(), MemHistory>::with_history(config, MemHistory::new()).map_err(unusable)?;
+        let unusable = |e: ReadlineError| {
+            Error::failed(ErrorCode::Terminal, format!("cannot read from this terminal: {e}"))
+        };
+        let config = Config::builder()
+            .max_history_size(REMEMBERED)
+            .map_err(unusable)?
+            .auto_add_history(false)
+            .build();
+        let mut editor =
+            Editor::<(), MemHistory>::with_history(config, MemHistory::new()).map_err(unusable)?;
         std::thread::spawn(move || {
             for prompt in asked {
                 let typed = match editor.readline(&prompt) {

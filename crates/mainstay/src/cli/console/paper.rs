@@ -1,5 +1,5 @@
-//! Renders console output as text: rows as a table, and replies as `redis-cli` shows them. Control characters in values never reach the
-//! terminal.
+//! Renders console output as text: rows as a table, and replies as `redis-cli` shows them. Control
+//! characters in values never reach the terminal.
 
 use crate::output::{self, escaped, nullable};
 use mainstay_api_types::{ConsoleColumn, ConsoleError, ConsoleSaid, ConsoleValue};
@@ -34,25 +34,47 @@ impl Paper {
                 error(e)
             }
             ConsoleSaid::Done(done) => {
-                let head = if self.columns.is_empty() || !self.widths.is_empty() { String::new() } else { self.rows(&[]) };
-                let count = done.rows.map(|n| format!("({n} {})", if n == 1 { "row" } else { "rows" }));
-                let last = count.filter(|_| !self.columns.is_empty()).or(done.tag.clone()).unwrap_or_default();
+                let head = if self.columns.is_empty() || !self.widths.is_empty() {
+                    String::new()
+                } else {
+                    self.rows(&[])
+                };
+                let count =
+                    done.rows.map(|n| format!("({n} {})", if n == 1 { "row" } else { "rows" }));
+                let last = count
+                    .filter(|_| !self.columns.is_empty())
+                    .or(done.tag.clone())
+                    .unwrap_or_default();
                 *self = Paper::default();
-                let lines = [Some(last), done.cut.clone()].into_iter().flatten().filter(|l| !l.is_empty());
+                let lines =
+                    [Some(last), done.cut.clone()].into_iter().flatten().filter(|l| !l.is_empty());
                 head + &lines.map(|l| format!("{}\n", output::clean(&l))).collect::<String>()
             }
-            ConsoleSaid::Opened(_) | ConsoleSaid::Prompt(_) | ConsoleSaid::Ended(_) => String::new(),
+            ConsoleSaid::Opened(_) | ConsoleSaid::Prompt(_) | ConsoleSaid::Ended(_) => {
+                String::new()
+            }
         }
     }
 
     /// The first ones say how wide a column is, and come after its head.
     fn rows(&mut self, rows: &[Vec<Option<String>>]) -> String {
-        let shown: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|v| escaped(&nullable(v.as_deref()))).collect()).collect();
+        let shown: Vec<Vec<String>> = rows
+            .iter()
+            .map(|row| row.iter().map(|v| escaped(&nullable(v.as_deref()))).collect())
+            .collect();
         let mut out = String::new();
         if self.widths.is_empty() {
             let names: Vec<String> = self.columns.iter().map(|c| escaped(&c.name)).collect();
-            let widest = |at: usize| shown.iter().filter_map(|r| r.get(at)).map(|v| v.width().min(WIDEST)).max().unwrap_or(0);
-            self.widths = names.iter().enumerate().map(|(at, name)| name.width().max(widest(at))).collect();
+            let widest = |at: usize| {
+                shown
+                    .iter()
+                    .filter_map(|r| r.get(at))
+                    .map(|v| v.width().min(WIDEST))
+                    .max()
+                    .unwrap_or(0)
+            };
+            self.widths =
+                names.iter().enumerate().map(|(at, name)| name.width().max(widest(at))).collect();
             out = format!("{}\n{}\n", self.line(&names, false), rule(&self.widths));
         }
         shown.iter().fold(out, |out, row| format!("{out}{}\n", self.line(row, true)))
@@ -60,7 +82,8 @@ impl Paper {
 
     fn line(&self, cells: &[String], values: bool) -> String {
         let one = |(at, text): (usize, &String)| {
-            let room = " ".repeat(self.widths.get(at).copied().unwrap_or(0).saturating_sub(text.width()));
+            let room =
+                " ".repeat(self.widths.get(at).copied().unwrap_or(0).saturating_sub(text.width()));
             let right = values && self.columns.get(at).is_some_and(|c| c.numeric);
             if right { format!(" {room}{text} ") } else { format!(" {text}{room} ") }
         };
@@ -78,11 +101,17 @@ fn with_tabs(text: &str) -> String {
 }
 
 fn error(e: &ConsoleError) -> String {
-    let code = e.code.as_deref().filter(|c| !e.message.starts_with(c)).map(|c| format!(" ({c})")).unwrap_or_default();
+    let code = e
+        .code
+        .as_deref()
+        .filter(|c| !e.message.starts_with(c))
+        .map(|c| format!(" ({c})"))
+        .unwrap_or_default();
     let mut out = format!("error: {}{code}\n", e.message);
     if let Some(place) = &e.place {
         let head = format!("line {}: ", place.line);
-        let before: String = place.text.chars().take(place.column.saturating_sub(1) as usize).collect();
+        let before: String =
+            place.text.chars().take(place.column.saturating_sub(1) as usize).collect();
         let room = " ".repeat(head.width() + escaped(&before).width());
         out.push_str(&format!("{head}{}\n{room}^\n", escaped(&place.text)));
     }
@@ -135,16 +164,25 @@ mod tests {
     }
 
     fn done(rows: Option<u64>, cut: Option<&str>) -> ConsoleSaid {
-        ConsoleSaid::Done(ConsoleDone { tag: Some("SELECT".into()), rows, cut: cut.map(Into::into), seconds: 0.0 })
+        ConsoleSaid::Done(ConsoleDone {
+            tag: Some("SELECT".into()),
+            rows,
+            cut: cut.map(Into::into),
+            seconds: 0.0,
+        })
     }
 
     #[test]
     fn rows_stand_in_columns_also_when_they_come_in_parts() {
         let mut paper = Paper::default();
         let row = |a: &str, b: Option<&str>| vec![Some(a.to_string()), b.map(String::from)];
-        let mut text = paper.of(&ConsoleSaid::Columns { columns: vec![column("id", true), column("näme", false)] });
-        text += &paper.of(&ConsoleSaid::Rows { rows: vec![row("7", Some("ada")), row("123", None)] });
-        text += &paper.of(&ConsoleSaid::Rows { rows: vec![row("8", Some("a longer one\nthan before"))] });
+        let mut text = paper.of(&ConsoleSaid::Columns {
+            columns: vec![column("id", true), column("näme", false)],
+        });
+        text +=
+            &paper.of(&ConsoleSaid::Rows { rows: vec![row("7", Some("ada")), row("123", None)] });
+        text += &paper
+            .of(&ConsoleSaid::Rows { rows: vec![row("8", Some("a longer one\nthan before"))] });
         text += &paper.of(&done(Some(3), Some("cut off: x")));
         let wanted = " id  | näme\n-----+------\n   7 | ada\n 123 | NULL\n   8 | a longer one\\nthan before\n(3 rows)\ncut off: x\n";
         assert_eq!(text, wanted);
@@ -157,14 +195,25 @@ mod tests {
     fn a_missing_value_is_told_from_a_text() {
         let mut paper = Paper::default();
         paper.of(&ConsoleSaid::Columns { columns: vec![column("a", false)] });
-        let rows = [None, Some("NULL"), Some("'NULL'")].map(|value| vec![value.map(String::from)]).to_vec();
-        assert_eq!(paper.of(&ConsoleSaid::Rows { rows }), " a\n----------\n NULL\n 'NULL'\n ''NULL''\n");
+        let rows = [None, Some("NULL"), Some("'NULL'")]
+            .map(|value| vec![value.map(String::from)])
+            .to_vec();
+        assert_eq!(
+            paper.of(&ConsoleSaid::Rows { rows }),
+            " a\n----------\n NULL\n 'NULL'\n ''NULL''\n"
+        );
     }
 
     #[test]
     fn replies_look_as_people_know_them() {
         use ConsoleValue::*;
-        let list = List(vec![Text("a\n\"".into()), List(vec![Integer(1), Nil]), Status("OK".into()), List(vec![]), Error("E".into())]);
+        let list = List(vec![
+            Text("a\n\"".into()),
+            List(vec![Integer(1), Nil]),
+            Status("OK".into()),
+            List(vec![]),
+            Error("E".into()),
+        ]);
         let wanted = "1) \"a\\n\\\"\"\n2) 1) (integer) 1\n   2) (nil)\n3) OK\n4) (empty array)\n5) (error) E";
         assert_eq!(reply(&list, ""), wanted);
         let ten = List((0..10).map(Integer).collect());
@@ -181,7 +230,10 @@ mod tests {
             place,
             ..ConsoleError::default()
         };
-        assert_eq!(Paper::default().of(&ConsoleSaid::Error(e)), "error: syntax error (42601)\nline 2:   FORM x\n          ^\nhint: try\n");
+        assert_eq!(
+            Paper::default().of(&ConsoleSaid::Error(e)),
+            "error: syntax error (42601)\nline 2:   FORM x\n          ^\nhint: try\n"
+        );
     }
 
     #[test]
@@ -192,7 +244,10 @@ mod tests {
         for said in [
             ConsoleSaid::Rows { rows: vec![vec![Some(hostile.into())]] },
             ConsoleSaid::Reply {
-                value: ConsoleValue::List(vec![ConsoleValue::Text(hostile.into()), ConsoleValue::Status(hostile.into())]),
+                value: ConsoleValue::List(vec![
+                    ConsoleValue::Text(hostile.into()),
+                    ConsoleValue::Status(hostile.into()),
+                ]),
             },
             ConsoleSaid::Text { text: hostile.into() },
             ConsoleSaid::notice(hostile),

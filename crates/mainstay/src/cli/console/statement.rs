@@ -54,7 +54,10 @@ impl Statement {
         match String::from_utf8(data) {
             Ok(text) => texts.extend(text.split_terminator('\n').map(String::from)),
             // JSON has no other way to hold it as it is.
-            Err(e) => drop(fields.insert("base64".into(), json!(ConsoleSaid::Data { bytes: e.into_bytes() })["bytes"].take())),
+            Err(e) => drop(fields.insert(
+                "base64".into(),
+                json!(ConsoleSaid::Data { bytes: e.into_bytes() })["bytes"].take(),
+            )),
         }
         if fields.contains_key("columns") {
             fields.insert("rows".into(), Value::Array(rows));
@@ -74,7 +77,9 @@ fn plain(value: ConsoleValue) -> Value {
     match value {
         ConsoleValue::Nil => Value::Null,
         ConsoleValue::Integer(n) => json!(n),
-        ConsoleValue::Status(text) | ConsoleValue::Text(text) | ConsoleValue::Bytes(text) => json!(text),
+        ConsoleValue::Status(text) | ConsoleValue::Text(text) | ConsoleValue::Bytes(text) => {
+            json!(text)
+        }
         ConsoleValue::Error(text) => json!({ "error": text }),
         ConsoleValue::List(items) => items.into_iter().map(plain).collect(),
     }
@@ -88,7 +93,8 @@ mod tests {
     #[test]
     fn a_statement_is_one_object() {
         let mut s = Statement::default();
-        let columns = vec![ConsoleColumn { name: "a".into(), r#type: Some("int4".into()), numeric: true }];
+        let columns =
+            vec![ConsoleColumn { name: "a".into(), r#type: Some("int4".into()), numeric: true }];
         for said in [
             ConsoleSaid::Columns { columns },
             ConsoleSaid::Rows { rows: vec![vec![Some("1".into())]] },
@@ -97,16 +103,27 @@ mod tests {
         ] {
             assert!(s.hear(said).is_none());
         }
-        let done = ConsoleDone { tag: Some("SELECT 2".into()), rows: Some(2), cut: None, seconds: 0.5 };
+        let done =
+            ConsoleDone { tag: Some("SELECT 2".into()), rows: Some(2), cut: None, seconds: 0.5 };
         let whole = json!({ "columns": [{ "name": "a", "type": "int4" }], "rows": [["1"], [null]], "notices": ["NOTICE: x"],
             "tag": "SELECT 2", "row_count": 2, "seconds": 0.5 });
         assert_eq!(s.hear(ConsoleSaid::Done(done)), Some(whole));
         // Nothing of it is left for the next one.
-        for (copied, name, value) in [(&b"1\ta\n2\tb\n"[..], "text", json!(["1\ta", "2\tb"])), (b"\xff\n", "base64", json!("/wo="))] {
+        for (copied, name, value) in [
+            (&b"1\ta\n2\tb\n"[..], "text", json!(["1\ta", "2\tb"])),
+            (b"\xff\n", "base64", json!("/wo=")),
+        ] {
             s.hear(ConsoleSaid::Data { bytes: copied.into() });
-            assert_eq!(s.hear(ConsoleSaid::Done(ConsoleDone::default())), Some(json!({ name: value, "seconds": 0.0 })));
+            assert_eq!(
+                s.hear(ConsoleSaid::Done(ConsoleDone::default())),
+                Some(json!({ name: value, "seconds": 0.0 }))
+            );
         }
-        let value = ConsoleValue::List(vec![ConsoleValue::Nil, ConsoleValue::Integer(2), ConsoleValue::Error("E".into())]);
+        let value = ConsoleValue::List(vec![
+            ConsoleValue::Nil,
+            ConsoleValue::Integer(2),
+            ConsoleValue::Error("E".into()),
+        ]);
         s.hear(ConsoleSaid::Reply { value });
         assert_eq!(
             s.hear(ConsoleSaid::Done(ConsoleDone::default())),

@@ -42,14 +42,28 @@ fn the_printed_remedies_end_their_findings() {
     m.redis("cache", &["SET", "a", "1"]);
     m.cli(&["backup", "create", "cache"]);
     let kits = ["recovery_kit_not_saved", "control_plane_kit_not_saved"];
-    for code in kits.into_iter().chain(["restore_not_tested", "no_schedule", "no_maintenance_window", "no_notification_channel"]) {
+    for code in kits.into_iter().chain([
+        "restore_not_tested",
+        "no_schedule",
+        "no_maintenance_window",
+        "no_notification_channel",
+    ]) {
         mend(&m, code);
     }
 
-    m.cli(&["storage", "add", "second", "--kind", "local", "--path", m.dir.join("second").to_str().unwrap()]);
+    m.cli(&[
+        "storage",
+        "add",
+        "second",
+        "--kind",
+        "local",
+        "--path",
+        m.dir.join("second").to_str().unwrap(),
+    ]);
     assert!(open(&m, "no_offsite_storage").is_some(), "a directory is on this machine");
     for code in kits {
-        let finding = open(&m, code).unwrap_or_else(|| panic!("{code}: the kit does not name the new storage"));
+        let finding = open(&m, code)
+            .unwrap_or_else(|| panic!("{code}: the kit does not name the new storage"));
         assert!(finding["objects"][0]["detail"].as_str().unwrap().ends_with("second"), "{finding}");
         mend(&m, code);
     }

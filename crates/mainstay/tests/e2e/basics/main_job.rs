@@ -1,5 +1,5 @@
-//! The main workflow with the CLI and the engines' own clients: create, write, back up, damage, and restore in place and to a new cluster.
-//! Also reads the same storage with `restic`.
+//! The main workflow with the CLI and the engines' own clients: create, write, back up, damage, and
+//! restore in place and to a new cluster. Also reads the same storage with `restic`.
 
 use crate::support::{Mainstay, binary, files, said};
 use mainstay_testkit::tripwire;
@@ -8,16 +8,34 @@ use std::{path::PathBuf, process::Command};
 #[test]
 fn postgres() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--mode", "primary-replica", "--replicas", "1"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "pg-one",
+        "--engine",
+        "postgres",
+        "--mode",
+        "primary-replica",
+        "--replicas",
+        "1",
+    ]);
     m.psql("pg-one", "create table t(i int primary key, v text); insert into t select g, md5(g::text) from generate_series(1, 20000) g");
     m.psql("pg-one", &(tripwire::postgres() + &tripwire::postgres_index("t")));
     let sum = "select count(*), md5(string_agg(v, ',' order by i)) from t";
     let before = m.psql("pg-one", sum);
     m.psql("pg-one", "create unlogged table sessions as select 1 id");
-    let backup = m.cli(&["backup", "create", "pg-one", "--description", "before", "--retention-days", "3"]);
-    assert_eq!((backup["status"].as_str(), backup["proof"].as_str()), (Some("completed"), Some("verified")), "{backup}");
+    let backup =
+        m.cli(&["backup", "create", "pg-one", "--description", "before", "--retention-days", "3"]);
+    assert_eq!(
+        (backup["status"].as_str(), backup["proof"].as_str()),
+        (Some("completed"), Some("verified")),
+        "{backup}"
+    );
     let id = backup["id"].as_str().unwrap().to_string();
-    assert!(backup["left_out"].as_str().is_some_and(|rows| rows.ends_with(".public.sessions")), "{backup}");
+    assert!(
+        backup["left_out"].as_str().is_some_and(|rows| rows.ends_with(".public.sessions")),
+        "{backup}"
+    );
     m.psql("pg-one", "delete from t where i > 100; insert into t values (99999999, 'later')");
     // It was read from the replica, which has none of its rows.
     let plan = m.cli(&["restore", "plan", &id, "--to", "pg-one"]);
@@ -46,14 +64,27 @@ fn postgres() {
     let drilled = m.cli(&["backup", "drill", &id]);
     assert_eq!(drilled["proof"], "drilled", "{drilled}");
     let show = m.cli(&["cluster", "show", "pg-one"]);
-    assert!(show["recoverability"]["sentence"].as_str().unwrap().contains("restore test"), "{show}");
+    assert!(
+        show["recoverability"]["sentence"].as_str().unwrap().contains("restore test"),
+        "{show}"
+    );
     m.cli(&["backup", "verify", &id]);
 }
 
 #[test]
 fn redis_family() {
     let m = Mainstay::start();
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv(), "--mode", "primary-replica", "--replicas", "1"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "kv-one",
+        "--engine",
+        m.kv(),
+        "--mode",
+        "primary-replica",
+        "--replicas",
+        "1",
+    ]);
     for i in 0..50 {
         m.redis("kv-one", &["set", &format!("k{i}"), &format!("v{i}")]);
     }
@@ -79,7 +110,9 @@ fn redis_family() {
 fn check_rdb(engine: &str) -> PathBuf {
     let name = format!("{engine}-check-rdb");
     let dirs = std::env::var_os("MAINSTAY_ENGINE_DIRS").unwrap_or_default();
-    let unpacked = std::env::split_paths(&dirs).map(|dir| dir.join("usr/bin").join(&name)).find(|path| path.is_file());
+    let unpacked = std::env::split_paths(&dirs)
+        .map(|dir| dir.join("usr/bin").join(&name))
+        .find(|path| path.is_file());
     unpacked.unwrap_or_else(|| name.into())
 }
 
@@ -87,7 +120,10 @@ fn check_rdb(engine: &str) -> PathBuf {
 fn restic_reads_what_mainstay_wrote() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
-    m.psql("pg-one", "create table t as select g i, md5(g::text) v from generate_series(1, 5000) g");
+    m.psql(
+        "pg-one",
+        "create table t as select g i, md5(g::text) v from generate_series(1, 5000) g",
+    );
     let backup = m.cli(&["backup", "create", "pg-one"]);
     let snapshot = backup["copies"][0]["snapshot"].as_str().unwrap().to_string();
     let key = m.dir.join("recovery.key");
@@ -110,10 +146,14 @@ fn restic_reads_what_mainstay_wrote() {
     restic(&["check", "--read-data"]);
     let target = m.dir.join("by-restic");
     restic(&["restore", &snapshot, "--target", target.to_str().unwrap()]);
-    assert!(files(&target).iter().any(|f| f.ends_with("PG_VERSION")), "no data directory in what restic restored");
+    assert!(
+        files(&target).iter().any(|f| f.ends_with("PG_VERSION")),
+        "no data directory in what restic restored"
+    );
     assert!(files(&target).iter().any(|f| f.ends_with("backup_label")));
     // A person reads the same commands from `backup show`.
-    let shown = said(m.command(&["backup", "show", backup["id"].as_str().unwrap()]).output().unwrap());
+    let shown =
+        said(m.command(&["backup", "show", backup["id"].as_str().unwrap()]).output().unwrap());
     assert!(shown.out.contains("restic"), "{}", shown.out);
     assert!(shown.out.contains(&snapshot[..8]), "{}", shown.out);
     assert!(std::fs::metadata(binary()).is_ok());

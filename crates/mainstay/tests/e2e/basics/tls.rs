@@ -5,7 +5,14 @@ use mainstay_testkit::until;
 use std::process::{Command, Stdio};
 
 fn psql(url: &str, what: &str) -> Said {
-    said(Command::new("psql").args([url, "-Atqc", what]).env("PGCONNECT_TIMEOUT", "12").stdin(Stdio::null()).output().unwrap())
+    said(
+        Command::new("psql")
+            .args([url, "-Atqc", what])
+            .env("PGCONNECT_TIMEOUT", "12")
+            .stdin(Stdio::null())
+            .output()
+            .unwrap(),
+    )
 }
 
 #[test]
@@ -42,6 +49,9 @@ fn clients_speak_tls_and_verify_the_endpoint() {
     until("the gateway logs the reason", || log().contains("does not trust the certificate"));
 
     let login = m.credentials("kv-one");
-    assert_eq!(login.redis(&["--tls", "--cacert", ca.to_str().unwrap(), "set", "a", "1"]).out.trim(), "OK");
+    assert_eq!(
+        login.redis(&["--tls", "--cacert", ca.to_str().unwrap(), "set", "a", "1"]).out.trim(),
+        "OK"
+    );
     assert_eq!(login.redis(&["get", "a"]).out.trim(), "1");
 }

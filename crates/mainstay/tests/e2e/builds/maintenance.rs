@@ -17,18 +17,28 @@ fn pass_window(m: &Mainstay, hours: i8, result: &str) {
     let hour = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).hour();
     let window = format!("{hour}-{}", (hour + hours) % 24);
     for (name, _) in CLUSTERS {
-        m.cli(&words(&format!("cluster maintenance {name} --window {window} --time-zone UTC --auto-upgrade on")));
+        m.cli(&words(&format!(
+            "cluster maintenance {name} --window {window} --time-zone UTC --auto-upgrade on"
+        )));
     }
     for (name, nodes) in CLUSTERS {
         let last = || m.cli(&["cluster", "maintenance", name])["last_maintenance"].clone();
-        until_within(Duration::from_secs(240), "the window has its result", || saw(last())["result"] == result);
+        until_within(Duration::from_secs(240), "the window has its result", || {
+            saw(last())["result"] == result
+        });
         clients::runs(m, name, nodes);
     }
 }
 
 fn alerts(m: &Mainstay, cluster: &str) -> Vec<Value> {
     let shown = m.cli(&["cluster", "show", cluster]);
-    shown["alerts"].as_array().unwrap().iter().filter(|alert| alert["kind"] == "maintenance_failed").cloned().collect()
+    shown["alerts"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|alert| alert["kind"] == "maintenance_failed")
+        .cloned()
+        .collect()
 }
 
 #[track_caller]
@@ -52,7 +62,11 @@ fn a_window_takes_back_a_broken_build_and_applies_the_next() {
     for (name, load) in &loads {
         load.more(20);
         serves(&m, name, &first);
-        until("the alert names the build", || saw(alerts(&m, name)).iter().any(|alert| alert["sentence"].to_string().contains(&broken)));
+        until("the alert names the build", || {
+            saw(alerts(&m, name))
+                .iter()
+                .any(|alert| alert["sentence"].to_string().contains(&broken))
+        });
     }
     pass_window(&m, 4, "skipped");
 
@@ -64,7 +78,10 @@ fn a_window_takes_back_a_broken_build_and_applies_the_next() {
         let acknowledged = load.end();
         let keys = m.redis(name, &["keys", "w:*"]);
         let keys: BTreeSet<&str> = keys.split_whitespace().collect();
-        let lost: Vec<u64> = acknowledged.into_iter().filter(|n| !keys.contains(format!("w:{n}").as_str())).collect();
+        let lost: Vec<u64> = acknowledged
+            .into_iter()
+            .filter(|n| !keys.contains(format!("w:{n}").as_str()))
+            .collect();
         assert_eq!(lost, [0u64; 0], "{name}");
         assert!(m.cli(&["backup", "list", name]).to_string().contains("before maintenance"));
         until("the alert is over", || saw(alerts(&m, name)).is_empty());

@@ -39,7 +39,11 @@ fn refused(said: Said, code: i32, text: &str) {
 
 /// The directories of builds, complete or not.
 fn directories(data: &Path) -> Vec<String> {
-    let names = fs::read_dir(data.join("engines")).into_iter().flatten().flatten().map(|entry| entry.file_name().into_string().unwrap());
+    let names = fs::read_dir(data.join("engines"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.file_name().into_string().unwrap());
     names.filter(|name| name != ".cache").collect()
 }
 
@@ -49,7 +53,13 @@ fn tar(args: &[&str], dir: &Path) {
 
 pub fn bundle(dir: &Path, engine: &str) -> PathBuf {
     let file = dir.join("engines.tar");
-    let made = said(Command::new(binary()).args(["engine", "bundle", engine, "--file"]).arg(&file).output().unwrap());
+    let made = said(
+        Command::new(binary())
+            .args(["engine", "bundle", engine, "--file"])
+            .arg(&file)
+            .output()
+            .unwrap(),
+    );
     assert_eq!(made.code, 0, "{made:?}");
     file
 }
@@ -58,8 +68,14 @@ pub fn bundle(dir: &Path, engine: &str) -> PathBuf {
 fn mirror() -> Mirror {
     let dir = tempfile::tempdir().unwrap();
     tar(&["xf", bundle(dir.path(), "valkey@9").to_str().unwrap()], dir.path());
-    let builds: Value = serde_json::from_slice(&fs::read(dir.path().join("builds.json")).unwrap()).unwrap();
-    let file = |file: &Value| (file["path"].as_str().unwrap().into(), fs::read(dir.path().join(file["sha256"].as_str().unwrap())).unwrap());
+    let builds: Value =
+        serde_json::from_slice(&fs::read(dir.path().join("builds.json")).unwrap()).unwrap();
+    let file = |file: &Value| {
+        (
+            file["path"].as_str().unwrap().into(),
+            fs::read(dir.path().join(file["sha256"].as_str().unwrap())).unwrap(),
+        )
+    };
     Mirror::serve(builds[0]["files"].as_array().unwrap().iter().map(file).collect())
 }
 
@@ -69,14 +85,21 @@ fn a_missing_engine_is_offered_pinned_and_recovered() {
     let kept = Kept::of(&m);
     let create = "cluster create cache --engine valkey --version 9 --replicas 1";
     refused(m.say(&words(create)), 2, "repeat this command with --yes");
-    refused(m.say(&words(&format!("{create} --yes --no-install"))), 2, "mainstay engine install valkey@9.");
+    refused(
+        m.say(&words(&format!("{create} --yes --no-install"))),
+        2,
+        "mainstay engine install valkey@9.",
+    );
     refused(m.say(&words(&format!("{create} --yes --plan nothing"))), 2, "plan");
     assert_eq!(m.cli(&words(&format!("{create} --yes --dry-run")))["kind"], "install_engine");
     assert_eq!(directories(&m.data()), [""; 0]);
 
     let cluster = m.cli(&words(&format!("{create} --yes")));
     let build = cluster["build"].as_str().unwrap();
-    assert_eq!(directories(&m.data()), [format!("valkey-{}-{build}", cluster["version"].as_str().unwrap())]);
+    assert_eq!(
+        directories(&m.data()),
+        [format!("valkey-{}-{build}", cluster["version"].as_str().unwrap())]
+    );
     m.redis("cache", &["set", "a", "kept"]);
     assert_eq!(m.cli(&words("backup create cache --storage second"))["engine_build"], build);
     refused(m.say(&words("engine remove valkey@9")), 4, "cluster cache");
@@ -97,7 +120,10 @@ fn a_missing_engine_is_offered_pinned_and_recovered() {
 fn the_recovery_of_a_machine_installs_the_build() {
     let mut m = Mainstay::start();
     let kit = m.dir.join("control-plane.kit");
-    m.cli(&words(&format!("storage add cloud --kind local --offsite yes --path {}", m.dir.join("cloud").display())));
+    m.cli(&words(&format!(
+        "storage add cloud --kind local --offsite yes --path {}",
+        m.dir.join("cloud").display()
+    )));
     m.cli(&["backup", "control-plane", "--save-kit", kit.to_str().unwrap()]);
     m.cli(&words("cluster create cache --engine valkey --version 9 --yes"));
     m.redis("cache", &["set", "a", "kept"]);
@@ -106,8 +132,15 @@ fn the_recovery_of_a_machine_installs_the_build() {
     let builds = directories(&m.data());
     lose(&mut m);
 
-    let back =
-        said(Command::new(binary()).args(words("recover --all --yes --key")).arg(kit).arg("--data-dir").arg(m.data()).output().unwrap());
+    let back = said(
+        Command::new(binary())
+            .args(words("recover --all --yes --key"))
+            .arg(kit)
+            .arg("--data-dir")
+            .arg(m.data())
+            .output()
+            .unwrap(),
+    );
     assert_eq!((back.code, directories(&m.data())), (0, builds), "{back:?}");
     m.up();
     assert_eq!(m.redis("cache", &["get", "a"]), "kept");
@@ -125,17 +158,35 @@ fn changed_and_lost_files_come_back_and_an_unused_build_goes() {
     assert_eq!(m.cli(&words("engine verify valkey"))[0]["state"], "intact");
 
     m.cli(&words("backup create cache"));
-    assert_eq!(said(Command::new(binary()).args(["down", "--engines", "--data-dir"]).arg(m.data()).output().unwrap()).code, 0);
+    assert_eq!(
+        said(
+            Command::new(binary())
+                .args(["down", "--engines", "--data-dir"])
+                .arg(m.data())
+                .output()
+                .unwrap()
+        )
+        .code,
+        0
+    );
     m.ended();
     fs::remove_dir_all(&home).unwrap();
     m.up();
-    until("the node runs with the build installed again", || saw(m.credentials("cache").redis(&["get", "a"])).out.trim() == "kept");
+    until("the node runs with the build installed again", || {
+        saw(m.credentials("cache").redis(&["get", "a"])).out.trim() == "kept"
+    });
 
     clients::change(&m, &words("cluster delete cache --yes"));
     refused(m.say(&words("engine remove valkey")), 4, "backup bk_");
     m.cli(&words("cluster delete cache --now --yes"));
     m.cli(&words("engine remove valkey"));
-    assert_eq!((directories(&m.data()).len(), fs::read_dir(m.data().join("engines/.cache")).unwrap().count()), (0, 0));
+    assert_eq!(
+        (
+            directories(&m.data()).len(),
+            fs::read_dir(m.data().join("engines/.cache")).unwrap().count()
+        ),
+        (0, 0)
+    );
 }
 
 #[test]
@@ -143,8 +194,11 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
     let Some(m) = clients::with("postgresql17") else { return };
     let package = m.cli(&words("cluster create old --engine postgres --version 17 --yes"));
     assert_eq!((&package["build"], directories(&m.data()).len()), (&Value::Null, 0));
-    let version = m.cli(&words("engine install postgres@17"))[0]["version"].as_str().unwrap().to_string();
-    let shop = m.cli(&words(&format!("cluster create shop --engine postgres --version {version} --replicas 1")));
+    let version =
+        m.cli(&words("engine install postgres@17"))[0]["version"].as_str().unwrap().to_string();
+    let shop = m.cli(&words(&format!(
+        "cluster create shop --engine postgres --version {version} --replicas 1"
+    )));
     m.psql("shop", "create extension vector; drop extension vector");
     m.cli(&words("cluster extensions shop --create vector"));
     // Versions of ICU sort these differently.
@@ -152,7 +206,10 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
     let missed = "set enable_seqscan = off; select count(*) from t where not exists (select from t u where u.s = t.s offset 0)";
     m.psql("shop", &format!("{keys}; create table v as select '[1,2]'::vector as v"));
     let backup = m.cli(&words("backup create shop"));
-    assert_eq!(m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--new", "copy"])["status"], "completed");
+    assert_eq!(
+        m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--new", "copy"])["status"],
+        "completed"
+    );
     assert_eq!(m.cli(&words("cluster show copy"))["build"], shop["build"]);
     m.cli(&words("cluster restart shop"));
     assert_eq!(m.psql("shop", "show server_version"), version);
@@ -160,17 +217,33 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
     refused(m.say(&words("cluster upgrade old")), 4, "--to 18.");
     refused(m.say(&words("cluster upgrade old --to 18 --yes")), 4, "backup create old");
     assert_eq!(directories(&m.data()).len(), 1);
-    assert!(m.cli(&words("cluster upgrade shop --to 18 --yes"))["version"].as_str().unwrap().starts_with("18."));
+    assert!(
+        m.cli(&words("cluster upgrade shop --to 18 --yes"))["version"]
+            .as_str()
+            .unwrap()
+            .starts_with("18.")
+    );
     assert!(m.psql("shop", missed).ends_with('0'));
     assert!(m.psql("shop", "select count(*) from t") == "54969");
     m.cli(&words("cluster upgrade shop --with postgis --yes"));
     m.cli(&words("cluster extensions shop --create postgis"));
-    assert_eq!(m.psql("shop", "select round(ST_X(ST_Transform(ST_Point(9, 50, 4326), 25832))), v from v"), "500000|[1,2]");
+    assert_eq!(
+        m.psql("shop", "select round(ST_X(ST_Transform(ST_Point(9, 50, 4326), 25832))), v from v"),
+        "500000|[1,2]"
+    );
     let backup = m.cli(&words("backup create shop"));
     assert_eq!(m.cli(&["backup", "drill", backup["id"].as_str().unwrap()])["proof"], "drilled");
     m.cli(&words("cluster create plain --engine postgres --version 18.6+f801a7a6da25"));
-    refused(m.say(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "plain", "--yes"]), 2, "upgrade plain --with postgis");
-    refused(m.say(&words("cluster upgrade shop --with nothing --yes")), 2, "extensions: pgvector, postgis");
+    refused(
+        m.say(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "plain", "--yes"]),
+        2,
+        "upgrade plain --with postgis",
+    );
+    refused(
+        m.say(&words("cluster upgrade shop --with nothing --yes")),
+        2,
+        "extensions: pgvector, postgis",
+    );
     refused(m.say(&words("engine remove postgres@18")), 4, "several builds");
     refused(m.say(&words("engine remove postgres@17")), 4, "the undo of the upgrade of shop");
 }
@@ -178,13 +251,17 @@ fn postgres_keeps_its_build_until_it_is_upgraded() {
 #[test]
 fn postgres_16_works_without_icu() {
     let m = Mainstay::start();
-    let version = m.cli(&words("engine install postgres@16"))[0]["version"].as_str().unwrap().to_string();
+    let version =
+        m.cli(&words("engine install postgres@16"))[0]["version"].as_str().unwrap().to_string();
     let create = format!("cluster create --engine postgres --version {version}+pgvector");
     let shop = m.cli(&words(&format!("{create} shop --replicas 1")));
     assert!(shop["build"].is_string(), "{shop}");
     m.psql("shop", "create extension vector; create table v as select '[1,2]'::vector as v");
     let backup = m.cli(&words("backup create shop"));
-    assert_eq!(m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--new", "copy"])["status"], "completed");
+    assert_eq!(
+        m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--new", "copy"])["status"],
+        "completed"
+    );
     assert_eq!(m.psql("copy", "select v, 'Z' < 'a', upper('ä') from v"), "[1,2]|t|Ä");
     let german = m.say(&words(&format!("{create} german --locale de")));
     assert!(german.code != 0, "{german:?}");
@@ -193,11 +270,25 @@ fn postgres_16_works_without_icu() {
 
 #[test]
 fn a_cluster_moves_from_a_package_to_a_build_with_a_rehearsal() {
-    let dir = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o755)).tempdir().unwrap();
+    let dir =
+        tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o755)).tempdir().unwrap();
     let package = dir.path().join("package");
-    assert_eq!(said(Command::new(binary()).args(words("engine install postgres@17 --into")).arg(&package).output().unwrap()).code, 0);
+    assert_eq!(
+        said(
+            Command::new(binary())
+                .args(words("engine install postgres@17 --into"))
+                .arg(&package)
+                .output()
+                .unwrap()
+        )
+        .code,
+        0
+    );
     let m = Mainstay::start_with(&["--engine-dir", package.to_str().unwrap()]);
-    assert_eq!(m.cli(&words("cluster create shop --engine postgres --version 17"))["build"], Value::Null);
+    assert_eq!(
+        m.cli(&words("cluster create shop --engine postgres --version 17"))["build"],
+        Value::Null
+    );
     m.psql("shop", "create table t as select 7");
     m.cli(&words("backup create shop"));
     assert!(m.cli(&words("cluster upgrade shop --with postgis --yes"))["build"].is_string());
@@ -206,7 +297,11 @@ fn a_cluster_moves_from_a_package_to_a_build_with_a_rehearsal() {
 }
 
 fn with_space() -> tempfile::TempDir {
-    tempfile::Builder::new().prefix("my data ").permissions(PermissionsExt::from_mode(0o755)).tempdir().unwrap()
+    tempfile::Builder::new()
+        .prefix("my data ")
+        .permissions(PermissionsExt::from_mode(0o755))
+        .tempdir()
+        .unwrap()
 }
 
 fn is_restored(parent: &Path, create: &str) -> Mainstay {
@@ -222,7 +317,10 @@ fn survives_restore(m: &Mainstay, cluster: &str) {
     written.iter().for_each(|n| until("it takes a write", || client.write(*n)));
     let backup = m.cli(&["backup", "create", cluster]);
     m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--new", "copy"]);
-    assert_eq!(m.cli(&["cluster", "show", "copy"])["build"], m.cli(&["cluster", "show", cluster])["build"]);
+    assert_eq!(
+        m.cli(&["cluster", "show", "copy"])["build"],
+        m.cli(&["cluster", "show", cluster])["build"]
+    );
     // Backups of a running RabbitMQ have no messages.
     if backup["engine"] != "rabbitmq" {
         Client::of(m, "copy").has(&written);
@@ -235,7 +333,10 @@ fn survives_restore(m: &Mainstay, cluster: &str) {
 fn mysql_is_restored() {
     let parent = with_space();
     let m = is_restored(parent.path(), "--engine mysql --version 8.4 --replicas 1");
-    assert_eq!(Client::of(&m, "one").mysql("SELECT @@collation_database").unwrap().trim(), "utf8mb4_0900_ai_ci");
+    assert_eq!(
+        Client::of(&m, "one").mysql("SELECT @@collation_database").unwrap().trim(),
+        "utf8mb4_0900_ai_ci"
+    );
 }
 
 #[test]
@@ -251,21 +352,36 @@ fn a_failed_download_installs_nothing() {
     let closed = format!("http://127.0.0.1:{}", mainstay_testkit::reserve_port([127, 0, 0, 1]));
     let proxy = format!("http_proxy={}", mirror.url);
     let offline = Mainstay::start_with(&["--engine-mirror", &closed]);
-    refused(offline.say(&words("cluster create cache --engine valkey --version 9 --yes")), 1, "engine bundle");
+    refused(
+        offline.say(&words("cluster create cache --engine valkey --version 9 --yes")),
+        1,
+        "engine bundle",
+    );
     assert_eq!(offline.cli(&["cluster", "list"]), serde_json::json!([]));
     refused(offline.say(&words("engine install valkey@3")), 2, "it has 9.");
     refused(offline.say(&words("engine install kafka")), 2, "--from FILE");
 
-    let m = Mainstay::start_through(&["env", "-u", "no_proxy", "-u", "NO_PROXY", &proxy], binary(), &["--engine-mirror", &closed]);
-    for (fault, code, text) in [(Fault::WrongByte, 8, "checksum"), (Fault::CutWithoutRanges, 1, "cannot download Valkey 9")] {
+    let m = Mainstay::start_through(
+        &["env", "-u", "no_proxy", "-u", "NO_PROXY", &proxy],
+        binary(),
+        &["--engine-mirror", &closed],
+    );
+    for (fault, code, text) in [
+        (Fault::WrongByte, 8, "checksum"),
+        (Fault::CutWithoutRanges, 1, "cannot download Valkey 9"),
+    ] {
         mirror.set(fault);
         refused(m.say(&words("engine install valkey")), code, text);
         assert_eq!(directories(&m.data()), [""; 0]);
     }
     mirror.set(Fault::Cut);
-    let both = [0; 2].map(|_| m.command(&words("engine install valkey")).stdout(Stdio::null()).spawn().unwrap());
+    let both = [0; 2]
+        .map(|_| m.command(&words("engine install valkey")).stdout(Stdio::null()).spawn().unwrap());
     assert!(both.map(|mut install| install.wait().unwrap().success()) == [true; 2]);
-    assert_eq!((m.cli(&words("engine verify"))[0]["state"].as_str(), directories(&m.data()).len()), (Some("intact"), 1));
+    assert_eq!(
+        (m.cli(&words("engine verify"))[0]["state"].as_str(), directories(&m.data()).len()),
+        (Some("intact"), 1)
+    );
 }
 
 #[test]
@@ -288,10 +404,19 @@ fn an_install_goes_on_after_a_kill_at_each_step() {
         m.kill();
     }
     m.up();
-    assert_eq!(m.cli(&["operation", "watch", operation["id"].as_str().unwrap()])["status"], "succeeded");
-    assert_eq!((m.cli(&words("engine verify"))[0]["state"].as_str(), directories(&data).len()), (Some("intact"), 1));
+    assert_eq!(
+        m.cli(&["operation", "watch", operation["id"].as_str().unwrap()])["status"],
+        "succeeded"
+    );
+    assert_eq!(
+        (m.cli(&words("engine verify"))[0]["state"].as_str(), directories(&data).len()),
+        (Some("intact"), 1)
+    );
     assert!(
-        !fs::read_dir(data.join("engines/.cache")).unwrap().flatten().any(|file| file.file_name().to_string_lossy().starts_with("partial"))
+        !fs::read_dir(data.join("engines/.cache"))
+            .unwrap()
+            .flatten()
+            .any(|file| file.file_name().to_string_lossy().starts_with("partial"))
     );
 }
 
@@ -304,11 +429,29 @@ fn a_full_or_noexec_disk_is_named() {
     let filler = disk.path().join("filler");
     let large = tempfile::NamedTempFile::new().unwrap();
     let all_but_some = (disk.free() - (50 << 20)).to_string();
-    assert!(Command::new("fallocate").args(["-l", &all_but_some]).arg(&filler).status().unwrap().success());
+    assert!(
+        Command::new("fallocate")
+            .args(["-l", &all_but_some])
+            .arg(&filler)
+            .status()
+            .unwrap()
+            .success()
+    );
     large.as_file().set_len(1 << 20).unwrap();
-    refused(m.say(&["engine", "install", "--from", large.path().to_str().unwrap()]), 1, "the upload needs");
+    refused(
+        m.say(&["engine", "install", "--from", large.path().to_str().unwrap()]),
+        1,
+        "the upload needs",
+    );
     fs::remove_file(filler).unwrap();
-    assert!(Command::new("mount").args(["-o", "remount,noexec"]).arg(disk.path()).status().unwrap().success());
+    assert!(
+        Command::new("mount")
+            .args(["-o", "remount,noexec"])
+            .arg(disk.path())
+            .status()
+            .unwrap()
+            .success()
+    );
     refused(m.say(&words("engine install valkey")), 1, "noexec");
     assert_eq!(directories(&m.data()), [""; 0]);
 }
@@ -322,16 +465,22 @@ fn hosts_without_internet_get_the_build_from_the_first() {
     m.cli(&["engine", "install", "--from", file.to_str().unwrap()]);
     m.cli(&words("cluster create shop --engine postgres --version 18 --replicas 1 --host a,b"));
     m.psql("shop", "create table t as select generate_series(1, 100) i");
-    assert_eq!((directories(&fleet.b.data), directories(&fleet.c.data)), (directories(&m.data()), vec![]));
+    assert_eq!(
+        (directories(&fleet.b.data), directories(&fleet.c.data)),
+        (directories(&m.data()), vec![])
+    );
     m.cli(&words("node add shop --host c"));
     m.cli(&words("node promote shop shop-3 --yes"));
     assert_eq!(m.psql("shop", "select count(*) from t"), "100");
-    assert_eq!(m.cli(&["backup", "drill", m.cli(&words("backup create shop"))["id"].as_str().unwrap()])["proof"], "drilled");
+    assert_eq!(
+        m.cli(&["backup", "drill", m.cli(&words("backup create shop"))["id"].as_str().unwrap()])["proof"],
+        "drilled"
+    );
     assert_eq!(m.cli(&words("engine verify")).as_array().unwrap().len(), 3);
 }
 
-/// No release can be downloaded in tests, so the programs that tests use are packed in its layout: `layout` has the
-/// expressions of `tar --transform` for that.
+/// No release can be downloaded in tests, so the programs that tests use are packed in its layout:
+/// `layout` has the expressions of `tar --transform` for that.
 fn archive_is_restored(engine: &str, paths: &[&str], layout: &str) {
     let source = clients::project().join(".deps").join(engine);
     if !source.exists() {
@@ -340,7 +489,17 @@ fn archive_is_restored(engine: &str, paths: &[&str], layout: &str) {
     let m = Mainstay::start();
     let file = m.dir.join("download (1).tgz");
     tar(
-        &[&["--use-compress-program=gzip -1", "-cf", file.to_str().unwrap(), "--transform", &format!("flags=rh;{layout}")], paths].concat(),
+        &[
+            &[
+                "--use-compress-program=gzip -1",
+                "-cf",
+                file.to_str().unwrap(),
+                "--transform",
+                &format!("flags=rh;{layout}"),
+            ],
+            paths,
+        ]
+        .concat(),
         &source,
     );
     m.cli(&["engine", "install", "--from", file.to_str().unwrap()]);
@@ -370,5 +529,9 @@ fn the_archive_of_kafka() {
 
 #[test]
 fn the_archive_of_opensearch() {
-    archive_is_restored("opensearch", &["usr/share/opensearch"], "s,^usr/share/opensearch,opensearch-2.19.1,");
+    archive_is_restored(
+        "opensearch",
+        &["usr/share/opensearch"],
+        "s,^usr/share/opensearch,opensearch-2.19.1,",
+    );
 }

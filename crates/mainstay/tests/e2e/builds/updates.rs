@@ -24,7 +24,10 @@ fn a_new_release_is_found_installed_and_recovered() {
 
     let version = channel.publish(Release::Patch);
     let planned = m.cli(&words("engine update valkey --dry-run"));
-    assert!(planned["summary"].to_string().contains(&format!("valkey-server {version}")), "{planned}");
+    assert!(
+        planned["summary"].to_string().contains(&format!("valkey-server {version}")),
+        "{planned}"
+    );
     assert_eq!(known(), listed);
     let patch = m.cli(&words("engine update"))["builds"][0].clone();
     assert_eq!(m.cli(&words("cluster show cache"))["build"], first["build"]);
@@ -35,7 +38,9 @@ fn a_new_release_is_found_installed_and_recovered() {
     let rebuilt = m.cli(&words("engine update"))["builds"][0].clone();
     m.kill();
     m.up();
-    mainstay_testkit::until("the cluster runs", || m.cli(&words("cluster show cache"))["status"] == "running");
+    mainstay_testkit::until("the cluster runs", || {
+        m.cli(&words("cluster show cache"))["status"] == "running"
+    });
     let upgraded = m.cli(&words("cluster upgrade cache --yes"));
     assert_eq!((&upgraded["version"], &upgraded["build"]), (&json!(version), &rebuilt));
     assert_ne!(rebuilt, patch);
@@ -44,7 +49,8 @@ fn a_new_release_is_found_installed_and_recovered() {
     // The backup's build comes back, and not the channel's newest.
     channel.publish(Release::Broken);
     lose(&mut m);
-    let back = kept.recovered(&m.data(), &["--cluster", "cache", "--yes", "--engine-mirror", channel.url()]);
+    let back = kept
+        .recovered(&m.data(), &["--cluster", "cache", "--yes", "--engine-mirror", channel.url()]);
     assert_eq!(back.code, 0, "{back:?}");
     assert_eq!(back.json()["build"], rebuilt);
     m.up();
@@ -59,7 +65,9 @@ fn a_bad_channel_changes_nothing() {
     let version = channel.publish(Release::Patch);
     let update = || m.say(&words("engine update valkey"));
 
-    channel.mirror().put(&format!("linux-64/valkey-server-{version}-h0_0.conda"), vec![0; 64 << 20]);
+    channel
+        .mirror()
+        .put(&format!("linux-64/valkey-server-{version}-h0_0.conda"), vec![0; 64 << 20]);
     refused(update(), 1, "is larger than");
     channel.mirror().put("linux-64/repodata.json", b"<html>Sign in</html>".to_vec());
     refused(update(), 8, "index of linux-64 is invalid");

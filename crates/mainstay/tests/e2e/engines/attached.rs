@@ -1,5 +1,5 @@
-//! Clusters that run without Mainstay: stubs of rke2 and Camunda, around a real etcd and a real OpenSearch. Their restores are done
-//! with the very commands that `restore steps` prints.
+//! Clusters that run without Mainstay: stubs of rke2 and Camunda, around a real etcd and a real
+//! OpenSearch. Their restores are done with the very commands that `restore steps` prints.
 
 use crate::support::{
     Mainstay,
@@ -21,7 +21,8 @@ struct Server(Child);
 impl Server {
     /// With its first line.
     fn start(command: &mut Command) -> (Server, String) {
-        let mut child = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut child =
+            command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         (Server(child), line.trim().into())
@@ -30,37 +31,60 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = rustix::process::kill_process_group(rustix::process::Pid::from_child(&self.0), rustix::process::Signal::KILL);
+        let _ = rustix::process::kill_process_group(
+            rustix::process::Pid::from_child(&self.0),
+            rustix::process::Signal::KILL,
+        );
         let _ = self.0.wait();
     }
 }
 
 fn unpacked(name: &str) -> Option<PathBuf> {
-    project().join(".deps").join(name).canonicalize().inspect_err(|_| mainstay_testkit::missing(&format!("{name} is not unpacked"))).ok()
+    project()
+        .join(".deps")
+        .join(name)
+        .canonicalize()
+        .inspect_err(|_| mainstay_testkit::missing(&format!("{name} is not unpacked")))
+        .ok()
 }
 
-/// Runs the commands of all steps except those with this title, in `dir`. `own` are shell functions.
+/// Runs the commands of all steps except those with this title, in `dir`. `own` are shell
+/// functions.
 fn follow_steps(m: &Mainstay, backup: &Value, dir: &Path, own: &str, without: &str) {
     let steps = m.cli(&["restore", "steps", backup["id"].as_str().unwrap()]);
     let wanted = steps["steps"].as_array().unwrap().iter().filter(|step| step["title"] != without);
-    let script: Vec<_> = wanted.flat_map(|step| step["commands"].as_array().unwrap()).map(|command| command.as_str().unwrap()).collect();
+    let script: Vec<_> = wanted
+        .flat_map(|step| step["commands"].as_array().unwrap())
+        .map(|command| command.as_str().unwrap())
+        .collect();
     let cli = m.command(&[]);
     let mut shell = Command::new("bash");
-    let script = format!("mainstay() {{ {:?} \"$@\"; }}; {own}\n{}", cli.get_program(), script.join("\n"));
-    shell.envs(cli.get_envs().filter_map(|(name, value)| Some((name, value?)))).env("no_proxy", "*").env("CURL_HOME", dir);
-    let done = said(shell.args(["-eo", "pipefail", "-c", &script]).current_dir(dir).output().unwrap());
+    let script =
+        format!("mainstay() {{ {:?} \"$@\"; }}; {own}\n{}", cli.get_program(), script.join("\n"));
+    shell
+        .envs(cli.get_envs().filter_map(|(name, value)| Some((name, value?))))
+        .env("no_proxy", "*")
+        .env("CURL_HOME", dir);
+    let done =
+        said(shell.args(["-eo", "pipefail", "-c", &script]).current_dir(dir).output().unwrap());
     assert_eq!(done.code, 0, "{script}\n{}\n{}", done.out, done.err);
 }
 
 #[test]
 fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
     let Some(etcd) = unpacked("etcd") else { return };
-    let stub = stubbed("rke2", &["etcd", "etcdctl", "etcdutl"].map(|name| (name, etcd.join("usr/bin").join(name))));
+    let stub = stubbed(
+        "rke2",
+        &["etcd", "etcdctl", "etcdutl"].map(|name| (name, etcd.join("usr/bin").join(name))),
+    );
     let data = stub.path().join("data");
     let bin = stub.path().join("opt/rke2/bin");
     let port = 9345;
-    std::fs::create_dir_all(stub.path().join("opt/rke2")).and_then(|()| std::fs::rename(stub.path().join("usr/bin"), &bin)).unwrap();
-    let host = format!("127.250.{}.{}", std::process::id() / 250 % 250, std::process::id() % 250 + 1);
+    std::fs::create_dir_all(stub.path().join("opt/rke2"))
+        .and_then(|()| std::fs::rename(stub.path().join("usr/bin"), &bin))
+        .unwrap();
+    let host =
+        format!("127.250.{}.{}", std::process::id() / 250 % 250, std::process::id() % 250 + 1);
     let start = || {
         Server::start(Command::new(bin.join("rke2")).args([
             "server",
@@ -69,31 +93,55 @@ fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
         ]))
     };
     let keys = |args: &[&str]| {
-        said(Command::new(bin.join("etcdctl")).current_dir(&data).arg("--endpoints=unix://client:0").args(args).output().unwrap()).out
+        said(
+            Command::new(bin.join("etcdctl"))
+                .current_dir(&data)
+                .arg("--endpoints=unix://client:0")
+                .args(args)
+                .output()
+                .unwrap(),
+        )
+        .out
     };
     std::fs::create_dir(&data).unwrap();
     let server = start();
     let m = Mainstay::start_with(&["--engine-dir", stub.path().to_str().unwrap()]);
     keys(&["put", "/registry/pods/web", "kept"]);
-    assert!(m.say(&["cluster", "create", "kube", "--engine", "rke2"]).err.contains("cluster attach"));
+    assert!(
+        m.say(&["cluster", "create", "kube", "--engine", "rke2"]).err.contains("cluster attach")
+    );
     let dir = format!("data_dir={}", data.display());
     let url = format!("url=https://{host}:{port}");
-    assert_eq!(m.cli(&["cluster", "attach", "kube", "--engine", "rke2", "--set", &dir, "--set", &url])["status"], "running");
+    assert_eq!(
+        m.cli(&["cluster", "attach", "kube", "--engine", "rke2", "--set", &dir, "--set", &url])["status"],
+        "running"
+    );
     m.cli(&["schedule", "pause", "kube"]);
     // One snapshot of the server's own, and one that an interrupted backup has left.
-    let node = std::fs::read_dir(m.data().join("nodes")).unwrap().next().unwrap().unwrap().file_name();
+    let node =
+        std::fs::read_dir(m.data().join("nodes")).unwrap().next().unwrap().unwrap().file_name();
     let snapshots = data.join("server/db/snapshots");
     let node = node.to_str().unwrap().replace('_', "-");
     std::fs::create_dir(&snapshots).unwrap();
-    ["mainstay-by-hand-1", &format!("mainstay-{node}-0-1")].iter().for_each(|name| std::fs::write(snapshots.join(name), "").unwrap());
+    ["mainstay-by-hand-1", &format!("mainstay-{node}-0-1")]
+        .iter()
+        .for_each(|name| std::fs::write(snapshots.join(name), "").unwrap());
     let backup = m.cli(&["backup", "create", "kube"]);
     assert_eq!(std::fs::read_to_string(data.join("listed")).unwrap(), "mainstay-by-hand-1");
     let id = backup["id"].as_str().unwrap();
-    assert_eq!((&backup["proof"], &backup["engine_version"]), (&json!("verified"), &json!("1.33.1+rke2r1")));
-    for refused in [&["cluster", "stop", "kube", "--yes"][..], &["node", "add", "kube"], &["cluster", "credentials", "kube"]] {
+    assert_eq!(
+        (&backup["proof"], &backup["engine_version"]),
+        (&json!("verified"), &json!("1.33.1+rke2r1"))
+    );
+    for refused in [
+        &["cluster", "stop", "kube", "--yes"][..],
+        &["node", "add", "kube"],
+        &["cluster", "credentials", "kube"],
+    ] {
         assert!(m.say(refused).err.contains("is attached"), "{refused:?}");
     }
-    for refused in [&["restore", "run", id, "--new", "copy", "--yes"][..], &["backup", "test", id]] {
+    for refused in [&["restore", "run", id, "--new", "copy", "--yes"][..], &["backup", "test", id]]
+    {
         assert!(m.say(refused).err.contains("restore steps"), "{refused:?}");
     }
     std::fs::write(data.join("server/token"), "another").unwrap();
@@ -101,8 +149,16 @@ fn rke2_is_backed_up_with_its_token_and_restored_on_an_empty_server() {
 
     drop(server);
     assert_eq!(m.cli(&["cluster", "show", "kube"])["status"], "unreachable");
-    ["server/db", "server/token"].iter().for_each(|lost| std::fs::rename(data.join(lost), data.join(lost.replace('/', "-"))).unwrap());
-    follow_steps(&m, &backup, stub.path(), "systemctl() { :; }; kubectl() { :; }", "Join the other servers again, one at a time");
+    ["server/db", "server/token"].iter().for_each(|lost| {
+        std::fs::rename(data.join(lost), data.join(lost.replace('/', "-"))).unwrap()
+    });
+    follow_steps(
+        &m,
+        &backup,
+        stub.path(),
+        "systemctl() { :; }; kubectl() { :; }",
+        "Join the other servers again, one at a time",
+    );
     let _server = start();
     assert!(keys(&["get", "/registry/pods/web"]).contains("kept"));
     m.cli(&["cluster", "delete", "kube", "--yes"]);
@@ -156,23 +212,46 @@ impl Camunda {
             "-Dlog4j2.disable.jmx=true",
             "-Dopensearch.distribution.type=tar",
         ]);
-        java.args([format!("-Dopensearch.path.home={}", home.display()), format!("-Dopensearch.path.conf={}", at("search").display())]);
-        java.args(["-cp", &format!("{}/lib/*", home.display()), "org.opensearch.bootstrap.OpenSearch"]).current_dir(at("search"));
+        java.args([
+            format!("-Dopensearch.path.home={}", home.display()),
+            format!("-Dopensearch.path.conf={}", at("search").display()),
+        ]);
+        java.args([
+            "-cp",
+            &format!("{}/lib/*", home.display()),
+            "org.opensearch.bootstrap.OpenSearch",
+        ])
+        .current_dir(at("search"));
         if rustix::process::geteuid().is_root() {
             java.uid(65534).gid(65534);
             std::os::unix::fs::chown(at("repository"), Some(65534), Some(65534)).unwrap();
         }
         let opensearch = Server(java.process_group(0).stderr(Stdio::null()).spawn().unwrap());
-        let address =
-            || Some(std::fs::read_to_string(at("search/http.ports")).ok()?.lines().find(|line| line.starts_with("127."))?.to_string());
+        let address = || {
+            Some(
+                std::fs::read_to_string(at("search/http.ports"))
+                    .ok()?
+                    .lines()
+                    .find(|line| line.starts_with("127."))?
+                    .to_string(),
+            )
+        };
         until("OpenSearch listens", || address().is_some());
         let search = format!("http://{}", address()?);
         let stub = project().join("tests/stubs/camunda").canonicalize().unwrap();
-        let repository = json!({ "type": "fs", "settings": { "location": at("repository") } }).to_string();
-        until("it has the repository", || curl(&search, "PUT", "/_snapshot/camunda", &["--json", &repository]).is_some());
+        let repository =
+            json!({ "type": "fs", "settings": { "location": at("repository") } }).to_string();
+        until("it has the repository", || {
+            curl(&search, "PUT", "/_snapshot/camunda", &["--json", &repository]).is_some()
+        });
         std::os::unix::fs::symlink(&stub, at("bin/restore")).unwrap();
         let (stub, port) = Server::start(Command::new(stub).arg(&search).current_dir(dir.path()));
-        Some(Camunda { url: format!("http://127.0.0.1:{port}"), search, dir, _servers: [opensearch, stub] })
+        Some(Camunda {
+            url: format!("http://127.0.0.1:{port}"),
+            search,
+            dir,
+            _servers: [opensearch, stub],
+        })
     }
 
     fn stub(&self, set: Value) -> Value {
@@ -186,10 +265,23 @@ impl Camunda {
     }
 
     fn export(&self, prefix: &str, records: &str, name: &str) {
-        let optimize = [format!("{prefix}optimize-process-definition_v6"), format!("{prefix}optimize-process-instance-{name}_v8")];
-        for index in optimize.into_iter().chain([format!("{prefix}operate-list-view-8.3.0_"), format!("{records}_{name}_8.8.3_2025-06-03")])
-        {
-            assert!(curl(&self.search, "PUT", &format!("/{index}/_doc/{name}?refresh=true"), &["--json", "{}"]).is_some());
+        let optimize = [
+            format!("{prefix}optimize-process-definition_v6"),
+            format!("{prefix}optimize-process-instance-{name}_v8"),
+        ];
+        for index in optimize.into_iter().chain([
+            format!("{prefix}operate-list-view-8.3.0_"),
+            format!("{records}_{name}_8.8.3_2025-06-03"),
+        ]) {
+            assert!(
+                curl(
+                    &self.search,
+                    "PUT",
+                    &format!("/{index}/_doc/{name}?refresh=true"),
+                    &["--json", "{}"]
+                )
+                .is_some()
+            );
         }
     }
 
@@ -219,12 +311,22 @@ fn refuses_what_would_not_restore(m: &Mainstay, camunda: &Camunda) {
     let optimize = format!("optimize_url={}/optimize", camunda.url);
     assert!(camunda.attach(m, &[]).err.contains("has indices of Optimize"));
     assert!(camunda.attach(m, &["--set", &optimize]).err.contains("touch "));
-    ["store", "repository"].iter().for_each(|dir| std::fs::write(camunda.dir.path().join(dir).join("mainstay-may-read"), "").unwrap());
-    assert!(camunda.attach(m, &["--set", &format!("optimize_url={}", m.url)]).err.contains("Mainstay itself listens"));
+    ["store", "repository"].iter().for_each(|dir| {
+        std::fs::write(camunda.dir.path().join(dir).join("mainstay-may-read"), "").unwrap()
+    });
+    assert!(
+        camunda
+            .attach(m, &["--set", &format!("optimize_url={}", m.url)])
+            .err
+            .contains("Mainstay itself listens")
+    );
     assert_eq!(camunda.attach(m, &["--set", &optimize]).json()["status"], "running");
     m.cli(&["schedule", "pause", "flows"]);
-    for (fail, why) in [("pause", "a partition has no leader"), ("optimize", "Optimize is FAILED: disk full"), ("zeebe", "Zeebe is FAILED")]
-    {
+    for (fail, why) in [
+        ("pause", "a partition has no leader"),
+        ("optimize", "Optimize is FAILED: disk full"),
+        ("zeebe", "Zeebe is FAILED"),
+    ] {
         camunda.stub(json!({ "fail": fail }));
         let refused = m.say(&["backup", "create", "flows"]);
         assert!(refused.err.contains(why), "{}", refused.err);
@@ -232,10 +334,21 @@ fn refuses_what_would_not_restore(m: &Mainstay, camunda: &Camunda) {
     }
     camunda.stub(json!({ "fail": "resume" }));
     assert!(m.say(&["backup", "create", "flows"]).err.contains("resuming exporting"));
-    assert!(m.cli(&["cluster", "show", "flows"])["status_reason"].as_str().unwrap().contains("exporting may still be paused"));
+    assert!(
+        m.cli(&["cluster", "show", "flows"])["status_reason"]
+            .as_str()
+            .unwrap()
+            .contains("exporting may still be paused")
+    );
     camunda.stub(json!({ "fail": "" }));
-    until("exporting goes on without another backup", || camunda.stub(json!({}))["paused"] == false);
-    assert!(backups(m).iter().all(|backup| backup["proof"] == "none" && backup["status"] != "completed"));
+    until("exporting goes on without another backup", || {
+        camunda.stub(json!({}))["paused"] == false
+    });
+    assert!(
+        backups(m)
+            .iter()
+            .all(|backup| backup["proof"] == "none" && backup["status"] != "completed")
+    );
 }
 
 /// Mainstay dies when Camunda has done a step and not yet said so.
@@ -257,7 +370,11 @@ fn killed_at(m: &mut Mainstay, camunda: &Camunda, step: &str) {
         (&json!(false), &json!("completed"), &json!("verified")),
         "{backup}"
     );
-    assert_eq!(std::fs::read_dir(camunda.dir.path().join("store/contents/1")).unwrap().count(), 1, "{step}");
+    assert_eq!(
+        std::fs::read_dir(camunda.dir.path().join("store/contents/1")).unwrap().count(),
+        1,
+        "{step}"
+    );
 }
 
 #[test]
@@ -268,10 +385,23 @@ fn a_backup_of_camunda_is_whole_or_none_and_exporting_goes_on() {
     camunda.start_process("first");
     refuses_what_would_not_restore(&m, &camunda);
     for (name, region) in [("east", "a"), ("west", "b")] {
-        m.cli(&["storage", "add", name, "--kind", "local", "--path", m.dir.join(name).to_str().unwrap(), "--region", region]);
+        m.cli(&[
+            "storage",
+            "add",
+            name,
+            "--kind",
+            "local",
+            "--path",
+            m.dir.join(name).to_str().unwrap(),
+            "--region",
+            region,
+        ]);
     }
     let backup = m.cli(&["backup", "create", "flows", "--dual-region"]);
-    assert_eq!((backup["copies"].as_array().unwrap().len(), &backup["engine_version"]), (2, &json!("8.8.3")));
+    assert_eq!(
+        (backup["copies"].as_array().unwrap().len(), &backup["engine_version"]),
+        (2, &json!("8.8.3"))
+    );
     assert!(m.say(&["backup", "create", "flows"]).err.contains("one manual backup an hour"));
 
     camunda.start_process("second");
@@ -286,13 +416,20 @@ fn a_backup_of_camunda_is_whole_or_none_and_exporting_goes_on() {
     // As up to Camunda 8.7.
     let old = [format!("url={}/old", camunda.url), format!("operate_url={}/operate", camunda.url)];
     assert_eq!(camunda.attach(&m, &["--set", &old[0], "--set", &old[1]]).code, 0);
-    assert_eq!(m.cli(&["backup", "create", "flows"])["contents"], "Operate, Optimize, Zeebe, exported records");
-    assert_eq!((camunda.stub(json!({}))["calls"].take(), camunda.attach(&m, &[]).code), (json!(STEPS), 0));
+    assert_eq!(
+        m.cli(&["backup", "create", "flows"])["contents"],
+        "Operate, Optimize, Zeebe, exported records"
+    );
+    assert_eq!(
+        (camunda.stub(json!({}))["calls"].take(), camunda.attach(&m, &[]).code),
+        (json!(STEPS), 0)
+    );
 
     m.cli(&["cluster", "backup-policy", "flows", "--manual-limit", "off"]);
     STEPS.iter().for_each(|step| killed_at(&mut m, &camunda, step));
     m.cli(&["cluster", "backup-policy", "flows", "--apply", "--yes"]);
-    let kept = |status: &str| backups(&m).iter().filter(|backup| backup["status"] == status).count();
+    let kept =
+        |status: &str| backups(&m).iter().filter(|backup| backup["status"] == status).count();
     assert_eq!((kept("completed"), kept("failed")), (3, 3));
 }
 
@@ -317,10 +454,20 @@ fn refuses_what_it_cannot_read(m: &Mainstay, camunda: &Camunda, s3_url: &str) ->
     refused("matches both", &["other_indices=acme-test-*,acme-zeebe-test_*"]);
     refused("of the type gcs", &["repository_dir=s3://camunda/other"]);
     camunda.stub(json!({ "type": "s3", "s3": s3_url }));
-    refused("must be s3://camunda/repository", &["repository_dir=s3://camunda/repository/", "store_dir=gs://camunda/store"]);
+    refused(
+        "must be s3://camunda/repository",
+        &["repository_dir=s3://camunda/repository/", "store_dir=gs://camunda/store"],
+    );
     refused("are not supported", &["store_dir=s3://camunda/store"]);
-    refused("is required for a store on S3", &[&format!("s3_url={}", camunda.url), &format!("s3_key_file={}", key.display())]);
-    std::fs::write(&key, format!("[default]\naws_access_key_id = AK\naws_secret_access_key = {SECRET_KEY}\n")).unwrap();
+    refused(
+        "is required for a store on S3",
+        &[&format!("s3_url={}", camunda.url), &format!("s3_key_file={}", key.display())],
+    );
+    std::fs::write(
+        &key,
+        format!("[default]\naws_access_key_id = AK\naws_secret_access_key = {SECRET_KEY}\n"),
+    )
+    .unwrap();
     std::fs::set_permissions(&key, PermissionsExt::from_mode(0o644)).unwrap();
     refused("chmod 600", &[]);
     std::fs::set_permissions(&key, PermissionsExt::from_mode(0o600)).unwrap();
@@ -330,19 +477,28 @@ fn refuses_what_it_cannot_read(m: &Mainstay, camunda: &Camunda, s3_url: &str) ->
 
 const SECRET_KEY: &str = "the-secret-access-key";
 
-/// Its indices have prefixes, another installation shares its search server, and Zeebe makes scheduled backups of its own.
+/// Its indices have prefixes, another installation shares its search server, and Zeebe makes
+/// scheduled backups of its own.
 #[test]
 fn camunda_is_backed_up_from_s3_and_restored_beside_another_installation() {
     if !Command::new("aws").arg("--version").output().is_ok_and(|out| out.status.success()) {
         return mainstay_testkit::missing("the AWS CLI is not installed");
     }
-    let Some((moto, camunda)) = Moto::start().and_then(|moto| Some((moto, Camunda::start()?))) else { return };
+    let Some((moto, camunda)) = Moto::start().and_then(|moto| Some((moto, Camunda::start()?)))
+    else {
+        return;
+    };
     let m = Mainstay::start();
     let dir = camunda.dir.path();
     moto.bucket("camunda", false);
     moto.ask("PUT", "camunda/store/");
     let settings = refuses_what_it_cannot_read(&m, &camunda, &format!("http://{}", moto.address));
-    let attach = |more: &[&str]| camunda.attach(&m, &settings.iter().map(String::as_str).chain(more.iter().copied()).collect::<Vec<_>>());
+    let attach = |more: &[&str]| {
+        camunda.attach(
+            &m,
+            &settings.iter().map(String::as_str).chain(more.iter().copied()).collect::<Vec<_>>(),
+        )
+    };
     assert_eq!(attach(&[]).json()["status"], "running");
     m.cli(&["schedule", "pause", "flows"]);
     std::fs::write(dir.join("state"), "small").unwrap();
@@ -364,8 +520,16 @@ fn camunda_is_backed_up_from_s3_and_restored_beside_another_installation() {
         (&backup["proof"], &backup["contents"]),
         (&json!("verified"), &json!("Operate and Tasklist, Optimize, Zeebe, exported records"))
     );
-    assert!(attach(&["--set", "store_dir=s3://camunda/elsewhere"]).err.contains("does not have partition 1"));
-    let shown = [m.cli(&["restore", "steps", backup["id"].as_str().unwrap()]), m.cli(&["cluster", "show", "flows"])].map(|v| v.to_string());
+    assert!(
+        attach(&["--set", "store_dir=s3://camunda/elsewhere"])
+            .err
+            .contains("does not have partition 1")
+    );
+    let shown = [
+        m.cli(&["restore", "steps", backup["id"].as_str().unwrap()]),
+        m.cli(&["cluster", "show", "flows"]),
+    ]
+    .map(|v| v.to_string());
     assert!(shown[0].contains("SPRING_PROFILES_ACTIVE=restore"));
     assert!(!shown.concat().contains(SECRET_KEY));
 

@@ -1,4 +1,5 @@
-//! Experimental engines. No package has their real server, so the tests use stubs or other substitutes.
+//! Experimental engines. No package has their real server, so the tests use stubs or other
+//! substitutes.
 
 use crate::support::{
     Load, Mainstay,
@@ -8,7 +9,8 @@ use mainstay_testkit::until;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// `shop` gets 1 and 2, loses them, and has them back in place and in a new cluster. Returns the backup.
+/// `shop` gets 1 and 2, loses them, and has them back in place and in a new cluster. Returns the
+/// backup.
 fn comes_back(m: &Mainstay) -> Value {
     let shop = Client::of(m, "shop");
     assert!(shop.write(1));
@@ -58,10 +60,27 @@ fn clickhouses_own_engine_backs_up_and_restores() {
         "INSERT INTO `größe`.`a b` SELECT * FROM numbers(1000)",
     ];
     made.iter().for_each(|sql| assert!(Client::of(&m, "shop").sql(sql).is_some(), "{sql}"));
-    m.cli(&["cluster", "assertions", "shop", "--add", "all", "--query", "SELECT sum(n) FROM numbers;", "--expect", "equals 3"]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        "shop",
+        "--add",
+        "all",
+        "--query",
+        "SELECT sum(n) FROM numbers;",
+        "--expect",
+        "equals 3",
+    ]);
     let backup = comes_back(&m);
-    assert_eq!(Client::of(&m, "copy").sql("SELECT sum(n) FROM `größe`.sums").as_deref(), Some("499500"));
-    assert!(m.cli(&["backup", "show", backup["id"].as_str().unwrap()]).to_string().contains("3 tables restored; rows compared in 1"));
+    assert_eq!(
+        Client::of(&m, "copy").sql("SELECT sum(n) FROM `größe`.sums").as_deref(),
+        Some("499500")
+    );
+    assert!(
+        m.cli(&["backup", "show", backup["id"].as_str().unwrap()])
+            .to_string()
+            .contains("3 tables restored; rows compared in 1")
+    );
     assert!(m.say(&["node", "add", "shop"]).err.contains("only one node"));
 }
 
@@ -85,9 +104,16 @@ fn a_stub_of_dragonfly_is_backed_up_and_taken_over() {
 fn keydb_is_promoted_and_moves_to_valkey() {
     let stub = stubbed("keydb-server", &[("keydb-check-rdb", "keydb-server".into())]);
     let real = project().join(".deps/keydb");
-    let Ok(valkey) = project().join(".deps/valkey").canonicalize() else { return mainstay_testkit::missing("Valkey is not unpacked") };
+    let Ok(valkey) = project().join(".deps/valkey").canonicalize() else {
+        return mainstay_testkit::missing("Valkey is not unpacked");
+    };
     let keydb = real.canonicalize().unwrap_or(stub.path().into());
-    let m = Mainstay::start_with(&["--engine-dir", keydb.to_str().unwrap(), "--engine-dir", valkey.to_str().unwrap()]);
+    let m = Mainstay::start_with(&[
+        "--engine-dir",
+        keydb.to_str().unwrap(),
+        "--engine-dir",
+        valkey.to_str().unwrap(),
+    ]);
     create(&m, "keydb", &["--replicas", "1", "--set", "maxmemory=100MB"]);
     let backup = comes_back(&m);
     promotes_without_loss(&m);
@@ -95,7 +121,11 @@ fn keydb_is_promoted_and_moves_to_valkey() {
     restore(&m, &backup, "--to", "successor");
     assert_eq!(Client::of(&m, "successor").numbers(), Some([1, 2].into()));
     let of_valkey = m.cli(&["backup", "create", "successor"]);
-    assert!(m.say(&["restore", "plan", of_valkey["id"].as_str().unwrap(), "--to", "shop"]).err.contains("the backup is from valkey"));
+    assert!(
+        m.say(&["restore", "plan", of_valkey["id"].as_str().unwrap(), "--to", "shop"])
+            .err
+            .contains("the backup is from valkey")
+    );
 }
 
 #[test]
@@ -110,8 +140,11 @@ fn primaries_of_keydb_never_merge_old_data_back_in() {
         runs(m, "shop", nodes);
         for node in m.nodes("shop") {
             let mut there = shop.clone();
-            (there.login.host, there.login.port) = (node["address"].as_str().unwrap().into(), node["port"].as_u64().unwrap() as u16);
-            until(&format!("{} has {wanted:?}", node["name"]), || there.numbers().as_ref() == Some(&wanted));
+            (there.login.host, there.login.port) =
+                (node["address"].as_str().unwrap().into(), node["port"].as_u64().unwrap() as u16);
+            until(&format!("{} has {wanted:?}", node["name"]), || {
+                there.numbers().as_ref() == Some(&wanted)
+            });
         }
     };
     comes_back(&m);

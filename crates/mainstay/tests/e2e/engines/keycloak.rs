@@ -1,4 +1,5 @@
-//! Keycloak with its PostgreSQL, through its own admin API. `make soak` runs the real server, and `make test` a stub of it.
+//! Keycloak with its PostgreSQL, through its own admin API. `make soak` runs the real server, and
+//! `make test` a stub of it.
 
 use crate::{
     hosts::voting::{fleet_with, survives},
@@ -24,9 +25,15 @@ impl Admin {
     }
 
     fn token(&self, realm: &str, user: &str, password: &str) -> Option<String> {
-        let form = format!("grant_type=password&client_id=admin-cli&username={user}&password={password}");
+        let form =
+            format!("grant_type=password&client_id=admin-cli&username={user}&password={password}");
         Some(
-            curl(&self.url, "POST", &format!("/realms/{realm}/protocol/openid-connect/token"), &["-d", &form])?["access_token"]
+            curl(
+                &self.url,
+                "POST",
+                &format!("/realms/{realm}/protocol/openid-connect/token"),
+                &["-d", &form],
+            )?["access_token"]
                 .as_str()?
                 .into(),
         )
@@ -35,20 +42,39 @@ impl Admin {
     fn bearer(&self) -> String {
         format!(
             "Authorization: Bearer {}",
-            self.token("master", &self.login.user, &self.login.password).expect("the administrator logs in")
+            self.token("master", &self.login.user, &self.login.password)
+                .expect("the administrator logs in")
         )
     }
 
     fn change(&self, method: &str, path: &str, body: &str) {
         let mut client = Command::new("curl");
-        client.args(["-sS", "--fail", "--noproxy", "*", "-X", method, "-H", &self.bearer(), "--json", body]);
-        assert!(client.arg(format!("{}/admin/realms{path}", self.url)).status().unwrap().success(), "{method} {path}");
+        client.args([
+            "-sS",
+            "--fail",
+            "--noproxy",
+            "*",
+            "-X",
+            method,
+            "-H",
+            &self.bearer(),
+            "--json",
+            body,
+        ]);
+        assert!(
+            client.arg(format!("{}/admin/realms{path}", self.url)).status().unwrap().success(),
+            "{method} {path}"
+        );
     }
 
     /// With the user `ann`.
     fn add_realm(&self, realm: &str) {
         let ann = r#"{"username":"ann","enabled":true,"email":"a@example.com","firstName":"Ä","lastName":"N","credentials":[{"type":"password","value":"hers"}]}"#;
-        self.change("POST", "", &format!(r#"{{"realm":"{realm}","enabled":true,"users":[{ann}]}}"#));
+        self.change(
+            "POST",
+            "",
+            &format!(r#"{{"realm":"{realm}","enabled":true,"users":[{ann}]}}"#),
+        );
     }
 
     fn lets_ann_in(&self, realm: &str) -> bool {
@@ -61,7 +87,11 @@ impl Admin {
 }
 
 fn servers(m: &Mainstay) -> Vec<i32> {
-    m.processes().into_iter().filter(|(_, line)| line.contains("QuarkusEntryPoint")).map(|(pid, _)| pid).collect()
+    m.processes()
+        .into_iter()
+        .filter(|(_, line)| line.contains("QuarkusEntryPoint"))
+        .map(|(pid, _)| pid)
+        .collect()
 }
 
 /// An engine directory with the stub as the versions 26.0.1 and 26.0.2.
@@ -70,7 +100,8 @@ fn stub() -> tempfile::TempDir {
     for version in ["26.0.1", "26.0.2"] {
         let jars = dir.path().join(format!("opt/keycloak-{version}/lib/lib/main"));
         std::fs::create_dir_all(&jars).unwrap();
-        std::fs::write(jars.join(format!("org.keycloak.keycloak-server-spi-{version}.jar")), "").unwrap();
+        std::fs::write(jars.join(format!("org.keycloak.keycloak-server-spi-{version}.jar")), "")
+            .unwrap();
     }
     dir
 }
@@ -79,7 +110,9 @@ fn stub() -> tempfile::TempDir {
 fn a_stub_is_upgraded_and_its_old_data_keeps_the_old_version() {
     let stub = stub();
     let m = Mainstay::start_with(&["--engine-dir", stub.path().to_str().unwrap()]);
-    let is_at = |cluster, version| m.cli(&["cluster", "show", cluster])["version"].as_str().unwrap().starts_with(version);
+    let is_at = |cluster, version| {
+        m.cli(&["cluster", "show", cluster])["version"].as_str().unwrap().starts_with(version)
+    };
     m.cli(&["cluster", "create", "login", "--engine", "keycloak", "--version", "26.0.1"]);
     let admin = Admin::of(&m, "login");
     let backup = restores_a_deleted_realm(&m, &admin);
@@ -100,7 +133,10 @@ fn a_stub_is_upgraded_and_its_old_data_keeps_the_old_version() {
 #[test]
 fn a_stub_follows_the_primary_and_the_password() {
     let stub = stub();
-    follows_the_primary_and_the_password(Mainstay::start_with(&["--engine-dir", stub.path().to_str().unwrap()]));
+    follows_the_primary_and_the_password(Mainstay::start_with(&[
+        "--engine-dir",
+        stub.path().to_str().unwrap(),
+    ]));
 }
 
 #[test]
@@ -125,8 +161,19 @@ fn the_server_follows_the_primary_and_the_password() {
 fn the_server_keeps_its_realms_on_three_hosts() {
     let Some(mut fleet) = fleet_with(&["keycloak", "etcd"]) else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
-    let is_whole = |m: &Mainstay| (runs(m, "login", 3), until("it would survive", || survives(m, "login")));
-    m.cli(&["cluster", "create", "login", "--engine", "keycloak", "--replicas", "2", "--hosts", "b,c,c"]);
+    let is_whole =
+        |m: &Mainstay| (runs(m, "login", 3), until("it would survive", || survives(m, "login")));
+    m.cli(&[
+        "cluster",
+        "create",
+        "login",
+        "--engine",
+        "keycloak",
+        "--replicas",
+        "2",
+        "--hosts",
+        "b,c,c",
+    ]);
     change(m, &["node", "move", "login", "login-3", "--host", "a", "--yes"]);
     is_whole(m);
     let admin = Admin::of(m, "login");
@@ -158,7 +205,9 @@ fn the_server_keeps_its_realms_on_three_hosts() {
     m.up();
     [&mut *b, &mut *c].into_iter().for_each(|host| host.start(m));
     is_whole(m);
-    until("users log in after a power cut", || ["first", "second", "third"].iter().all(|realm| admin.lets_ann_in(realm)));
+    until("users log in after a power cut", || {
+        ["first", "second", "third"].iter().all(|realm| admin.lets_ann_in(realm))
+    });
     restores_a_deleted_realm(m, &admin);
 }
 
@@ -189,21 +238,46 @@ fn follows_the_primary_and_the_password(mut m: Mainstay) {
         "hostname=https://login.example.com",
     ]);
     let admin = Admin::of(&m, "login");
-    let issuer = curl(&admin.url, "GET", "/realms/master/.well-known/openid-configuration", &[]).unwrap()["issuer"].take();
+    let issuer = curl(&admin.url, "GET", "/realms/master/.well-known/openid-configuration", &[])
+        .unwrap()["issuer"]
+        .take();
     assert_eq!(issuer, "https://login.example.com/realms/master");
     admin.add_realm("shop");
     change(&m, &["node", "promote", "login", "login-2", "--yes"]);
     assert!(admin.lets_ann_in("shop"));
     assert!(servers(&m).len() == 1);
 
-    m.cli(&["cluster", "assertions", "login", "--add", "ann", "--query", "SELECT count(*) FROM user_entity", "--expect", "equals 2"]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        "login",
+        "--add",
+        "ann",
+        "--query",
+        "SELECT count(*) FROM user_entity",
+        "--expect",
+        "equals 2",
+    ]);
     let backup = m.cli(&["backup", "create", "login"]);
     assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["drill"]["ok"], true);
     admin.add_realm("later");
     let moment = jiff::Timestamp::now();
     admin.change("DELETE", "/shop", "");
-    let restored =
-        || m.say(&["restore", "run", "--until", &moment.to_string(), "--from-cluster", "login", "--new", "copy", "--yes"]).code == 0;
+    let restored = || {
+        m.say(&[
+            "restore",
+            "run",
+            "--until",
+            &moment.to_string(),
+            "--from-cluster",
+            "login",
+            "--new",
+            "copy",
+            "--yes",
+        ])
+        .code
+            == 0
+    };
     until("the archive has that moment", restored);
     let copy = Admin::of(&m, "copy");
     assert!(copy.lets_ann_in("shop"));

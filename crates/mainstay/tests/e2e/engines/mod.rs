@@ -1,4 +1,5 @@
-//! The Redis family and its shards, engines whose nodes vote, and attached and experimental engines.
+//! The Redis family and its shards, engines whose nodes vote, and attached and experimental
+//! engines.
 
 mod attached;
 mod experimental;

@@ -34,16 +34,32 @@ struct Shop {
 
 impl Shop {
     fn create(engine: &'static str, flags: &[&str]) -> Option<Shop> {
-        let m = if ["mariadb", "mysql"].contains(&engine) { clients::with(engine)? } else { Mainstay::start() };
-        let small: &[&str] = if engine == "mariadb" { &["--set", "innodb_log_file_size=32MB"] } else { &[] };
-        m.cli(&[&["cluster", "create", "shop", "--engine", engine, "--replicas", "1"], small, flags].concat());
+        let m = if ["mariadb", "mysql"].contains(&engine) {
+            clients::with(engine)?
+        } else {
+            Mainstay::start()
+        };
+        let small: &[&str] =
+            if engine == "mariadb" { &["--set", "innodb_log_file_size=32MB"] } else { &[] };
+        m.cli(
+            &[&["cluster", "create", "shop", "--engine", engine, "--replicas", "1"], small, flags]
+                .concat(),
+        );
         let shop = Shop { m, engine };
         if engine == "valkey" {
             fill_keys(&shop.m, "shop");
         } else {
-            let rows = |from: u32, text: &str| (from..from + ROWS / 2).map(|n| format!("({n}, '{text}')")).collect::<Vec<_>>().join(",");
-            let inserts = [rows(0, "first"), rows(ROWS, MARK)].map(|rows| format!("insert into t values {rows}"));
-            for statement in ["create table t (n int primary key, v text)", &inserts[0], &inserts[1]] {
+            let rows = |from: u32, text: &str| {
+                (from..from + ROWS / 2)
+                    .map(|n| format!("({n}, '{text}')"))
+                    .collect::<Vec<_>>()
+                    .join(",")
+            };
+            let inserts = [rows(0, "first"), rows(ROWS, MARK)]
+                .map(|rows| format!("insert into t values {rows}"));
+            for statement in
+                ["create table t (n int primary key, v text)", &inserts[0], &inserts[1]]
+            {
                 let said = shop.sql(statement);
                 assert_eq!(said.code, 0, "{said:?}");
             }
@@ -58,10 +74,27 @@ impl Shop {
         if self.engine == "postgres" {
             return login.psql(sql);
         }
-        let mut client = Command::new(project().join(format!(".deps/{0}/usr/bin/{0}", self.engine)));
-        client.args(["--no-defaults", "-N", "--connect-timeout=12", "-u", &login.user, "-h", &login.host, "-P", &login.port.to_string()]);
+        let mut client =
+            Command::new(project().join(format!(".deps/{0}/usr/bin/{0}", self.engine)));
+        client.args([
+            "--no-defaults",
+            "-N",
+            "--connect-timeout=12",
+            "-u",
+            &login.user,
+            "-h",
+            &login.host,
+            "-P",
+            &login.port.to_string(),
+        ]);
         client.args((self.engine == "mysql").then_some("--get-server-public-key"));
-        said(client.args([&login.database, "-e", sql]).env("MYSQL_PWD", &login.password).output().unwrap())
+        said(
+            client
+                .args([&login.database, "-e", sql])
+                .env("MYSQL_PWD", &login.password)
+                .output()
+                .unwrap(),
+        )
     }
 
     /// No client ever gets a part of the rows, or other values.
@@ -70,7 +103,13 @@ impl Shop {
                      if redis.call('get', key) == (tonumber(key:sub(4)) < tonumber(ARGV[1]) and 'first' or ARGV[2]) then n = n + 1 end end return n";
         until("the rows are served", || {
             let said = saw(if self.engine == "valkey" {
-                self.m.credentials("shop").redis(&["eval", count, "0", &(ROWS / 2).to_string(), MARK])
+                self.m.credentials("shop").redis(&[
+                    "eval",
+                    count,
+                    "0",
+                    &(ROWS / 2).to_string(),
+                    MARK,
+                ])
             } else {
                 self.sql(&format!("select count(distinct n) from t where v = case when n < {ROWS} then 'first' else '{MARK}' end"))
             });
@@ -79,7 +118,11 @@ impl Shop {
     }
 
     fn first_data(&self) -> PathBuf {
-        self.m.data().join("nodes").join(self.m.nodes("shop")[0]["id"].as_str().unwrap()).join("data")
+        self.m
+            .data()
+            .join("nodes")
+            .join(self.m.nodes("shop")[0]["id"].as_str().unwrap())
+            .join("data")
     }
 
     /// The first node crashes, and its files change before it is started again.
@@ -99,7 +142,10 @@ impl Shop {
     }
 
     fn primary(&self) -> String {
-        self.m.nodes("shop").iter().find(|node| node["role"] == "primary").unwrap()["name"].as_str().unwrap().into()
+        self.m.nodes("shop").iter().find(|node| node["role"] == "primary").unwrap()["name"]
+            .as_str()
+            .unwrap()
+            .into()
     }
 
     fn alerts(&self) -> String {
@@ -120,14 +166,18 @@ impl Shop {
 fn fill_keys(m: &Mainstay, cluster: &str) {
     let mut client = Resp::connect(&m.credentials(cluster)).unwrap();
     for n in 0..ROWS {
-        client.call(&["SET", &format!("key{n}"), if n < ROWS / 2 { "first" } else { MARK }]).unwrap();
+        client
+            .call(&["SET", &format!("key{n}"), if n < ROWS / 2 { "first" } else { MARK }])
+            .unwrap();
     }
 }
 
 fn logs(data: &Path) -> Vec<PathBuf> {
     let is_log = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_string_lossy();
-        name.starts_with("binlog.0") || name.starts_with("appendonly.aof") || path.parent().unwrap().ends_with("pg_wal")
+        name.starts_with("binlog.0")
+            || name.starts_with("appendonly.aof")
+            || path.parent().unwrap().ends_with("pg_wal")
     };
     files(data).into_iter().filter(is_log).collect()
 }
@@ -136,11 +186,20 @@ fn logs(data: &Path) -> Vec<PathBuf> {
 fn cut_log(data: &Path) {
     let with_mark = |path: PathBuf| {
         let bytes = std::fs::read(&path).ok()?;
-        Some((bytes.windows(MARK.len()).position(|window| window == MARK.as_bytes())?, bytes.len(), path))
+        Some((
+            bytes.windows(MARK.len()).position(|window| window == MARK.as_bytes())?,
+            bytes.len(),
+            path,
+        ))
     };
     let (at, size, path) = logs(data).into_iter().find_map(with_mark).expect("no log has the rows");
     let file = File::options().write(true).open(path).unwrap();
-    if data.join("pg_wal").exists() { file.write_all_at(&vec![0; size - at], at as u64) } else { file.set_len(at as u64) }.unwrap();
+    if data.join("pg_wal").exists() {
+        file.write_all_at(&vec![0; size - at], at as u64)
+    } else {
+        file.set_len(at as u64)
+    }
+    .unwrap();
 }
 
 fn remove_logs(data: &Path) {
@@ -185,12 +244,16 @@ fn whole_at_a_boot_and_gone_at_a_crash(engine: &'static str) {
     shop.replica_takes_over();
 }
 
-/// The disk may only be mounted late, and have more than the replica. So the user may have to decide.
+/// The disk may only be mounted late, and have more than the replica. So the user may have to
+/// decide.
 fn gone_at_a_boot(engine: &'static str) {
     let Some(mut shop) = Shop::create(engine, &[]) else { return };
     shop.boot(remove_everything);
     until("it is told", || shop.remedies().contains("node promote shop shop-2"));
-    until("the replica is promoted", || saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code == 0);
+    until("the replica is promoted", || {
+        saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code
+            == 0
+    });
     shop.serves_all_rows();
 }
 
@@ -249,7 +312,10 @@ fn a_stop_right_after_a_crash_keeps_the_replica() {
     let start = shop.m.say(&["cluster", "start", "shop"]);
     assert!(start.code != 0, "{start:?}");
     assert!(start.err.contains("held back"), "{start:?}");
-    until("the replica is promoted", || saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code == 0);
+    until("the replica is promoted", || {
+        saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code
+            == 0
+    });
     shop.serves_all_rows();
 }
 
@@ -257,17 +323,28 @@ fn a_stop_right_after_a_crash_keeps_the_replica() {
 fn without_failover_no_command_gives_the_replica_up() {
     let shop = Shop::create("valkey", &["--no-auto-failover"]).unwrap();
     shop.crash(cut_log);
-    until("it is told", || shop.alerts().contains("held back") && shop.remedies().contains("node promote shop shop-2"));
+    until("it is told", || {
+        shop.alerts().contains("held back") && shop.remedies().contains("node promote shop shop-2")
+    });
     let resync = shop.m.say(&["cluster", "resync", "shop", "--yes"]);
     assert!(resync.code == 4, "{resync:?}");
     assert!(resync.err.contains("has writes that the primary lacks"), "{resync:?}");
-    let removal = shop.m.cli(&["node", "remove", "shop", "shop-2", "--allow-data-loss", "--dry-run"]).to_string();
-    assert!(removal.contains("shop-2 has the only copy of writes that the primary lacks"), "{removal}");
+    let removal = shop
+        .m
+        .cli(&["node", "remove", "shop", "shop-2", "--allow-data-loss", "--dry-run"])
+        .to_string();
+    assert!(
+        removal.contains("shop-2 has the only copy of writes that the primary lacks"),
+        "{removal}"
+    );
     shop.m.cli(&["cluster", "stop", "shop", "--yes"]);
     let start = shop.m.say(&["cluster", "start", "shop"]);
     assert!(start.code != 0, "{start:?}");
     assert!(start.err.contains("held back"), "{start:?}");
-    until("the replica is promoted", || saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code == 0);
+    until("the replica is promoted", || {
+        saw(shop.m.say(&["node", "promote", "shop", "shop-2", "--allow-data-loss", "--yes"])).code
+            == 0
+    });
     shop.serves_all_rows();
     shop.m.cli(&["cluster", "resync", "shop", "--yes"]);
     assert_eq!(shop.m.cli(&["cluster", "show", "shop"])["status"], "running");
@@ -284,5 +361,7 @@ fn on_several_hosts_a_replica_takes_over() {
     cut_log(&b.data.join("nodes"));
     signal(&server, Signal::KILL);
     until("a replica takes over", || !saw(placed(m, "valkey")).contains("valkey-1@b*"));
-    until("the keys are served", || saw(m.credentials("valkey").redis(&["dbsize"])).out.trim() == ROWS.to_string());
+    until("the keys are served", || {
+        saw(m.credentials("valkey").redis(&["dbsize"])).out.trim() == ROWS.to_string()
+    });
 }

@@ -6,7 +6,10 @@ use crate::{
         Load, Mainstay,
         clients::{change, restore, runs, with},
         fleet::{Fleet, placed},
-        sharded::{Follower, IOREDIS, NAME, REDIS_PY, create, load, node, pid, primary, replica, session, shards, size},
+        sharded::{
+            Follower, IOREDIS, NAME, REDIS_PY, create, load, node, pid, primary, replica, session,
+            shards, size,
+        },
     },
 };
 use mainstay_testkit::{assert_fast, until};
@@ -30,16 +33,22 @@ fn total(m: &Mainstay) -> u64 {
 }
 
 fn in_sync(m: &Mainstay, shard: usize) {
-    until("the replica has the keys", || size(&mut session(m, &replica(m, shard))) == size(&mut session(m, &primary(m, shard))));
+    until("the replica has the keys", || {
+        size(&mut session(m, &replica(m, shard))) == size(&mut session(m, &primary(m, shard)))
+    });
 }
 
-/// Begins to empty the third shard, whose keys are all in one slot. Returns when the first have arrived: the operation, and their shard.
+/// Begins to empty the third shard, whose keys are all in one slot. Returns when the first have
+/// arrived: the operation, and their shard.
 fn begin_move(m: &Mainstay, engine: &str) -> (String, usize) {
     create(m, engine, "3", "1");
     Follower::of(m, NAME).fill(TAGS[2], KEYS);
     in_sync(m, 3);
     let mut targets = [1, 2].map(|shard| session(m, &primary(m, shard)));
-    let operation = m.cli(&["cluster", "shards", NAME, "--set", "2", "--no-wait"])["id"].as_str().unwrap().into();
+    let operation = m.cli(&["cluster", "shards", NAME, "--set", "2", "--no-wait"])["id"]
+        .as_str()
+        .unwrap()
+        .into();
     (operation, 1 + until("keys arrive", || targets.iter_mut().position(|target| size(target) > 0)))
 }
 
@@ -48,17 +57,27 @@ fn finish_move(m: &Mainstay, operation: &str) {
     assert_eq!(ended.code, 0, "{ended:?}");
     runs(m, NAME, 4);
     assert_eq!(total(m), KEYS);
-    assert_eq!(Follower::of(m, NAME).call(&["EVAL", WRONG_VALUES, "1", "{a}", &KEYS.to_string()]), ":0");
+    assert_eq!(
+        Follower::of(m, NAME).call(&["EVAL", WRONG_VALUES, "1", "{a}", &KEYS.to_string()]),
+        ":0"
+    );
 }
 
-/// Adds `+` to the value of one key after the other, whether it has moved or not. Appending to a key that was lost leaves only `+`.
+/// Adds `+` to the value of one key after the other, whether it has moved or not. Appending to a
+/// key that was lost leaves only `+`.
 fn append(m: &Mainstay) -> Load {
     let mut client = Follower::of(m, NAME);
-    Load::start(move |n| client.try_call(&["APPEND", &format!("{{a}}{}", n % KEYS + 1), "+"]).is_ok_and(|reply| reply.starts_with(':')))
+    Load::start(move |n| {
+        client
+            .try_call(&["APPEND", &format!("{{a}}{}", n % KEYS + 1), "+"])
+            .is_ok_and(|reply| reply.starts_with(':'))
+    })
 }
 
 fn tells_of_a_failover(m: &Mainstay) {
-    until("the failover is told", || m.cli(&["alert", "list"]).to_string().contains("took over shard"));
+    until("the failover is told", || {
+        m.cli(&["alert", "list"]).to_string().contains("took over shard")
+    });
 }
 
 /// Redis 7.0 forgets the open slot at the failover, and Valkey remembers it.
@@ -68,7 +87,9 @@ fn survives_a_failover_of_the_source(m: &Mainstay, engine: &str) {
     let mut successor = session(m, &replica(m, 3));
     kill_process(source, Signal::STOP).unwrap();
     assert!(size(&mut successor) > 0, "the move had ended");
-    until("the replica takes over", || successor.call(&["GET", "{a}none"]).is_ok_and(|reply| !reply.starts_with("-MOVED")));
+    until("the replica takes over", || {
+        successor.call(&["GET", "{a}none"]).is_ok_and(|reply| !reply.starts_with("-MOVED"))
+    });
     // Some of these keys have moved.
     for n in (1..=KEYS).step_by(40) {
         successor.call(&["APPEND", &format!("{{a}}{n}"), "+"]).unwrap();
@@ -103,10 +124,17 @@ fn a_large_key_is_named_in_the_plan_and_moves_without_a_failover() {
     for first in (0..300_000).step_by(10_000) {
         assert_eq!(client.call(&["EVAL", fill, "1", "{a}large", &first.to_string()]), "filled");
     }
-    assert!(m.cli(&["cluster", "shards", NAME, "--set", "2", "--dry-run"])["warnings"].to_string().contains("{a}large"));
+    assert!(
+        m.cli(&["cluster", "shards", NAME, "--set", "2", "--dry-run"])["warnings"]
+            .to_string()
+            .contains("{a}large")
+    );
     change(&m, &["cluster", "shards", NAME, "--set", "2"]);
     let mut client = Follower::of(&m, NAME);
-    assert_eq!((client.call(&["HLEN", "{a}large"]), client.call(&["HGET", "{a}large", "7"])), (":300000".into(), format!("{:048}", 7)));
+    assert_eq!(
+        (client.call(&["HLEN", "{a}large"]), client.call(&["HGET", "{a}large", "7"])),
+        (":300000".into(), format!("{:048}", 7))
+    );
     assert!(!m.cli(&["alert", "list"]).to_string().contains("primary_lost"));
 }
 
@@ -147,13 +175,17 @@ fn a_primary_without_its_log_does_not_empty_its_replica_and_only_people_force_a_
     let new = replica(&m, 1);
     let data = m.data().join("nodes").join(node(&m, &old)["id"].as_str().unwrap()).join("data");
     let process = pid(&m, &old);
-    for file in crate::support::files(&data).iter().filter(|file| file.to_string_lossy().contains(".aof")) {
+    for file in
+        crate::support::files(&data).iter().filter(|file| file.to_string_lossy().contains(".aof"))
+    {
         std::fs::remove_file(file).unwrap();
     }
     kill_process(process, Signal::KILL).unwrap();
     // The primary that is left is no majority of two.
     until("it is told", || {
-        m.cli(&["cluster", "show", NAME])["status_reason"].as_str().is_some_and(|why| why.contains("--allow-data-loss"))
+        m.cli(&["cluster", "show", NAME])["status_reason"]
+            .as_str()
+            .is_some_and(|why| why.contains("--allow-data-loss"))
     });
     assert_ne!(m.say(&["node", "restart", NAME, &old, "--yes"]).code, 0);
     sleep(Duration::from_secs(6));
@@ -172,17 +204,37 @@ fn a_primary_without_its_log_does_not_empty_its_replica_and_only_people_force_a_
 
 #[test]
 fn other_users_of_the_host_cannot_join_the_cluster_bus() {
-    if !Command::new("nft").args(["list", "tables"]).output().is_ok_and(|listed| listed.status.success()) {
-        return mainstay_testkit::skipped("the firewall needs root, nft and a kernel with nftables");
+    if !Command::new("nft")
+        .args(["list", "tables"])
+        .output()
+        .is_ok_and(|listed| listed.status.success())
+    {
+        return mainstay_testkit::skipped(
+            "the firewall needs root, nft and a kernel with nftables",
+        );
     }
     let Some(m) = with("valkey") else { return };
     create(&m, "valkey", "1", "1");
     let first = node(&m, "cache-1");
     let connects = |uid, offset| {
-        let open = format!("exec 3<>/dev/tcp/{}/{}", first["address"].as_str().unwrap(), first["port"].as_u64().unwrap() + offset);
-        Command::new("bash").args(["-c", &open]).uid(uid).current_dir("/").output().unwrap().status.success()
+        let open = format!(
+            "exec 3<>/dev/tcp/{}/{}",
+            first["address"].as_str().unwrap(),
+            first["port"].as_u64().unwrap() + offset
+        );
+        Command::new("bash")
+            .args(["-c", &open])
+            .uid(uid)
+            .current_dir("/")
+            .output()
+            .unwrap()
+            .status
+            .success()
     };
-    assert_eq!([connects(0, 10_000), connects(54_321, 0), connects(54_321, 10_000)], [true, true, false]);
+    assert_eq!(
+        [connects(0, 10_000), connects(54_321, 0), connects(54_321, 10_000)],
+        [true, true, false]
+    );
 
     // The next cluster gets the address and the port of a removed node.
     change(&m, &["node", "remove", NAME, "cache-2", "--yes"]);
@@ -194,7 +246,9 @@ fn on_three_hosts_one_is_lost_and_the_primaries_are_spread_again() {
     let Some(mut fleet) = fleet_with(&["valkey"]) else { return };
     let Fleet { m, b, .. } = &mut fleet;
     create(m, "valkey", "3", "1");
-    let is_spread = |m: &Mainstay| ["@a*", "@b*", "@c*"].iter().all(|primary| placed(m, NAME).contains(primary));
+    let is_spread = |m: &Mainstay| {
+        ["@a*", "@b*", "@c*"].iter().all(|primary| placed(m, NAME).contains(primary))
+    };
     until("it would survive", || survives(m, NAME) && is_spread(m));
     let loads = [("py", load(m, REDIS_PY, "py", true)), ("js", load(m, IOREDIS, "js", true))];
     let backup = m.cli(&["backup", "create", NAME]);
@@ -209,13 +263,24 @@ fn on_three_hosts_one_is_lost_and_the_primaries_are_spread_again() {
     b.cut_power();
     // More than the keys of other shards that follow each other.
     loads.iter().for_each(|load| load.more(40));
-    assert_fast("writes after a lost host of three shards", lost.elapsed(), Duration::from_secs(10));
-    until("it is told", || m.cli(&["alert", "list"]).to_string().contains("primaries_on_one_host") && !survives(m, NAME));
-    until("the failover is told", || m.cli(&["alert", "list"]).to_string().contains("took over shard"));
+    assert_fast(
+        "writes after a lost host of three shards",
+        lost.elapsed(),
+        Duration::from_secs(10),
+    );
+    until("it is told", || {
+        m.cli(&["alert", "list"]).to_string().contains("primaries_on_one_host")
+            && !survives(m, NAME)
+    });
+    until("the failover is told", || {
+        m.cli(&["alert", "list"]).to_string().contains("took over shard")
+    });
     b.plug(true);
     b.start(m);
     until("the primaries are spread", || is_spread(m) && survives(m, NAME));
-    until("the alert ends", || !m.cli(&["alert", "list"]).to_string().contains("primaries_on_one_host"));
+    until("the alert ends", || {
+        !m.cli(&["alert", "list"]).to_string().contains("primaries_on_one_host")
+    });
     loads.into_iter().for_each(|load| _ = load.end());
     written.iter().for_each(|(prefix, numbers)| Follower::of(m, NAME).has(prefix, numbers));
 
@@ -227,5 +292,8 @@ fn on_three_hosts_one_is_lost_and_the_primaries_are_spread_again() {
     restore(m, &backup, "--to", NAME);
     runs(m, NAME, 6);
     let mut client = Follower::of(m, NAME);
-    assert_eq!((client.call(&["GET", "py:10"]), client.call(&["GET", "later-py:10"])), ("10".into(), "$-1".into()));
+    assert_eq!(
+        (client.call(&["GET", "py:10"]), client.call(&["GET", "later-py:10"])),
+        ("10".into(), "$-1".into())
+    );
 }

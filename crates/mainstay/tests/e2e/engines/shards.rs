@@ -7,7 +7,10 @@ use crate::{
         Credentials, Load, Mainstay, Resp,
         clients::{change, restore, runs, with},
         durability::signal,
-        sharded::{Follower, IOREDIS, NAME, REDIS_PY, create, library, load, primary, replica, session, shards, size},
+        sharded::{
+            Follower, IOREDIS, NAME, REDIS_PY, create, library, load, primary, replica, session,
+            shards, size,
+        },
     },
 };
 use mainstay_testkit::{assert_fast, until};
@@ -24,24 +27,32 @@ const FUNCTION: &str = "#!lua name=shop\nredis.register_function('peek', functio
 
 fn fill(m: &Mainstay, keys: u64) -> Vec<u64> {
     let mut client = Follower::of(m, NAME);
-    (0..keys).inspect(|n| assert_eq!(client.call(&["SET", &format!("key:{n}"), &n.to_string()]), "+OK")).collect()
+    (0..keys)
+        .inspect(|n| assert_eq!(client.call(&["SET", &format!("key:{n}"), &n.to_string()]), "+OK"))
+        .collect()
 }
 
 fn load_function(m: &Mainstay) {
     for shard in 1..=shards(m, NAME).len() {
-        assert_eq!(session(m, &primary(m, shard)).call(&["FUNCTION", "LOAD", FUNCTION]).unwrap(), "$4");
+        assert_eq!(
+            session(m, &primary(m, shard)).call(&["FUNCTION", "LOAD", FUNCTION]).unwrap(),
+            "$4"
+        );
     }
 }
 
 /// Every shard has the function.
 fn calls_function(m: &Mainstay, cluster: &str) {
     let mut client = Follower::of(m, cluster);
-    (0..50).for_each(|n| assert_eq!(client.call(&["FCALL", "peek", "1", &format!("key:{n}")]), n.to_string()));
+    (0..50).for_each(|n| {
+        assert_eq!(client.call(&["FCALL", "peek", "1", &format!("key:{n}")]), n.to_string())
+    });
 }
 
 #[track_caller]
 fn is_balanced(m: &Mainstay, cluster: &str, count: u64) {
-    let slots: Vec<u64> = shards(m, cluster).iter().map(|shard| shard["slot_count"].as_u64().unwrap()).collect();
+    let slots: Vec<u64> =
+        shards(m, cluster).iter().map(|shard| shard["slot_count"].as_u64().unwrap()).collect();
     assert!(slots.len() as u64 == count);
     assert!(slots.iter().sum::<u64>() == 16384);
     assert!(slots.iter().all(|n| n.abs_diff(16384 / count) <= 1));
@@ -52,7 +63,8 @@ fn set_with_kills(m: &mut Mainstay, count: &str) {
     let set = ["cluster", "shards", NAME, "--set", count];
     let plan = m.cli(&[&set[..], &["--dry-run"]].concat());
     let operation = m.cli(&[&set[..], &["--no-wait"]].concat())["id"].as_str().unwrap().to_string();
-    for step in plan["steps"].as_array().unwrap().iter().map(|step| step["name"].as_str().unwrap()) {
+    for step in plan["steps"].as_array().unwrap().iter().map(|step| step["name"].as_str().unwrap())
+    {
         for _ in 0..if step == "move" { 3 } else { 1 } {
             let seen = follow(m, &operation, step);
             std::thread::sleep(Duration::from_millis(if step == "move" { 300 } else { 0 }));
@@ -100,18 +112,18 @@ fn while_counting<T>(mut client: Follower, work: impl FnOnce() -> T) -> (T, Dura
         begun.elapsed()
     };
     std::thread::scope(|scope| {
-        let writer = scope.spawn(|| (0..).take_while(|_| !stop.load(Relaxed)).map(&mut write).max().unwrap());
+        let writer = scope
+            .spawn(|| (0..).take_while(|_| !stop.load(Relaxed)).map(&mut write).max().unwrap());
         let done = (Stop(&stop), work()).1;
         (done, writer.join().unwrap())
     })
 }
 
-/// The agent of one host is slow, as on a busy machine. Otherwise the snapshots begin so close together that even without the pause
-/// hardly any write falls between them.
+/// The agent of one host is slow, as on a busy machine. Otherwise the snapshots begin so close
+/// together that even without the pause hardly any write falls between them.
 #[test]
 fn twenty_backups_under_a_writer_of_consecutive_numbers_have_no_hole() {
-    const HIGHEST: &str =
-        "local top = -1 for _, key in ipairs(redis.call('KEYS', 'n:*')) do top = math.max(top, key:sub(3)) end return top";
+    const HIGHEST: &str = "local top = -1 for _, key in ipairs(redis.call('KEYS', 'n:*')) do top = math.max(top, key:sub(3)) end return top";
     let Some(fleet) = fleet_with(&["valkey"]) else { return };
     let m = &fleet.m;
     create(m, "valkey", "3", "0");
@@ -123,17 +135,35 @@ fn twenty_backups_under_a_writer_of_consecutive_numbers_have_no_hole() {
         std::thread::sleep(Duration::from_millis(10));
         true
     });
-    let (backups, _) = while_counting(Follower::of(m, NAME), || (0..20).map(|_| m.cli(&["backup", "create", NAME])).collect::<Vec<_>>());
+    let (backups, _) = while_counting(Follower::of(m, NAME), || {
+        (0..20).map(|_| m.cli(&["backup", "create", NAME])).collect::<Vec<_>>()
+    });
     stuttering.end();
-    change(m, &["restore", "run", backups[0]["id"].as_str().unwrap(), "--new", "whole", "--shards", "0", "--yes"]);
+    change(
+        m,
+        &[
+            "restore",
+            "run",
+            backups[0]["id"].as_str().unwrap(),
+            "--new",
+            "whole",
+            "--shards",
+            "0",
+            "--yes",
+        ],
+    );
     let counted = backups.iter().map(|backup| {
         restore(m, backup, "--to", "whole");
-        [m.redis("whole", &["DBSIZE"]), m.redis("whole", &["EVAL", HIGHEST, "0"])].map(|number| number.parse::<i64>().unwrap())
+        [m.redis("whole", &["DBSIZE"]), m.redis("whole", &["EVAL", HIGHEST, "0"])]
+            .map(|number| number.parse::<i64>().unwrap())
     });
     let counted: Vec<_> = counted.collect();
     let holes: Vec<i64> = counted.iter().map(|[keys, highest]| highest + 1 - keys).collect();
     assert_eq!(holes, [0; 20]);
-    assert!(counted.is_sorted_by(|[earlier, _], [later, _]| earlier < later), "the writer stood still: {counted:?}");
+    assert!(
+        counted.is_sorted_by(|[earlier, _], [later, _]| earlier < later),
+        "the writer stood still: {counted:?}"
+    );
 }
 
 #[test]
@@ -142,9 +172,15 @@ fn a_backup_of_100000_keys_pauses_writes_briefly() {
     create(&m, "valkey", "3", "1");
     let mut client = Follower::of(&m, NAME);
     (0..100).for_each(|tag| client.fill(&tag.to_string(), 1000));
-    let mut waits: Vec<_> = (0..5).map(|_| while_counting(Follower::of(&m, NAME), || m.cli(&["backup", "create", NAME])).1).collect();
+    let mut waits: Vec<_> = (0..5)
+        .map(|_| while_counting(Follower::of(&m, NAME), || m.cli(&["backup", "create", NAME])).1)
+        .collect();
     waits.sort();
-    assert_fast("the longest wait of a writer during a backup of three shards", waits[2], Duration::from_millis(100));
+    assert_fast(
+        "the longest wait of a writer during a backup of three shards",
+        waits[2],
+        Duration::from_millis(100),
+    );
     assert_eq!(m.cli(&["backup", "list", NAME])[0]["shards"], 3);
 }
 
@@ -154,8 +190,28 @@ fn comes_back(m: &Mainstay, engine: &str) {
     let mut client = Follower::of(m, NAME);
     load_function(m);
     client.call(&["SET", "größe", "1", "EX", "5000"]);
-    m.cli(&["cluster", "assertions", NAME, "--add", "all", "--query", "DBSIZE", "--expect", "equals 501"]);
-    m.cli(&["cluster", "assertions", NAME, "--add", "one", "--query", "GET key:7", "--expect", "equals 7"]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        NAME,
+        "--add",
+        "all",
+        "--query",
+        "DBSIZE",
+        "--expect",
+        "equals 501",
+    ]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        NAME,
+        "--add",
+        "one",
+        "--query",
+        "GET key:7",
+        "--expect",
+        "equals 7",
+    ]);
     let backup = m.cli(&["backup", "create", NAME]);
     let id = backup["id"].as_str().unwrap();
     assert_eq!(m.cli(&["backup", "test", id])["drill"]["ok"], true);
@@ -177,14 +233,20 @@ fn comes_back(m: &Mainstay, engine: &str) {
     assert_eq!(m.redis("plain", &["DBSIZE"]), "10");
     change(m, &["cluster", "delete", "plain", "--skip-final-backup", "--yes"]);
     // A copy that knew the nodes of its source would have joined them.
-    assert_eq!((client.call(&["GET", "key:1"]), client.call(&["GET", "later"])), ("$-1".into(), "1".into()));
+    assert_eq!(
+        (client.call(&["GET", "key:1"]), client.call(&["GET", "later"])),
+        ("$-1".into(), "1".into())
+    );
 
     change(m, &["node", "promote", NAME, &replica(m, 2), "--yes"]);
     restore(m, &backup, "--to", NAME);
     client.has("key", &filled);
     assert_eq!(client.call(&["GET", "later"]), "$-1");
     runs(m, NAME, 6);
-    change(m, &["restore", "undo", m.cli(&["restore", "list"])[0]["id"].as_str().unwrap(), "--yes"]);
+    change(
+        m,
+        &["restore", "undo", m.cli(&["restore", "list"])[0]["id"].as_str().unwrap(), "--yes"],
+    );
     assert_eq!(client.call(&["GET", "later"]), "1");
 
     change(m, &["cluster", "delete", NAME, "--yes"]);
@@ -215,21 +277,38 @@ fn another_installation_recovers_the_shards_from_the_storage_alone() {
     create(&m, "redis", "3", "0");
     let filled = fill(&m, 100);
     m.cli(&["backup", "create", NAME]);
-    other.cli(&["recover", "--from", storage.to_str().unwrap(), "--key", key.to_str().unwrap(), "--cluster", NAME, "--yes"]);
+    other.cli(&[
+        "recover",
+        "--from",
+        storage.to_str().unwrap(),
+        "--key",
+        key.to_str().unwrap(),
+        "--cluster",
+        NAME,
+        "--yes",
+    ]);
     is_balanced(&other, NAME, 3);
     Follower::of(&other, NAME).has("key", &filled);
 }
 
 fn terminal(m: &Mainstay, input: &str) -> String {
-    let mut console =
-        m.command(&["cluster", "connect", NAME]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut console = m
+        .command(&["cluster", "connect", NAME])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     console.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let said = crate::support::said(console.wait_with_output().unwrap());
     said.out + &said.err
 }
 
 fn endpoints(m: &Mainstay) -> Vec<Credentials> {
-    let at = |node: &Value| Credentials { port: node["port"].as_u64().unwrap() as u16, ..m.credentials(NAME) };
+    let at = |node: &Value| Credentials {
+        port: node["port"].as_u64().unwrap() as u16,
+        ..m.credentials(NAME)
+    };
     m.nodes(NAME).iter().map(at).collect()
 }
 
@@ -248,20 +327,35 @@ fn nodes_users_and_access_work_as_without_shards() {
     change(&m, &["node", "remove", NAME, &old, "--yes"]);
     assert_eq!(replica(&m, 2), "cache-7");
     assert!(m.say(&["node", "remove", NAME, &new, "--yes"]).err.contains("promote"));
-    assert!(m.cli(&["node", "remove", NAME, "cache-7", "--dry-run"])["warnings"].to_string().contains("shard 2 will have no replica"));
+    assert!(
+        m.cli(&["node", "remove", NAME, "cache-7", "--dry-run"])["warnings"]
+            .to_string()
+            .contains("shard 2 will have no replica")
+    );
     change(&m, &["cluster", "restart", NAME, "--yes"]);
-    assert!(!m.cli(&["alert", "list"]).to_string().contains("primary_lost"), "planned promotions are no failover");
+    assert!(
+        !m.cli(&["alert", "list"]).to_string().contains("primary_lost"),
+        "planned promotions are no failover"
+    );
     load.more(20);
     let written = load.end();
-    until("the replica has the keys", || size(&mut session(&m, "cache-7")) == size(&mut session(&m, &primary(&m, 2))));
+    until("the replica has the keys", || {
+        size(&mut session(&m, "cache-7")) == size(&mut session(&m, &primary(&m, 2)))
+    });
 
     let said = terminal(&m, "GET key:101\nGET key:102\nGET key:103\nGET key:104\nDBSIZE\n");
-    assert!(["101", "102", "103", "104", "only the shard of"].iter().all(|value| said.contains(value)), "{said}");
+    assert!(
+        ["101", "102", "103", "104", "only the shard of"].iter().all(|value| said.contains(value)),
+        "{said}"
+    );
 
     assert!(m.cli(&["cluster", "activity", NAME])["sessions"].is_array());
     change(&m, &["db-user", "create", NAME, "reader", "--access", "read-only"]);
     let mut reader = std::process::Command::new(crate::support::clients::project().join(IOREDIS));
-    reader.env("CLIENT_URL", m.cli(&["db-user", "credentials", NAME, "reader"])["url"].as_str().unwrap());
+    reader.env(
+        "CLIENT_URL",
+        m.cli(&["db-user", "credentials", NAME, "reader"])["url"].as_str().unwrap(),
+    );
     let mut reader = crate::support::Session::of(reader);
     (0..10).for_each(|n| assert_eq!(reader.ask(&format!("GET key:{n}")), Some(format!("ok {n}"))));
     assert!(reader.ask("SET key:1 2").unwrap().contains("NOPERM"));
@@ -293,7 +387,8 @@ fn a_conversion_keeps_the_keys_although_the_log_has_emptied_another_database() {
     assert!(refused.err.contains("database"), "{refused:?}");
     m.redis(NAME, &["-n", "1", "FLUSHDB"]);
     assert!(m.say(&set[..5]).err.contains("--yes"));
-    let limit = |m: &Mainstay| m.cli(&["cluster", "settings", NAME])["settings"]["maxmemory"].clone();
+    let limit =
+        |m: &Mainstay| m.cli(&["cluster", "settings", NAME])["settings"]["maxmemory"].clone();
     let whole = limit(&m);
     let converted = m.say(&set);
     assert!(converted.code == 0, "{converted:?}");

@@ -1,4 +1,5 @@
-//! Terminals: `cluster connect` in scripts and interactively, and what remains of a session when Mainstay is killed.
+//! Terminals: `cluster connect` in scripts and interactively, and what remains of a session when
+//! Mainstay is killed.
 
 use crate::support::{Mainstay, Said, said};
 use mainstay_testkit::{saw, until};
@@ -36,13 +37,19 @@ struct Person {
 
 impl Person {
     fn connect(m: &Mainstay, cluster: &str) -> Person {
-        // A shell that waited for the command would get the typed interrupt too, and end as interrupted.
+        // A shell that waited for the command would get the typed interrupt too, and end as
+        // interrupted.
         let line = format!("exec {} cluster connect {cluster}", crate::support::binary());
         let token = std::fs::read_to_string(m.data().join("admin.token")).unwrap();
         let mut command = Command::new("script");
         command.args(["-qefc", &line, "/dev/null"]).env("TERM", "xterm");
         command.env("MAINSTAY_SERVER", &m.url).env("MAINSTAY_TOKEN", token.trim());
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
         let seen = Arc::new(Mutex::new(String::new()));
         let mut out = child.stdout.take().unwrap();
         let into = seen.clone();
@@ -68,7 +75,11 @@ impl Person {
         self.ends()
     }
     fn ends(&mut self) -> i32 {
-        until("the console ends", || self.child.try_wait().unwrap().ok_or_else(|| self.seen.lock().unwrap().clone())).code().unwrap_or(-1)
+        until("the console ends", || {
+            self.child.try_wait().unwrap().ok_or_else(|| self.seen.lock().unwrap().clone())
+        })
+        .code()
+        .unwrap_or(-1)
     }
 }
 
@@ -81,7 +92,10 @@ impl Drop for Person {
 
 /// Statements of terminals that PostgreSQL still runs.
 fn running(m: &Mainstay) -> String {
-    m.psql("shop", "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'mainstay terminal'")
+    m.psql(
+        "shop",
+        "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'mainstay terminal'",
+    )
 }
 
 #[test]
@@ -89,16 +103,30 @@ fn sql_for_scripts_and_by_hand() {
     let mut m = Mainstay::start();
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
 
-    let made =
-        script(&m, &["shop"], "CREATE TABLE t (a int,\n  b text);\nINSERT INTO t VALUES (1, 'ä'), (2, NULL);\nSELECT * FROM t ORDER BY a");
+    let made = script(
+        &m,
+        &["shop"],
+        "CREATE TABLE t (a int,\n  b text);\nINSERT INTO t VALUES (1, 'ä'), (2, NULL);\nSELECT * FROM t ORDER BY a",
+    );
     assert_eq!(made.code, 0, "{}", made.err);
-    assert_eq!(made.out, "CREATE TABLE\nINSERT 0 2\n a | b\n---+------\n 1 | ä\n 2 | NULL\n(2 rows)\n");
-    let export = script(&m, &["shop"], "COPY (SELECT g, 'ä' FROM generate_series(1, 200000) g) TO STDOUT;\n");
+    assert_eq!(
+        made.out,
+        "CREATE TABLE\nINSERT 0 2\n a | b\n---+------\n 1 | ä\n 2 | NULL\n(2 rows)\n"
+    );
+    let export = script(
+        &m,
+        &["shop"],
+        "COPY (SELECT g, 'ä' FROM generate_series(1, 200000) g) TO STDOUT;\n",
+    );
     let rows: String = (1..=200_000).map(|n| format!("{n}\tä\n")).collect();
     assert!(export.out == rows, "{} bytes, {}", export.out.len(), export.err);
     assert!(export.err == "COPY 200000\n", "{} bytes, {}", export.out.len(), export.err);
 
-    let failed = script(&m, &["shop", "--output", "json"], "SELECT 1 AS one;\nSELECT 1/0;\nINSERT INTO t VALUES (3);\n");
+    let failed = script(
+        &m,
+        &["shop", "--output", "json"],
+        "SELECT 1 AS one;\nSELECT 1/0;\nINSERT INTO t VALUES (3);\n",
+    );
     assert_eq!(failed.code, 1, "{}", failed.err);
     let all = answers(&failed);
     assert!(all.len() == 2, "{all:?}");
@@ -106,10 +134,18 @@ fn sql_for_scripts_and_by_hand() {
     assert!(all[0]["columns"][0]["type"] == "int4", "{all:?}");
     assert!(all[1]["error"]["code"] == "22012", "{all:?} {}", failed.err);
     assert!(failed.err.contains("division by zero"), "{all:?} {}", failed.err);
-    assert_eq!(m.psql("shop", "SELECT count(*) FROM t"), "2", "what comes after an error is not run");
+    assert_eq!(
+        m.psql("shop", "SELECT count(*) FROM t"),
+        "2",
+        "what comes after an error is not run"
+    );
 
     let open = script(&m, &["shop"], "BEGIN;\nINSERT INTO t VALUES (9);\n");
-    assert_eq!((open.code, m.psql("shop", "SELECT count(*) FROM t").as_str()), (0, "2"), "an open transaction ends with the terminal");
+    assert_eq!(
+        (open.code, m.psql("shop", "SELECT count(*) FROM t").as_str()),
+        (0, "2"),
+        "an open transaction ends with the terminal"
+    );
     let unfinished = script(&m, &["shop"], "SELECT 'x");
     assert!(unfinished.code == 2, "{} {}", unfinished.code, unfinished.err);
     assert!(unfinished.err.contains("is incomplete"), "{} {}", unfinished.code, unfinished.err);
@@ -118,10 +154,18 @@ fn sql_for_scripts_and_by_hand() {
     assert!(replica.err.contains("read-only transaction"), "{} {}", replica.code, replica.err);
     let refused = script(&m, &["shop"], "ALTER SYSTEM SET work_mem = '1GB';");
     assert!(refused.code == 4, "{} {}", refused.code, refused.err);
-    assert!(refused.err.contains("mainstay cluster settings shop"), "{} {}", refused.code, refused.err);
+    assert!(
+        refused.err.contains("mainstay cluster settings shop"),
+        "{} {}",
+        refused.code,
+        refused.err
+    );
     assert_eq!(script(&m, &["nobody"], "").code, 3);
     assert_eq!(script(&m, &["shop", "--node", "shop-9"], "").code, 3);
-    let token = m.cli(&["token", "create", "reader", "--role", "operator"])["token"].as_str().unwrap().to_string();
+    let token = m.cli(&["token", "create", "reader", "--role", "operator"])["token"]
+        .as_str()
+        .unwrap()
+        .to_string();
     let lacking = script(&m, &["shop", "--token", &token], "SELECT 1;");
     assert!(lacking.code == 5, "{} {}", lacking.code, lacking.err);
     assert!(lacking.err.contains("admin"), "{} {}", lacking.code, lacking.err);
@@ -135,7 +179,12 @@ fn sql_for_scripts_and_by_hand() {
     ada.sees("(2 rows)");
     ada.sees("shop=> ");
     ada.types("SELECT pg_sleep(3600);\r");
-    until("it runs", || m.psql("shop", "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT pg_sleep(3600)%'") == "1");
+    until("it runs", || {
+        m.psql(
+            "shop",
+            "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT pg_sleep(3600)%'",
+        ) == "1"
+    });
     ada.types("\x03");
     ada.sees("canceling statement due to user request");
     // The arrow brings back what was typed before.
@@ -148,11 +197,17 @@ fn sql_for_scripts_and_by_hand() {
     let mut bob = Person::connect(&m, "shop");
     bob.sees("shop=> ");
     bob.types("BEGIN; LOCK TABLE t; SELECT pg_sleep(3600);\r");
-    until("it runs", || m.psql("shop", "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT pg_sleep(3600)%'") == "1");
+    until("it runs", || {
+        m.psql(
+            "shop",
+            "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT pg_sleep(3600)%'",
+        ) == "1"
+    });
     let credentials = m.credentials("shop");
     m.kill();
     assert_eq!(bob.ends(), 7);
-    // The endpoint outlives Mainstay. What waits for the lock gets it when the server notices who is gone.
+    // The endpoint outlives Mainstay. What waits for the lock gets it when the server notices who
+    // is gone.
     let count = credentials.psql("SELECT count(*) FROM t");
     assert_eq!((count.code, count.out.trim()), (0, "2"), "{}", count.err);
     m.up();
@@ -168,16 +223,29 @@ fn commands_for_scripts() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
     let made = script(&m, &["kv-one"], "SET a 'b c'\n\nRPUSH l 1 2\nLRANGE l 0 -1\nGET nothing\n");
-    assert_eq!((made.code, made.out.as_str()), (0, "OK\n(integer) 2\n1) \"1\"\n2) \"2\"\n(nil)\n"), "{}", made.err);
+    assert_eq!(
+        (made.code, made.out.as_str()),
+        (0, "OK\n(integer) 2\n1) \"1\"\n2) \"2\"\n(nil)\n"),
+        "{}",
+        made.err
+    );
     let json = script(&m, &["kv-one", "--output", "json"], "GET a\nLRANGE l 0 -1\nINCR a\nGET a\n");
     let all = answers(&json);
     assert!(json.code == 1, "{all:?}");
     assert!(all.len() == 3, "{all:?}");
-    assert_eq!((&all[0]["value"], &all[1]["value"]), (&"b c".into(), &serde_json::json!(["1", "2"])));
+    assert_eq!(
+        (&all[0]["value"], &all[1]["value"]),
+        (&"b c".into(), &serde_json::json!(["1", "2"]))
+    );
     assert!(all[2]["error"]["message"].as_str().unwrap().contains("not an integer"), "{all:?}");
     let refused = script(&m, &["kv-one"], "CONFIG SET maxmemory 1\n");
     assert!(refused.code == 4, "{} {}", refused.code, refused.err);
-    assert!(refused.err.contains("mainstay cluster settings kv-one"), "{} {}", refused.code, refused.err);
+    assert!(
+        refused.err.contains("mainstay cluster settings kv-one"),
+        "{} {}",
+        refused.code,
+        refused.err
+    );
     let mut ada = Person::connect(&m, "kv-one");
     ada.sees("kv-one-1> ");
     ada.types("BLPOP never 0\r");

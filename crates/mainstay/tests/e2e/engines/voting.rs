@@ -1,4 +1,5 @@
-//! The life cycle of clusters whose nodes vote (etcd, Kafka, OpenSearch, RabbitMQ): node failures, backups and restores.
+//! The life cycle of clusters whose nodes vote (etcd, Kafka, OpenSearch, RabbitMQ): node failures,
+//! backups and restores.
 
 use crate::support::{
     Load, Mainstay,
@@ -7,14 +8,27 @@ use crate::support::{
 use mainstay_testkit::until;
 use std::collections::BTreeSet;
 
-/// Nothing that was acknowledged is lost by a drain, a crash, a power cut, a lost disk, or by leaving one node of three.
+/// Nothing that was acknowledged is lost by a drain, a crash, a power cut, a lost disk, or by
+/// leaving one node of three.
 fn three_nodes_keep_their_writes(engine: &str) {
     let Some(mut m) = with(engine) else { return };
-    m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", if engine == "rabbitmq" { "0" } else { "2" }]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        engine,
+        "--replicas",
+        if engine == "rabbitmq" { "0" } else { "2" },
+    ]);
     let client = Client::of(&m, "shop");
     if client.kind == Kind::Broker {
         // What was there before them has to get to the other nodes too.
-        assert!(client.amqp(&["declare größe stream", "publish größe early", "declare numbers"]).is_some());
+        assert!(
+            client
+                .amqp(&["declare größe stream", "publish größe early", "declare numbers"])
+                .is_some()
+        );
         (0..2).for_each(|_| change(&m, &["node", "add", "shop"]));
     }
     assert_eq!(m.cli(&["cluster", "show", "shop"])["mode"], "multi-primary");
@@ -35,9 +49,15 @@ fn three_nodes_keep_their_writes(engine: &str) {
     std::fs::remove_dir_all(m.data().join("nodes").join(first).join("data")).unwrap();
     m.up();
     client.has(&written);
-    let refused = || m.say(&["node", "restart", "shop", "shop-2", "--yes"]).err.contains("would have no majority");
+    let refused = || {
+        m.say(&["node", "restart", "shop", "shop-2", "--yes"])
+            .err
+            .contains("would have no majority")
+    };
     until("the majority is protected", refused);
-    until("the node is rebuilt", || m.say(&["cluster", "resync", "shop", "--node", "shop-1", "--yes"]).code == 0);
+    until("the node is rebuilt", || {
+        m.say(&["cluster", "resync", "shop", "--node", "shop-1", "--yes"]).code == 0
+    });
     runs(&m, "shop", 3);
 
     if client.kind == Kind::Broker {
@@ -48,11 +68,41 @@ fn three_nodes_keep_their_writes(engine: &str) {
     change(&m, &["cluster", "resync", "shop", "--node", "shop-2", "--yes"]);
     if client.kind == Kind::Search {
         // Every node has shards that no other one has.
-        assert!(client.http("PUT", "/once", r#"{"settings":{"number_of_shards":6,"number_of_replicas":0}}"#).is_some());
-        (0..20).for_each(|_| assert!(client.http("POST", "/once/_doc?refresh=true", "{}").is_some()));
-        assert!(m.say(&["cluster", "resync", "shop", "--node", "shop-2", "--yes"]).err.contains("only it has all of"));
-        m.cli(&["cluster", "assertions", "shop", "--add", "all", "--query", "count once", "--expect", "equals 20"]);
-        assert_eq!(m.cli(&["backup", "test", m.cli(&["backup", "create", "shop"])["id"].as_str().unwrap()])["drill"]["ok"], true);
+        assert!(
+            client
+                .http(
+                    "PUT",
+                    "/once",
+                    r#"{"settings":{"number_of_shards":6,"number_of_replicas":0}}"#
+                )
+                .is_some()
+        );
+        (0..20)
+            .for_each(|_| assert!(client.http("POST", "/once/_doc?refresh=true", "{}").is_some()));
+        assert!(
+            m.say(&["cluster", "resync", "shop", "--node", "shop-2", "--yes"])
+                .err
+                .contains("only it has all of")
+        );
+        m.cli(&[
+            "cluster",
+            "assertions",
+            "shop",
+            "--add",
+            "all",
+            "--query",
+            "count once",
+            "--expect",
+            "equals 20",
+        ]);
+        assert_eq!(
+            m.cli(&[
+                "backup",
+                "test",
+                m.cli(&["backup", "create", "shop"])["id"].as_str().unwrap()
+            ])["drill"]["ok"],
+            true
+        );
     }
     for node in ["shop-2", "shop-3"] {
         change(&m, &["node", "remove", "shop", node, "--yes"]);
@@ -60,7 +110,10 @@ fn three_nodes_keep_their_writes(engine: &str) {
         until("it serves", || client.write(*written.last().unwrap()));
     }
     client.has(&written);
-    assert!(client.kind != Kind::Search || client.http("GET", "/once/_count", "").unwrap()["count"] == 20);
+    assert!(
+        client.kind != Kind::Search
+            || client.http("GET", "/once/_count", "").unwrap()["count"] == 20
+    );
 }
 
 #[test]
@@ -86,13 +139,30 @@ fn an_etcd_above_its_quota_has_an_alert_until_that_is_raised() {
     m.cli(&["cluster", "create", "shop", "--engine", "etcd"]);
     let shop = Client::of(&m, "shop");
     let value = "x".repeat(120_000);
-    (0..20).for_each(|n| assert!(etcdctl(&shop.login, "http", &["put", &format!("large/{n}"), &value]).is_some()));
+    (0..20).for_each(|n| {
+        assert!(etcdctl(&shop.login, "http", &["put", &format!("large/{n}"), &value]).is_some())
+    });
     let set_quota = |quota: &str, is_full: bool| {
-        change(&m, &["cluster", "settings", "shop", "--set", &format!("quota-backend-bytes={quota}"), "--yes"]);
+        change(
+            &m,
+            &[
+                "cluster",
+                "settings",
+                "shop",
+                "--set",
+                &format!("quota-backend-bytes={quota}"),
+                "--yes",
+            ],
+        );
         change(&m, &["cluster", "restart", "shop", "--yes"]);
-        assert_eq!(m.cli(&["cluster", "show", "shop"])["status"], if is_full { "degraded" } else { "running" });
+        assert_eq!(
+            m.cli(&["cluster", "show", "shop"])["status"],
+            if is_full { "degraded" } else { "running" }
+        );
         assert_eq!(shop.write(1), !is_full);
-        until("the alert follows", || m.cli(&["alert", "list"]).to_string().contains("writes_blocked") == is_full);
+        until("the alert follows", || {
+            m.cli(&["alert", "list"]).to_string().contains("writes_blocked") == is_full
+        });
     };
     set_quota("2MB", true);
     let while_full = m.cli(&["backup", "create", "shop"]);
@@ -108,7 +178,9 @@ fn a_power_cut_in_the_middle_of_a_restart_leaves_no_voter_waiting() {
     m.cli(&["cluster", "create", "shop", "--engine", "etcd", "--replicas", "2"]);
     assert!(Client::of(&m, "shop").write(1));
     let second = id_of(&m, "shop", "shop-2");
-    let process = |m: &Mainstay| m.processes().into_iter().find(|(_, line)| line.contains(&second)).map(|(pid, _)| pid);
+    let process = |m: &Mainstay| {
+        m.processes().into_iter().find(|(_, line)| line.contains(&second)).map(|(pid, _)| pid)
+    };
     let before = process(&m);
     m.cli(&["node", "restart", "shop", "shop-2", "--yes", "--no-wait"]);
     until("it has stopped", || process(&m) != before);
@@ -126,7 +198,8 @@ fn three_nodes_of_rabbitmq_keep_their_writes() {
     three_nodes_keep_their_writes("rabbitmq");
 }
 
-/// The backup of `shop` has 1 and 2. It comes back in a new cluster, which grows, and there in place, and that is undone.
+/// The backup of `shop` has 1 and 2. It comes back in a new cluster, which grows, and there in
+/// place, and that is undone.
 fn comes_back(m: &Mainstay, backup: &serde_json::Value) {
     Client::of(m, "shop").delete_all();
     assert_eq!(m.cli(&["backup", "test", backup["id"].as_str().unwrap()])["drill"]["ok"], true);
@@ -140,7 +213,10 @@ fn comes_back(m: &Mainstay, backup: &serde_json::Value) {
     restore(m, backup, "--to", "copy");
     assert_eq!(copy.numbers(), Some([1, 2].into()));
     runs(m, "copy", 3);
-    change(m, &["restore", "undo", m.cli(&["restore", "list"])[0]["id"].as_str().unwrap(), "--yes"]);
+    change(
+        m,
+        &["restore", "undo", m.cli(&["restore", "list"])[0]["id"].as_str().unwrap(), "--yes"],
+    );
     copy.has(&[1, 2, 3].into());
     change(m, &["cluster", "delete", "copy", "--skip-final-backup", "--yes"]);
     assert_eq!(m.remnants(), Vec::<String>::new());
@@ -153,7 +229,10 @@ fn etcd_comes_back_to_one_node_and_to_three() {
     let client = Client::of(&m, "shop");
     let ca = m.data().join("tls/ca.pem");
     assert!(client.write(1));
-    assert!(etcdctl(&client.login, "https", &["--cacert", ca.to_str().unwrap(), "put", "n/2", "2"]).is_some());
+    assert!(
+        etcdctl(&client.login, "https", &["--cacert", ca.to_str().unwrap(), "put", "n/2", "2"])
+            .is_some()
+    );
     comes_back(&m, &m.cli(&["backup", "create", "shop"]));
 }
 
@@ -175,7 +254,10 @@ fn opensearch_comes_back_with_what_people_keep_beside_documents() {
     let ca = m.data().join("tls/ca.pem");
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
     assert!(shop.write(1));
-    assert!(curl(&tls, "PUT", "/numbers/_doc/2", &["--json", "{}", "--cacert", ca.to_str().unwrap()]).is_some());
+    assert!(
+        curl(&tls, "PUT", "/numbers/_doc/2", &["--json", "{}", "--cacert", ca.to_str().unwrap()])
+            .is_some()
+    );
     for (method, path, body) in [
         ("PUT", "/_index_template/logs", r#"{"index_patterns":["logs*"],"data_stream":{}}"#),
         ("POST", "/logs/_doc", r#"{"@timestamp":1}"#),
@@ -191,9 +273,16 @@ fn opensearch_comes_back_with_what_people_keep_beside_documents() {
     restore(&m, &backup, "--new", "copy");
     let copy = Client::of(&m, "copy");
     assert_eq!(copy.numbers(), Some([1, 2].into()));
-    assert!(["/_data_stream/logs", "/_ingest/pipeline/tidy"].iter().all(|path| copy.http("GET", path, "").is_some()));
+    assert!(
+        ["/_data_stream/logs", "/_ingest/pipeline/tidy"]
+            .iter()
+            .all(|path| copy.http("GET", path, "").is_some())
+    );
     assert_eq!(copy.http("GET", "/logs/_count", "").unwrap()["count"], 1);
-    assert_eq!(copy.http("GET", "/_cat/indices/sizes?format=json", "").unwrap()[0]["status"], "close");
+    assert_eq!(
+        copy.http("GET", "/_cat/indices/sizes?format=json", "").unwrap()[0]["status"],
+        "close"
+    );
 }
 
 #[test]
@@ -203,7 +292,17 @@ fn kafka_comes_back_to_one_node_and_to_three() {
     m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
     assert!(Client::of(&m, "shop").write(1));
     assert!(Client::of(&m, "shop").write(2));
-    m.cli(&["cluster", "assertions", "shop", "--add", "all", "--query", "offsets numbers", "--expect", "equals 2"]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        "shop",
+        "--add",
+        "all",
+        "--query",
+        "offsets numbers",
+        "--expect",
+        "equals 2",
+    ]);
     comes_back(&m, &m.cli(&["backup", "create", "shop"]));
 }
 
@@ -214,8 +313,12 @@ fn kafka_comes_back_with_the_offsets_that_compaction_took() {
     let Some(m) = with("kafka") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "kafka"]);
     let shop = Client::of(&m, "shop");
-    let topic = "declare users 1 cleanup.policy=compact segment.ms=1000 min.cleanable.dirty.ratio=0.01";
-    assert!(shop.kafka(&[topic, "publish users a", "publish users a", "commit lagging users 0"]).is_some());
+    let topic =
+        "declare users 1 cleanup.policy=compact segment.ms=1000 min.cleanable.dirty.ratio=0.01";
+    assert!(
+        shop.kafka(&[topic, "publish users a", "publish users a", "commit lagging users 0"])
+            .is_some()
+    );
     std::thread::sleep(std::time::Duration::from_secs(2));
     assert!(shop.kafka(&["publish users z"]).is_some());
     until("it is compacted", || shop.kafka(&["offsets users"]).as_deref() == Some("1:a 2:z"));
@@ -231,7 +334,12 @@ fn kafka_comes_back_with_its_offsets_groups_and_transactions() {
     let shop = Client::of(&m, "shop");
     let ca = m.data().join("tls/ca.pem");
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
-    assert!(m.cli(&["cluster", "credentials", "shop"])["note"].as_str().unwrap().contains("SCRAM-SHA-512"));
+    assert!(
+        m.cli(&["cluster", "credentials", "shop"])["note"]
+            .as_str()
+            .unwrap()
+            .contains("SCRAM-SHA-512")
+    );
     let filled = [
         "declare orders 1 retention.ms=-1",
         "declare empty 3 retention.ms=60000",
@@ -247,10 +355,16 @@ fn kafka_comes_back_with_its_offsets_groups_and_transactions() {
     let backup = m.cli(&["backup", "create", "shop"]);
     assert!(shop.kafka(&["delete orders", "delete empty"]).is_some());
     restore(&m, &backup, "--to", "shop");
-    // The first producer of the restored cluster has the id of the first one before. Offset 7 aborts what was open.
-    assert_eq!(shop.kafka(&["publish orders new", "offsets orders"]).as_deref(), Some("0:größe 1:paid 6:last 8:new"));
+    // The first producer of the restored cluster has the id of the first one before. Offset 7
+    // aborts what was open.
+    assert_eq!(
+        shop.kafka(&["publish orders new", "offsets orders"]).as_deref(),
+        Some("0:größe 1:paid 6:last 8:new")
+    );
     let kept = [("setting orders retention.ms", "-1"), ("setting empty retention.ms", "3660000")];
-    for (question, answer) in [("committed billing orders", "2"), ("read empty", "")].into_iter().chain(kept) {
+    for (question, answer) in
+        [("committed billing orders", "2"), ("read empty", "")].into_iter().chain(kept)
+    {
         assert_eq!(shop.kafka(&[question]).as_deref(), Some(answer), "{question}");
     }
 }
@@ -263,18 +377,58 @@ fn rabbitmq_comes_back_with_and_without_its_messages() {
     let ca = m.data().join("tls/ca.pem");
     let tls = m.cli(&["cluster", "credentials", "shop"])["tls_url"].as_str().unwrap().to_string();
     assert!(client.write(1));
-    assert!(amqp(&tls, Some(&ca), &["publish numbers 2", "declare events stream", "publish events a b c"]).is_some());
+    assert!(
+        amqp(
+            &tls,
+            Some(&ca),
+            &["publish numbers 2", "declare events stream", "publish events a b c"]
+        )
+        .is_some()
+    );
     let online = m.say(&["backup", "create", "shop"]);
     assert!(online.err.contains("but no messages"), "{}", online.err);
     assert!(online.json()["contents"] == "definitions, no messages", "{}", online.err);
-    assert!(m.cli(&["cluster", "show", "shop"])["recoverability"]["sentence"].as_str().unwrap().contains("(definitions, no messages)"));
+    assert!(
+        m.cli(&["cluster", "show", "shop"])["recoverability"]["sentence"]
+            .as_str()
+            .unwrap()
+            .contains("(definitions, no messages)")
+    );
     change(&m, &["cluster", "stop", "shop", "--yes"]);
-    m.cli(&["cluster", "assertions", "shop", "--add", "kept", "--query", "messages numbers", "--expect", "equals 2"]);
-    m.cli(&["cluster", "assertions", "shop", "--add", "streamed", "--query", "messages events", "--expect", "equals 3"]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        "shop",
+        "--add",
+        "kept",
+        "--query",
+        "messages numbers",
+        "--expect",
+        "equals 2",
+    ]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        "shop",
+        "--add",
+        "streamed",
+        "--query",
+        "messages events",
+        "--expect",
+        "equals 3",
+    ]);
     let tested = m.cli(&["backup", "test", online.json()["id"].as_str().unwrap()]);
-    assert!(tested["checks"].to_string().contains("kept, streamed: not run, because the backup has definitions, no messages"), "{tested}");
+    assert!(
+        tested["checks"]
+            .to_string()
+            .contains("kept, streamed: not run, because the backup has definitions, no messages"),
+        "{tested}"
+    );
     let whole = m.cli(&["backup", "create", "shop"]);
-    assert_eq!((&whole["contents"], &whole["proof"]), (&"definitions and messages".into(), &"verified".into()));
+    assert_eq!(
+        (&whole["contents"], &whole["proof"]),
+        (&"definitions and messages".into(), &"verified".into())
+    );
 
     let plan = m.cli(&["restore", "plan", online.json()["id"].as_str().unwrap(), "--to", "shop"]);
     assert!(plan["warnings"].to_string().contains("all queues are empty afterwards"), "{plan}");

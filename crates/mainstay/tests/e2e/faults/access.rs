@@ -49,7 +49,11 @@ fn a_protected_cluster_is_neither_stopped_nor_deleted() {
     let deleted = m.say(&["cluster", "delete", "kv-one", "--yes"]);
     assert_eq!(deleted.code, 0, "{}", deleted.err);
     let backups = m.cli(&["backup", "list"]);
-    assert_eq!((backups[0]["kind"].as_str(), backups[0]["status"].as_str()), (Some("final"), Some("completed")), "{backups}");
+    assert_eq!(
+        (backups[0]["kind"].as_str(), backups[0]["status"].as_str()),
+        (Some("final"), Some("completed")),
+        "{backups}"
+    );
     assert_eq!(m.remnants(), Vec::<String>::new());
     // From the final backup it comes back.
     m.cli(&["restore", "run", backups[0]["id"].as_str().unwrap(), "--new", "kv-one"]);
@@ -62,13 +66,18 @@ fn clusters_that_are_created_at_the_same_time_get_different_endpoints() {
     let m = Mainstay::start_with(&["--endpoint-address", "127.0.77.1"]);
     let names = ["one", "two", "three"];
     let create = |name| {
-        m.command(&["cluster", "create", name, "--engine", "postgres"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+        m.command(&["cluster", "create", name, "--engine", "postgres"])
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap()
     };
     for creating in names.map(create) {
         let said = said(creating.wait_with_output().unwrap());
         assert_eq!(said.code, 0, "{}", said.err);
     }
-    let ports: std::collections::BTreeSet<u16> = names.iter().map(|name| m.credentials(name).port).collect();
+    let ports: std::collections::BTreeSet<u16> =
+        names.iter().map(|name| m.credentials(name).port).collect();
     assert_eq!(ports.len(), names.len(), "{ports:?}");
     for name in names {
         assert_eq!(m.psql(name, "select current_user"), name);

@@ -6,13 +6,19 @@ use std::{os::unix::process::CommandExt, process::Command};
 
 fn runs(line: &str) -> bool {
     let mut words = line.split(' ');
-    Command::new(words.next().unwrap()).args(words).output().is_ok_and(|output| output.status.success())
+    Command::new(words.next().unwrap())
+        .args(words)
+        .output()
+        .is_ok_and(|output| output.status.success())
 }
 
-/// Runs `test` in a network namespace without a way out, so that its rules and addresses are its own.
+/// Runs `test` in a network namespace without a way out, so that its rules and addresses are its
+/// own.
 fn in_own_network(test: fn()) {
     let Some(_entered) = own_network().filter(|_| runs("nft list tables")) else {
-        return mainstay_testkit::skipped("a network of its own needs root, iproute2, nft and a kernel with nftables");
+        return mainstay_testkit::skipped(
+            "a network of its own needs root, iproute2, nft and a kernel with nftables",
+        );
     };
     test();
 }
@@ -25,7 +31,13 @@ fn status(m: &Mainstay, marker: &str) -> Said {
 }
 
 fn down(m: &mut Mainstay) {
-    let stopped = said(Command::new(binary()).args(["down", "--engines", "--data-dir"]).arg(m.data()).output().unwrap());
+    let stopped = said(
+        Command::new(binary())
+            .args(["down", "--engines", "--data-dir"])
+            .arg(m.data())
+            .output()
+            .unwrap(),
+    );
     assert_eq!(stopped.code, 0, "{stopped:?}");
     m.ended();
 }
@@ -34,11 +46,28 @@ fn down(m: &mut Mainstay) {
 fn firewall_rules_come_back_after_a_flush_and_a_boot() {
     in_own_network(|| {
         let mut m = Mainstay::start();
-        m.cli(&["cluster", "create", "cache", "--engine", m.kv(), "--allow", "192.0.2.0/24", "--yes"]);
+        m.cli(&[
+            "cluster",
+            "create",
+            "cache",
+            "--engine",
+            m.kv(),
+            "--allow",
+            "192.0.2.0/24",
+            "--yes",
+        ]);
         let node = m.nodes("cache").remove(0);
         let connects = |uid: u32| {
-            let open = format!("exec 3<>/dev/tcp/{}/{}", node["address"].as_str().unwrap(), node["port"]);
-            Command::new("bash").args(["-c", &open]).uid(uid).current_dir("/").output().unwrap().status.success()
+            let open =
+                format!("exec 3<>/dev/tcp/{}/{}", node["address"].as_str().unwrap(), node["port"]);
+            Command::new("bash")
+                .args(["-c", &open])
+                .uid(uid)
+                .current_dir("/")
+                .output()
+                .unwrap()
+                .status
+                .success()
         };
         assert_eq!([connects(0), connects(54_321)], [true, false]);
 
@@ -60,7 +89,11 @@ fn firewall_rules_come_back_after_a_flush_and_a_boot() {
 fn the_service_waits_for_its_data_and_starts_anew_only_on_purpose() {
     let outside = tempfile::tempdir().unwrap();
     let marker = outside.path().join("installation.json").to_string_lossy().into_owned();
-    let mut m = Mainstay::start_through(&["env", &format!("MAINSTAY_SERVICE_MARKER={marker}")], binary(), &[]);
+    let mut m = Mainstay::start_through(
+        &["env", &format!("MAINSTAY_SERVICE_MARKER={marker}")],
+        binary(),
+        &[],
+    );
     m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
     let credentials = m.credentials("cache");
     m.redis("cache", &["set", "kept", "yes"]);
@@ -96,7 +129,8 @@ fn databases_start_without_the_address_of_the_dashboard() {
         down(&mut m);
         // Only the flag is made from this URL: the server speaks HTTPS there.
         m.url = format!("http://{ADDRESS}:8420");
-        m.flags.extend(["--endpoint-address", ADDRESS, "--host-address", ADDRESS].map(String::from));
+        m.flags
+            .extend(["--endpoint-address", ADDRESS, "--host-address", ADDRESS].map(String::from));
         assert!(runs(&format!("ip address add {ADDRESS}/32 dev lo")));
         m.spawn();
         until("Mainstay answers at the address", || status(&m, "").code == 0);

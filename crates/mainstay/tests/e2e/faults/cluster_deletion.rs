@@ -5,7 +5,11 @@ use std::{thread, time::Duration};
 
 fn at_its_node(m: &Mainstay, cluster: &str) -> Credentials {
     let node = &m.nodes(cluster)[0];
-    Credentials { host: node["address"].as_str().unwrap().into(), port: node["port"].as_u64().unwrap() as u16, ..m.credentials(cluster) }
+    Credentials {
+        host: node["address"].as_str().unwrap().into(),
+        port: node["port"].as_u64().unwrap() as u16,
+        ..m.credentials(cluster)
+    }
 }
 
 /// Deletes the cluster under load, brings it back, and returns what was acknowledged.
@@ -34,12 +38,17 @@ fn no_acknowledged_write_is_lost_with_a_deletion() {
     assert!(there >= acked.len(), "{there} of {} are back", acked.len());
 }
 
-/// The server goes on with its old access rules, so a final backup would miss what clients still write.
+/// The server goes on with its old access rules, so a final backup would miss what clients still
+/// write.
 #[test]
 fn a_server_that_does_not_reload_is_not_deleted_and_serves_on() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
-    let file = m.data().join("nodes").join(m.nodes("pg-one")[0]["id"].as_str().unwrap()).join("data/postgresql.auto.conf");
+    let file = m
+        .data()
+        .join("nodes")
+        .join(m.nodes("pg-one")[0]["id"].as_str().unwrap())
+        .join("data/postgresql.auto.conf");
     let sound = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, format!("{sound}no_such_setting = 'x\n")).unwrap();
     let refused = m.say(&["cluster", "delete", "pg-one", "--yes"]);

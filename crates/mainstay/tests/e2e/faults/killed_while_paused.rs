@@ -1,10 +1,12 @@
-//! Mainstay is killed while client connections are paused at an endpoint, and is not restarted. The connections still resume.
+//! Mainstay is killed while client connections are paused at an endpoint, and is not restarted. The
+//! connections still resume.
 
 use crate::support::Mainstay;
 use mainstay_testkit::until;
 use std::time::{Duration, Instant};
 
-/// New connections wait 8 seconds, and people are promised 10. Beside other tests everything takes longer.
+/// New connections wait 8 seconds, and people are promised 10. Beside other tests everything takes
+/// longer.
 const WITHIN: Duration = Duration::from_secs(40);
 
 /// Kills it when the operation has come to this step, or a later one that is in time.
@@ -13,7 +15,12 @@ fn kill_at(m: &mut Mainstay, args: &[&str], step: &str) -> String {
     assert_eq!(said.code, 0, "{args:?}: {}", said.err);
     let begun = said.json();
     let id = begun["id"].as_str().unwrap().to_string();
-    let names: Vec<String> = begun["steps"].as_array().unwrap().iter().map(|s| s["name"].as_str().unwrap().into()).collect();
+    let names: Vec<String> = begun["steps"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|s| s["name"].as_str().unwrap().into())
+        .collect();
     let wanted = names.iter().position(|n| n == step).unwrap();
     loop {
         let now = m.cli(&["operation", "show", &id]);
@@ -39,11 +46,16 @@ fn a_promotion_ends_without_mainstay() {
     m.psql("pg-one", "create table w(n bigint primary key)");
     let pg = m.credentials("pg-one");
     let mut rows = 0;
-    for (i, step) in ["hold", "stop_writes", "wait_for_position", "promote", "open_endpoint"].into_iter().enumerate() {
+    for (i, step) in ["hold", "stop_writes", "wait_for_position", "promote", "open_endpoint"]
+        .into_iter()
+        .enumerate()
+    {
         let node = format!("pg-one-{}", 2 - i % 2);
         let id = kill_at(&mut m, &["node", "promote", "pg-one", &node, "--yes"], step);
         rows += 1;
-        writes_again(step, || pg.psql(&format!("insert into w values ({rows}) on conflict do nothing")).code == 0);
+        writes_again(step, || {
+            pg.psql(&format!("insert into w values ({rows}) on conflict do nothing")).code == 0
+        });
         m.up();
         let end = m.cli(&["operation", "show", &id]);
         assert!(end["status"] == "succeeded" || end["status"] == "running", "{end}");
@@ -89,13 +101,17 @@ fn a_restore_ends_without_mainstay() {
         });
         m.up();
         m.say(&["operation", "watch", &id]);
-        let expected = match (m.cli(&["operation", "show", &id])["status"] == "succeeded", met.as_str()) {
-            (true, "1") => "1,3",
-            // Killed before clients were held: the row went into the data that the restore replaced afterwards.
-            (true, "2") if step == "hold" => "1",
-            (false, "2") => "1,2,3",
-            other => panic!("{step}: whether it succeeded, and the last row that the write met: {other:?}"),
-        };
+        let expected =
+            match (m.cli(&["operation", "show", &id])["status"] == "succeeded", met.as_str()) {
+                (true, "1") => "1,3",
+                // Killed before clients were held: the row went into the data that the restore
+                // replaced afterwards.
+                (true, "2") if step == "hold" => "1",
+                (false, "2") => "1,2,3",
+                other => panic!(
+                    "{step}: whether it succeeded, and the last row that the write met: {other:?}"
+                ),
+            };
         assert_eq!(m.psql("pg-one", "select string_agg(n::text, ',' order by n) from w"), expected);
         m.psql("pg-one", "delete from w where n > 1");
     }

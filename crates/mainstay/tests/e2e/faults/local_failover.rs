@@ -13,7 +13,10 @@ use std::path::PathBuf;
 pub fn lose(m: &Mainstay, cluster: &str, damaged: impl Fn(&str) -> bool) -> PathBuf {
     let node = m.nodes(cluster)[0].clone();
     let data = m.data().join("nodes").join(node["id"].as_str().unwrap()).join("data");
-    let hit: Vec<_> = files(&data).into_iter().filter(|f| damaged(f.file_name().unwrap().to_str().unwrap())).collect();
+    let hit: Vec<_> = files(&data)
+        .into_iter()
+        .filter(|f| damaged(f.file_name().unwrap().to_str().unwrap()))
+        .collect();
     assert!(!hit.is_empty(), "nothing to damage in {}", data.display());
     let all = family(m, &node);
     for file in hit {
@@ -25,8 +28,14 @@ pub fn lose(m: &Mainstay, cluster: &str, damaged: impl Fn(&str) -> bool) -> Path
 
 /// What receives the primary's log in the first replica.
 fn wal_receiver(m: &Mainstay, cluster: &str) -> Vec<Pid> {
-    let title = |pid: &Pid| std::fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).unwrap_or_default();
-    let found: Vec<Pid> = family(m, &m.nodes(cluster)[1]).into_iter().filter(|pid| title(pid).contains("walreceiver")).collect();
+    let title = |pid: &Pid| {
+        std::fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero()))
+            .unwrap_or_default()
+    };
+    let found: Vec<Pid> = family(m, &m.nodes(cluster)[1])
+        .into_iter()
+        .filter(|pid| title(pid).contains("walreceiver"))
+        .collect();
     assert_eq!(found.len(), 1, "{found:?}");
     found
 }
@@ -34,12 +43,23 @@ fn wal_receiver(m: &Mainstay, cluster: &str) -> Vec<Pid> {
 /// One event, one alert, one new primary, and the old one as it was left.
 fn took_over(m: &Mainstay, cluster: &str, data: &std::path::Path) {
     let is_told = |a: &&Value| a["kind"] == "primary_lost";
-    until("one alert is raised", || m.cli(&["alert", "list", cluster]).as_array().unwrap().iter().filter(is_told).count() == 1);
+    until("one alert is raised", || {
+        m.cli(&["alert", "list", cluster]).as_array().unwrap().iter().filter(is_told).count() == 1
+    });
     let events = m.cli(&["audit", "list", "--action", "failover"]);
     assert_eq!(events.as_array().unwrap().len(), 1, "{events}");
-    until("it has ended", || m.cli(&["operation", "list"]).as_array().unwrap().iter().all(|o| o["finished_at"].is_string()));
+    until("it has ended", || {
+        m.cli(&["operation", "list"])
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|o| o["finished_at"].is_string())
+    });
     let nodes = m.nodes(cluster);
-    let roles: Vec<_> = nodes.iter().map(|n| (n["role"].as_str().unwrap(), n["status"].as_str().unwrap())).collect();
+    let roles: Vec<_> = nodes
+        .iter()
+        .map(|n| (n["role"].as_str().unwrap(), n["status"].as_str().unwrap()))
+        .collect();
     assert_eq!(roles, [("replica", "fenced"), ("primary", "running")], "{nodes:?}");
     assert!(files(data).len() > 1, "the old data are gone");
 }

@@ -1,4 +1,5 @@
-//! Adding, removing, resyncing and rebooting nodes, and forced promotions. Planned promotions are in `sql::promotions`.
+//! Adding, removing, resyncing and rebooting nodes, and forced promotions. Planned promotions are
+//! in `sql::promotions`.
 
 use crate::support::{Mainstay, sql_load};
 use mainstay_testkit::until;
@@ -6,7 +7,12 @@ use mainstay_testkit::until;
 /// Every acknowledged write is there afterwards.
 pub fn none_lost(acked: &[u64], present: &std::collections::HashSet<u64>) {
     let lost: Vec<&u64> = acked.iter().filter(|n| !present.contains(n)).collect();
-    assert!(lost.is_empty(), "{} of {} acknowledged writes lost: {lost:?}", lost.len(), acked.len());
+    assert!(
+        lost.is_empty(),
+        "{} of {} acknowledged writes lost: {lost:?}",
+        lost.len(),
+        acked.len()
+    );
 }
 
 pub fn sql_present(m: &Mainstay) -> std::collections::HashSet<u64> {
@@ -17,11 +23,19 @@ pub fn promoted(m: &Mainstay, cluster: &str, node: &str) {
     let nodes = m.nodes(cluster);
     for n in &nodes {
         let expected = if n["name"] == node { "primary" } else { "replica" };
-        assert_eq!((n["role"].as_str(), n["status"].as_str()), (Some(expected), Some("running")), "{nodes:?}");
+        assert_eq!(
+            (n["role"].as_str(), n["status"].as_str()),
+            (Some(expected), Some("running")),
+            "{nodes:?}"
+        );
     }
     let backups = m.cli(&["backup", "list", cluster]);
     let newest = &backups[0];
-    assert_eq!((newest["kind"].as_str(), newest["status"].as_str()), (Some("promotion"), Some("completed")), "{newest}");
+    assert_eq!(
+        (newest["kind"].as_str(), newest["status"].as_str()),
+        (Some("promotion"), Some("completed")),
+        "{newest}"
+    );
 }
 
 #[test]
@@ -37,7 +51,11 @@ fn nodes_come_and_go() {
     assert_eq!(m.cli(&["cluster", "show", "pg-one"])["mode"], "primary-replica");
     m.cli(&["cluster", "resync", "pg-one", "--yes"]);
     m.cli(&["node", "restart", "pg-one", "pg-one-2", "--yes"]);
-    assert_eq!(m.say(&["node", "remove", "pg-one", "pg-one-1", "--yes"]).code, 4, "the primary is not removed");
+    assert_eq!(
+        m.say(&["node", "remove", "pg-one", "pg-one-1", "--yes"]).code,
+        4,
+        "the primary is not removed"
+    );
     m.cli(&["node", "remove", "pg-one", "pg-one-2", "--yes"]);
     assert_eq!(m.nodes("pg-one").len(), 1);
     assert_eq!(m.psql("pg-one", "select count(*) from w"), "1");
@@ -66,7 +84,9 @@ fn plans_say_what_they_come_to() {
         assert_eq!(session.ask("select 1").as_deref(), Some("1"));
     }
     let numbers = |args: &[&str]| m.cli(&[args, &["--dry-run"]].concat())["numbers"].clone();
-    let is = |n: &serde_json::Value, name: &str, value: u64| assert_eq!(n[name].as_u64(), Some(value), "{name}: {n}");
+    let is = |n: &serde_json::Value, name: &str, value: u64| {
+        assert_eq!(n[name].as_u64(), Some(value), "{name}: {n}")
+    };
 
     let deleted = numbers(&["cluster", "delete", "pg-one"]);
     is(&deleted, "connections_cut", 3);
@@ -75,7 +95,8 @@ fn plans_say_what_they_come_to() {
     let unsaved = numbers(&["cluster", "delete", "pg-one", "--skip-final-backup"]);
     is(&unsaved, "backups_left", 2);
     is(&unsaved, "backups_removed", 0);
-    let erased = numbers(&["cluster", "delete", "pg-one", "--skip-final-backup", "--delete-backups"]);
+    let erased =
+        numbers(&["cluster", "delete", "pg-one", "--skip-final-backup", "--delete-backups"]);
     is(&erased, "backups_left", 0);
     is(&erased, "backups_removed", 2);
     let promoted = numbers(&["node", "promote", "pg-one", "pg-one-2"]);
@@ -86,14 +107,19 @@ fn plans_say_what_they_come_to() {
     is(&removed, "replicas_left", 1);
     is(&removed, "backups_left", 2);
     assert!(removed["connections_cut"].is_u64(), "{removed}");
-    let (one, all) = (numbers(&["cluster", "resync", "pg-one", "--node", "pg-one-2"]), numbers(&["cluster", "resync", "pg-one"]));
+    let (one, all) = (
+        numbers(&["cluster", "resync", "pg-one", "--node", "pg-one-2"]),
+        numbers(&["cluster", "resync", "pg-one"]),
+    );
     let bytes = |n: &serde_json::Value| n["bytes_to_copy"].as_u64().unwrap();
     assert!(bytes(&one) > 1_000_000, "{one} {all}");
     assert!(bytes(&all) > bytes(&one), "{one} {all}");
     is(&numbers(&["cluster", "allow", "pg-one", "--set", "10.0.0.0/8"]), "connections_cut", 3);
     is(&numbers(&["cluster", "allow", "pg-one", "--set", "127.0.0.0/8"]), "connections_cut", 0);
     // What a person reads.
-    let said = crate::support::said(m.command(&["node", "promote", "pg-one", "pg-one-2", "--dry-run"]).output().unwrap());
+    let said = crate::support::said(
+        m.command(&["node", "promote", "pg-one", "pg-one-2", "--dry-run"]).output().unwrap(),
+    );
     assert!(said.out.contains("connections cut: 3"), "{}", said.out);
     assert!(said.out.contains("replicas left: 2"), "{}", said.out);
     // None of it was done, and what cannot be asked is not known rather than none.
@@ -109,9 +135,14 @@ fn plans_say_what_they_come_to() {
 /// Every process that works in the node's data directory.
 pub fn family(m: &Mainstay, node: &serde_json::Value) -> Vec<rustix::process::Pid> {
     let data = m.data().join("nodes").join(node["id"].as_str().unwrap()).join("data");
-    let pids = std::fs::read_dir("/proc").unwrap().flatten().filter_map(|e| e.file_name().to_string_lossy().parse::<i32>().ok());
-    let works_there = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == data);
-    let found: Vec<_> = pids.filter(works_there).filter_map(rustix::process::Pid::from_raw).collect();
+    let pids = std::fs::read_dir("/proc")
+        .unwrap()
+        .flatten()
+        .filter_map(|e| e.file_name().to_string_lossy().parse::<i32>().ok());
+    let works_there =
+        |pid: &i32| std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd == data);
+    let found: Vec<_> =
+        pids.filter(works_there).filter_map(rustix::process::Pid::from_raw).collect();
     assert!(!found.is_empty(), "nothing works in {}", data.display());
     found
 }
@@ -122,13 +153,17 @@ pub fn signal(family: &[rustix::process::Pid], signal: rustix::process::Signal) 
     }
 }
 
-/// The old primary may have writes that no other node has, so only a resync makes it a replica again.
+/// The old primary may have writes that no other node has, so only a resync makes it a replica
+/// again.
 fn fenced_until_resynced(m: &mut Mainstay, cluster: &str, old: &str) {
     let status = |m: &Mainstay| m.nodes(cluster).into_iter().find(|n| n["name"] == old).unwrap();
     let node = status(m);
     assert_eq!(node["status"], "fenced", "{node}");
     let remedies = m.cli(&["cluster", "repair", cluster])["remedies"].to_string();
-    assert!(remedies.contains(&format!("mainstay cluster resync {cluster} --node {old}")), "{remedies}");
+    assert!(
+        remedies.contains(&format!("mainstay cluster resync {cluster} --node {old}")),
+        "{remedies}"
+    );
     m.kill();
     m.up();
     m.cli(&["cluster", "restart", cluster, "--yes"]);
@@ -148,7 +183,10 @@ fn given_up(m: &Mainstay, cluster: &str, node: &str) {
     let plan = m.cli(&[&forced[..], &["--dry-run"]].concat());
     assert_eq!(plan["kind"], "force_promote", "{plan}");
     assert!(plan["numbers"]["seconds_unseen"].is_u64(), "{plan}");
-    assert!(plan["warnings"][0].as_str().unwrap().starts_with("the data loss is unknown"), "{plan}");
+    assert!(
+        plan["warnings"][0].as_str().unwrap().starts_with("the data loss is unknown"),
+        "{plan}"
+    );
     let without_a_yes = m.say(&forced);
     assert_eq!(without_a_yes.code, 2, "{}", without_a_yes.err);
     let done = m.say(&[&forced[..], &["--yes"]].concat());
@@ -176,9 +214,15 @@ fn a_postgres_that_hangs_is_given_up_only_when_that_is_said() {
     let present = sql_present(&m);
     // What was acknowledged by the new primary is there; what is lost is the old one's tail.
     let lost: Vec<u64> = acked.iter().copied().filter(|n| !present.contains(n)).collect();
-    let kept_before = acked.iter().filter(|n| present.contains(n) && lost.first().is_some_and(|first| *n > first)).count();
+    let kept_before = acked
+        .iter()
+        .filter(|n| present.contains(n) && lost.first().is_some_and(|first| *n > first))
+        .count();
     assert!(present.contains(acked.last().unwrap()), "{lost:?}");
-    assert!(lost.windows(2).all(|pair| pair[1] == pair[0] + 1), "a hole of {lost:?}, {kept_before} kept after it");
+    assert!(
+        lost.windows(2).all(|pair| pair[1] == pair[0] + 1),
+        "a hole of {lost:?}, {kept_before} kept after it"
+    );
     fenced_until_resynced(&mut m, "pg-one", "pg-one-1");
     assert_eq!(sql_present(&m), present);
 }
@@ -196,7 +240,16 @@ fn a_postgres_that_hangs_is_restarted_without_a_checkpoint() {
 #[test]
 fn a_dead_engine_of_the_redis_family_is_given_up_only_when_that_is_said() {
     let mut m = Mainstay::start();
-    m.cli(&["cluster", "create", "kv-one", "--engine", m.kv(), "--replicas", "1", "--no-auto-failover"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "kv-one",
+        "--engine",
+        m.kv(),
+        "--replicas",
+        "1",
+        "--no-auto-failover",
+    ]);
     m.redis("kv-one", &["set", "before", "1"]);
     let node = m.nodes("kv-one")[0].clone();
     until("the replica follows", || m.nodes("kv-one")[1]["lag_bytes"] == 0);
@@ -206,7 +259,9 @@ fn a_dead_engine_of_the_redis_family_is_given_up_only_when_that_is_said() {
     std::fs::rename(&data, data.with_file_name("elsewhere")).unwrap();
     signal(&old, rustix::process::Signal::KILL);
     let typed = "mainstay node promote kv-one kv-one-2 --allow-data-loss";
-    until("people are told what to type", || m.cli(&["alert", "list", "kv-one"]).to_string().contains(typed));
+    until("people are told what to type", || {
+        m.cli(&["alert", "list", "kv-one"]).to_string().contains(typed)
+    });
     given_up(&m, "kv-one", "kv-one-2");
     assert_eq!(m.redis("kv-one", &["get", "before"]), "1");
     m.redis("kv-one", &["set", "after", "1"]);

@@ -53,28 +53,48 @@ impl Prometheus {
         std::fs::write(&config_file, config.to_string()).unwrap();
         let address = format!("127.0.0.1:{}", reserve_port([127, 0, 0, 1]));
         let mut command = Command::new("prometheus");
-        command.arg("--config.file").arg(config_file).arg("--storage.tsdb.path").arg(m.dir.join("prometheus"));
+        command
+            .arg("--config.file")
+            .arg(config_file)
+            .arg("--storage.tsdb.path")
+            .arg(m.dir.join("prometheus"));
         command.args(["--web.listen-address", &address, "--log.level", "warn"]);
         Prometheus { url: format!("http://{address}"), _process: Session::of(command) }
     }
 
     fn has_data(&self, query: &str) -> bool {
-        let output = Command::new("promtool").args(["query", "instant", "--format", "json", &self.url, query]).output().unwrap();
+        let output = Command::new("promtool")
+            .args(["query", "instant", "--format", "json", &self.url, query])
+            .output()
+            .unwrap();
         let result = saw(said(output));
-        result.code == 0 && result.json().as_array().unwrap().iter().any(|sample| sample["value"][1] != "NaN")
+        result.code == 0
+            && result.json().as_array().unwrap().iter().any(|sample| sample["value"][1] != "NaN")
     }
 }
 
 /// With the values that Grafana gives the variables for all projects and clusters.
 fn dashboard_queries() -> Vec<String> {
-    let filled = dashboard().replace("$project", ".*").replace("$cluster", ".*").replace("$__rate_interval", "1m");
+    let filled = dashboard()
+        .replace("$project", ".*")
+        .replace("$cluster", ".*")
+        .replace("$__rate_interval", "1m");
     let parsed: Value = serde_json::from_str(&filled).unwrap();
-    let targets = parsed["panels"].as_array().unwrap().iter().filter_map(|panel| panel["targets"].as_array()).flatten();
+    let targets = parsed["panels"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(|panel| panel["targets"].as_array())
+        .flatten();
     targets.map(|target| target["expr"].as_str().unwrap().to_string()).collect()
 }
 
 fn download_metrics(m: &Mainstay, file: &Path) {
-    let status = Command::new("curl").args(["-fsS", "--noproxy", "*", "-o"]).arg(file).arg(format!("{}/metrics", m.url)).status();
+    let status = Command::new("curl")
+        .args(["-fsS", "--noproxy", "*", "-o"])
+        .arg(file)
+        .arg(format!("{}/metrics", m.url))
+        .status();
     assert!(status.unwrap().success());
 }
 
@@ -82,7 +102,11 @@ fn download_metrics(m: &Mainstay, file: &Path) {
 fn the_rules_are_valid_and_fire() {
     if has_prometheus() {
         assert_accepted(Command::new("promtool").args(["check", "rules"]).arg(rules()));
-        assert_accepted(Command::new("promtool").args(["test", "rules"]).arg(project().join("tests/prometheus/rules-test.yml")));
+        assert_accepted(
+            Command::new("promtool")
+                .args(["test", "rules"])
+                .arg(project().join("tests/prometheus/rules-test.yml")),
+        );
     }
 }
 
@@ -92,7 +116,15 @@ fn each_query_of_the_dashboard_returns_data() {
     let prometheus = Prometheus::scraping(&m);
     m.cli(&["alert", "thresholds", "--set", "disk_percent=1"]);
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
-    m.cli(&["cluster", "create", "blog", "--engine", "mariadb", "--set", "innodb_log_file_size=32MB"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "blog",
+        "--engine",
+        "mariadb",
+        "--set",
+        "innodb_log_file_size=32MB",
+    ]);
     m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
     m.cli(&["backup", "create", "shop"]);
     until("a counter has grown", || {
@@ -107,13 +139,24 @@ fn each_query_of_the_dashboard_returns_data() {
 
     // A misspelled name would go unnoticed in one side of an `or`, and in a rule.
     let shipped = dashboard() + std::fs::read_to_string(rules()).unwrap().as_str();
-    for name in shipped.split(|c: char| !c.is_ascii_lowercase() && c != '_').filter(|word| word.starts_with("mainstay_")) {
+    for name in shipped
+        .split(|c: char| !c.is_ascii_lowercase() && c != '_')
+        .filter(|word| word.starts_with("mainstay_"))
+    {
         until(name, || prometheus.has_data(name));
     }
-    until("Mainstay's alert about the disk fires", || prometheus.has_data(r#"ALERTS{alertstate="firing", kind=~"disk_.*"}"#));
-    assert!(!prometheus.has_data(r#"ALERTS{alertstate="firing", alertname="MainstayClusterDown"}"#));
+    until("Mainstay's alert about the disk fires", || {
+        prometheus.has_data(r#"ALERTS{alertstate="firing", kind=~"disk_.*"}"#)
+    });
+    assert!(
+        !prometheus.has_data(r#"ALERTS{alertstate="firing", alertname="MainstayClusterDown"}"#)
+    );
 
     let file = m.dir.join("metrics.txt");
     download_metrics(&m, &file);
-    assert_accepted(Command::new("promtool").args(["check", "metrics"]).stdin(Stdio::from(std::fs::File::open(file).unwrap())));
+    assert_accepted(
+        Command::new("promtool")
+            .args(["check", "metrics"])
+            .stdin(Stdio::from(std::fs::File::open(file).unwrap())),
+    );
 }

@@ -1,5 +1,6 @@
-//! Pairs of failures on real engines and three hosts. The test knows nothing but the commands that `cluster repair` prints.
-//! `make test` has one fixed pair. `make soak` has ten for each engine, which `MAINSTAY_SEED` chooses.
+//! Pairs of failures on real engines and three hosts. The test knows nothing but the commands that
+//! `cluster repair` prints. `make test` has one fixed pair. `make soak` has ten for each engine,
+//! which `MAINSTAY_SEED` chooses.
 
 use crate::{
     hosts::voting::fleet_with,
@@ -37,8 +38,14 @@ enum Failure {
     RestartControlPlane,
 }
 
-const FAILURES: [Failure; 6] =
-    [Failure::Crash, Failure::Hang, Failure::LoseData, Failure::PowerCut, Failure::LoseHost, Failure::RestartControlPlane];
+const FAILURES: [Failure; 6] = [
+    Failure::Crash,
+    Failure::Hang,
+    Failure::LoseData,
+    Failure::PowerCut,
+    Failure::LoseHost,
+    Failure::RestartControlPlane,
+];
 
 /// A failure and its host. The first node is on `b`.
 type Pair = [(Failure, &'static str); 2];
@@ -58,8 +65,10 @@ impl Run {
     fn inject(&mut self, (failure, host): (Failure, &str)) {
         let (machine, _) = self.host(host);
         let nodes = machine.data.join("nodes");
-        let works_there =
-            |pid: &Pid| std::fs::read_link(format!("/proc/{}/cwd", pid.as_raw_nonzero())).is_ok_and(|cwd| cwd.starts_with(&nodes));
+        let works_there = |pid: &Pid| {
+            std::fs::read_link(format!("/proc/{}/cwd", pid.as_raw_nonzero()))
+                .is_ok_and(|cwd| cwd.starts_with(&nodes))
+        };
         let mut servers = machine.pids(nodes.to_str().unwrap());
         servers.extend(machine.pids("").into_iter().filter(works_there));
         // The first failure may have ended them.
@@ -74,7 +83,9 @@ impl Run {
             Failure::LoseData => {
                 send(Signal::STOP);
                 for node in std::fs::read_dir(&nodes).unwrap().flatten() {
-                    files(&node.path().join("data")).iter().for_each(|file| std::fs::remove_file(file).unwrap());
+                    files(&node.path().join("data"))
+                        .iter()
+                        .for_each(|file| std::fs::remove_file(file).unwrap());
                 }
                 send(Signal::KILL);
             }
@@ -91,8 +102,11 @@ impl Run {
         let client = Client::of(&self.fleet.m, "shop");
         let is_postgres = self.engine == "postgres";
         let (tell, told) = mpsc::channel();
-        let sql = format!("create table if not exists numbers (n int); insert into numbers values ({n})");
-        std::thread::spawn(move || tell.send(if is_postgres { client.login.psql(&sql).code == 0 } else { client.write(n) }));
+        let sql =
+            format!("create table if not exists numbers (n int); insert into numbers values ({n})");
+        std::thread::spawn(move || {
+            tell.send(if is_postgres { client.login.psql(&sql).code == 0 } else { client.write(n) })
+        });
         let is_written = told.recv_timeout(Duration::from_secs(5)).unwrap_or(false);
         if is_written {
             self.written.insert(n);
@@ -103,7 +117,13 @@ impl Run {
 
     fn numbers(&self) -> BTreeSet<u64> {
         match self.engine {
-            "postgres" => self.fleet.m.psql("shop", "select n from numbers").split_whitespace().map(|n| n.parse().unwrap()).collect(),
+            "postgres" => self
+                .fleet
+                .m
+                .psql("shop", "select n from numbers")
+                .split_whitespace()
+                .map(|n| n.parse().unwrap())
+                .collect(),
             _ => Client::of(&self.fleet.m, "shop").numbers().unwrap(),
         }
     }
@@ -120,10 +140,20 @@ impl Run {
             }
             assert!(tried.len() <= MAX_REMEDIES, "the remedies do not end: {repair:#}");
             assert!(begun.elapsed() < TIMEOUT, "the remedies do not end: {repair:#}");
-            let is_lost = |host: &Value| self.pair.iter().any(|(failure, name)| *failure == Failure::LoseHost && host == name);
-            let is_declined = |remedy: &Value| remedy["action"] == "manual" && (remedy["target"].is_null() || is_lost(&remedy["target"]));
-            let is_tried =
-                |remedy: &Value| tried.iter().any(|earlier| ["action", "target", "reason"].iter().all(|key| earlier[key] == remedy[key]));
+            let is_lost = |host: &Value| {
+                self.pair
+                    .iter()
+                    .any(|(failure, name)| *failure == Failure::LoseHost && host == name)
+            };
+            let is_declined = |remedy: &Value| {
+                remedy["action"] == "manual"
+                    && (remedy["target"].is_null() || is_lost(&remedy["target"]))
+            };
+            let is_tried = |remedy: &Value| {
+                tried.iter().any(|earlier| {
+                    ["action", "target", "reason"].iter().all(|key| earlier[key] == remedy[key])
+                })
+            };
             let next = offered.iter().find(|remedy| !is_declined(remedy) && !is_tried(remedy));
             match next.filter(|remedy| remedy["action"] != "wait") {
                 Some(remedy) => tried.extend(self.follow(remedy).then(|| remedy.clone())),
@@ -140,16 +170,21 @@ impl Run {
             machine.start(m);
             return true;
         };
-        let answer = self.fleet.m.say(&command.split(' ').skip(1).chain(["--yes"]).collect::<Vec<_>>());
+        let answer =
+            self.fleet.m.say(&command.split(' ').skip(1).chain(["--yes"]).collect::<Vec<_>>());
         eprintln!("  exit {}: {}", answer.code, answer.err.lines().last().unwrap_or_default());
         // An operation that fails was not refused.
         if answer.code > 1 && !answer.err.contains("the operation is stuck") {
             let again = self.fleet.m.cli(&["cluster", "repair", "shop"]);
             let is_busy = answer.err.contains("to follow the running operation");
-            assert!(is_busy || !again["remedies"].as_array().unwrap().contains(remedy), "{command} was refused: {answer:?}");
+            assert!(
+                is_busy || !again["remedies"].as_array().unwrap().contains(remedy),
+                "{command} was refused: {answer:?}"
+            );
             return false;
         }
-        // Only the write before the backup is certain after that. No pair destroys all copies of it.
+        // Only the write before the backup is certain after that. No pair destroys all copies of
+        // it.
         if remedy["loss"] != "none" && remedy["action"] == "restore" {
             self.written.retain(|n| *n == 0);
         }
@@ -161,7 +196,23 @@ fn survives(engine: &'static str, options: &[&str], pair: Pair, repair: fn(&mut 
     eprintln!("{engine} {options:?}: {pair:?}");
     let unpacked = BTreeSet::from(["etcd", engine]).into_iter().filter(|name| *name != "postgres");
     let Some(fleet) = fleet_with(&Vec::from_iter(unpacked)) else { return };
-    fleet.m.cli(&[&["cluster", "create", "shop", "--engine", engine, "--replicas", "2", "--host", "b,c,a"], options].concat());
+    fleet.m.cli(
+        &[
+            &[
+                "cluster",
+                "create",
+                "shop",
+                "--engine",
+                engine,
+                "--replicas",
+                "2",
+                "--host",
+                "b,c,a",
+            ],
+            options,
+        ]
+        .concat(),
+    );
     let mut run = Run { fleet, engine, pair, written: BTreeSet::new() };
     until("it serves", || run.write(0));
     run.fleet.m.cli(&["backup", "create", "shop"]);
@@ -183,7 +234,12 @@ fn survives_random_pairs(engine: &'static str, options: &[&str]) {
         survives(
             engine,
             options,
-            [(); 2].map(|()| (FAILURES[random.random_range(0..FAILURES.len())], ["b", "c"][random.random_range(0..2)])),
+            [(); 2].map(|()| {
+                (
+                    FAILURES[random.random_range(0..FAILURES.len())],
+                    ["b", "c"][random.random_range(0..2)],
+                )
+            }),
             Run::repair,
         );
     }
@@ -191,9 +247,17 @@ fn survives_random_pairs(engine: &'static str, options: &[&str]) {
 
 #[test]
 fn a_replica_loses_its_data_and_the_control_plane_restarts() {
-    survives("valkey", &[], [(Failure::LoseData, "c"), (Failure::RestartControlPlane, "c")], |run| {
-        assert_eq!(run.fleet.m.cli(&["cluster", "repair", "shop", "--yes"])["status"], "running");
-    });
+    survives(
+        "valkey",
+        &[],
+        [(Failure::LoseData, "c"), (Failure::RestartControlPlane, "c")],
+        |run| {
+            assert_eq!(
+                run.fleet.m.cli(&["cluster", "repair", "shop", "--yes"])["status"],
+                "running"
+            );
+        },
+    );
 }
 
 #[test]
@@ -211,7 +275,10 @@ fn pairs_of_mariadb() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn pairs_of_galera() {
-    survives_random_pairs("mariadb", &["--set", "innodb_log_file_size=32MB", "--mode", "multi-primary"]);
+    survives_random_pairs(
+        "mariadb",
+        &["--set", "innodb_log_file_size=32MB", "--mode", "multi-primary"],
+    );
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Upgrade from a released version: the current binary takes over its unfinished operations and its gateway.
+//! Upgrade from a released version: the current binary takes over its unfinished operations and its
+//! gateway.
 
 use crate::{
     faults::killed_at_each_step::{end, follow},
@@ -8,7 +9,8 @@ use crate::{
 
 const ROWS: &str = "select count(*), sum(n) from w";
 
-/// Each case gets a data directory of its own, as the release cannot open one that today's program has changed.
+/// Each case gets a data directory of its own, as the release cannot open one that today's program
+/// has changed.
 fn interrupt(release: &str, command: &str, step: &str) -> Mainstay {
     let mut m = Mainstay::start_through(&[], release, &[]);
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"]);
@@ -53,7 +55,8 @@ fn unfinished_operations_continue() {
 #[ignore = "soak"]
 fn the_gateway_stays_until_it_is_replaced_by_the_command() {
     let Some(dir) = unpacked_dir("third-release") else { return };
-    let mut m = Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
+    let mut m =
+        Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
     m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
     m.psql("shop", "create table w(n bigint primary key)");
     let shop = m.credentials("shop");
@@ -80,5 +83,7 @@ fn the_gateway_stays_until_it_is_replaced_by_the_command() {
     let errors = knocker.errors();
     assert!(errors.is_empty() || log.contains("cannot be copied"), "{errors:?}");
     let acknowledged = load.end();
-    assert!(m.psql("shop", "select count(*) from w").parse::<usize>().unwrap() >= acknowledged.len());
+    assert!(
+        m.psql("shop", "select count(*) from w").parse::<usize>().unwrap() >= acknowledged.len()
+    );
 }

@@ -1,4 +1,5 @@
-//! Webhook notifications with a real receiver: signatures, and a receiver that hangs, is down, or returns after Mainstay was killed.
+//! Webhook notifications with a real receiver: signatures, and a receiver that hangs, is down, or
+//! returns after Mainstay was killed.
 
 use crate::support::Mainstay;
 use mainstay_testkit::until;
@@ -34,8 +35,13 @@ impl Request {
     /// As any receiver would: recomputed from the secret, the time in the header and the body.
     fn is_signed(&self) -> bool {
         let said = self.header("mainstay-signature");
-        let t: i64 = said.strip_prefix("t=").and_then(|s| s.split(',').next()).unwrap().parse().unwrap();
-        said == mainstay_notifiers::sign(SECRET, mainstay_model::Time::from_micros(t * 1_000_000), &self.body)
+        let t: i64 =
+            said.strip_prefix("t=").and_then(|s| s.split(',').next()).unwrap().parse().unwrap();
+        said == mainstay_notifiers::sign(
+            SECRET,
+            mainstay_model::Time::from_micros(t * 1_000_000),
+            &self.body,
+        )
     }
 }
 
@@ -82,16 +88,26 @@ impl Receiver {
 
     /// How many messages have this text.
     pub fn count(&self, text: &str) -> usize {
-        self.got.lock().unwrap().iter().filter(|request| String::from_utf8_lossy(&request.body).contains(text)).count()
+        self.got
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|request| String::from_utf8_lossy(&request.body).contains(text))
+            .count()
     }
 
     /// Waits until `count` messages of the event have come, and returns their delivery ids.
     fn has(&self, event: &str, count: usize) -> Vec<String> {
         until(&format!("{count} of {event} arrive"), || {
             let got = self.got.lock().unwrap();
-            let ids: Vec<String> =
-                got.iter().filter(|r| r.header("mainstay-event") == event).map(|r| r.header("mainstay-delivery").into()).collect();
-            (ids.len() >= count).then_some(ids).ok_or_else(|| Vec::from_iter(got.iter().map(|r| r.header("mainstay-event").to_string())))
+            let ids: Vec<String> = got
+                .iter()
+                .filter(|r| r.header("mainstay-event") == event)
+                .map(|r| r.header("mainstay-delivery").into())
+                .collect();
+            (ids.len() >= count).then_some(ids).ok_or_else(|| {
+                Vec::from_iter(got.iter().map(|r| r.header("mainstay-event").to_string()))
+            })
         })
     }
 }
@@ -110,7 +126,10 @@ fn answer(mut stream: TcpStream) -> Option<Request> {
     let mut chunk = [0; 4096];
     loop {
         if let Some(end) = bytes.windows(4).position(|w| w == b"\r\n\r\n") {
-            let request = Request { head: String::from_utf8_lossy(&bytes[..end]).into_owned(), body: bytes[end + 4..].to_vec() };
+            let request = Request {
+                head: String::from_utf8_lossy(&bytes[..end]).into_owned(),
+                body: bytes[end + 4..].to_vec(),
+            };
             if request.body.len() >= request.header("content-length").parse().ok()? {
                 stream.write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n").ok()?;
                 return Some(request);
@@ -139,32 +158,73 @@ fn people_are_told() {
     let own = m.url.clone();
     std::fs::write(&secret, format!("{SECRET}\n")).unwrap();
     let secret = secret.to_str().unwrap();
-    let added =
-        m.cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", &receiver.url(), "--secret-file", secret, "--events", "all"]);
+    let added = m.cli(&[
+        "notifier",
+        "add",
+        "ops",
+        "--kind",
+        "webhook",
+        "--url",
+        &receiver.url(),
+        "--secret-file",
+        secret,
+        "--events",
+        "all",
+    ]);
     assert!(added["target"] == format!("http://127.0.0.1:{}/…", receiver.port), "{added}");
     assert!(added["events"][0] == "all", "{added}");
-    let drawn = m.cli(&["notifier", "add", "deaf", "--kind", "webhook", "--url", &hanging.url(), "--events", "backup_succeeded"]);
+    let drawn = m.cli(&[
+        "notifier",
+        "add",
+        "deaf",
+        "--kind",
+        "webhook",
+        "--url",
+        &hanging.url(),
+        "--events",
+        "backup_succeeded",
+    ]);
     assert!(drawn["secret"].as_str().is_some_and(|s| s.len() >= 32), "{drawn}");
     let url_file = m.dir.join("own.url");
     std::fs::write(&url_file, format!("{own}\n")).unwrap();
-    let said = m.say(&["notifier", "add", "own", "--kind", "slack", "--url-file", url_file.to_str().unwrap()]);
+    let said = m.say(&[
+        "notifier",
+        "add",
+        "own",
+        "--kind",
+        "slack",
+        "--url-file",
+        url_file.to_str().unwrap(),
+    ]);
     assert!(said.code == 2, "{said:?}");
     assert!(said.err.contains("Mainstay itself listens on this address"), "{said:?}");
     let said = m.say(&["notifier", "add", "own", "--kind", "webhook", "--url", &own]);
     assert!(said.code == 2, "{} {}", said.code, said.err);
-    assert!(said.err.contains("Mainstay itself listens on this address"), "{} {}", said.code, said.err);
+    assert!(
+        said.err.contains("Mainstay itself listens on this address"),
+        "{} {}",
+        said.code,
+        said.err
+    );
 
     // A receiver that hangs delays no backup and no other receiver.
     let begun = Instant::now();
     let backup = m.cli(&["backup", "create", "shop"]);
-    assert!(begun.elapsed() < alone * 20 + Duration::from_secs(60), "{:?} instead of {alone:?}", begun.elapsed());
+    assert!(
+        begun.elapsed() < alone * 20 + Duration::from_secs(60),
+        "{:?} instead of {alone:?}",
+        begun.elapsed()
+    );
     receiver.has("backup_succeeded", 1);
     let (told, signed) = {
         let got = receiver.got.lock().unwrap();
         (got[0].json(), got[0].is_signed())
     };
     assert!(signed, "{told}");
-    assert_eq!((&told["object"], &told["cluster"], &told["good"]), (&backup["id"], &"shop".into(), &true.into()));
+    assert_eq!(
+        (&told["object"], &told["cluster"], &told["good"]),
+        (&backup["id"], &"shop".into(), &true.into())
+    );
     assert_eq!(m.cli(&["notifier", "show", "deaf"])["pending"], 1);
 
     assert_eq!(m.cli(&["notifier", "test", "ops"])["said"], "204 No Content");

@@ -22,7 +22,9 @@ use serde_json::Value;
 use std::time::Duration;
 
 fn all_run(m: &Mainstay, cluster: &str) {
-    until(&format!("all nodes of {cluster} run"), || m.nodes(cluster).iter().all(|n| n["status"] == "running"));
+    until(&format!("all nodes of {cluster} run"), || {
+        m.nodes(cluster).iter().all(|n| n["status"] == "running")
+    });
 }
 
 fn id(object: &Value) -> &str {
@@ -33,7 +35,11 @@ fn id(object: &Value) -> &str {
 fn postgres_is_promoted_from_host_to_host_and_comes_back_at_any_moment() {
     let Some(fleet) = Fleet::start(&[]) else { return };
     over_and_over(&fleet.m, "postgres", None);
-    assert_eq!(placed(&fleet.m, "shop").replace('*', ""), "shop-1@a shop-2@c shop-3@b", "another region comes first");
+    assert_eq!(
+        placed(&fleet.m, "shop").replace('*', ""),
+        "shop-1@a shop-2@c shop-3@b",
+        "another region comes first"
+    );
 }
 
 fn of_the_mysql_family(engine: &str) {
@@ -58,7 +64,17 @@ fn mysql_too() {
 #[test]
 fn everything_works_away_from_the_first_host() {
     let Some(Fleet { m, b, c, .. }) = &Fleet::start(&[]) else { return };
-    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1", "--host", "b,c"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        "postgres",
+        "--replicas",
+        "1",
+        "--host",
+        "b,c",
+    ]);
     m.cli(&["cluster", "create", "cache", "--engine", m.kv(), "--host", "c"]);
     m.cli(&["cluster", "allow", "shop", "--set", "127.0.0.1", "--yes"]);
     m.cli(&["group", "create", "store", "shop", "cache"]);
@@ -75,7 +91,8 @@ fn everything_works_away_from_the_first_host() {
     let backup = m.cli(&["backup", "create", "shop"]);
     assert_ne!(last_read(), before, "it was not read from the replica");
     m.psql("shop", "drop table big");
-    let copied = m.cli(&["restore", "extract", id(&backup), "--table", "big", "--to", "shop", "--yes"]);
+    let copied =
+        m.cli(&["restore", "extract", id(&backup), "--table", "big", "--to", "shop", "--yes"]);
     assert_eq!(copied["restored"]["method"], "partial", "{copied}");
     assert!(script(m, &["shop"], "select count(*) from big;\n").out.contains("50000"));
     assert!(m.cli(&["node", "logs", "shop", "shop-2"]).to_string().contains("ready to accept"));
@@ -85,15 +102,24 @@ fn everything_works_away_from_the_first_host() {
     assert!(activity["largest"].to_string().contains("big"), "{activity}");
     assert!(m.say(&["node", "logs", "shop", "shop-2", "--all"]).out.contains("ready to accept"));
     assert!(m.cli(&["cluster", "browse", "shop", "big"])["next_cursor"].is_string());
-    assert!(m.cli(&["node", "metrics", "shop", "shop-2"])["data_bytes"].as_u64().unwrap() > 1 << 20);
+    assert!(
+        m.cli(&["node", "metrics", "shop", "shop-2"])["data_bytes"].as_u64().unwrap() > 1 << 20
+    );
     assert!(m.cli(&["disk", "list"]).to_string().contains("\"b:/"));
 
     let file = m.dir.join("recovery.key");
     m.cli(&["project", "recovery-key", "default", "--file", file.to_str().unwrap()]);
-    let key = mainstay_model::secret::recovery_key(&std::fs::read_to_string(&file).unwrap()).unwrap();
+    let key =
+        mainstay_model::secret::recovery_key(&std::fs::read_to_string(&file).unwrap()).unwrap();
     let mut grep = std::process::Command::new("grep");
-    grep.args(["-rlF", "-e", key.reveal()]).arg(&file).args([b, c].map(|host| host.data.join("agent")));
-    assert_eq!(String::from_utf8_lossy(&grep.output().unwrap().stdout).trim(), file.to_str().unwrap(), "a host has the recovery key");
+    grep.args(["-rlF", "-e", key.reveal()])
+        .arg(&file)
+        .args([b, c].map(|host| host.data.join("agent")));
+    assert_eq!(
+        String::from_utf8_lossy(&grep.output().unwrap().stdout).trim(),
+        file.to_str().unwrap(),
+        "a host has the recovery key"
+    );
     for cluster in ["shop", "cache"] {
         m.say(&["group", "delete", "store", "--yes"]);
         m.cli(&["cluster", "delete", cluster, "--yes", "--skip-final-backup"]);
@@ -112,20 +138,37 @@ fn a_backup_and_its_restore_cross_the_link_compressed() {
     let backup = m.cli(&["backup", "create", "shop"]);
     let stored = backup["copies"][0]["added_bytes"].as_u64().unwrap();
     let sent = b.link_bytes() - before;
-    assert!((stored / 2..stored * 13 / 10).contains(&sent), "{sent} bytes on the link for {stored} stored");
+    assert!(
+        (stored / 2..stored * 13 / 10).contains(&sent),
+        "{sent} bytes on the link for {stored} stored"
+    );
 
     m.psql("shop", "truncate big");
     let before = b.link_bytes();
     m.cli(&["restore", "run", id(&backup), "--to", "shop", "--yes"]);
     // The safety backup takes the link too.
-    assert!(b.link_bytes() - before < stored * 3, "{} bytes on the link for {stored} stored", b.link_bytes() - before);
+    assert!(
+        b.link_bytes() - before < stored * 3,
+        "{} bytes on the link for {stored} stored",
+        b.link_bytes() - before
+    );
     assert_eq!(digest(), rows);
 }
 
 #[test]
 fn a_host_is_drained_under_load_and_removed() {
     let Some(Fleet { m, b, c, .. }) = &mut Fleet::start(&[]) else { return };
-    m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--replicas", "1", "--host", "b,c"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "pg-one",
+        "--engine",
+        "postgres",
+        "--replicas",
+        "1",
+        "--host",
+        "b,c",
+    ]);
     m.cli(&["cluster", "create", "memo", "--engine", m.kv(), "--host", "b"]);
     m.psql("pg-one", "create table w(n bigint primary key)");
     let sql = sql_load(m.credentials("pg-one"));
@@ -150,7 +193,13 @@ fn a_host_is_drained_under_load_and_removed() {
     let sql = sql.end();
     let kv = kv.end();
     none_lost(&sql, &sql_present(m));
-    none_lost(&kv, &m.redis("memo", &["keys", "w:*"]).lines().filter_map(|l| l.strip_prefix("w:")?.parse().ok()).collect());
+    none_lost(
+        &kv,
+        &m.redis("memo", &["keys", "w:*"])
+            .lines()
+            .filter_map(|l| l.strip_prefix("w:")?.parse().ok())
+            .collect(),
+    );
     assert_eq!((placed(m, "pg-one"), b.node_directories()), ("pg-one-2@c pg-one-3@a*".into(), 0));
     assert_eq!(m.cli(&["cluster", "show", "memo"])["mode"], "single");
     assert!(m.say(&["node", "add", "memo", "--host", "b"]).err.contains("it is drained"));
@@ -167,7 +216,17 @@ fn a_host_is_drained_under_load_and_removed() {
 #[test]
 fn hosts_are_cut_off_and_lost() {
     let Some(Fleet { m, b, c, .. }) = &mut Fleet::start(&[]) else { return };
-    m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--replicas", "1", "--host", "b,c"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "pg-one",
+        "--engine",
+        "postgres",
+        "--replicas",
+        "1",
+        "--host",
+        "b,c",
+    ]);
     m.cli(&["cluster", "create", "memo", "--engine", m.kv(), "--host", "c"]);
     m.psql("pg-one", "create table w(n bigint primary key); insert into w values (1)");
     m.cli(&["cluster", "pitr", "on", "pg-one"]);
@@ -176,7 +235,11 @@ fn hosts_are_cut_off_and_lost() {
 
     let mut session = m.credentials("pg-one").session();
     b.kill_agent();
-    assert_eq!(session.ask("insert into w values (2) returning n").as_deref(), Some("2"), "clients need no agent");
+    assert_eq!(
+        session.ask("insert into w values (2) returning n").as_deref(),
+        Some("2"),
+        "clients need no agent"
+    );
     b.cut_power();
     b.start(m);
     all_run(m, "pg-one");
@@ -193,17 +256,25 @@ fn hosts_are_cut_off_and_lost() {
     assert_eq!(m.psql("pg-one", "insert into w values (3); select count(*) from w"), "3");
     b.plug(true);
     until("the old primary is fenced", || {
-        !files(&b.data.join("agent/nodes")).iter().any(|f| !std::fs::read_to_string(f).unwrap().contains("\"fenced\""))
+        !files(&b.data.join("agent/nodes"))
+            .iter()
+            .any(|f| !std::fs::read_to_string(f).unwrap().contains("\"fenced\""))
     });
     m.cli(&["cluster", "resync", "pg-one", "--yes"]);
     m.cli(&["node", "promote", "pg-one", "pg-one-1", "--yes"]);
 
     c.cut_power();
     assert_eq!(m.say(&["host", "remove", "c", "--yes"]).code, 4);
-    assert_eq!(m.cli(&["host", "remove", "c", "--gone", "--yes"])["lost"].as_array().unwrap().len(), 2);
+    assert_eq!(
+        m.cli(&["host", "remove", "c", "--gone", "--yes"])["lost"].as_array().unwrap().len(),
+        2
+    );
     m.cli(&["cluster", "resync", "pg-one", "--yes"]);
     m.cli(&["restore", "run", id(&backup), "--to", "memo", "--yes"]);
-    assert_eq!((m.redis("memo", &["get", "kept"]), m.psql("pg-one", "select count(*) from w")), ("yes".into(), "3".into()));
+    assert_eq!(
+        (m.redis("memo", &["get", "kept"]), m.psql("pg-one", "select count(*) from w")),
+        ("yes".into(), "3".into())
+    );
     all_run(m, "pg-one");
     assert_eq!([placed(m, "pg-one"), placed(m, "memo")], ["pg-one-1@b* pg-one-2@a", "memo-1@a*"]);
     assert!(c.join(&token(m, "us")).err.contains("has nodes of a host that was removed"));

@@ -1,5 +1,5 @@
-//! Loss of the first host: an alert is sent, nodes on other hosts stay accessible through their agents, and a recovery on a new machine
-//! adopts those hosts.
+//! Loss of the first host: an alert is sent, nodes on other hosts stay accessible through their
+//! agents, and a recovery on a new machine adopts those hosts.
 
 mod duplicate_identity;
 mod replaced;
@@ -30,7 +30,13 @@ fn sentence(alerts: &Said, kind: &str) -> Option<String> {
 
 /// `mainstay agent VERB NODE` on the machine of `m`.
 fn on_node(m: &Mainstay, verb: &str, node: &str) -> Said {
-    said(Command::new(binary()).args(["agent", verb, node, "--output", "json", "--data-dir"]).arg(m.data()).output().unwrap())
+    said(
+        Command::new(binary())
+            .args(["agent", verb, node, "--output", "json", "--data-dir"])
+            .arg(m.data())
+            .output()
+            .unwrap(),
+    )
 }
 
 /// Asks at the URL that `agent open-node` has printed.
@@ -38,7 +44,8 @@ fn query(opened: &Said, sql: &str) -> String {
     assert_eq!(opened.code, 0, "{opened:?}");
     let login = opened.json();
     let mut psql = Command::new("psql");
-    psql.args(["-XAtq", login["url"].as_str().unwrap(), "-c", sql]).env("PGPASSWORD", login["password"].as_str().unwrap());
+    psql.args(["-XAtq", login["url"].as_str().unwrap(), "-c", sql])
+        .env("PGPASSWORD", login["password"].as_str().unwrap());
     let answer = said(psql.output().unwrap());
     assert_eq!(answer.code, 0, "{answer:?}");
     answer.out.trim().into()
@@ -50,8 +57,28 @@ fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     let Some(mut fleet) = open_with(binary(), &[], &periods, None) else { return };
     let alerts = Receiver::at(FIRST, 0, false);
     let heartbeats = Receiver::at(FIRST, 0, false);
-    fleet.m.cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", &alerts.url(), "--events", "all"]);
-    fleet.m.cli(&["notifier", "add", "ping", "--kind", "webhook", "--url", &heartbeats.url(), "--events", "heartbeat"]);
+    fleet.m.cli(&[
+        "notifier",
+        "add",
+        "ops",
+        "--kind",
+        "webhook",
+        "--url",
+        &alerts.url(),
+        "--events",
+        "all",
+    ]);
+    fleet.m.cli(&[
+        "notifier",
+        "add",
+        "ping",
+        "--kind",
+        "webhook",
+        "--url",
+        &heartbeats.url(),
+        "--events",
+        "heartbeat",
+    ]);
     for cluster in ["postgres", "second"] {
         fleet.m.cli(&["cluster", "create", cluster, "--engine", "postgres", "--replicas", "2"]);
         is_ready(&fleet.m, cluster, 2);
@@ -61,7 +88,8 @@ fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     let checked = Checked::start(&fleet, "postgres", false);
     let Fleet { m, b, c, .. } = &mut fleet;
     m.cli(&["backup", "create", "second"]);
-    let named = until("the backups on the first host are named", || alert(m, "backups_on_first_host"));
+    let named =
+        until("the backups on the first host are named", || alert(m, "backups_on_first_host"));
     assert!(named.contains("second"), "{named}");
     until("heartbeats come", || heartbeats.count("heartbeat") >= 2);
     assert_eq!(alerts.count("Mainstay is running"), 0);
@@ -85,13 +113,20 @@ fn its_loss_is_told_and_a_recovery_restarts_no_database() {
     assert!(back.err.contains("are taken back"), "{back:?}");
     m.up();
     let primary = checked.primary();
-    until("etcd runs anew", || saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts");
+    until("etcd runs anew", || {
+        saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts"
+    });
     until("the alert is resolved", || alerts.count("hears from") > 0);
-    assert_eq!([alerts.count("hears from a new Mainstay on"), alerts.count("hears from Mainstay again")], [1, 0]);
+    assert_eq!(
+        [alerts.count("hears from a new Mainstay on"), alerts.count("hears from Mainstay again")],
+        [1, 0]
+    );
     until("the takeover is recorded", || !placed(m, "postgres").contains("@a*"));
     for (cluster, node) in [("postgres", "postgres-1"), ("second", "second-3")] {
         assert!(placed(m, cluster).contains(&format!("{node}@a")), "{}", placed(m, cluster));
-        until("no operation is in the way", || saw(m.say(&["cluster", "resync", cluster, "--node", node, "--yes"])).code == 0);
+        until("no operation is in the way", || {
+            saw(m.say(&["cluster", "resync", cluster, "--node", node, "--yes"])).code == 0
+        });
         is_ready(m, cluster, 2);
     }
     assert_eq!((servers(), checked.primary()), (before, primary));
@@ -121,8 +156,18 @@ fn a_replica_that_became_writable_is_not_resynced() {
     let data = m.data().join("nodes").join(replica["id"].as_str().unwrap()).join("data");
     // This is what `pg_ctl promote` does.
     std::fs::write(data.join("promote"), "").unwrap();
-    let pid = std::fs::read_to_string(data.join("postmaster.pid")).unwrap().lines().next().unwrap().parse().unwrap();
-    rustix::process::kill_process(rustix::process::Pid::from_raw(pid).unwrap(), rustix::process::Signal::USR1).unwrap();
+    let pid = std::fs::read_to_string(data.join("postmaster.pid"))
+        .unwrap()
+        .lines()
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap();
+    rustix::process::kill_process(
+        rustix::process::Pid::from_raw(pid).unwrap(),
+        rustix::process::Signal::USR1,
+    )
+    .unwrap();
     let opened = on_node(&m, "open-node", "shop-2");
     until("the replica is writable", || query(&opened, "select pg_is_in_recovery()") == "f");
     query(&opened, "create table only_here as select 1 n");

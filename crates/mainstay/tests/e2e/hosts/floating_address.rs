@@ -21,9 +21,13 @@ impl Keepalived {
         let config = manual.split("```").find(|block| block.contains("vrrp_instance")).unwrap();
         let mut hosts = [1, 2, 3];
         hosts.swap(0, usize::from(n) - 1);
-        let own = |(written, meant): (u8, u8)| (format!("10.0.0.{written}"), format!("10.77.0.{meant}"));
-        let config =
-            [1, 2, 3, 9].into_iter().zip(hosts.into_iter().chain([9])).map(own).fold(config.to_string(), |c, (a, b)| c.replace(&a, &b));
+        let own =
+            |(written, meant): (u8, u8)| (format!("10.0.0.{written}"), format!("10.77.0.{meant}"));
+        let config = [1, 2, 3, 9]
+            .into_iter()
+            .zip(hosts.into_iter().chain([9]))
+            .map(own)
+            .fold(config.to_string(), |c, (a, b)| c.replace(&a, &b));
         let file = |ending: &str| dir.join(format!("keepalived-{n}.{ending}"));
         std::fs::write(file("conf"), config.replace("eth0", interface)).unwrap();
         command
@@ -33,13 +37,22 @@ impl Keepalived {
             .arg(file("pid"))
             .arg("-r")
             .arg(file("vrrp"));
-        Keepalived(command.stdout(Stdio::null()).stderr(std::fs::File::create(file("log")).unwrap()).spawn().unwrap())
+        Keepalived(
+            command
+                .stdout(Stdio::null())
+                .stderr(std::fs::File::create(file("log")).unwrap())
+                .spawn()
+                .unwrap(),
+        )
     }
 }
 
 impl Drop for Keepalived {
     fn drop(&mut self) {
-        let _ = rustix::process::kill_process(rustix::process::Pid::from_child(&self.0), rustix::process::Signal::TERM);
+        let _ = rustix::process::kill_process(
+            rustix::process::Pid::from_child(&self.0),
+            rustix::process::Signal::TERM,
+        );
         let _ = self.0.wait();
     }
 }
@@ -47,7 +60,16 @@ impl Drop for Keepalived {
 fn health(n: u8) -> String {
     said(
         Command::new("curl")
-            .args(["-s", "-m", "2", "--noproxy", "*", "-w", "%{http_code}", &format!("http://10.77.0.{n}:8425/")])
+            .args([
+                "-s",
+                "-m",
+                "2",
+                "--noproxy",
+                "*",
+                "-w",
+                "%{http_code}",
+                &format!("http://10.77.0.{n}:8425/"),
+            ])
             .output()
             .unwrap(),
     )
@@ -60,7 +82,9 @@ fn a_floating_address_follows_the_healthy_hosts() {
         return mainstay_testkit::missing("keepalived");
     }
     let flags = ["--endpoint-name", NAME, "--floating-address", FLOATING];
-    let Some(mut fleet) = open_with(binary(), &["postgres", "valkey"], &flags, None) else { return };
+    let Some(mut fleet) = open_with(binary(), &["postgres", "valkey"], &flags, None) else {
+        return;
+    };
     let Fleet { m, b, c, .. } = &mut fleet;
     let login = m.cli(&["cluster", "credentials", "postgres"]);
     let kv = m.cli(&["cluster", "credentials", "valkey"]);
@@ -70,8 +94,17 @@ fn a_floating_address_follows_the_healthy_hosts() {
     assert_eq!(m.cli(&["cluster", "show", "postgres"])["endpoints"]["read_write"]["host"], NAME);
     let psql = |url: &str, at: Option<&str>, sql: &str| {
         let mut command = Command::new("psql");
-        command.args([url, "-Atqc", sql]).current_dir(m.data().join("tls")).env("PGCONNECT_TIMEOUT", "3");
-        saw(said(command.envs(at.map(|address| ("PGHOSTADDR", address))).stdin(Stdio::null()).output().unwrap()))
+        command
+            .args([url, "-Atqc", sql])
+            .current_dir(m.data().join("tls"))
+            .env("PGCONNECT_TIMEOUT", "3");
+        saw(said(
+            command
+                .envs(at.map(|address| ("PGHOSTADDR", address)))
+                .stdin(Stdio::null())
+                .output()
+                .unwrap(),
+        ))
     };
     let tls_url = login["tls_url"].as_str().unwrap();
     let all_hosts_url = login["all_hosts_url"].as_str().unwrap();
@@ -79,7 +112,9 @@ fn a_floating_address_follows_the_healthy_hosts() {
     assert!(tls_url.contains(NAME), "{tls_url}");
     for n in 1..=3 {
         until("the host is healthy", || saw(health(n)) == "ok\n200");
-        until("its certificate has the name", || psql(tls_url, Some(&format!("10.77.0.{n}")), "select 1").code == 0);
+        until("its certificate has the name", || {
+            psql(tls_url, Some(&format!("10.77.0.{n}")), "select 1").code == 0
+        });
     }
     assert_eq!(psql(all_hosts_url, None, "create table w(n int)").code, 0);
     is_ready(m, "postgres", 2);
@@ -87,13 +122,17 @@ fn a_floating_address_follows_the_healthy_hosts() {
     let program = "/usr/sbin/keepalived";
     let _on_c = Keepalived::start(c.command(program), &m.dir, 3, "eth0");
     let has_it = |mut ip: Command| said(ip.arg("address").output().unwrap()).out.contains(FLOATING);
-    let write = |what: &str| until(what, || psql(tls_url, Some(FLOATING), "insert into w values (1)").code == 0);
+    let write = |what: &str| {
+        until(what, || psql(tls_url, Some(FLOATING), "insert into w values (1)").code == 0)
+    };
     until("c has the address", || has_it(c.command("ip")));
     let _on_b = Keepalived::start(b.command(program), &m.dir, 2, "eth0");
     write("a write goes through c");
 
     c.kill_agent();
-    until("the address leaves a host without an agent", || has_it(b.command("ip")) && !has_it(c.command("ip")));
+    until("the address leaves a host without an agent", || {
+        has_it(b.command("ip")) && !has_it(c.command("ip"))
+    });
     write("a write goes through b");
     c.start(m);
     let _on_a = Keepalived::start(Command::new(program), &m.dir, 1, "br0");
@@ -103,7 +142,21 @@ fn a_floating_address_follows_the_healthy_hosts() {
     b.plug(false);
     write("a write goes through another host, to another primary");
     let own = || {
-        said(b.command("curl").args(["-s", "-m", "2", "--noproxy", "*", "-w", "%{http_code}", "http://10.77.0.2:8425/"]).output().unwrap())
+        said(
+            b.command("curl")
+                .args([
+                    "-s",
+                    "-m",
+                    "2",
+                    "--noproxy",
+                    "*",
+                    "-w",
+                    "%{http_code}",
+                    "http://10.77.0.2:8425/",
+                ])
+                .output()
+                .unwrap(),
+        )
     };
     until("a host that is cut off is unhealthy", || saw(own()).out.ends_with("503"));
     b.plug(true);

@@ -21,8 +21,11 @@ impl Knocker {
         let (stop, stopped) = channel();
         let knock = move || {
             let mut errors = vec![];
-            while stopped.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {
-                errors.extend(TcpStream::connect((to.host.as_str(), to.port)).err().map(|e| e.to_string()));
+            while stopped.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout)
+            {
+                errors.extend(
+                    TcpStream::connect((to.host.as_str(), to.port)).err().map(|e| e.to_string()),
+                );
             }
             errors
         };
@@ -40,10 +43,15 @@ pub fn state(m: &Mainstay) -> Value {
 }
 
 pub fn pids(m: &Mainstay) -> Vec<i32> {
-    m.processes().into_iter().filter(|(_, line)| line.contains(" gateway --data-dir")).map(|(pid, _)| pid).collect()
+    m.processes()
+        .into_iter()
+        .filter(|(_, line)| line.contains(" gateway --data-dir"))
+        .map(|(pid, _)| pid)
+        .collect()
 }
 
-/// Restarts Mainstay as another program. A connection must be open. Returns the gateway that drains then.
+/// Restarts Mainstay as another program. A connection must be open. Returns the gateway that drains
+/// then.
 fn upgrade(m: &mut Mainstay, name: &str) -> Pid {
     let former = until("one gateway runs", || Some(pids(m)).filter(|all| all.len() == 1))[0];
     // The copies are large.
@@ -75,7 +83,9 @@ fn sessions_outlast_an_upgrade_and_follow_a_promotion() {
     load.more(5);
     assert_eq!(knocker.errors(), Vec::<String>::new());
     assert_eq!(open.ask("select 2").as_deref(), Some("2"));
-    assert!(m.cli(&["status"])["old_gateways"][0].as_str().unwrap().contains("host replace-gateway"));
+    assert!(
+        m.cli(&["status"])["old_gateways"][0].as_str().unwrap().contains("host replace-gateway")
+    );
 
     m.cli(&["node", "promote", "shop", "shop-2", "--yes"]);
     assert_eq!(open.ask("insert into w values (-1) returning n").as_deref(), Some("-1"));
@@ -128,7 +138,11 @@ fn a_draining_gateway_never_outlives_its_orders() {
     let _open = connect(&m);
     upgrade(&mut m, "fifth");
     m.kill();
-    let down = std::process::Command::new(binary()).args(["down", "--engines", "--data-dir"]).arg(m.data()).output().unwrap();
+    let down = std::process::Command::new(binary())
+        .args(["down", "--engines", "--data-dir"])
+        .arg(m.data())
+        .output()
+        .unwrap();
     assert!(String::from_utf8_lossy(&down.stderr).contains("1 database and"), "{down:?}");
     assert_eq!(pids(&m), Vec::<i32>::new());
 }

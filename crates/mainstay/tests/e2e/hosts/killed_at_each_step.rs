@@ -1,5 +1,5 @@
-//! Node operations on three hosts, under load, with the control plane and an agent killed at each step. Each operation is finished or
-//! undone, and nothing is lost or left over.
+//! Node operations on three hosts, under load, with the control plane and an agent killed at each
+//! step. Each operation is finished or undone, and nothing is lost or left over.
 
 use crate::{
     faults::{
@@ -21,16 +21,21 @@ const CLUSTER: &str = "postgres";
 /// A node that is not the primary, on one of the other hosts if there is one.
 fn replica(m: &Mainstay) -> String {
     let replicas = m.nodes(CLUSTER).into_iter().filter(|node| node["role"] == "replica");
-    replicas.max_by_key(|node| (node["host"] == "b", node["host"] == "c")).unwrap()["name"].as_str().unwrap().into()
+    replicas.max_by_key(|node| (node["host"] == "b", node["host"] == "c")).unwrap()["name"]
+        .as_str()
+        .unwrap()
+        .into()
 }
 
 fn at_each_step(fleet: &mut Fleet, verb: &str, before: impl Fn(&Mainstay)) {
     let Fleet { m, b, c, .. } = fleet;
-    let words = |m: &Mainstay, last: &str| format!("{} --yes {last}", verb.replace("NODE", &replica(m)));
+    let words =
+        |m: &Mainstay, last: &str| format!("{} --yes {last}", verb.replace("NODE", &replica(m)));
     let cli = |m: &Mainstay, words: String| m.cli(&Vec::from_iter(words.split(' ')));
     before(m);
     let plan = cli(m, words(m, "--dry-run"));
-    for step in plan["steps"].as_array().unwrap().iter().map(|step| step["name"].as_str().unwrap()) {
+    for step in plan["steps"].as_array().unwrap().iter().map(|step| step["name"].as_str().unwrap())
+    {
         before(m);
         let operation = cli(m, words(m, "--no-wait"))["id"].as_str().unwrap().to_string();
         follow(m, &operation, step);
@@ -39,7 +44,12 @@ fn at_each_step(fleet: &mut Fleet, verb: &str, before: impl Fn(&Mainstay)) {
         m.up();
         b.start(m);
         let ended = end(m, &operation);
-        let _ = writeln!(std::io::stderr(), "{verb}, killed at {step}: {}; {}", ended["status"], placed(m, CLUSTER));
+        let _ = writeln!(
+            std::io::stderr(),
+            "{verb}, killed at {step}: {}; {}",
+            ended["status"],
+            placed(m, CLUSTER)
+        );
         until("all nodes run", || m.nodes(CLUSTER).iter().all(|node| node["status"] == "running"));
         let directories = || m.remnants().len() + b.node_directories() + c.node_directories();
         until("nothing is left over", || directories() == m.nodes(CLUSTER).len());
@@ -50,8 +60,15 @@ fn at_each_step(fleet: &mut Fleet, verb: &str, before: impl Fn(&Mainstay)) {
 fn with_nodes(m: &Mainstay, count: usize) {
     until("it has so many nodes", || match m.nodes(CLUSTER).len().cmp(&count) {
         std::cmp::Ordering::Less => m.say(&["node", "add", CLUSTER]).code < 0,
-        std::cmp::Ordering::Greater => m.say(&["node", "remove", CLUSTER, &replica(m), "--yes"]).code < 0,
-        std::cmp::Ordering::Equal => m.cli(&["operation", "list"]).as_array().unwrap().iter().all(|o| !o["finished_at"].is_null()),
+        std::cmp::Ordering::Greater => {
+            m.say(&["node", "remove", CLUSTER, &replica(m), "--yes"]).code < 0
+        }
+        std::cmp::Ordering::Equal => m
+            .cli(&["operation", "list"])
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|o| !o["finished_at"].is_null()),
     });
 }
 
@@ -73,7 +90,10 @@ fn every_step_ends() {
         at_each_step(&mut fleet, verb, |m| with_nodes(m, nodes));
     }
     is_ready(&fleet.m, CLUSTER, 1);
-    none_lost(&load.end(), &fleet.m.psql(CLUSTER, "select n from w").lines().map(|n| n.parse().unwrap()).collect());
+    none_lost(
+        &load.end(),
+        &fleet.m.psql(CLUSTER, "select n from w").lines().map(|n| n.parse().unwrap()).collect(),
+    );
 }
 
 #[test]
@@ -84,7 +104,8 @@ fn nobody_takes_over_under_a_restore() {
     m.psql(CLUSTER, "create table w as select 1 n");
     let backup = m.cli(&["backup", "create", CLUSTER]);
     m.psql(CLUSTER, "update w set n = 2");
-    let restore = ["restore", "run", backup["id"].as_str().unwrap(), "--to", CLUSTER, "--yes", "--no-wait"];
+    let restore =
+        ["restore", "run", backup["id"].as_str().unwrap(), "--to", CLUSTER, "--yes", "--no-wait"];
     let operation = m.cli(&restore)["id"].as_str().unwrap().to_string();
     follow(m, &operation, "swap");
     b.cut_power();
@@ -93,7 +114,8 @@ fn nobody_takes_over_under_a_restore() {
     b.start(m);
     // It may have waited for a decision meanwhile.
     until("it has ended", || {
-        m.say(&["operation", "retry", &operation]).code >= 0 && !m.cli(&["operation", "show", &operation])["finished_at"].is_null()
+        m.say(&["operation", "retry", &operation]).code >= 0
+            && !m.cli(&["operation", "show", &operation])["finished_at"].is_null()
     });
     let expected = if end(m, &operation)["status"] == "succeeded" { "1" } else { "2" };
     until("it serves", || m.credentials(CLUSTER).psql("select n from w").out.trim() == expected);

@@ -1,4 +1,5 @@
-//! Maintenance of hosts while clients write: changing the lease, replacing machines, and upgrading Mainstay.
+//! Maintenance of hosts while clients write: changing the lease, replacing machines, and upgrading
+//! Mainstay.
 
 use crate::support::{
     Mainstay, binary,
@@ -11,7 +12,9 @@ use rustix::process::Signal;
 use std::time::Duration;
 
 fn etcd_runs(m: &Mainstay) {
-    until("etcd runs", || saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts");
+    until("etcd runs", || {
+        saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts"
+    });
 }
 
 /// Whether etcd on the first host accepts the certificate of this one.
@@ -19,7 +22,14 @@ fn reaches_etcd(machine: &Machine) -> bool {
     let etcdctl = unpacked_dir("etcd").unwrap().join("usr/bin/etcdctl");
     let identity = machine.data.join("agent/identity");
     let mut command = machine.command(etcdctl.to_str().unwrap());
-    command.args([&format!("--endpoints=https://{FIRST}:8422"), "--command-timeout=3s", "get", "/mainstay", "--prefix", "--keys-only"]);
+    command.args([
+        &format!("--endpoints=https://{FIRST}:8422"),
+        "--command-timeout=3s",
+        "get",
+        "/mainstay",
+        "--prefix",
+        "--keys-only",
+    ]);
     for (flag, file) in [("--cert", "chain.pem"), ("--key", "key.pem"), ("--cacert", "ca.pem")] {
         command.arg(flag).arg(identity.join(file));
     }
@@ -60,11 +70,17 @@ fn hosts_are_replaced_alive_or_dead_and_lose_their_access() {
 
     d.cut_power();
     m.cli(&["host", "replace", "d", "e", "--yes"]);
-    assert_eq!((placed(m, "postgres").as_str(), e.node_directories()), ("postgres-1@b* postgres-3@a postgres-4@e", 1));
+    assert_eq!(
+        (placed(m, "postgres").as_str(), e.node_directories()),
+        ("postgres-1@b* postgres-3@a postgres-4@e", 1)
+    );
     etcd_runs(m);
     is_ready(m, "postgres", 2);
     let acknowledged = load.end();
-    assert!(m.psql("postgres", "select count(*) from w").parse::<usize>().unwrap() >= acknowledged.len());
+    assert!(
+        m.psql("postgres", "select count(*) from w").parse::<usize>().unwrap()
+            >= acknowledged.len()
+    );
     assert_eq!(b.pids("bin/postgres"), primary);
 }
 
@@ -72,15 +88,31 @@ fn hosts_are_replaced_alive_or_dead_and_lose_their_access() {
 fn a_stuck_operation_continues_when_its_host_is_back() {
     let Some(mut fleet) = Fleet::start(&[]) else { return };
     let Fleet { m, b, .. } = &mut fleet;
-    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1", "--host", "a,b"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        "postgres",
+        "--replicas",
+        "1",
+        "--host",
+        "a,b",
+    ]);
     // The copy waits at its beginning.
     let mut primary = crate::faults::nodes::family(m, &m.nodes("shop")[0]);
-    primary.retain(|pid| m.processes().iter().any(|(other, line)| *other == pid.as_raw_pid() && line.contains("checkpointer")));
+    primary.retain(|pid| {
+        m.processes()
+            .iter()
+            .any(|(other, line)| *other == pid.as_raw_pid() && line.contains("checkpointer"))
+    });
     signal(&primary, Signal::STOP);
     let begun = m.cli(&["cluster", "resync", "shop", "--yes", "--no-wait"]);
     let shown = |m: &Mainstay| saw(m.cli(&["operation", "show", begun["id"].as_str().unwrap()]));
     until("its data was put aside", || {
-        crate::support::files(&b.data.join("nodes")).iter().any(|file| file.to_string_lossy().contains("/old-op_"))
+        crate::support::files(&b.data.join("nodes"))
+            .iter()
+            .any(|file| file.to_string_lossy().contains("/old-op_"))
     });
     std::thread::sleep(Duration::from_secs(1));
     b.kill_agent();
@@ -94,8 +126,13 @@ fn a_stuck_operation_continues_when_its_host_is_back() {
 #[test]
 #[ignore = "soak"]
 fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
-    let Some(released) = unpacked_dir("released").map(|dir| dir.join("usr/lib/mainstay/mainstay")) else { return };
-    let Some(mut fleet) = open_with(released.to_str().unwrap(), &["postgres"], &[], None) else { return };
+    let Some(released) = unpacked_dir("released").map(|dir| dir.join("usr/lib/mainstay/mainstay"))
+    else {
+        return;
+    };
+    let Some(mut fleet) = open_with(released.to_str().unwrap(), &["postgres"], &[], None) else {
+        return;
+    };
     is_ready(&fleet.m, "postgres", 2);
     fleet.m.cli(&["cluster", "pitr", "on", "postgres"]);
     let checked = Checked::start(&fleet, "postgres", false);
@@ -103,7 +140,9 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
     let works = |m: &Mainstay, primary: &str| {
         is_ready(m, "postgres", 2);
         checked.load.note_fault("a planned promotion");
-        until("a planned promotion", || saw(m.say(&["node", "promote", "postgres", primary, "--yes"])).code == 0);
+        until("a planned promotion", || {
+            saw(m.say(&["node", "promote", "postgres", primary, "--yes"])).code == 0
+        });
         is_ready(m, "postgres", 2);
         assert_eq!(m.cli(&["backup", "create", "postgres"])["status"], "completed");
         checked.primary();
@@ -132,7 +171,9 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
 
     for host in ["a", "b", "c"] {
         let why = || m.cli(&["host", "show", host])["status_reason"].as_str().map(String::from);
-        until("its gateway is named", || saw(why()).is_some_and(|why| why.contains("host replace-gateway")));
+        until("its gateway is named", || {
+            saw(why()).is_some_and(|why| why.contains("host replace-gateway"))
+        });
         m.cli(&["host", "replace-gateway", host, "--yes"]);
         until("it is of this version", || saw(why()).is_none());
         is_ready(m, "postgres", 2);
@@ -140,7 +181,9 @@ fn hosts_are_upgraded_one_at_a_time_from_the_released_version() {
     works(m, "postgres-1");
     checked.see_takeover("the primary's host is cut off", || b.plug(false));
     b.plug(true);
-    until("it is back", || b.shown(m)["status"] == "ready" && !placed(m, "postgres").contains("@b*"));
+    until("it is back", || {
+        b.shown(m)["status"] == "ready" && !placed(m, "postgres").contains("@b*")
+    });
     is_ready(m, "postgres", 2);
     checked.pass();
 }

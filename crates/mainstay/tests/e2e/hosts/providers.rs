@@ -28,7 +28,11 @@ macro_rules! for_each_provider {
     };
 }
 
-for_each_provider!(a_host_comes_and_goes, refusals_leave_no_machine, kills_and_lost_replies_leave_the_exact_number);
+for_each_provider!(
+    a_host_comes_and_goes,
+    refusals_leave_no_machine,
+    kills_and_lost_replies_leave_the_exact_number
+);
 
 fn a_host_comes_and_goes(kind: &'static str) {
     let Some(c) = Cloud::with_provider(kind, &[]) else { return };
@@ -36,10 +40,18 @@ fn a_host_comes_and_goes(kind: &'static str) {
     assert_eq!(c.cli("provider check cloud")["ok"], true);
     assert!(c.cli("provider regions").as_array().unwrap().len() >= 3, "more than a page");
     let plans = c.cli(&format!("provider plans --region {}", c.fact("region").to_uppercase()));
-    let plan = plans.as_array().unwrap().iter().find(|plan| plan["name"] == c.fact("plan")).unwrap();
-    let cost = plan["price"]["per_month"].as_f64().map_or("an unknown amount".into(), |price| format!("{price:.2}"));
+    let plan =
+        plans.as_array().unwrap().iter().find(|plan| plan["name"] == c.fact("plan")).unwrap();
+    let cost = plan["price"]["per_month"]
+        .as_f64()
+        .map_or("an unknown amount".into(), |price| format!("{price:.2}"));
     assert!(kind == "ec2" || !plan["price"].is_null());
-    assert!(c.cli(&format!("host add db2 {} --dry-run", c.order()))["summary"][0].as_str().unwrap().contains(&cost));
+    assert!(
+        c.cli(&format!("host add db2 {} --dry-run", c.order()))["summary"][0]
+            .as_str()
+            .unwrap()
+            .contains(&cost)
+    );
     assert_eq!(c.state()["created"], 0);
 
     // Only EC2 has the second fault. Its image is Ubuntu's, and DigitalOcean's stays Debian's.
@@ -48,18 +60,33 @@ fn a_host_comes_and_goes(kind: &'static str) {
     let no_etcd = if kind == "hetzner" { "--no-etcd" } else { "" };
     let host = c.cli(&format!("host add db2 {} {no_etcd}", c.order()));
     check_order_details(&c, kind);
-    assert_eq!((&host["status"], &host["region"], &host["machine"]["plan"]), (&json!("ready"), &json!(c.fact("region")), &plan["name"]));
+    assert_eq!(
+        (&host["status"], &host["region"], &host["machine"]["plan"]),
+        (&json!("ready"), &json!(c.fact("region")), &plan["name"])
+    );
     let own = format!("{FIRST}/32");
     let between = json!({ "ports": "8421-8424", "sources": [own, format!("{}/32", host["address"].as_str().unwrap())] });
     assert_eq!(c.state()["firewall"], json!([{ "ports": "22", "sources": [own] }, between]));
     c.has(1);
-    assert_eq!(c.cli("host upgrade")["numbers"]["hosts"], 0, "the host key that Mainstay has kept is the machine's");
+    assert_eq!(
+        c.cli("host upgrade")["numbers"]["hosts"],
+        0,
+        "the host key that Mainstay has kept is the machine's"
+    );
 
-    refused(c.say(&format!("provider set cloud {}", c.credentials("other_account_token"))), &["another account"]);
+    refused(
+        c.say(&format!("provider set cloud {}", c.credentials("other_account_token"))),
+        &["another account"],
+    );
     refused(c.say("provider remove cloud --yes"), &["has 1 machine"]);
     refused(c.say("provider destroy-machine db2 --yes"), &["host remove db2 --destroy"]);
     let key = c.cli("host ssh-key")["public_key"].clone();
-    let has_key = || c.control("authorized_keys", json!({ "address": host["address"] }))["lines"].as_array().unwrap().contains(&key);
+    let has_key = || {
+        c.control("authorized_keys", json!({ "address": host["address"] }))["lines"]
+            .as_array()
+            .unwrap()
+            .contains(&key)
+    };
     assert!(has_key());
     let removed = c.say("host remove db2 --yes");
     assert!(removed.err.contains(&cost), "{removed:?}");
@@ -74,7 +101,9 @@ fn a_host_comes_and_goes(kind: &'static str) {
     assert!(!c.m.log().contains(c.fact("token")));
     assert!(!c.cli("audit list").to_string().contains(c.fact("token")));
     if !c.is_described() {
-        mainstay_testkit::skipped("the requests were not checked against the provider's description; see tests/cloud/description.py");
+        mainstay_testkit::skipped(
+            "the requests were not checked against the provider's description; see tests/cloud/description.py",
+        );
     }
 }
 
@@ -82,7 +111,10 @@ fn a_host_comes_and_goes(kind: &'static str) {
 fn check_order_details(c: &Cloud, kind: &str) {
     let machine = c.running().remove(0);
     if kind == "ec2" {
-        assert_eq!((&machine["is_encrypted"], &machine["cpu_credits"]), (&json!(true), &json!("standard")));
+        assert_eq!(
+            (&machine["is_encrypted"], &machine["cpu_credits"]),
+            (&json!(true), &json!("standard"))
+        );
     } else {
         let keys = machine["root_keys"].as_array().unwrap();
         assert!(keys.len() == 1, "{machine}");
@@ -108,17 +140,30 @@ fn own_refusals(kind: &str) -> Vec<(Value, &'static str)> {
     match kind {
         "hetzner" => vec![
             (json!({ "key_quota": true }), "SSH key for new machines could not be registered"),
-            (json!({ "group_quota": true }), "placement group for new machines could not be created"),
-            (json!({ "failing_action": "create_server" }), "could not create or start the machine (action_failed"),
-            (json!({ "failing_action": "start_server" }), "could not create or start the machine (action_failed"),
+            (
+                json!({ "group_quota": true }),
+                "placement group for new machines could not be created",
+            ),
+            (
+                json!({ "failing_action": "create_server" }),
+                "could not create or start the machine (action_failed",
+            ),
+            (
+                json!({ "failing_action": "start_server" }),
+                "could not create or start the machine (action_failed",
+            ),
         ],
-        "digitalocean" => vec![(json!({ "key_quota": true }), "limit of SSH keys"), (json!({ "no_key_scopes": true }), "ssh_key:read")],
+        "digitalocean" => vec![
+            (json!({ "key_quota": true }), "limit of SSH keys"),
+            (json!({ "no_key_scopes": true }), "ssh_key:read"),
+        ],
         _ => vec![],
     }
 }
 
 fn refusals_leave_no_machine(kind: &'static str) {
-    let flags = ["--host-address", FIRST, "--machine-timeout=6s", "--task-period=unknown_machines=2s"];
+    let flags =
+        ["--host-address", FIRST, "--machine-timeout=6s", "--task-period=unknown_machines=2s"];
     let Some(c) = Cloud::start(kind, true, &flags) else { return };
     let add = || c.say(&format!("host add db2 {}", c.order()));
     refused(c.add_provider("wrong"), &["rejected the credentials", "nothing was saved"]);
@@ -128,11 +173,24 @@ fn refusals_leave_no_machine(kind: &'static str) {
     refused(add(), &["--max-machines 1"]);
     c.cli("provider set cloud --max-machines 5");
     refused(c.say("host add db2 --provider cloud --region nowhere --plan x"), &["the regions are"]);
-    for plan in [c.fact("sold_out_plan"), c.fact("arm_plan")].into_iter().filter(|plan| !plan.is_empty()) {
-        refused(c.say(&format!("host add db2 --provider cloud --region {} --plan {plan}", c.fact("region"))), &[plan, "provider plans"]);
+    for plan in
+        [c.fact("sold_out_plan"), c.fact("arm_plan")].into_iter().filter(|plan| !plan.is_empty())
+    {
+        refused(
+            c.say(&format!(
+                "host add db2 --provider cloud --region {} --plan {plan}",
+                c.fact("region")
+            )),
+            &[plan, "provider plans"],
+        );
     }
     assert_eq!(c.state()["created"], 0);
-    for (fault, text) in [("quota", "limit"), ("sold_out", "provider cloud"), ("never_boots", "to boot"), ("wrong_host_key", "host key")] {
+    for (fault, text) in [
+        ("quota", "limit"),
+        ("sold_out", "provider cloud"),
+        ("never_boots", "to boot"),
+        ("wrong_host_key", "host key"),
+    ] {
         c.control("faults", json!({ fault: true }));
         refused(add(), &[text]);
         c.has(0);
@@ -150,10 +208,32 @@ fn refusals_leave_no_machine(kind: &'static str) {
     c.control("unlabel", json!({ "id": machine["id"] }));
     refused(c.say("host remove db2 --destroy --yes"), &["does not have Mainstay's labels"]);
     c.control("plant", json!({ "installation": machine["labels"]["mainstay-installation"] }));
-    let alert = until("it is told", || c.cli("alert list").as_array().unwrap().iter().find(|a| a["kind"] == "unknown_machines").cloned());
-    assert!(["machine planted", "volume"].iter().all(|what| alert["sentence"].as_str().unwrap().contains(what)), "{alert}");
-    let foreign = c.cli("provider machines").as_array().unwrap().iter().find(|machine| machine["status"] == "foreign").cloned().unwrap();
-    refused(c.say(&format!("provider destroy-machine {} --yes", foreign["id"].as_str().unwrap())), &["no record of"]);
+    let alert = until("it is told", || {
+        c.cli("alert list")
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|a| a["kind"] == "unknown_machines")
+            .cloned()
+    });
+    assert!(
+        ["machine planted", "volume"]
+            .iter()
+            .all(|what| alert["sentence"].as_str().unwrap().contains(what)),
+        "{alert}"
+    );
+    let foreign = c
+        .cli("provider machines")
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|machine| machine["status"] == "foreign")
+        .cloned()
+        .unwrap();
+    refused(
+        c.say(&format!("provider destroy-machine {} --yes", foreign["id"].as_str().unwrap())),
+        &["no record of"],
+    );
     assert_eq!((c.running().len(), &c.state()["touched_bystanders"]), (1, &json!([])));
 }
 
@@ -169,9 +249,14 @@ fn kill_in_each_step(c: &mut Cloud, operation: &Value) -> (Vec<String>, Value) {
         if ["succeeded", "failed", "stuck"].iter().any(|end| now["status"] == *end) {
             return (killed, now);
         }
-        let running = now["steps"].as_array().unwrap().iter().find(|step| step["status"] == "running" || step["status"] == "undoing");
-        if let Some(step) =
-            running.map(|step| format!("{} {}", step["status"], step["name"]).replace('"', "")).filter(|s| !killed.contains(s))
+        let running = now["steps"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|step| step["status"] == "running" || step["status"] == "undoing");
+        if let Some(step) = running
+            .map(|step| format!("{} {}", step["status"], step["name"]).replace('"', ""))
+            .filter(|s| !killed.contains(s))
         {
             c.m.kill();
             killed.push(step);
@@ -190,7 +275,12 @@ fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
     let (steps, end) = kill_in_each_step(&mut c, &operation);
     println!("killed in {steps:?}");
     assert_eq!(end["status"], "succeeded", "{end}");
-    assert!(["create", "boot", "host_key", "install", "join"].iter().all(|step| steps.contains(&format!("running {step}"))), "{steps:?}");
+    assert!(
+        ["create", "boot", "host_key", "install", "join"]
+            .iter()
+            .all(|step| steps.contains(&format!("running {step}"))),
+        "{steps:?}"
+    );
     c.has(1);
 
     // The machine exists, its reply is lost, it is not listed yet, and Mainstay is killed.
@@ -204,9 +294,16 @@ fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
     c.cli(&format!("host add unheard {}", c.order()));
     c.has(3);
     assert_eq!(c.state()["created"], 3);
-    let placements: BTreeSet<String> = c.running().iter().filter_map(|machine| machine["placement"].as_str().map(String::from)).collect();
+    let placements: BTreeSet<String> = c
+        .running()
+        .iter()
+        .filter_map(|machine| machine["placement"].as_str().map(String::from))
+        .collect();
     let expected = [("hetzner", 1), ("digitalocean", 0), ("ec2", 3)];
-    assert!(expected.contains(&(kind, placements.len())), "one group, or three zones: {placements:?}");
+    assert!(
+        expected.contains(&(kind, placements.len())),
+        "one group, or three zones: {placements:?}"
+    );
 
     c.control("faults", json!({ "never_boots": true, "drop_reply": { "destroy": 1 } }));
     let operation = begin(&c, "undone");
@@ -215,9 +312,12 @@ fn kills_and_lost_replies_leave_the_exact_number(kind: &'static str) {
     assert!(steps.contains(&"undoing create".into()), "{steps:?} {end}");
     c.has(3);
 
-    for (left, name, faults) in [(2, "killed", json!({})), (1, "unanswered", json!({ "drop_reply": { "destroy": 1 } }))] {
+    for (left, name, faults) in
+        [(2, "killed", json!({})), (1, "unanswered", json!({ "drop_reply": { "destroy": 1 } }))]
+    {
         c.control("faults", faults);
-        let operation = c.cli(&format!("host remove {name} --destroy --yes --no-wait"))["operation"].clone();
+        let operation =
+            c.cli(&format!("host remove {name} --destroy --yes --no-wait"))["operation"].clone();
         c.m.kill();
         c.m.up();
         c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
@@ -235,7 +335,12 @@ fn a_full_security_group_still_closes_removed_addresses() {
     c.cli("cluster create shop --engine postgres --allow 198.51.100.1");
     c.cli(&format!("host add db2 {} --no-etcd", c.order()));
     let sources = || -> Vec<Value> {
-        c.state()["firewall"].as_array().unwrap().iter().flat_map(|rule| rule["sources"].as_array().unwrap().clone()).collect()
+        c.state()["firewall"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .flat_map(|rule| rule["sources"].as_array().unwrap().clone())
+            .collect()
     };
     let is_open = |last: u8| sources().contains(&json!(format!("198.51.100.{last}/32")));
     assert!(is_open(1));
@@ -244,7 +349,14 @@ fn a_full_security_group_still_closes_removed_addresses() {
     until("one address has replaced the other", || is_open(2) && !is_open(1));
 
     c.cli("cluster allow shop --set 198.51.100.3,198.51.100.4 --yes");
-    let alert = until("it is told", || c.cli("alert list").as_array().unwrap().iter().find(|a| a["kind"] == "firewall_outdated").cloned());
+    let alert = until("it is told", || {
+        c.cli("alert list")
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|a| a["kind"] == "firewall_outdated")
+            .cloned()
+    });
     assert!(alert["sentence"].as_str().unwrap().contains("Service Quotas"), "{alert}");
     assert!(!is_open(2), "{alert}");
     c.has(1);
@@ -255,11 +367,20 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     let dir = tempfile::tempdir().unwrap();
     let file = bundle(dir.path(), "postgres@18");
     let Some(c) = Cloud::with_provider("hetzner", &["--endpoint-address", FIRST]) else { return };
-    refused(c.say(&format!("cluster create shop --engine clickhouse {}", c.order())), &["need a build"]);
+    refused(
+        c.say(&format!("cluster create shop --engine clickhouse {}", c.order())),
+        &["need a build"],
+    );
     c.cli(&format!("engine install --from {}", file.display()));
-    let operation = c.cli(&format!("cluster create shop --engine postgres --replicas 1 {} --no-wait", c.order()));
+    let operation = c.cli(&format!(
+        "cluster create shop --engine postgres --replicas 1 {} --no-wait",
+        c.order()
+    ));
     let waiting = c.cli("cluster show shop");
-    assert_eq!((&waiting["status"], &waiting["nodes"][0]["host"]), (&json!("creating"), &json!("unknown")));
+    assert_eq!(
+        (&waiting["status"], &waiting["nodes"][0]["host"]),
+        (&json!("creating"), &json!("unknown"))
+    );
     c.cli(&format!("operation watch {}", operation["id"].as_str().unwrap()));
     c.m.psql("shop", "create table t as select generate_series(1, 100) i");
     c.cli(&format!("node add shop {}", c.order()));
@@ -271,9 +392,12 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     let address = c.running()[0]["address"].as_str().unwrap().to_string();
     let login = crate::support::Credentials { host: address, ..c.m.credentials("shop") };
     let to = format!("{}:{}", login.host, login.port).parse().unwrap();
-    let is_open = || std::net::TcpStream::connect_timeout(&to, std::time::Duration::from_millis(500)).is_ok();
+    let is_open =
+        || std::net::TcpStream::connect_timeout(&to, std::time::Duration::from_millis(500)).is_ok();
     assert!(!is_open(), "an empty allow-list opens nothing");
-    assert!(c.cli("cluster show shop")["warnings"].to_string().contains("firewall lets no client in"));
+    assert!(
+        c.cli("cluster show shop")["warnings"].to_string().contains("firewall lets no client in")
+    );
     let allowed = c.say(&format!("cluster allow shop --set {FIRST} --yes"));
     assert!(allowed.code == 0, "{allowed:?}");
     assert!(!allowed.err.contains("your own IP address"), "{allowed:?}");
@@ -285,7 +409,13 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     assert!(c.say("node remove shop shop-2 --yes").err.contains("per month"));
     assert!(c.say("cluster delete shop --yes --skip-final-backup").err.contains("per month"));
     c.has(2);
-    assert!(c.cli("provider machines").as_array().unwrap().iter().all(|machine| machine["status"] == "idle"));
+    assert!(
+        c.cli("provider machines")
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|machine| machine["status"] == "idle")
+    );
 
     // Of two machines, one has a node of another cluster.
     let [shared, own] = ["1", "2"].map(|number| format!("cloud-{}-{number}", c.fact("region")));
@@ -302,7 +432,10 @@ fn a_cluster_gets_machines_and_the_firewall_follows_its_allow_list() {
     c.cli("cluster protect blog off --yes");
     let deleted = c.say("cluster delete blog --destroy --yes");
     assert!(deleted.code == 0, "{deleted:?}");
-    assert!(deleted.err.contains(&format!("still paid for: machine {shared} stays")), "{deleted:?}");
+    assert!(
+        deleted.err.contains(&format!("still paid for: machine {shared} stays")),
+        "{deleted:?}"
+    );
     c.has(1);
     c.cli("cluster delete wiki --destroy --skip-final-backup --yes");
     c.has(0);

@@ -1,4 +1,5 @@
-//! Open connections through planned promotions: no statement fails, and what cannot move is closed and counted.
+//! Open connections through planned promotions: no statement fails, and what cannot move is closed
+//! and counted.
 
 use crate::{
     sql::promotions::promote_around,
@@ -18,15 +19,29 @@ use std::{
 fn promote(m: &Mainstay, cluster: &str, node: &str) -> String {
     let said = m.say(&["node", "promote", cluster, node, "--yes"]);
     assert_eq!(said.code, 0, "{}", said.err);
-    let line = said.err.lines().find_map(|line| Some(line.split_once("open connections: ")?.1.to_string()));
+    let line = said
+        .err
+        .lines()
+        .find_map(|line| Some(line.split_once("open connections: ")?.1.to_string()));
     line.unwrap_or_else(|| panic!("the connections are not counted: {}", said.err))
 }
 
 fn pgbench(c: &Credentials, flags: &str) -> Command {
-    let all = std::fs::read_dir("/usr/lib/postgresql").unwrap().flatten().map(|version| version.path().join("bin/pgbench"));
-    let mut command = Command::new(all.filter(|path| path.exists()).max().unwrap_or(PathBuf::from("pgbench")));
-    command.args(["-h", &c.host, "-p", &c.port.to_string(), "-U", &c.user]).args(flags.split(' ')).arg(&c.database);
-    command.env("PGPASSWORD", &c.password).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let all = std::fs::read_dir("/usr/lib/postgresql")
+        .unwrap()
+        .flatten()
+        .map(|version| version.path().join("bin/pgbench"));
+    let mut command =
+        Command::new(all.filter(|path| path.exists()).max().unwrap_or(PathBuf::from("pgbench")));
+    command
+        .args(["-h", &c.host, "-p", &c.port.to_string(), "-U", &c.user])
+        .args(flags.split(' '))
+        .arg(&c.database);
+    command
+        .env("PGPASSWORD", &c.password)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     command
 }
 
@@ -41,8 +56,12 @@ impl Bank {
     pub fn with(c: &Credentials, modes: &[(&str, &str)]) -> Bank {
         let made = said(pgbench(c, "-i -q").output().unwrap());
         assert_eq!(made.code, 0, "{}", made.err);
-        let run =
-            |(mode, tls): &(&str, &str)| pgbench(c, &format!("-n -c 2 -R 20 -T 36000 -M {mode}")).env("PGSSLMODE", tls).spawn().unwrap();
+        let run = |(mode, tls): &(&str, &str)| {
+            pgbench(c, &format!("-n -c 2 -R 20 -T 36000 -M {mode}"))
+                .env("PGSSLMODE", tls)
+                .spawn()
+                .unwrap()
+        };
         Bank(modes.iter().map(run).collect())
     }
 
@@ -55,7 +74,11 @@ impl Bank {
             let said = said(child.wait_with_output().unwrap());
             assert!(said.code == 0, "{} {}", said.out, said.err);
             assert!(said.out.contains("failed transactions: 0 "), "{} {}", said.out, said.err);
-            done += said.out.lines().find_map(|line| line.split_once("actually processed: ")?.1.parse::<u64>().ok()).unwrap();
+            done += said
+                .out
+                .lines()
+                .find_map(|line| line.split_once("actually processed: ")?.1.parse::<u64>().ok())
+                .unwrap();
         }
         let sums = "select count(*), sum(delta) = (select sum(abalance) from pgbench_accounts) from pgbench_history";
         assert_eq!((c.psql(sums).out.trim(), done > 20), (&*format!("{done}|t"), true));
@@ -87,16 +110,27 @@ fn postgres_sessions_keep_their_state() {
         session
     };
     let mut kept = with(SET_UP);
-    let bound =
-        ["create temp table t(n int); select 1", "listen news; select 1", "select pg_advisory_lock(1)", "begin; select 1"].map(with);
+    let bound = [
+        "create temp table t(n int); select 1",
+        "listen news; select 1",
+        "select pg_advisory_lock(1)",
+        "begin; select 1",
+    ]
+    .map(with);
     let closed = "4 closed (LISTEN: 1, advisory locks: 1, temporary tables: 1, unfinished transaction or statement: 1)";
     assert_eq!(promote(&m, "shop", "shop-2"), format!("1 kept, {closed}"));
     assert_eq!(bound.map(|mut session| session.ask("select 1")), [None, None, None, None]);
-    assert_eq!(kept.ask(LOOK).unwrap(), "7MB|10|by a function|nowhere, public|LATIN1|reader|shop-2");
+    assert_eq!(
+        kept.ask(LOOK).unwrap(),
+        "7MB|10|by a function|nowhere, public|LATIN1|reader|shop-2"
+    );
     assert_eq!(promote(&m, "shop", "shop-1"), "1 kept, 0 closed");
 
     let bank = Bank::open(&c);
-    until("all clients are there", || m.psql("shop", "select count(*) from pg_stat_activity where application_name = 'pgbench'") == "6");
+    until("all clients are there", || {
+        m.psql("shop", "select count(*) from pg_stat_activity where application_name = 'pgbench'")
+            == "6"
+    });
     let last = promote_around(&m, "shop");
     bank.close(&c);
     assert!(kept.ask(LOOK).unwrap().ends_with(&format!("|reader|{last}")));
@@ -104,12 +138,19 @@ fn postgres_sessions_keep_their_state() {
     is_cancelled(&m, kept);
 }
 
-/// A database, its content, what a session does there, what another one does afterwards, and a question to the session.
+/// A database, its content, what a session does there, what another one does afterwards, and a
+/// question to the session.
 type Case = [&'static str; 5];
 
 const TENANT: &str = "select current_setting('app.' || 'tenant', true)";
 const KEPT: &[Case] = &[
-    ["shop", "create function f() returns text return set_config('app.tenant', 'f', false)", "select f()", "", TENANT],
+    [
+        "shop",
+        "create function f() returns text return set_config('app.tenant', 'f', false)",
+        "select f()",
+        "",
+        TENANT,
+    ],
     ["shop", "", "select 1", "", TENANT],
     [
         "shop",
@@ -118,20 +159,74 @@ const KEPT: &[Case] = &[
         "",
         "select current_setting('a.' || 'atomic')",
     ],
-    ["shop", "create view v as select set_config('a.view', 'v', false)", "table v", "", "select current_setting('a.' || 'view')"],
+    [
+        "shop",
+        "create view v as select set_config('a.view', 'v', false)",
+        "table v",
+        "",
+        "select current_setting('a.' || 'view')",
+    ],
     ["shop", "", "set /* comment */ a . y = '1'", "", "select current_setting('a.' || 'y')"],
-    ["shop", "", "begin; set local a.local = '1'; commit", "", "select current_setting('a.' || 'local')"],
-    ["shop", "", "set lock_timeout = 7; set statement_timeout = 1", "", "show statement_timeout; show lock_timeout; show jit"],
-    ["shop", "create table grows as select 1 as n", "prepare p as select n from grows", "alter table grows add m int", "execute p"],
-    ["roles", "alter role current_user in database roles set role = ro", "set role none", "", "select current_user"],
+    [
+        "shop",
+        "",
+        "begin; set local a.local = '1'; commit",
+        "",
+        "select current_setting('a.' || 'local')",
+    ],
+    [
+        "shop",
+        "",
+        "set lock_timeout = 7; set statement_timeout = 1",
+        "",
+        "show statement_timeout; show lock_timeout; show jit",
+    ],
+    [
+        "shop",
+        "create table grows as select 1 as n",
+        "prepare p as select n from grows",
+        "alter table grows add m int",
+        "execute p",
+    ],
+    [
+        "roles",
+        "alter role current_user in database roles set role = ro",
+        "set role none",
+        "",
+        "select current_user",
+    ],
 ];
 const CLOSED: &[Case] = &[
-    ["shop", "create table item as select 100 as price", "prepare p as table item", "alter table item alter price type real", ""],
-    ["shop", "create table named as select 1 as a", "prepare p as table named", "alter table named rename a to b", ""],
+    [
+        "shop",
+        "create table item as select 100 as price",
+        "prepare p as table item",
+        "alter table item alter price type real",
+        "",
+    ],
+    [
+        "shop",
+        "create table named as select 1 as a",
+        "prepare p as table named",
+        "alter table named rename a to b",
+        "",
+    ],
     ["shop", "", "select setseed(0.5)", "", ""],
     ["path", "", "select 1", "alter role current_user in database path set search_path = s2", ""],
-    ["reset", "", "set timezone = 'Asia/Tokyo'", "alter database reset set timezone = 'Europe/Berlin'", ""],
-    ["computed", "create function f(n text) returns text return set_config('app.' || n, 'f', false)", "select f('tenant')", "", ""],
+    [
+        "reset",
+        "",
+        "set timezone = 'Asia/Tokyo'",
+        "alter database reset set timezone = 'Europe/Berlin'",
+        "",
+    ],
+    [
+        "computed",
+        "create function f(n text) returns text return set_config('app.' || n, 'f', false)",
+        "select f('tenant')",
+        "",
+        "",
+    ],
 ];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -149,14 +244,22 @@ async fn postgres_sessions_are_the_same_or_closed() {
     };
     // Backwards, so that the gateway learns no names from it.
     let elsewhere = async |database: &str, sql: &str| {
-        let block = format!("do $$ begin execute reverse($x${}$x$); end $$", String::from_iter(sql.chars().rev()));
+        let block = format!(
+            "do $$ begin execute reverse($x${}$x$); end $$",
+            String::from_iter(sql.chars().rev())
+        );
         if !sql.is_empty() {
             connect(database).await.batch_execute(&block).await.unwrap();
         }
     };
     let answer = async |client: &Client, question: &str| {
-        let all = eventually("it answers within its timeout", async || client.simple_query(question).await).await;
-        Vec::from_iter(all.iter().filter_map(|message| if let Row(row) = message { Some(row.get(0).map(String::from)) } else { None }))
+        let all = eventually("it answers within its timeout", async || {
+            client.simple_query(question).await
+        })
+        .await;
+        Vec::from_iter(all.iter().filter_map(|message| {
+            if let Row(row) = message { Some(row.get(0).map(String::from)) } else { None }
+        }))
     };
     elsewhere("shop", "create role ro; grant ro to current_user").await;
     for database in ["roles", "path", "reset", "computed"] {
@@ -170,7 +273,8 @@ async fn postgres_sessions_are_the_same_or_closed() {
         elsewhere(database, other).await;
         sessions.push((answer(&client, question).await, client));
     }
-    let [stale, dated, sound] = [connect("shop").await, connect("shop").await, connect("shop").await];
+    let [stale, dated, sound] =
+        [connect("shop").await, connect("shop").await, connect("shop").await];
     let by_protocol = "select m from grows where n = $1";
     let _stale = stale.prepare(by_protocol).await.unwrap();
     elsewhere("shop", "alter table grows alter m type real using 1.5").await;
@@ -200,16 +304,22 @@ fn is_cancelled(m: &Mainstay, mut session: Session) {
     assert_eq!(asked.join().unwrap(), None);
 }
 
-/// Counts up with a script in transactions, on one connection with a database of its own. Returns how many failed.
+/// Counts up with a script in transactions, on one connection with a database of its own. Returns
+/// how many failed.
 pub fn counter(c: &Credentials) -> (Load, Arc<AtomicU64>) {
     let mut session = Resp::connect(c).unwrap();
     let failed = Arc::<AtomicU64>::default();
     assert_eq!(session.call(&["SELECT", "3"]).unwrap(), "+OK");
     let count = failed.clone();
-    let sha = session.call(&["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"]).and_then(|_| session.line()).unwrap();
+    let sha = session
+        .call(&["SCRIPT", "LOAD", "return redis.call('incr', KEYS[1])"])
+        .and_then(|_| session.line())
+        .unwrap();
     let load = Load::start(move |n| {
-        let replies = [&["MULTI"][..], &["EVALSHA", &sha, "1", "n"], &["EXEC"]].map(|command| session.call(command).unwrap_or_default());
-        let is_right = replies == ["+OK", "+QUEUED", "*1"] && session.line().is_ok_and(|count| count == format!(":{}", n + 1));
+        let replies = [&["MULTI"][..], &["EVALSHA", &sha, "1", "n"], &["EXEC"]]
+            .map(|command| session.call(command).unwrap_or_default());
+        let is_right = replies == ["+OK", "+QUEUED", "*1"]
+            && session.line().is_ok_and(|count| count == format!(":{}", n + 1));
         count.fetch_add(u64::from(!is_right), Ordering::Relaxed);
         is_right
     });
@@ -226,13 +336,19 @@ fn redis_sessions_keep_their_state() {
     let mut worker = Resp::connect(&c).unwrap();
     assert_eq!(subscriber.call(&["SUBSCRIBE", "news"]).unwrap(), "*3");
     let popped = std::thread::spawn(move || worker.call(&["BLPOP", "jobs", "0"]).ok());
-    until("the worker waits", || m.redis("memo", &["info", "clients"]).contains("blocked_clients:1"));
+    until("the worker waits", || {
+        m.redis("memo", &["info", "clients"]).contains("blocked_clients:1")
+    });
     m.redis("memo", &["eval", "for n = 1, 1000 do redis.call('set', 'k' .. n, 1); redis.call('sadd', 'set', 'm' .. n) end", "0"]);
-    let page = |command: &[&str]| m.redis("memo", command).lines().map(String::from).collect::<Vec<_>>();
+    let page =
+        |command: &[&str]| m.redis("memo", command).lines().map(String::from).collect::<Vec<_>>();
     let keys = page(&["scan", "0"]);
     let members = page(&["sscan", "set", "0"]);
     let (load, failed) = counter(&c);
-    assert_eq!(promote(&m, "memo", "memo-2"), "2 kept, 2 closed (blocking commands: 1, subscriptions: 1)");
+    assert_eq!(
+        promote(&m, "memo", "memo-2"),
+        "2 kept, 2 closed (blocking commands: 1, subscriptions: 1)"
+    );
     for old in [&["scan", &keys[0]][..], &["sscan", "set", &members[0]]] {
         assert_eq!(c.redis(old).out.trim(), "ERR invalid cursor");
     }
@@ -243,16 +359,42 @@ fn redis_sessions_keep_their_state() {
 
     // It sends without waiting for replies, and never connects again.
     let mut pipelining = Command::new("redis-cli");
-    pipelining.args(["-h", &c.host, "-p", &c.port.to_string(), "--user", &c.user, "-3", "--pipe", "--pipe-timeout", "0"]);
+    pipelining.args([
+        "-h",
+        &c.host,
+        "-p",
+        &c.port.to_string(),
+        "--user",
+        &c.user,
+        "-3",
+        "--pipe",
+        "--pipe-timeout",
+        "0",
+    ]);
     pipelining.env("REDISCLI_AUTH", &c.password);
-    let mut pipelining = pipelining.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut pipelining = pipelining
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     let mut input = pipelining.stdin.take().unwrap();
-    let pipeline =
-        Load::start(move |_| std::io::Write::write_all(&mut input, b"INCR piped\r\n*2\r\n$4\r\nINCR\r\n$5\r\npiped\r\n").is_ok());
+    let pipeline = Load::start(move |_| {
+        std::io::Write::write_all(&mut input, b"INCR piped\r\n*2\r\n$4\r\nINCR\r\n$5\r\npiped\r\n")
+            .is_ok()
+    });
     promote_around(&m, "memo");
     let sent = 2 * pipeline.end().len();
     let counted = load.end().len();
     let piped = said(pipelining.wait_with_output().unwrap());
-    assert!(piped.out.contains(&format!("errors: 0, replies: {sent}")), "{} {}", piped.out, piped.err);
-    assert_eq!((failed.load(Ordering::Relaxed), counted > 100, m.redis("memo", &["get", "piped"])), (0, true, sent.to_string()));
+    assert!(
+        piped.out.contains(&format!("errors: 0, replies: {sent}")),
+        "{} {}",
+        piped.out,
+        piped.err
+    );
+    assert_eq!(
+        (failed.load(Ordering::Relaxed), counted > 100, m.redis("memo", &["get", "piped"])),
+        (0, true, sent.to_string())
+    );
 }

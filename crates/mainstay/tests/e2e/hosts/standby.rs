@@ -9,12 +9,17 @@ use crate::support::{
 use mainstay_testkit::until;
 use serde_json::Value;
 
-/// A Mainstay of its own runs the PostgreSQL for the other one's database. It lasts through a power cut of the first host.
+/// A Mainstay of its own runs the PostgreSQL for the other one's database. It lasts through a power
+/// cut of the first host.
 fn database() -> (Mainstay, String) {
     let other = Mainstay::start_with(&["--endpoint-address", FIRST]);
     other.cli(&["cluster", "create", "store", "--engine", "postgres"]);
     let file = other.dir.join("store.url");
-    std::fs::write(&file, format!("{}\r\n", other.cli(&["cluster", "credentials", "store"])["url"].as_str().unwrap())).unwrap();
+    std::fs::write(
+        &file,
+        format!("{}\r\n", other.cli(&["cluster", "credentials", "store"])["url"].as_str().unwrap()),
+    )
+    .unwrap();
     (other, file.display().to_string())
 }
 
@@ -27,7 +32,12 @@ fn on(host: &Machine, args: &[&str]) -> Value {
 
 fn hosts(list: &Value) -> String {
     let one = |h: &Value| {
-        format!("{}{} {}", h["name"].as_str().unwrap(), if h["first"] == true { "*" } else { "" }, h["status"].as_str().unwrap())
+        format!(
+            "{}{} {}",
+            h["name"].as_str().unwrap(),
+            if h["first"] == true { "*" } else { "" },
+            h["status"].as_str().unwrap()
+        )
     };
     let mut all: Vec<_> = list.as_array().into_iter().flatten().map(one).collect();
     all.sort();
@@ -57,7 +67,10 @@ fn a_standby_takes_over_with_backups_and_operations() {
     until("c leads", || hosts(&on(c, &["host", "list"])) == "a unreachable, b ready, c* ready");
     assert!(on(c, &["audit", "list"]).to_string().contains("host c is now the first host"));
     assert!(on(b, &["host", "list"]).is_null());
-    assert_eq!(on(c, &["backup", "create", "postgres", "--storage", "vault"])["status"], "completed");
+    assert_eq!(
+        on(c, &["backup", "create", "postgres", "--storage", "vault"])["status"],
+        "completed"
+    );
     assert!(on(c, &["backup", "create", "postgres", "--storage", "local"]).is_null());
     assert!(!c.data.join("storages/local").exists());
     let restored = on(c, &["restore", "run", before["id"].as_str().unwrap(), "--new", "again"]);
@@ -66,7 +79,9 @@ fn a_standby_takes_over_with_backups_and_operations() {
 
     m.spawn();
     until("a is an agent", || hosts(&on(c, &["host", "list"])) == "a ready, b ready, c* ready");
-    until("its node can be promoted", || !on(c, &["node", "promote", "postgres", "postgres-3", "--yes"]).is_null());
+    until("its node can be promoted", || {
+        !on(c, &["node", "promote", "postgres", "postgres-3", "--yes"]).is_null()
+    });
     assert!(on(c, &["audit", "verify"]).is_object());
 
     checked.load.note_fault("the control plane on c is killed");
@@ -85,7 +100,13 @@ fn is_recovered_from_its_own_backup(m: &Mainstay, vault: &std::path::Path) {
     let dir = m.dir.join("recovered");
     m.cli(&["backup", "control-plane", "--save-kit", key.to_str().unwrap()]);
     let mut recover = std::process::Command::new(crate::support::binary());
-    recover.args(["recover", "--control-plane", "--yes", "--from"]).arg(vault).arg("--key").arg(&key).arg("--data-dir").arg(&dir);
+    recover
+        .args(["recover", "--control-plane", "--yes", "--from"])
+        .arg(vault)
+        .arg("--key")
+        .arg(&key)
+        .arg("--data-dir")
+        .arg(&dir);
     let said = said(recover.output().unwrap());
     assert!(said.code == 0, "{} {}", said.out, said.err);
     assert!(dir.join("mainstay.db").exists(), "{} {}", said.out, said.err);

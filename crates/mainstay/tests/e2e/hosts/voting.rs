@@ -26,7 +26,8 @@ pub fn survives(m: &Mainstay, cluster: &str) -> bool {
     m.cli(&["cluster", "show", cluster])["survives_host_loss"] == true
 }
 
-/// A new client tries every second, as one may wait long for a host that is gone. Returns the first number that is acknowledged.
+/// A new client tries every second, as one may wait long for a host that is gone. Returns the first
+/// number that is acknowledged.
 fn next_write(client: &Client, first: u64) -> (u64, Duration) {
     let (acknowledge, acknowledged) = mpsc::channel();
     let begun = Instant::now();
@@ -34,8 +35,13 @@ fn next_write(client: &Client, first: u64) -> (u64, Duration) {
         let client = client.clone();
         let acknowledge = acknowledge.clone();
         // Kafka's client would first ask the controller for the topic, which a producer does not.
-        let write =
-            move || if client.kind == Kind::Log { client.kafka(&[&format!("publish numbers {n}")]).is_some() } else { client.write(n) };
+        let write = move || {
+            if client.kind == Kind::Log {
+                client.kafka(&[&format!("publish numbers {n}")]).is_some()
+            } else {
+                client.write(n)
+            }
+        };
         std::thread::spawn(move || write() && acknowledge.send(n).is_ok());
         acknowledged.recv_timeout(Duration::from_secs(1)).ok()
     };
@@ -44,7 +50,9 @@ fn next_write(client: &Client, first: u64) -> (u64, Duration) {
 
 fn load(client: &Client, first: u64) -> Load {
     let client = client.clone();
-    let load = Load::start(move |n| (client.write(first + n), std::thread::sleep(Duration::from_millis(300))).0);
+    let load = Load::start(move |n| {
+        (client.write(first + n), std::thread::sleep(Duration::from_millis(300))).0
+    });
     load.more(2);
     load
 }
@@ -53,7 +61,10 @@ fn load(client: &Client, first: u64) -> Load {
 fn writes_on_c(namespace: &str, client: &Client, n: u64) -> bool {
     let namespace = File::open(namespace).unwrap();
     let (tell, told) = mpsc::channel();
-    let client = Client { login: Credentials { host: "10.77.0.3".into(), ..client.login.clone() }, ..client.clone() };
+    let client = Client {
+        login: Credentials { host: "10.77.0.3".into(), ..client.login.clone() },
+        ..client.clone()
+    };
     std::thread::spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
         tell.send(client.write(n))
@@ -66,19 +77,33 @@ fn keeps_its_writes(engine: &str, election: u64) {
     let Some(mut fleet) = fleet_with(&[engine]) else { return };
     let [_, _, of_c] = fleet.namespaces();
     let Fleet { m, b, c, .. } = &mut fleet;
-    let is_whole = |m: &Mainstay| (runs(m, "shop", 3), until("it would survive", || survives(m, "shop")));
-    m.cli(&["cluster", "create", "shop", "--engine", engine, "--mode", "cluster", "--hosts", "b,c,c"]);
+    let is_whole =
+        |m: &Mainstay| (runs(m, "shop", 3), until("it would survive", || survives(m, "shop")));
+    m.cli(&[
+        "cluster", "create", "shop", "--engine", engine, "--mode", "cluster", "--hosts", "b,c,c",
+    ]);
     let client = Client::of(m, "shop");
     let mut written = BTreeSet::from([0]);
     // So that no write gets by without the lost node.
-    assert!(client.kind != Kind::Search || client.http("PUT", "/numbers", r#"{"settings":{"number_of_replicas":2}}"#).is_some());
+    assert!(
+        client.kind != Kind::Search
+            || client.http("PUT", "/numbers", r#"{"settings":{"number_of_replicas":2}}"#).is_some()
+    );
     until("it serves", || client.write(0));
     assert!(!survives(m, "shop"));
     change(m, &["node", "move", "shop", "shop-3", "--host", "a", "--yes"]);
     assert_eq!(placed(m, "shop").replace('*', ""), "shop-1@b shop-2@c shop-4@a");
     is_whole(m);
-    assert!(client.kind != Kind::Broker || client.amqp(&["declare events stream", "publish events first"]).is_some());
-    assert!(client.kind != Kind::Broker || m.say(&["node", "move", "shop", "shop-1", "--host", "a", "--dry-run"]).err.contains("events"));
+    assert!(
+        client.kind != Kind::Broker
+            || client.amqp(&["declare events stream", "publish events first"]).is_some()
+    );
+    assert!(
+        client.kind != Kind::Broker
+            || m.say(&["node", "move", "shop", "shop-1", "--host", "a", "--dry-run"])
+                .err
+                .contains("events")
+    );
     assert!(writes_on_c(&of_c, &client, 1));
     assert!(written.insert(1));
 
@@ -86,12 +111,21 @@ fn keeps_its_writes(engine: &str, election: u64) {
     b.plug(false);
     b.cut_power();
     let (n, took) = next_write(&client, 2000);
-    assert_fast(&format!("writes after a lost host of {engine}"), took, Duration::from_secs(election));
-    until("it is told", || !survives(m, "shop") && m.cli(&["cluster", "show", "shop"])["status"] == "degraded");
+    assert_fast(
+        &format!("writes after a lost host of {engine}"),
+        took,
+        Duration::from_secs(election),
+    );
+    until("it is told", || {
+        !survives(m, "shop") && m.cli(&["cluster", "show", "shop"])["status"] == "degraded"
+    });
     b.plug(true);
     b.start(m);
-    // MySQL needs 5 s to notice that it does not hear a node that has just joined. Until then, it survives no second failure.
-    until("it stays whole", || (0..10).all(|_| (std::thread::sleep(Duration::from_secs(1)), survives(m, "shop")).1));
+    // MySQL needs 5 s to notice that it does not hear a node that has just joined. Until then, it
+    // survives no second failure.
+    until("it stays whole", || {
+        (0..10).all(|_| (std::thread::sleep(Duration::from_secs(1)), survives(m, "shop")).1)
+    });
 
     c.plug(false);
     assert!(!writes_on_c(&of_c, &client, 2), "a minority has acknowledged a write");
@@ -108,11 +142,14 @@ fn keeps_its_writes(engine: &str, election: u64) {
     is_whole(m);
     written.extend(ending.join().unwrap().iter().map(|n| 1000 + n));
     client.has(&written);
-    assert!(client.kind != Kind::Broker || client.amqp(&["first events"]).as_deref() == Some("first"));
+    assert!(
+        client.kind != Kind::Broker || client.amqp(&["first events"]).as_deref() == Some("first")
+    );
 
-    let backup =
-        until("the start has ended", || Some(m.say(&["backup", "create", "shop"])).filter(|said| !said.err.contains("is locked by")))
-            .json();
+    let backup = until("the start has ended", || {
+        Some(m.say(&["backup", "create", "shop"])).filter(|said| !said.err.contains("is locked by"))
+    })
+    .json();
     client.delete_all();
     restore(m, &backup, "--to", "shop");
     is_whole(m);

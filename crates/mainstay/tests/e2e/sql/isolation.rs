@@ -24,7 +24,10 @@ fn is_root() -> bool {
 }
 
 fn roots(m: &Mainstay, cluster: &str) -> Vec<PathBuf> {
-    m.nodes(cluster).iter().map(|node| m.data().join("nodes").join(node["id"].as_str().unwrap())).collect()
+    m.nodes(cluster)
+        .iter()
+        .map(|node| m.data().join("nodes").join(node["id"].as_str().unwrap()))
+        .collect()
 }
 
 fn owner(path: &Path) -> u32 {
@@ -41,10 +44,22 @@ fn can_read(uid: u32, file: &Path) -> bool {
 
 /// In every directory below `dir` that root does not own and that `is_wanted`. Returns in how many.
 fn plant(dir: &Path, outside: &Path, is_wanted: &dyn Fn(&Path) -> bool) -> usize {
-    let below = std::fs::read_dir(dir).into_iter().flatten().flatten().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    let planted: usize = Vec::from_iter(below).iter().map(|entry| plant(&entry.path(), outside, is_wanted)).sum();
-    let Some(uid) = dir.metadata().ok().map(|found| found.uid()).filter(|uid| *uid != 0 && is_wanted(dir)) else { return planted };
-    let links = WRITTEN.map(|name| (name, outside.join("secret"))).into_iter().chain([("staged-planted", outside.into())]);
+    let below = std::fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    let planted: usize =
+        Vec::from_iter(below).iter().map(|entry| plant(&entry.path(), outside, is_wanted)).sum();
+    let Some(uid) =
+        dir.metadata().ok().map(|found| found.uid()).filter(|uid| *uid != 0 && is_wanted(dir))
+    else {
+        return planted;
+    };
+    let links = WRITTEN
+        .map(|name| (name, outside.join("secret")))
+        .into_iter()
+        .chain([("staged-planted", outside.into())]);
     for (link, target) in links.map(|(name, target)| (dir.join(name), target)) {
         let _ = symlink(target, &link).and_then(|()| lchown(&link, Some(uid), None));
     }
@@ -57,7 +72,9 @@ fn links_are_not_followed(engine: &str, flags: &[&str]) {
     std::fs::create_dir(&outside).unwrap();
     std::fs::write(&secret, "only for root").unwrap();
     let state = || {
-        let stamps = [&outside, &secret].map(|path| path.metadata().map(|found| (found.uid(), found.ctime(), found.ctime_nsec())).unwrap());
+        let stamps = [&outside, &secret].map(|path| {
+            path.metadata().map(|found| (found.uid(), found.ctime(), found.ctime_nsec())).unwrap()
+        });
         (stamps, std::fs::read_to_string(&secret).unwrap())
     };
     let before = state();
@@ -69,7 +86,14 @@ fn links_are_not_followed(engine: &str, flags: &[&str]) {
         &["restore", "run", &first, "--to", "shop", "--yes"],
     ];
 
-    assert!(plant(&m.data(), &outside, &|dir| !dir.strip_prefix(m.data()).unwrap().iter().any(|name| name == "data")) >= 6);
+    assert!(
+        plant(&m.data(), &outside, &|dir| !dir
+            .strip_prefix(m.data())
+            .unwrap()
+            .iter()
+            .any(|name| name == "data"))
+            >= 6
+    );
     work.iter().for_each(|args| drop(m.cli(args)));
     assert_eq!(state(), before);
 
@@ -125,7 +149,11 @@ fn a_cluster_of_the_shared_user_changes_over_when_it_is_restarted() {
     m.kill();
     m.flags.retain(|flag| !flag.starts_with("--engine-user"));
     m.up();
-    let users = || Vec::from_iter(roots(&m, "shop").iter().map(|root| user_name(owner(&root.join("data/PG_VERSION")))));
+    let users = || {
+        Vec::from_iter(
+            roots(&m, "shop").iter().map(|root| user_name(owner(&root.join("data/PG_VERSION")))),
+        )
+    };
     m.cli(&["node", "add", "shop"]);
     m.cli(&["node", "restart", "shop", "shop-2", "--yes"]);
     assert_eq!(users(), ["postgres", "postgres"]);
@@ -135,7 +163,10 @@ fn a_cluster_of_the_shared_user_changes_over_when_it_is_restarted() {
     assert!(users()[0] == users()[1], "{:?}", users());
     m.psql("shop", "insert into t values (2)");
     let now = jiff::Timestamp::now().to_string();
-    until("the archive goes on", || m.say(&["restore", "run", "--from-cluster", "shop", "--until", &now, "--new", "copy"]).code == 0);
+    until("the archive goes on", || {
+        m.say(&["restore", "run", "--from-cluster", "shop", "--until", &now, "--new", "copy"]).code
+            == 0
+    });
     assert_eq!(m.psql("copy", "select sum(n) from t"), "3");
 }
 
@@ -162,7 +193,11 @@ fn no_cluster_gets_a_shared_user_because_useradd_fails() {
     let refused = m.say(&["cluster", "restart", "blog", "--yes"]);
     assert!(refused.code != 0, "{refused:?}");
     assert!(refused.err.contains("useradd"), "{refused:?}");
-    assert_eq!(m.psql("blog", "select pg_postmaster_start_time()"), started, "the node was not stopped");
+    assert_eq!(
+        m.psql("blog", "select pg_postmaster_start_time()"),
+        started,
+        "the node was not stopped"
+    );
 }
 
 #[test]
@@ -174,9 +209,15 @@ fn without_root_an_engine_reads_neither_keys_nor_other_nodes() {
     let programs = tempfile::tempdir().unwrap();
     std::fs::set_permissions(programs.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let program = programs.path().join("mainstay");
-    std::fs::hard_link(binary(), &program).or_else(|_| std::fs::copy(binary(), &program).map(drop)).unwrap();
+    std::fs::hard_link(binary(), &program)
+        .or_else(|_| std::fs::copy(binary(), &program).map(drop))
+        .unwrap();
     let as_nobody = r#"chown 65534 "${3%/*}" && HOME="${3%/*}" exec setpriv --reuid=65534 --regid=65534 --clear-groups "$0" "$@""#;
-    let m = Mainstay::start_through(&["bash", "-c", as_nobody], program.to_str().unwrap(), crate::support::test_flags());
+    let m = Mainstay::start_through(
+        &["bash", "-c", as_nobody],
+        program.to_str().unwrap(),
+        crate::support::test_flags(),
+    );
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1", "--pitr"]);
     if m.log().contains("no Landlock") {
         return skipped("the kernel has no Landlock");
@@ -184,18 +225,32 @@ fn without_root_an_engine_reads_neither_keys_nor_other_nodes() {
     let [own, other] = <[PathBuf; 2]>::try_from(roots(&m, "shop")).unwrap();
 
     // What a superuser of the database can do: have the server run a command of their choice.
-    let files = [own.join("data/PG_VERSION"), other.join("data/PG_VERSION"), m.data().join("key"), m.data().join("admin.token")];
+    let files = [
+        own.join("data/PG_VERSION"),
+        other.join("data/PG_VERSION"),
+        m.data().join("key"),
+        m.data().join("admin.token"),
+    ];
     let list = files.map(|file| file.display().to_string()).join(" ");
     let report = own.join("report");
-    let command = format!("for f in {list}; do cat $f >/dev/null && echo read || echo refused; done >{}; true", report.display());
+    let command = format!(
+        "for f in {list}; do cat $f >/dev/null && echo read || echo refused; done >{}; true",
+        report.display()
+    );
     let settings = own.join("data/postgresql.auto.conf");
     let written = std::fs::read_to_string(&settings).unwrap();
-    std::fs::write(&settings, format!("{written}archive_mode = on\narchive_command = '{command}'\n")).unwrap();
+    std::fs::write(
+        &settings,
+        format!("{written}archive_mode = on\narchive_command = '{command}'\n"),
+    )
+    .unwrap();
     m.cli(&["cluster", "stop", "shop", "--yes"]);
     m.cli(&["cluster", "start", "shop"]);
     m.psql("shop", "create table t as select generate_series(1, 500000)");
     let backup = m.cli(&["backup", "create", "shop"]);
     m.cli(&["backup", "test", backup["id"].as_str().unwrap()]);
-    let answers = until("the command ran", || std::fs::read_to_string(&report).ok().filter(|text| text.lines().count() == 4));
+    let answers = until("the command ran", || {
+        std::fs::read_to_string(&report).ok().filter(|text| text.lines().count() == 4)
+    });
     assert_eq!(answers, "read\nrefused\nrefused\nrefused\n");
 }

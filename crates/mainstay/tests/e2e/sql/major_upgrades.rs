@@ -1,4 +1,5 @@
-//! PostgreSQL from 15 to 17 and back, with a replica; and a copy for tests that a script has changed.
+//! PostgreSQL from 15 to 17 and back, with a replica; and a copy for tests that a script has
+//! changed.
 
 use crate::{storage::pitr::seventeen, support::Mainstay};
 use mainstay_testkit::{tripwire, until};
@@ -8,11 +9,26 @@ fn fifteen(replicas: &str) -> Option<Mainstay> {
     let m = seventeen()?;
     let engines = m.cli(&["engine", "list"]);
     let postgres = engines.as_array().unwrap().iter().find(|e| e["name"] == "postgres").unwrap();
-    if !postgres["versions"].as_array().unwrap().iter().any(|v| v.as_str().unwrap().starts_with("15")) {
+    if !postgres["versions"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .any(|v| v.as_str().unwrap().starts_with("15"))
+    {
         mainstay_testkit::missing("PostgreSQL 15: not here, so there is nothing to upgrade");
         return None;
     }
-    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "15", "--replicas", replicas]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        "postgres",
+        "--version",
+        "15",
+        "--replicas",
+        replicas,
+    ]);
     m.psql("shop", "create extension pg_trgm");
     m.psql("shop", "create table customers(name text primary key, mail text)");
     m.psql("shop", "insert into customers select 'ä-' || g, g || '@example.com' from generate_series(1, 2000) g");
@@ -48,9 +64,11 @@ fn to_another_major_version_and_back() {
     assert!(upgraded["version"].as_str().unwrap().starts_with("17"), "{upgraded}");
     assert_eq!(self::login(&m, "shop"), login);
     let operations = m.cli(&["operation", "list"]);
-    let upgrade = operations.as_array().unwrap().iter().find(|o| o["kind"] == "upgrade_cluster").unwrap();
+    let upgrade =
+        operations.as_array().unwrap().iter().find(|o| o["kind"] == "upgrade_cluster").unwrap();
     let upgrade = m.cli(&["operation", "show", upgrade["id"].as_str().unwrap()]);
-    let stop = upgrade["steps"].as_array().unwrap().iter().find(|step| step["name"] == "stop").unwrap();
+    let stop =
+        upgrade["steps"].as_array().unwrap().iter().find(|step| step["name"] == "stop").unwrap();
     let [since, stopped] = [&upgraded["previous_version"]["data_as_of"], &stop["finished_at"]]
         .map(|at| mainstay_model::Time::parse(at.as_str().unwrap()).unwrap());
     assert!(since < stopped, "an undo would lose writes from before {since}");
@@ -61,7 +79,18 @@ fn to_another_major_version_and_back() {
 
     m.cli(&["cluster", "upgrade", "shop", "--undo", "--yes"]);
     has(&m, "15", "2000");
-    let refused = m.say(&["restore", "extract", &backup_of(&m, "17"), "--table", "customers", "--as", "newer", "--to", "shop", "--yes"]);
+    let refused = m.say(&[
+        "restore",
+        "extract",
+        &backup_of(&m, "17"),
+        "--table",
+        "customers",
+        "--as",
+        "newer",
+        "--to",
+        "shop",
+        "--yes",
+    ]);
     assert!(refused.code == 2, "{refused:?}");
     assert!(refused.err.contains("cannot read"), "{refused:?}");
     m.cli(&["cluster", "upgrade", "shop", "--undo", "--yes"]);
@@ -71,17 +100,48 @@ fn to_another_major_version_and_back() {
 fn backup_of(m: &Mainstay, version: &str) -> String {
     until("a backup of that version is complete", || {
         let all = m.cli(&["backup", "list", "shop"]);
-        let fits = |b: &&serde_json::Value| b["status"] == "completed" && b["engine_version"].as_str().unwrap().starts_with(version);
+        let fits = |b: &&serde_json::Value| {
+            b["status"] == "completed" && b["engine_version"].as_str().unwrap().starts_with(version)
+        };
         all.as_array().unwrap().iter().find(fits).map(|b| b["id"].as_str().unwrap().to_string())
     })
 }
 
 fn rows_are_copied_from_the_older_version(m: &Mainstay) {
     let backup = backup_of(m, "15");
-    m.cli(&["restore", "extract", &backup, "--table", "customers", "--as", "customers_before", "--to", "shop", "--yes"]);
-    assert_eq!(m.psql("shop", "select count(*) from (table customers intersect table customers_before) same"), "2000");
-    m.cli(&["restore", "extract", &backup, "--database", "shop", "--as", "shop_before", "--to", "shop", "--yes"]);
-    let before = crate::support::Credentials { database: "shop_before".into(), ..m.credentials("shop") };
+    m.cli(&[
+        "restore",
+        "extract",
+        &backup,
+        "--table",
+        "customers",
+        "--as",
+        "customers_before",
+        "--to",
+        "shop",
+        "--yes",
+    ]);
+    assert_eq!(
+        m.psql(
+            "shop",
+            "select count(*) from (table customers intersect table customers_before) same"
+        ),
+        "2000"
+    );
+    m.cli(&[
+        "restore",
+        "extract",
+        &backup,
+        "--database",
+        "shop",
+        "--as",
+        "shop_before",
+        "--to",
+        "shop",
+        "--yes",
+    ]);
+    let before =
+        crate::support::Credentials { database: "shop_before".into(), ..m.credentials("shop") };
     assert_eq!(before.psql("select count(*) from customers").out.trim(), "2000");
 }
 
@@ -89,7 +149,8 @@ fn rows_are_copied_from_the_older_version(m: &Mainstay) {
 fn a_copy_for_tests_is_masked_before_anybody_connects() {
     let Some(m) = fifteen("0") else { return };
     let script = m.dir.join("mask.sql");
-    std::fs::write(&script, "update customers set mail = 'x@' || name;\nanalyze customers;\n").unwrap();
+    std::fs::write(&script, "update customers set mail = 'x@' || name;\nanalyze customers;\n")
+        .unwrap();
     let run = script.to_str().unwrap();
     m.cli(&["cluster", "copy", "shop", "--new", "staging", "--refresh", "daily", "--run", run]);
     let masked = "select count(*) from customers where mail like 'x@%'";
@@ -100,7 +161,8 @@ fn a_copy_for_tests_is_masked_before_anybody_connects() {
     m.cli(&["cluster", "refresh", "staging", "--yes"]);
     assert_eq!((m.psql("staging", masked), self::login(&m, "staging")), ("2001".into(), login));
 
-    std::fs::write(&script, "update customers set mail = 'x';\nselect no_such_function();\n").unwrap();
+    std::fs::write(&script, "update customers set mail = 'x';\nselect no_such_function();\n")
+        .unwrap();
     let said = m.say(&["cluster", "copy", "shop", "--new", "unmasked", "--run", run]);
     assert!(said.err.contains("no_such_function"), "{}", said.err);
     let all = m.cli(&["cluster", "list"]);
@@ -132,10 +194,20 @@ fn what_worked_before_an_upgrade_works_after_it_or_is_named() {
     m.cli(&["backup", "create", "shop"]);
     let upgraded = m.say(&upgrade);
     assert!(upgraded.code == 0, "{}", upgraded.err);
-    assert!(upgraded.err.contains("cannot refresh the materialized view public.totals"), "{}", upgraded.err);
-    assert_eq!(m.psql("shop", "select pg_has_role('readers', 'usage'), pg_has_role('analyst', 'usage')"), "t|f");
+    assert!(
+        upgraded.err.contains("cannot refresh the materialized view public.totals"),
+        "{}",
+        upgraded.err
+    );
+    assert_eq!(
+        m.psql("shop", "select pg_has_role('readers', 'usage'), pg_has_role('analyst', 'usage')"),
+        "t|f"
+    );
     m.psql("shop", "alter role analyst password 'y' nologin; revoke mainstay_read_all_data, pg_write_all_data, readers from analyst");
-    assert_eq!(m.psql("shop", "select count(*) from pg_auth_members where member = 'analyst'::regrole"), "0");
+    assert_eq!(
+        m.psql("shop", "select count(*) from pg_auth_members where member = 'analyst'::regrole"),
+        "0"
+    );
     m.psql("shop", "drop role analyst, readers");
 
     assert!(m.psql("staging", "show server_version").starts_with("15"));

@@ -11,13 +11,24 @@ fn a_database_moves_with_every_acknowledged_row() {
     for name in ["old", "new"] {
         m.cli(&["cluster", "create", name, "--engine", "postgres"]);
     }
-    m.psql("old", "CREATE TABLE w (n bigint PRIMARY KEY); CREATE TABLE t (id serial PRIMARY KEY, a text)");
+    m.psql(
+        "old",
+        "CREATE TABLE w (n bigint PRIMARY KEY); CREATE TABLE t (id serial PRIMARY KEY, a text)",
+    );
     m.psql("old", "INSERT INTO t (a) SELECT 'row ' || n FROM generate_series(1, 100) n");
     let old = m.credentials("old");
     let password = m.data().join("pw");
     std::fs::write(&password, &old.password).unwrap();
     let from = format!("postgresql://{}@{}:{}/{}", old.user, old.host, old.port, old.database);
-    let access = ["--from", &from, "--password-file", password.to_str().unwrap(), "--tls", "off", "--trust-source"];
+    let access = [
+        "--from",
+        &from,
+        "--password-file",
+        password.to_str().unwrap(),
+        "--tls",
+        "off",
+        "--trust-source",
+    ];
     let checked = m.cli(&[&["migration", "check", "new"][..], &access].concat());
     assert_eq!(checked["possible"], true, "{checked}");
 
@@ -28,7 +39,8 @@ fn a_database_moves_with_every_acknowledged_row() {
     assert!(!acked.is_empty(), "{done}");
     assert!(done["to_allow_writes"].as_str().unwrap().contains("RESET"), "{done}");
     let there = m.psql("new", "SELECT n FROM w");
-    let there: std::collections::BTreeSet<u64> = there.lines().map(|n| n.parse().unwrap()).collect();
+    let there: std::collections::BTreeSet<u64> =
+        there.lines().map(|n| n.parse().unwrap()).collect();
     let lost: Vec<_> = acked.iter().filter(|n| !there.contains(n)).collect();
     assert!(lost.is_empty(), "lost {lost:?}");
     assert_eq!(m.psql("new", "INSERT INTO t (a) VALUES ('next') RETURNING id"), "101");
@@ -47,8 +59,10 @@ fn a_database_moves_with_every_acknowledged_row() {
 fn a_dump_is_read_from_standard_input() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
-    let mut start = m.command(&["migration", "start", "shop", "--file", "-", "--yes", "--output", "json"]);
-    let mut child = start.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut start =
+        m.command(&["migration", "start", "shop", "--file", "-", "--yes", "--output", "json"]);
+    let mut child =
+        start.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let rows: String = (0..200_000).map(|n| format!("{n}\n")).collect();
     let dump = format!("CREATE TABLE t (n int);\nCOPY t (n) FROM stdin;\n{rows}\\.\n");
     std::io::Write::write_all(&mut child.stdin.take().unwrap(), dump.as_bytes()).unwrap();
@@ -72,16 +86,36 @@ fn keys_move_under_a_writer_although_mainstay_is_killed() {
     let mut m = Mainstay::start();
     let port = mainstay_testkit::reserve_port([127, 0, 0, 1]);
     let mut server = Command::new("redis-server");
-    server.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--requirepass", "old", "--save", ""]).stdout(Stdio::null());
-    let Ok(_server) = server.spawn().map(Server) else { return mainstay_testkit::missing("a migration of keys: no redis-server") };
-    let old = Credentials { user: "default".into(), password: "old".into(), database: String::new(), host: "127.0.0.1".into(), port };
+    server
+        .args([
+            "--bind",
+            "127.0.0.1",
+            "--port",
+            &port.to_string(),
+            "--requirepass",
+            "old",
+            "--save",
+            "",
+        ])
+        .stdout(Stdio::null());
+    let Ok(_server) = server.spawn().map(Server) else {
+        return mainstay_testkit::missing("a migration of keys: no redis-server");
+    };
+    let old = Credentials {
+        user: "default".into(),
+        password: "old".into(),
+        database: String::new(),
+        host: "127.0.0.1".into(),
+        port,
+    };
     m.cli(&["cluster", "create", "new", "--engine", m.kv(), "--replicas", "1"]);
     let load = redis_load(old.clone());
     let from = format!("redis://127.0.0.1:{port}");
     let password = m.dir.join("pw");
     std::fs::write(&password, "old\n").unwrap();
     let access = ["--from", &from, "--password-file", password.to_str().unwrap(), "--tls", "off"];
-    let begun = m.cli(&[&["migration", "start", "new", "--yes", "--no-wait"][..], &access].concat());
+    let begun =
+        m.cli(&[&["migration", "start", "new", "--yes", "--no-wait"][..], &access].concat());
     let show = ["migration", "show", "new"];
     assert_eq!(m.cli(&show)["id"], begun["id"]);
     until("it follows", || m.cli(&show)["step"] == "wait_for_cutover");
@@ -95,7 +129,10 @@ fn keys_move_under_a_writer_although_mainstay_is_killed() {
     let acked = load.end();
     assert!(done["paused_seconds"].is_number(), "{done}");
     let keys = m.redis("new", &["keys", "w:*"]);
-    crate::faults::nodes::none_lost(&acked, &keys.lines().filter_map(|l| l.strip_prefix("w:")?.parse().ok()).collect());
+    crate::faults::nodes::none_lost(
+        &acked,
+        &keys.lines().filter_map(|l| l.strip_prefix("w:")?.parse().ok()).collect(),
+    );
     assert!(old.redis(&["set", "late", "1"]).out.contains("NOREPLICAS"));
     old.redis(&done["to_allow_writes"].as_str().unwrap().split(' ').collect::<Vec<_>>());
     assert_eq!(old.redis(&["set", "late", "1"]).out.trim(), "OK");

@@ -12,19 +12,37 @@ use std::{
 
 fn ask(dir: &Path, login: &Credentials, options: &[&str], sql: &str) -> Said {
     let mut client = Command::new(dir.join("usr/bin/mariadb"));
-    client.args(["--no-defaults", "-N", "--ssl-verify-server-cert", "-u", &login.user, "-h", &login.host, "-e", sql]);
+    client.args([
+        "--no-defaults",
+        "-N",
+        "--ssl-verify-server-cert",
+        "-u",
+        &login.user,
+        "-h",
+        &login.host,
+        "-e",
+        sql,
+    ]);
     client.arg(format!("--port={}", login.port)).args(options);
     said(client.env("MYSQL_PWD", &login.password).stdin(Stdio::null()).output().unwrap())
 }
 
 fn certificate_file(m: &Mainstay) -> PathBuf {
-    files(&m.data().join("nodes")).into_iter().find(|file| file.ends_with("run/certificate.pem")).expect("the node has a certificate")
+    files(&m.data().join("nodes"))
+        .into_iter()
+        .find(|file| file.ends_with("run/certificate.pem"))
+        .expect("the node has a certificate")
 }
 
 #[test]
 fn mariadb_gets_new_ones_without_a_restart_and_cannot_pose_as_the_api() {
     let Some(dir) = unpacked_dir("mariadb") else { return };
-    let mut m = Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap(), "--task-period", "node_certificates=1s"]);
+    let mut m = Mainstay::start_with(&[
+        "--engine-dir",
+        dir.to_str().unwrap(),
+        "--task-period",
+        "node_certificates=1s",
+    ]);
     m.cli(&["cluster", "create", "shop", "--engine", "mariadb"]);
     let login = m.credentials("shop");
     let ca = m.data().join("tls/ca.pem");
@@ -41,13 +59,21 @@ fn mariadb_gets_new_ones_without_a_restart_and_cannot_pose_as_the_api() {
     assert_ne!(ask(&dir, &login, &[&with_ca], "SELECT 1").code, 0);
     let before = ask(&dir, &login, &[], "SELECT @@gtid_binlog_pos");
     assert_eq!(before.code, 0, "{}", before.err);
-    let server = |m: &Mainstay| m.processes().into_iter().find(|(_, command)| command.contains("mariadbd")).expect("it runs").0;
+    let server = |m: &Mainstay| {
+        m.processes()
+            .into_iter()
+            .find(|(_, command)| command.contains("mariadbd"))
+            .expect("it runs")
+            .0
+    };
     let pid = server(&m);
 
     m.kill();
     m.flags.truncate(m.flags.len() - 2);
     m.up();
-    until("the node shows a certificate of the CA", || ask(&dir, &login, &[&with_ca], "SELECT 1").code == 0);
+    until("the node shows a certificate of the CA", || {
+        ask(&dir, &login, &[&with_ca], "SELECT 1").code == 0
+    });
     assert_eq!(server(&m), pid);
     // Clients without the CA still verify it with their password.
     let after = ask(&dir, &login, &[], "SELECT @@gtid_binlog_pos");
@@ -66,13 +92,22 @@ fn refused_as_api(m: &Mainstay, address: &str, ca: &Path) {
     let (heard, requests) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         for socket in listener.incoming().flatten() {
-            let mut stream = rustls::StreamOwned::new(rustls::ServerConnection::new(config.clone()).unwrap(), socket);
+            let mut stream = rustls::StreamOwned::new(
+                rustls::ServerConnection::new(config.clone()).unwrap(),
+                socket,
+            );
             if stream.read_exact(&mut [0]).is_ok() {
                 heard.send(()).unwrap();
             }
         }
     });
-    let refused = said(m.command(&["cluster", "list"]).env("MAINSTAY_SERVER", url).env("MAINSTAY_SERVER_CA", ca).output().unwrap());
+    let refused = said(
+        m.command(&["cluster", "list"])
+            .env("MAINSTAY_SERVER", url)
+            .env("MAINSTAY_SERVER_CA", ca)
+            .output()
+            .unwrap(),
+    );
     assert!(refused.code != 0, "{}", refused.err);
     assert!(refused.err.contains("belongs to a database node"), "{}", refused.err);
     assert!(requests.try_recv().is_err(), "it was sent a request");

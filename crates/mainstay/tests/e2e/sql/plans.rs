@@ -7,7 +7,11 @@ use serde_json::json;
 fn a_plan_sets_memory_and_connections_and_stays() {
     let m = Mainstay::start();
     let file = m.data().join("plans.toml");
-    std::fs::write(&file, "[tiny]\ncpus = 1\nmemory = \"1GB\"\ndisk = \"1GB\"\nprice_per_month = 2.5\n").unwrap();
+    std::fs::write(
+        &file,
+        "[tiny]\ncpus = 1\nmemory = \"1GB\"\ndisk = \"1GB\"\nprice_per_month = 2.5\n",
+    )
+    .unwrap();
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres", "--plan", "tiny"]);
     assert_eq!(m.cli(&["cluster", "show", "pg-one"])["plan"], "tiny");
     assert_eq!(m.psql("pg-one", "show shared_buffers"), "256MB");
@@ -26,7 +30,17 @@ fn settings_that_need_a_restart_go_back_to_their_defaults() {
     let m = Mainstay::start();
     let plans = "[tiny]\ncpus = 1\nmemory = \"1GB\"\ndisk = \"1GB\"\n[roomy]\ncpus = 1\nmemory = \"4GB\"\ndisk = \"1GB\"\n";
     std::fs::write(m.data().join("plans.toml"), plans).unwrap();
-    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--plan", "tiny", "--replicas", "1"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        "postgres",
+        "--plan",
+        "tiny",
+        "--replicas",
+        "1",
+    ]);
     assert_eq!(m.psql("shop", "show max_connections"), "50");
 
     // The larger plan has no limit of its own, so the resize removes the setting.

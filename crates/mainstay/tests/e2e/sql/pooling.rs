@@ -13,7 +13,11 @@ use std::{
 };
 
 fn poolers(m: &Mainstay) -> Vec<i32> {
-    m.processes().into_iter().filter(|(_, line)| line.contains("pgbouncer")).map(|(pid, _)| pid).collect()
+    m.processes()
+        .into_iter()
+        .filter(|(_, line)| line.contains("pgbouncer"))
+        .map(|(pid, _)| pid)
+        .collect()
 }
 
 #[test]
@@ -22,28 +26,53 @@ fn clients_share_connections_through_a_promotion() {
         return mainstay_testkit::missing("connection pooling: pgbouncer is not installed");
     }
     let m = Mainstay::start();
-    assert!(m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"])["pooling"].is_null());
-    assert!(m.say(&["cluster", "pooling", "shop", "on", "--size", "0"]).err.contains("between 1 and"));
+    assert!(
+        m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"])["pooling"]
+            .is_null()
+    );
+    assert!(
+        m.say(&["cluster", "pooling", "shop", "on", "--size", "0"]).err.contains("between 1 and")
+    );
     let shown = m.cli(&["cluster", "pooling", "shop", "on", "--size", "2"])["pooling"].clone();
     assert!(shown["mode"] == "transaction", "{shown}");
     assert!(shown["problem"].is_null(), "{shown}");
-    let pooled = || Credentials { port: shown["endpoint"]["port"].as_u64().unwrap() as u16, ..m.credentials("shop") };
+    let pooled = || Credentials {
+        port: shown["endpoint"]["port"].as_u64().unwrap() as u16,
+        ..m.credentials("shop")
+    };
     let works = |c: &Credentials| c.psql("select 1").code == 0;
 
     let bank = Bank::with(&pooled(), &[("simple", "disable"), ("extended", "require")]);
     m.cli(&["node", "promote", "shop", "shop-2", "--yes"]);
     until("all go on", || m.psql("shop", "select count(*) > 60 from pgbench_history") == "t");
-    assert!(m.psql("shop", "select count(*) from pg_stat_activity where usename = user").parse::<u32>().unwrap() <= 3);
+    assert!(
+        m.psql("shop", "select count(*) from pg_stat_activity where usename = user")
+            .parse::<u32>()
+            .unwrap()
+            <= 3
+    );
     bank.close(&pooled());
 
-    // What JDBC sends for `currentSchema` is refused, not ignored, and a role's default takes its place.
+    // What JDBC sends for `currentSchema` is refused, not ignored, and a role's default takes its
+    // place.
     let mut client = TcpStream::connect((pooled().host, pooled().port)).unwrap();
-    let startup = format!("\0\x03\0\0user\0{}\0database\0shop\0search_path\0sales\0\0", pooled().user);
-    client.write_all(&[&(startup.len() as u32 + 4).to_be_bytes(), startup.as_bytes()].concat()).unwrap();
+    let startup =
+        format!("\0\x03\0\0user\0{}\0database\0shop\0search_path\0sales\0\0", pooled().user);
+    client
+        .write_all(&[&(startup.len() as u32 + 4).to_be_bytes(), startup.as_bytes()].concat())
+        .unwrap();
     let mut refusal = vec![];
-    client.set_read_timeout(Some(Duration::from_secs(15))).and_then(|()| client.read_to_end(&mut refusal)).unwrap();
-    assert!(String::from_utf8_lossy(&refusal).contains("unsupported startup parameter: search_path"));
-    m.psql("shop", "create role sales login password 'secret'; alter role sales set search_path = sales");
+    client
+        .set_read_timeout(Some(Duration::from_secs(15)))
+        .and_then(|()| client.read_to_end(&mut refusal))
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&refusal).contains("unsupported startup parameter: search_path")
+    );
+    m.psql(
+        "shop",
+        "create role sales login password 'secret'; alter role sales set search_path = sales",
+    );
     let sales = Credentials { user: "sales".into(), password: "secret".into(), ..pooled() };
     until("the role has its schema", || sales.psql("show search_path").out.trim() == "sales");
 
@@ -63,7 +92,10 @@ fn clients_share_connections_through_a_promotion() {
     assert_eq!((poolers(&m), other.psql("select 1").err.contains("refused")), (vec![], true));
     m.cli(&["cluster", "pooling", "shop", "session"]);
     m.cli(&["cluster", "delete", "shop", "--skip-final-backup", "--yes"]);
-    assert_eq!((poolers(&m), std::fs::read_dir(m.data().join("poolers")).unwrap().count()), (vec![], 0));
+    assert_eq!(
+        (poolers(&m), std::fs::read_dir(m.data().join("poolers")).unwrap().count()),
+        (vec![], 0)
+    );
 }
 
 #[test]

@@ -1,10 +1,15 @@
-//! Repeated planned promotions while a client writes: no acknowledged write is lost. Then point-in-time recovery to times before, between
-//! and after the promotions. Three promotions for each engine, or a hundred with `make soak`.
+//! Repeated planned promotions while a client writes: no acknowledged write is lost. Then
+//! point-in-time recovery to times before, between and after the promotions. Three promotions for
+//! each engine, or a hundred with `make soak`.
 
 use crate::{
     faults::nodes::{none_lost, promoted},
-    storage::pitr::{Canary, exactly, from_bases_of_changed_pieces, reaches, seventeen, text, window},
-    support::{Credentials, Mainstay, Session, redis_load, said, storage_servers::SshHost, unpacked_dir},
+    storage::pitr::{
+        Canary, exactly, from_bases_of_changed_pieces, reaches, seventeen, text, window,
+    },
+    support::{
+        Credentials, Mainstay, Session, redis_load, said, storage_servers::SshHost, unpacked_dir,
+    },
 };
 use mainstay_testkit::until;
 use serde_json::json;
@@ -34,7 +39,11 @@ pub fn promote_with(m: &Mainstay, cluster: &str, before_each: impl Fn()) -> Stri
         before_each();
         let said = m.say(&["node", "promote", cluster, &node, "--yes"]);
         assert_eq!(said.code, 0, "promotion {n}, of {node}: {}", said.err);
-        assert!(said.err.contains("clients had to wait for"), "the gap is not printed: {}", said.err);
+        assert!(
+            said.err.contains("clients had to wait for"),
+            "the gap is not printed: {}",
+            said.err
+        );
         promoted(m, cluster, &node);
         if n % 10 == 0 {
             // Past the capture, as a sign of life.
@@ -78,7 +87,10 @@ fn mysql() {
 /// With the engine's unpacked packages and its client, or `None` where they are not here.
 fn unpacked(engine: &str) -> Option<(Mainstay, PathBuf)> {
     let dir = unpacked_dir(engine)?;
-    Some((Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]), dir.join("usr/bin").join(engine)))
+    Some((
+        Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]),
+        dir.join("usr/bin").join(engine),
+    ))
 }
 
 /// A database as its engine's own client sees it: `psql`, or one with the options of `mysql`.
@@ -93,8 +105,18 @@ impl Database {
         let Some(client) = &self.client else { return self.login.psql_command() };
         let c = &self.login;
         let mut command = Command::new(client);
-        command.args(["--no-defaults", "--unbuffered", "--batch", "--skip-column-names", "--connect-timeout=12"]);
-        command.args([format!("--host={}", c.host), format!("--port={}", c.port), format!("--user={}", c.user)]);
+        command.args([
+            "--no-defaults",
+            "--unbuffered",
+            "--batch",
+            "--skip-column-names",
+            "--connect-timeout=12",
+        ]);
+        command.args([
+            format!("--host={}", c.host),
+            format!("--port={}", c.port),
+            format!("--user={}", c.user),
+        ]);
         command.args([format!("--password={}", c.password), c.database.clone()]);
         command
     }
@@ -106,15 +128,27 @@ impl Database {
         said.out.trim().to_string()
     }
 
-    /// When a new client first gets an answer. One begins four times a second, as each may wait for a host that is lost.
+    /// When a new client first gets an answer. One begins four times a second, as each may wait for
+    /// a host that is lost.
     fn first_answer(&self) -> std::time::Instant {
         let flag = if self.client.is_some() { "-e" } else { "-c" };
         let mut clients = vec![];
         let began = std::time::Instant::now();
-        while !clients.iter_mut().any(|client: &mut std::process::Child| client.try_wait().unwrap().is_some_and(|end| end.success())) {
-            assert!(began.elapsed() < crate::support::durability::TAKES_AT_MOST, "no replica takes over");
+        while !clients.iter_mut().any(|client: &mut std::process::Child| {
+            client.try_wait().unwrap().is_some_and(|end| end.success())
+        }) {
+            assert!(
+                began.elapsed() < crate::support::durability::TAKES_AT_MOST,
+                "no replica takes over"
+            );
             clients.push(
-                self.command().args([flag, "select 1"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap(),
+                self.command()
+                    .args([flag, "select 1"])
+                    .stdin(Stdio::null())
+                    .stdout(Stdio::null())
+                    .stderr(Stdio::null())
+                    .spawn()
+                    .unwrap(),
             );
             std::thread::sleep(Duration::from_millis(250));
         }
@@ -130,7 +164,9 @@ impl Database {
     /// The time is that of the statement's begin, which a log notes.
     fn insert(&self, n: u64) -> String {
         match self.client {
-            None => format!("insert into canary values ({n}, (extract(epoch from clock_timestamp()) * 1000000)::bigint) returning micros"),
+            None => format!(
+                "insert into canary values ({n}, (extract(epoch from clock_timestamp()) * 1000000)::bigint) returning micros"
+            ),
             Some(_) => format!(
                 "insert into canary values ({n}, cast(unix_timestamp(now(6)) * 1000000 as signed)); select micros from canary where n = {n}"
             ),
@@ -140,7 +176,8 @@ impl Database {
     fn canary(&self) -> Canary {
         let database = self.clone();
         let mut session = None;
-        // MySQL replays some hundred transactions a second, and a hundred promotions take many minutes.
+        // MySQL replays some hundred transactions a second, and a hundred promotions take many
+        // minutes.
         Canary::every(Duration::from_millis(if soaks() { 40 } else { 5 }), move |n| {
             let s = session.get_or_insert_with(|| Session::of(database.command()));
             let at = s.ask(&database.insert(n)).and_then(|line| line.parse().ok());
@@ -168,14 +205,24 @@ pub fn over_and_over(m: &Mainstay, engine: &str, client: Option<PathBuf>) {
     let written = canary.end();
     let acked: Vec<u64> = written.iter().map(|(n, _)| *n).collect();
     assert!(acked.len() > 50, "the load did nothing: {}", acked.len());
-    let present: HashSet<u64> = of("shop").rows().lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
+    let present: HashSet<u64> =
+        of("shop").rows().lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
     none_lost(&acked, &present);
-    assert_eq!(m.say(&["node", "promote", "shop", &last, "--yes"]).code, 4, "it is the primary already");
+    assert_eq!(
+        m.say(&["node", "promote", "shop", &last, "--yes"]).code,
+        4,
+        "it is the primary already"
+    );
     moments_come_back(m, &of, &written, (before, after));
 }
 
-/// The archive of `shop`, whose primary is on `b`, goes on without a gap when that host is lost for good.
-pub fn archive_outlives_host(fleet: &mut crate::support::fleet::Fleet, engine: &str, client: Option<PathBuf>) {
+/// The archive of `shop`, whose primary is on `b`, goes on without a gap when that host is lost for
+/// good.
+pub fn archive_outlives_host(
+    fleet: &mut crate::support::fleet::Fleet,
+    engine: &str,
+    client: Option<PathBuf>,
+) {
     let crate::support::fleet::Fleet { m, b, .. } = fleet;
     m.cli(&["cluster", "create", "shop", "--engine", engine, "--replicas", "2", "--host", "b,c,a"]);
     let of = |cluster: &str| Database { login: m.credentials(cluster), client: client.clone() };
@@ -199,8 +246,10 @@ pub fn archive_outlives_host(fleet: &mut crate::support::fleet::Fleet, engine: &
     b.cut_power();
     let took = shop.first_answer() - lost_at;
     // Past the capture, as this is a figure of the manual.
-    let _ =
-        std::io::Write::write_all(&mut std::io::stderr(), format!("{engine}: the lost host was replaced after {took:.1?}\n").as_bytes());
+    let _ = std::io::Write::write_all(
+        &mut std::io::stderr(),
+        format!("{engine}: the lost host was replaced after {took:.1?}\n").as_bytes(),
+    );
     assert!(!soaks() || took < Duration::from_secs(8), "{took:?}");
     std::thread::sleep(Duration::from_secs(2));
     let after = whole_second(canary.moment());
@@ -208,13 +257,19 @@ pub fn archive_outlives_host(fleet: &mut crate::support::fleet::Fleet, engine: &
     if client.is_some() {
         // Its replication is asynchronous.
         let kept = of("shop").rows();
-        let kept: HashSet<u64> = kept.lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
+        let kept: HashSet<u64> =
+            kept.lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
         written.retain(|(n, at)| *at <= before || kept.contains(n));
     }
     moments_come_back(m, &of, &written, (before, after));
 }
 
-fn moments_come_back(m: &Mainstay, of: &dyn Fn(&str) -> Database, written: &[(u64, i64)], (before, after): (i64, i64)) {
+fn moments_come_back(
+    m: &Mainstay,
+    of: &dyn Fn(&str) -> Database,
+    written: &[(u64, i64)],
+    (before, after): (i64, i64),
+) {
     reaches(m, "shop", after);
     let show = window(m, "shop");
     assert_eq!((&show["gaps"], &show["breaks"]), (&json!([]), &json!([])), "{show}");
@@ -227,7 +282,16 @@ fn moments_come_back(m: &Mainstay, of: &dyn Fn(&str) -> Database, written: &[(u6
     for n in 0..more {
         let name = format!("shop-at-{n}");
         let moment = whole_second(before + (after - before) / more * n);
-        m.cli(&["restore", "run", "--from-cluster", "shop", "--until", &text(moment), "--new", &name]);
+        m.cli(&[
+            "restore",
+            "run",
+            "--from-cluster",
+            "shop",
+            "--until",
+            &text(moment),
+            "--new",
+            &name,
+        ]);
         exactly(&of(&name).rows(), written, moment);
         m.cli(&["cluster", "delete", &name, "--skip-final-backup", "--yes"]);
         let _ = writeln!(std::io::stderr(), "{name}: {} came back", text(moment));
@@ -236,7 +300,8 @@ fn moments_come_back(m: &Mainstay, of: &dyn Fn(&str) -> Database, written: &[(u6
     exactly(&of("shop").rows(), written, before);
 }
 
-/// In every run moments come back from both, and such bases from a bucket: see `storage::offsite_recovery` and `storage::pitr`.
+/// In every run moments come back from both, and such bases from a bucket: see
+/// `storage::offsite_recovery` and `storage::pitr`.
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn bases_of_changed_pieces_behind_sftp() {

@@ -21,7 +21,8 @@ use tokio::{
 const CLIENT: &str = "127.0.0.77";
 const REFUSAL: &str = "this cluster requires TLS";
 
-/// These clients cannot choose their own address, so they connect through a relay that has `CLIENT`.
+/// These clients cannot choose their own address, so they connect through a relay that has
+/// `CLIENT`.
 fn from_client_address(runtime: &Runtime, login: Credentials) -> Credentials {
     async fn relay(mut client: TcpStream, to: SocketAddr) -> std::io::Result<()> {
         let socket = TcpSocket::new_v4()?;
@@ -40,7 +41,11 @@ fn from_client_address(runtime: &Runtime, login: Credentials) -> Credentials {
 }
 
 fn at(endpoint: &Value, login: &Credentials) -> Credentials {
-    Credentials { host: endpoint["host"].as_str().unwrap().into(), port: endpoint["port"].as_u64().unwrap() as u16, ..login.clone() }
+    Credentials {
+        host: endpoint["host"].as_str().unwrap().into(),
+        port: endpoint["port"].as_u64().unwrap() as u16,
+        ..login.clone()
+    }
 }
 
 fn psql(login: &Credentials, has_tls: bool) -> Command {
@@ -51,8 +56,22 @@ fn psql(login: &Credentials, has_tls: bool) -> Command {
 
 fn mariadb(login: &Credentials, has_tls: bool) -> Command {
     let mut client = Command::new(project().join(".deps/mariadb/usr/bin/mariadb"));
-    client.args(["--no-defaults", "-N", "--unbuffered", "--skip-reconnect", "--skip-ssl-verify-server-cert"]);
-    client.args([if has_tls { "--ssl" } else { "--skip-ssl" }, "-u", &login.user, "-h", &login.host, "-P", &login.port.to_string()]);
+    client.args([
+        "--no-defaults",
+        "-N",
+        "--unbuffered",
+        "--skip-reconnect",
+        "--skip-ssl-verify-server-cert",
+    ]);
+    client.args([
+        if has_tls { "--ssl" } else { "--skip-ssl" },
+        "-u",
+        &login.user,
+        "-h",
+        &login.host,
+        "-P",
+        &login.port.to_string(),
+    ]);
     client.env("MYSQL_PWD", &login.password);
     client
 }
@@ -64,7 +83,9 @@ fn run(mut client: Command, args: [&str; 2]) -> Said {
 /// The address and TLS of each session in *Activity*, in order.
 fn sessions(m: &Mainstay) -> Vec<String> {
     let all = m.cli(&["cluster", "activity", "shop"])["sessions"].as_array().unwrap().clone();
-    let shown = |client: &Value| format!("{} {}", client["address"].as_str().unwrap_or("none"), client["tls"]);
+    let shown = |client: &Value| {
+        format!("{} {}", client["address"].as_str().unwrap_or("none"), client["tls"])
+    };
     let mut all: Vec<_> = all.iter().map(|session| shown(&session["client"])).collect();
     all.sort();
     all
@@ -75,13 +96,22 @@ fn switch_with_open_sessions(m: &Mainstay, client: fn(&Credentials, bool) -> Com
     let runtime = Runtime::new().unwrap();
     let login = from_client_address(&runtime, m.credentials("shop"));
     let [mut plain, mut secure] = [false, true].map(|has_tls| Session::of(client(&login, has_tls)));
-    assert_eq!([plain.ask("select 1"), secure.ask("select 1")], [Some("1".to_string()), Some("1".to_string())]);
+    assert_eq!(
+        [plain.ask("select 1"), secure.ask("select 1")],
+        [Some("1".to_string()), Some("1".to_string())]
+    );
     assert_eq!(sessions(m), [format!("{CLIENT} false"), format!("{CLIENT} true")]);
 
     let unconfirmed = m.say(&["cluster", "tls", "shop", "require"]);
     assert!(unconfirmed.code == 2, "{unconfirmed:?}");
-    assert!(unconfirmed.err.contains(&format!("{CLIENT} has 1 open connection without TLS")), "{unconfirmed:?}");
-    assert_eq!(m.cli(&["cluster", "tls", "shop", "require", "--dry-run"])["numbers"]["connections_cut"], 1);
+    assert!(
+        unconfirmed.err.contains(&format!("{CLIENT} has 1 open connection without TLS")),
+        "{unconfirmed:?}"
+    );
+    assert_eq!(
+        m.cli(&["cluster", "tls", "shop", "require", "--dry-run"])["numbers"]["connections_cut"],
+        1
+    );
     assert_eq!(plain.ask("select 2").as_deref(), Some("2"), "nothing was changed yet");
     assert_eq!(m.cli(&["cluster", "tls", "shop", "require", "--yes"])["enforced"], true);
     assert_eq!([plain.ask("select 3"), secure.ask("select 3")], [None, Some("3".to_string())]);
@@ -89,9 +119,14 @@ fn switch_with_open_sessions(m: &Mainstay, client: fn(&Credentials, bool) -> Com
 
 /// The endpoints that the log has refusals of plain text for.
 fn refusals(m: &Mainstay) -> Vec<String> {
-    let entries = m.cli(&["cluster", "connections", "shop", "--refused"])["entries"].as_array().unwrap().clone();
-    let refused = entries.iter().filter(|entry| entry["outcome"] == "tls_required" && entry["tls"] == false);
-    let mut endpoints: Vec<String> = refused.map(|entry| entry["endpoint"].as_str().unwrap().into()).collect();
+    let entries = m.cli(&["cluster", "connections", "shop", "--refused"])["entries"]
+        .as_array()
+        .unwrap()
+        .clone();
+    let refused =
+        entries.iter().filter(|entry| entry["outcome"] == "tls_required" && entry["tls"] == false);
+    let mut endpoints: Vec<String> =
+        refused.map(|entry| entry["endpoint"].as_str().unwrap().into()).collect();
     endpoints.sort();
     endpoints.dedup();
     endpoints
@@ -103,24 +138,45 @@ fn postgres() {
         return mainstay_testkit::missing("connection pooling: pgbouncer is not installed");
     }
     let m = Mainstay::start();
-    assert_eq!(m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"])["require_tls"], false);
+    assert_eq!(
+        m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "1"])["require_tls"],
+        false
+    );
     switch_with_open_sessions(&m, psql);
 
     let login = m.credentials("shop");
     let shop = m.cli(&["cluster", "pooling", "shop", "on"]);
-    for endpoint in [&shop["endpoints"]["read_write"], &shop["endpoints"]["read_only"], &shop["pooling"]["endpoint"]] {
+    for endpoint in [
+        &shop["endpoints"]["read_write"],
+        &shop["endpoints"]["read_only"],
+        &shop["pooling"]["endpoint"],
+    ] {
         let refused = run(psql(&at(endpoint, &login), false), ["-c", "select 1"]);
         assert!(refused.err.contains(REFUSAL), "{endpoint}: {refused:?}");
-        assert_eq!(run(psql(&at(endpoint, &login), true), ["-c", "select 1"]).out.trim(), "1", "{endpoint}");
+        assert_eq!(
+            run(psql(&at(endpoint, &login), true), ["-c", "select 1"]).out.trim(),
+            "1",
+            "{endpoint}"
+        );
     }
     assert_eq!(refusals(&m), ["pooled", "read_only", "read_write"]);
-    let activity = || m.cli(&["cluster", "activity", "shop"])["sessions"].as_array().unwrap().clone();
-    let is_pooler = |session: &Value| session["client"]["endpoint"] == "pooled" && session["client"]["address"].is_null();
+    let activity =
+        || m.cli(&["cluster", "activity", "shop"])["sessions"].as_array().unwrap().clone();
+    let is_pooler = |session: &Value| {
+        session["client"]["endpoint"] == "pooled" && session["client"]["address"].is_null()
+    };
     assert!(activity().iter().any(is_pooler), "{:?}", activity());
 
     // Before version 17, psql sends its cancel request in plain text.
-    let sleeper = psql(&login, true).args(["-c", "select pg_sleep(60)"]).stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    until("it sleeps", || activity().iter().any(|session| session["query"] == "select pg_sleep(60)"));
+    let sleeper = psql(&login, true)
+        .args(["-c", "select pg_sleep(60)"])
+        .stdin(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    until("it sleeps", || {
+        activity().iter().any(|session| session["query"] == "select pg_sleep(60)")
+    });
     kill_process(rustix::process::Pid::from_child(&sleeper), Signal::INT).unwrap();
     let cancelled = said(sleeper.wait_with_output().unwrap());
     assert!(cancelled.err.contains("canceling statement"), "{cancelled:?}");
@@ -135,14 +191,28 @@ fn postgres() {
 #[test]
 fn mariadb_speaks_tls_itself() {
     let Some(m) = clients::with("mariadb") else { return };
-    let shop = m.cli(&["cluster", "create", "shop", "--engine", "mariadb", "--replicas", "1", "--set", "innodb_log_file_size=32MB"]);
+    let shop = m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        "mariadb",
+        "--replicas",
+        "1",
+        "--set",
+        "innodb_log_file_size=32MB",
+    ]);
     switch_with_open_sessions(&m, mariadb);
     let login = m.credentials("shop");
     for endpoint in [&shop["endpoints"]["read_write"], &shop["endpoints"]["read_only"]] {
         let refused = run(mariadb(&at(endpoint, &login), false), ["-e", "select 1"]);
         assert!(refused.err.contains("3159"), "{endpoint}: {refused:?}");
         assert!(refused.err.contains(REFUSAL), "{endpoint}: {refused:?}");
-        assert_eq!(run(mariadb(&at(endpoint, &login), true), ["-e", "select 1"]).out.trim(), "1", "{endpoint}");
+        assert_eq!(
+            run(mariadb(&at(endpoint, &login), true), ["-e", "select 1"]).out.trim(),
+            "1",
+            "{endpoint}"
+        );
     }
     assert_eq!(refusals(&m), ["read_only", "read_write"]);
 }
@@ -150,12 +220,35 @@ fn mariadb_speaks_tls_itself() {
 #[test]
 fn shards_that_require_tls_from_the_start() {
     let m = Mainstay::start();
-    let shop = m.cli(&["cluster", "create", "shop", "--engine", m.kv(), "--shards", "2", "--replicas", "0", "--require-tls"]);
+    let shop = m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        m.kv(),
+        "--shards",
+        "2",
+        "--replicas",
+        "0",
+        "--require-tls",
+    ]);
     let login = m.credentials("shop");
-    for endpoint in shop["endpoints"]["nodes"].as_array().unwrap().iter().chain([&shop["endpoints"]["read_write"]]) {
+    for endpoint in shop["endpoints"]["nodes"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .chain([&shop["endpoints"]["read_write"]])
+    {
         let refused = at(endpoint, &login).redis(&["ping"]);
-        assert!(format!("{}{}", refused.out, refused.err).contains(REFUSAL), "{endpoint}: {refused:?}");
-        assert_eq!(at(endpoint, &login).redis(&["--tls", "--insecure", "ping"]).out.trim(), "PONG", "{endpoint}");
+        assert!(
+            format!("{}{}", refused.out, refused.err).contains(REFUSAL),
+            "{endpoint}: {refused:?}"
+        );
+        assert_eq!(
+            at(endpoint, &login).redis(&["--tls", "--insecure", "ping"]).out.trim(),
+            "PONG",
+            "{endpoint}"
+        );
     }
     assert_eq!(refusals(&m), ["node", "read_write"]);
 
@@ -164,6 +257,9 @@ fn shards_that_require_tls_from_the_start() {
     let session = Resp::connect(&from_client_address(&runtime, login)).unwrap();
     assert_eq!(sessions(&m), [format!("{CLIENT} false")]);
     drop(session);
-    let warnings = || m.cli(&["cluster", "tls", "shop", "require", "--dry-run"])["warnings"].to_string();
-    until("the client is named as a recent one", || warnings().contains(&format!("{CLIENT} last connected without TLS")));
+    let warnings =
+        || m.cli(&["cluster", "tls", "shop", "require", "--dry-run"])["warnings"].to_string();
+    until("the client is named as a recent one", || {
+        warnings().contains(&format!("{CLIENT} last connected without TLS"))
+    });
 }

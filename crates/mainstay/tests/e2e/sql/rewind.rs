@@ -25,7 +25,9 @@ pub const DEBIAN_BIN: &str = "/usr/lib/postgresql/15/bin";
 const RESYNC: [&str; 5] = ["cluster", "resync", "shop", "--rewind", "--yes"];
 
 fn create(m: &Mainstay, flags: &[&str]) {
-    m.cli(&[&["cluster", "create", "shop", "--replicas", "1", "--no-auto-failover"], flags].concat());
+    m.cli(
+        &[&["cluster", "create", "shop", "--replicas", "1", "--no-auto-failover"], flags].concat(),
+    );
 }
 
 fn root(m: &Mainstay, node: usize) -> PathBuf {
@@ -52,7 +54,9 @@ fn lose_primary(m: &Mainstay) {
 pub fn last_rebuild(m: &Mainstay) -> Value {
     let newest = || {
         let all = m.cli(&["operation", "list"]);
-        let is_resync = |operation: &&Value| operation["kind"] == "resync" || operation["kind"] == "resync_node";
+        let is_resync = |operation: &&Value| {
+            operation["kind"] == "resync" || operation["kind"] == "resync_node"
+        };
         all.as_array().unwrap().iter().find(is_resync).cloned().unwrap_or_default()
     };
     until("the node is rebuilt", || saw(newest())["status"] == "succeeded");
@@ -87,11 +91,15 @@ impl<'a> Server<'a> {
     pub fn start(bin: &'a Path, data: PathBuf) -> Self {
         let server = Server { bin, data, scratch: tempfile::tempdir_in("/tmp").unwrap() };
         let dir = server.scratch.path().to_str().unwrap();
-        std::os::unix::fs::chown(dir, Some(fs::metadata(&server.data).unwrap().uid()), None).unwrap();
+        std::os::unix::fs::chown(dir, Some(fs::metadata(&server.data).unwrap().uid()), None)
+            .unwrap();
         fs::write(format!("{dir}/hba"), "local all all trust\n").unwrap();
         _ = fs::remove_file(server.data.join("standby.signal"));
         let log = format!("{dir}/log");
-        let started = server.run("pg_ctl", &["start", "-l", &log, "-o", &format!("-F -h '' -k {dir} --hba_file={dir}/hba")]);
+        let started = server.run(
+            "pg_ctl",
+            &["start", "-l", &log, "-o", &format!("-F -h '' -k {dir} --hba_file={dir}/hba")],
+        );
         assert_eq!(started.code, 0, "{started:?} {:?}", fs::read_to_string(log));
         server
     }
@@ -100,7 +108,11 @@ impl<'a> Server<'a> {
         let owner = fs::metadata(&self.data).unwrap();
         let mut command = Command::new(self.bin.join(tool));
         command.uid(owner.uid()).gid(owner.gid()).current_dir("/").args(args);
-        command.env("PGDATA", &self.data).env("PGHOST", self.scratch.path()).env("PGUSER", "mainstay").env("PGDATABASE", "shop");
+        command
+            .env("PGDATA", &self.data)
+            .env("PGHOST", self.scratch.path())
+            .env("PGUSER", "mainstay")
+            .env("PGDATABASE", "shop");
         said(command.output().unwrap())
     }
 
@@ -126,14 +138,21 @@ impl Drop for Server<'_> {
 fn create_postgres(m: &Mainstay, version: &str) {
     create(m, &["--engine", "postgres", "--version", version]);
     for table in ["cold", "early", "hot"] {
-        m.psql("shop", &format!("create table {table}(n int primary key, t text) with (autovacuum_enabled = off)"));
+        m.psql(
+            "shop",
+            &format!(
+                "create table {table}(n int primary key, t text) with (autovacuum_enabled = off)"
+            ),
+        );
         m.psql("shop", &format!("insert into {table} select g, repeat(md5(g::text), 10) from generate_series(1, 10000) g"));
     }
     write_to_disk(m);
 }
 
 fn file_of(m: &Mainstay, relation: &str) -> PathBuf {
-    root(m, 0).join("data").join(m.psql("shop", &format!("select pg_relation_filepath('{relation}')")))
+    root(m, 0)
+        .join("data")
+        .join(m.psql("shop", &format!("select pg_relation_filepath('{relation}')")))
 }
 
 /// The promotion shows that the first node has replayed everything.
@@ -172,12 +191,15 @@ fn keeps_lost_writes(m: &Mainstay, version: &str, bin: &Path, has_reflinks: bool
     m.cli(&["cluster", "resync", "shop", "--yes"]);
     assert_eq!(last_rebuild(m)["method"], "copy");
     let mut open = m.credentials("shop").session();
-    open.ask("begin; insert into early values (-1, 'written before the fork') returning n").unwrap();
+    open.ask("begin; insert into early values (-1, 'written before the fork') returning n")
+        .unwrap();
     m.psql("shop", "insert into hot values (-1, 'on both nodes')");
     m.cli(&["cluster", "resync", "shop", "--yes"]);
     let node = m.nodes("shop")[0].clone();
-    let is_sender =
-        |pid: &Pid| fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).is_ok_and(|title| title.contains("walsender"));
+    let is_sender = |pid: &Pid| {
+        fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero()))
+            .is_ok_and(|title| title.contains("walsender"))
+    };
     signal(&family(m, &node).into_iter().filter(is_sender).collect::<Vec<_>>(), Signal::STOP);
     open.ask("commit; select 1").unwrap();
     m.psql("shop", "insert into hot values (-2, 'lost'); create table late as select 7 n");
@@ -214,7 +236,8 @@ fn postgres_keeps_all_old_data_with_reflinks() {
 fn postgres_17_keeps_the_tables_with_lost_writes() {
     let Some(m) = clients::with("postgresql17") else { return };
     let [original, copy] = [(); 2].map(|()| tempfile::tempfile_in(m.data()).unwrap());
-    let bin = project().join(".deps/postgresql17/usr/lib/postgresql/17/bin").canonicalize().unwrap();
+    let bin =
+        project().join(".deps/postgresql17/usr/lib/postgresql/17/bin").canonicalize().unwrap();
     keeps_lost_writes(&m, "17", &bin, rustix::fs::ioctl_ficlone(copy, original).is_ok());
 }
 
@@ -223,7 +246,10 @@ fn postgres_17_keeps_the_tables_with_lost_writes() {
 fn postgres_is_rewound_after_a_checkpoint_of_its_own() {
     let m = Mainstay::start();
     create_postgres(&m, "15");
-    m.psql("shop", "create table wide as select repeat(md5(g::text), 30) from generate_series(1, 20000) g");
+    m.psql(
+        "shop",
+        "create table wide as select repeat(md5(g::text), 30) from generate_series(1, 20000) g",
+    );
     lose_primary(&m);
     let data = root(&m, 0).join("data");
     fs::remove_dir_all(data.join("pg_replslot/shop_2")).unwrap();
@@ -252,7 +278,12 @@ fn postgres_gets_a_full_copy_after_an_interrupted_rewind() {
     lose_primary(&m);
     let old = root(&m, 0);
     let id = m.cli(&[&RESYNC[..], &["--no-wait"]].concat())["id"].as_str().unwrap().to_string();
-    let is_rewinding = || fs::read_dir(&old).unwrap().flatten().any(|entry| entry.file_name().to_string_lossy().starts_with("rewind-"));
+    let is_rewinding = || {
+        fs::read_dir(&old)
+            .unwrap()
+            .flatten()
+            .any(|entry| entry.file_name().to_string_lossy().starts_with("rewind-"))
+    };
     let began = std::time::Instant::now();
     while !is_rewinding() {
         assert!(began.elapsed().as_secs() < 30, "{}", m.cli(&["operation", "show", &id]));
@@ -261,7 +292,10 @@ fn postgres_gets_a_full_copy_after_an_interrupted_rewind() {
     m.kill();
     m.up();
     let result = last_rebuild(&m);
-    assert!(result["reason"].as_str().is_some_and(|reason| reason.contains("interrupted")), "{result}");
+    assert!(
+        result["reason"].as_str().is_some_and(|reason| reason.contains("interrupted")),
+        "{result}"
+    );
     assert!(!is_rewinding(), "{result}");
     assert_equal_nodes(&m, Path::new(DEBIAN_BIN));
 }
@@ -275,7 +309,10 @@ fn postgres_keeps_wal_for_a_fenced_node_until_it_is_removed() {
     assert_eq!(m.psql("shop", bounded_slots), "1|1");
     let plan = m.cli(&["cluster", "resync", "shop", "--dry-run"]);
     assert!(plan["warnings"].to_string().contains("shop-1 is fenced"), "{plan}");
-    assert!(m.cli(&["cluster", "resync", "shop", "--rewind", "--dry-run"])["numbers"]["bytes_to_copy"].is_null());
+    assert!(
+        m.cli(&["cluster", "resync", "shop", "--rewind", "--dry-run"])["numbers"]["bytes_to_copy"]
+            .is_null()
+    );
     m.cli(&["node", "remove", "shop", "shop-1", "--yes"]);
     assert_eq!(m.psql("shop", bounded_slots), "0|0");
     assert!(m.say(&["cluster", "resync", "shop"]).err.contains("no replica to rebuild"));
@@ -301,9 +338,25 @@ impl Pair {
 
     fn client(&self, program: &str, args: &[&str]) -> String {
         let login = self.m.credentials("shop");
-        let mut client = Command::new(project().join(format!(".deps/{}/usr/bin/{program}", self.engine)));
-        client.args(["--no-defaults", "-u", &login.user, "-h", &login.host, "-P", &login.port.to_string()]);
-        let said = said(client.args(args).arg(&login.database).env("MYSQL_PWD", &login.password).output().unwrap());
+        let mut client =
+            Command::new(project().join(format!(".deps/{}/usr/bin/{program}", self.engine)));
+        client.args([
+            "--no-defaults",
+            "-u",
+            &login.user,
+            "-h",
+            &login.host,
+            "-P",
+            &login.port.to_string(),
+        ]);
+        let said = said(
+            client
+                .args(args)
+                .arg(&login.database)
+                .env("MYSQL_PWD", &login.password)
+                .output()
+                .unwrap(),
+        );
         assert_eq!(said.code, 0, "{said:?}");
         said.out
     }
@@ -335,7 +388,9 @@ fn find(path: &Path, text: &[u8]) -> Option<usize> {
 }
 
 fn has_logged(root: &Path, text: &[u8]) -> bool {
-    files(root).iter().any(|file| file.to_string_lossy().contains("/binlog.0") && find(file, text).is_some())
+    files(root)
+        .iter()
+        .any(|file| file.to_string_lossy().contains("/binlog.0") && find(file, text).is_some())
 }
 
 fn follows_again(engine: &'static str) {
@@ -362,7 +417,10 @@ fn is_copied_if_diverged(engine: &'static str) {
     signal(&replica, Signal::CONT);
     force_promotion(&pair.m);
     let result = pair.rejoin("copy");
-    assert!(result["reason"].as_str().unwrap().contains("transactions that shop-2 lacks"), "{result}");
+    assert!(
+        result["reason"].as_str().unwrap().contains("transactions that shop-2 lacks"),
+        "{result}"
+    );
     assert!(has_logged(&root(&pair.m, 0).join(result["kept_in"].as_str().unwrap()), b"only here"));
 }
 

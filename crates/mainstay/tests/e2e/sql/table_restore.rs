@@ -1,4 +1,5 @@
-//! One table or database of a PostgreSQL backup is restored without the files of the others, and equals that of a full restore.
+//! One table or database of a PostgreSQL backup is restored without the files of the others, and
+//! equals that of a full restore.
 
 use crate::{
     storage::pitr::{reaches, seventeen, text},
@@ -44,7 +45,11 @@ fn extract(m: &Mainstay, args: &[&str]) -> Value {
 
 fn assert_partial(done: &Value, backup: &Value) {
     let bytes = done["restored"]["bytes"].as_u64().unwrap_or_else(|| panic!("{done}"));
-    assert!(bytes + BALLAST < backup["data_bytes"].as_u64().unwrap(), "{done} of {}", backup["data_bytes"]);
+    assert!(
+        bytes + BALLAST < backup["data_bytes"].as_u64().unwrap(),
+        "{done} of {}",
+        backup["data_bytes"]
+    );
 }
 
 fn repetitions(m: &Mainstay) -> usize {
@@ -57,11 +62,24 @@ fn login(m: &Mainstay, cluster: &str, database: &str) -> Credentials {
 
 fn dump(c: &Credentials) -> String {
     let mut command = Command::new("pg_dump");
-    command.args(["-h", &c.host, "-p", &c.port.to_string(), "-U", &c.user, "--no-owner", "--no-privileges", &c.database]);
+    command.args([
+        "-h",
+        &c.host,
+        "-p",
+        &c.port.to_string(),
+        "-U",
+        &c.user,
+        "--no-owner",
+        "--no-privileges",
+        &c.database,
+    ]);
     let dump = said(command.env("PGPASSWORD", &c.password).output().unwrap());
     assert_eq!(dump.code, 0, "{}", dump.err);
     // These lines have a random key.
-    dump.out.split_inclusive('\n').filter(|line| !line.starts_with("\\restrict") && !line.starts_with("\\unrestrict")).collect()
+    dump.out
+        .split_inclusive('\n')
+        .filter(|line| !line.starts_with("\\restrict") && !line.starts_with("\\unrestrict"))
+        .collect()
 }
 
 fn assert_same(found: &Credentials, wanted: &Credentials) {
@@ -72,7 +90,14 @@ fn assert_same(found: &Credentials, wanted: &Credentials) {
 /// A restore test runs `pg_amcheck` on a copy of the cluster's files.
 fn assert_amcheck_passes(m: &Mainstay) {
     let tested = m.cli(&["backup", "drill", id(&m.cli(&["backup", "create", "shop"]))]);
-    assert!(tested["checks"].as_array().unwrap().iter().any(|check| check["name"] == "amcheck" && check["ok"] == true), "{tested}");
+    assert!(
+        tested["checks"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|check| check["name"] == "amcheck" && check["ok"] == true),
+        "{tested}"
+    );
 }
 
 fn archived_moment(m: &Mainstay) -> String {
@@ -84,7 +109,15 @@ fn archived_moment(m: &Mainstay) -> String {
 /// Returns the number of rows in the file.
 fn export(m: &Mainstay, backup: &Value, table: &str) -> usize {
     let file = m.dir.join(format!("{table}.csv"));
-    let written = m.cli(&["restore", "extract", id(backup), "--table", table, "--file", file.to_str().unwrap()]);
+    let written = m.cli(&[
+        "restore",
+        "extract",
+        id(backup),
+        "--table",
+        table,
+        "--file",
+        file.to_str().unwrap(),
+    ]);
     assert_eq!(written["partial"], true, "{}", m.log());
     std::fs::read_to_string(file).unwrap().lines().count() - 1
 }
@@ -145,7 +178,19 @@ fn databases_that_the_wal_copies_have_their_rows() {
     m.cli(&["cluster", "pitr", "on", "shop"]);
     for (strategy, method) in [("wal_log", "partial"), ("file_copy", "full")] {
         m.psql("shop", &format!("create database {strategy} template shop strategy {strategy}"));
-        let done = extract(&m, &["--until", &archived_moment(&m), "--database", strategy, "--table", "ballast", "--as", "copied"]);
+        let done = extract(
+            &m,
+            &[
+                "--until",
+                &archived_moment(&m),
+                "--database",
+                strategy,
+                "--table",
+                "ballast",
+                "--as",
+                "copied",
+            ],
+        );
         assert!(done["restored"]["method"] == method, "{done}");
         assert!(done["rows"] == 3000, "{done}");
         assert_eq!(done["restored"].to_string().contains("FILE_COPY"), method == "full", "{done}");
@@ -154,11 +199,14 @@ fn databases_that_the_wal_copies_have_their_rows() {
 
 #[test]
 fn a_backup_of_a_replica_under_load() {
-    let m = shop(Mainstay::start(), &["--engine", "postgres", "--version", "15", "--replicas", "1"]);
+    let m =
+        shop(Mainstay::start(), &["--engine", "postgres", "--version", "15", "--replicas", "1"]);
     m.cli(&["cluster", "backup-policy", "shop", "--from", "replica"]);
     let c = m.credentials("shop");
     let load = Load::start(move |n| {
-        let write = format!("insert into orders (note) values ('{n}'); update ballast set v = 'y' where n = {n}; create table t{n} ()");
+        let write = format!(
+            "insert into orders (note) values ('{n}'); update ballast set v = 'y' where n = {n}; create table t{n} ()"
+        );
         c.psql(&write).code == 0 && c.psql("vacuum full customers, pg_index").code == 0
     });
     load.more(3);
@@ -186,9 +234,15 @@ fn tables_that_need_other_tables() {
     assert_partial(&partition, &backup);
     assert_eq!(partition["rows"], 49);
     let odd = extract(&m, &[id(&backup), "--table", "odd", "--as", "odd_before"]);
-    assert!(odd["restored"]["reason"].as_str().is_some_and(|reason| reason.contains("could not open file")), "{odd}");
+    assert!(
+        odd["restored"]["reason"]
+            .as_str()
+            .is_some_and(|reason| reason.contains("could not open file")),
+        "{odd}"
+    );
     assert!(odd["rows"] == 1, "{odd}");
-    let mistyped = m.say(&["restore", "extract", id(&backup), "--table", "ordres", "--to", "shop", "--yes"]);
+    let mistyped =
+        m.say(&["restore", "extract", id(&backup), "--table", "ordres", "--to", "shop", "--yes"]);
     assert!(mistyped.err.contains("did you mean public.orders"), "{mistyped:?}");
 }
 
@@ -197,10 +251,21 @@ fn a_table_that_others_inherit_from_out_of_borg_and_a_snapshot() {
     let Some(disk) = Disk::mount("xfs", 4096) else { return };
     let m = shop(Mainstay::start_in(&disk.path()), &["--engine", "postgres"]);
     m.psql("shop", "create table firms () inherits (customers); insert into firms values (2), (3)");
-    m.cli(&["storage", "add", "vault", "--kind", "borg", "--repository", m.dir.join("vault").to_str().unwrap()]);
+    m.cli(&[
+        "storage",
+        "add",
+        "vault",
+        "--kind",
+        "borg",
+        "--repository",
+        m.dir.join("vault").to_str().unwrap(),
+    ]);
     m.cli(&["storage", "add", "quick", "--kind", "snapshot"]);
     for (storage, table, rows) in [("vault", "customers", 3), ("quick", "firms", 2)] {
-        assert_eq!(export(&m, &m.cli(&["backup", "create", "shop", "--storage", storage]), table), rows);
+        assert_eq!(
+            export(&m, &m.cli(&["backup", "create", "shop", "--storage", storage]), table),
+            rows
+        );
     }
     assert_eq!(repetitions(&m), 0);
 }
@@ -211,7 +276,9 @@ fn a_power_cut_while_placeholders_exist() {
     let backup = m.cli(&["backup", "create", "shop"]);
     let begun = extract(&m, &[id(&backup), "--table", "customers", "--as", "before", "--no-wait"]);
     let nodes = m.data().join("nodes");
-    until("placeholders exist", || files(&nodes).iter().any(|file| file.to_string_lossy().contains("mainstay_placeholders")));
+    until("placeholders exist", || {
+        files(&nodes).iter().any(|file| file.to_string_lossy().contains("mainstay_placeholders"))
+    });
     m.cut_power();
     m.up();
     let operation = || m.cli(&["operation", "show", id(&begun)]);
@@ -224,12 +291,24 @@ fn a_power_cut_while_placeholders_exist() {
 #[test]
 fn a_hypertable() {
     let Some(m) = seventeen() else { return };
-    if !m.cli(&["engine", "list"]).as_array().unwrap().iter().any(|e| e["name"] == "timescaledb" && e["available"] == true) {
+    if !m
+        .cli(&["engine", "list"])
+        .as_array()
+        .unwrap()
+        .iter()
+        .any(|e| e["name"] == "timescaledb" && e["available"] == true)
+    {
         return missing("TimescaleDB");
     }
     let m = shop(m, &["--engine", "timescaledb"]);
-    m.psql("shop", "create table metrics (at timestamptz not null); select create_hypertable('metrics', 'at')");
-    m.psql("shop", "insert into metrics select now() - g * interval '1 hour' from generate_series(1, 1000) g");
+    m.psql(
+        "shop",
+        "create table metrics (at timestamptz not null); select create_hypertable('metrics', 'at')",
+    );
+    m.psql(
+        "shop",
+        "insert into metrics select now() - g * interval '1 hour' from generate_series(1, 1000) g",
+    );
     assert_eq!(export(&m, &m.cli(&["backup", "create", "shop"]), "metrics"), 1000);
     assert_eq!(repetitions(&m), 0);
 }

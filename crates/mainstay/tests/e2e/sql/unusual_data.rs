@@ -1,5 +1,5 @@
-//! A database with unusual schemas and values stays the same through restores, point-in-time recovery, migrations and extracts. The data is
-//! compared with the engine's own dump tool.
+//! A database with unusual schemas and values stays the same through restores, point-in-time
+//! recovery, migrations and extracts. The data is compared with the engine's own dump tool.
 
 mod content;
 mod database;
@@ -25,8 +25,14 @@ struct World {
 impl World {
     fn start(engine: Engine) -> Option<World> {
         let (m, home) = if engine == Engine::Postgres {
-            let versions = std::fs::read_dir("/usr/lib/postgresql").unwrap().flatten().map(|version| version.path());
-            (Mainstay::start(), versions.filter(|home| home.join("bin/initdb").exists()).max().unwrap())
+            let versions = std::fs::read_dir("/usr/lib/postgresql")
+                .unwrap()
+                .flatten()
+                .map(|version| version.path());
+            (
+                Mainstay::start(),
+                versions.filter(|home| home.join("bin/initdb").exists()).max().unwrap(),
+            )
         } else {
             let dir = unpacked_dir(engine.name())?;
             (Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]), dir.join("usr"))
@@ -37,7 +43,9 @@ impl World {
     fn create(&self, cluster: &str) -> Database {
         let version = ["--version", self.home.file_name().unwrap().to_str().unwrap()];
         let version = if self.engine == Engine::Postgres { &version[..] } else { &[] };
-        self.m.cli(&[&["cluster", "create", cluster, "--engine", self.engine.name()], version].concat());
+        self.m.cli(
+            &[&["cluster", "create", cluster, "--engine", self.engine.name()], version].concat(),
+        );
         self.database(cluster, None)
     }
 
@@ -66,10 +74,25 @@ impl World {
         old.run(&self.sql.beginning());
         self.create("new");
         std::fs::write(&password, &old.login.password).unwrap();
-        let (scheme, more) = if self.engine == Engine::Postgres { ("postgresql", &["--trust-source"][..]) } else { ("mysql", &[][..]) };
+        let (scheme, more) = if self.engine == Engine::Postgres {
+            ("postgresql", &["--trust-source"][..])
+        } else {
+            ("mysql", &[][..])
+        };
         let from = format!("{scheme}://mover@127.0.0.1:{}/old", old.login.port);
-        let access = ["--from", &from, "--password-file", password.to_str().unwrap(), "--tls", "off", "--method", "live"];
-        self.m.cli(&[&["migration", "start", "new", "--yes", "--no-wait"], &access[..], more].concat());
+        let access = [
+            "--from",
+            &from,
+            "--password-file",
+            password.to_str().unwrap(),
+            "--tls",
+            "off",
+            "--method",
+            "live",
+        ];
+        self.m.cli(
+            &[&["migration", "start", "new", "--yes", "--no-wait"], &access[..], more].concat(),
+        );
         old.run(&self.sql.writes());
         until("the cluster follows", || {
             let shown = self.m.say(&["migration", "show", "new"]).json();
@@ -85,8 +108,12 @@ fn difference(expected: &[String], found: &[String]) -> Option<String> {
     let at = (0..expected.len().max(found.len())).find(|at| expected.get(*at) != found.get(*at))?;
     let [a, b] = [expected, found].map(|lines| lines.get(at).map_or("", String::as_str));
     let column = a.chars().zip(b.chars()).take_while(|(a, b)| a == b).count();
-    let [a, b] = [a, b].map(|line| String::from_iter(line.chars().skip(column.saturating_sub(100)).take(300)));
-    Some(format!("line {at}, after {:.100}\nexpected: {a}\n   found: {b}", expected[at.saturating_sub(1)]))
+    let [a, b] = [a, b]
+        .map(|line| String::from_iter(line.chars().skip(column.saturating_sub(100)).take(300)));
+    Some(format!(
+        "line {at}, after {:.100}\nexpected: {a}\n   found: {b}",
+        expected[at.saturating_sub(1)]
+    ))
 }
 
 /// Also shows that the judge notices one changed value, which most collations take for the same.
@@ -97,7 +124,10 @@ fn assert_same(expected: &[String], copy: &Database) {
         panic!("the copy differs in {difference}");
     }
     copy.run("UPDATE witness SET value = 'Value' WHERE id = 1");
-    assert!(difference(expected, &copy.content()).is_some_and(|lines| lines.contains("Value")), "the judge notices nothing");
+    assert!(
+        difference(expected, &copy.content()).is_some_and(|lines| lines.contains("Value")),
+        "the judge notices nothing"
+    );
     copy.run("UPDATE witness SET value = 'value' WHERE id = 1");
 }
 
@@ -119,14 +149,21 @@ fn a_backup_its_restore_and_the_undo_name_memory_tables() {
         let shop = w.create("shop");
         shop.run("CREATE TABLE carts (n int) ENGINE = MEMORY; INSERT INTO carts VALUES (1)");
         let backup = w.back_up();
-        assert_eq!(w.m.cli(&["backup", "show", &backup])["left_out"], format!("rows of MEMORY tables: {}.carts", shop.login.database));
+        assert_eq!(
+            w.m.cli(&["backup", "show", &backup])["left_out"],
+            format!("rows of MEMORY tables: {}.carts", shop.login.database)
+        );
         shop.run("CREATE TABLE later (n int) ENGINE = MEMORY");
         let restored = w.m.say(&["restore", "run", &backup, "--to", "shop", "--yes"]);
         assert!(restored.code == 0, "{restored:?}");
         assert!(restored.err.contains("MEMORY tables are empty afterwards"), "{restored:?}");
         assert_eq!(shop.run("SELECT count(*) FROM carts").trim(), "0");
-        let plan = w.m.cli(&["restore", "undo", restored.json()["id"].as_str().unwrap(), "--dry-run"]);
-        assert!(plan["warnings"][0].as_str().is_some_and(|warning| warning.contains(".later")), "{plan}");
+        let plan =
+            w.m.cli(&["restore", "undo", restored.json()["id"].as_str().unwrap(), "--dry-run"]);
+        assert!(
+            plan["warnings"][0].as_str().is_some_and(|warning| warning.contains(".later")),
+            "{plan}"
+        );
     }
 }
 
@@ -142,7 +179,16 @@ fn point_in_time(mut w: World) {
     until("that second is over", || jiff::Timestamp::now().as_microsecond() > moment + 1_000_000);
     shop.run(&w.sql.changes());
     reaches(&w.m, "shop", moment);
-    w.m.cli(&["restore", "run", "--until", &text(moment), "--from-cluster", "shop", "--new", "copy"]);
+    w.m.cli(&[
+        "restore",
+        "run",
+        "--until",
+        &text(moment),
+        "--from-cluster",
+        "shop",
+        "--new",
+        "copy",
+    ]);
     let copy = w.database("copy", None);
     assert_same(&expected, &copy);
     assert_eq!(copy.floats(), floats);
@@ -164,7 +210,9 @@ fn live_migration(mut w: World) {
 fn refused_cutover(mut w: World) {
     let server = w.followed();
     server.database.run(match w.engine {
-        Engine::Postgres => "ALTER TABLE witness ALTER value TYPE varchar(20) USING replace(value, 'v', 'V')",
+        Engine::Postgres => {
+            "ALTER TABLE witness ALTER value TYPE varchar(20) USING replace(value, 'v', 'V')"
+        }
         _ => "SET sql_log_bin = 0; UPDATE witness SET value = 'Value' WHERE id = 1",
     });
     let refused = w.m.say(&["migration", "cutover", "new", "--yes"]);
@@ -185,7 +233,11 @@ fn ddl_at_a_postgres_source_stops_the_cutover_and_no_write() {
 
 fn dump_import(mut w: World) {
     let shop = w.untidy();
-    let forms: &[&[&str]] = if w.engine == Engine::Postgres { &[&[], &["--format=custom"], &["--inserts"]] } else { &[&[]] };
+    let forms: &[&[&str]] = if w.engine == Engine::Postgres {
+        &[&[], &["--format=custom"], &["--inserts"]]
+    } else {
+        &[&[]]
+    };
     for (n, flags) in forms.iter().enumerate() {
         let cluster = format!("copy{n}");
         let file = w.m.dir.join("dump");
@@ -193,7 +245,8 @@ fn dump_import(mut w: World) {
         let copy = w.create(&cluster);
         w.m.cli(&["migration", "start", &cluster, "--file", file.to_str().unwrap(), "--yes"]);
         let mut expected = shop.content();
-        // `--inserts` loses the sign of a zero, so here the measure is what `psql` makes of the file.
+        // `--inserts` loses the sign of a zero, so here the measure is what `psql` makes of the
+        // file.
         if flags.contains(&"--inserts") {
             shop.run("CREATE DATABASE by_psql");
             let by_psql = w.database("shop", Some("by_psql"));
@@ -214,10 +267,26 @@ fn extract(mut w: World) {
     assert_eq!(done["restored"]["method"] == "partial", w.engine == Engine::Postgres, "{done}");
     assert_same(&expected, &shop);
 
-    let done = w.m.cli(&["restore", "extract", &backup, "--database", &shop.login.database, "--as", "copy", "--to", "shop", "--yes"]);
+    let done = w.m.cli(&[
+        "restore",
+        "extract",
+        &backup,
+        "--database",
+        &shop.login.database,
+        "--as",
+        "copy",
+        "--to",
+        "shop",
+        "--yes",
+    ]);
     // What the result names as left out is not expected.
-    for (kind, name) in [("VIEW", "summary"), ("VIEW", "wired_view"), ("FUNCTION", "tripwire"), ("FUNCTION", "twice"), ("EVENT", "nightly")]
-    {
+    for (kind, name) in [
+        ("VIEW", "summary"),
+        ("VIEW", "wired_view"),
+        ("FUNCTION", "tripwire"),
+        ("FUNCTION", "twice"),
+        ("EVENT", "nightly"),
+    ] {
         if w.engine != Engine::Postgres && done["left_out"].to_string().contains(name) {
             shop.run(&format!("DROP {kind} {name}"));
         }

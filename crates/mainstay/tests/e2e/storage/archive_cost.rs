@@ -1,5 +1,6 @@
-//! What the WAL archive costs on S3, and how far it is behind. The requests are counted by a proxy in front of MinIO.
-//! `make soak` runs for an hour with the periods of production; otherwise the same happens in two minutes.
+//! What the WAL archive costs on S3, and how far it is behind. The requests are counted by a proxy
+//! in front of MinIO. `make soak` runs for an hour with the periods of production; otherwise the
+//! same happens in two minutes.
 
 use crate::{
     storage::pitr::{Canary, exactly, text, window},
@@ -35,12 +36,21 @@ struct Requests(Arc<Mutex<Vec<(Instant, String)>>>);
 
 impl Requests {
     fn during(&self, time: &Range<Instant>) -> Vec<String> {
-        self.0.lock().unwrap().iter().filter(|(at, _)| time.contains(at)).map(|(_, line)| line.clone()).collect()
+        self.0
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|(at, _)| time.contains(at))
+            .map(|(_, line)| line.clone())
+            .collect()
     }
 
     fn count(&self, time: &Range<Instant>) -> Count {
         let lines = self.during(time);
-        let uploads = lines.iter().filter(|line| line.starts_with("PUT ") && line.contains("/snapshots/")).count();
+        let uploads = lines
+            .iter()
+            .filter(|line| line.starts_with("PUT ") && line.contains("/snapshots/"))
+            .count();
         Count { requests: lines.len(), uploads }
     }
 
@@ -56,7 +66,10 @@ impl Requests {
             }
             self.0.lock().unwrap().push((Instant::now(), head.lines().next().unwrap().to_owned()));
             server.write_all(head.as_bytes())?;
-            let length = head.to_lowercase().lines().find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
+            let length = head
+                .to_lowercase()
+                .lines()
+                .find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
             io::copy(&mut client.by_ref().take(length.unwrap_or(0)), &mut server)?;
         }
     }
@@ -66,7 +79,9 @@ impl Requests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let requests = self.clone();
-        thread::spawn(move || listener.incoming().flatten().for_each(|client| drop(requests.connect(client, target))));
+        thread::spawn(move || {
+            listener.incoming().flatten().for_each(|client| drop(requests.connect(client, target)))
+        });
         address
     }
 
@@ -76,9 +91,13 @@ impl Requests {
         server.set_nodelay(true)?;
         let mut replies = server.try_clone()?;
         let mut back = client.try_clone()?;
-        thread::spawn(move || drop((io::copy(&mut replies, &mut back), back.shutdown(Shutdown::Both))));
+        thread::spawn(move || {
+            drop((io::copy(&mut replies, &mut back), back.shutdown(Shutdown::Both)))
+        });
         let requests = self.clone();
-        thread::spawn(move || drop((requests.forward(client, &server), server.shutdown(Shutdown::Both))));
+        thread::spawn(move || {
+            drop((requests.forward(client, &server), server.shutdown(Shutdown::Both)))
+        });
         Ok(())
     }
 }
@@ -97,7 +116,13 @@ impl Count {
 
 impl std::fmt::Display for Count {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} requests, {} uploads, {:.1} requests for each upload", self.requests, self.uploads, self.per_upload())
+        write!(
+            f,
+            "{} requests, {} uploads, {:.1} requests for each upload",
+            self.requests,
+            self.uploads,
+            self.per_upload()
+        )
     }
 }
 
@@ -114,22 +139,30 @@ impl CountedBucket {
         let home = m.dir.join("minio");
         std::fs::create_dir_all(home.join("drive/backups")).unwrap();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, reserve_port(Ipv4Addr::LOCALHOST)));
-        minio.args(["server", "--quiet", "--address", &address.to_string()]).arg(home.join("drive")).env("HOME", &home).current_dir(&home);
+        minio
+            .args(["server", "--quiet", "--address", &address.to_string()])
+            .arg(home.join("drive"))
+            .env("HOME", &home)
+            .current_dir(&home);
         minio.envs([
             ("MINIO_ROOT_USER", ACCESS_KEY),
             ("MINIO_ROOT_PASSWORD", SECRET_KEY),
             ("MINIO_BROWSER", "off"),
             ("MINIO_UPDATE", "off"),
         ]);
-        let server = minio.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let server =
+            minio.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let bucket = CountedBucket { server, address, requests: Requests::default() };
         until("MinIO listens", || TcpStream::connect(address));
         let endpoint = format!("http://{}", bucket.requests.listen(address));
         let secret = home.join("secret");
         std::fs::write(&secret, SECRET_KEY).unwrap();
-        let place = ["--kind", "s3", "--endpoint", &endpoint, "--bucket", "backups", "--path-style", "on"];
+        let place =
+            ["--kind", "s3", "--endpoint", &endpoint, "--bucket", "backups", "--path-style", "on"];
         let login = ["--access-key", ACCESS_KEY, "--secret-key-file", secret.to_str().unwrap()];
-        until("MinIO serves the bucket", || m.say(&[&["storage", "add", "far"][..], &place, &login].concat()).code == 0);
+        until("MinIO serves the bucket", || {
+            m.say(&[&["storage", "add", "far"][..], &place, &login].concat()).code == 0
+        });
         Some(bucket)
     }
 
@@ -142,8 +175,17 @@ impl CountedBucket {
         let project = id(&m.cli(&["project", "show", "default"]));
         let cluster = id(&m.cli(&["cluster", "show", "shop"]));
         let mut restic = Command::new("restic");
-        restic.args(["--no-cache", "-r", &format!("s3:http://{}/backups/{project}/{cluster}", self.address), "--password-file"]).arg(key);
-        restic.envs([("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)]).env("HOME", &m.dir);
+        restic
+            .args([
+                "--no-cache",
+                "-r",
+                &format!("s3:http://{}/backups/{project}/{cluster}", self.address),
+                "--password-file",
+            ])
+            .arg(key);
+        restic
+            .envs([("AWS_ACCESS_KEY_ID", ACCESS_KEY), ("AWS_SECRET_ACCESS_KEY", SECRET_KEY)])
+            .env("HOME", &m.dir);
         said(restic.args(args).current_dir(&m.dir).stdin(Stdio::null()).output().unwrap())
     }
 }
@@ -160,7 +202,8 @@ fn id(object: &Value) -> String {
 }
 
 fn start(more: &[&str]) -> Mainstay {
-    // These run once a day and once a month. They would count as growth, as their first time is within the hour.
+    // These run once a day and once a month. They would count as growth, as their first time is
+    // within the hour.
     let flags: &[&str] = match soaks() {
         true => &["--disable-task=self_backup,recovery_keys"],
         false => &["--task-period=archive_wal=2s", "--task-period=expire_wal=5s"],
@@ -196,7 +239,8 @@ struct Run<'a> {
     bucket: &'a CountedBucket,
     /// Requests are counted for each interval of this length.
     interval: Duration,
-    /// The backup and the snapshots of WAL from an earlier time with PITR, which expire during the run.
+    /// The backup and the snapshots of WAL from an earlier time with PITR, which expire during the
+    /// run.
     old_backup: String,
     old_wal: Vec<String>,
     base: String,
@@ -206,16 +250,27 @@ impl<'a> Run<'a> {
     fn prepare(m: &'a Mainstay, bucket: &'a CountedBucket) -> Run<'a> {
         let old_backup = start_archive(m);
         m.cli(&["cluster", "pitr", "off", "shop"]);
-        until("archiving has stopped", || m.psql("shop", "select count(*) from pg_replication_slots") == "0");
-        let snapshots = bucket.restic(m, &["--no-lock", "snapshots", "--json", "--tag", "kind=log"]).json();
+        until("archiving has stopped", || {
+            m.psql("shop", "select count(*) from pg_replication_slots") == "0"
+        });
+        let snapshots =
+            bucket.restic(m, &["--no-lock", "snapshots", "--json", "--tag", "kind=log"]).json();
         let old_wal: Vec<String> = snapshots.as_array().unwrap().iter().map(id).collect();
         assert!(!old_wal.is_empty(), "no WAL was archived");
         let base = start_archive(m);
         assert_ne!(base, old_backup);
-        Run { m, bucket, interval: if soaks() { 5 * MINUTE } else { MINUTE / 3 }, old_backup, old_wal, base }
+        Run {
+            m,
+            bucket,
+            interval: if soaks() { 5 * MINUTE } else { MINUTE / 3 },
+            old_backup,
+            old_wal,
+            base,
+        }
     }
 
-    /// Data that cannot be compressed. It is frozen at once, so that reading it later writes no WAL.
+    /// Data that cannot be compressed. It is frozen at once, so that reading it later writes no
+    /// WAL.
     fn load_data(&self) {
         const KILOBYTE: &str = "(select string_agg(sha512((g * 16 + i)::text::bytea), '') from generate_series(0, 15) i)";
         for n in 0..if soaks() { 25 } else { 4 } {
@@ -227,15 +282,27 @@ impl<'a> Run<'a> {
         wait_for_archive(self.m);
     }
 
-    /// A backup that is throttled until a backup and WAL have expired beside it. Returns what did not happen.
+    /// A backup that is throttled until a backup and WAL have expired beside it. Returns what did
+    /// not happen.
     fn throttled_backup(&self) -> Vec<String> {
         let m = self.m;
         // In production, WAL expires every ten minutes.
-        let (shortest, longest) = if soaks() { (5 * MINUTE, 14 * MINUTE) } else { (MINUTE * 2 / 3, MINUTE) };
-        m.cli(&["storage", "set", "far", "--bandwidth", if soaks() { "200kB/s" } else { "400kB/s" }]);
+        let (shortest, longest) =
+            if soaks() { (5 * MINUTE, 14 * MINUTE) } else { (MINUTE * 2 / 3, MINUTE) };
+        m.cli(&[
+            "storage",
+            "set",
+            "far",
+            "--bandwidth",
+            if soaks() { "200kB/s" } else { "400kB/s" },
+        ]);
         let begun = Instant::now();
         let was_requested = |method: &str, part: &str| {
-            self.bucket.requests.during(&(begun..Instant::now())).iter().any(|line| line.starts_with(method) && line.contains(part))
+            self.bucket
+                .requests
+                .during(&(begun..Instant::now()))
+                .iter()
+                .any(|line| line.starts_with(method) && line.contains(part))
         };
         let has_expired = || self.old_wal.iter().any(|snapshot| was_requested("DELETE ", snapshot));
         thread::scope(|scope| {
@@ -249,11 +316,14 @@ impl<'a> Run<'a> {
             }
             let mut faults = vec![];
             faults.extend((!has_expired()).then(|| "no WAL expired during the backup".to_owned()));
-            faults.extend(backup.is_finished().then(|| "the throttled backup ended too early".to_owned()));
+            faults.extend(
+                backup.is_finished().then(|| "the throttled backup ended too early".to_owned()),
+            );
             report(&format!("the backup was throttled for {:.0?}", begun.elapsed()));
             m.cli(&["storage", "set", "far", "--bandwidth", "none"]);
             let ended = [backup, delete, verify].map(|command| command.join().unwrap());
-            faults.extend(ended.iter().filter(|said| said.code != 0).map(|said| format!("{said:?}")));
+            faults
+                .extend(ended.iter().filter(|said| said.code != 0).map(|said| format!("{said:?}")));
             faults
         })
     }
@@ -272,11 +342,18 @@ impl<'a> Run<'a> {
         let last = self.bucket.requests.count(&last);
         report(&format!("first {:?}: {first}\nlast {0:?}: {last}", self.interval));
         // With few uploads, one more or less on a busy machine would decide.
-        let growth = if soaks() { last.requests as f64 / first.requests as f64 } else { last.per_upload() / first.per_upload() };
+        let growth = if soaks() {
+            last.requests as f64 / first.requests as f64
+        } else {
+            last.per_upload() / first.per_upload()
+        };
         assert!(first.uploads > 0, "nothing was uploaded");
         assert!(last.uploads > 0, "nothing was uploaded");
-        faults.extend((growth > MAX_GROWTH).then(|| format!("the requests grew by a factor of {growth:.2}")));
-        let costly = [first, last].into_iter().filter(|count| count.per_upload() > MAX_REQUESTS_PER_UPLOAD);
+        faults.extend(
+            (growth > MAX_GROWTH).then(|| format!("the requests grew by a factor of {growth:.2}")),
+        );
+        let costly =
+            [first, last].into_iter().filter(|count| count.per_upload() > MAX_REQUESTS_PER_UPLOAD);
         faults.extend(costly.map(|count| format!("too many requests: {count}")));
         faults
     }
@@ -290,7 +367,10 @@ impl<'a> Run<'a> {
             largest = largest.max(lag(self.m));
             if Instant::now() >= interval.end {
                 let count = self.bucket.requests.count(&interval);
-                report(&format!("until {:>5.0?}: {count}; at most {largest:.1} s behind", interval.end - begun));
+                report(&format!(
+                    "until {:>5.0?}: {count}; at most {largest:.1} s behind",
+                    interval.end - begun
+                ));
                 lags.push(std::mem::take(&mut largest));
                 interval = interval.end..interval.end + self.interval;
             }
@@ -304,7 +384,9 @@ impl<'a> Run<'a> {
 fn start_writer(m: &Mainstay) -> Canary {
     let mut session = m.credentials("shop").session();
     Canary::every(Duration::from_secs(1), move |n| {
-        let insert = format!("insert into canary values ({n}, (extract(epoch from clock_timestamp()) * 1000000)::bigint) returning micros");
+        let insert = format!(
+            "insert into canary values ({n}, (extract(epoch from clock_timestamp()) * 1000000)::bigint) returning micros"
+        );
         Some((n, session.ask(&insert)?.parse().ok()?))
     })
 }
@@ -326,13 +408,27 @@ fn under_a_steady_writer_it_stays_cheap_and_current() {
     faults.extend((lag > MAX_LAG_SECONDS).then(|| format!("the archive was {lag:.1} s behind")));
     report(&format!("at most {lag:.1} s behind; faults so far: {faults:#?}"));
     let written = writer.end();
-    assert!(written.len() as u64 > begun.elapsed().as_secs() / 2, "the writer wrote only {} rows", written.len());
+    assert!(
+        written.len() as u64 > begun.elapsed().as_secs() / 2,
+        "the writer wrote only {} rows",
+        written.len()
+    );
     wait_for_archive(&m);
     assert_eq!(window(&m, "shop")["gaps"].as_array().map(Vec::len), Some(0));
-    // One moment is in the throttled backup, or near it, and one is after it. Both are between two rows.
+    // One moment is in the throttled backup, or near it, and one is after it. Both are between two
+    // rows.
     for (name, row) in [("shop-early", written.len() / 4), ("shop-late", written.len() - 5)] {
         let moment = i64::midpoint(written[row].1, written[row + 1].1);
-        m.cli(&["restore", "run", "--until", &text(moment), "--from-cluster", "shop", "--new", name]);
+        m.cli(&[
+            "restore",
+            "run",
+            "--until",
+            &text(moment),
+            "--from-cluster",
+            "shop",
+            "--new",
+            name,
+        ]);
         let rows = m.psql(name, "select n, micros from canary order by n");
         exactly(&rows, &written, moment);
         assert_eq!(rows.lines().count(), row + 1);
@@ -342,13 +438,17 @@ fn under_a_steady_writer_it_stays_cheap_and_current() {
     assert!(faults.is_empty(), "{faults:#?}");
 }
 
-/// PostgreSQL writes a little by itself after a backup: statistics, and one more checkpoint after five minutes.
+/// PostgreSQL writes a little by itself after a backup: statistics, and one more checkpoint after
+/// five minutes.
 fn stays_quiet(m: &Mainstay, engine: &str) {
     let Some(bucket) = CountedBucket::add_to(m) else { return };
     m.cli(&["cluster", "create", "shop", "--engine", engine]);
     start_archive(m);
-    let last = |minutes: u32| bucket.requests.during(&(Instant::now() - minutes * MINUTE..Instant::now()));
-    until("a minute has at most one request", || Some(last(1)).filter(|lines| lines.len() > 1).map_or(Ok(()), Err));
+    let last =
+        |minutes: u32| bucket.requests.during(&(Instant::now() - minutes * MINUTE..Instant::now()));
+    until("a minute has at most one request", || {
+        Some(last(1)).filter(|lines| lines.len() > 1).map_or(Ok(()), Err)
+    });
     if soaks() {
         sleep(16 * MINUTE);
         let lines = last(10);

@@ -1,4 +1,5 @@
-//! Copies of clusters: they share blocks where the disk has reflinks, and `--latest` gives them the present data.
+//! Copies of clusters: they share blocks where the disk has reflinks, and `--latest` gives them the
+//! present data.
 
 use crate::{
     faults::killed_during_operations::ended,
@@ -18,7 +19,10 @@ const COLD_PAGES: u64 = 12_000;
 const HOT: &str = "select string_agg(t, ',' order by t) from hot";
 
 fn create_shop(m: &Mainstay, cold_pages: u64, flags: &[&str]) {
-    m.cli(&[&["cluster", "create", "shop", "--engine", "postgres", "--version", "15"], flags].concat());
+    m.cli(
+        &[&["cluster", "create", "shop", "--engine", "postgres", "--version", "15"], flags]
+            .concat(),
+    );
     m.psql("shop", "create table cold(n int primary key, t text) with (fillfactor = 10, autovacuum_enabled = off)");
     m.psql("shop", &format!("insert into cold select g, repeat(md5(g::text), 14) from generate_series(1, {cold_pages}) g"));
     m.psql("shop", "create table hot as select 'a' t");
@@ -32,13 +36,21 @@ fn data(m: &Mainstay, cluster: &str) -> PathBuf {
 fn cold_file(m: &Mainstay) -> PathBuf {
     m.cli(&["cluster", "restart", "shop", "--yes"]);
     let file = data(m, "shop").join(m.psql("shop", "select pg_relation_filepath('cold')"));
-    until("the file has aged", || file.metadata().unwrap().modified().unwrap().elapsed().is_ok_and(|age| age > Duration::from_secs(3)));
+    until("the file has aged", || {
+        file.metadata()
+            .unwrap()
+            .modified()
+            .unwrap()
+            .elapsed()
+            .is_ok_and(|age| age > Duration::from_secs(3))
+    });
     file
 }
 
 /// Runs a verb of `cluster`, and returns how many bytes the copy shares.
 fn shared_bytes(m: &Mainstay, line: &str) -> u64 {
-    let words: Vec<&str> = ["cluster"].into_iter().chain(line.split(' ')).chain(["--yes", "--no-wait"]).collect();
+    let words: Vec<&str> =
+        ["cluster"].into_iter().chain(line.split(' ')).chain(["--yes", "--no-wait"]).collect();
     let operation = ended(m, m.cli(&words)["id"].as_str().unwrap());
     assert_eq!(operation["status"], "succeeded", "{operation}");
     operation["output"]["delta"]["kept_bytes"].as_u64().unwrap_or(0)
@@ -70,7 +82,10 @@ fn shares_blocks_but_no_damage(kind: &str) {
     // PostgreSQL's own checksums accept a page of zeros.
     damage(&file, 200 * PAGE, &[0; PAGE as usize]);
 
-    for (line, copy, rows) in [("copy shop --new older", "older", "a"), ("copy shop --new newer --latest", "newer", "a,b")] {
+    for (line, copy, rows) in [
+        ("copy shop --new older", "older", "a"),
+        ("copy shop --new newer --latest", "newer", "a,b"),
+    ] {
         let free = disk.free();
         assert!(shared_bytes(&m, line) > COLD_PAGES * PAGE, "{line}");
         let used = free.saturating_sub(disk.free());
@@ -79,7 +94,10 @@ fn shares_blocks_but_no_damage(kind: &str) {
     }
     m.psql("shop", "insert into hot values ('c')");
     m.psql("newer", "truncate cold");
-    assert!(shared_bytes(&m, "refresh newer") > COLD_PAGES * PAGE, "a refresh shares the blocks of the source");
+    assert!(
+        shared_bytes(&m, "refresh newer") > COLD_PAGES * PAGE,
+        "a refresh shares the blocks of the source"
+    );
     assert_eq!(m.psql("newer", HOT), "a,b,c");
     assert_eq!(m.psql("newer", "select count(*) from cold"), COLD_PAGES.to_string());
     assert_equals_full_restore(&m, "older", &backup);
@@ -103,15 +121,28 @@ fn the_present_data_is_masked_without_reflinks_and_without_a_backup() {
     create_shop(&m, 10, &[]);
     let script = m.dir.join("mask.sql");
     std::fs::write(&script, "update hot set t = upper(t);").unwrap();
-    assert_eq!(m.say(&["cluster", "copy", "shop", "--new", "masked", "--latest", "--dry-run"]).code, 0);
+    assert_eq!(
+        m.say(&["cluster", "copy", "shop", "--new", "masked", "--latest", "--dry-run"]).code,
+        0
+    );
     assert_eq!(m.say(&["cluster", "copy", "shop", "--new", "shop", "--latest"]).code, 4);
-    assert_eq!(m.say(&["cluster", "copy", "shop", "--new", "masked"]).code, 4, "neither has made a backup");
-    assert_eq!(shared_bytes(&m, &format!("copy shop --new masked --latest --run {}", script.display())), 0);
+    assert_eq!(
+        m.say(&["cluster", "copy", "shop", "--new", "masked"]).code,
+        4,
+        "neither has made a backup"
+    );
+    assert_eq!(
+        shared_bytes(&m, &format!("copy shop --new masked --latest --run {}", script.display())),
+        0
+    );
     assert_eq!(m.psql("masked", HOT), "A");
     m.psql("shop", "insert into hot values ('b')");
     m.psql("shop", "create unlogged table carts as select 1 i");
     let plan = m.cli(&["cluster", "refresh", "masked", "--dry-run"]);
-    assert!(plan["steps"].as_array().unwrap().iter().all(|step| step["name"] != "safety_backup"), "{plan}");
+    assert!(
+        plan["steps"].as_array().unwrap().iter().all(|step| step["name"] != "safety_backup"),
+        "{plan}"
+    );
     let refreshed = m.say(&["cluster", "refresh", "masked", "--yes"]);
     assert!(refreshed.code == 0, "{refreshed:?}");
     assert!(refreshed.err.contains("public.carts"), "{refreshed:?}");
@@ -128,7 +159,10 @@ fn damage_without_a_sound_backup_gives_no_copy() {
     m.cli(&["backup", "create", "shop", "--storage", "quick"]);
     m.cli(&["cluster", "copy", "shop", "--new", "sound"]);
     assert_eq!(m.psql("sound", "select count(*) from cold"), "10");
-    let kept = files(&m.data().join("storages/quick")).into_iter().find(|file| file.file_name() == live.file_name()).unwrap();
+    let kept = files(&m.data().join("storages/quick"))
+        .into_iter()
+        .find(|file| file.file_name() == live.file_name())
+        .unwrap();
 
     damage(&live, PAGE - 50, b"damage");
     let said = m.say(&["cluster", "copy", "shop", "--new", "never", "--latest"]);

@@ -14,7 +14,15 @@ use std::{
 /// The storage `second`, and the recovery key of the project.
 fn with_storage(m: &Mainstay) -> Kept {
     let kept = Kept { storage: m.dir.join("elsewhere"), key: m.dir.join("recovery.key") };
-    m.cli(&["storage", "add", "second", "--kind", "local", "--path", kept.storage.to_str().unwrap()]);
+    m.cli(&[
+        "storage",
+        "add",
+        "second",
+        "--kind",
+        "local",
+        "--path",
+        kept.storage.to_str().unwrap(),
+    ]);
     m.cli(&["project", "recovery-key", "default", "--file", kept.key.to_str().unwrap()]);
     kept
 }
@@ -26,7 +34,11 @@ fn save_kit(m: &Mainstay, name: &str, flags: &[&str]) -> PathBuf {
 }
 
 fn is_reminded(m: &Mainstay) -> bool {
-    m.cli(&["status"])["alerts"].as_array().unwrap().iter().any(|alert| alert["kind"] == "control_plane_key_unsaved")
+    m.cli(&["status"])["alerts"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .any(|alert| alert["kind"] == "control_plane_key_unsaved")
 }
 
 fn recover(kept: &Kept, key: &Path, data: &Path) -> Said {
@@ -37,7 +49,10 @@ fn recover(kept: &Kept, key: &Path, data: &Path) -> Said {
 fn restic_opens(kept: &Kept, password: &str) -> bool {
     let config = files(&kept.storage).into_iter().find(|file| file.ends_with("config")).unwrap();
     let mut restic = Command::new("restic");
-    restic.args(["--no-cache", "--no-lock", "snapshots", "-r"]).arg(config.parent().unwrap()).env("RESTIC_PASSWORD", password.trim());
+    restic
+        .args(["--no-cache", "--no-lock", "snapshots", "-r"])
+        .arg(config.parent().unwrap())
+        .env("RESTIC_PASSWORD", password.trim());
     restic.output().unwrap().status.success()
 }
 
@@ -51,11 +66,37 @@ fn no_key_of_an_owner_opens_mainstays_own_backups() {
     let m = Mainstay::start();
     let kept = with_storage(&m);
     copied(&m);
-    let token = m.cli(&["token", "create", "owner", "--role", "owner"])["token"].as_str().unwrap().to_string();
-    let as_owner = |args: &[&str]| said(m.command(args).env("MAINSTAY_TOKEN", &token).output().unwrap()).code;
-    let [added, kit, denied] = ["added.key", "owner.kit", "denied.kit"].map(|name| m.dir.join(name));
-    assert_eq!(as_owner(&["project", "recovery-key", "default", "--add", "mine", "--file", added.to_str().unwrap()]), 0);
-    assert_eq!(as_owner(&["project", "recovery-key", "default", "--with-storages", "--file", kit.to_str().unwrap()]), 0);
+    let token = m.cli(&["token", "create", "owner", "--role", "owner"])["token"]
+        .as_str()
+        .unwrap()
+        .to_string();
+    let as_owner =
+        |args: &[&str]| said(m.command(args).env("MAINSTAY_TOKEN", &token).output().unwrap()).code;
+    let [added, kit, denied] =
+        ["added.key", "owner.kit", "denied.kit"].map(|name| m.dir.join(name));
+    assert_eq!(
+        as_owner(&[
+            "project",
+            "recovery-key",
+            "default",
+            "--add",
+            "mine",
+            "--file",
+            added.to_str().unwrap()
+        ]),
+        0
+    );
+    assert_eq!(
+        as_owner(&[
+            "project",
+            "recovery-key",
+            "default",
+            "--with-storages",
+            "--file",
+            kit.to_str().unwrap()
+        ]),
+        0
+    );
     assert_eq!(as_owner(&["backup", "control-plane", "--save-kit", denied.to_str().unwrap()]), 5);
     copied(&m);
 
@@ -76,7 +117,10 @@ fn a_new_backup_opens_with_the_kit_although_its_repository_lacked_the_key() {
     let kept = with_storage(&m);
     let key = key_in(&save_kit(&m, "control-plane.kit", &[]));
     copied(&m);
-    let key_files: Vec<PathBuf> = files(&kept.storage).into_iter().filter(|file| file.parent().unwrap().ends_with("keys")).collect();
+    let key_files: Vec<PathBuf> = files(&kept.storage)
+        .into_iter()
+        .filter(|file| file.parent().unwrap().ends_with("keys"))
+        .collect();
     assert_eq!(key_files.len(), 2, "{key_files:?}");
     for file in key_files {
         std::fs::remove_file(file).unwrap();
@@ -92,7 +136,10 @@ fn the_newest_kit_recovers_and_an_alert_asks_for_it() {
     m.cli(&["project", "create", "lab"]);
     copied(&m);
     until("the administrator is told", || is_reminded(&m));
-    assert_ne!(m.say(&["backup", "control-plane", "--save-kit", "/nowhere/control-plane.kit"]).code, 0);
+    assert_ne!(
+        m.say(&["backup", "control-plane", "--save-kit", "/nowhere/control-plane.kit"]).code,
+        0
+    );
     assert!(is_reminded(&m), "a kit that was not written is not saved");
     let old = save_kit(&m, "old.kit", &[]);
     until("the alert ends", || !is_reminded(&m));
@@ -107,15 +154,23 @@ fn the_newest_kit_recovers_and_an_alert_asks_for_it() {
     assert!(!back.err.contains("forged"), "{back:?}");
     m.up();
     assert_eq!(m.cli(&["project", "show", "lab"])["name"], "lab");
-    assert!(!m.say(&["backup", "control-plane"]).err.contains("--save-kit"), "the key that has recovered it counts as saved");
-    assert_eq!(key_in(&save_kit(&m, "again.kit", &[])), key_in(&new), "the backup was older than this key");
+    assert!(
+        !m.say(&["backup", "control-plane"]).err.contains("--save-kit"),
+        "the key that has recovered it counts as saved"
+    );
+    assert_eq!(
+        key_in(&save_kit(&m, "again.kit", &[])),
+        key_in(&new),
+        "the backup was older than this key"
+    );
 }
 
 #[test]
 #[ignore = "soak"]
 fn an_earlier_key_recovers_only_what_its_release_stored() {
     let Some(dir) = unpacked_dir("third-release") else { return };
-    let mut m = Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
+    let mut m =
+        Mainstay::start_through(&[], dir.join("usr/lib/mainstay/mainstay").to_str().unwrap(), &[]);
     let kept = with_storage(&m);
     copied(&m);
     m.kill();

@@ -8,7 +8,10 @@ use std::{os::unix::fs::FileExt, path::Path, time::Duration};
 fn damaged_bytes_fail_the_backup_and_its_restore() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
-    m.psql("pg-one", "create table t as select g i, md5(g::text) v from generate_series(1, 20000) g");
+    m.psql(
+        "pg-one",
+        "create table t as select g i, md5(g::text) v from generate_series(1, 20000) g",
+    );
     let id = m.cli(&["backup", "create", "pg-one"])["id"].as_str().unwrap().to_string();
     let pack = files(&m.data().join("storages/local"))
         .into_iter()
@@ -50,19 +53,28 @@ fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
     m.psql("pg-one", "create table t as select g i, md5(g::text) v from generate_series(1, 20000) g; create table live (i int)");
     m.psql("pg-one", "vacuum freeze t");
-    let backup = || m.say(&["backup", "create", "pg-one"]).json()["id"].as_str().unwrap().to_string();
+    let backup =
+        || m.say(&["backup", "create", "pg-one"]).json()["id"].as_str().unwrap().to_string();
     let refused = |id: &str, why: &str, rows: &str| {
         m.psql("pg-one", "insert into live values (1)");
         let started = m.psql("pg-one", "select pg_postmaster_start_time()");
         // Mainstay makes a backup by itself after it has found damage.
-        let restore = || Some(m.say(&["restore", "run", id, "--to", "pg-one", "--yes"])).filter(|said| !said.err.contains("is locked by"));
+        let restore = || {
+            Some(m.say(&["restore", "run", id, "--to", "pg-one", "--yes"]))
+                .filter(|said| !said.err.contains("is locked by"))
+        };
         let said = mainstay_testkit::until("the restore begins", restore);
         assert!(said.code != 0, "{}", said.err);
         assert!(said.err.contains(why), "{}", said.err);
-        assert_eq!(m.psql("pg-one", "select count(*), pg_postmaster_start_time() from live"), format!("{rows}|{started}"));
+        assert_eq!(
+            m.psql("pg-one", "select count(*), pg_postmaster_start_time() from live"),
+            format!("{rows}|{started}")
+        );
     };
     let good = backup();
-    let packs = files(&m.data().join("storages/local")).into_iter().filter(|f| f.to_string_lossy().contains("/data/"));
+    let packs = files(&m.data().join("storages/local"))
+        .into_iter()
+        .filter(|f| f.to_string_lossy().contains("/data/"));
     let pack = packs.max_by_key(|f| f.metadata().unwrap().len()).unwrap();
 
     let node = m.data().join("nodes").join(m.nodes("pg-one")[0]["id"].as_str().unwrap());
@@ -83,16 +95,28 @@ fn neither_a_damaged_page_nor_a_damaged_pack_reaches_the_live_data() {
 
 #[test]
 fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
-    // Without the task that would blame the damaged copy within seconds, as with a storage that cannot tell.
+    // Without the task that would blame the damaged copy within seconds, as with a storage that
+    // cannot tell.
     let m = Mainstay::start_with(&["--disable-task=damage"]);
     let second = m.dir.join("second");
     m.cli(&["storage", "add", "second", "--kind", "local", "--path", second.to_str().unwrap()]);
     m.cli(&["cluster", "create", "pg-one", "--engine", "postgres"]);
-    m.psql("pg-one", "create table t as select g i, sha512(g::text::bytea) v from generate_series(1, 800000) g");
+    m.psql(
+        "pg-one",
+        "create table t as select g i, sha512(g::text::bytea) v from generate_series(1, 800000) g",
+    );
     m.psql("pg-one", "vacuum freeze t");
-    let backup = || m.cli(&["backup", "create", "pg-one", "--storage", "local,second"])["id"].as_str().unwrap().to_string();
+    let backup = || {
+        m.cli(&["backup", "create", "pg-one", "--storage", "local,second"])["id"]
+            .as_str()
+            .unwrap()
+            .to_string()
+    };
     let id = backup();
-    for pack in files(&second).iter().filter(|f| f.to_string_lossy().contains("/data/") && f.metadata().unwrap().len() > 4 << 20) {
+    for pack in files(&second)
+        .iter()
+        .filter(|f| f.to_string_lossy().contains("/data/") && f.metadata().unwrap().len() > 4 << 20)
+    {
         flip(pack, 3 << 20);
     }
     assert_eq!(m.say(&["restore", "run", &id, "--new", "copy", "--storage", "second"]).code, 8);
@@ -104,7 +128,9 @@ fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
     assert!(!shown.out.contains("failed in"), "{shown:?}");
     m.cli(&["restore", "run", &id, "--new", "copy", "--storage", "local"]);
     let shown = m.cli(&["backup", "show", &id]);
-    let copy_in = |storage: &str| shown["copies"].as_array().unwrap().iter().find(|copy| copy["storage"] == storage).unwrap();
+    let copy_in = |storage: &str| {
+        shown["copies"].as_array().unwrap().iter().find(|copy| copy["storage"] == storage).unwrap()
+    };
     assert!(shown["status"] == "partial", "{shown}");
     assert!(shown["proof"] == "verified", "{shown}");
     assert!(shown["drill"].is_null(), "{shown}");
@@ -113,7 +139,13 @@ fn damage_in_one_storage_blocks_neither_the_other_copy_nor_the_next_backup() {
     assert!(copy_in("second")["error"].as_str().unwrap().contains("damaged"), "{shown}");
     assert_eq!(m.say(&["restore", "plan", &id, "--new", "other", "--storage", "second"]).code, 8);
     assert_eq!(m.psql("copy", "select count(*) from t"), "800000");
-    until("no backup runs", || m.cli(&["backup", "list", "pg-one"]).as_array().unwrap().iter().all(|b| b["status"] != "running"));
+    until("no backup runs", || {
+        m.cli(&["backup", "list", "pg-one"])
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|b| b["status"] != "running")
+    });
     m.cli(&["restore", "run", &backup(), "--new", "next", "--storage", "second"]);
 }
 
@@ -137,7 +169,9 @@ fn a_source_that_dies_half_way_fails_the_backup() {
         .unwrap();
     // As soon as packs of the cluster appear the capture is under way.
     let data = format!("{}/data/", m.cli(&["cluster", "show", "pg-one"])["id"].as_str().unwrap());
-    until("packs appear", || files(&m.data().join("storages/local")).iter().any(|f| f.to_string_lossy().contains(&data)));
+    until("packs appear", || {
+        files(&m.data().join("storages/local")).iter().any(|f| f.to_string_lossy().contains(&data))
+    });
     for (pid, line) in m.processes() {
         if line.contains("postgres") && line.contains("-D") {
             let _ = std::process::Command::new("kill").args(["-9", &pid.to_string()]).status();

@@ -18,7 +18,15 @@ const CHANGE: &str = "update big set v = sha512(v) where n % 4000 = 7";
 fn with_shop() -> Option<Fleet> {
     let fleet = Fleet::start(&[])?;
     let m = &fleet.m;
-    m.cli(&["storage", "add", "second", "--kind", "local", "--path", m.dir.join("second").to_str().unwrap()]);
+    m.cli(&[
+        "storage",
+        "add",
+        "second",
+        "--kind",
+        "local",
+        "--path",
+        m.dir.join("second").to_str().unwrap(),
+    ]);
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "15", "--host", "b"]);
     m.psql("shop", "create table big as select n, sha512(n::text::bytea) v from generate_series(1, 200000) n; create index on big (n)");
     m.psql("shop", "vacuum freeze analyze big");
@@ -30,7 +38,12 @@ fn id(object: &Value) -> &str {
 }
 
 fn added_bytes(backup: &Value) -> u64 {
-    backup["copies"].as_array().unwrap().iter().map(|copy| copy["added_bytes"].as_u64().unwrap()).sum()
+    backup["copies"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|copy| copy["added_bytes"].as_u64().unwrap())
+        .sum()
 }
 
 /// Makes a backup, which may put 1.3 times what it stores on the link.
@@ -48,7 +61,17 @@ fn back_up(fleet: &Fleet, storages: &str) -> Value {
 fn dump(m: &Mainstay, cluster: &str) -> Vec<String> {
     let login = m.credentials(cluster);
     let mut command = Command::new("pg_dump");
-    command.args(["-h", &login.host, "-p", &login.port.to_string(), "-U", &login.user, "--no-owner", "--no-acl", &login.database]);
+    command.args([
+        "-h",
+        &login.host,
+        "-p",
+        &login.port.to_string(),
+        "-U",
+        &login.user,
+        "--no-owner",
+        "--no-acl",
+        &login.database,
+    ]);
     let dumped = said(command.env("PGPASSWORD", &login.password).output().unwrap());
     assert_eq!(dumped.code, 0, "{}", dumped.err);
     // The lines with a backslash have a random key.
@@ -57,7 +80,11 @@ fn dump(m: &Mainstay, cluster: &str) -> Vec<String> {
 
 fn data(fleet: &Fleet, cluster: &str) -> PathBuf {
     let below = format!("nodes/{}/data", id(&fleet.m.nodes(cluster)[0]));
-    [&fleet.m.data(), &fleet.b.data, &fleet.c.data].iter().map(|dir| dir.join(&below)).find(|dir| dir.exists()).unwrap()
+    [&fleet.m.data(), &fleet.b.data, &fleet.c.data]
+        .iter()
+        .map(|dir| dir.join(&below))
+        .find(|dir| dir.exists())
+        .unwrap()
 }
 
 fn assert_restores(fleet: &Fleet, backup: &Value, storage: &str) {
@@ -66,7 +93,8 @@ fn assert_restores(fleet: &Fleet, backup: &Value, storage: &str) {
     m.cli(&["restore", "run", id(backup), "--new", &copy, "--storage", storage]);
     assert!(dump(m, &copy) == dump(m, "shop"), "the copy in {storage} has other data");
     m.cli(&["cluster", "stop", &copy, "--yes"]);
-    Server::start(Path::new(DEBIAN_BIN), data(fleet, &copy)).output("pg_amcheck", &["--all", "--install-missing", "--heapallindexed"]);
+    Server::start(Path::new(DEBIAN_BIN), data(fleet, &copy))
+        .output("pg_amcheck", &["--all", "--install-missing", "--heapallindexed"]);
 }
 
 #[test]
@@ -81,7 +109,8 @@ fn each_storage_gets_what_it_lacks() {
     m.psql("shop", "delete from big where n % 4000 = 2007");
     back_up(fleet, "local,second");
 
-    // A backup that stores next to nothing misses the ratio, as the lists of files cross the link all the same.
+    // A backup that stores next to nothing misses the ratio, as the lists of files cross the link
+    // all the same.
     let before = fleet.b.link_bytes();
     let last = m.cli(&["backup", "create", "shop", "--storage", "local,second"]);
     let sent = fleet.b.link_bytes() - before;
@@ -94,7 +123,15 @@ fn each_storage_gets_what_it_lacks() {
 fn borg_gets_all_data_beside_a_storage_that_does_not() {
     let Some(fleet) = &with_shop() else { return };
     let m = &fleet.m;
-    m.cli(&["storage", "add", "vault", "--kind", "borg", "--repository", m.dir.join("vault").to_str().unwrap()]);
+    m.cli(&[
+        "storage",
+        "add",
+        "vault",
+        "--kind",
+        "borg",
+        "--repository",
+        m.dir.join("vault").to_str().unwrap(),
+    ]);
     back_up(fleet, "local");
     m.psql("shop", CHANGE);
     let both = back_up(fleet, "local,vault");
@@ -107,7 +144,9 @@ fn a_damaged_pack_is_sent_again() {
     let Some(fleet) = &with_shop() else { return };
     let m = &fleet.m;
     let first = back_up(fleet, "second");
-    let packs = files(&m.dir.join("second")).into_iter().filter(|file| file.to_string_lossy().contains("/data/"));
+    let packs = files(&m.dir.join("second"))
+        .into_iter()
+        .filter(|file| file.to_string_lossy().contains("/data/"));
     let pack = packs.max_by_key(|pack| pack.metadata().unwrap().len()).unwrap();
     damage(&pack, 8 << 20, b"damaged");
     assert_eq!(m.say(&["backup", "verify", id(&first)]).code, 8);
@@ -139,9 +178,13 @@ fn a_backup_goes_on_after_its_link_was_lost() {
     let Some(fleet) = &with_shop() else { return };
     let Fleet { m, b, .. } = fleet;
     let nft = |rules: &str| assert!(b.command("nft").arg(rules).status().unwrap().success());
-    nft("table inet cut { chain c { type filter hook output priority 0; oifname eth0 quota over 6 mbytes drop; }; }");
+    nft(
+        "table inet cut { chain c { type filter hook output priority 0; oifname eth0 quota over 6 mbytes drop; }; }",
+    );
     let begun = m.cli(&["backup", "create", "shop", "--storage", "second", "--no-wait"]);
-    until("the host is missed", || m.cli(&["alert", "list"]).to_string().contains("host_unreachable"));
+    until("the host is missed", || {
+        m.cli(&["alert", "list"]).to_string().contains("host_unreachable")
+    });
     until("its calls have ended", || m.log().contains("a backup from another host ended early"));
     nft("delete table inet cut");
     let end = ended(m, id(&begun));
@@ -163,7 +206,16 @@ fn the_wal_archive_restores() {
         moment
     };
     change();
-    m.cli(&["restore", "run", "--from-cluster", "shop", "--until", &text(change()), "--new", "copy"]);
+    m.cli(&[
+        "restore",
+        "run",
+        "--from-cluster",
+        "shop",
+        "--until",
+        &text(change()),
+        "--new",
+        "copy",
+    ]);
     assert!(dump(m, "copy") == dump(m, "shop"));
 }
 
@@ -178,10 +230,19 @@ fn mariadb_is_cut_by_content() {
         assert_eq!(ran.code, 0, "{ran:?}");
         ran.out
     };
-    run("shop", "create table big (n int primary key, v text) select seq n, sha2(seq, 512) v from seq_1_to_200000;\n");
+    run(
+        "shop",
+        "create table big (n int primary key, v text) select seq n, sha2(seq, 512) v from seq_1_to_200000;\n",
+    );
     back_up(fleet, "local");
     run("shop", "update big set v = md5(v) where n < 20000;\n");
     let next = back_up(fleet, "local");
     m.cli(&["restore", "run", id(&next), "--new", "copy"]);
-    assert!(run("copy", "select count(*) from big where v = if(n < 20000, md5(sha2(n, 512)), sha2(n, 512));\n").contains("200000"));
+    assert!(
+        run(
+            "copy",
+            "select count(*) from big where v = if(n < 20000, md5(sha2(n, 512)), sha2(n, 512));\n"
+        )
+        .contains("200000")
+    );
 }

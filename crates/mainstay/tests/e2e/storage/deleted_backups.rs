@@ -1,4 +1,5 @@
-//! Somebody with the storage's own key deletes or overwrites everything in a bucket with object lock.
+//! Somebody with the storage's own key deletes or overwrites everything in a bucket with object
+//! lock.
 
 use crate::support::{Mainstay, Said, binary, lose, minio::Minio, said};
 use mainstay_testkit::until;
@@ -21,9 +22,21 @@ fn shop(flags: &[String]) -> (Mainstay, String) {
     m.cli(&with("storage add vault", flags));
     m.cli(&words("cluster create shop --engine postgres"));
     m.psql("shop", "create table t as select i, md5(i::text) s from generate_series(1, 20000) i");
-    let backup = m.cli(&words("backup create shop --storage vault --retention-days 3"))["id"].as_str().unwrap().to_owned();
-    until("the backup is locked", || m.cli(&["backup", "show", &backup])["copies"][0]["locked_until"].is_string());
-    m.cli(&["project", "recovery-key", "default", "--file", m.dir.join("kit").to_str().unwrap(), "--with-storages"]);
+    let backup = m.cli(&words("backup create shop --storage vault --retention-days 3"))["id"]
+        .as_str()
+        .unwrap()
+        .to_owned();
+    until("the backup is locked", || {
+        m.cli(&["backup", "show", &backup])["copies"][0]["locked_until"].is_string()
+    });
+    m.cli(&[
+        "project",
+        "recovery-key",
+        "default",
+        "--file",
+        m.dir.join("kit").to_str().unwrap(),
+        "--with-storages",
+    ]);
     (m, backup)
 }
 
@@ -31,18 +44,35 @@ fn shop(flags: &[String]) -> (Mainstay, String) {
 fn recover(m: &Mainstay, args: &str) -> Said {
     let kit = if args.contains("--control-plane") { "control-plane.kit" } else { "kit" };
     let mut command = Command::new(binary());
-    command.args(["recover", "--output", "json", "--from", "vault", "--data-dir"]).arg(m.data()).arg("--key").arg(m.dir.join(kit));
-    command.args(args.split_whitespace()).env_remove("MAINSTAY_SERVER").env_remove("MAINSTAY_TOKEN").stdin(Stdio::null());
+    command
+        .args(["recover", "--output", "json", "--from", "vault", "--data-dir"])
+        .arg(m.data())
+        .arg("--key")
+        .arg(m.dir.join(kit));
+    command
+        .args(args.split_whitespace())
+        .env_remove("MAINSTAY_SERVER")
+        .env_remove("MAINSTAY_TOKEN")
+        .stdin(Stdio::null());
     said(command.output().unwrap())
 }
 
 fn suggested(text: &str) -> &str {
-    text.split_once("--as-of ").unwrap_or_else(|| panic!("no time is suggested: {text}")).1.split_whitespace().next().unwrap()
+    text.split_once("--as-of ")
+        .unwrap_or_else(|| panic!("no time is suggested: {text}"))
+        .1
+        .split_whitespace()
+        .next()
+        .unwrap()
 }
 
 fn is_calm(m: &Mainstay) -> bool {
     let report = m.cli(&words("storage check vault"));
-    report["rows"].as_array().unwrap().iter().any(|row| row["name"] == "deleted_backups" && row["ok"] == true)
+    report["rows"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .any(|row| row["name"] == "deleted_backups" && row["ok"] == true)
 }
 
 /// Adds a row, and returns a moment after it that the WAL archive has.
@@ -50,7 +80,9 @@ fn archived_moment(m: &Mainstay) -> String {
     m.psql("shop", "insert into t select max(i) + 1, 'later' from t");
     let moment = jiff::Timestamp::now();
     m.psql("shop", "select pg_sleep(0.3); create table if not exists marks(i int); insert into marks values (1)");
-    let reaches = |window: Value| window["to"].as_str().is_some_and(|to| to.parse::<jiff::Timestamp>().unwrap() >= moment);
+    let reaches = |window: Value| {
+        window["to"].as_str().is_some_and(|to| to.parse::<jiff::Timestamp>().unwrap() >= moment)
+    };
     until("the archive reaches the moment", || reaches(m.cli(&words("cluster pitr show shop"))));
     moment.to_string()
 }
@@ -60,14 +92,23 @@ fn the_rows_come_back_on_an_empty_machine() {
     let Some(bucket) = Minio::start() else { return };
     let (mut m, _) = shop(&bucket.flags());
     m.cli(&words("cluster pitr on shop --keep-days 3 --storage vault"));
-    let base = m.cli(&words("backup create shop --storage vault"))["id"].as_str().unwrap().to_owned();
+    let base =
+        m.cli(&words("backup create shop --storage vault"))["id"].as_str().unwrap().to_owned();
     archived_moment(&m);
-    m.cli(&["backup", "control-plane", "--save-kit", m.dir.join("control-plane.kit").to_str().unwrap()]);
+    m.cli(&[
+        "backup",
+        "control-plane",
+        "--save-kit",
+        m.dir.join("control-plane.kit").to_str().unwrap(),
+    ]);
     m.cli(&words("backup control-plane --now"));
     let moment = archived_moment(&m);
     let latest = m.psql("shop", ROWS);
     assert!(is_calm(&m), "Mainstay's own deletions raise no alarm");
-    assert!(bucket.versions().len() > bucket.keys().len(), "Mainstay's own deletions raise no alarm");
+    assert!(
+        bucket.versions().len() > bucket.keys().len(),
+        "Mainstay's own deletions raise no alarm"
+    );
     lose(&mut m);
     assert!(!recover(&m, "").err.contains("--as-of"));
 
@@ -77,7 +118,11 @@ fn the_rows_come_back_on_an_empty_machine() {
     assert!(nothing.code != 0, "{}", nothing.err);
     assert!(bucket.keys().is_empty(), "{}", nothing.err);
     let time = suggested(&nothing.err);
-    assert_eq!(recover(&m, &format!("--as-of {time}")).json().as_array().unwrap().len(), 2, "the cluster and Mainstay itself");
+    assert_eq!(
+        recover(&m, &format!("--as-of {time}")).json().as_array().unwrap().len(),
+        2,
+        "the cluster and Mainstay itself"
+    );
 
     let back = recover(&m, &format!("--cluster shop --as-of {time}"));
     assert_eq!(back.code, 0, "{}", back.err);
@@ -94,7 +139,9 @@ fn the_rows_come_back_on_an_empty_machine() {
     m.up();
     m.cli(&["restore", "run", "--until", &moment, "--from-cluster", "shop", "--new", "again"]);
     assert_eq!(m.psql("again", ROWS), latest);
-    assert!(m.say(&words("backup create again --storage vault")).err.contains("storage undelete vault"));
+    assert!(
+        m.say(&words("backup create again --storage vault")).err.contains("storage undelete vault")
+    );
     assert_eq!(bucket.versions(), versions, "nothing was written");
 
     m.cli(&words("storage undelete vault"));
@@ -110,16 +157,24 @@ fn overwritten_objects_come_back_with_temporary_credentials() {
     let (mut m, backup) = shop(&flags);
     let rows = m.psql("shop", ROWS);
     // Those that are not overwritten are deleted.
-    bucket.keys().iter().for_each(|key| if key.contains("/index/") { bucket.delete(key) } else { bucket.overwrite(key) });
+    bucket.keys().iter().for_each(|key| {
+        if key.contains("/index/") { bucket.delete(key) } else { bucket.overwrite(key) }
+    });
     let alarm = m.say(&words("storage check vault"));
     assert!(alarm.code == 1, "{}", alarm.err);
     assert!(alarm.err.contains("overwritten"), "{}", alarm.err);
     let time = suggested(&alarm.err);
     let new = bucket.temporary_flags();
-    assert_eq!(m.cli(&with("storage set vault", &new[new.len() - 6..]))["last_check"]["ok"], false, "a new key does not end the alarm");
+    assert_eq!(
+        m.cli(&with("storage set vault", &new[new.len() - 6..]))["last_check"]["ok"],
+        false,
+        "a new key does not end the alarm"
+    );
 
     let kit = m.dir.join("kit").display().to_string();
-    m.cli(&words(&format!("recover --key {kit} --from vault --as-of {time} --cluster shop --as then")));
+    m.cli(&words(&format!(
+        "recover --key {kit} --from vault --as-of {time} --cluster shop --as then"
+    )));
     assert_eq!(m.psql("then", ROWS), rows);
 
     m.cli(&["storage", "undelete", "vault", "--as-of", time]);
@@ -129,7 +184,9 @@ fn overwritten_objects_come_back_with_temporary_credentials() {
     assert!(!m.log().contains(&token));
     assert!(!m.cli(&words("audit list")).to_string().contains(&token));
 
-    let sent = |m: &Mainstay| m.cli(&words("storage show vault"))["traffic"]["sent_bytes"].as_u64().unwrap();
+    let sent = |m: &Mainstay| {
+        m.cli(&words("storage show vault"))["traffic"]["sent_bytes"].as_u64().unwrap()
+    };
     let before = sent(&m);
     m.kill();
     m.up();
@@ -148,7 +205,14 @@ fn the_rows_come_back_from_locked_versions_alone() {
     m.cli(&["project", "recovery-key", "default", "--file", key.to_str().unwrap()]);
     let locked = bucket.keys().into_iter().find(|key| key.contains("/index/")).unwrap();
     lose(&mut m);
-    let rebuilt = said(bucket.restic(&locked).args(["rebuild-index", "--read-all-packs", "--password-file"]).arg(key).output().unwrap());
+    let rebuilt = said(
+        bucket
+            .restic(&locked)
+            .args(["rebuild-index", "--read-all-packs", "--password-file"])
+            .arg(key)
+            .output()
+            .unwrap(),
+    );
     assert!(rebuilt.code == 0, "{rebuilt:?}");
     assert!(!bucket.keys().contains(&locked), "{rebuilt:?}");
     std::thread::sleep(std::time::Duration::from_secs(2));

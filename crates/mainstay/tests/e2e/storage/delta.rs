@@ -33,7 +33,10 @@ fn shop(m: &Mainstay, cold_rows: u64, flags: &[&str]) -> Value {
     m.cli(&["cluster", "backup-policy", "shop", "--from", "primary", "--yes"]);
     m.psql("shop", "create table cold(n int primary key, t text) with (fillfactor = 10, autovacuum_enabled = off)");
     m.psql("shop", &format!("insert into cold select g, repeat(md5(g::text), 14) from generate_series(1, {cold_rows}) g"));
-    m.psql("shop", "create table w(n bigint primary key); insert into w select generate_series(-5000, -1)");
+    m.psql(
+        "shop",
+        "create table w(n bigint primary key); insert into w select generate_series(-5000, -1)",
+    );
     m.psql("shop", "vacuum freeze cold");
     m.cli(&["backup", "create", "shop"])
 }
@@ -46,7 +49,17 @@ fn change(m: &Mainstay) {
 fn dump(m: &Mainstay, cluster: &str) -> String {
     let login = m.credentials(cluster);
     let mut command = Command::new("pg_dump");
-    command.args(["-O", "-x", "-h", &login.host, "-p", &login.port.to_string(), "-U", &login.user, &login.database]);
+    command.args([
+        "-O",
+        "-x",
+        "-h",
+        &login.host,
+        "-p",
+        &login.port.to_string(),
+        "-U",
+        &login.user,
+        &login.database,
+    ]);
     let dumped = said(command.env("PGPASSWORD", &login.password).output().unwrap());
     assert_eq!(dumped.code, 0, "{}", dumped.err);
     dumped.out.lines().filter(|line| !line.contains("restrict ")).collect()
@@ -72,7 +85,8 @@ fn root(m: &Mainstay, node: usize) -> PathBuf {
 
 /// The file keeps its size and its time.
 fn damage(m: &Mainstay, node: usize) {
-    let path = root(m, node).join("data").join(m.psql("shop", "select pg_relation_filepath('cold')"));
+    let path =
+        root(m, node).join("data").join(m.psql("shop", "select pg_relation_filepath('cold')"));
     let file = File::options().write(true).open(path).unwrap();
     let modified = file.metadata().unwrap().modified().unwrap();
     file.write_all_at(b"damage", 1000 * 8192 - 50).unwrap();
@@ -80,7 +94,8 @@ fn damage(m: &Mainstay, node: usize) {
 }
 
 fn begin(m: &Mainstay, what: &str, flags: &[&str]) -> String {
-    id(&m.cli(&[&["restore", "run", what, "--to", "shop", "--yes", "--no-wait"], flags].concat())).into()
+    id(&m.cli(&[&["restore", "run", what, "--to", "shop", "--yes", "--no-wait"], flags].concat()))
+        .into()
 }
 
 fn output(m: &Mainstay, operation: &str) -> Value {
@@ -99,7 +114,12 @@ fn undo(m: &Mainstay, restored: &Value) -> Value {
 
 /// A segment of WAL has 16 MiB, and is always fetched.
 fn assert_small(restored: &Value, pointer: &str) {
-    let bytes = |name: &str| restored.pointer(&format!("{pointer}/{name}")).and_then(Value::as_u64).unwrap_or_else(|| panic!("{restored}"));
+    let bytes = |name: &str| {
+        restored
+            .pointer(&format!("{pointer}/{name}"))
+            .and_then(Value::as_u64)
+            .unwrap_or_else(|| panic!("{restored}"))
+    };
     assert!(bytes("fetched_bytes") < 24 << 20, "{restored}");
     assert!(bytes("kept_bytes") > COLD_ROWS * 8192, "{restored}");
 }
@@ -151,7 +171,8 @@ fn an_undo_has_every_acknowledged_write() {
     let after = dump(&m, "shop");
     assert!(!after.contains("later"));
     let newer = m.psql("shop", "select n from w where n >= 0");
-    let plan = m.cli(&["restore", "undo", restored["restore"].as_str().unwrap(), "--dry-run"]).to_string();
+    let plan =
+        m.cli(&["restore", "undo", restored["restore"].as_str().unwrap(), "--dry-run"]).to_string();
     assert!(plan.contains("unlogged tables"), "{plan}");
     assert!(!plan.contains("MEMORY"), "{plan}");
     assert!(!plan.contains("all changes to"), "{plan}");
@@ -170,7 +191,8 @@ fn silent_damage_is_repaired_on_every_node() {
     let m = Mainstay::start();
     let backup = shop(&m, COLD_ROWS, &["--replicas", "1"]);
     let wanted = full_restore(&m, &backup);
-    // The restart writes all pages on both nodes. The change after it makes the safety backup read the damaged file.
+    // The restart writes all pages on both nodes. The change after it makes the safety backup read
+    // the damaged file.
     m.cli(&["cluster", "restart", "shop", "--yes"]);
     change(&m);
     (0..2).for_each(|node| damage(&m, node));
@@ -181,7 +203,10 @@ fn silent_damage_is_repaired_on_every_node() {
     let restored = restore(&m, id(&backup), &["--delta", "--skip-safety-backup"]);
     let no_undo = m.say(&["restore", "undo", restored["restore"].as_str().unwrap(), "--yes"]);
     assert!(no_undo.err.contains("without a safety backup"), "{no_undo:?}");
-    let (replica, _) = restored["replica_deltas"].as_object().and_then(|all| all.iter().next()).unwrap_or_else(|| panic!("{restored}"));
+    let (replica, _) = restored["replica_deltas"]
+        .as_object()
+        .and_then(|all| all.iter().next())
+        .unwrap_or_else(|| panic!("{restored}"));
     assert_small(&restored, "/delta");
     assert_small(&restored, &format!("/replica_deltas/{replica}"));
     assert_sound(&m, &wanted);
@@ -216,7 +241,9 @@ fn it_goes_on_after_power_cuts() {
     change(&m);
     let primary = root(&m, 0);
     let operation = begin(&m, id(&backup), &["--delta"]);
-    let has_backups = |m: &Mainstay, count: usize| m.cli(&["backup", "list", "shop"]).as_array().unwrap().len() >= count;
+    let has_backups = |m: &Mainstay, count: usize| {
+        m.cli(&["backup", "list", "shop"]).as_array().unwrap().len() >= count
+    };
     until("the safety backup begins", || has_backups(&m, 2));
     m.cut_power();
     m.up();
@@ -238,7 +265,9 @@ fn a_disk_without_room_for_a_second_copy() {
     let backup = shop(&m, 30_000, &[]);
     let wanted = dump(&m, "shop");
     let filler = File::create(disk.path().join("filler")).unwrap();
-    let fill = |bytes: u64| rustix::fs::fallocate(&filler, rustix::fs::FallocateFlags::empty(), 0, bytes).unwrap();
+    let fill = |bytes: u64| {
+        rustix::fs::fallocate(&filler, rustix::fs::FallocateFlags::empty(), 0, bytes).unwrap()
+    };
     change(&m);
     fill(disk.free() - backup["data_bytes"].as_u64().unwrap() * 3 / 7);
     refused(&m, &backup, &[], "restore run --delta");
@@ -252,7 +281,9 @@ fn a_disk_without_room_for_a_second_copy() {
     let free = disk.free();
     let operation = begin(&m, id(&backup), &["--delta", "--skip-safety-backup"]);
     fill(free - (40 << 20));
-    until("the restore has failed", || m.log().to_lowercase().contains("no space") || is_stuck(&m, &operation));
+    until("the restore has failed", || {
+        m.log().to_lowercase().contains("no space") || is_stuck(&m, &operation)
+    });
     assert!(!primary.join("data").exists());
     filler.set_len(0).unwrap();
     until("the restore goes on", || {
@@ -275,7 +306,10 @@ fn the_safety_backup_is_the_way_out_of_a_damaged_backup() {
     shop(&m, COLD_ROWS, &[]);
     let place = m.dir.join("other");
     m.cli(&["storage", "add", "other", "--kind", "local", "--path", place.to_str().unwrap()]);
-    m.psql("shop", "create table noise as select sha512(g::text::bytea) from generate_series(1, 200000) g");
+    m.psql(
+        "shop",
+        "create table noise as select sha512(g::text::bytea) from generate_series(1, 200000) g",
+    );
     let backup = m.cli(&["backup", "create", "shop", "--storage", "other"]);
     m.psql("shop", "drop table noise");
     let wanted = dump(&m, "shop");
@@ -289,7 +323,14 @@ fn the_safety_backup_is_the_way_out_of_a_damaged_backup() {
     m.cli(&["operation", "abandon", &operation, "--yes"]);
     assert_ne!(m.say(&["cluster", "start", "shop"]).code, 0, "half-changed files were started");
     let failed = m.cli(&["restore", "list", "shop"]);
-    assert_small(&restore(&m, failed[0]["safety_backup"].as_str().unwrap(), &["--delta", "--skip-safety-backup"]), "/delta");
+    assert_small(
+        &restore(
+            &m,
+            failed[0]["safety_backup"].as_str().unwrap(),
+            &["--delta", "--skip-safety-backup"],
+        ),
+        "/delta",
+    );
     assert_sound(&m, &wanted);
 }
 
@@ -297,12 +338,23 @@ fn the_safety_backup_is_the_way_out_of_a_damaged_backup() {
 fn borg_sends_everything() {
     let m = Mainstay::start();
     shop(&m, COLD_ROWS, &[]);
-    m.cli(&["storage", "add", "vault", "--kind", "borg", "--repository", m.dir.join("vault").to_str().unwrap()]);
+    m.cli(&[
+        "storage",
+        "add",
+        "vault",
+        "--kind",
+        "borg",
+        "--repository",
+        m.dir.join("vault").to_str().unwrap(),
+    ]);
     let backup = m.cli(&["backup", "create", "shop", "--storage", "vault"]);
     let wanted = dump(&m, "shop");
     change(&m);
     damage(&m, 0);
-    assert_eq!(restore(&m, id(&backup), &["--delta", "--skip-safety-backup"])["delta"]["kept_bytes"], 0);
+    assert_eq!(
+        restore(&m, id(&backup), &["--delta", "--skip-safety-backup"])["delta"]["kept_bytes"],
+        0
+    );
     assert_sound(&m, &wanted);
 }
 
@@ -325,7 +377,9 @@ fn of_the_mysql_family(engine: &str, dumper: &str) -> Option<Value> {
     let client = Client::of(&m, "shop");
     let dump = || {
         let login = &client.login;
-        let mut command = Command::new(clients::project().join(".deps").join(engine).join("usr/bin").join(dumper));
+        let mut command = Command::new(
+            clients::project().join(".deps").join(engine).join("usr/bin").join(dumper),
+        );
         command.args([
             "--no-defaults",
             "--compact",
@@ -362,5 +416,8 @@ fn mysql_compares_its_files() {
 
 #[test]
 fn mariadb_replaces_its_files() {
-    assert!(of_the_mysql_family("mariadb", "mariadb-dump").is_none_or(|restored| restored["delta"].is_null()));
+    assert!(
+        of_the_mysql_family("mariadb", "mariadb-dump")
+            .is_none_or(|restored| restored["delta"].is_null())
+    );
 }

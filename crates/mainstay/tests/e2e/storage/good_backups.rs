@@ -1,4 +1,5 @@
-//! Which backups count as good, and which one a recovery uses: never damaged data, and never an older backup unless the user chooses it.
+//! Which backups count as good, and which one a recovery uses: never damaged data, and never an
+//! older backup unless the user chooses it.
 
 use crate::{
     storage::recover::Kept,
@@ -19,7 +20,12 @@ fn id(backup: &Value) -> String {
 /// The storage `local` as it is now, where the loss of the machine does not reach it.
 fn put_away(m: &Mainstay, name: &str, key: &Path) -> Kept {
     let storage = m.dir.join(name);
-    let copied = Command::new("cp").arg("-a").arg(m.data().join("storages/local")).arg(&storage).status().unwrap();
+    let copied = Command::new("cp")
+        .arg("-a")
+        .arg(m.data().join("storages/local"))
+        .arg(&storage)
+        .status()
+        .unwrap();
     assert!(copied.success());
     Kept { storage, key: key.to_owned() }
 }
@@ -32,14 +38,21 @@ fn key(m: &Mainstay) -> PathBuf {
 
 /// What stands on the screen after `typed` was answered to the question that is asked.
 fn at_a_terminal(command: &Command, typed: &str) -> String {
-    let words = std::iter::once(command.get_program()).chain(command.get_args()).map(|w| w.to_str().unwrap()).collect::<Vec<_>>();
+    let words = std::iter::once(command.get_program())
+        .chain(command.get_args())
+        .map(|w| w.to_str().unwrap())
+        .collect::<Vec<_>>();
     let mut terminal = Command::new("script");
     terminal
         .args(["-qec", &words.join(" "), "/dev/null"])
         .env_remove("MAINSTAY_SERVER")
         .env_remove("MAINSTAY_TOKEN")
         .env("SHELL", "/bin/sh");
-    let mut child = terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("script is installed (util-linux)");
+    let mut child = terminal
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("script is installed (util-linux)");
     let mut keyboard = child.stdin.take().unwrap();
     let mut screen = child.stdout.take().unwrap();
     let mut shown = Vec::new();
@@ -72,14 +85,22 @@ fn after_a_restore_in_place_and_a_lost_machine_the_good_rows_are_there() {
     let first = m.cli(&["backup", "create", "books"]);
     m.psql("books", "update t set v = 'DAMAGED'");
     let restored = m.cli(&["restore", "run", &id(&first), "--to", "books", "--yes"]);
-    let safety = restored["safety_backup"].as_str().unwrap_or_else(|| panic!("{restored}")).to_string();
+    let safety =
+        restored["safety_backup"].as_str().unwrap_or_else(|| panic!("{restored}")).to_string();
     let shown = m.cli(&["cluster", "show", "books"]);
-    assert_eq!(shown["recoverability"]["to"], first["data_as_of"], "not to what the restore replaced: {shown}");
+    assert_eq!(
+        shown["recoverability"]["to"], first["data_as_of"],
+        "not to what the restore replaced: {shown}"
+    );
     let right_after = put_away(&m, "right-after", &key);
 
     m.psql("books", "insert into t values (5001, 'good')");
     let second = m.cli(&["backup", "create", "books"]);
-    assert_eq!((&second["status"], &second["proof"]), (&"completed".into(), &"verified".into()), "{second}");
+    assert_eq!(
+        (&second["status"], &second["proof"]),
+        (&"completed".into(), &"verified".into()),
+        "{second}"
+    );
     assert_eq!(m.cli(&["cluster", "show", "books"])["recoverability"]["to"], second["data_as_of"]);
     let later = put_away(&m, "later", &key);
     lose(&mut m);
@@ -90,12 +111,19 @@ fn after_a_restore_in_place_and_a_lost_machine_the_good_rows_are_there() {
     for choice in [&safety, &id(&first)] {
         assert!(asked.err.contains(&format!("--backup {choice}")), "{}", asked.err);
     }
-    assert!(m.processes().is_empty(), "nothing came back, and nothing goes on: {:?}", m.processes());
+    assert!(
+        m.processes().is_empty(),
+        "nothing came back, and nothing goes on: {:?}",
+        m.processes()
+    );
 
     let back = later.recovered(&m.data(), &["--cluster", "books", "--as", "books-again"]);
     assert_eq!(back.code, 0, "{}", back.err);
     // At a terminal the second of the two is chosen.
-    let screen = at_a_terminal(&right_after.recover(&m.data(), &["--cluster", "books", "--as", "books-then"]), "2\r");
+    let screen = at_a_terminal(
+        &right_after.recover(&m.data(), &["--cluster", "books", "--as", "books-then"]),
+        "2\r",
+    );
     assert!(screen.contains(&safety), "{screen}");
     assert!(screen.contains("books-then"), "{screen}");
     m.up();
@@ -106,8 +134,16 @@ fn after_a_restore_in_place_and_a_lost_machine_the_good_rows_are_there() {
 /// What a storage says of the newest backup of the one cluster in it.
 fn doubt(kept: &Kept, m: &Mainstay) -> Value {
     let found = kept.recovered(&m.dir.join("nowhere"), &[]).json();
-    let cluster = found.as_array().unwrap().iter().find(|f| f["holds"] == "cluster").unwrap_or_else(|| panic!("{found}"));
-    assert!(cluster["backups"].as_array().unwrap().iter().all(|b| b["error"].is_null()), "{cluster}");
+    let cluster = found
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|f| f["holds"] == "cluster")
+        .unwrap_or_else(|| panic!("{found}"));
+    assert!(
+        cluster["backups"].as_array().unwrap().iter().all(|b| b["error"].is_null()),
+        "{cluster}"
+    );
     cluster["backups"][0]["doubt"].clone()
 }
 
@@ -116,14 +152,25 @@ fn a_passed_restore_test_is_known_to_whoever_has_only_storage_and_key() {
     let mut m = Mainstay::start();
     let kept = Kept::of(&m);
     m.cli(&["cluster", "create", "books", "--engine", "postgres"]);
-    let tables =
-        |verb: &str| (1..=8).map(|n| format!("{verb} table t{n}{}", if verb == "create" { "(i int)" } else { "" })).collect::<Vec<_>>();
-    m.psql("books", &format!("create table t(i int, v text); insert into t values (1, 'good'); {}", tables("create").join(";")));
+    let tables = |verb: &str| {
+        (1..=8)
+            .map(|n| format!("{verb} table t{n}{}", if verb == "create" { "(i int)" } else { "" }))
+            .collect::<Vec<_>>()
+    };
+    m.psql(
+        "books",
+        &format!(
+            "create table t(i int, v text); insert into t values (1, 'good'); {}",
+            tables("create").join(";")
+        ),
+    );
     let first = m.cli(&["backup", "create", "books", "--storage", "second"]);
     m.psql("books", &tables("drop").join(";"));
     let second = id(&m.cli(&["backup", "create", "books", "--storage", "second"]));
     // It is tested by itself, at once; a test that is asked for meanwhile has to wait for that one.
-    until("its restore test has passed", || m.cli(&["backup", "show", &second])["proof"] == "drilled");
+    until("its restore test has passed", || {
+        m.cli(&["backup", "show", &second])["proof"] == "drilled"
+    });
     until("the storage knows it", || doubt(&kept, &m).is_null());
     m.cli(&["backup", "verify", &id(&first)]);
     let elsewhere = without_its_engine(&m, &kept);
@@ -132,7 +179,12 @@ fn a_passed_restore_test_is_known_to_whoever_has_only_storage_and_key() {
     // Whether the engine is here is looked at before anything is read or begun.
     let missing = elsewhere.recovered(&m.data(), &["--cluster", "books"]);
     assert!(missing.code == 4, "{} {}", missing.code, missing.err);
-    assert!(missing.err.contains("99 is not installed on this host"), "{} {}", missing.code, missing.err);
+    assert!(
+        missing.err.contains("99 is not installed on this host"),
+        "{} {}",
+        missing.code,
+        missing.err
+    );
     assert!(!m.data().exists());
     assert!(m.processes().is_empty());
     let back = kept.recovered(&m.data(), &["--cluster", "books"]);
@@ -144,7 +196,14 @@ fn a_passed_restore_test_is_known_to_whoever_has_only_storage_and_key() {
 /// A recovery kit of a cluster whose engine no machine has.
 fn without_its_engine(m: &Mainstay, kept: &Kept) -> Kept {
     let kit = m.dir.join("recovery.kit");
-    m.cli(&["project", "recovery-key", "default", "--file", kit.to_str().unwrap(), "--with-storages"]);
+    m.cli(&[
+        "project",
+        "recovery-key",
+        "default",
+        "--file",
+        kit.to_str().unwrap(),
+        "--with-storages",
+    ]);
     let mut whole: Value = serde_json::from_slice(&std::fs::read(&kit).unwrap()).unwrap();
     assert_eq!(whole["by_hand"][0]["engine"], "postgres");
     whole["by_hand"][0]["engine_version"] = "99.1".into();
@@ -157,7 +216,8 @@ fn check<'a>(backup: &'a Value, name: &str) -> &'a Value {
     all.iter().find(|c| c["name"] == name).unwrap_or_else(|| panic!("no check {name}: {backup}"))
 }
 
-/// What an owner keeps with a database, a role or a function is no damage, and does not reach the tools.
+/// What an owner keeps with a database, a role or a function is no damage, and does not reach the
+/// tools.
 #[test]
 fn a_restore_test_passes_whatever_settings_the_owner_keeps() {
     let m = Mainstay::start();
@@ -170,27 +230,70 @@ fn a_restore_test_passes_whatever_settings_the_owner_keeps() {
     m.psql("books", "create function outer_one(t text) returns text language sql immutable as 'select public.inner_one($1)'");
     m.psql("books", "create table people(name text); insert into people values ('Zoë'); create index on people(outer_one(name))");
     m.psql("books", "create or replace function outer_one(t text) returns text language sql immutable as 'select inner_one($1)'");
-    m.cli(&["cluster", "assertions", "books", "--add", "rows", "--query", "select count(*) from t", "--expect", "equals 40000"]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        "books",
+        "--add",
+        "rows",
+        "--query",
+        "select count(*) from t",
+        "--expect",
+        "equals 40000",
+    ]);
     for set in ["statement_timeout = '20ms'", "default_transaction_read_only = on"] {
         m.psql("books", &format!("alter database {} set {set}", login.database));
     }
-    let expired = login.psql(&format!("set transaction_read_only = off; alter role {} valid until '2001-01-01'", login.user));
+    let expired = login.psql(&format!(
+        "set transaction_read_only = off; alter role {} valid until '2001-01-01'",
+        login.user
+    ));
     assert_eq!(expired.code, 0, "{}", expired.err);
     let backup = id(&m.cli(&["backup", "create", "books"]));
     let tested = m.cli(&["backup", "drill", &backup]);
-    assert_eq!((&tested["status"], &tested["proof"]), (&"completed".into(), &"drilled".into()), "{tested}");
+    assert_eq!(
+        (&tested["status"], &tested["proof"]),
+        (&"completed".into(), &"drilled".into()),
+        "{tested}"
+    );
     assert_eq!(check(&tested, "assertion:rows")["ok"], true, "{tested}");
-    assert!(!check(&tested, "amcheck")["detail"].as_str().unwrap().contains("found damage"), "{tested}");
+    assert!(
+        !check(&tested, "amcheck")["detail"].as_str().unwrap().contains("found damage"),
+        "{tested}"
+    );
 
     // What cannot be evaluated changes nothing about the backup, and is told.
-    m.cli(&["cluster", "assertions", "books", "--set", "rows", "--query", "select no_such_function()", "--expect", "not empty"]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        "books",
+        "--set",
+        "rows",
+        "--query",
+        "select no_such_function()",
+        "--expect",
+        "not empty",
+    ]);
     let open: Said = m.say(&["backup", "drill", &backup]);
     assert!(open.code == 1, "{} {}", open.code, open.err);
-    assert!(open.err.contains("was not checked: no damage was found"), "{} {}", open.code, open.err);
+    assert!(
+        open.err.contains("was not checked: no damage was found"),
+        "{} {}",
+        open.code,
+        open.err
+    );
     let shown = m.cli(&["backup", "show", &backup]);
-    assert_eq!((&shown["status"], &shown["proof"]), (&"completed".into(), &"drilled".into()), "{shown}");
+    assert_eq!(
+        (&shown["status"], &shown["proof"]),
+        (&"completed".into(), &"drilled".into()),
+        "{shown}"
+    );
     let history = m.cli(&["backup", "drills", "books"]);
-    assert_eq!((&history[0]["result"], &history[1]["result"]), (&"not_done".into(), &"passed".into()), "{history}");
+    assert_eq!(
+        (&history[0]["result"], &history[1]["result"]),
+        (&"not_done".into(), &"passed".into()),
+        "{history}"
+    );
     assert!(history[0]["reason"].as_str().unwrap().contains("no_such_function"), "{history}");
 }
 
@@ -198,7 +301,10 @@ fn a_restore_test_passes_whatever_settings_the_owner_keeps() {
 fn a_backup_whose_restore_is_refused_for_damage_counts_no_more() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "books", "--engine", "postgres"]);
-    m.psql("books", "create table t as select g i, md5(g::text) b from generate_series(1, 60000) g");
+    m.psql(
+        "books",
+        "create table t as select g i, md5(g::text) b from generate_series(1, 60000) g",
+    );
     m.psql("books", "vacuum freeze t");
     // It writes all pages, so that no later one is written over what is damaged here.
     m.cli(&["cluster", "restart", "books"]);
@@ -211,7 +317,9 @@ fn a_backup_whose_restore_is_refused_for_damage_counts_no_more() {
     let shown = m.cli(&["backup", "show", &id(&backup)]);
     assert_eq!((&shown["status"], &shown["proof"]), (&"failed".into(), &"none".into()), "{shown}");
     assert!(shown["error"].as_str().unwrap().contains("the restore was refused"), "{shown}");
-    until("an alert names it", || m.cli(&["alert", "list"]).as_array().unwrap().iter().any(|a| a["kind"] == "drill_failed"));
+    until("an alert names it", || {
+        m.cli(&["alert", "list"]).as_array().unwrap().iter().any(|a| a["kind"] == "drill_failed")
+    });
     let cluster = m.cli(&["cluster", "show", "books"]);
     assert!(cluster["recoverability"]["to"] != backup["data_as_of"], "{cluster}");
 }
@@ -233,8 +341,11 @@ fn a_recovered_mainstay_has_the_backups_that_ended_after_its_own_copy() {
     m.cli(&["backup", "create", "books", "--storage", "second"]);
     m.cli(&["storage", "set", "second", "--bandwidth", "2MB/s"]);
     m.psql("books", "create table t as select g i, md5(g::text || random()::text) v from generate_series(1, 200000) g");
-    let under_way =
-        m.command(&["backup", "create", "books", "--storage", "second", "--output", "json"]).stdout(Stdio::piped()).spawn().unwrap();
+    let under_way = m
+        .command(&["backup", "create", "books", "--storage", "second", "--output", "json"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     until("it runs", || m.cli(&["backup", "list", "books"])[0]["status"] == "running");
     m.cli(&["backup", "control-plane", "--now"]);
     let under_way = id(&crate::support::said(under_way.wait_with_output().unwrap()).json());
@@ -249,10 +360,17 @@ fn a_recovered_mainstay_has_the_backups_that_ended_after_its_own_copy() {
     m.up();
     for backup in [&under_way, &later] {
         let shown = m.cli(&["backup", "show", backup]);
-        assert_eq!((&shown["status"], &shown["proof"]), (&"completed".into(), &"verified".into()), "{shown}");
+        assert_eq!(
+            (&shown["status"], &shown["proof"]),
+            (&"completed".into(), &"verified".into()),
+            "{shown}"
+        );
         m.cli(&["backup", "verify", backup]);
     }
-    assert_eq!(m.cli(&["cluster", "show", "books"])["recoverability"]["to"], m.cli(&["backup", "show", &later])["data_as_of"]);
+    assert_eq!(
+        m.cli(&["cluster", "show", "books"])["recoverability"]["to"],
+        m.cli(&["backup", "show", &later])["data_as_of"]
+    );
     m.cli(&["restore", "run", &later, "--to", "books", "--yes"]);
     assert_eq!(m.psql("books", "select v from t where i = 0"), "last");
 }

@@ -1,17 +1,21 @@
-//! Groups: a bank that transfers money between two clusters is backed up under load, and restored to one consistent point.
+//! Groups: a bank that transfers money between two clusters is backed up under load, and restored
+//! to one consistent point.
 
 use crate::support::{Load, Mainstay, Resp, files};
 use serde_json::Value;
 use std::time::Duration;
 
-/// Two tellers. One takes from `shop` and then gives to `cache`, the other the other way round; each
-/// step is acknowledged before the next. Of both counters of a teller, at every moment, the second is
-/// what the first is, or one less.
+/// Two tellers. One takes from `shop` and then gives to `cache`, the other the other way round;
+/// each step is acknowledged before the next. Of both counters of a teller, at every moment, the
+/// second is what the first is, or one less.
 pub struct Bank([Load; 2]);
 
 impl Bank {
     pub fn open(m: &Mainstay) -> Bank {
-        m.psql("shop", "create table bank(taken bigint, given bigint); insert into bank values (0, 0)");
+        m.psql(
+            "shop",
+            "create table bank(taken bigint, given bigint); insert into bank values (0, 0)",
+        );
         m.redis("cache", &["mset", "taken", "0", "given", "0"]);
         let sql = m.credentials("shop");
         let kv = m.credentials("cache");
@@ -20,7 +24,9 @@ impl Bank {
             let mut kv = Resp::connect(&kv).unwrap();
             Load::start(move |_| {
                 let mut shop = |column: &str| {
-                    let step = sql.ask(&format!("update bank set {column} = {column} + 1 returning {column}"));
+                    let step = sql.ask(&format!(
+                        "update bank set {column} = {column} + 1 returning {column}"
+                    ));
                     assert!(step.is_some_and(|s| s.parse::<u64>().is_ok()), "shop gave an error");
                 };
                 let mut cache = |key: &str| {
@@ -50,9 +56,13 @@ pub fn balanced(m: &Mainstay, shop: &str, cache: &str) -> [u64; 2] {
     let sql = m.psql(shop, "select taken, given from bank");
     let (shop_taken, shop_given) = sql.split_once('|').unwrap();
     let [shop_taken, shop_given] = [shop_taken, shop_given].map(|n| n.parse::<u64>().unwrap());
-    let [taken, given] = ["taken", "given"].map(|key| m.redis(cache, &["get", key]).parse::<u64>().unwrap());
+    let [taken, given] =
+        ["taken", "given"].map(|key| m.redis(cache, &["get", key]).parse::<u64>().unwrap());
     for (first, second) in [(shop_taken, given), (taken, shop_given)] {
-        assert!(second == first || second + 1 == first, "no point of both: {first} were taken and {second} given");
+        assert!(
+            second == first || second + 1 == first,
+            "no point of both: {first} were taken and {second} given"
+        );
     }
     [shop_taken, taken]
 }
@@ -70,9 +80,15 @@ fn a_working_bank_comes_back_at_one_point() {
     group(&m);
     let bank = Bank::open(&m);
     std::thread::sleep(Duration::from_millis(300));
-    let made: Vec<Value> = (0..3).map(|n| m.cli(&["group", "backup", "store", "--description", &format!("round {n}")])).collect();
+    let made: Vec<Value> = (0..3)
+        .map(|n| m.cli(&["group", "backup", "store", "--description", &format!("round {n}")]))
+        .collect();
     for backup in &made {
-        assert_eq!((backup["status"].as_str(), backup["restorable"].as_bool()), (Some("completed"), Some(true)), "{backup}");
+        assert_eq!(
+            (backup["status"].as_str(), backup["restorable"].as_bool()),
+            (Some("completed"), Some(true)),
+            "{backup}"
+        );
         assert_eq!(backup["parts"].as_array().unwrap().len(), 2);
     }
     let rounds = bank.close();
@@ -88,7 +104,10 @@ fn a_working_bank_comes_back_at_one_point() {
 
     m.cli(&["cluster", "stop", "cache", "--yes"]);
     let plan = m.cli(&["group", "restore", id, "--in-place", "--dry-run"]);
-    assert!(plan["warnings"].to_string().contains("cache is stopped, so no safety backup"), "{plan}");
+    assert!(
+        plan["warnings"].to_string().contains("cache is stopped, so no safety backup"),
+        "{plan}"
+    );
 
     let listed = m.cli(&["group", "backups", "store"]);
     assert_eq!(listed.as_array().unwrap().len(), 3);
@@ -97,7 +116,8 @@ fn a_working_bank_comes_back_at_one_point() {
     m.cli(&["backup", "delete", part, "--yes"]);
     let broken = m.cli(&["group", "show", made[2]["id"].as_str().unwrap()]);
     assert_eq!(broken["restorable"], false, "{broken}");
-    let refused = m.say(&["group", "restore", made[2]["id"].as_str().unwrap(), "--in-place", "--yes"]);
+    let refused =
+        m.say(&["group", "restore", made[2]["id"].as_str().unwrap(), "--in-place", "--yes"]);
     assert_eq!(refused.code, 4, "{}", refused.err);
     m.cli(&["group", "delete", "store", "--yes"]);
     assert_eq!(m.cli(&["group", "list"]), serde_json::json!([]));
@@ -112,7 +132,9 @@ fn new_clusters_come_together_or_not_at_all() {
     m.redis("cache", &["set", "a", "1"]);
     let id = m.cli(&["group", "backup", "store"])["id"].as_str().unwrap().to_string();
     let cache = m.cli(&["cluster", "show", "cache"])["id"].as_str().unwrap().to_string();
-    let packs = files(&m.data().join("storages/local")).into_iter().filter(|f| f.to_string_lossy().contains(&format!("{cache}/data/")));
+    let packs = files(&m.data().join("storages/local"))
+        .into_iter()
+        .filter(|f| f.to_string_lossy().contains(&format!("{cache}/data/")));
     for pack in packs {
         let mut bytes = std::fs::read(&pack).unwrap();
         let middle = bytes.len() / 2;
@@ -150,8 +172,16 @@ fn killed_in_the_middle_nothing_stays_held() {
     assert!(rounds.iter().all(|n| *n > 20), "the bank stood still: {rounds:?}");
     // Whatever was recorded as whole is whole.
     let all = m.cli(&["group", "backups", "store"]);
-    for (n, backup) in all.as_array().unwrap().iter().enumerate().filter(|(_, b)| b["restorable"] == true) {
-        m.cli(&["group", "restore", backup["id"].as_str().unwrap(), "--new-suffix", &format!("-{n}")]);
+    for (n, backup) in
+        all.as_array().unwrap().iter().enumerate().filter(|(_, b)| b["restorable"] == true)
+    {
+        m.cli(&[
+            "group",
+            "restore",
+            backup["id"].as_str().unwrap(),
+            "--new-suffix",
+            &format!("-{n}"),
+        ]);
         balanced(&m, &format!("shop-{n}"), &format!("cache-{n}"));
     }
 }

@@ -28,9 +28,16 @@ fn kit(m: &Mainstay) -> PathBuf {
 
 /// Adds the off-site storage `cloud`, in MinIO or in a directory, and saves the kit.
 fn add_offsite(m: &Mainstay, minio: Option<&Minio>) {
-    let directory = || ["--kind", "local", "--offsite", "yes", "--path", m.dir.join("cloud").to_str().unwrap()].map(String::from).to_vec();
+    let directory = || {
+        ["--kind", "local", "--offsite", "yes", "--path", m.dir.join("cloud").to_str().unwrap()]
+            .map(String::from)
+            .to_vec()
+    };
     let flags = minio.map_or_else(directory, Minio::flags);
-    m.cli(&[&["storage", "add", "cloud"][..], &flags.iter().map(String::as_str).collect::<Vec<_>>()].concat());
+    m.cli(
+        &[&["storage", "add", "cloud"][..], &flags.iter().map(String::as_str).collect::<Vec<_>>()]
+            .concat(),
+    );
     m.cli(&["backup", "control-plane", "--save-kit", kit(m).to_str().unwrap()]);
 }
 
@@ -46,7 +53,11 @@ fn wait_for_wal(m: &Mainstay, cluster: &str) {
 
 fn recover_command(m: &Mainstay, flags: &[&str]) -> Command {
     let mut command = Command::new(binary());
-    command.args(["recover", "--all", "--output", "json", "--key"]).arg(kit(m)).arg("--data-dir").arg(m.data());
+    command
+        .args(["recover", "--all", "--output", "json", "--key"])
+        .arg(kit(m))
+        .arg("--data-dir")
+        .arg(m.data());
     command.args(flags).stdin(Stdio::null());
     command
 }
@@ -57,7 +68,13 @@ fn recover(m: &Mainstay, flags: &[&str]) -> Said {
 
 /// The cluster's row in a plan or a report.
 fn row(report: &Said, cluster: &str) -> Value {
-    report.json()["clusters"].as_array().unwrap().iter().find(|row| row["cluster"] == cluster).unwrap().clone()
+    report.json()["clusters"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|row| row["cluster"] == cluster)
+        .unwrap()
+        .clone()
 }
 
 #[test]
@@ -66,7 +83,11 @@ fn two_commands_bring_back_the_newest_data() {
     m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
     m.redis("cache", &["SET", "greeting", "hello"]);
     add_offsite(&m, None);
-    assert_eq!(m.cli(&["cluster", "storages", "cache"])["storages"], serde_json::json!(["local"]), "it uploads nothing by itself");
+    assert_eq!(
+        m.cli(&["cluster", "storages", "cache"])["storages"],
+        serde_json::json!(["local"]),
+        "it uploads nothing by itself"
+    );
     m.cli(&["storage", "use", "cloud"]);
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--pitr"]);
     assert_eq!(offsite_point(&m, "shop"), None);
@@ -77,7 +98,11 @@ fn two_commands_bring_back_the_newest_data() {
     let shop = m.credentials("shop");
     let cache = m.credentials("cache");
     let backup = m.cli(&["backup", "list", "shop"])[0]["id"].as_str().unwrap().to_string();
-    assert!(m.cli(&["restore", "plan", &backup, "--to", "shop"])["warnings"].to_string().contains("newer data is available"));
+    assert!(
+        m.cli(&["restore", "plan", &backup, "--to", "shop"])["warnings"]
+            .to_string()
+            .contains("newer data is available")
+    );
     lose(&mut m);
 
     let asked = recover(&m, &[]);
@@ -93,5 +118,7 @@ fn two_commands_bring_back_the_newest_data() {
     assert_eq!(storages.as_array().unwrap().len(), 2, "{storages}");
     m.psql("shop", "insert into t values (101)");
     wait_for_wal(&m, "shop");
-    until("the next backup of the cache is complete", || saw(m.cli(&["backup", "list", "cache"]))[0]["status"] == "completed");
+    until("the next backup of the cache is complete", || {
+        saw(m.cli(&["backup", "list", "cache"]))[0]["status"] == "completed"
+    });
 }

@@ -1,4 +1,5 @@
-//! A bucket with object lock: a backup is locked until it expires, says so, and is not deleted before.
+//! A bucket with object lock: a backup is locked until it expires, says so, and is not deleted
+//! before.
 
 use crate::support::Mainstay;
 use mainstay_testkit::servers::Moto;
@@ -13,7 +14,16 @@ fn a_backup_is_locked_until_it_expires() {
     let secret = m.dir.join("secret");
     std::fs::write(&secret, "secret").unwrap();
     let endpoint = format!("http://{}", server.address);
-    let place = ["--endpoint", &endpoint, "--bucket", "vault", "--access-key", "AK", "--secret-key-file", secret.to_str().unwrap()];
+    let place = [
+        "--endpoint",
+        &endpoint,
+        "--bucket",
+        "vault",
+        "--access-key",
+        "AK",
+        "--secret-key-file",
+        secret.to_str().unwrap(),
+    ];
     m.cli(&[&["storage", "add", "vault", "--kind", "s3"][..], &place].concat());
     m.cli(&["cluster", "create", "memo", "--engine", m.kv()]);
     m.redis("memo", &["set", "a", "1"]);
@@ -25,7 +35,11 @@ fn a_backup_is_locked_until_it_expires() {
     until("the backup is locked", || lock(&show()).is_some());
     let shown = show();
     assert!(shown["keep_reason"].as_str().unwrap().contains("locked until"), "{shown}");
-    assert_eq!((&shown["copies"][0]["lock_error"], shown["method"].as_str()), (&Value::Null, Some("Manual external (S3)")), "{shown}");
+    assert_eq!(
+        (&shown["copies"][0]["lock_error"], shown["method"].as_str()),
+        (&Value::Null, Some("Manual external (S3)")),
+        "{shown}"
+    );
     let refused = m.say(&["backup", "delete", id, "--yes"]);
     assert!(refused.code == 4, "{} {}", refused.code, refused.err);
     assert!(refused.err.contains("locked until"), "{} {}", refused.code, refused.err);

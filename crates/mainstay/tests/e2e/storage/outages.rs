@@ -1,5 +1,6 @@
-//! One backup in a directory, an S3 bucket and a Borg repository over SSH. Two storages fail: the third copy stays good, each outage raises
-//! one alert, and the failed copies are retried. Finally the data is restored with `restic` and `borg` alone, without Mainstay.
+//! One backup in a directory, an S3 bucket and a Borg repository over SSH. Two storages fail: the
+//! third copy stays good, each outage raises one alert, and the failed copies are retried. Finally
+//! the data is restored with `restic` and `borg` alone, without Mainstay.
 
 use crate::support::{
     Mainstay, Said, files, said,
@@ -17,7 +18,8 @@ const SUM: &str = "select count(*), md5(string_agg(i::text || b, ',' order by i)
 const EVERYWHERE: [&str; 6] = ["--storage", "local", "--storage", "cloud", "--storage", "vault"];
 
 fn add(m: &Mainstay, name: &str, flags: &[String]) {
-    let args: Vec<&str> = ["storage", "add", name].into_iter().chain(flags.iter().map(String::as_str)).collect();
+    let args: Vec<&str> =
+        ["storage", "add", name].into_iter().chain(flags.iter().map(String::as_str)).collect();
     m.cli(&args);
 }
 
@@ -57,8 +59,17 @@ fn printed(m: &Mainstay, backup: &str, storage: &str) -> Vec<String> {
     let shown = said(m.command(&["backup", "show", backup]).output().unwrap());
     assert_eq!(shown.code, 0, "{}", shown.err);
     let title = format!("To restore without Mainstay from storage {storage}:");
-    let lines: Vec<&str> = shown.out.lines().skip_while(|l| *l != title).skip(1).take_while(|l| l.starts_with("  ")).collect();
-    let last = lines.iter().rposition(|l| l.contains("restic -r ") || l.contains("borg ")).unwrap_or_else(|| panic!("{}", shown.out));
+    let lines: Vec<&str> = shown
+        .out
+        .lines()
+        .skip_while(|l| *l != title)
+        .skip(1)
+        .take_while(|l| l.starts_with("  "))
+        .collect();
+    let last = lines
+        .iter()
+        .rposition(|l| l.contains("restic -r ") || l.contains("borg "))
+        .unwrap_or_else(|| panic!("{}", shown.out));
     lines[..=last].iter().map(|l| l.trim().to_string()).collect()
 }
 
@@ -74,7 +85,11 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
     m.redis("memo", &["mset", "a", "1", "b", "2"]);
     for whole in both(&m).map(|s| s.json()) {
         assert_eq!(whole["status"], "completed", "{whole}");
-        assert_eq!(copies(&whole), [("cloud", "completed"), ("local", "completed"), ("vault", "completed")].into(), "{whole}");
+        assert_eq!(
+            copies(&whole),
+            [("cloud", "completed"), ("local", "completed"), ("vault", "completed")].into(),
+            "{whole}"
+        );
     }
     assert_eq!(alerts(&m), []);
 
@@ -86,7 +101,12 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
     for said in [&shop, &memo] {
         assert!(said.code == 1, "{} {}", said.code, said.err);
         assert!(said.err.contains("cloud"), "{} {}", said.code, said.err);
-        assert_eq!(copies(&said.json()), [("cloud", "failed"), ("local", "completed"), ("vault", "completed")].into(), "{}", said.out);
+        assert_eq!(
+            copies(&said.json()),
+            [("cloud", "failed"), ("local", "completed"), ("vault", "completed")].into(),
+            "{}",
+            said.out
+        );
         assert_eq!(said.json()["status"], "partial");
     }
     // One matter, however many clusters it costs a copy.
@@ -97,8 +117,14 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
     let shop = shop.json()["id"].as_str().unwrap().to_string();
     let memo = memo.json()["id"].as_str().unwrap().to_string();
     let copied = m.cli(&["backup", "copy", &shop, "--storage", "cloud"]);
-    assert_eq!((&copied["status"], &copied["error"]), (&"completed".into(), &Value::Null), "{copied}");
-    until("the other is completed by itself", || m.cli(&["backup", "show", &memo])["status"] == "completed");
+    assert_eq!(
+        (&copied["status"], &copied["error"]),
+        (&"completed".into(), &Value::Null),
+        "{copied}"
+    );
+    until("the other is completed by itself", || {
+        m.cli(&["backup", "show", &memo])["status"] == "completed"
+    });
     until("nothing is said any more", || alerts(&m).is_empty());
 
     host.stop();
@@ -114,7 +140,9 @@ fn a_bucket_and_a_host_break_and_nothing_is_lost() {
     assert!(host.listen());
     m.up();
     let id = failed.json()["id"].as_str().unwrap().to_string();
-    until("it is completed after a kill, too", || m.cli(&["backup", "show", &id])["status"] == "completed");
+    until("it is completed after a kill, too", || {
+        m.cli(&["backup", "show", &id])["status"] == "completed"
+    });
     until("nothing is said any more", || alerts(&m).is_empty());
     for name in ["cloud", "vault"] {
         let restored = format!("shop-{name}");
@@ -134,12 +162,15 @@ fn a_person_gets_it_back(m: &Mainstay, host: &SshHost, backup: &str) {
         let fill = |line: String| {
             let key = key.to_str().unwrap();
             let dir = dir.to_str().unwrap();
-            line.replace("RECOVERY-KEY-FILE", key).replace("DIR", dir).replace("SSH_KEY_FILE", &host.identity("borg"))
+            line.replace("RECOVERY-KEY-FILE", key)
+                .replace("DIR", dir)
+                .replace("SSH_KEY_FILE", &host.identity("borg"))
         };
         let commands: Vec<String> = printed(m, backup, storage).into_iter().map(fill).collect();
         let done = by_hand(&m.dir.join("person"), &commands, SECRET);
         assert_eq!(done.code, 0, "{commands:?}\n{}\n{}", done.out, done.err);
-        let checked = if storage == "vault" { "borg check --verify-data" } else { "check --read-data" };
+        let checked =
+            if storage == "vault" { "borg check --verify-data" } else { "check --read-data" };
         assert!(commands.iter().any(|c| c.contains(checked)), "{commands:?}");
         trees.push(tree(&dir));
     }

@@ -1,5 +1,6 @@
-//! Point-in-time recovery: a canary writes timestamped rows, and a restore to a point in time has all rows from before it and none from
-//! after it, to the second. Recovery across promotions is in `sql::promotions`.
+//! Point-in-time recovery: a canary writes timestamped rows, and a restore to a point in time has
+//! all rows from before it and none from after it, to the second. Recovery across promotions is in
+//! `sql::promotions`.
 
 use crate::support::{Credentials, Load, Mainstay, storage_servers::Bucket};
 use mainstay_testkit::until;
@@ -9,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-/// Writes rows through the endpoint; the server's own clock says when. What is acknowledged is kept with that time, in
-/// microseconds.
+/// Writes rows through the endpoint; the server's own clock says when. What is acknowledged is kept
+/// with that time, in microseconds.
 pub struct Canary {
     load: Load,
     seen: Arc<Mutex<Vec<(u64, i64)>>>,
@@ -22,7 +23,9 @@ impl Canary {
         Canary::every(Duration::from_millis(100), move |n| {
             let n = first + n;
             let s = session.get_or_insert_with(|| c.session());
-            let insert = format!("insert into canary values ({n}, clock_timestamp()) returning (extract(epoch from at) * 1000000)::bigint");
+            let insert = format!(
+                "insert into canary values ({n}, clock_timestamp()) returning (extract(epoch from at) * 1000000)::bigint"
+            );
             let at = s.ask(&insert).and_then(|line| line.parse().ok());
             if at.is_none() {
                 session = None;
@@ -32,7 +35,10 @@ impl Canary {
     }
 
     /// `write` tells the row that was acknowledged, and its time.
-    pub fn every(pause: Duration, mut write: impl FnMut(u64) -> Option<(u64, i64)> + Send + 'static) -> Self {
+    pub fn every(
+        pause: Duration,
+        mut write: impl FnMut(u64) -> Option<(u64, i64)> + Send + 'static,
+    ) -> Self {
         let seen: Arc<Mutex<Vec<(u64, i64)>>> = Arc::default();
         let kept = seen.clone();
         let load = Load::start(move |n| {
@@ -76,15 +82,28 @@ pub fn reaches(m: &Mainstay, cluster: &str, moment: i64) {
 }
 
 fn holds_exactly(m: &Mainstay, cluster: &str, written: &[(u64, i64)], moment: i64) {
-    exactly(&m.psql(cluster, "select n, (extract(epoch from at) * 1000000)::bigint from canary order by n"), written, moment);
+    exactly(
+        &m.psql(
+            cluster,
+            "select n, (extract(epoch from at) * 1000000)::bigint from canary order by n",
+        ),
+        written,
+        moment,
+    );
 }
 
-/// All rows acknowledged before the moment, and none begun after it. Each is a line with its number and its time.
+/// All rows acknowledged before the moment, and none begun after it. Each is a line with its number
+/// and its time.
 pub fn exactly(rows: &str, written: &[(u64, i64)], moment: i64) {
-    let there: std::collections::BTreeSet<u64> = rows.lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
-    let missing: Vec<_> = written.iter().filter(|(n, at)| *at < moment - 100_000 && !there.contains(n)).collect();
+    let there: std::collections::BTreeSet<u64> =
+        rows.lines().map(|l| l.split('|').next().unwrap().parse().unwrap()).collect();
+    let missing: Vec<_> =
+        written.iter().filter(|(n, at)| *at < moment - 100_000 && !there.contains(n)).collect();
     assert!(missing.is_empty(), "written before {} and not there: {missing:?}", text(moment));
-    let after: Vec<&str> = rows.lines().filter(|l| l.split('|').nth(1).unwrap().parse::<i64>().unwrap() > moment).collect();
+    let after: Vec<&str> = rows
+        .lines()
+        .filter(|l| l.split('|').nth(1).unwrap().parse::<i64>().unwrap() > moment)
+        .collect();
     assert!(after.is_empty(), "written after {} and there: {after:?}", text(moment));
     assert!(there.len() >= 3, "there are only {} rows", there.len());
 }
@@ -113,17 +132,35 @@ fn archiving_goes_on_after_a_crash_while_a_segment_was_made() {
     let canary = Canary::start(m.credentials("shop"), 0);
     reaches(&m, "shop", canary.moment());
     m.kill();
-    let (keeper, _) = m.processes().into_iter().find(|(_, line)| line.contains("pg_receivewal")).unwrap();
-    rustix::process::kill_process(rustix::process::Pid::from_raw(keeper).unwrap(), rustix::process::Signal::KILL).unwrap();
+    let (keeper, _) =
+        m.processes().into_iter().find(|(_, line)| line.contains("pg_receivewal")).unwrap();
+    rustix::process::kill_process(
+        rustix::process::Pid::from_raw(keeper).unwrap(),
+        rustix::process::Signal::KILL,
+    )
+    .unwrap();
     let files = crate::support::files(&m.data().join("logs"));
-    let partial = files.iter().filter(|file| file.extension().is_some_and(|end| end == "partial")).max().unwrap();
+    let partial = files
+        .iter()
+        .filter(|file| file.extension().is_some_and(|end| end == "partial"))
+        .max()
+        .unwrap();
     std::fs::write(partial, vec![0; 300 << 10]).unwrap();
     m.up();
     let moment = canary.moment();
     std::thread::sleep(Duration::from_secs(1));
     let written = canary.end();
     reaches(&m, "shop", moment);
-    m.cli(&["restore", "run", "--until", &text(moment), "--from-cluster", "shop", "--new", "shop-then"]);
+    m.cli(&[
+        "restore",
+        "run",
+        "--until",
+        &text(moment),
+        "--from-cluster",
+        "shop",
+        "--new",
+        "shop-then",
+    ]);
     holds_exactly(&m, "shop-then", &written, moment);
 }
 
@@ -134,8 +171,15 @@ fn a_moment_comes_back_to_the_second() {
     std::thread::sleep(Duration::from_secs(3));
     let first = canary.moment();
     std::thread::sleep(Duration::from_secs(2));
-    // The process is not a child of Mainstay: it continues while Mainstay is stopped, and is found again.
-    let keepers = || m.processes().into_iter().filter(|(_, line)| line.contains("pg_receivewal")).map(|(pid, _)| pid).collect::<Vec<_>>();
+    // The process is not a child of Mainstay: it continues while Mainstay is stopped, and is found
+    // again.
+    let keepers = || {
+        m.processes()
+            .into_iter()
+            .filter(|(_, line)| line.contains("pg_receivewal"))
+            .map(|(pid, _)| pid)
+            .collect::<Vec<_>>()
+    };
     let keeper = keepers();
     assert_eq!(keeper.len(), 1, "one keeper");
     m.kill();
@@ -147,14 +191,32 @@ fn a_moment_comes_back_to_the_second() {
     std::thread::sleep(Duration::from_secs(1));
     let written = canary.end();
     reaches(&m, "shop", second);
-    let keepers = m.processes().into_iter().filter(|(_, line)| line.contains("pg_receivewal")).map(|(pid, _)| pid).collect::<Vec<_>>();
+    let keepers = m
+        .processes()
+        .into_iter()
+        .filter(|(_, line)| line.contains("pg_receivewal"))
+        .map(|(pid, _)| pid)
+        .collect::<Vec<_>>();
     assert_eq!(keepers, keeper, "the same keeper went on");
 
     for (name, moment) in [("shop-first", first), ("shop-away", away)] {
-        m.cli(&["restore", "run", "--until", &text(moment), "--from-cluster", "shop", "--new", name]);
+        m.cli(&[
+            "restore",
+            "run",
+            "--until",
+            &text(moment),
+            "--from-cluster",
+            "shop",
+            "--new",
+            name,
+        ]);
         holds_exactly(&m, name, &written, moment);
     }
-    let sentence = m.cli(&["cluster", "show", "shop"])["recoverability"]["to"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap();
+    let sentence = m.cli(&["cluster", "show", "shop"])["recoverability"]["to"]
+        .as_str()
+        .unwrap()
+        .parse::<jiff::Timestamp>()
+        .unwrap();
     assert!(sentence >= text(second).parse().unwrap(), "the sentence knows the window: {sentence}");
 
     // In place; then the moment after it, which the window still has, although the data went back.
@@ -162,22 +224,36 @@ fn a_moment_comes_back_to_the_second() {
     assert_eq!(restored["status"], "completed", "{restored}");
     holds_exactly(&m, "shop", &written, first);
     refusals(&m, first);
-    m.cli(&["restore", "run", "--until", &text(second), "--from-cluster", "shop", "--new", "shop-second"]);
+    m.cli(&[
+        "restore",
+        "run",
+        "--until",
+        &text(second),
+        "--from-cluster",
+        "shop",
+        "--new",
+        "shop-second",
+    ]);
     holds_exactly(&m, "shop-second", &written, second);
 
     // The restored data is another history, with a window of its own.
     let again = Canary::start(m.credentials("shop"), 1_000_000);
-    until("a new window begins", || window(&m, "shop")["gaps"].as_array().is_some_and(|g| g.len() == 1));
+    until("a new window begins", || {
+        window(&m, "shop")["gaps"].as_array().is_some_and(|g| g.len() == 1)
+    });
     std::thread::sleep(Duration::from_secs(2));
     let third = again.moment();
     std::thread::sleep(Duration::from_secs(1));
-    let mut all: Vec<(u64, i64)> = written.iter().filter(|(_, at)| *at < first - 100_000).copied().collect();
+    let mut all: Vec<(u64, i64)> =
+        written.iter().filter(|(_, at)| *at < first - 100_000).copied().collect();
     all.extend(again.end());
     reaches(&m, "shop", third);
     m.cli(&["restore", "run", "--until", &text(third), "--to", "shop", "--yes"]);
     holds_exactly(&m, "shop", &all, third);
     m.cli(&["cluster", "pitr", "off", "shop"]);
-    until("no keeper is left", || !m.processes().iter().any(|(_, line)| line.contains("pg_receivewal")));
+    until("no keeper is left", || {
+        !m.processes().iter().any(|(_, line)| line.contains("pg_receivewal"))
+    });
     assert_eq!(m.psql("shop", "select count(*) from pg_replication_slots"), "0");
 }
 
@@ -187,16 +263,26 @@ fn the_window_reaches_the_last_write_before_a_restore_in_place() {
     let canary = Canary::start(m.credentials("shop"), 0);
     reaches(&m, "shop", canary.moment());
     let backup = m.cli(&["backup", "create", "shop"]);
-    let restored = m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "shop", "--yes"]);
+    let restored =
+        m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "shop", "--yes"]);
     let written = canary.end();
-    let after: std::collections::BTreeSet<u64> = m.psql("shop", "select n from canary").lines().map(|n| n.parse().unwrap()).collect();
-    let lost: Vec<(u64, i64)> = written.iter().filter(|(n, _)| !after.contains(n)).copied().collect();
-    let (last, at) = *lost.last().unwrap_or_else(|| panic!("nothing was written during {restored}"));
+    let after: std::collections::BTreeSet<u64> =
+        m.psql("shop", "select n from canary").lines().map(|n| n.parse().unwrap()).collect();
+    let lost: Vec<(u64, i64)> =
+        written.iter().filter(|(n, _)| !after.contains(n)).copied().collect();
+    let (last, at) =
+        *lost.last().unwrap_or_else(|| panic!("nothing was written during {restored}"));
 
     // A row's time is taken before its commit.
-    until("a new window begins", || window(&m, "shop")["gaps"].as_array().is_some_and(|gaps| gaps.len() == 1));
+    until("a new window begins", || {
+        window(&m, "shop")["gaps"].as_array().is_some_and(|gaps| gaps.len() == 1)
+    });
     let gap = window(&m, "shop")["gaps"][0]["from"].as_str().unwrap().to_string();
-    assert!(gap.parse::<jiff::Timestamp>().unwrap().as_microsecond() > at, "the gap begins at {gap}, before {}", text(at));
+    assert!(
+        gap.parse::<jiff::Timestamp>().unwrap().as_microsecond() > at,
+        "the gap begins at {gap}, before {}",
+        text(at)
+    );
     m.cli(&["restore", "run", "--until", &gap, "--from-cluster", "shop", "--new", "before"]);
     assert_eq!(m.psql("before", &format!("select count(*) from canary where n = {last}")), "1");
 }
@@ -204,7 +290,11 @@ fn the_window_reaches_the_last_write_before_a_restore_in_place() {
 /// Each says why, and none does anything.
 fn refusals(m: &Mainstay, first: i64) {
     let to = ["--to", "shop", "--yes"];
-    let cases = [("2100-01-01T00:00:00Z", "future"), ("2020-01-01T00:00:00Z", "too early"), ("yesterday", "whole day")];
+    let cases = [
+        ("2100-01-01T00:00:00Z", "future"),
+        ("2020-01-01T00:00:00Z", "too early"),
+        ("yesterday", "whole day"),
+    ];
     for (moment, why) in cases {
         let err = code(m, &[&["restore", "run", "--until", moment][..], &to].concat());
         assert!(err.contains(why), "{moment}: {err}");
@@ -212,7 +302,12 @@ fn refusals(m: &Mainstay, first: i64) {
     let backups = m.cli(&["backup", "list", "shop"]);
     let newest = backups[0]["id"].as_str().unwrap();
     let err = code(m, &[&["restore", "run", newest, "--until", &text(first)][..], &to].concat());
-    assert!(err.contains("before the end of backup") || err.contains("cannot be used") || err.contains("cannot be restored"), "{err}");
+    assert!(
+        err.contains("before the end of backup")
+            || err.contains("cannot be used")
+            || err.contains("cannot be restored"),
+        "{err}"
+    );
 }
 
 #[test]
@@ -226,14 +321,23 @@ fn a_storage_that_is_away_for_a_while_leaves_no_gap() {
     let gone = m.data().join("storages/away");
     std::fs::rename(&place, &gone).unwrap();
     std::fs::write(&place, "not a directory").unwrap();
-    until("it says that the storage is unwell", || window(&m, "shop")["storages"][0]["trouble"].is_string());
+    until("it says that the storage is unwell", || {
+        window(&m, "shop")["storages"][0]["trouble"].is_string()
+    });
     let during = canary.moment();
-    assert!(window(&m, "shop")["to"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap() < text(during).parse().unwrap());
+    assert!(
+        window(&m, "shop")["to"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap()
+            < text(during).parse().unwrap()
+    );
     std::fs::remove_file(&place).unwrap();
     std::fs::rename(&gone, &place).unwrap();
     reaches(&m, "shop", during);
     let show = window(&m, "shop");
-    assert_eq!((show["gaps"].as_array().map(Vec::len), show["storages"][0]["trouble"].as_str()), (Some(0), None), "{show}");
+    assert_eq!(
+        (show["gaps"].as_array().map(Vec::len), show["storages"][0]["trouble"].as_str()),
+        (Some(0), None),
+        "{show}"
+    );
     let written = canary.end();
     m.cli(&["restore", "run", "--until", &text(during), "--to", "shop", "--yes"]);
     holds_exactly(&m, "shop", &written, during);
@@ -252,42 +356,64 @@ fn a_storage_that_is_away_for_too_long_leaves_a_gap() {
     let gone = m.data().join("storages/away");
     std::fs::rename(&place, &gone).unwrap();
     std::fs::write(&place, "not a directory").unwrap();
-    until("it says that the storage is unwell", || window(&m, "shop")["storages"][0]["trouble"].is_string());
+    until("it says that the storage is unwell", || {
+        window(&m, "shop")["storages"][0]["trouble"].is_string()
+    });
     let during = canary.moment();
     // A vacuum would write the table to the WAL again, faster than so small a spool is emptied.
     let rows = "select g, repeat(md5(g::text), 30) as t from generate_series(1, 150000) g";
     m.psql("shop", &format!("create table bulk with (autovacuum_enabled = false) as {rows}"));
     let spool = m.data().join("logs");
-    let size = || crate::support::files(&spool).iter().map(|f| std::fs::metadata(f).map_or(0, |m| m.len())).sum::<u64>();
+    let size = || {
+        crate::support::files(&spool)
+            .iter()
+            .map(|f| std::fs::metadata(f).map_or(0, |m| m.len()))
+            .sum::<u64>()
+    };
     until("the spool is kept small", || size() <= 48 << 20);
     std::fs::remove_file(&place).unwrap();
     std::fs::rename(&gone, &place).unwrap();
-    until("a new window begins", || window(&m, "shop")["gaps"].as_array().is_some_and(|g| g.len() == 1));
+    until("a new window begins", || {
+        window(&m, "shop")["gaps"].as_array().is_some_and(|g| g.len() == 1)
+    });
     let after = canary.moment();
     reaches(&m, "shop", after);
     let written = canary.end();
     let err = code(&m, &["restore", "plan", "--until", &text(during), "--to", "shop"]);
     assert!(err.contains("gap"), "{err}");
     for (name, moment) in [("shop-before", before), ("shop-after", after)] {
-        m.cli(&["restore", "run", "--until", &text(moment), "--from-cluster", "shop", "--new", name]);
+        m.cli(&[
+            "restore",
+            "run",
+            "--until",
+            &text(moment),
+            "--from-cluster",
+            "shop",
+            "--new",
+            name,
+        ]);
         holds_exactly(&m, name, &written, moment);
     }
 }
 
-/// With PostgreSQL 17, which says what of a relation changed: its unpacked packages, or `None` where they
-/// are not here.
+/// With PostgreSQL 17, which says what of a relation changed: its unpacked packages, or `None`
+/// where they are not here.
 pub fn seventeen() -> Option<Mainstay> {
     let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps/postgresql17");
     let Ok(dir) = dir.canonicalize() else {
-        mainstay_testkit::missing("PostgreSQL 17: not here; scripts/fetch.sh postgresql17 .deps/postgresql17 unpacks one");
+        mainstay_testkit::missing(
+            "PostgreSQL 17: not here; scripts/fetch.sh postgresql17 .deps/postgresql17 unpacks one",
+        );
         return None;
     };
     Some(Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]))
 }
 
-/// Two bases, of which the newer read only what changed where the storage can, and moments after each.
+/// Two bases, of which the newer read only what changed where the storage can, and moments after
+/// each.
 pub fn from_bases_of_changed_pieces(m: &Mainstay, flags: &[String], takes_over: bool) {
-    let add: Vec<&str> = ["storage", "add", "far"].into_iter().chain(flags.iter().map(String::as_str)).collect();
+    let add: Vec<&str> =
+        ["storage", "add", "far"].into_iter().chain(flags.iter().map(String::as_str)).collect();
     m.cli(&add);
     let made = m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "17"]);
     assert!(made["version"].as_str().unwrap().starts_with("17"), "{made}");
@@ -303,7 +429,12 @@ pub fn from_bases_of_changed_pieces(m: &Mainstay, flags: &[String], takes_over: 
     m.psql("shop", "update bulk set t = md5(t) where g % 20000 = 0");
     std::thread::sleep(Duration::from_secs(3));
     let newer = m.cli(&["backup", "create", "shop", "--storage", "far"]);
-    let read = newer["checks"].as_array().unwrap().iter().find(|c| c["name"] == "source_read").unwrap_or_else(|| panic!("{newer}"));
+    let read = newer["checks"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|c| c["name"] == "source_read")
+        .unwrap_or_else(|| panic!("{newer}"));
     assert_eq!(read["detail"].as_str().unwrap().contains("reused"), takes_over, "{read}");
     let sum = "select count(*), md5(string_agg(t, '' order by g)) from bulk";
     let bulk = m.psql("shop", sum);
@@ -315,10 +446,23 @@ pub fn from_bases_of_changed_pieces(m: &Mainstay, flags: &[String], takes_over: 
     let written = canary.end();
     reaches(m, "shop", third);
     let show = window(m, "shop");
-    assert_eq!((show["gaps"].as_array().map(Vec::len), show["storages"][0]["trouble"].as_str()), (Some(0), None), "{show}");
+    assert_eq!(
+        (show["gaps"].as_array().map(Vec::len), show["storages"][0]["trouble"].as_str()),
+        (Some(0), None),
+        "{show}"
+    );
 
     for (name, moment) in [("shop-first", first), ("shop-second", second)] {
-        m.cli(&["restore", "run", "--until", &text(moment), "--from-cluster", "shop", "--new", name]);
+        m.cli(&[
+            "restore",
+            "run",
+            "--until",
+            &text(moment),
+            "--from-cluster",
+            "shop",
+            "--new",
+            name,
+        ]);
         holds_exactly(m, name, &written, moment);
     }
     assert_eq!(m.psql("shop-second", sum), bulk, "of the newer base and what was replayed on it");

@@ -18,9 +18,22 @@ pub struct Kept {
 impl Kept {
     pub fn of(m: &Mainstay) -> Kept {
         let kept = Kept { storage: m.dir.join("elsewhere"), key: m.dir.join("recovery.key") };
-        m.cli(&["storage", "add", "second", "--kind", "local", "--path", kept.storage.to_str().unwrap()]);
+        m.cli(&[
+            "storage",
+            "add",
+            "second",
+            "--kind",
+            "local",
+            "--path",
+            kept.storage.to_str().unwrap(),
+        ]);
         m.cli(&["project", "recovery-key", "default", "--file", kept.key.to_str().unwrap()]);
-        m.cli(&["backup", "control-plane", "--save-kit", kept.control_plane_kit().to_str().unwrap()]);
+        m.cli(&[
+            "backup",
+            "control-plane",
+            "--save-kit",
+            kept.control_plane_kit().to_str().unwrap(),
+        ]);
         kept
     }
 
@@ -30,14 +43,28 @@ impl Kept {
 
     /// `recover`, where no server is known.
     pub fn recover(&self, data: &Path, args: &[&str]) -> Command {
-        let key = if args.contains(&"--control-plane") { self.control_plane_kit() } else { self.key.clone() };
+        let key = if args.contains(&"--control-plane") {
+            self.control_plane_kit()
+        } else {
+            self.key.clone()
+        };
         self.recover_with(&key, data, args)
     }
 
     pub fn recover_with(&self, key: &Path, data: &Path, args: &[&str]) -> Command {
         let mut c = Command::new(binary());
-        c.arg("recover").arg("--from").arg(&self.storage).arg("--key").arg(key).arg("--data-dir").arg(data).args(args);
-        c.args(["--output", "json"]).env_remove("MAINSTAY_SERVER").env_remove("MAINSTAY_TOKEN").stdin(Stdio::null());
+        c.arg("recover")
+            .arg("--from")
+            .arg(&self.storage)
+            .arg("--key")
+            .arg(key)
+            .arg("--data-dir")
+            .arg(data)
+            .args(args);
+        c.args(["--output", "json"])
+            .env_remove("MAINSTAY_SERVER")
+            .env_remove("MAINSTAY_TOKEN")
+            .stdin(Stdio::null());
         c
     }
 
@@ -49,7 +76,12 @@ impl Kept {
 /// Has the control plane copy itself, and looks that it is said where.
 pub fn copied(m: &Mainstay) {
     let all = m.cli(&["backup", "control-plane", "--now"]);
-    let second = all.as_array().unwrap().iter().find(|s| s["storage"] == "second").unwrap_or_else(|| panic!("{all}"));
+    let second = all
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|s| s["storage"] == "second")
+        .unwrap_or_else(|| panic!("{all}"));
     assert!(second["last_at"].is_string(), "{second}");
     assert!(second["error"].is_null(), "{second}");
     assert!(second["late"] == false, "{second}");
@@ -64,7 +96,15 @@ fn filled(m: &Mainstay) -> (String, [String; 2]) {
         m.redis("kv-one", &["set", &format!("k{i}"), &format!("v{i}")]);
     }
     let backups = ["pg-one", "kv-one"].map(|name| {
-        let backup = m.cli(&["backup", "create", name, "--storage", "second", "--description", "before it all went"]);
+        let backup = m.cli(&[
+            "backup",
+            "create",
+            name,
+            "--storage",
+            "second",
+            "--description",
+            "before it all went",
+        ]);
         backup["id"].as_str().unwrap().to_string()
     });
     (m.psql("pg-one", SUM), backups)
@@ -84,7 +124,8 @@ fn everything_from_a_storage_and_a_key() {
     let found = kept.recovered(&m.data(), &[]);
     assert_eq!(found.code, 0, "{}", found.err);
     let found = found.json();
-    let held = |holds: &str| found.as_array().unwrap().iter().filter(|f| f["holds"] == holds).count();
+    let held =
+        |holds: &str| found.as_array().unwrap().iter().filter(|f| f["holds"] == holds).count();
     assert_eq!((held("cluster"), held("control_plane")), (2, 1), "{found}");
     let shop = found.as_array().unwrap().iter().find(|f| f["cluster"] == "pg-one").unwrap();
     assert!(shop["opens"] == true, "{shop}");
@@ -92,7 +133,12 @@ fn everything_from_a_storage_and_a_key() {
     assert!(shop["backups"][0]["data_bytes"].as_u64().unwrap() > 1_000_000, "{shop}");
 
     // Killed in the middle it has done nothing, and can be done again.
-    let mut half = kept.recover(&m.data(), &["--control-plane"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    let mut half = kept
+        .recover(&m.data(), &["--control-plane"])
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     std::thread::sleep(std::time::Duration::from_millis(700));
     let _ = half.kill();
     half.wait().unwrap();
@@ -106,11 +152,21 @@ fn everything_from_a_storage_and_a_key() {
     assert!(again.err.contains("not overwritten"), "{}", again.err);
 
     m.up();
-    until("what is lost is said", || m.cli(&["cluster", "show", "pg-one"])["status"] == "unreachable");
+    until("what is lost is said", || {
+        m.cli(&["cluster", "show", "pg-one"])["status"] == "unreachable"
+    });
     let lost = m.cli(&["cluster", "show", "pg-one"]);
     assert!(lost["status_reason"].as_str().unwrap().contains("cluster repair pg-one"), "{lost}");
-    until("the restore is offered", || m.cli(&["cluster", "repair", "pg-one"])["remedies"].to_string().contains("--to pg-one"));
-    until("nothing is under way", || m.cli(&["operation", "list"]).as_array().unwrap().iter().all(|o| !o["finished_at"].is_null()));
+    until("the restore is offered", || {
+        m.cli(&["cluster", "repair", "pg-one"])["remedies"].to_string().contains("--to pg-one")
+    });
+    until("nothing is under way", || {
+        m.cli(&["operation", "list"])
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|o| !o["finished_at"].is_null())
+    });
     for (name, backup) in [("pg-one", &pg), ("kv-one", &kv)] {
         let restored = m.cli(&["restore", "run", backup, "--to", name, "--yes"]);
         assert_eq!(restored["status"], "completed", "{restored}");
@@ -119,7 +175,14 @@ fn everything_from_a_storage_and_a_key() {
     assert_eq!(m.redis("kv-one", &["get", "k19"]), "v19");
     assert!(m.nodes("pg-one").iter().all(|n| n["status"] == "running"));
     let history = m.cli(&["backup", "list"]);
-    assert!(history.as_array().unwrap().iter().any(|b| b["id"] == pg.as_str() && b["description"] == "before it all went"), "{history}");
+    assert!(
+        history
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|b| b["id"] == pg.as_str() && b["description"] == "before it all went"),
+        "{history}"
+    );
 }
 
 /// Databases outlive their files. What is restored has to be what clients reach.
@@ -129,7 +192,10 @@ fn nothing_is_recovered_beside_databases_of_a_deleted_directory() {
     let kept = Kept::of(&m);
     m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
     m.redis("kv-one", &["set", "a", "1"]);
-    let backup = m.cli(&["backup", "create", "kv-one", "--storage", "second"])["id"].as_str().unwrap().to_string();
+    let backup = m.cli(&["backup", "create", "kv-one", "--storage", "second"])["id"]
+        .as_str()
+        .unwrap()
+        .to_string();
     m.cli(&["backup", "create", "kv-one"]);
     copied(&m);
     let kv = m.credentials("kv-one");
@@ -137,11 +203,23 @@ fn nothing_is_recovered_beside_databases_of_a_deleted_directory() {
     m.ended();
 
     let data = m.data();
-    let alone = |args: &[&str]| said(Command::new(binary()).args(args).arg("--data-dir").arg(&data).stdin(Stdio::null()).output().unwrap());
+    let alone = |args: &[&str]| {
+        said(
+            Command::new(binary())
+                .args(args)
+                .arg("--data-dir")
+                .arg(&data)
+                .stdin(Stdio::null())
+                .output()
+                .unwrap(),
+        )
+    };
     let status = alone(&["status"]);
     assert!(status.code != 0, "{}", status.err);
     assert!(status.err.contains("mainstay recover"), "{}", status.err);
-    for refused in [kept.recovered(&data, &["--control-plane"]), alone(&["up", "--listen", "127.0.0.1:0"])] {
+    for refused in
+        [kept.recovered(&data, &["--control-plane"]), alone(&["up", "--listen", "127.0.0.1:0"])]
+    {
         let wanted = ["-server (process ", "mainstay down --engines --data-dir"];
         assert!(refused.code == 4, "{}", refused.err);
         assert!(wanted.iter().all(|part| refused.err.contains(part)), "{}", refused.err);
@@ -159,14 +237,24 @@ fn nothing_is_recovered_beside_databases_of_a_deleted_directory() {
         empty.code != 0 && mainstay_testkit::saw(empty.err).contains("--to kv-one")
     });
     m.cli(&["restore", "run", &backup, "--to", "kv-one", "--yes"]);
-    assert_eq!((m.redis("kv-one", &["get", "a"]), m.redis("kv-one", &["get", "late"])), ("1".into(), String::new()));
-    assert_eq!(m.cli(&["backup", "create", "kv-one"])["status"], "completed", "the new storage `local` takes it");
+    assert_eq!(
+        (m.redis("kv-one", &["get", "a"]), m.redis("kv-one", &["get", "late"])),
+        ("1".into(), String::new())
+    );
+    assert_eq!(
+        m.cli(&["backup", "create", "kv-one"])["status"],
+        "completed",
+        "the new storage `local` takes it"
+    );
 
     // The disk of the other storage is lost too.
     std::fs::remove_dir_all(&kept.storage).unwrap();
     assert!(m.say(&["storage", "check", "second"]).out.contains("storage rekey second"));
     m.cli(&["storage", "rekey", "second", "--yes"]);
-    assert_eq!(m.cli(&["backup", "create", "kv-one", "--storage", "second"])["status"], "completed");
+    assert_eq!(
+        m.cli(&["backup", "create", "kv-one", "--storage", "second"])["status"],
+        "completed"
+    );
 }
 
 #[test]
@@ -178,18 +266,41 @@ fn keys_come_and_go() {
     let safe = m.dir.join("safe.key");
     let first = m.dir.join("first.key");
     let opens = |key: &Path| {
-        let found = m.cli(&["recover", "--from", kept.storage.to_str().unwrap(), "--key", key.to_str().unwrap()]);
-        let clusters: Vec<bool> =
-            found.as_array().unwrap().iter().filter(|f| f["holds"] != "control_plane").map(|f| f["opens"] == true).collect();
+        let found = m.cli(&[
+            "recover",
+            "--from",
+            kept.storage.to_str().unwrap(),
+            "--key",
+            key.to_str().unwrap(),
+        ]);
+        let clusters: Vec<bool> = found
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|f| f["holds"] != "control_plane")
+            .map(|f| f["opens"] == true)
+            .collect();
         clusters.iter().all(|o| *o)
     };
-    m.cli(&["project", "recovery-key", "default", "--add", "safe", "--file", safe.to_str().unwrap()]);
+    m.cli(&[
+        "project",
+        "recovery-key",
+        "default",
+        "--add",
+        "safe",
+        "--file",
+        safe.to_str().unwrap(),
+    ]);
     m.cli(&["project", "recovery-key", "default", "--rotate", "--file", first.to_str().unwrap()]);
     assert!(opens(&safe));
     assert!(opens(&first));
     assert!(!opens(&kept.key));
     let keys = m.cli(&["project", "recovery-key", "default", "--list"]);
-    assert_eq!((&keys["in_place"], keys["items"].as_array().unwrap().len()), (&true.into(), 2), "{keys}");
+    assert_eq!(
+        (&keys["in_place"], keys["items"].as_array().unwrap().len()),
+        (&true.into(), 2),
+        "{keys}"
+    );
     m.cli(&["project", "recovery-key", "default", "--remove", "safe"]);
     assert!(!opens(&safe));
     assert!(opens(&first));
@@ -204,8 +315,11 @@ fn one_cluster_without_anybodys_memory() {
     lose(&mut m);
 
     let args = ["--cluster", "pg-one", "--as", "pg-again"];
-    let mut half = kept.recover(&m.data(), &args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    until("it is under way", || m.data().join("nodes").exists() || half.try_wait().unwrap().is_some());
+    let mut half =
+        kept.recover(&m.data(), &args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    until("it is under way", || {
+        m.data().join("nodes").exists() || half.try_wait().unwrap().is_some()
+    });
     let _ = half.kill();
     half.wait().unwrap();
     let back = kept.recovered(&m.data(), &args);
@@ -215,8 +329,16 @@ fn one_cluster_without_anybodys_memory() {
     m.up();
     assert_eq!(m.psql("pg-again", SUM), before);
     let history = m.cli(&["backup", "list", "pg-again"]);
-    let known = history.as_array().unwrap().iter().find(|b| b["id"] == pg.as_str()).unwrap_or_else(|| panic!("{history}"));
-    assert_eq!((&known["status"], &known["proof"], &known["cluster"]), (&"completed".into(), &"none".into(), &"pg-one".into()));
+    let known = history
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|b| b["id"] == pg.as_str())
+        .unwrap_or_else(|| panic!("{history}"));
+    assert_eq!(
+        (&known["status"], &known["proof"], &known["cluster"]),
+        (&"completed".into(), &"none".into(), &"pg-one".into())
+    );
     m.cli(&["backup", "verify", &pg]);
     assert_eq!(m.cli(&["backup", "show", &pg])["proof"], "verified");
     // The same through the server.
@@ -228,7 +350,10 @@ fn one_cluster_without_anybodys_memory() {
     let wrong = m.dir.join("wrong.key");
     std::fs::write(&wrong, "notthekey\n").unwrap();
     let closed = m.cli(&["recover", "--from", storage, "--key", wrong.to_str().unwrap()]);
-    assert!(closed.as_array().unwrap().iter().all(|f| f["opens"] == false && f["cluster"].is_null()), "{closed}");
+    assert!(
+        closed.as_array().unwrap().iter().all(|f| f["opens"] == false && f["cluster"].is_null()),
+        "{closed}"
+    );
 }
 
 /// The log lies with the backups: a Mainstay that never heard of the cluster finds both.
@@ -246,7 +371,9 @@ fn a_moment_of_a_cluster_that_nobody_remembers() {
     std::thread::sleep(std::time::Duration::from_millis(500));
     m.psql("pg-one", "insert into t values (2)");
     until("the window reaches beyond it", || {
-        let to = m.cli(&["cluster", "pitr", "show", "pg-one"])["to"].as_str().map(|t| t.parse::<jiff::Timestamp>().unwrap());
+        let to = m.cli(&["cluster", "pitr", "show", "pg-one"])["to"]
+            .as_str()
+            .map(|t| t.parse::<jiff::Timestamp>().unwrap());
         to.is_some_and(|to| to > moment + jiff::SignedDuration::from_secs(2))
     });
     lose(&mut m);
@@ -254,7 +381,10 @@ fn a_moment_of_a_cluster_that_nobody_remembers() {
     assert_eq!(back.code, 0, "{}", back.err);
     m.up();
     let history = m.cli(&["backup", "list"]);
-    let base = history.as_array().unwrap().iter().find(|b| b["cluster"] == "pg-one").unwrap()["id"].as_str().unwrap().to_string();
+    let base = history.as_array().unwrap().iter().find(|b| b["cluster"] == "pg-one").unwrap()["id"]
+        .as_str()
+        .unwrap()
+        .to_string();
     let moment = moment.to_string();
     assert_eq!(m.psql("pg-again", "select count(*) from t"), "2", "the WAL is replayed to its end");
     let verb = ["restore", "run", &base, "--until", &moment, "--new", "pg-then"];
@@ -270,7 +400,16 @@ fn a_moment_of_a_cluster_that_nobody_remembers() {
 fn killed_before(kept: &Kept, data: &Path, calls: &str, n: usize) -> Said {
     let recover = kept.recover(data, &["--control-plane"]);
     let mut traced = Command::new("strace");
-    traced.args(["-f", "-qq", "-o", "/dev/null", "-e", &format!("trace={calls}"), "-e", &format!("inject={calls}:signal=KILL:when={n}")]);
+    traced.args([
+        "-f",
+        "-qq",
+        "-o",
+        "/dev/null",
+        "-e",
+        &format!("trace={calls}"),
+        "-e",
+        &format!("inject={calls}:signal=KILL:when={n}"),
+    ]);
     traced.arg(recover.get_program()).args(recover.get_args());
     traced.env_remove("MAINSTAY_SERVER").env_remove("MAINSTAY_TOKEN").stdin(Stdio::null());
     said(traced.output().expect("strace is installed"))
@@ -297,14 +436,21 @@ fn killed_before_anything_that_counts_a_recovery_is_none_or_whole() {
             let again = kept.recovered(&data, &["--control-plane"]);
             match there {
                 // Whole: it is not done again, and everything is in it.
-                true => assert!(again.code == 4 && again.err.contains("not overwritten"), "{calls} {n}: {}", again.err),
+                true => assert!(
+                    again.code == 4 && again.err.contains("not overwritten"),
+                    "{calls} {n}: {}",
+                    again.err
+                ),
                 false => assert_eq!(again.code, 0, "{calls} {n}: {}", again.err),
             }
             std::fs::rename(&data, m.data()).unwrap();
             m.up();
             let seen = m.cli(&["cluster", "list"]);
             assert_eq!(seen[0]["name"], "kv-one", "{calls} {n}: {seen}");
-            assert!(!m.data().join("recovering").exists(), "{calls} {n}: what was on its way in is left over");
+            assert!(
+                !m.data().join("recovering").exists(),
+                "{calls} {n}: what was on its way in is left over"
+            );
             lose(&mut m);
         }
     }
@@ -319,7 +465,14 @@ fn a_kit_recovers_from_the_default_storage_of_another_data_directory() {
     old.redis("kv-one", &["set", "a", "kept"]);
     old.cli(&["backup", "create", "kv-one"]);
     let kit = old.dir.join("recovery.kit");
-    old.cli(&["project", "recovery-key", "default", "--with-storages", "--file", kit.to_str().unwrap()]);
+    old.cli(&[
+        "project",
+        "recovery-key",
+        "default",
+        "--with-storages",
+        "--file",
+        kit.to_str().unwrap(),
+    ]);
     new.cli(&["recover", "--key", kit.to_str().unwrap(), "--cluster", "kv-one"]);
     assert_eq!(new.redis("kv-one", &["get", "a"]), "kept");
 }

@@ -1,4 +1,5 @@
-//! Known damage in a storage is remembered after a restart and a recovery, and `storage repair` repairs it where possible.
+//! Known damage in a storage is remembered after a restart and a recovery, and `storage repair`
+//! repairs it where possible.
 
 use crate::{
     storage::{
@@ -17,7 +18,10 @@ const SUM: &str = "select count(*), md5(string_agg(v, '' order by i)) from t";
 
 fn with_cold_table(m: &Mainstay) -> String {
     m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
-    m.psql("shop", "create table t as select g i, md5(g::text) v from generate_series(1, 100000) g");
+    m.psql(
+        "shop",
+        "create table t as select g i, md5(g::text) v from generate_series(1, 100000) g",
+    );
     m.psql("shop", "vacuum freeze t");
     m.psql("shop", SUM)
 }
@@ -29,7 +33,8 @@ fn back_up(m: &Mainstay, storages: &str) -> String {
 /// The cluster's files in one directory of its repository, largest first.
 fn stored(m: &Mainstay, storage: &Path, dir: &str) -> Vec<PathBuf> {
     let below = format!("{}/{dir}/", m.cli(&["cluster", "show", "shop"])["id"].as_str().unwrap());
-    let mut found: Vec<PathBuf> = files(storage).into_iter().filter(|file| file.to_string_lossy().contains(&below)).collect();
+    let mut found: Vec<PathBuf> =
+        files(storage).into_iter().filter(|file| file.to_string_lossy().contains(&below)).collect();
     found.sort_by_key(|file| std::cmp::Reverse(file.metadata().map_or(0, |meta| meta.len())));
     found
 }
@@ -57,15 +62,26 @@ fn damage_outlasts_a_restart_and_a_recovery() {
     let first = back_up(&m, "second");
     let second = back_up(&m, "second");
     flip(&stored(&m, &kept.storage, "data")[0]);
-    let download = |backup: &str| m.say(&["backup", "download", backup, "--file", m.dir.join("out").to_str().unwrap()]);
+    let download = |backup: &str| {
+        m.say(&["backup", "download", backup, "--file", m.dir.join("out").to_str().unwrap()])
+    };
     let broken = download(&first);
     assert!(broken.code != 0, "{broken:?}");
     assert!(broken.err.contains("backup verify"), "{broken:?}");
-    until("all backups that use the pack have failed", || [&first, &second].iter().all(|backup| status(&m, backup) == "failed"));
+    until("all backups that use the pack have failed", || {
+        [&first, &second].iter().all(|backup| status(&m, backup) == "failed")
+    });
     assert!(!is_healthy(&m));
     assert!(download(&second).code == 8);
     let listed = kept.recovered(&m.dir.join("empty"), &[]).json();
-    let backups = listed.as_array().unwrap().iter().find(|found| found["holds"] == "cluster").unwrap()["backups"].as_array().unwrap();
+    let backups = listed
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|found| found["holds"] == "cluster")
+        .unwrap()["backups"]
+        .as_array()
+        .unwrap();
     assert!(backups.len() == 2, "{listed}");
     assert!(backups.iter().all(|backup| backup["error"].is_string()), "{listed}");
 
@@ -91,16 +107,23 @@ fn a_repair_takes_data_from_another_storage_and_lists_what_is_lost() {
     let record = stored(&m, &kept.storage, "snapshots").remove(0);
     let sharing = back_up(&m, "second");
     let older = stored(&m, &kept.storage, "data");
-    m.psql("shop", "create table gone as select md5(g::text) from generate_series(200000, 300000) g");
+    m.psql(
+        "shop",
+        "create table gone as select md5(g::text) from generate_series(200000, 300000) g",
+    );
     let alone = back_up(&m, "second");
-    let own = stored(&m, &kept.storage, "data").into_iter().find(|pack| !older.contains(pack)).unwrap();
+    let own =
+        stored(&m, &kept.storage, "data").into_iter().find(|pack| !older.contains(pack)).unwrap();
     [&shared, &index, &record, &own].into_iter().for_each(|file| flip(file));
 
     let repair = m.say(&["storage", "repair", "second"]);
     assert!(repair.code == 8, "{repair:?}");
     assert!(repair.err.contains(&alone), "{repair:?}");
     assert!(!repair.err.contains(&twice), "{repair:?}");
-    assert_eq!([&twice, &sharing, &alone].map(|backup| status(&m, backup)), ["completed", "completed", "failed"]);
+    assert_eq!(
+        [&twice, &sharing, &alone].map(|backup| status(&m, backup)),
+        ["completed", "completed", "failed"]
+    );
     m.cli(&["restore", "run", &sharing, "--new", "copy"]);
     assert_eq!(m.psql("copy", SUM), sum);
     m.cli(&["backup", "delete", &alone, "--yes"]);
@@ -110,7 +133,11 @@ fn a_repair_takes_data_from_another_storage_and_lists_what_is_lost() {
         serde_json::json!({ "damaged_files": [], "repaired": [], "repaired_wal_parts": 0 })
     );
     let mut restic = std::process::Command::new("restic");
-    restic.args(["check", "--read-data", "--no-cache", "--password-file"]).arg(&kept.key).arg("-r").arg(shared.ancestors().nth(3).unwrap());
+    restic
+        .args(["check", "--read-data", "--no-cache", "--password-file"])
+        .arg(&kept.key)
+        .arg("-r")
+        .arg(shared.ancestors().nth(3).unwrap());
     let checked = crate::support::said(restic.output().unwrap());
     assert_eq!(checked.code, 0, "{checked:?}");
 }
@@ -127,15 +154,26 @@ fn a_damaged_part_of_the_archive_is_taken_from_another_storage() {
     let moment = jiff::Timestamp::now().as_microsecond();
     reaches(&m, "shop", moment + 2_000_000);
     let is_in_both = |place: &serde_json::Value| {
-        place["to"].as_str().and_then(|to| to.parse().ok()) > text(moment + 2_000_000).parse::<jiff::Timestamp>().ok()
+        place["to"].as_str().and_then(|to| to.parse().ok())
+            > text(moment + 2_000_000).parse::<jiff::Timestamp>().ok()
     };
-    until("both storages have it", || m.cli(&["cluster", "pitr", "show", "shop"])["storages"].as_array().unwrap().iter().all(is_in_both));
+    until("both storages have it", || {
+        m.cli(&["cluster", "pitr", "show", "shop"])["storages"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(is_in_both)
+    });
     m.cli(&["cluster", "stop", "shop", "--yes"]);
-    flip(&stored(&m, &kept.storage, "data").into_iter().find(|pack| !older.contains(pack)).unwrap());
+    flip(
+        &stored(&m, &kept.storage, "data").into_iter().find(|pack| !older.contains(pack)).unwrap(),
+    );
     assert!(m.cli(&["storage", "repair", "second"])["repaired_wal_parts"].as_u64() > Some(0));
 
     // Now the repaired storage has the only good archive.
-    stored(&m, &m.data().join("storages/local"), "data").iter().for_each(|pack| fs::remove_file(pack).unwrap());
+    stored(&m, &m.data().join("storages/local"), "data")
+        .iter()
+        .for_each(|pack| fs::remove_file(pack).unwrap());
     m.cli(&["storage", "repair", "local"]);
     let base = m.cli(&["backup", "list", "shop"])[0]["id"].as_str().unwrap().to_string();
     m.cli(&["restore", "run", &base, "--new", "copy", "--until", &text(moment)]);
@@ -165,7 +203,9 @@ fn without_any_good_key_file_no_backup_counts() {
     let repository = keys[0].ancestors().nth(2).unwrap();
     keys.iter().chain([&repository.join("config")]).for_each(|file| flip(file));
     assert_eq!(m.say(&["backup", "verify", &backups[0]]).code, 8);
-    until("both copies have failed", || backups.iter().all(|backup| status(&m, backup) == "partial"));
+    until("both copies have failed", || {
+        backups.iter().all(|backup| status(&m, backup) == "partial")
+    });
     let repair = m.say(&["storage", "repair", "second"]);
     assert!(repair.code == 8, "{repair:?}");
     assert!(repair.err.contains("move the repository away"), "{repair:?}");

@@ -22,24 +22,56 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
 
     let orders = ["--query", "select count(*) from orders", "--expect", "at least 3000"];
     let add = |verb: &str, more: &[&str]| -> Vec<String> {
-        let all = ["cluster", "assertions", "pg-one", verb, "orders"].into_iter().chain(orders).chain(more.iter().copied());
+        let all = ["cluster", "assertions", "pg-one", verb, "orders"]
+            .into_iter()
+            .chain(orders)
+            .chain(more.iter().copied());
         all.map(String::from).collect()
     };
     let say = |args: Vec<String>| m.say(&args.iter().map(String::as_str).collect::<Vec<_>>());
     let tried = say(add("--add", &["--try"]));
-    assert_eq!((tried.code, tried.json()["checks"][0]["ok"].as_bool()), (1, Some(false)), "{}", tried.out);
-    assert_eq!(m.cli(&["cluster", "assertions", "pg-one"])["assertions"], serde_json::json!([]), "a try keeps nothing");
+    assert_eq!(
+        (tried.code, tried.json()["checks"][0]["ok"].as_bool()),
+        (1, Some(false)),
+        "{}",
+        tried.out
+    );
+    assert_eq!(
+        m.cli(&["cluster", "assertions", "pg-one"])["assertions"],
+        serde_json::json!([]),
+        "a try keeps nothing"
+    );
     assert_eq!(say(add("--add", &["--dry-run"])).code, 0);
     let saved = say(add("--add", &[]));
     assert!(saved.code == 0, "{}", saved.err);
     assert!(saved.err.contains("does not pass on the live data"), "{}", saved.err);
     assert_eq!(say(add("--add", &[])).code, 4, "there is one of that name");
     for query in ["selct 1", "delete from pg_class", "select no_such_function()"] {
-        let invalid = m.say(&["cluster", "assertions", "pg-one", "--add", "bad", "--query", query, "--expect", "at least 1"]);
+        let invalid = m.say(&[
+            "cluster",
+            "assertions",
+            "pg-one",
+            "--add",
+            "bad",
+            "--query",
+            query,
+            "--expect",
+            "at least 1",
+        ]);
         assert!(invalid.code == 2, "{query}: {} {}", invalid.code, invalid.err);
         assert!(invalid.err.contains("not saved"), "{query}: {} {}", invalid.code, invalid.err);
     }
-    let bad = m.say(&["cluster", "assertions", "pg-one", "--add", "bad", "--query", "select 1", "--expect", "roughly 3"]);
+    let bad = m.say(&[
+        "cluster",
+        "assertions",
+        "pg-one",
+        "--add",
+        "bad",
+        "--query",
+        "select 1",
+        "--expect",
+        "roughly 3",
+    ]);
     assert!(bad.code == 2, "{} {}", bad.code, bad.err);
     assert!(bad.err.contains("expect"), "{} {}", bad.code, bad.err);
 
@@ -52,20 +84,43 @@ fn what_is_asserted_is_proven_and_a_failure_has_consequences() {
     assert_eq!(check(&drilled, "no_network")["ok"], root, "{drilled}");
 
     // Now it is not what the user says it has to be.
-    m.cli(&["cluster", "assertions", "pg-one", "--set", "orders", "--query", orders[1], "--expect", "at least 3001"]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        "pg-one",
+        "--set",
+        "orders",
+        "--query",
+        orders[1],
+        "--expect",
+        "at least 3001",
+    ]);
     let failed = m.say(&["backup", "drill", &id]);
     assert!(failed.code == 8, "{} {}", failed.code, failed.err);
     assert!(failed.err.contains("at least 3001"), "{} {}", failed.code, failed.err);
     let shown = m.cli(&["backup", "show", &id]);
-    assert_eq!((shown["status"].as_str(), check(&shown, "assertion:orders")["ok"].as_bool()), (Some("failed"), Some(false)), "{shown}");
+    assert_eq!(
+        (shown["status"].as_str(), check(&shown, "assertion:orders")["ok"].as_bool()),
+        (Some("failed"), Some(false)),
+        "{shown}"
+    );
     let history = m.cli(&["backup", "drills", "pg-one"]);
-    assert_eq!((history[0]["result"].as_str(), history[1]["result"].as_str()), (Some("failed"), Some("passed")), "{history}");
+    assert_eq!(
+        (history[0]["result"].as_str(), history[1]["result"].as_str()),
+        (Some("failed"), Some("passed")),
+        "{history}"
+    );
     until("a new backup is made", || {
         let all = m.cli(&["backup", "list", "pg-one"]);
-        all.as_array().unwrap().iter().any(|b| b["status"] == "completed" && b["description"].as_str().unwrap().contains(&id))
+        all.as_array()
+            .unwrap()
+            .iter()
+            .any(|b| b["status"] == "completed" && b["description"].as_str().unwrap().contains(&id))
     });
     until("it is told that nothing is deleted", || {
-        m.cli(&["cluster", "show", "pg-one"])["warnings"].to_string().contains("until a restore test passes")
+        m.cli(&["cluster", "show", "pg-one"])["warnings"]
+            .to_string()
+            .contains("until a restore test passes")
     });
 
     // The assertion was wrong: mended, the same backup passes.

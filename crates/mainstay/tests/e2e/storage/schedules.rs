@@ -8,20 +8,65 @@ fn set_looked_at_and_removed() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "kv-one", "--engine", m.kv()]);
     let born = m.cli(&["schedule", "list", "kv-one"]);
-    assert_eq!((born[0]["name"].as_str(), born[0]["hours"].as_array()), (Some("default"), Some(&vec![json!(3)])), "{born}");
+    assert_eq!(
+        (born[0]["name"].as_str(), born[0]["hours"].as_array()),
+        (Some("default"), Some(&vec![json!(3)])),
+        "{born}"
+    );
 
-    let office = ["--days", "mon,fri", "--hours", "9,17", "--time-zone", "America/New_York", "--retention-days", "2", "--keep-last", "5"];
-    let set = m.cli(&[&["schedule", "set", "kv-one", "--name", "office"][..], &office[..]].concat());
-    let kept = (&set["days"], &set["hours"], &set["time_zone"], &set["retention"], &set["storages"]);
-    let wanted = (json!(["mon", "fri"]), json!([9, 17]), json!("America/New_York"), json!({ "days": 2, "keep_last": 5 }), json!(["local"]));
+    let office = [
+        "--days",
+        "mon,fri",
+        "--hours",
+        "9,17",
+        "--time-zone",
+        "America/New_York",
+        "--retention-days",
+        "2",
+        "--keep-last",
+        "5",
+    ];
+    let set =
+        m.cli(&[&["schedule", "set", "kv-one", "--name", "office"][..], &office[..]].concat());
+    let kept =
+        (&set["days"], &set["hours"], &set["time_zone"], &set["retention"], &set["storages"]);
+    let wanted = (
+        json!(["mon", "fri"]),
+        json!([9, 17]),
+        json!("America/New_York"),
+        json!({ "days": 2, "keep_last": 5 }),
+        json!(["local"]),
+    );
     assert_eq!(kept, (&wanted.0, &wanted.1, &wanted.2, &wanted.3, &wanted.4), "{set}");
-    assert_eq!((set["next_runs"].as_array().map(Vec::len), set["enabled"].as_bool()), (Some(5), Some(true)));
-    let every = m.cli(&["schedule", "set", "kv-one", "--name", "office", "--days", "every", "--hours", "every"]);
-    assert_eq!((&every["id"], every["every_day"].as_bool(), every["every_hour"].as_bool()), (&set["id"], Some(true), Some(true)));
+    assert_eq!(
+        (set["next_runs"].as_array().map(Vec::len), set["enabled"].as_bool()),
+        (Some(5), Some(true))
+    );
+    let every = m.cli(&[
+        "schedule", "set", "kv-one", "--name", "office", "--days", "every", "--hours", "every",
+    ]);
+    assert_eq!(
+        (&every["id"], every["every_day"].as_bool(), every["every_hour"].as_bool()),
+        (&set["id"], Some(true), Some(true))
+    );
 
-    let preview = m.cli(&["schedule", "preview", "kv-one", "--hours", "3", "--time-zone", "Asia/Kolkata", "--count", "2"]);
+    let preview = m.cli(&[
+        "schedule",
+        "preview",
+        "kv-one",
+        "--hours",
+        "3",
+        "--time-zone",
+        "Asia/Kolkata",
+        "--count",
+        "2",
+    ]);
     assert!(preview["next_runs"][1].as_str().unwrap().contains("T21:30:00"), "{preview}");
-    assert_eq!(m.cli(&["schedule", "show", "kv-one"])["time_zone"], born[0]["time_zone"], "a preview sets nothing");
+    assert_eq!(
+        m.cli(&["schedule", "show", "kv-one"])["time_zone"],
+        born[0]["time_zone"],
+        "a preview sets nothing"
+    );
     let would = m.cli(&["schedule", "set", "kv-one", "--hours", "7", "--dry-run"]);
     assert!(would["sentence"].as_str().unwrap().contains("at 07:00"), "{would}");
 
@@ -44,8 +89,23 @@ fn of_a_group() {
         m.cli(&["cluster", "create", name, "--engine", m.kv()]);
     }
     m.cli(&["group", "create", "store", "kv-one", "kv-two"]);
-    let set = m.cli(&["schedule", "set", "--group", "store", "--days", "every", "--hours", "2", "--retention-days", "14"]);
-    assert_eq!((&set["group"], &set["cluster"], &set["hours"]), (&json!("store"), &json!(null), &json!([2])), "{set}");
+    let set = m.cli(&[
+        "schedule",
+        "set",
+        "--group",
+        "store",
+        "--days",
+        "every",
+        "--hours",
+        "2",
+        "--retention-days",
+        "14",
+    ]);
+    assert_eq!(
+        (&set["group"], &set["cluster"], &set["hours"]),
+        (&json!("store"), &json!(null), &json!([2])),
+        "{set}"
+    );
     assert_eq!(m.cli(&["schedule", "list", "--group", "store"]), json!([set]));
     assert_eq!(m.cli(&["schedule", "show", "--group", "store"]), set);
     assert_eq!(m.cli(&["schedule", "list"]).as_array().map(Vec::len), Some(4));
@@ -62,8 +122,13 @@ fn of_a_group() {
     assert_eq!(m.say(&["group", "set", "store", "--remove", "kv-one"]).code, 3);
     assert_eq!(m.say(&["group", "set", "store"]).code, 2);
     let second = m.cli(&["group", "backup", "store"]);
-    let members = |b: &serde_json::Value| b["parts"].as_array().unwrap().iter().map(|p| p["cluster"].clone()).collect::<Vec<_>>();
-    assert_eq!((members(&first), members(&second)), (vec![json!("kv-one"), json!("kv-two")], vec![json!("kv-two"), json!("kv-three")]));
+    let members = |b: &serde_json::Value| {
+        b["parts"].as_array().unwrap().iter().map(|p| p["cluster"].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(
+        (members(&first), members(&second)),
+        (vec![json!("kv-one"), json!("kv-two")], vec![json!("kv-two"), json!("kv-three")])
+    );
     // The older one is of those it was made of.
     m.cli(&["group", "restore", first["id"].as_str().unwrap(), "--new-suffix", "-old"]);
     assert_eq!(m.cli(&["cluster", "show", "kv-one-old"])["status"], "running");

@@ -1,5 +1,5 @@
-//! Reflink snapshots on real Btrfs and XFS: taken under load through the engine, and restored in place quickly. All backup commands work
-//! with them as with any other storage.
+//! Reflink snapshots on real Btrfs and XFS: taken under load through the engine, and restored in
+//! place quickly. All backup commands work with them as with any other storage.
 
 use crate::support::{Mainstay, files, sql_load};
 use mainstay_testkit::Disk;
@@ -11,13 +11,18 @@ const SUM: &str = "select count(*), md5(string_agg(v, ',' order by i)) from t";
 const SHARED: u64 = 80 << 20;
 
 fn is_good(backup: &Value, copies: usize) {
-    assert_eq!((&backup["status"], &backup["proof"]), (&json!("completed"), &json!("verified")), "{backup}");
+    assert_eq!(
+        (&backup["status"], &backup["proof"]),
+        (&json!("completed"), &json!("verified")),
+        "{backup}"
+    );
     assert_eq!(backup["copies"].as_array().unwrap().len(), copies, "{backup}");
 }
 
 fn says(backup: &Value, check: &str, words: &str) {
     let all = backup["checks"].as_array().unwrap();
-    let found = all.iter().any(|c| c["name"] == check && c["detail"].as_str().unwrap().contains(words));
+    let found =
+        all.iter().any(|c| c["name"] == check && c["detail"].as_str().unwrap().contains(words));
     assert!(found, "{check} {words}: {all:?}");
 }
 
@@ -38,7 +43,8 @@ fn xfs_with_copies_restore_tests_and_downloads() {
 }
 
 fn on(kind: &str, with_copies: bool) {
-    // A storage passes its check with 1 GiB free, however much the load wrote while a busy machine backed up.
+    // A storage passes its check with 1 GiB free, however much the load wrote while a busy machine
+    // backed up.
     let Some(disk) = Disk::mount(kind, 4096) else { return };
     let m = Mainstay::start_in(&disk.path());
     let quick = m.cli(&["storage", "add", "quick", "--kind", "snapshot"]);
@@ -46,8 +52,14 @@ fn on(kind: &str, with_copies: bool) {
     let rows = quick["last_check"]["rows"].as_array().unwrap();
     assert!(rows.iter().any(|r| r["name"] == "reflink" && r["ok"] == true), "{quick}");
     m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
-    m.psql("shop", "create table w(n bigint primary key); create table t(i int primary key, v text)");
-    m.psql("shop", "insert into t select g, repeat(md5(g::text), 16) from generate_series(1, 160000) g");
+    m.psql(
+        "shop",
+        "create table w(n bigint primary key); create table t(i int primary key, v text)",
+    );
+    m.psql(
+        "shop",
+        "insert into t select g, repeat(md5(g::text), 16) from generate_series(1, 160000) g",
+    );
 
     under_load(&m);
     redis_family(&m);
@@ -72,17 +84,28 @@ fn under_load(m: &Mainstay) {
     let data = backup["data_bytes"].as_u64().unwrap();
     let added = backup["copies"][0]["added_bytes"].as_u64().unwrap();
     assert!(added + SHARED <= data, "{added} bytes were written for {data}");
-    let sentence = m.cli(&["cluster", "show", "shop"])["recoverability"]["three_two_one"].as_str().unwrap().to_string();
+    let sentence = m.cli(&["cluster", "show", "shop"])["recoverability"]["three_two_one"]
+        .as_str()
+        .unwrap()
+        .to_string();
     assert!(sentence.contains("only snapshots on the same disk as the data"), "{sentence}");
 
     m.psql("shop", "drop table t; truncate w");
     let begun = std::time::Instant::now();
-    let restore = m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "shop", "--yes"]);
+    let restore =
+        m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "shop", "--yes"]);
     eprintln!("restored {} bytes in {:?}", backup["data_bytes"], begun.elapsed());
     assert_eq!(restore["status"], "completed", "{restore}");
     assert_eq!(m.psql("shop", SUM), point);
-    assert_eq!(m.psql("shop", &format!("select count(*) from w where n <= {acked}")), (acked + 1).to_string());
-    assert_eq!(m.psql("shop", "select count(*) = max(n) + 1 from w"), "t", "one moment, without holes");
+    assert_eq!(
+        m.psql("shop", &format!("select count(*) from w where n <= {acked}")),
+        (acked + 1).to_string()
+    );
+    assert_eq!(
+        m.psql("shop", "select count(*) = max(n) + 1 from w"),
+        "t",
+        "one moment, without holes"
+    );
     m.cli(&["restore", "undo", restore["id"].as_str().unwrap(), "--yes"]);
     assert_eq!(m.psql("shop", "select count(*) from w"), "0");
     m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", "shop", "--yes"]);

@@ -1,4 +1,5 @@
-//! Numbers written and read with an engine's own client: `etcdctl`, `redis-cli`, libraries for Python, and `curl`.
+//! Numbers written and read with an engine's own client: `etcdctl`, `redis-cli`, libraries for
+//! Python, and `curl`.
 
 use crate::support::{Credentials, Mainstay, said};
 use mainstay_testkit::until;
@@ -18,20 +19,24 @@ pub fn project() -> PathBuf {
 /// `None` where it is not installed.
 pub fn with(engine: &str) -> Option<Mainstay> {
     let Ok(dir) = project().join(".deps").join(engine).canonicalize() else {
-        mainstay_testkit::missing(&format!("{engine} is not unpacked; scripts/setup.sh test {engine} fetches it"));
+        mainstay_testkit::missing(&format!(
+            "{engine} is not unpacked; scripts/setup.sh test {engine} fetches it"
+        ));
         return None;
     };
     Some(Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap()]))
 }
 
-/// A folder like that of an unpacked package, with a stub of `tests/stubs` and links to real programs.
+/// A folder like that of an unpacked package, with a stub of `tests/stubs` and links to real
+/// programs.
 pub fn stubbed(stub: &str, real: &[(&str, PathBuf)]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     let bin = dir.path().join("usr/bin");
     std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
     std::fs::create_dir_all(&bin).unwrap();
     std::fs::copy(project().join("tests/stubs").join(stub), bin.join(stub)).unwrap();
-    real.iter().for_each(|(name, program)| std::os::unix::fs::symlink(program, bin.join(name)).unwrap());
+    real.iter()
+        .for_each(|(name, program)| std::os::unix::fs::symlink(program, bin.join(name)).unwrap());
     dir
 }
 
@@ -46,11 +51,17 @@ pub fn kafka(url: &str, ca: Option<&Path>, commands: &[&str]) -> Option<String> 
 /// The result of the last command, if all succeeded.
 fn script(program: &str, url: &str, ca: Option<&Path>, commands: &[&str]) -> Option<String> {
     let mut client = Command::new(project().join(program));
-    client.envs(ca.map(|ca| ("CLIENT_CA", ca))).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+    client
+        .envs(ca.map(|ca| ("CLIENT_CA", ca)))
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null());
     let mut client = client.spawn().unwrap();
     writeln!(client.stdin.take().unwrap(), "{url}\n{}", commands.join("\n")).unwrap();
     let out = said(client.wait_with_output().unwrap()).out;
-    out.lines().filter(|line| line.starts_with("error")).for_each(|line| eprintln!("{commands:?}: {line}"));
+    out.lines()
+        .filter(|line| line.starts_with("error"))
+        .for_each(|line| eprintln!("{commands:?}: {line}"));
     let results: Vec<_> = out.lines().map_while(|line| line.strip_prefix("ok")).collect();
     results.get(commands.len()).map(|last| last.trim().to_string())
 }
@@ -58,7 +69,9 @@ fn script(program: &str, url: &str, ca: Option<&Path>, commands: &[&str]) -> Opt
 pub fn etcdctl(login: &Credentials, scheme: &str, args: &[&str]) -> Option<String> {
     let mut client = Command::new(project().join(".deps/etcd/usr/bin/etcdctl"));
     client.env("ETCDCTL_USER", format!("{}:{}", login.user, login.password));
-    client.arg(format!("--endpoints={scheme}://{}:{}", login.host, login.port)).args(["--dial-timeout=10s", "--command-timeout=10s"]);
+    client
+        .arg(format!("--endpoints={scheme}://{}:{}", login.host, login.port))
+        .args(["--dial-timeout=10s", "--command-timeout=10s"]);
     let said = said(client.args(args).stdin(Stdio::null()).output().unwrap());
     (said.code == 0).then_some(said.out)
 }
@@ -66,7 +79,19 @@ pub fn etcdctl(login: &Credentials, scheme: &str, args: &[&str]) -> Option<Strin
 /// `more` are further arguments.
 pub fn curl(url: &str, method: &str, path: &str, more: &[&str]) -> Option<serde_json::Value> {
     let mut client = Command::new("curl");
-    client.args(["--silent", "--fail", "--noproxy", "*", "--max-time", "20", "-X", method, &format!("{url}{path}")]).args(more);
+    client
+        .args([
+            "--silent",
+            "--fail",
+            "--noproxy",
+            "*",
+            "--max-time",
+            "20",
+            "-X",
+            method,
+            &format!("{url}{path}"),
+        ])
+        .args(more);
     serde_json::from_str(&said(client.stdin(Stdio::null()).output().unwrap()).out).ok()
 }
 
@@ -119,8 +144,18 @@ impl Client {
     pub fn sql(&self, sql: &str) -> Option<String> {
         let Credentials { user, password, host, port, .. } = &self.login;
         let mut client = Command::new("curl");
-        client.args(["--silent", "--fail", "--noproxy", "*", "--data-binary", sql, &format!("http://{user}:{password}@{host}:{port}")]);
-        Some(said(client.output().unwrap())).filter(|said| said.code == 0).map(|said| said.out.trim().into())
+        client.args([
+            "--silent",
+            "--fail",
+            "--noproxy",
+            "*",
+            "--data-binary",
+            sql,
+            &format!("http://{user}:{password}@{host}:{port}"),
+        ]);
+        Some(said(client.output().unwrap()))
+            .filter(|said| said.code == 0)
+            .map(|said| said.out.trim().into())
     }
 
     pub fn mysql(&self, sql: &str) -> Option<String> {
@@ -140,7 +175,9 @@ impl Client {
             "-e",
             sql,
         ]);
-        Some(said(client.env("MYSQL_PWD", password).output().unwrap())).filter(|said| said.code == 0).map(|said| said.out)
+        Some(said(client.env("MYSQL_PWD", password).output().unwrap()))
+            .filter(|said| said.code == 0)
+            .map(|said| said.out)
     }
 
     pub fn write(&self, n: u64) -> bool {
@@ -163,17 +200,28 @@ impl Client {
     /// `None` without an answer, or without the queue.
     pub fn numbers(&self) -> Option<BTreeSet<u64>> {
         let found = match self.kind {
-            Kind::Search => self.http("GET", "/numbers/_search?size=10000&allow_partial_search_results=false", "").and_then(|found| {
-                Some(found["hits"]["hits"].as_array()?.iter().filter_map(|hit| hit["_id"].as_str()).collect::<Vec<_>>().join(" "))
-            }),
+            Kind::Search => self
+                .http("GET", "/numbers/_search?size=10000&allow_partial_search_results=false", "")
+                .and_then(|found| {
+                    Some(
+                        found["hits"]["hits"]
+                            .as_array()?
+                            .iter()
+                            .filter_map(|hit| hit["_id"].as_str())
+                            .collect::<Vec<_>>()
+                            .join(" "),
+                    )
+                }),
             Kind::Log => self.kafka(&["read numbers"]),
             Kind::Columns => self.sql("SELECT n FROM numbers"),
-            Kind::Cache => {
-                Some(self.login.redis(&["KEYS", "*"])).filter(|said| said.code == 0 && !said.out.contains(' ')).map(|said| said.out)
-            }
+            Kind::Cache => Some(self.login.redis(&["KEYS", "*"]))
+                .filter(|said| said.code == 0 && !said.out.contains(' '))
+                .map(|said| said.out),
             Kind::MySql => self.mysql("SELECT n FROM numbers"),
             Kind::Broker => self.amqp(&["read numbers"]),
-            Kind::Keys => etcdctl(&self.login, "http", &["get", "n/", "--prefix", "--print-value-only"]),
+            Kind::Keys => {
+                etcdctl(&self.login, "http", &["get", "n/", "--prefix", "--print-value-only"])
+            }
         };
         Some(found?.split_whitespace().map(|n| n.parse().unwrap()).collect())
     }
@@ -197,7 +245,11 @@ impl Client {
             found = self.numbers();
             found.is_some()
         });
-        assert_eq!(written.difference(&found.unwrap()).collect::<Vec<_>>(), Vec::<&u64>::new(), "acknowledged and lost");
+        assert_eq!(
+            written.difference(&found.unwrap()).collect::<Vec<_>>(),
+            Vec::<&u64>::new(),
+            "acknowledged and lost"
+        );
     }
 }
 
@@ -205,7 +257,12 @@ impl Client {
 pub fn change(m: &Mainstay, args: &[&str]) {
     until("no other operation is in the way", || {
         let said = m.say(args);
-        assert!(said.code == 0 || said.err.contains("is locked by"), "{args:?}: {} {}", said.out, said.err);
+        assert!(
+            said.code == 0 || said.err.contains("is locked by"),
+            "{args:?}: {} {}",
+            said.out,
+            said.err
+        );
         said.code == 0
     });
 }
@@ -214,18 +271,25 @@ pub fn runs(m: &Mainstay, cluster: &str, nodes: usize) {
     until("all nodes run", || {
         let shown = m.cli(&["cluster", "show", cluster]);
         let all = shown["nodes"].as_array().unwrap();
-        shown["status"] == "running" && all.len() == nodes && all.iter().all(|node| node["status"] == "running")
+        shown["status"] == "running"
+            && all.len() == nodes
+            && all.iter().all(|node| node["status"] == "running")
     });
 }
 
 pub fn id_of(m: &Mainstay, cluster: &str, node: &str) -> String {
-    m.nodes(cluster).iter().find(|found| found["name"] == node).unwrap()["id"].as_str().unwrap().into()
+    m.nodes(cluster).iter().find(|found| found["name"] == node).unwrap()["id"]
+        .as_str()
+        .unwrap()
+        .into()
 }
 
 /// The server has its node's directory in its arguments, or works in it.
 pub fn kill(m: &Mainstay, node: &str) {
     let is_it = |(pid, line): &(i32, String)| {
-        line.contains(node) || std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.to_string_lossy().contains(node))
+        line.contains(node)
+            || std::fs::read_link(format!("/proc/{pid}/cwd"))
+                .is_ok_and(|cwd| cwd.to_string_lossy().contains(node))
     };
     let all: Vec<_> = m.processes().into_iter().filter(is_it).collect();
     assert!(!all.is_empty(), "{node} does not run");

@@ -1,7 +1,8 @@
-//! Three hosts on this machine. Each is a network namespace without a way out, and the test's thread is in the first one.
-//! No host sees the data directory of another.
-//! The namespaces have no names: they end with their processes. Each host's Mainstay has a session of its own, as a service has:
-//! Linux shares the processors among sessions, and every engine is one.
+//! Three hosts on this machine. Each is a network namespace without a way out, and the test's
+//! thread is in the first one. No host sees the data directory of another.
+//! The namespaces have no names: they end with their processes. Each host's Mainstay has a session
+//! of its own, as a service has: Linux shares the processors among sessions, and every engine is
+//! one.
 
 use crate::support::{Mainstay, Said, binary, said, test_flags_of};
 use mainstay_testkit::until;
@@ -27,14 +28,27 @@ impl Namespace {
     /// Of the disks that tests have mounted, it keeps only `own`.
     fn new(own: Option<&Path>) -> Option<Namespace> {
         let mut command = Command::new("unshare");
-        let mut cat =
-            command.args(["--net", "--mount", "cat"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
+        let mut cat = command
+            .args(["--net", "--mount", "cat"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .ok()?;
         let _ = cat.stdin.as_mut()?.write_all(b"\n");
         let echoed = BufReader::new(cat.stdout.take()?).read_line(&mut String::new()).ok()?;
         let made = Namespace(cat);
-        let mounts = std::fs::read_to_string(format!("/proc/{}/mounts", made.0.id())).ok().filter(|_| echoed == 1)?;
-        let disks = mounts.lines().filter(|line| line.starts_with("/dev/loop")).filter_map(|line| line.split(' ').nth(1)).map(Path::new);
-        for disk in disks.filter(|disk| disk.starts_with(std::env::temp_dir()) && Some(*disk) != own) {
+        let mounts = std::fs::read_to_string(format!("/proc/{}/mounts", made.0.id()))
+            .ok()
+            .filter(|_| echoed == 1)?;
+        let disks = mounts
+            .lines()
+            .filter(|line| line.starts_with("/dev/loop"))
+            .filter_map(|line| line.split(' ').nth(1))
+            .map(Path::new);
+        for disk in
+            disks.filter(|disk| disk.starts_with(std::env::temp_dir()) && Some(*disk) != own)
+        {
             let _ = made.command("umount").arg("--lazy").arg(disk).output();
         }
         made.ip("link set lo up").then_some(made)
@@ -45,7 +59,14 @@ impl Namespace {
     }
 
     fn hide(&self, dir: &Path) {
-        assert!(self.command("mount").args(["-t", "tmpfs", "-o", "ro", "hidden"]).arg(dir).status().unwrap().success());
+        assert!(
+            self.command("mount")
+                .args(["-t", "tmpfs", "-o", "ro", "hidden"])
+                .arg(dir)
+                .status()
+                .unwrap()
+                .success()
+        );
     }
 
     fn path(&self) -> String {
@@ -54,7 +75,11 @@ impl Namespace {
 
     fn command(&self, program: &str) -> Command {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.path())).arg(self.mounts()).arg(program).stdin(Stdio::null());
+        command
+            .arg(format!("--net={}", self.path()))
+            .arg(self.mounts())
+            .arg(program)
+            .stdin(Stdio::null());
         command
     }
 
@@ -82,7 +107,19 @@ pub struct Machine {
 impl Machine {
     pub fn join(&self, token: &str) -> Said {
         let mut command = self.namespace.command(&self.program);
-        command.args(["agent", "join", "--server", FIRST, "--token", token, "--name", self.name, "--data-dir"]).arg(&self.data);
+        command
+            .args([
+                "agent",
+                "join",
+                "--server",
+                FIRST,
+                "--token",
+                token,
+                "--name",
+                self.name,
+                "--data-dir",
+            ])
+            .arg(&self.data);
         said(command.output().unwrap())
     }
 
@@ -97,7 +134,11 @@ impl Machine {
 
     /// Starts `agent run` or `up`, and does not wait for it.
     pub fn spawn(&mut self, verb: &[&str], environment: &[(&str, &str)]) {
-        let log = File::options().create(true).append(true).open(self.data.with_extension("log")).unwrap();
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.data.with_extension("log"))
+            .unwrap();
         let mut command = self.namespace.command("setsid");
         command
             .arg(&self.program)
@@ -127,7 +168,8 @@ impl Machine {
 
     /// What has passed its link so far, in both directions.
     pub fn link_bytes(&self) -> u64 {
-        let devices = std::fs::read_to_string(format!("/proc/{}/net/dev", self.namespace.0.id())).unwrap();
+        let devices =
+            std::fs::read_to_string(format!("/proc/{}/net/dev", self.namespace.0.id())).unwrap();
         let counters = devices.lines().find_map(|line| line.trim().strip_prefix("eth0:")).unwrap();
         counters.split_whitespace().step_by(8).map(|bytes| bytes.parse::<u64>().unwrap()).sum()
     }
@@ -145,27 +187,48 @@ impl Machine {
 
     /// Drops all packets from and to these ports, or none any more.
     pub fn drop_packets(&self, ports: Option<&str>) {
-        let chain =
-            |ports| format!("chain c {{ type filter hook input priority 0; tcp dport {{ {ports} }} drop; tcp sport {{ {ports} }} drop; }}");
-        let rules = ports.map_or("flush ruleset".into(), |ports| format!("table inet t {{ {}; }}", chain(ports)));
+        let chain = |ports| {
+            format!(
+                "chain c {{ type filter hook input priority 0; tcp dport {{ {ports} }} drop; tcp sport {{ {ports} }} drop; }}"
+            )
+        };
+        let rules = ports.map_or("flush ruleset".into(), |ports| {
+            format!("table inet t {{ {}; }}", chain(ports))
+        });
         assert!(self.namespace.command("nft").arg(rules).status().unwrap().success());
     }
 
     /// The processes in its namespace of this program.
     pub fn named(&self, name: &str) -> Vec<Pid> {
-        let is_it =
-            |pid: &Pid| std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero())).is_ok_and(|comm| comm.trim() == name);
+        let is_it = |pid: &Pid| {
+            std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()))
+                .is_ok_and(|comm| comm.trim() == name)
+        };
         self.pids("").into_iter().filter(is_it).collect()
     }
 
     /// The processes in its namespace whose command line has this text.
     pub fn pids(&self, text: &str) -> Vec<Pid> {
         let own = std::fs::read_link(self.namespace.path()).unwrap();
-        let is_here = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/ns/net")).is_ok_and(|namespace| namespace == own);
-        let line = |pid: &i32| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default().replace('\0', " ");
+        let is_here = |pid: &i32| {
+            std::fs::read_link(format!("/proc/{pid}/ns/net"))
+                .is_ok_and(|namespace| namespace == own)
+        };
+        let line = |pid: &i32| {
+            std::fs::read_to_string(format!("/proc/{pid}/cmdline"))
+                .unwrap_or_default()
+                .replace('\0', " ")
+        };
         // Not the clients that tests run there, as they start again at once.
-        let is_meant = |pid: &i32| *pid as u32 != self.namespace.0.id() && line(pid).contains(text) && !line(pid).contains(" -h 10.77.");
-        let all = std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        let is_meant = |pid: &i32| {
+            *pid as u32 != self.namespace.0.id()
+                && line(pid).contains(text)
+                && !line(pid).contains(" -h 10.77.")
+        };
+        let all = std::fs::read_dir("/proc")
+            .unwrap()
+            .flatten()
+            .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         all.filter(is_here).filter(is_meant).filter_map(Pid::from_raw).collect()
     }
 
@@ -190,7 +253,12 @@ impl Machine {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        let _ = self.namespace.command(binary()).args(["down", "--engines", "--data-dir"]).arg(&self.data).output();
+        let _ = self
+            .namespace
+            .command(binary())
+            .args(["down", "--engines", "--data-dir"])
+            .arg(&self.data)
+            .output();
         if !std::thread::panicking() {
             self.cut_power();
         }
@@ -209,7 +277,11 @@ impl Drop for Entered {
 /// The test's thread is in a network of its own until the result is dropped.
 pub fn own_network() -> Option<impl Sized> {
     let entered = Entered(File::open("/proc/thread-self/ns/net").unwrap(), Namespace::new(None)?);
-    move_into_link_name_space(File::open(entered.1.path()).unwrap().as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+    move_into_link_name_space(
+        File::open(entered.1.path()).unwrap().as_fd(),
+        Some(LinkNameSpaceType::Network),
+    )
+    .unwrap();
     Some(entered)
 }
 
@@ -249,25 +321,51 @@ impl Fleet {
     }
 
     /// The data directory of `b` is below `disk`, if there is one.
-    pub fn of_program(program: &str, flags: &[&str], for_up: &[&str], disk: Option<PathBuf>) -> Option<Fleet> {
-        let first = Namespace::new(disk.as_deref()).filter(|first| first.ip("link add br0 type bridge"));
+    pub fn of_program(
+        program: &str,
+        flags: &[&str],
+        for_up: &[&str],
+        disk: Option<PathBuf>,
+    ) -> Option<Fleet> {
+        let first =
+            Namespace::new(disk.as_deref()).filter(|first| first.ip("link add br0 type bridge"));
         let Some(first) = first else {
-            mainstay_testkit::skipped("several hosts: network namespaces need root, iproute2 and a kernel with bridges");
+            mainstay_testkit::skipped(
+                "several hosts: network namespaces need root, iproute2 and a kernel with bridges",
+            );
             return None;
         };
         assert!(first.ip(&format!("address add {FIRST}/24 dev br0")));
         assert!(first.ip("link set br0 up"));
         let entered = Entered(File::open("/proc/thread-self/ns/net").unwrap(), first);
-        move_into_link_name_space(File::open(entered.1.path()).unwrap().as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+        move_into_link_name_space(
+            File::open(entered.1.path()).unwrap().as_fd(),
+            Some(LinkNameSpaceType::Network),
+        )
+        .unwrap();
         let m = Mainstay::start_through(
             &["nsenter", &entered.1.mounts(), "setsid"],
             program,
             &[&["--host-address", FIRST], flags, for_up].concat(),
         );
-        m.cli(&["host", "set", m.cli(&["host", "list"])[0]["id"].as_str().unwrap(), "--name", "a", "--region", "eu"]);
-        let flags: Vec<String> = test_flags_of(program).iter().chain(flags).map(ToString::to_string).collect();
-        let [b, c] = [("b", 2, "eu"), ("c", 3, "us")].map(|place| machine(&m, &entered.1, place, &flags, disk.as_deref()));
-        let all = [(&entered.1, m.data()), (&b.namespace, b.data.clone()), (&c.namespace, c.data.clone())];
+        m.cli(&[
+            "host",
+            "set",
+            m.cli(&["host", "list"])[0]["id"].as_str().unwrap(),
+            "--name",
+            "a",
+            "--region",
+            "eu",
+        ]);
+        let flags: Vec<String> =
+            test_flags_of(program).iter().chain(flags).map(ToString::to_string).collect();
+        let [b, c] = [("b", 2, "eu"), ("c", 3, "us")]
+            .map(|place| machine(&m, &entered.1, place, &flags, disk.as_deref()));
+        let all = [
+            (&entered.1, m.data()),
+            (&b.namespace, b.data.clone()),
+            (&c.namespace, c.data.clone()),
+        ];
         for (namespace, own) in &all {
             all.iter().filter(|(_, data)| data != own).for_each(|(_, data)| namespace.hide(data));
         }
@@ -275,7 +373,13 @@ impl Fleet {
     }
 }
 
-fn machine(m: &Mainstay, first: &Namespace, (name, n, region): (&'static str, u8, &str), flags: &[String], disk: Option<&Path>) -> Machine {
+fn machine(
+    m: &Mainstay,
+    first: &Namespace,
+    (name, n, region): (&'static str, u8, &str),
+    flags: &[String],
+    disk: Option<&Path>,
+) -> Machine {
     let mut machine = empty_machine(m, first, (name, n), flags, disk);
     let joined = machine.join(&token(m, region));
     assert_eq!(joined.code, 0, "{}", joined.err);
@@ -283,9 +387,18 @@ fn machine(m: &Mainstay, first: &Namespace, (name, n, region): (&'static str, u8
     machine
 }
 
-fn empty_machine(m: &Mainstay, first: &Namespace, (name, n): (&'static str, u8), flags: &[String], disk: Option<&Path>) -> Machine {
+fn empty_machine(
+    m: &Mainstay,
+    first: &Namespace,
+    (name, n): (&'static str, u8),
+    flags: &[String],
+    disk: Option<&Path>,
+) -> Machine {
     let namespace = Namespace::new(disk).unwrap();
-    assert!(first.ip(&format!("link add to-{name} type veth peer name eth0 netns {}", namespace.0.id())));
+    assert!(
+        first
+            .ip(&format!("link add to-{name} type veth peer name eth0 netns {}", namespace.0.id()))
+    );
     assert!(first.ip(&format!("link set to-{name} master br0 up")));
     assert!(namespace.ip(&format!("address add 10.77.0.{n}/24 dev eth0")));
     assert!(namespace.ip("link set eth0 up"));
@@ -300,7 +413,12 @@ pub fn token(m: &Mainstay, region: &str) -> String {
 /// `name@host` of each node, the primary with a star.
 pub fn placed(m: &Mainstay, cluster: &str) -> String {
     let one = |n: &Value| {
-        format!("{}@{}{}", n["name"].as_str().unwrap(), n["host"].as_str().unwrap(), if n["role"] == "primary" { "*" } else { "" })
+        format!(
+            "{}@{}{}",
+            n["name"].as_str().unwrap(),
+            n["host"].as_str().unwrap(),
+            if n["role"] == "primary" { "*" } else { "" }
+        )
     };
     m.nodes(cluster).iter().map(one).collect::<Vec<_>>().join(" ")
 }

@@ -1,4 +1,5 @@
-//! MinIO on loopback, with one bucket that has object lock. It checks signatures and policies, and hands out temporary credentials.
+//! MinIO on loopback, with one bucket that has object lock. It checks signatures and policies, and
+//! hands out temporary credentials.
 
 use mainstay_logins::sigv4::{Signed, Signer, encoded};
 use mainstay_model::Secret;
@@ -22,7 +23,10 @@ pub struct Minio {
 
 /// The texts of all elements with this name.
 fn elements(xml: &str, name: &str) -> Vec<String> {
-    xml.split(&format!("<{name}>")).skip(1).map(|rest| rest.split('<').next().unwrap().to_owned()).collect()
+    xml.split(&format!("<{name}>"))
+        .skip(1)
+        .map(|rest| rest.split('<').next().unwrap().to_owned())
+        .collect()
 }
 
 impl Minio {
@@ -35,22 +39,50 @@ impl Minio {
         let dir = tempfile::tempdir().unwrap();
         let address = format!("127.0.0.1:{}", reserve_port([127, 0, 0, 1]));
         let mut run = Command::new(program);
-        run.args(["server", "--quiet", "--address", &address]).arg(dir.path().join("data")).env("HOME", dir.path());
-        run.envs([("MINIO_ROOT_USER", ACCESS), ("MINIO_ROOT_PASSWORD", SECRET), ("MINIO_BROWSER", "off"), ("MINIO_UPDATE", "off")]);
-        let server = run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        run.args(["server", "--quiet", "--address", &address])
+            .arg(dir.path().join("data"))
+            .env("HOME", dir.path());
+        run.envs([
+            ("MINIO_ROOT_USER", ACCESS),
+            ("MINIO_ROOT_PASSWORD", SECRET),
+            ("MINIO_BROWSER", "off"),
+            ("MINIO_UPDATE", "off"),
+        ]);
+        let server =
+            run.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let minio = Minio { server, dir, address };
         let lock = [("x-amz-bucket-object-lock-enabled", "true".to_owned())];
-        until("MinIO makes the bucket", || minio.send("s3", ("PUT", "/vault", ""), &lock, "").map(drop));
+        until("MinIO makes the bucket", || {
+            minio.send("s3", ("PUT", "/vault", ""), &lock, "").map(drop)
+        });
         Some(minio)
     }
 
     /// The answer is an error unless it is a success.
-    fn send(&self, service: &str, line: (&str, &str, &str), headers: &[(&'static str, String)], text: &str) -> Result<String, String> {
+    fn send(
+        &self,
+        service: &str,
+        line: (&str, &str, &str),
+        headers: &[(&'static str, String)],
+        text: &str,
+    ) -> Result<String, String> {
         let (method, path, query) = line;
         let payload = &hex::encode(Sha256::digest(text));
-        let signer = Signer { access_key: ACCESS, secret: &Secret::new(SECRET), region: "us-east-1", service };
-        let signed = signer.headers(&Signed { method, host: &self.address, path, query, headers, payload }, jiff::Timestamp::now());
-        let lines: String = headers.iter().chain(&signed).map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let signer = Signer {
+            access_key: ACCESS,
+            secret: &Secret::new(SECRET),
+            region: "us-east-1",
+            service,
+        };
+        let signed = signer.headers(
+            &Signed { method, host: &self.address, path, query, headers, payload },
+            jiff::Timestamp::now(),
+        );
+        let lines: String = headers
+            .iter()
+            .chain(&signed)
+            .map(|(name, value)| format!("{name}: {value}\r\n"))
+            .collect();
         let mut stream = TcpStream::connect(&self.address).map_err(|e| e.to_string())?;
         write!(stream, "{method} {path}?{query} HTTP/1.0\r\nhost: {}\r\n{lines}content-length: {}\r\n\r\n{text}", self.address, text.len())
             .map_err(|e| e.to_string())?;
@@ -83,7 +115,12 @@ impl Minio {
         let answer = self.send("s3", ("GET", "/vault", "versions="), &[], "").unwrap();
         for version in answer.split("<Version>").skip(1) {
             let [key, id] = ["Key", "VersionId"].map(|name| elements(version, name).remove(0));
-            let _locked = self.send("s3", ("DELETE", &format!("/vault/{key}"), &format!("versionId={id}")), &[], "");
+            let _locked = self.send(
+                "s3",
+                ("DELETE", &format!("/vault/{key}"), &format!("versionId={id}")),
+                &[],
+                "",
+            );
         }
         self.keys().iter().for_each(|key| self.delete(key));
     }
@@ -91,8 +128,14 @@ impl Minio {
     /// Stock restic for the repository with this object in it.
     pub fn restic(&self, key: &str) -> Command {
         let mut restic = Command::new("restic");
-        restic.args(["--no-cache", "-r", &format!("s3:http://{}/vault/{}", self.address, key.rsplitn(3, '/').last().unwrap())]);
-        restic.envs([("AWS_ACCESS_KEY_ID", ACCESS), ("AWS_SECRET_ACCESS_KEY", SECRET)]).stdin(Stdio::null());
+        restic.args([
+            "--no-cache",
+            "-r",
+            &format!("s3:http://{}/vault/{}", self.address, key.rsplitn(3, '/').last().unwrap()),
+        ]);
+        restic
+            .envs([("AWS_ACCESS_KEY_ID", ACCESS), ("AWS_SECRET_ACCESS_KEY", SECRET)])
+            .stdin(Stdio::null());
         restic
     }
 
@@ -111,23 +154,32 @@ impl Minio {
     }
 
     pub fn read_only_flags(&self) -> Vec<String> {
-        self.flags_of_role(&[("Allow", "s3:GetObject"), ("Allow", "s3:ListBucket"), ("Allow", "s3:GetBucketLocation")])
+        self.flags_of_role(&[
+            ("Allow", "s3:GetObject"),
+            ("Allow", "s3:ListBucket"),
+            ("Allow", "s3:GetBucketLocation"),
+        ])
     }
 
     fn flags_of_role(&self, rules: &[(&str, &str)]) -> Vec<String> {
-        let statement =
-            |(effect, action): &(&str, &str)| serde_json::json!({ "Effect": effect, "Action": [action], "Resource": ["arn:aws:s3:::*"] });
+        let statement = |(effect, action): &(&str, &str)| serde_json::json!({ "Effect": effect, "Action": [action], "Resource": ["arn:aws:s3:::*"] });
         let statements: Vec<_> = rules.iter().map(statement).collect();
-        let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
-        let body = format!("Action=AssumeRole&Policy={}&Version=2011-06-15", encoded(&policy, false));
+        let policy =
+            serde_json::json!({ "Version": "2012-10-17", "Statement": statements }).to_string();
+        let body =
+            format!("Action=AssumeRole&Policy={}&Version=2011-06-15", encoded(&policy, false));
         let form = [("content-type", "application/x-www-form-urlencoded".to_owned())];
         let answer = self.send("sts", ("POST", "/", ""), &form, &body).unwrap();
-        let [key, secret, token] = ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|name| elements(&answer, name).remove(0));
+        let [key, secret, token] = ["AccessKeyId", "SecretAccessKey", "SessionToken"]
+            .map(|name| elements(&answer, name).remove(0));
         self.flags_with(&key, &[("--secret-key-file", &secret), ("--session-token-file", &token)])
     }
 
     fn flags_with(&self, key: &str, secrets: &[(&str, &str)]) -> Vec<String> {
-        let place = format!("--kind s3 --endpoint http://{} --bucket vault --prefix shop --access-key {key}", self.address);
+        let place = format!(
+            "--kind s3 --endpoint http://{} --bucket vault --prefix shop --access-key {key}",
+            self.address
+        );
         let mut flags: Vec<String> = place.split(' ').map(String::from).collect();
         for (flag, secret) in secrets {
             let file = self.dir.path().join(format!("{key}{flag}"));

@@ -1,4 +1,5 @@
-//! Test helpers: a separate Mainstay installation for each test, the CLI, database clients and write loads.
+//! Test helpers: a separate Mainstay installation for each test, the CLI, database clients and
+//! write loads.
 
 pub mod clients;
 pub mod cloud;
@@ -29,13 +30,18 @@ pub fn binary() -> &'static str {
     CHOSEN.as_deref().unwrap_or(env!("CARGO_BIN_EXE_mainstay"))
 }
 
-/// For `up` and `agent run`. No backup starts by the clock. Except in `make soak`, nothing else starts that a test did not ask for, and
-/// a busy machine neither starves backups nor ends leases.
+/// For `up` and `agent run`. No backup starts by the clock. Except in `make soak`, nothing else
+/// starts that a test did not ask for, and a busy machine neither starves backups nor ends leases.
 pub fn test_flags() -> &'static [&'static str] {
     if mainstay_testkit::soaks() {
         return &["--disable-task=schedule"];
     }
-    &["--disable-task=schedule,self_backup,scrub,refresh", "--task-period=archive_wal=3s", "--backup-priority=normal", "--lease-ms=9000"]
+    &[
+        "--disable-task=schedule,self_backup,scrub,refresh",
+        "--task-period=archive_wal=3s",
+        "--backup-priority=normal",
+        "--lease-ms=9000",
+    ]
 }
 
 /// A released version has none.
@@ -45,7 +51,8 @@ pub fn test_flags_of(program: &str) -> &'static [&'static str] {
 
 /// The lease that [`test_flags`] results in.
 pub fn lease() -> Duration {
-    let chosen = test_flags().iter().find_map(|flag| flag.strip_prefix("--lease-ms=")?.parse().ok());
+    let chosen =
+        test_flags().iter().find_map(|flag| flag.strip_prefix("--lease-ms=")?.parse().ok());
     Duration::from_millis(chosen.unwrap_or(mainstay_model::leader::DEFAULT_LEASE_MS))
 }
 
@@ -110,9 +117,16 @@ impl Mainstay {
         let _ = std::fs::remove_dir_all(&dir);
         std::fs::create_dir_all(&dir).unwrap();
         let port = mainstay_testkit::reserve_port([127, 0, 0, 1]);
-        let [flags, through] =
-            [&[test_flags_of(program), flags].concat(), through].map(|words| words.iter().map(ToString::to_string).collect());
-        let mut m = Mainstay { dir, url: format!("http://127.0.0.1:{port}"), flags, program: program.into(), through, up: None };
+        let [flags, through] = [&[test_flags_of(program), flags].concat(), through]
+            .map(|words| words.iter().map(ToString::to_string).collect());
+        let mut m = Mainstay {
+            dir,
+            url: format!("http://127.0.0.1:{port}"),
+            flags,
+            program: program.into(),
+            through,
+            up: None,
+        };
         m.up();
         m
     }
@@ -130,11 +144,24 @@ impl Mainstay {
     }
 
     pub fn spawn(&mut self) {
-        let log = std::fs::File::options().create(true).append(true).open(self.dir.join("up.log")).unwrap();
+        let log = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.dir.join("up.log"))
+            .unwrap();
         let listen = self.url.strip_prefix("http://").unwrap();
         let mut command = self.on_its_machine(&self.program);
-        command.args(["up", "--data-dir"]).arg(self.data()).args(["--listen", listen]).args(&self.flags);
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
+        command
+            .args(["up", "--data-dir"])
+            .arg(self.data())
+            .args(["--listen", listen])
+            .args(&self.flags);
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().unwrap())
+            .stderr(log)
+            .spawn()
+            .unwrap();
         self.up = Some(child);
     }
 
@@ -142,7 +169,12 @@ impl Mainstay {
     pub fn up(&mut self) {
         self.spawn();
         until("up serves", || {
-            assert_eq!(self.up.as_mut().unwrap().try_wait().unwrap(), None, "up has ended: {}", self.log());
+            assert_eq!(
+                self.up.as_mut().unwrap().try_wait().unwrap(),
+                None,
+                "up has ended: {}",
+                self.log()
+            );
             self.is_ready().then_some(()).ok_or_else(|| self.log())
         });
     }
@@ -160,9 +192,17 @@ impl Mainstay {
     }
 
     pub fn is_ready(&self) -> bool {
-        let Ok(mut s) = TcpStream::connect(self.url.strip_prefix("http://").unwrap()) else { return false };
+        let Ok(mut s) = TcpStream::connect(self.url.strip_prefix("http://").unwrap()) else {
+            return false;
+        };
         s.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-        let _ = s.write_all(format!("GET /readyz HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", &self.url[7..]).as_bytes());
+        let _ = s.write_all(
+            format!(
+                "GET /readyz HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n",
+                &self.url[7..]
+            )
+            .as_bytes(),
+        );
         let mut reply = String::new();
         let _ = s.read_to_string(&mut reply);
         reply.starts_with("HTTP/1.1 200")
@@ -181,7 +221,10 @@ impl Mainstay {
         until("everything has ended", || {
             let all = self.processes();
             for (pid, _) in &all {
-                let _ = rustix::process::kill_process(rustix::process::Pid::from_raw(*pid).unwrap(), rustix::process::Signal::KILL);
+                let _ = rustix::process::kill_process(
+                    rustix::process::Pid::from_raw(*pid).unwrap(),
+                    rustix::process::Signal::KILL,
+                );
             }
             all.is_empty()
         });
@@ -196,7 +239,11 @@ impl Mainstay {
     pub fn command(&self, args: &[&str]) -> Command {
         let token = std::fs::read_to_string(self.data().join("admin.token")).unwrap();
         let mut command = Command::new(binary());
-        command.args(args).env("MAINSTAY_SERVER", &self.url).env("MAINSTAY_TOKEN", token.trim()).stdin(Stdio::null());
+        command
+            .args(args)
+            .env("MAINSTAY_SERVER", &self.url)
+            .env("MAINSTAY_TOKEN", token.trim())
+            .stdin(Stdio::null());
         command
     }
 
@@ -240,7 +287,11 @@ impl Mainstay {
     /// The Redis-family engine that is here: Valkey where there is one.
     pub fn kv(&self) -> &'static str {
         let engines = self.cli(&["engine", "list"]);
-        let valkey = engines.as_array().unwrap().iter().any(|e| e["name"] == "valkey" && e["available"] == true);
+        let valkey = engines
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|e| e["name"] == "valkey" && e["available"] == true);
         if valkey { "valkey" } else { "redis" }
     }
 
@@ -284,7 +335,11 @@ impl Said {
 
 impl Drop for Mainstay {
     fn drop(&mut self) {
-        let _ = Command::new(binary()).args(["down", "--engines", "--data-dir"]).arg(self.data()).stdin(Stdio::null()).output();
+        let _ = Command::new(binary())
+            .args(["down", "--engines", "--data-dir"])
+            .arg(self.data())
+            .stdin(Stdio::null())
+            .output();
         if let Some(mut up) = self.up.take() {
             let _ = up.kill();
             let _ = up.wait();
@@ -317,7 +372,19 @@ pub struct Credentials {
 impl Credentials {
     pub fn psql_command(&self) -> Command {
         let mut c = Command::new("psql");
-        c.args(["-h", &self.host, "-p", &self.port.to_string(), "-U", &self.user, "-d", &self.database, "-Atq", "-v", "ON_ERROR_STOP=1"]);
+        c.args([
+            "-h",
+            &self.host,
+            "-p",
+            &self.port.to_string(),
+            "-U",
+            &self.user,
+            "-d",
+            &self.database,
+            "-Atq",
+            "-v",
+            "ON_ERROR_STOP=1",
+        ]);
         c.env("PGPASSWORD", &self.password).env("PGCONNECT_TIMEOUT", "12");
         c
     }
@@ -329,7 +396,15 @@ impl Credentials {
     }
     pub fn redis(&self, args: &[&str]) -> Said {
         let mut c = Command::new("redis-cli");
-        c.args(["-h", &self.host, "-p", &self.port.to_string(), "--no-auth-warning", "--user", &self.user]);
+        c.args([
+            "-h",
+            &self.host,
+            "-p",
+            &self.port.to_string(),
+            "--no-auth-warning",
+            "--user",
+            &self.user,
+        ]);
         c.env("REDISCLI_AUTH", &self.password).args(args);
         said(c.stdin(Stdio::null()).output().unwrap())
     }
@@ -418,7 +493,8 @@ pub fn sql_load(c: Credentials) -> Load {
     let mut session = None;
     Load::start(move |n| {
         let s = session.get_or_insert_with(|| c.session());
-        let acked = s.ask(&format!("insert into w values ({n}) returning n")).as_deref() == Some(n.to_string().as_str());
+        let acked = s.ask(&format!("insert into w values ({n}) returning n")).as_deref()
+            == Some(n.to_string().as_str());
         if !acked {
             session = None;
         }
@@ -480,11 +556,14 @@ fn redis_writer(c: Credentials) -> impl FnMut(u64) -> bool + Send + 'static {
     }
 }
 
-/// Where `scripts/fetch.sh` has unpacked the engine. If it has not, the engine is reported as missing.
+/// Where `scripts/fetch.sh` has unpacked the engine. If it has not, the engine is reported as
+/// missing.
 pub fn unpacked_dir(engine: &str) -> Option<PathBuf> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.deps").join(engine);
     let Ok(dir) = dir.canonicalize() else {
-        mainstay_testkit::missing(&format!("{engine}: not here; scripts/fetch.sh {engine} .deps/{engine} unpacks it"));
+        mainstay_testkit::missing(&format!(
+            "{engine}: not here; scripts/fetch.sh {engine} .deps/{engine} unpacks it"
+        ));
         return None;
     };
     Some(dir)

@@ -42,7 +42,8 @@ impl Pebble {
         let https = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_string()]).unwrap();
         std::fs::write(file("https.pem"), https.cert.pem()).unwrap();
         std::fs::write(file("https.key"), https.signing_key.serialize_pem()).unwrap();
-        let [acme, management, dns, dns_management] = [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
+        let [acme, management, dns, dns_management] =
+            [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
         let http_port = free_port();
         let config = json!({ "pebble": {
             "listenAddress": acme,
@@ -57,19 +58,37 @@ impl Pebble {
         std::fs::write(file("pebble.json"), config.to_string()).unwrap();
 
         let mut resolver = Command::new("pebble-challtestsrv");
-        resolver.args(["-dns01", &dns, "-management", &dns_management, "-defaultIPv6=", "-http01=", "-https01=", "-tlsalpn01="]);
+        resolver.args([
+            "-dns01",
+            &dns,
+            "-management",
+            &dns_management,
+            "-defaultIPv6=",
+            "-http01=",
+            "-https01=",
+            "-tlsalpn01=",
+        ]);
         let mut ca = Command::new("pebble");
         ca.arg("-config").arg(file("pebble.json")).args(["-dnsserver", &dns]);
-        // Pebble would otherwise delay validations, refuse good nonces and skip challenges, all at random.
-        ca.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_WFE_NONCEREJECT", "0").env("PEBBLE_AUTHZREUSE", "0");
+        // Pebble would otherwise delay validations, refuse good nonces and skip challenges, all at
+        // random.
+        ca.env("PEBBLE_VA_NOSLEEP", "1")
+            .env("PEBBLE_WFE_NONCEREJECT", "0")
+            .env("PEBBLE_AUTHZREUSE", "0");
         ca.env_remove("PEBBLE_VA_ALWAYS_VALID");
-        let servers = [(resolver, "dns.log"), (ca, "pebble.log")].map(|(command, log)| Server::start(command, file(log)));
+        let servers = [(resolver, "dns.log"), (ca, "pebble.log")]
+            .map(|(command, log)| Server::start(command, file(log)));
         for address in [&dns, &acme, &management] {
             until("Pebble listens", || TcpStream::connect(address.as_str()));
         }
 
         let mut download = curl();
-        download.arg("--cacert").arg(file("https.pem")).arg(format!("https://{management}/roots/0")).arg("--output").arg(file("root.pem"));
+        download
+            .arg("--cacert")
+            .arg(file("https.pem"))
+            .arg(format!("https://{management}/roots/0"))
+            .arg("--output")
+            .arg(file("root.pem"));
         let downloaded = said(download.output().unwrap());
         assert_eq!(downloaded.code, 0, "{downloaded:?}");
         Pebble { directory: format!("https://{acme}/dir"), http_port, _servers: servers, dir }
@@ -87,7 +106,10 @@ impl Pebble {
 
     /// How many orders Pebble was asked for, including those that it refused.
     pub fn orders(&self) -> usize {
-        std::fs::read_to_string(self.dir.path().join("pebble.log")).unwrap().matches("POST /order-plz").count()
+        std::fs::read_to_string(self.dir.path().join("pebble.log"))
+            .unwrap()
+            .matches("POST /order-plz")
+            .count()
     }
 }
 

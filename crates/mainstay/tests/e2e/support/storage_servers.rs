@@ -1,5 +1,5 @@
-//! Storage servers for tests: an S3 server behind a proxy that can cut connections, and an OpenSSH server for Borg and SFTP. Both listen on
-//! loopback and stop when the test ends.
+//! Storage servers for tests: an S3 server behind a proxy that can cut connections, and an OpenSSH
+//! server for Borg and SFTP. Both listen on loopback and stop when the test ends.
 
 use crate::support::{Said, said};
 use mainstay_testkit::servers::{Moto, SshServer};
@@ -18,7 +18,8 @@ pub const ACCESS: &str = "AKIAEXAMPLE";
 pub const SECRET: &str = "a/secret+access=key-of-the-end-to-end-suite";
 const BUCKET: &str = "backups";
 
-/// A bucket of moto's S3 server. What it holds is in its memory, so it is the way to it that breaks.
+/// A bucket of moto's S3 server. What it holds is in its memory, so it is the way to it that
+/// breaks.
 pub struct Bucket {
     server: Moto,
     door: Door,
@@ -54,11 +55,22 @@ impl Bucket {
     pub fn flags(&self) -> Vec<String> {
         let endpoint = format!("http://{}", self.door.address);
         let secret = self.secret.display().to_string();
-        ["--kind", "s3", "--endpoint", &endpoint, "--bucket", BUCKET, "--prefix", "deep/er", "--path-style", "on"]
-            .into_iter()
-            .chain(["--access-key", ACCESS, "--secret-key-file", &secret])
-            .map(String::from)
-            .collect()
+        [
+            "--kind",
+            "s3",
+            "--endpoint",
+            &endpoint,
+            "--bucket",
+            BUCKET,
+            "--prefix",
+            "deep/er",
+            "--path-style",
+            "on",
+        ]
+        .into_iter()
+        .chain(["--access-key", ACCESS, "--secret-key-file", &secret])
+        .map(String::from)
+        .collect()
     }
 }
 
@@ -79,7 +91,12 @@ struct Door {
 impl Door {
     fn open(to: SocketAddr) -> Door {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let door = Door { address: listener.local_addr().unwrap(), shut: Arc::default(), over: Arc::default(), passing: Arc::default() };
+        let door = Door {
+            address: listener.local_addr().unwrap(),
+            shut: Arc::default(),
+            over: Arc::default(),
+            passing: Arc::default(),
+        };
         let shut = door.shut.clone();
         let over = door.over.clone();
         let passing = door.passing.clone();
@@ -91,7 +108,10 @@ impl Door {
                 if !shut.load(Ordering::SeqCst)
                     && let Ok(beyond) = TcpStream::connect(to)
                 {
-                    passing.lock().unwrap().extend([stream.try_clone().unwrap(), beyond.try_clone().unwrap()]);
+                    passing
+                        .lock()
+                        .unwrap()
+                        .extend([stream.try_clone().unwrap(), beyond.try_clone().unwrap()]);
                     pass(stream, beyond);
                 }
             }
@@ -106,7 +126,8 @@ impl Door {
 }
 
 fn pass(one: TcpStream, other: TcpStream) {
-    for (mut from, mut to) in [(one.try_clone().unwrap(), other.try_clone().unwrap()), (other, one)] {
+    for (mut from, mut to) in [(one.try_clone().unwrap(), other.try_clone().unwrap()), (other, one)]
+    {
         std::thread::spawn(move || {
             let _ = std::io::copy(&mut from, &mut to);
             let _ = to.shutdown(Shutdown::Both);
@@ -125,9 +146,12 @@ impl SshHost {
             mainstay_testkit::missing("Borg over ssh: no borg on this machine");
             return None;
         }
-        let server =
-            SshServer::start(&[("borg", "BORG_SELFTEST=disabled borg serve --restrict-to-path DIR/vault"), ("sftp", "internal-sftp")])?;
-        let known = format!("[127.0.0.1]:{} {}\n", server.address.port(), server.public_key("host"));
+        let server = SshServer::start(&[
+            ("borg", "BORG_SELFTEST=disabled borg serve --restrict-to-path DIR/vault"),
+            ("sftp", "internal-sftp"),
+        ])?;
+        let known =
+            format!("[127.0.0.1]:{} {}\n", server.address.port(), server.public_key("host"));
         std::fs::write(server.file("known_hosts"), known).unwrap();
         Some(SshHost(server))
     }
@@ -142,21 +166,42 @@ impl SshHost {
 
     pub fn borg_flags(&self) -> Vec<String> {
         let server = &self.0;
-        let repository = format!("ssh://{}@{}{}", SshServer::user(), server.address, server.file("vault"));
-        ["--kind", "borg", "--repository", &repository, "--host-key", &server.public_key("host"), "--ssh-key-file", &server.file("borg")]
-            .map(String::from)
-            .to_vec()
+        let repository =
+            format!("ssh://{}@{}{}", SshServer::user(), server.address, server.file("vault"));
+        [
+            "--kind",
+            "borg",
+            "--repository",
+            &repository,
+            "--host-key",
+            &server.public_key("host"),
+            "--ssh-key-file",
+            &server.file("borg"),
+        ]
+        .map(String::from)
+        .to_vec()
     }
 
     pub fn sftp_flags(&self) -> Vec<String> {
         let server = &self.0;
         let port = server.address.port().to_string();
         let path = server.file("attic");
-        ["--kind", "sftp", "--host", "127.0.0.1", "--port", &port, "--user", &SshServer::user(), "--path", &path]
-            .into_iter()
-            .chain(["--host-key", &server.public_key("host"), "--ssh-key-file", &server.file("sftp")])
-            .map(String::from)
-            .collect()
+        [
+            "--kind",
+            "sftp",
+            "--host",
+            "127.0.0.1",
+            "--port",
+            &port,
+            "--user",
+            &SshServer::user(),
+            "--path",
+            &path,
+        ]
+        .into_iter()
+        .chain(["--host-key", &server.public_key("host"), "--ssh-key-file", &server.file("sftp")])
+        .map(String::from)
+        .collect()
     }
 
     /// What a person puts where a printed command says `SSH_KEY_FILE`.
@@ -169,11 +214,17 @@ impl SshHost {
 pub fn by_hand(home: &Path, commands: &[String], typed: &str) -> Said {
     std::fs::create_dir_all(home).unwrap();
     let mut shell = Command::new("timeout");
-    shell.args(["300", "bash", "-e", "-c", &commands.join("\n")]).current_dir(home).env("HOME", home).env("BORG_BASE_DIR", home);
-    for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "RESTIC_PASSWORD", "BORG_PASSPHRASE"] {
+    shell
+        .args(["300", "bash", "-e", "-c", &commands.join("\n")])
+        .current_dir(home)
+        .env("HOME", home)
+        .env("BORG_BASE_DIR", home);
+    for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "RESTIC_PASSWORD", "BORG_PASSPHRASE"]
+    {
         shell.env_remove(name);
     }
-    let mut child = shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child =
+        shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let _ = child.stdin.take().unwrap().write_all(format!("{typed}\n").as_bytes());
     said(child.wait_with_output().unwrap())
 }

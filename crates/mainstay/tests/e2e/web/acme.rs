@@ -1,5 +1,5 @@
-//! `mainstay up --acme` with Pebble as the CA, and `curl` as the judge. Only [`restart`] gives that flag, always with a directory on
-//! loopback.
+//! `mainstay up --acme` with Pebble as the CA, and `curl` as the judge. Only [`restart`] gives that
+//! flag, always with a directory on loopback.
 
 use crate::support::{
     Mainstay, Said, binary,
@@ -20,26 +20,47 @@ const DAY_SECONDS: u64 = 86_400;
 
 /// An installation that has had no HTTPS so far, and its port.
 fn installation() -> (Mainstay, u16) {
-    let m = Mainstay::start_through(&["env", "no_proxy=127.0.0.1", "NO_PROXY=127.0.0.1"], binary(), &[]);
+    let m = Mainstay::start_through(
+        &["env", "no_proxy=127.0.0.1", "NO_PROXY=127.0.0.1"],
+        binary(),
+        &[],
+    );
     let port = m.url.rsplit(':').next().unwrap().parse().unwrap();
     (m, port)
 }
 
-/// Kills Mainstay and starts it with `--acme`. It waits for the command line, which trusts only Mainstay's own CA.
+/// Kills Mainstay and starts it with `--acme`. It waits for the command line, which trusts only
+/// Mainstay's own CA.
 fn restart(m: &mut Mainstay, pebble: &Pebble, public_url: &str, http_port: Option<u16>) {
     assert!(pebble.directory.starts_with("https://127.0.0.1:"));
     m.kill();
     let trusted = pebble.https_certificate();
-    let acme = ["--acme", "--acme-directory", &pebble.directory, "--acme-directory-ca", trusted.to_str().unwrap()];
+    let acme = [
+        "--acme",
+        "--acme-directory",
+        &pebble.directory,
+        "--acme-directory-ca",
+        trusted.to_str().unwrap(),
+    ];
     let more = ["--acme-email", "ops@db.test", "--public-url", public_url];
     m.flags = test_flags().iter().chain(&acme).chain(&more).map(ToString::to_string).collect();
     m.flags.extend(http_port.map(|port| format!("--acme-http-port={port}")));
     m.spawn();
-    until("the command line connects", || (local(m, &["status"]).code == 0).then_some(()).ok_or_else(|| m.log()));
+    until("the command line connects", || {
+        (local(m, &["status"]).code == 0).then_some(()).ok_or_else(|| m.log())
+    });
 }
 
 fn local(m: &Mainstay, args: &[&str]) -> Said {
-    said(Command::new(binary()).arg("--data-dir").arg(m.data()).args(args).stdin(Stdio::null()).output().unwrap())
+    said(
+        Command::new(binary())
+            .arg("--data-dir")
+            .arg(m.data())
+            .args(args)
+            .stdin(Stdio::null())
+            .output()
+            .unwrap(),
+    )
 }
 
 fn status(m: &Mainstay) -> Value {
@@ -54,8 +75,16 @@ fn audit_count(m: &Mainstay, action: &str) -> usize {
 /// The certificates with which `url` is served at `port`, if they lead to `root`.
 fn chain(url: &str, port: u16, root: &Path) -> Result<String, Said> {
     let mut request = curl();
-    request.args(["--connect-to", &format!("::127.0.0.1:{port}"), "--output", "/dev/null", "--write-out", "%{certs}"]);
-    let answer = said(request.arg("--cacert").arg(root).arg(format!("{url}/healthz")).output().unwrap());
+    request.args([
+        "--connect-to",
+        &format!("::127.0.0.1:{port}"),
+        "--output",
+        "/dev/null",
+        "--write-out",
+        "%{certs}",
+    ]);
+    let answer =
+        said(request.arg("--cacert").arg(root).arg(format!("{url}/healthz")).output().unwrap());
     if answer.code != 0 {
         return Err(answer);
     }
@@ -66,7 +95,10 @@ fn chain(url: &str, port: u16, root: &Path) -> Result<String, Said> {
 fn alert(m: &Mainstay, words: &str) -> Value {
     until("the alert says what failed", || {
         let alerts = status(m)["alerts"].as_array().unwrap().clone();
-        alerts.into_iter().find(|alert| alert["kind"] == "certificate_order_failed" && alert["sentence"].as_str().unwrap().contains(words))
+        alerts.into_iter().find(|alert| {
+            alert["kind"] == "certificate_order_failed"
+                && alert["sentence"].as_str().unwrap().contains(words)
+        })
     })
 }
 
@@ -105,15 +137,24 @@ fn the_http_challenge_gets_a_certificate_that_a_restart_keeps() {
     restart(&mut m, &pebble, &url, Some(pebble.http_port));
     until("the certificate is issued", || status(&m)["public_certificate"]["valid"] == true);
     let first = chain(&url, port, &pebble.root()).unwrap();
-    assert!(TcpStream::connect(("127.0.0.1", pebble.http_port)).is_err(), "the port of the challenge is still open");
-    assert_eq!(std::fs::metadata(m.data().join("tls/acme.json")).unwrap().permissions().mode() & 0o777, 0o600);
+    assert!(
+        TcpStream::connect(("127.0.0.1", pebble.http_port)).is_err(),
+        "the port of the challenge is still open"
+    );
+    assert_eq!(
+        std::fs::metadata(m.data().join("tls/acme.json")).unwrap().permissions().mode() & 0o777,
+        0o600
+    );
     let shown = local(&m, &["status"]);
     assert!(shown.out.contains("The public certificate for db.test is valid until"), "{shown:?}");
 
     restart(&mut m, &pebble, &url, Some(pebble.http_port));
     assert_eq!(chain(&url, port, &pebble.root()).unwrap(), first);
     let certificate = status(&m)["public_certificate"].clone();
-    assert!(certificate["sentence"].as_str().unwrap().contains("Mainstay renews it at"), "{certificate}");
+    assert!(
+        certificate["sentence"].as_str().unwrap().contains("Mainstay renews it at"),
+        "{certificate}"
+    );
     assert_eq!(pebble.orders(), 1);
 
     let other = format!("https://other.test:{port}");
@@ -132,7 +173,10 @@ fn a_ca_that_refuses_locks_nobody_out_and_is_not_asked_again_at_once() {
     let forbidden = format!("https://{FORBIDDEN_NAME}:{port}");
     restart(&mut m, &pebble, &forbidden, Some(pebble.http_port));
     let raised = alert(&m, "forbidden by policy");
-    assert!(raised["sentence"].as_str().unwrap().contains("use another name in --public-url"), "{raised}");
+    assert!(
+        raised["sentence"].as_str().unwrap().contains("use another name in --public-url"),
+        "{raised}"
+    );
     assert_eq!(audit_count(&m, "certificateOrderFailed"), 1);
     chain(&forbidden, port, &m.data().join("tls/ca.pem")).unwrap();
 
@@ -149,5 +193,7 @@ fn a_ca_that_refuses_locks_nobody_out_and_is_not_asked_again_at_once() {
 
     restart(&mut m, &pebble, &url, Some(pebble.http_port));
     until("the certificate is served", || chain(&url, port, &pebble.root()));
-    until("the alert is resolved", || !status(&m)["alerts"].to_string().contains("certificate_order_failed"));
+    until("the alert is resolved", || {
+        !status(&m)["alerts"].to_string().contains("certificate_order_failed")
+    });
 }

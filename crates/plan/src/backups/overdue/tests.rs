@@ -1,8 +1,9 @@
 use super::*;
 use serde_json::json;
 use {
-    mainstay_model::ClusterId, mainstay_model::GroupId, mainstay_model::backup::Check, mainstay_model::backup::Copy,
-    mainstay_model::backup::DamagedTable, mainstay_model::backup::Facts,
+    mainstay_model::ClusterId, mainstay_model::GroupId, mainstay_model::backup::Check,
+    mainstay_model::backup::Copy, mainstay_model::backup::DamagedTable,
+    mainstay_model::backup::Facts,
 };
 
 /// A Sunday, 12:00 UTC.
@@ -45,7 +46,12 @@ fn watched(created_at: Time, schedules: Vec<Schedule>, found: BackupSummary) -> 
     if let Some(last) = found.last_good.filter(|_| found.last_whole.is_empty()) {
         found.last_whole = schedules.iter().map(|s| (s.id.clone(), last)).collect();
     }
-    WatchedCluster { cluster, schedules: schedules.into_iter().map(|s| (s, None)).collect(), backups: Ok(found), log: None }
+    WatchedCluster {
+        cluster,
+        schedules: schedules.into_iter().map(|s| (s, None)).collect(),
+        backups: Ok(found),
+        log: None,
+    }
 }
 
 fn backup(status: BackupStatus, copies: &[(&StorageId, BackupStatus)]) -> Backup {
@@ -82,15 +88,27 @@ fn kinds(all: &[WatchedCluster]) -> Vec<AlertKind> {
 }
 
 fn good(hours: i64) -> BackupSummary {
-    BackupSummary { last_good: Some(hours_ago(hours)), last_passed_drill: Some(hours_ago(20)), ..BackupSummary::default() }
+    BackupSummary {
+        last_good: Some(hours_ago(hours)),
+        last_passed_drill: Some(hours_ago(20)),
+        ..BackupSummary::default()
+    }
 }
 
 #[test]
 fn damaged_data_is_told_of_until_a_backup_without_it() {
-    let pages = DamagedTable { name: "table shop.public.q".into(), file: "base/5/7".into(), blocks: vec![40], count: 1 };
+    let pages = DamagedTable {
+        name: "table shop.public.q".into(),
+        file: "base/5/7".into(),
+        blocks: vec![40],
+        count: 1,
+    };
     let doubtful = |damaged| {
         let facts = Some(Facts { node: "shop-1".into(), damaged, ..Facts::default() });
-        BackupSummary { doubtful: Some(Backup { facts, ..backup(BackupStatus::Completed, &[]) }), ..good(1) }
+        BackupSummary {
+            doubtful: Some(Backup { facts, ..backup(BackupStatus::Completed, &[]) }),
+            ..good(1)
+        }
     };
     let told = conditions(&[watched(hours_ago(1), vec![], doubtful(vec![pages]))], &[], now());
     assert!(told.len() == 1, "{told:?}");
@@ -98,17 +116,25 @@ fn damaged_data_is_told_of_until_a_backup_without_it() {
     for words in ["table shop.public.q, block 40", "shop-1", "Promote a replica", "REINDEX"] {
         assert!(told[0].sentence.contains(words), "{}", told[0].sentence);
     }
-    assert_eq!(kinds(&[watched(hours_ago(1), vec![], doubtful(vec![]))]), [], "doubtful for another reason");
+    assert_eq!(
+        kinds(&[watched(hours_ago(1), vec![], doubtful(vec![]))]),
+        [],
+        "doubtful for another reason"
+    );
 }
 
 #[test]
 fn a_backup_from_the_future_is_named_with_the_clock() {
-    let finished = |minutes: i64| BackupSummary { last_finished: Some((BackupId::new(), now().plus_seconds(60 * minutes))), ..good(1) };
+    let finished = |minutes: i64| BackupSummary {
+        last_finished: Some((BackupId::new(), now().plus_seconds(60 * minutes))),
+        ..good(1)
+    };
     for (minutes, behind) in [(-60, false), (5, false), (6, true), (60 * 24 * 365, true)] {
         let told = kinds(&[watched(hours_ago(1), vec![], finished(minutes))]);
         assert_eq!(told.contains(&AlertKind::ClockBehind), behind, "{minutes}");
     }
-    let told = conditions(&[watched(hours_ago(1), vec![], finished(60))], &[], now()).remove(0).sentence;
+    let told =
+        conditions(&[watched(hours_ago(1), vec![], finished(60))], &[], now()).remove(0).sentence;
     assert!(told.contains("timedatectl"), "{told}");
     assert!(told.contains("`mainstay backup delete bk_"), "{told}");
 }
@@ -120,7 +146,10 @@ fn the_interval_is_the_longest_wait() {
     assert_eq!(hours(&[&timing("mon,wed,fri", &[3])]), Some(72.0));
     assert_eq!(hours(&[&timing("sun", &[3])]), Some(168.0));
     assert_eq!(hours(&[&timing("sun", &[3]), &daily()]), Some(24.0));
-    assert_eq!(hours(&[&Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap()]), Some(1.0));
+    assert_eq!(
+        hours(&[&Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap()]),
+        Some(1.0)
+    );
     assert_eq!(hours(&[]), None);
     assert!(interval(&[&Timing { time_zone: "Mars/Olympus".into(), ..daily() }], now()).is_err());
 }
@@ -134,7 +163,8 @@ fn two_intervals_without_a_good_backup_are_too_many() {
     }
     // Without any backup, the time counts from the creation of the schedule.
     for (hours, late) in [(47, false), (49, true)] {
-        let found = watched(old, vec![schedule(daily(), hours_ago(hours))], BackupSummary::default());
+        let found =
+            watched(old, vec![schedule(daily(), hours_ago(hours))], BackupSummary::default());
         assert_eq!(kinds(&[found]).contains(&AlertKind::BackupOverdue), late, "{hours}");
     }
     let weekly = watched(old, vec![schedule(timing("sun", &[3]), old)], good(24 * 8));
@@ -144,7 +174,8 @@ fn two_intervals_without_a_good_backup_are_too_many() {
 #[test]
 fn an_hourly_one_hides_no_daily_one_that_fails() {
     let old = hours_ago(24 * 30);
-    let hourly = schedule(Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap(), old);
+    let hourly =
+        schedule(Timing::new(Timing::every_day(), Timing::every_hour(), "UTC").unwrap(), old);
     let far = schedule(daily(), old);
     let with = |hours: Option<i64>, far: &Schedule| {
         let mut found = good(1);
@@ -166,7 +197,11 @@ fn an_hourly_one_hides_no_daily_one_that_fails() {
         assert!(with(None, &quiet).is_empty(), "{quiet:?}");
     }
     // If there is no good backup at all, there is only this alert.
-    let none = watched(old, vec![hourly, far], BackupSummary { last_good: Some(hours_ago(60)), ..good(1) });
+    let none = watched(
+        old,
+        vec![hourly, far],
+        BackupSummary { last_good: Some(hours_ago(60)), ..good(1) },
+    );
     assert_eq!(kinds(&[none]), [AlertKind::BackupOverdue]);
 }
 
@@ -188,7 +223,10 @@ fn what_is_not_known_is_not_good() {
     assert!(all[0].kind == AlertKind::BackupOverdue, "{}", all[0].sentence);
     assert!(all[0].sentence.contains("unknown"), "{}", all[0].sentence);
     let nowhere = Timing { time_zone: "Mars/Olympus".into(), ..daily() };
-    assert_eq!(kinds(&[watched(old, vec![schedule(nowhere, old)], good(1))]), [AlertKind::BackupOverdue]);
+    assert_eq!(
+        kinds(&[watched(old, vec![schedule(nowhere, old)], good(1))]),
+        [AlertKind::BackupOverdue]
+    );
 }
 
 #[test]
@@ -209,25 +247,45 @@ fn a_group_is_watched_like_a_cluster() {
             group_backup: None,
             recorded_at: now(),
         });
-        of_groups(&[WatchedGroup { group, schedules: vec![(schedule, run)], backups: found }], now())
+        of_groups(
+            &[WatchedGroup { group, schedules: vec![(schedule, run)], backups: found }],
+            now(),
+        )
     };
     let good = |hours| GroupSummary { last_good: Some(hours_ago(hours)), failed: None };
-    let kinds = |all: Vec<Condition>| all.into_iter().map(|c| (c.kind, c.object_kind)).collect::<Vec<_>>();
+    let kinds =
+        |all: Vec<Condition>| all.into_iter().map(|c| (c.kind, c.object_kind)).collect::<Vec<_>>();
     assert_eq!(kinds(group(Ok(good(48)), None)), []);
     let late = group(Ok(good(49)), Some(RunStatus::Missed));
-    assert!(late[0].sentence.starts_with("group store should have a good backup every 24 hours"), "{late:?}");
-    assert!(late[1].sentence.starts_with("schedule nightly of group store made no backup"), "{late:?}");
-    assert_eq!(kinds(late), [(AlertKind::BackupOverdue, "group".into()), (AlertKind::RunMissed, "schedule".into())]);
-    let failed = GroupSummary { failed: Some((GroupBackupId::new(), "billing did not come".into())), ..good(1) };
+    assert!(
+        late[0].sentence.starts_with("group store should have a good backup every 24 hours"),
+        "{late:?}"
+    );
+    assert!(
+        late[1].sentence.starts_with("schedule nightly of group store made no backup"),
+        "{late:?}"
+    );
+    assert_eq!(
+        kinds(late),
+        [(AlertKind::BackupOverdue, "group".into()), (AlertKind::RunMissed, "schedule".into())]
+    );
+    let failed = GroupSummary {
+        failed: Some((GroupBackupId::new(), "billing did not come".into())),
+        ..good(1)
+    };
     assert_eq!(kinds(group(Ok(failed), None)), [(AlertKind::BackupFailed, "group".into())]);
-    assert_eq!(kinds(group(Err(Error::integrity("unreadable")), None)), [(AlertKind::BackupOverdue, "group".into())]);
+    assert_eq!(
+        kinds(group(Err(Error::integrity("unreadable")), None)),
+        [(AlertKind::BackupOverdue, "group".into())]
+    );
 }
 
 #[test]
 fn drills() {
     let old = hours_ago(24 * 30);
     let day = 24;
-    let found = |passed: Option<i64>| BackupSummary { last_passed_drill: passed.map(hours_ago), ..good(1) };
+    let found =
+        |passed: Option<i64>| BackupSummary { last_passed_drill: passed.map(hours_ago), ..good(1) };
     assert_eq!(kinds(&[watched(old, vec![], found(None))]), [AlertKind::DrillOverdue]);
     assert_eq!(kinds(&[watched(old, vec![], found(Some(9 * day)))]), [AlertKind::DrillOverdue]);
     assert!(kinds(&[watched(old, vec![], found(Some(7 * day)))]).is_empty());
@@ -239,8 +297,10 @@ fn drills() {
 #[test]
 fn a_failed_backup_and_a_missed_run() {
     let old = hours_ago(24);
-    let newest =
-        |error: &str| BackupSummary { newest: Some(Backup { error: Some(error.into()), ..backup(BackupStatus::Failed, &[]) }), ..good(1) };
+    let newest = |error: &str| BackupSummary {
+        newest: Some(Backup { error: Some(error.into()), ..backup(BackupStatus::Failed, &[]) }),
+        ..good(1)
+    };
     assert_eq!(kinds(&[watched(old, vec![], newest("no space"))]), [AlertKind::BackupFailed]);
     assert!(kinds(&[watched(old, vec![], newest("cancelled"))]).is_empty());
     let mut late = watched(old, vec![schedule(daily(), old)], good(1));
@@ -270,12 +330,19 @@ fn a_storage_that_fails_everywhere_is_one_condition() {
     let far = StorageId::new();
     let one = || {
         let copies = [(&near, BackupStatus::Completed), (&far, BackupStatus::Failed)];
-        watched(hours_ago(24), vec![], BackupSummary { newest: Some(backup(BackupStatus::Partial, &copies)), ..good(1) })
+        watched(
+            hours_ago(24),
+            vec![],
+            BackupSummary { newest: Some(backup(BackupStatus::Partial, &copies)), ..good(1) },
+        )
     };
     let all = conditions(&[one(), one(), one()], &[], now());
     assert_eq!(all.len(), 1, "{all:?}");
     assert!(all[0].is(AlertKind::BackupPartial, far.as_str()));
-    assert_eq!(all[0].sentence, "storage far is missing the latest backup of shop, shop, shop: it is away");
+    assert_eq!(
+        all[0].sentence,
+        "storage far is missing the latest backup of shop, shop, shop: it is away"
+    );
 }
 
 #[test]
@@ -302,7 +369,11 @@ fn a_storage_is_as_it_was_last_seen() {
 fn a_broken_storage_is_one_matter_under_the_kind_it_became_known_by() {
     let far = StorageId::new();
     let copies = [(&far, BackupStatus::Failed)];
-    let lacking = watched(hours_ago(24), vec![], BackupSummary { newest: Some(backup(BackupStatus::Partial, &copies)), ..good(1) });
+    let lacking = watched(
+        hours_ago(24),
+        vec![],
+        BackupSummary { newest: Some(backup(BackupStatus::Partial, &copies)), ..good(1) },
+    );
     let rows = vec![Check::new("write", false, "it is full")];
     let place = |id: &StorageId| WatchedStorage {
         project: ProjectId::new(),

@@ -80,7 +80,13 @@ fn line(id: &str, started_at: i64) -> Line {
 }
 
 /// While the first line goes on.
-fn choose(bases: &[Backup], parts: &[Part], named: Option<&Backup>, until: Time, now: Time) -> Result<Chosen> {
+fn choose(
+    bases: &[Backup],
+    parts: &[Part],
+    named: Option<&Backup>,
+    until: Time,
+    now: Time,
+) -> Result<Chosen> {
     super::choose(bases, parts, named, Some(&line("a", 0)), until, now)
 }
 
@@ -97,24 +103,31 @@ fn a_good_backup_opens_a_window_to_where_the_log_reaches() {
     suspicious.proof = Proof::Suspicious;
     assert_eq!(spans(std::slice::from_ref(&suspicious), &parts), []);
     assert_eq!(doubtful_base(std::slice::from_ref(&suspicious), &parts), Some(&suspicious));
-    assert_eq!(lacks_base(std::slice::from_ref(&suspicious), &parts, &NEAR), Some(false), "a drill may prove it");
+    assert_eq!(
+        lacks_base(std::slice::from_ref(&suspicious), &parts, &NEAR),
+        Some(false),
+        "a drill may prove it"
+    );
     suspicious.proof = Proof::Drilled;
     assert_eq!(spans(&[suspicious], &parts).len(), 1);
 }
 
 #[test]
 fn each_window_has_a_first_base() {
-    let parts = [part(&NEAR, "a", 0, 100), part(&NEAR, "a", 200, 300), part(&NEAR, "b", 1000, 1300)];
+    let parts =
+        [part(&NEAR, "a", 0, 100), part(&NEAR, "a", 200, 300), part(&NEAR, "b", 1000, 1300)];
     let bases = [50, 70, 150, 220, 250, 1100, 1200].map(base);
     assert_eq!(first_bases(&bases, &parts), [0, 3, 5].map(|at| bases[at].id.clone()).into());
 }
 
-/// After a recovery: what is remembered of a part, and what it has become since, found in the storage, with the
-/// line's beginning as its name has it.
+/// After a recovery: what is remembered of a part, and what it has become since, found in the
+/// storage, with the line's beginning as its name has it.
 #[test]
 fn a_part_that_has_grown_is_taken_and_not_what_it_was() {
     let was = Part { line_started_at: Time(590), ..part(&NEAR, "a", 0, 100) };
-    for (parts, moment) in [([was.clone(), part(&NEAR, "a", 0, 200)], 150), ([part(&NEAR, "a", 0, 200), was], 150)] {
+    for (parts, moment) in
+        [([was.clone(), part(&NEAR, "a", 0, 200)], 150), ([part(&NEAR, "a", 0, 200), was], 150)]
+    {
         let chosen = choose(&[base(50)], &parts, None, at(moment), at(2000)).unwrap();
         assert!(chosen.parts.iter().any(|p| p.to == 200), "{chosen:?}");
     }
@@ -130,11 +143,22 @@ fn a_gap_ends_a_window_and_a_backup_after_it_begins_another() {
     let found = spans(&bases, &parts);
     assert_eq!(found, [Span { from: at(10), to: at(100) }, Span { from: at(200), to: at(300) }]);
     assert_eq!(gaps(&found), [Span { from: at(100), to: at(200) }]);
-    for (moment, wanted) in [(5, "until_before_window"), (150, "until_in_gap"), (301, "until_after_window"), (999, "until_in_future")] {
+    for (moment, wanted) in [
+        (5, "until_before_window"),
+        (150, "until_in_gap"),
+        (301, "until_after_window"),
+        (999, "until_in_future"),
+    ] {
         assert_eq!(code(choose(&bases, &parts, None, at(moment), at(900))), wanted, "{moment}");
     }
-    assert_eq!(code(choose(&bases, &parts, Some(&bases[0]), at(250), at(900))), "log_does_not_follow");
-    assert_eq!(code(choose(&bases, &parts, Some(&bases[1]), at(50), at(900))), "until_before_backup");
+    assert_eq!(
+        code(choose(&bases, &parts, Some(&bases[0]), at(250), at(900))),
+        "log_does_not_follow"
+    );
+    assert_eq!(
+        code(choose(&bases, &parts, Some(&bases[1]), at(50), at(900))),
+        "until_before_backup"
+    );
     assert_eq!(code(choose(&[], &parts, None, at(50), at(900))), "no_window");
 }
 
@@ -143,23 +167,34 @@ fn a_gap_ends_a_window_and_a_backup_after_it_begins_another() {
 fn a_moment_that_never_comes_is_in_a_gap_at_once() {
     let parts = [part(&NEAR, "a", 0, 100)];
     let bases = [base(10)];
-    let code = |bases: &[Backup], line: Option<&Line>, until| code(super::choose(bases, &parts, None, line, at(until), at(900)));
+    let code = |bases: &[Backup], line: Option<&Line>, until| {
+        code(super::choose(bases, &parts, None, line, at(until), at(900)))
+    };
     assert_eq!(code(&bases, Some(&line("a", 0)), 101), "until_after_window");
     for ended in [None, Some(&line("b", 200))] {
         assert_eq!(code(&bases, ended, 101), "until_in_gap", "{ended:?}");
     }
     let after = [base(10), base(250)];
     assert_eq!(code(&after, Some(&line("b", 200)), 249), "until_in_gap");
-    assert_eq!(code(&after, Some(&line("b", 200)), 260), "until_after_window", "its WAL is on the way");
+    assert_eq!(
+        code(&after, Some(&line("b", 200)), 260),
+        "until_after_window",
+        "its WAL is on the way"
+    );
 }
 
 #[test]
 fn what_the_window_waits_for() {
     let first = line("a", 0);
     let mut running = base(20);
-    let waits = |bases: &[Backup], parts: &[Part], line: &Line| awaited(bases, parts, Some(line)).unwrap_or_default();
+    let waits = |bases: &[Backup], parts: &[Part], line: &Line| {
+        awaited(bases, parts, Some(line)).unwrap_or_default()
+    };
     assert!(waits(&[], &[], &first).contains("next good backup"));
-    assert!(waits(&[base(10)], &[], &first).contains("in some seconds"), "the newcomer has just made it");
+    assert!(
+        waits(&[base(10)], &[], &first).contains("in some seconds"),
+        "the newcomer has just made it"
+    );
     (running.status, running.proof) = (BackupStatus::Running, Proof::None);
     running.copies[0].status = BackupStatus::Running;
     assert!(waits(&[running], &[], &first).contains("running backup"));
@@ -167,7 +202,10 @@ fn what_the_window_waits_for() {
     assert!(waits(std::slice::from_ref(&suspicious), &[], &first).contains("restore test"));
     let parts = [part(&NEAR, "a", 0, 100)];
     assert_eq!(awaited(&[base(10)], &parts, Some(&first)), None);
-    assert!(waits(&[base(10)], &parts, &line("b", 200)).contains("next good backup"), "the old window does not go on");
+    assert!(
+        waits(&[base(10)], &parts, &line("b", 200)).contains("next good backup"),
+        "the old window does not go on"
+    );
 }
 
 #[test]
@@ -179,10 +217,16 @@ fn the_newest_backup_before_the_moment_and_no_more_log_than_needed() {
     let of = |chosen: &Chosen| chosen.parts.iter().map(|p| p.from).collect::<Vec<_>>();
     assert_eq!(of(&chosen), [200, 300, 400]);
     let named = choose(&bases, &parts, Some(&bases[0]), at(450), at(2000)).unwrap();
-    assert_eq!((named.base.id.clone(), of(&named)), (bases[0].id.clone(), vec![0, 100, 200, 300, 400]));
+    assert_eq!(
+        (named.base.id.clone(), of(&named)),
+        (bases[0].id.clone(), vec![0, 100, 200, 300, 400])
+    );
     // What ended at the end of a part may have been written into the next.
     assert_eq!(of(&choose(&bases, &parts, None, at(500), at(2000)).unwrap()), [200, 300, 400, 500]);
-    assert_eq!(of(&choose(&bases, &parts, None, at(1000), at(2000)).unwrap()), [600, 700, 800, 900]);
+    assert_eq!(
+        of(&choose(&bases, &parts, None, at(1000), at(2000)).unwrap()),
+        [600, 700, 800, 900]
+    );
 }
 
 #[test]
@@ -192,13 +236,19 @@ fn another_history_is_another_line_whatever_its_numbers() {
     let old = base(150);
     assert_eq!(spans(std::slice::from_ref(&old), &parts), [Span { from: at(150), to: at(300) }]);
     let new = Backup { created_at: at(1050), ..base(150) };
-    let new = Backup { facts: new.facts.clone().map(|f| Facts { stopped_at: Some(at(1060)), ..f }), ..new };
+    let new = Backup {
+        facts: new.facts.clone().map(|f| Facts { stopped_at: Some(at(1060)), ..f }),
+        ..new
+    };
     let bases = [old, new];
     assert_eq!(gaps(&spans(&bases, &parts)), [Span { from: at(300), to: at(1060) }]);
     assert_eq!(choose(&bases, &parts, None, at(1100), at(2000)).unwrap().parts[0].line, "b");
     assert_eq!(choose(&bases, &parts, None, at(200), at(2000)).unwrap().parts[0].line, "a");
     let other = Backup {
-        facts: Some(Facts { stop: Some(Position { history: "else/1".into(), ..position(150) }), ..Facts::default() }),
+        facts: Some(Facts {
+            stop: Some(Position { history: "else/1".into(), ..position(150) }),
+            ..Facts::default()
+        }),
         ..base(150)
     };
     assert_eq!(spans(&[other], &parts), []);
@@ -210,9 +260,16 @@ fn each_storage_has_its_own_log() {
     let bases = [base(10)];
     assert_eq!(spans(&bases, &parts), [Span { from: at(10), to: at(250) }]);
     assert_eq!(choose(&bases, &parts, None, at(220), at(900)).unwrap().storage, *FAR);
-    assert_eq!((lacks_base(&bases, &parts, &NEAR), lacks_base(&bases, &parts, &FAR)), (Some(true), Some(false)));
+    assert_eq!(
+        (lacks_base(&bases, &parts, &NEAR), lacks_base(&bases, &parts, &FAR)),
+        (Some(true), Some(false))
+    );
     assert_eq!(lacks_base(&bases, &parts, &StorageId::new()), None);
-    assert_eq!(lacks_base(&[base(320)], &parts, &NEAR), Some(false), "the log comes to its end soon");
+    assert_eq!(
+        lacks_base(&[base(320)], &parts, &NEAR),
+        Some(false),
+        "the log comes to its end soon"
+    );
 }
 
 #[test]
@@ -221,14 +278,24 @@ fn a_damaged_part_is_a_gap_that_another_storage_can_fill() {
     let there = StorageId::new();
     let damaged = Part { damage: Some("flipped".into()), ..part(&here, "a", 96, 200) };
     let mut parts = vec![part(&here, "a", 16, 100), damaged.clone(), part(&here, "a", 192, 300)];
-    assert_eq!(stretches(&parts).iter().map(|s| (s.from, s.to)).collect::<Vec<_>>(), [(16, 100), (192, 300)]);
+    assert_eq!(
+        stretches(&parts).iter().map(|s| (s.from, s.to)).collect::<Vec<_>>(),
+        [(16, 100), (192, 300)]
+    );
     parts.extend([part(&there, "a", 0, 150), part(&there, "b", 0, 400)]);
     assert_eq!(replacements(&parts, &damaged), None);
     parts.extend([part(&there, "a", 144, 250), part(&there, "a", 240, 300)]);
-    let copies: Vec<Part> = replacements(&parts, &damaged).unwrap().into_iter().map(|p| part(&here, "a", p.from, p.to)).collect();
+    let copies: Vec<Part> = replacements(&parts, &damaged)
+        .unwrap()
+        .into_iter()
+        .map(|p| part(&here, "a", p.from, p.to))
+        .collect();
     parts.extend(copies);
     let filled = stretches(&parts).into_iter().find(|s| *s.storage == here).unwrap();
-    assert_eq!(filled.parts.iter().map(|p| (p.from, p.to)).collect::<Vec<_>>(), [(0, 150), (144, 250), (192, 300)]);
+    assert_eq!(
+        filled.parts.iter().map(|p| (p.from, p.to)).collect::<Vec<_>>(),
+        [(0, 150), (144, 250), (192, 300)]
+    );
     assert_eq!(replacements(&parts, &damaged), Some(vec![]));
 }
 
@@ -238,6 +305,10 @@ fn a_storage_whose_wal_has_no_base_gets_a_copy_of_the_newest() {
     let early = base(50);
     let late = base(200);
     assert_eq!(base_to_copy(&[early.clone(), late.clone()], &parts, &FAR), Some(&late));
-    assert_eq!(base_to_copy(std::slice::from_ref(&early), &parts, &FAR), None, "the WAL there does not follow it");
+    assert_eq!(
+        base_to_copy(std::slice::from_ref(&early), &parts, &FAR),
+        None,
+        "the WAL there does not follow it"
+    );
     assert_eq!(base_to_copy(&[early, late], &parts, &NEAR), None);
 }

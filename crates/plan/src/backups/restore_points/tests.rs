@@ -7,7 +7,8 @@ fn far(stop: u64) -> Backup {
 }
 
 fn offsite(backups: &[Backup], parts: &[Part]) -> Inventory {
-    Inventory { backups: backups.to_vec(), parts: parts.to_vec() }.within(std::slice::from_ref(&*FAR))
+    Inventory { backups: backups.to_vec(), parts: parts.to_vec() }
+        .within(std::slice::from_ref(&*FAR))
 }
 
 fn newest(inventory: &Inventory, until: Option<i64>) -> Option<(Time, bool)> {
@@ -17,10 +18,17 @@ fn newest(inventory: &Inventory, until: Option<i64>) -> Option<(Time, bool)> {
 #[test]
 fn only_what_has_arrived_off_site_counts() {
     let wal = [part(&NEAR, "a", 0, 500), part(&FAR, "a", 0, 300)];
-    assert_eq!(newest(&offsite(&[base(50)], &wal), None), None, "WAL without a backup restores nothing");
+    assert_eq!(
+        newest(&offsite(&[base(50)], &wal), None),
+        None,
+        "WAL without a backup restores nothing"
+    );
     assert_eq!(newest(&offsite(&[far(50), base(400)], &wal), None), Some((at(300), true)));
     assert_eq!(newest(&offsite(&[far(50)], &wal[..1]), None), Some((far(50).data_as_of(), false)));
-    assert_eq!(newest(&offsite(&[far(50), far(400)], &wal), None), Some((far(400).data_as_of(), false)));
+    assert_eq!(
+        newest(&offsite(&[far(50), far(400)], &wal), None),
+        Some((far(400).data_as_of(), false))
+    );
 }
 
 #[test]
@@ -45,21 +53,34 @@ fn suspicious_and_safety_backups_are_not_chosen_over_good_ones() {
     let inventory = offsite(&[far(50), safety.clone(), suspicious], &[]);
     assert_eq!(newest(&inventory, None), Some((far(50).data_as_of(), false)));
     assert_eq!(inventory.unusable().len(), 1);
-    assert_eq!(offsite(std::slice::from_ref(&safety), &[]).newest().map(|point| point.backup), Some(safety.id));
+    assert_eq!(
+        offsite(std::slice::from_ref(&safety), &[]).newest().map(|point| point.backup),
+        Some(safety.id)
+    );
 }
 
 #[test]
 fn a_restore_of_older_data_is_told_what_is_newer() {
     let name = ClusterName::parse("shop").unwrap();
     let inventory = offsite(&[far(50)], &[part(&FAR, "a", 0, 300)]);
-    assert!(inventory.newer_than(at(50), &name).is_some_and(|warning| warning.contains(&at(300).for_flag())));
+    assert!(
+        inventory
+            .newer_than(at(50), &name)
+            .is_some_and(|warning| warning.contains(&at(300).for_flag()))
+    );
     assert_eq!(inventory.newer_than(at(300), &name), None);
 }
 
 #[test]
 fn members_of_a_group_come_back_at_the_last_moment_that_all_have() {
     let member = |stop, end| (ClusterId::new(), offsite(&[far(stop)], &[part(&FAR, "a", 0, end)]));
-    let times = |members: BTreeMap<_, _>| consistent(&members, &[], None).map(|all| all.values().map(|points| points[0].at).collect());
+    let times = |members: BTreeMap<_, _>| {
+        consistent(&members, &[], None).map(|all| all.values().map(|points| points[0].at).collect())
+    };
     assert_eq!(times([member(50, 300), member(60, 280)].into()), Some(vec![at(280), at(280)]));
-    assert_eq!(times([member(50, 100), member(200, 280)].into()), None::<Vec<Time>>, "their windows do not overlap");
+    assert_eq!(
+        times([member(50, 100), member(200, 280)].into()),
+        None::<Vec<Time>>,
+        "their windows do not overlap"
+    );
 }

@@ -1,11 +1,13 @@
 //! Decides which copies are deleted before their backup.
 //!
-//! The retention of a storage may be shorter than that of the backup: for example a week on this host and a quarter
-//! elsewhere. A copy is deleted only if its backup has another good copy that is not a snapshot on this host. And each
-//! storage keeps enough to be useful alone: its latest good copies, the last one of a disabled schedule, and the base
-//! backup of its WAL archive.
+//! The retention of a storage may be shorter than that of the backup: for example a week on this
+//! host and a quarter elsewhere. A copy is deleted only if its backup has another good copy that is
+//! not a snapshot on this host. And each storage keeps enough to be useful alone: its latest good
+//! copies, the last one of a disabled schedule, and the base backup of its WAL archive.
 
-use crate::backups::retention::{Clock, DeletionLimit, Hold, Item, Lane, Pins, Plan, Policy, rules::CopyItem};
+use crate::backups::retention::{
+    Clock, DeletionLimit, Hold, Item, Lane, Pins, Plan, Policy, rules::CopyItem,
+};
 use mainstay_model::{BackupId, ScheduleId, StorageId, Time};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -23,7 +25,8 @@ pub struct CopyPlan {
     pub delete: Vec<CopyId>,
     /// Announced copies that can be deleted now.
     pub due: Vec<CopyId>,
-    /// Set if so many copies in this storage would be announced at once that a user has to confirm it.
+    /// Set if so many copies in this storage would be announced at once that a user has to confirm
+    /// it.
     pub to_confirm: Option<(StorageId, DeletionLimit)>,
 }
 
@@ -52,11 +55,25 @@ pub enum CopyKept {
 impl fmt::Display for CopyKept {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plain = match self {
-            CopyKept::Locked(until) => return write!(f, "locked until {until}; its storage does not allow deleting it before then"),
+            CopyKept::Locked(until) => {
+                return write!(
+                    f,
+                    "locked until {until}; its storage does not allow deleting it before then"
+                );
+            }
             CopyKept::NewestThere(1) => "the newest good one in this storage",
-            CopyKept::NewestThere(n) => return write!(f, "one of the newest {n} good ones in this storage"),
-            CopyKept::LastOfIdle(n) => return write!(f, "one of the last {n} in this storage of a schedule that no longer runs"),
-            CopyKept::Window(from) => return write!(f, "needed in this storage for point-in-time recovery since {from}"),
+            CopyKept::NewestThere(n) => {
+                return write!(f, "one of the newest {n} good ones in this storage");
+            }
+            CopyKept::LastOfIdle(n) => {
+                return write!(
+                    f,
+                    "one of the last {n} in this storage of a schedule that no longer runs"
+                );
+            }
+            CopyKept::Window(from) => {
+                return write!(f, "needed in this storage for point-in-time recovery since {from}");
+            }
             CopyKept::NeededBy(child) => return write!(f, "needed in this storage by {child}"),
             CopyKept::Clock(why) => return write!(f, "nothing is deleted now: {why}"),
             CopyKept::Pinned => "its backup is pinned",
@@ -68,21 +85,31 @@ impl fmt::Display for CopyKept {
             CopyKept::NewestDrilled => "its backup is the newest one that passed a restore test",
             CopyKept::OnlyOne => "there is no other good copy",
             CopyKept::Suspended => "the backups in its storages do not match Mainstay's list",
-            CopyKept::Frozen => "nothing is deleted until a restore test passes: the last one failed",
+            CopyKept::Frozen => {
+                "nothing is deleted until a restore test passes: the last one failed"
+            }
         };
         f.write_str(plain)
     }
 }
 
-/// Decides about the copies of a cluster whose retention has ended. `plan` has the decisions about the backups.
-pub fn copies(policy: &Policy, catalogue: &[Item], pins: &Pins, plan: &Plan, clock: Clock) -> CopyPlan {
+/// Decides about the copies of a cluster whose retention has ended. `plan` has the decisions about
+/// the backups.
+pub fn copies(
+    policy: &Policy,
+    catalogue: &[Item],
+    pins: &Pins,
+    plan: &Plan,
+    clock: Clock,
+) -> CopyPlan {
     let mut items: Vec<&Item> = catalogue.iter().collect();
     items.sort_unstable_by(|a, b| (b.created_at, &b.id).cmp(&(a.created_at, &a.id)));
     let mut out = CopyPlan::default();
     if !items.iter().any(|i| i.places.iter().any(|p| p.is_over(clock.now))) {
         return out;
     }
-    let reasons = Reasons { pins, clock, policy, floors: floors(policy, &items), going: plan.going() };
+    let reasons =
+        Reasons { pins, clock, policy, floors: floors(policy, &items), going: plan.going() };
     let mut going: BTreeSet<CopyId> = BTreeSet::new();
     for item in &items {
         for place in item.places.iter().filter(|p| p.is_over(clock.now)) {
@@ -127,28 +154,37 @@ impl Reasons<'_> {
             Some(Hold::Locked(_)) | None => None,
         };
         let now = self.clock.now;
-        held.or_else(|| (self.going.contains(&item.id) || item.lane == Lane::Leaving).then_some(CopyKept::WithBackup))
-            .or_else(|| (item.lane != Lane::Good || !place.good).then_some(CopyKept::Doubtful))
-            .or_else(|| item.is_final().then_some(CopyKept::Final))
-            .or_else(|| self.policy.bin.map(|_| CopyKept::Bin))
-            .or_else(|| place.locked.filter(|t| *t > now).map(CopyKept::Locked))
-            .or_else(|| self.floors.get(&(&item.id, &place.storage)).cloned())
-            .or_else(|| self.clock.doubt().map(CopyKept::Clock))
-            .or_else(|| self.pins.frozen.then_some(CopyKept::Frozen))
-            .or_else(|| self.pins.suspended.contains_key(&place.storage).then_some(CopyKept::Suspended))
-            .or_else(|| (!self.bears_without(item, place)).then_some(CopyKept::OnlyOne))
+        held.or_else(|| {
+            (self.going.contains(&item.id) || item.lane == Lane::Leaving)
+                .then_some(CopyKept::WithBackup)
+        })
+        .or_else(|| (item.lane != Lane::Good || !place.good).then_some(CopyKept::Doubtful))
+        .or_else(|| item.is_final().then_some(CopyKept::Final))
+        .or_else(|| self.policy.bin.map(|_| CopyKept::Bin))
+        .or_else(|| place.locked.filter(|t| *t > now).map(CopyKept::Locked))
+        .or_else(|| self.floors.get(&(&item.id, &place.storage)).cloned())
+        .or_else(|| self.clock.doubt().map(CopyKept::Clock))
+        .or_else(|| self.pins.frozen.then_some(CopyKept::Frozen))
+        .or_else(|| self.pins.suspended.contains_key(&place.storage).then_some(CopyKept::Suspended))
+        .or_else(|| (!self.bears_without(item, place)).then_some(CopyKept::OnlyOne))
     }
 
     /// Whether the backup has another good copy, in a storage that can be relied on.
     fn bears_without(&self, item: &Item, place: &CopyItem) -> bool {
-        let doubted = |s: &StorageId| self.pins.suspended.contains_key(s) || self.pins.silent.contains(s);
-        let stays = |p: &&CopyItem| p.good && !p.beside && p.leaving.is_none() && p.until.is_none_or(|t| t > self.clock.now);
+        let doubted =
+            |s: &StorageId| self.pins.suspended.contains_key(s) || self.pins.silent.contains(s);
+        let stays = |p: &&CopyItem| {
+            p.good && !p.beside && p.leaving.is_none() && p.until.is_none_or(|t| t > self.clock.now)
+        };
         item.places.iter().filter(stays).any(|p| p.storage != place.storage && !doubted(&p.storage))
     }
 }
 
 /// What each storage keeps to be useful alone. `items` are newest first.
-fn floors<'a>(policy: &Policy, items: &[&'a Item]) -> HashMap<(&'a BackupId, &'a StorageId), CopyKept> {
+fn floors<'a>(
+    policy: &Policy,
+    items: &[&'a Item],
+) -> HashMap<(&'a BackupId, &'a StorageId), CopyKept> {
     let mut floors = HashMap::new();
     let mut there: BTreeMap<&StorageId, Vec<&Item>> = BTreeMap::new();
     for item in items.iter().copied().filter(|i| i.is_full()) {
@@ -187,8 +223,9 @@ fn idle_schedule<'a>(policy: &Policy, item: &'a Item) -> Option<&'a ScheduleId> 
     item.class.schedule().filter(|s| !policy.schedules.get(*s).is_some_and(|f| f.enabled))
 }
 
-/// For a storage with a WAL archive: since when every point in time should be restorable, and the age of the oldest
-/// copy that this needs. All newer copies stay, as a promotion may have ended the line that one of them starts.
+/// For a storage with a WAL archive: since when every point in time should be restorable, and the
+/// age of the oldest copy that this needs. All newer copies stay, as a promotion may have ended the
+/// line that one of them starts.
 fn window(policy: &Policy, storage: &StorageId, newest_first: &[&Item]) -> Option<(Time, Time)> {
     let from = policy.window_from.filter(|_| policy.log_storages.contains(storage))?;
     let base = newest_first.iter().find(|i| i.created_at <= from).or(newest_first.last())?;
@@ -196,14 +233,21 @@ fn window(policy: &Policy, storage: &StorageId, newest_first: &[&Item]) -> Optio
 }
 
 /// Keeps the copies in the same storage that a kept one depends on, directly or not.
-fn needed(items: &[&Item], whole: &HashSet<&BackupId>, going: &mut BTreeSet<CopyId>, keep: &mut Vec<(CopyId, CopyKept)>) {
-    let children: Vec<(&Item, &BackupId)> = items.iter().filter_map(|i| Some((*i, i.parent.as_ref()?))).collect();
+fn needed(
+    items: &[&Item],
+    whole: &HashSet<&BackupId>,
+    going: &mut BTreeSet<CopyId>,
+    keep: &mut Vec<(CopyId, CopyKept)>,
+) {
+    let children: Vec<(&Item, &BackupId)> =
+        items.iter().filter_map(|i| Some((*i, i.parent.as_ref()?))).collect();
     let mut changed = !children.is_empty();
     while std::mem::take(&mut changed) {
         for (child, parent) in children.iter().filter(|(c, _)| !whole.contains(&c.id)) {
             for place in &child.places {
                 let id = ((*parent).clone(), place.storage.clone());
-                if !going.contains(&(child.id.clone(), place.storage.clone())) && going.remove(&id) {
+                if !going.contains(&(child.id.clone(), place.storage.clone())) && going.remove(&id)
+                {
                     keep.push((id, CopyKept::NeededBy(child.id.clone())));
                     changed = true;
                 }
@@ -216,11 +260,14 @@ fn needed(items: &[&Item], whole: &HashSet<&BackupId>, going: &mut BTreeSet<Copy
 fn to_confirm(items: &[&Item], going: &[CopyId]) -> Option<(StorageId, DeletionLimit)> {
     let mut counts: BTreeMap<&StorageId, (usize, usize)> = BTreeMap::new();
     for place in items.iter().filter(|i| i.lane == Lane::Good).flat_map(|i| &i.places) {
-        counts.entry(&place.storage).or_default().1 += usize::from(place.good && place.leaving.is_none());
+        counts.entry(&place.storage).or_default().1 +=
+            usize::from(place.good && place.leaving.is_none());
     }
     for (_, storage) in going {
         counts.entry(storage).or_default().0 += 1;
     }
-    let much = counts.into_iter().filter_map(|(storage, (going, of))| Some((storage.clone(), DeletionLimit::of(going, of)?)));
+    let much = counts.into_iter().filter_map(|(storage, (going, of))| {
+        Some((storage.clone(), DeletionLimit::of(going, of)?))
+    });
     much.max_by_key(|(_, limit)| limit.going)
 }

@@ -27,13 +27,21 @@ fn schedules() -> &'static [ScheduleId; 2] {
 /// The second schedule is disabled.
 fn policy(min_keep: u32) -> Policy {
     let facts = |on| ScheduleFacts { name: "nightly".into(), time_zone: "UTC".into(), enabled: on };
-    let schedules = [(schedules()[0].clone(), facts(true)), (schedules()[1].clone(), facts(false))].into();
+    let schedules =
+        [(schedules()[0].clone(), facts(true)), (schedules()[1].clone(), facts(false))].into();
     Policy { min_keep, schedules, ..Policy::default() }
 }
 
 fn place(storage: usize, made: Time, days: Option<i64>) -> CopyItem {
     let until = days.map(|d| made.plus_days(d));
-    CopyItem { storage: storages()[storage].clone(), good: true, leaving: None, until, locked: None, beside: false }
+    CopyItem {
+        storage: storages()[storage].clone(),
+        good: true,
+        leaving: None,
+        until,
+        locked: None,
+        beside: false,
+    }
 }
 
 /// Made this many days ago and kept for 90 days, but only for a week in the first storage.
@@ -65,7 +73,11 @@ fn copy_id(item: &Item, storage: usize) -> CopyId {
 }
 
 fn why(plan: &CopyPlan, item: &Item) -> String {
-    plan.keep.iter().find(|(s, _)| *s == copy_id(item, 0)).map(|(_, why)| why.to_string()).unwrap_or_default()
+    plan.keep
+        .iter()
+        .find(|(s, _)| *s == copy_id(item, 0))
+        .map(|(_, why)| why.to_string())
+        .unwrap_or_default()
 }
 
 #[test]
@@ -73,10 +85,16 @@ fn a_week_here_and_a_quarter_elsewhere() {
     let items: Vec<Item> = (0..30).map(week_here).collect();
     let steady: Vec<Item> = items[..9].to_vec();
     let plan = run(&policy(2), &steady, &Pins::default());
-    assert_eq!((plan.delete.clone(), plan.to_confirm), (vec![copy_id(&items[7], 0), copy_id(&items[8], 0)], None));
+    assert_eq!(
+        (plan.delete.clone(), plan.to_confirm),
+        (vec![copy_id(&items[7], 0), copy_id(&items[8], 0)], None)
+    );
     let at_once = run(&policy(2), &items, &Pins::default());
     assert_eq!(at_once.delete.len(), 23);
-    assert_eq!(at_once.to_confirm, Some((storages()[0].clone(), DeletionLimit { going: 23, of: 30 })));
+    assert_eq!(
+        at_once.to_confirm,
+        Some((storages()[0].clone(), DeletionLimit { going: 23, of: 30 }))
+    );
 }
 
 #[test]
@@ -111,7 +129,10 @@ fn a_storage_keeps_its_newest_and_the_last_of_a_schedule_that_is_off() {
     let plan = run(&policy(2), &items, &Pins::default());
     assert_eq!(plan.delete, [copy_id(&items[2], 0), copy_id(&items[5], 0)]);
     assert_eq!(why(&plan, &items[0]), "one of the newest 2 good ones in this storage");
-    assert_eq!(why(&plan, &items[3]), "one of the last 2 in this storage of a schedule that no longer runs");
+    assert_eq!(
+        why(&plan, &items[3]),
+        "one of the last 2 in this storage of a schedule that no longer runs"
+    );
 }
 
 #[test]
@@ -138,7 +159,13 @@ fn an_announced_one_is_due_at_its_time_and_waits_while_the_other_copy_is_in_doub
 
 fn some_place() -> impl Strategy<Value = (bool, Option<i64>, Option<i64>, Option<i64>, bool)> {
     let near = || option::weighted(0.2, -5i64..5);
-    (prop::bool::weighted(0.85), option::weighted(0.6, -40i64..10), near(), near(), prop::bool::weighted(0.1))
+    (
+        prop::bool::weighted(0.85),
+        option::weighted(0.6, -40i64..10),
+        near(),
+        near(),
+        prop::bool::weighted(0.1),
+    )
 }
 
 fn some_item() -> impl Strategy<Value = (Item, Option<prop::sample::Index>)> {
@@ -151,25 +178,42 @@ fn some_item() -> impl Strategy<Value = (Item, Option<prop::sample::Index>)> {
     let lane = prop_oneof![6 => Just(Lane::Good), 1 => Just(Lane::Doubtful), 1 => Just(Lane::Failed), 1 => Just(Lane::Leaving)];
     let places = subsequence(storages().to_vec(), 1..=3);
     let made = (class, lane, any::<bool>(), 0i64..60, 1i64..120, places, vec(some_place(), 3));
-    (made, option::weighted(0.2, any::<prop::sample::Index>())).prop_map(|((class, lane, drilled, ago, days, at, how), parent)| {
-        let created_at = now().plus_days(-ago);
-        let day = |d: Option<i64>| d.map(|d| now().plus_days(d));
-        let of = |(storage, (good, until, leaving, locked, beside)): (&StorageId, (bool, _, _, _, bool))| CopyItem {
-            storage: storage.clone(),
-            good,
-            leaving: day(leaving).filter(|_| good),
-            until: day(until),
-            locked: day(locked),
-            beside,
-        };
-        let places: Vec<CopyItem> = at.iter().zip(how).map(of).collect();
-        let rules = Rules::of(&Retention::days(days), created_at);
-        let storages = places.iter().map(|p| p.storage.clone()).collect();
-        (
-            Item { id: BackupId::new(), class, lane, drilled, created_at, bytes: 1, parent: None, group: None, rules, storages, places },
-            parent,
-        )
-    })
+    (made, option::weighted(0.2, any::<prop::sample::Index>())).prop_map(
+        |((class, lane, drilled, ago, days, at, how), parent)| {
+            let created_at = now().plus_days(-ago);
+            let day = |d: Option<i64>| d.map(|d| now().plus_days(d));
+            let of = |(storage, (good, until, leaving, locked, beside)): (
+                &StorageId,
+                (bool, _, _, _, bool),
+            )| CopyItem {
+                storage: storage.clone(),
+                good,
+                leaving: day(leaving).filter(|_| good),
+                until: day(until),
+                locked: day(locked),
+                beside,
+            };
+            let places: Vec<CopyItem> = at.iter().zip(how).map(of).collect();
+            let rules = Rules::of(&Retention::days(days), created_at);
+            let storages = places.iter().map(|p| p.storage.clone()).collect();
+            (
+                Item {
+                    id: BackupId::new(),
+                    class,
+                    lane,
+                    drilled,
+                    created_at,
+                    bytes: 1,
+                    parent: None,
+                    group: None,
+                    rules,
+                    storages,
+                    places,
+                },
+                parent,
+            )
+        },
+    )
 }
 
 fn catalogue() -> impl Strategy<Value = Vec<Item>> {
@@ -192,9 +236,15 @@ fn goes(plan: &CopyPlan, item: &Item, place: &CopyItem) -> bool {
 /// The state after the plan was carried out, or only the part of it that `done` selects.
 fn after(all: &[Item], plan: &CopyPlan, done: &dyn Fn(usize) -> bool) -> Vec<Item> {
     let all_going: Vec<&CopyId> = plan.delete.iter().chain(&plan.due).collect();
-    let gone: BTreeSet<&CopyId> = all_going.into_iter().enumerate().filter(|(at, _)| done(*at)).map(|(_, id)| id).collect();
+    let gone: BTreeSet<&CopyId> =
+        all_going.into_iter().enumerate().filter(|(at, _)| done(*at)).map(|(_, id)| id).collect();
     let left = |i: &Item| {
-        let places = i.places.iter().filter(|p| !gone.contains(&(i.id.clone(), p.storage.clone()))).cloned().collect();
+        let places = i
+            .places
+            .iter()
+            .filter(|p| !gone.contains(&(i.id.clone(), p.storage.clone())))
+            .cloned()
+            .collect();
         Item { places, ..i.clone() }
     };
     all.iter().map(left).collect()

@@ -1,8 +1,8 @@
 //! Retention for several clusters: a group backup is kept or deleted as a whole.
 //!
-//! Each cluster is planned alone first. Then every member's backup is kept if the backup of another member is. This may
-//! keep older backups that these depend on, so it is repeated until nothing changes. It only ever keeps more, so it
-//! ends.
+//! Each cluster is planned alone first. Then every member's backup is kept if the backup of another
+//! member is. This may keep older backups that these depend on, so it is repeated until nothing
+//! changes. It only ever keeps more, so it ends.
 
 use crate::backups::retention::{Clock, Item, Kept, Pins, Plan, Policy, plan};
 use mainstay_model::GroupBackupId;
@@ -14,8 +14,8 @@ pub struct Asked<'a> {
     pub policy: &'a Policy,
     pub catalogue: &'a [Item],
     pub pins: &'a Pins,
-    /// Whether a user has confirmed the deletions. Without it, a plan that needs a confirmation deletes nothing, and so
-    /// keeps the other members' backups too.
+    /// Whether a user has confirmed the deletions. Without it, a plan that needs a confirmation
+    /// deletes nothing, and so keeps the other members' backups too.
     pub confirmed: bool,
 }
 
@@ -24,7 +24,8 @@ pub fn together(asked: &[Asked], clock: Clock) -> Vec<Plan> {
     let mut staying: BTreeSet<GroupBackupId> = BTreeSet::new();
     loop {
         let plans: Vec<Plan> = asked.iter().map(|a| planned(a, &staying, clock)).collect();
-        let now: BTreeSet<GroupBackupId> = asked.iter().zip(&plans).flat_map(|(a, p)| stay(a, p)).collect();
+        let now: BTreeSet<GroupBackupId> =
+            asked.iter().zip(&plans).flat_map(|(a, p)| stay(a, p)).collect();
         if now.is_subset(&staying) {
             return plans;
         }

@@ -27,8 +27,13 @@ fn storages() -> &'static [StorageId; 2] {
 
 /// The second schedule is disabled.
 fn policy(min_keep: u32) -> Policy {
-    let facts = |on| ScheduleFacts { name: "nightly".into(), time_zone: "Europe/Berlin".into(), enabled: on };
-    let schedules = [(schedules()[0].clone(), facts(true)), (schedules()[1].clone(), facts(false))].into();
+    let facts = |on| ScheduleFacts {
+        name: "nightly".into(),
+        time_zone: "Europe/Berlin".into(),
+        enabled: on,
+    };
+    let schedules =
+        [(schedules()[0].clone(), facts(true)), (schedules()[1].clone(), facts(false))].into();
     Policy { min_keep, schedules, ..Policy::default() }
 }
 
@@ -47,23 +52,15 @@ fn lane() -> impl Strategy<Value = Lane> {
 }
 
 fn gfs() -> impl Strategy<Value = Gfs> {
-    (0u32..4, 0u32..4, 0u32..3, 0u32..3, 0u32..2).prop_map(|(hourly, daily, weekly, monthly, yearly)| Gfs {
-        hourly,
-        daily,
-        weekly,
-        monthly,
-        yearly,
-    })
+    (0u32..4, 0u32..4, 0u32..3, 0u32..3, 0u32..2).prop_map(
+        |(hourly, daily, weekly, monthly, yearly)| Gfs { hourly, daily, weekly, monthly, yearly },
+    )
 }
 
 fn rules() -> impl Strategy<Value = Rules> {
     let until = option::of((0i64..1100).prop_map(|h| Time::from_micros(START + h * HOUR)));
-    (until, option::of(0u32..4), option::of(gfs()), option::of(0u64..300)).prop_map(|(until, keep_last, gfs, max_bytes)| Rules {
-        until,
-        keep_last,
-        gfs,
-        max_bytes,
-    })
+    (until, option::of(0u32..4), option::of(gfs()), option::of(0u64..300))
+        .prop_map(|(until, keep_last, gfs, max_bytes)| Rules { until, keep_last, gfs, max_bytes })
 }
 
 /// A backup of any age and kind; some depend on an earlier one.
@@ -227,7 +224,8 @@ proptest! {
         let with = planned(&policy(2), &all);
         for id in with.going().difference(&alone.going()) {
             let item = all.iter().find(|i| &&i.id == id).unwrap();
-            // A chain is deleted with its newest backup, which may be newer than the one it ends in.
+            // A chain is deleted with its newest backup, which may be newer than the one it ends
+            // in.
             let newer = (item.created_at, &item.id) > (extra.created_at, &extra.id);
             prop_assert!(!newer, "{:?} costs {:?}", extra, item);
         }
@@ -327,7 +325,8 @@ proptest! {
                     needed |= items.iter().any(|i| i.parent.as_ref() == Some(&item.id) && kept(&i.id));
                 }
             }
-            // No member's backup is deleted while another one stays, even if only until a user has confirmed.
+            // No member's backup is deleted while another one stays, even if only until a user has
+            // confirmed.
             let stays = of.iter().any(|(lane, why, waits)| *lane != Lane::Leaving && (why.is_some() || *waits));
             prop_assert!(!stays || of.iter().all(|(_, why, _)| why.is_some()), "{of:?}");
             // At least one of them has its own reason to stay, or a kept backup depends on it.
@@ -352,15 +351,21 @@ proptest! {
     }
 }
 
-/// Makes some of the backups members of group backups: at most one of each cluster, each in one group backup.
-fn grouped(mut all: Vec<Vec<Item>>, parts: &[Vec<prop::sample::Index>]) -> (Vec<Vec<Item>>, Vec<GroupBackupId>) {
+/// Makes some of the backups members of group backups: at most one of each cluster, each in one
+/// group backup.
+fn grouped(
+    mut all: Vec<Vec<Item>>,
+    parts: &[Vec<prop::sample::Index>],
+) -> (Vec<Vec<Item>>, Vec<GroupBackupId>) {
     let mut groups = vec![];
     for part in parts {
         let group = GroupBackupId::new();
         for (items, at) in all.iter_mut().zip(part).filter(|(items, _)| !items.is_empty()) {
             let at = at.index(items.len());
             let item = &mut items[at];
-            if item.group.is_none() && matches!(item.lane, Lane::Good | Lane::Doubtful | Lane::Leaving) {
+            if item.group.is_none()
+                && matches!(item.lane, Lane::Good | Lane::Doubtful | Lane::Leaving)
+            {
                 item.group = Some(group.clone());
             }
         }

@@ -1,4 +1,5 @@
-//! Applies the retention rules to backups that are counted together (a `Class`) and have the same state (a `Lane`).
+//! Applies the retention rules to backups that are counted together (a `Class`) and have the same
+//! state (a `Lane`).
 
 use crate::backups::retention::words::{Gone, Kept, Period};
 use jiff::{Timestamp, civil, tz::TimeZone};
@@ -88,7 +89,12 @@ impl Rules {
     /// The rules of `retention` for a backup made at `created_at`.
     pub fn of(retention: &Retention, created_at: Time) -> Rules {
         let until = retention.days.map(|d| created_at.plus_days(d));
-        Rules { until, keep_last: retention.keep_last, gfs: retention.gfs, max_bytes: retention.max_bytes }
+        Rules {
+            until,
+            keep_last: retention.keep_last,
+            gfs: retention.gfs,
+            max_bytes: retention.max_bytes,
+        }
     }
 
     pub fn until(time: Option<Time>) -> Rules {
@@ -136,9 +142,14 @@ impl Item {
     }
 }
 
-/// The reason to keep each of `items`, which are of one class and lane, newest first. Backups that are not kept do not
-/// count, so it makes no difference whether they are already deleted.
-pub(crate) fn apply(items: &[&Item], lane: Lane, time_zone: Option<&str>, now: Time) -> Vec<Option<Kept>> {
+/// The reason to keep each of `items`, which are of one class and lane, newest first. Backups that
+/// are not kept do not count, so it makes no difference whether they are already deleted.
+pub(crate) fn apply(
+    items: &[&Item],
+    lane: Lane,
+    time_zone: Option<&str>,
+    now: Time,
+) -> Vec<Option<Kept>> {
     let mut zone = Zone::new(time_zone);
     let generations = items.iter().any(|i| i.rules.gfs.is_some());
     let mut buckets = Buckets::default();
@@ -163,7 +174,10 @@ pub(crate) fn apply(items: &[&Item], lane: Lane, time_zone: Option<&str>, now: T
 }
 
 fn in_time(item: &Item, now: Time) -> Option<Kept> {
-    item.rules.until.filter(|t| *t > now).map(|until| Kept::Until { until, days: days(item.created_at, until) })
+    item.rules
+        .until
+        .filter(|t| *t > now)
+        .map(|until| Kept::Until { until, days: days(item.created_at, until) })
 }
 
 /// The number of days, if it is a whole one.
@@ -189,7 +203,8 @@ fn good(item: &Item, rank: u32, bytes: u64, place: Option<&Place>, now: Time) ->
 
 /// The longest period counts.
 fn generation(gfs: Gfs, place: &Place) -> Option<Kept> {
-    let fits = |(period, bucket): (Period, &Bucket)| bucket.is_new && bucket.ordinal < period.count(gfs);
+    let fits =
+        |(period, bucket): (Period, &Bucket)| bucket.is_new && bucket.ordinal < period.count(gfs);
     let found = Period::ALL.into_iter().zip(&place.0).rev().find(|pair| fits(*pair));
     found.map(|(period, _)| Kept::Generation(period, period.count(gfs)))
 }
@@ -207,7 +222,8 @@ fn failed(item: &Item, rank: u32, now: Time) -> Option<Kept> {
     in_time(item, now).or_else(|| newest(item, rank).map(Kept::KeepLastFailed)).or_else(looked_into)
 }
 
-/// A time zone, loaded when it is first needed. An unknown one is replaced by UTC, which only shifts the days.
+/// A time zone, loaded when it is first needed. An unknown one is replaced by UTC, which only
+/// shifts the days.
 struct Zone<'a> {
     name: Option<&'a str>,
     zone: Option<TimeZone>,
@@ -221,11 +237,14 @@ impl<'a> Zone<'a> {
     fn wall(&mut self, time: Time) -> civil::DateTime {
         let look_up = || self.name.and_then(|n| TimeZone::get(n).ok()).unwrap_or(TimeZone::UTC);
         let zone = self.zone.get_or_insert_with(look_up);
-        zone.to_datetime(Timestamp::from_microsecond(time.micros()).unwrap_or(Timestamp::UNIX_EPOCH))
+        zone.to_datetime(
+            Timestamp::from_microsecond(time.micros()).unwrap_or(Timestamp::UNIX_EPOCH),
+        )
     }
 }
 
-/// The last bucket of each period. Backups are visited from the newest to the oldest, so a bucket never returns.
+/// The last bucket of each period. Backups are visited from the newest to the oldest, so a bucket
+/// never returns.
 #[derive(Default)]
 struct Buckets([Option<Bucket>; 5]);
 

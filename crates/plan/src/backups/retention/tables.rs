@@ -34,7 +34,9 @@ fn reasons(policy: &Policy, items: &[Item], now: &str) -> Vec<String> {
     let plan = run(policy, items, now);
     let kept: HashMap<_, _> = plan.keep.into_iter().collect();
     let gone: HashMap<_, _> = plan.delete.into_iter().collect();
-    let say = |i: &Item| kept.get(&i.id).map_or_else(|| format!("({})", gone[&i.id]), ToString::to_string);
+    let say = |i: &Item| {
+        kept.get(&i.id).map_or_else(|| format!("({})", gone[&i.id]), ToString::to_string)
+    };
     items.iter().map(say).collect()
 }
 
@@ -51,7 +53,8 @@ fn zoned(zone: &str) -> (ScheduleId, Policy) {
 #[test]
 fn days_count_from_the_making() {
     let days = |d| made(d, Class::Manual, &Retention::days(7));
-    let items = [days("2026-01-01T03:00:00Z"), days("2026-01-02T03:00:00Z"), days("2026-01-09T03:00:00Z")];
+    let items =
+        [days("2026-01-01T03:00:00Z"), days("2026-01-02T03:00:00Z"), days("2026-01-09T03:00:00Z")];
     let said = reasons(&one(), &items, "2026-01-08T03:00:00Z");
     assert_eq!(said[0], "(it expired at 2026-01-08T03:00:00.000000Z)");
     assert_eq!(said[1], "7 days, until 2026-01-09T03:00:00.000000Z");
@@ -60,16 +63,21 @@ fn days_count_from_the_making() {
 #[test]
 fn a_week_without_backups_costs_none_of_the_last_two() {
     let days = |d| made(d, Class::Manual, &Retention::days(7));
-    let items = [days("2026-01-01T03:00:00Z"), days("2026-01-02T03:00:00Z"), days("2026-01-03T03:00:00Z")];
+    let items =
+        [days("2026-01-01T03:00:00Z"), days("2026-01-02T03:00:00Z"), days("2026-01-03T03:00:00Z")];
     let said = reasons(&Policy::default(), &items, "2027-01-01T00:00:00Z");
     assert!(said[0].starts_with('('), "{said:?}");
-    assert_eq!(said[1..], ["one of the newest 2 good backups, which are always kept", "newest good backup"]);
+    assert_eq!(
+        said[1..],
+        ["one of the newest 2 good backups, which are always kept", "newest good backup"]
+    );
 }
 
 #[test]
 fn the_newest_n_are_completed_ones_and_as_many_failed() {
     let rule = Retention { keep_last: Some(1), ..Retention::default() };
-    let mut items: Vec<Item> = (1..=4).map(|d| made(&format!("2026-01-0{d}T03:00:00Z"), Class::Manual, &rule)).collect();
+    let mut items: Vec<Item> =
+        (1..=4).map(|d| made(&format!("2026-01-0{d}T03:00:00Z"), Class::Manual, &rule)).collect();
     items[1].lane = Lane::Failed;
     items[3].lane = Lane::Failed;
     assert_eq!(
@@ -87,33 +95,56 @@ fn the_newest_n_are_completed_ones_and_as_many_failed() {
 fn generations_end_at_midnight_on_the_schedules_wall() {
     let rule = Retention { gfs: Some(Gfs { daily: 2, ..Gfs::default() }), ..Retention::default() };
     // 23:30Z on the first is 00:30 on the second in Berlin.
-    let times = ["2026-01-01T12:00:00Z", "2026-01-01T22:30:00Z", "2026-01-01T23:30:00Z", "2026-01-02T12:00:00Z"];
-    for (zone, wanted) in [("Europe/Berlin", [false, true, false, true]), ("UTC", [false, false, true, true])] {
+    let times = [
+        "2026-01-01T12:00:00Z",
+        "2026-01-01T22:30:00Z",
+        "2026-01-01T23:30:00Z",
+        "2026-01-02T12:00:00Z",
+    ];
+    for (zone, wanted) in
+        [("Europe/Berlin", [false, true, false, true]), ("UTC", [false, false, true, true])]
+    {
         let (id, policy) = zoned(zone);
-        let items: Vec<_> = times.iter().map(|t| made(t, Class::Schedule(id.clone()), &rule)).collect();
+        let items: Vec<_> =
+            times.iter().map(|t| made(t, Class::Schedule(id.clone()), &rule)).collect();
         let plan = run(&policy, &items, "2026-01-03T00:00:00Z");
         let kept = plan.kept();
-        assert_eq!(items.iter().map(|i| kept.contains(&i.id)).collect::<Vec<_>>(), wanted, "{zone}");
+        assert_eq!(
+            items.iter().map(|i| kept.contains(&i.id)).collect::<Vec<_>>(),
+            wanted,
+            "{zone}"
+        );
     }
 }
 
 #[test]
 fn grandfather_father_son_over_two_years() {
     let (id, policy) = zoned("UTC");
-    let rule = Retention { gfs: Some(Gfs { hourly: 0, daily: 7, weekly: 4, monthly: 12, yearly: 2 }), ..Retention::default() };
+    let rule = Retention {
+        gfs: Some(Gfs { hourly: 0, daily: 7, weekly: 4, monthly: 12, yearly: 2 }),
+        ..Retention::default()
+    };
     let first = at("2024-01-01T03:00:00Z");
-    let items: Vec<Item> = (0..730).map(|d| made(&first.plus_days(d).to_string(), Class::Schedule(id.clone()), &rule)).collect();
+    let items: Vec<Item> = (0..730)
+        .map(|d| made(&first.plus_days(d).to_string(), Class::Schedule(id.clone()), &rule))
+        .collect();
     let now = first.plus_days(730).to_string();
     let plan = run(&policy, &items, &now);
-    let count = |p| plan.keep.iter().filter(|(_, k)| matches!(k, Kept::Generation(of, _) if *of == p)).count();
+    let count = |p| {
+        plan.keep.iter().filter(|(_, k)| matches!(k, Kept::Generation(of, _) if *of == p)).count()
+    };
     // The longest period names a backup: the newest one is that of the year.
-    assert_eq!((count(Period::Year), count(Period::Month), count(Period::Week), count(Period::Day)), (2, 11, 3, 5));
+    assert_eq!(
+        (count(Period::Year), count(Period::Month), count(Period::Week), count(Period::Day)),
+        (2, 11, 3, 5)
+    );
 }
 
 #[test]
 fn the_newest_that_fit_into_a_size_stay() {
     let rule = Retention { max_bytes: Some(25), ..Retention::default() };
-    let items: Vec<Item> = (1..=4).map(|d| made(&format!("2026-01-0{d}T03:00:00Z"), Class::Manual, &rule)).collect();
+    let items: Vec<Item> =
+        (1..=4).map(|d| made(&format!("2026-01-0{d}T03:00:00Z"), Class::Manual, &rule)).collect();
     let plan = run(&one(), &items, "2026-01-05T00:00:00Z");
     assert_eq!(plan.going(), [&items[0].id, &items[1].id].into());
 }
@@ -131,7 +162,8 @@ fn failures_without_a_rule_are_kept_a_week() {
 #[test]
 fn a_newer_one_in_doubt_stays_beside_the_last_good() {
     let days = |d| made(d, Class::Manual, &Retention::days(1));
-    let mut items = [days("2026-01-01T03:00:00Z"), days("2026-01-02T03:00:00Z"), days("2026-01-03T03:00:00Z")];
+    let mut items =
+        [days("2026-01-01T03:00:00Z"), days("2026-01-02T03:00:00Z"), days("2026-01-03T03:00:00Z")];
     (items[1].lane, items[2].lane) = (Lane::Doubtful, Lane::Doubtful);
     let said = reasons(&one(), &items, "2026-02-01T00:00:00Z");
     assert!(said[0].contains("newest good backup"), "{said:?}");

@@ -53,17 +53,27 @@ impl Kept {
             Kept::Until { until, days: Some(days) } => format!("{days} days{of}, until {until}"),
             Kept::Until { until, days: None } => format!("kept until {until}"),
             Kept::KeepLast(n) => format!("one of the newest {n}{of}"),
-            Kept::KeepLastFailed(n) => format!("one of the newest {n} failed{of}: kept so that you can investigate the failure"),
-            Kept::Generation(period, n) => format!("newest of its {}{of}, {n} of them are kept", period.noun()),
+            Kept::KeepLastFailed(n) => format!(
+                "one of the newest {n} failed{of}: kept so that you can investigate the failure"
+            ),
+            Kept::Generation(period, n) => {
+                format!("newest of its {}{of}, {n} of them are kept", period.noun())
+            }
             Kept::MaxBytes(n) => format!("within the newest {n} bytes{of}"),
             Kept::Bin(Some(until)) => format!("in the recycle bin, until {until}"),
             Kept::Final(Some(until)) => format!("final, until {until}"),
-            Kept::MinKeep(n) => format!("one of the newest {n} good backups, which are always kept"),
+            Kept::MinKeep(n) => {
+                format!("one of the newest {n} good backups, which are always kept")
+            }
             Kept::LastOfIdle(n) => format!("one of the last {n} of a schedule that no longer runs"),
             Kept::Window(from) => format!("base backup for point-in-time recovery since {from}"),
-            Kept::Locked(until) => format!("locked until {until}; its storage does not allow deleting it before then"),
+            Kept::Locked(until) => {
+                format!("locked until {until}; its storage does not allow deleting it before then")
+            }
             Kept::NeededBy(child) => format!("needed by {child}"),
-            Kept::PartOf(group) => format!("part of group backup {group}, which is kept as a whole"),
+            Kept::PartOf(group) => {
+                format!("part of group backup {group}, which is kept as a whole")
+            }
             Kept::Clock(why) => format!("nothing is deleted now: {why}"),
             plain => plain.plain().into(),
         }
@@ -82,7 +92,9 @@ impl Kept {
             Kept::NewestDrilled => "newest backup that passed a restore test",
             Kept::NewestDoubtful => "newest backup that can be restored, although it is suspicious",
             Kept::Frozen => "nothing is deleted until a restore test passes: the last one failed",
-            Kept::Suspended(_) => "deletions are suspended: the backups in its storage do not match Mainstay's list",
+            Kept::Suspended(_) => {
+                "deletions are suspended: the backups in its storage do not match Mainstay's list"
+            }
             _ => "kept until deleted",
         }
     }
@@ -116,7 +128,11 @@ impl fmt::Display for Gone {
         if self.gfs && !self.failed {
             parts.push("no hourly, daily, weekly, monthly or yearly rule keeps it".into());
         }
-        parts.extend(self.max_bytes.filter(|_| !self.failed).map(|n| format!("it exceeds the newest {n} bytes")));
+        parts.extend(
+            self.max_bytes
+                .filter(|_| !self.failed)
+                .map(|n| format!("it exceeds the newest {n} bytes")),
+        );
         if parts.is_empty() {
             parts.push("the time to investigate the failure is over".into());
         }
@@ -134,7 +150,8 @@ pub enum Period {
 }
 
 impl Period {
-    pub const ALL: [Period; 5] = [Period::Hour, Period::Day, Period::Week, Period::Month, Period::Year];
+    pub const ALL: [Period; 5] =
+        [Period::Hour, Period::Day, Period::Week, Period::Month, Period::Year];
 
     pub fn noun(self) -> &'static str {
         match self {

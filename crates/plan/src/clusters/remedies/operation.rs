@@ -8,7 +8,10 @@ use mainstay_model::{
 
 pub(super) fn retry(holder: &Holder) -> Option<Remedy> {
     let command = format!("operation retry {}", holder.id);
-    let retry = holder.choices.may_retry.then(|| decision(holder, RemedyAction::Retry, "Retry", command))?;
+    let retry = holder
+        .choices
+        .may_retry
+        .then(|| decision(holder, RemedyAction::Retry, "Retry", command))?;
     Some(if holder.replaces_data { with_unknown_loss(retry) } else { retry })
 }
 
@@ -16,22 +19,39 @@ pub(super) fn abandon(holder: &Holder) -> Option<Remedy> {
     if !holder.choices.may_abandon {
         return None;
     }
-    let abandon = decision(holder, RemedyAction::Abandon, "Abandon", format!("operation abandon {}", holder.id));
+    let abandon = decision(
+        holder,
+        RemedyAction::Abandon,
+        "Abandon",
+        format!("operation abandon {}", holder.id),
+    );
     // The cluster is closed afterwards, until a user chooses which data counts.
     Some(if holder.choices.is_diverged { with_unknown_loss(abandon) } else { abandon })
 }
 
-/// An operation stops nodes on purpose, so its end is only suggested if a node has been unhealthy for long.
+/// An operation stops nodes on purpose, so its end is only suggested if a node has been unhealthy
+/// for long.
 pub(super) fn running(facts: &Facts, holder: &Holder) -> Vec<Remedy> {
     let id = &holder.id;
-    let wait = Remedy { until: Some(holder.deadline), ..decision(holder, RemedyAction::Wait, "Wait for", format!("operation watch {id}")) };
-    let is_overdue = |node: &NodeFacts| node.unhealthy_since.is_some_and(|since| facts.now.seconds_since(since) > facts.settle_seconds);
+    let wait = Remedy {
+        until: Some(holder.deadline),
+        ..decision(holder, RemedyAction::Wait, "Wait for", format!("operation watch {id}"))
+    };
+    let is_overdue = |node: &NodeFacts| {
+        node.unhealthy_since
+            .is_some_and(|since| facts.now.seconds_since(since) > facts.settle_seconds)
+    };
     if !facts.nodes.iter().any(|node| node.silent_host.is_some() || is_overdue(node)) {
         return vec![wait];
     }
     let end = match holder.choices.may_cancel && !holder.is_rolling_back {
         true => decision(holder, RemedyAction::Cancel, "Cancel", format!("operation cancel {id}")),
-        false => decision(holder, RemedyAction::ForceCancel, "Interrupt", format!("operation cancel {id} --force")),
+        false => decision(
+            holder,
+            RemedyAction::ForceCancel,
+            "Interrupt",
+            format!("operation cancel {id} --force"),
+        ),
     };
     vec![wait, end]
 }
@@ -44,5 +64,11 @@ fn decision(holder: &Holder, action: RemedyAction, verb: &str, command: String) 
         _ => "running",
     };
     let reason = format!("the operation \"{what}\" is {state}");
-    remedy(action, Some(holder.id.as_str()), format!("{verb} the operation \"{what}\""), &reason, Some(command))
+    remedy(
+        action,
+        Some(holder.id.as_str()),
+        format!("{verb} the operation \"{what}\""),
+        &reason,
+        Some(command),
+    )
 }

@@ -24,31 +24,54 @@ pub(super) fn interrupted(facts: &Facts) -> Vec<Remedy> {
     let reason = "an operation was abandoned halfway";
     let undo = facts.abandoned_restore.iter().map(|id| {
         let title = "Return to the data from before the restore".into();
-        with_unknown_loss(remedy(RemedyAction::UndoRestore, Some(id.as_str()), title, reason, Some(format!("restore undo {id}"))))
+        with_unknown_loss(remedy(
+            RemedyAction::UndoRestore,
+            Some(id.as_str()),
+            title,
+            reason,
+            Some(format!("restore undo {id}")),
+        ))
     });
-    let mut with_data: Vec<_> = facts.nodes.iter().filter(|node| node.silent_host.is_none() && !node.seen.lacks_data()).collect();
+    let mut with_data: Vec<_> = facts
+        .nodes
+        .iter()
+        .filter(|node| node.silent_host.is_none() && !node.seen.lacks_data())
+        .collect();
     with_data.sort_by_key(|node| !node.accepts_writes());
-    undo.chain(with_data.into_iter().map(|node| facts.promote(node, reason))).chain(from_elsewhere(facts, reason)).collect()
+    undo.chain(with_data.into_iter().map(|node| facts.promote(node, reason)))
+        .chain(from_elsewhere(facts, reason))
+        .collect()
 }
 
 fn of_primary(facts: &Facts, primary: &NodeFacts) -> Vec<Remedy> {
     let seen = &primary.seen;
     let reason = format!("the primary {}", primary.condition());
-    let mut all = Vec::from_iter(facts.wait(primary, facts.settle_seconds / 2.0, &reason).filter(|_| !seen.lacks_data()));
+    let mut all = Vec::from_iter(
+        facts.wait(primary, facts.settle_seconds / 2.0, &reason).filter(|_| !seen.lacks_data()),
+    );
     if primary.silent_host.is_none() && !seen.lacks_data() && !seen.is_held_back() {
         all.extend(revive(facts, primary, &reason));
     }
     if primary.silent_host.is_some() && feeds_a_replica(facts, primary) {
         return all;
     }
-    let others: Vec<_> = followers(facts, primary).filter(|node| node.silent_host.is_none() && !node.seen.lacks_data()).collect();
+    let others: Vec<_> = followers(facts, primary)
+        .filter(|node| node.silent_host.is_none() && !node.seen.lacks_data())
+        .collect();
     let looks: Vec<_> = others.iter().map(|node| (node.node, &node.seen)).collect();
-    let best = candidate::best(&looks).and_then(|(best, _)| others.iter().find(|node| node.node.id == best.id));
+    let best = candidate::best(&looks)
+        .and_then(|(best, _)| others.iter().find(|node| node.node.id == best.id));
     match best {
         Some(best) => all.push(promote_replica(facts, primary, best, &reason)),
         None => {
-            let stranded = others.iter().filter(|node| matches!(node.seen.state, EngineState::Unknown | EngineState::Starting));
-            all.extend(stranded.filter(|node| !node.node.is_fenced()).map(|node| facts.restart(node, &node.condition())));
+            let stranded = others.iter().filter(|node| {
+                matches!(node.seen.state, EngineState::Unknown | EngineState::Starting)
+            });
+            all.extend(
+                stranded
+                    .filter(|node| !node.node.is_fenced())
+                    .map(|node| facts.restart(node, &node.condition())),
+            );
             all.extend(others.iter().map(|node| facts.promote(node, &reason)));
         }
     }
@@ -67,17 +90,29 @@ fn revive(facts: &Facts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
     }
 }
 
-fn followers<'a>(facts: &'a Facts, primary: &'a NodeFacts) -> impl Iterator<Item = &'a NodeFacts<'a>> {
+fn followers<'a>(
+    facts: &'a Facts,
+    primary: &'a NodeFacts,
+) -> impl Iterator<Item = &'a NodeFacts<'a>> {
     let id = &primary.node.id;
-    facts.nodes.iter().filter(move |node| node.node.id != *id && facts.cluster.primary_of(&node.node.id) == Some(id))
+    facts.nodes.iter().filter(move |node| {
+        node.node.id != *id && facts.cluster.primary_of(&node.node.id) == Some(id)
+    })
 }
 
 fn feeds_a_replica(facts: &Facts, primary: &NodeFacts) -> bool {
-    primary.silent_host.is_some() && followers(facts, primary).any(|node| node.seen.serves() && node.seen.link_up == Some(true))
+    primary.silent_host.is_some()
+        && followers(facts, primary)
+            .any(|node| node.seen.serves() && node.seen.link_up == Some(true))
 }
 
 /// The loss has a beginning if the replica has all that the primary was last known to have.
-fn promote_replica(facts: &Facts, primary: &NodeFacts, replica: &NodeFacts, reason: &str) -> Remedy {
+fn promote_replica(
+    facts: &Facts,
+    primary: &NodeFacts,
+    replica: &NodeFacts,
+    reason: &str,
+) -> Remedy {
     let promote = facts.promote(replica, reason);
     let own = replica.seen.position.as_ref().filter(|_| replica.seen.apply_error.is_none());
     match own.zip(primary.last_position.as_ref()) {
@@ -86,35 +121,62 @@ fn promote_replica(facts: &Facts, primary: &NodeFacts, replica: &NodeFacts, reas
     }
 }
 
-/// For several primaries of which none serves. Those that do not vote can only start if all of them have their data.
+/// For several primaries of which none serves. Those that do not vote can only start if all of them
+/// have their data.
 fn of_members(facts: &Facts) -> Vec<Remedy> {
-    let reachable: Vec<_> = facts.nodes.iter().filter(|node| node.silent_host.is_none() && !node.node.is_fenced()).collect();
+    let reachable: Vec<_> = facts
+        .nodes
+        .iter()
+        .filter(|node| node.silent_host.is_none() && !node.node.is_fenced())
+        .collect();
     let with_data: Vec<_> = reachable.iter().filter(|node| !node.seen.lacks_data()).collect();
-    let Some(last_to_fail) = with_data.iter().max_by_key(|node| node.unhealthy_since) else { return vec![] };
+    let Some(last_to_fail) = with_data.iter().max_by_key(|node| node.unhealthy_since) else {
+        return vec![];
+    };
     let reason = "no node accepts clients";
     let mut all = Vec::from_iter(facts.wait(last_to_fail, facts.settle_seconds / 2.0, reason));
-    let hanging: Vec<_> = with_data.iter().filter(|node| node.seen.state == EngineState::Unknown).collect();
+    let hanging: Vec<_> =
+        with_data.iter().filter(|node| node.seen.state == EngineState::Unknown).collect();
     all.extend(hanging.iter().map(|node| facts.restart(node, &node.condition())));
     if hanging.is_empty() {
         all.push(facts.start(reason));
     }
     if !facts.votes {
-        let is_in_the_way = |node: &&&NodeFacts| node.seen.lacks_data() || node.seen.state != EngineState::Stopped;
-        all.extend(reachable.iter().filter(is_in_the_way).map(|node| facts.remove(node, &node.condition())));
+        let is_in_the_way =
+            |node: &&&NodeFacts| node.seen.lacks_data() || node.seen.state != EngineState::Stopped;
+        all.extend(
+            reachable
+                .iter()
+                .filter(is_in_the_way)
+                .map(|node| facts.remove(node, &node.condition())),
+        );
     }
     all
 }
 
 fn from_elsewhere(facts: &Facts, reason: &str) -> Vec<Remedy> {
     let name = &facts.cluster.name;
-    let mut all: Vec<_> = facts.restore_points.iter().map(|point| restore(facts, point, reason)).collect();
+    let mut all: Vec<_> =
+        facts.restore_points.iter().map(|point| restore(facts, point, reason)).collect();
     if facts.nodes.iter().all(|node| node.seen.lacks_data()) {
         let reason = "no node has data";
         if facts.nodes.iter().any(|node| node.seen.is_data_lost) {
-            all.push(remedy(RemedyAction::Manual, None, "Mount the volume with the data, if it still exists".into(), reason, None));
+            all.push(remedy(
+                RemedyAction::Manual,
+                None,
+                "Mount the volume with the data, if it still exists".into(),
+                reason,
+                None,
+            ));
         }
         let title = format!("Start {name} empty, and give up all of its data");
-        all.push(with_unknown_loss(remedy(RemedyAction::StartEmpty, None, title, reason, Some(format!("cluster start {name} --empty")))));
+        all.push(with_unknown_loss(remedy(
+            RemedyAction::StartEmpty,
+            None,
+            title,
+            reason,
+            Some(format!("cluster start {name} --empty")),
+        )));
     }
     all
 }
@@ -123,6 +185,16 @@ fn restore(facts: &Facts, point: &RestorePoint, reason: &str) -> Remedy {
     let RestorePoint { backup, until, as_of } = point;
     let option = until.map(|until| format!(" --until {until}")).unwrap_or_default();
     let command = format!("restore run {backup} --to {}{option}", facts.cluster.name);
-    let title = if until.is_some() { "Restore to the end of the WAL archive".into() } else { format!("Restore backup {backup}") };
-    with_loss_after(*as_of, Remedy { until: *until, ..remedy(RemedyAction::Restore, Some(backup.as_str()), title, reason, Some(command)) })
+    let title = if until.is_some() {
+        "Restore to the end of the WAL archive".into()
+    } else {
+        format!("Restore backup {backup}")
+    };
+    with_loss_after(
+        *as_of,
+        Remedy {
+            until: *until,
+            ..remedy(RemedyAction::Restore, Some(backup.as_str()), title, reason, Some(command))
+        },
+    )
 }

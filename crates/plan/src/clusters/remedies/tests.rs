@@ -16,17 +16,28 @@ struct Case {
     is_rolling_back: bool,
 }
 
-const ALL: Choices = Choices { may_cancel: true, may_retry: true, may_abandon: true, would_give_way: true, is_diverged: false };
+const ALL: Choices = Choices {
+    may_cancel: true,
+    may_retry: true,
+    may_abandon: true,
+    would_give_way: true,
+    is_diverged: false,
+};
 
 fn case(states: &[EngineState]) -> Case {
     let one = |(n, state): (usize, &EngineState)| {
         let made = node(if n == 0 { NodeRole::Primary } else { NodeRole::Replica }, None, *state);
         let link_up = (n > 0).then_some(states[0] == Ready);
-        let seen = Observed { link_up, position: Some(Position::in_bytes("h", "", 9)), ..made.seen };
+        let seen =
+            Observed { link_up, position: Some(Position::in_bytes("h", "", 9)), ..made.seen };
         (Node { name: format!("n{}", n + 1), ..made.node }, seen)
     };
     let nodes: Vec<_> = states.iter().enumerate().map(one).collect();
-    let cluster = Cluster { primary: Some(nodes[0].0.id.clone()), mode: Mode::PrimaryReplica, ..cluster("running", None) };
+    let cluster = Cluster {
+        primary: Some(nodes[0].0.id.clone()),
+        mode: Mode::PrimaryReplica,
+        ..cluster("running", None)
+    };
     Case { cluster, nodes, silent: None, unhealthy_for: 100, holder: None, is_rolling_back: false }
 }
 
@@ -41,8 +52,13 @@ impl Case {
         let node = |n: usize| NodeFacts {
             node: &self.nodes[n].0,
             seen: self.nodes[n].1.clone(),
-            coverage: if n == 0 || self.nodes[n].1.is_ahead { Coverage::Unknown(String::new()) } else { Coverage::Covered },
-            silent_host: (self.silent == Some(n)).then(|| SilentHost { name: "h".into(), has_other_clusters: false }),
+            coverage: if n == 0 || self.nodes[n].1.is_ahead {
+                Coverage::Unknown(String::new())
+            } else {
+                Coverage::Covered
+            },
+            silent_host: (self.silent == Some(n))
+                .then(|| SilentHost { name: "h".into(), has_other_clusters: false }),
             unhealthy_since: Some(at(100 - self.unhealthy_for)),
             last_position: Some((Position::in_bytes("h", "", 9), at(0))),
         };
@@ -63,14 +79,25 @@ impl Case {
             nodes: (0..self.nodes.len()).map(node).collect(),
             votes: false,
             holder: self.holder.map(holder),
-            restore_points: vec![RestorePoint { backup: BackupId::new(), until: None, as_of: at(0) }],
+            restore_points: vec![RestorePoint {
+                backup: BackupId::new(),
+                until: None,
+                as_of: at(0),
+            }],
             abandoned_restore: None,
             settle_seconds: 60.0,
             now: at(100),
         };
         let word = |remedy: &Remedy| {
-            let target = remedy.target.as_ref().filter(|target| target.len() < 3).map(|target| format!(":{target}")).unwrap_or_default();
-            let loss = [(RemedyLoss::After, "!"), (RemedyLoss::Unknown, "?")].into_iter().find(|(loss, _)| *loss == remedy.loss);
+            let target = remedy
+                .target
+                .as_ref()
+                .filter(|target| target.len() < 3)
+                .map(|target| format!(":{target}"))
+                .unwrap_or_default();
+            let loss = [(RemedyLoss::After, "!"), (RemedyLoss::Unknown, "?")]
+                .into_iter()
+                .find(|(loss, _)| *loss == remedy.loss);
             format!("{:?}{target}{}", remedy.action, loss.map_or("", |(_, mark)| mark))
         };
         candidates(&facts).iter().map(word).collect::<Vec<_>>().join(" ")
@@ -81,16 +108,29 @@ impl Case {
 fn a_cluster_that_serves_gets_its_replicas_back() {
     for (case, expected) in [
         (case(&[Ready, Ready]), ""),
-        (case(&[Ready, Crashed]).with(|c| c.unhealthy_for = 5), "Wait:n2 Start Resync:n2 RemoveNode:n2"),
+        (
+            case(&[Ready, Crashed]).with(|c| c.unhealthy_for = 5),
+            "Wait:n2 Start Resync:n2 RemoveNode:n2",
+        ),
         (case(&[Ready, Unknown]), "RestartNode:n2 Resync:n2 RemoveNode:n2"),
         (case(&[Ready, Unknown]).with(|c| c.cluster.mode = Mode::MultiPrimary), "RestartNode:n2"),
-        (case(&[Ready, Stopped]).with(|c| c.nodes[1].0.phase = Some(NodeStatus::Fenced)), "Rewind:n2 Resync:n2"),
-        (case(&[Ready, Stopped]).with(|c| c.nodes[1].1.is_data_lost = true), "Resync:n2 RemoveNode:n2"),
         (
-            case(&[Ready, Stopped]).with(|c| (c.nodes[1].1.is_data_lost, c.holder) = (true, Some((true, ALL)))),
+            case(&[Ready, Stopped]).with(|c| c.nodes[1].0.phase = Some(NodeStatus::Fenced)),
+            "Rewind:n2 Resync:n2",
+        ),
+        (
+            case(&[Ready, Stopped]).with(|c| c.nodes[1].1.is_data_lost = true),
+            "Resync:n2 RemoveNode:n2",
+        ),
+        (
+            case(&[Ready, Stopped])
+                .with(|c| (c.nodes[1].1.is_data_lost, c.holder) = (true, Some((true, ALL)))),
             "Resync:n2 Retry Abandon RemoveNode:n2",
         ),
-        (case(&[Ready, Ready]).with(|c| c.nodes[1].1.is_ahead = true), "Promote:n2? RemoveNode:n2?"),
+        (
+            case(&[Ready, Ready]).with(|c| c.nodes[1].1.is_ahead = true),
+            "Promote:n2? RemoveNode:n2?",
+        ),
         (case(&[Ready, Unknown]).with(|c| c.silent = Some(1)), "Manual:h RemoveHost:h"),
         (case(&[Ready, Ready]).with(|c| c.cluster.setup.is_start_due = true), "Start"),
     ] {
@@ -106,11 +146,25 @@ fn what_keeps_all_writes_comes_before_a_promotion_and_that_before_a_restore() {
         (case(&[Crashed, Ready]), "Start Promote:n2! Restore!"),
         (case(&[Crashed, Ready]).with(behind), "Start Promote:n2? Restore!"),
         (case(&[Starting, Stopped]), "Start RestartNode:n1 Promote:n2? Restore!"),
-        (case(&[Unknown, Ready]).with(|c| c.silent = Some(0)), "Manual:h Promote:n2! Restore! RemoveHost:h?"),
-        (case(&[Unknown, Ready]).with(|c| (c.silent, c.nodes[1].1.link_up) = (Some(0), Some(true))), "Manual:h RemoveHost:h?"),
-        (case(&[Crashed]).with(|c| c.nodes[0].1.is_data_lost = true), "Manual Restore! StartEmpty?"),
+        (
+            case(&[Unknown, Ready]).with(|c| c.silent = Some(0)),
+            "Manual:h Promote:n2! Restore! RemoveHost:h?",
+        ),
+        (
+            case(&[Unknown, Ready])
+                .with(|c| (c.silent, c.nodes[1].1.link_up) = (Some(0), Some(true))),
+            "Manual:h RemoveHost:h?",
+        ),
+        (
+            case(&[Crashed]).with(|c| c.nodes[0].1.is_data_lost = true),
+            "Manual Restore! StartEmpty?",
+        ),
         (case(&[Stopped, Stopped]).with(lose_all), "Restore! StartEmpty?"),
-        (case(&[Stopped, Ready]).with(|c| c.cluster.setup.interrupted_by = Some("promote".into())), "Promote:n1? Promote:n2? Restore!"),
+        (
+            case(&[Stopped, Ready])
+                .with(|c| c.cluster.setup.interrupted_by = Some("promote".into())),
+            "Promote:n1? Promote:n2? Restore!",
+        ),
         (case(&[Stopped, Stopped]).with(|c| c.cluster.mode = Mode::MultiPrimary), "Start Restore!"),
     ] {
         assert_eq!(case.remedies(), expected);
@@ -127,12 +181,18 @@ fn an_operation_is_waited_for_and_ended_only_if_a_node_stays_unhealthy() {
         ((true, ALL), 100, "Retry Start Abandon Restore!"),
         ((true, Choices { is_diverged: true, ..ALL }), 100, "Retry Start Restore! Abandon?"),
     ] {
-        assert_eq!(case(&[Stopped]).with(|c| (c.holder, c.unhealthy_for) = (Some(holder), unhealthy_for)).remedies(), expected);
+        assert_eq!(
+            case(&[Stopped])
+                .with(|c| (c.holder, c.unhealthy_for) = (Some(holder), unhealthy_for))
+                .remedies(),
+            expected
+        );
     }
 }
 
 #[test]
 fn a_rollback_is_not_cancelled_again() {
-    let case = case(&[Stopped]).with(|c| (c.holder, c.is_rolling_back) = (Some((false, ALL)), true));
+    let case =
+        case(&[Stopped]).with(|c| (c.holder, c.is_rolling_back) = (Some((false, ALL)), true));
     assert_eq!(case.remedies(), "Wait ForceCancel");
 }

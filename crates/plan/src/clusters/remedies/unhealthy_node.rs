@@ -11,7 +11,11 @@ pub(super) fn remedies(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
     let name = &node.node.name;
     let seen = &node.seen;
     if facts.cluster.depends_on(&node.node.id) {
-        return seen.trouble.iter().map(|_| facts.restart(node, &format!("a part of {name} does not work"))).collect();
+        return seen
+            .trouble
+            .iter()
+            .map(|_| facts.restart(node, &format!("a part of {name} does not work")))
+            .collect();
     }
     if node.node.is_fenced() {
         return rejoin(facts, node);
@@ -24,7 +28,10 @@ pub(super) fn remedies(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
         return vec![facts.promote(node, &reason), facts.remove(node, &reason)];
     }
     if better_copy::is_writable_replica(facts.cluster.role_of(&node.node.id), node.node, seen) {
-        return vec![facts.remove(node, &format!("{name} accepts writes of its own; {}", better_copy::how_to_save_writes(name)))];
+        return vec![facts.remove(
+            node,
+            &format!("{name} accepts writes of its own; {}", better_copy::how_to_save_writes(name)),
+        )];
     }
     if seen.apply_error.is_some() {
         return replace(facts, node, &format!("{name} has stopped applying changes"));
@@ -43,7 +50,8 @@ pub(super) fn remedies(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
     if !matches!(seen.state, EngineState::Stopped | EngineState::Crashed) {
         all.push(facts.restart(node, &reason));
     }
-    // Only the member itself can say whether it has the only copy of some data. Asking one that hangs would outlast the dry run.
+    // Only the member itself can say whether it has the only copy of some data. Asking one that
+    // hangs would outlast the dry run.
     if !(facts.cluster.is_multi_primary() && seen.state == EngineState::Unknown) {
         all.extend(replace(facts, node, &reason));
     }
@@ -54,7 +62,13 @@ fn rejoin(facts: &Facts, node: &NodeFacts) -> Vec<Remedy> {
     let name = &node.node.name;
     let reason = format!("{name} is fenced, as another node has taken over");
     let command = format!("cluster resync {} --node {name} --rewind", facts.cluster.name);
-    let rewind = node.with_its_loss(remedy(RemedyAction::Rewind, Some(name), format!("Make {name} a replica"), &reason, Some(command)));
+    let rewind = node.with_its_loss(remedy(
+        RemedyAction::Rewind,
+        Some(name),
+        format!("Make {name} a replica"),
+        &reason,
+        Some(command),
+    ));
     let can_rewind = !facts.cluster.has_own_failover() && !node.seen.lacks_data();
     can_rewind.then_some(rewind).into_iter().chain([resync(facts, node, &reason)]).collect()
 }
@@ -66,5 +80,11 @@ fn replace(facts: &Facts, node: &NodeFacts, reason: &str) -> Vec<Remedy> {
 fn resync(facts: &Facts, node: &NodeFacts, reason: &str) -> Remedy {
     let name = &node.node.name;
     let command = format!("cluster resync {} --node {name}", facts.cluster.name);
-    node.with_its_loss(remedy(RemedyAction::Resync, Some(name), format!("Rebuild {name}"), reason, Some(command)))
+    node.with_its_loss(remedy(
+        RemedyAction::Resync,
+        Some(name),
+        format!("Rebuild {name}"),
+        reason,
+        Some(command),
+    ))
 }

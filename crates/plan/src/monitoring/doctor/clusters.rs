@@ -16,7 +16,8 @@ fn needs_backups(f: &ClusterFacts) -> bool {
     f.cluster.setup.copy.is_none()
 }
 
-/// A copy that expires is not checked for availability. The checks of security apply to it, as it may hold real data.
+/// A copy that expires is not checked for availability. The checks of security apply to it, as it
+/// may hold real data.
 fn is_temporary(f: &ClusterFacts) -> bool {
     f.cluster.expires_at().is_some()
 }
@@ -43,14 +44,17 @@ pub fn no_schedule(f: &ClusterFacts) -> Option<Gap> {
         return None;
     }
     let Some(paused) = f.schedules.iter().find(|schedule| schedule.group.is_none()) else {
-        return Some(Gap::new("the cluster has no schedule").run_in(f.project, &format!("schedule set {}", f.cluster.name)));
+        return Some(
+            Gap::new("the cluster has no schedule")
+                .run_in(f.project, &format!("schedule set {}", f.cluster.name)),
+        );
     };
     let command = format!("schedule resume {}", schedule_arguments(f, paused));
     Some(Gap::new(format!("the schedule {} is paused", paused.name)).run_in(f.project, &command))
 }
 
-/// It goes by what has arrived off-site. A project without off-site storage, and a cluster without an active schedule, have findings of
-/// their own.
+/// It goes by what has arrived off-site. A project without off-site storage, and a cluster without
+/// an active schedule, have findings of their own.
 pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
     let assessment = f.offsite.as_ref()?;
     let name = &f.cluster.name;
@@ -61,9 +65,13 @@ pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
             let gap = Gap::new(obstacle.reason());
             return Some(match obstacle {
                 Obstacle::NoStorage | Obstacle::NoBackup => gap.run_in(f.project, &use_storage),
-                Obstacle::KitNotSaved => gap.run("mainstay backup control-plane --save-kit control-plane.kit"),
+                Obstacle::KitNotSaved => {
+                    gap.run("mainstay backup control-plane --save-kit control-plane.kit")
+                }
                 Obstacle::OwnBackupMissing => gap.run("mainstay backup control-plane --now"),
-                Obstacle::StorageUnreachable => gap.run_in(f.project, &format!("storage check {}", assessment.storage)),
+                Obstacle::StorageUnreachable => {
+                    gap.run_in(f.project, &format!("storage check {}", assessment.storage))
+                }
             });
         }
     };
@@ -74,11 +82,16 @@ pub fn backups_only_local(f: &ClusterFacts) -> Option<Gap> {
         ("no active schedule writes to an off-site storage", use_storage)
     } else {
         match &assessment.outdated(f.cluster, f.now)?.group {
-            Some(group) if !point.replays_wal => ("its group has no newer backup there", format!("group backup {group}")),
+            Some(group) if !point.replays_wal => {
+                ("its group has no newer backup there", format!("group backup {group}"))
+            }
             _ => ("newer data has not arrived there", use_storage),
         }
     };
-    Some(Gap::new(format!("the off-site restore point is {}: {why}", point.at)).run_in(f.project, &command))
+    Some(
+        Gap::new(format!("the off-site restore point is {}: {why}", point.at))
+            .run_in(f.project, &command),
+    )
 }
 
 pub fn restore_not_tested(f: &ClusterFacts) -> Option<Gap> {
@@ -86,8 +99,10 @@ pub fn restore_not_tested(f: &ClusterFacts) -> Option<Gap> {
         return None;
     }
     Some(match &f.last_backup {
-        Some(backup) => Gap::new("no restore test has passed").run_in(f.project, &format!("backup test {backup}")),
-        None => Gap::new("the cluster has no good backup yet").run_in(f.project, &format!("backup create {}", f.cluster.name)),
+        Some(backup) => Gap::new("no restore test has passed")
+            .run_in(f.project, &format!("backup test {backup}")),
+        None => Gap::new("the cluster has no good backup yet")
+            .run_in(f.project, &format!("backup create {}", f.cluster.name)),
     })
 }
 
@@ -105,7 +120,10 @@ pub fn no_allow_list(f: &ClusterFacts) -> Option<Gap> {
         return None;
     }
     let detail = format!("the endpoint {} has no allow-list", f.cluster.read_write);
-    Some(Gap::new(detail).run_in(f.project, &format!("cluster allow {} --set NETWORK", f.cluster.name)))
+    Some(
+        Gap::new(detail)
+            .run_in(f.project, &format!("cluster allow {} --set NETWORK", f.cluster.name)),
+    )
 }
 
 pub fn no_host_failover(f: &ClusterFacts) -> Option<Gap> {
@@ -115,17 +133,28 @@ pub fn no_host_failover(f: &ClusterFacts) -> Option<Gap> {
     let name = &f.cluster.name;
     Some(match &f.host_loss {
         HostLoss::Survives => return None,
-        HostLoss::OnlyHost => Gap::new("Mainstay has only one host").run("mainstay host add NAME --ssh USER@ADDRESS"),
-        HostLoss::NodesOnOneHost => Gap::new("all nodes are on one host").run_in(f.project, &format!("node add {name}")),
-        HostLoss::NotReady(why) if f.cluster.auto_failover => Gap::new(why).run_in(f.project, &format!("cluster show {name}")),
-        HostLoss::NotReady(why) => Gap::new(why).run_in(f.project, &format!("cluster failover {name} on")),
+        HostLoss::OnlyHost => {
+            Gap::new("Mainstay has only one host").run("mainstay host add NAME --ssh USER@ADDRESS")
+        }
+        HostLoss::NodesOnOneHost => {
+            Gap::new("all nodes are on one host").run_in(f.project, &format!("node add {name}"))
+        }
+        HostLoss::NotReady(why) if f.cluster.auto_failover => {
+            Gap::new(why).run_in(f.project, &format!("cluster show {name}"))
+        }
+        HostLoss::NotReady(why) => {
+            Gap::new(why).run_in(f.project, &format!("cluster failover {name} on"))
+        }
     })
 }
 
 pub fn updates_pending(f: &ClusterFacts) -> Option<Gap> {
     let all = f.updates.sentences(f.cluster, f.now);
-    let waiting: Vec<String> =
-        all.into_iter().filter(|update| update.kind != PendingUpdateKind::EndOfLife).map(|update| update.sentence).collect();
+    let waiting: Vec<String> = all
+        .into_iter()
+        .filter(|update| update.kind != PendingUpdateKind::EndOfLife)
+        .map(|update| update.sentence)
+        .collect();
     if waiting.is_empty() {
         return None;
     }
@@ -141,7 +170,10 @@ pub fn updates_pending(f: &ClusterFacts) -> Option<Gap> {
 pub fn end_of_life(f: &ClusterFacts) -> Option<Gap> {
     let all = f.updates.sentences(f.cluster, f.now);
     let update = all.into_iter().find(|update| update.kind == PendingUpdateKind::EndOfLife)?;
-    Some(Gap::new(update.sentence).run_in(f.project, &format!("cluster upgrade {} --to VERSION", f.cluster.name)))
+    Some(
+        Gap::new(update.sentence)
+            .run_in(f.project, &format!("cluster upgrade {} --to VERSION", f.cluster.name)),
+    )
 }
 
 pub fn no_maintenance_window(f: &ClusterFacts) -> Option<Gap> {
@@ -153,7 +185,10 @@ pub fn no_maintenance_window(f: &ClusterFacts) -> Option<Gap> {
         let command = format!("cluster maintenance {} --auto-upgrade on", f.cluster.name);
         return Some(Gap::new("automatic updates are turned off").run_in(f.project, &command));
     }
-    let command = format!("cluster maintenance {} --window 'sun 03:00-05:00' --auto-upgrade on", f.cluster.name);
+    let command = format!(
+        "cluster maintenance {} --window 'sun 03:00-05:00' --auto-upgrade on",
+        f.cluster.name
+    );
     Some(Gap::new("the cluster has no maintenance window").run_in(f.project, &command))
 }
 
@@ -171,9 +206,15 @@ pub fn node_certificate_not_renewed(f: &ClusterFacts) -> Option<Gap> {
     let soon = f.now.plus_days(CERTIFICATE_DAYS_LEFT);
     let gaps = f.certificates.iter().filter_map(|(node, certificate)| match *certificate {
         NodeCertificate::ValidUntil(until) if until > soon => None,
-        NodeCertificate::ValidUntil(until) => Some(Gap::new(format!("the certificate of node {node} is valid only until {until}"))),
-        NodeCertificate::Refused => Some(Gap::new(format!("node {node} did not take its certificate at the last attempt"))),
-        NodeCertificate::Unknown => Some(Gap::unknown(format!("node {node} has not confirmed its certificate since Mainstay started"))),
+        NodeCertificate::ValidUntil(until) => {
+            Some(Gap::new(format!("the certificate of node {node} is valid only until {until}")))
+        }
+        NodeCertificate::Refused => {
+            Some(Gap::new(format!("node {node} did not take its certificate at the last attempt")))
+        }
+        NodeCertificate::Unknown => Some(Gap::unknown(format!(
+            "node {node} has not confirmed its certificate since Mainstay started"
+        ))),
     });
     let worst = gaps.min_by_key(|gap| gap.is_unknown)?;
     Some(worst.run_in(f.project, &format!("cluster show {}", f.cluster.name)))
@@ -183,9 +224,15 @@ pub fn old_password_overdue(f: &ClusterFacts) -> Option<Gap> {
     if !is_running(f) {
         return None;
     }
-    let (user, until) = f.overlaps.iter().find(|(_, until)| until.plus_seconds(OVERLAP_GRACE_SECONDS) <= f.now)?;
+    let (user, until) =
+        f.overlaps.iter().find(|(_, until)| until.plus_seconds(OVERLAP_GRACE_SECONDS) <= f.now)?;
     let detail = format!("the old password of user {user} should have been removed at {until}");
-    Some(Gap::new(detail).run_in(f.project, &format!("db-user end-overlap {} {}", f.cluster.name, shell_word(user))))
+    Some(
+        Gap::new(detail).run_in(
+            f.project,
+            &format!("db-user end-overlap {} {}", f.cluster.name, shell_word(user)),
+        ),
+    )
 }
 
 /// The name of a database user can have any character, and people paste commands into a shell.
@@ -201,5 +248,8 @@ pub fn public_url_not_https(f: &ClusterFacts) -> Option<Gap> {
         return None;
     }
     let command = format!("cluster settings {} --set {setting}=https://NAME", f.cluster.name);
-    Some(Gap::new(format!("the setting {setting} is not an https:// address")).run_in(f.project, &command))
+    Some(
+        Gap::new(format!("the setting {setting} is not an https:// address"))
+            .run_in(f.project, &command),
+    )
 }

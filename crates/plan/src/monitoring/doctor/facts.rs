@@ -80,7 +80,8 @@ pub struct ProjectFacts {
 pub struct KitFacts {
     /// When a kit with the current key was last saved.
     pub saved_at: Option<Time>,
-    /// The storages that a new kit would name, each with the time when it was added or its login changed.
+    /// The storages that a new kit would name, each with the time when it was added or its login
+    /// changed.
     pub storages: Vec<(String, Time)>,
 }
 

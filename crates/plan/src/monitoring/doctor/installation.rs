@@ -14,37 +14,62 @@ fn some_of(names: &[&str]) -> String {
 }
 
 fn kit_gap(kit: &KitFacts) -> Option<Gap> {
-    let Some(saved_at) = kit.saved_at else { return Some(Gap::new("no kit with the current key is recorded as saved")) };
-    let missing: Vec<&str> = kit.storages.iter().filter(|(_, added_at)| *added_at > saved_at).map(|(name, _)| name.as_str()).collect();
+    let Some(saved_at) = kit.saved_at else {
+        return Some(Gap::new("no kit with the current key is recorded as saved"));
+    };
+    let missing: Vec<&str> = kit
+        .storages
+        .iter()
+        .filter(|(_, added_at)| *added_at > saved_at)
+        .map(|(name, _)| name.as_str())
+        .collect();
     if missing.is_empty() {
         return None;
     }
-    Some(Gap::new(format!("the kit from {saved_at} does not have the address and the login of the storage {}", some_of(&missing))))
+    Some(Gap::new(format!(
+        "the kit from {saved_at} does not have the address and the login of the storage {}",
+        some_of(&missing)
+    )))
 }
 
 pub fn no_offsite_storage(f: &ProjectFacts) -> Option<Gap> {
     let command = "storage add offsite --kind s3 --endpoint URL --bucket BUCKET --access-key KEY --secret-key-file FILE";
-    (!f.has_off_site_storage).then(|| Gap::new("all storages are on Mainstay's own machine").run_in(&f.name, command))
+    (!f.has_off_site_storage)
+        .then(|| Gap::new("all storages are on Mainstay's own machine").run_in(&f.name, command))
 }
 
 pub fn recovery_kit_not_saved(f: &ProjectFacts) -> Option<Gap> {
-    Some(kit_gap(&f.kit)?.run(format!("mainstay project recovery-key {0} --with-storages --file {0}.kit", f.name)))
+    Some(
+        kit_gap(&f.kit)?.run(format!(
+            "mainstay project recovery-key {0} --with-storages --file {0}.kit",
+            f.name
+        )),
+    )
 }
 
 pub fn no_notification_channel(f: &ProjectFacts) -> Option<Gap> {
     let command = "notifier add ops --kind webhook --url URL";
-    (!f.has_notifier).then(|| Gap::new("the project has no enabled channel that gets alerts").run_in(&f.name, command))
+    (!f.has_notifier).then(|| {
+        Gap::new("the project has no enabled channel that gets alerts").run_in(&f.name, command)
+    })
 }
 
 /// `why` counts if the host has answered.
 fn not_checked(f: &HostFacts, why: &str) -> Gap {
-    Gap::unknown(if f.has_answered { why } else { "the host does not answer, or runs an older version of Mainstay" })
+    Gap::unknown(if f.has_answered {
+        why
+    } else {
+        "the host does not answer, or runs an older version of Mainstay"
+    })
 }
 
 pub fn clock_not_synchronized(f: &HostFacts) -> Option<Gap> {
     match f.is_clock_synchronized {
         Some(true) => None,
-        Some(false) => Some(Gap::new("the kernel reports that no time server sets the clock").run("sudo timedatectl set-ntp true")),
+        Some(false) => Some(
+            Gap::new("the kernel reports that no time server sets the clock")
+                .run("sudo timedatectl set-ntp true"),
+        ),
         None => Some(not_checked(f, "the host has no timedatectl that answers")),
     }
 }
@@ -52,15 +77,22 @@ pub fn clock_not_synchronized(f: &HostFacts) -> Option<Gap> {
 pub fn not_a_service(f: &HostFacts) -> Option<Gap> {
     match f.is_service {
         Some(true) => None,
-        Some(false) => Some(Gap::new("Mainstay was not started by its systemd unit").run("sudo systemctl enable --now mainstay")),
+        Some(false) => Some(
+            Gap::new("Mainstay was not started by its systemd unit")
+                .run("sudo systemctl enable --now mainstay"),
+        ),
         None => Some(not_checked(f, "the host does not run systemd")),
     }
 }
 
 pub fn gateway_outdated(f: &HostFacts) -> Option<Gap> {
-    let Some(gateway) = &f.gateway else { return Some(not_checked(f, "the gateway does not answer")) };
+    let Some(gateway) = &f.gateway else {
+        return Some(not_checked(f, "the gateway does not answer"));
+    };
     let detail = match (&gateway.outdated, gateway.draining_connections()) {
-        (Some(why), _) => format!("new connections go through the gateway of another version: {why}"),
+        (Some(why), _) => {
+            format!("new connections go through the gateway of another version: {why}")
+        }
         (None, 0) => return None,
         (None, open) => format!("a replaced gateway still holds {}", count(open, "connection")),
     };
@@ -68,7 +100,9 @@ pub fn gateway_outdated(f: &HostFacts) -> Option<Gap> {
 }
 
 pub fn control_plane_kit_not_saved(f: &InstallationFacts) -> Option<Gap> {
-    Some(kit_gap(f.kit.as_ref()?)?.run("mainstay backup control-plane --save-kit control-plane.kit"))
+    Some(
+        kit_gap(f.kit.as_ref()?)?.run("mainstay backup control-plane --save-kit control-plane.kit"),
+    )
 }
 
 pub fn no_second_factor(f: &InstallationFacts) -> Option<Gap> {
@@ -76,7 +110,10 @@ pub fn no_second_factor(f: &InstallationFacts) -> Option<Gap> {
         return None;
     }
     let names: Vec<&str> = f.password_only.iter().map(String::as_str).collect();
-    Some(Gap::new(format!("a password is enough to sign in as {}", some_of(&names))).run("mainstay second-factor require on"))
+    Some(
+        Gap::new(format!("a password is enough to sign in as {}", some_of(&names)))
+            .run("mainstay second-factor require on"),
+    )
 }
 
 pub fn identity_provider_unreachable(f: &InstallationFacts) -> Option<Gap> {

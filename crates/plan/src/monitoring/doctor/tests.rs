@@ -3,7 +3,10 @@ use crate::monitoring::doctor::{
     OBJECTS_SHOWN, State, acceptance_key,
     checks::CHECKS,
     examine,
-    facts::{ClusterFacts, Facts, HostFacts, HostLoss, InstallationFacts, KitFacts, NodeCertificate, ProjectFacts, ScheduleFacts},
+    facts::{
+        ClusterFacts, Facts, HostFacts, HostLoss, InstallationFacts, KitFacts, NodeCertificate,
+        ProjectFacts, ScheduleFacts,
+    },
 };
 use mainstay_model::{
     ClusterId, ProjectId, Time,
@@ -56,7 +59,11 @@ fn found(facts: &Facts) -> String {
     let mut all = Vec::new();
     for finding in examine(facts, &HashSet::new()) {
         let mark = if finding.state == State::Unknown { "?" } else { "" };
-        let command = finding.objects[0].gap.command.as_ref().map(|command| format!(": {}", command.trim_start_matches("mainstay ")));
+        let command = finding.objects[0]
+            .gap
+            .command
+            .as_ref()
+            .map(|command| format!(": {}", command.trim_start_matches("mainstay ")));
         all.push(format!("{}{mark}{}", finding.check.code, command.unwrap_or_default()));
     }
     all.join(" | ")
@@ -68,7 +75,11 @@ fn check_clusters(cases: &[ClusterCase]) {
         change_cluster(&mut cluster);
         let mut facts = ready(&cluster);
         change_facts(&mut facts);
-        assert_eq!(found(&Facts { clusters: vec![facts], ..Facts::default() }), *expected, "row {row}");
+        assert_eq!(
+            found(&Facts { clusters: vec![facts], ..Facts::default() }),
+            *expected,
+            "row {row}"
+        );
     }
 }
 
@@ -105,8 +116,10 @@ fn blocked(obstacle: Obstacle) -> Option<Assessment> {
 #[test]
 fn the_alert_about_the_off_site_restore_point_waits_for_the_first_upload() {
     let old = Cluster { created_at: NOW.plus_days(-9), ..cluster("shop") };
-    let with_wal = |seconds: i64| Assessment { archives_offsite: true, ..offsite(NOW.plus_seconds(-seconds)) };
-    let is_raised = |assessment: Assessment, cluster: &Cluster| assessment.alert(cluster, NOW).is_some();
+    let with_wal =
+        |seconds: i64| Assessment { archives_offsite: true, ..offsite(NOW.plus_seconds(-seconds)) };
+    let is_raised =
+        |assessment: Assessment, cluster: &Cluster| assessment.alert(cluster, NOW).is_some();
     assert!(!is_raised(offsite(NOW.plus_days(-1)), &old));
     assert!(is_raised(offsite(NOW.plus_days(-3)), &old));
     assert!(!is_raised(with_wal(60), &old));
@@ -127,11 +140,31 @@ fn no_backups(facts: &mut ClusterFacts) {
 fn backups() {
     check_clusters(&[
         (|_| {}, |_| {}, ""),
-        (|_| {}, |f| f.schedules[0].is_enabled = false, "no_schedule: schedule resume shop --name nightly"),
-        (|_| {}, |f| f.offsite = blocked(Obstacle::NoBackup), "backups_only_local: storage use cloud --cluster shop"),
-        (|_| {}, |f| f.offsite = blocked(Obstacle::StorageUnreachable), "backups_only_local: storage check cloud"),
-        (|_| {}, |f| f.offsite = blocked(Obstacle::KitNotSaved), "backups_only_local: backup control-plane --save-kit control-plane.kit"),
-        (|_| {}, |f| f.offsite = Some(offsite(NOW.plus_days(-3))), "backups_only_local: storage use cloud --cluster shop"),
+        (
+            |_| {},
+            |f| f.schedules[0].is_enabled = false,
+            "no_schedule: schedule resume shop --name nightly",
+        ),
+        (
+            |_| {},
+            |f| f.offsite = blocked(Obstacle::NoBackup),
+            "backups_only_local: storage use cloud --cluster shop",
+        ),
+        (
+            |_| {},
+            |f| f.offsite = blocked(Obstacle::StorageUnreachable),
+            "backups_only_local: storage check cloud",
+        ),
+        (
+            |_| {},
+            |f| f.offsite = blocked(Obstacle::KitNotSaved),
+            "backups_only_local: backup control-plane --save-kit control-plane.kit",
+        ),
+        (
+            |_| {},
+            |f| f.offsite = Some(offsite(NOW.plus_days(-3))),
+            "backups_only_local: storage use cloud --cluster shop",
+        ),
         (
             |c| c.log = Some(mainstay_model::log::Keeping { storages: vec![], keep_days: 7 }),
             |_| {},
@@ -140,7 +173,11 @@ fn backups() {
         (|_| {}, |f| f.offsite = None, ""),
         (|_| {}, |f| f.is_restore_tested = false, "restore_not_tested: backup test bk_1"),
         (|c| c.setup.attached = true, |f| f.is_restore_tested = false, ""),
-        (|_| {}, no_backups, "no_schedule: schedule set shop --project lab | restore_not_tested: backup create shop --project lab"),
+        (
+            |_| {},
+            no_backups,
+            "no_schedule: schedule set shop --project lab | restore_not_tested: backup create shop --project lab",
+        ),
         (make_copy, no_backups, ""),
     ]);
 }
@@ -163,17 +200,48 @@ fn with_https(cluster: &mut Cluster) {
 fn security() {
     let certificate = "node_certificate_not_renewed: cluster show shop";
     check_clusters(&[
-        (on_network, |_| {}, "tls_not_required: cluster tls shop require | no_allow_list: cluster allow shop --set NETWORK"),
+        (
+            on_network,
+            |_| {},
+            "tls_not_required: cluster tls shop require | no_allow_list: cluster allow shop --set NETWORK",
+        ),
         (attached, |_| {}, ""),
-        (|_| {}, |f| f.certificates[0].1 = NodeCertificate::ValidUntil(NOW.plus_days(20)), certificate),
-        (|_| {}, |f| f.certificates = vec![("a", NodeCertificate::Unknown), ("b", NodeCertificate::Refused)], certificate),
-        (|_| {}, |f| f.certificates[0].1 = NodeCertificate::Unknown, "node_certificate_not_renewed?: cluster show shop"),
-        (|_| {}, |f| f.overlaps[0].1 = NOW.plus_days(-1), "old_password_overdue: db-user end-overlap shop billing"),
-        (|_| {}, |f| f.overlaps[0] = ("it's $x", Time(0)), r"old_password_overdue: db-user end-overlap shop 'it'\''s $x'"),
+        (
+            |_| {},
+            |f| f.certificates[0].1 = NodeCertificate::ValidUntil(NOW.plus_days(20)),
+            certificate,
+        ),
+        (
+            |_| {},
+            |f| {
+                f.certificates =
+                    vec![("a", NodeCertificate::Unknown), ("b", NodeCertificate::Refused)]
+            },
+            certificate,
+        ),
+        (
+            |_| {},
+            |f| f.certificates[0].1 = NodeCertificate::Unknown,
+            "node_certificate_not_renewed?: cluster show shop",
+        ),
+        (
+            |_| {},
+            |f| f.overlaps[0].1 = NOW.plus_days(-1),
+            "old_password_overdue: db-user end-overlap shop billing",
+        ),
+        (
+            |_| {},
+            |f| f.overlaps[0] = ("it's $x", Time(0)),
+            r"old_password_overdue: db-user end-overlap shop 'it'\''s $x'",
+        ),
         (|c| c.wanted = Wanted::Stopped, |f| f.overlaps[0].1 = Time(0), ""),
         (|_| {}, |f| f.public_url_setting = Some("url"), ""),
         (with_https, |f| f.public_url_setting = Some("url"), ""),
-        (with_https, |f| f.public_url_setting = Some("other"), "public_url_not_https: cluster settings shop --set other=https://NAME"),
+        (
+            with_https,
+            |f| f.public_url_setting = Some("other"),
+            "public_url_not_https: cluster settings shop --set other=https://NAME",
+        ),
     ]);
 }
 
@@ -182,17 +250,33 @@ fn availability_and_updates() {
     let new_window = "no_maintenance_window: cluster maintenance shop --window 'sun 03:00-05:00' --auto-upgrade on";
     let turn_on = "no_maintenance_window: cluster maintenance shop --auto-upgrade on";
     check_clusters(&[
-        (|_| {}, |f| f.host_loss = HostLoss::OnlyHost, "no_host_failover: host add NAME --ssh USER@ADDRESS"),
+        (
+            |_| {},
+            |f| f.host_loss = HostLoss::OnlyHost,
+            "no_host_failover: host add NAME --ssh USER@ADDRESS",
+        ),
         (|_| {}, |f| f.host_loss = HostLoss::NodesOnOneHost, "no_host_failover: node add shop"),
-        (|c| c.auto_failover = false, |f| f.host_loss = HostLoss::NotReady("off".into()), "no_host_failover: cluster failover shop on"),
+        (
+            |c| c.auto_failover = false,
+            |f| f.host_loss = HostLoss::NotReady("off".into()),
+            "no_host_failover: cluster failover shop on",
+        ),
         (|c| c.wanted = Wanted::Stopped, |f| f.host_loss = HostLoss::OnlyHost, ""),
         (|_| {}, |f| f.limit_problem = Some("no cgroup v2".into()), "limits_not_enforced"),
         (|_| {}, |f| f.has_unchecked_limits = true, "limits_not_enforced?"),
         (|c| c.wanted = Wanted::Stopped, |f| f.has_unchecked_limits = true, ""),
-        (|_| {}, |f| f.updates.new_build = Some("1.1".into()), "updates_pending: cluster upgrade shop --to 1.1"),
+        (
+            |_| {},
+            |f| f.updates.new_build = Some("1.1".into()),
+            "updates_pending: cluster upgrade shop --to 1.1",
+        ),
         (|_| {}, |f| f.updates.is_package_gone = true, "updates_pending: cluster upgrade shop"),
         (|_| {}, |f| f.updates.settings_wait = true, "updates_pending: cluster restart shop"),
-        (|_| {}, |f| f.updates.end_of_life = Some(NOW), "end_of_life: cluster upgrade shop --to VERSION"),
+        (
+            |_| {},
+            |f| f.updates.end_of_life = Some(NOW),
+            "end_of_life: cluster upgrade shop --to VERSION",
+        ),
         (|c| c.setup.maintenance_window = None, |_| {}, new_window),
         (|c| c.setup.maintenance_window.as_mut().unwrap().auto_upgrade = false, |_| {}, turn_on),
     ]);
@@ -209,7 +293,11 @@ fn a_copy_that_expires_is_checked_only_for_security() {
         (make_copy, |f| f.host_loss = HostLoss::NodesOnOneHost, "no_host_failover: node add shop"),
         (expiring, |f| f.host_loss = HostLoss::NodesOnOneHost, ""),
         (expiring, |f| f.has_unchecked_limits = true, ""),
-        (expiring, |f| f.updates.end_of_life = Some(NOW), "end_of_life: cluster upgrade shop --to VERSION"),
+        (
+            expiring,
+            |f| f.updates.end_of_life = Some(NOW),
+            "end_of_life: cluster upgrade shop --to VERSION",
+        ),
     ]);
 }
 
@@ -224,7 +312,10 @@ fn projects() {
         (|_| {}, ""),
         (|f| f.kit.saved_at = None, kit),
         (|f| f.kit.storages.push(("cloud".into(), NOW.plus_seconds(1))), kit),
-        (|f| f.has_notifier = false, "no_notification_channel: notifier add ops --kind webhook --url URL --project lab"),
+        (
+            |f| f.has_notifier = false,
+            "no_notification_channel: notifier add ops --kind webhook --url URL --project lab",
+        ),
         (
             |f| f.has_off_site_storage = false,
             "no_offsite_storage: storage add offsite --kind s3 --endpoint URL --bucket BUCKET --access-key KEY --secret-key-file FILE \
@@ -232,8 +323,13 @@ fn projects() {
         ),
     ];
     for (change, expected) in cases {
-        let mut facts =
-            ProjectFacts { id: "pj".into(), name: "lab".into(), has_off_site_storage: true, has_notifier: true, kit: saved_kit() };
+        let mut facts = ProjectFacts {
+            id: "pj".into(),
+            name: "lab".into(),
+            has_off_site_storage: true,
+            has_notifier: true,
+            kit: saved_kit(),
+        };
         change(&mut facts);
         assert_eq!(found(&Facts { projects: vec![facts], ..Facts::default() }), expected);
     }
@@ -244,12 +340,27 @@ fn hosts() {
     let gateway = "gateway_outdated: host replace-gateway db2";
     let cases: [Case<HostFacts>; 7] = [
         (|_| {}, ""),
-        (|f| f.is_clock_synchronized = Some(false), "clock_not_synchronized: sudo timedatectl set-ntp true"),
+        (
+            |f| f.is_clock_synchronized = Some(false),
+            "clock_not_synchronized: sudo timedatectl set-ntp true",
+        ),
         (|f| f.is_clock_synchronized = None, "clock_not_synchronized?"),
         (|f| f.is_service = Some(false), "not_a_service: sudo systemctl enable --now mainstay"),
         (|f| f.gateway.as_mut().unwrap().outdated = Some("it cannot hand over".into()), gateway),
-        (|f| f.gateway.as_mut().unwrap().draining.push(DrainingGateway { pid: 7, connections: 2 }), gateway),
-        (|f| *f = HostFacts::default(), "gateway_outdated? | clock_not_synchronized? | not_a_service?"),
+        (
+            |f| {
+                f.gateway
+                    .as_mut()
+                    .unwrap()
+                    .draining
+                    .push(DrainingGateway { pid: 7, connections: 2 })
+            },
+            gateway,
+        ),
+        (
+            |f| *f = HostFacts::default(),
+            "gateway_outdated? | clock_not_synchronized? | not_a_service?",
+        ),
     ];
     for (change, expected) in cases {
         let mut facts = HostFacts {
@@ -270,12 +381,19 @@ fn the_installation() {
     let cases: [Case<InstallationFacts>; 5] = [
         (|_| {}, ""),
         (|f| f.kit = None, ""),
-        (|f| f.kit = Some(KitFacts::default()), "control_plane_kit_not_saved: backup control-plane --save-kit control-plane.kit"),
+        (
+            |f| f.kit = Some(KitFacts::default()),
+            "control_plane_kit_not_saved: backup control-plane --save-kit control-plane.kit",
+        ),
         (|f| f.is_on_network = true, "no_second_factor: second-factor require on"),
         (|f| f.sso_failure = Some("no answer".into()), "identity_provider_unreachable: sso show"),
     ];
     for (change, expected) in cases {
-        let mut facts = InstallationFacts { kit: Some(saved_kit()), password_only: vec!["ada".into()], ..InstallationFacts::default() };
+        let mut facts = InstallationFacts {
+            kit: Some(saved_kit()),
+            password_only: vec!["ada".into()],
+            ..InstallationFacts::default()
+        };
         change(&mut facts);
         assert_eq!(found(&Facts { installation: Some(facts), ..Facts::default() }), expected);
     }
@@ -283,13 +401,26 @@ fn the_installation() {
 
 #[test]
 fn many_clusters_are_one_finding_and_accepted_ones_another() {
-    let clusters: Vec<Cluster> = (0..10_000).rev().map(|n| cluster(&format!("db-{n:04}"))).collect();
-    let facts = clusters.iter().map(|cluster| ClusterFacts { host_loss: HostLoss::OnlyHost, ..ready(cluster) }).collect();
+    let clusters: Vec<Cluster> =
+        (0..10_000).rev().map(|n| cluster(&format!("db-{n:04}"))).collect();
+    let facts = clusters
+        .iter()
+        .map(|cluster| ClusterFacts { host_loss: HostLoss::OnlyHost, ..ready(cluster) })
+        .collect();
     let first = clusters[9_999].id.as_str();
-    let accepted = HashSet::from([acceptance_key(first, "no_host_failover"), acceptance_key(clusters[0].id.as_str(), "no_schedule")]);
+    let accepted = HashSet::from([
+        acceptance_key(first, "no_host_failover"),
+        acceptance_key(clusters[0].id.as_str(), "no_schedule"),
+    ]);
     let findings = examine(&Facts { clusters: facts, ..Facts::default() }, &accepted);
-    let shown: Vec<_> = findings.iter().map(|f| (f.state, f.count, f.objects.len(), f.objects[0].name.as_str())).collect();
-    assert_eq!(shown, [(State::Open, 9_999, OBJECTS_SHOWN, "db-0001"), (State::Accepted, 1, 1, "db-0000")]);
+    let shown: Vec<_> = findings
+        .iter()
+        .map(|f| (f.state, f.count, f.objects.len(), f.objects[0].name.as_str()))
+        .collect();
+    assert_eq!(
+        shown,
+        [(State::Open, 9_999, OBJECTS_SHOWN, "db-0001"), (State::Accepted, 1, 1, "db-0000")]
+    );
 }
 
 #[test]

@@ -14,10 +14,18 @@ use std::{
 const RANGE: u64 = 8 << 20;
 
 /// To be called on the runtime that will carry the requests.
-pub fn open_bucket(place: &S3Place, secret: &Secret, patience: Duration) -> Result<Arc<dyn Bucket>> {
+pub fn open_bucket(
+    place: &S3Place,
+    secret: &Secret,
+    patience: Duration,
+) -> Result<Arc<dyn Bucket>> {
     let usual = Limits::default();
     // Less patience than usual means that a user is waiting.
-    let limits = Limits { patience, busy: if patience < usual.patience { patience } else { usual.busy }, ..usual };
+    let limits = Limits {
+        patience,
+        busy: if patience < usual.patience { patience } else { usual.busy },
+        ..usual
+    };
     let client = Client::new(&place.bucket, place, Some(secret), limits, Arc::default())?;
     Ok(Arc::new(S3::new(Arc::new(client), "")))
 }
@@ -25,12 +33,18 @@ pub fn open_bucket(place: &S3Place, secret: &Secret, patience: Duration) -> Resu
 impl Bucket for S3 {
     fn list(&self) -> Result<BTreeMap<String, u64>> {
         let all = self.client.wait(self.below(&self.prefix)).map_err(|e| self.reworded(e))?;
-        Ok(all.into_iter().filter_map(|object| Some((object.key.strip_prefix(&self.prefix)?.into(), object.size))).collect())
+        Ok(all
+            .into_iter()
+            .filter_map(|object| Some((object.key.strip_prefix(&self.prefix)?.into(), object.size)))
+            .collect())
     }
 
     fn open(self: Arc<Self>, key: &str, size: u64) -> Box<dyn Read + Send> {
         let key = format!("{}{key}", self.prefix);
-        Box::new(BufReader::with_capacity(size.min(RANGE) as usize, Ranges { s3: self, key, at: 0, size }))
+        Box::new(BufReader::with_capacity(
+            size.min(RANGE) as usize,
+            Ranges { s3: self, key, at: 0, size },
+        ))
     }
 }
 
@@ -40,18 +54,27 @@ impl S3 {
         let place = self.shown(&self.prefix);
         match (&e.code, &e.kind) {
             (ErrorCode::DestinationAuth, _) if self.client.logins.current().token.is_some() => {
-                Error::failed(ErrorCode::BucketRefused, format!("{place}: the server rejected the temporary credentials; renew them"))
+                Error::failed(
+                    ErrorCode::BucketRefused,
+                    format!("{place}: the server rejected the temporary credentials; renew them"),
+                )
             }
-            (ErrorCode::DestinationAuth, _) => {
-                Error::failed(ErrorCode::BucketRefused, format!("{place}: the server rejected the access key or its secret"))
-            }
-            (ErrorCode::StorageElsewhere, _) => {
-                Error::failed(ErrorCode::BucketRefused, format!("{place}: the bucket is in another region; name that one"))
-            }
-            (ErrorCode::Forbidden, _) => {
-                Error::failed(ErrorCode::BucketRefused, format!("{place}: the access key needs the permission to list and read ({e})"))
-            }
-            (_, Kind::Integrity) => Error::unavailable(ErrorCode::StoresChanged, format!("{place}: an object is missing or was changed")),
+            (ErrorCode::DestinationAuth, _) => Error::failed(
+                ErrorCode::BucketRefused,
+                format!("{place}: the server rejected the access key or its secret"),
+            ),
+            (ErrorCode::StorageElsewhere, _) => Error::failed(
+                ErrorCode::BucketRefused,
+                format!("{place}: the bucket is in another region; name that one"),
+            ),
+            (ErrorCode::Forbidden, _) => Error::failed(
+                ErrorCode::BucketRefused,
+                format!("{place}: the access key needs the permission to list and read ({e})"),
+            ),
+            (_, Kind::Integrity) => Error::unavailable(
+                ErrorCode::StoresChanged,
+                format!("{place}: an object is missing or was changed"),
+            ),
             _ => e,
         }
     }
@@ -68,7 +91,10 @@ impl Read for Ranges {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let s3 = &self.s3;
         let length = (self.size - self.at).min(buffer.len() as u64) as usize;
-        let bytes = s3.client.wait(s3.range(&self.key, self.at, length)).map_err(|e| io::Error::other(s3.reworded(e)))?;
+        let bytes = s3
+            .client
+            .wait(s3.range(&self.key, self.at, length))
+            .map_err(|e| io::Error::other(s3.reworded(e)))?;
         buffer[..length].copy_from_slice(&bytes);
         self.at += length as u64;
         Ok(length)

@@ -1,16 +1,19 @@
 //! Sends one signed request to an S3 server, with retries.
 //!
-//! Retryable statuses (429, 5xx), timeouts, resets and truncated bodies are retried with exponential backoff and jitter: for
-//! `Limits::patience` if the server is silent, and much longer while it answers. Then the call fails with a transient error. Later calls
-//! retry only briefly until one succeeds, so that cleaning up after a dead storage does not take hours. Only time without progress counts,
-//! so a slow upload does not time out.
+//! Retryable statuses (429, 5xx), timeouts, resets and truncated bodies are retried with
+//! exponential backoff and jitter: for `Limits::patience` if the server is silent, and much longer
+//! while it answers. Then the call fails with a transient error. Later calls retry only briefly
+//! until one succeeds, so that cleaning up after a dead storage does not take hours. Only time
+//! without progress counts, so a slow upload does not time out.
 
 use super::{
     listing::page,
     login::{Login, Logins},
     multipart_journal::Begun,
     past::Past,
-    place::{Door, Target, admit_behind_proxy, can_be_a_host, endpoint, is_location, proxy_of, region_of},
+    place::{
+        Door, Target, admit_behind_proxy, can_be_a_host, endpoint, is_location, proxy_of, region_of,
+    },
     request::{Ask, LARGE, Reply, later},
 };
 use crate::{
@@ -54,7 +57,12 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits { patience: Duration::from_secs(60), busy: Duration::from_secs(15 * 60), part: 32 << 20, requests: 8 }
+        Limits {
+            patience: Duration::from_secs(60),
+            busy: Duration::from_secs(15 * 60),
+            part: 32 << 20,
+            requests: 8,
+        }
     }
 }
 
@@ -72,7 +80,8 @@ pub struct Client {
     pub past: Option<Past>,
     http: reqwest::Client,
     handle: Handle,
-    /// Large transfers may be throttled for hours. Small requests, such as those of the WAL archive, must not wait for them.
+    /// Large transfers may be throttled for hours. Small requests, such as those of the WAL
+    /// archive, must not wait for them.
     large: Semaphore,
     small: Semaphore,
     /// Whether the server takes `DeleteObjects`, as far as is known.
@@ -97,7 +106,13 @@ struct Miss {
 
 impl Client {
     /// To be called on the runtime that will carry the requests.
-    pub fn new(name: &str, place: &S3Place, secret: Option<&Secret>, limits: Limits, pace: Arc<RateLimiter>) -> Result<Self> {
+    pub fn new(
+        name: &str,
+        place: &S3Place,
+        secret: Option<&Secret>,
+        limits: Limits,
+        pace: Arc<RateLimiter>,
+    ) -> Result<Self> {
         let secret = secret.ok_or_else(|| {
             Error::invalid("secret_key", format!("storage {name} has no secret access key; remove it and add it again with its secret key"))
         })?;
@@ -170,20 +185,32 @@ impl Client {
     pub async fn send_as_is(&self, ask: &Ask) -> Result<Reply> {
         let door = self.door().await?;
         let reply = self.send_to(door, ask, self.patience()).await?;
-        let is_plain_read = matches!(ask.method, Method::GET | Method::HEAD) && !ask.key.is_empty() && ask.query.is_empty();
-        match is_plain_read && matches!((reply.status, reply.code().as_str()), (403, "" | "AccessDenied") | (400, "")) {
+        let is_plain_read = matches!(ask.method, Method::GET | Method::HEAD)
+            && !ask.key.is_empty()
+            && ask.query.is_empty();
+        match is_plain_read
+            && matches!(
+                (reply.status, reply.code().as_str()),
+                (403, "" | "AccessDenied") | (400, "")
+            ) {
             true => self.explained(door, &ask.key, reply).await,
             false => Ok(reply),
         }
     }
 
-    /// Some servers answer 403 for a missing object, and no refusal of a `HEAD` has a reason. A list of that key tells both.
+    /// Some servers answer 403 for a missing object, and no refusal of a `HEAD` has a reason. A
+    /// list of that key tells both.
     async fn explained(&self, door: &Door, key: &str, refused: Reply) -> Result<Reply> {
-        let ask = Ask::new(Method::GET, "").query("list-type", "2").query("max-keys", "1").query("prefix", key);
+        let ask = Ask::new(Method::GET, "")
+            .query("list-type", "2")
+            .query("max-keys", "1")
+            .query("prefix", key);
         let list = self.send_to(door, &ask, self.patience()).await?;
         let mut found = Vec::new();
         match page(&list.body, &mut found) {
-            Ok(next) if found.first().map_or(next.is_none(), |first| first.key != key) => Ok(Reply::missing()),
+            Ok(next) if found.first().map_or(next.is_none(), |first| first.key != key) => {
+                Ok(Reply::missing())
+            }
             Err(_) if matches!(list.status, 400 | 403) && refused.body.is_empty() => Ok(list),
             _ => Ok(refused),
         }
@@ -206,7 +233,11 @@ impl Client {
         let mut quiet_since: Option<Instant> = None;
         let mut failing_since: Option<Instant> = None;
         // Those who ask a small question give up after a minute, and so do shortened attempts.
-        let busy = if patience < self.limits.patience || pool::is_asking() { patience } else { self.limits.busy };
+        let busy = if patience < self.limits.patience || pool::is_asking() {
+            patience
+        } else {
+            self.limits.busy
+        };
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -223,8 +254,11 @@ impl Client {
             let since = *failing_since.get_or_insert(miss.quiet_since);
             quiet_since = (!miss.is_busy).then(|| quiet_since.unwrap_or(miss.quiet_since));
             let pause = miss.pause.unwrap_or_else(|| self.pause(attempts));
-            if since.elapsed() + pause >= busy || quiet_since.is_some_and(|quiet| quiet.elapsed() + pause >= patience) {
-                // That a question got no answer in time must not cut short the transfers that may still wait.
+            if since.elapsed() + pause >= busy
+                || quiet_since.is_some_and(|quiet| quiet.elapsed() + pause >= patience)
+            {
+                // That a question got no answer in time must not cut short the transfers that may
+                // still wait.
                 if !miss.is_busy || busy >= self.limits.busy {
                     self.note(false);
                 }
@@ -257,7 +291,13 @@ impl Client {
     async fn attempt(&self, door: &Door, ask: &Ask, payload: &str) -> Result<Reply, Miss> {
         let turn = if ask.is_large() { &self.large } else { &self.small }.acquire().await.ok();
         let beat = Beat::new();
-        let missed = |why: String| Miss { quiet_since: beat.last(), why, pause: None, is_busy: false, last_word: None };
+        let missed = |why: String| Miss {
+            quiet_since: beat.last(),
+            why,
+            pause: None,
+            is_busy: false,
+            last_word: None,
+        };
         let answer = tokio::select! {
             answer = self.exchange(door, ask, payload, &beat, turn) => {
                 answer.map_err(|(why, last_word)| Miss { last_word, ..missed(why) })?
@@ -269,8 +309,15 @@ impl Client {
             Some(why) => {
                 // An answer is a sign of life for those who watch the storage, also without a body.
                 self.pace.count(1);
-                let asked = answer.header("retry-after").and_then(|v| v.parse().ok()).map(Duration::from_secs);
-                Err(Miss { pause: asked.map(|d| d.min(self.limits.patience / 6)), is_busy: true, ..missed(why) })
+                let asked = answer
+                    .header("retry-after")
+                    .and_then(|v| v.parse().ok())
+                    .map(Duration::from_secs);
+                Err(Miss {
+                    pause: asked.map(|d| d.min(self.limits.patience / 6)),
+                    is_busy: true,
+                    ..missed(why)
+                })
             }
         }
     }
@@ -283,36 +330,56 @@ impl Client {
         beat: &Beat,
         mut turn: Option<SemaphorePermit<'_>>,
     ) -> Result<Reply, (String, Option<Error>)> {
-        let Target { url, path } = door.target(&ask.key, &ask.query_text()).map_err(|e| (e.message.clone(), Some(e)))?;
+        let Target { url, path } =
+            door.target(&ask.key, &ask.query_text()).map_err(|e| (e.message.clone(), Some(e)))?;
         // Without TLS, nothing else keeps a name from changing its meaning.
         if self.is_proxied && url.scheme() == "http" {
-            admit_behind_proxy(&url).await.map_err(|e| (e.message.clone(), Some(e).filter(|e| !e.is_transient())))?;
+            admit_behind_proxy(&url)
+                .await
+                .map_err(|e| (e.message.clone(), Some(e).filter(|e| !e.is_transient())))?;
         }
         let Login { access_key, secret, token } = self.logins.current();
         let token = token.map(|token| ("x-amz-security-token", token.reveal().to_owned()));
         let asked: Vec<_> = ask.headers.iter().cloned().chain(token).collect();
-        let signer = Signer { access_key: &access_key, secret: &secret, region: &door.region, service: "s3" };
+        let signer = Signer {
+            access_key: &access_key,
+            secret: &secret,
+            region: &door.region,
+            service: "s3",
+        };
         let query = ask.query_text();
-        let what = Signed { method: ask.method.as_str(), host: &door.host, path: &path, query: &query, headers: &asked, payload };
+        let what = Signed {
+            method: ask.method.as_str(),
+            host: &door.host,
+            path: &path,
+            query: &query,
+            headers: &asked,
+            payload,
+        };
         let signed = signer.headers(&what, jiff::Timestamp::now());
         let mut request = self.http.request(ask.method.clone(), url);
         for (name, value) in asked.iter().chain(&signed) {
             request = request.header(*name, value);
         }
         if matches!(ask.method, Method::PUT | Method::POST) {
-            request = request.header("content-length", ask.size()).body(moving(ask, beat, &self.pace));
+            request =
+                request.header("content-length", ask.size()).body(moving(ask, beat, &self.pace));
         }
         let mut response = request.send().await.map_err(plain)?;
         self.pace.meter.add(ask.billed());
         beat.touch();
         let status = response.status().as_u16();
         let headers = response.headers().clone();
-        let is_large = |received: usize| received > LARGE || headers.get("content-length").and_then(length).is_some_and(|n| n > LARGE);
+        let is_large = |received: usize| {
+            received > LARGE
+                || headers.get("content-length").and_then(length).is_some_and(|n| n > LARGE)
+        };
         let mut body = BytesMut::new();
         while let Some(piece) = response.chunk().await.map_err(plain)? {
             beat.touch();
             if is_large(body.len()) && !ask.is_large() {
-                // To wait for a turn among the large ones would leave the connection idle until the server closes it.
+                // To wait for a turn among the large ones would leave the connection idle until the
+                // server closes it.
                 drop(turn.take());
             }
             self.pace.pass_in(lane(is_large(body.len())), piece.len(), || beat.touch()).await;
@@ -370,7 +437,8 @@ fn moving(ask: &Ask, beat: &Beat, pace: &Arc<RateLimiter>) -> reqwest::Body {
     }))
 }
 
-/// The innermost cause: the outer ones only repeat the URL. And our own word, where it is a refusal.
+/// The innermost cause: the outer ones only repeat the URL. And our own word, where it is a
+/// refusal.
 fn plain(e: reqwest::Error) -> (String, Option<Error>) {
     let mut cause: &(dyn std::error::Error + 'static) = &e;
     let mut own = None;
@@ -402,7 +470,8 @@ async fn find_door(client: &Client) -> Result<Door> {
     let mut last = Err(Error::internal("no style to try"));
     for (n, style) in styles.iter().enumerate() {
         // An address style that gets no answer is given up sooner.
-        let patience = if n + 1 < styles.len() { client.limits.patience / 10 } else { client.limits.patience };
+        let patience =
+            if n + 1 < styles.len() { client.limits.patience / 10 } else { client.limits.patience };
         let door = Door::new(place, *style, given)?;
         last = ask_location(client, door, patience).await;
         if last.is_ok() {
@@ -418,8 +487,8 @@ async fn ask_location(client: &Client, door: Door, patience: Duration) -> Result
     if let Some(region) = region_of(&reply).filter(|_| client.place.s3_region.is_none()) {
         return Door::new(&client.place, door.is_path_style(), Some(&region));
     }
-    // A bucket that is not there, or a page of something that is no S3 server at all. A refusal may be
-    // either's; where there is a choice the path is the safer one.
+    // A bucket that is not there, or a page of something that is no S3 server at all. A refusal may
+    // be either's; where there is a choice the path is the safer one.
     let refused = reply.status == 403 && client.place.path_style == PathStyle::Off;
     let knows = refused || reply.is_good() && is_location(&reply);
     let virtual_miss = !door.is_path_style() && !knows;

@@ -26,11 +26,14 @@ impl S3 {
         }
     }
 
-    /// What a batch did not delete is deleted singly, so that it fails with the error of a single deletion.
+    /// What a batch did not delete is deleted singly, so that it fails with the error of a single
+    /// deletion.
     pub(super) async fn delete_all(&self, keys: &[String]) -> Result<()> {
         for batch in keys.chunks(BATCH) {
             let left = self.delete_batch(batch).await?;
-            stream::iter(left.iter().map(Ok)).try_for_each_concurrent(AT_ONCE, |key| self.delete(key)).await?;
+            stream::iter(left.iter().map(Ok))
+                .try_for_each_concurrent(AT_ONCE, |key| self.delete(key))
+                .await?;
         }
         Ok(())
     }
@@ -40,14 +43,24 @@ impl S3 {
         if keys.len() < 2 || !self.client.deletes_batches.load(Ordering::Relaxed) {
             return Ok(keys.to_vec());
         }
-        let objects: String = keys.iter().map(|key| format!("<Object><Key>{}</Key></Object>", xml::escaped(key))).collect();
-        let body = format!("<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Quiet>true</Quiet>{objects}</Delete>");
-        let reply = self.client.send(&Ask::new(Method::POST, "").query("delete", "").body(&[body.into()]).summed()).await?;
+        let objects: String = keys
+            .iter()
+            .map(|key| format!("<Object><Key>{}</Key></Object>", xml::escaped(key)))
+            .collect();
+        let body = format!(
+            "<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Quiet>true</Quiet>{objects}</Delete>"
+        );
+        let reply = self
+            .client
+            .send(&Ask::new(Method::POST, "").query("delete", "").body(&[body.into()]).summed())
+            .await?;
         if !reply.is_good() {
             self.client.deletes_batches.store(false, Ordering::Relaxed);
             return Ok(keys.to_vec());
         }
-        Ok(failed_keys(&reply).filter(|failed| failed.iter().all(|key| keys.contains(key))).unwrap_or_else(|| keys.to_vec()))
+        Ok(failed_keys(&reply)
+            .filter(|failed| failed.iter().all(|key| keys.contains(key)))
+            .unwrap_or_else(|| keys.to_vec()))
     }
 }
 
@@ -55,7 +68,8 @@ impl S3 {
 fn failed_keys(reply: &Reply) -> Option<Vec<String>> {
     let read = |root: roxmltree::Node| {
         let errors = root.children().filter(|node| node.tag_name().name() == "Error");
-        (root.tag_name().name() == "DeleteResult").then(|| errors.map(|node| xml::text(node, "Key")).collect())
+        (root.tag_name().name() == "DeleteResult")
+            .then(|| errors.map(|node| xml::text(node, "Key")).collect())
     };
     xml::parse(&reply.body, read).ok()?
 }

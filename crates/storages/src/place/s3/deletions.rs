@@ -1,11 +1,13 @@
 //! Finds what somebody else deleted or overwrote in a repository.
 //!
-//! Mainstay leaves delete markers all day: for lock files, replaced parts of the WAL archive, merged index files, pruned
-//! packs and expired backups. So a marker alone says nothing. What counts is what Mainstay never does:
+//! Mainstay leaves delete markers all day: for lock files, replaced parts of the WAL archive,
+//! merged index files, pruned packs and expired backups. So a marker alone says nothing. What
+//! counts is what Mainstay never does:
 //!
 //! - to change an object, or to delete the config without leaving a [`TOMBSTONE`];
 //! - to delete the last key, or the last pack or index file while there are snapshots;
-//! - to delete a snapshot that the catalogue has, or that is locked, or the last one without a prune after it.
+//! - to delete a snapshot that the catalogue has, or that is locked, or the last one without a
+//!   prune after it.
 //!
 //! Names are hashes, so the first pages of a long list are a fair sample of it.
 
@@ -22,7 +24,8 @@ use reqwest::Method;
 use sha2::{Digest, Sha256};
 use std::{cmp::Reverse, collections::HashSet, sync::Arc};
 
-/// Written and deleted again when Mainstay removes a repository. One list shows its versions and those of the config.
+/// Written and deleted again when Mainstay removes a repository. One list shows its versions and
+/// those of the config.
 pub const TOMBSTONE: &str = "config.removed";
 /// Pages of each directory, for the daily check and after a disaster.
 const BRIEF: usize = 1;
@@ -60,7 +63,10 @@ impl Directory {
     }
 
     fn deleted(&self) -> impl Iterator<Item = (&History, Timestamp)> {
-        self.objects.iter().filter(|history| history.current().is_none()).filter_map(|history| Some((history, history.changed_at()?)))
+        self.objects
+            .iter()
+            .filter(|history| history.current().is_none())
+            .filter_map(|history| Some((history, history.changed_at()?)))
     }
 
     fn has_objects(&self) -> bool {
@@ -69,10 +75,18 @@ impl Directory {
 
     /// When the last objects began to go, if none is left.
     fn emptied(&self) -> Option<Finding> {
-        let written = self.objects.iter().filter_map(|history| history.original(Timestamp::MAX)).map(|version| version.at).max()?;
-        let mut times: Vec<Timestamp> = self.deleted().map(|(_, at)| at).filter(|at| *at >= written).collect();
+        let written = self
+            .objects
+            .iter()
+            .filter_map(|history| history.original(Timestamp::MAX))
+            .map(|version| version.at)
+            .max()?;
+        let mut times: Vec<Timestamp> =
+            self.deleted().map(|(_, at)| at).filter(|at| *at >= written).collect();
         times.sort_by_key(|at| Reverse(*at));
-        let began = times.into_iter().reduce(|began, at| if began.duration_since(at) <= BURST { at } else { began })?;
+        let began = times
+            .into_iter()
+            .reduce(|began, at| if began.duration_since(at) <= BURST { at } else { began })?;
         (!self.has_objects()).then(|| (format!("all {}s were deleted", self.noun), began))
     }
 
@@ -91,27 +105,50 @@ impl S3 {
     pub fn repositories_ever(client: Arc<Client>) -> Result<Vec<Spot>> {
         let S3 { client, prefix, .. } = S3::new(client, "");
         let mut found = Vec::new();
-        for project in client.wait(client.directories_ever(&prefix))?.iter().filter_map(|name| ProjectId::parse(name)) {
+        for project in client
+            .wait(client.directories_ever(&prefix))?
+            .iter()
+            .filter_map(|name| ProjectId::parse(name))
+        {
             let names = client.wait(client.directories_ever(&format!("{prefix}{project}/")))?;
             found.extend(
-                names.iter().filter_map(|name| parse_directory(name)).map(|(cluster, edition)| (project.clone(), cluster, edition)),
+                names
+                    .iter()
+                    .filter_map(|name| parse_directory(name))
+                    .map(|(cluster, edition)| (project.clone(), cluster, edition)),
             );
         }
         Ok(found)
     }
 
-    /// In the `expected` repositories of that edition, or in all. `None` if the bucket keeps no versions.
-    pub fn find_deletions(client: &Arc<Client>, expected: Option<&[Expected]>, edition: u32) -> Result<Option<Vec<Deletion>>> {
+    /// In the `expected` repositories of that edition, or in all. `None` if the bucket keeps no
+    /// versions.
+    pub fn find_deletions(
+        client: &Arc<Client>,
+        expected: Option<&[Expected]>,
+        edition: u32,
+    ) -> Result<Option<Vec<Deletion>>> {
         if !client.wait(S3::new(client.clone(), "").has_versions())? {
             return Ok(None);
         }
         let spots: Vec<(Spot, Option<&Expected>)> = match expected {
-            Some(all) => all.iter().map(|one| ((one.project.clone(), one.cluster.clone(), edition), Some(one))).collect(),
-            None => S3::repositories_ever(client.clone())?.into_iter().map(|spot| (spot, None)).collect(),
+            Some(all) => all
+                .iter()
+                .map(|one| ((one.project.clone(), one.cluster.clone(), edition), Some(one)))
+                .collect(),
+            None => S3::repositories_ever(client.clone())?
+                .into_iter()
+                .map(|spot| (spot, None))
+                .collect(),
         };
         let searches = stream::iter(spots).map(|(spot, expected)| async move {
             let found = S3::at(client.clone(), &spot).deletions(expected).await?;
-            Ok::<Vec<_>, Error>(found.into_iter().map(|(what, at)| Deletion { cluster: spot.1.clone(), what, at: at.into() }).collect())
+            Ok::<Vec<_>, Error>(
+                found
+                    .into_iter()
+                    .map(|(what, at)| Deletion { cluster: spot.1.clone(), what, at: at.into() })
+                    .collect(),
+            )
         });
         client.wait(searches.buffered(client.limits.requests).try_concat()).map(Some)
     }
@@ -127,20 +164,32 @@ impl S3 {
 
     async fn config_history(&self) -> Result<Option<Config>> {
         let mut all = Vec::new();
-        self.client.histories(&format!("{}config", self.prefix), THOROUGH, |history| all.push(history)).await?;
-        let named = |name: &str| all.iter().find(|history| history.key.strip_prefix(&self.prefix) == Some(name));
+        self.client
+            .histories(&format!("{}config", self.prefix), THOROUGH, |history| all.push(history))
+            .await?;
+        let named = |name: &str| {
+            all.iter().find(|history| history.key.strip_prefix(&self.prefix) == Some(name))
+        };
         let Some(mut history) = named("config").cloned() else { return Ok(None) };
         let removed = named(TOMBSTONE).map(|tombstone| tombstone.versions[0].at);
-        let replaces = removed.filter(|removed| history.versions.iter().any(|version| version.content.is_some() && version.at > *removed));
+        let replaces = removed.filter(|removed| {
+            history
+                .versions
+                .iter()
+                .any(|version| version.content.is_some() && version.at > *removed)
+        });
         history.versions.retain(|version| Some(version.at) > replaces);
         let is_removed = removed.is_some() && replaces.is_none() && history.current().is_none();
         Ok(Some(Config { history, is_removed, replaces }))
     }
 
-    /// A new repository in the place of a deleted one would have another master key, so the old one could not come back.
+    /// A new repository in the place of a deleted one would have another master key, so the old one
+    /// could not come back.
     pub(super) async fn refuse_deleted(&self) -> Result<()> {
         match self.config_history().await {
-            Ok(Some(Config { history, is_removed: false, .. })) if history.current().is_none() && history.changed_at().is_some() => {
+            Ok(Some(Config { history, is_removed: false, .. }))
+                if history.current().is_none() && history.changed_at().is_some() =>
+            {
                 let at = self.shown(&self.prefix);
                 let name = &self.client.name;
                 let message = format!(
@@ -160,7 +209,9 @@ impl S3 {
             return Ok(vec![]);
         }
         let pages = if expected.is_some() { BRIEF } else { THOROUGH };
-        let directory = async |name, noun| Ok::<_, Error>(self.directory(name, noun, pages).await?.written_after(config.replaces));
+        let directory = async |name, noun| {
+            Ok::<_, Error>(self.directory(name, noun, pages).await?.written_after(config.replaces))
+        };
         let (keys, records, index, packs) = futures::try_join!(
             directory("keys", "key file"),
             directory("snapshots", "snapshot record"),
@@ -194,12 +245,18 @@ impl S3 {
         let prefix = format!("{}{name}/", self.prefix);
         let mut objects = Vec::new();
         if !self.client.histories(&prefix, pages, |history| objects.push(history)).await? {
-            // Among the markers of a busy WAL archive, the sample may have no current object at all.
+            // Among the markers of a busy WAL archive, the sample may have no current object at
+            // all.
             let mut current = Vec::new();
-            let ask = Ask::new(Method::GET, "").query("prefix", prefix).query("max-keys", SAMPLE.to_string());
-            self.pages(ask, |body| Ok(page(body, &mut current)?.filter(|_| current.is_empty()))).await?;
+            let ask = Ask::new(Method::GET, "")
+                .query("prefix", prefix)
+                .query("max-keys", SAMPLE.to_string());
+            self.pages(ask, |body| Ok(page(body, &mut current)?.filter(|_| current.is_empty())))
+                .await?;
             current.retain(|listed| objects.iter().all(|history| history.key != listed.key));
-            objects.extend(self.histories_of(current.into_iter().map(|listed| listed.key).collect()).await?);
+            objects.extend(
+                self.histories_of(current.into_iter().map(|listed| listed.key).collect()).await?,
+            );
         }
         Ok(Directory { noun, objects })
     }
@@ -210,24 +267,48 @@ impl S3 {
     }
 
     pub(super) async fn read_version(&self, key: &str, version: &str) -> Result<Bytes> {
-        let reply = self.client.send(&Ask { most: LARGEST as usize, ..Ask::new(Method::GET, key) }.query("versionId", version)).await?;
-        if reply.is_good() { Ok(reply.body) } else { Err(self.client.version_refusal("reading a version of", key, &reply)) }
+        let reply = self
+            .client
+            .send(
+                &Ask { most: LARGEST as usize, ..Ask::new(Method::GET, key) }
+                    .query("versionId", version),
+            )
+            .await?;
+        if reply.is_good() {
+            Ok(reply.body)
+        } else {
+            Err(self.client.version_refusal("reading a version of", key, &reply))
+        }
     }
 
     async fn changed_config(&self, config: &History) -> Result<Option<Finding>> {
-        let Some((at, original)) = config.changed_at().zip(config.original(Timestamp::MAX)) else { return Ok(None) };
-        let Some(current) = config.current() else { return Ok(Some(("the config was deleted".into(), at))) };
+        let Some((at, original)) = config.changed_at().zip(config.original(Timestamp::MAX)) else {
+            return Ok(None);
+        };
+        let Some(current) = config.current() else {
+            return Ok(Some(("the config was deleted".into(), at)));
+        };
         let is_same = current.size() == original.size()
-            && self.read_version(&config.key, &current.id).await? == self.read_version(&config.key, &original.id).await?;
+            && self.read_version(&config.key, &current.id).await?
+                == self.read_version(&config.key, &original.id).await?;
         Ok((!is_same).then(|| ("the config was overwritten".into(), at)))
     }
 
-    /// The content decides: in a bucket that encrypts with its own keys, equal objects have different ETags.
+    /// The content decides: in a bucket that encrypts with its own keys, equal objects have
+    /// different ETags.
     async fn overwritten(&self, directory: &Directory) -> Result<Option<Finding>> {
-        let mut changed: Vec<_> = directory.objects.iter().filter_map(|h| Some((h.changed_at()?, h.current()?, h.key.as_str()))).collect();
+        let mut changed: Vec<_> = directory
+            .objects
+            .iter()
+            .filter_map(|h| Some((h.changed_at()?, h.current()?, h.key.as_str())))
+            .collect();
         changed.sort_by_key(|(at, ..)| *at);
         for (at, current, key) in changed.into_iter().take(SAMPLE) {
-            if current.size() > LARGEST || !key.ends_with(&hex::encode(Sha256::digest(self.read_version(key, &current.id).await?))) {
+            if current.size() > LARGEST
+                || !key.ends_with(&hex::encode(Sha256::digest(
+                    self.read_version(key, &current.id).await?,
+                )))
+            {
                 return Ok(Some((format!("{}s were overwritten", directory.noun), at)));
             }
         }
@@ -236,41 +317,70 @@ impl S3 {
 
     async fn deleted_records(&self, expected: &Expected) -> Result<Option<Finding>> {
         let prefix = format!("{}snapshots/", self.prefix);
-        let there: HashSet<String> = self.below(&prefix).await?.into_iter().map(|listed| listed.key).collect();
-        let missing: Vec<String> = expected.snapshots.iter().map(|id| format!("{prefix}{id}")).filter(|key| !there.contains(key)).collect();
+        let there: HashSet<String> =
+            self.below(&prefix).await?.into_iter().map(|listed| listed.key).collect();
+        let missing: Vec<String> = expected
+            .snapshots
+            .iter()
+            .map(|id| format!("{prefix}{id}"))
+            .filter(|key| !there.contains(key))
+            .collect();
         let what = format!("{} of the catalogue went missing", count(missing.len(), "backup"));
         let histories = self.histories_of(missing.into_iter().take(RECORDS).collect()).await?;
         Ok(histories.iter().filter_map(History::changed_at).min().map(|at| (what, at)))
     }
 
-    /// Mainstay deletes no record that it has locked. A bucket's default lock is on everything, and says nothing.
+    /// Mainstay deletes no record that it has locked. A bucket's default lock is on everything, and
+    /// says nothing.
     async fn locked_records(&self, records: &Directory) -> Result<Option<Finding>> {
-        let mut deleted: Vec<_> = records.deleted().filter_map(|(h, at)| Some((h.key.as_str(), h.original(at)?, at))).collect();
+        let mut deleted: Vec<_> = records
+            .deleted()
+            .filter_map(|(h, at)| Some((h.key.as_str(), h.original(at)?, at)))
+            .collect();
         if deleted.is_empty() {
             return Ok(None);
         }
         let Some(rule) = self.lock_rule().await? else { return Ok(None) };
         // Those that lasted less than a minute are mostly parts of the WAL archive.
         let minute = SignedDuration::from_mins(1);
-        deleted.sort_by_key(|(_, version, at)| Reverse((at.duration_since(version.at) > minute, *at)));
+        deleted
+            .sort_by_key(|(_, version, at)| Reverse((at.duration_since(version.at) > minute, *at)));
         let mut asks = Vec::new();
         for (key, version, at) in deleted.into_iter().take(RECORDS) {
             let by_default = version.at.checked_add(rule.default).unwrap_or(Timestamp::MAX);
             asks.push(async move {
-                let reply = self.client.send(&Ask::new(Method::HEAD, key).query("versionId", &version.id)).await?;
-                let until: Option<Timestamp> = reply.header("x-amz-object-lock-retain-until-date").and_then(|text| text.parse().ok());
-                Ok::<_, Error>(until.filter(|until| until.duration_since(at.max(by_default)) > minute).map(|_| at))
+                let reply = self
+                    .client
+                    .send(&Ask::new(Method::HEAD, key).query("versionId", &version.id))
+                    .await?;
+                let until: Option<Timestamp> = reply
+                    .header("x-amz-object-lock-retain-until-date")
+                    .and_then(|text| text.parse().ok());
+                Ok::<_, Error>(
+                    until
+                        .filter(|until| until.duration_since(at.max(by_default)) > minute)
+                        .map(|_| at),
+                )
             });
         }
-        let times: Vec<Option<Timestamp>> = stream::iter(asks).buffered(AT_ONCE).try_collect().await?;
-        Ok(times.into_iter().flatten().min().map(|at| ("locked snapshot records were deleted".into(), at)))
+        let times: Vec<Option<Timestamp>> =
+            stream::iter(asks).buffered(AT_ONCE).try_collect().await?;
+        Ok(times
+            .into_iter()
+            .flatten()
+            .min()
+            .map(|at| ("locked snapshot records were deleted".into(), at)))
     }
 }
 
 /// Only the index tells these packs from pruned ones, so they count only beside a damaged backup.
 fn needed_packs(packs: &Directory, complete: Time) -> Option<Finding> {
     let complete = Timestamp::from_microsecond(complete.micros()).ok()?;
-    let first = packs.deleted().filter(|(pack, at)| *at > complete && pack.original(complete).is_some()).map(|(_, at)| at).min()?;
+    let first = packs
+        .deleted()
+        .filter(|(pack, at)| *at > complete && pack.original(complete).is_some())
+        .map(|(_, at)| at)
+        .min()?;
     Some(("data files that a damaged backup may need were deleted".into(), first))
 }
 

@@ -1,7 +1,8 @@
-//! The health check of a bucket. It tries the operations that backups need, and reports the bucket's optional features.
+//! The health check of a bucket. It tries the operations that backups need, and reports the
+//! bucket's optional features.
 //!
-//! The check fails if something that backups need does not work. Protection that the bucket lacks is reported as absent, and a setting that
-//! cannot be read as unknown.
+//! The check fails if something that backups need does not work. Protection that the bucket lacks
+//! is reported as absent, and a setting that cannot be read as unknown.
 
 use super::{
     lifecycle::Rules,
@@ -30,7 +31,10 @@ pub async fn check(s3: &S3) -> StorageReport {
     if let Some(past) = &s3.client.past {
         rows.push(Check::absent("write", past.read_only(&s3.client.name)));
     } else if reached {
-        let probe = Probe { s3, key: format!("{}.mainstay-probe-{:016x}", s3.prefix, rand::random::<u64>()) };
+        let probe = Probe {
+            s3,
+            key: format!("{}.mainstay-probe-{:016x}", s3.prefix, rand::random::<u64>()),
+        };
         let full = probe.run(&mut rows).await;
         let versioning = versioning(s3).await;
         let is_versioned = versioning.ok;
@@ -40,8 +44,15 @@ pub async fn check(s3: &S3) -> StorageReport {
         rows.push(lifecycle(s3, &rules));
         rows.extend(is_versioned.then(|| old_versions(s3, &rules)));
         rows.push(match full {
-            true => Check::new("space", false, "the storage is full; delete backups, free some space or raise the quota"),
-            false => Check::absent("space", "unknown: S3 servers do not report free space; monitor it on the server"),
+            true => Check::new(
+                "space",
+                false,
+                "the storage is full; delete backups, free some space or raise the quota",
+            ),
+            false => Check::absent(
+                "space",
+                "unknown: S3 servers do not report free space; monitor it on the server",
+            ),
         });
     }
     StorageReport { rows, free_bytes: None, total_bytes: None }
@@ -56,13 +67,19 @@ fn row(name: &str, outcome: Result<()>, good: &str) -> Check {
 
 /// Sign-in, the bucket, and how far apart the clocks are.
 async fn reach(s3: &S3, rows: &mut Vec<Check>) -> bool {
-    let list = Ask::new(Method::GET, "").query("list-type", "2").query("max-keys", "1").query("prefix", s3.prefix.clone());
+    let list = Ask::new(Method::GET, "")
+        .query("list-type", "2")
+        .query("max-keys", "1")
+        .query("prefix", s3.prefix.clone());
     let sent = s3.client.send(&list).await;
     let code = sent.as_ref().map(Reply::code).unwrap_or_default();
-    let reply = sent.and_then(|reply| if reply.is_good() { Ok(reply) } else { Err(s3.client.refusal("listing", "", &reply)) });
+    let reply = sent.and_then(|reply| {
+        if reply.is_good() { Ok(reply) } else { Err(s3.client.refusal("listing", "", &reply)) }
+    });
     let cause = reply.as_ref().err().and_then(|e| wrong_setting(s3, e, &code));
     let door = s3.client.door().await.ok();
-    let style = door.map_or("", |d| if d.is_path_style() { "path style" } else { "virtual-host style" });
+    let style =
+        door.map_or("", |d| if d.is_path_style() { "path style" } else { "virtual-host style" });
     let region = door.map_or("", |d| d.region.as_str());
     let good = format!("login successful; requests use {style} and the region {region}");
     let date = reply.as_ref().ok().and_then(|r| http_date(r.header("date")?));
@@ -82,18 +99,26 @@ fn wrong_setting(s3: &S3, error: &Error, code: &str) -> Option<Check> {
             let (setting, options) = s3.client.logins.current().wrong_setting(code);
             Some(wrong_setting_row(setting, &s3.client.name, options))
         }
-        ErrorCode::NoBucket => Some(Check::new("bucket", false, "the server does not have this bucket")),
-        ErrorCode::Forbidden => Some(Check::new("access_key", false, "this key may not list the bucket")),
+        ErrorCode::NoBucket => {
+            Some(Check::new("bucket", false, "the server does not have this bucket"))
+        }
+        ErrorCode::Forbidden => {
+            Some(Check::new("access_key", false, "this key may not list the bucket"))
+        }
         _ => None,
     }
 }
 
 fn clock(date: Option<Timestamp>) -> Check {
-    let Some(date) = date else { return Check::absent("clock", "unknown: the server does not report its time") };
+    let Some(date) = date else {
+        return Check::absent("clock", "unknown: the server does not report its time");
+    };
     let skew = Timestamp::now().duration_since(date).as_secs();
     let apart = skew.unsigned_abs();
     match skew.abs() <= SKEW_SECONDS {
-        true => Check::new("clock", true, format!("{apart} s difference to the clock of the server")),
+        true => {
+            Check::new("clock", true, format!("{apart} s difference to the clock of the server"))
+        }
         false => {
             let detail = format!(
                 "the clocks of this host and the server differ by {apart} s; from 900 s on, the server refuses all requests; set \
@@ -113,7 +138,8 @@ struct Probe<'a> {
 impl Probe<'_> {
     /// Whether there is no room left.
     async fn run(&self, rows: &mut Vec<Check>) -> bool {
-        let content: Bytes = (0..256 << 10).map(|_| rand::random::<u8>()).collect::<Vec<_>>().into();
+        let content: Bytes =
+            (0..256 << 10).map(|_| rand::random::<u8>()).collect::<Vec<_>>().into();
         let wrote = self.s3.client.must("writing", &self.put(&content)).await.map(drop);
         let written = wrote.is_ok();
         let full = is_full(&wrote);
@@ -121,12 +147,28 @@ impl Probe<'_> {
         if !written {
             return full;
         }
-        rows.push(row("read", self.read(&content).await, "the test object was read back and is identical"));
-        rows.push(row("ranged_read", self.ranges(&content).await, "a part of the test object was read back"));
-        rows.push(row("list_after_write", self.listed(true).await, "the test object was in the list immediately"));
+        rows.push(row(
+            "read",
+            self.read(&content).await,
+            "the test object was read back and is identical",
+        ));
+        rows.push(row(
+            "ranged_read",
+            self.ranges(&content).await,
+            "a part of the test object was read back",
+        ));
+        rows.push(row(
+            "list_after_write",
+            self.listed(true).await,
+            "the test object was in the list immediately",
+        ));
         rows.push(self.conditional(&content).await);
         rows.push(self.checksums().await);
-        rows.push(row("multipart", self.multipart().await, "a multipart upload was started and aborted, and nothing is left of it"));
+        rows.push(row(
+            "multipart",
+            self.multipart().await,
+            "a multipart upload was started and aborted, and nothing is left of it",
+        ));
         rows.push(self.delete().await);
         false
     }
@@ -139,14 +181,18 @@ impl Probe<'_> {
         let there = self.s3.client.must("reading", &Ask::new(Method::GET, &self.key)).await?.body;
         match there == content {
             true => Ok(()),
-            false => Err(Error::integrity("the server returned different data than was written; do not use it for backups")),
+            false => Err(Error::integrity(
+                "the server returned different data than was written; do not use it for backups",
+            )),
         }
     }
 
     async fn ranges(&self, content: &Bytes) -> Result<()> {
         match self.s3.range(&self.key, 1000, 5000).await? == content[1000..6000] {
             true => Ok(()),
-            false => Err(Error::integrity("the server returned a different part than requested; do not use it for backups")),
+            false => Err(Error::integrity(
+                "the server returned a different part than requested; do not use it for backups",
+            )),
         }
     }
 
@@ -165,9 +211,16 @@ impl Probe<'_> {
         const INSTEAD: &str = "objects are named by their content, and Mainstay checks before it writes the config of a repository";
         let name = "conditional_put";
         match self.s3.client.send(&self.put(content).header("if-none-match", "*")).await {
-            Ok(reply) if reply.status == 412 => Check::new(name, true, "existing objects are not overwritten"),
-            Ok(reply) if reply.is_good() => Check::absent(name, format!("the server ignores If-None-Match; {INSTEAD}")),
-            Ok(reply) => Check::absent(name, format!("the server does not support If-None-Match ({}); {INSTEAD}", reply.status)),
+            Ok(reply) if reply.status == 412 => {
+                Check::new(name, true, "existing objects are not overwritten")
+            }
+            Ok(reply) if reply.is_good() => {
+                Check::absent(name, format!("the server ignores If-None-Match; {INSTEAD}"))
+            }
+            Ok(reply) => Check::absent(
+                name,
+                format!("the server does not support If-None-Match ({}); {INSTEAD}", reply.status),
+            ),
             Err(e) => Check::new(name, false, e.message),
         }
     }
@@ -176,13 +229,20 @@ impl Probe<'_> {
     async fn checksums(&self) -> Check {
         let name = "checksums";
         let wrong = hex::encode(Sha256::digest(b"something else"));
-        let ask = Ask { key: format!("{}-sum", self.key), hash: Some(wrong), ..self.put(&Bytes::from_static(b"something")) };
+        let ask = Ask {
+            key: format!("{}-sum", self.key),
+            hash: Some(wrong),
+            ..self.put(&Bytes::from_static(b"something"))
+        };
         // Whether it was taken is looked at; how it is refused differs, down to 500.
         let _ = self.s3.client.once(&ask).await;
         match self.s3.head(&ask.key).await {
             Ok(Some(_)) => {
                 let _ = self.s3.delete(&ask.key).await;
-                Check::absent(name, "the server accepts data that does not match its signature; Mainstay verifies everything it writes")
+                Check::absent(
+                    name,
+                    "the server accepts data that does not match its signature; Mainstay verifies everything it writes",
+                )
             }
             Ok(None) => Check::new(name, true, "the server rejects damaged uploads"),
             Err(e) => Check::new(name, false, e.message),
@@ -193,7 +253,11 @@ impl Probe<'_> {
         let key = format!("{}-parts", self.key);
         let content = vec![Bytes::from(vec![7; PART]), Bytes::from_static(b"end")];
         let note = self.s3.client.begun.as_ref().map(|begun| begun.note(&key)).transpose()?;
-        let made = self.s3.client.must("starting to write", &Ask::new(Method::POST, &key).query("uploads", "")).await?;
+        let made = self
+            .s3
+            .client
+            .must("starting to write", &Ask::new(Method::POST, &key).query("uploads", ""))
+            .await?;
         let upload = xml::parse(&made.body, |root| xml::text(root, "UploadId"))?;
         let part = self.s3.part(&key, &upload, 1, &content).await.map(drop);
         match (note, self.s3.abort(&key, &upload).await) {
@@ -201,7 +265,8 @@ impl Probe<'_> {
             (Some(note), false) => note.undone(),
             _ => {}
         }
-        let left = self.s3.client.send(&Ask::new(Method::GET, &key).query("uploadId", &upload)).await?;
+        let left =
+            self.s3.client.send(&Ask::new(Method::GET, &key).query("uploadId", &upload)).await?;
         part?;
         match is_gone(&left) {
             true => Ok(()),
@@ -226,7 +291,11 @@ impl Probe<'_> {
                 ),
             ),
             Err(e) => Check::new(name, false, e.message),
-            Ok(()) => row(name, self.listed(false).await, "the test object was deleted, and is no longer in the list"),
+            Ok(()) => row(
+                name,
+                self.listed(false).await,
+                "the test object was deleted, and is no longer in the list",
+            ),
         }
     }
 }
@@ -236,8 +305,12 @@ async fn setting(s3: &S3, name: &'static str) -> Result<Option<Bytes>, String> {
     match s3.client.send(&Ask::new(Method::GET, "").query(name, "")).await {
         Ok(reply) if reply.is_good() => Ok(Some(reply.body)),
         Ok(reply) if reply.status == 404 => Ok(None),
-        Ok(reply) if reply.status == 501 || reply.code() == "NotImplemented" => Err("the server does not support this request".into()),
-        Ok(reply) if reply.status == 403 => Err("the access key has no permission to read it".into()),
+        Ok(reply) if reply.status == 501 || reply.code() == "NotImplemented" => {
+            Err("the server does not support this request".into())
+        }
+        Ok(reply) if reply.status == 403 => {
+            Err("the access key has no permission to read it".into())
+        }
         Ok(reply) => Err(format!("the server answered {}", answer(&reply))),
         Err(e) => Err(e.message),
     }
@@ -246,10 +319,21 @@ async fn setting(s3: &S3, name: &'static str) -> Result<Option<Bytes>, String> {
 async fn versioning(s3: &S3) -> Check {
     let name = "versioning";
     match setting(s3, "versioning").await {
-        Err(why) => Check::absent(name, format!("unknown: {why}; without versioning, deleted backups cannot be recovered")),
-        Ok(found) => match found.and_then(|body| xml::parse(&body, |root| xml::text(root, "Status")).ok()).as_deref() {
-            Some("Enabled") => Check::new(name, true, "the bucket keeps deleted and overwritten objects"),
-            _ => Check::absent(name, "versioning is off, so deleted backups cannot be recovered; to change this, turn it on in the bucket"),
+        Err(why) => Check::absent(
+            name,
+            format!("unknown: {why}; without versioning, deleted backups cannot be recovered"),
+        ),
+        Ok(found) => match found
+            .and_then(|body| xml::parse(&body, |root| xml::text(root, "Status")).ok())
+            .as_deref()
+        {
+            Some("Enabled") => {
+                Check::new(name, true, "the bucket keeps deleted and overwritten objects")
+            }
+            _ => Check::absent(
+                name,
+                "versioning is off, so deleted backups cannot be recovered; to change this, turn it on in the bucket",
+            ),
         },
     }
 }
@@ -257,8 +341,17 @@ async fn versioning(s3: &S3) -> Check {
 async fn object_lock(s3: &S3) -> Check {
     let name = "object_lock";
     let read = |root: Node| {
-        let rule = |name| root.descendants().find(|n| n.tag_name().name() == name).and_then(|n| n.text()).map(str::to_owned);
-        (rule("ObjectLockEnabled"), rule("Mode"), rule("Days").or_else(|| rule("Years").map(|y| format!("{y} years ="))))
+        let rule = |name| {
+            root.descendants()
+                .find(|n| n.tag_name().name() == name)
+                .and_then(|n| n.text())
+                .map(str::to_owned)
+        };
+        (
+            rule("ObjectLockEnabled"),
+            rule("Mode"),
+            rule("Days").or_else(|| rule("Years").map(|y| format!("{y} years ="))),
+        )
     };
     match setting(s3, "object-lock").await {
         Err(why) => Check::absent(name, format!("unknown: {why}")),
@@ -274,7 +367,9 @@ async fn object_lock(s3: &S3) -> Check {
                 };
                 Check::new(name, true, detail)
             }
-            _ => Check::absent(name, "no object lock: anyone with the access key can delete backups"),
+            _ => {
+                Check::absent(name, "no object lock: anyone with the access key can delete backups")
+            }
         },
     }
 }
@@ -283,7 +378,9 @@ async fn object_lock(s3: &S3) -> Check {
 async fn rules(s3: &S3) -> Result<Rules, String> {
     match setting(s3, "lifecycle").await? {
         None => Ok(Rules::default()),
-        Some(body) => xml::parse(&body, |root| Rules::read(root, &s3.prefix)).map_err(|e| e.message),
+        Some(body) => {
+            xml::parse(&body, |root| Rules::read(root, &s3.prefix)).map_err(|e| e.message)
+        }
     }
 }
 
@@ -292,29 +389,51 @@ fn lifecycle(s3: &S3, rules: &Result<Rules, String>) -> Check {
     let name = "lifecycle";
     let below = below(&s3.client.place);
     let unknown = |why: &str| {
-        Check::absent(name, format!("unknown: {why}; make sure that no lifecycle rule of the bucket deletes objects in {below}"))
+        Check::absent(
+            name,
+            format!(
+                "unknown: {why}; make sure that no lifecycle rule of the bucket deletes objects in {below}"
+            ),
+        )
     };
     match rules {
         Err(why) => unknown(why),
         Ok(Rules { harmful, .. }) if !harmful.is_empty() => {
             let rules = harmful.join(", ");
-            let why =
-                format!("lifecycle rules of the bucket would delete backups: {rules}; exclude {below} from them, or choose another prefix");
+            let why = format!(
+                "lifecycle rules of the bucket would delete backups: {rules}; exclude {below} from them, or choose another prefix"
+            );
             Check::new(name, false, why)
         }
-        Ok(Rules { unknown: rules, .. }) if !rules.is_empty() => unknown(&format!("unknown rules: {}", rules.join(", "))),
-        Ok(_) => Check::new(name, true, "no lifecycle rule of the bucket deletes or archives objects here"),
+        Ok(Rules { unknown: rules, .. }) if !rules.is_empty() => {
+            unknown(&format!("unknown rules: {}", rules.join(", ")))
+        }
+        Ok(_) => Check::new(
+            name,
+            true,
+            "no lifecycle rule of the bucket deletes or archives objects here",
+        ),
     }
 }
 
 /// A bucket with versioning frees no space by itself.
 fn old_versions(s3: &S3, rules: &Result<Rules, String>) -> Check {
     let name = "old_versions";
-    let rule = format!("a lifecycle rule that deletes noncurrent versions in {}, for example after 30 days", below(&s3.client.place));
+    let rule = format!(
+        "a lifecycle rule that deletes noncurrent versions in {}, for example after 30 days",
+        below(&s3.client.place)
+    );
     match rules {
-        Ok(rules) if rules.expires_versions => Check::new(name, true, "a lifecycle rule deletes old versions"),
-        Ok(_) => Check::absent(name, format!("expired backups stay in the bucket and on the bill for ever; add {rule}")),
-        Err(why) => Check::absent(name, format!("unknown: {why}; make sure that the bucket has {rule}")),
+        Ok(rules) if rules.expires_versions => {
+            Check::new(name, true, "a lifecycle rule deletes old versions")
+        }
+        Ok(_) => Check::absent(
+            name,
+            format!("expired backups stay in the bucket and on the bill for ever; add {rule}"),
+        ),
+        Err(why) => {
+            Check::absent(name, format!("unknown: {why}; make sure that the bucket has {rule}"))
+        }
     }
 }
 

@@ -1,5 +1,6 @@
-//! Checks whether a bucket's lifecycle rules would delete or archive backups. There are two formats: Amazon's, which most servers use, and
-//! Google's. A rule that is not understood is reported as unknown, never as harmless.
+//! Checks whether a bucket's lifecycle rules would delete or archive backups. There are two
+//! formats: Amazon's, which most servers use, and Google's. A rule that is not understood is
+//! reported as unknown, never as harmless.
 
 use super::xml::text;
 use mainstay_model::error::shown;
@@ -31,8 +32,9 @@ impl Rules {
                 other => Err(format!("\"{}\" is unknown", shown(other))),
             };
             rules.expires_versions |= expires_versions(node, prefix);
-            let name =
-                Some(text(node, "ID")).filter(|id| !id.is_empty()).map_or(format!("rule {}", n + 1), |id| format!("\"{}\"", shown(&id)));
+            let name = Some(text(node, "ID"))
+                .filter(|id| !id.is_empty())
+                .map_or(format!("rule {}", n + 1), |id| format!("\"{}\"", shown(&id)));
             match verdict {
                 Ok(None) => {}
                 Ok(Some(does)) => rules.harmful.push(format!("{name} ({does})")),
@@ -64,12 +66,15 @@ fn verdict(rule: Node, prefix: &str) -> Verdict {
 
 fn expires_versions(rule: Node, prefix: &str) -> bool {
     let has = |names: &[&str]| rule.descendants().any(|n| names.contains(&n.tag_name().name()));
-    let filters = rule.descendants().filter(|n| matches!(n.tag_name().name(), "Prefix" | "MatchesPrefix"));
+    let filters =
+        rule.descendants().filter(|n| matches!(n.tag_name().name(), "Prefix" | "MatchesPrefix"));
     let mut prefixes = filters.map(|n| n.text().unwrap_or_default().trim()).peekable();
     let covers = prefixes.peek().is_none() || prefixes.any(|of| prefix.starts_with(of));
     // Most objects have one version only, so a rule that keeps some old versions frees nothing.
-    let spares = has(&["Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan", "NewerNoncurrentVersions"]);
-    let is_noncurrent = child(rule, "Condition").is_some_and(|all| text(all, "IsLive") == "false") || has(&["DaysSinceNoncurrentTime"]);
+    let spares =
+        has(&["Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan", "NewerNoncurrentVersions"]);
+    let is_noncurrent = child(rule, "Condition").is_some_and(|all| text(all, "IsLive") == "false")
+        || has(&["DaysSinceNoncurrentTime"]);
     let deletes = has(&["NoncurrentVersionExpiration"]) || has(&["Delete"]) && is_noncurrent;
     text(rule, "Status") != "Disabled" && covers && !spares && deletes
 }
@@ -102,24 +107,31 @@ fn amazon(rule: Node, prefix: &str) -> Verdict {
     let act = |node: Node| match node.tag_name().name() {
         "ID" | "Status" | "Filter" | "Prefix" => Ok(None),
         // These affect only deleted objects and unfinished uploads.
-        "NoncurrentVersionExpiration" | "NoncurrentVersionTransition" | "AbortIncompleteMultipartUpload" | "DelMarkerExpiration" => {
-            Ok(None)
-        }
+        "NoncurrentVersionExpiration"
+        | "NoncurrentVersionTransition"
+        | "AbortIncompleteMultipartUpload"
+        | "DelMarkerExpiration" => Ok(None),
         "Expiration" => expiration(node),
         "Transition" => match text(node, "StorageClass").as_str() {
             class @ ("GLACIER" | "DEEP_ARCHIVE") => Ok(Some(format!("archives to {class}"))),
             "STANDARD_IA" | "ONEZONE_IA" | "GLACIER_IR" => Ok(None),
-            "INTELLIGENT_TIERING" => Err("it moves objects to INTELLIGENT_TIERING, whose archive tiers must be off".into()),
+            "INTELLIGENT_TIERING" => {
+                Err("it moves objects to INTELLIGENT_TIERING, whose archive tiers must be off"
+                    .into())
+            }
             other => Err(format!("it moves objects to \"{}\"", shown(other))),
         },
         other => Err(format!("\"{}\" is unknown", shown(other))),
     };
-    worst(elements(rule).map(act)).map(|does| does.map(|does| format!("prefix \"{}\", {does}", shown(of))))
+    worst(elements(rule).map(act))
+        .map(|does| does.map(|does| format!("prefix \"{}\", {does}", shown(of))))
 }
 
 fn expiration(node: Node) -> Verdict {
     match (text(node, "Days"), text(node, "Date"), text(node, "ExpiredObjectDeleteMarker")) {
-        (days, _, _) if !days.is_empty() => Ok(Some(format!("deletes after {} days", shown(&days)))),
+        (days, _, _) if !days.is_empty() => {
+            Ok(Some(format!("deletes after {} days", shown(&days))))
+        }
         (_, date, _) if !date.is_empty() => Ok(Some(format!("deletes from {} on", shown(&date)))),
         // The mark that something was removed goes, and nothing else.
         (_, _, mark) if !mark.is_empty() => Ok(None),
@@ -132,17 +144,24 @@ fn google(rule: Node, action: Node, prefix: &str) -> Verdict {
         .into_iter()
         .flat_map(elements)
         .flat_map(|c| {
-            c.descendants().filter(Node::is_text).map(move |t| (c.tag_name().name(), t.text().unwrap_or_default().trim().to_owned()))
+            c.descendants()
+                .filter(Node::is_text)
+                .map(move |t| (c.tag_name().name(), t.text().unwrap_or_default().trim().to_owned()))
         })
         .filter(|(_, value)| !value.is_empty())
         .collect();
-    let of: Vec<&str> = conditions.iter().filter(|(name, _)| *name == "MatchesPrefix").map(|(_, value)| value.as_str()).collect();
+    let of: Vec<&str> = conditions
+        .iter()
+        .filter(|(name, _)| *name == "MatchesPrefix")
+        .map(|(_, value)| value.as_str())
+        .collect();
     if !of.is_empty() && !of.iter().any(|of| reaches(of, prefix)) {
         return Ok(None);
     }
     let act = |node: Node| match node.tag_name().name() {
         "Delete" => removal(&conditions),
-        // All of Google's storage classes can be read at once, and an unfinished upload is not a backup.
+        // All of Google's storage classes can be read at once, and an unfinished upload is not a
+        // backup.
         "SetStorageClass" | "AbortIncompleteMultipartUpload" => Ok(None),
         other => Err(format!("its action \"{}\" is unknown", shown(other))),
     };
@@ -157,13 +176,17 @@ fn removal(conditions: &[(&str, String)]) -> Verdict {
     let spares = |(name, value): &(&str, String)| match *name {
         "IsLive" => value == "false",
         "NumNewerVersions" | "NumberOfNewerVersions" => value != "0",
-        "DaysSinceNoncurrentTime" | "NoncurrentTimeBefore" | "DaysSinceCustomTime" | "CustomTimeBefore" => true,
+        "DaysSinceNoncurrentTime"
+        | "NoncurrentTimeBefore"
+        | "DaysSinceCustomTime"
+        | "CustomTimeBefore" => true,
         _ => false,
     };
     if conditions.iter().any(spares) {
         return Ok(None);
     }
-    let value = |name: &str| conditions.iter().find(|(n, _)| *n == name).map(|(_, value)| shown(value));
+    let value =
+        |name: &str| conditions.iter().find(|(n, _)| *n == name).map(|(_, value)| shown(value));
     Ok(Some(match (value("Age"), value("CreatedBefore")) {
         (Some(days), _) => format!("deletes after {days} days"),
         (None, Some(date)) => format!("deletes everything older than {date}"),
@@ -182,7 +205,9 @@ mod tests {
     }
 
     fn amazons(id: &str, status: &str, prefix: &str, act: &str) -> String {
-        format!("<Rule><ID>{id}</ID><Status>{status}</Status><Filter><Prefix>{prefix}</Prefix></Filter>{act}</Rule>")
+        format!(
+            "<Rule><ID>{id}</ID><Status>{status}</Status><Filter><Prefix>{prefix}</Prefix></Filter>{act}</Rule>"
+        )
     }
 
     fn googles(action: &str, conditions: &str) -> String {
@@ -220,7 +245,9 @@ mod tests {
     #[test]
     fn old_versions_expire_only_by_a_rule_for_all_of_them() {
         let rule = |status, prefix, more| {
-            let act = format!("<NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays>{more}</NoncurrentVersionExpiration>");
+            let act = format!(
+                "<NoncurrentVersionExpiration><NoncurrentDays>30</NoncurrentDays>{more}</NoncurrentVersionExpiration>"
+            );
             read(&amazons("old", status, prefix, &act)).expires_versions
         };
         assert!(rule("Enabled", "", ""));
@@ -235,13 +262,23 @@ mod tests {
     fn googles_rules_are_known_too() {
         for (conditions, does) in [
             ("<Age>30</Age>", "deletes after 30 days"),
-            ("<CreatedBefore>2027-01-01</CreatedBefore>", "deletes everything older than 2027-01-01"),
-            ("<Age>7</Age><MatchesPrefix>logs/</MatchesPrefix><MatchesPrefix>backups/</MatchesPrefix>", "deletes after 7 days"),
+            (
+                "<CreatedBefore>2027-01-01</CreatedBefore>",
+                "deletes everything older than 2027-01-01",
+            ),
+            (
+                "<Age>7</Age><MatchesPrefix>logs/</MatchesPrefix><MatchesPrefix>backups/</MatchesPrefix>",
+                "deletes after 7 days",
+            ),
             ("<Age>7</Age><IsLive>true</IsLive>", "deletes after 7 days"),
             ("", "deletes objects"),
         ] {
             let rules = read(&googles("<Delete/>", conditions));
-            assert_eq!(rules, Rules { harmful: vec![format!("rule 1 ({does})")], ..Rules::default() }, "{conditions}");
+            assert_eq!(
+                rules,
+                Rules { harmful: vec![format!("rule 1 ({does})")], ..Rules::default() },
+                "{conditions}"
+            );
         }
         for (action, conditions) in [
             ("<Delete/>", "<Age>30</Age><MatchesPrefix>logs/</MatchesPrefix>"),
@@ -251,7 +288,11 @@ mod tests {
             ("<AbortIncompleteMultipartUpload/>", "<Age>1</Age>"),
         ] {
             let expires_versions = conditions.contains("IsLive");
-            assert_eq!(read(&googles(action, conditions)), Rules { expires_versions, ..Rules::default() }, "{action} {conditions}");
+            assert_eq!(
+                read(&googles(action, conditions)),
+                Rules { expires_versions, ..Rules::default() },
+                "{action} {conditions}"
+            );
         }
     }
 
@@ -260,10 +301,25 @@ mod tests {
         for odd in [
             "<Rule><ID>x</ID><Expire>30</Expire></Rule>".to_owned(),
             amazons("x", "Sometimes", "", "<Expiration><Days>30</Days></Expiration>"),
-            amazons("x", "Enabled", "", "<AllVersionsExpiration><Days>3</Days></AllVersionsExpiration>"),
+            amazons(
+                "x",
+                "Enabled",
+                "",
+                "<AllVersionsExpiration><Days>3</Days></AllVersionsExpiration>",
+            ),
             amazons("x", "Enabled", "", "<Expiration><Weeks>3</Weeks></Expiration>"),
-            amazons("x", "Enabled", "", "<Transition><StorageClass>ColdArchive</StorageClass></Transition>"),
-            amazons("x", "Enabled", "", "<Transition><StorageClass>INTELLIGENT_TIERING</StorageClass></Transition>"),
+            amazons(
+                "x",
+                "Enabled",
+                "",
+                "<Transition><StorageClass>ColdArchive</StorageClass></Transition>",
+            ),
+            amazons(
+                "x",
+                "Enabled",
+                "",
+                "<Transition><StorageClass>INTELLIGENT_TIERING</StorageClass></Transition>",
+            ),
             googles("<Shred/>", "<Age>30</Age>"),
             googles("", "<Age>30</Age>"),
             "<rules>3</rules>".to_owned(),
@@ -273,6 +329,9 @@ mod tests {
         }
         let page = parse(b"<html><body/></html>", |root| Rules::read(root, "")).unwrap();
         assert!(!page.unknown.is_empty());
-        assert_eq!(read("<ExpiryUpdatedAt>2026-01-01T00:00:00Z</ExpiryUpdatedAt>"), Rules::default());
+        assert_eq!(
+            read("<ExpiryUpdatedAt>2026-01-01T00:00:00Z</ExpiryUpdatedAt>"),
+            Rules::default()
+        );
     }
 }

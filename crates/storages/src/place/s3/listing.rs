@@ -18,7 +18,11 @@ pub fn is_config(key: &str) -> bool {
 }
 
 pub fn object(listed: Listed) -> Option<Object> {
-    Some(Object { id: listed.key.rsplit('/').next()?.parse().ok()?, size: listed.size, modified: listed.modified })
+    Some(Object {
+        id: listed.key.rsplit('/').next()?.parse().ok()?,
+        size: listed.size,
+        modified: listed.modified,
+    })
 }
 
 /// Takes a page's objects in; the token of the next page where there is one.
@@ -26,12 +30,22 @@ pub fn page(body: &[u8], found: &mut Vec<Listed>) -> Result<Option<String>> {
     xml::parse(body, |root| {
         // The page of a proxy that wants a login would be a list without anything in it.
         if root.tag_name().name() != "ListBucketResult" {
-            return Err(Error::failed(ErrorCode::StorageProtocol, "the storage's answer is not a list; check its address"));
+            return Err(Error::failed(
+                ErrorCode::StorageProtocol,
+                "the storage's answer is not a list; check its address",
+            ));
         }
         for node in root.children().filter(|n| n.tag_name().name() == "Contents") {
-            let modified = xml::text(node, "LastModified").parse::<Timestamp>().map_or_else(|_| SystemTime::now(), SystemTime::from);
+            let modified = xml::text(node, "LastModified")
+                .parse::<Timestamp>()
+                .map_or_else(|_| SystemTime::now(), SystemTime::from);
             let size = xml::text(node, "Size").parse();
-            let size = size.map_err(|_| Error::failed(ErrorCode::StorageProtocol, "the storage lists an object without a size"))?;
+            let size = size.map_err(|_| {
+                Error::failed(
+                    ErrorCode::StorageProtocol,
+                    "the storage lists an object without a size",
+                )
+            })?;
             found.push(Listed { key: xml::text(node, "Key"), size, modified });
         }
         Ok(next_page(root))
@@ -39,8 +53,13 @@ pub fn page(body: &[u8], found: &mut Vec<Listed>) -> Result<Option<String>> {
 }
 
 pub fn directory_names(root: roxmltree::Node, prefix: &str) -> Vec<String> {
-    let names = root.children().filter(|n| n.tag_name().name() == "CommonPrefixes").map(|n| xml::text(n, "Prefix"));
-    names.filter_map(|name| Some(name.strip_prefix(prefix)?.trim_end_matches('/').to_owned())).collect()
+    let names = root
+        .children()
+        .filter(|n| n.tag_name().name() == "CommonPrefixes")
+        .map(|n| xml::text(n, "Prefix"));
+    names
+        .filter_map(|name| Some(name.strip_prefix(prefix)?.trim_end_matches('/').to_owned()))
+        .collect()
 }
 
 pub fn next_page(root: roxmltree::Node) -> Option<String> {

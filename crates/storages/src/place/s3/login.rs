@@ -1,4 +1,5 @@
-//! The credentials of a bucket. Temporary ones may expire before a backup ends, so they can be replaced while it runs.
+//! The credentials of a bucket. Temporary ones may expire before a backup ends, so they can be
+//! replaced while it runs.
 
 use mainstay_drivers::storage::S3Place;
 use mainstay_model::Secret;
@@ -22,18 +23,25 @@ impl Login {
     pub fn rejection(&self, code: &str) -> String {
         match &self.token {
             Some(_) => {
-                let why = if code == "ExpiredToken" { "have expired" } else { "were rejected and may have expired" };
+                let why = if code == "ExpiredToken" {
+                    "have expired"
+                } else {
+                    "were rejected and may have expired"
+                };
                 format!("the temporary credentials {why} ({code}); enter new ones")
             }
             None if self.access_key.starts_with("ASIA") => format!(
                 "the server rejected the access key ({code}); a key that starts with ASIA is temporary and needs its session token; \
                  enter that too, or use a permanent key"
             ),
-            None => format!("the server rejected the access key or its secret ({code}); check both, and enter valid ones"),
+            None => format!(
+                "the server rejected the access key or its secret ({code}); check both, and enter valid ones"
+            ),
         }
     }
 
-    /// The setting that a refusal with this code points to, and the options that replace the credentials.
+    /// The setting that a refusal with this code points to, and the options that replace the
+    /// credentials.
     pub fn wrong_setting(&self, code: &str) -> (&'static str, &'static str) {
         let is_temporary = self.token.is_some() || self.access_key.starts_with("ASIA");
         let setting = match code {

@@ -1,8 +1,10 @@
 //! A bucket of any S3-compatible server, laid out as restic lays out its own.
 //!
-//! Objects are named by the hash of their content and uploaded atomically. So a partial object is never listed, repeating an upload after a
-//! lost reply is harmless, and a downloaded object is verified against its name. Servers that support `If-None-Match` refuse to overwrite
-//! an object. Only `config` could be overwritten with other content, so only its existence is checked before a write.
+//! Objects are named by the hash of their content and uploaded atomically. So a partial object is
+//! never listed, repeating an upload after a lost reply is harmless, and a downloaded object is
+//! verified against its name. Servers that support `If-None-Match` refuse to overwrite an object.
+//! Only `config` could be overwritten with other content, so only its existence is checked before a
+//! write.
 
 mod bucket;
 mod client;
@@ -91,7 +93,10 @@ impl Objects for S3 {
         self.client.wait(async {
             if kind == FileType::Config {
                 let there = self.head(&self.key(kind, &Id::default())).await?;
-                return Ok(there.map(|(size, modified)| Object { id: Id::default(), size, modified }).into_iter().collect());
+                return Ok(there
+                    .map(|(size, modified)| Object { id: Id::default(), size, modified })
+                    .into_iter()
+                    .collect());
             }
             let prefix = format!("{}{}/", self.prefix, kind.dirname());
             Ok(self.below(&prefix).await?.into_iter().filter_map(object).collect())
@@ -103,7 +108,10 @@ impl Objects for S3 {
         let ask = Ask { most: usize::MAX, ..Ask::new(Method::GET, key.clone()) };
         let body = self.client.wait(self.client.must("reading", &ask))?.body;
         if kind != FileType::Config && Id::new(Sha256::digest(&body).into()) != *id {
-            return Err(Error::integrity(format!("{} is damaged: its content does not match its hash", self.shown(&key))));
+            return Err(Error::integrity(format!(
+                "{} is damaged: its content does not match its hash",
+                self.shown(&key)
+            )));
         }
         Ok(body)
     }
@@ -156,8 +164,12 @@ impl Objects for S3 {
         self.client.wait(async {
             self.delete(&self.key(FileType::Config, &Id::default())).await?;
             // A full bucket refuses it, and must be emptied all the same.
-            let _ = self.client.send(&Ask::new(Method::PUT, format!("{}{}", self.prefix, deletions::TOMBSTONE))).await;
-            let keys: Vec<String> = self.below(&self.prefix).await?.into_iter().map(|object| object.key).collect();
+            let _ = self
+                .client
+                .send(&Ask::new(Method::PUT, format!("{}{}", self.prefix, deletions::TOMBSTONE)))
+                .await;
+            let keys: Vec<String> =
+                self.below(&self.prefix).await?.into_iter().map(|object| object.key).collect();
             self.delete_all(&keys).await?;
             match self.abort_older(&self.prefix, Duration::ZERO).await {
                 Err(e) if e.is_transient() => Err(e),
@@ -200,7 +212,10 @@ impl Objects for S3 {
     fn manual(&self) -> Manual {
         let login = self.client.logins.current();
         let S3Place { s3_region, path_style, ca, .. } = &self.client.place;
-        let region = s3_region.as_ref().map(|r| format!(" AWS_DEFAULT_REGION={}", super::quoted(r))).unwrap_or_default();
+        let region = s3_region
+            .as_ref()
+            .map(|r| format!(" AWS_DEFAULT_REGION={}", super::quoted(r)))
+            .unwrap_or_default();
         let mut options = String::new();
         match path_style {
             PathStyle::Auto => {}
@@ -211,9 +226,16 @@ impl Objects for S3 {
             options.push_str(" --cacert CA_FILE");
         }
         let keys = format!("export AWS_ACCESS_KEY_ID={}{region}", super::quoted(&login.access_key));
-        let mut before = vec![keys, "read -rs AWS_SECRET_ACCESS_KEY && export AWS_SECRET_ACCESS_KEY".into()];
-        before.extend(login.token.map(|_| "read -rs AWS_SESSION_TOKEN && export AWS_SESSION_TOKEN".into()));
-        before.extend(self.client.past.as_ref().map(|_| "# restic reads no old versions: run mainstay storage undelete first".into()));
+        let mut before =
+            vec![keys, "read -rs AWS_SECRET_ACCESS_KEY && export AWS_SECRET_ACCESS_KEY".into()];
+        before.extend(
+            login.token.map(|_| "read -rs AWS_SESSION_TOKEN && export AWS_SESSION_TOKEN".into()),
+        );
+        before.extend(
+            self.client.past.as_ref().map(|_| {
+                "# restic reads no old versions: run mainstay storage undelete first".into()
+            }),
+        );
         Manual { before, options }
     }
 }

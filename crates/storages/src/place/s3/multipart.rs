@@ -1,5 +1,5 @@
-//! Multipart uploads, for objects too large for one request. A failed upload is aborted and then checked to be gone, because its parts are
-//! billed although no object listing shows them.
+//! Multipart uploads, for objects too large for one request. A failed upload is aborted and then
+//! checked to be gone, because its parts are billed although no object listing shows them.
 
 use super::{
     multipart_journal::Begun,
@@ -33,7 +33,11 @@ impl S3 {
 
     /// What became of it, and whether nothing but the object is left.
     async fn begin_and_end(&self, key: &str, content: &[Bytes]) -> (Result<Put>, bool) {
-        let made = match self.client.must("starting to write", &Ask::new(Method::POST, key).query("uploads", "")).await {
+        let made = match self
+            .client
+            .must("starting to write", &Ask::new(Method::POST, key).query("uploads", ""))
+            .await
+        {
             Ok(made) => made,
             // It may have begun all the same, with its reply lost.
             Err(e) => return (Err(e), false),
@@ -44,15 +48,24 @@ impl S3 {
         }
     }
 
-    async fn begun(&self, key: &str, content: &[Bytes], made: &Reply) -> Result<(Result<Put>, bool)> {
+    async fn begun(
+        &self,
+        key: &str,
+        content: &[Bytes],
+        made: &Reply,
+    ) -> Result<(Result<Put>, bool)> {
         let upload = xml::parse(&made.body, |root| xml::text(root, "UploadId"))?;
         if upload.is_empty() {
-            return Err(Error::failed(ErrorCode::StorageProtocol, format!("storage {} started an upload without an id", self.client.name)));
+            return Err(Error::failed(
+                ErrorCode::StorageProtocol,
+                format!("storage {} started an upload without an id", self.client.name),
+            ));
         }
         let done = self.fill(key, &upload, content).await;
         let mut is_gone = matches!(done, Ok(Put::Written)) || self.abort(key, &upload).await;
         if made.attempts > 1 {
-            // The reply to an earlier attempt may have been lost, and with it the name of its upload.
+            // The reply to an earlier attempt may have been lost, and with it the name of its
+            // upload.
             is_gone &= self.abort_all(key).await;
         }
         Ok((done, is_gone))
@@ -63,24 +76,34 @@ impl S3 {
         for (note, key) in self.client.begun.as_ref().map(Begun::left).unwrap_or_default() {
             match self.abort_all(&key).await {
                 true => {
-                    tracing::info!("storage {}: aborting an interrupted upload of {key}", self.client.name);
+                    tracing::info!(
+                        "storage {}: aborting an interrupted upload of {key}",
+                        self.client.name
+                    );
                     note.done();
                 }
-                false => tracing::warn!("storage {}: an interrupted upload of {key} still exists", self.client.name),
+                false => tracing::warn!(
+                    "storage {}: an interrupted upload of {key} still exists",
+                    self.client.name
+                ),
             }
         }
     }
 
     async fn fill(&self, key: &str, upload: &str, content: &[Bytes]) -> Result<Put> {
         let parts = cut(content, self.client.limits.part);
-        let sent = stream::iter(parts.iter().enumerate()).map(|(n, part)| self.part(key, upload, n + 1, part));
+        let sent = stream::iter(parts.iter().enumerate())
+            .map(|(n, part)| self.part(key, upload, n + 1, part));
         let tags: Vec<String> = sent.buffered(AT_ONCE).try_collect().await?;
         let mut list = String::from("<CompleteMultipartUpload>");
         for (n, tag) in tags.iter().enumerate() {
-            let _ = write!(list, "<Part><PartNumber>{}</PartNumber><ETag>{tag}</ETag></Part>", n + 1);
+            let _ =
+                write!(list, "<Part><PartNumber>{}</PartNumber><ETag>{tag}</ETag></Part>", n + 1);
         }
         list.push_str("</CompleteMultipartUpload>");
-        let ask = self.new_only(Ask::new(Method::POST, key).query("uploadId", upload)).body(&[list.into()]);
+        let ask = self
+            .new_only(Ask::new(Method::POST, key).query("uploadId", upload))
+            .body(&[list.into()]);
         let reply = self.client.send(&ask).await?;
         match (reply.status, reply.code().as_str()) {
             // An error may come in the body of a 200: the answer began before the work was done.
@@ -88,13 +111,18 @@ impl S3 {
             // Neither, as of a proxy: what is there is held against what was sent.
             (200, "") if self.head(key).await?.is_some() => Ok(Put::Taken),
             (200, "") => Err(self.transient("the answer has no result")),
-            (409, CONFLICT) => Err(self.transient("another client was writing the same object; retrying")),
+            (409, CONFLICT) => {
+                Err(self.transient("another client was writing the same object; retrying"))
+            }
             (412, _) => Ok(Put::Taken),
-            // An earlier attempt may have finished it, with its reply lost. Servers have many words for that;
-            // whether what is there is the same is looked at by whoever asked.
-            (400..=499, _) if reply.attempts > 1 && self.head(key).await?.is_some() => Ok(Put::Taken),
+            // An earlier attempt may have finished it, with its reply lost. Servers have many words
+            // for that; whether what is there is the same is looked at by whoever asked.
+            (400..=499, _) if reply.attempts > 1 && self.head(key).await?.is_some() => {
+                Ok(Put::Taken)
+            }
             _ if self.refuses_condition(&ask, &reply) => {
-                Err(self.transient("the server does not support If-None-Match; retrying without it"))
+                Err(self
+                    .transient("the server does not support If-None-Match; retrying without it"))
             }
             (200, code) => Err(self.transient(code)),
             _ => Err(self.client.refusal("finishing", key, &reply)),
@@ -102,15 +130,30 @@ impl S3 {
     }
 
     fn transient(&self, why: &str) -> Error {
-        Error::unavailable(ErrorCode::StorageUnfinished, format!("storage {} did not finish an upload: {why}", self.client.name))
+        Error::unavailable(
+            ErrorCode::StorageUnfinished,
+            format!("storage {} did not finish an upload: {why}", self.client.name),
+        )
     }
 
-    pub(super) async fn part(&self, key: &str, upload: &str, number: usize, part: &[Bytes]) -> Result<String> {
-        let ask = Ask::new(Method::PUT, key).query("partNumber", number.to_string()).query("uploadId", upload).body(part);
+    pub(super) async fn part(
+        &self,
+        key: &str,
+        upload: &str,
+        number: usize,
+        part: &[Bytes],
+    ) -> Result<String> {
+        let ask = Ask::new(Method::PUT, key)
+            .query("partNumber", number.to_string())
+            .query("uploadId", upload)
+            .body(part);
         let reply: Reply = self.client.must("writing a part of", &ask).await?;
         let tag = reply.header("etag").map(|t| t.replace('&', "&amp;").replace('<', "&lt;"));
         tag.ok_or_else(|| {
-            Error::failed(ErrorCode::StorageProtocol, format!("storage {} accepted a part without an ETag", self.client.name))
+            Error::failed(
+                ErrorCode::StorageProtocol,
+                format!("storage {} accepted a part without an ETag", self.client.name),
+            )
         })
     }
 
@@ -126,7 +169,10 @@ impl S3 {
                 return true;
             }
         }
-        tracing::debug!("storage {}: the next cleanup checks whether the upload of {key} is gone", self.client.name);
+        tracing::debug!(
+            "storage {}: the next cleanup checks whether the upload of {key} is gone",
+            self.client.name
+        );
         false
     }
 
@@ -163,7 +209,9 @@ impl S3 {
         loop {
             let mut ask = Ask::new(Method::GET, "").query("uploads", "").query("prefix", prefix);
             if !after.0.is_empty() {
-                ask = ask.query("key-marker", after.0.clone()).query("upload-id-marker", after.1.clone());
+                ask = ask
+                    .query("key-marker", after.0.clone())
+                    .query("upload-id-marker", after.1.clone());
             }
             let reply = self.client.must("listing unfinished uploads in", &ask).await?;
             let (more, next) = xml::parse(&reply.body, |root| {
@@ -173,7 +221,10 @@ impl S3 {
                     id: xml::text(u, "UploadId"),
                     started: xml::text(u, "Initiated").parse().unwrap_or_else(|_| Timestamp::now()),
                 }));
-                (xml::text(root, "IsTruncated") == "true", (xml::text(root, "NextKeyMarker"), xml::text(root, "NextUploadIdMarker")))
+                (
+                    xml::text(root, "IsTruncated") == "true",
+                    (xml::text(root, "NextKeyMarker"), xml::text(root, "NextUploadIdMarker")),
+                )
             })?;
             if !more || next == after {
                 return Ok(found);
@@ -184,12 +235,16 @@ impl S3 {
 }
 
 fn is_result(reply: &Reply) -> bool {
-    xml::parse(&reply.body, |root| root.tag_name().name() == "CompleteMultipartUploadResult").unwrap_or(false)
+    xml::parse(&reply.body, |root| root.tag_name().name() == "CompleteMultipartUploadResult")
+        .unwrap_or(false)
 }
 
 /// Most servers forget the upload; some only its parts.
 pub(super) fn is_gone(parts: &Reply) -> bool {
-    let empty = || xml::parse(&parts.body, |root| root.children().all(|n| n.tag_name().name() != "Part")).unwrap_or(false);
+    let empty = || {
+        xml::parse(&parts.body, |root| root.children().all(|n| n.tag_name().name() != "Part"))
+            .unwrap_or(false)
+    };
     parts.status == 404 || parts.is_good() && empty()
 }
 

@@ -1,8 +1,11 @@
-//! A journal on the local disk of the multipart uploads in progress. Each entry is written before its upload begins.
+//! A journal on the local disk of the multipart uploads in progress. Each entry is written before
+//! its upload begins.
 //!
-//! A process that is killed during an upload leaves parts that are billed although no object listing shows them. A retry encrypts the data
-//! anew, so the parts cannot be reused. The next process finds the entry, aborts the upload, and checks that it is gone. The entry has the
-//! object's key and not the upload's id, because the process could be killed between receiving the id and recording it.
+//! A process that is killed during an upload leaves parts that are billed although no object
+//! listing shows them. A retry encrypts the data anew, so the parts cannot be reused. The next
+//! process finds the entry, aborts the upload, and checks that it is gone. The entry has the
+//! object's key and not the upload's id, because the process could be killed between receiving the
+//! id and recording it.
 
 use crate::place::local::{make_dir, sync_dir, trouble};
 use mainstay_model::{Result, StorageId};
@@ -40,14 +43,16 @@ pub struct Begun {
     me: Arc<str>,
 }
 
-/// How the notes begin whose upload ended without being seen to be gone: as if left by another process.
+/// How the notes begin whose upload ended without being seen to be gone: as if left by another
+/// process.
 const LEFT: &str = "left";
 
 impl Begun {
     /// To be called before the upload of `key` begins. Without a note none does.
     pub fn note(&self, key: &str) -> Result<Note> {
         make_dir(&self.dir)?;
-        let path = self.dir.join(format!("{}-{}", self.me, hex::encode(&Sha256::digest(key)[..16])));
+        let path =
+            self.dir.join(format!("{}-{}", self.me, hex::encode(&Sha256::digest(key)[..16])));
         let write = || {
             let mut file = File::create(&path)?;
             file.write_all(key.as_bytes())?;
@@ -61,9 +66,14 @@ impl Begun {
     /// What processes before this one were in the middle of, and what could not be taken back.
     pub fn left(&self) -> Vec<(Note, String)> {
         let Ok(entries) = fs::read_dir(&self.dir) else { return vec![] };
-        let mine = |path: &Path| path.file_name().is_some_and(|n| n.to_string_lossy().starts_with(&*self.me));
+        let mine = |path: &Path| {
+            path.file_name().is_some_and(|n| n.to_string_lossy().starts_with(&*self.me))
+        };
         let paths = entries.flatten().map(|e| e.path()).filter(|path| !mine(path));
-        paths.filter_map(|path| Some((path.clone(), fs::read_to_string(&path).ok()?))).map(|(path, key)| (Note { path }, key)).collect()
+        paths
+            .filter_map(|path| Some((path.clone(), fs::read_to_string(&path).ok()?)))
+            .map(|(path, key)| (Note { path }, key))
+            .collect()
     }
 }
 
@@ -81,7 +91,8 @@ impl Note {
 
     /// Something of it may be: whoever looks next sees to it.
     pub fn undone(self) {
-        let name = self.path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
+        let name =
+            self.path.file_name().map(|n| n.to_string_lossy().into_owned()).unwrap_or_default();
         let rest = name.split_once('-').map_or("", |(_, rest)| rest);
         let _ = fs::rename(&self.path, self.path.with_file_name(format!("{LEFT}-{rest}")));
     }
@@ -114,6 +125,9 @@ mod tests {
         second.left().into_iter().for_each(|(note, _)| note.done());
         assert!(second.left().is_empty());
         assert!(open().left().is_empty());
-        assert!(Notes::new(dir.path().join("uploads")).of(&StorageId::new()).left().is_empty(), "of another storage");
+        assert!(
+            Notes::new(dir.path().join("uploads")).of(&StorageId::new()).left().is_empty(),
+            "of another storage"
+        );
     }
 }

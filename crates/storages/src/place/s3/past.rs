@@ -8,7 +8,8 @@ use std::collections::HashMap;
 
 pub struct Past {
     time: Timestamp,
-    /// The past does not change, and a list of versions may be a thousand times as long as its result.
+    /// The past does not change, and a list of versions may be a thousand times as long as its
+    /// result.
     known: Mutex<Known>,
 }
 
@@ -21,7 +22,10 @@ pub struct Known {
 
 impl Past {
     pub fn new(time: Time) -> Result<Self> {
-        Ok(Past { time: Timestamp::from_microsecond(time.micros()).map_err(Error::internal)?, known: Mutex::default() })
+        Ok(Past {
+            time: Timestamp::from_microsecond(time.micros()).map_err(Error::internal)?,
+            known: Mutex::default(),
+        })
     }
 
     pub fn known(&self) -> MutexGuard<'_, Known> {

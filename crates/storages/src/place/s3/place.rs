@@ -1,4 +1,5 @@
-//! The address of an S3 server, its addressing style and its region, and the addresses that are not allowed.
+//! The address of an S3 server, its addressing style and its region, and the addresses that are not
+//! allowed.
 
 use super::{request::Reply, xml};
 use crate::place::outgoing;
@@ -37,7 +38,12 @@ impl Door {
         let host = if path_style { host } else { format!("{}.{host}", place.bucket) };
         let host = url.port().map_or(host.clone(), |port| format!("{host}:{port}"));
         let bucket = path_style.then(|| place.bucket.clone());
-        Ok(Door { base: format!("{}://{host}", url.scheme()), host, bucket, region: region.unwrap_or(DEFAULT_REGION).to_owned() })
+        Ok(Door {
+            base: format!("{}://{host}", url.scheme()),
+            host,
+            bucket,
+            region: region.unwrap_or(DEFAULT_REGION).to_owned(),
+        })
     }
 
     pub fn is_path_style(&self) -> bool {
@@ -58,7 +64,12 @@ impl Door {
 
 /// `http(s)://host[:port]` and nothing else.
 pub fn endpoint(text: &str) -> Result<Url> {
-    let bad = |why: &str| Error::invalid("endpoint", format!("{why}; an endpoint must be http(s)://host[:port], without bucket or path"));
+    let bad = |why: &str| {
+        Error::invalid(
+            "endpoint",
+            format!("{why}; an endpoint must be http(s)://host[:port], without bucket or path"),
+        )
+    };
     let url = Url::parse(text).map_err(|_| bad("it is not a valid address"))?;
     let bare = matches!(url.path(), "" | "/") && url.query().is_none() && url.fragment().is_none();
     match (url.scheme(), url.host_str()) {
@@ -72,8 +83,8 @@ pub fn endpoint(text: &str) -> Result<Url> {
     }
 }
 
-/// A client that also trusts the storage's own certificates, follows no redirects, and never connects to a forbidden
-/// address, even if a name resolves to it later.
+/// A client that also trusts the storage's own certificates, follows no redirects, and never
+/// connects to a forbidden address, even if a name resolves to it later.
 pub fn http(place: &S3Place, connect: Duration) -> Result<reqwest::Client> {
     admitted(&place.endpoint)?;
     let mut builder = reqwest::Client::builder()
@@ -85,7 +96,8 @@ pub fn http(place: &S3Place, connect: Duration) -> Result<reqwest::Client> {
         .dns_resolver(outgoing::Guarded);
     let url = endpoint(&place.endpoint)?;
     if let Some(at) = proxy_of(&url) {
-        builder = builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?);
+        builder =
+            builder.proxy(Proxy::all(at.reveal()).map_err(|_| proxy::unusable(url.scheme()))?);
     }
     let mut certificates = vec![];
     if let Some(pem) = &place.ca {
@@ -105,7 +117,10 @@ pub fn proxy_of(url: &Url) -> Option<&'static Secret> {
 /// A proxy resolves names itself, so the guarded resolver never sees them.
 pub async fn admit_behind_proxy(url: &Url) -> Result<()> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    Outgoing::default().route("endpoint", url.scheme(), host, url.port_or_known_default().unwrap_or_default()).await.map(drop)
+    Outgoing::default()
+        .route("endpoint", url.scheme(), host, url.port_or_known_default().unwrap_or_default())
+        .await
+        .map(drop)
 }
 
 /// Refuses an endpoint that is written as a forbidden address: no resolver is asked for those.
@@ -114,7 +129,8 @@ fn admitted(text: &str) -> Result<()> {
     address.map_or(Ok(()), |a| outgoing::admit(a).map_err(|e| e.with_field("endpoint")))
 }
 
-/// Amazon serves a bucket only where it is. What is no plain endpoint of theirs (a private one, dual-stack) stays.
+/// Amazon serves a bucket only where it is. What is no plain endpoint of theirs (a private one,
+/// dual-stack) stays.
 fn in_region(host: &str, region: &str) -> String {
     let plain = |name: &str| match name.strip_prefix("s3") {
         Some("") => true,
@@ -140,10 +156,15 @@ pub fn is_location(reply: &Reply) -> bool {
 }
 
 pub fn region_of(reply: &Reply) -> Option<String> {
-    let fits = |r: &String| (1..=63).contains(&r.len()) && r.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
+    let fits = |r: &String| {
+        (1..=63).contains(&r.len())
+            && r.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_')
+    };
     let from_header = reply.header("x-amz-bucket-region").map(str::to_owned);
     let said = match reply.is_good() && is_location(reply) {
-        true => xml::parse(&reply.body, |root| root.text().unwrap_or_default().trim().to_owned()).ok(),
+        true => {
+            xml::parse(&reply.body, |root| root.text().unwrap_or_default().trim().to_owned()).ok()
+        }
         false => xml::wanted_region(&reply.body),
     };
     // Two names from before there were regions.
@@ -155,13 +176,14 @@ pub fn region_of(reply: &Reply) -> Option<String> {
     from_header.or(said).filter(fits)
 }
 
-/// A host can only have names below it if it is one itself, and a bucket with a dot in its name has no
-/// certificate.
+/// A host can only have names below it if it is one itself, and a bucket with a dot in its name has
+/// no certificate.
 pub fn can_be_a_host(place: &S3Place) -> Result<bool> {
     let url = endpoint(&place.endpoint)?;
     let host = url.host_str().unwrap_or_default();
     let name = literal(&url).is_none() && host.contains('.');
-    Ok(name && place.bucket.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'))
+    Ok(name
+        && place.bucket.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'))
 }
 
 #[cfg(test)]
@@ -186,12 +208,29 @@ mod tests {
     fn endpoints_are_hosts_and_nothing_else() {
         assert!(endpoint("https://s3.example.com").is_ok());
         assert!(endpoint("http://127.0.0.1:9000/").is_ok());
-        for bad in ["s3.example.com", "ftp://a", "https://a/b", "https://u:p@a", "https://a?x=1", "https://", ""] {
+        for bad in [
+            "s3.example.com",
+            "ftp://a",
+            "https://a/b",
+            "https://u:p@a",
+            "https://a?x=1",
+            "https://",
+            "",
+        ] {
             assert_eq!(endpoint(bad).unwrap_err().field.as_deref(), Some("endpoint"), "{bad}");
         }
-        for bad in ["http://169.254.169.254", "http://2852039166", "http://[::ffff:a9fe:a9fe]:9000", "http://[fe80::1]"] {
+        for bad in [
+            "http://169.254.169.254",
+            "http://2852039166",
+            "http://[::ffff:a9fe:a9fe]:9000",
+            "http://[fe80::1]",
+        ] {
             let refused = admitted(bad).expect_err(bad);
-            assert_eq!((refused.code.as_str(), refused.field.as_deref()), ("address_refused", Some("endpoint")), "{bad}");
+            assert_eq!(
+                (refused.code.as_str(), refused.field.as_deref()),
+                ("address_refused", Some("endpoint")),
+                "{bad}"
+            );
         }
         assert_eq!(admitted("http://127.0.0.1:9000"), Ok(()));
     }
@@ -212,16 +251,23 @@ mod tests {
         }
         let place = place("https://s3.amazonaws.com", "shop");
         let door = Door::new(&place, false, Some("eu-south-2")).unwrap();
-        assert_eq!((door.host.as_str(), door.region.as_str()), ("shop.s3.eu-south-2.amazonaws.com", "eu-south-2"));
+        assert_eq!(
+            (door.host.as_str(), door.region.as_str()),
+            ("shop.s3.eu-south-2.amazonaws.com", "eu-south-2")
+        );
     }
 
     #[test]
     fn a_bucket_is_a_host_name_or_a_directory() {
         let p = place("https://s3.example.com:9000", "shop");
-        let virt = Door::new(&p, false, Some("eu")).unwrap().target("a b/c", "list-type=2").unwrap();
+        let virt =
+            Door::new(&p, false, Some("eu")).unwrap().target("a b/c", "list-type=2").unwrap();
         assert_eq!(virt.url.as_str(), "https://shop.s3.example.com:9000/a%20b/c?list-type=2");
         let path = Door::new(&p, true, Some("eu")).unwrap();
-        assert_eq!((path.target("k", "").unwrap().path, path.host.as_str()), ("/shop/k".into(), "s3.example.com:9000"));
+        assert_eq!(
+            (path.target("k", "").unwrap().path, path.host.as_str()),
+            ("/shop/k".into(), "s3.example.com:9000")
+        );
         assert!(can_be_a_host(&p).unwrap());
         assert!(!can_be_a_host(&place("http://127.0.0.1:9000", "shop")).unwrap());
         assert!(!can_be_a_host(&place("http://localhost", "shop")).unwrap());

@@ -54,11 +54,16 @@ impl S3 {
         let (code, why) = xml::fault(&reply.body);
         let why = why.to_ascii_lowercase();
         // Where the server names what it misses, it is not the condition.
-        let of_another = ["content-md5", "checksum", "object lock"].iter().any(|header| why.contains(header));
+        let of_another =
+            ["content-md5", "checksum", "object lock"].iter().any(|header| why.contains(header));
         let refused = conditional
             && !of_another
             && (reply.status == 501
-                || reply.status == 400 && matches!(code.as_str(), "NotImplemented" | "InvalidArgument" | "InvalidRequest"));
+                || reply.status == 400
+                    && matches!(
+                        code.as_str(),
+                        "NotImplemented" | "InvalidArgument" | "InvalidRequest"
+                    ));
         if refused {
             self.client.forget_conditional();
         }
@@ -78,7 +83,9 @@ impl S3 {
         let reply = self.client.send(&ask).await?;
         match reply.status {
             412 => Ok(Put::Taken),
-            _ if self.refuses_condition(&ask, &reply) => self.client.must("writing", &plain).await.map(|_| Put::Written),
+            _ if self.refuses_condition(&ask, &reply) => {
+                self.client.must("writing", &plain).await.map(|_| Put::Written)
+            }
             _ if reply.is_good() => Ok(Put::Written),
             _ => Err(self.client.refusal("writing", key, &reply)),
         }
@@ -91,7 +98,10 @@ impl S3 {
             404 => Ok(None),
             _ if reply.is_good() => {
                 let size = reply.header("content-length").and_then(|v| v.parse().ok()).unwrap_or(0);
-                let modified = reply.header("last-modified").and_then(http_date).map_or(SystemTime::UNIX_EPOCH, SystemTime::from);
+                let modified = reply
+                    .header("last-modified")
+                    .and_then(http_date)
+                    .map_or(SystemTime::UNIX_EPOCH, SystemTime::from);
                 Ok(Some((size, modified)))
             }
             _ => Err(self.client.refusal("reading", key, &reply)),
@@ -105,7 +115,10 @@ impl S3 {
         if there == content.concat() {
             return Ok(());
         }
-        Err(Error::integrity(format!("{} already exists with different content; move it away and try again", self.shown(key))))
+        Err(Error::integrity(format!(
+            "{} already exists with different content; move it away and try again",
+            self.shown(key)
+        )))
     }
 
     /// Everything below `prefix`.
@@ -114,7 +127,10 @@ impl S3 {
             return past.below(&self.client, prefix).await;
         }
         let mut found = Vec::new();
-        self.pages(Ask::new(Method::GET, "").query("prefix", prefix), |body| page(body, &mut found)).await?;
+        self.pages(Ask::new(Method::GET, "").query("prefix", prefix), |body| {
+            page(body, &mut found)
+        })
+        .await?;
         Ok(found)
     }
 
@@ -136,11 +152,19 @@ impl S3 {
     }
 
     /// Asks for a list page by page; `take` returns the token of the next one.
-    pub async fn pages(&self, first: Ask, mut take: impl FnMut(&[u8]) -> Result<Option<String>>) -> Result<()> {
+    pub async fn pages(
+        &self,
+        first: Ask,
+        mut take: impl FnMut(&[u8]) -> Result<Option<String>>,
+    ) -> Result<()> {
         let first = first.query("list-type", "2");
         let mut token = String::new();
         loop {
-            let ask = if token.is_empty() { first.clone() } else { first.clone().query("continuation-token", token.clone()) };
+            let ask = if token.is_empty() {
+                first.clone()
+            } else {
+                first.clone().query("continuation-token", token.clone())
+            };
             let reply = self.client.must("listing", &ask).await?;
             match take(&reply.body)? {
                 None => return Ok(()),
@@ -158,26 +182,41 @@ impl S3 {
         let bytes = self.stretch(key, offset, length).await?;
         match bytes.len() == length {
             true => Ok(bytes),
-            false => Err(Error::integrity(format!("{} is incomplete: {length} bytes at {offset} are missing", self.shown(key)))),
+            false => Err(Error::integrity(format!(
+                "{} is incomplete: {length} bytes at {offset} are missing",
+                self.shown(key)
+            ))),
         }
     }
 
     /// Up to `length` bytes from `offset`.
     pub async fn stretch(&self, key: &str, offset: u64, length: usize) -> Result<Bytes> {
-        let Some(last) = (offset + length as u64).checked_sub(1).filter(|_| length > 0) else { return Ok(Bytes::new()) };
+        let Some(last) = (offset + length as u64).checked_sub(1).filter(|_| length > 0) else {
+            return Ok(Bytes::new());
+        };
         let range = format!("bytes={offset}-{last}");
         let ask = Ask { most: length, ..Ask::new(Method::GET, key).header("range", range) };
         let reply = self.client.must("reading", &ask).await?;
-        let begins =
-            reply.header("content-range").and_then(|r| r.strip_prefix("bytes ")).and_then(|r| r.split_once('-')).map(|(from, _)| from);
+        let begins = reply
+            .header("content-range")
+            .and_then(|r| r.strip_prefix("bytes "))
+            .and_then(|r| r.split_once('-'))
+            .map(|(from, _)| from);
         if reply.status != 206 || begins != Some(offset.to_string().as_str()) {
-            let message = format!("storage {} cannot read parts of objects ({}); use another server", self.client.name, reply.status);
+            let message = format!(
+                "storage {} cannot read parts of objects ({}); use another server",
+                self.client.name, reply.status
+            );
             return Err(Error::failed(ErrorCode::StorageProtocol, message));
         }
         Ok(reply.body)
     }
 
     pub fn shown(&self, key: &str) -> String {
-        format!("s3:{}/{}/{key}", self.client.place.endpoint.trim_end_matches('/'), self.client.place.bucket)
+        format!(
+            "s3:{}/{}/{key}",
+            self.client.place.endpoint.trim_end_matches('/'),
+            self.client.place.bucket
+        )
     }
 }

@@ -68,7 +68,8 @@ impl Ask {
 
     /// The size of a whole object is known only from the answer.
     pub fn is_large(&self) -> bool {
-        self.size() > LARGE || self.most > LARGE && self.headers.iter().any(|(name, _)| *name == "range")
+        self.size() > LARGE
+            || self.most > LARGE && self.headers.iter().any(|(name, _)| *name == "range")
     }
 
     pub fn payload(&self) -> String {
@@ -83,8 +84,8 @@ impl Ask {
         hex::encode(hash.finalize())
     }
 
-    /// What is written carries a checksum of its own: buckets that lock what is written take nothing without, and
-    /// this is the one that every server knows.
+    /// What is written carries a checksum of its own: buckets that lock what is written take
+    /// nothing without, and this is the one that every server knows.
     pub fn summed(&self) -> Ask {
         let is_there = self.headers.iter().any(|(name, _)| *name == MD5);
         if is_there || self.headers.iter().any(|(name, _)| *name == COPY_SOURCE) {
@@ -98,16 +99,20 @@ impl Ask {
     /// This one request, in the class in which providers bill it.
     pub fn billed(&self) -> Traffic {
         let has = |name| self.query.iter().any(|(n, _)| *n == name);
-        let is_list = self.method == Method::GET && ["list-type", "versions", "uploads", "uploadId"].into_iter().any(has);
+        let is_list = self.method == Method::GET
+            && ["list-type", "versions", "uploads", "uploadId"].into_iter().any(has);
         match self.method {
-            _ if self.method == Method::DELETE || has("delete") => Traffic { deletes: 1, ..Traffic::default() },
+            _ if self.method == Method::DELETE || has("delete") => {
+                Traffic { deletes: 1, ..Traffic::default() }
+            }
             Method::GET | Method::HEAD if !is_list => Traffic { reads: 1, ..Traffic::default() },
             _ => Traffic { writes: 1, ..Traffic::default() },
         }
     }
 
     pub fn query_text(&self) -> String {
-        let mut pairs: Vec<_> = self.query.iter().map(|(n, v)| (encoded(n, false), encoded(v, false))).collect();
+        let mut pairs: Vec<_> =
+            self.query.iter().map(|(n, v)| (encoded(n, false), encoded(v, false))).collect();
         pairs.sort();
         pairs.iter().map(|(n, v)| format!("{n}={v}")).collect::<Vec<_>>().join("&")
     }
@@ -141,7 +146,8 @@ pub fn answer(reply: &Reply) -> String {
     if message.is_empty() { status.trim_end().into() } else { format!("{status}: {message}") }
 }
 
-/// Why the same may be asked again, for answers that say so. An upload whose end met another's has to begin anew.
+/// Why the same may be asked again, for answers that say so. An upload whose end met another's has
+/// to begin anew.
 pub fn later(ask: &Ask, reply: &Reply) -> Option<String> {
     if ask.method == Method::POST && reply.status == 409 && reply.code() == CONFLICT {
         return None;
@@ -149,9 +155,14 @@ pub fn later(ask: &Ask, reply: &Reply) -> Option<String> {
     let again = match reply.status {
         // From 520 on they are Cloudflare's, in front of R2 and others.
         408 | 429 | 500 | 502 | 503 | 504 | 520..=524 => true,
-        400 | 409 => matches!(reply.code().as_str(), "RequestTimeout" | "IncompleteBody" | "SlowDown" | "OperationAborted" | CONFLICT),
+        400 | 409 => matches!(
+            reply.code().as_str(),
+            "RequestTimeout" | "IncompleteBody" | "SlowDown" | "OperationAborted" | CONFLICT
+        ),
         // A long answer begins before the work is done, so its error comes inside a 200.
-        200 if matches!(ask.method, Method::PUT | Method::POST) => matches!(reply.code().as_str(), "InternalError" | "SlowDown"),
+        200 if matches!(ask.method, Method::PUT | Method::POST) => {
+            matches!(reply.code().as_str(), "InternalError" | "SlowDown")
+        }
         _ => false,
     };
     again.then(|| format!("it answered {}", answer(reply)))

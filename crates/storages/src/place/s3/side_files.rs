@@ -20,7 +20,10 @@ impl SideFiles for S3 {
     }
 
     fn read_in(&self, dir: &str, id: &Id) -> Result<Bytes> {
-        Ok(self.client.wait(self.client.must("reading", &Ask::new(Method::GET, self.side_key(dir, id))))?.body)
+        Ok(self
+            .client
+            .wait(self.client.must("reading", &Ask::new(Method::GET, self.side_key(dir, id))))?
+            .body)
     }
 
     fn write_in(&self, dir: &str, id: &Id, content: Bytes) -> Result<()> {

@@ -14,8 +14,14 @@ use roxmltree::Node;
 use std::{cmp::Reverse, collections::BTreeMap};
 
 impl Client {
-    /// Hands over the objects below `prefix` in the order of their keys, from at most so many pages. Returns whether that was all.
-    pub async fn histories(&self, prefix: &str, pages: usize, mut take: impl FnMut(History)) -> Result<bool> {
+    /// Hands over the objects below `prefix` in the order of their keys, from at most so many
+    /// pages. Returns whether that was all.
+    pub async fn histories(
+        &self,
+        prefix: &str,
+        pages: usize,
+        mut take: impl FnMut(History),
+    ) -> Result<bool> {
         let mut open: BTreeMap<String, Vec<Version>> = BTreeMap::new();
         let mut hand_over = |open: &mut BTreeMap<String, Vec<Version>>, keep: usize| {
             while open.len() > keep
@@ -29,7 +35,10 @@ impl Client {
         let ask = Ask::new(Method::GET, "").query("prefix", prefix);
         let is_all = self
             .version_pages(ask, pages, |root| {
-                for node in root.children().filter(|node| matches!(node.tag_name().name(), "Version" | "DeleteMarker")) {
+                for node in root
+                    .children()
+                    .filter(|node| matches!(node.tag_name().name(), "Version" | "DeleteMarker"))
+                {
                     open.entry(xml::text(node, "Key")).or_default().push(version(node)?);
                 }
                 // The last key may go on in the next page.
@@ -43,7 +52,10 @@ impl Client {
 
     pub async fn history(&self, key: &str) -> Result<Option<History>> {
         let mut found = None;
-        self.histories(key, usize::MAX, |history| found = found.take().or((history.key == key).then_some(history))).await?;
+        self.histories(key, usize::MAX, |history| {
+            found = found.take().or((history.key == key).then_some(history))
+        })
+        .await?;
         Ok(found)
     }
 
@@ -61,11 +73,21 @@ impl Client {
         Ok(found)
     }
 
-    async fn version_pages(&self, first: Ask, pages: usize, mut take: impl FnMut(Node) -> Result<()>) -> Result<bool> {
+    async fn version_pages(
+        &self,
+        first: Ask,
+        pages: usize,
+        mut take: impl FnMut(Node) -> Result<()>,
+    ) -> Result<bool> {
         let mut after = [String::new(), String::new()];
         for _ in 0..pages {
             let mut ask = first.clone().query("versions", "");
-            ask.query.extend(["key-marker", "version-id-marker"].into_iter().zip(after.clone()).filter(|(_, value)| !value.is_empty()));
+            ask.query.extend(
+                ["key-marker", "version-id-marker"]
+                    .into_iter()
+                    .zip(after.clone())
+                    .filter(|(_, value)| !value.is_empty()),
+            );
             let reply = self.send_as_is(&ask).await?;
             if !reply.is_good() {
                 return Err(self.version_refusal("listing the versions in", "", &reply));
@@ -75,11 +97,14 @@ impl Client {
                     return Err(protocol("the storage's answer is not a list of versions"));
                 }
                 take(root)?;
-                Ok((xml::text(root, "IsTruncated") == "true").then(|| ["NextKeyMarker", "NextVersionIdMarker"].map(|n| xml::text(root, n))))
+                Ok((xml::text(root, "IsTruncated") == "true")
+                    .then(|| ["NextKeyMarker", "NextVersionIdMarker"].map(|n| xml::text(root, n))))
             })??;
             match next {
                 None => return Ok(true),
-                Some(next) if next == after || next[0].is_empty() => return Err(protocol("the storage returns an endless list")),
+                Some(next) if next == after || next[0].is_empty() => {
+                    return Err(protocol("the storage returns an endless list"));
+                }
                 Some(next) => after = next,
             }
         }
@@ -99,9 +124,13 @@ impl Past {
         if !is_known && let Some(history) = client.history(&ask.key).await? {
             self.choose(&history);
         }
-        let Some(version) = self.known().versions.get(&ask.key).cloned() else { return Ok(Reply::missing()) };
+        let Some(version) = self.known().versions.get(&ask.key).cloned() else {
+            return Ok(Reply::missing());
+        };
         match client.send_as_is(&ask.clone().query("versionId", version)).await? {
-            reply if reply.status == 403 => Err(client.version_refusal("reading an old version of", &ask.key, &reply)),
+            reply if reply.status == 403 => {
+                Err(client.version_refusal("reading an old version of", &ask.key, &reply))
+            }
             reply => Ok(reply),
         }
     }
@@ -114,7 +143,9 @@ impl Past {
         let mut found = Vec::new();
         // The locks of that time hold nothing up any more.
         if !prefix.ends_with("/locks/") {
-            client.histories(prefix, usize::MAX, |history| found.extend(self.choose(&history))).await?;
+            client
+                .histories(prefix, usize::MAX, |history| found.extend(self.choose(&history)))
+                .await?;
         }
         self.known().lists.insert(prefix.into(), found.clone());
         Ok(found)
@@ -122,10 +153,25 @@ impl Past {
 }
 
 fn version(node: Node) -> Result<Version> {
-    let at = xml::text(node, "LastModified").parse().map_err(|_| protocol("the storage lists a version without a time"))?;
-    let size = || xml::text(node, "Size").parse().map_err(|_| protocol("the storage lists a version without a size"));
-    let content = if node.tag_name().name() == "Version" { Some((size()?, xml::text(node, "ETag"))) } else { None };
-    Ok(Version { id: xml::text(node, "VersionId"), at, content, is_latest: xml::text(node, "IsLatest") == "true" })
+    let at = xml::text(node, "LastModified")
+        .parse()
+        .map_err(|_| protocol("the storage lists a version without a time"))?;
+    let size = || {
+        xml::text(node, "Size")
+            .parse()
+            .map_err(|_| protocol("the storage lists a version without a size"))
+    };
+    let content = if node.tag_name().name() == "Version" {
+        Some((size()?, xml::text(node, "ETag")))
+    } else {
+        None
+    };
+    Ok(Version {
+        id: xml::text(node, "VersionId"),
+        at,
+        content,
+        is_latest: xml::text(node, "IsLatest") == "true",
+    })
 }
 
 fn protocol(why: &str) -> Error {

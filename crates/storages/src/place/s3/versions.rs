@@ -1,4 +1,5 @@
-//! The versions of objects. In a bucket with versioning, a deletion only adds a delete marker, and a write only adds a version.
+//! The versions of objects. In a bucket with versioning, a deletion only adds a delete marker, and
+//! a write only adds a version.
 
 use super::listing::is_config;
 use jiff::Timestamp;
@@ -31,20 +32,27 @@ impl History {
         self.versions.first().filter(|version| version.content.is_some())
     }
 
-    /// The newest version up to `time` that has the content of the oldest one. Mainstay never changes an object.
+    /// The newest version up to `time` that has the content of the oldest one. Mainstay never
+    /// changes an object.
     pub fn original(&self, time: Timestamp) -> Option<&Version> {
         let first = self.versions.iter().rev().find_map(|version| version.content.as_ref())?;
-        self.versions.iter().find(|version| version.at <= time && version.content.as_ref() == Some(first))
+        self.versions
+            .iter()
+            .find(|version| version.at <= time && version.content.as_ref() == Some(first))
     }
 
     /// When the original stopped being current; `None` if it still is, or is gone for good.
     pub fn changed_at(&self) -> Option<Timestamp> {
         let original = self.original(Timestamp::MAX)?;
-        self.versions.iter().take_while(|version| version.id != original.id).last().map(|version| version.at)
+        self.versions
+            .iter()
+            .take_while(|version| version.id != original.id)
+            .last()
+            .map(|version| version.at)
     }
 
-    /// What a reader gets as of `time`. Packs that were deleted after `packs_since` are there too: they do no harm, and may be
-    /// needed if `time` is a little late.
+    /// What a reader gets as of `time`. Packs that were deleted after `packs_since` are there too:
+    /// they do no harm, and may be needed if `time` is a little late.
     pub fn as_of(&self, time: Timestamp, packs_since: Timestamp) -> Option<&Version> {
         let then = self.versions.iter().find(|version| version.at <= time)?;
         let is_pack = self.key.rsplit('/').nth(2) == Some("data");
@@ -65,7 +73,8 @@ pub(super) mod tests {
         Timestamp::from_second(n).unwrap()
     }
 
-    /// From events in the order of time: the second, and the content, which is empty for a deletion.
+    /// From events in the order of time: the second, and the content, which is empty for a
+    /// deletion.
     pub fn history(key: &str, events: &[(i64, &str)]) -> History {
         let version = |(at, etag): &(i64, &str)| Version {
             id: at.to_string(),
@@ -79,16 +88,36 @@ pub(super) mod tests {
     #[test]
     fn an_object_is_read_as_it_was_and_a_pack_as_long_as_it_survives() {
         let events = [(10, "good"), (20, "junk"), (30, "")];
-        let read = |key, time, since| history(key, &events).as_of(second(time), second(since)).map(|version| version.at.as_second());
-        assert_eq!([5, 10, 25, 30].map(|time| read("r/index/ab", time, 0)), [None, Some(10), Some(10), None]);
-        assert_eq!([5, 10, 25, 30].map(|time| read("r/config", time, 0)), [None, Some(10), Some(20), None]);
-        assert_eq!([read("r/data/ab/abcd", 5, 0), read("r/data/ab/abcd", 40, 0), read("r/data/ab/abcd", 40, 35)], [None, Some(10), None]);
+        let read = |key, time, since| {
+            history(key, &events)
+                .as_of(second(time), second(since))
+                .map(|version| version.at.as_second())
+        };
+        assert_eq!(
+            [5, 10, 25, 30].map(|time| read("r/index/ab", time, 0)),
+            [None, Some(10), Some(10), None]
+        );
+        assert_eq!(
+            [5, 10, 25, 30].map(|time| read("r/config", time, 0)),
+            [None, Some(10), Some(20), None]
+        );
+        assert_eq!(
+            [
+                read("r/data/ab/abcd", 5, 0),
+                read("r/data/ab/abcd", 40, 0),
+                read("r/data/ab/abcd", 40, 35)
+            ],
+            [None, Some(10), None]
+        );
     }
 
     #[test]
     fn an_object_that_was_copied_back_is_unchanged() {
         let changed = |events| history("k", events).changed_at().map(Timestamp::as_second);
         assert_eq!(changed(&[(10, "good"), (15, "good"), (20, "junk"), (30, "")]), Some(20));
-        assert_eq!((changed(&[(10, "good"), (20, ""), (30, "good")]), changed(&[(20, "")])), (None, None));
+        assert_eq!(
+            (changed(&[(10, "good"), (20, ""), (30, "good")]), changed(&[(20, "")])),
+            (None, None)
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Parses the XML responses of S3 servers leniently: namespaces are ignored, and a missing element reads as empty.
+//! Parses the XML responses of S3 servers leniently: namespaces are ignored, and a missing element
+//! reads as empty.
 
 use mainstay_model::{Error, ErrorCode, Result};
 use roxmltree::{Document, Node};
@@ -6,12 +7,16 @@ use roxmltree::{Document, Node};
 pub fn parse<T>(body: &[u8], read: impl FnOnce(Node) -> T) -> Result<T> {
     let text = std::str::from_utf8(body).map_err(|_| unreadable("it is not UTF-8"))?;
     // A byte order mark and white space before the declaration are seen in the wild.
-    let document = Document::parse(text.trim_start_matches(['\u{feff}', ' ', '\n', '\r', '\t'])).map_err(unreadable)?;
+    let document = Document::parse(text.trim_start_matches(['\u{feff}', ' ', '\n', '\r', '\t']))
+        .map_err(unreadable)?;
     Ok(read(document.root_element()))
 }
 
 fn unreadable(why: impl std::fmt::Display) -> Error {
-    Error::failed(ErrorCode::StorageProtocol, format!("the storage's answer is not the XML of an S3 server: {why}"))
+    Error::failed(
+        ErrorCode::StorageProtocol,
+        format!("the storage's answer is not the XML of an S3 server: {why}"),
+    )
 }
 
 pub fn text(node: Node, name: &str) -> String {

@@ -55,34 +55,53 @@ impl Sftp {
                 "{head}: the user {} has no permission for this; give it write access there",
                 self.link.place.user
             )),
-            // SFTP has no word for a full disk; servers put it into the text, or say only "Failure".
-            _ if fault.to_string().contains("No space") => {
-                Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{head}: no space left; free some space, or use a larger disk"))
-            }
-            _ => {
-                Error::failed(ErrorCode::StorageRefused, format!("{head}: the server answered \"{fault}\"; check whether its disk is full"))
-            }
+            // SFTP has no word for a full disk; servers put it into the text, or say only
+            // "Failure".
+            _ if fault.to_string().contains("No space") => Error::new(
+                Kind::NoSpace,
+                ErrorCode::NoSpace,
+                format!("{head}: no space left; free some space, or use a larger disk"),
+            ),
+            _ => Error::failed(
+                ErrorCode::StorageRefused,
+                format!("{head}: the server answered \"{fault}\"; check whether its disk is full"),
+            ),
         }
     }
 
     /// Of a write. Most servers say only "Failure" of a full disk, so its room is looked at.
     pub async fn refusal_to_write(&self, path: &str, fault: &Fault) -> Error {
         let e = self.refusal("writing", path, fault);
-        let full = async || room(self).await.is_ok_and(|room| room.is_some_and(|(free, _)| free < FULL));
+        let full =
+            async || room(self).await.is_ok_and(|room| room.is_some_and(|(free, _)| free < FULL));
         if e.code != ErrorCode::StorageRefused || !full().await {
             return e;
         }
         let head = format!("writing {} in storage {}", self.shown(path), self.link.name);
-        Error::new(Kind::NoSpace, ErrorCode::NoSpace, format!("{head}: no space left; free some space, or use a larger disk"))
-            .with_inside(fault)
+        Error::new(
+            Kind::NoSpace,
+            ErrorCode::NoSpace,
+            format!("{head}: no space left; free some space, or use a larger disk"),
+        )
+        .with_inside(fault)
     }
 
-    pub async fn must<T>(&self, doing: &str, path: &str, work: impl AsyncFn(&Session) -> Outcome<T>) -> Result<T> {
+    pub async fn must<T>(
+        &self,
+        doing: &str,
+        path: &str,
+        work: impl AsyncFn(&Session) -> Outcome<T>,
+    ) -> Result<T> {
         self.link.with(work).await?.map_err(|fault| self.refusal(doing, path, &fault))
     }
 
     /// The same, where what is not there is no error.
-    pub async fn maybe<T>(&self, doing: &str, path: &str, work: impl AsyncFn(&Session) -> Outcome<T>) -> Result<Option<T>> {
+    pub async fn maybe<T>(
+        &self,
+        doing: &str,
+        path: &str,
+        work: impl AsyncFn(&Session) -> Outcome<T>,
+    ) -> Result<Option<T>> {
         match self.link.with(work).await? {
             Ok(done) => Ok(Some(done)),
             Err(fault) if said(&fault) == Some(Said::NoSuchFile) => Ok(None),
@@ -127,7 +146,9 @@ impl Sftp {
     pub async fn publish(&self, staged: &str, path: &str) -> Result<Put> {
         let rename = async || self.link.with(async |s| s.sftp.rename(staged, path).await).await;
         let mut renamed = rename().await?;
-        if renamed.as_ref().is_err_and(|f| said(f) == Some(Said::NoSuchFile)) && self.stat(staged).await?.is_some() {
+        if renamed.as_ref().is_err_and(|f| said(f) == Some(Said::NoSuchFile))
+            && self.stat(staged).await?.is_some()
+        {
             self.make_dirs(path.rsplit_once('/').map_or("/", |(dir, _)| dir)).await?;
             renamed = rename().await?;
         }
@@ -150,17 +171,28 @@ impl Sftp {
     pub async fn same(&self, path: &str, content: &[Bytes]) -> Result<()> {
         match self.read_whole(path).await? == content.concat() {
             true => Ok(()),
-            false => {
-                Err(Error::integrity(format!("{} already exists with different content; move it away and try again", self.shown(path))))
-            }
+            false => Err(Error::integrity(format!(
+                "{} already exists with different content; move it away and try again",
+                self.shown(path)
+            ))),
         }
     }
 
-    pub async fn range(&self, path: &str, offset: u64, length: usize, exact: bool) -> Result<Bytes> {
-        let bytes = self.must("reading", path, async |s| read(s, path, offset, length).await).await?;
+    pub async fn range(
+        &self,
+        path: &str,
+        offset: u64,
+        length: usize,
+        exact: bool,
+    ) -> Result<Bytes> {
+        let bytes =
+            self.must("reading", path, async |s| read(s, path, offset, length).await).await?;
         match bytes.len() == length || !exact {
             true => Ok(bytes),
-            false => Err(Error::integrity(format!("{} is incomplete: {length} bytes at {offset} are missing", self.shown(path)))),
+            false => Err(Error::integrity(format!(
+                "{} is incomplete: {length} bytes at {offset} are missing",
+                self.shown(path)
+            ))),
         }
     }
 
@@ -172,8 +204,16 @@ impl Sftp {
     pub async fn packs(&self) -> Result<Vec<Object>> {
         let data = format!("{}/data", self.root);
         let dirs = self.must("listing", &data, async |s| entries(s, &data).await).await?;
-        let dirs: Vec<_> = dirs.into_iter().filter(|d| d.attrs.is_dir()).map(|d| format!("{data}/{}", d.filename)).collect();
-        let lists: Vec<Vec<Object>> = stream::iter(&dirs).map(|dir| self.scan(dir)).buffered(AT_ONCE / 4).try_collect().await?;
+        let dirs: Vec<_> = dirs
+            .into_iter()
+            .filter(|d| d.attrs.is_dir())
+            .map(|d| format!("{data}/{}", d.filename))
+            .collect();
+        let lists: Vec<Vec<Object>> = stream::iter(&dirs)
+            .map(|dir| self.scan(dir))
+            .buffered(AT_ONCE / 4)
+            .try_collect()
+            .await?;
         Ok(lists.concat())
     }
 
@@ -181,7 +221,8 @@ impl Sftp {
         for dir in ["keys", "snapshots", "index", "data", LOCKS, TMP] {
             self.make_dirs(&format!("{}/{dir}", self.root)).await?;
         }
-        let dirs: Vec<String> = (0..=255u8).map(|n| format!("{}/data/{n:02x}", self.root)).collect();
+        let dirs: Vec<String> =
+            (0..=255u8).map(|n| format!("{}/data/{n:02x}", self.root)).collect();
         stream::iter(&dirs)
             .map(|dir| self.must("creating", dir, async |s| make_dir(s, dir).await))
             .buffered(AT_ONCE / 2)
@@ -215,10 +256,16 @@ impl Sftp {
         match self.stat(&self.root).await? {
             Some(attrs) if attrs.is_dir() => {
                 let aside = format!("{project}/{prefix}{:016x}", rand::random::<u64>());
-                self.must("removing", &self.root, async |s| s.sftp.rename(&self.root, &aside).await).await?;
+                self.must("removing", &self.root, async |s| {
+                    s.sftp.rename(&self.root, &aside).await
+                })
+                .await?;
             }
             Some(_) => {
-                return Err(Error::forbidden(format!("{} is not a directory; move it away", self.shown(&self.root))));
+                return Err(Error::forbidden(format!(
+                    "{} is not a directory; move it away",
+                    self.shown(&self.root)
+                )));
             }
             None => {}
         }
@@ -235,7 +282,8 @@ impl Sftp {
     pub async fn sweep_tmp(&self, age: Duration) -> Result<()> {
         let dir = format!("{}/{TMP}", self.root);
         for entry in self.entries(&dir).await?.unwrap_or_default() {
-            let old = entry.attrs.modified().is_ok_and(|t| t.elapsed().is_ok_and(|past| past > age));
+            let old =
+                entry.attrs.modified().is_ok_and(|t| t.elapsed().is_ok_and(|past| past > age));
             if old {
                 self.remove_file(&format!("{dir}/{}", entry.filename)).await?;
             }
@@ -254,7 +302,9 @@ pub async fn room(sftp: &Sftp) -> Result<Option<(u64, u64)>> {
     if !sftp.must("asking", &sftp.root, async |s| Ok(s.has(STATVFS))).await? {
         return Ok(None);
     }
-    let fs = sftp.must("reading the free space of", &sftp.root, async |s| s.sftp.statvfs(&sftp.root).await).await?;
+    let fs = sftp
+        .must("reading the free space of", &sftp.root, async |s| s.sftp.statvfs(&sftp.root).await)
+        .await?;
     let bytes = |blocks: u64| blocks.saturating_mul(fs.fragment_size);
     Ok(Some((bytes(fs.blocks_avail), bytes(usable(fs.blocks, fs.blocks_free, fs.blocks_avail)))))
 }

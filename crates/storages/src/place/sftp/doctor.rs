@@ -21,7 +21,11 @@ pub async fn check(sftp: &Sftp) -> Result<StorageReport> {
     let reached = sftp.link.with(async |_| Ok(())).await.map(drop);
     let there = reached.is_ok();
     let cause = reached.as_ref().err().and_then(|e| wrong_setting(sftp, e));
-    report.rows.push(row("reach", reached, "the host key is correct, and the login was successful"));
+    report.rows.push(row(
+        "reach",
+        reached,
+        "the host key is correct, and the login was successful",
+    ));
     report.rows.extend(cause);
     if !there {
         return Ok(report);
@@ -69,14 +73,28 @@ async fn exercise(sftp: &Sftp, rows: &mut Vec<Check>) -> bool {
     }
     let same = |got: &[u8], wanted: &[u8]| match got == wanted {
         true => Ok(()),
-        false => Err(Error::integrity("the server returned different data than was written; do not use it for backups")),
+        false => Err(Error::integrity(
+            "the server returned different data than was written; do not use it for backups",
+        )),
     };
     let whole = sftp.read_whole(&path).await.and_then(|got| same(&got, &content));
     rows.push(row("read", whole, "the test file was read back and is identical"));
     let part = sftp.must("reading", &path, async |s| read(s, &path, 1000, 50_000).await).await;
-    rows.push(row("ranged_read", part.and_then(|got| same(&got, &content[1000..51_000])), "a part of the test file was read back"));
-    rows.push(row("list_after_write", listed(sftp, &path, true).await, "the test file was in the list immediately"));
-    rows.push(row("conditional_put", kept(sftp, &path).await, "existing files are not overwritten"));
+    rows.push(row(
+        "ranged_read",
+        part.and_then(|got| same(&got, &content[1000..51_000])),
+        "a part of the test file was read back",
+    ));
+    rows.push(row(
+        "list_after_write",
+        listed(sftp, &path, true).await,
+        "the test file was in the list immediately",
+    ));
+    rows.push(row(
+        "conditional_put",
+        kept(sftp, &path).await,
+        "existing files are not overwritten",
+    ));
     let removed = match sftp.remove_file(&path).await {
         Ok(()) => listed(sftp, &path, false).await,
         Err(e) => Err(e),
@@ -100,7 +118,8 @@ async fn kept(sftp: &Sftp, path: &str) -> Result<()> {
 
 async fn listed(sftp: &Sftp, path: &str, wanted: bool) -> Result<()> {
     let name = path.rsplit('/').next().unwrap_or_default();
-    let there = sftp.entries(&sftp.root).await?.unwrap_or_default().iter().any(|f| f.filename == name);
+    let there =
+        sftp.entries(&sftp.root).await?.unwrap_or_default().iter().any(|f| f.filename == name);
     match there == wanted {
         true => Ok(()),
         false => Err(Error::failed(
@@ -121,19 +140,31 @@ async fn space(sftp: &Sftp, report: &mut StorageReport, full: bool) -> Result<()
         ),
     });
     let found = room(sftp).await?;
-    (report.free_bytes, report.total_bytes) = (found.map(|(free, _)| free), found.map(|(_, total)| total));
+    (report.free_bytes, report.total_bytes) =
+        (found.map(|(free, _)| free), found.map(|(_, total)| total));
     if full {
-        report.rows.push(Check::new("space", false, "the storage is full; delete backups or free some space"));
+        report.rows.push(Check::new(
+            "space",
+            false,
+            "the storage is full; delete backups or free some space",
+        ));
         return Ok(());
     }
     let Some((free, _)) = found else {
-        report.rows.push(Check::absent("space", "unknown: the server does not report free space; monitor it on the server"));
+        report.rows.push(Check::absent(
+            "space",
+            "unknown: the server does not report free space; monitor it on the server",
+        ));
         return Ok(());
     };
     let said = format!("{} MiB free", free >> 20);
     report.rows.push(match free >= LITTLE {
         true => Check::new("space", true, said),
-        false => Check::new("space", false, format!("only {said}; free some space or choose a larger disk")),
+        false => Check::new(
+            "space",
+            false,
+            format!("only {said}; free some space or choose a larger disk"),
+        ),
     });
     Ok(())
 }

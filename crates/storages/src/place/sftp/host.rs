@@ -1,5 +1,5 @@
-//! Pins an SFTP server's host key. Providers often publish only a fingerprint; then the server's keys are tried until one matches, and that
-//! key is pinned.
+//! Pins an SFTP server's host key. Providers often publish only a fingerprint; then the server's
+//! keys are tried until one matches, and that key is pinned.
 
 use crate::place::outgoing;
 use mainstay_logins::ssh::{self, NotConnected};
@@ -15,7 +15,8 @@ pub fn is_fingerprint(text: &str) -> bool {
 /// The key of the host that `text` pins, which is a key or a fingerprint.
 pub async fn pinned(name: Option<&str>, host: &str, port: u16, text: &str) -> Result<PublicKey> {
     if !is_fingerprint(text) {
-        return PublicKey::from_openssh(text).map_err(|e| Error::invalid("host_key", format!("not a valid public key: {e}")));
+        return PublicKey::from_openssh(text)
+            .map_err(|e| Error::invalid("host_key", format!("not a valid public key: {e}")));
     }
     let wanted = text.trim_end_matches('=');
     let found = ssh::connect(&outgoing::resolve(host, port).await?, Some(wanted), None, None).await;

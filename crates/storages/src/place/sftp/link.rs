@@ -1,5 +1,6 @@
-//! The connection to an SFTP server: one per storage, opened on demand and dropped when it breaks. The server must present the host key
-//! that was pinned when the storage was added; any other key is refused.
+//! The connection to an SFTP server: one per storage, opened on demand and dropped when it breaks.
+//! The server must present the host key that was pinned when the storage was added; any other key
+//! is refused.
 
 use super::host::{self, transient};
 use crate::{
@@ -52,9 +53,13 @@ pub struct Session {
 }
 
 impl Session {
-    /// `work`, unless the server says nothing at all for `quiet`. That one answer takes long says little: on a slow
-    /// line many others come before it.
-    async fn answered<T>(&self, work: impl Future<Output = Outcome<T>>, quiet: Duration) -> Outcome<T> {
+    /// `work`, unless the server says nothing at all for `quiet`. That one answer takes long says
+    /// little: on a slow line many others come before it.
+    async fn answered<T>(
+        &self,
+        work: impl Future<Output = Outcome<T>>,
+        quiet: Duration,
+    ) -> Outcome<T> {
         tokio::select! {
             biased;
             done = work => done,
@@ -72,9 +77,17 @@ pub type Outcome<T> = std::result::Result<T, Fault>;
 
 impl Link {
     /// To be called on the runtime that will carry the requests.
-    pub fn new(name: &str, place: &SftpPlace, secret: Option<&Secret>, patience: Duration, pace: Arc<RateLimiter>) -> Result<Self> {
+    pub fn new(
+        name: &str,
+        place: &SftpPlace,
+        secret: Option<&Secret>,
+        patience: Duration,
+        pace: Arc<RateLimiter>,
+    ) -> Result<Self> {
         let missing = || {
-            let why = format!("storage {name} has no credentials; set an SSH key with `mainstay storage set {name} --ssh-key-file FILE`");
+            let why = format!(
+                "storage {name} has no credentials; set an SSH key with `mainstay storage set {name} --ssh-key-file FILE`"
+            );
             Error::invalid("ssh_key", why)
         };
         Ok(Link {
@@ -99,8 +112,8 @@ impl Link {
         self.handle.block_on(work)
     }
 
-    /// Does `work`, again on a new connection where the one it had broke. What the server itself says
-    /// of the request is an answer, good or bad.
+    /// Does `work`, again on a new connection where the one it had broke. What the server itself
+    /// says of the request is an answer, good or bad.
     pub async fn with<T>(&self, work: impl AsyncFn(&Session) -> Outcome<T>) -> Result<Outcome<T>> {
         let patience = self.patience();
         let mut failing = None;
@@ -125,8 +138,11 @@ impl Link {
                     }
                 },
             };
-            // A request is given up after a third of the patience; before that it moved, however long it took.
-            let quiet = *failing.get_or_insert_with(|| Instant::now().checked_sub(self.patience / 3).map_or(begun, |t| t.max(begun)));
+            // A request is given up after a third of the patience; before that it moved, however
+            // long it took.
+            let quiet = *failing.get_or_insert_with(|| {
+                Instant::now().checked_sub(self.patience / 3).map_or(begun, |t| t.max(begun))
+            });
             if quiet.elapsed() + pause >= patience {
                 self.note(false);
                 return Err(self.gone(quiet.elapsed(), &why));
@@ -180,26 +196,45 @@ impl Link {
     async fn open(&self) -> Result<Session> {
         let SftpPlace { host, port, user, host_key, .. } = &self.place;
         let login = Login::read(&self.secret)?;
-        let pinned = self.known.get_or_try_init(|| host::pinned(Some(&self.name), host, *port, host_key)).await?;
+        let pinned = self
+            .known
+            .get_or_try_init(|| host::pinned(Some(&self.name), host, *port, host_key))
+            .await?;
         let to = outgoing::resolve(host, *port).await?;
         let wanted = ssh::fingerprint(pinned);
-        let connected = ssh::connect(&to, Some(&wanted), Some(pinned.algorithm()), Some(self.patience / 4)).await;
-        let (mut ssh, _) = connected.map_err(|e| host::not_connected(Some(&self.name), host, &wanted, e))?;
+        let connected =
+            ssh::connect(&to, Some(&wanted), Some(pinned.algorithm()), Some(self.patience / 4))
+                .await;
+        let (mut ssh, _) =
+            connected.map_err(|e| host::not_connected(Some(&self.name), host, &wanted, e))?;
         self.sign_in(&mut ssh, user, login).await?;
         let channel = ssh.channel_open_session().await.map_err(transient)?;
         channel.request_subsystem(true, "sftp").await.map_err(transient)?;
         // By age, from the moment a request is queued: what counts is whether the server is silent.
         let config = Config { request_timeout_secs: NEVER.as_secs(), ..Config::default() };
         let heard = Beat::new();
-        let sftp = RawSftpSession::new_with_config(Listening { inner: channel.into_stream(), heard: heard.clone() }, config);
+        let sftp = RawSftpSession::new_with_config(
+            Listening { inner: channel.into_stream(), heard: heard.clone() },
+            config,
+        );
         let version = sftp.init().await.map_err(transient)?;
-        Ok(Session { sftp, pace: self.pace.clone(), heard, extensions: version.extensions, _ssh: ssh })
+        Ok(Session {
+            sftp,
+            pace: self.pace.clone(),
+            heard,
+            extensions: version.extensions,
+            _ssh: ssh,
+        })
     }
 
     async fn sign_in(&self, ssh: &mut Connection, user: &str, login: Login<'_>) -> Result<()> {
         let key = match login {
             Login::Key(key) => *key,
-            Login::Password(password) if ssh::password_fits(ssh, user, password).await.map_err(transient)? => return Ok(()),
+            Login::Password(password)
+                if ssh::password_fits(ssh, user, password).await.map_err(transient)? =>
+            {
+                return Ok(());
+            }
             Login::Password(_) => {
                 return Err(Error::forbidden(format!(
                     "storage {}: {} rejected the password of {user}; enter the right one",
@@ -241,7 +276,11 @@ struct Listening<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Listening<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.inner).poll_read(cx, buf);
         if buf.filled().len() > before {
@@ -252,7 +291,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Listening<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Listening<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.inner).poll_write(cx, buf)
     }
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,8 +1,9 @@
 //! A directory on another machine, reached over SFTP, laid out as restic lays out its own.
 //!
-//! Every object is written to `tmp/`, synced where the server can, and renamed to its name, which SFTP
-//! refuses where the name is taken. The protocol has no way to sync a directory; that a name is durable
-//! is up to the server's file system, and what a backup wrote is read back before it counts.
+//! Every object is written to `tmp/`, synced where the server can, and renamed to its name, which
+//! SFTP refuses where the name is taken. The protocol has no way to sync a directory; that a name
+//! is durable is up to the server's file system, and what a backup wrote is read back before it
+//! counts.
 
 mod directory;
 mod doctor;
@@ -43,7 +44,9 @@ impl Sftp {
                 let Some(id) = ProjectId::parse(&project.filename) else { continue };
                 let inside = format!("{}/{}", sftp.root, project.filename);
                 for entry in sftp.entries(&inside).await?.unwrap_or_default() {
-                    let Some((cluster, edition)) = parse_directory(&entry.filename) else { continue };
+                    let Some((cluster, edition)) = parse_directory(&entry.filename) else {
+                        continue;
+                    };
                     if sftp.stat(&format!("{inside}/{}/config", entry.filename)).await?.is_some() {
                         found.push((id.clone(), cluster, edition));
                     }
@@ -89,7 +92,10 @@ impl Objects for Sftp {
         let path = self.path(kind, id);
         let bytes = self.link.wait(self.read_whole(&path))?;
         if kind != FileType::Config && Id::new(Sha256::digest(&bytes).into()) != *id {
-            return Err(Error::integrity(format!("{} is damaged: its content does not match its hash", self.shown(&path))));
+            return Err(Error::integrity(format!(
+                "{} is damaged: its content does not match its hash",
+                self.shown(&path)
+            )));
         }
         Ok(bytes)
     }
@@ -144,7 +150,8 @@ impl Objects for Sftp {
         true
     }
 
-    /// The key file is the user's own. A whole command, for not every restic takes arguments for `ssh`.
+    /// The key file is the user's own. A whole command, for not every restic takes arguments for
+    /// `ssh`.
     fn manual(&self) -> Manual {
         let p = &self.link.place;
         // With a password ssh asks for it.

@@ -1,4 +1,5 @@
-//! SFTP requests over one connection. The server's status, success or error, is returned to the caller as an `Outcome`.
+//! SFTP requests over one connection. The server's status, success or error, is returned to the
+//! caller as an `Outcome`.
 
 use super::link::{Outcome, Said, Session, said};
 use bytes::{Bytes, BytesMut};
@@ -14,7 +15,16 @@ const PACKET: usize = 32 << 10;
 pub const AT_ONCE: usize = 64;
 
 fn mode(permissions: u32) -> FileAttributes {
-    FileAttributes { size: None, uid: None, user: None, gid: None, group: None, permissions: Some(permissions), atime: None, mtime: None }
+    FileAttributes {
+        size: None,
+        uid: None,
+        user: None,
+        gid: None,
+        group: None,
+        permissions: Some(permissions),
+        atime: None,
+        mtime: None,
+    }
 }
 
 /// What is in a directory, without the two that always are.
@@ -23,7 +33,9 @@ pub async fn entries(s: &Session, dir: &str) -> Outcome<Vec<File>> {
     let mut found = Vec::new();
     let ended = loop {
         match s.sftp.readdir(handle.as_str()).await {
-            Ok(names) => found.extend(names.files.into_iter().filter(|f| !matches!(f.filename.as_str(), "." | ".."))),
+            Ok(names) => found.extend(
+                names.files.into_iter().filter(|f| !matches!(f.filename.as_str(), "." | "..")),
+            ),
             Err(fault) => break fault,
         }
     };
@@ -48,7 +60,9 @@ pub async fn make_dirs(s: &Session, path: &str) -> Outcome<()> {
         match make_dir(s, dir).await {
             Ok(()) => {}
             Err(fault) if said(&fault) == Some(Said::NoSuchFile) => match dir.rsplit_once('/') {
-                Some((parent, _)) if !parent.is_empty() && missing.len() < 64 => missing.extend([dir, parent]),
+                Some((parent, _)) if !parent.is_empty() && missing.len() < 64 => {
+                    missing.extend([dir, parent])
+                }
                 _ => return Err(fault),
             },
             Err(fault) => return Err(fault),
@@ -85,11 +99,17 @@ async fn fill(s: &Session, handle: &str, content: &[Bytes]) -> Outcome<()> {
         s.sftp.write(handle, at, packet).await.map(drop)
     };
     let packets = stream::iter(packets).map(|(at, packet)| (at, packet.to_vec()));
-    packets.then(|packet| paced(s, packet.1.len(), packet)).map(send).buffered(AT_ONCE).try_collect().await
+    packets
+        .then(|packet| paced(s, packet.1.len(), packet))
+        .map(send)
+        .buffered(AT_ONCE)
+        .try_collect()
+        .await
 }
 
-/// Returns `request` when the bandwidth allows its bytes. A transfer waits for one request at a time: if it booked all that may be
-/// on their way, every small request of others would queue behind megabytes.
+/// Returns `request` when the bandwidth allows its bytes. A transfer waits for one request at a
+/// time: if it booked all that may be on their way, every small request of others would queue
+/// behind megabytes.
 async fn paced<T>(s: &Session, bytes: usize, request: T) -> T {
     s.pace.pass(bytes, || s.heard.touch()).await;
     request
@@ -99,14 +119,20 @@ async fn paced<T>(s: &Session, bytes: usize, request: T) -> T {
 pub async fn read(s: &Session, path: &str, offset: u64, length: usize) -> Outcome<Bytes> {
     let handle = s.sftp.open(path, OpenFlags::READ, mode(0o600)).await?.handle;
     // Requests beyond the end would be charged to the bandwidth, and hold up others.
-    let size = if length > PACKET { s.sftp.fstat(handle.as_str()).await.ok().and_then(|file| file.attrs.size) } else { None };
-    let length = size.map_or(length, |size| size.saturating_sub(offset).min(length as u64) as usize);
+    let size = if length > PACKET {
+        s.sftp.fstat(handle.as_str()).await.ok().and_then(|file| file.attrs.size)
+    } else {
+        None
+    };
+    let length =
+        size.map_or(length, |size| size.saturating_sub(offset).min(length as u64) as usize);
     let pieces = (0..length.div_ceil(PACKET)).map(|n| {
         let from = n * PACKET;
         (offset + from as u64, PACKET.min(length - from))
     });
     let pieces = stream::iter(pieces).then(|(at, size)| paced(s, size, (at, size)));
-    let got: Outcome<Vec<Bytes>> = pieces.map(|(at, size)| piece(s, &handle, at, size)).buffered(AT_ONCE).try_collect().await;
+    let got: Outcome<Vec<Bytes>> =
+        pieces.map(|(at, size)| piece(s, &handle, at, size)).buffered(AT_ONCE).try_collect().await;
     s.sftp.close(handle.as_str()).await?;
     let mut whole = BytesMut::with_capacity(length);
     for piece in got? {

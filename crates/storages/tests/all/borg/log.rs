@@ -68,7 +68,9 @@ fn segments(repository: &Path) -> usize {
 }
 
 /// Starts a backup that holds its repository until the sender is dropped.
-async fn endless_backup(storage: &Arc<dyn Storage>) -> (mpsc::Sender<()>, tokio::task::JoinHandle<Result<Stored>>) {
+async fn endless_backup(
+    storage: &Arc<dyn Storage>,
+) -> (mpsc::Sender<()>, tokio::task::JoinHandle<Result<Stored>>) {
     let (begun, has_begun) = mpsc::channel();
     let (release, held) = mpsc::channel::<()>();
     let wait = Step::Wait(Box::new(move || {
@@ -76,7 +78,9 @@ async fn endless_backup(storage: &Arc<dyn Storage>) -> (mpsc::Sender<()>, tokio:
         let _ = held.recv();
     }));
     let storage = storage.clone();
-    let backup = tokio::spawn(async move { storage.put(&label(), list([file("a", noise(1, 1000)), wait]), &quiet()).await });
+    let backup = tokio::spawn(async move {
+        storage.put(&label(), list([file("a", noise(1, 1000)), wait]), &quiet()).await
+    });
     eventually("the backup runs", async || has_begun.try_recv()).await;
     (release, backup)
 }
@@ -89,7 +93,11 @@ async fn every_upload_takes_four_runs_and_leaves_no_files_for_long() {
     let dir = tempfile::tempdir().unwrap();
     let program = dir.path().join("counted");
     let calls = dir.path().join("calls");
-    fs::write(&program, format!("#!/bin/sh\necho \"$4\" >> {}\nexec borg \"$@\"\n", calls.display())).unwrap();
+    fs::write(
+        &program,
+        format!("#!/bin/sh\necho \"$4\" >> {}\nexec borg \"$@\"\n", calls.display()),
+    )
+    .unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
     let storages = OpenStorages::new().with_borg(agent(dir.path()).with_program(Some(program)));
     let reference = in_directory(&dir.path().join("place"), PAGES);
@@ -100,23 +108,33 @@ async fn every_upload_takes_four_runs_and_leaves_no_files_for_long() {
         let newer = upload(&*storage, 1000 + n * 3000).await;
         storage.delete(&[std::mem::replace(&mut replaced, newer)]).await.unwrap();
         let compact = if n == 30 { "compact\n" } else { "" };
-        assert_eq!(fs::read_to_string(&calls).unwrap(), format!("create\nexport-tar\nrename\ndelete\n{compact}"), "upload {n}");
+        assert_eq!(
+            fs::read_to_string(&calls).unwrap(),
+            format!("create\nexport-tar\nrename\ndelete\n{compact}"),
+            "upload {n}"
+        );
     }
     assert!(segments(&log_of(&reference)) < 20, "{} segments", segments(&log_of(&reference)));
-    assert!(stock(dir.path(), &["check", "--verify-data", log_of(&reference).to_str().unwrap()]).status.success());
+    assert!(
+        stock(dir.path(), &["check", "--verify-data", log_of(&reference).to_str().unwrap()])
+            .status
+            .success()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_backup_prune_or_verification_holds_it_up() {
     let Some(bed) = bed().await else { return };
-    let old = bed.storage.put(&label(), list([file("a", vec![1])]), &quiet()).await.unwrap().snapshot;
+    let old =
+        bed.storage.put(&label(), list([file("a", vec![1])]), &quiet()).await.unwrap().snapshot;
     let (release, backup) = endless_backup(&bed.storage).await;
     let storage = bed.storage.clone();
     let upkeep = tokio::spawn(async move {
         let progress = quiet();
         tokio::try_join!(storage.prune(), storage.verify(&old, Depth::Data, &progress))
     });
-    // At this rate the zeroes of one segment would take minutes. Another name stands for other credentials.
+    // At this rate the zeroes of one segment would take minutes. Another name stands for other
+    // credentials.
     let mut reference = bed.reference.clone();
     reference.storage.limits.bandwidth = Some(100_000);
     reference.storage.name = "renamed".into();
@@ -129,7 +147,8 @@ async fn no_backup_prune_or_verification_holds_it_up() {
         storage.delete(&[first]).await.unwrap();
         second
     };
-    let second = tokio::time::timeout(Duration::from_secs(120), uploads).await.expect("the archive waits");
+    let second =
+        tokio::time::timeout(Duration::from_secs(120), uploads).await.expect("the archive waits");
     assert!(!backup.is_finished());
     assert!(!upkeep.is_finished());
     bed.storages.limit(&bed.reference.storage);
@@ -146,7 +165,11 @@ async fn a_recovery_key_finds_and_restores_it() {
     assert!(keys.log_key_export().await.unwrap().is_none());
     let label = part();
     let stored = bed.storage.put(&label, wal(500_000), &quiet()).await.unwrap();
-    assert_eq!(bed.storage.put(&label, wal(1), &quiet()).await.unwrap().snapshot, stored.snapshot, "a reply was lost");
+    assert_eq!(
+        bed.storage.put(&label, wal(1), &quiet()).await.unwrap().snapshot,
+        stored.snapshot,
+        "a reply was lost"
+    );
     let export = keys.log_key_export().await.unwrap().unwrap();
     assert!(export.reveal().starts_with("BORG_KEY "));
     assert!(Some(export) != keys.key_export().await.unwrap());
@@ -158,10 +181,14 @@ async fn a_recovery_key_finds_and_restores_it() {
     let stranger = storages(far.path());
     assert_eq!(stranger.discover(&bed.reference.storage).await.unwrap().len(), 1);
     let keys = RepositoryKeys { own: Secret::new(RECOVERY), recovery: vec![] };
-    let found = stranger.open(&RepositoryRef { keys, ..bed.reference.clone() }, false).await.unwrap();
+    let found =
+        stranger.open(&RepositoryRef { keys, ..bed.reference.clone() }, false).await.unwrap();
     for storage in [&found, &bed.storage] {
         let listed = storage.list().await.unwrap();
-        assert_eq!(listed.iter().map(|s| (&s.id, &s.label)).collect::<Vec<_>>(), [(&stored.snapshot, &label)]);
+        assert_eq!(
+            listed.iter().map(|s| (&s.id, &s.label)).collect::<Vec<_>>(),
+            [(&stored.snapshot, &label)]
+        );
     }
     assert_eq!(found.describe(&stored.snapshot).await.unwrap().label, label);
     assert!(found.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap() > SEGMENT as u64);
@@ -169,8 +196,16 @@ async fn a_recovery_key_finds_and_restores_it() {
     let key = far.path().join("key");
     let target = far.path().join("out");
     fs::write(&key, RECOVERY).unwrap();
-    let commands = bed.storage.manual_commands(&stored.snapshot, key.to_str().unwrap(), target.to_str().unwrap());
-    let ran = command("sh").args(["-ec", &commands.join("\n")]).env("BORG_BASE_DIR", far.path().join("person")).output().unwrap();
+    let commands = bed.storage.manual_commands(
+        &stored.snapshot,
+        key.to_str().unwrap(),
+        target.to_str().unwrap(),
+    );
+    let ran = command("sh")
+        .args(["-ec", &commands.join("\n")])
+        .env("BORG_BASE_DIR", far.path().join("person"))
+        .output()
+        .unwrap();
     assert!(ran.status.success(), "{commands:?}: {}", text(&ran));
     assert!(fs::read(target.join("wal")).unwrap() == segment(500_000));
     bed.storages.remove(&bed.reference).await.unwrap();
@@ -183,7 +218,10 @@ async fn it_goes_on_past_a_damaged_chunk() {
     let first = upload(&*bed.storage, 4 << 20).await;
     damage(&log_of(&bed.reference));
     let label = part();
-    assert_eq!(bed.storage.put(&label, wal(5 << 20), &quiet()).await.unwrap_err().kind, Kind::Integrity);
+    assert_eq!(
+        bed.storage.put(&label, wal(5 << 20), &quiet()).await.unwrap_err().kind,
+        Kind::Integrity
+    );
     let second = bed.storage.put(&label, wal(5 << 20), &quiet()).await.unwrap().snapshot;
     bed.storage.delete(&[first]).await.unwrap();
     assert_holds(&*bed.storage, &second, 5 << 20).await;
@@ -204,17 +242,26 @@ async fn replaced_parts_leave_the_manifest_of_an_append_only_server() {
     assert_eq!(ids(&*storage).await, [second]);
 }
 
-/// A server that allows only the repository of the backups gets the parts there, as all servers did from earlier versions.
+/// A server that allows only the repository of the backups gets the parts there, as all servers did
+/// from earlier versions.
 #[tokio::test(flavor = "multi_thread")]
 async fn parts_beside_the_backups_are_read_and_deleted() {
     if !is_installed("ssh") || !is_installed("borg") {
         return;
     }
     let mut reference = in_directory(Path::new("/"), PAGES);
-    let narrow = format!("borg serve --restrict-to-repository DIR/repositories/{}", reference.below());
-    let Some(server) = SshServer::start(&[("narrow", &narrow), ("wide", "borg serve --restrict-to-path DIR/repositories")]) else { return };
-    let repository = format!("ssh://{}@{}{}", SshServer::user(), server.address, server.file("repositories"));
-    reference.storage.place = Place::Borg(BorgPlace { repository, host_key: Some(server.public_key("host")) });
+    let narrow =
+        format!("borg serve --restrict-to-repository DIR/repositories/{}", reference.below());
+    let Some(server) = SshServer::start(&[
+        ("narrow", &narrow),
+        ("wide", "borg serve --restrict-to-path DIR/repositories"),
+    ]) else {
+        return;
+    };
+    let repository =
+        format!("ssh://{}@{}{}", SshServer::user(), server.address, server.file("repositories"));
+    reference.storage.place =
+        Place::Borg(BorgPlace { repository, host_key: Some(server.public_key("host")) });
     reference.storage.secret = Some(server.key("narrow"));
     let storage = storages(server.dir.path()).open(&reference, true).await.unwrap();
     let old = upload(&*storage, 1000).await;
@@ -229,11 +276,19 @@ async fn parts_beside_the_backups_are_read_and_deleted() {
     assert_eq!(ids(&*storage).await, [old.clone(), new.clone()]);
     assert_holds(&*storage, &old, 1000).await;
     let (release, backup) = endless_backup(&storage).await;
-    assert_eq!(storage.delete(std::slice::from_ref(&old)).await.unwrap_err().code, "repository_locked");
+    assert_eq!(
+        storage.delete(std::slice::from_ref(&old)).await.unwrap_err().code,
+        "repository_locked"
+    );
     drop(release);
     let backup = backup.await.unwrap().unwrap().snapshot;
     storage.delete(&[old, new]).await.unwrap();
     assert_eq!(ids(&*storage).await, [backup]);
     storages.remove(&reference).await.unwrap();
-    assert_eq!(fs::read_dir(server.dir.path().join("repositories").join(reference.project.as_str())).unwrap().count(), 0);
+    assert_eq!(
+        fs::read_dir(server.dir.path().join("repositories").join(reference.project.as_str()))
+            .unwrap()
+            .count(),
+        0
+    );
 }

@@ -17,7 +17,12 @@ async fn moment() -> Time {
 /// With the catalogue, and without.
 async fn deletions(reference: &RepositoryRef, snapshots: &[&Stored]) -> [Vec<Deletion>; 2] {
     let snapshots = snapshots.iter().map(|stored| stored.snapshot.clone()).collect();
-    let expected = Expected { project: reference.project.clone(), cluster: reference.cluster.clone(), snapshots, damaged: None };
+    let expected = Expected {
+        project: reference.project.clone(),
+        cluster: reference.cluster.clone(),
+        snapshots,
+        damaged: None,
+    };
     let storages = OpenStorages::new();
     let known = storages.deletions(&reference.storage, Some(vec![expected])).await.unwrap();
     [known.unwrap(), storages.deletions(&reference.storage, None).await.unwrap().unwrap()]
@@ -41,7 +46,12 @@ async fn own_deletions_raise_no_alarm() {
     storage.delete(&[expired.snapshot]).await.unwrap();
     storage.prune().await.unwrap();
     storage.prune().await.unwrap();
-    storage.keys().unwrap().ensure_keys(&RepositoryKeys { recovery: vec![], ..reference.keys.clone() }).await.unwrap();
+    storage
+        .keys()
+        .unwrap()
+        .ensure_keys(&RepositoryKeys { recovery: vec![], ..reference.keys.clone() })
+        .await
+        .unwrap();
     assert_eq!(deletions(&reference, &[&kept]).await, [vec![], vec![]]);
     storage.delete(&[kept.snapshot]).await.unwrap();
     moment().await;
@@ -79,14 +89,30 @@ async fn each_part_of_a_repository_is_missed_and_comes_back() {
 
         let mut then = reference.clone();
         // Packs are found also if the time is too late.
-        then.storage.place = then.storage.place.at(Some(if part == "/data/" { moment().await } else { before })).unwrap();
+        then.storage.place = then
+            .storage
+            .place
+            .at(Some(if part == "/data/" { moment().await } else { before }))
+            .unwrap();
         let past = storages.open(&then, false).await.unwrap();
         past.verify(&newest.snapshot, Depth::Data, &quiet()).await.unwrap();
-        assert_eq!(past.put(&label(), source(5), &quiet()).await.unwrap_err().kind, Kind::Forbidden);
+        assert_eq!(
+            past.put(&label(), source(5), &quiet()).await.unwrap_err().kind,
+            Kind::Forbidden
+        );
 
         assert!(storages.undelete(&reference.storage, before, &quiet()).await.unwrap().objects > 0);
-        assert_eq!(storages.undelete(&reference.storage, before, &quiet()).await.unwrap().objects, 0);
+        assert_eq!(
+            storages.undelete(&reference.storage, before, &quiet()).await.unwrap().objects,
+            0
+        );
         assert_eq!(deletions(&reference, &[&older, &newest]).await, [vec![], vec![]], "{part}");
-        storages.open(&reference, false).await.unwrap().verify(&newest.snapshot, Depth::Data, &quiet()).await.unwrap();
+        storages
+            .open(&reference, false)
+            .await
+            .unwrap()
+            .verify(&newest.snapshot, Depth::Data, &quiet())
+            .await
+            .unwrap();
     }
 }

@@ -28,7 +28,11 @@ impl Log {
             (self.bytes, self.last) = (vec![], None);
         }
         self.bytes.extend(noise(self.uploads, 9000));
-        let stored = self.storage.put(&log_label(), list([file("log", self.bytes.clone())]), &quiet()).await.unwrap();
+        let stored = self
+            .storage
+            .put(&log_label(), list([file("log", self.bytes.clone())]), &quiet())
+            .await
+            .unwrap();
         self.storage.delete(self.replaced.take().as_slice()).await.unwrap();
         self.replaced = self.last.replace(stored.snapshot.clone());
         stored
@@ -62,7 +66,13 @@ async fn a_late_upload_needs_as_few_requests_as_an_early_one() {
             })
             .await;
         } else if number > 2 {
-            assert!(!seen.iter().any(|request| request.what.contains("prefix") && !request.what.contains("locks")), "{seen:#?}");
+            assert!(
+                !seen
+                    .iter()
+                    .any(|request| request.what.contains("prefix")
+                        && !request.what.contains("locks")),
+                "{seen:#?}"
+            );
             requests.push(seen.len());
         }
     }
@@ -86,9 +96,14 @@ async fn the_many_index_files_of_an_earlier_version_are_merged() {
     for _ in 0..30 {
         log.upload().await;
     }
-    eventually("the index files are merged", async || saw(place.count("index")) == 1 && place.count("locks") == 0).await;
+    eventually("the index files are merged", async || {
+        saw(place.count("index")) == 1 && place.count("locks") == 0
+    })
+    .await;
     assert_restic_finds_no_fault(&place);
-    let Some(dump) = restic(&place, RECOVERY, &["dump", log.last.as_ref().unwrap(), "/log"]) else { return };
+    let Some(dump) = restic(&place, RECOVERY, &["dump", log.last.as_ref().unwrap(), "/log"]) else {
+        return;
+    };
     assert!(dump.stdout == log.bytes);
 }
 
@@ -117,7 +132,11 @@ async fn a_backup_and_a_waiting_prune_do_not_hold_the_archive_up() {
         resume.send(()).unwrap();
     };
     let both = async { tokio::join!(place.storage.put(&label, source, &progress), archive) };
-    tokio::time::timeout(Duration::from_secs(40), both).await.expect("the archive waits for the backup").0.unwrap();
+    tokio::time::timeout(Duration::from_secs(40), both)
+        .await
+        .expect("the archive waits for the backup")
+        .0
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,7 +152,18 @@ async fn a_part_builds_neither_on_damage_nor_on_a_deleted_part() {
     log.assert_restores(&restarted(&place).await).await;
 
     let other = restarted(&place).await;
-    other.delete(&other.list().await.unwrap().into_iter().map(|snapshot| snapshot.id).collect::<Vec<_>>()).await.unwrap();
+    other
+        .delete(
+            &other
+                .list()
+                .await
+                .unwrap()
+                .into_iter()
+                .map(|snapshot| snapshot.id)
+                .collect::<Vec<_>>(),
+        )
+        .await
+        .unwrap();
     for _ in 0..2 {
         other.prune().await.unwrap();
     }
@@ -150,7 +180,8 @@ async fn a_part_whose_reply_was_lost_is_found_again_after_a_restart() {
         log.upload().await;
     }
     let label = log_label();
-    let first = place.storage.put(&label, list([file("log", vec![1; 100])]), &quiet()).await.unwrap();
+    let first =
+        place.storage.put(&label, list([file("log", vec![1; 100])]), &quiet()).await.unwrap();
     for storage in [place.storage.clone(), restarted(&place).await] {
         let again = storage.put(&label, list([file("log", vec![1; 200])]), &quiet()).await.unwrap();
         assert_eq!(again.snapshot, first.snapshot);

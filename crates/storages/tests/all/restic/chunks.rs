@@ -1,4 +1,5 @@
-//! Sources that chunk their files themselves, and how the storage handles wrong chunk IDs and sizes.
+//! Sources that chunk their files themselves, and how the storage handles wrong chunk IDs and
+//! sizes.
 
 use super::*;
 use mainstay_checksums::chunker::Chunker;
@@ -25,7 +26,10 @@ impl<F: Fn(&dyn ChunkIndex) -> Vec<u8> + Send> Source for Chunked<F> {
     }
 }
 
-async fn put(place: &Place1, encode: impl Fn(&dyn ChunkIndex) -> Vec<u8> + Send + 'static) -> Result<Stored> {
+async fn put(
+    place: &Place1,
+    encode: impl Fn(&dyn ChunkIndex) -> Vec<u8> + Send + 'static,
+) -> Result<Stored> {
     place.storage.put(&label(), Box::new(Chunked(encode, List::default())), &quiet()).await
 }
 
@@ -50,7 +54,8 @@ async fn a_source_that_follows_the_rule_finds_the_chunks_of_a_plain_backup() {
         let rule = place.storage.chunk_rule().unwrap();
         let chunker = Chunker::new(rule.min, rule.average, rule.max, rule.polynomial).unwrap();
         let largest = noise(2, rule.max);
-        let mut encoded = [with_content(head(&largest), &largest), head(&largest).to_bytes()].concat();
+        let mut encoded =
+            [with_content(head(&largest), &largest), head(&largest).to_bytes()].concat();
         let mut rest = &content[..];
         while !rest.is_empty() {
             let length = chunker.cut(rest, 0).unwrap_or(rest.len());
@@ -70,7 +75,8 @@ async fn a_wrong_claim_stores_nothing() {
     let place = local(PAGES).await;
     let [own, foreign, future] = [1, 2, 3].map(|seed| noise(seed, 1000));
     put_plain(&place, &own).await;
-    let neighbour = RepositoryRef { cluster: mainstay_model::ClusterId::new(), ..place.reference.clone() };
+    let neighbour =
+        RepositoryRef { cluster: mainstay_model::ClusterId::new(), ..place.reference.clone() };
     let neighbour = place.storages.open(&neighbour, true).await.unwrap();
     neighbour.put(&label(), list([file("a", foreign.clone())]), &quiet()).await.unwrap();
     let large = noise(4, 65 << 10);
@@ -83,7 +89,11 @@ async fn a_wrong_claim_stores_nothing() {
         ("a chunk that is too large", with_content(head(&large), &large)),
     ];
     for (name, encoded) in cases {
-        assert_eq!(put(&place, move |_| encoded.clone()).await.unwrap_err().code, ErrorCode::SourceInvalid, "{name}");
+        assert_eq!(
+            put(&place, move |_| encoded.clone()).await.unwrap_err().code,
+            ErrorCode::SourceInvalid,
+            "{name}"
+        );
     }
     for length in [20, 500] {
         let cut = with_content(head(&future), &future)[..length].to_vec();
@@ -105,8 +115,14 @@ async fn a_chunk_of_a_damaged_pack_is_wanted_again() {
     flip(&place.packs()[0], 1000);
     place.storage.verify(&first.snapshot, Depth::Data, &quiet()).await.unwrap_err();
     let head = head(&content);
-    assert_eq!(put(&place, move |_| head.to_bytes()).await.unwrap_err().code, ErrorCode::SourceInvalid);
+    assert_eq!(
+        put(&place, move |_| head.to_bytes()).await.unwrap_err().code,
+        ErrorCode::SourceInvalid
+    );
     let whole = with_content(head, &content);
-    let next = put(&place, move |index| if index.has(&head.id) { head.to_bytes() } else { whole.clone() }).await.unwrap();
+    let next =
+        put(&place, move |index| if index.has(&head.id) { head.to_bytes() } else { whole.clone() })
+            .await
+            .unwrap();
     assert!(restored(&place.storage, &next.snapshot, "a").await == content);
 }

@@ -4,7 +4,8 @@ use super::*;
 
 /// Changes a byte of each pack of data. A second call repairs them.
 fn flip_all(place: &Place1) {
-    let packs: Vec<_> = place.packs().into_iter().filter(|pack| pack.metadata().unwrap().len() > 1 << 20).collect();
+    let packs: Vec<_> =
+        place.packs().into_iter().filter(|pack| pack.metadata().unwrap().len() > 1 << 20).collect();
     assert!(packs.len() >= 5, "{packs:?}");
     packs.iter().for_each(|pack| flip(pack, 100_000));
 }
@@ -22,7 +23,10 @@ async fn after_a_verification_one_backup_replaces_all_damaged_packs() {
     let place = local(PAGES).await;
     let stored = put(&place).await.unwrap();
     flip_all(&place);
-    assert_eq!(place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind, Kind::Integrity);
+    assert_eq!(
+        place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind,
+        Kind::Integrity
+    );
     assert_sound(&place, &put(&place).await.unwrap()).await;
 }
 
@@ -31,7 +35,8 @@ async fn after_a_failed_restore_no_backup_builds_on_damage_that_it_did_not_reach
     let place = local(PAGES).await;
     let stored = put(&place).await.unwrap();
     flip_all(&place);
-    let restored = place.storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await;
+    let restored =
+        place.storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await;
     assert_eq!(restored.unwrap_err().kind, Kind::Integrity);
     let refused = put(&place).await.unwrap_err();
     assert!(refused.is_transient(), "{refused}");
@@ -43,7 +48,10 @@ async fn packs_that_were_put_back_count_again() {
     let place = local(PAGES).await;
     let stored = put(&place).await.unwrap();
     flip_all(&place);
-    assert_eq!(place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind, Kind::Integrity);
+    assert_eq!(
+        place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err().kind,
+        Kind::Integrity
+    );
     flip_all(&place);
     place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
     assert_sound(&place, &stored).await;
@@ -52,7 +60,8 @@ async fn packs_that_were_put_back_count_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_byte_is_found_and_named() {
     let place = local(PAGES).await;
-    let stored = place.storage.put(&label(), list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
+    let stored =
+        place.storage.put(&label(), list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
     let pack = place.packs().remove(0);
     flip(&pack, 100_000);
     place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap();
@@ -61,13 +70,15 @@ async fn a_changed_byte_is_found_and_named() {
     assert!(found.kind == Kind::Integrity, "{found}");
     assert!(found.message.contains(name), "{found}");
     let sink = Collect::default();
-    let found = place.storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap_err();
+    let found =
+        place.storage.get(&stored.snapshot, Arc::new(sink.clone()), &quiet()).await.unwrap_err();
     assert!(found.kind == Kind::Integrity, "{found}");
     assert!(found.message.contains(name), "{found}");
     assert_eq!(sink.0.lock().unwrap().finished, 0);
 
     // The next backup does not build on the damaged pack, and what it stores mends the old one.
-    let again = place.storage.put(&label(), list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
+    let again =
+        place.storage.put(&label(), list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
     assert!(again.added_bytes > 16 << 20);
     for snapshot in [&stored.snapshot, &again.snapshot] {
         place.storage.get(snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap();
@@ -82,19 +93,26 @@ async fn a_changed_byte_is_found_and_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_and_shortened_packs_are_found_without_reading() {
     let place = local(PAGES).await;
-    let stored = place.storage.put(&label(), list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
+    let stored =
+        place.storage.put(&label(), list([file("a", noise(1, 20 << 20))]), &quiet()).await.unwrap();
     let pack = place.packs().remove(0);
     let name = pack.file_name().unwrap().to_str().unwrap().to_owned();
     let bytes = fs::read(&pack).unwrap();
     fs::write(&pack, &bytes[..1000]).unwrap();
-    let found = place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err();
+    let found =
+        place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err();
     assert!(found.kind == Kind::Integrity, "{found}");
     assert!(found.message.contains(&name), "{found}");
     fs::remove_file(&pack).unwrap();
-    let found = place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err();
+    let found =
+        place.storage.verify(&stored.snapshot, Depth::Structure, &quiet()).await.unwrap_err();
     assert!(found.kind == Kind::Integrity, "{found}");
     assert!(found.message.contains(&name), "{found}");
-    let found = place.storage.get(&stored.snapshot, Arc::new(Collect::default()), &quiet()).await.unwrap_err();
+    let found = place
+        .storage
+        .get(&stored.snapshot, Arc::new(Collect::default()), &quiet())
+        .await
+        .unwrap_err();
     assert!(found.kind == Kind::Integrity, "{found}");
     assert!(found.message.contains(&name), "{found}");
     // A backup does not build on what is lost; and what it stores mends the old one.
@@ -111,7 +129,11 @@ async fn put_small(storage: &Arc<dyn Storage>) -> Stored {
     storage.put(&label(), list([file("a", noise(1, 2 << 20))]), &quiet()).await.unwrap()
 }
 
-async fn damage_of(storage: &Arc<dyn Storage>, stored: &Stored, depth: Depth) -> mainstay_model::Error {
+async fn damage_of(
+    storage: &Arc<dyn Storage>,
+    stored: &Stored,
+    depth: Depth,
+) -> mainstay_model::Error {
     let e = storage.verify(&stored.snapshot, depth, &quiet()).await.unwrap_err();
     assert_eq!(e.kind, Kind::Integrity, "{e}");
     e
@@ -124,7 +146,10 @@ async fn damage_is_known_after_a_restart() {
     flip(&place.packs()[0], 100_000);
     assert_eq!(place.storages.with_new_damage(), []);
     damage_of(&place.storage, &old, Depth::Data).await;
-    assert_eq!(place.storages.with_new_damage(), [(place.reference.storage.id.clone(), place.reference.cluster.clone())]);
+    assert_eq!(
+        place.storages.with_new_damage(),
+        [(place.reference.storage.id.clone(), place.reference.cluster.clone())]
+    );
     place.storage.scrub(&[], Depth::Structure, &quiet()).await.unwrap();
     assert_eq!(place.storages.with_new_damage(), []);
 
@@ -144,7 +169,9 @@ async fn damage_that_the_storage_cannot_record_is_kept_on_this_host() {
     let place = local(PAGES).await;
     let old = put_small(&place.storage).await;
     let state = place.dir.path().join("state");
-    let start = async || OpenStorages::new().with_uploads(state.clone()).open(&place.reference, false).await.unwrap();
+    let start = async || {
+        OpenStorages::new().with_uploads(state.clone()).open(&place.reference, false).await.unwrap()
+    };
     let storage = start().await;
     flip(&place.packs()[0], 100_000);
     // Nothing can be written without this directory, and the next start makes it again.
@@ -172,12 +199,17 @@ async fn of_two_copies_the_good_one_is_read_and_kept() {
             }
             fs::remove_dir_all(place.repository().join("damaged")).unwrap();
             if is_read_first {
-                assert!(restored(&restarted(&place).await, &new.snapshot, "a").await == noise(1, 2 << 20));
+                assert!(
+                    restored(&restarted(&place).await, &new.snapshot, "a").await
+                        == noise(1, 2 << 20)
+                );
             }
             for _ in 0..3 {
                 restarted(&place).await.prune().await.unwrap();
             }
-            assert!(restored(&restarted(&place).await, &old.snapshot, "a").await == noise(1, 2 << 20));
+            assert!(
+                restored(&restarted(&place).await, &old.snapshot, "a").await == noise(1, 2 << 20)
+            );
             assert!(place.storage.usage().await.unwrap().repository_bytes < 3 << 20);
             assert_restic_finds_no_fault(&place);
         }
@@ -187,7 +219,11 @@ async fn of_two_copies_the_good_one_is_read_and_kept() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repair_saves_the_good_blobs_of_a_damaged_pack() {
     let place = local_keeping(PAGES, Duration::ZERO).await;
-    let both = place.storage.put(&label(), list([file("a", noise(1, 2 << 20)), file("b", noise(2, 1 << 20))]), &quiet()).await.unwrap();
+    let both = place
+        .storage
+        .put(&label(), list([file("a", noise(1, 2 << 20)), file("b", noise(2, 1 << 20))]), &quiet())
+        .await
+        .unwrap();
     let one = put_small(&place.storage).await;
     let pack = place.packs().remove(0);
     flip(&pack, 5 << 19);
@@ -197,7 +233,8 @@ async fn a_repair_saves_the_good_blobs_of_a_damaged_pack() {
     place.storage.repair(&quiet()).await.unwrap();
     let found = restarted(&place).await.scrub(&all, Depth::Data, &quiet()).await.unwrap();
     assert_eq!(found.damaged.keys().collect::<Vec<_>>(), [&both.snapshot]);
-    // The pack stays as long as it has the only copy of something, so that it can be put back from elsewhere.
+    // The pack stays as long as it has the only copy of something, so that it can be put back from
+    // elsewhere.
     place.storage.prune().await.unwrap();
     assert!(pack.exists());
     place.storage.delete(&all[..1]).await.unwrap();
@@ -217,7 +254,10 @@ async fn a_damaged_index_file_stops_no_restore_and_no_backup() {
     assert!(restored(&place.storage, &old.snapshot, "a").await == noise(1, 2 << 20));
     let new = put_small(&place.storage).await;
     assert!(new.added_bytes < 100_000, "{new:?}");
-    assert!(new.checks.iter().any(|check| check.detail.contains("1 damaged index file")), "{new:?}");
+    assert!(
+        new.checks.iter().any(|check| check.detail.contains("1 damaged index file")),
+        "{new:?}"
+    );
     place.storage.verify(&old.snapshot, Depth::Data, &quiet()).await.unwrap();
     assert_restic_finds_no_fault(&place);
 }
@@ -262,11 +302,16 @@ async fn a_damaged_config_or_key_file_stops_no_restore_and_is_replaced() {
     for damaged in 0..3 {
         let place = local(PAGES).await;
         let stored = put_small(&place.storage).await;
-        let file = [files_in(&place, "keys"), vec![place.repository().join("config")]].concat().remove(damaged);
+        let file = [files_in(&place, "keys"), vec![place.repository().join("config")]]
+            .concat()
+            .remove(damaged);
         flip(&file, 0);
         let reader = restarted(&place).await;
         assert!(restored(&reader, &stored.snapshot, "a").await == noise(1, 2 << 20));
-        assert_eq!(reader.scrub(&[], Depth::Data, &quiet()).await.unwrap().damaged_files, [file.display().to_string()]);
+        assert_eq!(
+            reader.scrub(&[], Depth::Data, &quiet()).await.unwrap().damaged_files,
+            [file.display().to_string()]
+        );
         let writer = OpenStorages::new().open(&place.reference, true).await.unwrap();
         assert!(put_small(&writer).await.added_bytes < 100_000);
         assert_eq!(writer.scrub(&[], Depth::Data, &quiet()).await.unwrap().damaged_files, [""; 0]);

@@ -21,7 +21,8 @@ fn meanwhile(what: impl FnOnce() + Send + 'static) -> Box<dyn Source> {
 #[tokio::test(flavor = "multi_thread")]
 async fn restic_does_not_prune_beside_a_backup() {
     let place = Arc::new(local(PAGES).await);
-    let first = place.storage.put(&label(), list([file("z", noise(9, 900_000))]), &quiet()).await.unwrap();
+    let first =
+        place.storage.put(&label(), list([file("z", noise(9, 900_000))]), &quiet()).await.unwrap();
     place.storage.delete(&[first.snapshot]).await.unwrap();
     let of = place.clone();
     let tell = mpsc::channel();
@@ -64,7 +65,14 @@ impl Drop for Stopped {
 fn pruning(place: &Place1) -> Option<Stopped> {
     restic(place, RECOVERY, &["version"])?;
     let mut run = Command::new("restic");
-    run.args(["-r", place.repository().to_str().unwrap(), "--no-cache", "prune", "--password-file"]).arg(place.dir.path().join("key"));
+    run.args([
+        "-r",
+        place.repository().to_str().unwrap(),
+        "--no-cache",
+        "prune",
+        "--password-file",
+    ])
+    .arg(place.dir.path().join("key"));
     let child = Stopped(run.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
     let begun = Instant::now();
     while locks(place).is_empty() {
@@ -86,7 +94,9 @@ async fn a_backup_waits_for_restic_to_be_done() {
     let of = place.clone();
     let progress = Progress::default();
     let seen = progress.clone();
-    let backup = tokio::spawn(async move { of.storage.put(&label(), list([file("a", noise(7, 900_000))]), &progress).await });
+    let backup = tokio::spawn(async move {
+        of.storage.put(&label(), list([file("a", noise(7, 900_000))]), &progress).await
+    });
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!backup.is_finished(), "it did not wait");
     let said = seen.look().sentence;

@@ -1,4 +1,5 @@
-//! Work that reports nothing for long counts as stuck, and the chunks of a terabyte take minutes to look up.
+//! Work that reports nothing for long counts as stuck, and the chunks of a terabyte take minutes to
+//! look up.
 
 use super::*;
 
@@ -6,7 +7,8 @@ use super::*;
 async fn looking_up_the_chunks_of_a_snapshot_is_progress() {
     let place = local(PAGES).await;
     let progress = Progress::default();
-    let stored = place.storage.put(&label(), list([file("a", noise(1, 900_000))]), &progress).await.unwrap();
+    let stored =
+        place.storage.put(&label(), list([file("a", noise(1, 900_000))]), &progress).await.unwrap();
     let put = progress.look();
     assert!(put.sentence == "verifying", "{put:?}");
     assert!(put.done == put.total, "{put:?}");
@@ -23,7 +25,11 @@ async fn traffic_is_progress_only_while_the_backup_waits_for_the_storage() {
     let storage = OpenStorages::new().open(&slow, true).await.unwrap();
     let progress = Progress::default();
     let (resume, resumed) = mpsc::channel::<()>();
-    let source = list([file("a", noise(1, 1_000_000)), Step::Wait(Box::new(move || resumed.recv().unwrap())), file("b", vec![1])]);
+    let source = list([
+        file("a", noise(1, 1_000_000)),
+        Step::Wait(Box::new(move || resumed.recv().unwrap())),
+        file("b", vec![1]),
+    ]);
     let shows_traffic = || progress.look().sentence.contains("has transferred");
     let watch = async {
         storage.put(&label(), list([file("other", noise(2, 700_000))]), &quiet()).await.unwrap();

@@ -7,7 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 /// Half of each pack is needed by the backup that is returned.
 async fn half_used(storage: &Arc<dyn Storage>, seed: u64) -> Stored {
     let kept = || file("kept", noise(seed, 1 << 20));
-    let old = storage.put(&label(), list([file("gone", noise(seed + 1000, 1 << 20)), kept()]), &quiet()).await.unwrap();
+    let old = storage
+        .put(&label(), list([file("gone", noise(seed + 1000, 1 << 20)), kept()]), &quiet())
+        .await
+        .unwrap();
     let new = storage.put(&label(), list([kept()]), &quiet()).await.unwrap();
     storage.delete(&[old.snapshot]).await.unwrap();
     new
@@ -29,7 +32,10 @@ async fn a_race_with_a_prune_is_no_damage() {
         let read = async {
             while !is_pruned.load(Ordering::Acquire) {
                 place.storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
-                assert!(restored(&place.storage, &stored.snapshot, "kept").await == noise(seed, 1 << 20));
+                assert!(
+                    restored(&place.storage, &stored.snapshot, "kept").await
+                        == noise(seed, 1 << 20)
+                );
             }
         };
         tokio::join!(prune, read);
@@ -42,7 +48,9 @@ async fn a_race_with_a_prune_is_no_damage() {
 async fn a_restore_follows_data_that_is_moved_while_it_runs() {
     let server = S3Server::start().await;
     let reference = server.reference("", PAGES);
-    let open = async || OpenStorages::with_keep_delete(Duration::ZERO).open(&reference, true).await.unwrap();
+    let open = async || {
+        OpenStorages::with_keep_delete(Duration::ZERO).open(&reference, true).await.unwrap()
+    };
     let reader = open().await;
     let pruner = open().await;
     let stored = half_used(&pruner, 1).await;
@@ -55,16 +63,23 @@ async fn a_restore_follows_data_that_is_moved_while_it_runs() {
     server.script(move |request| {
         if request.is("GET", "/data/") && !once.swap(true, Ordering::AcqRel) {
             reading.store(true, Ordering::Release);
-            tokio::task::block_in_place(|| mainstay_testkit::until("the prune ends", || pruned.load(Ordering::Acquire)));
+            tokio::task::block_in_place(|| {
+                mainstay_testkit::until("the prune ends", || pruned.load(Ordering::Acquire))
+            });
         }
         Fault::None
     });
     let prune = async {
-        mainstay_testkit::eventually("the restore reads", async || is_reading.load(Ordering::Acquire)).await;
+        mainstay_testkit::eventually("the restore reads", async || {
+            is_reading.load(Ordering::Acquire)
+        })
+        .await;
         assert!(pruner.prune().await.unwrap() + pruner.prune().await.unwrap() > 2 << 20);
         is_pruned.store(true, Ordering::Release);
     };
-    assert!(tokio::join!(restored(&reader, &stored.snapshot, "kept"), prune).0 == noise(1, 1 << 20));
+    assert!(
+        tokio::join!(restored(&reader, &stored.snapshot, "kept"), prune).0 == noise(1, 1 << 20)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,13 +112,24 @@ async fn the_archive_goes_on_during_prunes_and_loses_nothing() {
 async fn nothing_is_replaced_by_an_object_that_does_not_read_back() {
     for dir in ["/data/", "/index/"] {
         let server = S3Server::start().await;
-        let storage = OpenStorages::with_keep_delete(Duration::ZERO).open(&server.reference("", PAGES), true).await.unwrap();
+        let storage = OpenStorages::with_keep_delete(Duration::ZERO)
+            .open(&server.reference("", PAGES), true)
+            .await
+            .unwrap();
         let stored = half_used(&storage, 1).await;
         let before = server.left();
         let known = before.clone();
         server.script(move |request| {
-            let is_new = !known.iter().any(|name| name.rsplit('/').next().is_some_and(|id| id.len() == 64 && request.what.contains(id)));
-            if request.is("GET", dir) && is_new && !request.what.contains("prefix") { Fault::WrongByte } else { Fault::None }
+            let is_new = !known.iter().any(|name| {
+                name.rsplit('/')
+                    .next()
+                    .is_some_and(|id| id.len() == 64 && request.what.contains(id))
+            });
+            if request.is("GET", dir) && is_new && !request.what.contains("prefix") {
+                Fault::WrongByte
+            } else {
+                Fault::None
+            }
         });
         for _ in 0..2 {
             assert_eq!(storage.prune().await.unwrap_err().kind, Kind::Integrity);
@@ -119,9 +145,14 @@ async fn unused_packs_are_deleted_a_day_after_they_were_marked() {
     let hours = Arc::new(AtomicI64::new(0));
     let shown = hours.clone();
     let clock = move || MTIME.plus_seconds(3600 * shown.load(Ordering::Relaxed));
-    let storage = OpenStorages::new().with_clock(Arc::new(clock)).open(&place.reference, false).await.unwrap();
+    let storage = OpenStorages::new()
+        .with_clock(Arc::new(clock))
+        .open(&place.reference, false)
+        .await
+        .unwrap();
     half_used(&storage, 1).await;
-    for (hour, is_due, megabytes) in [(0, true, 3), (-100, true, 3), (22, true, 3), (23, false, 1)] {
+    for (hour, is_due, megabytes) in [(0, true, 3), (-100, true, 3), (22, true, 3), (23, false, 1)]
+    {
         hours.store(hour, Ordering::Relaxed);
         assert_eq!(storage.is_prune_due(), is_due, "at {hour}");
         storage.prune().await.unwrap();

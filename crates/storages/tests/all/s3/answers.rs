@@ -8,7 +8,9 @@ async fn each_object_and_part_carries_a_checksum() {
     const NONE: &str = "<Error><Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object \
                         requests with Object Lock parameters</Message></Error>";
     let server = S3Server::start().await;
-    server.script(|s| if s.method == "PUT" && !s.summed { Fault::Answer(400, NONE) } else { Fault::None });
+    server.script(|s| {
+        if s.method == "PUT" && !s.summed { Fault::Answer(400, NONE) } else { Fault::None }
+    });
     let storages = OpenStorages::new().with_parts(5 << 20);
     assert_eq!(failed(&storages.check(&server.spec("backups")).await.unwrap()), Vec::<&str>::new());
     let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
@@ -25,7 +27,8 @@ async fn a_missing_checksum_is_not_taken_for_a_refused_condition() {
     server.script(|s| if s.is("PUT", "/data/") { Fault::Answer(400, OTHER) } else { Fault::None });
     let error = storage.put(&label(), source(), &quiet()).await.unwrap_err();
     assert!(error.message.contains("Content-MD5"), "{error:?}");
-    let asked: Vec<_> = server.seen().into_iter().filter(|s| s.is("PUT", "/data/")).map(|s| s.what).collect();
+    let asked: Vec<_> =
+        server.seen().into_iter().filter(|s| s.is("PUT", "/data/")).map(|s| s.what).collect();
     assert!(
         asked.iter().all(|pack| asked.iter().filter(|other| *other == pack).count() == 1),
         "written again without a condition: {asked:?}"
@@ -43,19 +46,25 @@ async fn an_upload_counts_when_the_server_says_its_result() {
         ("nothing, and done", Fault::Instead(200, ""), false),
     ] {
         let server = S3Server::start().await;
-        let storages = OpenStorages::new().with_patience(Duration::from_secs(12)).with_parts(5 << 20);
+        let storages =
+            OpenStorages::new().with_patience(Duration::from_secs(12)).with_parts(5 << 20);
         let storage = storages.open(&server.reference("", PAGES), true).await.unwrap();
         let once = AtomicUsize::new(0);
-        server.script(move |s| match s.is("POST", "uploadId=") && once.fetch_add(1, Ordering::SeqCst) == 0 {
-            true => answer.clone(),
-            false => Fault::None,
+        server.script(move |s| {
+            match s.is("POST", "uploadId=") && once.fetch_add(1, Ordering::SeqCst) == 0 {
+                true => answer.clone(),
+                false => Fault::None,
+            }
         });
-        let stored =
-            storage.put(&label(), list([file("a", noise(33, 6 << 20))]), &quiet()).await.unwrap_or_else(|e| panic!("{what}: {e:?}"));
+        let stored = storage
+            .put(&label(), list([file("a", noise(33, 6 << 20))]), &quiet())
+            .await
+            .unwrap_or_else(|e| panic!("{what}: {e:?}"));
         let begun = server.seen().iter().filter(|s| s.is("POST", "?uploads")).count();
         assert_eq!(begun, if again { 2 } else { 1 }, "{what}: uploads");
         storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
-        let parts: Vec<_> = server.left().into_iter().filter(|name| name.contains("upload")).collect();
+        let parts: Vec<_> =
+            server.left().into_iter().filter(|name| name.contains("upload")).collect();
         assert!(parts.is_empty(), "{what}: {parts:?}");
     }
 }
@@ -82,12 +91,19 @@ async fn a_full_bucket_is_read_and_emptied() {
     let report = looked_at(&server).await;
     assert_eq!(failed(&report), ["space"], "{report:#?}");
     let recovery = RepositoryKeys { own: Secret::new(RECOVERY), recovery: vec![] };
-    let opened = storages.open(&RepositoryRef { keys: recovery, ..reference.clone() }, false).await.unwrap();
+    let opened =
+        storages.open(&RepositoryRef { keys: recovery, ..reference.clone() }, false).await.unwrap();
     opened.verify(&kept.snapshot, Depth::Data, &quiet()).await.unwrap();
     // Nobody's own key can be let in, so the recovery key goes on opening it.
-    let new = RepositoryKeys { own: Secret::new("of another installation"), recovery: vec![Secret::new(RECOVERY)] };
+    let new = RepositoryKeys {
+        own: Secret::new("of another installation"),
+        recovery: vec![Secret::new(RECOVERY)],
+    };
     assert_eq!(opened.keys().unwrap().add_keys(&new).await.unwrap_err().kind, Kind::NoSpace);
-    let other = OpenStorages::new().open(&RepositoryRef { keys: new, ..reference.clone() }, false).await.unwrap();
+    let other = OpenStorages::new()
+        .open(&RepositoryRef { keys: new, ..reference.clone() }, false)
+        .await
+        .unwrap();
     assert_eq!(other.list().await.unwrap().len(), 2);
 
     let before = storage.usage().await.unwrap().repository_bytes;
@@ -102,13 +118,25 @@ async fn a_full_bucket_is_read_and_emptied() {
 /// Whatever becomes of a batch, nothing stays, and what cannot be deleted is an error.
 #[tokio::test(flavor = "multi_thread")]
 async fn objects_are_deleted_in_batches_where_the_server_can() {
-    const UNKNOWN_KEY: &str = "<DeleteResult><Error><Key>another</Key><Code>InternalError</Code></Error></DeleteResult>";
+    const UNKNOWN_KEY: &str =
+        "<DeleteResult><Error><Key>another</Key><Code>InternalError</Code></Error></DeleteResult>";
     const DENIED: &str = "<Error><Code>AccessDenied</Code></Error>";
-    for answer in [Fault::None, Fault::Answer(501, ""), Fault::Answer(200, "<html/>"), Fault::Answer(200, UNKNOWN_KEY)] {
+    for answer in [
+        Fault::None,
+        Fault::Answer(501, ""),
+        Fault::Answer(200, "<html/>"),
+        Fault::Answer(200, UNKNOWN_KEY),
+    ] {
         let server = S3Server::start().await;
         let (storages, reference, storage) = impatient(&server).await;
         storage.put(&label(), source(), &quiet()).await.unwrap();
-        server.script(|s| if s.is("POST", "?delete") || s.is("DELETE", "/data/") { Fault::Answer(403, DENIED) } else { Fault::None });
+        server.script(|s| {
+            if s.is("POST", "?delete") || s.is("DELETE", "/data/") {
+                Fault::Answer(403, DENIED)
+            } else {
+                Fault::None
+            }
+        });
         assert!(refuses_deletion(&OpenStorages::new().remove(&reference).await.unwrap_err()));
         let is_batched = matches!(answer, Fault::None);
         server.script(move |s| if s.is("POST", "?delete") { answer.clone() } else { Fault::None });
@@ -129,7 +157,9 @@ async fn a_refusal_has_the_message_of_the_server() {
     let (_storages, _, storage) = impatient(&server).await;
     let stored = storage.put(&label(), source(), &quiet()).await.unwrap();
     for (answer, part) in [(CAP, "increase your cap"), (ARCHIVED, "archive tier")] {
-        server.script(move |s| if s.is("GET", "/data/") { Fault::Answer(403, answer) } else { Fault::None });
+        server.script(
+            move |s| if s.is("GET", "/data/") { Fault::Answer(403, answer) } else { Fault::None },
+        );
         let error = storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap_err();
         assert!(error.message.contains(part), "{error:?}");
         assert!(error.kind != Kind::Integrity, "{error:?}");
@@ -141,13 +171,23 @@ async fn a_refusal_has_the_message_of_the_server() {
 async fn a_missing_object_may_answer_403() {
     let server = S3Server::start().await;
     let bucket = server.dir.path().join(BUCKET);
-    server.script(move |s| if s.method == "HEAD" && !bucket.join(&s.what[1..]).exists() { Fault::Answer(403, "") } else { Fault::None });
+    server.script(move |s| {
+        if s.method == "HEAD" && !bucket.join(&s.what[1..]).exists() {
+            Fault::Answer(403, "")
+        } else {
+            Fault::None
+        }
+    });
     assert_eq!(failed(&looked_at(&server).await), Vec::<&str>::new());
     let (_storages, reference, storage) = impatient(&server).await;
     storage.put(&label(), source(), &quiet()).await.unwrap();
     server.script(|s| if s.method == "HEAD" { Fault::Answer(403, "") } else { Fault::None });
     let error = OpenStorages::new().open(&reference, false).await.err().unwrap();
-    assert_eq!(error.kind, Kind::Forbidden, "an object that is there is never called missing: {error:?}");
+    assert_eq!(
+        error.kind,
+        Kind::Forbidden,
+        "an object that is there is never called missing: {error:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,9 +196,13 @@ async fn a_backup_waits_longer_for_a_server_that_answers_later() {
     let (_storages, _, storage) = impatient(&server).await;
     let first = std::sync::OnceLock::new();
     let count = AtomicUsize::new(0);
-    server.script(move |s| match s.is("PUT", "/data/") && first.get_or_init(Instant::now).elapsed() < Duration::from_secs(5) {
-        true => Fault::Answer([503, 520, 524][count.fetch_add(1, Ordering::SeqCst) % 3], ""),
-        false => Fault::None,
+    server.script(move |s| {
+        match s.is("PUT", "/data/")
+            && first.get_or_init(Instant::now).elapsed() < Duration::from_secs(5)
+        {
+            true => Fault::Answer([503, 520, 524][count.fetch_add(1, Ordering::SeqCst) % 3], ""),
+            false => Fault::None,
+        }
     });
     storage.put(&label(), source(), &quiet()).await.unwrap();
     server.script(|_| Fault::Answer(503, ""));
@@ -180,7 +224,8 @@ async fn temporary_credentials_expire_and_are_replaced_in_an_open_repository() {
         });
     };
     let mut reference = server.reference("", PAGES);
-    let with = |token: &str| Some(S3Place::join_secret(&Secret::new(SECRET), Some(&Secret::new(token))));
+    let with =
+        |token: &str| Some(S3Place::join_secret(&Secret::new(SECRET), Some(&Secret::new(token))));
     let storages = OpenStorages::new();
     accept("first-token");
     reference.storage.secret = with("first-token");

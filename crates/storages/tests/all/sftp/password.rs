@@ -1,5 +1,5 @@
-//! A storage box that gives out passwords and no keys. OpenSSH would ask the machine's own users for theirs, so the
-//! front is a server of the test's own, with OpenSSH's `sftp-server` behind it.
+//! A storage box that gives out passwords and no keys. OpenSSH would ask the machine's own users
+//! for theirs, so the front is a server of the test's own, with OpenSSH's `sftp-server` behind it.
 
 use super::*;
 use russh::{
@@ -28,7 +28,12 @@ impl Handler for Front {
         Ok(if self.asks { Auth::reject() } else { judged(user, password.as_bytes()) })
     }
 
-    async fn auth_keyboard_interactive<'a>(&'a mut self, user: &str, _: &str, said: Option<Response<'a>>) -> Result<Auth, russh::Error> {
+    async fn auth_keyboard_interactive<'a>(
+        &'a mut self,
+        user: &str,
+        _: &str,
+        said: Option<Response<'a>>,
+    ) -> Result<Auth, russh::Error> {
         let prompts = vec![("Password: ".into(), false)].into();
         Ok(match said {
             _ if !self.asks => Auth::reject(),
@@ -37,18 +42,29 @@ impl Handler for Front {
         })
     }
 
-    async fn channel_open_session(&mut self, channel: Channel<Msg>, reply: ChannelOpenHandle, _: &mut Session) -> Result<(), russh::Error> {
+    async fn channel_open_session(
+        &mut self,
+        channel: Channel<Msg>,
+        reply: ChannelOpenHandle,
+        _: &mut Session,
+    ) -> Result<(), russh::Error> {
         reply.accept().await;
         self.channel = Some(channel);
         Ok(())
     }
 
     #[expect(clippy::disallowed_methods, reason = "the tests need a real server")]
-    async fn subsystem_request(&mut self, id: ChannelId, _: &str, session: &mut Session) -> Result<(), russh::Error> {
+    async fn subsystem_request(
+        &mut self,
+        id: ChannelId,
+        _: &str,
+        session: &mut Session,
+    ) -> Result<(), russh::Error> {
         session.channel_success(id)?;
         let (mut from, mut to) = tokio::io::split(self.channel.take().unwrap().into_stream());
         let mut server = tokio::process::Command::new("/usr/lib/openssh/sftp-server");
-        let mut server = server.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        let mut server =
+            server.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
         let mut stdin = server.stdin.take().unwrap();
         let mut stdout = server.stdout.take().unwrap();
         tokio::spawn(async move {
@@ -72,7 +88,9 @@ async fn front(key: PrivateKey, asks: bool) -> u16 {
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let config = config.clone();
-            tokio::spawn(async move { run_stream(config, stream, Front { asks, channel: None }).await?.await });
+            tokio::spawn(async move {
+                run_stream(config, stream, Front { asks, channel: None }).await?.await
+            });
         }
     });
     port
@@ -95,7 +113,8 @@ async fn a_password_logs_in() {
         assert!(!error.message.contains("another"), "{error:?}");
         reference.storage.secret = Some(Secret::new(format!("password:{PASSWORD}")));
         let storage = storages.open(&reference, true).await.unwrap();
-        let stored = storage.put(&label(), list([file("a", noise(1, 100_000))]), &quiet()).await.unwrap();
+        let stored =
+            storage.put(&label(), list([file("a", noise(1, 100_000))]), &quiet()).await.unwrap();
         storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
         let commands = storage.manual_commands(&stored.snapshot, "key", "out").join("\n");
         assert!(commands.contains("ssh -p "), "{commands}");

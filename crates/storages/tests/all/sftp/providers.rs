@@ -1,4 +1,5 @@
-//! What comes with a storage box: a fingerprint, a directory below the user's home, a slow line, a disk that is full.
+//! What comes with a storage box: a fingerprint, a directory below the user's home, a slow line, a
+//! disk that is full.
 
 use super::*;
 use tokio::{
@@ -11,9 +12,16 @@ fn place(spec: &mut StorageSpec) -> &mut SftpPlace {
     place
 }
 
-#[expect(clippy::disallowed_methods, reason = "the fingerprint is the one that OpenSSH itself tells")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the fingerprint is the one that OpenSSH itself tells"
+)]
 fn fingerprint(server: &SftpServer, key: &str) -> String {
-    let out = std::process::Command::new("ssh-keygen").arg("-lf").arg(server.dir.path().join(key)).output().unwrap();
+    let out = std::process::Command::new("ssh-keygen")
+        .arg("-lf")
+        .arg(server.dir.path().join(key))
+        .output()
+        .unwrap();
     String::from_utf8(out.stdout).unwrap().split_whitespace().nth(1).unwrap().to_owned()
 }
 
@@ -66,9 +74,14 @@ async fn a_slow_line_is_not_taken_for_a_dead_one() {
     let storages = OpenStorages::new().with_patience(Duration::from_secs(6));
     let storage = storages.open(&reference, true).await.unwrap();
     let begun = Instant::now();
-    let stored = storage.put(&label(), list([file("a", noise(4, 5 << 20))]), &quiet()).await.unwrap();
+    let stored =
+        storage.put(&label(), list([file("a", noise(4, 5 << 20))]), &quiet()).await.unwrap();
     assert!(begun.elapsed() > Duration::from_secs(8), "the line was not slow");
-    assert!(begun.elapsed() < Duration::from_secs(30), "it was sent more than once: {:?}", begun.elapsed());
+    assert!(
+        begun.elapsed() < Duration::from_secs(30),
+        "it was sent more than once: {:?}",
+        begun.elapsed()
+    );
     storage.verify(&stored.snapshot, Depth::Data, &quiet()).await.unwrap();
 }
 

@@ -1,8 +1,8 @@
-//! Delete a cluster: disconnect its clients, make and verify a final backup, then remove the endpoint, the nodes and the
-//! rows.
+//! Delete a cluster: disconnect its clients, make and verify a final backup, then remove the
+//! endpoint, the nodes and the rows.
 //!
-//! If the final backup fails, nothing is deleted and clients can connect again. Earlier backups stay, and the cluster
-//! goes to the recycle bin, unless the user chose to delete them too.
+//! If the final backup fails, nothing is deleted and clients can connect again. Earlier backups
+//! stay, and the cluster goes to the recycle bin, unless the user chose to delete them too.
 
 use crate::{
     App,
@@ -44,8 +44,8 @@ pub struct State {
     pub final_backup: bool,
     /// Whether the backups from before the final one stay.
     pub keep_backups: bool,
-    /// How many days the cluster stays in the recycle bin. By default as long as its final backup, or for ever
-    /// without one.
+    /// How many days the cluster stays in the recycle bin. By default as long as its final backup,
+    /// or for ever without one.
     #[serde(default)]
     pub bin_days: Option<i64>,
     pub wanted_before: Option<Wanted>,
@@ -97,16 +97,27 @@ impl Operation for DeleteCluster {
 
     async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            Db::Mark if s.final_backup && s.backup.is_none() => {
-                Err(Error::conflict(ErrorCode::NoFinalBackup, "the cluster is not deleted, as its final backup was skipped"))
-            }
+            Db::Mark if s.final_backup && s.backup.is_none() => Err(Error::conflict(
+                ErrorCode::NoFinalBackup,
+                "the cluster is not deleted, as its final backup was skipped",
+            )),
             Db::Mark => {
                 if !s.keep_backups {
                     backups::all_unread(tx, &s.cluster).await?;
                 }
-                s.nodes = store::nodes::of_cluster(tx, &s.cluster).await?.into_iter().map(|n| n.id).collect();
-                s.wanted_before = Some(node_steps::set_wanted(tx, &s.cluster, Wanted::Deleted).await?);
-                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Deleting, "being deleted"))).await
+                s.nodes = store::nodes::of_cluster(tx, &s.cluster)
+                    .await?
+                    .into_iter()
+                    .map(|n| n.id)
+                    .collect();
+                s.wanted_before =
+                    Some(node_steps::set_wanted(tx, &s.cluster, Wanted::Deleted).await?);
+                node_steps::set_phase(
+                    tx,
+                    &s.cluster,
+                    Some((ClusterStatus::Deleting, "being deleted")),
+                )
+                .await
             }
             Db::Forget => forget(cx, tx, s).await,
         }
@@ -121,15 +132,26 @@ impl Operation for DeleteCluster {
         }
     }
 
-    async fn undo_db(&self, UndoDb::Mark: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Mark: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         node_steps::set_wanted(tx, &s.cluster, s.wanted_before.unwrap_or(Wanted::Running)).await?;
         if s.final_backup { Ok(()) } else { node_steps::set_phase(tx, &s.cluster, None).await }
     }
 
     /// A cluster stays if its deletion is abandoned before anything was deleted.
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned && cx.has_begun(Steps::Mark) && !cx.has_begun(Steps::RemoveNodes) && !cx.has_passed(Steps::RemoveNodes) {
-            node_steps::set_wanted(tx, &s.cluster, s.wanted_before.unwrap_or(Wanted::Running)).await?;
+        if end == End::Abandoned
+            && cx.has_begun(Steps::Mark)
+            && !cx.has_begun(Steps::RemoveNodes)
+            && !cx.has_passed(Steps::RemoveNodes)
+        {
+            node_steps::set_wanted(tx, &s.cluster, s.wanted_before.unwrap_or(Wanted::Running))
+                .await?;
         }
         Ok(())
     }
@@ -156,7 +178,9 @@ impl Operation for DeleteCluster {
 /// The endpoint of a stopped cluster stays closed.
 async fn reopen(cx: &Cx<App>, s: &State) -> Result<()> {
     match s.wanted_before {
-        Some(Wanted::Stopped) => routes::lead(cx, &topology::load(&cx.world, &s.cluster).await?, &Lead::Closed).await,
+        Some(Wanted::Stopped) => {
+            routes::lead(cx, &topology::load(&cx.world, &s.cluster).await?, &Lead::Closed).await
+        }
         _ => routes::lead_by_role(cx, &s.cluster).await,
     }
 }
@@ -221,7 +245,8 @@ async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
     (cluster.primary, cluster.deleted_at) = (None, Some(cx.world.now()));
     cluster.bin = into_bin(cx, tx, s).await?;
-    // A cluster in the recycle bin keeps the addresses of its endpoints, so that clients find it again.
+    // A cluster in the recycle bin keeps the addresses of its endpoints, so that clients find it
+    // again.
     let endpoints: &[&str] = if cluster.bin.is_some() { &[] } else { &["rw", "ro"] };
     addresses::release(tx, &s.cluster, &s.nodes, endpoints).await?;
     let why = match &cluster.bin {
@@ -233,9 +258,12 @@ async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     store::clusters::update(tx, &cluster).await
 }
 
-/// Puts the cluster into the recycle bin and pauses its schedules. `None` if there is no backup to restore it from.
+/// Puts the cluster into the recycle bin and pauses its schedules. `None` if there is no backup to
+/// restore it from.
 async fn into_bin(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Option<Bin>> {
-    if store::backups::of_cluster(tx, &s.cluster).await?.is_empty() && store::log::parts(tx, &s.cluster).await?.is_empty() {
+    if store::backups::of_cluster(tx, &s.cluster).await?.is_empty()
+        && store::log::parts(tx, &s.cluster).await?.is_empty()
+    {
         forget_backup_settings(tx, &s.cluster).await?;
         store::secrets::delete_owner(tx, s.cluster.as_str()).await?;
         return Ok(None);
@@ -251,6 +279,7 @@ async fn into_bin(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<Option<Bin>> {
         last.expires_at = until;
         store::backups::update(tx, &last).await?;
     }
-    let shards = Some(store::clusters::get(tx, &s.cluster).await?.setup.shards.len() as u32).filter(|shards| *shards > 0);
+    let shards = Some(store::clusters::get(tx, &s.cluster).await?.setup.shards.len() as u32)
+        .filter(|shards| *shards > 0);
     Ok(Some(Bin { until, nodes: u32::try_from(s.nodes.len()).unwrap_or(1), shards }))
 }

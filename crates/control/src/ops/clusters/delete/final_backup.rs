@@ -1,5 +1,5 @@
-//! The final backup of a cluster that is deleted. Clients are cut off before it reads the data, so that it has every
-//! write that was acknowledged.
+//! The final backup of a cluster that is deleted. Clients are cut off before it reads the data, so
+//! that it has every write that was acknowledged.
 
 use crate::{
     App,
@@ -53,11 +53,18 @@ pub(super) async fn make(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> 
 /// An error unless the primary can be read, by its last probe.
 fn may_make(app: &App, topology: &Topology) -> Result<()> {
     let is_down = |seen: &Observed| !seen.serves() && seen.state != EngineState::Starting;
-    let Some((primary, seen)) = topology.primaries().map(|node| (node, app.observed(&node.id))).find(|(_, seen)| is_down(seen)) else {
+    let Some((primary, seen)) = topology
+        .primaries()
+        .map(|node| (node, app.observed(&node.id)))
+        .find(|(_, seen)| is_down(seen))
+    else {
         return topology.primary().map(drop);
     };
     let why = seen.detail.unwrap_or_else(|| "its database does not run".into());
-    Err(Error::conflict(ErrorCode::NoFinalBackup, format!("no final backup can be made of {}: {why}; {WAY_OUT}", primary.name)))
+    Err(Error::conflict(
+        ErrorCode::NoFinalBackup,
+        format!("no final backup can be made of {}: {why}; {WAY_OUT}", primary.name),
+    ))
 }
 
 /// Also checks it, before the deletion is submitted.
@@ -67,14 +74,21 @@ pub async fn check(app: &App, cluster: &ClusterId) -> Result<()> {
     may_make(app, &topology)
 }
 
-/// Into all usual storages. If one of them fails, nothing is deleted, unless it is an off-site storage of the cluster's list.
+/// Into all usual storages. If one of them fails, nothing is deleted, unless it is an off-site
+/// storage of the cluster's list.
 async fn back_up(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
     let days = cx.world.options.final_backup_days;
     let description = "final backup before the cluster was deleted".to_string();
     let storages = copies::all_places(&cx.world, cluster).await?;
     let row = store::clusters::get(&mut *cx.world.store.read().await?, cluster).await?;
     let optional = cluster_storages::offsite(&mut *cx.world.store.read().await?, &row).await?;
-    let new = child_backup::Child { kind: BackupKind::Final, description, days: Some(days), storages, optional };
+    let new = child_backup::Child {
+        kind: BackupKind::Final,
+        description,
+        days: Some(days),
+        storages,
+        optional,
+    };
     // Not "final": earlier versions started that one while clients could still write.
     child_backup::child_into(cx, cluster, "closed", new, ReadFrom::Primary).await
 }
@@ -108,7 +122,11 @@ fn is_needed(cx: &Cx<App>, topology: &Topology, node: &Node) -> bool {
     topology.is_primary(node) || multi_primary::serves(&cx.world, node)
 }
 
-async fn set_phase(cx: &Cx<App>, cluster: &ClusterId, phase: Option<(ClusterStatus, &str)>) -> Result<()> {
+async fn set_phase(
+    cx: &Cx<App>,
+    cluster: &ClusterId,
+    phase: Option<(ClusterStatus, &str)>,
+) -> Result<()> {
     let mut tx = cx.world.store.begin_write().await?;
     node_steps::set_phase(&mut tx, cluster, phase).await?;
     store::commit(tx).await

@@ -1,5 +1,5 @@
-//! Delete a cluster in the recycle bin permanently, with all its backups. Its row stays, so that old audit entries
-//! still show its name.
+//! Delete a cluster in the recycle bin permanently, with all its backups. Its row stays, so that
+//! old audit entries still show its name.
 
 use crate::{
     App,
@@ -53,7 +53,12 @@ impl Operation for PurgeCluster {
     type Steps = Steps;
     const KIND: &'static str = "purge_cluster";
 
-    async fn effect(&self, Effect::RemoveBackups: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn effect(
+        &self,
+        Effect::RemoveBackups: Effect,
+        cx: &Cx<App>,
+        s: &mut State,
+    ) -> Result<()> {
         delete_snapshots::delete_repositories(cx, &s.cluster, &mut s.stays).await
     }
 
@@ -64,7 +69,13 @@ impl Operation for PurgeCluster {
         }
     }
 
-    async fn undo_db(&self, UndoDb::Take: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Take: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         let mut cluster = store::clusters::get(tx, &s.cluster).await?;
         cluster.bin.clone_from(&s.bin);
         store::clusters::update(tx, &cluster).await
@@ -80,7 +91,10 @@ async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
     let over = |b: &Bin| b.until.is_some_and(|t| t <= cx.world.now());
     let pinned = store::backups::of_cluster(tx, &s.cluster).await?.iter().any(|b| b.pinned);
     if s.due_only && pinned {
-        return Err(Error::conflict(ErrorCode::BackupPinned, format!("a backup of the deleted cluster {} is pinned", cluster.name)));
+        return Err(Error::conflict(
+            ErrorCode::BackupPinned,
+            format!("a backup of the deleted cluster {} is pinned", cluster.name),
+        ));
     }
     if cluster.deleted_at.is_none() || s.due_only && !cluster.bin.as_ref().is_some_and(over) {
         return Err(not_in_bin(&cluster));
@@ -93,7 +107,10 @@ async fn take(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
 pub(crate) fn not_in_bin(cluster: &Cluster) -> Error {
     Error::conflict(
         ErrorCode::NotInBin,
-        format!("cluster {} is not in the recycle bin; `cluster list --deleted` lists deleted clusters", cluster.name),
+        format!(
+            "cluster {} is not in the recycle bin; `cluster list --deleted` lists deleted clusters",
+            cluster.name
+        ),
     )
 }
 
@@ -105,7 +122,9 @@ async fn forget(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     store::secrets::delete_owner(tx, s.cluster.as_str()).await?;
     addresses::release(tx, &s.cluster, &[], &["rw", "ro"]).await?;
     let mut cluster = store::clusters::get(tx, &s.cluster).await?;
-    if !undeletable::forget_all(tx, &s.cluster, cluster.name.as_str(), &s.stays, cx.world.now()).await? {
+    if !undeletable::forget_all(tx, &s.cluster, cluster.name.as_str(), &s.stays, cx.world.now())
+        .await?
+    {
         store::secrets::delete_owner(tx, &repositories::keys_owner(&s.cluster)).await?;
     }
     cluster.phase_reason = Some("its backups were deleted too".into());

@@ -1,8 +1,9 @@
-//! Restart a cluster: the replicas one by one, then the primary. If a replica can take over, it is promoted first, so
-//! that clients wait for a promotion only, not for a restart.
+//! Restart a cluster: the replicas one by one, then the primary. If a replica can take over, it is
+//! promoted first, so that clients wait for a promotion only, not for a restart.
 //!
-//! Some limits may not be lower on a replica than on its primary. To lower such a limit, the primary restarts first,
-//! without a promotion, and the replicas restart again once they have replayed the change.
+//! Some limits may not be lower on a replica than on its primary. To lower such a limit, the
+//! primary restarts first, without a promotion, and the replicas restart again once they have
+//! replayed the change.
 
 use crate::{
     App,
@@ -36,14 +37,21 @@ pub struct State {
     /// Whether a limit is lowered that the primary must have before its replicas.
     #[serde(default)]
     pub primary_first: bool,
-    /// Of a sharded cluster, in place of `primary` and `next`: each primary, and the replica that takes over meanwhile.
+    /// Of a sharded cluster, in place of `primary` and `next`: each primary, and the replica that
+    /// takes over meanwhile.
     #[serde(default)]
     pub shards: Vec<(NodeId, Option<NodeId>)>,
 }
 
 impl State {
     pub fn new(cluster: &ClusterId) -> State {
-        State { cluster: cluster.clone(), primary: None, next: None, primary_first: false, shards: vec![] }
+        State {
+            cluster: cluster.clone(),
+            primary: None,
+            next: None,
+            primary_first: false,
+            shards: vec![],
+        }
     }
 }
 
@@ -77,22 +85,42 @@ impl Operation for RestartCluster {
         }
     }
 
-    async fn db(&self, Db::NotePrimary: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn db(
+        &self,
+        Db::NotePrimary: Db,
+        cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         let cluster = store::clusters::get(tx, &s.cluster).await?;
         if cluster.is_sharded() {
-            let shards = crate::state::nodes::shards::as_seen(&cx.world, cluster).setup.shards.into_iter();
-            s.shards = shards.map(|shard| (shard.primary.clone(), shard.nodes.into_iter().find(|n| *n != shard.primary))).collect();
+            let shards =
+                crate::state::nodes::shards::as_seen(&cx.world, cluster).setup.shards.into_iter();
+            s.shards = shards
+                .map(|shard| {
+                    (shard.primary.clone(), shard.nodes.into_iter().find(|n| *n != shard.primary))
+                })
+                .collect();
             return Ok(());
         }
         let nodes = store::nodes::of_cluster(tx, &s.cluster).await?;
-        let next = nodes.into_iter().filter(|n| !n.is_fenced()).map(|n| n.id).find(|n| Some(n) != cluster.primary.as_ref());
+        let next = nodes
+            .into_iter()
+            .filter(|n| !n.is_fenced())
+            .map(|n| n.id)
+            .find(|n| Some(n) != cluster.primary.as_ref());
         // Where all nodes are primaries, the others serve meanwhile as they are.
         s.next = next.filter(|_| !cluster.is_multi_primary());
         s.primary = cluster.primary;
         Ok(())
     }
 
-    async fn undo(&self, UndoEffect::HandOver: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::HandOver: UndoEffect,
+        cx: &Cx<App>,
+        s: &mut State,
+    ) -> Result<()> {
         hand_back(cx, s).await
     }
 
@@ -102,15 +130,18 @@ impl Operation for RestartCluster {
 }
 
 async fn restart(cx: &Cx<App>, s: &State, why: &str, node: &NodeId) -> Result<()> {
-    let state = restart_node::State { takes_own_user: true, ..restart_node::State::new(&s.cluster, node) };
+    let state =
+        restart_node::State { takes_own_user: true, ..restart_node::State::new(&s.cluster, node) };
     child::<restart_node::RestartNode>(cx, &format!("{why}-{node}"), &state).await.map(drop)
 }
 
 async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = topology::load(&cx.world, &s.cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
-    let primary = topology.nodes.iter().zip(&looks).find(|(n, _)| Some(&n.id) == s.primary.as_ref());
-    s.primary_first = s.next.is_some() && primary.is_some_and(|(_, seen)| seen.waiting.iter().any(|w| w.primary_first));
+    let primary =
+        topology.nodes.iter().zip(&looks).find(|(n, _)| Some(&n.id) == s.primary.as_ref());
+    s.primary_first = s.next.is_some()
+        && primary.is_some_and(|(_, seen)| seen.waiting.iter().any(|w| w.primary_first));
     restart_replicas(cx, s, &topology, "restart").await?;
     keep_unlogged_rows(cx, s, &topology).await;
     if let Some(next) = s.next.as_ref().filter(|_| !s.primary_first)
@@ -123,14 +154,17 @@ async fn replicas(cx: &Cx<App>, s: &mut State) -> Result<()> {
 }
 
 async fn restart_replicas(cx: &Cx<App>, s: &State, topology: &Topology, why: &str) -> Result<()> {
-    let is_primary = |id: &NodeId| Some(id) == s.primary.as_ref() || s.shards.iter().any(|(primary, _)| primary == id);
+    let is_primary = |id: &NodeId| {
+        Some(id) == s.primary.as_ref() || s.shards.iter().any(|(primary, _)| primary == id)
+    };
     for node in topology.nodes.iter().filter(|n| !is_primary(&n.id) && !n.is_fenced()) {
         restart(cx, s, why, &node.id).await?;
     }
     Ok(())
 }
 
-/// Unlogged tables are empty on a replica, but survive a clean restart of the primary: then no replica takes over.
+/// Unlogged tables are empty on a replica, but survive a clean restart of the primary: then no
+/// replica takes over.
 async fn keep_unlogged_rows(cx: &Cx<App>, s: &mut State, topology: &Topology) {
     if s.next.is_none() {
         return;
@@ -154,7 +188,9 @@ async fn slots_stay(cx: &Cx<App>, topology: &Topology, next: &NodeId) -> Option<
 
 async fn hand_over(cx: &Cx<App>, s: &State) -> Result<()> {
     match (&s.next, &s.primary) {
-        (Some(next), Some(old)) if !s.primary_first => promote(cx, s, "hand-over", next, old).await?,
+        (Some(next), Some(old)) if !s.primary_first => {
+            promote(cx, s, "hand-over", next, old).await?
+        }
         _ => return Ok(()),
     }
     if rolling_update::has_turned_back(&cx.world, &s.cluster).await? {
@@ -206,13 +242,21 @@ const REPLAY_MS: u64 = 60_000;
 async fn lower_replicas(cx: &Cx<App>, s: &State, primary: &NodeId) -> Result<()> {
     let topology = topology::load(&cx.world, &s.cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
-    let position = topology.nodes.iter().zip(looks).find(|(n, _)| &n.id == primary).and_then(|(_, seen)| seen.position);
+    let position = topology
+        .nodes
+        .iter()
+        .zip(looks)
+        .find(|(n, _)| &n.id == primary)
+        .and_then(|(_, seen)| seen.position);
     if let Some(position) = position {
         for replica in topology.replicas() {
             let plan = topology.plan(replica)?;
-            // As a read, not as a change: the restarts above have a newer generation than this operation, so the
-            // agent would refuse a change.
-            cx.world.agent.look(&WaitFor { plan, position: position.clone(), timeout_ms: REPLAY_MS }).await?;
+            // As a read, not as a change: the restarts above have a newer generation than this
+            // operation, so the agent would refuse a change.
+            cx.world
+                .agent
+                .look(&WaitFor { plan, position: position.clone(), timeout_ms: REPLAY_MS })
+                .await?;
         }
     }
     restart_replicas(cx, s, &topology, "lower").await

@@ -25,17 +25,24 @@ use serde::{Deserialize, Serialize};
 pub struct State {
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// Whether it gets the cluster's own OS user. Only if all nodes restart, as they must have the same.
+    /// Whether it gets the cluster's own OS user. Only if all nodes restart, as they must have the
+    /// same.
     #[serde(default)]
     pub takes_own_user: bool,
-    /// Whether no other node restarts after it, so that it need not wait for nodes that were down before.
+    /// Whether no other node restarts after it, so that it need not wait for nodes that were down
+    /// before.
     #[serde(default)]
     pub is_alone: bool,
 }
 
 impl State {
     pub fn new(cluster: &ClusterId, node: &NodeId) -> State {
-        State { cluster: cluster.clone(), node: node.clone(), takes_own_user: false, is_alone: false }
+        State {
+            cluster: cluster.clone(),
+            node: node.clone(),
+            takes_own_user: false,
+            is_alone: false,
+        }
     }
 }
 
@@ -103,35 +110,48 @@ async fn wait_running(cx: &Cx<App>, s: &State) -> Result<()> {
         routes::lead_by_role(cx, &s.cluster).await?;
         reconnect_replicas(cx, &topology, &s.node).await?;
     }
-    let can_follow = |seen: &Observed| is_primary && seen.serves() && seen.apply_error.is_none() && !seen.is_ahead;
-    node_steps::wait_for(cx, &s.cluster, &|node, seen| !s.is_alone || node.id == s.node || can_follow(seen)).await
+    let can_follow = |seen: &Observed| {
+        is_primary && seen.serves() && seen.apply_error.is_none() && !seen.is_ahead
+    };
+    node_steps::wait_for(cx, &s.cluster, &|node, seen| {
+        !s.is_alone || node.id == s.node || can_follow(seen)
+    })
+    .await
 }
 
-/// Some engines begin a new history at each start, which their replicas do not follow by themselves. After a crash, such a replica
-/// may have more than the primary, and is left alone.
+/// Some engines begin a new history at each start, which their replicas do not follow by
+/// themselves. After a crash, such a replica may have more than the primary, and is left alone.
 async fn reconnect_replicas(cx: &Cx<App>, topology: &Topology, primary: &NodeId) -> Result<()> {
     let seen_primary = cx.world.observed(primary);
     let Some(position) = &seen_primary.position else { return Ok(()) };
     for replica in topology.replicas() {
         let seen = cx.world.observed(&replica.id);
-        let has_other_history = seen.position.as_ref().is_some_and(|own| own.history != position.history);
-        let has_crashed_since = seen_primary.crash.as_ref().map(|crash| crash.at) > cx.world.probes.connected_at(&replica.id);
+        let has_other_history =
+            seen.position.as_ref().is_some_and(|own| own.history != position.history);
+        let has_crashed_since = seen_primary.crash.as_ref().map(|crash| crash.at)
+            > cx.world.probes.connected_at(&replica.id);
         if seen.link_up == Some(false) && has_other_history && !has_crashed_since {
-            act(cx, Follow { plan: topology.plan(replica)?, upstream: topology.peer_of(primary)? }).await?;
+            act(cx, Follow { plan: topology.plan(replica)?, upstream: topology.peer_of(primary)? })
+                .await?;
         }
     }
     Ok(())
 }
 
-/// An error if the node did not start with its new settings and runs with the previous ones. The task `settings`
-/// then makes the previous ones the cluster's settings again.
+/// An error if the node did not start with its new settings and runs with the previous ones. The
+/// task `settings` then makes the previous ones the cluster's settings again.
 async fn check_settings(cx: &Cx<App>, s: &State) -> Result<()> {
     let topology = topology::load(&cx.world, &s.cluster).await?;
     let looks = probe::look(&cx.world, &topology).await?;
     let seen = topology.nodes.iter().zip(looks).find(|(n, _)| n.id == s.node);
-    let refused = seen.and_then(|(_, seen)| seen.refused).filter(|r| r.refused.settings == topology.cluster.settings);
+    let refused = seen
+        .and_then(|(_, seen)| seen.refused)
+        .filter(|r| r.refused.settings == topology.cluster.settings);
     match refused {
-        Some(refused) => Err(Error::failed(ErrorCode::SettingsRefused, settings::refusal(&topology.cluster, &refused))),
+        Some(refused) => Err(Error::failed(
+            ErrorCode::SettingsRefused,
+            settings::refusal(&topology.cluster, &refused),
+        )),
         None => Ok(()),
     }
 }

@@ -1,8 +1,8 @@
-//! Start a cluster: the primary, the endpoint, the replicas. Also brings clusters back after the machine restarted.
-//! Nodes that already run are left alone.
+//! Start a cluster: the primary, the endpoint, the replicas. Also brings clusters back after the
+//! machine restarted. Nodes that already run are left alone.
 //!
-//! Once clients can connect, the operation only goes forward: a replica that fails to start is no reason to stop
-//! the primary again.
+//! Once clients can connect, the operation only goes forward: a replica that fails to start is no
+//! reason to stop the primary again.
 
 pub use super::State;
 use crate::{
@@ -32,8 +32,13 @@ use serde::Serialize;
 
 const FORWARD: &str = "past the point of no return; the primary serves";
 /// Errors of a primary that another start would not cure.
-const IS_BROKEN: [ErrorCode; 5] =
-    [ErrorCode::StartFailed, ErrorCode::EngineHangs, ErrorCode::DataMissing, ErrorCode::DataLost, ErrorCode::NotFound];
+const IS_BROKEN: [ErrorCode; 5] = [
+    ErrorCode::StartFailed,
+    ErrorCode::EngineHangs,
+    ErrorCode::DataMissing,
+    ErrorCode::DataLost,
+    ErrorCode::NotFound,
+];
 
 steps! {
     Want = db("want", "Record that the cluster should run", undo),
@@ -80,13 +85,21 @@ impl Operation for StartCluster {
         }
         let topology = topology::load(&cx.world, &s.cluster).await?;
         match step {
-            UndoEffect::StartPrimary if topology.cluster.is_sharded() => node_steps::stop_nodes(cx, topology.replicas_first()).await,
+            UndoEffect::StartPrimary if topology.cluster.is_sharded() => {
+                node_steps::stop_nodes(cx, topology.replicas_first()).await
+            }
             UndoEffect::StartPrimary => node_steps::stop_nodes(cx, topology.writable()).await,
             UndoEffect::OpenEndpoint => routes::lead(cx, &topology, &Lead::Closed).await,
         }
     }
 
-    async fn undo_db(&self, UndoDb::Want: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Want: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         s.reset_wanted(tx).await
     }
 
@@ -95,25 +108,31 @@ impl Operation for StartCluster {
     }
 }
 
-/// The nodes without which the cluster cannot start. Of several primaries that do not vote, any may have the newest data.
+/// The nodes without which the cluster cannot start. Of several primaries that do not vote, any may
+/// have the newest data.
 async fn needed_nodes<'a>(app: &App, topology: &'a Topology) -> Result<Vec<&'a Node>> {
     let cluster = &topology.cluster;
     if !cluster.has_own_failover() {
         return Ok(topology.primaries().collect());
     }
     let is_served = topology.nodes.iter().any(|node| multi_primary::serves(app, node));
-    let needs_all = cluster.is_multi_primary() && !is_served && !multi_primary::vote(app, cluster).await?;
+    let needs_all =
+        cluster.is_multi_primary() && !is_served && !multi_primary::vote(app, cluster).await?;
     Ok(topology.primary_first().filter(|_| needs_all).collect())
 }
 
-/// If the primary cannot start, the cluster stays wanted and its replicas are started, so that one of them can take over.
+/// If the primary cannot start, the cluster stays wanted and its replicas are started, so that one
+/// of them can take over.
 async fn start_primary(cx: &Cx<App>, topology: &Topology, s: &mut State) -> Result<()> {
     if topology.cluster.setup.is_start_due {
         align_fences(cx, topology).await?;
     }
     let started = cold_start::start_primary(cx, topology).await;
-    let has_successor = !topology.cluster.has_own_failover() && topology.replicas().next().is_some();
-    if started.as_ref().is_err_and(|e| e.code == ErrorCode::HeldBack || has_successor && IS_BROKEN.contains(&e.code)) {
+    let has_successor =
+        !topology.cluster.has_own_failover() && topology.replicas().next().is_some();
+    if started.as_ref().is_err_and(|e| {
+        e.code == ErrorCode::HeldBack || has_successor && IS_BROKEN.contains(&e.code)
+    }) {
         s.wanted_before = Some(Wanted::Running);
         cold_start::start_replicas_if_possible(cx, topology).await?;
     }
@@ -136,19 +155,30 @@ async fn align_fences(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     Ok(())
 }
 
-/// An abandoned operation may have left the servers refusing logins, or without the stored accounts.
+/// An abandoned operation may have left the servers refusing logins, or without the stored
+/// accounts.
 async fn open_endpoint(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     let id = &topology.cluster.id;
     if !topology.cluster.setup.is_start_due {
         return routes::lead_by_role(cx, id).await;
     }
     let looks = probe::look(&cx.world, topology).await?;
-    let serving = topology.nodes.iter().zip(looks).filter(|(node, seen)| node.phase.is_none() && seen.serves());
-    let (primaries, replicas): (Vec<_>, Vec<_>) = serving.partition(|(node, _)| topology.cluster.role_of(&node.id) == NodeRole::Primary);
-    // The rules of a replica must limit a user before the primary creates it. A replica that fails must not keep clients out.
+    let serving = topology
+        .nodes
+        .iter()
+        .zip(looks)
+        .filter(|(node, seen)| node.phase.is_none() && seen.serves());
+    let (primaries, replicas): (Vec<_>, Vec<_>) =
+        serving.partition(|(node, _)| topology.cluster.role_of(&node.id) == NodeRole::Primary);
+    // The rules of a replica must limit a user before the primary creates it. A replica that fails
+    // must not keep clients out.
     for (node, _) in replicas {
         if let Err(e) = act(cx, EnsureAccounts { plan: topology.plan(node)? }).await {
-            tracing::warn!(inside = e.inside, "{} may not have the current accounts: {e}", node.name);
+            tracing::warn!(
+                inside = e.inside,
+                "{} may not have the current accounts: {e}",
+                node.name
+            );
         }
     }
     for (node, _) in primaries {
@@ -162,13 +192,24 @@ async fn open_endpoint(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     store::commit(tx).await
 }
 
-/// Starts all replicas at once; one whose host does not answer is started when that is back. Where all nodes are primaries, one after the other joins.
+/// Starts all replicas at once; one whose host does not answer is started when that is back. Where
+/// all nodes are primaries, one after the other joins.
 async fn start_replicas(cx: &Cx<App>, topology: &Topology) -> Result<()> {
     if topology.cluster.has_own_failover() {
         // The first too: where nodes vote, the others may have started without it.
-        return node_steps::start_nodes(cx, topology, topology.primary_first().filter(|node| cold_start::is_there(cx, node))).await;
+        return node_steps::start_nodes(
+            cx,
+            topology,
+            topology.primary_first().filter(|node| cold_start::is_there(cx, node)),
+        )
+        .await;
     }
-    let plans =
-        topology.replicas().filter(|n| !cx.world.agent.is_silent(n.host.as_ref())).map(|n| topology.plan(n)).collect::<Result<Vec<_>>>()?;
-    futures::future::try_join_all(plans.into_iter().map(|plan| act(cx, StartNode { plan }))).await.map(drop)
+    let plans = topology
+        .replicas()
+        .filter(|n| !cx.world.agent.is_silent(n.host.as_ref()))
+        .map(|n| topology.plan(n))
+        .collect::<Result<Vec<_>>>()?;
+    futures::future::try_join_all(plans.into_iter().map(|plan| act(cx, StartNode { plan })))
+        .await
+        .map(drop)
 }

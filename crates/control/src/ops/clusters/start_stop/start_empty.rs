@@ -1,4 +1,5 @@
-//! Gives a cluster whose data is lost a new, empty database. It keeps its endpoints, logins, settings and backups.
+//! Gives a cluster whose data is lost a new, empty database. It keeps its endpoints, logins,
+//! settings and backups.
 //!
 //! Nothing is deleted: a node that has data is started with it.
 
@@ -54,7 +55,9 @@ impl Operation for StartEmpty {
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
         match step {
-            Effect::Check => refuse_with_data(&cx.world, &topology::load(&cx.world, &s.cluster).await?).await,
+            Effect::Check => {
+                refuse_with_data(&cx.world, &topology::load(&cx.world, &s.cluster).await?).await
+            }
             Effect::Prepare => prepare(cx, &s.cluster).await,
             Effect::StartPrimary => create_cluster::start_primary(cx, &s.cluster).await,
             Effect::SeedReplicas => create_cluster::seed_replicas(cx, &s.cluster).await,
@@ -68,15 +71,36 @@ impl Operation for StartEmpty {
             Db::Mark => {
                 node_steps::set_wanted(tx, &s.cluster, Wanted::Running).await?;
                 node_steps::end_interruption(tx, &s.cluster).await?;
-                wal_archive::end_line(tx, &s.cluster, cx.world.now(), "the cluster was started without its data").await?;
-                node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Restoring, "an empty database is being created"))).await
+                wal_archive::end_line(
+                    tx,
+                    &s.cluster,
+                    cx.world.now(),
+                    "the cluster was started without its data",
+                )
+                .await?;
+                node_steps::set_phase(
+                    tx,
+                    &s.cluster,
+                    Some((ClusterStatus::Restoring, "an empty database is being created")),
+                )
+                .await
             }
             Db::Finish => node_steps::set_phase(tx, &s.cluster, None).await,
         }
     }
 
-    async fn finished(&self, end: End<'_>, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if end == End::Abandoned { node_steps::set_phase(tx, &s.cluster, None).await } else { Ok(()) }
+    async fn finished(
+        &self,
+        end: End<'_>,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
+        if end == End::Abandoned {
+            node_steps::set_phase(tx, &s.cluster, None).await
+        } else {
+            Ok(())
+        }
     }
 
     fn output(&self, s: &State) -> impl Serialize {
@@ -103,10 +127,15 @@ async fn prepare(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
 /// An error unless the hosts of all nodes confirm that they have no data.
 pub(crate) async fn refuse_with_data(app: &App, topology: &Topology) -> Result<()> {
     probe::look(app, topology).await?;
-    let Some(node) = topology.nodes.iter().find(|node| !app.observed(&node.id).lacks_data()) else { return Ok(()) };
+    let Some(node) = topology.nodes.iter().find(|node| !app.observed(&node.id).lacks_data()) else {
+        return Ok(());
+    };
     let why = match app.agent.is_silent(node.host.as_ref()) {
         true => format!("{} may have data, as its host does not answer", node.name),
-        false => format!("{} has data; only a cluster whose data is lost can be started empty", node.name),
+        false => format!(
+            "{} has data; only a cluster whose data is lost can be started empty",
+            node.name
+        ),
     };
     Err(Error::conflict(ErrorCode::HasData, why))
 }

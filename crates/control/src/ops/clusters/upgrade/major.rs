@@ -1,8 +1,9 @@
-//! Upgrade a cluster to another major version: rehearse it with the newest backup, upgrade a copy of the data while clients
-//! wait, switch to it, and rebuild the replicas. The old version's data is kept.
+//! Upgrade a cluster to another major version: rehearse it with the newest backup, upgrade a copy
+//! of the data while clients wait, switch to it, and rebuild the replicas. The old version's data
+//! is kept.
 //!
-//! The rehearsal may take hours, so the cluster is locked after it. Until clients can connect again, everything can be undone
-//! by renaming the old data back.
+//! The rehearsal may take hours, so the cluster is locked after it. Until clients can connect
+//! again, everything can be undone by renaming the old data back.
 
 use super::{Replaced, keep, plan_with, record, rehearse, release_of};
 use crate::{
@@ -58,7 +59,8 @@ pub struct State {
     pub coverages: Coverages,
 }
 
-const FORWARD: &str = "past the point of no return; `cluster upgrade --undo` brings the old version back";
+const FORWARD: &str =
+    "past the point of no return; `cluster upgrade --undo` brings the old version back";
 
 steps! {
     Rehearse = effect("rehearse", "Rehearse the upgrade with the newest backup", no_undo("only a copy was changed")),
@@ -110,7 +112,16 @@ impl Operation for UpgradeCluster {
             Effect::Upgrade => upgrade(cx, s, &topology).await,
             Effect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.node)?, &s.to);
-                act(cx, SwapData { plan, label: label("upgraded", &cx.operation), aside: label("previous", &cx.operation) }).await.map(drop)
+                act(
+                    cx,
+                    SwapData {
+                        plan,
+                        label: label("upgraded", &cx.operation),
+                        aside: label("previous", &cx.operation),
+                    },
+                )
+                .await
+                .map(drop)
             }
             Effect::Start => replace_steps::start_restored(cx, topology.plan_of(&s.node)?).await,
             Effect::Serve => {
@@ -132,7 +143,14 @@ impl Operation for UpgradeCluster {
 
     async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
-            Db::Mark => node_steps::set_phase(tx, &s.cluster, Some((ClusterStatus::Updating, sentence(s).as_str()))).await,
+            Db::Mark => {
+                node_steps::set_phase(
+                    tx,
+                    &s.cluster,
+                    Some((ClusterStatus::Updating, sentence(s).as_str())),
+                )
+                .await
+            }
             Db::Record => record(tx, &s.cluster, &s.to).await,
             Db::Finish => keep(cx, tx, &s.cluster, replaced(cx, s)).await,
         }
@@ -147,7 +165,9 @@ impl Operation for UpgradeCluster {
             UndoEffect::Upgrade => destroy::drop_own(cx, &s.node, upgraded).await,
             UndoEffect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.node)?, &s.from);
-                act(cx, SwapBack { plan, label: upgraded, aside: label("previous", &cx.operation) }).await.map(drop)
+                act(cx, SwapBack { plan, label: upgraded, aside: label("previous", &cx.operation) })
+                    .await
+                    .map(drop)
             }
             UndoEffect::Start => act(cx, StopNode { node: s.node.clone() }).await.map(drop),
         }
@@ -160,10 +180,12 @@ impl Operation for UpgradeCluster {
         }
     }
 
-    /// An upgrade that waited for its window is tried once. One that is abandoned after clients returned leaves the new version,
-    /// and the old one can still be brought back.
+    /// An upgrade that waited for its window is tried once. One that is abandoned after clients
+    /// returned leaves the new version, and the old one can still be brought back.
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let Some(now) = store::clusters::get(tx, &s.cluster).await.optional()? else { return Ok(()) };
+        let Some(now) = store::clusters::get(tx, &s.cluster).await.optional()? else {
+            return Ok(());
+        };
         if end == End::Abandoned && cx.has_begun(Steps::Upgrade) && !cx.has_passed(Steps::Finish) {
             abandon(cx, tx, s, now.version == s.to.version).await?;
         }
@@ -179,14 +201,21 @@ impl Operation for UpgradeCluster {
     fn output(&self, s: &State) -> impl Serialize {
         let away_seconds = s.away_until.zip(s.away_from).map(|(u, f)| u.seconds_since(f));
         let version = s.to.version.clone();
-        output::MajorUpgrade { cluster: s.cluster.clone(), version, away_seconds, warnings: s.warnings.clone(), backup: s.backup.clone() }
+        output::MajorUpgrade {
+            cluster: s.cluster.clone(),
+            version,
+            away_seconds,
+            warnings: s.warnings.clone(),
+            backup: s.backup.clone(),
+        }
     }
 }
 
 /// Records what was moved aside so far.
 async fn abandon(cx: &Cx<App>, tx: &mut Tx, s: &State, is_recorded: bool) -> Result<()> {
     let node = store::nodes::get(tx, &s.node).await?;
-    destroy::keep_aside(&cx.world, tx, &node, label("upgraded", &cx.operation), &Coverage::Covered).await?;
+    destroy::keep_aside(&cx.world, tx, &node, label("upgraded", &cx.operation), &Coverage::Covered)
+        .await?;
     if cx.has_passed(Steps::Start) && !cx.has_passed(Steps::Reseed) {
         s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
     }
@@ -201,7 +230,12 @@ async fn abandon(cx: &Cx<App>, tx: &mut Tx, s: &State, is_recorded: bool) -> Res
 }
 
 fn replaced<'a>(cx: &Cx<App>, s: &'a State) -> Replaced<'a> {
-    Replaced { release: &s.from, node: &s.node, label: label("previous", &cx.operation), since: s.away_from }
+    Replaced {
+        release: &s.from,
+        node: &s.node,
+        label: label("previous", &cx.operation),
+        since: s.away_from,
+    }
 }
 
 fn sentence(s: &State) -> String {
@@ -212,18 +246,23 @@ async fn rehearse(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let Some(rehearsal) = &s.rehearsal else { return Ok(()) };
     let done = child::<rehearse::RehearseUpgrade>(cx, "rehearsal", rehearsal).await?;
     // Its other warnings are about the temporary instance, or come again.
-    s.broken = serde_json::from_value::<output::UpgradeRehearsal>(done).map_err(Error::internal)?.broken;
+    s.broken =
+        serde_json::from_value::<output::UpgradeRehearsal>(done).map_err(Error::internal)?.broken;
     Ok(())
 }
 
-/// The primary, its version and its settings may have changed until this operation locked the cluster.
+/// The primary, its version and its settings may have changed until this operation locked the
+/// cluster.
 async fn check(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
     running(&topology.cluster)?;
     let node = topology.primary()?.id.clone();
     let verb = PlanUpgrade { plan: topology.plan_of(&node)?, version: Some(s.to.version.clone()) };
     let found = cx.world.agent.look(&verb).await?;
     if found.restart_only {
-        let sentence = format!("cluster {} has version {} by now", topology.cluster.name, topology.cluster.version);
+        let sentence = format!(
+            "cluster {} has version {} by now",
+            topology.cluster.name, topology.cluster.version
+        );
         return Err(Error::conflict(ErrorCode::ClusterChanged, sentence));
     }
     (s.node, s.from) = (node, release_of(&topology.cluster));
@@ -234,9 +273,19 @@ async fn check(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
 async fn upgrade(cx: &Cx<App>, s: &mut State, topology: &Topology) -> Result<()> {
     let plan = plan_with(topology.plan_of(&s.node)?, &s.from);
     let to = plan_with(plan.clone(), &s.to);
-    let verb = UpgradeBeside { plan, to, source: String::new(), label: label("upgraded", &cx.operation), drill: None };
+    let verb = UpgradeBeside {
+        plan,
+        to,
+        source: String::new(),
+        label: label("upgraded", &cx.operation),
+        drill: None,
+    };
     let done = act(cx, verb).await?;
-    s.warnings = rehearse::warnings(&done.checks).into_iter().map(String::from).chain(s.broken.clone()).collect();
+    s.warnings = rehearse::warnings(&done.checks)
+        .into_iter()
+        .map(String::from)
+        .chain(s.broken.clone())
+        .collect();
     Ok(())
 }
 

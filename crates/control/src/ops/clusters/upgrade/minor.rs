@@ -1,7 +1,9 @@
-//! Change to a version with the same data format: the nodes restart one by one, as with `cluster restart`.
+//! Change to a version with the same data format: the nodes restart one by one, as with
+//! `cluster restart`.
 //!
-//! Between two builds of one release series, a failure returns all nodes to the old build. In other cases it does not: a system package has
-//! replaced its old version, and another series may have written data that the old one cannot read.
+//! Between two builds of one release series, a failure returns all nodes to the old build. In other
+//! cases it does not: a system package has replaced its old version, and another series may have
+//! written data that the old one cannot read.
 
 use super::{record, release_of};
 use crate::{
@@ -41,8 +43,10 @@ pub struct State {
 
 impl State {
     pub async fn new(app: &App, cluster: &Cluster, to: Release) -> Result<State> {
-        let patch_numbers = engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.patch_numbers);
-        let goes_back = is_pinned(&cluster.version) && is_patch(&cluster.version, &to.version, patch_numbers);
+        let patch_numbers =
+            engines::facts(app, &cluster.engine).await?.and_then(|facts| facts.patch_numbers);
+        let goes_back =
+            is_pinned(&cluster.version) && is_patch(&cluster.version, &to.version, patch_numbers);
         Ok(State { cluster: cluster.id.clone(), from: release_of(cluster), to, goes_back })
     }
 }
@@ -73,24 +77,46 @@ impl Operation for UpdateCluster {
     async fn db(&self, Db::Record: Db, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let cluster = store::clusters::get(tx, &s.cluster).await?;
         if release_of(&cluster) != s.from {
-            return Err(Error::conflict(ErrorCode::ClusterChanged, "the cluster was changed by another request; reload and retry"));
+            return Err(Error::conflict(
+                ErrorCode::ClusterChanged,
+                "the cluster was changed by another request; reload and retry",
+            ));
         }
-        let update = RollingUpdate { from: s.from.clone(), primary: cluster.primary, started: BTreeSet::new() };
+        let update = RollingUpdate {
+            from: s.from.clone(),
+            primary: cluster.primary,
+            started: BTreeSet::new(),
+        };
         let update = s.goes_back.then(|| Box::new(update));
         change(tx, &s.cluster, |setup| setup.rolling_update = update).await?;
         record(tx, &s.cluster, &s.to).await
     }
 
-    async fn undo(&self, UndoEffect::Restart: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Restart: UndoEffect,
+        cx: &Cx<App>,
+        s: &mut State,
+    ) -> Result<()> {
         if s.goes_back { go_back(cx, s).await } else { Ok(()) }
     }
 
-    async fn undo_db(&self, UndoDb::Record: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Record: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         record(tx, &s.cluster, &s.from).await
     }
 
     async fn finished(&self, end: End<'_>, _: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        if matches!(end, End::Stuck(_)) { Ok(()) } else { change(tx, &s.cluster, |setup| setup.rolling_update = None).await }
+        if matches!(end, End::Stuck(_)) {
+            Ok(())
+        } else {
+            change(tx, &s.cluster, |setup| setup.rolling_update = None).await
+        }
     }
 
     fn output(&self, s: &State) -> impl Serialize {
@@ -105,14 +131,24 @@ async fn go_back(cx: &Cx<App>, s: &State) -> Result<()> {
     store::commit(tx).await?;
     let topology = topology::load(&cx.world, &s.cluster).await?;
     let Some(update) = &topology.cluster.setup.rolling_update else { return Ok(()) };
-    let started = topology.nodes.iter().filter(|node| update.started.contains(&node.id) && !node.is_fenced()).map(|node| &node.id);
-    let (primaries, replicas): (Vec<&NodeId>, Vec<&NodeId>) = started.partition(|node| topology.cluster.depends_on(node));
+    let started = topology
+        .nodes
+        .iter()
+        .filter(|node| update.started.contains(&node.id) && !node.is_fenced())
+        .map(|node| &node.id);
+    let (primaries, replicas): (Vec<&NodeId>, Vec<&NodeId>) =
+        started.partition(|node| topology.cluster.depends_on(node));
     restart_all(cx, s, &replicas).await?;
     if !topology.cluster.is_multi_primary() {
-        restart::hand_back(cx, &restart::State { primary: update.primary.clone(), ..restart::State::new(&s.cluster) }).await?;
+        restart::hand_back(
+            cx,
+            &restart::State { primary: update.primary.clone(), ..restart::State::new(&s.cluster) },
+        )
+        .await?;
     }
     restart_all(cx, s, &primaries).await?;
-    // An agent restarts a node with the version that it was last given, which may be the new one also for a node that never ran it.
+    // An agent restarts a node with the version that it was last given, which may be the new one
+    // also for a node that never ran it.
     let state = start::State { cluster: s.cluster.clone(), wanted_before: None };
     child::<start::StartCluster>(cx, "start-back", &state).await.map(drop)
 }

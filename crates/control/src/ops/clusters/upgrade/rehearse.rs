@@ -1,5 +1,6 @@
-//! Rehearse an upgrade: restore a backup into a temporary instance, upgrade it there in the same way as the cluster, run
-//! the checks of a restore test with the new version, and delete the instance.
+//! Rehearse an upgrade: restore a backup into a temporary instance, upgrade it there in the same
+//! way as the cluster, run the checks of a restore test with the new version, and delete the
+//! instance.
 
 use super::plan_with;
 use crate::{
@@ -71,23 +72,40 @@ impl Operation for RehearseUpgrade {
         }
     }
 
-    async fn undo(&self, UndoEffect::Upgrade: UndoEffect, cx: &Cx<App>, s: &mut State) -> Result<()> {
+    async fn undo(
+        &self,
+        UndoEffect::Upgrade: UndoEffect,
+        cx: &Cx<App>,
+        s: &mut State,
+    ) -> Result<()> {
         destroy::remove_own_node(cx, &s.node).await
     }
 
     async fn finished(&self, end: End<'_>, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
-        let Some(window) = s.window.clone().filter(|_| end == End::Succeeded) else { return Ok(()) };
+        let Some(window) = s.window.clone().filter(|_| end == End::Succeeded) else {
+            return Ok(());
+        };
         let version = s.to.version.clone();
         let requested_by = cx.requested_by.clone();
-        let Some(mut row) = store::clusters::get(tx, &s.cluster).await.optional()? else { return Ok(()) };
-        row.setup.planned_upgrade = Some(PlannedUpgrade { version, window, requested_by, pause_seconds: s.seconds });
+        let Some(mut row) = store::clusters::get(tx, &s.cluster).await.optional()? else {
+            return Ok(());
+        };
+        row.setup.planned_upgrade =
+            Some(PlannedUpgrade { version, window, requested_by, pause_seconds: s.seconds });
         store::clusters::update(tx, &row).await
     }
 
     fn output(&self, s: &State) -> impl Serialize {
         let warnings = warnings(&s.checks).into_iter().map(String::from).collect();
-        let broken = s.checks.iter().filter(|c| c.name == BROKEN).map(|c| c.detail.clone()).collect();
-        output::UpgradeRehearsal { cluster: s.cluster.clone(), version: s.to.version.clone(), pause_seconds: s.seconds, warnings, broken }
+        let broken =
+            s.checks.iter().filter(|c| c.name == BROKEN).map(|c| c.detail.clone()).collect();
+        output::UpgradeRehearsal {
+            cluster: s.cluster.clone(),
+            version: s.to.version.clone(),
+            pause_seconds: s.seconds,
+            warnings,
+            broken,
+        }
     }
 }
 
@@ -99,8 +117,14 @@ pub(super) fn warnings(checks: &[Check]) -> Vec<&str> {
 async fn upgrade(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let backup = backups::get(&cx.world, &s.backup).await?;
     let (repository, snapshot) = backups::good_copy(&cx.world, &backup, None).await?;
-    let plan = temporary_node(&topology::load(&cx.world, &s.cluster).await?, &s.node, &backup.engine_version, "upgrade");
-    let assertions = store::assertions::of_cluster(&mut *cx.world.store.read().await?, &s.cluster).await?;
+    let plan = temporary_node(
+        &topology::load(&cx.world, &s.cluster).await?,
+        &s.node,
+        &backup.engine_version,
+        "upgrade",
+    );
+    let assertions =
+        store::assertions::of_cluster(&mut *cx.world.store.read().await?, &s.cluster).await?;
     act(cx, PrepareNode { plan: plan.clone() }).await?;
     let restore = RestoreBeside {
         plan: plan.clone(),
@@ -115,7 +139,11 @@ async fn upgrade(cx: &Cx<App>, s: &mut State) -> Result<()> {
     act(cx, restore).await?;
     let to = plan_with(plan.clone(), &s.to);
     let drill = Some(Drill { assertions });
-    let done = act(cx, UpgradeBeside { plan, to, source: "restored".into(), label: "upgraded".into(), drill }).await?;
+    let done = act(
+        cx,
+        UpgradeBeside { plan, to, source: "restored".into(), label: "upgraded".into(), drill },
+    )
+    .await?;
     s.seconds = Some(done.seconds);
     s.checks = [done.checks, done.proof].concat();
     first_failure(&s.checks)?;
@@ -133,6 +161,8 @@ fn refuse_short(window: &Window, seconds: f64) -> Result<()> {
     let has = window.minutes;
     Err(Error::conflict(
         ErrorCode::WindowTooShort,
-        format!("clients would wait for {takes} minutes, but the window has only {has}; choose a longer one"),
+        format!(
+            "clients would wait for {takes} minutes, but the window has only {has}; choose a longer one"
+        ),
     ))
 }

@@ -1,5 +1,5 @@
-//! Undo an upgrade: return to the old version with the data of that moment. The newer version's data is kept as well, so
-//! that the undo can be undone.
+//! Undo an upgrade: return to the old version with the data of that moment. The newer version's
+//! data is kept as well, so that the undo can be undone.
 
 use super::{Replaced, keep, plan_with, record};
 use crate::{
@@ -74,7 +74,8 @@ impl Operation for UndoUpgrade {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first()).await
+        preconditions::require_hosts(app, topology::load(app, &s.cluster).await?.primary_first())
+            .await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -89,7 +90,9 @@ impl Operation for UndoUpgrade {
             Effect::Swap => {
                 let plan = plan_with(plan, &s.old.release);
                 let aside = s.old.label.clone();
-                act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
+                act(cx, SwapBack { plan, label: label("undone", &cx.operation), aside })
+                    .await
+                    .map(drop)
             }
             Effect::Start => replace_steps::start_restored(cx, plan).await,
             Effect::Serve => replace_steps::serve_replaced_data(cx, &s.cluster).await,
@@ -107,8 +110,18 @@ impl Operation for UndoUpgrade {
     async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         match step {
             Db::Mark => {
-                let sentence = format!("returning to version {}; client connections are paused", s.old.release.version);
-                replace_steps::mark(cx, tx, &s.cluster, &mut s.returning, (ClusterStatus::Updating, sentence.as_str())).await
+                let sentence = format!(
+                    "returning to version {}; client connections are paused",
+                    s.old.release.version
+                );
+                replace_steps::mark(
+                    cx,
+                    tx,
+                    &s.cluster,
+                    &mut s.returning,
+                    (ClusterStatus::Updating, sentence.as_str()),
+                )
+                .await
             }
             Db::Record => record(tx, &s.cluster, &s.old.release).await,
             Db::Finish => keep(cx, tx, &s.cluster, replaced(cx, s)).await,
@@ -123,7 +136,9 @@ impl Operation for UndoUpgrade {
             UndoEffect::Swap => {
                 let plan = plan_with(topology.plan_of(&s.old.node)?, &s.new);
                 let aside = s.old.label.clone();
-                act(cx, SwapData { plan, label: label("undone", &cx.operation), aside }).await.map(drop)
+                act(cx, SwapData { plan, label: label("undone", &cx.operation), aside })
+                    .await
+                    .map(drop)
             }
             UndoEffect::Start => act(cx, StopNode { node: s.old.node.clone() }).await.map(drop),
         }
@@ -143,7 +158,14 @@ impl Operation for UndoUpgrade {
         if !cx.has_passed(Steps::Start) {
             let node = mainstay_store::nodes::get(tx, &s.old.node).await?;
             let coverage = Coverage::Unknown("the undo of an upgrade was abandoned halfway".into());
-            return destroy::keep_aside(&cx.world, tx, &node, label("undone", &cx.operation), &coverage).await;
+            return destroy::keep_aside(
+                &cx.world,
+                tx,
+                &node,
+                label("undone", &cx.operation),
+                &coverage,
+            )
+            .await;
         }
         if !cx.has_passed(Steps::Reseed) {
             s.coverages.fence_unrebuilt(cx, tx, &s.cluster).await?;
@@ -153,10 +175,20 @@ impl Operation for UndoUpgrade {
 
     fn output(&self, s: &State) -> impl Serialize {
         let version = s.old.release.version.clone();
-        output::UpgradeUndone { cluster: s.cluster.clone(), version, warnings: s.warnings.clone(), backup: s.backup.clone() }
+        output::UpgradeUndone {
+            cluster: s.cluster.clone(),
+            version,
+            warnings: s.warnings.clone(),
+            backup: s.backup.clone(),
+        }
     }
 }
 
 fn replaced<'a>(cx: &Cx<App>, s: &'a State) -> Replaced<'a> {
-    Replaced { release: &s.new, node: &s.old.node, label: label("undone", &cx.operation), since: s.away_from }
+    Replaced {
+        release: &s.new,
+        node: &s.old.node,
+        label: label("undone", &cx.operation),
+        since: s.away_from,
+    }
 }

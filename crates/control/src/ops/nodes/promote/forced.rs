@@ -1,13 +1,17 @@
-//! Forced promotion: of a node that may lack acknowledged writes. Used when the primary is down, hangs, or is too far
-//! ahead, and an operator accepted the loss; or automatically, when it crashed and did not come back.
+//! Forced promotion: of a node that may lack acknowledged writes. Used when the primary is down,
+//! hangs, or is too far ahead, and an operator accepted the loss; or automatically, when it crashed
+//! and did not come back.
 //!
-//! The old primary is fenced first: killed, and not started again until its data was replaced. So two nodes never take
-//! writes at the same time. The new primary then gets what can still be read from the old one's log. A replica that
-//! has more data than the new primary cannot replicate from it, and is fenced as well.
+//! The old primary is fenced first: killed, and not started again until its data was replaced. So
+//! two nodes never take writes at the same time. The new primary then gets what can still be read
+//! from the old one's log. A replica that has more data than the new primary cannot replicate from
+//! it, and is fenced as well.
 //!
-//! If no replica can take over in that way, any node with data can be *reinstated*: it is started, and all others are fenced.
+//! If no replica can take over in that way, any node with data can be *reinstated*: it is started,
+//! and all others are fenced.
 //!
-//! Fencing can be undone until the new primary takes writes. After that the operation only goes forward.
+//! Fencing can be undone until the new primary takes writes. After that the operation only goes
+//! forward.
 
 use crate::{
     App,
@@ -40,7 +44,9 @@ use mainstay_model::{
     output,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{EnsureAccounts, FenceNode, Promote as PromoteVerb, ReleaseFence, StartNode, TakeLog};
+use mainstay_rpc::verbs::{
+    EnsureAccounts, FenceNode, Promote as PromoteVerb, ReleaseFence, StartNode, TakeLog,
+};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 
@@ -69,10 +75,12 @@ pub struct State {
     /// Whether Mainstay started this promotion by itself.
     #[serde(default)]
     pub automatic: bool,
-    /// Whether the old primary's files have less than a replica. Then its log does not tell what was lost.
+    /// Whether the old primary's files have less than a replica. Then its log does not tell what
+    /// was lost.
     #[serde(default)]
     pub was_held_back: bool,
-    /// Whether `node` is reinstated. It may then be `old` itself, and `ahead` are all other replicas.
+    /// Whether `node` is reinstated. It may then be `old` itself, and `ahead` are all other
+    /// replicas.
     #[serde(default)]
     pub reinstates: bool,
 }
@@ -129,7 +137,8 @@ impl Operation for ForcePromote {
     const GIVES_WAY: bool = true;
 
     async fn check(&self, app: &App, s: &State) -> Result<()> {
-        preconditions::require_hosts(app, [topology::load(app, &s.cluster).await?.node(&s.node)?]).await
+        preconditions::require_hosts(app, [topology::load(app, &s.cluster).await?.node(&s.node)?])
+            .await
     }
 
     async fn effect(&self, step: Effect, cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -143,7 +152,13 @@ impl Operation for ForcePromote {
             Effect::Follow => follow(cx, s).await,
             Effect::WaitRunning => node_steps::wait_running(cx, &s.cluster).await,
             Effect::BackUp => {
-                s.backup = new_primary::back_up(cx, &s.cluster, "after a promotion with possible data loss", &mut s.backup_refused).await?;
+                s.backup = new_primary::back_up(
+                    cx,
+                    &s.cluster,
+                    "after a promotion with possible data loss",
+                    &mut s.backup_refused,
+                )
+                .await?;
                 Ok(())
             }
         }
@@ -177,20 +192,25 @@ impl Operation for ForcePromote {
             emptied: s.emptied.clone(),
             backup_refused: s.backup_refused.clone(),
             planned: None,
-            forced: Some(output::ForcedPromotion { lost: s.lost.as_ref().unwrap_or(&s.expected).clone(), fenced }),
+            forced: Some(output::ForcedPromotion {
+                lost: s.lost.as_ref().unwrap_or(&s.expected).clone(),
+                fenced,
+            }),
         }
     }
 }
 
-/// Estimates what would be lost. An error if the node cannot take over, or another replica would lose less. Also called before
-/// the operation is submitted.
+/// Estimates what would be lost. An error if the node cannot take over, or another replica would
+/// lose less. Also called before the operation is submitted.
 pub async fn may_force(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss> {
     let loss = estimate(app, topology, node).await?;
-    let observed: Vec<_> = topology.replicas().map(|replica| (replica, app.observed(&replica.id))).collect();
+    let observed: Vec<_> =
+        topology.replicas().map(|replica| (replica, app.observed(&replica.id))).collect();
     let replicas: Vec<_> = observed.iter().map(|(replica, seen)| (*replica, seen)).collect();
     let cluster = topology.cluster.name.as_str();
     let max_lag = app.options.promote_max_lag_bytes;
-    candidate::no_better(cluster, (topology.node(node)?, &app.observed(node)), &replicas, max_lag).map(|()| loss)
+    candidate::no_better(cluster, (topology.node(node)?, &app.observed(node)), &replicas, max_lag)
+        .map(|()| loss)
 }
 
 /// Whether the node can be reinstated, by the latest probes.
@@ -202,7 +222,12 @@ async fn estimate(app: &App, topology: &Topology, node: &NodeId) -> Result<Loss>
     probe::look(app, topology).await?;
     let candidate = topology.node(node)?;
     crate::state::hosts::shutdowns::refuse_promotion(app, candidate)?;
-    candidate::may_force(candidate, &app.observed(node), app.probes.last_position(&topology.primary()?.id).as_ref(), app.now())
+    candidate::may_force(
+        candidate,
+        &app.observed(node),
+        app.probes.last_position(&topology.primary()?.id).as_ref(),
+        app.now(),
+    )
 }
 
 async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
@@ -210,18 +235,30 @@ async fn check(cx: &Cx<App>, s: &mut State) -> Result<()> {
     if s.reinstates {
         probe::look(&cx.world, &topology).await?;
         s.ahead = topology.replicas().map(|node| node.id.clone()).collect();
-        let changed = || Error::conflict(ErrorCode::ClusterChanged, "the state of the nodes has changed; check the cluster and try again");
-        return may_reinstate(&cx.world, &topology, topology.node(&s.node)?).then_some(()).ok_or_else(changed);
+        let changed = || {
+            Error::conflict(
+                ErrorCode::ClusterChanged,
+                "the state of the nodes has changed; check the cluster and try again",
+            )
+        };
+        return may_reinstate(&cx.world, &topology, topology.node(&s.node)?)
+            .then_some(())
+            .ok_or_else(changed);
     }
-    // An automatic promotion has chosen the best replica that can take over, which may not be the one with the most data.
+    // An automatic promotion has chosen the best replica that can take over, which may not be the
+    // one with the most data.
     s.expected = match s.automatic {
         true => estimate(&cx.world, &topology, &s.node).await?,
         false => may_force(&cx.world, &topology, &s.node).await?,
     };
-    s.emptied = unlogged::find(&cx.world, &topology).await.ok().and_then(|tables| damage::emptied(&tables));
+    s.emptied =
+        unlogged::find(&cx.world, &topology).await.ok().and_then(|tables| damage::emptied(&tables));
     let old = cx.world.observed(&s.old).state;
     if s.automatic && cx.world.observed(&s.old).serves() {
-        return Err(Error::conflict(ErrorCode::PrimaryBack, "the old primary answers again, so no other node is promoted"));
+        return Err(Error::conflict(
+            ErrorCode::PrimaryBack,
+            "the old primary answers again, so no other node is promoted",
+        ));
     }
     s.was_held_back = cx.world.observed(&s.old).is_held_back();
     s.ran = !s.automatic && !matches!(old, EngineState::Stopped | EngineState::Crashed);
@@ -248,10 +285,17 @@ async fn fence(cx: &Cx<App>, s: &State) -> Result<()> {
     Ok(())
 }
 
-/// A node whose host does not answer is fenced when that is back. Until then no endpoint leads to it, and no replica follows it.
+/// A node whose host does not answer is fenced when that is back. Until then no endpoint leads to
+/// it, and no replica follows it.
 async fn fence_node(cx: &Cx<App>, node: &Node, s: &State) -> Result<()> {
     match act(cx, FenceNode { node: node.id.clone() }).await {
-        Err(e) if e.code == ErrorCode::AgentUnreachable && node.host.is_some() && !(s.automatic && node.id == s.old) => Ok(()),
+        Err(e)
+            if e.code == ErrorCode::AgentUnreachable
+                && node.host.is_some()
+                && !(s.automatic && node.id == s.old) =>
+        {
+            Ok(())
+        }
         fenced => fenced.map(drop),
     }
 }
@@ -273,20 +317,25 @@ async fn unfence(cx: &Cx<App>, s: &State) -> Result<()> {
     Ok(())
 }
 
-/// The old primary takes no more writes: what it had at its last probe and the node does not have now is lost.
+/// The old primary takes no more writes: what it had at its last probe and the node does not have
+/// now is lost.
 async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let topology = topology::load(&cx.world, &s.cluster).await?;
     if s.reinstates {
         return act(cx, StartNode { plan: topology.plan_of(&s.node)? }).await.map(drop);
     }
-    let taken = match act(cx, TakeLog { plan: topology.plan_of(&s.node)?, lost: s.old.clone() }).await {
-        Err(e) if !e.is_transient() => {
-            tracing::warn!(inside = e.inside, "the remaining changes of the old primary could not be copied: {e}");
-            None
-        }
-        // A transient error is retried: the last writes may exist only there.
-        taken => taken?,
-    };
+    let taken =
+        match act(cx, TakeLog { plan: topology.plan_of(&s.node)?, lost: s.old.clone() }).await {
+            Err(e) if !e.is_transient() => {
+                tracing::warn!(
+                    inside = e.inside,
+                    "the remaining changes of the old primary could not be copied: {e}"
+                );
+                None
+            }
+            // A transient error is retried: the last writes may exist only there.
+            taken => taken?,
+        };
     let lost = estimate(&cx.world, &topology, &s.node).await?;
     s.lost = Some(match taken.filter(|_| !s.was_held_back) {
         Some(log) => lost.with_log(log.unreadable),
@@ -296,9 +345,19 @@ async fn measure(cx: &Cx<App>, s: &mut State) -> Result<()> {
     let ahead = |n: &&Node| {
         let seen = cx.world.observed(&n.id);
         // One that cannot be asked may have more.
-        !seen.lacks_data() && here.as_ref().zip(seen.position.as_ref()).and_then(|(here, theirs)| here.behind(theirs)) != Some(0)
+        !seen.lacks_data()
+            && here
+                .as_ref()
+                .zip(seen.position.as_ref())
+                .and_then(|(here, theirs)| here.behind(theirs))
+                != Some(0)
     };
-    s.ahead = topology.replicas().filter(|n| n.id != s.node).filter(ahead).map(|n| n.id.clone()).collect();
+    s.ahead = topology
+        .replicas()
+        .filter(|n| n.id != s.node)
+        .filter(ahead)
+        .map(|n| n.id.clone())
+        .collect();
     Ok(())
 }
 
@@ -307,7 +366,8 @@ async fn promote(cx: &Cx<App>, s: &State) -> Result<()> {
     let plan = topology.plan_of(&s.node)?;
     // The old primary is among them, as its rewind needs the log from now on.
     let follow = |n: &NodeId| !s.ahead.contains(n);
-    let replicas = topology.others(&s.node)?.into_iter().filter(|peer| follow(&peer.node)).collect();
+    let replicas =
+        topology.others(&s.node)?.into_iter().filter(|peer| follow(&peer.node)).collect();
     act(cx, PromoteVerb { plan, replicas }).await.map(drop)
 }
 
@@ -319,8 +379,13 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
         let old = store::nodes::get(tx, &s.old).await?;
         let new = store::nodes::get(tx, &s.node).await?;
         let lost = s.lost.as_ref().unwrap_or(&s.expected).outcome();
-        let cause = if s.was_held_back { "came back with less data than its replica" } else { "crashed and did not start again" };
-        let outcome = failover::outcome(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);
+        let cause = if s.was_held_back {
+            "came back with less data than its replica"
+        } else {
+            "crashed and did not start again"
+        };
+        let outcome =
+            failover::outcome(cluster.name.as_str(), (&old.name, cause), &new.name, &lost);
         store::audit::append(tx, &event(now, &cluster, s, &outcome)).await?;
         cluster.failover = Some(Failover { at: now, from: old.id, outcome: Some(outcome) });
     }
@@ -332,7 +397,8 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
     if s.reinstates {
         let node = store::nodes::get(tx, &s.node).await?;
         store::nodes::update(tx, &Node { phase: None, ..node }).await?;
-        wal_archive::end_line(tx, &s.cluster, now, "a node with older or other data was promoted").await?;
+        wal_archive::end_line(tx, &s.cluster, now, "a node with older or other data was promoted")
+            .await?;
         node_steps::end_interruption(tx, &s.cluster).await?;
         node_steps::set_phase(tx, &s.cluster, None).await?;
     }
@@ -340,7 +406,11 @@ async fn record(cx: &Cx<App>, tx: &mut Tx, s: &State) -> Result<()> {
 }
 
 fn event(at: Time, cluster: &Cluster, s: &State, outcome: &str) -> AuditEntry {
-    leaders::entry(at, cluster, serde_json::json!({ "sentence": outcome, "from": s.old, "to": s.node, "lost": s.lost }))
+    leaders::entry(
+        at,
+        cluster,
+        serde_json::json!({ "sentence": outcome, "from": s.old, "to": s.node, "lost": s.lost }),
+    )
 }
 
 async fn open(cx: &Cx<App>, s: &mut State) -> Result<()> {

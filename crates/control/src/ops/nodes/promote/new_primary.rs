@@ -23,58 +23,78 @@ use mainstay_operations::Cx;
 use mainstay_rpc::verbs::Follow;
 use std::time::Duration;
 
-/// How often the WAL archive is asked whether it has caught up. Each time the engine waits a little for that.
+/// How often the WAL archive is asked whether it has caught up. Each time the engine waits a little
+/// for that.
 const ARCHIVE_LOOKS: usize = 10;
-/// A replica that hangs must not keep the old primary from following, which may then be the only one that confirms writes.
+/// A replica that hangs must not keep the old primary from following, which may then be the only
+/// one that confirms writes.
 const FOLLOW_EARLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sends clients to the new primary. `not_following` are the nodes that do not replicate from it yet: they get no
-/// read-only traffic. `opened_at` is set the first time.
-pub(super) async fn open(cx: &Cx<App>, topology: &Topology, not_following: Vec<NodeId>, opened_at: &mut Option<Time>) -> Result<()> {
+/// Sends clients to the new primary. `not_following` are the nodes that do not replicate from it
+/// yet: they get no read-only traffic. `opened_at` is set the first time.
+pub(super) async fn open(
+    cx: &Cx<App>,
+    topology: &Topology,
+    not_following: Vec<NodeId>,
+    opened_at: &mut Option<Time>,
+) -> Result<()> {
     routes::lead(cx, topology, &Lead::Roles { without: not_following }).await?;
     opened_at.get_or_insert(cx.world.now());
     Ok(())
 }
 
-/// A synchronous primary acknowledges no write before a replica follows it, so those that run connect while the endpoint opens.
-/// [`follow`] repeats this, and reports the failures.
+/// A synchronous primary acknowledges no write before a replica follows it, so those that run
+/// connect while the endpoint opens. [`follow`] repeats this, and reports the failures.
 pub(super) async fn follow_early(cx: &Cx<App>, topology: &Topology, old: &NodeId) -> Result<()> {
-    if !spans_hosts(&topology.nodes) || leaders::replication(&cx.world, &topology.cluster).await? == Replication::Async {
+    if !spans_hosts(&topology.nodes)
+        || leaders::replication(&cx.world, &topology.cluster).await? == Replication::Async
+    {
         return Ok(());
     }
-    let calls = follows(topology)?.into_iter().filter(|verb| verb.plan.id != *old).map(|verb| act(cx, verb));
+    let calls = follows(topology)?
+        .into_iter()
+        .filter(|verb| verb.plan.id != *old)
+        .map(|verb| act(cx, verb));
     let _ = tokio::time::timeout(FOLLOW_EARLY_TIMEOUT, futures::future::join_all(calls)).await;
     Ok(())
 }
 
 fn follows(topology: &Topology) -> Result<Vec<Follow>> {
     let upstream = topology.peer(topology.primary()?)?;
-    topology.replicas().map(|node| Ok(Follow { plan: topology.plan(node)?, upstream: upstream.clone() })).collect()
+    topology
+        .replicas()
+        .map(|node| Ok(Follow { plan: topology.plan(node)?, upstream: upstream.clone() }))
+        .collect()
 }
 
 /// Makes the other nodes replicate from the new primary, and sends read-only traffic to them again.
 pub(super) async fn follow(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     let topology = topology::load(&cx.world, cluster).await?;
     // One that fails must not keep the others from following.
-    let followed = futures::future::join_all(follows(&topology)?.into_iter().map(|f| act(cx, f))).await;
+    let followed =
+        futures::future::join_all(follows(&topology)?.into_iter().map(|f| act(cx, f))).await;
     followed.into_iter().try_for_each(|followed| followed.map(drop))?;
     routes::lead_by_role(cx, cluster).await
 }
 
-/// The archive must read from the new primary before the next promotion: a primary keeps WAL for it only from its own
-/// promotion on. An archive that does not catch up is no reason to fail; its task reports that.
+/// The archive must read from the new primary before the next promotion: a primary keeps WAL for it
+/// only from its own promotion on. An archive that does not catch up is no reason to fail; its task
+/// reports that.
 async fn follow_with_archive(app: &App, cluster: &ClusterId) -> Result<()> {
     let cluster = topology::load(app, cluster).await?.cluster;
     for _ in 0..if cluster.log.is_some() { ARCHIVE_LOOKS } else { 0 } {
         match archive_wal::keep(app, &cluster).await {
-            Ok((_, kept)) if kept.at.is_none() && kept.broken.is_none() => tokio::time::sleep(Duration::from_millis(100)).await,
+            Ok((_, kept)) if kept.at.is_none() && kept.broken.is_none() => {
+                tokio::time::sleep(Duration::from_millis(100)).await
+            }
             _ => break,
         }
     }
     Ok(())
 }
 
-/// Tables that no backup can have are no reason to hold the cluster's lock: that is a sentence in `warning`, and there is no backup.
+/// Tables that no backup can have are no reason to hold the cluster's lock: that is a sentence in
+/// `warning`, and there is no backup.
 pub(super) async fn back_up(
     cx: &Cx<App>,
     cluster: &ClusterId,
@@ -83,8 +103,21 @@ pub(super) async fn back_up(
 ) -> Result<Option<BackupId>> {
     follow_with_archive(&cx.world, cluster).await?;
     let days = Some(backups::DEFAULT_RETENTION_DAYS);
-    let made = child_backup::child(cx, cluster, "backup", BackupKind::Promotion, description.into(), days, ReadFrom::Primary).await;
-    match made.map_err(|e| e.context("the promotion has succeeded and clients are served, but the new primary has no backup")) {
+    let made = child_backup::child(
+        cx,
+        cluster,
+        "backup",
+        BackupKind::Promotion,
+        description.into(),
+        days,
+        ReadFrom::Primary,
+    )
+    .await;
+    match made.map_err(|e| {
+        e.context(
+            "the promotion has succeeded and clients are served, but the new primary has no backup",
+        )
+    }) {
         Err(e) if e.code == ErrorCode::NotInnodb => {
             *warning = Some(e.message);
             Ok(None)

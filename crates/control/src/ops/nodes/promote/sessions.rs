@@ -1,6 +1,7 @@
 //! Keeps open client sessions through a planned promotion, on all hosts.
 //!
-//! Nothing here fails a promotion: an agent or gateway of an older version cannot do this, and its sessions are closed.
+//! Nothing here fails a promotion: an agent or gateway of an older version cannot do this, and its
+//! sessions are closed.
 
 use crate::App;
 use futures::future::join_all;
@@ -20,18 +21,28 @@ pub(super) async fn verifiers(app: &App, primary: NodePlan) -> Option<Verifiers>
 }
 
 /// Returns the hosts that will count their sessions: all that answer, or none.
-pub(super) async fn pause(app: &App, cluster: &ClusterId, verifiers: Verifiers) -> Vec<Option<HostId>> {
+pub(super) async fn pause(
+    app: &App,
+    cluster: &ClusterId,
+    verifiers: Verifiers,
+) -> Vec<Option<HostId>> {
     let hosts = app.agent.answering();
-    let verb = PauseSessions { cluster: cluster.clone(), verifiers, within_ms: FOR_TRANSACTIONS_MS };
+    let verb =
+        PauseSessions { cluster: cluster.clone(), verifiers, within_ms: FOR_TRANSACTIONS_MS };
     let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&verb))).await;
     logged(cluster, answers.into_iter().collect::<Result<Vec<_>>>()).map_or(vec![], |_| hosts)
 }
 
 /// `None` unless all hosts tell their numbers.
-pub(super) async fn count(app: &App, cluster: &ClusterId, hosts: &[Option<HostId>]) -> Option<MovedSessions> {
+pub(super) async fn count(
+    app: &App,
+    cluster: &ClusterId,
+    hosts: &[Option<HostId>],
+) -> Option<MovedSessions> {
     let verb = CountSessions { cluster: cluster.clone() };
     let answers = join_all(hosts.iter().map(|host| app.agent.on(host.as_ref()).look(&verb))).await;
-    let counts: Option<Vec<_>> = answers.into_iter().map(|answer| logged(cluster, answer).flatten()).collect();
+    let counts: Option<Vec<_>> =
+        answers.into_iter().map(|answer| logged(cluster, answer).flatten()).collect();
     counts?.into_iter().reduce(MovedSessions::plus)
 }
 

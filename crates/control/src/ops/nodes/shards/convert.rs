@@ -1,6 +1,8 @@
-//! Turn a cluster into a sharded one: its primary restarts as the only shard, with all slots. Then it is resharded.
+//! Turn a cluster into a sharded one: its primary restarts as the only shard, with all slots. Then
+//! it is resharded.
 //!
-//! Until clients can connect again, the nodes can return to their former ports and roles: the data is the same in both modes.
+//! Until clients can connect again, the nodes can return to their former ports and roles: the data
+//! is the same in both modes.
 
 use crate::{
     App,
@@ -88,10 +90,16 @@ impl Operation for ConvertToShards {
         let id = s.reshard.cluster.clone();
         let topology = topology::load(&cx.world, &id).await?;
         match step {
-            Effect::Check => act(cx, CheckConversion { plan: topology.primary_plan()? }).await.map(drop),
-            Effect::SafetyBackup => reshard::safety_backup(cx, &id).await.map(|backup| s.reshard.safety = Some(backup)),
+            Effect::Check => {
+                act(cx, CheckConversion { plan: topology.primary_plan()? }).await.map(drop)
+            }
+            Effect::SafetyBackup => {
+                reshard::safety_backup(cx, &id).await.map(|backup| s.reshard.safety = Some(backup))
+            }
             Effect::Hold => replace_steps::hold(cx, &topology).await,
-            Effect::Prepare => act(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop),
+            Effect::Prepare => {
+                act(cx, PrepareConversion { plan: topology.primary_plan()? }).await.map(drop)
+            }
             Effect::Stop => {
                 s.coverages.judge(cx, &topology).await?;
                 node_steps::stop_nodes(cx, topology.replicas_first()).await
@@ -100,7 +108,12 @@ impl Operation for ConvertToShards {
                 addresses::node_endpoints(cx, &id).await?;
                 tunnels::connect(&cx.world, &id).await?;
                 let topology = topology::load(&cx.world, &id).await?;
-                shard_steps::form(cx, &topology, &[(topology.primary()?.id.clone(), HashSlots::all())]).await
+                shard_steps::form(
+                    cx,
+                    &topology,
+                    &[(topology.primary()?.id.clone(), HashSlots::all())],
+                )
+                .await
             }
             Effect::Serve => routes::lead(cx, &topology, &Lead::PrimaryOnly).await,
             Effect::Reseed => {
@@ -118,15 +131,32 @@ impl Operation for ConvertToShards {
     async fn db(&self, step: Db, cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let id = s.reshard.cluster.clone();
         match step {
-            Db::Mark => node_steps::set_phase(tx, &id, Some((ClusterStatus::Updating, "being converted to shards"))).await,
+            Db::Mark => {
+                node_steps::set_phase(
+                    tx,
+                    &id,
+                    Some((ClusterStatus::Updating, "being converted to shards")),
+                )
+                .await
+            }
             Db::Record => {
                 let mut cluster = store::clusters::get(tx, &id).await?;
                 let nodes = store::nodes::of_cluster(tx, &id).await?;
-                let primary = cluster.primary.clone().ok_or_else(|| Error::internal("the cluster has no primary"))?;
-                cluster.set_shards(vec![Shard { number: 1, primary, nodes: nodes.iter().map(|node| node.id.clone()).collect() }]);
+                let primary = cluster
+                    .primary
+                    .clone()
+                    .ok_or_else(|| Error::internal("the cluster has no primary"))?;
+                cluster.set_shards(vec![Shard {
+                    number: 1,
+                    primary,
+                    nodes: nodes.iter().map(|node| node.id.clone()).collect(),
+                }]);
                 cluster.setup.converted_at = Some(cx.world.now());
-                s.before =
-                    Some(Before { mode: std::mem::replace(&mut cluster.mode, Mode::Sharded), read_only: cluster.read_only.take(), nodes });
+                s.before = Some(Before {
+                    mode: std::mem::replace(&mut cluster.mode, Mode::Sharded),
+                    read_only: cluster.read_only.take(),
+                    nodes,
+                });
                 store::clusters::update(tx, &cluster).await
             }
             Db::Finish => {
@@ -140,26 +170,33 @@ impl Operation for ConvertToShards {
         let topology = topology::load(&cx.world, &s.reshard.cluster).await?;
         match step {
             UndoEffect::Hold => routes::lead_by_role(cx, &s.reshard.cluster).await,
-            UndoEffect::Prepare => act(cx, EnsureAccounts { plan: topology.primary_plan()? }).await.map(drop),
+            UndoEffect::Prepare => {
+                act(cx, EnsureAccounts { plan: topology.primary_plan()? }).await.map(drop)
+            }
             UndoEffect::Stop => {
                 tunnels::connect(&cx.world, &s.reshard.cluster).await?;
                 cold_start::start_all(cx, &topology).await
             }
-            UndoEffect::Start => act(cx, StopNode { node: topology.primary()?.id.clone() }).await.map(drop),
+            UndoEffect::Start => {
+                act(cx, StopNode { node: topology.primary()?.id.clone() }).await.map(drop)
+            }
         }
     }
 
     async fn undo_db(&self, step: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
         let Before { mode, read_only, nodes } = match (step, s.before.clone()) {
             (UndoDb::Record, Some(before)) => before,
-            (UndoDb::Record, None) | (UndoDb::Mark, _) => return node_steps::set_phase(tx, &s.reshard.cluster, None).await,
+            (UndoDb::Record, None) | (UndoDb::Mark, _) => {
+                return node_steps::set_phase(tx, &s.reshard.cluster, None).await;
+            }
         };
         for node in &nodes {
             store::nodes::update(tx, node).await?;
         }
         let mut cluster = store::clusters::get(tx, &s.reshard.cluster).await?;
         (cluster.mode, cluster.read_only) = (mode, read_only);
-        (cluster.setup.shards, cluster.setup.node_endpoints, cluster.setup.converted_at) = Default::default();
+        (cluster.setup.shards, cluster.setup.node_endpoints, cluster.setup.converted_at) =
+            Default::default();
         store::clusters::update(tx, &cluster).await
     }
 
@@ -172,11 +209,17 @@ impl Operation for ConvertToShards {
 
     fn output(&self, s: &State) -> impl Serialize {
         let reshard::State { cluster, numbers, safety, .. } = &s.reshard;
-        output::Resharded { cluster: cluster.clone(), shards: numbers.len(), slots_moved: None, safety_backup: safety.clone() }
+        output::Resharded {
+            cluster: cluster.clone(),
+            shards: numbers.len(),
+            slots_moved: None,
+            safety_backup: safety.clone(),
+        }
     }
 }
 
-/// What a user chose stays. So does everything if the data of a shard would not fit, as no key may be evicted.
+/// What a user chose stays. So does everything if the data of a shard would not fit, as no key may
+/// be evicted.
 async fn lower_sizes(cx: &Cx<App>, s: &State) -> Result<()> {
     let cluster = topology::load(&cx.world, &s.reshard.cluster).await?.cluster;
     let mut wanted = configure::State::of(&cluster);
@@ -185,7 +228,9 @@ async fn lower_sizes(cx: &Cx<App>, s: &State) -> Result<()> {
         wanted.settings.insert(setting.name.clone(), setting.value.clone());
         reasons.insert(setting.name.clone(), setting.reason.clone());
     }
-    if wanted.settings == cluster.settings || !settings::data_warnings(&cx.world, &cluster.id, &wanted.settings).await?.is_empty() {
+    if wanted.settings == cluster.settings
+        || !settings::data_warnings(&cx.world, &cluster.id, &wanted.settings).await?.is_empty()
+    {
         return Ok(());
     }
     wanted.reasons = Some(reasons);

@@ -1,4 +1,5 @@
-//! Promote a replica of a shard. The engine hands the role over, and the old primary follows the new one by itself.
+//! Promote a replica of a shard. The engine hands the role over, and the old primary follows the
+//! new one by itself.
 
 use crate::{
     App,
@@ -58,7 +59,9 @@ impl Operation for PromoteInShard {
                     // This step may run long after the check.
                     check(&cx.world, &topology, &s.node, true)?;
                 }
-                act(cx, TakeOverShard { plan: topology.plan_of(&s.node)?, force: s.force }).await.map(drop)
+                act(cx, TakeOverShard { plan: topology.plan_of(&s.node)?, force: s.force })
+                    .await
+                    .map(drop)
             }
             Effect::Record => {
                 // After a forced promotion, other shards may still be down.
@@ -81,10 +84,18 @@ pub fn check(app: &App, topology: &Topology, node: &NodeId, force: bool) -> Resu
     let primary = topology.primary_of(node)?;
     state::hosts::shutdowns::refuse_promotion(app, candidate)?;
     match force {
-        true => shards::may_force(&topology.cluster, candidate, &state::nodes::shards::looks(app, &topology.nodes)).map(|()| 0),
-        false => {
-            candidate::may_promote(&candidate.name, &app.observed(node), &app.observed(&primary.id), app.options.promote_max_lag_bytes)
-        }
+        true => shards::may_force(
+            &topology.cluster,
+            candidate,
+            &state::nodes::shards::looks(app, &topology.nodes),
+        )
+        .map(|()| 0),
+        false => candidate::may_promote(
+            &candidate.name,
+            &app.observed(node),
+            &app.observed(&primary.id),
+            app.options.promote_max_lag_bytes,
+        ),
     }
 }
 

@@ -1,7 +1,8 @@
-//! Change the number of shards while clients work: add empty shards, move slots, remove the shards that have none left.
+//! Change the number of shards while clients work: add empty shards, move slots, remove the shards
+//! that have none left.
 //!
-//! The target slot map is journaled, and each attempt starts from the slots that the primaries have now. An undo moves the slots back. A
-//! node that has a slot or a key is never removed.
+//! The target slot map is journaled, and each attempt starts from the slots that the primaries have
+//! now. An undo moves the slots back. A node that has a slot or a key is never removed.
 
 use crate::{
     App,
@@ -37,7 +38,9 @@ use mainstay_model::{
     shard::Shard,
 };
 use mainstay_operations::{Cx, End, Operation, Tx, steps};
-use mainstay_rpc::verbs::{BootstrapNode, CloseSlots, EndMove, IncomingSlots, MeetNodes, MoveSlots, PrepareNode};
+use mainstay_rpc::verbs::{
+    BootstrapNode, CloseSlots, EndMove, IncomingSlots, MeetNodes, MoveSlots, PrepareNode,
+};
 use mainstay_store as store;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -99,7 +102,10 @@ impl Operation for Reshard {
         match step {
             Effect::FinishMoves => finish_moves(cx, &s.cluster).await,
             Effect::Plan => {
-                let states = state::nodes::shards::states(&cx.world, &shard_steps::settled(cx, &s.cluster).await?)?;
+                let states = state::nodes::shards::states(
+                    &cx.world,
+                    &shard_steps::settled(cx, &s.cluster).await?,
+                )?;
                 s.before = slot_map::of(&states);
                 s.wanted = slot_map::balanced(&s.before, &s.numbers);
                 slot_map::refuse_without_memory(&states, &slot_map::moves(&s.before, &s.wanted))
@@ -110,7 +116,9 @@ impl Operation for Reshard {
             }
             Effect::AddNodes => add_nodes(cx, s).await,
             Effect::Move => move_to(cx, &s.cluster, &s.wanted).await,
-            Effect::Retire => remove(cx, &s.cluster, |shard| !s.numbers.contains(&shard.number)).await,
+            Effect::Retire => {
+                remove(cx, &s.cluster, |shard| !s.numbers.contains(&shard.number)).await
+            }
             Effect::OpenEndpoint => {
                 routes::lead_by_role(cx, &s.cluster).await?;
                 node_steps::wait_running(cx, &s.cluster).await
@@ -143,7 +151,13 @@ impl Operation for Reshard {
         }
     }
 
-    async fn undo_db(&self, UndoDb::Ready: UndoDb, _cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
+    async fn undo_db(
+        &self,
+        UndoDb::Ready: UndoDb,
+        _cx: &Cx<App>,
+        tx: &mut Tx,
+        s: &mut State,
+    ) -> Result<()> {
         set_phase(tx, s, Some(NodeStatus::Seeding)).await
     }
 
@@ -152,7 +166,10 @@ impl Operation for Reshard {
         if matches!(end, End::Succeeded | End::Stuck(_)) {
             return Ok(());
         }
-        let unborn = store::nodes::of_cluster(tx, &s.cluster).await?.into_iter().filter(|node| s.is_new(&node.id) && node.phase.is_some());
+        let unborn = store::nodes::of_cluster(tx, &s.cluster)
+            .await?
+            .into_iter()
+            .filter(|node| s.is_new(&node.id) && node.phase.is_some());
         forget(tx, &s.cluster, unborn.map(|node| node.id).collect()).await
     }
 
@@ -164,15 +181,30 @@ impl Operation for Reshard {
     }
 
     fn output(&self, s: &State) -> impl Serialize {
-        let moved: usize = slot_map::moves(&s.before, &s.wanted).iter().map(|one| one.slots.len()).sum();
-        output::Resharded { cluster: s.cluster.clone(), shards: s.numbers.len(), slots_moved: Some(moved), safety_backup: s.safety.clone() }
+        let moved: usize =
+            slot_map::moves(&s.before, &s.wanted).iter().map(|one| one.slots.len()).sum();
+        output::Resharded {
+            cluster: s.cluster.clone(),
+            shards: s.numbers.len(),
+            slots_moved: Some(moved),
+            safety_backup: s.safety.clone(),
+        }
     }
 }
 
 pub(super) async fn safety_backup(cx: &Cx<App>, cluster: &ClusterId) -> Result<BackupId> {
     let description = "before the number of shards was changed".into();
     let days = Some(cx.world.options.final_backup_days);
-    child_backup::child(cx, cluster, "safety", BackupKind::PreRestore, description, days, ReadFrom::Primary).await
+    child_backup::child(
+        cx,
+        cluster,
+        "safety",
+        BackupKind::PreRestore,
+        description,
+        days,
+        ReadFrom::Primary,
+    )
+    .await
 }
 
 async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
@@ -186,7 +218,20 @@ async fn reserve(cx: &Cx<App>, tx: &mut Tx, s: &mut State) -> Result<()> {
             let phase = Some(NodeStatus::Seeding);
             let name = format!("{}-{number}", cluster.name);
             let created_at = cx.world.now();
-            store::nodes::insert(tx, &Node { id, cluster: s.cluster.clone(), name, number, host, address, phase, created_at }).await?;
+            store::nodes::insert(
+                tx,
+                &Node {
+                    id,
+                    cluster: s.cluster.clone(),
+                    name,
+                    number,
+                    host,
+                    address,
+                    phase,
+                    created_at,
+                },
+            )
+            .await?;
             cluster.next_node += 1;
         }
         let nodes: Vec<NodeId> = nodes.iter().map(|(id, _)| id.clone()).collect();
@@ -216,7 +261,11 @@ async fn add_nodes(cx: &Cx<App>, s: &State) -> Result<()> {
 }
 
 async fn set_phase(tx: &mut Tx, s: &State, phase: Option<NodeStatus>) -> Result<()> {
-    for node in store::nodes::of_cluster(tx, &s.cluster).await?.into_iter().filter(|node| s.is_new(&node.id)) {
+    for node in store::nodes::of_cluster(tx, &s.cluster)
+        .await?
+        .into_iter()
+        .filter(|node| s.is_new(&node.id))
+    {
         store::nodes::update(tx, &Node { phase, ..node }).await?;
     }
     Ok(())
@@ -229,7 +278,9 @@ async fn perform(cx: &Cx<App>, topology: &Topology, Move { from, to, slots }: Mo
     // Each report is about other keys, so the loop ends.
     loop {
         match act(cx, verb.clone()).await {
-            Err(e) if e.code == ErrorCode::KeysInDoubt => report_keys(&cx.world, &topology.cluster, e.message).await?,
+            Err(e) if e.code == ErrorCode::KeysInDoubt => {
+                report_keys(&cx.world, &topology.cluster, e.message).await?
+            }
             moved => return moved.map(drop),
         }
     }
@@ -245,28 +296,46 @@ async fn report_keys(app: &App, cluster: &Cluster, report: String) -> Result<()>
         Some(earlier) => format!("{earlier}. {report}"),
         None => report,
     };
-    alerts::hold(&mut tx, app.now(), &Condition::of_cluster(cluster, AlertKind::KeysInDoubt, sentence)).await?;
+    alerts::hold(
+        &mut tx,
+        app.now(),
+        &Condition::of_cluster(cluster, AlertKind::KeysInDoubt, sentence),
+    )
+    .await?;
     store::commit(tx).await
 }
 
-/// Each slot that has begun to move goes on in that direction, as some of its keys may be at the target.
+/// Each slot that has begun to move goes on in that direction, as some of its keys may be at the
+/// target.
 async fn finish_moves(cx: &Cx<App>, cluster: &ClusterId) -> Result<()> {
     let topology = shard_steps::until(cx, cluster, shards::down).await?;
     let states = state::nodes::shards::states(&cx.world, &topology)?;
     for (to, target) in &states {
-        let incoming = act(cx, IncomingSlots { plan: topology.plan(topology.shard_primary(*to)?)? }).await?;
+        let incoming =
+            act(cx, IncomingSlots { plan: topology.plan(topology.shard_primary(*to)?)? }).await?;
         for (from, source) in states.iter().filter(|(from, _)| *from != to) {
             let begun = incoming.intersection(&source.slots);
             let arrived = source.open.intersection(&target.slots);
             if !begun.is_empty() || !arrived.is_empty() {
-                perform(cx, &topology, Move { from: *from, to: *to, slots: begun.iter().chain(arrived.iter()).collect() }).await?;
+                perform(
+                    cx,
+                    &topology,
+                    Move {
+                        from: *from,
+                        to: *to,
+                        slots: begun.iter().chain(arrived.iter()).collect(),
+                    },
+                )
+                .await?;
             }
         }
     }
     for (number, _) in states.iter().filter(|(_, state)| !state.open.is_empty()) {
         act(cx, CloseSlots { plan: topology.plan(topology.shard_primary(*number)?)? }).await?;
     }
-    let has_move_settings = |node: &&Node| cx.world.observed(&node.id).shard.is_some_and(|state| state.has_move_settings);
+    let has_move_settings = |node: &&Node| {
+        cx.world.observed(&node.id).shard.is_some_and(|state| state.has_move_settings)
+    };
     if let Some(node) = topology.nodes.iter().find(has_move_settings) {
         act(cx, EndMove { plan: topology.plan(node)? }).await?;
     }
@@ -279,7 +348,10 @@ async fn move_to(cx: &Cx<App>, cluster: &ClusterId, wanted: &SlotMap) -> Result<
     // Once more than is needed to find nothing left.
     for _ in 0..3 {
         let topology = shard_steps::settled(cx, cluster).await?;
-        let moves = slot_map::moves(&slot_map::of(&state::nodes::shards::states(&cx.world, &topology)?), wanted);
+        let moves = slot_map::moves(
+            &slot_map::of(&state::nodes::shards::states(&cx.world, &topology)?),
+            wanted,
+        );
         if moves.is_empty() {
             return Ok(());
         }
@@ -287,13 +359,19 @@ async fn move_to(cx: &Cx<App>, cluster: &ClusterId, wanted: &SlotMap) -> Result<
             perform(cx, &topology, one).await?;
         }
     }
-    Err(Error::unavailable(ErrorCode::SlotsMoving, "slots that were moved are at their former shards again"))
+    Err(Error::unavailable(
+        ErrorCode::SlotsMoving,
+        "slots that were moved are at their former shards again",
+    ))
 }
 
 /// Deletes the nodes of these shards. Replicas go first, so that none takes over.
 async fn remove(cx: &Cx<App>, cluster: &ClusterId, goes: impl Fn(&Shard) -> bool) -> Result<()> {
     let topology = state::nodes::shards::load(&cx.world, cluster).await?;
-    let leaving: Vec<&Node> = topology.replicas_first().filter(|node| topology.cluster.shard_of(&node.id).is_some_and(&goes)).collect();
+    let leaving: Vec<&Node> = topology
+        .replicas_first()
+        .filter(|node| topology.cluster.shard_of(&node.id).is_some_and(&goes))
+        .collect();
     destroy::remove_empty_shards(cx, &topology, &leaving).await?;
     let peers = leaving.iter().map(|node| topology.peer(node)).collect::<Result<Vec<_>>>()?;
     if peers.is_empty() { Ok(()) } else { shard_steps::forget(cx, &topology, &peers).await }

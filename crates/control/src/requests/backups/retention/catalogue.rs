@@ -1,10 +1,13 @@
-//! Everything about a cluster that retention needs. Includes the clusters that share group backups with it, as those
-//! backups are kept or deleted together.
+//! Everything about a cluster that retention needs. Includes the clusters that share group backups
+//! with it, as those backups are kept or deleted together.
 
 use crate::{
     plan::backups::{
         pitr,
-        retention::{self, Asked, Bin, Class, Clock, CopyItem, CopyPlan, Hold, Item, Kept, Lane, Pins, Plan, Policy, Rules, ScheduleFacts},
+        retention::{
+            self, Asked, Bin, Class, Clock, CopyItem, CopyPlan, Hold, Item, Kept, Lane, Pins, Plan,
+            Policy, Rules, ScheduleFacts,
+        },
         test_schedule::frozen,
     },
     state::backups::group_backups,
@@ -38,13 +41,16 @@ pub struct Catalogue {
 impl Catalogue {
     pub async fn load(conn: &mut Tx, id: &ClusterId, now: Time) -> Result<Catalogue> {
         let mut own = Catalogue::alone(conn, id, now).await?;
-        let wanted: BTreeSet<GroupBackupId> = own.backups.iter().filter_map(|b| b.part_of.clone()).collect();
+        let wanted: BTreeSet<GroupBackupId> =
+            own.backups.iter().filter_map(|b| b.part_of.clone()).collect();
         let mut parts = BTreeMap::new();
         let mut clusters = BTreeSet::new();
         for group in wanted {
             let Some(view) = group_backups::find_backup(conn, &group).await? else { continue };
             if view.parts.iter().all(|(_, b)| b.as_ref().is_some_and(counts)) {
-                clusters.extend(view.parts.iter().map(|(part, _)| part.cluster.clone()).filter(|c| c != id));
+                clusters.extend(
+                    view.parts.iter().map(|(part, _)| part.cluster.clone()).filter(|c| c != id),
+                );
                 parts.extend(view.parts.into_iter().map(|(part, _)| (part.backup, group.clone())));
             }
         }
@@ -61,7 +67,9 @@ impl Catalogue {
         let policy = store::retention::policy(conn, id).await?;
         let backups = store::backups::of_cluster(conn, id).await?;
         let mut held: BTreeMap<BackupId, Hold> = BTreeMap::new();
-        held.extend(backups.iter().filter_map(|b| Some((b.id.clone(), Hold::Locked(b.locked_until(now)?)))));
+        held.extend(
+            backups.iter().filter_map(|b| Some((b.id.clone(), Hold::Locked(b.locked_until(now)?)))),
+        );
         // A backup that is in use keeps all its copies; a lock keeps only one.
         held.extend(store::restores::in_use(conn).await?.into_iter().map(|b| (b, Hold::InUse)));
         let copied = |b: &&Backup| b.copies.iter().any(|c| c.status == BackupStatus::Running);
@@ -79,11 +87,24 @@ impl Catalogue {
         let failed = store::drills::failed_since(conn, id).await?;
         let pins = Pins { held, frozen: failed.is_some(), ..Pins::default() };
         let frozen = failed.as_ref().map(frozen);
-        Ok(Catalogue { cluster, policy, backups, pins, frozen, facts, groups: BTreeMap::new(), others: vec![] })
+        Ok(Catalogue {
+            cluster,
+            policy,
+            backups,
+            pins,
+            frozen,
+            facts,
+            groups: BTreeMap::new(),
+            others: vec![],
+        })
     }
 
     fn take_parts(&mut self, parts: &BTreeMap<BackupId, GroupBackupId>) {
-        self.groups = self.backups.iter().filter_map(|b| Some((b.id.clone(), parts.get(&b.id)?.clone()))).collect();
+        self.groups = self
+            .backups
+            .iter()
+            .filter_map(|b| Some((b.id.clone(), parts.get(&b.id)?.clone())))
+            .collect();
     }
 
     /// Whether retention may delete backups. Not while the whole cluster is being deleted.
@@ -116,8 +137,13 @@ impl Catalogue {
 
     /// Backups that are kept for another reason than their lock. Only their locks are renewed.
     pub fn kept_without_locks(&self, now: Time) -> HashSet<BackupId> {
-        let plan = self.planned(&self.policy, Clock { now, last: Some(now) }, false, true).swap_remove(0);
-        plan.keep.into_iter().filter(|(_, why)| !matches!(why, Kept::Leaving)).map(|(id, _)| id).collect()
+        let plan =
+            self.planned(&self.policy, Clock { now, last: Some(now) }, false, true).swap_remove(0);
+        plan.keep
+            .into_iter()
+            .filter(|(_, why)| !matches!(why, Kept::Leaving))
+            .map(|(id, _)| id)
+            .collect()
     }
 
     /// The plan after a user has confirmed the deletions.
@@ -140,7 +166,13 @@ impl Catalogue {
         self.planned(policy, clock, confirmed, false)
     }
 
-    fn planned(&self, policy: &BackupPolicy, clock: Clock, confirmed: bool, without_locks: bool) -> Vec<Plan> {
+    fn planned(
+        &self,
+        policy: &BackupPolicy,
+        clock: Clock,
+        confirmed: bool,
+        without_locks: bool,
+    ) -> Vec<Plan> {
         let mut questions = vec![self.question(policy, clock)];
         questions.extend(self.others.iter().map(|other| other.question(&other.policy, clock)));
         for (.., pins) in questions.iter_mut().filter(|_| without_locks) {
@@ -151,58 +183,89 @@ impl Catalogue {
             return vec![retention::plan(&facts, &items, &pins, clock)];
         }
         // Group backups stay while one of their clusters is being deleted.
-        let unsettled = self.others.iter().filter(|o| !o.is_settled()).flat_map(|o| o.groups.values().cloned());
+        let unsettled =
+            self.others.iter().filter(|o| !o.is_settled()).flat_map(|o| o.groups.values().cloned());
         questions[0].2.groups.extend(unsettled);
-        let asked: Vec<Asked> = questions.iter().map(|(policy, catalogue, pins)| Asked { policy, catalogue, pins, confirmed }).collect();
+        let asked: Vec<Asked> = questions
+            .iter()
+            .map(|(policy, catalogue, pins)| Asked { policy, catalogue, pins, confirmed })
+            .collect();
         retention::together(&asked, clock)
     }
 
     /// What the planning of this cluster needs.
     fn question(&self, policy: &BackupPolicy, clock: Clock) -> (Policy, Vec<Item>, Pins) {
-        let items = self.backups.iter().map(|b| Item { group: self.groups.get(&b.id).cloned(), ..item(b, policy) }).collect();
+        let items = self
+            .backups
+            .iter()
+            .map(|b| Item { group: self.groups.get(&b.id).cloned(), ..item(b, policy) })
+            .collect();
         let window_from = self.cluster.log.as_ref().map(|k| clock.now.plus_days(-k.keep_days));
-        (Policy { min_keep: policy.min_keep, window_from, ..self.facts.clone() }, items, self.pins.clone())
+        (
+            Policy { min_keep: policy.min_keep, window_from, ..self.facts.clone() },
+            items,
+            self.pins.clone(),
+        )
     }
 
-    /// The backups to delete, including the other members' backups of group backups. An error if a user has to confirm
-    /// this many.
-    pub fn going(&self, clock: Clock, confirmed: bool) -> Result<Vec<(Backup, String)>, retention::DeletionLimit> {
+    /// The backups to delete, including the other members' backups of group backups. An error if a
+    /// user has to confirm this many.
+    pub fn going(
+        &self,
+        clock: Clock,
+        confirmed: bool,
+    ) -> Result<Vec<(Backup, String)>, retention::DeletionLimit> {
         let mut plans = self.plans(&self.policy, clock, confirmed);
         if let Some(limit) = plans[0].to_confirm.filter(|_| !confirmed) {
             return Err(limit);
         }
         let own = std::mem::take(&mut plans[0].delete);
-        let groups: BTreeSet<&GroupBackupId> = own.iter().filter_map(|(id, _)| self.groups.get(id)).collect();
-        let mut going: Vec<(Backup, String)> = own.iter().filter_map(|(id, why)| Some((self.get(id)?.clone(), why.to_string()))).collect();
+        let groups: BTreeSet<&GroupBackupId> =
+            own.iter().filter_map(|(id, _)| self.groups.get(id)).collect();
+        let mut going: Vec<(Backup, String)> = own
+            .iter()
+            .filter_map(|(id, why)| Some((self.get(id)?.clone(), why.to_string())))
+            .collect();
         for (other, plan) in self.others.iter().zip(&plans[1..]) {
-            let with = plan.delete.iter().filter(|(id, _)| other.groups.get(id).is_some_and(|g| groups.contains(g)));
-            going.extend(with.filter_map(|(id, why)| Some((other.get(id)?.clone(), why.to_string()))));
+            let with = plan
+                .delete
+                .iter()
+                .filter(|(id, _)| other.groups.get(id).is_some_and(|g| groups.contains(g)));
+            going.extend(
+                with.filter_map(|(id, why)| Some((other.get(id)?.clone(), why.to_string()))),
+            );
         }
         Ok(going)
     }
 
     /// The other clusters that lose backups with this plan.
     pub fn touched(&self, plan: &Plan) -> Vec<&Catalogue> {
-        let groups: BTreeSet<&GroupBackupId> = plan.delete.iter().filter_map(|(id, _)| self.groups.get(id)).collect();
+        let groups: BTreeSet<&GroupBackupId> =
+            plan.delete.iter().filter_map(|(id, _)| self.groups.get(id)).collect();
         self.others.iter().filter(|o| o.groups.values().any(|g| groups.contains(g))).collect()
     }
 
-    /// Whether the other members' backups can be deleted together with `backup`. An announced deletion waits as long as
-    /// something keeps one of them.
+    /// Whether the other members' backups can be deleted together with `backup`. An announced
+    /// deletion waits as long as something keeps one of them.
     pub fn others_let_go(&self, backup: &BackupId) -> bool {
         let Some(group) = self.groups.get(backup) else { return true };
         let free = |other: &Catalogue, b: &Backup| {
-            b.status == BackupStatus::Deleting && !other.pins.held.contains_key(&b.id) && other.frozen.is_none()
+            b.status == BackupStatus::Deleting
+                && !other.pins.held.contains_key(&b.id)
+                && other.frozen.is_none()
         };
         let part = |other: &Catalogue, b: &Backup| other.groups.get(&b.id) == Some(group);
-        self.others.iter().all(|other| other.backups.iter().filter(|b| part(other, b)).all(|b| free(other, b)))
+        self.others
+            .iter()
+            .all(|other| other.backups.iter().filter(|b| part(other, b)).all(|b| free(other, b)))
     }
 
-    /// WAL before this time is not needed by any backup that is kept or whose deletion can be cancelled. Without a good
-    /// backup, WAL is kept for the length of the recovery window.
+    /// WAL before this time is not needed by any backup that is kept or whose deletion can be
+    /// cancelled. Without a good backup, WAL is kept for the length of the recovery window.
     pub fn log_from(&self, now: Time) -> Option<Time> {
         let kept = self.plan(Clock { now, last: Some(now) }).log_from;
-        let leaving = self.backups.iter().filter(|b| b.deleting.is_some()).map(|b| b.created_at).min();
+        let leaving =
+            self.backups.iter().filter(|b| b.deleting.is_some()).map(|b| b.created_at).min();
         let days = self.cluster.log.as_ref().map(|k| k.keep_days);
         match (kept, leaving) {
             (Some(kept), Some(leaving)) => Some(kept.min(leaving)),
@@ -220,15 +283,26 @@ impl Catalogue {
     }
 }
 
-/// The schedules of the cluster and of the groups that made its backups. A group's schedule counts as enabled only
-/// while the cluster is a member.
-async fn schedules(conn: &mut Tx, id: &ClusterId, backups: &[Backup]) -> Result<BTreeMap<mainstay_model::ScheduleId, ScheduleFacts>> {
-    let facts = |s: &Schedule, enabled| ScheduleFacts { name: s.name.to_string(), time_zone: s.timing.time_zone.clone(), enabled };
+/// The schedules of the cluster and of the groups that made its backups. A group's schedule counts
+/// as enabled only while the cluster is a member.
+async fn schedules(
+    conn: &mut Tx,
+    id: &ClusterId,
+    backups: &[Backup],
+) -> Result<BTreeMap<mainstay_model::ScheduleId, ScheduleFacts>> {
+    let facts = |s: &Schedule, enabled| ScheduleFacts {
+        name: s.name.to_string(),
+        time_zone: s.timing.time_zone.clone(),
+        enabled,
+    };
     let own = store::schedules::of_cluster(conn, id).await?;
     let mut all: BTreeMap<_, _> = own.iter().map(|s| (s.id.clone(), facts(s, s.enabled))).collect();
-    let asked: BTreeSet<_> = backups.iter().filter(|b| b.part_of.is_some()).filter_map(|b| b.schedule.clone()).collect();
+    let asked: BTreeSet<_> =
+        backups.iter().filter(|b| b.part_of.is_some()).filter_map(|b| b.schedule.clone()).collect();
     for schedule in asked.into_iter().filter(|s| !own.iter().any(|o| &o.id == s)) {
-        let Some(schedule) = store::schedules::get(conn, &schedule).await.optional()? else { continue };
+        let Some(schedule) = store::schedules::get(conn, &schedule).await.optional()? else {
+            continue;
+        };
         let Some(group) = schedule.owner.group() else { continue };
         let is_member = store::groups::get(conn, group).await?.members.contains(id);
         all.insert(schedule.id.clone(), facts(&schedule, schedule.enabled && is_member));
@@ -239,7 +313,8 @@ async fn schedules(conn: &mut Tx, id: &ClusterId, backups: &[Backup]) -> Result<
 /// Whether this backup may keep the other members' backups.
 fn counts(part: &Backup) -> bool {
     let was = part.deleting.as_ref().map_or(part.status, |d| d.was);
-    matches!(was, BackupStatus::Completed | BackupStatus::Partial) && part.copies.iter().any(Copy::is_good)
+    matches!(was, BackupStatus::Completed | BackupStatus::Partial)
+        && part.copies.iter().any(Copy::is_good)
 }
 
 fn item(b: &Backup, policy: &BackupPolicy) -> Item {
@@ -253,8 +328,18 @@ fn item(b: &Backup, policy: &BackupPolicy) -> Item {
         parent: None,
         group: None,
         rules: rules(b, policy),
-        storages: b.copies.iter().filter(|c| c.snapshot.is_some()).map(|c| c.storage.clone()).collect(),
-        places: b.copies.iter().filter(|c| c.is_good() || c.deleting_until.is_some()).map(place).collect(),
+        storages: b
+            .copies
+            .iter()
+            .filter(|c| c.snapshot.is_some())
+            .map(|c| c.storage.clone())
+            .collect(),
+        places: b
+            .copies
+            .iter()
+            .filter(|c| c.is_good() || c.deleting_until.is_some())
+            .map(place)
+            .collect(),
     }
 }
 
@@ -282,8 +367,12 @@ fn lane(b: &Backup) -> Lane {
 /// The retention that was set for the backup, else that of the cluster's policy.
 pub(crate) fn rules(b: &Backup, policy: &BackupPolicy) -> Rules {
     match (b.kind, &b.retention, b.expires_at, policy.manual_keep_last) {
-        (BackupKind::Manual | BackupKind::Scheduled, Some(said), until, _) => Rules { until, ..Rules::of(said, b.created_at) },
-        (BackupKind::Manual, None, Some(_), Some(n)) => Rules { keep_last: Some(n), ..Rules::default() },
+        (BackupKind::Manual | BackupKind::Scheduled, Some(said), until, _) => {
+            Rules { until, ..Rules::of(said, b.created_at) }
+        }
+        (BackupKind::Manual, None, Some(_), Some(n)) => {
+            Rules { keep_last: Some(n), ..Rules::default() }
+        }
         (_, _, until, _) => Rules::until(until),
     }
 }

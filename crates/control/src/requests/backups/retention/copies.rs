@@ -1,4 +1,5 @@
-//! Copies that are deleted before their backup. Their deletion is announced and can be cancelled like that of a backup.
+//! Copies that are deleted before their backup. Their deletion is announced and can be cancelled
+//! like that of a backup.
 
 use crate::{
     App,
@@ -22,7 +23,11 @@ pub(crate) async fn mark(
     confirmed: bool,
 ) -> Result<(usize, Option<(StorageId, DeletionLimit)>)> {
     let policy = &catalogue.policy;
-    let plan = if confirmed { catalogue.plan_confirmed(clock) } else { catalogue.plan_under(policy, clock) };
+    let plan = if confirmed {
+        catalogue.plan_confirmed(clock)
+    } else {
+        catalogue.plan_under(policy, clock)
+    };
     let plan = catalogue.copies(policy, &plan, clock);
     if plan.to_confirm.is_some() && !confirmed {
         return Ok((0, plan.to_confirm));
@@ -38,12 +43,18 @@ pub(crate) async fn mark(
     Ok((plan.delete.len(), None))
 }
 
-/// Cancels the announced deletion of copies: they stay as long as their backup. `None` if there are none.
-pub(crate) async fn cancel_deletion(app: &App, tx: &mut Tx, mut row: Backup) -> Result<Option<Backup>> {
+/// Cancels the announced deletion of copies: they stay as long as their backup. `None` if there are
+/// none.
+pub(crate) async fn cancel_deletion(
+    app: &App,
+    tx: &mut Tx,
+    mut row: Backup,
+) -> Result<Option<Backup>> {
     let now = app.now();
     let mut any = false;
     for copy in row.copies.iter_mut().filter(|c| c.deleting_until.is_some_and(|t| t > now)) {
-        (copy.status, copy.deleting_until, copy.expires_at, any) = (BackupStatus::Completed, None, None, true);
+        (copy.status, copy.deleting_until, copy.expires_at, any) =
+            (BackupStatus::Completed, None, None, true);
     }
     if !any {
         return Ok(None);
@@ -54,16 +65,24 @@ pub(crate) async fn cancel_deletion(app: &App, tx: &mut Tx, mut row: Backup) -> 
 
 /// Explains for copies with a shorter retention why they are still kept, or that they were deleted.
 pub(crate) fn explained(backup: &Backup, plan: Option<&CopyPlan>) -> BTreeMap<StorageId, String> {
-    backup.copies.iter().filter_map(|c| Some((c.storage.clone(), words(backup, c, plan)?))).collect()
+    backup
+        .copies
+        .iter()
+        .filter_map(|c| Some((c.storage.clone(), words(backup, c, plan)?)))
+        .collect()
 }
 
 fn words(backup: &Backup, copy: &Copy, plan: Option<&CopyPlan>) -> Option<String> {
     let is_this = |(id, storage): &CopyId| *id == backup.id && *storage == copy.storage;
     let kept = plan.and_then(|p| p.keep.iter().find(|(id, _)| is_this(id))).map(|(_, why)| why);
     Some(match (copy.status, copy.deleting_until, copy.expires_at) {
-        (BackupStatus::Expired, ..) => "expired in this storage and deleted; other copies of the backup are kept".into(),
+        (BackupStatus::Expired, ..) => {
+            "expired in this storage and deleted; other copies of the backup are kept".into()
+        }
         (BackupStatus::Deleting, Some(until), _) => {
-            format!("expired in this storage and being deleted; `backup undelete` cancels this until {until}")
+            format!(
+                "expired in this storage and being deleted; `backup undelete` cancels this until {until}"
+            )
         }
         (BackupStatus::Deleting, ..) => "expired in this storage and being deleted".into(),
         (BackupStatus::Completed, _, Some(until)) => match kept {

@@ -37,9 +37,15 @@ pub(crate) struct Doubts {
     pub silent: BTreeSet<StorageId>,
 }
 
-/// Announces what the plan deletes. The transaction makes the plan again, so that a backup that was just pinned or is
-/// being restored stays.
-pub(crate) async fn mark(app: &App, cluster: &ClusterId, doubts: &Doubts, clock: Clock, confirmed: bool) -> Result<Marked> {
+/// Announces what the plan deletes. The transaction makes the plan again, so that a backup that was
+/// just pinned or is being restored stays.
+pub(crate) async fn mark(
+    app: &App,
+    cluster: &ClusterId,
+    doubts: &Doubts,
+    clock: Clock,
+    confirmed: bool,
+) -> Result<Marked> {
     let mut tx = app.store.begin_write().await?;
     let mut catalogue = Catalogue::load(&mut tx, cluster, app.now()).await?;
     catalogue.suspend(&doubts.suspended);

@@ -1,5 +1,5 @@
-//! Runs retention for a cluster: announces deletions, carries out those that are due, and compares the storages with
-//! the list of backups.
+//! Runs retention for a cluster: announces deletions, carries out those that are due, and compares
+//! the storages with the list of backups.
 
 use crate::{
     App,
@@ -42,17 +42,25 @@ pub(crate) fn is_due(last: &Notes, now: Time) -> bool {
     last.at.plus_seconds(COMPARE_SECONDS) < now
 }
 
-/// Runs retention after a user has confirmed it: without the limit on deletions, and without doubts about the clock.
+/// Runs retention after a user has confirmed it: without the limit on deletions, and without doubts
+/// about the clock.
 pub(crate) async fn confirmed(app: &App, cluster: &ClusterId) -> Result<Marked> {
     let now = app.now();
     run(app, cluster, Clock { now, last: Some(now) }, true).await
 }
 
 /// Runs retention for one cluster. `confirmed` lifts the limit on deletions.
-pub(crate) async fn run(app: &App, id: &ClusterId, clock: Clock, confirmed: bool) -> Result<Marked> {
+pub(crate) async fn run(
+    app: &App,
+    id: &ClusterId,
+    clock: Clock,
+    confirmed: bool,
+) -> Result<Marked> {
     let (catalogue, last_notes) = {
         let mut conn = app.store.read().await?;
-        let Some(catalogue) = Catalogue::load(&mut conn, id, app.now()).await.optional()? else { return Ok(Marked::default()) };
+        let Some(catalogue) = Catalogue::load(&mut conn, id, app.now()).await.optional()? else {
+            return Ok(Marked::default());
+        };
         (catalogue, store::retention::notes(&mut conn, id).await?)
     };
     if !catalogue.is_settled() {
@@ -94,15 +102,23 @@ impl Due {
 }
 
 fn due(catalogue: &Catalogue, copies: Vec<CopyId>, now: Time) -> Due {
-    let over = |b: &&Backup| b.status == BackupStatus::Deleting && b.deleting.as_ref().is_some_and(|d| d.until <= now);
-    let free = |b: &&Backup| !catalogue.pins.held.contains_key(&b.id) && catalogue.others_let_go(&b.id);
+    let over = |b: &&Backup| {
+        b.status == BackupStatus::Deleting && b.deleting.as_ref().is_some_and(|d| d.until <= now)
+    };
+    let free =
+        |b: &&Backup| !catalogue.pins.held.contains_key(&b.id) && catalogue.others_let_go(&b.id);
     let backups = catalogue.backups.iter().filter(over).filter(free).take(BATCH).cloned().collect();
     let copy = |(id, storage): CopyId| Some((catalogue.get(&id)?.clone(), storage));
     Due { backups, copies: copies.into_iter().take(BATCH).filter_map(copy).collect() }
 }
 
 /// Storages with differences, for this cluster and those that lose backups with it.
-async fn suspended(app: &App, own: &Catalogue, plan: &Plan, found: &Survey) -> Result<BTreeMap<ClusterId, BTreeMap<StorageId, String>>> {
+async fn suspended(
+    app: &App,
+    own: &Catalogue,
+    plan: &Plan,
+    found: &Survey,
+) -> Result<BTreeMap<ClusterId, BTreeMap<StorageId, String>>> {
     let mut all = BTreeMap::from([(own.cluster.id.clone(), found.suspended.clone())]);
     for other in own.touched(plan) {
         all.insert(other.cluster.id.clone(), survey(app, other).await?.suspended);
@@ -120,7 +136,10 @@ struct Survey {
 
 impl Survey {
     fn warnings(&self, marked: &Marked, of: &Catalogue) -> Vec<String> {
-        let until = format!("until you confirm it with `mainstay cluster backup-policy {} --apply`", of.cluster.name);
+        let until = format!(
+            "until you confirm it with `mainstay cluster backup-policy {} --apply`",
+            of.cluster.name
+        );
         let stopped = marked
             .to_confirm
             .map(|b| format!("the retention policy would delete {} of {} good backups at once; nothing is deleted {until}", b.going, b.of));
@@ -146,13 +165,22 @@ impl Survey {
 async fn survey(app: &App, catalogue: &Catalogue) -> Result<Survey> {
     let mut survey = Survey::default();
     for (storage, (name, expected)) in expected(&catalogue.backups) {
-        let Some(repository) = repositories::repository_there(app, &catalogue.cluster, &storage).await? else { continue };
+        let Some(repository) =
+            repositories::repository_there(app, &catalogue.cluster, &storage).await?
+        else {
+            continue;
+        };
         let listed = match app.agent.look(&ListSnapshots { repository }).await {
             Ok(listed) => listed,
             Err(e) => {
-                let why = if e.kind == Kind::NotFound { "the repository was not found; is the storage mounted?".into() } else { e.message };
-                let told =
-                    format!("the backups in storage {name} cannot be listed, so nothing is deleted there; Mainstay will retry: {why}");
+                let why = if e.kind == Kind::NotFound {
+                    "the repository was not found; is the storage mounted?".into()
+                } else {
+                    e.message
+                };
+                let told = format!(
+                    "the backups in storage {name} cannot be listed, so nothing is deleted there; Mainstay will retry: {why}"
+                );
                 survey.silent.insert(storage, told);
                 continue;
             }
@@ -179,14 +207,25 @@ impl Survey {
         }
         let mut parts = Vec::new();
         if !drift.unknown.is_empty() {
-            parts.push(format!("it has {} that Mainstay does not know ({})", count(drift.unknown.len()), drift.unknown.join(", ")));
+            parts.push(format!(
+                "it has {} that Mainstay does not know ({})",
+                count(drift.unknown.len()),
+                drift.unknown.join(", ")
+            ));
         }
         if !drift.missing.is_empty() {
             let ids: Vec<_> = drift.missing.iter().map(ToString::to_string).collect();
-            parts.push(format!("{} that should be there are missing ({})", count(ids.len()), ids.join(", ")));
+            parts.push(format!(
+                "{} that should be there are missing ({})",
+                count(ids.len()),
+                ids.join(", ")
+            ));
         }
         let mend = "find out who changed the storage, then delete or recover the unknown snapshots";
-        self.suspended.insert(storage.clone(), format!("deletions in storage {name} are suspended: {}; {mend}", parts.join(", and ")));
+        self.suspended.insert(
+            storage.clone(),
+            format!("deletions in storage {name} are suspended: {}; {mend}", parts.join(", and ")),
+        );
         self.missing.extend(drift.missing.into_iter().map(|b| (b, storage.clone())));
     }
 }
@@ -200,10 +239,14 @@ fn expected(backups: &[Backup]) -> BTreeMap<StorageId, (String, Vec<Held>)> {
     let mut places: BTreeMap<StorageId, (String, Vec<Held>)> = BTreeMap::new();
     // A copy that is being deleted may or may not exist.
     let removed = |c: &Copy| c.status == BackupStatus::Deleting && c.deleting_until.is_none();
-    for backup in backups.iter().filter(|b| b.status != BackupStatus::Deleting || b.deleting.is_some()) {
+    for backup in
+        backups.iter().filter(|b| b.status != BackupStatus::Deleting || b.deleting.is_some())
+    {
         for copy in &backup.copies {
             let Some(snapshot) = copy.snapshot.clone() else { continue };
-            let place = places.entry(copy.storage.clone()).or_insert_with(|| (copy.storage_name.clone(), vec![]));
+            let place = places
+                .entry(copy.storage.clone())
+                .or_insert_with(|| (copy.storage_name.clone(), vec![]));
             if copy.status != BackupStatus::Failed && !removed(copy) {
                 place.1.push((snapshot, backup.id.clone()));
             }
@@ -223,7 +266,8 @@ async fn record_missing(app: &App, found: &Survey) -> Result<()> {
         let others = backup.copies.iter().any(|c| &c.storage != storage && c.is_good());
         let Some(copy) = backup.copies.iter_mut().find(|c| &c.storage == storage) else { continue };
         copy.deleting_until = None;
-        // It had expired, and there are other copies: a recovered Mainstay may not remember that it deleted this one.
+        // It had expired, and there are other copies: a recovered Mainstay may not remember that it
+        // deleted this one.
         if others && copy.expires_at.is_some_and(|t| t <= app.now()) {
             (copy.status, copy.snapshot) = (BackupStatus::Expired, None);
         } else {
@@ -238,52 +282,84 @@ async fn record_missing(app: &App, found: &Survey) -> Result<()> {
 
 /// Submits the deletion of everything that is due. Returns why the rest has to wait.
 async fn remove(app: &App, cluster: &Cluster, due: Due, found: &Survey) -> Result<Vec<String>> {
-    let (waiting, going): (Vec<Backup>, Vec<Backup>) = due.backups.into_iter().partition(|b| found.stands_back(b));
-    let (copies_waiting, copies): (Vec<_>, Vec<_>) = due.copies.into_iter().partition(|(b, _)| found.stands_back(b));
-    let told = [wait(waiting.len(), "backup", "backups"), wait(copies_waiting.len(), "copy", "copies")];
+    let (waiting, going): (Vec<Backup>, Vec<Backup>) =
+        due.backups.into_iter().partition(|b| found.stands_back(b));
+    let (copies_waiting, copies): (Vec<_>, Vec<_>) =
+        due.copies.into_iter().partition(|(b, _)| found.stands_back(b));
+    let told =
+        [wait(waiting.len(), "backup", "backups"), wait(copies_waiting.len(), "copy", "copies")];
     if !going.is_empty() || !copies.is_empty() {
         let state = delete_expired::State {
             backups: going.into_iter().map(|b| b.id).collect(),
             copies: copies.into_iter().map(|(b, storage)| (b.id, storage)).collect(),
             ..delete_expired::State::of(&cluster.id)
         };
-        submit::<delete_expired::ExpireBackups>(app, cluster, &format!("retention/{}", cluster.id), &state).await?;
+        submit::<delete_expired::ExpireBackups>(
+            app,
+            cluster,
+            &format!("retention/{}", cluster.id),
+            &state,
+        )
+        .await?;
     }
     Ok(told.into_iter().flatten().collect())
 }
 
 fn wait(count: usize, one: &str, many: &str) -> Option<String> {
-    let who = if count == 1 { format!("1 {one} is waiting") } else { format!("{count} {many} are waiting") };
+    let who = if count == 1 {
+        format!("1 {one} is waiting")
+    } else {
+        format!("{count} {many} are waiting")
+    };
     (count > 0).then(|| format!("{who} to be deleted; Mainstay retries every hour"))
 }
 
 /// If an earlier deletion is stuck, it is retried instead.
-async fn submit<O: Operation>(app: &App, cluster: &Cluster, key: &str, state: &O::State) -> Result<()> {
+async fn submit<O: Operation>(
+    app: &App,
+    cluster: &Cluster,
+    key: &str,
+    state: &O::State,
+) -> Result<()> {
     let subject = submit::subject_of(&cluster.project, cluster.name.as_str(), key);
-    match app.runner.submit(submit::submission::<O>(state, Some(subject), Lock::Exclusive, "retention")?).await {
+    match app
+        .runner
+        .submit(submit::submission::<O>(state, Some(subject), Lock::Exclusive, "retention")?)
+        .await
+    {
         Ok(_) => Ok(()),
         Err(Error { kind: Kind::Conflict, .. }) => match app.runner.holder(key).await? {
-            Some(held) if held.kind == O::KIND && held.status == Status::Stuck => app.runner.retry(&held.id, "retention").await.map(drop),
+            Some(held) if held.kind == O::KIND && held.status == Status::Stuck => {
+                app.runner.retry(&held.id, "retention").await.map(drop)
+            }
             _ => Ok(()),
         },
         Err(e) => Err(e),
     }
 }
 
-/// Deletes clusters whose time in the recycle bin is over, unless the clock is doubtful or a backup is pinned or in
-/// use.
+/// Deletes clusters whose time in the recycle bin is over, unless the clock is doubtful or a backup
+/// is pinned or in use.
 pub(crate) async fn empty_bin(app: &App, clock: Clock) -> Result<()> {
     if clock.doubt().is_some() {
         return Ok(());
     }
     let now = clock.now;
     let bin = store::clusters::in_bin(&mut *app.store.read().await?).await?;
-    for cluster in bin.iter().filter(|c| c.bin.as_ref().and_then(|b| b.until).is_some_and(|t| t <= now)) {
-        let held = Catalogue::load(&mut *app.store.read().await?, &cluster.id, app.now()).await?.is_held();
+    for cluster in
+        bin.iter().filter(|c| c.bin.as_ref().and_then(|b| b.until).is_some_and(|t| t <= now))
+    {
+        let held =
+            Catalogue::load(&mut *app.store.read().await?, &cluster.id, app.now()).await?.is_held();
         if held {
             continue;
         }
-        let state = purge::State { cluster: cluster.id.clone(), due_only: true, bin: None, stays: Default::default() };
+        let state = purge::State {
+            cluster: cluster.id.clone(),
+            due_only: true,
+            bin: None,
+            stays: Default::default(),
+        };
         submit::<purge::PurgeCluster>(app, cluster, cluster.id.as_str(), &state).await?;
     }
     Ok(())

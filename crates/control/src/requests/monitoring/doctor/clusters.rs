@@ -1,11 +1,14 @@
-//! Gathers the facts of clusters from the census, from memory and from a few queries for all of them. No node is asked.
+//! Gathers the facts of clusters from the census, from memory and from a few queries for all of
+//! them. No node is asked.
 
 use crate::{
     App,
     app::census::Census,
     plan::{
         clusters::topology::Topology,
-        monitoring::doctor::facts::{ClusterFacts, HostLoss, NodeCertificate, ProjectFacts, ScheduleFacts},
+        monitoring::doctor::facts::{
+            ClusterFacts, HostLoss, NodeCertificate, ProjectFacts, ScheduleFacts,
+        },
         nodes::{leader::spans_hosts, survival},
     },
     state::{
@@ -34,11 +37,15 @@ pub(super) async fn gather<'a>(
     let mut schedules = schedules(app, projects).await?;
     let backups = store::backups::last_good_ids(&mut *app.store.read().await?).await?;
     let backups: HashMap<ClusterId, BackupId> = backups.into_iter().collect();
-    let tested = store::drills::newest_of_all(&mut *app.store.read().await?, DrillResult::Passed).await?;
+    let tested =
+        store::drills::newest_of_all(&mut *app.store.read().await?, DrillResult::Passed).await?;
     let tested: HashMap<ClusterId, Time> = tested.into_iter().collect();
     let stored = leaders::stored(app).await?;
     let topologies: Vec<&Topology> = census.staying().map(|topology| &**topology).collect();
-    let visible = topologies.iter().map(|topology| &topology.cluster).filter(|cluster| projects.contains_key(&cluster.project));
+    let visible = topologies
+        .iter()
+        .map(|topology| &topology.cluster)
+        .filter(|cluster| projects.contains_key(&cluster.project));
     let visible: Vec<_> = visible.collect();
     let mut offsite = offsite::assess(app, &visible).await?;
     let mut all = Vec::new();
@@ -73,7 +80,10 @@ pub(super) async fn gather<'a>(
 }
 
 /// The schedules that back up each cluster of these projects.
-async fn schedules(app: &App, projects: &HashMap<ProjectId, ProjectFacts>) -> Result<HashMap<ClusterId, Vec<ScheduleFacts>>> {
+async fn schedules(
+    app: &App,
+    projects: &HashMap<ProjectId, ProjectFacts>,
+) -> Result<HashMap<ClusterId, Vec<ScheduleFacts>>> {
     let mut conn = app.store.read().await?;
     let mut rows = store::schedules::of_all(&mut conn).await?;
     rows.extend(store::schedules::of_groups(&mut conn).await?);
@@ -104,7 +114,12 @@ fn schedule_facts(schedule: &Schedule) -> ScheduleFacts {
     }
 }
 
-async fn host_loss(app: &App, stored: &Stored, topology: &Topology, engine: Option<&EngineFacts>) -> Result<HostLoss> {
+async fn host_loss(
+    app: &App,
+    stored: &Stored,
+    topology: &Topology,
+    engine: Option<&EngineFacts>,
+) -> Result<HostLoss> {
     if app.agent.is_alone() {
         return Ok(HostLoss::OnlyHost);
     }
@@ -114,8 +129,13 @@ async fn host_loss(app: &App, stored: &Stored, topology: &Topology, engine: Opti
     let cluster = &topology.cluster;
     // For these, `leaders::outlook` would copy the description of all engines each time.
     let outlook = if cluster.has_own_failover() {
-        let looks: Vec<_> = topology.nodes.iter().map(|node| (node, app.observed(&node.id))).collect();
-        Some(survival::outlook(cluster, &looks, engine.is_some_and(|engine| engine.partitions_data)))
+        let looks: Vec<_> =
+            topology.nodes.iter().map(|node| (node, app.observed(&node.id))).collect();
+        Some(survival::outlook(
+            cluster,
+            &looks,
+            engine.is_some_and(|engine| engine.partitions_data),
+        ))
     } else {
         leaders::outlook(app, stored, cluster, topology.nodes.iter().collect()).await?
     };
@@ -126,8 +146,13 @@ async fn host_loss(app: &App, stored: &Stored, topology: &Topology, engine: Opti
     })
 }
 
-fn certificates<'a>(app: &App, topology: &'a Topology, engine: Option<&EngineFacts>) -> Vec<(&'a str, NodeCertificate)> {
-    if topology.cluster.setup.attached || !engine.is_some_and(|engine| engine.has_node_certificates) {
+fn certificates<'a>(
+    app: &App,
+    topology: &'a Topology,
+    engine: Option<&EngineFacts>,
+) -> Vec<(&'a str, NodeCertificate)> {
+    if topology.cluster.setup.attached || !engine.is_some_and(|engine| engine.has_node_certificates)
+    {
         return vec![];
     }
     let mut all = Vec::new();
@@ -143,5 +168,10 @@ fn certificates<'a>(app: &App, topology: &'a Topology, engine: Option<&EngineFac
 }
 
 fn overlaps(topology: &Topology) -> Vec<(&str, Time)> {
-    topology.accounts.users.iter().filter_map(|account| Some((account.user.name.as_str(), account.user.old_password_until?))).collect()
+    topology
+        .accounts
+        .users
+        .iter()
+        .filter_map(|account| Some((account.user.name.as_str(), account.user.old_password_until?)))
+        .collect()
 }

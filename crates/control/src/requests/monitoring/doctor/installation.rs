@@ -53,7 +53,12 @@ pub(super) async fn gather(app: &App) -> Result<InstallationFacts> {
     let is_sso_required = settings.as_ref().is_some_and(|settings| settings.required);
     let password_only = if is_sso_required { vec![] } else { password_only(app).await? };
     let sso_failure = settings.and_then(|settings| app.sso_failures.get(&settings.issuer));
-    Ok(InstallationFacts { kit: kit(app).await?, is_on_network: is_on_network(app), password_only, sso_failure })
+    Ok(InstallationFacts {
+        kit: kit(app).await?,
+        is_on_network: is_on_network(app),
+        password_only,
+        sso_failure,
+    })
 }
 
 async fn kit(app: &App) -> Result<Option<KitFacts>> {
@@ -68,7 +73,11 @@ async fn kit(app: &App) -> Result<Option<KitFacts>> {
 /// A public URL counts too: behind a proxy, Mainstay itself listens on loopback.
 fn is_on_network(app: &App) -> bool {
     let listens = app.options.own_addresses.iter().any(|address| !address.ip().is_loopback());
-    let public = app.options.dashboard_url.as_deref().and_then(|url| host::with_port("public_url", host::of_url(url)).ok());
+    let public = app
+        .options
+        .dashboard_url
+        .as_deref()
+        .and_then(|url| host::with_port("public_url", host::of_url(url)).ok());
     listens || public.is_some_and(|(host, _)| !SocketAddress { host, port: 0 }.is_local())
 }
 

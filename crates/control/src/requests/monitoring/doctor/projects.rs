@@ -18,9 +18,15 @@ use mainstay_operations::Tx;
 use mainstay_store::{self as store, storages::StorageRow};
 use std::collections::{HashMap, HashSet};
 
-/// A project without clusters has nothing to lose, and is left out. The default project is not: it holds Mainstay's own backups.
-pub(super) async fn gather(app: &App, census: &Census, projects: Vec<Project>) -> Result<HashMap<ProjectId, ProjectFacts>> {
-    let in_use: HashSet<&ProjectId> = census.staying().map(|topology| &topology.cluster.project).collect();
+/// A project without clusters has nothing to lose, and is left out. The default project is not: it
+/// holds Mainstay's own backups.
+pub(super) async fn gather(
+    app: &App,
+    census: &Census,
+    projects: Vec<Project>,
+) -> Result<HashMap<ProjectId, ProjectFacts>> {
+    let in_use: HashSet<&ProjectId> =
+        census.staying().map(|topology| &topology.cluster.project).collect();
     let mut conn = app.store.read().await?;
     let mut all = HashMap::new();
     for project in projects {
@@ -33,8 +39,12 @@ pub(super) async fn gather(app: &App, census: &Census, projects: Vec<Project>) -
         let facts = ProjectFacts {
             id: project.id.to_string(),
             name: project.name.to_string(),
-            has_off_site_storage: storages.iter().any(|row| place::takes_backups(row) && place::is_offsite(row)),
-            has_notifier: notifiers.iter().any(|notifier| notifier.enabled && notifier.events.wants(NoticeKind::AlertRaised)),
+            has_off_site_storage: storages
+                .iter()
+                .any(|row| place::takes_backups(row) && place::is_offsite(row)),
+            has_notifier: notifiers
+                .iter()
+                .any(|notifier| notifier.enabled && notifier.events.wants(NoticeKind::AlertRaised)),
             kit: kit(&mut conn, saved_at, &storages).await?,
         };
         all.insert(project.id, facts);
@@ -42,7 +52,11 @@ pub(super) async fn gather(app: &App, census: &Census, projects: Vec<Project>) -
     Ok(all)
 }
 
-pub(super) async fn kit(conn: &mut Tx, saved_at: Option<Time>, rows: &[StorageRow]) -> Result<KitFacts> {
+pub(super) async fn kit(
+    conn: &mut Tx,
+    saved_at: Option<Time>,
+    rows: &[StorageRow],
+) -> Result<KitFacts> {
     let mut storages = vec![];
     for row in rows.iter().filter(|row| place::takes_backups(row)) {
         storages.push((row.name.to_string(), kits::changed_at(conn, row, rows).await?));

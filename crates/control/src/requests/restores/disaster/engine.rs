@@ -14,16 +14,27 @@ use mainstay_model::{
 };
 use mainstay_rpc::verbs::CheckEngine;
 
-/// The version to restore with: the cluster's own if it reads the backup and can be had, else the one that made the backup.
-pub(super) async fn provide(app: &App, cluster: &Cluster, backup: &Backup, options: &Options, watcher: &dyn Watcher) -> Result<String> {
+/// The version to restore with: the cluster's own if it reads the backup and can be had, else the
+/// one that made the backup.
+pub(super) async fn provide(
+    app: &App,
+    cluster: &Cluster,
+    backup: &Backup,
+    options: &Options,
+    watcher: &dyn Watcher,
+) -> Result<String> {
     let is_pinned = engines::facts(app, &cluster.engine).await?.is_some_and(|facts| facts.pinned);
     let own = plain(&cluster.version);
     let made = plain(&backup.engine_version);
-    let reads_it = if is_pinned { own == made } else { own.split('.').next() == made.split('.').next() };
+    let reads_it =
+        if is_pinned { own == made } else { own.split('.').next() == made.split('.').next() };
     if reads_it && cluster.version != backup.engine_version {
         match install(app, cluster, &cluster.version, options, watcher).await {
             Ok(version) => return Ok(version),
-            Err(e) => watcher.note(&format!("{} gets version {made}, which made its backup, as {own} is not available: {e}", cluster.name)),
+            Err(e) => watcher.note(&format!(
+                "{} gets version {made}, which made its backup, as {own} is not available: {e}",
+                cluster.name
+            )),
         }
     }
     if let Some(facts) = backup.facts.as_ref().filter(|_| !options.use_installed) {
@@ -33,14 +44,30 @@ pub(super) async fn provide(app: &App, cluster: &Cluster, backup: &Backup, optio
 }
 
 /// Returns the version that is installed then. It is another one only if this one is not.
-async fn install(app: &App, cluster: &Cluster, version: &str, options: &Options, watcher: &dyn Watcher) -> Result<String> {
-    let choose = || engines::choose_for_data(app, &cluster.engine, version, Mode::Single, options.use_installed);
+async fn install(
+    app: &App,
+    cluster: &Cluster,
+    version: &str,
+    options: &Options,
+    watcher: &dyn Watcher,
+) -> Result<String> {
+    let choose = || {
+        engines::choose_for_data(app, &cluster.engine, version, Mode::Single, options.use_installed)
+    };
     let (_, chosen) = match choose().await {
         Err(e) if !options.use_installed && e.install.is_some() => {
-            let ids: Vec<String> = e.install.iter().flat_map(|offer| &offer.builds).map(|build| build.id.clone()).collect();
-            e.install.iter().for_each(|offer| watcher.note(&format!("installing {} for {}", offer.label(), cluster.name)));
+            let ids: Vec<String> = e
+                .install
+                .iter()
+                .flat_map(|offer| &offer.builds)
+                .map(|build| build.id.clone())
+                .collect();
+            e.install.iter().for_each(|offer| {
+                watcher.note(&format!("installing {} for {}", offer.label(), cluster.name))
+            });
             let plan = builds::plan_install(app, &ids, &[]).await?;
-            let operation = builds::install(app, &Actor::mainstay(), &cluster.project, plan).await?;
+            let operation =
+                builds::install(app, &Actor::mainstay(), &cluster.project, plan).await?;
             let hint = "without a network, put an unpacked build into a directory, and add --engine-dir DIR --no-install";
             finish(app, watcher, &operation).await.map_err(|e| e.with_hint(hint))?;
             choose().await?
@@ -48,6 +75,10 @@ async fn install(app: &App, cluster: &Cluster, version: &str, options: &Options,
         chosen => chosen?,
     };
     let is_there = mainstay_model::build::ids(version) == mainstay_model::build::ids(&chosen)
-        && app.agent.look(&CheckEngine { engine: cluster.engine.clone(), version: version.into() }).await.is_ok();
+        && app
+            .agent
+            .look(&CheckEngine { engine: cluster.engine.clone(), version: version.into() })
+            .await
+            .is_ok();
     Ok(if is_there { version.into() } else { chosen })
 }

@@ -10,8 +10,8 @@ use crate::{
     state::backups::offsite,
 };
 use mainstay_model::{
-    ClusterId, OptionalExtension, Result, StorageId, Time, backup::Backup, cluster::Cluster, group::Group, node::Node,
-    restore::RestoreStatus,
+    ClusterId, OptionalExtension, Result, StorageId, Time, backup::Backup, cluster::Cluster,
+    group::Group, node::Node, restore::RestoreStatus,
 };
 use mainstay_operations::Tx;
 use mainstay_store::{self as store, Paging, Store, restores::RestoreFilter, storages::StorageRow};
@@ -60,7 +60,11 @@ impl ClusterPlan {
     /// The name of the storage with the best restore point.
     pub fn storage(&self) -> Option<&str> {
         let (point, backup) = self.best()?;
-        backup.copies.iter().find(|copy| copy.storage == point.storage).map(|copy| copy.storage_name.as_str())
+        backup
+            .copies
+            .iter()
+            .find(|copy| copy.storage == point.storage)
+            .map(|copy| copy.storage_name.as_str())
     }
 
     pub fn is_lost(&self) -> bool {
@@ -69,15 +73,37 @@ impl ClusterPlan {
 }
 
 /// The smallest clusters come first, so that a large one delays no other.
-pub async fn plan(opened: &Store, options: &Options, is_lost: &(dyn Fn(&Node) -> bool + Sync)) -> Result<Vec<ClusterPlan>> {
+pub async fn plan(
+    opened: &Store,
+    options: &Options,
+    is_lost: &(dyn Fn(&Node) -> bool + Sync),
+) -> Result<Vec<ClusterPlan>> {
     let conn = &mut *opened.read().await?;
-    let mut known = Known { gaps: Gaps::load(conn).await?, storages: store::storages::all(conn).await?, options };
-    let is_needed =
-        |id: &StorageId| known.storages.iter().any(|row| row.id == *id && !options.without_storages.contains(&row.name.to_string()));
-    let (unread, skipped) = known.gaps.unread.iter().cloned().partition::<Vec<_>, _>(|unread| is_needed(&unread.storage));
+    let mut known = Known {
+        gaps: Gaps::load(conn).await?,
+        storages: store::storages::all(conn).await?,
+        options,
+    };
+    let is_needed = |id: &StorageId| {
+        known
+            .storages
+            .iter()
+            .any(|row| row.id == *id && !options.without_storages.contains(&row.name.to_string()))
+    };
+    let (unread, skipped) = known
+        .gaps
+        .unread
+        .iter()
+        .cloned()
+        .partition::<Vec<_>, _>(|unread| is_needed(&unread.storage));
     known.gaps.unread = unread;
     let mut readable: Vec<StorageId> = known.storages.iter().map(|row| row.id.clone()).collect();
-    readable.retain(|id| !skipped.iter().chain(&known.gaps.unread).any(|unread| unread.storage == *id && unread.cluster.is_none()));
+    readable.retain(|id| {
+        !skipped
+            .iter()
+            .chain(&known.gaps.unread)
+            .any(|unread| unread.storage == *id && unread.cluster.is_none())
+    });
     let mut all = vec![];
     for cluster in store::clusters::all_alive(conn).await? {
         let nodes = store::nodes::of_cluster(conn, &cluster.id).await?;
@@ -89,7 +115,15 @@ pub async fn plan(opened: &Store, options: &Options, is_lost: &(dyn Fn(&Node) ->
             false => restored_to(conn, &cluster.id).await?.map_or(Action::Leave, Action::Done),
         };
         let project = store::projects::get(conn, &cluster.project).await?.name.to_string();
-        all.push(ClusterPlan { project, cluster, nodes, action, notes: vec![], damage: vec![], inventory });
+        all.push(ClusterPlan {
+            project,
+            cluster,
+            nodes,
+            action,
+            notes: vec![],
+            damage: vec![],
+            inventory,
+        });
     }
     for project in store::projects::list(conn).await? {
         for group in store::groups::list(conn, &project.id).await? {
@@ -97,7 +131,9 @@ pub async fn plan(opened: &Store, options: &Options, is_lost: &(dyn Fn(&Node) ->
         }
     }
     all.iter_mut().filter(|plan| plan.is_lost()).for_each(|plan| known.explain(plan));
-    all.sort_by_key(|plan| (plan.best().and_then(|(_, backup)| backup.data_bytes), plan.cluster.name.to_string()));
+    all.sort_by_key(|plan| {
+        (plan.best().and_then(|(_, backup)| backup.data_bytes), plan.cluster.name.to_string())
+    });
     Ok(all)
 }
 
@@ -109,39 +145,73 @@ struct Known<'a> {
 
 impl Known<'_> {
     /// Why a storage of the cluster could not be read, with its name.
-    async fn unread(&self, conn: &mut Tx, cluster: &Cluster, inventory: &Inventory) -> Result<Option<(String, String)>> {
+    async fn unread(
+        &self,
+        conn: &mut Tx,
+        cluster: &Cluster,
+        inventory: &Inventory,
+    ) -> Result<Option<(String, String)>> {
         let mut used: Vec<StorageId> = cluster.setup.storages.clone();
         used.extend(cluster.log.iter().flat_map(|pitr| pitr.storages.clone()));
-        used.extend(store::schedules::of_cluster(conn, &cluster.id).await?.into_iter().flat_map(|schedule| schedule.storages));
-        used.extend(inventory.backups.iter().flat_map(|backup| &backup.copies).map(|copy| copy.storage.clone()));
+        used.extend(
+            store::schedules::of_cluster(conn, &cluster.id)
+                .await?
+                .into_iter()
+                .flat_map(|schedule| schedule.storages),
+        );
+        used.extend(
+            inventory
+                .backups
+                .iter()
+                .flat_map(|backup| &backup.copies)
+                .map(|copy| copy.storage.clone()),
+        );
         let mut unread = self.gaps.unread.iter();
-        let found = unread.find(|unread| unread.cluster.as_ref().map_or(used.contains(&unread.storage), |id| *id == cluster.id));
-        Ok(found.and_then(|unread| Some((self.storages.iter().find(|row| row.id == unread.storage)?.name.to_string(), unread.why.clone()))))
+        let found = unread.find(|unread| {
+            unread.cluster.as_ref().map_or(used.contains(&unread.storage), |id| *id == cluster.id)
+        });
+        Ok(found.and_then(|unread| {
+            Some((
+                self.storages.iter().find(|row| row.id == unread.storage)?.name.to_string(),
+                unread.why.clone(),
+            ))
+        }))
     }
 
     fn explain(&self, plan: &mut ClusterPlan) {
         let since = plan.best().map(|(_, backup)| backup.created_at);
-        let damage =
-            self.gaps.damage.iter().filter(|damage| damage.cluster == plan.cluster.id && (damage.at.is_none() || damage.at >= since));
+        let damage = self.gaps.damage.iter().filter(|damage| {
+            damage.cluster == plan.cluster.id && (damage.at.is_none() || damage.at >= since)
+        });
         plan.damage = damage.map(|damage| damage.sentence.clone()).collect();
-        plan.notes.extend(plan.best().and_then(|(_, backup)| emptied_by_restore(backup.facts.as_ref()?)));
+        plan.notes
+            .extend(plan.best().and_then(|(_, backup)| emptied_by_restore(backup.facts.as_ref()?)));
         if self.options.until.is_none() {
             plan.notes.extend(plan.inventory.unusable());
         }
     }
 }
 
-fn of_lost(cluster: &Cluster, inventory: &Inventory, unread: Option<(String, String)>, until: Option<Time>) -> Action {
+fn of_lost(
+    cluster: &Cluster,
+    inventory: &Inventory,
+    unread: Option<(String, String)>,
+    until: Option<Time>,
+) -> Action {
     let name = &cluster.name;
     let points = inventory.restore_points(until);
     if cluster.setup.attached {
         return Action::Skip("Mainstay does not run this cluster; to back it up again, repeat its `mainstay cluster attach`".into());
     }
     if cluster.setup.copy.is_some() && points.is_empty() {
-        return Action::Skip(format!("it is a copy without backups of its own; to fill it again: mainstay cluster refresh {name}"));
+        return Action::Skip(format!(
+            "it is a copy without backups of its own; to fill it again: mainstay cluster refresh {name}"
+        ));
     }
     if let Some((storage, why)) = unread {
-        let best = points.first().map_or("no other storage has a backup".into(), |point| format!("others have the data of {}", point.at));
+        let best = points.first().map_or("no other storage has a backup".into(), |point| {
+            format!("others have the data of {}", point.at)
+        });
         return Action::Wait(format!(
             "storage {storage} could not be read, and may have the newest data: {why}. Repeat this command when it works, or add \
              --without-storage {storage}; {best}"
@@ -150,43 +220,73 @@ fn of_lost(cluster: &Cluster, inventory: &Inventory, unread: Option<(String, Str
     if !points.is_empty() {
         return Action::Restore(points);
     }
-    let oldest = inventory.backups.iter().filter(|backup| backup.is_good()).map(Backup::data_as_of).min();
+    let oldest =
+        inventory.backups.iter().filter(|backup| backup.is_good()).map(Backup::data_as_of).min();
     Action::NoBackup(match (oldest, inventory.backups.first()) {
-        (Some(at), _) => format!("its oldest backup is from {at}; repeat this command with a later --until, or without it"),
+        (Some(at), _) => format!(
+            "its oldest backup is from {at}; repeat this command with a later --until, or without it"
+        ),
         (None, Some(Backup { id, .. })) => {
-            format!("it has no good backup; to restore the suspicious one when Mainstay runs: mainstay restore run {id} --to {name}")
+            format!(
+                "it has no good backup; to restore the suspicious one when Mainstay runs: mainstay restore run {id} --to {name}"
+            )
         }
         (None, None) => {
-            format!("no storage has a backup of it; to start it without data when Mainstay runs: mainstay cluster start {name} --empty")
+            format!(
+                "no storage has a backup of it; to start it without data when Mainstay runs: mainstay cluster start {name} --empty"
+            )
         }
     })
 }
 
-/// The time of the data that was last restored to the cluster, if that was after Mainstay's database was recovered.
+/// The time of the data that was last restored to the cluster, if that was after Mainstay's
+/// database was recovered.
 async fn restored_to(conn: &mut Tx, cluster: &ClusterId) -> Result<Option<Time>> {
     let recovered_at = store::kv::get(conn, RECOVERED_AT).await?.as_deref().and_then(Time::parse);
     let filter = RestoreFilter { target: Some(cluster.clone()), ..RestoreFilter::default() };
-    let newest = store::restores::list(conn, &filter, &Paging::default())
-        .await?
-        .items
-        .into_iter()
-        .find(|restore| matches!(restore.status, RestoreStatus::Completed | RestoreStatus::Running));
-    let Some(restore) = newest.filter(|restore| Some(restore.started_at) >= recovered_at) else { return Ok(None) };
+    let newest =
+        store::restores::list(conn, &filter, &Paging::default()).await?.items.into_iter().find(
+            |restore| matches!(restore.status, RestoreStatus::Completed | RestoreStatus::Running),
+        );
+    let Some(restore) = newest.filter(|restore| Some(restore.started_at) >= recovered_at) else {
+        return Ok(None);
+    };
     let backup = store::backups::get(conn, &restore.backup).await.optional()?;
     Ok(restore.until.or(backup.map(|backup| backup.data_as_of())))
 }
 
 /// Gives the lost members of the group the restore point that all members have in common.
-async fn align(conn: &mut Tx, group: &Group, all: &mut [ClusterPlan], until: Option<Time>) -> Result<()> {
-    let mut members: Vec<&mut ClusterPlan> = all.iter_mut().filter(|plan| group.members.contains(&plan.cluster.id)).collect();
-    let inventories: BTreeMap<_, _> = members.iter().map(|plan| (plan.cluster.id.clone(), plan.inventory.clone())).collect();
-    let waiting = members.iter().find(|plan| matches!(plan.action, Action::Wait(_))).map(|plan| plan.cluster.name.clone());
-    let running = members.iter().find(|plan| plan.action == Action::Leave).map(|plan| plan.cluster.name.clone());
-    let restored = members.iter().filter_map(|plan| if let Action::Done(at) = plan.action { Some(at) } else { None }).max();
+async fn align(
+    conn: &mut Tx,
+    group: &Group,
+    all: &mut [ClusterPlan],
+    until: Option<Time>,
+) -> Result<()> {
+    let mut members: Vec<&mut ClusterPlan> =
+        all.iter_mut().filter(|plan| group.members.contains(&plan.cluster.id)).collect();
+    let inventories: BTreeMap<_, _> =
+        members.iter().map(|plan| (plan.cluster.id.clone(), plan.inventory.clone())).collect();
+    let waiting = members
+        .iter()
+        .find(|plan| matches!(plan.action, Action::Wait(_)))
+        .map(|plan| plan.cluster.name.clone());
+    let running = members
+        .iter()
+        .find(|plan| plan.action == Action::Leave)
+        .map(|plan| plan.cluster.name.clone());
+    let restored = members
+        .iter()
+        .filter_map(|plan| if let Action::Done(at) = plan.action { Some(at) } else { None })
+        .max();
     let backups = offsite::group_backups(conn, group).await?;
-    let common = restore_points::consistent(&inventories, &backups, until).filter(|_| running.is_none());
-    // A member that an earlier run restored to another time, or whose choice is damaged, breaks the group.
-    let fits = |plan: &&mut ClusterPlan| match (&plan.action, common.as_ref().and_then(|all| all.get(&plan.cluster.id)?.first())) {
+    let common =
+        restore_points::consistent(&inventories, &backups, until).filter(|_| running.is_none());
+    // A member that an earlier run restored to another time, or whose choice is damaged, breaks the
+    // group.
+    let fits = |plan: &&mut ClusterPlan| match (
+        &plan.action,
+        common.as_ref().and_then(|all| all.get(&plan.cluster.id)?.first()),
+    ) {
         (Action::Done(at), point) => point.is_some_and(|point| point.at == *at),
         _ => true,
     };

@@ -1,4 +1,5 @@
-//! Adapts a recovered database to the new machine, before Mainstay starts with it. Each step can be repeated.
+//! Adapts a recovered database to the new machine, before Mainstay starts with it. Each step can be
+//! repeated.
 
 use crate::{
     plan::storages::place,
@@ -20,15 +21,17 @@ const OLD_ROOT: &str = "lost_storage_root";
 pub async fn note_lost_storages(opened: &Store) -> Result<()> {
     let mut tx = opened.begin_write().await?;
     let rows = store::storages::all(&mut tx).await?;
-    let local = rows.iter().find(|row| row.name.as_str() == DEFAULT).map(place::place_of).transpose()?;
+    let local =
+        rows.iter().find(|row| row.name.as_str() == DEFAULT).map(place::place_of).transpose()?;
     if let Some(root) = local.as_ref().and_then(|local| local.directory()?.parent()) {
         store::kv::put(&mut tx, OLD_ROOT, &root.to_string_lossy()).await?;
     }
     store::commit(tx).await
 }
 
-/// Nothing is written to the storages of the lost data directory any more, and those that are gone are forgotten. `local` is the
-/// directory of the new storage of that name. Returns what was done and what is left to do, a sentence each.
+/// Nothing is written to the storages of the lost data directory any more, and those that are gone
+/// are forgotten. `local` is the directory of the new storage of that name. Returns what was done
+/// and what is left to do, a sentence each.
 pub async fn retire_lost_storages(opened: &Store, local: &Path, now: Time) -> Result<Vec<String>> {
     let mut tx = opened.begin_write().await?;
     let Some(old_root) = store::kv::get(&mut tx, OLD_ROOT).await? else { return Ok(vec![]) };
@@ -38,8 +41,13 @@ pub async fn retire_lost_storages(opened: &Store, local: &Path, now: Time) -> Re
         let place = place::place_of(row)?;
         let Some(dir) = place.directory() else { continue };
         if !dir.starts_with(&old_root) {
-            let advice = format!("mount it and run `mainstay storage repair {0}`, or run `mainstay storage retire {0}`", row.name);
-            sentences.extend((!dir.exists()).then(|| format!("{} of storage {} does not exist; {advice}", dir.display(), row.name)));
+            let advice = format!(
+                "mount it and run `mainstay storage repair {0}`, or run `mainstay storage retire {0}`",
+                row.name
+            );
+            sentences.extend((!dir.exists()).then(|| {
+                format!("{} of storage {} does not exist; {advice}", dir.display(), row.name)
+            }));
             continue;
         }
         let new_local = ensure_local(&mut tx, row, local, now).await?;
@@ -50,7 +58,11 @@ pub async fn retire_lost_storages(opened: &Store, local: &Path, now: Time) -> Re
         if row.id != new_local {
             retire::redirect(&mut tx, row, &new_local).await?;
             match dir.exists() {
-                true => drop(sentences.insert(format!("{} is kept as storage {}, and gets no new backups", dir.display(), row.name))),
+                true => drop(sentences.insert(format!(
+                    "{} is kept as storage {}, and gets no new backups",
+                    dir.display(),
+                    row.name
+                ))),
                 false => retire::delete(&mut tx, &row.id).await?,
             }
         }
@@ -59,11 +71,17 @@ pub async fn retire_lost_storages(opened: &Store, local: &Path, now: Time) -> Re
 }
 
 /// The storage `local` of the same project. Mainstay corrects its directory when it starts.
-async fn ensure_local(tx: &mut Tx, beside: &StorageRow, dir: &Path, now: Time) -> Result<StorageId> {
+async fn ensure_local(
+    tx: &mut Tx,
+    beside: &StorageRow,
+    dir: &Path,
+    now: Time,
+) -> Result<StorageId> {
     if let Some(known) = store::storages::by_name(tx, &beside.project, DEFAULT).await.optional()? {
         return Ok(known.id);
     }
-    let row = storages::row(&beside.project, DEFAULT, &Place::Local { path: dir.into() }, None, now)?;
+    let row =
+        storages::row(&beside.project, DEFAULT, &Place::Local { path: dir.into() }, None, now)?;
     store::storages::insert(tx, &row).await.map(|()| row.id)
 }
 
@@ -84,12 +102,20 @@ pub struct Addresses {
 
 pub async fn addresses(opened: &Store) -> Result<Addresses> {
     let mut conn = opened.read().await?;
-    let host = store::hosts::all(&mut conn).await?.into_iter().find(|host| host.member.is_none()).and_then(|first| first.address);
+    let host = store::hosts::all(&mut conn)
+        .await?
+        .into_iter()
+        .find(|host| host.member.is_none())
+        .and_then(|first| first.address);
     let mut endpoints = BTreeSet::new();
     for mut cluster in store::clusters::all_alive(&mut conn).await? {
-        endpoints.extend(endpoint_hosts(&mut cluster).filter_map(|host| host.parse::<IpAddr>().ok()));
+        endpoints
+            .extend(endpoint_hosts(&mut cluster).filter_map(|host| host.parse::<IpAddr>().ok()));
     }
-    endpoints.retain(|ip| !ip.is_unspecified() && !matches!(ip, IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[1] >= 64));
+    endpoints.retain(|ip| {
+        !ip.is_unspecified()
+            && !matches!(ip, IpAddr::V4(ip) if ip.is_loopback() && ip.octets()[1] >= 64)
+    });
     Ok(Addresses { host, endpoints })
 }
 
@@ -97,7 +123,9 @@ pub async fn addresses(opened: &Store) -> Result<Addresses> {
 pub async fn move_endpoints(opened: &Store, from: IpAddr, to: IpAddr) -> Result<()> {
     let mut tx = opened.begin_write().await?;
     for mut cluster in store::clusters::all_alive(&mut tx).await? {
-        endpoint_hosts(&mut cluster).filter(|host| host.parse() == Ok(from)).for_each(|host| *host = to.to_string());
+        endpoint_hosts(&mut cluster)
+            .filter(|host| host.parse() == Ok(from))
+            .for_each(|host| *host = to.to_string());
         store::clusters::update(&mut tx, &cluster).await?;
     }
     store::commit(tx).await
@@ -108,10 +136,13 @@ fn endpoint_hosts(cluster: &mut Cluster) -> impl Iterator<Item = &mut String> {
     let is_own = !cluster.setup.attached;
     let pooled = cluster.setup.pooling.iter_mut().map(|pooling| &mut pooling.route.listen);
     let all = std::iter::once(&mut cluster.read_write).chain(&mut cluster.read_only).chain(pooled);
-    all.chain(cluster.setup.node_endpoints.values_mut()).filter(move |_| is_own).map(|address| &mut address.host)
+    all.chain(cluster.setup.node_endpoints.values_mut())
+        .filter(move |_| is_own)
+        .map(|address| &mut address.host)
 }
 
-/// For a rehearsal: only the off-site storages are left, and no other host. Call it before the database is reconciled.
+/// For a rehearsal: only the off-site storages are left, and no other host. Call it before the
+/// database is reconciled.
 pub async fn isolate(opened: &Store) -> Result<()> {
     let mut tx = opened.begin_write().await?;
     for row in store::storages::all(&mut tx).await?.iter().filter(|row| !place::is_offsite(row)) {

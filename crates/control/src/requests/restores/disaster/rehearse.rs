@@ -1,4 +1,5 @@
-//! Restores each cluster of a recovered database into a temporary instance without network access, and checks it there.
+//! Restores each cluster of a recovered database into a temporary instance without network access,
+//! and checks it there.
 
 use super::{
     Options, Watcher, engine, finish,
@@ -20,8 +21,14 @@ use mainstay_operations::Lock;
 use mainstay_store::{self as store, Paging};
 use std::time::Instant;
 
-/// The app must have a database that was [isolated](super::prepare::isolate), a runner, and no tasks.
-pub async fn all(app: &App, options: &Options, started_at: Time, watcher: &dyn Watcher) -> Result<Vec<RehearsedCluster>> {
+/// The app must have a database that was [isolated](super::prepare::isolate), a runner, and no
+/// tasks.
+pub async fn all(
+    app: &App,
+    options: &Options,
+    started_at: Time,
+    watcher: &dyn Watcher,
+) -> Result<Vec<RehearsedCluster>> {
     let has_borg_wal = leave_out_growing_wal(app).await?;
     let mut results = vec![];
     for plan in plan::plan(&app.store, options, &|_| true).await? {
@@ -34,15 +41,31 @@ pub async fn all(app: &App, options: &Options, started_at: Time, watcher: &dyn W
             let began = Instant::now();
             let tested = test(app, &plan.cluster, (point, backup), options, watcher).await;
             result.seconds = Some(began.elapsed().as_secs_f64());
-            let tests = store::drills::list(&mut *app.store.read().await?, &plan.cluster.id, &Paging::default()).await?.items;
-            result.checks = tests.into_iter().next().filter(|test| test.at >= started_at).map(|test| test.checks).unwrap_or_default();
+            let tests = store::drills::list(
+                &mut *app.store.read().await?,
+                &plan.cluster.id,
+                &Paging::default(),
+            )
+            .await?
+            .items;
+            result.checks = tests
+                .into_iter()
+                .next()
+                .filter(|test| test.at >= started_at)
+                .map(|test| test.checks)
+                .unwrap_or_default();
             result.reason = tested.err().map(|e| e.to_string());
             if result.reason.is_none() && !plan.damage.is_empty() {
-                result.reason = Some(format!("{}; the data of {} could be restored", plan.damage.join("; "), point.at));
+                result.reason = Some(format!(
+                    "{}; the data of {} could be restored",
+                    plan.damage.join("; "),
+                    point.at
+                ));
             }
             if result.reason.is_none() {
                 (result.result, result.data_as_of) = (RehearsalResult::Passed, Some(point.at));
-                result.loss_seconds = Some(options.until.unwrap_or(started_at).seconds_since(point.at).max(0.0));
+                result.loss_seconds =
+                    Some(options.until.unwrap_or(started_at).seconds_since(point.at).max(0.0));
             }
         }
         results.push(result);
@@ -52,16 +75,30 @@ pub async fn all(app: &App, options: &Options, started_at: Time, watcher: &dyn W
 }
 
 fn not_tried(plan: &ClusterPlan) -> RehearsedCluster {
-    let no_backup = || [&["no off-site storage has a good backup of it".to_string()], plan.damage.as_slice()].concat().join("; ");
+    let no_backup = || {
+        [&["no off-site storage has a good backup of it".to_string()], plan.damage.as_slice()]
+            .concat()
+            .join("; ")
+    };
     let (result, reason) = match &plan.action {
-        Action::Skip(_) if plan.cluster.setup.attached => (RehearsalResult::Skipped, Some("Mainstay does not run this cluster".into())),
-        Action::Skip(_) => (RehearsalResult::Skipped, Some("it is a copy without backups of its own".into())),
+        Action::Skip(_) if plan.cluster.setup.attached => {
+            (RehearsalResult::Skipped, Some("Mainstay does not run this cluster".into()))
+        }
+        Action::Skip(_) => {
+            (RehearsalResult::Skipped, Some("it is a copy without backups of its own".into()))
+        }
         Action::NoBackup(_) => (RehearsalResult::Failed, Some(no_backup())),
         Action::Wait(why) => (RehearsalResult::Failed, Some(why.clone())),
         Action::Restore(_) | Action::Done(_) | Action::Leave => (RehearsalResult::Failed, None),
     };
     let backup = plan.best().map(|(_, backup)| backup.id.to_string());
-    RehearsedCluster { result, reason, backup, notes: plan.notes.clone(), ..failed(plan.project.clone(), &plan.cluster) }
+    RehearsedCluster {
+        result,
+        reason,
+        backup,
+        notes: plan.notes.clone(),
+        ..failed(plan.project.clone(), &plan.cluster)
+    }
 }
 
 pub(crate) fn failed(project: String, cluster: &Cluster) -> RehearsedCluster {
@@ -80,8 +117,8 @@ pub(crate) fn failed(project: String, cluster: &Cluster) -> RehearsedCluster {
     }
 }
 
-/// The newest part of a WAL archive is deleted when a longer one replaces it, and unlike restic, Borg cannot read a deleted archive.
-/// Returns the clusters concerned.
+/// The newest part of a WAL archive is deleted when a longer one replaces it, and unlike restic,
+/// Borg cannot read a deleted archive. Returns the clusters concerned.
 async fn leave_out_growing_wal(app: &App) -> Result<Vec<mainstay_model::ClusterId>> {
     let mut tx = app.store.begin_write().await?;
     let mut clusters = vec![];
@@ -89,10 +126,16 @@ async fn leave_out_growing_wal(app: &App) -> Result<Vec<mainstay_model::ClusterI
         for cluster in store::log::clusters_in(&mut tx, &row.id).await? {
             let mut parts = store::log::parts(&mut tx, &cluster).await?;
             parts.retain(|part| part.storage == row.id);
-            let Some(newest) = parts.iter().max_by_key(|part| part.until).filter(|part| !archive_wal::is_grown(part, app.now())) else {
+            let Some(newest) = parts
+                .iter()
+                .max_by_key(|part| part.until)
+                .filter(|part| !archive_wal::is_grown(part, app.now()))
+            else {
                 continue;
             };
-            for part in parts.iter().filter(|part| part.line == newest.line && part.from == newest.from) {
+            for part in
+                parts.iter().filter(|part| part.line == newest.line && part.from == newest.from)
+            {
                 store::log::remove_part(&mut tx, &part.id).await?;
             }
             clusters.push(cluster);
@@ -114,7 +157,11 @@ async fn test(
     store::backups::update(&mut tx, &Backup { engine_version, ..row }).await?;
     store::log::remove_archive(&mut tx, &cluster.id).await?;
     store::commit(tx).await?;
-    let copy = backup.copies.iter().find(|copy| copy.storage == point.storage).ok_or_else(|| Error::internal("the copy is not listed"))?;
+    let copy = backup
+        .copies
+        .iter()
+        .find(|copy| copy.storage == point.storage)
+        .ok_or_else(|| Error::internal("the copy is not listed"))?;
     let state = restore_test::State {
         backup: backup.id.clone(),
         node: NodeId::new(),
@@ -123,7 +170,13 @@ async fn test(
         until: point.replays_wal.then_some(point.at),
         storage: Some((copy.storage.clone(), copy.storage_name.clone())),
     };
-    let subject = submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
-    let submit = submit::submission::<restore_test::Drill>(&state, Some(subject), Lock::Exclusive, &Actor::mainstay().name)?;
+    let subject =
+        submit::subject_of(&backup.project, backup.cluster_name.as_str(), backup.id.as_str());
+    let submit = submit::submission::<restore_test::Drill>(
+        &state,
+        Some(subject),
+        Lock::Exclusive,
+        &Actor::mainstay().name,
+    )?;
     finish(app, watcher, &app.runner.submit(submit).await?).await
 }

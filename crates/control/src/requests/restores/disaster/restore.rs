@@ -88,7 +88,10 @@ pub async fn all(
         recovery.continue_restore(cluster).await?;
     }
     let deadline = Instant::now() + SETTLE_WITHIN;
-    let is_awaited = |node: &Node| app.agent.is_silent(node.host.as_ref()) && silent_hosts.iter().all(|host| host.key() != node.host);
+    let is_awaited = |node: &Node| {
+        app.agent.is_silent(node.host.as_ref())
+            && silent_hosts.iter().all(|host| host.key() != node.host)
+    };
     let mut plans = recovery.plan().await?;
     while plans.iter().flat_map(|plan| &plan.nodes).any(is_awaited) && Instant::now() < deadline {
         sleep(POLL).await;
@@ -104,16 +107,20 @@ pub async fn all(
 }
 
 impl Recovery<'_> {
-    /// Finishes a restore that an earlier run began. If it fails, the cluster is restored anew, or reported as failed.
+    /// Finishes a restore that an earlier run began. If it fails, the cluster is restored anew, or
+    /// reported as failed.
     async fn continue_restore(&self, cluster: &Cluster) -> Result<()> {
         let holder = self.app.runner.holder(cluster.id.as_str()).await?;
-        let Some(restore) = holder.filter(|holder| holder.kind == RestoreInPlace::KIND) else { return Ok(()) };
+        let Some(restore) = holder.filter(|holder| holder.kind == RestoreInPlace::KIND) else {
+            return Ok(());
+        };
         self.watcher.note(&format!("continuing the restore of {}", cluster.name));
         if restore.status == Status::Stuck {
             self.app.runner.retry(&restore.id, &Actor::mainstay().name).await?;
         }
         if let Err(e) = finish(self.app, self.watcher, &restore.id).await {
-            self.watcher.note(&format!("warning: the interrupted restore of {} failed: {e}", cluster.name));
+            self.watcher
+                .note(&format!("warning: the interrupted restore of {} failed: {e}", cluster.name));
         }
         Ok(())
     }
@@ -124,20 +131,24 @@ impl Recovery<'_> {
         for cluster in clusters {
             probe::look(self.app, &topology::load(self.app, &cluster.id).await?).await?;
         }
-        plan::plan(&self.app.store, self.options, &|node| self.app.observed(&node.id).has_no_data()).await
+        plan::plan(&self.app.store, self.options, &|node| self.app.observed(&node.id).has_no_data())
+            .await
     }
 
     async fn recover(&self, plan: &ClusterPlan) -> ClusterResult {
         let mut notes = [plan.damage.clone(), plan.notes.clone()].concat();
         let failed = |e: Error| (Outcome::Failed, None, Some(e.to_string()));
         let (result, data_as_of, reason) = match &plan.action {
-            Action::Restore(_) => self.restore(plan, &mut notes).await.map_or_else(failed, |at| (Outcome::Restored, Some(at), None)),
+            Action::Restore(_) => self
+                .restore(plan, &mut notes)
+                .await
+                .map_or_else(failed, |at| (Outcome::Restored, Some(at), None)),
             Action::Done(at) => survivors::check(self.app, plan, self.watcher, &mut notes)
                 .await
                 .map_or_else(failed, |()| (Outcome::Restored, Some(*at), None)),
-            Action::Leave => {
-                survivors::check(self.app, plan, self.watcher, &mut notes).await.map_or_else(failed, |()| (Outcome::LeftAlone, None, None))
-            }
+            Action::Leave => survivors::check(self.app, plan, self.watcher, &mut notes)
+                .await
+                .map_or_else(failed, |()| (Outcome::LeftAlone, None, None)),
             Action::Skip(why) => (Outcome::Skipped, None, Some(why.clone())),
             Action::NoBackup(why) | Action::Wait(why) => (Outcome::Failed, None, Some(why.clone())),
         };
@@ -149,23 +160,36 @@ impl Recovery<'_> {
         ClusterResult { project, cluster, engine, result, data_as_of, endpoint, reason, notes }
     }
 
-    /// Other ways to the same time are tried at once. Less data than the plan has shown needs a new plan.
+    /// Other ways to the same time are tried at once. Less data than the plan has shown needs a new
+    /// plan.
     async fn restore(&self, plan: &ClusterPlan, notes: &mut Vec<String>) -> Result<Time> {
         let mut plan = plan.clone();
         let mut tried = vec![];
-        let mut point = plan.best().ok_or_else(|| Error::internal("the plan has no restore point"))?.0.clone();
+        let mut point =
+            plan.best().ok_or_else(|| Error::internal("the plan has no restore point"))?.0.clone();
         loop {
             let Err(e) = self.restore_to(&plan, &point).await else { break };
-            if !matches!(e.kind, Kind::Integrity | Kind::NotFound) && !matches!(e.code, ErrorCode::NoReadableCopy | ErrorCode::LogMissing) {
+            if !matches!(e.kind, Kind::Integrity | Kind::NotFound)
+                && !matches!(e.code, ErrorCode::NoReadableCopy | ErrorCode::LogMissing)
+            {
                 return Err(e.with_hint("when that is mended, repeat this command"));
             }
-            self.watcher.note(&format!("warning: {e}; searching for damage in the backups of {}", plan.cluster.name));
+            self.watcher.note(&format!(
+                "warning: {e}; searching for damage in the backups of {}",
+                plan.cluster.name
+            ));
             if let Err(unchecked) = self.scrub(&plan.cluster.id, &point).await {
                 return Err(e.with_hint(format!("the storage could not be checked ({unchecked}); when it works, repeat this command")));
             }
             tried.push(point.clone());
-            plan = self.plan().await?.into_iter().find(|new| new.cluster.id == plan.cluster.id).ok_or(e.clone())?;
-            let left = if let Action::Restore(points) = &plan.action { points.as_slice() } else { &[] };
+            plan = self
+                .plan()
+                .await?
+                .into_iter()
+                .find(|new| new.cluster.id == plan.cluster.id)
+                .ok_or(e.clone())?;
+            let left =
+                if let Action::Restore(points) = &plan.action { points.as_slice() } else { &[] };
             match left.iter().find(|next| !tried.contains(next)) {
                 Some(next) if next.at >= point.at => point = next.clone(),
                 next => return Err(e.with_hint(what_is_left(&plan, next, left.first()))),
@@ -179,7 +203,8 @@ impl Recovery<'_> {
     async fn restore_to(&self, plan: &ClusterPlan, point: &RestorePoint) -> Result<()> {
         let app = self.app;
         let cluster = &plan.cluster;
-        let backup = plan.backup(point).ok_or_else(|| Error::not_found("backup", point.backup.as_str()))?;
+        let backup =
+            plan.backup(point).ok_or_else(|| Error::not_found("backup", point.backup.as_str()))?;
         let version = engine::provide(app, cluster, backup, self.options, self.watcher).await?;
         wait_until_free(app, &cluster.id).await?;
         let mut tx = app.store.begin_write().await?;
@@ -196,7 +221,8 @@ impl Recovery<'_> {
         };
         self.watcher.note(&format!("restoring {} to {}", cluster.name, point.at));
         let planned = restores::plan(app, &cluster.project, &request).await?;
-        let (_, operation) = restores::start(app, &Actor::mainstay(), &cluster.project, planned).await?;
+        let (_, operation) =
+            restores::start(app, &Actor::mainstay(), &cluster.project, planned).await?;
         finish(app, self.watcher, &operation).await
     }
 
@@ -204,7 +230,11 @@ impl Recovery<'_> {
     async fn scrub(&self, cluster: &ClusterId, point: &RestorePoint) -> Result<()> {
         let scrub = Scrub::new(self.app, cluster, &point.storage, Which::Good, Depth::Data).await?;
         let id = mainstay_model::OperationId::new();
-        let scrubbed = self.app.agent.perform(id.as_str(), self.app.now().micros(), &scrub.verb, |_| {}).await?;
+        let scrubbed = self
+            .app
+            .agent
+            .perform(id.as_str(), self.app.now().micros(), &scrub.verb, |_| {})
+            .await?;
         scrub.record(self.app, &scrubbed).await
     }
 
@@ -214,13 +244,26 @@ impl Recovery<'_> {
         let by = Actor::mainstay();
         let cluster = store::clusters::get(&mut *app.store.read().await?, &before.id).await?;
         if before.wanted == Wanted::Stopped {
-            let stop = async { finish(app, self.watcher, &requests::clusters::stop(app, &by, &cluster).await?).await };
-            return stop.await.map_err(|e| e.context("it was stopped before the loss, and runs now"));
+            let stop = async {
+                finish(app, self.watcher, &requests::clusters::stop(app, &by, &cluster).await?)
+                    .await
+            };
+            return stop
+                .await
+                .map_err(|e| e.context("it was stopped before the loss, and runs now"));
         }
         if cluster.log.is_none() {
             let mut tx = app.store.begin_write().await?;
-            let backup = requests::clusters::storages::first_backup(app, &mut tx, &cluster, "first backup after a recovery".into()).await?;
-            child_backup::begin(app, &mut tx, &cluster, &backup, &by.name).await.map_err(|e| e.context("no new backup was started"))?;
+            let backup = requests::clusters::storages::first_backup(
+                app,
+                &mut tx,
+                &cluster,
+                "first backup after a recovery".into(),
+            )
+            .await?;
+            child_backup::begin(app, &mut tx, &cluster, &backup, &by.name)
+                .await
+                .map_err(|e| e.context("no new backup was started"))?;
             store::commit(tx).await?;
             app.runner.wake();
         }
@@ -228,14 +271,26 @@ impl Recovery<'_> {
     }
 }
 
-/// `next` is the best restore point that was not tried, and `chosen` the one that the next run would take.
-fn what_is_left(plan: &ClusterPlan, next: Option<&RestorePoint>, chosen: Option<&RestorePoint>) -> String {
+/// `next` is the best restore point that was not tried, and `chosen` the one that the next run
+/// would take.
+fn what_is_left(
+    plan: &ClusterPlan,
+    next: Option<&RestorePoint>,
+    chosen: Option<&RestorePoint>,
+) -> String {
     let Some(next) = next else {
         return format!(
             "no other backup is left; to start without data when Mainstay runs: mainstay cluster start {} --empty",
             plan.cluster.name
         );
     };
-    let flag = if chosen == Some(next) { String::new() } else { format!(" with --until {}", next.at.for_flag()) };
-    format!("the best that is left is the data of {}; to restore it, repeat this command{flag}", next.at)
+    let flag = if chosen == Some(next) {
+        String::new()
+    } else {
+        format!(" with --until {}", next.at.for_flag())
+    };
+    format!(
+        "the best that is left is the data of {}; to restore it, repeat this command{flag}",
+        next.at
+    )
 }

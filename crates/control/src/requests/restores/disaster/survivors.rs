@@ -1,4 +1,5 @@
-//! Clusters that have kept their data on other hosts. None is restored: they only get back the nodes that were on the lost disk.
+//! Clusters that have kept their data on other hosts. None is restored: they only get back the
+//! nodes that were on the lost disk.
 
 use super::{Watcher, finish, plan::ClusterPlan, wait_until_free};
 use crate::{
@@ -14,30 +15,55 @@ use mainstay_store as store;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a cluster may take to serve. A failover that has happened meanwhile is recorded within seconds.
+/// How long a cluster may take to serve. A failover that has happened meanwhile is recorded within
+/// seconds.
 const SERVES_WITHIN: Duration = Duration::from_secs(60);
 const FAILOVER_WITHIN: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(500);
 
 /// An error unless the cluster serves, or is meant to be stopped.
-pub(super) async fn check(app: &App, plan: &ClusterPlan, watcher: &dyn Watcher, notes: &mut Vec<String>) -> Result<()> {
+pub(super) async fn check(
+    app: &App,
+    plan: &ClusterPlan,
+    watcher: &dyn Watcher,
+    notes: &mut Vec<String>,
+) -> Result<()> {
     let began = Instant::now();
     let view = loop {
         let row = store::clusters::get(&mut *app.store.read().await?, &plan.cluster.id).await?;
         let view = requests::clusters::show(app, &row).await?;
-        let lacks_primary = lost_nodes(app, &view).any(|node| view.cluster.depends_on(&node.id)) && !row.is_multi_primary();
+        let lacks_primary = lost_nodes(app, &view).any(|node| view.cluster.depends_on(&node.id))
+            && !row.is_multi_primary();
         match view.status {
             ClusterStatus::Stopped => return Ok(()),
             ClusterStatus::Running | ClusterStatus::Degraded if !lacks_primary => break view,
             _ if began.elapsed() > SERVES_WITHIN => return Err(not_serving(&view)),
             _ => {}
         }
-        match best_candidate(app, plan, &view).filter(|_| lacks_primary && began.elapsed() > FAILOVER_WITHIN) {
+        match best_candidate(app, plan, &view)
+            .filter(|_| lacks_primary && began.elapsed() > FAILOVER_WITHIN)
+        {
             Some(candidate) => {
-                watcher.note(&format!("promoting {}, as the primary of {} is lost", candidate.name, row.name));
+                watcher.note(&format!(
+                    "promoting {}, as the primary of {} is lost",
+                    candidate.name, row.name
+                ));
                 let by = Actor::mainstay();
-                run(app, &row, watcher, || requests::nodes::promote(app, &by, &row, &candidate.name, true, Some(&candidate.name))).await?;
-                notes.push(format!("{} was promoted; writes that had not reached it are lost with the old primary", candidate.name));
+                run(app, &row, watcher, || {
+                    requests::nodes::promote(
+                        app,
+                        &by,
+                        &row,
+                        &candidate.name,
+                        true,
+                        Some(&candidate.name),
+                    )
+                })
+                .await?;
+                notes.push(format!(
+                    "{} was promoted; writes that had not reached it are lost with the old primary",
+                    candidate.name
+                ));
             }
             None => sleep(POLL).await,
         }
@@ -48,10 +74,16 @@ pub(super) async fn check(app: &App, plan: &ClusterPlan, watcher: &dyn Watcher, 
         let listed = names.join(", ");
         let by = Actor::mainstay();
         watcher.note(&format!("rebuilding {listed}"));
-        let rebuilt = run(app, cluster, watcher, || requests::nodes::resync(app, &by, cluster, &names, Some(cluster.name.as_str()))).await;
+        let rebuilt = run(app, cluster, watcher, || {
+            requests::nodes::resync(app, &by, cluster, &names, Some(cluster.name.as_str()))
+        })
+        .await;
         notes.push(match rebuilt {
             Ok(()) => format!("{listed} got a new copy of the data"),
-            Err(e) => format!("{listed} could not be rebuilt ({e}); {}", mainstay_model::remedy::hint(cluster.name.as_str())),
+            Err(e) => format!(
+                "{listed} could not be rebuilt ({e}); {}",
+                mainstay_model::remedy::hint(cluster.name.as_str())
+            ),
         });
     }
     Ok(())
@@ -61,7 +93,8 @@ fn lost_nodes<'a>(app: &'a App, view: &'a ClusterView) -> impl Iterator<Item = &
     view.nodes.iter().map(|node| &node.node).filter(|node| app.observed(&node.id).has_no_data())
 }
 
-/// The replica with the most data, if all nodes with data answer as replicas, and it has everything that the storages have.
+/// The replica with the most data, if all nodes with data answer as replicas, and it has everything
+/// that the storages have.
 fn best_candidate<'a>(app: &App, plan: &ClusterPlan, view: &'a ClusterView) -> Option<&'a Node> {
     if !view.cluster.auto_failover || view.cluster.has_own_failover() {
         return None;
@@ -74,10 +107,20 @@ fn best_candidate<'a>(app: &App, plan: &ClusterPlan, view: &'a ClusterView) -> O
         }
     }
     let (node, position) = positions.into_iter().max_by_key(|(_, position)| position.bytes)?;
-    let archived = plan.inventory.parts.iter().max_by_key(|part| part.until).map(|part| (part.until, &part.history, part.to));
-    let backups = plan.inventory.backups.iter().filter_map(|backup| Some((backup.data_as_of(), backup.facts.as_ref()?.stop.as_ref()?)));
+    let archived = plan
+        .inventory
+        .parts
+        .iter()
+        .max_by_key(|part| part.until)
+        .map(|part| (part.until, &part.history, part.to));
+    let backups =
+        plan.inventory.backups.iter().filter_map(|backup| {
+            Some((backup.data_as_of(), backup.facts.as_ref()?.stop.as_ref()?))
+        });
     let stored = backups.map(|(at, stop)| (at, &stop.history, stop.bytes)).chain(archived).max();
-    stored.is_none_or(|(_, history, bytes)| *history == position.history && bytes <= position.bytes).then_some(node)
+    stored
+        .is_none_or(|(_, history, bytes)| *history == position.history && bytes <= position.bytes)
+        .then_some(node)
 }
 
 fn not_serving(view: &ClusterView) -> Error {
@@ -90,7 +133,8 @@ fn not_serving(view: &ClusterView) -> Error {
     Error::conflict(ErrorCode::NoPrimary, why)
 }
 
-/// Mainstay's tasks may begin another operation on the cluster at any time, so a refusal is tried again.
+/// Mainstay's tasks may begin another operation on the cluster at any time, so a refusal is tried
+/// again.
 async fn run<F: Future<Output = Result<OperationId>>>(
     app: &App,
     cluster: &Cluster,

@@ -23,7 +23,8 @@ use std::collections::HashSet;
 /// Checks what a snapshot says about itself.
 pub type Believe = fn(&Snapshot, Result<Described>, &ClusterId, Time) -> FoundBackup;
 
-/// Searches every storage with data of a cluster. Storages that do not respond are named in the result.
+/// Searches every storage with data of a cluster. Storages that do not respond are named in the
+/// result.
 pub(crate) async fn all(
     opened: &Store,
     storages: &dyn Storages,
@@ -34,16 +35,23 @@ pub(crate) async fn all(
 ) -> Result<()> {
     let clusters = store::clusters::all_alive(&mut *opened.read().await?).await?;
     for cluster in &clusters {
-        let at = (path(&mut *opened.read().await?, &cluster.project, &cluster.id).await?, cluster.id.clone());
+        let at = (
+            path(&mut *opened.read().await?, &cluster.project, &cluster.id).await?,
+            cluster.id.clone(),
+        );
         for (id, _) in seen.iter().filter(|(_, lying)| lying.contains(&at)) {
             let row = store::storages::get(&mut *opened.read().await?, id).await?;
             let found = match open(opened, storages, &cluster.id, &row).await {
-                Ok(Some(storage)) => unlisted(opened, storage.as_ref(), cluster, &row, believe, now, settled).await,
+                Ok(Some(storage)) => {
+                    unlisted(opened, storage.as_ref(), cluster, &row, believe, now, settled).await
+                }
                 Ok(None) => Ok(vec![]),
                 Err(e) => Err(e),
             };
             match found {
-                Ok(found) => settled.found_backups += take(opened, cluster, &row, found, now).await?,
+                Ok(found) => {
+                    settled.found_backups += take(opened, cluster, &row, found, now).await?
+                }
                 Err(e) => settled.note_unread(&row, Some(cluster), e),
             }
         }
@@ -51,7 +59,8 @@ pub(crate) async fn all(
     Ok(())
 }
 
-/// Backups in the storage that are not listed as good copies, oldest first. Deleted backups stay deleted.
+/// Backups in the storage that are not listed as good copies, oldest first. Deleted backups stay
+/// deleted.
 async fn unlisted(
     opened: &Store,
     storage: &dyn Storage,
@@ -63,16 +72,29 @@ async fn unlisted(
 ) -> Result<Vec<(BackupKind, FoundBackup)>> {
     let mut tx = opened.begin_write().await?;
     let known = store::backups::of_cluster(&mut tx, &cluster.id).await?;
-    let given_up: HashSet<BackupId> = undeletable::backups(&mut tx, &cluster.id).await?.into_iter().collect();
+    let given_up: HashSet<BackupId> =
+        undeletable::backups(&mut tx, &cluster.id).await?.into_iter().collect();
     drop(tx);
-    let settled = |b: &Backup| b.copies.iter().any(|c| c.storage == row.id && (c.is_good() || c.is_let_go()));
+    let settled =
+        |b: &Backup| b.copies.iter().any(|c| c.storage == row.id && (c.is_good() || c.is_let_go()));
     let gone = |b: &Backup| matches!(b.status, BackupStatus::Deleting | BackupStatus::Expired);
     let mut found = vec![];
     let Listing { snapshots: listed, damaged } = storage.listing().await?;
-    damaged.iter().for_each(|e| result.note_damage(row, &cluster.id, None, "a backup or a part of the WAL archive", &e.message));
+    damaged.iter().for_each(|e| {
+        result.note_damage(
+            row,
+            &cluster.id,
+            None,
+            "a backup or a part of the WAL archive",
+            &e.message,
+        )
+    });
     let mut tests = tested::found_in(storage, &listed, &cluster.id).await;
     for snapshot in listed {
-        let Ok(kind) = serde_json::from_value::<BackupKind>(snapshot.label.kind.clone().into()) else { continue };
+        let Ok(kind) = serde_json::from_value::<BackupKind>(snapshot.label.kind.clone().into())
+        else {
+            continue;
+        };
         let id = &snapshot.label.backup;
         if given_up.contains(id) || known.iter().any(|b| &b.id == id && (settled(b) || gone(b))) {
             continue;
@@ -83,28 +105,42 @@ async fn unlisted(
         };
         match &backup.error {
             None => found.push((kind, FoundBackup { tested: tests.remove(id), ..backup })),
-            Some(why) => result.note_damage(row, &cluster.id, Some(backup.created_at), &format!("backup {id}"), why),
+            Some(why) => result.note_damage(
+                row,
+                &cluster.id,
+                Some(backup.created_at),
+                &format!("backup {id}"),
+                why,
+            ),
         }
     }
     Ok(found)
 }
 
-async fn take(opened: &Store, cluster: &Cluster, row: &StorageRow, found: Vec<(BackupKind, FoundBackup)>, now: Time) -> Result<u64> {
+async fn take(
+    opened: &Store,
+    cluster: &Cluster,
+    row: &StorageRow,
+    found: Vec<(BackupKind, FoundBackup)>,
+    now: Time,
+) -> Result<u64> {
     let mut new = 0;
     let mut tx = opened.begin_write().await?;
     for (kind, found) in found {
         let fresh = backups::adopted(found.created_at, cluster, kind, &found, row);
-        let (mut backup, known) = match store::backups::get(&mut tx, &found.backup).await.optional()? {
-            Some(known) => (known, true),
-            None => (fresh.clone(), false),
-        };
+        let (mut backup, known) =
+            match store::backups::get(&mut tx, &found.backup).await.optional()? {
+                Some(known) => (known, true),
+                None => (fresh.clone(), false),
+            };
         // Unless a copy in another storage has already completed it.
         new += u64::from(!backup.is_restorable() || !known);
         let was_good = known && backup.is_good();
         backup.copies.retain(|c: &Copy| c.storage != row.id);
         backup.copies.extend(fresh.copies);
         if !was_good {
-            (backup.data_bytes, backup.facts, backup.engine_version) = (fresh.data_bytes, fresh.facts, fresh.engine_version);
+            (backup.data_bytes, backup.facts, backup.engine_version) =
+                (fresh.data_bytes, fresh.facts, fresh.engine_version);
             backup.finished_at = Some(now);
             let why = "found in its storage when Mainstay's own database was recovered; it had been verified when it was made";
             backup.checks.retain(Check::failed);
@@ -112,19 +148,29 @@ async fn take(opened: &Store, cluster: &Cluster, row: &StorageRow, found: Vec<(B
                 let doubt = doubt(&mut tx, cluster, &backup, found.tested.as_ref()).await?;
                 backup.checks.extend(doubt);
             }
-            backup.proof = if backup.checks.is_empty() { Proof::Verified } else { Proof::Suspicious };
+            backup.proof =
+                if backup.checks.is_empty() { Proof::Verified } else { Proof::Suspicious };
             backup.checks.insert(0, Check::new(backups::ADOPTED, true, why));
         }
         back_up::settle(&mut backup);
-        if known { store::backups::update(&mut tx, &backup).await? } else { store::backups::insert(&mut tx, &backup).await? }
+        if known {
+            store::backups::update(&mut tx, &backup).await?
+        } else {
+            store::backups::insert(&mut tx, &backup).await?
+        }
     }
     store::commit(tx).await?;
     Ok(new)
 }
 
-/// Why the backup is suspicious: as its storage remembers it, else by comparing it with the previous one, as when it was
-/// made.
-async fn doubt(tx: &mut Tx, cluster: &Cluster, backup: &Backup, tested: Option<&Tested>) -> Result<Option<Check>> {
+/// Why the backup is suspicious: as its storage remembers it, else by comparing it with the
+/// previous one, as when it was made.
+async fn doubt(
+    tx: &mut Tx,
+    cluster: &Cluster,
+    backup: &Backup,
+    tested: Option<&Tested>,
+) -> Result<Option<Check>> {
     let check = |why: String| Check::new(suspicious::PLAUSIBLE, false, why);
     match tested {
         Some(Tested::Passed) => return Ok(None),
@@ -134,14 +180,20 @@ async fn doubt(tx: &mut Tx, cluster: &Cluster, backup: &Backup, tested: Option<&
     let filter = RestoreFilter { target: Some(cluster.id.clone()), ..RestoreFilter::default() };
     let mut restores = store::restores::list(tx, &filter, &Paging::default()).await?.items;
     restores.retain(|r| r.finished_at.is_some_and(|at| at <= backup.created_at));
-    let older = store::backups::of_cluster(tx, &cluster.id).await?.into_iter().filter(|b| b.created_at < backup.created_at);
+    let older = store::backups::of_cluster(tx, &cluster.id)
+        .await?
+        .into_iter()
+        .filter(|b| b.created_at < backup.created_at);
     let measure = backups::compared_with(tx, older.into_iter().find(was_good), &restores).await?;
     let facts = backup.facts.clone().unwrap_or_default();
-    let doubt = suspicious::suspicious(backup.data_bytes.unwrap_or_default(), &facts, measure.as_ref());
+    let doubt =
+        suspicious::suspicious(backup.data_bytes.unwrap_or_default(), &facts, measure.as_ref());
     Ok(doubt.map(check))
 }
 
 /// Whether the backup was good before its copies were lost.
 fn was_good(backup: &Backup) -> bool {
-    backup.facts.is_some() && backup.drill.as_ref().is_none_or(|d| d.ok) && !backup.checks.iter().any(Check::failed)
+    backup.facts.is_some()
+        && backup.drill.as_ref().is_none_or(|d| d.ok)
+        && !backup.checks.iter().any(Check::failed)
 }

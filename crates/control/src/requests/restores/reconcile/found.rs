@@ -5,7 +5,9 @@ use mainstay_drivers::{
     engine::Chunking,
     storage::{RepositoryKeys, RepositoryRef, Storage, Storages},
 };
-use mainstay_model::{ClusterId, Error, OptionalExtension, ProjectId, Result, StorageId, Time, cluster::Cluster};
+use mainstay_model::{
+    ClusterId, Error, OptionalExtension, ProjectId, Result, StorageId, Time, cluster::Cluster,
+};
 use mainstay_store::{self as store, Store, storages::StorageRow};
 use serde::{Deserialize, Serialize};
 use sqlx::AnyConnection;
@@ -61,26 +63,46 @@ const GAPS: &str = "recovery_gaps";
 
 impl Gaps {
     pub(crate) async fn load(conn: &mut AnyConnection) -> Result<Gaps> {
-        store::kv::get(conn, GAPS).await?.map_or(Ok(Gaps::default()), |json| serde_json::from_str(&json).map_err(Error::internal))
+        store::kv::get(conn, GAPS).await?.map_or(Ok(Gaps::default()), |json| {
+            serde_json::from_str(&json).map_err(Error::internal)
+        })
     }
 
     pub(crate) async fn save(&self, opened: &Store) -> Result<()> {
         let mut tx = opened.begin_write().await?;
-        store::kv::put(&mut tx, GAPS, &serde_json::to_string(self).map_err(Error::internal)?).await?;
+        store::kv::put(&mut tx, GAPS, &serde_json::to_string(self).map_err(Error::internal)?)
+            .await?;
         store::commit(tx).await
     }
 }
 
 impl Settled {
     pub(crate) fn note_unread(&mut self, row: &StorageRow, cluster: Option<&Cluster>, e: Error) {
-        let part = cluster.map(|cluster| format!("the data of cluster {}: ", cluster.name)).unwrap_or_default();
+        let part = cluster
+            .map(|cluster| format!("the data of cluster {}: ", cluster.name))
+            .unwrap_or_default();
         self.unseen.push(format!("{}: {part}{}", row.name, e.message));
-        self.gaps.unread.push(Unread { storage: row.id.clone(), cluster: cluster.map(|cluster| cluster.id.clone()), why: e.message });
+        self.gaps.unread.push(Unread {
+            storage: row.id.clone(),
+            cluster: cluster.map(|cluster| cluster.id.clone()),
+            why: e.message,
+        });
     }
 
-    pub(crate) fn note_damage(&mut self, row: &StorageRow, cluster: &ClusterId, at: Option<Time>, what: &str, why: &str) {
+    pub(crate) fn note_damage(
+        &mut self,
+        row: &StorageRow,
+        cluster: &ClusterId,
+        at: Option<Time>,
+        what: &str,
+        why: &str,
+    ) {
         let when = at.map(|at| format!(" from {at}")).unwrap_or_default();
-        let sentence = format!("{what}{when} in storage {} is damaged: {}", row.name, why.replace(char::is_control, " "));
+        let sentence = format!(
+            "{what}{when} in storage {} is damaged: {}",
+            row.name,
+            why.replace(char::is_control, " ")
+        );
         self.gaps.damage.push(Damage { cluster: cluster.clone(), at, sentence });
     }
 }
@@ -89,7 +111,11 @@ pub(crate) type Lying = HashSet<(ProjectId, ClusterId)>;
 pub(crate) type Seen = HashMap<StorageId, Lying>;
 
 /// The project ID in the path of the cluster's repositories.
-pub(crate) async fn path(conn: &mut AnyConnection, project: &ProjectId, cluster: &ClusterId) -> Result<ProjectId> {
+pub(crate) async fn path(
+    conn: &mut AnyConnection,
+    project: &ProjectId,
+    cluster: &ClusterId,
+) -> Result<ProjectId> {
     let kept = store::kv::get(conn, &repositories::path_of(cluster)).await?;
     Ok(kept.as_deref().and_then(ProjectId::parse).unwrap_or_else(|| project.clone()))
 }
@@ -104,7 +130,8 @@ pub(crate) async fn open(
     let mut conn = opened.read().await?;
     let project = path(&mut conn, &row.project, cluster).await?;
     let owner = repositories::keys_owner(cluster);
-    let key = store::secrets::get(&mut conn, opened.sealer(), &owner, repositories::OWN_KEY).await?;
+    let key =
+        store::secrets::get(&mut conn, opened.sealer(), &owner, repositories::OWN_KEY).await?;
     drop(conn);
     let Some(own) = key else { return Ok(None) };
     let repository = RepositoryRef {

@@ -1,21 +1,40 @@
-//! Updates the lists of the WAL archives from the storages, as archiving continued after the backup of Mainstay's database.
+//! Updates the lists of the WAL archives from the storages, as archiving continued after the backup
+//! of Mainstay's database.
 
 use crate::{
     requests::restores::reconcile::found::{self, Seen, Settled},
     state::backups::wal_archive,
 };
 use mainstay_drivers::{storage::Storages, wal_archive::found_with_damage};
-use mainstay_model::{ClusterId, OptionalExtension, Result, StorageId, cluster::Cluster, log::Part};
+use mainstay_model::{
+    ClusterId, OptionalExtension, Result, StorageId, cluster::Cluster, log::Part,
+};
 use mainstay_store::{self as store, Store, storages::StorageRow};
 use std::collections::BTreeSet;
 
 /// Archiving may also have been enabled since, so all clusters are searched.
-pub(super) async fn all(opened: &Store, storages: &dyn Storages, seen: &Seen, settled: &mut Settled) -> Result<()> {
-    let mut ids: BTreeSet<ClusterId> = store::log::with_parts(&mut *opened.read().await?).await?.into_iter().collect();
-    ids.extend(store::clusters::all_alive(&mut *opened.read().await?).await?.into_iter().map(|cluster| cluster.id));
+pub(super) async fn all(
+    opened: &Store,
+    storages: &dyn Storages,
+    seen: &Seen,
+    settled: &mut Settled,
+) -> Result<()> {
+    let mut ids: BTreeSet<ClusterId> =
+        store::log::with_parts(&mut *opened.read().await?).await?.into_iter().collect();
+    ids.extend(
+        store::clusters::all_alive(&mut *opened.read().await?)
+            .await?
+            .into_iter()
+            .map(|cluster| cluster.id),
+    );
     for id in ids {
-        let Some(cluster) = store::clusters::get(&mut *opened.read().await?, &id).await.optional()? else { continue };
-        let at = (found::path(&mut *opened.read().await?, &cluster.project, &id).await?, id.clone());
+        let Some(cluster) =
+            store::clusters::get(&mut *opened.read().await?, &id).await.optional()?
+        else {
+            continue;
+        };
+        let at =
+            (found::path(&mut *opened.read().await?, &cluster.project, &id).await?, id.clone());
         for (storage, lying) in seen {
             if !lying.contains(&at) {
                 mark_lost(opened, &id, storage).await?;
@@ -30,12 +49,20 @@ pub(super) async fn all(opened: &Store, storages: &dyn Storages, seen: &Seen, se
     Ok(())
 }
 
-async fn search(opened: &Store, storages: &dyn Storages, cluster: &Cluster, row: &StorageRow, settled: &mut Settled) -> Result<()> {
+async fn search(
+    opened: &Store,
+    storages: &dyn Storages,
+    cluster: &Cluster,
+    row: &StorageRow,
+    settled: &mut Settled,
+) -> Result<()> {
     let (found, damaged) = match found::open(opened, storages, &cluster.id, row).await? {
         Some(storage) => found_with_damage(storage.as_ref(), &cluster.id).await?,
         None => Default::default(),
     };
-    damaged.iter().for_each(|(at, why)| settled.note_damage(row, &cluster.id, Some(*at), "a part of the WAL archive", why));
+    damaged.iter().for_each(|(at, why)| {
+        settled.note_damage(row, &cluster.id, Some(*at), "a part of the WAL archive", why)
+    });
     let mut tx = opened.begin_write().await?;
     settled.log_parts += wal_archive::take_found(&mut tx, &cluster.id, &row.id, found).await?;
     store::commit(tx).await
@@ -50,11 +77,14 @@ async fn mark_lost(opened: &Store, cluster: &ClusterId, storage: &StorageId) -> 
         return Ok(());
     }
     let mut tx = opened.begin_write().await?;
-    let is_emptied = store::storages::get(&mut tx, storage).await?.name.as_str() == crate::state::storages::DEFAULT;
+    let is_emptied = store::storages::get(&mut tx, storage).await?.name.as_str()
+        == crate::state::storages::DEFAULT;
     for part in parts {
         match is_emptied {
             true => store::log::remove_part(&mut tx, &part.id).await?,
-            false => store::log::put_part(&mut tx, &Part { damage: Some(why.into()), ..part }).await?,
+            false => {
+                store::log::put_part(&mut tx, &Part { damage: Some(why.into()), ..part }).await?
+            }
         }
     }
     store::commit(tx).await

@@ -1,4 +1,5 @@
-//! Reports the outcome of a cluster's maintenance window: its message, audit entry, notification and alerts.
+//! Reports the outcome of a cluster's maintenance window: its message, audit entry, notification
+//! and alerts.
 
 use crate::{
     Actor, App,
@@ -38,38 +39,66 @@ impl Outcome {
     }
 
     pub(super) fn done(run: &MaintenanceRun, search_problem: Option<&str>) -> Outcome {
-        let but = search_problem.map(|why| format!(", but the search for new builds failed: {why}")).unwrap_or_default();
+        let but = search_problem
+            .map(|why| format!(", but the search for new builds failed: {why}"))
+            .unwrap_or_default();
         let done = Outcome::new(MaintenanceResult::Done, format!("{} succeeded{but}", run.what));
         Outcome { needs_alert: search_problem.is_some(), ..done }
     }
 
-    pub(super) fn idle(cluster: &Cluster, pending: &Pending, search_problem: Option<&str>) -> Outcome {
+    pub(super) fn idle(
+        cluster: &Cluster,
+        pending: &Pending,
+        search_problem: Option<&str>,
+    ) -> Outcome {
         match (updates::bad_build(cluster, pending), search_problem) {
-            (_, Some(why)) => Outcome::new(MaintenanceResult::Skipped, format!("the search for new builds failed: {why}")).with_alert(),
+            (_, Some(why)) => Outcome::new(
+                MaintenanceResult::Skipped,
+                format!("the search for new builds failed: {why}"),
+            )
+            .with_alert(),
             (Some(bad), None) => {
                 let what = updates::update_to(&bad.from, &bad.to);
-                Outcome::new(MaintenanceResult::Skipped, format!("{what} was not tried again, as a node did not start with it"))
+                Outcome::new(
+                    MaintenanceResult::Skipped,
+                    format!("{what} was not tried again, as a node did not start with it"),
+                )
             }
-            (None, None) => Outcome::new(MaintenanceResult::Idle, "no update or restart was known to wait for the window".into()),
+            (None, None) => Outcome::new(
+                MaintenanceResult::Idle,
+                "no update or restart was known to wait for the window".into(),
+            ),
         }
     }
 
     pub(super) fn skipped(cluster: &Cluster, work: Option<&Work>, why: &str) -> Outcome {
         match work {
             Some(work) => {
-                let sentence = format!("{} did not start: {why}. The next window tries again", work.in_words(&cluster.version));
+                let sentence = format!(
+                    "{} did not start: {why}. The next window tries again",
+                    work.in_words(&cluster.version)
+                );
                 Outcome::new(MaintenanceResult::Skipped, sentence).with_alert()
             }
-            None => Outcome::new(MaintenanceResult::Skipped, format!("the window passed without a check for updates: {why}")),
+            None => Outcome::new(
+                MaintenanceResult::Skipped,
+                format!("the window passed without a check for updates: {why}"),
+            ),
         }
     }
 
     pub(super) fn withdrawn() -> Outcome {
-        Outcome::new(MaintenanceResult::Skipped, "the window was changed or turned off before the nodes restarted".into())
+        Outcome::new(
+            MaintenanceResult::Skipped,
+            "the window was changed or turned off before the nodes restarted".into(),
+        )
     }
 
     pub(super) fn lost(run: &MaintenanceRun) -> Outcome {
-        let sentence = format!("it is not known how {} ended, as operation {} is gone", run.what, run.operation);
+        let sentence = format!(
+            "it is not known how {} ended, as operation {} is gone",
+            run.what, run.operation
+        );
         Outcome::new(MaintenanceResult::Failed, sentence).with_alert()
     }
 
@@ -78,27 +107,49 @@ impl Outcome {
         let what = &run.what;
         let id = &operation.id;
         if operation.status == Status::Cancelled {
-            return Outcome::new(MaintenanceResult::Skipped, format!("{what} was cancelled ({id})"));
+            return Outcome::new(
+                MaintenanceResult::Skipped,
+                format!("{what} was cancelled ({id})"),
+            );
         }
-        let why = operation.error.as_ref().map_or(operation.sentence.clone(), |e| e.message.clone());
+        let why =
+            operation.error.as_ref().map_or(operation.sentence.clone(), |e| e.message.clone());
         let sentence = match run.stage {
-            MaintenanceStage::Install => format!("{what} did not start, as the build could not be installed ({id}): {why}"),
-            MaintenanceStage::Backup => format!("{what} did not start, as the backup before it failed ({id}): {why}"),
+            MaintenanceStage::Install => {
+                format!("{what} did not start, as the build could not be installed ({id}): {why}")
+            }
+            MaintenanceStage::Backup => {
+                format!("{what} did not start, as the backup before it failed ({id}): {why}")
+            }
             MaintenanceStage::Restart if operation.status == Status::Stuck => {
-                format!("{what} is stuck, and nodes may be down; see `mainstay operation show {id}`: {why}")
+                format!(
+                    "{what} is stuck, and nodes may be down; see `mainstay operation show {id}`: {why}"
+                )
             }
             MaintenanceStage::Restart => format!("{what} failed ({id}): {why}"),
         };
-        let did_not_start = operation.error.as_ref().is_some_and(|e| matches!(e.code, ErrorCode::StartFailed | ErrorCode::EngineHangs));
+        let did_not_start = operation
+            .error
+            .as_ref()
+            .is_some_and(|e| matches!(e.code, ErrorCode::StartFailed | ErrorCode::EngineHangs));
         let is_undone = operation.status == Status::Failed && cluster.version == run.from;
         let is_bad = run.stage == MaintenanceStage::Restart && did_not_start && is_undone;
-        let bad_build = run.to.clone().filter(|_| is_bad).map(|to| BadBuild { from: run.from.clone(), to, why });
+        let bad_build = run.to.clone().filter(|_| is_bad).map(|to| BadBuild {
+            from: run.from.clone(),
+            to,
+            why,
+        });
         Outcome { bad_build, ..Outcome::new(MaintenanceResult::Failed, sentence).with_alert() }
     }
 }
 
 /// Ends the work on the cluster in all windows up to `done_until`, and in those that are over.
-pub(super) async fn record(app: &App, cluster: &Cluster, outcome: Outcome, done_until: Time) -> Result<()> {
+pub(super) async fn record(
+    app: &App,
+    cluster: &Cluster,
+    outcome: Outcome,
+    done_until: Time,
+) -> Result<()> {
     let now = app.now();
     let mut tx = app.store.begin_write().await?;
     let mut row = store::clusters::get(&mut tx, &cluster.id).await?;
@@ -119,16 +170,24 @@ pub(super) async fn record(app: &App, cluster: &Cluster, outcome: Outcome, done_
     log.last = Some(LastMaintenance { at: now, result, sentence: sentence.clone(), alert_for });
     store::clusters::update(&mut tx, &row).await?;
     if result != MaintenanceResult::Idle {
-        store::audit::append(&mut tx, &audit_entry(&row, result, &sentence, run.as_ref(), now)).await?;
+        store::audit::append(&mut tx, &audit_entry(&row, result, &sentence, run.as_ref(), now))
+            .await?;
     }
     // Alerts tell of the other results.
     if result == MaintenanceResult::Done {
-        notices::post(&mut tx, &notices::notice(&row.project, draft(&row, &sentence), now), None).await?;
+        notices::post(&mut tx, &notices::notice(&row.project, draft(&row, &sentence), now), None)
+            .await?;
     }
     store::commit(tx).await
 }
 
-fn audit_entry(cluster: &Cluster, result: MaintenanceResult, sentence: &str, run: Option<&MaintenanceRun>, at: Time) -> AuditEntry {
+fn audit_entry(
+    cluster: &Cluster,
+    result: MaintenanceResult,
+    sentence: &str,
+    run: Option<&MaintenanceRun>,
+    at: Time,
+) -> AuditEntry {
     AuditEntry {
         id: AuditId::new(),
         at,
@@ -162,8 +221,10 @@ fn draft(cluster: &Cluster, sentence: &str) -> Draft {
 }
 
 pub(super) async fn settle_alerts(app: &App, census: &Census) -> Result<()> {
-    let holding: Vec<Condition> = census.staying().flat_map(|topology| conditions(&topology.cluster)).collect();
-    alerts::settle(app, &[AlertKind::MaintenanceSkipped, AlertKind::MaintenanceFailed], &holding).await
+    let holding: Vec<Condition> =
+        census.staying().flat_map(|topology| conditions(&topology.cluster)).collect();
+    alerts::settle(app, &[AlertKind::MaintenanceSkipped, AlertKind::MaintenanceFailed], &holding)
+        .await
 }
 
 /// They end when the cluster gets another version.
@@ -171,7 +232,9 @@ fn conditions(cluster: &Cluster) -> Vec<Condition> {
     let Some(log) = &cluster.setup.maintenance_log else { return vec![] };
     let name = &cluster.name;
     let last = |result: MaintenanceResult| {
-        let last = log.last.as_ref().filter(|last| last.result == result && last.alert_for.as_ref() == Some(&cluster.version))?;
+        let last = log.last.as_ref().filter(|last| {
+            last.result == result && last.alert_for.as_ref() == Some(&cluster.version)
+        })?;
         Some(format!("in the maintenance window of cluster {name}, {}", last.sentence))
     };
     let bad_build = log.bad_build.as_ref().filter(|bad| bad.from == cluster.version).map(|BadBuild { from, to, why }| {
@@ -181,5 +244,7 @@ fn conditions(cluster: &Cluster) -> Vec<Condition> {
     let failed = bad_build.or(last(MaintenanceResult::Failed));
     let skipped = last(MaintenanceResult::Skipped).or(last(MaintenanceResult::Done));
     let both = [(AlertKind::MaintenanceFailed, failed), (AlertKind::MaintenanceSkipped, skipped)];
-    both.into_iter().filter_map(|(kind, sentence)| Some(Condition::of_cluster(cluster, kind, sentence?))).collect()
+    both.into_iter()
+        .filter_map(|(kind, sentence)| Some(Condition::of_cluster(cluster, kind, sentence?)))
+        .collect()
 }

@@ -1,8 +1,12 @@
-//! Searches for a newer build of each build whose clusters are in their window, once for all of them.
+//! Searches for a newer build of each build whose clusters are in their window, once for all of
+//! them.
 //!
 //! It changes no cluster, so a restart of Mainstay may repeat it.
 
-use crate::{Actor, App, plan::clusters::windows::Span, requests::hosts::build_updates, state::people::projects};
+use crate::{
+    Actor, App, plan::clusters::windows::Span, requests::hosts::build_updates,
+    state::people::projects,
+};
 use mainstay_model::{OperationId, Result, Time, build::ids, cluster::Cluster};
 use mainstay_operations::Status;
 use std::collections::HashMap;
@@ -28,17 +32,28 @@ impl Searches {
             let operation = app.runner.get(id).await?;
             if operation.status.is_final() || operation.status == Status::Stuck {
                 search.operation = None;
-                search.problem = (operation.status != Status::Succeeded).then(|| operation.error.map_or(operation.sentence, |e| e.message));
+                search.problem = (operation.status != Status::Succeeded)
+                    .then(|| operation.error.map_or(operation.sentence, |e| e.message));
             }
         }
         Ok(())
     }
 
-    /// Whether the cluster needs no search in this window, or has had it. Otherwise it starts, unless another one runs.
-    pub(super) async fn ensure(&mut self, app: &App, cluster: &Cluster, span: Span) -> Result<bool> {
+    /// Whether the cluster needs no search in this window, or has had it. Otherwise it starts,
+    /// unless another one runs.
+    pub(super) async fn ensure(
+        &mut self,
+        app: &App,
+        cluster: &Cluster,
+        span: Span,
+    ) -> Result<bool> {
         let wanted = cluster.setup.maintenance_window.as_ref().filter(|wanted| wanted.auto_upgrade);
-        let Some((wanted, build)) = wanted.zip(ids(&cluster.version).first().copied()) else { return Ok(true) };
-        if let Some(search) = self.all.get(build).filter(|search| search.began >= span.begins.max(wanted.done_until)) {
+        let Some((wanted, build)) = wanted.zip(ids(&cluster.version).first().copied()) else {
+            return Ok(true);
+        };
+        if let Some(search) =
+            self.all.get(build).filter(|search| search.began >= span.begins.max(wanted.done_until))
+        {
             return Ok(search.operation.is_none());
         }
         if self.all.values().any(|search| search.operation.is_some()) {
@@ -46,11 +61,12 @@ impl Searches {
         }
         let project = projects::resolve(app, projects::DEFAULT).await?;
         let began = app.now();
-        let search = match build_updates::search(app, &Actor::mainstay(), &project.id, Some(build)).await {
-            Ok(operation) => Search { began, operation: Some(operation), problem: None },
-            Err(e) if e.is_transient() => return Err(e),
-            Err(e) => Search { began, operation: None, problem: Some(e.message) },
-        };
+        let search =
+            match build_updates::search(app, &Actor::mainstay(), &project.id, Some(build)).await {
+                Ok(operation) => Search { began, operation: Some(operation), problem: None },
+                Err(e) if e.is_transient() => return Err(e),
+                Err(e) => Search { began, operation: None, problem: Some(e.message) },
+            };
         self.all.insert(build.into(), search);
         Ok(false)
     }

@@ -1,4 +1,5 @@
-//! Submits the next operation of a window: the install of a build, a backup, or the restart of the nodes.
+//! Submits the next operation of a window: the install of a build, a backup, or the restart of the
+//! nodes.
 
 use crate::{
     Actor, App,
@@ -42,10 +43,20 @@ enum Next {
 }
 
 /// An error says why nothing can start now.
-pub(super) async fn start_next(app: &App, topology: &Topology, span: Span, work: &Work) -> Result<MaintenanceStage> {
+pub(super) async fn start_next(
+    app: &App,
+    topology: &Topology,
+    span: Span,
+    work: &Work,
+) -> Result<MaintenanceStage> {
     let cluster = &topology.cluster;
     check_ready(app, cluster).await?;
-    let done = cluster.setup.maintenance_log.as_ref().and_then(|log| log.run.as_ref()).map(|run| run.stage);
+    let done = cluster
+        .setup
+        .maintenance_log
+        .as_ref()
+        .and_then(|log| log.run.as_ref())
+        .map(|run| run.stage);
     let (next, to) = choose(app, topology, span, work, done).await?;
     if matches!(next, Next::Restart(_)) {
         // The restart would leave the connections that survive a promotion with the old gateway.
@@ -54,38 +65,78 @@ pub(super) async fn start_next(app: &App, topology: &Topology, span: Span, work:
     let mut tx = app.store.begin_write().await?;
     let row = store::clusters::get(&mut tx, &cluster.id).await?;
     clusters::unchanged(&mut tx, cluster).await?;
-    if row.version != cluster.version || row.setup.maintenance_window != cluster.setup.maintenance_window || span.is_too_late(app.now()) {
-        return Err(Error::conflict(ErrorCode::ClusterChanged, "the cluster or its window changed before the work could start"));
+    if row.version != cluster.version
+        || row.setup.maintenance_window != cluster.setup.maintenance_window
+        || span.is_too_late(app.now())
+    {
+        return Err(Error::conflict(
+            ErrorCode::ClusterChanged,
+            "the cluster or its window changed before the work could start",
+        ));
     }
     let (stage, operation) = match next {
-        Next::Install(submit) => (MaintenanceStage::Install, app.runner.submit_in(&mut tx, submit).await?),
-        Next::Restart(submit) => (MaintenanceStage::Restart, app.runner.submit_in(&mut tx, submit).await?),
+        Next::Install(submit) => {
+            (MaintenanceStage::Install, app.runner.submit_in(&mut tx, submit).await?)
+        }
+        Next::Restart(submit) => {
+            (MaintenanceStage::Restart, app.runner.submit_in(&mut tx, submit).await?)
+        }
         Next::Backup(storages) => {
             let copies = backups::copies_in(&mut tx, &storages).await?;
             let description = "before maintenance".to_string();
-            let backup = backups::row(app, cluster, BackupKind::Scheduled, description, Some(DEFAULT_RETENTION_DAYS), copies);
-            (MaintenanceStage::Backup, child_backup::begin(app, &mut tx, cluster, &backup, &Actor::mainstay().name).await?)
+            let backup = backups::row(
+                app,
+                cluster,
+                BackupKind::Scheduled,
+                description,
+                Some(DEFAULT_RETENTION_DAYS),
+                copies,
+            );
+            (
+                MaintenanceStage::Backup,
+                child_backup::begin(app, &mut tx, cluster, &backup, &Actor::mainstay().name)
+                    .await?,
+            )
         }
     };
-    let what = to.as_ref().map_or_else(|| work.in_words(&cluster.version), |to| updates::update_to(&cluster.version, to));
-    let run = MaintenanceRun { begins: span.begins, ends: span.ends, from: cluster.version.clone(), to, what, stage, operation };
-    change(&mut tx, &cluster.id, |setup| setup.maintenance_log.get_or_insert_default().run = Some(run)).await?;
+    let what = to.as_ref().map_or_else(
+        || work.in_words(&cluster.version),
+        |to| updates::update_to(&cluster.version, to),
+    );
+    let run = MaintenanceRun {
+        begins: span.begins,
+        ends: span.ends,
+        from: cluster.version.clone(),
+        to,
+        what,
+        stage,
+        operation,
+    };
+    change(&mut tx, &cluster.id, |setup| {
+        setup.maintenance_log.get_or_insert_default().run = Some(run)
+    })
+    .await?;
     store::commit(tx).await?;
     app.runner.wake();
     Ok(stage)
 }
 
-/// Every host is asked, also one that has nothing of the cluster, so a failure is not one of the window.
+/// Every host is asked, also one that has nothing of the cluster, so a failure is not one of the
+/// window.
 pub(super) async fn end_old_connections(app: &App, cluster: &Cluster) {
     if let Err(e) = gateways::end_old_connections(app, &cluster.id).await {
-        tracing::warn!("the connections of cluster {} through a replaced gateway may stay open: {e}", cluster.name);
+        tracing::warn!(
+            "the connections of cluster {} through a replaced gateway may stay open: {e}",
+            cluster.name
+        );
     }
 }
 
 /// Also a stuck operation counts: it waits for a person, whose choice this must not take away.
 async fn check_ready(app: &App, cluster: &Cluster) -> Result<()> {
     if let Some(other) = app.runner.blocker(cluster.id.as_str(), Lock::Exclusive).await? {
-        let why = format!("the cluster is busy with {} ({})", operation_title(&other.kind), other.id);
+        let why =
+            format!("the cluster is busy with {} ({})", operation_title(&other.kind), other.id);
         return Err(Error::conflict(ErrorCode::OperationInProgress, why));
     }
     let view = requests::clusters::show(app, cluster).await?;
@@ -96,18 +147,31 @@ async fn check_ready(app: &App, cluster: &Cluster) -> Result<()> {
     Err(Error::conflict(ErrorCode::NodeNotRunning, format!("the cluster is not healthy{why}")))
 }
 
-/// With the version that the cluster gets, if that changes. `done` is the last stage that has ended.
-async fn choose(app: &App, topology: &Topology, span: Span, work: &Work, done: Option<MaintenanceStage>) -> Result<(Next, Option<String>)> {
+/// With the version that the cluster gets, if that changes. `done` is the last stage that has
+/// ended.
+async fn choose(
+    app: &App,
+    topology: &Topology,
+    span: Span,
+    work: &Work,
+    done: Option<MaintenanceStage>,
+) -> Result<(Next, Option<String>)> {
     let cluster = &topology.cluster;
     let by = Actor::mainstay().name;
     if let Work::NewBuild(version) = work {
         let on: Vec<Option<HostId>> = topology.nodes.iter().map(|node| node.host.clone()).collect();
         match builds::require(app, version, &on).await {
             Err(e) if e.code == ErrorCode::EngineNotInstalled && done.is_none() => {
-                let others = hosts::all(app).await?.into_iter().filter(|host| on.contains(&host.key()));
+                let others =
+                    hosts::all(app).await?.into_iter().filter(|host| on.contains(&host.key()));
                 let hosts = others.filter_map(|host| Some((host.key()?, host.name))).collect();
-                let state = install_engine::State { builds: ids(version).into_iter().map(String::from).collect(), hosts, repaired: 0 };
-                let submit = submission::<InstallEngine>(&state, Some(subject(cluster)), Lock::None, &by)?;
+                let state = install_engine::State {
+                    builds: ids(version).into_iter().map(String::from).collect(),
+                    hosts,
+                    repaired: 0,
+                };
+                let submit =
+                    submission::<InstallEngine>(&state, Some(subject(cluster)), Lock::None, &by)?;
                 return Ok((Next::Install(submit), Some(version.clone())));
             }
             checked => checked?,
@@ -117,26 +181,41 @@ async fn choose(app: &App, topology: &Topology, span: Span, work: &Work, done: O
     let to = release.as_ref().map(|release| release.version.clone());
     if !is_backed_up(app, cluster, span).await? {
         if done == Some(MaintenanceStage::Backup) {
-            return Err(Error::conflict(ErrorCode::NoBackup, "the backup that was made first is not good"));
+            return Err(Error::conflict(
+                ErrorCode::NoBackup,
+                "the backup that was made first is not good",
+            ));
         }
         return Ok((Next::Backup(copies::all_places(app, &cluster.id).await?), to));
     }
     let subject = Some(subject(cluster));
     let submit = match release {
-        Some(to) => submission::<UpdateCluster>(&minor::State::new(app, cluster, to).await?, subject, UpdateCluster::LOCK, &by)?,
-        None => submission::<RestartCluster>(&restart::State::new(&cluster.id), subject, RestartCluster::LOCK, &by)?,
+        Some(to) => submission::<UpdateCluster>(
+            &minor::State::new(app, cluster, to).await?,
+            subject,
+            UpdateCluster::LOCK,
+            &by,
+        )?,
+        None => submission::<RestartCluster>(
+            &restart::State::new(&cluster.id),
+            subject,
+            RestartCluster::LOCK,
+            &by,
+        )?,
     };
     Ok((Next::Restart(submit), to))
 }
 
-/// Any good backup that ended in the window will do, so that one which takes longer than the window can begin before it.
+/// Any good backup that ended in the window will do, so that one which takes longer than the window
+/// can begin before it.
 async fn is_backed_up(app: &App, cluster: &Cluster, span: Span) -> Result<bool> {
     let good = store::backups::last_good(&mut *app.store.read().await?, &cluster.id).await?;
     Ok(good.is_some_and(|backup| backup.finished_at >= Some(span.begins)))
 }
 
-/// The version that the nodes have after their restart; `None` if it is the same. Every restart starts the package that a host has
-/// now, so each host is asked, and none may have more than a patch.
+/// The version that the nodes have after their restart; `None` if it is the same. Every restart
+/// starts the package that a host has now, so each host is asked, and none may have more than a
+/// patch.
 async fn target(app: &App, topology: &Topology, work: &Work) -> Result<Option<Release>> {
     let name = &topology.cluster.name;
     let from = &topology.cluster.version;
@@ -145,15 +224,26 @@ async fn target(app: &App, topology: &Topology, work: &Work) -> Result<Option<Re
         _ if is_pinned(from) => return Ok(None),
         _ => from,
     };
-    let patch_numbers = engines::facts(app, &topology.cluster.engine).await?.and_then(|facts| facts.patch_numbers);
+    let patch_numbers =
+        engines::facts(app, &topology.cluster.engine).await?.and_then(|facts| facts.patch_numbers);
     let mut releases = vec![];
     for node in &topology.nodes {
-        let found = app.agent.look(&PlanUpgrade { plan: topology.plan(node)?, version: Some(version.clone()) }).await?;
+        let found = app
+            .agent
+            .look(&PlanUpgrade { plan: topology.plan(node)?, version: Some(version.clone()) })
+            .await?;
         if !found.restart_only || !updates::is_patch(from, &found.version, patch_numbers) {
-            let why = format!("{} would get version {}, which needs `mainstay cluster upgrade {name}`", node.name, plain(&found.version));
+            let why = format!(
+                "{} would get version {}, which needs `mainstay cluster upgrade {name}`",
+                node.name,
+                plain(&found.version)
+            );
             return Err(Error::conflict(ErrorCode::NotSupported, why));
         }
         releases.push(Release { version: found.version, settings: found.settings });
     }
-    Ok(releases.into_iter().min_by(|a, b| order(&a.version, &b.version)).filter(|release| release.version != *from))
+    Ok(releases
+        .into_iter()
+        .min_by(|a, b| order(&a.version, &b.version))
+        .filter(|release| release.version != *from))
 }

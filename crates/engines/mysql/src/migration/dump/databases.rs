@@ -1,5 +1,6 @@
-//! Tracks which database the statements of an uploaded dump apply to. A dump without `USE` goes into the cluster's database, whatever its
-//! original name. Statements for the system databases are left out.
+//! Tracks which database the statements of an uploaded dump apply to. A dump without `USE` goes
+//! into the cluster's database, whatever its original name. Statements for the system databases are
+//! left out.
 
 use super::{
     Notes,
@@ -34,19 +35,32 @@ pub(super) enum Fate {
 
 impl Databases {
     pub fn new(home: &str) -> Databases {
-        Databases { home: home.into(), current: home.into(), old: None, created: BTreeSet::new(), is_home_unused: true }
+        Databases {
+            home: home.into(),
+            current: home.into(),
+            old: None,
+            created: BTreeSet::new(),
+            is_home_unused: true,
+        }
     }
 
     /// The tools name the database in a comment: `Host: db    Database: shop`.
     pub fn comment(&mut self, text: &str) {
-        let named = text.strip_prefix("Database: ").or_else(|| Some(text.strip_prefix("Host: ")?.split_once(" Database: ")?.1));
+        let named = text
+            .strip_prefix("Database: ")
+            .or_else(|| Some(text.strip_prefix("Host: ")?.split_once(" Database: ")?.1));
         if let Some(name) = named {
             self.old = Some(name.trim_matches('`').into());
         }
     }
 
     /// `kind` is the place of the word that says what the statement defines.
-    pub fn statement(&mut self, statement: &mut Statement<'_>, kind: Option<usize>, notes: &mut Notes) -> Fate {
+    pub fn statement(
+        &mut self,
+        statement: &mut Statement<'_>,
+        kind: Option<usize>,
+        notes: &mut Notes,
+    ) -> Fate {
         let fate = match kind.filter(|at| statement.token(*at).is_any(&["DATABASE", "SCHEMA"])) {
             Some(at) => self.definition(statement, at, notes),
             None if statement.has(0, &["USE"]) => self.change_to(statement.token(1).value(), notes),
@@ -71,22 +85,44 @@ impl Databases {
         if self.exists(&name) {
             return Fate::Stays;
         }
-        notes.add(&format!("the database {} is created with the default character set, as the dump only uses it", shown(&name)));
+        notes.add(&format!(
+            "the database {} is created with the default character set, as the dump only uses it",
+            shown(&name)
+        ));
         let create = format!("CREATE DATABASE IF NOT EXISTS {}", ident(&name));
         self.created.insert(name);
         Fate::Between(Some(create), None)
     }
 
-    fn definition(&mut self, statement: &mut Statement<'_>, kind: usize, notes: &mut Notes) -> Fate {
-        let at = (kind + 1..).find(|at| !statement.token(*at).is_any(&["IF", "NOT", "EXISTS"])).unwrap_or(kind);
+    fn definition(
+        &mut self,
+        statement: &mut Statement<'_>,
+        kind: usize,
+        notes: &mut Notes,
+    ) -> Fate {
+        let at = (kind + 1..)
+            .find(|at| !statement.token(*at).is_any(&["IF", "NOT", "EXISTS"]))
+            .unwrap_or(kind);
         let name = statement.token(at).value();
         if SYSTEM.contains(&name.as_str()) {
             return Fate::LeftOut;
         }
-        let is_named = !statement.token(at).is_any(&["DEFAULT", "CHARACTER", "CHARSET", "COLLATE", "COMMENT", "ENCRYPTION", "READ"]);
+        let is_named = !statement.token(at).is_any(&[
+            "DEFAULT",
+            "CHARACTER",
+            "CHARSET",
+            "COLLATE",
+            "COMMENT",
+            "ENCRYPTION",
+            "READ",
+        ]);
         if statement.has(0, &["ALTER"]) && is_named && self.is_old(&name) {
             self.rename(statement, vec![at], notes);
-        } else if statement.has(0, &["CREATE"]) && self.created.insert(name.clone()) && name == self.home && self.is_home_unused {
+        } else if statement.has(0, &["CREATE"])
+            && self.created.insert(name.clone())
+            && name == self.home
+            && self.is_home_unused
+        {
             // Else the statement fails, or its character set is ignored.
             let back = (self.current == name).then(|| format!("USE {}", ident(&name)));
             return Fate::Between(Some(format!("DROP DATABASE IF EXISTS {}", ident(&name))), back);
@@ -94,24 +130,41 @@ impl Databases {
         Fate::Stays
     }
 
-    fn other(&mut self, statement: &mut Statement<'_>, kind: Option<usize>, notes: &mut Notes) -> Fate {
+    fn other(
+        &mut self,
+        statement: &mut Statement<'_>,
+        kind: Option<usize>,
+        notes: &mut Notes,
+    ) -> Fate {
         if SYSTEM.contains(&self.current.as_str()) {
-            let is_qualified = |at: usize| statement.has(at + 1, &["."]) && self.exists(&statement.token(at).value());
+            let is_qualified = |at: usize| {
+                statement.has(at + 1, &["."]) && self.exists(&statement.token(at).value())
+            };
             if !(1..kind.unwrap_or(0) + 5).any(is_qualified) {
                 return Fate::LeftOut;
             }
         }
-        if self.is_home_unused && statement.token(0).is_any(&["CREATE", "ALTER", "RENAME", "EXECUTE"]) {
-            self.is_home_unused = self.current != self.home && statement.tokens.iter().all(|token| token.value() != self.home);
+        if self.is_home_unused
+            && statement.token(0).is_any(&["CREATE", "ALTER", "RENAME", "EXECUTE"])
+        {
+            self.is_home_unused = self.current != self.home
+                && statement.tokens.iter().all(|token| token.value() != self.home);
         }
         let Some(kind) = kind.map(|at| statement.token(at)) else { return Fate::Stays };
         let is_defined_by_server = kind.is_any(&["TABLE", "VIEW"]);
-        let mut places = if is_defined_by_server { databases_of_sequences(statement) } else { vec![] };
+        let mut places =
+            if is_defined_by_server { databases_of_sequences(statement) } else { vec![] };
         places.retain(|at| self.is_old(&statement.token(*at).value()));
         if let Some(old) = self.old.clone().filter(|old| self.is_old(old) && !kind.is("TABLE")) {
-            // The code of triggers, routines and events is the user's own text, which the server does not check now.
-            let code = if kind.is("VIEW") { usize::MAX } else { statement.position(&["FOR", "EACH", "ROW"]).unwrap_or(0) };
-            let (checked, unchecked): (Vec<usize>, Vec<usize>) = qualifiers(statement, &old).into_iter().partition(|at| *at < code);
+            // The code of triggers, routines and events is the user's own text, which the server
+            // does not check now.
+            let code = if kind.is("VIEW") {
+                usize::MAX
+            } else {
+                statement.position(&["FOR", "EACH", "ROW"]).unwrap_or(0)
+            };
+            let (checked, unchecked): (Vec<usize>, Vec<usize>) =
+                qualifiers(statement, &old).into_iter().partition(|at| *at < code);
             places.extend(checked);
             if !unchecked.is_empty() {
                 let old = shown(&old);
@@ -123,14 +176,21 @@ impl Databases {
         Fate::Stays
     }
 
-    /// Whether this is the old name of what goes into the cluster's database. Without a comment, the first unknown name is.
+    /// Whether this is the old name of what goes into the cluster's database. Without a comment,
+    /// the first unknown name is.
     fn is_old(&mut self, name: &str) -> bool {
-        self.current == self.home && !self.exists(name) && self.old.get_or_insert_with(|| name.into()).as_str() == name
+        self.current == self.home
+            && !self.exists(name)
+            && self.old.get_or_insert_with(|| name.into()).as_str() == name
     }
 
     fn rename(&self, statement: &mut Statement<'_>, places: Vec<usize>, notes: &mut Notes) {
         for at in places {
-            notes.add(&format!("the name of the database {} is replaced with {}", shown(&statement.token(at).value()), self.home));
+            notes.add(&format!(
+                "the name of the database {} is replaced with {}",
+                shown(&statement.token(at).value()),
+                self.home
+            ));
             statement.replace(at..at + 1, &ident(&self.home));
         }
     }

@@ -1,37 +1,78 @@
-//! What has to change in a `CREATE` or `ALTER` so that the cluster's user can run it, and the cluster can keep the result.
+//! What has to change in a `CREATE` or `ALTER` so that the cluster's user can run it, and the
+//! cluster can keep the result.
 
 use super::statement::{Statement, Token};
 use std::ops::Range;
 
-const KINDS: [&str; 13] =
-    ["DATABASE", "EVENT", "FUNCTION", "INDEX", "PACKAGE", "PROCEDURE", "ROLE", "SCHEMA", "SEQUENCE", "TABLE", "TRIGGER", "USER", "VIEW"];
+const KINDS: [&str; 13] = [
+    "DATABASE",
+    "EVENT",
+    "FUNCTION",
+    "INDEX",
+    "PACKAGE",
+    "PROCEDURE",
+    "ROLE",
+    "SCHEMA",
+    "SEQUENCE",
+    "TABLE",
+    "TRIGGER",
+    "USER",
+    "VIEW",
+];
 /// Engines that keep rows in files of their own, which InnoDB can stand in for.
 pub(super) const CONVERTED: [&str; 4] = ["MyISAM", "Aria", "ARCHIVE", "CSV"];
 const SEQUENCE_FUNCTIONS: [&str; 3] = ["nextval", "lastval", "setval"];
-const BEFORE_A_TABLE: [&str; 8] = ["FROM", "JOIN", "STRAIGHT_JOIN", "INTO", "UPDATE", "TABLE", "VIEW", "REFERENCES"];
+const BEFORE_A_TABLE: [&str; 8] =
+    ["FROM", "JOIN", "STRAIGHT_JOIN", "INTO", "UPDATE", "TABLE", "VIEW", "REFERENCES"];
 
 /// The place of the word that says what a statement creates, alters or drops.
 pub(super) fn kind(statement: &Statement<'_>) -> Option<usize> {
     statement.token(0).is_any(&["CREATE", "ALTER", "DROP"]).then_some(())?;
     let from = definer(statement).map_or(1, |account| account.end);
-    (from..).find(|at| !is_before_kind(statement.token(*at))).filter(|at| statement.token(*at).is_any(&KINDS))
+    (from..)
+        .find(|at| !is_before_kind(statement.token(*at)))
+        .filter(|at| statement.token(*at).is_any(&KINDS))
 }
 
 fn is_before_kind(token: Token<'_>) -> bool {
-    token.is_any(&["OR", "REPLACE", "TEMPORARY", "UNIQUE", "AGGREGATE", "ONLINE", "IGNORE", "(", ")"])
-        || token.is_any(&["ALGORITHM", "=", "UNDEFINED", "MERGE", "TEMPTABLE", "SQL", "SECURITY", "DEFINER", "INVOKER"])
+    token.is_any(&[
+        "OR",
+        "REPLACE",
+        "TEMPORARY",
+        "UNIQUE",
+        "AGGREGATE",
+        "ONLINE",
+        "IGNORE",
+        "(",
+        ")",
+    ]) || token.is_any(&[
+        "ALGORITHM",
+        "=",
+        "UNDEFINED",
+        "MERGE",
+        "TEMPTABLE",
+        "SQL",
+        "SECURITY",
+        "DEFINER",
+        "INVOKER",
+    ])
 }
 
-/// Whether a `;` ends the statement that begins like this, as it has no code with statements of its own.
+/// Whether a `;` ends the statement that begins like this, as it has no code with statements of its
+/// own.
 pub(super) fn is_simple(statement: &Statement<'_>) -> bool {
     let verb = statement.token(0);
     verb.is_any(&[
-        "SET", "USE", "DROP", "GRANT", "REVOKE", "FLUSH", "CHANGE", "START", "STOP", "RESET", "RENAME", "COMMIT", "LOCK", "UNLOCK",
+        "SET", "USE", "DROP", "GRANT", "REVOKE", "FLUSH", "CHANGE", "START", "STOP", "RESET",
+        "RENAME", "COMMIT", "LOCK", "UNLOCK",
     ]) || verb.is_any(&["INSERT", "REPLACE", "UPDATE", "DELETE"])
-        || kind(statement).is_some_and(|at| !statement.token(at).is_any(&["EVENT", "FUNCTION", "PACKAGE", "PROCEDURE", "TRIGGER"]))
+        || kind(statement).is_some_and(|at| {
+            !statement.token(at).is_any(&["EVENT", "FUNCTION", "PACKAGE", "PROCEDURE", "TRIGGER"])
+        })
 }
 
-/// The account after `DEFINER =`: a name, with a host unless it is a role. A host without quotes may have dots.
+/// The account after `DEFINER =`: a name, with a host unless it is a role. A host without quotes
+/// may have dots.
 pub(super) fn definer(statement: &Statement<'_>) -> Option<Range<usize>> {
     let head = statement.tokens.iter().take(8).take_while(|token| !token.is_any(&KINDS)).count();
     let name = (1..head).find(|at| statement.has(*at, &["DEFINER", "="]))? + 2;
@@ -45,11 +86,14 @@ pub(super) fn definer(statement: &Statement<'_>) -> Option<Range<usize>> {
     Some(name..end)
 }
 
-/// An event that runs would change the data while it is loaded and compared. It gets the state of a replica's event, from which the
-/// cluster wakes it afterwards. Returns whether it had that state already.
+/// An event that runs would change the data while it is loaded and compared. It gets the state of a
+/// replica's event, from which the cluster wakes it afterwards. Returns whether it had that state
+/// already.
 pub(super) fn put_to_sleep(statement: &mut Statement<'_>, replica: &str) -> bool {
     let Some(schedule) = statement.position(&["ON", "SCHEDULE"]) else { return false };
-    let is_next = |at: &usize| *at > schedule && statement.token(*at).is_any(&["ENABLE", "DISABLE", "COMMENT", "DO"]);
+    let is_next = |at: &usize| {
+        *at > schedule && statement.token(*at).is_any(&["ENABLE", "DISABLE", "COMMENT", "DO"])
+    };
     let Some(at) = statement.outermost().into_iter().find(is_next) else { return false };
     let asleep = format!("DISABLE ON {replica}");
     let was_asleep = statement.has(at, &["DISABLE", "ON"]);
@@ -63,21 +107,35 @@ pub(super) fn put_to_sleep(statement: &mut Statement<'_>, replica: &str) -> bool
     was_asleep
 }
 
-/// Makes a table InnoDB's, without the options that InnoDB refuses. Returns whether it was of another engine.
+/// Makes a table InnoDB's, without the options that InnoDB refuses. Returns whether it was of
+/// another engine.
 pub(super) fn convert(statement: &mut Statement<'_>) -> bool {
     let mut options = statement.outermost();
-    options.truncate(options.iter().position(|at| statement.token(*at).is("SELECT")).unwrap_or(options.len()));
-    if let Some(partitions) = options.iter().copied().find(|at| statement.has(*at, &["PARTITION", "BY"])) {
+    options.truncate(
+        options.iter().position(|at| statement.token(*at).is("SELECT")).unwrap_or(options.len()),
+    );
+    if let Some(partitions) =
+        options.iter().copied().find(|at| statement.has(*at, &["PARTITION", "BY"]))
+    {
         options.retain(|at| *at < partitions);
-        options.extend((partitions..statement.tokens.len()).take_while(|at| !statement.token(*at).is("SELECT")));
+        options.extend(
+            (partitions..statement.tokens.len())
+                .take_while(|at| !statement.token(*at).is("SELECT")),
+        );
     }
     let value = |at: usize| at + 1 + usize::from(statement.has(at + 1, &["="]));
-    let is = |at: usize, name: &str, values: &[&str]| statement.token(at).is(name) && statement.token(value(at)).names_any(values);
-    let engines: Vec<usize> = options.iter().filter(|at| is(**at, "ENGINE", &CONVERTED)).map(|at| value(*at)).collect();
-    let is_refused = |at: &usize| {
-        is(*at, "ROW_FORMAT", &["FIXED", "PAGE"]) || is(*at, "PAGE_CHECKSUM", &["0", "1"]) || is(*at, "TRANSACTIONAL", &["0", "1"])
+    let is = |at: usize, name: &str, values: &[&str]| {
+        statement.token(at).is(name) && statement.token(value(at)).names_any(values)
     };
-    let refused: Vec<Range<usize>> = options.into_iter().filter(is_refused).map(|at| at..value(at) + 1).collect();
+    let engines: Vec<usize> =
+        options.iter().filter(|at| is(**at, "ENGINE", &CONVERTED)).map(|at| value(*at)).collect();
+    let is_refused = |at: &usize| {
+        is(*at, "ROW_FORMAT", &["FIXED", "PAGE"])
+            || is(*at, "PAGE_CHECKSUM", &["0", "1"])
+            || is(*at, "TRANSACTIONAL", &["0", "1"])
+    };
+    let refused: Vec<Range<usize>> =
+        options.into_iter().filter(is_refused).map(|at| at..value(at) + 1).collect();
     if engines.is_empty() {
         return false;
     }
@@ -93,9 +151,14 @@ pub(super) fn convert(statement: &mut Statement<'_>) -> bool {
 
 /// The places of the databases in `nextval(database.sequence)`.
 pub(super) fn databases_of_sequences(statement: &Statement<'_>) -> Vec<usize> {
-    let is_call = |at: usize| statement.token(at - 2).is_any(&SEQUENCE_FUNCTIONS) && statement.has(at - 1, &["("]);
+    let is_call = |at: usize| {
+        statement.token(at - 2).is_any(&SEQUENCE_FUNCTIONS) && statement.has(at - 1, &["("])
+    };
     (2..statement.tokens.len())
-        .filter(|at| statement.has(at + 1, &["."]) && (is_call(*at) || statement.has(at - 2, &["VALUE", "FOR"])))
+        .filter(|at| {
+            statement.has(at + 1, &["."])
+                && (is_call(*at) || statement.has(at - 2, &["VALUE", "FOR"]))
+        })
         .collect()
 }
 
@@ -104,10 +167,15 @@ pub(super) fn qualifiers(statement: &Statement<'_>, database: &str) -> Vec<usize
     let trigger_head = statement.position(&["FOR", "EACH", "ROW"]).unwrap_or(0);
     let is_database = |at: &usize| {
         let before = statement.tokens[..*at].iter().rev().find(|token| !token.is("("));
-        let is_table = before.is_some_and(|word| word.is_any(&BEFORE_A_TABLE)) && !is_in_function(statement, *at);
+        let is_table = before.is_some_and(|word| word.is_any(&BEFORE_A_TABLE))
+            && !is_in_function(statement, *at);
         is_table || *at < trigger_head || statement.token(at + 3).is_any(&[".", "("])
     };
-    let is_named = |at: &usize| statement.has(at + 1, &["."]) && !statement.has(at - 1, &["."]) && statement.token(*at).value() == database;
+    let is_named = |at: &usize| {
+        statement.has(at + 1, &["."])
+            && !statement.has(at - 1, &["."])
+            && statement.token(*at).value() == database
+    };
     (1..statement.tokens.len()).filter(is_named).filter(is_database).collect()
 }
 
@@ -118,5 +186,7 @@ fn is_in_function(statement: &Statement<'_>, at: usize) -> bool {
         depth += i32::from(statement.has(*at, &[")"])) - i32::from(statement.has(*at, &["("]));
         depth < 0
     };
-    (1..at).rev().find(opens).is_some_and(|at| statement.token(at - 1).is_any(&["EXTRACT", "TRIM", "SUBSTRING", "SUBSTR"]))
+    (1..at).rev().find(opens).is_some_and(|at| {
+        statement.token(at - 1).is_any(&["EXTRACT", "TRIM", "SUBSTRING", "SUBSTR"])
+    })
 }

@@ -1,5 +1,5 @@
-//! Detects a truncated dump. A dump that is cut between two statements loads without an error, but leaves something open, such as a
-//! transaction, a table lock or a saved setting.
+//! Detects a truncated dump. A dump that is cut between two statements loads without an error, but
+//! leaves something open, such as a transaction, a table lock or a saved setting.
 
 use super::statement::{Statement, Token};
 
@@ -13,9 +13,11 @@ pub(super) struct Ending {
     /// The first variable in which the dump saved a setting, until that is restored.
     saved: Option<String>,
     has_locks: bool,
-    /// Some tools turn these checks on again with their last statement. Others never do, so this is only a doubt.
+    /// Some tools turn these checks on again with their last statement. Others never do, so this is
+    /// only a doubt.
     is_without_key_checks: bool,
-    /// A transaction was begun with a statement. Only a statement counts as its end, as exports have definitions inside of it.
+    /// A transaction was begun with a statement. Only a statement counts as its end, as exports
+    /// have definitions inside of it.
     is_begun: bool,
     is_without_autocommit: bool,
     has_uncommitted_rows: bool,
@@ -32,15 +34,22 @@ impl Ending {
     pub fn comment(&mut self, text: &str) -> Result<(), String> {
         if text.starts_with("MySQL dump ") || text.starts_with("MariaDB dump ") {
             // A version follows where the tool wrote it. Dumps may be joined.
-            if text.split(' ').nth(2).is_some_and(|version| version.starts_with(|c: char| c.is_ascii_digit())) {
+            if text
+                .split(' ')
+                .nth(2)
+                .is_some_and(|version| version.starts_with(|c: char| c.is_ascii_digit()))
+            {
                 self.missing_comment()?;
                 self.tool = Some(Tool::Own);
             }
         } else if text.starts_with("Adminer ") && text.ends_with(" dump") {
             self.tool = Some(Tool::Adminer);
         } else if text.starts_with(COMPLETED) {
-            (self.tool, self.saved, self.has_locks, self.is_without_key_checks) = (None, None, false, false);
-        } else if self.tool == Some(Tool::Adminer) && text.get(..10).is_some_and(|date| date.parse::<jiff::civil::Date>().is_ok()) {
+            (self.tool, self.saved, self.has_locks, self.is_without_key_checks) =
+                (None, None, false, false);
+        } else if self.tool == Some(Tool::Adminer)
+            && text.get(..10).is_some_and(|date| date.parse::<jiff::civil::Date>().is_ok())
+        {
             (self.tool, self.is_without_key_checks) = (None, false);
         }
         Ok(())
@@ -59,7 +68,10 @@ impl Ending {
         } else if verb.is_any(&["LOCK", "UNLOCK"]) {
             self.has_uncommitted_rows &= verb.is("UNLOCK") && !self.has_locks;
             self.has_locks = verb.is("LOCK");
-        } else if verb.is_any(&["CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "ANALYZE", "OPTIMIZE"]) && !next.is("TEMPORARY") {
+        } else if verb
+            .is_any(&["CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE", "ANALYZE", "OPTIMIZE"])
+            && !next.is("TEMPORARY")
+        {
             self.has_uncommitted_rows = false;
         }
     }
@@ -67,9 +79,13 @@ impl Ending {
     /// One assignment of a `SET`.
     pub fn set(&mut self, name: &str, value: &[Token<'_>]) {
         let last = value.last().copied().unwrap_or_default();
-        if self.saved.as_ref().is_some_and(|saved| value.iter().any(|token| token.is(&saved[1..]))) {
+        if self.saved.as_ref().is_some_and(|saved| value.iter().any(|token| token.is(&saved[1..])))
+        {
             self.saved = None;
-        } else if self.saved.is_none() && name.starts_with("@old_") && matches!(value, [a, b, ..] if a.is("@") && b.is("@")) {
+        } else if self.saved.is_none()
+            && name.starts_with("@old_")
+            && matches!(value, [a, b, ..] if a.is("@") && b.is("@"))
+        {
             self.saved = Some(name.into());
         }
         let is_off = last.names_any(&["0", "OFF", "FALSE"]);
@@ -105,8 +121,12 @@ impl Ending {
         if self.has_locks {
             return Err(cut("it ends before UNLOCK TABLES"));
         }
-        let restores =
-            |name: &String| Err(cut(&format!("it ends before it restores the setting that it saved in {}", name.to_uppercase())));
+        let restores = |name: &String| {
+            Err(cut(&format!(
+                "it ends before it restores the setting that it saved in {}",
+                name.to_uppercase()
+            )))
+        };
         self.saved.as_ref().map_or(Ok(()), restores)
     }
 }

@@ -1,5 +1,5 @@
-//! Reads a dump as the engine's client does: it obeys `DELIMITER`, `USE` and `\g`, and refuses the client's other commands and what is
-//! not SQL.
+//! Reads a dump as the engine's client does: it obeys `DELIMITER`, `USE` and `\g`, and refuses the
+//! client's other commands and what is not SQL.
 
 use super::statement::tokens;
 use crate::{
@@ -7,11 +7,26 @@ use crate::{
     split::{Span, Splitter, begins_comment},
 };
 
-/// Commands of the client, which it does not obey in binary mode. No statement begins with one of these words.
-const COMMANDS: [&str; 13] =
-    ["charset", "connect", "exit", "nopager", "notee", "nowarning", "pager", "prompt", "quit", "status", "system", "tee", "warnings"];
+/// Commands of the client, which it does not obey in binary mode. No statement begins with one of
+/// these words.
+const COMMANDS: [&str; 13] = [
+    "charset",
+    "connect",
+    "exit",
+    "nopager",
+    "notee",
+    "nowarning",
+    "pager",
+    "prompt",
+    "quit",
+    "status",
+    "system",
+    "tee",
+    "warnings",
+];
 /// How the dump tools, and programs around them, begin their own messages.
-const MESSAGES: [&str; 6] = ["mysqldump:", "mariadb-dump:", "/usr/bin/m", "Enter password:", "Usage:", "Warning:"];
+const MESSAGES: [&str; 6] =
+    ["mysqldump:", "mariadb-dump:", "/usr/bin/m", "Enter password:", "Usage:", "Warning:"];
 /// Restricts the commands of MariaDB's client. Binary mode does that too, and refuses this one.
 const SANDBOX: [&str; 2] = ["/*M!999999\\-", "/*!999999\\-"];
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -29,7 +44,10 @@ pub(super) enum Piece<'a> {
 }
 
 /// Takes the next piece from a line without its line end. `None` if the line is used up.
-pub(super) fn next<'a>(splitter: &mut Splitter, line: &mut &'a [u8]) -> Result<Option<Piece<'a>>, String> {
+pub(super) fn next<'a>(
+    splitter: &mut Splitter,
+    line: &mut &'a [u8],
+) -> Result<Option<Piece<'a>>, String> {
     if line.is_empty() {
         return Ok(None);
     }
@@ -69,13 +87,21 @@ fn between(splitter: &mut Splitter, line: &[u8]) -> Result<Option<usize>, String
         splitter.open_comment();
         return Ok(Some(2));
     }
-    let (word, after) = line.split_at(line.iter().position(|byte| byte.is_ascii_whitespace() || *byte == b';').unwrap_or(line.len()));
+    let (word, after) = line.split_at(
+        line.iter()
+            .position(|byte| byte.is_ascii_whitespace() || *byte == b';')
+            .unwrap_or(line.len()),
+    );
     let is = |command: &str| word.eq_ignore_ascii_case(command.as_bytes());
     if is("delimiter") {
         let given = after.trim_ascii().split(u8::is_ascii_whitespace).next().unwrap_or_default();
         splitter.delimiter = match given {
             [] => return Err("DELIMITER lacks its argument; add it, or delete the line".into()),
-            [first @ (b'\'' | b'"' | b'`'), inner @ .., last] if first == last && !inner.is_empty() => inner.to_vec(),
+            [first @ (b'\'' | b'"' | b'`'), inner @ .., last]
+                if first == last && !inner.is_empty() =>
+            {
+                inner.to_vec()
+            }
             _ => given.to_vec(),
         };
         return line_comment(line).map(Some);
@@ -86,15 +112,20 @@ fn between(splitter: &mut Splitter, line: &[u8]) -> Result<Option<usize>, String
     if MESSAGES.iter().any(|start| line.starts_with(start.as_bytes())) {
         return Err("it has a message of the dump tool; delete the line if it is a warning, else dump again with --result-file".into());
     }
-    COMMANDS.into_iter().find(|command| is(command)).map_or(Ok(None), |command| Err(not_run(command)))
+    COMMANDS
+        .into_iter()
+        .find(|command| is(command))
+        .map_or(Ok(None), |command| Err(not_run(command)))
 }
 
-/// The length of `USE name` on a line without a delimiter. The client takes that only outside of binary mode.
+/// The length of `USE name` on a line without a delimiter. The client takes that only outside of
+/// binary mode.
 fn bare_use(splitter: &Splitter, line: &[u8]) -> Option<usize> {
     let mut words = tokens(line, true);
     words.next().filter(|word| word.is("USE") && word.at == 0)?;
     let name = words.next().filter(|_| words.next().is_none())?;
-    (!name.text.windows(splitter.delimiter.len()).any(|some| some == splitter.delimiter)).then(|| name.end())
+    (!name.text.windows(splitter.delimiter.len()).any(|some| some == splitter.delimiter))
+        .then(|| name.end())
 }
 
 /// How many bytes belong to the statement, and the length of its delimiter if that follows.
@@ -109,7 +140,9 @@ fn within(splitter: &mut Splitter, line: &[u8]) -> Result<(usize, usize), String
             (Span::Quoted | Span::Comment, _) => length,
             (_, [b'\\', b'g' | b'G', ..]) => return Ok((at, 2)),
             (_, [b'\\', b'.', ..]) => return Err(OTHER_FILE.into()),
-            (_, [b'\\', command @ b'!'..=b'~', ..]) if *command != b'N' => return Err(not_run(&format!("\\{}", char::from(*command)))),
+            (_, [b'\\', command @ b'!'..=b'~', ..]) if *command != b'N' => {
+                return Err(not_run(&format!("\\{}", char::from(*command))));
+            }
             (_, [0, ..]) => return Err(BINARY.into()),
             _ => length,
         };
@@ -134,5 +167,7 @@ fn line_comment(comment: &[u8]) -> Result<usize, String> {
 }
 
 fn not_run(command: &str) -> String {
-    format!("it has the client's command `{command}`, and such commands are not run; delete the command")
+    format!(
+        "it has the client's command `{command}`, and such commands are not run; delete the command"
+    )
 }

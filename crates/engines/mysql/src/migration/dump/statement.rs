@@ -59,7 +59,13 @@ pub(super) fn tokens(text: &[u8], backslash_escapes: bool) -> impl Iterator<Item
         let length = match *rest.first()? {
             b'`' => quoted(rest, false),
             b'\'' | b'"' => quoted(rest, backslash_escapes),
-            _ => rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)).count().max(1),
+            _ => rest
+                .iter()
+                .take_while(|byte| {
+                    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..)
+                })
+                .count()
+                .max(1),
         };
         at += length;
         Some(Token { at: at - length, text: &rest[..length] })
@@ -69,11 +75,16 @@ pub(super) fn tokens(text: &[u8], backslash_escapes: bool) -> impl Iterator<Item
 fn space(rest: &[u8]) -> Option<usize> {
     match rest {
         [first, ..] if first.is_ascii_whitespace() => Some(1),
-        [b'#', ..] | [b'-', b'-'] | [b'-', b'-', b' ' | b'\t' | b'\r' | b'\n', ..] => Some(find(rest, "\n").unwrap_or(rest.len())),
-        [b'/', b'*', inner @ ..] if begins_comment(rest) => Some(find(inner, "*/").map_or(rest.len(), |end| end + 4)),
-        [b'/', b'*', b'!', after @ ..] | [b'/', b'*', b'M', b'!', after @ ..] => {
-            Some(rest.len() - after.len() + after.iter().take_while(|byte| byte.is_ascii_digit()).count())
+        [b'#', ..] | [b'-', b'-'] | [b'-', b'-', b' ' | b'\t' | b'\r' | b'\n', ..] => {
+            Some(find(rest, "\n").unwrap_or(rest.len()))
         }
+        [b'/', b'*', inner @ ..] if begins_comment(rest) => {
+            Some(find(inner, "*/").map_or(rest.len(), |end| end + 4))
+        }
+        [b'/', b'*', b'!', after @ ..] | [b'/', b'*', b'M', b'!', after @ ..] => Some(
+            rest.len() - after.len()
+                + after.iter().take_while(|byte| byte.is_ascii_digit()).count(),
+        ),
         [b'*', b'/', ..] => Some(2),
         _ => None,
     }
@@ -101,8 +112,12 @@ pub(super) struct Statement<'a> {
 
 impl<'a> Statement<'a> {
     pub fn new(text: &'a [u8], backslash_escapes: bool) -> Statement<'a> {
-        let has_rows = tokens(text, backslash_escapes).next().is_some_and(|verb| verb.is_any(&["INSERT", "REPLACE"]));
-        let tokens = tokens(text, backslash_escapes).take(if has_rows { OF_ROWS } else { usize::MAX }).collect();
+        let has_rows = tokens(text, backslash_escapes)
+            .next()
+            .is_some_and(|verb| verb.is_any(&["INSERT", "REPLACE"]));
+        let tokens = tokens(text, backslash_escapes)
+            .take(if has_rows { OF_ROWS } else { usize::MAX })
+            .collect();
         Statement { text, tokens, changes: vec![] }
     }
 
@@ -133,7 +148,8 @@ impl<'a> Statement<'a> {
     /// Puts `new` in the place of these tokens.
     pub fn replace(&mut self, tokens: Range<usize>, new: &str) {
         for (n, token) in self.tokens.iter().take(tokens.end).skip(tokens.start).enumerate() {
-            self.changes.push((token.at..token.end(), if n == 0 { new.into() } else { String::new() }));
+            self.changes
+                .push((token.at..token.end(), if n == 0 { new.into() } else { String::new() }));
         }
     }
 
@@ -142,13 +158,21 @@ impl<'a> Statement<'a> {
         self.changes.push((at..at, format!("{new} ")));
     }
 
-    /// With its changes, and with as many lines as before, so that errors name the line of the file.
+    /// With its changes, and with as many lines as before, so that errors name the line of the
+    /// file.
     pub fn write(mut self, to: &mut impl std::io::Write) -> std::io::Result<()> {
         self.changes.sort_by_key(|(old, _)| (old.start, old.end));
         let mut at = 0;
         for (old, new) in self.changes {
             if old.start >= at {
-                to.write_all(&[&self.text[at..old.start], new.as_bytes(), &line_ends(&self.text[old.clone()])].concat())?;
+                to.write_all(
+                    &[
+                        &self.text[at..old.start],
+                        new.as_bytes(),
+                        &line_ends(&self.text[old.clone()]),
+                    ]
+                    .concat(),
+                )?;
                 at = old.end;
             }
         }

@@ -38,24 +38,64 @@ fn what_only_looks_like_a_statement_stays_as_it_is() {
 #[test]
 fn each_change_has_a_note() {
     for (given, wanted, note) in [
-        ("CREATE DEFINER=`a``b`@`%` PROCEDURE `p`() DO 1;", "CREATE DEFINER= CURRENT_USER  PROCEDURE `p`() DO 1;", "belong to"),
-        ("create definer = user@10.0.0.1 view v as select 1;", "create definer =  CURRENT_USER  view v as select 1;", "belong to"),
-        ("SET @@GLOBAL.GTID_PURGED='a:1,\nb:2';\nDO 1;", "\n\nDO 1;", "old server, such as its settings and its replication"),
-        ("DO 1;\nSET sql_log_bin = 0, @a = 1, GLOBAL b = 1, c = 2;", "DO 1;\nSET    @a = 1       ;", "first at line 2"),
+        (
+            "CREATE DEFINER=`a``b`@`%` PROCEDURE `p`() DO 1;",
+            "CREATE DEFINER= CURRENT_USER  PROCEDURE `p`() DO 1;",
+            "belong to",
+        ),
+        (
+            "create definer = user@10.0.0.1 view v as select 1;",
+            "create definer =  CURRENT_USER  view v as select 1;",
+            "belong to",
+        ),
+        (
+            "SET @@GLOBAL.GTID_PURGED='a:1,\nb:2';\nDO 1;",
+            "\n\nDO 1;",
+            "old server, such as its settings and its replication",
+        ),
+        (
+            "DO 1;\nSET sql_log_bin = 0, @a = 1, GLOBAL b = 1, c = 2;",
+            "DO 1;\nSET    @a = 1       ;",
+            "first at line 2",
+        ),
         ("DELIMITER //\nFLUSH LOGS; DO 1//", "DELIMITER //\n DO 1//", "old server"),
         ("GRANT ALL ON a.* TO b; CREATE USER c; DO 1;", "  DO 1;", "accounts"),
-        ("create table t (n int) engine = 'myisam', ROW_FORMAT=FIXED;", "create table t (n int) engine = InnoDB ;", "InnoDB"),
-        ("/*!50003 SET sql_mode = 'ANSI,NO_AUTO_CREATE_USER' */ ;", "/*!50003 SET sql_mode = 'ANSI' */ ;", "NO_AUTO_CREATE_USER"),
-        ("ALTER DATABASE `old` CHARACTER SET latin1 ;", "ALTER DATABASE `app` CHARACTER SET latin1 ;", "old is replaced with app"),
-        ("CREATE TABLE t (n int DEFAULT nextval(`old`.`s`));", "CREATE TABLE t (n int DEFAULT nextval(`app`.`s`));", "replaced"),
+        (
+            "create table t (n int) engine = 'myisam', ROW_FORMAT=FIXED;",
+            "create table t (n int) engine = InnoDB ;",
+            "InnoDB",
+        ),
+        (
+            "/*!50003 SET sql_mode = 'ANSI,NO_AUTO_CREATE_USER' */ ;",
+            "/*!50003 SET sql_mode = 'ANSI' */ ;",
+            "NO_AUTO_CREATE_USER",
+        ),
+        (
+            "ALTER DATABASE `old` CHARACTER SET latin1 ;",
+            "ALTER DATABASE `app` CHARACTER SET latin1 ;",
+            "old is replaced with app",
+        ),
+        (
+            "CREATE TABLE t (n int DEFAULT nextval(`old`.`s`));",
+            "CREATE TABLE t (n int DEFAULT nextval(`app`.`s`));",
+            "replaced",
+        ),
         (
             "-- Database: `a`\nCREATE VIEW v AS SELECT a.a.n FROM (a.a);",
             "-- Database: `a`\nCREATE VIEW v AS SELECT `app`.a.n FROM (`app`.a);",
             "replaced",
         ),
-        ("-- Database: a\nCREATE PROCEDURE p() DELETE FROM a.t;", "-- Database: a\nCREATE PROCEDURE p() DELETE FROM a.t;", "fails until"),
+        (
+            "-- Database: a\nCREATE PROCEDURE p() DELETE FROM a.t;",
+            "-- Database: a\nCREATE PROCEDURE p() DELETE FROM a.t;",
+            "fails until",
+        ),
         ("USE mysql;\nDROP TABLE user;\nUSE app;\nDO 2;", "\n\nUSE app;\nDO 2;", "own databases"),
-        ("use shop\nDO 1;", "CREATE DATABASE IF NOT EXISTS `shop`;use shop;\nDO 1;", "shop is created"),
+        (
+            "use shop\nDO 1;",
+            "CREATE DATABASE IF NOT EXISTS `shop`;use shop;\nDO 1;",
+            "shop is created",
+        ),
         ("DO 1;\r\nDO 'a\r\nb';\r\n", "DO 1;\nDO 'a\nb';\n", "CR LF"),
         ("DO 1\n", "DO 1\n;", "no delimiter"),
         ("SET FOREIGN_KEY_CHECKS = 0;", "SET FOREIGN_KEY_CHECKS = 0;", "cut off"),
@@ -69,8 +109,14 @@ fn each_change_has_a_note() {
 #[test]
 fn events_sleep_while_the_dump_is_loaded() {
     for state in ["", "ENABLE ", "DISABLE ON SLAVE "] {
-        let (out, _) = passed(&format!("/*!50106 CREATE*/ /*!50106 EVENT e ON SCHEDULE EVERY 1 DAY {state}DO DO 1 */;")).unwrap();
-        assert_eq!(out, "/*!50106 CREATE*/ /*!50106 EVENT e ON SCHEDULE EVERY 1 DAY DISABLE ON REPLICA DO DO 1 */;");
+        let (out, _) = passed(&format!(
+            "/*!50106 CREATE*/ /*!50106 EVENT e ON SCHEDULE EVERY 1 DAY {state}DO DO 1 */;"
+        ))
+        .unwrap();
+        assert_eq!(
+            out,
+            "/*!50106 CREATE*/ /*!50106 EVENT e ON SCHEDULE EVERY 1 DAY DISABLE ON REPLICA DO DO 1 */;"
+        );
     }
 }
 
@@ -87,7 +133,10 @@ fn an_unfinished_dump_is_refused_until_it_has_its_end() {
         ("-- Adminer 4.8.1 MySQL 8.0.36 dump\nDO 1;\n", "-- 2026-01-02 03:04:05\n"),
         ("START TRANSACTION;\nCREATE TABLE t (n int);\n", "COMMIT;"),
         ("SET AUTOCOMMIT = 0;\nINSERT INTO t VALUES (1);\n", "commit;"),
-        ("/*!40101 SET @OLD_SQL_MODE=@@SQL_MODE, SQL_MODE='' */;\n", "/*!40101 SET SQL_MODE=IFNULL(@OLD_SQL_MODE, '') */;"),
+        (
+            "/*!40101 SET @OLD_SQL_MODE=@@SQL_MODE, SQL_MODE='' */;\n",
+            "/*!40101 SET SQL_MODE=IFNULL(@OLD_SQL_MODE, '') */;",
+        ),
         ("LOCK TABLES t WRITE;\n", "UNLOCK TABLES;"),
         ("INSERT INTO t VALUES (1)", ",(2);"),
         ("INSERT INTO t VALUES ('a;\n", "');"),
@@ -109,11 +158,19 @@ fn what_cannot_be_loaded_is_refused_with_its_cause() {
         ("system true\n", "command `system`"),
         ("source rows.sql ;\n", "another file"),
         ("mysqldump: Got error: 2013\n", "message of the dump tool"),
-        ("-- MySQL dump 10.13\nDO 1;\n-- MySQL dump 10.13\nDO 2;\n-- Dump completed\n", "not complete"),
+        (
+            "-- MySQL dump 10.13\nDO 1;\n-- MySQL dump 10.13\nDO 2;\n-- Dump completed\n",
+            "not complete",
+        ),
     ] {
         assert!(passed(text).unwrap_err().to_string().contains(cause), "{text}");
     }
-    let decoded = |text: &str| through(Dump::uploaded(Vendor::MySql, Upload { was_utf16: true, ..upload() }), text.as_bytes());
+    let decoded = |text: &str| {
+        through(
+            Dump::uploaded(Vendor::MySql, Upload { was_utf16: true, ..upload() }),
+            text.as_bytes(),
+        )
+    };
     decoded("SET NAMES utf8mb4; DO 'é';").unwrap();
     assert!(decoded("SET NAMES latin1; DO 'é';").unwrap_err().to_string().contains("UTF-16"));
 }
@@ -128,7 +185,10 @@ fn any_text_keeps_its_lines_and_changes_only_with_a_note() {
     let mut random = StdRng::seed_from_u64(mainstay_testkit::next_seed());
     let mut loaded = 0;
     for _ in 0..20_000 {
-        let text: String = (0..random.random_range(0..14)).map(|_| parts[random.random_range(0..parts.len())]).chain(["\n;\n"]).collect();
+        let text: String = (0..random.random_range(0..14))
+            .map(|_| parts[random.random_range(0..parts.len())])
+            .chain(["\n;\n"])
+            .collect();
         let Ok((out, notes)) = passed(&text) else { continue };
         assert_eq!(out.matches('\n').count(), text.matches('\n').count(), "{text}");
         assert!(out == text || !notes.is_empty(), "{text}");

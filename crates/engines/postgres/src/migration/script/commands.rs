@@ -1,4 +1,5 @@
-//! The commands of `psql` in a script. None is passed to `psql`, and none reads a file or starts a program.
+//! The commands of `psql` in a script. None is passed to `psql`, and none reads a file or starts a
+//! program.
 
 use mainstay_drivers::Result;
 use mainstay_model::{Error, error::shown};
@@ -30,12 +31,18 @@ pub(super) fn parse(line: &str) -> Result<Command<'_>> {
             let name = rest.strip_prefix("-reuse-previous=on ").unwrap_or(first);
             return Ok(Command::Connect(Some(name).filter(|name| !["", "-"].contains(name))));
         }
-        "\\encoding" if !first.is_empty() => return Ok(Command::Encoding(first.trim_matches('\''))),
-        "\\copy" if rest.to_ascii_lowercase().contains(" from stdin") => return Ok(Command::Copy(format!("COPY {rest}"))),
+        "\\encoding" if !first.is_empty() => {
+            return Ok(Command::Encoding(first.trim_matches('\'')));
+        }
+        "\\copy" if rest.to_ascii_lowercase().contains(" from stdin") => {
+            return Ok(Command::Copy(format!("COPY {rest}")));
+        }
         "\\i" | "\\ir" | "\\include" | "\\include_relative" | "\\copy" => {
             "a dump is one file, so put the content of the other in its place"
         }
-        _ => "remove it, or run the script with psql on another server and load a dump of the result",
+        _ => {
+            "remove it, or run the script with psql on another server and load a dump of the result"
+        }
     };
     Err(Error::invalid("file", format!("the psql command {} is not allowed; {hint}", shown(word))))
 }
@@ -49,7 +56,14 @@ mod tests {
         assert_eq!(parse("\\c chinook;"), Ok(Command::Connect(Some("chinook"))));
         assert_eq!(parse("\\connect - admin"), Ok(Command::Connect(None)));
         assert_eq!(parse("\\set ON_ERROR_STOP on"), Ok(Command::Nothing));
-        for bad in ["\\! id", "\\copy a from program 'id'", "\\i other.sql", "\\set name 1", "\\echo a \\\\ DELETE FROM t;", "\\."] {
+        for bad in [
+            "\\! id",
+            "\\copy a from program 'id'",
+            "\\i other.sql",
+            "\\set name 1",
+            "\\echo a \\\\ DELETE FROM t;",
+            "\\.",
+        ] {
             assert!(parse(bad).unwrap_err().message.contains("not allowed; "), "{bad}");
         }
     }

@@ -40,7 +40,12 @@ impl Lines {
     /// With its end, where it has one. Not to be called after the last.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         if self.block.is_empty() {
-            self.block = self.blocks.recv().await.ok_or_else(|| Error::internal("the reader of the dump has ended"))??.into();
+            self.block = self
+                .blocks
+                .recv()
+                .await
+                .ok_or_else(|| Error::internal("the reader of the dump has ended"))??
+                .into();
         }
         let end = self.block.iter().position(|b| *b == b'\n').map_or(self.block.len(), |at| at + 1);
         self.number += u64::from(end > 0);
@@ -52,31 +57,43 @@ impl Lines {
 fn next_block(from: &mut impl BufRead) -> Result<Vec<u8>> {
     let mut block = vec![];
     while block.len() < BLOCK {
-        match from.by_ref().take(LONGEST).read_until(b'\n', &mut block).map_err(unreadable)? as u64 {
+        match from.by_ref().take(LONGEST).read_until(b'\n', &mut block).map_err(unreadable)? as u64
+        {
             0 => break,
-            LONGEST if !block.ends_with(b"\n") => return Err(Error::invalid("file", "the dump has a line of more than 1 GB")),
+            LONGEST if !block.ends_with(b"\n") => {
+                return Err(Error::invalid("file", "the dump has a line of more than 1 GB"));
+            }
             _ => {}
         }
     }
     Ok(block)
 }
 
-/// Turns the encoding that a dump declares into UTF-8, which the loading session speaks. The server converts, in a second session.
+/// Turns the encoding that a dump declares into UTF-8, which the loading session speaks. The server
+/// converts, in a second session.
 #[derive(Default)]
 pub(super) struct Decoder(Option<(String, Client)>);
 
 impl Decoder {
     pub async fn new(node: &Node, encoding: &str) -> Result<Decoder> {
-        let is_utf8 = ["utf8", "unicode", "sqlascii", "default"].contains(&encoding.to_lowercase().replace(['-', '_'], "").as_str());
-        Ok(Decoder(if is_utf8 { None } else { Some((encoding.into(), login::target_client(node).await?)) }))
+        let is_utf8 = ["utf8", "unicode", "sqlascii", "default"]
+            .contains(&encoding.to_lowercase().replace(['-', '_'], "").as_str());
+        Ok(Decoder(if is_utf8 {
+            None
+        } else {
+            Some((encoding.into(), login::target_client(node).await?))
+        }))
     }
 
     pub async fn decode(&self, lines: Bytes) -> Result<Bytes> {
         const CONVERT: &str = "SELECT pg_catalog.convert($1::bytea, $2::name, 'UTF8')";
         match &self.0 {
             Some((encoding, client)) if !lines.is_ascii() => {
-                let converted = client.query_one_scalar::<Vec<u8>, _>(CONVERT, &[&&lines[..], encoding]).await;
-                converted.map(Bytes::from).map_err(sql("reading the dump in the encoding that it names"))
+                let converted =
+                    client.query_one_scalar::<Vec<u8>, _>(CONVERT, &[&&lines[..], encoding]).await;
+                converted
+                    .map(Bytes::from)
+                    .map_err(sql("reading the dump in the encoding that it names"))
             }
             _ => Ok(lines),
         }

@@ -1,4 +1,5 @@
-//! Reports the statements that were skipped while loading a dump, with one sentence for each reason.
+//! Reports the statements that were skipped while loading a dump, with one sentence for each
+//! reason.
 
 use mainstay_model::text::count;
 
@@ -14,7 +15,8 @@ pub(super) struct Notes {
 
 impl Notes {
     pub fn leave_out(&mut self, what: String, why: &str) {
-        let is_full = self.left_out.len() >= MOST && self.left_out.iter().all(|(reason, ..)| reason != why);
+        let is_full =
+            self.left_out.len() >= MOST && self.left_out.iter().all(|(reason, ..)| reason != why);
         let why = if is_full { "the server refused them" } else { why };
         match self.left_out.iter_mut().find(|(reason, ..)| reason == why) {
             Some((.., more)) => *more += 1,

@@ -5,7 +5,8 @@ use mainstay_model::error::shown;
 use std::ops::Range;
 use tokio_postgres::error::SqlState;
 
-const ACCOUNTS: &str = "roles, owners and privileges are not copied; everything belongs to the cluster's user";
+const ACCOUNTS: &str =
+    "roles, owners and privileges are not copied; everything belongs to the cluster's user";
 const REPLICATION: &str = "publications and subscriptions are not copied";
 const SERVER: &str = "it is about the old server";
 pub(super) const DATABASE: &str = "the dump goes into the cluster's database";
@@ -15,13 +16,25 @@ const TIMESCALE: &str = "TimescaleDB keeps its own catalogue";
 /// How statements begin that are never sent, and why.
 const SKIPPED: [(&str, &[&str]); 4] = [
     (ACCOUNTS, &["GRANT", "REVOKE", "ALTER DEFAULT PRIVILEGES", "REASSIGN OWNED", "DROP OWNED"]),
-    (ACCOUNTS, &["SET ROLE", "SET LOCAL ROLE", "SET SESSION ROLE", "SET SESSION AUTHORIZATION", "SET LOCAL SESSION AUTHORIZATION"]),
+    (
+        ACCOUNTS,
+        &[
+            "SET ROLE",
+            "SET LOCAL ROLE",
+            "SET SESSION ROLE",
+            "SET SESSION AUTHORIZATION",
+            "SET LOCAL SESSION AUTHORIZATION",
+        ],
+    ),
     (SERVER, &["SECURITY LABEL", "ALTER SYSTEM"]),
     (DATABASE, &["CREATE DATABASE", "DROP DATABASE"]),
 ];
 /// The same for all statements about a kind of object.
-const SKIPPED_KINDS: [(&str, &[&str]); 3] =
-    [(ACCOUNTS, &["ROLE", "USER", "GROUP"]), (REPLICATION, &["PUBLICATION", "SUBSCRIPTION"]), (SERVER, &["TABLESPACE"])];
+const SKIPPED_KINDS: [(&str, &[&str]); 3] = [
+    (ACCOUNTS, &["ROLE", "USER", "GROUP"]),
+    (REPLICATION, &["PUBLICATION", "SUBSCRIPTION"]),
+    (SERVER, &["TABLESPACE"]),
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Treat {
@@ -48,11 +61,21 @@ impl Excuse {
     pub fn covers(self, code: &SqlState) -> bool {
         use SqlState as S;
         match self {
-            Excuse::Unavailable => {
-                [S::INSUFFICIENT_PRIVILEGE, S::FEATURE_NOT_SUPPORTED, S::UNDEFINED_FILE, S::UNDEFINED_OBJECT].contains(code)
-            }
+            Excuse::Unavailable => [
+                S::INSUFFICIENT_PRIVILEGE,
+                S::FEATURE_NOT_SUPPORTED,
+                S::UNDEFINED_FILE,
+                S::UNDEFINED_OBJECT,
+            ]
+            .contains(code),
             Excuse::Foreign => *code == S::INSUFFICIENT_PRIVILEGE,
-            Excuse::Missing => [S::UNDEFINED_TABLE, S::UNDEFINED_OBJECT, S::UNDEFINED_FUNCTION, S::INVALID_SCHEMA_NAME].contains(code),
+            Excuse::Missing => [
+                S::UNDEFINED_TABLE,
+                S::UNDEFINED_OBJECT,
+                S::UNDEFINED_FUNCTION,
+                S::INVALID_SCHEMA_NAME,
+            ]
+            .contains(code),
             Excuse::Exists => [S::DUPLICATE_SCHEMA, S::DUPLICATE_OBJECT].contains(code),
         }
     }
@@ -76,13 +99,17 @@ impl Statement {
     /// The token as the server reads a name or a plain string.
     pub fn value(&self, at: usize) -> String {
         let token = self.token(at);
-        let inner = |quote: &str| Some(token.strip_prefix(quote)?.strip_suffix(quote)?.replace(&quote.repeat(2), quote));
+        let inner = |quote: &str| {
+            Some(token.strip_prefix(quote)?.strip_suffix(quote)?.replace(&quote.repeat(2), quote))
+        };
         inner("\"").or_else(|| inner("'")).unwrap_or_else(|| token.to_ascii_lowercase())
     }
 
     /// Where it goes on after these words, if they are at `at`.
     fn after(&self, at: usize, words: &str) -> Option<usize> {
-        words.split(' ').try_fold(at, |at, word| self.token(at).eq_ignore_ascii_case(word).then_some(at + 1))
+        words
+            .split(' ')
+            .try_fold(at, |at, word| self.token(at).eq_ignore_ascii_case(word).then_some(at + 1))
     }
 
     fn skip(&self, at: usize, words: &str) -> usize {
@@ -97,9 +124,15 @@ impl Statement {
         all.iter().any(|words| self.starts(words))
     }
 
-    /// Where the name is in a statement that creates, changes, describes or drops an object of this kind.
+    /// Where the name is in a statement that creates, changes, describes or drops an object of this
+    /// kind.
     fn about(&self, kind: &str) -> Option<usize> {
-        self.after(["CREATE", "ALTER", "DROP", "COMMENT ON"].iter().find_map(|verb| self.after(0, verb))?, kind)
+        self.after(
+            ["CREATE", "ALTER", "DROP", "COMMENT ON"]
+                .iter()
+                .find_map(|verb| self.after(0, verb))?,
+            kind,
+        )
     }
 
     /// Each place outside of parentheses where these words are.
@@ -125,29 +158,45 @@ impl Statement {
     pub fn with(&self, places: &[Range<usize>], words: &str) -> String {
         let mut text = self.text.clone();
         for place in places.iter().rev() {
-            text.replace_range(self.tokens[place.start].start..self.tokens[place.end - 1].end, words);
+            text.replace_range(
+                self.tokens[place.start].start..self.tokens[place.end - 1].end,
+                words,
+            );
         }
         text
     }
 
     /// For messages: up to the first string, which may be a password.
     pub fn heading(&self) -> String {
-        let end = (1..self.tokens.len()).find(|&at| self.token(at).ends_with(['\'', '$'])).unwrap_or(self.tokens.len());
+        let end = (1..self.tokens.len())
+            .find(|&at| self.token(at).ends_with(['\'', '$']))
+            .unwrap_or(self.tokens.len());
         let Some(last) = end.checked_sub(1) else { return String::new() };
-        let words: Vec<&str> = self.text[self.tokens[0].start..self.tokens[last].end].split_whitespace().take(40).collect();
+        let words: Vec<&str> = self.text[self.tokens[0].start..self.tokens[last].end]
+            .split_whitespace()
+            .take(40)
+            .collect();
         shown(&(words.join(" ") + if end < self.tokens.len() { " …" } else { "" }))
     }
 
     /// `is_first`: the dump has created nothing yet.
     pub fn treat(&self, is_first: bool) -> Treat {
         let is_tried = |kinds: &[&str]| kinds.iter().any(|kind| self.about(kind).is_some());
-        let only_drops = self.starts("ALTER") && self.has("DROP") && !self.has(",") || is_first && self.calls("lo_unlink");
-        let languages = ["CREATE LANGUAGE", "CREATE PROCEDURAL LANGUAGE", "CREATE TRUSTED PROCEDURAL LANGUAGE"];
+        let only_drops = self.starts("ALTER") && self.has("DROP") && !self.has(",")
+            || is_first && self.calls("lo_unlink");
+        let languages =
+            ["CREATE LANGUAGE", "CREATE PROCEDURAL LANGUAGE", "CREATE TRUSTED PROCEDURAL LANGUAGE"];
         match self.reason_to_skip() {
             Some(why) => Treat::Skip(why),
-            None if is_tried(&["EXTENSION", "EVENT TRIGGER", "DATABASE"]) || self.starts("SET") => Treat::Try(Excuse::Unavailable),
+            None if is_tried(&["EXTENSION", "EVENT TRIGGER", "DATABASE"]) || self.starts("SET") => {
+                Treat::Try(Excuse::Unavailable)
+            }
             None if self.starts("DROP") || only_drops => Treat::Try(Excuse::Missing),
-            None if self.starts("CREATE SCHEMA") && self.tokens.len() <= 5 || self.starts_any(&languages) => Treat::Try(Excuse::Exists),
+            None if self.starts("CREATE SCHEMA") && self.tokens.len() <= 5
+                || self.starts_any(&languages) =>
+            {
+                Treat::Try(Excuse::Exists)
+            }
             None if self.starts("COMMENT") || self.calls("setval") => Treat::Try(Excuse::Foreign),
             None => Treat::Run,
         }
@@ -155,10 +204,20 @@ impl Statement {
 
     fn reason_to_skip(&self) -> Option<&'static str> {
         let listed = SKIPPED.iter().find(|(_, starts)| self.starts_any(starts));
-        let of_kind = || SKIPPED_KINDS.iter().find(|(_, kinds)| kinds.iter().any(|kind| self.about(kind).is_some()));
+        let of_kind = || {
+            SKIPPED_KINDS
+                .iter()
+                .find(|(_, kinds)| kinds.iter().any(|kind| self.about(kind).is_some()))
+        };
         let setting = self.setting();
-        let is_set = |name: &str, usual: &str| setting.as_ref().is_some_and(|(set, value)| set == name && value != usual);
-        let statistics = ["pg_restore_relation_stats", "pg_restore_attribute_stats", "pg_restore_extended_stats"];
+        let is_set = |name: &str, usual: &str| {
+            setting.as_ref().is_some_and(|(set, value)| set == name && value != usual)
+        };
+        let statistics = [
+            "pg_restore_relation_stats",
+            "pg_restore_attribute_stats",
+            "pg_restore_extended_stats",
+        ];
         match listed.or_else(of_kind) {
             Some((why, _)) => Some(why),
             None if self.gives_away() => Some(ACCOUNTS),
@@ -172,13 +231,24 @@ impl Statement {
 
     /// Ends with `OWNER TO` and a name, and does nothing else.
     fn gives_away(&self) -> bool {
-        self.starts("ALTER") && self.places("OWNER TO").any(|at| at + 3 == self.tokens.len()) && !self.has(",") && !self.has("RENAME")
+        self.starts("ALTER")
+            && self.places("OWNER TO").any(|at| at + 3 == self.tokens.len())
+            && !self.has(",")
+            && !self.has("RENAME")
     }
 
-    /// A source is read-only while it is moved; its copy must not be. Nor may the right to act as a replica outlast the load.
+    /// A source is read-only while it is moved; its copy must not be. Nor may the right to act as a
+    /// replica outlast the load.
     fn sets_database(&self) -> bool {
-        const NOT_KEPT: [&str; 5] = ["tablespace", "default_tablespace", "role", "default_transaction_read_only", AS_REPLICA];
-        self.after(3, "SET").is_some_and(|at| !NOT_KEPT.contains(&self.value(at).to_ascii_lowercase().as_str()))
+        const NOT_KEPT: [&str; 5] = [
+            "tablespace",
+            "default_tablespace",
+            "role",
+            "default_transaction_read_only",
+            AS_REPLICA,
+        ];
+        self.after(3, "SET")
+            .is_some_and(|at| !NOT_KEPT.contains(&self.value(at).to_ascii_lowercase().as_str()))
     }
 
     /// Where the arguments begin in `SELECT function(…)`.
@@ -193,7 +263,8 @@ impl Statement {
 
     fn is_of_timescale(&self) -> bool {
         let name = self.target_at().or_else(|| self.arguments("setval")).map(|at| self.value(at));
-        let is_own = name.is_some_and(|name| name.trim_start_matches('"').starts_with("_timescaledb_"));
+        let is_own =
+            name.is_some_and(|name| name.trim_start_matches('"').starts_with("_timescaledb_"));
         is_own || self.calls("timescaledb_pre_restore") || self.calls("timescaledb_post_restore")
     }
 
@@ -205,7 +276,9 @@ impl Statement {
     }
 
     pub fn lists_hypertables(&self) -> bool {
-        self.target_at().is_some_and(|at| self.value(at) == "_timescaledb_catalog" && self.value(at + 2) == "hypertable")
+        self.target_at().is_some_and(|at| {
+            self.value(at) == "_timescaledb_catalog" && self.value(at + 2) == "hypertable"
+        })
     }
 
     /// The name and the first value of a `SET`.
@@ -223,7 +296,9 @@ impl Statement {
     }
 
     fn target_at(&self) -> Option<usize> {
-        let at = ["INSERT INTO", "COPY", "UPDATE", "DELETE FROM"].iter().find_map(|verb| self.after(0, verb))?;
+        let at = ["INSERT INTO", "COPY", "UPDATE", "DELETE FROM"]
+            .iter()
+            .find_map(|verb| self.after(0, verb))?;
         Some(self.skip(at, "ONLY"))
     }
 
@@ -237,9 +312,11 @@ impl Statement {
         self.target_at().is_some() && (0..self.tokens.len()).any(|at| self.token(at).contains('\n'))
     }
 
-    /// For `DISABLE TRIGGER ALL` or `ENABLE TRIGGER ALL`: the table, whether they are disabled, and the same for its own triggers.
+    /// For `DISABLE TRIGGER ALL` or `ENABLE TRIGGER ALL`: the table, whether they are disabled, and
+    /// the same for its own triggers.
     pub fn all_triggers(&self) -> Option<(&str, bool, String)> {
-        let table = self.name(self.skip(self.skip(self.after(0, "ALTER TABLE")?, "IF EXISTS"), "ONLY"))?;
+        let table =
+            self.name(self.skip(self.skip(self.after(0, "ALTER TABLE")?, "IF EXISTS"), "ONLY"))?;
         let verb = self.places("TRIGGER ALL").last()?;
         let all = verb + 1..verb + 2;
         Some((table, self.value(verb - 1) == "disable", self.with(&[all], "USER")))
@@ -253,19 +330,30 @@ impl Statement {
 
     /// A `CREATE POLICY`, with the spaces and capitals of `pg_dump`.
     pub fn policy(&self) -> Option<String> {
-        let spelled = |token: &str| if token.starts_with('"') { token.into() } else { token.to_ascii_uppercase() };
-        self.starts("CREATE POLICY").then(|| (0..self.tokens.len()).map(|at| spelled(self.token(at))).collect::<Vec<_>>().join(" "))
+        let spelled = |token: &str| {
+            if token.starts_with('"') { token.into() } else { token.to_ascii_uppercase() }
+        };
+        self.starts("CREATE POLICY").then(|| {
+            (0..self.tokens.len()).map(|at| spelled(self.token(at))).collect::<Vec<_>>().join(" ")
+        })
     }
 
     /// The text for the cluster, where it names the old database or the owner of a schema.
     pub fn localized(&self, database: &str) -> Option<String> {
-        let owner = self.starts("CREATE SCHEMA").then(|| self.places("AUTHORIZATION").find(|at| *at > 2)).flatten();
-        let (at, name) = self.about("DATABASE").map(|at| (at, database)).or(owner.map(|at| (at + 1, "CURRENT_USER")))?;
+        let owner = self
+            .starts("CREATE SCHEMA")
+            .then(|| self.places("AUTHORIZATION").find(|at| *at > 2))
+            .flatten();
+        let (at, name) = self
+            .about("DATABASE")
+            .map(|at| (at, database))
+            .or(owner.map(|at| (at + 1, "CURRENT_USER")))?;
         let place = at..at + 1;
         (at < self.tokens.len()).then(|| self.with(&[place], name))
     }
 
-    /// The `SET` clauses of a routine that it creates: the name of the setting, and the tokens of the clause.
+    /// The `SET` clauses of a routine that it creates: the name of the setting, and the tokens of
+    /// the clause.
     pub fn routine_settings(&self) -> Vec<(String, Range<usize>)> {
         let kind = self.after(0, "CREATE").map(|at| self.value(self.skip(at, "OR REPLACE")));
         if !matches!(kind.as_deref(), Some("function" | "procedure")) {
@@ -328,7 +416,10 @@ mod tests {
 
     #[test]
     fn a_heading_has_no_password() {
-        assert_eq!(read("CREATE ROLE a\n  PASSWORD 'secret';").heading(), "CREATE ROLE a PASSWORD …");
+        assert_eq!(
+            read("CREATE ROLE a\n  PASSWORD 'secret';").heading(),
+            "CREATE ROLE a PASSWORD …"
+        );
     }
 
     #[test]
@@ -339,12 +430,22 @@ mod tests {
                 .collect();
         let mut random = StdRng::seed_from_u64(next_seed());
         for _ in 0..20_000 {
-            let start = ["", "CREATE FUNCTION", "ALTER TABLE", "ALTER DATABASE", "CREATE SCHEMA"][random.random_range(0..5)];
-            let rest: Vec<&str> = (0..random.random_range(0..9)).map(|_| words[random.random_range(0..words.len())]).collect();
+            let start = ["", "CREATE FUNCTION", "ALTER TABLE", "ALTER DATABASE", "CREATE SCHEMA"]
+                [random.random_range(0..5)];
+            let rest: Vec<&str> = (0..random.random_range(0..9))
+                .map(|_| words[random.random_range(0..words.len())])
+                .collect();
             let statement = read(&format!("{start} {}", rest.join(" ")));
-            let clauses: Vec<_> = statement.routine_settings().into_iter().map(|(_, clause)| clause).collect();
+            let clauses: Vec<_> =
+                statement.routine_settings().into_iter().map(|(_, clause)| clause).collect();
             assert!(statement.with(&clauses, "").len() <= statement.text.len());
-            drop((statement.treat(true), statement.heading(), statement.target(), statement.all_triggers(), statement.localized("d")));
+            drop((
+                statement.treat(true),
+                statement.heading(),
+                statement.target(),
+                statement.all_triggers(),
+                statement.localized("d"),
+            ));
         }
     }
 }

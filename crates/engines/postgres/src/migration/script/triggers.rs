@@ -1,5 +1,7 @@
-//! Emulates `DISABLE TRIGGER ALL` without a superuser. The owner can disable a table's own triggers, but not those that check foreign
-//! keys. These are suppressed with `session_replication_role = replica`, which is set only for statements that write to such a table.
+//! Emulates `DISABLE TRIGGER ALL` without a superuser. The owner can disable a table's own
+//! triggers, but not those that check foreign keys. These are suppressed with
+//! `session_replication_role = replica`, which is set only for statements that write to such a
+//! table.
 
 use super::statement::{AS_REPLICA, Statement};
 use std::collections::BTreeMap;
@@ -16,20 +18,32 @@ pub(super) struct Triggers {
 }
 
 impl Triggers {
-    pub async fn switch(&mut self, client: &Client, table: &str, is_off: bool) -> Result<(), Error> {
-        match client.query_one_scalar::<Option<u32>, _>("SELECT to_regclass($1::text)::oid", &[&table]).await? {
+    pub async fn switch(
+        &mut self,
+        client: &Client,
+        table: &str,
+        is_off: bool,
+    ) -> Result<(), Error> {
+        match client
+            .query_one_scalar::<Option<u32>, _>("SELECT to_regclass($1::text)::oid", &[&table])
+            .await?
+        {
             Some(id) if is_off => self.disabled.insert(id, table.into()),
             id => id.and_then(|id| self.disabled.remove(&id)),
         };
         Ok(())
     }
 
-    /// Before each statement. A replica would not apply rules either, so with those the foreign keys are checked.
+    /// Before each statement. A replica would not apply rules either, so with those the foreign
+    /// keys are checked.
     pub async fn prepare(&mut self, client: &Client, statement: &Statement) -> Result<(), Error> {
         const IS_OFF: &str =
             "SELECT EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1::text) AND oid = ANY ($2) AND ($3 OR NOT relhasrules)),
             current_setting('session_replication_role')";
-        let next = statement.target().filter(|_| !self.disabled.is_empty()).map(|table| (table.to_string(), statement.starts("COPY")));
+        let next = statement
+            .target()
+            .filter(|_| !self.disabled.is_empty())
+            .map(|table| (table.to_string(), statement.starts("COPY")));
         if next == self.last {
             return Ok(());
         }
@@ -38,7 +52,9 @@ impl Triggers {
         }
         self.last = next;
         let Some((table, is_copy)) = &self.last else { return Ok(()) };
-        let row = client.query_one(IS_OFF, &[table, &self.disabled.keys().collect::<Vec<_>>(), is_copy]).await?;
+        let row = client
+            .query_one(IS_OFF, &[table, &self.disabled.keys().collect::<Vec<_>>(), is_copy])
+            .await?;
         if row.try_get(0)? && row.try_get::<_, &str>(1)? != "replica" {
             client.batch_execute(&format!("SET {AS_REPLICA} = replica")).await?;
             self.own_role = Some(row.try_get(1)?);

@@ -1,4 +1,5 @@
-//! The engine's own client, and the writer. A row is a number: in the table `w`, or the name of a key.
+//! The engine's own client, and the writer. A row is a number: in the table `w`, or the name of a
+//! key.
 
 use super::model::Data;
 use crate::support::{Credentials, Resp, Session, clients::project, said};
@@ -35,7 +36,11 @@ pub struct Client {
 impl Client {
     /// With the user and password that a command has printed.
     pub fn as_user(&self, shown: &Value) -> Client {
-        let login = Credentials { user: super::text(&shown["user"]), password: super::text(&shown["password"]), ..self.login.clone() };
+        let login = Credentials {
+            user: super::text(&shown["user"]),
+            password: super::text(&shown["password"]),
+            ..self.login.clone()
+        };
         Client { login, ..*self }
     }
 
@@ -44,7 +49,14 @@ impl Client {
     }
 
     pub fn at(&self, host: &Value, port: &Value) -> Client {
-        Client { login: Credentials { host: super::text(host), port: port.as_u64().unwrap() as u16, ..self.login.clone() }, ..*self }
+        Client {
+            login: Credentials {
+                host: super::text(host),
+                port: port.as_u64().unwrap() as u16,
+                ..self.login.clone()
+            },
+            ..*self
+        }
     }
 
     fn command(&self) -> Command {
@@ -55,19 +67,38 @@ impl Client {
             return command;
         }
         let mut command = Command::new(project().join(".deps/mariadb/usr/bin/mariadb"));
-        command.args(["--no-defaults", "-N", "--unbuffered", "--skip-reconnect", "--skip-ssl", "--connect-timeout=12"]);
-        command.args(["-u", user, "-h", host, "-P", &port.to_string(), database]).env("MYSQL_PWD", password);
+        command.args([
+            "--no-defaults",
+            "-N",
+            "--unbuffered",
+            "--skip-reconnect",
+            "--skip-ssl",
+            "--connect-timeout=12",
+        ]);
+        command
+            .args(["-u", user, "-h", host, "-P", &port.to_string(), database])
+            .env("MYSQL_PWD", password);
         command
     }
 
     /// Runs SQL, or a command of Valkey.
     fn ask(&self, query: &str) -> Result<String, String> {
         let said = match self.engine {
-            Engine::Valkey => self.login.redis(&Vec::from_iter(["-e"].into_iter().chain(query.split(' ')))),
-            Engine::Postgres => said(self.command().args(["-c", query]).stdin(Stdio::null()).output().unwrap()),
-            Engine::Mariadb => said(self.command().args(["-e", query]).stdin(Stdio::null()).output().unwrap()),
+            Engine::Valkey => {
+                self.login.redis(&Vec::from_iter(["-e"].into_iter().chain(query.split(' '))))
+            }
+            Engine::Postgres => {
+                said(self.command().args(["-c", query]).stdin(Stdio::null()).output().unwrap())
+            }
+            Engine::Mariadb => {
+                said(self.command().args(["-e", query]).stdin(Stdio::null()).output().unwrap())
+            }
         };
-        if said.code == 0 { Ok(said.out) } else { Err(format!("{query} as {}: {said:?}", self.login.user)) }
+        if said.code == 0 {
+            Ok(said.out)
+        } else {
+            Err(format!("{query} as {}: {said:?}", self.login.user))
+        }
     }
 
     pub fn create_table(&self) {
@@ -93,16 +124,26 @@ impl Client {
 
     fn numbers(&self, query: &str) -> Result<BTreeSet<u64>, String> {
         let rows = self.ask(query)?;
-        rows.split_whitespace().map(|row| row.parse().map_err(|_| format!("nobody wrote the row {row}"))).collect()
+        rows.split_whitespace()
+            .map(|row| row.parse().map_err(|_| format!("nobody wrote the row {row}")))
+            .collect()
     }
 
     pub fn try_read(&self) -> Result<String, String> {
-        self.ask(if self.engine == Engine::Valkey { "EXISTS none" } else { "select n from w where n < 0" })
+        self.ask(if self.engine == Engine::Valkey {
+            "EXISTS none"
+        } else {
+            "select n from w where n < 0"
+        })
     }
 
     /// Needs the right to write, and changes nothing.
     pub fn try_write(&self) -> Result<String, String> {
-        self.ask(if self.engine == Engine::Valkey { "DEL none" } else { "delete from w where n < 0" })
+        self.ask(if self.engine == Engine::Valkey {
+            "DEL none"
+        } else {
+            "delete from w where n < 0"
+        })
     }
 
     /// All but the server's own and the one of the login.
@@ -112,23 +153,42 @@ impl Client {
             Engine::Mariadb => "show databases",
             Engine::Valkey => return vec![],
         };
-        let own = ["postgres", "mysql", "sys", "information_schema", "performance_schema", &self.login.database];
-        let names: BTreeSet<String> = self.ask(query).unwrap().lines().filter(|name| !own.contains(name)).map(String::from).collect();
+        let own = [
+            "postgres",
+            "mysql",
+            "sys",
+            "information_schema",
+            "performance_schema",
+            &self.login.database,
+        ];
+        let names: BTreeSet<String> = self
+            .ask(query)
+            .unwrap()
+            .lines()
+            .filter(|name| !own.contains(name))
+            .map(String::from)
+            .collect();
         names.into_iter().collect()
     }
 
-    /// The settings in force. Valkey refuses `CONFIG` to clients, and shows only a few of them in `INFO`.
+    /// The settings in force. Valkey refuses `CONFIG` to clients, and shows only a few of them in
+    /// `INFO`.
     pub fn settings(&self) -> Result<BTreeMap<String, String>, String> {
         let lines = match self.engine {
             Engine::Postgres => self.ask("select name, current_setting(name) from pg_settings")?,
             Engine::Mariadb => self.ask("show global variables")?,
             Engine::Valkey => self.ask("INFO")?.replace(':', "\t").replace('_', "-"),
         };
-        Ok(lines.lines().filter_map(|line| line.split_once('\t')).map(|(name, value)| (name.into(), value.trim().into())).collect())
+        Ok(lines
+            .lines()
+            .filter_map(|line| line.split_once('\t'))
+            .map(|(name, value)| (name.into(), value.trim().into()))
+            .collect())
     }
 }
 
-/// Writes one row after the other. It keeps its connection from step to step, for as long as the cluster does.
+/// Writes one row after the other. It keeps its connection from step to step, for as long as the
+/// cluster does.
 #[derive(Default)]
 pub struct Writer {
     pub next_row: u64,
@@ -154,7 +214,9 @@ impl Writer {
     fn send(&mut self, client: &Client, row: u64) -> bool {
         if client.engine == Engine::Valkey {
             self.valkey = self.valkey.take().or_else(|| Resp::connect(&client.login).ok());
-            return self.valkey.as_mut().is_some_and(|session| session.call(&["SET", &row.to_string(), "x"]).is_ok_and(|r| r == "+OK"));
+            return self.valkey.as_mut().is_some_and(|session| {
+                session.call(&["SET", &row.to_string(), "x"]).is_ok_and(|r| r == "+OK")
+            });
         }
         let session = self.sql.get_or_insert_with(|| {
             let mut command = client.command();
@@ -165,7 +227,12 @@ impl Writer {
     }
 
     /// Writes for as long as `work` takes.
-    pub fn during<T: Send>(&mut self, client: &Client, data: &mut Data, work: impl FnOnce() -> T + Send) -> T {
+    pub fn during<T: Send>(
+        &mut self,
+        client: &Client,
+        data: &mut Data,
+        work: impl FnOnce() -> T + Send,
+    ) -> T {
         std::thread::scope(|scope| {
             let this = std::thread::current();
             let working = scope.spawn(move || {

@@ -1,5 +1,6 @@
-//! A random walk: documented commands in a seeded random order on a real cluster, under a writer. After each step the engine's own client
-//! must see what a small model says. A command may be refused, and has then changed nothing; it may not fail.
+//! A random walk: documented commands in a seeded random order on a real cluster, under a writer.
+//! After each step the engine's own client must see what a small model says. A command may be
+//! refused, and has then changed nothing; it may not fail.
 
 mod checks;
 mod client;
@@ -25,11 +26,15 @@ use std::{collections::BTreeMap, time::Instant};
 
 const LONG_STEPS: usize = 112;
 /// Every short walk has these steps, and [`SHORT_DRAWS`] others.
-const SHORT_STEPS: [&str; 7] = ["resize", "set", "reset", "set, restart and reset", "promote", "undo", "rotate user"];
+const SHORT_STEPS: [&str; 7] =
+    ["resize", "set", "reset", "set, restart and reset", "promote", "undo", "rotate user"];
 const SHORT_DRAWS: usize = 4;
-/// These steps get data back without copying all of it. Their walk has those that the engine supports.
-const RECOVERY_STEPS: [&str; 5] = ["rewind", "undo delta restore", "restore a table", "restore a database", "copy latest"];
-/// The exit codes for wrong usage, not found and conflict. An operation that has begun and does not succeed has another one.
+/// These steps get data back without copying all of it. Their walk has those that the engine
+/// supports.
+const RECOVERY_STEPS: [&str; 5] =
+    ["rewind", "undo delta restore", "restore a table", "restore a database", "copy latest"];
+/// The exit codes for wrong usage, not found and conflict. An operation that has begun and does not
+/// succeed has another one.
 const REFUSALS: [i32; 3] = [2, 3, 4];
 
 macro_rules! for_each_engine {
@@ -71,7 +76,11 @@ fn short_walk(engine: Engine) {
 fn recovery_walk(engine: Engine) {
     let Some(m) = one_host(engine) else { return };
     let mut walk = Walk::start(&m, None, engine);
-    let steps = walk.commands().into_iter().filter(|command| RECOVERY_STEPS.contains(&command.name)).collect();
+    let steps = walk
+        .commands()
+        .into_iter()
+        .filter(|command| RECOVERY_STEPS.contains(&command.name))
+        .collect();
     walk.take_shuffled(steps);
 }
 
@@ -84,7 +93,12 @@ fn long_walk_on_three_hosts(engine: Engine) {
     let Some(mut flags) = engine_flags(engine) else { return };
     let Some(etcd) = unpacked_dir("etcd") else { return };
     flags.push(format!("--engine-dir={}", etcd.display()));
-    let Some(fleet) = Fleet::with(&Vec::from_iter(flags.iter().map(String::as_str)), &["--endpoint-address", FIRST]) else { return };
+    let Some(fleet) = Fleet::with(
+        &Vec::from_iter(flags.iter().map(String::as_str)),
+        &["--endpoint-address", FIRST],
+    ) else {
+        return;
+    };
     Walk::start(&fleet.m, Some(&fleet), engine).cover_everything();
 }
 
@@ -99,15 +113,26 @@ fn engine_flags(engine: Engine) -> Option<Vec<String>> {
     }
 }
 
-/// Returns the plans that the machine can hold. All get less disk space than they have from the start, as tests often run in memory.
+/// Returns the plans that the machine can hold. All get less disk space than they have from the
+/// start, as tests often run in memory.
 fn offer_plans(m: &Mainstay) -> Vec<String> {
     let section = |plan: &Value| {
         let memory = write_size(plan["memory_bytes"].as_u64().unwrap());
-        format!("[{}]\ncpus = {}\nmemory = \"{memory}\"\ndisk = \"5GB\"\n", text(&plan["name"]), plan["cpus"])
+        format!(
+            "[{}]\ncpus = {}\nmemory = \"{memory}\"\ndisk = \"5GB\"\n",
+            text(&plan["name"]),
+            plan["cpus"]
+        )
     };
-    let file: String = items(&m.cli(&["plan", "list"])).filter(|plan| plan["shared"] == false).map(section).collect();
+    let file: String = items(&m.cli(&["plan", "list"]))
+        .filter(|plan| plan["shared"] == false)
+        .map(section)
+        .collect();
     std::fs::write(m.data().join("plans.toml"), file).unwrap();
-    items(&m.cli(&["plan", "list"])).filter(|plan| plan["unavailable"].is_null()).map(|plan| text(&plan["name"])).collect()
+    items(&m.cli(&["plan", "list"]))
+        .filter(|plan| plan["unavailable"].is_null())
+        .map(|plan| text(&plan["name"]))
+        .collect()
 }
 
 #[derive(Debug, Default)]
@@ -138,7 +163,17 @@ impl<'a> Walk<'a> {
     fn start(m: &'a Mainstay, fleet: Option<&'a Fleet>, engine: Engine) -> Self {
         let plans = offer_plans(m);
         let replicas = if fleet.is_some() { 2 } else { 1 };
-        m.cli(&["cluster", "create", "shop", "--engine", engine.name(), "--plan", "small", "--replicas", &replicas.to_string()]);
+        m.cli(&[
+            "cluster",
+            "create",
+            "shop",
+            "--engine",
+            engine.name(),
+            "--plan",
+            "small",
+            "--replicas",
+            &replicas.to_string(),
+        ]);
         let client = Client { engine, login: m.credentials("shop") };
         client.create_table();
         let seed = mainstay_testkit::next_seed();
@@ -149,7 +184,12 @@ impl<'a> Walk<'a> {
             rng: StdRng::seed_from_u64(seed),
             client,
             writer: Writer::default(),
-            model: Model { nodes: replicas + 1, plan: Some("small".into()), auto_failover: true, ..Model::default() },
+            model: Model {
+                nodes: replicas + 1,
+                plan: Some("small".into()),
+                auto_failover: true,
+                ..Model::default()
+            },
             settings: Settings::read(m),
             plans: Deck::new(plans.clone()),
             plans_left: plans,
@@ -168,14 +208,23 @@ impl<'a> Walk<'a> {
             Needs::Postgres => self.client.engine == Engine::Postgres,
             Needs::Hosts => self.fleet.is_some(),
         };
-        COMMANDS.iter().filter(applies).flat_map(|command| std::iter::repeat_n(command, command.weight)).collect()
+        COMMANDS
+            .iter()
+            .filter(applies)
+            .flat_map(|command| std::iter::repeat_n(command, command.weight))
+            .collect()
     }
 
     fn take_shuffled(&mut self, mut steps: Vec<&'static Command>) {
         steps.shuffle(&mut self.rng);
-        // A command is refused while a backup runs that an earlier step has caused, so it gets further attempts.
+        // A command is refused while a backup runs that an earlier step has caused, so it gets
+        // further attempts.
         for command in steps {
-            assert!((0..3).any(|_| self.step(command).is_some()), "{} is always refused", command.name);
+            assert!(
+                (0..3).any(|_| self.step(command).is_some()),
+                "{} is always refused",
+                command.name
+            );
         }
     }
 
@@ -189,17 +238,27 @@ impl<'a> Walk<'a> {
             }
         }
         eprintln!("{:?}", self.outcomes);
-        let never: Vec<_> = self.commands().into_iter().filter(|command| !self.has_succeeded(command)).map(|c| c.name).collect();
+        let never: Vec<_> = self
+            .commands()
+            .into_iter()
+            .filter(|command| !self.has_succeeded(command))
+            .map(|c| c.name)
+            .collect();
         assert!(never.is_empty(), "these commands never succeeded: {never:?}");
         assert!(self.plans_left.is_empty(), "no resize led to these plans: {:?}", self.plans_left);
-        assert!(self.settings.left.is_empty(), "these settings were not set and reset: {:?}", self.settings.left);
+        assert!(
+            self.settings.left.is_empty(),
+            "these settings were not set and reset: {:?}",
+            self.settings.left
+        );
     }
 
     fn has_succeeded(&self, command: &Command) -> bool {
         self.outcomes.get(command.name).is_some_and(|outcomes| outcomes.succeeded > 0)
     }
 
-    /// Runs the command and compares the cluster with the model. `None` means that the command was refused.
+    /// Runs the command and compares the cluster with the model. `None` means that the command was
+    /// refused.
     fn step(&mut self, command: &'static Command) -> Option<()> {
         let outcome = (command.run)(self);
         let outcomes = self.outcomes.entry(command.name).or_default();
@@ -214,7 +273,8 @@ impl<'a> Walk<'a> {
     /// Runs a command line under the writer, and returns its output unless it was refused.
     fn run(&mut self, line: &str) -> Option<Value> {
         self.note(format!("mainstay {line}"));
-        let words: Vec<&str> = line.split_whitespace().chain(["--yes", "--timeout", "5m"]).collect();
+        let words: Vec<&str> =
+            line.split_whitespace().chain(["--yes", "--timeout", "5m"]).collect();
         let began = Instant::now();
         let said = self.writer.during(&self.client, &mut self.model.data, || self.m.say(&words));
         if REFUSALS.contains(&said.code) {
@@ -246,8 +306,15 @@ impl Drop for Walk<'_> {
         if std::thread::panicking() {
             let test = std::thread::current().name().unwrap_or_default().to_string();
             let soak = if mainstay_testkit::soaks() { " --soak" } else { "" };
-            eprintln!("the walk with seed {} until it failed:\n{}", self.seed, self.history.join("\n"));
-            eprintln!("to repeat it: scripts/test.sh{soak} --seed {} mainstay/e2e::{test}", self.seed);
+            eprintln!(
+                "the walk with seed {} until it failed:\n{}",
+                self.seed,
+                self.history.join("\n")
+            );
+            eprintln!(
+                "to repeat it: scripts/test.sh{soak} --seed {} mainstay/e2e::{test}",
+                self.seed
+            );
         }
     }
 }

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Model {
     pub data: Data,
     pub users: BTreeMap<String, User>,
-    /// These users may come back with restored data, but only disabled. A name may have had several, the newest last.
+    /// These users may come back with restored data, but only disabled. A name may have had
+    /// several, the newest last.
     pub deleted_users: BTreeMap<String, Vec<User>>,
     /// Logins that were rotated or deleted, the newest last.
     pub old_logins: Vec<Client>,
@@ -30,7 +31,8 @@ pub struct Model {
 #[derive(Clone, Default)]
 pub struct Data {
     pub rows: BTreeSet<u64>,
-    /// These rows may be there or not: they were not acknowledged, or were written during the backup.
+    /// These rows may be there or not: they were not acknowledged, or were written during the
+    /// backup.
     pub uncertain_rows: BTreeSet<u64>,
     /// Each further database has one row, which no other database ever had.
     pub databases: BTreeMap<String, u64>,
@@ -39,8 +41,13 @@ pub struct Data {
 impl Data {
     pub fn compare(&self, found: &BTreeSet<u64>) -> Result<(), String> {
         let lost: Vec<_> = self.rows.difference(found).collect();
-        let extra: Vec<_> = found.difference(&self.rows).filter(|row| !self.uncertain_rows.contains(row)).collect();
-        if lost.is_empty() && extra.is_empty() { Ok(()) } else { Err(format!("rows are lost: {lost:?}; rows are unexpected: {extra:?}")) }
+        let extra: Vec<_> =
+            found.difference(&self.rows).filter(|row| !self.uncertain_rows.contains(row)).collect();
+        if lost.is_empty() && extra.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("rows are lost: {lost:?}; rows are unexpected: {extra:?}"))
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! The model of the settings, and the commands that change them. The product says which settings there are.
+//! The model of the settings, and the commands that change them. The product says which settings
+//! there are.
 
 use super::{Walk, deck::Deck};
 use crate::support::Mainstay;
@@ -57,7 +58,9 @@ impl Settings {
     pub fn note_resize(&mut self, m: &Mainstay) {
         self.stored.retain(|name, _| self.chosen.contains(name));
         let shown = shown(m);
-        for (name, value) in shown.settings.into_iter().filter(|(name, _)| shown.reasons.contains_key(name)) {
+        for (name, value) in
+            shown.settings.into_iter().filter(|(name, _)| shown.reasons.contains_key(name))
+        {
             self.stored.entry(name).or_insert(value);
         }
         self.note_restart();
@@ -82,8 +85,8 @@ impl Settings {
         assert_eq!(shown.settings, self.stored, "the stored settings");
     }
 
-    /// Compares the values of one node. A node with a size of its own has other recommended values. Mainstay says what is `waiting` for a
-    /// restart only of the primary.
+    /// Compares the values of one node. A node with a size of its own has other recommended values.
+    /// Mainstay says what is `waiting` for a restart only of the primary.
     pub fn compare(
         &self,
         in_force: &BTreeMap<String, String>,
@@ -92,14 +95,19 @@ impl Settings {
     ) -> Result<(), String> {
         for Parameter { name, kind, default, .. } in &self.parameters {
             let listed_as = if is_of_library(name) { PRELOAD } else { name };
-            let waits =
-                self.pending.contains(name) && waiting.is_none_or(|waiting| waiting.iter().any(|setting| setting.name == listed_as));
-            let is_computed = !self.stored.contains_key(name) && COMPUTED_DEFAULTS.contains(&name.as_str());
+            let waits = self.pending.contains(name)
+                && waiting
+                    .is_none_or(|waiting| waiting.iter().any(|setting| setting.name == listed_as));
+            let is_computed =
+                !self.stored.contains_key(name) && COMPUTED_DEFAULTS.contains(&name.as_str());
             if waits || is_computed || has_own_size && !self.chosen.contains(name) {
                 continue;
             }
             let expected = self.stored.get(name).unwrap_or(default);
-            if let Some(found) = in_force.get(name).filter(|found| canonical(kind, found) != canonical(kind, expected)) {
+            if let Some(found) = in_force
+                .get(name)
+                .filter(|found| canonical(kind, found) != canonical(kind, expected))
+            {
                 return Err(format!("{name} is {found}, not {expected}"));
             }
         }
@@ -114,7 +122,8 @@ fn is_of_library(name: &str) -> bool {
 
 pub fn set(walk: &mut Walk) -> Option<()> {
     let count = walk.settings.parameters.len().div_ceil(BATCHES);
-    let mut batch: Vec<Parameter> = (0..count).map(|_| walk.settings.deck.draw(&mut walk.rng)).collect();
+    let mut batch: Vec<Parameter> =
+        (0..count).map(|_| walk.settings.deck.draw(&mut walk.rng)).collect();
     batch.sort_by(|a, b| a.name.cmp(&b.name));
     batch.dedup();
     if set_all(walk, &batch).is_none() {
@@ -136,22 +145,37 @@ pub fn reset(walk: &mut Walk) -> Option<()> {
 
 /// Resets the settings that need a restart while their values are in force.
 pub fn set_restart_and_reset(walk: &mut Walk) -> Option<()> {
-    let batch: Vec<Parameter> = walk.settings.parameters.iter().filter(|parameter| parameter.needs_restart).cloned().collect();
+    let batch: Vec<Parameter> = walk
+        .settings
+        .parameters
+        .iter()
+        .filter(|parameter| parameter.needs_restart)
+        .cloned()
+        .collect();
     set_all(walk, &batch)?;
     walk.first("restart")?;
     reset_all(walk, &batch)
 }
 
 fn set_all(walk: &mut Walk, batch: &[Parameter]) -> Option<()> {
-    let values: Vec<String> = batch.iter().map(|parameter| other_value(parameter, &mut walk.rng)).collect();
-    let flags: Vec<String> = batch.iter().zip(&values).map(|(parameter, value)| format!("--set {}={value}", parameter.name)).collect();
+    let values: Vec<String> =
+        batch.iter().map(|parameter| other_value(parameter, &mut walk.rng)).collect();
+    let flags: Vec<String> = batch
+        .iter()
+        .zip(&values)
+        .map(|(parameter, value)| format!("--set {}={value}", parameter.name))
+        .collect();
     walk.run(&format!("cluster settings shop {}", flags.join(" ")))?;
-    batch.iter().zip(values).for_each(|(parameter, value)| walk.settings.note_change(parameter, Some(value)));
+    batch
+        .iter()
+        .zip(values)
+        .for_each(|(parameter, value)| walk.settings.note_change(parameter, Some(value)));
     Some(())
 }
 
 fn reset_all(walk: &mut Walk, batch: &[Parameter]) -> Option<()> {
-    let flags: Vec<String> = batch.iter().map(|parameter| format!("--reset {}", parameter.name)).collect();
+    let flags: Vec<String> =
+        batch.iter().map(|parameter| format!("--reset {}", parameter.name)).collect();
     walk.run(&format!("cluster settings shop {}", flags.join(" ")))?;
     batch.iter().for_each(|parameter| walk.settings.note_change(parameter, None));
     Some(())
@@ -159,24 +183,38 @@ fn reset_all(walk: &mut Walk, batch: &[Parameter]) -> Option<()> {
 
 /// A value that is not the default, and that leaves a server usable.
 fn other_value(Parameter { name, kind, default, .. }: &Parameter, rng: &mut StdRng) -> String {
-    // A default of 0 or less turns something off, and `instead` turns it on with a limit that the walk does not reach.
+    // A default of 0 or less turns something off, and `instead` turns it on with a limit that the
+    // walk does not reach.
     let near = |instead: f64, min: f64, max: f64| {
         let default = number(kind, default).unwrap();
-        if default > 0.0 { [default / 2.0, default * 2.0] } else { [instead, instead * 2.0] }.map(|value| value.clamp(min, max))
+        if default > 0.0 { [default / 2.0, default * 2.0] } else { [instead, instead * 2.0] }
+            .map(|value| value.clamp(min, max))
     };
     let mut values: Vec<String> = match kind {
         // Twice the default is more than the limit of open files allows on many machines.
         _ if name == "maxclients" => vec!["500".into()],
-        ParameterKind::Integer { min, max, .. } => near(600.0, *min as f64, *max as f64).map(|n| (n as i64).to_string()).into(),
-        ParameterKind::Decimal { min, max } => near(600.0, *min, *max).map(|n| n.to_string()).into(),
-        ParameterKind::Size { min, max } => {
-            near(f64::from(1 << 28), *min as f64, *max.min(&MAX_BYTES) as f64).map(|n| write_size(n as u64)).into()
+        ParameterKind::Integer { min, max, .. } => {
+            near(600.0, *min as f64, *max as f64).map(|n| (n as i64).to_string()).into()
         }
-        ParameterKind::Duration { min, max } => near(600_000.0, *min as f64, *max as f64).map(|n| write_duration(n as u64)).into(),
+        ParameterKind::Decimal { min, max } => {
+            near(600.0, *min, *max).map(|n| n.to_string()).into()
+        }
+        ParameterKind::Size { min, max } => {
+            near(f64::from(1 << 28), *min as f64, *max.min(&MAX_BYTES) as f64)
+                .map(|n| write_size(n as u64))
+                .into()
+        }
+        ParameterKind::Duration { min, max } => {
+            near(600_000.0, *min as f64, *max as f64).map(|n| write_duration(n as u64)).into()
+        }
         ParameterKind::Boolean => vec!["on".into(), "off".into()],
         ParameterKind::OneOf { values } => values.clone(),
         ParameterKind::Text { .. } => match name.as_str() {
-            "sql_mode" => vec!["ANSI_QUOTES,STRICT_ALL_TABLES".into(), "NO_BACKSLASH_ESCAPES".into(), String::new()],
+            "sql_mode" => vec![
+                "ANSI_QUOTES,STRICT_ALL_TABLES".into(),
+                "NO_BACKSLASH_ESCAPES".into(),
+                String::new(),
+            ],
             "time_zone" => vec!["Europe/Berlin".into(), "+02:00".into()],
             _ => panic!("add values of the setting {name} here"),
         },
@@ -187,12 +225,16 @@ fn other_value(Parameter { name, kind, default, .. }: &Parameter, rng: &mut StdR
 
 fn number(kind: &ParameterKind, value: &str) -> Option<f64> {
     match kind {
-        ParameterKind::Integer { unit, .. } => value.parse().ok().or_else(|| Some(unit.as_ref()?.count(value)? as f64)),
+        ParameterKind::Integer { unit, .. } => {
+            value.parse().ok().or_else(|| Some(unit.as_ref()?.count(value)? as f64))
+        }
         ParameterKind::Decimal { .. } => value.parse().ok(),
         ParameterKind::Size { .. } => size(value).map(|bytes| bytes as f64),
         ParameterKind::Duration { .. } => duration(value).map(|milliseconds| milliseconds as f64),
         // PostgreSQL shows `wal_compression = on` as the name of its method.
-        ParameterKind::Boolean => switch(value).or((value == "pglz").then_some(true)).map(f64::from),
+        ParameterKind::Boolean => {
+            switch(value).or((value == "pglz").then_some(true)).map(f64::from)
+        }
         ParameterKind::OneOf { .. } | ParameterKind::Text { .. } => None,
     }
 }

@@ -17,20 +17,27 @@ fn a_replica_that_is_cut_off_is_not_preferred_to_one_that_has_every_write() {
     is_ready(m, shop, 2);
     m.psql(shop, "create table w(n int)");
     let through_c = Credentials { host: "10.77.0.3".into(), ..m.credentials(shop) };
-    let port = m.cli(&["cluster", "show", shop])["endpoints"]["read_only"]["port"].as_u64().unwrap() as u16;
+    let port = m.cli(&["cluster", "show", shop])["endpoints"]["read_only"]["port"].as_u64().unwrap()
+        as u16;
     let reader = Credentials { port, ..m.credentials(shop) };
 
     assert!(b.command("ip").args(["route", "add", "blackhole", FIRST]).status().unwrap().success());
     until("a write through c", || through_c.psql("insert into w values (1)").code == 0);
     until("the replica on a notices", || saw(m.nodes(shop))[2]["status"] == "lagging");
-    until("it gets no reads", || (0..6).all(|_| reader.psql("select count(*) > 0 from w").out.trim() == "t"));
+    until("it gets no reads", || {
+        (0..6).all(|_| reader.psql("select count(*) > 0 from w").out.trim() == "t")
+    });
     let shown = m.cli(&["cluster", "show", shop]);
     assert!(shown.to_string().contains("postgres-2 is still connected"), "{shown}");
 
     for last in ["--dry-run", "--yes"] {
         let refused = m.say(&["node", "promote", shop, "postgres-3", "--allow-data-loss", last]);
         assert!(refused.code == 4, "{}", refused.err);
-        assert!(refused.err.contains("The better choice in postgres is postgres-2"), "{}", refused.err);
+        assert!(
+            refused.err.contains("The better choice in postgres is postgres-2"),
+            "{}",
+            refused.err
+        );
     }
     let plan = m.cli(&["node", "promote", shop, "postgres-2", "--allow-data-loss", "--dry-run"]);
     assert!(plan["numbers"]["bytes_lost"].is_null(), "{plan}");
@@ -48,13 +55,35 @@ fn a_replica_that_has_stopped_applying_does_not_take_over() {
     let client = unpacked_dir("mariadb").unwrap().join("usr/bin/mariadb");
     let sql = |statement: &str| {
         let mut command = Command::new(&client);
-        command.args(["--no-defaults", "--connect-timeout=12", "-N", "-h", &login.host, "-P", &login.port.to_string(), "-u", &login.user]);
-        said(command.args([&format!("--password={}", login.password), &login.database, "-e", statement]).output().unwrap())
+        command.args([
+            "--no-defaults",
+            "--connect-timeout=12",
+            "-N",
+            "-h",
+            &login.host,
+            "-P",
+            &login.port.to_string(),
+            "-u",
+            &login.user,
+        ]);
+        said(
+            command
+                .args([&format!("--password={}", login.password), &login.database, "-e", statement])
+                .output()
+                .unwrap(),
+        )
     };
-    let directory = c.data.join("nodes").join(m.nodes(shop)[1]["id"].as_str().unwrap()).join("data").join(&login.database);
+    let directory = c
+        .data
+        .join("nodes")
+        .join(m.nodes(shop)[1]["id"].as_str().unwrap())
+        .join("data")
+        .join(&login.database);
     std::fs::set_permissions(directory, Permissions::from_mode(0o500)).unwrap();
     assert_eq!(sql("create table w(n int primary key); insert into w values (7)").code, 0);
-    until("its error is shown", || saw(m.nodes(shop))[1].to_string().contains("stopped applying changes"));
+    until("its error is shown", || {
+        saw(m.nodes(shop))[1].to_string().contains("stopped applying changes")
+    });
     is_ready(m, shop, 0);
 
     b.cut_power();

@@ -1,5 +1,6 @@
-//! Every failure that can be made on one machine, against PostgreSQL in `sync` mode and Valkey and MariaDB in `async` mode at once.
-//! `make soak` runs them. `MAINSTAY_ROUNDS` says how often (once), `MAINSTAY_FAILURES` which: parts of their names, with commas between.
+//! Every failure that can be made on one machine, against PostgreSQL in `sync` mode and Valkey and
+//! MariaDB in `async` mode at once. `make soak` runs them. `MAINSTAY_ROUNDS` says how often (once),
+//! `MAINSTAY_FAILURES` which: parts of their names, with commas between.
 
 use crate::support::{
     binary,
@@ -23,7 +24,10 @@ pub struct Run<'a> {
 
 impl Run<'_> {
     pub fn taken_over(&self) {
-        self.all.iter().zip(&self.primaries).for_each(|(checked, old)| checked.wait_for_other_than(old));
+        self.all
+            .iter()
+            .zip(&self.primaries)
+            .for_each(|(checked, old)| checked.wait_for_other_than(old));
     }
 
     /// For longer than a takeover takes.
@@ -53,7 +57,8 @@ pub fn wait(seconds: u64) {
     sleep(Duration::from_secs(seconds));
 }
 
-/// Its name; whether the primaries are on `b` afterwards, if that is certain; and what makes and heals it.
+/// Its name; whether the primaries are on `b` afterwards, if that is certain; and what makes and
+/// heals it.
 type Failure = (&'static str, Option<bool>, fn(&mut Run));
 
 const FAILURES: &[Failure] = &[
@@ -63,11 +68,17 @@ const FAILURES: &[Failure] = &[
         run.fleet.b.start(&run.fleet.m);
     }),
     ("the engine is killed", None, |run| {
-        signal(&["postgres", "valkey-server", "mariadbd"].map(|name| run.fleet.b.named(name)).concat(), Signal::KILL);
+        signal(
+            &["postgres", "valkey-server", "mariadbd"].map(|name| run.fleet.b.named(name)).concat(),
+            Signal::KILL,
+        );
         wait(10);
     }),
     ("the engine hangs", Some(false), |run| {
-        signal(&["postgres", "valkey-server", "mariadbd"].map(|name| run.fleet.b.named(name)).concat(), Signal::STOP);
+        signal(
+            &["postgres", "valkey-server", "mariadbd"].map(|name| run.fleet.b.named(name)).concat(),
+            Signal::STOP,
+        );
         run.taken_over();
     }),
     ("the agent is killed", Some(true), |run| {
@@ -75,7 +86,9 @@ const FAILURES: &[Failure] = &[
         run.fleet.b.start(&run.fleet.m);
         run.stays();
     }),
-    ("the agent is stopped", Some(false), |run| run.stopped(&run.fleet.b.pids("agent run"), Run::taken_over)),
+    ("the agent is stopped", Some(false), |run| {
+        run.stopped(&run.fleet.b.pids("agent run"), Run::taken_over)
+    }),
     (PAUSED, Some(false), |run| {
         run.stopped(&run.fleet.b.pids(""), |run| {
             run.taken_over();
@@ -87,22 +100,35 @@ const FAILURES: &[Failure] = &[
         run.taken_over();
         run.fleet.b.plug(true);
     }),
-    ("the primary is cut off from etcd only", Some(true), |run| run.filtered("8422, 8423", Run::stays)),
-    ("the primary is cut off from its replicas only", Some(true), |run| run.filtered("8424", Run::stays)),
+    ("the primary is cut off from etcd only", Some(true), |run| {
+        run.filtered("8422, 8423", Run::stays)
+    }),
+    ("the primary is cut off from its replicas only", Some(true), |run| {
+        run.filtered("8424", Run::stays)
+    }),
     ("a replica's host is lost", Some(true), |run| {
         run.fleet.c.cut_power();
         run.stays();
         run.fleet.c.start(&run.fleet.m);
     }),
-    ("a member of etcd is lost", Some(true), |run| run.stopped(&run.fleet.b.pids("bin/etcd"), Run::stays)),
+    ("a member of etcd is lost", Some(true), |run| {
+        run.stopped(&run.fleet.b.pids("bin/etcd"), Run::stays)
+    }),
     ("the majority of etcd is lost", Some(true), |run| {
-        run.stopped(&[run.fleet.b.pids("bin/etcd"), run.fleet.c.pids("bin/etcd")].concat(), Run::stays);
+        run.stopped(
+            &[run.fleet.b.pids("bin/etcd"), run.fleet.c.pids("bin/etcd")].concat(),
+            Run::stays,
+        );
     }),
     ("two hosts are lost at once", Some(true), |run| {
         run.fleet.c.cut_power();
         run.fleet.m.cut_power();
         wait(12);
-        assert!(run.all.iter().all(|checked| checked.load.next_primary(Duration::from_secs(1)).is_none()));
+        assert!(
+            run.all
+                .iter()
+                .all(|checked| checked.load.next_primary(Duration::from_secs(1)).is_none())
+        );
         run.fleet.m.up();
         run.fleet.c.start(&run.fleet.m);
     }),
@@ -127,7 +153,10 @@ const FAILURES: &[Failure] = &[
         let mut file = std::fs::File::create(&filler).unwrap();
         while file.write_all(&zeros).is_ok() {}
         // The agent's log has no room either, and it has something to say.
-        let mut log = std::fs::File::options().append(true).open(run.fleet.b.data.with_extension("log")).unwrap();
+        let mut log = std::fs::File::options()
+            .append(true)
+            .open(run.fleet.b.data.with_extension("log"))
+            .unwrap();
         while log.write_all(b"\n").is_ok() {}
         signal(&run.fleet.b.pids("bin/etcd --name"), Signal::KILL);
         wait(12);
@@ -138,29 +167,59 @@ const FAILURES: &[Failure] = &[
     ("etcd is set back to a copy", Some(true), |run| {
         let Fleet { m, b, c, .. } = &*run.fleet;
         let with_etcd_stopped = |work: fn(&Path, &Path), then| {
-            let first =
-                m.processes().into_iter().filter(|(_, line)| line.contains("bin/etcd --name")).filter_map(|(pid, _)| Pid::from_raw(pid));
-            let all = [first.collect(), b.pids("bin/etcd --name"), c.pids("bin/etcd --name")].concat();
+            let first = m
+                .processes()
+                .into_iter()
+                .filter(|(_, line)| line.contains("bin/etcd --name"))
+                .filter_map(|(pid, _)| Pid::from_raw(pid));
+            let all =
+                [first.collect(), b.pids("bin/etcd --name"), c.pids("bin/etcd --name")].concat();
             signal(&all, Signal::STOP);
-            [&m.data(), &b.data, &c.data].iter().for_each(|data| work(&data.join("agent/etcd"), &data.with_extension("etcd")));
+            [&m.data(), &b.data, &c.data]
+                .iter()
+                .for_each(|data| work(&data.join("agent/etcd"), &data.with_extension("etcd")));
             signal(&all, then);
         };
-        with_etcd_stopped(|etcd, copy| assert!(Command::new("cp").arg("-a").args([etcd, copy]).status().unwrap().success()), Signal::CONT);
+        with_etcd_stopped(
+            |etcd, copy| {
+                assert!(Command::new("cp").arg("-a").args([etcd, copy]).status().unwrap().success())
+            },
+            Signal::CONT,
+        );
         wait(5);
-        with_etcd_stopped(|etcd, copy| std::fs::remove_dir_all(etcd).and_then(|()| std::fs::rename(copy, etcd)).unwrap(), Signal::KILL);
+        with_etcd_stopped(
+            |etcd, copy| {
+                std::fs::remove_dir_all(etcd).and_then(|()| std::fs::rename(copy, etcd)).unwrap()
+            },
+            Signal::KILL,
+        );
         run.stays();
-        until("it is told", || m.cli(&["coordination", "show"])["sentence"].as_str().unwrap().contains("was set back"));
+        until("it is told", || {
+            m.cli(&["coordination", "show"])["sentence"].as_str().unwrap().contains("was set back")
+        });
         m.cli(&["coordination", "rebuild"]);
     }),
     ("the time of day jumps for the primary's agent", Some(true), |run| {
-        let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+        let library =
+            format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
         let offset = run.fleet.b.data.with_extension("offset");
         std::fs::write(&offset, "+0").unwrap();
         run.fleet.b.kill_agent();
-        let faked = [("LD_PRELOAD", &*library), ("FAKETIME_TIMESTAMP_FILE", offset.to_str().unwrap())];
-        run.fleet.b.start_with(&run.fleet.m, &[faked, [("FAKETIME_CACHE_DURATION", "1"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]].concat());
-        let maps = |pid: &Pid| std::fs::read_to_string(format!("/proc/{}/maps", pid.as_raw_nonzero())).unwrap_or_default();
-        assert!(run.fleet.b.pids("agent run").iter().any(|pid| maps(pid).contains("libfaketime")), "install libfaketime");
+        let faked =
+            [("LD_PRELOAD", &*library), ("FAKETIME_TIMESTAMP_FILE", offset.to_str().unwrap())];
+        run.fleet.b.start_with(
+            &run.fleet.m,
+            &[faked, [("FAKETIME_CACHE_DURATION", "1"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]]
+                .concat(),
+        );
+        let maps = |pid: &Pid| {
+            std::fs::read_to_string(format!("/proc/{}/maps", pid.as_raw_nonzero()))
+                .unwrap_or_default()
+        };
+        assert!(
+            run.fleet.b.pids("agent run").iter().any(|pid| maps(pid).contains("libfaketime")),
+            "install libfaketime"
+        );
         for jump in ["+2h", "-10m"] {
             std::fs::write(&offset, jump).unwrap();
             run.stays();
@@ -192,7 +251,8 @@ const FAILURES: &[Failure] = &[
     }),
 ];
 
-/// After this, a program on the old primary's host that connects to the node's own address can write to it for a moment.
+/// After this, a program on the old primary's host that connects to the node's own address can
+/// write to it for a moment.
 const PAUSED: &str = "the machine is paused";
 
 /// All nodes serve, and the primary is on `b`.
@@ -200,13 +260,23 @@ pub fn put_in_order(fleet: &Fleet, cluster: &str) {
     is_ready(&fleet.m, cluster, 2);
     let node = format!("{cluster}-1");
     let is_there = || placed(&fleet.m, cluster).contains("@b*");
-    until("the primary is on b", || is_there() || fleet.m.say(&["node", "promote", cluster, &node, "--yes"]).code == 0);
+    until("the primary is on b", || {
+        is_there() || fleet.m.say(&["node", "promote", cluster, &node, "--yes"]).code == 0
+    });
     is_ready(&fleet.m, cluster, 2);
 }
 
-pub fn begin<'a>(fleet: &'a mut Fleet, clusters: &[&'static str], fault: &str, is_direct: fn(&str, &str) -> bool) -> Run<'a> {
+pub fn begin<'a>(
+    fleet: &'a mut Fleet,
+    clusters: &[&'static str],
+    fault: &str,
+    is_direct: fn(&str, &str) -> bool,
+) -> Run<'a> {
     clusters.iter().for_each(|cluster| put_in_order(fleet, cluster));
-    let all: Vec<_> = clusters.iter().map(|cluster| Checked::start(fleet, cluster, is_direct(cluster, fault))).collect();
+    let all: Vec<_> = clusters
+        .iter()
+        .map(|cluster| Checked::start(fleet, cluster, is_direct(cluster, fault)))
+        .collect();
     wait(2);
     let run = Run { primaries: all.iter().map(Checked::primary).collect(), fleet, all };
     run.then(fault);
@@ -217,14 +287,22 @@ pub fn begin<'a>(fleet: &'a mut Fleet, clusters: &[&'static str], fault: &str, i
 #[ignore = "a round takes a quarter of an hour; make soak runs it"]
 fn every_failure_keeps_the_promise() {
     let Some(disk) = mainstay_testkit::Disk::mount("ext4", 5000) else { return };
-    std::fs::set_permissions(disk.path().parent().unwrap(), std::os::unix::fs::PermissionsExt::from_mode(0o711)).unwrap();
+    std::fs::set_permissions(
+        disk.path().parent().unwrap(),
+        std::os::unix::fs::PermissionsExt::from_mode(0o711),
+    )
+    .unwrap();
     let Some(mut fleet) = open(&CLUSTERS, Some(disk.path())) else { return };
     let rounds = std::env::var("MAINSTAY_ROUNDS").map_or(1, |n| n.parse().unwrap());
     let wanted = std::env::var("MAINSTAY_FAILURES");
-    let is_wanted = |(name, ..): &&Failure| wanted.as_ref().map_or(true, |wanted| wanted.split(',').any(|part| name.contains(part)));
+    let is_wanted = |(name, ..): &&Failure| {
+        wanted.as_ref().map_or(true, |wanted| wanted.split(',').any(|part| name.contains(part)))
+    };
     let mut wrong = vec![];
     for (name, stays, make) in (0..rounds).flat_map(|_| FAILURES.iter().filter(is_wanted)) {
-        let mut run = begin(&mut fleet, &CLUSTERS, name, |cluster, name| cluster == "postgres" || name != PAUSED);
+        let mut run = begin(&mut fleet, &CLUSTERS, name, |cluster, name| {
+            cluster == "postgres" || name != PAUSED
+        });
         make(&mut run);
         for checked in &run.all {
             checked.primary();
@@ -247,27 +325,58 @@ fn every_failure_keeps_the_promise() {
 #[ignore = "it takes minutes; make soak runs it"]
 fn clusters_serve_whatever_becomes_of_the_control_plane() {
     let Some(mut fleet) = open(&["postgres"], None) else { return };
-    let Run { all, .. } = begin(&mut fleet, &["postgres"], "the control plane is replaced", |_, _| false);
+    let Run { all, .. } =
+        begin(&mut fleet, &["postgres"], "the control plane is replaced", |_, _| false);
     let Fleet { m, b, c, .. } = &mut fleet;
     let checked = all.into_iter().next().unwrap();
     let copy = |from: &std::path::Path, to: &std::path::Path, names: &[&str]| {
         std::fs::create_dir_all(to).unwrap();
-        assert!(Command::new("cp").arg("-a").args(names.iter().map(|name| from.join(name))).arg(to).status().unwrap().success());
+        assert!(
+            Command::new("cp")
+                .arg("-a")
+                .args(names.iter().map(|name| from.join(name)))
+                .arg(to)
+                .status()
+                .unwrap()
+                .success()
+        );
     };
     let old = m.dir.join("old");
     m.kill();
     let _ = Command::new("cp").arg("-a").arg(m.data()).arg(&old).output();
     m.up();
-    m.cli(&["cluster", "create", "later", "--engine", "postgres", "--replicas", "1", "--host", "b,c"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "later",
+        "--engine",
+        "postgres",
+        "--replicas",
+        "1",
+        "--host",
+        "b,c",
+    ]);
     m.cli(&["node", "promote", "postgres", "postgres-2", "--yes"]);
     is_ready(m, "postgres", 2);
     let later = crate::support::Credentials { host: "10.77.0.2".into(), ..m.credentials("later") };
     let serve = || {
-        assert_eq!((&*checked.primary(), later.psql("select 1").code, b.node_directories(), c.node_directories()), ("postgres-2", 0, 2, 2))
+        assert_eq!(
+            (
+                &*checked.primary(),
+                later.psql("select 1").code,
+                b.node_directories(),
+                c.node_directories()
+            ),
+            ("postgres-2", 0, 2, 2)
+        )
     };
 
     let second = said(
-        Command::new(binary()).args(["up", "--listen", "127.0.0.1:0", "--host-address", FIRST, "--data-dir"]).arg(&old).output().unwrap(),
+        Command::new(binary())
+            .args(["up", "--listen", "127.0.0.1:0", "--host-address", FIRST, "--data-dir"])
+            .arg(&old)
+            .output()
+            .unwrap(),
     );
     assert_ne!(second.code, 0, "a second control plane runs");
     serve();
@@ -283,10 +392,17 @@ fn clusters_serve_whatever_becomes_of_the_control_plane() {
     assert!(m.cli(&["audit", "list"]).to_string().contains("databaseSetBack"));
     checked.pass();
 
-    let on_c = crate::support::Credentials { host: "10.77.0.3".into(), ..m.credentials("postgres") };
+    let on_c =
+        crate::support::Credentials { host: "10.77.0.3".into(), ..m.credentials("postgres") };
     lose(m);
     m.up();
     wait(20);
-    assert_eq!([on_c.psql("create table after_the_loss()").code, later.psql("create table after_the_loss()").code], [0, 0]);
+    assert_eq!(
+        [
+            on_c.psql("create table after_the_loss()").code,
+            later.psql("create table after_the_loss()").code
+        ],
+        [0, 0]
+    );
     assert_eq!([b.node_directories(), c.node_directories()], [2, 2]);
 }

@@ -11,7 +11,10 @@ use rustix::process::{Pid, Signal};
 use std::{thread::sleep, time::Duration};
 
 fn in_force(m: &Mainstay) -> String {
-    saw(m.cli(&["cluster", "show", "shop"]))["host_failover"]["replication_in_force"].as_str().unwrap_or_default().into()
+    saw(m.cli(&["cluster", "show", "shop"]))["host_failover"]["replication_in_force"]
+        .as_str()
+        .unwrap_or_default()
+        .into()
 }
 
 fn alerts(m: &Mainstay) -> String {
@@ -22,7 +25,16 @@ fn alerts(m: &Mainstay) -> String {
 fn the_mode_holds_without_failover_and_through_operations() {
     let Some(mut fleet) = Fleet::with(&[], &["--endpoint-address", FIRST]) else { return };
     let Fleet { m, b, .. } = &mut fleet;
-    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--host", "a", "--no-auto-failover"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        "postgres",
+        "--host",
+        "a",
+        "--no-auto-failover",
+    ]);
     let refused = m.say(&["cluster", "replication", "shop", "strict"]);
     assert!(refused.code == 4, "{}", refused.err);
     assert!(refused.err.contains("mainstay node add shop"), "{}", refused.err);
@@ -35,7 +47,9 @@ fn the_mode_holds_without_failover_and_through_operations() {
     m.psql("shop", "insert into w values (1)");
     until("it is told", || alerts(m).contains("single_copy") && in_force(m) == "async");
     b.plug(true);
-    until("it is over", || !alerts(m).contains("single_copy") && b.shown(m)["status"] != "unreachable");
+    until("it is over", || {
+        !alerts(m).contains("single_copy") && b.shown(m)["status"] != "unreachable"
+    });
 
     m.cli(&["cluster", "replication", "shop", "strict"]);
     let refused = m.say(&["node", "remove", "shop", "shop-2", "--yes"]);
@@ -58,11 +72,19 @@ fn the_mode_holds_without_failover_and_through_operations() {
         let write = "insert into w values (2) returning 'waited for ' || current_setting('synchronous_standby_names')";
         let answers: Vec<String> = std::thread::scope(|scope| {
             let goes_on = || !is_done.load(std::sync::atomic::Ordering::Relaxed);
-            let writer = scope.spawn(move || std::iter::from_fn(|| goes_on().then(|| login.psql(write))).collect::<Vec<_>>());
+            let writer = scope.spawn(move || {
+                std::iter::from_fn(|| goes_on().then(|| login.psql(write))).collect::<Vec<_>>()
+            });
             let said: Vec<_> = commands.iter().map(|command| m.say(command)).collect();
             is_done.store(true, std::sync::atomic::Ordering::Relaxed);
             said.iter().for_each(|said| assert_eq!(said.code, 0, "{commands:?}: {}", said.err));
-            writer.join().unwrap().into_iter().filter(|said| said.code == 0).map(|said| said.out).collect()
+            writer
+                .join()
+                .unwrap()
+                .into_iter()
+                .filter(|said| said.code == 0)
+                .map(|said| said.out)
+                .collect()
         });
         assert!(answers.iter().all(|answer| answer.contains("ANY 1")), "{commands:?}: {answers:?}");
         assert!(m.psql("shop", write).contains("ANY 1"), "{commands:?}");
@@ -79,22 +101,30 @@ fn the_mode_holds_without_failover_and_through_operations() {
     b.plug(true);
     assert_eq!(write.join().unwrap(), 0);
 
-    until("a planned promotion", || m.say(&["node", "promote", "shop", "shop-2", "--yes"]).code == 0);
+    until("a planned promotion", || {
+        m.say(&["node", "promote", "shop", "shop-2", "--yes"]).code == 0
+    });
     m.psql("shop", "insert into w values (4)");
     b.cut_power();
     let plan = m.cli(&["node", "promote", "shop", "shop-1", "--allow-data-loss", "--dry-run"]);
     assert!(plan["warnings"].to_string().contains("replication is strict"), "{plan}");
     m.cli(&["node", "promote", "shop", "shop-1", "--allow-data-loss", "--yes"]);
     m.cli(&["cluster", "replication", "shop", "sync"]);
-    assert_eq!(m.psql("shop", "insert into w values (5); select count(*) from w where n >= 3"), "3");
+    assert_eq!(
+        m.psql("shop", "insert into w values (5); select count(*) from w where n >= 3"),
+        "3"
+    );
 }
 
-/// Eight processes for each processor. Each has a session of its own, so that it gets as much as an agent or an engine.
+/// Eight processes for each processor. Each has a session of its own, so that it gets as much as an
+/// agent or an engine.
 struct Busy(Vec<std::process::Child>);
 
 impl Busy {
     fn start() -> Busy {
-        let one = |_| std::process::Command::new("setsid").args(["sha256sum", "/dev/zero"]).spawn().unwrap();
+        let one = |_| {
+            std::process::Command::new("setsid").args(["sha256sum", "/dev/zero"]).spawn().unwrap()
+        };
         Busy((0..8 * std::thread::available_parallelism().unwrap().get()).map(one).collect())
     }
 }
@@ -116,7 +146,11 @@ fn a_primary_that_responds_slowly_stays_and_is_backed_up() {
     let is_done = std::sync::atomic::AtomicBool::new(false);
     let check = || {
         let shown = || m.cli(&["cluster", "show", "postgres"]);
-        until("it is shown", || saw(shown())["status_reason"].as_str().is_some_and(|why| why.contains("postgres-1 responds slowly")));
+        until("it is shown", || {
+            saw(shown())["status_reason"]
+                .as_str()
+                .is_some_and(|why| why.contains("postgres-1 responds slowly"))
+        });
         sleep(lease() * 3);
         assert_eq!(session.ask("insert into w values (1) returning n").as_deref(), Some("1"));
         assert_eq!(m.cli(&["backup", "create", "postgres"])["status"], "completed");

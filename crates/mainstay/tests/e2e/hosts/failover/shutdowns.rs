@@ -1,4 +1,5 @@
-//! Hosts that shut down in turn with the command of `mainstay-shutdown.service`, judged by the durability checker.
+//! Hosts that shut down in turn with the command of `mainstay-shutdown.service`, judged by the
+//! durability checker.
 
 use crate::support::{
     Said, binary,
@@ -20,7 +21,13 @@ fn shut_down(fleet: &mut Fleet, host: usize) -> Said {
         1 => (fleet.b.command(binary()), fleet.b.data.clone()),
         _ => (fleet.c.command(binary()), fleet.c.data.clone()),
     };
-    let told = said(command.args(["down", "--engines", "--hand-over", "--", "--log", "info", "--data-dir"]).arg(data).output().unwrap());
+    let told = said(
+        command
+            .args(["down", "--engines", "--hand-over", "--", "--log", "info", "--data-dir"])
+            .arg(data)
+            .output()
+            .unwrap(),
+    );
     assert_eq!(told.code, 0, "{}", told.err);
     match host {
         0 => fleet.m.ended(),
@@ -41,7 +48,8 @@ fn boot(Fleet { m, b, c, .. }: &mut Fleet, host: usize) {
 /// Under clients of the other hosts. Returns what the host's journal would have.
 fn reboot(fleet: &mut Fleet, host: usize) -> String {
     let others: Vec<usize> = (0..3).filter(|other| *other != host).collect();
-    let mut loads = CLUSTERS.map(|(cluster, _)| Checked::on_hosts(fleet, cluster, false, None, &others));
+    let mut loads =
+        CLUSTERS.map(|(cluster, _)| Checked::on_hosts(fleet, cluster, false, None, &others));
     for checked in &mut loads {
         checked.promise = Promise::Sync;
         checked.primary();
@@ -55,7 +63,11 @@ fn reboot(fleet: &mut Fleet, host: usize) -> String {
     for checked in loads {
         let pause = Duration::from_secs_f64(checked.pass().seconds_without_writes[0].1);
         assert_fast("the pause at a reboot", pause, Duration::from_secs(2));
-        assert!(pause < Duration::from_millis(2900), "writes paused for {pause:?}, as without a hand-over: {}", told.err);
+        assert!(
+            pause < Duration::from_millis(2900),
+            "writes paused for {pause:?}, as without a hand-over: {}",
+            told.err
+        );
     }
     assert!(!told.err.contains("not handed over"), "{}", told.err);
     assert!(told.err.contains("other hosts keep running"), "{}", told.err);
@@ -65,8 +77,11 @@ fn reboot(fleet: &mut Fleet, host: usize) -> String {
 #[test]
 fn each_host_hands_its_primaries_over_and_rejoins() {
     let Some(mut fleet) = open(&["postgres", "valkey"], None) else { return };
-    // The only synchronous replica is on `c`, and `a` gets the primary of Valkey, being in the region of `b`.
-    until("a replica is removed", || fleet.m.say(&["node", "remove", "postgres", "postgres-3", "--yes"]).code == 0);
+    // The only synchronous replica is on `c`, and `a` gets the primary of Valkey, being in the
+    // region of `b`.
+    until("a replica is removed", || {
+        fleet.m.say(&["node", "remove", "postgres", "postgres-3", "--yes"]).code == 0
+    });
     CLUSTERS.iter().for_each(|(cluster, heirs)| is_ready(&fleet.m, cluster, *heirs));
 
     let told = reboot(&mut fleet, 2);
@@ -79,11 +94,20 @@ fn each_host_hands_its_primaries_over_and_rejoins() {
 
     let m = &fleet.m;
     assert_eq!(placed(m, "postgres"), "postgres-1@b postgres-2@c*");
-    until("the new primary is backed up", || m.cli(&["backup", "list", "postgres"]).to_string().contains("after the promotion"));
+    until("the new primary is backed up", || {
+        m.cli(&["backup", "list", "postgres"]).to_string().contains("after the promotion")
+    });
     let entries = |action| m.cli(&["audit", "list", "--action", action]).as_array().unwrap().len();
-    assert_eq!(["hostShutdown", "engineCrashed", "engineKilled", "failover"].map(entries), [3, 0, 0, 0]);
+    assert_eq!(
+        ["hostShutdown", "engineCrashed", "engineKilled", "failover"].map(entries),
+        [3, 0, 0, 0]
+    );
 
     fleet.m.kill();
     let told = shut_down(&mut fleet, 2);
-    assert!(told.err.contains("not handed over: the control plane does not answer"), "{}", told.err);
+    assert!(
+        told.err.contains("not handed over: the control plane does not answer"),
+        "{}",
+        told.err
+    );
 }

@@ -1,4 +1,5 @@
-//! Automatic failover between three hosts, with real etcd, judged by the durability checker. All failures are in `failures`.
+//! Automatic failover between three hosts, with real etcd, judged by the durability checker. All
+//! failures are in `failures`.
 
 use crate::{
     sql::{
@@ -28,19 +29,30 @@ fn begin(engine: &'static str, is_direct: bool) -> Option<(Fleet, Checked)> {
     Some((fleet, checked))
 }
 
-/// The takeover is recorded and told, and the old primary becomes a replica by itself, by a rewind or with its data kept aside.
+/// The takeover is recorded and told, and the old primary becomes a replica by itself, by a rewind
+/// or with its data kept aside.
 fn mend(m: &Mainstay, old: &str, data: &Path) {
     let cluster = old.rsplit_once('-').unwrap().0;
-    until("the old primary is fenced", || m.nodes(cluster).iter().any(|node| node["name"] == old && node["status"] == "fenced"));
-    until("it is told", || m.cli(&["alert", "list"]).to_string().contains(&format!("{old} or its host failed")));
+    until("the old primary is fenced", || {
+        m.nodes(cluster).iter().any(|node| node["name"] == old && node["status"] == "fenced")
+    });
+    until("it is told", || {
+        m.cli(&["alert", "list"]).to_string().contains(&format!("{old} or its host failed"))
+    });
     is_ready(m, cluster, 2);
-    let is_aside = |file: &PathBuf| file.components().any(|part| part.as_os_str().to_string_lossy().starts_with("old-op_"));
+    let is_aside = |file: &PathBuf| {
+        file.components().any(|part| part.as_os_str().to_string_lossy().starts_with("old-op_"))
+    };
     let rebuild = last_rebuild(m);
     assert_eq!(rebuild["method"] == "rewind", cluster == "postgres", "{rebuild}");
     let has_lost_nothing = rebuild["method"] != "copy" && rebuild["kept_in"].is_null();
-    assert!(has_lost_nothing || files(&data.join("nodes")).iter().any(is_aside), "the data of {old} is gone");
+    assert!(
+        has_lost_nothing || files(&data.join("nodes")).iter().any(is_aside),
+        "the data of {old} is gone"
+    );
     let timeline = &m.cli(&["cluster", "show", cluster, "--explain-failover"])["timeline"];
-    let seconds: Option<Vec<f64>> = timeline["steps"].as_array().unwrap().iter().map(|step| step["seconds"].as_f64()).collect();
+    let seconds: Option<Vec<f64>> =
+        timeline["steps"].as_array().unwrap().iter().map(|step| step["seconds"].as_f64()).collect();
     assert!(timeline["from"] == old, "{timeline}");
     assert!(timeline["under_way"] == false, "{timeline}");
     assert!(seconds.is_some_and(|all| all[0] > lease().as_secs_f64()), "{timeline}");
@@ -50,14 +62,21 @@ fn mend(m: &Mainstay, old: &str, data: &Path) {
 fn postgres_loses_nothing_whichever_host_fails() {
     let Some((mut fleet, checked)) = begin("postgres", true) else { return };
     let Fleet { m, b, .. } = &mut fleet;
-    assert!(m.cli(&["cluster", "credentials", "postgres"])["all_hosts_url"].as_str().unwrap().contains(",10.77.0.2:"));
+    assert!(
+        m.cli(&["cluster", "credentials", "postgres"])["all_hosts_url"]
+            .as_str()
+            .unwrap()
+            .contains(",10.77.0.2:")
+    );
     checked.see_takeover("the primary's host is cut off", || b.plug(false));
     b.plug(true);
     mend(m, "postgres-1", &b.data);
 
     checked.load.note_fault("a planned promotion");
     let promote = ["node", "promote", "postgres", "postgres-3", "--yes"];
-    until("a planned promotion", || m.say(&promote).code == 0 || placed(m, "postgres").ends_with('*'));
+    until("a planned promotion", || {
+        m.say(&promote).code == 0 || placed(m, "postgres").ends_with('*')
+    });
     is_ready(m, "postgres", 2);
     checked.see_takeover("the first host loses power, with the primary", || m.cut_power());
     m.up();
@@ -79,7 +98,9 @@ fn the_primary_stays_through_the_loss_of_etcd_but_not_of_its_agent() {
     assert!(refused.code != 0, "{}", refused.err);
     assert!(refused.err.contains("etcd does not answer"), "{}", refused.err);
     m.cli(&["coordination", "rebuild"]);
-    until("etcd runs anew", || m.cli(&["coordination", "show"])["sentence"] == "etcd runs on three hosts");
+    until("etcd runs anew", || {
+        m.cli(&["coordination", "show"])["sentence"] == "etcd runs on three hosts"
+    });
     is_ready(m, "valkey", 2);
     assert_eq!(checked.primary(), before);
 
@@ -104,8 +125,12 @@ fn strict_writes_wait_for_a_replica_and_operations_leave_failover_working() {
     m.cli(&["cluster", "undelete", shop, "--yes"]);
     is_ready(m, shop, 2);
     m.cli(&["restore", "run", backup["id"].as_str().unwrap(), "--to", shop, "--yes"]);
-    let on =
-        |m: &Mainstay, host: &str| m.nodes(shop).into_iter().find(|n| n["host"] == host).unwrap()["name"].as_str().unwrap().to_string();
+    let on = |m: &Mainstay, host: &str| {
+        m.nodes(shop).into_iter().find(|n| n["host"] == host).unwrap()["name"]
+            .as_str()
+            .unwrap()
+            .to_string()
+    };
     m.cli(&["node", "promote", shop, &on(m, "b"), "--yes"]);
     m.cli(&["cluster", "replication", shop, "strict"]);
     m.cli(&["node", "remove", shop, &on(m, "a"), "--yes"]);
@@ -115,7 +140,9 @@ fn strict_writes_wait_for_a_replica_and_operations_leave_failover_working() {
     b.cut_power();
     until("the replica takes over", || placed(m, shop).contains(&format!("{successor}@c*")));
     let login = m.credentials(shop);
-    let write = std::thread::spawn(move || login.psql("insert into w values (1) returning current_setting('cluster_name')").out);
+    let write = std::thread::spawn(move || {
+        login.psql("insert into w values (1) returning current_setting('cluster_name')").out
+    });
     until("it is told", || m.cli(&["alert", "list"]).to_string().contains("writes are waiting"));
     assert!(!write.is_finished(), "a write ended without any replica");
     b.start(m);
@@ -164,26 +191,57 @@ fn no_statement_fails_in_planned_promotions_across_hosts() {
 #[test]
 #[ignore = "it takes minutes; make soak runs it"]
 fn an_external_etcd_takes_the_place_of_the_managed_one() {
-    let (Some(mut fleet), Some(dir)) = (open(&["valkey"], None), unpacked_dir("etcd")) else { return };
+    let (Some(mut fleet), Some(dir)) = (open(&["valkey"], None), unpacked_dir("etcd")) else {
+        return;
+    };
     is_ready(&fleet.m, "valkey", 2);
     let checked = Checked::start(&fleet, "valkey", true);
     let own = fleet.m.dir.join("own-etcd");
     let made = rcgen::generate_simple_self_signed([FIRST.to_string()]).unwrap();
-    let [certificate, key] = [("crt", made.cert.pem()), ("key", made.signing_key.serialize_pem())].map(|(kind, pem)| {
-        std::fs::write(own.with_extension(kind), pem).unwrap();
-        own.with_extension(kind).display().to_string()
-    });
+    let [certificate, key] = [("crt", made.cert.pem()), ("key", made.signing_key.serialize_pem())]
+        .map(|(kind, pem)| {
+            std::fs::write(own.with_extension(kind), pem).unwrap();
+            own.with_extension(kind).display().to_string()
+        });
     let url = format!("https://{FIRST}:2379");
     let mut command = std::process::Command::new(dir.join("usr/bin/etcd"));
-    command.arg("--data-dir").arg(&own).args(["--listen-client-urls", &url, "--advertise-client-urls", &url, "--client-cert-auth"]);
-    command.args(["--cert-file", &certificate, "--key-file", &key, "--trusted-ca-file", &certificate]);
+    command.arg("--data-dir").arg(&own).args([
+        "--listen-client-urls",
+        &url,
+        "--advertise-client-urls",
+        &url,
+        "--client-cert-auth",
+    ]);
+    command.args([
+        "--cert-file",
+        &certificate,
+        "--key-file",
+        &key,
+        "--trusted-ca-file",
+        &certificate,
+    ]);
     let _etcd = crate::support::Session::of(command);
 
     fleet.m.kill();
-    fleet.m.flags.extend(["--etcd", &url, "--etcd-ca", &certificate, "--etcd-cert", &certificate, "--etcd-key", &key].map(String::from));
+    fleet.m.flags.extend(
+        [
+            "--etcd",
+            &url,
+            "--etcd-ca",
+            &certificate,
+            "--etcd-cert",
+            &certificate,
+            "--etcd-key",
+            &key,
+        ]
+        .map(String::from),
+    );
     fleet.m.up();
     until("it is used", || {
-        fleet.m.cli(&["coordination", "show"])["sentence"].as_str().unwrap().contains("has only 1 of the three members")
+        fleet.m.cli(&["coordination", "show"])["sentence"]
+            .as_str()
+            .unwrap()
+            .contains("has only 1 of the three members")
     });
     is_ready(&fleet.m, "valkey", 2);
     assert_eq!(fleet.c.pids("bin/etcd"), []);
@@ -199,7 +257,10 @@ fn the_second_before_the_loss_of_a_host_is_restored_for_postgres() {
 fn archive_of_mysql_family(engine: &str) {
     let (Some(etcd), Some(dir)) = (unpacked_dir("etcd"), unpacked_dir(engine)) else { return };
     let flags = [&etcd, &dir].map(|dir| format!("--engine-dir={}", dir.display()));
-    let Some(mut fleet) = Fleet::with(&[&flags[0], &flags[1]], &["--endpoint-address", FIRST]) else { return };
+    let Some(mut fleet) = Fleet::with(&[&flags[0], &flags[1]], &["--endpoint-address", FIRST])
+    else {
+        return;
+    };
     archive_outlives_host(&mut fleet, engine, Some(dir.join("usr/bin").join(engine)));
 }
 

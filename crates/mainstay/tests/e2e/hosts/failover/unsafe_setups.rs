@@ -62,15 +62,25 @@ fn the_checker_catches_each() {
 }
 
 fn restarted_without_its_agent(fleet: &mut Fleet) {
-    let run = begin(fleet, &["postgres"], "an engine that is restarted without its agent", |_, _| true);
+    let run =
+        begin(fleet, &["postgres"], "an engine that is restarted without its agent", |_, _| true);
     let process = format!("/proc/{}", run.fleet.b.pids("bin/postgres ")[0].as_raw_nonzero());
     let line = std::fs::read_to_string(format!("{process}/cmdline")).unwrap();
     let owner = std::fs::metadata(process).unwrap();
     run.fleet.b.cut_power();
     run.taken_over();
     let mut again = run.fleet.b.command("setpriv");
-    again.args([format!("--reuid={}", owner.uid()), format!("--regid={}", owner.gid()), "--clear-groups".into()]);
-    let mut engine = again.args(line.split_terminator('\0')).current_dir("/").stderr(Stdio::null()).spawn().unwrap();
+    again.args([
+        format!("--reuid={}", owner.uid()),
+        format!("--regid={}", owner.gid()),
+        "--clear-groups".into(),
+    ]);
+    let mut engine = again
+        .args(line.split_terminator('\0'))
+        .current_dir("/")
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     wait(8);
     run.fleet.b.cut_power();
     engine.wait().unwrap();
@@ -81,8 +91,18 @@ fn restarted_without_its_agent(fleet: &mut Fleet) {
 fn through_a_gateway_to_any_open_port(fleet: &mut Fleet) {
     until("the takeover is recorded", || !placed(&fleet.m, "valkey").contains("@b*"));
     put_in_order(fleet, "valkey");
-    let nodes = fleet.m.nodes("valkey").iter().map(|n| format!("{}:{}", n["address"].as_str().unwrap(), n["port"])).collect();
-    let checked = Checked::with_port_on_b(fleet, "valkey", false, Some(lead_to_any_open_port(&fleet.namespaces()[1], nodes)));
+    let nodes = fleet
+        .m
+        .nodes("valkey")
+        .iter()
+        .map(|n| format!("{}:{}", n["address"].as_str().unwrap(), n["port"]))
+        .collect();
+    let checked = Checked::with_port_on_b(
+        fleet,
+        "valkey",
+        false,
+        Some(lead_to_any_open_port(&fleet.namespaces()[1], nodes)),
+    );
     wait(2);
     let agent = fleet.b.pids("agent run");
     checked.see_takeover("a gateway that leads to any open port", || signal(&agent, Signal::STOP));
@@ -100,9 +120,15 @@ fn lead_to_any_open_port(namespace: &str, nodes: Vec<String>) -> u16 {
         let listener = TcpListener::bind("10.77.0.2:0").unwrap();
         tell.send(listener.local_addr().unwrap().port()).unwrap();
         for client in listener.incoming().flatten() {
-            let Some(server) = nodes.iter().find_map(|node| TcpStream::connect(node).ok()) else { continue };
-            for (mut from, mut to) in [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)] {
-                std::thread::spawn(move || (std::io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
+            let Some(server) = nodes.iter().find_map(|node| TcpStream::connect(node).ok()) else {
+                continue;
+            };
+            for (mut from, mut to) in
+                [(client.try_clone().unwrap(), server.try_clone().unwrap()), (server, client)]
+            {
+                std::thread::spawn(move || {
+                    (std::io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both))
+                });
             }
         }
     });

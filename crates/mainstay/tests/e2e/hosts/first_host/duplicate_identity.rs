@@ -30,7 +30,9 @@ fn recover_on(d: &mut Machine, kept: &Kept) {
     let back = kept.recovered(&d.data, &["--control-plane"]);
     assert_eq!(back.code, 0, "{back:?}");
     d.spawn(&["up", "--host-address", "10.77.0.4", "--task-period=unknown_nodes=1s"], &[]);
-    until("etcd runs anew", || saw(on(d, &["coordination", "show"])).out.contains("etcd runs on three hosts"));
+    until("etcd runs anew", || {
+        saw(on(d, &["coordination", "show"])).out.contains("etcd runs on three hosts")
+    });
 }
 
 #[test]
@@ -38,13 +40,25 @@ fn the_hosts_refuse_the_old_first_host_until_it_takes_over() {
     let Some(mut fleet) = with_etcd(&[]) else { return };
     let mut d = fleet.add_empty("d", 4);
     let m = &mut fleet.m;
-    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--replicas", "2", "--host", "a,b,c"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        "postgres",
+        "--replicas",
+        "2",
+        "--host",
+        "a,b,c",
+    ]);
     is_ready(m, "shop", 2);
     m.psql("shop", "create table t as select 1 n");
     let kept = Kept::of(m);
     copied(m);
     m.cut_power();
-    until("a replica takes over", || saw(on(&fleet.b, &["status"])).json()["primaries"][0]["replaced"][0] == "shop-1");
+    until("a replica takes over", || {
+        saw(on(&fleet.b, &["status"])).json()["primaries"][0]["replaced"][0] == "shop-1"
+    });
     recover_on(&mut d, &kept);
 
     // Only the hosts can tell it.
@@ -58,9 +72,13 @@ fn the_hosts_refuse_the_old_first_host_until_it_takes_over() {
     assert_eq!(on_node(m, "stop-node", "shop-1").code, 0);
 
     m.cli(&["host", "take-over", "--yes"]);
-    until("the recovered one knows", || sentence(&on(&d, &["alert", "list"]), "control_plane_replaced"));
+    until("the recovered one knows", || {
+        sentence(&on(&d, &["alert", "list"]), "control_plane_replaced")
+    });
     until("the failover is recorded", || !saw(placed(m, "shop")).contains("@a*"));
-    until("the cluster serves", || saw(m.credentials("shop").psql("insert into t values (2)")).code == 0);
+    until("the cluster serves", || {
+        saw(m.credentials("shop").psql("insert into t values (2)")).code == 0
+    });
 }
 
 #[test]
@@ -70,51 +88,84 @@ fn a_cluster_that_the_recovery_lacks_keeps_serving_and_can_be_saved() {
     let Fleet { m, b, c, .. } = &mut fleet;
     let kept = Kept::of(m);
     copied(m);
-    m.cli(&["cluster", "create", "late", "--engine", "postgres", "--replicas", "1", "--host", "b,c"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "late",
+        "--engine",
+        "postgres",
+        "--replicas",
+        "1",
+        "--host",
+        "b,c",
+    ]);
     is_ready(m, "late", 1);
     m.psql("late", "create table t as select 1 n");
     m.cut_power();
     recover_on(&mut d, &kept);
-    let told = until("the nodes are an alert", || sentence(&on(&d, &["alert", "list"]), "unknown_nodes"));
+    let told =
+        until("the nodes are an alert", || sentence(&on(&d, &["alert", "list"]), "unknown_nodes"));
     assert!(told.contains("agent open-node"), "{told}");
     assert!(!told.contains("recover --control-plane"), "{told}");
 
-    let [primary, replica] = [(&*b, "late-1"), (&*c, "late-2")].map(|(host, node)| on(host, &["agent", "open-node", node]).json());
+    let [primary, replica] = [(&*b, "late-1"), (&*c, "late-2")]
+        .map(|(host, node)| on(host, &["agent", "open-node", node]).json());
     let url = primary["url"].as_str().unwrap();
     let password = primary["password"].as_str().unwrap();
-    let on_c = |url: &str, sql| said(c.command("psql").args(["-XAtq", url, "-c", sql]).env("PGPASSWORD", password).output().unwrap());
+    let on_c = |url: &str, sql| {
+        said(
+            c.command("psql")
+                .args(["-XAtq", url, "-c", sql])
+                .env("PGPASSWORD", password)
+                .output()
+                .unwrap(),
+        )
+    };
     assert_eq!(saw(on_c(url, "insert into t values (2)")).code, 0);
-    until("the replica follows", || saw(on_c(replica["url"].as_str().unwrap(), "select count(*) from t")).out.trim() == "2");
+    until("the replica follows", || {
+        saw(on_c(replica["url"].as_str().unwrap(), "select count(*) from t")).out.trim() == "2"
+    });
 
     let file = m.dir.join("password");
     std::fs::write(&file, password).unwrap();
-    let source = ["--from", url, "--password-file", file.to_str().unwrap(), "--tls=off", "--trust-source"];
+    let source =
+        ["--from", url, "--password-file", file.to_str().unwrap(), "--tls=off", "--trust-source"];
     let migrate = [&["migration", "start", "saved", "--cutover", "--yes"][..], &source].concat();
     for verb in [&["cluster", "create", "saved", "--engine", "postgres"][..], &migrate] {
         let done = on(&d, verb);
         assert_eq!(done.code, 0, "{done:?}");
     }
     let saved = on(&d, &["cluster", "credentials", "saved"]).json();
-    let rows = said(d.command("psql").args(["-XAtq", saved["url"].as_str().unwrap(), "-c", "select count(*) from t"]).output().unwrap());
+    let rows = said(
+        d.command("psql")
+            .args(["-XAtq", saved["url"].as_str().unwrap(), "-c", "select count(*) from t"])
+            .output()
+            .unwrap(),
+    );
     assert_eq!(rows.out.trim(), "2", "{rows:?}");
     for (host, node) in [(&*b, "late-1"), (&*c, "late-2")] {
         assert_eq!(on(host, &["agent", "stop-node", node]).code, 0);
     }
-    until("the alert is resolved", || sentence(&on(&d, &["alert", "list"]), "unknown_nodes").is_none());
+    until("the alert is resolved", || {
+        sentence(&on(&d, &["alert", "list"]), "unknown_nodes").is_none()
+    });
 }
 
 #[test]
 fn clones_stay_out_and_are_named() {
     let Some(fleet) = with_etcd(&[]) else { return };
     let m = &fleet.m;
-    until("etcd runs", || saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts");
-    let [mut of_b, mut of_a] = [("d", 4, fleet.b.data.clone()), ("e", 5, m.data())].map(|(name, n, original)| {
-        let clone = fleet.add_empty(name, n);
-        copy(&original, &clone.data);
-        // A boot ends all processes. Here the clone would find those of the original.
-        std::fs::remove_dir_all(clone.data.join("agent/instances")).unwrap();
-        clone
+    until("etcd runs", || {
+        saw(m.cli(&["coordination", "show"]))["sentence"] == "etcd runs on three hosts"
     });
+    let [mut of_b, mut of_a] =
+        [("d", 4, fleet.b.data.clone()), ("e", 5, m.data())].map(|(name, n, original)| {
+            let clone = fleet.add_empty(name, n);
+            copy(&original, &clone.data);
+            // A boot ends all processes. Here the clone would find those of the original.
+            std::fs::remove_dir_all(clone.data.join("agent/instances")).unwrap();
+            clone
+        });
 
     of_b.spawn(&["agent", "run"], &[]);
     let told = until("the clone is an alert", || alert(m, "host_cloned"));
@@ -131,7 +182,9 @@ fn clones_stay_out_and_are_named() {
     assert!(down.err.contains("may be a clone"), "{down:?}");
 
     of_a.spawn(&["up", "--host-address", "10.77.0.5"], &[]);
-    let told = until("the clone of the first host knows", || sentence(&on(&of_a, &["alert", "list"]), "control_plane_replaced"));
+    let told = until("the clone of the first host knows", || {
+        sentence(&on(&of_a, &["alert", "list"]), "control_plane_replaced")
+    });
     assert!(told.contains("clone of the one that runs at 10.77.0.1"), "{told}");
     assert_eq!(fleet.b.shown(m)["status"], "ready");
 }

@@ -19,14 +19,19 @@ fn recovered(kit: &Path) -> Mainstay {
     let mut new = Mainstay::start();
     lose(&mut new);
     let mut recover = Command::new(binary());
-    recover.args(["recover", "--control-plane", "--key"]).arg(kit).arg("--data-dir").arg(new.data());
+    recover
+        .args(["recover", "--control-plane", "--key"])
+        .arg(kit)
+        .arg("--data-dir")
+        .arg(new.data());
     let back = said(recover.output().unwrap());
     assert_eq!(back.code, 0, "{back:?}");
     new.up();
     new
 }
 
-/// Both Mainstays run on this machine, so the new one would find the old one's storage `local` and leave its claim there.
+/// Both Mainstays run on this machine, so the new one would find the old one's storage `local` and
+/// leave its claim there.
 fn block_claims_in_local(old: &Mainstay) {
     std::fs::create_dir_all(old.data().join("storages/local")).unwrap();
     std::fs::write(old.data().join("storages/local/mainstay-claims"), "").unwrap();
@@ -48,8 +53,28 @@ fn the_old_machine_boots_changes_nothing_and_can_take_over() {
     old.cli(&["backup", "create", "shop", "--storage", "second"]);
     copied(&old);
     // The recovered ones have no channel, so all messages are from the old one.
-    old.cli(&["notifier", "add", "ops", "--kind", "webhook", "--url", &messages.url(), "--events", "all"]);
-    old.cli(&["notifier", "add", "ping", "--kind", "webhook", "--url", &messages.url(), "--events", "heartbeat"]);
+    old.cli(&[
+        "notifier",
+        "add",
+        "ops",
+        "--kind",
+        "webhook",
+        "--url",
+        &messages.url(),
+        "--events",
+        "all",
+    ]);
+    old.cli(&[
+        "notifier",
+        "add",
+        "ping",
+        "--kind",
+        "webhook",
+        "--url",
+        &messages.url(),
+        "--events",
+        "heartbeat",
+    ]);
     old.psql("shop", "create table late as select 7 n");
     let endpoint = old.credentials("shop");
     old.cut_power();
@@ -70,7 +95,10 @@ fn the_old_machine_boots_changes_nothing_and_can_take_over() {
         assert!(sentence.contains("storage second"), "{sentence}");
         assert!(!old.is_ready(), "{sentence}");
         assert!(old.log().contains("was replaced"), "{sentence}");
-        for verb in [&["backup", "create", "shop", "--storage", "second"][..], &["cluster", "start", "shop"]] {
+        for verb in [
+            &["backup", "create", "shop", "--storage", "second"][..],
+            &["cluster", "start", "shop"],
+        ] {
             let refused = old.say(verb);
             assert!(refused.code == 4, "{refused:?}");
             assert!(refused.err.contains("host take-over"), "{refused:?}");
@@ -86,8 +114,12 @@ fn the_old_machine_boots_changes_nothing_and_can_take_over() {
     until("the old one answers", || alert(&old, REPLACED));
     old.cli(&["host", "take-over", "--yes"]);
     assert_eq!(alert(&old, REPLACED), None);
-    until("the cluster serves again", || saw(endpoint.psql("select n from late")).out.trim() == "7");
-    until("it is backed up again", || saw(old.say(&["backup", "create", "shop", "--storage", "second"])).code == 0);
+    until("the cluster serves again", || {
+        saw(endpoint.psql("select n from late")).out.trim() == "7"
+    });
+    until("it is backed up again", || {
+        saw(old.say(&["backup", "create", "shop", "--storage", "second"])).code == 0
+    });
     assert_eq!(old.say(&["host", "take-over", "--yes"]).code, 4);
     second.spawn();
     until("the second recovered one knows", || alert(&second, REPLACED));
@@ -99,7 +131,12 @@ fn one_that_never_stopped_leaves_the_bucket_alone_and_keeps_serving() {
     let old = Mainstay::start_with(&["--task-period=archive_wal=1s", "--task-period=claims=1h"]);
     block_claims_in_local(&old);
     let flags = minio.flags();
-    old.cli(&["storage", "add", "far"].into_iter().chain(flags.iter().map(String::as_str)).collect::<Vec<_>>());
+    old.cli(
+        &["storage", "add", "far"]
+            .into_iter()
+            .chain(flags.iter().map(String::as_str))
+            .collect::<Vec<_>>(),
+    );
     old.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
     old.cli(&["cluster", "pitr", "on", "shop", "--storage", "far"]);
     let kit = old.dir.join("control-plane.kit");
@@ -110,7 +147,10 @@ fn one_that_never_stopped_leaves_the_bucket_alone_and_keeps_serving() {
     // It is paused, as a machine that is cut off cannot reach the bucket.
     let pid = std::fs::read(old.data().join("server.json")).unwrap();
     let pid = serde_json::from_slice::<serde_json::Value>(&pid).unwrap()["pid"].as_i64().unwrap();
-    let signal = |signal| rustix::process::kill_process(rustix::process::Pid::from_raw(pid as i32).unwrap(), signal).unwrap();
+    let signal = |signal| {
+        rustix::process::kill_process(rustix::process::Pid::from_raw(pid as i32).unwrap(), signal)
+            .unwrap()
+    };
     signal(rustix::process::Signal::STOP);
     recovered(&kit).cut_power();
     let before = minio.versions();

@@ -13,8 +13,20 @@ use std::{
 };
 
 fn receiver(login: &Credentials) -> Command {
-    let mut command = Command::new(project().join(".deps/postgresql17/usr/lib/postgresql/17/bin/pg_recvlogical"));
-    command.args(["-h", &login.host, "-p", &login.port.to_string(), "-U", &login.user, "-d", &login.database, "--slot", "feed"]);
+    let mut command =
+        Command::new(project().join(".deps/postgresql17/usr/lib/postgresql/17/bin/pg_recvlogical"));
+    command.args([
+        "-h",
+        &login.host,
+        "-p",
+        &login.port.to_string(),
+        "-U",
+        &login.user,
+        "-d",
+        &login.database,
+        "--slot",
+        "feed",
+    ]);
     command.env("PGPASSWORD", &login.password).stdin(Stdio::null());
     command
 }
@@ -36,10 +48,16 @@ fn no_change_is_missed_across_promotions() {
     let login = create_user(m, "feed", "replication", &["--restart"]);
     shop.may_not(&login, "insert into w values (-1)");
     assert!(receiver(&login).arg("--create-slot").status().unwrap().success());
-    let _receiver = Running(receiver(&login).args(["--start", "-F", "1", "-s", "1", "-f"]).arg(&file).spawn().unwrap());
+    let _receiver = Running(
+        receiver(&login).args(["--start", "-F", "1", "-s", "1", "-f"]).arg(&file).spawn().unwrap(),
+    );
     let received = || -> BTreeSet<u64> {
         let text = std::fs::read_to_string(&file).unwrap_or_default();
-        text.lines().filter_map(|line| line.strip_prefix("table public.w: INSERT: n[bigint]:")?.parse().ok()).collect()
+        text.lines()
+            .filter_map(|line| {
+                line.strip_prefix("table public.w: INSERT: n[bigint]:")?.parse().ok()
+            })
+            .collect()
     };
 
     let load = sql_load(m.credentials("shop"));
@@ -52,15 +70,20 @@ fn no_change_is_missed_across_promotions() {
     }
     load.more(30);
     assert!(load.end().len() >= 90);
-    let stored: BTreeSet<u64> = shop.sql("select n from w").lines().map(|n| n.parse().unwrap()).collect();
+    let stored: BTreeSet<u64> =
+        shop.sql("select n from w").lines().map(|n| n.parse().unwrap()).collect();
     until("every change has arrived", || saw(stored.difference(&received()).count()) == 0);
     assert_eq!(received(), stored);
 
     let slots = m.cli(&["cluster", "slots", "shop"]);
     assert!(each(&slots, "name") == ["feed"], "{slots}");
     assert!(slots[0]["limit_bytes"].is_u64(), "{slots}");
-    until("the replica has a copy again", || saw(m.cli(&["cluster", "slots", "shop"]))[0]["failover"] == true);
-    assert!(!each(&m.cli(&["alert", "list", "--state", "all"]), "kind").contains(&"slot_lost".into()));
+    until("the replica has a copy again", || {
+        saw(m.cli(&["cluster", "slots", "shop"]))[0]["failover"] == true
+    });
+    assert!(
+        !each(&m.cli(&["alert", "list", "--state", "all"]), "kind").contains(&"slot_lost".into())
+    );
     let deleted = m.say(&["db-user", "delete", "shop", "feed", "--yes"]);
     assert!(deleted.code == 0, "{deleted:?}");
     assert!(deleted.err.contains("slot feed is deleted"), "{deleted:?}");
@@ -69,20 +92,31 @@ fn no_change_is_missed_across_promotions() {
 
 #[test]
 fn a_slot_that_holds_wal_back_raises_an_alert() {
-    let Some(shop) = Shop::create("postgres", &["--set", "max_slot_wal_keep_size=64MB"]) else { return };
+    let Some(shop) = Shop::create("postgres", &["--set", "max_slot_wal_keep_size=64MB"]) else {
+        return;
+    };
     let login = create_user(&shop.m, "feed", "replication", &["--restart"]);
     assert!(receiver(&login).arg("--create-slot").status().unwrap().success());
     shop.sql("create table filler as select repeat('x', 1000) from generate_series(1, 40000)");
-    let is_raised = || saw(each(&shop.m.cli(&["alert", "list"]), "kind")).contains(&"slot_behind".into());
+    let is_raised =
+        || saw(each(&shop.m.cli(&["alert", "list"]), "kind")).contains(&"slot_behind".into());
     until("the alert is raised", is_raised);
-    let metrics = Command::new("curl").args(["-fsS", "--noproxy", "*"]).arg(format!("{}/metrics", shop.m.url)).output().unwrap();
+    let metrics = Command::new("curl")
+        .args(["-fsS", "--noproxy", "*"])
+        .arg(format!("{}/metrics", shop.m.url))
+        .output()
+        .unwrap();
     let metrics = String::from_utf8(metrics.stdout).unwrap();
-    let series = metrics.lines().find(|line| line.starts_with("mainstay_slot_retained_bytes{") && line.contains("slot=\"feed\""));
-    let retained: f64 = series.and_then(|line| line.rsplit(' ').next()).expect(&metrics).parse().unwrap();
+    let series = metrics.lines().find(|line| {
+        line.starts_with("mainstay_slot_retained_bytes{") && line.contains("slot=\"feed\"")
+    });
+    let retained: f64 =
+        series.and_then(|line| line.rsplit(' ').next()).expect(&metrics).parse().unwrap();
     assert!(retained > 32e6, "{retained}");
     let advice = || {
         let disks = shop.m.cli(&["disk", "list"]);
-        let mut uses = disks.as_array().unwrap().iter().flat_map(|disk| disk["uses"].as_array().unwrap());
+        let mut uses =
+            disks.as_array().unwrap().iter().flat_map(|disk| disk["uses"].as_array().unwrap());
         uses.find(|found| found["kind"] == "log").unwrap()["command"].clone()
     };
     assert_eq!(advice(), "mainstay cluster slots shop --delete feed");
@@ -93,7 +127,12 @@ fn a_slot_that_holds_wal_back_raises_an_alert() {
 
 #[test]
 fn freeing_disk_space_is_refused_if_it_would_lose_a_slot() {
-    let Some(shop) = Shop::create("postgres", &["--set", "max_slot_wal_keep_size=64MB", "--set", "max_wal_size=1GB"]) else { return };
+    let Some(shop) = Shop::create(
+        "postgres",
+        &["--set", "max_slot_wal_keep_size=64MB", "--set", "max_wal_size=1GB"],
+    ) else {
+        return;
+    };
     let login = create_user(&shop.m, "feed", "replication", &["--restart"]);
     assert!(receiver(&login).arg("--create-slot").status().unwrap().success());
     shop.sql("create table filler as select repeat('x', 1000) from generate_series(1, 120000)");
@@ -107,12 +146,21 @@ fn freeing_disk_space_is_refused_if_it_would_lose_a_slot() {
 
 #[test]
 fn a_physical_slot_of_a_user_is_listed_and_those_of_replicas_are_not() {
-    let Some(shop) = Shop::create("postgres", &["--replicas", "1", "--set", "wal_level=logical"]) else { return };
+    let Some(shop) = Shop::create("postgres", &["--replicas", "1", "--set", "wal_level=logical"])
+    else {
+        return;
+    };
     let login = create_user(&shop.m, "feed", "replication", &[]);
     shop.may(&login, "select pg_create_physical_replication_slot('standby', true)");
     assert_eq!(each(&shop.m.cli(&["cluster", "slots", "shop"]), "name"), ["standby"]);
     shop.m.cli(&["cluster", "slots", "shop", "--delete", "standby", "--yes"]);
-    assert_eq!(shop.sql("select count(*) from pg_replication_slots where slot_name in ('standby', 'shop_2')").trim(), "1");
+    assert_eq!(
+        shop.sql(
+            "select count(*) from pg_replication_slots where slot_name in ('standby', 'shop_2')"
+        )
+        .trim(),
+        "1"
+    );
 }
 
 /// Creates the slot `feed`, and returns when Mainstay has had time to notice it.
@@ -130,18 +178,41 @@ fn lost_slots(m: &Mainstay) -> Vec<String> {
 
 #[test]
 fn a_slot_that_a_failover_or_a_restore_loses_is_named() {
-    let Ok(dir) = project().join(".deps/postgresql17").canonicalize() else { return mainstay_testkit::missing("PostgreSQL 17") };
-    let m = &Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap(), "--task-period=slots=1s"]);
-    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "17", "--replicas", "1", "--set", "wal_level=logical"]);
+    let Ok(dir) = project().join(".deps/postgresql17").canonicalize() else {
+        return mainstay_testkit::missing("PostgreSQL 17");
+    };
+    let m =
+        &Mainstay::start_with(&["--engine-dir", dir.to_str().unwrap(), "--task-period=slots=1s"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        "postgres",
+        "--version",
+        "17",
+        "--replicas",
+        "1",
+        "--set",
+        "wal_level=logical",
+    ]);
     // Until it restarts, the replica copies no slots.
     let login = create_user(m, "feed", "replication", &[]);
     create_slot(m, &login);
     assert_eq!(m.cli(&["cluster", "slots", "shop"])[0]["failover"], false);
     lose(m, "shop", |name| name == "pg_control");
-    let is_named = |cause: &str| saw(lost_slots(m)).iter().any(|alert| alert.contains("slot feed") && alert.contains(cause));
+    let is_named = |cause: &str| {
+        saw(lost_slots(m)).iter().any(|alert| alert.contains("slot feed") && alert.contains(cause))
+    };
     until("the failover is named", || is_named("another node became the primary"));
 
-    until("the failover has ended", || m.cli(&["operation", "list"]).as_array().unwrap().iter().all(|o| o["finished_at"].is_string()));
+    until("the failover has ended", || {
+        m.cli(&["operation", "list"])
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|o| o["finished_at"].is_string())
+    });
     create_slot(m, &login);
     until("the new slot ends the alert", || lost_slots(m).is_empty());
     let backups = m.cli(&["backup", "list", "shop"]);
@@ -151,7 +222,8 @@ fn a_slot_that_a_failover_or_a_restore_loses_is_named() {
     m.cli(&["restore", "run", backup, "--to", "shop", "--yes"]);
     until("the restore is named", || is_named("a restore replaced the data"));
     let alerts = m.cli(&["alert", "list", "shop"]);
-    let alert = alerts.as_array().unwrap().iter().find(|alert| alert["kind"] == "slot_lost").unwrap();
+    let alert =
+        alerts.as_array().unwrap().iter().find(|alert| alert["kind"] == "slot_lost").unwrap();
     m.cli(&["alert", "acknowledge", alert["id"].as_str().unwrap()]);
     until("acknowledging ends the alert", || lost_slots(m).is_empty());
 }

@@ -18,15 +18,27 @@ fn printed(heading: &str, language: &str) -> String {
 }
 
 fn configuration(heading: &str, login: &Credentials) -> String {
-    let values = [("HOST", login.host.clone()), ("PORT", login.port.to_string()), ("PASSWORD", login.password.clone())];
-    values.iter().fold(printed(heading, "properties"), |text, (name, value)| text.replace(&format!("={name}\n"), &format!("={value}\n")))
+    let values = [
+        ("HOST", login.host.clone()),
+        ("PORT", login.port.to_string()),
+        ("PASSWORD", login.password.clone()),
+    ];
+    values.iter().fold(printed(heading, "properties"), |text, (name, value)| {
+        text.replace(&format!("={name}\n"), &format!("={value}\n"))
+    })
 }
 
-/// `r orders 1` for a row of the snapshot, `c orders 1` for an insert. Heartbeats and definitions of tables are left out.
+/// `r orders 1` for a row of the snapshot, `c orders 1` for an insert. Heartbeats and definitions
+/// of tables are left out.
 fn change(line: &str) -> Option<String> {
     let event: Value = serde_json::from_str(line).ok()?;
     let payload = &event["payload"];
-    Some(format!("{} {} {}", payload["op"].as_str()?, payload["source"]["table"].as_str()?, payload["after"]["id"]))
+    Some(format!(
+        "{} {} {}",
+        payload["op"].as_str()?,
+        payload["source"]["table"].as_str()?,
+        payload["after"]["id"]
+    ))
 }
 
 fn delivers_rows_and_changes(engine: &'static str, heading: &str) {
@@ -35,7 +47,9 @@ fn delivers_rows_and_changes(engine: &'static str, heading: &str) {
         return;
     };
     let Some(shop) = Shop::create(engine, &[]) else { return };
-    shop.sql("create table orders (id int primary key); create table customers (id int primary key)");
+    shop.sql(
+        "create table orders (id int primary key); create table customers (id int primary key)",
+    );
     shop.sql("insert into orders values (1); insert into customers values (2)");
     let login = create_user(&shop.m, "feed", "replication", &["--restart"]);
     if shop.is_postgres() {

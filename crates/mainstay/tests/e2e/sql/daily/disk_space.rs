@@ -8,7 +8,8 @@ const MB: u64 = 1 << 20;
 
 fn small_disk() -> Option<Disk> {
     let disk = Disk::mount("ext4", 800)?;
-    std::fs::set_permissions(disk.path().parent().unwrap(), PermissionsExt::from_mode(0o711)).unwrap();
+    std::fs::set_permissions(disk.path().parent().unwrap(), PermissionsExt::from_mode(0o711))
+        .unwrap();
     Some(disk)
 }
 
@@ -37,16 +38,28 @@ fn fill(disk: &Disk, left: u64) {
 fn binary_logs_stay_within_the_disk() {
     let Some(disk) = small_disk() else { return };
     let Ok(engine_dir) = project().join(".deps/mariadb").canonicalize() else {
-        mainstay_testkit::missing("mariadb is not unpacked; scripts/setup.sh test mariadb fetches it");
+        mainstay_testkit::missing(
+            "mariadb is not unpacked; scripts/setup.sh test mariadb fetches it",
+        );
         return;
     };
     let mut m = Mainstay::start_in(&disk.path());
     m.kill();
     m.flags.extend(["--engine-dir".to_string(), engine_dir.display().to_string()]);
     m.up();
-    m.cli(&["cluster", "create", "shop", "--engine", "mariadb", "--set", "innodb_log_file_size=32MB"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        "mariadb",
+        "--set",
+        "innodb_log_file_size=32MB",
+    ]);
     let shop = Shop { m, engine: "mariadb" };
-    until("the files are small", || saw(shop.sql("select @@max_binlog_size")).parse::<u64>().unwrap() < 32 * MB);
+    until("the files are small", || {
+        saw(shop.sql("select @@max_binlog_size")).parse::<u64>().unwrap() < 32 * MB
+    });
     shop.sql("create table t (id int primary key, n int, v text); insert into t select seq, 0, repeat('x', 5000) from seq_1_to_1000");
     let update = |times: usize| shop.sql(&"update t set n = n + 1;".repeat(times));
     update(20);
@@ -73,7 +86,18 @@ fn temporary_files_and_the_wal_buffer_stay_within_the_disk() {
     let elsewhere = tempfile::tempdir().unwrap();
     let storage = elsewhere.path().join("far");
     m.cli(&["storage", "add", "far", "--kind", "local", "--path", storage.to_str().unwrap()]);
-    m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--pitr", "--backup-storage", "far", "--set", "max_wal_size=96MB"]);
+    m.cli(&[
+        "cluster",
+        "create",
+        "shop",
+        "--engine",
+        "postgres",
+        "--pitr",
+        "--backup-storage",
+        "far",
+        "--set",
+        "max_wal_size=96MB",
+    ]);
     let shop = Shop { m, engine: "postgres" };
     let login = shop.m.credentials("shop");
     until("the limit follows the disk", || saw(shop.sql("show temp_file_limit")).ends_with("MB"));
@@ -83,10 +107,14 @@ fn temporary_files_and_the_wal_buffer_stay_within_the_disk() {
     assert_eq!(shop.sql("show temp_file_limit"), "2GB");
 
     shop.sql("create table t (v text)");
-    until("the recovery window begins", || saw(shop.m.cli(&["cluster", "pitr", "shop"]))["from"].is_string());
+    until("the recovery window begins", || {
+        saw(shop.m.cli(&["cluster", "pitr", "shop"]))["from"].is_string()
+    });
     std::fs::rename(&storage, elsewhere.path().join("away")).unwrap();
     for _ in 0..40 {
-        shop.sql("insert into t select repeat('x', 1000) from generate_series(1, 20000); truncate t");
+        shop.sql(
+            "insert into t select repeat('x', 1000) from generate_series(1, 20000); truncate t",
+        );
         // Mainstay checks the disk every second, and this one is smaller than any real one.
         std::thread::sleep(std::time::Duration::from_millis(500));
     }
@@ -112,6 +140,9 @@ fn a_database_can_be_deleted_on_a_full_disk() {
     assert!(m.cli(&["cluster", "credentials", "shop"])["url"].is_string());
     std::fs::remove_file(rest).unwrap();
     m.cli(&["disk", "release"]);
-    assert!(!each(&m.cli(&["database", "delete", "shop", "junk", "--skip-backup", "--yes"]), "name").contains(&"junk".into()));
+    assert!(
+        !each(&m.cli(&["database", "delete", "shop", "junk", "--skip-backup", "--yes"]), "name")
+            .contains(&"junk".into())
+    );
     assert_eq!(m.cli(&["backup", "list"]).as_array().unwrap().len(), 0);
 }

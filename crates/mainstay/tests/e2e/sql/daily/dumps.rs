@@ -23,7 +23,11 @@ fn mariadb() {
 
 #[test]
 fn mysql() {
-    a_dump_has_the_objects_of_other_definers("mysql", "mysqldump", &["--set-gtid-purged=OFF", "--get-server-public-key"]);
+    a_dump_has_the_objects_of_other_definers(
+        "mysql",
+        "mysqldump",
+        &["--set-gtid-purged=OFF", "--get-server-public-key"],
+    );
 }
 
 fn a_dump_has_the_objects_of_other_definers(engine: &'static str, tool: &str, flags: &[&str]) {
@@ -35,8 +39,10 @@ fn a_dump_has_the_objects_of_other_definers(engine: &'static str, tool: &str, fl
     let file = m.dir.join("shop.sql");
     let mut dump = Command::new(project().join(format!(".deps/{engine}/usr/bin/{tool}")));
     dump.args(["--no-defaults", "--single-transaction", "--routines", "--events"]).args(flags);
-    dump.args(["-u", &own.user, "-h", &own.host, "-P", &own.port.to_string()]).env("MYSQL_PWD", &own.password);
-    let output = dump.arg(format!("--result-file={}", file.display())).arg(&own.database).output().unwrap();
+    dump.args(["-u", &own.user, "-h", &own.host, "-P", &own.port.to_string()])
+        .env("MYSQL_PWD", &own.password);
+    let output =
+        dump.arg(format!("--result-file={}", file.display())).arg(&own.database).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 
     m.cli(&["cluster", "create", "copy", "--engine", engine]);

@@ -21,13 +21,21 @@ fn wait_for_degraded(m: &Mainstay, reason: &str) {
 fn wait_for_alert(m: &Mainstay, kind: &str, words: &str) {
     until(&format!("there is an alert {kind}"), || {
         let alerts = saw(m.cli(&["alert", "list", "shop"]));
-        alerts.as_array().unwrap().iter().any(|alert| alert["kind"] == kind && alert["sentence"].to_string().contains(words))
+        alerts
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|alert| alert["kind"] == kind && alert["sentence"].to_string().contains(words))
     });
 }
 
 fn limits_and_prepared_transactions_are_reported(engine: &'static str) {
-    let prepared: &[&str] = if engine == "postgres" { &["--set", "max_prepared_transactions=5"] } else { &[] };
-    let Some(shop) = Shop::create(engine, &[prepared, &["--set", "max_connections=20"]].concat()) else { return };
+    let prepared: &[&str] =
+        if engine == "postgres" { &["--set", "max_prepared_transactions=5"] } else { &[] };
+    let Some(shop) = Shop::create(engine, &[prepared, &["--set", "max_connections=20"]].concat())
+    else {
+        return;
+    };
     let m = &shop.m;
     shop.sql(if shop.is_postgres() {
         "create table orders (id serial primary key); select setval('orders_id_seq', 2147483647)"
@@ -55,7 +63,8 @@ fn a_prepared_transaction_is_listed(shop: &Shop) {
         shop.sql("xa start 'forgotten'; insert into orders values (1); xa end 'forgotten'; xa prepare 'forgotten'");
         assert!(shop.sql("xa recover").contains("forgotten"));
     }
-    let listed = || saw(shop.m.cli(&["cluster", "activity", "shop"]))["prepared_transactions"][0].clone();
+    let listed =
+        || saw(shop.m.cli(&["cluster", "activity", "shop"]))["prepared_transactions"][0].clone();
     until("it is listed with its age", || listed()["seconds"].is_u64());
     assert_eq!(listed()["name"], "'forgotten'");
     shop.sql(listed()["rollback"].as_str().unwrap());
@@ -79,10 +88,16 @@ fn a_replica_that_stopped_gets_no_reads() {
     let m = &shop.m;
     let endpoint = shown(m)["endpoints"]["read_only"].clone();
     let host = endpoint["host"].as_str().unwrap().to_string();
-    let reader = Credentials { host, port: endpoint["port"].as_u64().unwrap() as u16, ..m.credentials("shop") };
+    let reader = Credentials {
+        host,
+        port: endpoint["port"].as_u64().unwrap() as u16,
+        ..m.credentials("shop")
+    };
     // The replica loses the rows of this table in a restart, and then cannot apply their change.
     shop.sql("create table lost (id int primary key, n int) engine=memory; insert into lost values (1, 1)");
-    until("the replica has the row", || saw(shop.say(&reader, "select count(*) from lost")).out.trim() == "1");
+    until("the replica has the row", || {
+        saw(shop.say(&reader, "select count(*) from lost")).out.trim() == "1"
+    });
     m.cli(&["node", "restart", "shop", "shop-2", "--yes"]);
     shop.sql("update lost set n = 2");
     wait_for_alert(m, "replication_lag", "lost");

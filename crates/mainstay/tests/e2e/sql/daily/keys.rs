@@ -13,7 +13,9 @@ fn cache(flags: &[&str]) -> Mainstay {
 }
 
 fn may(user: &Credentials, command: &str) -> bool {
-    Resp::connect(user).and_then(|mut session| session.call(&Vec::from_iter(command.split(' ')))).is_ok_and(|reply| !reply.starts_with('-'))
+    Resp::connect(user)
+        .and_then(|mut session| session.call(&Vec::from_iter(command.split(' '))))
+        .is_ok_and(|reply| !reply.starts_with('-'))
 }
 
 #[test]
@@ -22,10 +24,15 @@ fn zeros_at_the_end_of_the_append_only_file_are_removed() {
     m.redis("shop", &["SET", "kept", "1"]);
     let id = m.nodes("shop")[0]["id"].as_str().unwrap().to_string();
     let data = m.data().join("nodes").join(&id).join("data");
-    let log = files(&data).into_iter().find(|file| file.to_string_lossy().ends_with(".incr.aof")).unwrap();
+    let log = files(&data)
+        .into_iter()
+        .find(|file| file.to_string_lossy().ends_with(".incr.aof"))
+        .unwrap();
     std::fs::OpenOptions::new().append(true).open(log).unwrap().write_all(&[0; 4096]).unwrap();
     crate::support::clients::kill(&m, &id);
-    until("the repair is told", || saw(m.cli(&["node", "list", "shop"]).to_string()).contains("appendonly.before-repair"));
+    until("the repair is told", || {
+        saw(m.cli(&["node", "list", "shop"]).to_string()).contains("appendonly.before-repair")
+    });
     assert_eq!(m.redis("shop", &["GET", "kept"]), "1");
 }
 
@@ -33,7 +40,9 @@ fn zeros_at_the_end_of_the_append_only_file_are_removed() {
 fn a_memory_limit_below_the_data_is_warned_of() {
     let m = cache(&[]);
     m.redis("shop", &["SETRANGE", "large", "30000000", "x"]);
-    let plan = |limit: &str| m.cli(&["cluster", "settings", "shop", "--set", limit, "--dry-run"]).to_string();
+    let plan = |limit: &str| {
+        m.cli(&["cluster", "settings", "shop", "--set", limit, "--dry-run"]).to_string()
+    };
     assert!(plan("maxmemory=20MB").contains("writes are refused"));
     assert!(!plan("maxmemory=200MB").contains("writes are refused"));
     let lowered = m.say(&["cluster", "settings", "shop", "--set", "maxmemory=20MB"]);
@@ -47,13 +56,30 @@ fn users_are_held_to_their_commands_and_keys() {
     let reader = create_user(&m, "Zoë\"'", "read-only", &[]);
     let web = create_user(&m, "web", "read-write", &["--keys", "cart:*,session:*"]);
     is_refused(&m, &["db-user", "create", "shop", "a b", "--access", "owner"], "spaces");
-    is_refused(&m, &["db-user", "create", "shop", "x", "--access", "owner", "--keys", "a* +@all"], "pattern");
+    is_refused(
+        &m,
+        &["db-user", "create", "shop", "x", "--access", "owner", "--keys", "a* +@all"],
+        "pattern",
+    );
     is_refused(&m, &["database", "create", "shop", "x"], "databases");
     let backup = m.cli(&["backup", "create", "shop"]);
     let holds = |web: &Credentials| {
-        let commands = ["SET session:1 a", "GET session:1", "GET other", "FLUSHALL", "CONFIG SET maxmemory 1", "ACL SETUSER x on"];
-        assert_eq!(commands.map(|command| may(web, command)), [true, true, false, false, false, false]);
-        assert_eq!(commands.map(|command| may(&reader, command)), [false, true, true, false, false, false]);
+        let commands = [
+            "SET session:1 a",
+            "GET session:1",
+            "GET other",
+            "FLUSHALL",
+            "CONFIG SET maxmemory 1",
+            "ACL SETUSER x on",
+        ];
+        assert_eq!(
+            commands.map(|command| may(web, command)),
+            [true, true, false, false, false, false]
+        );
+        assert_eq!(
+            commands.map(|command| may(&reader, command)),
+            [false, true, true, false, false, false]
+        );
     };
     holds(&web);
     m.cli(&["node", "promote", "shop", "shop-2", "--yes"]);
@@ -76,8 +102,14 @@ fn users_are_held_to_their_commands_and_keys() {
 #[test]
 fn keys_sessions_and_slow_commands_are_found() {
     let m = cache(&[]);
-    for command in ["SETRANGE huge 100000000 x", "SET s:<b> <i>x</i> EX 900", "HSET s:h f v", "RPUSH l a b", "ZADD z 1 m", "XADD x 1-1 f v"]
-    {
+    for command in [
+        "SETRANGE huge 100000000 x",
+        "SET s:<b> <i>x</i> EX 900",
+        "HSET s:h f v",
+        "RPUSH l a b",
+        "ZADD z 1 m",
+        "XADD x 1-1 f v",
+    ] {
         m.redis("shop", &Vec::from_iter(command.split(' ')));
     }
     let listed = m.cli(&["cluster", "browse", "shop", "--pattern", "s:*"]);
@@ -87,18 +119,31 @@ fn keys_sessions_and_slow_commands_are_found() {
     assert!(listed["items"][1]["kind"] == "hash", "{listed}");
     let rows = |key: &str| m.cli(&["cluster", "browse", "shop", key])["rows"].clone();
     assert_eq!([rows("s:<b>"), rows("s:h")], [json!([["<i>x</i>"]]), json!([["f", "v"]])]);
-    ["l", "z", "x", "huge"].iter().for_each(|key| assert!((3..1_000_000).contains(&rows(key).to_string().len()), "{key}"));
+    ["l", "z", "x", "huge"]
+        .iter()
+        .for_each(|key| assert!((3..1_000_000).contains(&rows(key).to_string().len()), "{key}"));
     assert!(m.peak_mib() < before + 50);
     is_refused(&m, &["cluster", "browse", "shop", "gone"], "gone");
     is_refused(&m, &["cluster", "browse", "shop", "gone", "--sort", "value"], "cannot be sorted");
 
-    m.redis("shop", &["EVAL", "local dawdling = 0 for i = 1, 30000000 do dawdling = dawdling + 1 end", "0"]);
-    until("it is in the log", || saw(m.cli(&["node", "logs", "shop", "shop-1", "--slow", "--grep", "dawdling"]))["matches"] == 1);
+    m.redis(
+        "shop",
+        &["EVAL", "local dawdling = 0 for i = 1, 30000000 do dawdling = dawdling + 1 end", "0"],
+    );
+    until("it is in the log", || {
+        saw(m.cli(&["node", "logs", "shop", "shop-1", "--slow", "--grep", "dawdling"]))["matches"]
+            == 1
+    });
     let mut open = Resp::connect(&m.credentials("shop")).unwrap();
     let id = open.call(&["CLIENT", "ID"]).unwrap();
     let shown = m.cli(&["cluster", "activity", "shop"]);
     assert_eq!(shown["largest"]["items"][0]["name"], "huge", "{shown}");
-    assert!(each(&shown["top_queries"]["queries"], "query").iter().any(|query| query.eq_ignore_ascii_case("eval")), "{shown}");
+    assert!(
+        each(&shown["top_queries"]["queries"], "query")
+            .iter()
+            .any(|query| query.eq_ignore_ascii_case("eval")),
+        "{shown}"
+    );
     m.cli(&["cluster", "activity", "shop", "--terminate", &id[1..]]);
     assert!(open.call(&["PING"]).is_err());
 }
@@ -107,8 +152,14 @@ fn keys_sessions_and_slow_commands_are_found() {
 #[test]
 fn searching_a_large_log_keeps_memory_flat() {
     let m = cache(&[]);
-    let is_log = |path: &std::path::PathBuf| std::fs::read_to_string(path).is_ok_and(|text| text.contains("Ready to accept connections"));
-    let log = files(&m.data().join("nodes")).into_iter().filter(|path| path.to_string_lossy().ends_with(".log")).find(is_log).unwrap();
+    let is_log = |path: &std::path::PathBuf| {
+        std::fs::read_to_string(path).is_ok_and(|text| text.contains("Ready to accept connections"))
+    };
+    let log = files(&m.data().join("nodes"))
+        .into_iter()
+        .filter(|path| path.to_string_lossy().ends_with(".log"))
+        .find(is_log)
+        .unwrap();
     let mut file = std::fs::File::options().append(true).open(log).unwrap();
     let line = "1:M 01 Jan 2026 10:00:00.000 * ";
     let piece = format!("{line}{}\n", "hay ".repeat(242)).repeat(1000);
@@ -117,14 +168,27 @@ fn searching_a_large_log_keeps_memory_flat() {
     (0..megabytes).for_each(|_| file.write_all(piece.as_bytes()).unwrap());
     let peak_mib = || -> u64 {
         let status = |pid: i32| std::fs::read_to_string(format!("/proc/{pid}/status")).ok();
-        let peak = |pid: i32| status(pid)?.split("VmHWM:").nth(1)?.split_whitespace().next()?.parse::<u64>().ok();
-        m.processes().iter().filter(|(_, line)| line.starts_with(crate::support::binary())).filter_map(|(pid, _)| peak(*pid)).sum::<u64>()
+        let peak = |pid: i32| {
+            status(pid)?.split("VmHWM:").nth(1)?.split_whitespace().next()?.parse::<u64>().ok()
+        };
+        m.processes()
+            .iter()
+            .filter(|(_, line)| line.starts_with(crate::support::binary()))
+            .filter_map(|(pid, _)| peak(*pid))
+            .sum::<u64>()
             >> 10
     };
     let before = peak_mib();
     let begun = std::time::Instant::now();
     assert_eq!(m.cli(&["node", "logs", "shop", "shop-1", "--grep", "NEEDLE"])["matches"], 1);
-    assert_eq!(m.cli(&["node", "logs", "shop", "shop-1", "--grep", "hay"])["matches"], megabytes * 1000);
-    println!("{megabytes} MB searched twice in {:?}; peak memory {before} MiB before, {} MiB after", begun.elapsed(), peak_mib());
+    assert_eq!(
+        m.cli(&["node", "logs", "shop", "shop-1", "--grep", "hay"])["matches"],
+        megabytes * 1000
+    );
+    println!(
+        "{megabytes} MB searched twice in {:?}; peak memory {before} MiB before, {} MiB after",
+        begun.elapsed(),
+        peak_mib()
+    );
     assert!(peak_mib() < before + 20);
 }

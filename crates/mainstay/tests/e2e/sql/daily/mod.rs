@@ -48,15 +48,33 @@ impl Shop {
         if self.is_postgres() {
             return login.psql_command();
         }
-        let mut client = Command::new(project().join(format!(".deps/{0}/usr/bin/{0}", self.engine)));
-        client.args(["--no-defaults", "--default-character-set=utf8mb4", "-N", "--unbuffered", "-u", &login.user, "-h", &login.host]);
-        client.args(["-P", &login.port.to_string(), &login.database]).env("MYSQL_PWD", &login.password);
+        let mut client =
+            Command::new(project().join(format!(".deps/{0}/usr/bin/{0}", self.engine)));
+        client.args([
+            "--no-defaults",
+            "--default-character-set=utf8mb4",
+            "-N",
+            "--unbuffered",
+            "-u",
+            &login.user,
+            "-h",
+            &login.host,
+        ]);
+        client
+            .args(["-P", &login.port.to_string(), &login.database])
+            .env("MYSQL_PWD", &login.password);
         client.args((self.engine == "mysql").then_some("--get-server-public-key"));
         client
     }
 
     fn say(&self, login: &Credentials, sql: &str) -> Said {
-        said(self.client(login).args([if self.is_postgres() { "-c" } else { "-e" }, sql]).stdin(Stdio::null()).output().unwrap())
+        said(
+            self.client(login)
+                .args([if self.is_postgres() { "-c" } else { "-e" }, sql])
+                .stdin(Stdio::null())
+                .output()
+                .unwrap(),
+        )
     }
 
     #[track_caller]
@@ -69,9 +87,17 @@ impl Shop {
     #[track_caller]
     fn may_not(&self, login: &Credentials, sql: &str) {
         let said = self.say(login, sql);
-        let is_refused = ["denied", "must be owner", "read-only transaction", "READ ONLY", "rejects", "authentication failed", "locked"]
-            .iter()
-            .any(|why| said.err.contains(why));
+        let is_refused = [
+            "denied",
+            "must be owner",
+            "read-only transaction",
+            "READ ONLY",
+            "rejects",
+            "authentication failed",
+            "locked",
+        ]
+        .iter()
+        .any(|why| said.err.contains(why));
         assert!(said.code != 0, "{} in {}: {sql}: {said:?}", login.user, login.database);
         assert!(is_refused, "{} in {}: {sql}: {said:?}", login.user, login.database);
     }
@@ -90,18 +116,32 @@ impl Shop {
 fn login(shown: &Value) -> Credentials {
     let text = |key: &str| shown[key].as_str().unwrap_or_default().to_string();
     let port = shown["port"].as_u64().unwrap() as u16;
-    Credentials { user: text("user"), password: text("password"), database: text("database"), host: text("host"), port }
+    Credentials {
+        user: text("user"),
+        password: text("password"),
+        database: text("database"),
+        host: text("host"),
+        port,
+    }
 }
 
 fn create_user(m: &Mainstay, name: &str, access: &str, flags: &[&str]) -> Credentials {
     let shown = m.cli(&[&["db-user", "create", "shop", name, "--access", access], flags].concat());
-    assert!(shown["url"].as_str().unwrap().contains(shown["password"].as_str().unwrap()), "{shown}");
+    assert!(
+        shown["url"].as_str().unwrap().contains(shown["password"].as_str().unwrap()),
+        "{shown}"
+    );
     login(&shown)
 }
 
 /// The field of each item.
 fn each(items: &Value, field: &str) -> Vec<String> {
-    items.as_array().unwrap_or_else(|| panic!("{items}")).iter().map(|item| item[field].as_str().unwrap_or_default().into()).collect()
+    items
+        .as_array()
+        .unwrap_or_else(|| panic!("{items}"))
+        .iter()
+        .map(|item| item[field].as_str().unwrap_or_default().into())
+        .collect()
 }
 
 #[track_caller]

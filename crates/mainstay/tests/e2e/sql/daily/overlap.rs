@@ -53,13 +53,16 @@ fn rotate_under_logins(m: &Mainstay, logs_in: impl Fn() -> bool) -> Credentials 
     login(&m.cli(&["db-user", "credentials", "shop", "web"]))
 }
 
-/// Ends the running overlap, rotates with one of a second, and waits until that has ended by itself.
+/// Ends the running overlap, rotates with one of a second, and waits until that has ended by
+/// itself.
 fn replace_for_a_moment(m: &Mainstay) -> Credentials {
     m.cli(&["db-user", "end-overlap", "shop", "web"]);
     let newest = login(&m.cli(&["db-user", "rotate", "shop", "web", "--overlap", "1s"]));
     until("the overlap has ended", || saw(old_password_until(m)).is_null());
     let has_ended = |operation: &Value| !operation["finished_at"].is_null();
-    until("all operations have ended", || m.cli(&["operation", "list"]).as_array().unwrap().iter().all(has_ended));
+    until("all operations have ended", || {
+        m.cli(&["operation", "list"]).as_array().unwrap().iter().all(has_ended)
+    });
     newest
 }
 
@@ -71,17 +74,30 @@ fn old_password_until(m: &Mainstay) -> Value {
 fn redis_family() {
     let m = Mainstay::start();
     m.cli(&["cluster", "create", "shop", "--engine", m.kv()]);
-    is_refused(&m, &["db-user", "create", "shop", "web", "--access", "owner", "--connection-limit", "5"], "maxclients");
+    is_refused(
+        &m,
+        &["db-user", "create", "shop", "web", "--access", "owner", "--connection-limit", "5"],
+        "maxclients",
+    );
     let answers = |user: &Credentials, command: &[&str]| {
-        Resp::connect(user).and_then(|mut session| session.call(command)).is_ok_and(|reply| !reply.starts_with('-'))
+        Resp::connect(user)
+            .and_then(|mut session| session.call(command))
+            .is_ok_and(|reply| !reply.starts_with('-'))
     };
     let old = create_user(&m, "web", "read-write", &[]);
     let new = rotate_under_logins(&m, || answers(&old, &["SET", "a", "1"]));
     m.cli(&["db-user", "set", "shop", "web", "--access", "read-only"]);
     m.cli(&["cluster", "restart", "shop"]);
-    assert!([&old, &new].iter().all(|user| answers(user, &["GET", "a"]) && !answers(user, &["SET", "a", "2"])));
+    assert!(
+        [&old, &new]
+            .iter()
+            .all(|user| answers(user, &["GET", "a"]) && !answers(user, &["SET", "a", "2"]))
+    );
     let newest = replace_for_a_moment(&m);
-    assert_eq!([&old, &new, &newest].map(|user| answers(user, &["GET", "a"])), [false, false, true]);
+    assert_eq!(
+        [&old, &new, &newest].map(|user| answers(user, &["GET", "a"])),
+        [false, false, true]
+    );
 }
 
 #[test]
@@ -94,19 +110,32 @@ fn the_second_login_acts_as_the_user_also_through_the_pooler() {
     m.cli(&["database", "create", "shop", "other"]);
     let old = create_user(m, "web", "owner", &["--database", "shop", "--statement-timeout", "7s"]);
     shop.may(&old, "alter role web set search_path = public, extra");
-    let port = m.cli(&["cluster", "pooling", "shop", "session"])["pooling"]["endpoint"]["port"].as_u64().unwrap() as u16;
+    let port = m.cli(&["cluster", "pooling", "shop", "session"])["pooling"]["endpoint"]["port"]
+        .as_u64()
+        .unwrap() as u16;
     let pooled = |user: &Credentials| Credentials { port, ..user.clone() };
     until("the pooler admits the user", || shop.say(&pooled(&old), "select 1").code == 0);
     // A session that ends its own server connection makes the pooler log in again.
-    let logs_in = || shop.say(&pooled(&old), "select pg_terminate_backend(pg_backend_pid())").err.contains("administrator command");
+    let logs_in = || {
+        shop.say(&pooled(&old), "select pg_terminate_backend(pg_backend_pid())")
+            .err
+            .contains("administrator command")
+    };
     let new = rotate_under_logins(m, logs_in);
 
-    let session = "select current_user, current_setting('statement_timeout'), current_setting('search_path')";
+    let session =
+        "select current_user, current_setting('statement_timeout'), current_setting('search_path')";
     until("the pooler admits the new login", || shop.say(&pooled(&new), "select 1").code == 0);
     for user in [&new, &pooled(&new)] {
         assert_eq!(shop.may(user, session), "web|7s|public, extra");
     }
-    assert_eq!(shop.may(&new, "create table t (n int); select tableowner from pg_tables where tablename = 't'"), "web");
+    assert_eq!(
+        shop.may(
+            &new,
+            "create table t (n int); select tableowner from pg_tables where tablename = 't'"
+        ),
+        "web"
+    );
     shop.may_not(&Credentials { database: "other".into(), ..new.clone() }, "select 1");
     m.cli(&["db-user", "disable", "shop", "web"]);
     [&old, &new].iter().for_each(|user| shop.may_not(user, "select 1"));

@@ -15,8 +15,18 @@ fn in_database(login: &Credentials, database: &str) -> Credentials {
 
 /// Runs a program that takes its login from libpq's variables.
 fn run_as(login: &Credentials, program: &mut Command) -> Said {
-    program.env("PGHOST", &login.host).env("PGPORT", login.port.to_string()).env("PGDATABASE", &login.database);
-    said(program.env("PGUSER", &login.user).env("PGPASSWORD", &login.password).stdin(Stdio::null()).output().unwrap())
+    program
+        .env("PGHOST", &login.host)
+        .env("PGPORT", login.port.to_string())
+        .env("PGDATABASE", &login.database);
+    said(
+        program
+            .env("PGUSER", &login.user)
+            .env("PGPASSWORD", &login.password)
+            .stdin(Stdio::null())
+            .output()
+            .unwrap(),
+    )
 }
 
 #[test]
@@ -24,9 +34,15 @@ fn users_read_all_data_but_no_passwords() {
     let Some(shop) = Shop::create("postgres", &[]) else { return };
     let m = &shop.m;
     let own = shop.m.credentials("shop");
-    let [reader, writer, owner] = ["read-only", "read-write", "owner"].map(|access| create_user(m, access, access, &[]));
+    let [reader, writer, owner] =
+        ["read-only", "read-write", "owner"].map(|access| create_user(m, access, access, &[]));
     for user in [&own, &reader, &writer, &owner] {
-        for secrets in ["* from pg_authid", "* from pg_shadow", "* from pg_user_mapping", "subconninfo from pg_subscription"] {
+        for secrets in [
+            "* from pg_authid",
+            "* from pg_shadow",
+            "* from pg_user_mapping",
+            "subconninfo from pg_subscription",
+        ] {
             shop.may_not(user, &format!("select {secrets}"));
         }
     }
@@ -44,9 +60,15 @@ fn users_read_all_data_but_no_passwords() {
     for template in ["template0", "template1"] {
         let database = format!("of_{template}");
         shop.sql(&format!("create database {database} template {template}"));
-        shop.may(&in_database(&own, &database), "create schema s; create table s.t as select 1 as n");
+        shop.may(
+            &in_database(&own, &database),
+            "create schema s; create table s.t as select 1 as n",
+        );
         assert_eq!(shop.may(&in_database(&reader, &database), "select n from s.t"), "1");
-        let written = shop.say(&in_database(&reader, &database), "begin read write; select lo_from_bytea(0, 'x')");
+        let written = shop.say(
+            &in_database(&reader, &database),
+            "begin read write; select lo_from_bytea(0, 'x')",
+        );
         assert!(written.err.contains("permission denied for function"), "{written:?}");
     }
 
@@ -58,15 +80,20 @@ fn users_read_all_data_but_no_passwords() {
 fn a_complete_dump_loads_without_a_superuser(shop: &Shop) {
     let dumper = create_user(&shop.m, "dump", "replication", &[]);
     let file = shop.m.dir.join("shop.sql");
-    let mut pg_dump = Command::new(project().join(".deps/postgresql17/usr/lib/postgresql/17/bin/pg_dump"));
+    let mut pg_dump =
+        Command::new(project().join(".deps/postgresql17/usr/lib/postgresql/17/bin/pg_dump"));
     let dumped = run_as(&dumper, pg_dump.args(["--no-owner", "--no-acl", "--file"]).arg(&file));
     assert_eq!(dumped.code, 0, "{dumped:?}");
     assert!(!std::fs::read_to_string(&file).unwrap().contains("mainstay"));
     shop.sql("create database loaded");
     let loaded = in_database(&shop.m.credentials("shop"), "loaded");
-    let load = said(loaded.psql_command().arg("-f").arg(&file).stdin(Stdio::null()).output().unwrap());
+    let load =
+        said(loaded.psql_command().arg("-f").arg(&file).stdin(Stdio::null()).output().unwrap());
     assert_eq!(load.code, 0, "{load:?}");
-    assert_eq!(shop.may(&loaded, "select n, encode(lo_get(4711), 'escape') from theirs.t"), "7|large");
+    assert_eq!(
+        shop.may(&loaded, "select n, encode(lo_get(4711), 'escape') from theirs.t"),
+        "7|large"
+    );
 }
 
 #[test]
@@ -76,7 +103,10 @@ fn owners_create_extensions_with_the_packages_of_the_machine() {
     m.cli(&["database", "create", "shop", "reports"]);
     let owner = create_user(m, "billing", "owner", &["--database", "reports"]);
     shop.may(&owner, "create extension earthdistance cascade; create extension if not exists earthdistance; create extension citext");
-    assert_eq!(shop.may(&owner, "select round(earth()), current_setting('is_superuser')"), "6378168|off");
+    assert_eq!(
+        shop.may(&owner, "select round(earth()), current_setting('is_superuser')"),
+        "6378168|off"
+    );
     shop.may_not(&owner, "create extension dblink");
 
     shop.sql("create function mine() returns int language sql as 'select 1'");
@@ -86,12 +116,29 @@ fn owners_create_extensions_with_the_packages_of_the_machine() {
     shop.sql("create schema geo; create extension earthdistance schema geo cascade");
 
     let created = "select count(*) from pg_extension where extname = 'hstore'";
-    assert!(m.cli(&["cluster", "extensions", "shop", "--create", "hstore", "--database", "reports"])[0]["created"].is_string());
+    assert!(
+        m.cli(&["cluster", "extensions", "shop", "--create", "hstore", "--database", "reports"])[0]
+            ["created"]
+            .is_string()
+    );
     assert_eq!((shop.may(&owner, created).as_str(), shop.sql(created).as_str()), ("1", "0"));
-    m.cli(&["cluster", "extensions", "shop", "--remove", "hstore", "--database", "reports", "--yes"]);
+    m.cli(&[
+        "cluster",
+        "extensions",
+        "shop",
+        "--remove",
+        "hstore",
+        "--database",
+        "reports",
+        "--yes",
+    ]);
     assert_eq!(shop.may(&owner, created), "0");
     for database in ["nowhere", "postgres"] {
-        is_refused(m, &["cluster", "extensions", "shop", "--create", "hstore", "--database", database], database);
+        is_refused(
+            m,
+            &["cluster", "extensions", "shop", "--create", "hstore", "--database", database],
+            database,
+        );
     }
 }
 
@@ -105,7 +152,12 @@ fn django_creates_pgvector_in_its_databases() {
     let Some(m) = clients::with("postgresql18") else { return };
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--version", "18"]);
     let own = m.credentials("shop");
-    let manage = |command: &str| run_as(&own, Command::new(&python).arg(project().join("tests/django_project.py")).arg(command));
+    let manage = |command: &str| {
+        run_as(
+            &own,
+            Command::new(&python).arg(project().join("tests/django_project.py")).arg(command),
+        )
+    };
     let migrated = manage("migrate");
     let tested = manage("test");
     assert!(migrated.code == 0, "{migrated:?} {tested:?}");
@@ -114,6 +166,10 @@ fn django_creates_pgvector_in_its_databases() {
     assert_eq!(m.psql("shop", "select embedding from items"), "[3,4]");
 
     m.cli(&["database", "create", "shop", "search"]);
-    assert_eq!(m.cli(&["cluster", "extensions", "shop", "--create", "pgvector", "--database", "search"])[0]["name"], "vector");
+    assert_eq!(
+        m.cli(&["cluster", "extensions", "shop", "--create", "pgvector", "--database", "search"])
+            [0]["name"],
+        "vector"
+    );
     assert_eq!(in_database(&own, "search").psql("select '[1]'::vector").out.trim(), "[1]");
 }

@@ -15,8 +15,11 @@ fn no_write_is_lost(engine: &'static str) {
     let mut session = None;
     shop.sql("create table w (n bigint primary key)");
     let load = Load::start(move |n| {
-        let open = session.get_or_insert_with(|| writer.session(login.get_or_init(|| writer.m.credentials("shop"))));
-        let is_acknowledged = open.ask(&format!("insert into w values ({n}); select {n}")) == Some(n.to_string());
+        let open = session.get_or_insert_with(|| {
+            writer.session(login.get_or_init(|| writer.m.credentials("shop")))
+        });
+        let is_acknowledged =
+            open.ask(&format!("insert into w values ({n}); select {n}")) == Some(n.to_string());
         session = session.take().filter(|_| is_acknowledged);
         is_acknowledged
     });
@@ -29,12 +32,16 @@ fn no_write_is_lost(engine: &'static str) {
     };
     let caches = ["1GB", "2GB"].map(|memory| {
         load.more(20);
-        m.cli(&["cluster", "resize", "shop", "--cpus", "1", "--memory", memory, "--disk", "5GB", "--yes"]);
+        m.cli(&[
+            "cluster", "resize", "shop", "--cpus", "1", "--memory", memory, "--disk", "5GB",
+            "--yes",
+        ]);
         cache().parse::<u64>().unwrap()
     });
     load.more(20);
     let written = BTreeSet::from_iter(load.end());
-    let stored: BTreeSet<u64> = shop.sql("select n from w").lines().map(|n| n.parse().unwrap()).collect();
+    let stored: BTreeSet<u64> =
+        shop.sql("select n from w").lines().map(|n| n.parse().unwrap()).collect();
     assert_eq!(written.difference(&stored).count(), 0, "acknowledged and lost");
     assert!(caches[0] < caches[1], "{caches:?}");
     assert!(caches[1] < 2 << 30, "{caches:?}");
@@ -48,8 +55,15 @@ fn no_write_is_lost(engine: &'static str) {
 fn keys_must_fit_and_a_window_is_waited_for() {
     let m = Mainstay::start_with(&["--task-period=maintenance=1s"]);
     m.cli(&["cluster", "create", "shop", "--engine", m.kv(), "--replicas", "1"]);
-    let maxmemory = || m.redis("shop", &["INFO", "memory"]).lines().find(|line| line.starts_with("maxmemory:")).map(String::from);
-    let resize = |flags: &[&'static str]| [&["cluster", "resize", "shop", "--cpus", "1", "--disk", "5GB", "--yes"], flags].concat();
+    let maxmemory = || {
+        m.redis("shop", &["INFO", "memory"])
+            .lines()
+            .find(|line| line.starts_with("maxmemory:"))
+            .map(String::from)
+    };
+    let resize = |flags: &[&'static str]| {
+        [&["cluster", "resize", "shop", "--cpus", "1", "--disk", "5GB", "--yes"], flags].concat()
+    };
     m.redis("shop", &["SETRANGE", "huge", "200000000", "x"]);
     is_refused(&m, &resize(&["--memory", "256MiB"]), "memory");
     m.redis("shop", &["DEL", "huge"]);
@@ -58,12 +72,24 @@ fn keys_must_fit_and_a_window_is_waited_for() {
     let before = maxmemory();
     m.cli(&resize(&["--memory", "1GB"]));
     assert_ne!(maxmemory(), before);
-    assert_eq!(m.cli(&["node", "add", "shop", "--memory", "2GiB"])["size"]["memory_bytes"], 2_u64 << 30);
+    assert_eq!(
+        m.cli(&["node", "add", "shop", "--memory", "2GiB"])["size"]["memory_bytes"],
+        2_u64 << 30
+    );
 
     let window = |hours: [i64; 2]| {
-        let [from, to] =
-            hours.map(|hours| (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours)).strftime("%H:%M").to_string());
-        m.cli(&[&resize(&["--memory", "512MiB", "--time-zone", "UTC"])[..], &["--window", &format!("{from}-{to}")]].concat());
+        let [from, to] = hours.map(|hours| {
+            (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours))
+                .strftime("%H:%M")
+                .to_string()
+        });
+        m.cli(
+            &[
+                &resize(&["--memory", "512MiB", "--time-zone", "UTC"])[..],
+                &["--window", &format!("{from}-{to}")],
+            ]
+            .concat(),
+        );
     };
     let shown = || m.cli(&["cluster", "show", "shop"]);
     window([3, 5]);
@@ -73,7 +99,9 @@ fn keys_must_fit_and_a_window_is_waited_for() {
     window([-1, 1]);
     mainstay_testkit::until("it is resized", || {
         let now = mainstay_testkit::saw(shown());
-        now["size"]["memory_bytes"] == 512 << 20 && now["maintenance"].is_null() && now["status"] == "running"
+        now["size"]["memory_bytes"] == 512 << 20
+            && now["maintenance"].is_null()
+            && now["status"] == "running"
     });
     load.more(20);
     let written = load.end();

@@ -39,19 +39,41 @@ fn limits_hold(shop: &Shop, user: &Credentials) {
         is_refused(&shop.m, &timeout, "no statement timeout");
     } else {
         shop.m.cli(&timeout);
-        let slow = if shop.is_postgres() { "select pg_sleep(20)" } else { "select sleep(20) from t" };
+        let slow =
+            if shop.is_postgres() { "select pg_sleep(20)" } else { "select sleep(20) from t" };
         let said = shop.say(user, slow);
-        assert!(said.err.contains("statement timeout") || said.err.contains("max_statement_time"), "{said:?}");
+        assert!(
+            said.err.contains("statement timeout") || said.err.contains("max_statement_time"),
+            "{said:?}"
+        );
     }
-    assert_eq!(shop.m.cli(&["db-user", "set", "shop", "analyst", "--connection-limit", "1"])[0]["connection_limit"], 1);
+    assert_eq!(
+        shop.m.cli(&["db-user", "set", "shop", "analyst", "--connection-limit", "1"])[0]["connection_limit"],
+        1
+    );
     let _open = until("the one connection is open", || {
         let mut session = shop.session(user);
         session.ask("select 1").map(|_| session)
     });
     let said = shop.say(user, "select 1");
-    assert!(said.err.contains("too many connections") || said.err.contains("max_user_connections"), "{said:?}");
-    shop.m.cli(&["db-user", "set", "shop", "analyst", "--connection-limit", "none", "--statement-timeout", "none"]);
-    shop.may(user, if shop.is_postgres() { "select pg_sleep(1.2)" } else { "select sleep(0.4) from t" });
+    assert!(
+        said.err.contains("too many connections") || said.err.contains("max_user_connections"),
+        "{said:?}"
+    );
+    shop.m.cli(&[
+        "db-user",
+        "set",
+        "shop",
+        "analyst",
+        "--connection-limit",
+        "none",
+        "--statement-timeout",
+        "none",
+    ]);
+    shop.may(
+        user,
+        if shop.is_postgres() { "select pg_sleep(1.2)" } else { "select sleep(0.4) from t" },
+    );
 }
 
 fn policies_stay(shop: &Shop, user: &Credentials) {

@@ -13,7 +13,8 @@ fn users_and_databases(engine: &'static str) {
     let Some(shop) = Shop::create(engine, &["--replicas", "1"]) else { return };
     let m = &shop.m;
     shop.sql("create table early (n int primary key); insert into early values (1)");
-    let [reader, writer, owner] = ["read-only", "read-write", "owner"].map(|access| create_user(m, access, access, &[]));
+    let [reader, writer, owner] =
+        ["read-only", "read-write", "owner"].map(|access| create_user(m, access, access, &[]));
     access_covers_later_tables(&shop, [&reader, &writer, &owner]);
     let limited = databases_limit_users(&shop, &reader);
     for name in ["mainstay_admin", "read-only", &m.credentials("shop").user] {
@@ -24,7 +25,10 @@ fn users_and_databases(engine: &'static str) {
     m.cli(&["node", "promote", "shop", "shop-2", "--yes"]);
     m.cli(&["cluster", "resync", "shop", "--yes"]);
     assert_eq!(shop.may(&limited, "select n from theirs"), "7");
-    shop.may_not(&Credentials { database: reader.database.clone(), ..limited.clone() }, "select n from early");
+    shop.may_not(
+        &Credentials { database: reader.database.clone(), ..limited.clone() },
+        "select n from early",
+    );
 
     let mut open = shop.session(&writer);
     assert_eq!(open.ask("select 1").as_deref(), Some("1"));
@@ -46,25 +50,46 @@ fn access_covers_later_tables(shop: &Shop, [reader, writer, owner]: [&Credential
     shop.may_not(reader, "create table mine (n int)");
     shop.may_not(writer, "create table mine (n int)");
     shop.may_not(writer, "drop table later.t");
-    let passwords = if shop.is_postgres() { "update pg_authid set rolsuper = true" } else { "select * from mysql.user" };
+    let passwords = if shop.is_postgres() {
+        "update pg_authid set rolsuper = true"
+    } else {
+        "select * from mysql.user"
+    };
     [reader, writer, owner].iter().for_each(|user| shop.may_not(user, passwords));
 }
 
 /// Returns a user who owns a table of another database.
 fn databases_limit_users(shop: &Shop, reader: &Credentials) -> Credentials {
     let m = &shop.m;
-    assert!(each(&m.cli(&["database", "create", "shop", ODD_DATABASE]), "name").contains(&ODD_DATABASE.into()));
+    assert!(
+        each(&m.cli(&["database", "create", "shop", ODD_DATABASE]), "name")
+            .contains(&ODD_DATABASE.into())
+    );
     is_refused(m, &["database", "create", "shop", ODD_DATABASE], "already");
     is_refused(m, &["database", "delete", "shop", &reader.database, "--yes"], "cannot be deleted");
-    is_refused(m, &["db-user", "create", "shop", "lost", "--access", "owner", "--database", "nowhere"], "nowhere");
+    is_refused(
+        m,
+        &["db-user", "create", "shop", "lost", "--access", "owner", "--database", "nowhere"],
+        "nowhere",
+    );
     let limited = create_user(m, ODD_USER, "owner", &["--database", ODD_DATABASE]);
     assert_eq!((limited.user.as_str(), limited.database.as_str()), (ODD_USER, ODD_DATABASE));
     shop.may(&limited, "create table theirs (n int primary key); insert into theirs values (7)");
-    assert_eq!(shop.may(&Credentials { database: ODD_DATABASE.into(), ..reader.clone() }, "select n from theirs"), "7");
+    assert_eq!(
+        shop.may(
+            &Credentials { database: ODD_DATABASE.into(), ..reader.clone() },
+            "select n from theirs"
+        ),
+        "7"
+    );
     limited
 }
 
-fn a_restore_has_the_users_of_today(shop: &Shop, [reader, writer]: [&Credentials; 2], limited: &Credentials) {
+fn a_restore_has_the_users_of_today(
+    shop: &Shop,
+    [reader, writer]: [&Credentials; 2],
+    limited: &Credentials,
+) {
     let m = &shop.m;
     let backup = m.cli(&["backup", "create", "shop"]);
     let backup = backup["id"].as_str().unwrap();
@@ -72,13 +97,19 @@ fn a_restore_has_the_users_of_today(shop: &Shop, [reader, writer]: [&Credentials
     shop.may_not(reader, "select 1");
     let newcomer = create_user(m, "newcomer", "read-only", &[]);
     for name in [ODD_USER, "read-write"] {
-        assert!(!each(&m.cli(&["db-user", "delete", "shop", name, "--yes"]), "name").contains(&name.into()));
+        assert!(
+            !each(&m.cli(&["db-user", "delete", "shop", name, "--yes"]), "name")
+                .contains(&name.into())
+        );
     }
     shop.may_not(limited, "select 1");
     let in_odd = Credentials { database: ODD_DATABASE.into(), ..m.credentials("shop") };
     assert_eq!(shop.may(&in_odd, "select n from theirs"), "7", "the tables of a deleted user stay");
     let backups = m.cli(&["backup", "list", "shop"]).as_array().unwrap().len();
-    assert!(!each(&m.cli(&["database", "delete", "shop", ODD_DATABASE, "--yes"]), "name").contains(&ODD_DATABASE.into()));
+    assert!(
+        !each(&m.cli(&["database", "delete", "shop", ODD_DATABASE, "--yes"]), "name")
+            .contains(&ODD_DATABASE.into())
+    );
     assert_eq!(m.cli(&["backup", "list", "shop"]).as_array().unwrap().len(), backups + 1);
 
     let plan = m.cli(&["restore", "plan", backup, "--to", "shop"]).to_string();
@@ -86,7 +117,9 @@ fn a_restore_has_the_users_of_today(shop: &Shop, [reader, writer]: [&Credentials
     assert!(plan.contains("Иван"), "{plan}");
     m.cli(&["restore", "run", backup, "--to", "shop", "--yes"]);
     until("it answers", || shop.say(&in_odd, "select n from theirs").out.trim() == "7");
-    [&rotated, &newcomer].iter().for_each(|user| assert_eq!(shop.may(user, "select n from later.t"), "2"));
+    [&rotated, &newcomer]
+        .iter()
+        .for_each(|user| assert_eq!(shop.may(user, "select n from later.t"), "2"));
     [reader, writer, limited].iter().for_each(|user| shop.may_not(user, "select 1"));
     assert!(each(&m.cli(&["db-user", "list", "shop"]), "name").contains(&"read-write".into()));
 
@@ -110,6 +143,8 @@ fn users_survive_an_upgrade_and_its_undo() {
         assert_eq!(shop.may(&reader, "select n from t"), "1");
         shop.may_not(&reader, "delete from t");
         shop.may(&owner, "alter table t add m int; create table u (n int)");
-        assert!(shop.m.cli(&["cluster", "activity", "shop"])["top_queries"]["needs_setting"].is_null());
+        assert!(
+            shop.m.cli(&["cluster", "activity", "shop"])["top_queries"]["needs_setting"].is_null()
+        );
     }
 }

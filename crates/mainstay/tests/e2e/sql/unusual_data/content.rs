@@ -123,7 +123,10 @@ const MYSQL_FAMILY_TYPES: &[Type] = &[
     ("int(6) zerofill", "42 | 4294967295"),
     ("bigint", "-9223372036854775808 | 9007199254740993"),
     ("bigint unsigned", "18446744073709551615"),
-    ("decimal(65, 30)", "-99999999999999999999999999999999999.999999999999999999999999999999 | 1.5"),
+    (
+        "decimal(65, 30)",
+        "-99999999999999999999999999999999999.999999999999999999999999999999 | 1.5",
+    ),
     ("float", "1.0000001 | 16777215 | -1.17549435e-38"),
     ("double", "0.30000000000000004e0 | 1.7976931348623157e308 | 2.2250738585072014e-308"),
     ("bit(1)", "0 | 1"),
@@ -131,7 +134,10 @@ const MYSQL_FAMILY_TYPES: &[Type] = &[
     ("date", "'0000-00-00' | '2030-00-00' | '9999-12-31'"),
     ("time(6)", "'-838:59:59' | '-00:00:00.000001'"),
     ("datetime(6)", "'0000-00-00 00:00:00' | '1000-01-01 00:00:00.000001' | '2021-03-28 02:30:00'"),
-    ("timestamp(3) NULL", "'0000-00-00 00:00:00' | '2038-01-19 03:14:07.999' | '1970-01-02 00:00:00'"),
+    (
+        "timestamp(3) NULL",
+        "'0000-00-00 00:00:00' | '2038-01-19 03:14:07.999' | '1970-01-02 00:00:00'",
+    ),
     ("year", "0 | 1901 | 2155"),
     ("char(5)", "'a' | ''"),
     ("varchar(200)", "? | ? | 'end  ' | 'a\\0b'"),
@@ -151,7 +157,10 @@ const MYSQL_FAMILY_TYPES: &[Type] = &[
     ("enum('', 'it''s', 'a,b', '2', '1', '表', 'back\\\\slash')", "1 | 2 | 3 | 4 | 5 | 6 | 7"),
     ("set('a', 'größe', '1')", "0 | 4 | 7"),
     ("json", "'{\"a\": [1.5, null, 18446744073709551615, 1e300]}' | 'null' | JSON_ARRAY(?)"),
-    ("geometry", "ST_GeomFromText('POINT(1 2)', 4326) | ST_GeomFromText('GEOMETRYCOLLECTION(POINT(0.1 0))')"),
+    (
+        "geometry",
+        "ST_GeomFromText('POINT(1 2)', 4326) | ST_GeomFromText('GEOMETRYCOLLECTION(POINT(0.1 0))')",
+    ),
     ("point", "POINT(0.30000000000000004e0, -1)"),
     ("linestring", "ST_GeomFromText('LINESTRING(0 0, 1 1)')"),
     ("polygon", "ST_GeomFromText('POLYGON((0 0, 1 1, 1 0, 0 0))')"),
@@ -202,7 +211,8 @@ CREATE MATERIALIZED VIEW frozen AS SELECT id FROM witness;
 COMMENT ON TABLE "order" IS E'it''s\r\n\\. größe';
 "#;
 
-/// `#` is a new number, and `?` any text. The log has a sequence some values ahead, unless `setval` came last.
+/// `#` is a new number, and `?` any text. The log has a sequence some values ahead, unless `setval`
+/// came last.
 pub const POSTGRES_WRITES: &str = r#"
 INSERT INTO "order" (n, note) VALUES (#, ?), (-#, ?);
 INSERT INTO line ("order") SELECT id FROM "order";

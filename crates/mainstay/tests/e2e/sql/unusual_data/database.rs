@@ -1,4 +1,5 @@
-//! A database as its engine's own client and dump tool see it, and a server that Mainstay does not run.
+//! A database as its engine's own client and dump tool see it, and a server that Mainstay does not
+//! run.
 
 use crate::support::{Credentials, Said, said};
 use mainstay_testkit::until;
@@ -38,25 +39,46 @@ impl Database {
     fn tool(&self, [postgres, mariadb, mysql]: [&str; 3]) -> Command {
         let (program, flags): (_, &[&str]) = match self.engine {
             Engine::Postgres => (postgres, &[]),
-            Engine::Mariadb => (mariadb, &["--no-defaults", "--default-character-set=utf8mb4", "--skip-ssl"]),
+            Engine::Mariadb => {
+                (mariadb, &["--no-defaults", "--default-character-set=utf8mb4", "--skip-ssl"])
+            }
             Engine::Mysql => (mysql, &["--no-defaults", "--default-character-set=utf8mb4"]),
         };
         let c = &self.login;
         let mut command = Command::new(self.home.join("bin").join(program));
         command.args(flags).args([format!("--host={}", c.host), format!("--port={}", c.port)]);
-        command.arg(format!("--{}={}", if self.engine == Engine::Postgres { "username" } else { "user" }, c.user));
-        command.envs([("PGPASSWORD", &*c.password), ("MYSQL_PWD", &*c.password), ("PGCLIENTENCODING", "UTF8"), ("PGTZ", "UTC")]);
+        command.arg(format!(
+            "--{}={}",
+            if self.engine == Engine::Postgres { "username" } else { "user" },
+            c.user
+        ));
+        command.envs([
+            ("PGPASSWORD", &*c.password),
+            ("MYSQL_PWD", &*c.password),
+            ("PGCLIENTENCODING", "UTF8"),
+            ("PGTZ", "UTC"),
+        ]);
         command
     }
 
     pub fn try_run(&self, sql: &str) -> Said {
         let (flags, session): (&[&str], _) = match self.engine {
             Engine::Postgres => (&["-XAtq", "-v", "ON_ERROR_STOP=1"], ""),
-            _ => (&["--batch", "--skip-column-names"], "SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO', time_zone = '-03:30';\n"),
+            _ => (
+                &["--batch", "--skip-column-names"],
+                "SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO', time_zone = '-03:30';\n",
+            ),
         };
         let mut input = tempfile::tempfile().unwrap();
         write!(input, "{session}{sql}").and_then(|()| input.rewind()).unwrap();
-        said(self.tool(["psql", "mariadb", "mysql"]).args(flags).arg(&self.login.database).stdin(input).output().unwrap())
+        said(
+            self.tool(["psql", "mariadb", "mysql"])
+                .args(flags)
+                .arg(&self.login.database)
+                .stdin(input)
+                .output()
+                .unwrap(),
+        )
     }
 
     pub fn run(&self, sql: &str) -> String {
@@ -70,22 +92,40 @@ impl Database {
         let flags: &[&str] = match self.engine {
             Engine::Postgres => &[],
             Engine::Mariadb => &["--single-transaction", "--routines", "--events"],
-            Engine::Mysql => &["--skip-lock-tables", "--routines", "--events", "--no-tablespaces", "--set-gtid-purged=OFF"],
+            Engine::Mysql => &[
+                "--skip-lock-tables",
+                "--routines",
+                "--events",
+                "--no-tablespaces",
+                "--set-gtid-purged=OFF",
+            ],
         };
-        let output = self.tool(["pg_dump", "mariadb-dump", "mysqldump"]).args(flags).args(more).arg(&self.login.database).output().unwrap();
+        let output = self
+            .tool(["pg_dump", "mariadb-dump", "mysqldump"])
+            .args(flags)
+            .args(more)
+            .arg(&self.login.database)
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     }
 
-    /// The lines of a dump, without the names of the owner and the database, and with each table's rows in order.
+    /// The lines of a dump, without the names of the owner and the database, and with each table's
+    /// rows in order.
     pub fn content(&self) -> Vec<String> {
         let is_postgres = self.engine == Engine::Postgres;
-        let dump = self.dump(if is_postgres { &["--no-owner"] } else { &["--skip-comments", "--skip-extended-insert", "--hex-blob"] });
+        let dump = self.dump(if is_postgres {
+            &["--no-owner"]
+        } else {
+            &["--skip-comments", "--skip-extended-insert", "--hex-blob"]
+        });
         let mut lines = vec![];
         let mut rows = vec![];
         let mut is_in_copy = false;
         for line in dump.split(|byte| *byte == b'\n') {
-            let line = String::from_utf8(line.to_vec()).unwrap_or_else(|_| line.escape_ascii().to_string());
+            let line = String::from_utf8(line.to_vec())
+                .unwrap_or_else(|_| line.escape_ascii().to_string());
             if (is_in_copy && line != "\\.") || (!is_postgres && line.starts_with("INSERT INTO ")) {
                 rows.push(line);
                 continue;
@@ -93,9 +133,16 @@ impl Database {
             rows.sort();
             lines.append(&mut rows);
             is_in_copy = is_postgres && line.ends_with(" FROM stdin;");
-            if !line.is_empty() && !["--", "\\restrict ", "\\unrestrict "].iter().any(|start| line.starts_with(start)) {
-                let line = line.replace(&format!("DEFINER=`{}`@", self.login.user), "").replace(&format!("`{}`.", self.login.database), "");
-                // MySQL repeats a column's character set once its collation was named, as every dump does.
+            if !line.is_empty()
+                && !["--", "\\restrict ", "\\unrestrict "]
+                    .iter()
+                    .any(|start| line.starts_with(start))
+            {
+                let line = line
+                    .replace(&format!("DEFINER=`{}`@", self.login.user), "")
+                    .replace(&format!("`{}`.", self.login.database), "");
+                // MySQL repeats a column's character set once its collation was named, as every
+                // dump does.
                 lines.push(line.replace(" CHARACTER SET utf8mb4 COLLATE ", " COLLATE "));
             }
         }
@@ -104,7 +151,11 @@ impl Database {
 
     /// The dump tools of MariaDB and MySQL round `FLOAT` to six digits.
     pub fn floats(&self) -> String {
-        if self.engine == Engine::Postgres { String::new() } else { self.run("SELECT id, CAST(ratio AS DOUBLE) FROM `order` ORDER BY id") }
+        if self.engine == Engine::Postgres {
+            String::new()
+        } else {
+            self.run("SELECT id, CAST(ratio AS DOUBLE) FROM `order` ORDER BY id")
+        }
     }
 }
 
@@ -118,17 +169,37 @@ impl Server {
     pub fn start(engine: Engine, home: &Path, dir: &Path) -> Server {
         let port = mainstay_testkit::reserve_port([127, 0, 0, 1]);
         std::fs::create_dir(dir).unwrap();
-        let [mut initialize, mut serve] =
-            if engine == Engine::Postgres { postgres(home, dir, port) } else { mysql(engine, home, dir, port) };
+        let [mut initialize, mut serve] = if engine == Engine::Postgres {
+            postgres(home, dir, port)
+        } else {
+            mysql(engine, home, dir, port)
+        };
         let made = said(initialize.stdin(Stdio::null()).output().unwrap());
         assert_eq!(made.code, 0, "{made:?}");
         let log = File::create(dir.join("log")).unwrap();
-        let process = serve.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
+        let process = serve
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().unwrap())
+            .stderr(log)
+            .spawn()
+            .unwrap();
         let database = if engine == Engine::Postgres { "postgres" } else { "mysql" }.into();
-        let login = Credentials { user: "mover".into(), password: "secret".into(), database, host: "127.0.0.1".into(), port };
-        let mut server = Server { database: Database { engine, home: home.into(), login }, process };
+        let login = Credentials {
+            user: "mover".into(),
+            password: "secret".into(),
+            database,
+            host: "127.0.0.1".into(),
+            port,
+        };
+        let mut server =
+            Server { database: Database { engine, home: home.into(), login }, process };
         until("the source answers", || {
-            assert_eq!(server.process.try_wait().unwrap(), None, "{:?}", std::fs::read_to_string(dir.join("log")));
+            assert_eq!(
+                server.process.try_wait().unwrap(),
+                None,
+                "{:?}",
+                std::fs::read_to_string(dir.join("log"))
+            );
             server.database.try_run("CREATE DATABASE old").code == 0
         });
         server.database.login.database = "old".into();
@@ -138,7 +209,10 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = rustix::process::kill_process(rustix::process::Pid::from_child(&self.process), rustix::process::Signal::QUIT);
+        let _ = rustix::process::kill_process(
+            rustix::process::Pid::from_child(&self.process),
+            rustix::process::Signal::QUIT,
+        );
         let _ = self.process.wait();
     }
 }
@@ -155,32 +229,76 @@ fn postgres(home: &Path, dir: &Path, port: u16) -> [Command; 2] {
         }
         command
     });
-    initialize.args(["--username=mover", "--auth=trust", "--encoding=UTF8", "--locale=C", "--no-sync"]);
-    serve.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-k", "", "--wal_level=logical", "--fsync=off"]);
+    initialize.args([
+        "--username=mover",
+        "--auth=trust",
+        "--encoding=UTF8",
+        "--locale=C",
+        "--no-sync",
+    ]);
+    serve.args([
+        "-h",
+        "127.0.0.1",
+        "-p",
+        &port.to_string(),
+        "-k",
+        "",
+        "--wal_level=logical",
+        "--fsync=off",
+    ]);
     // Not the cluster's, so that values that travel as text are put to the test.
-    serve.args(["--timezone=Asia/Kathmandu", "--datestyle=SQL,DMY", "--intervalstyle=sql_standard", "--extra_float_digits=0"]);
+    serve.args([
+        "--timezone=Asia/Kathmandu",
+        "--datestyle=SQL,DMY",
+        "--intervalstyle=sql_standard",
+        "--extra_float_digits=0",
+    ]);
     [initialize, serve]
 }
 
 fn mysql(engine: Engine, home: &Path, dir: &Path, port: u16) -> [Command; 2] {
     let program = |path: &str| {
         let mut command = Command::new(home.join(path));
-        command.arg("--no-defaults").arg(format!("--basedir={}", home.display())).arg(format!("--datadir={}/data", dir.display()));
+        command
+            .arg("--no-defaults")
+            .arg(format!("--basedir={}", home.display()))
+            .arg(format!("--datadir={}/data", dir.display()));
         command.arg("--skip-name-resolve");
         command
     };
     let is_mysql = engine == Engine::Mysql;
-    let [mut initialize, mut serve] = if is_mysql { ["bin/mysqld"; 2] } else { ["bin/mariadb-install-db", "sbin/mariadbd"] }.map(program);
+    let [mut initialize, mut serve] =
+        if is_mysql { ["bin/mysqld"; 2] } else { ["bin/mariadb-install-db", "sbin/mariadbd"] }
+            .map(program);
     if is_mysql {
         initialize.args(["--initialize-insecure", "--secure-file-priv=NULL"]);
-        serve.args(["--mysqlx=OFF", "--secure-file-priv=NULL", "--character-set-server=utf8mb4", "--collation-server=utf8mb4_0900_ai_ci"]);
+        serve.args([
+            "--mysqlx=OFF",
+            "--secure-file-priv=NULL",
+            "--character-set-server=utf8mb4",
+            "--collation-server=utf8mb4_0900_ai_ci",
+        ]);
     } else {
         initialize.arg("--skip-test-db");
     }
-    std::fs::write(dir.join("first.sql"), "CREATE USER mover IDENTIFIED BY 'secret';\nGRANT ALL ON *.* TO mover;\n").unwrap();
+    std::fs::write(
+        dir.join("first.sql"),
+        "CREATE USER mover IDENTIFIED BY 'secret';\nGRANT ALL ON *.* TO mover;\n",
+    )
+    .unwrap();
     serve.args(rustix::process::geteuid().is_root().then_some("--user=root"));
-    serve.args([format!("--init-file={}/first.sql", dir.display()), format!("--port={port}"), "--socket=socket".into()]);
-    serve.args(["--bind-address=127.0.0.1", "--server-id=1", "--log-bin=log", "--binlog-format=ROW", "--default-time-zone=+05:45"]);
+    serve.args([
+        format!("--init-file={}/first.sql", dir.display()),
+        format!("--port={port}"),
+        "--socket=socket".into(),
+    ]);
+    serve.args([
+        "--bind-address=127.0.0.1",
+        "--server-id=1",
+        "--log-bin=log",
+        "--binlog-format=ROW",
+        "--default-time-zone=+05:45",
+    ]);
     serve.args(["--sync-binlog=0", "--innodb-flush-log-at-trx-commit=0"]);
     [initialize, serve]
 }

@@ -39,7 +39,13 @@ pub struct Generator {
 impl Generator {
     pub fn new(engine: Engine, seed: u64) -> Generator {
         eprintln!("seed {seed}");
-        Generator { engine, rng: StdRng::seed_from_u64(seed), tables: vec![], numbers: 0, sql: String::new() }
+        Generator {
+            engine,
+            rng: StdRng::seed_from_u64(seed),
+            tables: vec![],
+            numbers: 0,
+            sql: String::new(),
+        }
     }
 
     pub fn table_of_all_types(&self) -> &str {
@@ -48,10 +54,19 @@ impl Generator {
 
     /// For an empty database.
     pub fn beginning(&mut self) -> String {
-        self.sql += if self.engine == Engine::Postgres { content::POSTGRES_OBJECTS } else { content::MYSQL_FAMILY_OBJECTS };
-        self.sql += &if self.engine == Engine::Postgres { tripwire::postgres() } else { tripwire::MYSQL_FAMILY.join(";\n") + ";\n" };
+        self.sql += if self.engine == Engine::Postgres {
+            content::POSTGRES_OBJECTS
+        } else {
+            content::MYSQL_FAMILY_OBJECTS
+        };
+        self.sql += &if self.engine == Engine::Postgres {
+            tripwire::postgres()
+        } else {
+            tripwire::MYSQL_FAMILY.join(";\n") + ";\n"
+        };
         let all = self.create(content::types(self.engine), true);
-        let rows = all.columns.iter().map(|(_, (_, values))| values.split(" | ").count()).max().unwrap();
+        let rows =
+            all.columns.iter().map(|(_, (_, values))| values.split(" | ").count()).max().unwrap();
         (0..=rows).for_each(|row| self.insert(&all, Some(row)));
         self.tables.push(all);
         for has_key in [true, true, false] {
@@ -70,7 +85,16 @@ impl Generator {
     /// Each kind of DDL, with writes between them.
     pub fn changes(&mut self) -> String {
         use Definition::*;
-        let mut all = [AddColumns, DropColumn, RenameColumn, RenameTable, Index, CreateAsSelect, Recreate, Truncate];
+        let mut all = [
+            AddColumns,
+            DropColumn,
+            RenameColumn,
+            RenameTable,
+            Index,
+            CreateAsSelect,
+            Recreate,
+            Truncate,
+        ];
         all.shuffle(&mut self.rng);
         for definition in all {
             self.define(definition);
@@ -80,7 +104,11 @@ impl Generator {
     }
 
     fn finish(&mut self) -> String {
-        let writes = if self.engine == Engine::Postgres { content::POSTGRES_WRITES } else { content::MYSQL_FAMILY_WRITES };
+        let writes = if self.engine == Engine::Postgres {
+            content::POSTGRES_WRITES
+        } else {
+            content::MYSQL_FAMILY_WRITES
+        };
         let writes = writes.replace('#', &self.number().to_string());
         let writes = self.with_texts(&writes);
         std::mem::take(&mut self.sql) + &writes
@@ -100,14 +128,23 @@ impl Generator {
     }
 
     fn name(&mut self) -> String {
-        let (quote, more) = if self.engine == Engine::Postgres { ("\"", content::POSTGRES_NAMES) } else { ("`", &[][..]) };
+        let (quote, more) = if self.engine == Engine::Postgres {
+            ("\"", content::POSTGRES_NAMES)
+        } else {
+            ("`", &[][..])
+        };
         let name = self.pick(&[content::NAMES, more].concat());
         format!("{quote}{}{}{quote}", name.replace(quote, &quote.repeat(2)), self.number())
     }
 
     fn text(&mut self) -> String {
-        let text: String = (0..self.rng.random_range(1..6)).map(|_| self.pick(content::TEXTS)).collect();
-        let escaped = text.replace('\\', "\\\\").replace('\'', "''").replace('\n', "\\n").replace('\r', "\\r");
+        let text: String =
+            (0..self.rng.random_range(1..6)).map(|_| self.pick(content::TEXTS)).collect();
+        let escaped = text
+            .replace('\\', "\\\\")
+            .replace('\'', "''")
+            .replace('\n', "\\n")
+            .replace('\r', "\\r");
         format!("{}'{escaped}'", if self.engine == Engine::Postgres { "E" } else { "" })
     }
 
@@ -123,9 +160,18 @@ impl Generator {
     }
 
     fn create(&mut self, types: Vec<Type>, has_key: bool) -> Table {
-        let table = Table { name: self.name(), columns: types.into_iter().map(|kind| (self.name(), kind)).collect() };
-        let columns: Vec<_> = table.columns.iter().map(|(name, (kind, _))| format!("{name} {kind}")).collect();
-        self.add(format!("CREATE TABLE {} (id integer{}, {})", table.name, if has_key { " PRIMARY KEY" } else { "" }, columns.join(", ")));
+        let table = Table {
+            name: self.name(),
+            columns: types.into_iter().map(|kind| (self.name(), kind)).collect(),
+        };
+        let columns: Vec<_> =
+            table.columns.iter().map(|(name, (kind, _))| format!("{name} {kind}")).collect();
+        self.add(format!(
+            "CREATE TABLE {} (id integer{}, {})",
+            table.name,
+            if has_key { " PRIMARY KEY" } else { "" },
+            columns.join(", ")
+        ));
         table
     }
 
@@ -140,7 +186,8 @@ impl Generator {
     }
 
     fn insert(&mut self, table: &Table, place: Option<usize>) {
-        let values: Vec<_> = table.columns.iter().map(|(_, kind)| self.value(*kind, place)).collect();
+        let values: Vec<_> =
+            table.columns.iter().map(|(_, kind)| self.value(*kind, place)).collect();
         let id = self.number();
         self.add(format!("INSERT INTO {} VALUES ({id}, {})", table.name, values.join(", ")));
     }
@@ -157,13 +204,18 @@ impl Generator {
             2 => self.add(format!("UPDATE {name} SET id = -id {some}")),
             3 if at > 0 => self.add(format!("DELETE FROM {name} {some}")),
             4 => self.add(format!("BEGIN; DELETE FROM {name}; ROLLBACK")),
-            5 => self.add(format!("BEGIN; {update}; SAVEPOINT s; DELETE FROM {name}; ROLLBACK TO SAVEPOINT s; COMMIT")),
+            5 => self.add(format!(
+                "BEGIN; {update}; SAVEPOINT s; DELETE FROM {name}; ROLLBACK TO SAVEPOINT s; COMMIT"
+            )),
             _ => self.insert(&table, None),
         }
     }
 
     fn define(&mut self, definition: Definition) {
-        let spares_first = matches!(definition, Definition::DropColumn | Definition::Recreate | Definition::Truncate);
+        let spares_first = matches!(
+            definition,
+            Definition::DropColumn | Definition::Recreate | Definition::Truncate
+        );
         let at = self.rng.random_range(usize::from(spares_first)..self.tables.len());
         let mut table = self.tables[at].clone();
         let new = self.name();
@@ -176,9 +228,14 @@ impl Generator {
                 self.add(format!("ALTER TABLE {name} ADD {new} {}, ADD {filled} varchar(200) DEFAULT 'it''s größe'", kind.0));
                 table.columns.extend([(new, kind), (filled, ("varchar(200)", "?"))]);
             }
-            Definition::DropColumn => self.add(format!("ALTER TABLE {name} DROP {}", table.columns.remove(column).0)),
+            Definition::DropColumn => {
+                self.add(format!("ALTER TABLE {name} DROP {}", table.columns.remove(column).0))
+            }
             Definition::RenameColumn => {
-                self.add(format!("ALTER TABLE {name} RENAME COLUMN {} TO {new}", table.columns[column].0));
+                self.add(format!(
+                    "ALTER TABLE {name} RENAME COLUMN {} TO {new}",
+                    table.columns[column].0
+                ));
                 table.columns[column].0 = new;
             }
             Definition::RenameTable => {

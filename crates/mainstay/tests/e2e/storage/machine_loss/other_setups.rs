@@ -26,7 +26,9 @@ fn rehearses_and_recovers(flags: fn(&SshHost) -> Vec<String>) {
 
     host.stop();
     m.psql("shop", "insert into t values (101)");
-    until("no restore point is promised", || saw(m.cli(&["cluster", "show", "shop"]))["offsite"]["obstacle"] == "storage_unreachable");
+    until("no restore point is promised", || {
+        saw(m.cli(&["cluster", "show", "shop"]))["offsite"]["obstacle"] == "storage_unreachable"
+    });
     assert_eq!(offsite_point(&m, "shop"), None);
     assert!(m.say(&["doctor"]).out.contains("storage check far"));
     assert!(host.listen());
@@ -36,7 +38,11 @@ fn rehearses_and_recovers(flags: fn(&SshHost) -> Vec<String>) {
     let shop = m.credentials("shop");
     lose(&mut m);
     let rehearsed = recover(&m, &["--rehearse"]);
-    assert_eq!((rehearsed.code, &row(&rehearsed, "shop")["result"]), (0, &"passed".into()), "{rehearsed:?}");
+    assert_eq!(
+        (rehearsed.code, &row(&rehearsed, "shop")["result"]),
+        (0, &"passed".into()),
+        "{rehearsed:?}"
+    );
     let back = recover(&m, &["--yes"]);
     assert_eq!(back.code, 0, "{back:?}");
     m.up();
@@ -58,7 +64,11 @@ fn from_borg() {
 fn a_storage_is_left_out_and_the_endpoints_get_another_address() {
     let mut m = Mainstay::start_with(&["--endpoint-address", "127.0.0.3"]);
     let second = m.dir.join("second");
-    add_storage(&m, "second", &["--kind", "local", "--path", second.to_str().unwrap()].map(String::from));
+    add_storage(
+        &m,
+        "second",
+        &["--kind", "local", "--path", second.to_str().unwrap()].map(String::from),
+    );
     add_offsite(&m, None);
     m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
     m.redis("cache", &["SET", "greeting", "hello"]);
@@ -73,7 +83,8 @@ fn a_storage_is_left_out_and_the_endpoints_get_another_address() {
     let unread = recover(&m, &["--yes"]);
     assert!(unread.code != 0, "{unread:?}");
     assert!(unread.err.contains("--without-storage second"), "{unread:?}");
-    let back = recover(&m, &["--yes", "--without-storage", "second", "--endpoint-address", "127.0.0.2"]);
+    let back =
+        recover(&m, &["--yes", "--without-storage", "second", "--endpoint-address", "127.0.0.2"]);
     assert_eq!(back.code, 0, "{back:?}");
     m.up();
     assert_eq!(m.cli(&["cluster", "credentials", "cache"])["host"], "127.0.0.2");
@@ -83,11 +94,15 @@ fn a_storage_is_left_out_and_the_endpoints_get_another_address() {
 #[test]
 fn a_disk_that_is_too_small_is_named_and_the_same_command_continues() {
     let Some(disk) = Disk::mount("ext4", 1200) else { return };
-    std::fs::set_permissions(disk.path().parent().unwrap(), PermissionsExt::from_mode(0o711)).unwrap();
+    std::fs::set_permissions(disk.path().parent().unwrap(), PermissionsExt::from_mode(0o711))
+        .unwrap();
     let mut m = Mainstay::start();
     add_offsite(&m, None);
     m.cli(&["cluster", "create", "shop", "--engine", "postgres"]);
-    m.psql("shop", "create table t as select n, repeat('x', 1000) from generate_series(1, 60000) n");
+    m.psql(
+        "shop",
+        "create table t as select n, repeat('x', 1000) from generate_series(1, 60000) n",
+    );
     m.cli(&["backup", "create", "shop"]);
     m.cli(&["backup", "control-plane", "--now"]);
     let shop = m.credentials("shop");
@@ -96,9 +111,15 @@ fn a_disk_that_is_too_small_is_named_and_the_same_command_continues() {
     let data = disk.path().join("data");
     let filler = disk.path().join("filler");
     let free = rustix::fs::statvfs(disk.path()).map(|disk| disk.f_bfree * disk.f_frsize).unwrap();
-    let filled = Command::new("fallocate").args(["--length", &(free - (70 << 20)).to_string()]).arg(&filler).status().unwrap();
+    let filled = Command::new("fallocate")
+        .args(["--length", &(free - (70 << 20)).to_string()])
+        .arg(&filler)
+        .status()
+        .unwrap();
     assert!(filled.success());
-    let run = |args: &[&str]| said(Command::new(binary()).args(args).arg("--data-dir").arg(&data).output().unwrap());
+    let run = |args: &[&str]| {
+        said(Command::new(binary()).args(args).arg("--data-dir").arg(&data).output().unwrap())
+    };
     let key = kit(&m);
     let recover = || run(&["recover", "--all", "--yes", "--key", key.to_str().unwrap()]);
     let full = recover();

@@ -11,7 +11,17 @@ fn it_changes_no_object_and_fails_without_a_pack() {
     add_offsite(&m, Some(&minio));
     m.cli(&["cluster", "create", "shop", "--engine", "postgres", "--pitr"]);
     m.psql("shop", "create table w (n bigint)");
-    m.cli(&["cluster", "assertions", "shop", "--add", "has-rows", "--query", "select count(*) from w", "--expect", "at least 1"]);
+    m.cli(&[
+        "cluster",
+        "assertions",
+        "shop",
+        "--add",
+        "has-rows",
+        "--query",
+        "select count(*) from w",
+        "--expect",
+        "at least 1",
+    ]);
     m.cli(&["cluster", "create", "cache", "--engine", m.kv()]);
     let without_cache = minio.keys();
     let cache = m.cli(&["backup", "create", "cache"])["cluster_id"].as_str().unwrap().to_string();
@@ -23,7 +33,9 @@ fn it_changes_no_object_and_fails_without_a_pack() {
     load.more(10);
     wait_for_wal(&m, "shop");
     m.cli(&["rehearsal", "schedule", "weekly"]);
-    let report = until("the scheduled rehearsal ends", || saw(m.cli(&["rehearsal", "list"]))["items"].get(0).cloned());
+    let report = until("the scheduled rehearsal ends", || {
+        saw(m.cli(&["rehearsal", "list"]))["items"].get(0).cloned()
+    });
     assert_eq!(report["passed"], true, "{report}");
     assert!(report["clusters"][1]["checks"].to_string().contains("has-rows"), "{report}");
     assert!(report["clusters"][1]["loss_seconds"].as_f64().unwrap() < 60.0, "{report}");
@@ -35,15 +47,25 @@ fn it_changes_no_object_and_fails_without_a_pack() {
     let file = m.dir.join("report.md");
     let passed = recover(&m, &["--rehearse", "--report", file.to_str().unwrap()]);
     assert_eq!((passed.code, minio.versions()), (0, before), "{passed:?}");
-    assert!(std::fs::read_to_string(file).unwrap().contains("| default | shop | postgres | passed |"));
+    assert!(
+        std::fs::read_to_string(file).unwrap().contains("| default | shop | postgres | passed |")
+    );
     assert!(!m.data().join("rehearsal").exists());
     assert!(m.processes().iter().all(|(_, line)| !line.contains("rehearsal")));
 
-    let is_pack_of_cache = |key: &&String| key.contains(&cache) && key.contains("/data/") && !without_cache.contains(key);
+    let is_pack_of_cache = |key: &&String| {
+        key.contains(&cache) && key.contains("/data/") && !without_cache.contains(key)
+    };
     minio.delete(minio.keys().iter().find(is_pack_of_cache).unwrap());
     let read_only = minio.read_only_flags();
-    let failed = recover(&m, &[&["--rehearse"][..], &read_only.iter().map(String::as_str).collect::<Vec<_>>()].concat());
-    assert_eq!((failed.code, &row(&failed, "cache")["result"], &row(&failed, "shop")["result"]), (1, &"failed".into(), &"passed".into()));
+    let failed = recover(
+        &m,
+        &[&["--rehearse"][..], &read_only.iter().map(String::as_str).collect::<Vec<_>>()].concat(),
+    );
+    assert_eq!(
+        (failed.code, &row(&failed, "cache")["result"], &row(&failed, "shop")["result"]),
+        (1, &"failed".into(), &"passed".into())
+    );
 
     m.up();
     assert_eq!(m.say(&["rehearsal", "run"]).code, 1);

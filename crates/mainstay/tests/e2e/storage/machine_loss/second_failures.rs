@@ -24,7 +24,9 @@ fn damage_and_a_missing_backup_stop_no_other_cluster() {
     m.redis("damaged", &["SET", "version", "2"]);
     let old_files = files(&m.dir.join("cloud"));
     m.cli(&["backup", "create", "damaged"]);
-    let is_new_pack = |file: &std::path::PathBuf| !old_files.contains(file) && file.to_string_lossy().contains("/data/");
+    let is_new_pack = |file: &std::path::PathBuf| {
+        !old_files.contains(file) && file.to_string_lossy().contains("/data/")
+    };
     let packs: Vec<_> = files(&m.dir.join("cloud")).into_iter().filter(is_new_pack).collect();
     m.cli(&["backup", "control-plane", "--now"]);
     let logins = ["damaged", "fine", "unsaved"].map(|cluster| m.credentials(cluster));
@@ -40,16 +42,29 @@ fn damage_and_a_missing_backup_stop_no_other_cluster() {
 
     let first = recover(&m, &["--yes"]);
     assert_eq!((first.code, &row(&first, "fine")["result"]), (1, &"restored".into()), "{first:?}");
-    assert!(row(&first, "damaged")["reason"].to_string().contains("the best that is left"), "{first:?}");
-    assert!(row(&first, "unsaved")["reason"].to_string().contains("cluster start unsaved --empty"), "{first:?}");
+    assert!(
+        row(&first, "damaged")["reason"].to_string().contains("the best that is left"),
+        "{first:?}"
+    );
+    assert!(
+        row(&first, "unsaved")["reason"].to_string().contains("cluster start unsaved --empty"),
+        "{first:?}"
+    );
     logins[1].redis(&["SET", "version", "3"]);
     let second = recover(&m, &["--yes"]);
-    assert_eq!((second.code, &row(&second, "damaged")["result"]), (1, &"restored".into()), "{second:?}");
+    assert_eq!(
+        (second.code, &row(&second, "damaged")["result"]),
+        (1, &"restored".into()),
+        "{second:?}"
+    );
     m.up();
     assert_eq!(recover(&m, &["--yes"]).code, 4, "Mainstay is running there");
     assert_eq!(m.say(&["cluster", "start", "fine", "--empty", "--yes"]).code, 4);
     m.cli(&["cluster", "start", "unsaved", "--empty", "--yes"]);
-    assert_eq!(logins.map(|login| login.redis(&["GET", "version"]).out.trim().to_string()), ["1", "3", ""]);
+    assert_eq!(
+        logins.map(|login| login.redis(&["GET", "version"]).out.trim().to_string()),
+        ["1", "3", ""]
+    );
 }
 
 #[test]
@@ -80,14 +95,24 @@ fn a_killed_recovery_continues_and_a_group_matches() {
     let flags = ["--yes", "--until", &wanted.to_string()].map(String::from);
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     for moment in ["Mainstay's own data", "Restore next to the current data", "Start the primary"] {
-        let mut child = recover_command(&m, &flags).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-        let is_reached = BufReader::new(child.stderr.take().unwrap()).lines().any(|line| line.unwrap().contains(moment));
+        let mut child = recover_command(&m, &flags)
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let is_reached = BufReader::new(child.stderr.take().unwrap())
+            .lines()
+            .any(|line| line.unwrap().contains(moment));
         child.kill().unwrap();
         child.wait().unwrap();
         assert!(is_reached, "{moment}");
     }
     let back = recover(&m, &flags);
-    assert_eq!((back.code, &row(&back, "orders")["data_as_of"]), (0, &row(&back, "stock")["data_as_of"]), "{back:?}");
+    assert_eq!(
+        (back.code, &row(&back, "orders")["data_as_of"]),
+        (0, &row(&back, "stock")["data_as_of"]),
+        "{back:?}"
+    );
     assert_eq!(orders.psql("select count(*) from t").out.trim(), "1");
 }
 
@@ -102,7 +127,14 @@ fn a_wrong_kit_is_named() {
     assert!(replaced.code == 1, "{replaced:?}");
     assert!(replaced.err.contains("use the newest kit"), "{replaced:?}");
     std::fs::remove_file(kit(&m)).unwrap();
-    m.cli(&["project", "recovery-key", "default", "--with-storages", "--file", kit(&m).to_str().unwrap()]);
+    m.cli(&[
+        "project",
+        "recovery-key",
+        "default",
+        "--with-storages",
+        "--file",
+        kit(&m).to_str().unwrap(),
+    ]);
     let of_project = recover(&m, &["--yes"]);
     assert!(of_project.code == 2, "{of_project:?}");
     assert!(of_project.err.contains("--cluster NAME"), "{of_project:?}");
@@ -123,12 +155,17 @@ fn a_lost_off_site_storage_fails_nothing_that_did_not_name_it_and_can_be_retired
     assert!(unnamed.err.contains("will be retried"), "{unnamed:?}");
     assert_eq!(m.say(&["backup", "create", "cache", "--storage", "local,cloud"]).code, 1);
     m.cli(&["restore", "run", &first, "--to", "cache", "--yes"]);
-    until("the missing copy is an alert", || m.cli(&["alert", "list"]).to_string().contains("cloud"));
+    until("the missing copy is an alert", || {
+        m.cli(&["alert", "list"]).to_string().contains("cloud")
+    });
 
     assert_eq!(m.say(&["storage", "remove", "cloud", "--yes"]).code, 4);
     until("the storage is retired", || m.say(&["storage", "retire", "cloud", "--yes"]).code == 0);
     let shown = m.cli(&["cluster", "storages", "cache"]);
-    assert_eq!((&shown["storages"], &shown["offsite"]["obstacle"]), (&serde_json::json!(["local"]), &"no_storage".into()));
+    assert_eq!(
+        (&shown["storages"], &shown["offsite"]["obstacle"]),
+        (&serde_json::json!(["local"]), &"no_storage".into())
+    );
     assert_eq!(m.cli(&["backup", "show", &first])["status"], "completed");
     assert_eq!(m.cli(&["backup", "create", "cache"])["status"], "completed");
 }

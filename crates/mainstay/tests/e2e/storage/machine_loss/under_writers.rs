@@ -1,4 +1,5 @@
-//! No write before the off-site restore point that Mainstay has shown is lost, on one host or on three.
+//! No write before the off-site restore point that Mainstay has shown is lost, on one host or on
+//! three.
 
 use super::{add_offsite, kit, now, offsite_point, row, time};
 use crate::support::{
@@ -17,7 +18,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const CLUSTERS: [&str; 3] = ["shop", "billing", "cache"];
 
-/// Writes numbers with the login that the cluster had at first, and notes when each was acknowledged.
+/// Writes numbers with the login that the cluster had at first, and notes when each was
+/// acknowledged.
 struct Application {
     cluster: &'static str,
     login: Credentials,
@@ -28,7 +30,12 @@ struct Application {
 
 impl Application {
     fn of(m: &Mainstay, cluster: &'static str) -> Application {
-        let application = Application { cluster, login: m.credentials(cluster), acknowledged: Arc::default(), promised: BTreeSet::new() };
+        let application = Application {
+            cluster,
+            login: m.credentials(cluster),
+            acknowledged: Arc::default(),
+            promised: BTreeSet::new(),
+        };
         if cluster == "shop" {
             m.psql(cluster, "create table numbers (n bigint)");
         }
@@ -49,11 +56,14 @@ impl Application {
         Load::start(move |n| {
             let n = round * 1_000_000 + n;
             let is_acknowledged = match cluster {
-                "shop" => {
-                    session.get_or_insert_with(|| login.session()).ask(&format!("insert into numbers values ({n}) returning n")).is_some()
-                }
+                "shop" => session
+                    .get_or_insert_with(|| login.session())
+                    .ask(&format!("insert into numbers values ({n}) returning n"))
+                    .is_some(),
                 "billing" => mariadb.write(n),
-                _ => follower.try_call(&["SET", &format!("w:{n}"), &n.to_string()]).is_ok_and(|reply| reply == "+OK"),
+                _ => follower
+                    .try_call(&["SET", &format!("w:{n}"), &n.to_string()])
+                    .is_ok_and(|reply| reply == "+OK"),
             };
             if is_acknowledged {
                 acknowledged.lock().push((n, now()));
@@ -66,39 +76,59 @@ impl Application {
     }
 
     fn promise(&mut self, point: Time) {
-        self.promised.extend(self.acknowledged.lock().drain(..).filter(|(_, at)| *at < point).map(|(n, _)| n));
+        self.promised.extend(
+            self.acknowledged.lock().drain(..).filter(|(_, at)| *at < point).map(|(n, _)| n),
+        );
     }
 
     fn check(&self) {
         assert!(!self.promised.is_empty(), "{} was never promised anything", self.cluster);
         match self.cluster {
             "shop" => {
-                let found = until("it answers", || Some(self.login.psql("select n from numbers")).filter(|said| said.code == 0));
-                let found: BTreeSet<u64> = found.out.split_whitespace().map(|n| n.parse().unwrap()).collect();
-                assert_eq!(self.promised.difference(&found).collect::<Vec<_>>(), Vec::<&u64>::new(), "promised and lost");
+                let found = until("it answers", || {
+                    Some(self.login.psql("select n from numbers")).filter(|said| said.code == 0)
+                });
+                let found: BTreeSet<u64> =
+                    found.out.split_whitespace().map(|n| n.parse().unwrap()).collect();
+                assert_eq!(
+                    self.promised.difference(&found).collect::<Vec<_>>(),
+                    Vec::<&u64>::new(),
+                    "promised and lost"
+                );
             }
             "billing" => self.mariadb().has(&self.promised),
-            _ => Follower::with(self.login.clone()).has("w", &Vec::from_iter(self.promised.clone())),
+            _ => {
+                Follower::with(self.login.clone()).has("w", &Vec::from_iter(self.promised.clone()))
+            }
         }
     }
 }
 
 fn engine_dirs() -> [String; 3] {
-    ["etcd", "mariadb", "valkey"]
-        .map(|engine| format!("--engine-dir={}", project().join(".deps").join(engine).canonicalize().unwrap().display()))
+    ["etcd", "mariadb", "valkey"].map(|engine| {
+        format!(
+            "--engine-dir={}",
+            project().join(".deps").join(engine).canonicalize().unwrap().display()
+        )
+    })
 }
 
 /// On the first host, with its view of the disks.
 fn recover(m: &Mainstay) -> Said {
     let mut command = m.on_its_machine(binary());
-    command.args(["recover", "--all", "--yes", "--output", "json", "--key"]).arg(kit(m)).arg("--data-dir").arg(m.data());
+    command
+        .args(["recover", "--all", "--yes", "--output", "json", "--key"])
+        .arg(kit(m))
+        .arg("--data-dir")
+        .arg(m.data());
     said(command.args(engine_dirs()).output().unwrap())
 }
 
 /// With only the defaults and `--pitr`, and without the flags that other tests have.
 fn deploy(m: &mut Mainstay, minio: &Minio, more: &[&str]) -> Vec<Application> {
     m.kill();
-    m.flags.retain(|flag| !flag.starts_with("--disable-task") && !flag.starts_with("--task-period"));
+    m.flags
+        .retain(|flag| !flag.starts_with("--disable-task") && !flag.starts_with("--task-period"));
     m.up();
     add_offsite(m, Some(minio));
     m.cli(&[&["cluster", "create", "shop", "--engine", "postgres", "--pitr"], more].concat());
@@ -107,14 +137,23 @@ fn deploy(m: &mut Mainstay, minio: &Minio, more: &[&str]) -> Vec<Application> {
     CLUSTERS.map(|cluster| Application::of(m, cluster)).into()
 }
 
-/// Writes until a random moment, at which `lose` is called. Returns the restore points that Mainstay showed just before.
-fn write_until_loss(m: &mut Mainstay, applications: &mut [Application], round: u64, lose: impl FnOnce(&mut Mainstay)) -> [Time; 3] {
-    let loads: Vec<Load> = applications.iter().map(|application| application.write(round)).collect();
+/// Writes until a random moment, at which `lose` is called. Returns the restore points that
+/// Mainstay showed just before.
+fn write_until_loss(
+    m: &mut Mainstay,
+    applications: &mut [Application],
+    round: u64,
+    lose: impl FnOnce(&mut Mainstay),
+) -> [Time; 3] {
+    let loads: Vec<Load> =
+        applications.iter().map(|application| application.write(round)).collect();
     loads.iter().for_each(|load| load.more(10));
     // Valkey notes the time of a backup in whole seconds.
     let began = now();
     until("the next second has begun", || now() > began.plus_seconds(1));
-    until("the cache has a backup with writes", || saw(m.say(&["backup", "create", "cache"])).code == 0);
+    until("the cache has a backup with writes", || {
+        saw(m.say(&["backup", "create", "cache"])).code == 0
+    });
     for cluster in CLUSTERS {
         until("the writes reach the bucket", || offsite_point(m, cluster) >= Some(began));
     }
@@ -123,7 +162,9 @@ fn write_until_loss(m: &mut Mainstay, applications: &mut [Application], round: u
     let lost_at = now();
     lose(m);
     loads.into_iter().for_each(|load| drop(load.end()));
-    let point = |name| time(&listed.as_array().unwrap().iter().find(|cluster| cluster["name"] == name).unwrap()["offsite"]["to"]).unwrap();
+    let point = |name| {
+        time(&listed.as_array().unwrap().iter().find(|cluster| cluster["name"] == name).unwrap()["offsite"]["to"]).unwrap()
+    };
     let points = CLUSTERS.map(point);
     let ages = points.map(|point| lost_at.seconds_since(point));
     eprintln!("round {round}: the off-site restore points of {CLUSTERS:?} were {ages:.1?} s old");
@@ -137,7 +178,10 @@ fn all_are_restored(back: &Said, points: [Time; 3]) {
     assert_eq!(back.code, 0, "{back:?}");
     eprintln!("the recovery took {:.0} s", back.json()["seconds"].as_f64().unwrap());
     for (cluster, point) in CLUSTERS.into_iter().zip(points) {
-        assert!(time(&row(back, cluster)["data_as_of"]) >= Some(point), "{cluster}: {point} was shown: {back:?}");
+        assert!(
+            time(&row(back, cluster)["data_as_of"]) >= Some(point),
+            "{cluster}: {point} was shown: {back:?}"
+        );
     }
 }
 
@@ -160,7 +204,9 @@ fn one_machine_is_lost_five_times() {
 
 #[test]
 fn on_three_hosts_the_first_is_lost_and_then_all() {
-    let Some(mut fleet) = Fleet::start(&engine_dirs().each_ref().map(String::as_str)) else { return };
+    let Some(mut fleet) = Fleet::start(&engine_dirs().each_ref().map(String::as_str)) else {
+        return;
+    };
     let Some(minio) = Minio::start() else { return };
     let Fleet { m, b, c, .. } = &mut fleet;
     let mut applications = deploy(m, &minio, &["--replicas", "2", "--host", "a,b,c"]);
@@ -169,12 +215,19 @@ fn on_three_hosts_the_first_is_lost_and_then_all() {
     write_until_loss(m, &mut applications, 0, lose);
     let back = recover(m);
     assert_eq!(back.code, 0, "{back:?}");
-    let results = CLUSTERS.map(|cluster| row(&back, cluster)["result"].as_str().unwrap().to_string());
-    assert_eq!(results, ["left_alone", if is_billing_lost { "restored" } else { "left_alone" }, "left_alone"], "{back:?}");
+    let results =
+        CLUSTERS.map(|cluster| row(&back, cluster)["result"].as_str().unwrap().to_string());
+    assert_eq!(
+        results,
+        ["left_alone", if is_billing_lost { "restored" } else { "left_alone" }, "left_alone"],
+        "{back:?}"
+    );
     m.up();
     applications.iter().for_each(Application::check);
     for cluster in CLUSTERS {
-        until("all nodes run again", || saw(m.cli(&["cluster", "show", cluster]))["status"] == "running");
+        until("all nodes run again", || {
+            saw(m.cli(&["cluster", "show", cluster]))["status"] == "running"
+        });
     }
 
     let points = write_until_loss(m, &mut applications, 1, |m| {

@@ -19,7 +19,8 @@ pub fn back_up(walk: &mut Walk) -> Option<()> {
     Some(())
 }
 
-/// Runs a command that takes the present data. Returns its output, and the data that it must have taken.
+/// Runs a command that takes the present data. Returns its output, and the data that it must have
+/// taken.
 fn capture(walk: &mut Walk, line: &str) -> Option<(Value, Data)> {
     let mut data = walk.model.data.clone();
     let first_row = walk.writer.next_row;
@@ -83,16 +84,18 @@ pub fn undo(walk: &mut Walk) -> Option<()> {
     replace_data(walk, &line, replaced)
 }
 
-/// Runs a restore in place or its undo. The rows that are written meanwhile go to the replaced data up to some row, and from there on to
-/// the new data. None may be lost from both.
+/// Runs a restore in place or its undo. The rows that are written meanwhile go to the replaced data
+/// up to some row, and from there on to the new data. None may be lost from both.
 fn replace_data(walk: &mut Walk, line: &str, mut data: Data) -> Option<()> {
     let first_row = walk.writer.next_row;
     let restore = walk.run(line)?;
-    let switch_row = walk.client.rows().unwrap().range(first_row..).next().copied().unwrap_or(u64::MAX);
+    let switch_row =
+        walk.client.rows().unwrap().range(first_row..).next().copied().unwrap_or(u64::MAX);
     data.rows.extend(walk.model.data.rows.split_off(&switch_row));
     data.uncertain_rows.extend(walk.model.data.uncertain_rows.range(first_row..));
     let replaced = std::mem::replace(&mut walk.model.data, data);
-    walk.model.undo = Some(Undo { restore: text(&restore["id"]), node: Some(walk.primary()), replaced });
+    walk.model.undo =
+        Some(Undo { restore: text(&restore["id"]), node: Some(walk.primary()), replaced });
     walk.model.stopped = false;
     note_returning_users(walk);
     Some(())
@@ -103,11 +106,18 @@ fn note_returning_users(walk: &mut Walk) {
     let listed = walk.m.cli(&["db-user", "list", "shop"]);
     for shown in items(&listed).filter(|_| walk.client.engine != Engine::Valkey) {
         let name = text(&shown["name"]);
-        let fits = |user: &&User| shown["access"] == user.access && shown["databases"][0].as_str() == user.database.as_deref();
-        let deleted = walk.model.deleted_users.get(&name).filter(|_| !walk.model.users.contains_key(&name));
+        let fits = |user: &&User| {
+            shown["access"] == user.access
+                && shown["databases"][0].as_str() == user.database.as_deref()
+        };
+        let deleted =
+            walk.model.deleted_users.get(&name).filter(|_| !walk.model.users.contains_key(&name));
         if let Some(user) = deleted.and_then(|namesakes| namesakes.iter().rfind(fits)).cloned() {
-            let client = user.client.as_user(&walk.m.cli(&["db-user", "credentials", "shop", &name]));
-            walk.model.users.insert(name, User { client, old_client: None, disabled: true, ..user });
+            let client =
+                user.client.as_user(&walk.m.cli(&["db-user", "credentials", "shop", &name]));
+            walk.model
+                .users
+                .insert(name, User { client, old_client: None, disabled: true, ..user });
         }
     }
 }
@@ -121,7 +131,10 @@ pub fn restore_table(walk: &mut Walk) -> Option<()> {
 
 pub fn restore_database(walk: &mut Walk) -> Option<()> {
     let (id, data) = any_backup(walk)?;
-    walk.run(&format!("restore extract {id} --database {} --as earlier --to shop", walk.client.login.database))?;
+    walk.run(&format!(
+        "restore extract {id} --database {} --as earlier --to shop",
+        walk.client.login.database
+    ))?;
     data.compare(&walk.client.in_database("earlier").rows().unwrap()).unwrap();
     walk.insist("database delete shop earlier --skip-backup");
     Some(())
@@ -157,13 +170,15 @@ fn check_and_delete_other(walk: &mut Walk, data: &Data) {
     walk.insist("cluster delete other --skip-final-backup");
 }
 
-/// Also notes a moment for a later restore. MariaDB knows only whole seconds, so the writer pauses across the start of one.
+/// Also notes a moment for a later restore. MariaDB knows only whole seconds, so the writer pauses
+/// across the start of one.
 pub fn pitr_on(walk: &mut Walk) -> Option<()> {
     walk.run("cluster pitr on shop")?;
     walk.model.pitr = true;
     if !walk.model.stopped {
         wait_for_window(walk, Timestamp::now());
-        let moment = Timestamp::from_second(Timestamp::now().as_second()).unwrap() + SignedDuration::from_secs(1);
+        let moment = Timestamp::from_second(Timestamp::now().as_second()).unwrap()
+            + SignedDuration::from_secs(1);
         until("the moment has passed", || Timestamp::now() > moment);
         walk.model.moment = Some((moment, walk.model.data.clone()));
     }
@@ -173,7 +188,9 @@ pub fn pitr_on(walk: &mut Walk) -> Option<()> {
 fn wait_for_window(walk: &mut Walk, moment: Timestamp) {
     until("the recovery window reaches the moment", || {
         walk.writer.write(&walk.client, &mut walk.model.data);
-        crate::storage::pitr::window(walk.m, "shop")["to"].as_str().is_some_and(|to| to.parse::<Timestamp>().unwrap() > moment)
+        crate::storage::pitr::window(walk.m, "shop")["to"]
+            .as_str()
+            .is_some_and(|to| to.parse::<Timestamp>().unwrap() > moment)
     });
 }
 
@@ -194,7 +211,11 @@ pub fn restore_moment(walk: &mut Walk) -> Option<()> {
     }
     match walk.rng.random() {
         true => replace_data(walk, &format!("restore run --until {moment} --to shop"), data),
-        false => check_new_cluster(walk, &format!("restore run --until {moment} --from-cluster shop"), &data),
+        false => check_new_cluster(
+            walk,
+            &format!("restore run --until {moment} --from-cluster shop"),
+            &data,
+        ),
     }
 }
 

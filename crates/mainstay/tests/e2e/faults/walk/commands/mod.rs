@@ -1,5 +1,6 @@
-//! The commands of the walk. Each function runs its command and changes the model as the manual says, or returns `None` if the command
-//! was refused. If the cluster lacks something that the command needs, such as a replica, the function first takes the step that makes it.
+//! The commands of the walk. Each function runs its command and changes the model as the manual
+//! says, or returns `None` if the command was refused. If the cluster lacks something that the
+//! command needs, such as a replica, the function first takes the step that makes it.
 
 mod backups;
 mod nodes;
@@ -24,7 +25,12 @@ pub enum Needs {
     Hosts,
 }
 
-const fn command(name: &'static str, needs: Needs, weight: usize, run: fn(&mut Walk) -> Option<()>) -> Command {
+const fn command(
+    name: &'static str,
+    needs: Needs,
+    weight: usize,
+    run: fn(&mut Walk) -> Option<()>,
+) -> Command {
     Command { name, needs, weight, run }
 }
 
@@ -79,7 +85,10 @@ pub static COMMANDS: &[Command] = &[
 ];
 
 pub fn named(name: &str) -> &'static Command {
-    COMMANDS.iter().find(|command| command.name == name).unwrap_or_else(|| panic!("there is no command {name}"))
+    COMMANDS
+        .iter()
+        .find(|command| command.name == name)
+        .unwrap_or_else(|| panic!("there is no command {name}"))
 }
 
 impl Walk<'_> {
@@ -93,7 +102,12 @@ impl Walk<'_> {
     }
 
     fn nodes_with_role(&self, role: &str) -> Vec<String> {
-        self.m.nodes("shop").iter().filter(|node| node["role"] == role).map(|node| text(&node["name"])).collect()
+        self.m
+            .nodes("shop")
+            .iter()
+            .filter(|node| node["role"] == role)
+            .map(|node| text(&node["name"]))
+            .collect()
     }
 
     fn primary(&self) -> String {

@@ -38,7 +38,8 @@ pub fn restart(walk: &mut Walk) -> Option<()> {
     Some(())
 }
 
-/// The stopped cluster gets two other commands. It refuses most of them, so a longer stop would waste steps.
+/// The stopped cluster gets two other commands. It refuses most of them, so a longer stop would
+/// waste steps.
 pub fn stop_and_start(walk: &mut Walk) -> Option<()> {
     if walk.model.protected {
         walk.expect_refusal("cluster stop shop");
@@ -101,7 +102,8 @@ pub fn resync(walk: &mut Walk) -> Option<()> {
     walk.run(&format!("cluster resync shop {which}")).map(drop)
 }
 
-/// Only a former primary is rewound. On several hosts that happens by itself, so there the command just copies the replicas.
+/// Only a former primary is rewound. On several hosts that happens by itself, so there the command
+/// just copies the replicas.
 pub fn rewind(walk: &mut Walk) -> Option<()> {
     const REWIND: &str = "cluster resync shop --rewind";
     let replica = any_replica(walk)?;
@@ -122,7 +124,10 @@ fn replace_frozen_primary(walk: &mut Walk, replica: &str) {
     walk.note(format!("the primary freezes, and {replica} is promoted with --allow-data-loss"));
     let primary = walk.m.nodes("shop").into_iter().find(|node| node["role"] == "primary").unwrap();
     signal(&family(walk.m, &primary), Signal::STOP);
-    until("the replica is promoted", || saw(walk.m.say(&["node", "promote", "shop", replica, "--allow-data-loss", "--yes"])).code == 0);
+    until("the replica is promoted", || {
+        saw(walk.m.say(&["node", "promote", "shop", replica, "--allow-data-loss", "--yes"])).code
+            == 0
+    });
 }
 
 fn any_replica(walk: &mut Walk) -> Option<String> {

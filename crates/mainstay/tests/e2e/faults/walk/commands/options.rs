@@ -12,7 +12,8 @@ pub fn allow_list(walk: &mut Walk) -> Option<()> {
         walk.model.allow_list.clear();
     } else {
         walk.insist("cluster allow shop --add 127.0.0.0/8,10.77.0.0/24");
-        walk.model.allow_list = ["192.0.2.0/24", "127.0.0.0/8", "10.77.0.0/24"].map(String::from).into();
+        walk.model.allow_list =
+            ["192.0.2.0/24", "127.0.0.0/8", "10.77.0.0/24"].map(String::from).into();
     }
     Some(())
 }
@@ -21,14 +22,19 @@ pub fn allow_list(walk: &mut Walk) -> Option<()> {
 pub fn require_tls(walk: &mut Walk) -> Option<()> {
     walk.run("cluster tls shop require")?;
     let read = walk.client.try_read();
-    assert_eq!(read.is_ok(), walk.client.engine == Engine::Postgres && !walk.model.stopped, "{read:?}");
+    assert_eq!(
+        read.is_ok(),
+        walk.client.engine == Engine::Postgres && !walk.model.stopped,
+        "{read:?}"
+    );
     walk.insist("cluster tls shop allow");
     Some(())
 }
 
 pub fn pooling(walk: &mut Walk) -> Option<()> {
     let modes = [None, Some("transaction"), Some("session")];
-    let mode = modes.into_iter().filter(|mode| *mode != walk.model.pool_mode).choose(&mut walk.rng)?;
+    let mode =
+        modes.into_iter().filter(|mode| *mode != walk.model.pool_mode).choose(&mut walk.rng)?;
     walk.run(&format!("cluster pooling shop {}", mode.unwrap_or("off")))?;
     walk.model.pool_mode = mode;
     Some(())
@@ -49,12 +55,16 @@ pub fn failover(walk: &mut Walk) -> Option<()> {
     Some(())
 }
 
-/// The window is half a day away, so that it does not restart the nodes in the middle of another command.
+/// The window is half a day away, so that it does not restart the nodes in the middle of another
+/// command.
 pub fn maintenance_window(walk: &mut Walk) -> Option<()> {
     let hour = (jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).hour() + 12) % 24;
     let times = format!("{hour:02}:00-{hour:02}:45");
     walk.run(&format!("cluster maintenance shop --window {times} --time-zone UTC --auto-upgrade on --weekly-restart on"))?;
-    assert_eq!(walk.m.cli(&["cluster", "show", "shop"])["maintenance_window"]["window"], format!("daily {times}"));
+    assert_eq!(
+        walk.m.cli(&["cluster", "show", "shop"])["maintenance_window"]["window"],
+        format!("daily {times}")
+    );
     if walk.rng.random() {
         walk.insist("cluster maintenance shop --window off");
         assert!(walk.m.cli(&["cluster", "show", "shop"])["maintenance_window"].is_null());

@@ -10,7 +10,10 @@ pub fn create_database(walk: &mut Walk) -> Option<()> {
     if walk.model.data.databases.len() == DATABASES.len() {
         walk.first("delete database")?;
     }
-    let name = DATABASES.into_iter().filter(|name| !walk.model.data.databases.contains_key(*name)).choose(&mut walk.rng)?;
+    let name = DATABASES
+        .into_iter()
+        .filter(|name| !walk.model.data.databases.contains_key(*name))
+        .choose(&mut walk.rng)?;
     walk.run(&format!("database create shop {name}"))?;
     let client = walk.client.in_database(name);
     client.create_table();
@@ -33,13 +36,29 @@ pub fn create_user(walk: &mut Walk) -> Option<()> {
     if walk.model.users.len() == USERS.len() {
         walk.first("delete user")?;
     }
-    let name = USERS.into_iter().filter(|name| !walk.model.users.contains_key(*name)).choose(&mut walk.rng)?;
+    let name = USERS
+        .into_iter()
+        .filter(|name| !walk.model.users.contains_key(*name))
+        .choose(&mut walk.rng)?;
     let access = walk.pick(&["read-only", "read-write", "owner"]);
-    let database = walk.model.data.databases.keys().choose(&mut walk.rng).filter(|_| walk.rng.random()).cloned();
-    let limit = database.as_ref().map(|database| format!("--database {database}")).unwrap_or_default();
+    let database = walk
+        .model
+        .data
+        .databases
+        .keys()
+        .choose(&mut walk.rng)
+        .filter(|_| walk.rng.random())
+        .cloned();
+    let limit =
+        database.as_ref().map(|database| format!("--database {database}")).unwrap_or_default();
     let shown = walk.run(&format!("db-user create shop {name} --access {access} {limit}"))?;
-    let client = walk.client.as_user(&shown).in_database(database.as_ref().unwrap_or(&walk.client.login.database));
-    walk.model.users.insert(name.into(), User { client, old_client: None, access, database, disabled: false });
+    let client = walk
+        .client
+        .as_user(&shown)
+        .in_database(database.as_ref().unwrap_or(&walk.client.login.database));
+    walk.model
+        .users
+        .insert(name.into(), User { client, old_client: None, access, database, disabled: false });
     Some(())
 }
 
@@ -83,11 +102,24 @@ fn end_overlap_of(walk: &mut Walk, name: &str) -> Option<()> {
 pub fn set_user(walk: &mut Walk) -> Option<()> {
     let name = any_user(walk)?;
     let access = walk.pick(&["read-only", "read-write", "owner"]);
-    let database = walk.model.data.databases.keys().choose(&mut walk.rng).filter(|_| walk.rng.random()).cloned();
-    let scope = database.as_ref().map_or("--all-databases".into(), |database| format!("--database {database}"));
+    let database = walk
+        .model
+        .data
+        .databases
+        .keys()
+        .choose(&mut walk.rng)
+        .filter(|_| walk.rng.random())
+        .cloned();
+    let scope = database
+        .as_ref()
+        .map_or("--all-databases".into(), |database| format!("--database {database}"));
     let limits = match walk.client.engine {
         Engine::Valkey => "",
-        _ => walk.pick(&["", "--connection-limit 20 --statement-timeout 1min", "--connection-limit none --statement-timeout none"]),
+        _ => walk.pick(&[
+            "",
+            "--connection-limit 20 --statement-timeout 1min",
+            "--connection-limit none --statement-timeout none",
+        ]),
     };
     walk.run(&format!("db-user set shop {name} --access {access} {scope} {limits}"))?;
     let place = database.as_ref().unwrap_or(&walk.client.login.database).clone();
